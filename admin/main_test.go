@@ -49,7 +49,7 @@ type fixed struct {
 
 func (f *fixed) Counters() proxy.Counters         { return f.counters }
 func (f *fixed) Clients() []proxy.ClientInfo      { return append([]proxy.ClientInfo(nil), f.clients...) }
-func (f *fixed) Pools() []backend.Stats           { return f.pools }
+func (f *fixed) PoolStats() []backend.Stats           { return f.pools }
 func (f *fixed) Backends() []backend.ConnInfo     { return append([]backend.ConnInfo(nil), f.backends...) }
 func (f *fixed) Snapshot() *topology.Snapshot     { return f.snapshot }
 func (f *fixed) Nodes() []backend.NodeInfo        { return f.nodes }

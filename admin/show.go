@@ -101,7 +101,7 @@ func (c *Console) showServers() [][]any {
 
 func (c *Console) showDatabases() [][]any {
 	open := make(map[backend.Key]int64)
-	for _, p := range c.src.Pools() {
+	for _, p := range c.src.PoolStats() {
 		open[backend.Key{Address: p.Key.Address, Database: p.Key.Database}] += int64(p.Idle + p.Used)
 	}
 	live := c.src.Live()
@@ -128,7 +128,7 @@ func (c *Console) showUsers() [][]any {
 	for _, s := range c.clients() {
 		clients[s.User]++
 	}
-	for _, p := range c.src.Pools() {
+	for _, p := range c.src.PoolStats() {
 		servers[p.Key.User] += int64(p.Idle + p.Used)
 	}
 	live := c.src.Live()
@@ -146,7 +146,7 @@ func (c *Console) showUsers() [][]any {
 
 func (c *Console) showLists() [][]any {
 	var waiting, idle, used int64
-	list := c.src.Pools()
+	list := c.src.PoolStats()
 	for _, p := range list {
 		waiting += int64(p.Waiting)
 		idle += int64(p.Idle)

@@ -17,7 +17,7 @@ import (
 type Source interface {
 	Counters() proxy.Counters
 	Clients() []proxy.ClientInfo
-	Pools() []backend.Stats
+	PoolStats() []backend.Stats
 	Backends() []backend.ConnInfo
 	Snapshot() *topology.Snapshot
 	PlanCache() (hits, misses uint64)
@@ -58,7 +58,7 @@ func pools(src Source) []pool {
 	}
 	at := placesOf(src.Snapshot())
 	var list []pool
-	for _, s := range src.Pools() {
+	for _, s := range src.PoolStats() {
 		n := min(active[s.Key], s.Used) // the two lists were not made at the same moment
 		list = append(list, pool{Stats: s, place: at.of(s.Key), active: n, connecting: s.Used - n})
 	}

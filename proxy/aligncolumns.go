@@ -46,7 +46,7 @@ func (s *definer) alignNumbers(ctx context.Context) error {
 	if total == 0 {
 		return nil
 	}
-	if err := s.srv.movesNot(ctx, n.Table.TableName); err != nil {
+	if err := s.cluster.movesNot(ctx, n.Table.TableName); err != nil {
 		return err
 	}
 	now := s.tx.own.Schema.Tables[n.Table.TableName]

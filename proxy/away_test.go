@@ -89,7 +89,7 @@ func TestWaitHoldsNobodyUp(t *testing.T) {
 	locker.want("ROLLBACK", "C:ROLLBACK Z:I")
 	waitFor(t, "the other waits and holds nothing", func() bool {
 		used := 0
-		for _, p := range k.srv.Pools() {
+		for _, p := range k.srv.PoolStats() {
 			used += p.Used
 		}
 		return used == 0 && k.waiting() == 1

@@ -65,13 +65,13 @@ func (s *backends) acquire(ctx context.Context, shard topology.ShardID) (*lane, 
 		}
 	}
 	s.inUse.resetWaiter()
-	s.client.FlushTo(s.rerun.given)                                      // the client gets the answers of earlier rounds before the session waits for a backend
-	if s.srv.pools.AnyAway() && s.reads.now.From == topology.ReadUnset { // a session that waits for a primary must not hold a share of the shard meanwhile
-		for _, at := range []*backend.Pool{s.rerun.lacked, s.routes.accessTo(s.conversation, shard).pool} {
+	s.client.FlushTo(s.rerun.given)                                          // the client gets the answers of earlier rounds before the session waits for a backend
+	if s.cluster.pools.AnyAway() && s.reads.now.From == topology.ReadUnset { // a session that waits for a primary must not hold a share of the shard meanwhile
+		for _, at := range []*backend.Pool{s.rerun.lacked, s.routeTo(shard).pool} {
 			if at == nil {
 				continue
 			}
-			if err := s.srv.pools.Await(at.Key(), at.Shard(), &s.presence.waiter); err != nil {
+			if err := s.cluster.pools.Await(at.Key(), at.Shard(), &s.presence.waiter); err != nil {
 				return nil, s.missingError(at, err)
 			}
 		}
@@ -80,9 +80,9 @@ func (s *backends) acquire(ctx context.Context, shard topology.ShardID) (*lane, 
 	if err != nil {
 		return nil, err
 	}
-	known, to := s.srv.snapshot.changed.Load(), s.routes.accessTo(s.conversation, shard)
+	known, to := s.cluster.inForce.changed.Load(), s.routeTo(shard)
 	if to.shard.Wake(ctx) {
-		to = s.routes.accessTo(s.conversation, shard)
+		to = s.routeTo(shard)
 	}
 	var node *backend.Node
 	var be *backend.Conn
@@ -91,8 +91,8 @@ func (s *backends) acquire(ctx context.Context, shard topology.ShardID) (*lane, 
 	}
 	if be == nil && err == nil {
 		be, err = to.pool.Acquire(ctx, &s.presence.waiter)
-		if err != nil || be.Standby || s.routes.accessTo(s.conversation, shard).pool != to.pool {
-			be, err = s.srv.pools.Outlast(ctx, &s.presence.waiter, be, err, func() *backend.Pool { return s.routes.accessTo(s.conversation, shard).pool })
+		if err != nil || be.Standby || s.routeTo(shard).pool != to.pool {
+			be, err = s.cluster.pools.Outlast(ctx, &s.presence.waiter, be, err, func() *backend.Pool { return s.routeTo(shard).pool })
 		}
 	}
 	if err != nil {
@@ -136,7 +136,7 @@ func (s *backends) missingError(at *backend.Pool, err error) error {
 // of a shard. It waits for the key first: sessions that wait for a much used key then take no share of their user.
 func (s *quota) acquireShare(ctx context.Context, shard topology.ShardID) (got share, err error) {
 	key, ofKey := s.workKey()
-	live := s.srv.live.Load()
+	live := s.cluster.Live()
 	user := live.mostOf(s.limitsOf(live))
 	if user == 0 && live.KeyTransactions == 0 {
 		return got, nil
@@ -148,14 +148,14 @@ func (s *quota) acquireShare(ctx context.Context, shard topology.ShardID) (got s
 	}()
 	limit := turnLimit{most: live.KeyTransactions, waiting: cmp.Or(live.Pools.Waiting, math.MaxInt), wait: live.Pools.Wait}
 	if ofKey && limit.most > 0 {
-		if err = shareOf(ctx, s, s.srv.shares.ofKey(key), key, limit); err != nil {
+		if err = shareOf(ctx, s, s.cluster.shares.ofKey(key), key, limit); err != nil {
 			return got, s.shareError(err, limit, "of this shard key", limitKey)
 		}
 		got.key, got.ofKey = key, true
 	}
 	if limit.most = user; user > 0 {
 		on := userOn{s.user.Name, s.shardName(shard)}
-		if err = shareOf(ctx, s, &s.srv.shares.users, on, limit); err != nil {
+		if err = shareOf(ctx, s, &s.cluster.shares.users, on, limit); err != nil {
 			return got, s.shareError(err, limit, "of this user", limitUser)
 		}
 		got.user, got.ofUser = on, true
@@ -184,12 +184,12 @@ const insidePatience = time.Second
 // so that it can end its transaction.
 func shareOf[K comparable](ctx context.Context, s *quota, q *turns[K], k K, limit turnLimit) error {
 	if len(s.lanes) == 0 {
-		return q.take(ctx, s.presence, k, limit)
+		return takeTurn(ctx, s.presence, q, k, limit)
 	}
 	var err error
 	if !s.beyond {
 		limit.wait = min(limit.wait, insidePatience)
-		err = q.take(ctx, s.presence, k, limit)
+		err = takeTurn(ctx, s.presence, q, k, limit)
 	}
 	if s.beyond || err == errNoTurn || err == errLineFull {
 		s.beyond = true // for the rest of the transaction, so that it does not wait again on each further shard
@@ -201,11 +201,11 @@ func shareOf[K comparable](ctx context.Context, s *quota, q *turns[K], k K, limi
 // releaseShare gives back what acquireShare has taken.
 func (s *quota) releaseShare(had share) {
 	if had.ofKey {
-		s.srv.shares.ofKey(had.key).end(had.key, s.srv.live.Load().KeyTransactions)
+		s.cluster.shares.ofKey(had.key).end(had.key, s.cluster.Live().KeyTransactions)
 	}
 	if had.ofUser {
-		live := s.srv.live.Load()
-		s.srv.shares.users.end(had.user, live.mostOf(s.limitsOf(live)))
+		live := s.cluster.Live()
+		s.cluster.shares.users.end(had.user, live.mostOf(s.limitsOf(live)))
 	}
 }
 
@@ -213,21 +213,21 @@ func (s *quota) releaseShare(had share) {
 func (s *quota) shareError(err error, most turnLimit, whose string, by limit) error {
 	switch err {
 	case errLineFull:
-		return s.srv.overLimit(by, "%d transactions %s wait for the shard already", most.waiting, whose)
+		return s.cluster.overLimit(by, "%d transactions %s wait for the shard already", most.waiting, whose)
 	case errNoTurn:
-		return s.srv.overLimit(by, "no other transaction %s has ended on the shard within %v", whose, most.wait)
+		return s.cluster.overLimit(by, "no other transaction %s has ended on the shard within %v", whose, most.wait)
 	}
 	return err
 }
 
 // awaitRate waits until the session may begin a transaction, by the limit on transactions per second of its user.
 func (s *quota) awaitRate(ctx context.Context) error {
-	live := s.srv.live.Load()
+	live := s.cluster.Live()
 	limits := s.limitsOf(live)
 	if limits.Rate > 0 {
-		wait := s.srv.shares.paces.reserve(s.user.Name, limits.Rate, cmp.Or(limits.Burst, limits.Rate), live.Pools.Wait)
+		wait := s.cluster.shares.paces.reserve(s.user.Name, limits.Rate, cmp.Or(limits.Burst, limits.Rate), live.Pools.Wait)
 		if wait > live.Pools.Wait {
-			return s.srv.overLimit(limitRate, "more than %d transactions a second of this user", limits.Rate)
+			return s.cluster.overLimit(limitRate, "more than %d transactions a second of this user", limits.Rate)
 		}
 		if wait > 0 {
 			due := make(chan struct{})
@@ -275,7 +275,7 @@ func (s *backends) enter(l *lane) error {
 	l.joined, l.joinedAt, l.stamped = l.be.Settings, s.tx.sequence, l.be.Epoch
 	l.begun, l.joinedIn, l.identity = true, l.usedIn, transaction.Identity{}
 	if s.tx.schema == nil {
-		s.tx.schema = s.srv.snapshot.Load().Schema
+		s.tx.schema = s.cluster.Snapshot().Schema
 	}
 	if len(s.tx.log) == 1 {
 		l.execute(s.tx.log[0].sql)
@@ -368,13 +368,13 @@ func (s *conversation) stampEpoch() topology.Epoch {
 	if s.ignoresHold {
 		return s.routes.snap.Epoch
 	}
-	return s.srv.snapshot.stampOf(s.routes.snap)
+	return s.cluster.inForce.stampOf(s.routes.snap)
 }
 
 // checkEpoch returns an error if the shard is fenced for a later map than the session's.
 func (s *conversation) checkEpoch(shard topology.ShardID, lease *backend.Lease) *staleError {
 	if ours := s.stampEpoch(); lease.Epoch > ours {
-		s.srv.snapshot.heard(lease.Epoch)
+		s.cluster.inForce.heard(lease.Epoch)
 		return &staleError{shard: s.shardName(shard), fence: lease.Epoch, ours: ours}
 	}
 	return nil
@@ -415,11 +415,11 @@ func (s *backends) nextUsable(shard topology.ShardID) topology.ShardID {
 	for shards[shard].State == topology.ShardJoining { // this ends: shards that own keys are not joining
 		shard = (shard + 1) % n
 	}
-	if !s.srv.pools.HeldBack(s.shardName(shard)) || s.srv.pools.Paused("") {
+	if !s.cluster.pools.HeldBack(s.shardName(shard)) || s.cluster.pools.Paused("") {
 		return shard
 	}
 	for i := range n {
-		if other := (shard + i) % n; !s.srv.pools.HeldBack(s.shardName(other)) && shards[other].State != topology.ShardJoining {
+		if other := (shard + i) % n; !s.cluster.pools.HeldBack(s.shardName(other)) && shards[other].State != topology.ShardJoining {
 			return other
 		}
 	}
@@ -437,6 +437,8 @@ func (s *backends) isConnected(l *lane) bool {
 
 // routes lead one user to the shards of one map.
 type routes struct {
+	cluster    *Cluster
+	role       string // the user on the shards
 	snap       *topology.Snapshot
 	replicated bool                    // any shard has replicas
 	to         []atomic.Pointer[route] // by shard; made on first use
@@ -454,15 +456,18 @@ type route struct {
 	pools    []atomic.Pointer[backend.Pool] // pools of the replicas, made on first use
 }
 
-// accessTo gives the route to a shard. It is made anew when the shard's nodes or the configuration have changed.
-func (r *routes) accessTo(s *conversation, shard topology.ShardID) *route {
-	to, live := r.to[shard].Load(), s.srv.live.Load()
+// routeTo gives the session's route to a shard.
+func (s *conversation) routeTo(shard topology.ShardID) *route { return s.routes.toShard(shard) }
+
+// toShard gives the route to a shard. It is made anew when the shard's nodes or the configuration have changed.
+func (r *routes) toShard(shard topology.ShardID) *route {
+	to, live := r.to[shard].Load(), r.cluster.Live()
 	if to != nil && to.shard.View() == to.view && to.live == live {
 		return to
 	}
-	of := s.srv.watch.Shard(&r.snap.Shards[shard])
+	of := r.cluster.watch.Shard(&r.snap.Shards[shard])
 	view := of.View()
-	to = &route{shard: of, view: view, live: live, written: s.srv.written.on(of.Name), pools: make([]atomic.Pointer[backend.Pool], len(view.Replicas))}
+	to = &route{shard: of, view: view, live: live, written: r.cluster.written.on(of.Name), pools: make([]atomic.Pointer[backend.Pool], len(view.Replicas))}
 	for _, n := range view.Replicas {
 		weight := live.Reads.WeightOf(n.Host)
 		if weight == 0 {
@@ -476,7 +481,7 @@ func (r *routes) accessTo(s *conversation, shard topology.ShardID) *route {
 			to.replicas = append(to.replicas, n)
 		}
 	}
-	to.pool = to.poolOf(view.Primary, s.srv.pools, s.user.ServerUser)
+	to.pool = to.poolOf(view.Primary, r.cluster.pools, r.role)
 	r.to[shard].Store(to)
 	return to
 }

@@ -30,7 +30,7 @@ func TestCancelIsPassedOn(t *testing.T) {
 		secret   string
 	}
 	var got []forwarded
-	s := &Server{pools: backend.NewPools(nil, backend.Limits{})}
+	s := &Server{Cluster: &Cluster{pools: backend.NewPools(nil, backend.Limits{})}}
 	mine := s.blankSession()
 	mine.key = wire.CancelKey{PID: 7<<sessionBits | 1, Secret: "mine"}
 	s.sessions = newSessions(7)

@@ -58,13 +58,13 @@ func (s *writer) carryFrom(w *finishing, from, to *lane, guests []globalindex.Gu
 		if err != nil {
 			return asProtocol(err)
 		}
-		s.answers.ask(to, s.srv.schema.statement(globalindex.InsertText(g.Table)), came)
+		s.answers.ask(to, s.cluster.schema.statement(globalindex.InsertText(g.Table)), came)
 		if err := s.answers.receive(to); err != nil {
 			return err
 		}
 	}
 	for i := range guests {
-		s.answers.ask(from, s.srv.schema.statement(guests[len(guests)-1-i].Delete), bind)
+		s.answers.ask(from, s.cluster.schema.statement(guests[len(guests)-1-i].Delete), bind)
 	}
 	return s.answers.receive(from)
 }

@@ -67,7 +67,7 @@ func (s *writer) beginHold(ctx context.Context, table topology.TableName, hold t
 	if len(owned) > 0 && owned[0][0] != "t" {
 		return wire.Errorf(wire.CodeInsufficientPrivilege, "must be owner of table %s", table.Name)
 	}
-	if err := s.srv.movesNot(ctx, table); err != nil {
+	if err := s.cluster.movesNot(ctx, table); err != nil {
 		return err
 	}
 	err = s.holdTable(ctx, table, hold)
@@ -75,11 +75,11 @@ func (s *writer) beginHold(ctx context.Context, table topology.TableName, hold t
 	if err != nil {
 		return err
 	}
-	return s.srv.movesNot(ctx, table) // one that was planned meanwhile; others do not begin while a table is held
+	return s.cluster.movesNot(ctx, table) // one that was planned meanwhile; others do not begin while a table is held
 }
 
 // movesNot returns an error if a move of key ranges has not ended: it goes by the place that the rows of a table had when it began.
-func (s *Server) movesNot(ctx context.Context, table topology.TableName) error {
+func (s *Cluster) movesNot(ctx context.Context, table topology.TableName) error {
 	if s.cfg.Moves == nil {
 		return nil
 	}
@@ -345,7 +345,7 @@ func (s *definer) spreadRows(t *topology.Table) error {
 	if err != nil {
 		return err
 	}
-	insert, fetch := s.srv.schema.statement(globalindex.InsertText(t)), &backend.Statement{SQL: "FETCH " + strconv.Itoa(spreadStep) + " FROM " + cursor}
+	insert, fetch := s.cluster.schema.statement(globalindex.InsertText(t)), &backend.Statement{SQL: "FETCH " + strconv.Itoa(spreadStep) + " FROM " + cursor}
 	copied, noted := 0, time.Now()
 	for from, open := 0, len(lanes); open > 0; from = (from + 1) % len(lanes) {
 		bounds := s.quota.pullBounds()

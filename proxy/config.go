@@ -72,7 +72,7 @@ type Fixed struct {
 
 	Seen string // path of a file that only this proxy uses: see backend.WatchConfig; "" for none
 
-	// SetRule changes the rule for a table, and returns when all proxies go by it; nil: this proxy is alone.
+	// SetRule changes the rule for a table, and returns when all proxies go by it; nil for NewServer: this proxy is alone.
 	SetRule func(ctx context.Context, change func(*topology.KeyRules) topology.SetTable) error
 
 	Moves func(context.Context) (underWay bool, err error) // reports whether a move of key ranges has not ended; nil: there are none

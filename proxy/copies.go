@@ -36,7 +36,7 @@ var (
 // clearWay is called with a shard's error 23505. If a copy of a row is the reason for it, clearWay removes the copy and returns the error by which the
 // statement runs again. If that is not possible, or if nothing is certain, it turns e into one by which the client runs the transaction again.
 func (s *answers) clearWay(l *lane, e *wire.Error) error {
-	snap := s.srv.snapshot.Load()
+	snap := s.cluster.Snapshot()
 	if s.stmt.muted || len(s.routes.snap.ForeignOf(snap, l.shard)) == 0 {
 		return nil
 	}
@@ -69,7 +69,7 @@ func (s *answers) clearWay(l *lane, e *wire.Error) error {
 
 // meetsCopies reports whether a copy of a row may be in the way of the current statement.
 func (s *conversation) meetsCopies() bool {
-	return s.stmt.tells && len(s.srv.snapshot.Load().Moving()) > 0
+	return s.stmt.tells && len(s.cluster.Snapshot().Moving()) > 0
 }
 
 // globalIndexOf finds the global index whose constraint an error names, nil if there is none.
@@ -93,13 +93,13 @@ func (s *answers) removeCopy(snap *topology.Snapshot, shard topology.ShardID, x 
 	style, _ := s.parameters.settings.Get("datestyle") // in which the error has its dates
 	f := copyFinder{x: x, schema: snap.Schema, style: style}
 	here := &s.routes.snap.Shards[shard]
-	if err := s.srv.service.On(ctx, here, func(c *backend.Conn) error { return f.find(ctx, c, values) }); err != nil {
+	if err := s.cluster.service.On(ctx, here, func(c *backend.Conn) error { return f.find(ctx, c, values) }); err != nil {
 		return err
 	}
-	if err := s.srv.service.On(ctx, &snap.Shards[snap.Owner(f.hash)], func(c *backend.Conn) error { return f.askOwner(ctx, c) }); err != nil {
+	if err := s.cluster.service.On(ctx, &snap.Shards[snap.Owner(f.hash)], func(c *backend.Conn) error { return f.askOwner(ctx, c) }); err != nil {
 		return err
 	}
-	return s.srv.service.On(ctx, here, func(c *backend.Conn) error { return f.remove(ctx, c) })
+	return s.cluster.service.On(ctx, here, func(c *backend.Conn) error { return f.remove(ctx, c) })
 }
 
 // uniqueValues gives the values in a detail such as "Key (a, b)=(1, 2) already exists.", in any language. It returns false if they cannot be told apart.

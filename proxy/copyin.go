@@ -36,7 +36,7 @@ func (in *copyIn) run(ctx context.Context, c *router.CopyStmt) (tag string, err 
 	if in.split || len(c.Draws) > 0 {
 		in.rows = copydata.NewSplitter(&c.Layout)
 		in.drawing.stmt = c
-		server := s.srv.defaults.Load().params["server_encoding"]
+		server := s.cluster.defaults.Load().params["server_encoding"]
 		in.rows.Foreign = s.parameters.foreign
 		if c.Encoding != "" {
 			in.rows.Foreign = !strings.EqualFold(strings.ReplaceAll(c.Encoding, "-", ""), server)

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"context"
 	"log/slog"
 	"slices"
 	"strings"
@@ -54,7 +55,7 @@ type core struct {
 // conversation is the state that all parts of a session share: its client, its transaction, its round and its current
 // statement.
 type conversation struct {
-	srv     *Server
+	cluster *Cluster
 	id      uint64
 	client  *wire.Stream
 	startup *wire.Startup
@@ -158,50 +159,66 @@ func (t *statement) begin() {
 
 // blankSession makes a session without a client or user, with its parts connected.
 func (s *Server) blankSession() *Session {
-	session := new(Session)
-	session.srv, session.parameters.bound = s, unbound
-	session.assemble()
-	return session
+	c := &Session{server: s}
+	c.assemble(s.Cluster)
+	a := &c.across
+	c.rounds.core = &c.core
+	c.runner = runner{&c.core, &a.several, &a.sequences, &a.finisher, &a.writer, &a.copier, &a.explainer}
+	a.assemble(&c.core, c.runner.attempt, c.runner.computed)
+	c.pipeline = pipeline{
+		core: &c.core, several: &a.several, sequences: &a.sequences, finisher: &a.finisher, writer: &a.writer, rounds: &c.rounds, runner: &c.runner,
+	}
+	return c
 }
 
-// assemble gives each part of the session pointers to the parts that it uses.
-func (s *Session) assemble() {
-	c, talk := &s.core, &s.conversation
-	c.names.conversation = talk
-	c.presence.conversation = talk
-	c.parameters.conversation = talk
-	c.quota.conversation, c.quota.presence, c.quota.parameters = talk, &c.presence, &c.parameters
-	c.replicas = replicas{talk, &c.presence, &c.quota}
-	c.inUse = inUse{conversation: talk, presence: &c.presence, quota: &c.quota, replicas: &c.replicas}
-	c.answers = answers{conversation: talk, names: &c.names, presence: &c.presence, parameters: &c.parameters, inUse: &c.inUse}
-	c.temporary = temporary{conversation: talk, parameters: &c.parameters, answers: &c.answers}
-	c.backends = backends{talk, &c.names, &c.presence, &c.parameters, &c.quota, &c.replicas, &c.inUse, &c.answers}
-	c.control = control{talk, &c.names, &c.presence, &c.parameters, &c.quota, &c.replicas, &c.inUse, &c.answers, &c.backends, &c.temporary}
-	c.planner = planner{
-		conversation: talk, names: &c.names, presence: &c.presence, parameters: &c.parameters, inUse: &c.inUse, answers: &c.answers,
-		backends: &c.backends, control: &c.control, temporary: &c.temporary,
+// assemble gives each part pointers to the parts that it uses.
+func (s *core) assemble(shared *Cluster) {
+	talk := &s.conversation
+	s.cluster, s.parameters.bound = shared, unbound
+	s.names.conversation = talk
+	s.presence.conversation = talk
+	s.parameters.conversation = talk
+	s.quota.conversation, s.quota.presence, s.quota.parameters = talk, &s.presence, &s.parameters
+	s.replicas = replicas{talk, &s.presence, &s.quota}
+	s.inUse = inUse{conversation: talk, presence: &s.presence, quota: &s.quota, replicas: &s.replicas}
+	s.answers = answers{conversation: talk, names: &s.names, presence: &s.presence, parameters: &s.parameters, inUse: &s.inUse}
+	s.temporary = temporary{conversation: talk, parameters: &s.parameters, answers: &s.answers}
+	s.backends = backends{talk, &s.names, &s.presence, &s.parameters, &s.quota, &s.replicas, &s.inUse, &s.answers}
+	s.control = control{talk, &s.names, &s.presence, &s.parameters, &s.quota, &s.replicas, &s.inUse, &s.answers, &s.backends, &s.temporary}
+	s.planner = planner{
+		conversation: talk, names: &s.names, presence: &s.presence, parameters: &s.parameters, inUse: &s.inUse, answers: &s.answers,
+		backends: &s.backends, control: &s.control, temporary: &s.temporary,
 	}
-	s.sequences.core = c
-	c.planner.keyNumber = s.sequences.keyNumber
-	s.several.core, s.several.sequences = c, &s.sequences
-	s.finisher = finisher{core: c, several: &s.several}
-	s.writer = writer{c, &s.several, &s.sequences, &s.finisher}
-	s.several.errand = s.writer.errand
-	s.copier = copier{c, &s.several, &s.sequences, &s.finisher}
-	s.explainer = explainer{c, &s.finisher}
-	s.rounds.core = c
-	s.runner = runner{c, &s.several, &s.sequences, &s.finisher, &s.writer, &s.copier, &s.explainer}
-	s.sequences.attempt, s.sequences.computed = s.runner.attempt, s.runner.computed
-	s.pipeline = pipeline{
-		core: c, several: &s.several, sequences: &s.sequences, finisher: &s.finisher, writer: &s.writer, rounds: &s.rounds, runner: &s.runner,
-	}
+}
+
+// parts are the parts of one session that run statements over several shards.
+type parts struct {
+	several   several
+	sequences sequences
+	finisher  finisher
+	writer    writer
+	copier    copier
+	explainer explainer
+}
+
+// assemble gives each part pointers to the parts that it uses. attempt and computed each run a further statement within the client's: see sequences.
+func (p *parts) assemble(
+	c *core, attempt func(context.Context, string) (row, caught string, err error), computed func(context.Context, string) (string, error),
+) {
+	p.sequences = sequences{core: c, attempt: attempt, computed: computed}
+	p.several.core, p.several.sequences, p.several.errand = c, &p.sequences, p.writer.errand
+	p.finisher = finisher{core: c, several: &p.several}
+	p.writer = writer{c, &p.several, &p.sequences, &p.finisher}
+	p.copier = copier{c, &p.several, &p.sequences, &p.finisher}
+	p.explainer = explainer{c, &p.finisher}
+	c.planner.keyNumber = p.sequences.keyNumber
 }
 
 func (s *conversation) shardName(id topology.ShardID) string { return s.routes.snap.Shards[id].Name }
 
 // logger makes a logger for each call: an idle session keeps none in memory.
 func (s *conversation) logger() *slog.Logger {
-	return s.srv.cfg.Log.With("session", s.id, "user", s.user.Name, "client", s.client.Conn().RemoteAddr().String())
+	return s.cluster.cfg.Log.With("session", s.id, "user", s.user.Name, "client", s.client.Conn().RemoteAddr().String())
 }
 
 // nextMessage takes the client's next message, type and length included, of up to limit bytes of body. An error is a
@@ -248,7 +265,7 @@ func (s *conversation) complete(tag string) {
 }
 
 func (s *conversation) sendError(e *wire.Error) {
-	s.srv.stats.failed(e.Code)
+	s.cluster.stats.failed(e.Code)
 	s.client.SetAppended(e.Append(s.client.Append()))
 }
 

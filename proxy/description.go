@@ -93,10 +93,10 @@ func (s *answers) takeDescription(l *lane, m []byte) error {
 	if was == nil {
 		is.Columns = bytes.Clone(m)
 		if was = st.Describe(is); was == is {
-			s.srv.ownTypes.learn(s.routes.snap, is)
+			s.cluster.ownTypes.learn(s.routes.snap, is)
 		}
 	}
-	if was == is || s.srv.ownTypes.sameDescription(s.routes.snap, was, is) {
+	if was == is || s.cluster.ownTypes.sameDescription(s.routes.snap, was, is) {
 		return nil
 	}
 	if st.Name == "" {
@@ -152,13 +152,13 @@ func (s *answers) supersede(st *backend.Statement, code string) {
 		return
 	}
 	st.Outdate()
-	latest, again := s.srv.snapshot.Load().Schema.Version, true
+	latest, again := s.cluster.Snapshot().Schema.Version, true
 	for _, p := range s.names.prepared {
 		if p.statement != st || p.usedIn != 1+s.round.Load() {
 			continue
 		}
 		if again = p.firstIn == p.usedIn && st.Generation() == latest; again {
-			p.statement = s.srv.statements.Intern(p.sql, p.types, latest, s.parameters.reading)
+			p.statement = s.cluster.statements.Intern(p.sql, p.types, latest, s.parameters.reading)
 		}
 	}
 	if again && s.rerun.times < rerunsMax {
@@ -170,7 +170,7 @@ func (s *answers) supersede(st *backend.Statement, code string) {
 // message of any shard.
 func (s *answers) matchesDescription(st *backend.Statement, columns []byte) bool {
 	was := st.Description()
-	return was == nil || s.srv.ownTypes.sameDescription(s.routes.snap, was, &backend.Description{Shard: was.Shard, Params: was.Params, Columns: columns})
+	return was == nil || s.cluster.ownTypes.sameDescription(s.routes.snap, was, &backend.Description{Shard: was.Shard, Params: was.Params, Columns: columns})
 }
 
 // sameDescription compares descriptions as PostgreSQL does: the names, types and type modifiers of the columns, and the

@@ -217,10 +217,10 @@ func (s *settler) told(list []globalindex.EntryChange) ([]globalindex.EntryChang
 			lanes, rows = append(lanes, l), append(rows, pulledRows{bounds: &bounds, gives: "entries of unique values"})
 		}
 	}
-	told := s.srv.schema.statement(globalindex.Told(s.parameters.foreign))
+	told := s.cluster.schema.statement(globalindex.Told(s.parameters.foreign))
 	var check *backend.Statement
 	if s.schema().HasKeys() {
-		check = s.srv.schema.statement(globalindex.CheckKeys(false))
+		check = s.cluster.schema.statement(globalindex.CheckKeys(false))
 	}
 	for i, l := range lanes {
 		s.answers.sendParse(l, told, parseHidden)
@@ -271,7 +271,7 @@ func (s *settler) writeEntries(ctx context.Context, told []globalindex.EntryChan
 			if err != nil {
 				return err
 			}
-			s.answers.ask(l, s.srv.schema.statement(globalindex.Change(name, s.parameters.foreign)), bind)
+			s.answers.ask(l, s.cluster.schema.statement(globalindex.Change(name, s.parameters.foreign)), bind)
 		}
 		if !s.extended {
 			l.sync()

@@ -59,7 +59,7 @@ func (s *backends) askFence(l *lane, fenced bool) (*backend.Lease, error) {
 	lease := &backend.Lease{At: at, Fenced: true, Epoch: topology.Epoch(parseUint(rows[0][0]))}
 	if outside || rows[0][1] == "read committed" {
 		if before := pool.Lease(); before != nil && before.Epoch > lease.Epoch { // the epoch went back: a dump may have been restored on the server. New connections are checked for that
-			s.srv.pools.Reconnect(func(p *backend.Pool) bool { return p.Shard() == pool.Shard() })
+			s.cluster.pools.Reconnect(func(p *backend.Pool) bool { return p.Shard() == pool.Shard() })
 		}
 		pool.SetLease(lease)
 	}
@@ -97,8 +97,8 @@ type LeaseInfo struct {
 }
 
 // Leases returns what the proxy knows of the fences, for each pool of sessions.
-func (s *Server) Leases() []LeaseInfo {
-	ours := s.snapshot.stampOf(s.snapshot.Load())
+func (s *Cluster) Leases() []LeaseInfo {
+	ours := s.inForce.stampOf(s.Snapshot())
 	var list []LeaseInfo
 	for _, p := range s.pools.All() {
 		info := LeaseInfo{Key: p.Key()}

@@ -35,7 +35,7 @@ func (s *planner) changeTriggers(ctx context.Context, t *router.Template, sql st
 		}
 		s.stmt.snap = s.adoptLatestMap()
 		var err error
-		if t, err = s.srv.router.Template(s.stmt.snap, s.parameters.env, sql, &s.scratch); err != nil || len(t.Errands) == 0 {
+		if t, err = s.cluster.router.Template(s.stmt.snap, s.parameters.env, sql, &s.scratch); err != nil || len(t.Errands) == 0 {
 			return t, err
 		}
 	}
@@ -47,9 +47,9 @@ func (s *planner) changeFunctions(ctx context.Context, blocks []string) error {
 	if s.tx.own != nil { // others do not see these functions yet
 		return s.control.changeOwn(ctx, blocks)
 	}
-	snap := s.srv.snapshot.Load()
+	snap := s.cluster.Snapshot()
 	for i := range slices.Backward(snap.Shards) { // the first one last: what is known of the schema is what it has
-		err := s.srv.service.On(ctx, &snap.Shards[i], func(c *backend.Conn) error {
+		err := s.cluster.service.On(ctx, &snap.Shards[i], func(c *backend.Conn) error {
 			_, err := c.Rows(ctx, "SELECT pg_catalog.pg_advisory_xact_lock(pg_catalog.hashtextextended('shardproxy errands', 0));"+doAll(blocks))
 			return err
 		})
@@ -58,7 +58,7 @@ func (s *planner) changeFunctions(ctx context.Context, blocks []string) error {
 				WithHint("cluster.service_user must own the function, be a member of the role that owns it, or be a superuser.")
 		}
 	}
-	return s.srv.schema.reload(ctx)
+	return s.cluster.schema.reload(ctx)
 }
 
 func doAll(blocks []string) string {
@@ -140,10 +140,10 @@ func (s *writer) errand(ctx context.Context, told []byte) error {
 	if sql == "" {
 		return wire.Errorf("22004", "query string argument of EXECUTE is null")
 	}
-	t, err := s.srv.router.Template(s.stmt.snap, s.parameters.env, sql, new(router.Scratch))
+	t, err := s.cluster.router.Template(s.stmt.snap, s.parameters.env, sql, new(router.Scratch))
 	if err == nil && len(t.Errands) > 0 {
 		if err = s.planner.changeFunctions(ctx, t.Errands); err == nil && s.tx.own == nil {
-			s.stmt.snap = s.stmt.snap.WithSchema(s.srv.snapshot.Load().Schema)
+			s.stmt.snap = s.stmt.snap.WithSchema(s.cluster.Snapshot().Schema)
 		}
 	}
 	switch {

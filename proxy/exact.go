@@ -48,11 +48,11 @@ func (s *backends) catchUp(ctx context.Context, shards []topology.ShardID) error
 		}) {
 			continue
 		}
-		to := s.routes.accessTo(s.conversation, shard)
+		to := s.routeTo(shard)
 		if to.shard.Wake(ctx) {
-			to = s.routes.accessTo(s.conversation, shard)
+			to = s.routeTo(shard)
 		}
-		if len(to.replicas) > 0 && to.view.Primary.Up() && !s.srv.pools.HeldBack(to.shard.Name) {
+		if len(to.replicas) > 0 && to.view.Primary.Up() && !s.cluster.pools.HeldBack(to.shard.Name) {
 			asked[i] = to.written.end.ask(to.pool)
 		}
 	}
@@ -93,10 +93,10 @@ func (s *backends) catchUp(ctx context.Context, shards []topology.ShardID) error
 		l.rows = nil
 		if l.current {
 			l.shown = true
-			s.srv.stats.reads[readReplica].Add(1)
+			s.cluster.stats.reads[readReplica].Add(1)
 			continue
 		}
-		s.srv.stats.reads[readStale].Add(1)
+		s.cluster.stats.reads[readStale].Add(1)
 		l.node.AwaitedInVain(patience)
 		s.inUse.drop(l) // acquire gives the primary instead
 	}

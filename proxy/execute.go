@@ -159,7 +159,7 @@ func (s *pipeline) execute(ctx context.Context, body []byte) error {
 	if s.tx.failed && !ends(t) {
 		return errAborted()
 	}
-	s.srv.stats.byKind[t.Kind].Add(1)
+	s.cluster.stats.byKind[t.Kind].Add(1)
 	s.stmt.filled = at.prep.filled // another Bind may stand between
 	s.rounds.repeat.noteExecute(s, at, body)
 	switch at.kind {

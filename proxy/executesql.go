@@ -260,7 +260,7 @@ func (s *runner) evaluate(l *lane, types []byte, e *router.Template) ([][]byte, 
 		list[i] = "(" + sql + ")::" + named[oid].name
 		text += utf8.RuneCountInString(list[i]) + len(", ")
 	}
-	row := &pulledRows{bounds: &pullBounds{bytesMax: s.srv.live.Load().QueryBytes, rowsMax: 1}}
+	row := &pulledRows{bounds: &pullBounds{bytesMax: s.cluster.Live().QueryBytes, rowsMax: 1}}
 	l.pulls = append(l.pulls[:0], row)
 	l.restore = func(err *wire.Error) {
 		at := slices.Index(places, err.Position)

@@ -18,7 +18,7 @@ const explainColumn = "QUERY PLAN"
 // run answers EXPLAIN (SHARDPROXY): where the statement would run, and why.
 func (s *explainer) run(t *router.Template) error {
 	// The explained text is planned by itself, so that scratch has its literals and not those of EXPLAIN.
-	inner, err := s.srv.router.Template(s.stmt.snap, s.parameters.env, t.Text, &s.planner.scratch)
+	inner, err := s.cluster.router.Template(s.stmt.snap, s.parameters.env, t.Text, &s.planner.scratch)
 	if err != nil {
 		return err
 	}
@@ -38,7 +38,7 @@ func (s *Server) Explain(sql string) ([]string, *wire.Error) {
 	if d == nil {
 		return nil, wire.Errorf(wire.CodeCannotConnectNow, "no shard has answered yet: the tables are not known")
 	}
-	snap := s.snapshot.Load()
+	snap := s.Snapshot()
 	c := s.blankSession()
 	c.routes, c.user, c.stmt.snap = &routes{snap: snap}, &User{}, snap
 	c.parameters.defaults, c.parameters.env = d, s.envs.of(d, backend.NoSettings, "", false)
@@ -46,7 +46,7 @@ func (s *Server) Explain(sql string) ([]string, *wire.Error) {
 	if err != nil {
 		return nil, c.planner.errorFor(err)
 	}
-	return c.explainer.explanation(t, sql), nil
+	return c.across.explainer.explanation(t, sql), nil
 }
 
 // The ways to run a statement, by their names in docs/sql.md.
@@ -144,7 +144,7 @@ func (s *explainer) judgeCopy(t *router.Template) Verdict {
 func (s *explainer) withNumbers(t *router.Template, sql string) (*router.Template, string) {
 	if t.Looks != nil {
 		text, _ := t.Looks.Fill(sql)
-		if filled, err := s.srv.router.Template(s.stmt.snap, s.parameters.env, text, &s.planner.scratch); err == nil {
+		if filled, err := s.cluster.router.Template(s.stmt.snap, s.parameters.env, text, &s.planner.scratch); err == nil {
 			t, sql = filled, text
 		}
 	}
@@ -152,7 +152,7 @@ func (s *explainer) withNumbers(t *router.Template, sql string) (*router.Templat
 		return t, sql
 	}
 	text, _ := t.Draws.Fill(sql, func(i int) string { return "$" + strconv.Itoa(t.Params+i+1) })
-	if filled, err := s.srv.router.Template(s.stmt.snap, s.parameters.env, text, &s.planner.scratch); err == nil {
+	if filled, err := s.cluster.router.Template(s.stmt.snap, s.parameters.env, text, &s.planner.scratch); err == nil {
 		return filled, text
 	}
 	return t, sql
@@ -298,7 +298,7 @@ func (s *explainer) pieceLines(t *router.Template) []string {
 // finishLines gives the texts of a statement that router.Finish runs. Where key ranges move, a shard may have a text of
 // its own.
 func (s *explainer) finishLines(t *router.Template, shards []topology.ShardID, sql string) []string {
-	f, refused := s.srv.router.Finish(s.stmt.snap, s.parameters.env, t, sql)
+	f, refused := s.cluster.router.Finish(s.stmt.snap, s.parameters.env, t, sql)
 	if refused != nil {
 		return refusedLines(refused)
 	}
@@ -338,7 +338,7 @@ func (s *explainer) finishLines(t *router.Template, shards []topology.ShardID, s
 
 // feedLines gives the texts of a statement that router.Feed runs.
 func (s *explainer) feedLines(t *router.Template, sql string) []string {
-	f, refused := s.srv.router.Feed(s.stmt.snap, s.parameters.env, t, sql)
+	f, refused := s.cluster.router.Feed(s.stmt.snap, s.parameters.env, t, sql)
 	if refused != nil {
 		return refusedLines(refused)
 	}
@@ -351,7 +351,7 @@ func (s *explainer) feedLines(t *router.Template, sql string) []string {
 
 // stageLines gives the texts of a statement that runs in router.Stages.
 func (s *explainer) stageLines(t *router.Template, sql string) []string {
-	stages, refused := s.srv.router.Stages(s.stmt.snap, s.parameters.env, t, sql)
+	stages, refused := s.cluster.router.Stages(s.stmt.snap, s.parameters.env, t, sql)
 	if refused != nil {
 		return refusedLines(refused)
 	}
@@ -366,7 +366,7 @@ func (s *explainer) stageLines(t *router.Template, sql string) []string {
 func (s *explainer) inputLines(in *router.Input, shards []topology.ShardID, what string) []string {
 	lines := []string{what}
 	for _, shard := range shards {
-		foreign := s.stmt.snap.ForeignOf(s.srv.snapshot.Load(), shard)
+		foreign := s.stmt.snap.ForeignOf(s.cluster.Snapshot(), shard)
 		pull, refused := in.Pull(foreign)
 		switch {
 		case refused != nil:

@@ -53,7 +53,7 @@ func (s *writer) runFeed(ctx context.Context, t *router.Template, sql string, bo
 func (s *writer) feedingOf(ctx context.Context, t *router.Template, sql string, bound *boundPortal) (*feeding, []topology.ShardID, error) {
 	w := &feeding{t: t, sql: sql, bound: bound}
 	var refused *router.Error
-	if w.f, refused = s.srv.router.Feed(s.stmt.snap, s.parameters.env, t, sql); refused != nil {
+	if w.f, refused = s.cluster.router.Feed(s.stmt.snap, s.parameters.env, t, sql); refused != nil {
 		return nil, nil, refused
 	}
 	if err := s.planner.heldKeys(); err != nil { // the rows may have any key

@@ -106,7 +106,7 @@ func (s *definer) followDefinition(ctx context.Context) error {
 
 // changedPart gives what the transaction has changed of the schema.
 func (s *definer) changedPart() topology.Part {
-	return s.tx.own.Schema.Part(s.srv.snapshot.Load().Schema, s.stmt.snap.Schema)
+	return s.tx.own.Schema.Part(s.cluster.Snapshot().Schema, s.stmt.snap.Schema)
 }
 
 // fenceNew puts the fence on the tables that have none.

@@ -48,7 +48,7 @@ type finishing struct {
 // The rows go to the client, or to w.into.
 func (s *finisher) run(ctx context.Context, w *finishing) error {
 	var refused *router.Error
-	if w.f, refused = s.srv.router.Finish(s.stmt.snap, s.parameters.env, w.t, w.sql); refused != nil {
+	if w.f, refused = s.cluster.router.Finish(s.stmt.snap, s.parameters.env, w.t, w.sql); refused != nil {
 		return refused
 	}
 	if w.f.Spread != nil && w.over == nil && w.declare == "" && w.copied == nil && w.limit == 0 {
@@ -188,7 +188,7 @@ func (s *backends) cancelLanes(ctx context.Context, lanes []*lane) {
 // is set and the client's statement is interned too.
 func (s *finisher) statementOf(w *finishing, sql string, types []byte, keep bool) *backend.Statement {
 	if keep && w.bound != nil && w.bound.statement.Name != "" && !w.t.Temporary {
-		return s.srv.statements.Intern(sql, types, s.stmt.snap.Schema.Version, s.parameters.reading)
+		return s.cluster.statements.Intern(sql, types, s.stmt.snap.Schema.Version, s.parameters.reading)
 	}
 	return &backend.Statement{SQL: sql, Types: types}
 }
@@ -228,7 +228,7 @@ func (s *finisher) placeInputs(w *finishing) error {
 // pullText gives the SQL by which a shard returns its rows of an input. keep reports whether that is the same SQL for
 // every shard and map, so that it is worth interning.
 func (s *finisher) pullText(in *router.Input, shard topology.ShardID) (sql string, keep bool, err error) {
-	foreign := s.stmt.snap.ForeignOf(s.srv.snapshot.Load(), shard)
+	foreign := s.stmt.snap.ForeignOf(s.cluster.Snapshot(), shard)
 	sql, refused := in.Pull(foreign)
 	if refused != nil {
 		return "", false, refused

@@ -285,7 +285,7 @@ func (s *answers) typesNamed(l *lane, oids []uint32) (map[uint32]typeInfo, error
 	types := map[uint32]typeInfo{}
 	var unknown []string
 	for _, oid := range oids {
-		if known, ok := s.srv.types.Load(oid); ok {
+		if known, ok := s.cluster.types.Load(oid); ok {
 			types[oid] = known.(typeInfo)
 		} else {
 			unknown = append(unknown, strconv.FormatUint(uint64(oid), 10))
@@ -304,7 +304,7 @@ func (s *answers) typesNamed(l *lane, oids []uint32) (map[uint32]typeInfo, error
 		oid := uint32(parseUint(row[0]))
 		types[oid] = typeInfo{name: row[1], collated: row[2] == "t", pseudo: row[3] == "t"}
 		if oid < firstOwn {
-			s.srv.types.Store(oid, types[oid])
+			s.cluster.types.Store(oid, types[oid])
 		}
 	}
 	return types, nil

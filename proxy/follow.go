@@ -155,13 +155,13 @@ func (s *sessions) awaitInFlight(snap *topology.Snapshot, most int) {
 // adoptMap changes the session to the newest map. It is false if the session must keep its map. The numbers of shards
 // belong to one map, so everything that refers to a shard is found again by the shard's name.
 func (s *planner) adoptMap() bool {
-	routes := s.srv.routesFor(s.user)
+	routes := s.cluster.routesFor(s.user)
 	if !s.canFollow(routes.snap) {
 		return false
 	}
 	old, now := s.routes.snap, routes.snap
 	if !s.routes.replicated || !slices.EqualFunc(old.Shards, now.Shards, func(a, b topology.Shard) bool { return a.Name == b.Name }) {
-		s.reads.seen.noteAll(len(now.Shards), s.srv.momentOf(time.Now())) // its entries belong to the old numbers of shards
+		s.reads.seen.noteAll(len(now.Shards), s.cluster.momentOf(time.Now())) // its entries belong to the old numbers of shards
 	}
 	s.routes = routes
 	s.ignoresHold = false                   // it was about a hold in the old map

@@ -272,7 +272,7 @@ func TestHoldRunsOut(t *testing.T) {
 	k.srv.Publish(k.apply(topology.SetMoving{Moving: moving}))
 	k.srv.Publish(k.apply(topology.BurnEpoch{}))
 	long := time.Now().Add(-topology.HoldTime)
-	k.srv.snapshot.adopted.Store(&long)
+	k.srv.inForce.adopted.Store(&long)
 	c := k.connect()
 	c.want("INSERT INTO t VALUES ("+held+", 'held')", "E:40001 Z:I")
 	c.wantPipe("1 2 E:40001 Z:I", join(run("INSERT INTO t VALUES ($1, 'held')", held))...)

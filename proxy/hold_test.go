@@ -16,7 +16,7 @@ import (
 func (k *kit) hold(moving topology.Moving) {
 	k.srv.Publish(k.apply(topology.SetMoving{Moving: moving}))
 	late := time.Now().Add(patience)
-	k.srv.snapshot.adopted.Store(&late)
+	k.srv.inForce.adopted.Store(&late)
 }
 
 // held publishes a map that holds the keys of the first shard, which are to go to the second.
@@ -150,7 +150,7 @@ func TestScatterIsPlannedAnew(t *testing.T) {
 			holder.want("SELECT v FROM t WHERE user_id = "+itoa(k.keyOn(2, 0)), "T C:SELECT 0 Z:T")
 			waits.send(&pgproto3.Query{String: sql})
 			waitFor(t, "it waits for a backend", func() bool {
-				return slices.ContainsFunc(k.srv.Pools(), func(p backend.Stats) bool { return p.Waiting == 1 })
+				return slices.ContainsFunc(k.srv.PoolStats(), func(p backend.Stats) bool { return p.Waiting == 1 })
 			})
 			k.moved()
 			moved := itoa(k.keyOn(1, 0))
@@ -189,7 +189,7 @@ func TestPortalIsPlannedAnew(t *testing.T) {
 			}
 			waits.send(join([]pgproto3.FrontendMessage{bind("", "insert"), execute("", 0)})...)
 			waitFor(t, "it waits for a backend", func() bool {
-				return slices.ContainsFunc(k.srv.Pools(), func(p backend.Stats) bool { return p.Waiting == 1 })
+				return slices.ContainsFunc(k.srv.PoolStats(), func(p backend.Stats) bool { return p.Waiting == 1 })
 			})
 			k.srv.Publish(k.apply(topology.BurnEpoch{}))
 			holder.want("ROLLBACK", "C:ROLLBACK Z:I")

@@ -141,7 +141,7 @@ func (s *definer) spread(ctx context.Context, t *topology.Table) error {
 	case !s.backends.readsCommitted(s.control.firstBegun()):
 		return refuse("this transaction does not see the latest ones", "Use BEGIN ISOLATION LEVEL READ COMMITTED.")
 	}
-	if err := s.srv.movesNot(ctx, t.TableName); err != nil {
+	if err := s.cluster.movesNot(ctx, t.TableName); err != nil {
 		return err
 	}
 	return s.spreadRows(t)
@@ -150,7 +150,7 @@ func (s *definer) spread(ctx context.Context, t *topology.Table) error {
 // hostMoved is called with a shard's error that a row refers to none. The row with which the new one was to live may have got another shard key since it was
 // looked up. Then hostMoved returns the error by which the statement runs again, or turns e into one by which the client runs the transaction again.
 func (s *answers) hostMoved(_ *lane, e *wire.Error) error {
-	snap := s.srv.snapshot.Load()
+	snap := s.cluster.Snapshot()
 	t := snap.Schema.Tables[topology.TableName{Schema: e.Schema, Name: e.Table}]
 	if s.stmt.muted || t == nil || t.Home == nil {
 		return nil
@@ -173,12 +173,12 @@ func (s *answers) hostMoved(_ *lane, e *wire.Error) error {
 	there := false
 	ctx, cancel := context.WithTimeout(context.Background(), copyTime)
 	defer cancel()
-	err := s.srv.service.On(ctx, &snap.Shards[snap.Owner(topology.HashInt(hash.Signed()))], func(c *backend.Conn) error {
+	err := s.cluster.service.On(ctx, &snap.Shards[snap.Owner(topology.HashInt(hash.Signed()))], func(c *backend.Conn) error {
 		rows, err := c.Rows(ctx, globalindex.Taken(finder.Name, hash.Signed()))
 		there = len(rows) > 0
 		return err
 	})
-	s.srv.homes.Forget(finder.Name, hash.Signed())
+	s.cluster.homes.Forget(finder.Name, hash.Signed())
 	if err != nil || !there {
 		return nil
 	}

@@ -28,7 +28,7 @@ func (s *planner) allShards() ([]topology.ShardID, error) {
 	s.stmt.shards = s.stmt.shards[:0]
 	for i := range s.stmt.snap.Shards {
 		if shard := &s.stmt.snap.Shards[i]; shard.State == topology.ShardJoining {
-			latest := s.srv.snapshot.Load()
+			latest := s.cluster.Snapshot()
 			id, there := latest.ShardByName(shard.Name)
 			same := there && latest.Shards[id].Nodes[0] == shard.Nodes[0]
 			switch is := there && latest.Shards[id].State == topology.ShardJoining; {

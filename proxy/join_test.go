@@ -130,7 +130,7 @@ func TestJoinWhileWaitingForBackend(t *testing.T) {
 					c.send(join(run(one), run(all))...)
 				}
 				waitFor(t, "it waits for a backend", func() bool {
-					return slices.ContainsFunc(k.srv.Pools(), func(p backend.Stats) bool { return p.Waiting == 1 })
+					return slices.ContainsFunc(k.srv.PoolStats(), func(p backend.Stats) bool { return p.Waiting == 1 })
 				})
 				next := k.apply(topology.AddShard{Shard: joining})
 				k.raise(0, next)

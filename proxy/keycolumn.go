@@ -75,7 +75,7 @@ func (s *answers) keyRenamed(e *wire.Error) error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), copyTime)
 	defer cancel()
-	if err := s.srv.schema.reload(ctx); err != nil || s.srv.snapshot.Load().Schema.Same(was) {
+	if err := s.cluster.schema.reload(ctx); err != nil || s.cluster.Snapshot().Schema.Same(was) {
 		return nil
 	}
 	if again := (&staleError{ours: s.routes.snap.Epoch, undone: s.stmt.marks}); s.mayRepeat(again) {

@@ -253,7 +253,7 @@ func (k *kit) atRest() {
 	k.t.Helper()
 	waitFor(k.t, "backends come back to their pools", func() bool {
 		used, open := 0, 0
-		for _, p := range k.srv.Pools() {
+		for _, p := range k.srv.PoolStats() {
 			used += p.Used
 			open += p.Idle
 		}

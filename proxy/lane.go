@@ -502,7 +502,7 @@ func (s *replicas) noteSeen(l *lane) {
 		s.reads.seen.note(l.shard, len(s.routes.snap.Shards), l.node, l.wrote)
 	}
 	if l.wrote {
-		s.srv.written.note(s.writtenOn(l.shard), &l.keys, s.srv.momentOf(time.Now()))
+		s.cluster.written.note(s.writtenOn(l.shard), &l.keys, s.cluster.momentOf(time.Now()))
 	}
 	l.wrote, l.locks, l.shown = false, false, false
 	l.keys.Reset()

@@ -55,7 +55,7 @@ func (s *answers) takeError(l *lane, m []byte, want reply) error {
 	}
 	if e.Schema == topology.IndexSchema && e.Constraint == globalindex.ConstraintUntold && !s.mustTell && !s.mayEnd { // the round runs again
 		s.mustTell, s.rerun.code, s.client.Corked = true, e.Code, true
-		s.srv.schema.changed() // perhaps the index is newer than our schema
+		s.cluster.schema.changed() // perhaps the index is newer than our schema
 	}
 	if e.Code == wire.CodeForeignKeyViolation && !s.stmt.tells && !s.mustTell && !s.mayEnd && s.wantsKey(e) { // perhaps a key was not wanted before
 		s.mustTell, s.rerun.code, s.client.Corked = true, e.Code, true
@@ -115,7 +115,7 @@ func (s *answers) passError(l *lane, e *wire.Error, m []byte, want reply) error 
 		return errSent
 	}
 	if s.rerun.code == "" { // else the round may run again: restart counts the error if it does not
-		s.srv.stats.failed(e.Code)
+		s.cluster.stats.failed(e.Code)
 	}
 	if reworded {
 		s.client.SetAppended(e.Append(s.client.Append()))
@@ -186,7 +186,7 @@ func (s *answers) lose(l *lane, err error) error {
 	s.rerun.lose(s.conversation, l, err)
 	if s.killed.Load() == nil {
 		l.be.Pool().Distrust()
-		to := s.routes.accessTo(s.conversation, l.shard)
+		to := s.routeTo(l.shard)
 		if node := cmp.Or(l.node, to.view.Primary); node.Address() == l.be.Pool().Key().Address { // else another node has become the primary since
 			to.shard.Suspect(node)
 		}

@@ -92,7 +92,7 @@ func TestHoldPassedInPipeline(t *testing.T) {
 	snap := k.srv.Snapshot()
 	k.srv.Publish(k.apply(topology.SetMoving{Moving: topology.Moving{ID: 1, Source: "s1", Target: "s2", Hold: 3, Ranges: snap.Ranges()[:1]}}))
 	past := time.Now().Add(-topology.HoldTime)
-	k.srv.snapshot.adopted.Store(&past)
+	k.srv.inForce.adopted.Store(&past)
 	c := k.connect()
 	c.wantPipe("1 2 C:INSERT 0 2 Z:I", join(run("INSERT INTO t VALUES ($1, 'a'), ($2, 'b')", itoa(k.keyOn(0, 0)), itoa(k.keyOn(1, 0))))...)
 	if got := c.value("SELECT current_setting('shardproxy.epoch') FROM r RIGHT JOIN t ON false WHERE user_id = " + itoa(k.keyOn(0, 0))); got != "2" {

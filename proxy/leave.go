@@ -18,7 +18,7 @@ func (s *Session) goodbye(err error) error {
 	case errors.Is(err, io.EOF):
 		return nil
 	case errors.Is(err, wire.ErrNotTaken):
-		s.srv.stats.refused(limitTaking)
+		s.cluster.stats.refused(limitTaking)
 		s.logger().Info("a client was cut off that takes nothing")
 		return err
 	case errors.Is(err, errDrain), errors.Is(err, os.ErrDeadlineExceeded) && s.presence.cut.Load():
@@ -41,7 +41,7 @@ func (s *Session) goodbye(err error) error {
 func (s *Session) leaveSafely() {
 	defer func() {
 		if r := recover(); r != nil {
-			s.srv.stats.panics.Add(1)
+			s.cluster.stats.panics.Add(1)
 			s.logger().Error("panic at the end of a session", "panic", r, "stack", string(debug.Stack()))
 		}
 	}()

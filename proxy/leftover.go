@@ -22,7 +22,7 @@ func (s *pipeline) givesPieces(at *portal) bool {
 	if t.GathersFirst() || t.Staged() {
 		return false
 	}
-	_, refused := s.srv.router.Finish(s.stmt.snap, s.parameters.env, t, at.prep.sql)
+	_, refused := s.cluster.router.Finish(s.stmt.snap, s.parameters.env, t, at.prep.sql)
 	return refused == nil
 }
 

@@ -25,7 +25,7 @@ const (
 var limits = []limit{limitWaiting, limitAcquire, limitUser, limitKey, limitRate, limitScatters, limitQuery, limitIdleTransaction, limitIdleClient, limitTaking}
 
 // overLimit gives the error for what a limit does not allow, and counts it.
-func (s *Server) overLimit(by limit, why string, args ...any) *wire.Error {
+func (s *Cluster) overLimit(by limit, why string, args ...any) *wire.Error {
 	s.stats.refused(by)
 	return wire.Errorf(wire.CodeTooManyConnections, why, args...).WithHint("Try again later, or raise %s.", by)
 }
@@ -38,13 +38,13 @@ type LimitInfo struct {
 }
 
 // Limits lists what each limit has done.
-func (s *Server) Limits() []LimitInfo {
+func (s *Cluster) Limits() []LimitInfo {
 	refused := s.stats.limits()
 	waiting := make(map[limit]int)
 	for _, p := range s.pools.All() {
 		waiting[limitAcquire] += p.Stats().Waiting
 	}
-	_, waiting[limitScatters] = s.scatters.count()
+	_, waiting[limitScatters] = s.scatterTurns.count()
 	_, waiting[limitUser] = s.shares.users.count()
 	for i := range s.shares.keys {
 		_, n := s.shares.keys[i].count()

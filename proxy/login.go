@@ -20,7 +20,7 @@ import (
 // admit brings a connection to the point where its session may run. nil: there is nothing more to do.
 func (s *Server) admit(ctx context.Context, conn *wire.ClientConn) *Session {
 	log := s.cfg.Log.With("client", conn.RemoteAddr().String())
-	if n := s.unauthenticated.Add(1); int(n) > s.live.Load().MaxUnauthenticated {
+	if n := s.unauthenticated.Add(1); int(n) > s.Live().MaxUnauthenticated {
 		s.unauthenticated.Add(-1)
 		_, _ = conn.Write(wire.Fatalf(wire.CodeTooManyConnections, "too many connections that are not logged in yet").Append(nil))
 		return nil
@@ -71,7 +71,7 @@ func (s *Server) refuse(conn net.Conn, e *wire.Error) error {
 
 // authenticate finds out who the client is. A client that only wants to cancel has no user.
 func (s *Server) authenticate(ctx context.Context, conn net.Conn) (*wire.Accepted, *User, error) {
-	live := s.live.Load()
+	live := s.Live()
 	accepted, err := wire.Accept(ctx, conn, &live.Accept)
 	if err != nil {
 		return nil, nil, err
@@ -95,7 +95,7 @@ func (s *Server) authenticate(ctx context.Context, conn net.Conn) (*wire.Accepte
 		s.cfg.Log.Error("auth query failed", "error", err)
 		return nil, nil, s.refuse(conn, wire.Fatalf(wire.CodeCannotConnectNow, "cannot look up the user now"))
 	}
-	if err := s.auth.Load().Authenticate(ctx, conn, startup, method, user.secret(), known); err != nil {
+	if err := s.auth.Load().Authenticate(ctx, conn, startup, method, secretOf(user), known); err != nil {
 		return nil, nil, err
 	}
 	if !known {
@@ -112,7 +112,7 @@ func (s *Server) authenticate(ctx context.Context, conn net.Conn) (*wire.Accepte
 const startPatience = 3 * time.Second
 
 // started waits for the server to be able to serve.
-func (s *Server) started(ctx context.Context) bool {
+func (s *Cluster) started(ctx context.Context) bool {
 	if s.defaults.Load() != nil {
 		return true
 	}
@@ -127,7 +127,7 @@ func (s *Server) started(ctx context.Context) bool {
 	return false
 }
 
-func (u *User) secret() wire.Secret {
+func secretOf(u *User) wire.Secret {
 	if u == nil {
 		return ""
 	}
@@ -164,9 +164,9 @@ func (s *Server) newSession(ctx context.Context, conn net.Conn, startup *wire.St
 	}
 	c.routes = s.routesFor(user)
 	c.home = topology.ShardID(c.id % uint64(len(c.routes.snap.Shards)))
-	c.parameters.defaults = s.origins.of(ctx, s.snapshot.Load(), user.ServerUser, s.defaults.Load())
+	c.parameters.defaults = s.origins.of(ctx, s.Snapshot(), user.ServerUser, s.defaults.Load())
 	c.parameters.apply(backend.NoSettings)
-	if err := c.parameters.defaults.logins.settle(ctx, c, base); err != nil {
+	if err := c.logIn(ctx, base); err != nil {
 		c.leave()
 		s.forget(c)
 		if c.killed.Load() != nil {
@@ -201,7 +201,7 @@ func (s *Server) enroll(c *Session) error {
 	if s.hasty.Load() {
 		return errClosing()
 	}
-	if err := s.sessions.add(c, s.live.Load().MaxClients); err != nil {
+	if err := s.sessions.add(c, s.Live().MaxClients); err != nil {
 		return err
 	}
 	s.stats.clients.Add(1)
@@ -235,41 +235,51 @@ func (l *login) withName(name string) *backend.Settings {
 
 const loginsMax = 10_000
 
-// settle makes the settings of the startup message the session's own.
-func (g *logins) settle(ctx context.Context, c *Session, base *backend.Settings) error {
-	name, named := base.Get("application_name")
-	checked := base.Without("application_name") // any text will do, and many differ
+// of returns how a shard has understood these settings. If that is not known yet, it calls ask.
+func (g *logins) of(settings *backend.Settings, ask func() (*login, error)) (*login, error) {
 	key := ""
-	for _, e := range checked.All() {
+	for _, e := range settings.All() {
 		key += "\x00" + e.Name + "\x00" + e.Value
 	}
 	g.mu.Lock()
 	l := g.known[key]
 	g.mu.Unlock()
-	if l == nil {
-		var err error
-		if l, err = ask(ctx, c, checked); err != nil {
-			return err
-		}
-		g.mu.Lock()
-		if g.known == nil || len(g.known) >= loginsMax {
-			g.known = make(map[string]*login)
-		}
-		g.known[key] = l
-		g.mu.Unlock()
+	if l != nil {
+		return l, nil
+	}
+	l, err := ask()
+	if err != nil {
+		return nil, err
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.known == nil || len(g.known) >= loginsMax {
+		g.known = make(map[string]*login)
+	}
+	g.known[key] = l
+	return l, nil
+}
+
+// logIn makes the settings of the startup message the session's own.
+func (s *core) logIn(ctx context.Context, base *backend.Settings) error {
+	name, named := base.Get("application_name")
+	checked := base.Without("application_name") // any text will do, and many differ
+	l, err := s.parameters.defaults.logins.of(checked, func() (*login, error) { return s.askSettings(ctx, checked) })
+	if err != nil {
+		return err
 	}
 	if named {
 		name = cleanASCII(name)
 	}
-	c.parameters.reported, c.parameters.application = l.reports, name
-	c.parameters.base = l.withName(name)
-	c.parameters.apply(c.parameters.base)
+	s.parameters.reported, s.parameters.application = l.reports, name
+	s.parameters.base = l.withName(name)
+	s.parameters.apply(s.parameters.base)
 	return nil
 }
 
-// ask lets a shard check the settings and say what they become.
-func ask(ctx context.Context, c *Session, settings *backend.Settings) (*login, error) {
-	params := c.parameters.defaults.params
+// askSettings lets a shard check the settings and say what they become.
+func (s *core) askSettings(ctx context.Context, settings *backend.Settings) (*login, error) {
+	params := s.parameters.defaults.params
 	reports := make(map[string]string, len(reportable))
 	for _, name := range reportable {
 		if v, ok := params[name]; ok {
@@ -279,19 +289,19 @@ func ask(ctx context.Context, c *Session, settings *backend.Settings) (*login, e
 	if len(settings.All()) == 0 {
 		return &login{settings: settings, reports: reports}, nil
 	}
-	c.parameters.apply(settings)
-	l, err := c.backends.lane(ctx, c.backends.anyShard())
+	s.parameters.apply(settings)
+	l, err := s.backends.lane(ctx, s.backends.anyShard())
 	if err != nil {
-		if e := c.planner.errorFor(err); e != nil {
+		if e := s.planner.errorFor(err); e != nil {
 			return nil, e
 		}
 		return nil, err
 	}
 	l.silent = true // the client is told all of it at once
-	defer func() { c.control.releaseLanes() }()
-	if err := c.answers.receive(l); err != nil {
+	defer func() { s.control.releaseLanes() }()
+	if err := s.answers.receive(l); err != nil {
 		l.be.Broken = true
-		if e := c.planner.errorFor(err); e != nil {
+		if e := s.planner.errorFor(err); e != nil {
 			return nil, e
 		}
 		return nil, err
@@ -301,7 +311,7 @@ func ask(ctx context.Context, c *Session, settings *backend.Settings) (*login, e
 		names = append(names, e.Name)
 	}
 	for _, name := range names {
-		value, err := c.answers.show(l, name)
+		value, err := s.answers.show(l, name)
 		if err != nil {
 			return nil, err
 		}
@@ -312,8 +322,8 @@ func ask(ctx context.Context, c *Session, settings *backend.Settings) (*login, e
 			settings = settings.With(name, value)
 		}
 	}
-	c.parameters.apply(settings)
-	l.be.Settings = c.parameters.forBackend(l.be, settings)
+	s.parameters.apply(settings)
+	l.be.Settings = s.parameters.forBackend(l.be, settings)
 	return &login{settings: settings, reports: reports}, nil
 }
 

@@ -47,7 +47,7 @@ func (s *planner) lookUp(ctx context.Context) error {
 		}
 		for _, w := range wanted {
 			if keys := e.Known[w]; needed && len(keys) == 1 {
-				s.srv.homes.Note(w, keys[0])
+				s.cluster.homes.Note(w, keys[0])
 			}
 		}
 	}
@@ -56,7 +56,7 @@ func (s *planner) lookUp(ctx context.Context) error {
 			WithHint("Run the transaction again.")
 	}
 	if !certain {
-		s.parameters.env = s.srv.envs.asking(s.parameters.env)
+		s.parameters.env = s.cluster.envs.asking(s.parameters.env)
 	}
 	s.stmt.looked = true
 	return nil
@@ -150,7 +150,7 @@ func (s *planner) readEntries(ctx context.Context, shard topology.ShardID, wante
 	if err != nil {
 		return false, err
 	}
-	s.answers.ask(l, s.srv.schema.statement(globalindex.Find(entries.Name)), bind)
+	s.answers.ask(l, s.cluster.schema.statement(globalindex.Find(entries.Name)), bind)
 	if !had || !s.extended {
 		l.sync()
 	}

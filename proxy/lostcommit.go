@@ -29,23 +29,23 @@ const lookUpEvery = 50 * time.Millisecond
 // lookUpCommit asks a shard for the outcome of a transaction after the answer to its COMMIT was lost. It returns nil if
 // the transaction is committed. It asks for as long as a client may have to wait for a primary.
 func (s *control) lookUpCommit(ctx context.Context, lost *laneError, tx transaction.Identity, gid string) error {
-	limits := s.srv.live.Load().Pools
+	limits := s.cluster.Live().Pools
 	ctx, cancel := context.WithTimeout(ctx, max(limits.Wait, limits.Failover))
 	defer cancel()
 	ctx, end := s.presence.untilCanceled(ctx)
 	defer end()
-	is, err := s.srv.decisions.FateOf(ctx, s.srv.snapshot.Load(), lost.shard, tx, gid)
+	is, err := s.cluster.decisions.FateOf(ctx, s.cluster.Snapshot(), lost.shard, tx, gid)
 	for is == transaction.Open && ctx.Err() == nil {
 		select {
 		case <-time.After(lookUpEvery):
-			is, err = s.srv.decisions.FateOf(ctx, s.srv.snapshot.Load(), lost.shard, tx, gid)
+			is, err = s.cluster.decisions.FateOf(ctx, s.cluster.Snapshot(), lost.shard, tx, gid)
 		case <-ctx.Done():
 		}
 	}
 	s.logger().Warn("the answer to COMMIT was lost", "shard", lost.shard, "committed", is == transaction.Committed, "rolled back", is == transaction.Aborted, "error", err)
 	switch is {
 	case transaction.Committed:
-		s.srv.wroteLate(lost.shard)
+		s.cluster.wroteLate(lost.shard)
 		return nil
 	case transaction.Aborted:
 		s.rerun.undone = true

@@ -165,7 +165,7 @@ func (s *runner) followBare(ctx context.Context, t *router.Template) error {
 	}
 	ctx, end := s.presence.untilCanceled(ctx)
 	defer end()
-	results, err := s.srv.Uniques().Follow(ctx, func(x globalindex.Index) bool {
+	results, err := s.cluster.Uniques().Follow(ctx, func(x globalindex.Index) bool {
 		return x.Table.TableName == table && (t.Index == "" || t.Index == x.Unique.Name)
 	})
 	failed := err != nil || slices.ContainsFunc(results, func(r globalindex.Result) bool { return r.Err != nil })

@@ -117,7 +117,7 @@ func (s *settler) removeMet(c *metCopy, f router.Finder) error {
 	if !ok {
 		return errMetCopy()
 	}
-	err := s.answers.removeCopy(s.srv.snapshot.Load(), c.shard, x, values)
+	err := s.answers.removeCopy(s.cluster.Snapshot(), c.shard, x, values)
 	switch err {
 	case nil, errNoCopy: // it has just changed
 		return nil

@@ -16,8 +16,8 @@ const passwordTries = 16
 
 // Untaken gives the roles whose new password in a configuration is refused by the shards, with their former passwords.
 // Shards that do not answer do not count.
-func (s *Server) Untaken(ctx context.Context, live *Live) map[string]string {
-	snap := s.snapshot.Load()
+func (s *Cluster) Untaken(ctx context.Context, live *Live) map[string]string {
+	snap := s.Snapshot()
 	primaries := make([]topology.Node, len(snap.Shards))
 	for i := range snap.Shards {
 		primaries[i] = s.watch.Primary(&snap.Shards[i])

@@ -11,12 +11,12 @@ import (
 )
 
 // OnNode runs f on a new connection to a node, as the service user: see backend.Service.
-func (s *Server) OnNode(ctx context.Context, node topology.Node, f func(query inspect.Query) error) error {
+func (s *Cluster) OnNode(ctx context.Context, node topology.Node, f func(query inspect.Query) error) error {
 	return s.service.OnNode(ctx, node, f)
 }
 
 // Uniques returns the Builder that makes existing unique indexes hold over all shards.
-func (s *Server) Uniques() *globalindex.Builder {
+func (s *Cluster) Uniques() *globalindex.Builder {
 	return &globalindex.Builder{
 		Map: s.Snapshot,
 		Changed: func(ctx context.Context) {
@@ -39,7 +39,7 @@ func (s *Server) Uniques() *globalindex.Builder {
 }
 
 // HasRows reports whether a table has rows on any shard.
-func (s *Server) HasRows(ctx context.Context, t *topology.Table) (filled bool, err error) {
+func (s *Cluster) HasRows(ctx context.Context, t *topology.Table) (filled bool, err error) {
 	snap := s.Snapshot()
 	for i := range snap.Shards {
 		err := s.service.On(ctx, &snap.Shards[i], func(c *backend.Conn) error {
@@ -55,18 +55,18 @@ func (s *Server) HasRows(ctx context.Context, t *topology.Table) (filled bool, e
 }
 
 // Drift gives what is known of shards whose schema differs from the one that statements are planned with.
-func (s *Server) Drift() []drift.Finding { return s.drift.Findings() }
+func (s *Cluster) Drift() []drift.Finding { return s.drift.Findings() }
 
 // Hear takes news of nodes from a peer.
-func (s *Server) Hear(it topology.HealthItem) { s.watch.Hear(it) }
+func (s *Cluster) Hear(it topology.HealthItem) { s.watch.Hear(it) }
 
 // Nodes lists the nodes of the map with what is known of their state.
-func (s *Server) Nodes() []backend.NodeInfo { return s.watch.Nodes(s.snapshot.Load()) }
+func (s *Cluster) Nodes() []backend.NodeInfo { return s.watch.Nodes(s.Snapshot()) }
 
 // MayOpen is how many connections this proxy may open to a PostgreSQL server that has so many of the shards. It counts
 // the sessions' connections for each role in the configuration, and those of the proxy's own work.
-func (s *Server) MayOpen(shards int) int {
-	live := s.live.Load()
+func (s *Cluster) MayOpen(shards int) int {
+	live := s.Live()
 	roles := make(map[string]bool)
 	for _, u := range live.Users {
 		roles[u.ServerUser] = true

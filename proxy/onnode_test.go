@@ -14,7 +14,7 @@ import (
 func TestOnNode(t *testing.T) {
 	k := newKit(t)
 	s := k.srv
-	node := s.snapshot.Load().Shards[1].Nodes[0]
+	node := s.Snapshot().Shards[1].Nodes[0]
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	done := make(chan error, 1)

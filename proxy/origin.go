@@ -214,7 +214,7 @@ func (o *origins) readDefaults(ctx context.Context, c *backend.Conn, role string
 
 // learnOrigin reads what a new backend began with.
 func (s *backends) learnOrigin(l *lane) (err error) {
-	l.be.Origin, err = s.srv.origins.read(s.user.ServerUser, func(sql string) ([][]string, error) { return s.answers.run(l, sql) })
+	l.be.Origin, err = s.cluster.origins.read(s.user.ServerUser, func(sql string) ([][]string, error) { return s.answers.run(l, sql) })
 	return err
 }
 

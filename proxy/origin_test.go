@@ -93,7 +93,7 @@ func TestAlteredRoleBehindConnections(t *testing.T) {
 	const ask = on1 + "SELECT current_setting('work_mem') || '/' || current_setting('app.x', true)"
 	unused := func() {
 		k.freshBackends()
-		shard := k.srv.snapshot.Load().Shards[0]
+		shard := k.srv.Snapshot().Shards[0]
 		pool := k.srv.pools.Get(backend.Key{Address: shard.Nodes[0].Address(), Database: shard.Nodes[0].Database, User: "plain"}, shard.Name)
 		conn, err := pool.Acquire(t.Context(), &backend.Waiter{})
 		if err != nil {

@@ -12,7 +12,7 @@ import (
 // owned gives the part for one shard of a statement that runs on several. While key ranges move, the shard may have
 // rows that another shard owns. Then the part gets a text that leaves these rows out.
 func (s *sender) owned(t *router.Template, p part) (part, error) {
-	foreign := s.stmt.snap.ForeignOf(s.srv.snapshot.Load(), p.shard)
+	foreign := s.stmt.snap.ForeignOf(s.cluster.Snapshot(), p.shard)
 	if len(foreign) == 0 {
 		return p, nil
 	}
@@ -38,7 +38,7 @@ func (s *explainer) ownedLines(t *router.Template, shards []topology.ShardID) (l
 		return nil
 	}
 	for _, shard := range shards {
-		foreign := s.stmt.snap.ForeignOf(s.srv.snapshot.Load(), shard)
+		foreign := s.stmt.snap.ForeignOf(s.cluster.Snapshot(), shard)
 		switch {
 		case len(foreign) == 0:
 		case refused != nil:

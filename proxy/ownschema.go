@@ -10,12 +10,12 @@ import (
 
 // readOwnSchema reads the schema as the open transaction has changed it. Only this session plans with it.
 func (s *control) readOwnSchema(ctx context.Context) error {
-	return s.readOwn(ctx, s.srv.snapshot.Load().Schema, false)
+	return s.readOwn(ctx, s.cluster.Snapshot().Schema, false)
 }
 
 // readOwnAgain is readOwnSchema after statements of the proxy's own, when the client's have been followed.
 func (s *control) readOwnAgain(ctx context.Context) error {
-	return s.readOwn(ctx, s.srv.snapshot.Load().Schema, true)
+	return s.readOwn(ctx, s.cluster.Snapshot().Schema, true)
 }
 
 // readOwn does the work of readOwnSchema. known is the schema from before the transaction, so that only the changes are
@@ -43,7 +43,7 @@ func (s *control) look(l *lane, queries []string) ([][][]string, error) {
 	}
 	l.query("SAVEPOINT "+mark+"; "+settings, queryHidden)
 	for _, sql := range queries {
-		s.answers.ask(l, s.srv.schema.statement(sql), bindNothing)
+		s.answers.ask(l, s.cluster.schema.statement(sql), bindNothing)
 	}
 	l.sync() // after an error the server skips everything up to Sync
 	l.query("ROLLBACK TO "+mark+"; RELEASE "+mark, queryHidden)

@@ -55,9 +55,9 @@ func (s *parameters) apply(settings *backend.Settings) {
 	server, client := s.defaults.params["server_encoding"], s.encodingOf(seen)
 	s.foreign = client != server && client != "SQL_ASCII" && server != "SQL_ASCII"
 	s.messages = strings.ToLower(s.valueIn(seen, "client_min_messages"))
-	s.env = s.srv.envs.of(s.defaults, seen, s.user.Name, s.bound != unbound)
+	s.env = s.cluster.envs.of(s.defaults, seen, s.user.Name, s.bound != unbound)
 	if s.temporaries != nil {
-		s.env = s.srv.envs.holding(s.env, s.temporaries)
+		s.env = s.cluster.envs.holding(s.env, s.temporaries)
 	}
 }
 
@@ -158,7 +158,7 @@ func (s *parameters) takeReport(m []byte) error {
 // loginValue gives the value of a parameter at login, if RESET on a backend may give another one: the startup message
 // has set it, or the server's defaults have changed since.
 func (s *parameters) loginValue(name string) (value string, ok bool) {
-	if value, ok = s.base.Get(name); !ok && s.srv.origins.changed(s.user.ServerUser) {
+	if value, ok = s.base.Get(name); !ok && s.cluster.origins.changed(s.user.ServerUser) {
 		value, ok = s.defaults.origin.Values[name]
 	}
 	return value, ok

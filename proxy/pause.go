@@ -15,7 +15,7 @@ var ErrNoShard = errors.New("there is no such shard")
 // connections to the shard are closed, so that its server can be restarted. If ctx ends first, the pause is taken back.
 // Pause waits for sessions that keep a backend after their transaction (session pooling, LISTEN, temporary tables,
 // advisory locks). The proxy's own work goes on, such as the recovery of transactions.
-func (s *Server) Pause(ctx context.Context, shard string) error {
+func (s *Cluster) Pause(ctx context.Context, shard string) error {
 	if err := s.mustKnow(shard); err != nil {
 		return err
 	}
@@ -25,7 +25,7 @@ func (s *Server) Pause(ctx context.Context, shard string) error {
 }
 
 // Resume ends the pause of a shard. "" ends the pause of all shards.
-func (s *Server) Resume(shard string) error {
+func (s *Cluster) Resume(shard string) error {
 	err := s.pools.Resume(shard)
 	if err != nil && s.mustKnow(shard) != nil {
 		return ErrNoShard
@@ -34,11 +34,11 @@ func (s *Server) Resume(shard string) error {
 }
 
 // Paused reports whether new work for a shard is held back.
-func (s *Server) Paused(shard string) bool { return s.pools.Paused(shard) }
+func (s *Cluster) Paused(shard string) bool { return s.pools.Paused(shard) }
 
 // Reconnect closes all connections to a shard, or to all shards if the name is "". Idle connections are closed at once,
 // the others when they are released.
-func (s *Server) Reconnect(shard string) error {
+func (s *Cluster) Reconnect(shard string) error {
 	if err := s.mustKnow(shard); err != nil {
 		return err
 	}
@@ -49,15 +49,15 @@ func (s *Server) Reconnect(shard string) error {
 	return nil
 }
 
-func (s *Server) mustKnow(shard string) error {
-	if _, ok := s.snapshot.Load().ShardByName(shard); shard != "" && !ok {
+func (s *Cluster) mustKnow(shard string) error {
+	if _, ok := s.Snapshot().ShardByName(shard); shard != "" && !ok {
 		return ErrNoShard
 	}
 	return nil
 }
 
 // PreparedTransactions looks at all shards for transactions that wait there for the end of a commit over several. It changes nothing.
-func (s *Server) PreparedTransactions(ctx context.Context) []transaction.Prepared {
+func (s *Cluster) PreparedTransactions(ctx context.Context) []transaction.Prepared {
 	return s.recovery.List(ctx)
 }
 

@@ -29,7 +29,7 @@ func TestPauseWaitsForTransactions(t *testing.T) {
 	if err := <-paused; err != nil {
 		t.Fatal(err)
 	}
-	for _, p := range k.srv.Pools() {
+	for _, p := range k.srv.PoolStats() {
 		if p.Used+p.Idle > 0 {
 			t.Errorf("%v has connections during the pause: %+v", p.Key, p)
 		}
@@ -49,7 +49,7 @@ func TestPauseWaitsForTransactions(t *testing.T) {
 func simpleQuery(sql string) pgproto3.FrontendMessage { return &pgproto3.Query{String: sql} }
 
 func (k *kit) waiting() (n int) {
-	for _, p := range k.srv.Pools() {
+	for _, p := range k.srv.PoolStats() {
 		n += p.Waiting
 	}
 	return n

@@ -47,9 +47,9 @@ func (s *pipeline) handle(ctx context.Context, typ byte, body int) error {
 	switch {
 	case typ == 'B' && body > streamAbove:
 		err = s.bindLarge(ctx, body)
-	case typ == 'P' && body > s.srv.live.Load().QueryBytes:
+	case typ == 'P' && body > s.cluster.Live().QueryBytes:
 		if err = s.skipMessage(); err == nil {
-			err = wire.Errorf(wire.CodeProgramLimitExceeded, "query of %d bytes is above the limit of %d", body, s.srv.live.Load().QueryBytes)
+			err = wire.Errorf(wire.CodeProgramLimitExceeded, "query of %d bytes is above the limit of %d", body, s.cluster.Live().QueryBytes)
 		}
 	default:
 		var m []byte
@@ -164,8 +164,8 @@ func (s *pipeline) parse(ctx context.Context, body []byte) error {
 		return s.runner.syntax(ctx, t, strings.Clone(m.SQL))
 	case t.Kind == router.Reject && t.Reason != nil:
 		return s.runner.refuse(t)
-	case m.Name != "" && len(s.names.prepared) >= s.srv.live.Load().PreparedStatements:
-		return wire.Errorf(wire.CodeProgramLimitExceeded, "more than %d prepared statements in one session", s.srv.live.Load().PreparedStatements).
+	case m.Name != "" && len(s.names.prepared) >= s.cluster.Live().PreparedStatements:
+		return wire.Errorf(wire.CodeProgramLimitExceeded, "more than %d prepared statements in one session", s.cluster.Live().PreparedStatements).
 			WithHint("Close statements that are no longer used, or raise limits.prepared_statements.")
 	}
 	p := &prepared{

@@ -66,8 +66,8 @@ func (s *runner) prepareSQL(ctx context.Context, t *router.Template, sql string)
 	if s.names.prepared[t.Prepare.Name] != nil {
 		return wire.Errorf(wire.CodeDuplicateStatement, "prepared statement \"%s\" already exists", t.Prepare.Name)
 	}
-	if len(s.names.prepared) >= s.srv.live.Load().PreparedStatements {
-		return wire.Errorf(wire.CodeProgramLimitExceeded, "more than %d prepared statements in one session", s.srv.live.Load().PreparedStatements)
+	if len(s.names.prepared) >= s.cluster.Live().PreparedStatements {
+		return wire.Errorf(wire.CodeProgramLimitExceeded, "more than %d prepared statements in one session", s.cluster.Live().PreparedStatements)
 	}
 	p := &prepared{made: time.Now().UnixNano(), command: strings.Clone(s.stmt.filled.clientText(sql))}
 	types, err := s.typeOIDs(ctx, t.Prepare.Types)

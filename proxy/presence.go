@@ -32,7 +32,7 @@ type presence struct {
 	overdue atomic.Uint64  // the same for a statement that has reached its time limit
 	ending  *wire.Error    // why rouse has ended the session; guarded by mu
 	cut     atomic.Bool    // interrupt has been called; changed under mu
-	seen    sight          // what steadyFor saw last; guarded by the mu of srv.sessions
+	seen    sight          // what steadyFor saw last; guarded by the mu of cluster.sessions
 	waiter  backend.Waiter // the session's place in the line for a backend
 }
 
@@ -172,7 +172,7 @@ func (s *inUse) Cancel(ctx context.Context) {
 	}
 	s.presence.cancelWait()
 	s.presence.mu.Unlock()
-	s.srv.pools.CancelWait(&s.presence.waiter)
+	s.cluster.pools.CancelWait(&s.presence.waiter)
 	var wg sync.WaitGroup
 	for _, be := range busy {
 		wg.Go(func() {
@@ -211,7 +211,7 @@ func (s *inUse) interrupt() (busy []*backend.Conn) {
 	}
 	s.presence.cancelWait()
 	s.presence.mu.Unlock()
-	s.srv.pools.CancelWait(&s.presence.waiter)
+	s.cluster.pools.CancelWait(&s.presence.waiter)
 	return busy
 }
 

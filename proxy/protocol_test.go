@@ -421,7 +421,7 @@ func TestCancelWhileWaitingForBackend(t *testing.T) {
 	a.want(on1+"SELECT 1", "T D:1 C:SELECT 1 Z:T")
 	b.send(&pgproto3.Query{String: on1 + "SELECT 1"})
 	waitFor(t, "it waits", func() bool {
-		for _, p := range k.srv.Pools() {
+		for _, p := range k.srv.PoolStats() {
 			if p.Waiting > 0 {
 				return true
 			}

@@ -36,14 +36,14 @@ func (s *quota) beginScatter(ctx context.Context, t *router.Template, shards []t
 	if t.Kind == router.Insert || s.scatters {
 		return nil
 	}
-	live := s.srv.live.Load()
+	live := s.cluster.Live()
 	limit := turnLimit{most: s.limitsOf(live).MaxScatters, waiting: live.Scatters.Waiting, wait: live.Scatters.Wait}
-	q := &s.srv.scatters
+	q := &s.cluster.scatterTurns
 	err := shareOf(ctx, s, q, s.user.Name, limit)
 	if err == nil {
 		limit.most = live.Scatters.Running
 		if err = shareOf(ctx, s, q, allScatters, limit); err != nil {
-			q.end(s.user.Name, s.limitsOf(s.srv.live.Load()).MaxScatters)
+			q.end(s.user.Name, s.limitsOf(s.cluster.Live()).MaxScatters)
 		}
 	}
 	s.scatters = err == nil
@@ -57,7 +57,7 @@ func (s *quota) beginScatter(ctx context.Context, t *router.Template, shards []t
 }
 
 func (s *quota) scatterLimitError(why string) *wire.Error {
-	s.srv.stats.refused(limitScatters)
+	s.cluster.stats.refused(limitScatters)
 	return wire.Errorf(wire.CodeTooManyConnections, "%s", why).
 		WithHint("Try again later, add a condition on the shard key, or raise max_scatters of limits or of the user.")
 }
@@ -67,7 +67,7 @@ func (s *quota) shardLimitError(t *router.Template, shards []topology.ShardID) *
 	if len(shards) < 2 {
 		return nil
 	}
-	live := s.srv.live.Load()
+	live := s.cluster.Live()
 	for _, table := range t.Keyless() {
 		if live.Scatters.Keyed[table.TableName] {
 			return wire.Errorf(wire.CodeInsufficientPrivilege, "table \"%s\" may not be asked for the rows of all shards", table.Name).
@@ -97,7 +97,7 @@ func keyOf(table *topology.Table) string { return table.Name + "." + table.KeyCo
 // checkBudget refuses a statement that needs more backends at the same time than the proxy may have in all. It would
 // take every backend and then wait in vain, while all other sessions wait for it.
 func (s *quota) checkBudget(shards []topology.ShardID) error {
-	most := s.srv.live.Load().Pools.Total
+	most := s.cluster.Live().Pools.Total
 	if most <= 0 {
 		return nil
 	}
@@ -117,7 +117,7 @@ func (s *quota) checkBudget(shards []topology.ShardID) error {
 // readsAtOnce is how many shards work for one read at the same time. That is a fraction of all backends, so that a few
 // such reads do not block each other by the backends that they hold.
 func (s *quota) readsAtOnce() int {
-	most := s.srv.live.Load().Pools.Total
+	most := s.cluster.Live().Pools.Total
 	if most <= 0 {
 		return fanOut
 	}
@@ -126,7 +126,7 @@ func (s *quota) readsAtOnce() int {
 
 // pullBounds gives the limits of the session's user on the rows that a statement collects.
 func (s *quota) pullBounds() pullBounds {
-	live := s.srv.live.Load()
+	live := s.cluster.Live()
 	own := s.limitsOf(live)
 	return pullBounds{bytesMax: cmp.Or(own.FinishBytes, live.FinishBytes), rowsMax: cmp.Or(own.FinishRows, live.FinishRows)}
 }

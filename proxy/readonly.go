@@ -27,7 +27,7 @@ func (s *backends) keepReplica(ctx context.Context, l *lane) (bool, error) {
 		return true, nil
 	}
 	if !l.begun {
-		if asked && (!l.synced || l.taken == s.round.Load() && l.known == s.srv.snapshot.changed.Load()) {
+		if asked && (!l.synced || l.taken == s.round.Load() && l.known == s.cluster.inForce.changed.Load()) {
 			return true, nil
 		}
 		l.sync()
@@ -57,12 +57,12 @@ func (s *backends) keepReplica(ctx context.Context, l *lane) (bool, error) {
 // upToDate reports whether a replica may run another statement of the open transaction. It may not if the replica lacks
 // data that a newer map or schema relies on, or if the primary does not confirm the session's map.
 func (s *backends) upToDate(ctx context.Context, l *lane) bool {
-	changed := s.srv.snapshot.changed.Load()
+	changed := s.cluster.inForce.changed.Load()
 	if l.known != changed {
 		if !l.node.Fresh().After(*changed) {
 			return false
 		}
 		l.known = changed
 	}
-	return s.replicas.confirmed(ctx, s.routes.accessTo(s.conversation, l.shard), l.shard)
+	return s.replicas.confirmed(ctx, s.routeTo(l.shard), l.shard)
 }

@@ -112,7 +112,7 @@ func (s *settler) restoreKeys(e *wire.Error, dropped string) {
 	if dropped != "" {
 		e.Message = strings.Replace(e.Message, "cannot drop desired object(s) because other objects depend on them", "cannot drop table "+dropped+" because other objects depend on it", 1)
 	}
-	schema := s.srv.snapshot.Load().Schema // the map of the statement may be from before the parent got its name
+	schema := s.cluster.Snapshot().Schema // the map of the statement may be from before the parent got its name
 	if s.tx.own != nil {
 		schema = s.tx.own.Schema
 	}
@@ -229,7 +229,7 @@ func (s *settler) settleKeys(ctx context.Context, told []globalindex.EntryChange
 // checkKeys has the foreign keys checked that have waited for their keys.
 func (s *settler) checkKeys() error {
 	s.stmt.brought = false
-	check := s.srv.schema.statement(globalindex.CheckKeys(true))
+	check := s.cluster.schema.statement(globalindex.CheckKeys(true))
 	var lanes []*lane
 	for _, l := range s.lanes {
 		if l.begun && l.node == nil {
@@ -336,7 +336,7 @@ func (s *settler) bringKeys(ctx context.Context, keys string, wanted []globalind
 			return err
 		}
 		l.writes(router.Keys{})
-		s.answers.ask(l, s.srv.schema.statement(globalindex.FindKeys(keys, s.parameters.foreign)), bind)
+		s.answers.ask(l, s.cluster.schema.statement(globalindex.FindKeys(keys, s.parameters.foreign)), bind)
 		if err := s.pushOwn(l); err != nil {
 			return err
 		}
@@ -384,7 +384,7 @@ func (s *settler) changeKeys(ctx context.Context, keys string, gone, came *pulle
 				return err
 			}
 			l.writes(router.Keys{})
-			s.answers.ask(l, s.srv.schema.statement(globalindex.ChangeKeys(keys, s.parameters.foreign, s.hasCopies(shard))), bind)
+			s.answers.ask(l, s.cluster.schema.statement(globalindex.ChangeKeys(keys, s.parameters.foreign, s.hasCopies(shard))), bind)
 			if err := s.pushOwn(l); err != nil {
 				return err
 			}
@@ -399,7 +399,7 @@ func (s *settler) changeKeys(ctx context.Context, keys string, gone, came *pulle
 
 // hasCopies reports whether a shard may have copies of rows that count on another one.
 func (s *conversation) hasCopies(shard topology.ShardID) bool {
-	return len(s.stmt.snap.ForeignOf(s.srv.snapshot.Load(), shard)) > 0
+	return len(s.stmt.snap.ForeignOf(s.cluster.Snapshot(), shard)) > 0
 }
 
 // pushOwn sends statements of the proxy's own to a shard.

@@ -261,7 +261,7 @@ func (s *writer) write(ctx context.Context, w *finishing, r *router.Rekey, sourc
 // client is told to run the transaction again. A constraint with the shard key finds only rows of the same key, which
 // the shard owns, so its error stays.
 func (s *writer) restoreMoved(shard topology.ShardID, key string) func(*wire.Error) {
-	foreign := len(s.stmt.snap.ForeignOf(s.srv.snapshot.Load(), shard)) > 0
+	foreign := len(s.stmt.snap.ForeignOf(s.cluster.Snapshot(), shard)) > 0
 	return func(e *wire.Error) {
 		e.Position = 0
 		if foreign && e.Code == wire.CodeUniqueViolation && !slices.Contains(keyColumns(e.Detail), key) {

@@ -1,33 +1,27 @@
 package proxy
 
 import (
-	"shardproxy/backend"
 	"shardproxy/wire"
 )
 
 // Live gives the configuration that is in force. It must not be changed.
-func (s *Server) Live() *Live { return s.live.Load() }
+func (s *Cluster) Live() *Live { return s.live.Load() }
 
 // Database is the name of the database that clients connect to.
-func (s *Server) Database() string { return s.cfg.Database }
+func (s *Cluster) Database() string { return s.cfg.Database }
 
 // Reload puts another configuration in force. Running sessions keep their user and their way of pooling. Connections
 // whose password has changed are closed as by Reconnect.
 func (s *Server) Reload(live *Live) {
-	old := s.live.Swap(live)
-	now := meansOf(live)
-	before := s.dialer.means.Swap(now)
-	if old == nil || old.Accept.Timeout != live.Accept.Timeout {
+	if s.auth.Load() == nil || s.Live().Accept.Timeout != live.Accept.Timeout {
 		s.auth.Store(wire.NewAuthenticator(wire.AuthConfig{Timeout: live.Accept.Timeout, MockKey: s.mockKey}))
 	}
+	s.Configure(live)
 	var query *userQuery // a new one each time, since its cache may be wrong with the new configuration
 	if live.UserQuery != "" {
 		query = &userQuery{sql: live.UserQuery, as: live.UserQueryAs, pooling: live.Pooling}
 	}
 	s.userQuery.Store(query)
-	s.pools.SetLimits(live.Pools)
-	s.service.SetLimits(live.Pools)
-	s.regrant(live)
 	s.backlogs.Each.Store(int64(live.SlowClientBytes))
 	s.backlogs.All.Store(int64(live.SlowClientsBytes))
 	s.backlogs.Timeout.Store(int64(live.TakingTimeout))
@@ -35,13 +29,4 @@ func (s *Server) Reload(live *Live) {
 	case s.reloaded <- struct{}{}:
 	default: // an earlier reload is still to be noticed, which is enough
 	}
-	if before == nil {
-		return
-	}
-	changed := func(p *backend.Pool) bool {
-		user := p.Key().User
-		return before.passwords[user] != now.passwords[user]
-	}
-	s.pools.Reconnect(changed)
-	s.service.Reconnect(changed)
 }

@@ -26,7 +26,7 @@ func (s *replicas) readMode() topology.ReadMode {
 			return m
 		}
 	}
-	return s.srv.live.Load().Reads.Mode
+	return s.cluster.Live().Reads.Mode
 }
 
 // choose picks the replica that answers the current statement, and its pool. nil: the primary answers.
@@ -35,7 +35,7 @@ func (s *replicas) choose(ctx context.Context, to *route, shard topology.ShardID
 		return nil, nil
 	}
 	if !s.confirmed(ctx, to, shard) {
-		s.srv.stats.reads[readLease].Add(1)
+		s.cluster.stats.reads[readLease].Add(1)
 		return nil, nil
 	}
 	why := readDown
@@ -54,16 +54,16 @@ func (s *replicas) choose(ctx context.Context, to *route, shard topology.ShardID
 		at = -1 // the session can leave the slow replica whose rows it has seen: the primary has them, and soon the other replicas do
 	}
 	if at < 0 {
-		s.srv.stats.reads[why].Add(1)
+		s.cluster.stats.reads[why].Add(1)
 		to.shard.Look()
 		return nil, nil
 	}
-	if s.reads.end == nil && s.asked.Sub(to.replicas[at].Fresh()) > s.srv.live.Load().Reads.LagMax/2 {
+	if s.reads.end == nil && s.asked.Sub(to.replicas[at].Fresh()) > s.cluster.Live().Reads.LagMax/2 {
 		to.shard.Look() // measure the replica again before what is known of it is too old
 	}
 	pool := to.pools[at].Load()
 	if pool == nil {
-		pool = to.poolOf(to.replicas[at], s.srv.pools, s.user.ServerUser)
+		pool = to.poolOf(to.replicas[at], s.cluster.pools, s.user.ServerUser)
 		to.pools[at].Store(pool)
 	}
 	return to.replicas[at], pool
@@ -85,18 +85,18 @@ func (s *replicas) acquire(ctx context.Context, to *route, shard topology.ShardI
 		return nil, nil, err
 	case err != nil:
 		to.shard.Suspect(node)
-		s.srv.stats.reads[readDown].Add(1)
+		s.cluster.stats.reads[readDown].Add(1)
 		return nil, nil, nil
 	// The replica may have restarted with older data, or the wait for the backend was long.
 	case !exact && (!node.Covers(be) || !s.freshEnough(shard, node, be)), !s.confirmed(ctx, to, shard):
 		pool.Release(be)
 		to.shard.Look()
-		s.srv.stats.reads[readStale].Add(1)
+		s.cluster.stats.reads[readStale].Add(1)
 		return nil, nil, nil
 	}
 	node.Begin()
 	if !exact { // catchUp counts the others, once the replica has caught up
-		s.srv.stats.reads[readReplica].Add(1)
+		s.cluster.stats.reads[readReplica].Add(1)
 	}
 	return node, be, nil
 }
@@ -105,18 +105,18 @@ func (s *replicas) acquire(ctx context.Context, to *route, shard topology.ShardI
 // shownBy. In mode exact the answer is no, since only catchUp can find out.
 func (s *replicas) freshEnough(shard topology.ShardID, n *backend.Node, be *backend.Conn) bool {
 	fresh := n.Fresh()
-	if !fresh.After(*s.srv.snapshot.changed.Load()) {
+	if !fresh.After(*s.cluster.inForce.changed.Load()) {
 		return false
 	}
 	lag := s.asked.Sub(fresh)
-	if lag > s.srv.live.Load().Reads.LagMax {
+	if lag > s.cluster.Live().Reads.LagMax {
 		return false
 	}
 	switch s.reads.now.From {
 	case topology.ReadExact:
 		return false
 	case topology.ReadSession:
-		return s.shownBy(n, be, shard) && s.srv.momentOf(fresh) > s.lastTold(shard)
+		return s.shownBy(n, be, shard) && s.cluster.momentOf(fresh) > s.lastTold(shard)
 	case topology.ReadBounded:
 		return lag <= s.reads.now.Most
 	}
@@ -129,7 +129,7 @@ func (s *replicas) freshEnough(shard topology.ShardID, n *backend.Node, be *back
 func (s *replicas) confirmed(ctx context.Context, to *route, shard topology.ShardID) bool {
 	lease, here, now := to.pool.Lease(), to.view.Primary.Up(), time.Now()
 	if here && leaseAge(lease, now) > topology.LeaseTime/2 && to.pool.Renew() {
-		lease = renewLease(ctx, s.srv.service, &s.routes.snap.Shards[shard], to.pool)
+		lease = renewLease(ctx, s.cluster.service, &s.routes.snap.Shards[shard], to.pool)
 	}
 	if leaseAge(lease, now) > topology.LeaseTime {
 		s.reads.doubted = !here && !s.tx.open && !s.quota.scatters
@@ -141,12 +141,12 @@ func (s *replicas) confirmed(ctx context.Context, to *route, shard topology.Shar
 // shownBy reports whether a replica has all that the session has seen of a shard. be is a connection to the replica;
 // nil if there is none yet, when the replica that answered last is assumed not to have restarted since.
 func (s *replicas) shownBy(n *backend.Node, be *backend.Conn, shard topology.ShardID) bool {
-	last, fresh := s.reads.seen.last(shard), s.srv.momentOf(n.Fresh())
+	last, fresh := s.reads.seen.last(shard), s.cluster.momentOf(n.Fresh())
 	if fresh <= last.primary && n.Lag() > notFar {
 		return false
 	}
-	at := min(last.at, s.srv.momentOf(s.asked))
-	return fresh > last.at || n == last.by && (be == nil || s.srv.momentOf(be.Born()) < at || s.srv.momentOf(n.Since()) < at)
+	at := min(last.at, s.cluster.momentOf(s.asked))
+	return fresh > last.at || n == last.by && (be == nil || s.cluster.momentOf(be.Born()) < at || s.cluster.momentOf(n.Since()) < at)
 }
 
 // noteReturned notes that the session has finished with a lane's replica, and how long the replica took.
@@ -176,7 +176,7 @@ func (s *replicas) lastTold(shard topology.ShardID) moment {
 		last = max(last, int64(s.reads.seen.last(shard).wrote))
 	}
 	for _, key := range keys.List {
-		last = max(last, s.srv.written.key(key).Load())
+		last = max(last, s.cluster.written.key(key).Load())
 	}
 	return moment(last)
 }
@@ -186,7 +186,7 @@ func (s *replicas) writtenOn(shard topology.ShardID) *writtenOn {
 	if to := s.routes.to[shard].Load(); to != nil {
 		return to.written
 	}
-	return s.srv.written.on(s.shardName(shard))
+	return s.cluster.written.on(s.shardName(shard))
 }
 
 // mayCatchUp reports whether a replica is likely to replay the log up to reads.end soon.

@@ -83,11 +83,11 @@ func (s *planner) errorFor(err error) *wire.Error {
 	case errors.Is(err, backend.ErrAwaited):
 		return wire.Errorf(wire.CodeTooManyConnections, "%v", err).WithHint("Nothing of the statement was run. pool.failover_waiting bounds how many may wait.")
 	case errors.Is(err, backend.ErrFull):
-		s.srv.stats.refused(limitAcquire)
-		return wire.Errorf(wire.CodeTooManyConnections, "no backend connection became free within %v", s.srv.live.Load().Pools.Wait).
+		s.cluster.stats.refused(limitAcquire)
+		return wire.Errorf(wire.CodeTooManyConnections, "no backend connection became free within %v", s.cluster.Live().Pools.Wait).
 			WithHint("Raise pool.size_max or pool.max_backends, or make transactions shorter.")
 	case errors.Is(err, backend.ErrCrowded):
-		return s.srv.overLimit(limitWaiting, "%d sessions wait for a backend connection of the shard already", s.srv.live.Load().Pools.Waiting)
+		return s.cluster.overLimit(limitWaiting, "%d sessions wait for a backend connection of the shard already", s.cluster.Live().Pools.Waiting)
 	}
 	var (
 		n    net.Error

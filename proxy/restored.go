@@ -39,8 +39,8 @@ func (f *inForce) proveShard(ctx context.Context, shard string, query inspect.Qu
 
 // KeptOut gives an error if this proxy knows that a shard was restored from an older backup, so that nothing may run
 // there.
-func (s *Server) KeptOut(shard string) error {
-	snap := s.snapshot.Load()
+func (s *Cluster) KeptOut(shard string) error {
+	snap := s.Snapshot()
 	if id, there := snap.ShardByName(shard); there {
 		return s.watch.KeptOut(&snap.Shards[id])
 	}
@@ -48,8 +48,8 @@ func (s *Server) KeptOut(shard string) error {
 }
 
 // Examine does the same as KeptOut, but connects to the shard first, as this proxy may not have looked at it yet.
-func (s *Server) Examine(ctx context.Context, shard string) error {
-	snap := s.snapshot.Load()
+func (s *Cluster) Examine(ctx context.Context, shard string) error {
+	snap := s.Snapshot()
 	id, there := snap.ShardByName(shard)
 	if !there {
 		return nil

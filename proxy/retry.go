@@ -131,7 +131,7 @@ func (s *planner) retry(ctx context.Context, err error) (bool, error) {
 		s.adoptLatestMap() // a portal finds its shards again only if the session's map is another one
 		return true, nil
 	}
-	reached := func(snap *topology.Snapshot) bool { return s.srv.snapshot.stampOf(snap) >= stale.fence }
+	reached := func(snap *topology.Snapshot) bool { return s.cluster.inForce.stampOf(snap) >= stale.fence }
 	if err := s.awaitMap(ctx, catchUpTime, reached, stale.fence); err != nil {
 		return false, err
 	}
@@ -147,7 +147,7 @@ func (s *planner) awaitHold(ctx context.Context, held error) (bool, error) {
 	if s.mustKeepMap() || s.locksWhereHeld() {
 		return false, held
 	}
-	s.srv.stats.held.Add(1)
+	s.cluster.stats.held.Add(1)
 	epoch, most := s.routes.snap.Epoch, topology.HoldTime
 	begun, _ := s.underWay()
 	waitsForTable := s.stmt.snap.Schema.Held != nil
@@ -155,11 +155,11 @@ func (s *planner) awaitHold(ctx context.Context, held error) (bool, error) {
 		most = topology.TableHoldTime
 	}
 	next := func(snap *topology.Snapshot) bool { return snap.Epoch > epoch }
-	if err := s.awaitMap(ctx, most-s.srv.snapshot.age(), next, 0); err != nil {
+	if err := s.awaitMap(ctx, most-s.cluster.inForce.age(), next, 0); err != nil {
 		return false, err
 	}
 	s.ignoresHold = !next(s.adoptLatestMap())
-	if s.ignoresHold && waitsForTable && begun != nil && s.srv.snapshot.age() < topology.TableHoldTime { // the table may be waiting for this very transaction
+	if s.ignoresHold && waitsForTable && begun != nil && s.cluster.inForce.age() < topology.TableHoldTime { // the table may be waiting for this very transaction
 		s.ignoresHold = false
 		return false, held
 	}
@@ -169,7 +169,7 @@ func (s *planner) awaitHold(ctx context.Context, held error) (bool, error) {
 // awaitJoin waits until no shard of the session's map is joining. A transaction may go on afterwards, as its map has the new
 // shard.
 func (s *planner) awaitJoin(ctx context.Context) (bool, error) {
-	s.srv.stats.held.Add(1)
+	s.cluster.stats.held.Add(1)
 	over := func(*topology.Snapshot) bool {
 		_, err := s.allShards()
 		return err != errJoining
@@ -193,15 +193,15 @@ func (s *planner) awaitMap(ctx context.Context, most time.Duration, will func(*t
 	remind := time.NewTicker(catchUpAgain)
 	defer remind.Stop()
 	for {
-		published := s.srv.snapshot.published()
-		if will(s.srv.snapshot.Load()) {
+		published := s.cluster.inForce.published()
+		if will(s.cluster.Snapshot()) {
 			return nil
 		}
 		select {
 		case <-published:
 		case <-remind.C:
 			if epoch != 0 {
-				s.srv.snapshot.heard(epoch)
+				s.cluster.inForce.heard(epoch)
 			}
 		case <-canceled:
 			return backend.ErrCanceled
@@ -213,7 +213,7 @@ func (s *planner) awaitMap(ctx context.Context, most time.Duration, will func(*t
 
 // unsettled reports whether key ranges move now, or did so within the last HoldTime.
 func (s *planner) unsettled() bool {
-	return len(s.routes.snap.Moving()) > 0 || s.asked.Sub(*s.srv.snapshot.adopted.Load()) < topology.HoldTime
+	return len(s.routes.snap.Moving()) > 0 || s.asked.Sub(*s.cluster.inForce.adopted.Load()) < topology.HoldTime
 }
 
 // runAgain runs the only statement of a pipeline again by the next map. err is the refusal of a fence.

@@ -57,7 +57,7 @@ func (r *rerun) lose(s *conversation, l *lane, why error) {
 	var said *wire.Error
 	told := errors.As(why, &said)
 	if told && said.Code == wire.CodeAdminShutdown {
-		r.ended, r.by = time.Now(), s.routes.accessTo(s, l.shard).shard
+		r.ended, r.by = time.Now(), s.routeTo(l.shard).shard
 	}
 	switch {
 	case l.wrote && !l.begun, // a write without a transaction may have taken effect
@@ -84,7 +84,7 @@ func (s *rounds) restart() bool {
 	}
 	if r.barred || r.dead || r.times >= most || s.orphaned != "" || s.killed.Load() != nil || s.client.BytesWritten > r.given ||
 		r.open && (!s.tx.open || len(s.tx.cursors) != r.cursors) || !s.leavesOthers() || s.endedOnPurpose() || !s.client.PutBack(r.taken) {
-		s.srv.stats.failed(r.code)
+		s.cluster.stats.failed(r.code)
 		r.code = ""
 		return false
 	}
@@ -121,7 +121,7 @@ func (s *rounds) restart() bool {
 	}
 	*r = rerun{round: r.round, names: r.names[:0], portals: r.portals[:0], times: r.times + 1, lacked: r.lacked, drawnBefore: r.drawn}
 	r.mark(s.core)
-	s.srv.stats.rerun.Add(1)
+	s.cluster.stats.rerun.Add(1)
 	return true
 }
 
@@ -168,7 +168,7 @@ func (s *rounds) retryOnPrimary(err error) bool {
 	s.client.Corked = false
 	s.names.owed, s.names.doubted = r.owed, append(s.names.doubted[:0], r.doubt...)
 	s.repeat.reset()
-	s.srv.stats.reads[readFailed].Add(1)
+	s.cluster.stats.reads[readFailed].Add(1)
 	return true
 }
 

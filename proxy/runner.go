@@ -47,7 +47,7 @@ func (s *runner) planAndRun(ctx context.Context, sql string) error {
 		return err
 	}
 	s.stmt.tells, s.stmt.conflicts = s.tells(t), t.Conflicts
-	s.srv.stats.byKind[t.Kind].Add(1)
+	s.cluster.stats.byKind[t.Kind].Add(1)
 	if s.tx.failed && !ends(t) {
 		if len(s.lanes) == 1 && s.lanes[0].be.Status == 'E' {
 			return s.several.runOn(ctx, s.lanes[0].shard, sql, false)
@@ -187,7 +187,7 @@ func (s *runner) runOnShards(ctx context.Context, t *router.Template, sql string
 			err = s.followBare(ctx, t)
 		}
 		if t.Name != "" { // ALTER ROLE … SET: the next login has it
-			s.srv.origins.outdate()
+			s.cluster.origins.outdate()
 		}
 	default:
 		err = s.writer.run(ctx, t, shards, sql, nil)
@@ -327,7 +327,7 @@ func (s *planner) template(ctx context.Context, sql string) (*router.Template, e
 	if err := s.temporary.refresh(); err != nil {
 		return nil, err
 	}
-	t, err := s.srv.router.Template(s.stmt.snap, s.parameters.env, sql, &s.scratch)
+	t, err := s.cluster.router.Template(s.stmt.snap, s.parameters.env, sql, &s.scratch)
 	if err == nil && t.Config {
 		err = ownSettings(t.SetConfig)
 	}
@@ -348,10 +348,10 @@ func (s *planner) template(ctx context.Context, sql string) (*router.Template, e
 // adoptLatestMap moves the session to the newest map, if its transaction allows that, and returns the snapshot to plan with. Backends on shards that
 // have left the map are closed.
 func (s *planner) adoptLatestMap() *topology.Snapshot {
-	latest := s.srv.snapshot.Load()
+	latest := s.cluster.Snapshot()
 	if latest.Epoch != s.routes.snap.Epoch {
 		if s.adoptMap() {
-			latest = s.srv.snapshot.Load()
+			latest = s.cluster.Snapshot()
 		}
 		if latest.Epoch != s.routes.snap.Epoch {
 			latest = s.routes.snap.WithSchema(latest.Schema)
@@ -367,7 +367,7 @@ func (s *planner) adoptLatestMap() *topology.Snapshot {
 func (s *planner) setArgs(sql string, literals []router.Literal, params router.ParamSource) {
 	s.stmt.args = router.Args{SQL: sql, Literals: literals, Params: params, Foreign: s.parameters.foreign, IgnoresHold: s.ignoresHold, Keys: s.stmt.args.Keys, Entries: &s.stmt.entries}
 	if !s.tx.open {
-		s.stmt.args.Homes = s.srv.homes
+		s.stmt.args.Homes = s.cluster.homes
 	}
 }
 
@@ -478,7 +478,7 @@ func (s *planner) claim(ctx context.Context, shards ...topology.ShardID) error {
 			return err
 		}
 	}
-	ours, latest := s.routes.snap.Epoch, s.srv.snapshot.Load()
+	ours, latest := s.routes.snap.Epoch, s.cluster.Snapshot()
 	if latest.Epoch != ours && s.tx.planned { // a shard may be joining: until the statement has its locks on the first shard, the join does not wait for it
 		if err := s.settlePipeline(); err != nil {
 			return err

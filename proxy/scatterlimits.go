@@ -18,7 +18,7 @@ type ScatterLimits struct {
 	Keyed map[topology.TableName]bool
 }
 
-// allScatters is the key in Server.scatters that counts the statements of all users. The other keys are names of users.
+// allScatters is the key in Cluster.scatterTurns that counts the statements of all users. The other keys are names of users.
 const allScatters = ""
 
 // Scatters says how many statements over several shards run, and how many wait for their turn.
@@ -28,8 +28,8 @@ type Scatters struct {
 }
 
 // Scatters counts the statements over several shards.
-func (s *Server) Scatters() Scatters {
-	running, waiting := s.scatters.count()
+func (s *Cluster) Scatters() Scatters {
+	running, waiting := s.scatterTurns.count()
 	all := running[allScatters]
 	delete(running, allScatters)
 	return Scatters{Running: all, Waiting: waiting, ByUser: running}

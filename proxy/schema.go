@@ -24,11 +24,11 @@ func (s *planner) planUnknown(ctx context.Context, t *router.Template, sql strin
 		if err := s.control.readOwn(ctx, &topology.Schema{}, false); err != nil {
 			return nil, err
 		}
-	} else if err := s.srv.schema.reload(ctx); err != nil {
+	} else if err := s.cluster.schema.reload(ctx); err != nil {
 		return nil, err
 	}
 	s.stmt.snap = s.adoptLatestMap()
-	again, err := s.srv.router.Template(s.stmt.snap, s.parameters.env, sql, &s.scratch)
+	again, err := s.cluster.router.Template(s.stmt.snap, s.parameters.env, sql, &s.scratch)
 	if err == nil && len(again.Unknown) > 0 && analysed(sql) {
 		return nil, wire.Errorf(wire.CodeFeatureNotSupported, "%s is known to the shards, but not to shardproxy", again.Unknown[0]).
 			WithHint("Name the shard: /* shardproxy: key=… */ in front of the statement.")

@@ -77,7 +77,7 @@ func inPlace(sql string, span router.Span) string {
 func (s *runner) grammatical(ctx context.Context, sql string, spans []router.Span) error {
 	for _, span := range spans {
 		s.stmt.snap = s.planner.adoptLatestMap()
-		t, err := s.srv.router.Template(s.stmt.snap, s.parameters.env, sql[span.Start:span.End], &s.planner.scratch)
+		t, err := s.cluster.router.Template(s.stmt.snap, s.parameters.env, sql[span.Start:span.End], &s.planner.scratch)
 		if err != nil {
 			return err
 		}
@@ -104,7 +104,7 @@ func (s *runner) together(sql string, spans []router.Span) (shard topology.Shard
 	s.stmt.args.Keys.Reset()
 	for _, span := range spans {
 		text := sql[span.Start:span.End]
-		t, err := s.srv.router.Template(s.stmt.snap, s.parameters.env, text, &s.planner.scratch)
+		t, err := s.cluster.router.Template(s.stmt.snap, s.parameters.env, text, &s.planner.scratch)
 		if err != nil || len(t.Unknown) > 0 || t.Pin || t.Config || t.Alters || t.Numbered || t.Unbound != "" || t.Declare != "" || t.Schema || len(t.Lends) > 0 || s.tells(t) || t.MovesRows(1) || s.planner.heldTables(t) != nil {
 			return 0, false, false
 		}

@@ -43,7 +43,7 @@ const (
 	notFar = 250 * time.Millisecond
 )
 
-func (s *Server) momentOf(t time.Time) moment { return moment(t.Sub(s.stats.started)) }
+func (s *Cluster) momentOf(t time.Time) moment { return moment(t.Sub(s.stats.started)) }
 
 // note notes that the session has seen rows of a shard, or has written there. by is the replica, nil for the primary.
 // shards is the number of all shards.

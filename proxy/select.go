@@ -29,7 +29,7 @@ func (s *finisher) boundQuery(q *router.Query, of *boundPortal, types []byte) (*
 func (s *finisher) planOwn(ctx context.Context, sql string, params *wire.Bind) (*router.Query, []topology.ShardID, error) {
 	for {
 		var scratch router.Scratch
-		t, err := s.srv.router.Template(s.stmt.snap, s.parameters.env, sql, &scratch)
+		t, err := s.cluster.router.Template(s.stmt.snap, s.parameters.env, sql, &scratch)
 		if err != nil {
 			return nil, nil, err
 		}

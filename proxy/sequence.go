@@ -478,12 +478,14 @@ func (s *sequences) askHomeInside(ctx context.Context, sql string) ([][]string, 
 func (s *sequences) askHomeOutside(ctx context.Context, identity bool, sql string) ([][]string, error) {
 	user := s.user
 	if identity {
-		user = s.srv.live.Load().Service
+		user = s.cluster.Live().Service
 	}
-	pool := func() *backend.Pool { return s.srv.service.Pool(user.ServerUser, &s.routes.snap.Shards[sequenceHome]) }
+	pool := func() *backend.Pool {
+		return s.cluster.service.Pool(user.ServerUser, &s.routes.snap.Shards[sequenceHome])
+	}
 	s.inUse.resetWaiter()
 	c, err := pool().Acquire(ctx, &s.presence.waiter)
-	if c, err = s.srv.pools.Outlast(ctx, &s.presence.waiter, c, err, pool); err != nil {
+	if c, err = s.cluster.pools.Outlast(ctx, &s.presence.waiter, c, err, pool); err != nil {
 		return nil, s.backends.missingError(pool(), err)
 	}
 	defer c.Pool().Release(c)

@@ -12,10 +12,7 @@ import (
 	"time"
 
 	"shardproxy/backend"
-	"shardproxy/proxy/drift"
-	"shardproxy/router"
 	"shardproxy/topology"
-	"shardproxy/topology/inspect"
 	"shardproxy/transaction"
 	"shardproxy/wire"
 )
@@ -34,37 +31,15 @@ type Console interface {
 
 // Server accepts clients and runs their sessions.
 type Server struct {
-	cfg        Fixed
-	live       atomic.Pointer[Live]
-	Console    Console // nil: there is no console
-	router     *router.Router
-	pools      *backend.Pools // of sessions
-	service    *backend.Service
-	watch      *backend.Watch
-	dialer     *dialer
-	types      sync.Map // uint32 OID → typeInfo, of the types that come with PostgreSQL
-	statements *backend.Statements
-	ownTypes   *ownTypes
-	auth       atomic.Pointer[wire.Authenticator]
-	mockKey    []byte // of auth: the same for all
-	userQuery  atomic.Pointer[userQuery]
-	snapshot   *inForce
-	defaults   atomic.Pointer[defaults]
-	stats      Stats
-	envs       envs
-	origins    *origins
-	schema     *schemaKeeper
-	homes      *router.Homes
-	decisions  *transaction.Decisions
-	recovery   *transaction.Recovery
-	deadlocks  *transaction.Deadlocks
-	drift      *drift.Checker
-	scatters   turns[string] // by user, and allScatters
-	shares     shares
-	written    written
+	*Cluster
+	Console Console // nil: there is no console
 
-	reloaded      chan struct{}   // has an element when live is another; for watchTimeouts
-	learned       chan struct{}   // closed once defaults and the schema are known
+	auth      atomic.Pointer[wire.Authenticator]
+	mockKey   []byte // of auth: the same for all
+	userQuery atomic.Pointer[userQuery]
+	deadlocks *transaction.Deadlocks
+
+	reloaded      chan struct{}   // has an element when the configuration is another; for watchTimeouts
 	consoles      context.Context // ends logins and the sessions of the console
 	closeConsoles context.CancelFunc
 
@@ -77,53 +52,39 @@ type Server struct {
 	sessions *sessions
 	wg       sync.WaitGroup
 
-	alone sync.Mutex // held while setRule changes the map of a proxy without a catalog
-
-	mu     sync.Mutex         // guards routes
-	routes map[string]*routes // by server user
+	alone sync.Mutex // held while setRuleAlone changes the map
 }
 
 // NewServer makes a Server that has connected to nothing yet: call Start.
 func NewServer(cfg Config) (*Server, error) {
-	r, err := router.New(cfg.Router)
-	if err != nil {
+	s := &Server{mockKey: make([]byte, 32), reloaded: make(chan struct{}, 1), sessions: newSessions(cfg.Peers.Tag)}
+	_, _ = rand.Read(s.mockKey) // never fails
+	if cfg.SetRule == nil {
+		cfg.SetRule = s.setRuleAlone
+	}
+	var err error
+	if s.Cluster, err = newCluster(cfg); err != nil {
 		return nil, err
 	}
-	d := &dialer{}
-	s := &Server{
-		cfg: cfg.Fixed, router: r, dialer: d,
-		pools:      backend.NewPools(d, cfg.Pools),
-		statements: backend.NewStatements(cfg.Router.CacheEntries), mockKey: make([]byte, 32),
-		reloaded: make(chan struct{}, 1), sessions: newSessions(cfg.Peers.Tag), routes: make(map[string]*routes),
-	}
-	_, _ = rand.Read(s.mockKey) // never fails
-	role := func() string { return s.live.Load().Service.ServerUser }
-	s.watch = backend.NewWatch(backend.WatchConfig{
-		Dialer: d, User: role, Peers: cfg.Watchers, Promoted: cfg.Promoted, Prove: func(ctx context.Context, shard string, query inspect.Query) (backend.Proof, error) {
-			return s.snapshot.proveShard(ctx, shard, query)
-		}, Seen: cfg.Seen, Log: s.cfg.Log,
-	}, cfg.Topology)
-	s.service = backend.NewService(d, s.watch, cfg.Pools, role)
-	s.watch.Steer(s.pools, s.service.Pools)
 	s.Reload(&cfg.Live)
-	s.learned = make(chan struct{})
 	s.consoles, s.closeConsoles = context.WithCancel(context.Background())
-	s.snapshot = newInForce(cfg.Topology, s.watch, cfg.Behind)
-	s.ownTypes = &ownTypes{service: s.service}
-	s.origins = &origins{service: s.service, watch: s.watch, log: cfg.Log}
-	s.schema = newSchemaKeeper(s.service, s.pools, s.snapshot, cfg.Log)
-	s.homes = router.NewHomes(homesMax)
-	s.stats.started = time.Now()
-	s.decisions = transaction.NewDecisions(s.service)
-	s.recovery = transaction.NewRecovery(transaction.RecoveryConfig{
-		Cluster: cfg.Cluster, Decisions: s.decisions, Service: s.service, Watch: s.watch, Sessions: s.pools, Snapshot: s.Snapshot,
-		Known: d.knows, Committed: s.wroteLate, Log: cfg.Log,
-	})
 	s.deadlocks = transaction.NewDeadlocks(transaction.DeadlocksConfig{
 		Sessions: s.sessions, Others: cfg.Peers.Ties, Service: s.service, Watch: s.watch, Snapshot: s.Snapshot, Log: cfg.Log,
 	})
-	s.drift = drift.NewChecker(drift.Config{Service: s.service, Watch: s.watch, Snapshot: s.Snapshot, Mine: cfg.Checks, Log: cfg.Log})
 	return s, nil
+}
+
+// setRuleAlone is Fixed.SetRule for a proxy without a catalog.
+func (s *Server) setRuleAlone(_ context.Context, change func(*topology.KeyRules) topology.SetTable) error {
+	s.alone.Lock()
+	defer s.alone.Unlock()
+	now := s.Snapshot()
+	next, err := now.Apply(change(&now.Rules))
+	if err != nil {
+		return err
+	}
+	s.Publish(next)
+	return nil
 }
 
 // Publish makes next the topology that statements are planned with. Transactions that are open go over to it where they can.
@@ -131,12 +92,6 @@ func NewServer(cfg Config) (*Server, error) {
 func (s *Server) Publish(next *topology.Snapshot) {
 	s.schema.publish(next)
 	s.sessions.awaitInFlight(next, inFlightLooks)
-}
-
-// SchemaChanged reads the schema again, soon: another proxy has changed it.
-func (s *Server) SchemaChanged() {
-	s.pools.SchemaChanged()
-	s.schema.changed()
 }
 
 // Ready gives the reasons why the server should get no clients, none where it should.
@@ -153,51 +108,16 @@ func (s *Server) Ready() []string {
 	if s.draining.Load() || s.sessions.closing.Load() {
 		reasons = append(reasons, "shutting down")
 	}
-	if e := s.snapshot.behindFences(); e != 0 {
+	if e := s.inForce.behindFences(); e != 0 {
 		reasons = append(reasons, fmt.Sprintf("a shard is fenced for epoch %d of the topology, which has not come here", e))
 	}
 	return reasons
 }
 
-// Start learns from a shard what a fresh backend reports, and reads the schema. It waits for a shard to answer
-// as long as ctx lets it.
-func (s *Server) Start(ctx context.Context) error {
-	var fresh *defaults
-	for {
-		err := s.schema.learn(ctx, func(c *backend.Conn) (err error) {
-			fresh, err = s.origins.readDefaults(ctx, c, c.Pool().Key().User)
-			return err
-		})
-		if err == nil {
-			s.defaults.Store(fresh)
-			close(s.learned)
-			return nil
-		}
-		s.cfg.Log.Warn("no shard answers yet", "error", err)
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("reading the schema: %w", err)
-		case <-time.After(time.Second):
-		}
-	}
-}
-
 // Run does what must be done in the background until ctx ends.
 func (s *Server) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
-	wg.Go(func() { _ = s.pools.Run(ctx) })
-	wg.Go(func() { _ = s.service.Run(ctx) })
-	wg.Go(func() { _ = s.watch.Run(ctx) })
-	wg.Go(func() { _ = s.recovery.Run(ctx) })
-	wg.Go(func() { s.schema.run(ctx) })
-	wg.Go(func() { (&holdWatch{srv: s}).run(ctx) })
-	wg.Go(func() {
-		select {
-		case <-s.learned:
-			_ = s.drift.Run(ctx)
-		case <-ctx.Done():
-		}
-	})
+	wg.Go(func() { s.Maintain(ctx) })
 	wg.Go(func() { _ = s.deadlocks.Run(ctx) })
 	wg.Go(func() { s.watchTimeouts(ctx) })
 	wg.Go(func() { s.sessions.leaveGone(ctx) })
@@ -305,26 +225,6 @@ func (s *Server) forget(c *Session) {
 	s.sessions.remove(c)
 	s.stats.received.Add(c.client.BytesRead)
 	s.stats.sent.Add(c.client.BytesWritten)
-}
-
-// routesFor gives the user's pools for the current shards.
-func (s *Server) routesFor(u *User) *routes {
-	snap := s.snapshot.Load()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	r, ok := s.routes[u.ServerUser]
-	if ok && r.snap.Epoch == snap.Epoch {
-		return r
-	}
-	next := &routes{snap: snap, replicated: hasReplicas(snap)}
-	if ok && &r.snap.Shards[0] == &snap.Shards[0] {
-		next.to = r.to
-	} else {
-		next.to = make([]atomic.Pointer[route], len(snap.Shards))
-	}
-	s.routes[u.ServerUser] = next
-	r = next
-	return r
 }
 
 func quote(s string) string { return backend.Literal(s) }

@@ -37,7 +37,7 @@ func (s *planner) servers(ctx context.Context, shards []topology.ShardID) ([]top
 // checkDatabase refuses a statement about another database than that of all shards.
 func (s *planner) checkDatabase(t *router.Template, shards []topology.ShardID) error {
 	for _, shard := range shards {
-		if t.Database != s.routes.accessTo(s.conversation, shard).view.Primary.Database {
+		if t.Database != s.routeTo(shard).view.Primary.Database {
 			return wire.Errorf(wire.CodeFeatureNotSupported, "the database of shard %s is not \"%s\"", s.stmt.snap.Shards[shard].Name, t.Database).
 				WithHint("Run the statement on each server.")
 		}

@@ -19,24 +19,20 @@ import (
 type Session struct {
 	core
 
-	several   several
-	sequences sequences
-	finisher  finisher
-	writer    writer
-	copier    copier
-	explainer explainer
-	rounds    rounds
-	runner    runner
-	pipeline  pipeline
+	across   parts
+	rounds   rounds
+	runner   runner
+	pipeline pipeline
 
-	conn *wire.ClientConn // the client's connection below TLS; core.client is the stream above it
+	server *Server
+	conn   *wire.ClientConn // the client's connection below TLS; core.client is the stream above it
 }
 
 // serve runs until the client leaves, the connection breaks, or the server drains.
 func (s *Session) serve(ctx context.Context) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
-			s.srv.stats.panics.Add(1)
+			s.cluster.stats.panics.Add(1)
 			s.logger().Error("panic in a session", "panic", r, "stack", string(debug.Stack()))
 			for _, l := range s.lanes {
 				l.be.Broken = true
@@ -62,7 +58,7 @@ func (s *Session) serve(ctx context.Context) (err error) {
 				return s.goodbye(err)
 			}
 		}
-		if s.srv.hasty.Load() && s.presence.state() == idle {
+		if s.server.hasty.Load() && s.presence.state() == idle {
 			return s.goodbye(errDrain) // the client learns by the error that nothing of its new statement was run
 		}
 		s.presence.become(active)
@@ -162,8 +158,8 @@ func (s *presence) become(next sessionState) {
 
 // message handles one message of the client. An error ends the session.
 func (s *Session) message(ctx context.Context, typ byte, body int) error {
-	if body > s.srv.live.Load().MessageBytes {
-		return wire.Fatalf(wire.CodeProgramLimitExceeded, "message of %d bytes is above the limit of %d", body, s.srv.live.Load().MessageBytes)
+	if body > s.cluster.Live().MessageBytes {
+		return wire.Fatalf(wire.CodeProgramLimitExceeded, "message of %d bytes is above the limit of %d", body, s.cluster.Live().MessageBytes)
 	}
 	if s.pipeline.skip && (typ == 'Q' || typ == 'F') { // after an error PostgreSQL ignores all messages up to Sync
 		return s.skipMessage()
@@ -202,11 +198,11 @@ func (s *Session) simple(ctx context.Context, body int) error {
 	if len(s.names.doubted)+len(s.names.binding) > 0 {
 		s.names.forgetFailed()
 	}
-	if body > s.srv.live.Load().QueryBytes {
+	if body > s.cluster.Live().QueryBytes {
 		if err := s.skipMessage(); err != nil {
 			return err
 		}
-		s.sendError(wire.Errorf(wire.CodeProgramLimitExceeded, "query of %d bytes is above the limit of %d", body, s.srv.live.Load().QueryBytes).
+		s.sendError(wire.Errorf(wire.CodeProgramLimitExceeded, "query of %d bytes is above the limit of %d", body, s.cluster.Live().QueryBytes).
 			WithHint("Send large values as parameters or by COPY, or raise limits.query_bytes."))
 		s.tx.fail()
 		if err := s.pipeline.undo(); err != nil {
@@ -230,8 +226,8 @@ func (s *Session) simple(ctx context.Context, body int) error {
 			err = s.control.keepPipelineOpen()
 		}
 		if err == nil && s.names.portal.merging != nil {
-			s.finisher.leaveMerge(s.names.portal.merging)
-			err = s.several.syncLanes(slices.Clone(s.lanes))
+			s.across.finisher.leaveMerge(s.names.portal.merging)
+			err = s.across.several.syncLanes(slices.Clone(s.lanes))
 		}
 		if err != nil {
 			return s.pipeline.fail(err)
@@ -255,7 +251,7 @@ func (s *Session) simple(ctx context.Context, body int) error {
 		}
 	}
 	if s.tx.implicit {
-		if err = s.planner.reportError(s.several.endImplicit(ctx)); err != nil {
+		if err = s.planner.reportError(s.across.several.endImplicit(ctx)); err != nil {
 			return err
 		}
 	}
@@ -280,16 +276,16 @@ func (s *rounds) end(ctx context.Context) {
 	}
 	s.control.releaseLanes()
 	s.quota.endScatter()
-	t := &s.srv.stats
+	t := &s.cluster.stats
 	if !s.tx.open {
 		t.transactions.Add(1)
 		if s.tx.schemaChanged {
 			own, changes := s.tx.own, s.tx.changes
 			s.tx.schemaChanged, s.tx.own, s.tx.changes = false, nil, nil
-			if err := s.srv.schema.follow(ctx, own, changes); err != nil {
+			if err := s.cluster.schema.follow(ctx, own, changes); err != nil {
 				s.logger().Warn("the schema could not be read after a change", "error", err)
 			}
-			if tell := s.srv.cfg.SchemaChanged; tell != nil {
+			if tell := s.cluster.cfg.SchemaChanged; tell != nil {
 				tell()
 			}
 		}
@@ -328,7 +324,7 @@ func (s *rounds) end(ctx context.Context) {
 func (s *rounds) endReads(now time.Time) {
 	s.reads.endRound()
 	if s.reads.seen.open {
-		s.reads.seen.answered(s.srv.momentOf(now))
+		s.reads.seen.answered(s.cluster.momentOf(now))
 	}
 }
 
@@ -376,9 +372,9 @@ func (s *control) adoptBlock(l *lane) {
 func (s *quota) endScatter() {
 	if s.scatters {
 		s.scatters = false
-		live := s.srv.live.Load()
-		s.srv.scatters.end(allScatters, live.Scatters.Running)
-		s.srv.scatters.end(s.user.Name, s.limitsOf(live).MaxScatters)
+		live := s.cluster.Live()
+		s.cluster.scatterTurns.end(allScatters, live.Scatters.Running)
+		s.cluster.scatterTurns.end(s.user.Name, s.limitsOf(live).MaxScatters)
 	}
 }
 

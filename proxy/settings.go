@@ -408,7 +408,7 @@ func (s *runner) setToken(ctx context.Context, set *router.SetStmt) error {
 		if id, ok := s.routes.snap.ShardByName(name); ok {
 			s.reads.seen.requireLatest(id, shards)
 		} else {
-			s.reads.seen.noteAll(shards, s.srv.momentOf(time.Now()))
+			s.reads.seen.noteAll(shards, s.cluster.momentOf(time.Now()))
 		}
 	}
 	s.complete("SET")

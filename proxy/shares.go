@@ -30,9 +30,9 @@ func (h *shares) ofKey(key topology.KeyHash) *turns[topology.KeyHash] {
 }
 
 // regrant applies new limits to the sessions that wait: those that may run now go on.
-func (s *Server) regrant(live *Live) {
+func (s *Cluster) regrant(live *Live) {
 	user := func(name string) *User { return cmp.Or(live.Users[name], &User{}) }
-	s.scatters.regrant(func(name string) int {
+	s.scatterTurns.regrant(func(name string) int {
 		if name == allScatters {
 			return live.Scatters.Running
 		}

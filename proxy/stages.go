@@ -14,7 +14,7 @@ import (
 
 // runStages runs a statement whose WITH writes by router.Stages, in one transaction over all shards.
 func (s *writer) runStages(ctx context.Context, t *router.Template, shards []topology.ShardID, sql string, bind *boundPortal) error {
-	stages, refused := s.srv.router.Stages(s.stmt.snap, s.parameters.env, t, sql)
+	stages, refused := s.cluster.router.Stages(s.stmt.snap, s.parameters.env, t, sql)
 	if refused != nil {
 		return refused
 	}

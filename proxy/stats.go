@@ -89,7 +89,7 @@ type Counters struct {
 }
 
 // Counters gives the counters.
-func (s *Server) Counters() Counters {
+func (s *Cluster) Counters() Counters {
 	t := &s.stats
 	c := Counters{
 		Started: t.started, Clients: t.clients.Load(), Panics: t.panics.Load(), Rounds: t.queries.Load(),
@@ -148,8 +148,8 @@ func (s *Server) Clients() []ClientInfo {
 	return list
 }
 
-// Pools gives the state of every pool of sessions.
-func (s *Server) Pools() []backend.Stats {
+// PoolStats gives the state of every pool of sessions.
+func (s *Cluster) PoolStats() []backend.Stats {
 	var list []backend.Stats
 	for _, p := range s.pools.All() {
 		list = append(list, p.Stats())
@@ -158,7 +158,7 @@ func (s *Server) Pools() []backend.Stats {
 }
 
 // Backends lists the connections of every pool, and those of the proxy's own work.
-func (s *Server) Backends() []backend.ConnInfo {
+func (s *Cluster) Backends() []backend.ConnInfo {
 	var list []backend.ConnInfo
 	for _, p := range s.pools.All() {
 		list = append(list, p.Conns()...)
@@ -180,7 +180,7 @@ type CacheInfo struct {
 
 // Caches lists what the server keeps for sessions.
 func (s *Server) Caches() []CacheInfo {
-	live := s.live.Load()
+	live := s.Live()
 	sessions := s.sessions.each(func(*Session) {})
 	s.envs.mu.Lock()
 	envs := len(s.envs.byID)
@@ -198,7 +198,7 @@ func (s *Server) Caches() []CacheInfo {
 }
 
 // Snapshot is the topology that new statements are planned with.
-func (s *Server) Snapshot() *topology.Snapshot { return s.snapshot.Load() }
+func (s *Cluster) Snapshot() *topology.Snapshot { return s.inForce.Load() }
 
 // PlanCache gives the hits and misses of the plan cache.
-func (s *Server) PlanCache() (hits, misses uint64) { return s.router.CacheStats() }
+func (s *Cluster) PlanCache() (hits, misses uint64) { return s.router.CacheStats() }

@@ -19,11 +19,11 @@ import (
 
 // tableHold has all proxies keep statements waiting that use a table, until the transaction ends that gives its rows another place.
 type tableHold struct {
-	srv    *Server
-	table  topology.TableName
-	holder string // tells the rule from those of others
-	stop   context.CancelFunc
-	done   chan struct{}
+	cluster *Cluster
+	table   topology.TableName
+	holder  string // tells the rule from those of others
+	stop    context.CancelFunc
+	done    chan struct{}
 
 	rests  atomic.Bool        // the transaction has failed, but may return to a savepoint: until then the hold is not renewed
 	placed *topology.SetTable // the rule for the new place of the rows; nil: no transaction has committed one
@@ -34,30 +34,14 @@ type tableHold struct {
 	made time.Time // when the last rule was made that all proxies know
 }
 
-// setRule changes the rule for a table, and returns when all proxies go by it.
-func (s *Server) setRule(ctx context.Context, change func(*topology.KeyRules) topology.SetTable) error {
-	if s.cfg.SetRule != nil {
-		return s.cfg.SetRule(ctx, change)
-	}
-	s.alone.Lock()
-	defer s.alone.Unlock()
-	now := s.snapshot.Load()
-	next, err := now.Apply(change(&now.Rules))
-	if err != nil {
-		return err
-	}
-	s.Publish(next)
-	return nil
-}
-
 // holdTable begins a hold for the open transaction, or raises the one that it has.
 func (s *conversation) holdTable(ctx context.Context, table topology.TableName, hold topology.TableHold) error {
 	h := s.tx.tableHold
 	if h == nil {
-		if s.srv.snapshot.Load().Rules.Holds() {
+		if s.cluster.Snapshot().Rules.Holds() {
 			return wire.Errorf(codeInUse, "the rows of a table are getting another place already").WithHint("Try again when that has ended.")
 		}
-		h = s.srv.newTableHold(table)
+		h = s.cluster.newTableHold(table)
 	}
 	if h.table != table {
 		return wire.Errorf(wire.CodeFeatureNotSupported, "the transaction has given the rows of \"%s\" another place already", h.table.Name).WithHint("Use a transaction for each table.")
@@ -78,8 +62,8 @@ func (s *conversation) holdTable(ctx context.Context, table topology.TableName, 
 	return nil
 }
 
-func (s *Server) newTableHold(table topology.TableName) *tableHold {
-	return &tableHold{srv: s, table: table, holder: strconv.FormatUint(rand.Uint64(), 36), done: make(chan struct{})}
+func (s *Cluster) newTableHold(table topology.TableName) *tableHold {
+	return &tableHold{cluster: s, table: table, holder: strconv.FormatUint(rand.Uint64(), 36), done: make(chan struct{})}
 }
 
 // renew makes the rule anew.
@@ -96,7 +80,7 @@ func (h *tableHold) renew(ctx context.Context, hold topology.TableHold) error {
 	defer cancel()
 	at := time.Now()
 	taken := false
-	err := h.srv.setRule(ctx, func(r *topology.KeyRules) topology.SetTable {
+	err := h.cluster.cfg.SetRule(ctx, func(r *topology.KeyRules) topology.SetTable {
 		holder := r.Holder(h.table)
 		if taken = holder != h.holder && (holder != "" || h.turn > 1); taken {
 			return r.RuleOf(h.table) // which is an error: nothing changes
@@ -167,7 +151,7 @@ func (h *tableHold) end(log *slog.Logger) {
 
 // release replaces the rule of the hold. over says that there is nothing left to do.
 func (h *tableHold) release(ctx context.Context) (over bool, err error) {
-	err = h.srv.setRule(ctx, func(r *topology.KeyRules) topology.SetTable {
+	err = h.cluster.cfg.SetRule(ctx, func(r *topology.KeyRules) topology.SetTable {
 		holder := r.Holder(h.table)
 		over = holder != h.holder
 		switch {
@@ -183,9 +167,9 @@ func (h *tableHold) release(ctx context.Context) (over bool, err error) {
 
 // holdWatch ends holds whose proxies have gone. It knows since when the tables that are held have had the same rules.
 type holdWatch struct {
-	srv   *Server
-	held  map[topology.TableName]string
-	since time.Time
+	cluster *Cluster
+	held    map[topology.TableName]string
+	since   time.Time
 }
 
 // run ends holds that are not renewed any more, until ctx ends.
@@ -204,7 +188,7 @@ func (w *holdWatch) run(ctx context.Context) {
 
 // endStale ends the holds that have not been renewed for topology.TableHoldTime.
 func (w *holdWatch) endStale(ctx context.Context, now time.Time) {
-	rules := &w.srv.snapshot.Load().Rules
+	rules := &w.cluster.Snapshot().Rules
 	if held := rules.Held(); !maps.Equal(held, w.held) {
 		w.held, w.since = held, now
 	}
@@ -212,9 +196,9 @@ func (w *holdWatch) endStale(ctx context.Context, now time.Time) {
 		return
 	}
 	for table := range w.held {
-		h := tableHold{srv: w.srv, table: table, holder: rules.Holder(table)}
+		h := tableHold{cluster: w.cluster, table: table, holder: rules.Holder(table)}
 		if over, err := h.release(ctx); !over {
-			w.srv.cfg.Log.Warn("a table is still held for a proxy that has gone", "table", table, "error", err)
+			w.cluster.cfg.Log.Warn("a table is still held for a proxy that has gone", "table", table, "error", err)
 		}
 	}
 }

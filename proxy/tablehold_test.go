@@ -50,7 +50,7 @@ func TestHoldOfTheDead(t *testing.T) {
 	proxies = []*kit{k, other}
 	table := topology.TableName{Schema: "public", Name: "orders"}
 	dead := k.srv.newTableHold(table)
-	watch := holdWatch{srv: other.srv}
+	watch := holdWatch{cluster: other.srv.Cluster}
 	now := time.Now()
 	look := func(after time.Duration) {
 		now = now.Add(after)

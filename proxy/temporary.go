@@ -67,7 +67,7 @@ func (s *temporary) learn(shard topology.ShardID, t *router.Template) error {
 // read asks a backend for its temporary objects.
 func (s *temporary) read(l *lane) error {
 	synced := l.synced
-	s.answers.ask(l, s.srv.schema.statement(inspect.TemporariesSQL), bindNothing)
+	s.answers.ask(l, s.cluster.schema.statement(inspect.TemporariesSQL), bindNothing)
 	if synced {
 		l.sync()
 	}
@@ -93,7 +93,7 @@ func (s *temporary) readViews(l *lane, found *topology.Temporaries) error {
 	l.silent = true // the client does not hear of another search_path
 	defer func() { l.silent = false }()
 	for _, sql := range inspect.TemporaryViewsSQL {
-		s.answers.ask(l, s.srv.schema.statement(sql), bindNothing)
+		s.answers.ask(l, s.cluster.schema.statement(sql), bindNothing)
 	}
 	if synced {
 		l.sync()
@@ -190,9 +190,9 @@ func (s *temporary) settle() {
 // other tables in another session.
 func (s *temporary) statement(sql string, types []byte, t *router.Template) *backend.Statement {
 	if t.Temporary {
-		return s.srv.statements.Own(sql, types)
+		return s.cluster.statements.Own(sql, types)
 	}
-	return s.srv.statements.Intern(sql, types, s.stmt.snap.Schema.Version, s.parameters.reading)
+	return s.cluster.statements.Intern(sql, types, s.stmt.snap.Schema.Version, s.parameters.reading)
 }
 
 // reached gives an error if a statement that uses temporary objects would run on another shard than the one that has them: the session is bound to that

@@ -46,7 +46,7 @@ func (s *Server) watchTimeouts(ctx context.Context) {
 	var of *Live
 	var due <-chan time.Time // nil while nobody has a timeout
 	for s.sessions.Await(ctx) {
-		if live := s.live.Load(); live != of {
+		if live := s.Live(); live != of {
 			of, due = live, nil
 			if live.timed() {
 				due = tick.C

@@ -22,7 +22,7 @@ func (s *replicas) token() string {
 	if !s.routes.replicated || len(shards) > looksMax {
 		return token + "/" + anyOne
 	}
-	older := s.srv.momentOf(time.Now().Add(-s.srv.live.Load().Reads.LagMax)) // every replica that may answer reads has what is older than this
+	older := s.cluster.momentOf(time.Now().Add(-s.cluster.Live().Reads.LagMax)) // every replica that may answer reads has what is older than this
 	for i, last := range s.reads.seen.list {
 		if max(last.at, last.primary) > max(older, 0) {
 			token += "/" + url.PathEscape(shards[i].Name)

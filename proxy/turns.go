@@ -36,9 +36,9 @@ var (
 	errNoTurn   = errors.New("no turn in time")
 )
 
-// take waits for the session's turn.
-func (q *turns[K]) take(ctx context.Context, s *presence, k K, limit turnLimit) error {
-	if s.srv.pools.AnyPaused() {
+// takeTurn waits for the session's turn.
+func takeTurn[K comparable](ctx context.Context, s *presence, q *turns[K], k K, limit turnLimit) error {
+	if s.cluster.pools.AnyPaused() {
 		limit.waiting = math.MaxInt // the running sessions may be held back by the pause, so the line may grow
 	}
 	place, err := q.join(k, limit)
@@ -154,7 +154,7 @@ func (s *presence) await(ctx context.Context, come <-chan struct{}, most time.Du
 		case <-come:
 			return nil
 		case now := <-look.C:
-			if pools := s.srv.pools; pools.AnyPaused() || pools.AnyAway() && now.Sub(begun) < s.srv.live.Load().Pools.Failover {
+			if pools := s.cluster.pools; pools.AnyPaused() || pools.AnyAway() && now.Sub(begun) < s.cluster.Live().Pools.Failover {
 				end = now.Add(most)
 			} else if !now.Before(end) {
 				return errNoTurn

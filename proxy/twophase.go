@@ -18,7 +18,7 @@ func (s *control) preparedName(l *lane, gid string) string {
 
 // leaveOver has what was prepared on a backend, or may have been, ended by sql once the shard has a primary.
 func (s *control) leaveOver(l *lane, sql string) {
-	s.srv.recovery.LeaveOver(s.shardName(l.shard), sql, s.user.ServerUser)
+	s.cluster.recovery.LeaveOver(s.shardName(l.shard), sql, s.user.ServerUser)
 }
 
 // lastTurn is for lanes that have written nothing but entries.
@@ -53,11 +53,11 @@ func (s *control) commitTwoPhase(ctx context.Context) error {
 	}
 	slices.SortStableFunc(writers, func(a, b *lane) int { return a.turn() - b.turn() })
 	first, others := writers[0], writers[1:]
-	if err := s.srv.decisions.Install(ctx, &s.routes.snap.Shards[first.shard]); err != nil {
+	if err := s.cluster.decisions.Install(ctx, &s.routes.snap.Shards[first.shard]); err != nil {
 		_ = s.rollback()
 		return err
 	}
-	gid := transaction.NewGID(s.srv.cfg.Cluster, s.shardName(first.shard))
+	gid := transaction.NewGID(s.cluster.cfg.Cluster, s.shardName(first.shard))
 	if err := s.record(first, others, gid); err != nil {
 		_ = s.rollback()
 		return err

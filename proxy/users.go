@@ -42,7 +42,7 @@ func (q *userQuery) find(ctx context.Context, s *Server, name string) (*User, bo
 	}
 	f = foundUser{at: time.Now()}
 	var waiter backend.Waiter
-	pool := func() *backend.Pool { return s.service.Pool(q.as.ServerUser, &s.snapshot.Load().Shards[0]) }
+	pool := func() *backend.Pool { return s.service.Pool(q.as.ServerUser, &s.Snapshot().Shards[0]) }
 	c, err := pool().Acquire(ctx, &waiter)
 	if c, err = s.pools.Outlast(ctx, &waiter, c, err, pool); err != nil {
 		return nil, false, err

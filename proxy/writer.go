@@ -158,7 +158,7 @@ func (s *writer) writeOwn(ctx context.Context, bound *boundPortal) (string, erro
 		}
 		return s.replaySteps(ctx, &finishing{t: t, sql: q.SQL, bound: bound}, r, shards)
 	case t.Staged() && len(shards) > 1:
-		stages, refused := s.srv.router.Stages(s.stmt.snap, s.parameters.env, t, q.SQL)
+		stages, refused := s.cluster.router.Stages(s.stmt.snap, s.parameters.env, t, q.SQL)
 		if refused != nil {
 			return "", refused
 		}

@@ -63,6 +63,6 @@ func (w *written) note(on *writtenOn, keys *router.Keys, now moment) {
 }
 
 // wroteLate notes a write that was found to be committed, or was committed by recovery, after its session had gone on.
-func (s *Server) wroteLate(shard string) {
+func (s *Cluster) wroteLate(shard string) {
 	s.written.note(s.written.on(shard), &router.Keys{}, s.momentOf(time.Now()))
 }

@@ -132,7 +132,7 @@ func (c *Console) Counters() proxy.Counters { return proxy.Counters{Started: tim
 func (c *Console) Clients() []proxy.ClientInfo { return nil }
 
 // Pools returns one pool for each primary.
-func (c *Console) Pools() (pools []backend.Stats) {
+func (c *Console) PoolStats() (pools []backend.Stats) {
 	for _, s := range c.Snapshot().Shards {
 		n := s.Nodes[0]
 		pools = append(pools, backend.Stats{Key: backend.Key{Address: n.Address(), Database: n.Database, User: "app"}})

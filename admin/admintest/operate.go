@@ -177,7 +177,7 @@ func (c *Console) Caches() []proxy.CacheInfo {
 
 // Leases returns one lease for each primary, as if no primary had been asked for its lease yet.
 func (c *Console) Leases() (leases []proxy.LeaseInfo) {
-	for _, p := range c.Pools() {
+	for _, p := range c.PoolStats() {
 		leases = append(leases, proxy.LeaseInfo{Key: p.Key})
 	}
 	return leases
