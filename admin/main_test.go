@@ -13,9 +13,10 @@ import (
 	"time"
 
 	"shardproxy/backend"
+	"shardproxy/cluster"
+	"shardproxy/cluster/drift"
 	"shardproxy/internal/pgtest"
 	"shardproxy/proxy"
-	"shardproxy/proxy/drift"
 	"shardproxy/topology"
 	"shardproxy/transaction"
 	"shardproxy/wire"
@@ -35,33 +36,33 @@ func testContext(t testing.TB) context.Context {
 
 // fixed is a Source that never changes.
 type fixed struct {
-	counters     proxy.Counters
+	counters     cluster.Counters
 	clients      []proxy.ClientInfo
 	pools        []backend.Stats
 	backends     []backend.ConnInfo
 	snapshot     *topology.Snapshot
 	hits, misses uint64
-	leases       []proxy.LeaseInfo
-	live         *proxy.Live
+	leases       []cluster.LeaseInfo
+	live         *cluster.Live
 	drift        []drift.Finding
 	nodes        []backend.NodeInfo
 }
 
-func (f *fixed) Counters() proxy.Counters         { return f.counters }
+func (f *fixed) Counters() cluster.Counters       { return f.counters }
 func (f *fixed) Clients() []proxy.ClientInfo      { return append([]proxy.ClientInfo(nil), f.clients...) }
-func (f *fixed) PoolStats() []backend.Stats           { return f.pools }
+func (f *fixed) PoolStats() []backend.Stats       { return f.pools }
 func (f *fixed) Backends() []backend.ConnInfo     { return append([]backend.ConnInfo(nil), f.backends...) }
 func (f *fixed) Snapshot() *topology.Snapshot     { return f.snapshot }
 func (f *fixed) Nodes() []backend.NodeInfo        { return f.nodes }
 func (f *fixed) Drift() []drift.Finding           { return f.drift }
 func (f *fixed) PlanCache() (hits, misses uint64) { return f.hits, f.misses }
-func (f *fixed) Caches() []proxy.CacheInfo {
-	return []proxy.CacheInfo{{Name: "sessions", Held: 2, Most: 100}, {Name: "unbounded", Held: 5}}
+func (f *fixed) Caches() []cluster.CacheInfo {
+	return []cluster.CacheInfo{{Name: "sessions", Held: 2, Most: 100}, {Name: "unbounded", Held: 5}}
 }
 
-func (f *fixed) Database() string          { return "app" }
-func (f *fixed) Live() *proxy.Live         { return f.live }
-func (f *fixed) Leases() []proxy.LeaseInfo { return slices.Clone(f.leases) }
+func (f *fixed) Database() string            { return "app" }
+func (f *fixed) Live() *cluster.Live         { return f.live }
+func (f *fixed) Leases() []cluster.LeaseInfo { return slices.Clone(f.leases) }
 func (f *fixed) PreparedTransactions(context.Context) []transaction.Prepared {
 	return []transaction.Prepared{
 		{Shard: "s2", GID: "shardproxy:shop:s1:ab:s2", Owner: "app", Age: 12 * time.Second, Participants: []string{"s1", "s2"}, Next: "commit"},
@@ -69,12 +70,12 @@ func (f *fixed) PreparedTransactions(context.Context) []transaction.Prepared {
 	}
 }
 
-func (f *fixed) Scatters() proxy.Scatters {
-	return proxy.Scatters{Running: 2, Waiting: 1, ByUser: map[string]int{"app": 2}}
+func (f *fixed) Scatters() cluster.Scatters {
+	return cluster.Scatters{Running: 2, Waiting: 1, ByUser: map[string]int{"app": 2}}
 }
 
-func (f *fixed) Limits() []proxy.LimitInfo {
-	return []proxy.LimitInfo{{Setting: "pool.acquire_timeout", Waiting: 3, Refused: 4}, {Setting: "limits.key_transactions"}}
+func (f *fixed) Limits() []cluster.LimitInfo {
+	return []cluster.LimitInfo{{Setting: "pool.acquire_timeout", Waiting: 3, Refused: 4}, {Setting: "limits.key_transactions"}}
 }
 
 func (f *fixed) Paused(shard string) bool { return shard == "s2" }
@@ -130,7 +131,7 @@ func newFixed(t testing.TB) *fixed {
 	latency := make([]int64, 32)
 	latency[0], latency[7], latency[31] = 1, 10, 2
 	return &fixed{
-		counters: proxy.Counters{
+		counters: cluster.Counters{
 			Started: morning, Clients: 12, Panics: 1, Rounds: 13, Transactions: 11, Received: 1000, Sent: 2000,
 			ByKind: map[string]int64{"keyed": 9, "scatter": 4}, Errors: map[string]int64{"0A000": 3, "23505": 2},
 			Latency: latency, LatencySum: 2600 * time.Microsecond, Waited: 3 * time.Second,
@@ -157,13 +158,13 @@ func newFixed(t testing.TB) *fixed {
 			{Node: snap.Shards[0].Nodes[1], Shard: "s1", Timeline: 2, Asked: morning, Trouble: backend.Astray, Lag: 1500 * time.Millisecond, Behind: 8192},
 			{Node: snap.Shards[1].Nodes[0], Shard: "s2"},
 		},
-		live: &proxy.Live{
+		live: &cluster.Live{
 			Pools: backend.Limits{Min: 1, Max: 20, Total: 100, Lifetime: time.Hour}, MaxClients: 500,
-			Users: map[string]*proxy.User{
-				"job": {Name: "job", ServerUser: "old", Pooling: proxy.SessionPooling, MaxConnections: 5}, "app": {Name: "app", ServerUser: "app"},
+			Users: map[string]*cluster.User{
+				"job": {Name: "job", ServerUser: "old", Pooling: cluster.SessionPooling, MaxConnections: 5}, "app": {Name: "app", ServerUser: "app"},
 			},
 		},
-		leases: []proxy.LeaseInfo{
+		leases: []cluster.LeaseInfo{
 			{Key: key2, Fenced: true, Fence: 9, Confirmed: morning, Stale: true},
 			{Key: key1, Fenced: true, Fence: 7, Confirmed: morning},
 			{Key: keyGone},
@@ -198,7 +199,7 @@ func startConsoleOf(t testing.TB, cfg Config, src Source) *console {
 		t.Fatal(err)
 	}
 	c := &console{Console: NewConsole(cfg, src), address: listener.Addr().String(), stop: stop}
-	from := proxy.Counters{}
+	from := cluster.Counters{}
 	c.rates.Store(ratesOf(from, c.src.Counters(), 2*time.Second))
 	done := make(chan struct{})
 	sessions := make(chan struct{}, 1000) // has one element per session that has ended

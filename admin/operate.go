@@ -7,7 +7,7 @@ import (
 
 	"shardproxy/admin/form"
 	"shardproxy/backend"
-	"shardproxy/proxy"
+	"shardproxy/cluster"
 	"shardproxy/wire"
 )
 
@@ -138,7 +138,7 @@ func controlError(err error, shard string) *wire.Error {
 	switch {
 	case err == nil:
 		return nil
-	case errors.Is(err, proxy.ErrNoShard):
+	case errors.Is(err, cluster.ErrNoShard):
 		return wire.Errorf(wire.CodeUndefinedObject, "shard \"%s\" does not exist", shard).WithHint("SHOW SHARDS lists them.")
 	case errors.Is(err, backend.ErrPaused):
 		return wire.Errorf(wire.CodeObjectNotInPrerequisite, "%s is paused already", whom)

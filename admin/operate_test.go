@@ -15,7 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"shardproxy/backend"
-	"shardproxy/proxy"
+	"shardproxy/cluster"
 	"shardproxy/wire"
 )
 
@@ -45,7 +45,7 @@ func (w *works) Pause(ctx context.Context, shard string) error {
 	w.note("pause %q", shard)
 	switch shard {
 	case "nosuch":
-		return proxy.ErrNoShard
+		return cluster.ErrNoShard
 	case "resumed":
 		return backend.ErrResumed
 	case "paused":
@@ -69,7 +69,7 @@ func (w *works) Resume(shard string) error {
 func (w *works) Reconnect(shard string) error {
 	w.note("reconnect %q", shard)
 	if shard == "nosuch" {
-		return proxy.ErrNoShard
+		return cluster.ErrNoShard
 	}
 	return nil
 }

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"shardproxy/backend"
-	"shardproxy/proxy"
+	"shardproxy/cluster"
 )
 
 // none fills columns of PgBouncer's for things that shardproxy does not have.
@@ -26,7 +26,7 @@ func (c *Console) showPools() [][]any {
 	return rows
 }
 
-func poolRow(live *proxy.Live, p *pool) []any {
+func poolRow(live *cluster.Live, p *pool) []any {
 	wait := p.LongestWait.Microseconds()
 	return []any{
 		p.Key.Database, p.Key.User, int64(p.active), int64(p.Waiting), none, none,
@@ -37,8 +37,8 @@ func poolRow(live *proxy.Live, p *pool) []any {
 
 // poolMode returns the pool mode of the users that work as a role. It is "mixed" if they differ, because they share
 // the role's connections.
-func poolMode(live *proxy.Live, role string) string {
-	modes := make(map[proxy.PoolMode]bool)
+func poolMode(live *cluster.Live, role string) string {
+	modes := make(map[cluster.PoolMode]bool)
 	for _, u := range live.Users {
 		if u.ServerUser == role {
 			modes[u.Pooling] = true
@@ -228,7 +228,7 @@ type rates struct {
 	waited                               int64 // by all sessions, per second
 }
 
-func ratesOf(from, to proxy.Counters, period time.Duration) *rates {
+func ratesOf(from, to cluster.Counters, period time.Duration) *rates {
 	seconds := max(period.Seconds(), 1)
 	perSecond := func(n int64) int64 { return int64(float64(max(n, 0)) / seconds) }
 	r := &rates{
@@ -261,7 +261,7 @@ func (c *Console) showAverages() [][]any {
 	r := c.rates.Load()
 	if r == nil {
 		now := c.src.Counters()
-		r = ratesOf(proxy.Counters{}, now, time.Since(now.Started))
+		r = ratesOf(cluster.Counters{}, now, time.Since(now.Started))
 	}
 	return [][]any{{c.src.Database(), r.transactions, r.rounds, r.received, r.sent, nil, r.roundTime, r.waited}}
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"shardproxy/proxy"
+	"shardproxy/cluster"
 	"shardproxy/topology"
 	"shardproxy/topology/gossip"
 	"shardproxy/wire"
@@ -154,8 +154,8 @@ func TestPgBouncerColumns(t *testing.T) {
 }
 
 func TestPoolMode(t *testing.T) {
-	live := &proxy.Live{Pooling: proxy.SessionPooling, Users: map[string]*proxy.User{
-		"a": {ServerUser: "one"}, "b": {ServerUser: "one"}, "c": {ServerUser: "two"}, "d": {ServerUser: "two", Pooling: proxy.SessionPooling},
+	live := &cluster.Live{Pooling: cluster.SessionPooling, Users: map[string]*cluster.User{
+		"a": {ServerUser: "one"}, "b": {ServerUser: "one"}, "c": {ServerUser: "two"}, "d": {ServerUser: "two", Pooling: cluster.SessionPooling},
 	}}
 	for role, want := range map[string]string{"one": "transaction", "two": "mixed", "looked up": "session"} {
 		if got := poolMode(live, role); got != want {
@@ -208,7 +208,7 @@ func TestEmptyProxy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := NewConsole(testConfig(), &fixed{snapshot: snap, counters: proxy.Counters{Started: time.Now()}, live: &proxy.Live{}})
+	c := NewConsole(testConfig(), &fixed{snapshot: snap, counters: cluster.Counters{Started: time.Now()}, live: &cluster.Live{}})
 	for _, v := range verbs() {
 		if v.rows == nil {
 			continue
@@ -231,9 +231,9 @@ type growing struct {
 	n int64
 }
 
-func (g *growing) Counters() proxy.Counters {
+func (g *growing) Counters() cluster.Counters {
 	g.n++
-	return proxy.Counters{
+	return cluster.Counters{
 		Started: morning, Rounds: 60 * g.n, Transactions: 120 * g.n, Received: 600 * g.n, Sent: 6000 * g.n,
 		LatencySum: time.Duration(60*g.n) * time.Second, Waited: time.Duration(60*g.n) * time.Millisecond,
 	}

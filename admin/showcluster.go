@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"shardproxy/proxy"
+	"shardproxy/cluster"
 	"shardproxy/topology"
 )
 
@@ -12,7 +12,7 @@ import (
 func (c *Console) showLeases() [][]any {
 	at := placesOf(c.src.Snapshot())
 	list := c.src.Leases()
-	slices.SortFunc(list, func(a, b proxy.LeaseInfo) int { return comparePlaces(at.of(a.Key), at.of(b.Key), a.Key, b.Key) })
+	slices.SortFunc(list, func(a, b cluster.LeaseInfo) int { return comparePlaces(at.of(a.Key), at.of(b.Key), a.Key, b.Key) })
 	var rows [][]any
 	for _, l := range list {
 		row := []any{orNull(at.of(l.Key).shard), l.Key.Address, l.Key.User, nil, nil, ""}

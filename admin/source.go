@@ -6,8 +6,9 @@ import (
 	"slices"
 
 	"shardproxy/backend"
+	"shardproxy/cluster"
+	"shardproxy/cluster/drift"
 	"shardproxy/proxy"
-	"shardproxy/proxy/drift"
 	"shardproxy/topology"
 	"shardproxy/transaction"
 	"shardproxy/wire"
@@ -15,22 +16,22 @@ import (
 
 // Source is what the console and the metrics read: a *proxy.Server, or a fixed state in tests.
 type Source interface {
-	Counters() proxy.Counters
+	Counters() cluster.Counters
 	Clients() []proxy.ClientInfo
 	PoolStats() []backend.Stats
 	Backends() []backend.ConnInfo
 	Snapshot() *topology.Snapshot
 	PlanCache() (hits, misses uint64)
-	Caches() []proxy.CacheInfo
+	Caches() []cluster.CacheInfo
 	Database() string // the name that clients use
-	Live() *proxy.Live
-	Leases() []proxy.LeaseInfo
+	Live() *cluster.Live
+	Leases() []cluster.LeaseInfo
 	Paused(shard string) bool
 	Explain(sql string) ([]string, *wire.Error)
 	Drift() []drift.Finding
 	Nodes() []backend.NodeInfo // the nodes of the map, in its order
-	Scatters() proxy.Scatters
-	Limits() []proxy.LimitInfo
+	Scatters() cluster.Scatters
+	Limits() []cluster.LimitInfo
 	PreparedTransactions(ctx context.Context) []transaction.Prepared
 }
 
@@ -94,7 +95,7 @@ func (p places) of(key backend.Key) place {
 
 // picture is the state of a Source at one moment.
 type picture struct {
-	proxy.Counters
+	cluster.Counters
 	clients      int
 	pools        []pool
 	snapshot     *topology.Snapshot
@@ -102,8 +103,8 @@ type picture struct {
 	paused       int // shards that are paused
 	drift        []drift.Finding
 	nodes        []backend.NodeInfo
-	scatters     proxy.Scatters
-	limits       []proxy.LimitInfo
+	scatters     cluster.Scatters
+	limits       []cluster.LimitInfo
 	alarms       int // nodes that somebody must look after
 	leftOut      leftOut
 }

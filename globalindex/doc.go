@@ -11,5 +11,5 @@
 //
 // Foreign keys hold over all shards in a like way: references.go and references.sql.
 //
-// The package has the SQL of all that. The proxy runs it: see proxy/entries.go and proxy/references.go.
+// The package has the SQL of all that. The proxy runs it: see across/entries.go and across/references.go.
 package globalindex

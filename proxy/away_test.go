@@ -10,11 +10,12 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"shardproxy/backend"
+	"shardproxy/cluster"
 )
 
 // outlasting lets a kit's clients wait for shards.
-func outlasting(most time.Duration, waiting int) func(*Config) {
-	return func(c *Config) { c.Pools.Failover, c.Pools.Awaiting = most, waiting }
+func outlasting(most time.Duration, waiting int) func(*cluster.Config) {
+	return func(c *cluster.Config) { c.Pools.Failover, c.Pools.Awaiting = most, waiting }
 }
 
 // away takes a shard away, and waits until the proxy knows.
@@ -85,7 +86,7 @@ func TestWaitHoldsNobodyUp(t *testing.T) {
 	if got := locker.answer("Z"); got != "E:40001 Z:E" {
 		t.Errorf("a transaction with locks: %s, want E:40001 Z:E", got)
 	}
-	k.relimit(func(l *Live) { l.Pools.Failover = time.Minute })
+	k.relimit(func(l *cluster.Live) { l.Pools.Failover = time.Minute })
 	locker.want("ROLLBACK", "C:ROLLBACK Z:I")
 	waitFor(t, "the other waits and holds nothing", func() bool {
 		used := 0
@@ -108,8 +109,8 @@ func TestWaitForAShardEnds(t *testing.T) {
 	k.away(0)
 	for name, end := range map[string]func(*client) string{
 		"time": func(c *client) string {
-			k.relimit(func(l *Live) { l.Pools.Failover = time.Millisecond })
-			defer k.relimit(func(l *Live) { l.Pools.Failover = time.Minute })
+			k.relimit(func(l *cluster.Live) { l.Pools.Failover = time.Millisecond })
+			defer k.relimit(func(l *cluster.Live) { l.Pools.Failover = time.Minute })
 			return c.answer("Z")
 		},
 		"cancel": func(c *client) string { k.cancel(c); return c.answer("Z") },

@@ -6,7 +6,11 @@ import (
 	"slices"
 	"strings"
 
+	"shardproxy/across"
+	"shardproxy/backend"
+	"shardproxy/globalindex"
 	"shardproxy/router"
+	"shardproxy/session"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
@@ -21,17 +25,17 @@ func (s *runner) bare(ctx context.Context, shards []topology.ShardID, sql string
 		if everywhere, err := r.everywhere(ctx, shards); err != nil {
 			return err
 		} else if everywhere { // let PostgreSQL say that the index exists, or does not exist
-			return s.several.runOn(ctx, shards[0], sql, false)
+			return s.several.RunOn(ctx, shards[0], sql, false)
 		}
 	}
 	for i, shard := range shards {
 		err := r.on(ctx, shard)
 		if err == nil {
 			r.done = append(r.done, shard)
-			s.control.releaseLanes()
+			s.Control.ReleaseLanes()
 			continue
 		}
-		e := s.planner.errorFor(err)
+		e := s.Planner.ErrorFor(err)
 		if e == nil {
 			return err
 		}
@@ -47,7 +51,7 @@ func (s *runner) bare(ctx context.Context, shards []topology.ShardID, sql string
 	if r.first != nil {
 		return r.report()
 	}
-	s.complete(r.tag)
+	s.Complete(r.tag)
 	return nil
 }
 
@@ -66,13 +70,13 @@ type bareRun struct {
 // not answer.
 func (r *bareRun) everywhere(ctx context.Context, shards []topology.ShardID) (bool, error) {
 	for _, shard := range shards {
-		l, err := r.s.backends.lane(ctx, shard)
+		l, err := r.s.Backends.Lane(ctx, shard)
 		var found *foundIndex
 		if err == nil {
 			found, err = r.find(l)
-			r.s.control.releaseLanes()
+			r.s.Control.ReleaseLanes()
 		}
-		if err != nil && r.s.planner.errorFor(err) == nil {
+		if err != nil && r.s.Planner.ErrorFor(err) == nil {
 			return false, err
 		}
 		if err != nil || (found == nil) != (r.index.Verb == router.DropIndex) || found != nil && !found.valid {
@@ -89,13 +93,13 @@ type foundIndex struct {
 }
 
 // find looks for the index of CREATE or DROP on a shard. It gives nil if there is none.
-func (r *bareRun) find(l *lane) (*foundIndex, error) {
-	which := "i.indexrelid = pg_catalog.to_regclass(" + quote(r.index.Index) + ")"
+func (r *bareRun) find(l *session.Lane) (*foundIndex, error) {
+	which := "i.indexrelid = pg_catalog.to_regclass(" + backend.Literal(r.index.Index) + ")"
 	if r.index.Verb == router.CreateIndex {
-		which = "x.relname = " + quote(r.index.Name) +
-			" AND x.relnamespace = (SELECT t.relnamespace FROM pg_catalog.pg_class t WHERE t.oid = pg_catalog.to_regclass(" + quote(r.index.Table) + "))"
+		which = "x.relname = " + backend.Literal(r.index.Name) +
+			" AND x.relnamespace = (SELECT t.relnamespace FROM pg_catalog.pg_class t WHERE t.oid = pg_catalog.to_regclass(" + backend.Literal(r.index.Table) + "))"
 	}
-	rows, err := r.s.answers.run(l, "SELECT i.indexrelid::pg_catalog.regclass, pg_catalog.pg_get_indexdef(i.indexrelid), i.indisvalid,"+
+	rows, err := r.s.Answers.Run(l, "SELECT i.indexrelid::pg_catalog.regclass, pg_catalog.pg_get_indexdef(i.indexrelid), i.indisvalid,"+
 		" EXISTS (SELECT FROM pg_catalog.pg_stat_progress_create_index p WHERE p.index_relid = i.indexrelid)"+
 		" FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class x ON x.oid = i.indexrelid WHERE "+which)
 	if err != nil || len(rows) == 0 {
@@ -106,7 +110,7 @@ func (r *bareRun) find(l *lane) (*foundIndex, error) {
 
 // on runs the statement on one shard, unless the shard has done it before.
 func (r *bareRun) on(ctx context.Context, shard topology.ShardID) error {
-	l, err := r.s.backends.lane(ctx, shard)
+	l, err := r.s.Backends.Lane(ctx, shard)
 	if err != nil {
 		return err
 	}
@@ -116,17 +120,17 @@ func (r *bareRun) on(ctx context.Context, shard topology.ShardID) error {
 			return err
 		}
 	}
-	l.query(r.sql, queryTag)
-	if err := r.s.answers.receive(l); err != nil {
+	l.Query(r.sql, session.QueryTag)
+	if err := r.s.Answers.Receive(l); err != nil {
 		return err
 	}
-	r.tag = l.tag
+	r.tag = l.Tag
 	return nil
 }
 
 // resume removes what an earlier, failed run of the same statement has left on a shard. done means that the earlier run
 // has succeeded there.
-func (r *bareRun) resume(l *lane) (done bool, err error) {
+func (r *bareRun) resume(l *session.Lane) (done bool, err error) {
 	if r.index.Verb == router.Reindex {
 		return false, r.dropCopies(l)
 	}
@@ -135,28 +139,23 @@ func (r *bareRun) resume(l *lane) (done bool, err error) {
 		return err == nil && found == nil && r.index.Verb == router.DropIndex, err
 	}
 	if found.atWork {
-		return false, wire.Errorf(codeInUse, "index %s is being built by another session", found.name).WithHint("Send the statement again when that has ended.")
+		return false, wire.Errorf(session.CodeInUse, "index %s is being built by another session", found.name).WithHint("Send the statement again when that has ended.")
 	}
-	like, err := r.s.answers.run(l, "CREATE TEMPORARY TABLE "+router.LikeTable+" (LIKE "+r.index.Table+"); "+r.index.Like+
+	like, err := r.s.Answers.Run(l, "CREATE TEMPORARY TABLE "+router.LikeTable+" (LIKE "+r.index.Table+"); "+r.index.Like+
 		"; SELECT pg_catalog.pg_get_indexdef(indexrelid) FROM pg_catalog.pg_index WHERE indrelid = 'pg_temp."+router.LikeTable+"'::pg_catalog.regclass"+
 		"; DROP TABLE pg_temp."+router.LikeTable)
 	switch {
 	case err != nil:
 		return false, err
 	case len(like) != 1 || definition(like[0][0]) != found.definition:
-		return false, wire.Errorf(codeDuplicateTable, "there is an index %s with another definition", found.name).
+		return false, wire.Errorf(session.CodeDuplicateTable, "there is an index %s with another definition", found.name).
 			WithHint("Give the new one another name, or drop the old one.")
 	case found.valid:
 		return true, nil
 	}
-	_, err = r.s.answers.run(l, "DROP INDEX CONCURRENTLY "+found.name)
+	_, err = r.s.Answers.Run(l, "DROP INDEX CONCURRENTLY "+found.name)
 	return false, err
 }
-
-const (
-	codeInUse          = "55006" // object_in_use
-	codeDuplicateTable = "42P07"
-)
 
 // definition gives the part of an index definition, as pg_get_indexdef writes it, that does not depend on the names of
 // the index and its table.
@@ -166,19 +165,19 @@ func definition(def string) string {
 }
 
 // dropCopies drops the invalid copies of indexes that a failed REINDEX CONCURRENTLY has left.
-func (r *bareRun) dropCopies(l *lane) error {
+func (r *bareRun) dropCopies(l *session.Lane) error {
 	of := "true"
 	switch {
 	case r.index.Table != "":
-		of = "i.indrelid = pg_catalog.to_regclass(" + quote(r.index.Table) + ")"
+		of = "i.indrelid = pg_catalog.to_regclass(" + backend.Literal(r.index.Table) + ")"
 	case r.index.Index != "":
-		of = "i.indrelid = (SELECT o.indrelid FROM pg_catalog.pg_index o WHERE o.indexrelid = pg_catalog.to_regclass(" + quote(r.index.Index) + "))"
+		of = "i.indrelid = (SELECT o.indrelid FROM pg_catalog.pg_index o WHERE o.indexrelid = pg_catalog.to_regclass(" + backend.Literal(r.index.Index) + "))"
 	}
-	copies, err := r.s.answers.run(l, "SELECT i.indexrelid::pg_catalog.regclass FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class x ON x.oid = i.indexrelid"+
+	copies, err := r.s.Answers.Run(l, "SELECT i.indexrelid::pg_catalog.regclass FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class x ON x.oid = i.indexrelid"+
 		" WHERE NOT i.indisvalid AND x.relkind = 'i' AND x.relname ~ '_cc(new|old)[0-9]*$' AND x.relnamespace <> 'pg_toast'::pg_catalog.regnamespace AND "+of+
 		" AND NOT EXISTS (SELECT FROM pg_catalog.pg_stat_progress_create_index p WHERE p.relid = i.indrelid)")
 	for i := 0; i < len(copies) && err == nil; i++ {
-		_, err = r.s.answers.run(l, "DROP INDEX CONCURRENTLY "+copies[i][0])
+		_, err = r.s.Answers.Run(l, "DROP INDEX CONCURRENTLY "+copies[i][0])
 	}
 	return err
 }
@@ -204,7 +203,41 @@ func (r *bareRun) report() error {
 func (r *bareRun) names(shards []topology.ShardID) string {
 	list := make([]string, len(shards))
 	for i, shard := range shards {
-		list[i] = r.s.shardName(shard)
+		list[i] = r.s.ShardName(shard)
 	}
-	return listOf(list)
+	return across.ListOf(list)
+}
+
+// followBare is followIndexes for a statement that has run outside of a transaction: CREATE and DROP INDEX CONCURRENTLY. Other
+// clients may write the table.
+func (s *runner) followBare(ctx context.Context, t *router.Template) error {
+	var table topology.TableName
+	if len(t.Tables) > 0 {
+		table = t.Tables[0].TableName
+	}
+	ctx, end := s.Presence.UntilCanceled(ctx)
+	defer end()
+	results, err := s.Cluster.Uniques().Follow(ctx, func(x globalindex.Index) bool {
+		return x.Table.TableName == table && (t.Index == "" || t.Index == x.Unique.Name)
+	})
+	failed := err != nil || slices.ContainsFunc(results, func(r globalindex.Result) bool { return r.Err != nil })
+	if failed && context.Cause(ctx) == backend.ErrCanceled {
+		return backend.ErrCanceled
+	}
+	if err != nil {
+		return err
+	}
+	for i := range results {
+		r := &results[i]
+		if r.Err != nil {
+			return r.Err
+		}
+		if len(r.Problems) > 0 {
+			e := wire.Errorf(wire.CodeUniqueViolation, "could not create unique index \"%s\"", r.Unique.Name).
+				WithHint("It holds on each shard by itself. Change or delete one of the rows, and run: shardctl unique build")
+			e.Detail, e.Schema, e.Table, e.Constraint = "Key "+r.Problems[0]+".", table.Schema, table.Name, r.Unique.Name
+			return e
+		}
+	}
+	return nil
 }

@@ -6,7 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"shardproxy/across"
 	"shardproxy/router"
+	"shardproxy/session"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
@@ -15,42 +17,42 @@ import (
 func (s *pipeline) bind(ctx context.Context, body []byte) error {
 	var err error
 	asked := body
-	if p := s.names.drawnOf(body); p != nil && !s.tx.failed {
+	if p := s.Names.DrawnOf(body); p != nil && !s.Tx.Failed {
 		if body, err = s.bindDrawn(ctx, p, body); err != nil {
 			return err
 		}
 	}
 	if s.bindMessage, err = wire.ParseBind(body); err != nil {
-		return asProtocol(err)
+		return across.AsProtocol(err)
 	}
 	p, shards, err := s.target(ctx)
 	if err != nil {
 		return err
 	}
 	b := &s.bindMessage
-	var l *lane
-	alone := s.planner.fitsOneShard(p.template, shards) && !s.tells(p.template)
-	if b.Portal == "" && s.names.portal.kind == onShard && (!alone || isOurs(p.template) || shards[0] != s.names.portal.shard) {
+	var l *session.Lane
+	alone := s.Planner.FitsOneShard(p.Template, shards) && !s.Tells(p.Template)
+	if b.Portal == "" && s.Names.Portal.Kind == session.OnShard && (!alone || isOurs(p.Template) || shards[0] != s.Names.Portal.Shard) {
 		s.closeUnnamed()
 	}
-	if s.routes.replicated {
-		s.reads.asked = -1
-		if b.Portal == "" && pipelineOfOne(s.client.Unread()) {
-			s.reads.asked = s.client.Taken() - int64(5+len(asked))
+	if s.Routes.Replicated {
+		s.Reads.Asked = -1
+		if b.Portal == "" && pipelineOfOne(s.Client.Unread()) {
+			s.Reads.Asked = s.Client.Taken() - int64(5+len(asked))
 		}
-		s.runner.chooseReadMode(p.template)
-		if b.Portal == "" && s.names.portal.kind == onShard {
-			s.names.portal = portal{} // the new Bind replaces it, and it would keep the session on that shard's node
+		s.runner.chooseReadMode(p.Template)
+		if b.Portal == "" && s.Names.Portal.Kind == session.OnShard {
+			s.Names.Portal = session.Portal{} // the new Bind replaces it, and it would keep the session on that shard's node
 		}
 	}
-	if isOurs(p.template) {
+	if isOurs(p.Template) {
 		err = s.sendOwedParse(ctx)
 	} else if !alone {
-		if err = s.checkEpochs(shards); err == nil { // now, while the session can still change to a newer map
+		if err = s.CheckEpochs(shards); err == nil { // now, while the session can still change to a newer map
 			err = s.sendOwedParse(ctx)
 		}
-	} else if err = s.planner.claim(ctx, shards[0]); err == nil {
-		l, err = s.join(ctx, shards[0], p.template.Write)
+	} else if err = s.Planner.Claim(ctx, shards[0]); err == nil {
+		l, err = s.join(ctx, shards[0], p.Template.Write)
 	}
 	if err != nil { // no portal is made yet, so the message can be handled again with a newer map
 		return err
@@ -59,38 +61,38 @@ func (s *pipeline) bind(ctx context.Context, body []byte) error {
 	if err != nil {
 		return err
 	}
-	at.prep = p
+	at.Prep = p
 	s.rounds.repeat.noteBind(s, p, asked)
 	switch {
-	case isOurs(p.template):
-		at.kind = ours
-		s.answers.local(localBind)
+	case isOurs(p.Template):
+		at.Kind = session.Ours
+		s.Answers.Local(session.LocalBind)
 		return nil
 	case alone:
-		at.kind, at.shard = onShard, shards[0]
-		if p.template.Write {
-			at.keys = s.stmt.args.Keys.Clone()
+		at.Kind, at.Shard = session.OnShard, shards[0]
+		if p.Template.Write {
+			at.Keys = s.Stmt.Args.Keys.Clone()
 		}
-		s.answers.sendParse(l, p.statement, s.names.takeParseReply(p))
-		if err := s.answers.awaitDescriptions(l, l.wrote); err != nil {
+		s.Answers.SendParse(l, p.Statement, s.Names.TakeParseReply(p))
+		if err := s.Answers.AwaitDescriptions(l, l.Wrote); err != nil {
 			return err
 		}
-		l.send(func(dst []byte) []byte { return wire.AppendBind(dst, b.Portal, p.statement.Name, b.Rest) })
+		l.Send(func(dst []byte) []byte { return wire.AppendBind(dst, b.Portal, p.Statement.Name, b.Rest) })
 		if s.rounds.repeat.runs {
-			l.await(bindHidden)
+			l.Await(session.BindHidden)
 		} else {
-			l.awaitOf(p, bindReply)
+			l.AwaitOf(p, session.BindReply)
 		}
 		return nil
 	}
-	at.kind, at.keys = onShards, s.stmt.args.Keys.Clone()
-	at.bound = &boundPortal{statement: p.statement, shards: slices.Clone(shards), epoch: s.routes.snap.Epoch}
-	if at.bound.message, err = wire.ParseBind(bytes.Clone(body)); err != nil {
-		return asProtocol(err)
+	at.Kind, at.Keys = session.OnShards, s.Stmt.Args.Keys.Clone()
+	at.Bound = &session.BoundPortal{Statement: p.Statement, Shards: slices.Clone(shards), Epoch: s.Routes.Snap.Epoch}
+	if at.Bound.Message, err = wire.ParseBind(bytes.Clone(body)); err != nil {
+		return across.AsProtocol(err)
 	}
-	at.bound.message.Types = p.types
+	at.Bound.Message.Types = p.Types
 	if !s.rounds.repeat.runs {
-		s.answers.local(localBind)
+		s.Answers.Local(session.LocalBind)
 	}
 	return nil
 }
@@ -98,22 +100,22 @@ func (s *pipeline) bind(ctx context.Context, body []byte) error {
 // closeUnnamed closes the unnamed portal on its shard, if the next one will not replace it there. An open portal would
 // keep its table from being altered.
 func (s *pipeline) closeUnnamed() {
-	for _, l := range s.lanes {
-		if l.shard == s.names.portal.shard && (l.begun || !l.synced) {
-			l.send(func(dst []byte) []byte { return wire.AppendClose(dst, 'P', "") })
-			l.await(closePortal)
+	for _, l := range s.Lanes {
+		if l.Shard == s.Names.Portal.Shard && (l.Begun || !l.Synced) {
+			l.Send(func(dst []byte) []byte { return wire.AppendClose(dst, 'P', "") })
+			l.Await(session.ClosePortal)
 		}
 	}
 }
 
 // target finds the statement that s.bindMessage names, and the shards on which it runs with these parameters.
-func (s *pipeline) target(ctx context.Context) (*prepared, []topology.ShardID, error) {
+func (s *pipeline) target(ctx context.Context) (*session.Prepared, []topology.ShardID, error) {
 	b := &s.bindMessage
-	p, err := s.names.lookup(b.Statement)
+	p, err := s.Names.Lookup(b.Statement)
 	if err != nil {
 		return nil, nil, err
 	}
-	if s.names.owed != nil && s.names.owed != p {
+	if s.Names.Owed != nil && s.Names.Owed != p {
 		if err := s.sendOwedParse(ctx); err != nil {
 			return nil, nil, err
 		}
@@ -122,183 +124,183 @@ func (s *pipeline) target(ctx context.Context) (*prepared, []topology.ShardID, e
 	if err != nil {
 		return nil, nil, err
 	}
-	if s.tx.failed && !ends(t) {
-		return nil, nil, errAborted()
+	if s.Tx.Failed && !ends(t) {
+		return nil, nil, session.ErrAborted()
 	}
-	s.names.noteUse(p)
-	s.stmt.filled = p.filled
-	b.Types = p.types
-	if p.described != nil {
-		b.Types = p.described
+	s.Names.NoteUse(p)
+	s.Stmt.Filled = p.Filled
+	b.Types = p.Types
+	if p.Described != nil {
+		b.Types = p.Described
 	}
 	if isOurs(t) {
 		return p, nil, nil
 	}
-	if t.Unbound != "" && s.parameters.bound == unbound {
-		return nil, nil, errUnbound(t)
+	if t.Unbound != "" && s.Parameters.Bound == session.Unbound {
+		return nil, nil, across.ErrUnbound(t)
 	}
 	shards, err := s.destinationOf(p, b)
 	if err == nil {
-		err = s.temporary.reached(t, shards)
+		err = s.Temporary.Reached(t, shards)
 	}
-	if !looksUp(err) || b.Missed { // bindLarge reads the whole message first
+	if !session.LooksUp(err) || b.Missed { // bindLarge reads the whole message first
 		return p, shards, err
 	}
-	if err := s.planner.lookUp(ctx); err != nil {
+	if err := s.Planner.LookUp(ctx); err != nil {
 		return nil, nil, err
 	}
 	return s.target(ctx)
 }
 
 // destinationOf gives the shards of a prepared statement with the parameters in b.
-func (s *pipeline) destinationOf(p *prepared, b *wire.Bind) ([]topology.ShardID, error) {
-	t := p.template
-	s.stmt.args.Keys.Reset()
-	if _, open := s.tx.cursors[t.Declare]; open && t.Declare != "" {
-		return append(s.stmt.shards[:0], s.tx.cursors[t.Declare]), nil // the cursor exists: its shard gives that error at Execute
+func (s *pipeline) destinationOf(p *session.Prepared, b *wire.Bind) ([]topology.ShardID, error) {
+	t := p.Template
+	s.Stmt.Args.Keys.Reset()
+	if _, open := s.Tx.Cursors[t.Declare]; open && t.Declare != "" {
+		return append(s.Stmt.Shards[:0], s.Tx.Cursors[t.Declare]), nil // the cursor exists: its shard gives that error at Execute
 	}
-	if s.parameters.bound == unbound && (t.Kind == router.Keyed || t.Kind == router.Insert) {
-		s.planner.setArgs(p.sql, p.literals, b)
-		if err := s.planner.heldTables(t); err != nil {
+	if s.Parameters.Bound == session.Unbound && (t.Kind == router.Keyed || t.Kind == router.Insert) {
+		s.Planner.SetArgs(p.SQL, p.Literals, b)
+		if err := s.Planner.HeldTables(t); err != nil {
 			return nil, err
 		}
 		var err *router.Error
-		if s.stmt.shards, err = t.Route(s.stmt.snap, &s.stmt.args, s.stmt.shards[:0]); err != nil {
+		if s.Stmt.Shards, err = t.Route(s.Stmt.Snap, &s.Stmt.Args, s.Stmt.Shards[:0]); err != nil {
 			if b.Absent { // parameters are missing: any shard gives PostgreSQL's error
-				return append(s.stmt.shards[:0], s.backends.anyShard()), nil
+				return append(s.Stmt.Shards[:0], s.Backends.AnyShard()), nil
 			}
 			return nil, err
 		}
-		return s.stmt.shards, nil
+		return s.Stmt.Shards, nil
 	}
-	return s.planner.destination(t, p.sql)
+	return s.Planner.Destination(t, p.SQL)
 }
 
 // bindLarge handles a Bind message above streamAbove, which it passes to the shard while it arrives. The message is
 // held in memory all the same if its shard key is not near the beginning, or if it goes to several shards.
 func (s *pipeline) bindLarge(ctx context.Context, body int) error {
-	if err := s.answers.receiveAll(); err != nil {
-		_ = s.skipMessage()
+	if err := s.Answers.ReceiveAll(); err != nil {
+		_ = s.SkipMessage()
 		return err
 	}
-	head, err := s.peekMessage(streamAbove)
+	head, err := s.PeekMessage(streamAbove)
 	if err != nil {
 		return err
 	}
-	if s.bindMessage, err = wire.ParseBind(head[5:]); err == nil && s.names.drawnOf(head[5:]) == nil {
+	if s.bindMessage, err = wire.ParseBind(head[5:]); err == nil && s.Names.DrawnOf(head[5:]) == nil {
 		p, shards, terr := s.largeTarget(ctx)
-		for again := !looksUp(terr); again; { // the message is still in the buffer, so the statement can be planned again
-			if again, terr = s.planner.retry(ctx, terr); again {
+		for again := !session.LooksUp(terr); again; { // the message is still in the buffer, so the statement can be planned again
+			if again, terr = s.Planner.Retry(ctx, terr); again {
 				p, shards, terr = s.largeTarget(ctx)
 			}
 		}
 		switch {
 		case terr != nil && !s.bindMessage.Missed:
-			if err := s.skipMessage(); err != nil {
+			if err := s.SkipMessage(); err != nil {
 				return err
 			}
 			return terr
-		case terr == nil && !s.bindMessage.Missed && s.planner.fitsOneShard(p.template, shards) && !s.tells(p.template):
+		case terr == nil && !s.bindMessage.Missed && s.Planner.FitsOneShard(p.Template, shards) && !s.Tells(p.Template):
 			return s.bindStream(ctx, p, shards[0], body)
 		}
 	}
-	m, err := s.nextMessage(body)
+	m, err := s.NextMessage(body)
 	if err != nil {
 		return err
 	}
-	s.stmt.entries = router.Entries{} // the beginning of the message may have lacked values
+	s.Stmt.Entries = router.Entries{} // the beginning of the message may have lacked values
 	return s.bind(ctx, m[5:])
 }
 
 // largeTarget is target for a Bind message of which only the beginning has been read. If it finds one shard, it also
 // claims it.
-func (s *pipeline) largeTarget(ctx context.Context) (*prepared, []topology.ShardID, error) {
+func (s *pipeline) largeTarget(ctx context.Context) (*session.Prepared, []topology.ShardID, error) {
 	p, shards, err := s.target(ctx)
-	if err != nil || s.bindMessage.Missed || isOurs(p.template) || s.tells(p.template) || !s.planner.fitsOneShard(p.template, shards) {
+	if err != nil || s.bindMessage.Missed || isOurs(p.Template) || s.Tells(p.Template) || !s.Planner.FitsOneShard(p.Template, shards) {
 		return p, shards, err
 	}
-	if err = s.planner.claim(ctx, shards[0]); err == nil {
-		_, err = s.join(ctx, shards[0], p.template.Write)
+	if err = s.Planner.Claim(ctx, shards[0]); err == nil {
+		_, err = s.join(ctx, shards[0], p.Template.Write)
 	}
 	return p, shards, err
 }
 
 // bindStream passes a Bind message to its shard while it arrives. body is its length.
-func (s *pipeline) bindStream(ctx context.Context, p *prepared, shard topology.ShardID, body int) error {
+func (s *pipeline) bindStream(ctx context.Context, p *session.Prepared, shard topology.ShardID, body int) error {
 	b := &s.bindMessage
 	names := len(b.Portal) + 1 + len(b.Statement) + 1
 	name := strings.Clone(b.Portal)
-	var at *portal
-	l, err := s.join(ctx, shard, p.template.Write)
+	var at *session.Portal
+	l, err := s.join(ctx, shard, p.Template.Write)
 	if err == nil {
 		at, err = s.newPortal(name)
 	}
 	if err != nil {
-		_ = s.skipMessage()
+		_ = s.SkipMessage()
 		return err
 	}
-	at.prep, at.keys = p, s.stmt.args.Keys.Clone()
-	s.answers.sendParse(l, p.statement, s.names.takeParseReply(p))
-	if err := s.answers.receive(l); err != nil {
-		if e := s.skipMessage(); e != nil {
+	at.Prep, at.Keys = p, s.Stmt.Args.Keys.Clone()
+	s.Answers.SendParse(l, p.Statement, s.Names.TakeParseReply(p))
+	if err := s.Answers.Receive(l); err != nil {
+		if e := s.SkipMessage(); e != nil {
 			return e
 		}
 		return err
 	}
-	at.kind, at.shard = onShard, shard
-	l.send(func(dst []byte) []byte { return wire.AppendBindHead(dst, name, p.statement.Name, body-names) })
-	l.await(bindReply)
-	s.client.Skip(5 + names)
-	if err := s.client.ForwardBody(l.be.Stream); err != nil {
+	at.Kind, at.Shard = session.OnShard, shard
+	l.Send(func(dst []byte) []byte { return wire.AppendBindHead(dst, name, p.Statement.Name, body-names) })
+	l.Await(session.BindReply)
+	s.Client.Skip(5 + names)
+	if err := s.Client.ForwardBody(l.Conn.Stream); err != nil {
 		if w, ok := err.(*wire.WriteError); ok {
-			if e := s.skipRest(); e != nil {
+			if e := s.SkipRest(); e != nil {
 				return e
 			}
-			return s.answers.lose(l, w.Err)
+			return s.Answers.Lose(l, w.Err)
 		}
-		l.be.Broken = true
-		return &clientError{err}
+		l.Conn.Broken = true
+		return &session.ClientError{Err: err}
 	}
 	return nil
 }
 
 // reroute finds the shards of a portal again if the session has changed to another map since Bind.
-func (s *pipeline) reroute(ctx context.Context, at *portal) error {
-	if at.bound.epoch == s.routes.snap.Epoch {
+func (s *pipeline) reroute(ctx context.Context, at *session.Portal) error {
+	if at.Bound.Epoch == s.Routes.Snap.Epoch {
 		return nil
 	}
-	if _, err := s.runner.currentTemplate(ctx, at.prep); err != nil {
+	if _, err := s.runner.currentTemplate(ctx, at.Prep); err != nil {
 		return err
 	}
-	shards, err := s.destinationOf(at.prep, &at.bound.message)
-	if again, err := s.planner.retry(ctx, err); again {
+	shards, err := s.destinationOf(at.Prep, &at.Bound.Message)
+	if again, err := s.Planner.Retry(ctx, err); again {
 		return s.reroute(ctx, at)
 	} else if err != nil {
 		return err
 	}
-	at.bound.shards, at.keys, at.bound.epoch = slices.Clone(shards), s.stmt.args.Keys.Clone(), s.routes.snap.Epoch
+	at.Bound.Shards, at.Keys, at.Bound.Epoch = slices.Clone(shards), s.Stmt.Args.Keys.Clone(), s.Routes.Snap.Epoch
 	return nil
 }
 
 // newPortal makes a portal. The unnamed one replaces the last; a name must not be in use.
-func (s *pipeline) newPortal(name string) (*portal, error) {
+func (s *pipeline) newPortal(name string) (*session.Portal, error) {
 	if name == "" {
-		if s.names.portal.merging != nil {
-			s.finisher.leaveMerge(s.names.portal.merging)
+		if s.Names.Portal.Merging != nil {
+			s.finisher.LeaveMerge(s.Names.Portal.Merging)
 		}
-		s.names.portal = portal{}
-		return &s.names.portal, nil
+		s.Names.Portal = session.Portal{}
+		return &s.Names.Portal, nil
 	}
-	if _, taken := s.tx.cursors[name]; taken || s.names.portals[name] != nil {
+	if _, taken := s.Tx.Cursors[name]; taken || s.Names.Portals[name] != nil {
 		return nil, wire.Errorf(wire.CodeDuplicateCursor, "cursor \"%s\" already exists", name)
 	}
-	if s.names.portals == nil {
-		s.names.portals = make(map[string]*portal)
+	if s.Names.Portals == nil {
+		s.Names.Portals = make(map[string]*session.Portal)
 	}
-	at := &portal{sequence: s.tx.sequence}
+	at := &session.Portal{Sequence: s.Tx.Sequence}
 	name = strings.Clone(name)
-	s.names.portals[name] = at
-	s.names.binding = append(s.names.binding, name)
-	s.rerun.portals = append(s.rerun.portals, name)
+	s.Names.Portals[name] = at
+	s.Names.Binding = append(s.Names.Binding, name)
+	s.Rerun.Portals = append(s.Rerun.Portals, name)
 	return at, nil
 }

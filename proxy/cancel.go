@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"shardproxy/backend"
-	"shardproxy/topology/gossip"
 	"shardproxy/wire"
 )
 
@@ -18,15 +17,6 @@ const (
 	sessionsMax = 1<<sessionBits - 1
 	peerTagMask = 1<<10 - 1
 )
-
-// Peers says how to reach the other proxies of the cluster.
-type Peers struct {
-	Tag     uint32                                                    // tag of this proxy, from 1 to 1023
-	Forward func(ctx context.Context, tag, pid uint32, secret string) // passes a CancelRequest on to the proxies with a tag
-
-	// Ties asks the others for those of their sessions that use some server processes; nil where there are none.
-	Ties func(ctx context.Context, of []gossip.Process) []gossip.Tie
-}
 
 // cancelTime bounds the work for one CancelRequest.
 const cancelTime = 10 * time.Second
@@ -40,13 +30,13 @@ func (s *Server) Cancel(ctx context.Context, key wire.CancelKey) {
 	if s.CancelHere(ctx, key) {
 		return
 	}
-	if s.cfg.Elder != nil {
-		s.cfg.Elder(key)
+	if s.Config.Elder != nil {
+		s.Config.Elder(key)
 	}
-	if tag == 0 || tag > peerTagMask || s.cfg.Peers.Forward == nil {
+	if tag == 0 || tag > peerTagMask || s.Config.Peers.Forward == nil {
 		return
 	}
-	s.cfg.Peers.Forward(ctx, tag, key.PID, key.Secret)
+	s.Config.Peers.Forward(ctx, tag, key.PID, key.Secret)
 }
 
 // CancelHere cancels what a session of this proxy runs, or what its console runs. It is false if no session here has
@@ -56,10 +46,10 @@ func (s *Server) CancelHere(ctx context.Context, key wire.CancelKey) bool {
 	if c == nil && s.Console != nil {
 		s.Console.Cancel(key)
 	}
-	if c == nil || subtle.ConstantTimeCompare([]byte(c.key.Secret), []byte(key.Secret)) != 1 {
+	if c == nil || subtle.ConstantTimeCompare([]byte(c.Key.Secret), []byte(key.Secret)) != 1 {
 		return false // two proxies may share a tag
 	}
-	c.inUse.Cancel(ctx)
+	c.InUse.Cancel(ctx)
 	return true
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"shardproxy/backend"
+	"shardproxy/cluster"
 	"shardproxy/wire"
 )
 
@@ -30,12 +31,12 @@ func TestCancelIsPassedOn(t *testing.T) {
 		secret   string
 	}
 	var got []forwarded
-	s := &Server{Cluster: &Cluster{pools: backend.NewPools(nil, backend.Limits{})}}
+	s := &Server{Cluster: &cluster.Cluster{Pools: backend.NewPools(nil, backend.Limits{})}}
 	mine := s.blankSession()
-	mine.key = wire.CancelKey{PID: 7<<sessionBits | 1, Secret: "mine"}
+	mine.Key = wire.CancelKey{PID: 7<<sessionBits | 1, Secret: "mine"}
 	s.sessions = newSessions(7)
-	s.sessions.byPID[mine.key.PID] = mine
-	s.cfg.Peers = Peers{Tag: 7, Forward: func(_ context.Context, tag, pid uint32, secret string) {
+	s.sessions.byPID[mine.Key.PID] = mine
+	s.Config.Peers = cluster.Peers{Tag: 7, Forward: func(_ context.Context, tag, pid uint32, secret string) {
 		got = append(got, forwarded{tag, pid, secret})
 	}}
 	for _, key := range []wire.CancelKey{
@@ -62,17 +63,17 @@ func TestCancelBehindACancel(t *testing.T) {
 	c.want("SELECT v FROM t WHERE user_id = "+itoa(k.keyOn(0, 0)), "T C:SELECT 0 Z:T")
 	var s *Session
 	k.srv.sessions.each(func(c *Session) { s = c })
-	wake := s.presence.beginWait()
-	be := s.lanes[0].be
+	wake := s.Presence.BeginWait()
+	be := s.Lanes[0].Conn
 	be.LockCancel()
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		s.inUse.Cancel(t.Context())
+		s.InUse.Cancel(t.Context())
 	}()
 	select {
 	case <-wake:
-		if ties := k.srv.Ties(s.inUse.tie().Processes); len(ties) != 1 {
+		if ties := k.srv.Ties(s.InUse.Tie().Processes); len(ties) != 1 {
 			t.Errorf("Ties() = %v, want one session", ties)
 		}
 	case <-time.After(patience):

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"shardproxy/backend"
+	"shardproxy/cluster"
 )
 
 // TestChangedResult compares with one PostgreSQL what becomes of prepared statements when the schema changes behind them, whatever backend
@@ -177,7 +178,7 @@ func (w *changedWorld) story(statements []string, change, back string) (lines []
 // freshBackends has all that comes next run on new backends.
 func (k *kit) freshBackends() {
 	k.atRest()
-	k.srv.pools.Reconnect(func(*backend.Pool) bool { return true })
+	k.srv.Pools.Reconnect(func(*backend.Pool) bool { return true })
 }
 
 // told gives all that a server says up to ReadyForQuery, with what a client goes by: names and types of columns, the words of errors. Rows
@@ -227,7 +228,7 @@ func (c *client) told(messages ...pgproto3.FrontendMessage) string {
 // ownAlike writes the types that a database has made itself alike for all databases.
 func ownAlike(oids ...uint32) []uint32 {
 	for i, oid := range oids {
-		oids[i] = min(oid, firstOwn)
+		oids[i] = min(oid, cluster.FirstOwn)
 	}
 	return oids
 }

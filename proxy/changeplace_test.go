@@ -5,11 +5,12 @@ import (
 	"strings"
 	"testing"
 
+	"shardproxy/cluster"
 	"shardproxy/globalindex"
 )
 
 // placing is a kit with a table of 100 rows, sharded by user_id, that can get another place.
-func placing(t *testing.T, change ...func(*Config)) *kit {
+func placing(t *testing.T, change ...func(*cluster.Config)) *kit {
 	t.Helper()
 	k := newKit(t, change...)
 	k.fences(k.srv.Snapshot())
@@ -85,7 +86,7 @@ func TestPlaceAfterAddColumn(t *testing.T) {
 // TestPlaceRefused lets changes of place fail. Nobody else has to wait then, though the transaction is open.
 func TestPlaceRefused(t *testing.T) {
 	moves := false
-	k := placing(t, func(c *Config) { c.Moves = func(context.Context) (bool, error) { return moves, nil } })
+	k := placing(t, func(c *cluster.Config) { c.Moves = func(context.Context) (bool, error) { return moves, nil } })
 	k.connectAs("plain").fails(placeByCustomer, "42501")
 	moves = true
 	k.connect().fails(placeByCustomer, "55000")

@@ -7,6 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"shardproxy/cluster"
 	"shardproxy/globalindex"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
@@ -31,7 +32,7 @@ func newIndexedKit(t *testing.T) *kit {
 	k.fences(k.srv.Snapshot())
 	on(k, globalindex.Install)
 	k.dropIndexes()
-	indexed := k.beside(func(*Config) {}) // it finds the indexes when it starts
+	indexed := k.beside(func(*cluster.Config) {}) // it finds the indexes when it starts
 	indexed.mid = k.mid
 	return indexed
 }

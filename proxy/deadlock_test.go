@@ -7,19 +7,20 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"shardproxy/cluster"
 	"shardproxy/topology/gossip"
 )
 
 // TestDeadlocks makes circles of sessions over several shards. One of each gets 40P01, the others end.
 func TestDeadlocks(t *testing.T) {
 	var k, other *kit
-	ties := func(of **kit) func(*Config) {
-		return func(c *Config) {
+	ties := func(of **kit) func(*cluster.Config) {
+		return func(c *cluster.Config) {
 			c.Peers.Ties = func(_ context.Context, asked []gossip.Process) []gossip.Tie { return (*of).srv.Ties(asked) }
 		}
 	}
 	k = newKit(t, ties(&other))
-	other = k.beside(func(c *Config) {
+	other = k.beside(func(c *cluster.Config) {
 		ties(&k)(c)
 		c.Peers.Tag = 1
 	})
@@ -111,7 +112,7 @@ func TestLongWaitsAreNoDeadlock(t *testing.T) {
 
 // TestDeadlockInAQueue: the session that gives way may wait for a backend, with locks on other shards.
 func TestDeadlockInAQueue(t *testing.T) {
-	k := newKit(t, func(c *Config) { c.Pools.Max = 2 })
+	k := newKit(t, func(c *cluster.Config) { c.Pools.Max = 2 })
 	var keys [kitShards]string
 	for i := range keys {
 		keys[i] = itoa(k.keyOn(i, 0))

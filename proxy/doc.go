@@ -1,10 +1,10 @@
-// Package proxy runs the sessions of clients: it reads their messages, asks the router on which shards each statement
-// runs, takes backends from the pools, and passes the answers back.
+// Package proxy serves clients: it accepts them, logs them in, and speaks both query protocols with them.
 //
-//	client ─► Session ─► router.Template ─► Route ─► lane (one backend of one shard) ─► client
-//	             │                                     ▲
-//	             └ transaction: the lanes that take part, the statements that a further lane must run first (log), how it ends
+//	Server ─► Session ─► pipeline (the extended protocol)
+//	             │          │
+//	             └──────────┴─► runner (one statement) ─► packages across and session
+//	                            rounds (ReadyForQuery, or the same messages once more)
 //
-// One goroutine owns a session, its lanes and their buffers. The session itself makes each ReadyForQuery, from the
-// state of its transaction. The other answers of a shard are passed on as they are, unless the proxy itself has asked.
+// One goroutine owns a Session. The session itself makes each ReadyForQuery, from the state of its transaction. The other answers of a shard are passed
+// on as they are, unless the proxy itself has asked.
 package proxy

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"shardproxy/cluster"
 	"shardproxy/fence"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
@@ -102,7 +103,7 @@ func (k *kit) expire() { k.lease(time.Now().Add(-2 * topology.LeaseTime)) }
 
 // lease makes all leases those of a moment.
 func (k *kit) lease(at time.Time) {
-	for _, p := range k.srv.pools.All() {
+	for _, p := range k.srv.Pools.All() {
 		if l := p.Lease(); l != nil {
 			other := *l
 			other.At = at
@@ -115,7 +116,7 @@ func (k *kit) lease(at time.Time) {
 // one, and lands where the keys are now.
 func TestFenceStampsAndFollows(t *testing.T) {
 	var told atomic.Uint64
-	k := newKit(t, func(c *Config) { c.Behind = func(e topology.Epoch) { told.Store(uint64(e)) } })
+	k := newKit(t, func(c *cluster.Config) { c.Behind = func(e topology.Epoch) { told.Store(uint64(e)) } })
 	k.fences(k.srv.Snapshot())
 	key := itoa(k.keyOn(0, 0))
 	c := k.connect()
@@ -193,7 +194,7 @@ func TestFenceOfNewTables(t *testing.T) {
 	k := newKit(t)
 	k.fences(k.srv.Snapshot())
 	c := k.connectAs("plain")
-	if err := k.srv.schema.reload(t.Context()); err != nil {
+	if err := k.srv.Schema.Reload(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	const fenced = "SELECT c.relname FROM pg_class c JOIN pg_trigger t ON t.tgrelid = c.oid WHERE t.tgname = 'shardproxy_epoch' AND c.relname LIKE 'new%' ORDER BY 1"
@@ -228,7 +229,7 @@ func TestHoldWaits(t *testing.T) {
 	k.hold(moving)
 	c.send(join(run("INSERT INTO t VALUES ($1, 'moved')", held))...)
 	all.send(&pgproto3.Query{String: "SELECT v FROM t"})
-	waitFor(t, "two statements wait", func() bool { return k.srv.stats.held.Load() >= 2 })
+	waitFor(t, "two statements wait", func() bool { return k.srv.Stats.Held.Load() >= 2 })
 	other.want("INSERT INTO t VALUES ("+free+", 'free')", "C:INSERT 0 1 Z:I")
 	if got := other.value("SELECT current_setting('shardproxy.epoch') FROM r RIGHT JOIN t ON false WHERE user_id = " + free); got != "3" {
 		t.Errorf("the other shards are stamped %s, want 3", got)

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"shardproxy/cluster"
 	"shardproxy/topology"
 )
 
@@ -17,7 +18,7 @@ const long = "pg_sleep(0.012)"
 // exactly has a proxy beside that of r, of the default mode.
 func (r *replicated) exactly() *replicated {
 	other := *r
-	other.kit = r.beside(func(c *Config) { c.Reads.Mode = topology.ReadMode{From: topology.ReadExact} })
+	other.kit = r.beside(func(c *cluster.Config) { c.Reads.Mode = topology.ReadMode{From: topology.ReadExact} })
 	return &other
 }
 

@@ -6,7 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"shardproxy/across"
 	"shardproxy/router"
+	"shardproxy/session"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
@@ -14,11 +16,11 @@ import (
 // named returns the name in the body of Describe or Close. body[0] says whether it is that of a statement or of a portal.
 func named(body []byte) (string, error) {
 	if len(body) < 2 {
-		return "", asProtocol(wire.ErrMalformed)
+		return "", across.AsProtocol(wire.ErrMalformed)
 	}
 	name, _, err := wire.String(body[1:])
 	if err != nil {
-		return "", asProtocol(err)
+		return "", across.AsProtocol(err)
 	}
 	return name, nil
 }
@@ -39,266 +41,266 @@ func (s *pipeline) describe(ctx context.Context, body []byte) error {
 }
 
 func (s *pipeline) describeStatement(ctx context.Context, name string) error {
-	p, err := s.names.lookup(name)
+	p, err := s.Names.Lookup(name)
 	if err != nil {
 		return err
 	}
-	if s.names.owed != p {
+	if s.Names.Owed != p {
 		if err := s.sendOwedParse(ctx); err != nil {
 			return err
 		}
 	}
-	if isOurs(p.template) {
+	if isOurs(p.Template) {
 		if err := s.sendOwedParse(ctx); err != nil {
 			return err
 		}
-		if err := s.answers.receiveAll(); err != nil {
+		if err := s.Answers.ReceiveAll(); err != nil {
 			return err
 		}
-		s.client.SetAppended(append(s.client.Append(), 't', 0, 0, 0, 6, 0, 0)) // no parameters
-		s.describeOurs(p.template)
+		s.Client.SetAppended(append(s.Client.Append(), 't', 0, 0, 0, 6, 0, 0)) // no parameters
+		s.describeOurs(p.Template)
 		return nil
 	}
-	if s.tx.failed {
-		return errAborted()
+	if s.Tx.Failed {
+		return session.ErrAborted()
 	}
-	s.names.noteUse(p)
+	s.Names.NoteUse(p)
 	l, err := s.joinThere(ctx, s.shardForParse(p), false)
 	if err != nil {
 		return err
 	}
-	s.answers.sendParse(l, p.statement, s.names.takeParseReply(p))
-	l.send(func(dst []byte) []byte { return wire.AppendDescribe(dst, 'S', p.statement.Name) })
-	l.await(describeReply)
-	l.asked = append(l.asked, question{statement: p.statement, client: p})
-	return s.relabelled(l, s.tx.headOf(p.template))
+	s.Answers.SendParse(l, p.Statement, s.Names.TakeParseReply(p))
+	l.Send(func(dst []byte) []byte { return wire.AppendDescribe(dst, 'S', p.Statement.Name) })
+	l.Await(session.DescribeReply)
+	l.Asked = append(l.Asked, session.Question{Statement: p.Statement, Client: p})
+	return s.relabelled(l, s.Tx.HeadOf(p.Template))
 }
 
 // relabelled waits for a description whose columns the client is to get as in head, which is a RowDescription. If head
 // is nil the client gets the shard's own, and nothing is waited for.
-func (s *pipeline) relabelled(l *lane, head []byte) error {
-	if l.head = head; head == nil {
+func (s *pipeline) relabelled(l *session.Lane, head []byte) error {
+	if l.Head = head; head == nil {
 		return nil
 	}
-	defer func() { l.head = nil }()
-	return s.answers.receive(l)
+	defer func() { l.Head = nil }()
+	return s.Answers.Receive(l)
 }
 
 // describeOurs describes the rows of a statement that the proxy answers itself.
 func (s *pipeline) describeOurs(t *router.Template) {
 	switch t.Kind {
 	case router.Show:
-		s.client.SetAppended(wire.AppendRowDescription(s.client.Append(), []wire.Field{{Name: t.Set.Name, Type: wire.OIDText}}))
+		s.Client.SetAppended(wire.AppendRowDescription(s.Client.Append(), []wire.Field{{Name: t.Set.Name, Type: wire.OIDText}}))
 	case router.Export:
-		s.client.SetAppended(wire.AppendRowDescription(s.client.Append(), []wire.Field{{Name: exportColumn, Type: wire.OIDText}}))
+		s.Client.SetAppended(wire.AppendRowDescription(s.Client.Append(), []wire.Field{{Name: exportColumn, Type: wire.OIDText}}))
 	case router.Explain:
-		s.client.SetAppended(wire.AppendRowDescription(s.client.Append(), []wire.Field{{Name: explainColumn, Type: wire.OIDText}}))
+		s.Client.SetAppended(wire.AppendRowDescription(s.Client.Append(), []wire.Field{{Name: across.ExplainColumn, Type: wire.OIDText}}))
 	default:
-		s.answers.local(localNoData)
+		s.Answers.Local(session.LocalNoData)
 	}
 }
 
 func (s *pipeline) describePortal(ctx context.Context, name string) error {
-	at, err := s.names.portalOf(name)
+	at, err := s.Names.PortalOf(name)
 	if err != nil {
 		return err
 	}
-	if s.tx.failed && !ends(at.prep.template) {
-		return errAborted()
+	if s.Tx.Failed && !ends(at.Prep.Template) {
+		return session.ErrAborted()
 	}
-	switch at.kind {
-	case ours:
-		if err := s.answers.receiveAll(); err != nil {
+	switch at.Kind {
+	case session.Ours:
+		if err := s.Answers.ReceiveAll(); err != nil {
 			return err
 		}
-		s.describeOurs(at.prep.template)
+		s.describeOurs(at.Prep.Template)
 		return nil
-	case onShards: // all shards would describe it in the same way
+	case session.OnShards: // all shards would describe it in the same way
 		if err := s.reroute(ctx, at); err != nil {
 			return err
 		}
-		l, err := s.join(ctx, s.backends.firstOf(at.prep.template, at.bound.shards), false)
+		l, err := s.join(ctx, s.Backends.FirstOf(at.Prep.Template, at.Bound.Shards), false)
 		if err != nil {
 			return err
 		}
-		s.answers.sendParse(l, at.bound.statement, parseHidden)
-		l.send(func(dst []byte) []byte {
-			dst = wire.AppendBind(dst, ownPortal, at.bound.statement.Name, at.bound.message.Rest)
-			dst = wire.AppendDescribe(dst, 'P', ownPortal)
-			return wire.AppendClose(dst, 'P', ownPortal)
+		s.Answers.SendParse(l, at.Bound.Statement, session.ParseHidden)
+		l.Send(func(dst []byte) []byte {
+			dst = wire.AppendBind(dst, session.OwnPortal, at.Bound.Statement.Name, at.Bound.Message.Rest)
+			dst = wire.AppendDescribe(dst, 'P', session.OwnPortal)
+			return wire.AppendClose(dst, 'P', session.OwnPortal)
 		})
-		l.await(bindHidden)
-		l.await(describeReply)
-		l.await(closePortal)
+		l.Await(session.BindHidden)
+		l.Await(session.DescribeReply)
+		l.Await(session.ClosePortal)
 		return nil
 	}
-	l, err := s.joinThere(ctx, at.shard, false)
+	l, err := s.joinThere(ctx, at.Shard, false)
 	if err != nil {
 		return err
 	}
-	l.send(func(dst []byte) []byte { return wire.AppendDescribe(dst, 'P', name) })
-	l.await(describeReply)
-	if at.head != nil {
-		return s.relabelled(l, at.head)
+	l.Send(func(dst []byte) []byte { return wire.AppendDescribe(dst, 'P', name) })
+	l.Await(session.DescribeReply)
+	if at.Head != nil {
+		return s.relabelled(l, at.Head)
 	}
-	return s.relabelled(l, s.tx.headOf(at.prep.template))
+	return s.relabelled(l, s.Tx.HeadOf(at.Prep.Template))
 }
 
 // execute handles Execute.
 func (s *pipeline) execute(ctx context.Context, body []byte) error {
 	name, rest, err := wire.String(body)
 	if err != nil || len(rest) != 4 {
-		return asProtocol(wire.ErrMalformed)
+		return across.AsProtocol(wire.ErrMalformed)
 	}
 	limit := binary.BigEndian.Uint32(rest)
-	at, err := s.names.portalOf(name)
+	at, err := s.Names.PortalOf(name)
 	if err != nil {
 		return err
 	}
-	t := at.prep.template
-	if s.tx.failed && !ends(t) {
-		return errAborted()
+	t := at.Prep.Template
+	if s.Tx.Failed && !ends(t) {
+		return session.ErrAborted()
 	}
-	s.cluster.stats.byKind[t.Kind].Add(1)
-	s.stmt.filled = at.prep.filled // another Bind may stand between
+	s.Cluster.Stats.ByKind[t.Kind].Add(1)
+	s.Stmt.Filled = at.Prep.Filled // another Bind may stand between
 	s.rounds.repeat.noteExecute(s, at, body)
-	switch at.kind {
-	case ours:
-		return s.executeOurs(ctx, at.prep)
-	case onShards:
-		if err := s.answers.receiveAll(); err != nil {
+	switch at.Kind {
+	case session.Ours:
+		return s.executeOurs(ctx, at.Prep)
+	case session.OnShards:
+		if err := s.Answers.ReceiveAll(); err != nil {
 			return err
 		}
 		return s.executeOnShards(ctx, at, name, limit)
 	}
-	l, err := s.joinThere(ctx, at.shard, t.Write)
+	l, err := s.joinThere(ctx, at.Shard, t.Write)
 	if err != nil {
 		return err
 	}
-	if t.Write && !s.backends.isConnected(l) {
-		return s.answers.lose(l, errClosedIdle)
+	if t.Write && !s.Backends.IsConnected(l) {
+		return s.Answers.Lose(l, across.ErrClosedIdle)
 	}
-	if l.begun {
-		s.backends.askIdentity(l, t)
+	if l.Begun {
+		s.Backends.AskIdentity(l, t)
 	}
 	if t.Write {
-		if err := s.answers.awaitDescriptions(l, true); err != nil {
+		if err := s.Answers.AwaitDescriptions(l, true); err != nil {
 			return err
 		}
 		if !t.Private {
-			l.writes(at.keys)
+			l.Writes(at.Keys)
 		}
 	}
-	s.several.beforeNumbers(l, t)
-	l.send(func(dst []byte) []byte { return wire.AppendExecute(dst, name, limit) })
-	l.awaitOf(at.prep, executeReply)
+	s.several.BeforeNumbers(l, t)
+	l.Send(func(dst []byte) []byte { return wire.AppendExecute(dst, name, limit) })
+	l.AwaitOf(at.Prep, session.ExecuteReply)
 	if leavesState(t) {
-		if err := s.answers.receive(l); err != nil {
+		if err := s.Answers.Receive(l); err != nil {
 			return err
 		}
-		return s.runner.afterwards(ctx, t, []topology.ShardID{at.shard})
+		return s.runner.afterwards(ctx, t, []topology.ShardID{at.Shard})
 	}
 	return nil
 }
 
 // executeOnShards runs a portal that belongs to several shards. If a fence refuses the statement, it is run again by a
 // newer map where that is possible.
-func (s *pipeline) executeOnShards(ctx context.Context, at *portal, name string, limit uint32) error {
-	if at.merging != nil {
-		return s.finisher.mergeOn(ctx, at.merging, name, limit)
+func (s *pipeline) executeOnShards(ctx context.Context, at *session.Portal, name string, limit uint32) error {
+	if at.Merging != nil {
+		return s.finisher.MergeOn(ctx, at.Merging, name, limit)
 	}
-	if at.left != nil {
-		return s.giveLeft(at.left, name, limit)
+	if at.Left != nil {
+		return s.giveLeft(at.Left, name, limit)
 	}
-	defer func() { s.stmt.looked = false }() // what was looked up may be wrong for the next statement
+	defer func() { s.Stmt.Looked = false }() // what was looked up may be wrong for the next statement
 	for bound := *at; ; *at = bound {        // a rollback clears the portal, so each run gets a copy
 		err := s.reroute(ctx, at)
-		bound.keys = at.keys
-		s.stmt.args.Keys, s.reads.common = at.keys.Clone(), false
-		s.stmt.tells, s.stmt.conflicts = s.tells(at.prep.template), at.prep.template.Conflicts
+		bound.Keys = at.Keys
+		s.Stmt.Args.Keys, s.Reads.Common = at.Keys.Clone(), false
+		s.Stmt.Tells, s.Stmt.Conflicts = s.Tells(at.Prep.Template), at.Prep.Template.Conflicts
 		switch {
 		case err != nil:
-		case limit != 0 && at.prep.template.Returns && !s.givesPieces(at):
+		case limit != 0 && at.Prep.Template.Returns && !s.givesPieces(at):
 			err = s.executeWhole(ctx, at, name, limit)
-		case at.prep.template.Finishes(), limit != 0 && at.prep.template.Returns:
+		case at.Prep.Template.Finishes(), limit != 0 && at.Prep.Template.Returns:
 			err = s.executeFinish(ctx, at, name, limit)
 		default:
-			err = s.executeSeveral(ctx, at.prep.template, at)
-			if t := bound.prep.template; err == nil && t.Write {
-				at.left = &leftover{}
+			err = s.executeSeveral(ctx, at.Prep.Template, at)
+			if t := bound.Prep.Template; err == nil && t.Write {
+				at.Left = &session.Leftover{}
 			} else if err == nil && t.Combine && t.Returns {
-				at.left = &leftover{tag: "SELECT 0"}
+				at.Left = &session.Leftover{Tag: "SELECT 0"}
 			}
 		}
-		if s.mayRepeat(err) {
-			if err := s.control.abortUnsynced(); err != nil {
+		if s.MayRepeat(err) {
+			if err := s.Control.AbortUnsynced(); err != nil {
 				return err
 			}
-		} else if stale, ok := err.(*staleError); !looksUp(err) && (!ok || !stale.early) {
+		} else if stale, ok := err.(*session.StaleError); !session.LooksUp(err) && (!ok || !stale.Early) {
 			return err
 		}
-		if again, err := s.planner.retry(ctx, err); !again {
+		if again, err := s.Planner.Retry(ctx, err); !again {
 			return err
 		}
-		bound.bound.epoch = 0 // its rows may go to other shards now
+		bound.Bound.Epoch = 0 // its rows may go to other shards now
 	}
 }
 
 // executeFinish runs a portal by a router.Finish. After a last step the portal exists on the shard that has run it. If
 // the proxy merges the rows, the portal stays in the proxy.
-func (s *pipeline) executeFinish(ctx context.Context, at *portal, name string, limit uint32) error {
-	if len(at.bound.shards) == 1 { // a newer map has only one shard for it
-		return s.executeSeveral(ctx, at.prep.template, at)
+func (s *pipeline) executeFinish(ctx context.Context, at *session.Portal, name string, limit uint32) error {
+	if len(at.Bound.Shards) == 1 { // a newer map has only one shard for it
+		return s.executeSeveral(ctx, at.Prep.Template, at)
 	}
-	w := &finishing{t: at.prep.template, shards: at.bound.shards, sql: at.prep.sql, bound: at.bound, portal: strings.Clone(name), limit: limit}
-	if err := s.finisher.run(ctx, w); err != nil {
+	w := &across.Finishing{T: at.Prep.Template, Shards: at.Bound.Shards, SQL: at.Prep.SQL, Bound: at.Bound, Portal: strings.Clone(name), Limit: limit}
+	if err := s.finisher.Run(ctx, w); err != nil {
 		return err
 	}
-	if w.t.Pin {
-		if err := s.runner.afterwards(ctx, w.t, w.shards); err != nil {
+	if w.T.Pin {
+		if err := s.runner.afterwards(ctx, w.T, w.Shards); err != nil {
 			return err
 		}
-	} else if err := s.several.learnNumbers(w.t); err != nil {
+	} else if err := s.several.LearnNumbers(w.T); err != nil {
 		return err
 	}
-	if at.merging = w.merging; w.merging == nil {
-		at.kind, at.shard, at.head = onShard, w.first.shard, w.answer
+	if at.Merging = w.Merging; w.Merging == nil {
+		at.Kind, at.Shard, at.Head = session.OnShard, w.First.Shard, w.Answer
 	}
 	return nil
 }
 
 // executeSeveral runs a portal on several shards, without a row limit.
-func (s *pipeline) executeSeveral(ctx context.Context, t *router.Template, at *portal) error {
+func (s *pipeline) executeSeveral(ctx context.Context, t *router.Template, at *session.Portal) error {
 	s.runner.warn(t)
-	s.planner.setArgs(at.prep.sql, at.prep.literals, &at.bound.message)
-	if err := s.writer.run(ctx, t, at.bound.shards, at.prep.sql, at.bound); err != nil {
+	s.Planner.SetArgs(at.Prep.SQL, at.Prep.Literals, &at.Bound.Message)
+	if err := s.writer.Run(ctx, t, at.Bound.Shards, at.Prep.SQL, at.Bound); err != nil {
 		return err
 	}
-	return s.runner.afterwards(ctx, t, at.bound.shards)
+	return s.runner.afterwards(ctx, t, at.Bound.Shards)
 }
 
 // executeOurs runs a statement that the proxy answers itself, within a pipeline.
-func (s *pipeline) executeOurs(ctx context.Context, p *prepared) error {
-	if err := s.answers.receiveAll(); err != nil {
+func (s *pipeline) executeOurs(ctx context.Context, p *session.Prepared) error {
+	if err := s.Answers.ReceiveAll(); err != nil {
 		return err
 	}
-	t := p.template
-	s.stmt.tells = s.tells(t)
+	t := p.Template
+	s.Stmt.Tells = s.Tells(t)
 	if t.Kind == router.Execute {
 		return wire.Errorf(wire.CodeFeatureNotSupported, "EXECUTE is not supported in the extended protocol").
 			WithHint("Bind the prepared statement by its name, or send EXECUTE as a simple query.")
 	}
-	if t.Kind == router.Set && !t.Set.Local && t.Set.Verb != router.SetTransaction && !s.tx.open { // so that an error later in the pipeline undoes the SET
-		if err := s.control.beginImplicit(); err != nil {
+	if t.Kind == router.Set && !t.Set.Local && t.Set.Verb != router.SetTransaction && !s.Tx.Open { // so that an error later in the pipeline undoes the SET
+		if err := s.Control.BeginImplicit(); err != nil {
 			return err
 		}
 	}
 	if t.Kind != router.Tx {
-		if err := s.control.keepPipelineOpen(); err != nil {
+		if err := s.Control.KeepPipelineOpen(); err != nil {
 			return err
 		}
 	}
-	return s.runner.run(ctx, t, p.sql)
+	return s.runner.run(ctx, t, p.SQL)
 }
 
 // closeNamed handles Close of a statement or a portal.
@@ -310,32 +312,32 @@ func (s *pipeline) closeNamed(body []byte) error {
 	switch body[0] {
 	case 'S':
 		if name == "" {
-			s.names.unnamed = nil
+			s.Names.Unnamed = nil
 		} else {
-			delete(s.names.prepared, name)
-			s.rerun.barred = true
+			delete(s.Names.Prepared, name)
+			s.Rerun.Barred = true
 		}
 	case 'P':
-		at, err := s.names.portalOf(name)
-		if err == nil && at.merging != nil {
-			s.finisher.leaveMerge(at.merging)
+		at, err := s.Names.PortalOf(name)
+		if err == nil && at.Merging != nil {
+			s.finisher.LeaveMerge(at.Merging)
 		}
-		if err == nil && at.kind == onShard {
-			if i := slices.IndexFunc(s.lanes, func(l *lane) bool { return l.shard == at.shard }); i >= 0 {
-				l := s.lanes[i]
-				if err := s.answers.receiveOthers(l); err != nil {
+		if err == nil && at.Kind == session.OnShard {
+			if i := slices.IndexFunc(s.Lanes, func(l *session.Lane) bool { return l.Shard == at.Shard }); i >= 0 {
+				l := s.Lanes[i]
+				if err := s.Answers.ReceiveOthers(l); err != nil {
 					return err
 				}
-				l.send(func(dst []byte) []byte { return wire.AppendClose(dst, 'P', name) })
-				l.await(closeReply)
-				s.names.removePortal(name)
+				l.Send(func(dst []byte) []byte { return wire.AppendClose(dst, 'P', name) })
+				l.Await(session.CloseReply)
+				s.Names.RemovePortal(name)
 				return nil
 			}
 		}
-		s.names.removePortal(name)
+		s.Names.RemovePortal(name)
 	default:
 		return wire.Errorf(wire.CodeProtocolViolation, "invalid CLOSE message subtype %d", body[0])
 	}
-	s.answers.local(localClose)
+	s.Answers.Local(session.LocalClose)
 	return nil
 }

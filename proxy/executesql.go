@@ -8,9 +8,11 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"shardproxy/across"
 	"shardproxy/backend"
 	"shardproxy/router"
 	"shardproxy/router/sqltext"
+	"shardproxy/session"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
@@ -18,25 +20,25 @@ import (
 // executeSQL runs SQL EXECUTE. Backends know the statement by a name that sessions share, which replaces the client's
 // name in the text.
 func (s *runner) executeSQL(ctx context.Context, t *router.Template, sql string) error {
-	p := s.names.prepared[t.Prepare.Name]
+	p := s.Names.Prepared[t.Prepare.Name]
 	if p == nil {
 		return wire.Errorf(wire.CodeInvalidStatementName, "prepared statement \"%s\" does not exist", t.Prepare.Name)
 	}
-	s.names.noteUse(p)
+	s.Names.NoteUse(p)
 	sql = strings.Clone(sql)
-	if p.drawn == nil {
+	if p.Drawn == nil {
 		return s.executePrepared(ctx, t, p, sql)
 	}
-	if given := len(t.Prepare.Arguments); given != p.drawn.params {
-		return wrongArguments(t, p.drawn.params)
+	if given := len(t.Prepare.Arguments); given != p.Drawn.Params {
+		return wrongArguments(t, p.Drawn.Params)
 	}
-	numbers, err := s.sequences.draw(ctx, p.drawn.Drawing)
+	numbers, err := s.sequences.Draw(ctx, p.Drawn.Drawing)
 	if err != nil {
 		return err
 	}
 	sql = withArguments(sql, t.Prepare.NameSpan.End, numbers)
 	return s.withNumbers(ctx, func() error {
-		t, err := s.planner.template(ctx, sql)
+		t, err := s.Planner.Template(ctx, sql)
 		if err != nil {
 			return err
 		}
@@ -62,24 +64,24 @@ func withArguments(sql string, name int, values []string) string {
 	}
 	list := make([]string, len(values))
 	for i, v := range values {
-		if list[i] = "NULL"; v != drawnNull {
-			list[i] = quote(v)
+		if list[i] = "NULL"; v != across.DrawnNull {
+			list[i] = backend.Literal(v)
 		}
 	}
 	return sql[:at] + before + strings.Join(list, ", ") + after + sql[at:]
 }
 
 // executePrepared runs the EXECUTE of a statement that has all its numbers.
-func (s *runner) executePrepared(ctx context.Context, t *router.Template, p *prepared, sql string) error {
+func (s *runner) executePrepared(ctx context.Context, t *router.Template, p *session.Prepared, sql string) error {
 	inner, err := s.currentTemplate(ctx, p)
 	if err != nil {
 		return err
 	}
 	if isOurs(inner) {
-		return s.run(ctx, inner, p.sql)
+		return s.run(ctx, inner, p.SQL)
 	}
-	s.stmt.tells, s.stmt.conflicts = s.tells(inner), inner.Conflicts
-	if s.routes.replicated {
+	s.Stmt.Tells, s.Stmt.Conflicts = s.Tells(inner), inner.Conflicts
+	if s.Routes.Replicated {
 		s.chooseReadMode(inner)
 	}
 	shards, err := s.destinationOfExecute(p, &t.Prepare)
@@ -89,12 +91,12 @@ func (s *runner) executePrepared(ctx context.Context, t *router.Template, p *pre
 		}
 	}
 	if err == nil {
-		err = s.temporary.reached(inner, shards)
+		err = s.Temporary.Reached(inner, shards)
 	}
 	if err != nil {
 		return err
 	}
-	if !s.planner.fitsOneShard(inner, shards) {
+	if !s.Planner.FitsOneShard(inner, shards) {
 		if plain := inner.Combine || inner.Kind == router.All; !plain || inner.Finishes() || inner.GathersFirst() || inner.Feeds() || inner.Staged() ||
 			inner.Kind == router.Insert || inner.MovesRows(len(shards)) || inner.Replays() {
 			shards = slices.Clone(shards)
@@ -104,20 +106,20 @@ func (s *runner) executePrepared(ctx context.Context, t *router.Template, p *pre
 			return s.afterwards(ctx, inner, shards)
 		}
 	}
-	name := quoteIdentifier(p.statement.Name)
-	s.stmt.renamed.from = utf8.RuneCountInString(sql[:t.Prepare.NameSpan.Start])
-	s.stmt.renamed.shift = len(name) - utf8.RuneCountInString(sql[t.Prepare.NameSpan.Start:t.Prepare.NameSpan.End])
+	name := session.QuoteIdentifier(p.Statement.Name)
+	s.Stmt.Renamed.From = utf8.RuneCountInString(sql[:t.Prepare.NameSpan.Start])
+	s.Stmt.Renamed.Shift = len(name) - utf8.RuneCountInString(sql[t.Prepare.NameSpan.Start:t.Prepare.NameSpan.End])
 	shards = slices.Clone(shards)
 	parts, err := s.executeParts(ctx, inner, p, t, sql, shards)
 	if err != nil {
 		return err
 	}
-	if len(shards) == 1 && s.borrows(inner, shards[0]) {
-		err = s.several.telling(ctx, inner, parts[0])
+	if len(shards) == 1 && s.Borrows(inner, shards[0]) {
+		err = s.several.Telling(ctx, inner, parts[0])
 	} else if len(shards) == 1 {
-		err = s.several.runPlanOn(ctx, shards[0], inner, parts[0].sql)
+		err = s.several.RunPlanOn(ctx, shards[0], inner, parts[0].SQL)
 	} else {
-		err = s.several.runParts(ctx, inner, shards, func() ([]part, error) { return parts, nil })
+		err = s.several.RunParts(ctx, inner, shards, func() ([]across.Part, error) { return parts, nil })
 	}
 	if err != nil || !inner.Pin && !inner.Config && len(inner.Numbers) == 0 {
 		return err
@@ -126,21 +128,21 @@ func (s *runner) executePrepared(ctx context.Context, t *router.Template, p *pre
 }
 
 // destinationOfExecute gives the shards of a prepared statement with the arguments of an EXECUTE.
-func (s *runner) destinationOfExecute(p *prepared, e *router.PrepareStmt) ([]topology.ShardID, error) {
-	s.stmt.args.Keys.Reset()
-	if s.parameters.bound == unbound && (p.template.Kind == router.Keyed || p.template.Kind == router.Insert) {
-		given := &arguments{list: e.Arguments, types: p.types}
-		s.planner.setArgs(p.sql, p.literals, given)
+func (s *runner) destinationOfExecute(p *session.Prepared, e *router.PrepareStmt) ([]topology.ShardID, error) {
+	s.Stmt.Args.Keys.Reset()
+	if s.Parameters.Bound == session.Unbound && (p.Template.Kind == router.Keyed || p.Template.Kind == router.Insert) {
+		given := &arguments{list: e.Arguments, types: p.Types}
+		s.Planner.SetArgs(p.SQL, p.Literals, given)
 		var err *router.Error
-		if s.stmt.shards, err = p.template.Route(s.stmt.snap, &s.stmt.args, s.stmt.shards[:0]); err != nil {
+		if s.Stmt.Shards, err = p.Template.Route(s.Stmt.Snap, &s.Stmt.Args, s.Stmt.Shards[:0]); err != nil {
 			if given.absent { // arguments are missing: any shard gives PostgreSQL's error
-				return append(s.stmt.shards[:0], s.backends.anyShard()), nil
+				return append(s.Stmt.Shards[:0], s.Backends.AnyShard()), nil
 			}
 			return nil, err
 		}
-		return s.stmt.shards, nil
+		return s.Stmt.Shards, nil
 	}
-	return s.planner.destination(p.template, p.sql)
+	return s.Planner.Destination(p.Template, p.SQL)
 }
 
 // arguments gives the router the arguments of EXECUTE as values of parameters.
@@ -169,55 +171,55 @@ func (a *arguments) ParamType(i int) uint32 {
 
 // executeBound runs SQL EXECUTE of a statement for which each shard gets another text. It runs as if the client had
 // used Bind. e is the EXECUTE, t the template of the statement.
-func (s *runner) executeBound(ctx context.Context, t *router.Template, p *prepared, e *router.Template, shards []topology.ShardID) error {
-	bound, err := s.boundArguments(ctx, s.backends.firstOf(t, shards), p, e)
+func (s *runner) executeBound(ctx context.Context, t *router.Template, p *session.Prepared, e *router.Template, shards []topology.ShardID) error {
+	bound, err := s.boundArguments(ctx, s.Backends.FirstOf(t, shards), p, e)
 	if err != nil {
 		return err
 	}
-	bound.shards = shards
-	s.planner.setArgs(p.sql, p.literals, &bound.message)
-	return s.several.endOwn(ctx, s.writer.run(ctx, t, shards, p.sql, bound))
+	bound.Shards = shards
+	s.Planner.SetArgs(p.SQL, p.Literals, &bound.Message)
+	return s.several.EndOwn(ctx, s.writer.Run(ctx, t, shards, p.SQL, bound))
 }
 
 // settleArguments has a shard evaluate the arguments of an EXECUTE, and gives the EXECUTE with their values: they may be shard keys.
-func (s *runner) settleArguments(ctx context.Context, p *prepared, e *router.Template, sql string) (*router.Template, string, error) {
-	bound, err := s.boundArguments(ctx, s.backends.anyShard(), p, e)
+func (s *runner) settleArguments(ctx context.Context, p *session.Prepared, e *router.Template, sql string) (*router.Template, string, error) {
+	bound, err := s.boundArguments(ctx, s.Backends.AnyShard(), p, e)
 	if err != nil {
 		return nil, "", err
 	}
 	values := make([]string, len(e.Prepare.Arguments))
 	for i := range values {
-		values[i] = drawnNull
-		if value, _, null, _ := bound.message.Param(i); !null {
+		values[i] = across.DrawnNull
+		if value, _, null, _ := bound.Message.Param(i); !null {
 			values[i] = string(value)
 		}
 	}
 	sql = withArguments(sql[:e.Prepare.NameSpan.End], e.Prepare.NameSpan.End, values)
-	e, err = s.planner.template(ctx, sql)
+	e, err = s.Planner.Template(ctx, sql)
 	return e, sql, err
 }
 
 // boundArguments has a shard evaluate the arguments of an EXECUTE, and gives them as parameters of the prepared
 // statement.
-func (s *runner) boundArguments(ctx context.Context, shard topology.ShardID, p *prepared, e *router.Template) (*boundPortal, error) {
-	l, err := s.planner.claimLane(ctx, shard)
+func (s *runner) boundArguments(ctx context.Context, shard topology.ShardID, p *session.Prepared, e *router.Template) (*session.BoundPortal, error) {
+	l, err := s.Planner.ClaimLane(ctx, shard)
 	if err != nil {
 		return nil, err
 	}
 	bound, err := s.boundArgumentsOn(l, p, e)
-	l.sync()
-	if failed := s.answers.receive(l); err == nil {
+	l.Sync()
+	if failed := s.Answers.Receive(l); err == nil {
 		err = failed
 	}
 	return bound, err
 }
 
-func (s *runner) boundArgumentsOn(l *lane, p *prepared, e *router.Template) (*boundPortal, error) {
-	s.answers.askDescription(l, p.statement, parseHidden)
-	if err := s.answers.receive(l); err != nil {
+func (s *runner) boundArgumentsOn(l *session.Lane, p *session.Prepared, e *router.Template) (*session.BoundPortal, error) {
+	s.Answers.AskDescription(l, p.Statement, session.ParseHidden)
+	if err := s.Answers.Receive(l); err != nil {
 		return nil, err
 	}
-	types := l.params
+	types := l.Params
 	if n := len(types) / 4; n != len(e.Prepare.Arguments) {
 		return nil, wrongArguments(e, n)
 	}
@@ -234,19 +236,19 @@ func (s *runner) boundArgumentsOn(l *lane, p *prepared, e *router.Template) (*bo
 	}
 	b, err := wire.ParseBind(append(message, 0, 0))
 	if err != nil {
-		return nil, asProtocol(err)
+		return nil, across.AsProtocol(err)
 	}
 	b.Types = types
-	return &boundPortal{message: b, statement: p.statement, heads: true}, nil
+	return &session.BoundPortal{Message: b, Statement: p.Statement, Heads: true}, nil
 }
 
 // evaluate gives the values of the arguments, each with 4 bytes of length in front.
-func (s *runner) evaluate(l *lane, types []byte, e *router.Template) ([][]byte, error) {
+func (s *runner) evaluate(l *session.Lane, types []byte, e *router.Template) ([][]byte, error) {
 	oids := make([]uint32, len(e.Prepare.Arguments))
 	for i := range oids {
 		oids[i] = binary.BigEndian.Uint32(types[4*i:])
 	}
-	named, err := s.answers.typesNamed(l, oids)
+	named, err := s.Answers.TypesNamed(l, oids)
 	if err != nil {
 		return nil, err
 	}
@@ -257,59 +259,59 @@ func (s *runner) evaluate(l *lane, types []byte, e *router.Template) ([][]byte, 
 			return nil, wire.Errorf(wire.CodeFeatureNotSupported, "an argument of EXECUTE cannot be written anew").WithHint("Give a literal.")
 		}
 		places[i] = text + len("(") + 1
-		list[i] = "(" + sql + ")::" + named[oid].name
+		list[i] = "(" + sql + ")::" + named[oid].Name
 		text += utf8.RuneCountInString(list[i]) + len(", ")
 	}
-	row := &pulledRows{bounds: &pullBounds{bytesMax: s.cluster.Live().QueryBytes, rowsMax: 1}}
-	l.pulls = append(l.pulls[:0], row)
-	l.restore = func(err *wire.Error) {
+	row := &session.PulledRows{Bounds: &session.PullBounds{BytesMax: s.Cluster.Live().QueryBytes, RowsMax: 1}}
+	l.Pulls = append(l.Pulls[:0], row)
+	l.Restore = func(err *wire.Error) {
 		at := slices.Index(places, err.Position)
 		if err.Position = 0; at >= 0 {
 			err.Position = e.Prepare.Arguments[at].At
 		}
 	}
-	s.answers.sendParse(l, &backend.Statement{SQL: "SELECT " + strings.Join(list, ", ")}, parseHidden)
-	l.runOwn("", bindNothing, executePull)
-	err = s.answers.receive(l)
-	l.restore, l.pulls = nil, nil
-	return row.columns, err
+	s.Answers.SendParse(l, &backend.Statement{SQL: "SELECT " + strings.Join(list, ", ")}, session.ParseHidden)
+	l.RunOwn("", session.BindNothing, session.ExecutePull)
+	err = s.Answers.Receive(l)
+	l.Restore, l.Pulls = nil, nil
+	return row.Columns, err
 }
 
 // executeParts gives what each shard is sent for an EXECUTE. It also makes sure that each shard has the prepared
 // statement.
-func (s *runner) executeParts(ctx context.Context, inner *router.Template, p *prepared, t *router.Template, sql string, shards []topology.ShardID) ([]part, error) {
+func (s *runner) executeParts(ctx context.Context, inner *router.Template, p *session.Prepared, t *router.Template, sql string, shards []topology.ShardID) ([]across.Part, error) {
 	span := t.Prepare.NameSpan
 	named := func(name string) string {
-		return sql[:span.Start] + quoteIdentifier(name) + sql[span.End:]
+		return sql[:span.Start] + session.QuoteIdentifier(name) + sql[span.End:]
 	}
-	parts := make([]part, 0, len(shards))
+	parts := make([]across.Part, 0, len(shards))
 	for _, shard := range shards {
-		q := part{shard: shard, sql: p.sql}
+		q := across.Part{Shard: shard, SQL: p.SQL}
 		if len(shards) > 1 {
 			var err error
-			if q, err = s.several.owned(inner, q); err != nil {
+			if q, err = s.several.Owned(inner, q); err != nil {
 				return nil, err
 			}
 		}
-		l, err := s.backends.lane(ctx, shard)
+		l, err := s.Backends.Lane(ctx, shard)
 		if err != nil {
 			return nil, err
 		}
-		if q.restore == nil {
-			if err := s.ensurePrepared(l, p.statement); err != nil {
+		if q.Restore == nil {
+			if err := s.ensurePrepared(l, p.Statement); err != nil {
 				return nil, err
 			}
-			q.sql = named(p.statement.Name)
+			q.SQL = named(p.Statement.Name)
 			parts = append(parts, q)
 			continue
 		}
-		if err := s.replacePrepared(l, &backend.Statement{Name: ownedStatement, SQL: q.sql, Types: p.statement.Types}); err != nil {
+		if err := s.replacePrepared(l, &backend.Statement{Name: ownedStatement, SQL: q.SQL, Types: p.Statement.Types}); err != nil {
 			return nil, err
 		}
-		q.sql = named(ownedStatement)
+		q.SQL = named(ownedStatement)
 		from := utf8.RuneCountInString(sql[:span.Start])
-		shift := len(quoteIdentifier(ownedStatement)) - utf8.RuneCountInString(sql[span.Start:span.End])
-		q.restore = func(e *wire.Error) {
+		shift := len(session.QuoteIdentifier(ownedStatement)) - utf8.RuneCountInString(sql[span.Start:span.End])
+		q.Restore = func(e *wire.Error) {
 			if e.Position > from {
 				e.Position -= shift
 			}

@@ -3,6 +3,8 @@ package proxy
 import (
 	"strings"
 	"testing"
+
+	"shardproxy/cluster"
 )
 
 // TestFeed inserts rows that are read on other shards than they belong to.
@@ -26,7 +28,7 @@ func TestFeed(t *testing.T) {
 
 // TestFeedTogether is one transaction: all rows are there, or none, also where another statement of it fails.
 func TestFeedTogether(t *testing.T) {
-	k := filled(t, 5, func(c *Config) { c.FinishRows = 40 })
+	k := filled(t, 5, func(c *cluster.Config) { c.FinishRows = 40 })
 	c := k.connect()
 	c.want("BEGIN", "C:BEGIN Z:T")
 	c.want("INSERT INTO t SELECT user_id + 1000000, 'x' FROM t", "C:INSERT 0 15 Z:T")

@@ -7,10 +7,12 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgproto3"
+
+	"shardproxy/cluster"
 )
 
 // filled is a kit with so many rows on each shard, v from a to e.
-func filled(t *testing.T, each int, change ...func(*Config)) *kit {
+func filled(t *testing.T, each int, change ...func(*cluster.Config)) *kit {
 	t.Helper()
 	k := newKit(t, change...)
 	for i := range kitShards {
@@ -158,7 +160,7 @@ func TestFinishAgain(t *testing.T) {
 
 // TestFinishLimits collects no more rows than it may, stops the shards then, and leaves a session that goes on.
 func TestFinishLimits(t *testing.T) {
-	k := filled(t, 20, func(c *Config) { c.FinishRows = 30 })
+	k := filled(t, 20, func(c *cluster.Config) { c.FinishRows = 30 })
 	c := k.connect()
 	const all, few = "SELECT v FROM t ORDER BY v COLLATE \"und-x-icu\"", "SELECT v FROM t ORDER BY v LIMIT 1"
 	c.want(all, "T E:53200 Z:I")
@@ -171,7 +173,7 @@ func TestFinishLimits(t *testing.T) {
 	c.want("SELECT v FROM t WHERE v < 'c' UNION SELECT v FROM t WHERE v > 'b'", "T E:53200 Z:I") // 24 rows and 36
 	c.want(few, "T D:a C:SELECT 1 Z:I")
 	k.atRest()
-	k = filled(t, 20, func(c *Config) { c.FinishBytes = 64 << 10 })
+	k = filled(t, 20, func(c *cluster.Config) { c.FinishBytes = 64 << 10 })
 	c = k.connect()
 	c.want("SELECT repeat(v, 1000) FROM t ORDER BY 1 LIMIT 20", "T"+strings.Repeat(" D:1000 bytes", 20)+" C:SELECT 20 Z:I")
 	c.want("SELECT repeat(v, 5000) FROM t ORDER BY 1 USING <", "T E:53200 Z:I")

@@ -150,7 +150,7 @@ func TestHoldOfATransaction(t *testing.T) {
 	once.want("SELECT v FROM t WHERE user_id = "+held, "T C:SELECT 0 Z:T") // by its own map and snapshot
 	read.send(&pgproto3.Query{String: "INSERT INTO t VALUES (" + held + ", 'read')"})
 	wrote.send(join(run("UPDATE t SET v = 'wrote' WHERE user_id = $1", held))...)
-	waitFor(t, "both wait", func() bool { return k.srv.stats.held.Load() == 2 })
+	waitFor(t, "both wait", func() bool { return k.srv.Stats.Held.Load() == 2 })
 	moving.Hold = 0
 	next := k.apply(topology.Batch{k.moveOf(0, 1), topology.SetMoving{Moving: moving}})
 	k.fence(0, next)
@@ -216,7 +216,7 @@ func TestHoldCancelled(t *testing.T) {
 	k.hold(topology.Moving{ID: 1, Source: "s1", Target: "s2", Hold: 3, Ranges: snap.Ranges()[:1]})
 	c := k.connect()
 	c.send(&pgproto3.Query{String: "INSERT INTO t VALUES (" + held + ", 'held')"})
-	waitFor(t, "it waits", func() bool { return k.srv.stats.held.Load() == 1 })
+	waitFor(t, "it waits", func() bool { return k.srv.Stats.Held.Load() == 1 })
 	k.cancel(c)
 	if got := c.answer("Z"); got != "E:57014 Z:I" {
 		t.Errorf("cancelled: %s, want E:57014 Z:I", got)
@@ -272,7 +272,7 @@ func TestHoldRunsOut(t *testing.T) {
 	k.srv.Publish(k.apply(topology.SetMoving{Moving: moving}))
 	k.srv.Publish(k.apply(topology.BurnEpoch{}))
 	long := time.Now().Add(-topology.HoldTime)
-	k.srv.inForce.adopted.Store(&long)
+	k.srv.InForce.Adopted.Store(&long)
 	c := k.connect()
 	c.want("INSERT INTO t VALUES ("+held+", 'held')", "E:40001 Z:I")
 	c.wantPipe("1 2 E:40001 Z:I", join(run("INSERT INTO t VALUES ($1, 'held')", held))...)

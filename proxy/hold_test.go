@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"shardproxy/backend"
+	"shardproxy/cluster"
 	"shardproxy/topology"
 )
 
@@ -16,7 +17,7 @@ import (
 func (k *kit) hold(moving topology.Moving) {
 	k.srv.Publish(k.apply(topology.SetMoving{Moving: moving}))
 	late := time.Now().Add(patience)
-	k.srv.inForce.adopted.Store(&late)
+	k.srv.InForce.Adopted.Store(&late)
 }
 
 // held publishes a map that holds the keys of the first shard, which are to go to the second.
@@ -54,7 +55,7 @@ func TestHoldOfWhatIsPrepared(t *testing.T) {
 			within.want(write+from, "E:40001 Z:E")
 			within.want("ROLLBACK", "C:ROLLBACK Z:I")
 			reads.send(&pgproto3.Query{String: write + from})
-			waitFor(t, "who only reads waits", func() bool { return k.srv.stats.held.Load() == 1 })
+			waitFor(t, "who only reads waits", func() bool { return k.srv.Stats.Held.Load() == 1 })
 			k.cancel(reads)
 			if got := reads.answer("Z"); got != "E:57014 Z:E" {
 				t.Errorf("cancelled: %s, want E:57014 Z:E", got)
@@ -96,7 +97,7 @@ func TestHoldOfAPipeline(t *testing.T) {
 		{pipe: join(portal, run(read, itoa(k.keyOn(0, 1))), []pgproto3.FrontendMessage{execute("p", 0)}), want: "1 2 D:1 s 1 2 C:SELECT 0 D:2 D:3 C:SELECT 2 Z:I"},
 		{pipe: join(run("BEGIN"), run(read, free), run(read, itoa(k.keyOn(0, 1))), run("COMMIT")), want: "1 2 C:BEGIN 1 2 C:SELECT 0 1 2 C:SELECT 0 1 2 C:COMMIT Z:I"},
 	}
-	n := k.srv.stats.held.Load()
+	n := k.srv.Stats.Held.Load()
 	for i := range waits {
 		w := &waits[i]
 		w.c = k.connect()
@@ -104,7 +105,7 @@ func TestHoldOfAPipeline(t *testing.T) {
 		if i != 1 { // the key that it writes is not held
 			n++
 		}
-		waitFor(t, "it waits", func() bool { return k.srv.stats.held.Load() == n })
+		waitFor(t, "it waits", func() bool { return k.srv.Stats.Held.Load() == n })
 	}
 	k.flip()
 	for _, w := range waits {
@@ -129,7 +130,7 @@ func TestHoldOfASchemaChange(t *testing.T) {
 			k.held()
 			c := k.connect()
 			c.send(&pgproto3.Query{String: sql})
-			waitFor(t, "it waits", func() bool { return k.srv.stats.held.Load() == 1 })
+			waitFor(t, "it waits", func() bool { return k.srv.Stats.Held.Load() == 1 })
 			k.flip()
 			if got := c.answer("Z"); got != "C:"+tag+" Z:I" {
 				t.Errorf(`answer("Z") = %s, want %v`, got, "C:"+tag+" Z:I")
@@ -143,7 +144,7 @@ func TestHoldOfASchemaChange(t *testing.T) {
 func TestScatterIsPlannedAnew(t *testing.T) {
 	for _, sql := range []string{"UPDATE t SET v = 'new'", "SELECT v FROM t", "SELECT count(*) FROM t", "UPDATE r SET v = 'new'"} {
 		t.Run(sql, func(t *testing.T) {
-			k := newKit(t, func(c *Config) { c.Pools.Max = 1 })
+			k := newKit(t, func(c *cluster.Config) { c.Pools.Max = 1 })
 			k.fences(k.srv.Snapshot())
 			holder, waits := k.connect(), k.connect()
 			holder.want("BEGIN", "C:BEGIN Z:T")
@@ -172,7 +173,7 @@ func TestScatterIsPlannedAnew(t *testing.T) {
 func TestPortalIsPlannedAnew(t *testing.T) {
 	for _, begin := range []string{"", "BEGIN"} {
 		t.Run(begin, func(t *testing.T) {
-			k := newKit(t, func(c *Config) { c.Pools.Max = 1 })
+			k := newKit(t, func(c *cluster.Config) { c.Pools.Max = 1 })
 			k.fences(k.srv.Snapshot())
 			holder, waits := k.connect(), k.connect()
 			waits.send(join([]pgproto3.FrontendMessage{parse("insert", "INSERT INTO r VALUES (1, 'once')")})...)

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"shardproxy/backend"
+	"shardproxy/cluster"
 	"shardproxy/fence"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
@@ -113,7 +114,7 @@ func TestJoinWhileWaitingForBackend(t *testing.T) {
 	for _, begin := range []string{"", "BEGIN", "BEGIN ISOLATION LEVEL REPEATABLE READ"} {
 		for _, protocol := range []string{"simple", "extended"} {
 			t.Run(begin+" "+protocol, func(t *testing.T) {
-				k := newKit(t, func(c *Config) { c.Pools.Max = 1 })
+				k := newKit(t, func(c *cluster.Config) { c.Pools.Max = 1 })
 				k.fences(k.srv.Snapshot())
 				holder, c := k.connect(), k.connect()
 				holder.want("BEGIN", "C:BEGIN Z:T")
@@ -136,7 +137,7 @@ func TestJoinWhileWaitingForBackend(t *testing.T) {
 				k.raise(0, next)
 				k.srv.Publish(next)
 				holder.want("ROLLBACK", "C:ROLLBACK Z:I")
-				waitFor(t, "it waits for the shard", func() bool { return k.srv.stats.held.Load() == 1 })
+				waitFor(t, "it waits for the shard", func() bool { return k.srv.Stats.Held.Load() == 1 })
 				k.srv.Publish(k.apply(topology.RemoveShard{Name: joining.Name}))
 				if got := c.answer("Z"); !strings.HasSuffix(got, "C:INSERT 0 1"+end) {
 					t.Errorf(`answer("Z") = %s, want C:INSERT 0 1%s`, got, end)

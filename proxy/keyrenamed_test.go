@@ -1,16 +1,20 @@
 package proxy
 
-import "testing"
+import (
+	"testing"
+
+	"shardproxy/cluster"
+)
 
 // TestKeyRenamedBeside has another proxy give a shard key another name while key ranges move: the texts of this one still have the old name in the conditions
 // that leave out rows of other shards.
 func TestKeyRenamedBeside(t *testing.T) {
 	k, _, moves := twice(t)
 	k.fences(k.srv.Snapshot())
-	if err := k.srv.schema.reload(t.Context()); err != nil {
+	if err := k.srv.Schema.Reload(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	other := k.beside(func(*Config) {})
+	other := k.beside(func(*cluster.Config) {})
 	moves()
 	other.srv.Publish(k.srv.Snapshot())
 	c, names := k.connect(), other.connect()

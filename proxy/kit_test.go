@@ -17,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"shardproxy/backend"
+	"shardproxy/cluster"
 	"shardproxy/internal/pgtest"
 	"shardproxy/router"
 	"shardproxy/topology"
@@ -49,7 +50,7 @@ type kit struct {
 	srv   *Server
 	addr  string
 	mid   []*middleman
-	cfg   Config
+	cfg   cluster.Config
 	stop  func()
 }
 
@@ -57,7 +58,7 @@ type kit struct {
 const kitSchema = `CREATE TABLE t (user_id bigint PRIMARY KEY, v text);
 CREATE TABLE r (id int PRIMARY KEY, v text)`
 
-func newKit(t *testing.T, change ...func(*Config)) *kit {
+func newKit(t *testing.T, change ...func(*cluster.Config)) *kit {
 	t.Helper()
 	k := &kit{t: t, pg: pgtest.Shared(t)}
 	parsed, err := pgconn.ParseConfig(k.pg.DSN("postgres"))
@@ -93,7 +94,7 @@ func newKit(t *testing.T, change ...func(*Config)) *kit {
 }
 
 // kitConfig is that of a proxy before shards.
-func kitConfig(t *testing.T, super string, shards []topology.Shard) Config {
+func kitConfig(t *testing.T, super string, shards []topology.Shard) cluster.Config {
 	t.Helper()
 	rule, err := wire.ParseRule("host all all all trust")
 	if err != nil {
@@ -103,18 +104,18 @@ func kitConfig(t *testing.T, super string, shards []topology.Shard) Config {
 	if err != nil {
 		t.Fatal(err)
 	}
-	app := &User{Name: "app", ServerUser: super}
-	return Config{
-		Fixed: Fixed{
+	app := &cluster.User{Name: "app", ServerUser: super}
+	return cluster.Config{
+		Fixed: cluster.Fixed{
 			Cluster: "kit", Database: "app", Topology: kitTopology(t, shards),
 			Router: router.Config{CacheEntries: 1000, MaxTokens: 2000, MaxBytes: 1 << 20},
 			Log:    slog.New(slog.NewTextHandler(testLog{t}, &slog.HandlerOptions{Level: slog.LevelWarn})),
 		},
-		Live: Live{
+		Live: cluster.Live{
 			Service: app, Access: wire.Rules{rule}, MaxClients: 1000, MaxUnauthenticated: 1000,
-			Users: map[string]*User{
+			Users: map[string]*cluster.User{
 				"app": app, "plain": {Name: "plain", ServerUser: "plain"},
-				"pooled": {Name: "pooled", ServerUser: super, Pooling: SessionPooling},
+				"pooled": {Name: "pooled", ServerUser: super, Pooling: cluster.SessionPooling},
 				"two":    {Name: "two", ServerUser: super, MaxConnections: 2},
 			},
 			ServerTLS: noTLS, ConnectTimeout: 5 * time.Second,
@@ -125,7 +126,7 @@ func kitConfig(t *testing.T, super string, shards []topology.Shard) Config {
 }
 
 // beside is another proxy before the same shards.
-func (k *kit) beside(change func(*Config)) *kit {
+func (k *kit) beside(change func(*cluster.Config)) *kit {
 	k.t.Helper()
 	other := &kit{t: k.t, pg: k.pg, super: k.super}
 	cfg := k.cfg
@@ -134,7 +135,7 @@ func (k *kit) beside(change func(*Config)) *kit {
 	return other
 }
 
-func (k *kit) run(cfg Config) {
+func (k *kit) run(cfg cluster.Config) {
 	t := k.t
 	t.Helper()
 	k.cfg = cfg
@@ -257,7 +258,7 @@ func (k *kit) atRest() {
 			used += p.Used
 			open += p.Idle
 		}
-		return used == 0 && open == k.srv.pools.Open()
+		return used == 0 && open == k.srv.Pools.Open()
 	})
 }
 

@@ -92,7 +92,7 @@ func TestHoldPassedInPipeline(t *testing.T) {
 	snap := k.srv.Snapshot()
 	k.srv.Publish(k.apply(topology.SetMoving{Moving: topology.Moving{ID: 1, Source: "s1", Target: "s2", Hold: 3, Ranges: snap.Ranges()[:1]}}))
 	past := time.Now().Add(-topology.HoldTime)
-	k.srv.inForce.adopted.Store(&past)
+	k.srv.InForce.Adopted.Store(&past)
 	c := k.connect()
 	c.wantPipe("1 2 C:INSERT 0 2 Z:I", join(run("INSERT INTO t VALUES ($1, 'a'), ($2, 'b')", itoa(k.keyOn(0, 0)), itoa(k.keyOn(1, 0))))...)
 	if got := c.value("SELECT current_setting('shardproxy.epoch') FROM r RIGHT JOIN t ON false WHERE user_id = " + itoa(k.keyOn(0, 0))); got != "2" {
@@ -148,7 +148,7 @@ func TestHoldOfALargeBind(t *testing.T) {
 	k.hold(topology.Moving{ID: 1, Source: "s1", Target: "s2", Hold: first.Epoch + 2, Ranges: first.Ranges()[:1]})
 	c := k.connect()
 	c.send(join(run("INSERT INTO t VALUES ($1, $2)", itoa(k.keyOn(0, 0)), strings.Repeat("x", 2*streamAbove)))...)
-	waitFor(t, "it waits", func() bool { return k.srv.stats.held.Load() == 1 })
+	waitFor(t, "it waits", func() bool { return k.srv.Stats.Held.Load() == 1 })
 	k.srv.Publish(k.apply(topology.Batch{k.moveOf(0, 1), topology.EndMoving{ID: 1}}))
 	if got := c.answer("Z"); got != "1 2 C:INSERT 0 1 Z:I" {
 		t.Errorf("held: %s, want 1 2 C:INSERT 0 1 Z:I", got)
@@ -182,9 +182,9 @@ func TestFencedScatterInPipeline(t *testing.T) {
 // waits counts the sessions that wait for a map.
 func (k *kit) waits() (n int) {
 	k.srv.sessions.each(func(s *Session) {
-		s.presence.mu.Lock()
-		defer s.presence.mu.Unlock()
-		if s.presence.wake != nil {
+		s.Presence.Mu.Lock()
+		defer s.Presence.Mu.Unlock()
+		if s.Presence.Wake != nil {
 			n++
 		}
 	})

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"shardproxy/backend"
+	"shardproxy/cluster"
+	"shardproxy/session"
 	"shardproxy/wire"
 )
 
@@ -18,10 +20,10 @@ func (s *Session) goodbye(err error) error {
 	case errors.Is(err, io.EOF):
 		return nil
 	case errors.Is(err, wire.ErrNotTaken):
-		s.cluster.stats.refused(limitTaking)
-		s.logger().Info("a client was cut off that takes nothing")
+		s.Cluster.Stats.Refused(cluster.LimitTaking)
+		s.Logger().Info("a client was cut off that takes nothing")
 		return err
-	case errors.Is(err, errDrain), errors.Is(err, os.ErrDeadlineExceeded) && s.presence.cut.Load():
+	case errors.Is(err, errDrain), errors.Is(err, os.ErrDeadlineExceeded) && s.Presence.Cut.Load():
 		w = wire.Fatalf(wire.CodeAdminShutdown, "terminating connection due to administrator command")
 		err = errDrain
 	case errors.As(err, &w):
@@ -31,9 +33,9 @@ func (s *Session) goodbye(err error) error {
 	default:
 		return err
 	}
-	s.client.SetAppended(w.Append(s.client.Append()))
-	_ = s.client.Conn().SetWriteDeadline(time.Now().Add(time.Second))
-	_ = s.client.Flush()
+	s.Client.SetAppended(w.Append(s.Client.Append()))
+	_ = s.Client.Conn().SetWriteDeadline(time.Now().Add(time.Second))
+	_ = s.Client.Flush()
 	return err
 }
 
@@ -41,8 +43,8 @@ func (s *Session) goodbye(err error) error {
 func (s *Session) leaveSafely() {
 	defer func() {
 		if r := recover(); r != nil {
-			s.cluster.stats.panics.Add(1)
-			s.logger().Error("panic at the end of a session", "panic", r, "stack", string(debug.Stack()))
+			s.Cluster.Stats.Panics.Add(1)
+			s.Logger().Error("panic at the end of a session", "panic", r, "stack", string(debug.Stack()))
 		}
 	}()
 	s.leave()
@@ -50,38 +52,38 @@ func (s *Session) leaveSafely() {
 
 // leave gives back all backends of the session. It closes those that are in a transaction or still owe an answer.
 func (s *Session) leave() {
-	s.quota.endScatter()
-	for len(s.lanes) > 0 {
-		l := s.lanes[0]
-		if l.pending() || l.begun || !l.synced {
-			l.be.Broken = true
-			if l.pending() {
-				cancelAbandoned(l.be)
+	s.Quota.EndScatter()
+	for len(s.Lanes) > 0 {
+		l := s.Lanes[0]
+		if l.Pending() || l.Begun || !l.Synced {
+			l.Conn.Broken = true
+			if l.Pending() {
+				cancelAbandoned(l.Conn)
 			}
 		}
-		if l.pinned {
+		if l.Pinned {
 			if s.tidy(l) != nil {
-				l.be.Broken = true
+				l.Conn.Broken = true
 			}
 		}
-		s.inUse.drop(l)
+		s.InUse.Drop(l)
 	}
-	if h := s.tx.tableHold; h != nil {
-		go h.end(s.logger())
+	if h := s.Tx.TableHold; h != nil {
+		go h.End(s.Logger())
 	}
 }
 
 // tidy resets a backend that was pinned, so that another session can use it.
-func (s *Session) tidy(l *lane) error {
-	if l.be.Broken {
-		return errSent
+func (s *Session) tidy(l *session.Lane) error {
+	if l.Conn.Broken {
+		return session.ErrSent
 	}
-	l.silent = true
-	l.query("DISCARD ALL", queryHidden)
-	if err := s.answers.receive(l); err != nil {
+	l.Silent = true
+	l.Query("DISCARD ALL", session.QueryHidden)
+	if err := s.Answers.Receive(l); err != nil {
 		return err
 	}
-	l.be.ForgetAll()
-	l.be.Settings, l.be.Epoch = backend.NoSettings, 0
+	l.Conn.ForgetAll()
+	l.Conn.Settings, l.Conn.Epoch = backend.NoSettings, 0
 	return nil
 }

@@ -18,7 +18,7 @@ func TestWriteWhileHomeIsLeft(t *testing.T) {
 	dropped := dropper.ask("ALTER TABLE tracks DROP CONSTRAINT home")
 	waitFor(t, "the statement waits for the table", func() bool { return k.running("ALTER TABLE tracks") > 0 })
 	written := c.ask("INSERT INTO tracks VALUES (12, 2)")
-	waitFor(t, "the second row waits", func() bool { return k.running("INSERT INTO tracks") > 0 || k.srv.stats.held.Load() > 0 })
+	waitFor(t, "the second row waits", func() bool { return k.running("INSERT INTO tracks") > 0 || k.srv.Stats.Held.Load() > 0 })
 	writer.does("COMMIT")
 	if got := <-dropped; got != "C:ALTER TABLE Z:I" {
 		t.Errorf("the foreign key is dropped: %s", got)

@@ -6,40 +6,35 @@ import (
 	"strconv"
 	"strings"
 
+	"shardproxy/session"
 	"shardproxy/wire"
 )
 
-// leftover is what the client has not taken yet of an answer that several shards have given whole.
-type leftover struct {
-	rows []byte // DataRow messages
-	tag  string // command tag; "": the portal cannot run again
-}
-
 // givesPieces reports whether the shards can give the rows of a portal in pieces. They cannot where it writes: each shard has to
 // end its part before the client's first row.
-func (s *pipeline) givesPieces(at *portal) bool {
-	t := at.prep.template
+func (s *pipeline) givesPieces(at *session.Portal) bool {
+	t := at.Prep.Template
 	if t.GathersFirst() || t.Staged() {
 		return false
 	}
-	_, refused := s.cluster.router.Finish(s.stmt.snap, s.parameters.env, t, at.prep.sql)
+	_, refused := s.Cluster.Router.Finish(s.Stmt.Snap, s.Parameters.Env, t, at.Prep.SQL)
 	return refused == nil
 }
 
 // executeWhole runs a portal to its end and keeps the rows, so that the client can take them in pieces. PostgreSQL does the same
 // with a write.
-func (s *pipeline) executeWhole(ctx context.Context, at *portal, name string, limit uint32) error {
-	bytesMax := s.quota.pullBounds().bytesMax
-	given := s.client.Given()
-	s.client.Most, s.client.Dropped = s.client.Unsent()+bytesMax, false
-	err := s.executeSeveral(ctx, at.prep.template, at)
+func (s *pipeline) executeWhole(ctx context.Context, at *session.Portal, name string, limit uint32) error {
+	bytesMax := s.Quota.PullBounds().BytesMax
+	given := s.Client.Given()
+	s.Client.Most, s.Client.Dropped = s.Client.Unsent()+bytesMax, false
+	err := s.executeSeveral(ctx, at.Prep.Template, at)
 	if err == nil {
-		err = s.answers.receiveAll()
+		err = s.Answers.ReceiveAll()
 	}
-	s.client.Most = 0
-	if s.client.Dropped {
-		s.client.TakeBack(given)
-		if err == nil || err == errSent { // that error may be among what was dropped
+	s.Client.Most = 0
+	if s.Client.Dropped {
+		s.Client.TakeBack(given)
+		if err == nil || err == session.ErrSent { // that error may be among what was dropped
 			err = wire.Errorf(wire.CodeOutOfMemory, "this statement gives more than %d bytes of rows, which the client wants in pieces", bytesMax).
 				WithHint("Fetch all rows at once, or raise limits.finish_bytes.")
 		}
@@ -47,44 +42,44 @@ func (s *pipeline) executeWhole(ctx context.Context, at *portal, name string, li
 	if err != nil {
 		return err
 	}
-	at.left = &leftover{}
-	out := s.client.Append()
-	answer := out[given-s.client.BytesWritten:]
+	at.Left = &session.Leftover{}
+	out := s.Client.Append()
+	answer := out[given-s.Client.BytesWritten:]
 	out = out[:len(out)-len(answer)]
 	for len(answer) > 0 {
 		m := answer[:1+binary.BigEndian.Uint32(answer[1:])]
 		answer = answer[len(m):]
 		switch m[0] {
 		case 'D':
-			at.left.rows = append(at.left.rows, m...)
+			at.Left.Rows = append(at.Left.Rows, m...)
 		case 'C':
-			at.left.tag = string(m[5 : len(m)-1])
+			at.Left.Tag = string(m[5 : len(m)-1])
 		default: // a notice
 			out = append(out, m...)
 		}
 	}
-	s.client.SetAppended(out)
-	return s.giveLeft(at.left, name, limit)
+	s.Client.SetAppended(out)
+	return s.giveLeft(at.Left, name, limit)
 }
 
 // giveLeft sends the client up to limit of the rows that are left, 0 for all, and then the end of the answer to Execute.
-func (s *pipeline) giveLeft(left *leftover, name string, limit uint32) error {
-	if left.tag == "" {
+func (s *pipeline) giveLeft(left *session.Leftover, name string, limit uint32) error {
+	if left.Tag == "" {
 		return wire.Errorf(wire.CodeObjectNotInPrerequisite, "portal \"%s\" cannot be run", name)
 	}
 	end, rows := 0, uint32(0)
-	for ; end < len(left.rows) && (limit == 0 || rows < limit); rows++ {
-		end += 1 + int(binary.BigEndian.Uint32(left.rows[end+1:]))
+	for ; end < len(left.Rows) && (limit == 0 || rows < limit); rows++ {
+		end += 1 + int(binary.BigEndian.Uint32(left.Rows[end+1:]))
 	}
-	s.client.Write(left.rows[:end])
-	if left.rows = left.rows[end:]; limit != 0 && rows == limit {
-		s.client.SetAppended(wire.AppendEmpty(s.client.Append(), 's'))
+	s.Client.Write(left.Rows[:end])
+	if left.Rows = left.Rows[end:]; limit != 0 && rows == limit {
+		s.Client.SetAppended(wire.AppendEmpty(s.Client.Append(), 's'))
 		return nil
 	}
-	tag := left.tag
+	tag := left.Tag
 	if number := strings.LastIndexByte(tag, ' ') + 1; number > 0 { // that of EXPLAIN has none
 		tag = tag[:number] + strconv.FormatUint(uint64(rows), 10) // PostgreSQL counts the rows of this piece only
 	}
-	s.complete(tag)
+	s.Complete(tag)
 	return nil
 }

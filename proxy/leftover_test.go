@@ -1,10 +1,14 @@
 package proxy
 
-import "testing"
+import (
+	"testing"
+
+	"shardproxy/cluster"
+)
 
 // TestWriteTooLargeForPieces has a write whose rows the proxy would have to keep beyond its limit.
 func TestWriteTooLargeForPieces(t *testing.T) {
-	k := filled(t, 20, func(c *Config) { c.FinishBytes = 64 << 10 })
+	k := filled(t, 20, func(c *cluster.Config) { c.FinishBytes = 64 << 10 })
 	c := k.connect()
 	const write = "UPDATE t SET v = v || 'x' RETURNING repeat('x', $1::int)"
 	c.wantPipe("1 2 D:1000 bytes s Z:I", parse("", write), bind("", "", 1000), execute("", 1), syncM)

@@ -28,10 +28,7 @@ func alone(t *testing.T) (parent bool) {
 	return true
 }
 
-// the whole process dies. Session.leave calls tidy on a pinned lane; tidy → drain → lost → drop empties
-// the lane (*l = lane{}), and leave then writes l.be.Broken with be == nil. leave runs in serve's deferred function, behind
-// its recover. Fix: lost must leave l.be usable (drop: keep be in a local, clear the lane only when newLane takes it out of
-// spare), leave takes be := l.be before tidy, and leave gets a recover of its own.
+// TestPooledSessionLeavesAfterItsShardDied: a session whose pinned backend is lost ends, and the process goes on.
 func TestPooledSessionLeavesAfterItsShardDied(t *testing.T) {
 	if alone(t) {
 		return
@@ -47,8 +44,7 @@ func TestPooledSessionLeavesAfterItsShardDied(t *testing.T) {
 	k.connect().want("SELECT 1", "T D:1 C:SELECT 1 Z:I")
 }
 
-// the whole process dies. ask (login.go) writes l.be.Broken after drain has lost (and so emptied) the lane.
-// Anybody who logs in with new options just after a shard has restarted does it. Fix as above; and admit needs a recover: only serve has one.
+// TestLoginWithOptionsAfterShardsRestarted: the process survives a login whose new options are checked on a backend that is dead.
 func TestLoginWithOptionsAfterShardsRestarted(t *testing.T) {
 	if alone(t) {
 		return
@@ -71,8 +67,7 @@ func TestLoginWithOptionsAfterShardsRestarted(t *testing.T) {
 	})
 }
 
-// lost builds its laneError from l.shard after drop has set it to 0: every lost shard is called s1.
-// Fix: lane.go:lost, take the name first.
+// TestLostShardIsNamed: the error names the shard that was lost.
 func TestLostShardIsNamed(t *testing.T) {
 	k := newKit(t)
 	c := k.connect()
@@ -209,11 +204,7 @@ func TestLostInFlight(t *testing.T) {
 	k.atRest()
 }
 
-// a nil pointer (XX000, the session ends) where a lane is used on after drain has lost it: simple.go:parseOnly
-// (l.sync), execute.go:prepareSQL (l.sync), schema.go:readOwnSchema (ROLLBACK TO), copy.go:fail (l.be.Broken).
-// Fix: return at once on a *laneError; or one method lane.alive().
-//
-// TestDeadIdleBackendInPreparation: the same where a shard is asked about a name or a syntax error, and for PREPARE.
+// TestDeadIdleBackendInPreparation: the session survives a backend that turns out to be dead while the proxy prepares a statement on it.
 func TestDeadIdleBackendInPreparation(t *testing.T) {
 	k := newKit(t)
 	for sql, want := range map[string]string{
@@ -232,10 +223,7 @@ func TestDeadIdleBackendInPreparation(t *testing.T) {
 	}
 }
 
-// the client is out of step. Stream.Forward has passed the first half of a DataRow when the shard dies; the
-// ErrorResponse, ReadyForQuery and all that follows are then read by the client as the rest of that row: wrong data, or a hang.
-// Fix: wire/stream.go: Forward/ForwardBody note in dst that it is inside a message (dst.partial = s.rest > 0 on error);
-// lane.go:streamError/lost turn that into a *clientError, so that the session ends without another byte.
+// TestShardDiesInResult: a client that has half of a row gets no further message, which it would read as the rest of that row.
 func TestShardDiesInResult(t *testing.T) {
 	k := newKit(t)
 	c, other := k.connect(), k.connect()
@@ -298,10 +286,7 @@ func TestShardDiesInCopy(t *testing.T) {
 	k.atRest()
 }
 
-// 1. watch.go:watchLane wakes the reader of the client only where Peek succeeded: a listener whose shard dies is not
-// told until it speaks. Wake it unless the error is os.ErrDeadlineExceeded. 2. serve returns the error of rest without
-// goodbye, so the FATAL would not be sent either. 3. A shard that dies in a statement (or in a transaction) takes the LISTEN
-// with it and the session goes on: lane.go:lost must note l.listen / l.pinned (transaction pooling), and the session end with 57P01.
+// TestListenerWhoseShardDiesEnds: a session that has lost its LISTEN ends with 57P01, whether it is idle, in a statement or in a transaction.
 func TestListenerWhoseShardDiesEnds(t *testing.T) {
 	k := newKit(t)
 	// Idle.
@@ -331,7 +316,7 @@ func TestListenerWhoseShardDiesEnds(t *testing.T) {
 	k.atRest()
 }
 
-// as above, for a session lock: another session can take it while this one believes that it holds it.
+// TestLostAdvisoryLockIsTold: a session ends when its advisory lock is lost, as another session can take the lock then.
 func TestLostAdvisoryLockIsTold(t *testing.T) {
 	k := newKit(t)
 	c := k.connect()
@@ -343,10 +328,7 @@ func TestLostAdvisoryLockIsTold(t *testing.T) {
 	}
 }
 
-// the session, its backend and its locks hang for ever. extended.go:bindStream returns the raw read error;
-// syscall.ECONNRESET is a net.Error (Errno has Timeout), so explain takes it for a shard that cannot be reached, and fail's
-// receiveAll waits for the answer to half a Bind. Fix: every error of s.client's reads is wrapped in *clientError (extend, bindLarge,
-// bindStream, skipMessage, simple), and explain tells only the errors of Pool.Acquire "cannot connect" (a type of its own in backend).
+// TestClientResetsInLargeBind: a client that breaks off in the middle of a Bind leaves no session, backend or lock behind.
 func TestClientResetsInLargeBind(t *testing.T) {
 	k := newKit(t)
 	c := k.connect()
@@ -416,12 +398,10 @@ func TestClientsVanish(t *testing.T) {
 	}
 }
 
-// backend.Conn.Rows knows no context and no deadline. A shard that hangs stops recovery of all shards, keeps
-// schemaKeeper.mu (so every session that names something unknown), and keeps Run, and so the process, from ending.
-// Fix: Rows(ctx, …) with context.AfterFunc(ctx, SetDeadline(past)), and a timeout for each use.
+// TestStalledShardDoesNotHoldRecovery: a shard that hangs stops neither the recovery of other shards, nor sessions, nor the end of the process.
 func TestStalledShardDoesNotHoldRecovery(t *testing.T) {
 	k := newKit(t)
-	if err := k.srv.recovery.Recover(t.Context(), k.srv.Snapshot(), &k.srv.Snapshot().Shards[1]); err != nil {
+	if err := k.srv.Recovery.Recover(t.Context(), k.srv.Snapshot(), &k.srv.Snapshot().Shards[1]); err != nil {
 		t.Fatal(err)
 	}
 	k.mid[1].stall()
@@ -429,7 +409,7 @@ func TestStalledShardDoesNotHoldRecovery(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
 	done := make(chan error, 1)
-	go func() { done <- k.srv.recovery.Recover(ctx, k.srv.Snapshot(), &k.srv.Snapshot().Shards[1]) }()
+	go func() { done <- k.srv.Recovery.Recover(ctx, k.srv.Snapshot(), &k.srv.Snapshot().Shards[1]) }()
 	select {
 	case <-done:
 	case <-time.After(patience):

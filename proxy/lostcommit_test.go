@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"shardproxy/cluster"
 )
 
 // TestLostCommitIsLookedUp breaks the connection before a COMMIT has reached the shard, and behind it, of transactions of all forms.
@@ -102,7 +104,7 @@ func TestLostCommitOfSeveral(t *testing.T) {
 
 // TestLostCommitIsNotGuessed: a shard that cannot be asked leaves the outcome unknown.
 func TestLostCommitIsNotGuessed(t *testing.T) {
-	k := newKit(t, func(c *Config) { c.Pools.Wait, c.Pools.Failover = time.Second, time.Second })
+	k := newKit(t, func(c *cluster.Config) { c.Pools.Wait, c.Pools.Failover = time.Second, time.Second })
 	c := k.connect()
 	c.query("BEGIN")
 	c.want("INSERT INTO t VALUES ("+itoa(k.keyOn(1, 0))+", 'w')", "C:INSERT 0 1 Z:T")

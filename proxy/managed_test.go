@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"shardproxy/cluster"
 	"shardproxy/internal/pgtest"
 	"shardproxy/topology"
 )
@@ -18,7 +19,7 @@ func TestAurora(t *testing.T) {
 	aurora.LikeAurora(t, "postgres")
 	between := newMiddleman(t, fmt.Sprintf("%s:%d", aurora.Host, aurora.Port))
 	defer between.close()
-	k := newKit(t, func(cfg *Config) {
+	k := newKit(t, func(cfg *cluster.Config) {
 		shards := slices.Clone(cfg.Topology.Shards)
 		shards[0].Nodes = []topology.Node{{Host: "127.0.0.1", Port: between.port(), Database: "postgres"}}
 		cfg.Topology = kitTopology(t, shards)
@@ -46,7 +47,7 @@ func TestAurora(t *testing.T) {
 
 // TestServiceUserWithoutCreate commits over two shards where the service user may not make the table of decisions.
 func TestServiceUserWithoutCreate(t *testing.T) {
-	k := newKit(t, func(cfg *Config) { cfg.Service = cfg.Users["plain"] })
+	k := newKit(t, func(cfg *cluster.Config) { cfg.Service = cfg.Users["plain"] })
 	c := k.connect()
 	c.query("BEGIN")
 	for shard := range 2 {

@@ -6,11 +6,13 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgproto3"
+
+	"shardproxy/cluster"
 )
 
 // TestMerge has rows put in order as they come, in both protocols.
 func TestMerge(t *testing.T) {
-	k := filled(t, 5, func(c *Config) { c.FinishRows = 3 }) // nothing is collected
+	k := filled(t, 5, func(c *cluster.Config) { c.FinishRows = 3 }) // nothing is collected
 	c := k.connect()
 	all := strings.Repeat(" D:a", 3) + strings.Repeat(" D:b", 3) + strings.Repeat(" D:c", 3) + strings.Repeat(" D:d", 3) + strings.Repeat(" D:e", 3)
 	const sorted = "SELECT v FROM t ORDER BY v"
@@ -39,7 +41,7 @@ func TestMerge(t *testing.T) {
 
 // TestUnionAllStreams has more rows than may be collected.
 func TestUnionAllStreams(t *testing.T) {
-	k := filled(t, 5, func(c *Config) { c.FinishRows = 3 })
+	k := filled(t, 5, func(c *cluster.Config) { c.FinishRows = 3 })
 	c := k.connect()
 	const union = "SELECT v FROM t WHERE v < 'c' UNION ALL SELECT upper(v) FROM t WHERE v = 'e'"
 	if got := c.query(union); strings.Count(got, "D:") != 9 || !strings.HasSuffix(got, " C:SELECT 9 Z:I") {

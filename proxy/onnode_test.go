@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"shardproxy/cluster"
 	"shardproxy/topology/inspect"
 )
 
@@ -41,7 +42,7 @@ func TestOnNode(t *testing.T) {
 
 // TestMayOpen holds that the budget bounds the sessions, and that the proxy's own work comes on top.
 func TestMayOpen(t *testing.T) {
-	s := newKit(t, func(c *Config) { c.Pools.Max, c.Pools.Total = 10, 45 }).srv
+	s := newKit(t, func(c *cluster.Config) { c.Pools.Max, c.Pools.Total = 10, 45 }).srv
 	for shards, want := range map[int]int{1: 20 + 4 + 1, 2: 40 + 8 + 2, 3: 45 + 12 + 3, 100: 45 + 32 + 100} { // two roles: the superuser's and plain
 		if got := s.MayOpen(shards); got != want {
 			t.Errorf("%d shards: %d, want %d", shards, got, want)

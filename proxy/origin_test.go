@@ -10,18 +10,8 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"shardproxy/backend"
+	"shardproxy/cluster"
 )
-
-// forgetAsked has the next login of every role ask a shard again.
-func (k *kit) forgetAsked() {
-	k.srv.origins.mu.Lock()
-	defer k.srv.origins.mu.Unlock()
-	for _, r := range k.srv.origins.byRole {
-		r.mu.Lock()
-		r.asked = time.Time{}
-		r.mu.Unlock()
-	}
-}
 
 // TestAlteredRole: a session keeps what it has logged in with on every shard and backend, and the next one has what was set meanwhile.
 func TestAlteredRole(t *testing.T) {
@@ -48,7 +38,7 @@ func TestAlteredRole(t *testing.T) {
 	everywhere(first, "first session", begins("ZONE/4MB/0/2024-07-01"))
 
 	k.pg.Exec(t, "postgres", "ALTER ROLE plain SET timezone = 'Asia/Tokyo'; ALTER ROLE plain SET work_mem = '7MB'")
-	k.forgetAsked()
+	k.srv.Origins.Outdate()
 	second := k.connectAs("plain")
 	everywhere(second, "second session", "Asia/Tokyo/7MB/0/2024-07-02")
 	everywhere(first, "first session", begins("ZONE/4MB/0/2024-07-01"))
@@ -57,7 +47,7 @@ func TestAlteredRole(t *testing.T) {
 	everywhere(second, "second session on new backends", "Asia/Tokyo/7MB/0/2024-07-02")
 
 	k.pg.Exec(t, "postgres", "ALTER ROLE plain RESET work_mem; ALTER ROLE plain IN DATABASE shard_2 SET work_mem = '9MB'; ALTER DATABASE shard_1 SET statement_timeout = '1min'")
-	k.forgetAsked()
+	k.srv.Origins.Outdate()
 	third := k.connectAs("plain")
 	for _, fresh := range []bool{false, true} {
 		if fresh {
@@ -94,7 +84,7 @@ func TestAlteredRoleBehindConnections(t *testing.T) {
 	unused := func() {
 		k.freshBackends()
 		shard := k.srv.Snapshot().Shards[0]
-		pool := k.srv.pools.Get(backend.Key{Address: shard.Nodes[0].Address(), Database: shard.Nodes[0].Database, User: "plain"}, shard.Name)
+		pool := k.srv.Pools.Get(backend.Key{Address: shard.Nodes[0].Address(), Database: shard.Nodes[0].Database, User: "plain"}, shard.Name)
 		conn, err := pool.Acquire(t.Context(), &backend.Waiter{})
 		if err != nil {
 			t.Fatal(err)
@@ -108,7 +98,7 @@ func TestAlteredRoleBehindConnections(t *testing.T) {
 	} {
 		unused()
 		k.pg.Exec(t, "postgres", c.sql)
-		k.forgetAsked()
+		k.srv.Origins.Outdate()
 		session := k.connectAs("plain")
 		if got := session.value(ask); got != c.want {
 			t.Errorf("%s: %s, want %s", c.sql, got, c.want)
@@ -123,7 +113,7 @@ func TestRoleThatNobodyTellsOf(t *testing.T) {
 	k := newKit(t)
 	defer k.pg.Exec(t, "postgres", "ALTER ROLE plain RESET ALL; ALTER ROLE plain CONNECTION LIMIT -1; ALTER ROLE "+k.super+" RESET ALL")
 	k.pg.Exec(t, "postgres", "ALTER ROLE "+k.super+" SET work_mem = '9MB'; ALTER ROLE plain SET statement_timeout = '1min'; ALTER ROLE plain CONNECTION LIMIT 0")
-	other := k.beside(func(*Config) {})
+	other := k.beside(func(*cluster.Config) {})
 	first := other.connectAs("plain")
 	k.pg.Exec(t, "postgres", "ALTER ROLE plain CONNECTION LIMIT -1")
 	second := other.connectAs("plain")
@@ -233,7 +223,7 @@ func TestReportedParameters(t *testing.T) {
 	}
 	direct, proxied := k.direct(), k.connect()
 	want := story(direct, func() {})
-	for i, got := range story(proxied, func() { k.srv.pools.Reconnect(func(*backend.Pool) bool { return true }) }) {
+	for i, got := range story(proxied, func() { k.srv.Pools.Reconnect(func(*backend.Pool) bool { return true }) }) {
 		if got != want[i] {
 			t.Errorf("told\n got %s\nwant %s", got, want[i])
 		}

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"shardproxy/cluster"
 	"shardproxy/globalindex"
 )
 
@@ -34,7 +35,7 @@ const (
 
 func newFamily(t *testing.T) *family {
 	t.Helper()
-	k := newKit(t, func(c *Config) { c.Pools.Max = 25 })
+	k := newKit(t, func(c *cluster.Config) { c.Pools.Max = 25 })
 	k.fences(k.srv.Snapshot())
 	if _, err := k.srv.Uniques().Build(t.Context(), globalindex.Every); err != nil {
 		t.Fatal(err)

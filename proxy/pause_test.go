@@ -9,12 +9,13 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"shardproxy/backend"
+	"shardproxy/cluster"
 )
 
 // TestPauseWaitsForTransactions holds that a pause lets a transaction end that goes to a further shard, and holds back what
 // is new, for as long as it takes.
 func TestPauseWaitsForTransactions(t *testing.T) {
-	k := newKit(t, func(c *Config) { c.Pools.Wait = 1 })
+	k := newKit(t, func(c *cluster.Config) { c.Pools.Wait = 1 })
 	begun, fresh := k.connect(), k.connect()
 	a, b := k.keyOn(0, 0), k.keyOn(1, 0)
 	begun.query("BEGIN")
@@ -60,7 +61,7 @@ func (k *kit) waiting() (n int) {
 func TestPauseShardHoldsItsOwn(t *testing.T) {
 	k := newKit(t)
 	c, other := k.connect(), k.connect()
-	if err := k.srv.Pause(t.Context(), "nosuch"); !errors.Is(err, ErrNoShard) {
+	if err := k.srv.Pause(t.Context(), "nosuch"); !errors.Is(err, cluster.ErrNoShard) {
 		t.Errorf("a shard that is not there: %v", err)
 	}
 	if err := k.srv.Pause(t.Context(), "s2"); err != nil {
@@ -213,7 +214,7 @@ func TestReconnectAfterUse(t *testing.T) {
 	if got := c.value(pid); got == before {
 		t.Error("the connection is used again")
 	}
-	if err := k.srv.Reconnect("nosuch"); !errors.Is(err, ErrNoShard) {
+	if err := k.srv.Reconnect("nosuch"); !errors.Is(err, cluster.ErrNoShard) {
 		t.Errorf("a shard that is not there: %v", err)
 	}
 }

@@ -12,17 +12,20 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"shardproxy/backend"
+	"shardproxy/cluster"
 	"shardproxy/internal/pgtest"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
 
-func poolerDialer(t *testing.T, k *kit) *dialer {
+func poolerDialer(t *testing.T, k *kit) *cluster.Dialer {
 	t.Helper()
 	cfg := kitConfig(t, k.super, []topology.Shard{{Name: "s1", Nodes: []topology.Node{{Host: k.pg.Host, Port: k.pg.Port, Database: shardDatabases()[0]}}}})
-	d := &dialer{}
-	d.means.Store(meansOf(&cfg.Live))
-	return d
+	c, err := cluster.New(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c.Dialer
 }
 
 // TestTransactionPoolerIsRefused connects through PgBouncer in all of its modes. In transaction mode a session gets what another one has set.
@@ -97,7 +100,7 @@ func wantPooler(t *testing.T, err error) {
 // TestShardBehindATransactionPooler has one shard of three behind PgBouncer: its clients are told so at once, and nobody else notices.
 func TestShardBehindATransactionPooler(t *testing.T) {
 	pg := pgtest.Shared(t)
-	k := newKit(t, func(cfg *Config) {
+	k := newKit(t, func(cfg *cluster.Config) {
 		shards := slices.Clone(cfg.Topology.Shards)
 		shards[1].Nodes = []topology.Node{{Host: "127.0.0.1", Port: pg.PgBouncer(t, "transaction"), Database: shardDatabases()[1]}}
 		cfg.Topology = kitTopology(t, shards)

@@ -6,45 +6,45 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"shardproxy/backend"
 	"shardproxy/router"
 	"shardproxy/router/sqltext"
+	"shardproxy/session"
 	"shardproxy/wire"
 )
 
 // plan plans the text of a Parse message, which must have one statement or none.
 func (s *runner) plan(ctx context.Context, sql string) (*router.Template, error) {
 	if !single(sql) {
-		s.planner.spans = sqltext.Split(sql, s.parameters.env.StdStrings, s.planner.spans[:0])
-		switch len(s.planner.spans) {
+		s.Planner.Spans = sqltext.Split(sql, s.Parameters.Env.StdStrings, s.Planner.Spans[:0])
+		switch len(s.Planner.Spans) {
 		case 0:
-			s.stmt.snap = s.planner.adoptLatestMap()
-			s.planner.scratch.Literals = s.planner.scratch.Literals[:0]
-			return emptyStatement, nil
+			s.Stmt.Snap = s.Planner.AdoptLatestMap()
+			s.Planner.Scratch.Literals = s.Planner.Scratch.Literals[:0]
+			return session.EmptyStatement, nil
 		case 1:
 		default:
 			return nil, wire.Errorf(wire.CodeSyntaxError, "cannot insert multiple commands into a prepared statement")
 		}
 	}
-	return s.planner.template(ctx, sql)
+	return s.Planner.Template(ctx, sql)
 }
 
 // currentTemplate gives the template of a prepared statement by the newest map, and plans it again if necessary.
-func (s *runner) currentTemplate(ctx context.Context, p *prepared) (*router.Template, error) {
-	if p.snap == s.planner.adoptLatestMap() && p.env == s.parameters.env {
-		s.stmt.snap = p.snap
-		return p.template, nil
+func (s *runner) currentTemplate(ctx context.Context, p *session.Prepared) (*router.Template, error) {
+	if p.Snap == s.Planner.AdoptLatestMap() && p.Env == s.Parameters.Env {
+		s.Stmt.Snap = p.Snap
+		return p.Template, nil
 	}
-	t, err := s.plan(ctx, p.sql)
+	t, err := s.plan(ctx, p.SQL)
 	if err == nil && t.Looks != nil { // it was prepared before the shards had the views
-		t, p.sql, err = s.planner.introspect(ctx, t.Looks, p.sql)
-		p.filled = s.stmt.filled
-		if p.statement.Name == "" {
-			p.statement = &backend.Statement{SQL: p.sql, Types: p.types}
+		t, p.SQL, err = s.Planner.Introspect(ctx, t.Looks, p.SQL)
+		p.Filled = s.Stmt.Filled
+		if p.Statement.Name == "" {
+			p.Statement = &backend.Statement{SQL: p.SQL, Types: p.Types}
 		} else {
-			p.statement = s.temporary.statement(p.sql, p.types, t)
+			p.Statement = s.Temporary.Statement(p.SQL, p.Types, t)
 		}
 	}
 	if err != nil {
@@ -53,72 +53,63 @@ func (s *runner) currentTemplate(ctx context.Context, p *prepared) (*router.Temp
 	if t.Kind == router.Reject && t.Reason != nil {
 		return nil, t.Reason
 	}
-	if p.statement.Name != "" && t.Temporary != p.template.Temporary { // a temporary table hides another one, or no longer
-		p.statement = s.temporary.statement(p.sql, p.types, t)
+	if p.Statement.Name != "" && t.Temporary != p.Template.Temporary { // a temporary table hides another one, or no longer
+		p.Statement = s.Temporary.Statement(p.SQL, p.Types, t)
 	}
-	p.template, p.snap, p.env = t, s.stmt.snap, s.parameters.env
-	p.literals = append(p.literals[:0], s.planner.scratch.Literals...)
+	p.Template, p.Snap, p.Env = t, s.Stmt.Snap, s.Parameters.Env
+	p.Literals = append(p.Literals[:0], s.Planner.Scratch.Literals...)
 	return t, nil
 }
 
 // prepareSQL runs SQL PREPARE. As in PostgreSQL, the extended protocol knows the statement by the same name.
 func (s *runner) prepareSQL(ctx context.Context, t *router.Template, sql string) error {
-	if s.names.prepared[t.Prepare.Name] != nil {
+	if s.Names.Prepared[t.Prepare.Name] != nil {
 		return wire.Errorf(wire.CodeDuplicateStatement, "prepared statement \"%s\" already exists", t.Prepare.Name)
 	}
-	if len(s.names.prepared) >= s.cluster.Live().PreparedStatements {
-		return wire.Errorf(wire.CodeProgramLimitExceeded, "more than %d prepared statements in one session", s.cluster.Live().PreparedStatements)
+	if len(s.Names.Prepared) >= s.Cluster.Live().PreparedStatements {
+		return wire.Errorf(wire.CodeProgramLimitExceeded, "more than %d prepared statements in one session", s.Cluster.Live().PreparedStatements)
 	}
-	p := &prepared{made: time.Now().UnixNano(), command: strings.Clone(s.stmt.filled.clientText(sql))}
+	p := &session.Prepared{Made: time.Now().UnixNano(), Command: strings.Clone(s.Stmt.Filled.ClientText(sql))}
 	types, err := s.typeOIDs(ctx, t.Prepare.Types)
 	if err != nil {
 		return err
 	}
 	m := wire.Parse{SQL: strings.Clone(sql[t.Prepare.Body.Start:t.Prepare.Body.End]), Types: types}
-	inner, err := s.planner.template(ctx, m.SQL)
+	inner, err := s.Planner.Template(ctx, m.SQL)
 	if err == nil && inner.Draws != nil {
-		if p.drawn, p.filled, err = prepareDrawn(&m, inner, nil); err == nil {
-			inner, err = s.planner.template(ctx, m.SQL)
+		if p.Drawn, p.Filled, err = prepareDrawn(&m, inner, nil); err == nil {
+			inner, err = s.Planner.Template(ctx, m.SQL)
 		}
 	}
 	if err != nil {
-		return p.within(sql[:t.Prepare.Body.Start], err)
+		return p.Within(sql[:t.Prepare.Body.Start], err)
 	}
 	if inner.Kind == router.Reject && inner.Reason != nil {
 		return inner.Reason
 	}
-	p.sql, p.types, p.template, p.literals, p.snap, p.env = m.SQL, m.Types, inner, slices.Clone(s.planner.scratch.Literals), s.stmt.snap, s.parameters.env
-	p.statement = s.temporary.statement(p.sql, p.types, inner)
-	l, err := s.backends.lane(ctx, s.backends.anyShard())
+	p.SQL, p.Types, p.Template, p.Literals, p.Snap, p.Env = m.SQL, m.Types, inner, slices.Clone(s.Planner.Scratch.Literals), s.Stmt.Snap, s.Parameters.Env
+	p.Statement = s.Temporary.Statement(p.SQL, p.Types, inner)
+	l, err := s.Backends.Lane(ctx, s.Backends.AnyShard())
 	if err != nil {
 		return err
 	}
-	s.answers.sendParse(l, p.statement, parseProbe)
-	err = s.answers.receive(l)
-	err = p.within(sql[:t.Prepare.Body.Start], err)
-	l.sync()
-	if e := s.answers.receive(l); err == nil {
+	s.Answers.SendParse(l, p.Statement, session.ParseProbe)
+	err = s.Answers.Receive(l)
+	err = p.Within(sql[:t.Prepare.Body.Start], err)
+	l.Sync()
+	if e := s.Answers.Receive(l); err == nil {
 		err = e
 	}
 	if err != nil {
 		return err
 	}
-	if s.names.prepared == nil {
-		s.names.prepared = make(map[string]*prepared)
+	if s.Names.Prepared == nil {
+		s.Names.Prepared = make(map[string]*session.Prepared)
 	}
-	s.names.prepared[t.Prepare.Name] = p
-	s.rerun.names = append(s.rerun.names, t.Prepare.Name)
-	s.complete("PREPARE")
+	s.Names.Prepared[t.Prepare.Name] = p
+	s.Rerun.Names = append(s.Rerun.Names, t.Prepare.Name)
+	s.Complete("PREPARE")
 	return nil
-}
-
-// within changes a shard's error about the statement into one about the text of PREPARE, which begins with head.
-func (p *prepared) within(head string, err error) error {
-	if e, ok := err.(*serverError); ok && e.Position > 0 {
-		p.filled.restore((*wire.Error)(e))
-		e.Position += utf8.RuneCountInString(head)
-	}
-	return err
 }
 
 // typeOIDs asks a shard for the OIDs of the type names in PREPARE. The result has 4 bytes for each.
@@ -126,7 +117,7 @@ func (s *runner) typeOIDs(ctx context.Context, names []string) ([]byte, error) {
 	if len(names) == 0 {
 		return nil, nil
 	}
-	l, err := s.backends.lane(ctx, s.backends.anyShard())
+	l, err := s.Backends.Lane(ctx, s.Backends.AnyShard())
 	if err != nil {
 		return nil, err
 	}
@@ -135,16 +126,16 @@ func (s *runner) typeOIDs(ctx context.Context, names []string) ([]byte, error) {
 		if i > 0 {
 			sql.WriteString(" UNION ALL ")
 		}
-		sql.WriteString("SELECT pg_catalog.to_regtype(" + quote(n) + ")::pg_catalog.oid")
+		sql.WriteString("SELECT pg_catalog.to_regtype(" + backend.Literal(n) + ")::pg_catalog.oid")
 	}
-	l.rows = nil
-	l.query(sql.String(), queryHidden)
-	if err := s.answers.receive(l); err != nil {
+	l.Rows = nil
+	l.Query(sql.String(), session.QueryHidden)
+	if err := s.Answers.Receive(l); err != nil {
 		return nil, err
 	}
 	var types []byte
-	for i, row := range l.rows {
-		oid := parseUint(row[0])
+	for i, row := range l.Rows {
+		oid := session.ParseUint(row[0])
 		if oid == 0 {
 			return nil, wire.Errorf(wire.CodeUndefinedObject, "type \"%s\" does not exist", names[i])
 		}
@@ -155,42 +146,42 @@ func (s *runner) typeOIDs(ctx context.Context, names []string) ([]byte, error) {
 
 // deallocate runs DEALLOCATE. Backends keep the statement, because other sessions may use it.
 func (s *runner) deallocate(t *router.Template) error {
-	s.rerun.barred = true
+	s.Rerun.Barred = true
 	if t.Name == "" {
-		clear(s.names.prepared)
-		s.complete("DEALLOCATE ALL")
+		clear(s.Names.Prepared)
+		s.Complete("DEALLOCATE ALL")
 		return nil
 	}
-	if s.names.prepared[t.Name] == nil {
+	if s.Names.Prepared[t.Name] == nil {
 		return wire.Errorf(wire.CodeInvalidStatementName, "prepared statement \"%s\" does not exist", t.Name)
 	}
-	delete(s.names.prepared, t.Name)
-	s.complete("DEALLOCATE")
+	delete(s.Names.Prepared, t.Name)
+	s.Complete("DEALLOCATE")
 	return nil
 }
 
 // ensurePrepared makes sure that a backend has a prepared statement.
-func (s *runner) ensurePrepared(l *lane, st *backend.Statement) error {
-	if l.be.Has(st) {
-		l.latest = st
+func (s *runner) ensurePrepared(l *session.Lane, st *backend.Statement) error {
+	if l.Conn.Has(st) {
+		l.Latest = st
 		return nil
 	}
-	s.answers.sendParse(l, st, parseHidden)
-	l.sync()
-	return s.answers.receive(l)
+	s.Answers.SendParse(l, st, session.ParseHidden)
+	l.Sync()
+	return s.Answers.Receive(l)
 }
 
 // replacePrepared prepares a statement on a backend in place of an earlier one with the same name.
-func (s *runner) replacePrepared(l *lane, st *backend.Statement) error {
-	l.send(func(dst []byte) []byte {
+func (s *runner) replacePrepared(l *session.Lane, st *backend.Statement) error {
+	l.Send(func(dst []byte) []byte {
 		dst = wire.AppendClose(dst, 'S', st.Name)
 		return wire.AppendParse(dst, st.Name, st.SQL, st.Types)
 	})
-	l.await(closePortal)
-	l.await(parseHidden)
-	l.parsing = append(l.parsing, st)
-	l.sync()
-	return s.answers.receive(l)
+	l.Await(session.ClosePortal)
+	l.Await(session.ParseHidden)
+	l.Parsing = append(l.Parsing, st)
+	l.Sync()
+	return s.Answers.Receive(l)
 }
 
 // ownedStatement is the name of a prepared statement that leaves out rows which another shard owns. Its text is valid

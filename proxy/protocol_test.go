@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgproto3"
+
+	"shardproxy/cluster"
 )
 
 func closeS(name string) pgproto3.FrontendMessage {
@@ -33,11 +35,7 @@ func (c *client) write(typ byte, body string) {
 	}
 }
 
-// an owed Parse is paid too late. Close, Describe of a portal and Execute do not pay first: ParseComplete comes behind
-// their answers, and a portal runs although a Parse in front of it fails. Fix: handleMessage pays before 'C', 'E' and 'D' of a portal
-// (also of a statement that is not the owed one).
-//
-// TestOrderOfAnswers: each answer comes in the place of its message.
+// TestOrderOfAnswers: a Parse that the proxy has put off is answered before the Close, Describe or Execute behind it.
 func TestOrderOfAnswers(t *testing.T) {
 	k := newKit(t)
 	c := k.connect()
@@ -53,11 +51,7 @@ func TestOrderOfAnswers(t *testing.T) {
 	k.atRest()
 }
 
-// promote, describePortal and dispatch Bind the unnamed portal for themselves; a client's Execute of its own
-// unnamed portal then runs theirs (here a scatter UPDATE in the place of an INSERT). Fix: a name of the proxy's own
-// ("shardproxy") for these portals and for lane.execute's statement, closed in the same write.
-//
-// TestUnnamedPortalSurvives: what the proxy does by itself, and other portals, leave the client's unnamed portal alone.
+// TestUnnamedPortalSurvives: the proxy's own statements leave the client's unnamed portal as it is.
 func TestUnnamedPortalSurvives(t *testing.T) {
 	k := newKit(t)
 	c := k.connect()
@@ -75,8 +69,7 @@ func TestUnnamedPortalSurvives(t *testing.T) {
 	k.atRest()
 }
 
-// a portal whose Bind failed stays in s.portals: after ROLLBACK TO its name is taken for ever (42P03). Fix: fail forgets
-// portals without BindComplete, and ROLLBACK TO those made since the savepoint (and their cursors).
+// TestPortalOfFailedBindIsNotTaken: the name of a portal whose Bind has failed is free after ROLLBACK TO.
 func TestPortalOfFailedBindIsNotTaken(t *testing.T) {
 	k := newKit(t)
 	c := k.connect()
@@ -91,7 +84,7 @@ func TestPortalOfFailedBindIsNotTaken(t *testing.T) {
 	k.atRest()
 }
 
-// PostgreSQL ignores a Query between an error and Sync; simple runs it, and commits it. Fix: message: if s.skip, pass over Q and F too.
+// TestQueryIsPassedOverUpToSync: a Query between an error and Sync is ignored, as in PostgreSQL.
 func TestQueryIsPassedOverUpToSync(t *testing.T) {
 	k := newKit(t)
 	c := k.connect()
@@ -101,10 +94,9 @@ func TestQueryIsPassedOverUpToSync(t *testing.T) {
 	}
 }
 
-// at limits.prepared_statements the unnamed statement is refused too: such a client can run nothing by the extended protocol.
-// Fix: extended.go:parse: only where m.Name != "".
+// TestOddMessages: the unnamed statement does not count for limits.prepared_statements, and other rare messages get PostgreSQL's answers.
 func TestOddMessages(t *testing.T) {
-	k := newKit(t, func(c *Config) { c.MessageBytes = 300 << 10; c.QueryBytes = 10000; c.PreparedStatements = 3 })
+	k := newKit(t, func(c *cluster.Config) { c.MessageBytes = 300 << 10; c.QueryBytes = 10000; c.PreparedStatements = 3 })
 	c := k.connect()
 	c.wantPipe("E:34000 Z:I", execute("", 0), syncM)
 	c.wantPipe("E:26000 Z:I", bind("", "nothing"), execute("", 0), syncM)
@@ -172,9 +164,7 @@ func TestOddMessages(t *testing.T) {
 	k.atRest()
 }
 
-// ErrMalformed of Bind.Subset ends the session. Fix: several.go:parts: asProtocol(err).
-//
-// TestTooFewParameters: the statement fails, not the session.
+// TestTooFewParameters: a Bind that lacks parameters is an error, and the session goes on.
 func TestTooFewParameters(t *testing.T) {
 	k := newKit(t)
 	c := k.connect()
@@ -186,9 +176,7 @@ func TestTooFewParameters(t *testing.T) {
 	}
 }
 
-// pump returns an error while the backend is in COPY; report takes it for a failed statement, and settle gives
-// the backend to the next client as it is. Fix: copy.go:pump sends CopyFail and drains (or returns s.lost); and as a rule
-// lanes.go:drop sets be.Broken where l.pending() || !l.synced.
+// TestForeignMessagesInCopy: a backend whose COPY the client has broken with another message does not reach the next client in that state.
 func TestForeignMessagesInCopy(t *testing.T) {
 	k := newKit(t)
 	for _, sql := range []string{"COPY t FROM STDIN", "COPY r FROM STDIN", "bound"} {
@@ -233,10 +221,7 @@ func TestForeignMessagesInCopy(t *testing.T) {
 	k.atRest()
 }
 
-// a FunctionCall in a pipeline calls ready → settle → drop with lanes that are not synced: the next client of
-// the backend continues, and commits, this one's transaction. Fix: message 'F': undo (and tx.fail) before ready; and the rule in drop above.
-//
-// TestFunctionCallInPipeline: what is not committed must not go to the next client.
+// TestFunctionCallInPipeline: a FunctionCall in a pipeline does not hand the client's open transaction to the next client of the backend.
 func TestFunctionCallInPipeline(t *testing.T) {
 	k := newKit(t, oneBackend)
 	c := k.connect()
@@ -253,13 +238,9 @@ func TestFunctionCallInPipeline(t *testing.T) {
 	}
 }
 
-// Hold forgets the statement that it pushes out before the backend has closed it. Where an error makes the server pass over that
-// Close, the statement is still there, and each later use on this backend fails with 42P05. Fix: the lane keeps what closeHidden stands for;
-// dropToSync puts those whose CloseComplete has not come back into held.
-//
-// TestEvictedStatementComesBack: a statement that was to be closed behind an error is still there.
+// TestEvictedStatementComesBack: a statement whose Close the server has ignored behind an error can be used again on that backend.
 func TestEvictedStatementComesBack(t *testing.T) {
-	k := newKit(t, oneBackend, func(c *Config) { c.Pools.Statements = 2 })
+	k := newKit(t, oneBackend, func(c *cluster.Config) { c.Pools.Statements = 2 })
 	c := k.connect()
 	one := func(name string, n int64) []pgproto3.FrontendMessage {
 		return []pgproto3.FrontendMessage{parse(name, on1+"SELECT "+itoa(n)), bind("", name), execute("", 0)}
@@ -276,10 +257,7 @@ func TestEvictedStatementComesBack(t *testing.T) {
 		join(one("d", 4), []pgproto3.FrontendMessage{bind("", "a"), execute("", 0)}, one("e", 5), []pgproto3.FrontendMessage{bind("", "b"), execute("", 0), bind("", "d"), execute("", 0)})...)
 }
 
-// be.Unnamed is set when Parse is sent; where the server passes over it behind an error, the next
-// Bind runs whatever unnamed statement the backend has. Fix: lane.go:dropToSync: l.be.Unnamed = 0.
-//
-// TestUnnamedStatementBehindAnError: a Parse that a backend has passed over has not changed its unnamed statement.
+// TestUnnamedStatementBehindAnError: after the server has ignored a Parse, Bind does not run the backend's earlier unnamed statement.
 func TestUnnamedStatementBehindAnError(t *testing.T) {
 	k := newKit(t, oneBackend)
 	c := k.connect()
@@ -327,8 +305,7 @@ func TestSchemaChangeBetweenParseAndBind(t *testing.T) {
 	}
 }
 
-// typeOIDs reads l.rows, in which the rows of the settings' set_config (queryHidden of enter) come first. Fix: drain before l.rows = nil
-// (also in current); better: each hidden query has rows of its own.
+// TestSQLPrepareOnFreshBackend: PREPARE finds the types of its parameters on a backend that is given the session's settings first.
 func TestSQLPrepareOnFreshBackend(t *testing.T) {
 	k := newKit(t)
 	c := k.connect("application_name", "someone")
@@ -336,8 +313,6 @@ func TestSQLPrepareOnFreshBackend(t *testing.T) {
 	c.want("EXECUTE p (1, 'x')", "T D:1,x C:SELECT 1 Z:I")
 }
 
-// unknown → reloadSchema acquires from the pool whose backend the session holds: see TestManyFirstCommits.
-//
 // TestNewTableWithSmallPool: reading the schema must not wait for the backend that the session itself holds.
 func TestNewTableWithSmallPool(t *testing.T) {
 	k := newKit(t, oneBackend)
@@ -351,7 +326,7 @@ func TestNewTableWithSmallPool(t *testing.T) {
 }
 
 func TestAcquireTimeout(t *testing.T) {
-	k := newKit(t, oneBackend, func(c *Config) { c.Pools.Wait = 200 * time.Millisecond })
+	k := newKit(t, oneBackend, func(c *cluster.Config) { c.Pools.Wait = 200 * time.Millisecond })
 	a, b := k.connect(), k.connect()
 	a.want("BEGIN", "C:BEGIN Z:T")
 	a.want(on1+"SELECT 1", "T D:1 C:SELECT 1 Z:T")
@@ -412,10 +387,9 @@ func TestCancel(t *testing.T) {
 	k.atRest()
 }
 
-// a cancel finds no lane and is dropped; the client waits on. Fix: Session has a cancel func of the context that Acquire watches
-// (the Waiter can be expelled with 57014).
+// TestCancelWhileWaitingForBackend: a cancel request ends the wait for a backend.
 func TestCancelWhileWaitingForBackend(t *testing.T) {
-	k := newKit(t, oneBackend, func(c *Config) { c.Pools.Wait = 10 * time.Second })
+	k := newKit(t, oneBackend, func(c *cluster.Config) { c.Pools.Wait = 10 * time.Second })
 	a, b := k.connect(), k.connect()
 	a.want("BEGIN", "C:BEGIN Z:T")
 	a.want(on1+"SELECT 1", "T D:1 C:SELECT 1 Z:T")
@@ -435,7 +409,7 @@ func TestCancelWhileWaitingForBackend(t *testing.T) {
 	a.want("COMMIT", "C:COMMIT Z:I")
 }
 
-// serve returns the error of rest (errDrain) without goodbye: clients that were at work get no 57P01. Fix: return s.goodbye(err).
+// TestDrain: clients that were at work when the drain began get 57P01.
 func TestDrain(t *testing.T) {
 	k := newKit(t)
 	idler, tx, busy := k.connect(), k.connect(), k.connect()

@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"shardproxy/backend"
+	"shardproxy/cluster"
 	"shardproxy/internal/pgtest"
 	"shardproxy/topology"
 )
@@ -58,7 +59,7 @@ func newReplicated(t *testing.T, delay time.Duration, more ...time.Duration) *re
 		}
 	}
 	cfg := kitConfig(t, k.super, shards)
-	cfg.Reads = Reads{Mode: topology.ReadMode{From: topology.ReadSession}, LagMax: time.Hour}
+	cfg.Reads = cluster.Reads{Mode: topology.ReadMode{From: topology.ReadSession}, LagMax: time.Hour}
 	k.run(cfg)
 	return r
 }
@@ -73,7 +74,8 @@ func (r *replicated) onReplica(sql string) string {
 	return answer
 }
 
-func (r *replicated) pauseReplay()  { r.onReplica("SELECT pg_wal_replay_pause()::text") }
+func (r *replicated) pauseReplay() { r.onReplica("SELECT pg_wal_replay_pause()::text") }
+
 func (r *replicated) resumeReplay() { r.onReplica("SELECT pg_wal_replay_resume()::text") }
 
 // database connects to a database of its own on the primary.
@@ -116,7 +118,7 @@ func (r *replicated) settled(c *client, sql string) {
 	now, shards := time.Now(), r.srv.Snapshot().Shards
 	waitFor(r.t, "replicas have all that was seen", func() bool {
 		for i := range shards {
-			shard := r.srv.watch.Shard(&shards[i])
+			shard := r.srv.Watch.Shard(&shards[i])
 			if !slices.ContainsFunc(shard.View().Replicas, func(n *backend.Node) bool { return n.Fresh().After(now) }) {
 				shard.Look()
 				return false
@@ -161,10 +163,10 @@ func untilOld(want string, try func() string) (got string) {
 
 // reads counts the backends of replicas that were read from, and all that were asked for.
 func (r *replicated) reads() (replica, all int64) {
-	for i := range r.srv.stats.reads {
-		n := r.srv.stats.reads[i].Load()
+	for i := range r.srv.Stats.Reads {
+		n := r.srv.Stats.Reads[i].Load()
 		all += n
-		if i == readReplica {
+		if i == cluster.ReadReplica {
 			replica = n
 		}
 	}
@@ -183,7 +185,7 @@ func byAllProtocols(sql string) map[string][]pgproto3.FrontendMessage {
 func TestReadModes(t *testing.T) {
 	r := newReplicated(t, 0)
 	k0, k1 := itoa(r.keyOn(0, 0)), itoa(r.keyOn(1, 0))
-	other := &replicated{kit: r.beside(func(*Config) {})}
+	other := &replicated{kit: r.beside(func(*cluster.Config) {})}
 	writer, c, far := r.connect(), r.connect(), other.connect()
 	writer.want("INSERT INTO t VALUES ("+k0+", 'old'), ("+k1+", 'old')", "C:INSERT 0 2 Z:I")
 	reads := []string{
@@ -420,7 +422,7 @@ func TestReplicasDuringAMove(t *testing.T) {
 	r.connect().want("INSERT INTO t VALUES ("+key+", 'here')", "C:INSERT 0 1 Z:I")
 	r.fences(r.srv.Snapshot())
 	var told atomic.Uint64
-	other := &replicated{r.beside(func(c *Config) { c.Behind = func(e topology.Epoch) { told.Store(uint64(e)) } }), r.replica, nil}
+	other := &replicated{r.beside(func(c *cluster.Config) { c.Behind = func(e topology.Epoch) { told.Store(uint64(e)) } }), r.replica, nil}
 	c, late := r.connect("options", "-c shardproxy.read=replica"), other.connect("options", "-c shardproxy.read=replica")
 	check := func(c *client, when string) {
 		t.Helper()
@@ -476,7 +478,7 @@ func TestReplicasDuringAMove(t *testing.T) {
 func TestToken(t *testing.T) {
 	r := newReplicated(t, 0)
 	asked := make(chan topology.Epoch, 100)
-	other := &replicated{r.beside(func(c *Config) { c.Behind = func(e topology.Epoch) { asked <- e } }), r.replica, nil}
+	other := &replicated{r.beside(func(c *cluster.Config) { c.Behind = func(e topology.Epoch) { asked <- e } }), r.replica, nil}
 	k0, k1 := itoa(r.keyOn(0, 0)), itoa(r.keyOn(1, 0))
 	writer, reader := r.connect(), other.connect()
 	writer.want("SHOW shardproxy.token", "T D:1 C:SHOW Z:I")
@@ -532,11 +534,11 @@ func TestReadsWithoutPrimary(t *testing.T) {
 	c, fresh := r.connect(), r.connect() // c may have been answered by the primary last, and a slow replica cannot show that it has what that one has shown
 	waitFor(t, "the row comes to the replica", func() bool { return strings.Contains(c.query(one), "here") })
 	r.settled(c, one)
-	r.relimit(func(l *Live) { l.Pools.Failover = time.Second }) // for which a read waits that no replica may answer
+	r.relimit(func(l *cluster.Live) { l.Pools.Failover = time.Second }) // for which a read waits that no replica may answer
 	if err := r.pg.Stop(); err != nil {
 		t.Fatal(err)
 	}
-	primary := r.srv.watch.Shard(&snap.Shards[0])
+	primary := r.srv.Watch.Shard(&snap.Shards[0])
 	waitFor(t, "the primary is found to be down", func() bool { c.query(one); return !primary.View().Primary.Up() })
 	r.expire()
 	for protocol, messages := range byAllProtocols(one) {
@@ -566,7 +568,7 @@ func TestReadsWithoutPrimary(t *testing.T) {
 			t.Errorf("by a map that is over, %s: %s, want an error and no row", protocol, got)
 		}
 	}
-	if r.srv.stats.reads[readFailed].Load() == 0 {
+	if r.srv.Stats.Reads[cluster.ReadFailed].Load() == 0 {
 		t.Error("no answer was taken back")
 	}
 }
@@ -622,7 +624,7 @@ func TestReplicaHangs(t *testing.T) {
 // TestReplicaThatReadsNothing: a replica of weight 0 answers nobody, and takes over from the primary all the same.
 func TestReplicaThatReadsNothing(t *testing.T) {
 	r := newReplicated(t, 0)
-	other := &replicated{r.beside(func(c *Config) { c.Reads.Weight = func(string) int { return 0 } }), r.replica, nil}
+	other := &replicated{r.beside(func(c *cluster.Config) { c.Reads.Weight = func(string) int { return 0 } }), r.replica, nil}
 	key := itoa(r.keyOn(0, 0))
 	one := "SELECT v FROM t WHERE user_id = " + key
 	c, spared := r.connect(), other.connect()

@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"shardproxy/cluster"
 )
 
 // TestReload holds that what begins after a reload goes by the new configuration, and that what runs goes on.
@@ -12,7 +14,7 @@ func TestReload(t *testing.T) {
 	before, two := k.connect(), k.connectAs("two")
 	live := *k.srv.Live()
 	live.MaxClients, live.MessageBytes = 3, 70_000
-	live.Users = map[string]*User{"app": live.Users["app"], "two": {Name: "two", ServerUser: k.super, MaxConnections: 1}}
+	live.Users = map[string]*cluster.User{"app": live.Users["app"], "two": {Name: "two", ServerUser: k.super, MaxConnections: 1}}
 	k.srv.Reload(&live)
 	before.want("SELECT 1 FROM r", "T C:SELECT 0 Z:I")
 	two.want("SELECT 1 FROM r", "T C:SELECT 0 Z:I")
@@ -42,7 +44,7 @@ func TestReloadClosesOldPasswords(t *testing.T) {
 	const pid = on1 + "SELECT pg_backend_pid()"
 	kept, closed := c.value(pid), plain.value(pid)
 	live := *k.srv.Live()
-	live.Users = map[string]*User{"app": live.Users["app"], "plain": {Name: "plain", ServerUser: "plain", ServerPassword: "new"}}
+	live.Users = map[string]*cluster.User{"app": live.Users["app"], "plain": {Name: "plain", ServerUser: "plain", ServerPassword: "new"}}
 	live.Pools.Wait = time.Minute
 	k.srv.Reload(&live)
 	if got := c.value(pid); got != kept {

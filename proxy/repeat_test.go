@@ -9,6 +9,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"shardproxy/cluster"
+	"shardproxy/session"
 	"shardproxy/topology"
 )
 
@@ -78,7 +80,7 @@ func TestRefusedWritesRunAgain(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var told atomic.Uint64
-			k := newKit(t, func(c *Config) { c.Behind = func(e topology.Epoch) { told.Store(uint64(e)) } })
+			k := newKit(t, func(c *cluster.Config) { c.Behind = func(e topology.Epoch) { told.Store(uint64(e)) } })
 			moved, other := itoa(k.keyOn(0, 0)), itoa(k.keyOn(2, 0))
 			k.srv.Publish(k.apply(topology.SetMoving{Moving: topology.Moving{ID: 1, Source: "s1", Target: "s2", Ranges: k.srv.Snapshot().Ranges()[:1]}}))
 			k.fences(k.srv.Snapshot())
@@ -116,7 +118,7 @@ func TestOutlastsManyMaps(t *testing.T) {
 	for name, messages := range map[string][]pgproto3.FrontendMessage{"simple": {&pgproto3.Query{String: sql}}, "extended": join(run(sql))} {
 		t.Run(name, func(t *testing.T) {
 			var told atomic.Uint64
-			k := newKit(t, func(c *Config) { c.Behind = func(e topology.Epoch) { told.Store(uint64(e)) } })
+			k := newKit(t, func(c *cluster.Config) { c.Behind = func(e topology.Epoch) { told.Store(uint64(e)) } })
 			k.srv.Publish(k.apply(topology.SetMoving{Moving: topology.Moving{ID: 1, Source: "s1", Target: "s2", Ranges: k.srv.Snapshot().Ranges()[:1]}}))
 			k.fences(k.srv.Snapshot())
 			c := k.connect()
@@ -125,7 +127,7 @@ func TestOutlastsManyMaps(t *testing.T) {
 			k.fence(0, next)
 			k.lease(time.Now()) // so that triggers refuse what follows
 			c.send(messages...)
-			for i := range 2 * refusalsMax {
+			for i := range 2 * session.RefusalsMax {
 				waitFor(t, "the proxy asks for a later map", func() bool { return told.Load() == uint64(next.Epoch) })
 				later, err := next.Apply(topology.BurnEpoch{})
 				if err != nil {

@@ -1,174 +1,119 @@
 package proxy
 
 import (
+	"context"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 
-	"shardproxy/backend"
+	"shardproxy/across"
+	"shardproxy/cluster"
+	"shardproxy/session"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
 
 // rounds ends a round with ReadyForQuery, or has it run again.
 type rounds struct {
-	*core
+	*session.Core
 
 	repeat repeatable // of the current pipeline
 }
 
-// rerun is what the proxy needs to run a round again after it has lost a server. A round is what a client sends until it gets
-// ReadyForQuery: a simple Query, or a pipeline up to its Sync. It runs again if it cannot have had an effect and the client has
-// not been sent a byte of its answers:
-//
-//   - outside of a transaction: if no write was sent to the lost server, or only writes in a transaction that was not committed;
-//   - within a transaction: if the round has used no shard that took part in the transaction before;
-//   - never if an administrator has ended just this connection.
-//
-// The client's messages are still in the buffer that they were read into, so no copy of them is kept.
-type rerun struct {
-	// drawn has the numbers that the round has drawn, by sequence, and drawnBefore those of its last run: they are used first.
-	drawn, drawnBefore map[string][]int64
-
-	round uint64 // 1 + the number of the round that the other fields describe
-	taken int64  // client.Taken before the first message of the round
-	given int64  // client.Given before its first answer
-	open  bool   // a transaction was open when the round began
-	dead  bool   // and that transaction had failed
-
-	unnamed *prepared // names.unnamed when the round began
-	cursors int       // how many cursors the transaction had then
-	names   []string  // names of statements that the round has prepared
-	portals []string  // names of portals that the round has bound
-	barred  bool      // the round has had an effect, or may have had one: it must not run again
-	undone  bool      // the answer to COMMIT was lost, and the shard has confirmed that nothing was committed
-	ended   time.Time // when a server reported that an administrator ended the connection
-	by      *backend.Shard
-	lacked  *backend.Pool // pool whose node was away for longer than the round could wait with the backends that it held
-	culprit bool          // a server ended without an error message: the statement may have crashed it
-	code    string        // SQLSTATE of the error that the client gets if the round does not run again; "": there was none
-	times   int           // how often the round has run again
-}
-
-// lose records the loss of a lane, and whether the round may still run again. why is the error of the connection.
-func (r *rerun) lose(s *conversation, l *lane, why error) {
-	round := s.round.Load()
-	var said *wire.Error
-	told := errors.As(why, &said)
-	if told && said.Code == wire.CodeAdminShutdown {
-		r.ended, r.by = time.Now(), s.routeTo(l.shard).shard
-	}
-	switch {
-	case l.wrote && !l.begun, // a write without a transaction may have taken effect
-		l.keeps != 0 && l.taken != round, // the backend had state from earlier rounds
-		r.open && l.begun && l.worked && l.joinedIn != round,
-		told && !strings.HasPrefix(said.Code, "57P"): // the server ended only this statement: it is not shutting down
-		r.barred = true
-	}
-	r.culprit = r.culprit || !told
-}
-
-// causes reports whether err is the loss of a server. The statistics count such an error only if the client gets it in the end.
-func (r *rerun) causes(err error) bool {
-	var lost *laneError
-	return r.code == "" && (r.undone || errors.As(err, &lost))
-}
-
 // restart puts the session back to the start of the round and reports true, if the round can run again.
 func (s *rounds) restart() bool {
-	r := &s.rerun
-	most := rerunsMax
-	if r.culprit {
-		most = rerunsMaxCulprit
+	r := &s.Rerun
+	most := session.RerunsMax
+	if r.Culprit {
+		most = session.RerunsMaxCulprit
 	}
-	if r.barred || r.dead || r.times >= most || s.orphaned != "" || s.killed.Load() != nil || s.client.BytesWritten > r.given ||
-		r.open && (!s.tx.open || len(s.tx.cursors) != r.cursors) || !s.leavesOthers() || s.endedOnPurpose() || !s.client.PutBack(r.taken) {
-		s.cluster.stats.failed(r.code)
-		r.code = ""
+	if r.Barred || r.Dead || r.Times >= most || s.Orphaned != "" || s.Killed.Load() != nil || s.Client.BytesWritten > r.Given ||
+		r.Open && (!s.Tx.Open || len(s.Tx.Cursors) != r.Cursors) || !s.leavesOthers() || s.endedOnPurpose() || !s.Client.PutBack(r.Taken) {
+		s.Cluster.Stats.Failed(r.Code)
+		r.Code = ""
 		return false
 	}
-	s.client.TakeBack(r.given)
-	round := s.round.Load()
-	if r.open {
-		for _, l := range slices.Clone(s.lanes) {
+	s.Client.TakeBack(r.Given)
+	round := s.Round.Load()
+	if r.Open {
+		for _, l := range slices.Clone(s.Lanes) {
 			switch {
-			case l.begun && l.joinedIn == round:
-				l.be.Broken = true
-				s.inUse.drop(l)
-			case !l.begun && !l.pinned:
-				s.inUse.drop(l)
+			case l.Begun && l.JoinedIn == round:
+				l.Conn.Broken = true
+				s.InUse.Drop(l)
+			case !l.Begun && !l.Pinned:
+				s.InUse.Drop(l)
 			}
 		}
-		s.tx.failed, s.tx.doomed = false, false
+		s.Tx.Failed, s.Tx.Doomed = false, false
 	} else {
-		if s.control.releaseLanes(); s.tx.open {
-			_ = s.control.rollback()
-			s.control.releaseLanes()
+		if s.Control.ReleaseLanes(); s.Tx.Open {
+			_ = s.Control.Rollback()
+			s.Control.ReleaseLanes()
 		}
 	}
 	s.endReads(time.Now())
-	s.client.Corked = false
-	s.names.unnamed = r.unnamed
-	for _, name := range r.names {
-		delete(s.names.prepared, name)
+	s.Client.Corked = false
+	s.Names.Unnamed = r.Unnamed
+	for _, name := range r.Names {
+		delete(s.Names.Prepared, name)
 	}
-	for _, name := range r.portals {
-		delete(s.names.portals, name)
+	for _, name := range r.Portals {
+		delete(s.Names.Portals, name)
 	}
-	if r.code != wire.CodeForeignKeyViolation && r.code != wire.CodeObjectNotInPrerequisite { // a server was lost, and perhaps numbers with it
-		r.drawn = nil
+	if r.Code != wire.CodeForeignKeyViolation && r.Code != wire.CodeObjectNotInPrerequisite { // a server was lost, and perhaps numbers with it
+		r.Drawn = nil
 	}
-	*r = rerun{round: r.round, names: r.names[:0], portals: r.portals[:0], times: r.times + 1, lacked: r.lacked, drawnBefore: r.drawn}
-	r.mark(s.core)
-	s.cluster.stats.rerun.Add(1)
+	*r = session.Rerun{Round: r.Round, Names: r.Names[:0], Portals: r.Portals[:0], Times: r.Times + 1, Lacked: r.Lacked, DrawnBefore: r.Drawn}
+	r.Mark(s.Core)
+	s.Cluster.Stats.Rerun.Add(1)
 	return true
 }
 
 // endedOnPurpose reports whether an administrator has ended just this connection, and not the whole server. To find out, it waits until the server
 // answers again or is gone. A cancel ends the wait.
 func (s *rounds) endedOnPurpose() bool {
-	if s.rerun.by == nil {
+	if s.Rerun.By == nil {
 		return false
 	}
-	defer s.presence.endWait()
-	return s.rerun.by.Stays(s.rerun.ended, s.presence.beginWait())
+	defer s.Presence.EndWait()
+	return s.Rerun.By.Stays(s.Rerun.Ended, s.Presence.BeginWait())
 }
 
 // leavesOthers reports whether the round has used only lanes that it can give up: none that took part in the transaction before, and none that is
 // pinned.
 func (s *rounds) leavesOthers() bool {
-	round := s.round.Load()
-	return !slices.ContainsFunc(s.lanes, func(l *lane) bool {
-		return l.usedIn == round && (l.pinned || s.rerun.open && l.begun && l.joinedIn != round)
+	round := s.Round.Load()
+	return !slices.ContainsFunc(s.Lanes, func(l *session.Lane) bool {
+		return l.UsedIn == round && (l.Pinned || s.Rerun.Open && l.Begun && l.JoinedIn != round)
 	})
 }
 
 // retryOnPrimary puts the messages of the current statement back and reports true, if err is the failure of a replica and the client has no part of
 // the answer. The statement then runs on the primary.
 func (s *rounds) retryOnPrimary(err error) bool {
-	var failed *replicaError
-	r := &s.reads
-	if !errors.As(err, &failed) || s.client.BytesWritten > r.from || !s.client.PutBack(r.asked) {
+	var failed *session.ReplicaError
+	r := &s.Reads
+	if !errors.As(err, &failed) || s.Client.BytesWritten > r.From || !s.Client.PutBack(r.Asked) {
 		return false
 	}
-	s.stmt.muted = true
-	for _, l := range slices.Clone(s.lanes) {
-		l.sync()
-		_ = s.answers.receive(l)
-		if l.begun {
-			l.query("ROLLBACK", queryHidden)
-			_ = s.answers.receive(l)
+	s.Stmt.Muted = true
+	for _, l := range slices.Clone(s.Lanes) {
+		l.Sync()
+		_ = s.Answers.Receive(l)
+		if l.Begun {
+			l.Query("ROLLBACK", session.QueryHidden)
+			_ = s.Answers.Receive(l)
 		}
-		s.control.leaveBlock(l)
+		s.Control.LeaveBlock(l)
 	}
-	s.stmt.muted = false
-	s.client.TakeBack(r.from)
-	r.now, r.failed, r.doubted = topology.ReadMode{}, true, false
-	s.client.Corked = false
-	s.names.owed, s.names.doubted = r.owed, append(s.names.doubted[:0], r.doubt...)
+	s.Stmt.Muted = false
+	s.Client.TakeBack(r.From)
+	r.Now, r.Failed, r.Doubted = topology.ReadMode{}, true, false
+	s.Client.Corked = false
+	s.Names.Owed, s.Names.Doubted = r.Owed, append(s.Names.Doubted[:0], r.Doubt...)
 	s.repeat.reset()
-	s.cluster.stats.reads[readFailed].Add(1)
+	s.Cluster.Stats.Reads[cluster.ReadFailed].Add(1)
 	return true
 }
 
@@ -186,30 +131,89 @@ type repeatable struct {
 const repeatMax = 4 << 10
 
 // noteBind keeps a copy of Bind if its statement may have to run again. While no key range moves, it copies nothing.
-func (r *repeatable) noteBind(s *pipeline, p *prepared, body []byte) {
+func (r *repeatable) noteBind(s *pipeline, p *session.Prepared, body []byte) {
 	if r.runs {
 		return
 	}
 	r.binds++
 	r.bind = r.bind[:0]
-	if r.binds == 1 && p.template.Write && body[0] == 0 && s.planner.unsettled() && !mayCommit(p.sql) {
+	if r.binds == 1 && p.Template.Write && body[0] == 0 && s.Planner.Unsettled() && !across.MayCommit(p.SQL) {
 		r.bind = append(r.bind, body...)
 	}
 }
 
 // noteExecute sets stmt.sole: whether the statement is the only one of its transaction, so that it can run again.
-func (r *repeatable) noteExecute(s *pipeline, at *portal, body []byte) {
+func (r *repeatable) noteExecute(s *pipeline, at *session.Portal, body []byte) {
 	if !r.runs {
 		r.executes++
 	}
 	unnamed := len(body) == len(r.execute)
-	s.stmt.sole = !s.tx.open && r.binds == 1 && r.executes == 1 && unnamed && (at.kind == onShards || len(r.bind) > 0)
+	s.Stmt.Sole = !s.Tx.Open && r.binds == 1 && r.executes == 1 && unnamed && (at.Kind == session.OnShards || len(r.bind) > 0)
 	copy(r.execute[:], body)
 }
 
-// replicaError is the failure of a replica that the client has not been told of: see retryOnPrimary.
-type replicaError struct{ err error }
+// end ends a round: it gives backends back and appends ReadyForQuery to the client's output, which Session.hand sends. If the round must run again, it puts the client's messages back instead.
+func (s *rounds) end(ctx context.Context) {
+	if s.Rerun.Code != "" && s.restart() {
+		return
+	}
+	s.Control.ReleaseLanes()
+	s.Quota.EndScatter()
+	t := &s.Cluster.Stats
+	if !s.Tx.Open {
+		t.Transactions.Add(1)
+		if s.Tx.SchemaChanged {
+			own, changes := s.Tx.Own, s.Tx.Changes
+			s.Tx.SchemaChanged, s.Tx.Own, s.Tx.Changes = false, nil, nil
+			if err := s.Cluster.Schema.Follow(ctx, own, changes); err != nil {
+				s.Logger().Warn("the schema could not be read after a change", "error", err)
+			}
+			if tell := s.Cluster.Config.SchemaChanged; tell != nil {
+				tell()
+			}
+		}
+	}
+	if h := s.Tx.TableHold; h != nil {
+		h.Rests.Store(s.Tx.Failed)
+		if !s.Tx.Open || s.Tx.Lost() {
+			s.EndTableHold()
+		}
+	}
+	if len(s.Answers.Late) > 0 {
+		s.Client.Write(s.Answers.Late)
+		s.Answers.Late = s.Answers.Late[:0]
+	}
+	s.IgnoresHold, s.MustTell, s.TellsKeys, s.MayEnd, s.Rerun.Drawn, s.Rerun.DrawnBefore = false, false, false, false, nil, nil
+	if s.Parameters.Env.Asks {
+		s.Parameters.Apply(s.Parameters.Settings)
+	}
+	now := time.Now()
+	s.endReads(now)
+	s.Client.Corked = false
+	s.Round.Add(1)
+	t.Queries.Add(1)
+	if !s.Asked.IsZero() {
+		took := now.Sub(s.Asked)
+		t.Latency.Observe(took)
+		if s.Reads.Timed != nil {
+			s.Replicas.NotePace(took)
+		}
+		s.Asked = time.Time{}
+	}
+	s.Client.SetAppended(wire.AppendReadyForQuery(s.Client.Append(), s.Tx.Status()))
+}
 
-func (e *replicaError) Error() string { return "replica: " + e.err.Error() }
+// endReads ends the reads of a round: later rounds must see at least what this one has seen.
+func (s *rounds) endReads(now time.Time) {
+	s.Reads.EndRound()
+	if s.Reads.Seen.Open {
+		s.Reads.Seen.Answered(s.Cluster.MomentOf(now))
+	}
+}
 
-func (e *replicaError) Unwrap() error { return e.err }
+func (r *repeatable) reset() {
+	r.binds, r.executes, r.bind = 0, 0, r.bind[:0]
+	if cap(r.bind) > repeatMax {
+		r.bind = nil
+	}
+}

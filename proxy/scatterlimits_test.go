@@ -6,15 +6,16 @@ import (
 	"testing"
 	"time"
 
+	"shardproxy/cluster"
 	"shardproxy/topology"
 )
 
 // TestMaxShards refuses what goes to more shards than the user's statements may, and nothing else.
 func TestMaxShards(t *testing.T) {
-	k := filled(t, 5, func(c *Config) {
+	k := filled(t, 5, func(c *cluster.Config) {
 		c.Scatters.Shards = 2
-		c.Users["narrow"] = &User{Name: "narrow", ServerUser: c.Users["app"].ServerUser, MaxShards: 1}
-		c.Users["wide"] = &User{Name: "wide", ServerUser: c.Users["app"].ServerUser, MaxShards: 3, FinishRows: 10}
+		c.Users["narrow"] = &cluster.User{Name: "narrow", ServerUser: c.Users["app"].ServerUser, MaxShards: 1}
+		c.Users["wide"] = &cluster.User{Name: "wide", ServerUser: c.Users["app"].ServerUser, MaxShards: 3, FinishRows: 10}
 	})
 	a, b := itoa(k.keyOn(0, 0)), itoa(k.keyOn(1, 0))
 	const two = "SELECT count(*) FROM t WHERE user_id IN ($1, $2)"
@@ -53,7 +54,7 @@ func TestMaxShards(t *testing.T) {
 
 // TestKeyedTables refuses what needs the rows of all shards of a table that has to be asked by its key.
 func TestKeyedTables(t *testing.T) {
-	k := filled(t, 5, func(c *Config) {
+	k := filled(t, 5, func(c *cluster.Config) {
 		c.Scatters.Keyed = map[topology.TableName]bool{{Schema: "public", Name: "t"}: true}
 	})
 	c := k.connect()
@@ -75,10 +76,10 @@ func TestKeyedTables(t *testing.T) {
 // TestMaxScatters lets statements wait for their turn: until one ends, or the limit is raised, or the client has enough of it, or
 // their time is over.
 func TestMaxScatters(t *testing.T) {
-	k := filled(t, 5, func(c *Config) {
-		c.Scatters = ScatterLimits{Running: 1, Waiting: 1, Wait: time.Minute}
+	k := filled(t, 5, func(c *cluster.Config) {
+		c.Scatters = cluster.ScatterLimits{Running: 1, Waiting: 1, Wait: time.Minute}
 	})
-	limit := func(l ScatterLimits, users map[string]*User) {
+	limit := func(l cluster.ScatterLimits, users map[string]*cluster.User) {
 		live := *k.srv.Live()
 		live.Scatters = l
 		if users != nil {
@@ -116,13 +117,13 @@ func TestMaxScatters(t *testing.T) {
 	waits(1, 0)
 	counted = ask(second, count)
 	waits(1, 1)
-	limit(ScatterLimits{Running: 2, Waiting: 1, Wait: time.Minute}, nil)
+	limit(cluster.ScatterLimits{Running: 2, Waiting: 1, Wait: time.Minute}, nil)
 	if got := <-counted; got != "T D:17 C:SELECT 1 Z:I" {
 		t.Errorf("behind a higher limit: %s, want T D:17 C:SELECT 1 Z:I", got)
 	}
 	users := maps.Clone(k.cfg.Users)
-	users["app"] = &User{Name: "app", ServerUser: k.super, MaxScatters: 1}
-	limit(ScatterLimits{Waiting: 1, Wait: time.Millisecond}, users)
+	users["app"] = &cluster.User{Name: "app", ServerUser: k.super, MaxScatters: 1}
+	limit(cluster.ScatterLimits{Waiting: 1, Wait: time.Millisecond}, users)
 	second.want(count, "E:53300 Z:I") // one of this user runs
 	k.connectAs("two").want(count, "T D:17 C:SELECT 1 Z:I")
 	blocker.want("ROLLBACK", "C:ROLLBACK Z:I")
@@ -139,15 +140,15 @@ func TestMaxScatters(t *testing.T) {
 
 // TestScatterWithinATransaction goes on when who has the turn waits for what the transaction has.
 func TestScatterWithinATransaction(t *testing.T) {
-	k := filled(t, 5, func(c *Config) {
-		c.Scatters = ScatterLimits{Running: 1, Waiting: 9, Wait: time.Minute}
+	k := filled(t, 5, func(c *cluster.Config) {
+		c.Scatters = cluster.ScatterLimits{Running: 1, Waiting: 9, Wait: time.Minute}
 		c.UserTransactions = 1
 	})
 	a, b := k.connect(), k.connect()
 	a.want("BEGIN", "C:BEGIN Z:T")
 	a.want("UPDATE t SET v = v WHERE user_id = "+itoa(k.keyOn(0, 0)), "C:UPDATE 1 Z:T")
 	counted := b.ask("SELECT count(*) FROM t")
-	k.waitsBy(limitUser, 1)
+	k.waitsBy(cluster.LimitUser, 1)
 	a.want("SELECT count(*) FROM t", "T D:15 C:SELECT 1 Z:T")
 	a.want("COMMIT", "C:COMMIT Z:I")
 	if got := <-counted; got != "T D:15 C:SELECT 1 Z:I" {

@@ -34,7 +34,7 @@ func TestSchemaFollowsChanges(t *testing.T) {
 		"with fences": func(t *testing.T) *kit {
 			k := newKit(t)
 			k.fences(k.srv.Snapshot())
-			if err := k.srv.schema.reload(t.Context()); err != nil {
+			if err := k.srv.Schema.Reload(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 			return k
@@ -45,7 +45,7 @@ func TestSchemaFollowsChanges(t *testing.T) {
 			k := start(t)
 			c := k.connectAs("plain")
 			c.query("CREATE TABLE first (user_id bigint)")
-			wholes := k.srv.schema.wholes.Load()
+			wholes := k.srv.Schema.Wholes.Load()
 			for _, sql := range []string{
 				"CREATE TABLE u (user_id bigint PRIMARY KEY, code text UNIQUE)", "CREATE UNIQUE INDEX ON first (user_id)", "ALTER TABLE u ADD COLUMN more int UNIQUE", "DROP TABLE u",
 				"BEGIN; CREATE TABLE u (user_id bigint PRIMARY KEY, code text UNIQUE); CREATE TABLE o (user_id bigint, id int UNIQUE); SELECT FROM u; DROP TABLE u; COMMIT",
@@ -53,7 +53,7 @@ func TestSchemaFollowsChanges(t *testing.T) {
 				if answer := c.query(sql); strings.Contains(answer, "E:") {
 					t.Errorf("%s: %s, want an answer that has no error", sql, answer)
 				}
-				if n := k.srv.schema.wholes.Load(); n != wholes {
+				if n := k.srv.Schema.Wholes.Load(); n != wholes {
 					t.Errorf("%s: the whole schema was read, and only relations have changed", sql)
 					wholes = n
 				}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"shardproxy/backend"
+	"shardproxy/cluster"
 )
 
 // TestGoesOnSeeing: what a session has been shown it goes on seeing, whoever answers: the primary, a replica that follows closely, or one that
@@ -27,7 +28,7 @@ func TestGoesOnSeeing(t *testing.T) {
 		keys[i] = itoa(r.keyOn(i, 0))
 		rows[i] = "(" + keys[i] + ", '0')"
 	}
-	writer := r.beside(func(*Config) {}).connect() // of what others write by its own proxy, a session sees all
+	writer := r.beside(func(*cluster.Config) {}).connect() // of what others write by its own proxy, a session sees all
 	writer.query("INSERT INTO t VALUES " + strings.Join(rows[:], ", "))
 	r.settled(r.connect(), "SELECT count(*) FROM t")
 
@@ -154,7 +155,7 @@ func TestStaysBesideTheDelayed(t *testing.T) {
 	r := newReplicated(t, 0, 3*time.Second)
 	key := itoa(r.keyOn(0, 0))
 	one := "SELECT v FROM t WHERE user_id = " + key
-	writer, reader := r.beside(func(*Config) {}).connect(), r.connect()
+	writer, reader := r.beside(func(*cluster.Config) {}).connect(), r.connect()
 	writer.want("INSERT INTO t VALUES ("+key+", 'a')", "C:INSERT 0 1 Z:I")
 	r.replicasHave(1)
 	var wg sync.WaitGroup
@@ -167,10 +168,10 @@ func TestStaysBesideTheDelayed(t *testing.T) {
 	})
 	defer wg.Wait()
 	defer over.Store(true)
-	shard := r.srv.watch.Shard(&r.srv.Snapshot().Shards[0])
+	shard := r.srv.Watch.Shard(&r.srv.Snapshot().Shards[0])
 	r.settled(reader, one)
 	waitFor(t, "one replica is behind", func() bool {
-		return slices.ContainsFunc(shard.View().Replicas, func(n *backend.Node) bool { return n.Lag() > notFar })
+		return slices.ContainsFunc(shard.View().Replicas, func(n *backend.Node) bool { return n.Lag() > cluster.NotFar })
 	})
 	r.mid[0].slow(5 * time.Millisecond)
 	waitFor(t, "replicas answer three of four reads", func() bool { // not at once, where a busy machine has held up the other one as well

@@ -8,13 +8,15 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgproto3"
+
+	"shardproxy/cluster"
 )
 
 // TestSequenceIsShared lets sessions of two proxies insert rows at once, whose shard key is an identity column and whose other
 // column is a serial one. No number is given twice, and each row is where its key belongs.
 func TestSequenceIsShared(t *testing.T) {
 	k := newKit(t)
-	other := k.beside(func(*Config) {})
+	other := k.beside(func(*cluster.Config) {})
 	k.connect().want("CREATE TABLE numbered (user_id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, n serial, v text)", "C:CREATE TABLE Z:I")
 	const each = 25
 	var wg sync.WaitGroup

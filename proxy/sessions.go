@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"shardproxy/backend"
+	"shardproxy/session"
+	"shardproxy/topology"
 	"shardproxy/topology/gossip"
 	"shardproxy/wire"
 )
@@ -50,16 +52,16 @@ func (s *sessions) add(c *Session, most int) error {
 	if len(s.byPID) >= min(most, sessionsMax) {
 		return wire.Fatalf(wire.CodeTooManyConnections, "sorry, too many clients already")
 	}
-	if most := c.user.MaxConnections; most > 0 && s.byUser[c.user.Name] >= most {
-		return wire.Fatalf(wire.CodeTooManyConnections, "too many connections for role \"%s\"", c.user.Name)
+	if most := c.User.MaxConnections; most > 0 && s.byUser[c.User.Name] >= most {
+		return wire.Fatalf(wire.CodeTooManyConnections, "too many connections for role \"%s\"", c.User.Name)
 	}
-	c.key.PID = s.nextPID()
-	c.id = uint64(s.lastPID)
-	s.byPID[c.key.PID] = c
+	c.Key.PID = s.nextPID()
+	c.ID = uint64(s.lastPID)
+	s.byPID[c.Key.PID] = c
 	if len(s.byPID) == 1 {
 		close(s.peopled)
 	}
-	s.byUser[c.user.Name]++
+	s.byUser[c.User.Name]++
 	return nil
 }
 
@@ -67,15 +69,15 @@ func (s *sessions) add(c *Session, most int) error {
 func (s *sessions) remove(c *Session) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if _, there := s.byPID[c.key.PID]; !there {
+	if _, there := s.byPID[c.Key.PID]; !there {
 		return
 	}
-	delete(s.byPID, c.key.PID)
-	if s.byUser[c.user.Name]--; s.byUser[c.user.Name] == 0 {
-		delete(s.byUser, c.user.Name)
+	delete(s.byPID, c.Key.PID)
+	if s.byUser[c.User.Name]--; s.byUser[c.User.Name] == 0 {
+		delete(s.byUser, c.User.Name)
 	}
-	if k := c.killed.Load(); k != nil {
-		close(k.gone)
+	if k := c.Killed.Load(); k != nil {
+		close(k.Gone)
 	}
 	if len(s.byPID) == 0 {
 		s.peopled = make(chan struct{})
@@ -139,15 +141,15 @@ func (s *sessions) Await(ctx context.Context) bool {
 func (s *sessions) AtSeveral() map[uint32]uint64 {
 	list := map[uint32]uint64{}
 	s.each(func(c *Session) {
-		round := c.round.Load()
-		if c.presence.state() != active {
+		round := c.Round.Load()
+		if c.Presence.State() != session.Active {
 			return
 		}
-		c.presence.mu.Lock()
-		if len(c.lanes) > 1 {
-			list[c.key.PID] = round
+		c.Presence.Mu.Lock()
+		if len(c.Lanes) > 1 {
+			list[c.Key.PID] = round
 		}
-		c.presence.mu.Unlock()
+		c.Presence.Mu.Unlock()
 	})
 	return list
 }
@@ -159,7 +161,7 @@ func (s *sessions) Ties(of []gossip.Process) (ties []gossip.Tie) {
 		asked[p] = true
 	}
 	s.each(func(c *Session) {
-		if t := c.inUse.tie(); slices.ContainsFunc(t.Processes, func(p gossip.Process) bool { return asked[p] }) {
+		if t := c.InUse.Tie(); slices.ContainsFunc(t.Processes, func(p gossip.Process) bool { return asked[p] }) {
 			ties = append(ties, t)
 		}
 	})
@@ -169,37 +171,32 @@ func (s *sessions) Ties(of []gossip.Process) (ties []gossip.Tie) {
 // Tie gives the processes that a session uses.
 func (s *sessions) Tie(pid uint32) gossip.Tie {
 	if c := s.find(pid); c != nil {
-		return c.inUse.tie()
+		return c.InUse.Tie()
 	}
 	return gossip.Tie{Session: pid}
 }
 
 // GiveWay cancels what a session still waits for in a round, as a deadlock is to end with it.
 func (s *sessions) GiveWay(ctx context.Context, pid uint32, round uint64) {
-	if c := s.find(pid); c != nil && c.round.Load() == round {
-		c.presence.victim.Store(round + 1)
-		c.inUse.Cancel(ctx)
+	if c := s.find(pid); c != nil && c.Round.Load() == round {
+		c.Presence.Victim.Store(round + 1)
+		c.InUse.Cancel(ctx)
 	}
 }
 
-// killing is the end of a session by an operator.
-type killing struct {
-	gone chan struct{} // closed when the session is registered no longer
-}
-
-// kill ends sessions and waits until they have gone: their clients have farewellTime to take the message, and as much again
+// kill ends sessions and waits until they have gone: their clients have FarewellTime to take the message, and as much again
 // is given to those that wait for a node which does not answer.
 func (s *sessions) kill(ctx context.Context, list []*Session) {
-	var ending []*killing
+	var ending []*session.Killing
 	var killed []*Session
 	s.mu.Lock()
 	for _, c := range list {
-		if _, there := s.byPID[c.key.PID]; !there {
+		if _, there := s.byPID[c.Key.PID]; !there {
 			continue
 		}
-		k := &killing{gone: make(chan struct{})}
-		if !c.killed.CompareAndSwap(nil, k) {
-			k = c.killed.Load() // another operator kills it too
+		k := &session.Killing{Gone: make(chan struct{})}
+		if !c.Killed.CompareAndSwap(nil, k) {
+			k = c.Killed.Load() // another operator kills it too
 		}
 		ending, killed = append(ending, k), append(killed, c)
 	}
@@ -207,12 +204,12 @@ func (s *sessions) kill(ctx context.Context, list []*Session) {
 	for _, last := range []bool{false, true} {
 		var busy []*backend.Conn
 		for i, c := range killed {
-			if last && ending[i].over() {
+			if last && ending[i].Over() {
 				continue
 			}
-			busy = append(busy, c.inUse.interrupt()...)
+			busy = append(busy, c.InUse.Interrupt()...)
 			if last {
-				_ = c.client.Conn().Close()
+				_ = c.Client.Conn().Close()
 			}
 		}
 		backend.CancelAll(ctx, busy)
@@ -222,22 +219,13 @@ func (s *sessions) kill(ctx context.Context, list []*Session) {
 	}
 }
 
-func (k *killing) over() bool {
-	select {
-	case <-k.gone:
-		return true
-	default:
-		return false
-	}
-}
-
-// awaitAll waits up to farewellTime, and reports whether all have gone.
-func awaitAll(ctx context.Context, list []*killing) bool {
-	ctx, cancel := context.WithTimeout(ctx, farewellTime)
+// awaitAll waits up to FarewellTime, and reports whether all have gone.
+func awaitAll(ctx context.Context, list []*session.Killing) bool {
+	ctx, cancel := context.WithTimeout(ctx, session.FarewellTime)
 	defer cancel()
 	for _, k := range list {
 		select {
-		case <-k.gone:
+		case <-k.Gone:
 		case <-ctx.Done():
 			return false
 		}
@@ -263,8 +251,8 @@ func (s *sessions) leaveGone(ctx context.Context) {
 		var gone []*Session
 		working, gone = s.findGone(working)
 		for _, c := range gone {
-			if c.killed.CompareAndSwap(nil, &killing{gone: make(chan struct{})}) {
-				c.inUse.interrupt()
+			if c.Killed.CompareAndSwap(nil, &session.Killing{Gone: make(chan struct{})}) {
+				c.InUse.Interrupt()
 			}
 		}
 	}
@@ -273,13 +261,65 @@ func (s *sessions) leaveGone(ctx context.Context) {
 func (s *sessions) findGone(before map[*Session]uint64) (working map[*Session]uint64, gone []*Session) {
 	working = make(map[*Session]uint64)
 	s.each(func(c *Session) {
-		if c.presence.state() != active {
+		if c.Presence.State() != session.Active {
 			return
 		}
-		working[c] = c.round.Load()
-		if round, was := before[c]; was && round == working[c] && c.presence.hungUp() {
+		working[c] = c.Round.Load()
+		if round, was := before[c]; was && round == working[c] && c.Presence.HungUp() {
 			gone = append(gone, c)
 		}
 	})
 	return working, gone
+}
+
+const (
+	// inFlightLooks is how often awaitInFlight looks for statements that were planned before a hold: for some 50 ms. A statement that takes longer
+	// has its locks by then, and the fence waits for these; or it only reads, and the fence allows that. Looks are counted, not time, because on a
+	// busy machine both the looks and the statements take longer. inFlightMax ends the wait in any case.
+	inFlightLooks = 200
+	inFlightAgain = 200 * time.Microsecond
+	inFlightMax   = 500 * time.Millisecond
+)
+
+// awaitInFlight waits for statements that were planned before the current map, and run on a shard that is about to lose
+// keys or have them held. The fence would refuse what they still send. If a shard is joining, or a table is held, every shard
+// counts, because the rows may come from any of them. most is how often it looks.
+func (s *sessions) awaitInFlight(snap *topology.Snapshot, most int) {
+	joining := snap.Rules.Holds() || slices.ContainsFunc(snap.Shards, func(shard topology.Shard) bool { return shard.State == topology.ShardJoining })
+	if !joining && !snap.AnyHeld() {
+		return
+	}
+	type work struct {
+		session *Session
+		round   uint64
+	}
+	var left []work
+	s.each(func(c *Session) {
+		if round := c.Round.Load(); c.worksOn(snap, joining) {
+			left = append(left, work{c, round})
+		}
+	})
+	end := time.Now().Add(inFlightMax)
+	for looks := 0; len(left) > 0 && looks < most && time.Now().Before(end); looks++ {
+		time.Sleep(inFlightAgain)
+		left = slices.DeleteFunc(left, func(w work) bool {
+			return w.session.Round.Load() != w.round || w.session.Presence.State() != session.Active
+		})
+	}
+}
+
+// errClosing refuses a client that has come too late.
+func errClosing() *wire.Error {
+	return wire.Fatalf(wire.CodeCannotConnectNow, "the database system is shutting down")
+}
+
+// worksOn reports whether the session is running something on a shard that is in a cutover, or on any shard if anyOne
+// is set. It is called from other goroutines.
+func (s *Session) worksOn(snap *topology.Snapshot, anyOne bool) bool {
+	if s.Presence.State() != session.Active {
+		return false
+	}
+	s.Presence.Mu.Lock()
+	defer s.Presence.Mu.Unlock()
+	return slices.ContainsFunc(s.Lanes, func(l *session.Lane) bool { return anyOne || snap.InCutover(l.Conn.Pool().Shard()) })
 }

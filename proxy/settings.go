@@ -9,35 +9,38 @@ import (
 	"time"
 
 	"shardproxy/backend"
+	"shardproxy/cluster"
 	"shardproxy/globalindex"
 	"shardproxy/router"
 	"shardproxy/router/shardkey"
+	"shardproxy/session"
 	"shardproxy/topology"
+	"shardproxy/transaction"
 	"shardproxy/wire"
 )
 
 // set runs SET, RESET and SET TRANSACTION. The new value is read back from the shard, and goes along when the session
 // uses another backend.
 func (s *runner) set(ctx context.Context, t *router.Template, sql string) error {
-	if s.tx.failed {
-		return errAborted()
+	if s.Tx.Failed {
+		return session.ErrAborted()
 	}
 	if strings.HasPrefix(t.Set.Name, "shardproxy.") {
 		return s.setOwn(ctx, &t.Set)
 	}
-	if t.Set.Name == "transaction snapshot" && s.tx.open && s.parameters.bound == unbound {
+	if t.Set.Name == "transaction snapshot" && s.Tx.Open && s.Parameters.Bound == session.Unbound {
 		return s.importSnapshot(ctx, t.Set.Value)
 	}
 	sql = strings.Clone(sql)
-	s.tx.isolation = "" // the statement may change it
+	s.Tx.Isolation = "" // the statement may change it
 	perTransaction := t.Set.Local || t.Set.Verb == router.SetTransaction
 	if perTransaction && isMode(t.Set.Name) {
-		defer s.control.noteReadOnly(t)
+		defer s.Control.NoteReadOnly(t)
 	}
 	switch {
 	case t.Set.Verb == router.SetResetAll:
 		return s.resetAll()
-	case perTransaction && s.tx.open:
+	case perTransaction && s.Tx.Open:
 		if c := t.Defers; len(c.Entries) > 0 {
 			sql = globalindex.Defer(c.Entries, c.Deferred) + ";" + sql
 		}
@@ -48,20 +51,20 @@ func (s *runner) set(ctx context.Context, t *router.Template, sql string) error 
 		if err := s.followLocal(t.Set.Name); err != nil {
 			return err
 		}
-		s.tx.note(logged{sql: strings.TrimRight(sql, "; \t\r\n"), settings: s.parameters.settings, mode: isMode(t.Set.Name)})
-		s.complete(tag)
+		s.Tx.Note(transaction.Logged{SQL: strings.TrimRight(sql, "; \t\r\n"), Settings: s.Parameters.Settings, Mode: isMode(t.Set.Name)})
+		s.Complete(tag)
 		return nil
 	case perTransaction:
-		return s.several.runOn(ctx, s.backends.anyShard(), sql, false)
+		return s.several.RunOn(ctx, s.Backends.AnyShard(), sql, false)
 	}
 	name := "SET"
 	if t.Set.Verb == router.SetDefault && len(sql) > 5 && strings.EqualFold(strings.TrimLeft(sql, " \t\r\n(")[:5], "RESET") {
 		name = "RESET"
 	}
-	if value, ok := s.parameters.loginValue(t.Set.Name); ok && t.Set.Verb == router.SetDefault {
-		s.parameters.apply(s.parameters.settings.With(t.Set.Name, value)) // RESET goes back to the session's value at login, not to the backend's default
-		s.parameters.announce()
-		s.complete(name)
+	if value, ok := s.Parameters.LoginValue(t.Set.Name); ok && t.Set.Verb == router.SetDefault {
+		s.Parameters.Apply(s.Parameters.Settings.With(t.Set.Name, value)) // RESET goes back to the session's value at login, not to the backend's default
+		s.Parameters.Announce()
+		s.Complete(name)
 		return nil
 	}
 	tag, err := s.onLanes(ctx, sql)
@@ -71,7 +74,7 @@ func (s *runner) set(ctx context.Context, t *router.Template, sql string) error 
 	if err := s.followSet(t.Set); err != nil {
 		return err
 	}
-	s.complete(tag)
+	s.Complete(tag)
 	return nil
 }
 
@@ -81,7 +84,7 @@ func (s *runner) followSet(set router.SetStmt) error {
 	if set.Verb == router.SetCharacteristic {
 		names = []string{"default_transaction_isolation", "default_transaction_read_only", "default_transaction_deferrable"}
 	}
-	want := s.parameters.settings
+	want := s.Parameters.Settings
 	for _, name := range names {
 		if set.Verb == router.SetDefault {
 			want = want.Without(name)
@@ -90,7 +93,7 @@ func (s *runner) followSet(set router.SetStmt) error {
 		if name == "seed" { // reads back as nothing, and random values differ between shards anyway
 			continue
 		}
-		value, err := s.answers.show(s.lanes[0], name)
+		value, err := s.Answers.Show(s.Lanes[0], name)
 		if err != nil {
 			return err
 		}
@@ -99,48 +102,48 @@ func (s *runner) followSet(set router.SetStmt) error {
 			want = want.Without("role") // PostgreSQL resets the role with it
 		}
 	}
-	if s.tx.local != nil { // SET overrides an earlier SET LOCAL
+	if s.Tx.Local != nil { // SET overrides an earlier SET LOCAL
 		for _, name := range names {
-			s.tx.local = s.tx.local.Without(name)
+			s.Tx.Local = s.Tx.Local.Without(name)
 		}
 	}
-	for _, l := range s.lanes {
-		if !s.tx.open || l.begun {
-			l.be.Settings = s.parameters.forBackend(l.be, want)
+	for _, l := range s.Lanes {
+		if !s.Tx.Open || l.Begun {
+			l.Conn.Settings = s.Parameters.ForBackend(l.Conn, want)
 		}
 	}
-	s.parameters.apply(want)
+	s.Parameters.Apply(want)
 	return nil
 }
 
 // followCalls notes the parameters that a statement has changed on a shard by calls of set_config.
 func (s *runner) followCalls(calls []router.SetStmt, shard topology.ShardID) error {
-	i := slices.IndexFunc(s.lanes, func(l *lane) bool { return l.shard == shard })
+	i := slices.IndexFunc(s.Lanes, func(l *session.Lane) bool { return l.Shard == shard })
 	if i < 0 {
 		return nil
 	}
-	l := s.lanes[i]
-	if err := s.control.keepPipelineOpen(); err != nil {
+	l := s.Lanes[i]
+	if err := s.Control.KeepPipelineOpen(); err != nil {
 		return err
 	}
-	want := s.parameters.settings
+	want := s.Parameters.Settings
 	for _, set := range calls {
 		switch {
 		case set.Name == "": // the name is not in the text: read all parameters that are set in the session
-			l.be.Epoch = 0
-			l.rows = nil
-			l.query("SELECT name, pg_catalog.current_setting(name) FROM pg_catalog.pg_settings WHERE source = 'session'", queryHidden)
-			if err := s.answers.receive(l); err != nil {
+			l.Conn.Epoch = 0
+			l.Rows = nil
+			l.Query("SELECT name, pg_catalog.current_setting(name) FROM pg_catalog.pg_settings WHERE source = 'session'", session.QueryHidden)
+			if err := s.Answers.Receive(l); err != nil {
 				return err
 			}
-			for _, row := range l.rows {
+			for _, row := range l.Rows {
 				want = want.With(strings.ToLower(row[0]), row[1])
 			}
 			continue
-		case set.Local && !s.tx.open:
+		case set.Local && !s.Tx.Open:
 			continue
 		}
-		value, err := s.answers.show(l, set.Name)
+		value, err := s.Answers.Show(l, set.Name)
 		if err != nil {
 			return err
 		}
@@ -148,18 +151,18 @@ func (s *runner) followCalls(calls []router.SetStmt, shard topology.ShardID) err
 			if err := s.tellOthers(l, set.Name, value); err != nil {
 				return err
 			}
-			s.parameters.setLocal(set.Name, value)
-			s.tx.note(logged{
-				sql:      "SELECT pg_catalog.set_config(" + quote(set.Name) + "," + quote(value) + ",true)",
-				settings: s.parameters.settings, mode: isMode(set.Name),
+			s.Parameters.SetLocal(set.Name, value)
+			s.Tx.Note(transaction.Logged{
+				SQL:      "SELECT pg_catalog.set_config(" + backend.Literal(set.Name) + "," + backend.Literal(value) + ",true)",
+				Settings: s.Parameters.Settings, Mode: isMode(set.Name),
 			})
 		} else {
 			want = want.With(strings.ToLower(set.Name), value)
 		}
 	}
-	if want != s.parameters.settings {
-		l.be.Settings = s.parameters.forBackend(l.be, want) // enter brings the other lanes to these settings
-		s.parameters.apply(want)
+	if want != s.Parameters.Settings {
+		l.Conn.Settings = s.Parameters.ForBackend(l.Conn, want) // enter brings the other lanes to these settings
+		s.Parameters.Apply(want)
 	}
 	return nil
 }
@@ -170,25 +173,25 @@ func isMode(name string) bool { return strings.HasPrefix(strings.ToLower(name), 
 
 // followLocal notes the value that SET LOCAL has given a parameter, if the proxy reads statements by it.
 func (s *runner) followLocal(name string) error {
-	if !slices.Contains(watched, name) {
+	if !slices.Contains(session.Watched, name) {
 		return nil
 	}
-	value, err := s.answers.show(s.lanes[0], name)
+	value, err := s.Answers.Show(s.Lanes[0], name)
 	if err != nil {
 		return err
 	}
-	s.parameters.setLocal(name, value)
+	s.Parameters.SetLocal(name, value)
 	return nil
 }
 
 // tellOthers sets a parameter for the open transaction on all its lanes but done.
-func (s *runner) tellOthers(done *lane, name, value string) error {
-	for _, l := range slices.Clone(s.lanes) {
-		if l == done || !l.begun {
+func (s *runner) tellOthers(done *session.Lane, name, value string) error {
+	for _, l := range slices.Clone(s.Lanes) {
+		if l == done || !l.Begun {
 			continue
 		}
-		l.query("SELECT pg_catalog.set_config("+quote(name)+","+quote(value)+",true)", queryHidden)
-		if err := s.answers.receive(l); err != nil {
+		l.Query("SELECT pg_catalog.set_config("+backend.Literal(name)+","+backend.Literal(value)+",true)", session.QueryHidden)
+		if err := s.Answers.Receive(l); err != nil {
 			return err
 		}
 	}
@@ -198,26 +201,26 @@ func (s *runner) tellOthers(done *lane, name, value string) error {
 // onLanes runs a statement on every lane of the session, or on any shard if it has none. The client gets the notices of
 // the first lane.
 func (s *runner) onLanes(ctx context.Context, sql string) (tag string, err error) {
-	first, err := s.backends.lane(ctx, s.backends.anyShard())
+	first, err := s.Backends.Lane(ctx, s.Backends.AnyShard())
 	if err != nil {
 		return "", err
 	}
-	first.notices, first.tag = true, ""
-	first.query(sql, queryHidden)
-	err = s.answers.receive(first)
-	first.notices, tag = false, first.tag
+	first.Notices, first.Tag = true, ""
+	first.Query(sql, session.QueryHidden)
+	err = s.Answers.Receive(first)
+	first.Notices, tag = false, first.Tag
 	if err != nil {
 		return "", err
 	}
-	for _, l := range slices.Clone(s.lanes) {
-		if l == first || (s.tx.open && !l.begun) {
+	for _, l := range slices.Clone(s.Lanes) {
+		if l == first || (s.Tx.Open && !l.Begun) {
 			continue
 		}
-		if err := s.backends.enter(l); err != nil {
+		if err := s.Backends.Enter(l); err != nil {
 			return "", err
 		}
-		l.query(sql, queryHidden)
-		if err := s.answers.receive(l); err != nil {
+		l.Query(sql, session.QueryHidden)
+		if err := s.Answers.Receive(l); err != nil {
 			return "", err
 		}
 	}
@@ -226,16 +229,16 @@ func (s *runner) onLanes(ctx context.Context, sql string) (tag string, err error
 
 // resetAll runs RESET ALL.
 func (s *runner) resetAll() error {
-	s.reads.mode = topology.ReadMode{}
-	want := s.parameters.base
+	s.Reads.Mode = topology.ReadMode{}
+	want := s.Parameters.Base
 	for _, name := range []string{"session_authorization", "role"} { // RESET ALL does not change these
-		if v, ok := s.parameters.settings.Get(name); ok {
+		if v, ok := s.Parameters.Settings.Get(name); ok {
 			want = want.With(name, v)
 		}
 	}
-	s.parameters.apply(want)
-	s.parameters.announce()
-	s.complete("RESET")
+	s.Parameters.Apply(want)
+	s.Parameters.Announce()
+	s.Complete("RESET")
 	return nil
 }
 
@@ -250,7 +253,7 @@ func (s *runner) setOwn(ctx context.Context, set *router.SetStmt) error {
 	case tokenSetting:
 		return s.setToken(ctx, set)
 	}
-	bound, by := unbound, ""
+	bound, by := session.Unbound, ""
 	switch {
 	case set.Name != "shardproxy.key" && set.Name != "shardproxy.shard":
 		return wire.Errorf(wire.CodeUndefinedObject, "unrecognized configuration parameter \"%s\"", set.Name).
@@ -260,29 +263,29 @@ func (s *runner) setOwn(ctx context.Context, set *router.SetStmt) error {
 	case set.Verb == router.SetDefault:
 	case set.Name == "shardproxy.shard":
 		by = "shard " + set.Value
-		bound = topology.ShardID(slices.IndexFunc(s.routes.snap.Shards, func(sh topology.Shard) bool { return sh.Name == set.Value }))
+		bound = topology.ShardID(slices.IndexFunc(s.Routes.Snap.Shards, func(sh topology.Shard) bool { return sh.Name == set.Value }))
 		if bound < 0 {
 			return wire.Errorf(wire.CodeInvalidParameterValue, "there is no shard \"%s\"", set.Value).
 				WithHint("SHOW SHARDS on database shardproxy lists them.")
 		}
 	default:
 		hint := router.Hint{Present: true, Key: set.Value}
-		if s.parameters.foreign && !shardkey.IsASCII(hint.Key) {
-			return wire.Errorf(wire.CodeFeatureNotSupported, "a key beyond ASCII cannot be hashed in client encoding %s", s.parameters.clientEncoding()).
+		if s.Parameters.Foreign && !shardkey.IsASCII(hint.Key) {
+			return wire.Errorf(wire.CodeFeatureNotSupported, "a key beyond ASCII cannot be hashed in client encoding %s", s.Parameters.ClientEncoding()).
 				WithHint("SET client_encoding = 'UTF8'.")
 		}
 		by = "key " + set.Value
-		bound = s.routes.snap.Owner(shardkey.OfHint(hint))
+		bound = s.Routes.Snap.Owner(shardkey.OfHint(hint))
 	}
-	if s.tx.open && len(s.lanes) > 0 && bound != unbound && (len(s.lanes) > 1 || s.lanes[0].shard != bound) {
+	if s.Tx.Open && len(s.Lanes) > 0 && bound != session.Unbound && (len(s.Lanes) > 1 || s.Lanes[0].Shard != bound) {
 		return wire.Errorf(wire.CodeActiveTransaction, "%s cannot change within a transaction that works on another shard", set.Name)
 	}
-	s.parameters.bound, s.parameters.boundBy = bound, by
-	s.parameters.apply(s.parameters.settings)
+	s.Parameters.Bound, s.Parameters.BoundBy = bound, by
+	s.Parameters.Apply(s.Parameters.Settings)
 	if set.Verb == router.SetDefault {
-		s.complete("RESET")
+		s.Complete("RESET")
 	} else {
-		s.complete("SET")
+		s.Complete("SET")
 	}
 	return nil
 }
@@ -293,66 +296,66 @@ func showsOwn(name string) bool { return strings.HasPrefix(name, "shardproxy.") 
 // showOwn runs SHOW of a parameter for which showsOwn is true.
 func (s *runner) showOwn(name string) error {
 	value := ""
-	kind, of, _ := strings.Cut(s.parameters.boundBy, " ")
+	kind, of, _ := strings.Cut(s.Parameters.BoundBy, " ")
 	switch {
 	case name == "shardproxy.key" && kind == "key", name == "shardproxy.shard" && kind == "shard":
 		value = of
 	case name == "ssl":
-		if value = "off"; s.startup != nil && s.startup.OffersTLS {
+		if value = "off"; s.Startup != nil && s.Startup.OffersTLS {
 			value = "on"
 		}
 	case name == readSetting:
-		value = s.replicas.readMode().String()
+		value = s.Replicas.ReadMode().String()
 	case name == tokenSetting:
-		value = s.replicas.token()
+		value = s.Replicas.Token()
 	case name != "shardproxy.key" && name != "shardproxy.shard":
 		return wire.Errorf(wire.CodeUndefinedObject, "unrecognized configuration parameter \"%s\"", name)
 	}
-	s.sendRows([]string{name}, [][]string{{value}}, "SHOW")
+	s.SendRows([]string{name}, [][]string{{value}}, "SHOW")
 	return nil
 }
 
 // discard runs DISCARD.
 func (s *runner) discard(t *router.Template, sql string) error {
 	all := t.Name == "ALL"
-	if all && s.tx.open && !s.tx.implicit {
+	if all && s.Tx.Open && !s.Tx.Implicit {
 		return wire.Errorf(wire.CodeActiveTransaction, "DISCARD ALL cannot run inside a transaction block")
 	}
-	for _, l := range slices.Clone(s.lanes) {
-		l.silent = all // DISCARD ALL makes the backend report its own defaults, not the session's
-		l.query(sql, queryHidden)
-		err := s.answers.receive(l)
-		l.silent = false
+	for _, l := range slices.Clone(s.Lanes) {
+		l.Silent = all // DISCARD ALL makes the backend report its own defaults, not the session's
+		l.Query(sql, session.QueryHidden)
+		err := s.Answers.Receive(l)
+		l.Silent = false
 		if err != nil {
 			return err
 		}
 		if all || t.Name == "PLANS" {
-			l.be.Unnamed = 0
+			l.Conn.Unnamed = 0
 		}
 		if all {
-			l.be.ForgetAll()
-			l.be.Settings, l.be.Epoch = backend.NoSettings, 0
-			l.pinned, l.keeps, l.listen = s.pooling == SessionPooling, 0, false
+			l.Conn.ForgetAll()
+			l.Conn.Settings, l.Conn.Epoch = backend.NoSettings, 0
+			l.Pinned, l.Keeps, l.Listen = s.Pooling == cluster.SessionPooling, 0, false
 		}
 	}
 	if all || t.Name == "SEQUENCES" {
-		s.sequences.forget()
+		s.sequences.Forget()
 	}
 	if all || t.Name == "TEMP" {
-		s.temporary.forget()
+		s.Temporary.Forget()
 	}
 	if all {
-		clear(s.names.prepared)
-		s.names.unnamed = nil
-		s.names.forgetPortals()
-		for name := range s.tx.cursors {
-			s.tx.forget(name)
+		clear(s.Names.Prepared)
+		s.Names.Unnamed = nil
+		s.Names.ForgetPortals()
+		for name := range s.Tx.Cursors {
+			s.Tx.Forget(name)
 		}
-		s.parameters.bound, s.parameters.boundBy, s.reads.mode = unbound, "", topology.ReadMode{}
-		s.parameters.apply(s.parameters.base)
-		s.parameters.announce()
+		s.Parameters.Bound, s.Parameters.BoundBy, s.Reads.Mode = session.Unbound, "", topology.ReadMode{}
+		s.Parameters.Apply(s.Parameters.Base)
+		s.Parameters.Announce()
 	}
-	s.complete("DISCARD " + t.Name)
+	s.Complete("DISCARD " + t.Name)
 	return nil
 }
 
@@ -369,13 +372,13 @@ func (s *runner) setRead(set *router.SetStmt) error {
 	}
 	switch {
 	case !set.Local:
-		s.reads.mode, s.tx.read = mode, topology.ReadMode{}
-	case s.tx.open:
-		s.tx.read = mode
+		s.Reads.Mode, s.Tx.Read = mode, topology.ReadMode{}
+	case s.Tx.Open:
+		s.Tx.Read = mode
 	default:
-		s.sendNotice(wire.SeverityWarning, wire.CodeNoActiveTransaction, "SET LOCAL can only be used in transaction blocks")
+		s.SendNotice(wire.SeverityWarning, wire.CodeNoActiveTransaction, "SET LOCAL can only be used in transaction blocks")
 	}
-	s.complete(tag)
+	s.Complete(tag)
 	return nil
 }
 
@@ -383,7 +386,7 @@ func (s *runner) setRead(set *router.SetStmt) error {
 // proxy has a map at least as new as that of the writes.
 func (s *runner) setToken(ctx context.Context, set *router.SetStmt) error {
 	if set.Verb == router.SetDefault { // nothing to undo: replicas soon have what the token asks for
-		s.complete("RESET")
+		s.Complete("RESET")
 		return nil
 	}
 	words := strings.Split(set.Value, "/")
@@ -392,36 +395,46 @@ func (s *runner) setToken(ctx context.Context, set *router.SetStmt) error {
 	case err != nil:
 		return wire.Errorf(wire.CodeInvalidParameterValue, "invalid value for parameter \"%s\": \"%s\"", tokenSetting, set.Value).
 			WithHint("SHOW %s gives one, in the session that has written.", tokenSetting)
-	case s.tx.open && (!s.tx.implicit || len(s.lanes) > 0):
+	case s.Tx.Open && (!s.Tx.Implicit || len(s.Lanes) > 0):
 		return wire.Errorf(wire.CodeActiveTransaction, "%s cannot be set within a transaction", tokenSetting)
 	}
 	reached := func(snap *topology.Snapshot) bool { return uint64(snap.Epoch) >= epoch }
-	if err := s.planner.awaitMap(ctx, catchUpTime, reached, topology.Epoch(epoch)); err != nil {
+	if err := s.Planner.AwaitMap(ctx, session.CatchUpTime, reached, topology.Epoch(epoch)); err != nil {
 		return err
 	}
-	if !reached(s.planner.adoptLatestMap()) {
+	if !reached(s.Planner.AdoptLatestMap()) {
 		return wire.Errorf(wire.CodeCannotConnectNow, "the token is of epoch %d of the topology, which has not come to this proxy", epoch).WithHint("Try again later.")
 	}
-	shards := len(s.routes.snap.Shards)
+	shards := len(s.Routes.Snap.Shards)
 	for _, word := range words[1:] {
 		name, _ := url.PathUnescape(word)
-		if id, ok := s.routes.snap.ShardByName(name); ok {
-			s.reads.seen.requireLatest(id, shards)
+		if id, ok := s.Routes.Snap.ShardByName(name); ok {
+			s.Reads.Seen.RequireLatest(id, shards)
 		} else {
-			s.reads.seen.noteAll(shards, s.cluster.momentOf(time.Now()))
+			s.Reads.Seen.NoteAll(shards, s.Cluster.MomentOf(time.Now()))
 		}
 	}
-	s.complete("SET")
+	s.Complete("SET")
 	return nil
 }
 
-// ownSettings returns an error if set_config would change a setting of the proxy on a shard. Only the proxy itself sets those.
-func ownSettings(calls []router.SetStmt) error {
-	for _, set := range calls {
-		if strings.HasPrefix(strings.ToLower(set.Name), "shardproxy.") {
-			return wire.Errorf(wire.CodeInsufficientPrivilege, "permission denied to set parameter \"%s\"", set.Name).
-				WithHint("Use SET.")
-		}
+// followConstraints is called after SET CONSTRAINTS: foreign keys that lead to tables of keys need to know.
+func (s *runner) followConstraints(ctx context.Context, set *router.ConstraintsStmt) error {
+	if !s.Tx.Open || !s.Stmt.Snap.Schema.HasKeys() {
+		return nil
 	}
+	sql := globalindex.FollowConstraints(set.Names, set.Deferred)
+	if _, err := s.onLanes(ctx, sql); err != nil {
+		return err
+	}
+	s.Tx.Defers = s.Tx.Defers || set.Deferred
+	s.Tx.Note(transaction.Logged{SQL: sql, Settings: s.Parameters.Settings})
 	return nil
 }
+
+// A token lets another session, on any proxy, see what this session has written. It has the epoch and the shards. It needs no times or log
+// positions: the other session gets the token after the writes, so it reads as if it had just written on these shards itself.
+//
+//	17/s1/s3    epoch 17, written on s1 and s3
+//	17/*        written on any shard
+const tokenSetting = "shardproxy.token"

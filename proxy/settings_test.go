@@ -5,10 +5,11 @@ import (
 	"testing"
 
 	"shardproxy/backend"
+	"shardproxy/cluster"
 )
 
 // oneBackend gives each shard a single backend, so that all sessions meet on it.
-func oneBackend(c *Config) {
+func oneBackend(c *cluster.Config) {
 	c.Pools = backend.Limits{Max: 1, Total: 100, Wait: 1e9, CheckAfter: 1e12, Statements: 100}
 }
 
@@ -87,11 +88,7 @@ func TestSettingsInTransactions(t *testing.T) {
 	k.wantMem(b, "4MB")
 }
 
-// enter brings a late lane to the settings before its BEGIN; ROLLBACK TO does not undo that, yet
-// transaction.go:savepoint sets l.be.Settings = was. Fix: a serial number per SAVEPOINT in tx.log, and in the lane when it joined;
-// after ROLLBACK TO a lane that joined later has l.joined, not was (enter then brings it to the session's).
-//
-// TestLateLaneAndRollbackTo: a shard that joins behind a SET behind a savepoint.
+// TestLateLaneAndRollbackTo: a backend that has joined behind a savepoint has the right settings after ROLLBACK TO.
 func TestLateLaneAndRollbackTo(t *testing.T) {
 	k := newKit(t, oneBackend)
 	a, b := k.connect(), k.connect()
@@ -106,10 +103,7 @@ func TestLateLaneAndRollbackTo(t *testing.T) {
 	k.wantMem(b, "4MB")
 }
 
-// RESET ALL, and RESET of a startup setting, only change s.settings; the lanes follow with the next
-// statement, behind the SAVEPOINT, so ROLLBACK TO undoes it on the backend but not in be.Settings. Fix: runOnLanes enters each lane first.
-//
-// TestResetBeforeSavepoint: RESET ALL reaches a shard behind the savepoint, and is undone with it.
+// TestResetBeforeSavepoint: ROLLBACK TO does not undo a RESET that came before the savepoint.
 func TestResetBeforeSavepoint(t *testing.T) {
 	k := newKit(t, oneBackend)
 	a, b := k.connect(), k.connect()
@@ -126,9 +120,7 @@ func TestResetBeforeSavepoint(t *testing.T) {
 	k.wantMem(b, "4MB")
 }
 
-// set_config runs on one lane, and follow marks all lanes as having it (local: they are not told at all). The others keep
-// the old value, and be.Settings lies to the next client. Fix: simple.go:afterwards passes the lane; follow sets be.Settings of that lane
-// only (the others are brought along by enter); local: run the logged set_config on the other begun lanes.
+// TestSetConfigReachesAllShardsOfTransaction: set_config holds on every shard of the transaction, not only where it has run.
 func TestSetConfigReachesAllShardsOfTransaction(t *testing.T) {
 	for _, local := range []string{"false", "true"} {
 		k := newKit(t, oneBackend)
@@ -146,11 +138,7 @@ func TestSetConfigReachesAllShardsOfTransaction(t *testing.T) {
 	}
 }
 
-// SET LOCAL search_path (standard_conforming_strings, role) does not change s.env: names are resolved with the session's
-// path, and a sharded table is read as a reference table. Fix: the transaction keeps an overlay of local settings that s.use takes into
-// account for envs.of, undone at its end and by ROLLBACK TO; or refuse these three.
-//
-// TestLocalSearchPath: names mean what the transaction's search_path says.
+// TestLocalSearchPath: the router resolves names by SET LOCAL search_path.
 func TestLocalSearchPath(t *testing.T) {
 	k := newKit(t)
 	c := k.connect()
@@ -172,10 +160,7 @@ func TestLocalSearchPath(t *testing.T) {
 	}
 }
 
-// see the next test; and SET seed reads back as "unavailable", so every statement on another backend fails from then on
-// (after it has run). Fix: do not follow seed (nor transaction_isolation, _read_only, _deferrable).
-//
-// TestSettingsThatAShardRefuses: a statement must not run where its session's settings could not be had.
+// TestSettingsThatAShardRefuses: a setting that cannot be given to another backend, such as seed, does not break later statements.
 func TestSettingsThatAShardRefuses(t *testing.T) {
 	k := newKit(t)
 	c := k.connect()
@@ -188,11 +173,7 @@ func TestSettingsThatAShardRefuses(t *testing.T) {
 	}
 }
 
-// what a backend must be told first (settings, BEGIN) and the statement are separate Query messages of one write. Where the first
-// fails (a role that this shard lacks, a cancel or timeout that hits it) the statement runs all the same, with the login user's rights and
-// search_path, outside of the transaction, and is committed; and be.Settings claims that the settings were set.
-// Fix: lanes.go:enter: drain after a Difference before anything else is sent (it is rare), set be.Settings = nil first and the new settings after
-// success; send the prelude as Parse/Bind/Execute without Sync in front of the statement (a server that failed ignores the Query too).
+// TestStatementNeedsItsRole: a statement does not run if its backend has refused the session's settings or BEGIN.
 func TestStatementNeedsItsRole(t *testing.T) {
 	k := newKit(t)
 	k.pg.Exec(t, "postgres", "CREATE ROLE brief")
@@ -218,8 +199,7 @@ func TestStatementNeedsItsRole(t *testing.T) {
 	}
 }
 
-// SET SESSION AUTHORIZATION sets the role back to none; the session's settings keep it, and other shards get it.
-// Fix: settings.go:follow: want.Without("role") after session_authorization.
+// TestSetSessionAuthorizationResetsRole: SET SESSION AUTHORIZATION sets the role back to none on all shards.
 func TestSetSessionAuthorizationResetsRole(t *testing.T) {
 	k := newKit(t)
 	c := k.connect()
@@ -230,12 +210,7 @@ func TestSetSessionAuthorizationResetsRole(t *testing.T) {
 	}
 }
 
-// statements are shared by text over clients, but PostgreSQL reads literals when it parses: dates by DateStyle, times by
-// TimeZone, strings by standard_conforming_strings. One client gets the other's reading. Fix: backend.Statements.Intern takes a number for the settings
-// that parsing depends on (DateStyle, TimeZone, IntervalStyle, search_path, standard_conforming_strings, …; or all but application_name) into its key.
-//
-// TestPreparedTextDependsOnSettings: literals are read when a statement is parsed. What one client has prepared must not
-// be another's if its settings read them otherwise.
+// TestPreparedTextDependsOnSettings: clients with the same text each get its literals read by their own DateStyle, TimeZone and standard_conforming_strings.
 func TestPreparedTextDependsOnSettings(t *testing.T) {
 	k := newKit(t, oneBackend)
 	utc, tokyo := k.connect("timezone", "UTC"), k.connect("timezone", "Asia/Tokyo")
@@ -253,8 +228,7 @@ func TestPreparedTextDependsOnSettings(t *testing.T) {
 	}
 }
 
-// follow → current sends a simple Query in the middle of a pipeline, which commits what came before it. Fix: current asks by
-// Parse/Bind/Execute without Sync (lane.execute with rows), or execute promotes before a statement with t.Config.
+// TestFollowInPipelineDoesNotCommit: reading a setting back in the middle of a pipeline does not commit what came before.
 func TestFollowInPipelineDoesNotCommit(t *testing.T) {
 	k := newKit(t)
 	c := k.connect()
@@ -267,7 +241,7 @@ func TestFollowInPipelineDoesNotCommit(t *testing.T) {
 	k.wantMem(c, "4MB")
 }
 
-// SET as the first of a pipeline is not part of its transaction. Fix: executeOurs begins one for Set too.
+// TestSetInPipelineIsUndone: a SET that begins a pipeline is rolled back with the pipeline.
 func TestSetInPipelineIsUndone(t *testing.T) {
 	k := newKit(t)
 	c := k.connect()
@@ -275,7 +249,7 @@ func TestSetInPipelineIsUndone(t *testing.T) {
 	k.wantMem(c, "4MB")
 }
 
-// as TestSetConfigReachesAllShardsOfTransaction, outside of transactions.
+// TestSessionModeKeepsSettingsOnEveryShard: set_config outside of a transaction reaches all pinned backends.
 func TestSessionModeKeepsSettingsOnEveryShard(t *testing.T) {
 	k := newKit(t)
 	c := k.connectAs("pooled")
@@ -293,10 +267,7 @@ func TestSessionModeKeepsSettingsOnEveryShard(t *testing.T) {
 	}
 }
 
-// each login in session mode with a setting that the shard refuses leaks a backend (its lane is pinned, settle keeps it, nobody
-// leaves): size_max such logins shut everybody out. Fix: newSession calls c.leave() where settle has failed.
-//
-// TestRefusedLoginsLeaveNothing: in session mode too.
+// TestRefusedLoginsLeaveNothing: a login in session mode whose setting is refused gives its backend back.
 func TestRefusedLoginsLeaveNothing(t *testing.T) {
 	k := newKit(t)
 	for _, user := range []string{"app", "pooled"} {

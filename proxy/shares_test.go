@@ -5,6 +5,8 @@ import (
 	"maps"
 	"testing"
 	"time"
+
+	"shardproxy/cluster"
 )
 
 // ask sends a statement whose answer may take a while.
@@ -15,7 +17,7 @@ func (c *client) ask(sql string) chan string {
 }
 
 // waitsBy waits until so many clients wait because of a limit.
-func (k *kit) waitsBy(by limit, want int) {
+func (k *kit) waitsBy(by cluster.Limit, want int) {
 	k.t.Helper()
 	waitFor(k.t, "clients wait because of "+string(by), func() bool {
 		for _, l := range k.srv.Limits() {
@@ -28,7 +30,7 @@ func (k *kit) waitsBy(by limit, want int) {
 }
 
 // relimit puts other limits in force.
-func (k *kit) relimit(change func(*Live)) {
+func (k *kit) relimit(change func(*cluster.Live)) {
 	live := *k.srv.Live()
 	live.Users = maps.Clone(live.Users)
 	change(&live)
@@ -36,8 +38,8 @@ func (k *kit) relimit(change func(*Live)) {
 }
 
 // relimitUser changes the settings of a user.
-func (k *kit) relimitUser(name string, change func(*User)) {
-	k.relimit(func(l *Live) {
+func (k *kit) relimitUser(name string, change func(*cluster.User)) {
+	k.relimit(func(l *cluster.Live) {
 		user := *l.Users[name] // others may be reading it
 		change(&user)
 		l.Users[name] = &user
@@ -46,7 +48,7 @@ func (k *kit) relimitUser(name string, change func(*User)) {
 
 // TestKeyTransactions lets one hot key take no more than its part of a shard's backends, in each protocol.
 func TestKeyTransactions(t *testing.T) {
-	k := newKit(t, func(c *Config) { c.Pools.Max, c.KeyTransactions = 2, 1 })
+	k := newKit(t, func(c *cluster.Config) { c.Pools.Max, c.KeyTransactions = 2, 1 })
 	hot, other := itoa(k.keyOn(1, 0)), itoa(k.keyOn(1, 1))
 	read := func(key string) string { return "SELECT v FROM t WHERE user_id = " + key }
 	const none = "T C:SELECT 0 Z:I"
@@ -55,7 +57,7 @@ func TestKeyTransactions(t *testing.T) {
 	first.want(read(hot), "T C:SELECT 0 Z:T")
 	first.want(read(hot), "T C:SELECT 0 Z:T")
 	waits := second.ask(read(hot))
-	k.waitsBy(limitKey, 1)
+	k.waitsBy(cluster.LimitKey, 1)
 	third.want(read(other), none)
 	third.want("SELECT a.v FROM t a JOIN r ON r.id = a.user_id WHERE a.user_id = "+itoa(k.keyOn(0, 0)), none)
 	third.want("SELECT count(*) FROM t", "T D:0 C:SELECT 1 Z:I")
@@ -68,7 +70,7 @@ func TestKeyTransactions(t *testing.T) {
 		t.Errorf("a canceled wait: %s, want E:57014 Z:I", got)
 	}
 	waits = second.ask(read(hot))
-	k.waitsBy(limitKey, 1)
+	k.waitsBy(cluster.LimitKey, 1)
 	first.want("COMMIT", "C:COMMIT Z:I")
 	if got := <-waits; got != none {
 		t.Errorf("its turn has come: %s, want %v", got, none)
@@ -77,28 +79,28 @@ func TestKeyTransactions(t *testing.T) {
 	bound.want("SET shardproxy.key = '"+hot+"'", "C:SET Z:I")
 	bound.want("BEGIN", "C:BEGIN Z:T")
 	bound.want("SELECT 1", "T D:1 C:SELECT 1 Z:T")
-	k.relimit(func(l *Live) { l.Pools.Wait = 10 * time.Millisecond })
+	k.relimit(func(l *cluster.Live) { l.Pools.Wait = 10 * time.Millisecond })
 	second.wantPipe("E:53300 Z:I", join(run("SELECT v FROM t WHERE user_id = $1", hot))...)
-	k.relimit(func(l *Live) { l.Pools.Wait, l.Pools.Waiting = time.Minute, 1 })
+	k.relimit(func(l *cluster.Live) { l.Pools.Wait, l.Pools.Waiting = time.Minute, 1 })
 	waits = second.ask(read(hot))
-	k.waitsBy(limitKey, 1)
+	k.waitsBy(cluster.LimitKey, 1)
 	third.want(read(hot), "E:53300 Z:I") // the line is full
-	k.relimit(func(l *Live) { l.KeyTransactions = 0 })
+	k.relimit(func(l *cluster.Live) { l.KeyTransactions = 0 })
 	if got := <-waits; got != none {
 		t.Errorf("without the limit: %s, want %v", got, none)
 	}
 	bound.want("ROLLBACK", "C:ROLLBACK Z:I")
 	k.atRest()
-	for i := range k.srv.shares.keys {
-		if n := len(k.srv.shares.keys[i].lines); n > 0 {
-			t.Errorf("%d keys are still counted", n)
+	for i := range k.srv.Shares.Keys {
+		if running, _ := k.srv.Shares.Keys[i].Count(); len(running) > 0 {
+			t.Errorf("%d keys are still counted", len(running))
 		}
 	}
 }
 
 // TestUserTransactions leaves backends of a role to its other users, and of each shard by itself. A pause makes nobody give up.
 func TestUserTransactions(t *testing.T) {
-	k := newKit(t, func(c *Config) {
+	k := newKit(t, func(c *cluster.Config) {
 		c.Pools.Max, c.Pools.Wait, c.Pools.Waiting = 2, 100*time.Millisecond, 1
 		c.Users["app"].MaxTransactions = 1
 	})
@@ -109,19 +111,19 @@ func TestUserTransactions(t *testing.T) {
 	more.want(on2+"SELECT 1", "T D:1 C:SELECT 1 Z:I")
 	modest.want(on1+"SELECT 1", "T D:1 C:SELECT 1 Z:I")
 
-	k.relimit(func(l *Live) { l.Pools.Wait = time.Second })
+	k.relimit(func(l *cluster.Live) { l.Pools.Wait = time.Second })
 	paused := make(chan error, 1)
 	go func() { paused <- k.srv.Pause(context.Background(), "s1") }()
 	waitFor(t, "the pause begins", func() bool { return k.srv.Paused("s1") })
 	waits, waitsToo := more.ask(on1+"SELECT 2"), k.connect().ask(on1+"SELECT 2")
-	k.waitsBy(limitUser, 2) // more than may wait otherwise
+	k.waitsBy(cluster.LimitUser, 2) // more than may wait otherwise
 	greedy.want("COMMIT", "C:COMMIT Z:I")
 	if err := <-paused; err != nil {
 		t.Fatal(err)
 	}
-	k.waitsBy(limitUser, 1)                                       // and one at the gate
-	time.Sleep(1200 * time.Millisecond)                           // they would have given up
-	k.relimitUser("app", func(u *User) { u.MaxTransactions = 0 }) // or the last has a second for its turn after the pause
+	k.waitsBy(cluster.LimitUser, 1)                                       // and one at the gate
+	time.Sleep(1200 * time.Millisecond)                                   // they would have given up
+	k.relimitUser("app", func(u *cluster.User) { u.MaxTransactions = 0 }) // or the last has a second for its turn after the pause
 	if err := k.srv.Resume("s1"); err != nil {
 		t.Fatal(err)
 	}
@@ -136,18 +138,18 @@ func TestUserTransactions(t *testing.T) {
 // TestTurnOutlastsAFailover: those behind who waits for a primary wait too.
 func TestTurnOutlastsAFailover(t *testing.T) {
 	const wait = 2 * time.Second // enough to find out that the shard is away
-	k := newKit(t, outlasting(time.Minute, 100), func(c *Config) { c.Pools.Wait, c.UserTransactions = wait, 1 })
+	k := newKit(t, outlasting(time.Minute, 100), func(c *cluster.Config) { c.Pools.Wait, c.UserTransactions = wait, 1 })
 	holder, first, last := k.connect(), k.connect(), k.connect()
 	holder.want("BEGIN", "C:BEGIN Z:T")
 	holder.want(on1+"SELECT 1", "T D:1 C:SELECT 1 Z:T")
 	answers := []chan string{first.ask(on1 + "SELECT 1"), last.ask(on1 + "SELECT 1")}
-	k.waitsBy(limitUser, 2)
+	k.waitsBy(cluster.LimitUser, 2)
 	k.away(0)
 	holder.want(on1+"SELECT 1", "E:40001 Z:E")
-	waitFor(t, "the shard is away", k.srv.pools.AnyAway)
+	waitFor(t, "the shard is away", k.srv.Pools.AnyAway)
 	holder.want("ROLLBACK", "C:ROLLBACK Z:I")
-	time.Sleep(wait + 200*time.Millisecond)             // the last would have given up
-	k.relimit(func(l *Live) { l.UserTransactions = 0 }) // or it has no more than wait for its turn once the shard is back
+	time.Sleep(wait + 200*time.Millisecond)                     // the last would have given up
+	k.relimit(func(l *cluster.Live) { l.UserTransactions = 0 }) // or it has no more than wait for its turn once the shard is back
 	k.mid[0].refuseAll(false)
 	for _, answer := range answers {
 		if got := <-answer; got != "T D:1 C:SELECT 1 Z:I" {
@@ -159,12 +161,12 @@ func TestTurnOutlastsAFailover(t *testing.T) {
 
 // TestWaitingMax refuses at once what would wait behind too many, but for what a pause has held back.
 func TestWaitingMax(t *testing.T) {
-	k := newKit(t, func(c *Config) { c.Pools.Max, c.Pools.Waiting = 1, 1 })
+	k := newKit(t, func(c *cluster.Config) { c.Pools.Max, c.Pools.Waiting = 1, 1 })
 	holder, waiter, late := k.connect(), k.connect(), k.connect()
 	holder.want("BEGIN", "C:BEGIN Z:T")
 	holder.want(on1+"SELECT 1", "T D:1 C:SELECT 1 Z:T")
 	answer := waiter.ask(on1 + "SELECT 1")
-	k.waitsBy(limitAcquire, 1)
+	k.waitsBy(cluster.LimitAcquire, 1)
 	late.want(on1+"SELECT 1", "E:53300 Z:I")
 	late.want(on2+"SELECT 1", "T D:1 C:SELECT 1 Z:I")
 	holder.want("COMMIT", "C:COMMIT Z:I")
@@ -178,7 +180,7 @@ func TestWaitingMax(t *testing.T) {
 	for range 5 {
 		answers = append(answers, k.connect().ask(on1+"SELECT 1"))
 	}
-	k.waitsBy(limitAcquire, len(answers))
+	k.waitsBy(cluster.LimitAcquire, len(answers))
 	if err := k.srv.Resume("s1"); err != nil {
 		t.Fatal(err)
 	}
@@ -192,7 +194,7 @@ func TestWaitingMax(t *testing.T) {
 
 // TestMaxRate spreads what a user begins, and refuses what would wait for too long.
 func TestMaxRate(t *testing.T) {
-	k := newKit(t, func(c *Config) { c.Users["app"].Rate, c.Users["app"].Burst = 20, 3 })
+	k := newKit(t, func(c *cluster.Config) { c.Users["app"].Rate, c.Users["app"].Burst = 20, 3 })
 	c, free := k.connect(), k.connectAs("two")
 	begin := time.Now()
 	for range 5 { // of which three at once, and two after 50 ms each
@@ -204,8 +206,8 @@ func TestMaxRate(t *testing.T) {
 	if took := time.Since(begin); took < 100*time.Millisecond {
 		t.Errorf("five transactions took %v", took)
 	}
-	k.relimit(func(l *Live) { l.Pools.Wait = time.Millisecond })
-	k.relimitUser("app", func(u *User) { u.Rate, u.Burst = 1, 1 }) // a busy machine may not run more than 20 a second
+	k.relimit(func(l *cluster.Live) { l.Pools.Wait = time.Millisecond })
+	k.relimitUser("app", func(u *cluster.User) { u.Rate, u.Burst = 1, 1 }) // a busy machine may not run more than 20 a second
 	for range 4 {
 		if got := c.query("SELECT 1"); got == "E:53300 Z:I" {
 			free.want("SELECT 1", "T D:1 C:SELECT 1 Z:I")

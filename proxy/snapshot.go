@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"shardproxy/session"
+	"shardproxy/transaction"
 	"shardproxy/wire"
 )
 
@@ -15,31 +17,31 @@ const exportColumn = "pg_export_snapshot"
 
 // exportSnapshot runs SELECT pg_export_snapshot().
 func (s *runner) exportSnapshot(ctx context.Context) error {
-	if s.tx.failed {
-		return errAborted()
+	if s.Tx.Failed {
+		return session.ErrAborted()
 	}
-	shards, err := s.planner.allShards()
+	shards, err := s.Planner.AllShards()
 	if err != nil {
 		return err
 	}
 	shards = slices.Clone(shards)
-	s.tx.onlyReads = false // the snapshot of a replica could be read there only
-	if err := s.planner.claim(ctx, shards...); err != nil {
+	s.Tx.OnlyReads = false // the snapshot of a replica could be read there only
+	if err := s.Planner.Claim(ctx, shards...); err != nil {
 		return err
 	}
 	names := make([]string, len(shards))
 	for i, shard := range shards {
-		l, err := s.backends.lane(ctx, shard)
+		l, err := s.Backends.Lane(ctx, shard)
 		if err != nil {
 			return err
 		}
-		rows, err := s.answers.run(l, "SELECT pg_catalog.pg_export_snapshot()")
+		rows, err := s.Answers.Run(l, "SELECT pg_catalog.pg_export_snapshot()")
 		if err != nil {
 			return err
 		}
-		names[i] = s.shardName(shard) + ":" + rows[0][0]
+		names[i] = s.ShardName(shard) + ":" + rows[0][0]
 	}
-	s.sendRows([]string{exportColumn}, [][]string{{strings.Join(names, ",")}}, "SELECT 1")
+	s.SendRows([]string{exportColumn}, [][]string{{strings.Join(names, ",")}}, "SELECT 1")
 	return nil
 }
 
@@ -51,27 +53,25 @@ func (s *runner) importSnapshot(ctx context.Context, name string) error {
 		shard, of, _ := strings.Cut(part, ":")
 		snapshots[shard] = of
 	}
-	for i := range s.stmt.snap.Shards {
-		if snapshots[s.stmt.snap.Shards[i].Name] == "" {
+	for i := range s.Stmt.Snap.Shards {
+		if snapshots[s.Stmt.Snap.Shards[i].Name] == "" {
 			return wire.Errorf("22023", "invalid snapshot identifier: \"%s\"", name).WithHint("Export it through shardproxy, with the shards of now.")
 		}
 	}
-	if _, err := s.backends.lane(ctx, s.backends.anyShard()); err != nil { // so that the client gets an error of PostgreSQL now
+	if _, err := s.Backends.Lane(ctx, s.Backends.AnyShard()); err != nil { // so that the client gets an error of PostgreSQL now
 		return err
 	}
-	for _, l := range slices.Clone(s.lanes) {
-		if !l.begun {
+	for _, l := range slices.Clone(s.Lanes) {
+		if !l.Begun {
 			continue
 		}
-		l.query(importSQL(snapshots[s.shardName(l.shard)]), queryHidden)
-		if err := s.answers.receive(l); err != nil {
+		l.Query(transaction.ImportSQL(snapshots[s.ShardName(l.Shard)]), session.QueryHidden)
+		if err := s.Answers.Receive(l); err != nil {
 			return err
 		}
 	}
-	s.tx.onlyReads = false // a replica does not have the snapshot
-	s.tx.note(logged{snapshots: snapshots, settings: s.parameters.settings})
-	s.complete("SET")
+	s.Tx.OnlyReads = false // a replica does not have the snapshot
+	s.Tx.Note(transaction.Logged{Snapshots: snapshots, Settings: s.Parameters.Settings})
+	s.Complete("SET")
 	return nil
 }
-
-func importSQL(snapshot string) string { return "SET TRANSACTION SNAPSHOT " + quote(snapshot) }

@@ -4,21 +4,20 @@ import (
 	"context"
 	"strings"
 
-	"shardproxy/backend"
 	"shardproxy/router"
 	"shardproxy/wire"
 )
 
 // syntax has a shard parse, but not run, a text that the router's grammar does not know. The shard's error is PostgreSQL's own.
 func (s *runner) syntax(ctx context.Context, t *router.Template, sql string) error {
-	if err := s.planner.parseOnly(ctx, sql); err != nil {
+	if err := s.Planner.ParseOnly(ctx, sql); err != nil {
 		return err
 	}
 	if t.Unread != nil {
 		return s.run(ctx, t.Unread, sql)
 	}
 	if isCopy(sql) {
-		return s.copier.probeCopy(ctx, sql)
+		return s.copier.ProbeCopy(ctx, sql)
 	}
 	if t.Reason != nil && t.Reason.Code != wire.CodeSyntaxError {
 		return t.Reason
@@ -35,26 +34,4 @@ func (s *runner) syntax(ctx context.Context, t *router.Template, sql string) err
 func isCopy(sql string) bool {
 	verb := strings.TrimLeft(sql, " \t\r\n")
 	return len(verb) > 4 && strings.EqualFold(verb[:4], "COPY")
-}
-
-// parseOnly has a shard parse and analyse a statement without running it, and returns the shard's error.
-func (s *planner) parseOnly(ctx context.Context, sql string) error {
-	if err := s.answers.receiveAll(); err != nil {
-		return err
-	}
-	l, err := s.backends.lane(ctx, s.backends.anyShard())
-	if err != nil {
-		return err
-	}
-	fresh := l.synced
-	l.parse(&backend.Statement{SQL: sql}, nil, parseProbe)
-	l.be.Unnamed = 0
-	err = s.answers.receive(l)
-	if fresh { // Sync is safe: no pipeline is open here that it would commit
-		l.sync()
-		if e := s.answers.receive(l); e != nil && err == nil {
-			err = e
-		}
-	}
-	return err
 }

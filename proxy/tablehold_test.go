@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"shardproxy/cluster"
 	"shardproxy/topology"
 )
 
@@ -12,19 +13,19 @@ import (
 func TestHoldersApart(t *testing.T) {
 	k := newKit(t)
 	table := topology.TableName{Schema: "public", Name: "t"}
-	first, second := k.srv.newTableHold(table), k.srv.newTableHold(table)
+	first, second := k.srv.NewTableHold(table), k.srv.NewTableHold(table)
 	for _, hold := range []topology.TableHold{topology.HoldWrites, topology.HoldAll} {
-		if err := first.renew(t.Context(), hold); err != nil {
+		if err := first.Renew(t.Context(), hold); err != nil {
 			t.Fatal(err)
 		}
-		if err := second.renew(t.Context(), topology.HoldAll); err == nil {
+		if err := second.Renew(t.Context(), topology.HoldAll); err == nil {
 			t.Error("a second transaction holds the table, too")
 		}
-		if over, _ := second.release(t.Context()); !over || k.srv.Snapshot().Schema.Held[table] != hold {
+		if over, _ := second.Release(t.Context()); !over || k.srv.Snapshot().Schema.Held[table] != hold {
 			t.Errorf("behind the end of the second hold, the table has hold %d, want %d", k.srv.Snapshot().Schema.Held[table], hold)
 		}
 	}
-	if over, err := first.release(t.Context()); !over || k.srv.Snapshot().Schema.Held != nil {
+	if over, err := first.Release(t.Context()); !over || k.srv.Snapshot().Schema.Held != nil {
 		t.Errorf("behind the end of the hold, these are held: %v, %v", k.srv.Snapshot().Schema.Held, err)
 	}
 }
@@ -32,7 +33,7 @@ func TestHoldersApart(t *testing.T) {
 // TestHoldOfTheDead has a proxy die that holds a table. Another one ends the hold when it has not been renewed for long enough, and those who wait go on.
 func TestHoldOfTheDead(t *testing.T) {
 	var proxies []*kit
-	share := func(c *Config) {
+	share := func(c *cluster.Config) {
 		c.SetRule = func(_ context.Context, change func(*topology.KeyRules) topology.SetTable) error {
 			now := proxies[0].srv.Snapshot()
 			next, err := now.Apply(change(&now.Rules))
@@ -49,15 +50,15 @@ func TestHoldOfTheDead(t *testing.T) {
 	other := k.beside(share)
 	proxies = []*kit{k, other}
 	table := topology.TableName{Schema: "public", Name: "orders"}
-	dead := k.srv.newTableHold(table)
-	watch := holdWatch{cluster: other.srv.Cluster}
+	dead := k.srv.NewTableHold(table)
+	watch := other.srv.NewHoldWatch()
 	now := time.Now()
 	look := func(after time.Duration) {
 		now = now.Add(after)
-		watch.endStale(t.Context(), now)
+		watch.EndStale(t.Context(), now)
 	}
 	for _, hold := range []topology.TableHold{topology.HoldWrites, topology.HoldAll} { // it is renewed once
-		if err := dead.renew(t.Context(), hold); err != nil {
+		if err := dead.Renew(t.Context(), hold); err != nil {
 			t.Fatal(err)
 		}
 		look(topology.TableHoldTime * 3 / 4)

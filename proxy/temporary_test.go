@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgproto3"
+
+	"shardproxy/cluster"
 )
 
 // leftOver tells how many relations the shards still have in schemas of temporary objects.
@@ -19,7 +21,7 @@ func (k *kit) leftOver() (n int) {
 // TestTemporaryTableIsOfOneSession holds that no other session sees a temporary table, although sessions share backends, and that a backend is kept only
 // for as long as there is one.
 func TestTemporaryTableIsOfOneSession(t *testing.T) {
-	k := newKit(t, func(c *Config) { c.Pools.Max = 2 })
+	k := newKit(t, func(c *cluster.Config) { c.Pools.Max = 2 })
 	c, d := k.connect(), k.connect()
 	c.want("CREATE TEMP TABLE mine (a int)", "C:CREATE TABLE Z:I")
 	c.want("INSERT INTO mine VALUES (1)", "C:INSERT 0 1 Z:I")
@@ -140,7 +142,7 @@ func TestTemporaryTableElsewhere(t *testing.T) {
 
 // TestTemporaryTablePrepared runs the same statement in two sessions that share a backend: it means a temporary table in one of them.
 func TestTemporaryTablePrepared(t *testing.T) {
-	k := newKit(t, func(c *Config) { c.Pools.Max = 1 })
+	k := newKit(t, func(c *cluster.Config) { c.Pools.Max = 1 })
 	c, d := k.connect(), k.connect()
 	c.want("INSERT INTO r VALUES (1, 'shards')", "C:INSERT 0 1 Z:I")
 	read := func(name string) []pgproto3.FrontendMessage {

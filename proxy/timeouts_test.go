@@ -7,23 +7,25 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgproto3"
+
+	"shardproxy/cluster"
 )
 
 // TestTimeouts ends statements and clients that take too long, and nobody else.
 func TestTimeouts(t *testing.T) {
 	const short = 200 * time.Millisecond
-	k := newKit(t, func(c *Config) { c.Users["app"].Timeouts.IdleTransaction = time.Hour })
-	limit := func(all Timeouts) { k.relimit(func(l *Live) { l.Timeouts = all }) } // only while it is to be exceeded: a busy machine exceeds it too
+	k := newKit(t, func(c *cluster.Config) { c.Users["app"].Timeouts.IdleTransaction = time.Hour })
+	limit := func(all cluster.Timeouts) { k.relimit(func(l *cluster.Live) { l.Timeouts = all }) } // only while it is to be exceeded: a busy machine exceeds it too
 	c := k.connect()
 	sleeps := func(want string, messages ...pgproto3.FrontendMessage) {
 		t.Helper()
 		c.send(messages...)
 		waitFor(t, "it sleeps", func() bool { return k.count(0, "SELECT pid FROM pg_stat_activity WHERE wait_event = 'PgSleep'") == 1 })
-		limit(Timeouts{Query: short})
+		limit(cluster.Timeouts{Query: short})
 		if got := c.answer("Z"); got != want {
 			t.Errorf("a statement that takes too long: %s, want %s", got, want)
 		}
-		limit(Timeouts{})
+		limit(cluster.Timeouts{})
 	}
 	sleeps("T E:57014 Z:I", simpleQuery(on1+"SELECT pg_sleep(100)"))
 	c.want("BEGIN", "C:BEGIN Z:T")
@@ -40,7 +42,7 @@ func TestTimeouts(t *testing.T) {
 	if got := piped.answer("C"); got != "1 2 D:1 C:SELECT 1" {
 		t.Errorf("a pipeline: %s, want 1 2 D:1 C:SELECT 1", got)
 	}
-	limit(Timeouts{IdleTransaction: short})
+	limit(cluster.Timeouts{IdleTransaction: short})
 	if got := two.answer("EOF"); got != "E:25P03 EOF" {
 		t.Errorf("idle in a transaction: %s, want E:25P03 EOF", got)
 	}
@@ -49,7 +51,7 @@ func TestTimeouts(t *testing.T) {
 	}
 	idler, listener := k.connectAs("plain"), k.connectAs("plain")
 	listener.want("LISTEN news", "C:LISTEN Z:I")
-	k.relimitUser("plain", func(u *User) { u.Timeouts.IdleClient = short })
+	k.relimitUser("plain", func(u *cluster.User) { u.Timeouts.IdleClient = short })
 	if got := idler.answer("EOF"); got != "E:57P05 EOF" {
 		t.Errorf("idle: %s, want E:57P05 EOF", got)
 	}
@@ -65,10 +67,10 @@ func TestTimeouts(t *testing.T) {
 		t.Fatal(err)
 	}
 	answer := c.ask("SELECT 1")
-	k.waitsBy(limitAcquire, 1)
-	limit(Timeouts{Query: short})
+	k.waitsBy(cluster.LimitAcquire, 1)
+	limit(cluster.Timeouts{Query: short})
 	time.Sleep(2 * short) // it would have been cancelled
-	limit(Timeouts{})
+	limit(cluster.Timeouts{})
 	if err := k.srv.Resume(""); err != nil {
 		t.Fatal(err)
 	}
@@ -83,7 +85,7 @@ const bulk = on1 + "SELECT repeat('x', 1000) FROM generate_series(1, 30000)"
 
 // TestSlowClient keeps the result of a client that does not read, so that the only backend is free for others.
 func TestSlowClient(t *testing.T) {
-	k := newKit(t, func(c *Config) {
+	k := newKit(t, func(c *cluster.Config) {
 		c.Pools.Max, c.SlowClientBytes, c.SlowClientsBytes = 1, 64<<20, 64<<20
 	})
 	slow, other := k.connect(), k.connect()
@@ -105,7 +107,7 @@ func TestSlowClient(t *testing.T) {
 
 // TestClientTakesNothing cuts off a client that holds up a backend, because there is no more room or it is in a transaction.
 func TestClientTakesNothing(t *testing.T) {
-	k := newKit(t, func(c *Config) {
+	k := newKit(t, func(c *cluster.Config) {
 		c.Pools.Max, c.SlowClientBytes, c.SlowClientsBytes, c.TakingTimeout = 1, 1<<20, 64<<20, 300*time.Millisecond
 	})
 	other := k.connect()
@@ -113,10 +115,10 @@ func TestClientTakesNothing(t *testing.T) {
 		slow := k.connect()
 		if begin != "" {
 			slow.want(begin, "C:BEGIN Z:T")
-			k.relimit(func(l *Live) { l.SlowClientBytes = 64 << 20 })
+			k.relimit(func(l *cluster.Live) { l.SlowClientBytes = 64 << 20 })
 		}
 		slow.send(&pgproto3.Query{String: bulk})
-		waitFor(t, "the result is kept, or was", func() bool { return k.srv.backlogs.Held() > 0 || k.srv.stats.limits()[limitTaking] > int64(i) })
+		waitFor(t, "the result is kept, or was", func() bool { return k.srv.backlogs.Held() > 0 || k.srv.Stats.Limits()[cluster.LimitTaking] > int64(i) })
 		other.want(on1+"SELECT 1", "T D:1 C:SELECT 1 Z:I")
 		if got := slow.answer("EOF"); !strings.HasSuffix(got, " EOF") {
 			t.Errorf("it is not cut off: %s", got[max(0, len(got)-50):])

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgproto3"
+
+	"shardproxy/cluster"
 )
 
 // recoverAll waits until what is prepared is old enough to have lost its proxy, and has it recovered. Tests of recovery share
@@ -14,7 +16,7 @@ func (k *kit) recoverAll() {
 	k.t.Helper()
 	waitFor2(k.t, "recovery", func() bool {
 		for i := range kitShards {
-			if err := k.srv.recovery.Recover(k.t.Context(), k.srv.Snapshot(), &k.srv.Snapshot().Shards[i]); err != nil {
+			if err := k.srv.Recovery.Recover(k.t.Context(), k.srv.Snapshot(), &k.srv.Snapshot().Shards[i]); err != nil {
 				k.t.Logf("recovery of shard %d: %v", i, err)
 			}
 		}
@@ -265,10 +267,7 @@ func TestDeferredConstraintRefusesCommit(t *testing.T) {
 	k.atRest()
 }
 
-// COMMIT answers COMMIT, but the others stay prepared, with their locks, for ever. PREPARE TRANSACTION under SET LOCAL
-// ROLE (PostgREST) belongs to that role; afterwards the login user may not finish it, nor may a service user that is no superuser.
-// Fix: twophase.go:prepareLanes sends "SET CONSTRAINTS ALL IMMEDIATE; SET LOCAL ROLE none; PREPARE TRANSACTION …" (as separate
-// Query messages); docs: the service user must be a superuser or the very user.
+// TestTwoPhaseUnderLocalRole: a transaction under SET LOCAL ROLE, as PostgREST makes them, leaves nothing prepared. Only the role that has prepared may commit.
 func TestTwoPhaseUnderLocalRole(t *testing.T) {
 	k := newKit(t)
 	c := k.connectAs("plain")
@@ -284,9 +283,7 @@ func TestTwoPhaseUnderLocalRole(t *testing.T) {
 	k.checkOutcome("C:COMMIT")
 }
 
-// PostgreSQL does not PREPARE what has executed LISTEN or NOTIFY, which are on the first shard: such a transaction never
-// commits where another shard was written first. Fix: commitTwoPhase chooses for first (which is not prepared) the lane of shard 0
-// if it has notified or listened (a flag beside lane.wrote).
+// TestNotifyInWriteOverShards: a transaction with NOTIFY commits over several shards, although PostgreSQL cannot prepare it.
 func TestNotifyInWriteOverShards(t *testing.T) {
 	k := newKit(t)
 	c := k.connect()
@@ -346,14 +343,9 @@ func TestRowsCommitBeforeTheirEntries(t *testing.T) {
 	k.atRest()
 }
 
-// recovery.install (and reloadSchema) acquire a backend of the same pool (the service user is the first user by default)
-// while the session holds its own. Where all backends are in transactions that commit over shards for the first time, all of them wait for
-// each other until 53300; under load from the start no commit ever installs the table. Fix: install at Start and when a shard's first
-// pool is made, before lanes are taken; or a pool (key) of its own for the service, outside size_max.
-//
-// TestManyFirstCommits: every backend of the pool is in a transaction when the table of decisions is made.
+// TestManyFirstCommits: the first commits over several shards succeed while their sessions hold all backends of the pool.
 func TestManyFirstCommits(t *testing.T) {
-	k := newKit(t, func(c *Config) { c.Pools.Max = 2 })
+	k := newKit(t, func(c *cluster.Config) { c.Pools.Max = 2 })
 	a, b := k.connect(), k.connect()
 	for n, c := range []*client{a, b} {
 		c.want("BEGIN", "C:BEGIN Z:T")
@@ -366,9 +358,7 @@ func TestManyFirstCommits(t *testing.T) {
 	k.atRest()
 }
 
-// simple looks at hasUnsynced, which a promoted (implicit) transaction does not count as: the lanes' answers are not
-// drained, the transaction stays open behind ReadyForQuery 'I', holds its locks, and is rolled back when the client leaves.
-// Fix: simple.go:simple starts with receiveAll, and ends with endImplicit (rollback after an error) when tx.open && tx.implicit.
+// TestPipelineWithoutSyncThenQuery: a Query behind a pipeline without Sync ends the transaction of both, on all shards.
 func TestPipelineWithoutSyncThenQuery(t *testing.T) {
 	k := newKit(t)
 	c := k.connect()
@@ -379,8 +369,7 @@ func TestPipelineWithoutSyncThenQuery(t *testing.T) {
 	k.atRest()
 }
 
-// simple commits what a pipeline did before its query has run. PostgreSQL has one transaction. Fix: let the lanes
-// unsynced (a Query ends the implicit transaction on its shard), or promote.
+// TestPipelineWithoutSyncFailsWithItsQuery: a pipeline without Sync is rolled back if the Query behind it fails, as in PostgreSQL.
 func TestPipelineWithoutSyncFailsWithItsQuery(t *testing.T) {
 	k := newKit(t)
 	c := k.connect()

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"shardproxy/backend"
+	"shardproxy/cluster"
 	"shardproxy/wire"
 )
 
@@ -19,8 +20,8 @@ const authCacheFor = 5 * time.Second
 // password, the proxy uses it there, too.
 type userQuery struct {
 	sql     string
-	as      *User
-	pooling PoolMode
+	as      *cluster.User
+	pooling cluster.PoolMode
 
 	mu    sync.Mutex // guards known
 	known map[string]foundUser
@@ -28,12 +29,12 @@ type userQuery struct {
 
 // foundUser is the result for one name. user is nil if there is no such user.
 type foundUser struct {
-	user *User
+	user *cluster.User
 	at   time.Time
 }
 
 // find gives the user with a name. It is false if there is none.
-func (q *userQuery) find(ctx context.Context, s *Server, name string) (*User, bool, error) {
+func (q *userQuery) find(ctx context.Context, s *Server, name string) (*cluster.User, bool, error) {
 	q.mu.Lock()
 	f, ok := q.known[name]
 	q.mu.Unlock()
@@ -42,9 +43,9 @@ func (q *userQuery) find(ctx context.Context, s *Server, name string) (*User, bo
 	}
 	f = foundUser{at: time.Now()}
 	var waiter backend.Waiter
-	pool := func() *backend.Pool { return s.service.Pool(q.as.ServerUser, &s.Snapshot().Shards[0]) }
+	pool := func() *backend.Pool { return s.Service.Pool(q.as.ServerUser, &s.Snapshot().Shards[0]) }
 	c, err := pool().Acquire(ctx, &waiter)
-	if c, err = s.pools.Outlast(ctx, &waiter, c, err, pool); err != nil {
+	if c, err = s.Pools.Outlast(ctx, &waiter, c, err, pool); err != nil {
 		return nil, false, err
 	}
 	f.user, err = q.ask(ctx, c, name)
@@ -54,14 +55,14 @@ func (q *userQuery) find(ctx context.Context, s *Server, name string) (*User, bo
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.known == nil || len(q.known) >= loginsMax {
+	if q.known == nil || len(q.known) >= cluster.LoginsMax {
 		q.known = make(map[string]foundUser)
 	}
 	q.known[name] = f
 	return f.user, f.user != nil, nil
 }
 
-func (q *userQuery) ask(ctx context.Context, c *backend.Conn, name string) (*User, error) {
+func (q *userQuery) ask(ctx context.Context, c *backend.Conn, name string) (*cluster.User, error) {
 	rows, err := c.Rows(ctx, q.sql, name)
 	switch {
 	case err != nil:
@@ -74,5 +75,5 @@ func (q *userQuery) ask(ctx context.Context, c *backend.Conn, name string) (*Use
 		return nil, nil
 	}
 	secret := rows[0][1]
-	return &User{Name: name, Secret: wire.Secret(secret), ServerUser: name, ServerPassword: secret, Pooling: q.pooling}, nil
+	return &cluster.User{Name: name, Secret: wire.Secret(secret), ServerUser: name, ServerPassword: secret, Pooling: q.pooling}, nil
 }

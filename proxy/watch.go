@@ -7,18 +7,19 @@ import (
 	"strings"
 	"time"
 
+	"shardproxy/session"
 	"shardproxy/wire"
 )
 
 // listen runs LISTEN and UNLISTEN. They run on the first shard, like NOTIFY, so that notifications arrive.
 func (s *runner) listen(ctx context.Context, sql string) error {
-	if err := s.several.runOn(ctx, 0, sql, true); err != nil {
+	if err := s.several.RunOn(ctx, 0, sql, true); err != nil {
 		return err
 	}
-	for _, l := range s.lanes {
-		if l.shard == 0 && !strings.HasPrefix(strings.ToUpper(strings.TrimSpace(sql)), "UNLISTEN") {
-			l.keep(keepsState)
-			l.listen = true
+	for _, l := range s.Lanes {
+		if l.Shard == 0 && !strings.HasPrefix(strings.ToUpper(strings.TrimSpace(sql)), "UNLISTEN") {
+			l.Keep(session.KeepsState)
+			l.Listen = true
 		}
 	}
 	return nil
@@ -27,8 +28,8 @@ func (s *runner) listen(ctx context.Context, sql string) error {
 // watch passes notifications to the client while the session waits for it. It returns when the client has sent
 // something, or has gone.
 func (s *Session) watch() error {
-	for _, l := range s.lanes {
-		if l.listen {
+	for _, l := range s.Lanes {
+		if l.Listen {
 			return s.watchLane(l)
 		}
 	}
@@ -37,28 +38,28 @@ func (s *Session) watch() error {
 
 // watchLane waits for the client and for the shard at the same time: for the client in this goroutine, for the shard in
 // another. Each side is woken by a read deadline when the other has something.
-func (s *Session) watchLane(l *lane) error {
+func (s *Session) watchLane(l *session.Lane) error {
 	type news struct{ err error }
 	arrived := make(chan news, 1)
 	for {
-		if s.client.Buffered() > 0 {
+		if s.Client.Buffered() > 0 {
 			return nil
 		}
 		go func() {
-			_, err := l.be.Peek(5)
+			_, err := l.Conn.Peek(5)
 			if !errors.Is(err, os.ErrDeadlineExceeded) { // the shard has sent something: wake the wait for the client
-				_ = s.client.Conn().SetReadDeadline(time.Unix(1, 0))
+				_ = s.Client.Conn().SetReadDeadline(time.Unix(1, 0))
 			}
 			arrived <- news{err}
 		}()
-		_, _, err := s.client.Head()
-		_ = l.be.Conn().SetReadDeadline(time.Unix(1, 0))
+		_, _, err := s.Client.Head()
+		_ = l.Conn.Conn().SetReadDeadline(time.Unix(1, 0))
 		got := <-arrived
-		_ = l.be.Conn().SetReadDeadline(time.Time{})
-		_ = s.client.Conn().SetReadDeadline(time.Time{})
-		ending := s.presence.isEnding()
+		_ = l.Conn.Conn().SetReadDeadline(time.Time{})
+		_ = s.Client.Conn().SetReadDeadline(time.Time{})
+		ending := s.Presence.IsEnding()
 		if ending {
-			_ = s.client.Conn().SetReadDeadline(time.Unix(1, 0)) // so that serve is woken, too
+			_ = s.Client.Conn().SetReadDeadline(time.Unix(1, 0)) // so that serve is woken, too
 		}
 		switch {
 		case got.err == nil:
@@ -66,7 +67,7 @@ func (s *Session) watchLane(l *lane) error {
 				return e
 			}
 		case !errors.Is(got.err, os.ErrDeadlineExceeded):
-			return s.passFatal(s.answers.lose(l, got.err))
+			return s.passFatal(s.Answers.Lose(l, got.err))
 		}
 		if err == nil || !errors.Is(err, os.ErrDeadlineExceeded) || ending {
 			return nil // serve reads the message or the error again
@@ -76,27 +77,27 @@ func (s *Session) watchLane(l *lane) error {
 
 // passNews passes on what the shard has sent without being asked: notifications, notices and reports of parameters. An
 // error ends the session.
-func (s *Session) passNews(l *lane) error {
-	for l.be.Buffered() > 0 {
-		m, err := l.be.Next(errorMax)
+func (s *Session) passNews(l *session.Lane) error {
+	for l.Conn.Buffered() > 0 {
+		m, err := l.Conn.Next(session.ErrorMax)
 		if err != nil {
-			return s.passFatal(s.answers.lose(l, err))
+			return s.passFatal(s.Answers.Lose(l, err))
 		}
 		switch m[0] {
 		case 'A':
-			s.client.Write(s.answers.markOwn(l, m))
+			s.Client.Write(s.Answers.MarkOwn(l, m))
 		case 'N', 'S':
-			s.client.Write(m)
+			s.Client.Write(m)
 		case 'E':
 			e, err := wire.DecodeError(m[5:])
 			if err != nil {
-				return s.passFatal(s.answers.lose(l, err))
+				return s.passFatal(s.Answers.Lose(l, err))
 			}
-			return s.passFatal(s.answers.lose(l, e))
+			return s.passFatal(s.Answers.Lose(l, e))
 		}
 	}
-	if err := s.client.Flush(); err != nil {
-		return &clientError{err}
+	if err := s.Client.Flush(); err != nil {
+		return &session.ClientError{Err: err}
 	}
 	return nil
 }

@@ -1,6 +1,8 @@
-// Package transaction owns the decisions on transactions that span several shards, and ends those that lost their proxy or wait for each other.
+// Package transaction owns a client's transaction over several shards: its savepoints, its commit in two phases, and its recovery. It knows no client.
 //
-//	session ──INSERT, COMMIT──► shardproxy.commits on the shard that decides ◄── Decisions: does the table exist, was it committed?
+//	Block      the state, the savepoints, and what a shard must run when it joins
+//
+//	TwoPhase ──INSERT, COMMIT──► shardproxy.commits on the shard that decides ◄── Decisions: does the table exist, was it committed?
 //	   │                                                                            ▲
 //	   └─PREPARE TRANSACTION──► the other shards ◄──COMMIT PREPARED, ROLLBACK PREPARED── Recovery
 //

@@ -12,10 +12,11 @@ import (
 
 	"shardproxy/admin"
 	"shardproxy/backend"
+	"shardproxy/cluster"
+	"shardproxy/cluster/drift"
 	"shardproxy/doctor"
 	"shardproxy/fence"
 	"shardproxy/proxy"
-	"shardproxy/proxy/drift"
 	"shardproxy/topology"
 	"shardproxy/topology/catalog"
 	"shardproxy/topology/gossip"
@@ -126,12 +127,12 @@ func (c *Console) Apply(_ context.Context, change topology.Change, _ catalog.Act
 }
 
 // Counters returns those of a proxy that has just started.
-func (c *Console) Counters() proxy.Counters { return proxy.Counters{Started: time.Now()} }
+func (c *Console) Counters() cluster.Counters { return cluster.Counters{Started: time.Now()} }
 
 // Clients returns no clients.
 func (c *Console) Clients() []proxy.ClientInfo { return nil }
 
-// Pools returns one pool for each primary.
+// PoolStats returns one pool for each primary.
 func (c *Console) PoolStats() (pools []backend.Stats) {
 	for _, s := range c.Snapshot().Shards {
 		n := s.Nodes[0]

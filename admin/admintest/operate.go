@@ -7,7 +7,7 @@ import (
 
 	"shardproxy/admin"
 	"shardproxy/backend"
-	"shardproxy/proxy"
+	"shardproxy/cluster"
 	"shardproxy/transaction"
 	"shardproxy/wire"
 )
@@ -36,7 +36,7 @@ func (c *Console) Break(err error) {
 
 func (c *Console) knows(shard string) error {
 	if _, ok := c.Snapshot().ShardByName(shard); shard != "" && !ok {
-		return proxy.ErrNoShard
+		return cluster.ErrNoShard
 	}
 	return nil
 }
@@ -147,10 +147,10 @@ func (c *Console) PreparedTransactions(context.Context) []transaction.Prepared {
 }
 
 // Scatters returns none.
-func (c *Console) Scatters() proxy.Scatters { return proxy.Scatters{} }
+func (c *Console) Scatters() cluster.Scatters { return cluster.Scatters{} }
 
 // Limits returns none.
-func (c *Console) Limits() []proxy.LimitInfo { return nil }
+func (c *Console) Limits() []cluster.LimitInfo { return nil }
 
 // Paused reports whether a shard is paused.
 func (c *Console) Paused(shard string) bool {
@@ -160,10 +160,10 @@ func (c *Console) Paused(shard string) bool {
 }
 
 // Live returns a configuration with one user.
-func (c *Console) Live() *proxy.Live {
-	return &proxy.Live{
+func (c *Console) Live() *cluster.Live {
+	return &cluster.Live{
 		Pools: backend.Limits{Max: 20, Total: 100}, MaxClients: 100,
-		Users: map[string]*proxy.User{"app": {Name: "app", ServerUser: "app"}},
+		Users: map[string]*cluster.User{"app": {Name: "app", ServerUser: "app"}},
 	}
 }
 
@@ -171,14 +171,14 @@ func (c *Console) Live() *proxy.Live {
 func (c *Console) Database() string { return "app" }
 
 // Caches returns one cache.
-func (c *Console) Caches() []proxy.CacheInfo {
-	return []proxy.CacheInfo{{Name: "sessions", Held: 1, Most: 100}}
+func (c *Console) Caches() []cluster.CacheInfo {
+	return []cluster.CacheInfo{{Name: "sessions", Held: 1, Most: 100}}
 }
 
 // Leases returns one lease for each primary, as if no primary had been asked for its lease yet.
-func (c *Console) Leases() (leases []proxy.LeaseInfo) {
+func (c *Console) Leases() (leases []cluster.LeaseInfo) {
 	for _, p := range c.PoolStats() {
-		leases = append(leases, proxy.LeaseInfo{Key: p.Key})
+		leases = append(leases, cluster.LeaseInfo{Key: p.Key})
 	}
 	return leases
 }

@@ -3,15 +3,15 @@ package main
 import (
 	"context"
 
-	"shardproxy/proxy"
+	"shardproxy/cluster"
 	"shardproxy/topology/gossip"
 	"shardproxy/wire"
 )
 
 // peersOf connects the proxy with its peers. A client can then cancel a statement through any proxy, and deadlocks
 // among clients of several proxies are found.
-func peersOf(g *gossip.Group) proxy.Peers {
-	return proxy.Peers{Tag: g.Tag(), Ties: g.Ties, Forward: func(ctx context.Context, tag, pid uint32, secret string) {
+func peersOf(g *gossip.Group) cluster.Peers {
+	return cluster.Peers{Tag: g.Tag(), Ties: g.Ties, Forward: func(ctx context.Context, tag, pid uint32, secret string) {
 		g.ForwardCancel(ctx, tag, pid, secret)
 	}}
 }

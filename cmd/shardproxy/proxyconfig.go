@@ -9,16 +9,16 @@ import (
 	"strings"
 
 	"shardproxy/backend"
+	"shardproxy/cluster"
 	"shardproxy/internal/config"
-	"shardproxy/proxy"
 	"shardproxy/router"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
 
 // fixedConfig returns the settings of the proxy that cannot change while it runs.
-func fixedConfig(c *config.Config, from *topology.Snapshot, log *slog.Logger) proxy.Fixed {
-	return proxy.Fixed{
+func fixedConfig(c *config.Config, from *topology.Snapshot, log *slog.Logger) cluster.Fixed {
+	return cluster.Fixed{
 		Cluster: c.Cluster.Name, Database: c.Cluster.Database, Topology: from, Log: log,
 		Router: router.Config{
 			CacheEntries: c.Limits.PlanCacheEntries, MaxTokens: c.Limits.ParserTokens,
@@ -28,7 +28,7 @@ func fixedConfig(c *config.Config, from *topology.Snapshot, log *slog.Logger) pr
 }
 
 // liveConfig returns the settings of the proxy that a reload can change. toClients is nil without TLS.
-func liveConfig(c *config.Config, toClients *wire.ServerTLS) (*proxy.Live, error) {
+func liveConfig(c *config.Config, toClients *wire.ServerTLS) (*cluster.Live, error) {
 	access, err := accessRules(c.Auth.Rules)
 	if err != nil {
 		return nil, err
@@ -47,14 +47,14 @@ func liveConfig(c *config.Config, toClients *wire.ServerTLS) (*proxy.Live, error
 	if err != nil {
 		return nil, err
 	}
-	live := &proxy.Live{
-		Reads: proxy.Reads{Mode: reads, LagMax: c.Reads.LagMax.Duration, Near: nearHosts(c.Reads.Near), Weight: weights(c.Reads.Weights)},
+	live := &cluster.Live{
+		Reads: cluster.Reads{Mode: reads, LagMax: c.Reads.LagMax.Duration, Near: nearHosts(c.Reads.Near), Weight: weights(c.Reads.Weights)},
 		Accept: wire.AcceptConfig{
 			TLS: toClients, RequireTLS: c.Listen.TLSRequire, RequireClientCert: c.Listen.TLSClientCerts == "require",
 			Timeout: c.Listen.LoginTimeout.Duration, MaxStartupBytes: c.Listen.MaxStartupBytes,
 		},
 		Access: access, MaxClients: c.Listen.MaxClients, MaxUnauthenticated: c.Listen.MaxUnauthenticated,
-		Users: make(map[string]*proxy.User), Pooling: poolMode(c.Pool.Mode),
+		Users: make(map[string]*cluster.User), Pooling: poolMode(c.Pool.Mode),
 		ServerTLS: toNodes, ConnectTimeout: c.Pool.ConnectTimeout.Duration,
 		Pools: backend.Limits{
 			Min: c.Pool.SizeMin, Max: c.Pool.SizeMax, Total: c.Pool.MaxBackends, Wait: c.Pool.AcquireTimeout.Duration, Waiting: c.Pool.WaitingMax,
@@ -63,12 +63,12 @@ func liveConfig(c *config.Config, toClients *wire.ServerTLS) (*proxy.Live, error
 		},
 		MessageBytes: c.Limits.MessageBytes, QueryBytes: c.Limits.QueryBytes, PreparedStatements: c.Limits.PreparedStatements,
 		FinishBytes: c.Limits.FinishBytes, FinishRows: c.Limits.FinishRows,
-		Scatters: proxy.ScatterLimits{
+		Scatters: cluster.ScatterLimits{
 			Shards: c.Limits.MaxShards, Running: c.Limits.MaxScatters, Waiting: c.Limits.ScattersWaiting,
 			Wait: c.Limits.ScatterTimeout.Duration, Keyed: keyed,
 		},
 		UserTransactions: c.Limits.UserTransactions, KeyTransactions: c.Limits.KeyTransactions,
-		Timeouts: proxy.Timeouts{
+		Timeouts: cluster.Timeouts{
 			Query: c.Limits.QueryTimeout.Duration, IdleTransaction: c.Limits.IdleTransactionTimeout.Duration, IdleClient: c.Limits.ClientIdleTimeout.Duration,
 		},
 		SlowClientBytes: c.Limits.SlowClientBytes, SlowClientsBytes: c.Limits.SlowClientsBytes, TakingTimeout: c.Limits.ClientWriteTimeout.Duration,
@@ -81,11 +81,11 @@ func liveConfig(c *config.Config, toClients *wire.ServerTLS) (*proxy.Live, error
 		}
 	}
 	if c.Cluster.ServiceUser != "" {
-		live.Service = &proxy.User{ServerUser: c.Cluster.ServiceUser, ServerPassword: c.Cluster.ServicePassword.Reveal()}
+		live.Service = &cluster.User{ServerUser: c.Cluster.ServiceUser, ServerPassword: c.Cluster.ServicePassword.Reveal()}
 	}
 	if c.Auth.Query != "" {
 		live.UserQuery = c.Auth.Query
-		live.UserQueryAs = &proxy.User{ServerUser: c.Auth.QueryUser, ServerPassword: c.Auth.QueryPassword.Reveal()}
+		live.UserQueryAs = &cluster.User{ServerUser: c.Auth.QueryUser, ServerPassword: c.Auth.QueryPassword.Reveal()}
 	}
 	return live, nil
 }
@@ -106,23 +106,23 @@ func clientTLS(l *config.Listen) (*wire.ServerTLS, error) {
 	return t, nil
 }
 
-func proxyUser(c *config.Config, u *config.User) *proxy.User {
+func proxyUser(c *config.Config, u *config.User) *cluster.User {
 	read, _ := topology.ParseReadMode(u.Read) // "" is valid, and means that the user has no mode
-	return &proxy.User{
+	return &cluster.User{
 		Read: read,
 		Name: u.Name, Secret: wire.Secret(u.Secret.Reveal()), ServerUser: u.Role(), ServerPassword: u.RolePassword().Reveal(),
 		Pooling: poolMode(cmp.Or(u.PoolMode, c.Pool.Mode)), MaxConnections: u.MaxConnections,
 		MaxTransactions: u.MaxTransactions, Rate: u.MaxRate, Burst: u.MaxBurst,
-		Timeouts:  proxy.Timeouts{Query: u.QueryTimeout.Duration, IdleTransaction: u.IdleTransactionTimeout.Duration, IdleClient: u.ClientIdleTimeout.Duration},
+		Timeouts:  cluster.Timeouts{Query: u.QueryTimeout.Duration, IdleTransaction: u.IdleTransactionTimeout.Duration, IdleClient: u.ClientIdleTimeout.Duration},
 		MaxShards: u.MaxShards, MaxScatters: u.MaxScatters, FinishBytes: u.FinishBytes, FinishRows: u.FinishRows,
 	}
 }
 
-func poolMode(name string) proxy.PoolMode {
+func poolMode(name string) cluster.PoolMode {
 	if name == "session" {
-		return proxy.SessionPooling
+		return cluster.SessionPooling
 	}
-	return proxy.TransactionPooling
+	return cluster.TransactionPooling
 }
 
 // accessRules converts the rules of the file, which have passed Check.

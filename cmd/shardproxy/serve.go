@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shardproxy/admin"
+	"shardproxy/cluster"
 	"shardproxy/internal/config"
 	"shardproxy/internal/version"
 	"shardproxy/proxy"
@@ -147,7 +148,7 @@ func newService(ctx context.Context, file string) (*service, error) {
 	if err != nil {
 		return nil, err
 	}
-	cfg := proxy.Config{Fixed: fixedConfig(c, first, s.log), Live: *live}
+	cfg := cluster.Config{Fixed: fixedConfig(c, first, s.log), Live: *live}
 	if file := c.Catalog.StateFile; file != "" {
 		cfg.Seen = file + ".seen"
 	}

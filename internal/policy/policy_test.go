@@ -46,11 +46,19 @@ const policy = `
 	internal/pgtest internal/postgres               < backend/backendtest
 	wire topology backend fence errgroup            < transaction
 	topology/inspect topology/gossip                < transaction
-	wire topology router backend fence errgroup     < proxy
-	transaction proxy/drift globalindex             < proxy
-	backend topology                                < proxy/drift
-	topology/inspect topology/fingerprint           < proxy/drift
-	topology/inspect topology/fingerprint topology/gossip < proxy
+
+	backend topology                                < cluster/drift
+	topology/inspect topology/fingerprint           < cluster/drift
+	wire topology router backend globalindex        < cluster
+	transaction cluster/drift fence errgroup        < cluster
+	topology/inspect topology/gossip                < cluster
+	wire topology router backend globalindex fence  < session
+	cluster transaction                             < session
+	topology/inspect topology/gossip                < session
+	wire topology router backend globalindex fence  < across
+	cluster session topology/inspect                < across
+	wire topology router backend topology/gossip    < proxy
+	cluster transaction session across globalindex  < proxy
 
 	topology                                        < rebalance
 	rebalance topology topology/inspect errgroup    < rebalance/weigh
@@ -68,7 +76,7 @@ const policy = `
 	topology/inspect topology/fingerprint           < doctor
 	wire topology router backend proxy fence        < admin
 	transaction doctor prometheus errgroup          < admin
-	proxy/drift globalindex                         < admin
+	cluster cluster/drift globalindex               < admin
 	topology/catalog topology/gossip                < admin
 	topology/inspect topology/fingerprint           < admin
 	rebalance rebalance/coordinator rebalance/mover < admin
@@ -90,7 +98,7 @@ const policy = `
 	NONE                                            < internal/plot
 
 	wire topology router backend proxy fence        < cmd/shardproxy
-	admin doctor internal/config                    < cmd/shardproxy
+	admin doctor internal/config cluster            < cmd/shardproxy
 	rebalance/coordinator rebalance/join            < cmd/shardproxy
 	topology/catalog topology/gossip                < cmd/shardproxy
 	topology/keeper topology/inspect globalindex    < cmd/shardproxy
@@ -344,6 +352,10 @@ func TestPolicyRefuses(t *testing.T) {
 		{"topology/gossip", "shardproxy/topology/catalog", false, false},
 		{"router", "time", true, true},
 		{"proxy", "time", false, true},
+		{"cluster", "shardproxy/session", false, false},
+		{"transaction", "shardproxy/session", false, false},
+		{"session", "shardproxy/across", false, false},
+		{"across", "shardproxy/proxy", false, false},
 		{"proxy", "github.com/pelletier/go-toml/v2/unstable", false, false},
 		{"internal/config", "github.com/pelletier/go-toml/v2/unstable", false, true},
 		{"proxy", "shardproxy/internal/config", false, false},

@@ -1,0 +1,91 @@
+package across
+
+import (
+	"context"
+
+	"shardproxy/backend"
+	"shardproxy/fence"
+	"shardproxy/globalindex"
+	"shardproxy/session"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// A row that gets the shard key of another shard takes those along that live with it (topology.Home): a project its tracks, and these their plays. To them
+// nothing has happened, so no trigger of ours has to know.
+
+// carry brings the rows that live with those which leave their shard to the new shards. These have their new hosts by then, and the old ones are still there.
+func (s *Writer) carry(ctx context.Context, w *Finishing, host *topology.Table, sources []*found) error {
+	guests := globalindex.Guests(s.Stmt.Snap.Schema, host)
+	if len(guests) == 0 {
+		return nil
+	}
+	if err := s.several.onBegun("SET LOCAL " + fence.MoveSetting + " = 'copy'"); err != nil {
+		return err
+	}
+	for _, f := range sources {
+		for to, places := range f.leave {
+			there, err := s.Backends.Lane(ctx, to)
+			if err != nil {
+				return err
+			}
+			if err := s.carryFrom(w, f.lane, there, guests, places); err != nil {
+				return err
+			}
+		}
+	}
+	return s.several.onBegun("SET LOCAL " + fence.MoveSetting + " = ''")
+}
+
+// carryFrom does the work of carry between two shards. places are those of the hosts.
+func (s *Writer) carryFrom(w *Finishing, from, to *session.Lane, guests []globalindex.Guest, places *session.PulledRows) error {
+	hosts := *places
+	bind, err := (&wire.Bind{}).With(nil, nil, hosts.Arrays(2), session.PlainResult)
+	if err != nil {
+		return AsProtocol(err)
+	}
+	for _, g := range guests {
+		rows := &session.PulledRows{Bounds: &w.bounds, Gives: "rows of \"" + g.Table.Name + "\", which change their shard"}
+		if err := s.several.sendOwn(from, Part{statement: &backend.Statement{SQL: g.Read}, bind: bind, Restore: noPosition}, rows); err != nil {
+			return err
+		}
+		if err := s.several.drainOwn(from); err != nil {
+			return err
+		}
+		if rows.Rows == 0 {
+			continue
+		}
+		came, err := (&wire.Bind{}).With(nil, nil, rows.Arrays(1), session.PlainResult)
+		if err != nil {
+			return AsProtocol(err)
+		}
+		s.Answers.Ask(to, s.Cluster.Schema.Statement(globalindex.InsertText(g.Table)), came)
+		if err := s.Answers.Receive(to); err != nil {
+			return err
+		}
+	}
+	for i := range guests {
+		s.Answers.Ask(from, s.Cluster.Schema.Statement(guests[len(guests)-1-i].Delete), bind)
+	}
+	return s.Answers.Receive(from)
+}
+
+// liveWith reports whether a table has the rows that carry takes along with those of host.
+func liveWith(t, host *topology.Table) bool {
+	return t != nil && t.Home != nil && t.Home.Table == host.TableName
+}
+
+// checkGuests refuses to carry rows of tables with triggers, rules or row level security: some might stay behind, or something else might happen.
+func (s *Writer) checkGuests(l *session.Lane, host *topology.Table) error {
+	for _, g := range globalindex.Guests(s.Stmt.Snap.Schema, host) {
+		rows, err := s.Answers.Run(l, "SELECT pg_catalog.row_security_active("+topology.Literal(g.Table.SQL())+"::pg_catalog.regclass::pg_catalog.oid)")
+		if err != nil {
+			return err
+		}
+		if g.Table.Triggers || rows[0][0] == "t" {
+			return wire.Errorf(wire.CodeFeatureNotSupported, "a row of \"%s\" cannot change its shard: rows of \"%s\" would go with it, which has triggers, rules or row level security", host.Name, g.Table.Name).
+				WithHint("Delete the rows and insert them with the new key.")
+		}
+	}
+	return nil
+}

@@ -1,0 +1,259 @@
+package across
+
+import (
+	"context"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"shardproxy/fence"
+	"shardproxy/globalindex"
+	"shardproxy/router"
+	"shardproxy/session"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// The rows of a table get another place in one transaction over all shards: first every shard gets all rows, as of a reference table. If it is to be sharded, each
+// then keeps those that it owns. What the shards need for the place (indexes, foreign keys, fences) is made by the same means as for new tables.
+
+// changePlace runs a statement that gives the rows of a table another place.
+func (s *Writer) changePlace(ctx context.Context, t *router.Template, shards []topology.ShardID, sql string, bind *session.BoundPortal) error {
+	p := t.Places
+	if p.There() {
+		s.Complete("ALTER TABLE")
+		return nil
+	}
+	alone := standsAlone(s.Stmt.Snap.Schema, p.Table) && !p.Runs
+	hold := topology.HoldAll
+	if alone { // then clients read it while its rows are copied
+		hold = topology.HoldWrites
+	}
+	if err := s.beginHold(ctx, p.Table.TableName, hold); err != nil {
+		return err
+	}
+	return s.inSteps(ctx, &Finishing{T: t, SQL: sql, Bound: bind}, shards, func() (string, error) {
+		if err := s.several.replace(ctx, p, alone); err != nil {
+			return "", err
+		}
+		if !p.Runs {
+			s.SendNotice(wire.SeverityNotice, "00000", "the rows of \""+p.Table.Name+"\" are at their new place; the way back: "+p.Back())
+			return "ALTER TABLE", nil
+		}
+		s.Stmt.Mark = t.Mark
+		if err := s.several.freeColumns(t); err != nil {
+			return "", err
+		}
+		parts, err := s.several.parts(t, shards, sql, bind)
+		if err != nil {
+			return "", err
+		}
+		return s.several.define(ctx, parts)
+	})
+}
+
+// asPlanned returns an error if others have changed a table before the transaction could lock it.
+func (s *definer) asPlanned(ctx context.Context, was *topology.Table, alone bool) error {
+	if !s.Backends.ReadsCommitted(s.Control.FirstBegun()) {
+		return wire.Errorf(wire.CodeFeatureNotSupported, "the rows of \"%s\" cannot get another place in a transaction that does not see the latest rows", was.Name).
+			WithHint("Use BEGIN ISOLATION LEVEL READ COMMITTED.")
+	}
+	if err := s.Control.ReadOwnSchema(ctx); err != nil {
+		return err
+	}
+	schema := s.Tx.Own.Schema
+	now := schema.Tables[was.TableName]
+	if now != nil && now.Kind == was.Kind && now.Key == was.Key && now.Triggers == was.Triggers && slices.Equal(now.Columns, was.Columns) &&
+		slices.EqualFunc(now.ForeignKeys, was.ForeignKeys, func(a, b topology.ForeignKey) bool { return reflect.DeepEqual(a, b) }) && (!alone || standsAlone(schema, now)) {
+		return nil
+	}
+	return wire.Errorf(wire.CodeSerializationFailure, "table \"%s\" has just been changed", was.Name).WithHint("Nothing was changed. Try again.")
+}
+
+// replace does the work of changePlace. alone says that no foreign keys lead from the table or to it: then its rows are copied first, while clients read.
+func (s *definer) replace(ctx context.Context, p *router.Place, alone bool) error {
+	table, name := p.Table, p.Table.TableName
+	if err := s.enterAll(); err != nil {
+		return err
+	}
+	lock := func(mode string) error {
+		sql := "SET LOCAL lock_timeout = '" + lockTableTime + "'; SET LOCAL row_security = off; LOCK TABLE " + name.SQL() + " IN " + mode + " MODE"
+		first := s.Control.FirstBegun()
+		first.Query(sql, session.QueryHidden) // all sessions lock on the first shard first
+		if err := s.Answers.Receive(first); err != nil {
+			return err
+		}
+		return s.onBegun(sql)
+	}
+	rows := func() error { // every shard gets all of them
+		if table.Kind == topology.Reference {
+			return nil
+		}
+		return s.spreadRows(table)
+	}
+	mode := "ACCESS EXCLUSIVE"
+	if alone {
+		mode = "EXCLUSIVE"
+	}
+	if err := lock(mode); err != nil {
+		return err
+	}
+	if err := s.asPlanned(ctx, table, alone); err != nil {
+		return err
+	}
+	awake, err := s.quietTriggers(table)
+	if err != nil {
+		return err
+	}
+	if alone {
+		if err := rows(); err != nil {
+			return err
+		}
+		if p.Key != "" {
+			if err := s.onBegun(globalindex.KeepOwned(s.schema(), shardedBy(table, p.Key))); err != nil {
+				return err
+			}
+		}
+		if err := s.HoldTable(ctx, name, topology.HoldAll); err != nil {
+			return err
+		}
+		if err := lock("ACCESS EXCLUSIVE"); err != nil {
+			return err
+		}
+		rows = func() error { return nil }
+	}
+	if table.Kind == topology.Sharded {
+		if err := s.becomeReference(ctx, table, rows); err != nil {
+			return err
+		}
+	}
+	switch {
+	case p.Key != "":
+		err = s.becomeSharded(ctx, &router.TableMark{Table: name, Text: topology.MarkOf(p.Key)})
+	case p.Home != "":
+		err = s.becomeGuest(ctx, name, p.Home)
+	case table.Kind == topology.Reference:
+		err = s.mark(ctx, &router.TableMark{Table: name, Text: topology.MarkOf("")})
+	}
+	if err != nil {
+		return err
+	}
+	if awake != "" {
+		if err := s.onBegun(awake); err != nil {
+			return err
+		}
+	}
+	s.Stmt.OwnRead = true
+	s.Tx.Placed = &topology.SetTable{Table: name, Column: p.Key, Reference: p.Key == "" && p.Home == ""}
+	if p.Runs {
+		s.Tx.Placed = &topology.SetTable{Table: name}
+	}
+	if err := s.freeNames(); err != nil {
+		return err
+	}
+	return s.Tx.TableHold.Holds()
+}
+
+// lockTableTime is how long a change of the place waits for a lock on each shard: clients wait behind it.
+const lockTableTime = "10s"
+
+// shardedBy gives a table as it will be with another shard key.
+func shardedBy(t *topology.Table, key string) *topology.Table {
+	next := *t
+	next.Kind, next.Home, next.Settled = topology.Sharded, nil, false
+	next.Key = slices.IndexFunc(t.Columns, func(c topology.Column) bool { return c.Name == key })
+	next.KeyType = topology.KeyTypeOf(t.Columns[next.Key].Type)
+	return &next
+}
+
+// becomeReference makes a sharded table a reference table. rows gives each shard the rows of all.
+func (s *definer) becomeReference(ctx context.Context, t *topology.Table, rows func() error) error {
+	if err := s.unplace(t); err != nil {
+		return err
+	}
+	if err := s.mark(ctx, &router.TableMark{Table: t.TableName, Text: topology.MarkOf("")}); err != nil {
+		return err
+	}
+	if err := s.followPlace(ctx, rows); err != nil {
+		return err
+	}
+	free := globalindex.Free(s.Tx.Own.Schema, s.Tx.Own.Schema.Tables[t.TableName])
+	if len(free) == 0 {
+		return nil
+	}
+	if err := s.onBegun(strings.Join(free, ";")); err != nil {
+		return err
+	}
+	if err := s.Control.ReadOwnSchema(ctx); err != nil {
+		return err
+	}
+	_, err := s.followReferences(ctx) // its keys are not needed any more
+	return err
+}
+
+// becomeSharded makes a reference table a sharded one: each shard keeps the rows that it owns.
+func (s *definer) becomeSharded(ctx context.Context, m *router.TableMark) error {
+	if err := s.mark(ctx, m); err != nil {
+		return err
+	}
+	return s.followPlace(ctx, func() error {
+		return s.onBegun(globalindex.KeepOwned(s.Tx.Own.Schema, s.Tx.Own.Schema.Tables[m.Table]))
+	})
+}
+
+// becomeGuest has the rows of a reference table live with those to which they refer by a column.
+func (s *definer) becomeGuest(ctx context.Context, name topology.TableName, column string) error {
+	schema := s.schema()
+	t := schema.Tables[name]
+	f := schema.HomeKey(t, column)
+	free, err := s.Answers.Run(s.Control.FirstBegun(), globalindex.FreeUnchecked(schema, t, f))
+	if err != nil {
+		return err
+	}
+	if len(free) == 0 {
+		return wire.Errorf(wire.CodeFeatureNotSupported, "the foreign key \"%s\" is DEFERRABLE", f.Name).WithHint("Make it anew without that.")
+	}
+	if err := s.onBegun(free[0][0] + ";" + globalindex.Settle(t, f, true) + ";" + fence.Mark(name, "")); err != nil {
+		return err
+	}
+	if err := s.Control.ReadOwnSchema(ctx); err != nil {
+		return err
+	}
+	if now := s.Tx.Own.Schema.Tables[name]; !now.Settled {
+		return wire.Errorf(wire.CodeFeatureNotSupported, "the rows of \"%s\" cannot live with those to which they refer by \"%s\"", name.Name, column)
+	}
+	if err := s.fencePlaced([]topology.TableName{name}); err != nil {
+		return err
+	}
+	return s.followPlace(ctx, func() error {
+		return s.onBegun(globalindex.KeepOwned(s.Tx.Own.Schema, s.Tx.Own.Schema.Tables[name]) + ";" + globalindex.Settle(t, f, false))
+	})
+}
+
+// followPlace makes what the shards need for the new place of a table, and calls rows when its foreign keys and those to it hold wherever the rows are.
+func (s *definer) followPlace(ctx context.Context, rows func() error) error {
+	made, err := s.followIndexes(ctx)
+	if err != nil {
+		return err
+	}
+	references, err := s.followReferences(ctx)
+	if err != nil {
+		return err
+	}
+	if err := s.fenceNew(); err != nil {
+		return err
+	}
+	if err := s.bindReferences(ctx, references); err != nil {
+		return err
+	}
+	if err := rows(); err != nil {
+		return err
+	}
+	return s.fillIndexes(ctx, made)
+}
+
+const (
+	spreadStep  = 1000            // how many rows of a shard are copied at a time
+	spreadNotes = 2 * time.Second // how often the client hears how far that is
+)

@@ -1,0 +1,107 @@
+package across
+
+import (
+	"context"
+	"encoding/hex"
+	"strings"
+
+	"shardproxy/backend"
+	"shardproxy/globalindex"
+	"shardproxy/router"
+	"shardproxy/router/shardkey"
+	"shardproxy/session"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// What the function of a trigger does for rows of other shards, it gives the proxy as errands: see router/errand.go. They run behind the statement that has
+// fired the trigger, in the order in which they were told, and before the client hears of success.
+
+// errandsMax is how many errands may lead to each other. PostgreSQL stops such a circle where its stack is full.
+const errandsMax = 1000
+
+// followTriggers changes the functions of triggers that the statement has made.
+func (s *settler) followTriggers(ctx context.Context) error {
+	blocks := router.Changed(s.Stmt.Snap.Schema, s.Tx.Own.Schema, s.Parameters.Env)
+	if len(blocks) == 0 {
+		return nil
+	}
+	return s.Control.ChangeOwn(ctx, blocks)
+}
+
+// takeErrands takes the errands, and what new rows have met, out of what a lane has told: list[from:].
+func (s *settler) takeErrands(list []globalindex.EntryChange, from int, l *session.Lane) []globalindex.EntryChange {
+	rest := list[:from]
+	for _, e := range list[from:] {
+		level, ours := strings.CutPrefix(e.Entries, topology.ErrandPrefix)
+		switch {
+		case !ours:
+			if !s.Stmt.Met.Take(l.Shard, &e) {
+				rest = append(rest, e)
+			}
+		case level == "ROW":
+			s.Stmt.Errands = append(s.Stmt.Errands, session.Errand{Told: e.Entry, Depth: s.Stmt.Depth})
+		case s.Stmt.Once == nil || s.Stmt.Once == l: // a trigger FOR EACH STATEMENT fires on each shard of the statement
+			s.Stmt.Once = l
+			s.Stmt.Errands = append(s.Stmt.Errands, session.Errand{Told: e.Entry, Depth: s.Stmt.Depth})
+		}
+	}
+	return rest
+}
+
+// runErrand runs one errand, within the statement's transaction. What it changes is settled before the next one.
+func (s *settler) runErrand(ctx context.Context, e session.Errand) error {
+	if e.Depth > errandsMax {
+		return wire.Errorf(wire.CodeStatementTooComplex, "stack depth limit exceeded").WithHint("Triggers fire each other without end.")
+	}
+	s.Stmt.Once, s.Stmt.Entries, s.Stmt.Depth = nil, router.Entries{}, e.Depth+1
+	s.Stmt.Tells = true
+	lent, borrows := s.Stmt.Lent, s.Stmt.Borrows
+	s.Stmt.Lent = nil
+	defer func() { s.Stmt.Tells, s.Stmt.Lent, s.Stmt.Borrows = false, lent, borrows }()
+	return s.errand(ctx, e.Told)
+}
+
+// errand runs the statement of an errand.
+func (s *Writer) errand(ctx context.Context, told []byte) error {
+	if s.Parameters.Foreign {
+		text, err := hex.AppendDecode(nil, told)
+		if err != nil {
+			return err
+		}
+		if told = text; !shardkey.IsASCII(told) {
+			return wire.Errorf(wire.CodeFeatureNotSupported, "a trigger has given a text to other shards that the client's encoding may not have").
+				WithHint("SET client_encoding = 'UTF8'")
+		}
+	}
+	sql := router.ErrandText(told)
+	if sql == "" {
+		return wire.Errorf("22004", "query string argument of EXECUTE is null")
+	}
+	t, err := s.Cluster.Router.Template(s.Stmt.Snap, s.Parameters.Env, sql, new(router.Scratch))
+	if err == nil && len(t.Errands) > 0 {
+		if err = s.Planner.ChangeFunctions(ctx, t.Errands); err == nil && s.Tx.Own == nil {
+			s.Stmt.Snap = s.Stmt.Snap.WithSchema(s.Cluster.Snapshot().Schema)
+		}
+	}
+	switch {
+	case err != nil:
+		return err
+	case t.Schema || t.Kind == router.AllBare || t.Kind >= router.Copy && t.Kind != router.Notify:
+		return wire.Errorf(wire.CodeFeatureNotSupported, "a trigger can run only SELECT, INSERT, UPDATE, DELETE, MERGE and NOTIFY on other shards")
+	}
+	if t.Draws != nil {
+		if sql, _, err = s.sequences.Fill(ctx, t.Draws, sql); err != nil {
+			return err
+		}
+	}
+	bound := &session.BoundPortal{Statement: &backend.Statement{SQL: sql}}
+	if bound.Message, err = wire.ParseBind(append([]byte{0, 0}, session.BindNothing...)); err != nil {
+		return err
+	}
+	bounds := s.Quota.PullBounds()
+	if _, err = s.writeInto(ctx, bound, &session.PulledRows{Gives: "rows of a trigger's statement", Bounds: &bounds}); err != nil {
+		return err
+	}
+	return s.several.EndOwn(ctx, nil)
+}

@@ -1,0 +1,113 @@
+package across
+
+import (
+	"context"
+	"strings"
+
+	"shardproxy/globalindex"
+	"shardproxy/router"
+)
+
+// define runs a statement on every shard that may change the schema. It puts the fence on the new tables, on every shard and in the same transaction, so
+// that no table is ever without one. The client's role does this, as it owns the tables.
+func (s *definer) define(ctx context.Context, parts []Part) (string, error) {
+	read := s.Control.ReadOwnSchema
+	if s.Stmt.Mark != nil || len(s.Stmt.Restores) > 0 {
+		read = nil
+	}
+	tag, err := s.onAll(ctx, parts, read)
+	if err == nil && len(s.Stmt.Restores) > 0 {
+		err = s.onBegun(strings.Join(s.Stmt.Restores, ";"))
+	}
+	switch {
+	case err != nil || read != nil:
+	case s.Stmt.Mark != nil:
+		err = s.mark(ctx, s.Stmt.Mark)
+	default:
+		err = s.Control.ReadOwnSchema(ctx)
+	}
+	if err == nil {
+		err = s.alignDefaults()
+	}
+	if err == nil {
+		err = s.alignNumbers(ctx)
+	}
+	if err == nil {
+		s.Stmt.OwnRead = true
+		err = s.followDefinition(ctx)
+	}
+	return tag, err
+}
+
+// defineTable is define for a statement that may create a table. Where only the shards know the type of its shard key, it is refused afterwards if its rows
+// cannot be placed.
+func (s *definer) defineTable(ctx context.Context, t *router.Template, parts []Part) (string, error) {
+	tag, err := s.define(ctx, parts)
+	if err == nil && t.Create != nil && t.Create.Unsure {
+		if _, refused := router.Placed(s.Tx.Own.Schema, t.Create.Name); refused != nil {
+			return "", refused
+		}
+	}
+	return tag, err
+}
+
+// followDefinition adds what the shards need for the tables and indexes that the transaction has made.
+func (s *definer) followDefinition(ctx context.Context) error {
+	if s.Tx.Own == nil || !s.Tx.Own.Schema.Fenced {
+		return nil
+	}
+	if s.Stmt.Retypes {
+		if err := s.bindKey(s.Stmt.Reshapes.TableName); err != nil {
+			return err
+		}
+	}
+	if err := s.followTriggers(ctx); err != nil {
+		return err
+	}
+	links := s.changedPart().Links
+	if links {
+		if err := s.spreadTables(ctx, s.Stmt.Snap.Schema); err != nil {
+			return err
+		}
+		if err := s.settleTables(ctx); err != nil {
+			return err
+		}
+	}
+	made, err := s.followIndexes(ctx)
+	if err != nil {
+		return err
+	}
+	if renamed := s.Tx.Own.Schema.Tables[s.Stmt.Renames]; renamed != nil && s.Tx.Own.Schema.Indexed {
+		if list := globalindex.Renamed(s.Tx.Own.Schema, renamed); len(list) > 0 {
+			if err := s.onBegun(strings.Join(list, ";")); err != nil {
+				return err
+			}
+		}
+	}
+	var references []globalindex.Reference
+	if links || s.Stmt.Reshapes != nil {
+		if references, err = s.followReferences(ctx); err != nil {
+			return err
+		}
+	}
+	if err := s.fenceNew(); err != nil {
+		return err
+	}
+	if err := s.fillIndexes(ctx, made); err != nil {
+		return err
+	}
+	if err := s.bindReferences(ctx, references); err != nil || !links {
+		return err
+	}
+	return s.freeNames()
+}
+
+// fenceNew puts the fence on the tables that have none.
+func (s *definer) fenceNew() error {
+	ddl, tables := unfenced(s.Tx.Own.Schema)
+	if len(tables) == 0 {
+		return nil
+	}
+	s.Tx.Own = s.Tx.Own.WithSchema(s.Tx.Own.Schema.WithFences(tables))
+	return s.onBegun(ddl)
+}

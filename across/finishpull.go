@@ -1,0 +1,137 @@
+package across
+
+import (
+	"context"
+	"encoding/binary"
+	"slices"
+
+	"shardproxy/router"
+	"shardproxy/session"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// withArrays appends the type text[] n times to a list of types: one for each parameter that arrays gives.
+func withArrays(types []byte, n int) []byte {
+	for range n {
+		types = binary.BigEndian.AppendUint32(types, wire.OIDTextArray)
+	}
+	return types
+}
+
+// pull collects the rows of all shards, from at most ReadsAtOnce shards at a time.
+func (s *Finisher) pull(ctx context.Context, w *Finishing) error {
+	shards := w.Shards
+	for len(shards) > 0 {
+		n := min(s.Quota.ReadsAtOnce(), len(shards))
+		held := len(s.Lanes)
+		var lanes []*session.Lane
+		if err := s.Backends.CatchUp(ctx, shards[:n]); err != nil {
+			return err
+		}
+		for _, shard := range shards[:n] {
+			l, err := s.pullFrom(ctx, w, shard)
+			if err != nil {
+				return w.unfinished(err)
+			}
+			lanes = append(lanes, l)
+			if !w.T.LocksInTurn() {
+				continue
+			}
+			if err := s.Answers.Receive(l); err != nil {
+				return w.unfinished(err)
+			}
+		}
+		for _, l := range lanes {
+			err := s.Answers.Receive(l)
+			l.Pulls, l.Restore = nil, nil
+			if err != nil {
+				for _, other := range lanes {
+					other.Restore = nil
+				}
+				return w.unfinished(err)
+			}
+		}
+		if shards = shards[n:]; s.Tx.Open {
+			continue
+		}
+		for _, l := range slices.Clone(s.Lanes[min(held, len(s.Lanes)):]) {
+			l.Sync()
+			if err := s.Answers.Receive(l); err != nil {
+				return err
+			}
+			if !l.Pinned && l != w.First {
+				w.lanes = slices.DeleteFunc(w.lanes, func(other *session.Lane) bool { return other == l })
+				s.InUse.Drop(l)
+			}
+		}
+	}
+	return nil
+}
+
+// pullFrom sends a shard the queries for its rows of all inputs. The rows of the last query are still to be read.
+func (s *Finisher) pullFrom(ctx context.Context, w *Finishing, shard topology.ShardID) (*session.Lane, error) {
+	l, err := s.Backends.Lane(ctx, shard)
+	if err != nil {
+		return nil, err
+	}
+	if l != w.First {
+		w.lanes = append(w.lanes, l)
+	}
+	l.Pulls, l.Restore = nil, noPosition
+	for i := range w.f.Inputs {
+		if !slices.Contains(w.inputs[i].Shards, shard) {
+			continue
+		}
+		if l.Undrain > UndrainedMax {
+			if err := s.Answers.Receive(l); err != nil {
+				return nil, err
+			}
+		}
+		if err := s.sendPull(w, l, i); err != nil {
+			return nil, err
+		}
+	}
+	return l, s.Answers.Push(l)
+}
+
+// sendPull sends a lane the query for its rows of the i-th input.
+func (s *Finisher) sendPull(w *Finishing, l *session.Lane, i int) error {
+	in := w.f.Inputs[i]
+	sql, keep, err := s.pullText(in, l.Shard)
+	if err != nil {
+		return err
+	}
+	rest, err := s.pullBind(w, in, formatsOf(w.columns[i]))
+	if err != nil {
+		return err
+	}
+	st := s.statementOf(w, sql, s.typesOf(w, in.Params), keep)
+	s.Answers.SendParse(l, st, session.ParseProbe)
+	l.Pulls = append(l.Pulls, &w.inputs[i])
+	l.RunOwn(st.Name, rest, session.ExecutePull)
+	return nil
+}
+
+// formatsOf gives the result formats for these columns, as in Bind.
+func formatsOf(columns []router.FinishColumn) []byte {
+	formats := binary.BigEndian.AppendUint16(nil, uint16(len(columns)))
+	for _, c := range columns {
+		if c.Raw {
+			formats = append(formats, 0, 1)
+		} else {
+			formats = append(formats, 0, 0)
+		}
+	}
+	return formats
+}
+
+// pullBind gives the Rest of the Bind message for the query of an input. formats are the result formats.
+func (s *Finisher) pullBind(w *Finishing, in *router.Input, formats []byte) ([]byte, error) {
+	client, _ := w.client()
+	rest, err := client.With(nil, in.Params, nil, formats)
+	if err != nil {
+		return nil, AsProtocol(err)
+	}
+	return rest, nil
+}

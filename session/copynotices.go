@@ -1,0 +1,42 @@
+package session
+
+import (
+	"strconv"
+	"strings"
+
+	"shardproxy/wire"
+)
+
+// CopyNotices passes on the notices of the shards at the end of COPY FROM. With ON_ERROR ignore (PostgreSQL 17) each
+// shard says how many rows it has skipped; the client gets one notice with the sum.
+type CopyNotices struct {
+	S       *Conversation
+	skipped int
+	last    *wire.Error // the notice of the last shard that skipped rows
+}
+
+// take takes the NoticeResponse message m of a shard. It counts skipped rows, and passes all other notices to the
+// client.
+func (n *CopyNotices) take(m []byte) {
+	e, err := wire.DecodeError(m[5:])
+	switch {
+	case err == nil && e.Routine == "CopyFrom" && e.Severity == wire.SeverityNotice:
+		count, _, _ := strings.Cut(e.Message, " ")
+		rows, _ := strconv.Atoi(count)
+		n.skipped += rows
+		if n.skipped > rows { // the text has the number of this shard alone, and perhaps "1 row was"
+			e.Message = strconv.Itoa(n.skipped) + " rows were skipped due to data type incompatibility"
+		}
+		n.last = e
+	case err == nil && strings.HasPrefix(e.Routine, "CopyFrom"): // LOG_VERBOSITY verbose: dropped, since it names a line of the shard's data, not of the client's
+	default:
+		n.S.Client.Write(m)
+	}
+}
+
+// End sends the client the notice with the sum, if any shard has skipped rows.
+func (n *CopyNotices) End() {
+	if n.last != nil {
+		n.S.Client.SetAppended(n.last.AppendNotice(n.S.Client.Append()))
+	}
+}

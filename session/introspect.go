@@ -1,0 +1,27 @@
+package session
+
+import (
+	"context"
+	"strings"
+
+	"shardproxy/router"
+)
+
+// Introspect plans a statement that reads the system catalogs. It also gives the text for the shards, which reads their views instead.
+func (s *Planner) Introspect(ctx context.Context, looks *router.Introspection, sql string) (*router.Template, string, error) {
+	text, inserted := looks.Fill(sql)
+	s.Stmt.Filled = FilledText{SQL: strings.Clone(sql), Inserted: inserted}
+	t, err := s.Template(ctx, text)
+	return t, text, err
+}
+
+// catalogNamed gives the schema pg_catalog with a point if that stands in a text at a position, which counts characters from 1.
+func catalogNamed(sql string, position int) string {
+	const schema = "pg_catalog."
+	for i := range sql {
+		if position--; position == 0 && len(sql) >= i+len(schema) && strings.EqualFold(sql[i:i+len(schema)], schema) {
+			return schema
+		}
+	}
+	return ""
+}

@@ -1,0 +1,70 @@
+package session
+
+import (
+	"shardproxy/router"
+	"shardproxy/topology"
+)
+
+// Statement is what the session knows of the current statement.
+type Statement struct {
+	Snap    *topology.Snapshot // the map that the statement is planned with
+	Args    router.Args
+	Shards  []topology.ShardID // where it runs
+	Entries router.Entries     // what the map cannot tell: see LookUp
+	Looked  bool               // it runs again as entries have been looked up for it
+	Filled  FilledText         // how its text was made of the client's, if it was
+	// Renamed is for EXECUTE, which shards get with another statement name than the client's. In their errors,
+	// positions behind the first from characters are too high by shift.
+	Renamed struct{ From, Shift int }
+	OwnRead bool // the changed schema has been read since the statement ran: see ReadOwnSchema
+
+	Tells      bool                 // it may change entries of global indexes, which settle then writes
+	Reshapes   *topology.Table      // it drops columns of this table, changes their types, or changes its owner
+	Retypes    bool                 // and among these is the shard key
+	Rewrites   bool                 // it computes new values for a column that is there
+	Restores   []string             // SQL for all shards behind it: see router.Template
+	Moves      bool                 // it moves rows to other shards
+	Brought    bool                 // keys were brought for which foreign keys wait: see checkKeys
+	Creates    topology.TableName   // it creates this table, which was not there
+	Renames    topology.TableName   // it gives this table, or a column of it, another name
+	Mark       *router.TableMark    // it changes the mark of a table
+	Numbers    *router.NewNumbers   // it gives the rows of a table numbers, which the shards have to align
+	Times      *router.TimeDefaults // it makes defaults that the shards have to align
+	Loose      bool                 // the foreign keys that it adds need not hold for rows that are there
+	Conflicts  []router.Finder      // with ON CONFLICT: the global indexes in which its rows may meet others
+	Met        MetRows              // what its new rows have met, while key ranges move
+	Computes   bool                 // it makes what a materialized view is to read: see Writer.compute
+	Marks      bool                 // each shard sets a savepoint before it works for the statement: see several.marked
+	Sole       bool                 // it is the only statement of its transaction, so that it can be run again
+	Refusals   Refusals             // how often it had to be planned again
+	Unanswered int64                // client.Given when it was sent to its shards: the client has no part of the answer while Given is the same
+	Muted      bool                 // the client has been told that the statement failed, and gets no more answers to it
+
+	Errands []Errand // what triggers have told the proxy to do
+	Once    *Lane    // the one whose triggers FOR EACH STATEMENT count
+	Depth   int      // how many errands have led to what triggers tell now
+
+	Borrows bool           // its shard is lent numbers of sequences: see several.lend
+	Lent    []*LentNumbers // these
+	Guessed bool           // the first shard runs it, and a function takes a number there that should be a shard key of that shard: see Sequences.keyNumber
+}
+
+// Next is begin for the client's next statement: what was looked up may be wrong for it.
+func (t *Statement) Next() {
+	t.Looked, t.Refusals, t.Lent = false, Refusals{}, nil
+	t.Begin()
+}
+
+// Begin makes t that of a new statement: nothing of the one before is left. What stays is memory to use again, and what counts for a round.
+func (t *Statement) Begin() {
+	t.Args.Keys.Reset()
+	entries := t.Entries
+	if !t.Looked {
+		entries = router.Entries{}
+	}
+	*t = Statement{
+		Entries: entries,
+		Snap:    t.Snap, Args: router.Args{Keys: t.Args.Keys}, Shards: t.Shards[:0],
+		Lent: t.Lent, Refusals: t.Refusals, Unanswered: t.Unanswered, Muted: t.Muted,
+	}
+}

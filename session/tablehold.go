@@ -1,0 +1,74 @@
+package session
+
+import (
+	"context"
+	"slices"
+
+	"shardproxy/router"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// HoldTable begins a hold for the open transaction, or raises the one that it has.
+func (s *Conversation) HoldTable(ctx context.Context, table topology.TableName, hold topology.TableHold) error {
+	h := s.Tx.TableHold
+	if h == nil {
+		if s.Cluster.Snapshot().Rules.Holds() {
+			return wire.Errorf(CodeInUse, "the rows of a table are getting another place already").WithHint("Try again when that has ended.")
+		}
+		h = s.Cluster.NewTableHold(table)
+	}
+	s.Tx.TableHold = h
+	return h.Raise(ctx, table, hold)
+}
+
+// EndTableHold ends the hold of a transaction that has ended, or can only be rolled back.
+func (s *Conversation) EndTableHold() {
+	h := s.Tx.TableHold
+	s.Tx.TableHold = nil
+	h.End(s.Logger())
+}
+
+// HeldTables returns router.Held if a statement must wait for a table whose rows get another place. A transaction goes on that has a lock for which the change of
+// the place has to wait.
+func (s *Planner) HeldTables(t *router.Template) error {
+	if s.seesReplaced(t) {
+		return router.Held
+	}
+	held := s.Stmt.Snap.Schema.Held
+	if held == nil || s.IgnoresHold || s.Tx.TableHold != nil || !t.HeldBy(held) {
+		return nil
+	}
+	for _, l := range s.Lanes {
+		if !l.Begun || l.Pending() || !l.Synced {
+			continue
+		}
+		for _, table := range t.Tables {
+			hold := held[table.TableName]
+			if hold == 0 {
+				continue
+			}
+			rows, err := s.answers.Run(l, "SELECT mode FROM pg_catalog.pg_locks WHERE pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid()"+
+				" AND relation OPERATOR(pg_catalog.=) pg_catalog.to_regclass("+topology.Literal(table.SQL())+")")
+			if err != nil {
+				return err
+			}
+			if slices.ContainsFunc(rows, func(r []string) bool { return hold == topology.HoldAll || r[0] != "AccessShareLock" }) {
+				return nil
+			}
+		}
+	}
+	return router.Held
+}
+
+// seesReplaced reports whether a statement uses a table whose rows have got another place since the transaction began to read from one snapshot: on some shards it
+// would see them at the old place, on others at the new one.
+func (s *Planner) seesReplaced(t *router.Template) bool {
+	was, now := s.Tx.schema, s.Stmt.Snap.Schema
+	if !s.Tx.Open || was == nil || was == now || s.Tx.Own != nil {
+		return false
+	}
+	begun := s.FirstBegun()
+	replaced := func(table *topology.Table) bool { return !now.SamePlace(was, table.TableName) }
+	return begun != nil && slices.ContainsFunc(t.Tables, replaced) && !s.backends.ReadsCommitted(begun)
+}
