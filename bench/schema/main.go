@@ -1,6 +1,7 @@
-// Command schema measures how long schema changes take through shardproxy, and on one plain PostgreSQL.
+// Command schema measures how long schema changes take, and what constraints cost, through shardproxy, and on one plain PostgreSQL.
 //
 //	go run ./bench/schema -docs docs
+//	go run ./bench/schema -constraints -shards 64 -rounds 3000 -docs docs
 //
 // It starts both with the defaults of `shardproxy dev --ephemeral --replicas 0`, or takes a cluster that runs: -dev .dev/dev.json.
 package main
@@ -18,6 +19,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"shardproxy/e2e/harness"
 	"shardproxy/internal/plot"
 )
@@ -27,26 +30,40 @@ const (
 	figuresEnd   = "<!-- end -->"
 )
 
+// options are the flags.
+type options struct {
+	docs, dev, sizes       string
+	shards, rounds, copied int
+	constraints            bool
+}
+
 func main() {
-	docs := flag.String("docs", "", "folder of performance.md, which is written; without it, the tables are printed")
-	dev := flag.String("dev", "", "dev.json of a running cluster, which keeps the further tables")
-	rounds := flag.Int("rounds", 60, "statements of each kind")
-	sizes := flag.String("tables", "0,5000", "how many further tables the schema has")
+	var o options
+	flag.StringVar(&o.docs, "docs", "", "folder of performance.md, which is written; without it, the tables are printed")
+	flag.StringVar(&o.dev, "dev", "", "dev.json of a running cluster, which keeps the further tables")
+	flag.IntVar(&o.shards, "shards", 4, "shards of the cluster that is started")
+	flag.IntVar(&o.rounds, "rounds", 60, "statements of each kind")
+	flag.StringVar(&o.sizes, "tables", "0,5000", "how many further tables the schema has")
+	flag.BoolVar(&o.constraints, "constraints", false, "measure reads and writes with unique values and foreign keys, not schema changes")
+	flag.IntVar(&o.copied, "copy", 1_000_000, "with -constraints: rows of a COPY; the other tables have a tenth")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	if err := run(ctx, os.Stdout, *docs, *dev, *sizes, *rounds); err != nil {
+	if err := run(ctx, os.Stdout, o); err != nil {
 		fmt.Fprintln(os.Stderr, "schema:", err)
 		os.Exit(1)
 	}
 }
 
-func run(ctx context.Context, out io.Writer, docs, dev, sizes string, rounds int) (err error) {
+func run(ctx context.Context, out io.Writer, o options) (err error) {
+	if o.shards < 2 {
+		return fmt.Errorf("-shards %d: two are needed", o.shards)
+	}
 	var counts []int
-	for field := range strings.SplitSeq(sizes, ",") {
+	for field := range strings.SplitSeq(o.sizes, ",") {
 		n, err := strconv.Atoi(field)
-		if err != nil || n < 0 || rounds < 1 || len(counts) > 0 && n < counts[len(counts)-1] {
-			return fmt.Errorf("-tables %s, -rounds %d: growing numbers, and one round, are needed", sizes, rounds)
+		if err != nil || n < 0 || o.rounds < 1 || len(counts) > 0 && n < counts[len(counts)-1] {
+			return fmt.Errorf("-tables %s, -rounds %d: growing numbers, and one round, are needed", o.sizes, o.rounds)
 		}
 		counts = append(counts, n)
 	}
@@ -56,8 +73,8 @@ func run(ctx context.Context, out io.Writer, docs, dev, sizes string, rounds int
 	}
 	defer func() { err = errors.Join(err, plain.Stop()) }()
 	var cluster harness.Dev
-	if dev != "" {
-		text, err := os.ReadFile(dev)
+	if o.dev != "" {
+		text, err := os.ReadFile(o.dev)
 		if err == nil {
 			err = json.Unmarshal(text, &cluster)
 		}
@@ -66,19 +83,35 @@ func run(ctx context.Context, out io.Writer, docs, dev, sizes string, rounds int
 		}
 	} else {
 		var c *harness.Cluster
-		if c, err = harness.StartCluster(ctx, harness.Options{Shards: 4}); err != nil {
+		if c, err = harness.StartCluster(ctx, harness.Options{Shards: o.shards}); err != nil {
 			return err
 		}
 		defer func() { err = errors.Join(err, c.Stop()) }()
 		cluster = c.Dev
 	}
-	text, err := measure(ctx, cluster, plain.DSN(), counts, rounds)
+	var conns []*pgconn.PgConn
+	for _, dsn := range []string{plain.DSN(), cluster.Proxies[0].DSN} {
+		conn, err := pgconn.Connect(ctx, dsn)
+		if err != nil {
+			return err
+		}
+		defer conn.Close(context.WithoutCancel(ctx))
+		conns = append(conns, conn)
+	}
+	var text string
+	begin := figuresBegin
+	if o.constraints {
+		begin = constraintsBegin
+		text, err = measureConstraints(ctx, conns, sizeOf(len(cluster.Shards), o.copied), o.rounds)
+	} else {
+		text, err = measure(ctx, cluster, conns, counts, o.rounds)
+	}
 	if err != nil {
 		return err
 	}
-	if docs == "" {
+	if o.docs == "" {
 		_, err := io.WriteString(out, text)
 		return err
 	}
-	return plot.Replace(filepath.Join(docs, "performance.md"), figuresBegin, figuresEnd, text)
+	return plot.Replace(filepath.Join(o.docs, "performance.md"), begin, figuresEnd, text)
 }

@@ -25,19 +25,10 @@ var kinds = []struct{ name, sql string }{
 }
 
 // measure gives the tables of the figures, for schemas with so many further tables.
-func measure(ctx context.Context, cluster harness.Dev, plain string, counts []int, rounds int) (string, error) {
+func measure(ctx context.Context, cluster harness.Dev, conns []*pgconn.PgConn, counts []int, rounds int) (string, error) {
 	var elapsed, cpu strings.Builder
 	elapsed.WriteString("| further tables | statement | plain, median ms | shardproxy, median ms | least ms |\n|---|---|---|---|---|\n")
 	cpu.WriteString("| further tables | proxy | first shard | each other shard |\n|---|---|---|---|\n")
-	var conns []*pgconn.PgConn
-	for _, dsn := range []string{plain, cluster.Proxies[0].DSN} {
-		conn, err := pgconn.Connect(ctx, dsn)
-		if err != nil {
-			return "", err
-		}
-		defer conn.Close(context.WithoutCancel(ctx))
-		conns = append(conns, conn)
-	}
 	made := 0
 	for _, count := range counts {
 		for made < count {

@@ -16,17 +16,19 @@ func TestSchema(t *testing.T) {
 	}
 	dir := t.TempDir()
 	page := filepath.Join(dir, "performance.md")
-	if err := os.WriteFile(page, []byte("above\n"+figuresBegin+"\nold\n"+figuresEnd+"\nbelow\n"), 0o600); err != nil {
+	if err := os.WriteFile(page, []byte("above\n"+figuresBegin+"\nold\n"+figuresEnd+"\n"+constraintsBegin+"\n"+figuresEnd+"\nbelow\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := run(t.Context(), nil, dir, "", "0,21", 2); err != nil {
-		t.Fatal(err)
+	for _, constraints := range []bool{false, true} {
+		if err := run(t.Context(), nil, options{docs: dir, sizes: "0,21", shards: 2, rounds: 1, copied: 100, constraints: constraints}); err != nil {
+			t.Fatal(err)
+		}
 	}
 	text, err := os.ReadFile(page)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"above\n", "| 0 | `CREATE TABLE` | ", "| 21 | `DROP TABLE` | ", "\nbelow\n"} {
+	for _, want := range []string{"above\n", "| 0 | `CREATE TABLE` | ", "| 21 | `DROP TABLE` | ", "| `COPY` of 100 rows | no unique column | ", "\nbelow\n"} {
 		if !strings.Contains(string(text), want) {
 			t.Errorf("%q is missing in:\n%s", want, text)
 		}
