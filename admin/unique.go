@@ -12,6 +12,7 @@ import (
 // Uniques makes unique indexes hold over all shards: see globalindex.Builder.
 type Uniques interface {
 	Build(ctx context.Context, wanted func(globalindex.Index) bool) ([]globalindex.Result, error)
+	Check(ctx context.Context) ([]globalindex.Difference, error)
 	Mend(ctx context.Context) ([]globalindex.Result, error)
 }
 
@@ -21,25 +22,33 @@ const uniqueTimeout = 24 * time.Hour
 // uniques returns the verbs for unique indexes. The answer has one row per index that is not held by its shards alone, or
 // one per value that several rows have.
 func uniques() []verb {
-	build := func(u Uniques, ctx context.Context) ([]globalindex.Result, error) {
-		return u.Build(ctx, globalindex.Every)
-	}
 	return []verb{
 		{
 			name: "UNIQUE BUILD", help: "make the unique indexes of existing tables hold over all shards",
-			role: RoleAdmin, fields: fields(uniqueColumns), alone: true, read: readUnique(build),
+			role: RoleAdmin, fields: fields(uniqueColumns), alone: true, read: readUnique(func(ctx context.Context, u Uniques) ([][]any, error) {
+				return resultRows(u.Build(ctx, globalindex.Every))
+			}),
+		},
+		{
+			name: "UNIQUE CHECK", help: "compare the global indexes with the rows; changes nothing",
+			role: RoleAdmin, fields: fields(uniqueColumns), alone: true, read: readUnique(checkUniques),
 		},
 		{
 			name: "UNIQUE MEND", help: "compare the global indexes with the rows, and mend what differs",
-			role: RoleAdmin, fields: fields(uniqueColumns), alone: true, read: readUnique(Uniques.Mend),
+			role: RoleAdmin, fields: fields(uniqueColumns), alone: true, read: readUnique(func(ctx context.Context, u Uniques) ([][]any, error) {
+				return resultRows(u.Mend(ctx))
+			}),
 		},
 	}
 }
 
 const uniqueColumns = "table index rows# status problem hint"
 
+// uniqueWork does the work of a verb, and returns its rows.
+type uniqueWork func(context.Context, Uniques) ([][]any, error)
+
 // readUnique reads a verb without arguments.
-func readUnique(work func(Uniques, context.Context) ([]globalindex.Result, error)) func(a *arguments) (reply, *wire.Error) {
+func readUnique(work uniqueWork) func(a *arguments) (reply, *wire.Error) {
 	return func(a *arguments) (reply, *wire.Error) {
 		if err := a.done(); err != nil {
 			return nil, err
@@ -48,21 +57,40 @@ func readUnique(work func(Uniques, context.Context) ([]globalindex.Result, error
 	}
 }
 
-func (s *session) uniques(ctx context.Context, work func(Uniques, context.Context) ([]globalindex.Result, error)) ([][]any, *wire.Error) {
+func (s *session) uniques(ctx context.Context, work uniqueWork) (rows [][]any, _ *wire.Error) {
 	if s.console.cfg.Uniques == nil {
 		return nil, wire.Errorf(wire.CodeFeatureNotSupported, "this proxy has nothing to do with unique indexes")
 	}
-	var results []globalindex.Result
 	err := s.patiently(ctx, func(ctx context.Context) (err error) {
 		limited, cancel := context.WithTimeout(ctx, uniqueTimeout)
 		defer cancel()
-		results, err = work(s.console.cfg.Uniques, limited)
+		rows, err = work(limited, s.console.cfg.Uniques)
 		return err
 	})
 	if err != nil {
 		return nil, wire.Errorf(wire.CodeInternalError, "%v", err).WithHint("Repeat the command: it goes on with what is missing.")
 	}
-	var rows [][]any
+	s.console.cfg.Log.Info("unique indexes examined", "user", s.user, "from", s.client.Conn().RemoteAddr().String(), "rows", len(rows))
+	return rows, nil
+}
+
+func checkUniques(ctx context.Context, u Uniques) (rows [][]any, err error) {
+	found, err := u.Check(ctx)
+	for i := range found {
+		d := &found[i]
+		outcome := []any{"ok", nil, nil}
+		if d.Err != nil {
+			outcome = []any{"failed", d.Err.Error(), "Repeat the command; look at the rights of the service user."}
+		} else if d.Differs() {
+			outcome = []any{"differs", d.String(), "Run shardctl unique mend."}
+		}
+		rows = append(rows, append([]any{d.Table.String(), d.Unique.Name, d.Rows}, outcome...))
+	}
+	return rows, err
+}
+
+// resultRows returns the rows for what Build or Mend has returned.
+func resultRows(results []globalindex.Result, err error) (rows [][]any, _ error) {
 	for i := range results {
 		r := &results[i]
 		row := func(status string, problem, hint any) {
@@ -82,6 +110,5 @@ func (s *session) uniques(ctx context.Context, work func(Uniques, context.Contex
 			row("duplicate", p, "Change or delete one of the rows, then repeat the command.")
 		}
 	}
-	s.console.cfg.Log.Info("unique indexes examined", "user", s.user, "from", s.client.Conn().RemoteAddr().String(), "indexes", len(results))
-	return rows, nil
+	return rows, err
 }

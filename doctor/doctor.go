@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"shardproxy/globalindex"
 	"shardproxy/topology"
 	"shardproxy/topology/gossip"
 	"shardproxy/topology/inspect"
@@ -38,7 +39,9 @@ type Config struct {
 	Connections func(shards int) int
 	// KeptOut returns an error if the proxies keep clients away from a shard because it was restored from an older
 	// backup; nil: unknown.
-	KeptOut    func(shard string) error
+	KeptOut func(shard string) error
+	// Entries compares the global indexes with the rows; nil: they are not looked at.
+	Entries    func(context.Context) ([]globalindex.Difference, error)
 	Catalog    *Catalog      // nil: the map is in the configuration file
 	ShardTime  time.Duration // time limit for one shard; 0: 10 s
 	SecondLook time.Duration // a difference of schemas counts if it is still there after this time; 0: 2 s
@@ -107,6 +110,7 @@ func (d *Doctor) Examine(ctx context.Context, care Care) ([]Finding, error) {
 	x.judgeMoves(ctx, shards, care == Clean)
 	if care == Deep {
 		x.lookAtRows(ctx, shards)
+		x.lookAtEntries(ctx)
 	}
 	return x.notes.told(), ctx.Err()
 }

@@ -32,11 +32,12 @@ const (
 	checkMoves     = "moves"
 	checkReference = "reference tables"
 	checkPlacement = "placement"
+	checkEntries   = "global indexes"
 )
 
 var checks = []string{
 	checkCatalog, checkPeers, checkPrimaries, checkReplicas, checkSettings, checkSchema, checkFences, checkTables, checkCommits,
-	checkMoves, checkReference, checkPlacement,
+	checkMoves, checkReference, checkPlacement, checkEntries,
 }
 
 // Finding is a result of a check.

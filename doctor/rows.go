@@ -234,3 +234,26 @@ func (x *examination) contentsOn(ctx context.Context, v *shardVisit, t *topology
 	})
 	return c, err
 }
+
+// lookAtEntries compares the entries of the global indexes with the rows.
+func (x *examination) lookAtEntries(ctx context.Context) {
+	if x.Entries == nil {
+		return
+	}
+	found, err := x.Entries(ctx)
+	if err != nil {
+		x.notes.add(checkEntries, Warning, "", fmt.Sprintf("the global indexes could not be read: %v", err), "Repeat this when all shards answer.")
+	}
+	for i := range found {
+		switch d := &found[i]; {
+		case d.Err != nil:
+			x.notes.add(checkEntries, Warning, "", fmt.Sprintf("%s of %v could not be compared with the rows: %v", d.Unique.Name, d.Table, d.Err), "Look at the rights of the service user.")
+		case d.Differs():
+			x.notes.add(checkEntries, Error, "", fmt.Sprintf("%s of %v: %v", d.Unique.Name, d.Table, d),
+				"Look-ups miss such rows, and such entries keep a value taken. Run shardctl unique mend.")
+		}
+	}
+	if len(found) > 0 {
+		x.notes.ok(checkEntries, "the entries of %s agree with the rows", plural(len(found), "unique constraint"))
+	}
+}

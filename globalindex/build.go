@@ -293,12 +293,25 @@ func (b *Builder) fill(ctx context.Context, r *Result) error {
 // fillFrom writes the entries of the rows of one shard. It reads those of one snapshot, and looks for their rows again by the index: a client may
 // have changed a value meanwhile, and has told so. Some rows at a time are locked FOR SHARE, so that nobody changes a value whose entry is on its way.
 func (b *Builder) fillFrom(ctx context.Context, r *Result, shard string) error {
+	return b.eachEntry(ctx, shard, r.entriesOfRows(), func(entries []string) error { return b.fillThese(ctx, r, shard, entries) })
+}
+
+// entriesCursor is the cursor that eachEntry reads.
+const entriesCursor = "shardproxy_rows"
+
+// entriesOfRows is the SQL that opens entriesCursor with the entries that the rows of a shard should have.
+func (x *Index) entriesOfRows() string {
+	return "SELECT " + Function(x.Entries()) + "('" + entriesCursor + "'::pg_catalog.refcursor)"
+}
+
+// eachEntry opens entriesCursor on a shard by the statement open, and calls f with some of its entries at a time.
+func (b *Builder) eachEntry(ctx context.Context, shard, open string, f func(entries []string) error) error {
 	return b.OnShard(ctx, shard, func(snapshot inspect.Query) error {
 		defer func() { _, _ = snapshot(ctx, "ROLLBACK") }()
-		_, err := snapshot(ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; "+wordingSettings+"SELECT "+Function(r.Entries())+"('shardproxy_rows'::pg_catalog.refcursor)")
+		_, err := snapshot(ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; "+wordingSettings+open)
 		for err == nil {
 			var rows [][]string
-			rows, err = snapshot(ctx, fmt.Sprintf("FETCH %d FROM shardproxy_rows", fillRows))
+			rows, err = snapshot(ctx, fmt.Sprintf("FETCH %d FROM %s", fillRows, entriesCursor))
 			if err != nil || len(rows) == 0 {
 				break
 			}
@@ -306,7 +319,7 @@ func (b *Builder) fillFrom(ctx context.Context, r *Result, shard string) error {
 			for i, row := range rows {
 				entries[i] = row[0]
 			}
-			err = b.fillThese(ctx, r, shard, entries)
+			err = f(entries)
 		}
 		return err
 	})

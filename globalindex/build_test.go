@@ -137,12 +137,20 @@ func TestMend(t *testing.T) {
 	for _, name := range []string{"s1", "s2"} {
 		c.run(name, "SET session_replication_role = replica; DELETE FROM users WHERE id = 5; DELETE FROM shardproxy_index.users_email_key WHERE shardproxy_key = 7")
 	}
+	check := func(when string, differ int64) {
+		t.Helper()
+		if got, err := c.Check(t.Context()); err != nil || len(got) != 1 || got[0].Err != nil || got[0].Rows != 19 || got[0].Missing != differ || got[0].Orphans != differ {
+			t.Errorf("Check %s = %+v, %v, want 19 rows, %d without an entry, and as many entries without a row", when, got, err, differ)
+		}
+	}
+	check("before Mend", 1)
 	if r := c.only(c.Mend(t.Context())); r.Added != 1 || r.Removed != 1 || r.Rows != 19 {
 		t.Errorf("Mend = %+v, want 19 rows, one entry added and one removed", r)
 	}
 	if got := c.entries(); got != "19 true" {
 		t.Errorf("entries after Mend: %s, want 19, with that of user 7", got)
 	}
+	check("after Mend", 0)
 	if r := c.only(c.Mend(t.Context())); r.Added+r.Removed != 0 {
 		t.Errorf("a second Mend = %+v, want nothing to do", r)
 	}

@@ -48,8 +48,22 @@ func (b *Builder) mend(ctx context.Context) (results []Result, err error) {
 // wordingSettings are those of the functions that tell entries. Entries are compared as text.
 const wordingSettings = "SET LOCAL datestyle = ISO; SET LOCAL intervalstyle = postgres; SET LOCAL extra_float_digits = 3; "
 
+// ownedEntry is the condition that leaves out the copies of entries that move.
+var ownedEntry = "shardproxy.owns(" + topology.KeyInt.HashSQL(topology.EntryPlace) + ")"
+
 // sweep removes the entries that have no row.
 func (b *Builder) sweep(ctx context.Context, r *Result) error {
+	return b.eachOrphan(ctx, &r.Index, "true", func(shard string, lost []string) error {
+		r.Removed += int64(len(lost))
+		return b.OnShard(ctx, shard, func(query inspect.Query) error {
+			_, err := query(ctx, fmt.Sprintf("SET shardproxy.epoch = %d; SELECT %s(%s, '{}'::pg_catalog.text[])", b.Map().Stamp(), Function(r.Entries()), array(lost)))
+			return err
+		})
+	})
+}
+
+// eachOrphan calls found with entries that have no row, out of those that meet a condition.
+func (b *Builder) eachOrphan(ctx context.Context, r *Index, among string, found func(shard string, lost []string) error) error {
 	snap := b.Map()
 	for shard := range snap.Shards {
 		name := snap.Shards[shard].Name
@@ -66,22 +80,14 @@ func (b *Builder) sweep(ctx context.Context, r *Result) error {
 		}
 		for at := int64(0); at <= blocks; at += sweepBlocks {
 			where := fmt.Sprintf("ctid OPERATOR(pg_catalog.>=) '(%d,0)'::pg_catalog.tid AND ctid OPERATOR(pg_catalog.<) '(%d,0)'::pg_catalog.tid", at, at+sweepBlocks)
-			lost, err := b.orphans(ctx, r, name, where)
+			lost, err := b.orphans(ctx, r, name, where+" AND "+among)
 			if err == nil && len(lost) > 0 {
 				wait(ctx, settleTime)
 				lost, err = b.orphans(ctx, r, name, "shardproxy_entry::pg_catalog.text OPERATOR(pg_catalog.=) ANY ("+array(lost)+")")
 			}
-			if err != nil {
-				return err
+			if err == nil && len(lost) > 0 {
+				err = found(name, lost)
 			}
-			if len(lost) == 0 {
-				continue
-			}
-			r.Removed += int64(len(lost))
-			err = b.OnShard(ctx, name, func(query inspect.Query) error {
-				_, err := query(ctx, fmt.Sprintf("SET shardproxy.epoch = %d; SELECT %s(%s, '{}'::pg_catalog.text[])", b.Map().Stamp(), Function(r.Entries()), array(lost)))
-				return err
-			})
 			if err != nil {
 				return err
 			}
@@ -91,7 +97,7 @@ func (b *Builder) sweep(ctx context.Context, r *Result) error {
 }
 
 // orphans gives those entries of a shard that have no row, out of those that meet a condition.
-func (b *Builder) orphans(ctx context.Context, r *Result, shard, where string) (lost []string, err error) {
+func (b *Builder) orphans(ctx context.Context, r *Index, shard, where string) (lost []string, err error) {
 	err = patiently(ctx, func() (err error) {
 		lost, err = b.orphansOnce(ctx, r, shard, where)
 		return err
@@ -99,13 +105,12 @@ func (b *Builder) orphans(ctx context.Context, r *Result, shard, where string) (
 	return lost, err
 }
 
-func (b *Builder) orphansOnce(ctx context.Context, r *Result, shard, where string) (lost []string, err error) {
+func (b *Builder) orphansOnce(ctx context.Context, r *Index, shard, where string) (lost []string, err error) {
 	snap := b.Map()
-	owned := "shardproxy.owns(" + topology.KeyInt.HashSQL(topology.EntryPlace) + ")"
 	var entries [][]string
 	err = b.OnShard(ctx, shard, func(query inspect.Query) (err error) {
 		defer func() { _, _ = query(ctx, "COMMIT") }()
-		entries, err = query(ctx, "BEGIN; "+wordingSettings+"SELECT shardproxy_entry, "+topology.EntryKey+", "+topology.EntryKey+" IS NULL FROM "+Function(r.Entries())+" AS shardproxy_entry WHERE "+where+" AND "+owned)
+		entries, err = query(ctx, "BEGIN; "+wordingSettings+"SELECT shardproxy_entry, "+topology.EntryKey+", "+topology.EntryKey+" IS NULL FROM "+Function(r.Entries())+" AS shardproxy_entry WHERE "+where+" AND "+ownedEntry)
 		return err
 	})
 	rows, expected := make(map[topology.ShardID][]string), make(map[string]bool)

@@ -153,6 +153,13 @@ func withHint(message, hint string) string {
 	return message + ". " + hint
 }
 
+// refusal is a server's error, worded as one line.
+type refusal struct{ *pgconn.PgError }
+
+func (r refusal) Error() string {
+	return withHint(fmt.Sprintf("%s (SQLSTATE %s)", r.Message, r.Code), r.Hint)
+}
+
 // explain returns an error of one line that says why a server could not be asked, or what it answered.
 func explain(whom string, cfg *pgconn.Config, err error) error {
 	var answer *pgconn.PgError
@@ -161,7 +168,7 @@ func explain(whom string, cfg *pgconn.Config, err error) error {
 	var connect *pgconn.ConnectError
 	switch address := addressOf(cfg); {
 	case errors.As(err, &answer):
-		return errors.New(withHint(fmt.Sprintf("%s (SQLSTATE %s)", answer.Message, answer.Code), answer.Hint))
+		return refusal{answer}
 	case errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("%s at %s does not answer", whom, address)
 	case errors.As(err, &name):

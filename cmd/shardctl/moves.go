@@ -144,10 +144,11 @@ func (o *options) verifyCommand() *cobra.Command {
 		Long: `Counts the rows of the sharded tables, and those that are misplaced: of keys that their shard does not own, and that are not on their way.
 Ten keys of them are named for each table. It reads whole tables, of all shards, or of one, or the rows of one key range on all shards.
 A range is called by its first hash, as ` + "`shardctl ranges`" + ` has it, with 0x before the hexadecimal form.
+Without an argument it also compares the global indexes with the rows, as ` + "`shardctl unique check`" + ` does.
 
 With --move it says what came of the comparison of source and target that each move makes by itself.
 
-Exit status: 0 all rows are in place; 1 some are not, or a move was not verified.`,
+Exit status: 0 all rows are in place; 1 some are not, a global index differs, or a move was not verified.`,
 		Example: "  shardctl verify\n  shardctl verify s1\n  shardctl verify 0x4000000000000000\n  shardctl verify --move 7",
 		Args:    between(0, 1), ValidArgsFunction: o.completeShard,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -157,7 +158,10 @@ Exit status: 0 all rows are in place; 1 some are not, or a move was not verified
 			case move != "":
 				return o.verifyMove(cmd, move)
 			case len(args) == 0:
-				return o.verify(cmd, "VERIFY")
+				if err := o.verify(cmd, "VERIFY"); err != nil {
+					return err
+				}
+				return o.verifyEntries(cmd)
 			case aHash.MatchString(args[0]):
 				return o.verify(cmd, form.Text(&form.VerifyRange{Range: form.Hash{Typed: args[0]}}))
 			}

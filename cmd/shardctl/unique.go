@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"time"
 
@@ -32,7 +33,15 @@ Exit status: 0 all is well now; 1 standard error counts the indexes with duplica
 		Example: "  shardctl unique mend",
 		RunE:    func(cmd *cobra.Command, _ []string) error { return o.uniques(cmd, "UNIQUE MEND") },
 	}
-	return group("unique", "Keep values unique over all shards", build, mend)
+	check := &cobra.Command{
+		Use: "check", Short: "Compare the global indexes with the rows", Args: between(0, 0), ValidArgsFunction: cobra.NoFileCompletions,
+		Long: `Counts the rows that have no entry in a global index, and the entries that have no row. It changes nothing, and clients go on working.
+
+Exit status: 0 all agree; 1 some differ, or could not be read.`,
+		Example: "  shardctl unique check",
+		RunE:    func(cmd *cobra.Command, _ []string) error { return o.uniques(cmd, "UNIQUE CHECK") },
+	}
+	return group("unique", "Keep values unique over all shards", build, check, mend)
 }
 
 // uniques prints the answer of the console. It returns an error if an index does not hold over all shards.
@@ -44,12 +53,29 @@ func (o *options) uniques(cmd *cobra.Command, sql string) error {
 	err = o.print(cmd, t)
 	ill := map[string]bool{}
 	for i := range t.rows {
-		if status := t.value(i, "status"); status == "failed" || status == "duplicate" {
+		if status := t.value(i, "status"); status == "failed" || status == "duplicate" || status == "differs" {
 			ill[t.value(i, "table")+" "+t.value(i, "index")] = true
 		}
 	}
 	if err == nil && len(ill) > 0 {
 		err = fmt.Errorf("%d unique indexes do not hold over all shards yet", len(ill))
+	}
+	return err
+}
+
+// verifyEntries returns an error if a global index differs from the rows. A proxy that cannot compare them gives none.
+func (o *options) verifyEntries(cmd *cobra.Command) error {
+	t, err := o.queryWithin(cmd, "UNIQUE CHECK", uniqueTimeout)
+	var refused refusal
+	if errors.As(err, &refused) && (refused.Code == "42601" || refused.Code == "0A000") {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	for row := range t.rows {
+		if t.value(row, "status") != "ok" {
+			err = errors.Join(err, fmt.Errorf("global index %s of %s: %s. %s", t.value(row, "index"), t.value(row, "table"), t.value(row, "problem"), t.value(row, "hint")))
+		}
 	}
 	return err
 }

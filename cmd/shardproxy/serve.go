@@ -117,6 +117,8 @@ type service struct {
 	joiner      *join.Joiner             // of shards; nil if keeper is nil
 	gossip      *gossip.Group            // nil: there is no gossip
 
+	failedOver chan struct{} // has an element after a failover: see mendAfterFailovers
+
 	elder     *elder         // nil: this process does not take over from another one
 	replaced  chan struct{}  // closed when another process has taken over from this one
 	alone     sync.WaitGroup // the parts of which only one process may run
@@ -136,7 +138,7 @@ func newService(ctx context.Context, file string) (*service, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &service{config: c, log: p.log, process: p, replaced: make(chan struct{})}
+	s := &service{config: c, log: p.log, process: p, replaced: make(chan struct{}), failedOver: make(chan struct{}, 1)}
 	if s.elder, err = findElder(); err != nil {
 		return nil, err
 	}
@@ -307,6 +309,7 @@ func (s *service) serveClients(ctx context.Context, g *errgroup.Group) {
 	if s.keeper != nil {
 		run(s.coordinator.Run)
 		run(s.joiner.Watch)
+		run(s.mendAfterFailovers)
 	}
 	if s.gossip != nil {
 		run(s.gossip.Run)

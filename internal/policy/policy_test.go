@@ -72,7 +72,7 @@ const policy = `
 	topology/inspect topology/fingerprint           < rebalance/join
 
 	topology fence rebalance/mover errgroup         < doctor
-	topology/catalog topology/gossip                < doctor
+	topology/catalog topology/gossip globalindex    < doctor
 	topology/inspect topology/fingerprint           < doctor
 	wire topology router backend proxy fence        < admin
 	transaction doctor prometheus errgroup          < admin
