@@ -44,7 +44,7 @@ func (s *Several) Telling(ctx context.Context, t *router.Template, p Part) error
 // client gets no rows of a statement that fails here: given is client.Given before them. reword changes the error of a value
 // that is taken.
 func (s *settler) settle(ctx context.Context, failed error, given int64, reword func(*wire.Error)) error {
-	s.Stmt.Tells = false
+	s.Stmt.Tells, s.Tx.Told = false, true
 	if failed != nil {
 		for _, l := range s.Lanes {
 			l.Tells = false
@@ -283,13 +283,13 @@ func (s *settler) entriesWritten(lanes []*session.Lane, told []globalindex.Entry
 // statement runs again, on the shard of the other row.
 func (s *settler) taken(entries string, told []globalindex.EntryChange, e *wire.Error, reword func(*wire.Error)) error {
 	if met, looked := s.met(entries, told, e.Detail); met != nil {
-		s.Stmt.Entries, s.Stmt.Looked = router.Entries{Met: met}, true
+		byRow := s.Stmt.Entries.ByRow || s.Stmt.Entries.Met != nil // Met has not helped: rows with one shard key may need different shards
+		s.Stmt.Entries, s.Stmt.Looked = router.Entries{Met: met, ByRow: byRow}, true
 		if again := s.Missed(); again != nil {
 			return again
 		}
-		if looked {
-			return wire.Errorf(wire.CodeSerializationFailure, "another transaction has written a row with the same unique value at the same time").
-				WithHint("Run the transaction again.")
+		if looked || byRow {
+			return session.ErrUnmet()
 		}
 	}
 	if s.RewordEntry(e) {

@@ -212,12 +212,18 @@ func (s *Writer) allot(ctx context.Context, w *feeding) ([]*allotted, error) {
 	if err != nil {
 		return nil, err
 	}
-	of, err := s.allotRows(w, &row, keys)
+	var placed []topology.ShardID
+	if s.Stmt.Entries.ByRow && w.rows.Rows > 1 && len(w.t.Conflicts) > 0 {
+		if placed, err = s.placeFed(ctx, w, &row, keys); err != nil {
+			return nil, err
+		}
+	}
+	of, err := s.allotRows(w, &row, keys, placed)
 	for session.LooksUp(err) && !s.Stmt.Entries.Unclear { // with ON CONFLICT: for all rows at once. What is not committed yet is met when its entry is written
 		if err := s.Planner.LookUp(ctx); err != nil {
 			return nil, err
 		}
-		of, err = s.allotRows(w, &row, keys)
+		of, err = s.allotRows(w, &row, keys, nil)
 	}
 	if err != nil {
 		return nil, err
@@ -231,24 +237,38 @@ func (s *Writer) allot(ctx context.Context, w *feeding) ([]*allotted, error) {
 		list = append(list, a)
 	}
 	slices.SortFunc(list, func(a, b *allotted) int { return int(a.shard - b.shard) })
+	if w.f.MergesByEntries() {
+		return list, s.checkMatches(list)
+	}
 	return list, nil
 }
 
-// allotRows finds the shard of each row. keys are the shard keys, nil if the rows have them as the table stores them.
-func (s *Writer) allotRows(w *feeding, row *rowParams, keys []byte) (map[topology.ShardID]*allotted, error) {
+// checkMatches is for a MERGE whose rows have found their shards by entries. It gives an error if a row could miss its match, or match a copy.
+func (s *Writer) checkMatches(list []*allotted) error {
+	s.Stmt.Guessed = true
+	if s.Parameters.Env.Asks {
+		return session.ErrUnmet()
+	}
+	if slices.ContainsFunc(list, func(a *allotted) bool { return s.HasCopies(a.shard) }) {
+		return wire.Errorf(wire.CodeSerializationFailure, "MERGE by a unique value could match the copy of a row").
+			WithHint("Key ranges are moving. Use INSERT … ON CONFLICT, or run the transaction again when the move has ended (shardctl finish).")
+	}
+	return nil
+}
+
+// allotRows finds the shard of each row. keys are the shard keys, nil if the rows have them as the table stores them. placed are the
+// shards, if the rows have found them one by one.
+func (s *Writer) allotRows(w *feeding, row *rowParams, keys []byte, placed []topology.ShardID) (map[topology.ShardID]*allotted, error) {
 	left := slices.Clone(w.rows.Columns)
 	of := map[topology.ShardID]*allotted{}
 	args := router.Args{Params: row, Foreign: s.Parameters.Foreign, IgnoresHold: true, Entries: &s.Stmt.Entries}
 	var unknown error
 	for number := range w.rows.Rows {
-		for i := range left {
-			row.values[i] = session.Element(&left[i])
-		}
-		if keys != nil {
-			row.key = session.Element(&keys)
-		}
+		row.next(left, &keys)
 		var refused *router.Error
-		if s.Stmt.Shards, refused = w.f.Route(s.Stmt.Snap, &args, s.Stmt.Shards[:0]); refused == router.LookUp {
+		if placed != nil {
+			s.Stmt.Shards = append(s.Stmt.Shards[:0], placed[number])
+		} else if s.Stmt.Shards, refused = w.f.Route(s.Stmt.Snap, &args, s.Stmt.Shards[:0]); refused == router.LookUp {
 			unknown = refused
 			continue
 		} else if refused != nil {
@@ -263,45 +283,6 @@ func (s *Writer) allotRows(w *feeding, row *rowParams, keys []byte) (map[topolog
 		a.numbers = append(a.numbers, number)
 	}
 	return of, unknown
-}
-
-// rowParams are the parameters by which router.Feed.Route finds the shard of one row: those of the client's statement,
-// and then the columns of the row.
-type rowParams struct {
-	client  *wire.Bind
-	given   int // how many parameters the client's statement has
-	columns []router.FinishColumn
-	values  [][]byte // the columns' values, each with 4 bytes of length in front
-
-	converted int    // the column whose value is replaced by key, -1 for none
-	key       []byte // with 4 bytes of length in front
-	keyOID    uint32
-}
-
-func (r *rowParams) Param(i int) (value []byte, binaryFormat, null, ok bool) {
-	if i < r.given {
-		return r.client.Param(i)
-	}
-	if i -= r.given; i >= len(r.values) {
-		return nil, false, false, false
-	}
-	value = r.values[i]
-	if i == r.converted {
-		value = r.key
-	}
-	return value[4:], false, int32(binary.BigEndian.Uint32(value)) < 0, true
-}
-
-func (r *rowParams) ParamType(i int) uint32 {
-	switch i -= r.given; {
-	case i < 0:
-		return r.client.ParamType(i + r.given)
-	case i == r.converted:
-		return r.keyOID
-	case i < len(r.columns):
-		return r.columns[i].OID
-	}
-	return 0
 }
 
 // keysOf has a shard convert the keys of the rows to the type of the table's shard key, since a key is hashed as the
@@ -386,19 +367,11 @@ func (s *Writer) put(ctx context.Context, w *feeding, list []*allotted) (string,
 // putAll sends each shard its rows, and does not wait for the answers. Only for a reference table it waits for the
 // first shard.
 func (s *Writer) putAll(ctx context.Context, w *feeding, list []*allotted) (lanes []*session.Lane, err error) {
-	sql := w.f.Text(w.columns)
-	types := withArrays(session.Portable(subset(w.types, w.f.Params)), len(w.columns))
-	formats, _ := w.bound.Message.ResultFormats()
-	if formats == nil {
-		formats = []byte{0, 0}
-	}
 	for i, a := range list {
-		a.Columns = slices.Clone(a.Columns) // arrays removes the columns, and for a reference table all shards share them
-		rest, err := w.bound.Message.With(nil, w.f.Params, a.Arrays(len(w.columns)), formats)
+		p, err := w.part(a)
 		if err != nil {
-			return nil, s.several.abandon(lanes, AsProtocol(err))
+			return nil, s.several.abandon(lanes, err)
 		}
-		p := Part{Shard: a.shard, statement: &backend.Statement{SQL: sql, Types: types}, bind: rest, Restore: noPosition}
 		l, err := s.several.dispatch(ctx, p, !w.f.Private(), false, i == 0 || !w.f.Copies())
 		if err != nil {
 			return nil, s.several.abandon(lanes, err)
@@ -412,4 +385,19 @@ func (s *Writer) putAll(ctx context.Context, w *feeding, list []*allotted) (lane
 		}
 	}
 	return lanes, nil
+}
+
+// part gives what a shard is sent to write its rows.
+func (w *feeding) part(a *allotted) (Part, error) {
+	formats, _ := w.bound.Message.ResultFormats()
+	if formats == nil {
+		formats = []byte{0, 0}
+	}
+	a.Columns = slices.Clone(a.Columns) // arrays removes the columns, and for a reference table all shards share them
+	rest, err := w.bound.Message.With(nil, w.f.Params, a.Arrays(len(w.columns)), formats)
+	if err != nil {
+		return Part{}, AsProtocol(err)
+	}
+	types := withArrays(session.Portable(subset(w.types, w.f.Params)), len(w.columns))
+	return Part{Shard: a.shard, statement: &backend.Statement{SQL: w.f.Text(w.columns), Types: types}, bind: rest, Restore: noPosition}, nil
 }

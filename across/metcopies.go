@@ -59,7 +59,7 @@ func (s *settler) passCopies() error {
 		}
 		places = meet(places, hash, of)
 	}
-	s.Stmt.Entries, s.Stmt.Looked = router.Entries{Met: places}, true
+	s.Stmt.Entries, s.Stmt.Looked = s.Stmt.Entries.Again(places), true
 	if stale, ok := s.Missed().(*session.StaleError); ok && again.Copies < session.CopiesMax {
 		stale.Freed = true
 		return stale

@@ -1,6 +1,7 @@
 package across
 
 import (
+	"encoding/hex"
 	"maps"
 	"slices"
 	"strconv"
@@ -18,25 +19,34 @@ import (
 // marked runs f, which is a whole statement. If that is an INSERT … ON CONFLICT which has to run again, or if a copy of a row was in its way, all shards
 // return to where they were.
 func (s *settler) marked(f func() (string, error)) (string, error) {
-	if s.Stmt.Sole || s.Stmt.Marks || len(s.Stmt.Conflicts) == 0 && !s.Stmt.Borrows && !s.MeetsCopies() {
+	if s.Stmt.Sole || s.Stmt.Marks > 0 || len(s.Stmt.Conflicts) == 0 && !s.Stmt.Borrows && !s.MeetsCopies() {
 		return f()
 	}
-	s.Stmt.Marks = true
+	return s.savepointed(false, f)
+}
+
+// savepointed runs f behind a savepoint on each shard that it uses. The shards return there if f has to run again, or if it is only a trial.
+func (s *sender) savepointed(trial bool, f func() (string, error)) (string, error) {
+	telling := slices.DeleteFunc(slices.Clone(s.Lanes), func(l *session.Lane) bool { return !trial || !l.Tells }) // of what the statement has done before its trial
+	s.Stmt.Marks++
 	tag, err := f()
-	s.Stmt.Marks = false
+	s.Stmt.Marks--
 	for _, l := range slices.Clone(s.Lanes) {
-		marked := l.Marked
-		l.Marked = false
+		marked := l.Marked > s.Stmt.Marks
+		l.Marked = min(l.Marked, s.Stmt.Marks)
 		switch {
 		case !marked || err != nil && !session.IsUndone(err): // then the client's transaction has failed
 			continue
-		case err != nil:
+		case err != nil || trial:
 			s.Stmt.Muted = true
 			l.Sync()
 			_ = s.Answers.Receive(l)
 			s.Stmt.Muted = false
-			l.Query("ROLLBACK TO SAVEPOINT "+session.MetSavepoint+"; RELEASE SAVEPOINT "+session.MetSavepoint+
-				"; SET LOCAL shardproxy.telling = ''", session.QueryHidden) // a portal of the failed statement is in the way of Lane.Execute
+			sql := "ROLLBACK TO SAVEPOINT " + session.MetSavepoint + "; RELEASE SAVEPOINT " + session.MetSavepoint
+			if l.Tells = slices.Contains(telling, l); !l.Tells {
+				sql += "; SET LOCAL shardproxy.telling = ''"
+			}
+			l.Query(sql, session.QueryHidden) // a portal of the failed statement is in the way of Lane.Execute
 			l.Stamped = 0
 		default:
 			l.Execute("RELEASE SAVEPOINT " + session.MetSavepoint)
@@ -54,8 +64,14 @@ func (s *settler) marked(f func() (string, error)) (string, error) {
 // met gives the places of all new rows in the global indexes that ON CONFLICT is for, by the rows' shard keys. detail is that of the error of
 // an entry that is taken. The result is nil if that entry is not one of those. looked says that it was free when it was looked up.
 func (s *settler) met(entries string, told []globalindex.EntryChange, detail string) (met map[topology.KeyHash][]router.Entry, looked bool) {
-	if s.Parameters.Foreign || !slices.ContainsFunc(s.Stmt.Conflicts, func(f router.Finder) bool { return f.Entries.Name == entries }) {
+	if !slices.ContainsFunc(s.Stmt.Conflicts, func(f router.Finder) bool { return f.Entries.Name == entries }) {
 		return nil, false
+	}
+	if s.Parameters.Foreign {
+		told = slices.Clone(told)
+		for i := range told {
+			told[i].Entry, _ = hex.AppendDecode(nil, told[i].Entry)
+		}
 	}
 	_, values, _ := strings.Cut(detail, ")=(")
 	number, _, _ := strings.Cut(values, ",")

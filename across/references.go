@@ -282,7 +282,7 @@ func (s *settler) BringLate(ctx context.Context) error {
 // EndImplicit ends the transaction if the client has not opened it.
 func (s *settler) EndImplicit(ctx context.Context) error {
 	if s.Tx.Open && s.Tx.Implicit {
-		if err := s.BringLate(ctx); err != nil {
+		if err := s.BeforeCommit(ctx); err != nil {
 			_ = s.Control.Rollback()
 			return err
 		}

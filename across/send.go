@@ -239,6 +239,9 @@ func ListOf(names []string) string {
 func (s *sender) inTurn(ctx context.Context, parts []Part, first bool) (string, error) {
 	var sum tagSum
 	for i := range parts {
+		if err := s.rehearse(ctx, parts[i].trial); err != nil {
+			return "", err
+		}
 		tag, err := s.scatter(ctx, parts[i:i+1], true, first && i == 0)
 		if err != nil {
 			return "", err
@@ -274,7 +277,8 @@ func (t *tagSum) String() string {
 type Part struct {
 	Shard topology.ShardID
 	SQL   string
-	rows  []int // INSERT: which rows of the client's VALUES the shard gets, from 0
+	rows  []int  // INSERT: which rows of the client's VALUES the shard gets, from 0
+	trial []Part // the first part of an INSERT: what runs before all parts, and is rolled back: see router.Template.Joined
 
 	// Restore changes an error about sql into one about the client's text, above all its position. nil: sql is the
 	// client's text.

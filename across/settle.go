@@ -60,6 +60,10 @@ func (s *settler) atomically(ctx context.Context, statement func() (string, erro
 		}
 		return "", session.ErrSent
 	}
+	if err := s.fireDeferred(ctx); err != nil {
+		_ = s.Control.Rollback()
+		return "", err
+	}
 	return tag, s.Control.Commit(ctx)
 }
 
@@ -74,20 +78,18 @@ func (s *settler) parts(t *router.Template, shards []topology.ShardID, sql strin
 			return nil, err
 		}
 		for _, p := range pieces {
-			q := Part{Shard: p.Shard, SQL: p.SQL, rows: p.Rows}
-			q.Restore = func(e *wire.Error) {
-				if e.Position > 0 {
-					e.Position = p.Position(e.Position)
-				}
-			}
-			if bind != nil {
-				var err error
-				if q.bind, err = bind.Message.Subset(nil, p.Params); err != nil {
-					return nil, AsProtocol(err)
-				}
-				q.statement, q.heads = &backend.Statement{SQL: p.SQL, Types: subset(bind.Message.Types, p.Params)}, bind.Heads
+			q, err := piecePart(p, bind)
+			if err != nil {
+				return nil, err
 			}
 			parts = append(parts, q)
+		}
+		for _, p := range t.Joined(&s.Stmt.Args, pieces) {
+			q, err := piecePart(p, bind)
+			if err != nil {
+				return nil, err
+			}
+			parts[0].trial = append(parts[0].trial, q)
 		}
 		return parts, nil
 	}
@@ -111,6 +113,24 @@ func (s *settler) parts(t *router.Template, shards []topology.ShardID, sql strin
 		parts = append(parts, q)
 	}
 	return parts, nil
+}
+
+// piecePart gives what a shard is sent for its piece of an INSERT.
+func piecePart(p router.Piece, bind *session.BoundPortal) (Part, error) {
+	q := Part{Shard: p.Shard, SQL: p.SQL, rows: p.Rows}
+	q.Restore = func(e *wire.Error) {
+		if e.Position > 0 {
+			e.Position = p.Position(e.Position)
+		}
+	}
+	if bind != nil {
+		var err error
+		if q.bind, err = bind.Message.Subset(nil, p.Params); err != nil {
+			return Part{}, AsProtocol(err)
+		}
+		q.statement, q.heads = &backend.Statement{SQL: p.SQL, Types: subset(bind.Message.Types, p.Params)}, bind.Heads
+	}
+	return q, nil
 }
 
 // holdMax is how much of the answer to an INSERT … ON CONFLICT, or to a statement that may meet copies of rows, the proxy holds back, in bytes: with more, the statement cannot run again.

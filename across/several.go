@@ -51,20 +51,25 @@ func (s *Several) RunParts(ctx context.Context, t *router.Template, shards []top
 			}
 			return s.onAll(ctx, list, nil)
 		})
-	case t.Kind == router.Insert && t.InTurn():
-		tag, err = s.atomically(ctx, func() (string, error) { return s.inTurn(ctx, list, true) })
-	case t.Kind == router.Insert && t.Returns:
-		tag, err = s.atomically(ctx, func() (string, error) { return s.interleaved(ctx, list) })
-	case t.LocksInTurn():
-		tag, err = s.atomically(ctx, func() (string, error) { return s.inTurn(ctx, list, true) })
 	default:
-		tag, err = s.atomically(ctx, func() (string, error) { return s.scatter(ctx, list, true, true) })
+		tag, err = s.atomically(ctx, func() (string, error) { return s.writeParts(ctx, t, list) })
 	}
 	if err != nil {
 		return err
 	}
 	s.Complete(tag)
 	return nil
+}
+
+// writeParts runs the parts of a client's write. The transaction is open already.
+func (s *sender) writeParts(ctx context.Context, t *router.Template, parts []Part) (string, error) {
+	switch {
+	case t.Kind == router.Insert && t.Returns && !t.InTurn():
+		return s.interleaved(ctx, parts)
+	case t.Kind == router.Insert && t.InTurn(), t.LocksInTurn():
+		return s.inTurn(ctx, parts, true)
+	}
+	return s.scatter(ctx, parts, true, true)
 }
 
 // ErrUnbound is the error for a statement that needs a session bound to one shard.

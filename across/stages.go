@@ -128,13 +128,14 @@ func (s *Writer) runStage(ctx context.Context, stage *router.Stage, query *sessi
 // writeInto is writeOwn for a write whose rows are collected in place of the client.
 func (s *Writer) writeInto(ctx context.Context, query *session.BoundPortal, into *session.PulledRows) (string, error) {
 	var answer []byte
+	outer := s.Client.Keep
 	s.Client.Keep = func(p []byte) {
 		if len(answer) <= into.Bounds.BytesMax {
 			answer = append(answer, p...)
 		}
 	}
 	tag, err := s.writeOwn(ctx, query)
-	s.Client.Keep = nil
+	s.Client.Keep = outer
 	for err == nil && len(answer) > 0 {
 		if len(answer) < 5 || len(answer) < 1+int(binary.BigEndian.Uint32(answer[1:])) { // the rest was too much
 			into.Bounds.Bytes = into.Bounds.BytesMax + 1

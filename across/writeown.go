@@ -44,7 +44,13 @@ func (s *Writer) writeOwn(ctx context.Context, bound *session.BoundPortal) (stri
 		return s.feed(ctx, w, from)
 	}
 	s.Planner.SetArgs(q.SQL, q.Literals, &bound.Message)
+	if q.Template.PlacesByRow(&s.Stmt.Entries) {
+		if err := s.placeValues(ctx, q.Template, bound); err != nil {
+			return "", err
+		}
+	}
 	parts, err := s.several.parts(q.Template, shards, q.SQL, bound)
+	s.Stmt.Entries.Placed = nil
 	if err != nil {
 		return "", err
 	}

@@ -78,6 +78,9 @@ func (s *Writer) Run(ctx context.Context, t *router.Template, shards []topology.
 		}
 	}
 	s.Stmt.Args.Keys = keys
+	if t.PlacesByRow(&s.Stmt.Entries) {
+		return s.insertByRow(ctx, t, slices.Clone(shards), sql, bind)
+	}
 	return s.several.RunParts(ctx, t, shards, func() ([]Part, error) { return s.several.parts(t, shards, sql, bind) })
 }
 

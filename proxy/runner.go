@@ -75,21 +75,22 @@ func (s *runner) run(ctx context.Context, t *router.Template, sql string) error 
 		return s.runOnShards(ctx, t, sql)
 	case router.Tx:
 		if t.Tx.Verb == router.Commit {
-			if err := s.several.BringLate(ctx); err != nil { // the transaction ends as by any COMMIT that fails
+			if err := s.several.BeforeCommit(ctx); err != nil { // the transaction ends as by any COMMIT that fails
 				_ = s.Control.Rollback()
 				return err
 			}
 		}
 		return s.Control.Run(ctx, t, sql)
 	case router.Set:
-		if t.Set.Name == "constraints" {
-			if err := s.several.BringLate(ctx); err != nil {
-				return err
-			}
+		if t.Set.Name != "constraints" {
+			return s.set(ctx, t, sql)
+		}
+		if err := s.several.BringLate(ctx); err != nil {
+			return err
 		}
 		given := s.Client.Given()
-		err := s.set(ctx, t, sql)
-		if err == nil && t.Set.Name == "constraints" {
+		err := s.several.Firing(ctx, func() error { return s.set(ctx, t, sql) })
+		if err == nil {
 			if err = s.several.OwnError(s.followConstraints(ctx, &t.Defers)); err != nil {
 				s.Client.TakeBack(given)
 			}

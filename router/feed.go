@@ -87,6 +87,9 @@ func (f *Feed) Key() (column int, of topology.KeyType) {
 // Route finds the shard of one row. The parameters of args are those of the statement, and the row's columns behind them.
 func (f *Feed) Route(snap *topology.Snapshot, args *Args, dst []topology.ShardID) ([]topology.ShardID, *Error) {
 	args.SQL, args.Literals = f.row.SQL, f.row.Literals
+	if f.merges { // its rows do not meet each other
+		args.Entries.placeAnew()
+	}
 	return f.row.Template.route(snap, args, dst)
 }
 

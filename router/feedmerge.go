@@ -17,10 +17,11 @@ type merging struct {
 	table   *topology.Table
 	source  string // the name by which its columns are qualified
 	columns []output
-	by      int // the one that is compared with the shard key; -1: the table has none
+	by      int            // the one that is compared with the shard key; -1: the table has none
+	unique  map[string]int // in place of by: those that are compared with the columns of a global index, by the names of these
 }
 
-// mergingBy gives the merging of a MERGE, nil where it does not compare the shard key with a column of the source. The items of sc are the
+// mergingBy gives the merging of a MERGE, nil where it does not compare the shard key, or only columns, with columns of the source. The items of sc are the
 // target and the source.
 func mergingBy(s *pg.MergeStmt, sc *scope, table *topology.Table) *merging {
 	source := sc.items[1]
@@ -45,6 +46,9 @@ func mergingBy(s *pg.MergeStmt, sc *scope, table *topology.Table) *merging {
 				return &merging{table: table, source: source.relations[0].name, columns: source.columns, by: at}
 			}
 		}
+	}
+	if unique := comparedColumns(s, sc); unique != nil {
+		return &merging{table: table, source: source.relations[0].name, columns: source.columns, by: -1, unique: unique}
 	}
 	return nil
 }
@@ -79,7 +83,11 @@ func (a *feeder) makeMergeFeed(s *pg.MergeStmt) (*Feed, *Error) {
 	if _, _, refused := a.feedQuery(f, source, 0); refused != nil {
 		return nil, refused
 	}
-	if refused := a.mergeOne(f, s); refused != nil {
+	one := a.mergeOne
+	if a.merging.unique != nil {
+		one = a.mergeUnique
+	}
+	if refused := one(f, s); refused != nil {
 		return nil, refused
 	}
 	s = a.merging.from(s, selectOf(fmt.Sprintf("SELECT "+targetsMark+" FROM "+sourceMark+" AS "+finishRows, 0, 0)))

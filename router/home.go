@@ -137,7 +137,7 @@ func (t *Template) routeHome(snap *topology.Snapshot, a *Args, home *Finder, has
 	}
 	shard := found[before]
 	if a.Entries.Met != nil {
-		shard, err = a.Entries.met(snap, a, hash, shard)
+		shard, err = a.Entries.met(t, snap, a, hash, shard)
 	}
 	return addShard(dst, from, shard), err
 }

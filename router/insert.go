@@ -316,7 +316,7 @@ func (a *insertReader) onConflict(sc *scope) {
 	case c.Action == pg.OnConflictAction_ONCONFLICT_NOTHING:
 		a.t.inTurn = true
 	case c.WhereClause != nil:
-		a.shuffled = "RETURNING of several shards may lack rows that ON CONFLICT kept out"
+		a.t.inTurn = true
 	}
 	for _, e := range c.Infer.GetIndexElems() {
 		a.expression(e.GetIndexElem().GetExpr(), sc)

@@ -32,6 +32,9 @@ type Entries struct {
 	// Met are the places of new rows, by their shard keys, that other rows had taken when the statement ran before: see Template.Conflicts.
 	Met map[topology.KeyHash][]Entry
 
+	ByRow  bool               // new rows went to wrong shards: now each tries its own shard first, and only Met sends it to another one
+	Placed []topology.ShardID // the shard of each row of VALUES, once all have tried
+
 	Numbers map[string]int64 // the shard keys that functions take from sequences, by these
 	Lacking []*Lend          // where such a number is not known yet
 

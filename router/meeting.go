@@ -11,6 +11,16 @@ import (
 // INSERT … ON CONFLICT (email) has to run where the row with that e-mail is. A new row of it belongs to the shard of its own key. So the
 // global index is asked first: a row whose values are there goes to the shard of the row that it will meet.
 
+// Again gives what is left of e for the next attempt of a statement whose new rows have these places.
+func (e *Entries) Again(met map[topology.KeyHash][]Entry) Entries {
+	return Entries{Met: met, ByRow: e.ByRow}
+}
+
+// PlacesByRow reports whether the rows of an Insert have to find their shards one by one: see Entries.ByRow.
+func (t *Template) PlacesByRow(e *Entries) bool {
+	return e.ByRow && t.Kind == Insert && t.Combine && len(t.rows) > 1 && len(t.Conflicts) > 0
+}
+
 // meeting says where a new row goes that may meet another one.
 type meeting struct {
 	own     keySource
@@ -130,6 +140,9 @@ func (a *insertReader) newValues(u *topology.Unique, cells []*pg.Node) (l *looku
 
 // route adds the shard of a new row to dst[from:]: that of the row that it meets, of an earlier new row with the same value, or its own.
 func (m *meeting) route(t *Template, snap *topology.Snapshot, a *Args, dst []topology.ShardID, from int) ([]topology.ShardID, *Error) {
+	if a.Entries != nil && a.Entries.ByRow {
+		return t.routeSet(snap, a, keySet{m.own}, dst, from)
+	}
 	var places []Entry
 	for i := range m.lookups {
 		met := len(dst)
@@ -170,7 +183,7 @@ func (m *meeting) route(t *Template, snap *topology.Snapshot, a *Args, dst []top
 
 // met gives the shard for a new row of a key that belongs to shard own. If it has met another row when the statement ran before, that is the shard of the
 // other row.
-func (e *Entries) met(snap *topology.Snapshot, a *Args, key topology.KeyHash, own topology.ShardID) (topology.ShardID, *Error) {
+func (e *Entries) met(t *Template, snap *topology.Snapshot, a *Args, key topology.KeyHash, own topology.ShardID) (topology.ShardID, *Error) {
 	var missing *Error
 	for _, entry := range e.Met[key] {
 		keys, known := e.Known[entry]
@@ -187,6 +200,8 @@ func (e *Entries) met(snap *topology.Snapshot, a *Args, key topology.KeyHash, ow
 			e.new[entry] = own
 		case snap.Held(keys[0]) && !a.IgnoresHold:
 			return 0, Held
+		case t.takesKey && snap.Owner(keys[0]) != own:
+			return 0, errMovesMet()
 		default:
 			return snap.Owner(keys[0]), nil
 		}
@@ -203,6 +218,10 @@ func (m *meeting) moves(t *Template, snap *topology.Snapshot, a *Args, met topol
 	if err != nil || len(own) == 0 || own[0] == met {
 		return err
 	}
+	return errMovesMet()
+}
+
+func errMovesMet() *Error {
 	return &Error{
 		Code: codeNotSupported, Message: "ON CONFLICT would move the row that is there to another shard",
 		Hint: "Leave the shard key out of SET, or UPDATE the row.",

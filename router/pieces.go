@@ -56,27 +56,20 @@ func (t *Template) LocksInTurn() bool {
 // Split cuts an Insert whose rows belong to several shards (see Route) into one statement for each shard, in ascending order of shards. Each
 // has the text outside of the rows. A statement that runs InTurn has one piece for each run of neighbouring rows on the same shard.
 func (t *Template) Split(snap *topology.Snapshot, a *Args) ([]Piece, *Error) {
-	text := readInsert(a, 0)
-	if t.Kind != Insert || len(text.rows) != len(t.rows) {
-		return nil, &Error{Code: "XX000", Message: "the rows of INSERT were not found again in its text"}
-	}
-	if !t.Combine {
-		return nil, t.Reason
+	text, err := t.rowsIn(a)
+	if err != nil {
+		return nil, err
 	}
 	var pieces []Piece
 	a.Keys.Reset()
 	a.Keys.More = t.strays
 	a.Entries.placeAnew()
 	for i := range t.rows {
-		one, err := t.routeSet(snap, a, t.rows[i:i+1], nil, 0)
+		shard, err := t.RouteRow(snap, a, i)
 		if err != nil {
 			return nil, err
 		}
-		shard := topology.ShardID(0)
-		if len(one) > 0 {
-			shard = one[0]
-		}
-		at, found := slices.BinarySearchFunc(pieces, shard, func(p Piece, s topology.ShardID) int { return int(p.Shard - s) })
+		at, found := slices.BinarySearchFunc(pieces, shard, byShard)
 		if t.inTurn {
 			at = len(pieces)
 			if found = at > 0 && pieces[at-1].Shard == shard; found {
@@ -92,6 +85,69 @@ func (t *Template) Split(snap *topology.Snapshot, a *Args) ([]Piece, *Error) {
 		pieces[i].write(a, text)
 	}
 	return pieces, nil
+}
+
+// Joined gives one piece for each shard, if pieces that run InTurn could update a row twice: PostgreSQL refuses that only within one statement.
+func (t *Template) Joined(a *Args, pieces []Piece) (joined []Piece) {
+	if !t.inTurn || !t.upserts {
+		return nil
+	}
+	for _, p := range pieces {
+		at, found := slices.BinarySearchFunc(joined, p.Shard, byShard)
+		if !found {
+			joined = slices.Insert(joined, at, Piece{Shard: p.Shard})
+		}
+		joined[at].Rows = append(joined[at].Rows, p.Rows...)
+	}
+	if len(joined) == len(pieces) {
+		return nil
+	}
+	text := readInsert(a, 0)
+	for i := range joined {
+		joined[i].write(a, text)
+	}
+	return joined
+}
+
+func byShard(p Piece, s topology.ShardID) int { return int(p.Shard - s) }
+
+// Singly cuts an Insert into one statement for each row. RouteRow gives their shards.
+func (t *Template) Singly(a *Args) ([]Piece, *Error) {
+	text, err := t.rowsIn(a)
+	if err != nil {
+		return nil, err
+	}
+	pieces := make([]Piece, len(t.rows))
+	for i := range pieces {
+		pieces[i].Rows = []int{i}
+		pieces[i].write(a, text)
+	}
+	return pieces, nil
+}
+
+// RouteRow gives the shard of one row of an Insert, from 0.
+func (t *Template) RouteRow(snap *topology.Snapshot, a *Args, row int) (topology.ShardID, *Error) {
+	if a.Entries != nil && a.Entries.Placed != nil {
+		a.Keys.More = true
+		return a.Entries.Placed[row], nil
+	}
+	one, err := t.routeSet(snap, a, t.rows[row:row+1], nil, 0)
+	if err != nil || len(one) == 0 {
+		return 0, err
+	}
+	return one[0], nil
+}
+
+// rowsIn finds the rows in the text of an Insert that is to be cut.
+func (t *Template) rowsIn(a *Args) (*insertText, *Error) {
+	text := readInsert(a, 0)
+	if t.Kind != Insert || len(text.rows) != len(t.rows) {
+		return nil, &Error{Code: "XX000", Message: "the rows of INSERT were not found again in its text"}
+	}
+	if !t.Combine {
+		return nil, t.Reason
+	}
+	return text, nil
 }
 
 // write fills the piece's text and parameters.

@@ -287,7 +287,7 @@ func TestPieces(t *testing.T) {
 
 func TestPiecesRefused(t *testing.T) {
 	snap := testSnapshot(t)
-	tpl, args := templateOf(t, snap, "INSERT INTO users (id) VALUES (1), (2) ON CONFLICT (id) DO UPDATE SET email = 'x' WHERE true RETURNING id")
+	tpl, args := templateOf(t, snap, "INSERT INTO audited VALUES (1, 'x'), (2, 'y') RETURNING *")
 	if pieces, err := tpl.Split(snap, args); err == nil || err.Code != "0A000" {
 		t.Errorf("got %v, %v", pieces, err)
 	}

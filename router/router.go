@@ -391,7 +391,7 @@ func (t *Template) routeSet(snap *topology.Snapshot, a *Args, set keySet, dst []
 			return dst, Held
 		case state == shardkey.OK && a.Entries != nil && a.Entries.Met != nil:
 			a.Keys.Note(hash)
-			shard, err := a.Entries.met(snap, a, hash, snap.Owner(hash))
+			shard, err := a.Entries.met(t, snap, a, hash, snap.Owner(hash))
 			if err == LookUp {
 				unknown = err
 			} else if err != nil {

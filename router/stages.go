@@ -149,6 +149,9 @@ func (b *stager) make(n *pg.Node) {
 	}
 	n = proto.Clone(n).(*pg.Node)
 	*withOf(n) = nil
+	b.with = proto.Clone(b.with).(*pg.WithClause)
+	b.hoist(n.GetSelectStmt().GetLarg())
+	b.hoist(n.GetSelectStmt().GetRarg())
 	used := b.uses(n)
 	for i := len(b.with.Ctes) - 1; i >= 0; i-- {
 		c := b.with.Ctes[i].GetCommonTableExpr()
@@ -173,6 +176,38 @@ func (b *stager) make(n *pg.Node) {
 		}
 	}
 	b.add("", n, false)
+}
+
+// hoist moves a side of a UNION into the WITH, if it reads a table that the WITH writes: there it runs before the write. Clients get or create a row so:
+//
+//	WITH made AS (INSERT … ON CONFLICT DO NOTHING RETURNING *) SELECT * FROM made UNION ALL SELECT * FROM users WHERE email = $1
+func (b *stager) hoist(side *pg.SelectStmt) {
+	if side == nil || side.WithClause != nil {
+		return
+	}
+	if side.Larg != nil {
+		b.hoist(side.Larg)
+		b.hoist(side.Rarg)
+		return
+	}
+	query := &pg.Node{Node: &pg.Node_SelectStmt{SelectStmt: proto.Clone(side).(*pg.SelectStmt)}}
+	written := slices.ContainsFunc(b.with.Ctes, func(n *pg.Node) bool {
+		target, _ := writes(n.GetCommonTableExpr().Ctequery)
+		return target != nil && contains(query, func(n *pg.Node) bool { return n.GetRangeVar().GetRelname() == target.Relname })
+	})
+	untyped := slices.ContainsFunc(side.TargetList, func(n *pg.Node) bool { // it takes its type from the other side
+		c := n.GetResTarget().GetVal().GetAConst()
+		return c.GetIsnull() || c.GetSval() != nil
+	})
+	if !written || untyped || b.waits(query) {
+		return
+	}
+	name := "shardproxy_before" + strconv.Itoa(len(b.with.Ctes))
+	b.with.Ctes = append(b.with.Ctes, &pg.Node{Node: &pg.Node_CommonTableExpr{CommonTableExpr: &pg.CommonTableExpr{
+		Ctename: name, Ctequery: query, Ctematerialized: pg.CTEMaterialize_CTEMaterializeDefault,
+	}}})
+	proto.Reset(side)
+	proto.Merge(side, selectOf("SELECT * FROM "+name))
 }
 
 // uses gives the names of the WITH that stand in n.

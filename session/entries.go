@@ -12,9 +12,8 @@ import (
 // ListenFor has a lane's backend keep what the current statement changes in global indexes. The setting ends with told. Before that, it sets the
 // savepoint of several.marked.
 func (s *Backends) ListenFor(l *Lane) {
-	if s.Stmt.Marks && !l.Marked {
+	for ; l.Marked < s.Stmt.Marks; l.Marked++ {
 		l.Execute("SAVEPOINT " + MetSavepoint)
-		l.Marked = true
 	}
 	if s.Stmt.Tells && !l.Tells {
 		l.Execute("SET LOCAL shardproxy.telling = '1'")

@@ -80,7 +80,7 @@ func (s *Answers) noteFenced(l *Lane) error {
 // one that it was not sent to. It is nil if the statement cannot run again.
 func (s *Conversation) Missed() error {
 	s.Client.TakeBack(s.Stmt.Unanswered)
-	if again := (&StaleError{ours: s.Routes.Snap.Epoch, undone: s.Stmt.Marks}); s.MayRepeat(again) {
+	if again := (&StaleError{ours: s.Routes.Snap.Epoch, undone: s.Stmt.Marks > 0}); s.MayRepeat(again) {
 		return again
 	}
 	return nil

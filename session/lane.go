@@ -78,7 +78,7 @@ type Lane struct {
 	Listen    bool          // the client LISTENs on this backend
 	Headed    bool          // COPY: the backend has been sent the header of the data
 	Tells     bool          // the backend keeps what the current statement changes in global indexes: see ListenFor
-	Marked    bool          // the backend has set the savepoint of several.marked
+	Marked    int           // how many savepoints of Statement.Marks the backend has set
 	Late      []string      // tables of entries that the transaction has written here, of DEFERRABLE constraints: see checkEntries
 	share     share
 

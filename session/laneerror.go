@@ -9,6 +9,7 @@ import (
 	"shardproxy/backend"
 	"shardproxy/fence"
 	"shardproxy/globalindex"
+	"shardproxy/router"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
@@ -39,8 +40,16 @@ func (s *Answers) takeError(l *Lane, m []byte, want Reply) error {
 		s.MayEnd, s.Rerun.Code, s.Client.Corked = true, e.Code, true
 	}
 	if e.Schema == fence.Schema && e.Constraint == fence.ConstraintOwner && (len(s.Stmt.Conflicts) > 0 || s.Stmt.Guessed) && !s.Stmt.Muted {
+		sent := len(s.Stmt.Entries.Known) > 0 || s.Stmt.Entries.Met != nil // a new row went to another row, and has not met it
+		if len(s.Stmt.Conflicts) > 0 {
+			s.Stmt.Entries, s.Stmt.Looked = router.Entries{ByRow: true}, true
+		}
 		if again := s.Missed(); again != nil {
 			return again
+		}
+		if sent {
+			e = ErrUnmet()
+			m = e.Append(nil)
 		}
 	}
 	if e.Code == wire.CodeUndefinedColumn && (l.Restore != nil || want == ParseProbe) {

@@ -79,7 +79,7 @@ func (s *Answers) keyRenamed(e *wire.Error) error {
 	if err := s.Cluster.Schema.Reload(ctx); err != nil || s.Cluster.Snapshot().Schema.Same(was) {
 		return nil
 	}
-	if again := (&StaleError{ours: s.Routes.Snap.Epoch, undone: s.Stmt.Marks}); s.MayRepeat(again) {
+	if again := (&StaleError{ours: s.Routes.Snap.Epoch, undone: s.Stmt.Marks > 0}); s.MayRepeat(again) {
 		return again
 	}
 	e.Code, e.Hint = wire.CodeSerializationFailure, "A column has just got another name. Run the transaction again."

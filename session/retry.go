@@ -23,6 +23,7 @@ import (
 //	a copy of a row that moves has a unique value,       the statement                          CopiesMax           Answers.clearWay
 //	and was removed; savepoints as for ON CONFLICT
 //	a new row of ON CONFLICT has met such a copy         the same, or where the row is       CopiesMax           settler.passCopies
+//	a new row of ON CONFLICT was on a wrong shard        the same, at last row by row           RefusalsMax         settler.placeRows
 //	a replica                                            its messages, for the primary          once                rounds.retryOnPrimary
 //	a write has changed a global index unexpectedly, as  all messages of the round; their     once                rounds.restart
 //	by a function                                        writes now tell their changes
@@ -59,7 +60,7 @@ func (s *Planner) Retry(ctx context.Context, err error) (bool, error) {
 	default:
 		return false, err
 	}
-	s.Stmt.Entries = router.Entries{Met: s.Stmt.Entries.Met} // what was looked up for the last attempt may be wrong by now
+	s.Stmt.Entries = s.Stmt.Entries.Again(s.Stmt.Entries.Met) // what was looked up for the last attempt may be wrong by now
 	if err := s.settlePipeline(); err != nil {
 		return false, err
 	}

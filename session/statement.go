@@ -34,7 +34,7 @@ type Statement struct {
 	Conflicts  []router.Finder      // with ON CONFLICT: the global indexes in which its rows may meet others
 	Met        MetRows              // what its new rows have met, while key ranges move
 	Computes   bool                 // it makes what a materialized view is to read: see Writer.compute
-	Marks      bool                 // each shard sets a savepoint before it works for the statement: see several.marked
+	Marks      int                  // each shard sets so many savepoints before it works for the statement: see several.marked
 	Sole       bool                 // it is the only statement of its transaction, so that it can be run again
 	Refusals   Refusals             // how often it had to be planned again
 	Unanswered int64                // client.Given when it was sent to its shards: the client has no part of the answer while Given is the same
@@ -46,7 +46,7 @@ type Statement struct {
 
 	Borrows bool           // its shard is lent numbers of sequences: see several.lend
 	Lent    []*LentNumbers // these
-	Guessed bool           // the first shard runs it, and a function takes a number there that should be a shard key of that shard: see Sequences.keyNumber
+	Guessed bool           // its shard may be wrong for a new row: a function takes a shard key there (Sequences.keyNumber), or a MERGE expects a match there
 }
 
 // Next is begin for the client's next statement: what was looked up may be wrong for it.

@@ -25,6 +25,7 @@ type Transaction struct {
 	KeysOnly   bool                        // and only to change tables of keys
 	Read       topology.ReadMode           // mode of SET LOCAL shardproxy.read
 	OnlyReads  bool                        // it is READ ONLY, and its isolation level is one that replicas have
+	Told       bool                        // a statement has told what it has changed: so may the triggers that it has deferred
 	Wanted     []globalindex.EntryChange   // keys to which rows refer, and that no row had yet: see BringLate
 	Defers     bool                        // SET CONSTRAINTS … DEFERRED has run
 	untold     error                       // an error between two statements that failed the transaction: the next statement reports it
@@ -49,7 +50,7 @@ func (t *Transaction) Begin(sql string, settings *backend.Settings) {
 func (t *Transaction) end() {
 	t.End()
 	t.before, t.Everywhere, t.Planned, t.untold, t.Read = nil, false, false, nil, topology.ReadMode{}
-	t.OnlyReads, t.Wanted, t.Defers, t.schema = false, nil, false, nil
+	t.OnlyReads, t.Wanted, t.Defers, t.Told, t.schema = false, nil, false, false, nil
 	for name := range t.Cursors {
 		if !t.held[name] {
 			t.Forget(name)

@@ -1,5 +1,7 @@
 package topology
 
+import "slices"
+
 // Trigger is a trigger of a user on a table.
 type Trigger struct {
 	Events   TriggerEvents
@@ -7,6 +9,7 @@ type Trigger struct {
 	Each     bool // FOR EACH ROW
 	Before   bool
 	Late     bool     // INITIALLY DEFERRED
+	Defers   bool     // DEFERRABLE
 	Deep     bool     // its WHEN condition uses pg_trigger_depth()
 	Guarded  bool     // it does not fire while CopyingSetting is on
 	Passed   []string // names of its transition tables: REFERENCING OLD TABLE AS …
@@ -45,6 +48,16 @@ func (t *Table) Fired(by TriggerEvents) (list []Trigger, known bool) {
 func (s *Schema) Fires() bool {
 	for _, t := range s.Special() {
 		if len(t.Fires) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// Defers reports whether any table has a trigger that may fire at the end of a transaction.
+func (s *Schema) Defers() bool {
+	for _, t := range s.Special() {
+		if slices.ContainsFunc(t.Fires, func(trigger Trigger) bool { return trigger.Defers }) {
 			return true
 		}
 	}

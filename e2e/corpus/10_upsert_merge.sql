@@ -20,7 +20,7 @@ INSERT INTO ups (user_id, slot) VALUES (1, 1) ON CONFLICT (user_id, slot) DO UPD
 
 INSERT INTO ups (user_id, slot, t) VALUES (2, 1, 'x'), (3, 1, 'y'), (1, 1, 'z'), (4, 1, 'w') ON CONFLICT (user_id, slot) DO UPDATE SET t = excluded.t || '!'
 
---- Over several shards nobody can tell which rows were kept out, nor put the others in order.
+--- RETURNING gives the rows in the order of VALUES.
 
 -- rows: ordered
 INSERT INTO ups (user_id, slot, t) VALUES (2, 1, 'x'), (3, 1, 'y'), (1, 1, 'z'), (4, 1, 'w') ON CONFLICT (user_id, slot) DO UPDATE SET t = excluded.t || '!' RETURNING user_id, t

@@ -108,7 +108,7 @@ INSERT INTO wo_a (user_id, x) VALUES (1, 1), (2, 2), (3, 3), (4, 4), (1, 5) ON C
 
 SELECT * FROM wo_a ORDER BY user_id
 
--- expect: refused
+-- rows: ordered
 INSERT INTO wo_a (user_id, x) VALUES (1, 1), (2, 2), (3, 3), (4, 4) ON CONFLICT (user_id) DO UPDATE SET x = 0 WHERE wo_a.x > 1 RETURNING user_id
 
 --- What holds such a statement is for one shard.

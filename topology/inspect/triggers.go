@@ -18,7 +18,7 @@ func (l *loader) readTriggers(ctx context.Context) error {
 // triggersSQL returns the query for triggers. It also returns rewrite rules, as triggers without a function.
 func triggersSQL(some bool) string {
 	return `
-		SELECT t.tgrelid, t.tgtype, (t.tgtype & 67) = 3, (t.tgtype & 1) = 1, (t.tgtype & 2) = 2, t.tginitdeferred, strpos(pg_get_triggerdef(t.oid), 'pg_trigger_depth') > 0,
+		SELECT t.tgrelid, t.tgtype, (t.tgtype & 67) = 3, (t.tgtype & 1) = 1, (t.tgtype & 2) = 2, t.tginitdeferred, t.tgdeferrable, strpos(pg_get_triggerdef(t.oid), 'pg_trigger_depth') > 0,
 		       strpos(pg_get_triggerdef(t.oid), '` + topology.CopyingSetting + `') > 0, coalesce(t.tgoldtable, ''), coalesce(t.tgnewtable, ''),
 		       CASE WHEN t.tgqual IS NOT NULL AND EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_trigger'::regclass AND d.objid = t.oid
 				AND d.refclassid = 'pg_proc'::regclass AND d.refobjid <> t.tgfoid) THEN pg_get_triggerdef(t.oid) ELSE '' END,
@@ -26,13 +26,13 @@ func triggersSQL(some bool) string {
 		FROM pg_trigger t JOIN pg_proc p ON p.oid = t.tgfoid JOIN pg_namespace pn ON pn.oid = p.pronamespace JOIN pg_language g ON g.oid = p.prolang
 		JOIN pg_class c ON c.oid = t.tgrelid JOIN pg_namespace n ON n.oid = c.relnamespace
 		WHERE NOT t.tgisinternal AND t.tgenabled <> 'D' AND NOT ` + ownTrigger + ` AND ` + UserNamespace + among("t.tgrelid", some) + `
-		UNION ALL SELECT r.ev_class, 31, true, true, true, false, false, false, '', '', '', '', '', '', '' FROM pg_rewrite r WHERE r.rulename <> '_RETURN'` + among("r.ev_class", some) + `
+		UNION ALL SELECT r.ev_class, 31, true, true, true, false, false, false, false, '', '', '', '', '', '', '' FROM pg_rewrite r WHERE r.rulename <> '_RETURN'` + among("r.ev_class", some) + `
 		ORDER BY 1, 2, 9, 10, 11, 12, 13, 14, 15`
 }
 
 func (l *loader) takeTriggers(rows [][]string) error {
 	for _, row := range rows {
-		f, err := newFields(row, 15)
+		f, err := newFields(row, 16)
 		if err != nil {
 			return err
 		}
@@ -40,7 +40,7 @@ func (l *loader) takeTriggers(rows [][]string) error {
 		events, err := strconv.ParseInt(f.text(), 10, 16)
 		trigger := topology.Trigger{
 			Events: topology.TriggerEvents(events) & (topology.OnInsert | topology.OnDelete | topology.OnUpdate | topology.OnTruncate),
-			Rows:   f.bool(), Each: f.bool(), Before: f.bool(), Late: f.bool(), Deep: f.bool(), Guarded: f.bool(),
+			Rows:   f.bool(), Each: f.bool(), Before: f.bool(), Late: f.bool(), Defers: f.bool(), Deep: f.bool(), Guarded: f.bool(),
 		}
 		for range 2 {
 			if name := f.text(); name != "" {
