@@ -69,15 +69,16 @@ func (s *Explainer) judge(t *router.Template, sql string) (Verdict, []topology.S
 		shards, err = s.Planner.Destination(t, sql)
 	}
 	all := t.Kind == router.All || t.Kind == router.AllBare
+	open := session.LooksUp(err) || err != nil && len(t.KeyParams()) > 0 // the shards are known when it runs
 	v := Verdict{Plan: planScattered}
 	switch {
 	case (t.Kind == router.Any || t.Kind >= router.Tx) && s.Parameters.Bound == session.Unbound:
 		v.Plan = planAny
 		return v, shards
-	case session.LooksUp(err), err != nil && t.Several == nil && len(t.KeyParams()) > 0, err == nil && len(shards) == 1 && !t.MovesRows(1):
+	case open && t.Several == nil, err == nil && len(shards) == 1 && !t.MovesRows(1):
 		v.Plan = planOne
 		return v, shards
-	case err != nil && len(t.KeyParams()) == 0:
+	case err != nil && !open:
 		return refusedFor(s.Planner.ErrorFor(err)), nil
 	case t.Feeds():
 		return Verdict{planFed, "its rows may belong to other shards than those on which they are read", "Take the shard key from a table of the query that has it."}, shards
@@ -143,6 +144,7 @@ func (s *Explainer) withNumbers(t *router.Template, sql string) (*router.Templat
 
 // Explanation gives the lines of EXPLAIN (SHARDPROXY) for a statement that has just been planned.
 func (s *Explainer) Explanation(t *router.Template, sql string) []string {
+	given := t.Params
 	t, sql = s.withNumbers(t, sql)
 	v, _ := s.judge(t, sql)
 	lines := []string{"Kind: " + t.Kind.String(), "Plan: " + v.Plan}
@@ -157,7 +159,7 @@ func (s *Explainer) Explanation(t *router.Template, sql string) []string {
 	case len(t.Unknown) > 0:
 		lines = append(lines, "Shards: known once the schema has been read again", "Unknown: "+strings.Join(t.Unknown, ", "))
 	default:
-		lines = append(lines, s.placeLines(t, sql)...)
+		lines = append(lines, s.placeLines(t, sql, given)...)
 	}
 	lines = append(lines, "Writes: "+map[bool]string{false: "no", true: "yes"}[t.Write])
 	switch {
@@ -195,15 +197,25 @@ func refusedLines(reason *router.Error) []string {
 	return lines
 }
 
-// placeLines says on which shards the statement runs, which text they get, and how their answers are put together.
-func (s *Explainer) placeLines(t *router.Template, sql string) []string {
+// placeLines says on which shards the statement runs, which text they get, and how their answers are put together. given is the number of the
+// client's own parameters: those behind them stand for numbers from sequences.
+func (s *Explainer) placeLines(t *router.Template, sql string, given int) []string {
+	params := slices.DeleteFunc(t.KeyParams(), func(n int) bool { return n > given })
 	shards, err := s.Planner.Destination(t, sql)
 	var refused *router.Error
 	switch {
 	case err != nil && errors.As(err, &refused) && refused == t.Reason:
 		return append([]string{"Shards: several"}, refusedLines(refused)...)
-	case err != nil && len(t.KeyParams()) > 0:
-		return []string{"Shards: depends on " + parameterList(t.KeyParams())}
+	case err != nil && len(t.Indexes()) > 0 && (session.LooksUp(err) || len(t.KeyParams()) > 0):
+		line := "Shards: " + foundBy(t.Indexes())
+		if t.Meets() {
+			line += "; a row that meets none goes to the shard of its key"
+		}
+		return []string{line}
+	case err != nil && len(params) > 0:
+		return []string{"Shards: depends on " + parameterList(params)}
+	case session.LooksUp(err), err != nil && len(t.KeyParams()) > 0:
+		return []string{"Shards: depends on a number from a sequence"}
 	case err != nil:
 		return []string{"Shards: known when it runs", "Reason: " + err.Error()}
 	case t.Kind == router.Any && t.Temporary && s.Holder() != nil:
@@ -376,6 +388,10 @@ func mergeOf(t *router.Template, all bool) string {
 		return "rows of one shard after those of another"
 	}
 	return "counts are added up"
+}
+
+func foundBy(indexes []string) string {
+	return "found by global index " + strings.Join(indexes, " and ")
 }
 
 func parameterList(numbers []int) string {

@@ -21,7 +21,11 @@ type conditionReader struct {
 
 // condition reads a WHERE or ON clause: its facts and all that is nested in it.
 func (a *reader) condition(n *pg.Node, sc *scope, filtered sides) {
-	(&conditionReader{a, sc, filtered}).read(n)
+	c := &conditionReader{a, sc, filtered}
+	c.read(n)
+	for _, part := range conjuncts(n) {
+		c.noteCondition(part)
+	}
 }
 
 // read reads the clause, or a part of it that must be true as well.

@@ -12,6 +12,15 @@ func (t *Template) KeyParams() []int {
 			}
 		}
 	}
+	for _, l := range t.lookups {
+		for _, q := range l.hashed {
+			if q != nil {
+				for _, i := range q.params {
+					list = append(list, i+1)
+				}
+			}
+		}
+	}
 	slices.Sort(list)
 	return slices.Compact(list)
 }

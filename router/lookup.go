@@ -38,13 +38,17 @@ type Entries struct {
 	Numbers map[string]int64 // the shard keys that functions take from sequences, by these
 	Lacking []*Lend          // where such a number is not known yet
 
+	Unhashed []Values                      // a shard has to hash them first
+	Hashes   map[string][]topology.KeyHash // what it has answered, by Values.Key
+
+	Finds   bool // the entries are wanted to find rows that are there, which a plan with Env.Asks finds without them
 	Unclear bool // a value cannot be hashed here: the statement has to be planned with Env.Asks
 }
 
 // Take gives what is wanted, and makes e ready for the next attempt.
 func (e *Entries) Take() []Entry {
 	wanted := e.Wanted
-	e.Wanted, e.Unclear, e.Needed, e.new = nil, false, false, nil
+	e.Wanted, e.Unhashed, e.Finds, e.Unclear, e.Needed, e.new = nil, nil, false, false, false, nil
 	return wanted
 }
 
@@ -64,7 +68,39 @@ var LookUp = &Error{
 // lookup finds the shard keys of rows by their values in a global index.
 type lookup struct {
 	Finder
-	values []keySet // of each column; if there are several columns, each has one value
+	values []keySet           // of each column of the index
+	hashed map[int]*hashQuery // the columns whose values only a shard can hash: their values are nil
+}
+
+// placesMax bounds the combinations of values that are looked up in an index of several columns. With more, all shards are asked.
+const placesMax = 10_000
+
+// many reports whether l may find several rows.
+func (l *lookup) many() bool {
+	for i, set := range l.values {
+		if set == nil && l.hashed[i].many || set != nil && set.many() {
+			return true
+		}
+	}
+	return false
+}
+
+// Indexes gives the names of the global indexes that tell the statement's shards.
+func (t *Template) Indexes() (list []string) {
+	lookups := slices.Clone(t.lookups)
+	for _, m := range t.meetings {
+		lookups = append(lookups, m.lookups...)
+	}
+	for _, l := range lookups {
+		list = append(list, l.Entries.Name)
+	}
+	for _, s := range slices.Concat(t.sources()...) {
+		if s.home != nil {
+			list = append(list, s.home.Entries.Name)
+		}
+	}
+	slices.Sort(list)
+	return slices.Compact(list)
 }
 
 // findByIndex finds shard keys by global indexes: for tables whose shard key no constant limits, but whose unique values are limited.
@@ -84,7 +120,7 @@ func (a *placer) findByIndex(reach []map[*node]bool) {
 			if l == nil {
 				continue
 			}
-			s := keySource{origin: fromEntry, keyType: r.table.KeyType, index: int32(len(a.t.lookups)), several: l.values[0].many() || r.table.Uniques[u].Late}
+			s := keySource{origin: fromEntry, keyType: r.table.KeyType, index: int32(len(a.t.lookups)), several: l.many() || r.table.Uniques[u].Late}
 			a.t.lookups = append(a.t.lookups, *l)
 			r.place().among = append(r.place().among, keySet{s})
 			break
@@ -92,22 +128,25 @@ func (a *placer) findByIndex(reach []map[*node]bool) {
 	}
 }
 
-// lookupBy gives the lookup of a table's rows by an index, nil if their values there are not known, or not hashed here as on a shard.
+// lookupBy gives the lookup of a table's rows by an index. It is nil if their values there are not known, or if the index may lack some of the rows.
 func (a *placer) lookupBy(r *relation, u *topology.Unique) *lookup {
-	l := &lookup{Finder: Finder{a.schema.Entries(r.table, u), r.table}}
-	if l.Entries == nil || u.Partial {
+	l := &lookup{Finder: Finder{a.schema.Entries(r.table, u), r.table}, values: make([]keySet, len(u.Columns)), hashed: map[int]*hashQuery{}}
+	if l.Entries == nil {
 		return nil
 	}
-	for _, name := range u.Columns {
-		i := columnIndex(r.table, name)
-		if i < 0 || r.table.Columns[i].Fuzzy || r.columns[i].node == nil || r.columns[i].node.keyType == topology.KeyNone {
+	for k, name := range u.Columns {
+		if i := columnIndex(r.table, name); i >= 0 && r.columns[i].node != nil {
+			l.values[k] = constantsOf(reached(r.columns[i].node))
+		}
+		if l.values[k] == nil {
+			l.values[k], l.hashed[k] = a.comparedValues(r, u, k, l.Entries)
+		}
+		if l.values[k] == nil && l.hashed[k] == nil {
 			return nil
 		}
-		best := constantsOf(reached(r.columns[i].node))
-		if best == nil || len(u.Columns) > 1 && best.many() {
-			return nil
-		}
-		l.values = append(l.values, best)
+	}
+	if u.Partial && !a.repeats(r, u.Where) {
+		return nil
 	}
 	return l
 }
@@ -132,7 +171,7 @@ func (l *lookup) route(snap *topology.Snapshot, a *Args, dst []topology.ShardID,
 	}
 	places, ok := l.places(a)
 	if !ok {
-		a.Entries.Unclear = true
+		a.Entries.Unclear = a.Entries.Unclear || len(a.Entries.Unhashed) == 0
 		return dst, LookUp
 	}
 	var unknown *Error
@@ -169,20 +208,26 @@ func (f *Finder) owners(snap *topology.Snapshot, a *Args, place int64, dst []top
 
 // places gives the hashes of the values, as globalindex makes them by hash_record_extended. It returns false if a value is not known.
 func (l *lookup) places(a *Args) (places []int64, ok bool) {
-	if len(l.values) == 1 {
-		ok = l.values[0].hashes(a, func(h topology.KeyHash) { places = append(places, h.Signed()) })
-		return places, ok
-	}
-	place, given := int64(0), 0
-	for _, set := range l.values {
-		if !set.hashes(a, func(h topology.KeyHash) { place, given = 31*place+h.Signed(), given+1 }) {
+	places = []int64{0}
+	for k, set := range l.values {
+		var hashes []topology.KeyHash
+		if set == nil {
+			hashes, ok = l.hashed[k].hashes(a)
+		} else {
+			ok = set.hashes(a, func(h topology.KeyHash) { hashes = append(hashes, h) })
+		}
+		if !ok || k > 0 && len(places)*len(hashes) > placesMax {
 			return nil, false
 		}
+		longer := make([]int64, 0, len(places)*len(hashes))
+		for _, place := range places {
+			for _, h := range hashes {
+				longer = append(longer, 31*place+h.Signed())
+			}
+		}
+		places = longer
 	}
-	if given < len(l.values) { // nothing is equal to NULL
-		return nil, true
-	}
-	return []int64{place}, true
+	return places, true
 }
 
 // hashes calls each with the hash of each value that is not NULL. It returns false if one is not known.

@@ -310,6 +310,9 @@ func (t *Template) route(snap *topology.Snapshot, a *Args, dst []topology.ShardI
 	} else {
 		for _, set := range t.keys {
 			if dst, err = t.routeSet(snap, a, set, dst, from); err != nil {
+				if err == LookUp && a.Entries != nil {
+					a.Entries.Finds = true
+				}
 				return dst, err
 			}
 		}

@@ -43,6 +43,8 @@ type relation struct {
 	within  string // the function in whose body it stands, "" for the statement itself
 	arms    []arm  // of a UNION ALL: each of its rows is one of one of them
 	home    *node  // of a table that lives with another one: see place
+
+	conditions []*pg.Node // on its own columns alone, which all its rows that matter meet: see noteCondition
 }
 
 // arm is an operand of a UNION ALL.

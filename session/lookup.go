@@ -3,10 +3,13 @@ package session
 import (
 	"cmp"
 	"context"
+	"encoding/binary"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
 
+	"shardproxy/backend"
 	"shardproxy/globalindex"
 	"shardproxy/router"
 	"shardproxy/topology"
@@ -22,47 +25,130 @@ func LooksUp(err error) bool {
 // LookUp reads the entries that the current statement needs to find its shards (router.LookUp), from the primaries. The
 // statement is then planned again. If it cannot be certain that all entries are there, all shards are asked for the rows.
 func (s *Planner) LookUp(ctx context.Context) error {
+	_, err := s.lookUp(ctx)
+	return err
+}
+
+// lookUp is LookUp. It returns false if all shards have to be asked.
+func (s *Planner) lookUp(ctx context.Context) (certain bool, err error) {
 	e := &s.Stmt.Entries
 	if err := s.answers.ReceiveAll(); err != nil {
-		return err
+		return false, err
 	}
 	reads := s.Reads.Now
 	s.Reads.Now = topology.ReadMode{}
 	defer func() { s.Reads.Now = reads }()
 	if len(e.Lacking) > 0 {
 		err := s.findNumbers(ctx)
-		if s.Stmt.Looked = true; err != nil || len(e.Wanted) == 0 && !e.Unclear {
-			return err
+		if s.Stmt.Looked = true; err != nil || len(e.Wanted)+len(e.Unhashed) == 0 && !e.Unclear {
+			return true, err
 		}
 	}
-	certain, needed := !e.Unclear && len(e.Wanted) > 0, e.Needed
+	// A transaction with one snapshot for each shard takes them at different times. So its entries may be older or newer than its rows.
+	latest := e.Finds && !s.parameters.Env.Asks && (s.Tx.Open || len(s.Lanes) > 0)
+	unhashed, needed := e.Unhashed, e.Needed
+	certain = !e.Unclear && len(e.Wanted)+len(unhashed) > 0
 	if e.Known == nil {
 		e.Known = make(map[router.Entry][]topology.KeyHash)
 	}
-	if wanted := e.Take(); certain {
-		var err error
-		if certain, err = s.find(ctx, wanted); err != nil {
-			return err
-		}
-		for _, w := range wanted {
-			if keys := e.Known[w]; needed && len(keys) == 1 {
-				s.Cluster.Homes.Note(w, keys[0])
-			}
+	wanted := e.Take()
+	if certain && len(unhashed) > 0 {
+		certain, err = s.hashValues(ctx, unhashed)
+	} else if certain {
+		certain, err = s.find(ctx, wanted, latest)
+	}
+	if err != nil {
+		return false, err
+	}
+	for _, w := range wanted {
+		if keys := e.Known[w]; certain && needed && len(keys) == 1 {
+			s.Cluster.Homes.Note(w, keys[0])
 		}
 	}
-	if !certain && needed {
-		return wire.Errorf(wire.CodeSerializationFailure, "a transaction that may have written the row to which this one refers is still being committed").
+	if !certain && needed && !latest {
+		return false, wire.Errorf(wire.CodeSerializationFailure, "a transaction that may have written the row to which this one refers is still being committed").
 			WithHint("Run the transaction again.")
+	}
+	if !certain && needed { // the next plan needs them again
+		clear(e.Known)
 	}
 	if !certain {
 		s.parameters.Env = s.Cluster.Envs.Asking(s.parameters.Env)
 	}
 	s.Stmt.Looked = true
-	return nil
+	return certain, nil
 }
 
-// find reads entries, and notes the shard keys of their rows. It returns false if it cannot be certain that all are there.
-func (s *Planner) find(ctx context.Context, wanted []router.Entry) (certain bool, err error) {
+// hashValues has a shard hash values that the proxy cannot hash. It returns false if a value has another type than the index.
+func (s *Planner) hashValues(ctx context.Context, list []router.Values) (fit bool, err error) {
+	e := &s.Stmt.Entries
+	if e.Hashes == nil {
+		e.Hashes = make(map[string][]topology.KeyHash)
+	}
+	for _, v := range list {
+		var types, formats, values []byte
+		for _, p := range v.Params {
+			size := uint32(len(p.Value))
+			if p.Null {
+				size = math.MaxUint32
+			}
+			types = binary.BigEndian.AppendUint32(types, p.Type)
+			formats = binary.BigEndian.AppendUint16(formats, p.Format)
+			values = append(binary.BigEndian.AppendUint32(values, size), p.Value...)
+		}
+		count := binary.BigEndian.AppendUint16(nil, uint16(len(v.Params)))
+		st := &backend.Statement{SQL: v.SQL, Types: Portable(types)}
+		err := s.onPrimary(ctx, s.backends.AnyShard(), func(l *Lane, receive func() error) error {
+			s.answers.Ask(l, st, slices.Concat(count, formats, count, values, PlainResult))
+			if err := receive(); err != nil {
+				return err
+			}
+			hashes := make([]topology.KeyHash, len(l.Rows))
+			for i, row := range l.Rows {
+				hash, err := strconv.ParseInt(row[0], 10, 64)
+				if err != nil || row[1] != "t" {
+					return err
+				}
+				hashes[i] = topology.FromSigned(hash)
+			}
+			e.Hashes[v.Key()] = hashes
+			return nil
+		})
+		if failed, ok := err.(*ServerError); ok {
+			if !s.Tx.Open && !s.Extended { // the statement itself tells what is wrong with the value, and where
+				return false, nil
+			}
+			failed.Position = 0
+		}
+		if err != nil || e.Hashes[v.Key()] == nil {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
+// onPrimary calls ask with the lane of a shard, and releases a backend that only ask has needed. receive waits for the answers to what ask has sent.
+func (s *Planner) onPrimary(ctx context.Context, shard topology.ShardID, ask func(l *Lane, receive func() error) error) error {
+	had := slices.ContainsFunc(s.Lanes, func(l *Lane) bool { return l.Shard == shard && l.Node == nil })
+	l, err := s.backends.Lane(ctx, shard)
+	if err != nil {
+		return err
+	}
+	err = ask(l, func() error {
+		if !had || !s.Extended {
+			l.Sync()
+		}
+		return s.answers.Receive(l)
+	})
+	if err == nil && !had && !s.Tx.Open && !l.Pinned {
+		s.inUse.Drop(l)
+	}
+	return err
+}
+
+// find reads entries, and notes the shard keys of their rows. It returns false if it cannot be certain that all are there. With
+// latest, it also does so in a transaction above READ COMMITTED.
+func (s *Planner) find(ctx context.Context, wanted []router.Entry, latest bool) (certain bool, err error) {
 	owner := func(e router.Entry) topology.ShardID { return s.Stmt.Snap.Owner(topology.HashInt(e.Place)) }
 	slices.SortFunc(wanted, func(a, b router.Entry) int {
 		return cmp.Or(cmp.Compare(owner(a), owner(b)), strings.Compare(a.Entries.Name, b.Entries.Name), cmp.Compare(a.Place, b.Place))
@@ -74,8 +160,14 @@ func (s *Planner) find(ctx context.Context, wanted []router.Entry) (certain bool
 		for n < len(left) && left[n].Entries == left[0].Entries && owner(left[n]) == owner(left[0]) {
 			n++
 		}
-		certain, err = s.readEntries(ctx, owner(left[0]), left[:n])
-		left = left[n:]
+		err = s.onPrimary(ctx, owner(left[0]), func(l *Lane, receive func() error) (err error) {
+			certain, err = s.readEntries(l, receive, left[:n], latest)
+			return err
+		})
+		if e, ok := err.(*ServerError); ok && e.Code == wire.CodeUndefinedTable && !s.Tx.Open { // the index has just been dropped
+			return false, nil
+		}
+		left, latest = left[n:], false
 	}
 	if err != nil || !certain {
 		return false, err
@@ -106,7 +198,7 @@ func (s *Planner) findHomes(ctx context.Context, found []router.Entry) (certain 
 		}
 	}
 	if len(next) > 0 {
-		if certain, err = s.find(ctx, next); err != nil || !certain {
+		if certain, err = s.find(ctx, next, false); err != nil || !certain {
 			return certain, err
 		}
 	}
@@ -123,24 +215,22 @@ func (s *Planner) findHomes(ctx context.Context, found []router.Entry) (certain 
 // LookedUp calls place, and does so again after what it needs was looked up: it may be in a step of a statement that must not
 // begin anew. If all shards have to be asked, that is all the same what has to happen.
 func (s *Planner) LookedUp(ctx context.Context, place func() error) error {
-	err := place()
-	if !LooksUp(err) || s.Stmt.Entries.Unclear {
-		return err
+	for {
+		err := place()
+		if !LooksUp(err) || s.Stmt.Entries.Unclear {
+			return err
+		}
+		if certain, failed := s.lookUp(ctx); !certain || failed != nil {
+			return cmp.Or(failed, err)
+		}
 	}
-	if failed := s.LookUp(ctx); failed != nil || s.parameters.Env.Asks {
-		return cmp.Or(failed, err)
-	}
-	return place()
 }
 
+var isolationLevel = &backend.Statement{Name: backend.StatementPrefix + "isolation", SQL: "SELECT pg_catalog.current_setting('transaction_isolation')"}
+
 // readEntries reads entries of one table from their shard. It returns false if some are missing that may only not be
-// committed yet: the proxy that wrote them has died between the two phases of a commit.
-func (s *Planner) readEntries(ctx context.Context, shard topology.ShardID, wanted []router.Entry) (certain bool, err error) {
-	had := slices.ContainsFunc(s.Lanes, func(l *Lane) bool { return l.Shard == shard && l.Node == nil })
-	l, err := s.backends.Lane(ctx, shard)
-	if err != nil {
-		return false, err
-	}
+// committed yet: the proxy that wrote them has died between the two phases of a commit. latest is as for find.
+func (s *Planner) readEntries(l *Lane, receive func() error, wanted []router.Entry, latest bool) (certain bool, err error) {
 	entries, places := wanted[0].Entries, make([]string, len(wanted))
 	for i, e := range wanted {
 		places[i] = strconv.FormatInt(e.Place, 10)
@@ -149,19 +239,22 @@ func (s *Planner) readEntries(ctx context.Context, shard topology.ShardID, wante
 	if err != nil {
 		return false, err
 	}
+	if latest {
+		s.answers.Ask(l, isolationLevel, BindNothing)
+	}
 	s.answers.Ask(l, s.Cluster.Schema.Statement(globalindex.Find(entries.Name)), bind)
-	if !had || !s.Extended {
-		l.Sync()
-	}
-	err = s.answers.Receive(l)
-	if e, ok := err.(*ServerError); ok && e.Code == wire.CodeUndefinedTable && !s.Tx.Open { // the index has just been dropped
-		return false, nil
-	}
-	if err != nil {
+	if err := receive(); err != nil {
 		return false, err
 	}
+	found := l.Rows
+	if latest {
+		if !strings.HasPrefix(found[0][0], "read ") { // committed, or uncommitted, which is the same
+			return false, nil
+		}
+		found = found[1:]
+	}
 	known := s.Stmt.Entries.Known
-	for _, row := range l.Rows {
+	for _, row := range found {
 		place, err := strconv.ParseInt(row[0], 10, 64)
 		if err != nil {
 			return false, err
@@ -185,9 +278,6 @@ func (s *Planner) readEntries(ctx context.Context, shard topology.ShardID, wante
 			return false, err
 		}
 		certain = len(rows) == 0
-	}
-	if !had && !s.Tx.Open && !l.Pinned {
-		s.inUse.Drop(l)
 	}
 	return certain, nil
 }

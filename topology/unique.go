@@ -31,6 +31,15 @@ type Unique struct {
 	Columns    []string // "" for an expression
 	Partial    bool     // it has a WHERE condition
 	Definition string   // all that decides which rows the index allows: equal definitions allow the same rows
+
+	Keys  []IndexKey // one for each of Columns
+	Where string     // SQL of its condition
+}
+
+// IndexKey is a column or an expression of an index.
+type IndexKey struct {
+	SQL  string
+	Type string // the name of its type, without the schema
 }
 
 // Spans reports whether rows of several shards may have the same values in u, so that u needs a global index. It is false for a partitioned table: there each

@@ -130,6 +130,9 @@ const uniquesSQL = `CASE WHEN to_regnamespace('` + topology.IndexSchema + `') <>
 				'Columns', (SELECT json_agg(coalesce(a.attname, '') ORDER BY k.at) FROM generate_series(0, i.indnkeyatts - 1) k(at)
 					LEFT JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = i.indkey[k.at] AND a.attnum > 0
 						AND a.attcollation = (SELECT b.attcollation FROM pg_attribute b WHERE b.attrelid = x.oid AND b.attnum = k.at + 1)),
+				'Keys', (SELECT json_agg(json_build_object('SQL', pg_get_indexdef(x.oid, a.attnum, false), 'Type', (SELECT y.typname FROM pg_type y WHERE y.oid = a.atttypid)) ORDER BY a.attnum)
+					FROM pg_attribute a WHERE a.attrelid = x.oid AND a.attnum BETWEEN 1 AND i.indnkeyatts),
+				'Where', pg_get_expr(i.indpred, i.indrelid),
 				'Definition', pg_get_indexdef(x.oid) || ' ' ||
 					(SELECT string_agg(format_type(a.atttypid, a.atttypmod) || ' ' || a.attcollation::regcollation, ', ' ORDER BY a.attnum)
 					FROM pg_attribute a WHERE a.attrelid = x.oid AND a.attnum <= i.indnkeyatts) ||

@@ -1,0 +1,59 @@
+package proxy
+
+import (
+	"strings"
+	"testing"
+
+	"shardproxy/cluster"
+)
+
+// TestLookUpInOneSnapshot changes unique values behind a transaction that has already seen the rows.
+func TestLookUpInOneSnapshot(t *testing.T) {
+	k := newIndexedKit(t)
+	a, b := k.connect(), k.connect()
+	a.want("CREATE TABLE logins (user_id bigint PRIMARY KEY, email text UNIQUE)", "C:CREATE TABLE Z:I")
+	key := itoa(k.keyOn(0, 0))
+	a.want("INSERT INTO logins VALUES ("+key+", 'e0')", "C:INSERT 0 1 Z:I")
+	for i := range int64(8) { // some of the entries are on another shard than the row
+		old := "e" + itoa(i)
+		a.want("BEGIN ISOLATION LEVEL "+[]string{"REPEATABLE READ", "SERIALIZABLE"}[i%2], "C:BEGIN Z:T")
+		a.want("SELECT email FROM logins WHERE user_id = "+key, "T D:"+old+" C:SELECT 1 Z:T")
+		b.want("UPDATE logins SET email = 'e"+itoa(i+1)+"' WHERE user_id = "+key, "C:UPDATE 1 Z:I")
+		a.want("SELECT email FROM logins WHERE email = '"+old+"'", "T D:"+old+" C:SELECT 1 Z:T")
+		a.wantPipe("1 2 D:"+old+" C:SELECT 1 Z:T", join(run("SELECT email FROM logins WHERE email = $1", old))...)
+		a.want("DELETE FROM logins WHERE email = '"+old+"'", "E:40001 Z:E")
+		a.want("ROLLBACK", "C:ROLLBACK Z:I")
+	}
+}
+
+// TestLookUpAsksOneShard finds rows under a limit that refuses a statement on several shards.
+func TestLookUpAsksOneShard(t *testing.T) {
+	c := newIndexedKit(t).beside(func(c *cluster.Config) { c.Scatters.Shards = 1 }).connect()
+	for _, sql := range []string{
+		"CREATE TABLE members (user_id bigint PRIMARY KEY, email varchar(40), nick text, gone date, born date UNIQUE, token bytea UNIQUE, team int, number int, UNIQUE (team, number))",
+		"CREATE UNIQUE INDEX members_email ON members (lower(email))",
+		"CREATE UNIQUE INDEX members_nick ON members (nick) WHERE gone IS NULL",
+		"INSERT INTO members VALUES (7, 'Ann@x', 'ann', NULL, '2000-01-02', 'abc', 1, 2)",
+	} {
+		if got := c.query(sql); strings.Contains(got, "E:") {
+			t.Fatalf("%s: %s", sql, got)
+		}
+	}
+	c.want("SELECT user_id FROM members WHERE nick = 'ann'", "E:42501 Z:I")
+	for _, test := range []struct{ where, value, index string }{
+		{"lower(email) = $1", "ann@x", "members_email"},
+		{"lower(m.email) = lower($1)", "ANN@x", "members_email"},
+		{"nick = $1 AND gone IS NULL", "ann", "members_nick"},
+		{"born = $1", "Jan 2, 2000", "members_born_key"},
+		{"born = ANY ($1)", "{2000-01-02,2000-01-03,NULL}", "members_born_key"},
+		{"token IN ($1, 'x')", `\x616263`, "members_token_key"},
+		{"team IN (1, 3) AND number IN (4, $1)", "2", "members_team_number_key"},
+	} {
+		sql := "SELECT user_id FROM members m WHERE " + test.where
+		c.wantPipe("1 2 D:7 C:SELECT 1 Z:I", join(run(sql, test.value))...)
+		c.want(strings.Replace(sql, "$1", "'"+test.value+"'", 1), "T D:7 C:SELECT 1 Z:I")
+		if got := c.query("EXPLAIN (SHARDPROXY) " + sql); !strings.Contains(got, "Shards: found by global index "+test.index) {
+			t.Errorf("EXPLAIN of %s = %s, want index %s", sql, got, test.index)
+		}
+	}
+}
