@@ -313,7 +313,16 @@ func (s *Explainer) finishLines(t *router.Template, shards []topology.ShardID, s
 	args := router.Args{SQL: sql, Foreign: s.Parameters.Foreign, IgnoresHold: s.IgnoresHold, Entries: &s.Stmt.Entries}
 	var all []topology.ShardID
 	for i, in := range f.Inputs {
+		if at := slices.IndexFunc(s.finisher.narrowings(f), func(n router.Narrowing) bool { return n.Input == i }); at >= 0 {
+			n := f.Narrowings[at]
+			lines = append(lines, s.inputLines(n.Form, shards, fmt.Sprintf("Part %d: %s", i+1, narrowingText(n)))...)
+			continue
+		}
 		of, refused := in.Shards(s.Stmt.Snap, &args, shards)
+		if refused != nil && len(in.Indexes()) > 0 {
+			lines = append(lines, s.inputLines(in, shards, fmt.Sprintf("Part %d: %s, %s", i+1, in.Gives, foundBy(in.Indexes())))...)
+			continue
+		}
 		if refused != nil {
 			of = shards
 		}
@@ -388,6 +397,22 @@ func mergeOf(t *router.Template, all bool) string {
 		return "rows of one shard after those of another"
 	}
 	return "counts are added up"
+}
+
+// narrowingText says which rows a narrowed input gives, and from which shards.
+func narrowingText(n router.Narrowing) string {
+	var parts []string
+	for _, c := range n.Values {
+		parts = append(parts, strconv.Itoa(c.Input+1))
+	}
+	text := "rows with the values of part " + strings.Join(slices.Compact(parts), " and ") + ", "
+	switch {
+	case len(n.Form.Indexes()) > 0:
+		return text + foundBy(n.Form.Indexes())
+	case n.Form.Keyed():
+		return text + "found by their shard keys"
+	}
+	return text + "of all shards"
 }
 
 func foundBy(indexes []string) string {

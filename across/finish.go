@@ -56,8 +56,8 @@ func (s *Finisher) Run(ctx context.Context, w *Finishing) error {
 		w.asBytes()
 		if i := w.f.Picks(); i >= 0 && s.Tx.Open {
 			err = s.pullPicked(ctx, w, i)
-		} else {
-			err = s.pull(ctx, w)
+		} else if err = s.pull(ctx, w); err == nil {
+			err = s.pullNarrowed(ctx, w)
 		}
 		switch {
 		case err != nil:

@@ -32,17 +32,18 @@ type Finishing struct {
 	// over runs the statement over the collected rows, instead of the last step. nil: the last step runs.
 	over func(context.Context, *Finishing) error
 
-	First   *session.Lane           // runs the last step
-	params  []byte                  // types of the client's parameters, 4 bytes each, as a shard describes them
-	Answer  []byte                  // RowDescription of the statement, the whole message, as a shard describes it
-	fields  []wire.Field            // the columns in answer
-	columns [][]router.FinishColumn // columns of each input
-	inputs  []session.PulledRows    // rows of each input
-	bounds  session.PullBounds
-	lanes   []*session.Lane  // backends that may still owe an answer
-	tag     string           // command tag of an UPDATE or DELETE
-	known   bool             // the types above were kept with the plan by an earlier run: no shard is asked
-	Merging *session.Merging // set if the proxy merges the rows, without a last step
+	First    *session.Lane           // runs the last step
+	params   []byte                  // types of the client's parameters, 4 bytes each, as a shard describes them
+	Answer   []byte                  // RowDescription of the statement, the whole message, as a shard describes it
+	fields   []wire.Field            // the columns in answer
+	columns  [][]router.FinishColumn // columns of each input
+	inputs   []session.PulledRows    // rows of each input
+	narrowed *narrowed               // set while pullNarrowed reads an input in its narrowed form
+	bounds   session.PullBounds
+	lanes    []*session.Lane  // backends that may still owe an answer
+	tag      string           // command tag of an UPDATE or DELETE
+	known    bool             // the types above were kept with the plan by an earlier run: no shard is asked
+	Merging  *session.Merging // set if the proxy merges the rows, without a last step
 }
 
 // Finisher runs reads over several shards whose rows are merged in order, or whose last step one shard runs over the
@@ -155,6 +156,12 @@ func (s *Finisher) placeInputs(w *Finishing) error {
 		}
 		if in.Temporary() {
 			shards = []topology.ShardID{s.Backends.AnyShard()}
+		}
+		if slices.ContainsFunc(s.narrowings(w.f), func(n router.Narrowing) bool { return n.Input == i }) {
+			if err := s.CheckEpochs(shards); err != nil { // pullNarrowed picks some of them when it is too late to plan anew
+				return err
+			}
+			shards = nil
 		}
 		w.inputs[i] = session.PulledRows{Shards: shards, Gives: in.Gives, Bounds: &w.bounds}
 		all = append(all, shards...)

@@ -75,7 +75,7 @@ func (s *Finisher) pullFrom(ctx context.Context, w *Finishing, shard topology.Sh
 	if err != nil {
 		return nil, err
 	}
-	if l != w.First {
+	if !slices.Contains(w.lanes, l) {
 		w.lanes = append(w.lanes, l)
 	}
 	l.Pulls, l.Restore = nil, noPosition
@@ -97,16 +97,21 @@ func (s *Finisher) pullFrom(ctx context.Context, w *Finishing, shard topology.Sh
 
 // sendPull sends a lane the query for its rows of the i-th input.
 func (s *Finisher) sendPull(w *Finishing, l *session.Lane, i int) error {
-	in := w.f.Inputs[i]
+	in, params := w.f.Inputs[i], w.f.Inputs[i].Params
+	var values [][]byte
+	if n := w.narrowed; n != nil {
+		in, params, values = n.form, n.form.Params[:len(n.form.Params)-1], [][]byte{n.values}
+	}
 	sql, keep, err := s.pullText(in, l.Shard)
 	if err != nil {
 		return err
 	}
-	rest, err := s.pullBind(w, in, formatsOf(w.columns[i]))
+	client, _ := w.client()
+	rest, err := client.WithTexts(nil, params, values, formatsOf(w.columns[i]))
 	if err != nil {
-		return err
+		return AsProtocol(err)
 	}
-	st := s.statementOf(w, sql, s.typesOf(w, in.Params), keep)
+	st := s.statementOf(w, sql, s.typesOf(w, params), keep)
 	s.Answers.SendParse(l, st, session.ParseProbe)
 	l.Pulls = append(l.Pulls, &w.inputs[i])
 	l.RunOwn(st.Name, rest, session.ExecutePull)

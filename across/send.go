@@ -21,19 +21,25 @@ type sender struct{ *session.Core }
 // the same time. If it does not, and there are more than ReadsAtOnce, claimAll claims none: the statement later takes a
 // few shards at a time.
 func (s *sender) claimAll(ctx context.Context, t *router.Template, shards []topology.ShardID, together bool) error {
-	if err := s.Quota.BeginScatter(ctx, t, shards); err != nil {
+	if err := s.admit(ctx, t, shards, together); err != nil {
 		return err
-	}
-	if together {
-		if err := s.Quota.CheckBudget(shards); err != nil {
-			return err
-		}
 	}
 	if err := s.CheckEpochs(shards); err != nil {
 		return err
 	}
 	if together || len(shards) <= s.Quota.ReadsAtOnce() {
 		return s.Planner.Claim(ctx, shards...)
+	}
+	return nil
+}
+
+// admit checks that the limits allow a statement on these shards. together is as for claimAll.
+func (s *sender) admit(ctx context.Context, t *router.Template, shards []topology.ShardID, together bool) error {
+	if err := s.Quota.BeginScatter(ctx, t, shards); err != nil {
+		return err
+	}
+	if together {
+		return s.Quota.CheckBudget(shards)
 	}
 	return nil
 }

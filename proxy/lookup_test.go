@@ -40,6 +40,7 @@ func TestLookUpAsksOneShard(t *testing.T) {
 		}
 	}
 	c.want("SELECT user_id FROM members WHERE nick = 'ann'", "E:42501 Z:I")
+	c.want("SELECT user_id FROM members WHERE born = 'never'", "E:22007 Z:I")
 	for _, test := range []struct{ where, value, index string }{
 		{"lower(email) = $1", "ann@x", "members_email"},
 		{"lower(m.email) = lower($1)", "ANN@x", "members_email"},
@@ -55,5 +56,34 @@ func TestLookUpAsksOneShard(t *testing.T) {
 		if got := c.query("EXPLAIN (SHARDPROXY) " + sql); !strings.Contains(got, "Shards: found by global index "+test.index) {
 			t.Errorf("EXPLAIN of %s = %s, want index %s", sql, got, test.index)
 		}
+	}
+}
+
+// TestJoinPassesValuesOn joins to a table that has more rows than a statement may gather.
+func TestJoinPassesValuesOn(t *testing.T) {
+	k := newIndexedKit(t).beside(func(c *cluster.Config) { c.FinishRows = 10 })
+	c := k.connect()
+	c.want("CREATE TABLE writers (user_id bigint PRIMARY KEY, email text UNIQUE, name text)", "C:CREATE TABLE Z:I")
+	c.want("CREATE TABLE notes (user_id bigint PRIMARY KEY, author text, editor int)", "C:CREATE TABLE Z:I")
+	for i := range int64(12) {
+		c.want(strings.ReplaceAll("INSERT INTO writers VALUES (?, 'e?', 'e?')", "?", itoa(i)), "C:INSERT 0 1 Z:I")
+	}
+	c.want("INSERT INTO notes VALUES (3, 'e5', 5)", "C:INSERT 0 1 Z:I")
+	for _, from := range []string{
+		"notes n JOIN writers w ON w.email = n.author WHERE n.user_id = $1",
+		"notes n LEFT JOIN writers w ON w.user_id = n.editor WHERE n.user_id = $1",
+		"writers w, notes n WHERE w.name = n.author AND n.user_id = $1",
+		"writers w WHERE email IN (SELECT author FROM notes WHERE user_id = $1)",
+		"writers w WHERE email = (SELECT author FROM notes WHERE user_id = $1)",
+	} {
+		sql := "SELECT w.user_id FROM " + from
+		for range 2 { // the second time the types are known
+			c.wantPipe("1 2 D:5 C:SELECT 1 Z:I", join(run(sql, "3"))...)
+			c.want(strings.Replace(sql, "$1", "3", 1), "T D:5 C:SELECT 1 Z:I")
+		}
+	}
+	const want = "rows with the values of part 1, found by global index writers_email_key"
+	if got := c.query("EXPLAIN (SHARDPROXY) SELECT 1 FROM notes n JOIN writers w ON w.email = n.author WHERE n.user_id = 3"); !strings.Contains(got, want) {
+		t.Errorf("EXPLAIN = %s, want %s", got, want)
 	}
 }

@@ -23,9 +23,10 @@ import (
 // the shards can answer by themselves: see gatherer.
 type Finish struct {
 	Inputs      []*Input
-	FinalParams []int   // the number (0-based) that each parameter of Final has in the statement; the arrays come behind them
-	Merge       *Merge  // spares the last step where it can; or nil
-	Spread      *Finish // a form for a statement with temporary tables that gathers no others, or nil: see placer.spread
+	FinalParams []int       // the number (0-based) that each parameter of Final has in the statement; the arrays come behind them
+	Merge       *Merge      // spares the last step where it can; or nil
+	Spread      *Finish     // a form for a statement with temporary tables that gathers no others, or nil: see placer.spread
+	Narrowings  []Narrowing // the inputs that are read after the others, in this order
 
 	sql     string         // the statement's text
 	tree    *pg.SelectStmt // of Final
@@ -89,6 +90,8 @@ const (
 	GivesRows   = "rows of the result"
 	GivesGroups = "groups with partial aggregates"
 )
+
+const givesWhole = "rows of one shard"
 
 // FinishColumn is a column of an Input, as PostgreSQL names its type and collation in SQL.
 type FinishColumn struct {

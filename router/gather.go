@@ -23,6 +23,7 @@ type gatherer struct {
 	names    map[string]bool  // that stand anywhere in the statement: other columns need not be gathered
 	wholes   map[string]bool  // names that stand for a whole row, as a value or by name.*: all columns of such a table are gathered
 	byText   map[string]int   // the input that has a text
+	links    []link           // between the inputs: see narrow
 	averages bool             // averages of groups may be put together
 	apart    bool             // the last step runs where the temporary tables are not: their rows are gathered, too
 	spreads  bool             // with apart: no others are gathered
@@ -74,6 +75,7 @@ func (a *placer) gatherParts(averages bool) *gatherer {
 	if g.why != "" {
 		return g
 	}
+	g.narrow()
 	g.f.FinalParams = renumber(g.f.tree)
 	var ok bool
 	if g.f.final, ok = deparse(g.f.tree); !ok {

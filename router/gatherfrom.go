@@ -15,7 +15,8 @@ type gatherFrom struct {
 	*gatherer
 	env     *cteEnv
 	members []member
-	every   bool // all columns of each are used
+	tables  []*gatheredTable // those so far whose names are not hidden by the alias of a join
+	every   bool             // all columns of each are used
 }
 
 // member is a name in FROM that can stand before a column.
@@ -38,6 +39,7 @@ func (g *gatherer) from(s *pg.SelectStmt, env *cteEnv) {
 	for i, n := range s.FromClause {
 		s.FromClause[i] = f.item(n, where)
 	}
+	f.link(where, f.tables)
 }
 
 // know notes the names that a member of FROM brings.
@@ -120,7 +122,11 @@ func (f *gatherFrom) item(n *pg.Node, conditions []*pg.Node) *pg.Node {
 		default:
 			l, r = nil, nil
 		}
+		before := len(f.tables)
 		j.Larg, j.Rarg = f.item(j.Larg, l), f.item(j.Rarg, r)
+		if f.link(on, f.tables[before:]); j.Alias != nil {
+			f.tables = f.tables[:before]
+		}
 		j.Quals = transformed(j.Quals, f.within)
 		return n
 	}
@@ -159,6 +165,9 @@ func (f *gatherFrom) relation(v *pg.RangeVar, table *topology.Table, conditions 
 	}
 	alias := &pg.Alias{Aliasname: name}
 	rows := f.part(s, false)
+	if rows != nil && table.Kind == topology.Sharded {
+		f.tables = append(f.tables, &gatheredTable{name, table, columns, s, len(f.f.sources) - 1, conditions})
+	}
 	if rows == nil && table.Kind == topology.View {
 		rows = f.view(table)
 		for _, c := range columns {

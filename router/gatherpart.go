@@ -113,5 +113,5 @@ func typedOutside(s *pg.SelectStmt) bool {
 // whole makes the Finish of a query that runs on one shard, which gives the complete result.
 func (b *finisher) whole() (*Finish, string) {
 	final := selectOf(fmt.Sprintf("SELECT "+targetsMark+" FROM "+sourceMark+" AS "+finishRows, b.source, b.source))
-	return b.texts(&Input{Gives: "rows of one shard"}, proto.Clone(b.s).(*pg.SelectStmt), final)
+	return b.texts(&Input{Gives: givesWhole}, proto.Clone(b.s).(*pg.SelectStmt), final)
 }

@@ -99,6 +99,9 @@ func (s *Planner) hashValues(ctx context.Context, list []router.Values) (fit boo
 		count := binary.BigEndian.AppendUint16(nil, uint16(len(v.Params)))
 		st := &backend.Statement{SQL: v.SQL, Types: Portable(types)}
 		err := s.onPrimary(ctx, s.backends.AnyShard(), func(l *Lane, receive func() error) error {
+			restore := l.Restore
+			l.Restore = func(e *wire.Error) { e.Position = 0 } // an invalid value is the statement's error, but the text is not the client's
+			defer func() { l.Restore = restore }()
 			s.answers.Ask(l, st, slices.Concat(count, formats, count, values, PlainResult))
 			if err := receive(); err != nil {
 				return err
@@ -114,12 +117,6 @@ func (s *Planner) hashValues(ctx context.Context, list []router.Values) (fit boo
 			e.Hashes[v.Key()] = hashes
 			return nil
 		})
-		if failed, ok := err.(*ServerError); ok {
-			if !s.Tx.Open && !s.Extended { // the statement itself tells what is wrong with the value, and where
-				return false, nil
-			}
-			failed.Position = 0
-		}
 		if err != nil || e.Hashes[v.Key()] == nil {
 			return false, err
 		}

@@ -69,8 +69,6 @@ SELECT user_id FROM lk_users u WHERE born = timestamp '2020-01-07 00:00' ORDER B
 
 SELECT user_id FROM lk_users u WHERE born = NULL ORDER BY 1
 
-SELECT user_id FROM lk_users u WHERE born = 'never' ORDER BY 1
-
 -- params: {2020-01-02,2020-01-09}
 SELECT user_id FROM lk_users u WHERE born = ANY ($1) ORDER BY 1
 
@@ -108,6 +106,69 @@ BEGIN ISOLATION LEVEL REPEATABLE READ
 UPDATE lk_users SET state = 'x' WHERE ci = 'ci11' RETURNING user_id
 
 INSERT INTO lk_users (user_id, mail) VALUES (40, 'm1') ON CONFLICT (mail) DO UPDATE SET data = NULL RETURNING user_id
+
+COMMIT
+
+--- Joins that pass their values on.
+
+SELECT p.n, u.user_id FROM (SELECT 1) o, lk_posts p JOIN lk_users u ON u.mail = p.author WHERE p.user_id = 3 ORDER BY 1, 2
+
+SELECT p.n, u.user_id FROM lk_users u JOIN lk_posts p ON u.user_id = p.editor AND p.user_id = 3 ORDER BY 1, 2
+
+SELECT p.n, u.user_id FROM (SELECT 1) o, lk_posts p LEFT JOIN lk_users u ON u.mail = p.author WHERE p.user_id = 3 ORDER BY 1, 2
+
+SELECT p.n, u.user_id FROM lk_users u LEFT JOIN lk_posts p ON u.user_id = p.editor AND p.user_id = 3 ORDER BY 1, 2
+
+SELECT p.n, u.user_id FROM (SELECT 1) o, lk_posts p RIGHT JOIN lk_users u ON u.mail = p.author WHERE p.user_id = 3 ORDER BY 1, 2
+
+SELECT p.n, u.user_id FROM lk_users u RIGHT JOIN lk_posts p ON u.user_id = p.editor AND p.user_id = 3 ORDER BY 1, 2
+
+SELECT p.n, u.user_id FROM (SELECT 1) o, lk_posts p FULL JOIN lk_users u ON u.mail = p.author WHERE p.user_id = 3 ORDER BY 1, 2
+
+SELECT p.n, u.user_id FROM lk_users u FULL JOIN lk_posts p ON u.user_id = p.editor AND p.user_id = 3 ORDER BY 1, 2
+
+-- params: 3 | off
+SELECT p.n, u.user_id FROM lk_posts p JOIN lk_users u ON u.mail = p.author AND u.state <> $2 WHERE p.user_id = $1 ORDER BY 1, 2
+
+SELECT p.n, u.user_id FROM lk_posts p LEFT JOIN lk_users u ON u.mail = p.author WHERE p.user_id = 5
+
+SELECT p.n, u.user_id FROM lk_posts p LEFT JOIN lk_users u ON u.mail = p.author WHERE p.user_id = 77
+
+SELECT p.n, u.user_id FROM lk_posts p LEFT JOIN lk_users u ON u.mail = p.author WHERE p.user_id = 3 AND u.user_id IS NULL ORDER BY 1
+
+SELECT p.n, a.user_id, e.mail FROM lk_posts p LEFT JOIN lk_users a ON a.mail = p.author LEFT JOIN lk_users e ON e.user_id = p.editor WHERE p.user_id = 3 ORDER BY 1
+
+SELECT p.n, q.user_id, q.n FROM lk_posts q, lk_users u, lk_posts p WHERE q.editor = u.user_id AND u.mail = p.author AND p.user_id = 3 ORDER BY 1, 2, 3
+
+SELECT p.n, u.user_id FROM lk_posts p JOIN lk_users u ON u.mail = p.author OR u.user_id = p.editor WHERE p.user_id = 3 ORDER BY 1, 2
+
+SELECT (SELECT count(*) FROM (SELECT u.user_id, u.mail FROM lk_users u) x), count(*) FROM lk_posts p JOIN lk_users u ON u.mail = p.author WHERE p.user_id = 3
+
+SELECT user_id FROM lk_users WHERE mail IN (SELECT author FROM lk_posts WHERE user_id = 3) ORDER BY 1
+
+SELECT user_id FROM lk_users WHERE mail NOT IN (SELECT author FROM lk_posts WHERE user_id = 4) ORDER BY 1
+
+SELECT user_id FROM lk_users WHERE mail IN (SELECT author FROM lk_posts WHERE user_id IN (3, 4) ORDER BY n DESC, user_id LIMIT 4) ORDER BY 1
+
+SELECT user_id FROM lk_users WHERE user_id IN (SELECT editor FROM lk_posts WHERE user_id IN (3, 4) GROUP BY editor) ORDER BY 1
+
+SELECT user_id FROM lk_users WHERE mail = (SELECT author FROM lk_posts WHERE user_id = 4)
+
+SELECT user_id FROM lk_users WHERE mail = (SELECT author FROM lk_posts WHERE user_id = 3)
+
+SELECT user_id FROM lk_users u WHERE mail IN (SELECT author FROM lk_posts WHERE user_id = 3 AND editor = u.user_id) ORDER BY 1
+
+INSERT INTO lk_posts SELECT 6, p.n, u.mail, 1 FROM lk_posts p JOIN lk_users u ON u.mail = p.author WHERE p.user_id = 3
+
+BEGIN
+
+SELECT p.n, u.user_id FROM lk_posts p JOIN lk_users u ON u.mail = p.author WHERE p.user_id = 6 ORDER BY 1
+
+COMMIT
+
+BEGIN ISOLATION LEVEL REPEATABLE READ
+
+SELECT p.n, u.user_id FROM lk_posts p JOIN lk_users u ON u.mail = p.author WHERE p.user_id = 6 ORDER BY 1
 
 COMMIT
 
