@@ -91,7 +91,10 @@ func (s *settler) isTelling() bool {
 
 // settleTold brings the tables of keys and the entries up to date with what was told.
 func (s *settler) settleTold(ctx context.Context, told []globalindex.EntryChange, reword func(*wire.Error)) error {
-	told, err := s.settleKeys(ctx, told)
+	told, err := s.compareGiven(ctx, told)
+	if err == nil {
+		told, err = s.settleKeys(ctx, told)
+	}
 	if err == nil {
 		err = s.awaitPlaces(ctx, told)
 	}

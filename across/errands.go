@@ -33,6 +33,7 @@ func (s *settler) followTriggers(ctx context.Context) error {
 func (s *settler) takeErrands(list []globalindex.EntryChange, from int, l *session.Lane) []globalindex.EntryChange {
 	rest := list[:from]
 	for _, e := range list[from:] {
+		e.From = l.Shard
 		level, ours := strings.CutPrefix(e.Entries, topology.ErrandPrefix)
 		switch {
 		case !ours:

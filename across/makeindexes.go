@@ -21,7 +21,7 @@ func (s *definer) followIndexes(ctx context.Context) ([]globalindex.Index, error
 		return nil, nil
 	}
 	part := s.changedPart()
-	var statements []string
+	statements := s.followWatches(part)
 	if len(globalindex.Leftover(part.Now)) > 0 {
 		for _, name := range globalindex.Leftover(own) {
 			statements = append(statements, globalindex.Remove(name))
@@ -136,7 +136,7 @@ func (s *definer) fillIndexes(ctx context.Context, made []globalindex.Index) err
 			return err
 		}
 	}
-	return nil
+	return s.compareRows(ctx)
 }
 
 // settleExisting runs SQL on all backends of the transaction that tells of rows which are there, as if they were written now, and settles what was told.

@@ -32,6 +32,8 @@ type Result struct {
 	Mended   bool     // it had them before, and they were compared with the rows
 	Problems []string // what keeps it from being unique over all shards
 	Err      error    // why it could not be made
+
+	duplicate string // the entry of the first problem
 }
 
 const (
@@ -54,15 +56,6 @@ func (b *Builder) Build(ctx context.Context, wanted func(Index) bool) (results [
 		return err
 	})
 	return results, err
-}
-
-// Follow is Build for a cluster that has global indexes, after a change of one index. If there is nothing to do, it does not wait for other Builders.
-func (b *Builder) Follow(ctx context.Context, wanted func(Index) bool) ([]Result, error) {
-	schema, err := b.schema(ctx)
-	if err != nil || len(Leftover(schema)) == 0 && !slices.ContainsFunc(Lacking(schema), wanted) {
-		return nil, err
-	}
-	return b.Build(ctx, wanted)
 }
 
 // alone runs f while no other Builder of the cluster works. It asks again and again: a session that waits for a lock would hold
@@ -114,6 +107,11 @@ func (b *Builder) build(ctx context.Context, wanted func(Index) bool) ([]Result,
 	}
 	if err := b.guardConflicts(ctx, schema, wanted); err != nil {
 		return nil, err
+	}
+	for _, sql := range unwatched(schema, wanted) {
+		if err := b.everywhere(ctx, sql); err != nil {
+			return nil, err
+		}
 	}
 	lacking := slices.DeleteFunc(Lacking(schema), func(x Index) bool { return !wanted(x) })
 	results := make([]Result, len(lacking))
@@ -273,7 +271,7 @@ func (b *Builder) fill(ctx context.Context, r *Result) error {
 	}
 	for {
 		before := b.Map()
-		r.Rows, r.Added, r.Problems = 0, 0, nil
+		r.Rows, r.Added, r.Problems, r.duplicate = 0, 0, nil, ""
 		for shard := range before.Shards {
 			if err := b.fillFrom(ctx, r, before.Shards[shard].Name); err != nil {
 				return fmt.Errorf("shard %s: %w", before.Shards[shard].Name, err)
@@ -335,6 +333,7 @@ func (b *Builder) fillThese(ctx context.Context, r *Result, shard string, entrie
 		}
 		r.Rows += found.Rows
 		r.Added += found.Added
+		r.duplicate = cmp.Or(r.duplicate, found.duplicate)
 		r.Problems = append(r.Problems, found.Problems[:min(len(found.Problems), problemMax-len(r.Problems))]...)
 		return nil
 	})
@@ -363,6 +362,7 @@ func (b *Builder) fillOnce(ctx context.Context, r *Result, query inspect.Query, 
 					continue
 				}
 				_, _, values := CutEntry(row[0])
+				r.duplicate = cmp.Or(r.duplicate, row[0])
 				r.Problems = append(r.Problems, fmt.Sprintf("(%s)=(%s is in the rows of %s %s and %s", strings.Join(r.names(), ", "), values, r.Table.KeyColumn(), row[1], row[2]))
 			}
 			return err

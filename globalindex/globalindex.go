@@ -30,7 +30,7 @@ const installLock = "SELECT pg_catalog.pg_advisory_xact_lock(8314042154131417448
 // Install gives a shard what it needs before it can have a global index. From then on, new unique indexes hold over all
 // shards. The role needs CREATE on the database.
 func Install(ctx context.Context, query inspect.Query) error {
-	for _, sql := range []string{installSQL + "; " + referencesSQL, introspectSQL} {
+	for _, sql := range []string{installSQL + "; " + givenSQL + "; " + referencesSQL, introspectSQL} {
 		err := patiently(ctx, func() error { // new views wait for those who read the old ones
 			_, err := query(ctx, "BEGIN; SET LOCAL lock_timeout = '"+lockTime+"'; "+installLock+"; "+sql+"; COMMIT")
 			if err != nil {
@@ -53,6 +53,10 @@ type Index struct {
 	owned string // the condition that a shard owns a row of the table
 }
 
+func indexOf(schema *topology.Schema, t *topology.Table, u *topology.Unique) Index {
+	return Index{t, u, "shardproxy.owns(" + schema.HashSQL(t, t.SQL()+"."+topology.Identifier(t.KeyColumn())) + ")"}
+}
+
 // Entries is the name of the table of its entries.
 func (x *Index) Entries() string { return topology.EntriesName(x.Table.Schema, x.Unique.Name).Name }
 
@@ -60,8 +64,8 @@ func (x *Index) Entries() string { return topology.EntriesName(x.Table.Schema, x
 func All(schema *topology.Schema) (list []Index) {
 	for _, t := range schema.Tables {
 		for i := range t.Uniques {
-			if t.Spans(&t.Uniques[i]) {
-				list = append(list, Index{t, &t.Uniques[i], "shardproxy.owns(" + schema.HashSQL(t, t.SQL()+"."+topology.Identifier(t.KeyColumn())) + ")"})
+			if schema.Keeps(t, &t.Uniques[i]) {
+				list = append(list, indexOf(schema, t, &t.Uniques[i]))
 			}
 		}
 	}

@@ -92,6 +92,14 @@ DECLARE
 	hashed text;  -- those of them that all shards hash alike: enums and some others are numbers of the server's own
 	settings text := '';
 	place text;
+	-- The functions of an index may call others by their plain names. These are looked for in the schemas of those functions, in that of the table, and in public. Our
+	-- functions have the rights of the table's owner, so a schema is left out if roles other than its owner and members of the table's owner may create something there.
+	path text := (SELECT concat('pg_catalog, ', string_agg(format('%I, ', n.nspname), '' ORDER BY f.own DESC, n.nspname = 'public', n.nspname), 'pg_temp')
+		FROM pg_class c, pg_namespace n, LATERAL (SELECT bool_or(p.pronamespace = n.oid) FROM pg_depend d JOIN pg_proc p ON p.oid = d.refobjid
+			WHERE d.classid = 'pg_class'::regclass AND d.objid = index AND d.refclassid = 'pg_proc'::regclass) AS f(own)
+		WHERE (i.indexprs IS NOT NULL OR i.indpred IS NOT NULL) AND c.oid = source AND f.own IS NOT NULL AND (f.own OR n.oid = c.relnamespace OR n.nspname = 'public')
+		AND NOT EXISTS (SELECT FROM aclexplode(n.nspacl) g WHERE g.privilege_type = 'CREATE' AND g.grantee <> n.nspowner
+			AND CASE WHEN g.grantee = 0 THEN true ELSE NOT pg_has_role(g.grantee, c.relowner, 'MEMBER') END));
 	plain boolean := i.indexprs IS NULL AND i.indpred IS NULL AND NOT EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = index
 		AND a.atttypid <> ALL ('{int2,int4,int8,text,varchar,uuid,date,timestamptz}'::regtype[])); -- columns of types that have a hash
 	rest text := coalesce(' WHERE ' || pg_get_expr(i.indpred, i.indrelid), ' WHERE true');
@@ -150,13 +158,15 @@ END $b$$f$, name, (SELECT c.conname FROM pg_constraint c WHERE c.conrelid = name
 
 	place := format('hash_record_extended(ROW(%s), 8816678312871386365)', hashed);
 	IF NOT plain THEN
-		EXECUTE format('SELECT %s FROM %s LIMIT 0', given, source); -- a function that needs another search_path fails here, and not at each write
+		PERFORM set_config('search_path', path, true);
+		EXECUTE format('SELECT %s FROM %s LIMIT 0', given, source); -- an SQL function that needs another search_path fails here, and not at each write
 		BEGIN
 			EXECUTE format('SELECT %s FROM %s LIMIT 0', place, source);
 			EXECUTE format('SELECT hash_record_extended(ROW(e.*), 0) FROM (SELECT %s FROM (SELECT (NULL::%s).*) r) e', hashed, source);
 		EXCEPTION WHEN undefined_function THEN -- a type without a hash, such as money: all entries are in one place
 			place := '0::bigint';
 		END;
+		PERFORM set_config('search_path', 'pg_catalog, pg_temp', true);
 	END IF;
 	row := format('SELECT %s, %I, %s FROM ', place, key, given);
 	new_row := '(SELECT (NEW).*)'; -- it names no column: any may be renamed or dropped
@@ -185,7 +195,7 @@ BEGIN
 	RETURN %2$L;
 END $b$$f$, name, CASE WHEN late IS NOT NULL THEN entries END);
 
-	EXECUTE format($f$CREATE OR REPLACE FUNCTION %1$s() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp%5$s AS $b$
+	EXECUTE format($f$CREATE OR REPLACE FUNCTION %1$s() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET search_path = %9$s%5$s AS $b$
 #variable_conflict use_column
 DECLARE
 	shardproxy_given %1$s;
@@ -222,7 +232,7 @@ BEGIN
 		PERFORM shardproxy_index.tell(%2$s, true, array_agg(shardproxy_entry::text)) FROM (%3$s gone%4$s) AS shardproxy_entry;
 	END IF;
 	RETURN NULL;
-END $b$$f$, name, word, row, rest, settings, new_row, 'ONLY ' || source || rest || ' AND ' || same, owned);
+END $b$$f$, name, word, row, rest, settings, new_row, 'ONLY ' || source || rest || ' AND ' || same, owned, path);
 	-- While key ranges move, ON CONFLICT could take the copy of a row that counts on another shard for a row. This trigger leaves the new row out instead, and tells its
 	-- entry. It also tells those of new rows that meet nothing. It is the last one BEFORE INSERT, as others may change the row. The setting has the indexes in which the
 	-- statement looks for rows.
@@ -231,7 +241,7 @@ END $b$$f$, name, word, row, rest, settings, new_row, 'ONLY ' || source || rest 
 			left(md5(entries), 8), source, format('"%s"', replace(entries, '"', '""')), name);
 	END IF;
 
-	EXECUTE format($f$CREATE OR REPLACE FUNCTION %1$s(text[]) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET row_security = off%5$s AS $b$
+	EXECUTE format($f$CREATE OR REPLACE FUNCTION %1$s(text[]) RETURNS void LANGUAGE plpgsql SET search_path = %8$s SET row_security = off%5$s AS $b$
 #variable_conflict use_column
 BEGIN
 	IF $1 IS NULL THEN
@@ -240,13 +250,13 @@ BEGIN
 		PERFORM shardproxy_index.tell(%2$s, false, array_agg(shardproxy_entry::text))
 		FROM (%3$s (SELECT shardproxy_given FROM unnest($1::%1$s[]) shardproxy_given) shardproxy_list, %4$s AND %7$s FOR SHARE) AS shardproxy_entry;
 	END IF;
-END $b$$f$, name, word, row, 'ONLY ' || source || rest, settings, owned, same);
+END $b$$f$, name, word, row, 'ONLY ' || source || rest, settings, owned, same, path);
 
-	EXECUTE format($f$CREATE OR REPLACE FUNCTION %1$s(refcursor) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET row_security = off AS $b$
+	EXECUTE format($f$CREATE OR REPLACE FUNCTION %1$s(refcursor) RETURNS void LANGUAGE plpgsql SET search_path = %5$s SET row_security = off AS $b$
 #variable_conflict use_column
 BEGIN
 	OPEN $1 NO SCROLL FOR SELECT shardproxy_entry::text FROM (%2$s %3$s AND %4$s) AS shardproxy_entry;
-END $b$$f$, name, row, 'ONLY ' || source || rest, owned);
+END $b$$f$, name, row, 'ONLY ' || source || rest, owned, path);
 END $make$;
 
 -- arm makes the triggers that tell changes of entries. All who write must know of the index by then.

@@ -109,7 +109,7 @@ func TestPartsSpan(t *testing.T) {
 		}
 		return strings.Join(list, " ")
 	}
-	if got, want := names(), "meetings_0_pkey numbered_1_day_code_key numbered_2_0_day_code_key random_1_room_day_key"; got != want {
+	if got, want := names(), "given_0_pkey meetings_0_pkey numbered_1_day_code_key numbered_2_0_day_code_key random_1_room_day_key"; got != want {
 		t.Errorf("global indexes: %s, want %s", got, want)
 	}
 	before := s.schema()

@@ -25,7 +25,8 @@ type EntryChange struct {
 	Entries string // name of their table
 	Place   int64
 	Gone    bool
-	Entry   []byte // its text: the place, the shard key of the row, and the values
+	From    topology.ShardID // the shard that has told it
+	Entry   []byte           // its text: the place, the shard key of the row, and the values
 }
 
 // Hash decides on the shard that has the entry.

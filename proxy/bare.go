@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -18,13 +19,16 @@ import (
 // bare runs a statement that PostgreSQL refuses in a transaction, on one shard after another. If it fails somewhere,
 // the error says on which shards. A client may send CREATE or DROP INDEX CONCURRENTLY again: shards that have done it
 // are skipped.
-func (s *runner) bare(ctx context.Context, shards []topology.ShardID, sql string) error {
+func (s *runner) bare(ctx context.Context, t *router.Template, shards []topology.ShardID, sql string) error {
 	shards, sql = slices.Clone(shards), strings.Clone(sql)
 	r := bareRun{s: s, sql: sql, index: router.ReadConcurrently(sql)}
 	if r.index != nil && r.index.Verb != router.Reindex {
 		if everywhere, err := r.everywhere(ctx, shards); err != nil {
 			return err
 		} else if everywhere { // let PostgreSQL say that the index exists, or does not exist
+			if err := s.followBare(ctx, t, nil); err != nil { // the earlier run may have ended before that
+				return err
+			}
 			return s.several.RunOn(ctx, shards[0], sql, false)
 		}
 	}
@@ -49,7 +53,10 @@ func (s *runner) bare(ctx context.Context, shards []topology.ShardID, sql string
 		}
 	}
 	if r.first != nil {
-		return r.report()
+		return s.followBare(ctx, t, r.report())
+	}
+	if err := s.followBare(ctx, t, nil); err != nil {
+		return err
 	}
 	s.Complete(r.tag)
 	return nil
@@ -208,18 +215,52 @@ func (r *bareRun) names(shards []topology.ShardID) string {
 	return across.ListOf(list)
 }
 
-// followBare is followIndexes for a statement that has run outside of a transaction: CREATE and DROP INDEX CONCURRENTLY. Other
-// clients may write the table.
-func (s *runner) followBare(ctx context.Context, t *router.Template) error {
-	var table topology.TableName
-	if len(t.Tables) > 0 {
-		table = t.Tables[0].TableName
+// followBare is followIndexes for a statement that has run outside of a transaction: CREATE INDEX CONCURRENTLY, DROP INDEX CONCURRENTLY and REINDEX. Other clients may
+// write the table. failed is the error of the statement. If there is an error, a new index is left invalid on all shards: else it would hold on each shard by itself.
+func (s *runner) followBare(ctx context.Context, t *router.Template, failed error) error {
+	if !t.Spans || failed != nil && (len(t.Tables) == 0 || t.Index == "" || !isDuplicate(failed)) {
+		return failed
 	}
+	var made []topology.TableName
+	note := func(table topology.TableName, index string) (isNew bool) {
+		was := s.Stmt.Snap.Schema.Tables[table]
+		isNew = was != nil && !slices.ContainsFunc(was.Uniques, func(u topology.Unique) bool { return u.Name == index })
+		if name := (topology.TableName{Schema: table.Schema, Name: index}); isNew && !slices.Contains(made, name) {
+			made = append(made, name)
+		}
+		return isNew
+	}
+	if failed == nil {
+		failed = s.buildBare(ctx, func(x globalindex.Index) bool {
+			if t.Index != "" && t.Index != x.Unique.Name || len(t.Tables) > 0 && x.Table.TableName != t.Tables[0].TableName {
+				return false
+			}
+			return note(x.Table.TableName, x.Unique.Name) || len(t.Tables) > 0 && t.Index != ""
+		})
+	} else {
+		note(t.Tables[0].TableName, t.Index)
+	}
+	if failed == nil || len(made) == 0 {
+		return failed
+	}
+	if err := s.Cluster.Uniques().Invalidate(ctx, made); err != nil {
+		if e := s.Planner.ErrorFor(failed); e != nil {
+			return e.WithHint("The index may hold on each shard by itself. Drop it, or remove the cause and run: shardctl unique build")
+		}
+	}
+	return failed
+}
+
+func isDuplicate(err error) bool {
+	var e *wire.Error
+	return errors.As(err, &e) && e.Code == wire.CodeUniqueViolation
+}
+
+// buildBare writes the entries of the wanted indexes. A value that several rows have is an error.
+func (s *runner) buildBare(ctx context.Context, wanted func(globalindex.Index) bool) error {
 	ctx, end := s.Presence.UntilCanceled(ctx)
 	defer end()
-	results, err := s.Cluster.Uniques().Follow(ctx, func(x globalindex.Index) bool {
-		return x.Table.TableName == table && (t.Index == "" || t.Index == x.Unique.Name)
-	})
+	results, err := s.Cluster.Uniques().Follow(ctx, wanted)
 	failed := err != nil || slices.ContainsFunc(results, func(r globalindex.Result) bool { return r.Err != nil })
 	if failed && context.Cause(ctx) == backend.ErrCanceled {
 		return backend.ErrCanceled
@@ -233,9 +274,11 @@ func (s *runner) followBare(ctx context.Context, t *router.Template) error {
 			return r.Err
 		}
 		if len(r.Problems) > 0 {
-			e := wire.Errorf(wire.CodeUniqueViolation, "could not create unique index \"%s\"", r.Unique.Name).
-				WithHint("It holds on each shard by itself. Change or delete one of the rows, and run: shardctl unique build")
-			e.Detail, e.Schema, e.Table, e.Constraint = "Key "+r.Problems[0]+".", table.Schema, table.Name, r.Unique.Name
+			e := wire.Errorf(wire.CodeUniqueViolation, "could not create unique index \"%s\"", r.Unique.Name)
+			e.Schema, e.Table, e.Constraint = r.Table.Schema, r.Table.Name, r.Unique.Name
+			if e.Detail, err = s.Cluster.Uniques().Duplicated(ctx, r); err != nil {
+				return err
+			}
 			return e
 		}
 	}

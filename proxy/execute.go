@@ -217,7 +217,7 @@ func (s *pipeline) executeOnShards(ctx context.Context, at *session.Portal, name
 		err := s.reroute(ctx, at)
 		bound.Keys = at.Keys
 		s.Stmt.Args.Keys, s.Reads.Common = at.Keys.Clone(), false
-		s.Stmt.Tells, s.Stmt.Conflicts = s.Tells(at.Prep.Template), at.Prep.Template.Conflicts
+		s.Stmt.Tells, s.Stmt.Conflicts, s.Stmt.Gives = s.Tells(at.Prep.Template), at.Prep.Template.Conflicts, at.Prep.Template.Gives
 		switch {
 		case err != nil:
 		case limit != 0 && at.Prep.Template.Returns && !s.givesPieces(at):
@@ -285,7 +285,7 @@ func (s *pipeline) executeOurs(ctx context.Context, p *session.Prepared) error {
 		return err
 	}
 	t := p.Template
-	s.Stmt.Tells = s.Tells(t)
+	s.Stmt.Tells, s.Stmt.Gives = s.Tells(t), t.Gives
 	if t.Kind == router.Execute {
 		return wire.Errorf(wire.CodeFeatureNotSupported, "EXECUTE is not supported in the extended protocol").
 			WithHint("Bind the prepared statement by its name, or send EXECUTE as a simple query.")

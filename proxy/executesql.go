@@ -80,7 +80,7 @@ func (s *runner) executePrepared(ctx context.Context, t *router.Template, p *ses
 	if isOurs(inner) {
 		return s.run(ctx, inner, p.SQL)
 	}
-	s.Stmt.Tells, s.Stmt.Conflicts = s.Tells(inner), inner.Conflicts
+	s.Stmt.Tells, s.Stmt.Conflicts, s.Stmt.Gives = s.Tells(inner), inner.Conflicts, inner.Gives
 	if s.Routes.Replicated {
 		s.chooseReadMode(inner)
 	}

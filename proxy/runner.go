@@ -47,7 +47,7 @@ func (s *runner) planAndRun(ctx context.Context, sql string) error {
 	if err != nil {
 		return err
 	}
-	s.Stmt.Tells, s.Stmt.Conflicts = s.Tells(t), t.Conflicts
+	s.Stmt.Tells, s.Stmt.Conflicts, s.Stmt.Gives = s.Tells(t), t.Conflicts, t.Gives
 	s.Cluster.Stats.ByKind[t.Kind].Add(1)
 	if s.Tx.Failed && !ends(t) {
 		if len(s.Lanes) == 1 && s.Lanes[0].Conn.Status == 'E' {
@@ -151,9 +151,7 @@ func (s *runner) runOnShards(ctx context.Context, t *router.Template, sql string
 		return wire.Errorf(wire.CodeActiveTransaction, "%s cannot run inside a transaction block", t.Name).
 			WithHint("It changes the servers of all shards, one after the other: run it by itself.")
 	case t.Kind == router.AllBare && !s.Tx.Open:
-		if err = s.bare(ctx, shards, sql); err == nil && t.Spans {
-			err = s.followBare(ctx, t)
-		}
+		err = s.bare(ctx, t, shards, sql)
 		if t.Name != "" { // ALTER ROLE … SET: the next login has it
 			s.Cluster.Origins.Outdate()
 		}

@@ -27,7 +27,7 @@ func (s *runner) runDrawn(ctx context.Context, d *router.Drawing, sql string) er
 			return err
 		}
 		s.Stmt.Filled = filled
-		s.Stmt.Tells, s.Stmt.Conflicts = s.Tells(t), t.Conflicts
+		s.Stmt.Tells, s.Stmt.Conflicts, s.Stmt.Gives = s.Tells(t), t.Conflicts, t.Gives
 		return s.run(ctx, t, text)
 	})
 }

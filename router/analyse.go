@@ -172,6 +172,7 @@ func analyseHinted(snap *topology.Snapshot, env *Env, sql string, lits []Literal
 		t.Declare, t.Hold, t.Unknown, t.Copy, t.Unbound = a.t.Declare, a.t.Hold, a.t.Unknown, a.t.Copy, a.t.Unbound
 		t.Temporary, t.Alters, t.Passing, t.Numbered = a.t.Temporary, a.t.Alters, a.t.Passing, a.t.Numbered
 		t.Block, t.Config, t.SetConfig, t.Tells, t.Refers, t.Hides, t.Errands = a.t.Block, a.t.Config, a.t.SetConfig, a.t.Tells, a.t.Refers, a.t.Hides, a.t.Errands
+		t.Gives = a.t.Gives
 	}
 	t.strays = true
 	switch {

@@ -113,6 +113,9 @@ func (a *copyReader) copyTable(s *pg.CopyStmt, c *CopyStmt) bool {
 			columns = a.insertColumns(table, targets, width, pg.OverridingKind_OVERRIDING_NOT_SET)
 			a.copyDraws(s, c, columns)
 		}
+		for _, i := range columns {
+			a.gives(table, i)
+		}
 	} else if columns = stored(table); len(s.Attlist) > 0 {
 		columns = nil
 		for _, name := range names(s.Attlist) {

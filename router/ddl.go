@@ -63,8 +63,13 @@ func (a *definer) ddl(n *pg.Node) {
 		} else {
 			a.tables(v.LockStmt.Relations, false)
 		}
-	case *pg.Node_VacuumStmt, *pg.Node_ReindexStmt, *pg.Node_ClusterStmt:
+	case *pg.Node_VacuumStmt, *pg.Node_ClusterStmt:
 		t.Kind, t.Schema = AllBare, false
+	case *pg.Node_ReindexStmt: // an invalid unique index gets valid, and then needs entries
+		t.Kind, t.Schema, t.Spans = AllBare, a.schema.Indexed, a.schema.Indexed
+		if v.ReindexStmt.Kind == pg.ReindexObjectType_REINDEX_OBJECT_INDEX {
+			t.Index = v.ReindexStmt.Relation.GetRelname()
+		}
 	case *pg.Node_CreateSchemaStmt:
 		if len(v.CreateSchemaStmt.SchemaElts) > 0 {
 			a.refuse(&Error{Code: codeNotSupported, Message: "CREATE SCHEMA with objects in it is not supported", Hint: "Create the schema, then each object."})

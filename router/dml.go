@@ -72,6 +72,18 @@ func (a *reader) tells(table *topology.Table, event topology.TriggerEvents, set 
 	a.t.Tells = a.t.Tells || refers && a.bodies > 0 // a function may catch the error by which the proxy learns that a key is missing
 }
 
+// gives notes that column i of a new or updated row gets another value than its default: see topology.Drawn.
+func (a *reader) gives(table *topology.Table, i int) {
+	if i < 0 || a.bodies > 0 || !a.schema.Indexed {
+		return
+	}
+	for _, d := range a.schema.Compared(table, table.Columns[i].Name) {
+		if !slices.Contains(a.t.Gives, d) {
+			a.t.Gives, a.t.Tells = append(a.t.Gives, d), true
+		}
+	}
+}
+
 func (a *reader) updateStmt(s *pg.UpdateStmt, outer *scope, env *cteEnv, lv *level) rowset {
 	env = a.with(s.WithClause, outer, env)
 	sc := &scope{parent: outer, level: lv, ctes: env}
@@ -131,6 +143,8 @@ func (a *reader) assignments(list []*pg.Node, sc *scope, placed bool, table *top
 		}
 		if t.Val.GetSetToDefault() != nil && i >= 0 {
 			a.defaulted(table, i)
+		} else {
+			a.gives(table, i)
 		}
 		switch {
 		case table.Kind != topology.Sharded || i != table.Key || i < 0:
@@ -277,6 +291,7 @@ func (a *reader) mergeInsert(w *pg.MergeWhenClause, sc *scope, table *topology.T
 		case w.Values[i].GetSetToDefault() != nil:
 			a.defaulted(table, c)
 		default:
+			a.gives(table, c)
 			a.mark(w.Values[i], topology.KeyTypeOf(table.Columns[c].Type), false)
 		}
 	}

@@ -29,19 +29,34 @@ func draws(table *topology.Table) bool {
 	return table.KeyDefault != "" || slices.ContainsFunc(table.Columns, func(c topology.Column) bool { return c.Sequence })
 }
 
+// drawDefault notes the number for column i of a new row. The statement is planned again with the numbers in its text. Where a given value would be compared with
+// other shards, the number stands in a COALESCE of its own, by which isDrawn knows it.
+func (a *numbering) drawDefault(table *topology.Table, i int, e drawEdit) {
+	d, _ := drawOf(table, i)
+	if len(a.schema.Compared(table, table.Columns[i].Name)) > 0 {
+		e.before, e.after = e.before+"COALESCE(CAST(", " AS bigint))"
+	}
+	a.draw(d, e)
+}
+
+func isDrawn(cell *pg.Node) bool {
+	args := cell.GetCoalesceExpr().GetArgs()
+	return len(args) == 1 && args[0].GetTypeCast() != nil
+}
+
 // drawAll turns DEFAULT VALUES into VALUES with drawn numbers. It returns false where that cannot be done.
 func (a *numbering) drawAll(s *pg.InsertStmt, table *topology.Table) bool {
 	var names []string
-	var list []Draw
+	var list []int
 	always := false
 	for i := range table.Columns {
 		c := &table.Columns[i]
-		d, ok := drawOf(table, i)
+		_, ok := drawOf(table, i)
 		if !ok && c.Sequence {
 			return false
 		}
 		if ok {
-			names, list, always = append(names, identifier(c.Name)), append(list, d), always || c.Always
+			names, list, always = append(names, identifier(c.Name)), append(list, i), always || c.Always
 		}
 	}
 	if len(list) == 0 {
@@ -58,12 +73,12 @@ func (a *numbering) drawAll(s *pg.InsertStmt, table *topology.Table) bool {
 		head += "OVERRIDING SYSTEM VALUE "
 	}
 	a.addEdit(drawEdit{start: start, end: lx.Pos, before: head + "VALUES (", draw: -1})
-	for i, d := range list {
+	for i, column := range list {
 		comma := ", "
 		if i == 0 {
 			comma = ""
 		}
-		a.draw(d, drawEdit{start: lx.Pos, end: lx.Pos, before: comma})
+		a.drawDefault(table, column, drawEdit{start: lx.Pos, end: lx.Pos, before: comma})
 	}
 	a.addEdit(drawEdit{start: lx.Pos, end: lx.Pos, before: ")", draw: -1})
 	return true
@@ -118,9 +133,9 @@ func (a *numbering) drawDefaults(s *pg.InsertStmt, table *topology.Table, column
 // drawRow takes the numbers of one row in PostgreSQL's order: that of the table's columns. If there are several rows, the words DEFAULT in VALUES come first.
 func (a *numbering) drawRow(cells []*pg.Node, table *topology.Table, columns, added []int, span Span, only bool) {
 	replace := func(cell int) {
-		if d, draws := drawOf(table, columns[cell]); draws && cells[cell].GetSetToDefault() != nil {
+		if _, draws := drawOf(table, columns[cell]); draws && cells[cell].GetSetToDefault() != nil {
 			at := int(cells[cell].GetSetToDefault().Location)
-			a.draw(d, drawEdit{start: at, end: at + len("default")})
+			a.drawDefault(table, columns[cell], drawEdit{start: at, end: at + len("default")})
 		}
 	}
 	if !only {
@@ -135,8 +150,7 @@ func (a *numbering) drawRow(cells []*pg.Node, table *topology.Table, columns, ad
 			}
 		}
 		if slices.Contains(added, i) {
-			d, _ := drawOf(table, i)
-			a.draw(d, drawEdit{start: span.End - 1, end: span.End - 1, before: ", "})
+			a.drawDefault(table, i, drawEdit{start: span.End - 1, end: span.End - 1, before: ", "})
 		}
 	}
 }

@@ -187,7 +187,9 @@ func (a *insertReader) row(cells []*pg.Node, columns []int, sc *scope, only bool
 			}
 		case cells[i].GetSetToDefault() != nil:
 			a.defaulted(a.table, c)
+		case isDrawn(cells[i]):
 		default:
+			a.gives(a.table, c)
 			a.mark(cells[i], topology.KeyTypeOf(a.table.Columns[c].Type), false)
 		}
 	}
@@ -292,6 +294,9 @@ func (a *insertReader) query() rowset {
 	}
 	if table.Kind != topology.Sharded {
 		return rows
+	}
+	for _, c := range columns {
+		a.gives(table, c)
 	}
 	for i, c := range columns {
 		if c == table.Key && !rows.open && i < len(rows.columns) && a.storedFrom(table, a.target.relations[0].key(), rows.columns[i]) {

@@ -101,7 +101,7 @@ func (a *catalog) conflictingBy(table *topology.Table, by []string, named string
 	ok = true
 	for i := range table.Uniques {
 		u := &table.Uniques[i]
-		columns := slices.Sorted(slices.Values(u.Columns))
+		columns := u.Targets()
 		if named != "" && named != u.Name || by != nil && !slices.Equal(by, columns) || u.Late || a.schema.Entries(table, u) == nil { // PostgreSQL refuses ON CONFLICT by a DEFERRABLE constraint
 			continue
 		}

@@ -123,6 +123,7 @@ type Template struct {
 	Joins     *topology.Table    // ALTER TABLE makes it a partition or child table, and it was in no family
 	Extends   *Extension         // ALTER TABLE adds columns to a reference table
 	Leaves    *topology.Table    // ALTER TABLE drops the foreign key by which its rows live with others
+	Gives     []topology.Drawn   // it gives values that a default would make unique: other shards are asked for them
 	Conflicts []Finder           // INSERT … ON CONFLICT: the global indexes in which a new row may meet another one
 	unfed     *Error             // INSERT … SELECT … ON CONFLICT: why its rows cannot go to those that they meet on other shards
 	Computed  Computed           // CREATE and REFRESH MATERIALIZED VIEW: their steps, where the rows have to be collected

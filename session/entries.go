@@ -17,6 +17,9 @@ func (s *Backends) ListenFor(l *Lane) {
 	}
 	if s.Stmt.Tells && !l.Tells {
 		l.Execute("SET LOCAL shardproxy.telling = '1'")
+		if len(s.Stmt.Gives) > 0 {
+			l.Execute(globalindex.Giving(s.Stmt.Gives))
+		}
 		if s.MeetsCopies() {
 			names := make([]string, len(s.Stmt.Conflicts))
 			for i, f := range s.Stmt.Conflicts {
@@ -56,7 +59,7 @@ func (s *Conversation) RewordEntry(e *wire.Error) bool {
 	if s.Tx.Own != nil {
 		schema = s.Tx.Own.Schema
 	}
-	for _, x := range globalindex.All(schema) {
+	for _, x := range append(globalindex.All(schema), globalindex.Drawn(schema)...) {
 		if x.Entries() == e.Table {
 			e.Message, e.Detail = strings.Replace(e.Message, e.Constraint, x.Unique.Name, 1), x.Detail(e.Detail)
 			e.Schema, e.Table, e.Constraint, e.Where, e.Position = x.Table.Schema, x.Table.Name, x.Unique.Name, "", 0

@@ -32,6 +32,7 @@ type Statement struct {
 	Times      *router.TimeDefaults // it makes defaults that the shards have to align
 	Loose      bool                 // the foreign keys that it adds need not hold for rows that are there
 	Conflicts  []router.Finder      // with ON CONFLICT: the global indexes in which its rows may meet others
+	Gives      []topology.Drawn     // the indexes without entries for which it gives values
 	Met        MetRows              // what its new rows have met, while key ranges move
 	Computes   bool                 // it makes what a materialized view is to read: see Writer.compute
 	Marks      int                  // each shard sets so many savepoints before it works for the statement: see several.marked

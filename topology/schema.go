@@ -121,6 +121,8 @@ type Column struct {
 	Identity  bool       // an identity column
 	Always    bool       // GENERATED ALWAYS AS IDENTITY
 	Generated bool       // GENERATED ALWAYS AS (…) STORED
+	Random    bool       // its default is a new uuid, such as gen_random_uuid()
+	Cycles    bool       // its sequence begins again after the last number
 	Fuzzy     bool       // its collation is not deterministic: equal texts may have different hashes
 }
 
@@ -168,6 +170,7 @@ type Table struct {
 	Home        *Home       // the rows live with those of another table, found by the value of the column Key; nil: the hash of the key decides
 	Hosts       []string    // columns by which rows of other tables live with those of this one
 	Uniques     []Unique    // its unique indexes
+	Watches     []string    // its triggers that tell given values, sorted: see Drawn
 	Checks      []string    // SQL of its CHECKs that call functions of users
 	ForeignKeys []ForeignKey
 	Entries     string // of a table of entries: the Unique.Definition of its index

@@ -29,6 +29,7 @@ type Unique struct {
 	OID        uint32   // on the first shard: it stays when the index or its table gets another name
 	Late       bool     // DEFERRABLE: checked at the end of a statement or transaction
 	Columns    []string // "" for an expression
+	Recollated []string // the columns that it compares by another collation than their own: Columns has "" for these, too
 	Partial    bool     // it has a WHERE condition
 	Definition string   // all that decides which rows the index allows: equal definitions allow the same rows
 
@@ -42,44 +43,23 @@ type IndexKey struct {
 	Type string // the name of its type, without the schema
 }
 
+// Targets returns the columns by which ON CONFLICT names u, sorted. An expression is "".
+func (u *Unique) Targets() []string {
+	return slices.Sorted(slices.Values(append(slices.Sorted(slices.Values(u.Columns))[len(u.Recollated):], u.Recollated...)))
+}
+
 // Spans reports whether rows of several shards may have the same values in u, so that u needs a global index. It is false for a partitioned table: there each
 // partition has an index of its own, which needs one.
-func (t *Table) Spans(u *Unique) bool {
-	if t.Kind != Sharded || t.Problem != "" || t.Partitioned || slices.Contains(u.Columns, t.KeyColumn()) {
-		return false
-	}
-	rest := slices.DeleteFunc(slices.Clone(u.Columns), t.dividedBy) // a unique index always has the columns of the partition key
-	if len(rest) == 0 {
-		rest = u.Columns
-	}
-	return u.Partial || len(rest) != 1 || !t.neverRepeats(u, rest[0])
+func (t *Table) Spans(u *Unique) bool { return t.lacksKey(u) && t.drawnColumn(u) == nil }
+
+// lacksKey reports whether t has rows on several shards, and u does not have the shard key.
+func (t *Table) lacksKey(u *Unique) bool {
+	return t.Kind == Sharded && t.Problem == "" && !t.Partitioned && !slices.Contains(u.Columns, t.KeyColumn())
 }
 
 // dividedBy reports whether t is a partition, and column belongs to the partition key of its table, or of a table above that.
 func (t *Table) dividedBy(column string) bool {
 	return t.Whole != nil && (slices.Contains(t.Whole.Divided, column) || t.Whole.dividedBy(column))
-}
-
-// neverRepeats reports whether no two rows ever get the same value in a column of u, because the values are numbers of one sequence, or random uuids.
-func (t *Table) neverRepeats(u *Unique, column string) bool {
-	at := columnIndex(t.Columns, column)
-	if at < 0 || slices.Contains(t.Hosts, column) {
-		return false
-	}
-	refers := func(f ForeignKey) bool { return slices.Contains(f.Columns, column) }
-	sequence, c := false, &t.Columns[at]
-	for whole := t; whole != nil; whole = whole.Whole { // only the partitioned table may say that the column is an identity column, and has its foreign keys
-		if at := columnIndex(whole.Columns, column); at >= 0 {
-			sequence = sequence || whole.Columns[at].Sequence && whole.Columns[at].Computes == ""
-		}
-		if c.Type == oidUUID && slices.ContainsFunc(whole.ForeignKeys, refers) {
-			return false
-		}
-	}
-	if c.Type == oidUUID {
-		return len(u.Columns) == 1 && (c.Default != 0 || slices.Equal(t.Primary, u.Columns)) || c.Default == Volatile
-	}
-	return sequence
 }
 
 // HasUnique reports whether t has a unique index of these columns.
@@ -141,6 +121,12 @@ func (s *Schema) Tells(t *Table, event TriggerEvents, columns []string) bool {
 	return slices.ContainsFunc(s.Telling[t.TableName], func(column string) bool {
 		return event == OnUpdate && sets(column) || column == "" && (event == OnDelete || sets(t.KeyColumn())) // an UPDATE of the shard key may move the row
 	})
+}
+
+// Keeps reports whether u, an index of t, is to have entries: it needs them, or it has them from the time before its uuids got a default.
+func (s *Schema) Keeps(t *Table, u *Unique) bool {
+	c := t.drawnColumn(u)
+	return t.lacksKey(u) && (c == nil || c.Type == oidUUID && s.Entries(t, u) != nil)
 }
 
 // Holds reports whether u, an index of t, holds over all shards.

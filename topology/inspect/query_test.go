@@ -67,12 +67,12 @@ func script(results ...[][]string) Query {
 
 func TestLoadText(t *testing.T) {
 	s, err := LoadSchema(t.Context(), script(
-		[][]string{{"4294967295", "public", "child", "r", "", "t", "-", "f", "f", "t", "7,8", "", "", "", "", "", "", "0"}, {"7", "public", "users", "r", "", "f", "", "f", "f", "f", "", "", "", "", "", "", "", "0"}},
+		[][]string{{"4294967295", "public", "child", "r", "", "t", "-", "f", "f", "t", "7,8", "", "", "", "", "", "", "", "0"}, {"7", "public", "users", "r", "", "f", "", "f", "f", "f", "", "", "", "", "", "", "", "", "0"}},
 		[][]string{
-			{"7", "id", "20", "", "t", "z", "\"public\".\"s\"", "t", "t", "f", "f", "", "1", "1"},
-			{"9", "of a dropped table", "20", "", "f", "", "", "f", "f", "f", "f", "", "", "1"},
-			{"4294967295", "id", "20", "", "f", "s", "", "f", "f", "f", "t", "-1", "", "1"},
-			{"7", "code", "1043", "5", "f", "", "", "f", "f", "f", "f", "", "0", "2"},
+			{"7", "id", "20", "", "t", "z", "\"public\".\"s\"", "t", "t", "f", "f", "", "1", "1", "f"},
+			{"9", "of a dropped table", "20", "", "f", "", "", "f", "f", "f", "f", "", "", "1", "f"},
+			{"4294967295", "id", "20", "", "f", "s", "", "f", "f", "f", "t", "-1", "", "1", "f"},
+			{"7", "code", "1043", "5", "f", "", "", "f", "f", "f", "f", "", "0", "2", "f"},
 		},
 		[][]string{{"now", "s", "t", "f", "f", "", "t", ""}},
 		[][]string{{"=", "i", "t"}},
@@ -104,21 +104,21 @@ func TestLoadText(t *testing.T) {
 }
 
 func TestLoadFaults(t *testing.T) {
-	table := [][]string{{"7", "public", "users", "r", "", "f", "", "f", "f", "f", "", "", "", "", "", "", "", "0"}}
+	table := [][]string{{"7", "public", "users", "r", "", "f", "", "f", "f", "f", "", "", "", "", "", "", "", "", "0"}}
 	tests := []struct {
 		want    string
 		results [][][]string
 	}{
-		{"6 values instead of 18", [][][]string{{{"7", "public", "users", "r", "", "f"}}}},
-		{`"x" is not an OID`, [][][]string{{{"x", "public", "users", "r", "", "f", "", "f", "f", "f", "", "", "", "", "", "", "", "0"}}}},
-		{`"4294967296" is not an OID`, [][][]string{{{"7", "public", "users", "r", "", "f", "", "f", "f", "f", "1,4294967296", "", "", "", "", "", "", "0"}}}},
-		{`"true" is not a bool`, [][][]string{{{"7", "public", "users", "r", "", "true", "", "f", "f", "f", "", "", "", "", "", "", "", "0"}}}},
-		{"view public.mine was dropped", [][][]string{{{"7", "public", "mine", "v", "", "f", "", "f", "f", "f", "", "", "", "", "", "", "", "0"}}}},
-		{"11 values instead of 14", [][][]string{table, {{"7", "id", "20", "", "t", "", "", "f", "f", "f", "f"}}}},
-		{`"-1" is not an OID`, [][][]string{table, {{"7", "id", "-1", "", "t", "", "", "f", "f", "f", "f", "", "", "1"}}}},
-		{`"-5" is not a number`, [][][]string{table, {{"7", "id", "20", "-5", "t", "", "", "f", "f", "f", "f", "", "", "1"}}}},
-		{`"vv" is not a volatility`, [][][]string{table, {{"7", "id", "20", "", "t", "vv", "", "f", "f", "f", "f", "", "", "1"}}}},
-		{`"x" is not a number`, [][][]string{table, {{"7", "id", "20", "", "t", "", "", "f", "f", "f", "f", "", "x", "1"}}}},
+		{"6 values instead of 19", [][][]string{{{"7", "public", "users", "r", "", "f"}}}},
+		{`"x" is not an OID`, [][][]string{{{"x", "public", "users", "r", "", "f", "", "f", "f", "f", "", "", "", "", "", "", "", "", "0"}}}},
+		{`"4294967296" is not an OID`, [][][]string{{{"7", "public", "users", "r", "", "f", "", "f", "f", "f", "1,4294967296", "", "", "", "", "", "", "", "0"}}}},
+		{`"true" is not a bool`, [][][]string{{{"7", "public", "users", "r", "", "true", "", "f", "f", "f", "", "", "", "", "", "", "", "", "0"}}}},
+		{"view public.mine was dropped", [][][]string{{{"7", "public", "mine", "v", "", "f", "", "f", "f", "f", "", "", "", "", "", "", "", "", "0"}}}},
+		{"11 values instead of 15", [][][]string{table, {{"7", "id", "20", "", "t", "", "", "f", "f", "f", "f"}}}},
+		{`"-1" is not an OID`, [][][]string{table, {{"7", "id", "-1", "", "t", "", "", "f", "f", "f", "f", "", "", "1", "f"}}}},
+		{`"-5" is not a number`, [][][]string{table, {{"7", "id", "20", "-5", "t", "", "", "f", "f", "f", "f", "", "", "1", "f"}}}},
+		{`"vv" is not a volatility`, [][][]string{table, {{"7", "id", "20", "", "t", "vv", "", "f", "f", "f", "f", "", "", "1", "f"}}}},
+		{`"x" is not a number`, [][][]string{table, {{"7", "id", "20", "", "t", "", "", "f", "f", "f", "f", "", "x", "1", "f"}}}},
 		{"0 values instead of 8", [][][]string{table, nil, {{}}}},
 		{`"" is not a volatility`, [][][]string{table, nil, {{"now", "", "t", "f", "f", "", "t", ""}}}},
 		{`"" is not a bool`, [][][]string{table, nil, {{"now", "s", "t", "f", "", "", "t", ""}}}},

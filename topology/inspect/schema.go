@@ -133,6 +133,8 @@ const uniquesSQL = `CASE WHEN to_regnamespace('` + topology.IndexSchema + `') <>
 				'Keys', (SELECT json_agg(json_build_object('SQL', pg_get_indexdef(x.oid, a.attnum, false), 'Type', (SELECT y.typname FROM pg_type y WHERE y.oid = a.atttypid)) ORDER BY a.attnum)
 					FROM pg_attribute a WHERE a.attrelid = x.oid AND a.attnum BETWEEN 1 AND i.indnkeyatts),
 				'Where', pg_get_expr(i.indpred, i.indrelid),
+				'Recollated', (SELECT json_agg(a.attname ORDER BY b.attnum) FROM pg_attribute b JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = i.indkey[b.attnum - 1]
+					WHERE b.attrelid = x.oid AND b.attnum BETWEEN 1 AND i.indnkeyatts AND a.attcollation <> b.attcollation),
 				'Definition', pg_get_indexdef(x.oid) || ' ' ||
 					(SELECT string_agg(format_type(a.atttypid, a.atttypmod) || ' ' || a.attcollation::regcollation, ', ' ORDER BY a.attnum)
 					FROM pg_attribute a WHERE a.attrelid = x.oid AND a.attnum <= i.indnkeyatts) ||
@@ -152,11 +154,15 @@ const foreignKeysSQL = `CASE WHEN to_regnamespace('` + topology.IndexSchema + `'
 const actionsSQL = `(SELECT json_agg(json_build_object('Parent', k.confrelid::bigint, 'To', k.confkey, 'Delete', k.confdeltype, 'Update', k.confupdtype) ORDER BY k.oid)
 			FROM pg_constraint k WHERE k.conrelid = c.oid AND k.contype = 'f' AND (k.confdeltype IN ('c', 'n', 'd') OR k.confupdtype IN ('c', 'n', 'd')))`
 
-// firedSQL returns the events that fire triggers of table c: those of users, plus 256 times those of global indexes. It leaves out !shardproxy_copy, because that trigger
-// changes no entries.
+// firedSQL returns the events that fire triggers of table c: those of users, plus 256 times those of global indexes. It leaves out !shardproxy_copy and the triggers of
+// watchesSQL, because they change no entries.
 const firedSQL = `(SELECT coalesce(bit_or(t.tgtype & 28 << CASE WHEN p.pronamespace = to_regnamespace('` + topology.IndexSchema + `') THEN 8 ELSE 0 END), 0)
 			FROM pg_trigger t JOIN pg_proc p ON p.oid = t.tgfoid
-			WHERE t.tgrelid = c.oid AND NOT t.tgisinternal AND t.tgenabled <> 'D' AND t.tgname <> '!shardproxy_copy' AND p.pronamespace IS DISTINCT FROM to_regnamespace('shardproxy'))`
+			WHERE t.tgrelid = c.oid AND NOT t.tgisinternal AND t.tgenabled <> 'D' AND t.tgname <> '!shardproxy_copy' AND t.tgname !~ '^` + topology.WatchPrefix + `'
+			AND p.pronamespace IS DISTINCT FROM to_regnamespace('shardproxy'))`
+
+// watchesSQL returns the triggers of table c as JSON that tell given values: see topology.Drawn.
+const watchesSQL = `(SELECT json_agg(t.tgname ORDER BY t.tgname) FROM pg_trigger t WHERE t.tgrelid = c.oid AND t.tgname ~ '^` + topology.WatchPrefix + `')`
 
 // checksSQL gives the CHECKs of table c that call functions of users: see topology.Table.
 const checksSQL = `CASE WHEN c.relchecks > 0 THEN (SELECT json_agg(pg_get_expr(k.conbin, k.conrelid) ORDER BY k.conname) FROM pg_constraint k WHERE k.conrelid = c.oid AND k.contype = 'c'
@@ -188,7 +194,7 @@ func tablesSQL(some bool) string {
 		       array_to_string(ARRAY(SELECT i.inhparent FROM pg_inherits i WHERE i.inhrelid = c.oid ORDER BY i.inhseqno), ','),
 		       CASE WHEN n.nspname = '` + topology.IndexSchema + `' THEN obj_description(c.oid, 'pg_class') END, ` + uniquesSQL + `, ` + foreignKeysSQL + `, ` + actionsSQL + `,
 		       CASE WHEN c.relkind = 'p' THEN (SELECT json_agg(a.attname) FROM pg_partitioned_table d JOIN pg_attribute a ON a.attrelid = d.partrelid AND a.attnum = ANY (d.partattrs)
-		               WHERE d.partrelid = c.oid) END, ` + checksSQL + `, ` + firedSQL + `
+		               WHERE d.partrelid = c.oid) END, ` + checksSQL + `, ` + watchesSQL + `, ` + firedSQL + `
 		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 		WHERE c.relkind IN ('r', 'p', 'v', 'm', 'S', 'f') AND ` + UserNamespace + `
 		AND NOT (c.relname ~ '^pg_' AND EXISTS (SELECT FROM pg_class s WHERE s.relname = c.relname AND s.relnamespace = 'pg_catalog'::regnamespace))` + among("c.oid", some)
@@ -197,7 +203,7 @@ func tablesSQL(some bool) string {
 func (l *loader) takeTables(rows [][]string) error {
 	l.tables = make(map[uint32]*topology.Relation, len(rows))
 	for _, row := range rows {
-		f, err := newFields(row, 18)
+		f, err := newFields(row, 19)
 		if err != nil {
 			return err
 		}
@@ -211,7 +217,7 @@ func (l *loader) takeTables(rows [][]string) error {
 		t.Policies, t.Invoker = f.bool(), f.bool()
 		t.Unlogged, t.Parents = f.bool(), f.oids()
 		t.Entries = f.text()
-		for _, into := range []any{&t.Uniques, &t.ForeignKeys, &t.Actions, &t.Divided, &t.Checks} {
+		for _, into := range []any{&t.Uniques, &t.ForeignKeys, &t.Actions, &t.Divided, &t.Checks, &t.Watches} {
 			if list := f.text(); list != "" && f.err == nil {
 				f.err = json.Unmarshal([]byte(list), into)
 			}
@@ -279,7 +285,11 @@ func columnsSQL(some bool) string {
 				WHERE x.classid = 'pg_attrdef'::regclass AND x.objid = d.oid AND x.refclassid = 'pg_class'::regclass
 		       ) END, a.attidentity <> '', a.attidentity = 'a',
 		       a.attgenerated <> '', coalesce(NOT l.collisdeterministic, false), coalesce(pg_get_expr(d.adbin, d.adrelid), pg_get_expr(t.typdefaultbin, 0)),
-		       (SELECT k.at FROM generate_series(0, p.indnkeyatts - 1) k(at) WHERE p.indkey[k.at] = a.attnum), a.attnum
+		       (SELECT k.at FROM generate_series(0, p.indnkeyatts - 1) k(at) WHERE p.indkey[k.at] = a.attnum), a.attnum,
+		       CASE WHEN a.attidentity <> '' THEN (SELECT bool_or(s.seqcycle) FROM pg_depend x JOIN pg_sequence s ON s.seqrelid = x.objid
+				WHERE x.refclassid = 'pg_class'::regclass AND x.refobjid = a.attrelid AND x.refobjsubid = a.attnum AND x.classid = 'pg_class'::regclass AND x.deptype = 'i'
+		       ) WHEN d.oid IS NOT NULL THEN (SELECT bool_or(s.seqcycle) FROM pg_depend x JOIN pg_sequence s ON s.seqrelid = x.refobjid
+				WHERE x.classid = 'pg_attrdef'::regclass AND x.objid = d.oid AND x.refclassid = 'pg_class'::regclass) END IS TRUE
 		FROM pg_attribute a
 		JOIN pg_class c ON c.oid = a.attrelid
 		JOIN pg_namespace n ON n.oid = c.relnamespace
@@ -304,6 +314,9 @@ func columnsSQL(some bool) string {
 // callsOwn finds the call of a function outside of pg_catalog.
 var callsOwn = regexp.MustCompile(`\.("[^"]+"|[\pL\d_$]+)\(`)
 
+// newUUID matches a default that makes a new uuid each time, by the usual names of such functions.
+var newUUID = regexp.MustCompile(`^(\w+\.)?(gen_random_uuid|uuid_generate_v(1|1mc|4|7)|uuidv[47])\(\)$`)
+
 // drawing returns the condition that a function of users seems to take a number from a sequence: its text contains nextval.
 func drawing(function string) string {
 	return "CASE WHEN " + function + ".oid >= 16384 AND " + function + ".prokind IN ('f', 'p') THEN pg_get_functiondef(" + function + ".oid) ILIKE '%nextval%' ELSE false END"
@@ -311,7 +324,7 @@ func drawing(function string) string {
 
 func (l *loader) takeColumns(rows [][]string) error {
 	for _, row := range rows {
-		f, err := newFields(row, 14)
+		f, err := newFields(row, 15)
 		if err != nil {
 			return err
 		}
@@ -322,6 +335,7 @@ func (l *loader) takeColumns(rows [][]string) error {
 		c.Generated, c.Fuzzy = f.bool(), f.bool()
 		expression := f.text()
 		inPrimary, number := f.number(), f.number()
+		c.Cycles, c.Random = f.bool(), c.Default == topology.Volatile && newUUID.MatchString(expression)
 		if f.err != nil {
 			return f.err
 		}
