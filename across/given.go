@@ -93,7 +93,7 @@ func (s *definer) compareRows(ctx context.Context) error {
 			return !slices.ContainsFunc(was.Columns, func(c topology.Column) bool { return c.Name == name })
 		}
 		same := func(u topology.Unique) bool {
-			return u.OID == x.Unique.OID || slices.Equal(u.Columns, x.Unique.Columns) && !u.Partial
+			return u.OID == x.Unique.OID || u.IsOn(x.Unique.Columns) && !u.Partial
 		}
 		if was == nil || was.Kind != topology.Sharded || slices.ContainsFunc(x.Unique.Columns, isNew) || slices.ContainsFunc(was.Uniques, same) {
 			continue

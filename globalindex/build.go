@@ -168,7 +168,7 @@ func (b *Builder) renewOutdated(ctx context.Context, schema *topology.Schema, wa
 
 // guardConflicts gives indexes the trigger of Meet, which those of an earlier version lack.
 func (b *Builder) guardConflicts(ctx context.Context, schema *topology.Schema, wanted func(Index) bool) error {
-	lacking, err := b.lackTrigger(ctx, schema, func(x Index) bool { return !x.Unique.Late && wanted(x) }, (*Index).guarded)
+	lacking, err := b.lackTrigger(ctx, schema, func(x Index) bool { return !x.Unique.Late && !x.Unique.Repeats() && wanted(x) }, (*Index).guarded)
 	for _, x := range lacking {
 		if err == nil {
 			err = b.everywhere(ctx, x.Rearm())

@@ -41,7 +41,7 @@ func (r *Reference) MaySettle() string {
 // found reports whether there is a global index of the column to which it refers.
 func (r *Reference) found() bool {
 	return slices.ContainsFunc(r.Parent.Uniques, func(u topology.Unique) bool {
-		return slices.Equal(u.Columns, r.Key.To) && r.schema.Entries(r.Parent, &u) != nil
+		return u.IsOn(r.Key.To) && r.schema.Entries(r.Parent, &u) != nil
 	})
 }
 

@@ -74,6 +74,12 @@ BEGIN
 	END LOOP;
 END $$;
 
+-- row_of gives the numbers of the columns by which entries of an index that is not unique tell their rows apart: the shard key and the primary key. For a unique index it gives NULL.
+CREATE OR REPLACE FUNCTION shardproxy_index.row_of(index regclass, key text) RETURNS int2[] LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+	SELECT array_agg(a.attnum ORDER BY a.attnum) FROM pg_index i JOIN pg_constraint k ON k.conrelid = i.indrelid AND k.contype = 'p'
+	JOIN pg_attribute a ON a.attrelid = i.indrelid AND (a.attnum = ANY (k.conkey) OR a.attname = key) WHERE i.indexrelid = index AND NOT i.indisunique
+$$;
+
 -- make makes a table for the entries of a unique index, and functions of its name. If the table is there, it only makes the functions anew: they have the names
 -- of tables and columns, which may have changed. One is called by triggers; one changes entries, and
 -- gives their table if its constraint is DEFERRABLE; one tells the entries of rows that are there: of all that the shard owns (NULL), or those of a list, whose rows it locks; one opens a cursor for the
@@ -107,6 +113,7 @@ DECLARE
 	late text := (SELECT CASE WHEN c.condeferred THEN 'DEFERRABLE INITIALLY DEFERRED' ELSE 'DEFERRABLE' END FROM pg_constraint c
 		WHERE c.conindid = index AND c.contype IN ('p', 'u') AND c.condeferrable);
 	row text;
+	which text; -- of an index that is not unique: the text that names a row
 	new_row text; -- NEW before the row is written, when it still lacks its generated columns
 	keys text := (SELECT CASE WHEN a.atttypid IN ('int2'::regtype, 'int4'::regtype) THEN 'bigint' ELSE format_type(a.atttypid, a.atttypmod) END
 		FROM pg_attribute a WHERE a.attrelid = source AND a.attname = key); -- the type of the shard key; an integer may grow later
@@ -132,6 +139,15 @@ BEGIN
 	WHERE a.attrelid = index AND a.attnum BETWEEN 1 AND i.indnkeyatts;
 	IF distinct_nulls THEN -- a row with a NULL is like no other, and has no entry
 		rest := rest || format(' AND num_nulls(%s) = 0', given);
+	END IF;
+	IF NOT i.indisunique THEN
+		which := (SELECT format('ROW(%s)::text', string_agg(quote_ident(a.attname), ', ' ORDER BY a.attnum)) FROM pg_attribute a
+			WHERE a.attrelid = source AND a.attnum = ANY (shardproxy_index.row_of(index, key)));
+		columns := columns || ', shardproxy_row text COLLATE "C"';
+		called := called || ', shardproxy_row';
+		given := given || ', ' || which;
+		same := same || format(' AND %s = (shardproxy_given).shardproxy_row', which);
+		settings := ' SET datestyle = ISO SET intervalstyle = postgres SET extra_float_digits = 3 SET timezone = UTC SET bytea_output = hex';
 	END IF;
 	IF (SELECT relkind FROM pg_class WHERE oid = to_regclass(name)) = 'i' THEN -- the table of keys "feeds" has an index "feeds_pkey", as feeds has
 		EXECUTE format('ALTER INDEX %s RENAME TO %I', name, concat('/', entries));
@@ -236,7 +252,7 @@ END $b$$f$, name, word, row, rest, settings, new_row, 'ONLY ' || source || rest 
 	-- While key ranges move, ON CONFLICT could take the copy of a row that counts on another shard for a row. This trigger leaves the new row out instead, and tells its
 	-- entry. It also tells those of new rows that meet nothing. It is the last one BEFORE INSERT, as others may change the row. The setting has the indexes in which the
 	-- statement looks for rows.
-	IF late IS NULL THEN -- else ON CONFLICT does not look there
+	IF late IS NULL AND i.indisunique THEN -- else ON CONFLICT does not look there
 		EXECUTE format('CREATE OR REPLACE TRIGGER "~shardproxy_%s_meet" BEFORE INSERT ON %s FOR EACH ROW WHEN (strpos(current_setting(''shardproxy.meeting'', true), %L) > 0) EXECUTE FUNCTION %s()',
 			left(md5(entries), 8), source, format('"%s"', replace(entries, '"', '""')), name);
 	END IF;
@@ -287,7 +303,7 @@ BEGIN
 	EXECUTE format('CREATE OR REPLACE TRIGGER %s_delete AFTER DELETE ON %s %s EXECUTE FUNCTION %s()', trigger, source, CASE WHEN part THEN 'FOR EACH ROW' ELSE 'REFERENCING OLD TABLE AS gone FOR EACH STATEMENT' END, name);
 	EXECUTE format('CREATE OR REPLACE TRIGGER %s_truncate AFTER TRUNCATE ON %s FOR EACH STATEMENT EXECUTE FUNCTION %s()', trigger, source, name);
 	SELECT string_agg(format('%%1$s.%I', a.attname), ', ') INTO given FROM pg_attribute a
-	WHERE a.attrelid = source AND a.attnum > 0 AND NOT a.attisdropped AND (a.attname = key OR a.attnum = ANY (i.indkey)
+	WHERE a.attrelid = source AND a.attnum > 0 AND NOT a.attisdropped AND (a.attname = key OR a.attnum = ANY (i.indkey) OR a.attnum = ANY (shardproxy_index.row_of(index, key))
 		OR EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = index AND d.refclassid = 'pg_class'::regclass AND d.refobjid = source AND d.refobjsubid = a.attnum));
 	EXECUTE format('CREATE OR REPLACE TRIGGER %s_update AFTER UPDATE ON %s FOR EACH ROW WHEN (record_image_ne(ROW(%s), ROW(%s))) EXECUTE FUNCTION %s()',
 		trigger, source, format(given, 'OLD'), format(given, 'NEW'), name);

@@ -46,7 +46,7 @@ func (b *Builder) mend(ctx context.Context) (results []Result, err error) {
 }
 
 // wordingSettings are those of the functions that tell entries. Entries are compared as text.
-const wordingSettings = "SET LOCAL datestyle = ISO; SET LOCAL intervalstyle = postgres; SET LOCAL extra_float_digits = 3; "
+const wordingSettings = "SET LOCAL datestyle = ISO; SET LOCAL intervalstyle = postgres; SET LOCAL extra_float_digits = 3; SET LOCAL timezone = UTC; SET LOCAL bytea_output = hex; "
 
 // ownedEntry is the condition that leaves out the copies of entries that move.
 var ownedEntry = "shardproxy.owns(" + topology.KeyInt.HashSQL(topology.EntryPlace) + ")"

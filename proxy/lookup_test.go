@@ -1,10 +1,12 @@
 package proxy
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
 	"shardproxy/cluster"
+	"shardproxy/globalindex"
 )
 
 // TestLookUpInOneSnapshot changes unique values behind a transaction that has already seen the rows.
@@ -85,5 +87,42 @@ func TestJoinPassesValuesOn(t *testing.T) {
 	const want = "rows with the values of part 1, found by global index writers_email_key"
 	if got := c.query("EXPLAIN (SHARDPROXY) SELECT 1 FROM notes n JOIN writers w ON w.email = n.author WHERE n.user_id = 3"); !strings.Contains(got, want) {
 		t.Errorf("EXPLAIN = %s, want %s", got, want)
+	}
+}
+
+// TestLookUpOfRepeatedValues finds rows by an index that is not unique, under a limit that refuses a statement on all shards.
+func TestLookUpOfRepeatedValues(t *testing.T) {
+	k := newIndexedKit(t)
+	c := k.connect()
+	a, b := itoa(k.keyOn(0, 0)), itoa(k.keyOn(1, 0))
+	c.does("CREATE TABLE orders (user_id bigint, at timestamptz, code text, note text, PRIMARY KEY (user_id, at))")
+	c.does("INSERT INTO orders VALUES (" + a + ", '2001-01-01', 'x'), (" + a + ", '2001-01-02', 'x'), (" + b + ", '2001-01-01', 'x'), (" + b + ", '2001-01-02', NULL)")
+	c.does("SET timezone = 'Asia/Tokyo'")
+	c.does("CREATE INDEX CONCURRENTLY orders_code_shardproxy ON orders (code)")
+	c.does("CREATE INDEX orders_note_shardproxy ON orders (lower(note))")
+	narrow := k.beside(func(c *cluster.Config) { c.Scatters.Shards = 2 }).connect()
+	narrow.want("SELECT count(*) FROM orders WHERE code = 'x'", "T D:3 C:SELECT 1 Z:I")
+	narrow.want("UPDATE orders SET at = at + '1 hour', note = 'Y' WHERE code = 'x'", "C:UPDATE 3 Z:I")
+	c.want("DELETE FROM orders WHERE user_id = "+a+" AND at < '2001-01-02'", "C:DELETE 1 Z:I")
+	c.want("INSERT INTO orders VALUES ("+b+", '2001-01-05', 'x') ON CONFLICT DO NOTHING", "C:INSERT 0 1 Z:I")
+	narrow.want("SELECT count(*) FROM orders WHERE code = 'x'", "T D:3 C:SELECT 1 Z:I")
+	narrow.want("SELECT count(*) FROM orders WHERE lower(note) = 'y'", "T D:2 C:SELECT 1 Z:I")
+	check := func(indexes int) {
+		t.Helper()
+		found, err := k.srv.Uniques().Check(t.Context())
+		if err != nil || len(found) != indexes || slices.ContainsFunc(found, func(d globalindex.Difference) bool { return d.Err != nil || d.Differs() }) {
+			t.Errorf("Check() = %+v, %v, want %d indexes whose entries agree with the rows", found, err, indexes)
+		}
+	}
+	check(2)
+	c.does("ALTER TABLE orders RENAME at TO placed")
+	c.does("ALTER INDEX orders_note_shardproxy RENAME TO orders_note")
+	c.does("UPDATE orders SET placed = placed + '1 hour'")
+	check(1)
+	c.does("ALTER TABLE orders DROP CONSTRAINT orders_pkey")
+	c.want("SELECT count(*) FROM orders WHERE code = 'x'", "T D:3 C:SELECT 1 Z:I")
+	check(0)
+	if got := k.ask(0, "SELECT tablename FROM pg_tables WHERE schemaname = 'shardproxy_index'"); len(got) > 0 {
+		t.Errorf("the shard still has the entries %v, want none", got)
 	}
 }

@@ -277,18 +277,24 @@ func (a *definer) index(s *pg.IndexStmt) {
 	if s.Concurrent {
 		a.t.Kind = AllBare
 	}
-	a.t.Schema = s.Unique // topology.Schema holds nothing of the others
+	finds := !s.Unique && strings.HasSuffix(s.Idxname, topology.LookUpSuffix)
+	a.t.Schema = s.Unique || finds // topology.Schema holds nothing of the others
 	table, _ := a.table(s.Relation)
 	if table == nil {
 		return
 	}
 	a.mention(table)
-	if !s.Unique || table.Kind != topology.Sharded || table.Key < 0 {
+	if !a.t.Schema || table.Kind != topology.Sharded || table.Key < 0 {
 		return
 	}
 	var columns []string
 	for _, n := range s.IndexParams {
 		columns = append(columns, n.GetIndexElem().GetName())
+	}
+	hasKey := func(u topology.Unique) bool { return u.Primary && !u.Late }
+	if finds && (!a.schema.Indexed || table.Partitioned || table.Whole != nil || !slices.ContainsFunc(table.Uniques, hasKey)) {
+		a.t.Notices = append(a.t.Notices, "index "+quoteName(s.Idxname)+" is no global index: that needs a table with a primary key and without partitions, and shardctl unique build")
+		return
 	}
 	if s.Concurrent && a.schema.Indexed && !slices.Contains(columns, table.KeyColumn()) {
 		a.t.Spans, a.t.Index = true, s.Idxname

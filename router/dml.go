@@ -203,7 +203,7 @@ func (a *reader) defaulted(table *topology.Table, i int) {
 	if c.Calls != "" && !c.Sequence {
 		unique := ""
 		if slices.ContainsFunc(table.Uniques, func(u topology.Unique) bool {
-			return slices.Equal(u.Columns, []string{c.Name}) && !u.Partial && a.schema.Holds(table, &u)
+			return u.IsOn([]string{c.Name}) && !u.Partial && a.schema.Holds(table, &u)
 		}) {
 			unique = c.Name
 		}

@@ -120,7 +120,7 @@ func (a *placer) findByIndex(reach []map[*node]bool) {
 			if l == nil {
 				continue
 			}
-			s := keySource{origin: fromEntry, keyType: r.table.KeyType, index: int32(len(a.t.lookups)), several: l.many() || r.table.Uniques[u].Late}
+			s := keySource{origin: fromEntry, keyType: r.table.KeyType, index: int32(len(a.t.lookups)), several: l.many() || r.table.Uniques[u].Late || r.table.Uniques[u].Repeats()}
 			a.t.lookups = append(a.t.lookups, *l)
 			r.place().among = append(r.place().among, keySet{s})
 			break

@@ -263,7 +263,7 @@ func (s *Planner) readEntries(l *Lane, receive func() error, wanted []router.Ent
 		e := router.Entry{Finder: wanted[0].Finder, Place: place}
 		known[e] = append(known[e], hash)
 	}
-	certain = true
+	certain = !entries.RepeatsEntries() // a further row may have the value
 	for _, e := range wanted {
 		if known[e] == nil {
 			known[e], certain = []topology.KeyHash{}, false

@@ -160,7 +160,7 @@ func (s *Schema) Finder(t *Table) *Table {
 	}
 	host := s.Tables[t.Home.Table]
 	for i := range host.Uniques {
-		if u := &host.Uniques[i]; len(u.Columns) == 1 && u.Columns[0] == t.Home.Column && !u.Partial && !u.Late {
+		if u := &host.Uniques[i]; u.IsOn([]string{t.Home.Column}) && !u.Partial && !u.Late {
 			if e := s.Entries(host, u); e != nil {
 				return e
 			}

@@ -23,10 +23,14 @@ const (
 	EntryKey   = "shardproxy_key"
 )
 
-// Unique is a unique index of a table.
+// LookUpSuffix ends the name of an index that is not unique, but is to have entries all the same: see Unique.Row.
+const LookUpSuffix = "_shardproxy"
+
+// Unique is a unique index of a table, or one that only finds rows.
 type Unique struct {
 	Name       string
 	OID        uint32   // on the first shard: it stays when the index or its table gets another name
+	Primary    bool     // it is the primary key
 	Late       bool     // DEFERRABLE: checked at the end of a statement or transaction
 	Columns    []string // "" for an expression
 	Recollated []string // the columns that it compares by another collation than their own: Columns has "" for these, too
@@ -35,7 +39,19 @@ type Unique struct {
 
 	Keys  []IndexKey // one for each of Columns
 	Where string     // SQL of its condition
+
+	// Row has the columns of the primary key if the index is not unique: they tell apart the entries of rows with equal values. Else it is nil.
+	Row []string
 }
+
+// Repeats reports whether several rows may have the same values in u.
+func (u *Unique) Repeats() bool { return u.Row != nil }
+
+// IsOn reports whether u is a unique index of these columns.
+func (u *Unique) IsOn(columns []string) bool { return !u.Repeats() && slices.Equal(u.Columns, columns) }
+
+// RepeatsEntries reports whether t has the entries of an index that is not unique.
+func (t *Table) RepeatsEntries() bool { return strings.HasPrefix(t.Entries, "CREATE INDEX ") }
 
 // IndexKey is a column or an expression of an index.
 type IndexKey struct {
@@ -64,7 +80,7 @@ func (t *Table) dividedBy(column string) bool {
 
 // HasUnique reports whether t has a unique index of these columns.
 func (t *Table) HasUnique(columns []string) bool {
-	return slices.ContainsFunc(t.Uniques, func(u Unique) bool { return slices.Equal(u.Columns, columns) })
+	return slices.ContainsFunc(t.Uniques, func(u Unique) bool { return u.IsOn(columns) })
 }
 
 const identifierMax = 63 // bytes of a name in PostgreSQL
@@ -140,7 +156,7 @@ func (s *Schema) Holds(t *Table, u *Unique) bool {
 func (s *Schema) tellsItself(t *Table, event TriggerEvents, sets func(column string) bool) bool {
 	for i := range t.Uniques {
 		u := &t.Uniques[i]
-		if s.FillingEntries(t, u) != nil && (event != OnUpdate || u.Partial || sets(t.KeyColumn()) || slices.ContainsFunc(u.Columns, func(c string) bool {
+		if s.FillingEntries(t, u) != nil && (event != OnUpdate || u.Partial || sets(t.KeyColumn()) || slices.ContainsFunc(slices.Concat(u.Columns, u.Row), func(c string) bool {
 			at := columnIndex(t.Columns, c)
 			return at < 0 || t.Columns[at].Generated || sets(c)
 		})) {
@@ -177,7 +193,7 @@ type PartIndex struct {
 func (s *Schema) PartIndexes(t *Table, u *Unique) (list []PartIndex) {
 	for _, part := range s.WithParts(t)[1:] {
 		for i := range part.Uniques {
-			if p := &part.Uniques[i]; t.Partitioned && !part.Partitioned && p.Late == u.Late && slices.Equal(p.Columns, u.Columns) {
+			if p := &part.Uniques[i]; t.Partitioned && !part.Partitioned && p.Late == u.Late && p.IsOn(u.Columns) {
 				list = append(list, PartIndex{part, p})
 			}
 		}

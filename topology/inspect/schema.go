@@ -126,7 +126,9 @@ const ownTrigger = `((p.pronamespace = to_regnamespace('shardproxy') OR p.pronam
 
 // uniquesSQL returns the unique indexes of table c in schema n as JSON, if unique indexes must hold over all shards: see topology.Unique.
 const uniquesSQL = `CASE WHEN to_regnamespace('` + topology.IndexSchema + `') <> n.oid AND c.relkind IN ('r', 'p') THEN (
-			SELECT json_agg(json_build_object('Name', x.relname, 'OID', x.oid::bigint, 'Late', NOT i.indimmediate, 'Partial', i.indpred IS NOT NULL,
+			SELECT json_agg(json_build_object('Name', x.relname, 'OID', x.oid::bigint, 'Primary', i.indisprimary, 'Late', NOT i.indimmediate, 'Partial', i.indpred IS NOT NULL,
+				'Row', CASE WHEN NOT i.indisunique THEN (SELECT json_agg(a.attname ORDER BY a.attnum) FROM pg_constraint k JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = ANY (k.conkey)
+					WHERE k.conrelid = c.oid AND k.contype = 'p') END,
 				'Columns', (SELECT json_agg(coalesce(a.attname, '') ORDER BY k.at) FROM generate_series(0, i.indnkeyatts - 1) k(at)
 					LEFT JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = i.indkey[k.at] AND a.attnum > 0
 						AND a.attcollation = (SELECT b.attcollation FROM pg_attribute b WHERE b.attrelid = x.oid AND b.attnum = k.at + 1)),
@@ -139,8 +141,14 @@ const uniquesSQL = `CASE WHEN to_regnamespace('` + topology.IndexSchema + `') <>
 					(SELECT string_agg(format_type(a.atttypid, a.atttypmod) || ' ' || a.attcollation::regcollation, ', ' ORDER BY a.attnum)
 					FROM pg_attribute a WHERE a.attrelid = x.oid AND a.attnum <= i.indnkeyatts) ||
 					coalesce((SELECT CASE WHEN k.condeferred THEN ' DEFERRED' ELSE ' DEFERRABLE' END FROM pg_constraint k
-						WHERE k.conrelid = c.oid AND k.conindid = x.oid AND k.contype IN ('p', 'u') AND k.condeferrable), '')) ORDER BY x.relname)
-			FROM pg_index i JOIN pg_class x ON x.oid = i.indexrelid WHERE i.indrelid = c.oid AND i.indisunique AND i.indisvalid) END`
+						WHERE k.conrelid = c.oid AND k.conindid = x.oid AND k.contype IN ('p', 'u') AND k.condeferrable), '') ||
+					coalesce((SELECT ' ' || pg_get_constraintdef(k.oid) FROM pg_constraint k WHERE NOT i.indisunique AND k.conrelid = c.oid AND k.contype = 'p'), '')) ORDER BY NOT i.indisunique, x.relname)
+			FROM pg_index i JOIN pg_class x ON x.oid = i.indexrelid WHERE i.indrelid = c.oid AND i.indisvalid AND (i.indisunique OR ` + findsRows + `)) END`
+
+// findsRows is the condition that index x of table c is to have entries though it is not unique. Functions of an earlier version, which lack row_of, would take it for unique.
+const findsRows = `right(x.relname, length('` + topology.LookUpSuffix + `')) = '` + topology.LookUpSuffix + `' AND x.relam = (SELECT oid FROM pg_am WHERE amname = 'btree')
+	AND NOT i.indisexclusion AND c.relkind = 'r' AND NOT c.relispartition AND EXISTS (SELECT FROM pg_constraint k WHERE k.conrelid = c.oid AND k.contype = 'p' AND NOT k.condeferrable)
+	AND EXISTS (SELECT FROM pg_proc p WHERE p.proname = 'row_of' AND p.pronamespace = to_regnamespace('` + topology.IndexSchema + `'))`
 
 // foreignKeysSQL returns the foreign keys of table c as JSON, if foreign keys must hold over all shards: see topology.ForeignKey.
 const foreignKeysSQL = `CASE WHEN to_regnamespace('` + topology.IndexSchema + `') IS NOT NULL AND c.relkind IN ('r', 'p') THEN (
