@@ -149,6 +149,9 @@ func (s *definer) replace(ctx context.Context, p *router.Place, alone bool) erro
 	if p.Runs {
 		s.Tx.Placed = &topology.SetTable{Table: name}
 	}
+	if err := s.guardCopies(); err != nil {
+		return err
+	}
 	if err := s.freeNames(); err != nil {
 		return err
 	}

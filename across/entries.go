@@ -24,6 +24,11 @@ func (s *Several) Telling(ctx context.Context, t *router.Template, p Part) error
 		return err
 	}
 	s.Stmt.Borrows = s.Borrows(t, p.Shard)
+	if s.mayTrustKeys(t) {
+		if done, err := s.trustingKeys(ctx, t, p); done {
+			return err
+		}
+	}
 	tag, err := s.atomically(ctx, func() (string, error) {
 		l, err := s.Backends.Lane(ctx, p.Shard)
 		if err != nil {

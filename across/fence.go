@@ -93,10 +93,16 @@ func (s *definer) followDefinition(ctx context.Context) error {
 	if err := s.fenceNew(); err != nil {
 		return err
 	}
+	if err := s.guardCopies(); err != nil {
+		return err
+	}
 	if err := s.fillIndexes(ctx, made); err != nil {
 		return err
 	}
-	if err := s.bindReferences(ctx, references); err != nil || !links {
+	if err := s.bindReferences(ctx, references); err != nil {
+		return err
+	}
+	if err := s.refuseObstacles(); err != nil || !links {
 		return err
 	}
 	return s.freeNames()

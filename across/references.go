@@ -118,6 +118,10 @@ func (s *settler) restoreKeys(e *wire.Error, dropped string) {
 		schema = s.Tx.Own.Schema
 	}
 	for keys, parent := range schema.KeyParents() {
+		if strings.HasPrefix(e.Message, "update or delete on table \""+keys+"\"") {
+			here := schema.Tables[topology.TableName{Schema: topology.IndexSchema, Name: keys + topology.HereSuffix}]
+			e.Detail = withParentColumns(e.Detail, &here.ForeignKeys[0])
+		}
 		if keys != parent.Name {
 			for _, text := range []*string{&e.Message, &e.Detail} {
 				*text = strings.ReplaceAll(*text, "table \""+keys+"\"", "table \""+parent.Name+"\"")
@@ -125,6 +129,23 @@ func (s *settler) restoreKeys(e *wire.Error, dropped string) {
 			}
 		}
 	}
+}
+
+// withParentColumns changes the detail "Key (id)=(…) is still referenced …" of a table of keys, whose columns keep their names if those of the parent get others.
+// f leads from the keys to the parent.
+func withParentColumns(detail string, f *topology.ForeignKey) string {
+	list, rest, _ := strings.Cut(detail, ")=(")
+	list, ok := strings.CutPrefix(list, "Key (")
+	if !ok {
+		return detail
+	}
+	columns := strings.Split(list, ", ")
+	for i, c := range columns {
+		if at := slices.Index(f.Columns, c); at >= 0 {
+			columns[i] = f.To[at]
+		}
+	}
+	return "Key (" + strings.Join(columns, ", ") + ")=(" + rest
 }
 
 // schema is that of the statement, or as the transaction has changed it.
@@ -176,6 +197,7 @@ func (s *settler) settleKeys(ctx context.Context, told []globalindex.EntryChange
 			of.now.AppendText(e.Entry)
 		case seen[id]:
 		case event == globalindex.KeyWanted, s.Stmt.Moves: // its row is on another shard now
+			wanted.Gone = event == globalindex.KeyGone
 			of.wanted = append(of.wanted, wanted)
 		default:
 			of.gone.AppendText(e.Entry)
@@ -328,7 +350,7 @@ func (s *settler) bringKeys(ctx context.Context, keys string, wanted []globalind
 	for _, e := range wanted {
 		switch {
 		case known[string(e.Entry)]:
-		case s.Stmt.Moves:
+		case e.Gone:
 			return wire.Errorf(wire.CodeFeatureNotSupported, "a row to which others refer cannot change its shard and its key in one statement").
 				WithHint("Change the key first, and the shard key then.")
 		default:

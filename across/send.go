@@ -64,6 +64,12 @@ func (s *sender) dispatch(ctx context.Context, p Part, write, first, rows bool) 
 	if write {
 		l.Writes(s.Stmt.Args.Keys)
 	}
+	s.queue(l, p, first, rows)
+	return l, s.Answers.Push(l)
+}
+
+// queue adds a part to the output for its shard: see dispatch.
+func (s *sender) queue(l *session.Lane, p Part, first, rows bool) {
 	l.KeepTag, l.Restore = true, p.Restore
 	switch {
 	case p.bind != nil:
@@ -80,7 +86,6 @@ func (s *sender) dispatch(ctx context.Context, p Part, write, first, rows bool) 
 	default:
 		l.Query(p.SQL, session.QueryRows)
 	}
-	return l, s.Answers.Push(l)
 }
 
 // readInTurns reads from all shards, at most ReadsAtOnce of them at a time. The client gets the rows of one shard after

@@ -27,7 +27,7 @@ func (s *settler) atomically(ctx context.Context, statement func() (string, erro
 			defer func() { s.Client.Hold = 0 }()
 		}
 		given := s.Client.Given()
-		tag, err := statement()
+		tag, err := s.sparingCopies(statement)
 		if s.Stmt.Tells {
 			err = s.settle(ctx, err, given, func(*wire.Error) {})
 		}

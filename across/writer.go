@@ -38,6 +38,7 @@ func (s *Writer) Run(ctx context.Context, t *router.Template, shards []topology.
 	if t.Plans != 0 {
 		return s.several.explainShards(ctx, t, shards, sql, bind)
 	}
+	s.Stmt.Cascades = t.Kind == router.All && t.Write && !session.DefinesTables(t)
 	keys := s.Stmt.Args.Keys
 	if t.Write { // the steps of the write may concern other keys than those in the client's text
 		s.Stmt.Args.Keys = router.Keys{}

@@ -108,7 +108,7 @@ func (b *Builder) build(ctx context.Context, wanted func(Index) bool) ([]Result,
 	if err := b.guardConflicts(ctx, schema, wanted); err != nil {
 		return nil, err
 	}
-	for _, sql := range unwatched(schema, wanted) {
+	for _, sql := range append(unwatched(schema, wanted), SpareCopies(schema, func(topology.TableName) bool { return true })...) {
 		if err := b.everywhere(ctx, sql); err != nil {
 			return nil, err
 		}

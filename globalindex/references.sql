@@ -121,7 +121,8 @@ END $$;
 CREATE OR REPLACE FUNCTION shardproxy_index.follow_key() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	here regclass := format('shardproxy_index.%I', TG_ARGV[0]);
-	same text := (SELECT string_agg(format('p.%1$I = ($1).%1$I', a.attname), ' AND ') FROM pg_constraint f JOIN pg_attribute a ON a.attrelid = f.conrelid AND a.attnum = ANY (f.conkey)
+	same text := (SELECT string_agg(format('p.%I = ($1).%I', a.attname, b.attname), ' AND ') FROM pg_constraint f CROSS JOIN unnest(f.conkey, f.confkey) u(num, to_num)
+		JOIN pg_attribute a ON a.attrelid = f.conrelid AND a.attnum = u.num JOIN pg_attribute b ON b.attrelid = f.confrelid AND b.attnum = u.to_num -- which may have another name by now
 		WHERE f.conrelid = here AND f.contype = 'f' AND f.confrelid = TG_RELID);
 BEGIN
 	EXECUTE format('UPDATE %s p SET shardproxy_key = ($1).%I WHERE %s', here, TG_ARGV[1], same) USING NEW;
@@ -159,13 +160,14 @@ BEGIN
 END $$;
 
 -- missing_sql is a query for the keys to which rows of a table refer by a foreign key, and that its table of keys does not have.
-CREATE OR REPLACE FUNCTION shardproxy_index.missing_sql(c pg_constraint, keys regclass, rows text) RETURNS text LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-	SELECT format('SELECT array_agg(DISTINCT ROW(%1$s)::text) FROM %2$s r WHERE num_nulls(%1$s) = 0 AND NOT EXISTS (SELECT FROM %3$s k WHERE %4$s)',
+CREATE OR REPLACE FUNCTION shardproxy_index.missing_sql(c pg_constraint, keys regclass, rows text) RETURNS text LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN -- PL/pgSQL keeps the plan, which takes much longer to make than to run
+	RETURN (SELECT format('SELECT array_agg(DISTINCT ROW(%1$s)::text) FROM %2$s r WHERE num_nulls(%1$s) = 0 AND NOT EXISTS (SELECT FROM %3$s k WHERE %4$s)',
 		string_agg(format('r.%I', a.attname), ', ' ORDER BY k.attnum), rows, keys, string_agg(format('k.%I OPERATOR(%I.%s) r.%I', k.attname, o.oprnamespace::regnamespace, o.oprname, a.attname), ' AND '))
 	FROM unnest(c.conkey, c.confkey, c.conpfeqop) u(num, to_num, equals) JOIN pg_attribute a ON a.attrelid = c.conrelid AND a.attnum = u.num
 	JOIN pg_attribute p ON p.attrelid = c.confrelid AND p.attnum = u.to_num JOIN pg_attribute k ON k.attrelid = keys AND k.attname = p.attname
-	JOIN pg_operator o ON o.oid = u.equals
-$$;
+	JOIN pg_operator o ON o.oid = u.equals);
+END $$;
 
 -- late says whether a foreign key that leads to a table of keys is checked at the end of the transaction. PostgreSQL keeps what SET CONSTRAINTS has said to
 -- itself, so follow_constraints notes it: as [name, deferred], with the name * for ALL. A comment tells constraints apart that the user has made DEFERRABLE.
@@ -272,7 +274,7 @@ BEGIN
 END $$;
 
 -- While key ranges move, a shard has copies of rows that count on another one, and a copy may be older than its row. A foreign key changes rows only where they count:
--- the mover brings that to the copies. shardproxy.copies is 'on' where there may be some, while a table of keys is changed.
+-- the mover brings that to the copies. shardproxy.copies is 'on' where there may be some, while a table of keys or another reference table is changed.
 
 -- foreign_sql gives the condition that "old", a row of a table, counts on another shard. It is that of the fence, or of the row with which this one lives. It is NULL for a
 -- table that is the same on all shards.

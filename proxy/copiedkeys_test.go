@@ -53,6 +53,50 @@ func TestForeignKeysWhileRowsMove(t *testing.T) {
 	k.atRest()
 }
 
+// TestReferenceRowsWhileRowsMove changes rows of a reference table to which rows refer of which a shard has copies.
+func TestReferenceRowsWhileRowsMove(t *testing.T) {
+	k := newIndexedKit(t)
+	c := k.connect()
+	from, far := itoa(k.keyOn(0, 0)), itoa(k.keyOn(2, 0))
+	rows := "INSERT INTO photos VALUES (" + from + ", 10, 1, NULL), (" + from + ", 11, 2, NULL), (" + from + ", 12, 3, 4)"
+	for _, sql := range []string{
+		"CREATE TABLE albums (user_id bigint, id int PRIMARY KEY)",
+		"CREATE TABLE kinds (id int PRIMARY KEY, album_id int REFERENCES albums ON DELETE CASCADE)",
+		"CREATE TABLE photos (user_id bigint, id int, kind int REFERENCES kinds ON DELETE CASCADE ON UPDATE CASCADE, other int REFERENCES kinds ON DELETE SET NULL)",
+		"INSERT INTO albums VALUES (" + far + ", 1)",
+		"INSERT INTO kinds VALUES (1, 1), (2, NULL), (3, NULL), (4, NULL)",
+		rows,
+	} {
+		c.does(sql)
+	}
+	k.srv.Publish(k.apply(topology.SetMoving{Moving: topology.Moving{ID: 1, Source: "s1", Target: "s2", Ranges: k.srv.Snapshot().Ranges()[0:1]}}))
+	k.ask(1, "SET session_replication_role = replica; "+rows+"; SELECT 1")
+
+	c.want("UPDATE photos SET kind = 3 WHERE id = 10", "C:UPDATE 1 Z:I") // the copy does not know of it yet
+	c.want("DELETE FROM albums WHERE id = 1", "C:DELETE 1 Z:I")
+	c.want("DELETE FROM kinds WHERE id IN (2, 4)", "C:DELETE 2 Z:I")
+	c.want("BEGIN; UPDATE kinds SET id = 5 WHERE id = 3", "C:BEGIN C:UPDATE 1 Z:T")
+	c.want("SELECT id, kind, other IS NULL FROM photos ORDER BY id", "T D:10,5,t D:12,5,t C:SELECT 2 Z:T")
+	c.want("COMMIT", "C:COMMIT Z:I")
+	if got := strings.Join(k.ask(1, "SELECT concat(id, ':', kind, ':', other) FROM photos ORDER BY id"), " "); got != "10:1: 11:2: 12:3:4" {
+		t.Errorf("the copies are %s, want them as they were, until the mover changes them", got)
+	}
+	k.atRest()
+}
+
+// TestOrphanKeepsItsShard changes the shard key of a row without a parent, which NOT VALID has let stay.
+func TestOrphanKeepsItsShard(t *testing.T) {
+	k := newIndexedKit(t)
+	c := k.connect()
+	from, to := itoa(k.keyOn(0, 0)), itoa(k.keyOn(1, 0))
+	c.does("CREATE TABLE albums (user_id bigint, id int PRIMARY KEY)")
+	c.does("CREATE TABLE photos (user_id bigint, album_id int)")
+	c.does("INSERT INTO photos VALUES (" + from + ", 1)")
+	c.does("ALTER TABLE photos ADD FOREIGN KEY (album_id) REFERENCES albums NOT VALID")
+	c.want("UPDATE photos SET user_id = "+to, "E:23503 Z:I")
+	k.atRest()
+}
+
 // TestKeysThatAreUsedAgain drops the last foreign key to a table while another transaction adds one.
 func TestKeysThatAreUsedAgain(t *testing.T) {
 	k := newIndexedKit(t)

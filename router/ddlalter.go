@@ -45,7 +45,7 @@ func (a *definer) alterTable(s *pg.AlterTableStmt) {
 		a.sees("an expression of table "+quoteName(table.Name), s.Relation, computed(n.GetAlterTableCmd())...)
 	}
 	if len(a.strays) > 0 {
-		a.checkLater(s)
+		a.checkLater(s, table)
 	} else if plain {
 		a.instead(&pg.Node{Node: &pg.Node_AlterTableStmt{AlterTableStmt: s}})
 	}
@@ -116,20 +116,13 @@ func (a *definer) shardExtended(table *topology.Table, d *definition) {
 }
 
 // checkLater has the shards add foreign keys without a look at the rows that are there: the keys to which these refer are not there yet.
-func (a *definer) checkLater(s *pg.AlterTableStmt) {
+func (a *definer) checkLater(s *pg.AlterTableStmt, table *topology.Table) {
+	a.detachStrays(s, table)
 	loose := make(map[bool]bool)
 	for _, n := range s.Cmds {
-		c := n.GetAlterTableCmd()
-		def := c.Def.GetColumnDef()
-		switch k := c.Def.GetConstraint(); {
-		case slices.Contains(a.strays, k):
+		if k := n.GetAlterTableCmd().Def.GetConstraint(); slices.Contains(a.strays, k) {
 			loose[k.SkipValidation] = true
 			k.SkipValidation, k.InitiallyValid = true, false
-		case c.Subtype == pg.AlterTableType_AT_AddColumn && newColumn(def).Default != 0 && contains(c.Def, func(n *pg.Node) bool { return n.GetConstraint().GetContype() == pg.ConstrType_CONSTR_FOREIGN }):
-			a.refuse(&Error{
-				Code: codeNotSupported, Message: "the new column " + quoteName(def.Colname) + " has a default and refers to rows of other shards",
-				Hint: "Add the column first, and the foreign key then.",
-			})
 		}
 	}
 	if a.t.Loose = loose[true]; len(loose) > 1 {

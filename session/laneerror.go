@@ -14,6 +14,9 @@ import (
 	"shardproxy/wire"
 )
 
+// ErrKeyMissed says that a statement with Statement.Trusts has failed, and might not if it told what it needs.
+var ErrKeyMissed = errors.New("a table of keys lacks a key")
+
 // takeError handles an ErrorResponse of a backend. The client gets it, unless the proxy itself has asked, or the
 // statement can be run again.
 func (s *Answers) takeError(l *Lane, m []byte, want Reply) error {
@@ -29,7 +32,12 @@ func (s *Answers) takeError(l *Lane, m []byte, want Reply) error {
 			return stale
 		}
 	}
-	if e.Schema == topology.IndexSchema && e.Constraint == globalindex.ConstraintUntold && !s.MustTell && !s.MayEnd { // the round runs again
+	untold := e.Schema == topology.IndexSchema && e.Constraint == globalindex.ConstraintUntold
+	if s.Stmt.Trusts && (untold || e.Code == wire.CodeForeignKeyViolation && s.wantsKey(e)) {
+		s.Client.TakeBack(s.Stmt.Unanswered)
+		return ErrKeyMissed
+	}
+	if untold && !s.MustTell && !s.MayEnd { // the round runs again
 		s.MustTell, s.Rerun.Code, s.Client.Corked = true, e.Code, true
 		s.Cluster.Schema.Changed() // perhaps the index is newer than our schema
 	}
@@ -88,7 +96,7 @@ func (s *Answers) takeError(l *Lane, m []byte, want Reply) error {
 // passError passes a shard's error on. e is the error, m the message in which it came. The proxy gets a *ServerError if
 // the error answers something of its own.
 func (s *Answers) passError(l *Lane, e *wire.Error, m []byte, want Reply) error {
-	reworded := s.presence.rewordCancel(e) || want != ExecuteHidden && s.RewordEntry(e)
+	reworded := s.presence.rewordCancel(e) || want != ExecuteHidden && s.RewordEntry(e) || s.rewordDependents(e)
 	if want == QueryHidden {
 		l.Conn.Epoch = 0 // SET shardproxy.epoch may have failed: set it again
 	}

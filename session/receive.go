@@ -17,6 +17,16 @@ import (
 // ignored all messages up to the next Sync.
 func (s *Answers) Receive(l *Lane) error { return s.receiveEach(l, nil) }
 
+// ReceiveTag is Receive for a lane that may owe answers behind that to the client's statement. It returns the command tag of that statement.
+func (s *Answers) ReceiveTag(l *Lane) (tag string, err error) {
+	err = s.receiveEach(l, func(r Reply) {
+		if r == QueryReply || r == ExecuteTag {
+			tag = l.Tag
+		}
+	})
+	return tag, err
+}
+
 // receiveEach is receive. It calls ended, if that is not nil, at the end of each answer.
 func (s *Answers) receiveEach(l *Lane, ended func(Reply)) error {
 	if !l.Pending() {
@@ -141,7 +151,9 @@ func (s *Answers) Answer(l *Lane) error {
 			l.dropToSync()
 			if l.Pending() && l.Expect[l.Next] != syncReply {
 				// The server ignores a simple Query behind a failed BEGIN, too. A Sync brings the ReadyForQuery that it would have given.
-				l.Conn.SetAppended(wire.AppendEmpty(l.Conn.Append(), 'S'))
+				for i := l.Next; i < len(l.Expect) && l.Expect[i] != syncReply && l.Expect[i].endsReady(); i++ {
+					l.Conn.SetAppended(wire.AppendEmpty(l.Conn.Append(), 'S'))
+				}
 				if err := l.Conn.Flush(); err != nil {
 					return s.Lose(l, err)
 				}

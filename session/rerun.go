@@ -88,6 +88,9 @@ func (s *Conversation) Tells(t *router.Template) bool {
 	if t.Refers && !s.TellsKeys { // PostgreSQL may miss a key at the first attempt: then the round has to run again, and numbers that a shard draws are lost
 		s.TellsKeys = s.Tx.Open || len(t.Numbers) > 0 || t.Kind == router.Copy || s.Extended && !s.endsRound() || !s.mayRestart()
 	}
+	if t.Hides && s.Tx.Open { // it may defer foreign keys, and the proxy would not know
+		s.Tx.Trusted = TrustedMax
+	}
 	return t.Tells || t.Refers && s.TellsKeys || t.Hides && !s.MayEnd || s.MustTell
 }
 

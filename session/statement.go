@@ -24,6 +24,8 @@ type Statement struct {
 	Rewrites   bool                 // it computes new values for a column that is there
 	Restores   []string             // SQL for all shards behind it: see router.Template
 	Moves      bool                 // it moves rows to other shards
+	Cascades   bool                 // it writes a reference table, and foreign keys may change other rows with it: see sparingCopies
+	Trusts     bool                 // it runs behind a savepoint without telling the keys that it refers to: see trustingKeys
 	Brought    bool                 // keys were brought for which foreign keys wait: see checkKeys
 	Creates    topology.TableName   // it creates this table, which was not there
 	Renames    topology.TableName   // it gives this table, or a column of it, another name

@@ -27,6 +27,7 @@ type Transaction struct {
 	OnlyReads  bool                        // it is READ ONLY, and its isolation level is one that replicas have
 	Told       bool                        // a statement has told what it has changed: so may the triggers that it has deferred
 	Wanted     []globalindex.EntryChange   // keys to which rows refer, and that no row had yet: see BringLate
+	Trusted    int                         // how many statements have run with Statement.Trusts; TrustedMax: no further one may
 	Defers     bool                        // SET CONSTRAINTS … DEFERRED has run
 	untold     error                       // an error between two statements that failed the transaction: the next statement reports it
 
@@ -50,7 +51,7 @@ func (t *Transaction) Begin(sql string, settings *backend.Settings) {
 func (t *Transaction) end() {
 	t.End()
 	t.before, t.Everywhere, t.Planned, t.untold, t.Read = nil, false, false, nil, topology.ReadMode{}
-	t.OnlyReads, t.Wanted, t.Defers, t.Told, t.schema = false, nil, false, false, nil
+	t.OnlyReads, t.Wanted, t.Defers, t.Told, t.Trusted, t.schema = false, nil, false, false, 0, nil
 	for name := range t.Cursors {
 		if !t.held[name] {
 			t.Forget(name)
@@ -100,3 +101,6 @@ func (t *Transaction) Fail() {
 		t.Failed = true
 	}
 }
+
+// TrustedMax bounds the subtransactions that Statement.Trusts makes in a transaction. With more than 64, the snapshots of all sessions of a server get slow.
+const TrustedMax = 32

@@ -186,3 +186,21 @@ func (s *Schema) UnusedKeys() (names []string) {
 	slices.Sort(names)
 	return names
 }
+
+// FollowReferenceRows returns the sharded tables whose rows a foreign key changes when rows of a reference table are updated or deleted. concerns must hold for the
+// table or for the reference table. A partitioned table is left out, its partitions are not.
+func (s *Schema) FollowReferenceRows(concerns func(TableName) bool) (tables []*Table) {
+	for _, r := range s.relations {
+		acts := func(a Action) bool {
+			parent := s.ParentOf(&ForeignKey{Parent: a.Parent})
+			return parent != nil && parent.Kind == Reference && !parent.HoldsKeys() && (concerns(r.TableName) || concerns(parent.TableName))
+		}
+		if !slices.ContainsFunc(r.Actions, acts) {
+			continue
+		}
+		if t := s.Tables[r.TableName]; t != nil && t.Kind == Sharded && !t.Partitioned {
+			tables = append(tables, t)
+		}
+	}
+	return tables
+}
