@@ -148,7 +148,7 @@ func parseLife(t *testing.T, names []string) crashLife {
 }
 
 // TestMoveCrashes kills, at every state of a move, each of those who take part in it, and starts them again, while clients write
-// through all proxies. The move comes to its end all the same, nothing is left of it, and the book of the clients is right.
+// through all proxies. The move comes to its end all the same, nothing is left of it, the book of the clients is right, and no row lacks the one to which it refers.
 //
 // It runs a life of each way that a move can go, of those that a seed says; make soak runs all of them.
 func TestMoveCrashes(t *testing.T) {
@@ -164,6 +164,7 @@ func TestMoveCrashes(t *testing.T) {
 	close(lives)
 	l.putStops(t)
 	b := l.openBook(t)
+	f := b.openFamilies(t)
 	b.progress(t, "all write and read before anybody is killed")
 	from := time.Now()
 	t.Run("Lanes", func(t *testing.T) {
@@ -183,4 +184,5 @@ func TestMoveCrashes(t *testing.T) {
 	l.awaitHealth(t)
 	b.progress(t, "all write and read at the end")
 	l.end(t, b)
+	f.check(t)
 }
