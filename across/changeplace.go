@@ -33,24 +33,107 @@ func (s *Writer) changePlace(ctx context.Context, t *router.Template, shards []t
 	if err := s.beginHold(ctx, p.Table.TableName, hold); err != nil {
 		return err
 	}
+	if err := s.holdAll(ctx, p.Guests); err != nil {
+		return err
+	}
 	return s.inSteps(ctx, &Finishing{T: t, SQL: sql, Bound: bind}, shards, func() (string, error) {
-		if err := s.several.replace(ctx, p, alone); err != nil {
+		if err := s.several.replaceWithGuests(ctx, p, alone); err != nil {
 			return "", err
 		}
+		rule := topology.SetTable{Table: p.Table.TableName}
+		if !p.Runs {
+			rule.Column, rule.Reference = p.Key, p.Key == "" && p.Home == ""
+		}
+		s.Tx.Placed = append(slices.Clip(s.Tx.Placed), rule)
 		if !p.Runs {
 			s.SendNotice(wire.SeverityNotice, "00000", "the rows of \""+p.Table.Name+"\" are at their new place; the way back: "+p.Back())
 			return "ALTER TABLE", nil
 		}
-		s.Stmt.Mark = t.Mark
-		if err := s.several.freeColumns(t); err != nil {
-			return "", err
-		}
-		parts, err := s.several.parts(t, shards, sql, bind)
-		if err != nil {
-			return "", err
-		}
-		return s.several.define(ctx, parts)
+		s.Stmt.Snap = s.Stmt.Snap.WithSchema(s.Tx.Own.Schema) // the statement finds the rows at their new places
+		return s.several.defineAs(ctx, t, shards, sql, bind)
 	})
+}
+
+// holdAll has all statements wait that use these tables.
+func (s *Writer) holdAll(ctx context.Context, tables []*topology.Table) error {
+	for _, t := range tables {
+		if err := s.beginHold(ctx, t.TableName, topology.HoldAll); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// defineAs runs the client's ALTER TABLE as one step among others.
+func (s *Several) defineAs(ctx context.Context, t *router.Template, shards []topology.ShardID, sql string, bind *session.BoundPortal) (string, error) {
+	s.Stmt.Mark, s.Stmt.Loose = t.Mark, t.Loose
+	if err := s.freeColumns(t); err != nil {
+		return "", err
+	}
+	parts, err := s.parts(t, shards, sql, bind)
+	if err != nil {
+		return "", err
+	}
+	return s.define(ctx, parts)
+}
+
+// replaceWithGuests is replace for a table with which others may live. These are reference tables meanwhile, and stay so if the table becomes one.
+func (s *definer) replaceWithGuests(ctx context.Context, p *router.Place, alone bool) error {
+	if err := s.enterAll(); err != nil {
+		return err
+	}
+	mode := "ACCESS EXCLUSIVE"
+	if alone {
+		mode = "EXCLUSIVE"
+	}
+	for _, t := range append([]*topology.Table{p.Table}, p.Guests...) {
+		if err := s.lockTable(t.TableName, mode); err != nil {
+			return err
+		}
+		if err := s.asPlanned(ctx, t, alone); err != nil {
+			return err
+		}
+	}
+	if own := s.Tx.Own.Schema; len(own.Guests(own.Tables[p.Table.TableName])) != len(p.Guests) {
+		return justChanged(p.Table)
+	}
+	for _, t := range slices.Backward(p.Guests) {
+		if err := s.replace(ctx, &router.Place{Table: t}, false); err != nil {
+			return err
+		}
+	}
+	if err := s.replace(ctx, p, alone); err != nil {
+		return err
+	}
+	for _, t := range p.Guests {
+		own := s.Tx.Own.Schema
+		if own.HomeKey(own.Tables[t.TableName], t.KeyColumn()) == nil {
+			s.SendNotice(wire.SeverityNotice, "00000", "table \""+t.Name+"\" is a reference table now, too; the way back, once its parent is sharded: "+(&router.Place{Table: t}).Back())
+		} else if err := s.replace(ctx, &router.Place{Table: t, Home: t.KeyColumn()}, false); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// lockTable locks a table on all shards, on the first one first, as all sessions do.
+func (s *definer) lockTable(name topology.TableName, mode string) error {
+	sql := "SET LOCAL lock_timeout = '" + lockTableTime + "'; SET LOCAL row_security = off; LOCK TABLE " + name.SQL() + " IN " + mode + " MODE"
+	first := s.Control.FirstBegun()
+	first.Query(sql, session.QueryHidden)
+	if err := s.Answers.Receive(first); err != nil {
+		return err
+	}
+	return s.onBegun(sql)
+}
+
+// progress tells the client at once what is being done.
+func (s *definer) progress(text string) error {
+	s.SendNotice(wire.SeverityNotice, "00000", text)
+	if err := s.Client.Flush(); err != nil {
+		return &session.ClientError{Err: err}
+	}
+	return nil
 }
 
 // asPlanned returns an error if others have changed a table before the transaction could lock it.
@@ -68,39 +151,26 @@ func (s *definer) asPlanned(ctx context.Context, was *topology.Table, alone bool
 		slices.EqualFunc(now.ForeignKeys, was.ForeignKeys, func(a, b topology.ForeignKey) bool { return reflect.DeepEqual(a, b) }) && (!alone || standsAlone(schema, now)) {
 		return nil
 	}
-	return wire.Errorf(wire.CodeSerializationFailure, "table \"%s\" has just been changed", was.Name).WithHint("Nothing was changed. Try again.")
+	return justChanged(was)
 }
 
-// replace does the work of changePlace. alone says that no foreign keys lead from the table or to it: then its rows are copied first, while clients read.
+func justChanged(t *topology.Table) error {
+	return wire.Errorf(wire.CodeSerializationFailure, "table \"%s\" has just been changed", t.Name).WithHint("Nothing was changed. Try again.")
+}
+
+// replace brings the rows of one table to their new place. The transaction has locked it. alone says that no foreign keys lead from the table or to it: then its
+// rows are copied first, while clients read.
 func (s *definer) replace(ctx context.Context, p *router.Place, alone bool) error {
-	table, name := p.Table, p.Table.TableName
-	if err := s.enterAll(); err != nil {
-		return err
-	}
-	lock := func(mode string) error {
-		sql := "SET LOCAL lock_timeout = '" + lockTableTime + "'; SET LOCAL row_security = off; LOCK TABLE " + name.SQL() + " IN " + mode + " MODE"
-		first := s.Control.FirstBegun()
-		first.Query(sql, session.QueryHidden) // all sessions lock on the first shard first
-		if err := s.Answers.Receive(first); err != nil {
-			return err
-		}
-		return s.onBegun(sql)
-	}
+	name := p.Table.TableName
+	table := s.Tx.Own.Schema.Tables[name]
 	rows := func() error { // every shard gets all of them
 		if table.Kind == topology.Reference {
 			return nil
 		}
+		if err := s.progress("\"" + name.Name + "\": each shard gets a copy of all rows"); err != nil {
+			return err
+		}
 		return s.spreadRows(table)
-	}
-	mode := "ACCESS EXCLUSIVE"
-	if alone {
-		mode = "EXCLUSIVE"
-	}
-	if err := lock(mode); err != nil {
-		return err
-	}
-	if err := s.asPlanned(ctx, table, alone); err != nil {
-		return err
 	}
 	awake, err := s.quietTriggers(table)
 	if err != nil {
@@ -111,14 +181,14 @@ func (s *definer) replace(ctx context.Context, p *router.Place, alone bool) erro
 			return err
 		}
 		if p.Key != "" {
-			if err := s.onBegun(globalindex.KeepOwned(s.schema(), shardedBy(table, p.Key))); err != nil {
+			if err := s.keepOwned(shardedBy(table, p.Key)); err != nil {
 				return err
 			}
 		}
 		if err := s.HoldTable(ctx, name, topology.HoldAll); err != nil {
 			return err
 		}
-		if err := lock("ACCESS EXCLUSIVE"); err != nil {
+		if err := s.lockTable(name, "ACCESS EXCLUSIVE"); err != nil {
 			return err
 		}
 		rows = func() error { return nil }
@@ -145,10 +215,6 @@ func (s *definer) replace(ctx context.Context, p *router.Place, alone bool) erro
 		}
 	}
 	s.Stmt.OwnRead = true
-	s.Tx.Placed = &topology.SetTable{Table: name, Column: p.Key, Reference: p.Key == "" && p.Home == ""}
-	if p.Runs {
-		s.Tx.Placed = &topology.SetTable{Table: name}
-	}
 	if err := s.guardCopies(); err != nil {
 		return err
 	}
@@ -178,7 +244,7 @@ func (s *definer) becomeReference(ctx context.Context, t *topology.Table, rows f
 	if err := s.mark(ctx, &router.TableMark{Table: t.TableName, Text: topology.MarkOf("")}); err != nil {
 		return err
 	}
-	if err := s.followPlace(ctx, rows); err != nil {
+	if err := s.followPlace(ctx, t.TableName, rows); err != nil {
 		return err
 	}
 	free := globalindex.Free(s.Tx.Own.Schema, s.Tx.Own.Schema.Tables[t.TableName])
@@ -200,9 +266,15 @@ func (s *definer) becomeSharded(ctx context.Context, m *router.TableMark) error 
 	if err := s.mark(ctx, m); err != nil {
 		return err
 	}
-	return s.followPlace(ctx, func() error {
-		return s.onBegun(globalindex.KeepOwned(s.Tx.Own.Schema, s.Tx.Own.Schema.Tables[m.Table]))
-	})
+	return s.followPlace(ctx, m.Table, func() error { return s.keepOwned(s.Tx.Own.Schema.Tables[m.Table]) })
+}
+
+// keepOwned has each shard delete the rows of a table that it does not own.
+func (s *definer) keepOwned(t *topology.Table) error {
+	if err := s.progress("\"" + t.Name + "\": each shard keeps only its own rows"); err != nil {
+		return err
+	}
+	return s.onBegun(globalindex.KeepOwned(s.Tx.Own.Schema, t))
 }
 
 // becomeGuest has the rows of a reference table live with those to which they refer by a column.
@@ -229,13 +301,16 @@ func (s *definer) becomeGuest(ctx context.Context, name topology.TableName, colu
 	if err := s.fencePlaced([]topology.TableName{name}); err != nil {
 		return err
 	}
-	return s.followPlace(ctx, func() error {
-		return s.onBegun(globalindex.KeepOwned(s.Tx.Own.Schema, s.Tx.Own.Schema.Tables[name]) + ";" + globalindex.Settle(t, f, false))
+	return s.followPlace(ctx, name, func() error {
+		if err := s.keepOwned(s.Tx.Own.Schema.Tables[name]); err != nil {
+			return err
+		}
+		return s.onBegun(globalindex.Settle(t, f, false))
 	})
 }
 
 // followPlace makes what the shards need for the new place of a table, and calls rows when its foreign keys and those to it hold wherever the rows are.
-func (s *definer) followPlace(ctx context.Context, rows func() error) error {
+func (s *definer) followPlace(ctx context.Context, name topology.TableName, rows func() error) error {
 	made, err := s.followIndexes(ctx)
 	if err != nil {
 		return err
@@ -247,11 +322,21 @@ func (s *definer) followPlace(ctx context.Context, rows func() error) error {
 	if err := s.fenceNew(); err != nil {
 		return err
 	}
+	if len(references) > 0 {
+		if err := s.progress("\"" + name.Name + "\": each shard gets the keys to which its rows refer"); err != nil {
+			return err
+		}
+	}
 	if err := s.bindReferences(ctx, references); err != nil {
 		return err
 	}
 	if err := rows(); err != nil {
 		return err
+	}
+	if len(made) > 0 {
+		if err := s.progress("\"" + name.Name + "\": each shard gets its entries of the global indexes"); err != nil {
+			return err
+		}
 	}
 	return s.fillIndexes(ctx, made)
 }

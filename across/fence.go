@@ -6,11 +6,18 @@ import (
 
 	"shardproxy/globalindex"
 	"shardproxy/router"
+	"shardproxy/topology"
+	"shardproxy/wire"
 )
 
 // define runs a statement on every shard that may change the schema. It puts the fence on the new tables, on every shard and in the same transaction, so
 // that no table is ever without one. The client's role does this, as it owns the tables.
 func (s *definer) define(ctx context.Context, parts []Part) (string, error) {
+	return s.defineTable(ctx, nil, parts)
+}
+
+// defineTable is define for a statement that may create a table. create is nil if it does not.
+func (s *definer) defineTable(ctx context.Context, create *router.CreateTable, parts []Part) (string, error) {
 	read := s.Control.ReadOwnSchema
 	if s.Stmt.Mark != nil || len(s.Stmt.Restores) > 0 {
 		read = nil
@@ -26,6 +33,9 @@ func (s *definer) define(ctx context.Context, parts []Part) (string, error) {
 	default:
 		err = s.Control.ReadOwnSchema(ctx)
 	}
+	if err == nil && create != nil && create.Unsure {
+		err = s.placeUnsure(ctx, create.Name)
+	}
 	if err == nil {
 		err = s.alignDefaults()
 	}
@@ -39,16 +49,25 @@ func (s *definer) define(ctx context.Context, parts []Part) (string, error) {
 	return tag, err
 }
 
-// defineTable is define for a statement that may create a table. Where only the shards know the type of its shard key, it is refused afterwards if its rows
-// cannot be placed.
-func (s *definer) defineTable(ctx context.Context, t *router.Template, parts []Part) (string, error) {
-	tag, err := s.define(ctx, parts)
-	if err == nil && t.Create != nil && t.Create.Unsure {
-		if _, refused := router.Placed(s.Tx.Own.Schema, t.Create.Name); refused != nil {
-			return "", refused
-		}
+// placeUnsure is for a new table of whose shard key only the shards knew the type. If the column cannot be a shard key, the table gets another place, or is refused.
+func (s *definer) placeUnsure(ctx context.Context, name topology.TableName) error {
+	schema := s.Tx.Own.Schema
+	_, refused := router.Placed(schema, name)
+	if refused == nil {
+		return nil
 	}
-	return tag, err
+	t := schema.Tables[name]
+	key, ok := schema.Fallback(name, t.Columns, nil)
+	if !ok {
+		return refused
+	}
+	if err := s.mark(ctx, &router.TableMark{Table: name, Text: topology.MarkOf(key)}); err != nil {
+		return err
+	}
+	if schema = s.Tx.Own.Schema; key != "" || schema.HomeColumn(schema.Tables[name]) == "" {
+		s.SendNotice(wire.SeverityNotice, "00000", router.FallbackNotice(name.Name, t.KeyColumn(), router.UnfitValues, key))
+	}
+	return nil
 }
 
 // followDefinition adds what the shards need for the tables and indexes that the transaction has made.

@@ -6,6 +6,8 @@ import (
 
 	"shardproxy/fence"
 	"shardproxy/globalindex"
+	"shardproxy/router"
+	"shardproxy/session"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
@@ -41,6 +43,55 @@ func (s *definer) settleTables(ctx context.Context) error {
 			return err
 		}
 	}
+}
+
+// restoresRows reports whether the session restores a dump, and a reference table has got its rows already. Every dump of pg_dump begins with these two
+// settings. It is false while tables cannot get another place.
+func (s *Writer) restoresRows(ctx context.Context, t *topology.Table) (bool, error) {
+	l, err := s.Backends.Lane(ctx, 0)
+	if err != nil {
+		return false, err
+	}
+	rows, err := s.Answers.Run(l, "SELECT NOT (pg_catalog.current_setting('check_function_bodies')::boolean OR pg_catalog.current_setting('row_security')::boolean)")
+	if err != nil || rows[0][0] != "t" {
+		return false, err
+	}
+	if rows, err = s.Answers.Run(l, "SELECT EXISTS (SELECT FROM ONLY "+t.SQL()+")"); err != nil || rows[0][0] != "t" {
+		return false, err
+	}
+	if s.Tx.TableHold == nil && s.Cluster.Snapshot().Rules.Holds() || s.Cluster.MovesNot(ctx, t.TableName) != nil {
+		s.SendNotice(wire.SeverityNotice, "00000", "\""+t.Name+"\" stays a reference table, as other rows are on their way; see shardctl table place")
+		return false, nil
+	}
+	return true, nil
+}
+
+// settleRestored adds a foreign key of a dump, which comes after the rows. The tables then get the places that they would have got without rows.
+func (s *Writer) settleRestored(ctx context.Context, t *router.Template, shards []topology.ShardID, sql string, bind *session.BoundPortal) error {
+	if err := s.holdAll(ctx, t.Settles); err != nil {
+		return err
+	}
+	return s.inSteps(ctx, &Finishing{T: t, SQL: sql, Bound: bind}, shards, func() (string, error) {
+		if err := s.several.enterAll(); err != nil {
+			return "", err
+		}
+		for _, table := range t.Settles {
+			if err := s.several.lockTable(table.TableName, "ACCESS EXCLUSIVE"); err != nil {
+				return "", err
+			}
+		}
+		tag, err := s.several.defineAs(ctx, t, shards, sql, bind)
+		for _, was := range t.Settles {
+			if err != nil {
+				break
+			}
+			own := s.Tx.Own.Schema
+			if table := own.Tables[was.TableName]; own.Undecided(table) && own.HomeColumn(table) != "" {
+				err = s.several.replace(ctx, &router.Place{Table: table, Home: own.HomeColumn(table)}, false)
+			}
+		}
+		return tag, err
+	})
 }
 
 // holdLeaving has others wait for a table whose rows will not live with others any more, if it has rows.

@@ -22,7 +22,7 @@ func (s *Several) RunParts(ctx context.Context, t *router.Template, shards []top
 		}
 		return wire.Errorf(wire.CodeFeatureNotSupported, "this statement does not run on several shards")
 	}
-	s.Stmt.Unanswered = s.Client.Given()
+	s.Stmt.Unanswered, s.Stmt.Alike = s.Client.Given(), t.Kind == router.All && !t.Schema
 	if err := s.claimAll(ctx, t, shards, t.Write || all || s.Tx.Open); err != nil {
 		return err
 	}
@@ -47,7 +47,7 @@ func (s *Several) RunParts(ctx context.Context, t *router.Template, shards []top
 				return "", err
 			}
 			if session.DefinesTables(t) {
-				return s.defineTable(ctx, t, list)
+				return s.defineTable(ctx, t.Create, list)
 			}
 			return s.onAll(ctx, list, nil)
 		})

@@ -61,9 +61,8 @@ func (s *definer) spreadRows(t *topology.Table) error {
 		}
 		if copied += rows.Rows; time.Since(noted) > spreadNotes {
 			noted = time.Now()
-			s.SendNotice(wire.SeverityNotice, "00000", strconv.Itoa(copied)+" rows of \""+t.Name+"\" are copied")
-			if err := s.Client.Flush(); err != nil {
-				return &session.ClientError{Err: err}
+			if err := s.progress(strconv.Itoa(copied) + " rows of \"" + t.Name + "\" are copied"); err != nil {
+				return err
 			}
 		}
 	}

@@ -46,6 +46,13 @@ func (s *Writer) Run(ctx context.Context, t *router.Template, shards []topology.
 	if t.Places != nil {
 		return s.changePlace(ctx, t, slices.Clone(shards), strings.Clone(sql), bind)
 	}
+	if t.Settles != nil {
+		if restores, err := s.restoresRows(ctx, t.Settles[0]); err != nil {
+			return err
+		} else if restores {
+			return s.settleRestored(ctx, t, slices.Clone(shards), strings.Clone(sql), bind)
+		}
+	}
 	if t.Staged() {
 		return s.runStages(ctx, t, slices.Clone(shards), strings.Clone(sql), bind)
 	}

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"maps"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -23,8 +24,10 @@ type TableHold struct {
 	stop    context.CancelFunc
 	done    chan struct{}
 
-	Rests  atomic.Bool        // the transaction has failed, but may return to a savepoint: until then the hold is not renewed
-	Placed *topology.SetTable // the rule for the new place of the rows; nil: no transaction has committed one
+	next *TableHold // of another table of the same transaction; nil: there is none
+
+	Rests  *atomic.Bool        // the transaction has failed, but may return to a savepoint: until then the hold is not renewed
+	Placed []topology.SetTable // the rules for the new places of the rows that are committed; of those for one table, the last counts
 
 	mu   sync.Mutex // guards the fields below
 	hold topology.TableHold
@@ -32,10 +35,14 @@ type TableHold struct {
 	made time.Time // when the last rule was made that all proxies know
 }
 
-// Raise makes the hold at least as strong as hold. From the first call on the hold is renewed, until end is called.
+// Raise makes the hold of a table at least as strong as hold. From the first call on the hold is renewed, until end is called.
 func (h *TableHold) Raise(ctx context.Context, table topology.TableName, hold topology.TableHold) error {
 	if h.table != table {
-		return wire.Errorf(wire.CodeFeatureNotSupported, "the transaction has given the rows of \"%s\" another place already", h.table.Name).WithHint("Use a transaction for each table.")
+		if h.next == nil {
+			h.next = h.cluster.NewTableHold(table)
+			h.next.Rests = h.Rests
+		}
+		return h.next.Raise(ctx, table, hold)
 	}
 	if h.hold >= hold { // keep does not change it
 		return h.Holds()
@@ -54,7 +61,7 @@ func (h *TableHold) Raise(ctx context.Context, table topology.TableName, hold to
 
 // NewTableHold makes a hold that keeps nobody waiting yet: call Raise.
 func (s *Cluster) NewTableHold(table topology.TableName) *TableHold {
-	return &TableHold{cluster: s, table: table, holder: strconv.FormatUint(rand.Uint64(), 36), done: make(chan struct{})}
+	return &TableHold{cluster: s, table: table, holder: strconv.FormatUint(rand.Uint64(), 36), done: make(chan struct{}), Rests: new(atomic.Bool)}
 }
 
 // Renew makes the rule anew.
@@ -109,6 +116,9 @@ func (h *TableHold) Holds() error {
 	if h == nil {
 		return nil
 	}
+	if err := h.next.Holds(); err != nil {
+		return err
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.lapsed()
@@ -121,8 +131,12 @@ func (h *TableHold) lapsed() error {
 	return wire.Errorf(wire.CodeCannotConnectNow, "not all proxies keep statements waiting for table \"%s\" any more", h.table.Name).WithHint("Nothing was changed. Try again.")
 }
 
-// End ends the hold.
+// End ends the holds of all its tables.
 func (h *TableHold) End(log *slog.Logger) {
+	if h.next != nil {
+		h.next.Placed = h.Placed
+		defer h.next.End(log)
+	}
 	h.stop()
 	<-h.done
 	ctx, cancel := context.WithTimeout(context.Background(), topology.TableHoldTime)
@@ -145,10 +159,12 @@ func (h *TableHold) Release(ctx context.Context) (over bool, err error) {
 	err = h.cluster.Config.SetRule(ctx, func(r *topology.KeyRules) topology.SetTable {
 		holder := r.Holder(h.table)
 		over = holder != h.holder
-		switch {
-		case h.Placed != nil && (holder == "" || !over):
-			return *h.Placed
-		case over: // an operator or another proxy has ended it
+		for _, rule := range slices.Backward(h.Placed) {
+			if rule.Table == h.table && (holder == "" || !over) {
+				return rule
+			}
+		}
+		if over { // an operator or another proxy has ended it
 			return r.RuleOf(h.table)
 		}
 		return r.Unhold(h.table)

@@ -41,6 +41,13 @@ BEGIN
 				'confkey', 'CASE WHEN r.oid IS NULL OR r.conkey = c.confkey THEN coalesce(r.confkey, c.confkey) ELSE ARRAY(SELECT r.confkey[array_position(r.conkey, u.num)] FROM unnest(c.confkey) WITH ORDINALITY u(num, at) ORDER BY u.at) END'),
 				'LEFT JOIN (pg_class k JOIN pg_class h ON h.relname = (k.relname || ''/here'')::name AND h.relnamespace = k.relnamespace JOIN pg_constraint r ON r.conrelid = h.oid AND r.contype = ''f'')
 				ON c.contype = ''f'' AND k.oid = c.confrelid AND k.relnamespace = ''shardproxy_index''::regnamespace WHERE c.connamespace NOT IN ' || ours),
+			-- the comment of a foreign key may be a mark of ours: then that of the user is on one of its triggers (router.commentOnKey)
+			('pg_description', '{}', replace($v$WHERE NOT (c.classoid = 'pg_constraint'::regclass AND c.description IN MARKS AND EXISTS (SELECT FROM pg_constraint k WHERE k.oid = c.objoid AND k.contype = 'f'))
+				AND NOT (c.classoid = 'pg_trigger'::regclass AND EXISTS (SELECT FROM pg_trigger t WHERE t.oid = c.objoid AND (t.tgisinternal OR t.tgname = 'shardproxy_epoch')))
+				UNION ALL SELECT %s FROM (SELECT t.tgconstraint AS objoid, 'pg_constraint'::regclass::oid AS classoid, d.objsubid, d.description, d.tableoid, d.ctid, d.xmin, d.cmin, d.xmax, d.cmax
+					FROM pg_trigger t JOIN pg_description d ON d.objoid = t.oid AND d.classoid = 'pg_trigger'::regclass WHERE t.tgisinternal
+					AND NOT EXISTS (SELECT FROM pg_description e WHERE e.objoid = t.tgconstraint AND e.classoid = 'pg_constraint'::regclass AND e.description NOT IN MARKS)) c$v$,
+				'MARKS', '(''DEFERRABLE'', ''shardproxy: its rows live with those to which they refer'')')),
 			-- a foreign key depends on its table of keys k, and shows what r depends on instead
 			('pg_depend', '{}', $v$WHERE NOT (c.classid = 'pg_constraint'::regclass AND c.refclassid = 'pg_class'::regclass AND c.deptype = 'n'
 					AND EXISTS (SELECT FROM pg_class k WHERE k.oid = c.refobjid AND k.relnamespace = 'shardproxy_index'::regnamespace))
@@ -66,6 +73,14 @@ BEGIN
 				columns := columns || ', c.tableoid, c.ctid, c.xmin, c.cmin, c.xmax, c.cmax';
 			END LOOP;
 		END LOOP;
+
+		CREATE FUNCTION shardproxy_catalog.obj_description(object oid) RETURNS text LANGUAGE sql STABLE STRICT PARALLEL SAFE BEGIN ATOMIC
+			SELECT d.description FROM shardproxy_catalog.pg_description() d WHERE d.objoid = object AND d.objsubid = 0;
+		END;
+		CREATE FUNCTION shardproxy_catalog.obj_description(object oid, catalog name) RETURNS text LANGUAGE sql STABLE STRICT PARALLEL SAFE BEGIN ATOMIC
+			SELECT CASE catalog WHEN 'pg_constraint' THEN (SELECT d.description FROM shardproxy_catalog.pg_description() d WHERE d.objoid = object AND d.classoid = 'pg_constraint'::regclass)
+				ELSE pg_catalog.obj_description(object, catalog) END;
+		END;
 
 		-- what the definition of a foreign key to a table of keys says of the columns there, and what it is to say
 		CREATE FUNCTION shardproxy_catalog."pg_constraint/referred"("constraint" oid) RETURNS TABLE (said text, shown text, condeferrable boolean) LANGUAGE sql STABLE BEGIN ATOMIC

@@ -7,6 +7,7 @@ import (
 
 	"shardproxy/cluster"
 	"shardproxy/globalindex"
+	"shardproxy/topology"
 )
 
 // placing is a kit with a table of 100 rows, sharded by user_id, that can get another place.
@@ -119,4 +120,53 @@ func TestPlaceOfOneSnapshot(t *testing.T) {
 	if got := old.value("SELECT count(*) FROM orders"); got != "100" {
 		t.Errorf("%s rows in the next transaction, want 100", got)
 	}
+}
+
+// wantPlaces compares the shard keys of tables, "" for a reference table, and that each of them has 100 rows.
+func (k *kit) wantPlaces(t *testing.T, keys map[string]string) {
+	t.Helper()
+	c := k.connect()
+	for name, want := range keys {
+		if got := c.value("SELECT count(*) FROM " + name); got != "100" {
+			t.Errorf("%s has %s rows, want 100", name, got)
+		}
+		if got := k.srv.Snapshot().Schema.Tables[topology.TableName{Schema: "public", Name: name}].KeyColumn(); got != want {
+			t.Errorf("%s is placed by %q, want %q", name, got, want)
+		}
+	}
+	if rules := k.srv.Snapshot().Rules; rules.Holds() {
+		t.Errorf("tables are still held: %v", rules.Explicit)
+	}
+}
+
+// TestPlaceOfGuests makes tables as a dump does, with the foreign keys after the rows. Then they follow their parent to other places.
+func TestPlaceOfGuests(t *testing.T) {
+	k := placing(t)
+	c := k.connect()
+	for _, sql := range []string{
+		"SET check_function_bodies = false; SET row_security = off",
+		"CREATE TABLE projects (id int PRIMARY KEY, user_id int)", "INSERT INTO projects SELECT i, i % 9 FROM generate_series(1, 100) i",
+		"CREATE TABLE tracks (id int PRIMARY KEY, project int NOT NULL)", "INSERT INTO tracks SELECT i, 101 - i FROM generate_series(1, 100) i",
+		"CREATE TABLE plays (track int NOT NULL)", "INSERT INTO plays SELECT generate_series(1, 100)",
+		"CREATE TABLE session (sid text NOT NULL, expire date)", "INSERT INTO session SELECT generate_series(1, 100)",
+		"ALTER TABLE ONLY plays ADD FOREIGN KEY (track) REFERENCES tracks (id) ON DELETE CASCADE",
+		"ALTER TABLE ONLY tracks ADD FOREIGN KEY (project) REFERENCES projects (id) ON DELETE CASCADE",
+	} {
+		c.does(sql)
+	}
+	k.wantPlaces(t, map[string]string{"projects": "user_id", "tracks": "project", "plays": "track", "session": "sid"})
+	c.fails("ALTER TABLE plays ALTER CONSTRAINT plays_track_fkey DEFERRABLE", "0A000")
+	c.does("ALTER TABLE projects SET (shardproxy.key = id)")
+	k.wantPlaces(t, map[string]string{"projects": "id", "tracks": "project", "plays": "track"})
+	c.does("BEGIN; " + placeByCustomer + "; ALTER TABLE projects SET (shardproxy.reference); COMMIT")
+	k.wantPlaces(t, map[string]string{"orders": "customer", "projects": "", "tracks": "", "plays": ""})
+}
+
+// TestCascadeOntoShardKey changes the keys of a reference table, to which a shard key refers with ON UPDATE CASCADE.
+func TestCascadeOntoShardKey(t *testing.T) {
+	c := placing(t).connect()
+	c.does("CREATE TABLE people (id int PRIMARY KEY)")
+	c.does("INSERT INTO people SELECT generate_series(1, 100)")
+	c.does("ALTER TABLE orders ADD FOREIGN KEY (user_id) REFERENCES people ON UPDATE CASCADE")
+	c.fails("UPDATE people SET id = id + 1000", "0A000")
 }

@@ -143,6 +143,7 @@ func (a *definer) otherDefinition(n *pg.Node) {
 		a.shared(v.GrantStmt.Objtype, v.GrantStmt.Objects...)
 	case *pg.Node_CommentStmt:
 		a.shared(v.CommentStmt.Objtype, v.CommentStmt.Object)
+		a.commentOnKey(v.CommentStmt)
 	case *pg.Node_SecLabelStmt:
 		a.shared(v.SecLabelStmt.Objtype, v.SecLabelStmt.Object)
 	case *pg.Node_AlterOwnerStmt:

@@ -38,6 +38,7 @@ func (a *definer) alterTable(s *pg.AlterTableStmt) {
 		return
 	}
 	d := &definition{name: table.TableName, kind: table.Kind, key: table.KeyColumn(), primary: table.Primary, columns: slices.Clone(table.Columns), parts: table.InParts()}
+	a.placeByKeys(s, table, d)
 	plain := false // something in it was made simpler
 	for _, n := range s.Cmds {
 		plain = a.withoutCast(d, n.GetAlterTableCmd()) || plain
@@ -56,6 +57,7 @@ func (a *definer) alterTable(s *pg.AlterTableStmt) {
 		return c.Subtype == pg.AlterTableType_AT_DropColumn && c.Name == d.key
 	}
 	switch {
+	case a.t.Places != nil && d.reset != nil: // placeByKeys has decided
 	case table.Kind == topology.Sharded && slices.ContainsFunc(s.Cmds, dropsKey) && slices.ContainsFunc(d.columns, kept): // the new column has other values
 		a.keyAltered(table)
 	case table.Settled && !slices.ContainsFunc(d.columns, kept):
@@ -110,7 +112,7 @@ func (a *definer) shardExtended(table *topology.Table, d *definition) {
 		return
 	}
 	kind, key, _, err := a.schema.Rules.Place(d.name, d.columns)
-	if a.t.Extends.Shards = err == nil && kind == topology.Sharded; a.t.Extends.Shards {
+	if a.t.Extends.Shards = err == nil && kind == topology.Sharded && !slices.Contains(d.reset, d.columns[key].Name); a.t.Extends.Shards {
 		d.kind, d.key = kind, d.columns[key].Name
 	}
 }
@@ -217,6 +219,7 @@ func (a *definer) alterCommand(table *topology.Table, d *definition, c *pg.Alter
 
 // alterConstraint has a foreign key stay DEFERRABLE that leads to a table of keys. Its comment says whether the user has made it so, as after bind_key.
 func (a *definer) alterConstraint(table *topology.Table, c *pg.Constraint) {
+	a.deferHome(table, c)
 	leads := func(f topology.ForeignKey) bool {
 		parent := a.schema.ParentOf(&f)
 		return f.Name == c.Conname && parent != nil && parent.HoldsKeys()

@@ -11,10 +11,11 @@ import (
 
 // Place is a new place for the rows of a table.
 type Place struct {
-	Table *topology.Table // as it was before
-	Key   string          // its shard key from then on; "": every shard gets all rows, unless Home says otherwise
-	Home  string          // the column by which its rows live with others: see topology.Home
-	Runs  bool            // the statement itself has to run behind that
+	Table  *topology.Table   // as it was before
+	Key    string            // its shard key from then on; "": every shard gets all rows, unless Home says otherwise
+	Home   string            // the column by which its rows live with others: see topology.Home
+	Guests []*topology.Table // the tables that live with it, and follow it: see topology.Schema.Guests
+	Runs   bool              // the statement itself has to run behind that
 }
 
 // There reports whether the rows have that place already.
@@ -118,9 +119,7 @@ func (a *definer) changePlace(p *Place) {
 	if p.Key != "" {
 		_, _, _, err = topology.KeyRules{Explicit: map[topology.TableName]string{t.TableName: p.Key}}.Place(t.TableName, t.Columns)
 	}
-	lives := func(other *topology.Table) bool {
-		return other.Home != nil && other.Home.Table == t.TableName && other.Schema != topology.IndexSchema
-	}
+	p.Guests = a.schema.Guests(t)
 	switch {
 	case !placed(t) || t.Schema == topology.IndexSchema:
 		refuse("it is no table of rows", "")
@@ -136,13 +135,66 @@ func (a *definer) changePlace(p *Place) {
 		refuse("a foreign key would change the shard key "+quoteName(p.Key)+" of a row", "Drop that foreign key, or make it anew with ON DELETE CASCADE.")
 	case p.Home != "" && a.schema.HomeKey(t, p.Home) == nil:
 		refuse("column "+quoteName(p.Home)+" does not say to which row of a sharded table they belong", "It must be NOT NULL, and by itself a foreign key that is ON DELETE CASCADE and not DEFERRABLE.")
+	case p.Home != "" && slices.Contains(p.Guests, a.schema.KeyParent(a.schema.HomeKey(t, p.Home))):
+		refuse("column "+quoteName(p.Home)+" refers to rows that live with them", "Give that table another place first.")
 	default:
-		for _, other := range a.schema.Tables {
-			if lives(other) {
-				refuse("those of "+quoteName(other.Name)+" live with them", "Give that table another place first: ALTER TABLE "+other.Name+" SET (shardproxy.reference)")
-				return
-			}
-		}
 		a.t.Places = p
+	}
+}
+
+// placeByKeys reads what the new foreign keys of ALTER TABLE mean for the place of the rows. A column that one of them resets cannot be the shard key.
+func (a *definer) placeByKeys(s *pg.AlterTableStmt, table *topology.Table, d *definition) {
+	plain := true // the statement computes no values, so it does the same at any place
+	for _, n := range s.Cmds {
+		switch c := n.GetAlterTableCmd(); c.Subtype {
+		case pg.AlterTableType_AT_AddConstraint:
+			d.reset = append(d.reset, resetBy(c.Def.GetConstraint())...)
+		case pg.AlterTableType_AT_DropConstraint, pg.AlterTableType_AT_DropNotNull:
+		case pg.AlterTableType_AT_AddColumn:
+			for _, k := range columnConstraints(c.Def.GetColumnDef()) {
+				d.reset = append(d.reset, resetBy(k)...)
+			}
+			plain = false
+		default:
+			plain = false
+		}
+	}
+	if k := s.Cmds[0].GetAlterTableCmd().Def.GetConstraint(); len(s.Cmds) == 1 && k.GetContype() == pg.ConstrType_CONSTR_FOREIGN && !k.SkipValidation &&
+		!table.InFamily() && a.schema.Undecided(table) && a.lives(d, k) {
+		a.t.Settles = append([]*topology.Table{table}, a.schema.WouldFollow(table)...)
+	}
+	if !plain || table.Kind != topology.Sharded || !slices.Contains(d.reset, d.key) || !a.schema.MayChoose(d.name) {
+		return
+	}
+	p := &Place{Table: table, Runs: true}
+	for _, f := range table.ForeignKeys {
+		if f.Resets {
+			d.reset = append(d.reset, f.Columns...)
+		}
+	}
+	p.Key, _ = a.schema.Fallback(d.name, d.columns, d.reset)
+	notice := FallbackNotice(table.Name, d.key, "a foreign key resets it", p.Key)
+	if home := a.schema.HomeColumn(table); p.Key == "" && home != "" && len(s.Cmds) == 1 && !slices.Contains(d.reset, home) {
+		if parent := a.schema.KeyParent(a.schema.HomeKey(table, home)); !slices.Contains(a.schema.Guests(table), parent) {
+			p.Home, notice = home, storedWith(table.Name, parent.Name)
+		}
+	}
+	d.place(p.Key)
+	a.t.Mark, a.t.Notices = &TableMark{d.name, topology.MarkOf(p.Key)}, append(a.t.Notices, notice)
+	a.changePlace(p)
+}
+
+func storedWith(table, parent string) string {
+	return "the rows of " + quoteName(table) + " are stored with the rows of " + quoteName(parent) + " to which they refer"
+}
+
+// deferHome refuses to make the foreign key DEFERRABLE by which rows live with others: a row that comes before its parent would have no shard.
+func (a *definer) deferHome(table *topology.Table, c *pg.Constraint) {
+	home := func(f topology.ForeignKey) bool { return f.Home && f.Name == c.Conname }
+	if c.Deferrable && table.Home != nil && slices.ContainsFunc(table.ForeignKeys, home) {
+		a.refuse(&Error{
+			Code: codeNotSupported, Message: "the foreign key " + quoteName(c.Conname) + " cannot be DEFERRABLE: the rows of " + quoteName(table.Name) + " are stored with the rows to which they refer",
+			Hint: "Give the rows another place first: ALTER TABLE " + fullName(table) + " SET (shardproxy.reference), or SET (shardproxy.key = …).",
+		})
 	}
 }

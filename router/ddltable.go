@@ -16,7 +16,8 @@ type definition struct {
 	key     string // the shard key, "" for a reference table
 	primary []string
 	columns []topology.Column
-	parts   bool // it has partitions or children, or is one
+	reset   []string // the columns that its new foreign keys set to NULL or to their defaults
+	parts   bool     // it has partitions or children, or is one
 }
 
 func (a *definer) createTable(s *pg.CreateStmt) {
@@ -45,9 +46,17 @@ func (a *definer) createTable(s *pg.CreateStmt) {
 		a.refuse(&Error{Code: codeNotSupported, Message: "CREATE TABLE OF is not supported", Hint: "Name the columns."})
 		return
 	}
-	if parent == nil && like != nil && like.Mark != "" && like.Kind == topology.Sharded {
-		a.placeLike(d, like)
-	} else if !a.placeNew(d, parent) {
+	for _, c := range constraints {
+		if c.Contype == pg.ConstrType_CONSTR_PRIMARY {
+			d.primary = names(c.Keys)
+		}
+		d.reset = append(d.reset, resetBy(c)...)
+	}
+	switch {
+	case parent == nil && like != nil && like.Mark != "" && like.Kind == topology.Sharded && !like.Settled:
+		a.placeAt(d, like.KeyColumn()) // it may become a partition of that table
+	case parent == nil && a.choosePlace(d, constraints):
+	case !a.placeNew(d, parent):
 		return
 	}
 	a.t.Create.New = !s.IfNotExists
@@ -57,14 +66,9 @@ func (a *definer) createTable(s *pg.CreateStmt) {
 		}
 	}
 	for _, c := range constraints {
-		if c.Contype == pg.ConstrType_CONSTR_PRIMARY {
-			d.primary = names(c.Keys)
-		}
-	}
-	for _, c := range constraints {
 		a.constraint(d, c)
 		if c.Contype == pg.ConstrType_CONSTR_FOREIGN && a.lives(d, c) {
-			a.t.Create.Notice = "the rows of " + quoteName(d.name.Name) + " are stored with the rows of " + quoteName(c.Pktable.Relname) + " to which they refer"
+			a.t.Create.Notice = storedWith(d.name.Name, c.Pktable.Relname)
 		}
 	}
 }
@@ -131,11 +135,62 @@ func (a *definer) placeNew(d *definition, parent *topology.Table) bool {
 	return true
 }
 
-// placeLike places a new table like another one that has a mark: it may become a partition of that.
-func (a *definer) placeLike(d *definition, like *topology.Table) {
-	key := slices.IndexFunc(d.columns, func(c topology.Column) bool { return c.Name == like.KeyColumn() })
-	d.kind, d.key = like.Kind, like.KeyColumn()
-	a.t.Create, a.t.Mark = &CreateTable{Name: d.name, Columns: d.columns, Kind: d.kind, Key: key}, &TableMark{d.name, like.Mark}
+// choosePlace places a new table for which the rules have no good place, and reports whether it is one.
+func (a *definer) choosePlace(d *definition, constraints []*pg.Constraint) bool {
+	if !a.schema.MayChoose(d.name) || a.schema.Tables[d.name] != nil {
+		return false
+	}
+	_, ruled, _, err := a.schema.Rules.Place(d.name, d.columns)
+	if ruled < 0 {
+		key := topology.SessionKey(d.name, d.columns)
+		refers := slices.ContainsFunc(constraints, func(c *pg.Constraint) bool { return c.Contype == pg.ConstrType_CONSTR_FOREIGN })
+		if key == "" || refers || d.parts || !slices.Equal(d.primary, []string{key}) && (d.primary != nil || !d.columns[0].NotNull) {
+			return false
+		}
+		a.placeAt(d, key)
+		a.t.Create.Notice = "table " + quoteName(d.name.Name) + " looks like a store of web sessions, so each shard has a part of its rows, by " + quoteName(key)
+		return true
+	}
+	column := d.columns[ruled]
+	why := "a foreign key resets it"
+	if !slices.Contains(d.reset, column.Name) {
+		if err == nil || column.Type == 0 { // only the shards know such a type: see CreateTable.Unsure
+			return false
+		}
+		why = UnfitValues
+	}
+	key, ok := a.schema.Fallback(d.name, d.columns, d.reset)
+	if ok {
+		a.placeAt(d, key)
+		a.t.Create.Notice = FallbackNotice(d.name.Name, column.Name, why, key)
+	}
+	return ok
+}
+
+// UnfitValues is a reason for FallbackNotice.
+const UnfitValues = "it is generated, or no integer, numeric, plain text or uuid"
+
+// FallbackNotice tells why a column is not the shard key of a table, and where the rows are instead: see topology.Schema.Fallback.
+func FallbackNotice(table, column, why, key string) string {
+	place := "is a reference table: every shard has all of its rows"
+	if key != "" {
+		place = "is sharded by " + quoteName(key) + ": each shard has a part of its rows"
+	}
+	return "column " + quoteName(column) + " cannot be a shard key, as " + why + ". So table " + quoteName(table) + " " + place
+}
+
+// placeAt gives a new table a mark for the shard key, or for a reference table if key is "".
+func (a *definer) placeAt(d *definition, key string) {
+	d.place(key)
+	at := slices.IndexFunc(d.columns, func(c topology.Column) bool { return c.Name == key })
+	a.t.Create, a.t.Mark = &CreateTable{Name: d.name, Columns: d.columns, Kind: d.kind, Key: at}, &TableMark{d.name, topology.MarkOf(key)}
+}
+
+// place sets the shard key, "" for a reference table.
+func (d *definition) place(key string) {
+	if d.kind, d.key = topology.Sharded, key; key == "" {
+		d.kind = topology.Reference
+	}
 }
 
 func unplaced(why string) *Error {
@@ -278,15 +333,22 @@ func (a *definer) defined(d *definition) *topology.Table {
 	return t
 }
 
-// resetKey refuses a foreign key that would change the shard key of a row.
-func (a *definer) resetKey(d *definition, c *pg.Constraint) {
+// resetBy returns the columns that a foreign key sets to NULL or to their defaults.
+func resetBy(c *pg.Constraint) []string {
 	const setNull, setDefault = "n", "d" // FKCONSTR_ACTION_SETNULL, _SETDEFAULT of parsenodes.h
 	sets := func(action string) bool { return action == setNull || action == setDefault }
-	deletes := sets(c.FkDelAction) && (len(c.FkDelSetCols) == 0 || slices.Contains(names(c.FkDelSetCols), d.key))
-	if d.kind == topology.Sharded && slices.Contains(names(c.FkAttrs), d.key) && (deletes || sets(c.FkUpdAction)) {
+	if sets(c.GetFkUpdAction()) || sets(c.GetFkDelAction()) && len(c.FkDelSetCols) == 0 {
+		return names(c.FkAttrs)
+	}
+	return names(c.GetFkDelSetCols())
+}
+
+// resetKey refuses a foreign key that would change the shard key of a row, where the table cannot get another place for that.
+func (a *definer) resetKey(d *definition, c *pg.Constraint) {
+	if d.kind == topology.Sharded && slices.Contains(resetBy(c), d.key) {
 		a.refuse(&Error{
 			Code: codeNotSupported, Message: "the foreign key would change the shard key " + quoteName(d.name.Name) + "." + quoteName(d.key) + " of a row",
-			Hint: "Use ON DELETE CASCADE, or SET NULL (…) of the other columns.",
+			Hint: "Use ON DELETE CASCADE, or SET NULL (…) of the other columns. If no rule names the table, you can add the foreign key by a statement of its own: the rows then get another place.",
 		})
 	}
 }

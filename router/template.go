@@ -109,6 +109,7 @@ type Template struct {
 	Create    *CreateTable       // CREATE TABLE: the new table and its place
 	Instead   string             // All: what the shards get in place of the client's text; "": the text itself
 	Renames   topology.TableName // ALTER … RENAME, SET SCHEMA: the name that the table has then, also if a column of it is renamed
+	Settles   []*topology.Table  // ALTER TABLE: a reference table that may live with others by its new foreign key, and those that may then live with it
 	Mark      *TableMark         // ALTER TABLE: the rows stay where they are, and the rules for shard keys say otherwise, or do so no more
 	Places    *Place             // ALTER TABLE … SET (shardproxy.…), or DROP COLUMN of the shard key: the rows get another place
 	Loose     bool               // ALTER TABLE adds a foreign key to which the rows need not hold that are there

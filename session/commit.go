@@ -178,7 +178,7 @@ func (s *Control) afterEnd(committed bool) {
 		s.Tx.Own, s.Tx.Changes = nil, nil
 		s.Tx.SchemaChanged = false
 	} else if s.Tx.Placed != nil {
-		s.Tx.TableHold.Placed = s.Tx.Placed
+		s.Tx.TableHold.Placed = append(s.Tx.TableHold.Placed, s.Tx.Placed...)
 	}
 	s.Tx.Placed = nil
 	s.Tx.end()

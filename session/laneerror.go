@@ -93,10 +93,20 @@ func (s *Answers) takeError(l *Lane, m []byte, want Reply) error {
 	return s.passError(l, e, m, want)
 }
 
+// rewordCascade explains why a fence refuses a write of a reference table. It is false for all other errors.
+func (s *Answers) rewordCascade(e *wire.Error) bool {
+	if !s.Stmt.Alike || e.Schema != fence.Schema || e.Constraint != fence.ConstraintOwner {
+		return false
+	}
+	e.Code, e.Message, e.Detail, e.Where = wire.CodeFeatureNotSupported, "the action of a foreign key would change the shard key of a row", e.Message, ""
+	e.Hint = "Insert a row with the new key, have the others refer to it by UPDATE, and delete the old one."
+	return true
+}
+
 // passError passes a shard's error on. e is the error, m the message in which it came. The proxy gets a *ServerError if
 // the error answers something of its own.
 func (s *Answers) passError(l *Lane, e *wire.Error, m []byte, want Reply) error {
-	reworded := s.presence.rewordCancel(e) || want != ExecuteHidden && s.RewordEntry(e) || s.rewordDependents(e)
+	reworded := s.presence.rewordCancel(e) || s.rewordCascade(e) || want != ExecuteHidden && s.RewordEntry(e) || s.rewordDependents(e)
 	if want == QueryHidden {
 		l.Conn.Epoch = 0 // SET shardproxy.epoch may have failed: set it again
 	}

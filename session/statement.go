@@ -23,6 +23,7 @@ type Statement struct {
 	Retypes    bool                 // and among these is the shard key
 	Rewrites   bool                 // it computes new values for a column that is there
 	Restores   []string             // SQL for all shards behind it: see router.Template
+	Alike      bool                 // it does the same on every shard, as a write of a reference table does
 	Moves      bool                 // it moves rows to other shards
 	Cascades   bool                 // it writes a reference table, and foreign keys may change other rows with it: see sparingCopies
 	Trusts     bool                 // it runs behind a savepoint without telling the keys that it refers to: see trustingKeys

@@ -21,6 +21,7 @@ type ForeignKey struct {
 	Numbers []int    // numbers of the columns in To: see Relation.Numbers
 
 	Deferrable bool
+	Marked     bool // it has DeferrableMark
 	Late       bool // it is checked at the end of the transaction
 	Cascades   bool // ON DELETE CASCADE
 	Resets     bool // ON DELETE SET NULL or SET DEFAULT

@@ -115,11 +115,16 @@ func (r KeyRules) withoutHolds() KeyRules {
 	return next
 }
 
-// WithHolds returns s with these rules, if only holds differ. It returns nil if other rules differ, or if the new rules have no hold at all. Then the schema must
+// WithHolds returns s with these rules, if only holds differ. It returns nil if other rules differ, or if a hold has ended. Then the schema must
 // be read again, because the rows of a table may be at another place.
 func (s *Schema) WithHolds(rules KeyRules) *Schema {
 	if !rules.Holds() || !rules.withoutHolds().Same(s.Rules.withoutHolds()) {
 		return nil
+	}
+	for t := range s.Rules.Held() {
+		if rules.Holder(t) != s.Rules.Holder(t) {
+			return nil
+		}
 	}
 	next := *s
 	next.Rules = rules

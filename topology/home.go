@@ -18,6 +18,9 @@ type Home struct {
 // HomeMark is the comment, on a foreign key in the shards, that says that the rows of its table live with those to which they refer.
 const HomeMark = "shardproxy: its rows live with those to which they refer"
 
+// DeferrableMark is the comment, on a foreign key that leads to a table of keys, that says that the user has made it DEFERRABLE.
+const DeferrableMark = "DEFERRABLE"
+
 // settle sets the place of r if a foreign key says that its rows live with others. It reports whether r is then placed. The other table may have a Home, too.
 func (p *placer) settle(r *Relation) bool {
 	for i := range r.ForeignKeys {
@@ -59,7 +62,50 @@ func (p *placer) host(tables map[TableName]*Table) {
 // MayLive reports whether the rows of t, a reference table, could live with the rows of parent to which they refer by f. For that, each row of t must refer to a
 // row of parent and be deleted with it, and PostgreSQL must check that at once. No rule or mark may say that t is a reference table.
 func (s *Schema) MayLive(t, parent *Table, f *ForeignKey) bool {
-	return t.Mark == "" && !s.Rules.Unhold(t.TableName).Reference && s.couldLive(t, parent, f)
+	return s.couldLive(t, parent, f) && s.Undecided(t)
+}
+
+// Undecided reports whether t is a reference table only for lack of a shard key: nobody has asked for that.
+func (s *Schema) Undecided(t *Table) bool {
+	return t.Kind == Reference && (t.Mark == "" || s.lacksKey(t)) && !s.Rules.Unhold(t.TableName).Reference
+}
+
+// Guests returns the tables whose rows live with those of t, also by way of others. Each comes after the table with which it lives.
+func (s *Schema) Guests(t *Table) []*Table {
+	return s.below(t, func(other *Table, f *ForeignKey) bool { return other.Settled && f.Home })
+}
+
+// WouldFollow returns the reference tables whose rows might live with those of t if t were sharded, in the order of Guests.
+func (s *Schema) WouldFollow(t *Table) []*Table {
+	return s.below(t, func(other *Table, f *ForeignKey) bool {
+		return f.Cascades && len(f.Columns) == 1 && !other.InFamily() && other.Schema != IndexSchema && s.Undecided(other)
+	})
+}
+
+// below returns the tables from which foreign keys of some kind lead to t, the nearest first.
+func (s *Schema) below(t *Table, counts func(*Table, *ForeignKey) bool) []*Table {
+	list := []*Table{t}
+	for i := 0; i < len(list); i++ {
+		from := len(list)
+		for _, other := range s.Tables {
+			leads := func(f ForeignKey) bool { return s.ParentOf(&f) == list[i] && counts(other, &f) }
+			if slices.ContainsFunc(other.ForeignKeys, leads) && !slices.Contains(list, other) {
+				list = append(list, other)
+			}
+		}
+		slices.SortFunc(list[from:], func(a, b *Table) int { return compareTables(a.TableName, b.TableName) })
+	}
+	return list[1:]
+}
+
+// HomeColumn returns the column of the first foreign key by which the rows of t can live with others, "" if there is none.
+func (s *Schema) HomeColumn(t *Table) string {
+	for _, f := range t.ForeignKeys {
+		if s.HomeKey(t, f.Columns[0]) != nil {
+			return f.Columns[0]
+		}
+	}
+	return ""
 }
 
 // couldLive is MayLive without regard to the rules and the mark of t.

@@ -1,6 +1,9 @@
 package topology
 
-import "strings"
+import (
+	"slices"
+	"strings"
+)
 
 // The rows of a table may be at another place than the rules for shard keys say, for example after its shard key got another name. Then the table has a mark that
 // says where the rows are, and the mark goes before the rules. A mark is part of the shards' schema: every proxy sees it as soon as the change is committed, and a
@@ -28,4 +31,53 @@ func (t *Table) place(rules KeyRules) (kind TableKind, key int, keyType KeyType,
 		return Reference, -1, KeyNone, nil
 	}
 	return rules.Place(t.TableName, t.Columns)
+}
+
+// Fallback is for a table whose shard key by the rules cannot be one, because of its type, or because it is among the columns that a foreign key resets. It
+// returns the column that the rules name next, "" if there is none. The table then needs a mark. ok is false if the shard key is fit, if the table can have no
+// mark, or if the rules leave no choice.
+func (s *Schema) Fallback(name TableName, columns []Column, reset []string) (key string, ok bool) {
+	fit := slices.DeleteFunc(slices.Clone(columns), func(c Column) bool {
+		_, err := c.keyType()
+		return err != nil || slices.Contains(reset, c.Name)
+	})
+	column, sharded := s.Rules.keyOf(name, columns)
+	if !sharded || !s.MayChoose(name) || columnIndex(fit, column) >= 0 {
+		return "", false
+	}
+	key, _ = s.Rules.keyOf(name, fit)
+	return key, true
+}
+
+// MayChoose reports whether the proxy may choose a place for a table, and say it by a mark. It may not if a rule names the table, or if all tables need one.
+func (s *Schema) MayChoose(name TableName) bool {
+	rule := s.Rules.Unhold(name)
+	return s.Fenced && !s.Rules.RefuseUnlisted && rule.Column == "" && !rule.Reference
+}
+
+// lacksKey reports whether t has the mark of a reference table only because its shard key by the rules cannot be one.
+func (s *Schema) lacksKey(t *Table) bool {
+	var reset []string
+	for _, f := range t.ForeignKeys {
+		if f.Resets {
+			reset = append(reset, f.Columns...)
+		}
+	}
+	_, ok := s.Fallback(t.TableName, t.Columns, reset)
+	return ok && t.Mark == markReference
+}
+
+// SessionKey returns the column that identifies a row, if a table looks like a store of web sessions, else "". Name and columns decide, because a dump adds the
+// primary key only after the rows.
+func SessionKey(name TableName, columns []Column) string {
+	expires := func(c Column) bool {
+		return strings.Contains(strings.ToLower(c.Name), "expir") || c.Name == "last_activity"
+	}
+	if !strings.HasSuffix(strings.TrimSuffix(strings.ToLower(name.Name), "s"), "session") || !slices.ContainsFunc(columns, expires) {
+		return ""
+	}
+	if t, err := columns[0].keyType(); err != nil || t != KeyText {
+		return ""
+	}
+	return columns[0].Name
 }

@@ -22,8 +22,8 @@ type Block struct {
 	Doomed                 bool // a shard of the transaction was lost: the client can only roll back
 
 	// ROLLBACK TO restores these two.
-	Local  *backend.Settings  // what SET LOCAL has set of the watched parameters, or nil
-	Placed *topology.SetTable // the rule for the new place of a table whose rows the transaction has brought there, or nil
+	Local  *backend.Settings   // what SET LOCAL has set of the watched parameters, or nil
+	Placed []topology.SetTable // the rules for the new places of tables whose rows the transaction has brought there
 
 	Sequence int // number of the newest statement in log; it only grows
 	log      []Logged
@@ -40,7 +40,7 @@ type Logged struct {
 	// Note sets these three to what the Block has at that time.
 	Sequence int
 	Local    *backend.Settings
-	placed   *topology.SetTable
+	placed   []topology.SetTable
 }
 
 func (e Logged) isSavepoint() bool { return e.Savepoint != "" }

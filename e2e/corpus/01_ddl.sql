@@ -194,13 +194,11 @@ INSERT INTO ddl_by_domain VALUES (1, 1), (2, 2), (3, 3), (4, 3)
 
 SELECT * FROM ddl_by_domain WHERE user_id = 3 ORDER BY id
 
--- expect: refused
 CREATE TABLE ddl_by_amount (id int, user_id ddl_amount)
 
--- expect: refused
 CREATE TABLE ddl_by_real (id int, user_id real)
 
-DROP TABLE ddl_by_domain
+DROP TABLE ddl_by_domain, ddl_by_amount, ddl_by_real
 
 DROP DOMAIN ddl_uid, ddl_amount
 

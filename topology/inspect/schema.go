@@ -154,6 +154,7 @@ const findsRows = `right(x.relname, length('` + topology.LookUpSuffix + `')) = '
 const foreignKeysSQL = `CASE WHEN to_regnamespace('` + topology.IndexSchema + `') IS NOT NULL AND c.relkind IN ('r', 'p') THEN (
 			SELECT json_agg(json_build_object('Name', k.conname, 'Parent', k.confrelid::bigint, 'Deferrable', k.condeferrable, 'Late', k.condeferred,
 				'Cascades', k.confdeltype = 'c', 'Resets', k.confdeltype IN ('n', 'd'), 'Home', coalesce(obj_description(k.oid, 'pg_constraint') = '` + topology.HomeMark + `', false),
+				'Marked', k.condeferrable AND coalesce(obj_description(k.oid, 'pg_constraint') = '` + topology.DeferrableMark + `', false),
 				'Numbers', k.confkey, 'Columns', (SELECT json_agg(a.attname ORDER BY u.at) FROM unnest(k.conkey) WITH ORDINALITY u(num, at) JOIN pg_attribute a ON a.attrelid = k.conrelid AND a.attnum = u.num),
 				'To', (SELECT json_agg(a.attname ORDER BY u.at) FROM unnest(k.confkey) WITH ORDINALITY u(num, at) JOIN pg_attribute a ON a.attrelid = k.confrelid AND a.attnum = u.num)) ORDER BY k.conname)
 			FROM pg_constraint k WHERE k.conrelid = c.oid AND k.contype = 'f' AND k.conparentid = 0) END`
