@@ -14,5 +14,5 @@ func (s *definer) refuseObstacles() error {
 	if err != nil || len(rows) == 0 {
 		return err
 	}
-	return wire.Errorf(wire.CodeFeatureNotSupported, "%s", rows[0][0]).WithHint(rows[0][1])
+	return wire.Errorf(wire.CodeFeatureNotSupported, "%s", rows[0][0]).WithHint("%s", rows[0][1])
 }
