@@ -303,8 +303,28 @@ func (a *insertReader) query() rowset {
 			return rows
 		}
 	}
-	a.refuse(noKey(table, columns))
+	if !a.selectsParameter(slices.Index(columns, table.Key), len(rows.columns)) {
+		a.refuse(noKey(table, columns))
+	}
 	return rows
+}
+
+// selectsParameter takes the shard key from SELECT …, $1 without FROM, and reports whether it is that. The parameter gets the type of its column, as in VALUES.
+// at is the position of the key among width columns.
+func (a *insertReader) selectsParameter(at, width int) bool {
+	s := a.s.SelectStmt.GetSelectStmt()
+	if at < 0 || at >= width || width != len(s.TargetList) || a.table.Home != nil || len(s.FromClause)+len(s.DistinctClause)+len(s.GroupClause)+len(s.SortClause) > 0 {
+		return false
+	}
+	n := s.TargetList[at].GetResTarget().GetVal()
+	source, ok := a.constant(n, a.table.KeyType)
+	if !ok || n.GetParamRef() == nil {
+		return false
+	}
+	a.mark(n, a.table.KeyType, false)
+	key := a.target.relations[0].key()
+	key.among = append(key.among, keySet{a.stored(a.table, source)})
+	return true
 }
 
 // onConflict reads ON CONFLICT. Rows that it keeps from being inserted give no row to RETURNING.

@@ -88,6 +88,17 @@ INSERT INTO cp_session SELECT 's' || g, '{}', '2030-01-01' FROM generate_series(
 
 INSERT INTO cp_session VALUES ('s1', '[]', '2020-01-01') ON CONFLICT (sid) DO UPDATE SET expire = excluded.expire
 
+-- params: {} | 2000000000 | s2
+INSERT INTO cp_session (sess, expire, sid) SELECT $1, to_timestamp($2), $3 ON CONFLICT (sid) DO UPDATE SET sess = $1, expire = to_timestamp($2) RETURNING sid
+
+-- params: 77
+INSERT INTO cp_users SELECT $1 RETURNING *
+
+-- params: 78
+INSERT INTO cp_users SELECT $1 WHERE NOT EXISTS (SELECT FROM cp_users WHERE user_id = 5) RETURNING *
+
+SELECT * FROM cp_users WHERE user_id = 77
+
 DELETE FROM cp_session WHERE expire < '2025-01-01'
 
 SELECT sid FROM cp_session ORDER BY 1
