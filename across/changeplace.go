@@ -40,7 +40,7 @@ func (s *Writer) changePlace(ctx context.Context, t *router.Template, shards []t
 		if err := s.several.replaceWithGuests(ctx, p, alone); err != nil {
 			return "", err
 		}
-		rule := topology.SetTable{Table: p.Table.TableName}
+		rule := topology.SetTable{Table: p.Table.TableName, Column: p.Then}
 		if !p.Runs {
 			rule.Column, rule.Reference = p.Key, p.Key == "" && p.Home == ""
 		}
@@ -50,8 +50,23 @@ func (s *Writer) changePlace(ctx context.Context, t *router.Template, shards []t
 			return "ALTER TABLE", nil
 		}
 		s.Stmt.Snap = s.Stmt.Snap.WithSchema(s.Tx.Own.Schema) // the statement finds the rows at their new places
-		return s.several.defineAs(ctx, t, shards, sql, bind)
+		tag, err := s.several.defineAs(ctx, t, shards, sql, bind)
+		if err == nil && p.Then != "" {
+			err = s.several.shardAgain(ctx, p)
+		}
+		return tag, err
 	})
+}
+
+// shardAgain shards a table that was a reference table while its shard key got another type.
+func (s *definer) shardAgain(ctx context.Context, p *router.Place) error {
+	name := p.Table.TableName
+	table := s.Tx.Own.Schema.Tables[name]
+	rules := topology.KeyRules{Explicit: map[topology.TableName]string{name: p.Then}}
+	if _, _, _, err := rules.Place(name, table.Columns); err != nil {
+		return wire.Errorf(wire.CodeFeatureNotSupported, "the rows of \"%s\" cannot get another place: %v", name.Name, err).WithHint("Choose another type.")
+	}
+	return s.replace(ctx, &router.Place{Table: table, Key: p.Then}, false)
 }
 
 // holdAll has all statements wait that use these tables.

@@ -69,6 +69,6 @@ func locate(snap *topology.Snapshot, name topology.TableName, key string) ([][]a
 
 // hashKey hashes a key that was typed. It returns false if the text is not a key of this type.
 func hashKey(t topology.KeyType, key string) (topology.KeyHash, bool) {
-	hash, state := shardkey.HashInput(t, []byte(key), 0)
+	hash, state := shardkey.HashInput(t, []byte(key), shardkey.Use{})
 	return hash, state == shardkey.OK
 }

@@ -63,6 +63,15 @@ func (e *Envs) Asking(like *router.Env) *router.Env {
 	})
 }
 
+// Blind is Asking for a statement that also asks all shards for a shard key that it compares with a parameter.
+func (e *Envs) Blind(like *router.Env) *router.Env {
+	return e.keep("blind "+strconv.FormatUint(like.ID, 10), func() router.Env {
+		env := *like
+		env.Asks, env.Blind = true, true
+		return env
+	})
+}
+
 // Holding gives an Env like another one, for a session with temporary objects.
 func (e *Envs) Holding(like *router.Env, t *topology.Temporaries) *router.Env {
 	key := strconv.FormatUint(like.ID, 10) + " " + t.Text

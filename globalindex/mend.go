@@ -123,7 +123,7 @@ func (b *Builder) orphansOnce(ctx context.Context, r *Index, shard, where string
 		}
 		hash, state := topology.NullKey, shardkey.OK
 		if row[2] != "t" {
-			hash, state = shardkey.HashParam(r.Table.KeyType, []byte(row[1]), false, 0, 0)
+			hash, state = shardkey.HashParam(r.Table.KeyType, []byte(row[1]), false, 0, shardkey.Use{})
 		}
 		if state != shardkey.OK {
 			return nil, shardkey.ValueError(state)

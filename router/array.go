@@ -25,7 +25,7 @@ func routeArray(snap *topology.Snapshot, a *Args, s *keySource, dst []topology.S
 		dst = addShard(dst, from, snap.Owner(hash))
 	})
 	if state != shardkey.OK {
-		return dst, shardkey.ValueError(state)
+		return dst, s.unread(a, state)
 	}
 	if held && !a.IgnoresHold {
 		return dst, Held

@@ -72,7 +72,7 @@ func (a *reader) body(r *routine, args []*pg.Node, sc *scope, only bool) {
 	if !a.count() {
 		return
 	}
-	b := &bodyReader{reader: a, r: r, level: &level{called: sc.level.top || sc.level.called}, scalar: map[string]output{}, record: map[string][]output{}}
+	b := &bodyReader{reader: a, r: r, level: &level{called: sc.level.top || sc.level.called, ordered: true}, scalar: map[string]output{}, record: map[string][]output{}}
 	for i, p := range r.params {
 		name := "$" + columnNumber(i)[len("column"):]
 		b.names = append(b.names, name, p.Name)

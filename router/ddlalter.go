@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	pg "github.com/pganalyze/pg_query_go/v6"
-	"google.golang.org/protobuf/proto"
 
 	"shardproxy/topology"
 )
@@ -41,7 +40,7 @@ func (a *definer) alterTable(s *pg.AlterTableStmt) {
 	a.placeByKeys(s, table, d)
 	plain := false // something in it was made simpler
 	for _, n := range s.Cmds {
-		plain = a.withoutCast(d, n.GetAlterTableCmd()) || plain
+		plain = a.withoutCast(table, n.GetAlterTableCmd()) || plain
 		a.alterCommand(table, d, n.GetAlterTableCmd())
 		a.sees("an expression of table "+quoteName(table.Name), s.Relation, computed(n.GetAlterTableCmd())...)
 	}
@@ -60,10 +59,16 @@ func (a *definer) alterTable(s *pg.AlterTableStmt) {
 	case a.t.Places != nil && d.reset != nil: // placeByKeys has decided
 	case table.Kind == topology.Sharded && slices.ContainsFunc(s.Cmds, dropsKey) && slices.ContainsFunc(d.columns, kept): // the new column has other values
 		a.keyAltered(table)
+	case a.t.Places != nil && slices.ContainsFunc(s.Cmds, beyondColumn):
+		a.refuse(&Error{
+			Code: codeNotSupported, Message: "the rows of " + quoteName(table.Name) + " would get another place while it gets or loses a column or constraint",
+			Hint: "Change the type of the shard key by a statement of its own.",
+		})
 	case table.Settled && !slices.ContainsFunc(d.columns, kept):
 		a.t.Unplaces, a.t.Leaves = true, table
 	case table.Kind == topology.Sharded && table.Problem == "" && !slices.ContainsFunc(d.columns, kept):
 		a.dropKey(table, d)
+	case a.t.Places != nil: // the change of the place sets its marks
 	case placed(table) && (a.t.Extends == nil || !a.t.Extends.Shards):
 		a.samePlace(table, d)
 	}
@@ -73,6 +78,15 @@ func (a *definer) alterTable(s *pg.AlterTableStmt) {
 			Hint: "Use a statement for each.",
 		})
 	}
+}
+
+// beyondColumn reports whether a command of ALTER TABLE does more than to change the type, the default or NOT NULL of a column.
+func beyondColumn(n *pg.Node) bool {
+	switch n.GetAlterTableCmd().Subtype {
+	case pg.AlterTableType_AT_AlterColumnType, pg.AlterTableType_AT_ColumnDefault, pg.AlterTableType_AT_SetNotNull, pg.AlterTableType_AT_DropNotNull:
+		return false
+	}
+	return true
 }
 
 // computed gives the expressions in a command that PostgreSQL computes for rows of the table, nil where there is none.
@@ -275,40 +289,6 @@ func (a *definer) join(part *topology.Table) {
 // leave has a table keep its place that is no part of another one any more.
 func (a *definer) leave(part *topology.Table) {
 	a.keepPlace(part, &definition{name: part.TableName, kind: part.Kind, key: part.KeyColumn(), columns: part.Columns})
-}
-
-// withoutCast leaves out what migration tools write behind each new type: USING user_id::varchar(255). A cast that was written would cut values that are too
-// long, and so change shard keys in silence; without it, such a value is an error.
-func (a *definer) withoutCast(d *definition, c *pg.AlterTableCmd) bool {
-	def := c.Def.GetColumnDef()
-	cast := def.GetRawDefault().GetTypeCast()
-	if c.Subtype != pg.AlterTableType_AT_AlterColumnType || c.Name != d.key || d.kind != topology.Sharded || cast == nil {
-		return false
-	}
-	of := names(cast.Arg.GetColumnRef().GetFields())
-	if len(of) != 1 || of[0] != c.Name || !proto.Equal(unlocated(cast.TypeName), unlocated(def.TypeName)) {
-		return false
-	}
-	def.RawDefault = nil
-	return true
-}
-
-// retype reads a change of a column's type. The shard key may change between types whose values hash alike, such as those of integers.
-func (a *definer) retype(table *topology.Table, c *pg.AlterTableCmd, isKey bool) {
-	def := c.Def.GetColumnDef()
-	if isKey {
-		if def.GetRawDefault() != nil || def.GetCollClause() != nil || table.KeyType != topology.KeyTypeOf(typeOID(def.GetTypeName())) {
-			a.keyAltered(table)
-		}
-		a.t.Retypes = true
-	}
-	before := a.diverges
-	a.diverges = ""
-	a.expression(def.GetRawDefault(), &scope{level: &level{top: true}})
-	if a.diverges != "" && table.Kind == topology.Reference {
-		a.refuse(&Error{Code: codeNotSupported, Message: "column " + quoteName(c.Name) + " would hold other values on each shard", Detail: upper(a.diverges) + "."})
-	}
-	a.diverges = before
 }
 
 func (a *definer) keyAltered(table *topology.Table) {

@@ -16,6 +16,7 @@ type Place struct {
 	Home   string            // the column by which its rows live with others: see topology.Home
 	Guests []*topology.Table // the tables that live with it, and follow it: see topology.Schema.Guests
 	Runs   bool              // the statement itself has to run behind that
+	Then   string            // with Runs: the shard key that the table gets behind the statement
 }
 
 // There reports whether the rows have that place already.

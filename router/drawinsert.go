@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -194,4 +195,52 @@ func (a *numbering) drawHead(s *pg.InsertStmt, table *topology.Table, columns, a
 	if head != "" {
 		a.addEdit(drawEdit{start: values, end: values, before: head, draw: -1})
 	}
+}
+
+// drawCast has a shard compute the shard key of a new row that is a literal with casts, such as 5::float8. It returns false for any other cell of VALUES.
+func (a *numbering) drawCast(s *pg.InsertStmt, cell *pg.Node, table *topology.Table) bool {
+	literal := cell
+	for literal.GetTypeCast() != nil || literal.GetAExpr().GetLexpr() == nil && builtinOperator(literal.GetAExpr().GetName()) == "-" {
+		literal = cmp.Or(literal.GetTypeCast().GetArg(), literal.GetAExpr().GetRexpr())
+	}
+	if literal == cell || literal.GetAConst() == nil {
+		return false
+	}
+	at := int(literal.GetAConst().Location)
+	rows := readInsert(&Args{SQL: a.sql, Literals: a.lits}, int(s.Relation.Location)).rows
+	row := slices.IndexFunc(rows, func(r Span) bool { return r.Start < at && at < r.End })
+	if row < 0 {
+		return false
+	}
+	span := a.cellAt(rows[row], at)
+	value := a.sql[span.Start:span.End]
+	switch table.KeyType { // COALESCE refuses the types that can be cast to the key's, but not assigned
+	case topology.KeyInt, topology.KeyNumeric:
+		value = "COALESCE(" + value + ", NULL::pg_catalog.int2)"
+	case topology.KeyUUID:
+		value = "COALESCE(" + value + ", NULL::pg_catalog.uuid)"
+	}
+	d := Draw{Verb: DrawDefault, Sequence: "CAST(" + value + " AS " + table.KeyType.Type() + ")", Type: table.Columns[table.Key].Type}
+	a.draw(d, drawEdit{start: span.Start, end: span.End})
+	return true
+}
+
+// cellAt gives the value in a row of VALUES to which the byte at belongs.
+func (a *numbering) cellAt(row Span, at int) (cell Span) {
+	lx := sqltext.Lexer{SQL: a.sql[:row.End-1], StdStrings: a.env.StdStrings, Pos: row.Start + 1}
+	cell.Start = lx.Pos
+	for depth, tok := 0, lx.Next(); tok != sqltext.TokEnd; tok = lx.Next() {
+		switch c := a.sql[lx.Start]; {
+		case c == '(' || c == '[':
+			depth++
+		case c == ')' || c == ']':
+			depth--
+		case c == ',' && depth == 0 && lx.Start > at:
+			return cell
+		case c == ',' && depth == 0:
+			cell.Start = lx.Pos
+		}
+		cell.End = lx.Pos
+	}
+	return cell
 }

@@ -158,7 +158,7 @@ func (c *cluster) fill(t *testing.T, table *topology.Table, i int, rng *rand.Ran
 		}
 		if table.Kind == topology.Sharded && j == table.Key {
 			var state shardkey.State
-			if hash, state = shardkey.HashInput(table.KeyType, []byte(fmt.Sprint(values[j])), 0); state != shardkey.OK {
+			if hash, state = shardkey.HashInput(table.KeyType, []byte(fmt.Sprint(values[j])), shardkey.Use{}); state != shardkey.OK {
 				t.Fatalf("key %v of %v", values[j], table)
 			}
 		}

@@ -109,8 +109,8 @@ func (a *conditionReader) equal(l, r *pg.Node) {
 
 // equalTo takes the fact that column n is equal to expression e, and reads e.
 func (a *conditionReader) equalTo(n *node, e *pg.Node) {
-	if s, ok := a.constant(e, n.keyType); ok {
-		n.among = append(n.among, keySet{s})
+	if set, ok := a.constantList([]*pg.Node{e}, n.keyType); ok && a.inCondition(set) {
+		n.among = append(n.among, set)
 	}
 	if sub := e.GetSubLink(); sub != nil && sub.SubLinkType == pg.SubLinkType_EXPR_SUBLINK {
 		n.follow(a.subquery(sub, a.scope))
@@ -249,7 +249,7 @@ func (a *conditionReader) comparisonFacts(e *pg.A_Expr) map[*node]keySet {
 	facts := map[*node]keySet{}
 	note := func(l, r *pg.Node, read func(*pg.Node, topology.KeyType) (keySet, bool)) {
 		if c, ok := a.scope.resolve(l); ok && c.removable(a.filtered) {
-			if set, ok := read(r, c.node.keyType); ok {
+			if set, ok := read(r, c.node.keyType); ok && a.inCondition(set) {
 				facts[c.node] = set
 				a.mark(r, c.node.keyType, e.Kind == pg.A_Expr_Kind_AEXPR_OP_ANY)
 			}

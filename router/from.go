@@ -5,6 +5,7 @@ import (
 
 	pg "github.com/pganalyze/pg_query_go/v6"
 
+	"shardproxy/router/shardkey"
 	"shardproxy/topology"
 )
 
@@ -178,7 +179,7 @@ func (a *reader) base(table *topology.Table, alias *pg.Alias) (it *item, ok bool
 		c := &table.Columns[i]
 		r.columns[i].name = c.Name
 		if t := topology.KeyTypeOf(c.Type); t != topology.KeyNone && !c.Fuzzy {
-			nodes[i] = node{relation: r, keyType: t, length: c.Length}
+			nodes[i] = node{relation: r, keyType: t, use: shardkey.Into(c)}
 			r.columns[i].node, r.columns[i].filters = &nodes[i], true
 		}
 	}

@@ -51,7 +51,7 @@ func (a *callReader) read() {
 		if f.Over == nil {
 			sc.aggregate(f.Args)
 		}
-		if !fn.Builtin || !orderless[name] && !(adding[name] && f.Over == nil && len(f.Args) == 1 && a.isExact(f.Args[0])) {
+		if !fn.Builtin || !sc.inOrder(f.Args) && !orderless[name] && !(adding[name] && f.Over == nil && len(f.Args) == 1 && a.isExact(f.Args[0])) {
 			a.diverge("aggregate " + name + " may see the rows in another order on each shard")
 		}
 	}
@@ -87,6 +87,20 @@ func (a *callReader) read() {
 	case !settled[name] || name == "age" && len(f.Args) == 1:
 		a.diverge("function " + name + " may give something else on each shard")
 	}
+}
+
+// listsValues reports whether the rows of a SELECT come from VALUES or built-in functions such as unnest, in the order that these give: no table, join or
+// grouping leaves the order to the planner.
+func (a *catalog) listsValues(s *pg.SelectStmt) bool {
+	planned := func(s *pg.SelectStmt) bool {
+		return len(s.GetFromClause()) > 1 || len(s.GetGroupClause())+len(s.GetDistinctClause()) > 0 || s.GetLarg() != nil
+	}
+	varies := func(n *pg.Node) bool {
+		f := n.GetFuncCall()
+		return n.GetRangeVar() != nil || n.GetJoinExpr() != nil || n.GetSubLink() != nil || planned(n.GetSelectStmt()) ||
+			f != nil && !a.schema.Functions[last(names(f.Funcname))].Builtin
+	}
+	return !planned(s) && !slices.ContainsFunc(s.FromClause, func(n *pg.Node) bool { return contains(n, varies) }) && !contains(s.WhereClause, varies)
 }
 
 // isExact reports whether an expression is certain to be an integer or numeric, so that a sum of its values is the same in any order.
@@ -136,6 +150,16 @@ func (s *scope) aggregate(args []*pg.Node) {
 	for outer := s.parent; outer != nil; outer = outer.parent {
 		outer.level.aggregate = true
 	}
+}
+
+// inOrder reports whether an aggregate with these arguments sees its rows in the same order on every shard, to whichever query level it belongs.
+func (s *scope) inOrder(args []*pg.Node) bool {
+	for outer := s.parent; outer != nil; outer = outer.parent {
+		if !outer.level.ordered && outerColumns(args, s) {
+			return false
+		}
+	}
+	return s.level.ordered
 }
 
 // jsonAggregate reads JSON_OBJECTAGG or JSON_ARRAYAGG, which are aggregates with a syntax of their own.

@@ -258,13 +258,13 @@ func (a *insertReader) key(n *pg.Node, sc *scope, only bool) (keySource, bool) {
 	}
 	a.expression(n, sc)
 	a.mark(n, table.KeyType, false)
-	s, ok := a.constant(n, table.KeyType)
+	s, ok := a.assigned(n, table.KeyType)
 	ref, known := sc.resolve(n) // of a query around it, or a parameter of the function in which it stands
 	switch {
 	case ok:
 		return a.stored(table, s), true
 	case known && only && a.storedFrom(table, a.target.relations[0].key(), ref.output):
-	case a.drawCall(n.GetFuncCall(), table):
+	case a.drawCall(n.GetFuncCall(), table), !only && a.level.top && a.viewDepth == 0 && a.drawCast(a.s, n, table):
 		a.refuseDraw(computedKey(table))
 	default:
 		a.refuse(computedKey(table))

@@ -40,18 +40,20 @@ type keySource struct {
 	keyType  topology.KeyType
 	negative bool // a minus sign stands before the literal
 	mixed    bool // of a parameter: other places of the statement may give it another type
+	listed   bool // of a parameter: it is in a list, whose other values may take its type
+	compared bool // of a parameter: it stands in a condition, which a plan with Env.Blind does without
 	wide     bool // of a hash: its key is a text beyond ASCII
 	several  bool // of a lookup: it is one of several values
 	null     shardkey.NullRule
 	index    int32
-	length   int // assigned to a varchar(length), else 0
+	use      shardkey.Use
 	hash     topology.KeyHash
 	home     *Finder // finds the row whose place this one has: see topology.Home
 }
 
 // stored gives s as the shard key of a new row.
 func (a *reader) stored(table *topology.Table, s keySource) keySource {
-	s.null, s.length = shardkey.NullRuleOf(table, a.schema.PlacesNull()), table.Columns[table.Key].Length
+	s.null, s.use = shardkey.NullRuleOf(table, a.schema.PlacesNull()), shardkey.Into(&table.Columns[table.Key])
 	if s.null == shardkey.NullRefused && a.nullKey == nil {
 		a.nullKey = shardkey.NullError(table)
 	}
@@ -64,7 +66,7 @@ func (a *reader) stored(table *topology.Table, s keySource) keySource {
 // storedFrom takes the fact that the shard key of a new row in table has the value of column from. It returns false where the row may belong to
 // another shard all the same.
 func (a *reader) storedFrom(table *topology.Table, key *node, from output) bool {
-	n, length := from.node, table.Columns[table.Key].Length
+	n, to := from.node, shardkey.Into(&table.Columns[table.Key])
 	switch {
 	case n == nil || n.keyType != table.KeyType, from.nulled && shardkey.NullRuleOf(table, a.schema.PlacesNull()) == shardkey.NullPlaced:
 		return false
@@ -76,8 +78,10 @@ func (a *reader) storedFrom(table *topology.Table, key *node, from output) bool 
 			}
 			key.among = append(key.among, own)
 		}
-	case length > 0 && (n.length == 0 || n.length > length):
+	case to.Length > 0 && (n.use.Length == 0 || n.use.Length > to.Length):
 		return false // blanks at its end may be cut
+	case to.Rounds && (!n.use.Rounds || n.use.Scale > to.Scale):
+		return false // it may be rounded
 	default:
 		key.follows = append(key.follows, n)
 	}
@@ -129,12 +133,45 @@ func (a *constantReader) constant(n *pg.Node, t topology.KeyType) (keySource, bo
 		}
 		switch v.TypeCast.Arg.GetNode().(type) {
 		case *pg.Node_AConst, *pg.Node_ParamRef:
-			return a.constant(v.TypeCast.Arg, t)
+			s, ok := a.constant(v.TypeCast.Arg, t)
+			s.use.Converts = true
+			return s, ok
 		}
 	case *pg.Node_AExpr:
 		return a.signed(v.AExpr, t)
 	}
 	return keySource{}, false
+}
+
+// assigned is constant for a value that is stored in a key, to which PostgreSQL converts any number.
+func (a *constantReader) assigned(n *pg.Node, t topology.KeyType) (keySource, bool) {
+	c := n.GetAConst()
+	if s, ok := a.constant(n, t); ok || t == topology.KeyUUID || c.GetIval() == nil && c.GetFval() == nil {
+		return s, ok
+	}
+	index, negative, ok := a.literalAt(c.Location)
+	return keySource{origin: fromLiteral, keyType: t, negative: negative, index: index}, ok
+}
+
+// inCondition notes that a condition compares a key with these constants. It returns false if the plan has to do without them.
+func (a *reader) inCondition(set keySet) bool {
+	for i := range set {
+		if set[i].compared = set[i].origin == fromParam || set[i].origin == fromArrayParam; set[i].compared && a.env.Blind {
+			return false
+		}
+	}
+	return true
+}
+
+// unread is the error for a value that is Unknown or Foreign. If it is a parameter in a condition, all shards can be asked instead.
+func (s *keySource) unread(a *Args, state shardkey.State) *Error {
+	if s.compared && state == shardkey.Unknown && a.Entries != nil && a.Params != nil {
+		if _, _, _, ok := a.Params.Param(int(s.index)); ok {
+			a.Entries.Unread = true
+			return LookUp
+		}
+	}
+	return shardkey.ValueError(state)
 }
 
 // signed reads -(5::bigint), as -5::bigint binds, and +5. (+'5' is a float8.)
@@ -186,8 +223,8 @@ func written(c *pg.A_Const, t topology.KeyType) (keySource, bool) {
 	case c.GetSval() == nil || strings.HasSuffix(text, " "): // which varchar(n) may cut
 		return keySource{}, false
 	}
-	hash, state := shardkey.HashInput(t, []byte(text), 0)
-	return keySource{origin: fromHash, keyType: t, hash: hash, wide: !shardkey.IsASCII(text)}, state == shardkey.OK
+	hash, state := shardkey.HashInput(t, []byte(text), shardkey.Use{})
+	return keySource{origin: fromHash, keyType: t, hash: hash, wide: !shardkey.IsASCII(text)}, state == shardkey.OK && (t != topology.KeyNumeric || !strings.ContainsAny(text, ".eE")) // which a column may round
 }
 
 // constants reads n as an array of constants: ARRAY[…], '{…}' or a parameter, as it stands or
@@ -215,7 +252,11 @@ func (a *constantReader) constants(n *pg.Node, t topology.KeyType) (keySet, bool
 		}
 		switch v.TypeCast.Arg.GetNode().(type) {
 		case *pg.Node_AConst, *pg.Node_ParamRef, *pg.Node_AArrayExpr:
-			return a.constants(v.TypeCast.Arg, t)
+			set, ok := a.constants(v.TypeCast.Arg, t)
+			for i := range set {
+				set[i].use.Converts = true
+			}
+			return set, ok
 		}
 	}
 	return nil, false
@@ -229,6 +270,7 @@ func (a *constantReader) constantList(nodes []*pg.Node, t topology.KeyType) (key
 		if set[i], ok = a.constant(n, t); !ok {
 			return nil, false
 		}
+		set[i].listed = len(nodes) > 1 && n.GetParamRef() != nil
 	}
 	return set, len(set) > 0
 }

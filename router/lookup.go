@@ -43,6 +43,7 @@ type Entries struct {
 
 	Finds   bool // the entries are wanted to find rows that are there, which a plan with Env.Asks finds without them
 	Unclear bool // a value cannot be hashed here: the statement has to be planned with Env.Asks
+	Unread  bool // nor can a parameter that a shard key is compared with: it has to be planned with Env.Blind
 }
 
 // Take gives what is wanted, and makes e ready for the next attempt.

@@ -5,6 +5,7 @@ import (
 
 	pg "github.com/pganalyze/pg_query_go/v6"
 
+	"shardproxy/router/shardkey"
 	"shardproxy/topology"
 )
 
@@ -132,7 +133,7 @@ func (a *insertReader) newValues(u *topology.Unique, cells []*pg.Node) (l *looku
 		if s.origin == fromNull {
 			return nil, true
 		}
-		s.length = column.Length
+		s.use = shardkey.Into(column)
 		l.values = append(l.values, keySet{s})
 	}
 	return l, true

@@ -159,6 +159,7 @@ func groupingSets(s *pg.SelectStmt) bool {
 func (a *reader) plainSelect(s *pg.SelectStmt, outer *scope, env *cteEnv, lv *level) (rowset, *scope) {
 	sc := &scope{parent: outer, level: lv, ctes: env}
 	var rows rowset
+	lv.ordered = a.listsValues(s)
 	a.fromList(s.FromClause, sc, &rows)
 	a.condition(s.WhereClause, sc, all)
 	a.targets(s.TargetList, sc, &rows)

@@ -257,7 +257,7 @@ func (r *Rekey) Owner(snap *topology.Snapshot, key []byte, null bool, from topol
 	case !null && a.Foreign && r.Table.KeyType == topology.KeyText && !shardkey.IsASCII(key):
 		return 0, shardkey.EncodingError()
 	case !null:
-		hash, state = shardkey.HashParam(r.Table.KeyType, key, false, 0, r.Table.Columns[r.Table.Key].Length)
+		hash, state = shardkey.HashParam(r.Table.KeyType, key, false, 0, shardkey.Into(&r.Table.Columns[r.Table.Key]))
 	default:
 		switch shardkey.NullRuleOf(r.Table, snap.Schema.PlacesNull()) {
 		case shardkey.NullRefused:

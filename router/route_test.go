@@ -76,8 +76,9 @@ func TestRouteParameters(t *testing.T) {
 		{single, param{[]byte("5"), false, 0}, owners(5)},
 		{single, param{[]byte{0, 0, 0, 0, 0, 0, 0, 5}, true, 0}, owners(5)},
 		{single, param{[]byte{0, 0, 0, 5}, true, shardkey.OIDInt4}, owners(5)},
-		{single, param{[]byte("5"), false, oidNumeric}, nil},
-		{single, param{[]byte("5"), false, 701}, nil}, // float8
+		{single, param{[]byte("5"), false, oidNumeric}, owners(5)},
+		{single, param{[]byte("5"), false, 701}, owners(5)}, // float8
+		{single, param{[]byte("1e16"), false, 701}, nil},
 		{single, param{nil, false, 0}, []topology.ShardID{0}},
 		{single, param{[]byte("x"), false, 0}, []topology.ShardID{0}},
 		{array, param{[]byte("{1,2,3,4}"), false, 0}, owners(1, 2, 3, 4)},
@@ -86,10 +87,10 @@ func TestRouteParameters(t *testing.T) {
 		{array, param{nil, false, 0}, []topology.ShardID{0}},
 		{array, param{[]byte("[0:1]={1,2}"), false, 0}, nil},
 		{array, param{[]byte("{1,2"), false, 0}, nil},
-		{array, param{[]byte("{1,2}"), false, 1231}, nil}, // numeric[]
+		{array, param{[]byte("{1,2}"), false, 1231}, owners(1, 2)}, // numeric[]
 		{array, param{int8Array(shardkey.OIDInt8, 1, 2, 5), true, 1016}, owners(1, 2, 5)},
 		{array, param{int8Array(shardkey.OIDInt8, 1, 2, 5), true, 0}, owners(1, 2, 5)},
-		{array, param{int8Array(701, 1), true, 0}, nil},
+		{array, param{int8Array(26, 1), true, 0}, nil},
 		{array, param{int8Array(shardkey.OIDInt8, 1, 2)[:30], true, 0}, nil},
 		{array, param{[]byte{0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 20}, true, 0}, []topology.ShardID{0}},
 	} {

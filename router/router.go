@@ -57,6 +57,7 @@ type Env struct {
 	StdStrings bool     // standard_conforming_strings
 	Bound      bool     // the session is bound to one shard (SET shardproxy.key, shardproxy.shard)
 	Asks       bool     // no global index tells where rows are: all shards are asked
+	Blind      bool     // with Asks: nor do parameters in conditions, as the value of one cannot be read
 	NoViews    bool     // the session may not read views of users (restrict_nonsystem_relation_kind)
 
 	Temporaries *topology.Temporaries // the session's temporary objects, nil for none
@@ -405,7 +406,7 @@ func (t *Template) routeSet(snap *topology.Snapshot, a *Args, set keySet, dst []
 			a.Keys.Note(hash)
 			dst = addShard(dst, from, snap.Owner(hash))
 		case state == shardkey.Unknown, state == shardkey.Foreign:
-			return dst, shardkey.ValueError(state)
+			return dst, s.unread(a, state)
 		case state == shardkey.IsNull && s.null == shardkey.NullRefused:
 			return dst, t.nullKey
 		}
@@ -426,7 +427,7 @@ func (s *keySource) hash1(a *Args) (topology.KeyHash, shardkey.State) {
 		if a.Foreign && s.keyType == topology.KeyText && !shardkey.IsASCII(a.SQL[l.Start:l.End]) {
 			return 0, shardkey.Foreign
 		}
-		return shardkey.HashLiteral(s.keyType, a.SQL, l, s.negative, s.length)
+		return shardkey.HashLiteral(s.keyType, a.SQL, l, s.negative, s.use)
 	case fromParam:
 		if a.Params == nil {
 			return 0, shardkey.Unknown
@@ -448,8 +449,8 @@ func (s *keySource) hashValue(a *Args, value []byte, binary bool, oid uint32) (t
 	if a.Foreign && s.keyType == topology.KeyText && !shardkey.IsASCII(value) {
 		return 0, shardkey.Foreign
 	}
-	hash, state := shardkey.HashParam(s.keyType, value, binary, oid, s.length)
-	if s.mixed && (oid == 0 || oid == shardkey.OIDUnknown) && !plain(s.keyType, value, binary) {
+	hash, state := shardkey.HashParam(s.keyType, value, binary, oid, s.use)
+	if s.mixed && (oid == 0 || oid == shardkey.OIDUnknown) && !plain(s.keyType, value, binary) || s.listed && !shardkey.SameEquality(s.keyType, oid) {
 		return 0, shardkey.Unknown
 	}
 	return hash, state

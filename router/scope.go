@@ -5,6 +5,7 @@ import (
 
 	pg "github.com/pganalyze/pg_query_go/v6"
 
+	"shardproxy/router/shardkey"
 	"shardproxy/topology"
 )
 
@@ -13,7 +14,7 @@ import (
 type node struct {
 	relation *relation // nil: a constant that the statement uses like a table
 	keyType  topology.KeyType
-	length   int // of a varchar(n): n, else 0
+	use      shardkey.Use // how its column takes a value
 	// follows: the rows of this relation that matter have here the value that the other node has
 	// in a row that matters.
 	follows []*node
@@ -105,6 +106,7 @@ type level struct {
 	top       bool // its rows are the statement's own
 	once      bool // it is a data-modifying WITH of the statement itself
 	called    bool // it is in the body of a function that is called for each of the statement's own rows
+	ordered   bool // its rows come in the same order on every shard
 	aggregate bool
 	window    bool
 }

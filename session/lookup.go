@@ -35,6 +35,11 @@ func (s *Planner) lookUp(ctx context.Context) (certain bool, err error) {
 	if err := s.answers.ReceiveAll(); err != nil {
 		return false, err
 	}
+	if e.Unread {
+		e.Take()
+		e.Unread, s.Stmt.Looked, s.parameters.Env = false, true, s.Cluster.Envs.Blind(s.parameters.Env)
+		return false, nil
+	}
 	reads := s.Reads.Now
 	s.Reads.Now = topology.ReadMode{}
 	defer func() { s.Reads.Now = reads }()

@@ -225,7 +225,7 @@ func RowKey(entries *topology.Table, key string, null bool) (topology.KeyHash, e
 		return topology.NullKey, nil
 	}
 	column := entries.Columns[1]
-	hash, state := shardkey.HashParam(topology.KeyTypeOf(column.Type), []byte(key), false, 0, column.Length)
+	hash, state := shardkey.HashParam(topology.KeyTypeOf(column.Type), []byte(key), false, 0, shardkey.Into(&column))
 	if state != shardkey.OK {
 		return 0, shardkey.ValueError(state)
 	}

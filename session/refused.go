@@ -27,7 +27,7 @@ func (s *Answers) hostMoved(_ *Lane, e *wire.Error) error {
 		return nil
 	}
 	finder := snap.Schema.Finder(t)
-	hash, state := shardkey.HashParam(t.KeyType, []byte(values[0]), false, 0, 0)
+	hash, state := shardkey.HashParam(t.KeyType, []byte(values[0]), false, 0, shardkey.Use{})
 	if finder == nil || state != shardkey.OK {
 		return nil
 	}

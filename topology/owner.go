@@ -44,26 +44,33 @@ func HashChar[T ~string | ~[]byte](b T) KeyHash {
 
 // HashNumeric returns the key hash of a whole number of type numeric, given by its decimal digits. A sign makes no difference. On the server it is
 // hash_numeric_extended(v, 8816678312871386365).
-func HashNumeric[T ~string | ~[]byte](digits T) KeyHash {
+func HashNumeric[T ~string | ~[]byte](digits T) KeyHash { return HashDecimal(digits, len(digits)) }
+
+// NumericNaN is the key hash of NaN and of the infinities of type numeric.
+const NumericNaN = KeyHash(hashSeed) ^ 1<<63
+
+// HashDecimal is HashNumeric for any finite number. point is how many digits stand before the decimal point; it may lie outside of them.
+func HashDecimal[T ~string | ~[]byte](digits T, point int) KeyHash {
 	for len(digits) > 0 && digits[0] == '0' {
-		digits = digits[1:]
+		digits, point = digits[1:], point-1
+	}
+	for len(digits) > 0 && digits[len(digits)-1] == '0' {
+		digits = digits[:len(digits)-1]
 	}
 	if len(digits) == 0 {
 		return KeyHash(hashSeed-1) ^ 1<<63
 	}
-	// The server keeps groups of four digits, as 16 bits each, without those at the end that are 0.
+	// The server keeps groups of four digits, counted from the point, as 16 bits each.
 	groups := make([]byte, 0, 32)
-	first := (len(digits)-1)%4 + 1
-	for from, to := 0, first; to <= len(digits); from, to = to, to+4 {
+	weight := (point - 1) >> 2
+	for from := point - 4*(weight+1); from < len(digits); from += 4 {
 		group := uint16(0)
-		for i := from; i < to; i++ {
-			group = 10*group + uint16(digits[i]-'0')
+		for i := from; i < from+4; i++ {
+			if group *= 10; i >= 0 && i < len(digits) {
+				group += uint16(digits[i] - '0')
+			}
 		}
 		groups = append(groups, byte(group), byte(group>>8))
-	}
-	weight := len(groups)/2 - 1
-	for groups[len(groups)-1] == 0 && groups[len(groups)-2] == 0 {
-		groups = groups[:len(groups)-2]
 	}
 	return hashBytes(groups) ^ KeyHash(weight)
 }

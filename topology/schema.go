@@ -112,6 +112,8 @@ type Column struct {
 	Name      string
 	Type      uint32 // OID of the type; for a domain, of the type below it
 	Length    int    // n of a varchar(n), in characters; 0 for no limit, and for all other types
+	Scale     int    // s of a numeric(p, s)
+	Rounds    bool   // it is a numeric(p, s)
 	NotNull   bool
 	Default   Volatility // of the default expression; 0: no default
 	Sequence  bool       // the default takes a number from a sequence (serial, identity, nextval)

@@ -206,7 +206,7 @@ func (s *Splitter) hash(row []byte) (topology.KeyHash, error) {
 	if s.Foreign && table.KeyType == topology.KeyText && !shardkey.IsASCII(value) {
 		return 0, shardkey.EncodingError()
 	}
-	hash, state := shardkey.HashParam(table.KeyType, value, s.stmt.Format == Binary, column.Type, column.Length)
+	hash, state := shardkey.HashParam(table.KeyType, value, s.stmt.Format == Binary, column.Type, shardkey.Into(column))
 	if state == shardkey.Unknown {
 		return 0, &sqltext.Error{
 			Code:    "0A000",

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/binary"
 	"math"
-	"strconv"
 
 	"shardproxy/router/sqltext"
 	"shardproxy/topology"
@@ -32,15 +31,20 @@ const (
 	OIDUUID    = 2950
 	OIDBpchar  = 1042
 	OIDNumeric = 1700
+	oidFloat4  = 700
+	oidFloat8  = 701
 )
 
+// blanks may stand around a number.
+const blanks = " \t\n\v\f\r"
+
 // HashLiteral is the hash of a literal as the value of a key: compared with it by =, or assigned
-// to it. negative says that a minus stands before it. length is n where it is assigned to a
-// varchar(n), else 0. The value's text is taken to be in the server's encoding.
-func HashLiteral(kt topology.KeyType, sql string, l sqltext.Literal, negative bool, length int) (topology.KeyHash, State) {
+// to it. negative says that a minus stands before it. The value's text is taken to be in the
+// server's encoding.
+func HashLiteral(kt topology.KeyType, sql string, l sqltext.Literal, negative bool, use Use) (topology.KeyHash, State) {
 	switch l.Kind {
-	case sqltext.Integer:
-		return hashInteger(kt, sql[l.Start:l.End], negative)
+	case sqltext.Integer, sqltext.Decimal:
+		return hashDigits(kt, sql[l.Start:l.End], negative, use)
 	case sqltext.String, sqltext.Escape, sqltext.Dollar:
 		// Their type is the key's.
 	default:
@@ -54,26 +58,26 @@ func HashLiteral(kt topology.KeyType, sql string, l sqltext.Literal, negative bo
 	if !ok {
 		return 0, Unknown
 	}
-	return HashInput(kt, value, length)
+	return HashInput(kt, value, use)
 }
 
-// hashInteger is the hash of an integer literal. One that does not fit an int8 is numeric: it can be compared with a key, but not stored.
-func hashInteger(kt topology.KeyType, digits string, negative bool) (topology.KeyHash, State) {
-	if kt == topology.KeyNumeric {
-		return topology.HashNumeric(digits), OK
+// hashDigits is the hash of a literal that is a number. One that does not fit an int8 is numeric.
+func hashDigits(kt topology.KeyType, digits string, negative bool, use Use) (topology.KeyHash, State) {
+	if kt == topology.KeyInt {
+		if v, ok := parseDigits(sqltext.Bytes(digits), negative); ok {
+			return topology.HashInt(v), OK
+		}
 	}
-	if kt != topology.KeyInt {
-		return 0, Unknown // text = 42 is an error, but 42 can be assigned to text
-	}
-	v, ok := parseDigits(sqltext.Bytes(digits), negative)
+	n, ok := parseNumber(sqltext.Bytes(digits))
 	if !ok {
-		return 0, badInput
+		return 0, Unknown
 	}
-	return topology.HashInt(v), OK
+	n.negative = negative && len(n.digits) > 0
+	return n.hash(kt, use)
 }
 
 // HashInput is the hash of what the input function of the key's type makes of value.
-func HashInput(kt topology.KeyType, value []byte, length int) (topology.KeyHash, State) {
+func HashInput(kt topology.KeyType, value []byte, use Use) (topology.KeyHash, State) {
 	switch kt {
 	case topology.KeyInt:
 		v, state := ParseInt(value)
@@ -88,11 +92,7 @@ func HashInput(kt topology.KeyType, value []byte, length int) (topology.KeyHash,
 		}
 		return topology.HashUUID(v), OK
 	case topology.KeyNumeric:
-		digits, state := wholeDigits(value)
-		if state != OK {
-			return 0, state
-		}
-		return topology.HashNumeric(digits), OK
+		return hashNumber(kt, value, false, use)
 	case topology.KeyChar:
 		if bytes.IndexByte(value, 0) >= 0 {
 			return 0, badInput
@@ -102,7 +102,7 @@ func HashInput(kt topology.KeyType, value []byte, length int) (topology.KeyHash,
 		if bytes.IndexByte(value, 0) >= 0 {
 			return 0, badInput
 		}
-		value, ok := cutBlanks(value, length)
+		value, ok := cutBlanks(value, use.Length)
 		if !ok {
 			return 0, Unknown
 		}
@@ -140,12 +140,12 @@ func IsASCII[T ~string | ~[]byte](value T) bool {
 // HashParam is the hash of a parameter as the value of a key. oid is the type that the client
 // declared, 0 where it left the choice to the server, which then takes the key's type. (So it
 // must have met the key by =, IN or assignment, without a cast.)
-func HashParam(kt topology.KeyType, value []byte, isBinary bool, oid uint32, length int) (topology.KeyHash, State) {
-	if !sameEquality(kt, oid) {
-		return 0, Unknown
+func HashParam(kt topology.KeyType, value []byte, isBinary bool, oid uint32, use Use) (topology.KeyHash, State) {
+	if !SameEquality(kt, oid) {
+		return hashConverted(kt, value, isBinary, oid, use)
 	}
-	if !isBinary || kt == topology.KeyText || kt == topology.KeyChar {
-		return HashInput(kt, value, length)
+	if !isBinary || isText(kt) {
+		return HashInput(kt, value, use)
 	}
 	switch kt {
 	case topology.KeyInt:
@@ -160,36 +160,15 @@ func HashParam(kt topology.KeyType, value []byte, isBinary bool, oid uint32, len
 		}
 		return topology.HashUUID([16]byte(value)), OK
 	case topology.KeyNumeric:
-		if v, ok := binaryInt(value, oid); ok && oid != 0 && oid != OIDUnknown && oid != OIDNumeric {
-			return topology.HashNumeric(bytes.TrimPrefix(strconv.AppendInt(nil, v, 10), []byte("-"))), OK
+		if topology.KeyTypeOf(oid) != topology.KeyInt {
+			return hashNumber(kt, value, true, use)
 		}
-		digits, ok := binaryDigits(value)
-		if !ok {
-			return 0, Unknown
+		if text, ok := asText(value, true, oid); ok {
+			return HashInput(kt, text, use)
 		}
-		return topology.HashNumeric(digits), OK
+		return 0, badInput
 	}
 	return 0, Unknown
-}
-
-// sameEquality reports whether values of type oid are equal to keys of type kt just as two such
-// keys are. (numeric 42.0 and float8 42 equal an int 42, but are not read as one.)
-func sameEquality(kt topology.KeyType, oid uint32) bool {
-	switch oid {
-	case 0, OIDUnknown:
-		return true
-	case OIDInt2, OIDInt4, OIDInt8:
-		return kt == topology.KeyInt || kt == topology.KeyNumeric
-	case OIDText, OIDVarchar:
-		return kt == topology.KeyText || kt == topology.KeyChar
-	case OIDBpchar:
-		return kt == topology.KeyChar
-	case OIDNumeric:
-		return kt == topology.KeyNumeric
-	case OIDUUID:
-		return kt == topology.KeyUUID
-	}
-	return false
 }
 
 // binaryInt reads an integer in the binary format of its type, or of the length it has where the
@@ -209,50 +188,12 @@ func binaryInt(value []byte, oid uint32) (int64, bool) {
 	return 0, false
 }
 
-// wholeDigits gives the digits of a whole number in the input format of numeric. Other numbers are not known: they may be rounded when they are stored.
-func wholeDigits(value []byte) ([]byte, State) {
-	s := bytes.Trim(value, " \t\n\v\f\r")
-	if len(s) > 0 && (s[0] == '-' || s[0] == '+') {
-		s = s[1:]
-	}
-	whole, fraction, _ := bytes.Cut(s, []byte("."))
-	if len(whole) == 0 || len(bytes.Trim(fraction, "0")) > 0 || bytes.ContainsFunc(whole, func(r rune) bool { return r < '0' || r > '9' }) {
-		return nil, Unknown
-	}
-	return whole, OK
-}
-
-// binaryDigits is wholeDigits for the binary format of numeric: the number of groups of four digits, the weight of the first, the sign, how many digits are
-// shown behind the point, and the groups.
-func binaryDigits(value []byte) (digits []byte, ok bool) {
-	if len(value) < 8 || len(value) != 8+2*int(binary.BigEndian.Uint16(value)) {
-		return nil, false
-	}
-	groups, weight := (len(value)-8)/2, int(int16(binary.BigEndian.Uint16(value[2:])))
-	if sign := binary.BigEndian.Uint16(value[4:]); sign != 0 && sign != 0x4000 || weight > 1000 {
-		return nil, false // NaN, an infinity, or too large a number for a key
-	}
-	for i := range max(groups, weight+1) {
-		group := uint16(0)
-		if i < groups {
-			group = binary.BigEndian.Uint16(value[8+2*i:])
-		}
-		if i > weight && group != 0 {
-			return nil, false
-		}
-		if i <= weight {
-			digits = append(digits, byte('0'+group/1000%10), byte('0'+group/100%10), byte('0'+group/10%10), byte('0'+group%10))
-		}
-	}
-	return digits, true
-}
-
 // ParseInt reads value as int8in does: blanks around, a sign, decimal digits. What only
 // PostgreSQL 16 and newer read (0x2A, 1_000) is Unknown. A value beyond an int8 is refused by
 // the input functions of all integer types, one beyond the column's narrower type hashes like no
 // row that is there.
 func ParseInt(value []byte) (int64, State) {
-	s := bytes.Trim(value, " \t\n\v\f\r")
+	s := bytes.Trim(value, blanks)
 	negative := false
 	if len(s) > 0 && (s[0] == '-' || s[0] == '+') {
 		negative = s[0] == '-'

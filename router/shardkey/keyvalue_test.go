@@ -31,8 +31,8 @@ func TestHashLiteral(t *testing.T) {
 		{i, "9223372036854775808", false, badInput, 0},
 		{i, "9223372036854775808", true, OK, ok(math.MinInt64)},
 		{i, "9223372036854775809", true, badInput, 0},
-		{i, "42.0", false, Unknown, 0},
-		{i, "1e3", false, Unknown, 0},
+		{i, "42.0", false, OK, ok(42)},
+		{i, "1e3", false, OK, ok(1000)},
 		{i, "'42'", false, OK, ok(42)},
 		{i, "'42'", true, Unknown, 0},
 		{i, "' -42\t'", false, OK, ok(-42)},
@@ -58,11 +58,14 @@ func TestHashLiteral(t *testing.T) {
 		var sc sqltext.Scratch
 		sqltext.Normalise(&sc, sql, true, 0, 0)
 		l := sc.Literals[0]
-		hash, state := HashLiteral(c.kt, sql, l, c.minus, 0)
+		hash, state := HashLiteral(c.kt, sql, l, c.minus, Use{})
 		if state != c.state || hash != c.hash {
 			t.Errorf("key type %d, %s (minus %v): %x, %d, want %x, %d", c.kt, c.text, c.minus, hash, state, c.hash, c.state)
 		}
-		if n := testing.AllocsPerRun(10, func() { HashLiteral(c.kt, sql, l, c.minus, 0) }); n != 0 {
+		if l.Kind == sqltext.Decimal || l.Kind == sqltext.Integer && state != OK { // it is read as a numeric
+			continue
+		}
+		if n := testing.AllocsPerRun(10, func() { HashLiteral(c.kt, sql, l, c.minus, Use{}) }); n != 0 {
 			t.Errorf("key type %d, %s: %v allocations", c.kt, c.text, n)
 		}
 	}
@@ -85,8 +88,8 @@ func TestHashParam(t *testing.T) {
 		{i, "4x", false, OIDInt8, Unknown, 0},
 		{i, "x", false, OIDInt8, badInput, 0},
 		{i, "42", false, OIDText, Unknown, 0},
-		{i, "42", false, 1700, Unknown, 0}, // numeric
-		{i, "42", false, 26, Unknown, 0},   // oid: unsigned
+		{i, "42", false, OIDNumeric, OK, topology.HashInt(42)},
+		{i, "42", false, 26, Unknown, 0}, // oid: unsigned
 		{i, "\xff\xfe", true, OIDInt2, OK, topology.HashInt(-2)},
 		{i, "\xff\xff\xff\xfe", true, OIDInt4, OK, topology.HashInt(-2)},
 		{i, "\xff\xff\xff\xff\xff\xff\xff\xfe", true, OIDInt8, OK, topology.HashInt(-2)},
@@ -105,7 +108,7 @@ func TestHashParam(t *testing.T) {
 		{u, "0102", false, OIDUUID, badInput, 0},
 		{u, "x", false, OIDText, Unknown, 0},
 	} {
-		hash, state := HashParam(c.kt, []byte(c.value), c.binary, c.oid, 0)
+		hash, state := HashParam(c.kt, []byte(c.value), c.binary, c.oid, Use{})
 		if state != c.state || hash != c.hash {
 			t.Errorf("key type %d, %q, binary %v, type %d: %x, %d, want %x, %d", c.kt, c.value, c.binary, c.oid, hash, state, c.hash, c.state)
 		}

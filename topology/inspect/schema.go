@@ -260,8 +260,8 @@ func (l *loader) readColumns(ctx context.Context) error {
 	return l.takeColumns(rows)
 }
 
-// columnsSQL returns the query for columns. It also finds the primary key, the length of a varchar(n), and how
-// volatile a default is. Length and default may come from a domain. The server stores a default as a tree, in text form.
+// columnsSQL returns the query for columns. It also finds the primary key, the modifier of a varchar or numeric, and how
+// volatile a default is. Modifier and default may come from a domain. The server stores a default as a tree, in text form.
 // The query takes from it which functions and operators the default calls, and the kinds of its nodes. An unknown kind
 // counts as volatile. 'z' stands for a volatile default that takes a number from a sequence. A generated column has
 // no default.
@@ -270,7 +270,7 @@ func (l *loader) readColumns(ctx context.Context) error {
 func columnsSQL(some bool) string {
 	return `
 		SELECT a.attrelid, a.attname, coalesce(types.base, a.atttypid),
-		       CASE WHEN coalesce(types.base, a.atttypid) = 'varchar'::regtype THEN nullif(greatest(a.atttypmod, types.modifier, 4) - 4, 0) END,
+		       CASE WHEN coalesce(types.base, a.atttypid) IN ('varchar'::regtype, 'numeric'::regtype) THEN nullif(greatest(a.atttypmod, types.modifier, 4) - 4, 0) END,
 		       a.attnotnull OR coalesce(types.notnull, false),
 		       CASE WHEN a.attidentity <> '' THEN 'z' WHEN e.tree IS NOT NULL THEN (
 				SELECT max(CASE
@@ -339,6 +339,9 @@ func (l *loader) takeColumns(rows [][]string) error {
 		}
 		t := l.tables[f.oid()]
 		c := topology.Column{Name: f.text(), Type: f.oid(), Length: max(f.number(), 0), NotNull: f.bool()}
+		if topology.KeyTypeOf(c.Type) == topology.KeyNumeric { // the low 11 bits of the modifier are the scale, with a sign
+			c.Length, c.Rounds, c.Scale = 0, c.Length > 0, (c.Length&0x7ff^0x400)-0x400
+		}
 		c.Default, c.Sequence = f.defaultVolatility()
 		c.Draws, c.Identity, c.Always = f.text(), f.bool(), f.bool()
 		c.Generated, c.Fuzzy = f.bool(), f.bool()
