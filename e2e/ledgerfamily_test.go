@@ -20,13 +20,13 @@ const (
 	familyTopicsMax = 8 // of one client at a time
 )
 
-// families are topics of users, and rows of any users that refer to them by foreign keys: votes go with their topic, a report keeps it. A topic belongs to one
-// client, who makes it, changes its key and deletes it. All clients refer to all topics.
+// families are topics of users, and rows of any users that refer to them by foreign keys: votes go with their topic, a report keeps it, and replies live with it. A topic
+// belongs to one client, who makes it, changes its key and deletes it. All clients refer to all topics.
 type families struct {
 	*book
 
 	mu     sync.Mutex // guards the fields below, and what they lead to
-	last   int64      // number given to a topic, a key, a vote or a report
+	last   int64      // number given to a topic, a key, or a row that refers to a topic
 	topics []*topic
 	living []*topic // that others may refer to
 	rows   map[int64]*referring
@@ -40,7 +40,7 @@ type topic struct {
 	reported        bool // somebody has tried to report it
 }
 
-// referring is a vote or a report.
+// referring is a vote, a report or a reply.
 type referring struct {
 	to *topic
 	is presence
@@ -58,9 +58,10 @@ type familyClient struct {
 func (b *book) openFamilies(t *testing.T) *families {
 	t.Helper()
 	s := connect(t, b.dsns[0])
-	s.must(t, "CREATE TABLE topics (user_id bigint NOT NULL, id bigint PRIMARY KEY, name bigint NOT NULL)")
+	s.must(t, "CREATE TABLE topics (user_id bigint NOT NULL, id bigint PRIMARY KEY, name bigint NOT NULL UNIQUE)")
 	s.must(t, "CREATE TABLE votes (user_id bigint, id bigint, topic bigint NOT NULL REFERENCES topics ON DELETE CASCADE ON UPDATE CASCADE, PRIMARY KEY (user_id, id))")
 	s.must(t, "CREATE TABLE reports (user_id bigint, id bigint, topic bigint NOT NULL REFERENCES topics ON DELETE RESTRICT ON UPDATE CASCADE, PRIMARY KEY (user_id, id))")
+	s.must(t, "CREATE TABLE replies (id bigint, name bigint NOT NULL REFERENCES topics (name) ON DELETE CASCADE, PRIMARY KEY (name, id))")
 	f := &families{book: b, rows: make(map[int64]*referring)}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))
 	all := b.cancel
@@ -92,6 +93,8 @@ func (c *familyClient) write(ctx context.Context) {
 	switch dice := c.random.IntN(10); {
 	case len(c.own) == 0 || dice < 2 && len(c.own) < familyTopicsMax:
 		c.makeTopic(ctx, user)
+	case dice < 4:
+		c.refer(ctx, "replies", user)
 	case dice < 6:
 		c.refer(ctx, "votes", user)
 	case dice < 7:
@@ -187,7 +190,11 @@ func (c *familyClient) refer(ctx context.Context, table string, user int64) {
 	key := at.key
 	c.of.mu.Unlock()
 	id := c.of.number()
-	o, refused := c.change(ctx, fmt.Sprintf("%s: row %d for topic %d", table, id, at.name), "INSERT INTO "+table+" VALUES ($1, $2, $3)", user, id, key)
+	values, args := "($1, $2, $3)", []int64{user, id, key}
+	if table == "replies" {
+		values, args = "($1, $2)", []int64{id, at.name}
+	}
+	o, refused := c.change(ctx, fmt.Sprintf("%s: row %d for topic %d", table, id, at.name), "INSERT INTO "+table+" VALUES "+values, args...)
 	c.of.mu.Lock()
 	defer c.of.mu.Unlock()
 	if refused && !at.touched {
@@ -256,7 +263,11 @@ func (f *families) check(t *testing.T) {
 	for _, table := range []struct {
 		sql string
 		to  *[]familyRow
-	}{{"SELECT user_id, name, id FROM topics", &topics}, {"SELECT user_id, id, topic FROM votes UNION ALL SELECT user_id, id, topic FROM reports", &rows}} {
+	}{
+		{"SELECT user_id, name, id FROM topics", &topics},
+		{"SELECT user_id, id, topic FROM votes UNION ALL SELECT user_id, id, topic FROM reports", &rows},
+		{"SELECT coalesce(t.user_id, 0), r.id, coalesce(t.id, 0) FROM replies r LEFT JOIN topics t USING (name)", &rows},
+	} {
 		for i, shard := range f.harnessShards().Shards {
 			for _, row := range onShard(t, shard, table.sql) {
 				if owner := int(snap.Owner(topology.HashInt(int64(number(t, row[0]))))); owner != i {

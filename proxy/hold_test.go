@@ -209,3 +209,20 @@ func TestPortalIsPlannedAnew(t *testing.T) {
 		})
 	}
 }
+
+// TestHoldOfRememberedHome inserts a row whose parent's shard the proxy remembers, while the parent's key is held. No fence would refuse it, so it must wait.
+func TestHoldOfRememberedHome(t *testing.T) {
+	k := placing(t)
+	c := k.connect()
+	c.does("CREATE TABLE projects (id int PRIMARY KEY, user_id int NOT NULL)")
+	c.does("CREATE TABLE tracks (id int, project int NOT NULL REFERENCES projects ON DELETE CASCADE)")
+	c.does("INSERT INTO projects VALUES (1, " + itoa(k.keyOn(0, 0)) + ")")
+	c.does("INSERT INTO tracks VALUES (1, 1)")
+	k.held()
+	answer := c.ask("INSERT INTO tracks VALUES (2, 1)")
+	waitFor(t, "the row waits, or is written", func() bool { return k.srv.Stats.Held.Load() > 0 || len(answer) > 0 })
+	k.cancel(c)
+	if got := <-answer; got != "E:57014 Z:I" {
+		t.Errorf("an INSERT during the hold gave %s, want it to wait until it is canceled", got)
+	}
+}

@@ -97,7 +97,8 @@ func (f *Finder) Owner(snap *topology.Snapshot, a *Args, key topology.KeyHash) (
 }
 
 // Homes remembers the shard keys of rows with which new ones live. It may be outdated: then a foreign key refuses the new row, as the other
-// one is not there. Only while rows move, a copy of it may be.
+// one is not there. That proves nothing while the shard has copies of rows, or while keys are held: such tables have no fence for their rows, so the old owner
+// would take the new row after the mover has read its last changes. Then Homes is not used.
 type Homes struct {
 	keys *otter.Cache[homeOf, topology.KeyHash]
 }
@@ -121,7 +122,7 @@ func (h *Homes) Forget(entries string, place int64) { h.keys.Invalidate(homeOf{e
 // routeHome adds the shard of the row with which others live to dst[from:], by the hash of the value by which they refer to it. If there is no such row, it
 // adds none: then there are none that refer to it, and any shard refuses new ones.
 func (t *Template) routeHome(snap *topology.Snapshot, a *Args, home *Finder, hash topology.KeyHash, dst []topology.ShardID, from int) ([]topology.ShardID, *Error) {
-	if t.Kind == Insert && a.Homes != nil && a.Entries.Met == nil {
+	if t.Kind == Insert && a.Homes != nil && a.Entries.Met == nil && !snap.AnyHeld() {
 		if key, ok := a.Homes.keys.GetIfPresent(homeOf{home.Entries.Name, hash.Signed()}); ok && len(snap.Foreign(snap.Owner(key))) == 0 {
 			a.Keys.Note(key)
 			return addShard(dst, from, snap.Owner(key)), nil

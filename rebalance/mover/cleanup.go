@@ -91,15 +91,7 @@ func vacuum(ctx context.Context, conn *pgx.Conn, side Side, s shape) error {
 func (s shape) childrenFirst() shape {
 	levels, err := s.levels()
 	if err != nil {
-		depth := func(t *table) (steps int) {
-			for ; t != nil && t.Home != nil; steps++ {
-				t = s.byName(t.Home.Table)
-			}
-			return steps
-		}
-		order := slices.Clone(s)
-		slices.SortStableFunc(order, func(a, b *table) int { return depth(b) - depth(a) })
-		return order
+		levels = s.hostsFirst()
 	}
 	var order shape
 	for _, level := range slices.Backward(levels) {

@@ -99,6 +99,22 @@ func invite(tables []*tracked) {
 	}
 }
 
+// hostsFirst orders tables so that guests are on later levels than their hosts. A shard must never have a guest without its host: such a row has no key hash, so
+// the cleanup of a copy that was broken off would not find it.
+func (s shape) hostsFirst() (levels []shape) {
+	for _, t := range s {
+		depth := 0
+		for at := t; at != nil && at.Home != nil; at = s.byName(at.Home.Table) {
+			depth++
+		}
+		for len(levels) <= depth {
+			levels = append(levels, nil)
+		}
+		levels[depth] = append(levels[depth], t)
+	}
+	return levels
+}
+
 // entered is a host that has come into the ranges.
 type entered struct {
 	table  *tracked
