@@ -63,6 +63,8 @@ func (s *Explainer) judge(t *router.Template, sql string) (Verdict, []topology.S
 		return refusedFor(ErrUnbound(t)), nil
 	case len(t.Unknown) > 0:
 		return Verdict{planRefused, "not known: " + strings.Join(t.Unknown, ", "), "Create it through a proxy, or look at the search_path."}, nil
+	case t.Kind == router.Script:
+		return Verdict{Plan: planEvery}, s.Planner.EveryShard()
 	case t.Kind == router.Copy:
 		return s.judgeCopy(t), s.Planner.EveryShard()
 	default:

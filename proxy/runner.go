@@ -117,6 +117,8 @@ func (s *runner) run(ctx context.Context, t *router.Template, sql string) error 
 		return s.listen(ctx, sql)
 	case router.Export:
 		return s.exportSnapshot(ctx)
+	case router.Script:
+		return s.runScript(ctx, t.Steps)
 	case router.Explain:
 		return s.explainer.Run(t)
 	case router.Syntax:

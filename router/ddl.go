@@ -81,13 +81,7 @@ func (a *definer) ddl(n *pg.Node) {
 	case *pg.Node_AlterPolicyStmt:
 		a.sees("the policy", v.AlterPolicyStmt.Table, v.AlterPolicyStmt.Qual, v.AlterPolicyStmt.WithCheck)
 	case *pg.Node_DoStmt:
-		a.cacheable = false // it depends on the text within
-		r := readBlock(v.DoStmt)
-		if defined := defines(r.text); defined != nil {
-			a.ddl(defined)
-		} else {
-			a.runs(func(sc *scope) { a.body(r, nil, sc, true) })
-		}
+		a.do(v.DoStmt)
 	case *pg.Node_CallStmt:
 		a.runs(func(sc *scope) { a.expression(&pg.Node{Node: &pg.Node_FuncCall{FuncCall: v.CallStmt.Funccall}}, sc) })
 	case *pg.Node_LoadStmt:

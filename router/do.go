@@ -1,7 +1,7 @@
 package router
 
 import (
-	"regexp"
+	"slices"
 	"strings"
 
 	pg "github.com/pganalyze/pg_query_go/v6"
@@ -9,10 +9,10 @@ import (
 	"shardproxy/router/sqltext"
 )
 
-// Migrations define what may be there already by a DO of one statement: behind a look into the catalog, or with an error that is passed over.
+// How the names begin: of the parser's nodes for DDL, and of functions that only look into the catalog.
 var (
-	defineUnless = regexp.MustCompile(`(?is)^\s*BEGIN\s+IF\s+((?:NOT\s+)?EXISTS\s*\(.*?\))\s*THEN\s+(.+?);?\s*END\s+IF\s*;\s*END\s*;?\s*$`)
-	defineOrPass = regexp.MustCompile(`(?is)^\s*BEGIN\s+(.+?);\s*EXCEPTION\s+WHEN\s+[\w\s]+?\s+THEN\s+NULL\s*;\s*END\s*;?\s*$`)
+	definitionKinds  = strings.Fields("create_ alter_ drop_ rename_ index_ view_ define_ composite_type_ comment_ grant_ truncate_ refresh_")
+	catalogFunctions = strings.Fields("to_reg pg_get_ has_ current_schema format pg_table_is_visible pg_type_is_visible")
 )
 
 // readBlock reads a DO as a routine.
@@ -27,21 +27,83 @@ func readBlock(s *pg.DoStmt) *routine {
 		}
 	}
 	if r.unseen == "" {
-		r.plpgsql("DO '"+strings.ReplaceAll(r.text, "'", "''")+"'", r.text)
+		r.plpgsql(doOf(r.text), r.text)
 	}
 	return r
 }
 
-// defines gives the definition that is all that a DO may do, nil where there is another or more of it. All shards have the same schema,
-// so it does the same on each.
-func defines(body string) *pg.Node {
-	if m := defineUnless.FindStringSubmatch(body); m != nil && readsCatalog("SELECT "+m[1]) {
-		return definitionOf(m[2])
+// doOf gives the DO with a body.
+func doOf(body string) string { return "DO " + stringConstant(body) }
+
+// stringConstant writes a text as a constant that does not depend on standard_conforming_strings.
+func stringConstant(text string) string {
+	return "E'" + strings.NewReplacer(`\`, `\\`, "'", "''").Replace(text) + "'"
+}
+
+// do reads DO. A block without DDL is placed like the call of a function. The proxy runs a block with DDL itself, statement by statement (Script).
+// If it cannot, as the block has variables or handlers, each shard runs the whole block.
+func (a *definer) do(s *pg.DoStmt) {
+	a.cacheable = false // it depends on the text within
+	r := readBlock(s)
+	var queries []*pg.Node
+	each(slices.Concat(r.values, r.steps), func(n *pg.Node) { queries = append(queries, n) })
+	if r.unseen != "" || a.env.Bound || !slices.ContainsFunc(queries, isDefinition) {
+		a.runs(func(sc *scope) { a.body(r, nil, sc, true) })
+		return
 	}
-	if m := defineOrPass.FindStringSubmatch(body); m != nil {
-		return definitionOf(m[1])
+	if steps, ok := scriptOf(r, queries); ok {
+		a.t.Kind, a.t.Schema, a.t.Steps = Script, false, steps
+		return
 	}
-	return nil
+	if commits(r.steps) || !a.onEachShard(queries) {
+		a.refuse(&Error{
+			Code: codeNotSupported, Message: "this DO block with DDL cannot be run on several shards",
+			Hint: "Without variables, loops, EXCEPTION and COMMIT a block may have any DDL. Else it may change one table, and read only the system catalogs: divide it.",
+		})
+	}
+}
+
+// onEachShard reads the queries of a block that every shard runs as a whole. All shards have the same schema, so it does the same on each. The result is
+// false if it might not, or if the proxy would have work to do between its statements.
+func (a *definer) onEachShard(queries []*pg.Node) bool {
+	var ofTable *pg.Node
+	schema := false
+	for _, n := range queries {
+		switch n.GetNode().(type) {
+		case *pg.Node_CreateEnumStmt, *pg.Node_AlterEnumStmt, *pg.Node_CompositeTypeStmt, *pg.Node_CreateDomainStmt, *pg.Node_CreateSchemaStmt,
+			*pg.Node_CreateExtensionStmt:
+			a.ddl(n)
+			schema = true
+		case *pg.Node_CreateStmt, *pg.Node_AlterTableStmt, *pg.Node_IndexStmt, *pg.Node_RenameStmt, *pg.Node_CreateTrigStmt:
+			if ofTable != nil || n.GetIndexStmt().GetConcurrent() {
+				return false
+			}
+			ofTable = n
+		default:
+			if !a.readsCatalog(n) {
+				return false
+			}
+		}
+	}
+	if ofTable != nil {
+		a.ddl(ofTable)
+	}
+	t := a.t
+	t.Schema = t.Schema || schema
+	// In these cases the proxy acts on the statement about the table, whether the block comes to it or not.
+	return len(queries) == 1 || t.Instead == "" && t.Places == nil && t.Extends == nil && t.Renumbers == nil && t.Mark == nil && t.Settles == nil && !t.Temporary
+}
+
+// commits reports whether steps have COMMIT or ROLLBACK.
+func commits(steps []step) bool {
+	return slices.ContainsFunc(steps, func(s step) bool { return s.ends || slices.ContainsFunc(s.lists, commits) })
+}
+
+// isDefinition reports whether a statement defines, changes or drops objects.
+func isDefinition(n *pg.Node) bool {
+	m := n.ProtoReflect()
+	kind := m.WhichOneof(m.Descriptor().Oneofs().Get(0))
+	return kind != nil && hasAnyPrefix(string(kind.Name()), definitionKinds)
 }
 
 // oneStatement parses a text from within a DO, nil if it is not one statement. The guard has seen the whole body as one literal, so it reads
@@ -57,25 +119,17 @@ func oneStatement(sql string) *pg.Node {
 	return tree.Stmts[0].Stmt
 }
 
-// readsCatalog reports whether a text is one query that reads nothing but the catalog.
-func readsCatalog(sql string) bool {
-	query := oneStatement(sql)
-	return query != nil && !contains(query, func(n *pg.Node) bool {
-		v := n.GetRangeVar()
-		return v != nil && !strings.HasPrefix(v.Relname, "pg_") && v.Schemaname != "information_schema" || n.GetFuncCall() != nil
+// readsCatalog reports whether a statement is a query that reads nothing but the catalog.
+func (a *catalog) readsCatalog(query *pg.Node) bool {
+	return query.GetSelectStmt() != nil && !contains(query, func(n *pg.Node) bool {
+		if v := n.GetRangeVar(); v != nil {
+			return !strings.HasPrefix(v.Relname, "pg_") && v.Schemaname != "information_schema"
+		}
+		if call := n.GetFuncCall(); call != nil {
+			name := last(names(call.Funcname))
+			looks := hasAnyPrefix(name, catalogFunctions)
+			return len(a.schema.Functions[name].Routines) > 0 || !looks && !a.settledEverywhere(n, false)
+		}
+		return n.GetInsertStmt() != nil || n.GetUpdateStmt() != nil || n.GetDeleteStmt() != nil || n.GetMergeStmt() != nil
 	})
-}
-
-// definitionOf is the statement of a text that defines one object, nil if it is another.
-func definitionOf(sql string) *pg.Node {
-	n := oneStatement(sql)
-	if n.GetIndexStmt().GetConcurrent() {
-		return nil
-	}
-	switch n.GetNode().(type) {
-	case *pg.Node_CreateEnumStmt, *pg.Node_AlterEnumStmt, *pg.Node_CompositeTypeStmt, *pg.Node_CreateDomainStmt, *pg.Node_CreateSchemaStmt,
-		*pg.Node_CreateExtensionStmt, *pg.Node_CreateStmt, *pg.Node_AlterTableStmt, *pg.Node_IndexStmt, *pg.Node_RenameStmt, *pg.Node_CreateTrigStmt:
-		return n
-	}
-	return nil
 }

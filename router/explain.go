@@ -65,6 +65,8 @@ func (a *analysis) plans(format PlanFormat, analyze bool) {
 	switch {
 	case format == 0:
 		why = "the plans of several shards are put together as text or JSON only"
+	case analyze && t.Gathers():
+		why = "EXPLAIN ANALYZE would run the statement as it is written on each shard, but its rows have to be gathered from several"
 	case t.Kind == Scatter, t.Kind == Keyed, t.Kind == Insert:
 		if !analyze || !a.setting && !t.Config && (!t.Write && !a.locks || asWritten) {
 			t.Plans = format
@@ -81,6 +83,9 @@ func (a *analysis) plans(format PlanFormat, analyze bool) {
 		t.Reason.Hint = hint
 	}
 	if t.Plans != 0 {
+		if t.Kind == Scatter && t.finish != nil {
+			t.Notices = append(t.Notices, "these are plans of the statement as it is written, but the shards get other queries for it: EXPLAIN (SHARDPROXY) shows them")
+		}
 		t.Combine, t.Reason, t.finish, t.rekey = true, nil, nil, nil
 	}
 }

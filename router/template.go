@@ -34,13 +34,15 @@ const (
 	Listen                     // LISTEN, UNLISTEN: Template.Name ("" for UNLISTEN *)
 	Notify                     // NOTIFY: runs on the first shard, where LISTEN listens
 	Export                     // SELECT pg_export_snapshot(): every shard exports its own, and the client gets one name for all
+	Script                     // DO with DDL: the proxy runs Template.Steps one by one
 	Explain                    // EXPLAIN (SHARDPROXY) …: answered by the proxy from Template.Inner
 )
 
 var kindNames = [...]string{
 	Reject: "reject", Syntax: "syntax", Any: "any", Keyed: "keyed", Scatter: "scatter", All: "all", AllBare: "allbare",
 	Insert: "insert", Copy: "copy", Tx: "tx", Set: "set", Show: "show", Discard: "discard", Prepare: "prepare", Execute: "execute",
-	Deallocate: "deallocate", Cursor: "cursor", Close: "close", Listen: "listen", Notify: "notify", Export: "export", Explain: "explain",
+	Deallocate: "deallocate", Cursor: "cursor", Close: "close", Listen: "listen", Notify: "notify", Export: "export",
+	Script: "script", Explain: "explain",
 }
 
 func (k Kind) String() string {
@@ -151,6 +153,8 @@ type Template struct {
 	replayed *topology.Table        // All: the reference table that a Replay writes
 	stages   *Stages                // Keyed with Combine, Scatter: its WITH writes
 	feed     *Feed                  // Keyed with Combine, Scatter, All: an INSERT whose rows are read elsewhere
+
+	Steps []ScriptStep // of a Script
 
 	arguments []*pg.Node // of EXECUTE
 

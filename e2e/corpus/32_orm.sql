@@ -157,8 +157,7 @@ INSERT INTO orm_mooded VALUES (-1)
 -- expect: refused
 DO $$ BEGIN DELETE FROM orm_mooded; EXCEPTION WHEN duplicate_object THEN null; END $$
 
--- expect: refused
-DO $$ BEGIN IF EXISTS (SELECT FROM orm_mooded WHERE user_id = 1) THEN ALTER TABLE orm_mooded ADD x int; END IF; END $$
+DO $$ BEGIN IF EXISTS (SELECT FROM orm_mooded WHERE user_id = 1) THEN ALTER TABLE orm_mooded ADD y int; END IF; END $$
 
 -- expect: refused
 DO $$ BEGIN ALTER TABLE orm_mooded ADD x int; DELETE FROM orm_mooded; EXCEPTION WHEN duplicate_object THEN null; END $$

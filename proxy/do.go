@@ -1,0 +1,92 @@
+package proxy
+
+import (
+	"context"
+	"encoding/binary"
+	"slices"
+
+	"shardproxy/router"
+	"shardproxy/session"
+	"shardproxy/wire"
+)
+
+// runScript runs a DO block with DDL: its statements one by one in one transaction, each as if the client had sent it.
+func (s *runner) runScript(ctx context.Context, steps []router.ScriptStep) error {
+	alone := !s.Tx.Open && !s.Extended // a pipeline ends its transaction at Sync
+	_, err := s.runSteps(ctx, steps)
+	switch {
+	case alone && err == nil:
+		err = s.several.EndImplicit(ctx)
+	case alone && err == session.ErrSent:
+		if failed := s.Control.Rollback(); failed != nil {
+			return failed
+		}
+	}
+	if err == nil {
+		s.Complete("DO")
+	}
+	return err
+}
+
+// runSteps runs steps until their end, or until a RETURN.
+func (s *runner) runSteps(ctx context.Context, steps []router.ScriptStep) (returned bool, err error) {
+	for _, step := range steps {
+		if step.SQL == "" {
+			return true, nil
+		}
+		value, err := s.runStep(ctx, step.SQL)
+		if err != nil {
+			return false, err
+		}
+		branch := step.Else
+		if value == "t" {
+			branch = step.Then
+		}
+		if returned, err := s.runSteps(ctx, branch); returned || err != nil {
+			return returned, err
+		}
+	}
+	return false, nil
+}
+
+// runStep runs one statement of a block, and gives its value if it has one. The client gets its notices and its error, but no rows and no tag.
+func (s *runner) runStep(ctx context.Context, sql string) (value string, err error) {
+	var answer []byte
+	err = s.aside(func() error {
+		given, extended := s.Client.Given(), s.Extended
+		s.Extended = false
+		failed := s.runText(ctx, sql)
+		s.Extended = extended
+		if err := s.Planner.ReportError(failed); err != nil {
+			return err
+		}
+		given = max(given, s.Client.BytesWritten) // a statement that takes long has sent its notices
+		answer = slices.Clone(s.Client.Append()[given-s.Client.BytesWritten:])
+		s.Client.TakeBack(given)
+		if failed != nil {
+			return session.ErrSent
+		}
+		return nil
+	})
+	s.Client.SetAppended(appendReports(s.Client.Append(), answer))
+	value, _ = answered(answer)
+	return value, err
+}
+
+// appendReports appends those of the messages that are no part of a result. An error loses its position, which is not one in the client's text.
+func appendReports(out, messages []byte) []byte {
+	for len(messages) >= 5 {
+		m := messages[:min(1+int(binary.BigEndian.Uint32(messages[1:])), len(messages))]
+		switch messages = messages[len(m):]; m[0] {
+		case 'E':
+			if e, err := wire.DecodeError(m[5:]); err == nil {
+				e.Position = 0
+				m = e.Append(nil)
+			}
+			out = append(out, m...)
+		case 'N', 'S', 'A':
+			out = append(out, m...)
+		}
+	}
+	return out
+}
