@@ -2,13 +2,14 @@ package router
 
 import (
 	"slices"
+	"strings"
 
 	pg "github.com/pganalyze/pg_query_go/v6"
 
 	"shardproxy/topology"
 )
 
-// PostgreSQL computes defaults, generated columns and CHECKs on the shard of the row. A function in them may read other tables there.
+// PostgreSQL computes defaults, generated columns, CHECKs and policies on the shard of the row. A function in them may read other tables there.
 
 // compute refuses a write of a table if an expression of the table, which it has PostgreSQL compute, needs rows of other shards. unique is the column that
 // gets its value, if no two rows may have the same: a function that looks for a free one there may miss one of another shard, which then is a unique violation.
@@ -37,6 +38,47 @@ func (a *reader) check(table *topology.Table) {
 	}
 }
 
+// filter reads the policies of a table that a statement uses. CREATE POLICY has checked them, but their functions may have been replaced since.
+func (a *reader) filter(table *topology.Table) {
+	if table == a.computing {
+		return
+	}
+	for _, c := range table.Filters {
+		a.compute(table, "a policy", a.uncast(table, c), "", hintAlone)
+	}
+}
+
+// uncast takes the casts out of a stored expression that leave the value of a column as it is. PostgreSQL adds them to a varchar or a domain, and they would
+// hide that shard keys are equal.
+func (a *catalog) uncast(table *topology.Table, expression string) string {
+	n, columns := oneStatement("SELECT "+expression), slices.Clone(table.Columns)
+	walk(n, func(n *pg.Node) {
+		if v := n.GetRangeVar(); v != nil {
+			if read, _ := a.table(v); read != nil {
+				columns = append(columns, read.Columns...)
+			}
+		}
+	})
+	bare := transformed(n, func(n *pg.Node) (*pg.Node, bool) {
+		c := n.GetTypeCast()
+		if c.GetArg().GetColumnRef() == nil || len(c.TypeName.Typmods) > 0 {
+			return n, false
+		}
+		name, array := typeName(c.TypeName)
+		to, column := keyTypeNamed(name), last(names(c.Arg.GetColumnRef().Fields))
+		if array || to == topology.KeyNone || slices.ContainsFunc(columns, func(c topology.Column) bool { return c.Name == column && topology.KeyTypeOf(c.Type) != to }) {
+			return n, false
+		}
+		return c.Arg, true
+	})
+	if bare != nil {
+		if sql, ok := deparsed(bare); ok {
+			return strings.TrimPrefix(sql, "SELECT ")
+		}
+	}
+	return expression
+}
+
 // staysWith reports whether an expression that is computed for a row of table does the same on the shard of this row as on one PostgreSQL. See compute for
 // unique.
 func (a *reader) staysWith(table *topology.Table, expression, unique string) bool {
@@ -44,7 +86,7 @@ func (a *reader) staysWith(table *topology.Table, expression, unique string) boo
 	if b == nil || table.IsTemporary() {
 		return true
 	}
-	b.fired = a.fired
+	b.fired, b.computing = a.fired, table
 	b.statement(n)
 	if unique != "" && len(b.copies) == 0 && a.onlyLooksFor(table, unique, oneStatement("SELECT "+expression), map[string]bool{}) {
 		return true

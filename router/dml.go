@@ -61,7 +61,7 @@ func (a *reader) tells(table *topology.Table, event topology.TriggerEvents, set 
 	for i, n := range set {
 		columns[i] = n.GetResTarget().GetName()
 	}
-	a.fire(table, event)
+	a.fire(table, event, columns...)
 	a.fireBehind(table, event == topology.OnDelete, columns)
 	if event != topology.OnDelete {
 		a.check(table)

@@ -74,8 +74,13 @@ func firingOf(table *topology.Table, t *topology.Trigger) firing {
 	return firing{table: table.TableName, function: t.Function, by: t.When}
 }
 
-// fire reads the triggers of users that a write may fire.
-func (a *reader) fire(table *topology.Table, by topology.TriggerEvents) {
+// passingOf stands for a trigger that an UPDATE does not fire: see passesOver.
+func passingOf(table *topology.Table, t *topology.Trigger) firing {
+	return firing{table: table.TableName, function: t.Function, by: "not " + t.Narrowed}
+}
+
+// fire reads the triggers of users that a write may fire. set are the columns of an UPDATE, if they are known.
+func (a *reader) fire(table *topology.Table, by topology.TriggerEvents, set ...string) {
 	if !a.schema.Indexed {
 		return
 	}
@@ -89,6 +94,10 @@ func (a *reader) fire(table *topology.Table, by topology.TriggerEvents) {
 		fn := a.schema.Routine(t.Function)
 		of := firingOf(table, t)
 		if _, done := a.fired[of]; fn == nil || done || a.setsRowOnly(t) {
+			continue
+		}
+		if by == topology.OnUpdate && passesOver(table, t, set) {
+			a.fired[passingOf(table, t)] = true
 			continue
 		}
 		a.fired[of] = true

@@ -190,6 +190,7 @@ func (a *reader) base(table *topology.Table, alias *pg.Alias) (it *item, ok bool
 	}
 	r.columns = rows.columns
 	a.mention(table)
+	a.filter(table)
 	if table.Kind == topology.Temporary {
 		rows.why = "temporary table " + quoteName(table.Name) + " is on one shard"
 	}

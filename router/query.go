@@ -41,6 +41,7 @@ type reader struct {
 	repeated        int              // in how many loops of functions it stands
 	calling         map[string]*bool // the routines whose bodies are being read, by their definitions, and whether they call themselves
 	fired           map[firing]bool  // triggers that the statement may fire; false: what their functions do is not known
+	computing       *topology.Table  // the statement stands for an expression of this table: see staysWith
 	errands         []string         // see Template.Errands
 	visits          string           // a function that uses sharded tables, which it finds only where their rows are stored
 }

@@ -102,9 +102,10 @@ func (a *reader) copiable(table *topology.Table, by topology.TriggerEvents) (hin
 	return ""
 }
 
-// isRead reports whether the proxy knows what a trigger of table does: it sets columns of the new row, or fire has read its function.
+// isRead reports whether the proxy knows what a trigger of table does: it sets columns of the new row, or fire has read its function or passed it over.
 func (a *reader) isRead(table *topology.Table, t *topology.Trigger) bool {
-	return a.setsRowOnly(t) || a.fired[firingOf(table, t)]
+	read, fires := a.fired[firingOf(table, t)]
+	return a.setsRowOnly(t) || read || !fires && a.fired[passingOf(table, t)]
 }
 
 // setsRowOnly reports whether a trigger only changes the row that is written.

@@ -88,7 +88,7 @@ func (b *triggerReader) steps(steps []step) {
 
 // judge decides whether a step runs where the trigger fires, or is an errand.
 func (b *triggerReader) judge(p *placer, s *step) {
-	if b.summarises(s) {
+	if b.summarises(p, s) {
 		b.outer.undivided = true
 		b.outer.alone("trigger " + b.r.name + " computes an aggregate over the rows of the statement")
 	}
@@ -120,20 +120,6 @@ func (b *triggerReader) judge(p *placer, s *step) {
 			b.why.Detail = upper(p.refusal.Message) + "."
 		}
 	}
-}
-
-// summarises reports whether a query has an aggregate over all rows of the statement, which are those of several shards.
-func (b *triggerReader) summarises(s *step) bool {
-	passed := func(n *pg.Node) bool { return slices.Contains(b.trigger.Passed, n.GetRangeVar().GetRelname()) }
-	aggregates := func(n *pg.Node) bool {
-		return contains(n, func(n *pg.Node) bool { return n.GetFuncCall() != nil && b.outer.isAggregate(n.GetFuncCall()) })
-	}
-	return b.of.Kind == topology.Sharded && slices.ContainsFunc(s.queries, func(n *pg.Node) bool {
-		return contains(n, func(n *pg.Node) bool {
-			v := n.GetSelectStmt()
-			return v != nil && v.WhereClause == nil && v.GroupClause == nil && len(v.FromClause) == 1 && passed(v.FromClause[0]) && slices.ContainsFunc(v.TargetList, aggregates)
-		})
-	})
 }
 
 // writtenBy gives the tables that an errand may write: that of a write, and all that a function uses.

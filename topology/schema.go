@@ -173,7 +173,8 @@ type Table struct {
 	Hosts       []string    // columns by which rows of other tables live with those of this one
 	Uniques     []Unique    // its unique indexes
 	Watches     []string    // its triggers that tell given values, sorted: see Drawn
-	Checks      []string    // SQL of its CHECKs that call functions of users
+	Checks      []string    // SQL of the CHECKs that call functions of users: its own, and those of the domains in its columns
+	Filters     []string    // SQL of the conditions of its policies that call functions of users, if row security is on
 	ForeignKeys []ForeignKey
 	Entries     string // of a table of entries: the Unique.Definition of its index
 	Problem     string // why its rows cannot be placed; then Kind is Sharded and KeyType is KeyNone. "": there is no problem

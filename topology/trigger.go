@@ -14,6 +14,7 @@ type Trigger struct {
 	Guarded  bool     // it does not fire while CopyingSetting is on
 	Passed   []string // names of its transition tables: REFERENCING OLD TABLE AS …
 	When     string   // its CREATE TRIGGER, if its condition calls functions of users
+	Narrowed string   // its CREATE TRIGGER, if it has a condition or UPDATE OF
 	Function TableName
 	Language string
 	Source   string // of its function, as it was written

@@ -71,7 +71,7 @@ const relationsSetting = "shardproxy.relations"
 const changedSQL = `
 		SELECT ` + stateSQL + `, current_setting('transaction_isolation') <> 'read committed',
 		       (SELECT CASE WHEN current_setting('track_counts')::bool THEN sum(pg_stat_get_xact_tuples_updated(c) + CASE WHEN c IN ('pg_proc'::regclass, 'pg_operator'::regclass)
-				THEN pg_stat_get_xact_tuples_inserted(c) + pg_stat_get_xact_tuples_deleted(c) ELSE 0 END) END
+				THEN pg_stat_get_xact_tuples_inserted(c) + pg_stat_get_xact_tuples_deleted(c) ELSE 0 END) + ` + domainChecksSQL + ` END
 			FROM unnest('{pg_proc,pg_operator,pg_type,pg_enum,pg_collation,pg_namespace,pg_ts_config,pg_ts_dict}'::regclass[]) c),
 		       set_config('` + relationsSetting + `', '{' || array_to_string(ARRAY(
 				SELECT DISTINCT o.oid
@@ -83,6 +83,14 @@ const changedSQL = `
 				             WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = l.relation AND d.classid = 'pg_attrdef'::regclass)
 				       || ARRAY(SELECT d.refobjid FROM pg_depend d
 				             WHERE d.classid = 'pg_class'::regclass AND d.objid = l.relation AND d.refclassid = 'pg_class'::regclass AND d.deptype = 'i')) o(oid)), ',') || '}', true)`
+
+// domainChecksSQL counts new and dropped constraints where they may be CHECKs of domains that call functions of users, since ALTER DOMAIN need not lock the tables.
+// That is so if there is such a CHECK, or if a constraint was dropped without a lock on a table.
+const domainChecksSQL = `CASE WHEN EXISTS (SELECT FROM pg_constraint k JOIN pg_depend d ON d.classid = 'pg_constraint'::regclass AND d.objid = k.oid
+					WHERE k.contypid >= 16384 AND d.refclassid = 'pg_proc'::regclass)
+				OR pg_stat_get_xact_tuples_deleted('pg_constraint'::regclass) > 0 AND (SELECT bool_or(classid = 'pg_constraint'::regclass) AND bool_and(relation IS NULL)
+					FROM pg_locks WHERE pid = pg_backend_pid() AND mode = 'AccessExclusiveLock')
+				THEN pg_stat_get_xact_tuples_inserted('pg_constraint'::regclass) + pg_stat_get_xact_tuples_deleted('pg_constraint'::regclass) ELSE 0 END`
 
 // FlushCounts is SQL that makes the server reset these counts at once. Otherwise it does so only once a second, and the counts of one transaction are still there in the
 // next one. PostgreSQL 14 does not have this function. There, if one change follows another one at once, the whole schema is read.

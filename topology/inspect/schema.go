@@ -173,9 +173,21 @@ const firedSQL = `(SELECT coalesce(bit_or(t.tgtype & 28 << CASE WHEN p.pronamesp
 // watchesSQL returns the triggers of table c as JSON that tell given values: see topology.Drawn.
 const watchesSQL = `(SELECT json_agg(t.tgname ORDER BY t.tgname) FROM pg_trigger t WHERE t.tgrelid = c.oid AND t.tgname ~ '^` + topology.WatchPrefix + `')`
 
-// checksSQL gives the CHECKs of table c that call functions of users: see topology.Table.
-const checksSQL = `CASE WHEN c.relchecks > 0 THEN (SELECT json_agg(pg_get_expr(k.conbin, k.conrelid) ORDER BY k.conname) FROM pg_constraint k WHERE k.conrelid = c.oid AND k.contype = 'c'
-			AND EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_constraint'::regclass AND d.objid = k.oid AND d.refclassid = 'pg_proc'::regclass)) END`
+// checksSQL gives the CHECKs that call functions of users, of table c and of the domains in its columns: see topology.Table. The column takes the place of
+// a domain's VALUE. If the domain is inside an array or a row, a subscript stands for some part of the column.
+const checksSQL = `(SELECT json_agg(k.test ORDER BY k.test) FROM (
+			SELECT k.oid, pg_get_expr(k.conbin, k.conrelid) FROM pg_constraint k WHERE c.relchecks > 0 AND k.conrelid = c.oid AND k.contype = 'c'
+			UNION ALL (WITH RECURSIVE held(type, value) AS (
+				SELECT a.atttypid, quote_ident(a.attname) FROM pg_attribute a WHERE c.relkind IN ('r', 'p') AND a.attrelid = c.oid AND a.atttypid >= 16384
+				UNION SELECT i.type, h.value || CASE WHEN y.typtype = 'd' THEN '' ELSE '[1]' END FROM held h JOIN pg_type y ON y.oid = h.type,
+					unnest(ARRAY[y.typbasetype, y.typelem] || ARRAY(SELECT a.atttypid FROM pg_attribute a WHERE a.attrelid = y.typrelid)) i(type) WHERE i.type >= 16384)
+				SELECT k.oid, regexp_replace(pg_get_expr(k.conbin, 0), '[[:<:]]VALUE[[:>:]]', h.value, 'g') FROM held h JOIN pg_constraint k ON k.contypid = h.type AND k.contype = 'c')
+			) k(oid, test) WHERE EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_constraint'::regclass AND d.objid = k.oid AND d.refclassid = 'pg_proc'::regclass))`
+
+// filtersSQL gives the conditions of those policies of table c that call functions of users: see topology.Table.
+const filtersSQL = `CASE WHEN c.relrowsecurity THEN (SELECT json_agg(e.test ORDER BY e.test)
+			FROM pg_policy p, unnest(ARRAY[pg_get_expr(p.polqual, p.polrelid), pg_get_expr(p.polwithcheck, p.polrelid)]) e(test) WHERE p.polrelid = c.oid AND e.test IS NOT NULL
+			AND EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_policy'::regclass AND d.objid = p.oid AND d.refclassid = 'pg_proc'::regclass)) END`
 
 // sequenceName is SQL for the name of sequence s in schema sn, in the form that regclass reads.
 const sequenceName = `'"' || replace(sn.nspname, '"', '""') || '"."' || replace(s.relname, '"', '""') || '"'`
@@ -203,7 +215,7 @@ func tablesSQL(some bool) string {
 		       array_to_string(ARRAY(SELECT i.inhparent FROM pg_inherits i WHERE i.inhrelid = c.oid ORDER BY i.inhseqno), ','),
 		       CASE WHEN n.nspname = '` + topology.IndexSchema + `' THEN obj_description(c.oid, 'pg_class') END, ` + uniquesSQL + `, ` + foreignKeysSQL + `, ` + actionsSQL + `,
 		       CASE WHEN c.relkind = 'p' THEN (SELECT json_agg(a.attname) FROM pg_partitioned_table d JOIN pg_attribute a ON a.attrelid = d.partrelid AND a.attnum = ANY (d.partattrs)
-		               WHERE d.partrelid = c.oid) END, ` + checksSQL + `, ` + watchesSQL + `, ` + firedSQL + `
+		               WHERE d.partrelid = c.oid) END, ` + checksSQL + `, ` + filtersSQL + `, ` + watchesSQL + `, ` + firedSQL + `
 		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 		WHERE c.relkind IN ('r', 'p', 'v', 'm', 'S', 'f') AND ` + UserNamespace + `
 		AND NOT (c.relname ~ '^pg_' AND EXISTS (SELECT FROM pg_class s WHERE s.relname = c.relname AND s.relnamespace = 'pg_catalog'::regnamespace))` + among("c.oid", some)
@@ -212,7 +224,7 @@ func tablesSQL(some bool) string {
 func (l *loader) takeTables(rows [][]string) error {
 	l.tables = make(map[uint32]*topology.Relation, len(rows))
 	for _, row := range rows {
-		f, err := newFields(row, 19)
+		f, err := newFields(row, 20)
 		if err != nil {
 			return err
 		}
@@ -226,7 +238,7 @@ func (l *loader) takeTables(rows [][]string) error {
 		t.Policies, t.Invoker = f.bool(), f.bool()
 		t.Unlogged, t.Parents = f.bool(), f.oids()
 		t.Entries = f.text()
-		for _, into := range []any{&t.Uniques, &t.ForeignKeys, &t.Actions, &t.Divided, &t.Checks, &t.Watches} {
+		for _, into := range []any{&t.Uniques, &t.ForeignKeys, &t.Actions, &t.Divided, &t.Checks, &t.Filters, &t.Watches} {
 			if list := f.text(); list != "" && f.err == nil {
 				f.err = json.Unmarshal([]byte(list), into)
 			}
