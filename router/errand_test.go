@@ -35,6 +35,7 @@ func TestErrands(t *testing.T) {
 		{"tasks", "EXECUTE format('DELETE FROM countries WHERE id = %s', (SELECT count(*) FROM users));", "refused: a query in it reads rows that may be on other shards"},
 		{"tasks", "UPDATE tasks SET title = 'x' WHERE id = NEW.id;", "refused: it uses its own table, which is written by the time that other shards are asked"},
 		{"countries", "INSERT INTO currencies (code) VALUES (NEW.code);", "errands: 1"},
+		{"countries", "UPDATE currencies SET code = 'x' RETURNING code INTO NEW.name;", `refused: it needs the result of a write of reference table "currencies"`},
 		{"countries", "DELETE FROM users WHERE country = NEW.code;", "errands: 1"},
 	} {
 		snap := testSnapshot(t)

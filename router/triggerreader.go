@@ -114,6 +114,8 @@ func (b *triggerReader) judge(p *placer, s *step) {
 			blind := i != nil && i.OnConflictClause == nil && !contains(s.queries[0], func(n *pg.Node) bool { return n.GetRangeVar().GetRelname() == i.Relation.Relname })
 			b.searched = append(b.searched, slices.DeleteFunc(slices.Clone(p.t.Tables), func(t *topology.Table) bool { return blind && t == written[0] })...)
 		}
+	case len(p.copies) > 0 && len(s.into) > 0:
+		b.refuse("it needs the result of a write of reference table "+quoteName(p.copies[0].Name), "Leave RETURNING … INTO out, and put the condition into the next write.")
 	default:
 		b.refuse("a query in it reads rows that may be on other shards", "Add a condition on the shard key to it, such as "+b.condition(p)+".")
 		if p.refusal != nil && b.why.Detail == "" {

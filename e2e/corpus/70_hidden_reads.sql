@@ -108,7 +108,7 @@ CREATE OR REPLACE FUNCTION hr_limit() RETURNS trigger LANGUAGE plpgsql AS $$ BEG
 -- expect: refused
 INSERT INTO hr_events SELECT generate_series(1, 8)
 
-CREATE OR REPLACE FUNCTION hr_limit() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN IF EXISTS (SELECT user_id FROM nw GROUP BY 1 HAVING count(*) > 1) OR EXISTS (SELECT FROM nw a WHERE (SELECT count(*) FROM nw b WHERE b.user_id = a.user_id) > 1) THEN RAISE 'too many'; END IF; RETURN NULL; END $$
+CREATE OR REPLACE FUNCTION hr_limit() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN IF EXISTS (SELECT user_id FROM nw GROUP BY 1 HAVING count(*) > 1) THEN RAISE 'too many'; END IF; IF EXISTS (SELECT FROM nw a WHERE (SELECT count(*) FROM nw b WHERE b.user_id = a.user_id) > 1) THEN RAISE 'too many'; END IF; RETURN NULL; END $$
 
 INSERT INTO hr_events SELECT generate_series(1, 8)
 
@@ -120,7 +120,7 @@ CREATE TABLE hr_orgs (id int PRIMARY KEY, deleted bool, name varchar(9), gone da
 
 INSERT INTO hr_orgs VALUES (1, false, 'a', NULL, 0, 0)
 
-CREATE FUNCTION hr_protect() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN IF (SELECT count(*) FROM hr_events WHERE kind = OLD.id) > 0 THEN RAISE 'used'; END IF; RETURN NEW; END $$
+CREATE FUNCTION hr_protect() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN IF (SELECT count(*) FROM hr_events WHERE kind = OLD.id) > 50 THEN RAISE 'used'; END IF; RETURN NEW; END $$
 
 CREATE TRIGGER p1 BEFORE UPDATE ON hr_orgs FOR EACH ROW WHEN (NEW.deleted AND NOT OLD.deleted) EXECUTE FUNCTION hr_protect()
 
@@ -149,7 +149,7 @@ CREATE OR REPLACE FUNCTION hr_touch() RETURNS trigger LANGUAGE plpgsql AS $$ BEG
 -- expect: refused
 UPDATE hr_orgs SET x = 3
 
-CREATE OR REPLACE FUNCTION hr_touch() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW := ROW(1, true, 'a', NULL, 0, 0); RETURN NEW; END $$
+CREATE OR REPLACE FUNCTION hr_touch() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW := jsonb_populate_record(NEW, TG_ARGV[0]::jsonb); RETURN NEW; END $$
 
 -- expect: refused
 UPDATE hr_orgs SET x = 3
