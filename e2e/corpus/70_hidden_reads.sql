@@ -108,7 +108,7 @@ CREATE OR REPLACE FUNCTION hr_limit() RETURNS trigger LANGUAGE plpgsql AS $$ BEG
 -- expect: refused
 INSERT INTO hr_events SELECT generate_series(1, 8)
 
-CREATE OR REPLACE FUNCTION hr_limit() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN IF EXISTS (SELECT user_id FROM nw GROUP BY 1 HAVING count(*) > 1) THEN RAISE 'too many'; END IF; IF EXISTS (SELECT FROM nw a WHERE (SELECT count(*) FROM nw b WHERE b.user_id = a.user_id) > 1) THEN RAISE 'too many'; END IF; RETURN NULL; END $$
+CREATE OR REPLACE FUNCTION hr_limit() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN IF EXISTS (SELECT user_id FROM nw GROUP BY 1 HAVING count(*) > 1) THEN RAISE 'too many'; END IF; IF EXISTS (SELECT FROM nw WHERE (SELECT count(*) FROM nw b WHERE b.user_id = nw.user_id) > 1) THEN RAISE 'too many'; END IF; RETURN NULL; END $$
 
 INSERT INTO hr_events SELECT generate_series(1, 8)
 

@@ -64,7 +64,7 @@ const relationsSetting = "shardproxy.relations"
 //
 // To find changed relations, it looks at locks. A statement that changes a relation holds a lock on it until the end of the transaction, and that lock is stronger than
 // those for reading and writing rows. If a savepoint is rolled back, its locks are released. A relation or column may get another name. Then the definitions of views
-// and the defaults that use it change, too, so changedSQL adds these relations.
+// and the defaults and policies that use it change, too, so changedSQL adds these relations.
 //
 // To find other changes, such as those of functions, it looks at how many rows of the system catalogs the session has changed: see FlushCounts. For functions and
 // operators, each change counts. For other objects, such as types, only updates count: no table that is already known can use a new object.
@@ -81,6 +81,8 @@ const changedSQL = `
 				             WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = l.relation AND d.classid = 'pg_rewrite'::regclass)
 				       || ARRAY(SELECT a.adrelid FROM pg_depend d JOIN pg_attrdef a ON a.oid = d.objid
 				             WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = l.relation AND d.classid = 'pg_attrdef'::regclass)
+				       || ARRAY(SELECT p.polrelid FROM pg_depend d JOIN pg_policy p ON p.oid = d.objid
+				             WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = l.relation AND d.classid = 'pg_policy'::regclass)
 				       || ARRAY(SELECT d.refobjid FROM pg_depend d
 				             WHERE d.classid = 'pg_class'::regclass AND d.objid = l.relation AND d.refclassid = 'pg_class'::regclass AND d.deptype = 'i')) o(oid)), ',') || '}', true)`
 
