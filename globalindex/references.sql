@@ -344,8 +344,15 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages =
 DECLARE
 	c pg_constraint := (SELECT x FROM pg_constraint x WHERE x.conrelid = child AND x.conname = name);
 	definition text := regexp_replace(pg_get_constraintdef(c.oid), '( DEFERRABLE| NOT VALID).*$', '');
+	was text; -- the columns as the table of keys calls them
+	now text; -- and as the parent does, which may have renamed them
 BEGIN
-	definition := replace(definition, format(') REFERENCES %s(', c.confrelid::regclass), format(') REFERENCES %s(', parent));
+	SELECT string_agg(quote_ident(k.attname), ', ' ORDER BY u.at), string_agg(quote_ident(coalesce(p.attname, k.attname)), ', ' ORDER BY u.at) INTO was, now
+	FROM unnest(c.confkey) WITH ORDINALITY u(num, at) JOIN pg_attribute k ON k.attrelid = c.confrelid AND k.attnum = u.num
+	LEFT JOIN (pg_constraint h JOIN pg_attribute a ON a.attrelid = h.conrelid JOIN pg_attribute p ON p.attrelid = h.confrelid AND p.attnum = h.confkey[array_position(h.conkey, a.attnum)])
+		ON h.contype = 'f' AND h.confrelid = parent AND a.attname = k.attname
+		AND h.conrelid = to_regclass(format('shardproxy_index.%I', concat((SELECT relname FROM pg_class WHERE oid = c.confrelid), '/here')));
+	definition := replace(definition, format(') REFERENCES %s(%s)', c.confrelid::regclass, was), format(') REFERENCES %s(%s)', parent, now));
 	EXECUTE format('ALTER TABLE %s DROP CONSTRAINT %I, ADD CONSTRAINT %2$I %s%s%s', child, name, definition,
 		CASE WHEN c.condeferred THEN ' DEFERRABLE INITIALLY DEFERRED' WHEN obj_description(c.oid, 'pg_constraint') = 'DEFERRABLE' THEN ' DEFERRABLE' END, CASE WHEN NOT c.convalidated THEN ' NOT VALID' END);
 END $$;

@@ -180,3 +180,16 @@ func TestConflictWithCopy(t *testing.T) {
 	}
 	k.atRest()
 }
+
+// TestCopyInTheWayTakesItsGuests removes the copy of a row with the copies of the rows that live with it.
+func TestCopyInTheWayTakesItsGuests(t *testing.T) {
+	k := newIndexedKit(t)
+	c := k.connect()
+	c.does("CREATE TABLE projects (id int PRIMARY KEY, user_id bigint NOT NULL)")
+	c.does("CREATE TABLE tracks (id int PRIMARY KEY, project int NOT NULL REFERENCES projects ON DELETE CASCADE)")
+	c.does("CREATE TABLE plays (track int NOT NULL REFERENCES tracks ON DELETE CASCADE)")
+	k.srv.Publish(k.apply(topology.SetMoving{Moving: topology.Moving{ID: 1, Source: "s1", Target: "s2", Ranges: k.srv.Snapshot().Ranges()[0:1]}}))
+	k.ask(1, "SET session_replication_role = replica; INSERT INTO projects VALUES (1, "+itoa(k.keyOn(0, 0))+"); INSERT INTO tracks VALUES (2, 1); INSERT INTO plays VALUES (2); SELECT 1")
+	c.want("INSERT INTO projects VALUES (1, "+itoa(k.keyOn(1, 0))+")", "C:INSERT 0 1 Z:I")
+	c.want("SELECT (SELECT count(*) FROM tracks) + (SELECT count(*) FROM plays)", "T D:0 C:SELECT 1 Z:I")
+}

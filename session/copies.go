@@ -197,10 +197,18 @@ func (f *copyFinder) askOwner(ctx context.Context, c *backend.Conn) error {
 	})
 }
 
-// remove deletes the copy, unless it was written anew since find.
+// remove deletes the copy, unless it was written anew since find. The copies of rows that live with it go, too: without it they have no key hash, and nobody
+// would find them. If the row lives on, the mover brings them anew with it.
 func (f *copyFinder) remove(ctx context.Context, c *backend.Conn) error {
 	return f.within(ctx, c, "SET LOCAL "+fence.MoveSetting+" = 'copy'; "+fence.ReplicaSQL(true), func() error {
-		_, err := c.Rows(ctx, fmt.Sprintf("DELETE FROM %s WHERE ctid = '%s' AND xmin = '%s'", f.table(), f.at, f.xmin))
+		sql := fmt.Sprintf("WITH h0 AS (DELETE FROM %s WHERE ctid = '%s' AND xmin = '%s' RETURNING *)", f.table(), f.at, f.xmin)
+		step := map[topology.TableName]int{f.x.Table.TableName: 0}
+		for i, g := range f.schema.Guests(f.x.Table) {
+			step[g.TableName] = i + 1
+			sql += fmt.Sprintf(", h%d AS (DELETE FROM %s t USING h%d h WHERE t.%s = h.%s RETURNING t.*)",
+				i+1, g.SQL(), step[g.Home.Table], topology.Identifier(g.KeyColumn()), topology.Identifier(g.Home.Column))
+		}
+		_, err := c.Rows(ctx, sql+" SELECT")
 		return err
 	})
 }

@@ -119,3 +119,19 @@ INSERT INTO fk69_c (id, user_id, p) VALUES (20, 3, 10)
 SELECT * FROM fk69_p
 
 DROP TABLE fk69_c, fk69_p
+
+CREATE TABLE renamed_parents (user_id int NOT NULL, id int PRIMARY KEY)
+
+CREATE TABLE renamed_children (user_id int, parent int REFERENCES renamed_parents)
+
+INSERT INTO renamed_parents VALUES (1, 1), (4, 2)
+
+INSERT INTO renamed_children VALUES (3, 1), (5, 2)
+
+ALTER TABLE renamed_parents RENAME id TO number
+
+ALTER TABLE renamed_parents DROP COLUMN user_id
+
+INSERT INTO renamed_children VALUES (3, 7)
+
+DROP TABLE renamed_children, renamed_parents

@@ -33,7 +33,7 @@ type change struct {
 	identity [][]byte // which row to update or delete
 	rekeyed  bool     // the update changes the identity, so that values have another one
 	enters   bool     // an insert of a row that was outside of the ranges before
-	leaves   bool     // a delete of a row that is now outside of the ranges
+	leaves   bool     // a delete of a row that takes its guests along
 	size     int      // memory that the change takes, in bytes
 }
 
@@ -231,11 +231,7 @@ func (r *relation) changes(m rowMessage, moving ranges, at LSN) (list []change, 
 		if m.oldKind == 0 {
 			tuple = m.new
 		}
-		list, err = r.delete(tuple, at)
-		if err == nil {
-			list[0].leaves = len(r.guests) > 0
-		}
-		return list, err
+		return r.delete(tuple, at)
 	}
 	return r.update(m, was, is, at)
 }
@@ -250,7 +246,7 @@ func (r *relation) delete(tuple []datum, at LSN) ([]change, error) {
 	if err != nil {
 		return nil, err
 	}
-	return []change{{kind: deleteRow, lsn: at, table: r.tracked, identity: r.identityOf(row), size: size + changeOverhead}}, nil
+	return []change{{kind: deleteRow, lsn: at, table: r.tracked, identity: r.identityOf(row), leaves: len(r.guests) > 0, size: size + changeOverhead}}, nil
 }
 
 // update returns the changes for an UPDATE of a row that is, or may be, in the ranges.

@@ -14,6 +14,7 @@ import (
 //
 //	the project comes into the ranges   the applier copies its present tracks from the source. They are doubtful (replace.go)
 //	the project leaves the ranges       the applier deletes it with its tracks
+//	the project is deleted              the same. The tracks' own changes may be left out, as a new project on the source may have its id by now
 
 // homes finds the key hashes of the hosts for the guests in one transaction.
 type homes struct {

@@ -74,8 +74,14 @@ func TestHomesMove(t *testing.T) {
 					t.Fatalf("after %s:\n%s", sql, diff)
 				}
 			}
+			// New projects get the ids of deleted ones, some outside of the ranges: the tracks of the old ones must go all the same.
+			w.exec(Source, `WITH gone AS (DELETE FROM projects WHERE id <= 40 RETURNING id, user_id) SELECT * INTO TEMPORARY gone FROM gone;
+				INSERT INTO projects SELECT id, user_id + 7 FROM gone; DROP TABLE gone`)
 			s.catchUp()
 			w.same()
+			if lost := w.one(Target, "SELECT count(*) FROM tracks WHERE project_id NOT IN (SELECT id FROM projects)"); lost != "0" {
+				t.Errorf("%s tracks are without their project on the target, want none", lost)
+			}
 			checks, err := w.m.Verify(t.Context(), VerifyOptions{})
 			if err != nil {
 				t.Fatal(err)
