@@ -11,9 +11,14 @@ import (
 
 // PostgreSQL computes defaults, generated columns, CHECKs and policies on the shard of the row. A function in them may read other tables there.
 
+// rowWork reads what a table computes for its rows: defaults, generated columns, CHECKs and policies.
+type rowWork struct{ *reader }
+
+func (a *reader) rowWork() rowWork { return rowWork{a} }
+
 // compute refuses a write of a table if an expression of the table, which it has PostgreSQL compute, needs rows of other shards. unique is the column that
 // gets its value, if no two rows may have the same: a function that looks for a free one there may miss one of another shard, which then is a unique violation.
-func (a *reader) compute(table *topology.Table, what, expression, unique, hint string) {
+func (a rowWork) compute(table *topology.Table, what, expression, unique, hint string) {
 	of := firing{table: table.TableName, by: unique + " " + expression}
 	stays, done := a.fired[of]
 	if !done {
@@ -27,7 +32,7 @@ func (a *reader) compute(table *topology.Table, what, expression, unique, hint s
 }
 
 // check reads what is computed for each row of a table that is new or changed.
-func (a *reader) check(table *topology.Table) {
+func (a rowWork) check(table *topology.Table) {
 	for _, c := range table.Checks {
 		a.compute(table, "a constraint", c, "", hintAlone)
 	}
@@ -39,7 +44,7 @@ func (a *reader) check(table *topology.Table) {
 }
 
 // filter reads the policies of a table that a statement uses. CREATE POLICY has checked them, but their functions may have been replaced since.
-func (a *reader) filter(table *topology.Table) {
+func (a rowWork) filter(table *topology.Table) {
 	if table == a.computing {
 		return
 	}
@@ -81,7 +86,7 @@ func (a *catalog) uncast(table *topology.Table, expression string) string {
 
 // staysWith reports whether an expression that is computed for a row of table does the same on the shard of this row as on one PostgreSQL. See compute for
 // unique.
-func (a *reader) staysWith(table *topology.Table, expression, unique string) bool {
+func (a rowWork) staysWith(table *topology.Table, expression, unique string) bool {
 	b, n := a.inner("SELECT FROM " + table.SQL() + " WHERE " + expression)
 	if b == nil || table.IsTemporary() {
 		return true

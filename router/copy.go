@@ -96,7 +96,7 @@ func (a *copyReader) copyTable(s *pg.CopyStmt, c *CopyStmt) bool {
 		return false
 	}
 	a.mention(table)
-	a.filter(table)
+	a.rowWork().filter(table)
 	if s.IsFrom {
 		a.tells(table, topology.OnInsert, nil)
 	}

@@ -99,7 +99,7 @@ func (a *definer) sees(what string, table *pg.RangeVar, expressions ...*pg.Node)
 			continue
 		}
 		sql, ok := deparsed(selecting(n))
-		if of, _ := a.table(table); of != nil && ok && !a.staysWith(of, strings.TrimPrefix(sql, "SELECT "), "") {
+		if of, _ := a.table(table); of != nil && ok && !a.rowWork().staysWith(of, strings.TrimPrefix(sql, "SELECT "), "") {
 			a.refuse(alone(what, hintAlone))
 		}
 	}

@@ -61,10 +61,10 @@ func (a *reader) tells(table *topology.Table, event topology.TriggerEvents, set 
 	for i, n := range set {
 		columns[i] = n.GetResTarget().GetName()
 	}
-	a.fire(table, event, columns...)
-	a.fireBehind(table, event == topology.OnDelete, columns)
+	a.triggering().fire(table, event, columns...)
+	a.triggering().fireBehind(table, event == topology.OnDelete, columns)
 	if event != topology.OnDelete {
-		a.check(table)
+		a.rowWork().check(table)
 	}
 	a.t.Tells = a.t.Tells || a.schema.Tells(table, event, columns)
 	refers := a.schema.Refers(table, event, columns)
@@ -207,7 +207,7 @@ func (a *reader) defaulted(table *topology.Table, i int) {
 		}) {
 			unique = c.Name
 		}
-		a.compute(table, "the default of column "+quoteName(c.Name), c.Calls, unique, "Give the value in the statement.")
+		a.rowWork().compute(table, "the default of column "+quoteName(c.Name), c.Calls, unique, "Give the value in the statement.")
 	}
 	switch {
 	case a.copying && c.Sequence:

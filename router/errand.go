@@ -79,8 +79,13 @@ func passingOf(table *topology.Table, t *topology.Trigger) firing {
 	return firing{table: table.TableName, function: t.Function, by: "not " + t.Narrowed}
 }
 
+// triggering reads the triggers that a statement fires.
+type triggering struct{ *reader }
+
+func (a *reader) triggering() triggering { return triggering{a} }
+
 // fire reads the triggers of users that a write may fire. set are the columns of an UPDATE, if they are known.
-func (a *reader) fire(table *topology.Table, by topology.TriggerEvents, set ...string) {
+func (a triggering) fire(table *topology.Table, by topology.TriggerEvents, set ...string) {
 	if !a.schema.Indexed {
 		return
 	}
@@ -106,7 +111,7 @@ func (a *reader) fire(table *topology.Table, by topology.TriggerEvents, set ...s
 }
 
 // fireBehind reads the triggers of tables that foreign keys change, where rows of table are deleted or some of its columns are set.
-func (a *reader) fireBehind(table *topology.Table, deleted bool, set []string) {
+func (a triggering) fireBehind(table *topology.Table, deleted bool, set []string) {
 	of := firing{table: table.TableName, by: strings.Join(set, ",")}
 	if _, done := a.fired[of]; done || !deleted && len(set) == 0 || !a.schema.Indexed || !a.schema.Fires() {
 		return
@@ -135,7 +140,7 @@ func (a *reader) fireBehind(table *topology.Table, deleted bool, set []string) {
 	}
 }
 
-func (a *reader) fireOne(table *topology.Table, t *topology.Trigger, fn *topology.Routine) {
+func (a triggering) fireOne(table *topology.Table, t *topology.Trigger, fn *topology.Routine) {
 	if t.Language != "plpgsql" { // it can only be trusted
 		a.fired[firingOf(table, t)] = false
 		return
@@ -143,7 +148,7 @@ func (a *reader) fireOne(table *topology.Table, t *topology.Trigger, fn *topolog
 	r := readRoutine(fn.Definition)
 	b := &triggerReader{
 		bodyReader: &bodyReader{r: r, level: &level{}, scalar: map[string]output{}, record: map[string][]output{}},
-		outer:      a, of: table, trigger: t,
+		outer:      a.reader, of: table, trigger: t,
 	}
 	_, body, _, _ := topology.CutBody(fn.Definition)
 	if r.unseen != "" {
@@ -195,7 +200,7 @@ func Changed(before, now *topology.Schema, env *Env) []string {
 			t := &table.Fires[i]
 			was, is := before.Routine(t.Function), now.Routine(t.Function)
 			if is != nil && (added || was == nil || *was != *is) {
-				a.fire(table, t.Events&^topology.OnTruncate)
+				a.triggering().fire(table, t.Events&^topology.OnTruncate)
 			}
 		}
 	}

@@ -49,7 +49,7 @@ func TestErrands(t *testing.T) {
 		table.Fires = []topology.Trigger{{Events: topology.OnDelete, Each: true, Before: true, Function: topology.TableName{Schema: "public", Name: "f"}, Language: "plpgsql", Source: c.body}}
 		a := newAnalysis(nil, &Env{SearchPath: []string{"public"}, StdStrings: true}, "", nil)
 		a.schema = schema
-		a.fire(table, topology.OnDelete)
+		a.triggering().fire(table, topology.OnDelete)
 		got := "stays"
 		switch {
 		case a.refusal != nil:

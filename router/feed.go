@@ -296,7 +296,7 @@ func (a *feeder) feedRow(f *Feed, one *pg.InsertStmt, width int) *Error {
 		return unfed("ON CONFLICT or RETURNING needs more than the row", hintByRow)
 	}
 	c := one.OnConflictClause
-	f.Each = !a.suppresses(b.t.Tables[0]) && (c == nil || c.Action == pg.OnConflictAction_ONCONFLICT_UPDATE && c.WhereClause == nil)
+	f.Each = !a.triggering().suppresses(b.t.Tables[0]) && (c == nil || c.Action == pg.OnConflictAction_ONCONFLICT_UPDATE && c.WhereClause == nil)
 	f.row = &Query{Template: b.t, SQL: b.sql, Literals: b.lits}
 	return f.write(n.GetInsertStmt())
 }

@@ -190,7 +190,7 @@ func (a *reader) base(table *topology.Table, alias *pg.Alias) (it *item, ok bool
 	}
 	r.columns = rows.columns
 	a.mention(table)
-	a.filter(table)
+	a.rowWork().filter(table)
 	if table.Kind == topology.Temporary {
 		rows.why = "temporary table " + quoteName(table.Name) + " is on one shard"
 	}

@@ -48,7 +48,7 @@ func (a *reader) insertStmt(s *pg.InsertStmt, outer *scope, env *cteEnv, lv *lev
 	r.onConflict(sc)
 	rows.columns, rows.open = nil, false
 	a.returning(s.ReturningList, sc, &rows)
-	if key := r.lent(); key != nil && s.OnConflictClause == nil && !a.suppresses(table) { // there is a row, and it has a key
+	if key := r.lent(); key != nil && s.OnConflictClause == nil && !a.triggering().suppresses(table) { // there is a row, and it has a key
 		for i := range rows.columns {
 			rows.columns[i].nulled = rows.columns[i].node != key
 		}
@@ -329,7 +329,7 @@ func (a *insertReader) selectsParameter(at, width int) bool {
 
 // onConflict reads ON CONFLICT. Rows that it keeps from being inserted give no row to RETURNING.
 func (a *insertReader) onConflict(sc *scope) {
-	if len(a.s.ReturningList) > 0 && a.table != nil && a.suppresses(a.table) {
+	if len(a.s.ReturningList) > 0 && a.table != nil && a.triggering().suppresses(a.table) {
 		a.shuffled = "RETURNING of several shards may lack the rows that a trigger suppressed"
 	}
 	c := a.s.OnConflictClause

@@ -39,7 +39,7 @@ func (a *placer) replay(n *pg.Node) (hint string) {
 		!a.env.StdStrings || a.newer || strings.Contains(strings.ToLower(a.sql), arrayMark) {
 		return give
 	}
-	if hint = a.copiable(table, fires(n)); hint != "" {
+	if hint = a.triggering().copiable(table, fires(n)); hint != "" {
 		return hint
 	}
 	switch {

@@ -41,7 +41,7 @@ func TestDefinersUnderPolicies(t *testing.T) {
 		table.Fires = []topology.Trigger{{Events: topology.OnInsert, Each: true, Function: topology.TableName{Schema: "public", Name: "f"}, Language: "plpgsql", Source: body}}
 		a := newAnalysis(nil, &Env{SearchPath: []string{"public"}, StdStrings: true}, "", nil)
 		a.schema = schema
-		if a.fire(table, topology.OnInsert); a.refusal != nil != c.refused {
+		if a.triggering().fire(table, topology.OnInsert); a.refusal != nil != c.refused {
 			t.Errorf("%+v: %v", c, a.refusal)
 		}
 	}

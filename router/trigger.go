@@ -86,7 +86,7 @@ func (a *catalog) acts(n *pg.Node, table *topology.Table) bool {
 }
 
 // copiable gives "" where the other shards can copy what the table's triggers do, else a hint for the client.
-func (a *reader) copiable(table *topology.Table, by topology.TriggerEvents) (hint string) {
+func (a triggering) copiable(table *topology.Table, by topology.TriggerEvents) (hint string) {
 	list, known := table.Fired(by)
 	if !known {
 		return "Give the values in the statement."
@@ -103,7 +103,7 @@ func (a *reader) copiable(table *topology.Table, by topology.TriggerEvents) (hin
 }
 
 // isRead reports whether the proxy knows what a trigger of table does: it sets columns of the new row, or fire has read its function or passed it over.
-func (a *reader) isRead(table *topology.Table, t *topology.Trigger) bool {
+func (a triggering) isRead(table *topology.Table, t *topology.Trigger) bool {
 	read, fires := a.fired[firingOf(table, t)]
 	return a.setsRowOnly(t) || read || !fires && a.fired[passingOf(table, t)]
 }
@@ -143,7 +143,7 @@ var (
 )
 
 // suppresses reports whether a trigger may keep some rows of an INSERT out.
-func (a *reader) suppresses(table *topology.Table) bool {
+func (a triggering) suppresses(table *topology.Table) bool {
 	list, known := table.Fired(topology.OnInsert)
 	for _, t := range list {
 		known = known && (!t.Rows || a.isRead(table, &t) && returnsNew(t.Source))

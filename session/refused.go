@@ -63,7 +63,7 @@ const hostPause = 10 * time.Millisecond
 // there, and that has got another name by another proxy. Then keyRenamed returns the error by which the statement runs again, or turns e into one by which the
 // client runs the transaction again.
 func (s *Answers) keyRenamed(e *wire.Error) error {
-	if len(s.Stmt.Snap.Moving()) == 0 { // else the proxy names none, see several.owned
+	if len(s.Stmt.Snap.Moving()) == 0 { // else the proxy names none, see across/owned.go
 		return nil
 	}
 	was := s.Stmt.Snap.Schema

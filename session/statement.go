@@ -38,7 +38,7 @@ type Statement struct {
 	Gives      []topology.Drawn     // the indexes without entries for which it gives values
 	Met        MetRows              // what its new rows have met, while key ranges move
 	Computes   bool                 // it makes what a materialized view is to read: see Writer.compute
-	Marks      int                  // each shard sets so many savepoints before it works for the statement: see several.marked
+	Marks      int                  // each shard sets so many savepoints before it works for the statement: see across/metrows.go
 	Sole       bool                 // it is the only statement of its transaction, so that it can be run again
 	Refusals   Refusals             // how often it had to be planned again
 	Unanswered int64                // client.Given when it was sent to its shards: the client has no part of the answer while Given is the same
@@ -48,7 +48,7 @@ type Statement struct {
 	Once    *Lane    // the one whose triggers FOR EACH STATEMENT count
 	Depth   int      // how many errands have led to what triggers tell now
 
-	Borrows bool           // its shard is lent numbers of sequences: see several.lend
+	Borrows bool           // its shard is lent numbers of sequences: see across/lend.go
 	Lent    []*LentNumbers // these
 	Guessed bool           // its shard may be wrong for a new row: a function takes a shard key there (Sequences.keyNumber), or a MERGE expects a match there
 }
