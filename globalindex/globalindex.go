@@ -257,11 +257,15 @@ func Function(entries string) string {
 	return topology.IndexSchema + "." + topology.Identifier(entries)
 }
 
-// Find is the query for the entries in some places, an array of bigint as text: the place of each, the shard key of its
-// row, and whether that is NULL.
-func Find(entries string) string {
+// Find is the query for the entries in some places: the place of each, the shard key of its row, and whether that is NULL. Its parameter is an array of
+// bigint as text, or with one a single place: PostgreSQL keeps the plan for that, but makes a new one for each array.
+func Find(entries string, one bool) string {
+	places := "ANY ($1::pg_catalog.text::pg_catalog.int8[])"
+	if one {
+		places = "$1::pg_catalog.text::pg_catalog.int8"
+	}
 	return "SELECT " + topology.EntryPlace + ", " + topology.EntryKey + ", " + topology.EntryKey + " IS NULL FROM " + Function(entries) +
-		" WHERE " + topology.EntryPlace + " OPERATOR(pg_catalog.=) ANY ($1::pg_catalog.text::pg_catalog.int8[])"
+		" WHERE " + topology.EntryPlace + " OPERATOR(pg_catalog.=) " + places
 }
 
 // Taken is the query that gives a row if there is an entry in a place.

@@ -237,14 +237,18 @@ func (s *Planner) readEntries(l *Lane, receive func() error, wanted []router.Ent
 	for i, e := range wanted {
 		places[i] = strconv.FormatInt(e.Place, 10)
 	}
-	bind, err := (&wire.Bind{}).With(nil, nil, [][]byte{[]byte("{" + strings.Join(places, ",") + "}")}, PlainResult)
+	one, parameter := len(places) == 1, places[0]
+	if !one {
+		parameter = "{" + strings.Join(places, ",") + "}"
+	}
+	bind, err := (&wire.Bind{}).With(nil, nil, [][]byte{[]byte(parameter)}, PlainResult)
 	if err != nil {
 		return false, err
 	}
 	if latest {
 		s.answers.Ask(l, isolationLevel, BindNothing)
 	}
-	s.answers.Ask(l, s.Cluster.Schema.Statement(globalindex.Find(entries.Name)), bind)
+	s.answers.Ask(l, s.Cluster.Schema.Statement(globalindex.Find(entries.Name, one)), bind)
 	if err := receive(); err != nil {
 		return false, err
 	}
