@@ -294,7 +294,7 @@ func (s *definer) keepOwned(t *topology.Table) error {
 
 // becomeGuest has the rows of a reference table live with those to which they refer by a column.
 func (s *definer) becomeGuest(ctx context.Context, name topology.TableName, column string) error {
-	schema := s.schema()
+	schema := s.CurrentSchema()
 	t := schema.Tables[name]
 	f := schema.HomeKey(t, column)
 	free, err := s.Answers.Run(s.Control.FirstBegun(), globalindex.FreeUnchecked(schema, t, f))

@@ -28,7 +28,7 @@ func (s *settler) fireDeferred(ctx context.Context) error {
 
 // mayHaveDeferred reports whether triggers may be waiting that have something to tell.
 func (s *settler) mayHaveDeferred() bool {
-	return s.Tx.Told && s.Tx.Open && !s.Tx.Failed && s.schema().Defers()
+	return s.Tx.Told && s.Tx.Open && !s.Tx.Failed && s.CurrentSchema().Defers()
 }
 
 // Firing runs set, which is a SET CONSTRAINTS, and settles what the triggers change that fire then.

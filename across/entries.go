@@ -197,7 +197,7 @@ func (s *settler) told(list []globalindex.EntryChange) ([]globalindex.EntryChang
 	}
 	told := s.Cluster.Schema.Statement(globalindex.Told(s.Parameters.Foreign))
 	var check *backend.Statement
-	if s.schema().HasKeys() {
+	if s.CurrentSchema().HasKeys() {
 		check = s.Cluster.Schema.Statement(globalindex.CheckKeys(false))
 	}
 	for i, l := range lanes {

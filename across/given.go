@@ -46,7 +46,7 @@ func (s *settler) askHolders(ctx context.Context, d topology.Drawn, told []globa
 		if err != nil {
 			return err
 		}
-		s.Answers.Ask(l, s.Cluster.Schema.Statement(globalindex.Holder(s.schema(), d, s.Parameters.Foreign)), bind)
+		s.Answers.Ask(l, s.Cluster.Schema.Statement(globalindex.Holder(s.CurrentSchema(), d, s.Parameters.Foreign)), bind)
 		if !s.Extended {
 			l.Sync()
 		}

@@ -24,7 +24,7 @@ func (s *definer) mark(ctx context.Context, m *router.TableMark) error {
 // freeKey gives the SQL that lets a statement change the type of a table's shard key: triggers depend on it, and what has keys of rows must take longer ones.
 // bindKey makes the triggers again.
 func (s *definer) freeKey(table *topology.Table) (statements []string) {
-	schema := s.schema()
+	schema := s.CurrentSchema()
 	for _, name := range keyTables(schema, table) {
 		statements = append(statements, fence.Unplace(name))
 	}

@@ -7,6 +7,7 @@ import (
 
 	"shardproxy/backend"
 	"shardproxy/session"
+	"shardproxy/topology"
 	"shardproxy/wire"
 )
 
@@ -107,7 +108,7 @@ func (s *Finisher) copyLast(w *Finishing) error {
 	}
 	names := make([]string, len(fields))
 	for i, f := range fields {
-		names[i] = session.QuoteIdentifier(f.Name)
+		names[i] = topology.Identifier(f.Name)
 	}
 	var arrays []string
 	for i := range w.inputs {

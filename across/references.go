@@ -148,14 +148,6 @@ func withParentColumns(detail string, f *topology.ForeignKey) string {
 	return "Key (" + strings.Join(columns, ", ") + ")=(" + rest
 }
 
-// schema is that of the statement, or as the transaction has changed it.
-func (s *sender) schema() *topology.Schema {
-	if s.Tx.Own != nil {
-		return s.Tx.Own.Schema
-	}
-	return s.Stmt.Snap.Schema
-}
-
 // OwnError gives the error of a statement of the proxy's own for tables of keys.
 func (s *settler) OwnError(err error) error {
 	if e, ok := err.(*session.ServerError); ok {
@@ -183,7 +175,7 @@ func (s *settler) settleKeys(ctx context.Context, told []globalindex.EntryChange
 		of := events[keys]
 		if of == nil {
 			of = new(keyEvents)
-			events[keys], late[keys] = of, s.Tx.Defers || s.schema().Awaited(keys)
+			events[keys], late[keys] = of, s.Tx.Defers || s.CurrentSchema().Awaited(keys)
 		}
 		id := e.Entries + string(e.Entry)
 		wanted := globalindex.EntryChange{Entries: string(globalindex.KeyWanted) + keys, Entry: e.Entry}
@@ -224,7 +216,7 @@ func (s *settler) settleKeys(ctx context.Context, told []globalindex.EntryChange
 			if change[0].Rows == 0 {
 				continue
 			}
-			if t := s.schema().Carried(keys); t != nil && change[1].Rows > 0 {
+			if t := s.CurrentSchema().Carried(keys); t != nil && change[1].Rows > 0 {
 				return nil, wire.Errorf(wire.CodeFeatureNotSupported, "ON UPDATE CASCADE would change the shard key \"%s\".\"%s\" of rows", t.Name, t.KeyColumn()).
 					WithHint("Insert a row with the new key, have the others refer to it by UPDATE, and delete the old one.")
 			}

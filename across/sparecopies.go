@@ -28,7 +28,7 @@ func (s *definer) guardCopies() error {
 
 // sparingCopies runs a statement. If it writes a reference table, the setting is on meanwhile on the shards that have copies.
 func (s *settler) sparingCopies(statement func() (string, error)) (string, error) {
-	if !s.Stmt.Cascades || !s.schema().Indexed {
+	if !s.Stmt.Cascades || !s.CurrentSchema().Indexed {
 		return statement()
 	}
 	s.Stmt.Cascades = false // not for statements within this one

@@ -106,7 +106,7 @@ func (s *runner) executePrepared(ctx context.Context, t *router.Template, p *ses
 			return s.afterwards(ctx, inner, shards)
 		}
 	}
-	name := session.QuoteIdentifier(p.Statement.Name)
+	name := topology.Identifier(p.Statement.Name)
 	s.Stmt.Renamed.From = utf8.RuneCountInString(sql[:t.Prepare.NameSpan.Start])
 	s.Stmt.Renamed.Shift = len(name) - utf8.RuneCountInString(sql[t.Prepare.NameSpan.Start:t.Prepare.NameSpan.End])
 	shards = slices.Clone(shards)
@@ -282,7 +282,7 @@ func (s *runner) evaluate(l *session.Lane, types []byte, e *router.Template) ([]
 func (s *runner) executeParts(ctx context.Context, inner *router.Template, p *session.Prepared, t *router.Template, sql string, shards []topology.ShardID) ([]across.Part, error) {
 	span := t.Prepare.NameSpan
 	named := func(name string) string {
-		return sql[:span.Start] + session.QuoteIdentifier(name) + sql[span.End:]
+		return sql[:span.Start] + topology.Identifier(name) + sql[span.End:]
 	}
 	parts := make([]across.Part, 0, len(shards))
 	for _, shard := range shards {
@@ -310,7 +310,7 @@ func (s *runner) executeParts(ctx context.Context, inner *router.Template, p *se
 		}
 		q.SQL = named(ownedStatement)
 		from := utf8.RuneCountInString(sql[:span.Start])
-		shift := len(session.QuoteIdentifier(ownedStatement)) - utf8.RuneCountInString(sql[span.Start:span.End])
+		shift := len(topology.Identifier(ownedStatement)) - utf8.RuneCountInString(sql[span.Start:span.End])
 		q.Restore = func(e *wire.Error) {
 			if e.Position > from {
 				e.Position -= shift

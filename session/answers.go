@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"shardproxy/backend"
+	"shardproxy/topology"
 	"shardproxy/wire"
 )
 
@@ -134,7 +135,7 @@ func (s *Answers) SendParse(l *Lane, st *backend.Statement, r Reply) {
 // Show returns the value of a parameter on a lane.
 func (s *Answers) Show(l *Lane, name string) (string, error) {
 	l.Rows = nil
-	l.Query("SHOW "+QuoteIdentifier(name), QueryHidden) // not SELECT: it would take the transaction's snapshot, and a later SET TRANSACTION would fail
+	l.Query("SHOW "+topology.Identifier(name), QueryHidden) // not SELECT: it would take the transaction's snapshot, and a later SET TRANSACTION would fail
 	if err := s.Receive(l); err != nil {
 		return "", err
 	}

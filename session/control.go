@@ -7,6 +7,7 @@ import (
 
 	"shardproxy/router"
 	"shardproxy/router/sqltext"
+	"shardproxy/topology"
 	"shardproxy/transaction"
 	"shardproxy/wire"
 )
@@ -221,7 +222,7 @@ func (s *Control) savepoint(ctx context.Context, t *router.Template, sql string)
 	s.Rerun.Barred = true
 	switch verb {
 	case router.Savepoint:
-		s.Tx.Note(transaction.Logged{SQL: "SAVEPOINT " + QuoteIdentifier(t.Tx.Name), Savepoint: t.Tx.Name, Settings: s.parameters.Settings})
+		s.Tx.Note(transaction.Logged{SQL: "SAVEPOINT " + topology.Identifier(t.Tx.Name), Savepoint: t.Tx.Name, Settings: s.parameters.Settings})
 		s.Complete("SAVEPOINT")
 	case router.Release:
 		s.Tx.Release(t.Tx.Name)

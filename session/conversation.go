@@ -2,7 +2,6 @@ package session
 
 import (
 	"log/slog"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -50,6 +49,14 @@ type Conversation struct {
 func (s *Conversation) BeginRound(extended bool) {
 	s.Asked, s.Extended = time.Now(), extended
 	s.Requested.Store(s.Asked.UnixNano())
+}
+
+// CurrentSchema returns the schema of the statement, with the changes that its transaction has made.
+func (s *Conversation) CurrentSchema() *topology.Schema {
+	if s.Tx.Own != nil {
+		return s.Tx.Own.Schema
+	}
+	return s.Stmt.Snap.Schema
 }
 
 // ShardName returns the name of a shard in the session's map.
@@ -171,6 +178,3 @@ func (s *Conversation) FirstBegun() *Lane {
 func (s *Conversation) HasCopies(shard topology.ShardID) bool {
 	return len(s.Stmt.Snap.ForeignOf(s.Cluster.Snapshot(), shard)) > 0
 }
-
-// QuoteIdentifier returns a name as SQL.
-func QuoteIdentifier(s string) string { return `"` + strings.ReplaceAll(s, `"`, `""`) + `"` }

@@ -197,8 +197,8 @@ func (f *copyFinder) askOwner(ctx context.Context, c *backend.Conn) error {
 	})
 }
 
-// remove deletes the copy, unless it was written anew since find. The copies of rows that live with it go, too: without it they have no key hash, and nobody
-// would find them. If the row lives on, the mover brings them anew with it.
+// remove deletes the copy, unless it was written anew since find. It also deletes the copy's guests (topology.Home): a guest without its host has no key hash,
+// so no cleanup would find it. If the row lives on, the mover brings the row and its guests anew.
 func (f *copyFinder) remove(ctx context.Context, c *backend.Conn) error {
 	return f.within(ctx, c, "SET LOCAL "+fence.MoveSetting+" = 'copy'; "+fence.ReplicaSQL(true), func() error {
 		sql := fmt.Sprintf("WITH h0 AS (DELETE FROM %s WHERE ctid = '%s' AND xmin = '%s' RETURNING *)", f.table(), f.at, f.xmin)

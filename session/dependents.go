@@ -14,10 +14,7 @@ func (s *Conversation) rewordDependents(e *wire.Error) bool {
 	if !strings.Contains(e.Detail, topology.HereSuffix+`" depends on `) {
 		return false
 	}
-	schema := s.Stmt.Snap.Schema
-	if s.Tx.Own != nil {
-		schema = s.Tx.Own.Schema
-	}
+	schema := s.CurrentSchema()
 	var lines []string
 	for line := range strings.SplitSeq(e.Detail, "\n") {
 		_, rest, _ := strings.Cut(line, " on table "+topology.IndexSchema+`."`)
