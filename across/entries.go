@@ -25,7 +25,7 @@ func (s *Several) Telling(ctx context.Context, t *router.Template, p Part) error
 	}
 	s.Stmt.Borrows = s.Borrows(t, p.Shard)
 	if s.mayTrustKeys(t) {
-		if done, err := s.trustingKeys(ctx, t, p); done {
+		if done, err := s.trusting(ctx, t, p); done {
 			return err
 		}
 	}
@@ -149,6 +149,7 @@ func (s *settler) sortEntries(told []globalindex.EntryChange) map[topology.Shard
 		}
 		if c.keys.Note(e.Hash()); e.Gone {
 			c.gone.AppendText(e.Entry)
+			s.Cluster.Homes.Forget(e.Entries, e.Place)
 		} else {
 			c.came.AppendText(e.Entry)
 		}

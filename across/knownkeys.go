@@ -6,26 +6,36 @@ import (
 
 	"shardproxy/router"
 	"shardproxy/session"
-	"shardproxy/topology"
 )
 
-// Most rows refer to keys that the tables of keys have already. So within a transaction, a statement for one shard first runs as it is, behind a savepoint and in one
-// round trip. Only if a key is missing, the shard returns to the savepoint, and the statement tells its keys.
+// Most rows refer to keys that the tables of keys have already, and most parents are still on the shard that the proxy remembers (session.Planner.Recall). So within
+// a transaction, a statement for one shard first runs as it is, behind a savepoint and in one round trip. Only if a foreign key refuses a row, the shard returns to
+// the savepoint. Then the statement tells its keys, or looks up its shard.
 
 const keysSavepoint = "shardproxy_keys"
 
-// mayTrustKeys reports whether a statement has nothing to tell but missing keys, notices these before it ends, and can run twice.
+// mayTrustKeys reports whether a statement that would tell its keys can first run without that.
 func (s *settler) mayTrustKeys(t *router.Template) bool {
-	late := func(t *topology.Table) bool {
-		return slices.ContainsFunc(t.ForeignKeys, func(f topology.ForeignKey) bool { return f.Late })
-	}
-	return s.Tx.Open && !s.Tx.Failed && !s.Tx.Defers && s.Tx.Trusted < session.TrustedMax && !s.MustTell &&
-		t.Refers && !t.Tells && !t.Hides && len(t.Numbers) == 0 && !slices.ContainsFunc(t.Tables, late) &&
-		!s.Stmt.Borrows && len(s.Stmt.Conflicts) == 0 && s.Stmt.Marks == 0 && s.Stmt.Depth == 0 && !s.MeetsCopies() && !s.isTelling()
+	return t.Refers && s.MayTrust(t) && !s.isTelling()
 }
 
-// trustingKeys runs such a statement. If it is not done then, it has had no effect, and has to tell.
-func (s *settler) trustingKeys(ctx context.Context, t *router.Template, p Part) (done bool, err error) {
+// RunRecalled runs a statement with Statement.Recalled. If its shard was the wrong one, the statement is planned again.
+func (s *Several) RunRecalled(ctx context.Context, t *router.Template, p Part) error {
+	s.Stmt.Unanswered = s.Client.Given()
+	if err := s.Planner.Claim(ctx, p.Shard); err != nil {
+		return err
+	}
+	if s.MayTrust(t) { // much may have happened since Bind
+		if done, err := s.trusting(ctx, t, p); done {
+			return err
+		}
+	}
+	s.Tx.Trusted = session.TrustedMax
+	return s.Undone()
+}
+
+// trusting runs a statement behind the savepoint. If it is not done then, it has had no effect.
+func (s *settler) trusting(ctx context.Context, t *router.Template, p Part) (done bool, err error) {
 	s.Stmt.Tells = false
 	l, err := s.Backends.Lane(ctx, p.Shard)
 	if err == nil && slices.Contains(l.Expect[l.Next:], session.ExecuteReply) { // an error of an earlier statement of the pipeline must not pass for one of this

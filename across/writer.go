@@ -22,10 +22,13 @@ type Writer struct {
 // Run runs a statement on more than one shard. A write is one transaction over all of them. bind is the client's Bind
 // message, nil in the simple protocol.
 func (s *Writer) Run(ctx context.Context, t *router.Template, shards []topology.ShardID, sql string, bind *session.BoundPortal) error {
-	if len(shards) == 1 && (s.Borrows(t, shards[0]) || s.Stmt.Tells && s.Planner.FitsOneShard(t, shards)) {
+	if len(shards) == 1 && (s.Stmt.Recalled || s.Borrows(t, shards[0]) || s.Stmt.Tells && s.Planner.FitsOneShard(t, shards)) {
 		p := Part{Shard: shards[0], SQL: sql}
 		if bind != nil {
 			p.statement, p.bind, p.heads = bind.Statement, bind.Message.Rest, bind.Heads
+		}
+		if s.Stmt.Recalled {
+			return s.several.RunRecalled(ctx, t, p)
 		}
 		return s.several.Telling(ctx, t, p)
 	}

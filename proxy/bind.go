@@ -31,7 +31,7 @@ func (s *pipeline) bind(ctx context.Context, body []byte) error {
 	}
 	b := &s.bindMessage
 	var l *session.Lane
-	alone := s.Planner.FitsOneShard(p.Template, shards) && !s.Tells(p.Template)
+	alone := s.goesAsItIs(p.Template, shards)
 	if b.Portal == "" && s.Names.Portal.Kind == session.OnShard && (!alone || isOurs(p.Template) || shards[0] != s.Names.Portal.Shard) {
 		s.closeUnnamed()
 	}
@@ -86,7 +86,8 @@ func (s *pipeline) bind(ctx context.Context, body []byte) error {
 		return nil
 	}
 	at.Kind, at.Keys = session.OnShards, s.Stmt.Args.Keys.Clone()
-	at.Bound = &session.BoundPortal{Statement: p.Statement, Shards: slices.Clone(shards), Epoch: s.Routes.Snap.Epoch}
+	at.Bound = &session.BoundPortal{Statement: p.Statement, Shards: slices.Clone(shards), Epoch: s.Routes.Snap.Epoch, Recalled: s.Stmt.Recalled}
+	s.Stmt.Recalled = false
 	if at.Bound.Message, err = wire.ParseBind(bytes.Clone(body)); err != nil {
 		return across.AsProtocol(err)
 	}
@@ -95,6 +96,11 @@ func (s *pipeline) bind(ctx context.Context, body []byte) error {
 		s.Answers.Local(session.LocalBind)
 	}
 	return nil
+}
+
+// goesAsItIs reports whether the client's messages for a statement can be passed to one shard.
+func (s *pipeline) goesAsItIs(t *router.Template, shards []topology.ShardID) bool {
+	return s.Planner.FitsOneShard(t, shards) && !s.Tells(t) && !s.Stmt.Recalled
 }
 
 // closeUnnamed closes the unnamed portal on its shard, if the next one will not replace it there. An open portal would
@@ -111,6 +117,7 @@ func (s *pipeline) closeUnnamed() {
 // target finds the statement that s.bindMessage names, and the shards on which it runs with these parameters.
 func (s *pipeline) target(ctx context.Context) (*session.Prepared, []topology.ShardID, error) {
 	b := &s.bindMessage
+	s.Stmt.Recalled = false
 	p, err := s.Names.Lookup(b.Statement)
 	if err != nil {
 		return nil, nil, err
@@ -145,6 +152,9 @@ func (s *pipeline) target(ctx context.Context) (*session.Prepared, []topology.Sh
 	}
 	if !session.LooksUp(err) || b.Missed { // bindLarge reads the whole message first
 		return p, shards, err
+	}
+	if s.Planner.Recall(t) {
+		return p, s.Stmt.Shards, nil
 	}
 	if err := s.Planner.LookUp(ctx); err != nil {
 		return nil, nil, err
@@ -200,7 +210,7 @@ func (s *pipeline) bindLarge(ctx context.Context, body int) error {
 				return err
 			}
 			return terr
-		case terr == nil && !s.bindMessage.Missed && s.Planner.FitsOneShard(p.Template, shards) && !s.Tells(p.Template):
+		case terr == nil && !s.bindMessage.Missed && s.goesAsItIs(p.Template, shards):
 			return s.bindStream(ctx, p, shards[0], body)
 		}
 	}
@@ -216,7 +226,7 @@ func (s *pipeline) bindLarge(ctx context.Context, body int) error {
 // claims it.
 func (s *pipeline) largeTarget(ctx context.Context) (*session.Prepared, []topology.ShardID, error) {
 	p, shards, err := s.target(ctx)
-	if err != nil || s.bindMessage.Missed || isOurs(p.Template) || s.Tells(p.Template) || !s.Planner.FitsOneShard(p.Template, shards) {
+	if err != nil || s.bindMessage.Missed || isOurs(p.Template) || !s.goesAsItIs(p.Template, shards) {
 		return p, shards, err
 	}
 	if err = s.Planner.Claim(ctx, shards[0]); err == nil {
@@ -279,6 +289,7 @@ func (s *pipeline) reroute(ctx context.Context, at *session.Portal) error {
 		return err
 	}
 	at.Bound.Shards, at.Keys, at.Bound.Epoch = slices.Clone(shards), s.Stmt.Args.Keys.Clone(), s.Routes.Snap.Epoch
+	at.Bound.Recalled = false
 	return nil
 }
 

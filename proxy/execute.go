@@ -212,11 +212,11 @@ func (s *pipeline) executeOnShards(ctx context.Context, at *session.Portal, name
 	if at.Left != nil {
 		return s.giveLeft(at.Left, name, limit)
 	}
-	defer func() { s.Stmt.Looked = false }() // what was looked up may be wrong for the next statement
-	for bound := *at; ; *at = bound {        // a rollback clears the portal, so each run gets a copy
+	defer func() { s.Stmt.Looked, s.Stmt.Recalled = false, false }() // what was looked up may be wrong for the next statement
+	for bound := *at; ; *at = bound {                                // a rollback clears the portal, so each run gets a copy
 		err := s.reroute(ctx, at)
 		bound.Keys = at.Keys
-		s.Stmt.Args.Keys, s.Reads.Common = at.Keys.Clone(), false
+		s.Stmt.Args.Keys, s.Reads.Common, s.Stmt.Recalled = at.Keys.Clone(), false, at.Bound.Recalled
 		s.Stmt.Tells, s.Stmt.Conflicts, s.Stmt.Gives = s.Tells(at.Prep.Template), at.Prep.Template.Conflicts, at.Prep.Template.Gives
 		switch {
 		case err != nil:

@@ -134,6 +134,9 @@ func (s *runner) run(ctx context.Context, t *router.Template, sql string) error 
 func (s *runner) runOnShards(ctx context.Context, t *router.Template, sql string) error {
 	s.warn(t)
 	shards, err := s.Planner.Destination(t, sql)
+	if s.Stmt.Recalled = false; session.LooksUp(err) && s.Planner.Recall(t) {
+		shards, err = s.Stmt.Shards, nil
+	}
 	if err == nil {
 		err = s.Temporary.Reached(t, shards)
 	}
@@ -147,6 +150,8 @@ func (s *runner) runOnShards(ctx context.Context, t *router.Template, sql string
 	switch {
 	case s.Tx.HeadOf(t) != nil:
 		err = s.fetchCursor(ctx, shards[0], t, sql)
+	case s.Stmt.Recalled:
+		err = s.several.RunRecalled(ctx, t, across.Part{Shard: shards[0], SQL: sql})
 	case s.Planner.FitsOneShard(t, shards):
 		err = s.several.RunPlanOn(ctx, shards[0], t, sql)
 	case t.Kind == router.AllBare && t.Name != "" && s.Tx.Open:

@@ -36,7 +36,7 @@ func (s *runner) runDrawn(ctx context.Context, d *router.Drawing, sql string) er
 func (s *runner) withNumbers(ctx context.Context, run func() error) error {
 	for {
 		err := run()
-		if err == nil || !session.LooksUp(err) && s.Stmt.Entries.Met == nil && !s.Stmt.Entries.ByRow {
+		if err == nil || !session.LooksUp(err) && !s.Stmt.Recalled && s.Stmt.Entries.Met == nil && !s.Stmt.Entries.ByRow {
 			return err
 		}
 		if again, err := s.Planner.Retry(ctx, err); !again {

@@ -122,7 +122,7 @@ func (h *Homes) Forget(entries string, place int64) { h.keys.Invalidate(homeOf{e
 // routeHome adds the shard of the row with which others live to dst[from:], by the hash of the value by which they refer to it. If there is no such row, it
 // adds none: then there are none that refer to it, and any shard refuses new ones.
 func (t *Template) routeHome(snap *topology.Snapshot, a *Args, home *Finder, hash topology.KeyHash, dst []topology.ShardID, from int) ([]topology.ShardID, *Error) {
-	if t.Kind == Insert && a.Homes != nil && a.Entries.Met == nil && !snap.AnyHeld() {
+	if t.Kind == Insert && a.Homes != nil && a.Entries.Met == nil && !snap.AnyHeld() && !t.mayReadHome() {
 		if key, ok := a.Homes.keys.GetIfPresent(homeOf{home.Entries.Name, hash.Signed()}); ok && len(snap.Foreign(snap.Owner(key))) == 0 {
 			a.Keys.Note(key)
 			return addShard(dst, from, snap.Owner(key)), nil
@@ -141,4 +141,18 @@ func (t *Template) routeHome(snap *topology.Snapshot, a *Args, home *Finder, has
 		shard, err = a.Entries.met(t, snap, a, hash, shard)
 	}
 	return addShard(dst, from, shard), err
+}
+
+// mayReadHome reports whether an INSERT may read the rows with which its new ones live. On a wrong shard it could then fail before a foreign key does, or leave out a row.
+func (t *Template) mayReadHome() bool {
+	sharded := 0
+	for _, table := range t.Tables {
+		if table.Kind == topology.Sharded {
+			sharded++
+		}
+		if sharded > 1 || table.Triggers || table.Policies || len(table.Checks) > 0 {
+			return true
+		}
+	}
+	return false
 }

@@ -14,8 +14,8 @@ import (
 	"shardproxy/wire"
 )
 
-// ErrKeyMissed says that a statement with Statement.Trusts has failed, and might not if it told what it needs.
-var ErrKeyMissed = errors.New("a table of keys lacks a key")
+// ErrKeyMissed says that a statement with Statement.Trusts has failed, and might not if it told what it needs, or looked up its shard.
+var ErrKeyMissed = errors.New("the shard lacks a key to which a row refers")
 
 // takeError handles an ErrorResponse of a backend. The client gets it, unless the proxy itself has asked, or the
 // statement can be run again.
@@ -33,9 +33,12 @@ func (s *Answers) takeError(l *Lane, m []byte, want Reply) error {
 		}
 	}
 	untold := e.Schema == topology.IndexSchema && e.Constraint == globalindex.ConstraintUntold
-	if s.Stmt.Trusts && (untold || e.Code == wire.CodeForeignKeyViolation && s.wantsKey(e)) {
+	if s.Stmt.Trusts && (untold || e.Code == wire.CodeForeignKeyViolation && (s.Stmt.Recalled || s.wantsKey(e))) {
 		s.Client.TakeBack(s.Stmt.Unanswered)
 		return ErrKeyMissed
+	}
+	if s.Rerun.recalled && s.wantsHost(e) { // the round runs again, and looks up the shard
+		s.Rerun.Code, s.Client.Corked = e.Code, true
 	}
 	if untold && !s.MustTell && !s.MayEnd { // the round runs again
 		s.MustTell, s.Rerun.Code, s.Client.Corked = true, e.Code, true

@@ -68,6 +68,8 @@ func (s *Planner) lookUp(ctx context.Context) (certain bool, err error) {
 	for _, w := range wanted {
 		if keys := e.Known[w]; certain && needed && len(keys) == 1 {
 			s.Cluster.Homes.Note(w, keys[0])
+		} else if needed && keys != nil {
+			s.Cluster.Homes.Forget(w.Entries.Name, w.Place)
 		}
 	}
 	if !certain && needed && !latest {

@@ -221,6 +221,7 @@ type BoundPortal struct {
 	Statement *backend.Statement
 	Shards    []topology.ShardID
 	Epoch     topology.Epoch // epoch of the map that shards belongs to
+	Recalled  bool           // see Statement.Recalled
 	Heads     bool           // it is an EXECUTE of the simple protocol: the client gets the RowDescription with the rows
 }
 

@@ -95,3 +95,12 @@ func (s *Answers) wantsKey(e *wire.Error) bool {
 		return f.Name == e.Constraint && parent != nil && parent.HoldsKeys()
 	})
 }
+
+// wantsHost reports whether an error is that of a foreign key by which rows live with others.
+func (s *Answers) wantsHost(e *wire.Error) bool {
+	if e.Code != wire.CodeForeignKeyViolation {
+		return false
+	}
+	table := s.Stmt.Snap.Schema.Tables[topology.TableName{Schema: e.Schema, Name: e.Table}]
+	return table != nil && slices.ContainsFunc(table.ForeignKeys, func(f topology.ForeignKey) bool { return f.Name == e.Constraint && f.Home })
+}

@@ -45,6 +45,8 @@ type Rerun struct {
 	Culprit bool          // a server ended without an error message: the statement may have crashed it
 	Code    string        // SQLSTATE of the error that the client gets if the round does not run again; "": there was none
 	Times   int           // how often the round has run again
+
+	recalled bool // a statement of the round relies on a remembered shard: see Planner.Recall
 }
 
 // lose records the loss of a lane, and whether the round may still run again. why is the error of the connection.

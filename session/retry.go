@@ -24,8 +24,10 @@ import (
 //	and was removed; savepoints as for ON CONFLICT
 //	a new row of ON CONFLICT has met such a copy         the same, or where the row is       CopiesMax           settler.passCopies
 //	a new row of ON CONFLICT was on a wrong shard        the same, at last row by row           RefusalsMax         settler.placeRows
-//	in a transaction, a new row refers to a key that     the statement, from a savepoint; it    once                settler.trustingKeys
+//	in a transaction, a new row refers to a key that     the statement, from a savepoint; it    once                settler.trusting
 //	its shard does not know yet                          then tells its keys
+//	in a transaction, the parent of a new row is not on  the statement, from a savepoint, or    once                Planner.Recall
+//	the shard that the proxy remembers                   all messages of the round
 //	a replica                                            its messages, for the primary          once                rounds.retryOnPrimary
 //	a write has changed a global index unexpectedly, as  all messages of the round; their     once                rounds.restart
 //	by a function                                        writes now tell their changes

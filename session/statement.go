@@ -26,7 +26,8 @@ type Statement struct {
 	Alike      bool                 // it does the same on every shard, as a write of a reference table does
 	Moves      bool                 // it moves rows to other shards
 	Cascades   bool                 // it writes a reference table, and foreign keys may change other rows with it: see sparingCopies
-	Trusts     bool                 // it runs behind a savepoint without telling the keys that it refers to: see trustingKeys
+	Trusts     bool                 // it runs behind a savepoint without telling the keys that it refers to: see settler.trusting
+	Recalled   bool                 // its shard is a remembered one, and it needs that savepoint: see Planner.Recall
 	Brought    bool                 // keys were brought for which foreign keys wait: see checkKeys
 	Creates    topology.TableName   // it creates this table, which was not there
 	Renames    topology.TableName   // it gives this table, or a column of it, another name

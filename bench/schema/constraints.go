@@ -21,7 +21,8 @@ type size struct{ shards, copied, people, projects int }
 
 func sizeOf(shards, copied int) size { return size{shards, copied, 100 + copied/10, 1 + copied/1000} }
 
-// constraintTables come in pairs that differ by one constraint. Its arguments are the numbers of people and of projects.
+// constraintTables come in pairs that differ by one constraint. Its arguments are the numbers of people and of projects. Project n belongs to user n, and has a
+// track and a like, so that it is known.
 const constraintTables = `
 	CREATE TABLE users (id bigserial PRIMARY KEY, email text UNIQUE, n int);
 	CREATE TABLE people (user_id bigserial PRIMARY KEY, email text, n int);
@@ -37,6 +38,7 @@ const constraintTables = `
 	INSERT INTO people (email) SELECT 'u' || i FROM generate_series(1, %[1]d) i;
 	INSERT INTO projects SELECT i, i FROM generate_series(1, %[2]d) i;
 	INSERT INTO likes SELECT i + 1, i FROM generate_series(1, %[2]d) i;
+	INSERT INTO tracks SELECT i, 0 FROM generate_series(1, %[2]d) i;
 	ANALYZE users, people, projects`
 
 // work is one transaction. round counts from 0.
@@ -90,6 +92,7 @@ func copying(table string, rows int) work {
 func (s size) comparisons() []comparison {
 	sql, people, copied := s.statements, s.people, s.copied
 	const note, like, track = "INSERT INTO notes VALUES ($u, $p)", "INSERT INTO likes VALUES ($u, $p)", "INSERT INTO tracks VALUES ($p, $r)"
+	const own, read = "INSERT INTO notes VALUES ($p, $r)", "SELECT n FROM people WHERE user_id = $p" // on the shard of the track
 	return []comparison{
 		{
 			what: "a sign-up: `INSERT INTO users (email)`", with: "a transaction that updates rows of two shards", work: sql("INSERT INTO users (email) VALUES ('new$r')"),
@@ -102,8 +105,9 @@ func (s size) comparisons() []comparison {
 			work: sql(fmt.Sprintf("UPDATE users SET n = $r WHERE id <= %d", people)), base: sql("UPDATE people SET n = $r"),
 		},
 		{what: fmt.Sprintf("`COPY` of %d rows", copied), with: "no unique column", work: copying("copied_unique", copied), base: copying("copied", copied), bulk: true},
-		{what: "`INSERT` of a row that lives with its parent", with: "no foreign key", work: sql(track), base: sql(note)},
-		{what: "the same within a transaction", with: "no foreign key", work: sql("BEGIN", track, "COMMIT"), base: sql("BEGIN", note, "COMMIT")},
+		{what: "`INSERT` of a row that lives with a known parent", with: "no foreign key", work: sql(track), base: sql(own)},
+		{what: "the same within a transaction", with: "no foreign key", work: sql("BEGIN", track, "COMMIT"), base: sql("BEGIN", own, "COMMIT")},
+		{what: "the same after a read on its shard", with: "no foreign key", work: sql("BEGIN", read, track, "COMMIT"), base: sql("BEGIN", read, own, "COMMIT")},
 		{what: "`INSERT` of a row that refers to a known row of another shard", with: "no foreign key", work: sql(like), base: sql(note)},
 		{what: "the same within a transaction", with: "no foreign key", work: sql("BEGIN", like, "COMMIT"), base: sql("BEGIN", note, "COMMIT")},
 	}
