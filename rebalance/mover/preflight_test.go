@@ -150,3 +150,29 @@ func TestPreflightNamesMissingRights(t *testing.T) {
 	s.Exec(t, "postgres", "CREATE ROLE rds_replication") // as on Amazon RDS, where no role can have the attribute REPLICATION
 	w.preflight().has(t, false, `role nobody may not replicate (GRANT rds_replication TO "nobody")`)
 }
+
+// TestPreflightLooksAgain has a row on both sides, as its new shard has committed and its old one not yet.
+func TestPreflightLooksAgain(t *testing.T) {
+	for _, old := range []Side{Source, Target} {
+		ids := table1("public", "ids", "user_id", topology.KeyInt)
+		w := newWorld(t, replicaRole, "CREATE TABLE ids (id int PRIMARY KEY, user_id int NOT NULL)", ids)
+		row := "INSERT INTO ids SELECT 1, min(user_id) FROM generate_series(1, 100) user_id WHERE "
+		w.exec(Source, row+w.inside(ids))
+		w.exec(Target, row+"NOT "+w.inside(ids))
+		w.exec(old, "BEGIN; DELETE FROM ids; PREPARE TRANSACTION 'changing its shard'")
+		done := make(chan error, 1)
+		go func() {
+			r, err := w.m.Preflight(t.Context(), PreflightOptions{})
+			if err == nil {
+				err = r.Err()
+			}
+			done <- err
+		}()
+		for len(done) == 0 && w.one(old, "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'transactionid'") == "0" {
+		}
+		w.exec(old, "COMMIT PREPARED 'changing its shard'")
+		if err := <-done; err != nil {
+			t.Errorf("a row that leaves the %s: %v, want no problem", old, err)
+		}
+	}
+}

@@ -16,6 +16,8 @@ const (
 	collisionBatch = 20_000
 	// collisionsNamed is how many colliding ids a problem names.
 	collisionsNamed = 5
+	// collisionWait is the longest wait for a transaction that changes a colliding row. It is longer than proxies need to end a commit that has lost its proxy.
+	collisionWait = "30s"
 )
 
 // compare looks for differences between the tables of the two sides.
@@ -176,43 +178,86 @@ func (p *preflight) collisions(ctx context.Context, t, other *table, index uniqu
 			if err != nil || len(batch) == 0 {
 				return err
 			}
-			some, err := p.lookUp(ctx, other, index, batch)
+			moving := p.mover.ranges.predicate(t.hashSQL("x"))
+			here, there := index.search(t, moving), index.search(other, "NOT "+moving)
+			some, err := lookUp(ctx, p.conn[Target], there, batch)
+			if err == nil && len(some) > 0 {
+				some, err = p.lookAgain(ctx, tx, here, there, some)
+			}
 			if err != nil {
 				return err
 			}
-			found = append(found, some...)
+			for _, values := range some {
+				found = append(found, joinValues(values))
+			}
 		}
 		return nil
 	})
 	return found[:min(len(found), collisionsNamed)], err
 }
 
-func (p *preflight) lookUp(ctx context.Context, t *table, index uniqueIndex, batch [][]*string) ([]string, error) {
-	columns := make([]any, len(index.expressions))
-	var arrays, conditions []string
-	for i, e := range index.expressions {
+// lookAgain returns those of the values that both sides have while their rows are locked. A row that is changing its shard is on both sides until both have
+// committed, and the locks wait for that. here and there are the searches on the source and on the target.
+func (p *preflight) lookAgain(ctx context.Context, source pgx.Tx, here, there string, values [][]*string) ([][]*string, error) {
+	for _, side := range []struct {
+		begin  func(context.Context) (pgx.Tx, error)
+		search string
+	}{{source.Begin, here}, {p.conn[Target].Begin, there}} {
+		tx, err := side.begin(ctx)
+		if err != nil {
+			return nil, err
+		}
+		defer func() { _ = tx.Rollback(ctx) }() // the source keeps its locks until the target has answered
+		if _, err := tx.Exec(ctx, "SET LOCAL lock_timeout = '"+collisionWait+"'"); err != nil {
+			return nil, err
+		}
+		if values, err = lookUp(ctx, tx.Conn(), side.search+" FOR SHARE OF x", values); err != nil || len(values) == 0 {
+			return nil, err
+		}
+	}
+	return values, nil
+}
+
+// search returns the query for those of some values that rows x of a table have, if they meet a condition. It has a parameter for each column: see lookUp.
+func (u *uniqueIndex) search(t *table, condition string) string {
+	equals := "="
+	if u.nulls {
+		equals = "IS NOT DISTINCT FROM"
+	}
+	var names, arrays, conditions []string
+	for i, e := range u.expressions {
+		names = append(names, fmt.Sprintf("v%d", i))
+		arrays = append(arrays, fmt.Sprintf("$%d::text[]", i+1))
+		conditions = append(conditions, fmt.Sprintf("(%s) %s v%d::%s", e, equals, i, u.types[i]))
+	}
+	return fmt.Sprintf("SELECT ARRAY[%[1]s] FROM unnest(%[2]s) ids(%[1]s) JOIN %[3]s x ON %[4]s WHERE (%[5]s) AND %[6]s",
+		strings.Join(names, ", "), strings.Join(arrays, ", "), t.from(), strings.Join(conditions, " AND "), u.where, condition)
+}
+
+// lookUp runs a query of uniqueIndex.search for a batch of values, which must not be empty.
+func lookUp(ctx context.Context, conn *pgx.Conn, search string, batch [][]*string) ([][]*string, error) {
+	columns := make([]any, len(batch[0]))
+	for i := range columns {
 		values := make([]*string, len(batch))
 		for n, row := range batch {
 			values[n] = row[i]
 		}
 		columns[i] = values
-		arrays = append(arrays, fmt.Sprintf("$%d::text[]", i+1))
-		equals := "="
-		if index.nulls {
-			equals = "IS NOT DISTINCT FROM"
-		}
-		conditions = append(conditions, fmt.Sprintf("(%s) %s v%d::%s", e, equals, i, index.types[i]))
 	}
-	names := make([]string, len(columns))
-	for i := range names {
-		names[i] = fmt.Sprintf("v%d", i)
-	}
-	sql := fmt.Sprintf("SELECT concat_ws(' ', %s) FROM unnest(%s) ids(%s) JOIN %s x ON %s WHERE (%s) AND NOT %s LIMIT %d",
-		strings.Join(names, ", "), strings.Join(arrays, ", "), strings.Join(names, ", "), t.from(), strings.Join(conditions, " AND "),
-		index.where, p.mover.ranges.predicate(t.hashSQL("x")), collisionsNamed)
-	rows, err := p.conn[Target].Query(ctx, sql, columns...)
+	rows, err := conn.Query(ctx, search, columns...)
 	if err != nil {
 		return nil, err
 	}
-	return pgx.CollectRows(rows, pgx.RowTo[string])
+	return pgx.CollectRows(rows, pgx.RowTo[[]*string])
+}
+
+// joinValues writes the values of one row, without those that are NULL.
+func joinValues(values []*string) string {
+	var list []string
+	for _, v := range values {
+		if v != nil {
+			list = append(list, *v)
+		}
+	}
+	return strings.Join(list, " ")
 }
