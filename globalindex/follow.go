@@ -37,15 +37,7 @@ func (b *Builder) Follow(ctx context.Context, wanted func(Index) bool) (results 
 
 // Duplicated gives PostgreSQL's detail for the first value that several rows have.
 func (b *Builder) Duplicated(ctx context.Context, r *Result) (detail string, err error) {
-	var values []string
-	_, _, text := CutEntry(strings.TrimSuffix(r.duplicate, ")"))
-	for range r.Unique.Columns {
-		value, null, rest := cutValue(text)
-		if null {
-			value = "null"
-		}
-		values, text = append(values, value), rest
-	}
+	values, _ := EntryValues(r.duplicate, len(r.Unique.Columns))
 	err = b.OnShard(ctx, b.Map().Shards[0].Name, func(query inspect.Query) error {
 		rows, err := query(ctx, "SELECT pg_catalog.string_agg(pg_catalog.pg_get_indexdef(indexrelid, n, true), ', ' ORDER BY n)"+
 			" FROM pg_catalog.pg_index, pg_catalog.generate_series(1, indnkeyatts) n WHERE indexrelid = "+r.regclass())

@@ -105,17 +105,18 @@ func CutEntry(entry string) (key string, null bool, values string) {
 	return cutValue(text)
 }
 
-// EntryValues gives the values in an entry of so many columns. It returns false if one is NULL.
+// EntryValues gives the values in an entry of so many columns. It returns false if one is NULL; that value is then "null", as in PostgreSQL's messages.
 func EntryValues(entry string, columns int) (values []string, ok bool) {
 	_, _, text := CutEntry(strings.TrimSuffix(entry, ")"))
+	ok = true
 	for range columns {
 		value, null, rest := cutValue(text)
 		if null {
-			return nil, false
+			value, ok = "null", false
 		}
 		values, text = append(values, value), rest
 	}
-	return values, true
+	return values, ok
 }
 
 // cutValue gives the first value in the text of a row, whether it is NULL, and the text behind it.
