@@ -12,7 +12,7 @@ type Table struct {
 	topology.TableName
 	Key     string           // the column that is the shard key, "" for a reference table
 	KeyType topology.KeyType // of a sharded table
-	// Lives says that its rows live with those of another table (topology.Home). Foreign keys keep it from having others.
+	// Lives says that its rows live with those of another table (topology.Home). Foreign keys and globalindex.FenceGuests keep it from having others.
 	Lives bool
 	// PostgreSQL copies the row triggers of a partitioned table to its partitions, also to later ones, so a partition
 	// gets no row triggers of its own. It does not copy statement triggers.

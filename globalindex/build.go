@@ -108,7 +108,8 @@ func (b *Builder) build(ctx context.Context, wanted func(Index) bool) ([]Result,
 	if err := b.guardConflicts(ctx, schema, wanted); err != nil {
 		return nil, err
 	}
-	for _, sql := range append(unwatched(schema, wanted), SpareCopies(schema, func(topology.TableName) bool { return true })...) {
+	every := func(topology.TableName) bool { return true }
+	for _, sql := range slices.Concat(unwatched(schema, wanted), SpareCopies(schema, every), FenceGuests(schema, every)) {
 		if err := b.everywhere(ctx, sql); err != nil {
 			return nil, err
 		}

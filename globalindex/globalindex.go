@@ -30,7 +30,7 @@ const installLock = "SELECT pg_catalog.pg_advisory_xact_lock(8314042154131417448
 // Install gives a shard what it needs before it can have a global index. From then on, new unique indexes hold over all
 // shards. The role needs CREATE on the database.
 func Install(ctx context.Context, query inspect.Query) error {
-	for _, sql := range []string{installSQL + "; " + givenSQL + "; " + referencesSQL, introspectSQL} {
+	for _, sql := range []string{installSQL + "; " + givenSQL + "; " + referencesSQL + "; " + guestsSQL, introspectSQL} {
 		err := patiently(ctx, func() error { // new views wait for those who read the old ones
 			_, err := query(ctx, "BEGIN; SET LOCAL lock_timeout = '"+lockTime+"'; "+installLock+"; "+sql+"; COMMIT")
 			if err != nil {

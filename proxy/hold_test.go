@@ -210,7 +210,7 @@ func TestPortalIsPlannedAnew(t *testing.T) {
 	}
 }
 
-// TestHoldOfRememberedHome inserts a row whose parent's shard the proxy remembers, while the parent's key is held. No fence would refuse it, so it must wait.
+// TestHoldOfRememberedHome inserts a row whose parent's shard the proxy remembers, while the parent's key is held. It must wait.
 func TestHoldOfRememberedHome(t *testing.T) {
 	k := placing(t)
 	c := k.connect()

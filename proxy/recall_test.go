@@ -7,6 +7,8 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"shardproxy/cluster"
+	"shardproxy/globalindex"
+	"shardproxy/topology"
 )
 
 // TestRememberedHomeInTransaction inserts a row in a transaction, by the shard that the proxy remembers for its parent. Another proxy has changed the parent before.
@@ -73,5 +75,40 @@ func TestRememberedHomeWithTrigger(t *testing.T) {
 	c.does("INSERT INTO tracks (project) VALUES (1)")
 	if got := c.value("SELECT name FROM tracks"); got != "b" {
 		t.Errorf("the track has the name %s, want b", got)
+	}
+}
+
+// TestFenceOfGuests writes rows whose parent is only a copy on their shard, two steps below the table with the shard key.
+func TestFenceOfGuests(t *testing.T) {
+	k := placing(t)
+	c := k.connect()
+	c.does("CREATE TABLE projects (id int PRIMARY KEY, user_id int NOT NULL)")
+	c.does("CREATE TABLE tracks (id int PRIMARY KEY, project int NOT NULL REFERENCES projects ON DELETE CASCADE)")
+	c.does("CREATE TABLE plays (n int, track int NOT NULL REFERENCES tracks ON DELETE CASCADE)")
+	from, to := itoa(k.keyOn(0, 0)), itoa(k.keyOn(1, 0))
+	c.does("INSERT INTO projects VALUES (1, " + from + "), (2, " + to + ")")
+	c.does("INSERT INTO tracks VALUES (1, 1), (2, 2)")
+	c.does("INSERT INTO plays VALUES (1, 1), (2, 2)")
+	k.ask(1, "DROP TRIGGER shardproxy_guest_insert ON tracks; SELECT 1") // as if the table were from before these triggers
+	if _, err := k.srv.Uniques().Build(t.Context(), globalindex.Every); err != nil {
+		t.Fatal(err)
+	}
+	k.srv.Publish(k.apply(topology.SetMoving{Moving: topology.Moving{ID: 1, Source: "s1", Target: "s2", Ranges: k.srv.Snapshot().Ranges()[0:1]}}))
+	k.ask(1, "SET session_replication_role = replica; INSERT INTO projects VALUES (1, "+from+"); INSERT INTO tracks VALUES (1, 1); INSERT INTO plays VALUES (1, 1); SELECT 1")
+
+	c.does("SET shardproxy.shard = 's2'")
+	c.fails("INSERT INTO tracks VALUES (3, 1)", "40001") // as without the copy
+	c.fails("INSERT INTO plays VALUES (3, 2), (3, 1)", "40001")
+	c.fails("UPDATE plays SET n = 0", "23514")
+	c.fails("UPDATE plays SET track = 1 WHERE track = 2", "23514")
+	c.fails("DELETE FROM plays WHERE track = 1", "23514")
+	c.does("INSERT INTO plays VALUES (4, 2)")
+	c.does("RESET shardproxy.shard")
+
+	c.want("INSERT INTO plays VALUES (5, 1), (5, 2)", "C:INSERT 0 2 Z:I")
+	c.want("UPDATE plays SET n = n + 1", "C:UPDATE 5 Z:I")
+	c.want("DELETE FROM projects WHERE id = 2", "C:DELETE 1 Z:I")
+	if got := k.ask(1, "SELECT n FROM plays"); len(got) != 1 || got[0] != "1" {
+		t.Errorf("the target has the plays %v, want only the copy, as it was", got)
 	}
 }

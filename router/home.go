@@ -97,7 +97,7 @@ func (f *Finder) Owner(snap *topology.Snapshot, a *Args, key topology.KeyHash) (
 }
 
 // Homes remembers the shard keys of rows with which new ones live. It may be outdated: then a foreign key refuses the new row, as the other
-// one is not there. That proves nothing while the shard has copies of rows, or while keys are held: such tables have no fence for their rows, so the old owner
+// one is not there. That proves nothing while the shard has copies of rows, or while keys are held: a shard without the triggers of globalindex.FenceGuests
 // would take the new row after the mover has read its last changes. Then Homes is not used.
 type Homes struct {
 	keys *otter.Cache[homeOf, topology.KeyHash]

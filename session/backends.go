@@ -204,12 +204,13 @@ func (s *Backends) stamp(l *Lane) error {
 	}
 	switch epoch := s.stampEpoch(); { // SET leaves in one write with the next message
 	case outside && l.Conn.Epoch != epoch:
-		l.Query("SET shardproxy.epoch = "+strconv.FormatUint(uint64(epoch), 10), QueryHidden)
+		l.Query("SET shardproxy.epoch = "+strconv.FormatUint(uint64(epoch), 10)+"; SET "+s.movingSetting(l), QueryHidden)
 		l.Conn.Epoch = epoch
 	case l.Begun && l.Stamped != epoch && !s.Tx.Failed:
 		// Messages may have gone out since the last Sync, such as the Close of a portal: see Answers.Run.
 		synced := l.Synced
 		l.Execute("SET LOCAL shardproxy.epoch = " + strconv.FormatUint(uint64(epoch), 10)) // a simple Query would end the client's unnamed portal
+		l.Execute("SET LOCAL " + s.movingSetting(l))
 		if l.Wrote {
 			// A backend that holds its table locks may use prepared statements with the old definition of the fence. To look up a table by name makes it read the new one.
 			l.Execute("SELECT FROM pg_catalog.pg_class LIMIT 0")

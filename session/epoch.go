@@ -6,6 +6,7 @@ import (
 
 	"shardproxy/backend"
 	"shardproxy/fence"
+	"shardproxy/globalindex"
 	"shardproxy/router"
 	"shardproxy/topology"
 	"shardproxy/wire"
@@ -122,6 +123,14 @@ func (s *Conversation) stampEpoch() topology.Epoch {
 		return s.Routes.Snap.Epoch
 	}
 	return s.Cluster.InForce.StampOf(s.Routes.Snap)
+}
+
+// movingSetting is set with each epoch. It arms the fence of tables whose rows live with others, if the lane's shard has copies of rows or is about to.
+func (s *Conversation) movingSetting(l *Lane) string {
+	if snap := s.Routes.Snap; snap.AnyHeld() || len(snap.ForeignOf(s.Cluster.Snapshot(), l.Shard)) > 0 {
+		return globalindex.MovingSetting + " = 'on'"
+	}
+	return globalindex.MovingSetting + " = ''"
 }
 
 // checkEpoch returns an error if the shard is fenced for a later map than the session's.

@@ -18,6 +18,9 @@ type Home struct {
 // HomeMark is the comment, on a foreign key in the shards, that says that the rows of its table live with those to which they refer.
 const HomeMark = "shardproxy: its rows live with those to which they refer"
 
+// GuestFencePrefix begins the names of the triggers that refuse rows which live with a copy.
+const GuestFencePrefix = "shardproxy_guest_"
+
 // DeferrableMark is the comment, on a foreign key that leads to a table of keys, that says that the user has made it DEFERRABLE.
 const DeferrableMark = "DEFERRABLE"
 

@@ -163,11 +163,11 @@ const foreignKeysSQL = `CASE WHEN to_regnamespace('` + topology.IndexSchema + `'
 const actionsSQL = `(SELECT json_agg(json_build_object('Parent', k.confrelid::bigint, 'To', k.confkey, 'Delete', k.confdeltype, 'Update', k.confupdtype) ORDER BY k.oid)
 			FROM pg_constraint k WHERE k.conrelid = c.oid AND k.contype = 'f' AND (k.confdeltype IN ('c', 'n', 'd') OR k.confupdtype IN ('c', 'n', 'd')))`
 
-// firedSQL returns the events that fire triggers of table c: those of users, plus 256 times those of global indexes. It leaves out !shardproxy_copy and the triggers of
+// firedSQL returns the events that fire triggers of table c: those of users, plus 256 times those of global indexes. It leaves out !shardproxy_copy, the fence of guests and the triggers of
 // watchesSQL, because they change no entries.
 const firedSQL = `(SELECT coalesce(bit_or(t.tgtype & 28 << CASE WHEN p.pronamespace = to_regnamespace('` + topology.IndexSchema + `') THEN 8 ELSE 0 END), 0)
 			FROM pg_trigger t JOIN pg_proc p ON p.oid = t.tgfoid
-			WHERE t.tgrelid = c.oid AND NOT t.tgisinternal AND t.tgenabled <> 'D' AND t.tgname <> '!shardproxy_copy' AND t.tgname !~ '^` + topology.WatchPrefix + `'
+			WHERE t.tgrelid = c.oid AND NOT t.tgisinternal AND t.tgenabled <> 'D' AND t.tgname <> '!shardproxy_copy' AND t.tgname !~ '^(` + topology.WatchPrefix + `|` + topology.GuestFencePrefix + `)'
 			AND p.pronamespace IS DISTINCT FROM to_regnamespace('shardproxy'))`
 
 // watchesSQL returns the triggers of table c as JSON that tell given values: see topology.Drawn.
