@@ -54,6 +54,9 @@ func (s *Writer) changePlace(ctx context.Context, t *router.Template, shards []t
 		if err == nil && p.Then != "" {
 			err = s.several.shardAgain(ctx, p)
 		}
+		if err == nil && p.Returns {
+			err = s.several.returnHome(ctx, append([]*topology.Table{p.Table}, p.Guests...), "its parent is sharded and their keys have one type")
+		}
 		return tag, err
 	})
 }
@@ -117,13 +120,20 @@ func (s *definer) replaceWithGuests(ctx context.Context, p *router.Place, alone 
 			return err
 		}
 	}
-	if err := s.replace(ctx, p, alone); err != nil {
+	if err := s.replace(ctx, p, alone); err != nil || p.Returns {
 		return err
 	}
-	for _, t := range p.Guests {
-		own := s.Tx.Own.Schema
-		if own.HomeKey(own.Tables[t.TableName], t.KeyColumn()) == nil {
-			s.SendNotice(wire.SeverityNotice, "00000", "table \""+t.Name+"\" is a reference table now, too; the way back, once its parent is sharded: "+(&router.Place{Table: t}).Back())
+	return s.returnHome(ctx, p.Guests, "its parent is sharded")
+}
+
+// returnHome has tables live with others again that did so before the statement. A table that cannot stays a reference table; lacks says what it would need.
+func (s *definer) returnHome(ctx context.Context, tables []*topology.Table, lacks string) error {
+	for _, t := range tables {
+		if !t.Settled {
+			continue
+		}
+		if own := s.Tx.Own.Schema; own.HomeKey(own.Tables[t.TableName], t.KeyColumn()) == nil {
+			s.SendNotice(wire.SeverityNotice, "00000", "table \""+t.Name+"\" is a reference table now, too; the way back, once "+lacks+": "+(&router.Place{Table: t}).Back())
 		} else if err := s.replace(ctx, &router.Place{Table: t, Home: t.KeyColumn()}, false); err != nil {
 			return err
 		}

@@ -155,9 +155,12 @@ func TestPlaceOfGuests(t *testing.T) {
 		c.does(sql)
 	}
 	k.wantPlaces(t, map[string]string{"projects": "user_id", "tracks": "project", "plays": "track", "session": "sid"})
-	c.fails("ALTER TABLE plays ALTER CONSTRAINT plays_track_fkey DEFERRABLE", "0A000")
 	c.does("ALTER TABLE projects SET (shardproxy.key = id)")
 	k.wantPlaces(t, map[string]string{"projects": "id", "tracks": "project", "plays": "track"})
+	c.does("ALTER TABLE projects ALTER id TYPE bigint USING id + 0")
+	k.wantPlaces(t, map[string]string{"projects": "id", "tracks": "project", "plays": "track"})
+	c.does("ALTER TABLE plays ALTER CONSTRAINT plays_track_fkey DEFERRABLE")
+	k.wantPlaces(t, map[string]string{"tracks": "project", "plays": ""})
 	c.does("BEGIN; " + placeByCustomer + "; ALTER TABLE projects SET (shardproxy.reference); COMMIT")
 	k.wantPlaces(t, map[string]string{"orders": "customer", "projects": "", "tracks": "", "plays": ""})
 }

@@ -38,6 +38,7 @@ func (a *definer) alterTable(s *pg.AlterTableStmt) {
 	}
 	d := &definition{name: table.TableName, kind: table.Kind, key: table.KeyColumn(), primary: table.Primary, columns: slices.Clone(table.Columns), parts: table.InParts()}
 	a.placeByKeys(s, table, d)
+	defers := a.t.Places == nil && a.deferHome(s, table, d)
 	plain := false // something in it was made simpler
 	for _, n := range s.Cmds {
 		plain = a.withoutCast(table, n.GetAlterTableCmd()) || plain
@@ -50,13 +51,14 @@ func (a *definer) alterTable(s *pg.AlterTableStmt) {
 		a.instead(&pg.Node{Node: &pg.Node_AlterTableStmt{AlterTableStmt: s}})
 	}
 	a.leaveHome(s, table)
+	a.t.Retypes = a.t.Retypes && a.t.Places == nil // the change of the place makes all triggers anew
 	kept := func(c topology.Column) bool { return c.Name == d.key }
 	dropsKey := func(n *pg.Node) bool {
 		c := n.GetAlterTableCmd()
 		return c.Subtype == pg.AlterTableType_AT_DropColumn && c.Name == d.key
 	}
 	switch {
-	case a.t.Places != nil && d.reset != nil: // placeByKeys has decided
+	case a.t.Places != nil && d.reset != nil, defers: // placeByKeys or deferHome has decided
 	case table.Kind == topology.Sharded && slices.ContainsFunc(s.Cmds, dropsKey) && slices.ContainsFunc(d.columns, kept): // the new column has other values
 		a.keyAltered(table)
 	case a.t.Places != nil && slices.ContainsFunc(s.Cmds, beyondColumn):
@@ -177,7 +179,7 @@ func (a *definer) alterCommand(table *topology.Table, d *definition, c *pg.Alter
 	case pg.AlterTableType_AT_AlterColumnType:
 		a.t.Reshapes = table
 		a.t.Rewrites = a.t.Rewrites || c.Def.GetColumnDef().GetRawDefault() != nil
-		a.retype(table, c, isKey)
+		a.retype(table, c)
 	case pg.AlterTableType_AT_DropExpression:
 		a.t.Reshapes = table
 	case pg.AlterTableType_AT_SetExpression:
@@ -227,16 +229,15 @@ func (a *definer) alterCommand(table *topology.Table, d *definition, c *pg.Alter
 	case pg.AlterTableType_AT_DisableTrigAll, pg.AlterTableType_AT_DisableTrigUser:
 		a.t.Restores = append(a.t.Restores, enableOurs(a.schema.WithParts(table)))
 	case pg.AlterTableType_AT_AlterConstraint:
-		a.alterConstraint(table, c.Def.GetConstraint())
+		a.alterConstraint(table, d, c.Def.GetConstraint())
 	}
 }
 
-// alterConstraint has a foreign key stay DEFERRABLE that leads to a table of keys. Its comment says whether the user has made it so, as after bind_key.
-func (a *definer) alterConstraint(table *topology.Table, c *pg.Constraint) {
-	a.deferHome(table, c)
+// alterConstraint has a foreign key stay DEFERRABLE that leads to a table of keys, or will at the table's new place. Its comment says whether the user has made it so, as after bind_key.
+func (a *definer) alterConstraint(table *topology.Table, d *definition, c *pg.Constraint) {
 	leads := func(f topology.ForeignKey) bool {
 		parent := a.schema.ParentOf(&f)
-		return f.Name == c.Conname && parent != nil && parent.HoldsKeys()
+		return f.Name == c.Conname && parent != nil && (parent.HoldsKeys() || a.t.Places != nil && topology.Apart(a.defined(d), parent, f.Columns, f.To))
 	}
 	if !slices.ContainsFunc(table.ForeignKeys, leads) {
 		return

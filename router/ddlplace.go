@@ -11,12 +11,13 @@ import (
 
 // Place is a new place for the rows of a table.
 type Place struct {
-	Table  *topology.Table   // as it was before
-	Key    string            // its shard key from then on; "": every shard gets all rows, unless Home says otherwise
-	Home   string            // the column by which its rows live with others: see topology.Home
-	Guests []*topology.Table // the tables that live with it, and follow it: see topology.Schema.Guests
-	Runs   bool              // the statement itself has to run behind that
-	Then   string            // with Runs: the shard key that the table gets behind the statement
+	Table   *topology.Table   // as it was before
+	Key     string            // its shard key from then on; "": every shard gets all rows, unless Home says otherwise
+	Home    string            // the column by which its rows live with others: see topology.Home
+	Guests  []*topology.Table // the tables that live with it, and follow it: see topology.Schema.Guests
+	Runs    bool              // the statement itself has to run behind that
+	Then    string            // with Runs: the shard key that the table gets behind the statement
+	Returns bool              // with Runs: behind the statement, tables go back to the rows with which they lived, if the types of the keys still allow it
 }
 
 // There reports whether the rows have that place already.
@@ -189,13 +190,39 @@ func storedWith(table, parent string) string {
 	return "the rows of " + quoteName(table) + " are stored with the rows of " + quoteName(parent) + " to which they refer"
 }
 
-// deferHome refuses to make the foreign key DEFERRABLE by which rows live with others: a row that comes before its parent would have no shard.
-func (a *definer) deferHome(table *topology.Table, c *pg.Constraint) {
-	home := func(f topology.ForeignKey) bool { return f.Home && f.Name == c.Conname }
-	if c.Deferrable && table.Home != nil && slices.ContainsFunc(table.ForeignKeys, home) {
+// deferHome makes a table a reference table if the foreign key by which its rows live with others becomes DEFERRABLE, or is replaced by one that is: a row that
+// comes before its parent would have no shard. It reports whether that is so.
+func (a *definer) deferHome(s *pg.AlterTableStmt, table *topology.Table, d *definition) bool {
+	at := slices.IndexFunc(table.ForeignKeys, func(f topology.ForeignKey) bool { return f.Home })
+	if !table.Settled || at < 0 {
+		return false
+	}
+	home := &table.ForeignKeys[at]
+	var alters, drops, adds, other bool
+	for _, n := range s.Cmds {
+		c := n.GetAlterTableCmd()
+		switch k := c.Def.GetConstraint(); c.Subtype {
+		case pg.AlterTableType_AT_AlterConstraint:
+			alters = alters || k.Deferrable && k.Conname == home.Name && table.Home != nil
+		case pg.AlterTableType_AT_DropConstraint:
+			drops = drops || c.Name == home.Name
+		case pg.AlterTableType_AT_AddConstraint:
+			adds = adds || k.Deferrable && slices.Equal(names(k.FkAttrs), home.Columns)
+		default:
+			other = true
+		}
+	}
+	switch {
+	case !alters && (!drops || !adds):
+		return false
+	case other:
 		a.refuse(&Error{
-			Code: codeNotSupported, Message: "the foreign key " + quoteName(c.Conname) + " cannot be DEFERRABLE: the rows of " + quoteName(table.Name) + " are stored with the rows to which they refer",
-			Hint: "Give the rows another place first: ALTER TABLE " + fullName(table) + " SET (shardproxy.reference), or SET (shardproxy.key = …).",
+			Code: codeNotSupported, Message: "the rows of " + quoteName(table.Name) + " would get another place while more than its constraints change",
+			Hint: "Make the foreign key DEFERRABLE by a statement of its own.",
 		})
 	}
+	d.place("")
+	a.t.Notices = append(a.t.Notices, "rows cannot be stored with others by a DEFERRABLE foreign key, so table "+quoteName(table.Name)+" is a reference table now: every shard has all of its rows")
+	a.changePlace(&Place{Table: table, Runs: true})
+	return true
 }

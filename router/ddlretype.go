@@ -1,6 +1,8 @@
 package router
 
 import (
+	"slices"
+
 	pg "github.com/pganalyze/pg_query_go/v6"
 	"google.golang.org/protobuf/proto"
 
@@ -8,10 +10,10 @@ import (
 )
 
 // retype reads a change of a column's type.
-func (a *definer) retype(table *topology.Table, c *pg.AlterTableCmd, isKey bool) {
+func (a *definer) retype(table *topology.Table, c *pg.AlterTableCmd) {
 	def := c.Def.GetColumnDef()
-	if isKey {
-		a.retypeKey(table, def)
+	if placesRows(table, c.Name) {
+		a.retypeKey(table, c.Name, def)
 	}
 	before := a.diverges
 	a.diverges = ""
@@ -25,28 +27,45 @@ func (a *definer) retype(table *topology.Table, c *pg.AlterTableCmd, isKey bool)
 	a.diverges = before
 }
 
-// retypeKey reads a new type of the shard key. If the keys may get other hashes, the table is a reference table while the statement runs.
-func (a *definer) retypeKey(table *topology.Table, def *pg.ColumnDef) {
-	oid := typeOID(def.TypeName)
+// placesRows reports whether the values of a column decide where rows are: those of the table itself, or those that live with them.
+func placesRows(table *topology.Table, column string) bool {
+	return table.Kind == topology.Sharded && (column == table.KeyColumn() || slices.Contains(table.Hosts, column))
+}
+
+// retypeKey reads a new type of a column that places rows. If its values may get other hashes, the table and those that live with it are reference tables while
+// the statement runs.
+func (a *definer) retypeKey(table *topology.Table, column string, def *pg.ColumnDef) {
+	oid, isKey := typeOID(def.TypeName), column == table.KeyColumn()
 	switch {
-	case def.RawDefault == nil && def.CollClause == nil && hashesAlike(table, def.TypeName):
-		a.t.Retypes = true
-	case table.Settled, len(a.schema.Guests(table)) > 0, oid != 0 && topology.KeyTypeOf(oid) == topology.KeyNone:
+	case def.RawDefault == nil && def.CollClause == nil && hashesAlike(table, column, def.TypeName):
+		a.t.Retypes = a.t.Retypes || isKey
+	case table.Settled:
+		a.changePlace(&Place{Table: table, Runs: true, Returns: true})
+	case isKey && oid != 0 && topology.KeyTypeOf(oid) == topology.KeyNone:
 		a.keyAltered(table)
 	default:
-		a.changePlace(&Place{Table: table, Runs: true, Then: table.KeyColumn()})
+		a.changePlace(&Place{Table: table, Runs: true, Returns: true, Then: table.KeyColumn()})
 	}
 }
 
-// hashesAlike reports whether the shard keys of a table keep their hashes in another type, as integers do.
-func hashesAlike(table *topology.Table, to *pg.TypeName) bool {
-	if table.KeyType != topology.KeyTypeOf(typeOID(to)) {
+// hashesAlike reports whether the values of a column keep their hashes in another type, as integers do.
+func hashesAlike(table *topology.Table, column string, to *pg.TypeName) bool {
+	at := columnIndex(table, column)
+	if at < 0 {
 		return false
 	}
-	if table.KeyType != topology.KeyNumeric || len(to.Typmods) == 0 {
+	was := &table.Columns[at]
+	keyType := topology.KeyTypeOf(was.Type)
+	if at == table.Key {
+		keyType = table.KeyType
+	}
+	if keyType != topology.KeyTypeOf(typeOID(to)) {
+		return false
+	}
+	if keyType != topology.KeyNumeric || len(to.Typmods) == 0 {
 		return true
 	}
-	scale, was := 0, &table.Columns[table.Key]
+	scale := 0
 	if len(to.Typmods) > 1 {
 		scale = int(to.Typmods[1].GetAConst().GetIval().GetIval())
 	}
@@ -58,7 +77,7 @@ func hashesAlike(table *topology.Table, to *pg.TypeName) bool {
 func (a *definer) withoutCast(table *topology.Table, c *pg.AlterTableCmd) bool {
 	def := c.Def.GetColumnDef()
 	cast := def.GetRawDefault().GetTypeCast()
-	if c.Subtype != pg.AlterTableType_AT_AlterColumnType || table.Kind != topology.Sharded || c.Name != table.KeyColumn() || cast == nil || !hashesAlike(table, def.TypeName) {
+	if c.Subtype != pg.AlterTableType_AT_AlterColumnType || !placesRows(table, c.Name) || cast == nil || !hashesAlike(table, c.Name, def.TypeName) {
 		return false
 	}
 	of := names(cast.Arg.GetColumnRef().GetFields())
