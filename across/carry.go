@@ -29,7 +29,8 @@ func (s *Writer) carry(ctx context.Context, w *Finishing, host *topology.Table, 
 			if err != nil {
 				return err
 			}
-			if err := s.carryFrom(w, f.lane, there, guests, places); err != nil {
+			hosts := *places
+			if _, err := s.carryFrom(w, f.lane, there, guests, hosts.Arrays(2)); err != nil {
 				return err
 			}
 		}
@@ -37,37 +38,39 @@ func (s *Writer) carry(ctx context.Context, w *Finishing, host *topology.Table, 
 	return s.several.onBegun("SET LOCAL " + fence.MoveSetting + " = ''")
 }
 
-// carryFrom does the work of carry between two shards. places are those of the hosts.
-func (s *Writer) carryFrom(w *Finishing, from, to *session.Lane, guests []globalindex.Guest, places *session.PulledRows) error {
-	hosts := *places
-	bind, err := (&wire.Bind{}).With(nil, nil, hosts.Arrays(2), session.PlainResult)
+// carryFrom does the work of carry between two shards. params are for the statements of guests. The result is the number of rows of the first table.
+func (s *Writer) carryFrom(w *Finishing, from, to *session.Lane, guests []globalindex.Guest, params [][]byte) (first int, err error) {
+	bind, err := (&wire.Bind{}).With(nil, nil, params, session.PlainResult)
 	if err != nil {
-		return AsProtocol(err)
+		return 0, AsProtocol(err)
 	}
-	for _, g := range guests {
+	for i, g := range guests {
 		rows := &session.PulledRows{Bounds: &w.bounds, Gives: "rows of \"" + g.Table.Name + "\", which change their shard"}
 		if err := s.several.sendOwn(from, Part{statement: &backend.Statement{SQL: g.Read}, bind: bind, Restore: noPosition}, rows); err != nil {
-			return err
+			return 0, err
 		}
 		if err := s.several.drainOwn(from); err != nil {
-			return err
+			return 0, err
+		}
+		if i == 0 {
+			first = rows.Rows
 		}
 		if rows.Rows == 0 {
 			continue
 		}
 		came, err := (&wire.Bind{}).With(nil, nil, rows.Arrays(1), session.PlainResult)
 		if err != nil {
-			return AsProtocol(err)
+			return 0, AsProtocol(err)
 		}
 		s.Answers.Ask(to, s.Cluster.Schema.Statement(globalindex.InsertText(g.Table)), came)
 		if err := s.Answers.Receive(to); err != nil {
-			return err
+			return 0, err
 		}
 	}
 	for i := range guests {
 		s.Answers.Ask(from, s.Cluster.Schema.Statement(guests[len(guests)-1-i].Delete), bind)
 	}
-	return s.Answers.Receive(from)
+	return first, s.Answers.Receive(from)
 }
 
 // liveWith reports whether a table has the rows that carry takes along with those of host.

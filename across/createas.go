@@ -43,7 +43,7 @@ func (s *Writer) fill(ctx context.Context, w *Finishing, shards []topology.Shard
 	if w.T.Temporary {
 		return s.fillTemporary(ctx, w, parts)
 	}
-	if _, err := s.several.define(ctx, parts); err != nil {
+	if _, err := s.several.defineTable(ctx, &router.CreateTable{Name: name, Unsure: true}, parts); err != nil {
 		return "", err
 	}
 	s.Stmt.Snap = s.Planner.AdoptLatestMap()
@@ -51,7 +51,7 @@ func (s *Writer) fill(ctx context.Context, w *Finishing, shards []topology.Shard
 	if refused != nil {
 		return "", refused
 	}
-	if notice != "" {
+	if notice != "" && s.Stmt.Snap.Schema.Tables[name].Mark == "" { // placeUnsure has told of a table with a mark
 		s.SendNotice(wire.SeverityNotice, "00000", notice)
 	}
 	return s.insertFilling(ctx, w)

@@ -121,6 +121,9 @@ func (s *definer) followDefinition(ctx context.Context) error {
 	if err := s.bindReferences(ctx, references); err != nil {
 		return err
 	}
+	if err := s.armPartitions(); err != nil {
+		return err
+	}
 	if err := s.refuseObstacles(); err != nil || !links {
 		return err
 	}

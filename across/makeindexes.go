@@ -88,6 +88,9 @@ func (s *definer) freeColumns(t *router.Template) error {
 	}
 	if t.Joins != nil { // PostgreSQL before 14.19, 15.14, 16.10 and 17.6 takes no table whose triggers have transition tables
 		free(t.Joins, globalindex.Disarm)
+		if schema.Indexed {
+			statements = append(statements, globalindex.DisarmKeys(t.Joins))
+		}
 	}
 	if len(statements) == 0 {
 		return nil

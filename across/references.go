@@ -52,6 +52,9 @@ func (s *definer) bindReferences(ctx context.Context, references []globalindex.R
 	}
 	var want, bind []string
 	for _, r := range references {
+		if whole := s.Stmt.Lifts; whole != nil && slices.Contains(whole.Parts, r.Table.TableName) {
+			r.Whole = whole
+		}
 		want, bind = append(want, r.Want()), append(bind, r.Bind(s.Stmt.Loose))
 	}
 	if err := s.settleExisting(ctx, strings.Join(want, ";"), func(*wire.Error) {}); err != nil {
@@ -61,6 +64,7 @@ func (s *definer) bindReferences(ctx context.Context, references []globalindex.R
 }
 
 // bringValidated looks for the keys to which rows refer that were there before a foreign key, which was made with NOT VALID: their rows may have come since.
+// It does the same for the rows of a table that is to become a partition.
 func (s *definer) bringValidated(ctx context.Context, list []router.Validated) error {
 	if len(list) == 0 {
 		return nil
@@ -70,9 +74,25 @@ func (s *definer) bringValidated(ctx context.Context, list []router.Validated) e
 	}
 	want := make([]string, len(list))
 	for i, v := range list {
-		want[i] = globalindex.WantAgain(v.Table, v.Key, v.Keys)
+		want[i] = globalindex.WantAgain(v.Table, v.Key, v.Keys, v.Rows)
 	}
 	return s.settleExisting(ctx, strings.Join(want, ";"), func(*wire.Error) {})
+}
+
+// armPartitions gives new partitions the triggers for foreign keys to tables of keys.
+func (s *definer) armPartitions() error {
+	own := s.Tx.Own.Schema
+	for name, t := range s.changedPart().Now.Tables {
+		if was := s.Stmt.Snap.Schema.Tables[name]; t.Whole == nil || was != nil && was.Parent == t.Parent {
+			continue
+		}
+		if wholes := own.WithWholes(t); own.Refers(wholes[len(wholes)-1], topology.OnInsert, nil) {
+			if err := s.onBegun(globalindex.ArmKeys(t)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // freeNames makes plain foreign keys deferrable that have the name of one which leads to a table of keys: SET CONSTRAINTS means all constraints of a name.

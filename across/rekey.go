@@ -51,6 +51,13 @@ func (s *Writer) moveRows(ctx context.Context, w *Finishing, r *router.Rekey, fi
 	if err := s.findOwners(ctx, r, sources); err != nil {
 		return "", err
 	}
+	followers, err := s.followers(w.First, r.Table, sources)
+	if err != nil {
+		return "", err
+	}
+	if followers != nil {
+		return s.cascade(ctx, w, r, sources, followers)
+	}
 	into := sortOut(sources)
 	if len(into) > 0 {
 		if err := s.checkMovable(w.First, r.Table); err != nil {

@@ -37,6 +37,7 @@ func (s *Several) RunParts(ctx context.Context, t *router.Template, shards []top
 	case all:
 		tag, err = s.atomically(ctx, func() (string, error) {
 			s.Stmt.Loose, s.Stmt.Renames, s.Stmt.Mark, s.Stmt.Times, s.Stmt.Numbers = t.Loose, t.Renames, t.Mark, t.Times, t.Renumbers
+			s.Stmt.Lifts = t.Lifts
 			if t.Create != nil && t.Create.New {
 				s.Stmt.Creates = t.Create.Name
 			}

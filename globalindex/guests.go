@@ -7,15 +7,32 @@ import (
 )
 
 // Guest is a table whose rows live with those of another one, its host, directly or by way of others. The statements are about the guests of some rows of the
-// host, whose places are the parameters: an array of the tables that have them, and one of ctids.
+// host, which the parameters name.
 type Guest struct {
 	Table  *topology.Table
 	Read   string // gives the rows as text, and locks them
 	Delete string
 }
 
-// Guests gives the tables that live with host. Each comes behind those to which its rows refer.
+// Guests gives the tables that live with host. Each comes behind those to which its rows refer. The parameters are the places of the host's rows: an array of the
+// tables that have them, and one of ctids.
 func Guests(schema *topology.Schema, host *topology.Table) []Guest {
+	return withGuests(schema, []*topology.Table{host}, func(*topology.Table, string) string {
+		return "h.ctid = ANY ($2::pg_catalog.text[]::pg_catalog.tid[]) AND (h.tableoid, h.ctid) IN" +
+			" (SELECT u.o::pg_catalog.oid, u.c::pg_catalog.tid FROM ROWS FROM (pg_catalog.unnest($1::pg_catalog.text[]), pg_catalog.unnest($2::pg_catalog.text[])) AS u(o, c))"
+	}, false)
+}
+
+// Followers is Guests for all rows that get a new shard key with those of t (topology.Schema.Followers), and for the rows that live with these. The rows of t are
+// among them. The parameter is an array of the new keys as text.
+func Followers(schema *topology.Schema, t *topology.Table) []Guest {
+	return withGuests(schema, schema.Followers(t), func(follower *topology.Table, alias string) string {
+		return alias + "." + topology.Identifier(follower.KeyColumn()) + " = ANY ($1::pg_catalog.text[]::" + t.KeyType.Type() + "[])"
+	}, true)
+}
+
+// withGuests gives the guests of the rows of hosts that meet a condition, and with themselves also these rows.
+func withGuests(schema *topology.Schema, hosts []*topology.Table, condition func(host *topology.Table, alias string) string, themselves bool) []Guest {
 	var tables []*topology.Table
 	conditions := make(map[*topology.Table]string)
 	var add func(t *topology.Table, hosts string)
@@ -31,8 +48,12 @@ func Guests(schema *topology.Schema, host *topology.Table) []Guest {
 			}
 		}
 	}
-	add(host, "FROM "+host.SQL()+" AS h WHERE h.ctid = ANY ($2::pg_catalog.text[]::pg_catalog.tid[]) AND (h.tableoid, h.ctid) IN"+
-		" (SELECT u.o::pg_catalog.oid, u.c::pg_catalog.tid FROM ROWS FROM (pg_catalog.unnest($1::pg_catalog.text[]), pg_catalog.unnest($2::pg_catalog.text[])) AS u(o, c))")
+	for _, host := range hosts {
+		if themselves {
+			tables, conditions[host] = append(tables, host), "FROM "+host.SQL()+" AS t WHERE "+condition(host, "t")
+		}
+		add(host, "FROM "+host.SQL()+" AS h WHERE "+condition(host, "h"))
+	}
 	list := make([]Guest, 0, len(tables))
 	for _, g := range schema.ParentsFirst(tables) {
 		list = append(list, Guest{g, "SELECT ROW(t.*)::pg_catalog.text " + conditions[g] + " FOR UPDATE OF t", "DELETE " + conditions[g]})

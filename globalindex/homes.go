@@ -16,7 +16,7 @@ func Homeless(schema *topology.Schema) (list []Reference) {
 		for i := range t.ForeignKeys {
 			f := &t.ForeignKeys[i]
 			if parent := schema.ParentOf(f); schema.MayLive(t, parent, f) {
-				list = append(list, Reference{t, parent, f, schema})
+				list = append(list, Reference{Table: t, Parent: parent, Key: f, schema: schema})
 				break
 			}
 		}

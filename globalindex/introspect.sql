@@ -39,7 +39,7 @@ BEGIN
 			('pg_constraint', jsonb_build_object(
 				'condeferrable', 'c.condeferrable AND (c.condeferred OR r.oid IS NULL OR obj_description(c.oid, ''pg_constraint'') IS NOT DISTINCT FROM ''DEFERRABLE'')', 'conindid', 'coalesce(r.conindid, c.conindid)', 'confrelid', 'coalesce(r.confrelid, c.confrelid)',
 				'confkey', 'CASE WHEN r.oid IS NULL OR r.conkey = c.confkey THEN coalesce(r.confkey, c.confkey) ELSE ARRAY(SELECT r.confkey[array_position(r.conkey, u.num)] FROM unnest(c.confkey) WITH ORDINALITY u(num, at) ORDER BY u.at) END'),
-				'LEFT JOIN (pg_class k JOIN pg_class h ON h.relname = (k.relname || ''/here'')::name AND h.relnamespace = k.relnamespace JOIN pg_constraint r ON r.conrelid = h.oid AND r.contype = ''f'')
+				'LEFT JOIN (pg_class k JOIN pg_class h ON h.relname = (k.relname || ''/here'')::name AND h.relnamespace = k.relnamespace JOIN pg_constraint r ON r.conrelid = h.oid AND r.contype = ''f'' AND r.conparentid = 0)
 				ON c.contype = ''f'' AND k.oid = c.confrelid AND k.relnamespace = ''shardproxy_index''::regnamespace WHERE c.connamespace NOT IN ' || ours),
 			-- the comment of a foreign key may be a mark of ours: then that of the user is on one of its triggers (router.commentOnKey)
 			('pg_description', '{}', replace($v$WHERE NOT (c.classoid = 'pg_constraint'::regclass AND c.description IN MARKS AND EXISTS (SELECT FROM pg_constraint k WHERE k.oid = c.objoid AND k.contype = 'f'))

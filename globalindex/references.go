@@ -18,6 +18,7 @@ var referencesSQL string
 type Reference struct {
 	Table, Parent *topology.Table
 	Key           *topology.ForeignKey
+	Whole         *topology.Table // the partitioned table for which Table only stands in (router.Template.Lifts), or nil
 
 	schema *topology.Schema
 }
@@ -27,7 +28,7 @@ func Unbound(schema *topology.Schema) (list []Reference) {
 	for _, t := range schema.Tables {
 		for i := range t.ForeignKeys {
 			if f := &t.ForeignKeys[i]; schema.Strays(t, f) {
-				list = append(list, Reference{t, schema.ParentOf(f), f, schema})
+				list = append(list, Reference{Table: t, Parent: schema.ParentOf(f), Key: f, schema: schema})
 			}
 		}
 	}
@@ -111,20 +112,39 @@ func (r *Reference) name() string {
 // MakeKeys is the SQL that makes its table of keys.
 func (r *Reference) MakeKeys() string { return "SELECT " + r.keys() }
 
-// Want is the SQL that tells the keys to which the rows refer that are there.
-func (r *Reference) Want() string {
-	return fmt.Sprintf("SELECT shardproxy_index.want_keys(%s, %s)", r.name(), r.keys())
+// whole is the last argument of want_keys and bind_key. Only tables in parts have it: the others also work with the functions of earlier versions.
+func (r *Reference) whole() string {
+	t := cmp.Or(r.Whole, r.Table)
+	if r.Whole == nil && !t.InParts() {
+		return ""
+	}
+	return ", " + topology.Literal(t.SQL()) + "::pg_catalog.regclass"
 }
 
-// WantAgain is Want for a foreign key that leads to its table of keys already.
-func WantAgain(t *topology.Table, f *topology.ForeignKey, keys string) string {
-	r := Reference{Table: t, Key: f}
-	return fmt.Sprintf("SELECT shardproxy_index.want_keys(%s, %s)", r.name(), topology.Literal(keys))
+// Want is the SQL that tells the keys to which the rows refer that are there.
+func (r *Reference) Want() string {
+	return fmt.Sprintf("SELECT shardproxy_index.want_keys(%s, %s%s)", r.name(), r.keys(), r.whole())
+}
+
+// WantAgain is Want for a foreign key that leads to its table of keys already. rows is a table that is to become a partition of t, or nil for the rows of t.
+func WantAgain(t *topology.Table, f *topology.ForeignKey, keys string, rows *topology.Table) string {
+	r := Reference{Table: t, Key: f, Whole: rows}
+	return fmt.Sprintf("SELECT shardproxy_index.want_keys(%s, %s%s)", r.name(), topology.Literal(keys), r.whole())
 }
 
 // Bind is the SQL that has it lead to its table of keys. loose says that rows which are there need not hold to it.
 func (r *Reference) Bind(loose bool) string {
-	return fmt.Sprintf("SELECT shardproxy_index.bind_key(%s, %s, %t)", r.name(), r.keys(), loose)
+	return fmt.Sprintf("SELECT shardproxy_index.bind_key(%s, %s, %t%s)", r.name(), r.keys(), loose, r.whole())
+}
+
+// ArmKeys is the SQL that gives all tables of a partition's family what they lack for their foreign keys to tables of keys.
+func ArmKeys(t *topology.Table) string {
+	return "SELECT shardproxy_index.arm_keys(" + topology.Literal(t.SQL()) + "::pg_catalog.regclass)"
+}
+
+// DisarmKeys is the SQL that removes those triggers of ArmKeys that have transition tables.
+func DisarmKeys(t *topology.Table) string {
+	return "DROP TRIGGER IF EXISTS shardproxy_refer_insert ON " + t.SQL() + "; DROP TRIGGER IF EXISTS shardproxy_refer_update ON " + t.SQL()
 }
 
 // SpareCopies gives the SQL that keeps the foreign keys to reference tables from changing copies of rows: one statement for each table. bind_key does the same for

@@ -197,6 +197,7 @@ BEGIN
 END $$;
 
 -- refer has the foreign keys of a table wait until the end of the client's statement, and tells which keys are missing. check_keys then has them checked.
+-- A statement on a partitioned table fires no such trigger of its partitions, so this one is also for their own foreign keys.
 CREATE OR REPLACE FUNCTION shardproxy_index.refer() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	c pg_constraint;
@@ -204,7 +205,8 @@ DECLARE
 	waiting text := coalesce(current_setting('shardproxy.waiting', true), '');
 	missing text[];
 BEGIN
-	FOR c IN SELECT x.* FROM pg_constraint x JOIN pg_class k ON k.oid = x.confrelid AND k.relnamespace = 'shardproxy_index'::regnamespace WHERE x.conrelid = TG_RELID AND x.contype = 'f' LOOP
+	FOR c IN SELECT x.* FROM pg_constraint x JOIN pg_class k ON k.oid = x.confrelid AND k.relnamespace = 'shardproxy_index'::regnamespace
+		WHERE x.conrelid = ANY (TG_RELID || ARRAY(SELECT relid::oid FROM pg_partition_tree(TG_RELID))) AND x.contype = 'f' AND (x.conrelid = TG_RELID OR x.conparentid = 0) LOOP
 		name := format('%s.%I', c.connamespace::regnamespace, c.conname);
 		IF TG_WHEN = 'AFTER' THEN
 			EXECUTE shardproxy_index.missing_sql(c, c.confrelid, 'came') INTO missing;
@@ -238,22 +240,55 @@ BEGIN
 	END IF;
 END $$;
 
--- want_keys tells the keys to which the rows refer that a table has already.
-CREATE OR REPLACE FUNCTION shardproxy_index.want_keys(child regclass, name name, keys text) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+-- want_keys tells the keys to which the rows of a table refer by a foreign key of child. Both have columns of the same names.
+CREATE OR REPLACE FUNCTION shardproxy_index.want_keys(child regclass, name name, keys text, rows regclass) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	missing text[];
 BEGIN
-	EXECUTE shardproxy_index.missing_sql((SELECT x FROM pg_constraint x WHERE x.conrelid = child AND x.conname = name), format('shardproxy_index.%I', keys)::regclass, child::text) INTO missing;
+	IF rows <> child THEN -- the client's statement has not locked it
+		EXECUTE format('LOCK TABLE %s IN SHARE ROW EXCLUSIVE MODE', rows);
+	END IF;
+	EXECUTE shardproxy_index.missing_sql((SELECT x FROM pg_constraint x WHERE x.conrelid = child AND x.conname = name), format('shardproxy_index.%I', keys)::regclass, rows::text) INTO missing;
 	PERFORM shardproxy_index.tell(concat('shardproxy:want:', keys), false, missing);
 END $$;
 
--- bind_key has a foreign key lead to its table of keys. loose says that it was made with NOT VALID.
-CREATE OR REPLACE FUNCTION shardproxy_index.bind_key(child regclass, name name, keys text, loose boolean) RETURNS void
+CREATE OR REPLACE FUNCTION shardproxy_index.want_keys(child regclass, name name, keys text) RETURNS void LANGUAGE sql AS 'SELECT shardproxy_index.want_keys(child, name, keys, child)';
+
+-- arm_keys gives a table the triggers for its foreign keys to tables of keys. If it has partitions or is one, all of the family get them. A partition's copy of a
+-- foreign key also gets the comment that late reads.
+CREATE OR REPLACE FUNCTION shardproxy_index.arm_keys(child regclass) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $$
+DECLARE
+	telling text := 'FOR EACH STATEMENT WHEN (pg_catalog.current_setting(''shardproxy.telling'', true) OPERATOR(pg_catalog.<>) '''') EXECUTE FUNCTION shardproxy_index.refer()';
+	t regclass;
+	c pg_constraint;
+	mark text;
+BEGIN
+	FOREACH t IN ARRAY coalesce((SELECT array_agg(relid ORDER BY level) FROM pg_partition_tree(pg_partition_root(child))), ARRAY[child]) LOOP
+		IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = t AND tgname = 'shardproxy_refer_insert') THEN
+			EXECUTE format('CREATE OR REPLACE TRIGGER shardproxy_refer BEFORE INSERT OR UPDATE ON %s %s', t, telling);
+			EXECUTE format('CREATE OR REPLACE TRIGGER shardproxy_refer_insert AFTER INSERT ON %s REFERENCING NEW TABLE AS came %s', t, telling);
+			EXECUTE format('CREATE OR REPLACE TRIGGER shardproxy_refer_update AFTER UPDATE ON %s REFERENCING NEW TABLE AS came %s', t, telling);
+		END IF;
+		FOR c IN SELECT x.* FROM pg_constraint x JOIN pg_class k ON k.oid = x.confrelid AND k.relnamespace = 'shardproxy_index'::regnamespace WHERE x.conrelid = t AND x.contype = 'f' LOOP
+			mark := obj_description(c.conparentid, 'pg_constraint');
+			IF c.conparentid <> 0 AND mark IS DISTINCT FROM obj_description(c.oid, 'pg_constraint') THEN
+				EXECUTE format('COMMENT ON CONSTRAINT %I ON %s IS %L', c.conname, t, mark);
+			END IF;
+			IF (c.confdeltype NOT IN ('a', 'r') OR c.confupdtype NOT IN ('a', 'r')) AND (SELECT relkind FROM pg_class WHERE oid = t) = 'r'
+			AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = t AND tgname = '!shardproxy_copy') THEN -- its name sorts before those of users: their triggers must not fire for a copy
+				EXECUTE format('CREATE TRIGGER "!shardproxy_copy" BEFORE UPDATE OR DELETE ON %s FOR EACH ROW WHEN (pg_catalog.current_setting(''shardproxy.copies'', true) OPERATOR(pg_catalog.=) ''on'') EXECUTE FUNCTION shardproxy_index.spare_copy()', t);
+			END IF;
+		END LOOP;
+	END LOOP;
+END $$;
+
+-- bind_key has a foreign key lead to its table of keys. loose says that it was made with NOT VALID. From then on it belongs to whole: that is child, or the partitioned
+-- table for which child has only stood in (router.Template.Lifts).
+CREATE OR REPLACE FUNCTION shardproxy_index.bind_key(child regclass, name name, keys text, loose boolean, whole regclass) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $$
 DECLARE
 	c pg_constraint := (SELECT x FROM pg_constraint x WHERE x.conrelid = child AND x.conname = name);
 	definition text := regexp_replace(pg_get_constraintdef(c.oid), ' NOT VALID$', '');
-	telling text := 'FOR EACH STATEMENT WHEN (pg_catalog.current_setting(''shardproxy.telling'', true) OPERATOR(pg_catalog.<>) '''') EXECUTE FUNCTION shardproxy_index.refer()';
 	other text := (SELECT coalesce('table ' || nullif(x.conrelid, 0)::regclass, 'a domain') FROM pg_constraint x WHERE x.conname = name AND x.connamespace = c.connamespace AND x.contype <> 'f' AND NOT x.condeferrable LIMIT 1);
 BEGIN
 	IF other IS NOT NULL THEN -- SET CONSTRAINTS means all constraints of a name
@@ -261,17 +296,15 @@ BEGIN
 			HINT = format('Give it a name of its own, or rename the constraint of %s.', other);
 	END IF;
 	definition := replace(definition, format(') REFERENCES %s(', c.confrelid::regclass), format(') REFERENCES shardproxy_index.%I(', keys));
-	EXECUTE format('ALTER TABLE %s DROP CONSTRAINT %I, ADD CONSTRAINT %2$I %s%s%s', child, name, definition, CASE WHEN NOT c.condeferrable THEN ' DEFERRABLE' END, CASE WHEN loose THEN ' NOT VALID' END);
+	EXECUTE format('ALTER TABLE %s DROP CONSTRAINT %I', child, name);
+	EXECUTE format('ALTER TABLE %s ADD CONSTRAINT %I %s%s%s', whole, name, definition, CASE WHEN NOT c.condeferrable THEN ' DEFERRABLE' END, CASE WHEN loose THEN ' NOT VALID' END);
 	IF c.condeferrable AND NOT c.condeferred THEN
-		EXECUTE format('COMMENT ON CONSTRAINT %I ON %s IS ''DEFERRABLE''', name, child);
+		EXECUTE format('COMMENT ON CONSTRAINT %I ON %s IS ''DEFERRABLE''', name, whole);
 	END IF;
-	EXECUTE format('CREATE OR REPLACE TRIGGER shardproxy_refer BEFORE INSERT OR UPDATE ON %s %s', child, telling);
-	EXECUTE format('CREATE OR REPLACE TRIGGER shardproxy_refer_insert AFTER INSERT ON %s REFERENCING NEW TABLE AS came %s', child, telling);
-	EXECUTE format('CREATE OR REPLACE TRIGGER shardproxy_refer_update AFTER UPDATE ON %s REFERENCING NEW TABLE AS came %s', child, telling);
-	IF c.confdeltype NOT IN ('a', 'r') OR c.confupdtype NOT IN ('a', 'r') THEN
-		EXECUTE format('CREATE OR REPLACE TRIGGER "!shardproxy_copy" BEFORE UPDATE OR DELETE ON %s FOR EACH ROW WHEN (pg_catalog.current_setting(''shardproxy.copies'', true) OPERATOR(pg_catalog.=) ''on'') EXECUTE FUNCTION shardproxy_index.spare_copy()', child); -- its name sorts before those of users: their triggers must not fire for a copy
-	END IF;
+	PERFORM shardproxy_index.arm_keys(whole);
 END $$;
+
+CREATE OR REPLACE FUNCTION shardproxy_index.bind_key(child regclass, name name, keys text, loose boolean) RETURNS void LANGUAGE sql AS 'SELECT shardproxy_index.bind_key(child, name, keys, loose, child)';
 
 -- While key ranges move, a shard has copies of rows that count on another one, and a copy may be older than its row. A foreign key changes rows only where they count:
 -- the mover brings that to the copies. shardproxy.copies is 'on' where there may be some, while a table of keys or another reference table is changed.

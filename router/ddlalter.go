@@ -20,6 +20,7 @@ type Validated struct {
 	Table *topology.Table
 	Key   *topology.ForeignKey
 	Keys  string
+	Rows  *topology.Table // the table whose rows these are, if it is only to become a partition of Table
 }
 
 // alterTable reads ALTER TABLE: it must not touch the shard key.
@@ -37,6 +38,7 @@ func (a *definer) alterTable(s *pg.AlterTableStmt) {
 		return
 	}
 	d := &definition{name: table.TableName, kind: table.Kind, key: table.KeyColumn(), primary: table.Primary, columns: slices.Clone(table.Columns), parts: table.InParts()}
+	d.inherits = table.Parent != (topology.TableName{}) && table.Whole == nil
 	a.placeByKeys(s, table, d)
 	defers := a.t.Places == nil && a.deferHome(s, table, d)
 	plain := false // something in it was made simpler
@@ -140,8 +142,13 @@ func (a *definer) checkLater(s *pg.AlterTableStmt, table *topology.Table) {
 	for _, n := range s.Cmds {
 		if k := n.GetAlterTableCmd().Def.GetConstraint(); slices.Contains(a.strays, k) {
 			loose[k.SkipValidation] = true
-			k.SkipValidation, k.InitiallyValid = true, false
+			if !table.Partitioned || len(leaves(a.schema, table)) > 0 {
+				k.SkipValidation, k.InitiallyValid = true, false
+			}
 		}
+	}
+	if len(loose) > 0 && table.Partitioned {
+		a.lift(s, table)
 	}
 	if a.t.Loose = loose[true]; len(loose) > 1 {
 		a.refuse(&Error{Code: codeNotSupported, Message: "only some of the foreign keys are NOT VALID", Hint: "Add them by a statement of their own."})
@@ -193,7 +200,7 @@ func (a *definer) alterCommand(table *topology.Table, d *definition, c *pg.Alter
 		for i := range table.ForeignKeys {
 			f := &table.ForeignKeys[i]
 			if parent := a.schema.ParentOf(f); f.Name == c.Name && parent != nil && parent.HoldsKeys() {
-				a.t.Validates = append(a.t.Validates, Validated{table, f, parent.Name})
+				a.t.Validates = append(a.t.Validates, Validated{Table: table, Key: f, Keys: parent.Name})
 			}
 		}
 	case pg.AlterTableType_AT_ChangeOwner: // its entries get the same owner
@@ -215,6 +222,9 @@ func (a *definer) alterCommand(table *topology.Table, d *definition, c *pg.Alter
 		}
 		if c.Subtype == pg.AlterTableType_AT_AddInherit {
 			other = table
+			a.inherit(table)
+		} else if other != nil {
+			a.attach(table, other)
 		}
 		a.join(other)
 	case pg.AlterTableType_AT_DetachPartition:
@@ -251,6 +261,9 @@ func (a *definer) alterConstraint(table *topology.Table, d *definition, c *pg.Co
 		a.t.Restores = append(a.t.Restores, "ALTER TABLE "+table.SQL()+" ALTER CONSTRAINT "+name+" DEFERRABLE")
 	}
 	a.t.Restores = append(a.t.Restores, "COMMENT ON CONSTRAINT "+name+" ON "+table.SQL()+" IS "+comment)
+	if table.Partitioned { // the copies of the foreign key need the comment, too
+		a.t.Restores = append(a.t.Restores, "SELECT "+topology.IndexSchema+".arm_keys("+topology.Literal(table.SQL())+"::pg_catalog.regclass)")
+	}
 }
 
 // enableOurs is the SQL that enables those triggers of tables that are ours: fences, and what tells of unique values and keys.
@@ -270,20 +283,8 @@ func enableOurs(tables []*topology.Table) string {
 
 // join reads that a table becomes a partition or child table, nil if it is not known.
 func (a *definer) join(part *topology.Table) {
-	if part == nil {
-		return
-	}
-	if !part.InFamily() {
+	if part != nil && !part.InFamily() {
 		a.t.Joins = part
-	}
-	for i := range part.ForeignKeys {
-		if f := &part.ForeignKeys[i]; a.schema.ParentOf(f) != nil && a.schema.ParentOf(f).HoldsKeys() {
-			a.refuse(&Error{
-				Code: codeNotSupported, Message: "the foreign key " + quoteName(f.Name) + " of " + quoteName(part.Name) + " could refer to a row of another shard",
-				Hint: "Partitions and child tables cannot have such a foreign key. Drop it first: ALTER TABLE " + part.Name + " DROP CONSTRAINT " + topology.Identifier(f.Name),
-			})
-			return
-		}
 	}
 }
 

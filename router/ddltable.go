@@ -11,13 +11,14 @@ import (
 
 // definition is a table as CREATE TABLE or ALTER TABLE would leave it: what decides the place of its rows and what its constraints mean.
 type definition struct {
-	name    topology.TableName
-	kind    topology.TableKind
-	key     string // the shard key, "" for a reference table
-	primary []string
-	columns []topology.Column
-	reset   []string // the columns that its new foreign keys set to NULL or to their defaults
-	parts   bool     // it has partitions or children, or is one
+	name     topology.TableName
+	kind     topology.TableKind
+	key      string // the shard key, "" for a reference table
+	primary  []string
+	columns  []topology.Column
+	reset    []string // the columns that its new foreign keys set to NULL or to their defaults
+	parts    bool     // it has partitions or children, or is one
+	inherits bool     // it is a child table, and no partition
 }
 
 func (a *definer) createTable(s *pg.CreateStmt) {
@@ -26,7 +27,7 @@ func (a *definer) createTable(s *pg.CreateStmt) {
 		return // nothing will be made
 	}
 	parent := a.inherited(s, d)
-	d.parts = parent != nil || s.Partspec != nil
+	d.parts, d.inherits = parent != nil || s.Partspec != nil, parent != nil && s.Partbound == nil
 	var constraints []*pg.Constraint
 	var like *topology.Table
 	for _, n := range s.TableElts {
@@ -308,7 +309,7 @@ func (a *definer) foreignKey(d *definition, c *pg.Constraint) {
 	if !topology.Apart(t, parent, from, to) { // the server says what it thinks of a view
 		return
 	}
-	if a.schema.Indexed && !d.parts {
+	if a.schema.Indexed && !d.inherits {
 		a.strays = append(a.strays, c)
 		return
 	}
@@ -317,7 +318,7 @@ func (a *definer) foreignKey(d *definition, c *pg.Constraint) {
 		Hint: "Foreign keys hold over shards after: shardctl unique build",
 	}
 	if a.schema.Indexed {
-		e.Hint = "Tables with partitions or child tables need the shard keys of both tables in it, such as FOREIGN KEY (" + d.key + ", …) REFERENCES " + c.Pktable.Relname + " (" + parent.KeyColumn() + ", …). Or leave it out (Django: db_constraint=False)."
+		e.Hint = "Child tables (INHERITS) need the shard keys of both tables in it, such as FOREIGN KEY (" + d.key + ", …) REFERENCES " + c.Pktable.Relname + " (" + parent.KeyColumn() + ", …). Or leave it out (Django: db_constraint=False)."
 	}
 	a.refuse(e)
 }

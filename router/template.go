@@ -115,6 +115,7 @@ type Template struct {
 	Mark      *TableMark         // ALTER TABLE: the rows stay where they are, and the rules for shard keys say otherwise, or do so no more
 	Places    *Place             // ALTER TABLE … SET (shardproxy.…), or DROP COLUMN of the shard key: the rows get another place
 	Loose     bool               // ALTER TABLE adds a foreign key to which the rows need not hold that are there
+	Lifts     *topology.Table    // ALTER TABLE adds foreign keys over shards to this partitioned table; Instead adds them to one partition: see lift
 	Validates []Validated        // ALTER TABLE … VALIDATE CONSTRAINT: foreign keys that may refer to rows of other shards
 	Reshapes  *topology.Table    // ALTER TABLE drops columns of it, changes their types, or changes its owner
 	Unplaces  bool               // and among these is the one by which its rows live with others

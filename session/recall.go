@@ -48,7 +48,11 @@ func (s *Conversation) mayRestartWith(shard topology.ShardID) bool {
 // MayTrust reports whether a statement can run with Statement.Trusts: it has nothing to tell but missing keys, notices these before it ends, and can run twice.
 func (s *Conversation) MayTrust(t *router.Template) bool {
 	late := func(t *topology.Table) bool {
-		return slices.ContainsFunc(t.ForeignKeys, func(f topology.ForeignKey) bool { return f.Late })
+		own := func(t *topology.Table) bool {
+			return slices.ContainsFunc(t.ForeignKeys, func(f topology.ForeignKey) bool { return f.Late })
+		}
+		schema := s.Stmt.Snap.Schema
+		return own(t) || t.InFamily() && slices.ContainsFunc(append(schema.WithWholes(t), schema.WithParts(t)...), own)
 	}
 	return s.Tx.Open && !s.Tx.Failed && !s.Tx.Defers && s.Tx.Trusted < TrustedMax && !s.MustTell &&
 		!t.Tells && !t.Hides && len(t.Numbers) == 0 && !slices.ContainsFunc(t.Tables, late) &&

@@ -90,9 +90,13 @@ func (s *Answers) keyRenamed(e *wire.Error) error {
 func (s *Answers) wantsKey(e *wire.Error) bool {
 	schema := s.Stmt.Snap.Schema
 	table := schema.Tables[topology.TableName{Schema: e.Schema, Name: e.Table}]
-	return table != nil && slices.ContainsFunc(table.ForeignKeys, func(f topology.ForeignKey) bool {
-		parent := schema.ParentOf(&f)
-		return f.Name == e.Constraint && parent != nil && parent.HoldsKeys()
+	if table == nil {
+		return false
+	}
+	return slices.ContainsFunc(schema.WithWholes(table), func(t *topology.Table) bool {
+		return slices.ContainsFunc(t.ForeignKeys, func(f topology.ForeignKey) bool {
+			return (f.Name == e.Constraint || t != table) && schema.LeadsToKeys(&f) // a partition's copy may have another name
+		})
 	})
 }
 

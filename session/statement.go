@@ -35,6 +35,7 @@ type Statement struct {
 	Numbers    *router.NewNumbers   // it gives the rows of a table numbers, which the shards have to align
 	Times      *router.TimeDefaults // it makes defaults that the shards have to align
 	Loose      bool                 // the foreign keys that it adds need not hold for rows that are there
+	Lifts      *topology.Table      // and they belong to this partitioned table: see router.Template
 	Conflicts  []router.Finder      // with ON CONFLICT: the global indexes in which its rows may meet others
 	Gives      []topology.Drawn     // the indexes without entries for which it gives values
 	Met        MetRows              // what its new rows have met, while key ranges move

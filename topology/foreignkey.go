@@ -79,11 +79,29 @@ func (s *Schema) HasKeys() bool {
 
 // Refers reports whether an INSERT into t, or an UPDATE of these columns, may refer to a row whose key is not in its table of keys yet.
 func (s *Schema) Refers(t *Table, event TriggerEvents, columns []string) bool {
-	return event != OnDelete && slices.ContainsFunc(t.ForeignKeys, func(f ForeignKey) bool {
-		parent := s.ParentOf(&f)
-		return parent != nil && parent.HoldsKeys() &&
-			(event == OnInsert || slices.ContainsFunc(f.Columns, func(c string) bool { return slices.Contains(columns, c) }))
-	})
+	refers := func(f ForeignKey) bool {
+		return s.LeadsToKeys(&f) && (event == OnInsert || slices.ContainsFunc(f.Columns, func(c string) bool { return slices.Contains(columns, c) }))
+	}
+	moves := event == OnUpdate && t.Partitioned // a row may get into a partition that has a foreign key of its own
+	return event != OnDelete && (slices.ContainsFunc(s.WithWholes(t), func(t *Table) bool { return slices.ContainsFunc(t.ForeignKeys, refers) }) ||
+		slices.ContainsFunc(s.WithParts(t)[1:], func(t *Table) bool {
+			return slices.ContainsFunc(t.ForeignKeys, func(f ForeignKey) bool { return refers(f) || moves && s.LeadsToKeys(&f) })
+		}))
+}
+
+// LeadsToKeys reports whether a foreign key leads to a table of keys.
+func (s *Schema) LeadsToKeys(f *ForeignKey) bool {
+	parent := s.ParentOf(f)
+	return parent != nil && parent.HoldsKeys()
+}
+
+// WithWholes returns t and the partitioned tables above it, whose foreign keys hold for its rows, too. The topmost one is the last.
+func (s *Schema) WithWholes(t *Table) []*Table {
+	list := []*Table{t}
+	for t = s.Tables[t.Parent]; t != nil && t.Partitioned; t = s.Tables[t.Parent] {
+		list = append(list, t)
+	}
+	return list
 }
 
 // KeyParents returns, by the name of each table of keys, the table whose rows' keys it has.
@@ -132,13 +150,36 @@ func (s *Schema) Carried(keys string) *Table {
 			continue
 		}
 		for _, f := range t.ForeignKeys {
-			cascades := func(a Action) bool { return a.Parent == f.Parent && a.Update == "c" && slices.Equal(a.To, f.Numbers) }
-			if s.ParentOf(&f) == of && slices.Contains(f.Columns, t.KeyColumn()) && slices.ContainsFunc(r.Actions, cascades) {
+			if s.ParentOf(&f) == of && r.updatesKey(t, &f) {
 				return t
 			}
 		}
 	}
 	return nil
+}
+
+// updatesKey reports whether f, a foreign key of r, changes the shard key by ON UPDATE CASCADE. t is the table of r.
+func (r *Relation) updatesKey(t *Table, f *ForeignKey) bool {
+	cascades := func(a Action) bool { return a.Parent == f.Parent && a.Update == "c" && slices.Equal(a.To, f.Numbers) }
+	return slices.Contains(f.Columns, t.KeyColumn()) && slices.ContainsFunc(r.Actions, cascades)
+}
+
+// Followers returns t and the tables whose rows get the same new shard key as the row of t to which they refer, by ON UPDATE CASCADE. The second tables of their
+// tables of keys are among them.
+func (s *Schema) Followers(t *Table) []*Table {
+	list := []*Table{t}
+	for i := 0; i < len(list); i++ {
+		for _, r := range s.relations {
+			other := s.Tables[r.TableName]
+			follows := func(f ForeignKey) bool {
+				return s.ParentOf(&f) == list[i] && (other.Schema == IndexSchema || r.updatesKey(other, &f))
+			}
+			if other != nil && other.Kind == Sharded && other.Home == nil && slices.ContainsFunc(other.ForeignKeys, follows) && !slices.Contains(list, other) {
+				list = append(list, other)
+			}
+		}
+	}
+	return list
 }
 
 // Referring returns tables and all other tables that refer to them, directly or by way of other tables and tables of keys.

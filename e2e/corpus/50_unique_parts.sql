@@ -579,7 +579,6 @@ CREATE TABLE up_logs (user_id bigint, day int, slug text) PARTITION BY RANGE (da
 
 CREATE TABLE up_logs_1 (user_id bigint, day int, slug text REFERENCES up_cats (slug))
 
--- expect: refused
 ALTER TABLE up_logs ATTACH PARTITION up_logs_1 FOR VALUES FROM (0) TO (10)
 
 DROP TABLE up_logs
