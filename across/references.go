@@ -25,15 +25,15 @@ func (s *definer) followReferences(ctx context.Context) ([]globalindex.Reference
 		return nil, nil
 	}
 	var statements []string
-	for _, keys := range own.UnusedKeys() {
-		statements = append(statements, globalindex.DropKeys(keys))
-	}
 	if t := s.Stmt.Reshapes; t != nil {
 		for keys, parent := range own.KeyParents() {
 			if parent.TableName == t.TableName {
 				statements = append(statements, globalindex.OwnKeys(keys, parent))
 			}
 		}
+	}
+	for _, keys := range own.UnusedKeys() {
+		statements = append(statements, globalindex.DropKeys(keys))
 	}
 	references := globalindex.Unbound(own)
 	for _, r := range references {
