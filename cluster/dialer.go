@@ -2,26 +2,30 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"shardproxy/backend"
+	"shardproxy/topology"
 	"shardproxy/wire"
 )
 
 // Dialer connects to nodes with the passwords of the users.
 type Dialer struct {
-	means   atomic.Pointer[means]
-	lookups sync.Map // passwords of users that userQuery has found, by server user
-	known   sync.Map // *reached by backend.Key
+	database string // the name by which clients connect
+	means    atomic.Pointer[means]
+	lookups  sync.Map // passwords of users that userQuery has found, by server user
+	known    sync.Map // *reached by backend.Key
 }
 
 // reached keeps what later connections to the same node, database and role can use.
 type reached struct {
 	scram   wire.SCRAMCache
 	checked atomic.Int64 // Unix time in seconds when backend.CheckSession last succeeded
+	strict  atomic.Bool  // the node refuses startup parameters that it does not know, as PgBouncer does
 }
 
 // checkEvery is how long a result of backend.CheckSession is valid. After that the address may lead to another server.
@@ -91,8 +95,16 @@ func (d *Dialer) reached(key backend.Key) *reached {
 // session with others.
 func (d *Dialer) Dial(ctx context.Context, key backend.Key) (*wire.ServerConn, error) {
 	cfg := d.config(key)
-	server, err := wire.Connect(ctx, cfg)
 	r := d.reached(key)
+	if key.Database != d.database && !r.strict.Load() {
+		cfg.Params[topology.DatabaseSetting] = d.database
+	}
+	server, err := wire.Connect(ctx, cfg)
+	if e := new(wire.Error); errors.As(err, &e) && e.Code == wire.CodeProtocolViolation && strings.Contains(e.Message, topology.DatabaseSetting) {
+		r.strict.Store(true)
+		delete(cfg.Params, topology.DatabaseSetting)
+		server, err = wire.Connect(ctx, cfg)
+	}
 	if err != nil || time.Since(time.Unix(r.checked.Load(), 0)) < checkEvery {
 		return server, err
 	}

@@ -5,6 +5,8 @@
 -- Each catalog has a view; one with the system columns, such as tableoid; and for both a function with the same rows, for a session that may not read
 -- views of users, as that of pg_dump.
 --
+-- The database has the name by which clients connect (topology.DatabaseSetting), wherever a catalog shows its name or a function takes it.
+--
 -- They are made anew only if this text or the server's version has changed, as views in use would have to be waited for.
 
 DO $introspect$
@@ -15,6 +17,7 @@ DECLARE
 	ours CONSTANT text := '(''shardproxy''::regnamespace, ''shardproxy_index''::regnamespace, ''shardproxy_catalog''::regnamespace)';
 	mark CONSTANT text := E'\n-- shardproxy runs some of these statements on other shards. This was written:\n'; -- see topology.WithErrands
 	written CONSTANT text := pg_catalog.format('CASE WHEN strpos(c.prosrc, %1$L) > 0 THEN regexp_replace("left"(split_part(c.prosrc, %1$L, 2), -1), ''^--'', '''', ''gn'') ELSE c.prosrc END', mark);
+	renamed CONSTANT text := 'CASE WHEN c.%1$I = pg_catalog.current_database() THEN shardproxy_catalog.current_database() ELSE c.%1$I END';
 	found record;
 	name text;
 	query text;
@@ -27,9 +30,24 @@ BEGIN
 		GRANT USAGE ON SCHEMA shardproxy_catalog TO PUBLIC;
 		EXECUTE format('COMMENT ON SCHEMA shardproxy_catalog IS %L', stamp);
 
+		CREATE FUNCTION shardproxy_catalog.current_database() RETURNS name LANGUAGE sql STABLE PARALLEL SAFE
+			RETURN coalesce(nullif(current_setting('shardproxy.database', true), '')::name, pg_catalog.current_database());
+		CREATE FUNCTION shardproxy_catalog."current_catalog"() RETURNS name LANGUAGE sql STABLE PARALLEL SAFE RETURN shardproxy_catalog.current_database();
+		-- at is the argument that names a database
+		FOR found IN SELECT p.proname, oidvectortypes(p.proargtypes) AS args, p.prorettype::regtype AS result, CASE p.provolatile WHEN 'v' THEN 'VOLATILE' ELSE 'STABLE' END AS volatility,
+				(SELECT string_agg(format(CASE WHEN u.at = greatest(p.pronargs - 1, 1) AND u.type <> 'oid'::regtype
+					THEN 'CASE WHEN $%1$s = shardproxy_catalog.current_database() THEN pg_catalog.current_database() ELSE $%1$s END::%2$s' ELSE '$%1$s' END, u.at, u.type::regtype), ', ' ORDER BY u.at)
+				FROM unnest(p.proargtypes::oid[]) WITH ORDINALITY u(type, at)) AS passed
+			FROM pg_proc p WHERE p.pronamespace = 'pg_catalog'::regnamespace AND p.proname IN ('pg_database_size', 'has_database_privilege')
+		LOOP
+			EXECUTE format('CREATE FUNCTION shardproxy_catalog.%1$I(%2$s) RETURNS %3$s LANGUAGE sql %4$s STRICT PARALLEL SAFE RETURN pg_catalog.%1$I(%5$s)',
+				found.proname, found.args, found.result, found.volatility, found.passed);
+		END LOOP;
+
 		-- own are the columns of a catalog c that are shown in another way
 		FOR found IN SELECT v.* FROM (VALUES
 			('pg_namespace', '{}'::jsonb, 'WHERE c.oid NOT IN ' || ours),
+			('pg_database', jsonb_build_object('datname', format(renamed, 'datname')), 'WHERE c.datname = pg_catalog.current_database() OR c.datname <> shardproxy_catalog.current_database()'),
 			('pg_class', '{}', 'WHERE c.relnamespace NOT IN ' || ours),
 			('pg_type', '{}', 'WHERE c.typnamespace NOT IN ' || ours),
 			('pg_proc', jsonb_build_object('prosrc', written), 'WHERE c.pronamespace NOT IN ' || ours),
@@ -133,14 +151,19 @@ BEGIN
 			PERFORM set_config('search_path', 'pg_catalog, pg_temp', true);
 		END LOOP;
 
-		-- Of the others, those that list what is in schemas leave ours out.
-		FOR found IN SELECT DISTINCT ON (c.oid) c.oid::regclass AS source, c.relname AS name, a.attname AS schema
+		-- Of the others, those that list what is in schemas leave ours out, and those that name the database rename it.
+		FOR found IN SELECT c.oid::regclass AS source, c.relname AS name,
+				(array_agg(a.attname ORDER BY u.at) FILTER (WHERE u.at IS NOT NULL AND c.relname !~ '^pg_(stat|publication|policies|rules)'))[1] AS schema, bool_or(n.renames) AS renames,
+				string_agg(format(CASE WHEN n.renames THEN renamed || '::%2$s AS %1$I' ELSE 'c.%1$I' END, a.attname, a.atttypid::regtype), ', ' ORDER BY a.attnum) AS columns
 			FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid
-			JOIN unnest('{schemaname,schema_name,table_schema,view_schema,sequence_schema,specific_schema,udt_schema,object_schema}'::name[]) WITH ORDINALITY u(name, at) ON u.name = a.attname
-			WHERE c.relkind = 'v' AND c.relname !~ '^pg_(stat|publication|policies|rules)' AND c.relnamespace IN ('pg_catalog'::regnamespace, 'information_schema'::regnamespace)
-			AND to_regclass('shardproxy_catalog.' || quote_ident(c.relname)) IS NULL ORDER BY c.oid, u.at
+			LEFT JOIN unnest('{schemaname,schema_name,table_schema,view_schema,sequence_schema,specific_schema,udt_schema,object_schema}'::name[]) WITH ORDINALITY u(name, at) ON u.name = a.attname
+			CROSS JOIN LATERAL (SELECT a.attname ~ '^(datname|database|catalog_name)$|_catalog$' AND a.atttypid <> 'oid'::regtype AND has_table_privilege('public', c.oid, 'SELECT')) n(renames)
+			WHERE c.relkind = 'v' AND c.relnamespace IN ('pg_catalog'::regnamespace, 'information_schema'::regnamespace)
+			AND to_regclass('shardproxy_catalog.' || quote_ident(c.relname)) IS NULL GROUP BY c.oid
 		LOOP
-			EXECUTE format('CREATE VIEW shardproxy_catalog.%I AS SELECT * FROM %s c WHERE c.%I NOT IN (''shardproxy'', ''shardproxy_index'', ''shardproxy_catalog'')', found.name, found.source, found.schema);
+			CONTINUE WHEN found.schema IS NULL AND NOT found.renames;
+			EXECUTE format('CREATE VIEW shardproxy_catalog.%I AS SELECT %s FROM %s c', found.name, found.columns, found.source)
+				|| coalesce(' WHERE c.' || quote_ident(found.schema) || ' NOT IN ' || replace(ours, '::regnamespace', ''), '');
 		END LOOP;
 		GRANT SELECT ON ALL TABLES IN SCHEMA shardproxy_catalog TO PUBLIC;
 		GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA shardproxy_catalog TO PUBLIC;

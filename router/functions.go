@@ -45,7 +45,7 @@ func (a *callReader) read() {
 		return
 	}
 	if !ok && len(parts) == 2 && parts[0] == topology.CatalogSchema { // the rows of a system catalog: see Introspection
-		fn, ok = topology.Function{Volatility: topology.Stable, Builtin: true, SetOf: true}, true
+		fn, ok = topology.Function{Volatility: topology.Stable, Builtin: true, SetOf: name != "current_catalog"}, true
 	}
 	if fn.Aggregate || f.AggStar || f.AggDistinct || f.AggWithinGroup || f.AggFilter != nil || f.AggOrder != nil {
 		if f.Over == nil {
@@ -467,6 +467,6 @@ var (
 		jsonb_to_tsvector json_to_tsvector json_populate_record jsonb_populate_record json_to_record jsonb_to_record
 		json_populate_recordset jsonb_populate_recordset json_to_recordset jsonb_to_recordset
 		timestamptz timestamp date time timetz overlaps encode convert convert_from convert_to
-		current_user session_user current_role current_schema current_schemas current_database
+		current_user session_user current_role current_schema current_schemas current_database current_catalog
 		json_agg jsonb_agg json_object_agg jsonb_object_agg array_agg string_agg interval text regexp_matches`)
 )

@@ -58,6 +58,7 @@ type introspecter struct {
 	env       *Env
 	relations []*pg.RangeVar
 	calls     []*pg.FuncCall
+	values    []*pg.SQLValueFunction
 	columns   []*pg.ColumnRef
 	grouped   []*pg.SelectStmt
 	ctes      map[string]bool
@@ -142,6 +143,8 @@ func (a *introspecter) read(n *pg.Node) {
 	case *pg.Node_FuncCall:
 		a.calls = append(a.calls, v.FuncCall)
 		a.typed = a.typed || strings.HasPrefix(last(names(v.FuncCall.Funcname)), "_pg_truetyp")
+	case *pg.Node_SqlvalueFunction:
+		a.values = append(a.values, v.SqlvalueFunction)
 	case *pg.Node_ColumnRef:
 		a.columns = append(a.columns, v.ColumnRef)
 	case *pg.Node_CommonTableExpr:
@@ -196,6 +199,11 @@ func (a *introspecter) placed() (list []placedName) {
 		parts := names(f.Funcname)
 		if name := last(parts); a.schema.Shown[name+"()"] && (len(parts) == 1 || len(parts) == 2 && parts[0] == "pg_catalog") {
 			list = append(list, placedName{at: int(f.Location), tokens: int32(2*len(parts) - 1), text: topology.CatalogSchema + "." + identifier(name)})
+		}
+	}
+	for _, f := range a.values {
+		if f.Op == pg.SQLValueFunctionOp_SVFOP_CURRENT_CATALOG && a.schema.Shown["current_catalog()"] {
+			list = append(list, placedName{at: int(f.Location), tokens: 1, text: topology.CatalogSchema + `."current_catalog"()`})
 		}
 	}
 	for _, c := range a.columns {

@@ -11,7 +11,7 @@ import (
 func TestIntrospection(t *testing.T) {
 	snap := &topology.Snapshot{Schema: &topology.Schema{Version: 1, Shown: map[string]bool{
 		"pg_class": true, "pg_class/system": true, "pg_class()": true, "pg_type": true, "pg_type/system": true, "pg_constraint": true, "pg_constraint/system": true,
-		"pg_get_constraintdef()": true, "tables": true,
+		"pg_get_constraintdef()": true, "tables": true, "current_database()": true, "current_catalog()": true,
 	}}}
 	const ours, restricted = "shardproxy_catalog.", " -- by a session that may not read views"
 	for _, test := range []struct{ sql, want string }{
@@ -19,6 +19,7 @@ func TestIntrospection(t *testing.T) {
 		{"SELECT relname FROM PG_Class WHERE relname = 'pg_class'", `SELECT relname FROM ` + ours + `"pg_class" AS "pg_class" WHERE relname = 'pg_class'`},
 		{`SELECT c.relname FROM pg_catalog."pg_class" c`, `SELECT c.relname FROM ` + ours + `"pg_class" c`},
 		{"SELECT 1 FROM pg_catalog . pg_class * , pg_am", `SELECT 1 FROM ` + ours + `"pg_class" AS "pg_class" , pg_am`},
+		{"SELECT current_database(), CURRENT_CATALOG, current_user", `SELECT ` + ours + `"current_database"(), ` + ours + `"current_catalog"(), current_user`},
 		{"TABLE pg_class", `TABLE ` + ours + `"pg_class"`},
 		{"SELECT pg_catalog.pg_class.relname FROM pg_catalog.pg_class", `SELECT pg_class.relname FROM ` + ours + `"pg_class" AS "pg_class"`},
 		{"SELECT table_name FROM information_schema.tables t", `SELECT table_name FROM ` + ours + `"tables" t`},

@@ -212,6 +212,9 @@ type Operator struct {
 	Keys       bool       // one of them takes two values of the types that can be a shard key
 }
 
+// DatabaseSetting tells the views of CatalogSchema the name by which clients connect, if the database of the shard has another one.
+const DatabaseSetting = "shardproxy.database"
+
 // CatalogSchema is a schema on the shards. Its views and functions replace those of the same name in pg_catalog and information_schema: see Schema.Shown.
 const CatalogSchema = "shardproxy_catalog"
 
