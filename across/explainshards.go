@@ -61,13 +61,21 @@ func (s *Several) explainShards(ctx context.Context, t *router.Template, shards 
 	if err != nil {
 		return err
 	}
-	column := wire.Field{Name: ExplainColumn, Type: wire.OIDText}
 	lines := appendPlans(plans)
 	if t.Plans == router.PlanJSON {
-		column.Type = oidJSON
 		if lines, err = appendPlansJSON(plans); err != nil {
 			return wire.Errorf(wire.CodeInternalError, "the plan of a shard cannot be read: %v", err)
 		}
+	}
+	s.sendPlan(t.Plans, lines)
+	return nil
+}
+
+// sendPlan sends the client the answer to EXPLAIN.
+func (s *Several) sendPlan(format router.PlanFormat, lines []string) {
+	column := wire.Field{Name: ExplainColumn, Type: wire.OIDText}
+	if format == router.PlanJSON {
+		column.Type = oidJSON
 	}
 	out := s.Client.Append()
 	if !s.Extended {
@@ -77,7 +85,6 @@ func (s *Several) explainShards(ctx context.Context, t *router.Template, shards 
 		out = wire.AppendDataRow(out, line)
 	}
 	s.Client.SetAppended(wire.AppendCommandComplete(out, "EXPLAIN"))
-	return nil
 }
 
 // explainOn runs EXPLAIN on one shard, and gives the lines of the plan.

@@ -67,6 +67,12 @@ func (s *settler) askHolders(ctx context.Context, d topology.Drawn, told []globa
 			taken = e
 		}
 	}
+	if taken != nil && s.Stmt.Tries {
+		if again := s.Missed(); again != nil {
+			s.Stmt.Tries = false
+			return again
+		}
+	}
 	return taken
 }
 

@@ -38,6 +38,9 @@ func (s *Writer) Run(ctx context.Context, t *router.Template, shards []topology.
 			return err
 		}
 	}
+	if t.Timed > 0 {
+		return s.explainTimed(ctx, t, slices.Clone(shards), sql, bind)
+	}
 	if t.Plans != 0 {
 		return s.several.explainShards(ctx, t, shards, sql, bind)
 	}
@@ -91,6 +94,9 @@ func (s *Writer) Run(ctx context.Context, t *router.Template, shards []topology.
 	s.Stmt.Args.Keys = keys
 	if t.PlacesByRow(&s.Stmt.Entries) {
 		return s.insertByRow(ctx, t, slices.Clone(shards), sql, bind)
+	}
+	if t.Seeks() {
+		return s.insertSeeking(ctx, t, slices.Clone(shards), strings.Clone(sql), bind)
 	}
 	return s.several.RunParts(ctx, t, shards, func() ([]Part, error) { return s.several.parts(t, shards, sql, bind) })
 }

@@ -23,3 +23,18 @@ func TestExplainOfSeveralShards(t *testing.T) {
 		t.Errorf("an error gave %s, want an answer that contains E:42703", got)
 	}
 }
+
+// TestExplainOfSteps has the true number of rows for statements that the proxy runs in steps, and none of the rows themselves.
+func TestExplainOfSteps(t *testing.T) {
+	k := newKit(t)
+	c := k.connect()
+	for _, test := range []struct{ sql, rows, plan string }{
+		{"INSERT INTO t VALUES (" + itoa(k.keyOn(0, 0)) + ", 'own'), (" + itoa(k.keyOn(1, 0)) + ", 'own') RETURNING v || 'row'", "rows=2 ", "Plan: scattered"},
+		{"SELECT a.v || 'row' FROM t a JOIN t b ON a.v = b.v", "rows=4 ", "Plan: gathered"},
+	} {
+		got := c.query("EXPLAIN ANALYZE " + test.sql)
+		if !strings.HasPrefix(got, "T D:Shardproxy") || !strings.Contains(got, test.rows) || !strings.Contains(got, test.plan) || strings.Contains(got, "ownrow") {
+			t.Errorf("EXPLAIN ANALYZE %s gave %s, want %s and %s", test.sql, got, test.rows, test.plan)
+		}
+	}
+}

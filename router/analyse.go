@@ -222,6 +222,11 @@ func (a *analysis) statement(n *pg.Node) {
 		a.blindConflict(n.GetInsertStmt())
 		f.planMergeFeed(n.GetMergeStmt())
 		a.planStages(n)
+	case *pg.Node_ExplainStmt:
+		if a.explainTimed(v.ExplainStmt) {
+			return
+		}
+		a.utility(n)
 	default:
 		a.utility(n)
 	}

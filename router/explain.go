@@ -3,6 +3,8 @@ package router
 import (
 	"strings"
 
+	"google.golang.org/protobuf/proto"
+
 	pg "github.com/pganalyze/pg_query_go/v6"
 
 	"shardproxy/router/sqltext"
@@ -20,17 +22,7 @@ const (
 // EXPLAIN (SHARDPROXY) is answered by the proxy.
 func (a *analysis) explain(s *pg.ExplainStmt) {
 	t := a.t
-	analyze, ours, format := false, false, PlanText
-	for _, n := range s.Options {
-		switch d := n.GetDefElem(); strings.ToLower(d.GetDefname()) {
-		case "analyze":
-			analyze = optionOn(d)
-		case "format":
-			format = planFormats[strings.ToLower(d.GetArg().GetString_().GetSval())]
-		case "shardproxy":
-			ours = optionOn(d)
-		}
-	}
+	analyze, ours, format := explainOptions(s)
 	if ours {
 		a.explainOurs(s)
 		return
@@ -46,11 +38,94 @@ func (a *analysis) explain(s *pg.ExplainStmt) {
 		a.refuse(&Error{Code: codeNotSupported, Message: "EXPLAIN of this kind of statement is not supported", Hint: "EXPLAIN the query itself."})
 		t.Kind = Any
 	}
+	if a.refusal != nil && a.refusal != a.drawRefusal && !analyze { // any shard can plan what runs in steps
+		if inner := a.byItself(s); inner != nil && inner.t.inSteps() {
+			a.refusal, t.Reason, t.keys, t.Kind = nil, nil, nil, Scatter
+			if inner.t.Kind == All {
+				t.Kind = All
+			}
+		}
+	}
 	a.plans(format, analyze)
 	t.Returns = true
 	if !analyze {
 		t.Write, t.Tells, t.Hides, t.Pin, t.Config, t.First, t.SetConfig, t.Set = false, false, false, false, false, false, nil, SetStmt{}
 	}
+}
+
+// explainOptions reads the options that matter to the proxy. format is 0 if the proxy cannot write it, or does not know an option.
+func explainOptions(s *pg.ExplainStmt) (analyze, ours bool, format PlanFormat) {
+	format = PlanText
+	known := true
+	for _, n := range s.Options {
+		switch d := n.GetDefElem(); strings.ToLower(d.GetDefname()) {
+		case "analyze":
+			analyze = optionOn(d)
+		case "format":
+			format = planFormats[strings.ToLower(d.GetArg().GetString_().GetSval())]
+		case "shardproxy":
+			ours = optionOn(d)
+		case "verbose", "costs", "settings", "buffers", "wal", "timing", "summary", "serialize", "memory":
+		default:
+			known = false
+		}
+	}
+	if !known && analyze {
+		format = 0
+	}
+	return analyze, ours, format
+}
+
+// byItself analyses the statement of an EXPLAIN as if the client had sent only that. The result is nil if it neither reads nor writes rows.
+func (a *analysis) byItself(s *pg.ExplainStmt) *analysis {
+	if target, _ := writes(s.Query); a.env.Bound || a.newer || target == nil && s.Query.GetMergeStmt() == nil && (s.Query.GetSelectStmt() == nil || selectInto(s.Query) != nil) {
+		return nil
+	}
+	inner := newAnalysis(nil, a.env, a.sql, a.lits)
+	inner.schema, inner.t.Read = a.schema, a.t.Read
+	inner.statement(proto.Clone(s.Query).(*pg.Node))
+	return inner
+}
+
+// inSteps reports whether several shards cannot simply run the statement as it is written.
+func (t *Template) inSteps() bool {
+	return t.Kind == Insert || t.Gathers() || t.GathersFirst() || t.Feeds() || t.Staged() || t.Replays() || t.rekey != nil || t.Write && t.Finishes() && len(t.Numbers) == 0
+}
+
+// explainTimed reads EXPLAIN ANALYZE of a statement that runs in steps (Template.Timed). It returns false for all other forms of EXPLAIN.
+func (a *analysis) explainTimed(s *pg.ExplainStmt) bool {
+	analyze, ours, format := explainOptions(s)
+	if !analyze || ours || format == 0 {
+		return false
+	}
+	inner := a.byItself(s)
+	if inner == nil || !inner.t.inSteps() && (inner.t.Draws == nil || s.Query.GetInsertStmt() == nil) {
+		return false
+	}
+	*a = *inner
+	t := a.t
+	t.Plans, t.Timed, t.Returns = format, explained(a.sql), true
+	if t.Finishes() {
+		t.finish = nil
+	}
+	return true
+}
+
+// explained gives the offset in the text of an EXPLAIN with options at which these end.
+func explained(sql string) int {
+	lx := sqltext.Lexer{SQL: sql, StdStrings: true}
+	lx.Next()
+	lx.Next()
+	if sql[lx.Start] == '(' {
+		for tok := lx.Next(); tok != sqltext.TokEnd && sql[lx.Start:lx.Pos] != ")"; {
+			tok = lx.Next()
+		}
+		return lx.Pos
+	}
+	if lx.Next(); strings.EqualFold(sql[lx.Start:lx.Pos], "verbose") { // behind ANALYZE
+		return lx.Pos
+	}
+	return lx.Start
 }
 
 var planFormats = map[string]PlanFormat{"text": PlanText, "json": PlanJSON}
@@ -64,9 +139,8 @@ func (a *analysis) plans(format PlanFormat, analyze bool) {
 	asWritten := t.Combine && t.finish == nil && t.rekey == nil && t.feed == nil && t.Kind != Insert
 	switch {
 	case format == 0:
-		why = "the plans of several shards are put together as text or JSON only"
-	case analyze && t.Gathers():
-		why = "EXPLAIN ANALYZE would run the statement as it is written on each shard, but its rows have to be gathered from several"
+		why = "the plans of several shards are put together as text or JSON only, and with known options"
+	case analyze && t.Gathers(): // see explainTimed
 	case t.Kind == Scatter, t.Kind == Keyed, t.Kind == Insert:
 		if !analyze || !a.setting && !t.Config && (!t.Write && !a.locks || asWritten) {
 			t.Plans = format
@@ -111,23 +185,7 @@ func optionOn(d *pg.DefElem) bool {
 // explainOurs reads EXPLAIN (SHARDPROXY, …). The inner Template's literals are numbered as those of the
 // whole text.
 func (a *analysis) explainOurs(s *pg.ExplainStmt) {
-	lx := sqltext.Lexer{SQL: a.sql, StdStrings: true}
-	depth := 0
-	for tok := lx.Next(); tok != sqltext.TokEnd; tok = lx.Next() {
-		if tok != sqltext.TokSelf {
-			continue
-		}
-		switch a.sql[lx.Start] {
-		case '(':
-			depth++
-		case ')':
-			depth--
-		}
-		if depth == 0 {
-			break
-		}
-	}
-	body := sqltext.Trim(a.sql, lx.Pos, a.end())
+	body := sqltext.Trim(a.sql, explained(a.sql), a.end())
 	inner := newAnalysis(nil, a.env, a.sql, a.lits)
 	inner.schema = a.schema
 	inner.statement(s.Query)

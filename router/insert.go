@@ -351,6 +351,7 @@ func (a *insertReader) onConflict(sc *scope) {
 		a.conflictUpdate(c, sc)
 	}
 	a.meet(c)
+	a.seek(c)
 }
 
 // conflictUpdate reads DO UPDATE SET. The shard key may be set to what it is.

@@ -33,6 +33,7 @@ type Entries struct {
 	Met map[topology.KeyHash][]Entry
 
 	ByRow  bool               // new rows went to wrong shards: now each tries its own shard first, and only Met sends it to another one
+	Moves  bool               // a row that a new one meets has to come to the shard of that one: see Seek
 	Placed []topology.ShardID // the shard of each row of VALUES, once all have tried
 
 	Numbers map[string]int64 // the shard keys that functions take from sequences, by these

@@ -152,10 +152,8 @@ func (m *meeting) route(t *Template, snap *topology.Snapshot, a *Args, dst []top
 			return dst, err
 		}
 		if len(more) > met {
-			if err := m.moves(t, snap, a, more[met]); err != nil {
-				return dst, err
-			}
-			return addShard(dst, from, more[met]), nil
+			shard, err := m.shardFor(t, snap, a, more[met])
+			return addShard(dst, from, shard), err
 		}
 		list, _ := m.lookups[i].places(a)
 		for _, place := range list {
@@ -210,16 +208,20 @@ func (e *Entries) met(t *Template, snap *topology.Snapshot, a *Args, key topolog
 	return own, missing
 }
 
-// moves refuses SET key = EXCLUDED.key where the row that is met would have to leave its shard.
-func (m *meeting) moves(t *Template, snap *topology.Snapshot, a *Args, met topology.ShardID) *Error {
+// shardFor gives the shard for a new row that meets a row of shard met. With SET key = EXCLUDED.key, that row may have to leave its shard.
+func (m *meeting) shardFor(t *Template, snap *topology.Snapshot, a *Args, met topology.ShardID) (topology.ShardID, *Error) {
 	if !t.takesKey {
-		return nil
+		return met, nil
 	}
 	own, err := t.routeSet(snap, a, keySet{m.own}, nil, 0)
-	if err != nil || len(own) == 0 || own[0] == met {
-		return err
+	switch {
+	case err != nil || len(own) == 0 || own[0] == met:
+		return met, err
+	case !t.Seeks():
+		return met, errMovesMet()
 	}
-	return errMovesMet()
+	a.Entries.Moves = true
+	return own[0], nil
 }
 
 func errMovesMet() *Error {

@@ -100,6 +100,7 @@ type Template struct {
 	Declare string     // DECLARE: name of the cursor that the statement leaves open in its transaction
 	Hold    bool       // and behind it: WITH HOLD
 	Plans   PlanFormat // EXPLAIN, of Kind Keyed or Scatter: each shard gives a plan of its own; 0: only one shard may run it
+	Timed   int        // EXPLAIN ANALYZE: where the statement begins in the text, if the proxy has to run it for several shards. All else here is of that statement
 	Inner   *Template  // EXPLAIN (SHARDPROXY): of what
 	Text    string     // EXPLAIN (SHARDPROXY): the inner statement's text
 	Unread  *Template  // Syntax: how the only shard that it can be for runs it, if that shard knows the syntax
@@ -139,6 +140,7 @@ type Template struct {
 	keys     []keySet
 	lookups  []lookup  // Keyed: which keys have to be looked up in global indexes
 	meetings []meeting // Insert: of each row, if it goes to the shard of the row that it meets
+	seeking  *seeking  // Insert: see Seek
 	takesKey bool      // ON CONFLICT DO UPDATE sets the shard key to that of the new row
 	rows     keySet    // Insert: the shard key of each row
 	inTurn   bool      // Insert: a row may give no row to RETURNING, so the pieces run one after another, in the order of the rows

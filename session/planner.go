@@ -144,7 +144,7 @@ func (s *Planner) EveryShard() []topology.ShardID {
 // FitsOneShard reports whether a statement can be sent to its one shard as it is.
 func (s *Planner) FitsOneShard(t *router.Template, shards []topology.ShardID) bool {
 	switch {
-	case len(shards) != 1 || s.Borrows(t, shards[0]) || t.PlacesByRow(&s.Stmt.Entries):
+	case len(shards) != 1 || s.Borrows(t, shards[0]) || t.PlacesByRow(&s.Stmt.Entries) || t.Seeks() && len(s.Stmt.Snap.Shards) > 1:
 		return false
 	case s.parameters.Bound != Unbound, t.Kind == router.Keyed && !t.Write:
 		return true

@@ -41,6 +41,7 @@ type Statement struct {
 	Met        MetRows              // what its new rows have met, while key ranges move
 	Computes   bool                 // it makes what a materialized view is to read: see Writer.compute
 	Marks      int                  // each shard sets so many savepoints before it works for the statement: see across/metrows.go
+	Tries      bool                 // if another shard has a value that it gives, it returns to its savepoints: see across/seek.go
 	Sole       bool                 // it is the only statement of its transaction, so that it can be run again
 	Refusals   Refusals             // how often it had to be planned again
 	Unanswered int64                // client.Given when it was sent to its shards: the client has no part of the answer while Given is the same
@@ -52,7 +53,7 @@ type Statement struct {
 
 	Borrows bool           // its shard is lent numbers of sequences: see across/lend.go
 	Lent    []*LentNumbers // these
-	Guessed bool           // its shard may be wrong for a new row: a function takes a shard key there (Sequences.keyNumber), or a MERGE expects a match there
+	Guessed bool           // its shard may be wrong for a new row: a function takes a shard key there (Sequences.keyNumber), or a MERGE or ON CONFLICT expects a match there
 }
 
 // Next is begin for the client's next statement: what was looked up may be wrong for it.

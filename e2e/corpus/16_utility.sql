@@ -46,7 +46,7 @@ SELECT * FROM util ORDER BY user_id
 -- compare: shape
 EXPLAIN INSERT INTO util VALUES (21, 1), (22, 2), (23, 3)
 
--- expect: refused
+-- compare: shape
 EXPLAIN ANALYZE INSERT INTO util VALUES (21, 1), (22, 2), (23, 3)
 
 EXPLAIN (NOSUCH) SELECT 1

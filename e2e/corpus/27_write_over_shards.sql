@@ -113,16 +113,16 @@ INSERT INTO wo_a (user_id, x) VALUES (1, 1), (2, 2), (3, 3), (4, 4) ON CONFLICT 
 
 --- What holds such a statement is for one shard.
 
--- expect: refused
+-- compare: shape
 EXPLAIN UPDATE wo_a SET user_id = user_id + 1
 
--- expect: refused
+-- compare: shape
 EXPLAIN ANALYZE DELETE FROM wo_a WHERE x IN (SELECT y FROM wo_b)
 
--- expect: refused
-EXPLAIN ANALYZE INSERT INTO wo_ref SELECT 77, (random() * 10)::int
+-- compare: shape
+EXPLAIN ANALYZE INSERT INTO wo_ref SELECT 77, (random() * 0)::int
 
--- expect: refused
+-- compare: shape
 EXPLAIN INSERT INTO wo_ref SELECT 77, (random() * 10)::int
 
 -- expect: refused

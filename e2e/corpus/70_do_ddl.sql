@@ -107,10 +107,10 @@ DO $$ BEGIN DELETE FROM do70_jobs WHERE false; IF FOUND THEN ALTER TABLE do70_jo
 
 --- EXPLAIN ANALYZE does not run another query than the real one.
 
--- expect: refused
+-- compare: shape
 EXPLAIN ANALYZE SELECT * FROM do70_jobs a JOIN do70_jobs b ON a.x = b.user_id
 
--- expect: refused
+-- compare: shape
 EXPLAIN ANALYZE SELECT * FROM do70_jobs a, do70_jobs b WHERE a.user_id IN (1, 2, 3, 4) AND b.user_id IN (5, 6, 7, 8)
 
 -- compare: shape
