@@ -40,6 +40,9 @@ func (s *Writer) replaySteps(ctx context.Context, w *Finishing, r *router.Replay
 	}
 	rows := &session.PulledRows{Bounds: &w.bounds}
 	w.First.Writes(router.Keys{})
+	if r.Lock != "" {
+		w.First.Execute(r.Lock)
+	}
 	s.several.BeforeNumbers(w.First, w.T)
 	if err := s.several.sendOwn(w.First, p, rows); err != nil {
 		return "", err
@@ -50,7 +53,7 @@ func (s *Writer) replaySteps(ctx context.Context, w *Finishing, r *router.Replay
 	tag := w.First.Tag
 	if rows.Rows > 0 {
 		written := &session.PulledRows{Columns: [][]byte{rows.Columns[returned]}, Rows: rows.Rows}
-		if err := s.writeOthers(ctx, w, "", r.Others, shards[1:], written, rows.Rows); err != nil {
+		if err := s.writeOthers(ctx, w, r.Lock, r.Others, shards[1:], written, rows.Rows); err != nil {
 			return "", err
 		}
 	}

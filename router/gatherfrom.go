@@ -33,7 +33,7 @@ func (g *gatherer) from(s *pg.SelectStmt, env *cteEnv) {
 		f.know(n)
 	}
 	for _, n := range s.TargetList {
-		f.every = f.every || isStar(n) && len(n.GetResTarget().GetVal().GetColumnRef().GetFields()) == 1
+		f.every = f.every || isBareStar(n)
 	}
 	where := conjuncts(s.WhereClause)
 	for i, n := range s.FromClause {

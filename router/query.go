@@ -1,6 +1,8 @@
 package router
 
 import (
+	"slices"
+
 	pg "github.com/pganalyze/pg_query_go/v6"
 
 	"shardproxy/topology"
@@ -92,7 +94,7 @@ func (a *reader) selectStmt(s *pg.SelectStmt, outer *scope, env *cteEnv, lv *lev
 	limited := s.LimitCount != nil || s.LimitOffset != nil
 	if (limited || distinctOn(s)) && !a.oneOf(s, sc) {
 		a.diverge("LIMIT and DISTINCT ON may pick other rows on each shard")
-		if !lv.top && len(a.sharded) == before && !overGathered(s) {
+		if !lv.top && len(a.sharded) == before && !overGathered(s) && !a.picksForKey(s, sc) {
 			a.alone("LIMIT and DISTINCT ON may pick other rows of a reference table on each shard")
 		}
 	}
@@ -123,6 +125,19 @@ func (a *reader) oneOf(s *pg.SelectStmt, sc *scope) bool {
 // overGathered reports whether a SELECT reads rows that the proxy has gathered, which each shard is sent in the same order.
 func overGathered(s *pg.SelectStmt) bool {
 	return len(s.FromClause) == 1 && s.FromClause[0].GetRangeSubselect().GetAlias().GetAliasname() == finishRows
+}
+
+// picksForKey reports whether a sub-query compares a column with the shard key of a table around it. All rows of that key are on one shard, so it does not
+// matter what other shards would pick.
+func (a *reader) picksForKey(s *pg.SelectStmt, sc *scope) bool {
+	isKey := func(n *pg.Node) bool {
+		ref, ok := sc.resolve(n)
+		return ok && !ref.local && slices.ContainsFunc(a.sharded, func(r *relation) bool { return r.key() == ref.node })
+	}
+	return slices.ContainsFunc(conjuncts(s.WhereClause), func(n *pg.Node) bool {
+		e := n.GetAExpr()
+		return e.GetKind() == pg.A_Expr_Kind_AEXPR_OP && builtinOperator(e.Name) == "=" && (isKey(e.Lexpr) || isKey(e.Rexpr))
+	})
 }
 
 // shape says why the answer of a SELECT over several shards is more than the shards' answers one after another, "" if it is not.

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
@@ -16,6 +17,7 @@ import (
 type Replay struct {
 	First  Numbered // gives each row as text behind the columns of the client's RETURNING
 	Others Numbered // takes these rows as an array of text
+	Lock   string   // SQL that each shard runs first, or ""
 }
 
 // Guards reports whether the table has triggers, which must not fire on the other shards for the rows that these are given.
@@ -43,14 +45,34 @@ func (a *placer) replay(n *pg.Node) (hint string) {
 		return hint
 	}
 	switch {
-	case n.GetInsertStmt() != nil && len(set) == 0:
-	case len(table.Primary) == 0:
-		return "Give the table a primary key, or the values in the statement."
-	case slices.ContainsFunc(set, func(n *pg.Node) bool { return slices.Contains(table.Primary, n.GetResTarget().GetName()) }):
-		return "Set the primary key in a statement of its own."
+	case n.GetInsertStmt() != nil && len(set) == 0, keepsPrimary(table, set):
+	case n.GetInsertStmt() != nil, !table.Partitioned && a.hasChildren(table):
+		return "Give the table a primary key that the statement does not set, or the values in the statement."
+	case len(n.GetUpdateStmt().GetFromClause()) > 0 && slices.ContainsFunc(n.GetUpdateStmt().ReturningList, isBareStar):
+		return "Name the tables in RETURNING: table.*"
 	}
 	a.t.replayed = table
 	return ""
+}
+
+// keepsPrimary reports whether the primary key finds the rows on the other shards that a statement with this SET list has changed.
+func keepsPrimary(table *topology.Table, set []*pg.Node) bool {
+	return len(table.Primary) > 0 && !slices.ContainsFunc(set, func(n *pg.Node) bool { return slices.Contains(table.Primary, n.GetResTarget().GetName()) })
+}
+
+// hasChildren reports whether other tables inherit from a table, or are its partitions.
+func (a *catalog) hasChildren(table *topology.Table) bool {
+	for _, t := range a.schema.Tables {
+		if t.Parent == table.TableName {
+			return true
+		}
+	}
+	return false
+}
+
+// isBareStar reports whether an item of a select list is * without the name of a table.
+func isBareStar(n *pg.Node) bool {
+	return isStar(n) && len(n.GetResTarget().GetVal().GetColumnRef().GetFields()) == 1
 }
 
 // writes gives the table that a statement writes, and its SET list.
@@ -79,23 +101,62 @@ func (t *Template) Replay(sql string) (*Replay, *Error) {
 		name = target.Alias.Aliasname
 	}
 	row := parsed("SELECT ROW(" + identifier(name) + ".*)::pg_catalog.text").GetSelectStmt().TargetList
-	others := ""
+	table, others, lock := t.replayed, "", ""
+	rows, same := textRows(table), samePrimary(table)
+	byText := n.GetInsertStmt() == nil && !keepsPrimary(table, set)
+	if byText { // no other transaction may change rows between the look for a text and the write
+		rows, same = rowsByText(table), "t.tableoid = x."+finishMark+"table AND t.ctid = x."+finishMark+"at"
+		lock = "LOCK TABLE " + fullName(table) + " IN SHARE ROW EXCLUSIVE MODE"
+	}
 	switch v := n.GetNode().(type) {
 	case *pg.Node_InsertStmt:
 		v.InsertStmt.ReturningList = append(v.InsertStmt.ReturningList, row...)
-		others = replayInsert(t.replayed, len(set) > 0)
+		others = replayInsert(table, len(set) > 0)
 	case *pg.Node_UpdateStmt:
+		if byText {
+			row = joinOld(v.UpdateStmt, table, identifier(name))
+		}
 		v.UpdateStmt.ReturningList = append(v.UpdateStmt.ReturningList, row...)
-		others = "UPDATE " + fullName(t.replayed) + " AS t SET " + setAll(t.replayed, "x") + " FROM " + textRows(t.replayed) + " AS x WHERE " + samePrimary(t.replayed)
+		others = "UPDATE " + fullName(table) + " AS t SET " + setAll(table, "x") + " FROM " + rows + " AS x WHERE " + same
 	case *pg.Node_DeleteStmt:
+		if byText {
+			row = parsed("SELECT ARRAY[ROW(" + identifier(name) + ".*)::pg_catalog.text]::pg_catalog.text").GetSelectStmt().TargetList
+		}
 		v.DeleteStmt.ReturningList = append(v.DeleteStmt.ReturningList, row...)
-		others = "DELETE FROM " + fullName(t.replayed) + " AS t USING " + textRows(t.replayed) + " AS x WHERE " + samePrimary(t.replayed)
+		others = "DELETE FROM " + fullName(table) + " AS t USING " + rows + " AS x WHERE " + same
 	}
 	first, ok := deparsed(n)
 	if !ok {
 		return nil, &Error{Code: codeNotSupported, Message: "the statement cannot be written anew for its table's other copies", Hint: "Give the values in the statement."}
 	}
-	return &Replay{First: number(first), Others: number(others)}, nil
+	return &Replay{First: number(first), Others: number(others), Lock: lock}, nil
+}
+
+// joinOld joins each row of an UPDATE with its version from before the statement. It gives the column for RETURNING that has both versions, as an array of texts.
+// name is that of the table in the statement.
+func joinOld(s *pg.UpdateStmt, table *topology.Table, name string) []*pg.Node {
+	const old = finishMark + "old"
+	join := parsed(fmt.Sprintf("SELECT %[1]s.*, ARRAY[%[2]s_row, ROW(%[1]s.*)::pg_catalog.text]::pg_catalog.text "+
+		"FROM (SELECT o.tableoid, o.ctid, ROW(o.*)::pg_catalog.text FROM %[3]s AS o) AS %[2]s(%[2]s_table, %[2]s_at, %[2]s_row) "+
+		"WHERE %[1]s.tableoid = %[2]s_table AND %[1]s.ctid = %[2]s_at", name, old, fullName(table))).GetSelectStmt()
+	for i, n := range s.ReturningList {
+		if isBareStar(n) {
+			s.ReturningList[i] = join.TargetList[0]
+		}
+	}
+	s.FromClause = append(s.FromClause, join.FromClause...)
+	s.WhereClause = pg.MakeBoolExprNode(pg.BoolExprType_AND_EXPR, slices.Concat(conjuncts(s.WhereClause), conjuncts(join.WhereClause)), -1)
+	return join.TargetList[1:]
+}
+
+// rowsByText is textRows for rows that no primary key finds. Each text is an array of the old row and, for UPDATE, the new one. The sub-query gives the new
+// row, and the place of one row with the old text. Of equal rows, each is taken once.
+func rowsByText(table *topology.Table) string {
+	return fmt.Sprintf("(WITH w AS (SELECT v[1] AS was, v[2]::%[1]s AS r, pg_catalog.row_number() OVER (PARTITION BY v[1]) AS n "+
+		"FROM pg_catalog.unnest(%[2]s1::pg_catalog.text[]) AS u(pair), CAST(pair AS pg_catalog.text[]) AS v) "+
+		"SELECT (w.r).*, o.of AS %[3]stable, o.at AS %[3]sat FROM w JOIN (SELECT q.*, pg_catalog.row_number() OVER (PARTITION BY q.was) AS n "+
+		"FROM (SELECT k.tableoid, k.ctid, ROW(k.*)::pg_catalog.text FROM %[1]s AS k) AS q(of, at, was) WHERE q.was IN (SELECT w.was FROM w)) AS o USING (was, n))",
+		fullName(table), arrayMark, finishMark)
 }
 
 func replayInsert(table *topology.Table, upsert bool) string {

@@ -56,13 +56,8 @@ func (a *conditionReader) rowOf(c *pg.ColumnRef) (table *topology.Table) {
 			table = r.table
 		}
 	}
-	if table == nil || table.Kind != topology.Sharded || table.Problem != "" || table.Partitioned || table.Parent != (topology.TableName{}) {
+	if table == nil || table.Kind != topology.Sharded || table.Problem != "" || table.Partitioned || table.Parent != (topology.TableName{}) || a.hasChildren(table) {
 		return nil
-	}
-	for _, t := range a.schema.Tables {
-		if t.Parent == table.TableName {
-			return nil
-		}
 	}
 	return table
 }

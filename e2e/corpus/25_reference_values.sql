@@ -64,11 +64,7 @@ INSERT INTO rv_plain VALUES (4, now()) RETURNING x
 
 SELECT x, at IS NULL FROM rv_plain ORDER BY 1
 
--- expect: refused
 UPDATE rv_plain SET at = now()
-
--- expect: refused
-UPDATE rv_a SET id = id + 1000, at = now()
 
 BEGIN
 
