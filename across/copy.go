@@ -73,8 +73,10 @@ func (s *Copier) Run(ctx context.Context, t *router.Template, sql string) error 
 	}
 	sql = string([]byte(sql)) // sql is in the client's buffer, which the data will overwrite
 	in := &copyIn{s: s, sql: c.Filled(sql), split: c.Table.Kind == topology.Sharded}
-	if err := s.sequences.findLocked(ctx, c.Draws); err != nil {
-		return err
+	if !c.Computes() { // else the transaction's own backend draws: see drawValues
+		if err := s.sequences.findLocked(ctx, c.Draws); err != nil {
+			return err
+		}
 	}
 	defer func() { s.sequences.locked = nil }()
 	tag, err := s.several.atomically(ctx, func() (string, error) {

@@ -58,7 +58,7 @@ func (in *copyIn) row(ctx context.Context, h topology.KeyHash, row []byte) error
 	if len(d.draws()) == 0 {
 		return in.send(ctx, h, row)
 	}
-	if d.add(h, row); len(d.data) < drawnBatch {
+	if d.add(h, row); len(d.data) < drawnBatch || len(d.data) < homesBatch && d.stmt.Computes() {
 		return nil
 	}
 	return in.draw(ctx)
@@ -71,10 +71,8 @@ func (in *copyIn) draw(ctx context.Context) error {
 	if len(d.ends) == 0 {
 		return nil
 	}
-	everywhere := in.s.Tx.Everywhere
-	in.s.Tx.Everywhere = false // makes askHome use another connection: those of the transaction are busy with the COPY
-	numbers, err := in.s.sequences.Draw(ctx, &router.Drawing{Draws: slices.Repeat(draws, len(d.ends))})
-	in.s.Tx.Everywhere, in.s.Rerun.Drawn = everywhere, nil // a COPY does not run again
+	numbers, err := in.drawValues(ctx, &router.Drawing{Draws: slices.Repeat(draws, len(d.ends))})
+	in.s.Rerun.Drawn = nil // a COPY does not run again
 	if err != nil {
 		return err
 	}
@@ -86,6 +84,26 @@ func (in *copyIn) draw(ctx context.Context) error {
 		d.row = row
 		return in.send(ctx, hash, row)
 	})
+}
+
+// drawValues draws while the backends of the transaction are busy with the COPY. Plain numbers come by another connection. A default that computes needs the
+// session's settings and transaction: so the COPY ends on the shards, and another one follows.
+func (in *copyIn) drawValues(ctx context.Context, d *router.Drawing) ([]string, error) {
+	s := in.s
+	if !in.drawing.stmt.Computes() {
+		everywhere := s.Tx.Everywhere
+		s.Tx.Everywhere = false // makes askHome use another connection
+		defer func() { s.Tx.Everywhere = everywhere }()
+		return s.sequences.Draw(ctx, d)
+	}
+	if err := in.end(); err != nil {
+		return nil, err
+	}
+	values, err := s.sequences.Draw(ctx, d)
+	if err == nil && !in.split {
+		err = in.openAll(ctx, in.drawing.stmt, false)
+	}
+	return values, err
 }
 
 // withoutFirst removes the first columns from a CopyInResponse message: the proxy fills them, the client does not send

@@ -155,18 +155,8 @@ func (in *copyIn) run(ctx context.Context, c *router.CopyStmt) (tag string, err 
 		if _, err := in.open(ctx, s.Backends.AnyShard(), true); err != nil {
 			return "", err
 		}
-	} else {
-		shards, err := s.copiedTo(c)
-		if err != nil {
-			return "", err
-		}
-		for i, shard := range slices.Clone(shards) {
-			l, err := in.open(ctx, shard, i == 0)
-			if err != nil {
-				return "", in.fail(err)
-			}
-			l.Writes(router.Keys{})
-		}
+	} else if err := in.openAll(ctx, c, true); err != nil {
+		return "", in.fail(err)
 	}
 	if err := s.Client.Flush(); err != nil {
 		return "", &session.ClientError{Err: err}
@@ -175,6 +165,22 @@ func (in *copyIn) run(ctx context.Context, c *router.CopyStmt) (tag string, err 
 		return "", in.fail(err)
 	}
 	return in.finish()
+}
+
+// openAll starts the COPY on all shards that have the rows of a table which is not sharded. first is as for open.
+func (in *copyIn) openAll(ctx context.Context, c *router.CopyStmt, first bool) error {
+	shards, err := in.s.copiedTo(c)
+	if err != nil {
+		return err
+	}
+	for i, shard := range slices.Clone(shards) {
+		l, err := in.open(ctx, shard, first && i == 0)
+		if err != nil {
+			return err
+		}
+		l.Writes(router.Keys{})
+	}
+	return nil
 }
 
 // open starts the COPY on a shard. The client gets the CopyInResponse of the first one.

@@ -11,6 +11,7 @@ import (
 	"shardproxy/backend"
 	"shardproxy/cluster"
 	"shardproxy/router"
+	"shardproxy/router/copydata"
 	"shardproxy/session"
 	"shardproxy/topology"
 	"shardproxy/wire"
@@ -55,8 +56,8 @@ func (s *Sequences) Fill(ctx context.Context, d *router.Drawing, sql string) (st
 	return text, inserted, nil
 }
 
-// DrawnNull stands for NULL among the values that are drawn. No text has this byte.
-const DrawnNull = "\x00"
+// DrawnNull stands for NULL among the values that are drawn.
+const DrawnNull = copydata.Null
 
 // ParameterType is the type of the parameter for a number, or for another value that was drawn.
 func ParameterType(d router.Draw) uint32 {

@@ -167,6 +167,12 @@ func (a *copyReader) copyDraws(s *pg.CopyStmt, c *CopyStmt, columns []int) {
 	for i := range c.Table.Columns {
 		switch column := &c.Table.Columns[i]; {
 		case !column.Sequence || slices.Contains(columns, i):
+		case column.Computes != "" && topology.KeyTypeOf(column.Type) == topology.KeyInt: // the data must not have a fraction
+			c.Draws = append(c.Draws, Draw{Verb: DrawComputed, Sequence: "CAST((" + column.Computes + ") AS pg_catalog.int8)"})
+			c.Drawn = append(c.Drawn, i)
+		case column.Computes != "" && (topology.KeyTypeOf(column.Type) == topology.KeyText || !isBinary(s)):
+			c.Draws = append(c.Draws, Draw{Verb: DrawComputed, Sequence: column.Computes})
+			c.Drawn = append(c.Drawn, i)
 		case column.Draws == "":
 			c.Draws, c.Drawn = nil, nil
 			return
@@ -183,6 +189,12 @@ func (a *copyReader) copyDraws(s *pg.CopyStmt, c *CopyStmt, columns []int) {
 	}
 	c.list = lx.Pos
 	a.refusal, a.drawRefusal, a.t.Reason, a.t.Kind = nil, nil, nil, Copy
+}
+
+func isBinary(s *pg.CopyStmt) bool {
+	return slices.ContainsFunc(s.Options, func(n *pg.Node) bool {
+		return strings.EqualFold(n.GetDefElem().GetDefname(), "format") && optionText(n.GetDefElem()) == "binary"
+	})
 }
 
 // stored gives the columns that COPY without a column list copies: all but the generated ones.

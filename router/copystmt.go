@@ -1,6 +1,8 @@
 package router
 
 import (
+	"slices"
+
 	"shardproxy/router/copydata"
 )
 
@@ -18,6 +20,11 @@ type CopyStmt struct {
 
 	Draws []Draw // FROM STDIN: the numbers of sequences for the columns Layout.Drawn
 	list  int    // where the list of columns begins
+}
+
+// Computes reports whether the rows need defaults that compute with numbers of sequences.
+func (c *CopyStmt) Computes() bool {
+	return slices.ContainsFunc(c.Draws, func(d Draw) bool { return d.Verb == DrawComputed })
 }
 
 // Filled is the text of a COPY of which the shards are given the numbers of sequences too.

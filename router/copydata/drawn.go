@@ -10,12 +10,16 @@ import (
 	"shardproxy/topology"
 )
 
+// Null stands for NULL among the values that are drawn. No text has this byte.
+const Null = "\x00"
+
 // AppendDrawn appends a row with the numbers of its Draws before its columns, and gives the hash of its key where that is one of
 // them.
 func (c *Layout) AppendDrawn(dst, row []byte, numbers []string) (to []byte, hash topology.KeyHash, keyed bool) {
 	if at := c.Key - c.Columns; at >= 0 {
-		n, _ := strconv.ParseInt(numbers[at], 10, 64) // PostgreSQL has written it
-		hash, keyed = topology.HashInt(n), true
+		if hash, keyed = topology.NullKey, true; numbers[at] != Null { // PostgreSQL has written it
+			hash, _ = shardkey.HashParam(c.Table.KeyType, []byte(numbers[at]), false, 0, shardkey.Into(&c.Table.Columns[c.Table.Key]))
+		}
 	}
 	if c.Format != Binary {
 		return c.with(dst, row, numbers), hash, keyed
@@ -24,6 +28,10 @@ func (c *Layout) AppendDrawn(dst, row []byte, numbers []string) (to []byte, hash
 	for i, number := range numbers {
 		n, _ := strconv.ParseInt(number, 10, 64)
 		switch of := c.Table.Columns[c.Drawn[i]].Type; {
+		case number == Null:
+			dst = append(dst, 0xff, 0xff, 0xff, 0xff)
+		case topology.KeyTypeOf(of) == topology.KeyText:
+			dst = append(binary.BigEndian.AppendUint32(dst, uint32(len(number))), number...)
 		case of == shardkey.OIDInt2 && int64(int16(n)) == n:
 			dst = binary.BigEndian.AppendUint16(append(dst, 0, 0, 0, 2), uint16(n))
 		case of == shardkey.OIDInt4 && int64(int32(n)) == n:
@@ -35,9 +43,13 @@ func (c *Layout) AppendDrawn(dst, row []byte, numbers []string) (to []byte, hash
 	return append(dst, row[2:]...), hash, keyed
 }
 
-// with appends a line with further columns before its own. None of them may read as NULL.
+// with appends a line with further columns before its own. Only Null reads as NULL.
 func (c *Layout) with(dst, row []byte, texts []string) []byte {
 	for _, text := range texts {
+		if text == Null {
+			dst = append(append(dst, c.Null...), c.Delimiter)
+			continue
+		}
 		if c.Format == CSV {
 			quote, escape := string(c.Quote), string(c.Escape)
 			text = strings.NewReplacer(quote, escape+quote, escape, escape+escape).Replace(text)
@@ -45,7 +57,7 @@ func (c *Layout) with(dst, row []byte, texts []string) []byte {
 			continue
 		}
 		for i := range len(text) { // an escape does not read as the mark of NULL
-			if b := text[i]; i == 0 || b == c.Delimiter || b == '\\' {
+			if b := text[i]; i == 0 || b == c.Delimiter || b == '\\' || b < ' ' {
 				dst = fmt.Appendf(dst, `\x%02x`, b)
 			} else {
 				dst = append(dst, b)
