@@ -205,7 +205,7 @@ func (s *definer) replace(ctx context.Context, p *router.Place, alone bool) erro
 		if err := rows(); err != nil {
 			return err
 		}
-		if p.Key != "" {
+		if p.Key != "" && p.Key != topology.SingleKey {
 			if err := s.keepOwned(shardedBy(table, p.Key)); err != nil {
 				return err
 			}
@@ -218,7 +218,7 @@ func (s *definer) replace(ctx context.Context, p *router.Place, alone bool) erro
 		}
 		rows = func() error { return nil }
 	}
-	if table.Kind == topology.Sharded {
+	if table.Kind != topology.Reference {
 		if err := s.becomeReference(ctx, table, rows); err != nil {
 			return err
 		}
@@ -298,6 +298,9 @@ func (s *definer) becomeSharded(ctx context.Context, m *router.TableMark) error 
 func (s *definer) keepOwned(t *topology.Table) error {
 	if err := s.progress("\"" + t.Name + "\": each shard keeps only its own rows"); err != nil {
 		return err
+	}
+	if t.Kind == topology.Single {
+		return s.onBegun("DELETE FROM " + t.SQL() + " WHERE (SELECT shard FROM shardproxy.fence) <> " + topology.Literal(s.ShardName(session.SequenceHome)))
 	}
 	return s.onBegun(globalindex.KeepOwned(s.Tx.Own.Schema, t))
 }

@@ -30,6 +30,9 @@ func (s *Copier) Run(ctx context.Context, t *router.Template, sql string) error 
 	}
 	switch {
 	case s.Parameters.Bound != session.Unbound:
+		if err := s.Temporary.Reached(t, []topology.ShardID{s.Parameters.Bound}); err != nil {
+			return err
+		}
 		return s.several.RunPlanOn(ctx, s.Parameters.Bound, t, sql)
 	case c.Table != nil && c.Table.Kind == topology.Temporary && len(c.Draws) == 0:
 		if t.Numbered {
@@ -38,6 +41,8 @@ func (s *Copier) Run(ctx context.Context, t *router.Template, sql string) error 
 		return s.several.RunPlanOn(ctx, s.Backends.AnyShard(), t, sql)
 	case c.Query.End > 0:
 		return s.copyQuery(ctx, c, strings.Clone(sql))
+	case !c.From && t.Single:
+		return s.several.RunOn(ctx, session.SequenceHome, sql, t.Write)
 	case !c.From && (c.Table == nil || c.Table.Kind != topology.Sharded):
 		return s.several.RunOn(ctx, s.Backends.AnyShard(), sql, t.Write)
 	case !c.From:

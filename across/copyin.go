@@ -132,6 +132,8 @@ func (s *Copier) copiedTo(c *router.CopyStmt) ([]topology.ShardID, error) {
 	switch c.Table.Kind {
 	case topology.Sharded:
 		return s.Planner.EveryShard(), s.Planner.HeldKeys()
+	case topology.Single:
+		return []topology.ShardID{session.SequenceHome}, nil
 	case topology.Temporary:
 		return []topology.ShardID{s.Backends.AnyShard()}, nil
 	}

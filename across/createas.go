@@ -43,6 +43,7 @@ func (s *Writer) fill(ctx context.Context, w *Finishing, shards []topology.Shard
 	if w.T.Temporary {
 		return s.fillTemporary(ctx, w, parts)
 	}
+	s.Stmt.Mark = w.T.Mark
 	if _, err := s.several.defineTable(ctx, &router.CreateTable{Name: name, Unsure: true}, parts); err != nil {
 		return "", err
 	}

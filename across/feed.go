@@ -205,7 +205,11 @@ func (s *Writer) allot(ctx context.Context, w *feeding) ([]*allotted, error) {
 		for i := range numbers {
 			numbers[i] = i
 		}
-		return []*allotted{{PulledRows: *w.rows, shard: w.first, numbers: numbers}}, nil
+		shard := w.first
+		if w.f.Single() {
+			shard = session.SequenceHome
+		}
+		return []*allotted{{PulledRows: *w.rows, shard: shard, numbers: numbers}}, nil
 	}
 	row := rowParams{client: &w.bound.Message, given: w.f.Given(), columns: w.columns, values: make([][]byte, len(w.columns))}
 	keys, err := s.keysOf(ctx, w, &row)

@@ -34,6 +34,7 @@ func (s *Writer) runEach(ctx context.Context, w *staging, first topology.ShardID
 	if err := s.describeOriginal(ctx, &w.Finishing, first); err != nil {
 		return "", err
 	}
+	s.several.BeforeNumbers(w.First, w.T)
 	w.inputs, w.columns = make([]session.PulledRows, len(w.stages)), make([][]router.FinishColumn, len(w.stages))
 	for i, stage := range w.stages {
 		formats := session.PlainResult

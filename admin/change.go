@@ -47,6 +47,9 @@ func changes() []verb {
 		change("[schema.]table", "make a table a full copy on every shard; stored rows are not copied", func(c *form.AddReference) topology.Change {
 			return topology.SetTable{Table: c.Table, Reference: true}
 		}),
+		change("[schema.]table", `keep all rows of a table on the first shard, or with schema."*" those of a schema's new tables`, func(c *form.AddSingle) topology.Change {
+			return topology.SetTable{Table: c.Table, Column: topology.SingleKey}
+		}),
 		change("[schema.]table", "remove the rule of a table, so that the general rules decide; stored rows do not move", func(c *form.RemoveTable) topology.Change {
 			return topology.SetTable{Table: c.Table}
 		}),
@@ -137,7 +140,9 @@ func (s *session) staysPut(ctx context.Context, before *topology.Snapshot, c top
 		}
 	}
 	option := "reference"
-	if set.Column != "" {
+	if set.Column == topology.SingleKey {
+		option = "single"
+	} else if set.Column != "" {
 		option = "key = " + topology.Identifier(set.Column)
 	}
 	return wire.Errorf(wire.CodeObjectNotInPrerequisite, "table %v has its rows elsewhere", t).
@@ -184,7 +189,7 @@ const codeWarning = "01000" // a warning without a class of its own
 
 // misplaces reports whether the rules would place the rows of a table elsewhere than they are now.
 func misplaces(rules *topology.KeyRules, t *topology.Table) bool {
-	if t.Kind != topology.Sharded && t.Kind != topology.Reference {
+	if !t.Placed() {
 		return false
 	}
 	kind, key, _, err := rules.Place(t.TableName, t.Columns)

@@ -109,6 +109,7 @@ func TestChanges(t *testing.T) {
 		{"ADD TABLE a.b.c.d", "42601 ADD TABLE: a.b.c.d is not the name of a table and its column"},
 		{"ADD TABLE a.", "42601 ADD TABLE: a. is not the name of a table and its column"},
 		{"ADD TABLE 'a.b'", "42601 ADD TABLE: 'a.b' is not the name of a table and its column"},
+		{"ADD SINGLE a . b", "42601 ADD SINGLE: . is too much"},
 		{"ADD REFERENCE a . b", "42601 ADD REFERENCE: . is too much"},
 		{"ADD", `42601 unknown command "ADD"`},
 		{"BEGIN; DRAIN SHARD s1", "25001 DRAIN SHARD cannot run inside a transaction block"},

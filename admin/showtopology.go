@@ -119,6 +119,10 @@ func (c *Console) showRules() [][]any {
 			if t.Schema == "" {
 				name = t.Name // in any schema
 			}
+			if columns[t] == topology.SingleKey {
+				rows = append(rows, []any{"single", name, nil})
+				continue
+			}
 			rows = append(rows, []any{rule, name, orNull(columns[t])})
 		}
 	}

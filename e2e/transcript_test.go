@@ -20,7 +20,7 @@ var reported = []string{
 }
 
 // ownNotice is a notice in the proxy's own name, which PostgreSQL cannot give.
-var ownNotice = regexp.MustCompile(`(?i)shardproxy|reference table|each shard|are stored with`)
+var ownNotice = regexp.MustCompile(`(?i)shardproxy|reference table|single table|each shard|are stored with`)
 
 // transcript is what a server answered, one line a message, in a form that does not depend on which
 // server it was: no OIDs of user objects, no process ids. Rows are sorted unless ordered.

@@ -10,7 +10,7 @@ import (
 // Table is a table that needs a fence. Its names are without quotes.
 type Table struct {
 	topology.TableName
-	Key     string           // the column that is the shard key, "" for a reference table
+	Key     string           // the column that is the shard key, "" for a reference or single table
 	KeyType topology.KeyType // of a sharded table
 	// Lives says that its rows live with those of another table (topology.Home). Foreign keys and globalindex.FenceGuests keep it from having others.
 	Lives bool
@@ -19,7 +19,7 @@ type Table struct {
 	Partitioned, Partition bool
 }
 
-// Tables returns the sharded and the reference tables of a schema, sorted by name, with partitions and inheritance
+// Tables returns the sharded, reference and single tables of a schema, sorted by name, with partitions and inheritance
 // children. It omits tables whose rows cannot be placed, because they cannot have a fence.
 func Tables(schema *topology.Schema) []Table {
 	var list []Table
@@ -38,7 +38,7 @@ func Tables(schema *topology.Schema) []Table {
 }
 
 func placed(t *topology.Table) bool {
-	return t.Problem == "" && (t.Kind == topology.Reference || t.Kind == topology.Sharded && t.KeyType != topology.KeyNone)
+	return t.Problem == "" && (t.Kind == topology.Reference || t.Kind == topology.Single && !t.Unshared || t.Kind == topology.Sharded && t.KeyType != topology.KeyNone)
 }
 
 // unplaced returns a problem for each table of a schema that cannot have a fence.

@@ -172,7 +172,7 @@ func (s *pipeline) shardForParse(p *session.Prepared) topology.ShardID {
 			return shard
 		}
 	}
-	return s.Backends.AnyShard()
+	return s.Backends.AnyShardFor(p.Template)
 }
 
 // join gives the session's backend on a shard for a statement of a pipeline. If the pipeline writes, and uses more than

@@ -89,7 +89,7 @@ func (s *runner) prepareSQL(ctx context.Context, t *router.Template, sql string)
 	}
 	p.SQL, p.Types, p.Template, p.Literals, p.Snap, p.Env = m.SQL, m.Types, inner, slices.Clone(s.Planner.Scratch.Literals), s.Stmt.Snap, s.Parameters.Env
 	p.Statement = s.Temporary.Statement(p.SQL, p.Types, inner)
-	l, err := s.Backends.Lane(ctx, s.Backends.AnyShard())
+	l, err := s.Backends.Lane(ctx, s.Backends.AnyShardFor(inner))
 	if err != nil {
 		return err
 	}

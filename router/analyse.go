@@ -172,7 +172,7 @@ func analyseHinted(snap *topology.Snapshot, env *Env, sql string, lits []Literal
 		t.Declare, t.Hold, t.Unknown, t.Copy, t.Unbound = a.t.Declare, a.t.Hold, a.t.Unknown, a.t.Copy, a.t.Unbound
 		t.Temporary, t.Alters, t.Passing, t.Numbered = a.t.Temporary, a.t.Alters, a.t.Passing, a.t.Numbered
 		t.Block, t.Config, t.SetConfig, t.Tells, t.Refers, t.Hides, t.Errands = a.t.Block, a.t.Config, a.t.SetConfig, a.t.Tells, a.t.Refers, a.t.Hides, a.t.Errands
-		t.Gives = a.t.Gives
+		t.Gives, t.Single = a.t.Gives, a.t.Single
 	}
 	t.strays = true
 	switch {
@@ -245,12 +245,12 @@ func (a *placer) rows(n *pg.Node) {
 	switch {
 	case a.cursor != "":
 		a.t.Kind, a.t.Name = Cursor, a.cursor
-		if len(a.sharded) != 1 || len(a.copies) > 0 {
+		if len(a.copies) > 0 || len(a.sharded) != 1 && !a.t.Single || len(a.sharded) > 0 && a.t.Single {
 			a.refuse(&Error{Code: codeNotSupported, Message: "WHERE CURRENT OF is only supported with one table", Hint: hintComment})
 		}
 	case a.env.Bound:
 		a.t.Kind = Any
-	case a.insert != nil && len(a.sharded) == 1 && !a.t.Temporary && len(a.copies) == 0 && !a.t.First && !a.lockedCopies && a.numberedBy == nil:
+	case a.insert != nil && len(a.sharded) == 1 && !a.t.Temporary && !a.t.Single && len(a.copies) == 0 && !a.t.First && !a.lockedCopies && a.numberedBy == nil:
 		a.t.Kind, a.t.rows = Insert, a.insert
 		if len(a.insert) > 1 {
 			a.t.Several = &Error{Message: "its rows may belong to several shards", Hint: "Insert rows of one shard key at a time."}
@@ -309,13 +309,14 @@ func (a *analysis) fillTemplate() {
 	t.nullKey, t.Errands = a.nullKey, a.errands
 	t.Private = t.Temporary && (t.Kind == Any || t.Kind == Copy && len(t.Copy.Draws) == 0) && !t.First && !t.Hides && !a.lateTemporaries()
 	if !a.env.Bound {
-		t.Numbers = a.numbers
+		t.Numbers = append(a.numbers, a.drawn...)
 		for _, l := range t.Lends {
 			t.Numbers = append(t.Numbers, l.Sequence)
 		}
 	} else {
 		t.Lends = nil // it has asked for that shard's own numbers
 	}
+	a.readCatalogOfFirst()
 	a.attachDrawing()
 	if a.ends {
 		a.endsItself()

@@ -66,7 +66,9 @@ func (a *reader) body(r *routine, args []*pg.Node, sc *scope, only bool) {
 	}
 	r.values = append(defaults, r.values...)
 	if r.unseen != "" {
-		a.unseenCode(r)
+		if !a.trusts(r) {
+			a.unseenCode(r)
+		}
 		return
 	}
 	if !a.count() {
@@ -308,6 +310,9 @@ func (b *bodyReader) query(n *pg.Node, blind bool) rowset {
 		return rowset{}
 	case *pg.Node_NotifyStmt:
 		b.first("NOTIFY")
+		return rowset{}
+	}
+	if b.trusts(b.r) {
 		return rowset{}
 	}
 	b.t.Write = true

@@ -93,6 +93,9 @@ func (a rowWork) staysWith(table *topology.Table, expression, unique string) boo
 	}
 	b.fired, b.computing = a.fired, table
 	b.statement(n)
+	if b.t.Single {
+		return table.Kind == topology.Single && len(b.copies)+len(b.sharded) == 0
+	}
 	if unique != "" && len(b.copies) == 0 && a.onlyLooksFor(table, unique, oneStatement("SELECT "+expression), map[string]bool{}) {
 		return true
 	}

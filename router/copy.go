@@ -80,7 +80,7 @@ func (a *copyReader) copyTable(s *pg.CopyStmt, c *CopyStmt) bool {
 		a.unknown(s.Relation)
 		a.parseOnly = s.IsFrom
 		fallthrough
-	case table == nil, !placed(table) && !s.IsFrom:
+	case table == nil, !table.Placed() && !s.IsFrom:
 		t.Kind, t.Copy = Any, c
 		c.Columns = len(s.Attlist)
 		a.copyOptions(s, c)
@@ -96,6 +96,9 @@ func (a *copyReader) copyTable(s *pg.CopyStmt, c *CopyStmt) bool {
 		return false
 	}
 	a.mention(table)
+	if table.Kind == topology.Single {
+		a.usesSingle("table " + quoteName(table.Name))
+	}
 	a.rowWork().filter(table)
 	if s.IsFrom {
 		a.tells(table, topology.OnInsert, nil)
@@ -113,6 +116,7 @@ func (a *copyReader) copyTable(s *pg.CopyStmt, c *CopyStmt) bool {
 		} else {
 			columns = a.insertColumns(table, targets, width, pg.OverridingKind_OVERRIDING_NOT_SET)
 			a.copyDraws(s, c, columns)
+			a.drawn = nil
 		}
 		for _, i := range columns {
 			a.gives(table, i)

@@ -56,6 +56,9 @@ func (a *definer) createAs(s *pg.CreateTableAsStmt) {
 	a.query(s.Query, nil, nil, &level{top: true})
 	a.later("CREATE TABLE AS")
 	t.Returns = false
+	if name := a.newName(into.Rel); s.Objtype != pg.ObjectType_OBJECT_MATVIEW && a.schema.Rules.SingleSchema(name.Schema) && a.schema.MayChoose(name) {
+		a.markSingle(&definition{name: name, kind: topology.Single}, nil)
+	}
 	switch {
 	case s.Objtype == pg.ObjectType_OBJECT_MATVIEW:
 		a.createView(s)

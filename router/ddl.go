@@ -26,7 +26,7 @@ const ownSchema = "shardproxy"
 func (a *definer) ddl(n *pg.Node) {
 	t := a.t
 	t.Kind, t.Write, t.Schema = All, true, true
-	if a.definesTemporary(n) {
+	if a.definesTemporary(n) || a.definesUnshared(n) {
 		return
 	}
 	switch v := n.GetNode().(type) {
@@ -167,11 +167,6 @@ func (a *definer) serverWide() {
 		Code: codeNotSupported, Message: "this statement acts on a whole server, of which several shards may be",
 		Hint: "Run it on each node's server.",
 	})
-}
-
-// placed reports whether the rules place the rows of table.
-func placed(table *topology.Table) bool {
-	return table.Kind == topology.Sharded || table.Kind == topology.Reference
 }
 
 // tables mentions the tables of TRUNCATE and LOCK.

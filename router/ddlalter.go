@@ -73,7 +73,7 @@ func (a *definer) alterTable(s *pg.AlterTableStmt) {
 	case table.Kind == topology.Sharded && table.Problem == "" && !slices.ContainsFunc(d.columns, kept):
 		a.dropKey(table, d)
 	case a.t.Places != nil: // the change of the place sets its marks
-	case placed(table) && (a.t.Extends == nil || !a.t.Extends.Shards):
+	case table.Placed() && (a.t.Extends == nil || !a.t.Extends.Shards):
 		a.samePlace(table, d)
 	}
 	if a.t.Places != nil && a.t.Renumbers != nil {
@@ -313,8 +313,11 @@ func (a *definer) keepPlace(table *topology.Table, d *definition) {
 		return
 	}
 	mark := topology.MarkOf(d.key)
+	if d.kind == topology.Single { // it keeps its mark: see markSingle
+		mark = topology.SingleMark
+	}
 	kind, key, _, err := a.schema.Rules.Place(d.name, d.columns)
-	if err == nil && kind == d.kind && (key < 0 || d.columns[key].Name == d.key) {
+	if err == nil && kind == d.kind && (kind != topology.Single || table.Mark == "") && (key < 0 || d.columns[key].Name == d.key) {
 		mark = ""
 	}
 	if mark == table.Mark {
@@ -335,7 +338,7 @@ func (a *definer) keepPlace(table *topology.Table, d *definition) {
 func (a *definer) rename(s *pg.RenameStmt) {
 	a.shared(s.RenameType)
 	table, _ := a.renamed(s.Relation)
-	if table == nil || !placed(table) {
+	if table == nil || !table.Placed() {
 		return
 	}
 	d := &definition{name: table.TableName, kind: table.Kind, key: table.KeyColumn(), columns: slices.Clone(table.Columns)}
@@ -372,7 +375,7 @@ func (a *definer) renamed(v *pg.RangeVar) (*topology.Table, bool) {
 // moveToSchema reads ALTER … SET SCHEMA.
 func (a *definer) moveToSchema(s *pg.AlterObjectSchemaStmt) {
 	table, _ := a.renamed(s.Relation)
-	if table == nil || !placed(table) {
+	if table == nil || !table.Placed() {
 		return
 	}
 	d := &definition{name: topology.TableName{Schema: s.Newschema, Name: table.Name}, kind: table.Kind, key: table.KeyColumn(), columns: table.Columns}

@@ -12,7 +12,7 @@ import (
 // Place is a new place for the rows of a table.
 type Place struct {
 	Table   *topology.Table   // as it was before
-	Key     string            // its shard key from then on; "": every shard gets all rows, unless Home says otherwise
+	Key     string            // its shard key from then on; topology.SingleKey: the first shard gets all rows; "": every shard does, unless Home says otherwise
 	Home    string            // the column by which its rows live with others: see topology.Home
 	Guests  []*topology.Table // the tables that live with it, and follow it: see topology.Schema.Guests
 	Runs    bool              // the statement itself has to run behind that
@@ -22,7 +22,7 @@ type Place struct {
 
 // There reports whether the rows have that place already.
 func (p *Place) There() bool {
-	return !p.Runs && p.Table.KeyColumn() == p.Key+p.Home && p.Table.Settled == (p.Home != "")
+	return !p.Runs && p.Table.RuleKey() == p.Key+p.Home && p.Table.Settled == (p.Home != "")
 }
 
 // Back gives the statement that takes the change back.
@@ -31,6 +31,8 @@ func (p *Place) Back() string {
 	switch t := p.Table; {
 	case t.Settled:
 		option = "parent = " + identifier(t.KeyColumn())
+	case t.Kind == topology.Single:
+		option = "single"
 	case t.Kind == topology.Sharded:
 		option = "key = " + identifier(t.KeyColumn())
 	}
@@ -72,6 +74,8 @@ func (a *definer) setPlace(s *pg.AlterTableStmt, table *topology.Table, o *pg.De
 		a.refuse(&Error{Code: codeNotSupported, Message: "the place of rows cannot be changed together with something else", Hint: "Write a statement for each."})
 		return
 	case o.Defname == "reference" && o.Arg == nil:
+	case o.Defname == "single" && o.Arg == nil:
+		p.Key = topology.SingleKey
 	case o.Defname == "key" && column != "":
 		p.Key = column
 	case o.Defname == "parent" && column != "":
@@ -79,12 +83,12 @@ func (a *definer) setPlace(s *pg.AlterTableStmt, table *topology.Table, o *pg.De
 	default:
 		a.refuse(&Error{
 			Code: "22023", Message: "unrecognized parameter \"" + ownOptions + "." + o.Defname + "\"",
-			Hint: "There are shardproxy.key = column, shardproxy.parent = column, and shardproxy.reference.",
+			Hint: "There are shardproxy.key = column, shardproxy.parent = column, shardproxy.reference, and shardproxy.single.",
 		})
 		return
 	}
-	if named := p.Key + p.Home; named != "" && columnIndex(table, named) < 0 {
-		a.refuse(&Error{Code: "42703", Message: "column " + quoteName(named) + " of relation " + quoteName(table.Name) + " does not exist"})
+	if column != "" && columnIndex(table, column) < 0 {
+		a.refuse(&Error{Code: "42703", Message: "column " + quoteName(column) + " of relation " + quoteName(table.Name) + " does not exist"})
 		return
 	}
 	a.changePlace(p)
@@ -123,7 +127,7 @@ func (a *definer) changePlace(p *Place) {
 	}
 	p.Guests = a.schema.Guests(t)
 	switch {
-	case !placed(t) || t.Schema == topology.IndexSchema:
+	case !t.Placed() || t.Schema == topology.IndexSchema:
 		refuse("it is no table of rows", "")
 	case !a.schema.Indexed || !t.Fenced:
 		refuse("the shards lack fences, or what foreign keys and unique values need", "Run first: shardctl fence install, and shardctl unique build")
@@ -135,6 +139,8 @@ func (a *definer) changePlace(p *Place) {
 		refuse("it has partitions or child tables, or is one", "Create a new table and copy the rows.")
 	case slices.ContainsFunc(t.ForeignKeys, func(f topology.ForeignKey) bool { return f.Resets && slices.Contains(f.Columns, p.Key) }):
 		refuse("a foreign key would change the shard key "+quoteName(p.Key)+" of a row", "Drop that foreign key, or make it anew with ON DELETE CASCADE.")
+	case a.tiedToSingle(p) != nil:
+		refuse("a foreign key would lead from other shards to a single table", "Give "+quoteName(a.tiedToSingle(p).Name)+" that place first.")
 	case p.Home != "" && a.schema.HomeKey(t, p.Home) == nil:
 		refuse("column "+quoteName(p.Home)+" does not say to which row of a sharded table they belong", "It must be NOT NULL, and by itself a foreign key that is ON DELETE CASCADE and not DEFERRABLE.")
 	case p.Home != "" && slices.Contains(p.Guests, a.schema.KeyParent(a.schema.HomeKey(t, p.Home))):

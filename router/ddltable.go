@@ -54,12 +54,16 @@ func (a *definer) createTable(s *pg.CreateStmt) {
 		d.reset = append(d.reset, resetBy(c)...)
 	}
 	switch {
+	case parent == nil && a.schema.BecomesSingle(d.name, d.columns):
+		d.kind = topology.Single
+		a.t.Create = &CreateTable{Name: d.name, Columns: d.columns, Kind: d.kind, Key: -1, Notice: isSingle(d.name.Name)}
 	case parent == nil && like != nil && like.Mark != "" && like.Kind == topology.Sharded && !like.Settled:
 		a.placeAt(d, like.KeyColumn()) // it may become a partition of that table
 	case parent == nil && a.choosePlace(d, constraints):
 	case !a.placeNew(d, parent):
 		return
 	}
+	a.markSingle(d, parent)
 	a.t.Create.New = !s.IfNotExists
 	for _, n := range s.TableElts {
 		if c := n.GetColumnDef(); c != nil {
@@ -130,7 +134,7 @@ func (a *definer) placeNew(d *definition, parent *topology.Table) bool {
 	create.Kind, create.Key, d.kind = kind, key, kind
 	if key >= 0 {
 		d.key = d.columns[key].Name
-	} else if !a.schema.Rules.Reference[d.name] {
+	} else if kind == topology.Reference && !a.schema.Rules.Reference[d.name] {
 		create.Notice = isReference(d.name.Name)
 	}
 	return true
@@ -306,6 +310,7 @@ func (a *definer) foreignKey(d *definition, c *pg.Constraint) {
 	if len(to) == 0 {
 		to = primary
 	}
+	a.referToSingle(d, parent)
 	if !topology.Apart(t, parent, from, to) { // the server says what it thinks of a view
 		return
 	}
@@ -381,7 +386,7 @@ func (a *definer) newDefault(table *topology.Table, c *pg.ColumnDef) {
 	why := a.diverges
 	a.diverges = before
 	switch {
-	case why == "":
+	case why == "", table.Kind == topology.Single:
 	case a.t.Extends != nil:
 		a.t.Extends.varies = append(a.t.Extends.varies, c.Colname)
 	case newColumn(c).Sequence && !table.InParts():

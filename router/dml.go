@@ -210,6 +210,8 @@ func (a *reader) defaulted(table *topology.Table, i int) {
 		a.rowWork().compute(table, "the default of column "+quoteName(c.Name), c.Calls, unique, "Give the value in the statement.")
 	}
 	switch {
+	case table.Kind == topology.Single && c.Sequence && !a.oneRow:
+		a.drawn = append(a.drawn, c.Draws)
 	case a.copying && c.Sequence:
 		a.numbers = append(a.numbers, c.Draws)
 		a.diverge("column " + quoteName(c.Name) + " draws from a sequence")

@@ -19,6 +19,7 @@ type numbering struct {
 	calls      map[*pg.FuncCall]*callPlace // of sequence functions in the statement's own text
 	wholes     map[*pg.FuncCall]bool       // calls that are a whole value of VALUES
 	numbers    []string                    // see Template.Numbers
+	drawn      []string                    // sequences from which the first shard draws by itself, for single tables
 	setsEach   bool                        // setval is one of the calls
 	numberedBy *Error                      // what refuses a statement that the first shard cannot run
 	asked      bool                        // the statement is a query of a Feed

@@ -146,6 +146,9 @@ func (a triggering) fireOne(table *topology.Table, t *topology.Trigger, fn *topo
 		return
 	}
 	r := readRoutine(fn.Definition)
+	if table.Kind == topology.Single && r.unseen != "" && a.trusts(r) {
+		return
+	}
 	b := &triggerReader{
 		bodyReader: &bodyReader{r: r, level: &level{}, scalar: map[string]output{}, record: map[string][]output{}},
 		outer:      a.reader, of: table, trigger: t,

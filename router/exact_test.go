@@ -55,7 +55,7 @@ func newClusterOf(t *testing.T, snap *topology.Snapshot) *cluster {
 		mustExec(t, conn, "CREATE SCHEMA app; CREATE FUNCTION slug(text) RETURNS text LANGUAGE sql IMMUTABLE AS 'SELECT $1'")
 	}
 	for _, table := range c.sorted() {
-		if !placed(table) || table.Problem != "" {
+		if !table.Placed() || table.Problem != "" {
 			continue
 		}
 		c.create(t, table)
@@ -358,7 +358,7 @@ func (c *cluster) compareTables(t *testing.T, sql string, tpl *Template) {
 	t.Helper()
 	ctx := context.Background()
 	for _, table := range tpl.Tables {
-		if !placed(table) {
+		if !table.Placed() {
 			continue
 		}
 		query := "SELECT x FROM " + tableSQL(table) + " x"

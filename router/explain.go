@@ -49,7 +49,7 @@ func (a *analysis) explain(s *pg.ExplainStmt) {
 	a.plans(format, analyze)
 	t.Returns = true
 	if !analyze {
-		t.Write, t.Tells, t.Hides, t.Pin, t.Config, t.First, t.SetConfig, t.Set = false, false, false, false, false, false, nil, SetStmt{}
+		t.Write, t.Tells, t.Hides, t.Pin, t.Config, t.First, t.SetConfig, t.Set = false, false, false, false, false, t.Single, nil, SetStmt{}
 	}
 }
 

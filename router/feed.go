@@ -66,8 +66,11 @@ func (f *Feed) Compares() bool { return f.merges }
 // Copies reports whether all shards get all rows.
 func (f *Feed) Copies() bool { return f.row.Template.Kind == All }
 
-// Stays reports whether the rows go into a temporary table, which is on one backend of the session.
+// Stays reports whether the rows go into a temporary or single table, which is on one shard.
 func (f *Feed) Stays() bool { return f.row.Template.Kind == Any }
+
+// Single reports whether that is a single table.
+func (f *Feed) Single() bool { return f.row.Template.Single }
 
 // Private reports whether nobody else can notice what is inserted: see Template.Private.
 func (f *Feed) Private() bool { return f.row.Template.Private }
@@ -139,7 +142,7 @@ func (a *feeder) mayFeed() bool {
 // runByFeed makes f run the statement wherever it needs more than one shard.
 func (a *feeder) runByFeed(f *Feed) {
 	t := a.t
-	a.numbers = nil // its query and its row have their own
+	a.numbers, a.drawn = nil, nil // its query and its row have their own
 	t.feed, t.Combine = f, true
 	if a.refusal == nil && t.Kind == Keyed && !a.meetsByRow { // on one shard it runs as it is
 		t.Reason = nil
@@ -292,7 +295,7 @@ func (a *feeder) feedRow(f *Feed, one *pg.InsertStmt, width int) *Error {
 	switch t := b.t; {
 	case t.Kind == Reject && t.Reason != nil:
 		return t.Reason
-	case t.Kind != Insert && t.Kind != All && (t.Kind != Any || !t.Temporary), t.Config, t.Pin:
+	case t.Kind != Insert && t.Kind != All && (t.Kind != Any || !t.Temporary && !t.Single), t.Config, t.Pin:
 		return unfed("ON CONFLICT or RETURNING needs more than the row", hintByRow)
 	}
 	c := one.OnConflictClause

@@ -22,6 +22,7 @@ type findings struct {
 	undivided    bool   // a trigger needs all rows that the statement writes at once
 	diverges     string // why the statement may do something else on each shard
 	firstBy      string // what needs the first shard
+	singleBy     string // the first single table, or function of such tables
 	primaryOnly  string // why a replica cannot answer it
 	unknownTable string
 	parseOnly    bool // the server is certain to report an error: let it

@@ -191,7 +191,7 @@ func (in *Input) Pull(foreign []topology.KeyRange) (string, *Error) {
 }
 
 // Temporary reports whether one backend has all rows: those of the session's temporary tables, or of reference tables.
-func (in *Input) Temporary() bool { return in.t != nil && in.t.Kind == Any }
+func (in *Input) Temporary() bool { return in.t != nil && in.t.Kind == Any && !in.t.Single }
 
 // Shards gives the shards that have rows for the input, in ascending order. of are the shards of the statement. An input that is a part by
 // itself has those of its own keys.
@@ -199,6 +199,8 @@ func (in *Input) Shards(snap *topology.Snapshot, args *Args, of []topology.Shard
 	switch {
 	case in.t == nil:
 		return of, nil
+	case in.t.Single:
+		return []topology.ShardID{0}, nil
 	case in.t.Kind == Keyed:
 		own := *args
 		own.SQL, own.Literals = in.sql, in.literals

@@ -194,6 +194,9 @@ func (a *reader) base(table *topology.Table, alias *pg.Alias) (it *item, ok bool
 	if table.Kind == topology.Temporary {
 		rows.why = "temporary table " + quoteName(table.Name) + " is on one shard"
 	}
+	if table.Kind == topology.Single {
+		a.usesSingle("table " + quoteName(table.Name))
+	}
 	if table.Kind == topology.Sharded {
 		if table.Problem != "" || table.Key < 0 || r.columns[table.Key].node == nil {
 			a.refuse(&Error{

@@ -25,7 +25,7 @@ type gatherer struct {
 	byText   map[string]int   // the input that has a text
 	links    []link           // between the inputs: see narrow
 	averages bool             // averages of groups may be put together
-	apart    bool             // the last step runs where the temporary tables are not: their rows are gathered, too
+	apart    bool             // the last step runs where the temporary or single tables are not: their rows are gathered, too
 	spreads  bool             // with apart: no others are gathered
 	columns  [][]FinishColumn // with spreads: of each input, as far as the plan depends on them
 	why      string           // why there is no such Finish, "" as long as there is one
@@ -239,7 +239,7 @@ func (g *gatherer) picksCopies(s *pg.SelectStmt) bool {
 // gathers reports whether the last step needs the rows of a table, or perhaps of those below a view.
 func (g *gatherer) gathers(table *topology.Table) bool {
 	switch {
-	case table.Kind == topology.Temporary:
+	case table.Kind == topology.Temporary, table.Kind == topology.Single:
 		return g.apart
 	case g.spreads:
 		return table.IsTemporary()

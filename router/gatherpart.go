@@ -48,7 +48,8 @@ func (g *gatherer) part(s *pg.SelectStmt, operand bool) *pg.SelectStmt {
 		return nil
 	}
 	t := p.t
-	one := t.Kind == Keyed && len(t.keys) == 1 && !t.keys[0].many() || t.Kind == Any && !t.First && (g.apart && t.Temporary || g.f.write)
+	one := t.Kind == Keyed && len(t.keys) == 1 && !t.keys[0].many() || t.Kind == Any && t.Single ||
+		t.Kind == Any && !t.First && (g.apart && t.Temporary || g.f.write)
 	if !one && (t.Kind != Scatter && t.Kind != Keyed || !t.Combine) {
 		return nil
 	}

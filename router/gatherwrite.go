@@ -6,6 +6,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	pg "github.com/pganalyze/pg_query_go/v6"
+
+	"shardproxy/topology"
 )
 
 // GathersFirst reports whether an UPDATE or DELETE on several shards needs rows of other shards than those that it changes. These rows are
@@ -15,7 +17,7 @@ func (t *Template) GathersFirst() bool { return t.finish != nil && t.finish.writ
 // makeGatherFirst makes the Finish for an UPDATE or DELETE that could not be placed. It returns false where there is none.
 func (a *placer) makeGatherFirst(n *pg.Node) bool {
 	t := a.t
-	if !a.itself || len(a.copies) > 1 || len(a.sharded) == 0 && !t.Temporary || a.rekeying != nil || len(t.Unknown) > 0 || t.First || t.Config || t.Pin || a.visits != "" || a.parseOnly || !a.rewritable() {
+	if !a.itself || len(a.copies) > 1 || len(a.sharded) == 0 && !t.Temporary && !t.Single || t.Temporary && t.Single || a.rekeying != nil || len(t.Unknown) > 0 || t.First || t.Config || t.Pin || a.visits != "" || a.parseOnly || !a.rewritable() {
 		return false
 	}
 	n = proto.Clone(n).(*pg.Node)
@@ -38,7 +40,7 @@ func (a *placer) makeGatherFirst(n *pg.Node) bool {
 		return false
 	}
 	table, _ := a.table(target)
-	g.apart = !table.IsTemporary()
+	g.apart = !table.IsTemporary() && (table == nil || table.Kind != topology.Single)
 	f := &gatherFrom{gatherer: g, every: true, env: g.with(with, nil)}
 	for _, item := range slices.Concat([]*pg.Node{{Node: &pg.Node_RangeVar{RangeVar: target}}}, from) {
 		f.know(item)

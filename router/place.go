@@ -24,13 +24,15 @@ type placer struct {
 // of them by their shard keys; then each shard does its part of the statement.
 func (a *placer) place(rows rowset, n *pg.Node) {
 	switch {
-	case a.numbers != nil && a.top != nil:
+	case a.numbers != nil && a.top != nil && !a.t.Single:
 		a.placeNumbers()
 		return
 	case a.numberedBy != nil && len(a.sharded) > 0:
 		a.refuse(a.numberedBy)
 	case len(a.copies) > 0:
 		a.placeCopies(n)
+	case a.t.Single:
+		a.placeSingle()
 	case len(a.sharded) == 0:
 		a.t.Kind = Any
 	case a.t.Temporary:
@@ -44,7 +46,7 @@ func (a *placer) place(rows rowset, n *pg.Node) {
 	if len(a.t.Lends) > 0 {
 		a.placeLends()
 	}
-	if a.t.First && a.t.Kind != Any {
+	if a.t.First && a.t.Kind != Any && (!a.t.Single || a.t.finish == nil) {
 		a.refuse(&Error{
 			Code:    codeNotSupported,
 			Message: a.firstBy + " runs on the first shard, the rest of the statement does not",
@@ -105,6 +107,8 @@ func (a *placer) placeCopies(n *pg.Node) {
 		other = "sharded table " + quoteName(a.sharded[0].table.Name)
 	} else if a.t.Temporary {
 		other = "a temporary table"
+	} else if a.t.Single {
+		other = a.singleBy
 	}
 	if other != "" {
 		a.refuse(&Error{

@@ -12,6 +12,7 @@ import (
 // routine is a function or procedure of users, or a DO block, as far as its text tells what it does.
 type routine struct {
 	text      string // the definition
+	schema    string
 	name      string // as messages call it
 	params    []*pg.FunctionParameter
 	immutable bool
@@ -58,6 +59,9 @@ func readRoutine(definition string) *routine {
 		return &routine{unseen: "its definition cannot be read"}
 	}
 	r := &routine{text: definition, name: "function " + quoteName(last(names(s.Funcname))), trigger: last(names(s.ReturnType.GetNames())) == "trigger"}
+	if name := names(s.Funcname); len(name) > 1 {
+		r.schema = name[0]
+	}
 	if s.IsProcedure {
 		r.name = "procedure " + quoteName(last(names(s.Funcname)))
 	}

@@ -70,6 +70,7 @@ type Template struct {
 	Pin       bool              // leaves session state on the backend that pooling would lose: keep the backend
 	Unbound   string            // why it may only run in a session bound to one shard, "" where it may run in any
 	Temporary bool              // it uses temporary objects: it runs on the session's backend that has them, or its last step does
+	Single    bool              // it uses single tables: it runs on the first shard, or the steps do that use them
 	Private   bool              // all that it changes are temporary objects: nobody else can notice, nor when it is committed
 	Alters    bool              // it makes, changes or drops temporary objects
 	Numbered  bool              // it may take numbers from temporary sequences

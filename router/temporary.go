@@ -218,7 +218,7 @@ func (a *definer) createTemporaryAs(s *pg.CreateTableAsStmt) {
 	a.query(s.Query, nil, nil, &level{top: true})
 	a.later("CREATE TABLE AS")
 	t.Temporary, t.Returns = true, false
-	if s.Into.SkipData || a.env.Bound || a.refusal == nil && len(a.sharded) == 0 && len(a.copies) == 0 && !t.First && !t.Hides {
+	if s.Into.SkipData || a.env.Bound || a.refusal == nil && len(a.sharded) == 0 && len(a.copies) == 0 && !t.First && !t.Single && !t.Hides {
 		if s.Into.SkipData {
 			a.refusal, t.Reason = nil, nil
 		}
@@ -231,5 +231,5 @@ func (a *definer) createTemporaryAs(s *pg.CreateTableAsStmt) {
 	s = proto.Clone(s).(*pg.CreateTableAsStmt)
 	s.Into.Rel.Schemaname, s.Into.Rel.Relpersistence = topology.TemporarySchema, "t"
 	a.fill(s)
-	t.Kind, t.Write = Any, true
+	t.Kind, t.Write, t.Single = Any, true, false
 }

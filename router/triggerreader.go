@@ -93,7 +93,7 @@ func (b *triggerReader) judge(p *placer, s *step) {
 		b.outer.alone("trigger " + b.r.name + " computes an aggregate over the rows of the statement")
 	}
 	switch stays := b.stays(p); {
-	case stays && !s.built:
+	case stays && (!s.built || b.of.Kind == topology.Single && b.schema.OnlySingle(b.r.schema)):
 		b.reads = append(b.reads, p.t.Tables...)
 		if b.builds && len(p.t.Tables) > 0 {
 			b.refuse("it uses "+quoteName(p.t.Tables[0].Name)+" behind SQL that it has built, which may have written it", "Move that query to the front.")
@@ -165,7 +165,10 @@ func (b *triggerReader) sendable(s *step) bool {
 // stays reports whether a statement does the same on the shard of the trigger's row as on one PostgreSQL.
 func (b *triggerReader) stays(p *placer) bool {
 	locks := strings.Contains(p.firstBy, "_advisory_") // of this user's rows, as far as one can know
-	if p.refusal != nil || len(p.copies) > 0 || len(p.written) > 0 || p.numbers != nil || p.numberedBy != nil || p.parseOnly ||
+	if b.of.Kind == topology.Single {                  // the first shard has all that is not sharded
+		return p.refusal == nil && len(p.copies)+len(p.sharded)+len(p.t.Unknown) == 0 && !p.parseOnly && !p.t.Temporary
+	}
+	if p.refusal != nil || p.t.Single || len(p.copies) > 0 || len(p.written) > 0 || p.numbers != nil || p.numberedBy != nil || p.parseOnly ||
 		(p.t.First || p.t.Pin) && !locks || p.t.Temporary || len(p.t.Lends) > 0 || len(p.t.Unknown) > 0 {
 		return false
 	}

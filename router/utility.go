@@ -334,7 +334,7 @@ func (a *analysis) execute(s *pg.ExecuteStmt) {
 		t.Prepare.Arguments = append(t.Prepare.Arguments, arg)
 		a.expression(n, &scope{level: &level{top: true}})
 	}
-	if len(a.sharded) > 0 || len(a.copies) > 0 || len(t.Lends) > 0 || t.Tells || t.Refers { // any shard evaluates them
+	if len(a.sharded) > 0 || len(a.copies) > 0 || len(t.Lends) > 0 || t.Tells || t.Refers || t.Single { // any shard evaluates them
 		a.refuse(&Error{
 			Code: codeNotSupported, Message: "a function in an argument of EXECUTE reads or writes rows of a certain shard",
 			Hint: "Call the function first, and give EXECUTE its result.",

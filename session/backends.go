@@ -242,12 +242,20 @@ func (s *Backends) AnyShard() topology.ShardID {
 }
 
 // FirstOf returns the first of the shards that a statement runs on, which describes the statement. With temporary tables only the backend that has them
-// can do that.
+// can do that, and with single tables the first shard.
 func (s *Backends) FirstOf(t *router.Template, shards []topology.ShardID) topology.ShardID {
-	if t.Temporary {
-		return s.AnyShard()
+	if t.Temporary || t.Single {
+		return s.AnyShardFor(t)
 	}
 	return shards[0]
+}
+
+// AnyShardFor is AnyShard for a shard that is to describe a statement. Some single tables exist on the first shard only.
+func (s *Backends) AnyShardFor(t *router.Template) topology.ShardID {
+	if t.Single && !t.Temporary && s.parameters.Bound == Unbound {
+		return SequenceHome
+	}
+	return s.AnyShard()
 }
 
 // nextUsable returns shard, or the next one if an operator has paused shard or its primary is away. It is for statements that any shard can

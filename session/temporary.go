@@ -185,9 +185,13 @@ func (s *Temporary) Statement(sql string, types []byte, t *router.Template) *bac
 	return s.Cluster.Statements.Intern(sql, types, s.Stmt.Snap.Schema.Version, s.parameters.Reading)
 }
 
-// Reached gives an error if a statement that uses temporary objects would run on another shard than the one that has them: the session is bound to that
+// Reached gives an error if a statement that uses temporary objects or single tables would run on another shard than the one that has them: the session is bound to that
 // shard, a comment names it, or a function runs there.
 func (s *Temporary) Reached(t *router.Template, shards []topology.ShardID) error {
+	if t.Single && len(shards) == 1 && shards[0] != SequenceHome {
+		return wire.Errorf(wire.CodeFeatureNotSupported, "the rows of single tables are on shard %s, and the statement runs on %s", s.ShardName(SequenceHome), s.ShardName(shards[0])).
+			WithHint("Do not choose a shard or key for this statement.")
+	}
 	if !t.Temporary || len(shards) != 1 {
 		return nil
 	}

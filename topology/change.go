@@ -111,6 +111,8 @@ func (c SetPrimary) String() string {
 
 func (c SetTable) String() string {
 	switch {
+	case c.Column == SingleKey:
+		return fmt.Sprintf("keep the rows of %v on the first shard", c.Table)
 	case c.Column != "":
 		return fmt.Sprintf("shard table %v by %s", c.Table, c.Column)
 	case c.Reference:

@@ -49,6 +49,7 @@ type FileRange struct {
 type FileTables struct {
 	Explicit  []string `toml:"explicit"`
 	Reference []string `toml:"reference"`
+	Single    []string `toml:"single,omitempty"`
 	Columns   []string `toml:"columns"`
 	Named     []string `toml:"named"`
 	Unlisted  string   `toml:"unlisted"` // "reference" or "refuse"
@@ -56,10 +57,12 @@ type FileTables struct {
 
 // File returns the map for an export.
 func (s *Snapshot) File() File {
+	sharded := maps.Clone(s.Rules.Explicit)
+	maps.DeleteFunc(sharded, func(_ TableName, key string) bool { return key == SingleKey })
 	f := File{
 		Cluster: FileCluster{Name: s.Cluster, Epoch: uint64(s.Epoch)},
 		Shards:  make([]FileShard, len(s.Shards)), Ranges: make([]FileRange, len(s.ranges)),
-		Tables: FileTables{Columns: slices.Clone(s.Rules.Columns), Explicit: columnNames(s.Rules.Explicit), Named: columnNames(s.Rules.Named), Unlisted: "reference"},
+		Tables: FileTables{Columns: slices.Clone(s.Rules.Columns), Explicit: columnNames(sharded), Named: columnNames(s.Rules.Named), Unlisted: "reference"},
 	}
 	for i, shard := range s.Shards {
 		f.Shards[i] = FileShard{Name: shard.Name}
@@ -74,6 +77,11 @@ func (s *Snapshot) File() File {
 		f.Ranges[i] = FileRange{Start: hexHash(r.Start), Shard: s.Shards[r.Shard].Name}
 		if r.End != 0 {
 			f.Ranges[i].End = hexHash(r.End)
+		}
+	}
+	for _, t := range slices.SortedFunc(maps.Keys(s.Rules.Explicit), compareTables) {
+		if s.Rules.Explicit[t] == SingleKey {
+			f.Tables.Single = append(f.Tables.Single, joinName(t.Schema, t.Name))
 		}
 	}
 	for _, t := range slices.SortedFunc(maps.Keys(s.Rules.Reference), compareTables) {
@@ -196,6 +204,16 @@ func (t *FileTables) rules() (KeyRules, error) {
 			return r, fmt.Errorf("tables.reference[%d]: %w", i, err)
 		}
 		r.Reference[table] = true
+	}
+	for i, s := range t.Single {
+		table, err := ParseTableName(s, "public")
+		if err != nil {
+			return r, fmt.Errorf("tables.single[%d]: %w", i, err)
+		}
+		if _, twice := r.Explicit[table]; twice {
+			return r, fmt.Errorf("tables.single[%d]: table %v is listed twice", i, table)
+		}
+		r.Explicit[table] = SingleKey
 	}
 	for i, s := range t.Named {
 		table, column, err := ParseColumnName(s, "")

@@ -41,12 +41,13 @@ func (r *Relation) AddPrimary(at int, column string) {
 // placer places relations by the rules, or at the place of their parents.
 type placer struct {
 	rules     KeyRules
+	fenced    bool // see Schema.Fenced
 	relations map[uint32]*Relation
 }
 
 // place places the relations with these OIDs, and returns them by name. Their parents and children must be among them.
-func place(relations map[uint32]*Relation, oids iter.Seq[uint32], rules KeyRules) map[TableName]*Table {
-	p := placer{rules: rules, relations: make(map[uint32]*Relation)}
+func place(relations map[uint32]*Relation, oids iter.Seq[uint32], rules KeyRules, fenced bool) map[TableName]*Table {
+	p := placer{rules: rules, fenced: fenced, relations: make(map[uint32]*Relation)}
 	for oid := range oids {
 		if r := relations[oid]; r != nil {
 			c := *r
@@ -101,7 +102,7 @@ func (p *placer) place(r *Relation) {
 		}
 	}
 	if len(parents) == 0 {
-		if p.settle(r) {
+		if p.settle(r) || p.placeUnshared(r) {
 			return
 		}
 		var err error
@@ -112,6 +113,7 @@ func (p *placer) place(r *Relation) {
 		return
 	}
 	r.inherit(&parents[0].Table)
+	r.Unshared = r.Kind == Single && p.fenced && !r.Fenced
 	if parents[0].Partitioned {
 		r.Whole = &parents[0].Table
 	}
@@ -121,7 +123,7 @@ func (p *placer) place(r *Relation) {
 		}
 	}
 	column, listed := p.rules.Explicit[r.TableName]
-	if listed && column != r.KeyColumn() || p.rules.Reference[r.TableName] && r.Kind != Reference {
+	if listed && column != r.RuleKey() || p.rules.Reference[r.TableName] && r.Kind != Reference {
 		r.refuse(fmt.Sprintf("the rules place table %v elsewhere than %v, of which it is a part", r.TableName, r.Parent))
 	}
 }
@@ -198,7 +200,7 @@ func (s *Schema) replace(fresh map[uint32]*Relation, oids []uint32) {
 			s.touched = append(s.touched, was.TableName)
 		}
 	}
-	placed := place(relations, maps.Keys(family), s.Rules)
+	placed := place(relations, maps.Keys(family), s.Rules, s.Fenced)
 	s.touched = slices.AppendSeq(s.touched, maps.Keys(placed))
 	maps.Copy(tables, placed)
 	if s.moveTriggers(relations, family) {

@@ -9,7 +9,7 @@ import (
 // KeyRules say which column is the shard key of a table, and which tables are reference tables. The first rule that
 // fits a table decides, in the order of the fields.
 type KeyRules struct {
-	Explicit map[TableName]string // table → shard-key column
+	Explicit map[TableName]string // table → shard-key column, or SingleKey
 	// Reference lists reference tables, also those that a rule below would fit.
 	Reference map[TableName]bool
 	Columns   []string             // a column with one of these names is the shard key; an earlier name goes first
@@ -49,6 +49,9 @@ func (r KeyRules) Place(name TableName, columns []Column) (kind TableKind, key i
 
 // placeBy is Place for a table whose shard key is known by name.
 func placeBy(name TableName, columns []Column, column string) (kind TableKind, key int, keyType KeyType, err error) {
+	if column == SingleKey {
+		return Single, -1, KeyNone, nil
+	}
 	key = columnIndex(columns, column)
 	if key < 0 {
 		return Sharded, -1, KeyNone, fmt.Errorf("table %v has no column %q, which the rules name as its shard key", name, column)

@@ -75,6 +75,7 @@ const (
 	View                           // it has no rows of its own: see Table.Definition
 	Other                          // a sequence or foreign table, whose content differs between the shards
 	Temporary                      // it belongs to one session, and is on one of its backends
+	Single                         // all rows are on the first shard
 )
 
 func (k TableKind) String() string {
@@ -89,6 +90,8 @@ func (k TableKind) String() string {
 		return "other"
 	case Temporary:
 		return "temporary"
+	case Single:
+		return "single"
 	}
 	return "unknown"
 }
@@ -162,6 +165,7 @@ type Table struct {
 	Numbered    bool        // a temporary table: new rows may take numbers from temporary sequences
 	Unlogged    bool        // the table, a partition or a child is unlogged: replicas do not have its rows
 	Fenced      bool        // it has the triggers of package fence
+	Unshared    bool        // a single table that a function has made: only the first shard has it
 	Mark        string      // says where its rows are: see MarkOf; "": the rules decide
 	Partitioned bool        // it may have partitions, which get its row triggers from PostgreSQL
 	Parent      TableName   // of a partition or inheritance child: the table at whose place its rows are
@@ -263,7 +267,7 @@ type Description struct {
 // NewSchema places the tables of d by the rules. The schema owns the maps of d from then on.
 func NewSchema(d Description, rules KeyRules) *Schema {
 	s := &Schema{
-		Version: nextSchemaVersion(), Tables: place(d.Relations, maps.Keys(d.Relations), rules), Functions: d.Functions, Operators: d.Operators,
+		Version: nextSchemaVersion(), Tables: place(d.Relations, maps.Keys(d.Relations), rules, d.Fenced), Functions: d.Functions, Operators: d.Operators,
 		Rules: rules, Fenced: d.Fenced, Indexed: d.Indexed, Shown: d.Shown, Origin: d.Origin, relations: d.Relations,
 	}
 	s.ties, s.special = tied(s.relations), special(s.relations, maps.Keys(s.relations), s.Tables)
@@ -272,7 +276,7 @@ func NewSchema(d Description, rules KeyRules) *Schema {
 	return s
 }
 
-// Special returns the tables of IndexSchema, the tables with triggers of users, and the tables that lack a fence. Usually these are few, though a schema may have
+// Special returns the tables of IndexSchema, the tables with triggers of users, and the tables without a fence. Usually these are few, though a schema may have
 // thousands of tables.
 func (s *Schema) Special() iter.Seq2[TableName, *Table] {
 	if s.special == nil { // it was not read from a database
@@ -297,10 +301,15 @@ func special(relations map[uint32]*Relation, oids iter.Seq[uint32], tables map[T
 	return found
 }
 
-func (t *Table) special() bool { return t.Schema == IndexSchema || len(t.Fires) > 0 || t.LacksFence() }
+func (t *Table) special() bool {
+	return t.Schema == IndexSchema || len(t.Fires) > 0 || t.LacksFence() || t.Unshared
+}
 
 // LacksFence reports whether the table should have a fence but has none.
-func (t *Table) LacksFence() bool { return !t.Fenced && (t.Kind == Sharded || t.Kind == Reference) }
+func (t *Table) LacksFence() bool { return !t.Fenced && t.Placed() && !t.Unshared }
+
+// Placed reports whether t is a table whose rows are on the shards for all sessions.
+func (t *Table) Placed() bool { return t.Kind == Sharded || t.Kind == Reference || t.Kind == Single }
 
 // act computes Acting and Telling.
 func (s *Schema) act() {

@@ -111,6 +111,15 @@ func (c *AddReference) Name() string { return "ADD REFERENCE" }
 // Arguments implements Command.
 func (c *AddReference) Arguments(f Form) { f.Table(&c.Table) }
 
+// AddSingle keeps all rows of a table on the first shard. The table topology.EveryTable stands for the new tables of its schema.
+type AddSingle struct{ Table topology.TableName }
+
+// Name implements Command.
+func (c *AddSingle) Name() string { return "ADD SINGLE" }
+
+// Arguments implements Command.
+func (c *AddSingle) Arguments(f Form) { f.Table(&c.Table) }
+
 // RemoveTable removes the rule of a table.
 type RemoveTable struct{ Table topology.TableName }
 

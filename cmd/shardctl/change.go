@@ -55,16 +55,16 @@ func nodeOf(args []string) form.OfNode {
 }
 
 func (o *options) tableCommand() *cobra.Command {
-	reference := false
+	reference, single := false, false
 	add := &cobra.Command{
-		Use: "add {TABLE.COLUMN | --reference TABLE}", Short: "Shard a table by a column, or make it a reference table",
+		Use: "add {TABLE.COLUMN | --reference TABLE | --single TABLE}", Short: "Shard a table by a column, or make it a reference or single table",
 		Long: `Sets the rule that places the rows of a table, best before the table is created. If the table has rows elsewhere, use table place.
 Names are as the catalog of PostgreSQL has them, with a part in double quotes that holds a dot; without a schema the table is in
 public.`,
-		Example: "  shardctl table add orders.customer_id\n  shardctl table add --reference billing.currencies",
+		Example: "  shardctl table add orders.customer_id\n  shardctl table add --reference billing.currencies\n  shardctl table add --single 'queue.*'",
 		Args:    between(1, 1), ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			c, err := addTable(args[0], reference)
+			c, err := addTable(args[0], reference, single)
 			if err != nil {
 				return usageError{cmd.CommandPath(), err}
 			}
@@ -72,6 +72,8 @@ public.`,
 		},
 	}
 	add.Flags().BoolVar(&reference, "reference", false, "a full copy on every shard")
+	add.Flags().BoolVar(&single, "single", false, "all rows on the first shard; SCHEMA.* for all new tables of a schema")
+	add.MarkFlagsMutuallyExclusive("reference", "single")
 	remove := &cobra.Command{
 		Use: "remove TABLE", Short: "Remove the rule of a table, so that the general rules decide",
 		Args: between(1, 1), ValidArgsFunction: cobra.NoFileCompletions,
@@ -87,7 +89,11 @@ public.`,
 	return group("table", "Where the rows of tables are", add, remove, list, o.placeCommand())
 }
 
-func addTable(arg string, reference bool) (form.Command, error) {
+func addTable(arg string, reference, single bool) (form.Command, error) {
+	if single {
+		name, err := topology.ParseTableName(arg, "public")
+		return &form.AddSingle{Table: name}, err
+	}
 	if reference {
 		name, err := topology.ParseTableName(arg, "public")
 		return &form.AddReference{Table: name}, err

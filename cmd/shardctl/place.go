@@ -11,10 +11,10 @@ import (
 
 // placeCommand returns the command that gives the rows of a table another place.
 func (o *options) placeCommand() *cobra.Command {
-	key, parent, reference := "", "", false
+	key, parent, reference, single := "", "", false, false
 	cmd := &cobra.Command{
-		Use: "place TABLE {--key COLUMN | --parent COLUMN | --reference}", Short: "Bring the rows of a table to another place",
-		Long: `Shards a table by another column, has its rows live with those of another table, or makes it a reference table, with the rows that it has.
+		Use: "place TABLE {--key COLUMN | --parent COLUMN | --reference | --single}", Short: "Bring the rows of a table to another place",
+		Long: `Shards a table by another column, has its rows live with those of another table, or makes it a reference or single table, with the rows that it has.
 
 Statements that use the table wait meanwhile. If no foreign key leads from the table or to it, they can read it until the rows are copied. All is one
 transaction: until its end you can interrupt the command, and nothing is changed. Then the way back is printed.
@@ -29,6 +29,8 @@ It runs as the user of --dsn in the database of the clients: ALTER TABLE … SET
 			}
 			option := "reference"
 			switch {
+			case single:
+				option = "single"
 			case key != "":
 				option = "key = " + topology.Identifier(key)
 			case parent != "":
@@ -40,8 +42,9 @@ It runs as the user of --dsn in the database of the clients: ALTER TABLE … SET
 	cmd.Flags().StringVar(&key, "key", "", "the column that is the shard key")
 	cmd.Flags().StringVar(&parent, "parent", "", "the column that refers to the rows with which those of the table live")
 	cmd.Flags().BoolVar(&reference, "reference", false, "a full copy on every shard")
-	cmd.MarkFlagsMutuallyExclusive("key", "parent", "reference")
-	cmd.MarkFlagsOneRequired("key", "parent", "reference")
+	cmd.Flags().BoolVar(&single, "single", false, "all rows on the first shard")
+	cmd.MarkFlagsMutuallyExclusive("key", "parent", "reference", "single")
+	cmd.MarkFlagsOneRequired("key", "parent", "reference", "single")
 	return cmd
 }
 

@@ -13,7 +13,7 @@ func (k *checker) catalog(c *Config) {
 	if len(c.Ranges) > 0 {
 		k.addf("ranges", "are in the catalog where catalog.dsn is set; shardctl changes them there")
 	}
-	if len(c.Tables.Explicit) > 0 || len(c.Tables.Reference) > 0 {
+	if len(c.Tables.Explicit) > 0 || len(c.Tables.Reference) > 0 || len(c.Tables.Single) > 0 {
 		k.addf("tables", "are in the catalog where catalog.dsn is set; shardctl changes them there")
 	}
 }

@@ -204,6 +204,7 @@ type Range struct {
 type Tables struct {
 	Explicit  []string `toml:"explicit"`
 	Reference []string `toml:"reference"`
+	Single    []string `toml:"single"`
 	Columns   []string `toml:"columns"`
 	Named     []string `toml:"named"`
 	Unlisted  string   `toml:"unlisted"`

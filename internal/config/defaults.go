@@ -65,6 +65,7 @@ func Default() *Config {
 		Tables: Tables{
 			Explicit:  []string{},
 			Reference: []string{},
+			Single:    []string{},
 			Columns:   topology.DefaultKeyRules().Columns,
 			Named:     []string{"users.id"},
 			Unlisted:  "reference",

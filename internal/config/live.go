@@ -80,6 +80,7 @@ const keys = `
 	ranges                      restart
 	tables.explicit             restart
 	tables.reference            restart
+	tables.single               restart
 	tables.columns              restart
 	tables.named                restart
 	tables.unlisted             restart

@@ -81,6 +81,13 @@ func (c *Config) KeyRules() (topology.KeyRules, error) {
 		}
 		rules.Reference[table] = true
 	}
+	for i, s := range c.Tables.Single {
+		table, err := parseTable(s)
+		if err != nil {
+			return rules, keyErrorf("tables.single[%d]", i, err)
+		}
+		rules.Explicit[table] = topology.SingleKey
+	}
 	for i, s := range c.Tables.Named {
 		table, column, err := parseColumn(s, "")
 		if err != nil {
@@ -249,7 +256,7 @@ func (k *checker) tables(t *Tables) {
 		k.keyError(err)
 		return
 	}
-	if len(rules.Explicit) < len(t.Explicit) {
+	if len(rules.Explicit) < len(t.Explicit)+len(t.Single) {
 		k.addf("tables.explicit", "a table is listed twice")
 	}
 	for i, s := range t.Reference {

@@ -60,8 +60,11 @@ func (a *addition) restore(ctx context.Context) error {
 		return refuse(undefined, fmt.Sprintf("Install postgresql-client of version %d or newer there. Or restore pg_dump --schema-only --exclude-schema=shardproxy of %s by hand, and repeat this.", a.major, a.old.name),
 			"pg_dump and psql cannot be run by the proxy: %v", err)
 	}
-	dump := a.tool(ctx, dir, a.old.node, "pg_dump", "--schema-only", "--exclude-schema=shardproxy", "--no-publications", "--no-subscriptions",
-		"--no-tablespaces", "--lock-wait-timeout=10s")
+	args := []string{"--schema-only", "--exclude-schema=shardproxy", "--no-publications", "--no-subscriptions", "--no-tablespaces", "--lock-wait-timeout=10s"}
+	for _, name := range a.schema.Unshared() {
+		args = append(args, "--exclude-table="+name.SQL())
+	}
+	dump := a.tool(ctx, dir, a.old.node, "pg_dump", args...)
 	var sql, said bytes.Buffer
 	dump.Stdout, dump.Stderr = &sql, &said
 	if err := dump.Run(); err != nil {

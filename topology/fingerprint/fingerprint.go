@@ -13,7 +13,7 @@ import (
 // Fingerprint is the whole schema of one shard, with a text for each object. Equal objects have equal texts on all
 // servers, because the texts have no OIDs, use qualified names, and do not depend on the session's settings. Some things
 // are left out, because an application does not see them or they may differ: the proxy's own schema and its fence
-// triggers, the objects of an extension (only its name and version count), values of sequences, tablespaces, and storage
+// triggers, the objects of an extension (only its name and version count), values of sequences, unshared tables (see topology.Table), tablespaces, and storage
 // parameters of tables.
 //
 // The names of constraints and indexes and the order of columns belong to the schema, because statements that run on all

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 )
 
@@ -113,13 +114,25 @@ const foundSQL = `WITH spaces AS MATERIALIZED (
 	SELECT classid, objid FROM pg_depend WHERE refclassid = 'pg_extension'::regclass AND deptype = 'e'
 ), ours AS MATERIALIZED (
 	SELECT p.oid FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace WHERE n.nspname = 'shardproxy'
+), fenced AS MATERIALIZED (
+	SELECT c.oid, c.relnamespace, coalesce(d.description = '` + topology.SingleMark + `', false) AS single
+	FROM pg_trigger t JOIN pg_class c ON c.oid = t.tgrelid
+	LEFT JOIN pg_description d ON d.objoid = t.oid AND d.classoid = 'pg_trigger'::regclass
+	WHERE t.tgname = 'shardproxy_epoch'
+), unshared AS MATERIALIZED (
+	-- in a schema of single tables, functions make and drop tables on the first shard only
+	SELECT c.oid FROM pg_class c
+	WHERE c.relnamespace IN (SELECT relnamespace FROM fenced GROUP BY relnamespace HAVING bool_and(single))
+	AND c.relkind IN ('r', 'p') AND (c.relispartition OR c.oid NOT IN (SELECT oid FROM fenced))
 ), rels AS MATERIALIZED (
 	SELECT c.oid, c.relkind, c.relpersistence, c.relam, c.relowner, c.relacl, c.relreplident, c.relrowsecurity, c.relforcerowsecurity,
 	       c.relispartition, c.relpartbound, c.reloptions, c.reloftype, n.name || '.' || quote_ident(c.relname) AS name,
 	       CASE c.relkind WHEN 'S' THEN 'sequence ' WHEN 'v' THEN 'view ' WHEN 'm' THEN 'view ' ELSE 'table ' END
 	       || n.name || '.' || quote_ident(c.relname) AS label
 	FROM pg_class c JOIN spaces n ON n.oid = c.relnamespace
-	WHERE c.relkind IN ('r', 'p', 'f', 'v', 'm', 'S')
+	WHERE c.relkind IN ('r', 'p', 'f', 'v', 'm', 'S') AND c.oid NOT IN (SELECT oid FROM unshared)
+	AND c.oid NOT IN (SELECT d.objid FROM pg_depend d JOIN unshared u ON u.oid = d.refobjid
+		WHERE d.classid = 'pg_class'::regclass AND d.refclassid = d.classid AND d.refobjsubid > 0 AND d.deptype IN ('a', 'i'))
 	AND c.oid NOT IN (SELECT objid FROM members WHERE classid = 'pg_class'::regclass)
 ), tables AS MATERIALIZED (
 	SELECT * FROM rels WHERE relkind IN ('r', 'p', 'f')
