@@ -61,3 +61,28 @@ SELECT * FROM us_notes WHERE user_id = 3
 SELECT * FROM us_pets ORDER BY id
 
 DROP TABLE us_notes, us_pets
+
+--- Rows that live with others get another parent.
+
+CREATE TABLE us_owners (id bigserial PRIMARY KEY, user_id bigint NOT NULL)
+
+CREATE TABLE us_toys (id bigserial PRIMARY KEY, pet_id bigint NOT NULL REFERENCES us_owners, name text)
+
+INSERT INTO us_owners (user_id) SELECT generate_series(1, 6)
+
+INSERT INTO us_toys (pet_id, name) SELECT g, 't' || g FROM generate_series(1, 6) g
+
+-- params: 1 | 2 | 3 | 4
+INSERT INTO us_toys (pet_id, id) VALUES ($1, $2), ($1, $3), ($1, $4) ON CONFLICT (id) DO UPDATE SET pet_id = excluded.pet_id RETURNING *
+
+BEGIN
+
+INSERT INTO us_toys (pet_id, id) VALUES (1, 5), (1, 6), (2, 50) ON CONFLICT DO NOTHING
+
+INSERT INTO us_owners VALUES (1, 3), (5, 3), (6, 3) ON CONFLICT (id) DO UPDATE SET user_id = excluded.user_id
+
+COMMIT
+
+SELECT o.user_id, t.* FROM us_owners o JOIN us_toys t ON t.pet_id = o.id ORDER BY t.id
+
+DROP TABLE us_toys, us_owners
