@@ -17,6 +17,7 @@ func TestSingleTables(t *testing.T) {
 	ctl := &controller{t, buildShardctl(t).path, c.Proxies[0].Admin}
 	ctl.ok("table", "add", "--single", "queue.*")
 	ctl.ok("table", "add", "--single", "tasks")
+	ctl.ok("table", "add", "--reference", "oban_jobs")
 	s.must(t, `CREATE SCHEMA queue;
 		CREATE TABLE users (id int PRIMARY KEY);
 		CREATE TABLE tasks (id serial PRIMARY KEY, user_id int REFERENCES users ON DELETE CASCADE);
@@ -24,6 +25,11 @@ func TestSingleTables(t *testing.T) {
 		CREATE TABLE queue.job (name text, n int) PARTITION BY LIST (name);
 		CREATE FUNCTION queue.make(q text) RETURNS void LANGUAGE plpgsql AS
 			$$ BEGIN EXECUTE format('CREATE TABLE queue.%I PARTITION OF queue.job (PRIMARY KEY (n)) FOR VALUES IN (%L)', q, q); END $$;
+		CREATE FUNCTION queue.users() RETURNS bigint LANGUAGE plpgsql AS
+			$$ BEGIN EXECUTE 'SELECT ' || 1; RETURN (SELECT count(*) FROM users); END $$;
+		CREATE TABLE oban_jobs (id int);
+		CREATE TABLE oban_producers (id int);
+		INSERT INTO oban_producers VALUES (1);
 		SELECT queue.make('mail');
 		INSERT INTO users SELECT generate_series(1, 40);
 		INSERT INTO tasks (user_id) SELECT id FROM users;
@@ -40,6 +46,7 @@ func TestSingleTables(t *testing.T) {
 			t.Errorf("%s: the shards have %v rows of %s, and clients see %s; want %v", when, got, table, all, want)
 		}
 	}
+	check("beside a reference table of its queue", "oban_producers", 1, 1)
 	for _, step := range []struct {
 		place  string
 		second int
@@ -49,6 +56,7 @@ func TestSingleTables(t *testing.T) {
 	}
 	for _, sql := range []string{
 		"/* shardproxy: shard=s2 */ INSERT INTO later VALUES (100)",
+		"SELECT queue.users()",
 		"CREATE TABLE notes (user_id int, task int REFERENCES tasks)",
 		"DO $$ BEGIN INSERT INTO later VALUES (100); DELETE FROM users WHERE id = 1; END $$",
 	} {

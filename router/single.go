@@ -23,13 +23,27 @@ func (a *findings) usesSingle(what string) {
 
 // trusts reports whether a routine may do what the proxy cannot see, since its schema has only single tables. It then runs on the first shard.
 func (a *reader) trusts(r *routine) bool {
-	if !a.schema.OnlySingle(r.schema) {
+	if !a.schema.OnlySingle(r.schema) || a.namesSharded(r) {
 		return false
 	}
 	a.usesSingle(r.name)
 	a.t.Write, a.t.Hides = true, true
 	a.t.Schema = a.t.Schema || definesInText(r.text)
 	return true
+}
+
+// namesSharded reports whether a query that can be read in a routine names a sharded table.
+func (a *catalog) namesSharded(r *routine) (found bool) {
+	a.queries(r, func(n *pg.Node) {
+		found = found || contains(n, func(n *pg.Node) bool {
+			if n.GetRangeVar() == nil {
+				return false
+			}
+			table, _ := a.table(n.GetRangeVar())
+			return table != nil && table.Kind == topology.Sharded
+		})
+	})
+	return found
 }
 
 // definesInText reports whether the body of a routine has the beginning of DDL, also within a string.
