@@ -63,7 +63,7 @@ func moves() []verb {
 		{rebalance.OrderFinish, "end the time in which a move can be reversed, or take the new owner's rows where both differ"},
 	} {
 		list = append(list, verb{
-			name: (&form.Order{Order: o.order.String()}).Name(), args: "id", help: o.help, role: RoleAdmin, alone: true,
+			name: (&form.Order{Order: o.order.String()}).Name(), args: "{id | SHARD name}", help: o.help, role: RoleAdmin, alone: true,
 			fields: fields("id# command answer"), read: readOrder(o.order),
 		})
 	}
@@ -218,20 +218,59 @@ func shareOf(ranges []rebalance.Range) string {
 
 func readOrder(order rebalance.Order) func(a *arguments) (reply, *wire.Error) {
 	return func(a *arguments) (reply, *wire.Error) {
-		id := take[form.Order](a).Move
+		c := take[form.Order](a)
 		if err := a.done(); err != nil {
 			return nil, err
 		}
 		return func(ctx context.Context, s *session) ([][]any, *wire.Error) {
-			rows, err := s.order(ctx, id, order)
-			s.log("order for a move", "order", fmt.Sprintf("%v of move %d", order, id), s.console.src.Snapshot().Epoch, err)
-			return rows, err
+			if c.Move == 0 {
+				return s.orderAll(ctx, c.Shard, order)
+			}
+			return s.order(ctx, c.Move, order)
 		}, nil
 	}
 }
 
+// orderAll gives an order to each open move from or to a shard. A move that refuses has the reason as its answer.
+func (s *session) orderAll(ctx context.Context, shard string, order rebalance.Order) (rows [][]any, refused *wire.Error) {
+	m, refused := s.mover()
+	if refused != nil {
+		return nil, refused
+	}
+	if _, ok := s.console.src.Snapshot().ShardByName(shard); !ok {
+		return nil, wire.Errorf(wire.CodeUndefinedObject, "there is no shard %q", shard).WithHint("SHOW SHARDS lists them.")
+	}
+	loading, cancel := context.WithTimeout(ctx, journalTimeout)
+	defer cancel()
+	open, err := m.LoadMoves(loading, false)
+	if err != nil {
+		return nil, journalError(err)
+	}
+	for _, r := range open {
+		switch ending := r.Phase == rebalance.Cleaning.String() || r.Phase == rebalance.Aborting.String(); {
+		case ending || r.Source != shard && r.Target != shard:
+			continue
+		case order == rebalance.OrderFinish && r.Phase == rebalance.FailedVerification.String():
+			rows = append(rows, []any{r.ID, order.String(), "refused: the shards differ; look at the move, and finish it by its number"})
+			continue
+		}
+		answer, refused := s.order(ctx, r.ID, order)
+		if refused != nil {
+			if refused.Code != wire.CodeObjectNotInPrerequisite {
+				return nil, refused
+			}
+			answer = [][]any{{r.ID, order.String(), "refused: " + refused.Message}}
+		}
+		rows = append(rows, answer...)
+	}
+	return rows, nil
+}
+
 // order writes an order for the coordinator into the journal, and waits for the answer.
-func (s *session) order(ctx context.Context, id int64, order rebalance.Order) ([][]any, *wire.Error) {
+func (s *session) order(ctx context.Context, id int64, order rebalance.Order) (_ [][]any, failed *wire.Error) {
+	defer func() {
+		s.log("order for a move", "order", fmt.Sprintf("%v of move %d", order, id), s.console.src.Snapshot().Epoch, failed)
+	}()
 	m, refused := s.mover()
 	if refused != nil {
 		return nil, refused

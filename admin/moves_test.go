@@ -142,10 +142,7 @@ func TestSchedules(t *testing.T) {
 		{"REBALANCE TOLERANCE 0.9", ""},
 		{"SPLIT RANGE 0x8000000000000000", "8 split at c000000000000000      "},
 		{"ISOLATE users 42 TO s1", "9 split at e63218bcfb84b17f; split at e63218bcfb84b180      "},
-		{"DRAIN SHARD s2", "10 drain shard s2      ,   10 drain s2 s1 1 25.0000"},
-		{"DRAIN SHARD s2", "  11 drain s2 s1 1 25.0000"},
-		{"UNDRAIN SHARD s2", "11 activate shard s2"},
-		{"REBALANCE CONSISTENT SLOTS 8", "  12 rebalance s1 s2 2 37.5000,   13 rebalance s2 s1 1 25.0000"},
+		{"REBALANCE CONSISTENT SLOTS 8", "  10 rebalance s1 s2 2 37.5000,   11 rebalance s2 s1 1 25.0000"},
 
 		{"SPLIT SHARD s9 TO s2", `55000 there is no shard "s9"`},
 		{"SPLIT SHARD s1 TO s9", `55000 there is no shard "s9"`},
@@ -180,11 +177,11 @@ func TestSchedules(t *testing.T) {
 			t.Errorf("%s =\n     %q\nwant %q", test.sql, got, test.want)
 		}
 	}
-	if want := `msg="move added" user=root`; strings.Count(log.String(), want) != 13 {
-		t.Errorf("the log has %d lines %s, want 13:\n%s", strings.Count(log.String(), want), want, log.String())
+	if want := `msg="move added" user=root`; strings.Count(log.String(), want) != 11 {
+		t.Errorf("the log has %d lines %s, want 11:\n%s", strings.Count(log.String(), want), want, log.String())
 	}
-	if len(j.records) != 13 || j.records[0].Actor != "root" {
-		t.Errorf("the journal has %d moves, want 13 by root", len(j.records))
+	if len(j.records) != 11 || j.records[0].Actor != "root" {
+		t.Errorf("the journal has %d moves, want 11 by root", len(j.records))
 	}
 
 	j.err = catalog.ErrMoveOverlap
@@ -213,6 +210,32 @@ func TestSchedules(t *testing.T) {
 	}
 	if got := run(t, connect(t, startConsole(t, testConfig()), "root"), "REBALANCE"); !strings.HasPrefix(got, "0A000 key ranges cannot be moved") {
 		t.Errorf("REBALANCE without a catalog = %s, want 0A000", got)
+	}
+}
+
+// TestDrainAgain: a drain that is repeated names the moves that there are, and adds moves only for what they leave.
+func TestDrainAgain(t *testing.T) {
+	j, c := newJournal(t, &bytes.Buffer{})
+	conn := connect(t, c, "root")
+	const both = "  1 move s1 s2 1 50.0000,   2 drain s1 s2 1 25.0000"
+	for _, test := range []struct{ sql, want string }{
+		{"MOVE KEY users 42 TO s2", "  1 move s1 s2 1 50.0000"},
+		{"DRAIN SHARD s1", "8 drain shard s1      , " + both},
+		{"DRAIN SHARD s1", both},
+		{"UNDRAIN SHARD s1", "9 activate shard s1"},
+		{"MOVE PAUSE SHARD s1", "1 pause followed, 2 pause followed"},
+		{"MOVE ABORT SHARD s9", `42704 there is no shard "s9"`},
+	} {
+		if got := run(t, conn, test.sql); got != test.want {
+			t.Errorf("%s =\n     %q\nwant %q", test.sql, got, test.want)
+		}
+	}
+	j.end(t, 0, func(m *rebalance.Move) { m.State = rebalance.FailedVerification })
+	j.refusal, j.orders = "it is copying", nil
+	const want = "1 finish refused: the shards differ; look at the move, and finish it by its number, " +
+		"2 finish refused: move 2 does not follow the order finish: it is copying"
+	if got := run(t, conn, "MOVE FINISH SHARD s2"); got != want || len(j.orders) != 1 {
+		t.Errorf("MOVE FINISH SHARD s2 = %q after the orders %v, want %q after one", got, j.orders, want)
 	}
 }
 

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"shardproxy/admin/form"
+	"shardproxy/fence"
 	"shardproxy/rebalance"
 	"shardproxy/rebalance/weigh"
 	"shardproxy/topology"
@@ -82,7 +84,8 @@ func readSchedule(value func() form.Command, run func(*session, context.Context,
 // planned is a schedule and the map that it was made for.
 type planned struct {
 	rebalance.Schedule
-	snap *topology.Snapshot
+	snap  *topology.Snapshot
+	begun []rebalance.Move // moves of the journal that do a part of the request already
 }
 
 // planFor makes the schedule of a request for the newest map.
@@ -119,8 +122,40 @@ func (s *session) planFor(ctx context.Context, r request) (p planned, refused *w
 		if id, ok := p.snap.ShardByName(r.drains); ok && p.snap.Shards[id].State != topology.ShardDraining {
 			p.Changes = append([]topology.Change{topology.SetShardState{Name: r.drains, State: topology.ShardDraining}}, p.Changes...)
 		}
+		open, err := m.LoadMoves(ctx, false)
+		if err != nil {
+			return p, journalError(err)
+		}
+		p.goOnWith(open, r.drains)
 	}
 	return p, nil
+}
+
+// goOnWith lets a drain be repeated: the open moves that bring ranges away from the shard count as a part of it, and their
+// ranges get no second move.
+func (p *planned) goOnWith(open []topology.MoveRecord, shard string) {
+	var leaving []topology.KeyRange
+	for _, r := range open {
+		if m, err := rebalance.FromRecord(r); err == nil && m.Source == shard && !m.Reverse && m.State != rebalance.Aborting {
+			p.begun, leaving = append(p.begun, m), fence.Union(leaving, keyRanges(m.Ranges))
+		}
+	}
+	for i := range p.Moves {
+		m := &p.Moves[i]
+		left := fence.Without(keyRanges(m.Ranges), leaving)
+		m.Ranges = nil
+		for _, r := range left {
+			m.Ranges = append(m.Ranges, rebalance.Range{Start: r.Start, End: r.End})
+		}
+	}
+	p.Moves = slices.DeleteFunc(p.Moves, func(m rebalance.Move) bool { return len(m.Ranges) == 0 })
+}
+
+func keyRanges(ranges []rebalance.Range) (list []topology.KeyRange) {
+	for _, r := range ranges {
+		list = append(list, topology.KeyRange{Start: r.Start, End: r.End})
+	}
+	return list
 }
 
 // schedule changes the map at once, and adds the moves to the journal for the coordinator.
@@ -132,7 +167,7 @@ func (s *session) schedule(ctx context.Context, r request) (rows [][]any, refuse
 	if refused != nil {
 		return nil, refused
 	}
-	if p.Empty() {
+	if p.Empty() && len(p.begun) == 0 {
 		s.write((&wire.Error{Severity: wire.SeverityNotice, Code: "00000", Message: "nothing is to be done"}).AppendNotice(nil))
 	}
 	if len(p.Changes) > 0 {
@@ -145,8 +180,16 @@ func (s *session) schedule(ctx context.Context, r request) (rows [][]any, refuse
 		}
 		rows[0] = append(rows[0], nil, nil, nil, nil, nil, nil)
 	}
+	for i := range p.begun {
+		rows = append(rows, scheduledRow(int64(p.begun[i].ID), &p.begun[i]))
+	}
 	moves, refused := s.addMoves(ctx, &p)
 	return append(rows, moves...), refused
+}
+
+// scheduledRow returns the scheduleColumns of a move.
+func scheduledRow(id int64, m *rebalance.Move) []any {
+	return []any{nil, nil, id, m.Kind.String(), m.Source, m.Target, int64(len(m.Ranges)), shareOf(m.Ranges)}
 }
 
 // drainOnly marks a shard as draining if the proxy cannot move its ranges.
@@ -176,7 +219,7 @@ func (s *session) addMoves(ctx context.Context, p *planned) (rows [][]any, refus
 	switch {
 	case errors.Is(err, catalog.ErrMoveOverlap):
 		refused = wire.Errorf(wire.CodeObjectNotInPrerequisite, "some of these key hashes are on their way already").
-			WithHint("SHOW MOVES tells which. Wait for the end of that move, or end it: MOVE FINISH or MOVE ABORT with its number.")
+			WithHint("SHOW MOVES tells which. Wait for the end of that move, or end it: MOVE FINISH or MOVE ABORT, with its number or with SHARD and a name.")
 	case err != nil:
 		refused = journalError(err)
 	}
@@ -184,7 +227,7 @@ func (s *session) addMoves(ctx context.Context, p *planned) (rows [][]any, refus
 		m, r := &p.Moves[i], &records[i]
 		what := fmt.Sprintf("%s, from %s to %s", sizeOf(m), m.Source, m.Target)
 		s.log("move added", "move", fmt.Sprintf("%d: %s", r.ID, what), p.snap.Epoch, refused)
-		rows = append(rows, []any{nil, nil, r.ID, m.Kind.String(), m.Source, m.Target, int64(len(m.Ranges)), shareOf(m.Ranges)})
+		rows = append(rows, scheduledRow(r.ID, m))
 	}
 	if refused != nil {
 		return nil, refused

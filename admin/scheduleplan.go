@@ -32,6 +32,10 @@ func (s *session) showPlan(ctx context.Context, r request) (rows [][]any, refuse
 	for _, c := range p.Changes {
 		rows = append(rows, []any{"change", nil, nil, c.String(), nil, nil, nil})
 	}
+	for i := range p.begun {
+		m := &p.begun[i]
+		rows = append(rows, []any{"begun", nil, m.Source + " → " + m.Target, fmt.Sprintf("move %d is %v: %s", m.ID, m.State, sizeOf(m)), nil, nil, nil})
+	}
 	for i, look := range s.preflights(ctx, p.Moves) {
 		rows = append(rows, moveRows(int64(i+1), &p.Moves[i], look)...)
 	}
@@ -43,7 +47,7 @@ func (s *session) showPlan(ctx context.Context, r request) (rows [][]any, refuse
 		text := fmt.Sprintf("%.2f %% now, %.2f %% afterwards", 100*l.Before/max(total, 1), 100*l.After/max(total, 1))
 		rows = append(rows, []any{"load", nil, l.Shard, text, nil, nil, nil})
 	}
-	if p.Empty() {
+	if p.Empty() && len(p.begun) == 0 {
 		rows = append(rows, []any{"nothing", nil, nil, "nothing is to be done", nil, nil, nil})
 	}
 	return rows, nil

@@ -31,7 +31,7 @@ func ward(t *testing.T, shards int) (*examination, []shardVisit) {
 	list := make([]shardVisit, shards)
 	for i := range list {
 		list[i] = shardVisit{Shard: &snap.Shards[i], id: topology.ShardID(i), primary: visit{node: snap.Shards[i].Nodes[0], facts: facts{
-			version: 150_003, preparedMax: 100, walLevel: "logical", connections: 97, server: fmt.Sprint(i), identity: fmt.Sprint(i),
+			version: 150_003, preparedMax: 100, walLevel: "logical", replicationMax: 10, connections: 97, server: fmt.Sprint(i), identity: fmt.Sprint(i),
 			encoding: "UTF8", collation: "c en_US.UTF-8 en_US.UTF-8", settings: settingsOf(make([]string, len(comparedSettings))),
 		}}}
 	}
@@ -57,6 +57,7 @@ func TestJudgeServers(t *testing.T) {
 		{"very old", func(_ *examination, s []shardVisit) { s[0].primary.version = 90_624; s[1].primary.version = 90_624 }, `primaries error [s1, s2] PostgreSQL 9.6 is too old
 primaries warning [s3, s4] PostgreSQL 15 here, 9 on s1`},
 		{"no two-phase commit", func(_ *examination, s []shardVisit) { s[2].primary.preparedMax = 0 }, "primaries error [s3] max_prepared_transactions is 0: no transaction can write on this shard and another one"},
+		{"no slots", func(_ *examination, s []shardVisit) { s[2].primary.replicationMax = 0 }, "primaries warning [s3] max_replication_slots or max_wal_senders is 0: no key range can be moved from or to this shard"},
 		{"no moves", func(_ *examination, s []shardVisit) {
 			for i := range s {
 				s[i].primary.walLevel = "replica"
@@ -100,8 +101,8 @@ primaries warning [s3, s4] PostgreSQL 15 here, 9 on s1`},
 	}
 	x, shards := ward(t, 1)
 	shards[0].primary.preparedMax = 0
-	if x.judgePrimaries(shards); x.lines() != "primaries ok [] 1 primary answers and takes writes" {
-		t.Errorf("judgePrimaries of a single shard, which needs no prepared transactions = %s, want ok", x.lines())
+	if x.judgePrimaries(shards); x.lines() != "primaries warning [s1] max_prepared_transactions is 0: no second shard can be added" {
+		t.Errorf("judgePrimaries of a single shard, which needs no prepared transactions yet = %s, want a warning", x.lines())
 	}
 }
 

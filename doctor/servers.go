@@ -64,6 +64,12 @@ func (x *examination) judgeServer(shards []shardVisit, v *shardVisit, is func(st
 	if p.preparedMax == 0 && len(shards) > 1 {
 		is(Error, "max_prepared_transactions is 0: no transaction can write on this shard and another one", "Set it to at least the number of connections that may commit at a time, and restart the server.")
 	}
+	if p.preparedMax == 0 && len(shards) == 1 {
+		is(Warning, "max_prepared_transactions is 0: no second shard can be added", "Set it to at least the number of connections that may commit at a time. That needs a restart: set wal_level = logical with it.")
+	}
+	if p.replicationMax == 0 {
+		is(Warning, "max_replication_slots or max_wal_senders is 0: no key range can be moved from or to this shard", "Set both to 10 or more and restart the server, before the first move.")
+	}
 	if p.walLevel != "logical" {
 		is(Warning, "wal_level is "+p.walLevel+": no key range can be moved away from this shard", "Set it to logical and restart the server, before the first move.")
 	}

@@ -121,18 +121,19 @@ func first(shards []shardVisit) *shardVisit {
 
 // facts are the properties of a server and its database.
 type facts struct {
-	version     int // as server_version_num
-	recovery    bool
-	preparedMax int // max_prepared_transactions
-	walLevel    string
-	connections int           // connections that ordinary roles may open
-	server      string        // identifies the database; its replicas have the same value
-	identity    string        // identifies the database on this server, until the server is restarted
-	skew        time.Duration // of the server's clock against that of this proxy
-	skewError   time.Duration // the largest error of skew
-	encoding    string
-	collation   string
-	settings    unique.Handle[string] // values of comparedSettings, stored once for all shards that have the same
+	version        int // as server_version_num
+	recovery       bool
+	preparedMax    int // max_prepared_transactions
+	walLevel       string
+	replicationMax int           // the lower of max_replication_slots and max_wal_senders
+	connections    int           // connections that ordinary roles may open
+	server         string        // identifies the database; its replicas have the same value
+	identity       string        // identifies the database on this server, until the server is restarted
+	skew           time.Duration // of the server's clock against that of this proxy
+	skewError      time.Duration // the largest error of skew
+	encoding       string
+	collation      string
+	settings       unique.Handle[string] // values of comparedSettings, stored once for all shards that have the same
 }
 
 // comparedSettings lists settings that a session begins with and that change results. A client that does not set them
@@ -156,7 +157,8 @@ var factsQuery = func() string {
 		pg_catalog.concat(pg_catalog.current_setting('port'), ' ', EXTRACT(epoch FROM pg_catalog.pg_postmaster_start_time())),
 		(EXTRACT(epoch FROM pg_catalog.clock_timestamp()) * 1000000)::pg_catalog.int8,
 		pg_catalog.pg_encoding_to_char(d.encoding),
-		pg_catalog.concat_ws(' ', j->>'datlocprovider', d.datcollate, d.datctype, coalesce(j->>'datlocale', j->>'daticulocale'), j->>'daticurules')`)
+		pg_catalog.concat_ws(' ', j->>'datlocprovider', d.datcollate, d.datctype, coalesce(j->>'datlocale', j->>'daticulocale'), j->>'daticurules'),
+		least(pg_catalog.current_setting('max_replication_slots')::pg_catalog.int4, pg_catalog.current_setting('max_wal_senders')::pg_catalog.int4)`)
 	for _, name := range comparedSettings {
 		b.WriteString(", pg_catalog.current_setting('" + name + "')")
 	}
@@ -172,7 +174,7 @@ func settingsOf(values []string) unique.Handle[string] {
 // settingValues returns the values of comparedSettings.
 func (f *facts) settingValues() []string { return strings.Split(f.settings.Value(), "\x1f") }
 
-const factsBefore = 10 // columns before the values of comparedSettings
+const factsBefore = 11 // columns before the values of comparedSettings
 
 func readFacts(ctx context.Context, query inspect.Query) (f facts, err error) {
 	from := time.Now()
@@ -194,7 +196,7 @@ func readFacts(ctx context.Context, query inspect.Query) (f facts, err error) {
 	}
 	f = facts{
 		version: int(number(0)), recovery: row[1] == "t", preparedMax: int(number(2)), walLevel: row[3], connections: int(number(4)),
-		server: row[5], identity: row[5] + " " + row[6], encoding: row[8], collation: row[9], settings: settingsOf(row[factsBefore:]),
+		server: row[5], identity: row[5] + " " + row[6], encoding: row[8], collation: row[9], replicationMax: int(number(10)), settings: settingsOf(row[factsBefore:]),
 	}
 	f.skew = time.UnixMicro(number(7)).Sub(from.Add(took / 2))
 	f.skewError = took / 2

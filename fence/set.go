@@ -46,8 +46,7 @@ func Prepare(ctx context.Context, query inspect.Query, st State, tables []Table)
 		p.tables, err = p.tx.prepareSet(ctx, &st, tables)
 	}
 	if err != nil {
-		p.Undo(ctx)
-		return nil, err
+		return nil, p.tx.giveUp(ctx, err)
 	}
 	return p, nil
 }
@@ -55,11 +54,10 @@ func Prepare(ctx context.Context, query inspect.Query, st State, tables []Table)
 // Commit locks the tables, waits for running writers as Set does, and commits. After an error, either the change was
 // undone, or it was committed and the answer was lost.
 func (p *Prepared) Commit(ctx context.Context) error {
-	err := p.tx.lockAndCommit(ctx, p.tables)
-	if err != nil {
-		p.Undo(ctx)
+	if err := p.tx.lockAndCommit(ctx, p.tables); err != nil {
+		return p.tx.giveUp(ctx, err)
 	}
-	return err
+	return nil
 }
 
 // CommitUnlocked commits without waiting for running writers. That is correct if the shard only gains ranges: all

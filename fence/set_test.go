@@ -92,8 +92,14 @@ func TestSetWaitsForWriters(t *testing.T) {
 	for _, table := range []string{"users", "plans"} {
 		writer := s.session(5)
 		s.must(writer, fmt.Sprintf("BEGIN; INSERT INTO %s VALUES (%d)", table, upper[0]))
-		if err := Set(t.Context(), s.query, next, s.tables()); !errors.Is(err, ErrBusy) || sqlState(err) != lockNotAvailable {
-			t.Errorf("Set while a session writes to %s = %v, want ErrBusy", table, err)
+		err := Set(t.Context(), s.query, next, s.tables())
+		if !errors.Is(err, ErrBusy) || sqlState(err) != lockNotAvailable {
+			t.Fatalf("Set while a session writes to %s = %v, want ErrBusy", table, err)
+		}
+		for _, want := range []string{fmt.Sprintf("pid %d,", writer.PgConn().PID()), "RowExclusiveLock on " + table} {
+			if !strings.Contains(err.Error(), want) {
+				t.Errorf("Set while a session writes to %s = %v, want %q in it", table, err, want)
+			}
 		}
 		if diff := cmp.Diff(now, s.read()); diff != "" {
 			t.Errorf("Set that returned ErrBusy because of %s changed the fence (-want +got):\n%s", table, diff)

@@ -21,7 +21,8 @@ const (
 
 // transaction runs statements on a shard, between BEGIN and COMMIT.
 type transaction struct {
-	query inspect.Query
+	query  inspect.Query
+	locked []topology.TableName // the tables that it has tried to lock
 }
 
 // change runs f in a transaction, and rolls it back if f fails. Only one change of the fence runs at a time.
@@ -53,7 +54,7 @@ func inTransaction(ctx context.Context, query inspect.Query, begin []string, f f
 	tx := &transaction{query: query}
 	defer func() {
 		if err != nil {
-			tx.rollback(ctx)
+			err = tx.giveUp(ctx, err)
 		}
 	}()
 	if err = tx.run(ctx, begin...); err != nil {
@@ -102,6 +103,7 @@ func (tx *transaction) lock(ctx context.Context, tables []topology.TableName) er
 	if len(tables) == 0 {
 		return nil
 	}
+	tx.locked = tables
 	_, err := tx.query(ctx, lockSQL(tables))
 	return wrapBusy(ctx, err, true)
 }
@@ -109,6 +111,7 @@ func (tx *transaction) lock(ctx context.Context, tables []topology.TableName) er
 // lockAndCommit does lock and COMMIT in one round trip, because writers wait as long as the lock is held. SAVEPOINT
 // comes first: it fails if the transaction does not exist any more, and then nothing after it runs.
 func (tx *transaction) lockAndCommit(ctx context.Context, tables []topology.TableName) error {
+	tx.locked = tables
 	sql := "SAVEPOINT there; "
 	if len(tables) > 0 {
 		sql += lockSQL(tables) + "; "

@@ -55,6 +55,9 @@ type StreamLost struct {
 	Final bool
 }
 
+// StreamRuns says that the stream back, for which a move in its soak does not wait, has caught up.
+type StreamRuns struct{ Guard Guard }
+
 // Looked says which server is the primary of a side. If another server was the primary before, the replication slots
 // are gone.
 type Looked struct {
@@ -93,6 +96,7 @@ func (Differs) event()    {}
 func (TimedOut) event()   {}
 func (BudgetOver) event() {}
 func (StreamLost) event() {}
+func (StreamRuns) event() {}
 func (Looked) event()     {}
 func (Progress) event()   {}
 func (Order) event()      {}

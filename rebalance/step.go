@@ -217,8 +217,12 @@ func (s *step) cutoverEffects() []Effect {
 
 // done begins what follows the task.
 func (s *step) done() {
-	if !set(Returning, Aborting, FailedVerification).has(s.State) && !s.ReverseLost { // otherwise Error still says why
+	switch {
+	case set(Returning, Aborting, FailedVerification).has(s.State): // Error still says why
+	case !s.ReverseLost:
 		s.Error, s.Alarmed = "", false
+	case s.Failures > 0: // Error is that of this task, which has succeeded now
+		s.Error = "the stream back is lost; the log says why"
 	}
 	s.Failures = 0
 	if next := after(s.State, s.Task); next != NoTask {

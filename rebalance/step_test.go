@@ -165,6 +165,8 @@ func (s *script) event(t *testing.T, name string, args []string) Event {
 		return BudgetOver{s.move.Epoch - topology.Epoch(option("old"))}
 	case "lost":
 		return StreamLost{s.move.Guard(0), strings.Join(args, " "), final}
+	case "runs":
+		return StreamRuns{s.move.Guard(0)}
 	case "failover", "old-primary":
 		side := Source
 		if args[0] == "target" {

@@ -9,14 +9,14 @@ func (s *step) restart(why string) {
 	s.Attempt++
 	s.Stage++
 	s.Rows, s.Bytes = 0, 0
-	s.Error = why
+	s.Error, s.Blockers = why, nil
 	s.enter(Prepared)
 }
 
 // abort gives the move up. The source still owns the ranges.
 func (s *step) abort(why string) {
 	s.Stage++
-	s.Error = why
+	s.Error, s.Blockers = why, nil
 	s.enter(Aborting)
 }
 

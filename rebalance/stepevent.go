@@ -35,6 +35,10 @@ func (s *step) take(e Event) {
 		}
 	case StreamLost:
 		s.streamLost(e)
+	case StreamRuns:
+		if e.Guard == s.Guard(0) && s.State == Soak && !s.Waiting && !s.ReverseLost && s.Error != "" {
+			s.Error, s.Alarmed, s.save = "", false, true
+		}
 	case Looked:
 		s.looked(e)
 	case Progress:
@@ -263,7 +267,7 @@ func (s *step) afterFailover() Then {
 
 // noWayBack gives up the stream back.
 func (s *step) noWayBack(why string) {
-	s.ReverseLost, s.save = true, true
+	s.ReverseLost, s.Failures, s.save = true, 0, true
 	s.Stage++
 	if s.Reverse && s.State.afterFlip() {
 		s.alarm("the shards cannot be compared any more: " + why)

@@ -162,14 +162,21 @@ func (c *Drain) Name() string { return "DRAIN SHARD" }
 // Arguments implements Command.
 func (c *Drain) Arguments(f Form) { f.Text(aShard, &c.Shard) }
 
-// Order tells a move what to do.
+// Order tells a move what to do, or all moves from and to a shard.
 type Order struct {
 	Order string // as rebalance.Order gives it, such as "abort"
-	Move  int64
+	Move  int64  // 0: the moves of Shard
+	Shard string
 }
 
 // Name implements Command.
 func (c *Order) Name() string { return "MOVE " + strings.ToUpper(c.Order) }
 
 // Arguments implements Command.
-func (c *Order) Arguments(f Form) { f.Move(&c.Move) }
+func (c *Order) Arguments(f Form) {
+	if f.Word("SHARD", c.Shard != "") {
+		f.Text(aShard, &c.Shard)
+		return
+	}
+	f.Move(&c.Move)
+}

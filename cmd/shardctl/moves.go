@@ -52,12 +52,15 @@ func (o *options) orderCommands(path string) (list []*cobra.Command) {
 		{"reverse", "Give the ranges of a move back to its source", "Gives the ranges back, with all that was written since. It can be done until the move is cleaned."},
 		{"finish", "End the soak of a move", "Ends the time in which a move can be reversed: its slots and the rows on its source are removed. After a verification that has failed, it takes the new owner's rows."},
 	} {
-		list = append(list, &cobra.Command{
-			Use: c.verb + " MOVE", Short: c.short, Args: between(1, 1), ValidArgsFunction: o.complete("SHOW MOVES", "id"),
-			Long:    c.long + "\n\nExit status: 0 the move follows; 1 it does not, and standard error says why.",
-			Example: "  shardctl " + path + c.verb + " 7",
-			RunE:    func(cmd *cobra.Command, args []string) error { return o.order(cmd, c.verb, args[0]) },
-		})
+		order := &form.Order{Order: c.verb}
+		cmd := &cobra.Command{
+			Use: c.verb + " {MOVE | --shard NAME}", Short: c.short, Args: between(0, 1), ValidArgsFunction: o.complete("SHOW MOVES", "id"),
+			Long:    c.long + "\n\nExit status: 0 the moves follow; 1 one does not, and standard error says why.",
+			Example: "  shardctl " + path + c.verb + " 7\n  shardctl " + path + c.verb + " --shard s5",
+			RunE:    func(cmd *cobra.Command, args []string) error { return o.order(cmd, order, args) },
+		}
+		cmd.Flags().StringVar(&order.Shard, "shard", "", "all open moves from and to this shard")
+		list = append(list, cmd)
 	}
 	return list
 }
@@ -69,20 +72,36 @@ func (o *options) topOrders() []*cobra.Command {
 	})
 }
 
-func (o *options) order(cmd *cobra.Command, verb, id string) error {
-	move, err := moveID(cmd, id)
+func (o *options) order(cmd *cobra.Command, order *form.Order, args []string) (err error) {
+	if (len(args) == 1) == (order.Shard != "") {
+		return usageError{cmd.CommandPath(), fmt.Errorf("the form is `%s`", cmd.UseLine())}
+	}
+	if len(args) == 1 {
+		if order.Move, err = moveID(cmd, args[0]); err != nil {
+			return err
+		}
+	}
+	t, err := o.queryWithin(cmd, form.Text(order), planTimeout) // each move may take some seconds to answer
 	if err != nil {
 		return err
 	}
-	t, err := o.query(cmd, form.Text(&form.Order{Order: verb, Move: move}))
-	if err != nil {
-		return err
+	var refusals []string
+	for i := range t.rows {
+		id, answer := t.value(i, "id"), t.value(i, "answer")
+		if strings.HasPrefix(answer, "refused") {
+			refusals = append(refusals, id)
+		}
+		if !o.json {
+			fmt.Fprintf(cmd.OutOrStdout(), "move %s: %s %s\n", id, order.Order, answer)
+		}
 	}
 	if o.json {
-		return t.json(cmd.OutOrStdout())
+		err = t.json(cmd.OutOrStdout())
 	}
-	fmt.Fprintf(cmd.OutOrStdout(), "move %s: %s %s\n", t.value(0, "id"), verb, t.value(0, "answer"))
-	return nil
+	if len(refusals) > 0 {
+		return fmt.Errorf("not all moves follow; these do not: %s", strings.Join(refusals, ", "))
+	}
+	return err
 }
 
 func moveID(cmd *cobra.Command, typed string) (int64, error) {

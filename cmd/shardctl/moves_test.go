@@ -56,6 +56,7 @@ ID  KIND  SOURCE  TARGET  PHASE    BACK  PAUSED  PERCENT  ROWS  MB   MB_PER_S  L
 	run("isolate --table users --key 43 --to s9", "", "shardctl: there is no shard \"s9\" (SQLSTATE 55000). SHOW RANGES and SHOW SHARDS tell what there is.\n", 1)
 	run("rebalance --tolerance 0.05", "", "shardctl: notice: nothing is to be done\n", 0)
 	run("rebalance --wait --json", "[]\n", "shardctl: notice: nothing is to be done\n", 0)
+	run("finish --shard s2", "move 2: finish followed\nmove 4: finish followed\n", "", 0)
 	run("shard drain s2", "epoch 9: drain shard s2\nmove 5: drain, 1 range, 50.0000 % of the ring, from s2 to s1\n", "", 0)
 	c.FailMoves("the disk\nis full")
 	run("move 0x4000000000000000 --to s1 --wait", `move 6: move, 1 range, 50.0000 % of the ring, from s2 to s1
@@ -92,6 +93,7 @@ func TestMovesUsage(t *testing.T) {
 		"rebalance --slots 8":                    "--slots goes with --consistent",
 		"rebalance --consistent --by-size":       "--slots goes with --consistent",
 		"rebalance --consistent --tolerance 0.1": "--slots goes with --consistent",
+		"abort 1 --shard s1":                     "the form is `shardctl abort",
 		"abort one":                              "is not the number of a move",
 		"verify s1 --move 1":                     "a move has its shards and ranges already",
 		"moves pause":                            "the form is `shardctl moves pause",

@@ -178,7 +178,7 @@ func (o *options) drainCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "drain NAME", Short: "Give a shard no more ranges, and move those that it has to the others",
 		Long: "Marks the shard as draining and moves all that it owns away. When the moves are cleaned, `shardctl shard remove` takes it out: use --wait\n" +
-			"--finish to wait for that." + scheduleHelp,
+			"--finish to wait for that. It may be repeated: it goes on with the moves that bring ranges away from the shard already." + scheduleHelp,
 		Example: "  shardctl shard drain s5 --plan\n  shardctl shard drain s5 --wait --finish",
 		Args:    between(1, 1), ValidArgsFunction: o.completeShard,
 	}

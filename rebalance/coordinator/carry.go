@@ -206,7 +206,7 @@ func (w *worker) preflight(ctx context.Context) error {
 	}
 	for at := range w.sides {
 		if err := patiently(ctx, func() error { return fence.Install(ctx, w.sides[at].query, states[at], w.tables()) }); err != nil {
-			return fmt.Errorf("the fence of shard %s: %w", w.sides[at].name, err)
+			return w.ofFence(rebalance.Side(at), err)
 		}
 	}
 	report, err := w.there.Preflight(ctx, mover.PreflightOptions{})
@@ -348,7 +348,7 @@ func (w *worker) raise(ctx context.Context, at rebalance.Side, st fence.State) e
 	if errors.As(err, new(*fence.EpochError)) {
 		return nil
 	}
-	return err
+	return w.ofFence(at, err)
 }
 
 func (w *worker) forget(ctx context.Context, m *rebalance.Move) error {

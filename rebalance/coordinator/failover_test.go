@@ -204,6 +204,27 @@ func TestMoveOutlivesARestart(t *testing.T) {
 	c.leftovers()
 }
 
+// TestMoveForgetsAnOldError: the error of the stream back is shown while the new owner is down, and no longer.
+func TestMoveForgetsAnOldError(t *testing.T) {
+	on := [2]*pgtest.Server{pgtest.Shared(t), replicated(t)}
+	c := newClusterOn(t, on)
+	coordinator, stop := c.coordinator("p1")
+	defer stop()
+	id := c.add(quarter(t))
+	c.await(id, rebalance.Soak)
+	c.untilMove(coordinator, "it soaks", func(m *rebalance.Move) bool { return m.Task == rebalance.TaskSoak })
+	if err := on[1].Kill(); err != nil {
+		t.Fatal(err)
+	}
+	c.untilMove(coordinator, "it shows an error", func(m *rebalance.Move) bool { return m.Error != "" })
+	if err := on[1].Restart(); err != nil {
+		t.Fatal(err)
+	}
+	c.untilMove(coordinator, "the error has gone", func(m *rebalance.Move) bool { return m.State == rebalance.Soak && m.Error == "" })
+	c.order(id, rebalance.OrderFinish)
+	c.await(id, rebalance.Cleaned)
+}
+
 // TestMoveIsVerifiedOnTheWayBack ends the coordinator as soon as the ranges are back. The next one must still compare both sides, although it only has the
 // journal.
 func TestMoveIsVerifiedOnTheWayBack(t *testing.T) {

@@ -3,6 +3,7 @@ package coordinator
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"shardproxy/fence"
 	"shardproxy/rebalance"
@@ -27,10 +28,18 @@ func (w *worker) prepareFence(ctx context.Context, at rebalance.Side, owns bool,
 	change, err := fence.Prepare(ctx, s.query, st, w.tables())
 	if err != nil {
 		s.close()
-		return err
+		return w.ofFence(at, err)
 	}
 	w.fences[at] = &prepared{Prepared: change, side: s, owns: owns, epoch: epoch}
 	return nil
+}
+
+// ofFence adds the shard to an error of a side's fence.
+func (w *worker) ofFence(at rebalance.Side, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("the fence of shard %s: %w", w.sides[at].name, err)
 }
 
 // forgoFence gives up the prepared change of a side.
@@ -47,9 +56,9 @@ func (w *worker) fenceTo(ctx context.Context, at rebalance.Side, owns bool, epoc
 	defer w.forgoFence(at)
 	commit := func(p *fence.Prepared) error {
 		if owns {
-			return p.CommitUnlocked(ctx)
+			return w.ofFence(at, p.CommitUnlocked(ctx))
 		}
-		return p.Commit(ctx)
+		return w.ofFence(at, p.Commit(ctx))
 	}
 	if p := w.fences[at]; p != nil && p.owns == owns && p.epoch == epoch {
 		err := commit(p.Prepared)
@@ -65,7 +74,7 @@ func (w *worker) fenceTo(ctx context.Context, at rebalance.Side, owns bool, epoc
 	}
 	change, err := fence.Prepare(ctx, w.on(at).query, st, w.tables())
 	if err != nil {
-		return err
+		return w.ofFence(at, err)
 	}
 	return commit(change)
 }

@@ -43,6 +43,23 @@ func (f *flow) catchUp(ctx context.Context, lsn rebalance.LSN) error {
 	return f.stream.CatchUp(ctx, mover.LSN(lsn))
 }
 
+// recovers waits until the stream has applied what its source has written so far. It returns false if the stream ends first.
+func (f *flow) recovers(ctx context.Context) bool {
+	lsn, err := f.mover.SourceLSN(ctx)
+	for {
+		select {
+		case <-f.over:
+			return false
+		case <-time.After(rebalance.RetryPause):
+		}
+		if err != nil {
+			lsn, err = f.mover.SourceLSN(ctx)
+		} else if f.stream.Applied() >= lsn {
+			return !f.ended()
+		}
+	}
+}
+
 // stream starts a stream, unless it runs already. If the effect has a Seq, it also answers when the stream has nearly caught up.
 func (r *runner) stream(ctx context.Context, e rebalance.Stream) {
 	m := r.worker.direction(&r.m, e.Back)
@@ -51,6 +68,13 @@ func (r *runner) stream(ctx context.Context, e rebalance.Stream) {
 		r.startFlow(ctx, e, m)
 	}
 	if e.Seq == 0 {
+		if f, guard := r.flow, r.m.Guard(0); r.m.Error != "" {
+			go func() {
+				if f.recovers(ctx) {
+					r.send(ctx, rebalance.StreamRuns{Guard: guard})
+				}
+			}()
+		}
 		return
 	}
 	f, move := r.flow, r.m
