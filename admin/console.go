@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"shardproxy/cluster/heat"
 	"shardproxy/doctor"
 	"shardproxy/proxy"
 	"shardproxy/topology"
@@ -57,6 +58,7 @@ type Config struct {
 	HasRows                func(ctx context.Context, t *topology.Table) (bool, error)                     // reports whether a table has rows on any shard; nil: nobody knows
 	Doctor                 func(ctx context.Context, care doctor.Care) ([]doctor.Finding, error)          // see doctor.Doctor; nil: there is none
 	Schemas                func(ctx context.Context, shards ...string) ([]doctor.SchemaDifference, error) // see doctor.Doctor.CompareSchemas; nil: there is none
+	Heat                   *heat.Heat                                                                     // what the sessions have sampled; nil: nothing
 	Log                    *slog.Logger
 }
 
@@ -79,6 +81,9 @@ func NewConsole(cfg Config, src Source) *Console {
 	c.SetRoles(cfg.AdminUsers, cfg.StatsUsers)
 	if c.cfg.MaxSessions == 0 {
 		c.cfg.MaxSessions = sessionsMax
+	}
+	if c.cfg.Heat == nil {
+		c.cfg.Heat = new(heat.Heat)
 	}
 	return c
 }

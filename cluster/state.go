@@ -6,6 +6,7 @@ import (
 
 	"shardproxy/backend"
 	"shardproxy/cluster/drift"
+	"shardproxy/cluster/heat"
 	"shardproxy/router"
 	"shardproxy/transaction"
 )
@@ -41,6 +42,7 @@ type Cluster struct {
 	Shares       Shares
 	Written      Written
 	Stats        Stats
+	Heat         heat.Heat
 
 	mu     sync.Mutex         // guards routes
 	routes map[string]*Routes // by server user

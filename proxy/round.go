@@ -66,6 +66,7 @@ func (s *rounds) restart() bool {
 	}
 	*r = session.Rerun{Round: r.Round, Names: r.Names[:0], Portals: r.Portals[:0], Times: r.Times + 1, Lacked: r.Lacked, DrawnBefore: r.Drawn}
 	r.Mark(s.Core)
+	s.Ran.Reset()
 	s.Cluster.Stats.Rerun.Add(1)
 	return true
 }
@@ -195,6 +196,7 @@ func (s *rounds) end(ctx context.Context) {
 	if !s.Asked.IsZero() {
 		took := now.Sub(s.Asked)
 		t.Latency.Observe(took)
+		s.Cluster.Heat.Statements.End(&s.Ran, now, took)
 		if s.Reads.Timed != nil {
 			s.Replicas.NotePace(took)
 		}

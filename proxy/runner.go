@@ -75,6 +75,7 @@ func (s *runner) run(ctx context.Context, t *router.Template, sql string) error 
 		return s.runOnShards(ctx, t, sql)
 	case router.Tx:
 		if t.Tx.Verb == router.Commit {
+			s.Ran.Add(t, len(s.Lanes))
 			if err := s.several.BeforeCommit(ctx); err != nil { // the transaction ends as by any COMMIT that fails
 				_ = s.Control.Rollback()
 				return err
@@ -143,6 +144,7 @@ func (s *runner) runOnShards(ctx context.Context, t *router.Template, sql string
 	if err != nil {
 		return err
 	}
+	s.NoteHeat(t, len(shards))
 	var after *router.Template
 	if leavesState(t) {
 		after = t

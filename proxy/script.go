@@ -32,6 +32,7 @@ func (s *runner) runAll(ctx context.Context, sql string) error {
 	for again := !s.Tx.Open; again; {
 		shard, write, ok := s.together(sql, spans)
 		if !ok {
+			s.Ran.Reset() // each statement is counted when it runs
 			break
 		}
 		s.Stmt.Sole = true
@@ -106,15 +107,18 @@ func (s *runner) together(sql string, spans []router.Span) (shard topology.Shard
 			s.Stmt.Args.Keys.More = s.Stmt.Args.Keys.More || t.Write
 		case router.Keyed, router.Insert:
 			if s.Parameters.Bound == session.Unbound {
+				known := len(s.Stmt.Args.Keys.List)
 				if err := s.Planner.Route(t, text, nil); err != nil || len(s.Stmt.Shards) != 1 || (shard != session.Unbound && shard != s.Stmt.Shards[0]) {
 					return 0, false, false
 				}
 				shard = s.Stmt.Shards[0]
+				s.Cluster.Heat.Keys.Note(t, &s.Stmt.Args, s.Stmt.Args.Keys.List[known:])
 			}
 		default:
 			return 0, false, false
 		}
 		write = write || t.Write
+		s.Ran.Add(t, 1)
 	}
 	if shard == session.Unbound {
 		shard = s.Backends.AnyShard()

@@ -121,6 +121,7 @@ func (r *Router) Template(snap *topology.Snapshot, env *Env, sql string, sc *Scr
 	if err != nil {
 		return nil, err
 	}
+	t.Shape = sqltext.Shape(sql, env.StdStrings, t.Params)
 	if cacheable && keep {
 		r.cache.put(sc.Key, t)
 	}

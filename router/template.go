@@ -85,6 +85,7 @@ type Template struct {
 	Numbers   []string          // sequences, as regclass reads them, that it draws from on the first shard; "": it may be any
 	Lends     []*Lend           // sequences from which a function draws on a shard that does not have them: see Lend
 	Params    int               // highest $n
+	Shape     string            // the statement without its literals: see sqltext.Shape
 	Pace      Pace              // how long it usually takes
 	Tells     bool              // it may change rows whose values are unique over all shards: see topology.Schema.Tells
 	Refers    bool              // its rows may refer to rows of other shards: see topology.Schema.Refers

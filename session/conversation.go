@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"shardproxy/cluster"
+	"shardproxy/cluster/heat"
+	"shardproxy/router"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
@@ -39,6 +41,7 @@ type Conversation struct {
 	Reads       Reads
 	Rerun       Rerun // how to run the current round again after the loss of a backend
 	Stmt        Statement
+	Ran         heat.Round // the statements of the current round
 
 	// Orphaned: name of a shard whose pinned backend was lost with state that cannot be restored, else "": the session must end
 	Orphaned string
@@ -49,6 +52,12 @@ type Conversation struct {
 func (s *Conversation) BeginRound(extended bool) {
 	s.Asked, s.Extended = time.Now(), extended
 	s.Requested.Store(s.Asked.UnixNano())
+}
+
+// NoteHeat counts a statement that has just been routed to its shards, for the figures of hot keys and slow statements.
+func (s *Conversation) NoteHeat(t *router.Template, shards int) {
+	s.Ran.Add(t, shards)
+	s.Cluster.Heat.Keys.Note(t, &s.Stmt.Args, s.Stmt.Args.Keys.List)
 }
 
 // CurrentSchema returns the schema of the statement, with the changes that its transaction has made.

@@ -19,10 +19,16 @@ func (o *options) showCommands() (list []*cobra.Command) {
 		{"peers", "The other proxies, as this one knows them", "SHOW PEERS"},
 		{"pools", "Connections of this proxy to the nodes, by pool", "SHOW POOLS"},
 		{"epoch", "Number and checksum of the topology that this proxy goes by", "SHOW EPOCH"},
+		{"scatters", "Statements that this proxy has run on several shards in the last minutes, and why", "SHOW SCATTERS"},
+		{"slow", "The slowest kinds of statements through this proxy in the last minutes", "SHOW SLOW"},
 	} {
 		list = append(list, o.showCommand(c.use, c.short, c.sql))
 	}
-	return list
+	return append(list, group("hot", "Where the statements of this proxy have gone in the last minute, by samples",
+		o.showCommand("keys", "The hottest keys of this proxy, and what isolate would bring", "SHOW HOT KEYS"),
+		o.showCommand("ranges", "The hottest key ranges of this proxy, and what split would bring", "SHOW HOT RANGES"),
+		o.showCommand("shards", "Statements with keys through this proxy, by shard", "SHOW HOT SHARDS"),
+	))
 }
 
 func (o *options) showCommand(use, short, sql string) *cobra.Command {

@@ -193,7 +193,7 @@ func newService(ctx context.Context, file string) (*service, error) {
 	}
 	console.Doctor, console.Schemas = d.Examine, d.CompareSchemas
 	console.Fences, console.Uniques = fences{s}, s.server.Uniques()
-	console.HasRows = s.server.HasRows
+	console.HasRows, console.Heat = s.server.HasRows, &s.server.Heat
 	s.console = admin.NewConsole(console, s.server)
 	s.server.Console = s.console
 	p.server, p.console = s.server, s.console

@@ -49,15 +49,18 @@ const policy = `
 
 	backend topology                                < cluster/drift
 	topology/inspect topology/fingerprint           < cluster/drift
+	topology router                                 < cluster/heat
+	cluster/heat                                    < cluster
 	wire topology router backend globalindex        < cluster
 	transaction cluster/drift fence errgroup        < cluster
 	topology/inspect topology/gossip                < cluster
 	wire topology router backend globalindex fence  < session
-	cluster transaction                             < session
+	cluster cluster/heat transaction                < session
 	topology/inspect topology/gossip                < session
 	wire topology router backend globalindex fence  < across
 	cluster session topology/inspect                < across
 	wire topology router backend topology/gossip    < proxy
+	cluster/heat                                    < proxy
 	cluster transaction session across globalindex  < proxy
 
 	topology                                        < rebalance
@@ -76,7 +79,7 @@ const policy = `
 	topology/inspect topology/fingerprint           < doctor
 	wire topology router backend proxy fence        < admin
 	transaction doctor prometheus errgroup          < admin
-	cluster cluster/drift globalindex               < admin
+	cluster cluster/drift cluster/heat globalindex  < admin
 	topology/catalog topology/gossip                < admin
 	topology/inspect topology/fingerprint           < admin
 	rebalance rebalance/coordinator rebalance/mover < admin
