@@ -11,11 +11,15 @@ import (
 // scrape of 100,000 shards would otherwise have more than a million series, and take longer than Prometheus waits.
 const detailMost = 1000
 
+// workMost bounds the shards that have metrics of their rounds and errors, each with 24 series.
+const workMost = 256
+
 // leftOut counts the nodes, pools and shards that have no metrics of their own in a scrape.
-type leftOut struct{ nodes, pools, shards int }
+type leftOut struct{ nodes, pools, shards, work int }
 
 // shorten drops what exceeds detailMost. Of the nodes it keeps those with a trouble, of the pools those with the
-// longest total wait. With too many shards, it drops the number of ranges of each.
+// longest total wait. With too many shards, it drops the number of ranges of each. Of the shards
+// with work it keeps the first workMost.
 func (p *picture) shorten() {
 	if n := len(p.nodes); n > detailMost {
 		p.nodes = slices.DeleteFunc(slices.Clone(p.nodes), func(n backend.NodeInfo) bool { return n.Trouble == backend.Fine })
@@ -26,6 +30,9 @@ func (p *picture) shorten() {
 		slices.SortStableFunc(p.pools, func(a, b pool) int { return cmp.Compare(b.Waited, a.Waited) })
 		p.pools = p.pools[:detailMost]
 		p.leftOut.pools = n - detailMost
+	}
+	if n := len(p.shards); n > workMost {
+		p.shards, p.leftOut.work = p.shards[:workMost], n-workMost
 	}
 	if n := len(p.snapshot.Shards); n > detailMost {
 		p.leftOut.shards = n

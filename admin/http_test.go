@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"shardproxy/backend"
+	"shardproxy/cluster"
 	"shardproxy/topology"
 )
 
@@ -174,11 +175,12 @@ func TestServeEndsWithListener(t *testing.T) {
 func TestManyShards(t *testing.T) {
 	const shards = 5_000
 	src := newFixed(t)
-	src.nodes = nil
+	src.nodes, src.shards = nil, nil
 	for i := range shards {
 		name := "s" + strconv.Itoa(i)
 		node := topology.Node{Host: name, Port: 5432, Database: "app"}
 		src.nodes = append(src.nodes, backend.NodeInfo{Node: node, Shard: name})
+		src.shards = append(src.shards, &cluster.ShardStats{Name: name})
 		src.pools = append(src.pools, backend.Stats{Key: backend.Key{Address: node.Address(), Database: "app", User: "app"}})
 	}
 	ill := &src.nodes[shards-1]
@@ -191,6 +193,7 @@ func TestManyShards(t *testing.T) {
 	for _, want := range []string{
 		`shardproxy_node_up{database="app",node="` + ill.Address() + `",shard="` + ill.Shard + `"} 0`,
 		`shardproxy_metrics_left_out{of="nodes"} 4999`,
+		`shardproxy_metrics_left_out{of="shard_rounds"} 4744`,
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("a scrape has no %s", want)

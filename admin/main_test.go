@@ -46,6 +46,7 @@ type fixed struct {
 	live         *cluster.Live
 	drift        []drift.Finding
 	nodes        []backend.NodeInfo
+	shards       []*cluster.ShardStats
 }
 
 func (f *fixed) Counters() cluster.Counters       { return f.counters }
@@ -76,6 +77,15 @@ func (f *fixed) Scatters() cluster.Scatters {
 
 func (f *fixed) Limits() []cluster.LimitInfo {
 	return []cluster.LimitInfo{{Setting: "pool.acquire_timeout", Waiting: 3, Refused: 4}, {Setting: "limits.key_transactions"}}
+}
+
+func (f *fixed) Usage() []cluster.Usage {
+	return []cluster.Usage{{Setting: "listen.max_clients", Used: 2, Most: 100}, {Setting: "limits.max_scatters", Used: 2}}
+}
+
+func (f *fixed) ShardStats() []*cluster.ShardStats { return f.shards }
+func (f *fixed) PreparedSeen() transaction.Seen {
+	return transaction.Seen{Count: 1, Oldest: 12 * time.Second}
 }
 
 func (f *fixed) Paused(shard string) bool { return shard == "s2" }
@@ -130,7 +140,14 @@ func newFixed(t testing.TB) *fixed {
 	}
 	latency := make([]int64, 32)
 	latency[0], latency[7], latency[31] = 1, 10, 2
+	s1 := &cluster.ShardStats{Name: "s1"}
+	s1.Alone.Observe(100 * time.Microsecond)
+	s1.Alone.Observe(3 * time.Millisecond)
+	s1.Alone.Observe(time.Minute)
+	s1.Shared.Add(4)
+	s1.Errors[cluster.FaultLost].Add(1)
 	return &fixed{
+		shards: []*cluster.ShardStats{s1},
 		counters: cluster.Counters{
 			Started: morning, Clients: 12, Panics: 1, Rounds: 13, Transactions: 11, Received: 1000, Sent: 2000,
 			ByKind: map[string]int64{"keyed": 9, "scatter": 4}, Errors: map[string]int64{"0A000": 3, "23505": 2},

@@ -36,6 +36,7 @@ type Collector struct {
 	whole   bool // has metrics of every node, pool and shard, however many there are
 	metrics []metric
 	rounds  *prometheus.Desc
+	byShard *prometheus.Desc
 }
 
 // NewCollector returns a Collector of src. Unless whole is set, at most detailMost nodes, pools and shards have
@@ -44,9 +45,11 @@ func NewCollector(src Source, whole bool) *Collector {
 	return &Collector{
 		src:     src,
 		whole:   whole,
-		metrics: slices.Concat(workMetrics(), poolMetrics(), topologyMetrics(), nodeMetrics(), driftMetrics()),
+		metrics: slices.Concat(workMetrics(), poolMetrics(), topologyMetrics(), nodeMetrics(), driftMetrics(), shardMetrics(), healthMetrics()),
 		rounds: prometheus.NewDesc("shardproxy_round_duration_seconds",
 			"From a client's message to ReadyForQuery.", nil, nil),
+		byShard: prometheus.NewDesc("shardproxy_shard_round_duration_seconds",
+			"From a client's message to ReadyForQuery, for rounds that have used only this shard.", []string{"shard"}, nil),
 	}
 }
 
@@ -71,6 +74,7 @@ func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
 		ch <- m.desc
 	}
 	ch <- c.rounds
+	ch <- c.byShard
 }
 
 // Collect implements prometheus.Collector.
@@ -89,6 +93,9 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	}
 	count, buckets := histogram(p.Latency)
 	ch <- prometheus.MustNewConstHistogram(c.rounds, count, p.LatencySum.Seconds(), buckets)
+	for _, s := range p.shards {
+		ch <- shardDuration(c.byShard, s)
+	}
 }
 
 // histogram returns the cumulative buckets of a histogram, by upper bound in seconds. Class i of the input counts
@@ -220,6 +227,7 @@ func topologyMetrics() []metric {
 				emit(float64(p.leftOut.nodes), "nodes")
 				emit(float64(p.leftOut.pools), "pools")
 				emit(float64(p.leftOut.shards), "shards")
+				emit(float64(p.leftOut.work), "shard_rounds")
 			}),
 		gauge("tables", "Tables and views.", []string{"kind"},
 			func(p *picture, emit func(float64, ...string)) {

@@ -32,6 +32,9 @@ type Source interface {
 	Nodes() []backend.NodeInfo // the nodes of the map, in its order
 	Scatters() cluster.Scatters
 	Limits() []cluster.LimitInfo
+	Usage() []cluster.Usage
+	ShardStats() []*cluster.ShardStats // the most important first
+	PreparedSeen() transaction.Seen
 	PreparedTransactions(ctx context.Context) []transaction.Prepared
 }
 
@@ -105,12 +108,17 @@ type picture struct {
 	nodes        []backend.NodeInfo
 	scatters     cluster.Scatters
 	limits       []cluster.LimitInfo
+	usage        []cluster.Usage
+	shards       []*cluster.ShardStats
+	prepared     transaction.Seen
+	live         *cluster.Live
 	alarms       int // nodes that somebody must look after
 	leftOut      leftOut
 }
 
 func pictureOf(src Source) *picture {
 	p := &picture{Counters: src.Counters(), clients: len(src.Clients()), pools: pools(src), snapshot: src.Snapshot(), drift: src.Drift(), nodes: src.Nodes(), scatters: src.Scatters(), limits: src.Limits()}
+	p.usage, p.shards, p.prepared, p.live = src.Usage(), src.ShardStats(), src.PreparedSeen(), src.Live()
 	p.hits, p.misses = src.PlanCache()
 	for _, s := range p.snapshot.Shards {
 		if src.Paused(s.Name) {

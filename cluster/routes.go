@@ -24,10 +24,11 @@ type Route struct {
 	Shard    *backend.Shard
 	View     *backend.View
 	live     *Live
-	Pool     *backend.Pool                  // pool of the primary
-	Replicas []*backend.Node                // the near ones first
-	near     int                            // how many of them are near
-	Written  *WrittenOn                     // times of the last writes on the shard
+	Pool     *backend.Pool   // pool of the primary
+	Replicas []*backend.Node // the near ones first
+	near     int             // how many of them are near
+	Written  *WrittenOn      // times of the last writes on the shard
+	Stats    *ShardStats
 	Pools    []atomic.Pointer[backend.Pool] // pools of the replicas, made on first use
 }
 
@@ -40,6 +41,7 @@ func (r *Routes) ToShard(shard topology.ShardID) *Route {
 	of := r.cluster.Watch.Shard(&r.Snap.Shards[shard])
 	view := of.View()
 	to = &Route{Shard: of, View: view, live: live, Written: r.cluster.Written.On(of.Name), Pools: make([]atomic.Pointer[backend.Pool], len(view.Replicas))}
+	to.Stats = r.cluster.StatsOf(of.Name)
 	for _, n := range view.Replicas {
 		weight := live.Reads.WeightOf(n.Host)
 		if weight == 0 {

@@ -43,6 +43,7 @@ type Cluster struct {
 	Written      Written
 	Stats        Stats
 	Heat         heat.Heat
+	byShard      shardStats
 
 	mu     sync.Mutex         // guards routes
 	routes map[string]*Routes // by server user

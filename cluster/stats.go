@@ -9,6 +9,7 @@ import (
 
 	"shardproxy/backend"
 	"shardproxy/router"
+	"shardproxy/transaction"
 )
 
 // kinds is the number of statement kinds, 0 included.
@@ -96,7 +97,7 @@ func (s *Cluster) Counters() Counters {
 		Started: t.started, Clients: t.Clients.Load(), Panics: t.Panics.Load(), Rounds: t.Queries.Load(),
 		Transactions: t.Transactions.Load(), Received: t.Received.Load(), Sent: t.Sent.Load(),
 		ByKind: make(map[string]int64, kinds), Reads: make(map[string]int64, readWays), Errors: make(map[string]int64),
-		Latency: make([]int64, len(t.Latency.Classes)), LatencySum: time.Duration(t.Latency.Nanos.Load()),
+		Latency: t.Latency.Counts(), LatencySum: time.Duration(t.Latency.Nanos.Load()),
 	}
 	c.Failovers, c.Reruns = s.Watch.Failovers(), t.Rerun.Load()
 	c.Away, c.Awaiting = s.Pools.Awaited()
@@ -105,9 +106,6 @@ func (s *Cluster) Counters() Counters {
 	}
 	for i, name := range readNames {
 		c.Reads[name] = t.Reads[i].Load()
-	}
-	for i := range t.Latency.Classes {
-		c.Latency[i] = t.Latency.Classes[i].Load()
 	}
 	t.mu.Lock()
 	maps.Copy(c.Errors, t.errors)
@@ -165,6 +163,9 @@ func (s *Cluster) Caches() []CacheInfo {
 	}
 }
 
+// PreparedSeen gives the prepared transactions that recovery has seen last.
+func (s *Cluster) PreparedSeen() transaction.Seen { return s.Recovery.Seen() }
+
 // PlanCache gives the hits and misses of the plan cache.
 func (s *Cluster) PlanCache() (hits, misses uint64) { return s.Router.CacheStats() }
 
@@ -178,6 +179,15 @@ type Histogram struct {
 func (h *Histogram) Observe(d time.Duration) {
 	h.Classes[min(bits.Len64(uint64(d/time.Microsecond)), len(h.Classes)-1)].Add(1)
 	h.Nanos.Add(int64(d))
+}
+
+// Counts returns a copy of the classes.
+func (h *Histogram) Counts() []int64 {
+	counts := make([]int64, len(h.Classes))
+	for i := range counts {
+		counts[i] = h.Classes[i].Load()
+	}
+	return counts
 }
 
 // What became of statements that a replica might have answered. All but the first ran on the primary.

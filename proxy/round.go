@@ -197,6 +197,7 @@ func (s *rounds) end(ctx context.Context) {
 		took := now.Sub(s.Asked)
 		t.Latency.Observe(took)
 		s.Cluster.Heat.Statements.End(&s.Ran, now, took)
+		s.CountRound(took)
 		if s.Reads.Timed != nil {
 			s.Replicas.NotePace(took)
 		}

@@ -97,7 +97,7 @@ func (s *Backends) acquire(ctx context.Context, shard topology.ShardID) (*Lane, 
 	}
 	l := s.inUse.newLane()
 	l.Shard, l.Conn, l.Node, l.Synced, l.share = shard, be, node, true, share
-	l.taken, l.known = s.Round.Load(), known
+	l.taken, l.known, l.stats = s.Round.Load(), known, to.Stats
 	l.shown = node != nil && s.Reads.Now.From == topology.ReadSession
 	l.Pinned = s.Pooling == cluster.SessionPooling
 	s.presence.Mu.Lock()
@@ -110,6 +110,9 @@ func (s *Backends) acquire(ctx context.Context, shard topology.ShardID) (*Lane, 
 // round then gives those backends back, and runs again when there is a primary. If the transaction holds backends from earlier rounds, the client has to
 // begin it anew.
 func (s *Backends) MissingError(at *backend.Pool, err error) error {
+	if !errors.Is(err, backend.ErrCanceled) {
+		s.Cluster.StatsOf(at.Shard()).Errors[cluster.FaultNoConnection].Add(1)
+	}
 	if !s.presence.Waiter.Brief || !errors.Is(err, backend.ErrAway) {
 		return &noBackendError{err}
 	}

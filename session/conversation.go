@@ -29,6 +29,8 @@ type Conversation struct {
 	Lanes []*Lane // the session's backends: those of the current transaction, and pinned ones. Changed only under Presence.Mu
 	Tx    Transaction
 
+	visits []visit // the shards that the current round has used
+
 	Round       atomic.Uint64 // number of rounds that have ended: ReadyForQuery messages sent to the client
 	Asked       time.Time     // when the first message of the current round arrived; zero between rounds
 	Requested   atomic.Int64  // the same in ns since 1970, for other goroutines: it stays between rounds
@@ -50,6 +52,9 @@ type Conversation struct {
 
 // BeginRound notes that the client has sent the first message of a round.
 func (s *Conversation) BeginRound(extended bool) {
+	if s.Asked.IsZero() { // else the round runs again, or a Query ends a pipeline
+		s.visits = s.visits[:0]
+	}
 	s.Asked, s.Extended = time.Now(), extended
 	s.Requested.Store(s.Asked.UnixNano())
 }

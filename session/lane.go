@@ -82,6 +82,9 @@ type Lane struct {
 	Late      []string      // tables of entries that the transaction has written here, of DEFERRABLE constraints: see checkEntries
 	share     share
 
+	stats *cluster.ShardStats
+	visit int // in Conversation.visits, unless that has been emptied since
+
 	keys router.Keys // shard keys of the rows that this transaction has written here
 
 	taken, UsedIn, JoinedIn uint64 // numbers of the rounds in which the session got the backend, used it last, and began the transaction on it

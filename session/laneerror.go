@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"shardproxy/backend"
+	"shardproxy/cluster"
 	"shardproxy/fence"
 	"shardproxy/globalindex"
 	"shardproxy/router"
@@ -121,6 +122,7 @@ func (s *Answers) passError(l *Lane, e *wire.Error, m []byte, want Reply) error 
 	}
 	if s.Rerun.Code == "" { // else the round may run again: restart counts the error if it does not
 		s.Cluster.Stats.Failed(e.Code)
+		l.stats.Errors[cluster.FaultStatement].Add(1)
 	}
 	if reworded {
 		s.Client.SetAppended(e.Append(s.Client.Append()))
@@ -179,6 +181,7 @@ func (s *Answers) Lose(l *Lane, err error) error {
 	lost := &LaneError{Err: err, Undone: l.Begun}
 	s.Rerun.lose(s.Conversation, l, err)
 	if s.Killed.Load() == nil {
+		l.stats.Errors[cluster.FaultLost].Add(1)
 		l.Conn.Pool().Distrust()
 		to := s.routeTo(l.Shard)
 		if node := cmp.Or(l.Node, to.View.Primary); node.Address() == l.Conn.Pool().Key().Address { // else another node has become the primary since

@@ -56,7 +56,7 @@ func (s *InUse) Drop(l *Lane) {
 	if l.Pending() || !l.Synced {
 		be.Broken = true // the next session must not get a backend that is at work or owes answers
 	}
-	*l = Lane{Conn: be, Shard: l.Shard, Expect: l.Expect[:0], Parsing: l.Parsing[:0], keys: l.keys, Synced: true}
+	*l = Lane{Conn: be, Shard: l.Shard, stats: l.stats, Expect: l.Expect[:0], Parsing: l.Parsing[:0], keys: l.keys, Synced: true}
 	if len(s.spare) < 8 {
 		s.spare = append(s.spare, l)
 	}

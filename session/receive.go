@@ -58,6 +58,7 @@ func (s *Answers) receiveEach(l *Lane, ended func(Reply)) error {
 
 // Push sends the lane's unsent messages, with a Flush if no Sync ends them, so that the backend answers.
 func (s *Answers) Push(l *Lane) error {
+	s.visit(l)
 	if !l.Synced && !l.pushed {
 		l.Conn.SetAppended(wire.AppendEmpty(l.Conn.Append(), 'H'))
 		l.pushed = true

@@ -3,6 +3,7 @@ package transaction
 import (
 	"context"
 	"log/slog"
+	"strconv"
 	"sync"
 	"time"
 
@@ -33,6 +34,7 @@ type RecoveryConfig struct {
 type Recovery struct {
 	RecoveryConfig
 	leftovers chan leftover
+	seen      sightings
 }
 
 // NewRecovery makes a Recovery that does nothing before Run.
@@ -61,6 +63,7 @@ func (r *Recovery) recover(ctx context.Context) {
 		}
 		snap := r.Snapshot()
 		shards := r.used(snap)
+		r.seen.keep(shards)
 		for range min(len(shards), recoverMost) {
 			if ctx.Err() != nil {
 				return
@@ -100,18 +103,23 @@ func (r *Recovery) used(snap *topology.Snapshot) []*topology.Shard {
 // Recover ends the old prepared transactions of a shard of snap as the first shard of each has decided.
 func (r *Recovery) Recover(ctx context.Context, snap *topology.Snapshot, shard *topology.Shard) error {
 	var gids, owners []string
+	ages := make(map[string]time.Duration) // by gid, of the young ones too
 	err := r.Service.On(ctx, shard, func(c *backend.Conn) error {
-		rows, err := c.Rows(ctx, "SELECT gid, owner FROM pg_catalog.pg_prepared_xacts WHERE database = pg_catalog.current_database()"+
-			" AND pg_catalog.starts_with(gid, "+backend.Literal(gidPrefix+r.Cluster+":")+") AND prepared < pg_catalog.clock_timestamp() - "+
-			backend.Literal(recoverAfter.String())+"::interval")
+		rows, err := c.Rows(ctx, "SELECT gid, owner, (EXTRACT(epoch FROM pg_catalog.clock_timestamp() - prepared) * 1000)::pg_catalog.int8"+
+			" FROM pg_catalog.pg_prepared_xacts WHERE database = pg_catalog.current_database()"+
+			" AND pg_catalog.starts_with(gid, "+backend.Literal(gidPrefix+r.Cluster+":")+")")
 		for _, row := range rows {
-			gids, owners = append(gids, row[0]), append(owners, row[1])
+			ms, _ := strconv.ParseInt(row[2], 10, 64) // it is an int8
+			if ages[row[0]] = time.Duration(ms) * time.Millisecond; ages[row[0]] > recoverAfter {
+				gids, owners = append(gids, row[0]), append(owners, row[1])
+			}
 		}
 		return err
 	})
 	if err != nil {
 		return err
 	}
+	defer r.seen.note(shard.Name, ages)
 	for i, prepared := range gids {
 		gid, name, ours := splitGID(r.Cluster, prepared, shard.Name)
 		first, there := snap.ShardByName(name)
@@ -136,6 +144,9 @@ func (r *Recovery) Recover(ctx context.Context, snap *topology.Snapshot, shard *
 			err = r.Service.OnAs(ctx, owners[i], shard, end)
 		} else {
 			err = r.Service.On(ctx, shard, end)
+		}
+		if err == nil {
+			delete(ages, prepared)
 		}
 		r.Committed(shard.Name)
 		r.Log.Warn("recovered a prepared transaction", "gid", prepared, "committed", committed, "shard", shard.Name, "error", err)

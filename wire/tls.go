@@ -163,6 +163,7 @@ type ClientTLS struct {
 	mode   SSLMode
 	config *tls.Config // without ServerName
 	verify bool        // check the certificate chain
+	expiry Expiry
 }
 
 // LoadClientTLS checks the mode, reads the files and returns their configuration.
@@ -197,7 +198,7 @@ func LoadClientTLS(files ClientTLSFiles) (*ClientTLS, error) {
 		if err != nil {
 			return nil, fmt.Errorf("load client certificate: %w", err)
 		}
-		c.config.Certificates = []tls.Certificate{cert}
+		c.config.Certificates, c.expiry.Own = []tls.Certificate{cert}, firstEnd(cert.Certificate)
 	}
 	return c, nil
 }
@@ -214,7 +215,7 @@ func (c *ClientTLS) loadRoots(file string) error {
 	if err != nil {
 		return fmt.Errorf("read sslrootcert: %w", err)
 	}
-	c.config.RootCAs = x509.NewCertPool()
+	c.config.RootCAs, c.expiry.CA = x509.NewCertPool(), lastEnd(pem)
 	if !c.config.RootCAs.AppendCertsFromPEM(pem) {
 		return fmt.Errorf("no certificate found in sslrootcert %s", file)
 	}

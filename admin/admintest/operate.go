@@ -152,6 +152,15 @@ func (c *Console) Scatters() cluster.Scatters { return cluster.Scatters{} }
 // Limits returns none.
 func (c *Console) Limits() []cluster.LimitInfo { return nil }
 
+// Usage returns no limit.
+func (c *Console) Usage() []cluster.Usage { return nil }
+
+// ShardStats returns no shard.
+func (c *Console) ShardStats() []*cluster.ShardStats { return nil }
+
+// PreparedSeen returns no transaction.
+func (c *Console) PreparedSeen() transaction.Seen { return transaction.Seen{} }
+
 // Paused reports whether a shard is paused.
 func (c *Console) Paused(shard string) bool {
 	c.mu.Lock()

@@ -294,6 +294,10 @@ func (s *service) serveClients(ctx context.Context, g *errgroup.Group) {
 	}
 	if s.web != nil {
 		metrics := admin.NewRegistry(s.server)
+		admin.AddVersion(metrics, version.Text())
+		if s.keeper != nil {
+			admin.AddCatalog(metrics, s.keeper.Trouble)
+		}
 		if s.gossip != nil {
 			admin.AddGossip(metrics, s.gossip, s.server)
 		}
