@@ -20,6 +20,10 @@ func (s *definer) followIndexes(ctx context.Context) ([]globalindex.Index, error
 	if !own.Indexed {
 		return nil, nil
 	}
+	if err := s.keepEntries(ctx); err != nil {
+		return nil, err
+	}
+	own = s.Tx.Own.Schema
 	part := s.changedPart()
 	statements := s.followWatches(part)
 	if len(globalindex.Leftover(part.Now)) > 0 {
@@ -58,6 +62,21 @@ func (s *definer) followIndexes(ctx context.Context) ([]globalindex.Index, error
 		statements = append(statements, ddl)
 	}
 	return made, s.onBegunThenRead(ctx, strings.Join(statements, ";"))
+}
+
+// keepEntries has the entries follow an index that has got another name, or whose table has: to write them anew would keep clients waiting.
+func (s *definer) keepEntries(ctx context.Context) error {
+	if s.Stmt.Reshapes != nil {
+		return nil
+	}
+	statements, kept := globalindex.Kept(s.Stmt.Snap.Schema, s.Tx.Own.Schema, globalindex.Lacking(s.changedPart().Now))
+	if len(kept) == 0 {
+		return nil
+	}
+	for _, x := range kept {
+		statements = append(statements, x.Rearm())
+	}
+	return s.onBegunThenRead(ctx, strings.Join(statements, ";"))
 }
 
 // freeColumns lets a statement drop columns of a table or change their types, or make it a partition. Triggers of global indexes and of the fence would keep

@@ -113,6 +113,35 @@ func Leftover(schema *topology.Schema) (names []string) {
 	return names
 }
 
+// Kept gives the SQL by which indexes keep their entries if only their names or those of their tables have changed since a schema, and these indexes. Rearm
+// has to follow.
+func Kept(before, now *topology.Schema, list []Index) (statements []string, kept []Index) {
+	for _, x := range list {
+		for _, was := range before.Tables {
+			at := slices.IndexFunc(was.Uniques, func(u topology.Unique) bool { return u.OID == x.Unique.OID })
+			if at < 0 {
+				continue
+			}
+			u := &was.Uniques[at]
+			e := before.Entries(was, u)
+			_, rest, _ := strings.Cut(u.Definition, " USING ")
+			if e == nil || now.Tables[e.TableName] == nil || was.KeyColumn() != x.Table.KeyColumn() || was.InFamily() || !strings.HasSuffix(x.Unique.Definition, " USING "+rest) {
+				continue
+			}
+			if name := topology.EntriesName(x.Table.Schema, x.Unique.Name); name != e.TableName {
+				if now.Tables[name] != nil {
+					continue
+				}
+				// the index of a table of keys may have the name: see make
+				statements = append(statements, "DO "+topology.Literal("BEGIN ALTER INDEX "+name.SQL()+" RENAME TO "+topology.Identifier("/"+name.Name)+"; EXCEPTION WHEN undefined_table THEN END"),
+					"ALTER TABLE "+e.SQL()+" RENAME TO "+topology.Identifier(name.Name), Remove(e.Name))
+			}
+			statements, kept = append(statements, x.Filled()), append(kept, x)
+		}
+	}
+	return statements, kept
+}
+
 // Uncomputed is the SQL that removes what no materialized view reads any more, or whose query is gone (router.Computed).
 func Uncomputed(schema *topology.Schema) (list []string) {
 	for name, t := range schema.Special() {

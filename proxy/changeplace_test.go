@@ -173,3 +173,27 @@ func TestCascadeOntoShardKey(t *testing.T) {
 	c.does("ALTER TABLE orders ADD FOREIGN KEY (user_id) REFERENCES people ON UPDATE CASCADE")
 	c.fails("UPDATE people SET id = id + 1000", "0A000")
 }
+
+// TestEntriesFollowNames: to write the entries of a large table anew would keep clients waiting.
+func TestEntriesFollowNames(t *testing.T) {
+	c := placing(t).connect()
+	c.does("CREATE TABLE people (user_id int, email text CONSTRAINT people_email UNIQUE)")
+	c.does("INSERT INTO people SELECT i, 'p' || i FROM generate_series(1, 20) i")
+	entries := func(name string) string {
+		return c.query(`/* shardproxy: shard=s1 */ SELECT 'shardproxy_index."` + name + `"'::regclass::oid`)
+	}
+	was := entries("people_email")
+	c.does("ALTER INDEX people_email RENAME TO addresses")
+	c.does("ALTER TABLE people RENAME TO persons")
+	c.does("CREATE SCHEMA elsewhere")
+	defer c.does("DROP SCHEMA elsewhere CASCADE")
+	c.does("ALTER TABLE persons SET SCHEMA elsewhere")
+	if now := entries("elsewhere/addresses"); now != was || strings.Contains(now, "E:") {
+		t.Errorf("the table of entries is %s, want %s as before", now, was)
+	}
+	c.does("DELETE FROM elsewhere.persons WHERE email = 'p1'")
+	c.does("INSERT INTO elsewhere.persons VALUES (21, 'p1')")
+	for _, user := range []string{"22", "23", "24", "25"} {
+		c.fails("INSERT INTO elsewhere.persons VALUES ("+user+", 'p2')", "23505")
+	}
+}
