@@ -21,7 +21,13 @@ import (
 // changePlace runs a statement that gives the rows of a table another place.
 func (s *Writer) changePlace(ctx context.Context, t *router.Template, shards []topology.ShardID, sql string, bind *session.BoundPortal) error {
 	p := t.Places
+	if p.Holds != nil {
+		return s.holdTables(ctx, t, shards, sql, bind)
+	}
 	if p.There() {
+		if s.Tx.TableHold != nil { // another table may have taken its name
+			s.notePlace(p)
+		}
 		s.Complete("ALTER TABLE")
 		return nil
 	}
@@ -40,11 +46,7 @@ func (s *Writer) changePlace(ctx context.Context, t *router.Template, shards []t
 		if err := s.several.replaceWithGuests(ctx, p, alone); err != nil {
 			return "", err
 		}
-		rule := topology.SetTable{Table: p.Table.TableName, Column: p.Then}
-		if !p.Runs {
-			rule.Column, rule.Reference = p.Key, p.Key == "" && p.Home == ""
-		}
-		s.Tx.Placed = append(slices.Clip(s.Tx.Placed), rule)
+		s.notePlace(p)
 		if !p.Runs {
 			s.SendNotice(wire.SeverityNotice, "00000", "the rows of \""+p.Table.Name+"\" are at their new place; the way back: "+p.Back())
 			return "ALTER TABLE", nil
@@ -59,6 +61,17 @@ func (s *Writer) changePlace(ctx context.Context, t *router.Template, shards []t
 		}
 		return tag, err
 	})
+}
+
+// notePlace has the map get a rule for the new place, once the transaction has committed.
+func (s *Writer) notePlace(p *router.Place) {
+	rule := topology.SetTable{Table: p.Table.TableName, Column: p.Then}
+	if !p.Runs {
+		rule.Column, rule.Reference = p.Key, p.Key == "" && p.Home == ""
+	}
+	if rule.Table.Schema != topology.PlaceSchema { // such a table is soon gone
+		s.Tx.Placed = append(slices.Clip(s.Tx.Placed), rule)
+	}
 }
 
 // shardAgain shards a table that was a reference table while its shard key got another type.

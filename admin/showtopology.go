@@ -102,6 +102,19 @@ func (c *Console) showTables() [][]any {
 	return rows
 }
 
+func (c *Console) showParents() (rows [][]any) {
+	schema := c.src.Snapshot().Schema
+	for _, name := range slices.SortedFunc(maps.Keys(schema.Tables), compareNames) {
+		t := schema.Tables[name]
+		for i := range t.ForeignKeys {
+			if f := &t.ForeignKeys[i]; f.Home && t.Settled {
+				rows = append(rows, []any{t.Schema, t.Name, f.Name, schema.ParentOf(f).Schema, schema.ParentOf(f).Name})
+			}
+		}
+	}
+	return rows
+}
+
 func (c *Console) showEpoch() [][]any {
 	snap := c.src.Snapshot()
 	return [][]any{{int64(snap.Epoch), orNull(snap.Cluster), checksum(snap.Checksum())}}

@@ -148,6 +148,10 @@ func verbs() []verb {
 			"schema name kind key_column key_type problem", (*Console).showTables,
 		),
 		show(
+			"SHOW PARENTS", "tables whose rows live with those to which they refer",
+			"schema name foreign_key parent_schema parent_name", (*Console).showParents,
+		),
+		show(
 			"SHOW EPOCH", "the topology that new statements are planned with; equal checksums are equal maps",
 			"epoch# cluster checksum", (*Console).showEpoch,
 		),

@@ -18,6 +18,10 @@ type Place struct {
 	Runs    bool              // the statement itself has to run behind that
 	Then    string            // with Runs: the shard key that the table gets behind the statement
 	Returns bool              // with Runs: behind the statement, tables go back to the rows with which they lived, if the types of the keys still allow it
+
+	// Holds is for ALTER TABLE … SET (shardproxy.hold), which changes nothing: until the transaction ends, it alone uses these tables. They are the table,
+	// its guests, and those that a foreign key connects with them.
+	Holds []*topology.Table
 }
 
 // There reports whether the rows have that place already.
@@ -76,6 +80,8 @@ func (a *definer) setPlace(s *pg.AlterTableStmt, table *topology.Table, o *pg.De
 	case o.Defname == "reference" && o.Arg == nil:
 	case o.Defname == "single" && o.Arg == nil:
 		p.Key = topology.SingleKey
+	case o.Defname == "hold" && o.Arg == nil:
+		p.Holds = a.schema.WithNeighbours(append([]*topology.Table{table}, a.schema.Guests(table)...))
 	case o.Defname == "key" && column != "":
 		p.Key = column
 	case o.Defname == "parent" && column != "":

@@ -3,6 +3,7 @@ package session
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"shardproxy/router"
 	"shardproxy/topology"
@@ -43,22 +44,27 @@ func (s *Planner) HeldTables(t *router.Template) error {
 		if !l.Begun || l.Pending() || !l.Synced {
 			continue
 		}
-		for _, table := range t.Tables {
-			hold := held[table.TableName]
-			if hold == 0 {
-				continue
-			}
-			rows, err := s.answers.Run(l, "SELECT mode FROM pg_catalog.pg_locks WHERE pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid()"+
-				" AND relation OPERATOR(pg_catalog.=) pg_catalog.to_regclass("+topology.Literal(table.SQL())+")")
-			if err != nil {
-				return err
-			}
-			if slices.ContainsFunc(rows, func(r []string) bool { return hold == topology.HoldAll || r[0] != "AccessShareLock" }) {
-				return nil
-			}
+		rows, err := s.answers.Run(l, locksInTheWay(held, t.Tables))
+		if err != nil || len(rows) > 0 {
+			return err
 		}
 	}
 	return router.Held
+}
+
+// locksInTheWay is the query for the locks of a backend for which a change of the place has to wait. Of tables that only hold writers, it looks at those that are used.
+func locksInTheWay(held map[topology.TableName]topology.TableHold, used []*topology.Table) string {
+	conditions := []string{"false"}
+	for name, hold := range held {
+		condition := "relation OPERATOR(pg_catalog.=) pg_catalog.to_regclass(" + topology.Literal(name.SQL()) + ")"
+		switch {
+		case hold == topology.HoldAll:
+			conditions = append(conditions, condition)
+		case slices.ContainsFunc(used, func(t *topology.Table) bool { return t.TableName == name }):
+			conditions = append(conditions, condition+" AND mode OPERATOR(pg_catalog.<>) 'AccessShareLock'")
+		}
+	}
+	return "SELECT mode FROM pg_catalog.pg_locks WHERE pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid() AND (" + strings.Join(conditions, " OR ") + ")"
 }
 
 // seesReplaced reports whether a statement uses a table whose rows have got another place since the transaction began to read from one snapshot: on some shards it

@@ -208,6 +208,29 @@ func (s *Schema) Referring(tables []*Table) []*Table {
 	return list
 }
 
+// WithNeighbours returns some tables, and behind them the tables of users from which a foreign key leads to one of these, or to which one leads from them.
+func (s *Schema) WithNeighbours(tables []*Table) []*Table {
+	list, parents := slices.Clone(tables), s.KeyParents()
+	for _, t := range s.Tables {
+		for i := range t.ForeignKeys {
+			parent := s.ParentOf(&t.ForeignKeys[i])
+			if parent != nil && parent.HoldsKeys() {
+				parent = parents[parent.Name]
+			}
+			if parent == nil || t.Schema == IndexSchema || t.Schema == PlaceSchema || !slices.Contains(tables, t) && !slices.Contains(tables, parent) {
+				continue
+			}
+			for _, end := range []*Table{t, parent} {
+				if !slices.Contains(list, end) {
+					list = append(list, end)
+				}
+			}
+		}
+	}
+	slices.SortFunc(list[len(tables):], func(a, b *Table) int { return compareTables(a.TableName, b.TableName) })
+	return list
+}
+
 // UnusedKeys returns the names of the tables of keys to which no foreign key leads any more, or whose parent was dropped.
 func (s *Schema) UnusedKeys() (names []string) {
 	parents := s.KeyParents()

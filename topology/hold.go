@@ -10,6 +10,9 @@ import (
 // statement could be planned by the old place of the rows, and run when they are at the new one. The map tells the proxies to wait, by a hold: a rule that names
 // a shard key which no table can have. A proxy of an earlier version does not know holds. It finds no such column, and refuses statements that use the table.
 
+// PlaceSchema has the new tables while shardctl table place copies rows to them, and the logs of the rows that clients change meanwhile.
+const PlaceSchema = "shardproxy_place"
+
 // TableHold says which statements that use a table have to wait.
 type TableHold uint8
 

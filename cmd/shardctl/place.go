@@ -2,64 +2,119 @@ package main
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"slices"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/spf13/cobra"
 
+	"shardproxy/rebalance/place"
 	"shardproxy/topology"
 )
 
 // placeCommand returns the command that gives the rows of a table another place.
 func (o *options) placeCommand() *cobra.Command {
-	key, parent, reference, single := "", "", false, false
+	var change place.Change
+	var reference, single, wait, abort bool
 	cmd := &cobra.Command{
-		Use: "place TABLE {--key COLUMN | --parent COLUMN | --reference | --single}", Short: "Bring the rows of a table to another place",
+		Use: "place {TABLE {--key COLUMN | --parent COLUMN | --reference | --single} | --abort}", Short: "Bring the rows of a table to another place",
 		Long: `Shards a table by another column, has its rows live with those of another table, or makes it a reference or single table, with the rows that it has.
 
-Statements that use the table wait meanwhile. If no foreign key leads from the table or to it, they can read it until the rows are copied. All is one
-transaction: until its end you can interrupt the command, and nothing is changed. Then the way back is printed.
+Clients go on reading and writing while the rows are copied to a new table. They wait only at the end, when it takes the place of the old one. Until
+then you can interrupt the command, and nothing is changed. Then the way back is printed.
 
-It runs as the user of --dsn in the database of the clients: ALTER TABLE … SET (shardproxy.key = …) does the same there. The user must own the table.`,
+It runs as the user of --dsn in the database of the clients. The user must own the table, and may create a schema there.
+If no other table can take the place of this one, the command says why, and goes on as with --wait.`,
 		Example: "  shardctl table place orders --key customer_id\n  shardctl table place tracks --parent project_id\n  shardctl table place billing.currencies --reference",
-		Args:    between(1, 1), ValidArgsFunction: cobra.NoFileCompletions,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			name, err := topology.ParseTableName(args[0], "public")
-			if err != nil {
-				return usageError{cmd.CommandPath(), err}
+		Args:    between(0, 1), ValidArgsFunction: cobra.NoFileCompletions,
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if abort == (len(args) == 1) {
+				return usageError{cmd.CommandPath(), errors.New("name one table, or give --abort")}
 			}
-			option := "reference"
+			if !abort {
+				if change.Table, err = topology.ParseTableName(args[0], "public"); err != nil {
+					return usageError{cmd.CommandPath(), err}
+				}
+			}
+			if single {
+				change.Key = topology.SingleKey
+			}
+			if change.Proxy, _, err = o.database(cmd); err != nil {
+				return err
+			}
 			switch {
-			case single:
-				option = "single"
-			case key != "":
-				option = "key = " + topology.Identifier(key)
-			case parent != "":
-				option = "parent = " + topology.Identifier(parent)
+			case abort:
+				return place.Abort(cmd.Context(), change.Proxy)
+			case wait:
+				return placeAtOnce(cmd.Context(), &change)
 			}
-			return o.place(cmd, name, option)
+			return o.place(cmd, &change)
 		},
 	}
-	cmd.Flags().StringVar(&key, "key", "", "the column that is the shard key")
-	cmd.Flags().StringVar(&parent, "parent", "", "the column that refers to the rows with which those of the table live")
+	cmd.Flags().StringVar(&change.Key, "key", "", "the column that is the shard key")
+	cmd.Flags().StringVar(&change.Parent, "parent", "", "the column that refers to the rows with which those of the table live")
 	cmd.Flags().BoolVar(&reference, "reference", false, "a full copy on every shard")
 	cmd.Flags().BoolVar(&single, "single", false, "all rows on the first shard")
-	cmd.MarkFlagsMutuallyExclusive("key", "parent", "reference", "single")
-	cmd.MarkFlagsOneRequired("key", "parent", "reference", "single")
+	cmd.Flags().BoolVar(&wait, "wait", false, "change the table itself, in one transaction, and have clients wait until its end")
+	cmd.Flags().BoolVar(&abort, "abort", false, "remove what this command has left when it was killed")
+	cmd.MarkFlagsMutuallyExclusive("key", "parent", "reference", "single", "abort")
+	cmd.MarkFlagsOneRequired("key", "parent", "reference", "single", "abort")
 	return cmd
 }
 
-func (o *options) place(cmd *cobra.Command, name topology.TableName, option string) error {
-	cfg, _, err := o.database(cmd)
-	if err != nil {
-		return err
+// place makes a change while clients work.
+func (o *options) place(cmd *cobra.Command, change *place.Change) error {
+	change.Cluster = func() (*place.Cluster, error) { return o.clusterOfPlaces(cmd) }
+	change.Progress = func(text string) { fmt.Fprintln(cmd.ErrOrStderr(), text) }
+	err := change.Run(cmd.Context())
+	var unfit *place.Unfit
+	var answer *pgconn.PgError
+	switch {
+	case errors.As(err, &unfit):
+		change.Progress("clients have to wait until the rows are copied: " + unfit.Why)
+		return placeAtOnce(cmd.Context(), change)
+	case errors.As(err, &answer) && err == error(answer): //nolint:errorlint // other errors say more than the server's
+		return refusal{answer}
 	}
-	conn, err := pgconn.ConnectConfig(cmd.Context(), cfg)
+	return err
+}
+
+func (o *options) clusterOfPlaces(cmd *cobra.Command) (*place.Cluster, error) {
+	answers, err := o.queryAll(cmd, "SHOW SHARDS; SHOW TABLES; SHOW PARENTS", commandTimeout)
 	if err != nil {
-		return explain("the proxy", cfg, err)
+		return nil, err
 	}
-	defer conn.Close(context.WithoutCancel(cmd.Context()))
-	if _, err := conn.Exec(cmd.Context(), "ALTER TABLE "+name.SQL()+" SET (shardproxy."+option+")").ReadAll(); err != nil {
-		return explain("the proxy", cfg, err)
+	shards, tables, parents := &answers[0], &answers[1], &answers[2]
+	name := func(t *table, row int, prefix string) topology.TableName {
+		return topology.TableName{Schema: t.value(row, prefix+"schema"), Name: t.value(row, prefix+"name")}
+	}
+	c := &place.Cluster{Keys: make(map[topology.TableName]string)}
+	for i := range shards.rows {
+		c.Shards = append(c.Shards, shards.value(i, "shard"))
+	}
+	slices.Sort(c.Shards)
+	for i := range tables.rows {
+		c.Keys[name(tables, i, "")] = tables.value(i, "key_column")
+		if tables.value(i, "kind") == topology.Single.String() {
+			c.Keys[name(tables, i, "")] = topology.SingleKey
+		}
+	}
+	for i := range parents.rows {
+		c.Guests = append(c.Guests, place.Guest{Table: name(parents, i, ""), Parent: name(parents, i, "parent_"), ForeignKey: parents.value(i, "foreign_key")})
+	}
+	return c, nil
+}
+
+// placeAtOnce makes a change in one transaction.
+func placeAtOnce(ctx context.Context, change *place.Change) error {
+	conn, err := pgconn.ConnectConfig(ctx, change.Proxy)
+	if err != nil {
+		return explain("the proxy", change.Proxy, err)
+	}
+	defer conn.Close(context.WithoutCancel(ctx))
+	if _, err := conn.Exec(ctx, change.Statement()).ReadAll(); err != nil {
+		return explain("the proxy", change.Proxy, err)
 	}
 	return nil
 }

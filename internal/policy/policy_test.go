@@ -65,6 +65,7 @@ const policy = `
 
 	topology                                        < rebalance
 	rebalance topology topology/inspect errgroup    < rebalance/weigh
+	topology pgconn                                 < rebalance/place
 	topology topology/inspect fence                 < rebalance/mover
 	pgx pgconn pgproto3 errgroup                    < rebalance/mover
 	rebalance rebalance/mover fence pgx errgroup    < rebalance/coordinator
@@ -110,7 +111,7 @@ const policy = `
 	internal/version                                < cmd/shardproxy
 	cobra errgroup unix                             < cmd/shardproxy
 	topology internal/config cobra pgconn           < cmd/shardctl
-	topology/catalog                                < cmd/shardctl
+	topology/catalog rebalance/place                < cmd/shardctl
 	internal/textfile internal/version              < cmd/shardctl
 	admin admin/form router progressbar             < cmd/shardctl
 

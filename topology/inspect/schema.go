@@ -122,7 +122,7 @@ type loader struct {
 const UserNamespace = `n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_schema', 'shardproxy', '` + topology.CatalogSchema + `')`
 
 // ownTrigger is the condition that p, the function of a trigger, belongs to shardproxy.
-const ownTrigger = `((p.pronamespace = to_regnamespace('shardproxy') OR p.pronamespace = to_regnamespace('` + topology.IndexSchema + `')) IS TRUE)`
+const ownTrigger = `(p.pronamespace IN (to_regnamespace('shardproxy'), to_regnamespace('` + topology.IndexSchema + `'), to_regnamespace('` + topology.PlaceSchema + `')) IS TRUE)`
 
 // uniquesSQL returns the unique indexes of table c in schema n as JSON, if unique indexes must hold over all shards: see topology.Unique.
 const uniquesSQL = `CASE WHEN to_regnamespace('` + topology.IndexSchema + `') <> n.oid AND c.relkind IN ('r', 'p') THEN (
@@ -168,7 +168,7 @@ const actionsSQL = `(SELECT json_agg(json_build_object('Parent', k.confrelid::bi
 const firedSQL = `(SELECT coalesce(bit_or(t.tgtype & 28 << CASE WHEN p.pronamespace = to_regnamespace('` + topology.IndexSchema + `') THEN 8 ELSE 0 END), 0)
 			FROM pg_trigger t JOIN pg_proc p ON p.oid = t.tgfoid
 			WHERE t.tgrelid = c.oid AND NOT t.tgisinternal AND t.tgenabled <> 'D' AND t.tgname <> '!shardproxy_copy' AND t.tgname !~ '^(` + topology.WatchPrefix + `|` + topology.GuestFencePrefix + `)'
-			AND p.pronamespace IS DISTINCT FROM to_regnamespace('shardproxy'))`
+			AND p.pronamespace IN (to_regnamespace('shardproxy'), to_regnamespace('` + topology.PlaceSchema + `')) IS NOT TRUE)`
 
 // watchesSQL returns the triggers of table c as JSON that tell given values: see topology.Drawn.
 const watchesSQL = `(SELECT json_agg(t.tgname ORDER BY t.tgname) FROM pg_trigger t WHERE t.tgrelid = c.oid AND t.tgname ~ '^` + topology.WatchPrefix + `')`

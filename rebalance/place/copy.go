@@ -1,0 +1,217 @@
+package place
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"shardproxy/topology"
+)
+
+const (
+	batchRows  = 2000                   // rows in one COPY
+	batchBytes = 8 << 20                // or fewer, if they are large
+	batchKeys  = 500                    // keys in one condition
+	logRows    = 20000                  // taken from the log of a shard at a time
+	closeTime  = 300 * time.Millisecond // a round of catching up that takes no longer is short enough for clients to wait
+	roundsMax  = 10                     // rounds in which the changes do not get fewer, until clients have to wait all the same
+)
+
+// pair is an old table and the new one. Each row of the new one is as in the old one, or its key is in a log or in changed.
+type pair struct {
+	*table
+	name    topology.TableName
+	home    *foreignKey // by which the rows of the new table live with others; nil: they do not
+	log     string      // the name of the table, and of the function that writes it; each shard has rows of its own there
+	changed map[string]bool
+}
+
+// row is a row of an old table.
+type row struct {
+	key  string // see keyOf
+	line string // for COPY
+}
+
+var copyEscaper = strings.NewReplacer(`\`, `\\`, "\n", `\n`, "\r", `\r`, "\t", `\t`)
+
+// rowOf makes a row of its key and its values.
+func rowOf(values [][]byte) row {
+	fields := make([]string, len(values)-1)
+	for i, v := range values[1:] {
+		if fields[i] = `\N`; v != nil {
+			fields[i] = copyEscaper.Replace(string(v))
+		}
+	}
+	return row{string(values[0]), strings.Join(fields, "\t") + "\n"}
+}
+
+// inBatches calls take with the rows of a query, some at a time.
+func (c conn) inBatches(ctx context.Context, sql string, take func([]row) error) error {
+	var rows []row
+	size := 0
+	err := c.each(ctx, sql, func(values [][]byte) error {
+		rows = append(rows, rowOf(values))
+		if size += len(rows[len(rows)-1].line); len(rows) < batchRows && size < batchBytes {
+			return nil
+		}
+		full := rows
+		rows, size = nil, 0
+		return take(full)
+	})
+	if err != nil || len(rows) == 0 {
+		return err
+	}
+	return take(rows)
+}
+
+func (c conn) copyIn(ctx context.Context, target string, rows []row) error {
+	var data strings.Builder
+	for _, r := range rows {
+		data.WriteString(r.line)
+	}
+	_, err := c.CopyFrom(ctx, strings.NewReader(data.String()), "COPY "+target+" FROM STDIN")
+	return err
+}
+
+// query is the SQL for the rows of the old table, as rowOf takes them.
+func (p *pair) query() string {
+	return "SELECT " + keyOf("", p.Key) + ", " + names("", p.Columns) + " FROM " + p.name.SQL()
+}
+
+// copyAll gives a new table the rows of the old one.
+func (r *run) copyAll(ctx context.Context, reader conn, p *pair) error {
+	copied, noted := 0, time.Now()
+	note := func() { r.Progress(fmt.Sprintf("%d rows of %s are copied", copied, p.name)) }
+	err := reader.inBatches(ctx, p.query(), func(rows []row) error {
+		if time.Since(noted) > noteTime {
+			noted = time.Now()
+			note()
+		}
+		copied += len(rows)
+		return r.insert(ctx, p, rows)
+	})
+	if err != nil {
+		return err
+	}
+	note()
+	return r.runEach(ctx, []string{"ANALYZE " + own(p.Name)})
+}
+
+// insert adds rows to a new table. Outside of a transaction, those that are refused count as changed: their parent may be gone, or another row may still have their
+// unique value.
+func (r *run) insert(ctx context.Context, p *pair, rows []row) error {
+	err := r.conn.copyIn(ctx, own(p.Name)+" ("+names("", p.Columns)+")", rows)
+	if !outdated(err) || r.conn.TxStatus() != 'I' {
+		return err
+	}
+	if half := len(rows) / 2; half > 32 && !contended(err) {
+		return errors.Join(r.insert(ctx, p, rows[:half]), r.insert(ctx, p, rows[half:]))
+	}
+	for _, row := range rows {
+		p.changed[row.key] = true
+	}
+	return nil
+}
+
+// catchUp copies what has changed until little is left, or until that does not help any more.
+func (r *run) catchUp(ctx context.Context) error {
+	fewest, noted := 0, time.Now()
+	for futile := 0; futile < roundsMax; futile++ {
+		began := time.Now()
+		changed, more, err := r.readLogs(ctx)
+		if err == nil {
+			err = r.copyChanged(ctx)
+		}
+		if err != nil && !contended(err) {
+			return err
+		}
+		if err == nil && !more && time.Since(began) < closeTime {
+			return nil
+		}
+		if fewest == 0 || changed < fewest || more {
+			fewest, futile = changed, 0
+		}
+		if time.Since(noted) > noteTime {
+			noted = time.Now()
+			r.Progress(fmt.Sprintf("%d rows that clients have changed are copied again", changed))
+		}
+	}
+	return nil
+}
+
+// readLogs takes keys out of the logs. changed is how many rows are known to have changed, and more says that the logs have others.
+func (r *run) readLogs(ctx context.Context) (changed int, more bool, err error) {
+	for _, p := range r.pairs {
+		sql := fmt.Sprintf("DELETE FROM %[1]s WHERE ctid = ANY (ARRAY(SELECT ctid FROM %[1]s LIMIT %d)) RETURNING %s", p.log, logRows, keyOf("", numbered(len(p.Key))))
+		for _, shard := range r.was.Shards {
+			rows, err := r.conn.rows(ctx, onShard(shard, sql))
+			if err != nil {
+				return 0, false, err
+			}
+			for _, row := range rows {
+				if strings.HasPrefix(row[0], "(NULL") {
+					return 0, false, fmt.Errorf("%s was truncated meanwhile", p.name)
+				}
+				p.changed[row[0]] = true
+			}
+			more = more || len(rows) == logRows
+		}
+		changed += len(p.changed)
+	}
+	return changed, more, nil
+}
+
+// copyChanged copies the rows again that have changed. All are deleted first, as one may have got the unique value of another.
+func (r *run) copyChanged(ctx context.Context) error {
+	for _, p := range r.pairs {
+		for keys := range slices.Chunk(slices.Sorted(maps.Keys(p.changed)), batchKeys) {
+			if err := r.conn.exec(ctx, "DELETE FROM "+own(p.Name)+" WHERE "+among("", p.Key, keys)); err != nil {
+				return err
+			}
+			if err := r.noteGuests(ctx, p, keys); err != nil {
+				return err
+			}
+		}
+	}
+	for _, p := range r.pairs {
+		for keys := range slices.Chunk(slices.Sorted(maps.Keys(p.changed)), batchKeys) {
+			var rows []row
+			err := r.conn.each(ctx, p.query()+" WHERE "+among("", p.Key, keys), func(values [][]byte) error {
+				rows = append(rows, rowOf(values))
+				return nil
+			})
+			if err != nil {
+				return err
+			}
+			for _, key := range keys {
+				delete(p.changed, key)
+			}
+			if err := r.insert(ctx, p, rows); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// noteGuests counts the rows as changed that live with some rows of host: the new tables have just lost them.
+func (r *run) noteGuests(ctx context.Context, host *pair, keys []string) error {
+	for _, p := range r.pairs {
+		if p.home == nil || p.home.Parent != host.name {
+			continue
+		}
+		rows, err := r.conn.rows(ctx, "SELECT "+keyOf("g.", p.Key)+" FROM "+host.name.SQL()+" h JOIN "+p.name.SQL()+" g ON "+names("g.", p.home.Columns)+" = "+names("h.", p.home.To)+
+			" WHERE "+among("h.", host.Key, keys))
+		if err != nil {
+			return err
+		}
+		for _, row := range rows {
+			p.changed[row[0]] = true
+		}
+	}
+	return nil
+}

@@ -1,0 +1,268 @@
+package place
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"shardproxy/topology"
+)
+
+// Change is an order to give the rows of a table another place.
+type Change struct {
+	Proxy  *pgconn.Config // the database of the clients, as the owner of the table
+	Table  topology.TableName
+	Key    string // the new shard key, or topology.SingleKey
+	Parent string // or the column by which the rows are to live with others; without both, it becomes a reference table
+
+	Cluster  func() (*Cluster, error) // asks the proxy
+	Progress func(text string)
+}
+
+// Cluster is what a Change has to know of the shards and tables.
+type Cluster struct {
+	Shards []string                      // in order
+	Keys   map[topology.TableName]string // the shard key, or the column by which the rows live with others
+	Guests []Guest
+}
+
+// Guest is a table that lives with another.
+type Guest struct {
+	Table, Parent topology.TableName
+	ForeignKey    string
+}
+
+// withGuests gives a table and those that live with it, each behind its parent.
+func (c *Cluster) withGuests(table topology.TableName) []Guest {
+	list := []Guest{{Table: table}}
+	for i := 0; i < len(list); i++ {
+		for _, g := range c.Guests {
+			if g.Parent == list[i].Table {
+				list = append(list, g)
+			}
+		}
+	}
+	return list
+}
+
+// flag is the flag of shardctl for the place that a table has.
+func (c *Cluster) flag(table topology.TableName) string {
+	if slices.ContainsFunc(c.Guests, func(g Guest) bool { return g.Table == table }) {
+		return flag("", c.Keys[table])
+	}
+	return flag(c.Keys[table], "")
+}
+
+// Statement is the ALTER TABLE that makes the same change in one transaction, while clients wait.
+func (c *Change) Statement() string { return setPlace(c.Table.SQL(), c.Key, c.Parent) }
+
+// shards reports whether the table is to be sharded. If not, the tables that live with it become reference tables.
+func (c *Change) shards() bool { return c.Key+c.Parent != "" && c.Key != topology.SingleKey }
+
+func flag(key, parent string) string {
+	switch {
+	case key == topology.SingleKey:
+		return "--single"
+	case key != "":
+		return "--key " + key
+	case parent != "":
+		return "--parent " + parent
+	}
+	return "--reference"
+}
+
+func setPlace(table, key, parent string) string {
+	option := "reference"
+	switch {
+	case key == topology.SingleKey:
+		option = "single"
+	case key != "":
+		option = "key = " + topology.Identifier(key)
+	case parent != "":
+		option = "parent = " + topology.Identifier(parent)
+	}
+	return "ALTER TABLE " + table + " SET (shardproxy." + option + ")"
+}
+
+// Unfit is the error for a table that no other one can replace. Nothing was changed, and Change.Statement may still work.
+type Unfit struct{ Why string }
+
+func (e *Unfit) Error() string { return e.Why }
+
+// run is one Change on its way.
+type run struct {
+	*Change
+	conn    conn
+	was     *Cluster // in the beginning
+	started []string // see servers
+	pairs   []*pair  // the table, and then its guests, each behind its parent
+}
+
+// Run makes the change. After an error the tables are as they were, unless the error says otherwise.
+func (c *Change) Run(ctx context.Context) error {
+	was, err := c.Cluster()
+	if err != nil {
+		return err
+	}
+	if _, there := was.Keys[c.Table]; there && was.flag(c.Table) == flag(c.Key, c.Parent) {
+		c.Progress("the rows have that place already")
+		return nil
+	}
+	session, err := begin(ctx, c.Proxy)
+	if err != nil {
+		return err
+	}
+	r := &run{Change: c, conn: session, was: was}
+	err = r.copyAndExchange(ctx)
+	if err == nil {
+		defer session.close(ctx)
+		return r.validate(ctx)
+	}
+	session.close(ctx)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*patience)
+	defer cancel()
+	if failed := Abort(ctx, c.Proxy); failed != nil {
+		return fmt.Errorf("%v; schema %s is left over, see shardctl table place --abort: %w", err, topology.PlaceSchema, failed) //nolint:errorlint // an Unfit must not lead to another attempt
+	}
+	return err
+}
+
+// Abort removes what a change has left that was broken off.
+func Abort(ctx context.Context, proxy *pgconn.Config) error {
+	c, err := begin(ctx, proxy)
+	if err == nil {
+		c.close(ctx)
+	}
+	return err
+}
+
+// begin opens the only session that changes places, and removes what another has left.
+func begin(ctx context.Context, proxy *pgconn.Config) (conn, error) {
+	c, err := connect(ctx, proxy)
+	if err != nil {
+		return conn{}, err
+	}
+	err = c.exec(ctx, "BEGIN; SET LOCAL lock_timeout = '5s'; SELECT pg_catalog.pg_advisory_lock(pg_catalog.hashtextextended('"+topology.PlaceSchema+"', 0)); COMMIT")
+	if contended(err) {
+		err = errors.New("another shardctl table place is running")
+	}
+	if err == nil {
+		err = patiently(ctx, patience, func() error { return c.exec(ctx, "DROP SCHEMA IF EXISTS "+topology.PlaceSchema+" CASCADE") })
+	}
+	if err != nil {
+		c.close(ctx)
+	}
+	return c, err
+}
+
+func (r *run) copyAndExchange(ctx context.Context) (err error) {
+	if r.started, err = r.servers(ctx, r.was); err != nil {
+		return err
+	}
+	if r.pairs, err = r.read(ctx, r.was); err != nil {
+		return err
+	}
+	if err := r.prepare(ctx); hasCode(err, "0A000", "42501") {
+		return &Unfit{"no copy of it can be made: " + err.Error()}
+	} else if err != nil {
+		return err
+	}
+	reader, err := connect(ctx, r.Proxy)
+	if err != nil {
+		return err
+	}
+	defer reader.close(ctx)
+	for _, p := range r.pairs {
+		if err := r.copyAll(ctx, reader, p); err != nil {
+			return err
+		}
+	}
+	if err := r.catchUp(ctx); err != nil {
+		return err
+	}
+	if err := r.bringKeys(ctx, reader); err != nil {
+		return err
+	}
+	return patiently(ctx, exchangePatience, func() error {
+		if err := r.catchUp(ctx); err != nil {
+			return err
+		}
+		return r.exchange(ctx)
+	})
+}
+
+// servers gives the shards, and when their servers were started. If either changes, a log or a copied row may be lost.
+func (r *run) servers(ctx context.Context, cluster *Cluster) (started []string, err error) {
+	for _, shard := range cluster.Shards {
+		rows, err := r.conn.rows(ctx, onShard(shard, "SELECT pg_catalog.pg_postmaster_start_time()"))
+		if err != nil {
+			return nil, err
+		}
+		started = append(started, shard+" "+rows[0][0])
+	}
+	return started, nil
+}
+
+// read reads the table and its guests.
+func (r *run) read(ctx context.Context, cluster *Cluster) (pairs []*pair, err error) {
+	for i, g := range cluster.withGuests(r.Table) {
+		name := g.Table
+		t, err := readTable(ctx, r.conn, name)
+		switch {
+		case err != nil:
+			return nil, err
+		case t.Keeps != "":
+			return nil, &Unfit{name.String() + ": " + t.Keeps}
+		case name.Schema != r.Table.Schema || i > 0 && t.Owner != pairs[0].Owner:
+			return nil, &Unfit{name.String() + " lives with it, and has another schema or owner"}
+		}
+		p := &pair{table: t, name: name, log: own("log " + strconv.Itoa(i+1)), changed: make(map[string]bool)}
+		at := slices.IndexFunc(t.ForeignKeys, func(f foreignKey) bool {
+			if i == 0 {
+				return f.Child == name && slices.Equal(f.Columns, []string{r.Parent}) && strings.Contains(f.Definition, " ON DELETE CASCADE")
+			}
+			return f.Child == name && f.Name == g.ForeignKey
+		})
+		switch {
+		case at >= 0 && r.shards():
+			p.home = &t.ForeignKeys[at]
+		case i == 0 && r.Parent != "":
+			return nil, &Unfit{"column " + r.Parent + " is no foreign key with ON DELETE CASCADE"}
+		}
+		pairs = append(pairs, p)
+	}
+	return pairs, r.conn.exec(ctx, "SET search_path = "+topology.PlaceSchema+", "+topology.Identifier(r.Table.Schema))
+}
+
+// pairOf returns the pair of a table, nil if the table stays as it is.
+func (r *run) pairOf(name topology.TableName) *pair {
+	if i := slices.IndexFunc(r.pairs, func(p *pair) bool { return p.name == name }); i >= 0 {
+		return r.pairs[i]
+	}
+	return nil
+}
+
+// latest gives the SQL name of a table, or of the new one if there is one.
+func (r *run) latest(name topology.TableName) string {
+	if r.pairOf(name) != nil {
+		return own(name.Name)
+	}
+	return name.SQL()
+}
+
+// foreignKeys gives the foreign keys from and to the tables that the new ones do not have while they get their rows: a row there must not keep a client from anything.
+func (r *run) foreignKeys() (list []*foreignKey) {
+	for _, p := range r.pairs {
+		for i := range p.ForeignKeys {
+			if f := &p.ForeignKeys[i]; f != p.home && (f.Child == p.name || r.pairOf(f.Child) == nil) {
+				list = append(list, f)
+			}
+		}
+	}
+	return list
+}
