@@ -287,9 +287,10 @@ func Function(entries string) string {
 }
 
 // Find is the query for the entries in some places: the place of each, the shard key of its row, and whether that is NULL. Its parameter is an array of
-// bigint as text, or with one a single place: PostgreSQL keeps the plan for that, but makes a new one for each array.
+// bigint as text, or with one a single place.
 func Find(entries string, one bool) string {
-	places := "ANY ($1::pg_catalog.text::pg_catalog.int8[])"
+	// The sub-query hides how long the array is. For a long one PostgreSQL would scan a table without statistics, and read the text again for each row.
+	places := "ANY ((SELECT $1::pg_catalog.text::pg_catalog.int8[])::pg_catalog.int8[])"
 	if one {
 		places = "$1::pg_catalog.text::pg_catalog.int8"
 	}

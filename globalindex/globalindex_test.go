@@ -256,3 +256,19 @@ func TestOwner(t *testing.T) {
 	}
 	s.run("DROP ROLE " + role)
 }
+
+// TestFindUsesTheIndex: entries that were just loaded have no statistics yet.
+func TestFindUsesTheIndex(t *testing.T) {
+	s := newShard(t, "CREATE TABLE users (id int PRIMARY KEY, email text UNIQUE)")
+	s.run("INSERT INTO shardproxy_index.users_email_key SELECT i, i, i FROM generate_series(1, 20000) i")
+	s.run("PREPARE find AS " + Find("users_email_key", false))
+	places := make([]string, 500)
+	for i := range places {
+		places[i] = strconv.Itoa(i)
+	}
+	for _, line := range s.run("EXPLAIN EXECUTE find('{" + strings.Join(places, ",") + "}')") {
+		if strings.Contains(line[0], "Seq Scan") {
+			t.Errorf("the plan for 500 places has %s", line[0])
+		}
+	}
+}
