@@ -13,6 +13,8 @@ import (
 	"shardproxy/topology"
 )
 
+var errUnsure = errors.New("see by shardctl tables whether the rows have their new place, as COMMIT has failed")
+
 // exchange puts the new tables in the place of the old ones, in one transaction. Clients wait meanwhile.
 func (r *run) exchange(ctx context.Context) error {
 	before := make([]map[string]bool, len(r.pairs))
@@ -31,7 +33,7 @@ func (r *run) exchange(ctx context.Context) error {
 		return err
 	}
 	if err := r.conn.exec(ctx, "COMMIT"); err != nil {
-		return fmt.Errorf("see by shardctl tables whether the rows have their new place, as COMMIT has failed: %v", err) //nolint:errorlint // it must not be tried again
+		return fmt.Errorf("%w: %v", errUnsure, err) //nolint:errorlint // it must not be tried again
 	}
 	r.Progress(fmt.Sprintf("the rows of %s are at their new place; clients have waited %.1f s; the way back: shardctl table place %[1]s %[3]s", r.Table, time.Since(began).Seconds(), r.was.flag(r.Table)))
 	return nil

@@ -129,6 +129,9 @@ func (c *Change) Run(ctx context.Context) error {
 	if failed := Abort(ctx, c.Proxy); failed != nil {
 		return fmt.Errorf("%v; schema %s is left over, see shardctl table place --abort: %w", err, topology.PlaceSchema, failed) //nolint:errorlint // an Unfit must not lead to another attempt
 	}
+	if unfit := new(Unfit); !errors.As(err, &unfit) && !errors.Is(err, errUnsure) {
+		c.Progress("nothing was changed")
+	}
 	return err
 }
 
