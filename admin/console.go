@@ -50,6 +50,7 @@ type Config struct {
 	Operator               Operator                                                                       // changes the topology; nil: it comes from the configuration file and cannot be changed
 	Joiner                 Joiner                                                                         // adds shards; nil: the topology cannot be changed
 	Restorer               Restorer                                                                       // brings restored shards back; nil: the topology cannot be changed
+	RestorePoints          RestorePoints                                                                  // marks the servers for backups
 	Mover                  Mover                                                                          // moves key ranges; nil: there is no catalog
 	Peers                  func() []gossip.Peer                                                           // returns the other proxies; nil: there is no gossip
 	Gossip                 Gossip                                                                         // manages the gossip keys; nil: there is no gossip

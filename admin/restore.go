@@ -22,7 +22,7 @@ type Restorer interface {
 
 const restoreColumns = "what object rows# detail"
 
-// restores returns the verbs for restored shards.
+// restores returns the verbs for restored shards and for restore points.
 func restores() []verb {
 	name := new(form.Restore).Name()
 	return []verb{
@@ -34,6 +34,7 @@ func restores() []verb {
 			name: name, args: "name", role: RoleAdmin, fields: fields(restoreColumns), alone: true, read: readRestore((*session).restoreShard),
 			help: "bring a shard up to the map that was restored from an older backup, and let clients work with it again; gives what is lost",
 		},
+		restorePointVerb(),
 	}
 }
 

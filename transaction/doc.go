@@ -7,5 +7,6 @@
 //	   └─PREPARE TRANSACTION──► the other shards ◄──COMMIT PREPARED, ROLLBACK PREPARED── Recovery
 //
 // A transaction that is prepared, and whose proxy is gone, ends as the first of its shards has decided. Where that shard knows of no decision, the
-// one who asks decides against the transaction. Deadlocks finds sessions that wait for each other on different shards.
+// one who asks decides against the transaction. Deadlocks finds sessions that wait for each other on different shards. A restore
+// point marks all servers while a barrier keeps decisions from being made.
 package transaction

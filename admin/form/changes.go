@@ -49,6 +49,21 @@ func (c *Restore) Name() string { return "RESTORE SHARD" }
 // Arguments implements Command.
 func (c *Restore) Arguments(f Form) { f.Text(aShard, &c.Shard) }
 
+// RestorePoint marks all shards and the catalog.
+type RestorePoint struct {
+	Point        string
+	WholeSeconds bool
+}
+
+// Name implements Command.
+func (c *RestorePoint) Name() string { return "CREATE RESTORE POINT" }
+
+// Arguments implements Command.
+func (c *RestorePoint) Arguments(f Form) {
+	f.Text("the name of the restore point", &c.Point)
+	c.WholeSeconds = f.Word("WHOLE_SECONDS", c.WholeSeconds)
+}
+
 // OfNode has the arguments of commands for a node of a shard.
 type OfNode struct {
 	Shard string

@@ -98,7 +98,7 @@ Exit status: 0 done, 1 not done (standard error says why, in one line), 2 the co
 	root.AddCommand(o.operateCommands()...)
 	root.AddCommand(o.shardCommand(), o.nodeCommand(), o.tableCommand())
 	root.AddCommand(o.scheduleCommands()...)
-	root.AddCommand(o.movesCommand(), o.verifyCommand())
+	root.AddCommand(o.movesCommand(), o.verifyCommand(), o.restorePointCommand())
 	root.AddCommand(o.topOrders()...)
 	root.AddCommand(o.fenceCommand(), o.uniqueCommand())
 	root.AddCommand(o.gossipCommand())

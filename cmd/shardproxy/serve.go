@@ -174,8 +174,9 @@ func newService(ctx context.Context, file string) (*service, error) {
 	console := admin.Config{
 		Version: version.Text(), AdminUsers: c.Admin.Users, StatsUsers: c.Admin.StatsUsers, Control: s.server, Process: p, Log: s.log,
 	}
+	console.RestorePoints.Make = s.server.Recovery.RestorePoint
 	if s.keeper != nil {
-		console.Operator = s.keeper
+		console.Operator, console.RestorePoints.Catalog = s.keeper, s.keeper.Catalog().Ask
 		if s.coordinator, err = s.newCoordinator(); err != nil {
 			return nil, err
 		}

@@ -31,7 +31,7 @@ const policy = `
 	consistent                                      < topology
 	topology pgx pgconn                             < topology/inspect
 	topology topology/inspect                       < topology/fingerprint
-	topology pgx pgconn                             < topology/catalog
+	topology topology/inspect pgx pgconn            < topology/catalog
 	topology memberlist errgroup                    < topology/gossip
 	topology topology/catalog topology/gossip       < topology/keeper
 	internal/durable                                < topology/keeper

@@ -11,6 +11,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"shardproxy/topology/inspect"
 )
 
 const (
@@ -178,6 +180,16 @@ func (c *Catalog) transact(ctx context.Context, options pgx.TxOptions, f func(tx
 	err = pgx.BeginTxFunc(ctx, conn, options, f)
 	c.kept.check(err)
 	return err
+}
+
+// Ask runs f with a connection of its own to the catalog's database.
+func (c *Catalog) Ask(ctx context.Context, f func(query inspect.Query) error) error {
+	conn, err := c.connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer closeConn(ctx, conn)
+	return f(inspect.Over(conn.PgConn()))
 }
 
 // transactWarm is transact on the connection of Warm, if there is one.
