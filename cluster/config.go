@@ -10,6 +10,7 @@ import (
 	"shardproxy/router"
 	"shardproxy/topology"
 	"shardproxy/topology/gossip"
+	"shardproxy/tracing"
 	"shardproxy/wire"
 )
 
@@ -84,7 +85,8 @@ type Fixed struct {
 	Topology *topology.Snapshot // the first map, without a schema: see Server.Publish
 	Router   router.Config
 
-	Log *slog.Logger
+	Log    *slog.Logger
+	Tracer *tracing.Tracer // nil: no traces
 }
 
 // Live is the part of the configuration that Server.Reload replaces while the server runs. It must not be changed after

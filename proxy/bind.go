@@ -125,6 +125,7 @@ func (s *pipeline) target(ctx context.Context) (*session.Prepared, []topology.Sh
 	if err != nil {
 		return nil, nil, err
 	}
+	s.Planner.TraceBind(p)
 	if s.Names.Owed != nil && s.Names.Owed != p {
 		if err := s.sendOwedParse(ctx); err != nil {
 			return nil, nil, err

@@ -53,6 +53,7 @@ func (s *pipeline) parse(ctx context.Context, body []byte) error {
 	if err != nil {
 		return across.AsProtocol(err)
 	}
+	s.Planner.TraceText(m.SQL)
 	if err := s.sendOwedParse(ctx); err != nil {
 		return err
 	}

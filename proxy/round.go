@@ -29,7 +29,7 @@ func (s *rounds) restart() bool {
 	}
 	if r.Barred || r.Dead || r.Times >= most || s.Orphaned != "" || s.Killed.Load() != nil || s.Client.BytesWritten > r.Given ||
 		r.Open && (!s.Tx.Open || len(s.Tx.Cursors) != r.Cursors) || !s.leavesOthers() || s.endedOnPurpose() || !s.Client.PutBack(r.Taken) {
-		s.Cluster.Stats.Failed(r.Code)
+		s.CountError(r.Code)
 		r.Code = ""
 		return false
 	}

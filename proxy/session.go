@@ -172,6 +172,7 @@ func (s *Session) simple(ctx context.Context, body int) error {
 	if err != nil {
 		return err
 	}
+	s.Planner.TraceText(sql)
 	if len(s.Lanes) > 0 { // messages of the extended protocol without a Sync are one transaction with this query
 		err := s.Answers.ReceiveAll()
 		if err == nil {

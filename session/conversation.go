@@ -30,6 +30,7 @@ type Conversation struct {
 	Tx    Transaction
 
 	visits []visit // the shards that the current round has used
+	trace  trace
 
 	Round       atomic.Uint64 // number of rounds that have ended: ReadyForQuery messages sent to the client
 	Asked       time.Time     // when the first message of the current round arrived; zero between rounds
@@ -53,7 +54,7 @@ type Conversation struct {
 // BeginRound notes that the client has sent the first message of a round.
 func (s *Conversation) BeginRound(extended bool) {
 	if s.Asked.IsZero() { // else the round runs again, or a Query ends a pipeline
-		s.visits = s.visits[:0]
+		s.visits, s.trace = s.visits[:0], trace{}
 	}
 	s.Asked, s.Extended = time.Now(), extended
 	s.Requested.Store(s.Asked.UnixNano())
@@ -126,7 +127,7 @@ func (s *Conversation) Complete(tag string) {
 
 // SendError sends the client an ErrorResponse, and counts it.
 func (s *Conversation) SendError(e *wire.Error) {
-	s.Cluster.Stats.Failed(e.Code)
+	s.CountError(e.Code)
 	s.Client.SetAppended(e.Append(s.Client.Append()))
 }
 

@@ -121,8 +121,8 @@ func (s *Answers) passError(l *Lane, e *wire.Error, m []byte, want Reply) error 
 		return ErrSent
 	}
 	if s.Rerun.Code == "" { // else the round may run again: restart counts the error if it does not
-		s.Cluster.Stats.Failed(e.Code)
-		l.stats.Errors[cluster.FaultStatement].Add(1)
+		s.CountError(e.Code)
+		s.countFault(l, cluster.FaultStatement, e.Code)
 	}
 	if reworded {
 		s.Client.SetAppended(e.Append(s.Client.Append()))
@@ -181,7 +181,7 @@ func (s *Answers) Lose(l *Lane, err error) error {
 	lost := &LaneError{Err: err, Undone: l.Begun}
 	s.Rerun.lose(s.Conversation, l, err)
 	if s.Killed.Load() == nil {
-		l.stats.Errors[cluster.FaultLost].Add(1)
+		s.countFault(l, cluster.FaultLost, wire.CodeConnectionFailure)
 		l.Conn.Pool().Distrust()
 		to := s.routeTo(l.Shard)
 		if node := cmp.Or(l.Node, to.View.Primary); node.Address() == l.Conn.Pool().Key().Address { // else another node has become the primary since

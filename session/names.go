@@ -41,6 +41,7 @@ type Prepared struct {
 	Command   string             // the text of its SQL PREPARE, "" for the extended protocol
 
 	firstIn, usedIn uint64 // the first and last round, from 1, in which the client used it; 0: never
+	bound           bool   // a Bind has named it; only set if there are traces
 }
 
 // Doubt is a statement whose Parse has not succeeded yet: it may turn out not to exist.

@@ -58,7 +58,10 @@ func (s *Answers) receiveEach(l *Lane, ended func(Reply)) error {
 
 // Push sends the lane's unsent messages, with a Flush if no Sync ends them, so that the backend answers.
 func (s *Answers) Push(l *Lane) error {
-	s.visit(l)
+	if s.visit(l); s.trace.round != nil {
+		v := s.traceVisit(l)
+		v.Address, v.Replica = l.Conn.Pool().Key().Address, l.Node != nil
+	}
 	if !l.Synced && !l.pushed {
 		l.Conn.SetAppended(wire.AppendEmpty(l.Conn.Append(), 'H'))
 		l.pushed = true
@@ -71,6 +74,9 @@ func (s *Answers) Push(l *Lane) error {
 
 // Answer reads the oldest answer that the lane owes to its end. For a merge it stops at the next row.
 func (s *Answers) Answer(l *Lane) error {
+	if s.trace.round != nil {
+		defer s.traceVisit(l)
+	}
 	want := l.Expect[l.Next]
 	dst, stop := s.Client, stops
 	switch want {
@@ -490,7 +496,7 @@ func (s *Answers) supersede(st *backend.Statement, code string) {
 			continue
 		}
 		if again = p.firstIn == p.usedIn && st.Generation() == latest; again {
-			p.Statement = s.Cluster.Statements.Intern(p.SQL, p.Types, latest, s.parameters.Reading)
+			p.Statement = s.Cluster.Statements.Intern(st.SQL, p.Types, latest, s.parameters.Reading)
 		}
 	}
 	if again && s.Rerun.Times < RerunsMax {

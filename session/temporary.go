@@ -5,6 +5,7 @@ import (
 
 	"shardproxy/backend"
 	"shardproxy/router"
+	"shardproxy/router/sqltext"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 	"shardproxy/wire"
@@ -182,6 +183,7 @@ func (s *Temporary) Statement(sql string, types []byte, t *router.Template) *bac
 	if t.Temporary {
 		return s.Cluster.Statements.Own(sql, types)
 	}
+	sql = sqltext.WithoutCaller(sql, s.parameters.Env.StdStrings) // else each caller would prepare it anew on each backend
 	return s.Cluster.Statements.Intern(sql, types, s.Stmt.Snap.Schema.Version, s.parameters.Reading)
 }
 

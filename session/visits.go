@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"shardproxy/cluster"
+	"shardproxy/tracing"
 )
 
 // visitsKept bounds the list that a session keeps between rounds.
@@ -12,7 +13,8 @@ const visitsKept = 64
 
 // visit is the work of the current round on one shard.
 type visit struct {
-	stats *cluster.ShardStats
+	stats  *cluster.ShardStats
+	traced *tracing.Visit // nil unless the round is traced
 }
 
 // visit returns the round's visit to the shard of a lane, and begins one if there is none.
@@ -25,8 +27,27 @@ func (s *Conversation) visit(l *Lane) *visit {
 	return &s.visits[l.visit]
 }
 
-// CountRound counts the round that has ended for the shards that it has used.
+// countFault counts an error on the shard of a lane.
+func (s *Conversation) countFault(l *Lane, cause cluster.Fault, code string) {
+	l.stats.Errors[cause].Add(1)
+	if s.trace.round != nil {
+		s.traceVisit(l).Code = code
+	}
+}
+
+// CountError counts an error that the client is sent.
+func (s *Conversation) CountError(code string) {
+	s.Cluster.Stats.Failed(code)
+	if r := s.trace.round; r != nil && r.Code == "" {
+		r.Code = code
+	}
+}
+
+// CountRound counts the round that has ended for the shards that it has used, and ends its trace.
 func (s *Conversation) CountRound(took time.Duration) {
+	if s.trace.round != nil {
+		s.endTrace(s.Asked.Add(took))
+	}
 	if len(s.visits) == 1 {
 		s.visits[0].stats.Alone.Observe(took)
 		return

@@ -151,6 +151,7 @@ func newService(ctx context.Context, file string) (*service, error) {
 		return nil, err
 	}
 	cfg := cluster.Config{Fixed: fixedConfig(c, first, s.log), Live: *live}
+	cfg.Tracer = newTracer(&c.Traces, s.log)
 	if file := c.Catalog.StateFile; file != "" {
 		cfg.Seen = file + ".seen"
 	}
@@ -272,6 +273,9 @@ func (s *service) runBeside(ctx context.Context, g *errgroup.Group, hangup <-cha
 	})
 	until(ctx, g, s.server.Run)
 	until(ctx, g, s.console.Run)
+	if t := s.server.Config.Tracer; t != nil {
+		until(ctx, g, t.Run)
+	}
 	if s.keeper != nil {
 		until(ctx, g, s.keeper.Run)
 	}
@@ -296,6 +300,9 @@ func (s *service) serveClients(ctx context.Context, g *errgroup.Group) {
 	if s.web != nil {
 		metrics := admin.NewRegistry(s.server)
 		admin.AddVersion(metrics, version.Text())
+		if t := s.server.Config.Tracer; t != nil {
+			admin.AddTraces(metrics, t.Counts)
+		}
 		if s.keeper != nil {
 			admin.AddCatalog(metrics, s.keeper.Trouble)
 		}

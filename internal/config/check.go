@@ -65,6 +65,7 @@ func (c *Config) Check() []Problem {
 		k.catalog(c)
 	}
 	k.gossip(c)
+	k.traces(&c.Traces)
 	k.oneOf("log.level", c.Log.Level, "debug", "info", "warn", "error")
 	k.oneOf("log.format", c.Log.Format, "text", "json")
 	return k.problems

@@ -26,6 +26,7 @@ type Config struct {
 	Tables    Tables    `toml:"tables"`
 	Catalog   Catalog   `toml:"catalog"`
 	Gossip    Gossip    `toml:"gossip"`
+	Traces    Traces    `toml:"traces"`
 	Log       Log       `toml:"log"`
 
 	path  string

@@ -71,6 +71,7 @@ func Default() *Config {
 			Unlisted:  "reference",
 		},
 		Gossip: Gossip{Seeds: []string{}, Keys: []Secret{}},
+		Traces: Traces{Headers: []Secret{}, OneIn: 1000, ServiceName: "shardproxy"},
 		Log:    Log{Level: "info", Format: "text"},
 	}
 }

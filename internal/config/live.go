@@ -97,6 +97,10 @@ const keys = `
 	gossip.name                 restart
 	gossip.seeds                restart
 	gossip.keys                 restart
+	traces.endpoint             restart
+	traces.headers              restart
+	traces.one_in               restart
+	traces.service_name         restart
 	log.level                   live
 	log.format                  restart
 `

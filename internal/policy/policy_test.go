@@ -47,16 +47,19 @@ const policy = `
 	wire topology backend fence errgroup            < transaction
 	topology/inspect topology/gossip                < transaction
 
+	otel otlp protobuf                              < tracing
+	otlp protobuf                                   < tracing/tracingtest
+
 	backend topology                                < cluster/drift
 	topology/inspect topology/fingerprint           < cluster/drift
 	topology router                                 < cluster/heat
 	cluster/heat                                    < cluster
 	wire topology router backend globalindex        < cluster
 	transaction cluster/drift fence errgroup        < cluster
-	topology/inspect topology/gossip                < cluster
+	topology/inspect topology/gossip tracing        < cluster
 	wire topology router backend globalindex fence  < session
 	cluster cluster/heat transaction                < session
-	topology/inspect topology/gossip                < session
+	topology/inspect topology/gossip tracing        < session
 	wire topology router backend globalindex fence  < across
 	cluster session topology/inspect                < across
 	wire topology router backend topology/gossip    < proxy
@@ -109,7 +112,7 @@ const policy = `
 	internal/metrics internal/devcluster            < cmd/shardproxy
 	internal/postgres internal/child                < cmd/shardproxy
 	internal/version                                < cmd/shardproxy
-	cobra errgroup unix                             < cmd/shardproxy
+	cobra errgroup unix tracing                     < cmd/shardproxy
 	topology internal/config cobra pgconn           < cmd/shardctl
 	topology/catalog rebalance/place                < cmd/shardctl
 	internal/textfile internal/version              < cmd/shardctl
@@ -128,6 +131,7 @@ const policy = `
 var testPolicy = []string{
 	"backend/backendtest", "internal/pgtest", "internal/postgres", "internal/config", "internal/plot", "wire", "topology", "fence",
 	"topology/topologytest", "topology/catalog", "topology/gossip", "topology/keeper", "topology/inspect",
+	"tracing", "tracing/tracingtest",
 	"pgx", "pgconn", "pgproto3", "libpq", "cmp", "goleak", "rapid", "errgroup",
 }
 
@@ -140,6 +144,8 @@ var foreign = map[string]string{
 	"goleak":      "go.uber.org/goleak",
 	"libpq":       "github.com/lib/pq",
 	"memberlist":  "github.com/hashicorp/memberlist",
+	"otel":        "go.opentelemetry.io/otel",
+	"otlp":        "go.opentelemetry.io/proto/slim/otlp",
 	"otter":       "github.com/maypok86/otter/v2",
 	"pg_query":    "github.com/pganalyze/pg_query_go/v6",
 	"pgconn":      "github.com/jackc/pgx/v5/pgconn",
@@ -147,7 +153,7 @@ var foreign = map[string]string{
 	"pgx":         "github.com/jackc/pgx/v5",
 	"progressbar": "github.com/schollz/progressbar/v3",
 	"prometheus":  "github.com/prometheus/client_golang/prometheus",
-	"protobuf":    "google.golang.org/protobuf", // the nodes of pg_query are its messages
+	"protobuf":    "google.golang.org/protobuf", // the nodes of pg_query and the spans of OTLP are its messages
 	"rapid":       "pgregory.net/rapid",
 	"scram":       "github.com/xdg-go/scram",
 	"stringprep":  "github.com/xdg-go/stringprep",
