@@ -161,7 +161,7 @@ func verbs() []verb {
 		),
 		show(
 			"SHOW PEERS", "the other proxies of the cluster, as this one knows them by gossip",
-			"peer address status epoch# checksum last_heard rtt_us#", (*Console).showPeers,
+			"peer address status epoch# checksum last_heard rtt_us# version", (*Console).showPeers,
 		),
 		show(
 			"SHOW LEASES", "what the nodes have said of their fences, by pool; nothing is sent to one that is stale",

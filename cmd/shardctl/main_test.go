@@ -70,7 +70,7 @@ func testSnapshot(t testing.TB) *topology.Snapshot {
 func TestCommands(t *testing.T) {
 	heard := time.Date(2026, 3, 4, 8, 0, 0, 0, time.UTC)
 	c := admintest.Start(t, testSnapshot(t), true,
-		gossip.Peer{Name: "p2", Addr: "10.0.0.9:7946", Map: gossip.MapState{Epoch: 7, Checksum: 1}, LastHeard: heard, RTT: time.Millisecond},
+		gossip.Peer{Name: "p2", Addr: "10.0.0.9:7946", Map: gossip.MapState{Epoch: 7, Checksum: 1}, LastHeard: heard, RTT: time.Millisecond, Version: "1.2.4"},
 		gossip.Peer{Name: "p3", Addr: "10.0.0.8:7946", Status: gossip.PeerDead, Map: gossip.MapState{Epoch: 6, Checksum: 2}},
 	)
 	c.Busy("s2")

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"shardproxy/internal/config"
+	"shardproxy/internal/version"
 	"shardproxy/topology"
 	"shardproxy/topology/catalog"
 	"shardproxy/topology/gossip"
@@ -79,7 +80,8 @@ func (s *service) newGossip(keeper *keeper.Keeper) (*gossip.Group, error) {
 		ip = net.IPv4zero
 	}
 	gossip, err := gossip.New(gossip.Config{
-		Cluster: s.config.Cluster.Name, Node: name, BindAddr: ip.String(), BindPort: address.Port, Advertise: g.Advertise,
+		Cluster: s.config.Cluster.Name, Node: name, Version: version.Text(),
+		BindAddr: ip.String(), BindPort: address.Port, Advertise: g.Advertise,
 		Seeds: g.Seeds, Keys: keys, Timing: gossip.LAN, OnCancel: s.cancelForPeer, OnTies: s.tiesForPeer,
 		OnHealth: func(it topology.HealthItem) { s.server.Hear(it) }, // gossip only runs when there is a server
 		Log:      s.log,

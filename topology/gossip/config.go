@@ -19,7 +19,7 @@ const (
 	// DefaultPort is the port of a seed that names none.
 	DefaultPort = 7946
 
-	// nameMax bounds cluster and node names: the metadata of a node, which holds both, may take 512 bytes.
+	// nameMax bounds cluster name, node name and version: the metadata of a node, which holds all three, may take 512 bytes.
 	nameMax = 64
 
 	// packetMax is what fits one Ethernet frame with room for the headers of a tunnel.
@@ -62,6 +62,7 @@ var Loopback = Timing{
 type Config struct {
 	Cluster   string   // peers of another cluster are refused
 	Node      string   // the name of this proxy, unique in the cluster
+	Version   string   // of the program, for the peers to show; may be ""
 	BindAddr  string   // an IP address
 	BindPort  int      // UDP and TCP; 0 takes a free one
 	Advertise string   // host or host:port to which peers connect; "": the bound address
@@ -82,6 +83,9 @@ func (c *Config) Validate() error {
 		if f.name == "" || len(f.name) > nameMax {
 			return fmt.Errorf("gossip: %s: %q must have 1 to %d bytes", f.field, f.name, nameMax)
 		}
+	}
+	if len(c.Version) > nameMax {
+		return fmt.Errorf("gossip: version %q has more than %d bytes", c.Version, nameMax)
 	}
 	ip := net.ParseIP(c.BindAddr)
 	if ip == nil {

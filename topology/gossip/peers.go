@@ -34,6 +34,7 @@ type Peer struct {
 	Map       MapState      // its map, as it has said last
 	LastHeard time.Time     // when its last message came; zero: none has come
 	RTT       time.Duration // round-trip time of the last question; 0: it has answered none
+	Version   string        // of its program; "": it tells none
 }
 
 const (
@@ -64,6 +65,7 @@ type peerTable struct {
 type peerEntry struct {
 	rec        record
 	addr       memberlist.Address
+	version    string
 	member     bool
 	hash       topology.KeyHash // of the name; 0: not needed yet
 	since      time.Time        // when member last changed
@@ -143,7 +145,7 @@ func (t *peerTable) settle() (record, []memberlist.Address) {
 }
 
 // joined is called for each new member, and when the metadata of a member changes.
-func (t *peerTable) joined(n *memberlist.Node, rec record) {
+func (t *peerTable) joined(n *memberlist.Node, rec record, version string) {
 	if n.Name == t.name {
 		return
 	}
@@ -154,7 +156,7 @@ func (t *peerTable) joined(n *memberlist.Node, rec record) {
 		e = &peerEntry{rec: record{name: n.Name}}
 		t.peers[n.Name] = e
 	}
-	e.addr = n.FullAddress()
+	e.addr, e.version = n.FullAddress(), version
 	if !e.member {
 		t.members++
 		e.member, e.since = true, time.Now()
@@ -281,7 +283,7 @@ func (t *peerTable) list() []Peer {
 	defer t.mu.Unlock()
 	list := make([]Peer, 0, len(t.peers))
 	for name, e := range t.peers {
-		list = append(list, Peer{Name: name, Addr: e.addr.Addr, Status: e.status(), Map: e.rec.state, LastHeard: e.heard, RTT: e.rtt})
+		list = append(list, Peer{Name: name, Addr: e.addr.Addr, Status: e.status(), Map: e.rec.state, LastHeard: e.heard, RTT: e.rtt, Version: e.version})
 	}
 	slices.SortFunc(list, func(a, b Peer) int { return cmp.Compare(a.Name, b.Name) })
 	return list
