@@ -5,6 +5,10 @@ TOOLS := $(CURDIR)/bin/tools
 
 GOLANGCI_VERSION := v2.15.0
 GOLANGCI         := $(TOOLS)/golangci-lint-$(GOLANGCI_VERSION)
+NFPM_VERSION     := v2.48.0
+NFPM             := $(TOOLS)/nfpm-$(NFPM_VERSION)
+
+PREFIX ?= /usr/local
 
 # Packages whose tests run under the race detector: alone, or beside a run without it. What starts whole processes (e2e, cmd, bench) gains
 # nothing from it, and what runs in one goroutine becomes only slow.
@@ -21,10 +25,22 @@ FUZZTIME ?= 20s
 SOAK     ?= 5m
 BENCH    ?=
 
-.PHONY: build setup test unit race versions soak fuzz bench bench-across bench-replicas bench-moves bench-go lint fmt demo clean
+.PHONY: build install package package-test setup test unit race versions soak fuzz bench bench-across bench-replicas bench-moves bench-go lint fmt demo clean
 
 build:
-	$(GO) build -o bin/ ./cmd/...
+	$(GO) build -ldflags "-X shardproxy/internal/version.commit=$$(scripts/commit.sh)" -o bin/ ./cmd/...
+
+install: build
+	DESTDIR="$(DESTDIR)" PREFIX="$(PREFIX)" scripts/install.sh
+	@echo "Installed. For the service, run as root: $(PREFIX)/share/shardproxy/setup"
+
+# A .deb, an .rpm and an archive, in bin/packages.
+package: build $(NFPM)
+	GO="$(GO)" scripts/package.sh $(NFPM)
+
+# Installs the .deb into a temporary root, and runs the demo and the service there.
+package-test: setup package
+	scripts/package-test.sh
 
 setup:
 	scripts/setup.sh
@@ -79,18 +95,20 @@ bench-go:
 	$(GO) test -run '^$$' -bench . -benchmem ./topology/... ./router ./wire
 
 lint: $(GOLANGCI)
-	@for script in scripts/*.sh .ci/run; do bash -n $$script || exit 1; done
+	@for script in scripts/*.sh packaging/*.sh .ci/run; do bash -n $$script || exit 1; done
 	$(GOLANGCI) run ./...
 
 fmt: $(GOLANGCI)
 	$(GOLANGCI) fmt ./...
 
 # The version is part of the name, so that another one is built and an old one stays usable.
-$(GOLANGCI):
-	mkdir -p $(TOOLS)/build
-	GOBIN=$(TOOLS)/build $(GO) install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_VERSION)
-	mv $(TOOLS)/build/golangci-lint $@
-	rmdir $(TOOLS)/build
+$(GOLANGCI): TOOL = github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_VERSION)
+$(NFPM): TOOL = github.com/goreleaser/nfpm/v2/cmd/nfpm@$(NFPM_VERSION)
+$(GOLANGCI) $(NFPM):
+	mkdir -p $@.build
+	GOBIN=$@.build $(GO) install $(TOOL)
+	mv $@.build/* $@
+	rmdir $@.build
 
 demo: setup build
 	scripts/demo.sh

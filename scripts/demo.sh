@@ -4,6 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
+bin=${SHARDPROXY_BIN:-bin} # the folder of shardproxy and shardctl
 work=$(mktemp -d "${TMPDIR:-/tmp}/shardproxy-demo-XXXXXX")
 chmod 755 "$work" # started by root, the servers run as another user
 pid=
@@ -35,7 +36,7 @@ run() { # prints the SQL, then the answer
 }
 
 title "4 PostgreSQL shards with a replica each, and the proxy"
-bin/shardproxy dev --dir "$work/dev" --ephemeral --shards 4 --replicas 1 --spare 1 \
+"$bin/shardproxy" dev --dir "$work/dev" --ephemeral --shards 4 --replicas 1 --spare 1 \
 	--listen 127.0.0.1:0 --http 127.0.0.1:0 --table pgbench_accounts.aid >"$work/out" 2>"$work/log" &
 pid=$!
 until [ -s "$work/dev/dev.json" ]; do
@@ -111,7 +112,7 @@ done >"$work/load" 2>&1 &
 load=$!
 ctl() { # prints the command, then what it says
 	printf '\n> shardctl %s\n' "$*"
-	bin/shardctl "$@" 2>&1
+	"$bin/shardctl" "$@" 2>&1
 }
 ctl shard add s5 --dsn "$spare"
 ctl rebalance --wait --finish
