@@ -60,7 +60,10 @@ type options struct {
 }
 
 // client talks to the console of a proxy.
-type client struct{ dsn string }
+type client struct {
+	dsn       string
+	dsnBefore string // if the flag was given twice: shard add takes the last one for the new shard
+}
 
 // printer writes answers for people, or as JSON.
 type printer struct{ json bool }
@@ -91,7 +94,10 @@ Exit status: 0 done, 1 not done (standard error says why, in one line), 2 the co
 	}
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error { return usageError{cmd.CommandPath(), err} })
 	f := root.PersistentFlags()
-	f.StringVar(&o.dsn, "dsn", "", "DSN of a proxy; its database does not matter (default $SHARDCTL_DSN or "+defaultDSN+")")
+	f.Func("dsn", "`DSN` of a proxy; its database does not matter (default $SHARDCTL_DSN or "+defaultDSN+")", func(dsn string) error {
+		o.dsnBefore, o.dsn = o.dsn, dsn
+		return nil
+	})
 	f.BoolVar(&o.json, "json", false, "print JSON: a list of objects")
 	root.AddCommand(o.statusCommand(), o.locateCommand(), o.doctorCommand(), o.schemaCommand(), o.lintCommand())
 	root.AddCommand(o.showCommands()...)

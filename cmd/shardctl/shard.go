@@ -31,8 +31,8 @@ there is in the database.
 
 ` + nodeHelp + `
 
-Without PRIMARY, --dsn is that of the new shard, and the proxy is that of $SHARDCTL_DSN. Of such a DSN count hosts (the primary first), ports
-and database: the proxies log in as their service user.
+Without PRIMARY, the last --dsn is that of the new shard, and the proxy is that of an earlier --dsn, or of $SHARDCTL_DSN. Of such a DSN count hosts
+(the primary first), ports and database: the proxies log in as their service user.
 
 Exit status: 0 the shard is in the map; 1 it is not, and standard error says why.`,
 		Example: `  shardctl shard add s5 10.0.0.5:5432/app 10.0.1.5:5432/app
@@ -45,7 +45,7 @@ Exit status: 0 the shard is in the map; 1 it is not, and standard error says why
 				if nodes, err = nodesOf(o.dsn); err != nil {
 					return usageError{cmd.CommandPath(), err}
 				}
-				o.dsn = ""
+				o.dsn = o.dsnBefore
 			}
 			add := &form.AddShard{Shard: args[0]}
 			for _, n := range nodes {
