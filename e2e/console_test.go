@@ -59,7 +59,7 @@ func TestHealthAndMetrics(t *testing.T) {
 	for path, want := range map[string][]string{
 		"/healthz": {""},
 		"/readyz":  {""},
-		"/metrics": {"# TYPE shardproxy_", `22012`},
+		"/metrics": {"# TYPE shardproxy_", `22012`, "shardproxy_build_info{", "shardproxy_shard_rounds_total{"},
 	} {
 		resp, err := http.Get(c.Proxies[0].HTTP + path) //nolint:noctx // of this machine
 		if err != nil {

@@ -1,0 +1,157 @@
+# Alert rules for Prometheus: name this file in rule_files. They take the proxies of one job for one cluster.
+# docs/monitoring.md explains the metrics.
+groups:
+  - name: shardproxy
+    rules:
+      # It finds the proxies by what they have told within a day, so that the job may have any name.
+      - alert: ShardproxyProxyDown
+        expr: up == 0 and on (job, instance) max_over_time(shardproxy_epoch[1d])
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Prometheus cannot reach proxy {{ $labels.instance }}"
+          description: "Look at its process and its log."
+
+      - alert: ShardproxyShardWithoutPrimary
+        expr: max by (job) (shardproxy_failover_shards) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} shards have no primary that answers"
+          description: "SHOW NODES in the console says which. See docs/failover.md."
+
+      - alert: ShardproxyNodeAlarm
+        expr: max by (job) (shardproxy_node_alarms) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "A node works, but not for its shard"
+          description: "The column trouble of SHOW NODES says why. See docs/node-roles.md."
+
+      - alert: ShardproxyNodeDown
+        expr: min by (job, shard, node) (shardproxy_node_up) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.node }} of shard {{ $labels.shard }} is not used"
+          description: "The column trouble of SHOW NODES says why."
+
+      - alert: ShardproxyReplicaLag
+        expr: max by (job, shard, node) (shardproxy_node_lag_seconds) > 60
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Replica {{ $labels.node }} of shard {{ $labels.shard }} is {{ $value | humanizeDuration }} behind"
+          description: "Above reads.lag_max it answers no reads. See docs/replicas.md."
+
+      - alert: ShardproxyShardConnectionsFail
+        expr: sum by (job, shard) (rate(shardproxy_shard_errors_total{cause=~"lost|no_connection"}[2m])) > 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Sessions lose their connections to shard {{ $labels.shard }}, or get none"
+          description: "Look at SHOW NODES and SHOW POOLS."
+
+      - alert: ShardproxyShardSlow
+        expr: histogram_quantile(0.99, sum by (job, shard, le) (rate(shardproxy_shard_round_duration_seconds_bucket[5m]))) > 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "One of 100 rounds on shard {{ $labels.shard }} takes more than a second"
+          description: "Look at SHOW POOLS, and at pg_stat_activity of the shard."
+
+      - alert: ShardproxyCatalogDown
+        expr: shardproxy_catalog_up == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Proxy {{ $labels.instance }} cannot reach the catalog"
+          description: "Clients are served, but nobody can change the map. /readyz says why."
+
+      - alert: ShardproxyMapBehind
+        expr: max by (job) (shardproxy_epoch) - min by (job) (shardproxy_epoch) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The proxies use different maps"
+          description: "Look at shardctl peers, and at /readyz of each proxy."
+
+      - alert: ShardproxyPeerLost
+        expr: sum by (job, instance) (shardproxy_gossip_peers{status=~"suspect|dead"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Proxy {{ $labels.instance }} does not hear all its peers"
+          description: "Look at shardctl peers, and at the network between the proxies."
+
+      - alert: ShardproxyPreparedTransactionOld
+        expr: max by (job) (shardproxy_prepared_oldest_seconds) > 30
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "A prepared transaction has kept its locks for {{ $value | humanizeDuration }}"
+          description: "SHOW TRANSACTIONS says why recovery cannot end it."
+
+      # A full plan cache is normal, and at pool.max_backends idle connections make room.
+      - alert: ShardproxyLimitNear
+        expr: shardproxy_limit_used{limit!="limits.plan_cache_entries",limit!="pool.max_backends"} / shardproxy_limit_max > 0.9
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Proxy {{ $labels.instance }} uses {{ $value | humanizePercentage }} of {{ $labels.limit }}"
+          description: "See docs/limits.md."
+
+      - alert: ShardproxyLimitRefuses
+        expr: sum by (job, limit) (rate(shardproxy_limit_refused_total{limit!="limits.client_idle_timeout"}[2m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.limit }} refuses work of clients"
+          description: "Look at SHOW LIMITS. See docs/limits.md."
+
+      - alert: ShardproxyCertificateExpires
+        expr: shardproxy_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.setting }} of proxy {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          description: "Renew the file, and RELOAD."
+
+      - alert: ShardproxySchemaDrift
+        expr: sum by (job) (shardproxy_schema_drift_shards) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} shards have another schema"
+          description: "shardctl doctor shows the difference."
+
+      - alert: ShardproxyMoveAlarm
+        expr: sum by (job, reason) (shardproxy_move_alarm) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A move needs an operator ({{ $labels.reason }})"
+          description: "Look at shardctl moves. See docs/monitoring.md."
+
+      - alert: ShardproxyPaused
+        expr: max by (job) (shardproxy_paused_shards) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} shards are paused, and their clients wait"
+          description: "If the pause was forgotten, run shardctl resume."
+
+      - alert: ShardproxyPanic
+        expr: increase(shardproxy_panics_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A session of proxy {{ $labels.instance }} has ended by a bug"
+          description: "The log has the stack."
+
+      - alert: ShardproxySpansLost
+        expr: sum by (job, instance) (rate(shardproxy_trace_spans_total{result!="sent"}[5m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Proxy {{ $labels.instance }} loses spans"
+          description: "The collector is slow or away. See docs/traces.md."
