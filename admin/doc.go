@@ -2,7 +2,7 @@
 // client can read, and over HTTP as metrics and health.
 //
 //	catalog ◄──── Operator ──┐
-//	                         ├─ Console ── SHOW POOLS …       PostgreSQL's protocol, behind the proxy's login
+//	                         ├─ Console ── SHOW POOLS …       PostgreSQL's protocol, behind the proxy's login; admin/page shows its tables
 //	proxy.Server ── Source ──┤
 //	                         └─ Collector ── HTTP /metrics    Prometheus; beside it /healthz and /readyz
 //

@@ -72,9 +72,9 @@ func (l load) effect(from topology.ShardID, r heat.Relief) string {
 		return "a move would bring little"
 	}
 	change := func(name string, before, by int) string {
-		return fmt.Sprintf("%s from %.3g%% to %.3g%%", name, l.Percent(before), l.Percent(before+by))
+		return fmt.Sprintf("%s from %.1f%% to %.1f%%", name, l.Percent(before), l.Percent(before+by))
 	}
-	target := fmt.Sprintf("a new shard gets %.3g%%", l.Percent(r.Load))
+	target := fmt.Sprintf("a new shard gets %.1f%%", l.Percent(r.Load))
 	if r.To != heat.NewShard {
 		target = change(l.name(r.To), l.Shards[r.To], r.Load)
 	}

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -25,7 +26,7 @@ const (
 	httpCloseTimeout = 2 * time.Second
 )
 
-// HTTPConfig says what is served over HTTP. There is no login.
+// HTTPConfig says what is served over HTTP. Only the page has a login.
 type HTTPConfig struct {
 	Address string // host:port that Run listens on
 	Pprof   bool   // profiles under /debug/pprof/
@@ -34,11 +35,13 @@ type HTTPConfig struct {
 	// NotReady returns the reasons why no new client should be sent to this proxy, such as starting or draining. No
 	// reason means ready.
 	NotReady func() []string
-	Notes    func() []string // returns further lines for /readyz; may be nil
+	Notes    func() []string    // returns further lines for /readyz; may be nil
+	Page     http.Handler       // the web page, for / and /static/; may be nil
+	TLS      func() *tls.Config // for clients that begin with TLS; may be nil, or return nil
 	Log      *slog.Logger
 }
 
-// HTTP serves /metrics, /healthz and /readyz.
+// HTTP serves /metrics, /healthz, /readyz and the web page.
 type HTTP struct {
 	cfg     HTTPConfig
 	handler http.Handler
@@ -66,6 +69,10 @@ func NewHTTP(cfg HTTPConfig) *HTTP {
 	})
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { answer(w, http.StatusOK, "ok") })
 	mux.HandleFunc("GET /readyz", h.ready)
+	if cfg.Page != nil {
+		mux.Handle("GET /{$}", cfg.Page)
+		mux.Handle("GET /static/", cfg.Page)
+	}
 	if cfg.Pprof {
 		mux.HandleFunc("GET /debug/pprof/", pprof.Index)
 		mux.HandleFunc("GET /debug/pprof/cmdline", pprof.Cmdline)
@@ -91,6 +98,9 @@ func (h *HTTP) Serve(ctx context.Context, listener net.Listener) error {
 	server := &http.Server{
 		Handler: h.handler, ReadTimeout: httpReadTimeout, WriteTimeout: httpWriteTimeout, IdleTimeout: httpIdleTimeout,
 		MaxHeaderBytes: httpHeaderMax, ErrorLog: slog.NewLogLogger(h.cfg.Log.Handler(), slog.LevelDebug),
+	}
+	if h.cfg.TLS != nil {
+		listener = acceptTLS(server, listener, h.cfg.TLS)
 	}
 	closed := make(chan struct{})
 	stop := context.AfterFunc(ctx, func() {

@@ -106,6 +106,22 @@ func (s Secret) matches(user, password string) bool {
 	return s != "" && equalStrings(password, string(s))
 }
 
+// Admits reports whether a client that has sent its password in clear text passes a method. With MethodTrust it
+// needs the password all the same: a web server in front would pass on anybody. The check takes the time of a SCRAM
+// verifier for every secret, also for none, so that it does not show which users exist.
+func (s Secret) Admits(st *Startup, method Method, password string) bool {
+	if _, ok := s.verifier(); !ok {
+		_, _ = deriveKeys(password, make([]byte, scramSaltBytes), scramIterations)
+	}
+	switch {
+	case method == MethodCert:
+		return st.PeerCN != "" && st.PeerCN == st.User()
+	case method == MethodReject, method == MethodSCRAM && s.isMD5():
+		return false
+	}
+	return password != "" && s.matches(st.User(), password)
+}
+
 // md5Answer returns the correct answer to an md5 request with this salt. It returns false for a SCRAM verifier, which
 // cannot give the answer.
 func (s Secret) md5Answer(user string, salt []byte) (string, bool) {

@@ -49,6 +49,16 @@ func LoadServerTLS(files ServerTLSFiles) (*ServerTLS, error) {
 	return s, nil
 }
 
+// ForHTTP returns the current configuration for a web server. It returns nil if s is nil.
+func (s *ServerTLS) ForHTTP() *tls.Config {
+	if s == nil {
+		return nil
+	}
+	config := s.current.Load().config.Clone()
+	config.NextProtos = []string{"http/1.1"}
+	return config
+}
+
 // Reload reads the files again. After an error, the last good configuration stays in use.
 func (s *ServerTLS) Reload() error {
 	_, err := s.reload()

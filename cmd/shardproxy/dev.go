@@ -66,7 +66,7 @@ finds the data again.`,
 	f.IntVar(&o.cluster.Spares, "spare", 0, "primaries that are no shards, each with an empty database: dev.json names them for shardctl shard add")
 	f.BoolVar(&o.cluster.Ephemeral, "ephemeral", false, "do not sync to disk, and remove the data at the end")
 	f.StringVar(&o.listen, "listen", "127.0.0.1:6432", "address of the proxy; port 0 takes a free one")
-	f.StringVar(&o.http, "http", "127.0.0.1:9932", "address of metrics and health; port 0 takes a free one")
+	f.StringVar(&o.http, "http", "127.0.0.1:9932", "address of the web page, metrics and health; port 0 takes a free one")
 	f.StringArrayVar(&o.tables, "table", nil, "TABLE.COLUMN: the shard key of a table that no rule finds (repeatable)")
 	f.StringArrayVar(&o.reference, "reference", nil, "TABLE: a full copy on every shard (repeatable)")
 	f.IntVar(&o.proxies, "proxies", 1, "number of proxies; those after the first are processes on free ports")
@@ -290,6 +290,7 @@ func greet(out io.Writer, c *devcluster.Cluster, a address, config string, proxi
 	for _, n := range c.Spares {
 		fmt.Fprintf(out, "  spare    %s\n", postgres.DSN(devcluster.User, devcluster.Password, n.Host, n.Port, n.Database))
 	}
+	fmt.Fprintf(out, "  page     %s/  (user %s, password %s)\n", proxies[0].HTTP, devcluster.User, devcluster.Password)
 	fmt.Fprintf(out, "  metrics  %s/metrics\n", proxies[0].HTTP)
 	fmt.Fprintf(out, "  all      %s/dev.json\n\n", c.Dir)
 	fmt.Fprintf(out, "Try:\n  psql %s%s -c 'CREATE TABLE users (id bigint PRIMARY KEY, email text)'\n", dsn, devcluster.Database)

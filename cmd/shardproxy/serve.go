@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -17,6 +18,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shardproxy/admin"
+	"shardproxy/admin/page"
 	"shardproxy/cluster"
 	"shardproxy/internal/config"
 	"shardproxy/internal/version"
@@ -314,6 +316,10 @@ func (s *service) serveClients(ctx context.Context, g *errgroup.Group) {
 		}
 		h := admin.NewHTTP(admin.HTTPConfig{
 			Pprof: s.config.Admin.Pprof, Metrics: metrics, Details: admin.NewDetails(s.server), NotReady: s.server.Ready, Notes: s.notes, Log: s.log,
+			Page: s.console.Page(page.Reach(s.config.Admin.Page), func(ctx context.Context, l page.Login) error {
+				return s.server.CheckPassword(ctx, l.User, l.Password, net.TCPAddrFromAddrPort(l.From), l.TLS)
+			}),
+			TLS: func() *tls.Config { return s.process.tls.Load().ForHTTP() },
 		})
 		s.log.Info("metrics and health", "address", s.web.Addr().String())
 		run(func(ctx context.Context) error { return h.Serve(ctx, s.web) })

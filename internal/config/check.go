@@ -66,6 +66,10 @@ func (c *Config) Check() []Problem {
 	}
 	k.gossip(c)
 	k.traces(&c.Traces)
+	k.oneOf("admin.page", c.Admin.Page, "off", "loopback", "tls", "any")
+	if c.Admin.Page == "tls" && c.Listen.TLSCert == "" {
+		k.addf("admin.page", "\"tls\" needs listen.tls_cert")
+	}
 	k.oneOf("log.level", c.Log.Level, "debug", "info", "warn", "error")
 	k.oneOf("log.format", c.Log.Format, "text", "json")
 	return k.problems

@@ -52,6 +52,7 @@ type Listen struct {
 // Admin configures the console and the HTTP server.
 type Admin struct {
 	HTTP       string   `toml:"http"`
+	Page       string   `toml:"page"`
 	Users      []string `toml:"users"`
 	StatsUsers []string `toml:"stats_users"`
 	Pprof      bool     `toml:"pprof"`

@@ -21,7 +21,7 @@ func Default() *Config {
 			MaxStartupBytes:    10_000,                // PostgreSQL's MAX_STARTUP_PACKET_LENGTH
 			DrainTimeout:       Duration{time.Minute},
 		},
-		Admin: Admin{HTTP: "127.0.0.1:9932", Users: []string{}, StatsUsers: []string{}},
+		Admin: Admin{HTTP: "127.0.0.1:9932", Page: "loopback", Users: []string{}, StatsUsers: []string{}},
 		Auth: Auth{Rules: []AuthRule{
 			{Type: "local", Database: "all", User: "all", Method: "scram-sha-256"},
 			{Type: "host", Database: "all", User: "all", Address: "all", Method: "scram-sha-256"},

@@ -26,6 +26,7 @@ const keys = `
 	listen.max_startup_bytes    live
 	listen.drain_timeout        live
 	admin.http                  restart
+	admin.page                  restart
 	admin.users                 live
 	admin.stats_users           live
 	admin.pprof                 restart

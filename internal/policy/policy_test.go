@@ -90,6 +90,9 @@ const policy = `
 	rebalance/join rebalance/weigh                  < admin
 	admin/form                                      < admin
 	topology                                        < admin/form
+	admin/form router                               < admin/page
+	admin/page                                      < admin
+	admin/page                                      < cmd/shardproxy
 
 	text                                            < internal/textfile
 	topology toml internal/textfile                 < internal/config
@@ -129,7 +132,7 @@ const policy = `
 
 // testPolicy lists what every test may import, in addition to what its package may.
 var testPolicy = []string{
-	"backend/backendtest", "internal/pgtest", "internal/postgres", "internal/config", "internal/plot", "wire", "topology", "fence",
+	"admin/page", "backend/backendtest", "internal/pgtest", "internal/postgres", "internal/config", "internal/plot", "wire", "topology", "fence",
 	"topology/topologytest", "topology/catalog", "topology/gossip", "topology/keeper", "topology/inspect",
 	"tracing", "tracing/tracingtest",
 	"pgx", "pgconn", "pgproto3", "libpq", "cmp", "goleak", "rapid", "errgroup",
