@@ -129,6 +129,15 @@ func (d *Decisions) Outcome(ctx context.Context, first *topology.Shard, gid stri
 // forget deletes old decisions of a shard whose participants have all committed. Tombstones stay: a proxy that hangs may still want to commit. The
 // decisions of a participant that does not answer stay too.
 func (d *Decisions) forget(ctx context.Context, snap *topology.Snapshot, first *topology.Shard) error {
+	for {
+		if gone, err := d.forgetSome(ctx, snap, first); err != nil || gone < forgetMost/2 {
+			return err
+		}
+	}
+}
+
+// forgetSome is forget for at most forgetMost decisions. It tells how many are gone.
+func (d *Decisions) forgetSome(ctx context.Context, snap *topology.Snapshot, first *topology.Shard) (int, error) {
 	waiting := make(map[string][]string) // participant → gids
 	var all []string
 	err := d.service.On(ctx, first, func(c *backend.Conn) error {
@@ -144,7 +153,7 @@ func (d *Decisions) forget(ctx context.Context, snap *topology.Snapshot, first *
 		return err
 	})
 	if err != nil || len(all) == 0 {
-		return err
+		return 0, err
 	}
 	keep := make(map[string]bool)
 	for name, gids := range waiting {
@@ -163,15 +172,15 @@ func (d *Decisions) forget(ctx context.Context, snap *topology.Snapshot, first *
 		}
 	}
 	var gone []string
-	for _, gid := range all {
+	for _, gid := range slices.Compact(all) {
 		if !keep[gid] {
 			gone = append(gone, backend.Literal(gid))
 		}
 	}
 	if len(gone) == 0 {
-		return nil
+		return 0, nil
 	}
-	return d.service.On(ctx, first, func(c *backend.Conn) error {
+	return len(gone), d.service.On(ctx, first, func(c *backend.Conn) error {
 		_, err := c.Rows(ctx, "DELETE FROM shardproxy.commits WHERE gid IN ("+strings.Join(gone, ",")+")")
 		return err
 	})

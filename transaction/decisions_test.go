@@ -89,6 +89,7 @@ func TestForget(t *testing.T) {
 	c.Query(0, `INSERT INTO shardproxy.commits (gid, at, aborted, participants) VALUES
 		('new', now(), false, '{s2}'), ('over', now() - interval '1 hour', false, '{s2}'), ('waits', now() - interval '1 hour', false, '{s2}'),
 		('tombstone', now() - interval '1 hour', true, '{}'), ('unknown', now() - interval '1 hour', false, '{s2,s9}')`)
+	c.Query(0, "INSERT INTO shardproxy.commits (gid, at, participants) SELECT i, now() - interval '1 hour', '{s2}' FROM generate_series(1, 2500) i")
 	if err := c.decisions.forget(t.Context(), c.Map, &c.Map.Shards[0]); err != nil {
 		t.Fatal(err)
 	}
