@@ -76,12 +76,15 @@ func (a *addition) restore(ctx context.Context) error {
 	}
 	said.Reset()
 	psql := a.tool(ctx, dir, a.new.node, "psql", "--no-psqlrc", "--quiet", "--single-transaction", "--output="+os.DevNull, "--set=ON_ERROR_STOP=1", "--set=VERBOSITY=verbose")
-	psql.Stdin, psql.Stderr = &sql, &said
+	psql.Stdin, psql.Stderr = bytes.NewReader(extensionComment.ReplaceAll(sql.Bytes(), nil)), &said
 	if err := psql.Run(); err != nil {
 		return toolFailed("the schema of "+a.old.name+" cannot be made on shard "+a.shard.Name, err, said.String())
 	}
 	return nil
 }
+
+// extensionComment matches the comment on an extension in a dump. CREATE EXTENSION makes the same one, and only the extension's owner may repeat it.
+var extensionComment = regexp.MustCompile(`(?m)^-- Name: EXTENSION .*; Type: COMMENT;.*\n--\n\nCOMMENT ON EXTENSION .* IS '(?:[^']|'')*';$`)
 
 // tool returns the command for one of PostgreSQL's programs. The environment says how to connect, because other users can see a command line.
 func (a *addition) tool(ctx context.Context, dir string, node topology.Node, name string, args ...string) *exec.Cmd {
