@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,7 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/spf13/cobra"
 
-	"shardproxy/admin/form"
+	"shardproxy/rebalance/adopt/advice"
 	"shardproxy/router"
 	"shardproxy/topology"
 )
@@ -71,25 +70,40 @@ func (w *workload) add(sql string, calls int64, ms float64) error {
 
 func (o *options) lintCommand() *cobra.Command {
 	var from, file string
+	var shards int
+	var places choiceFlags
 	cmd := &cobra.Command{
-		Use:   "lint [--from DSN | --file FILE]",
+		Use:   "lint [--from DSN] [--file FILE] [--shards N]",
 		Short: "Which statements of an application run on one shard, which on several, and which are refused",
 		Long: `Plans each statement as the proxy would, and says how it would be run (docs/sql.md), how much of all calls and of all time it is, why it
-is not for one shard, and what would help. Nothing is run. The tables must be there: create them through a proxy first.
+is not for one shard, and what would help. Nothing is run.
+
+With --shards no proxy is needed: the tables are those of --from, at the places that adopt would give them on so many shards. Without
+it, the proxy plans by the tables and shards that its cluster has.
 
 The statements are those of pg_stat_statements on the shards, read through the proxy, with --from those of another server, such as the
 one PostgreSQL that the application uses today; or those of a file: a log of PostgreSQL (stderr or csvlog, with log_statement or
 log_min_duration_statement), SQL, or one statement a line. The file - is standard input.
 
 Exit status: 1 if a statement is refused.`,
-		Example: "  shardctl lint --from postgres://dba@old-server/app\n  shardctl lint --file postgresql.log --json\n  echo 'SELECT * FROM orders' | shardctl lint --file -",
+		Example: "  shardctl lint --from postgres://dba@old-server/app --shards 4\n  shardctl lint --file postgresql.log --json\n  echo 'SELECT * FROM orders' | shardctl lint --file -",
 		Args:    between(0, 0), ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if from != "" && file != "" {
-				return usageError{cmd.CommandPath(), errors.New("--from and --file exclude each other")}
+			choice, err := places.choice()
+			switch ahead := cmd.Flags().Changed("shards"); {
+			case ahead && from == "":
+				err = errors.New("--shards needs --from, the server that has the tables")
+			case ahead:
+				err = cmp.Or(err, checkShards(shards))
+			case from != "" && file != "":
+				err = errors.New("--from and --file exclude each other, except with --shards")
+			case places.owner != "" || len(choice.Places) > 0:
+				err = errors.New("places of tables go with --shards")
+			}
+			if err != nil {
+				return usageError{cmd.CommandPath(), err}
 			}
 			w := &workload{forms: map[string]*usage{}}
-			var err error
 			switch {
 			case file != "":
 				err = w.readFile(cmd.InOrStdin(), file)
@@ -98,7 +112,9 @@ Exit status: 1 if a statement is refused.`,
 			default:
 				err = o.readShards(cmd, w)
 			}
-			if err == nil {
+			if err == nil && shards > 0 {
+				err = w.judgeAhead(cmd.Context(), from, shards, choice)
+			} else if err == nil {
 				err = o.judge(cmd, w)
 			}
 			if err != nil {
@@ -109,6 +125,8 @@ Exit status: 1 if a statement is refused.`,
 	}
 	cmd.Flags().StringVar(&from, "from", "", "DSN of a server with pg_stat_statements")
 	cmd.Flags().StringVar(&file, "file", "", "log or SQL; - for standard input")
+	cmd.Flags().IntVar(&shards, "shards", 0, "plan for so many shards, which need not exist, by the tables of --from")
+	places.add(cmd)
 	return cmd
 }
 
@@ -118,15 +136,18 @@ func (c *client) judge(cmd *cobra.Command, w *workload) error {
 	if err != nil {
 		return err
 	}
-	sequence := "$0"
+	if shards, err := c.query(cmd, "SHOW DATABASES"); err == nil && len(shards.rows) == 1 {
+		fmt.Fprintln(cmd.ErrOrStderr(), "shardctl: warning: the cluster has one shard, which answers nearly all. To plan for more, add --shards N and --from with the DSN of that shard")
+	}
+	var sequence topology.TableName
 	for i := range t.rows {
 		if name := t.value(i, "name"); t.value(i, "kind") == "other" {
-			sequence = "${1}" + form.Literal(topology.Identifier(t.value(i, "schema"))+"."+topology.Identifier(name))
+			sequence = topology.TableName{Schema: t.value(i, "schema"), Name: name}
 		}
 	}
 	return c.connected(cmd, lintTime, func(ctx context.Context, conn *pgconn.PgConn) error {
 		for _, u := range w.order {
-			if err := u.judge(ctx, conn, ofSequence.ReplaceAllString(u.sql, sequence)); err != nil {
+			if err := u.judge(ctx, conn, advice.WithSequence(u.sql, sequence)); err != nil {
 				return err
 			}
 			if u.plan == plans[0] && u.first != u.sql { // the plan may depend on literals
@@ -138,9 +159,6 @@ func (c *client) judge(cmd *cobra.Command, w *workload) error {
 		return nil
 	})
 }
-
-// ofSequence matches a call such as nextval whose sequence has become a parameter. Any sequence gives the same plan.
-var ofSequence = regexp.MustCompile(`(?i)(\b(?:next|curr|set)val\s*\(\s*)\$\d+`)
 
 // judge lets the proxy plan one statement.
 func (u *usage) judge(ctx context.Context, conn *pgconn.PgConn, sql string) error {

@@ -27,6 +27,11 @@ const statementsSQL = `SELECT query, calls, coalesce(to_jsonb(s)->>'total_exec_t
 
 // readServer reads the statements of another server.
 func (w *workload) readServer(ctx context.Context, dsn string) error {
+	return onServer(ctx, dsn, func(ctx context.Context, conn *pgconn.PgConn) error { return w.readStatements(ctx, conn, "") })
+}
+
+// onServer runs f with a connection to a server, and explains errors.
+func onServer(ctx context.Context, dsn string, f func(context.Context, *pgconn.PgConn) error) error {
 	cfg, err := pgconn.ParseConfig(dsn)
 	if err != nil {
 		return err // pgconn hides the password in the error
@@ -36,7 +41,7 @@ func (w *workload) readServer(ctx context.Context, dsn string) error {
 	conn, err := pgconn.ConnectConfig(ctx, cfg)
 	if err == nil {
 		defer conn.Close(context.WithoutCancel(ctx))
-		err = w.readStatements(ctx, conn, "")
+		err = f(ctx, conn)
 	}
 	if err != nil {
 		return explain("the server", cfg, err)
@@ -67,18 +72,20 @@ func (c *client) readShards(cmd *cobra.Command, w *workload) error {
 	return nil
 }
 
+var errNoStatements = errors.New("there is no pg_stat_statements: add it to shared_preload_libraries and CREATE EXTENSION pg_stat_statements, or use --file with a log")
+
 func (w *workload) readStatements(ctx context.Context, conn *pgconn.PgConn, hint string) error {
 	results, err := conn.Exec(ctx, hint+statementsSQL).ReadAll()
 	var refused *pgconn.PgError
 	if errors.As(err, &refused) && (refused.Code == "42P01" || refused.Code == "55000") {
-		return errors.New("there is no pg_stat_statements: add it to shared_preload_libraries and CREATE EXTENSION pg_stat_statements, or use --file with a log")
+		return errNoStatements
 	}
 	if err != nil {
 		return err
 	}
 	for _, row := range results[0].Rows {
 		sql := string(row[0])
-		if hint != "" && strings.Contains(sql, "shardproxy") {
+		if hint != "" && strings.Contains(sql, "shardproxy") || strings.Contains(sql, "FROM pg_stat_statements s WHERE dbid") { // ours
 			continue
 		}
 		calls, _ := strconv.ParseInt(string(row[1]), 10, 64)

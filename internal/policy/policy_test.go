@@ -77,6 +77,8 @@ const policy = `
 	rebalance/mover fence pgx pgconn errgroup       < rebalance/join
 	topology topology/catalog topology/keeper       < rebalance/join
 	topology/inspect topology/fingerprint           < rebalance/join
+	topology topology/inspect topology/catalog      < rebalance/adopt
+	globalindex across pgconn                       < rebalance/adopt
 
 	topology fence rebalance/mover errgroup         < doctor
 	topology/catalog topology/gossip globalindex    < doctor
@@ -118,6 +120,7 @@ const policy = `
 	cobra errgroup unix tracing                     < cmd/shardproxy
 	topology internal/config cobra pgconn           < cmd/shardctl
 	topology/catalog rebalance/place                < cmd/shardctl
+	rebalance/adopt topology/inspect                < cmd/shardctl
 	internal/textfile internal/version              < cmd/shardctl
 	admin admin/form router progressbar             < cmd/shardctl
 

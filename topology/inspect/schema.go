@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"regexp"
+	"strings"
 
 	"shardproxy/topology"
 )
@@ -41,6 +42,24 @@ func LoadSchema(ctx context.Context, query Query, rules topology.KeyRules) (*top
 const ReadSettings = "SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL jit = off; SET LOCAL join_collapse_limit = 1; SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off"
 
 func loadSchema(ctx context.Context, query Query, rules topology.KeyRules) (*topology.Schema, error) {
+	d, err := describe(ctx, query)
+	if err != nil {
+		return nil, err
+	}
+	return topology.NewSchema(*d, rules), nil
+}
+
+// indexedSQL is the condition that the database has what global indexes need. Only then are unique indexes and foreign keys read.
+const indexedSQL = `to_regnamespace('` + topology.IndexSchema + `') IS NOT NULL`
+
+// DescribeAsIndexed reads a database as if it had what global indexes need, so with its unique indexes and foreign keys. For the session of query see LoadSchema.
+func DescribeAsIndexed(ctx context.Context, query Query) (*topology.Description, error) {
+	return describe(ctx, func(ctx context.Context, sql string) ([][]string, error) {
+		return query(ctx, strings.ReplaceAll(sql, indexedSQL, "true"))
+	})
+}
+
+func describe(ctx context.Context, query Query) (*topology.Description, error) {
 	l := loader{query: query}
 	if err := l.readTables(ctx); err != nil {
 		return nil, err
@@ -67,7 +86,7 @@ func loadSchema(ctx context.Context, query Query, rules topology.KeyRules) (*top
 		return nil, err
 	}
 	d.Relations = l.tables
-	return topology.NewSchema(d, rules), nil
+	return &d, nil
 }
 
 // readState reads which database this is, and whether it has a fence and global indexes.
@@ -96,7 +115,7 @@ func (l *loader) readShown(ctx context.Context, d *topology.Description) error {
 	return nil
 }
 
-const stateSQL = `to_regclass('shardproxy.fence') IS NOT NULL, to_regnamespace('` + topology.IndexSchema + `') IS NOT NULL, ` + originSQL
+const stateSQL = `to_regclass('shardproxy.fence') IS NOT NULL, ` + indexedSQL + `, ` + originSQL
 
 // takeState reads a row that begins with the values of stateSQL, and puts them into d. It returns the values that follow. Their number must be further.
 func takeState(rows [][]string, further int, d *topology.Description) (fields, error) {
@@ -125,7 +144,7 @@ const UserNamespace = `n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_sc
 const ownTrigger = `(p.pronamespace IN (to_regnamespace('shardproxy'), to_regnamespace('` + topology.IndexSchema + `'), to_regnamespace('` + topology.PlaceSchema + `')) IS TRUE)`
 
 // uniquesSQL returns the unique indexes of table c in schema n as JSON, if unique indexes must hold over all shards: see topology.Unique.
-const uniquesSQL = `CASE WHEN to_regnamespace('` + topology.IndexSchema + `') <> n.oid AND c.relkind IN ('r', 'p') THEN (
+const uniquesSQL = `CASE WHEN ` + indexedSQL + ` AND n.nspname <> '` + topology.IndexSchema + `' AND c.relkind IN ('r', 'p') THEN (
 			SELECT json_agg(json_build_object('Name', x.relname, 'OID', x.oid::bigint, 'Primary', i.indisprimary, 'Late', NOT i.indimmediate, 'Partial', i.indpred IS NOT NULL,
 				'Row', CASE WHEN NOT i.indisunique THEN (SELECT json_agg(a.attname ORDER BY a.attnum) FROM pg_constraint k JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = ANY (k.conkey)
 					WHERE k.conrelid = c.oid AND k.contype = 'p') END,
@@ -151,7 +170,7 @@ const findsRows = `right(x.relname, length('` + topology.LookUpSuffix + `')) = '
 	AND EXISTS (SELECT FROM pg_proc p WHERE p.proname = 'row_of' AND p.pronamespace = to_regnamespace('` + topology.IndexSchema + `'))`
 
 // foreignKeysSQL returns the foreign keys of table c as JSON, if foreign keys must hold over all shards: see topology.ForeignKey.
-const foreignKeysSQL = `CASE WHEN to_regnamespace('` + topology.IndexSchema + `') IS NOT NULL AND c.relkind IN ('r', 'p') THEN (
+const foreignKeysSQL = `CASE WHEN ` + indexedSQL + ` AND c.relkind IN ('r', 'p') THEN (
 			SELECT json_agg(json_build_object('Name', k.conname, 'Parent', k.confrelid::bigint, 'Deferrable', k.condeferrable, 'Late', k.condeferred,
 				'Cascades', k.confdeltype = 'c', 'Resets', k.confdeltype IN ('n', 'd'), 'Home', coalesce(obj_description(k.oid, 'pg_constraint') = '` + topology.HomeMark + `', false),
 				'Marked', k.condeferrable AND coalesce(obj_description(k.oid, 'pg_constraint') = '` + topology.DeferrableMark + `', false),
