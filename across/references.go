@@ -254,6 +254,8 @@ func (s *settler) settleKeys(ctx context.Context, told []globalindex.EntryChange
 // checkKeys has the foreign keys checked that have waited for their keys.
 func (s *settler) checkKeys() error {
 	s.Stmt.Brought = false
+	s.Stmt.Tells = true // all keys were looked for: a violation is final, and the round must not run again
+	defer func() { s.Stmt.Tells = false }()
 	check := s.Cluster.Schema.Statement(globalindex.CheckKeys(true))
 	var lanes []*session.Lane
 	for _, l := range s.Lanes {
