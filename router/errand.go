@@ -182,6 +182,9 @@ func (a triggering) fireOne(table *topology.Table, t *topology.Trigger, fn *topo
 	a.t.Tells = a.t.Tells || len(b.errands) > 0 || fn.Sending != ""
 	changed := b.sending(fn, body)
 	if b.why != nil {
+		if table.Kind == topology.Reference && len(b.errands) > 0 && !b.sharded && !b.builds {
+			b.why.Hint += " Or keep this table and those that the trigger writes on the first shard: run shardctl table add --single before they are made."
+		}
 		a.refuse(b.why)
 	} else if changed != "" {
 		a.errands = append(a.errands, changed)

@@ -36,6 +36,8 @@ func TestErrands(t *testing.T) {
 		{"tasks", "UPDATE tasks SET title = 'x' WHERE id = NEW.id;", "refused: it uses its own table, which is written by the time that other shards are asked"},
 		{"countries", "INSERT INTO currencies (code) VALUES (NEW.code);", "errands: 1"},
 		{"countries", "UPDATE currencies SET code = 'x' RETURNING code INTO NEW.name;", `refused: it needs the result of a write of reference table "currencies"`},
+		{"countries", "DELETE FROM currencies; IF FOUND THEN RETURN NULL; END IF;", "refused: it asks how many rows a statement has changed; or single tables"},
+		{"countries", "DELETE FROM users; IF FOUND THEN RETURN NULL; END IF;", "refused: it asks how many rows a statement has changed"},
 		{"countries", "DELETE FROM users WHERE country = NEW.code;", "errands: 1"},
 	} {
 		snap := testSnapshot(t)
@@ -54,7 +56,9 @@ func TestErrands(t *testing.T) {
 		switch {
 		case a.refusal != nil:
 			_, why, _ := strings.Cut(a.refusal.Message, "shards: ")
-			got = "refused: " + why
+			if got = "refused: " + why; strings.Contains(a.refusal.Hint, "--single") {
+				got += "; or single tables"
+			}
 		case len(a.errands) > 0:
 			got = fmt.Sprintf("errands: %d", strings.Count(a.errands[0], "shardproxy:run:"))
 		}

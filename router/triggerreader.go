@@ -22,6 +22,7 @@ type triggerReader struct {
 	searched []*topology.Table // in which errands find rows that are there
 	reads    []*topology.Table // by what stays
 	builds   bool              // an errand so far is SQL that is put together at run time
+	sharded  bool              // it uses a sharded table
 	why      *Error
 }
 
@@ -88,6 +89,7 @@ func (b *triggerReader) steps(steps []step) {
 
 // judge decides whether a step runs where the trigger fires, or is an errand.
 func (b *triggerReader) judge(p *placer, s *step) {
+	b.sharded = b.sharded || len(p.sharded) > 0
 	if b.summarises(p, s) {
 		b.outer.undivided = true
 		b.outer.alone("trigger " + b.r.name + " computes an aggregate over the rows of the statement")
