@@ -81,8 +81,16 @@ INSERT INTO sc_ref (t, at) SELECT $1, now() WHERE NOT EXISTS (SELECT 1 FROM sc_r
 
 INSERT INTO sc_ref (t, at) SELECT 'w', now() WHERE NOT EXISTS (SELECT 1 FROM sc_ref WHERE t = 'w') RETURNING id
 
--- expect: refused
 UPDATE sc_ref SET id = nextval('sc_s') WHERE t = 'none'
+
+BEGIN
+
+UPDATE sc_ref SET id = 100000 + nextval('sc_s') WHERE t = 'w' RETURNING id
+
+-- each user reads the copy on another shard
+SELECT k.user_id, r.id FROM sc_key k, sc_ref r WHERE r.t = 'w'
+
+ROLLBACK
 
 UPDATE sc_ref SET t = t || nextval('sc_s') WHERE id = 10 RETURNING t
 
