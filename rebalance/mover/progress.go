@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 )
@@ -37,7 +38,8 @@ func ensureProgress(ctx context.Context, conn *pgx.Conn) error {
 		updated_at timestamptz NOT NULL DEFAULT now());
 	CREATE TABLE IF NOT EXISTS shardproxy.progress_doubtful (
 		name text REFERENCES shardproxy.progress ON DELETE CASCADE, identity text, PRIMARY KEY (name, identity))`
-	if _, err := conn.PgConn().Exec(ctx, sql).ReadAll(); err != nil && code(err) != "23505" && code(err) != "42P07" && code(err) != "42P06" {
+	raced := []string{"23505", "42P06", "42P07", "42710"} // another move has just made the schema, the table, or its row type
+	if _, err := conn.PgConn().Exec(ctx, sql).ReadAll(); err != nil && !slices.Contains(raced, code(err)) {
 		return fmt.Errorf("creating shardproxy.progress: %w", err)
 	}
 	return nil
