@@ -74,7 +74,7 @@ func (s *settler) LearnNumbers(t *router.Template) error {
 func (s *settler) allSequences() (names []string) {
 	for name, table := range s.Stmt.Snap.Schema.Tables {
 		if table.Kind == topology.Other && table.Sequence {
-			names = append(names, topology.Identifier(name.Schema)+"."+topology.Identifier(name.Name))
+			names = append(names, name.SQL())
 		}
 	}
 	return names

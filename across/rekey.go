@@ -268,8 +268,7 @@ func (s *Writer) checkMovable(l *session.Lane, table *topology.Table) error {
 	if err := s.checkGuests(l, table); err != nil {
 		return err
 	}
-	name := topology.Identifier(table.Schema) + "." + topology.Identifier(table.Name)
-	bind, err := (&wire.Bind{}).With(nil, nil, [][]byte{[]byte(name), []byte(table.KeyColumn())}, session.PlainResult)
+	bind, err := (&wire.Bind{}).With(nil, nil, [][]byte{[]byte(table.SQL()), []byte(table.KeyColumn())}, session.PlainResult)
 	if err != nil {
 		return err
 	}

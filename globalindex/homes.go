@@ -66,13 +66,18 @@ func Free(schema *topology.Schema, parent *topology.Table) (list []string) {
 		for i := range t.ForeignKeys {
 			f := &t.ForeignKeys[i]
 			if to := schema.ParentOf(f); t.Schema != topology.IndexSchema && to != nil && to.HoldsKeys() && parents[to.Name] == parent {
-				list = append(list, fmt.Sprintf("SELECT shardproxy_index.free_key(%s::pg_catalog.regclass, %s, %s::pg_catalog.regclass)",
-					topology.Literal(t.SQL()), topology.Literal(f.Name), topology.Literal(parent.SQL())))
+				list = append(list, Unbind(t, f, parent))
 			}
 		}
 	}
 	slices.Sort(list)
 	return list
+}
+
+// Unbind is the reverse of Reference.Bind: the SQL has a foreign key lead to its parent again.
+func Unbind(t *topology.Table, f *topology.ForeignKey, parent *topology.Table) string {
+	return fmt.Sprintf("SELECT shardproxy_index.free_key(%s::pg_catalog.regclass, %s, %s::pg_catalog.regclass)",
+		topology.Literal(t.SQL()), topology.Literal(f.Name), topology.Literal(parent.SQL()))
 }
 
 // Unsettle is the SQL that takes back what Settle has said of a foreign key.

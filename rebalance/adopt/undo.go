@@ -109,8 +109,7 @@ func (a *Adoption) strip(ctx context.Context) error {
 			if f.Home {
 				statements = append(statements, showingComment(name, f.Name, globalindex.Unsettle(t, &f)))
 			} else if schema.LeadsToKeys(&f) {
-				statements = append(statements, showingComment(name, f.Name, fmt.Sprintf("SELECT shardproxy_index.free_key(%s, %s, %s)",
-					topology.Literal(t.SQL()), topology.Literal(f.Name), topology.Literal(schema.KeyParent(&f).SQL()))))
+				statements = append(statements, showingComment(name, f.Name, globalindex.Unbind(t, &f, schema.KeyParent(&f))))
 			}
 		}
 	}
