@@ -16,15 +16,14 @@ import (
 // followIndexes makes the tables of entries for new unique indexes that span shards, and removes those of indexes that are
 // gone. Renaming a column makes another index of it. The result has the new indexes, whose entries are still to be written.
 func (s *definer) followIndexes(ctx context.Context) ([]globalindex.Index, error) {
-	own := s.Tx.Own.Schema
-	if !own.Indexed {
+	if !s.Tx.Own.Schema.Indexed {
 		return nil, nil
 	}
-	if err := s.keepEntries(ctx); err != nil {
+	part, err := s.keepEntries(ctx, s.changedPart())
+	if err != nil {
 		return nil, err
 	}
-	own = s.Tx.Own.Schema
-	part := s.changedPart()
+	own := s.Tx.Own.Schema
 	statements := s.followWatches(part)
 	if len(globalindex.Leftover(part.Now)) > 0 {
 		for _, name := range globalindex.Leftover(own) {
@@ -64,19 +63,23 @@ func (s *definer) followIndexes(ctx context.Context) ([]globalindex.Index, error
 	return made, s.onBegunThenRead(ctx, strings.Join(statements, ";"))
 }
 
-// keepEntries has the entries follow an index that has got another name, or whose table has: to write them anew would keep clients waiting.
-func (s *definer) keepEntries(ctx context.Context) error {
+// keepEntries has the entries follow an index that has got another name, or whose table has: to write them anew would keep clients waiting. It returns the
+// changed part of the schema as it is afterwards.
+func (s *definer) keepEntries(ctx context.Context, part topology.Part) (topology.Part, error) {
 	if s.Stmt.Reshapes != nil {
-		return nil
+		return part, nil
 	}
-	statements, kept := globalindex.Kept(s.Stmt.Snap.Schema, s.Tx.Own.Schema, globalindex.Lacking(s.changedPart().Now))
+	statements, kept := globalindex.Kept(s.Stmt.Snap.Schema, s.Tx.Own.Schema, globalindex.Lacking(part.Now))
 	if len(kept) == 0 {
-		return nil
+		return part, nil
 	}
 	for _, x := range kept {
 		statements = append(statements, x.Rearm())
 	}
-	return s.onBegunThenRead(ctx, strings.Join(statements, ";"))
+	if err := s.onBegunThenRead(ctx, strings.Join(statements, ";")); err != nil {
+		return part, err
+	}
+	return s.changedPart(), nil
 }
 
 // freeColumns lets a statement drop columns of a table or change their types, or make it a partition. Triggers of global indexes and of the fence would keep
