@@ -17,7 +17,7 @@ const settings = `SET shardproxy.read = 'primary'; SET client_encoding = 'UTF8';
 	SET standard_conforming_strings = on; SET row_security = off; SET default_transaction_isolation = 'read committed'; SET client_min_messages = warning;
 	SET jit = off; SET statement_timeout = 0; SET idle_in_transaction_session_timeout = 0; SET lock_timeout = '200ms'`
 
-// How long a step is tried again that clients are in the way of. The last one may have to outlast a dump.
+// How long a step is tried again while the locks of clients block it. The exchange may have to wait for the end of a dump.
 const (
 	patience         = time.Minute
 	exchangePatience = 24 * time.Hour
@@ -79,8 +79,8 @@ func (c conn) rows(ctx context.Context, sql string) (rows [][]string, err error)
 	return rows, err
 }
 
-// patiently runs a step again while it fails because of what clients do. The step must leave no transaction open. Clients may wait behind each attempt, so the
-// pauses between them are longer.
+// patiently runs a step again while it fails because of other transactions. The step must leave no transaction open. Clients may wait behind each attempt, so each
+// pause is longer than the attempt before.
 func patiently(ctx context.Context, limit time.Duration, step func() error) error {
 	for end := time.Now().Add(limit); ; {
 		began := time.Now()

@@ -117,7 +117,7 @@ func (r *run) insert(ctx context.Context, p *pair, rows []row) error {
 	return nil
 }
 
-// catchUp copies what has changed until little is left, or until that does not help any more.
+// catchUp copies changed rows until few are left, or until their number no longer falls.
 func (r *run) catchUp(ctx context.Context) error {
 	fewest, noted := 0, time.Now()
 	for futile := 0; futile < roundsMax; futile++ {

@@ -24,7 +24,7 @@ type Change struct {
 	Progress func(text string)
 }
 
-// Cluster is what a Change has to know of the shards and tables.
+// Cluster has the names of the shards, and the places of the tables.
 type Cluster struct {
 	Shards []string                      // in order
 	Keys   map[topology.TableName]string // the shard key, or the column by which the rows live with others
@@ -135,7 +135,7 @@ func (c *Change) Run(ctx context.Context) error {
 	return err
 }
 
-// Abort removes what a change has left that was broken off.
+// Abort removes the new tables, logs and triggers of an interrupted change.
 func Abort(ctx context.Context, proxy *pgconn.Config) error {
 	c, err := begin(ctx, proxy)
 	if err == nil {
@@ -144,7 +144,7 @@ func Abort(ctx context.Context, proxy *pgconn.Config) error {
 	return err
 }
 
-// begin opens the only session that changes places, and removes what another has left.
+// begin opens the only session that changes places, and removes the tables, logs and triggers of an earlier one.
 func begin(ctx context.Context, proxy *pgconn.Config) (conn, error) {
 	c, err := connect(ctx, proxy)
 	if err != nil {

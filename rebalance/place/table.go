@@ -25,10 +25,10 @@ type table struct {
 	Hides   bool     // it has row level security
 	Keeps   string   // why another table cannot take its place; "": it can
 
-	Early  []string // gives the new table what it needs while it gets its rows
+	Early  []string // indexes, constraints and options, before the copy
 	Grants []string
-	Late   []string // gives it the rest, while the old table is still there
-	Leave  []string // keeps what would be dropped with the old table
+	Late   []string // triggers, policies and views, while the old table is still there
+	Leave  []string // saves the sequences and their values from the DROP of the old table
 	Arrive []string // behind the exchange
 
 	ForeignKeys []foreignKey // from the table and to it
