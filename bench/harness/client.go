@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"strconv"
 	"time"
 )
 
@@ -19,7 +20,7 @@ type endpoint struct {
 	Database string
 }
 
-func (e endpoint) address() string { return fmt.Sprintf("%s:%d", e.Host, e.Port) }
+func (e endpoint) address() string { return net.JoinHostPort(e.Host, strconv.Itoa(e.Port)) }
 
 // client is a raw PostgreSQL connection that throws answers away, so that its own cost stays out
 // of the way of what is measured.

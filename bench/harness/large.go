@@ -60,5 +60,5 @@ func measureLarge(ctx context.Context, t *target, megabytes int) (largeResult, e
 		}
 		result.RSSPeak = m.Peak
 	}
-	return result, nil
+	return result, t.checkWorked(result.CPU)
 }

@@ -1,5 +1,5 @@
-// Command harness measures shardproxy beside plain PostgreSQL, PgBouncer and a bare relay, each a
-// process of its own on this machine: point reads by pgbench, idle clients, a large result.
+// Command harness measures shardproxy beside plain PostgreSQL, PgBouncer, a bare relay and any proxy that the
+// user has started, each a process of its own on this machine: point reads by pgbench, idle clients, a large result.
 // bench/README.md says what the figures mean.
 //
 //	options ─► environment (one PostgreSQL server, loaded) ─► targets ─┬─ pgbench.run ──┐
@@ -89,8 +89,8 @@ func run(ctx context.Context, opts *options) (err error) {
 	r := newReport(opts)
 	err = errors.Join(
 		throughput(ctx, e, opts, r),
-		idle(ctx, e, opts, r),
 		large(ctx, e, opts, r),
+		idle(ctx, e, opts, r), // last: it would set the peak of a given proxy's RSS
 	)
 	r.finish()
 	if r.hasResults() {
@@ -125,11 +125,14 @@ func prepare(ctx context.Context, opts *options, dir string) (*environment, erro
 	case opts.replicas > 0:
 		more = replicatedSettings
 	}
-	server, err := startServer(ctx, dir, more)
+	server, err := startServer(ctx, dir, opts.port, more)
 	if err != nil {
 		return nil, err
 	}
 	e.server = server
+	if opts.port != 0 && server.Port() != opts.port {
+		return e, fmt.Errorf("-port %d is taken, or not allowed", opts.port)
+	}
 	if e.serverUser, err = ownerOf(server); err != nil {
 		return e, err
 	}

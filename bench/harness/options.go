@@ -24,6 +24,7 @@ type options struct {
 	patience   time.Duration
 	scale      int
 	pool       int
+	port       int   // of PostgreSQL; 0: a free one
 	idle       []int // ascending
 	large      int   // MB
 	across     []int // numbers of shards, ascending; if there are some, only what needs several shards is measured
@@ -43,6 +44,12 @@ func parseOptions(args []string) (*options, error) {
 		names[i] = k.name
 	}
 	targets := flags.String("targets", strings.Join(names, ","), "what to measure; a shardproxy that is not built is left out")
+	var given []string
+	flags.Func("target", "also measure a proxy that you start, given as `name=host:port,pid`; pid may be the path of a pid file; repeatable", func(value string) error {
+		given = append(given, value)
+		return nil
+	})
+	port := flags.Int("port", 0, "port of 127.0.0.1 for the harness's PostgreSQL, to which a -target connects; 0: a free one")
 	modes := flags.String("modes", strings.Join(allModes, ","), "pgbench's query modes")
 	clients := flags.String("clients", "1,8,64", "numbers of pgbench's clients")
 	seconds := flags.Float64("seconds", 3, "length of a run")
@@ -63,7 +70,7 @@ func parseOptions(args []string) (*options, error) {
 	o := &options{
 		modes:  list(*modes),
 		window: time.Duration(*seconds * float64(time.Second)),
-		rounds: *rounds, patience: *patience, scale: *scale, pool: *pool, large: *large, shardproxy: *binary, out: *out, docs: *docs, replicas: *replicas,
+		rounds: *rounds, patience: *patience, scale: *scale, pool: *pool, port: *port, large: *large, shardproxy: *binary, out: *out, docs: *docs, replicas: *replicas,
 	}
 	for _, name := range list(*targets) {
 		i := slices.Index(names, name)
@@ -71,6 +78,12 @@ func parseOptions(args []string) (*options, error) {
 			return nil, fmt.Errorf("unknown target %q; there are %s", name, strings.Join(names, ", "))
 		}
 		o.targets = append(o.targets, kinds[i])
+	}
+	if o.port < 0 || o.port > 65535 {
+		return nil, errors.New("port must be from 0 to 65535")
+	}
+	if err := o.addGiven(given); err != nil {
+		return nil, err
 	}
 	for _, mode := range o.modes {
 		if !slices.Contains(allModes, mode) {
@@ -145,7 +158,7 @@ func (o *options) findPrograms(ctx context.Context, e *environment) (err error) 
 	}
 	if _, err := os.Stat(o.shardproxy); errors.Is(err, fs.ErrNotExist) {
 		progress("%s is not built: shardproxy is left out", o.shardproxy)
-		o.targets = slices.DeleteFunc(o.targets, func(k kind) bool { return strings.HasPrefix(k.name, "shardproxy") })
+		o.targets = slices.DeleteFunc(o.targets, func(k kind) bool { return isShardproxy(k.name) })
 		if len(o.targets) == 0 {
 			return errors.New("no target is left")
 		}

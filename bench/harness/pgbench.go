@@ -128,7 +128,7 @@ func (b *pgbench) run(ctx context.Context, t *target, l load) (s sample, err err
 		}
 		s.RSS = m.RSS
 	}
-	return s, nil
+	return s, t.checkWorked(s.CPU)
 }
 
 // interval is a stretch of wall time.

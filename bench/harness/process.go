@@ -24,9 +24,12 @@ const (
 	stopTimeout  = 5 * time.Second
 )
 
-// process is one child: a proxy under test. It ends by stop, or with the harness.
+// process is a proxy under test. A child ends by stop, or with the harness.
 type process struct {
-	name   string
+	name string
+	id   int
+
+	// The rest is zero for a given proxy, which is no child.
 	cmd    *exec.Cmd
 	log    string        // file with its output
 	exited chan struct{} // closed when it has ended and err is set
@@ -49,13 +52,15 @@ func startProcess(name, dir string, user *syscall.Credential, argv ...string) (*
 	}); err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
+	p.id = p.cmd.Process.Pid
 	return p, nil
 }
 
-func (p *process) pid() int { return p.cmd.Process.Pid }
-
-// stop ends the process and returns when it is gone.
+// stop ends a child and returns when it is gone.
 func (p *process) stop() {
+	if p.cmd == nil {
+		return
+	}
 	_ = p.cmd.Process.Signal(syscall.SIGTERM) // fails only if it has ended
 	select {
 	case <-p.exited:
@@ -97,8 +102,10 @@ func (p *process) waitReady(ctx context.Context, at endpoint) error {
 func (p *process) cpu() (time.Duration, error) {
 	const cpuClockSched = 2
 	var ts unix.Timespec
-	err := unix.ClockGettime(int32(^p.pid()<<3|cpuClockSched), &ts)
-	return time.Duration(ts.Nano()), err
+	if err := unix.ClockGettime(int32(^p.id<<3|cpuClockSched), &ts); err != nil {
+		return 0, fmt.Errorf("read the CPU time of process %d, which may have ended: %w", p.id, err)
+	}
+	return time.Duration(ts.Nano()), nil
 }
 
 // memory is what a process holds, in bytes.
@@ -108,7 +115,7 @@ type memory struct {
 }
 
 func (p *process) memory() (memory, error) {
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.pid()))
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.id))
 	if err != nil {
 		return memory{}, err
 	}

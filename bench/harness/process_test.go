@@ -35,7 +35,7 @@ func TestProcessCPU(t *testing.T) {
 		t.Fatal(err)
 	}
 	stopped := func() (fields []string) {
-		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.pid()))
+		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.id))
 		if err != nil {
 			t.Fatal(err)
 		}

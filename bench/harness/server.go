@@ -45,8 +45,8 @@ var commitSettings = map[string]string{"fsync": "on", "synchronous_commit": "on"
 // replicatedSettings let replicas follow.
 var replicatedSettings = map[string]string{"synchronous_commit": "on", "wal_level": "replica", "max_wal_senders": "100", "max_replication_slots": "100"}
 
-// startServer makes an empty server under dir and starts it. more goes before serverSettings.
-func startServer(ctx context.Context, dir string, more map[string]string) (*postgres.Server, error) {
+// startServer makes an empty server under dir and starts it, on port if that is free. more goes before serverSettings.
+func startServer(ctx context.Context, dir string, port int, more map[string]string) (*postgres.Server, error) {
 	settings := maps.Clone(serverSettings)
 	maps.Copy(settings, more)
 	binaries, err := postgres.Find()
@@ -57,6 +57,7 @@ func startServer(ctx context.Context, dir string, more map[string]string) (*post
 		Binaries:  binaries,
 		Dir:       filepath.Join(dir, "data"),
 		Log:       filepath.Join(dir, "postgres.log"),
+		Port:      port,
 		Settings:  settings,
 		Ephemeral: true,
 	})

@@ -27,6 +27,15 @@ func (t *target) cpu() (time.Duration, error) {
 	return t.proxy.cpu()
 }
 
+// checkWorked fails if the proxy's process took less than 1 µs for a transaction or a megabyte: no proxy
+// reads and writes its sockets in that time.
+func (t *target) checkWorked(microseconds float64) error {
+	if t.proxy == nil || microseconds >= 1 {
+		return nil
+	}
+	return fmt.Errorf("process %d used next to no CPU: it does not serve the clients of %s at %s", t.proxy.id, t.name, t.at.address())
+}
+
 func (t *target) stop() {
 	if t.proxy != nil {
 		t.proxy.stop()
@@ -39,9 +48,10 @@ type kind struct {
 	shards int  // databases it spreads the accounts over
 	pools  bool // many clients share few backends, so thousands of idle clients make sense
 	// command writes the configuration to dir and gives the command that listens on port; nil for
-	// plain PostgreSQL.
+	// plain PostgreSQL and for a given proxy.
 	command      func(e *environment, dir string, port int) ([]string, error)
-	asServerUser bool // it refuses to run as root
+	asServerUser bool   // it refuses to run as root
+	given        *given // the user has started it
 }
 
 // kinds are all targets in the order of the report.
@@ -73,8 +83,11 @@ func (e *environment) canRun(k kind, mode string) bool {
 	return mode != "prepared" || k.name != "pgbouncer" || e.pgbouncerPrepares
 }
 
-// start starts a target in a process of its own and returns once it answers.
+// start starts a target in a process of its own and returns once it answers. A given proxy is only waited for.
 func (e *environment) start(ctx context.Context, k kind) (*target, error) {
+	if k.given != nil {
+		return e.attach(ctx, k)
+	}
 	at := endpoint{Host: e.server.Host(), Port: e.server.Port(), User: postgres.Superuser, Database: wholeDatabase}
 	if k.command == nil {
 		return &target{kind: k, at: at}, nil
