@@ -299,11 +299,11 @@ func TestStatementsAreShared(t *testing.T) {
 	limits.Store(&Limits{Statements: 2})
 	c := &Conn{pool: &Pool{limits: &limits}}
 	b, d := s.Intern("b", nil, 1, NoSettings), s.Intern("d", nil, 1, NoSettings)
-	if c.Hold(a) != nil || c.Hold(b) != nil || !c.Has(a) {
+	if c.Hold(a) != "" || c.Hold(b) != "" || !c.Has(a) {
 		t.Error("Hold closed one of two statements, although two fit, or Has did not find it")
 	}
-	if out := c.Hold(d); out != b {
-		t.Errorf("Hold closed %v, want %v, which was used least recently", out, b)
+	if out := c.Hold(d); out != b.Name {
+		t.Errorf("Hold closed %v, want %v, which was used least recently", out, b.Name)
 	}
 	c.ForgetAll()
 	if c.Has(a) || c.Has(d) {

@@ -1,7 +1,7 @@
 package backend
 
 import (
-	"container/list"
+	"math"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -18,6 +18,8 @@ type Statement struct {
 	SQL   string
 	Types []byte // declared parameter types, 4 bytes each
 
+	store      *Statements                 // nil: not interned
+	key        string                      // in store; SQL is a part of it
 	generation uint64                      // see Intern; 0: not interned
 	reading    *Settings                   // see Intern
 	described  atomic.Pointer[Description] // all backends that hold the statement must agree on it
@@ -47,6 +49,9 @@ func (s *Statement) Description() *Description { return s.described.Load() }
 // Describe keeps d, unless the statement has a description already. It returns the description that holds.
 func (s *Statement) Describe(d *Description) *Description {
 	if s.described.CompareAndSwap(nil, d) {
+		if s.store != nil && s.weight() > statementBytes {
+			s.store.weighAgain(s)
+		}
 		return d
 	}
 	return s.described.Load()
@@ -71,19 +76,53 @@ func (s *Statement) As(sql string) *Statement {
 func (s *Statement) Outdate() { s.outdated.Store(true) }
 
 // Statements interns prepared statements, so that clients that prepare the same text share one statement on the
-// backends. Its size is bounded. A statement that was dropped from it stays valid for the clients that hold it.
+// backends. Its size is bounded in bytes. A statement that was dropped from it stays valid for the clients that hold it.
 type Statements struct {
 	cache *otter.Cache[string, *Statement]
 	last  atomic.Uint64
 }
 
-// NewStatements returns a store for at most size statements.
+const (
+	statementBytes = 2 << 10 // the least that a statement weighs
+	fixedBytes     = 400     // a Statement, its Description and its entry in the cache, without their texts
+)
+
+// NewStatements returns a store for at most size statements. A statement counts one for each 2 KB that it takes, and at least one.
 func NewStatements(size int) *Statements {
-	return &Statements{cache: otter.Must(&otter.Options[string, *Statement]{MaximumSize: size})}
+	return &Statements{cache: otter.Must(&otter.Options[string, *Statement]{
+		MaximumWeight: uint64(size) * statementBytes,
+		Weigher:       func(_ string, s *Statement) uint32 { return s.weight() },
+	})}
 }
 
-// Len returns about how many statements are held.
-func (t *Statements) Len() int { return t.cache.EstimatedSize() }
+func (s *Statement) weight() uint32 {
+	bytes := fixedBytes + 2*len(s.key) - len(s.SQL) // the types and settings are in the key, and beside it
+	if d := s.described.Load(); d != nil {
+		bytes += cap(d.Params) + cap(d.Columns)
+	}
+	return uint32(min(max(bytes, statementBytes), math.MaxUint32))
+}
+
+// weighAgain is for a statement that has grown.
+func (t *Statements) weighAgain(s *Statement) {
+	t.cache.ComputeIfPresent(s.key, func(held *Statement) (*Statement, otter.ComputeOp) { return held, otter.WriteOp })
+}
+
+// Len returns about how much of the store's size is in use.
+func (t *Statements) Len() int {
+	t.cache.CleanUp() // counts the latest changes
+	return int((t.cache.WeightedSize() + statementBytes - 1) / statementBytes)
+}
+
+// ForgetBefore drops the statements of earlier generations, which no new client asks for.
+func (t *Statements) ForgetBefore(generation uint64) {
+	for key, s := range t.cache.All() {
+		if s.generation < generation {
+			t.cache.Invalidate(key)
+		}
+	}
+	t.cache.CleanUp() // the cache's buffers let go of them
+}
 
 // Intern returns the statement with this text and these parameter types. A change of the schema changes generation,
 // so that statements from before and after it are not shared. reading has the settings that decide how PostgreSQL
@@ -106,7 +145,9 @@ func (t *Statements) Intern(sql string, types []byte, generation uint64, reading
 	}
 	s := &Statement{
 		Name:       StatementPrefix + strconv.FormatUint(t.last.Add(1), 36),
-		SQL:        strings.Clone(sql),
+		SQL:        key.String()[:len(sql)],
+		store:      t,
+		key:        key.String(),
 		Types:      append([]byte(nil), types...),
 		generation: generation,
 		reading:    reading,
@@ -122,79 +163,4 @@ func (t *Statements) Intern(sql string, types []byte, generation uint64, reading
 // Own returns a new statement that no other session shares.
 func (t *Statements) Own(sql string, types []byte) *Statement {
 	return &Statement{Name: StatementPrefix + strconv.FormatUint(t.last.Add(1), 36), SQL: sql, Types: types}
-}
-
-// held is the set of statements that a backend has. The least recently used one is closed first.
-type held struct {
-	order   list.List // of *Statement, newest in front
-	of      map[*Statement]*list.Element
-	spoiled map[*Statement]struct{} // statements of the set that must be closed before they are prepared again
-}
-
-// Has reports whether the backend holds a usable s, and marks s as used just now.
-func (c *Conn) Has(s *Statement) bool {
-	e, ok := c.held.of[s]
-	if ok {
-		c.held.order.MoveToFront(e)
-		if len(c.held.spoiled) > 0 {
-			_, spoiled := c.held.spoiled[s]
-			return !spoiled
-		}
-	}
-	return ok
-}
-
-// Spoil notes that the backend must close s and prepare it again before it uses s. It reports whether the backend
-// held s.
-func (c *Conn) Spoil(s *Statement) bool {
-	if !c.Has(s) {
-		return false
-	}
-	if c.held.spoiled == nil {
-		c.held.spoiled = make(map[*Statement]struct{})
-	}
-	c.held.spoiled[s] = struct{}{}
-	return true
-}
-
-// Hold notes that s is about to be prepared on the backend. It returns the statement that must be closed first, or
-// nil.
-func (c *Conn) Hold(s *Statement) (evicted *Statement) {
-	if _, spoiled := c.held.spoiled[s]; spoiled {
-		delete(c.held.spoiled, s)
-		return s
-	}
-	if c.held.of == nil {
-		c.held.of = make(map[*Statement]*list.Element)
-	}
-	if c.held.order.Len() >= c.pool.limits.Load().Statements && c.held.order.Len() > 0 {
-		last := c.held.order.Back()
-		evicted = last.Value.(*Statement)
-		c.Forget(evicted)
-	}
-	c.held.of[s] = c.held.order.PushFront(s)
-	return evicted
-}
-
-// Forget notes that the backend does not hold s, because its Parse failed.
-func (c *Conn) Forget(s *Statement) {
-	if e, ok := c.held.of[s]; ok {
-		c.held.order.Remove(e)
-		delete(c.held.of, s)
-		delete(c.held.spoiled, s)
-	}
-}
-
-// Restore notes that the backend still holds s, because the Close that was sent for s was skipped.
-func (c *Conn) Restore(s *Statement) {
-	if _, ok := c.held.of[s]; !ok {
-		c.held.of[s] = c.held.order.PushBack(s)
-	}
-}
-
-// ForgetAll notes that the backend holds no statement any more, after DISCARD ALL or DEALLOCATE ALL.
-func (c *Conn) ForgetAll() {
-	c.held.order.Init()
-	clear(c.held.of)
-	clear(c.held.spoiled)
 }

@@ -7,6 +7,7 @@ import (
 
 	"shardproxy/backend"
 	"shardproxy/router"
+	"shardproxy/router/deepsize"
 	"shardproxy/topology"
 )
 
@@ -21,15 +22,10 @@ type Defaults struct {
 // Envs makes the router's Envs. Equal settings get the same Env, so that their sessions share plans.
 type Envs struct {
 	mu        sync.Mutex // guards the fields below
-	byID      map[string]*router.Env
-	temporary map[string]*router.Env // of sessions with temporary objects
+	byID      memo[*router.Env]
+	temporary memo[*router.Env] // of sessions with temporary objects
 	last      uint64
 }
-
-const (
-	envsMax      = 10_000 // how many are kept; further Envs are new each time and share no plans
-	temporaryMax = 1_000  // how many are kept for temporary objects; then all are forgotten
-)
 
 // Of returns what the router needs to know of a session with these settings. bound says that the session is bound to one shard.
 func (e *Envs) Of(d *Defaults, settings *backend.Settings, user string, bound bool) *router.Env {
@@ -77,36 +73,34 @@ func (e *Envs) Holding(like *router.Env, t *topology.Temporaries) *router.Env {
 	key := strconv.FormatUint(like.ID, 10) + " " + t.Text
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if env, ok := e.temporary[key]; ok {
+	if env, ok := e.temporary.of[key]; ok {
 		return env
 	}
 	e.last++
 	env := *like
 	env.ID, env.Temporaries = e.last, t
-	if e.temporary == nil || len(e.temporary) == temporaryMax { // their names may be new each time
-		e.temporary = make(map[string]*router.Env)
-	}
-	e.temporary[key] = &env
+	e.temporary.put(key, &env, deepsize.Of(&env))
 	return &env
+}
+
+func (e *Envs) forgetTemporary() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.temporary = memo[*router.Env]{}
 }
 
 // keep gives the Env with this key. The first time, it is made.
 func (e *Envs) keep(key string, made func() router.Env) *router.Env {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if env, ok := e.byID[key]; ok {
+	if env, ok := e.byID.of[key]; ok {
 		return env
 	}
 	e.last++
 	fresh := made()
 	fresh.ID = e.last
 	env := &fresh
-	if e.byID == nil {
-		e.byID = make(map[string]*router.Env)
-	}
-	if len(e.byID) < envsMax {
-		e.byID[key] = env
-	}
+	e.byID.put(key, env, deepsize.Of(env))
 	return env
 }
 

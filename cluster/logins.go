@@ -5,12 +5,13 @@ import (
 	"sync/atomic"
 
 	"shardproxy/backend"
+	"shardproxy/router/deepsize"
 )
 
 // Logins remembers, for one role, how startup messages were understood, so that a login needs a shard only for new ones.
 type Logins struct {
 	mu    sync.Mutex // guards known
-	known map[string]*Login
+	known memo[*Login]
 }
 
 // Login is the settings of a startup message as a shard understood them, without application_name.
@@ -33,6 +34,7 @@ func (l *Login) WithName(name string) *backend.Settings {
 	return s
 }
 
+// LoginsMax is for how many roles or users the proxy remembers what it has learned at their logins.
 const LoginsMax = 10_000
 
 // Of returns how a shard has understood these settings. If that is not known yet, it calls ask.
@@ -42,7 +44,7 @@ func (g *Logins) Of(settings *backend.Settings, ask func() (*Login, error)) (*Lo
 		key += "\x00" + e.Name + "\x00" + e.Value
 	}
 	g.mu.Lock()
-	l := g.known[key]
+	l := g.known.of[key]
 	g.mu.Unlock()
 	if l != nil {
 		return l, nil
@@ -53,9 +55,6 @@ func (g *Logins) Of(settings *backend.Settings, ask func() (*Login, error)) (*Lo
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.known == nil || len(g.known) >= LoginsMax {
-		g.known = make(map[string]*Login)
-	}
-	g.known[key] = l
+	g.known.put(key, l, deepsize.Of(l))
 	return l, nil
 }

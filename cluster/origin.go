@@ -227,7 +227,7 @@ func (o *Origins) logins() (n int) {
 	for _, r := range roles {
 		if d := r.current.Load(); d != nil {
 			d.Logins.mu.Lock()
-			n += len(d.Logins.known)
+			n += len(d.Logins.known.of)
 			d.Logins.mu.Unlock()
 		}
 	}

@@ -29,7 +29,9 @@ type SchemaKeeper struct {
 	Wholes  atomic.Uint64 // how often all has been read, or begun to be
 	pending atomic.Bool   // a change by another proxy waits to be read
 	missed  atomic.Bool   // it could not be read: run tries again
-	queries sync.Map      // by text: see statement
+
+	queries    sync.Map     // by text: see Statement
+	queryBytes atomic.Int64 // of their texts
 
 	confirming atomic.Bool // confirm is at work
 }
@@ -256,6 +258,10 @@ func (k *SchemaKeeper) readLocked(ctx context.Context, changes *inspect.Changes)
 func (k *SchemaKeeper) Statement(sql string) *backend.Statement {
 	if st, ok := k.queries.Load(sql); ok {
 		return st.(*backend.Statement)
+	}
+	if k.queryBytes.Add(int64(len(sql))) > memoBytesMax { // texts name tables, and these come and go
+		k.queries.Clear()
+		k.queryBytes.Store(int64(len(sql)))
 	}
 	name := fnv.New64a()
 	_, _ = name.Write([]byte(sql))

@@ -150,7 +150,7 @@ type CacheInfo struct {
 func (s *Cluster) Caches() []CacheInfo {
 	live := s.Live()
 	s.Envs.mu.Lock()
-	envs := len(s.Envs.byID)
+	envs := len(s.Envs.byID.of)
 	s.Envs.mu.Unlock()
 	logins := s.Origins.logins()
 	return []CacheInfo{
@@ -158,8 +158,8 @@ func (s *Cluster) Caches() []CacheInfo {
 		{"service_backends", s.Service.Open(), backend.ServiceMax},
 		{"plan_cache", s.Router.CacheSize(), s.Config.Router.CacheEntries},
 		{"prepared_statements", s.Statements.Len(), s.Config.Router.CacheEntries},
-		{"settings", envs, envsMax},
-		{"startups", logins, LoginsMax},
+		{"settings", envs, memoMax},
+		{"startups", logins, memoMax},
 	}
 }
 

@@ -143,7 +143,9 @@ func (r *Router) Finish(snap *topology.Snapshot, env *Env, t *Template, sql stri
 	case err != nil || own.finish == nil:
 		return nil, otherPlan(err)
 	case t.finish == nil:
-		t.pieces.Store(own.finish)
+		if t.pieces.Swap(own.finish) == nil {
+			r.cache.weighAgain(t)
+		}
 	}
 	if m := own.finish.Merge; m != nil && known != nil && known.Merge != nil {
 		m.Unfit = known.Merge.Unfit

@@ -4,10 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync/atomic"
-	"unsafe"
-
-	"github.com/maypok86/otter/v2"
 
 	"shardproxy/router/shardkey"
 	"shardproxy/router/sqltext"
@@ -16,8 +12,8 @@ import (
 
 // Config of a Router. All limits are in force for every statement, cached or not.
 type Config struct {
-	// CacheEntries bounds the plan cache. A statement counts one for each 512 bytes of its
-	// normal form, so that the bound is one of memory as well: about 1 KB each.
+	// CacheEntries bounds the plan cache. A plan counts one for each 2 KB that it takes, and at
+	// least one, so that the bound is one of memory as well.
 	CacheEntries int
 	// MaxTokens bounds how deep a tree a statement's operators, casts, subscripts, joins and
 	// brackets can build (see guard). The C parser recurses over that tree; PostgreSQL
@@ -123,7 +119,7 @@ func (r *Router) Template(snap *topology.Snapshot, env *Env, sql string, sc *Scr
 	}
 	t.Shape = sqltext.Shape(sql, env.StdStrings, t.Params)
 	if cacheable && keep {
-		r.cache.put(sc.Key, t)
+		r.cache.put(sc.Key, t, text, schemaVersion(snap))
 	}
 	return t, nil
 }
@@ -168,52 +164,6 @@ func standardStrings(sql string, literals []Literal) (string, []Literal, *Templa
 	}
 	return string(append(text, sql[from:]...)), moved, nil
 }
-
-// planCache holds the Templates of normal forms. It is shared by all sessions; a hit takes no
-// lock and allocates nothing.
-type planCache struct {
-	entries      *otter.Cache[string, *Template]
-	hits, misses atomic.Uint64
-}
-
-// entryBytes is how much of a normal form counts as one entry.
-const entryBytes = 512
-
-func newPlanCache(entries int) (*planCache, error) {
-	c, err := otter.New(&otter.Options[string, *Template]{
-		MaximumWeight: uint64(entries),
-		Weigher:       func(key string, _ *Template) uint32 { return 1 + uint32(len(key)/entryBytes) },
-	})
-	if err != nil {
-		return nil, err
-	}
-	return &planCache{entries: c}, nil
-}
-
-// get does not keep key.
-func (c *planCache) get(key []byte) (*Template, bool) {
-	t, ok := c.entries.GetIfPresent(unsafe.String(unsafe.SliceData(key), len(key)))
-	if ok {
-		c.hits.Add(1)
-	}
-	return t, ok
-}
-
-func (c *planCache) put(key []byte, t *Template) {
-	c.misses.Add(1)
-	c.entries.Set(strings.Clone(unsafe.String(unsafe.SliceData(key), len(key))), t)
-}
-
-// len is about the number of Templates held.
-func (c *planCache) len() int { return c.entries.EstimatedSize() }
-
-// CacheStats counts the statements that were found in the plan cache, and those that were put there.
-func (r *Router) CacheStats() (hits, misses uint64) {
-	return r.cache.hits.Load(), r.cache.misses.Load()
-}
-
-// CacheSize is about the number of statements whose plan is in the cache.
-func (r *Router) CacheSize() int { return r.cache.len() }
 
 // ParamSource is the parameters of one execution.
 type ParamSource interface {

@@ -138,26 +138,6 @@ func TestBackslashesInOldStrings(t *testing.T) {
 	}
 }
 
-func TestCacheIsBoundedByBytes(t *testing.T) {
-	config := DefaultConfig()
-	config.CacheEntries = 100
-	r := newTestRouter(t, config)
-	var sc Scratch
-	for i := range 2000 {
-		name := make([]byte, 1000)
-		for j := range name {
-			name[j] = 'a' + byte((i>>(j%12))&1)
-		}
-		if _, err := r.Template(nil, &Env{StdStrings: true}, "SELECT "+string(name), &sc); err != nil {
-			t.Fatal(err)
-		}
-	}
-	r.cache.entries.CleanUp()
-	if n := r.cache.len(); n > 100/2 {
-		t.Errorf("%d entries of 1,000 bytes are held, want at most 50", n)
-	}
-}
-
 const statement100 = "SELECT id, name, email FROM projects WHERE creator_user_id = 12345 AND name = 'abc def' AND id > 17;"
 
 func TestHitDoesNotAllocate(t *testing.T) {

@@ -164,6 +164,8 @@ type Template struct {
 	arguments []*pg.Node // of EXECUTE
 
 	nullKey *Error // the refusal of a row whose shard key turns out to be NULL, where a shard might store it
+
+	cached cached
 }
 
 // Lend is a sequence from which the body of a function draws numbers. All sequences are those of the first shard, so another shard is lent numbers for the

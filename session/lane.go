@@ -104,7 +104,7 @@ type Lane struct {
 	Asked    []Question           // descriptions of statements that are owed, oldest first
 	Latest   *backend.Statement   // the statement that was used last
 	void     bool                 // answers up to the next ReadyForQuery are ignored: see takeDescription
-	closing  []*backend.Statement // statements whose CloseComplete is owed, oldest first
+	closing  []string             // names of statements whose CloseComplete is owed, oldest first
 	Undrain  int                  // bytes sent since the answers were last read
 	Tag      string               // the last command tag that the client was not sent
 	Rows     [][]string           // rows of the proxy's own statements; the caller empties it
@@ -229,8 +229,8 @@ func (l *Lane) WritesEntries(keys router.Keys) {
 // the same name.
 func (l *Lane) parse(st *backend.Statement, types []byte, r Reply) {
 	if st.Name != "" {
-		if out := l.Conn.Hold(st); out != nil {
-			l.Send(func(dst []byte) []byte { return wire.AppendClose(dst, 'S', out.Name) })
+		if out := l.Conn.Hold(st); out != "" {
+			l.Send(func(dst []byte) []byte { return wire.AppendClose(dst, 'S', out) })
 			l.Await(closeHidden)
 			l.closing = append(l.closing, out)
 		}
@@ -261,14 +261,16 @@ func (l *Lane) forgetParsing() {
 		l.Conn.Forget(st)
 	}
 	l.Asked = l.Asked[:0]
-	for _, st := range l.closing { // its Close was ignored: the backend still has the statement
-		l.Conn.Restore(st)
-		if slices.Contains(l.Parsing, st) { // a statement that was to replace itself
+	for _, name := range l.closing { // its Close was ignored: the backend still has the statement
+		l.Conn.Restore(name)
+	}
+	for _, st := range l.Parsing {
+		if slices.Contains(l.closing, st.Name) { // a statement that was to replace itself
 			l.Conn.Spoil(st)
 		}
 	}
 	l.closing = l.closing[:0]
-	l.Parsing = l.Parsing[:0]
+	l.Parsing = slices.Delete(l.Parsing, 0, len(l.Parsing))
 }
 
 // RunOwn runs a prepared statement in the proxy's own portal. bind is the body of Bind after the names; r says what its rows are for.

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -68,7 +69,7 @@ func (s *Names) Lookup(name string) (*Prepared, error) {
 // parseSucceeded notes that the oldest statement in doubted exists.
 func (s *Names) parseSucceeded() {
 	if len(s.Doubted) > 0 {
-		s.Doubted = append(s.Doubted[:0], s.Doubted[1:]...)
+		s.Doubted = slices.Delete(s.Doubted, 0, 1) // clears the last element, which would keep a closed statement alive
 	}
 }
 
@@ -85,7 +86,7 @@ func (s *Names) ForgetFailed() {
 			delete(s.Prepared, d.Name)
 		}
 	}
-	s.Doubted = s.Doubted[:0]
+	s.Doubted = slices.Delete(s.Doubted, 0, len(s.Doubted))
 }
 
 // TakeParseReply says whether the client gets the ParseComplete for the next Parse of p. It does once, if the Parse was

@@ -347,7 +347,7 @@ func (s *Answers) TakeMessage(l *Lane, want Reply, typ byte, m []byte) (ends boo
 	switch typ {
 	case '1':
 		if len(l.Parsing) > 0 {
-			l.Parsing = append(l.Parsing[:0], l.Parsing[1:]...)
+			l.Parsing = slices.Delete(l.Parsing, 0, 1)
 		}
 		pass(want == parseReply)
 		if want == parseReply {
@@ -424,7 +424,7 @@ func (s *Answers) MarkOwn(l *Lane, m []byte) []byte {
 // PostgreSQL's error for that.
 func (s *Answers) takeDescription(l *Lane, m []byte) error {
 	q := l.Asked[0]
-	l.Asked = append(l.Asked[:0], l.Asked[1:]...)
+	l.Asked = slices.Delete(l.Asked, 0, 1)
 	st := q.Statement
 	// Its Parse was compared already, and the columns of FETCH depend on the cursor.
 	if q.Client != nil && (st.Description() != nil || q.Client.Template.Kind == router.Cursor) {

@@ -20,6 +20,7 @@ import (
 	"shardproxy/admin"
 	"shardproxy/admin/page"
 	"shardproxy/cluster"
+	"shardproxy/cmd/shardproxy/giveback"
 	"shardproxy/internal/config"
 	"shardproxy/internal/version"
 	"shardproxy/proxy"
@@ -273,6 +274,8 @@ func (s *service) runBeside(ctx context.Context, g *errgroup.Group, hangup <-cha
 		s.reloadOnHangup(ctx, hangup)
 		return nil
 	})
+	until(ctx, g, giveback.Run)
+	until(ctx, g, s.server.Sweep)
 	until(ctx, g, s.server.Run)
 	until(ctx, g, s.console.Run)
 	if t := s.server.Config.Tracer; t != nil {
