@@ -2,6 +2,8 @@ package across
 
 import (
 	"context"
+	"slices"
+	"strings"
 
 	"shardproxy/backend"
 	"shardproxy/fence"
@@ -76,6 +78,32 @@ func (s *Writer) carryFrom(w *Finishing, from, to *session.Lane, guests []global
 // liveWith reports whether a table has the rows that carry takes along with those of host.
 func liveWith(t, host *topology.Table) bool {
 	return t != nil && t.Home != nil && t.Home.Table == host.TableName
+}
+
+// lockGuests keeps other transactions from changing which tables refer to host and to its guests. If the shard has other such tables than the schema of the
+// statement, rows would stay behind: then the round runs again with a newer schema.
+func (s *Writer) lockGuests(l *session.Lane, host *topology.Table) error {
+	schema, tables := s.Stmt.Snap.Schema, []*topology.Table{host}
+	for _, g := range globalindex.Guests(schema, host) {
+		tables = append(tables, g.Table)
+	}
+	var names, classes []string
+	for _, t := range tables {
+		names, classes = append(names, t.SQL()), append(classes, topology.Literal(t.SQL())+"::pg_catalog.regclass")
+	}
+	l.Execute("LOCK TABLE " + strings.Join(names, ", ") + " IN ROW EXCLUSIVE MODE")
+	keys, err := s.Answers.Run(l, "SELECT n.nspname, c.relname, k.conname FROM pg_catalog.pg_constraint k JOIN pg_catalog.pg_class c ON c.oid = k.conrelid"+
+		" JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace WHERE k.contype = 'f' AND k.conparentid = 0 AND k.confrelid IN ("+strings.Join(classes, ", ")+")")
+	unknown := func(key []string) bool {
+		t := schema.Tables[topology.TableName{Schema: key[0], Name: key[1]}]
+		return t == nil || !slices.ContainsFunc(t.ForeignKeys, func(f topology.ForeignKey) bool {
+			return f.Name == key[2] && slices.Contains(tables, schema.ParentOf(&f))
+		})
+	}
+	if gone, ok := err.(*session.ServerError); ok && gone.Code == wire.CodeUndefinedTable || err == nil && slices.ContainsFunc(keys, unknown) {
+		return s.SchemaOutdated(host)
+	}
+	return err
 }
 
 // checkGuests refuses to carry rows of tables with triggers, rules or row level security: some might stay behind, or something else might happen.

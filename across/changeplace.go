@@ -156,7 +156,10 @@ func (s *definer) returnHome(ctx context.Context, tables []*topology.Table, lack
 
 // lockTable locks a table on all shards, on the first one first, as all sessions do.
 func (s *definer) lockTable(name topology.TableName, mode string) error {
-	sql := "SET LOCAL lock_timeout = '" + lockTableTime + "'; SET LOCAL row_security = off; LOCK TABLE " + name.SQL() + " IN " + mode + " MODE"
+	sql := "SET LOCAL row_security = off; LOCK TABLE " + name.SQL() + " IN " + mode + " MODE"
+	if name.Schema != topology.PlaceSchema { // shardctl table place has a shorter limit, by which it gives way before a client is the victim of a deadlock
+		sql = "SET LOCAL lock_timeout = '" + lockTableTime + "'; " + sql
+	}
 	first := s.Control.FirstBegun()
 	first.Query(sql, session.QueryHidden)
 	if err := s.Answers.Receive(first); err != nil {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"shardproxy/cluster"
 	"shardproxy/topology"
 )
 
@@ -110,4 +111,46 @@ func TestUpdateKeyWhileRowsMove(t *testing.T) {
 	k.ask(1, "DELETE FROM u; SELECT 1")
 	c.want("UPDATE u SET user_id = "+keys[1], "C:UPDATE 1 Z:I")
 	k.atRest()
+}
+
+// TestUpdateKeyWithOutdatedGuests moves a row through a proxy that has not heard yet which tables live with it.
+func TestUpdateKeyWithOutdatedGuests(t *testing.T) {
+	k := placing(t)
+	c := k.connect()
+	c.does("CREATE TABLE projects (id int PRIMARY KEY, user_id int NOT NULL)")
+	c.does("INSERT INTO projects VALUES (1, " + itoa(k.keyOn(0, 0)) + ")")
+	other := k.beside(func(*cluster.Config) {}).connect()
+	moveTo := func(shard int) string { return "UPDATE projects SET user_id = " + itoa(k.keyOn(shard, 0)) + " RETURNING id" }
+	const create = "CREATE TABLE tracks (project int NOT NULL REFERENCES projects ON DELETE CASCADE)"
+
+	other.does(create)
+	other.does("INSERT INTO tracks VALUES (1)")
+	c.want(moveTo(1), "T D:1 C:UPDATE 1 Z:I")
+	if n := k.count(1, "SELECT 1 FROM tracks"); n != 1 {
+		t.Errorf("%d tracks have followed their project, want 1", n)
+	}
+	other.does("DROP TABLE tracks")
+	c.wantPipe("1 2 D:1 C:UPDATE 1 Z:I", join(run(moveTo(2)))...)
+
+	other.does(create)
+	c.does("BEGIN")
+	c.does("UPDATE projects SET id = id") // after that the round cannot run again
+	c.want(moveTo(0), "E:40001 Z:E")
+	c.does("ROLLBACK")
+	c.want(moveTo(0), "T D:1 C:UPDATE 1 Z:I")
+}
+
+// TestUpdateKeyBesideStrongerLock waits for a transaction that then raises its lock on the table, as DDL does. An UPDATE holds no lock while it waits.
+func TestUpdateKeyBesideStrongerLock(t *testing.T) {
+	k := newKit(t)
+	c, direct := k.connect(), k.directTo(k.srv.Snapshot().Shards[1].Nodes[0].Database)
+	c.does("INSERT INTO t VALUES (" + itoa(k.keyOn(1, 0)) + ", 'a')")
+	direct.does("BEGIN; LOCK t IN SHARE ROW EXCLUSIVE MODE")
+	c.send(&pgproto3.Query{String: "UPDATE t SET user_id = " + itoa(k.keyOn(2, 0))})
+	waitFor(t, "the table is waited for", func() bool { return k.count(1, "SELECT 1 FROM pg_locks WHERE relation = 't'::regclass AND NOT granted") > 0 })
+	direct.want("LOCK t; COMMIT", "C:LOCK TABLE C:COMMIT Z:I")
+	if got, want := c.answer("Z"), "C:UPDATE 1 Z:I"; got != want {
+		t.Errorf("UPDATE = %s, want %s", got, want)
+	}
+	k.rowsAre(2, "a")
 }

@@ -155,8 +155,17 @@ func (r *repeatable) noteExecute(s *pipeline, at *session.Portal, body []byte) {
 
 // end ends a round: it gives backends back and appends ReadyForQuery to the client's output, which Session.hand sends. If the round must run again, it puts the client's messages back instead.
 func (s *rounds) end(ctx context.Context) {
-	if s.Rerun.Code != "" && s.restart() {
-		return
+	if s.Rerun.Code != "" {
+		outdated := s.Rerun.Outdated
+		again := s.restart()
+		if outdated && again && !s.Tx.Open {
+			_ = s.Cluster.Schema.Reload(ctx) // if this fails, the next run finds the schema outdated, too
+		} else if outdated {
+			s.Cluster.Schema.Changed() // a read might wait for the locks of this session
+		}
+		if again {
+			return
+		}
 	}
 	s.Control.ReleaseLanes()
 	s.Quota.EndScatter()

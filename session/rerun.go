@@ -46,6 +46,8 @@ type Rerun struct {
 	Code    string        // SQLSTATE of the error that the client gets if the round does not run again; "": there was none
 	Times   int           // how often the round has run again
 
+	Outdated bool // the schema must be read before the round runs again: see SchemaOutdated
+
 	recalled bool // a statement of the round relies on a remembered shard: see Planner.Recall
 }
 
@@ -83,6 +85,12 @@ func (r *Rerun) Begin(s *Core) {
 func (r *Rerun) Mark(s *Core) {
 	r.Taken, r.Given, r.Open, r.Cursors = s.Client.Taken(), s.Client.Given(), s.Tx.Open, len(s.Tx.Cursors)
 	r.Dead, r.Unnamed = s.Tx.Failed, s.Names.Unnamed
+}
+
+// SchemaOutdated has the round run again, as a shard has other foreign keys around a table than the proxy knows of. The error is for a round that cannot run again.
+func (s *Conversation) SchemaOutdated(t *topology.Table) error {
+	s.Rerun.Code, s.Rerun.Outdated, s.Client.Corked = wire.CodeSerializationFailure, true, true
+	return wire.Errorf(wire.CodeSerializationFailure, "the tables that refer to \"%s\" have just been changed", t.Name).WithHint("Run the transaction again.")
 }
 
 // Tells reports whether a statement has to tell which entries of global indexes it changes.

@@ -34,6 +34,8 @@ import (
 //	by a function                                        writes now tell their changes
 //	a procedure commits, which it may not do in a        all messages of the round; their     once                rounds.restart
 //	transaction of the proxy's: it was rolled back       writes then tell nothing
+//	rows change their shard, and the schema that says    all messages of the round, once the    RerunsMax           rounds.restart
+//	which others go with them is outdated                schema has been read
 //	the connection to a server was lost, or a prepared   all messages of the round              RerunsMax, or       rounds.restart
 //	statement has another result by now                                                         RerunsMaxCulprit
 const (
