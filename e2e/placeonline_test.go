@@ -96,6 +96,38 @@ func TestPlacesOnline(t *testing.T) {
 		}
 	})
 
+	// The command deletes a row from the new table when a client has deleted it from the old one. If the row is changing its shard just then, that finds nothing.
+	t.Run("a copy that follows its parent counts as changed", func(t *testing.T) {
+		owner.must(t, "CREATE TABLE stems (id int PRIMARY KEY, user_id int NOT NULL, project int NOT NULL REFERENCES projects ON DELETE CASCADE)")
+		owner.must(t, "INSERT INTO stems VALUES (1, 1, 15)")
+		lock := connect(t, dsn)
+		lock.must(t, "BEGIN")
+		lock.must(t, "LOCK stems IN ACCESS SHARE MODE")
+		cmd := exec.CommandContext(t.Context(), ctl.path, "table", "place", "stems", "--parent", "project")
+		cmd.Env = append(os.Environ(), "SHARDCTL_DSN="+admin)
+		if err := cmd.Start(); err != nil {
+			t.Fatal(err)
+		}
+		waitFor(t, "the copy", func() bool { return firstColumn(owner.simple(&entry{sql: "SELECT id FROM shardproxy_place.stems"})) == "1" })
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait()
+		lock.must(t, "ROLLBACK")
+		for team := range 7 { // some of them are on another shard
+			owner.must(t, fmt.Sprintf("UPDATE projects SET team = %d WHERE id = 15", team))
+		}
+		logged := false
+		for _, shard := range c.Shards {
+			sql := "/* shardproxy: shard=" + shard.Name + ` */ SELECT 1 FROM shardproxy_place."log 1" LIMIT 1`
+			logged = logged || firstColumn(owner.simple(&entry{sql: sql})) == "1"
+		}
+		if !logged {
+			t.Error("no shard has logged the key of the row")
+		}
+		if out, status := ctl.run(t, admin, "table", "place", "--abort"); status != 0 {
+			t.Errorf("--abort: %s", out)
+		}
+	})
+
 	t.Run("no other table can take its place", func(t *testing.T) {
 		owner.must(t, "CREATE TABLE notes (author int)")
 		owner.must(t, "INSERT INTO notes SELECT generate_series(1, 10)")

@@ -68,7 +68,7 @@ const policy = `
 
 	topology                                        < rebalance
 	rebalance topology topology/inspect errgroup    < rebalance/weigh
-	topology pgconn                                 < rebalance/place
+	topology fence pgconn                           < rebalance/place
 	topology topology/inspect fence                 < rebalance/mover
 	pgx pgconn pgproto3 errgroup                    < rebalance/mover
 	rebalance rebalance/mover fence pgx errgroup    < rebalance/coordinator

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"shardproxy/fence"
 	"shardproxy/topology"
 )
 
@@ -57,6 +58,8 @@ func (r *run) hides() bool {
 }
 
 // logSQL has a shard log the keys of the rows that change there. TRUNCATE is a row of NULLs.
+//
+// A row of the new table is logged, too, when it follows its parent to another shard: a DELETE of copyChanged that runs at that moment finds the row on neither shard.
 func (p *pair) logSQL() string {
 	old, now := names("OLD.", p.Key), names("NEW.", p.Key)
 	body := fmt.Sprintf(`BEGIN
@@ -70,7 +73,9 @@ func (p *pair) logSQL() string {
 	END`, p.log, old, now)
 	return fmt.Sprintf(`CREATE FUNCTION %[1]s() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS %[2]s;
 		CREATE TRIGGER shardproxy_log AFTER INSERT OR UPDATE OR DELETE ON %[3]s FOR EACH ROW EXECUTE FUNCTION %[1]s();
-		CREATE TRIGGER shardproxy_log_truncate AFTER TRUNCATE ON %[3]s EXECUTE FUNCTION %[1]s()`, p.log, topology.Literal(body), p.name.SQL())
+		CREATE TRIGGER shardproxy_log_truncate AFTER TRUNCATE ON %[3]s EXECUTE FUNCTION %[1]s();
+		CREATE TRIGGER shardproxy_log AFTER INSERT ON %[4]s FOR EACH ROW WHEN (pg_catalog.current_setting(%[5]s, true) <> '') EXECUTE FUNCTION %[1]s()`,
+		p.log, topology.Literal(body), p.name.SQL(), own(p.Name), topology.Literal(fence.MoveSetting))
 }
 
 // bringKeys has the shards get the keys that foreign keys will need, so that few are missing in the exchange. For each foreign key that may lead to other shards, a table
