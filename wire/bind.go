@@ -17,6 +17,8 @@ type Bind struct {
 	formats []byte // 2 bytes each
 	count   int
 	values  []byte // begins with the length of the first value
+
+	asked, askedAt int // the parameter that Param has found last, and its position in values: most callers go from one to the next
 }
 
 // ParseBind decodes the body of a Bind message. body may be only the first part of it: parameters beyond its end are
@@ -54,8 +56,12 @@ func (b *Bind) Param(i int) (value []byte, binaryFormat, null, ok bool) {
 		b.Absent = true
 		return nil, false, false, false
 	}
-	p, format := b.values, b.isBinary(i)
-	for ; ; i-- {
+	if i < b.asked {
+		b.asked, b.askedAt = 0, 0
+	}
+	p, format := b.values[b.askedAt:], b.isBinary(i)
+	for ; ; b.asked++ {
+		b.askedAt = len(b.values) - len(p)
 		if len(p) < 4 {
 			b.Missed = true
 			return nil, false, false, false
@@ -69,7 +75,7 @@ func (b *Bind) Param(i int) (value []byte, binaryFormat, null, ok bool) {
 			b.Missed = true
 			return nil, false, false, false
 		}
-		if i == 0 {
+		if i == b.asked {
 			value = p[:n]
 			break
 		}
