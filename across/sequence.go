@@ -24,13 +24,19 @@ import (
 type Sequences struct {
 	*session.Core
 
-	current map[string]int64           // the value of currval, by sequence
-	Last    string                     // the sequence whose number lastval gives, "" for none, or lastOfTemporary
-	locked  map[string]*lockedSequence // sequences that a COPY of this transaction cannot draw from
+	Drawn
+
+	locked map[string]*lockedSequence // sequences that a COPY of this transaction cannot draw from
 
 	// These two are methods of the runner, and the only way back up: each runs a further statement within the client's.
 	attempt  func(context.Context, string) (row, caught string, err error)
 	computed func(context.Context, string) (value string, err error)
+}
+
+// Drawn is what a session has drawn from sequences. It outlives transactions.
+type Drawn struct {
+	current map[string]int64 // the value of currval, by sequence
+	Last    string           // the sequence whose number lastval gives, "" for none, or LastOfTemporary
 }
 
 // LastOfTemporary says that the backend which has the session's temporary sequences knows lastval.

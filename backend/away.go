@@ -224,7 +224,7 @@ func (g *gate) expel(now time.Time) {
 			}
 			return false
 		}
-		w.ready <- grant{err: err}
+		w.end(grant{err: err})
 		return true
 	})
 }

@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
-	"net"
 	"sync"
-	"syscall"
 	"time"
 
 	"shardproxy/topology"
@@ -61,30 +59,7 @@ func (c *Conn) Spoke() bool { return !c.quiet() }
 
 // quiet reports whether the server has neither closed the connection nor sent anything since the connection became
 // idle.
-func (c *Conn) quiet() bool {
-	if c.Buffered() > 0 {
-		return false
-	}
-	conn := c.Stream.Conn()
-	if t, ok := conn.(interface{ NetConn() net.Conn }); ok {
-		conn = t.NetConn()
-	}
-	sc, ok := conn.(syscall.Conn)
-	if !ok {
-		return true
-	}
-	raw, err := sc.SyscallConn()
-	if err != nil {
-		return false
-	}
-	quiet := false
-	err = raw.Control(func(fd uintptr) {
-		var b [1]byte
-		_, _, err := syscall.Recvfrom(int(fd), b[:], syscall.MSG_PEEK|syscall.MSG_DONTWAIT)
-		quiet = err == syscall.EAGAIN
-	})
-	return err == nil && quiet
-}
+func (c *Conn) quiet() bool { return c.Buffered() == 0 && !wire.Spoke(c.Conn()) }
 
 // Rows runs a statement of the proxy's own, with text parameters, and returns its rows in text format. A statement
 // that the server refuses gives a *wire.Error. After any other error, and when ctx ends before the answer has come,

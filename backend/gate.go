@@ -96,11 +96,11 @@ func (g *gate) admit(now time.Time) {
 			continue
 		}
 		if !w.awaits.IsZero() {
-			w.ready <- grant{err: ErrBack}
+			w.end(grant{err: ErrBack})
 			continue
 		}
 		g.countIn()
-		w.ready <- grant{}
+		w.end(grant{})
 	}
 	g.queue = held
 }

@@ -43,7 +43,7 @@ func (s *Pools) SetLimits(limits Limits) {
 		p.mu.Lock()
 		n := min(max(limits.Max-p.open, 0), len(p.waiters))
 		for _, w := range p.waiters[:n] {
-			w.ready <- grant{} // there is room to dial
+			w.end(grant{}) // there is room to dial
 		}
 		p.waiters = p.waiters[n:]
 		p.mu.Unlock()
@@ -57,6 +57,6 @@ func (b *budget) setLimit(limit int) {
 	b.measure()
 	for len(b.queue) > 0 && b.room() {
 		b.used++
-		b.next().ready <- grant{}
+		b.next().end(grant{})
 	}
 }

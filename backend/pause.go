@@ -80,7 +80,7 @@ func (s *Pools) sendBack(meant func(*Waiter) bool) {
 			if !meant(w) {
 				return false
 			}
-			w.ready <- grant{err: errHeldBack}
+			w.end(grant{err: errHeldBack})
 			return true
 		})
 	}
@@ -213,7 +213,7 @@ func (s *gates) abandon(err error) {
 		g.mu.Lock()
 		if g.states != [2]gateState{} {
 			for _, w := range g.queue {
-				w.ready <- grant{err: err}
+				w.end(grant{err: err})
 			}
 			g.queue, g.states = nil, [2]gateState{}
 			g.measure()

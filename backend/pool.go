@@ -10,6 +10,7 @@ import (
 
 	"shardproxy/topology"
 	"shardproxy/wire"
+	"shardproxy/wire/loop"
 )
 
 // Key identifies a pool.
@@ -61,6 +62,7 @@ type Pool struct {
 	turns  chan struct{}        // has one element per connection that is being made to the node; shared by the node's pools
 	watch  *Watch               // see Pools.watch
 	schema *atomic.Int64        // see Pools.schema
+	loop   *loop.Loop           // see Pools.Loop
 
 	mu      sync.Mutex // guards the fields below
 	idle    []*Conn    // newest last
@@ -81,6 +83,7 @@ type Pool struct {
 
 // Waiter is one session's place in the queues for a connection. It is reused; the zero value is ready.
 type Waiter struct {
+	Task   *loop.Task  // the session, which also reads the connections that it gets; nil: an ordinary goroutine
 	Inside bool        // the session holds another backend: its transaction must be able to end while new work is held back
 	HungUp func() bool // reports whether the session's client has gone; may be nil
 	Brief  bool        // the session holds what other sessions need: it waits for a primary no longer than briefly
@@ -108,6 +111,21 @@ type grant struct {
 	err error
 }
 
+// end ends the wait of w. It never blocks.
+func (w *Waiter) end(g grant) {
+	task := w.Task // afterwards w may be in use again
+	w.ready <- g
+	task.Wake()
+}
+
+// await waits for end.
+func (w *Waiter) await() grant {
+	for w.Task != nil && len(w.ready) == 0 {
+		w.Task.Park()
+	}
+	return <-w.ready
+}
+
 // Key returns the key of the pool.
 func (p *Pool) Key() Key { return p.key }
 
@@ -127,6 +145,7 @@ func (p *Pool) Acquire(ctx context.Context, w *Waiter) (*Conn, error) {
 		c, err := p.acquire(ctx, w)
 		if err == nil {
 			c.gate = g
+			c.Lend(w.Task)
 			return c, nil
 		}
 		g.leave()
@@ -163,7 +182,7 @@ func (g *gate) enter(p *Pool, w *Waiter) error {
 	w.held = true
 	g.queue = append(g.queue, w)
 	g.mu.Unlock()
-	granted := <-w.ready // admit has counted the session in already
+	granted := w.await() // admit has counted the session in already
 	p.waited.Add(int64(time.Since(w.since)))
 	return granted.err
 }
@@ -204,7 +223,7 @@ func (p *Pool) acquire(ctx context.Context, w *Waiter) (*Conn, error) {
 		w.enlist(p.budget)
 		p.waiters = append(p.waiters, w)
 		p.mu.Unlock()
-		g := <-w.ready
+		g := w.await()
 		p.waited.Add(int64(time.Since(w.since)))
 		if g.c != nil || g.err != nil {
 			return g.c, g.err
@@ -223,6 +242,7 @@ func (p *Pool) usable(c *Conn, w *Waiter) bool {
 }
 
 func (p *Pool) dial(ctx context.Context, w *Waiter) (*Conn, error) {
+	w.Task.StepAside()
 	generation := p.generation.Load()
 	ctx, done, err := p.awaitDialTurn(ctx, w)
 	var sc *wire.ServerConn
@@ -230,7 +250,10 @@ func (p *Pool) dial(ctx context.Context, w *Waiter) (*Conn, error) {
 		sc, err = p.dialer.Dial(ctx, p.key)
 		p.watch.login(p.key, p.Shard(), err)
 		if err == nil {
-			if err = p.watch.prove(ctx, sc, p.key, p.Shard()); err != nil {
+			if err = p.watch.prove(ctx, sc, p.key, p.Shard()); err == nil && p.loop != nil {
+				err = wire.JoinLoop(sc.Conn, p.loop)
+			}
+			if err != nil {
 				_ = sc.Conn.Close()
 			}
 		}
@@ -268,6 +291,7 @@ func (p *Pool) dial(ctx context.Context, w *Waiter) (*Conn, error) {
 // Release gives c back to the pool. The caller must not use c afterwards.
 func (p *Pool) Release(c *Conn) {
 	g := c.gate
+	c.Lend(nil)
 	p.release(c, g)
 	g.leave()
 }
@@ -309,13 +333,13 @@ func (p *Pool) release(c *Conn, g *gate) {
 		w := p.waiters[0]
 		p.waiters = p.waiters[1:]
 		p.mu.Unlock()
-		w.ready <- grant{c: c}
+		w.end(grant{c: c})
 		return
 	}
 	if p.budget.starving.Load() > 0 {
 		p.mu.Unlock()
 		if w := p.budget.nextFor(p); w != nil {
-			w.ready <- grant{c: c}
+			w.end(grant{c: c})
 			return
 		}
 		p.discard(c)
@@ -391,7 +415,7 @@ func (p *Pool) vacate() {
 	}
 	p.mu.Unlock()
 	if w != nil {
-		w.ready <- grant{}
+		w.end(grant{})
 	}
 }
 

@@ -2,8 +2,9 @@ package backend
 
 import (
 	"slices"
-	"syscall"
 	"time"
+
+	"shardproxy/wire"
 )
 
 // ConnInfo describes one connection for SHOW SERVERS.
@@ -25,12 +26,11 @@ func (p *Pool) Conns() []ConnInfo {
 	defer p.mu.Unlock()
 	list := make([]ConnInfo, 0, len(p.conns))
 	for c := range p.conns {
-		_, plain := c.Conn().(syscall.Conn)
 		used := c.since
 		if used.IsZero() {
 			used = c.born
 		}
-		list = append(list, ConnInfo{Key: p.key, PID: c.Key.PID, Active: !slices.Contains(p.idle, c), Born: c.born, Used: used, TLS: !plain, Outdated: c.outdated()})
+		list = append(list, ConnInfo{Key: p.key, PID: c.Key.PID, Active: !slices.Contains(p.idle, c), Born: c.born, Used: used, TLS: wire.IsTLS(c.Conn()), Outdated: c.outdated()})
 	}
 	return list
 }

@@ -6,6 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"shardproxy/wire/loop"
 )
 
 // expelEvery is how often waits are checked against their limits, while a session waits. So Limits.Wait is exact to
@@ -17,6 +19,8 @@ const sweepEvery = time.Second
 
 // Pools holds the pools of all nodes, made on first use, under one budget.
 type Pools struct {
+	Loop *loop.Loop // waits for the connections; nil: Go does. Set it before the first Get
+
 	dialer Dialer
 	limits atomic.Pointer[Limits]
 	budget budget
@@ -49,7 +53,7 @@ func (s *Pools) Get(key Key, shard string) *Pool {
 		if s.turns[key.Address] == nil {
 			s.turns[key.Address] = make(chan struct{}, dialsAtOnce)
 		}
-		p = &Pool{key: key, dialer: s.dialer, limits: &s.limits, budget: &s.budget, schema: &s.schema, turns: s.turns[key.Address], watch: s.watch}
+		p = &Pool{key: key, dialer: s.dialer, limits: &s.limits, budget: &s.budget, schema: &s.schema, turns: s.turns[key.Address], watch: s.watch, loop: s.Loop}
 		s.pools[key] = p
 	}
 	if p.gate.Load() != g { // a new pool, or a node that has come to another shard
@@ -77,14 +81,16 @@ func (s *Pools) Run(ctx context.Context) error {
 	idle := false             // no connection was open at the last sweep
 	var look <-chan time.Time // when to check the waits next; nil: no session waits
 	for {
+		stirred := s.budget.stirred
+		if look != nil { // else each session that waits would wake a thread
+			stirred = nil
+		}
 		select {
 		case <-ctx.Done():
 			s.close()
 			return ctx.Err()
-		case <-s.budget.stirred:
-			if look == nil {
-				look = time.After(expelEvery)
-			}
+		case <-stirred:
+			look = time.After(expelEvery)
 			if idle {
 				sweep.Reset(sweepEvery)
 				idle = false
@@ -128,7 +134,7 @@ func (p *Pool) expelWaiters(now time.Time, wait time.Duration) bool {
 // rest of the queue.
 func expel(queue []*Waiter, now time.Time, wait time.Duration) []*Waiter {
 	for wait > 0 && len(queue) > 0 && now.Sub(queue[0].since) > wait {
-		queue[0].ready <- grant{err: ErrFull}
+		queue[0].end(grant{err: ErrFull})
 		queue = queue[1:]
 	}
 	return queue
@@ -165,7 +171,7 @@ func (s *Pools) close() {
 		idle := p.idle
 		p.idle = nil
 		for _, w := range p.waiters {
-			w.ready <- grant{err: errClosed}
+			w.end(grant{err: errClosed})
 		}
 		p.waiters = nil
 		p.mu.Unlock()
@@ -216,7 +222,7 @@ func (b *budget) take(p *Pool, w *Waiter) (*Conn, error) {
 		b.starving.Store(int32(len(b.queue)))
 		b.mu.Unlock()
 		b.evict()      // a connection may have become idle before its session could see that we wait
-		g := <-w.ready // returnRoom has counted the connection for us
+		g := w.await() // returnRoom has counted the connection for us
 		p.waited.Add(int64(time.Since(w.since)))
 		return g.c, g.err
 	}
@@ -281,7 +287,7 @@ func (b *budget) returnRoom() {
 	}
 	w := b.next()
 	b.mu.Unlock()
-	w.ready <- grant{}
+	w.end(grant{})
 }
 
 // starvedBefore reports whether a session has waited for room in the budget since before t.
@@ -301,7 +307,7 @@ func (s *Pools) CancelWait(w *Waiter) {
 		if i < 0 {
 			return queue
 		}
-		w.ready <- grant{err: ErrCanceled}
+		w.end(grant{err: ErrCanceled})
 		return slices.Delete(slices.Clone(queue), i, i+1)
 	}
 	for _, g := range s.gates.all() {

@@ -11,6 +11,7 @@ import (
 	"shardproxy/router"
 	"shardproxy/topology/inspect"
 	"shardproxy/transaction"
+	"shardproxy/wire/loop"
 )
 
 // New makes a Cluster that has connected to nothing yet: call Start and Maintain.
@@ -24,6 +25,7 @@ func New(cfg Config) (*Cluster, error) {
 		Config: cfg.Fixed, Router: r, Homes: router.NewHomes(homesMax), Dialer: d, Pools: backend.NewPools(d, cfg.Pools),
 		Statements: backend.NewStatements(cfg.Router.CacheEntries), learned: make(chan struct{}), routes: make(map[string]*Routes),
 	}
+	s.Pools.Loop = new(loop.Loop)
 	role := func() string { return s.Live().Service.ServerUser }
 	s.Watch = backend.NewWatch(backend.WatchConfig{
 		Dialer: d, User: role, Peers: cfg.Watchers, Promoted: cfg.Promoted, Prove: func(ctx context.Context, shard string, query inspect.Query) (backend.Proof, error) {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"strings"
 	"time"
 
 	"shardproxy/backend"
@@ -50,7 +51,6 @@ func (s *Server) admit(ctx context.Context, conn *wire.ClientConn) *Session {
 		log.Info("login failed", "error", s.refuse(accepted.Conn, e))
 		return nil
 	}
-	c.conn = conn
 	return c
 }
 
@@ -134,11 +134,16 @@ func (s *Server) newSession(ctx context.Context, conn net.Conn, startup *wire.St
 	if err != nil {
 		return nil, err
 	}
+	if err := wire.JoinLoop(conn, s.Pools.Loop); err != nil {
+		return nil, err
+	}
 	c := s.blankSession()
-	c.Client, c.Startup, c.User, c.Started, c.Pooling = wire.NewStream(conn), startup, user, time.Now(), user.Pooling
+	c.Client = wire.NewStream(conn)
+	c.Identity = session.Identity{
+		User: user, Started: time.Now(), Application: strings.Clone(startup.Params["application_name"]), Pooling: user.Pooling, TLS: startup.TLS, OffersTLS: startup.OffersTLS,
+	}
 	c.Parameters.Base, c.Reads.Base = backend.NoSettings, read
-	c.Presence.Waiter.HungUp = c.Presence.HungUp
-	if err := s.enroll(c); err != nil {
+	if err := s.enroll(c, startup); err != nil {
 		return nil, err
 	}
 	c.Routes = s.RoutesFor(user)
@@ -170,9 +175,9 @@ func (s *Server) newSession(ctx context.Context, conn net.Conn, startup *wire.St
 }
 
 // enroll gives the session its number and cancel key, and counts it.
-func (s *Server) enroll(c *Session) error {
+func (s *Server) enroll(c *Session, startup *wire.Startup) error {
 	secret := make([]byte, 4)
-	if c.Startup.Minor >= 2 {
+	if startup.Minor >= 2 {
 		secret = make([]byte, 32)
 	}
 	_, _ = rand.Read(secret) // never fails

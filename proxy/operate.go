@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"context"
+	"net"
 	"time"
 
 	"shardproxy/backend"
@@ -15,20 +16,15 @@ import (
 func (s *Server) Kill(ctx context.Context) int {
 	s.Pools.Hold("")
 	s.Service.CloseIdle("")
-	var list []*Session
-	s.sessions.each(func(c *Session) { list = append(list, c) })
-	s.sessions.kill(ctx, list)
-	return len(list)
+	var pids []uint32
+	s.sessions.eachWoken(func(c *Session) { pids = append(pids, c.Key.PID) })
+	return s.sessions.kill(ctx, pids...)
 }
 
 // KillClient ends one session and closes its backends. It returns once the session has ended, and is false if there is
 // no session with that number.
 func (s *Server) KillClient(ctx context.Context, id uint32) bool {
-	c := s.sessions.find(id)
-	if c != nil {
-		s.sessions.kill(ctx, []*Session{c})
-	}
-	return c != nil
+	return s.sessions.kill(ctx, id) > 0
 }
 
 // AwaitClients lets no more clients in, and waits until all have left by themselves, or until ctx ends. The listeners must
@@ -91,22 +87,29 @@ type ClientInfo struct {
 // Clients lists the sessions.
 func (s *Server) Clients() []ClientInfo {
 	list := []ClientInfo{}
-	s.sessions.each(func(c *Session) {
-		requested := c.Started
-		if at := c.Requested.Load(); at != 0 {
-			requested = time.Unix(0, at)
+	add := func(id *session.Identity, conn net.Conn, requested int64, state session.State, keeps session.Kept) {
+		info := ClientInfo{
+			ID: id.Key.PID, User: id.User.Name, Database: s.Config.Database, Application: id.Application, State: state.String(), Keeps: keeps.String(),
+			Address: conn.RemoteAddr().String(), Connected: id.Started, Requested: id.Started, TLS: id.TLS,
 		}
-		list = append(list, ClientInfo{
-			ID: c.Key.PID, User: c.User.Name, Database: s.Config.Database, Application: c.Startup.Params["application_name"],
-			State: c.Presence.State().String(), Keeps: session.Kept(c.Presence.Keeps.Load()).String(), Address: c.Client.Conn().RemoteAddr().String(),
-			Connected: c.Started, Requested: requested, TLS: c.Startup.TLS,
-		})
-	})
+		if requested != 0 {
+			info.Requested = time.Unix(0, requested)
+		}
+		list = append(list, info)
+	}
+	s.sessions.mu.Lock()
+	defer s.sessions.mu.Unlock()
+	for _, c := range s.sessions.byPID {
+		add(&c.Identity, c.Client.Conn(), c.Requested.Load(), c.Presence.State(), session.Kept(c.Presence.Keeps.Load()))
+	}
+	for _, cl := range s.sessions.resting {
+		add(&cl.resting.Identity, cl.resting.conn, cl.resting.Requested, session.Idle, 0)
+	}
 	return list
 }
 
 // Caches lists what the server keeps for sessions.
 func (s *Server) Caches() []cluster.CacheInfo {
-	sessions := s.sessions.each(func(*Session) {})
+	sessions := s.sessions.count()
 	return append([]cluster.CacheInfo{{Name: "sessions", Held: sessions, Most: s.Live().MaxClients}}, s.Cluster.Caches()...)
 }

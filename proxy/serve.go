@@ -37,17 +37,8 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 				_ = conn.Close()
 				return
 			}
-			s.wg.Go(func() { s.converse(ctx, c, conn) }) // on a stack that no login has grown
+			s.start(ctx, c, conn)
 		})
-	}
-}
-
-// converse runs a session to its end. Its frame is small: it stays on the stack of an idle session.
-func (s *Server) converse(ctx context.Context, c *Session, conn *wire.ClientConn) {
-	defer conn.Finish(session.FarewellTime)
-	defer s.forget(c)
-	if err := c.serve(ctx); err != nil && !errors.Is(err, errDrain) {
-		c.Logger().Debug("session ended", "error", err)
 	}
 }
 
@@ -81,7 +72,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 		if since := now.Sub(begun); since > 5*quiet || since > quiet && s.unauthenticated.Load() == 0 || s.hasty.Load() {
 			s.closeConsoles() // and logins
 		}
-		s.sessions.each(func(c *Session) {
+		s.sessions.eachWoken(func(c *Session) {
 			if since := c.Presence.SteadyFor(now); c.Presence.Seen.State() == session.Idle && (s.hasty.Load() || since >= quiet) {
 				c.Presence.Rouse(c.Presence.Seen.Phase, session.ErrShuttingDown())
 			}
@@ -92,7 +83,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 		case <-tick.C:
 		case <-ctx.Done():
 			var busy []*backend.Conn
-			left := s.sessions.each(func(c *Session) { busy = append(busy, c.InUse.Interrupt()...) })
+			left := s.sessions.eachWoken(func(c *Session) { busy = append(busy, c.InUse.Interrupt()...) })
 			backend.CancelAll(context.WithoutCancel(ctx), busy)
 			select {
 			case <-done:

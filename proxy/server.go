@@ -117,13 +117,18 @@ func (s *Server) Run(ctx context.Context) error {
 	wg.Go(func() { s.Maintain(ctx) })
 	wg.Go(func() { _ = s.deadlocks.Run(ctx) })
 	wg.Go(func() { s.watchTimeouts(ctx) })
-	wg.Go(func() { s.sessions.leaveGone(ctx) })
+	wg.Go(func() { s.sessions.tend(ctx) })
 	wg.Wait()
 	return ctx.Err()
 }
 
 func (s *Server) forget(c *Session) {
 	s.sessions.remove(c)
+	s.countBytes(c)
+}
+
+// countBytes counts the traffic of a Session that is not used any more.
+func (s *Server) countBytes(c *Session) {
 	s.Stats.Received.Add(c.Client.BytesRead)
 	s.Stats.Sent.Add(c.Client.BytesWritten)
 }

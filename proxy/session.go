@@ -5,6 +5,7 @@ import (
 	"errors"
 	"runtime/debug"
 	"slices"
+	"sync/atomic"
 
 	"shardproxy/across"
 	"shardproxy/session"
@@ -22,9 +23,11 @@ type Session struct {
 
 	server *Server
 	conn   *wire.ClientConn // the client's connection below TLS; core.client is the stream above it
+
+	mayRest atomic.Bool // when it last became idle, it held no backend and was between two rounds: see connection
 }
 
-// serve runs until the client leaves, the connection breaks, or the server drains.
+// serve runs until the client leaves, the connection breaks, or the server drains. After session.ErrRest the client is still there.
 func (s *Session) serve(ctx context.Context) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -39,8 +42,8 @@ func (s *Session) serve(ctx context.Context) (err error) {
 		}
 		s.leaveSafely()
 	}()
-	for {
-		if s.Client.Buffered() == 0 {
+	for woken := s.mayRest.Load(); ; woken = false { // a session that has rested is idle already, and may have been roused
+		if s.Client.Buffered() == 0 && !woken {
 			if err := s.hand(); err != nil {
 				return s.goodbye(err)
 			}
@@ -50,7 +53,11 @@ func (s *Session) serve(ctx context.Context) (err error) {
 		}
 		typ, body, err := s.Client.Head()
 		if err != nil {
-			if typ, body, err = s.Presence.WakeReason(err); err != nil {
+			if typ, body, err = s.Presence.WakeReason(err); err == session.ErrRest && s.Client.Buffered() > 0 { // the head of a message is not whole
+				s.mayRest.Store(false)
+				s.Presence.Become(session.Idle)
+				continue
+			} else if err != nil {
 				return s.goodbye(err)
 			}
 		}
@@ -85,6 +92,9 @@ func (s *Session) rest() error {
 	if s.Tx.Open || len(s.Lanes) > 0 && s.Control.HasUnsynced() {
 		s.Presence.Become(session.InTransaction)
 		return nil
+	}
+	if may := len(s.Lanes) == 0 && s.Rerun.Round != 1+s.Round.Load() && s.Client.Polled(); may != s.mayRest.Load() {
+		s.mayRest.Store(may)
 	}
 	s.Presence.Become(session.Idle)
 	s.noteKept()

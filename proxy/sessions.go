@@ -21,14 +21,15 @@ type sessions struct {
 
 	mu      sync.Mutex // guards the fields below
 	byPID   map[uint32]*Session
-	byUser  map[string]int // their number by the name of the user
-	peopled chan struct{}  // closed while there are sessions
-	emptied chan struct{}  // closed when the last session has gone; nil: nobody waits for that
+	resting map[uint32]*connection // those that have no Session at the moment
+	byUser  map[string]int     // their number by the name of the user
+	peopled chan struct{}      // closed while there are sessions
+	emptied chan struct{}      // closed when the last session has gone; nil: nobody waits for that
 	lastPID uint32
 }
 
 func newSessions(tag uint32) *sessions {
-	return &sessions{tag: tag, byPID: make(map[uint32]*Session), byUser: make(map[string]int), peopled: make(chan struct{})}
+	return &sessions{tag: tag, byPID: make(map[uint32]*Session), resting: make(map[uint32]*connection), byUser: make(map[string]int), peopled: make(chan struct{})}
 }
 
 // nextPID gives a new session its number. mu is held, and there are fewer than sessionsMax.
@@ -36,11 +37,20 @@ func (s *sessions) nextPID() uint32 {
 	for {
 		s.lastPID = (s.lastPID + 1) & sessionsMax
 		pid := s.tag<<sessionBits | s.lastPID
-		if _, taken := s.byPID[pid]; s.lastPID != 0 && !taken {
+		if _, taken := s.byPID[pid]; s.lastPID != 0 && !taken && s.resting[pid] == nil {
 			return pid
 		}
 	}
 }
+
+// count gives the number of clients.
+func (s *sessions) count() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.countLocked()
+}
+
+func (s *sessions) countLocked() int { return len(s.byPID) + len(s.resting) }
 
 // add gives a session its number, unless there are most sessions already.
 func (s *sessions) add(c *Session, most int) error {
@@ -49,7 +59,7 @@ func (s *sessions) add(c *Session, most int) error {
 	if s.closing.Load() {
 		return errClosing()
 	}
-	if len(s.byPID) >= min(most, sessionsMax) {
+	if s.countLocked() >= min(most, sessionsMax) {
 		return wire.Fatalf(wire.CodeTooManyConnections, "sorry, too many clients already")
 	}
 	if most := c.User.MaxConnections; most > 0 && s.byUser[c.User.Name] >= most {
@@ -58,7 +68,7 @@ func (s *sessions) add(c *Session, most int) error {
 	c.Key.PID = s.nextPID()
 	c.ID = uint64(s.lastPID)
 	s.byPID[c.Key.PID] = c
-	if len(s.byPID) == 1 {
+	if s.countLocked() == 1 {
 		close(s.peopled)
 	}
 	s.byUser[c.User.Name]++
@@ -79,7 +89,7 @@ func (s *sessions) remove(c *Session) {
 	if k := c.Killed.Load(); k != nil {
 		close(k.Gone)
 	}
-	if len(s.byPID) == 0 {
+	if s.countLocked() == 0 {
 		s.peopled = make(chan struct{})
 		if s.emptied != nil {
 			close(s.emptied)
@@ -88,28 +98,28 @@ func (s *sessions) remove(c *Session) {
 	}
 }
 
-// find gives the session of a process id, nil where there is none.
+// find gives the session of a process id, nil where there is none. It wakes a client that rests.
 func (s *sessions) find(pid uint32) *Session {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	return s.findLocked(pid)
+}
+
+func (s *sessions) findLocked(pid uint32) *Session {
+	if cl := s.resting[pid]; cl != nil {
+		return s.wakeLocked(cl)
+	}
 	return s.byPID[pid]
 }
 
-// each calls do with all sessions, and gives their number. None comes or goes meanwhile, so do must be quick.
-func (s *sessions) each(do func(*Session)) int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, c := range s.byPID {
-		do(c)
-	}
-	return len(s.byPID)
-}
+// each calls do with all sessions of clients that do not rest. None comes or goes meanwhile, so do must be quick.
+func (s *sessions) each(do func(*Session)) { s.eachOf(nil, do) }
 
 // awaitNone lets no more sessions in, and waits until all have ended, or until ctx ends.
 func (s *sessions) awaitNone(ctx context.Context) {
 	s.mu.Lock()
 	s.closing.Store(true)
-	if len(s.byPID) == 0 {
+	if s.countLocked() == 0 {
 		s.mu.Unlock()
 		return
 	}
@@ -185,13 +195,14 @@ func (s *sessions) GiveWay(ctx context.Context, pid uint32, round uint64) {
 }
 
 // kill ends sessions and waits until they have gone: their clients have FarewellTime to take the message, and as much again
-// is given to those that wait for a node which does not answer.
-func (s *sessions) kill(ctx context.Context, list []*Session) {
+// is given to those that wait for a node which does not answer. It returns how many sessions there were.
+func (s *sessions) kill(ctx context.Context, pids ...uint32) int {
 	var ending []*session.Killing
 	var killed []*Session
 	s.mu.Lock()
-	for _, c := range list {
-		if _, there := s.byPID[c.Key.PID]; !there {
+	for _, pid := range pids {
+		c := s.findLocked(pid)
+		if c == nil {
 			continue
 		}
 		k := &session.Killing{Gone: make(chan struct{})}
@@ -214,9 +225,10 @@ func (s *sessions) kill(ctx context.Context, list []*Session) {
 		}
 		backend.CancelAll(ctx, busy)
 		if awaitAll(ctx, ending) {
-			return
+			break
 		}
 	}
+	return len(killed)
 }
 
 // awaitAll waits up to FarewellTime, and reports whether all have gone.
@@ -236,9 +248,9 @@ func awaitAll(ctx context.Context, list []*session.Killing) bool {
 // goneAfter is how long a statement may run before it is looked whether its client is still there, and how often.
 const goneAfter = time.Second
 
-// leaveGone ends the sessions whose clients have gone in the middle of a statement, until ctx ends. Their backends are closed, not cancelled: the
+// tend has silent clients rest, and ends the sessions whose clients have gone in the middle of a statement, until ctx ends. Their backends are closed, not cancelled: the
 // server does with the statement what it would do for a client of its own, by client_connection_check_interval.
-func (s *sessions) leaveGone(ctx context.Context) {
+func (s *sessions) tend(ctx context.Context) {
 	tick := time.NewTicker(goneAfter)
 	defer tick.Stop()
 	var working map[*Session]uint64 // by the round, when they were looked at last
@@ -246,7 +258,8 @@ func (s *sessions) leaveGone(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-tick.C:
+		case now := <-tick.C:
+			s.lull(now, restAfter*9/10) // ticks are not exact
 		}
 		var gone []*Session
 		working, gone = s.findGone(working)

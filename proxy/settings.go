@@ -301,7 +301,7 @@ func (s *runner) showOwn(name string) error {
 	case name == "shardproxy.key" && kind == "key", name == "shardproxy.shard" && kind == "shard":
 		value = of
 	case name == "ssl":
-		if value = "off"; s.Startup != nil && s.Startup.OffersTLS {
+		if value = "off"; s.OffersTLS {
 			value = "on"
 		}
 	case name == readSetting:

@@ -38,7 +38,11 @@ func (s *Server) watchTimeouts(ctx context.Context) {
 // overdue wakes the clients that have said nothing for too long, and gives the sessions whose statements take too long.
 func (s *Server) overdue(live *cluster.Live, now time.Time) (late []*Session) {
 	paused := s.Pools.AnyPaused()
-	s.sessions.each(func(c *Session) {
+	tooLong := func(r *resting) bool {
+		most := live.TimeoutsOf(r.User.Name).IdleClient
+		return most > 0 && now.Sub(r.since) >= most
+	}
+	s.sessions.eachOf(tooLong, func(c *Session) {
 		since, most := c.Presence.SteadyFor(now), live.TimeoutsOf(c.User.Name)
 		state := c.Presence.Seen.State()
 		over := func(most time.Duration) bool { return most > 0 && since >= most }

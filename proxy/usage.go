@@ -11,7 +11,7 @@ import (
 func (s *Server) Usage() []cluster.Usage {
 	live := s.Live()
 	return append(s.Cluster.Usage(),
-		cluster.Usage{Setting: "listen.max_clients", Used: s.sessions.each(func(*Session) {}), Most: live.MaxClients},
+		cluster.Usage{Setting: "listen.max_clients", Used: s.sessions.count(), Most: live.MaxClients},
 		cluster.Usage{Setting: "listen.max_unauthenticated", Used: int(s.unauthenticated.Load()), Most: live.MaxUnauthenticated},
 		cluster.Usage{Setting: "limits.slow_clients_bytes", Used: int(s.backlogs.Held()), Most: live.SlowClientsBytes},
 		s.sessions.fullestUser(live),

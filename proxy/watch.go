@@ -45,6 +45,7 @@ func (s *Session) watchLane(l *session.Lane) error {
 		if s.Client.Buffered() > 0 {
 			return nil
 		}
+		l.Conn.Lend(nil)
 		go func() {
 			_, err := l.Conn.Peek(5)
 			if !errors.Is(err, os.ErrDeadlineExceeded) { // the shard has sent something: wake the wait for the client
@@ -55,6 +56,7 @@ func (s *Session) watchLane(l *session.Lane) error {
 		_, _, err := s.Client.Head()
 		_ = l.Conn.Conn().SetReadDeadline(time.Unix(1, 0))
 		got := <-arrived
+		l.Conn.Lend(s.Presence.Waiter.Task)
 		_ = l.Conn.Conn().SetReadDeadline(time.Time{})
 		_ = s.Client.Conn().SetReadDeadline(time.Time{})
 		ending := s.Presence.IsEnding()

@@ -15,16 +15,11 @@ import (
 // Conversation is the state that all parts of a session share: its client, its transaction, its round and its current
 // statement.
 type Conversation struct {
+	Identity
+
 	Cluster *cluster.Cluster
-	ID      uint64
 	Client  *wire.Stream
-	Startup *wire.Startup
-	User    *cluster.User
 	Routes  *cluster.Routes
-	Key     wire.CancelKey
-	Started time.Time
-	Pooling cluster.PoolMode
-	Home    topology.ShardID // the shard for statements that any shard can answer
 
 	Lanes []*Lane // the session's backends: those of the current transaction, and pinned ones. Changed only under Presence.Mu
 	Tx    Transaction

@@ -36,7 +36,7 @@ func (s *Core) Assemble(shared *cluster.Cluster) {
 	talk := &s.Conversation
 	s.Cluster, s.Parameters.Bound = shared, Unbound
 	s.Names.Conversation = talk
-	s.Presence.Conversation = talk
+	s.Presence.Conversation, s.Presence.Waiter.HungUp = talk, s.Presence.HungUp
 	s.Parameters.Conversation = talk
 	s.Quota.Conversation, s.Quota.presence, s.Quota.parameters = talk, &s.Presence, &s.Parameters
 	s.Replicas = Replicas{talk, &s.Presence, &s.Quota}

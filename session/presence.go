@@ -34,8 +34,10 @@ type Presence struct {
 	Waiter  backend.Waiter // the session's place in the line for a backend
 }
 
-// Rouse ends the session with the error why, if it still waits for its client in the phase from. Any goroutine may call
-// it.
+// ErrRest says that the session has been roused only to give up its memory while its client is silent.
+var ErrRest = errors.New("the session rests")
+
+// Rouse ends the session with the error why, or with ErrRest for nil, if it still waits for its client in the phase from. Any goroutine may call it.
 func (s *Presence) Rouse(from uint64, why *wire.Error) {
 	s.Mu.Lock()
 	defer s.Mu.Unlock()
@@ -61,6 +63,9 @@ func (s *Presence) WakeReason(err error) (typ byte, body int, _ error) {
 	s.Mu.Lock()
 	why := s.ending
 	s.Mu.Unlock()
+	if why == nil {
+		return 0, 0, ErrRest
+	}
 	_ = s.Client.Conn().SetReadDeadline(time.Now().Add(lastLook))
 	if typ, body, err = s.Client.Head(); errors.Is(err, os.ErrDeadlineExceeded) {
 		err = why
@@ -80,14 +85,17 @@ func (s *Sight) State() State { return State(s.Phase & stateBits) }
 // SteadyFor gives for how long the session has been in the same phase and round, as far as earlier calls can tell.
 // The caller holds sessions.mu.
 func (s *Presence) SteadyFor(now time.Time) time.Duration {
-	if phase, round := s.phase.Load(), s.Round.Load(); phase != s.Seen.Phase || round != s.Seen.Round || s.Seen.Since.IsZero() {
-		s.Seen = Sight{phase, round, now}
+	phase, round := s.phase.Load(), s.Round.Load()
+	if phase|Roused != s.Seen.Phase|Roused || round != s.Seen.Round || s.Seen.Since.IsZero() {
+		s.Seen.Since = now
 	}
+	s.Seen.Phase, s.Seen.Round = phase, round
 	return now.Sub(s.Seen.Since)
 }
 
 // BeginWait gives a channel that Cancel closes. It is valid until EndWait.
 func (s *Presence) BeginWait() <-chan struct{} {
+	s.Waiter.Task.StepAside()
 	s.Mu.Lock()
 	defer s.Mu.Unlock()
 	s.Wake = make(chan struct{})

@@ -137,7 +137,7 @@ func (cfg *ConnectConfig) once(ctx context.Context, wantTLS bool, do func(net.Co
 	if err != nil {
 		return false, err
 	}
-	raw := newSocket(dialled)
+	raw := &socket{Conn: dialled}
 	g, err := guardConn(ctx, raw, 0)
 	if err != nil {
 		_ = raw.Close()

@@ -7,7 +7,8 @@ import (
 	"io"
 	"net"
 	"sync"
-	"syscall"
+
+	"shardproxy/wire/loop"
 )
 
 // Sizes of buffers in bytes. A stream starts with a small buffer, and uses a large one after a read has filled the
@@ -50,12 +51,13 @@ func TypesOf(s string) *Types {
 
 // Stream reads and writes the messages of one connection without decoding them.
 //
-// On a plain socket it holds no read buffer while no data is unread, not even while it waits, so that an idle
+// On a plain socket of a loop it holds no read buffer while no data is unread, not even while it waits, so that an idle
 // connection needs little memory. Slices that it returns are valid until the next call that reads. One goroutine uses
 // a Stream. After a failed write, all later writes fail: see Err.
 type Stream struct {
-	conn net.Conn
-	raw  syscall.RawConn // nil under TLS
+	conn   net.Conn
+	polled *loop.Conn // the socket, if a loop waits for it
+	plain  bool       // and no TLS lies between
 
 	buf   []byte // buf[r:w] is unread; nil while there is no data
 	r, w  int
@@ -64,10 +66,6 @@ type Stream struct {
 
 	out  []byte
 	werr error
-
-	readOnce func(fd uintptr) bool // reads for raw; created once, so that waiting does not allocate
-	n        int
-	rerr     error
 
 	BytesRead, BytesWritten int64
 
@@ -90,14 +88,24 @@ type Stream struct {
 // NewStream returns a stream over conn. The caller still owns conn.
 func NewStream(conn net.Conn) *Stream {
 	s := &Stream{conn: conn}
-	if sc, ok := conn.(syscall.Conn); ok {
-		if raw, err := sc.SyscallConn(); err == nil {
-			s.raw = raw
-			s.readOnce = s.tryRead
-		}
+	if lowest := socketOf(conn); lowest != nil {
+		s.polled, s.plain = lowest.polled, lowest.plain
 	}
 	return s
 }
+
+// Lend says which task reads the stream from now on; nil: some goroutine does.
+func (s *Stream) Lend(to *loop.Task) {
+	if s.polled != nil {
+		s.polled.Owner = to
+	}
+}
+
+// Polled reports whether a loop waits for the stream.
+func (s *Stream) Polled() bool { return s.polled != nil }
+
+// WakeOnData clears the deadline for reading, and has the task to which the stream is lent woken by the next data. The stream must be Polled.
+func (s *Stream) WakeOnData() { s.polled.WakeOnData() }
 
 // Conn returns the connection below the stream.
 func (s *Stream) Conn() net.Conn { return s.conn }
@@ -140,29 +148,27 @@ func (s *Stream) Rest() {
 	}
 }
 
-func (s *Stream) tryRead(fd uintptr) bool {
-	if s.buf == nil {
-		s.takeBuffer()
-	}
-	for {
-		n, err := readNow(fd, s.buf[s.w:])
-		switch {
-		case err == syscall.EINTR:
-			continue
-		case err == syscall.EAGAIN:
-			if s.r == s.w {
+// read appends at least one byte to the buffer, and returns how many.
+func (s *Stream) read() (n int, err error) {
+	for n == 0 && err == nil {
+		if s.plain {
+			if s.r == s.w && s.buf != nil && !s.polled.MayHaveData() {
 				s.dropBuffer()
 			}
-			return false
-		case err != nil:
-			s.n, s.rerr = 0, err
-		case n <= 0:
-			s.n, s.rerr = 0, io.EOF
-		default:
-			s.n, s.rerr = n, nil
+			if err := s.polled.AwaitData(); err != nil {
+				return 0, err
+			}
 		}
-		return true
+		if s.buf == nil {
+			s.takeBuffer()
+		}
+		if s.plain {
+			n, err = s.polled.ReadSome(s.buf[s.w:])
+		} else {
+			n, err = s.conn.Read(s.buf[s.w:])
+		}
 	}
+	return n, err
 }
 
 // fill reads from the connection at least once. It enlarges a full buffer first.
@@ -176,25 +182,12 @@ func (s *Stream) fill() error {
 	case s.w == len(s.buf):
 		s.makeRoom(max(len(s.buf)/2, s.w-s.r+1))
 	}
-	if s.raw != nil {
-		if err := s.raw.Read(s.readOnce); err != nil {
-			return err
-		}
-		if s.rerr != nil {
-			return s.rerr
-		}
-	} else {
-		if s.buf == nil {
-			s.takeBuffer()
-		}
-		n, err := s.conn.Read(s.buf[s.w:])
-		if n == 0 && err != nil {
-			return err
-		}
-		s.n = n
+	n, err := s.read()
+	if n == 0 {
+		return err
 	}
-	s.w += s.n
-	s.BytesRead += int64(s.n)
+	s.w += n
+	s.BytesRead += int64(n)
 	if s.w == len(s.buf) {
 		s.large = true
 	}

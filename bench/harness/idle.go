@@ -12,7 +12,7 @@ import (
 
 const (
 	idleConnecting = 64              // clients that log in at the same time
-	idleSettle     = 3 * time.Second // for garbage of the logins to be collected
+	idleSettle     = 6 * time.Second // for clients to rest, and the garbage of their logins to be collected
 	perAddress     = 20_000          // clients of one source address; it has 28,000 ports by default
 )
 

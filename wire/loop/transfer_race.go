@@ -1,7 +1,12 @@
 //go:build race
 
-package wire
+package loop
+
+import "syscall"
 
 // With the race detector, every transfer uses package syscall, which tells the detector the order of reads and
 // writes.
 const longTransfer = 0
+
+// noteWrite does that for a write which the runner makes for a task.
+func noteWrite() { _, _ = syscall.Write(-1, nil) }

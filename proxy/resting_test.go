@@ -1,0 +1,178 @@
+package proxy
+
+import (
+	"context"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"shardproxy/cluster"
+)
+
+// resting makes all clients rest that can, and waits until these are n.
+func (k *kit) resting(n int) {
+	k.t.Helper()
+	s := k.srv.sessions
+	waitFor(k.t, "clients rest", func() bool {
+		s.lull(time.Now(), 0)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return len(s.resting) == n
+	})
+}
+
+// TestRestingKeepsState: a client does not notice that it has rested.
+func TestRestingKeepsState(t *testing.T) {
+	k := newKit(t)
+	c := k.connect("application_name", "sleeper", "timezone", "Asia/Tokyo")
+	key := itoa(k.keyOn(1, 0))
+	for _, sql := range []string{
+		"INSERT INTO t VALUES (" + key + ", 'a')", "CREATE SEQUENCE numbers START 7", "SELECT nextval('numbers')", "SET work_mem = '7MB'", "SET timezone = 'UTC'",
+		"SET client_min_messages = error", "SET shardproxy.read = 'primary'", "PREPARE p AS SELECT v FROM t WHERE user_id = $1",
+	} {
+		c.does(sql)
+		k.resting(1)
+	}
+	c.wantPipe("1 1 Z:I", join([]pgproto3.FrontendMessage{parse("named", "SELECT 1"), parse("", "SELECT 2")})...)
+	k.resting(1)
+	c.wantPipe("2 D:2 C:SELECT 1 2 D:1 C:SELECT 1 Z:I", join([]pgproto3.FrontendMessage{bind("", ""), execute("", 0), bind("", "named"), execute("", 0)})...)
+	for _, step := range [][2]string{
+		{"EXECUTE p (" + key + ")", "a"}, {"SELECT currval('numbers')", "7"}, {"SELECT lastval()", "7"}, {"SHOW work_mem", "7MB"}, {"SHOW shardproxy.read", "primary"},
+		{"RESET timezone", ""}, {"SHOW timezone", "Asia/Tokyo"}, {"SET shardproxy.key = '" + key + "'", ""}, {"SELECT current_database()", "shard_2"},
+	} {
+		k.resting(1)
+		if step[1] == "" {
+			c.does(step[0])
+		} else if got := c.value(step[0]); got != step[1] {
+			t.Errorf("%s = %s, want %s", step[0], got, step[1])
+		}
+	}
+	k.resting(1)
+	c.want("COMMIT", "C:COMMIT Z:I") // without a warning
+	k.resting(1)
+	if list := k.srv.Clients(); len(list) != 1 || list[0].Application != "sleeper" || list[0].State != "idle" || !list[0].Requested.After(list[0].Connected) {
+		t.Errorf("Clients() = %+v, want one idle client of application sleeper", list)
+	}
+}
+
+// TestRestingOnlyBetweenRounds: a client stays awake while the proxy holds something for it.
+func TestRestingOnlyBetweenRounds(t *testing.T) {
+	k := newKit(t)
+	begun, listens, parsed, halfway, idle := k.connect(), k.connect(), k.connect(), k.connect(), k.connect()
+	begun.does("BEGIN")
+	listens.does("LISTEN news")
+	parsed.send(parse("", "SELEC"), flushM)
+	parsed.answer("E")
+	query, _ := simpleQuery("SELECT 1").Encode(nil)
+	if _, err := halfway.conn.Write(query[:3]); err != nil {
+		t.Fatal(err)
+	}
+	waitFor(t, "the first bytes are read", func() bool { // the client may rest until then
+		k.srv.sessions.lull(time.Now(), 0)
+		awake := 0
+		k.srv.sessions.each(func(c *Session) {
+			if !c.mayRest.Load() {
+				awake++
+			}
+		})
+		return awake == 3
+	})
+	k.resting(1)
+	if _, err := halfway.conn.Write(query[3:]); err != nil {
+		t.Fatal(err)
+	}
+	if got, want := halfway.answer("Z"), "T D:1 C:SELECT 1 Z:I"; got != want {
+		t.Errorf("a query in two pieces: %s, want %s", got, want)
+	}
+	parsed.wantPipe("Z:I", join(run("SELECT 'ignored up to Sync'"))...)
+	begun.want("SELECT 1", "T D:1 C:SELECT 1 Z:T")
+	idle.does("NOTIFY news")
+	if got := listens.next(); !strings.HasPrefix(got, "A") {
+		t.Errorf("the listener gets %s, want a notification", got)
+	}
+}
+
+// TestRestingClientsEnd ends clients that rest in all ways. They count for limits until then.
+func TestRestingClientsEnd(t *testing.T) {
+	k := newKit(t, func(c *cluster.Config) { c.MaxClients = 2 })
+	ends := func(c *client, how, want string) {
+		t.Helper()
+		if got := c.answer("EOF"); got != want {
+			t.Errorf("%s: %s, want %s", how, got, want)
+		}
+		waitFor(t, "one client is left", func() bool { return k.srv.sessions.count() == 1 })
+	}
+	last, c := k.connect(), k.connectAs("plain")
+	k.resting(2)
+	if _, got := k.dial("app"); !strings.Contains(got, "E:53300") {
+		t.Errorf("a third client gets %s, want 53300", got)
+	}
+	c.reset()
+	waitFor(t, "the client has left", func() bool { return k.srv.sessions.count() == 1 })
+
+	c = k.connectAs("plain")
+	k.resting(2)
+	k.cancel(c)
+	c.does("SELECT 1")
+	k.resting(2)
+	if !k.srv.KillClient(t.Context(), c.pid) {
+		t.Error("KillClient has not found the client")
+	}
+	ends(c, "KillClient", "E:57P01 EOF")
+
+	c = k.connectAs("plain")
+	k.resting(2)
+	k.relimitUser("plain", func(u *cluster.User) { u.Timeouts.IdleClient = restAfter / 2 })
+	ends(c, "the timeout", "E:57P05 EOF")
+
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if err := k.srv.Shutdown(ctx); err != nil {
+		t.Error(err)
+	}
+	if got, want := last.answer("EOF"), "E:57P01 EOF"; got != want {
+		t.Errorf("Shutdown: %s, want %s", got, want)
+	}
+}
+
+// TestRestingKeepsAll fails for a new field of a session, until somebody has decided whether it outlives a transaction. If it does, session.Lasting must keep it.
+func TestRestingKeepsAll(t *testing.T) {
+	kept := strings.Fields(`Identity Routes Round Requested messages Parameters Reads.Base Reads.Mode Reads.Seen Names.Prepared Names.Unnamed Names.Parses Sequences.Drawn Presence.Seen`)
+	dropped := strings.Fields(`Cluster Client Lanes Tx visits trace Asked Extended IgnoresHold MustTell TellsKeys MayEnd Rerun Stmt Ran Orphaned Killed
+		Reads.Now Reads.Failed Reads.Asked Reads.From Reads.Doubted Reads.GoesOn Reads.Owed Reads.Doubt Reads.Blind Reads.Common Reads.Timed Reads.Usual Reads.end
+		Names.Binding Names.Doubted Names.Portals Names.Portal Names.Owed
+		Presence.Mu Presence.Wake Presence.phase Presence.Keeps Presence.Victim Presence.Overdue Presence.ending Presence.Cut Presence.Waiter
+		Quota.scatters Quota.paced Quota.beyond Quota.limitedBy Quota.limits InUse.spare Answers.Late
+		Temporary.oids Temporary.passing Temporary.changed Temporary.before Temporary.unsure Planner.KeyNumber Planner.Scratch Planner.Spans
+		Several.errand Sequences.locked Sequences.attempt Sequences.computed Finisher.merged rounds.repeat pipeline.bindMessage pipeline.skip server conn mayRest`)
+	parts := make(map[reflect.Type]bool)
+	var fields []reflect.StructField
+	var walk func(of reflect.Type, prefix string)
+	walk = func(of reflect.Type, prefix string) {
+		parts[of] = true
+		for f := range of.Fields() {
+			name := prefix + f.Name
+			switch {
+			case slices.Contains(kept, name), slices.Contains(dropped, name):
+				parts[f.Type] = true
+			case f.Type.Kind() != reflect.Struct || !strings.HasPrefix(f.Type.PkgPath(), "shardproxy/"):
+				f.Name = name
+				fields = append(fields, f)
+			case f.Anonymous:
+				walk(f.Type, prefix)
+			default:
+				walk(f.Type, f.Name+".")
+			}
+		}
+	}
+	walk(reflect.TypeFor[Session](), "")
+	for _, f := range fields {
+		if f.Type.Kind() != reflect.Pointer || !parts[f.Type.Elem()] { // else it only leads to another part
+			t.Errorf("%s is neither kept nor dropped when a client rests", f.Name)
+		}
+	}
+}

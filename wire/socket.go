@@ -1,0 +1,106 @@
+package wire
+
+import (
+	"crypto/tls"
+	"net"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"shardproxy/wire/loop"
+)
+
+// socket is the lowest layer of a connection. A loop can take it over after the handshake, also below TLS.
+type socket struct {
+	net.Conn
+	polled *loop.Conn // Conn, if a loop has taken it over
+	plain  bool       // and no TLS lies above it
+}
+
+func (s *socket) lowest() *socket { return s }
+
+// Write implements net.Conn.
+func (s *socket) Write(p []byte) (int, error) {
+	sent, err := s.writeSome(p)
+	if err != nil || sent == len(p) {
+		return sent, err
+	}
+	n, err := s.Conn.Write(p[sent:])
+	return sent + n, err
+}
+
+// writeSome writes what a socket of a loop accepts without waiting.
+func (s *socket) writeSome(p []byte) (int, error) {
+	switch {
+	case s.plain:
+		return s.polled.Send(p)
+	case s.polled != nil: // TLS also writes in Close, which any goroutine may call
+		return s.polled.WriteSome(p)
+	}
+	return 0, nil
+}
+
+// socketOf returns the lowest layer of a connection.
+func socketOf(conn net.Conn) *socket {
+	if t, ok := conn.(*tls.Conn); ok {
+		conn = t.NetConn()
+	}
+	if s, ok := conn.(interface{ lowest() *socket }); ok {
+		return s.lowest()
+	}
+	return nil
+}
+
+// JoinLoop has a loop wait for a connection that Connect or NewClientConn has made. Nothing else may use conn meanwhile. A connection that is no socket stays as it is.
+func JoinLoop(conn net.Conn, l *loop.Loop) error {
+	s := socketOf(conn)
+	if s == nil {
+		return nil
+	}
+	plain, ok := s.Conn.(loop.Socket)
+	if !ok {
+		return nil
+	}
+	polled, err := l.Adopt(plain)
+	if err == nil {
+		s.Conn, s.polled, s.plain = polled, polled, !IsTLS(conn)
+	}
+	return err
+}
+
+// IsTLS reports whether a connection is encrypted.
+func IsTLS(conn net.Conn) bool {
+	_, ok := conn.(*tls.Conn)
+	return ok
+}
+
+// control calls f with the descriptor of a connection, if it is a socket. An error says that the connection is closed.
+func control(conn net.Conn, f func(fd uintptr)) error {
+	if s := socketOf(conn); s != nil {
+		conn = s.Conn
+	}
+	switch c := conn.(type) {
+	case *loop.Conn:
+		return c.Control(f)
+	case syscall.Conn:
+		raw, err := c.SyscallConn()
+		if err != nil {
+			return err
+		}
+		return raw.Control(f)
+	}
+	return nil
+}
+
+// HungUp reports whether the peer has closed the connection, even if bytes that it sent before are still unread. It
+// is safe to call from any goroutine.
+func HungUp(conn net.Conn) bool { return polls(conn, unix.POLLRDHUP) }
+
+// Spoke reports whether the peer has closed the connection, or has sent bytes that are still in the socket.
+func Spoke(conn net.Conn) bool { return polls(conn, unix.POLLIN|unix.POLLRDHUP) }
+
+// polls reports whether one of some events holds for a connection, or the connection is broken or closed.
+func polls(conn net.Conn, events int16) (holds bool) {
+	err := control(conn, func(fd uintptr) { holds = loop.Holds(fd, events) })
+	return holds || err != nil
+}
