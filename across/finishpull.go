@@ -42,6 +42,7 @@ func (s *Finisher) pull(ctx context.Context, w *Finishing) error {
 				return w.unfinished(err)
 			}
 		}
+		s.Answers.PushAll(lanes)
 		for _, l := range lanes {
 			err := s.Answers.Receive(l)
 			l.Pulls, l.Restore = nil, nil
@@ -55,11 +56,11 @@ func (s *Finisher) pull(ctx context.Context, w *Finishing) error {
 		if shards = shards[n:]; s.Tx.Open {
 			continue
 		}
-		for _, l := range slices.Clone(s.Lanes[min(held, len(s.Lanes)):]) {
-			l.Sync()
-			if err := s.Answers.Receive(l); err != nil {
-				return err
-			}
+		done := slices.Clone(s.Lanes[min(held, len(s.Lanes)):])
+		if err := s.Answers.SyncAll(done); err != nil {
+			return err
+		}
+		for _, l := range done {
 			if !l.Pinned && l != w.First {
 				w.lanes = slices.DeleteFunc(w.lanes, func(other *session.Lane) bool { return other == l })
 				s.InUse.Drop(l)
@@ -69,7 +70,12 @@ func (s *Finisher) pull(ctx context.Context, w *Finishing) error {
 	return nil
 }
 
-// pullFrom sends a shard the queries for its rows of all inputs. The rows of the last query are still to be read.
+// pullsOnce reports whether the statement only reads, and sends one query to each shard but the first.
+func (w *Finishing) pullsOnce() bool {
+	return len(w.f.Inputs) == 1 && w.into == nil && w.over == nil && !w.T.Write
+}
+
+// pullFrom gives a lane the queries for its rows of all inputs. The last query is still to be sent.
 func (s *Finisher) pullFrom(ctx context.Context, w *Finishing, shard topology.ShardID) (*session.Lane, error) {
 	l, err := s.Backends.Lane(ctx, shard)
 	if err != nil {
@@ -92,7 +98,10 @@ func (s *Finisher) pullFrom(ctx context.Context, w *Finishing, shard topology.Sh
 			return nil, err
 		}
 	}
-	return l, s.Answers.Push(l)
+	if l != w.First && !s.Extended && !s.Tx.Open && w.pullsOnce() { // this saves the shard a round trip
+		l.Sync()
+	}
+	return l, nil
 }
 
 // sendPull sends a lane the query for its rows of the i-th input.

@@ -156,15 +156,14 @@ func (s *Finisher) mergeRows(ctx context.Context, w *Finishing, order router.Ord
 		l.Await(session.BindHidden)
 		f := &session.Front{L: l, Bounds: &w.bounds, Keys: make([][]byte, len(m.Keys))}
 		g.Fronts = append(g.Fronts, f)
-		if err := s.fetch(g, f, batch); err != nil {
-			return err
-		}
+		s.askRows(g, f, batch)
 		if w.T.LocksInTurn() {
 			if err := s.Answers.Receive(l); err != nil {
 				return err
 			}
 		}
 	}
+	s.Answers.PushAll(w.lanes)
 	return s.giveRows(g, w.Limit)
 }
 

@@ -10,8 +10,8 @@ import (
 	"shardproxy/wire"
 )
 
-// fetch asks a shard for a number of rows, 0 for all.
-func (s *Finisher) fetch(g *session.Merging, f *session.Front, rows uint32) error {
+// askRows has a lane ask its shard for a number of rows, 0 for all, when it is pushed.
+func (s *Finisher) askRows(g *session.Merging, f *session.Front, rows uint32) {
 	l := f.L
 	l.Front, f.Reading, f.More = f, true, false
 	l.Send(func(dst []byte) []byte { return wire.AppendExecute(dst, g.Portal, rows) })
@@ -22,7 +22,6 @@ func (s *Finisher) fetch(g *session.Merging, f *session.Front, rows uint32) erro
 			l.Sync()
 		}
 	}
-	return s.Answers.Push(l)
 }
 
 // giveRows sends the client up to limit rows, 0 for all, and then the end of the answer to Execute.
@@ -112,13 +111,14 @@ func (s *Finisher) LeaveMerge(g *session.Merging) {
 
 // endMerge ends a merge: it closes the portals on the shards, and drops the rows that still arrive.
 func (s *Finisher) endMerge(g *session.Merging) error {
-	for _, f := range g.Fronts {
-		f.Done = true
-		g.Close(f)
-		if err := s.Answers.Push(f.L); err != nil {
-			return err
+	lanes := make([]*session.Lane, len(g.Fronts))
+	for i, f := range g.Fronts {
+		f.Done, lanes[i] = true, f.L
+		if g.Close(f); !s.Extended {
+			f.L.Sync()
 		}
 	}
+	s.Answers.PushAll(lanes)
 	for _, f := range g.Fronts {
 		if err := s.Answers.Receive(f.L); err != nil {
 			return err
@@ -138,7 +138,8 @@ func (s *Finisher) advance(g *session.Merging, f *session.Front, batch uint32) e
 	}
 	for f.Reading || f.More {
 		if !f.Reading {
-			if err := s.fetch(g, f, batch); err != nil {
+			s.askRows(g, f, batch)
+			if err := s.Answers.Push(f.L); err != nil {
 				return err
 			}
 		}

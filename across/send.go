@@ -57,6 +57,15 @@ func (s *sender) enterAll() error {
 // dispatch sends a part to its shard without waiting for the answer. rows says that the client gets the rows, first
 // that it gets the RowDescription. The command tag is kept in Lane.Tag.
 func (s *sender) dispatch(ctx context.Context, p Part, write, first, rows bool) (*session.Lane, error) {
+	l, err := s.load(ctx, p, write, first, rows)
+	if err != nil {
+		return nil, err
+	}
+	return l, s.Answers.Push(l)
+}
+
+// load is dispatch without sending.
+func (s *sender) load(ctx context.Context, p Part, write, first, rows bool) (*session.Lane, error) {
 	l, err := s.Backends.Lane(ctx, p.Shard)
 	if err != nil {
 		return nil, err
@@ -65,7 +74,7 @@ func (s *sender) dispatch(ctx context.Context, p Part, write, first, rows bool) 
 		l.Writes(s.Stmt.Args.Keys)
 	}
 	s.queue(l, p, first, rows)
-	return l, s.Answers.Push(l)
+	return l, nil
 }
 
 // queue adds a part to the output for its shard: see dispatch.
@@ -106,11 +115,11 @@ func (s *sender) readInTurns(ctx context.Context, parts []Part) (string, error) 
 		if parts = parts[n:]; len(parts) == 0 || s.Tx.Open {
 			continue
 		}
-		for _, l := range slices.Clone(s.Lanes[held:]) {
-			l.Sync()
-			if err := s.Answers.Receive(l); err != nil {
-				return "", err
-			}
+		done := slices.Clone(s.Lanes[held:])
+		if err := s.Answers.SyncAll(done); err != nil {
+			return "", err
+		}
+		for _, l := range done {
 			if !l.Pinned {
 				s.InUse.Drop(l)
 			}
@@ -132,12 +141,13 @@ func shardsOf(parts []Part) []topology.ShardID {
 func (s *sender) scatter(ctx context.Context, parts []Part, write, first bool) (string, error) {
 	lanes := make([]*session.Lane, 0, len(parts))
 	for i, p := range parts {
-		l, err := s.dispatch(ctx, p, write, first && i == 0, true)
+		l, err := s.load(ctx, p, write, first && i == 0, true)
 		if err != nil {
 			return "", s.abandon(lanes, err)
 		}
 		lanes = append(lanes, l)
 	}
+	s.Answers.PushAll(lanes)
 	return s.gather(lanes)
 }
 
@@ -323,6 +333,7 @@ func (s *sender) giveUp(ctx context.Context, w *Finishing, err error) error {
 		return err
 	}
 	if w.bounds.Full || w.Merging != nil {
+		s.Answers.PushAll(w.lanes) // else a query might begin after its cancel
 		s.Backends.CancelLanes(ctx, w.lanes)
 	}
 	err = s.abandon(w.lanes, err)
@@ -354,18 +365,13 @@ func (s *sender) SyncLanes(lanes []*session.Lane) error {
 	if s.Extended {
 		return nil
 	}
-	var failed error
+	var held []*session.Lane
 	for _, l := range lanes {
-		if !slices.Contains(s.Lanes, l) {
-			continue
-		}
-		l.Pulls, l.Restore = nil, nil
-		l.Sync()
-		if err := s.Answers.Receive(l); err != nil && failed == nil {
-			failed = err
+		if slices.Contains(s.Lanes, l) && !slices.Contains(held, l) {
+			l.Pulls, l.Restore, held = nil, nil, append(held, l)
 		}
 	}
-	return failed
+	return s.Answers.SyncAll(held)
 }
 
 // UndrainedMax bounds the bytes that are sent to a backend before its answers are read. It is well below what the kernel buffers.

@@ -19,6 +19,56 @@ type Answers struct {
 	Late []byte // notifications of LISTEN, which the client gets at the end of the round
 }
 
+// Push sends the lane's unsent messages, with a Flush if no Sync ends them, so that the backend answers.
+func (s *Answers) Push(l *Lane) error {
+	s.complete(l)
+	if err := l.Conn.Flush(); err != nil {
+		return s.Lose(l, err)
+	}
+	return nil
+}
+
+// PushAll is Push for several lanes, whose shards then work at the same time. Receive reports a failure.
+func (s *Answers) PushAll(lanes []*Lane) {
+	streams := make([]*wire.Stream, 0, len(lanes))
+	for _, l := range lanes {
+		if l.Pending() {
+			s.complete(l)
+			streams = append(streams, l.Conn.Stream)
+		}
+	}
+	wire.FlushTogether(streams)
+	for _, stream := range streams {
+		_ = stream.Flush()
+	}
+}
+
+// complete makes the lane's output ready to be sent.
+func (s *Answers) complete(l *Lane) {
+	if s.visit(l); s.trace.round != nil {
+		v := s.traceVisit(l)
+		v.Address, v.Replica = l.Conn.Pool().Key().Address, l.Node != nil
+	}
+	if !l.Synced && !l.pushed {
+		l.Conn.SetAppended(wire.AppendEmpty(l.Conn.Append(), 'H'))
+		l.pushed = true
+	}
+}
+
+// SyncAll sends Sync to some lanes at the same time, and reads all that they owe. It returns the first error.
+func (s *Answers) SyncAll(lanes []*Lane) (failed error) {
+	for _, l := range lanes {
+		l.Sync()
+	}
+	s.PushAll(lanes)
+	for _, l := range lanes {
+		if err := s.Receive(l); failed == nil {
+			failed = err
+		}
+	}
+	return failed
+}
+
 // ReceiveAll reads all answers that the session's lanes owe. At most one lane owes an answer that the client sees.
 func (s *Answers) ReceiveAll() error {
 	var failed error

@@ -56,22 +56,6 @@ func (s *Answers) receiveEach(l *Lane, ended func(Reply)) error {
 	return failed
 }
 
-// Push sends the lane's unsent messages, with a Flush if no Sync ends them, so that the backend answers.
-func (s *Answers) Push(l *Lane) error {
-	if s.visit(l); s.trace.round != nil {
-		v := s.traceVisit(l)
-		v.Address, v.Replica = l.Conn.Pool().Key().Address, l.Node != nil
-	}
-	if !l.Synced && !l.pushed {
-		l.Conn.SetAppended(wire.AppendEmpty(l.Conn.Append(), 'H'))
-		l.pushed = true
-	}
-	if err := l.Conn.Flush(); err != nil {
-		return s.Lose(l, err)
-	}
-	return nil
-}
-
 // Answer reads the oldest answer that the lane owes to its end. For a merge it stops at the next row.
 func (s *Answers) Answer(l *Lane) error {
 	if s.trace.round != nil {

@@ -65,14 +65,14 @@ func NewDecisions(service *backend.Service) *Decisions {
 
 // Install makes the table of decisions on a shard, once in the life of the process.
 func (d *Decisions) Install(ctx context.Context, shard *topology.Shard) error {
-	ctx, cancel := context.WithTimeout(ctx, backend.ServiceTime)
-	defer cancel()
 	d.mu.Lock()
 	done := d.installed[shard.Name]
 	d.mu.Unlock()
 	if done {
 		return nil
 	}
+	ctx, cancel := context.WithTimeout(ctx, backend.ServiceTime)
+	defer cancel()
 	err := d.service.On(ctx, shard, func(c *backend.Conn) error {
 		// Other proxies, and commands that install fences, may do the same at this moment. PostgreSQL refuses the second of them, in one of several
 		// ways, once the first has committed. What the first has not made, the next try makes.

@@ -1,0 +1,28 @@
+package wire
+
+import "shardproxy/wire/loop"
+
+// FlushTogether sends what it can of the output of some streams in one system call. They must be lent to the caller's task, if to any. Flush sends the rest, and
+// reports errors.
+func FlushTogether(streams []*Stream) {
+	var task *loop.Task
+	writes := make([]loop.Write, 0, len(streams))
+	for _, s := range streams {
+		if s.joins() {
+			task, writes = s.polled.Owner, append(writes, loop.Write{Conn: s.polled, Data: s.out})
+		}
+	}
+	task.SendTogether(writes)
+	for _, s := range streams {
+		if s.joins() {
+			s.BytesWritten += int64(writes[0].Sent)
+			s.out, writes = append(s.out[:0], s.out[writes[0].Sent:]...), writes[1:]
+		}
+	}
+}
+
+// joins reports whether the stream has output that can go to its socket as it is.
+func (s *Stream) joins() bool {
+	_, bare := s.conn.(*socket)
+	return bare && s.plain && s.werr == nil && len(s.out) > 0
+}
