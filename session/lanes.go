@@ -33,10 +33,17 @@ func (s *InUse) newLane() *Lane {
 	if n := len(s.spare); n > 0 {
 		l := s.spare[n-1]
 		s.spare = s.spare[:n-1]
-		*l = Lane{Expect: l.Expect[:0], Parsing: l.Parsing[:0], keys: l.keys}
+		l.clear()
 		return l
 	}
 	return &Lane{}
+}
+
+// clear leaves of a lane only memory to use again.
+func (l *Lane) clear() {
+	expect, parsing, keys := l.Expect[:0], l.Parsing[:0], l.keys
+	*l = Lane{}
+	l.Expect, l.Parsing, l.keys = expect, parsing, keys
 }
 
 // Drop removes a lane from the session and gives its backend back to the pool.
@@ -52,11 +59,12 @@ func (s *InUse) Drop(l *Lane) {
 	if l.Node != nil {
 		s.replicas.noteReturned(l)
 	}
-	be, share := l.Conn, l.share
+	be, share, shard, stats := l.Conn, l.share, l.Shard, l.stats
 	if l.Pending() || !l.Synced {
 		be.Broken = true // the next session must not get a backend that is at work or owes answers
 	}
-	*l = Lane{Conn: be, Shard: l.Shard, stats: l.stats, Expect: l.Expect[:0], Parsing: l.Parsing[:0], keys: l.keys, Synced: true}
+	l.clear()
+	l.Conn, l.Shard, l.stats, l.Synced = be, shard, stats, true
 	if len(s.spare) < 8 {
 		s.spare = append(s.spare, l)
 	}

@@ -69,9 +69,7 @@ func (t *Statement) Begin() {
 	if !t.Looked {
 		entries = router.Entries{}
 	}
-	*t = Statement{
-		Entries: entries,
-		Snap:    t.Snap, Args: router.Args{Keys: t.Args.Keys}, Shards: t.Shards[:0],
-		Lent: t.Lent, Refusals: t.Refusals, Unanswered: t.Unanswered, Muted: t.Muted,
-	}
+	snap, keys, shards, lent, refusals, unanswered, muted := t.Snap, t.Args.Keys, t.Shards[:0], t.Lent, t.Refusals, t.Unanswered, t.Muted
+	*t = Statement{} // a literal with fields of t would be built on the stack, and then copied
+	t.Entries, t.Snap, t.Args.Keys, t.Shards, t.Lent, t.Refusals, t.Unanswered, t.Muted = entries, snap, keys, shards, lent, refusals, unanswered, muted
 }
