@@ -23,6 +23,7 @@ type acrossRow struct {
 	Shards  int     `json:"shards"`
 	P50     float64 `json:"p50_ms"`
 	Slowest float64 `json:"slowest_shard_ms"` // the median of the slowest shard by itself, without a proxy
+	Direct  float64 `json:"direct_ms"`        // the median of a client that asks all shards itself
 	CPU     float64 `json:"cpu_us"`           // of the proxy process
 	Rows    int     `json:"rows"`
 }
@@ -64,17 +65,12 @@ func repeat(ctx context.Context, t *target, window time.Duration, queries ...str
 	if err != nil {
 		return 0, 0, err
 	}
-	var took []float64
-	for end := time.Now().Add(window); len(took) < 5 || time.Now().Before(end); {
-		began := time.Now()
-		if err := once(); err != nil {
-			return 0, 0, err
-		}
-		took = append(took, float64(time.Since(began).Microseconds())/1000)
+	times := 0
+	if p50, err = medianTime(window, func() error { times++; return once() }); err != nil {
+		return 0, 0, err
 	}
 	after, err := t.cpu()
-	slices.Sort(took)
-	return took[len(took)/2], float64((after - before).Microseconds()) / float64(len(took)), err
+	return p50, float64((after - before).Microseconds()) / float64(times), err
 }
 
 // shardsOf is the kind of target that is shardproxy over n shards.
@@ -92,7 +88,7 @@ func measureAcross(ctx context.Context, e *environment, opts *options) (*across,
 		}
 		err = a.reads(ctx, e, t, opts.window)
 		if err == nil && n == max(opts.across[0], 2) {
-			err = a.writes(ctx, t, opts.window)
+			err = a.writes(ctx, e, t, opts.window)
 		}
 		t.stop()
 		if err != nil {
@@ -115,15 +111,15 @@ func (a *across) reads(ctx context.Context, e *environment, t *target, window ti
 			return err
 		}
 		for i := range t.shards {
-			alone := &target{kind: kinds[0], at: endpoint{Host: e.server.Host(), Port: e.server.Port(), User: t.at.User, Database: wholeDatabase}}
-			if t.shards > 1 {
-				alone.at.Database = shardDatabase(i, t.shards)
-			}
+			alone := &target{kind: kinds[0], at: e.shard(i, t.shards)}
 			p50, _, err := repeat(ctx, alone, window/time.Duration(t.shards), one.sql)
 			if err != nil {
 				return err
 			}
 			row.Slowest = max(row.Slowest, p50)
+		}
+		if row.Direct, err = repeatDirect(ctx, e, t.shards, window, slices.Repeat(step{one.sql}, t.shards)); err != nil {
+			return err
 		}
 		a.Reads = append(a.Reads, row)
 	}
@@ -131,7 +127,7 @@ func (a *across) reads(ctx context.Context, e *environment, t *target, window ti
 }
 
 // writes runs a transaction of two updates, of accounts of one shard and of two.
-func (a *across) writes(ctx context.Context, t *target, window time.Duration) error {
+func (a *across) writes(ctx context.Context, e *environment, t *target, window time.Duration) error {
 	owner := func(aid int64) topology.ShardID {
 		h := topology.HashInt(aid)
 		ranges := topology.EqualRanges(t.shards)
@@ -154,6 +150,16 @@ func (a *across) writes(ctx context.Context, t *target, window time.Duration) er
 		row := acrossRow{What: one.what, Shards: t.shards}
 		var err error
 		if row.P50, row.CPU, err = repeat(ctx, t, window, "BEGIN", fmt.Sprintf(update, 1), fmt.Sprintf(update, one.second), "COMMIT"); err != nil {
+			return err
+		}
+		first, second := owner(1), owner(one.second)
+		on := func(shard topology.ShardID, sql string) step { return append(make(step, shard), sql) }
+		steps := []step{on(first, "BEGIN; "+fmt.Sprintf(update, 1)), on(first, fmt.Sprintf(update, one.second)), on(first, "COMMIT")}
+		if second != first { // without a record of the decision
+			steps[1] = on(second, "BEGIN; "+fmt.Sprintf(update, one.second))
+			steps = append(slices.Insert(steps, 2, on(second, "PREPARE TRANSACTION 'bench'")), on(second, "COMMIT PREPARED 'bench'"))
+		}
+		if row.Direct, err = repeatDirect(ctx, e, t.shards, window, steps...); err != nil {
 			return err
 		}
 		a.Writes = append(a.Writes, row)

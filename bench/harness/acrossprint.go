@@ -24,7 +24,8 @@ func (a *across) tables() string {
 	var b strings.Builder
 	line := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
 	m := thisMachine()
-	line("One client, %d accounts, all shards on one server (%d × %s): p50 in ms, behind it that of the slowest shard by itself, and the CPU time of the proxy.\n", a.Accounts, m.CPUs, m.Model)
+	line("One client, %d accounts, all shards on one server (%d × %s): p50 in ms, and the CPU time of the proxy. "+
+		"In brackets, without a proxy: the slowest shard by itself, and a client that asks all shards at once.\n", a.Accounts, m.CPUs, m.Model)
 	var counts []int
 	for _, r := range a.Reads {
 		if !slices.Contains(counts, r.Shards) {
@@ -39,12 +40,12 @@ func (a *across) tables() string {
 			if r.Rows > 0 {
 				cpu = fmt.Sprintf("%.3f µs a row", r.CPU/float64(r.Rows))
 			}
-			return fmt.Sprintf("%.2f (%.2f), %s", r.P50, r.Slowest, cpu)
+			return fmt.Sprintf("%.2f (%.2f, %.2f), %s", r.P50, r.Slowest, r.Direct, cpu)
 		}))
 	}
-	line("\nA transaction of one client, committed in one phase and in two, with every commit on disk:\n\n| | p50 ms | CPU µs |\n|---|---|---|")
+	line("\nA transaction of one client, committed in one phase and in two, with every commit on disk:\n\n| | p50 ms | a client that does it without a proxy | CPU µs |\n|---|---|---|---|")
 	for _, w := range a.Writes {
-		line("| %s, of %d | %.2f | %.0f |", w.What, w.Shards, w.P50, w.CPU)
+		line("| %s, of %d | %.2f | %.2f | %.0f |", w.What, w.Shards, w.P50, w.Direct, w.CPU)
 	}
 	line("\nTPC-B (`pgbench -b tpcb-like`), whose accounts, branches, tellers and history are each on shards of their own:\n\n| clients | | TPS | p50 ms | p99 ms | CPU µs | failed |\n|---|---|---|---|---|---|---|")
 	for _, c := range a.TPCB {

@@ -49,17 +49,26 @@ func (e endpoint) connect(ctx context.Context, source net.Addr, bufferBytes int)
 
 // query runs one simple query and returns the bytes of its answer.
 func (c *client) query(ctx context.Context, sql string) (int64, error) {
+	return c.roundTrip(ctx, queryMessage(sql))
+}
+
+func queryMessage(sql string) []byte {
 	message := binary.BigEndian.AppendUint32([]byte{'Q'}, uint32(4+len(sql)+1))
-	return c.roundTrip(ctx, append(append(message, sql...), 0))
+	return append(append(message, sql...), 0)
 }
 
 // roundTrip sends one message and reads until ReadyForQuery. It returns the bytes read.
-func (c *client) roundTrip(ctx context.Context, message []byte) (total int64, failed error) {
+func (c *client) roundTrip(ctx context.Context, message []byte) (int64, error) {
 	stop := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) }) // fails only once closed
 	defer stop()
 	if _, err := c.Write(message); err != nil {
 		return 0, err
 	}
+	return c.answer(ctx)
+}
+
+// answer reads until ReadyForQuery.
+func (c *client) answer(ctx context.Context) (total int64, failed error) {
 	for {
 		header, err := c.r.Peek(5)
 		if err != nil {

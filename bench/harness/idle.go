@@ -87,6 +87,7 @@ func (c *idleClients) open(ctx context.Context, at endpoint, count int) error {
 
 func (c *idleClients) close() {
 	for _, conn := range c.conns {
+		_ = conn.(*net.TCPConn).SetLinger(0) // else its port is taken for a minute, and those of three targets are too many
 		conn.Close()
 	}
 }

@@ -14,16 +14,17 @@ type goal struct {
 	Reached bool    `json:"reached"`
 }
 
-// The limits. Ratios hold on any machine; a load of one client is not among them, because then
-// the time goes into sleeping and waking.
+// The limits. Ratios hold on any machine. With one client only the latency counts: the CPU time then goes into sleeping and waking.
 const (
-	cpuVsPgBouncerMax  = 1.5  // one shard, simple mode
-	cpuVsRelayMax      = 1.3  // one shard, simple and prepared mode
-	cpuFourVsOneMax    = 1.15 // four shards, each mode
-	idleBytesMax       = 10_000
-	idleClientsCounted = 10_000
-	largeVsPlainMin    = 0.7
-	largeGrowthMax     = 16 // MB of RSS: "flat" for a result thirty times as large
+	cpuVsPgBouncerMax     = 1.25 // simple mode, from 8 clients on
+	cpuManyVsPgBouncerMax = 1.0  // from manyClients on
+	manyClients           = 64
+	cpuVsRelayMax         = 1.3  // one shard, simple and prepared mode
+	cpuFourVsOneMax       = 1.15 // four shards, each mode
+	idleBytesMax          = 1500
+	idleClientsCounted    = 10_000
+	largeVsPlainMin       = 0.7
+	largeGrowthMax        = 16 // MB of RSS: "flat" for a result thirty times as large
 )
 
 // reach compares what was measured of shardproxy with the limits; what was not measured is left out.
@@ -33,14 +34,25 @@ func (r *report) reach() []goal {
 		goals = append(goals, goal{fmt.Sprintf(what, args...), seen, "≤", limit, seen <= limit})
 	}
 	for _, c := range r.Reads {
+		if peer := r.cell("pgbouncer", c.Mode, c.Clients); isShardproxy(c.Target) && c.Mode == "simple" && c.VsPgBouncer > 0 {
+			what := fmt.Sprintf("%s ÷ PgBouncer, simple, %d clients", c.Target, c.Clients)
+			switch {
+			case c.Clients == 1:
+				atMost(c.P50/peer.P50, 1, "latency, %s", what)
+			case c.Clients >= manyClients:
+				atMost(c.VsPgBouncer, cpuManyVsPgBouncerMax, "CPU, %s", what)
+			case c.Clients >= 8:
+				atMost(c.VsPgBouncer, cpuVsPgBouncerMax, "CPU, %s", what)
+			}
+			if c.Clients >= 8 {
+				goals = append(goals, goal{"TPS, " + what, c.TPS / peer.TPS, "≥", 1, c.TPS >= peer.TPS})
+			}
+		}
 		if c.Clients < 8 {
 			continue
 		}
 		switch c.Target {
 		case "shardproxy1":
-			if c.VsPgBouncer > 0 && c.Mode == "simple" {
-				atMost(c.VsPgBouncer, cpuVsPgBouncerMax, "CPU, one shard ÷ PgBouncer, %s, %d clients", c.Mode, c.Clients)
-			}
 			if c.VsRelay > 0 && c.Mode != "extended" {
 				atMost(c.VsRelay, cpuVsRelayMax, "CPU, one shard ÷ relay, %s, %d clients", c.Mode, c.Clients)
 			}

@@ -26,18 +26,27 @@ func TestReport(t *testing.T) {
 	point(r, "plain", "simple", 8, 0)
 	point(r, "pgbouncer", "simple", 8, 10)
 	point(r, "relay", "simple", 8, 12.5)
-	point(r, "shardproxy1", "simple", 1, 1000) // counts for no goal
-	r.Idle = []idleResult{{Target: "shardproxy1", Clients: 10_000, BytesPerClient: 9000}}
+	point(r, "shardproxy1", "simple", 1, 1000) // only its latency counts
+	point(r, "pgbouncer", "simple", 1, 10)
+	point(r, "shardproxy1", "simple", 64, 11)
+	point(r, "pgbouncer", "simple", 64, 10)
+	r.Idle = []idleResult{{Target: "shardproxy1", Clients: 10_000, BytesPerClient: 1400}}
 	for _, l := range []largeResult{{Target: "plain", MBps: 1000}, {Target: "shardproxy1", MBps: 650, RSSBefore: 20 * megabyte, RSSPeak: 21 * megabyte}} {
 		r.addLarge(l)
 	}
 	r.finish()
 
 	want := []goal{
-		{"CPU, one shard ÷ PgBouncer, simple, 8 clients", 1.6, "≤", 1.5, false},
+		{"latency, shardproxy1 ÷ PgBouncer, simple, 1 clients", 1, "≤", 1, true},
+		{"CPU, shardproxy1 ÷ PgBouncer, simple, 8 clients", 1.6, "≤", 1.25, false},
+		{"TPS, shardproxy1 ÷ PgBouncer, simple, 8 clients", 1, "≥", 1, true},
 		{"CPU, one shard ÷ relay, simple, 8 clients", 1.28, "≤", 1.3, true},
+		{"CPU, shardproxy4 ÷ PgBouncer, simple, 8 clients", 1.85, "≤", 1.25, false},
+		{"TPS, shardproxy4 ÷ PgBouncer, simple, 8 clients", 1, "≥", 1, true},
 		{"CPU, four shards ÷ one, simple, 8 clients", 1.15625, "≤", 1.15, false},
-		{"bytes an idle client of 10000, shardproxy1", 9000, "≤", 10_000, true},
+		{"CPU, shardproxy1 ÷ PgBouncer, simple, 64 clients", 1.1, "≤", 1, false},
+		{"TPS, shardproxy1 ÷ PgBouncer, simple, 64 clients", 1, "≥", 1, true},
+		{"bytes an idle client of 10000, shardproxy1", 1400, "≤", 1500, true},
 		{"MB/s, large result ÷ plain, shardproxy1", 0.65, "≥", 0.7, false},
 		{"MB of RSS a large result adds, shardproxy1", 1, "≤", 16, true},
 	}
@@ -57,7 +66,7 @@ func TestReport(t *testing.T) {
 	for _, line := range []string{
 		"simple 8 plain 800 2.000 8.000 – – – 8.0 0 1 of 4",
 		"simple 8 shardproxy1 800 2.000 8.000 16.0 1.60 1.28 8.0 0 1 of 4",
-		"shardproxy1 10000 9000 0.0",
+		"shardproxy1 10000 1400 0.0",
 		"shardproxy1 650 0.65 – 20.0 21.0",
 	} {
 		if !hasLine(out.String(), line) {
