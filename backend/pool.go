@@ -63,6 +63,7 @@ type Pool struct {
 	watch  *Watch               // see Pools.watch
 	schema *atomic.Int64        // see Pools.schema
 	loop   *loop.Loop           // see Pools.Loop
+	blocks *loop.Loop
 
 	mu      sync.Mutex // guards the fields below
 	idle    []*Conn    // newest last
@@ -136,6 +137,7 @@ func (p *Pool) Shard() string { return p.gate.Load().shard }
 // Limits.Wait is over, which gives ErrFull. Before that it waits at the gate of the shard: while an operator has
 // paused the shard, without a limit; while the primary is away, until there is one again, which gives ErrBack.
 func (p *Pool) Acquire(ctx context.Context, w *Waiter) (*Conn, error) {
+	p.blocks.Relieve()
 	w.held = !w.awaits.IsZero()
 	for {
 		g := p.gate.Load()

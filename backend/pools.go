@@ -19,7 +19,9 @@ const sweepEvery = time.Second
 
 // Pools holds the pools of all nodes, made on first use, under one budget.
 type Pools struct {
-	Loop *loop.Loop // waits for the connections; nil: Go does. Set it before the first Get
+	// Set these two before the first Get.
+	Loop   *loop.Loop // waits for the connections; nil: Go does
+	Blocks *loop.Loop // or else its tasks use the pools, too, and block meanwhile
 
 	dialer Dialer
 	limits atomic.Pointer[Limits]
@@ -53,7 +55,7 @@ func (s *Pools) Get(key Key, shard string) *Pool {
 		if s.turns[key.Address] == nil {
 			s.turns[key.Address] = make(chan struct{}, dialsAtOnce)
 		}
-		p = &Pool{key: key, dialer: s.dialer, limits: &s.limits, budget: &s.budget, schema: &s.schema, turns: s.turns[key.Address], watch: s.watch, loop: s.Loop}
+		p = &Pool{key: key, dialer: s.dialer, limits: &s.limits, budget: &s.budget, schema: &s.schema, turns: s.turns[key.Address], watch: s.watch, loop: s.Loop, blocks: s.Blocks}
 		s.pools[key] = p
 	}
 	if p.gate.Load() != g { // a new pool, or a node that has come to another shard

@@ -33,6 +33,7 @@ func New(cfg Config) (*Cluster, error) {
 		}, Seen: cfg.Seen, Log: cfg.Log,
 	}, cfg.Topology)
 	s.Service = backend.NewService(d, s.Watch, cfg.Pools, role)
+	s.Service.Blocks = s.Pools.Loop
 	s.Watch.Steer(s.Pools, s.Service.Pools)
 	s.Configure(&cfg.Live)
 	s.InForce = newInForce(cfg.Topology, s.Watch, cfg.Behind)

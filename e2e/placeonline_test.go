@@ -108,7 +108,9 @@ func TestPlacesOnline(t *testing.T) {
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
-		waitFor(t, "the copy", func() bool { return firstColumn(owner.simple(&entry{sql: "SELECT id FROM shardproxy_place.stems"})) == "1" })
+		waitFor(t, "the copy", func() bool {
+			return firstColumn(owner.simple(&entry{sql: "SELECT id FROM shardproxy_place.stems"})) == "1"
+		})
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
 		lock.must(t, "ROLLBACK")

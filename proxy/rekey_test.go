@@ -120,7 +120,9 @@ func TestUpdateKeyWithOutdatedGuests(t *testing.T) {
 	c.does("CREATE TABLE projects (id int PRIMARY KEY, user_id int NOT NULL)")
 	c.does("INSERT INTO projects VALUES (1, " + itoa(k.keyOn(0, 0)) + ")")
 	other := k.beside(func(*cluster.Config) {}).connect()
-	moveTo := func(shard int) string { return "UPDATE projects SET user_id = " + itoa(k.keyOn(shard, 0)) + " RETURNING id" }
+	moveTo := func(shard int) string {
+		return "UPDATE projects SET user_id = " + itoa(k.keyOn(shard, 0)) + " RETURNING id"
+	}
 	const create = "CREATE TABLE tracks (project int NOT NULL REFERENCES projects ON DELETE CASCADE)"
 
 	other.does(create)
@@ -147,7 +149,9 @@ func TestUpdateKeyBesideStrongerLock(t *testing.T) {
 	c.does("INSERT INTO t VALUES (" + itoa(k.keyOn(1, 0)) + ", 'a')")
 	direct.does("BEGIN; LOCK t IN SHARE ROW EXCLUSIVE MODE")
 	c.send(&pgproto3.Query{String: "UPDATE t SET user_id = " + itoa(k.keyOn(2, 0))})
-	waitFor(t, "the table is waited for", func() bool { return k.count(1, "SELECT 1 FROM pg_locks WHERE relation = 't'::regclass AND NOT granted") > 0 })
+	waitFor(t, "the table is waited for", func() bool {
+		return k.count(1, "SELECT 1 FROM pg_locks WHERE relation = 't'::regclass AND NOT granted") > 0
+	})
 	direct.want("LOCK t; COMMIT", "C:LOCK TABLE C:COMMIT Z:I")
 	if got, want := c.answer("Z"), "C:UPDATE 1 Z:I"; got != want {
 		t.Errorf("UPDATE = %s, want %s", got, want)

@@ -12,8 +12,14 @@ import (
 	"shardproxy/wire/loop"
 )
 
-// restAfter is how long a client is silent, at least, until its Session is dropped. A new one costs about as much CPU time as a statement.
-const restAfter = time.Second
+const (
+	// restAfter is how long a client is silent, at least, until its Session is dropped. A new one costs about as much CPU time as a statement.
+	restAfter = time.Second
+
+	// While many clients log in, they rest sooner, and every so many logins: Go never frees all of the memory that goroutines have needed at the same time.
+	crowdRestAfter = 20 * time.Millisecond
+	crowdLogins    = 256
+)
 
 // connection belongs to a client that has logged in. While the client is silent, and holds no backend, it has neither a Session nor a goroutine.
 //
@@ -46,6 +52,9 @@ func (s *Server) start(ctx context.Context, c *Session, socket *wire.ClientConn)
 	c.belongTo(cl)
 	s.wg.Add(1)
 	cl.task.Wake()
+	if s.sessions.started.Add(1)%crowdLogins == 0 {
+		s.sessions.lull(time.Now(), crowdRestAfter)
+	}
 }
 
 // belongTo has the task of a client run the session.

@@ -41,8 +41,15 @@ func TestRestingKeepsState(t *testing.T) {
 	k.resting(1)
 	c.wantPipe("2 D:2 C:SELECT 1 2 D:1 C:SELECT 1 Z:I", join([]pgproto3.FrontendMessage{bind("", ""), execute("", 0), bind("", "named"), execute("", 0)})...)
 	for _, step := range [][2]string{
-		{"EXECUTE p (" + key + ")", "a"}, {"SELECT currval('numbers')", "7"}, {"SELECT lastval()", "7"}, {"SHOW work_mem", "7MB"}, {"SHOW shardproxy.read", "primary"},
-		{"RESET timezone", ""}, {"SHOW timezone", "Asia/Tokyo"}, {"SET shardproxy.key = '" + key + "'", ""}, {"SELECT current_database()", "shard_2"},
+		{"EXECUTE p (" + key + ")", "a"},
+		{"SELECT currval('numbers')", "7"},
+		{"SELECT lastval()", "7"},
+		{"SHOW work_mem", "7MB"},
+		{"SHOW shardproxy.read", "primary"},
+		{"RESET timezone", ""},
+		{"SHOW timezone", "Asia/Tokyo"},
+		{"SET shardproxy.key = '" + key + "'", ""},
+		{"SELECT current_database()", "shard_2"},
 	} {
 		k.resting(1)
 		if step[1] == "" {

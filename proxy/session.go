@@ -111,6 +111,7 @@ func (s *Session) hand() error {
 	}
 	if s.conn.Slow() {
 		s.Presence.Become(session.Sending)
+		s.Presence.Waiter.Task.StepAside()
 		if err := s.conn.AwaitTaken(len(s.Lanes) == 0); err != nil {
 			return &session.ClientError{Err: err}
 		}
@@ -118,10 +119,16 @@ func (s *Session) hand() error {
 	return nil
 }
 
+// longMessage is the size in bytes above which a message may take milliseconds to plan.
+const longMessage = 8 << 10
+
 // message handles one message of the client. An error ends the session.
 func (s *Session) message(ctx context.Context, typ byte, body int) error {
 	if body > s.Cluster.Live().MessageBytes {
 		return wire.Fatalf(wire.CodeProgramLimitExceeded, "message of %d bytes is above the limit of %d", body, s.Cluster.Live().MessageBytes)
+	}
+	if body > longMessage {
+		s.Presence.Waiter.Task.StepAside()
 	}
 	if s.pipeline.skip && (typ == 'Q' || typ == 'F') { // after an error PostgreSQL ignores all messages up to Sync
 		return s.SkipMessage()

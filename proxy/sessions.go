@@ -16,15 +16,16 @@ import (
 
 // sessions are those of a Server, by the process ids of their cancel keys. It is the Sessions of package transaction.
 type sessions struct {
-	tag     uint32      // this proxy's, a part of each process id
-	closing atomic.Bool // no more are let in; changed under the lock
+	tag     uint32        // this proxy's, a part of each process id
+	closing atomic.Bool   // no more are let in; changed under the lock
+	started atomic.Uint32 // counts logins
 
 	mu      sync.Mutex // guards the fields below
 	byPID   map[uint32]*Session
 	resting map[uint32]*connection // those that have no Session at the moment
-	byUser  map[string]int     // their number by the name of the user
-	peopled chan struct{}      // closed while there are sessions
-	emptied chan struct{}      // closed when the last session has gone; nil: nobody waits for that
+	byUser  map[string]int         // their number by the name of the user
+	peopled chan struct{}          // closed while there are sessions
+	emptied chan struct{}          // closed when the last session has gone; nil: nobody waits for that
 	lastPID uint32
 }
 

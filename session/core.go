@@ -14,7 +14,7 @@ import "shardproxy/cluster"
 //	Presence, Parameters, Names   how others see the session; its settings; its prepared statements and portals
 //	Conversation                  the client, its transaction, round and statement
 //
-// Only the goroutine that runs the session may use the fields, except where a field's comment says otherwise.
+// Only the task that runs the session may use the fields, except where a field's comment says otherwise.
 type Core struct {
 	Conversation
 

@@ -23,7 +23,6 @@ type Conn struct {
 	in, out direction
 	ending  atomic.Bool // the peer has closed the connection, or it is broken: no further event will come
 	remote  net.Addr
-	one     [1]Write // for Send, so that it does not allocate
 }
 
 const closed = 1 << 30
@@ -177,7 +176,7 @@ func (c *Conn) Write(p []byte) (int, error) {
 		return written, err
 	}
 	defer c.watchFor(readEvents)
-	c.loop.relieve(nil) // the caller may be the task that the runner is in
+	c.loop.Relieve()
 	for err == nil && written < len(p) {
 		c.out.ready.Store(false)
 		c.watchFor(readEvents | unix.EPOLLOUT)
@@ -201,9 +200,9 @@ func (c *Conn) watchFor(events uint32) {
 func (c *Conn) Send(p []byte) (int, error) {
 	sent := 0
 	if t := c.Owner; t != nil && len(p) <= batchedTo {
-		c.one[0] = Write{Conn: c, Data: p}
-		t.SendTogether(c.one[:])
-		sent, c.one[0].Data = c.one[0].Sent, nil
+		t.one[0] = Write{Conn: c, Data: p}
+		t.SendTogether(t.one[:])
+		sent, t.one[0].Data = t.one[0].Sent, nil
 	}
 	if sent == len(p) {
 		return sent, nil

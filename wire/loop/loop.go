@@ -82,6 +82,13 @@ func (l *Loop) schedule(t *Task) {
 	}
 }
 
+// Relieve is StepAside for code that does not know its task, or whether it runs in one. l may be nil.
+func (l *Loop) Relieve() {
+	if l != nil {
+		l.relieve(nil)
+	}
+}
+
 // relieve starts another runner if the present one is in t. For nil it does so if the runner is in any task.
 func (l *Loop) relieve(t *Task) {
 	l.mu.Lock()

@@ -262,7 +262,7 @@ func TestBodyRunsAgain(t *testing.T) {
 	for range 1000 {
 		roundTrip(t, peer)
 	}
-	await(t, l, "the task has no coroutine", func() bool { return c.Owner.state.Load() == parked && c.Owner.next == nil })
+	await(t, l, "the task has no coroutine", func() bool { return c.Owner.state.Load() == parked && c.Owner.coroutine == nil })
 	_ = peer.Close()
 	await(t, l, "the task has ended", func() bool { return c.Owner.state.Load() == ended })
 }

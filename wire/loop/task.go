@@ -11,12 +11,18 @@ type Task struct {
 	body  func() (again bool)
 	state atomic.Uint32
 
-	next  func() (struct{}, bool) // nil while the task has no coroutine, and so no stack
-	yield func(struct{}) bool
-
-	writes []Write // not nil: the task is in SendTogether
+	*coroutine // nil while the body does not run: the task has no stack then
 
 	signal chan struct{} // not nil: the Task only stands for an ordinary goroutine that waits for a Conn
+}
+
+// coroutine is one run of the body of a Task.
+type coroutine struct {
+	next  func() (struct{}, bool)
+	yield func(struct{}) bool
+
+	writes []Write  // not nil: the task is in SendTogether
+	one    [1]Write // for Conn.Send, so that it does not allocate
 }
 
 // The states of a Task:
@@ -84,13 +90,13 @@ func (t *Task) rouse() bool {
 // resume runs the task on the caller's thread until it parks or ends.
 func (t *Task) resume() {
 	for {
-		if t.next == nil {
+		if t.coroutine == nil {
+			t.coroutine = new(coroutine)
 			t.next, _ = iter.Pull(t.run) // the coroutine always runs to its end
 		}
 		if _, waits := t.next(); !waits {
-			t.next, t.yield = nil, nil
-		}
-		if t.writes != nil {
+			t.coroutine = nil
+		} else if t.writes != nil {
 			if t.loop.gather(t) {
 				return
 			}

@@ -10,8 +10,8 @@ import (
 const (
 	watchEvery = 5 * time.Millisecond   // a task that blocks keeps others waiting for at most twice as long; each look wakes a thread
 	window     = 100 * time.Millisecond // over which stalls and CPU time are counted
-	stallsMax  = 5                      // in a window; then the loop spreads
-	busyMax    = 85                     // percent of one core that the process may use in a window; then the loop spreads
+	stallsMax  = 3                      // in a window; then the loop spreads
+	busyMax    = 85                     // percent of a window that the process may compute, or the runner be in tasks; then the loop spreads
 	spreadTime = 500 * time.Millisecond
 )
 
@@ -24,6 +24,7 @@ type watch struct {
 	began  time.Time     // the window
 	cpu    time.Duration // of the process at that time
 	stalls int           // since then
+	inTask int           // looks since then that have found the runner in a task
 
 	spread bool      // each task is resumed by a goroutine of its own
 	until  time.Time // and until when
@@ -50,6 +51,9 @@ func (l *Loop) look() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	w := &l.watch
+	if l.current != nil {
+		w.inTask++
+	}
 	if w.turns == w.seen {
 		if l.current == nil {
 			w.armed = false
@@ -74,10 +78,10 @@ func (w *watch) judge(now time.Time) {
 	}
 	if passed := now.Sub(w.began); passed >= window {
 		cpu := processTime()
-		if cpu-w.cpu > passed/100*busyMax {
+		if max(cpu-w.cpu, time.Duration(w.inTask)*watchEvery) > passed/100*busyMax {
 			w.until = now.Add(spreadTime)
 		}
-		w.began, w.cpu, w.stalls, w.alone = now, cpu, 0, runtime.GOMAXPROCS(0) == 1
+		w.began, w.cpu, w.stalls, w.inTask, w.alone = now, cpu, 0, 0, runtime.GOMAXPROCS(0) == 1
 	}
 	w.spread = now.Before(w.until)
 }
