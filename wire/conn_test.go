@@ -103,3 +103,16 @@ func TestClientConnFull(t *testing.T) {
 		}
 	}
 }
+
+// TestClientConnBeforeLoop: during the login, a write that the socket accepts does not depend on a deadline, which a busy machine may let pass.
+func TestClientConnBeforeLoop(t *testing.T) {
+	conn, client := tcpPair(t)
+	c := NewClientConn(conn, new(Backlogs))
+	if sent, err := c.writeSome([]byte("abc")); sent != 3 || err != nil {
+		t.Fatalf("writeSome = %d, %v, want 3, nil", sent, err)
+	}
+	_ = c.Close()
+	if got, err := io.ReadAll(client); string(got) != "abc" || err != nil {
+		t.Errorf("the client gets %q, %v, want \"abc\", nil", got, err)
+	}
+}

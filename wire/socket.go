@@ -21,6 +21,9 @@ func (s *socket) lowest() *socket { return s }
 
 // Write implements net.Conn.
 func (s *socket) Write(p []byte) (int, error) {
+	if s.polled == nil {
+		return s.Conn.Write(p)
+	}
 	sent, err := s.writeSome(p)
 	if err != nil || sent == len(p) {
 		return sent, err
@@ -29,15 +32,16 @@ func (s *socket) Write(p []byte) (int, error) {
 	return sent + n, err
 }
 
-// writeSome writes what a socket of a loop accepts without waiting.
-func (s *socket) writeSome(p []byte) (int, error) {
+// writeSome writes what the socket accepts without waiting.
+func (s *socket) writeSome(p []byte) (sent int, _ error) {
 	switch {
 	case s.plain:
 		return s.polled.Send(p)
 	case s.polled != nil: // TLS also writes in Close, which any goroutine may call
 		return s.polled.WriteSome(p)
 	}
-	return 0, nil
+	_ = control(s.Conn, func(fd uintptr) { sent, _ = syscall.Write(int(fd), p) }) // the write of the rest finds the error
+	return max(sent, 0), nil
 }
 
 // socketOf returns the lowest layer of a connection.
