@@ -2,6 +2,7 @@ package session
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"shardproxy/router"
@@ -17,6 +18,9 @@ import (
 // nothing is asked before them.
 func (s *Backends) AskIdentity(l *Lane, t *router.Template) {
 	if l.Node != nil || l.Wrote || !t.Write || t.Block || t.Pin || t.Kind != router.Keyed && t.Kind != router.Insert {
+		return
+	}
+	if slices.ContainsFunc(s.Lanes, func(other *Lane) bool { return other.Begun && other.Wrote }) { // two phases: the record of the decision will tell
 		return
 	}
 	s.answers.SendParse(l, transaction.IdentityQuery, ParseHidden)
