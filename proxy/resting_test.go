@@ -2,15 +2,23 @@ package proxy
 
 import (
 	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
+	"os"
+	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"shardproxy/cluster"
+	"shardproxy/wire"
 )
 
 // resting makes all clients rest that can, and waits until these are n.
@@ -63,6 +71,37 @@ func TestRestingKeepsState(t *testing.T) {
 	k.resting(1)
 	if list := k.srv.Clients(); len(list) != 1 || list[0].Application != "sleeper" || list[0].State != "idle" || !list[0].Requested.After(list[0].Connected) {
 		t.Errorf("Clients() = %+v, want one idle client of application sleeper", list)
+	}
+}
+
+// TestRestingUnderTLS: the wait for the client is ended inside of a read of TLS, which must go on afterwards.
+func TestRestingUnderTLS(t *testing.T) {
+	public, private, _ := ed25519.GenerateKey(nil)
+	cert, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{NotAfter: time.Now().Add(time.Hour)}, &x509.Certificate{}, public, private)
+	if err != nil {
+		t.Fatal(err)
+	}
+	key, _ := x509.MarshalPKCS8PrivateKey(private)
+	file := filepath.Join(t.TempDir(), "server.pem")
+	if err := os.WriteFile(file, slices.Concat(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	secure, err := wire.LoadServerTLS(wire.ServerTLSFiles{Cert: file, Key: file})
+	if err != nil {
+		t.Fatal(err)
+	}
+	k := newKit(t, func(c *cluster.Config) { c.Accept.TLS = secure })
+	conn, err := pgconn.Connect(t.Context(), "postgres://app@"+k.addr+"/app?sslmode=require")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close(t.Context())
+	for _, size := range []int{1, 100_000, 1} {
+		k.resting(1)
+		text := strings.Repeat("x", size)
+		if result := conn.ExecParams(t.Context(), "SELECT $1::text", [][]byte{[]byte(text)}, nil, nil, nil).Read(); result.Err != nil || string(result.Rows[0][0]) != text {
+			t.Fatalf("a text of %d bytes has not come back: %v", size, result.Err)
+		}
 	}
 }
 
