@@ -91,16 +91,18 @@ func TestRestingUnderTLS(t *testing.T) {
 		t.Fatal(err)
 	}
 	k := newKit(t, func(c *cluster.Config) { c.Accept.TLS = secure })
-	conn, err := pgconn.Connect(t.Context(), "postgres://app@"+k.addr+"/app?sslmode=require")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close(t.Context())
-	for _, size := range []int{1, 100_000, 1} {
-		k.resting(1)
-		text := strings.Repeat("x", size)
-		if result := conn.ExecParams(t.Context(), "SELECT $1::text", [][]byte{[]byte(text)}, nil, nil, nil).Read(); result.Err != nil || string(result.Rows[0][0]) != text {
-			t.Fatalf("a text of %d bytes has not come back: %v", size, result.Err)
+	for i, negotiation := range []string{"postgres", "direct"} {
+		conn, err := pgconn.Connect(t.Context(), "postgres://app@"+k.addr+"/app?sslmode=require&sslnegotiation="+negotiation)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close(t.Context())
+		for _, size := range []int{1, 100_000, 1} {
+			k.resting(1 + i)
+			text := strings.Repeat("x", size)
+			if result := conn.ExecParams(t.Context(), "SELECT $1::text", [][]byte{[]byte(text)}, nil, nil, nil).Read(); result.Err != nil || string(result.Rows[0][0]) != text {
+				t.Fatalf("%s: a text of %d bytes has not come back: %v", negotiation, size, result.Err)
+			}
 		}
 	}
 }

@@ -295,6 +295,8 @@ type prefixConn struct {
 	prefix []byte
 }
 
+func (c *prefixConn) lowest() *socket { return socketOf(c.Conn) }
+
 func (c *prefixConn) Read(p []byte) (int, error) {
 	if len(c.prefix) > 0 {
 		n := copy(p, c.prefix)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"log"
 	"math/rand/v2"
 	"net"
 	"os"
@@ -15,7 +16,17 @@ import (
 	"go.uber.org/goleak"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+// TestMain waits for the last runner, which may take a while to free what it has of the kernel.
+func TestMain(m *testing.M) {
+	code, leak := m.Run(), goleak.Find()
+	for end := time.Now().Add(time.Minute); leak != nil && time.Now().Before(end); {
+		leak = goleak.Find()
+	}
+	if leak != nil {
+		log.Fatal(leak)
+	}
+	os.Exit(code)
+}
 
 // pair returns the two ends of a TCP connection with small buffers; l has the first one.
 func pair(t *testing.T, l *Loop) (*Conn, *net.TCPConn) {
@@ -184,29 +195,44 @@ func TestInterrupt(t *testing.T) {
 	}
 }
 
-// TestBlockedTasks: tasks that block without saying so keep no other from running, and make the loop spread for a while.
+// TestBlockedTasks: tasks that block without saying so keep no other from running.
 func TestBlockedTasks(t *testing.T) {
 	l := new(Loop)
 	release := make(chan struct{})
 	defer close(release)
 	c, peer := pair(t, l)
 	own(c, func() error { return echo(c, func() {}) })
-	for spread := false; !spread; {
-		for range 2 * stallsMax {
-			blocks, other := pair(t, l)
-			own(blocks, func() error { return echo(blocks, func() { <-release }) })
-			await(t, l, "the task reads", func() bool { return blocks.in.waiter.Load() != nil })
-			_, _ = other.Write([]byte{1})
-			roundTrip(t, peer)
-		}
-		l.mu.Lock()
-		spread = l.watch.spread
-		l.mu.Unlock()
+	for range 4 * stallsMax {
+		blocks, other := pair(t, l)
+		blocked := make(chan struct{})
+		own(blocks, func() error { return echo(blocks, func() { close(blocked); <-release }) })
+		await(t, l, "the task reads", func() bool { return blocks.in.waiter.Load() != nil })
+		_, _ = other.Write([]byte{1})
+		<-blocked
+		roundTrip(t, peer)
 	}
-	await(t, l, "the loop spreads no more", func() bool {
-		_, _ = peer.Write([]byte{1})
-		return !l.watch.spread
-	})
+}
+
+// TestSpreading: the loop spreads for a while after stalls, and after a window in which the runner was hardly free.
+func TestSpreading(t *testing.T) {
+	const long = 1000 * time.Hour // a window in which the CPU time of this test counts for nothing
+	for name, test := range map[string]struct {
+		stalls, inTask int
+		want           bool
+	}{
+		"calm":   {stallsMax - 1, int(long / watchEvery / 2), false},
+		"stalls": {stallsMax, 0, true},
+		"busy":   {0, int(long / watchEvery), true},
+	} {
+		now := time.Now()
+		w := watch{began: now.Add(-long), stalls: test.stalls, inTask: test.inTask}
+		if w.judge(now); w.spread != test.want {
+			t.Errorf("%s: spread = %v, want %v", name, w.spread, test.want)
+		}
+		if w.judge(now.Add(long)); w.spread {
+			t.Errorf("%s: the loop still spreads after a calm window", name)
+		}
+	}
 }
 
 // TestSendTogether makes the writes of one task in one call. A socket that is full or closed takes nothing, and does not disturb the others.

@@ -64,7 +64,7 @@ func (l *Loop) look() {
 	}
 	w.seen = w.turns
 	now := time.Now()
-	if w.judge(now); w.spread { // no task can hold up the runner
+	if w.judge(now); w.spread && l.current == nil { // no task can hold up the runner
 		w.timer.Reset(window)
 	} else {
 		w.timer.Reset(watchEvery)
