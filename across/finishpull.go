@@ -30,6 +30,7 @@ func (s *Finisher) pull(ctx context.Context, w *Finishing) error {
 			return err
 		}
 		for _, shard := range shards[:n] {
+			s.several.pushBeforeWait(lanes, shard)
 			l, err := s.pullFrom(ctx, w, shard)
 			if err != nil {
 				return w.unfinished(err)

@@ -141,6 +141,7 @@ func shardsOf(parts []Part) []topology.ShardID {
 func (s *sender) scatter(ctx context.Context, parts []Part, write, first bool) (string, error) {
 	lanes := make([]*session.Lane, 0, len(parts))
 	for i, p := range parts {
+		s.pushBeforeWait(lanes, p.Shard)
 		l, err := s.load(ctx, p, write, first && i == 0, true)
 		if err != nil {
 			return "", s.abandon(lanes, err)
@@ -149,6 +150,13 @@ func (s *sender) scatter(ctx context.Context, parts []Part, write, first bool) (
 	}
 	s.Answers.PushAll(lanes)
 	return s.gather(lanes)
+}
+
+// pushBeforeWait sends the queries of lanes if the session may have to wait for a backend of the next shard: a cancel meanwhile must find them running.
+func (s *sender) pushBeforeWait(lanes []*session.Lane, next topology.ShardID) {
+	if len(lanes) > 0 && !slices.ContainsFunc(s.Lanes, func(l *session.Lane) bool { return l.Shard == next }) {
+		s.Answers.PushAll(lanes)
+	}
 }
 
 // gather reads the answers of the lanes, one lane after another, and adds up their command tags.

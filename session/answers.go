@@ -32,7 +32,7 @@ func (s *Answers) Push(l *Lane) error {
 func (s *Answers) PushAll(lanes []*Lane) {
 	streams := make([]*wire.Stream, 0, len(lanes))
 	for _, l := range lanes {
-		if l.Pending() {
+		if l.Pending() && (l.Conn.Unsent() > 0 || !l.Synced && !l.pushed) {
 			s.complete(l)
 			streams = append(streams, l.Conn.Stream)
 		}
