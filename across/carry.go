@@ -80,11 +80,11 @@ func liveWith(t, host *topology.Table) bool {
 	return t != nil && t.Home != nil && t.Home.Table == host.TableName
 }
 
-// lockGuests keeps other transactions from changing which tables refer to host and to its guests. If the shard has other such tables than the schema of the
-// statement, rows would stay behind: then the round runs again with a newer schema.
-func (s *Writer) lockGuests(l *session.Lane, host *topology.Table) error {
+// lockMoved keeps other transactions from changing which tables refer to host and to those whose rows go with it. If the shard has other such tables than the
+// schema of the statement, rows would stay behind: then the round runs again with a newer schema.
+func (s *Writer) lockMoved(l *session.Lane, host *topology.Table, with []globalindex.Guest) error {
 	schema, tables := s.Stmt.Snap.Schema, []*topology.Table{host}
-	for _, g := range globalindex.Guests(schema, host) {
+	for _, g := range with {
 		tables = append(tables, g.Table)
 	}
 	var names, classes []string

@@ -38,17 +38,17 @@ func (s *Writer) followers(l *session.Lane, table *topology.Table, sources []*fo
 		if !travels(schema, g.Table, list[:i]) {
 			return nil, nil
 		}
-		oid := topology.Literal(g.Table.SQL()) + "::pg_catalog.regclass::pg_catalog.oid"
+		oid := "pg_catalog.to_regclass(" + topology.Literal(g.Table.SQL()) + ")::pg_catalog.oid"
 		may = append(may, "NOT pg_catalog.row_security_active("+oid+")")
 		for _, right := range []string{"SELECT", "INSERT", "UPDATE", "DELETE"} {
 			may = append(may, "pg_catalog.has_table_privilege("+oid+", '"+right+"')")
 		}
 	}
 	rows, err := s.Answers.Run(l, "SELECT "+strings.Join(may, " AND "))
-	if err != nil || rows[0][0] != "t" {
+	if err != nil || rows[0][0] == "f" { // NULL: a table is gone, as lockMoved will find
 		return nil, err
 	}
-	return list, nil
+	return list, s.lockMoved(l, table, list)
 }
 
 // keyReferred reports whether a foreign key leads to the shard key of a table.

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"shardproxy/backend"
+	"shardproxy/globalindex"
 	"shardproxy/router"
 	"shardproxy/session"
 	"shardproxy/topology"
@@ -97,7 +98,7 @@ func (s *Writer) find(ctx context.Context, w *Finishing, r *router.Rekey) ([]*fo
 			return nil, err
 		}
 		if l != w.First { // Parse takes the table lock of an UPDATE. To take it only after the lock of a read could be a deadlock with DDL
-			s.Answers.SendParse(l, &backend.Statement{SQL: w.SQL, Types: w.params}, session.ParseHidden)
+			s.Answers.SendParse(l, &backend.Statement{SQL: w.SQL, Types: session.Portable(w.params)}, session.ParseHidden)
 		}
 		f := &found{lane: l, PulledRows: session.PulledRows{Bounds: &w.bounds}}
 		sources = append(sources, f)
@@ -268,7 +269,7 @@ func (s *Writer) checkMovable(l *session.Lane, table *topology.Table) error {
 	if table.Triggers {
 		return refuse("the table has triggers or rules for what happens to it")
 	}
-	if err := s.lockGuests(l, table); err != nil {
+	if err := s.lockMoved(l, table, globalindex.Guests(s.Stmt.Snap.Schema, table)); err != nil {
 		return err
 	}
 	if err := s.checkGuests(l, table); err != nil {

@@ -158,3 +158,32 @@ func TestUpdateKeyBesideStrongerLock(t *testing.T) {
 	}
 	k.rowsAre(2, "a")
 }
+
+// TestCascadeWithOutdatedGuests is TestUpdateKeyWithOutdatedGuests for rows that follow by ON UPDATE CASCADE.
+func TestCascadeWithOutdatedGuests(t *testing.T) {
+	k := placing(t)
+	c := k.connect()
+	c.does("CREATE TABLE people (user_id int PRIMARY KEY)")
+	c.does("CREATE TABLE projects (id int PRIMARY KEY, user_id int NOT NULL REFERENCES people ON UPDATE CASCADE)")
+	c.does("INSERT INTO people VALUES (" + itoa(k.keyOn(0, 0)) + ")")
+	c.does("INSERT INTO projects VALUES (1, " + itoa(k.keyOn(0, 0)) + ")")
+	other := k.beside(func(*cluster.Config) {}).connect()
+	other.does("CREATE TABLE tracks (project int NOT NULL REFERENCES projects ON DELETE CASCADE)")
+	other.does("INSERT INTO tracks VALUES (1)")
+	c.want("UPDATE people SET user_id = "+itoa(k.keyOn(1, 0)), "C:UPDATE 1 Z:I")
+	if n := k.count(1, "SELECT 1 FROM tracks"); n != 1 {
+		t.Errorf("%d tracks have followed their project, want 1", n)
+	}
+	other.does("DROP TABLE tracks")
+	c.want("UPDATE people SET user_id = "+itoa(k.keyOn(2, 0)), "C:UPDATE 1 Z:I")
+}
+
+// TestUpdateKeyByOwnType has a parameter whose type has another OID on each shard.
+func TestUpdateKeyByOwnType(t *testing.T) {
+	k := placing(t)
+	c := k.connect()
+	c.does("CREATE TYPE mood AS ENUM ('calm')")
+	c.does("CREATE TABLE moods (user_id int NOT NULL, mood mood)")
+	c.does("INSERT INTO moods VALUES (" + itoa(k.keyOn(1, 0)) + ", 'calm')")
+	c.wantPipe("1 2 C:UPDATE 1 Z:I", join(run("UPDATE moods SET user_id = $1 WHERE mood = $2", itoa(k.keyOn(2, 0)), "calm"))...)
+}
