@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -44,14 +45,16 @@ func wantRound(t *testing.T, c *tracingtest.Collector, trace int, want string, c
 	t.Helper()
 	round := c.Next()
 	got := round.Name + ": " + round.Attributes["db.query.text"] + failure(round)
+	var shards []string
 	for range children {
 		s := c.Next()
-		got += ", " + s.Name + failure(s)
+		shards = append(shards, ", "+s.Name+failure(s))
 		if s.Trace != round.Trace || s.Parent != round.ID || s.Start < round.Start || s.End <= s.Start || s.Attributes["server.address"] != "127.0.0.1" {
 			t.Errorf("%s: %+v is no child of %+v", want, s, round)
 		}
 	}
-	if got != want {
+	slices.Sort(shards) // a shard comes earlier if its backend had to be prepared
+	if got += strings.Join(shards, ""); got != want {
 		t.Fatalf("the next round = %q, want %q", got, want)
 	}
 	if trace == 0 && round.Parent != "" || trace != 0 && (round.Trace != fmt.Sprintf("%032x", trace) || round.Parent != callerSpan || round.State != "k=v") {
