@@ -80,7 +80,7 @@ func liveWith(t, host *topology.Table) bool {
 	return t != nil && t.Home != nil && t.Home.Table == host.TableName
 }
 
-// lockMoved keeps other transactions from changing which tables refer to host and to those whose rows go with it. If the shard has other such tables than the
+// lockMoved keeps other transactions from changing which tables refer to host and to the tables whose rows move with its rows. If the shard has other such tables than the
 // schema of the statement, rows would stay behind: then the round runs again with a newer schema.
 func (s *Writer) lockMoved(l *session.Lane, host *topology.Table, with []globalindex.Guest) error {
 	schema, tables := s.Stmt.Snap.Schema, []*topology.Table{host}

@@ -10,7 +10,7 @@ import (
 	"shardproxy/wire"
 )
 
-// askRows has a lane ask its shard for a number of rows, 0 for all, when it is pushed.
+// askRows adds a request for a number of rows, 0 for all, to the lane's output. The caller pushes the lane.
 func (s *Finisher) askRows(g *session.Merging, f *session.Front, rows uint32) {
 	l := f.L
 	l.Front, f.Reading, f.More = f, true, false

@@ -63,7 +63,7 @@ type Pool struct {
 	watch  *Watch               // see Pools.watch
 	schema *atomic.Int64        // see Pools.schema
 	loop   *loop.Loop           // see Pools.Loop
-	blocks *loop.Loop
+	blocks *loop.Loop           // see Pools.Blocks
 
 	mu      sync.Mutex // guards the fields below
 	idle    []*Conn    // newest last

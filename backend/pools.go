@@ -21,7 +21,7 @@ const sweepEvery = time.Second
 type Pools struct {
 	// Set these two before the first Get.
 	Loop   *loop.Loop // waits for the connections; nil: Go does
-	Blocks *loop.Loop // or else its tasks use the pools, too, and block meanwhile
+	Blocks *loop.Loop // a loop whose tasks block while they use these pools: Acquire relieves its runner
 
 	dialer Dialer
 	limits atomic.Pointer[Limits]

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// restAfter is how long a client is silent, at least, until its Session is dropped. A new one costs about as much CPU time as a statement.
+	// restAfter is how long a client is silent, at least, until its Session is dropped.
 	restAfter = time.Second
 
 	// While many clients log in, they rest sooner, and every so many logins: Go never frees all of the memory that goroutines have needed at the same time.
@@ -42,7 +42,7 @@ type resting struct {
 	session.Lasting
 	drawn across.Drawn
 	conn  net.Conn
-	since time.Time // the client has been silent
+	since time.Time // when the client's silence began
 }
 
 // start runs the session of a client that has just logged in.

@@ -22,7 +22,7 @@ type sessions struct {
 
 	mu      sync.Mutex // guards the fields below
 	byPID   map[uint32]*Session
-	resting map[uint32]*connection // those that have no Session at the moment
+	resting map[uint32]*connection // the clients that have no Session at the moment
 	byUser  map[string]int         // their number by the name of the user
 	peopled chan struct{}          // closed while there are sessions
 	emptied chan struct{}          // closed when the last session has gone; nil: nobody waits for that
