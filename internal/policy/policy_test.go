@@ -28,6 +28,8 @@ const (
 const policy = `
 	pgproto3 scram stringprep unix                  < wire
 
+	NONE                                            < wire/pgoutput
+
 	consistent                                      < topology
 	topology pgx pgconn                             < topology/inspect
 	topology topology/inspect                       < topology/fingerprint
@@ -69,11 +71,11 @@ const policy = `
 	topology                                        < rebalance
 	rebalance topology topology/inspect errgroup    < rebalance/weigh
 	topology fence pgconn                           < rebalance/place
-	topology topology/inspect fence                 < rebalance/mover
+	topology topology/inspect fence wire/pgoutput   < rebalance/mover
 	pgx pgconn pgproto3 errgroup                    < rebalance/mover
 	rebalance rebalance/mover fence pgx errgroup    < rebalance/coordinator
 	topology topology/catalog topology/keeper       < rebalance/coordinator
-	topology/inspect                                < rebalance/coordinator
+	topology/inspect wire/pgoutput                  < rebalance/coordinator
 	rebalance/mover fence pgx pgconn errgroup       < rebalance/join
 	topology topology/catalog topology/keeper       < rebalance/join
 	topology/inspect topology/fingerprint           < rebalance/join

@@ -9,9 +9,9 @@ import (
 
 	"shardproxy/fence"
 	"shardproxy/rebalance"
-	"shardproxy/rebalance/mover"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
+	"shardproxy/wire/pgoutput"
 )
 
 // side is one shard of a move, with a connection for its fence. The connection is opened before clients wait.
@@ -68,7 +68,7 @@ func (s *side) lsn(ctx context.Context, sql string) (rebalance.LSN, error) {
 	if err != nil {
 		return 0, fmt.Errorf("the log of shard %s: %w", s.name, err)
 	}
-	lsn, err := mover.ParseLSN(rows[0][0])
+	lsn, err := pgoutput.ParseLSN(rows[0][0])
 	return rebalance.LSN(lsn), err
 }
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"shardproxy/topology"
+	"shardproxy/wire/pgoutput"
 )
 
 // changeKind says what the applier must do on the target.
@@ -26,15 +27,15 @@ const (
 // change is one step for the applier. Values are in PostgreSQL's text form.
 type change struct {
 	kind     changeKind
-	lsn      LSN      // of commitAt and position: that position; of others: that of their transaction's commit record
-	xid      uint32   // the transaction on the source
-	table    *tracked // none for commitAt and position
-	values   []datum  // the new row, in the order of table.stored
-	identity [][]byte // which row to update or delete
-	rekeyed  bool     // the update changes the identity, so that values have another one
-	enters   bool     // an insert of a row that was outside of the ranges before
-	leaves   bool     // a delete of a row that takes its guests along
-	size     int      // memory that the change takes, in bytes
+	lsn      LSN              // of commitAt and position: that position; of others: that of their transaction's commit record
+	xid      uint32           // the transaction on the source
+	table    *tracked         // none for commitAt and position
+	values   []pgoutput.Datum // the new row, in the order of table.stored
+	identity [][]byte         // which row to update or delete
+	rekeyed  bool             // the update changes the identity, so that values have another one
+	enters   bool             // an insert of a row that was outside of the ranges before
+	leaves   bool             // a delete of a row that takes its guests along
+	size     int              // memory that the change takes, in bytes
 }
 
 func (c *change) place() place { return place{c.table.index, c.lsn} }
@@ -101,27 +102,27 @@ type relation struct {
 }
 
 // relate maps a Relation message to the table. It returns an error if the columns are not those that the move was prepared with.
-func (k *tracked) relate(m relationMessage) (*relation, error) {
-	r := &relation{tracked: k, width: len(m.columns)}
+func (k *tracked) relate(m pgoutput.Relation) (*relation, error) {
+	r := &relation{tracked: k, width: len(m.Columns)}
 	stored := 0
-	for _, c := range m.columns {
-		if known, _ := k.column(c.name); !known.Generated {
+	for _, c := range m.Columns {
+		if known, _ := k.column(c.Name); !known.Generated {
 			stored++
 		}
 	}
 	if stored != len(k.stored) {
-		return nil, ErrSchemaChanged{k.TableName, fmt.Sprintf("%s has %d columns, %d were expected", m.name, stored, len(k.stored))}
+		return nil, ErrSchemaChanged{k.TableName, fmt.Sprintf("%s has %d columns, %d were expected", m.Name, stored, len(k.stored))}
 	}
 	for _, want := range k.stored {
 		found := -1
-		for i, c := range m.columns {
-			if c.name == want.Name && c.typeOID == want.OID {
+		for i, c := range m.Columns {
+			if c.Name == want.Name && c.TypeOID == want.OID {
 				found = i
-				r.keyKnew = r.keyKnew || want.Name == k.Key && c.identity
+				r.keyKnew = r.keyKnew || want.Name == k.Key && c.Identity
 			}
 		}
 		if found < 0 {
-			return nil, ErrSchemaChanged{k.TableName, fmt.Sprintf("%s has no column %q of type %s", m.name, want.Name, want.Type)}
+			return nil, ErrSchemaChanged{k.TableName, fmt.Sprintf("%s has no column %q of type %s", m.Name, want.Name, want.Type)}
 		}
 		r.order = append(r.order, found)
 	}
@@ -129,20 +130,20 @@ func (k *tracked) relate(m relationMessage) (*relation, error) {
 }
 
 // row returns a tuple in the order of the table's columns. It copies the values, because the buffer of the message is used again.
-func (r *relation) row(tuple []datum) (row []datum, size int, err error) {
+func (r *relation) row(tuple []pgoutput.Datum) (row []pgoutput.Datum, size int, err error) {
 	if len(tuple) != r.width {
 		return nil, 0, fmt.Errorf("pgoutput: a row of %s has %d columns", r.TableName, len(tuple))
 	}
 	for _, from := range r.order {
-		size += len(tuple[from].value)
+		size += len(tuple[from].Value)
 	}
 	buffer := make([]byte, 0, size)
-	row = make([]datum, len(r.order))
+	row = make([]pgoutput.Datum, len(r.order))
 	for i, from := range r.order {
 		d := tuple[from]
-		if d.value != nil {
-			buffer = append(buffer, d.value...)
-			d.value = buffer[len(buffer)-len(d.value) : len(buffer) : len(buffer)]
+		if d.Value != nil {
+			buffer = append(buffer, d.Value...)
+			d.Value = buffer[len(buffer)-len(d.Value) : len(buffer) : len(buffer)]
 		}
 		row[i] = d
 	}
@@ -150,13 +151,13 @@ func (r *relation) row(tuple []datum) (row []datum, size int, err error) {
 }
 
 // where reports whether a shard key is in the moving ranges. d is nil if the key is not in the stream.
-func (r *relation) where(moving ranges, d *datum) (membership, error) {
-	if d == nil || d.unchanged {
+func (r *relation) where(moving ranges, d *pgoutput.Datum) (membership, error) {
+	if d == nil || d.Unchanged {
 		return unknown, nil
 	}
 	h, found, err := r.keyHash(d)
 	switch {
-	case d.value == nil && !r.PlacesNull:
+	case d.Value == nil && !r.PlacesNull:
 		return outside, nil
 	case err != nil:
 		return unknown, fmt.Errorf("key of table %s: %w", r.TableName, err)
@@ -169,20 +170,20 @@ func (r *relation) where(moving ranges, d *datum) (membership, error) {
 }
 
 // keyHash returns the hash of a shard key. If the rows of the table live with others, that is the hash of their host. found is false if the source has no such host.
-func (r *relation) keyHash(key *datum) (hash topology.KeyHash, found bool, err error) {
+func (r *relation) keyHash(key *pgoutput.Datum) (hash topology.KeyHash, found bool, err error) {
 	switch {
-	case key.value == nil:
+	case key.Value == nil:
 		return topology.NullKey, true, nil
 	case r.Home != nil:
-		hash, found = r.homes.of(r.tracked, key.value)
+		hash, found = r.homes.of(r.tracked, key.Value)
 		return hash, found, nil
 	}
-	hash, err = r.hash(key.value)
+	hash, err = r.hash(key.Value)
 	return hash, true, err
 }
 
 // keyOf returns the shard key in a tuple of the stream, nil if the tuple does not contain it.
-func (r *relation) keyOf(tuple []datum, kind byte) *datum {
+func (r *relation) keyOf(tuple []pgoutput.Datum, kind byte) *pgoutput.Datum {
 	if kind == 0 || kind == 'K' && !r.keyKnew {
 		return nil
 	}
@@ -193,23 +194,23 @@ func (r *relation) keyOf(tuple []datum, kind byte) *datum {
 }
 
 // changes turns a row message into the changes for the target: none, one or two.
-func (r *relation) changes(m rowMessage, moving ranges, at LSN) (list []change, err error) {
-	oldKey, newKey := r.keyOf(m.old, m.oldKind), r.keyOf(m.new, 'N')
-	switch m.kind {
+func (r *relation) changes(m pgoutput.Row, moving ranges, at LSN) (list []change, err error) {
+	oldKey, newKey := r.keyOf(m.Old, m.OldKind), r.keyOf(m.New, 'N')
+	switch m.Kind {
 	case 'I':
 		is, err := r.where(moving, newKey)
 		if is != inside {
 			return nil, err
 		}
-		return r.insert(m.new, at)
+		return r.insert(m.New, at)
 	case 'D':
 		was, err := r.where(moving, oldKey)
 		if was == outside || err != nil {
 			return nil, err
 		}
-		return r.delete(m.old, at)
+		return r.delete(m.Old, at)
 	}
-	if newKey != nil && newKey.unchanged && oldKey != nil && !oldKey.unchanged {
+	if newKey != nil && newKey.Unchanged && oldKey != nil && !oldKey.Unchanged {
 		newKey = oldKey
 	}
 	if oldKey == nil && r.keyKnew {
@@ -227,21 +228,21 @@ func (r *relation) changes(m rowMessage, moving ranges, at LSN) (list []change, 
 	case is == outside && was == outside:
 		return nil, nil
 	case is == outside:
-		tuple := m.old
-		if m.oldKind == 0 {
-			tuple = m.new
+		tuple := m.Old
+		if m.OldKind == 0 {
+			tuple = m.New
 		}
 		return r.delete(tuple, at)
 	}
 	return r.update(m, was, is, at)
 }
 
-func (r *relation) insert(tuple []datum, at LSN) ([]change, error) {
+func (r *relation) insert(tuple []pgoutput.Datum, at LSN) ([]change, error) {
 	row, size, err := r.row(tuple)
 	return []change{{kind: insertRow, lsn: at, table: r.tracked, values: row, size: size + changeOverhead}}, err
 }
 
-func (r *relation) delete(tuple []datum, at LSN) ([]change, error) {
+func (r *relation) delete(tuple []pgoutput.Datum, at LSN) ([]change, error) {
 	row, size, err := r.row(tuple)
 	if err != nil {
 		return nil, err
@@ -250,19 +251,19 @@ func (r *relation) delete(tuple []datum, at LSN) ([]change, error) {
 }
 
 // update returns the changes for an UPDATE of a row that is, or may be, in the ranges.
-func (r *relation) update(m rowMessage, was, is membership, at LSN) ([]change, error) {
-	row, size, err := r.row(m.new)
+func (r *relation) update(m pgoutput.Row, was, is membership, at LSN) ([]change, error) {
+	row, size, err := r.row(m.New)
 	if err != nil {
 		return nil, err
 	}
 	c := change{kind: updateRow, lsn: at, table: r.tracked, values: row, size: size + changeOverhead}
-	var old []datum
-	if m.oldKind != 0 {
-		if old, size, err = r.row(m.old); err != nil {
+	var old []pgoutput.Datum
+	if m.OldKind != 0 {
+		if old, size, err = r.row(m.Old); err != nil {
 			return nil, err
 		}
 		c.size += size
-		r.complete(row, old, m.oldKind)
+		r.complete(row, old, m.OldKind)
 	}
 	c.identity = r.identityOf(row)
 	if old != nil {
@@ -295,9 +296,9 @@ func (r *relation) replace(c change) ([]change, error) {
 }
 
 // complete takes values that are missing in the new row from the old row, if that is in the stream.
-func (r *relation) complete(row, old []datum, kind byte) {
+func (r *relation) complete(row, old []pgoutput.Datum, kind byte) {
 	for i := range row {
-		if row[i].unchanged && !old[i].unchanged && (kind == 'O' || r.isIdentity(i)) {
+		if row[i].Unchanged && !old[i].Unchanged && (kind == 'O' || r.isIdentity(i)) {
 			row[i] = old[i]
 		}
 	}
@@ -312,17 +313,17 @@ func (k *tracked) isIdentity(column int) bool {
 	return false
 }
 
-func (k *tracked) identityOf(row []datum) [][]byte {
+func (k *tracked) identityOf(row []pgoutput.Datum) [][]byte {
 	id := make([][]byte, len(k.identity))
 	for n, i := range k.identity {
-		id[n] = row[i].value
+		id[n] = row[i].Value
 	}
 	return id
 }
 
-func (k *tracked) sameIdentity(a, b []datum) bool {
+func (k *tracked) sameIdentity(a, b []pgoutput.Datum) bool {
 	for _, i := range k.identity {
-		if (a[i].value == nil) != (b[i].value == nil) || string(a[i].value) != string(b[i].value) {
+		if (a[i].Value == nil) != (b[i].Value == nil) || string(a[i].Value) != string(b[i].Value) {
 			return false
 		}
 	}
@@ -349,9 +350,9 @@ func (k *tracked) alwaysOutsideIdentity() bool {
 	return false
 }
 
-func hasUnchanged(row []datum) bool {
+func hasUnchanged(row []pgoutput.Datum) bool {
 	for i := range row {
-		if row[i].unchanged {
+		if row[i].Unchanged {
 			return true
 		}
 	}

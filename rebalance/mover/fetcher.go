@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5"
+
+	"shardproxy/wire/pgoutput"
 )
 
 // fetcher reads single rows from the source, for example to get values that the stream has left out. It connects when it is first used.
@@ -31,7 +33,7 @@ func (f *fetcher) close() {
 
 // complete returns the new row of a change with all values, nil if the source has no such row any more. exact says that the row is certain to be
 // as the change has written it. It is false if the row was written later, and also if it was written within a savepoint.
-func (f *fetcher) complete(ctx context.Context, c *change) (row []datum, exact bool, err error) {
+func (f *fetcher) complete(ctx context.Context, c *change) (row []pgoutput.Datum, exact bool, err error) {
 	if err := f.connect(ctx); err != nil {
 		return nil, false, err
 	}
@@ -48,7 +50,7 @@ func (f *fetcher) complete(ctx context.Context, c *change) (row []datum, exact b
 	}
 	found := result.Rows[0]
 	for n, i := range at {
-		row[i] = datum{value: found[n]}
+		row[i] = pgoutput.Datum{Value: found[n]}
 	}
 	return row, string(found[len(at)]) == strconv.FormatUint(uint64(c.xid), 10), nil
 }

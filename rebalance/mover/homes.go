@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"shardproxy/topology"
+	"shardproxy/wire/pgoutput"
 )
 
 // The rows of some tables live with rows of another table (topology.Home): a track is on the shard of its project. Here the project is the host, and its tracks are
@@ -34,19 +35,19 @@ func (h *homes) of(k *tracked, key []byte) (topology.KeyHash, bool) {
 }
 
 // learn reads from the source the keys of the hosts for the rows in a message.
-func (h *homes) learn(ctx context.Context, r *relation, m rowMessage) error {
-	for _, d := range []*datum{r.keyOf(m.old, m.oldKind), r.keyOf(m.new, 'N')} {
-		if d == nil || d.value == nil {
+func (h *homes) learn(ctx context.Context, r *relation, m pgoutput.Row) error {
+	for _, d := range []*pgoutput.Datum{r.keyOf(m.Old, m.OldKind), r.keyOf(m.New, 'N')} {
+		if d == nil || d.Value == nil {
 			continue
 		}
-		if _, known := h.of(r.tracked, d.value); known {
+		if _, known := h.of(r.tracked, d.Value); known {
 			continue
 		}
 		if err := h.fetch.connect(ctx); err != nil {
 			return err
 		}
 		sql := "SELECT " + r.hostHash("$1")
-		result := h.fetch.conn.PgConn().ExecParams(ctx, sql, [][]byte{d.value}, []uint32{r.stored[r.key].OID}, nil, nil).Read()
+		result := h.fetch.conn.PgConn().ExecParams(ctx, sql, [][]byte{d.Value}, []uint32{r.stored[r.key].OID}, nil, nil).Read()
 		if result.Err != nil {
 			return fmt.Errorf("looking for the row of %s with which one of %s lives: %w", r.Home.Table, r.TableName, result.Err)
 		}
@@ -55,16 +56,16 @@ func (h *homes) learn(ctx context.Context, r *relation, m rowMessage) error {
 			if err != nil {
 				return err
 			}
-			h.known[host(r.Home.Table, r.Home.Column, d.value)] = topology.FromSigned(n)
+			h.known[host(r.Home.Table, r.Home.Column, d.Value)] = topology.FromSigned(n)
 		}
 	}
 	return nil
 }
 
 // note remembers the key of a host that the transaction has written, because other sessions may not see that row yet.
-func (h *homes) note(r *relation, m rowMessage) error {
-	key := r.keyOf(m.new, 'N')
-	if len(r.guests) == 0 || key == nil || key.unchanged {
+func (h *homes) note(r *relation, m pgoutput.Row) error {
+	key := r.keyOf(m.New, 'N')
+	if len(r.guests) == 0 || key == nil || key.Unchanged {
 		return nil
 	}
 	hash, found, err := r.keyHash(key)
@@ -72,7 +73,7 @@ func (h *homes) note(r *relation, m rowMessage) error {
 		return err
 	}
 	for _, g := range r.guests {
-		of := host(r.TableName, r.stored[g.column].Name, m.new[r.order[g.column]].value)
+		of := host(r.TableName, r.stored[g.column].Name, m.New[r.order[g.column]].Value)
 		if h.known[of] = hash; !found {
 			delete(h.known, of)
 		}
@@ -119,7 +120,7 @@ func (s shape) hostsFirst() (levels []shape) {
 // entered is a host that has come into the ranges.
 type entered struct {
 	table  *tracked
-	values []datum
+	values []pgoutput.Datum
 }
 
 // bring copies the present guests of the hosts that have come into the ranges. It leaves out the guests of a host that has left the ranges again.
@@ -129,7 +130,7 @@ func (a *applier) bring(ctx context.Context) error {
 		a.entered = a.entered[1:]
 		for _, g := range e.table.guests {
 			k := a.source[g.table]
-			err := a.fetch.guests(ctx, k, e.values[g.column].value, func(row []datum) error {
+			err := a.fetch.guests(ctx, k, e.values[g.column].Value, func(row []pgoutput.Datum) error {
 				identity := k.identityOf(row)
 				a.execute(&change{kind: deleteRow, table: k, identity: identity}, expectation{})
 				a.execute(&change{kind: insertRow, table: k, values: row}, expectation{})
@@ -149,7 +150,7 @@ func (a *applier) bring(ctx context.Context) error {
 const guestsAtOnce = 2000
 
 // guests reads the guests of a host from one table. value is what they have in the column that refers to the host.
-func (f *fetcher) guests(ctx context.Context, k *tracked, value []byte, each func(row []datum) error) error {
+func (f *fetcher) guests(ctx context.Context, k *tracked, value []byte, each func(row []pgoutput.Datum) error) error {
 	if err := f.connect(ctx); err != nil {
 		return err
 	}
@@ -171,9 +172,9 @@ func (f *fetcher) guests(ctx context.Context, k *tracked, value []byte, each fun
 			return failed(result.Err)
 		}
 		for _, found := range result.Rows {
-			row := make([]datum, len(found))
+			row := make([]pgoutput.Datum, len(found))
 			for i := range found {
-				row[i].value = found[i]
+				row[i].Value = found[i]
 			}
 			if err := each(row); err != nil {
 				return err

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"shardproxy/topology"
+	"shardproxy/wire/pgoutput"
 )
 
 // slotPatience is how long Drop waits until a slot is not in use any more. The server's sender may use it for a while after the receiver has gone.
@@ -142,7 +143,7 @@ func (m *Mover) createSlot(ctx context.Context) (*Snapshot, error) {
 	}
 	var lsn LSN
 	if err == nil {
-		lsn, err = ParseLSN(string(results[0].Rows[0][1]))
+		lsn, err = pgoutput.ParseLSN(string(results[0].Rows[0][1]))
 	}
 	if err != nil {
 		closeReplication(conn)

@@ -8,6 +8,8 @@ import (
 	"slices"
 
 	"github.com/jackc/pgx/v5"
+
+	"shardproxy/wire/pgoutput"
 )
 
 // progress is the row of the move in table shardproxy.progress of the target.
@@ -61,7 +63,7 @@ func (m *Mover) readProgress(ctx context.Context, conn *pgx.Conn) (p progress, e
 	case err != nil:
 		return p, err
 	}
-	if p.lsn, err = ParseLSN(lsn); err != nil {
+	if p.lsn, err = pgoutput.ParseLSN(lsn); err != nil {
 		return p, err
 	}
 	return p, json.Unmarshal([]byte(shape), &p.shape)

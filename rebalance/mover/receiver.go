@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"shardproxy/topology"
+	"shardproxy/wire/pgoutput"
 )
 
 // receiver turns the source's messages into changes for the applier. It leaves out rows that are not in the ranges.
@@ -37,34 +38,34 @@ type receiver struct {
 var errStopped = errors.New("the stream has reached its end")
 
 func (r *receiver) message(ctx context.Context, data []byte) error {
-	m, err := decode(data)
+	m, err := pgoutput.Decode(data)
 	if err != nil {
 		return err
 	}
 	switch m := m.(type) {
-	case beginMessage:
-		if r.stopAt != 0 && m.commitLSN >= r.stopAt {
+	case pgoutput.Begin:
+		if r.stopAt != 0 && m.CommitLSN >= r.stopAt {
 			return errStopped
 		}
-		r.open, r.at, r.xid, r.own, r.changes = true, m.commitLSN, m.xid, false, 0
+		r.open, r.at, r.xid, r.own, r.changes = true, m.CommitLSN, m.XID, false, 0
 		clear(r.homes.known)
-	case commitMessage:
+	case pgoutput.Commit:
 		return r.commit(ctx, m)
-	case logicalMessage:
-		r.own = r.own || string(m.prefix) == markPrefix && string(m.content) == r.mover.mark()
-	case relationMessage:
+	case pgoutput.Message:
+		r.own = r.own || string(m.Prefix) == markPrefix && string(m.Content) == r.mover.mark()
+	case pgoutput.Relation:
 		return r.relation(ctx, m)
-	case rowMessage:
+	case pgoutput.Row:
 		return r.row(ctx, m)
-	case truncateMessage:
+	case pgoutput.Truncate:
 		return r.truncate(ctx, m)
 	}
 	return nil
 }
 
-func (r *receiver) commit(ctx context.Context, m commitMessage) error {
+func (r *receiver) commit(ctx context.Context, m pgoutput.Commit) error {
 	r.open = false
-	c := change{kind: commitAt, lsn: m.endLSN, size: changeOverhead}
+	c := change{kind: commitAt, lsn: m.EndLSN, size: changeOverhead}
 	if r.changes == 0 {
 		c.kind = position
 	}
@@ -83,13 +84,13 @@ func (r *receiver) idle(ctx context.Context, lsn LSN) error {
 	return r.out.push(ctx, change{kind: position, lsn: lsn, size: changeOverhead})
 }
 
-func (r *receiver) row(ctx context.Context, m rowMessage) error {
+func (r *receiver) row(ctx context.Context, m pgoutput.Row) error {
 	if r.own {
 		return nil
 	}
-	rel := r.relations[m.relation]
+	rel := r.relations[m.Relation]
 	if rel == nil {
-		return fmt.Errorf("pgoutput: a row of relation %d, which was not described", m.relation)
+		return fmt.Errorf("pgoutput: a row of relation %d, which was not described", m.Relation)
 	}
 	if rel.Home != nil {
 		if err := r.homes.learn(ctx, rel, m); err != nil {
@@ -116,20 +117,20 @@ func (r *receiver) row(ctx context.Context, m rowMessage) error {
 	return nil
 }
 
-func (r *receiver) relation(ctx context.Context, m relationMessage) error {
-	k, err := r.track(ctx, m.relation)
+func (r *receiver) relation(ctx context.Context, m pgoutput.Relation) error {
+	k, err := r.track(ctx, m.Relation)
 	if err != nil {
 		return err
 	}
 	if k == nil {
-		name := topology.TableName{Schema: m.schema, Name: m.name}
+		name := topology.TableName{Schema: m.Schema, Name: m.Name}
 		return ErrSchemaChanged{name, "it is part of the publication, but not of the move"}
 	}
 	rel, err := k.relate(m)
 	if err != nil {
 		return err
 	}
-	r.relations[m.relation] = rel
+	r.relations[m.Relation] = rel
 	return nil
 }
 
@@ -151,11 +152,11 @@ func (r *receiver) track(ctx context.Context, oid uint32) (*tracked, error) {
 
 // truncate returns an error for a TRUNCATE of a moving table. The target cannot repeat it, because it also has rows of other ranges. Whoever
 // truncates a table while its rows move has to repeat the TRUNCATE.
-func (r *receiver) truncate(ctx context.Context, m truncateMessage) error {
+func (r *receiver) truncate(ctx context.Context, m pgoutput.Truncate) error {
 	if r.own {
 		return nil
 	}
-	for _, oid := range m.relations {
+	for _, oid := range m.Relations {
 		k, err := r.track(ctx, oid)
 		if err != nil {
 			return err

@@ -9,6 +9,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"shardproxy/wire/pgoutput"
 )
 
 // If an update brings a row into the ranges, the row must be inserted on the target. But the stream leaves out TOAST values that the
@@ -31,7 +33,7 @@ func (a *applier) applyCarefully(ctx context.Context, c *change) error {
 	if err != nil || found {
 		return err
 	}
-	row := append([]datum(nil), c.values...)
+	row := append([]pgoutput.Datum(nil), c.values...)
 	there, err := a.deleteReturning(c, row)
 	if err != nil {
 		return err
@@ -48,7 +50,7 @@ func (a *applier) applyCarefully(ctx context.Context, c *change) error {
 }
 
 // enter notes that a row has come into the ranges.
-func (a *applier) enter(k *tracked, row []datum) {
+func (a *applier) enter(k *tracked, row []pgoutput.Datum) {
 	if len(k.guests) > 0 {
 		a.entered = append(a.entered, entered{k, row})
 	}
@@ -70,7 +72,7 @@ func (a *applier) update(c *change) (found bool, err error) {
 
 // deleteReturning deletes the target's version of the row, if there is one. That is the case if a column has changed that an UPDATE cannot set. It copies
 // the values that are missing in row from the deleted version. The pipeline must be empty.
-func (a *applier) deleteReturning(c *change, row []datum) (there bool, err error) {
+func (a *applier) deleteReturning(c *change, row []pgoutput.Datum) (there bool, err error) {
 	k := a.tables[c.table.index]
 	b := builder{k: k}
 	sql := "DELETE FROM " + k.from() + " WHERE " + b.identified() + b.guard(a.mover.ranges)
@@ -94,7 +96,7 @@ func (a *applier) deleteReturning(c *change, row []datum) (there bool, err error
 		return false, result.Err
 	}
 	for n, i := range at {
-		row[i] = datum{value: result.Rows[0][n]}
+		row[i] = pgoutput.Datum{Value: result.Rows[0][n]}
 	}
 	return true, nil
 }
@@ -180,9 +182,9 @@ func (a *applier) loadDoubtful(ctx context.Context) error {
 }
 
 // missing returns the columns whose values the row lacks, as SQL and as indexes.
-func (k *tracked) missing(row []datum) (names []string, at []int) {
+func (k *tracked) missing(row []pgoutput.Datum) (names []string, at []int) {
 	for i := range row {
-		if row[i].unchanged {
+		if row[i].Unchanged {
 			names, at = append(names, quote(k.stored[i].Name)), append(at, i)
 		}
 	}

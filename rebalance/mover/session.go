@@ -9,6 +9,7 @@ import (
 
 	"shardproxy/fence"
 	"shardproxy/topology/inspect"
+	"shardproxy/wire/pgoutput"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -191,7 +192,7 @@ func (m *Mover) currentLSN(ctx context.Context, conn *pgx.Conn) (LSN, error) {
 	if err != nil {
 		return 0, fmt.Errorf("reading the position of the log: %w", err)
 	}
-	return ParseLSN(string(results[len(results)-1].Rows[0][0]))
+	return pgoutput.ParseLSN(string(results[len(results)-1].Rows[0][0]))
 }
 
 // PositionSQL returns SQL that does what SourceLSN does, for a connection of the caller. It must be sent as one simple Query. The only row has the position.

@@ -27,7 +27,7 @@ func statementKey(c *change) string {
 		b.WriteByte('<')
 	}
 	for i := range c.values {
-		if c.values[i].unchanged {
+		if c.values[i].Unchanged {
 			fmt.Fprintf(&b, ",%d", i)
 		}
 	}
@@ -53,7 +53,7 @@ func (k *tracked) build(c *change, moving ranges, tables []*tracked) statement {
 	b := builder{k: k}
 	var columns []int
 	for i, col := range k.stored {
-		if !c.values[i].unchanged && !col.Always && (c.rekeyed || !k.isIdentity(i)) {
+		if !c.values[i].Unchanged && !col.Always && (c.rekeyed || !k.isIdentity(i)) {
 			columns = append(columns, i)
 		}
 	}
@@ -72,7 +72,7 @@ func (k *tracked) build(c *change, moving ranges, tables []*tracked) statement {
 // them instead, and finds no row if one differs.
 func (k *tracked) changeable(c *change) (list []int) {
 	for i, col := range k.stored {
-		if col.Always && !k.isIdentity(i) && !c.values[i].unchanged {
+		if col.Always && !k.isIdentity(i) && !c.values[i].Unchanged {
 			list = append(list, i)
 		}
 	}
@@ -218,7 +218,7 @@ func (b *builder) done(columns []int, identity bool) statement {
 func (s *statement) values(c *change, into [][]byte) [][]byte {
 	into = into[:0]
 	for _, i := range s.columns {
-		into = append(into, c.values[i].value)
+		into = append(into, c.values[i].Value)
 	}
 	if s.identity {
 		into = append(into, c.identity...)

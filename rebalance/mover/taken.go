@@ -127,7 +127,7 @@ func (f *fetcher) same(ctx context.Context, c *change) (bool, error) {
 		return isHidden, err
 	}
 	for i, d := range c.values {
-		if !d.unchanged && !equalValue(d.value, row[i]) {
+		if !d.Unchanged && !equalValue(d.Value, row[i]) {
 			return false, nil
 		}
 	}
