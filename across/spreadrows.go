@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"shardproxy/backend"
+	"shardproxy/changes/mark"
 	"shardproxy/fence"
 	"shardproxy/globalindex"
 	"shardproxy/session"
@@ -26,7 +27,7 @@ func (s *definer) spreadRows(t *topology.Table) error {
 		return err
 	}
 	const cursor = "shardproxy_rows"
-	err := s.onBegun("SET LOCAL " + fence.MoveSetting + " = 'copy'; DECLARE " + cursor + " NO SCROLL CURSOR FOR " + globalindex.RowsAsText(t)) // no trigger of ours has to know
+	err := s.onBegun(mark.Hide.Before(s.CurrentSchema()) + "SET LOCAL " + fence.MoveSetting + " = 'copy'; DECLARE " + cursor + " NO SCROLL CURSOR FOR " + globalindex.RowsAsText(t)) // no trigger of ours has to know
 	if err != nil {
 		return err
 	}
@@ -66,7 +67,7 @@ func (s *definer) spreadRows(t *topology.Table) error {
 			}
 		}
 	}
-	return s.onBegun("CLOSE " + cursor + "; SET LOCAL " + fence.MoveSetting + " = ''")
+	return s.onBegun(mark.Show.Before(s.CurrentSchema()) + "CLOSE " + cursor + "; SET LOCAL " + fence.MoveSetting + " = ''")
 }
 
 // quietTriggers keeps the triggers of users from firing for rows that only change their place. The result is the SQL that wakes them again.

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"shardproxy/changes/mark"
 	"shardproxy/fence"
 	"shardproxy/topology"
 )
@@ -111,7 +112,8 @@ func KeepOwned(schema *topology.Schema, t *topology.Table) string {
 	if t.Home != nil {
 		foreign += " OR " + schema.HomeSQL(t, key) + " IS NULL"
 	}
-	return "SET LOCAL " + fence.MoveSetting + " = 'copy'; DELETE FROM " + t.SQL() + " WHERE " + foreign + "; SET LOCAL " + fence.MoveSetting + " = ''"
+	return mark.Hide.Before(schema) + "SET LOCAL " + fence.MoveSetting + " = 'copy'; DELETE FROM " + t.SQL() + " WHERE " + foreign + "; " +
+		mark.Show.Before(schema) + "SET LOCAL " + fence.MoveSetting + " = ''"
 }
 
 // FreeUnchecked is the query for the SQL that has a foreign key lead to a table itself which has led to its keys. Some rows need not hold to it yet. There is none if

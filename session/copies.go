@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"shardproxy/backend"
+	"shardproxy/changes/mark"
 	"shardproxy/fence"
 	"shardproxy/globalindex"
 	"shardproxy/router/shardkey"
@@ -200,7 +201,7 @@ func (f *copyFinder) askOwner(ctx context.Context, c *backend.Conn) error {
 // remove deletes the copy, unless it was written anew since find. It also deletes the copy's guests (topology.Home): a guest without its host has no key hash,
 // so no cleanup would find it. If the row lives on, the mover brings the row and its guests anew.
 func (f *copyFinder) remove(ctx context.Context, c *backend.Conn) error {
-	return f.within(ctx, c, "SET LOCAL "+fence.MoveSetting+" = 'copy'; "+fence.ReplicaSQL(true), func() error {
+	return f.within(ctx, c, mark.Hide.Before(f.schema)+"SET LOCAL "+fence.MoveSetting+" = 'copy'; "+fence.ReplicaSQL(true), func() error {
 		sql := fmt.Sprintf("WITH h0 AS (DELETE FROM %s WHERE ctid = '%s' AND xmin = '%s' RETURNING *)", f.table(), f.at, f.xmin)
 		step := map[topology.TableName]int{f.x.Table.TableName: 0}
 		for i, g := range f.schema.Guests(f.x.Table) {

@@ -1,9 +1,12 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"strings"
 
+	"shardproxy/changes/mark"
+	"shardproxy/changes/slots"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 )
@@ -30,23 +33,47 @@ func (s *Control) readOwn(ctx context.Context, known *topology.Schema, ours bool
 	if err != nil {
 		return err
 	}
+	before := cmp.Or(s.Tx.Own, s.Stmt.Snap).Schema
 	s.Tx.Own, s.Tx.Changes = s.Stmt.Snap.WithSchema(schema), changes
-	return nil
+	if !schema.Streamed || l.Shard != SequenceHome {
+		return nil
+	}
+	return s.recordFormer(l, schema.Recast(before))
+}
+
+// recordFormer stores on the first shard what some tables have been until now, for streams of changes that have not come this far.
+func (s *Control) recordFormer(first *Lane, tables []*topology.Table) error {
+	if len(tables) == 0 {
+		return nil
+	}
+	until := make(map[string]string)
+	for _, l := range s.Lanes {
+		if !l.Begun {
+			continue
+		}
+		rows, err := s.answers.Run(l, "SELECT "+mark.Mark{Kind: mark.Tables}.Call()+"::pg_catalog.text")
+		if err != nil {
+			return err
+		}
+		until[s.ShardName(l.Shard)] = rows[len(rows)-1][0]
+	}
+	_, err := s.answers.Run(first, slots.FormerSQL(tables, until))
+	return err
 }
 
 // look runs queries of the catalogs on a lane within the transaction, which they leave as it was. All of them are sent at once.
 func (s *Control) look(l *Lane, queries []string) ([][][]string, error) {
-	const mark = "shardproxy_schema"
+	const savepoint = "shardproxy_schema"
 	settings := inspect.ReadSettings
 	if !strings.HasPrefix(l.Conn.Params["server_version"], "14") {
 		settings += "; " + inspect.FlushCounts
 	}
-	l.Query("SAVEPOINT "+mark+"; "+settings, QueryHidden)
+	l.Query("SAVEPOINT "+savepoint+"; "+settings, QueryHidden)
 	for _, sql := range queries {
 		s.answers.Ask(l, s.Cluster.Schema.Statement(sql), BindNothing)
 	}
 	l.Sync() // after an error the server skips everything up to Sync
-	l.Query("ROLLBACK TO "+mark+"; RELEASE "+mark, QueryHidden)
+	l.Query("ROLLBACK TO "+savepoint+"; RELEASE "+savepoint, QueryHidden)
 	var results [][][]string
 	err := s.answers.receiveEach(l, func(r Reply) {
 		if r == ExecuteHidden {

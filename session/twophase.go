@@ -47,7 +47,7 @@ func (s *Control) commitTwoPhase(ctx context.Context) error {
 	}
 	commit := transaction.TwoPhase{
 		GID: transaction.NewGID(s.Cluster.Config.Cluster, s.ShardName(first.Shard)), Decider: s.committing(first),
-		BeforePrepare: func() error { return s.asLoginUser(others) }, Log: s.Cluster.Config.Log,
+		BeforePrepare: func() error { return s.asLoginUser(others) }, Log: s.Cluster.Config.Log, Streamed: s.Cluster.Snapshot().Schema.Streamed,
 	}
 	for _, l := range others {
 		if l.turn() == lastTurn {

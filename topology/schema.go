@@ -231,6 +231,7 @@ type Schema struct {
 	Rules     KeyRules            // the rules that have placed the tables, and will place new ones
 	Fenced    bool                // the shards have fences, and new tables must get them, too
 	Indexed   bool                // unique indexes must hold over all shards: see IndexSchema
+	Streamed  bool                // consumers may read streams of changes, so sessions write marks for them: see package changes/mark
 
 	Held map[TableName]TableHold // the tables for which statements wait; nil: none
 
@@ -261,6 +262,7 @@ type Description struct {
 	Operators map[string]Operator
 	Fenced    bool
 	Indexed   bool
+	Streamed  bool
 	Shown     map[string]bool
 }
 
@@ -268,7 +270,7 @@ type Description struct {
 func NewSchema(d Description, rules KeyRules) *Schema {
 	s := &Schema{
 		Version: nextSchemaVersion(), Tables: place(d.Relations, maps.Keys(d.Relations), rules, d.Fenced), Functions: d.Functions, Operators: d.Operators,
-		Rules: rules, Fenced: d.Fenced, Indexed: d.Indexed, Shown: d.Shown, Origin: d.Origin, relations: d.Relations,
+		Rules: rules, Fenced: d.Fenced, Indexed: d.Indexed, Streamed: d.Streamed, Shown: d.Shown, Origin: d.Origin, relations: d.Relations,
 	}
 	s.ties, s.special = tied(s.relations), special(s.relations, maps.Keys(s.relations), s.Tables)
 	s.act()
@@ -319,10 +321,11 @@ func (s *Schema) act() {
 
 // Changed returns s with the changes of one transaction, which sees the commits of others. d describes the relations
 // with these OIDs anew; if one is missing in d, it was dropped. The functions and operators of d do not count. Without
-// OIDs, only Fenced and Indexed may differ.
+// OIDs, only Fenced, Indexed and Streamed may differ.
 func (s *Schema) Changed(d Description, oids []uint32) *Schema {
 	next := *s
 	next.Version, next.Fenced, next.Indexed, next.base, next.touched = nextSchemaVersion(), d.Fenced, d.Indexed, s.Version, nil
+	next.Streamed = d.Streamed
 	if len(oids) > 0 {
 		next.replace(d.Relations, oids)
 	}
@@ -364,7 +367,7 @@ func (s *Schema) WithFences(names []TableName) *Schema {
 
 // Same reports whether two schemas of one database differ only in the version.
 func (s *Schema) Same(t *Schema) bool {
-	return s.Origin == t.Origin && s.Fenced == t.Fenced && s.Indexed == t.Indexed && reflect.DeepEqual(s.Telling, t.Telling) && maps.Equal(s.Shown, t.Shown) && s.Rules.Same(t.Rules) &&
+	return s.Origin == t.Origin && s.Fenced == t.Fenced && s.Indexed == t.Indexed && s.Streamed == t.Streamed && reflect.DeepEqual(s.Telling, t.Telling) && maps.Equal(s.Shown, t.Shown) && s.Rules.Same(t.Rules) &&
 		reflect.DeepEqual(s.relations, t.relations) && reflect.DeepEqual(s.Acting, t.Acting) && reflect.DeepEqual(s.Functions, t.Functions) && maps.Equal(s.Operators, t.Operators)
 }
 

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"shardproxy/backend"
+	"shardproxy/changes/mark"
 	"shardproxy/wire"
 )
 
@@ -47,6 +48,8 @@ type TwoPhase struct {
 	Decider Lane   // is never prepared
 	Rows    []Lane
 	Entries []Lane // have written nothing but entries
+
+	Streamed bool // each part gets a mark, by which a stream of changes puts the parts together again
 
 	BeforePrepare func() error // is called when Rows and Entries owe no answers
 	Log           *slog.Logger
@@ -88,12 +91,21 @@ func (t *TwoPhase) record(others []Lane) error {
 	if err := t.Decider.Receive().Err; err != nil {
 		return err
 	}
-	names := make([]string, len(others))
+	shards, names := make([]string, len(others)), make([]string, len(others))
 	for i, l := range others {
-		names[i] = backend.Literal(l.Shard())
+		shards[i], names[i] = l.Shard(), backend.Literal(l.Shard())
 	}
-	t.Decider.Send("INSERT INTO shardproxy.commits (gid, participants) VALUES (" + backend.Literal(t.GID) + ", ARRAY[" + strings.Join(names, ",") + "])")
+	t.Decider.Send(t.markSQL(mark.Decides, shards...) +
+		"INSERT INTO shardproxy.commits (gid, participants) VALUES (" + backend.Literal(t.GID) + ", ARRAY[" + strings.Join(names, ",") + "])")
 	return nil
+}
+
+// markSQL returns what stands before the last statement of a part.
+func (t *TwoPhase) markSQL(kind mark.Kind, shards ...string) string {
+	if !t.Streamed {
+		return ""
+	}
+	return mark.Mark{Kind: kind, GID: t.GID, Shards: shards}.SQL() + "; "
 }
 
 // prepare prepares the transaction on all lanes at the same time, and returns the lanes on which that has succeeded.
@@ -107,7 +119,7 @@ func (t *TwoPhase) prepare(lanes []Lane) (prepared []Lane, err error) {
 		return nil, err
 	}
 	for _, l := range lanes {
-		l.Send("PREPARE TRANSACTION " + t.nameOn(l))
+		l.Send(t.markSQL(mark.Part, t.Decider.Shard()) + "PREPARE TRANSACTION " + t.nameOn(l))
 	}
 	for _, l := range lanes {
 		a := l.Receive()

@@ -39,14 +39,20 @@ const policy = `
 	internal/durable                                < topology/keeper
 	topology cmp rapid                              < topology/topologytest
 
+	topology wire/pgoutput                          < changes/mark
+	topology wire/pgoutput topology/inspect         < changes/slots
+	changes/mark                                    < changes/slots
+
 	topology pg_query protobuf otter                < router
 	topology topology/inspect                       < fence
-	topology topology/inspect fence router           < globalindex
+	topology topology/inspect fence router          < globalindex
+	changes/mark                                    < globalindex
 	wire topology otter errgroup internal/durable   < backend
 	topology/inspect                                < backend
 	wire topology backend                           < backend/backendtest
 	internal/pgtest internal/postgres               < backend/backendtest
 	wire topology backend fence errgroup            < transaction
+	changes/mark                                    < transaction
 	topology/inspect topology/gossip                < transaction
 
 	otel otlp protobuf                              < tracing
@@ -61,21 +67,25 @@ const policy = `
 	topology/inspect topology/gossip tracing        < cluster
 	wire topology router backend globalindex fence  < session
 	cluster cluster/heat transaction                < session
+	changes/mark changes/slots                      < session
 	topology/inspect topology/gossip tracing        < session
 	wire topology router backend globalindex fence  < across
-	cluster session topology/inspect                < across
+	cluster session topology/inspect changes/mark   < across
+	wire wire/pgoutput topology topology/inspect    < changes
+	router backend fence transaction cluster        < changes
+	changes/mark changes/slots errgroup             < changes
 	wire topology router backend topology/gossip    < proxy
-	cluster/heat                                    < proxy
+	cluster/heat changes                            < proxy
 	cluster transaction session across globalindex  < proxy
 
 	topology                                        < rebalance
 	rebalance topology topology/inspect errgroup    < rebalance/weigh
 	topology fence pgconn                           < rebalance/place
 	topology topology/inspect fence wire/pgoutput   < rebalance/mover
-	pgx pgconn pgproto3 errgroup                    < rebalance/mover
+	pgx pgconn pgproto3 errgroup changes/mark       < rebalance/mover
 	rebalance rebalance/mover fence pgx errgroup    < rebalance/coordinator
 	topology topology/catalog topology/keeper       < rebalance/coordinator
-	topology/inspect wire/pgoutput                  < rebalance/coordinator
+	topology/inspect wire/pgoutput changes/mark     < rebalance/coordinator
 	rebalance/mover fence pgx pgconn errgroup       < rebalance/join
 	topology topology/catalog topology/keeper       < rebalance/join
 	topology/inspect topology/fingerprint           < rebalance/join
@@ -139,7 +149,7 @@ const policy = `
 var testPolicy = []string{
 	"admin/page", "backend/backendtest", "internal/pgtest", "internal/postgres", "internal/config", "internal/plot", "wire", "topology", "fence",
 	"topology/topologytest", "topology/catalog", "topology/gossip", "topology/keeper", "topology/inspect",
-	"tracing", "tracing/tracingtest",
+	"tracing", "tracing/tracingtest", "wire/pgoutput",
 	"pgx", "pgconn", "pgproto3", "libpq", "cmp", "goleak", "rapid", "errgroup",
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"shardproxy/changes/mark"
 	"shardproxy/rebalance"
 	"shardproxy/rebalance/mover"
 	"shardproxy/topology"
@@ -34,7 +35,7 @@ func (r *runner) cutoverEffect(e rebalance.Effect) (seq uint64, f func(ctx conte
 	case rebalance.Widen:
 		return e.Seq, func(ctx context.Context) (rebalance.Done, error) { return r.worker.widen(ctx, &m, e) }
 	case rebalance.ReadLSN:
-		sql := r.worker.direction(&m, false).PositionSQL()
+		sql := mark.Mark{Kind: mark.Tick}.SQL() + "; " + r.worker.direction(&m, false).PositionSQL()
 		return e.Seq, func(ctx context.Context) (rebalance.Done, error) {
 			lsn, err := r.worker.on(m.From()).lsn(ctx, sql)
 			return rebalance.Done{LSN: lsn}, err
@@ -206,12 +207,14 @@ func (w *worker) narrow(ctx context.Context, m *rebalance.Move, e rebalance.Narr
 }
 
 // widen adds the ranges to those that a side owns. For the new owner it returns the log position from before that: only the mover has written there until then,
-// so the stream back begins at that position.
+// so the stream back begins at that position. It also leaves a mark there: streams of changes must first have what the old owner had.
 func (w *worker) widen(ctx context.Context, m *rebalance.Move, e rebalance.Widen) (rebalance.Done, error) {
 	var done rebalance.Done
 	if e.Side == m.To() && m.State == rebalance.Opened {
 		var err error
-		if done.LSN, err = w.on(e.Side).lsn(ctx, "SELECT pg_catalog.pg_current_wal_flush_lsn()"); err != nil {
+		after := mark.Mark{Kind: mark.After, LSN: mover.LSN(m.L), Shards: []string{m.Shard(m.From())}}
+		// The commit of the fence flushes the mark.
+		if done.LSN, err = w.on(e.Side).lsn(ctx, "SET LOCAL synchronous_commit = off; "+after.SQL()+"; SELECT pg_catalog.pg_current_wal_flush_lsn()"); err != nil {
 			return done, err
 		}
 	}

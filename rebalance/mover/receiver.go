@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"shardproxy/changes/mark"
 	"shardproxy/topology"
 	"shardproxy/wire/pgoutput"
 )
@@ -52,7 +53,7 @@ func (r *receiver) message(ctx context.Context, data []byte) error {
 	case pgoutput.Commit:
 		return r.commit(ctx, m)
 	case pgoutput.Message:
-		r.own = r.own || string(m.Prefix) == markPrefix && string(m.Content) == r.mover.mark()
+		r.own = r.own || string(m.Prefix) == mark.MovePrefix && string(m.Content) == r.mover.mark()
 	case pgoutput.Relation:
 		return r.relation(ctx, m)
 	case pgoutput.Row:

@@ -7,6 +7,7 @@ import (
 	"hash/fnv"
 	"time"
 
+	"shardproxy/changes/mark"
 	"shardproxy/fence"
 	"shardproxy/topology/inspect"
 	"shardproxy/wire/pgoutput"
@@ -167,14 +168,11 @@ func pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// markSQL returns the first statement of each transaction in which the mover writes. It writes a message into the log, by which the streams of this move
-// recognise the transaction and leave it out.
+// markSQL returns the first statement of each transaction in which the mover writes. It writes a message into the log, by which the streams of this move,
+// and those of consumers, recognise the transaction and leave it out.
 func (m *Mover) markSQL() string {
-	return "SELECT pg_logical_emit_message(true, " + literal(markPrefix) + ", " + literal(m.mark()) + ")"
+	return "SELECT pg_logical_emit_message(true, " + literal(mark.MovePrefix) + ", " + literal(m.mark()) + ")"
 }
-
-// markPrefix is the prefix of these messages.
-const markPrefix = "shardproxy"
 
 // SourceLSN returns a position in the source's log. It is after all transactions whose commit was reported to a client, or was visible to others, before
 // the call. SourceLSN also flushes the log, so that the stream reaches the position at once, even if commits are asynchronous.

@@ -89,7 +89,7 @@ func describe(ctx context.Context, query Query) (*topology.Description, error) {
 	return &d, nil
 }
 
-// readState reads which database this is, and whether it has a fence and global indexes.
+// readState reads which database this is, and whether it has a fence, global indexes and streams.
 func (l *loader) readState(ctx context.Context, d *topology.Description) error {
 	rows, err := l.query(ctx, "SELECT "+stateSQL)
 	if err != nil {
@@ -115,18 +115,21 @@ func (l *loader) readShown(ctx context.Context, d *topology.Description) error {
 	return nil
 }
 
-const stateSQL = `to_regclass('shardproxy.fence') IS NOT NULL, ` + indexedSQL + `, ` + originSQL
+// StreamedSQL is the condition that the database has the tables for streams of changes.
+const StreamedSQL = `pg_catalog.to_regclass('shardproxy.stream_tables') IS NOT NULL`
+
+const stateSQL = `to_regclass('shardproxy.fence') IS NOT NULL, ` + indexedSQL + `, ` + StreamedSQL + `, ` + originSQL
 
 // takeState reads a row that begins with the values of stateSQL, and puts them into d. It returns the values that follow. Their number must be further.
 func takeState(rows [][]string, further int, d *topology.Description) (fields, error) {
 	if len(rows) != 1 {
 		return fields{}, fmt.Errorf("%d rows tell of the database instead of one", len(rows))
 	}
-	f, err := newFields(rows[0], 3+further)
+	f, err := newFields(rows[0], 4+further)
 	if err != nil {
 		return f, err
 	}
-	d.Fenced, d.Indexed, d.Origin = f.bool(), f.bool(), f.text()
+	d.Fenced, d.Indexed, d.Streamed, d.Origin = f.bool(), f.bool(), f.bool(), f.text()
 	return f, f.err
 }
 

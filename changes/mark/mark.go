@@ -1,0 +1,97 @@
+// Package mark writes and reads the logical messages that shardproxy leaves in the log of a shard. They tell a stream of changes what
+// the rows alone do not tell:
+//
+//	a move            ─ Move, Tick, After ─►
+//	two-phase commit  ─ Decides, Part ─────►  the log of a shard ─► package changes
+//	a schema change   ─ Hide, Show, Tables ►
+package mark
+
+import (
+	"strings"
+
+	"shardproxy/topology"
+	"shardproxy/wire/pgoutput"
+)
+
+// The prefixes of the messages. A message with MovePrefix begins each transaction that a move writes, and has the name of the move.
+const (
+	MovePrefix = "shardproxy"
+	Prefix     = "shardproxy_changes"
+)
+
+// Kind is the first word of a mark. Readers skip a Kind that they do not know.
+type Kind string
+
+const (
+	// Tick is a position that a consumer must be able to confirm, although it has no change: the stream has an empty transaction there.
+	Tick Kind = "tick"
+	// After says that what follows must come after Mark.LSN in the log of Mark.Shards[0], from which key ranges have moved here.
+	After Kind = "after"
+	// Decides stands in the part of the transaction Mark.GID that commits first. Mark.Shards have the other parts.
+	Decides Kind = "decides"
+	// Part stands in each other part. Mark.Shards[0] decides.
+	Part Kind = "part"
+	// Hide and Show enclose writes that only bring rows to another shard.
+	Hide Kind = "hide"
+	Show Kind = "show"
+	// Tables says that tables have got another place or name.
+	Tables Kind = "tables"
+	// Probe only gives its writer a position that the stream reaches at once.
+	Probe Kind = "probe"
+)
+
+// Mark is one message. Kind says which other fields count. Tabs stand between its words, as the name of a shard may have blanks.
+type Mark struct {
+	Kind   Kind
+	GID    string
+	LSN    pgoutput.LSN
+	Shards []string
+}
+
+// Call returns the SQL expression that writes the mark as a part of its transaction. Its value is the position of the mark.
+func (m Mark) Call() string {
+	words := []string{string(m.Kind)}
+	switch m.Kind {
+	case After:
+		words = append(words, m.LSN.String())
+	case Decides, Part:
+		words = append(words, m.GID)
+	}
+	return "pg_catalog.pg_logical_emit_message(true, '" + Prefix + "', " + topology.Literal(strings.Join(append(words, m.Shards...), "\t")) + ")"
+}
+
+// SQL returns a statement that writes the mark, and gives no row.
+func (m Mark) SQL() string { return "SELECT " + m.Call() + " OFFSET 1" }
+
+// Flush returns statements for one simple Query that writes the mark in a transaction of its own. The only row has the position. The commit
+// does not wait for replicas.
+func (m Mark) Flush() string { return "SET LOCAL synchronous_commit = local; SELECT " + m.Call() }
+
+// Parse reads the content of a message with Prefix. It returns the zero Mark if words are missing.
+func Parse(content []byte) Mark {
+	words := strings.Split(string(content), "\t")
+	m := Mark{Kind: Kind(words[0])}
+	if m.Kind != After && m.Kind != Decides && m.Kind != Part {
+		return m
+	}
+	if len(words) < 3 {
+		return Mark{}
+	}
+	if m.Shards = words[2:]; m.Kind != After {
+		m.GID = words[1]
+		return m
+	}
+	var err error
+	if m.LSN, err = pgoutput.ParseLSN(words[1]); err != nil {
+		return Mark{}
+	}
+	return m
+}
+
+// Before returns the mark as SQL to stand before another statement, or "" if the schema says that there are no streams.
+func (k Kind) Before(schema *topology.Schema) string {
+	if !schema.Streamed {
+		return ""
+	}
+	return Mark{Kind: k}.SQL() + "; "
+}

@@ -1,0 +1,26 @@
+package mark
+
+import (
+	"reflect"
+	"strings"
+	"testing"
+)
+
+func TestParseReadsWhatCallWrites(t *testing.T) {
+	for _, want := range []Mark{
+		{Kind: Tick},
+		{Kind: After, LSN: 0x1_0000_002a, Shards: []string{"east 1"}},
+		{Kind: Decides, GID: "shardproxy:a b:s1:00ff", Shards: []string{"s2", "s3"}},
+		{Kind: Part, GID: "g", Shards: []string{"s1"}},
+	} {
+		content := strings.Split(want.Call(), "'")[3]
+		if got := Parse([]byte(content)); !reflect.DeepEqual(got, want) {
+			t.Errorf("Parse(%q) = %+v, want %+v", content, got, want)
+		}
+	}
+	for _, damaged := range []string{"after", "after\tx\ts1", "part\tg", "decides"} {
+		if got := Parse([]byte(damaged)); got.Kind != "" {
+			t.Errorf("Parse(%q) = %+v, want no mark", damaged, got)
+		}
+	}
+}

@@ -1,0 +1,47 @@
+package slots
+
+import (
+	"context"
+	"strconv"
+	"strings"
+
+	"shardproxy/topology"
+	"shardproxy/topology/inspect"
+	"shardproxy/wire/pgoutput"
+)
+
+// Former says what a name of a table has meant in the log of a shard, up to a position. There the table was dropped or renamed, or got another place.
+// A stream that is behind needs that, as the schema only tells of today.
+type Former struct {
+	Until     pgoutput.LSN
+	FirstOnly bool // see topology.Table.FirstOnly
+}
+
+// FormerSQL returns the statement for the first shard that records what tables have been. until has the present position of each shard.
+func FormerSQL(tables []*topology.Table, until map[string]string) string {
+	rows := make([]string, len(tables))
+	for i, t := range tables {
+		rows[i] = "(" + topology.Literal(t.Schema) + ", " + topology.Literal(t.Name) + ", " + strconv.FormatBool(t.FirstOnly()) + ")"
+	}
+	return "INSERT INTO shardproxy.stream_tables (schema_name, table_name, first_only, until) SELECT *, " + jsonLiteral(until) +
+		"::pg_catalog.jsonb FROM (VALUES " + strings.Join(rows, ", ") + ") t"
+}
+
+// Formers returns what names have meant on a shard from a position on, in the order of its log.
+func Formers(ctx context.Context, first inspect.Query, shard string, from pgoutput.LSN) (map[topology.TableName][]Former, error) {
+	rows, err := first(ctx, "SELECT schema_name, table_name, first_only, lsn FROM shardproxy.stream_tables, CAST(until->>"+topology.Literal(shard)+
+		" AS pg_lsn) lsn WHERE lsn >= '"+from.String()+"' ORDER BY lsn")
+	if err != nil {
+		return nil, err
+	}
+	found := make(map[topology.TableName][]Former)
+	for _, row := range rows {
+		until, err := pgoutput.ParseLSN(row[3])
+		if err != nil {
+			return nil, err
+		}
+		name := topology.TableName{Schema: row[0], Name: row[1]}
+		found[name] = append(found[name], Former{Until: until, FirstOnly: row[2] == "t"})
+	}
+	return found, nil
+}
