@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"maps"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -115,6 +116,13 @@ func (d *Dialer) Dial(ctx context.Context, key backend.Key) (*wire.ServerConn, e
 	}
 	r.checked.Store(time.Now().Unix())
 	return server, nil
+}
+
+// DialWith connects to a node with further startup parameters. No pool gets such a connection.
+func (d *Dialer) DialWith(ctx context.Context, key backend.Key, params map[string]string) (*wire.ServerConn, error) {
+	cfg := d.config(key)
+	maps.Copy(cfg.Params, params)
+	return wire.Connect(ctx, cfg)
 }
 
 // Cancel asks a node to cancel what a connection of this proxy runs.

@@ -76,6 +76,13 @@ func ownsBody(owned []topology.KeyRange) string {
 	return string(append(text, ownsTail...))
 }
 
+// OwnedAtSnapshot returns the condition that the shard owned a hash when the transaction took its snapshot. The function owns would answer by its
+// latest body. hash is an expression of type bigint.
+func OwnedAtSnapshot(hash string) string {
+	return "(pg_catalog.width_bucket(" + hash + ", (SELECT pg_catalog.substring(prosrc, '''([{][^}]*[}])''')::bigint[] FROM pg_catalog.pg_proc" +
+		" WHERE oid = 'shardproxy.owns(bigint)'::pg_catalog.regprocedure)) & 1) = 1"
+}
+
 // appendPairs writes the first hash of each range, and the first hash after it unless the range ends with the ring.
 func appendPairs(text []byte, owned []topology.KeyRange) []byte {
 	for i, r := range owned {

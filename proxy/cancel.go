@@ -42,6 +42,7 @@ func (s *Server) Cancel(ctx context.Context, key wire.CancelKey) {
 // CancelHere cancels what a session of this proxy runs, or what its console runs. It is false if no session here has
 // that key.
 func (s *Server) CancelHere(ctx context.Context, key wire.CancelKey) bool {
+	s.changes.Cancel(ctx, key)
 	c := s.sessions.find(key.PID)
 	if c == nil && s.Console != nil {
 		s.Console.Cancel(key)

@@ -24,7 +24,7 @@ func (s *Server) admit(ctx context.Context, conn *wire.ClientConn) *Session {
 		_, _ = conn.Write(wire.Fatalf(wire.CodeTooManyConnections, "too many connections that are not logged in yet").Append(nil))
 		return nil
 	}
-	accepted, user, err := s.authenticate(s.consoles, conn)
+	accepted, user, shard, err := s.authenticate(s.consoles, conn)
 	s.unauthenticated.Add(-1)
 	if err != nil {
 		if err != io.EOF {
@@ -39,6 +39,13 @@ func (s *Server) admit(ctx context.Context, conn *wire.ClientConn) *Session {
 		if err := s.Console.Serve(s.consoles, wire.NewStream(accepted.Conn), accepted.Startup); err != nil {
 			log.Debug("console session ended", "error", err)
 		}
+		return nil
+	}
+	if shard != "" || replicates(accepted.Startup) {
+		if err := s.serveChanges(accepted, user, shard); err != nil {
+			log.Info("connection for changes ended", "error", err)
+		}
+		conn.Finish(backend.Farewell)
 		return nil
 	}
 	c, err := s.newSession(ctx, accepted.Conn, accepted.Startup, user)
@@ -67,43 +74,46 @@ func (s *Server) refuse(conn net.Conn, e *wire.Error) error {
 	return e
 }
 
-// authenticate finds out who the client is. A client that only wants to cancel has no user.
-func (s *Server) authenticate(ctx context.Context, conn net.Conn) (*wire.Accepted, *cluster.User, error) {
+// authenticate finds out who the client is. A client that only wants to cancel has no user. shard is the one that the name of the database ends with, as in app@s1.
+func (s *Server) authenticate(ctx context.Context, conn net.Conn) (_ *wire.Accepted, _ *cluster.User, shard string, _ error) {
 	live := s.Live()
 	accepted, err := wire.Accept(ctx, conn, &live.Accept)
 	if err != nil {
-		return nil, nil, err
+		return nil, nil, "", err
 	}
 	conn = accepted.Conn
 	if accepted.Cancel != nil {
 		s.Cancel(ctx, *accepted.Cancel)
-		return nil, nil, nil
+		return nil, nil, "", nil
 	}
 	startup := accepted.Startup
+	if name, ok := strings.CutPrefix(startup.Database(), s.Config.Database+"@"); ok && name != "" {
+		shard, startup.Params["database"] = name, s.Config.Database // so that the access rules of the database hold
+	}
 	if !s.isConsole(startup) && !s.AwaitStart(ctx) {
-		return nil, nil, s.refuse(conn, wire.Fatalf(wire.CodeCannotConnectNow, "the database system is starting up").
+		return nil, nil, "", s.refuse(conn, wire.Fatalf(wire.CodeCannotConnectNow, "the database system is starting up").
 			WithDetail("No shard has answered yet."))
 	}
 	method, ok := live.Access.Match(startup, conn.RemoteAddr())
 	if !ok {
-		return nil, nil, s.refuse(conn, wire.RejectionError(startup, conn.RemoteAddr()))
+		return nil, nil, "", s.refuse(conn, wire.RejectionError(startup, conn.RemoteAddr()))
 	}
 	user, known, err := s.lookup(ctx, live, startup.User())
 	if err != nil {
 		s.Config.Log.Error("auth query failed", "error", err)
-		return nil, nil, s.refuse(conn, wire.Fatalf(wire.CodeCannotConnectNow, "cannot look up the user now"))
+		return nil, nil, "", s.refuse(conn, wire.Fatalf(wire.CodeCannotConnectNow, "cannot look up the user now"))
 	}
 	if err := s.auth.Load().Authenticate(ctx, conn, startup, method, secretOf(user), known); err != nil {
-		return nil, nil, err
+		return nil, nil, "", err
 	}
 	if !known {
-		return nil, nil, s.refuse(conn, wire.Fatalf(wire.CodeInvalidAuthorization, "role \"%s\" does not exist", startup.User()))
+		return nil, nil, "", s.refuse(conn, wire.Fatalf(wire.CodeInvalidAuthorization, "role \"%s\" does not exist", startup.User()))
 	}
 	if startup.Database() != s.Config.Database && !s.isConsole(startup) {
-		return nil, nil, s.refuse(conn, wire.Fatalf(wire.CodeInvalidCatalogName, "database \"%s\" does not exist", startup.Database()).
+		return nil, nil, "", s.refuse(conn, wire.Fatalf(wire.CodeInvalidCatalogName, "database \"%s\" does not exist", startup.Database()).
 			WithHint("The databases are %s and %s.", s.Config.Database, ConsoleDatabase))
 	}
-	return accepted, user, nil
+	return accepted, user, shard, nil
 }
 
 func secretOf(u *cluster.User) wire.Secret {

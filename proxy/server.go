@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"shardproxy/changes"
 	"shardproxy/cluster"
 	"shardproxy/topology"
 	"shardproxy/topology/gossip"
@@ -35,9 +36,10 @@ type Server struct {
 	mockKey   []byte // of auth: the same for all
 	userQuery atomic.Pointer[userQuery]
 	deadlocks *transaction.Deadlocks
+	changes   changes.Server
 
 	reloaded      chan struct{}   // has an element when the configuration is another; for watchTimeouts
-	consoles      context.Context // ends logins and the sessions of the console
+	consoles      context.Context // ends logins, the sessions of the console and streams of changes
 	closeConsoles context.CancelFunc
 
 	backlogs wire.Backlogs // of slow clients
@@ -63,6 +65,7 @@ func NewServer(cfg cluster.Config) (*Server, error) {
 	if s.Cluster, err = cluster.New(cfg); err != nil {
 		return nil, err
 	}
+	s.changes.Cluster = s.Cluster
 	s.Reload(&cfg.Live)
 	s.consoles, s.closeConsoles = context.WithCancel(context.Background())
 	s.deadlocks = transaction.NewDeadlocks(transaction.DeadlocksConfig{

@@ -15,10 +15,6 @@ import (
 // proxy's own parameter shardproxy.read is returned separately.
 func startupSettings(params map[string]string) (settings *backend.Settings, read topology.ReadMode, err error) {
 	settings = backend.NoSettings
-	if v := params["replication"]; v != "" && v != "false" && v != "off" && v != "0" && v != "no" {
-		return nil, read, wire.Fatalf(wire.CodeFeatureNotSupported, "replication connections are not supported").
-			WithHint("Connect to the shard itself.")
-	}
 	words := splitOptions(params["options"])
 	for i := 0; i < len(words); i++ {
 		var assignment string

@@ -21,6 +21,7 @@ CREATE TABLE IF NOT EXISTS shardproxy.streams (
 CREATE TABLE IF NOT EXISTS shardproxy.stream_rounds (
 	name text REFERENCES shardproxy.streams ON DELETE CASCADE,
 	base pg_lsn,
+	epoch bigint NOT NULL,
 	pieces text NOT NULL,
 	PRIMARY KEY (name, base));
 CREATE TABLE IF NOT EXISTS shardproxy.stream_tables (

@@ -14,6 +14,7 @@ import (
 // Round is a stretch of a stream, stored as one row before the consumer gets any of it. It begins at the position Base, and lays Pieces end to end.
 type Round struct {
 	Base   pgoutput.LSN
+	Epoch  topology.Epoch // of the map that has its shards
 	Pieces []Piece
 }
 
@@ -32,19 +33,22 @@ func Append(ctx context.Context, first inspect.Query, name string, r Round) erro
 	for _, p := range r.Pieces {
 		text = fmt.Appendf(text, "%s\t%d\t", p.Log, p.Length)
 	}
-	_, err := first(ctx, fmt.Sprintf("%sINSERT INTO shardproxy.stream_rounds VALUES (%s, '%s', %s)", durable, topology.Literal(name), r.Base, topology.Literal(string(text))))
+	_, err := first(ctx, fmt.Sprintf("%sINSERT INTO shardproxy.stream_rounds VALUES (%s, '%s', %d, %s)",
+		durable, topology.Literal(name), r.Base, r.Epoch, topology.Literal(string(text))))
 	return err
 }
 
 // Rounds returns the next Rounds of a stream from a position on, none at the end.
 func Rounds(ctx context.Context, first inspect.Query, name string, from pgoutput.LSN) ([]Round, error) {
-	rows, err := first(ctx, fmt.Sprintf("SELECT base, pieces FROM shardproxy.stream_rounds WHERE name = %s AND base >= '%s' ORDER BY base LIMIT %d", topology.Literal(name), from, roundsMax))
+	rows, err := first(ctx, fmt.Sprintf("SELECT base, pieces, epoch FROM shardproxy.stream_rounds WHERE name = %s AND base >= '%s' ORDER BY base LIMIT %d", topology.Literal(name), from, roundsMax))
 	if err != nil {
 		return nil, err
 	}
 	list := make([]Round, len(rows))
 	for i, row := range rows {
 		r := &list[i]
+		epoch, _ := strconv.ParseUint(row[2], 10, 64) // the column is a bigint
+		r.Epoch = topology.Epoch(epoch)
 		r.Base, err = pgoutput.ParseLSN(row[0])
 		for words := strings.Split(row[1], "\t"); len(words) > 1 && err == nil; words = words[2:] {
 			p := Piece{Log: words[0]}

@@ -24,6 +24,11 @@ type Stream struct {
 type Start struct {
 	Log string       `json:"log"` // names the log of the shard in Cuts and Pieces. A new replication slot gets a new name, as its positions may be lower
 	LSN pgoutput.LSN `json:"lsn"`
+
+	// If a transaction has a part before Early on one shard, its other parts are before Settled on theirs. By that a stream knows early that a part
+	// lies before its replication slot. Both are 0 if that is not known.
+	Early   pgoutput.LSN `json:"early,omitempty"`
+	Settled pgoutput.LSN `json:"settled,omitempty"`
 }
 
 // Cut is a position of a stream, with the position that each log has there. A log that is missing has position 0.

@@ -205,3 +205,19 @@ func (r *reader) truncate() Truncate {
 	}
 	return m
 }
+
+// Append writes the message that Decode has read.
+func (m *Relation) Append(dst []byte) []byte {
+	dst = binary.BigEndian.AppendUint32(append(dst, 'R'), m.Relation)
+	dst = append(append(append(append(dst, m.Schema...), 0), m.Name...), 0, m.Identity)
+	dst = binary.BigEndian.AppendUint16(dst, uint16(len(m.Columns)))
+	for _, c := range m.Columns {
+		flags := byte(0)
+		if c.Identity {
+			flags = 1
+		}
+		dst = append(append(append(dst, flags), c.Name...), 0)
+		dst = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(dst, c.TypeOID), c.Modifier)
+	}
+	return dst
+}

@@ -1,0 +1,162 @@
+package changes
+
+import (
+	"bytes"
+	"encoding/binary"
+	"io"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"shardproxy/wire"
+)
+
+const (
+	flushBytes     = 64 << 10
+	feedbackMax    = 1 << 10 // longest message of a consumer during a stream
+	keepaliveEvery = 10 * time.Second
+)
+
+// consumer is the client's side of a stream. The run writes to it, and listen reads from it.
+type consumer struct {
+	out       *wire.Stream
+	buffer    []byte
+	relations map[uint32][]byte // the Relation messages that it has, by OID
+	clock     uint64            // the time that the next messages have
+
+	position LSN // it has got everything before
+	told     LSN // the position of the last commit or keepalive
+	toldAt   time.Time
+	prompt   bool // the next keepalive asks for an answer
+
+	confirmed atomic.Uint64
+	asks      atomic.Bool // it waits for a keepalive
+}
+
+// listen reads the consumer's messages, and calls heard after each. It returns nil when the consumer has ended the stream, and io.EOF when it has left.
+func (c *consumer) listen(in *wire.Stream, heard func()) error {
+	for {
+		m, err := in.Next(feedbackMax)
+		if err != nil {
+			return err
+		}
+		switch body := m[5:]; {
+		case m[0] == 'c':
+			return nil
+		case m[0] == 'X':
+			return io.EOF
+		case m[0] == 'd' && len(body) == 34 && body[0] == 'r':
+			c.confirmed.Store(max(c.confirmed.Load(), binary.BigEndian.Uint64(body[9:])))
+			if body[33] != 0 {
+				c.asks.Store(true)
+			}
+			heard()
+		case m[0] == 'd' && len(body) > 0 && body[0] == 'h': // feedback of a physical standby
+		default:
+			return wire.Errorf(wire.CodeProtocolViolation, "unexpected message type \"%c\" during a stream", m[0])
+		}
+	}
+}
+
+// head begins a message of pgoutput that has size bytes.
+func (c *consumer) head(at LSN, size int) []byte {
+	b := append(wire.AppendHead(c.buffer, 'd', 25+size), 'w')
+	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, uint64(at)), uint64(at)), c.clock)
+}
+
+// stamp says which positions a transaction has for the consumer.
+type stamp struct {
+	commit, end LSN
+	merged      bool // all its records have the position commit
+}
+
+// send writes the parts of one transaction. The first part gives it its time and its ID.
+func (c *consumer) send(parts []*transaction, at stamp) error {
+	t := parts[0]
+	tick := t.tick
+	parts = slices.DeleteFunc(parts, func(p *transaction) bool { return p.changes == 0 })
+	if c.position = at.end; len(parts) == 0 && !tick {
+		return nil
+	}
+	c.clock, c.prompt = now(), c.prompt || tick
+	if t.bare {
+		return t.scan(0, 1, func(_ int, r record) error { return c.record(t, r, at.end) })
+	}
+	begin := t.begin
+	if at.merged {
+		begin = at.commit
+	}
+	b := binary.BigEndian.AppendUint64(append(c.head(begin, 21), 'B'), uint64(at.commit))
+	c.buffer = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(b, t.time), t.xid)
+	err := interleave(parts, func(p *transaction, r record) error {
+		if at.merged {
+			r.lsn = at.commit
+		}
+		return c.record(p, r, r.lsn)
+	})
+	if err != nil {
+		return err
+	}
+	b = binary.BigEndian.AppendUint64(append(c.head(at.end, 26), 'C', 0), uint64(at.commit))
+	c.buffer, c.told = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, uint64(at.end)), t.time), at.end
+	return nil
+}
+
+func (c *consumer) record(t *transaction, r record, at LSN) error {
+	switch r.kind {
+	case 'T':
+		relations := t.truncates[r.index].relations
+		for _, relation := range relations {
+			c.describe(relation)
+		}
+		c.buffer = append(binary.BigEndian.AppendUint32(append(c.head(at, 6+4*len(relations)), 'T'), uint32(len(relations))), r.body...)
+		for _, relation := range relations {
+			c.buffer = binary.BigEndian.AppendUint32(c.buffer, relation.oid)
+		}
+	case 'M': // flags, position, the rest
+		c.buffer = append(binary.BigEndian.AppendUint64(append(c.head(at, 1+len(r.body)), 'M', r.body[0]), uint64(at)), r.body[9:]...)
+	case 'O':
+		c.buffer = append(append(c.head(at, 1+len(r.body)), 'O'), r.body...)
+	default:
+		relation := t.relations[r.index]
+		c.describe(relation)
+		c.buffer = append(binary.BigEndian.AppendUint32(append(c.head(at, 5+len(r.body)), r.kind), relation.oid), r.body...)
+	}
+	if len(c.buffer) < flushBytes {
+		return nil
+	}
+	return c.write()
+}
+
+// describe tells the consumer about a table, if its shard has described it anew, or if the consumer has another description from another shard.
+func (c *consumer) describe(r *relation) {
+	itself := r.messages[len(r.messages)-1]
+	if r.described && bytes.Equal(c.relations[r.oid], itself) {
+		return
+	}
+	for _, m := range r.messages {
+		c.buffer = append(c.head(0, len(m)), m...)
+	}
+	r.described, c.relations[r.oid] = true, itself
+}
+
+// flush sends what was written, and a keepalive if one is due. No transaction may be half written.
+func (c *consumer) flush() error {
+	if idle := time.Since(c.toldAt) > keepaliveEvery; c.asks.Swap(false) || c.position > c.told || c.prompt || idle {
+		b := binary.BigEndian.AppendUint64(append(wire.AppendHead(c.buffer, 'd', 18), 'k'), uint64(c.position))
+		c.buffer = append(binary.BigEndian.AppendUint64(b, now()), 0)
+		if c.prompt {
+			c.buffer[len(c.buffer)-1] = 1
+		}
+		c.told, c.toldAt, c.prompt = c.position, time.Now(), false
+	}
+	return c.write()
+}
+
+func (c *consumer) write() error {
+	c.out.Write(c.buffer)
+	if c.buffer = c.buffer[:0]; cap(c.buffer) > 4*flushBytes {
+		c.buffer = nil
+	}
+	return c.out.Flush()
+}

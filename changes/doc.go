@@ -1,0 +1,11 @@
+// Package changes serves logical replication: a consumer reads the changes of one shard, or of all shards as one stream, as it would from one
+// PostgreSQL. A Server runs a session for each connection, with connections of its own to the shards.
+//
+//	shard ─► link ─► source: whole transactions, without what moves and copies write ─┐
+//	shard ─► link ─► source ──────────────────────────────────────────────────────────┤
+//	                                                                                  ▼
+//	                      one shard: in the order of its log ◄── run ──► merged: by stored Rounds (package slots)
+//	                                             └─────────► consumer ◄─────────┘
+//
+// docs/decisions/0050 says why the positions of the one stream are what they are.
+package changes

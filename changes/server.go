@@ -1,0 +1,117 @@
+package changes
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"io"
+	"net"
+	"sync"
+	"time"
+
+	"shardproxy/backend"
+	"shardproxy/changes/slots"
+	"shardproxy/cluster"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// Server serves the consumers of one proxy.
+type Server struct {
+	Cluster *cluster.Cluster
+
+	sessions sync.Map // *link by the wire.CancelKey that the client has
+}
+
+// Login says what a client that has authenticated asks for.
+type Login struct {
+	User        *cluster.User
+	Database    string            // as the client wrote it
+	Shard       string            // "": all shards
+	Replication bool              // without it, the client only reads the tables of Shard, for its first copy
+	Settings    map[string]string // from its startup message
+}
+
+// Serve runs a session until the client leaves or ctx ends. The client has been told the error that it returns. The caller closes conn.
+func (v *Server) Serve(ctx context.Context, conn net.Conn, login Login) error {
+	s := &session{Login: login, cluster: v.Cluster, in: wire.NewStream(conn), out: wire.NewStream(conn)}
+	defer s.close()
+	defer context.AfterFunc(ctx, func() {
+		_ = conn.SetReadDeadline(time.Unix(1, 0))
+		_ = conn.SetWriteDeadline(time.Now().Add(backend.Farewell))
+	})()
+	err := s.open(ctx)
+	if err == nil {
+		key := wire.CancelKey{PID: s.links[0].Key.PID, Secret: rand.Text()[:4]}
+		v.sessions.Store(key, s.links[0])
+		defer v.sessions.Delete(key)
+		err = s.run(ctx, key)
+	}
+	switch {
+	case ctx.Err() != nil:
+		err = wire.Errorf(wire.CodeAdminShutdown, "terminating connection due to administrator command")
+	case errors.Is(err, io.EOF) && !errors.As(err, new(*linkError)):
+		return nil
+	}
+	e := *told(err)
+	e.Severity, e.SeverityText = wire.SeverityFatal, ""
+	s.out.Write(e.Append(nil))
+	_ = s.out.Flush() // the client may have gone
+	return err
+}
+
+// Cancel cancels what a session runs on its first shard, if key is that of a session here.
+func (v *Server) Cancel(ctx context.Context, key wire.CancelKey) {
+	if found, ok := v.sessions.Load(key); ok {
+		l := found.(*link)
+		_ = v.Cluster.Dialer.Cancel(ctx, l.node, l.Key) // a cancel request has no answer
+	}
+}
+
+// told returns err as a client gets it.
+func told(err error) *wire.Error {
+	if e, ok := errors.AsType[*wire.Error](err); ok {
+		return e
+	}
+	return wire.Errorf(wire.CodeConnectionFailure, "%v", err).WithHint("Connect again: the stream goes on at the position that you have confirmed.")
+}
+
+// ask returns a query of a shard's primary, as the service role.
+func ask(c *cluster.Cluster, shard *topology.Shard) func(context.Context, string) ([][]string, error) {
+	return func(ctx context.Context, sql string) (rows [][]string, err error) {
+		ctx, cancel := context.WithTimeout(ctx, backend.ServiceTime)
+		defer cancel()
+		err = c.Service.On(ctx, shard, func(conn *backend.Conn) error {
+			rows, err = conn.Rows(ctx, sql)
+			return err
+		})
+		return rows, err
+	}
+}
+
+// askFirst is ask for the first shard, which has the rows of package slots.
+func askFirst(c *cluster.Cluster) func(context.Context, string) ([][]string, error) {
+	return ask(c, &c.Snapshot().Shards[0])
+}
+
+// install gives all shards the tables of package slots, and has all proxies write marks from now on.
+func install(ctx context.Context, c *cluster.Cluster) error {
+	snap := c.Snapshot()
+	if snap.Schema.Streamed {
+		return nil
+	}
+	err := each(snap.Shards[1:], func(i int) error { return slots.Install(ctx, ask(c, &snap.Shards[i+1])) })
+	if err == nil {
+		err = slots.Install(ctx, askFirst(c))
+	}
+	if errors.Is(err, slots.ErrMarksRefused) {
+		return wire.Errorf(wire.CodeInsufficientPrivilege, "%v", err).WithHint("GRANT EXECUTE ON FUNCTION pg_logical_emit_message TO PUBLIC, on each shard.")
+	}
+	if err != nil {
+		return err
+	}
+	if c.Config.SchemaChanged != nil {
+		c.Config.SchemaChanged()
+	}
+	return c.Schema.Reload(ctx)
+}
