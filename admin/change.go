@@ -28,9 +28,10 @@ func changes() []verb {
 			name: new(form.AddShard).Name(), args: "name host:port[/database] …", role: RoleAdmin, fields: fields("epoch# change"), alone: true, read: readAddShard,
 			help: "make an empty database a shard, with the schema and the reference tables of the others; its primary is the first node",
 		},
-		change("name", "remove a shard that owns nothing any more", func(c *form.RemoveShard) topology.Change {
-			return topology.RemoveShard{Name: c.Shard}
-		}),
+		{
+			name: new(form.RemoveShard).Name(), args: "name", role: RoleAdmin, fields: fields("epoch# change"), alone: true, read: readRemoveShard,
+			help: "remove a shard that owns nothing any more",
+		},
 		change("name", "take DRAIN SHARD back", func(c *form.Undrain) topology.Change {
 			return topology.SetShardState{Name: c.Shard, State: topology.ShardActive}
 		}),

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"shardproxy/changes/consumers"
 	"shardproxy/cluster/heat"
 	"shardproxy/doctor"
 	"shardproxy/proxy"
@@ -59,6 +60,7 @@ type Config struct {
 	HasRows                func(ctx context.Context, t *topology.Table) (bool, error)                     // reports whether a table has rows on any shard; nil: nobody knows
 	Doctor                 func(ctx context.Context, care doctor.Care) ([]doctor.Finding, error)          // see doctor.Doctor; nil: there is none
 	Schemas                func(ctx context.Context, shards ...string) ([]doctor.SchemaDifference, error) // see doctor.Doctor.CompareSchemas; nil: there is none
+	Consumers              *consumers.Cluster                                                             // reaches the replication slots of the consumers of changes; nil: the console has no access to the shards
 	Heat                   *heat.Heat                                                                     // what the sessions have sampled; nil: nothing
 	Log                    *slog.Logger
 }

@@ -26,6 +26,7 @@ func TestFormsAreReadBack(t *testing.T) {
 			&form.AddShard{Shard: "s 1", Nodes: []form.Node{read.Node, {At: topology.Node{Host: "h", Port: 1, Database: "d"}}}},
 		},
 		{&form.RemoveShard{Shard: ""}, "REMOVE SHARD ''", nil},
+		{&form.DropStream{Consumer: "cache"}, "DROP STREAM 'cache'", nil},
 		{&form.Undrain{Shard: "s1"}, "UNDRAIN SHARD 's1'", nil},
 		{&form.Restore{Shard: "s1"}, "RESTORE SHARD 's1'", nil},
 		{&form.Drain{Shard: "s1"}, "DRAIN SHARD 's1'", nil},

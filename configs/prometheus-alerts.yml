@@ -133,6 +133,22 @@ groups:
           summary: "A move needs an operator ({{ $labels.reason }})"
           description: "Look at shardctl moves. See docs/monitoring.md."
 
+      - alert: ShardproxyStreamRetainsLog
+        expr: max by (job, consumer) (shardproxy_stream_alarm{reason="retained"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Consumer {{ $labels.consumer }} makes a shard keep more log than streams.retained_alarm"
+          description: "Look at shardctl streams, before the disk is full. See docs/changes-operate.md."
+
+      - alert: ShardproxyStreamLost
+        expr: max by (job, consumer, shard) (shardproxy_stream_alarm{reason="lost"}) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Consumer {{ $labels.consumer }} gets no changes of shard {{ $labels.shard }}, and must copy it again"
+          description: "shardctl streams names all such shards. See docs/changes-operate.md."
+
       - alert: ShardproxyPaused
         expr: max by (job) (shardproxy_paused_shards) > 0
         for: 5m

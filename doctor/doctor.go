@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"shardproxy/changes/consumers"
 	"shardproxy/globalindex"
 	"shardproxy/topology"
 	"shardproxy/topology/gossip"
@@ -40,6 +41,8 @@ type Config struct {
 	// KeptOut returns an error if the proxies keep clients away from a shard because it was restored from an older
 	// backup; nil: unknown.
 	KeptOut func(shard string) error
+	// StreamLimits returns the limits on the log that consumers of changes retain; nil: none.
+	StreamLimits func() consumers.Limits
 	// Entries compares the global indexes with the rows; nil: they are not looked at.
 	Entries    func(context.Context) ([]globalindex.Difference, error)
 	Catalog    *Catalog      // nil: the map is in the configuration file
@@ -108,6 +111,8 @@ func (d *Doctor) Examine(ctx context.Context, care Care) ([]Finding, error) {
 	x.judgeTables(ctx, shards)
 	x.judgeCommits(shards)
 	x.judgeMoves(ctx, shards, care == Clean)
+	x.judgePublications(shards)
+	x.judgeConsumers(shards)
 	if care == Deep {
 		x.lookAtRows(ctx, shards)
 		x.lookAtEntries(ctx)

@@ -174,6 +174,7 @@ func TestClean(t *testing.T) {
 		CREATE PUBLICATION shardproxy_move_bank_7; CREATE PUBLICATION shardproxy_move_shop_7; CREATE PUBLICATION application`
 	c.pg.Exec(t, c.databases[1], "SELECT pg_create_logical_replication_slot('shardproxy_move_bank_7_back', 'pgoutput')")
 	c.pg.Exec(t, c.databases[1], made)
+	c.pg.Exec(t, c.databases[0], "CREATE PUBLICATION application")
 	defer c.pg.Exec(t, c.databases[1], "DROP TABLE shardproxy.progress; DROP PUBLICATION shardproxy_move_shop_7, application")
 	const want = `moves warning [s2] progress shardproxy_move_bank_7 is removed: it belonged to no move
 moves warning [s2] publication shardproxy_move_bank_7 is removed: it belonged to no move

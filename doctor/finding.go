@@ -30,6 +30,7 @@ const (
 	checkTables    = "tables"
 	checkCommits   = "commits"
 	checkMoves     = "moves"
+	checkStreams   = "streams"
 	checkReference = "reference tables"
 	checkPlacement = "placement"
 	checkEntries   = "global indexes"
@@ -37,7 +38,7 @@ const (
 
 var checks = []string{
 	checkCatalog, checkPeers, checkPrimaries, checkReplicas, checkSettings, checkSchema, checkFences, checkTables, checkCommits,
-	checkMoves, checkReference, checkPlacement, checkEntries,
+	checkMoves, checkStreams, checkReference, checkPlacement, checkEntries,
 }
 
 // Finding is a result of a check.

@@ -29,6 +29,7 @@ type visit struct {
 	left     []mover.Leftover // what moves have on the shard, also those under way
 	sum      string           // fingerprint of its schema
 	invalid  []invalidIndex
+	streams  streams
 }
 
 // shardVisit is what was found on the nodes of one shard.
@@ -47,7 +48,7 @@ func (x *examination) visitAll(ctx context.Context) []shardVisit {
 		v.Shard, v.id = &x.snap.Shards[i], topology.ShardID(i)
 		for _, node := range v.Nodes {
 			if node.Role == topology.Primary {
-				v.primary = x.visitPrimary(ctx, node)
+				v.primary = x.visitPrimary(ctx, v.Name, node)
 			} else {
 				v.replicas = append(v.replicas, x.visitNode(ctx, node, func(context.Context, inspect.Query, *visit) error { return nil }))
 			}
@@ -92,7 +93,7 @@ func (x *examination) visitNode(ctx context.Context, node topology.Node, more fu
 	return v
 }
 
-func (x *examination) visitPrimary(ctx context.Context, node topology.Node) visit {
+func (x *examination) visitPrimary(ctx context.Context, shard string, node topology.Node) visit {
 	return x.visitNode(ctx, node, func(ctx context.Context, query inspect.Query, v *visit) error {
 		if v.recovery {
 			return nil // a replica has the same objects as its primary
@@ -101,7 +102,7 @@ func (x *examination) visitPrimary(ctx context.Context, node topology.Node) visi
 		for _, read := range []func(context.Context, inspect.Query, *visit) error{readSum, readPrepared, readRecords, readLeft, readInvalid} {
 			errs = append(errs, read(ctx, query, v))
 		}
-		return errors.Join(errs...)
+		return errors.Join(append(errs, x.readStreams(ctx, query, shard, v))...)
 	})
 }
 

@@ -95,3 +95,12 @@ func (c *RemoveKey) Name() string { return "GOSSIP KEY REMOVE" }
 
 // Arguments implements Command.
 func (c *RemoveKey) Arguments(f Form) { f.Text(aFingerprint, &c.Fingerprint) }
+
+// DropStream drops the replication slots of a consumer of changes.
+type DropStream struct{ Consumer string }
+
+// Name implements Command.
+func (c *DropStream) Name() string { return "DROP STREAM" }
+
+// Arguments implements Command.
+func (c *DropStream) Arguments(f Form) { f.Text("a consumer", &c.Consumer) }

@@ -19,6 +19,7 @@ import (
 
 	"shardproxy/admin"
 	"shardproxy/admin/page"
+	"shardproxy/changes/consumers"
 	"shardproxy/cluster"
 	"shardproxy/cmd/shardproxy/giveback"
 	"shardproxy/internal/config"
@@ -112,6 +113,7 @@ type service struct {
 	process   *process
 	server    *proxy.Server
 	console   *admin.Console
+	streams   *consumers.Watcher
 	listeners []net.Listener // for clients
 	web       net.Listener   // for metrics and health; may be nil
 
@@ -199,6 +201,8 @@ func newService(ctx context.Context, file string) (*service, error) {
 	console.Doctor, console.Schemas = d.Examine, d.CompareSchemas
 	console.Fences, console.Uniques = fences{s}, s.server.Uniques()
 	console.HasRows, console.Heat = s.server.HasRows, &s.server.Heat
+	s.streams = s.newStreamWatcher()
+	console.Consumers = s.streams.Cluster
 	s.console = admin.NewConsole(console, s.server)
 	s.server.Console = s.console
 	p.server, p.console = s.server, s.console
@@ -305,6 +309,7 @@ func (s *service) serveClients(ctx context.Context, g *errgroup.Group) {
 	if s.web != nil {
 		metrics := admin.NewRegistry(s.server)
 		admin.AddVersion(metrics, version.Text())
+		admin.AddStreams(metrics, s.streams.Summaries)
 		if t := s.server.Config.Tracer; t != nil {
 			admin.AddTraces(metrics, t.Counts)
 		}
@@ -327,6 +332,7 @@ func (s *service) serveClients(ctx context.Context, g *errgroup.Group) {
 		s.log.Info("metrics and health", "address", s.web.Addr().String())
 		run(func(ctx context.Context) error { return h.Serve(ctx, s.web) })
 	}
+	run(s.streams.Run)
 	if s.keeper != nil {
 		run(s.coordinator.Run)
 		run(s.joiner.Watch)

@@ -55,6 +55,7 @@ func (c *Config) Check() []Problem {
 		}
 	}
 	k.moves(&c.Moves)
+	k.streams(&c.Streams)
 	k.serverTLS(&c.ServerTLS)
 	k.cluster(&c.Cluster)
 	if c.Catalog.DSN == "" {
@@ -382,10 +383,20 @@ func (k *checker) readMode(key, mode string) {
 	}
 }
 
+// bytesMost bounds limits in bytes. Higher ones have no effect.
+const bytesMost = 1 << 50
+
 func (k *checker) moves(m *Moves) {
-	const most = 1 << 50 // in bytes; higher limits have no effect
-	k.between("moves.copy_bytes_per_second", m.CopyBytesPerSecond, 0, most)
-	k.between("moves.replica_lag_bytes", m.ReplicaLagBytes, 0, most)
+	k.between("moves.copy_bytes_per_second", m.CopyBytesPerSecond, 0, bytesMost)
+	k.between("moves.replica_lag_bytes", m.ReplicaLagBytes, 0, bytesMost)
+}
+
+func (k *checker) streams(s *Streams) {
+	const least = 64 << 20 // a consumer that keeps up retains some megabytes, too; and a number that was meant as megabytes must not drop all slots
+	k.between("streams.retained_alarm", s.RetainedAlarm, 0, bytesMost)
+	if s.RetainedMax != 0 {
+		k.between("streams.retained_max", s.RetainedMax, least, bytesMost)
+	}
 }
 
 // systemRoots is the value of server_tls.root_cert that stands for the CAs of the operating system.

@@ -19,6 +19,7 @@ type Config struct {
 	Limits    Limits    `toml:"limits"`
 	Reads     Reads     `toml:"reads"`
 	Moves     Moves     `toml:"moves"`
+	Streams   Streams   `toml:"streams"`
 	ServerTLS ServerTLS `toml:"server_tls"`
 	Cluster   Cluster   `toml:"cluster"`
 	Shards    []Shard   `toml:"shards"`
@@ -162,6 +163,12 @@ type Reads struct {
 type Moves struct {
 	CopyBytesPerSecond int `toml:"copy_bytes_per_second"`
 	ReplicaLagBytes    int `toml:"replica_lag_bytes"`
+}
+
+// Streams bounds the log that a shard keeps for a consumer of changes, in bytes.
+type Streams struct {
+	RetainedAlarm int `toml:"retained_alarm"`
+	RetainedMax   int `toml:"retained_max"`
 }
 
 // ServerTLS configures TLS towards the nodes. sslmode means the same as in libpq.

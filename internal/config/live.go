@@ -91,6 +91,8 @@ const keys = `
 	reads.weights               live
 	moves.copy_bytes_per_second live
 	moves.replica_lag_bytes     live
+	streams.retained_alarm      live
+	streams.retained_max        live
 	catalog.dsn                 restart
 	catalog.state_file          restart
 	gossip.listen               restart

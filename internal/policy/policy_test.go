@@ -42,6 +42,9 @@ const policy = `
 	topology wire/pgoutput                          < changes/mark
 	topology wire/pgoutput topology/inspect         < changes/slots
 	changes/mark                                    < changes/slots
+	topology topology/inspect topology/fingerprint  < changes/publication
+	wire wire/pgoutput topology topology/inspect    < changes/consumers
+	changes/mark changes/slots errgroup             < changes/consumers
 
 	topology pg_query protobuf otter                < router
 	topology topology/inspect                       < fence
@@ -89,12 +92,15 @@ const policy = `
 	rebalance/mover fence pgx pgconn errgroup       < rebalance/join
 	topology topology/catalog topology/keeper       < rebalance/join
 	topology/inspect topology/fingerprint           < rebalance/join
+	changes/consumers changes/publication           < rebalance/join
+	changes/slots wire/pgoutput                     < rebalance/join
 	topology topology/inspect topology/catalog      < rebalance/adopt
 	globalindex across pgconn                       < rebalance/adopt
 
 	topology fence rebalance/mover errgroup         < doctor
 	topology/catalog topology/gossip globalindex    < doctor
 	topology/inspect topology/fingerprint           < doctor
+	changes/consumers changes/publication           < doctor
 	wire topology router backend proxy fence        < admin
 	transaction doctor prometheus errgroup          < admin
 	cluster cluster/drift cluster/heat globalindex  < admin
@@ -102,6 +108,7 @@ const policy = `
 	topology/inspect topology/fingerprint           < admin
 	rebalance rebalance/coordinator rebalance/mover < admin
 	rebalance/join rebalance/weigh                  < admin
+	changes/consumers                               < admin
 	admin/form                                      < admin
 	topology                                        < admin/form
 	admin/form router                               < admin/page
@@ -128,7 +135,7 @@ const policy = `
 	topology/keeper topology/inspect globalindex    < cmd/shardproxy
 	internal/metrics internal/devcluster            < cmd/shardproxy
 	internal/postgres internal/child                < cmd/shardproxy
-	internal/version                                < cmd/shardproxy
+	internal/version changes/consumers              < cmd/shardproxy
 	cobra errgroup unix tracing                     < cmd/shardproxy
 	topology internal/config cobra pgconn           < cmd/shardctl
 	topology/catalog rebalance/place                < cmd/shardctl
@@ -149,7 +156,7 @@ const policy = `
 var testPolicy = []string{
 	"admin/page", "backend/backendtest", "internal/pgtest", "internal/postgres", "internal/config", "internal/plot", "wire", "topology", "fence",
 	"topology/topologytest", "topology/catalog", "topology/gossip", "topology/keeper", "topology/inspect",
-	"tracing", "tracing/tracingtest", "wire/pgoutput",
+	"tracing", "tracing/tracingtest", "wire/pgoutput", "changes/slots",
 	"pgx", "pgconn", "pgproto3", "libpq", "cmp", "goleak", "rapid", "errgroup",
 }
 

@@ -9,6 +9,8 @@
 // rows, both schemas and rows are compared, and the shard becomes active. If the proxy that adds a shard is killed, the shard stays joining until
 // another proxy takes it out of the map.
 //
+// The new shard also gets the publications of the first shard, and a replication slot for each consumer of changes, before it can own a row.
+//
 // A shard whose server was restored from an older backup comes back in a similar way, but no client can use it meanwhile: see Restore.
 //
 // If the addition of a shard fails, the cluster is as before. The new database may have a fence, the whole schema and some rows. The next

@@ -46,6 +46,7 @@ func (a *addition) finish(ctx context.Context) (*topology.Snapshot, error) {
 	if err == nil {
 		a.note("clients waited for %d ms at most, with writes of reference tables and DDL", time.Since(began).Milliseconds())
 		a.lookBack(ctx, during)
+		a.lookBackStreams(ctx)
 		return active, nil
 	}
 	late, cancel := context.WithTimeout(context.WithoutCancel(ctx), takeBackTime)
@@ -109,7 +110,7 @@ func (a *addition) announce(ctx context.Context) (*topology.Snapshot, error) {
 	return joining, err
 }
 
-// settle returns when the new shard has the same rows and the same schema as the others. From then on these cannot change until the shard is active.
+// settle returns when the new shard has the same rows, schema and publications as the others. From then on these cannot change until the shard is active.
 func (a *addition) settle(ctx context.Context, joining topology.Epoch, before []string) error {
 	if err := a.raise(ctx, joining); err != nil {
 		return err
@@ -125,7 +126,10 @@ func (a *addition) settle(ctx context.Context, joining topology.Epoch, before []
 	if err := a.ended(ctx, before); err != nil {
 		return err
 	}
-	return a.sameSchema(ctx)
+	if err := a.sameSchema(ctx); err != nil {
+		return err
+	}
+	return a.settleStreams(ctx)
 }
 
 // lookBack compares the schemas once more, after the end of the transactions in during. These ran while the last proxies got the map, so one of them may have
@@ -136,6 +140,9 @@ func (a *addition) lookBack(ctx context.Context, during []string) {
 	err := a.old.gone(limited, writersSQL, during)
 	if err == nil {
 		err = a.sameSchema(limited)
+	}
+	if err == nil {
+		err = a.samePublications(limited)
 	}
 	if err != nil {
 		a.Log.Warn("the schema of a new shard is not proven", "shard", a.shard.Name, "error", err)

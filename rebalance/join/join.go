@@ -9,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"shardproxy/changes/publication"
 	"shardproxy/fence"
 	"shardproxy/topology"
 	"shardproxy/topology/catalog"
@@ -49,13 +50,16 @@ type addition struct {
 
 	asReplica string // SQL that switches triggers and foreign keys off in the transaction of a copy; "": there are none
 
+	slots       map[string]bool          // the consumers for whom it has made replication slots
+	unpublished []publication.Difference // what the new shard has refused
+
 	old, new *session
 }
 
 // Add makes the database of shard.Nodes[0] a shard of the cluster: see the package. It returns the map in which the shard is active.
 // It calls note to report its progress. The error is a *Refusal, or an error of Keeper.Apply if the map refuses a change.
 func (j *Joiner) Add(ctx context.Context, shard topology.Shard, who catalog.Actor, note func(string)) (*topology.Snapshot, error) {
-	a := &addition{Joiner: j, shard: shard, who: who}
+	a := &addition{Joiner: j, shard: shard, who: who, slots: make(map[string]bool)}
 	a.note = func(format string, args ...any) { note(fmt.Sprintf(format, args...)) }
 	a.shard.State = topology.ShardJoining
 	if err := a.begin(ctx); err != nil {
@@ -82,7 +86,15 @@ func (j *Joiner) Add(ctx context.Context, shard topology.Shard, who catalog.Acto
 	if err := a.prepare(ctx); err != nil {
 		return nil, err
 	}
-	return a.finish(ctx)
+	var active *topology.Snapshot
+	if err = a.prepareStreams(ctx); err == nil {
+		active, err = a.finish(ctx)
+	}
+	if err != nil && (a.schema.Streamed || len(a.slots) > 0) {
+		a.new.close() // a canceled statement has broken the session, and abandon needs its lock
+		j.abandon(ctx, &shard)
+	}
+	return active, err
 }
 
 // begin connects to the new shard, and takes a lock so that no other proxy adds it at the same time.
@@ -95,8 +107,7 @@ func (a *addition) begin(ctx context.Context) (err error) {
 	if a.new, err = a.open(limited, a.shard.Name, a.shard.Nodes[0]); err != nil {
 		return unreachable(fmt.Sprintf("the new shard %v", a.shard.Nodes[0]), err)
 	}
-	// An attempt that has just failed may still hold the lock, because its backend takes a moment to end.
-	_, err = a.new.query(ctx, "SET LOCAL lock_timeout = '2s'; SELECT pg_advisory_lock(hashtextextended('shardproxy: add shard', 0))")
+	err = a.new.lock(ctx)
 	if answer := new(pgconn.PgError); errors.As(err, &answer) && answer.Code == lockNotHad {
 		err = refuse(inUse, "Wait for it.", "somebody else is adding the shard %v", a.shard.Nodes[0])
 	}

@@ -2,11 +2,14 @@ package join
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"shardproxy/topology"
 	"shardproxy/topology/fingerprint"
@@ -141,10 +144,21 @@ func (a *addition) syncTable(ctx context.Context, t *table) (differs bool, err e
 	where := fmt.Sprintf(" WHERE %s & %d = ANY ('{%s}')", hash, t.buckets-1, strings.Join(buckets, ","))
 	if len(here) == 0 { // and then all
 		where = ""
-	} else if _, err := a.new.query(ctx, "DELETE FROM "+t.from+" t"+where); err != nil {
+	} else if where, err = t.clear(ctx, a.new, where); err != nil {
 		return false, err
 	}
 	return true, a.copyRows(ctx, t, where)
+}
+
+// clear deletes some rows, or all: PostgreSQL refuses DELETE in a published table without a replica identity. It returns the condition for the rows
+// that have gone.
+func (t *table) clear(ctx context.Context, s *session, where string) (string, error) {
+	_, err := s.query(ctx, "SAVEPOINT clear; DELETE FROM "+t.from+" t"+where+"; RELEASE clear")
+	if answer, ok := errors.AsType[*pgconn.PgError](err); ok && answer.Code == notInState {
+		_, err = s.query(ctx, "ROLLBACK TO clear; RELEASE clear; TRUNCATE "+t.from)
+		return "", err
+	}
+	return where, err
 }
 
 // sumsOfBoth returns the sums of both shards, which read at the same time.

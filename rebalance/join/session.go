@@ -54,6 +54,13 @@ func (s *session) close() {
 	_ = s.Conn.Close(ctx)
 }
 
+// lock keeps others from adding the database as a shard, until the session ends. An attempt that has just failed may still hold the lock, because its
+// backend takes a moment to end.
+func (s *session) lock(ctx context.Context) error {
+	_, err := s.query(ctx, "SET LOCAL lock_timeout = '2s'; SELECT pg_advisory_lock(hashtextextended('shardproxy: add shard', 0))")
+	return err
+}
+
 // query is an inspect.Query: it returns NULL as "". For several statements, it returns the rows of all of them.
 func (s *session) query(ctx context.Context, sql string) ([][]string, error) {
 	return inspect.Over(s.PgConn())(ctx, sql)

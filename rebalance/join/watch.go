@@ -37,6 +37,9 @@ func (j *Joiner) Watch(ctx context.Context) error {
 			_, err := j.Keeper.Apply(limited, topology.RemoveShard{Name: shard.Name}, catalog.Actor{User: "shardproxy", From: "a shard was left joining"})
 			cancel()
 			j.Log.Warn("a shard was left joining and is taken out of the map", "shard", shard.Name, "error", err)
+			if err == nil {
+				j.abandon(ctx, shard)
+			}
 		}
 	}
 }

@@ -1,0 +1,8 @@
+// Package consumers looks after the replication slots of those who read streams of changes (package slots has their names).
+//
+//	Read, on each shard ─► List ─► a Slot for each consumer and shard ─┬─► SHOW STREAMS, doctor
+//	                                                                   ├─► Cluster.Drop, Cluster.Release
+//	                                                                   └─► Watcher: metrics, alarms, the limit on retained log
+//
+// It does not read changes: package changes does.
+package consumers
