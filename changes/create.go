@@ -48,30 +48,30 @@ func (s *session) create(ctx context.Context, c *command) error {
 	if err := install(ctx, s.cluster); err != nil {
 		return told(err)
 	}
-	results := make([]made, len(s.links))
 	create := s.createMerged
 	if s.Shard != "" {
 		create = s.createSingle
 	}
-	result, err := create(ctx, c, results)
-	if err != nil {
-		return s.undoCreate(c, results, err)
+	result, err := create(ctx, c)
+	if errors.As(err, new(*linkError)) {
+		return err
+	} else if err != nil {
+		return told(err)
 	}
 	s.answer(createSlot, texts("slot_name", "consistent_point", "snapshot_name", "output_plugin"), c.slot, result.at.String(), result.snapshot, "pgoutput")
 	return nil
 }
 
-// undoCreate drops the replication slots that were made before an error.
-func (s *session) undoCreate(c *command, results []made, err error) error {
+// undoCreate drops the replication slots that were made before an error. It reports whether none is left.
+func (s *session) undoCreate(c *command, results []made) (clean bool) {
+	clean = true
 	for i, l := range s.links {
 		if results[i].at != 0 {
-			_, _ = l.rows(dropSlot + " " + topology.Identifier(s.slotOn(l, c.slot))) // what stays is listed by SHOW STREAMS
+			_, err := l.rows(dropSlot + " " + topology.Identifier(s.slotOn(l, c.slot)))
+			clean = clean && err == nil
 		}
 	}
-	if errors.As(err, new(*linkError)) {
-		return err
-	}
-	return told(err)
+	return clean
 }
 
 func (s *session) createOn(l *link, c *command) (m made, err error) {
@@ -96,12 +96,10 @@ func (s *session) checkOwners(c *command, before *topology.Snapshot) error {
 	return nil
 }
 
-func (s *session) createSingle(ctx context.Context, c *command, results []made) (_ made, err error) {
+func (s *session) createSingle(ctx context.Context, c *command) (made, error) {
 	before := s.cluster.Snapshot()
-	if results[0], err = s.createOn(s.links[0], c); err != nil {
-		return made{}, err
-	}
-	if err := s.checkOwners(c, before); err != nil {
+	result, err := s.createOn(s.links[0], c)
+	if err != nil {
 		return made{}, err
 	}
 	consumer, named := slots.Consumer(c.slot, s.Shard)
@@ -112,29 +110,31 @@ func (s *session) createSingle(ctx context.Context, c *command, results []made) 
 		s.out.Write(wire.Errorf("00000", "over a move, this stream does not wait for the streams of other shards").
 			WithHint("For that, give the replication slots names that end with their shard, such as %s.", slots.Name(c.slot, s.Shard)).AppendNotice(nil))
 	}
-	// The consumer may read one stream over all shards, which has lost the replication slot here.
-	return results[0], slots.Started(ctx, askFirst(s.cluster), consumer, s.Shard, results[0].at)
+	if err = s.checkOwners(c, before); err == nil { // the consumer may read one stream over all shards, which has lost the replication slot here
+		err = slots.Started(ctx, askFirst(s.cluster), consumer, s.Shard, result.at)
+	}
+	if err != nil {
+		s.undoCreate(c, []made{result})
+	}
+	return result, err
 }
 
-func (s *session) createMerged(ctx context.Context, c *command, results []made) (_ made, err error) {
+func (s *session) createMerged(ctx context.Context, c *command) (_ made, err error) {
 	before, first := s.cluster.Snapshot(), askFirst(s.cluster)
-	// The first shard refuses a name that is in use. Its row in shardproxy.streams must stay then.
-	if rows, err := first(ctx, "SELECT FROM pg_catalog.pg_replication_slots WHERE slot_name = "+topology.Literal(c.slot)); err != nil {
+	if err := s.checkUnused(ctx, c.slot); err != nil {
 		return made{}, err
-	} else if len(rows) > 0 {
-		return made{}, wire.Errorf("42710", "replication slot \"%s\" already exists", c.slot)
 	}
+	// The row comes first: by it DROP_REPLICATION_SLOT finds what a crash leaves behind.
 	stream := slots.Stream{Name: c.slot, Starts: map[string]slots.Start{}, Restart: slots.Cut{Logs: map[string]LSN{}}}
 	if tableSync.MatchString(c.slot) {
-		if stream, err = s.follow(ctx, c.slot); err != nil {
-			return made{}, err
-		}
-		defer func() {
-			if err != nil {
-				_ = slots.Forget(ctx, first, c.slot) // the next try replaces the row
-			}
-		}()
+		stream, err = s.follow(ctx, c.slot)
+	} else {
+		err = slots.Create(ctx, first, &stream)
 	}
+	if err != nil {
+		return made{}, err
+	}
+	results := make([]made, len(s.links))
 	err = each(s.links, func(i int) (err error) {
 		results[i], err = s.createOn(s.links[i], c)
 		return err
@@ -145,6 +145,12 @@ func (s *session) createMerged(ctx context.Context, c *command, results []made) 
 	if err == nil {
 		err = s.store(ctx, &stream, results)
 	}
+	if err != nil && s.undoCreate(c, results) && !errors.As(err, new(*linkError)) {
+		_ = slots.Forget(ctx, first, c.slot) // the next try replaces the row
+	}
+	if err == nil && c.temporary {
+		s.temporary = append(s.temporary, c.slot)
+	}
 	var snapshots []string
 	for i, l := range s.links {
 		if results[i].snapshot != "" {
@@ -152,6 +158,19 @@ func (s *session) createMerged(ctx context.Context, c *command, results []made) 
 		}
 	}
 	return made{at: stream.Confirmed, snapshot: strings.Join(snapshots, ",")}, err
+}
+
+// checkUnused returns an error if a shard has a replication slot of the consumer.
+func (s *session) checkUnused(ctx context.Context, consumer string) error {
+	return each(s.links, func(i int) error {
+		l := s.links[i]
+		rows, err := ask(s.cluster, &l.shard)(ctx, "SELECT slot_name FROM pg_catalog.pg_replication_slots WHERE slot_name IN ("+
+			topology.Literal(s.slotOn(l, consumer))+", "+topology.Literal(slots.Name(consumer, l.shard.Name))+")")
+		if len(rows) > 0 {
+			return wire.Errorf("42710", "replication slot \"%s\" already exists", consumer).WithDetail("Shard %s has \"%s\".", l.shard.Name, rows[0][0])
+		}
+		return err
+	})
 }
 
 // store stores where the replication slots of a new stream begin.
@@ -252,68 +271,4 @@ func (s *session) awaitLeader(ctx context.Context, stream *slots.Stream) error {
 		}
 	}
 	return wire.Errorf(wire.CodeObjectNotInPrerequisite, "subscription \"%s\" is too far behind to copy a table", stream.Follows).WithHint("It tries again by itself.")
-}
-
-// drop answers DROP_REPLICATION_SLOT. The first shard goes first: it refuses while the stream is read. Replication slots that are lost are no error.
-func (s *session) drop(ctx context.Context, c *command) error {
-	found := false
-	var missing error
-	for _, l := range s.links {
-		sql := dropSlot + " " + topology.Identifier(s.slotOn(l, c.slot))
-		if c.wait {
-			sql += " WAIT"
-		}
-		_, err := l.rows(sql)
-		if e, ok := err.(*wire.Error); ok && e.Code == wire.CodeUndefinedObject {
-			if l != s.links[0] {
-				continue
-			}
-			missing = err
-		} else if err != nil {
-			return err
-		}
-		if found = found || err == nil; s.Shard == "" && l.first {
-			if _, err := s.loadStream(ctx, c.slot); errors.Is(err, slots.ErrNoStream) {
-				break // replication slots with such names on other shards belong to a consumer of single shards
-			} else if err != nil {
-				return err
-			}
-			found = true
-		}
-	}
-	if !found {
-		return missing
-	}
-	if s.Shard == "" && s.cluster.Snapshot().Schema.Streamed {
-		if err := slots.Forget(ctx, askFirst(s.cluster), c.slot); err != nil {
-			return err
-		}
-	}
-	s.out.Write(wire.AppendCommandComplete(nil, dropSlot))
-	return nil
-}
-
-func (s *session) loadStream(ctx context.Context, name string) (slots.Stream, error) {
-	stream, err := slots.Load(ctx, askFirst(s.cluster), name)
-	if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.CodeUndefinedTable {
-		err = slots.ErrNoStream
-	}
-	return stream, err
-}
-
-// alter answers ALTER_REPLICATION_SLOT. Only FAILOVER has an effect: see parseCreate.
-func (s *session) alter(c *command) error {
-	if failover, ok := c.options["failover"]; ok {
-		option := " (FAILOVER false)"
-		if isOn(failover) {
-			option = " (FAILOVER true)"
-		}
-		for _, l := range s.links {
-			if _, err := l.rows(alterSlot + " " + topology.Identifier(s.slotOn(l, c.slot)) + option); err != nil {
-				return err
-			}
-		}
-	}
-	s.out.Write(wire.AppendCommandComplete(nil, alterSlot))
-	return nil
 }

@@ -28,7 +28,7 @@ func (s *session) confine(ctx context.Context, sql string) router.Confined {
 		schema := s.cluster.Snapshot().Schema
 		t, err := find(schema, name)
 		if t == nil && err == nil && !reloaded { // another proxy may just have made it
-			reloaded, err = true, s.cluster.Schema.Reload(ctx)
+			reloaded, err = true, reloadSchema(ctx, s.cluster)
 			if schema = s.cluster.Snapshot().Schema; err == nil {
 				t, err = find(schema, name)
 			}
@@ -76,7 +76,7 @@ func find(schema *topology.Schema, name topology.TableName) (found *topology.Tab
 		return schema.Tables[name], nil
 	}
 	for _, t := range schema.Tables {
-		if t.Name != name.Name {
+		if t.Name != name.Name || topology.IsOwnSchema(t.Schema) {
 			continue
 		}
 		if found != nil {

@@ -26,6 +26,7 @@ type link struct {
 	first  bool // it is the first shard of the map
 	node   backend.Key
 	status byte // of the last ReadyForQuery
+	spent  bool // it has had a stream. PostgreSQL would end a second one at once
 	unbind func() bool
 }
 
@@ -89,6 +90,7 @@ func (l *link) exchange(sql string, take func(message []byte)) error {
 			l.status = m[len(m)-1]
 			return refused
 		case 'W':
+			l.spent = true
 			return nil
 		case 'G':
 			l.stream.SetAppended(wire.AppendCopyFail(l.stream.Append(), "a replication connection of shardproxy only reads"))

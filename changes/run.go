@@ -3,6 +3,7 @@ package changes
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -38,6 +39,13 @@ type run struct {
 
 // start answers START_REPLICATION.
 func (s *session) start(ctx context.Context, c *command) error {
+	if slices.ContainsFunc(s.links, func(l *link) bool { return l.spent }) {
+		s.close(ctx)
+		s.links, s.temporary = nil, nil
+		if err := s.open(ctx); err != nil {
+			return fatal(err)
+		}
+	}
 	r := &run{session: s, command: c, wake: make(chan struct{}, 1), consumer: consumer{out: s.out, relations: make(map[uint32][]byte)}}
 	stream := r.single
 	if s.Shard == "" {
@@ -60,8 +68,11 @@ func (s *session) start(ctx context.Context, c *command) error {
 	case err == errDone:
 		return ended
 	}
-	return errors.Join(err) // no *wire.Error, so that the session ends
+	return fatal(err)
 }
+
+// fatal wraps an error, so that the session ends with it: see session.execute.
+func fatal(err error) error { return errors.Join(err) }
 
 // slotState returns the position that a replication slot has confirmed. usable is false if it is missing, or if the shard has deleted its log.
 func slotState(rows [][]string) (confirmed LSN, usable bool) {

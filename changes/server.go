@@ -35,7 +35,7 @@ type Login struct {
 // Serve runs a session until the client leaves or ctx ends. The client has been told the error that it returns. The caller closes conn.
 func (v *Server) Serve(ctx context.Context, conn net.Conn, login Login) error {
 	s := &session{Login: login, cluster: v.Cluster, in: wire.NewStream(conn), out: wire.NewStream(conn)}
-	defer s.close()
+	defer s.close(ctx)
 	defer context.AfterFunc(ctx, func() {
 		_ = conn.SetReadDeadline(time.Unix(1, 0))
 		_ = conn.SetWriteDeadline(time.Now().Add(backend.Farewell))
@@ -113,5 +113,19 @@ func install(ctx context.Context, c *cluster.Cluster) error {
 	if c.Config.SchemaChanged != nil {
 		c.Config.SchemaChanged()
 	}
-	return c.Schema.Reload(ctx)
+	return reloadSchema(ctx, c)
+}
+
+// reloadTries is how often the schema is read, as that fails when a table is dropped at the same moment.
+const reloadTries = 3
+
+func reloadSchema(ctx context.Context, c *cluster.Cluster) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, backend.ServiceTime)
+	defer cancel()
+	for range reloadTries {
+		if err = c.Schema.Reload(ctx); err == nil {
+			break
+		}
+	}
+	return err
 }

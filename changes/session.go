@@ -8,6 +8,8 @@ import (
 	"maps"
 	"slices"
 
+	"shardproxy/backend"
+	"shardproxy/changes/slots"
 	"shardproxy/cluster"
 	"shardproxy/topology"
 	"shardproxy/wire"
@@ -23,6 +25,8 @@ type session struct {
 	cluster *cluster.Cluster
 	in, out *wire.Stream
 	links   []*link // to the named shard; or to all, the first shard first
+
+	temporary []string // the streams over all shards that end with the session
 }
 
 // open connects to the shards.
@@ -79,7 +83,12 @@ func (s *session) linkAll(ctx context.Context, snap *topology.Snapshot) error {
 	return err
 }
 
-func (s *session) close() {
+func (s *session) close(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), backend.Farewell)
+	defer cancel()
+	for _, name := range s.temporary {
+		_ = slots.Forget(ctx, askFirst(s.cluster), name) // a row that stays is listed by SHOW STREAMS
+	}
 	for _, l := range s.links {
 		l.close()
 	}

@@ -92,7 +92,7 @@ func (t *tables) firstOnly(name topology.TableName, at LSN) (firstOnly, known bo
 
 // reload reads the schema first. So formers has each change of a table that the schema has.
 func (t *tables) reload(ctx context.Context) (err error) {
-	if err := t.cluster.Schema.Reload(ctx); err != nil {
+	if err := reloadSchema(ctx, t.cluster); err != nil {
 		return err
 	}
 	t.schema, t.stale = t.cluster.Snapshot().Schema, false

@@ -38,6 +38,8 @@ type ledgerTest struct {
 	journal *catalog.Catalog
 	from    time.Time
 
+	failovers atomic.Int64 // twice their number; odd during one
+
 	killing struct { // held from the death of somebody until it is back
 		proxies [3]sync.Mutex
 		shards  [shardCount]sync.Mutex
@@ -51,7 +53,7 @@ type ledgerTest struct {
 // TestLedger lets writers write through all proxies while key ranges are split, moved, reversed and merged without end, and while
 // proxies and shards are killed and cut off. At the end all is there that was acknowledged, once, on its owner; clients were told
 // nothing that the manual does not tell them to try again; who counted rows that nobody changes was never told a wrong number; and no row is
-// there without the one to which it refers by a foreign key.
+// there without the one to which it refers by a foreign key. Consumers of the streams of changes come to the same rows.
 //
 // make soak lets it go on for longer.
 func TestLedger(t *testing.T) {
@@ -60,12 +62,17 @@ func TestLedger(t *testing.T) {
 	defer l.tellStory(t)
 	b := l.openBook(t)
 	f := b.openFamilies(t)
+	followers := l.follow(t)
 	m := l.startMoves(t)
 	b.progress(t, "all write and read before anything is disturbed")
 	l.disturb(t, l.duration(t))
 	l.awaitHealth(t)
 	m.end(t)
 	b.progress(t, "all write and read at the end")
+	b.stop()
+	for _, consumer := range followers {
+		consumer.check(t)
+	}
 	l.end(t, b)
 	f.check(t)
 	m.report(t)

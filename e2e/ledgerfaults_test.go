@@ -43,10 +43,12 @@ func (l *ledgerTest) disturb(t *testing.T, lasts time.Duration) {
 			l.startShard(t, i)
 		case 8:
 			l.tell("kill shard s%d, and promote its replica; %s", failoverShard+1, l.phases(t))
+			l.failovers.Add(1)
 			l.killShard(t)
 			pause(time.Second)
 			l.promote(t)
 			l.restoreReplica(t)
+			l.failovers.Add(1)
 			l.tell("shard s%d has a replica again", failoverShard+1)
 		case 7:
 			l.tell("the connections to shard s%d break, and it becomes slow; %s", i+1, l.phases(t))

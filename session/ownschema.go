@@ -46,18 +46,25 @@ func (s *Control) recordFormer(first *Lane, tables []*topology.Table) error {
 	if len(tables) == 0 {
 		return nil
 	}
+	run := func(l *Lane, sql string) ([][]string, error) {
+		if err := s.answers.Receive(l); err != nil { // the client's statement may still run there, and the caller needs its tag
+			return nil, err
+		}
+		defer func(tag string) { l.Tag = tag }(l.Tag)
+		return s.answers.Run(l, sql)
+	}
 	until := make(map[string]string)
 	for _, l := range s.Lanes {
 		if !l.Begun {
 			continue
 		}
-		rows, err := s.answers.Run(l, "SELECT "+mark.Mark{Kind: mark.Tables}.Call()+"::pg_catalog.text")
+		rows, err := run(l, "SELECT "+mark.Mark{Kind: mark.Tables}.Call()+"::pg_catalog.text")
 		if err != nil {
 			return err
 		}
-		until[s.ShardName(l.Shard)] = rows[len(rows)-1][0]
+		until[s.ShardName(l.Shard)] = rows[0][0]
 	}
-	_, err := s.answers.Run(first, slots.FormerSQL(tables, until))
+	_, err := run(first, slots.FormerSQL(tables, until))
 	return err
 }
 
