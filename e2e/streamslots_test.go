@@ -98,6 +98,10 @@ func TestSlotsFollowShards(t *testing.T) {
 	if r := rows[5]; fmt.Sprint(r["consumer"], "/", r["kind"], "/", r["slot"], "/", r["state"]) != "one/one stream/one_s3/idle" || r["behind_bytes"] == nil {
 		t.Errorf("the last row of shardctl streams is %v", r)
 	}
+	// Our own tables are published too, and a table that goes is recorded for the streams.
+	through.must(t, "CREATE MATERIALIZED VIEW counted AS SELECT count(*) FROM users")
+	through.must(t, "REFRESH MATERIALIZED VIEW counted")
+	through.must(t, "DROP TABLE loose")
 	ctl.ok("doctor", "--deep")
 
 	onShard(t, spare, "SELECT pg_drop_replication_slot('one_s3')")

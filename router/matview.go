@@ -64,6 +64,12 @@ func fill(rows, query topology.TableName) string {
 	return "INSERT INTO " + rows.SQL() + " SELECT * FROM " + query.SQL()
 }
 
+// lockRows returns the SQL that prepares our table for DELETE. A publication FOR ALL TABLES has that table too, and then it needs a replica identity.
+func lockRows(rows topology.TableName) string {
+	return "DO " + topology.Literal("BEGIN LOCK TABLE "+rows.SQL()+" IN SHARE ROW EXCLUSIVE MODE; IF EXISTS (SELECT FROM pg_catalog.pg_publication, pg_catalog.pg_class c"+
+		" WHERE puballtables AND c.relreplident <> 'f' AND c.oid = "+topology.Literal(rows.SQL())+"::pg_catalog.regclass) THEN ALTER TABLE "+rows.SQL()+" REPLICA IDENTITY FULL; END IF; END")
+}
+
 // refresh reads REFRESH MATERIALIZED VIEW.
 func (a *definer) refresh(s *pg.RefreshMatViewStmt) {
 	a.t.Schema = false
@@ -85,7 +91,7 @@ func (a *definer) refresh(s *pg.RefreshMatViewStmt) {
 	}
 	if rows, query, computed := a.computed(table); computed && !s.SkipData {
 		a.t.Instead = ""
-		a.t.Computed = Computed{{"LOCK TABLE " + rows.SQL() + " IN SHARE ROW EXCLUSIVE MODE", true}, {SQL: "DELETE FROM " + rows.SQL()}, {SQL: fill(rows, query)}, {sql, true}}
+		a.t.Computed = Computed{{lockRows(rows), true}, {SQL: "DELETE FROM " + rows.SQL()}, {SQL: fill(rows, query)}, {sql, true}}
 	}
 }
 

@@ -201,6 +201,9 @@ func unconfirmed(late []Slot) error {
 // Release drops the replication slots of consumers on a shard that has left the map. It returns the other slots of list, and those that it could not
 // drop, with the first error.
 func (c *Cluster) Release(ctx context.Context, shard *topology.Shard, list []Slot) (left []string, failed error) {
+	if slices.ContainsFunc(list, func(s Slot) bool { return s.Stream != "" && s.State == Reading }) {
+		c.awaitStreams(ctx, shard, list)
+	}
 	for _, slot := range list {
 		var err error
 		if slot.Kind != Other && slot.State != Missing {
@@ -211,6 +214,23 @@ func (c *Cluster) Release(ctx context.Context, shard *topology.Shard, list []Slo
 		}
 	}
 	return left, failed
+}
+
+// awaitStreams waits for endTime at most, until the streams over all shards have left a shard. They follow the map, and would fail if their reader
+// were ended.
+func (c *Cluster) awaitStreams(ctx context.Context, shard *topology.Shard, list []Slot) {
+	ctx, cancel := context.WithTimeout(ctx, endTime)
+	defer cancel()
+	_ = c.OnPrimary(ctx, shard, func(query inspect.Query) error { // evict reports a shard that does not answer
+		for _, slot := range list {
+			for slot.Stream != "" {
+				if rows, err := query(ctx, "SELECT 1"+ofSlot(slot.Name)+" AND active"); err != nil || len(rows) == 0 || !pause(ctx) {
+					break
+				}
+			}
+		}
+		return nil
+	})
 }
 
 func (c *Cluster) evict(ctx context.Context, shard *topology.Shard, slot string) error {
