@@ -19,7 +19,7 @@ func (s *definer) define(ctx context.Context, parts []Part) (string, error) {
 // defineTable is define for a statement that may create a table. create is nil if it does not.
 func (s *definer) defineTable(ctx context.Context, create *router.CreateTable, parts []Part) (string, error) {
 	read := s.Control.ReadOwnSchema
-	if s.Stmt.Mark != nil || len(s.Stmt.Restores) > 0 || s.Stmt.Snap.Schema.Streamed { // for streams, read also writes on the other shards
+	if s.Stmt.Mark != nil || len(s.Stmt.Restores) > 0 {
 		read = nil
 	}
 	tag, err := s.onAll(ctx, parts, read)

@@ -37,6 +37,11 @@ func (s *session) drop(ctx context.Context, c *command) error {
 			return err
 		}
 	}
+	if consumer, _ := slots.Consumer(c.slot, s.Shard); s.Shard != "" && !tableSync.MatchString(c.slot) && s.cluster.Snapshot().Schema.Streamed {
+		if err := slots.ForgetCopies(ctx, askFirst(s.cluster), consumer, s.Shard); err != nil {
+			return err
+		}
+	}
 	s.out.Write(wire.AppendCommandComplete(nil, dropSlot))
 	return nil
 }

@@ -62,11 +62,18 @@ func (c *changesTest) warehouses(t *testing.T) {
 	}
 	progress()
 
+	early := c.reader(t, shardDSN(c.DSN(), "s2"))
+	c.must(t, early, "CREATE_REPLICATION_SLOT late_s2 LOGICAL pgoutput")
+	c.must(t, early, "SELECT pg_drop_replication_slot('late_s2')") // the note of its copy stays
+
 	growAdd(t, c.ctl, harness.Shard{Name: "s3", Nodes: c.Spares})
 	subscribe(each, "each_s3", "s3", "WITH (create_slot = false, copy_data = false)")
 	each.must(t, "ALTER SUBSCRIPTION each_s2 DISABLE") // so the stream of s3 must wait
 	c.ctl.ok("shard", "drain", "s2", "--wait", "--finish")
 	progress()
+	if _, err := c.reader(t, shardDSN(c.DSN(), "s3")).rows(c.ctx, "CREATE_REPLICATION_SLOT late_s3 LOGICAL pgoutput"); sqlState(err) != "55000" {
+		t.Errorf("a first copy of s3, after a move from s2 which the consumer has copied: %v, want 55000", err)
+	}
 	if out, errOut, status := c.ctl.run("shard", "remove", "s2"); status == 0 || !strings.Contains(errOut, "each") {
 		t.Errorf("shard remove before the consumer has read all: status %d\n%s%s", status, out, errOut)
 	}

@@ -8,7 +8,7 @@ import (
 	"shardproxy/topology/inspect"
 )
 
-// installSQL makes the tables. Sessions of all roles write stream_tables, and pg_dump reads all three. The lock keeps two proxies apart.
+// installSQL makes the tables. Sessions of all roles write stream_tables, and pg_dump reads all of them. The lock keeps two proxies apart.
 const installSQL = `SELECT pg_catalog.pg_advisory_xact_lock(pg_catalog.hashtextextended('shardproxy: streams', 0));
 CREATE SCHEMA IF NOT EXISTS shardproxy;
 GRANT USAGE ON SCHEMA shardproxy TO PUBLIC;
@@ -24,6 +24,12 @@ CREATE TABLE IF NOT EXISTS shardproxy.stream_rounds (
 	epoch bigint NOT NULL,
 	pieces text NOT NULL,
 	PRIMARY KEY (name, base));
+CREATE TABLE IF NOT EXISTS shardproxy.stream_copies (
+	consumer text,
+	shard text,
+	owned text NOT NULL,
+	at timestamptz NOT NULL DEFAULT pg_catalog.now(),
+	PRIMARY KEY (consumer, shard));
 CREATE TABLE IF NOT EXISTS shardproxy.stream_tables (
 	schema_name text,
 	table_name text,
@@ -31,7 +37,7 @@ CREATE TABLE IF NOT EXISTS shardproxy.stream_tables (
 	first_only boolean NOT NULL,
 	at timestamptz DEFAULT pg_catalog.clock_timestamp(),
 	PRIMARY KEY (schema_name, table_name, at));
-GRANT SELECT ON shardproxy.streams, shardproxy.stream_rounds, shardproxy.stream_tables TO PUBLIC;
+GRANT SELECT ON shardproxy.streams, shardproxy.stream_rounds, shardproxy.stream_copies, shardproxy.stream_tables TO PUBLIC;
 GRANT INSERT ON shardproxy.stream_tables TO PUBLIC`
 
 // ErrMarksRefused says that the sessions of applications could not write their marks (package mark).

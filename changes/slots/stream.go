@@ -131,12 +131,12 @@ func Confirm(ctx context.Context, first inspect.Query, name string, confirmed pg
 	return err
 }
 
-// Forget deletes a stream with its Rounds, if there is one. Its replication slots are not touched.
+// Forget deletes what the first shard has of a consumer: its stream with the Rounds, and its Copies. Its replication slots are not touched.
 func Forget(ctx context.Context, first inspect.Query, name string) error {
 	_, err := first(ctx, forgetSQL(name))
 	return err
 }
 
 func forgetSQL(name string) string {
-	return "DELETE FROM shardproxy.streams WHERE name = " + topology.Literal(name)
+	return "DELETE FROM shardproxy.stream_copies WHERE consumer = " + topology.Literal(name) + "; DELETE FROM shardproxy.streams WHERE name = " + topology.Literal(name)
 }
