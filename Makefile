@@ -18,8 +18,8 @@ RACE_SKIP = ^Test(Random.*AreExact|MovingPlansAreExact|GuardedStatementsSurvive|
 
 # make versions runs these tests on other major versions: the demo's path, the corpus, moves and their way back, a failover, a shard that joins.
 VERSIONS     ?= 14 18
-VERSIONED     = ^Test(Differential|Failover|Grow|Moves|PsqlAndPgDump|Reverse|SessionsHaveNoTimeouts|ZooMoves)$$
-VERSIONED_IN  = ./e2e ./rebalance/mover
+VERSIONED     = ^Test(DifferencesMakeDatabasesAlike|Differential|Failover|Grow|ListAndDrop|Moves|PsqlAndPgDump|Reverse|SessionsHaveNoTimeouts|ZooMoves)$$
+VERSIONED_IN  = ./e2e ./rebalance/mover ./changes/consumers ./changes/publication
 
 FUZZTIME ?= 20s
 SOAK     ?= 5m

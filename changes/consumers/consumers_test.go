@@ -221,6 +221,9 @@ func TestWatcher(t *testing.T) {
 	}
 	look(`foreign true true "s2" [];one true true "s2" [];`)
 	limits.Max = 2 << 20
+	for range looksSpared {
+		look(`foreign true true "s2" [];one true true "s2" [];`)
+	}
 	for range 2 {
 		look(`foreign true true "s2" [];one false false "" [s2];`)
 	}

@@ -6,12 +6,17 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"shardproxy/topology"
 )
 
 const (
 	watchEvery = 15 * time.Second
 	// watchPerShard makes the pause longer in a large cluster, so that ten shards a second are asked on average.
 	watchPerShard = 100 * time.Millisecond
+	// looksSpared is how many looks in a row a replication slot that is being read may be above Limits.Max. After a burst of writes, PostgreSQL
+	// takes up to half a minute to release log that a consumer has confirmed.
+	looksSpared = 2
 )
 
 // Limits bound the log that one replication slot retains, in bytes. 0 is no limit.
@@ -58,6 +63,7 @@ type Watcher struct {
 	Log    *slog.Logger
 
 	last atomic.Pointer[[]Summary]
+	over map[[2]string]int // how many looks in a row have found a replication slot above Limits.Max, by shard and name
 }
 
 // Summaries returns what the last look has found, none if another proxy watches.
@@ -87,9 +93,23 @@ func (w *Watcher) look(ctx context.Context) {
 		return
 	}
 	list := List(w.read(ctx, members(snap))) // a shard that does not answer has alarms of its own
+	w.enforce(ctx, snap, list, limits)
+	now := summarize(list, limits)
+	w.logAlarms(now)
+	w.last.Store(&now)
+}
+
+// enforce drops the replication slots of consumers that retain too much, and marks them in list.
+func (w *Watcher) enforce(ctx context.Context, snap *topology.Snapshot, list []Slot, limits Limits) {
+	before := w.over
+	w.over = make(map[[2]string]int)
 	for i := range list {
 		slot := &list[i]
 		if slot.Kind == Other || limits.Max == 0 || slot.Retained <= limits.Max {
+			continue
+		}
+		key := [2]string{slot.Shard, slot.Name}
+		if w.over[key] = before[key] + 1; slot.State == Reading && w.over[key] <= looksSpared {
 			continue
 		}
 		id, _ := snap.ShardByName(slot.Shard)
@@ -101,9 +121,6 @@ func (w *Watcher) look(ctx context.Context) {
 		log.Warn("a replication slot is dropped, as it retained more than streams.retained_max")
 		slot.State, slot.Behind, slot.Retained = Missing, 0, 0
 	}
-	now := summarize(list, limits)
-	w.logAlarms(now)
-	w.last.Store(&now)
 }
 
 // logAlarms logs the alarms that the last look did not have.
