@@ -82,12 +82,14 @@ func (s *session) createOn(l *link, c *command) (m made, err error) {
 func (s *session) checkOwners(c *command, before *topology.Snapshot) error {
 	now := s.cluster.Snapshot()
 	held := func(m topology.Moving) bool { return m.Hold != 0 }
-	joining := func(shard topology.Shard) bool { return shard.State == topology.ShardJoining }
-	if c.snapshot != noSnapshot && (now.Epoch != before.Epoch || slices.ContainsFunc(now.Moving(), held)) ||
-		s.Shard == "" && (len(now.Shards) != len(s.links) || slices.ContainsFunc(now.Shards, joining)) {
-		return wire.Errorf(wire.CodeSerializationFailure, "the map of shards has changed while replication slot \"%s\" was made", c.slot).WithHint("Try again.")
+	if c.snapshot != noSnapshot && (now.Epoch != before.Epoch || slices.ContainsFunc(now.Moving(), held)) {
+		return errMapChanged(c)
 	}
 	return nil
+}
+
+func errMapChanged(c *command) error {
+	return wire.Errorf(wire.CodeSerializationFailure, "the map of shards has changed while replication slot \"%s\" was made", c.slot).WithHint("Try again.")
 }
 
 func (s *session) createSingle(ctx context.Context, c *command) (made, error) {
@@ -123,7 +125,7 @@ func (s *session) noteSingle(ctx context.Context, c *command, snap *topology.Sna
 	case named && c.snapshot != noSnapshot:
 		return s.noteCopy(ctx, consumer, snap)
 	case !named && !c.temporary:
-		s.out.Write(wire.Errorf("00000", "over a move, this stream does not wait for the streams of other shards").
+		s.out.Write(notice("over a move, this stream does not wait for the streams of other shards").
 			WithHint("For that, give the replication slots names that end with their shard, such as %s.", slots.Name(c.slot, s.Shard)).AppendNotice(nil))
 	}
 	return nil

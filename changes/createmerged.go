@@ -46,6 +46,9 @@ func (s *session) createMerged(ctx context.Context, c *command) (_ made, err err
 	if err == nil {
 		err = s.store(ctx, &stream, results)
 	}
+	if err == nil && !s.linksAll(s.cluster.Snapshot()) { // a shard that has joined meanwhile has no replication slot
+		err = errMapChanged(c)
+	}
 	if err != nil && s.undoCreate(c, results) && !errors.As(err, new(*linkError)) {
 		_ = slots.Forget(ctx, first, c.slot) // the next try replaces the row
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"shardproxy/fence"
@@ -133,7 +134,7 @@ func (s *session) scan(c router.Confined) error {
 		err := l.exchange(c.SQL, func(m []byte) {
 			switch body := m[5:]; {
 			case m[0] == 'C':
-				tag, _, _ := wire.String(body)
+				tag, _, _ := wire.String(slices.Clone(body))
 				var rows int64
 				verb, rows, _ = wire.SplitTag(tag)
 				total += rows

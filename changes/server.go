@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"sync"
@@ -74,6 +75,10 @@ func told(err error) *wire.Error {
 		return e
 	}
 	return wire.Errorf(wire.CodeConnectionFailure, "%v", err).WithHint("Connect again: the stream goes on at the position that you have confirmed.")
+}
+
+func notice(format string, args ...any) *wire.Error {
+	return &wire.Error{Code: "00000", Message: fmt.Sprintf(format, args...)}
 }
 
 // ask returns a query of a shard's primary, as the service role.

@@ -83,6 +83,11 @@ func (s *session) linkAll(ctx context.Context, snap *topology.Snapshot) error {
 	return err
 }
 
+// linksAll reports whether there is a link to each shard of a map.
+func (s *session) linksAll(snap *topology.Snapshot) bool {
+	return slices.EqualFunc(s.links, snap.Shards, func(l *link, shard topology.Shard) bool { return l.shard.Name == shard.Name })
+}
+
 func (s *session) close(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), backend.Farewell)
 	defer cancel()
@@ -134,7 +139,7 @@ func (s *session) nextQuery() (string, error) {
 		}
 		switch m[0] {
 		case 'Q':
-			return wire.QueryText(m[5:])
+			return wire.QueryText(slices.Clone(m[5:])) // the name of a replication slot outlives the buffer
 		case 'X':
 			return "", io.EOF
 		case 'd', 'c', 'f': // left over from a stream

@@ -73,7 +73,7 @@ func (r *run) awaitPeer(ctx context.Context, t *transaction) error {
 		if !noted && time.Since(began) > peerNote {
 			noted = true
 			r.cluster.Config.Log.Warn("a stream of changes waits for that of another shard", "slot", r.command.slot, "waits_for", slots.Name(consumer, old))
-			r.consumer.buffer = wire.Errorf("00000", "key ranges have moved here from shard %s: this stream waits until replication slot \"%s\" has confirmed %s",
+			r.consumer.buffer = notice("key ranges have moved here from shard %s: this stream waits until replication slot \"%s\" has confirmed %s",
 				old, slots.Name(consumer, old), t.after.LSN).AppendNotice(r.consumer.buffer)
 		}
 		for next := time.Now().Add(peerEvery); time.Now().Before(next); {
