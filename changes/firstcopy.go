@@ -44,6 +44,9 @@ func (s *session) confine(ctx context.Context, sql string) router.Confined {
 			WithHint("Use COPY or SELECT of one table, without functions, order or limit. Or use an ordinary connection.")
 	}
 	if err == nil {
+		err = c.NameDatabase(s.Database)
+	}
+	if err == nil {
 		return c
 	}
 	e := told(err)
