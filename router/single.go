@@ -88,6 +88,7 @@ func (a *placer) gatherForSingle() bool {
 }
 
 // readCatalogOfFirst has the first shard answer questions about the schema, if it has tables that the others lack. Otherwise pg_dump would leave these out.
+// It also answers those about replication slots: only there has a stream over all shards the name that its consumer knows.
 func (a *analysis) readCatalogOfFirst() {
 	t := a.t
 	if t.Kind != Any || t.First || len(t.Tables) > 0 || a.temporaries != nil || t.Temporary || a.env.Bound {
@@ -95,7 +96,8 @@ func (a *analysis) readCatalogOfFirst() {
 	}
 	text := strings.ToLower(a.sql)
 	asks := func(word string) bool { return strings.Contains(text, word) }
-	t.First = slices.ContainsFunc([]string{"pg_", "regclass", "regtype", "information_schema", ownSchema}, asks) && len(a.schema.Unshared()) > 0
+	t.First = asks("pg_replication_slots") ||
+		slices.ContainsFunc([]string{"pg_", "regclass", "regtype", "information_schema", ownSchema}, asks) && len(a.schema.Unshared()) > 0
 }
 
 // definesUnshared reads a statement about tables that only the first shard has, and reports whether n is one.
