@@ -16,9 +16,9 @@ RACED     = ./backend/... ./transaction/... ./cluster/... ./session/... ./across
 RACED_TOO = ./wire/... ./topology/... ./router/...
 RACE_SKIP = ^Test(Random.*AreExact|MovingPlansAreExact|GuardedStatementsSurvive|GossipSimulation|PlaceMovesLittle|PlaceIsEven|PlaceHasRoom)$$
 
-# make versions runs these tests on other major versions: the demo's path, the corpus, moves and their way back, a failover, a shard that joins.
+# make versions runs these tests on other major versions: the demo's path, the corpus, moves and their way back, a failover, a shard that joins, streams of changes.
 VERSIONS     ?= 14 18
-VERSIONED     = ^Test(DifferencesMakeDatabasesAlike|Differential|Failover|Grow|ListAndDrop|Moves|PsqlAndPgDump|Reverse|SessionsHaveNoTimeouts|ZooMoves)$$
+VERSIONED     = ^Test(Changes|DifferencesMakeDatabasesAlike|Differential|Failover|Grow|ListAndDrop|Moves|PsqlAndPgDump|Reverse|SessionsHaveNoTimeouts|ZooMoves)$$
 VERSIONED_IN  = ./e2e ./rebalance/mover ./changes/consumers ./changes/publication
 
 FUZZTIME ?= 20s

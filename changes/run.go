@@ -53,7 +53,7 @@ func (s *session) start(ctx context.Context, c *command) error {
 	}
 	working, stop := context.WithCancel(ctx)
 	defer stop()
-	err := stream(ctx, working)
+	err := safely(s.cluster, func() error { return stream(ctx, working) })
 	goesOn := err == errDone || r.listened == nil
 	if !goesOn {
 		stop()

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"runtime/debug"
 	"sync"
 	"time"
 
@@ -41,13 +42,15 @@ func (v *Server) Serve(ctx context.Context, conn net.Conn, login Login) error {
 		_ = conn.SetReadDeadline(time.Unix(1, 0))
 		_ = conn.SetWriteDeadline(time.Now().Add(backend.Farewell))
 	})()
-	err := s.open(ctx)
-	if err == nil {
+	err := safely(v.Cluster, func() error {
+		if err := s.open(ctx); err != nil {
+			return err
+		}
 		key := wire.CancelKey{PID: s.links[0].Key.PID, Secret: rand.Text()[:4]}
 		v.sessions.Store(key, s.links[0])
 		defer v.sessions.Delete(key)
-		err = s.run(ctx, key)
-	}
+		return s.run(ctx, key)
+	})
 	switch {
 	case ctx.Err() != nil:
 		err = wire.Errorf(wire.CodeAdminShutdown, "terminating connection due to administrator command")
@@ -67,6 +70,18 @@ func (v *Server) Cancel(ctx context.Context, key wire.CancelKey) {
 		l := found.(*link)
 		_ = v.Cluster.Dialer.Cancel(ctx, l.node, l.Key) // a cancel request has no answer
 	}
+}
+
+// safely turns a panic of f into an error: one session must not end the process.
+func safely(c *cluster.Cluster, f func() error) (err error) {
+	defer func() {
+		if r := recover(); r != nil {
+			c.Stats.Panics.Add(1)
+			c.Config.Log.Error("panic in a connection for changes", "panic", r, "stack", string(debug.Stack()))
+			err = fatal(wire.Errorf(wire.CodeInternalError, "internal error in a connection for changes"))
+		}
+	}()
+	return f()
 }
 
 // told returns err as a client gets it.

@@ -54,7 +54,7 @@ func signal(c chan struct{}) {
 
 // receive reads the stream until its end, and signals wake when the inbox has changed.
 func (s *source) receive(ctx context.Context, d *decoder, wake chan struct{}) {
-	err := s.receiveAll(ctx, d, wake)
+	err := safely(d.tables.cluster, func() error { return s.receiveAll(ctx, d, wake) })
 	d.close()
 	s.mu.Lock()
 	s.err = err
