@@ -15,19 +15,23 @@ const (
 	flushBytes     = 64 << 10
 	feedbackMax    = 1 << 10 // longest message of a consumer during a stream
 	keepaliveEvery = 10 * time.Second
+	// silenceMax is how long a consumer may neither report nor take changes, as PostgreSQL's wal_sender_timeout. Then another one can have its replication slot.
+	silenceMax = time.Minute
 )
 
 // consumer is the client's side of a stream. The run writes to it, and listen reads from it.
 type consumer struct {
 	out       *wire.Stream
+	taken     func() error // see Login
+	silence   *time.Timer  // closes the connection
 	buffer    []byte
 	relations map[uint32][]byte // the Relation messages that it has, by OID
 	clock     uint64            // the time that the next messages have
 
-	position LSN // it has got everything before
-	told     LSN // the position of the last commit or keepalive
-	toldAt   time.Time
-	prompt   bool // the next keepalive asks for an answer
+	position LSN       // it has got everything before
+	told     LSN       // the position of the last commit or keepalive
+	askedAt  time.Time // when a keepalive last asked whether it is there
+	prompt   bool      // the next keepalive asks for an answer
 
 	confirmed atomic.Uint64
 	asks      atomic.Bool // it waits for a keepalive
@@ -50,6 +54,7 @@ func (c *consumer) listen(in *wire.Stream, heard func()) error {
 			if body[33] != 0 {
 				c.asks.Store(true)
 			}
+			c.silence.Reset(silenceMax)
 			heard()
 		case m[0] == 'd' && len(body) > 0 && body[0] == 'h': // feedback of a physical standby
 		default:
@@ -67,7 +72,7 @@ func (c *consumer) head(at LSN, size int) []byte {
 // stamp says which positions a transaction has for the consumer.
 type stamp struct {
 	commit, end LSN
-	merged      bool // all its records have the position commit
+	merged      bool // its records are numbered up to commit. Debezium needs a position for each, to go on within a transaction
 }
 
 // send writes the parts of one transaction. The first part gives it its time and its ID.
@@ -82,15 +87,18 @@ func (c *consumer) send(parts []*transaction, at stamp) error {
 	if t.bare {
 		return t.scan(0, 1, func(_ int, r record) error { return c.record(t, r, at.end) })
 	}
-	begin := t.begin
+	next := t.begin
 	if at.merged {
-		begin = at.commit
+		next = at.commit
+		for _, p := range parts {
+			next -= LSN(p.records)
+		}
 	}
-	b := binary.BigEndian.AppendUint64(append(c.head(begin, 21), 'B'), uint64(at.commit))
+	b := binary.BigEndian.AppendUint64(append(c.head(next, 21), 'B'), uint64(at.commit))
 	c.buffer = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(b, t.time), t.xid)
 	err := interleave(parts, func(p *transaction, r record) error {
 		if at.merged {
-			r.lsn = at.commit
+			r.lsn, next = next, next+1
 		}
 		return c.record(p, r, r.lsn)
 	})
@@ -125,6 +133,7 @@ func (c *consumer) record(t *transaction, r record, at LSN) error {
 	if len(c.buffer) < flushBytes {
 		return nil
 	}
+	defer c.silence.Reset(silenceMax)
 	return c.write()
 }
 
@@ -142,13 +151,15 @@ func (c *consumer) describe(r *relation) {
 
 // flush sends what was written, and a keepalive if one is due. No transaction may be half written.
 func (c *consumer) flush() error {
-	if idle := time.Since(c.toldAt) > keepaliveEvery; c.asks.Swap(false) || c.position > c.told || c.prompt || idle {
+	if idle := time.Since(c.askedAt) > keepaliveEvery; c.asks.Swap(false) || c.position > c.told || c.prompt || idle {
 		b := binary.BigEndian.AppendUint64(append(wire.AppendHead(c.buffer, 'd', 18), 'k'), uint64(c.position))
 		c.buffer = append(binary.BigEndian.AppendUint64(b, now()), 0)
-		if c.prompt {
+		if c.prompt || idle {
 			c.buffer[len(c.buffer)-1] = 1
 		}
-		c.told, c.toldAt, c.prompt = c.position, time.Now(), false
+		if c.told, c.prompt = c.position, false; idle {
+			c.askedAt = time.Now()
+		}
 	}
 	return c.write()
 }
@@ -158,5 +169,8 @@ func (c *consumer) write() error {
 	if c.buffer = c.buffer[:0]; cap(c.buffer) > 4*flushBytes {
 		c.buffer = nil
 	}
-	return c.out.Flush()
+	if err := c.out.Flush(); err != nil {
+		return err
+	}
+	return c.taken()
 }

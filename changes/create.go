@@ -113,9 +113,13 @@ func (s *session) noteSingle(ctx context.Context, c *command, snap *topology.Sna
 		return s.noteCopy(ctx, slots.TableCopy+table[1], snap)
 	}
 	consumer, named := slots.Consumer(c.slot, s.Shard)
-	renews := consumer // the stream over all shards that may have lost this replication slot
-	if s.links[0].first {
+	var renews string // the stream over all shards that may have lost this replication slot
+	switch {
+	case c.temporary:
+	case s.links[0].first:
 		renews = c.slot
+	case named:
+		renews = consumer
 	}
 	switch _, err := s.loadStream(ctx, renews); {
 	case err == nil:

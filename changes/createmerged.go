@@ -19,6 +19,8 @@ const (
 	pollEvery  = 20 * time.Millisecond
 )
 
+const codeDuplicate = "42710"
+
 // createMerged makes the replication slots of a stream over all shards.
 func (s *session) createMerged(ctx context.Context, c *command) (_ made, err error) {
 	before, first := s.cluster.Snapshot(), askFirst(s.cluster)
@@ -30,7 +32,7 @@ func (s *session) createMerged(ctx context.Context, c *command) (_ made, err err
 	if tableSync.MatchString(c.slot) {
 		stream, err = s.follow(ctx, c.slot)
 	} else {
-		err = slots.Create(ctx, first, &stream)
+		err = slots.Reserve(ctx, first, c.slot)
 	}
 	if err != nil {
 		return made{}, err
@@ -49,7 +51,8 @@ func (s *session) createMerged(ctx context.Context, c *command) (_ made, err err
 	if err == nil && !s.linksAll(s.cluster.Snapshot()) { // a shard that has joined meanwhile has no replication slot
 		err = errMapChanged(c)
 	}
-	if err != nil && s.undoCreate(c, results) && !errors.As(err, new(*linkError)) {
+	// After 42710 the row belongs to another session, which makes the same stream.
+	if err != nil && s.undoCreate(c, results) && !errors.As(err, new(*linkError)) && told(err).Code != codeDuplicate {
 		_ = slots.Forget(ctx, first, c.slot) // the next try replaces the row
 	}
 	if err == nil && c.temporary {
@@ -71,7 +74,7 @@ func (s *session) checkUnused(ctx context.Context, consumer string) error {
 		rows, err := ask(s.cluster, &l.shard)(ctx, "SELECT slot_name FROM pg_catalog.pg_replication_slots WHERE slot_name IN ("+
 			topology.Literal(s.slotOn(l, consumer))+", "+topology.Literal(slots.Name(consumer, l.shard.Name))+")")
 		if len(rows) > 0 {
-			return wire.Errorf("42710", "replication slot \"%s\" already exists", consumer).WithDetail("Shard %s has \"%s\".", l.shard.Name, rows[0][0])
+			return wire.Errorf(codeDuplicate, "replication slot \"%s\" already exists", consumer).WithDetail("Shard %s has \"%s\".", l.shard.Name, rows[0][0])
 		}
 		return err
 	})

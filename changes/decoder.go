@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"shardproxy/changes/mark"
+	"shardproxy/topology"
 	"shardproxy/wire/pgoutput"
 )
 
@@ -45,7 +46,7 @@ func (d *decoder) take(ctx context.Context, at LSN, data []byte) error {
 	case pgoutput.Relation:
 		return d.tables.describe(ctx, m)
 	case pgoutput.Message:
-		return d.message(m, at, data)
+		return d.message(ctx, m, at, data)
 	}
 	if kind == 'Y' {
 		return d.tables.describeType(ctx, data)
@@ -109,7 +110,7 @@ func (d *decoder) truncate(ctx context.Context, m pgoutput.Truncate, at LSN, opt
 	return t.add(record{kind: 'T', lsn: at, index: uint32(len(t.truncates) - 1), body: []byte{options}}, &d.spiller)
 }
 
-func (d *decoder) message(m pgoutput.Message, at LSN, data []byte) error {
+func (d *decoder) message(ctx context.Context, m pgoutput.Message, at LSN, data []byte) error {
 	prefix, t := string(m.Prefix), d.open
 	own := prefix == mark.Prefix || prefix == mark.MovePrefix
 	switch {
@@ -128,17 +129,22 @@ func (d *decoder) message(m pgoutput.Message, at LSN, data []byte) error {
 		d.hidden = true
 	case prefix == mark.Prefix:
 		t.last = at
-		d.mark(mark.Parse(m.Content))
+		return d.mark(ctx, mark.Parse(m.Content))
 	}
 	return nil
 }
 
-func (d *decoder) mark(m mark.Mark) {
+func (d *decoder) mark(ctx context.Context, m mark.Mark) error {
+	if err := d.awaitShards(ctx, m); err != nil {
+		return err
+	}
 	switch m.Kind {
 	case mark.Tick:
 		d.open.tick = true
 	case mark.After:
-		d.open.after = m
+		if d.reachable(ctx, m) {
+			d.open.after = m
+		}
 	case mark.Decides, mark.Part:
 		d.open.part = m
 	case mark.Hide, mark.Show:
@@ -146,6 +152,31 @@ func (d *decoder) mark(m mark.Mark) {
 	case mark.Tables:
 		d.tables.stale = true
 	}
+	return nil
+}
+
+// awaitShards waits while a mark names a shard that is new to this proxy. Afterwards, a shard that the map lacks has left.
+func (d *decoder) awaitShards(ctx context.Context, m mark.Mark) error {
+	for i := 0; i < len(m.Shards); {
+		snap := d.tables.cluster.Snapshot()
+		if id, there := snap.ShardByName(m.Shards[i]); snap.Epoch >= m.Epoch || there && snap.Shards[id].State != topology.ShardJoining || d.source.ends() {
+			i++
+		} else if err := pause(ctx, pollEvery); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// reachable reports false if the log of the old owner ends before the position of an After, as a failover has lost that part. The stream would wait for ever.
+func (d *decoder) reachable(ctx context.Context, m mark.Mark) bool {
+	snap := d.tables.cluster.Snapshot()
+	id, there := snap.ShardByName(m.Shards[0])
+	if !there {
+		return false
+	}
+	rows, err := ask(d.tables.cluster, &snap.Shards[id])(ctx, "SELECT pg_catalog.pg_current_wal_flush_lsn() >= '"+m.LSN.String()+"'")
+	return err != nil || rows[0][0] == "t"
 }
 
 func (d *decoder) commit(end LSN) error {

@@ -105,6 +105,13 @@ func (m *merger) openSource(ctx, working context.Context, l *link) error {
 		m.stream.Starts = stream.Starts
 	}
 	start, known := m.stream.Starts[l.shard.Name]
+	if m.stream.Follows != "" { // the Rounds have the leader's names
+		leader, err := m.loadStream(ctx, m.stream.Follows)
+		if err != nil {
+			return err
+		}
+		start.Log = leader.Starts[l.shard.Name].Log
+	}
 	from := max(start.LSN, m.cut.Logs[start.Log])
 	if confirmed, usable := slotState(rows); !known || !usable || confirmed > from {
 		return wire.Errorf(wire.CodeObjectNotInPrerequisite, "replication slot \"%s\" has lost changes of shard %s", m.stream.Name, l.shard.Name).

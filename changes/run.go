@@ -46,7 +46,7 @@ func (s *session) start(ctx context.Context, c *command) error {
 			return fatal(err)
 		}
 	}
-	r := &run{session: s, command: c, wake: make(chan struct{}, 1), consumer: consumer{out: s.out, relations: make(map[uint32][]byte)}}
+	r := &run{session: s, command: c, wake: make(chan struct{}, 1), consumer: consumer{out: s.out, taken: s.Taken, relations: make(map[uint32][]byte)}}
 	stream := r.single
 	if s.Shard == "" {
 		stream = r.merged
@@ -98,7 +98,7 @@ func (r *run) open(working context.Context, l *link, from LSN) (*source, error) 
 		link: l, budget: max(budgetLeast, budgetAll/int64(len(r.links))), reached: from,
 		room: make(chan struct{}, 1), changed: make(chan struct{}, 1), ending: make(chan struct{}),
 	}
-	d := &decoder{source: s, tables: newTables(r.cluster, l, from, r.Shard == ""), messages: isOn(r.command.options["messages"])}
+	d := &decoder{source: s, tables: newTables(r.cluster, l, r.Shard == ""), messages: isOn(r.command.options["messages"])}
 	r.workers.Go(func() { s.receive(working, d, r.wake) })
 	r.workers.Go(func() { s.report(r.cluster) })
 	r.opened = append(r.opened, s)
@@ -110,7 +110,11 @@ func (r *run) open(working context.Context, l *link, from LSN) (*source, error) 
 func (r *run) begin(position LSN, heard func()) error {
 	r.consumer.buffer, r.consumer.position = append(wire.AppendHead(nil, 'W', 3), 0, 0, 0), position
 	listened := make(chan error, 1)
-	r.listened = listened
+	r.listened, r.consumer.askedAt = listened, time.Now()
+	r.consumer.silence = time.AfterFunc(silenceMax, func() {
+		r.cluster.Config.Log.Warn("a consumer of changes is silent, and is disconnected", "slot", r.command.slot)
+		_ = r.in.Conn().Close()
+	})
 	r.workers.Go(func() {
 		listened <- r.consumer.listen(r.in, func() {
 			heard()
@@ -132,7 +136,9 @@ func (r *run) end(goesOn bool) (err error) {
 		_ = s.Conn.SetDeadline(time.Now().Add(patience))
 		close(s.ending)
 	}
-	r.workers.Wait()
+	if r.workers.Wait(); r.consumer.silence != nil {
+		r.consumer.silence.Stop()
+	}
 	for _, s := range r.opened {
 		_ = s.Conn.SetDeadline(time.Time{})
 		if _, failed := s.collect(); err == nil && !s.gone {

@@ -32,6 +32,9 @@ type Login struct {
 	Shard       string            // "": all shards
 	Replication bool              // without it, the client only reads the tables of Shard, for its first copy
 	Settings    map[string]string // from its startup message
+
+	// Taken waits until all that was written to the client has left the proxy. A stream keeps no backlog: the shards keep its changes.
+	Taken func() error
 }
 
 // Serve runs a session until the client leaves or ctx ends. The client has been told the error that it returns. The caller closes conn.
@@ -114,6 +117,9 @@ func askFirst(c *cluster.Cluster) func(context.Context, string) ([][]string, err
 	return ask(c, &c.Snapshot().Shards[0])
 }
 
+// peersTime is how long the other proxies get to learn that they must write marks.
+const peersTime = time.Second
+
 // install gives all shards the tables of package slots, and has all proxies write marks from now on.
 func install(ctx context.Context, c *cluster.Cluster) error {
 	snap := c.Snapshot()
@@ -132,6 +138,7 @@ func install(ctx context.Context, c *cluster.Cluster) error {
 	}
 	if c.Config.SchemaChanged != nil {
 		c.Config.SchemaChanged()
+		_ = pause(ctx, peersTime) // reloadSchema reports the end of ctx
 	}
 	return reloadSchema(ctx, c)
 }

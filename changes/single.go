@@ -41,6 +41,7 @@ func (r *run) single(ctx, working context.Context) error {
 			if err := r.awaitPeer(ctx, t); err != nil {
 				return err
 			}
+			r.warnOfTruncate(t)
 			if err := r.consumer.send([]*transaction{t}, stamp{commit: t.commit, end: t.end}); err != nil {
 				return err
 			}
@@ -49,6 +50,18 @@ func (r *run) single(ctx, working context.Context) error {
 		r.consumer.position = s.reached
 	}
 	return err
+}
+
+// warnOfTruncate warns a consumer that has a stream for each shard of a TRUNCATE that the other streams have too.
+func (r *run) warnOfTruncate(t *transaction) {
+	if _, named := slots.Consumer(r.command.slot, r.Shard); !named || len(t.truncates) == 0 || r.links[0].first {
+		return
+	}
+	table := t.truncates[0].relations[0].name
+	r.cluster.Config.Log.Warn("TRUNCATE comes in the stream of each shard; a consumer that has one table for all may lose rows", "slot", r.command.slot, "table", table)
+	warning := notice("TRUNCATE of %s only means the rows of shard %s", table, r.Shard).WithHint("If subscriptions share that table, copy it again.")
+	warning.Severity = "WARNING"
+	r.consumer.buffer = warning.AppendNotice(r.consumer.buffer)
 }
 
 // awaitPeer waits at the mark of a move until the consumer has confirmed what the old owner had before. It does not wait for a consumer that has no

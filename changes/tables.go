@@ -33,7 +33,6 @@ type relation struct {
 type tables struct {
 	cluster *cluster.Cluster
 	link    *link
-	from    LSN  // where the stream begins
 	renamed bool // tables and types get the OIDs that the first shard has for them
 
 	relations map[uint32]*relation
@@ -44,9 +43,9 @@ type tables struct {
 	formers map[topology.TableName][]slots.Former
 }
 
-func newTables(c *cluster.Cluster, l *link, from LSN, merged bool) *tables {
+func newTables(c *cluster.Cluster, l *link, merged bool) *tables {
 	return &tables{
-		cluster: c, link: l, from: from, renamed: merged && !l.first, stale: true,
+		cluster: c, link: l, renamed: merged && !l.first, stale: true,
 		relations: make(map[uint32]*relation), types: make(map[uint32][]byte),
 	}
 }
@@ -96,7 +95,7 @@ func (t *tables) reload(ctx context.Context) (err error) {
 		return err
 	}
 	t.schema, t.stale = t.cluster.Snapshot().Schema, false
-	t.formers, err = slots.Formers(ctx, askFirst(t.cluster), t.link.shard.Name, t.from)
+	t.formers, err = slots.Formers(ctx, askFirst(t.cluster), t.link.shard.Name)
 	return err
 }
 

@@ -67,6 +67,13 @@ func (c *changesTest) warehouses(t *testing.T) {
 	c.must(t, early, "SELECT pg_drop_replication_slot('late_s2')") // the note of its copy stays
 
 	growAdd(t, c.ctl, harness.Shard{Name: "s3", Nodes: c.Spares})
+	const starts = "SELECT starts FROM shardproxy.streams WHERE name = 'one'"
+	before, namesake := onShard(t, c.Shards[0], starts), c.reader(t, shardDSN(c.DSN(), "s3"))
+	c.must(t, namesake, "CREATE_REPLICATION_SLOT one LOGICAL pgoutput")
+	c.must(t, namesake, "DROP_REPLICATION_SLOT one")
+	if after := onShard(t, c.Shards[0], starts); !cmp.Equal(before, after) {
+		t.Errorf("a replication slot of s3 with the name of the one stream has changed where that begins: %v, want %v", after, before)
+	}
 	subscribe(each, "each_s3", "s3", "WITH (create_slot = false, copy_data = false)")
 	each.must(t, "ALTER SUBSCRIPTION each_s2 DISABLE") // so the stream of s3 must wait
 	c.ctl.ok("shard", "drain", "s2", "--wait", "--finish")

@@ -18,8 +18,9 @@ func replicates(startup *wire.Startup) bool {
 }
 
 // serveChanges serves a consumer of changes. shard is "" for all shards.
-func (s *Server) serveChanges(accepted *wire.Accepted, user *cluster.User, shard string) error {
+func (s *Server) serveChanges(conn *wire.ClientConn, accepted *wire.Accepted, user *cluster.User, shard string) error {
 	login := changes.Login{User: user, Database: s.Config.Database, Shard: shard, Replication: replicates(accepted.Startup), Settings: make(map[string]string)}
+	login.Taken = func() error { return conn.AwaitTaken(true) }
 	if login.Replication && accepted.Startup.Params["replication"] != "database" {
 		return s.refuse(accepted.Conn, wire.Fatalf(wire.CodeFeatureNotSupported, "physical replication is not supported").
 			WithHint("Use replication=database, or connect to the shard's server itself."))

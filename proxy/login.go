@@ -42,7 +42,7 @@ func (s *Server) admit(ctx context.Context, conn *wire.ClientConn) *Session {
 		return nil
 	}
 	if shard != "" || replicates(accepted.Startup) {
-		if err := s.serveChanges(accepted, user, shard); err != nil {
+		if err := s.serveChanges(conn, accepted, user, shard); err != nil {
 			log.Info("connection for changes ended", "error", err)
 		}
 		conn.Finish(backend.Farewell)

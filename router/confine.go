@@ -125,6 +125,12 @@ func (c *confiner) ask(r *pg.RangeVar) Confinement {
 
 // table confines a table in FROM. With a condition it becomes a join with one row that has no columns, so its names and rights stay as they are.
 func (c *confiner) table(n *pg.Node) (*pg.Node, bool) {
+	if sampled := n.GetRangeTableSample().GetRelation().GetRangeVar(); sampled != nil { // the deparser takes whatever stands there for a table
+		if found := c.ask(sampled); found.Where != "" || found.Instead != "" {
+			c.err = &Error{Code: codeNotSupported, Message: "TABLESAMPLE is not supported on a connection for changes"}
+		}
+		return n, true
+	}
 	r := n.GetRangeVar()
 	if r == nil || r.Schemaname == "" && slices.Contains(c.ctes, r.Relname) {
 		return n, n.GetLockingClause() != nil

@@ -34,4 +34,9 @@ func TestConfine(t *testing.T) {
 			t.Errorf("Confine(%s) =\n%+v, %v; want\n%+v", sql, got, err, want)
 		}
 	}
+	for _, sql := range []string{"SELECT * FROM t TABLESAMPLE SYSTEM (1)", "SELECT * FROM slots TABLESAMPLE SYSTEM (1)"} {
+		if got, err := Confine(sql, of); err == nil {
+			t.Errorf("Confine(%s) = %+v, want an error", sql, got)
+		}
+	}
 }

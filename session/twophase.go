@@ -47,7 +47,8 @@ func (s *Control) commitTwoPhase(ctx context.Context) error {
 	}
 	commit := transaction.TwoPhase{
 		GID: transaction.NewGID(s.Cluster.Config.Cluster, s.ShardName(first.Shard)), Decider: s.committing(first),
-		BeforePrepare: func() error { return s.asLoginUser(others) }, Log: s.Cluster.Config.Log, Streamed: s.Cluster.Snapshot().Schema.Streamed,
+		BeforePrepare: func() error { return s.asLoginUser(others) }, Log: s.Cluster.Config.Log,
+		Streamed: s.Cluster.Snapshot().Schema.Streamed, Epoch: s.Routes.Snap.Epoch,
 	}
 	for _, l := range others {
 		if l.turn() == lastTurn {

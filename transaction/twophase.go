@@ -9,6 +9,7 @@ import (
 
 	"shardproxy/backend"
 	"shardproxy/changes/mark"
+	"shardproxy/topology"
 	"shardproxy/wire"
 )
 
@@ -49,7 +50,9 @@ type TwoPhase struct {
 	Rows    []Lane
 	Entries []Lane // have written nothing but entries
 
-	Streamed bool // each part gets a mark, by which a stream of changes puts the parts together again
+	// Streamed gives each part a mark, by which a stream of changes puts the parts together again. Epoch is that of a map with all their shards.
+	Streamed bool
+	Epoch    topology.Epoch
 
 	BeforePrepare func() error // is called when Rows and Entries owe no answers
 	Log           *slog.Logger
@@ -105,7 +108,7 @@ func (t *TwoPhase) markSQL(kind mark.Kind, shards ...string) string {
 	if !t.Streamed {
 		return ""
 	}
-	return mark.Mark{Kind: kind, GID: t.GID, Shards: shards}.SQL() + "; "
+	return mark.Mark{Kind: kind, GID: t.GID, Epoch: t.Epoch, Shards: shards}.SQL() + "; "
 }
 
 // prepare prepares the transaction on all lanes at the same time, and returns the lanes on which that has succeeded.

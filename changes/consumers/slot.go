@@ -58,7 +58,8 @@ func List(shards []Shard) []Slot {
 	var list []Slot
 	kinds := make(map[string]Kind) // of the consumers that need a slot on each shard
 	for _, stream := range shards[0].Streams {
-		if stream.Follows == "" {
+		temporary := slices.ContainsFunc(shards[0].Slots, func(s Slot) bool { return s.Name == stream.Name && !s.plain })
+		if stream.Follows == "" && !temporary {
 			kinds[stream.Name] = OneStream
 		}
 	}

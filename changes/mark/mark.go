@@ -7,6 +7,8 @@
 package mark
 
 import (
+	"fmt"
+	"strconv"
 	"strings"
 
 	"shardproxy/topology"
@@ -45,6 +47,7 @@ type Mark struct {
 	Kind   Kind
 	GID    string
 	LSN    pgoutput.LSN
+	Epoch  topology.Epoch // of a map that has Shards
 	Shards []string
 }
 
@@ -53,9 +56,9 @@ func (m Mark) Call() string {
 	words := []string{string(m.Kind)}
 	switch m.Kind {
 	case After:
-		words = append(words, m.LSN.String())
+		words = append(words, fmt.Sprint(uint64(m.Epoch)), m.LSN.String())
 	case Decides, Part:
-		words = append(words, m.GID)
+		words = append(words, fmt.Sprint(uint64(m.Epoch)), m.GID)
 	}
 	return "pg_catalog.pg_logical_emit_message(true, '" + Prefix + "', " + topology.Literal(strings.Join(append(words, m.Shards...), "\t")) + ")"
 }
@@ -74,15 +77,17 @@ func Parse(content []byte) Mark {
 	if m.Kind != After && m.Kind != Decides && m.Kind != Part {
 		return m
 	}
-	if len(words) < 3 {
+	if len(words) < 4 {
 		return Mark{}
 	}
-	if m.Shards = words[2:]; m.Kind != After {
-		m.GID = words[1]
-		return m
+	epoch, err := strconv.ParseUint(words[1], 10, 64)
+	m.Epoch, m.Shards = topology.Epoch(epoch), words[3:]
+	if m.Kind != After {
+		m.GID = words[2]
+	} else if err == nil {
+		m.LSN, err = pgoutput.ParseLSN(words[2])
 	}
-	var err error
-	if m.LSN, err = pgoutput.ParseLSN(words[1]); err != nil {
+	if err != nil {
 		return Mark{}
 	}
 	return m

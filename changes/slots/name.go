@@ -25,5 +25,8 @@ func Name(consumer, shard string) string {
 // Consumer is the inverse of Name. It returns false for a replication slot with another name.
 func Consumer(slot, shard string) (string, bool) {
 	consumer, ok := strings.CutSuffix(slot, Name("", shard))
-	return consumer, ok && consumer != ""
+	if !ok || consumer == "" {
+		return "", false
+	}
+	return consumer, true
 }

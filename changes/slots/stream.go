@@ -96,7 +96,14 @@ func jsonLiteral(v any) string {
 	return topology.Literal(string(text))
 }
 
-// Create stores a new stream, in place of one whose replication slots have gone.
+// Reserve stores a stream without Starts, unless there is one of that name.
+func Reserve(ctx context.Context, first inspect.Query, name string) error {
+	_, err := first(ctx, fmt.Sprintf("%sINSERT INTO shardproxy.streams (%s) VALUES (%s, '', '{}', %s, '0/0') ON CONFLICT DO NOTHING",
+		durable, streamColumns, topology.Literal(name), jsonLiteral(Cut{Logs: map[string]pgoutput.LSN{}})))
+	return err
+}
+
+// Create stores a new stream, in place of its reservation or of a stream whose replication slots have gone.
 func Create(ctx context.Context, first inspect.Query, s *Stream) error {
 	_, err := first(ctx, fmt.Sprintf("%s%s; INSERT INTO shardproxy.streams (%s) VALUES (%s, '', %s, %s, '%s')",
 		durable, forgetSQL(s.Name), streamColumns, topology.Literal(s.Name), jsonLiteral(s.Starts), jsonLiteral(s.Restart), s.Confirmed))

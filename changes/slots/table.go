@@ -27,21 +27,16 @@ func FormerSQL(tables []*topology.Table, until map[string]string) string {
 		"::pg_catalog.jsonb FROM (VALUES " + strings.Join(rows, ", ") + ") t"
 }
 
-// Formers returns what names have meant on a shard from a position on, in the order of its log.
-func Formers(ctx context.Context, first inspect.Query, shard string, from pgoutput.LSN) (map[topology.TableName][]Former, error) {
-	rows, err := first(ctx, "SELECT schema_name, table_name, first_only, lsn FROM shardproxy.stream_tables, CAST(until->>"+topology.Literal(shard)+
-		" AS pg_lsn) lsn WHERE lsn >= '"+from.String()+"' ORDER BY lsn")
-	if err != nil {
-		return nil, err
-	}
+// Formers returns what names have meant on a shard, in the order of its log. It includes all from before a stream's beginning: a transaction that commits
+// there may have written long before.
+func Formers(ctx context.Context, first inspect.Query, shard string) (map[topology.TableName][]Former, error) {
+	rows, err := first(ctx, "SELECT schema_name, table_name, first_only, until->>"+topology.Literal(shard)+" FROM shardproxy.stream_tables ORDER BY at")
 	found := make(map[topology.TableName][]Former)
 	for _, row := range rows {
-		until, err := pgoutput.ParseLSN(row[3])
-		if err != nil {
-			return nil, err
+		if until, err := pgoutput.ParseLSN(row[3]); err == nil { // a shard that has joined later has no position
+			name := topology.TableName{Schema: row[0], Name: row[1]}
+			found[name] = append(found[name], Former{Until: until, FirstOnly: row[2] == "t"})
 		}
-		name := topology.TableName{Schema: row[0], Name: row[1]}
-		found[name] = append(found[name], Former{Until: until, FirstOnly: row[2] == "t"})
 	}
-	return found, nil
+	return found, err
 }

@@ -1,6 +1,7 @@
 package join
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,9 +18,13 @@ import (
 
 // readers returns the consumers that need a replication slot on the new shard, by their slots on the first shard.
 func readers(first consumers.Shard) []consumers.Slot {
-	return slices.DeleteFunc(consumers.List([]consumers.Shard{first}), func(s consumers.Slot) bool {
-		return s.Kind != consumers.OneStream && s.Kind != consumers.PerShard
+	list := slices.DeleteFunc(consumers.List([]consumers.Shard{first}), func(s consumers.Slot) bool {
+		return s.Kind != consumers.OneStream && s.Kind != consumers.PerShard && s.Kind != consumers.FirstCopy
 	})
+	for i := range list {
+		list[i].Consumer = cmp.Or(list[i].Stream, list[i].Consumer) // the first copy of a table has slots of its own name
+	}
+	return list
 }
 
 // prepareStreams gives the new shard the publications, and then the replication slots: pgoutput fails at a change that is older than its publication.
