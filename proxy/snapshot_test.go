@@ -35,3 +35,22 @@ func TestSnapshotsAreShared(t *testing.T) {
 	worker.query("ROLLBACK")
 	k.atRest()
 }
+
+// TestSnapshotReadsCopiesOnTheFirstShard holds that the first copy of a reference table fits a stream of changes, which has those of the first shard.
+func TestSnapshotReadsCopiesOnTheFirstShard(t *testing.T) {
+	k := newKit(t)
+	export := func() (first, others string) {
+		leader := k.connect()
+		leader.query("BEGIN ISOLATION LEVEL REPEATABLE READ")
+		first, others, _ = strings.Cut(leader.value("SELECT pg_export_snapshot()"), ",")
+		return first, others
+	}
+	_, others := export()
+	k.connect().query("INSERT INTO r VALUES (-1, 'between the snapshots')")
+	first, _ := export()
+	for range kitShards { // sessions begin on different shards
+		worker := k.connect()
+		worker.query("BEGIN ISOLATION LEVEL REPEATABLE READ; SET TRANSACTION SNAPSHOT '" + first + "," + others + "'")
+		worker.want("SELECT count(*) FROM r WHERE id = -1", "T D:1 C:SELECT 1 Z:T")
+	}
+}

@@ -235,6 +235,10 @@ func (s *Backends) AnyShard() topology.ShardID {
 	if l := s.Holder(); l != nil {
 		return l.Shard
 	}
+	// The snapshots of shards differ in their copies of a reference table. A stream of changes continues that of the first shard.
+	if s.Tx.Has(func(e transaction.Logged) bool { return e.Snapshots != nil }) {
+		return 0
+	}
 	if len(s.Lanes) > 0 {
 		return s.Lanes[0].Shard
 	}
