@@ -89,16 +89,18 @@ func (c *consumer) send(parts []*transaction, at stamp) error {
 	}
 	next := t.begin
 	if at.merged {
-		next = at.commit
+		// Records take odd positions, as the ends of transactions are even. If a record had the position at which Debezium has stopped, at the end of an
+		// earlier transaction, Debezium before 3.7 would skip the records before it.
+		next = at.commit - 1
 		for _, p := range parts {
-			next -= LSN(p.records)
+			next -= LSN(2 * p.records)
 		}
 	}
 	b := binary.BigEndian.AppendUint64(append(c.head(next, 21), 'B'), uint64(at.commit))
 	c.buffer = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(b, t.time), t.xid)
 	err := interleave(parts, func(p *transaction, r record) error {
 		if at.merged {
-			r.lsn, next = next, next+1
+			r.lsn, next = next, next+2
 		}
 		return c.record(p, r, r.lsn)
 	})
