@@ -21,6 +21,11 @@ func (s *session) drop(ctx context.Context, c *command) error {
 			return err
 		}
 	}
+	if consumer, _ := slots.Consumer(c.slot, s.Shard); s.Shard != "" && !tableSync.MatchString(c.slot) && s.cluster.Snapshot().Schema.Streamed {
+		if err := slots.ForgetCopies(ctx, askFirst(s.cluster), consumer, s.Shard); err != nil { // also if the shard has lost the replication slot
+			return err
+		}
+	}
 	for _, l := range links {
 		sql := dropSlot + " " + topology.Identifier(s.slotOn(l, c.slot))
 		if c.wait || l != links[0] { // the other shards may notice a moment later that the stream has ended
@@ -34,11 +39,6 @@ func (s *session) drop(ctx context.Context, c *command) error {
 	if merged {
 		s.temporary = slices.DeleteFunc(s.temporary, func(name string) bool { return name == c.slot })
 		if err := slots.Forget(ctx, askFirst(s.cluster), c.slot); err != nil {
-			return err
-		}
-	}
-	if consumer, _ := slots.Consumer(c.slot, s.Shard); s.Shard != "" && !tableSync.MatchString(c.slot) && s.cluster.Snapshot().Schema.Streamed {
-		if err := slots.ForgetCopies(ctx, askFirst(s.cluster), consumer, s.Shard); err != nil {
 			return err
 		}
 	}

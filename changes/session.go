@@ -7,6 +7,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"sync"
 
 	"shardproxy/backend"
 	"shardproxy/changes/slots"
@@ -166,13 +167,37 @@ func (s *session) execute(ctx context.Context, sql string) error {
 	case identifySystem:
 		return s.identify()
 	case createSlot:
-		return s.create(ctx, c)
+		return s.whileThere(ctx, func(ctx context.Context) error { return s.create(ctx, c) })
 	case dropSlot:
-		return s.drop(ctx, c)
+		return s.whileThere(ctx, func(ctx context.Context) error { return s.drop(ctx, c) })
 	case alterSlot:
 		return s.alter(c)
 	}
 	return s.start(ctx, c)
+}
+
+// whileThere runs a command that may wait long, and stops it when the client hangs up. The client may try again at once, and the first try must not
+// change the replication slots of the second.
+func (s *session) whileThere(ctx context.Context, command func(context.Context) error) error {
+	ctx, cancel := context.WithCancel(ctx)
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	defer cancel()
+	watching.Go(func() {
+		for !wire.HungUp(s.in.Conn()) {
+			if pause(ctx, pollEvery) != nil {
+				return
+			}
+		}
+		cancel()
+		late, stop := context.WithTimeout(context.WithoutCancel(ctx), backend.Farewell)
+		defer stop()
+		_ = each(s.links, func(i int) error {
+			_ = s.links[i].Conn.Close()
+			return s.cluster.Dialer.Cancel(late, s.links[i].node, s.links[i].Key)
+		})
+	})
+	return command(ctx)
 }
 
 // identify answers IDENTIFY_SYSTEM. The position of all shards is the sum of theirs.

@@ -338,8 +338,22 @@ func (c *changesTest) refusals(t *testing.T) {
 			t.Errorf("%s: %v, want %s", dsn, err, code)
 		}
 	}
+	c.abandonedCreate(t, all)
 	busy.close()
 	c.must(t, all, "DROP_REPLICATION_SLOT busy WAIT")
+}
+
+// abandonedCreate hangs up while a shard waits for a transaction. The shard must stop waiting, and the rest must be removable.
+func (c *changesTest) abandonedCreate(t *testing.T, r *changeReader) {
+	const waits = "SELECT FROM pg_locks WHERE NOT granted AND locktype = 'transactionid'"
+	blocker, impatient := connect(t, c.Shards[1].Primary().DSN), c.reader(t, c.DSN())
+	blocker.must(t, "BEGIN; SELECT pg_current_xact_id()")
+	impatient.Exec(c.ctx, "CREATE_REPLICATION_SLOT impatient LOGICAL pgoutput")
+	waitFor(t, "the shards wait for the transaction", func() bool { return len(onShard(t, c.Shards[0], waits)) > 0 })
+	_ = impatient.Conn().Close()
+	waitFor(t, "no shard waits any more", func() bool { return len(onShard(t, c.Shards[0], waits)) == 0 })
+	blocker.must(t, "ROLLBACK")
+	c.must(t, r, "DROP_REPLICATION_SLOT impatient WAIT")
 }
 
 // lostSlot follows the hint that a consumer gets when a shard has lost its replication slot.

@@ -93,8 +93,24 @@ func (f *follower) run(ctx context.Context) {
 	}
 }
 
+func (f *follower) dropAll(ctx context.Context) error {
+	for _, shard := range f.shards {
+		err := f.on(ctx, shard, 10*time.Second, func(ctx context.Context, r *changeReader) error {
+			_, err := r.rows(ctx, "DROP_REPLICATION_SLOT "+f.slot(shard)+" WAIT")
+			return err
+		})
+		if err != nil && sqlState(err) != "42704" {
+			return err
+		}
+	}
+	return nil
+}
+
 // copyAll makes the replication slots anew, and copies the tables under their snapshots.
 func (f *follower) copyAll(ctx context.Context) (*mirror, error) {
+	if err := f.dropAll(ctx); err != nil {
+		return nil, err
+	}
 	before, err := f.journal.Load(ctx)
 	m := &mirror{tables: make(map[string]map[string]string)}
 	for i := 0; i < len(f.shards) && err == nil; i++ {
@@ -113,9 +129,6 @@ func (f *follower) copyAll(ctx context.Context) (*mirror, error) {
 var ledgerKeyColumns = map[string][2]int{"users": {0, 1}, "topics": {1, 2}}
 
 func (f *follower) copy(ctx context.Context, r *changeReader, slot string, m *mirror) error {
-	if _, err := r.rows(ctx, "DROP_REPLICATION_SLOT "+slot+" WAIT"); err != nil && sqlState(err) != "42704" {
-		return err
-	}
 	for _, sql := range []string{"BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY", "CREATE_REPLICATION_SLOT " + slot + " LOGICAL pgoutput USE_SNAPSHOT"} {
 		if _, err := r.rows(ctx, sql); err != nil {
 			return err
@@ -197,14 +210,6 @@ func (f *follower) check(t *testing.T) {
 	if len(f.faults) > 0 {
 		t.Errorf("consumer %s has %d faults:\n%s", f.name, len(f.faults), strings.Join(f.faults[:min(len(f.faults), 10)], "\n"))
 	}
-	for _, shard := range f.shards {
-		waitFor(t, "the replication slot is dropped", func() bool {
-			err := f.on(t.Context(), shard, waitPatience, func(ctx context.Context, r *changeReader) error {
-				_, err := r.rows(ctx, "DROP_REPLICATION_SLOT "+f.slot(shard)+" WAIT")
-				return err
-			})
-			return err == nil || sqlState(err) == "42704"
-		})
-	}
+	waitFor(t, "the replication slots are dropped", func() bool { return f.dropAll(t.Context()) == nil })
 	connect(t, f.dsns[0]).mustf(t, "DROP PUBLICATION %s", f.name)
 }
