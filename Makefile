@@ -25,7 +25,7 @@ FUZZTIME ?= 20s
 SOAK     ?= 5m
 BENCH    ?=
 
-.PHONY: build install package package-test setup test unit race versions soak fuzz bench bench-across bench-replicas bench-moves bench-go lint fmt demo clean
+.PHONY: build install package package-test setup test unit race versions soak fuzz bench bench-across bench-replicas bench-moves bench-changes bench-go lint fmt demo clean
 
 build:
 	$(GO) build -ldflags "-X shardproxy/internal/version.commit=$$(scripts/commit.sh)" -o bin/ ./cmd/...
@@ -90,6 +90,10 @@ bench-replicas: setup build
 # What moves cost: writes docs/moves.json, docs/moves.svg and the tables in docs/moves.md; BENCH holds further flags.
 bench-moves:
 	$(GO) run ./bench/moves -docs docs $(BENCH)
+
+# Streams of changes beside pg_recvlogical on one server: writes the tables in docs/performance.md; BENCH holds further flags.
+bench-changes: setup
+	$(GO) run ./bench/changes -docs docs $(BENCH)
 
 bench-go:
 	$(GO) test -run '^$$' -bench . -benchmem ./topology/... ./router ./wire
