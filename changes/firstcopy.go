@@ -176,16 +176,17 @@ func (s *session) scan(c router.Confined) error {
 // relay serves a client that does not replicate: it passes all messages on, in both protocols, and confines their SQL.
 func (s *session) relay(ctx context.Context) error {
 	l := s.links[0]
-	answered := make(chan error, 1)
+	var failed error
+	answered := make(chan struct{})
 	go func() {
-		_, err := l.stream.Forward(s.out, new(wire.Types))
-		answered <- err
+		_, failed = l.stream.Forward(s.out, new(wire.Types))
+		close(answered)
 		_ = s.in.Conn().SetReadDeadline(time.Unix(1, 0))
 	}()
 	err := s.relayRequests(ctx, wire.NewStream(l.Conn))
 	select {
-	case err := <-answered:
-		return l.lost(err)
+	case <-answered:
+		return l.lost(failed)
 	default:
 		_ = l.Conn.SetReadDeadline(time.Unix(1, 0))
 		<-answered
