@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"shardproxy/fence"
@@ -59,7 +60,7 @@ func (s *session) confine(ctx context.Context, sql string) router.Confined {
 
 // confineCatalog returns false for a table that does not belong to PostgreSQL.
 func (s *session) confineCatalog(name topology.TableName, rows string) (c router.Confinement, ok bool) {
-	if name.Schema != "pg_catalog" && (name.Schema != "" || len(name.Name) < 3 || name.Name[:3] != "pg_") {
+	if name.Schema != "pg_catalog" && (name.Schema != "" || !strings.HasPrefix(name.Name, "pg_")) {
 		return c, name.Schema == "information_schema"
 	}
 	switch name.Name {

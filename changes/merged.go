@@ -52,8 +52,16 @@ func (r *run) merged(ctx, working context.Context) (err error) {
 		return err
 	}
 	m.cut = m.stream.Restart
-	if err := m.openSources(ctx, working); err != nil {
+	opened := m.openSources(ctx, working)
+	// An earlier connection of the consumer stores its last position while it ends, and then confirms it to the shards.
+	now, err := r.loadStream(ctx, r.command.slot)
+	switch {
+	case err != nil:
 		return err
+	case now.Confirmed != m.stream.Confirmed || now.Restart.At != m.cut.At:
+		return wire.Errorf("55006", "replication slot \"%s\" is active for another connection", r.command.slot).WithHint("Try again.")
+	case opened != nil:
+		return opened
 	}
 	m.skip = max(m.stream.Confirmed, r.command.from)
 	if err = r.begin(m.skip, func() {}); err == nil {
