@@ -9,14 +9,12 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"syscall"
 	"time"
 
+	"shardproxy/bench/usage"
 	"shardproxy/internal/child"
-
-	"golang.org/x/sys/unix"
 )
 
 const (
@@ -96,17 +94,7 @@ func (p *process) waitReady(ctx context.Context, at endpoint) error {
 	}
 }
 
-// cpu is the processor time, user and system, that the process has used so far: the sum of the
-// kernel's schedstat over all its threads, those that have ended included, in nanoseconds
-// (utime and stime of /proc/PID/stat only tick every 10 ms). See clock_getcpuclockid(3).
-func (p *process) cpu() (time.Duration, error) {
-	const cpuClockSched = 2
-	var ts unix.Timespec
-	if err := unix.ClockGettime(int32(^p.id<<3|cpuClockSched), &ts); err != nil {
-		return 0, fmt.Errorf("read the CPU time of process %d, which may have ended: %w", p.id, err)
-	}
-	return time.Duration(ts.Nano()), nil
-}
+func (p *process) cpu() (time.Duration, error) { return usage.CPU(p.id) }
 
 // memory is what a process holds, in bytes.
 type memory struct {
@@ -115,24 +103,8 @@ type memory struct {
 }
 
 func (p *process) memory() (memory, error) {
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.id))
-	if err != nil {
-		return memory{}, err
-	}
-	rss, err1 := statusBytes(string(status), "VmRSS:")
-	peak, err2 := statusBytes(string(status), "VmHWM:")
-	return memory{RSS: rss, Peak: peak}, errors.Join(err1, err2)
-}
-
-// statusBytes reads a line like "VmRSS:	    1234 kB" of /proc/PID/status.
-func statusBytes(status, key string) (int64, error) {
-	_, after, ok := strings.Cut(status, key)
-	if !ok {
-		return 0, fmt.Errorf("no %s in /proc/PID/status", key)
-	}
-	line, _, _ := strings.Cut(after, "\n")
-	kb, err := strconv.ParseInt(strings.TrimSpace(strings.TrimSuffix(line, "kB")), 10, 64)
-	return kb << 10, err
+	rss, peak, err := usage.Memory(p.id)
+	return memory{RSS: rss, Peak: peak}, err
 }
 
 // freePort finds a port of 127.0.0.1 that nobody listens on.
