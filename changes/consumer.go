@@ -25,16 +25,16 @@ type consumer struct {
 	taken     func() error // see Login
 	silence   *time.Timer  // closes the connection
 	buffer    []byte
-	relations map[uint32][]byte // the Relation messages that it has, by OID
+	relations map[uint32][]byte // the Relation messages that the consumer has, by OID
 	clock     uint64            // the time that the next messages have
 
-	position LSN       // it has got everything before
+	position LSN       // the consumer has got everything before this position
 	told     LSN       // the position of the last commit or keepalive
-	askedAt  time.Time // when a keepalive last asked whether it is there
+	askedAt  time.Time // when a keepalive last asked whether the consumer is there
 	prompt   bool      // the next keepalive asks for an answer
 
 	confirmed atomic.Uint64
-	asks      atomic.Bool // it waits for a keepalive
+	asks      atomic.Bool // the consumer waits for a keepalive
 }
 
 // listen reads the consumer's messages, and calls heard after each. It returns nil when the consumer has ended the stream, and io.EOF when it has left.
@@ -75,7 +75,7 @@ type stamp struct {
 	merged      bool // its records are numbered up to commit. Debezium needs a position for each, to go on within a transaction
 }
 
-// send writes the parts of one transaction. The first part gives it its time and its ID.
+// send writes the parts of one transaction. The transaction gets the time and the ID of the first part.
 func (c *consumer) send(parts []*transaction, at stamp) error {
 	t := parts[0]
 	tick := t.tick

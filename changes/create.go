@@ -40,7 +40,7 @@ func (s *session) create(ctx context.Context, c *command) error {
 		}
 	}
 	if err := install(ctx, s.cluster); err != nil {
-		return told(err)
+		return clientError(err)
 	}
 	create := s.createMerged
 	if s.Shard != "" {
@@ -50,7 +50,7 @@ func (s *session) create(ctx context.Context, c *command) error {
 	if errors.As(err, new(*linkError)) {
 		return err
 	} else if err != nil {
-		return told(err)
+		return clientError(err)
 	}
 	s.answer(createSlot, texts("slot_name", "consistent_point", "snapshot_name", "output_plugin"), c.slot, result.at.String(), result.snapshot, "pgoutput")
 	return nil
@@ -121,11 +121,14 @@ func (s *session) noteSingle(ctx context.Context, c *command, snap *topology.Sna
 	case named:
 		renews = consumer
 	}
-	switch _, err := s.loadStream(ctx, renews); {
-	case err == nil:
-		return slots.Started(ctx, askFirst(s.cluster), renews, s.Shard, at)
-	case !errors.Is(err, slots.ErrNoStream):
-		return err
+	if renews != "" {
+		if _, err := s.loadStream(ctx, renews); err == nil {
+			return slots.Started(ctx, askFirst(s.cluster), renews, s.Shard, at)
+		} else if !errors.Is(err, slots.ErrNoStream) {
+			return err
+		}
+	}
+	switch {
 	case named && c.snapshot != noSnapshot:
 		return s.noteCopy(ctx, consumer, snap)
 	case !named && !c.temporary:

@@ -19,15 +19,13 @@ const (
 	pollEvery  = 20 * time.Millisecond
 )
 
-const codeDuplicate = "42710"
-
 // createMerged makes the replication slots of a stream over all shards.
 func (s *session) createMerged(ctx context.Context, c *command) (_ made, err error) {
 	before, first := s.cluster.Snapshot(), askFirst(s.cluster)
 	if err := s.checkUnused(ctx, c.slot); err != nil {
 		return made{}, err
 	}
-	// The row comes first: by it DROP_REPLICATION_SLOT finds what a crash leaves behind.
+	// The row comes first: by the row, DROP_REPLICATION_SLOT finds the replication slots that a crash leaves behind.
 	stream := slots.Stream{Name: c.slot, Starts: map[string]slots.Start{}, Restart: slots.Cut{Logs: map[string]LSN{}}}
 	if tableSync.MatchString(c.slot) {
 		stream, err = s.follow(ctx, c.slot)
@@ -48,11 +46,11 @@ func (s *session) createMerged(ctx context.Context, c *command) (_ made, err err
 	if err == nil {
 		err = s.store(ctx, &stream, results)
 	}
-	if err == nil && !s.linksAll(s.cluster.Snapshot()) { // a shard that has joined meanwhile has no replication slot
+	if err == nil && !s.hasEachShard(s.cluster.Snapshot()) { // a shard that has joined meanwhile has no replication slot
 		err = errMapChanged(c)
 	}
 	// After 42710 the row belongs to another session, which makes the same stream.
-	if err != nil && s.undoCreate(c, results) && !errors.As(err, new(*linkError)) && told(err).Code != codeDuplicate {
+	if err != nil && s.undoCreate(c, results) && !errors.As(err, new(*linkError)) && clientError(err).Code != wire.CodeDuplicateObject {
 		_ = slots.Forget(ctx, first, c.slot) // the next try replaces the row
 	}
 	if err == nil && c.temporary {
@@ -74,7 +72,7 @@ func (s *session) checkUnused(ctx context.Context, consumer string) error {
 		rows, err := ask(s.cluster, &l.shard)(ctx, "SELECT slot_name FROM pg_catalog.pg_replication_slots WHERE slot_name IN ("+
 			topology.Literal(s.slotOn(l, consumer))+", "+topology.Literal(slots.Name(consumer, l.shard.Name))+")")
 		if len(rows) > 0 {
-			return wire.Errorf(codeDuplicate, "replication slot \"%s\" already exists", consumer).WithDetail("Shard %s has \"%s\".", l.shard.Name, rows[0][0])
+			return wire.Errorf(wire.CodeDuplicateObject, "replication slot \"%s\" already exists", consumer).WithDetail("Shard %s has \"%s\".", l.shard.Name, rows[0][0])
 		}
 		return err
 	})
@@ -135,7 +133,7 @@ func (s *session) settle(ctx context.Context) (early, settled []LSN, err error) 
 // markAll writes a mark on the shard of each link, and puts its position into at.
 func (s *session) markAll(ctx context.Context, kind mark.Kind, at []LSN) error {
 	return each(s.links, func(i int) (err error) {
-		at[i], err = writeMark(ctx, ask(s.cluster, &s.links[i].shard), kind)
+		at[i], err = slots.WriteMark(ctx, ask(s.cluster, &s.links[i].shard), kind)
 		return err
 	})
 }

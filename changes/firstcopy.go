@@ -18,7 +18,10 @@ import (
 // A consumer runs SQL to find the published tables, and to copy their rows before it reads the stream. It must see what the stream shows: no tables of
 // shardproxy, no copies of rows that move, and reference tables on the first shard only.
 
-const ownSchemas = "('shardproxy', '" + topology.IndexSchema + "', '" + topology.PlaceSchema + "', '" + topology.CatalogSchema + "')"
+// notOwn returns the condition that a column does not name a schema of shardproxy.
+func notOwn(column string) string {
+	return column + " NOT IN ('" + strings.Join(topology.OwnSchemas(), "', '") + "')"
+}
 
 // confine rewrites a client's SQL for its shards. If that is not possible, the result raises an error, so that the transaction fails as a whole.
 func (s *session) confine(ctx context.Context, sql string) router.Confined {
@@ -50,7 +53,7 @@ func (s *session) confine(ctx context.Context, sql string) router.Confined {
 	if err == nil {
 		return c
 	}
-	e := told(err)
+	e := clientError(err)
 	if refused, ok := errors.AsType[*router.Error](err); ok {
 		e = &wire.Error{Code: refused.Code, Message: refused.Message}
 	}
@@ -65,9 +68,9 @@ func (s *session) confineCatalog(name topology.TableName, rows string) (c router
 	}
 	switch name.Name {
 	case "pg_namespace":
-		c.Where = rows + ".nspname NOT IN " + ownSchemas
+		c.Where = notOwn(rows + ".nspname")
 	case "pg_publication_tables":
-		c.Where = rows + ".schemaname NOT IN " + ownSchemas
+		c.Where = notOwn(rows + ".schemaname")
 	case "pg_replication_slots": // consumers look for the name of the database by which they have connected
 		c.Instead = "SELECT r.* FROM pg_catalog.pg_replication_slots s, pg_catalog.jsonb_populate_record(s, pg_catalog.jsonb_build_object('database', " +
 			topology.Literal(s.Database) + ")) r WHERE s.database = pg_catalog.current_database()"

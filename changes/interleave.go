@@ -69,9 +69,9 @@ func shareTable(a, b truncation) bool {
 type turn int8
 
 const (
-	early turn = iota - 1 // it belongs to a row that was there before, and that this part deletes
+	early turn = iota - 1 // the record belongs to a row that was there before, and that this part deletes
 	inPlace
-	late // it belongs to the row that has the key in the end
+	late // the record belongs to the row that has the key in the end
 )
 
 // sendByKeys sends spans without a TRUNCATE, so that each key is deleted before it is inserted again.

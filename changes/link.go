@@ -15,7 +15,7 @@ import (
 
 const (
 	messageMax = 1 << 30 // PostgreSQL's own limit
-	shardsMax  = 8       // that are asked at the same time
+	shardsMax  = 8       // shards that are asked at the same time
 )
 
 // link is a session's own connection to the primary of a shard.
@@ -23,10 +23,10 @@ type link struct {
 	*wire.ServerConn
 	stream *wire.Stream
 	shard  topology.Shard
-	first  bool // it is the first shard of the map
+	first  bool // shard is the first shard of the map
 	node   backend.Key
 	status byte // of the last ReadyForQuery
-	spent  bool // it has had a stream. PostgreSQL would end a second one at once
+	spent  bool // the link has had a stream. PostgreSQL would end a second one at once
 	unbind func() bool
 }
 
@@ -42,7 +42,7 @@ func (e *linkError) Unwrap() error { return e.err }
 // dial opens a link, which is closed when ctx ends.
 func dial(ctx context.Context, c *cluster.Cluster, snap *topology.Snapshot, id topology.ShardID, role string, params map[string]string) (*link, error) {
 	l := &link{shard: snap.Shards[id], first: id == 0, status: 'I'}
-	if err := ready(ctx, c, &l.shard); err != nil {
+	if err := awaitPrimary(ctx, c, &l.shard); err != nil {
 		return nil, l.lost(err)
 	}
 	node := c.Watch.Primary(&l.shard)
@@ -56,8 +56,8 @@ func dial(ctx context.Context, c *cluster.Cluster, snap *topology.Snapshot, id t
 	return l, nil
 }
 
-// ready waits until the proxy knows the primary of a shard. It fails for a shard that is kept out, as the pools do.
-func ready(ctx context.Context, c *cluster.Cluster, shard *topology.Shard) error {
+// awaitPrimary waits until the proxy knows the primary of a shard. It fails for a shard that is kept out, as the pools do.
+func awaitPrimary(ctx context.Context, c *cluster.Cluster, shard *topology.Shard) error {
 	ctx, cancel := context.WithTimeout(ctx, backend.ServiceTime)
 	defer cancel()
 	return c.Service.On(ctx, shard, func(*backend.Conn) error { return nil })

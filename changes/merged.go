@@ -59,7 +59,7 @@ func (r *run) merged(ctx, working context.Context) (err error) {
 	case err != nil:
 		return err
 	case now.Confirmed != m.stream.Confirmed || now.Restart.At != m.cut.At:
-		return wire.Errorf("55006", "replication slot \"%s\" is active for another connection", r.command.slot).WithHint("Try again.")
+		return wire.Errorf(wire.CodeObjectInUse, "replication slot \"%s\" is active for another connection", r.command.slot).WithHint("Try again.")
 	case opened != nil:
 		return opened
 	}
@@ -150,7 +150,9 @@ func (m *merger) playAll(ctx, working context.Context) error {
 		case len(rounds) == 0 && m.stream.Follows == "":
 			return m.lead(ctx, working)
 		case len(rounds) == 0:
-			err = m.rest(ctx, time.Now().Add(confirmEvery))
+			if err = m.rest(ctx, confirmEvery); err == nil {
+				err = m.confirm(ctx)
+			}
 		}
 		for i := 0; i < len(rounds) && err == nil; i++ {
 			for err == nil && m.cluster.Snapshot().Epoch < rounds[i].Epoch { // the Round may have pieces of a shard that this proxy does not know yet
@@ -167,16 +169,6 @@ func (m *merger) playAll(ctx, working context.Context) error {
 			return err
 		}
 	}
-}
-
-// rest waits until a time, and meanwhile answers the consumer.
-func (m *merger) rest(ctx context.Context, until time.Time) error {
-	for time.Now().Before(until) {
-		if err := m.wait(ctx, time.Until(until)); err != nil {
-			return err
-		}
-	}
-	return m.confirm(ctx)
 }
 
 // lead plans, stores and plays further Rounds. Only the proxy that reads the replication slots can do that.
@@ -323,7 +315,7 @@ func (m *merger) probe(ctx context.Context, j *joint, s *source) error {
 	if err != nil {
 		return err
 	}
-	at, err := writeMark(ctx, shard, mark.Probe)
+	at, err := slots.WriteMark(ctx, shard, mark.Probe)
 	if err == nil {
 		m.bound(s, at, waiting)
 	}

@@ -27,18 +27,18 @@ type order struct {
 // joint is a transaction over several shards, from its first part in a queue until the stream has passed the last one.
 type joint struct {
 	gid     string
-	parts   []*transaction  // those in the queues
+	parts   []*transaction  // the parts in the queues
 	bounds  map[*source]LSN // a part that a source does not have up to there does not come
 	since   time.Time
 	planned bool       // the deciding part has its place
-	from    *slots.Cut // the beginning of the Round in which it was sent
+	from    *slots.Cut // the beginning of the Round in which the transaction was sent
 }
 
 // planning is what order.plan knows of a source.
 type planning struct {
 	next     int     // the first transaction of the queue that has no place yet
 	planned  LSN     // the log has its place up to here
-	waitsFor *source // what holds up next; nil: nothing
+	waitsFor *source // the source that holds up next; nil: nothing
 	lacks    *joint  // if so because waitsFor has no part of this transaction yet
 	probed   time.Time
 }

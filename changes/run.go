@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"shardproxy/backend"
-	"shardproxy/changes/mark"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 	"shardproxy/wire"
@@ -61,7 +60,7 @@ func (s *session) start(ctx context.Context, c *command) error {
 	ended := r.end(goesOn)
 	switch {
 	case r.listened == nil && ended == nil && !errors.As(err, new(*linkError)):
-		return told(err)
+		return clientError(err)
 	case err == errDone && ended == nil:
 		s.out.Write(wire.AppendCommandComplete(wire.AppendCommandComplete(wire.AppendEmpty(nil, 'c'), "COPY 0"), startSlot))
 		return nil
@@ -194,6 +193,14 @@ func (r *run) wait(ctx context.Context, most time.Duration) error {
 	return r.collect(ctx)
 }
 
+// rest waits for a whole time, whatever news comes, and meanwhile answers the consumer.
+func (r *run) rest(ctx context.Context, d time.Duration) (err error) {
+	for until := time.Now().Add(d); err == nil && time.Now().Before(until); {
+		err = r.wait(ctx, time.Until(until))
+	}
+	return err
+}
+
 func pause(ctx context.Context, d time.Duration) error {
 	select {
 	case <-ctx.Done():
@@ -201,15 +208,6 @@ func pause(ctx context.Context, d time.Duration) error {
 	case <-time.After(d):
 		return nil
 	}
-}
-
-// writeMark writes a mark in a transaction of its own, and returns its position.
-func writeMark(ctx context.Context, shard inspect.Query, kind mark.Kind) (LSN, error) {
-	rows, err := shard(ctx, mark.Mark{Kind: kind}.Flush())
-	if err != nil {
-		return 0, err
-	}
-	return pgoutput.ParseLSN(rows[0][0])
 }
 
 // prepared returns the names of the prepared transactions of proxies on a shard.

@@ -15,6 +15,7 @@ import (
 	"shardproxy/changes/slots"
 	"shardproxy/cluster"
 	"shardproxy/topology"
+	"shardproxy/topology/inspect"
 	"shardproxy/wire"
 )
 
@@ -30,7 +31,7 @@ type Login struct {
 	User        *cluster.User
 	Database    string            // as the client wrote it
 	Shard       string            // "": all shards
-	Replication bool              // without it, the client only reads the tables of Shard, for its first copy
+	Replication bool              // if false, the client only reads the tables of Shard, for its first copy
 	Settings    map[string]string // from its startup message
 
 	// Taken waits until all that was written to the client has left the proxy. A stream keeps no backlog: the shards keep its changes.
@@ -60,7 +61,7 @@ func (v *Server) Serve(ctx context.Context, conn net.Conn, login Login) error {
 	case errors.Is(err, io.EOF) && !errors.As(err, new(*linkError)):
 		return nil
 	}
-	e := *told(err)
+	e := *clientError(err)
 	e.Severity, e.SeverityText = wire.SeverityFatal, ""
 	s.out.Write(e.Append(nil))
 	_ = s.out.Flush() // the client may have gone
@@ -87,8 +88,8 @@ func safely(c *cluster.Cluster, f func() error) (err error) {
 	return f()
 }
 
-// told returns err as a client gets it.
-func told(err error) *wire.Error {
+// clientError returns err as a client gets it.
+func clientError(err error) *wire.Error {
 	if e, ok := errors.AsType[*wire.Error](err); ok {
 		return e
 	}
@@ -100,7 +101,7 @@ func notice(format string, args ...any) *wire.Error {
 }
 
 // ask returns a query of a shard's primary, as the service role.
-func ask(c *cluster.Cluster, shard *topology.Shard) func(context.Context, string) ([][]string, error) {
+func ask(c *cluster.Cluster, shard *topology.Shard) inspect.Query {
 	return func(ctx context.Context, sql string) (rows [][]string, err error) {
 		ctx, cancel := context.WithTimeout(ctx, backend.ServiceTime)
 		defer cancel()
@@ -113,7 +114,7 @@ func ask(c *cluster.Cluster, shard *topology.Shard) func(context.Context, string
 }
 
 // askFirst is ask for the first shard, which has the rows of package slots.
-func askFirst(c *cluster.Cluster) func(context.Context, string) ([][]string, error) {
+func askFirst(c *cluster.Cluster) inspect.Query {
 	return ask(c, &c.Snapshot().Shards[0])
 }
 

@@ -84,8 +84,8 @@ func (s *session) linkAll(ctx context.Context, snap *topology.Snapshot) error {
 	return err
 }
 
-// linksAll reports whether there is a link to each shard of a map.
-func (s *session) linksAll(snap *topology.Snapshot) bool {
+// hasEachShard reports whether there is a link to each shard of a map.
+func (s *session) hasEachShard(snap *topology.Snapshot) bool {
 	return slices.EqualFunc(s.links, snap.Shards, func(l *link, shard topology.Shard) bool { return l.shard.Name == shard.Name })
 }
 

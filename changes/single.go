@@ -60,7 +60,7 @@ func (r *run) warnOfTruncate(t *transaction) {
 	table := t.truncates[0].relations[0].name
 	r.cluster.Config.Log.Warn("TRUNCATE comes in the stream of each shard; a consumer that has one table for all may lose rows", "slot", r.command.slot, "table", table)
 	warning := notice("TRUNCATE of %s only means the rows of shard %s", table, r.Shard).WithHint("If subscriptions share that table, copy it again.")
-	warning.Severity = "WARNING"
+	warning.Severity = wire.SeverityWarning
 	r.consumer.buffer = warning.AppendNotice(r.consumer.buffer)
 }
 
@@ -89,10 +89,8 @@ func (r *run) awaitPeer(ctx context.Context, t *transaction) error {
 			r.consumer.buffer = notice("key ranges have moved here from shard %s: this stream waits until replication slot \"%s\" has confirmed %s",
 				old, slots.Name(consumer, old), t.after.LSN).AppendNotice(r.consumer.buffer)
 		}
-		for next := time.Now().Add(peerEvery); time.Now().Before(next); {
-			if err := r.wait(ctx, time.Until(next)); err != nil {
-				return err
-			}
+		if err := r.rest(ctx, peerEvery); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -18,13 +18,13 @@ import (
 type relation struct {
 	name     topology.TableName
 	oid      uint32   // as the consumer gets it
-	messages [][]byte // that describe it to the consumer: its types, and then itself
+	messages [][]byte // for the consumer: the Type messages, and then the Relation message
 	key      []int    // the columns that identify a row
-	own      bool     // it belongs to shardproxy
+	own      bool     // the table belongs to shardproxy
 
-	usedBy  uint64 // decoder.serial of the last transaction with a row of it
+	usedBy  uint64 // decoder.serial of the last transaction with a row of the table
 	index   uint32 // its place in the relations of that transaction
-	checked bool   // the schema was read since the shard described it
+	checked bool   // the schema was read since the shard described the table
 
 	described bool // the consumer has got messages; this field belongs to the run
 }
@@ -38,9 +38,10 @@ type tables struct {
 	relations map[uint32]*relation
 	types     map[uint32][]byte // the Type message for the consumer, by the shard's OID
 
-	stale   bool // schema and formers must be read again
-	schema  *topology.Schema
-	formers map[topology.TableName][]slots.Former
+	stale    bool // schema and formers must be read again
+	schema   *topology.Schema
+	compared *topology.Schema // the latest schema whose rules checkRules has compared
+	formers  map[topology.TableName][]slots.Former
 }
 
 func newTables(c *cluster.Cluster, l *link, merged bool) *tables {
@@ -101,8 +102,8 @@ func (t *tables) reload(ctx context.Context) (err error) {
 
 // checkRules notices that an operator has given an empty table another rule, which leaves no mark in the log.
 func (t *tables) checkRules() {
-	if now := t.cluster.Snapshot().Schema; t.schema != nil && now != t.schema && !now.Rules.Same(t.schema.Rules) {
-		t.stale = true
+	if now := t.cluster.Snapshot().Schema; t.schema != nil && now != t.compared {
+		t.compared, t.stale = now, t.stale || !now.Rules.Same(t.schema.Rules)
 	}
 }
 

@@ -22,9 +22,9 @@ type transaction struct {
 	commit, end LSN // where its commit record begins and ends
 	time        uint64
 	xid         uint32
-	bare        bool // it is no transaction, but one logical message outside of all
+	bare        bool // this is no transaction, but one logical message outside of all
 
-	tick  bool      // it is sent even without changes
+	tick  bool      // the transaction is sent even without changes
 	after mark.Mark // of kind After, or zero
 	part  mark.Mark // of kind Decides or Part, or zero
 
@@ -38,7 +38,7 @@ type transaction struct {
 	buffer []byte  // the latest ones
 
 	source *source
-	joint  *joint // nil if it is the whole transaction
+	joint  *joint // nil if no other shard has a part
 	sent   bool   // together with the part that has decided
 }
 

@@ -146,7 +146,7 @@ func (r *bareRun) resume(l *session.Lane) (done bool, err error) {
 		return err == nil && found == nil && r.index.Verb == router.DropIndex, err
 	}
 	if found.atWork {
-		return false, wire.Errorf(session.CodeInUse, "index %s is being built by another session", found.name).WithHint("Send the statement again when that has ended.")
+		return false, wire.Errorf(wire.CodeObjectInUse, "index %s is being built by another session", found.name).WithHint("Send the statement again when that has ended.")
 	}
 	like, err := r.s.Answers.Run(l, "CREATE TEMPORARY TABLE "+router.LikeTable+" (LIKE "+r.index.Table+"); "+r.index.Like+
 		"; SELECT pg_catalog.pg_get_indexdef(indexrelid) FROM pg_catalog.pg_index WHERE indrelid = 'pg_temp."+router.LikeTable+"'::pg_catalog.regclass"+

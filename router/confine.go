@@ -16,17 +16,17 @@ import (
 type Confinement struct {
 	Where   string   // a condition on its rows
 	Instead string   // a query that takes its place
-	Columns []string // those that COPY gives if it names none; needed with Where
-	Spread  bool     // other shards have further rows of it
+	Columns []string // the columns of a COPY without a list; needed with Where
+	Spread  bool     // other shards have further rows of the table
 }
 
 // Confined is the text of a simple Query or a Parse, for one shard.
 type Confined struct {
 	SQL     string
-	Control bool // it begins or ends a transaction, or changes a setting
-	Spread  bool // it reads a table that is Spread
-	Scan    bool // it only lists rows of one table. So the answers of several shards can be joined end to end
-	Binary  bool // it is COPY … TO in binary format
+	Control bool // SQL begins or ends a transaction, or changes a setting
+	Spread  bool // SQL reads a table that is Spread
+	Scan    bool // SQL only lists rows of one table. So the answers of several shards can be joined end to end
+	Binary  bool // SQL is COPY … TO in binary format
 }
 
 // Confine rewrites the queries in sql so that they see only some rows. It is for the first copy of a consumer of changes, which bypasses plans.

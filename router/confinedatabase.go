@@ -21,7 +21,7 @@ func (c *Confined) NameDatabase(database string) error {
 	}
 	replace := func(at **pg.Node) (column string) {
 		if column = databaseColumn(*at); column != "" {
-			*at, changed = selectOf("SELECT " + topology.Literal(database) + "::pg_catalog.name").TargetList[0].GetResTarget().Val, true
+			*at, changed = exprOf("%s::pg_catalog.name", topology.Literal(database)), true
 		}
 		return column
 	}

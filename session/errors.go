@@ -11,7 +11,6 @@ import (
 )
 
 const (
-	CodeInUse          = "55006" // object_in_use
 	CodeDuplicateTable = "42P07"
 )
 

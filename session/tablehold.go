@@ -15,7 +15,7 @@ func (s *Conversation) HoldTable(ctx context.Context, table topology.TableName, 
 	h := s.Tx.TableHold
 	if h == nil {
 		if s.Cluster.Snapshot().Rules.Holds() {
-			return wire.Errorf(CodeInUse, "the rows of a table are getting another place already").WithHint("Try again when that has ended.")
+			return wire.Errorf(wire.CodeObjectInUse, "the rows of a table are getting another place already").WithHint("Try again when that has ended.")
 		}
 		h = s.Cluster.NewTableHold(table)
 	}

@@ -1,9 +1,12 @@
 package topology
 
-// IsOwnSchema reports whether a schema on the shards belongs to shardproxy. Streams of changes leave its tables out.
-func IsOwnSchema(name string) bool {
-	return name == "shardproxy" || name == IndexSchema || name == PlaceSchema || name == CatalogSchema
-}
+import "slices"
+
+// OwnSchemas returns the schemas on the shards that belong to shardproxy. Streams of changes leave their tables out.
+func OwnSchemas() []string { return []string{"shardproxy", IndexSchema, PlaceSchema, CatalogSchema} }
+
+// IsOwnSchema reports whether a schema is one of OwnSchemas.
+func IsOwnSchema(name string) bool { return slices.Contains(OwnSchemas(), name) }
 
 // FirstOnly reports whether the first shard has all rows of the table. Then only the changes of that shard count in streams.
 func (t *Table) FirstOnly() bool { return t.Kind == Reference || t.Kind == Single }

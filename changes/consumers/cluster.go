@@ -95,7 +95,7 @@ func (c *Cluster) Drop(ctx context.Context, consumer string) error {
 			WithHint(`SHOW STREAMS lists them. Drop a replication slot of the kind "other" on its shard, with pg_drop_replication_slot.`)
 	}
 	if i := slices.IndexFunc(own, func(s Slot) bool { return s.State == Reading }); i >= 0 {
-		return wire.Errorf(codeInUse, "consumer %q is reading replication slot %s of shard %s", consumer, own[i].Name, own[i].Shard).WithHint("Stop the consumer first.")
+		return wire.Errorf(wire.CodeObjectInUse, "consumer %q is reading replication slot %s of shard %s", consumer, own[i].Name, own[i].Shard).WithHint("Stop the consumer first.")
 	}
 	for _, slot := range own {
 		if slot.State == Missing || slot.State == Unknown {
@@ -116,8 +116,6 @@ func (c *Cluster) Drop(ctx context.Context, consumer string) error {
 	}
 	return nil
 }
-
-const codeInUse = "55006"
 
 func notDropped(consumer string, err error) error {
 	return wire.Errorf(codeOf(err), "consumer %q is not dropped on all shards: %v", consumer, err).WithHint("Repeat the command once that is mended.")
@@ -140,10 +138,8 @@ func (c *Cluster) AwaitConfirmed(ctx context.Context, shard *topology.Shard, wit
 	var end pgoutput.LSN
 	var refused *wire.Error
 	err := c.on(ctx, shard, func(ctx context.Context, query inspect.Query) error {
-		rows, err := query(ctx, mark.Mark{Kind: mark.Tick}.Flush())
-		if err == nil {
-			end, err = pgoutput.ParseLSN(rows[0][0])
-		}
+		var err error
+		end, err = slots.WriteMark(ctx, query, mark.Tick)
 		refused, _ = errors.AsType[*wire.Error](err)
 		return err
 	})
@@ -194,7 +190,7 @@ func unconfirmed(late []Slot) error {
 	for i, s := range late {
 		names[i] = fmt.Sprintf("%s (%s)", s.Consumer, s.State)
 	}
-	return wire.Errorf(codeInUse, "consumers have not confirmed all changes of shard %s: %s", late[0].Shard, strings.Join(names, ", ")).
+	return wire.Errorf(wire.CodeObjectInUse, "consumers have not confirmed all changes of shard %s: %s", late[0].Shard, strings.Join(names, ", ")).
 		WithHint("Let them read to the end, and repeat the command. To give a consumer up on all shards: shardctl streams drop %s.", late[0].Consumer)
 }
 

@@ -66,10 +66,6 @@ func (m Mark) Call() string {
 // SQL returns a statement that writes the mark, and gives no row.
 func (m Mark) SQL() string { return "SELECT " + m.Call() + " OFFSET 1" }
 
-// Flush returns statements for one simple Query that writes the mark in a transaction of its own. The only row has the position. The commit
-// does not wait for replicas.
-func (m Mark) Flush() string { return "SET LOCAL synchronous_commit = local; SELECT " + m.Call() }
-
 // Parse reads the content of a message with Prefix. It returns the zero Mark if words are missing.
 func Parse(content []byte) Mark {
 	words := strings.Split(string(content), "\t")
