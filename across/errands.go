@@ -91,6 +91,7 @@ func (s *Writer) errand(ctx context.Context, told []byte) error {
 	case t.Schema || t.Kind == router.AllBare || t.Kind >= router.Copy && t.Kind != router.Notify:
 		return wire.Errorf(wire.CodeFeatureNotSupported, "a trigger can run only SELECT, INSERT, UPDATE, DELETE, MERGE and NOTIFY on other shards")
 	}
+	s.BeginStatement(t)
 	if t.Draws != nil {
 		if sql, _, err = s.sequences.Fill(ctx, t.Draws, sql); err != nil {
 			return err

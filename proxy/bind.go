@@ -29,6 +29,7 @@ func (s *pipeline) bind(ctx context.Context, body []byte) error {
 	if err != nil {
 		return err
 	}
+	s.BeginStatement(p.Template)
 	if !isOurs(p.Template) {
 		s.NoteHeat(p.Template, len(shards))
 	}
@@ -233,6 +234,7 @@ func (s *pipeline) largeTarget(ctx context.Context) (*session.Prepared, []topolo
 	if err != nil || s.bindMessage.Missed || isOurs(p.Template) || !s.goesAsItIs(p.Template, shards) {
 		return p, shards, err
 	}
+	s.BeginStatement(p.Template)
 	s.NoteHeat(p.Template, 1)
 	if err = s.Planner.Claim(ctx, shards[0]); err == nil {
 		_, err = s.join(ctx, shards[0], p.Template.Write)

@@ -96,6 +96,7 @@ func (s *runner) executePrepared(ctx context.Context, t *router.Template, p *ses
 	if err != nil {
 		return err
 	}
+	s.BeginStatement(inner)
 	s.NoteHeat(inner, len(shards))
 	if !s.Planner.FitsOneShard(inner, shards) {
 		if plain := inner.Combine || inner.Kind == router.All; !plain || inner.Finishes() || inner.GathersFirst() || inner.Feeds() || inner.Staged() ||

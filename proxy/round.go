@@ -189,9 +189,8 @@ func (s *rounds) end(ctx context.Context) {
 			s.EndTableHold()
 		}
 	}
-	if len(s.Answers.Late) > 0 {
-		s.Client.Write(s.Answers.Late)
-		s.Answers.Late = s.Answers.Late[:0]
+	if s.Answers.HasNotifications() {
+		_ = s.Answers.PassNotifications() // the loss of the listening backend ends the session when it rests
 	}
 	s.IgnoresHold, s.MustTell, s.TellsKeys, s.MayEnd, s.Rerun.Drawn, s.Rerun.DrawnBefore = false, false, false, false, nil, nil
 	if s.Parameters.Env.Asks {

@@ -70,6 +70,7 @@ func (s *runner) run(ctx context.Context, t *router.Template, sql string) error 
 	if t.Unbound != "" && s.Parameters.Bound == session.Unbound {
 		return across.ErrUnbound(t)
 	}
+	s.BeginStatement(t)
 	switch t.Kind {
 	case router.Any, router.Keyed, router.Insert, router.Scatter, router.All, router.AllBare, router.Notify, router.Cursor:
 		return s.runOnShards(ctx, t, sql)

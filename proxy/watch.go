@@ -45,6 +45,12 @@ func (s *Session) watchLane(l *session.Lane) error {
 		if s.Client.Buffered() > 0 {
 			return nil
 		}
+		if s.Answers.HasNotifications() { // these arrived while earlier ones waited for their senders
+			if err := s.passNews(l); err != nil || wire.Spoke(s.Client.Conn()) || s.Presence.IsEnding() {
+				return err
+			}
+			continue
+		}
 		l.Conn.Lend(nil)
 		go func() {
 			_, err := l.Conn.Peek(5)
@@ -87,7 +93,7 @@ func (s *Session) passNews(l *session.Lane) error {
 		}
 		switch m[0] {
 		case 'A':
-			s.Client.Write(s.Answers.MarkOwn(l, m))
+			s.Answers.KeepNotification(l, m)
 		case 'N', 'S':
 			s.Client.Write(m)
 		case 'E':
@@ -97,6 +103,9 @@ func (s *Session) passNews(l *session.Lane) error {
 			}
 			return s.passFatal(s.Answers.Lose(l, e))
 		}
+	}
+	if err := s.Answers.PassNotifications(); err != nil {
+		return s.passFatal(err)
 	}
 	if err := s.Client.Flush(); err != nil {
 		return &session.ClientError{Err: err}

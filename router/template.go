@@ -168,6 +168,15 @@ type Template struct {
 	cached cached
 }
 
+// TakesSnapshot reports whether the statement reads or writes rows. PostgreSQL allows SET TRANSACTION only before such a statement, and LOCK must come before it to be of use.
+func (t *Template) TakesSnapshot() bool {
+	switch t.Kind {
+	case Any, Keyed, Scatter, All, Insert, Copy:
+		return !t.Block || t.Declare != ""
+	}
+	return false
+}
+
 // Lend is a sequence from which the body of a function draws numbers. All sequences are those of the first shard, so another shard is lent numbers for the
 // call.
 type Lend struct {

@@ -16,7 +16,8 @@ type Answers struct {
 	parameters *Parameters
 	inUse      *InUse
 
-	Late []byte // notifications of LISTEN, which the client gets at the end of the round
+	notifications []byte   // of LISTEN: the client gets them at the end of the round, see PassNotifications
+	senders       []uint32 // the process ids of other backends in them
 }
 
 // Push sends the lane's unsent messages, with a Flush if no Sync ends them, so that the backend answers.

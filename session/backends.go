@@ -136,28 +136,31 @@ func (s *Backends) Enter(l *Lane) error {
 	if err := s.stamp(l); err != nil {
 		return err
 	}
+	if s.Tx.Open && !l.Begun && l.Synced {
+		if err := s.joinTransaction(l); err != nil {
+			return err
+		}
+	}
 	if s.Tx.Open && l.Begun {
 		s.ListenFor(l)
-		return nil
 	}
-	if !s.Tx.Open || !l.Synced {
-		return nil
-	}
+	return s.awaitParts(l)
+}
+
+// joinTransaction begins the session's transaction on a lane.
+func (s *Backends) joinTransaction(l *Lane) error {
 	l.joined, l.joinedAt, l.Stamped = l.Conn.Settings, s.Tx.Sequence, l.Conn.Epoch
 	l.Begun, l.JoinedIn, l.identity = true, l.UsedIn, transaction.Identity{}
 	if s.Tx.schema == nil {
 		s.Tx.schema = s.Cluster.Snapshot().Schema
 	}
-	if sql, plain := s.Tx.Prelude(s.ShardName(l.Shard)); plain {
+	sql, plain := s.Tx.Prelude(s.ShardName(l.Shard))
+	if plain {
 		l.Execute(sql)
-	} else {
-		l.Query(sql, QueryHidden)
-		if err := s.answers.Receive(l); err != nil {
-			return err
-		}
+		return nil
 	}
-	s.ListenFor(l)
-	return nil
+	l.Query(sql, QueryHidden)
+	return s.answers.Receive(l)
 }
 
 // applySettings gives a lane's backend the settings of the session.

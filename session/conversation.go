@@ -23,6 +23,7 @@ type Conversation struct {
 
 	Lanes []*Lane // the session's backends: those of the current transaction, and pinned ones. Changed only under Presence.Mu
 	Tx    Transaction
+	held  heldLocks
 
 	visits []visit // the shards that the current round has used
 	trace  trace

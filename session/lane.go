@@ -65,6 +65,7 @@ type Lane struct {
 	Begun     bool          // the backend is in a transaction block, opened by the proxy or the client
 	worked    bool          // the backend has done more for the client than describe statements
 	Wrote     bool          // may have written in this transaction: set for all that is not certain to be read-only
+	locking   bool          // may have taken locks since the last BeginStatement
 	current   bool          // the replica has all that was committed before the current statement arrived: see CatchUp
 	shown     bool          // the client may have seen rows of this backend: see seen
 	aside     bool          // has written nothing but entries of global indexes in this transaction
@@ -214,7 +215,7 @@ func (l *Lane) Sync() {
 
 // Writes marks the lane as one that writes rows of these shard keys.
 func (l *Lane) Writes(keys router.Keys) {
-	l.Wrote, l.aside = true, false
+	l.Wrote, l.locking, l.aside = true, true, false
 	l.keys.Add(keys)
 }
 

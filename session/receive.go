@@ -2,7 +2,6 @@ package session
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"slices"
 	"strings"
@@ -161,7 +160,7 @@ func (s *Answers) Answer(l *Lane) error {
 		case 'A', 'N':
 			switch {
 			case typ == 'A':
-				s.Late = append(s.Late, s.MarkOwn(l, m)...)
+				s.KeepNotification(l, m)
 			case bytes.Contains(m, crashNotice): // the connection ends next, and the client gets an error if that concerns it
 			case l.Copied != nil:
 				l.Copied.take(m)
@@ -392,15 +391,6 @@ func (s *Answers) TakeMessage(l *Lane, want Reply, typ byte, m []byte) (ends boo
 		return want == ExecuteReply || want == ExecuteMerged || want == ExecuteTag || want == ExecuteHidden || want == ExecutePull || want == executeIdentity
 	}
 	return false
-}
-
-// MarkOwn returns the notification m. If the session itself sent the NOTIFY, the process id in m becomes the one that the client was given at login:
-// applications recognise their own notifications by it.
-func (s *Answers) MarkOwn(l *Lane, m []byte) []byte {
-	if len(m) >= 9 && binary.BigEndian.Uint32(m[5:]) == l.Conn.Key.PID {
-		binary.BigEndian.PutUint32(m[5:], s.Key.PID)
-	}
-	return m
 }
 
 // takeDescription takes the second part of the answer to the lane's oldest question. m is a RowDescription or NoData

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -41,6 +42,10 @@ func (s *Control) commitTwoPhase(ctx context.Context) error {
 	}
 	slices.SortStableFunc(writers, func(a, b *Lane) int { return a.turn() - b.turn() })
 	first, others := writers[0], writers[1:]
+	if err := s.checkDeferred(writers); err != nil {
+		_ = s.Rollback()
+		return err
+	}
 	if err := s.Cluster.Decisions.Install(ctx, &s.Routes.Snap.Shards[first.Shard]); err != nil {
 		_ = s.Rollback()
 		return err
@@ -48,8 +53,13 @@ func (s *Control) commitTwoPhase(ctx context.Context) error {
 	commit := transaction.TwoPhase{
 		GID: transaction.NewGID(s.Cluster.Config.Cluster, s.ShardName(first.Shard)), Decider: s.committing(first),
 		BeforePrepare: func() error { return s.asLoginUser(others) }, Log: s.Cluster.Config.Log,
-		Streamed: s.Cluster.Snapshot().Schema.Streamed, Epoch: s.Routes.Snap.Epoch,
+		Streamed: s.Cluster.Snapshot().Schema.Streamed, Epoch: s.Routes.Snap.Epoch, Notifies: first.Shard == 0 && s.held.notifies,
 	}
+	defer func() {
+		if slices.Contains(s.Lanes, first) {
+			commit.Release()
+		}
+	}()
 	for _, l := range others {
 		if l.turn() == lastTurn {
 			commit.Entries = append(commit.Entries, s.committing(l))
@@ -76,6 +86,25 @@ func (s *Control) commitTwoPhase(ctx context.Context) error {
 	}
 	s.afterEnd(true)
 	return nil
+}
+
+// checkDeferred runs what the transaction has deferred, before any part is prepared. A check may wait for the lock of another transaction, and that one for a
+// prepared part. Nobody would find this deadlock, as a prepared part belongs to no session.
+func (s *Control) checkDeferred(writers []*Lane) error {
+	if !s.Tx.Defers && !s.CurrentSchema().Postpones() {
+		return nil
+	}
+	for _, l := range writers {
+		l.Notices = true
+		l.Query("SET CONSTRAINTS ALL IMMEDIATE", QueryHidden)
+		_ = l.Conn.Flush() // so that all shards work at the same time; Receive reports a failure
+	}
+	var failed error
+	for _, l := range writers {
+		failed = cmp.Or(failed, s.answers.Receive(l))
+		l.Notices = false
+	}
+	return failed
 }
 
 // committingLane is a Lane as transaction.TwoPhase uses it.

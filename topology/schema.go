@@ -157,6 +157,7 @@ type Table struct {
 	Definition  string      // of a view: its query, with the schema before each table and function outside pg_catalog
 	Triggers    bool        // the table, a partition or a child has triggers of users, or rewrite rules; a view has rules besides its own SELECT
 	Fires       []Trigger   // the triggers of the table itself
+	Postpones   bool        // it has a constraint or trigger that is INITIALLY DEFERRED
 	PartsFire   bool        // a statement on the table may also fire triggers of its partitions or child tables
 	Stored      bool        // a materialized view: each shard has the rows of the last refresh on that shard
 	Sequence    bool        // it is a sequence (of Kind Other), whose numbers come from the first shard
@@ -278,7 +279,7 @@ func NewSchema(d Description, rules KeyRules) *Schema {
 	return s
 }
 
-// Special returns the tables of IndexSchema, the tables with triggers of users, and the tables without a fence. Usually these are few, though a schema may have
+// Special returns the tables of IndexSchema, the tables with triggers of users or deferred constraints, and the tables without a fence. Usually these are few, though a schema may have
 // thousands of tables.
 func (s *Schema) Special() iter.Seq2[TableName, *Table] {
 	if s.special == nil { // it was not read from a database
@@ -304,7 +305,7 @@ func special(relations map[uint32]*Relation, oids iter.Seq[uint32], tables map[T
 }
 
 func (t *Table) special() bool {
-	return t.Schema == IndexSchema || len(t.Fires) > 0 || t.LacksFence() || t.Unshared
+	return t.Schema == IndexSchema || len(t.Fires) > 0 || t.Postpones || t.LacksFence() || t.Unshared
 }
 
 // LacksFence reports whether the table should have a fence but has none.

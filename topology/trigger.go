@@ -55,6 +55,16 @@ func (s *Schema) Fires() bool {
 	return false
 }
 
+// Postpones reports whether any table has a constraint or trigger that waits for the end of each transaction.
+func (s *Schema) Postpones() bool {
+	for _, t := range s.Special() {
+		if t.Postpones {
+			return true
+		}
+	}
+	return false
+}
+
 // Defers reports whether any table has a trigger that may fire at the end of a transaction.
 func (s *Schema) Defers() bool {
 	for _, t := range s.Special() {

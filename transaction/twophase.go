@@ -54,12 +54,15 @@ type TwoPhase struct {
 	Streamed bool
 	Epoch    topology.Epoch
 
+	// Notifies says that the Decider may have sent notifications. Listeners then keep them back until Release.
+	Notifies bool
+
 	BeforePrepare func() error // is called when Rows and Entries owe no answers
 	Log           *slog.Logger
 }
 
 // Decide runs the first phase, and commits the Decider. After Committed the caller must call Finish. After Aborted nothing is left
-// prepared, and the caller must roll back the lanes. After Unknown, Recovery ends what is prepared.
+// prepared, and the caller must roll back the lanes. Release comes last in both cases. After Unknown, Recovery ends what is prepared.
 func (t *TwoPhase) Decide(ctx context.Context) (Fate, error) {
 	others := slices.Concat(t.Rows, t.Entries)
 	if err := t.record(others); err != nil {
@@ -86,6 +89,14 @@ func (t *TwoPhase) Finish() {
 	t.end("COMMIT", t.Entries)
 }
 
+// Release lets listeners have the notifications of the Decider, which must be outside of a transaction.
+func (t *TwoPhase) Release() {
+	if t.Notifies {
+		t.Decider.Send(freeSenderSQL)
+		t.Decider.Receive() // a connection that is lost has lost the lock, too
+	}
+}
+
 // nameOn is the name, as an SQL literal, of the part that a lane prepares.
 func (t *TwoPhase) nameOn(l Lane) string { return backend.Literal(GIDOn(t.GID, l.Shard())) }
 
@@ -98,7 +109,11 @@ func (t *TwoPhase) record(others []Lane) error {
 	for i, l := range others {
 		shards[i], names[i] = l.Shard(), backend.Literal(l.Shard())
 	}
-	t.Decider.Send(t.markSQL(mark.Decides, shards...) +
+	hold := ""
+	if t.Notifies {
+		hold = holdSenderSQL
+	}
+	t.Decider.Send(hold + t.markSQL(mark.Decides, shards...) +
 		"INSERT INTO shardproxy.commits (gid, participants) VALUES (" + backend.Literal(t.GID) + ", ARRAY[" + strings.Join(names, ",") + "])")
 	return nil
 }
@@ -121,8 +136,13 @@ func (t *TwoPhase) prepare(lanes []Lane) (prepared []Lane, err error) {
 	if err := t.BeforePrepare(); err != nil {
 		return nil, err
 	}
+	all, shared := GroupOf(t.Decider.Shard()), Groups(0) // shared: the groups with more than one shard of the transaction
 	for _, l := range lanes {
-		l.Send(t.markSQL(mark.Part, t.Decider.Shard()) + "PREPARE TRANSACTION " + t.nameOn(l))
+		g := GroupOf(l.Shard())
+		all, shared = all|g, shared|all&g
+	}
+	for _, l := range lanes {
+		l.Send(holdPartSQL(t.nameOn(l), all&^GroupOf(l.Shard())|shared) + t.markSQL(mark.Part, t.Decider.Shard()) + "PREPARE TRANSACTION " + t.nameOn(l))
 	}
 	for _, l := range lanes {
 		a := l.Receive()

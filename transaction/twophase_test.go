@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
 
 	"shardproxy/wire"
@@ -41,7 +42,8 @@ func (l *scriptedLane) Prepared()            {}
 func (l *scriptedLane) LeaveOver(sql string) { l.leftOver = append(l.leftOver, sql) }
 
 func (l *scriptedLane) Send(sql string) {
-	verb := verbOf.FindString(sql)
+	statements := strings.Split(sql, "; ")
+	verb := verbOf.FindString(statements[len(statements)-1])
 	*l.journal = append(*l.journal, l.name+" "+verb)
 	fails := l.failsAt == verb
 	if !l.lost && (!fails || l.fault == lostBehind) {

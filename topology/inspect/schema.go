@@ -237,7 +237,8 @@ func tablesSQL(some bool) string {
 		       array_to_string(ARRAY(SELECT i.inhparent FROM pg_inherits i WHERE i.inhrelid = c.oid ORDER BY i.inhseqno), ','),
 		       CASE WHEN n.nspname = '` + topology.IndexSchema + `' THEN obj_description(c.oid, 'pg_class') END, ` + uniquesSQL + `, ` + foreignKeysSQL + `, ` + actionsSQL + `,
 		       CASE WHEN c.relkind = 'p' THEN (SELECT json_agg(a.attname) FROM pg_partitioned_table d JOIN pg_attribute a ON a.attrelid = d.partrelid AND a.attnum = ANY (d.partattrs)
-		               WHERE d.partrelid = c.oid) END, ` + checksSQL + `, ` + filtersSQL + `, ` + watchesSQL + `, ` + firedSQL + `
+		               WHERE d.partrelid = c.oid) END, ` + checksSQL + `, ` + filtersSQL + `, ` + watchesSQL + `, ` + firedSQL + `,
+		       EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND t.tginitdeferred)
 		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 		WHERE c.relkind IN ('r', 'p', 'v', 'm', 'S', 'f') AND ` + UserNamespace + `
 		AND NOT (c.relname ~ '^pg_' AND EXISTS (SELECT FROM pg_class s WHERE s.relname = c.relname AND s.relnamespace = 'pg_catalog'::regnamespace))` + among("c.oid", some)
@@ -246,7 +247,7 @@ func tablesSQL(some bool) string {
 func (l *loader) takeTables(rows [][]string) error {
 	l.tables = make(map[uint32]*topology.Relation, len(rows))
 	for _, row := range rows {
-		f, err := newFields(row, 20)
+		f, err := newFields(row, 21)
 		if err != nil {
 			return err
 		}
@@ -267,6 +268,7 @@ func (l *loader) takeTables(rows [][]string) error {
 		}
 		fired := f.number()
 		t.Fired, t.Told = topology.TriggerEvents(fired), topology.TriggerEvents(fired>>8)
+		t.Postpones = f.bool()
 		if f.err != nil {
 			return f.err
 		}
