@@ -26,6 +26,7 @@ const ownSchema = "shardproxy"
 func (a *definer) ddl(n *pg.Node) {
 	t := a.t
 	t.Kind, t.Write, t.Schema = All, true, true
+	defer a.eventTriggers(n) // by then it is known whether the statement is about roles or databases, which fire none
 	if a.definesTemporary(n) || a.definesUnshared(n) {
 		return
 	}

@@ -209,6 +209,7 @@ type Routine struct {
 	Schema     string
 	Definition string // its CREATE FUNCTION. Types have their schema in front. Names in the body are as the user wrote them, but with their schema in a body of BEGIN ATOMIC
 	Sending    string // of a function with errands: its CREATE FUNCTION as the shards have it, see WithErrands; "" for any other function
+	Event      bool   // an event trigger runs it that is not disabled
 }
 
 // Operator describes all operators with the same name together, except for those of PostgreSQL and of extensions.

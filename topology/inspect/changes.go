@@ -66,13 +66,13 @@ const relationsSetting = "shardproxy.relations"
 // those for reading and writing rows. If a savepoint is rolled back, its locks are released. A relation or column may get another name. Then the definitions of views
 // and the defaults and policies that use it change, too, so changedSQL adds these relations.
 //
-// To find other changes, such as those of functions, it looks at how many rows of the system catalogs the session has changed: see FlushCounts. For functions and
-// operators, each change counts. For other objects, such as types, only updates count: no table that is already known can use a new object.
+// To find other changes, such as those of functions, it looks at how many rows of the system catalogs the session has changed: see FlushCounts. For functions,
+// operators and event triggers, each change counts. For other objects, such as types, only updates count: no table that is already known can use a new object.
 const changedSQL = `
 		SELECT ` + stateSQL + `, current_setting('transaction_isolation') <> 'read committed',
-		       (SELECT CASE WHEN current_setting('track_counts')::bool THEN sum(pg_stat_get_xact_tuples_updated(c) + CASE WHEN c IN ('pg_proc'::regclass, 'pg_operator'::regclass)
+		       (SELECT CASE WHEN current_setting('track_counts')::bool THEN sum(pg_stat_get_xact_tuples_updated(c) + CASE WHEN c IN ('pg_proc'::regclass, 'pg_operator'::regclass, 'pg_event_trigger'::regclass)
 				THEN pg_stat_get_xact_tuples_inserted(c) + pg_stat_get_xact_tuples_deleted(c) ELSE 0 END) + ` + domainChecksSQL + ` END
-			FROM unnest('{pg_proc,pg_operator,pg_type,pg_enum,pg_collation,pg_namespace,pg_ts_config,pg_ts_dict}'::regclass[]) c),
+			FROM unnest('{pg_proc,pg_operator,pg_event_trigger,pg_type,pg_enum,pg_collation,pg_namespace,pg_ts_config,pg_ts_dict}'::regclass[]) c),
 		       set_config('` + relationsSetting + `', '{' || array_to_string(ARRAY(
 				SELECT DISTINCT o.oid
 				FROM (SELECT DISTINCT relation FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'relation' AND relation >= 16384

@@ -413,7 +413,8 @@ func (l *loader) readFunctions(ctx context.Context) (map[string]topology.Functio
 	const query = `
 		SELECT p.proname, max(p.provolatile::text), bool_and(p.pronamespace = 'pg_catalog'::regnamespace),
 		       bool_or(p.prokind = 'a'), bool_or(p.proretset),
-		       json_agg(json_build_object('Schema', n.nspname, 'Definition', pg_get_functiondef(p.oid)) ORDER BY n.nspname, p.oid) FILTER (WHERE own.made),
+		       json_agg(json_build_object('Schema', n.nspname, 'Definition', pg_get_functiondef(p.oid),
+				'Event', p.oid IN (SELECT e.evtfoid FROM pg_event_trigger e WHERE e.evtenabled IN ('O', 'A'))) ORDER BY n.nspname, p.oid) FILTER (WHERE own.made),
 		       bool_or(own.made IS NOT TRUE),
 		       CASE WHEN bool_or(p.prokind = 'a' AND p.oid >= 16384) THEN (
 				SELECT json_agg(DISTINCT jsonb_build_object('Schema', sn.nspname, 'Name', s.proname)) FROM pg_aggregate g
