@@ -120,6 +120,22 @@ func (c *Console) showEpoch() [][]any {
 	return [][]any{{int64(snap.Epoch), orNull(snap.Cluster), checksum(snap.Checksum())}}
 }
 
+func (c *Console) showLevel() [][]any {
+	schema := c.src.Snapshot().Schema
+	return [][]any{{int64(schema.Levels.Needed), int64(topology.KnownLevel), upgradeState(schema)}}
+}
+
+// upgradeState says how the feature level of the cluster compares with that of this proxy.
+func upgradeState(schema *topology.Schema) string {
+	switch {
+	case schema.Levels.Check() != nil:
+		return "this proxy is too old"
+	case schema.Fenced && schema.Levels.UpgradeDue():
+		return "due"
+	}
+	return "not due"
+}
+
 func checksum(sum uint64) string { return fmt.Sprintf("%016x", sum) }
 
 // showRules lists the rules in the order in which they are tried.

@@ -2,16 +2,19 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
 	"shardproxy/globalindex"
+	"shardproxy/topology"
+	"shardproxy/upgrade"
 	"shardproxy/wire"
 )
 
-// Uniques makes unique indexes hold over all shards: see globalindex.Builder.
+// Uniques makes unique indexes hold over all shards: see globalindex.Builder. To build them is the last step of an upgrade: see upgrade.Upgrader.
 type Uniques interface {
-	Build(ctx context.Context, wanted func(globalindex.Index) bool) ([]globalindex.Result, error)
+	Upgrade(ctx context.Context, force bool) ([]globalindex.Result, error)
 	Check(ctx context.Context) ([]globalindex.Difference, error)
 	Mend(ctx context.Context) ([]globalindex.Result, error)
 }
@@ -19,15 +22,13 @@ type Uniques interface {
 // uniqueTimeout ends the work on unique indexes. It can be continued.
 const uniqueTimeout = 24 * time.Hour
 
-// uniques returns the verbs for unique indexes. The answer has one row per index that is not held by its shards alone, or
+// uniques returns the verbs for unique indexes and upgrades. The answer has one row per index that is not held by its shards alone, or
 // one per value that several rows have.
 func uniques() []verb {
 	return []verb{
 		{
 			name: "UNIQUE BUILD", help: "make the unique indexes of existing tables hold over all shards",
-			role: RoleAdmin, fields: fields(uniqueColumns), alone: true, read: readUnique(func(ctx context.Context, u Uniques) ([][]any, error) {
-				return resultRows(u.Build(ctx, globalindex.Every))
-			}),
+			role: RoleAdmin, fields: fields(uniqueColumns), alone: true, read: readUnique(upgradeWork(false)),
 		},
 		{
 			name: "UNIQUE CHECK", help: "compare the global indexes with the rows; changes nothing",
@@ -39,6 +40,14 @@ func uniques() []verb {
 				return resultRows(u.Mend(ctx))
 			}),
 		},
+		{
+			name: "UPGRADE FORCE", help: "UPGRADE, even while older proxies run: they stop serving",
+			role: RoleAdmin, fields: fields(uniqueColumns), alone: true, read: readUnique(upgradeWork(true)),
+		},
+		{
+			name: "UPGRADE", help: "bring the shards to the feature level of this proxy, unless older proxies run",
+			role: RoleAdmin, fields: fields(uniqueColumns), alone: true, read: readUnique(upgradeWork(false)),
+		},
 	}
 }
 
@@ -46,6 +55,10 @@ const uniqueColumns = "table index rows# status problem hint"
 
 // uniqueWork does the work of a verb, and returns its rows.
 type uniqueWork func(context.Context, Uniques) ([][]any, error)
+
+func upgradeWork(force bool) uniqueWork {
+	return func(ctx context.Context, u Uniques) ([][]any, error) { return resultRows(u.Upgrade(ctx, force)) }
+}
 
 // readUnique reads a verb without arguments.
 func readUnique(work uniqueWork) func(a *arguments) (reply, *wire.Error) {
@@ -67,7 +80,14 @@ func (s *session) uniques(ctx context.Context, work uniqueWork) (rows [][]any, _
 		rows, err = work(limited, s.console.cfg.Uniques)
 		return err
 	})
-	if err != nil {
+	var older *upgrade.OlderProxiesError
+	var tooOld *topology.LevelError
+	switch {
+	case errors.As(err, &older):
+		return nil, wire.Errorf(wire.CodeObjectNotInPrerequisite, "%v", err).WithHint("Restart them with the new version, or stop them. shardctl upgrade --force locks them out.")
+	case errors.As(err, &tooOld):
+		return nil, wire.Errorf(wire.CodeObjectNotInPrerequisite, "%v", tooOld).WithHint("Ask a newer proxy.")
+	case err != nil:
 		return nil, wire.Errorf(wire.CodeInternalError, "%v", err).WithHint("Repeat the command: it goes on with what is missing.")
 	}
 	s.console.cfg.Log.Info("unique indexes examined", "user", s.user, "from", s.client.Conn().RemoteAddr().String(), "rows", len(rows))

@@ -156,6 +156,10 @@ func verbs() []verb {
 			"epoch# cluster checksum", (*Console).showEpoch,
 		),
 		show(
+			"SHOW LEVEL", "the feature level that the cluster needs, that of this proxy, and whether UPGRADE is due",
+			"cluster_level# proxy_level# upgrade", (*Console).showLevel,
+		),
+		show(
 			"SHOW RULES", "what places the tables; the first rule that fits decides, in this order",
 			"rule table column", (*Console).showRules,
 		),

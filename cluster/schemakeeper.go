@@ -20,6 +20,7 @@ type SchemaKeeper struct {
 	service *backend.Service
 	pools   *backend.Pools // of sessions
 	current *InForce
+	level   *LevelGuard
 	log     *slog.Logger
 
 	mu     sync.Mutex         // held while the schema is read and while the snapshot is changed; guards the two below
@@ -39,8 +40,8 @@ type SchemaKeeper struct {
 // wholeAfter is how long after the last change through this proxy all is read again: it finds what was changed past the proxies meanwhile.
 const wholeAfter = 10 * time.Second
 
-func newSchemaKeeper(service *backend.Service, pools *backend.Pools, current *InForce, log *slog.Logger) *SchemaKeeper {
-	return &SchemaKeeper{service: service, pools: pools, current: current, log: log}
+func newSchemaKeeper(service *backend.Service, pools *backend.Pools, current *InForce, level *LevelGuard, log *slog.Logger) *SchemaKeeper {
+	return &SchemaKeeper{service: service, pools: pools, current: current, level: level, log: log}
 }
 
 // Publish puts next in force. Where the rules for tables have changed, it reads the schema again first.
@@ -210,6 +211,7 @@ func (k *SchemaKeeper) load(ctx context.Context, c *backend.Conn, snap *topology
 	if err != nil {
 		return nil, fmt.Errorf("read the schema: %w", err)
 	}
+	_ = k.level.Note(schema.Levels) // sessions ask the guard themselves
 	return schema, nil
 }
 

@@ -17,6 +17,7 @@ type Cluster struct {
 	live   atomic.Pointer[Live]
 
 	InForce *InForce      // the map
+	Level   *LevelGuard   // stops the proxy if the cluster needs a newer one
 	Schema  *SchemaKeeper // reads the schema that belongs to the map
 	Router  *router.Router
 	Homes   *router.Homes // the shards on which look-ups have found rows

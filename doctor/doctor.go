@@ -108,6 +108,7 @@ func (d *Doctor) Examine(ctx context.Context, care Care) ([]Finding, error) {
 	x.judgeSettings(shards)
 	x.judgeSchemas(ctx, shards)
 	x.lookAtFences(ctx, shards)
+	x.judgeLevels(shards)
 	x.judgeTables(ctx, shards)
 	x.judgeCommits(shards)
 	x.judgeMoves(ctx, shards, care == Clean)

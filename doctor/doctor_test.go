@@ -58,6 +58,12 @@ func newClinic(t *testing.T, shards int) *clinic {
 			t.Fatalf("InstallAll = %+v, want no problem", r)
 		}
 	}
+	newest := topology.Levels{Needed: topology.KnownLevel, Installed: topology.KnownLevel}
+	for shard := range topology.ShardID(shards) {
+		if err := c.onShard(t.Context(), shard, func(query inspect.Query) error { return fence.RaiseLevels(t.Context(), query, newest) }); err != nil {
+			t.Fatal(err)
+		}
+	}
 	return c
 }
 
@@ -147,6 +153,7 @@ replicas ok [] 0 replicas answer and are in recovery
 settings ok [] encoding, collation and 18 settings are the same on 3 shards
 schema ok [] 3 shards have the same schema
 fences ok [] 3 fences are as the map wants it
+feature level ok [] the shards have the level of this proxy
 tables ok [] 4 tables are placed
 commits ok [] nothing is left of commits over several shards
 moves ok [] 0 moves are under way; nothing is left of others`

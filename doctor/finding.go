@@ -27,6 +27,7 @@ const (
 	checkSettings  = "settings"
 	checkSchema    = "schema"
 	checkFences    = "fences"
+	checkLevel     = "feature level"
 	checkTables    = "tables"
 	checkCommits   = "commits"
 	checkMoves     = "moves"
@@ -37,7 +38,7 @@ const (
 )
 
 var checks = []string{
-	checkCatalog, checkPeers, checkPrimaries, checkReplicas, checkSettings, checkSchema, checkFences, checkTables, checkCommits,
+	checkCatalog, checkPeers, checkPrimaries, checkReplicas, checkSettings, checkSchema, checkFences, checkLevel, checkTables, checkCommits,
 	checkMoves, checkStreams, checkReference, checkPlacement, checkEntries,
 }
 

@@ -30,6 +30,7 @@ type visit struct {
 	sum      string           // fingerprint of its schema
 	invalid  []invalidIndex
 	streams  streams
+	levels   *topology.Levels // nil: the shard has no fence
 }
 
 // shardVisit is what was found on the nodes of one shard.
@@ -99,7 +100,7 @@ func (x *examination) visitPrimary(ctx context.Context, shard string, node topol
 			return nil // a replica has the same objects as its primary
 		}
 		var errs []error
-		for _, read := range []func(context.Context, inspect.Query, *visit) error{readSum, readPrepared, readRecords, readLeft, readInvalid} {
+		for _, read := range []func(context.Context, inspect.Query, *visit) error{readSum, readPrepared, readRecords, readLeft, readInvalid, readLevels} {
 			errs = append(errs, read(ctx, query, v))
 		}
 		return errors.Join(append(errs, x.readStreams(ctx, query, shard, v))...)

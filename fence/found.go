@@ -16,6 +16,8 @@ type found struct {
 	schema, table access
 	commits       bool // the table shardproxy.commits exists
 	rows          int  // rows of shardproxy.fence; 1 in a sound fence
+	view          bool // shardproxy.fence is a view: see lockOutLevelZero
+	levels        topology.Levels
 	shard         string
 	epoch         topology.Epoch
 	functions     map[string]foundFunction // by name
@@ -61,19 +63,21 @@ func read(ctx context.Context, tx *transaction) (*found, error) {
 	return h, nil
 }
 
+// readState returns a *topology.LevelError for a shard that needs a newer program, whose fence this one must not touch.
 func (h *found) readState(ctx context.Context, tx *transaction) error {
-	rows, err := tx.rows(ctx, 3, `
+	rows, err := tx.rows(ctx, 4, `
 		SELECT (SELECT has_schema_privilege('public', n.oid, 'usage') FROM pg_namespace n WHERE n.nspname = 'shardproxy'),
 		       (SELECT has_table_privilege('public', c.oid, 'select') FROM pg_class c WHERE c.oid = to_regclass('shardproxy.fence')),
-		       to_regclass('shardproxy.commits') IS NOT NULL`)
+		       to_regclass('shardproxy.commits') IS NOT NULL, (SELECT c.relkind = 'v' FROM pg_class c WHERE c.oid = to_regclass('shardproxy.fence'))`)
 	if err != nil || len(rows) != 1 {
 		return cmp.Or(err, errors.New("no answer"))
 	}
 	h.schema, h.table, h.commits = parseAccess(rows[0][0]), parseAccess(rows[0][1]), rows[0][2] == "t"
+	h.view = rows[0][3] == "t"
 	if h.table == absent {
 		return nil
 	}
-	if rows, err = tx.rows(ctx, 2, "SELECT epoch, shard FROM shardproxy.fence"); err != nil {
+	if rows, err = tx.rows(ctx, 3, "SELECT epoch, shard, "+topology.LevelsSQL+" FROM shardproxy.fence"); err != nil {
 		return err
 	}
 	h.rows = len(rows)
@@ -82,9 +86,9 @@ func (h *found) readState(ctx context.Context, tx *transaction) error {
 		if err != nil {
 			return fmt.Errorf("shardproxy.fence has epoch %q", row[0])
 		}
-		h.epoch, h.shard = topology.Epoch(epoch), row[1]
+		h.epoch, h.shard, h.levels = topology.Epoch(epoch), row[1], topology.ParseLevels(row[2])
 	}
-	return nil
+	return h.levels.Check()
 }
 
 func parseAccess(value string) access {

@@ -1,5 +1,7 @@
 package fence
 
+import "shardproxy/topology"
+
 // Schema has the objects of a fence. ConstraintEpoch and ConstraintOwner are the constraints that a refusal names:
 // ConstraintEpoch for a write by a map that is too old (40001), ConstraintOwner for a row that the shard does not own
 // (23514).
@@ -9,9 +11,9 @@ const (
 	ConstraintOwner = "shardproxy_owner"
 )
 
-// IsInstalled asks whether a shard has a fence. ReadEpoch asks for the epoch of the fence, and for the isolation
-// level of the transaction that reads it. Both work under every setting of a session.
+// IsInstalled asks whether a shard has a fence. ReadEpoch asks for the epoch of the fence, for the isolation
+// level of the transaction that reads it, and for the feature levels of the shard. Both work under every setting of a session.
 const (
 	IsInstalled = "SELECT pg_catalog.to_regclass('shardproxy.fence') IS NOT NULL"
-	ReadEpoch   = "SELECT epoch, pg_catalog.current_setting('transaction_isolation') FROM shardproxy.fence"
+	ReadEpoch   = "SELECT epoch, pg_catalog.current_setting('transaction_isolation'), " + topology.LevelsSQL + " FROM shardproxy.fence"
 )

@@ -52,6 +52,9 @@ func Every(Index) bool { return true }
 // wanted says yes. Who runs it again goes on with what is missing.
 func (b *Builder) Build(ctx context.Context, wanted func(Index) bool) (results []Result, err error) {
 	err = b.alone(ctx, func() (err error) {
+		if err := b.install(ctx); err != nil {
+			return err
+		}
 		results, err = b.build(ctx, wanted)
 		return err
 	})
@@ -77,16 +80,18 @@ func (b *Builder) alone(ctx context.Context, f func() error) error {
 	})
 }
 
-func (b *Builder) build(ctx context.Context, wanted func(Index) bool) ([]Result, error) {
+// install gives all shards the functions of this version. Older proxies may not work with them, so a client's statement (Follow) never installs them.
+func (b *Builder) install(ctx context.Context) error {
 	if err := b.onEach(ctx, func(query inspect.Query) error { return b.ready(ctx, query) }); err != nil {
-		return nil, err
+		return err
 	}
 	if err := b.placeNulls(ctx); err != nil {
-		return nil, err
+		return err
 	}
-	if err := b.onEach(ctx, func(query inspect.Query) error { return Install(ctx, query) }); err != nil {
-		return nil, err
-	}
+	return b.onEach(ctx, func(query inspect.Query) error { return Install(ctx, query) })
+}
+
+func (b *Builder) build(ctx context.Context, wanted func(Index) bool) ([]Result, error) {
 	schema, err := b.schema(ctx)
 	if err != nil {
 		return nil, err

@@ -113,6 +113,10 @@ func (s *Server) authenticate(ctx context.Context, conn net.Conn) (_ *wire.Accep
 		return nil, nil, "", s.refuse(conn, wire.Fatalf(wire.CodeInvalidCatalogName, "database \"%s\" does not exist", startup.Database()).
 			WithHint("The databases are %s and %s.", s.Config.Database, ConsoleDatabase))
 	}
+	if refusal := s.Level.Refusal(); refusal != nil && !s.isConsole(startup) {
+		refusal.Severity, refusal.SeverityText = wire.SeverityFatal, ""
+		return nil, nil, "", s.refuse(conn, refusal)
+	}
 	return accepted, user, shard, nil
 }
 

@@ -108,6 +108,9 @@ func (s *Server) Ready() []string {
 	if s.draining.Load() || s.sessions.closing.Load() {
 		reasons = append(reasons, "shutting down")
 	}
+	if refusal := s.Level.Refusal(); refusal != nil {
+		reasons = append(reasons, refusal.Message)
+	}
 	if e := s.InForce.BehindFences(); e != 0 {
 		reasons = append(reasons, fmt.Sprintf("a shard is fenced for epoch %d of the topology, which has not come here", e))
 	}

@@ -52,9 +52,13 @@ func (s *Backends) askFence(l *Lane, fenced bool) (*backend.Lease, error) {
 	if err != nil {
 		return nil, err
 	}
-	if len(rows) != 1 || len(rows[0]) != 2 {
+	if len(rows) != 1 || len(rows[0]) != 3 {
 		return nil, wire.Errorf(wire.CodeCannotConnectNow, "the fence of shard %s is empty", s.ShardName(l.Shard)).
 			WithHint("shardctl fence install mends it.")
+	}
+	if refusal := s.Cluster.Level.Note(topology.ParseLevels(rows[0][2])); refusal != nil {
+		pool.SetLease(nil)
+		return nil, refusal
 	}
 	lease := &backend.Lease{At: at, Fenced: true, Epoch: topology.Epoch(ParseUint(rows[0][0]))}
 	if outside || rows[0][1] == "read committed" {

@@ -47,22 +47,24 @@ type Reads struct {
 
 // renewLease asks the primary of a shard for the epoch of its fence. It is for pools of a primary that are not used
 // otherwise, since all reads go to replicas. nil: there was no answer.
-func renewLease(ctx context.Context, service *backend.Service, shard *topology.Shard, pool *backend.Pool) *backend.Lease {
+func renewLease(ctx context.Context, of *cluster.Cluster, shard *topology.Shard, pool *backend.Pool) *backend.Lease {
 	defer pool.Renewed()
 	ctx, cancel := context.WithTimeout(ctx, cluster.RenewTime)
 	defer cancel()
 	lease := &backend.Lease{At: time.Now()}
-	err := service.On(ctx, shard, func(c *backend.Conn) error {
+	var levels topology.Levels
+	err := of.Service.On(ctx, shard, func(c *backend.Conn) error {
 		rows, err := c.Rows(ctx, fence.IsInstalled)
 		if err != nil || rows[0][0] != "t" {
 			return err
 		}
 		if rows, err = c.Rows(ctx, fence.ReadEpoch); err == nil {
 			lease.Fenced, lease.Epoch = true, topology.Epoch(ParseUint(rows[0][0]))
+			levels = topology.ParseLevels(rows[0][2])
 		}
 		return err
 	})
-	if err != nil {
+	if err != nil || of.Level.Note(levels) != nil {
 		return nil
 	}
 	pool.SetLease(lease)
@@ -83,6 +85,10 @@ func (s *Backends) ConfirmReplicas() error {
 			rows, err = s.answers.Run(l, fence.ReadEpoch)
 			if err == nil && (len(rows) != 1 || topology.Epoch(ParseUint(rows[0][0])) > s.stampEpoch()) {
 				err = &ReplicaError{wire.Errorf(wire.CodeSerializationFailure, "key ranges of shard %s have moved", s.ShardName(l.Shard))}
+			} else if err == nil {
+				if refusal := s.Cluster.Level.Note(topology.ParseLevels(rows[0][2])); refusal != nil {
+					err = &ReplicaError{refusal}
+				}
 			}
 		}
 		if err != nil {

@@ -131,7 +131,7 @@ func (s *Replicas) freshEnough(shard topology.ShardID, n *backend.Node, be *back
 func (s *Replicas) confirmed(ctx context.Context, to *cluster.Route, shard topology.ShardID) bool {
 	lease, here, now := to.Pool.Lease(), to.View.Primary.Up(), time.Now()
 	if here && leaseAge(lease, now) > topology.LeaseTime/2 && to.Pool.Renew() {
-		lease = renewLease(ctx, s.Cluster.Service, &s.Routes.Snap.Shards[shard], to.Pool)
+		lease = renewLease(ctx, s.Cluster, &s.Routes.Snap.Shards[shard], to.Pool)
 	}
 	if leaseAge(lease, now) > topology.LeaseTime {
 		s.Reads.Doubted = !here && !s.Tx.Open && !s.quota.scatters

@@ -243,6 +243,8 @@ type Schema struct {
 	// Telling is like Acting, but for the triggers of global indexes.
 	Telling map[TableName][]string
 
+	Levels Levels // the feature levels of the cluster, as its first shard has them
+
 	// Shown has the names in CatalogSchema, such as "pg_class", or "pg_get_constraintdef()" for a function. Where a client reads these in the system catalogs, it
 	// gets those of CatalogSchema: they show the schema as the application wrote it, without the objects of shardproxy.
 	Shown map[string]bool
@@ -265,6 +267,7 @@ type Description struct {
 	Fenced    bool
 	Indexed   bool
 	Streamed  bool
+	Levels    Levels
 	Shown     map[string]bool
 }
 
@@ -272,7 +275,7 @@ type Description struct {
 func NewSchema(d Description, rules KeyRules) *Schema {
 	s := &Schema{
 		Version: nextSchemaVersion(), Tables: place(d.Relations, maps.Keys(d.Relations), rules, d.Fenced), Functions: d.Functions, Operators: d.Operators,
-		Rules: rules, Fenced: d.Fenced, Indexed: d.Indexed, Streamed: d.Streamed, Shown: d.Shown, Origin: d.Origin, relations: d.Relations,
+		Rules: rules, Fenced: d.Fenced, Indexed: d.Indexed, Streamed: d.Streamed, Levels: d.Levels, Shown: d.Shown, Origin: d.Origin, relations: d.Relations,
 	}
 	s.ties, s.special = tied(s.relations), special(s.relations, maps.Keys(s.relations), s.Tables)
 	s.act()
@@ -323,11 +326,11 @@ func (s *Schema) act() {
 
 // Changed returns s with the changes of one transaction, which sees the commits of others. d describes the relations
 // with these OIDs anew; if one is missing in d, it was dropped. The functions and operators of d do not count. Without
-// OIDs, only Fenced, Indexed and Streamed may differ.
+// OIDs, only Fenced, Indexed, Streamed and Levels may differ.
 func (s *Schema) Changed(d Description, oids []uint32) *Schema {
 	next := *s
 	next.Version, next.Fenced, next.Indexed, next.base, next.touched = nextSchemaVersion(), d.Fenced, d.Indexed, s.Version, nil
-	next.Streamed = d.Streamed
+	next.Streamed, next.Levels = d.Streamed, d.Levels
 	if len(oids) > 0 {
 		next.replace(d.Relations, oids)
 	}
@@ -369,7 +372,7 @@ func (s *Schema) WithFences(names []TableName) *Schema {
 
 // Same reports whether two schemas of one database differ only in the version.
 func (s *Schema) Same(t *Schema) bool {
-	return s.Origin == t.Origin && s.Fenced == t.Fenced && s.Indexed == t.Indexed && s.Streamed == t.Streamed && reflect.DeepEqual(s.Telling, t.Telling) && maps.Equal(s.Shown, t.Shown) && s.Rules.Same(t.Rules) &&
+	return s.Origin == t.Origin && s.Fenced == t.Fenced && s.Indexed == t.Indexed && s.Streamed == t.Streamed && s.Levels == t.Levels && reflect.DeepEqual(s.Telling, t.Telling) && maps.Equal(s.Shown, t.Shown) && s.Rules.Same(t.Rules) &&
 		reflect.DeepEqual(s.relations, t.relations) && reflect.DeepEqual(s.Acting, t.Acting) && reflect.DeepEqual(s.Functions, t.Functions) && maps.Equal(s.Operators, t.Operators)
 }
 

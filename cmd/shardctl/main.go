@@ -106,7 +106,7 @@ Exit status: 0 done, 1 not done (standard error says why, in one line), 2 the co
 	root.AddCommand(o.scheduleCommands()...)
 	root.AddCommand(o.movesCommand(), o.verifyCommand(), o.restorePointCommand())
 	root.AddCommand(o.topOrders()...)
-	root.AddCommand(o.fenceCommand(), o.uniqueCommand(), o.streamsCommand())
+	root.AddCommand(o.fenceCommand(), o.uniqueCommand(), o.upgradeCommand(), o.streamsCommand())
 	root.AddCommand(o.gossipCommand())
 	root.AddCommand(o.initCommand(), o.importCommand(), exportCommand())
 	return root

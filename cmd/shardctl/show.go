@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"strconv"
 
 	"github.com/spf13/cobra"
@@ -71,7 +72,14 @@ func (o *options) statusCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return o.printRecord(cmd, status(&tables[0], &tables[1], &tables[2], &tables[3], &tables[4]))
+			r := status(&tables[0], &tables[1], &tables[2], &tables[3], &tables[4])
+			if level, err := o.query(cmd, "SHOW LEVEL"); err == nil {
+				r.add("feature_level", level.value(0, "cluster_level"), true)
+				r.add("upgrade", level.value(0, "upgrade"), false)
+			} else if !errors.As(err, new(refusal)) { // proxies of level 0 do not know the command
+				return err
+			}
+			return o.printRecord(cmd, r)
 		},
 	}
 }

@@ -3,10 +3,10 @@ package main
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"shardproxy/fence"
-	"shardproxy/globalindex"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 )
@@ -24,12 +24,28 @@ func (f fences) Install(ctx context.Context) []fence.Result {
 	if snap.AnyHeld() {
 		return []fence.Result{{Shard: "all", Err: errors.New("key ranges are being cut over, and their shards do not own yet what the map says: try again")}}
 	}
+	isNew := f.isNew(ctx, snap)
 	results := fence.InstallAll(ctx, snap, f.onShard(snap))
+	if isNew && !slices.ContainsFunc(results, func(r fence.Result) bool { return r.Err != nil }) {
+		if err := f.upgrader().StartAtNewest(ctx); err != nil {
+			f.log.Warn("the cluster does not have the newest feature level; shardctl upgrade raises it", "error", err)
+		}
+	}
 	f.server.SchemaChanged()
 	if f.keeper != nil {
 		f.keeper.SchemaChanged()
 	}
 	return results
+}
+
+// isNew reports whether the cluster is new: its first shard has neither a fence nor global indexes. The map cannot tell, as it may have no schema yet.
+func (f fences) isNew(ctx context.Context, snap *topology.Snapshot) bool {
+	var rows [][]string
+	err := f.onShard(snap)(ctx, 0, func(query inspect.Query) (err error) {
+		rows, err = query(ctx, fence.IsInstalled+" OR pg_catalog.to_regnamespace('"+topology.IndexSchema+"') IS NOT NULL")
+		return err
+	})
+	return err == nil && rows[0][0] == "f"
 }
 
 // Check compares the fences with the map.
@@ -55,7 +71,7 @@ const (
 // devFenceTime is how long the fences of a dev cluster may take. Even a slow machine needs less.
 const devFenceTime = time.Minute
 
-// serveFenced is serve for a dev cluster. Its shards get their fences before the first client is served.
+// serveFenced is serve for a dev cluster. Its shards get their fences, and its folder of an older version is upgraded, before the first client is served.
 func serveFenced(ctx context.Context, file string, ready func()) error {
 	return serve(ctx, file, nil, func(ctx context.Context, s *service) { s.installFences(ctx) }, ready)
 }
@@ -76,9 +92,9 @@ func (s *service) installFences(ctx context.Context) {
 			s.log.Warn("a fence is not complete", "shard", r.Shard, "problem", p.String(), "hint", p.Hint)
 		}
 	}
-	results, err := s.server.Uniques().Build(ctx, globalindex.Every)
+	results, err := s.upgrader().Upgrade(ctx, false)
 	if err != nil {
-		s.log.Warn("unique values hold on each shard by itself; shardctl unique build tries again", "error", err)
+		s.log.Warn("the shards lack what this version installs, such as global indexes; shardctl upgrade tries again", "error", err)
 	}
 	for _, r := range results {
 		const each = "a unique index holds on each shard by itself; shardctl unique build says more"

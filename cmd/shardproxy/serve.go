@@ -199,7 +199,7 @@ func newService(ctx context.Context, file string) (*service, error) {
 		return nil, err
 	}
 	console.Doctor, console.Schemas = d.Examine, d.CompareSchemas
-	console.Fences, console.Uniques = fences{s}, s.server.Uniques()
+	console.Fences, console.Uniques = fences{s}, s.upgrader()
 	console.HasRows, console.Heat = s.server.HasRows, &s.server.Heat
 	s.streams = s.newStreamWatcher()
 	console.Consumers = s.streams.Cluster
@@ -332,11 +332,11 @@ func (s *service) serveClients(ctx context.Context, g *errgroup.Group) {
 		s.log.Info("metrics and health", "address", s.web.Addr().String())
 		run(func(ctx context.Context) error { return h.Serve(ctx, s.web) })
 	}
-	run(s.streams.Run)
+	run(s.whileRecent(s.streams.Run))
 	if s.keeper != nil {
-		run(s.coordinator.Run)
-		run(s.joiner.Watch)
-		run(s.mendAfterFailovers)
+		run(s.whileRecent(s.coordinator.Run))
+		run(s.whileRecent(s.joiner.Watch))
+		run(s.whileRecent(s.mendAfterFailovers))
 	}
 	if s.gossip != nil {
 		run(s.gossip.Run)

@@ -97,6 +97,9 @@ const policy = `
 	topology topology/inspect topology/catalog      < rebalance/adopt
 	globalindex across pgconn                       < rebalance/adopt
 
+	topology topology/inspect fence globalindex     < upgrade
+	topology/catalog topology/gossip                < upgrade
+
 	topology fence rebalance/mover errgroup         < doctor
 	topology/catalog topology/gossip globalindex    < doctor
 	topology/inspect topology/fingerprint           < doctor
@@ -107,7 +110,7 @@ const policy = `
 	topology/catalog topology/gossip                < admin
 	topology/inspect topology/fingerprint           < admin
 	rebalance rebalance/coordinator rebalance/mover < admin
-	rebalance/join rebalance/weigh                  < admin
+	rebalance/join rebalance/weigh upgrade          < admin
 	changes/consumers                               < admin
 	admin/form                                      < admin
 	topology                                        < admin/form
@@ -129,7 +132,7 @@ const policy = `
 	NONE                                            < internal/plot
 
 	wire topology router backend proxy fence        < cmd/shardproxy
-	admin doctor internal/config cluster            < cmd/shardproxy
+	admin doctor internal/config cluster upgrade    < cmd/shardproxy
 	rebalance/coordinator rebalance/join            < cmd/shardproxy
 	topology/catalog topology/gossip                < cmd/shardproxy
 	topology/keeper topology/inspect globalindex    < cmd/shardproxy

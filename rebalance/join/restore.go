@@ -127,6 +127,11 @@ func (r *restoration) setFence(ctx context.Context) error {
 	if err := unlessBusy(ctx, install); err != nil {
 		return err
 	}
+	// The backup may be from before an upgrade. Older proxies must stay away, and the doctor tells that the upgrade is due again.
+	needed := topology.Levels{Needed: r.schema.Levels.Needed}
+	if err := unlessBusy(ctx, func() error { return fence.RaiseLevels(ctx, r.new.query, needed) }); err != nil {
+		return err
+	}
 	r.note("its fence is as the map of epoch %d has it", r.snap.Epoch)
 	return nil
 }

@@ -38,6 +38,9 @@ func (a *addition) makeSchema(ctx context.Context) error {
 	if err := fence.Install(ctx, a.new.query, owns, nil); err != nil {
 		return failed("the new shard cannot be fenced", err)
 	}
+	if err := unlessBusy(ctx, func() error { return fence.RaiseLevels(ctx, a.new.query, a.schema.Levels) }); err != nil {
+		return failed("the new shard cannot get the feature level of the cluster", err)
+	}
 	if len(differences) > 0 {
 		if err := a.restore(ctx); err != nil {
 			return err

@@ -61,7 +61,7 @@ func Open(dsn string) (*Catalog, error) {
 		cfg.ConnectTimeout = connectTimeout
 	}
 	if cfg.RuntimeParams["application_name"] == "" {
-		cfg.RuntimeParams["application_name"] = "shardproxy catalog"
+		cfg.RuntimeParams["application_name"] = fmt.Sprintf(applicationFormat, topology.KnownLevel)
 	}
 	return newCatalog(cfg), nil
 }

@@ -15,32 +15,31 @@ import (
 // delegate has the methods that memberlist calls. It holds its lock while it calls those about members, so they must not call memberlist.
 type delegate struct{ g *Group }
 
-// NodeMeta returns the version of the protocol, the name of the cluster, the record of this proxy, and the version of the program.
+// NodeMeta returns the version of the protocol, the name of the cluster, the record of this proxy, and the version and the feature level of the program.
 // Readers ignore bytes behind the fields that they know. The metadata is only sent when the proxy joins,
 // not for each epoch: memberlist would send each change of each peer to all peers, N² messages for a change of the map. askLoop
 // keeps the records up to date.
 func (d *delegate) NodeMeta(_ int) []byte {
 	rec := d.g.peers.record()
 	meta := rec.append(appendText([]byte{protocolVersion}, d.g.cfg.Cluster))
-	return appendText(meta, d.g.cfg.Version) // at most 3 texts of 64 bytes, and 37 more bytes
+	return binary.BigEndian.AppendUint32(appendText(meta, d.g.cfg.Version), uint32(topology.KnownLevel)) // at most 3 texts of 64 bytes, and 41 more bytes
 }
 
-// member checks the metadata of a node that wants to take part. It returns the node's record, and the version of its program,
-// "" if the node tells none.
-func (d *delegate) member(n *memberlist.Node) (record, string, error) {
+// member checks the metadata of a node that wants to take part. It returns the node's record, and what it tells of its program.
+func (d *delegate) member(n *memberlist.Node) (record, program, error) {
 	r := messageReader{b: n.Meta}
 	version := r.byte()
 	if !r.bad && version != protocolVersion {
-		return record{}, "", fmt.Errorf("gossip: peer %q at %s speaks version %d, this one %d", n.Name, n.Address(), version, protocolVersion)
+		return record{}, program{}, fmt.Errorf("gossip: peer %q at %s speaks version %d, this one %d", n.Name, n.Address(), version, protocolVersion)
 	}
 	cluster, rec := r.text(), r.record()
 	switch {
 	case r.bad || rec.name != n.Name:
-		return record{}, "", fmt.Errorf("gossip: %q at %s is not a shardproxy", n.Name, n.Address())
+		return record{}, program{}, fmt.Errorf("gossip: %q at %s is not a shardproxy", n.Name, n.Address())
 	case cluster != d.g.cfg.Cluster:
-		return record{}, "", fmt.Errorf("gossip: peer %q at %s is of cluster %q, this one of %q", n.Name, n.Address(), cluster, d.g.cfg.Cluster)
+		return record{}, program{}, fmt.Errorf("gossip: peer %q at %s is of cluster %q, this one of %q", n.Name, n.Address(), cluster, d.g.cfg.Cluster)
 	}
-	return rec, r.text(), nil
+	return rec, program{version: r.text(), level: topology.Level(r.uint32())}, nil
 }
 
 func (d *delegate) refuse(n *memberlist.Node) error {
@@ -72,8 +71,8 @@ func (d *delegate) NotifyJoin(n *memberlist.Node) {
 }
 
 func (d *delegate) NotifyUpdate(n *memberlist.Node) {
-	if rec, version, err := d.member(n); err == nil { // for other nodes, NotifyAlive has returned an error
-		d.g.peers.joined(n, rec, version)
+	if rec, runs, err := d.member(n); err == nil { // for other nodes, NotifyAlive has returned an error
+		d.g.peers.joined(n, rec, runs)
 		d.g.lookAhead()
 	}
 }

@@ -31,10 +31,17 @@ type Peer struct {
 	Name      string
 	Addr      string
 	Status    PeerStatus
-	Map       MapState      // its map, as it has said last
-	LastHeard time.Time     // when its last message came; zero: none has come
-	RTT       time.Duration // round-trip time of the last question; 0: it has answered none
-	Version   string        // of its program; "": it tells none
+	Map       MapState       // its map, as it has said last
+	LastHeard time.Time      // when its last message came; zero: none has come
+	RTT       time.Duration  // round-trip time of the last question; 0: it has answered none
+	Version   string         // of its program; "": it tells none
+	Level     topology.Level // of its program
+}
+
+// program is what a peer runs. Older programs tell less: the rest is zero.
+type program struct {
+	version string
+	level   topology.Level
 }
 
 const (
@@ -65,7 +72,7 @@ type peerTable struct {
 type peerEntry struct {
 	rec        record
 	addr       memberlist.Address
-	version    string
+	program    program
 	member     bool
 	hash       topology.KeyHash // of the name; 0: not needed yet
 	since      time.Time        // when member last changed
@@ -145,7 +152,7 @@ func (t *peerTable) settle() (record, []memberlist.Address) {
 }
 
 // joined is called for each new member, and when the metadata of a member changes.
-func (t *peerTable) joined(n *memberlist.Node, rec record, version string) {
+func (t *peerTable) joined(n *memberlist.Node, rec record, runs program) {
 	if n.Name == t.name {
 		return
 	}
@@ -156,7 +163,7 @@ func (t *peerTable) joined(n *memberlist.Node, rec record, version string) {
 		e = &peerEntry{rec: record{name: n.Name}}
 		t.peers[n.Name] = e
 	}
-	e.addr, e.version = n.FullAddress(), version
+	e.addr, e.program = n.FullAddress(), runs
 	if !e.member {
 		t.members++
 		e.member, e.since = true, time.Now()
@@ -283,7 +290,7 @@ func (t *peerTable) list() []Peer {
 	defer t.mu.Unlock()
 	list := make([]Peer, 0, len(t.peers))
 	for name, e := range t.peers {
-		list = append(list, Peer{Name: name, Addr: e.addr.Addr, Status: e.status(), Map: e.rec.state, LastHeard: e.heard, RTT: e.rtt, Version: e.version})
+		list = append(list, Peer{Name: name, Addr: e.addr.Addr, Status: e.status(), Map: e.rec.state, LastHeard: e.heard, RTT: e.rtt, Version: e.program.version, Level: e.program.level})
 	}
 	slices.SortFunc(list, func(a, b Peer) int { return cmp.Compare(a.Name, b.Name) })
 	return list

@@ -77,7 +77,7 @@ func TestLoadText(t *testing.T) {
 		[][]string{{"now", "s", "t", "f", "f", "", "t", ""}},
 		[][]string{{"=", "i", "t"}},
 		nil,
-		[][]string{{"t", "f", "f", "here"}},
+		[][]string{{"t", "f", "f", "here", ""}},
 	), topology.DefaultKeyRules())
 	if err != nil {
 		t.Fatal(err)

@@ -118,18 +118,19 @@ func (l *loader) readShown(ctx context.Context, d *topology.Description) error {
 // StreamedSQL is the condition that the database has the tables for streams of changes.
 const StreamedSQL = `pg_catalog.to_regclass('shardproxy.stream_tables') IS NOT NULL`
 
-const stateSQL = `to_regclass('shardproxy.fence') IS NOT NULL, ` + indexedSQL + `, ` + StreamedSQL + `, ` + originSQL
+const stateSQL = `to_regclass('shardproxy.fence') IS NOT NULL, ` + indexedSQL + `, ` + StreamedSQL + `, ` + originSQL + `, ` + topology.LevelsSQL
 
 // takeState reads a row that begins with the values of stateSQL, and puts them into d. It returns the values that follow. Their number must be further.
 func takeState(rows [][]string, further int, d *topology.Description) (fields, error) {
 	if len(rows) != 1 {
 		return fields{}, fmt.Errorf("%d rows tell of the database instead of one", len(rows))
 	}
-	f, err := newFields(rows[0], 4+further)
+	f, err := newFields(rows[0], 5+further)
 	if err != nil {
 		return f, err
 	}
 	d.Fenced, d.Indexed, d.Streamed, d.Origin = f.bool(), f.bool(), f.bool(), f.text()
+	d.Levels = topology.ParseLevels(f.text())
 	return f, f.err
 }
 

@@ -1,0 +1,40 @@
+package main
+
+import (
+	"fmt"
+
+	"github.com/spf13/cobra"
+)
+
+func (o *options) upgradeCommand() *cobra.Command {
+	var force bool
+	cmd := &cobra.Command{
+		Use: "upgrade", Short: "Bring the shards to the feature level of the proxies, once all have the new version", Args: between(0, 0), ValidArgsFunction: cobra.NoFileCompletions,
+		Long: `Raises the feature level of the cluster to that of the proxy that you ask. Older proxies stop serving within five seconds, for good.
+Then it gives the shards what the new version installs there, as unique build does. Clients of new proxies go on working.
+
+While older proxies run, it changes nothing and names them. If the command is interrupted, repeat it.
+
+Exit status: 0 done; 1 not done, or standard error counts the unique indexes that do not hold over all shards.`,
+		Example: "  shardctl upgrade",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			sql := "UPGRADE"
+			if force {
+				sql += " FORCE"
+			}
+			t, err := o.queryWithin(cmd, sql, uniqueTimeout)
+			if err != nil {
+				return err
+			}
+			if !o.json {
+				fmt.Fprintln(cmd.OutOrStdout(), "The cluster has the feature level of this proxy.")
+				if len(t.rows) == 0 {
+					return nil
+				}
+			}
+			return o.printUniques(cmd, t)
+		},
+	}
+	cmd.Flags().BoolVar(&force, "force", false, "go on although older proxies run: their clients get errors from then on")
+	return cmd
+}

@@ -1,0 +1,46 @@
+package catalog
+
+import (
+	"context"
+	"fmt"
+
+	"shardproxy/topology"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// Connections to the catalog tell the feature level of their program in application_name. Those of level 0 have only the prefix.
+const (
+	applicationPrefix = "shardproxy catalog"
+	applicationFormat = applicationPrefix + ", level %d"
+)
+
+// Client is a program of shardproxy that is connected to the catalog. Each running proxy is one, because it listens for changes.
+type Client struct {
+	User  string
+	Host  string // "": a Unix socket, or the server does not show it to our role
+	Level topology.Level
+}
+
+// Clients lists the clients of the catalog, except for those whose DSN sets an application_name.
+func (c *Catalog) Clients(ctx context.Context) (list []Client, err error) {
+	const query = `SELECT DISTINCT coalesce(usename::text, ''), coalesce(host(client_addr), ''), application_name FROM pg_stat_activity
+		WHERE datname = current_database() AND starts_with(application_name, $1) ORDER BY 2, 1, 3`
+	err = c.transact(ctx, readOnly, func(tx pgx.Tx) error {
+		rows, err := tx.Query(ctx, query, applicationPrefix)
+		if err != nil {
+			return err
+		}
+		list, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (client Client, err error) {
+			var application string
+			err = row.Scan(&client.User, &client.Host, &application)
+			_, _ = fmt.Sscanf(application, applicationFormat, &client.Level) // without a number it stays 0
+			return client, err
+		})
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("asking the catalog which proxies run: %w", err)
+	}
+	return list, nil
+}

@@ -1,0 +1,53 @@
+package topology
+
+import "fmt"
+
+// Level is a feature level. It counts the changes to what shardproxy keeps on the shards with which an older proxy would answer wrongly.
+// Level 0 is that of the proxies that know no levels. docs/upgrade.md lists the others.
+type Level int
+
+// KnownLevel is the feature level of this program. To lock older proxies out of something new, raise it by one, and use the new thing only
+// where Schema.Levels allows it.
+const KnownLevel Level = 1
+
+// Levels is what a shard says of its feature level. An upgrade raises Needed first, and Installed at its end.
+type Levels struct {
+	Needed    Level // proxies of a lower level must not serve
+	Installed Level // of the functions, tables and rights that shardproxy has on the shard
+}
+
+// LevelsSQL is the expression for the text that ParseLevels reads. The text is a comment, so that one query works on shards of all levels.
+const LevelsSQL = `pg_catalog.obj_description(pg_catalog.to_regclass('shardproxy.fence'), 'pg_class')`
+
+// levelsFormat must never change: proxies of all levels read it. A later level may append to it.
+const levelsFormat = "shardproxy: needs feature level %d, has %d"
+
+// ParseLevels reads a result of Mark. Any other text means level 0.
+func ParseLevels(mark string) Levels {
+	var l Levels
+	if _, err := fmt.Sscanf(mark, levelsFormat, &l.Needed, &l.Installed); err != nil {
+		return Levels{}
+	}
+	return l
+}
+
+// Mark returns the text that a shard stores.
+func (l Levels) Mark() string { return fmt.Sprintf(levelsFormat, l.Needed, l.Installed) }
+
+// UpgradeDue reports whether shardctl upgrade of this program has work to do on the shard.
+func (l Levels) UpgradeDue() bool { return l.Installed < KnownLevel }
+
+// Check returns a *LevelError if this program is too old for the shard.
+func (l Levels) Check() error {
+	if l.Needed > KnownLevel {
+		return &LevelError{Needed: l.Needed}
+	}
+	return nil
+}
+
+// LevelError says that the cluster needs a higher feature level than KnownLevel.
+type LevelError struct{ Needed Level }
+
+func (e *LevelError) Error() string {
+	return fmt.Sprintf("this proxy is too old: the cluster needs feature level %d, and the proxy has level %d", e.Needed, KnownLevel)
+}

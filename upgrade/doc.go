@@ -1,0 +1,7 @@
+// Package upgrade raises the feature level of a cluster to that of this program, with an [Upgrader].
+//
+//	older proxies? ──no, or forced──► Needed raised ──leases end──► globalindex.Builder.Build ──► Installed raised
+//	      └─yes─► *OlderProxiesError
+//
+// Each step may be repeated. The shards store the levels (package fence), and each proxy reads them with its leases (cluster.LevelGuard).
+package upgrade
