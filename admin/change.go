@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"shardproxy/admin/form"
+	"shardproxy/internal/timelimit"
 	"shardproxy/topology"
 	"shardproxy/topology/catalog"
 	"shardproxy/wire"
@@ -93,7 +94,7 @@ func (s *session) change(ctx context.Context, c topology.Change) ([][]any, *wire
 	if operator == nil {
 		return nil, errFixedTopology()
 	}
-	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, timelimit.Of(changeTimeout))
 	defer cancel()
 	before := s.console.src.Snapshot()
 	if set, ok := c.(topology.SetShardState); ok {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"shardproxy/admin/form"
+	"shardproxy/internal/timelimit"
 	"shardproxy/rebalance"
 	"shardproxy/rebalance/coordinator"
 	"shardproxy/rebalance/mover"
@@ -96,7 +97,7 @@ func readShowMoves(a *arguments) (reply, *wire.Error) {
 
 // showMoves lists the journal. For moves under way, it adds details that are not in the journal.
 func (s *session) showMoves(ctx context.Context, all bool) ([][]any, *wire.Error) {
-	ctx, cancel := context.WithTimeout(ctx, journalTimeout)
+	ctx, cancel := context.WithTimeout(ctx, timelimit.Of(journalTimeout))
 	defer cancel()
 	records, err := s.console.cfg.Mover.LoadMoves(ctx, all)
 	if err != nil {
@@ -240,7 +241,7 @@ func (s *session) orderAll(ctx context.Context, shard string, order rebalance.Or
 	if _, ok := s.console.src.Snapshot().ShardByName(shard); !ok {
 		return nil, wire.Errorf(wire.CodeUndefinedObject, "there is no shard %q", shard).WithHint("SHOW SHARDS lists them.")
 	}
-	loading, cancel := context.WithTimeout(ctx, journalTimeout)
+	loading, cancel := context.WithTimeout(ctx, timelimit.Of(journalTimeout))
 	defer cancel()
 	open, err := m.LoadMoves(loading, false)
 	if err != nil {
@@ -279,7 +280,7 @@ func (s *session) order(ctx context.Context, id int64, order rebalance.Order) (_
 	var refusal string
 	answered := false
 	err := s.patiently(ctx, func(ctx context.Context) (err error) {
-		ctx, cancel := context.WithTimeout(ctx, orderPatience)
+		ctx, cancel := context.WithTimeout(ctx, timelimit.Of(orderPatience))
 		defer cancel()
 		if refused = refuseEnded(ctx, m, id); refused != nil {
 			return nil

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shardproxy/admin/form"
+	"shardproxy/internal/timelimit"
 	"shardproxy/rebalance"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
@@ -227,7 +228,7 @@ func (s *session) verifyMove(ctx context.Context, id int64) ([][]any, *wire.Erro
 	if refused != nil {
 		return nil, refused
 	}
-	ctx, cancel := context.WithTimeout(ctx, journalTimeout)
+	ctx, cancel := context.WithTimeout(ctx, timelimit.Of(journalTimeout))
 	defer cancel()
 	records, err := mover.LoadMoves(ctx, true)
 	if err != nil {

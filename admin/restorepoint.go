@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"shardproxy/admin/form"
+	"shardproxy/internal/timelimit"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 	"shardproxy/transaction"
@@ -84,7 +85,7 @@ func (s *session) refuseChanging(ctx context.Context, snap *topology.Snapshot) e
 	if m == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, journalTimeout)
+	ctx, cancel := context.WithTimeout(ctx, timelimit.Of(journalTimeout))
 	defer cancel()
 	open, err := m.LoadMoves(ctx, false)
 	if err != nil {

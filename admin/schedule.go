@@ -9,6 +9,7 @@ import (
 
 	"shardproxy/admin/form"
 	"shardproxy/fence"
+	"shardproxy/internal/timelimit"
 	"shardproxy/rebalance"
 	"shardproxy/rebalance/weigh"
 	"shardproxy/topology"
@@ -213,7 +214,7 @@ func (s *session) addMoves(ctx context.Context, p *planned) (rows [][]any, refus
 			return nil, wire.Errorf(wire.CodeInternalError, "%v", err)
 		}
 	}
-	adding, cancel := context.WithTimeout(ctx, journalTimeout)
+	adding, cancel := context.WithTimeout(ctx, timelimit.Of(journalTimeout))
 	defer cancel()
 	err := s.console.cfg.Mover.AddMoves(adding, records)
 	switch {

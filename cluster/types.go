@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"shardproxy/backend"
+	"shardproxy/internal/timelimit"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
@@ -91,7 +92,7 @@ func (t *OwnTypes) name(snap *topology.Snapshot, of ownType, anew bool) (name st
 	if known && !anew || !ok {
 		return name, known
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), backend.ServiceTime)
+	ctx, cancel := context.WithTimeout(context.Background(), timelimit.Of(backend.ServiceTime))
 	defer cancel()
 	const sql = "SELECT typnamespace::pg_catalog.regnamespace::pg_catalog.text || '.' || typname FROM pg_catalog.pg_type WHERE oid = "
 	var rows [][]string

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"shardproxy/internal/timelimit"
 	"shardproxy/topology"
 	"shardproxy/topology/gossip"
 )
@@ -22,7 +23,7 @@ func (x *examination) lookAtCatalog(ctx context.Context) {
 		x.notes.ok(checkCatalog, "there is none: the map is in the configuration file")
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, catalogTime)
+	ctx, cancel := context.WithTimeout(ctx, timelimit.Of(catalogTime))
 	defer cancel()
 	const away = "Data traffic goes on, but the topology cannot be changed. Look after the catalog's server, and the catalog.dsn of this proxy."
 	s, err := x.Catalog.Load(ctx)
@@ -45,7 +46,7 @@ func (x *examination) readMoves(ctx context.Context) {
 	if x.Catalog == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, catalogTime)
+	ctx, cancel := context.WithTimeout(ctx, timelimit.Of(catalogTime))
 	defer cancel()
 	list, err := x.Catalog.Moves(ctx)
 	x.moves.known = err == nil

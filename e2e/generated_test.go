@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
+
+	"shardproxy/internal/pgtest"
 )
 
 // both opens a differ over fresh sessions of the simple protocol.
@@ -53,7 +55,8 @@ func TestLongStatements(t *testing.T) {
 // TestRandomTransactions compares a seeded mix of transactions over many keys: writes that succeed and that
 // fail, savepoints, rollbacks, and reads of one key, several keys and all.
 func TestRandomTransactions(t *testing.T) {
-	const seed, transactions, keys = 8816678312871386365, 150, 24
+	const transactions, keys = 150, 24
+	seed := pgtest.Seed(t)
 	random := rand.New(rand.NewPCG(seed, 0))
 	key := func() int { return random.IntN(keys) }
 	statement := func() string {
@@ -108,7 +111,7 @@ func TestRandomTransactions(t *testing.T) {
 	d := both(t, (*session).simple)
 	for i, sql := range script {
 		d.run = variants[i%len(variants)].run
-		if !d.compare(&entry{file: "seed " + fmt.Sprint(uint64(seed)), line: i, sql: sql, expect: "equal"}) {
+		if !d.compare(&entry{file: "seed " + fmt.Sprint(seed), line: i, sql: sql, expect: "equal"}) {
 			return
 		}
 	}

@@ -3,16 +3,15 @@ package e2e
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"shardproxy/internal/pgtest"
 	"shardproxy/topology/catalog"
 
 	"github.com/jackc/pgx/v5"
@@ -20,8 +19,7 @@ import (
 )
 
 const (
-	soakEnv     = "SHARDPROXY_SOAK"      // how long faults last, such as "5m"
-	soakSeedEnv = "SHARDPROXY_SOAK_SEED" // of an earlier run: the same faults, though not at the same moments of the load
+	soakEnv = "SHARDPROXY_SOAK" // how long faults last, such as "5m"
 
 	bookWriters  = 8
 	bookAccounts = 200       // of all writers
@@ -92,14 +90,7 @@ func (l *ledgerTest) end(t *testing.T, b *book) {
 
 func newLedgerTest(t *testing.T, replicated ...int) *ledgerTest {
 	t.Helper()
-	l := &ledgerTest{seed: rand.Uint64N(1 << 32), from: time.Now()}
-	if text := os.Getenv(soakSeedEnv); text != "" {
-		var err error
-		if l.seed, err = strconv.ParseUint(text, 10, 64); err != nil {
-			t.Fatalf("%s: %v", soakSeedEnv, err)
-		}
-	}
-	t.Logf("%s=%d", soakSeedEnv, l.seed)
+	l := &ledgerTest{seed: pgtest.Seed(t), from: time.Now()}
 	l.faultCluster = newFaultCluster(t, replicated...)
 	l.lives = make([]atomic.Int64, len(l.proxies))
 	for _, p := range l.proxies {

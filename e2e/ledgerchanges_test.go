@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"shardproxy/internal/pgtest"
 	"shardproxy/wire/pgoutput"
 )
 
@@ -23,6 +24,7 @@ type follower struct {
 	name   string
 	shards []string // whose streams it reads; "" is the one stream
 	tables []string
+	random *rand.Rand
 
 	mirror atomic.Pointer[mirror]
 	faults []string // of earlier mirrors
@@ -42,7 +44,7 @@ func (l *ledgerTest) follow(t *testing.T) []*follower {
 		connect(t, l.dsns[0]).mustf(t, "CREATE PUBLICATION %s FOR TABLE %s", f.name, strings.Join(f.tables, ", "))
 		ctx, cancel := context.WithCancel(t.Context())
 		var running sync.WaitGroup
-		f.ledgerTest, f.stop = l, func() {
+		f.ledgerTest, f.random, f.stop = l, pgtest.Random(t), func() {
 			cancel()
 			running.Wait()
 		}
@@ -59,7 +61,7 @@ func (f *follower) slot(shard string) string { return strings.TrimSuffix(f.name+
 func (f *follower) on(ctx context.Context, shard string, most time.Duration, do func(context.Context, *changeReader) error) error {
 	ctx, cancel := context.WithTimeout(ctx, most)
 	defer cancel()
-	r, err := dialChanges(ctx, shardDSN(f.dsns[rand.IntN(len(f.dsns))], shard))
+	r, err := dialChanges(ctx, shardDSN(f.dsns[f.random.IntN(len(f.dsns))], shard))
 	if err != nil {
 		return err
 	}
@@ -175,9 +177,9 @@ func (f *follower) read(ctx context.Context, shard string, m *mirror) error {
 		applied = max(applied, tx.commit, tx.end)
 	}
 	for ; ctx.Err() == nil; <-time.After(100 * time.Millisecond) {
-		err := f.on(ctx, shard, time.Second+rand.N(8*time.Second), func(ctx context.Context, r *changeReader) error {
+		err := f.on(ctx, shard, time.Second+time.Duration(f.random.Int64N(int64(8*time.Second))), func(ctx context.Context, r *changeReader) error {
 			err := r.start(ctx, f.slot(shard), f.name, confirmed)
-			if rand.IntN(8) == 0 {
+			if f.random.IntN(8) == 0 {
 				<-ctx.Done() // it does not read
 			}
 			for err == nil {
@@ -185,7 +187,7 @@ func (f *follower) read(ctx context.Context, shard string, m *mirror) error {
 				if tx, err = r.next(ctx); err != nil {
 					break
 				}
-				if take(tx); len(tx.changes) == 0 && rand.IntN(4) == 0 || rand.IntN(200) == 0 {
+				if take(tx); len(tx.changes) == 0 && f.random.IntN(4) == 0 || f.random.IntN(200) == 0 {
 					confirmed = max(confirmed, tx.commit, tx.end)
 					err = r.confirm(confirmed)
 				}

@@ -138,9 +138,10 @@ func checkRestoredPoint(t *testing.T, c *faultCluster, ctl *controller, point re
 
 // pointLoad is clients of all proxies. Some write on several shards in each transaction, others on one.
 type pointLoad struct {
-	t     *testing.T
-	end   func()
-	begun atomic.Int64
+	t      *testing.T
+	end    func()
+	random *rand.Rand
+	begun  atomic.Int64
 
 	mu    sync.Mutex // guards acked
 	acked []int64
@@ -149,7 +150,8 @@ type pointLoad struct {
 const everywhereEach = 5 // each transaction with a multiple of this number also writes a reference table
 
 func pointTransaction(tx int64) string {
-	sql := fmt.Sprintf("BEGIN; INSERT INTO halves VALUES (%d, %d, 'a%[2]d'); INSERT INTO halves VALUES (%d, %[2]d, 'b%[2]d');", rand.IntN(1000), tx, rand.IntN(1000))
+	random := rand.New(rand.NewPCG(uint64(tx), 0))
+	sql := fmt.Sprintf("BEGIN; INSERT INTO halves VALUES (%d, %d, 'a%[2]d'); INSERT INTO halves VALUES (%d, %[2]d, 'b%[2]d');", random.IntN(1000), tx, random.IntN(1000))
 	if tx%everywhereEach == 0 {
 		sql += fmt.Sprintf(" INSERT INTO everywhere VALUES (%d);", tx)
 	}
@@ -159,7 +161,7 @@ func pointTransaction(tx int64) string {
 func startPointLoad(t *testing.T, c *faultCluster) *pointLoad {
 	var working sync.WaitGroup
 	var over atomic.Bool
-	l := &pointLoad{t: t, end: func() { over.Store(true); working.Wait() }}
+	l := &pointLoad{t: t, random: pgtest.Random(t), end: func() { over.Store(true); working.Wait() }}
 	t.Cleanup(l.end)
 	for _, p := range c.proxies {
 		client := connect(t, p.DSN)
@@ -195,7 +197,7 @@ func (l *pointLoad) several(ctx context.Context, conn *pgx.Conn) error {
 }
 
 func (l *pointLoad) one(ctx context.Context, conn *pgx.Conn) error {
-	_, err := conn.Exec(ctx, "INSERT INTO numbered (user_id) VALUES ($1)", rand.IntN(1000))
+	_, err := conn.Exec(ctx, "INSERT INTO numbered (user_id) VALUES ($1)", l.random.IntN(1000))
 	return err
 }
 

@@ -3,14 +3,14 @@ package e2e
 import (
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"shardproxy/internal/pgtest"
 )
 
 // errorCode finds the SQLSTATE of an error. Which of several values that are taken the error names is chance.
@@ -87,12 +87,9 @@ func (r uniqueWrites) script(transactions int) (script []string) {
 }
 
 // TestRandomUniqueValues compares a seeded mix of writes to a table with two unique constraints that span shards. At the end each row has
-// its entries in the global indexes, and each entry its row. SHARDPROXY_UNIQUE_SEED chooses another mix.
+// its entries in the global indexes, and each entry its row.
 func TestRandomUniqueValues(t *testing.T) {
-	seed := uint64(36)
-	if s := os.Getenv("SHARDPROXY_UNIQUE_SEED"); s != "" {
-		seed, _ = strconv.ParseUint(s, 10, 64)
-	}
+	seed := pgtest.Seed(t)
 	script := []string{"DROP TABLE IF EXISTS uniq", "CREATE TABLE uniq (user_id int PRIMARY KEY, email text UNIQUE, a int, b int, CONSTRAINT uniq_ab UNIQUE (a, b))"}
 	script = append(script, uniqueWrites{rand.New(rand.NewPCG(seed, 0))}.script(250)...)
 	plain, proxy := connect(t, plainDSN), connect(t, proxyDSN)

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"shardproxy/internal/timelimit"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 )
@@ -115,7 +116,7 @@ func onAll(ctx context.Context, snap *topology.Snapshot, onShard OnShard, f func
 
 // onOne runs f on one shard, and repeats it while the shard is busy, for busyTime at most.
 func onOne(ctx context.Context, onShard OnShard, shard topology.ShardID, st *State, f func(context.Context, inspect.Query, *State, *Result) error) Result {
-	ctx, cancel := context.WithTimeout(ctx, shardTime)
+	ctx, cancel := context.WithTimeout(ctx, timelimit.Of(shardTime))
 	defer cancel()
 	until := time.Now().Add(busyTime)
 	for pause := busyFirst; ; pause = min(2*pause, busyMost) {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"shardproxy/internal/timelimit"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 )
@@ -68,7 +69,7 @@ func inTransaction(ctx context.Context, query inspect.Query, begin []string, f f
 
 // rollback ignores the answer: if the connection is broken, the server rolls back by itself.
 func (tx *transaction) rollback(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTime)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timelimit.Of(rollbackTime))
 	defer cancel()
 	_, _ = tx.query(ctx, "ROLLBACK")
 }

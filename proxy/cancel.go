@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"shardproxy/backend"
+	"shardproxy/internal/timelimit"
 	"shardproxy/wire"
 )
 
@@ -24,7 +25,7 @@ const cancelTime = 10 * time.Second
 // Cancel handles a CancelRequest: it cancels what the session runs, or passes the request on to the proxy that has the
 // session.
 func (s *Server) Cancel(ctx context.Context, key wire.CancelKey) {
-	ctx, stop := context.WithTimeout(ctx, cancelTime)
+	ctx, stop := context.WithTimeout(ctx, timelimit.Of(cancelTime))
 	defer stop()
 	tag := key.PID >> sessionBits
 	if s.CancelHere(ctx, key) {

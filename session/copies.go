@@ -13,6 +13,7 @@ import (
 	"shardproxy/changes/mark"
 	"shardproxy/fence"
 	"shardproxy/globalindex"
+	"shardproxy/internal/timelimit"
 	"shardproxy/router/shardkey"
 	"shardproxy/topology"
 	"shardproxy/wire"
@@ -89,7 +90,7 @@ func globalIndexOf(schema *topology.Schema, e *wire.Error) *globalindex.Index {
 // RemoveCopy looks for the row that is in the way on a shard. If the shard does not own that row, and the owner has no such row any more, RemoveCopy
 // removes it.
 func (s *Answers) RemoveCopy(snap *topology.Snapshot, shard topology.ShardID, x *globalindex.Index, values []string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), copyTime)
+	ctx, cancel := context.WithTimeout(context.Background(), timelimit.Of(copyTime))
 	defer cancel()
 	style, _ := s.parameters.Settings.Get("datestyle") // in which the error has its dates
 	f := copyFinder{x: x, schema: snap.Schema, style: style}

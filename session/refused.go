@@ -8,6 +8,7 @@ import (
 
 	"shardproxy/backend"
 	"shardproxy/globalindex"
+	"shardproxy/internal/timelimit"
 	"shardproxy/router/shardkey"
 	"shardproxy/topology"
 	"shardproxy/wire"
@@ -37,7 +38,7 @@ func (s *Answers) hostMoved(_ *Lane, e *wire.Error) error {
 		}
 	}
 	there := false
-	ctx, cancel := context.WithTimeout(context.Background(), copyTime)
+	ctx, cancel := context.WithTimeout(context.Background(), timelimit.Of(copyTime))
 	defer cancel()
 	err := s.Cluster.Service.On(ctx, &snap.Shards[snap.Owner(topology.HashInt(hash.Signed()))], func(c *backend.Conn) error {
 		rows, err := c.Rows(ctx, globalindex.Taken(finder.Name, hash.Signed()))
@@ -74,7 +75,7 @@ func (s *Answers) keyRenamed(e *wire.Error) error {
 	if !named || s.Tx.Own != nil || s.Stmt.Muted {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), copyTime)
+	ctx, cancel := context.WithTimeout(context.Background(), timelimit.Of(copyTime))
 	defer cancel()
 	if err := s.Cluster.Schema.Reload(ctx); err != nil || s.Cluster.Snapshot().Schema.Same(was) {
 		return nil

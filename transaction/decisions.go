@@ -13,6 +13,7 @@ import (
 
 	"shardproxy/backend"
 	"shardproxy/fence"
+	"shardproxy/internal/timelimit"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
@@ -71,7 +72,7 @@ func (d *Decisions) Install(ctx context.Context, shard *topology.Shard) error {
 	if done {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, backend.ServiceTime)
+	ctx, cancel := context.WithTimeout(ctx, timelimit.Of(backend.ServiceTime))
 	defer cancel()
 	err := d.service.On(ctx, shard, func(c *backend.Conn) error {
 		// Other proxies, and commands that install fences, may do the same at this moment. PostgreSQL refuses the second of them, in one of several

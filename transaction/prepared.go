@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"shardproxy/internal/timelimit"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 )
@@ -85,7 +86,7 @@ func (r *Recovery) List(ctx context.Context) []Prepared {
 
 // preparedOn reads the prepared transactions of one shard, and the decisions that it keeps.
 func (r *Recovery) preparedOn(ctx context.Context, shard *topology.Shard) (list []Prepared, decisions map[string]decision, err error) {
-	ctx, cancel := context.WithTimeout(ctx, preparedTime)
+	ctx, cancel := context.WithTimeout(ctx, timelimit.Of(preparedTime))
 	defer cancel()
 	err = r.Service.OnNode(ctx, r.Watch.Primary(shard), func(query inspect.Query) error {
 		rows, err := query(ctx, "SELECT gid, owner, (EXTRACT(epoch FROM pg_catalog.clock_timestamp() - prepared) * 1000)::pg_catalog.int8"+

@@ -13,6 +13,7 @@ import (
 
 	"shardproxy/changes/mark"
 	"shardproxy/changes/slots"
+	"shardproxy/internal/timelimit"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 	"shardproxy/wire"
@@ -34,7 +35,7 @@ type Cluster struct {
 
 // on runs f on a shard, for shardTime at most.
 func (c *Cluster) on(ctx context.Context, shard *topology.Shard, f func(context.Context, inspect.Query) error) error {
-	ctx, cancel := context.WithTimeout(ctx, shardTime)
+	ctx, cancel := context.WithTimeout(ctx, timelimit.Of(shardTime))
 	defer cancel()
 	return c.OnPrimary(ctx, shard, func(query inspect.Query) error { return f(ctx, query) })
 }

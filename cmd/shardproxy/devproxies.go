@@ -15,6 +15,7 @@ import (
 
 	"shardproxy/internal/child"
 	"shardproxy/internal/devcluster"
+	"shardproxy/internal/timelimit"
 )
 
 const (
@@ -75,7 +76,7 @@ func startProxy(ctx context.Context, g *errgroup.Group, a address, config string
 
 // waitListening dials until a connection succeeds.
 func waitListening(ctx context.Context, hostport string, ended <-chan struct{}) error {
-	ctx, cancel := context.WithTimeout(ctx, proxyStartPatience)
+	ctx, cancel := context.WithTimeout(ctx, timelimit.Of(proxyStartPatience))
 	defer cancel()
 	var d net.Dialer
 	for {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"shardproxy/fence"
+	"shardproxy/internal/timelimit"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 )
@@ -79,7 +80,7 @@ func serveFenced(ctx context.Context, file string, ready func()) error {
 // installFences logs problems and goes on: without fences everything works, but a proxy that is cut off could write
 // by an old map.
 func (s *service) installFences(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, devFenceTime)
+	ctx, cancel := context.WithTimeout(ctx, timelimit.Of(devFenceTime))
 	defer cancel()
 	for _, r := range (fences{s}).Install(ctx) {
 		if ctx.Err() == context.Canceled {

@@ -7,10 +7,12 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"time"
 
 	"shardproxy/internal/postgres"
+	"shardproxy/internal/timelimit"
 )
 
 // SetUpTime is enough to build the binaries and to start servers: a cold build of the SQL grammar takes half a minute, beside others several.
@@ -25,8 +27,11 @@ func Exit(code int, err error) {
 	os.Exit(code)
 }
 
-// Build compiles cmd/shardproxy into dir and gives the path of the binary.
+// Build compiles cmd/shardproxy into dir and gives the path of the binary. The processes that the test starts from now on get its time limits.
 func Build(ctx context.Context, dir string) (string, error) {
+	if err := os.Setenv(timelimit.Env, strconv.Itoa(timelimit.Factor())); err != nil {
+		return "", err
+	}
 	if bin := os.Getenv("SHARDPROXY_E2E_BIN"); bin != "" {
 		return filepath.Abs(bin)
 	}

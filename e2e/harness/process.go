@@ -14,6 +14,7 @@ import (
 
 	"shardproxy/internal/child"
 	"shardproxy/internal/postgres"
+	"shardproxy/internal/timelimit"
 )
 
 const (
@@ -54,7 +55,7 @@ func launch(dir, binary string, args ...string) (*process, error) {
 
 // await polls ready until it holds.
 func (p *process) await(ctx context.Context, ready func() bool) error {
-	ctx, cancel := context.WithTimeout(ctx, startPatience)
+	ctx, cancel := context.WithTimeout(ctx, timelimit.Of(startPatience))
 	defer cancel()
 	for !ready() {
 		select {

@@ -1,6 +1,7 @@
 package pgtest
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -24,9 +25,9 @@ var shared struct {
 }
 
 // Main runs the tests of a package, and then stops the server of Shared. TestMain must exit with its result. Tests with package rapid get the
-// same input in each run, unless the command has -rapid.seed.
+// seed of Seed, unless the command has -rapid.seed.
 func Main(m *testing.M) int {
-	_ = flag.Set("rapid.seed", "1") // the error says that the package has no such tests
+	_ = flag.Set("rapid.seed", cmp.Or(os.Getenv(seedEnv), fixedSeed)) // the error says that the package has no such tests
 	shared.mu.Lock()
 	shared.main = true
 	shared.mu.Unlock()

@@ -123,6 +123,7 @@ const policy = `
 	prometheus                                      < internal/metrics
 	NONE                                            < internal/durable
 	NONE                                            < internal/child
+	NONE                                            < internal/timelimit
 	unix                                            < internal/postgres
 	internal/postgres pgx goleak                    < internal/pgtest
 	internal/postgres topology pgx errgroup         < internal/devcluster
@@ -154,6 +155,9 @@ const policy = `
 	internal/postgres internal/child                < e2e
 	pgconn pgx errgroup                             < e2e
 `
+
+// everywhere is the package that all may import but the pure ones.
+const everywhere = "internal/timelimit"
 
 // testPolicy lists what every test may import, in addition to what its package may.
 var testPolicy = []string{
@@ -253,7 +257,7 @@ func (r rules) check(pkg, imp string, test bool) string {
 	switch {
 	case name == "":
 		return "the policy does not know what it imports"
-	case slices.Contains(r[rule], name), test && slices.Contains(testPolicy, name):
+	case name == everywhere && !slices.Contains(pure, rule), slices.Contains(r[rule], name), test && slices.Contains(testPolicy, name):
 		return ""
 	}
 	return fmt.Sprintf("no rule %q", name+" < "+rule)

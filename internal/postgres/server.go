@@ -14,6 +14,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"shardproxy/internal/timelimit"
 )
 
 // Superuser is the database role that Init creates.
@@ -134,7 +136,7 @@ func (s *Server) Start(ctx context.Context) error {
 	if s.run != nil && !s.run.hasEnded() {
 		return fmt.Errorf("postgres: %s is running", s.cfg.Dir)
 	}
-	ctx, cancel := context.WithTimeout(ctx, startPatience)
+	ctx, cancel := context.WithTimeout(ctx, timelimit.Of(startPatience))
 	defer cancel()
 	if err := endStale(ctx, s.cfg.Dir); err != nil {
 		return err

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shardproxy/fence"
+	"shardproxy/internal/timelimit"
 	"shardproxy/topology"
 )
 
@@ -64,7 +65,7 @@ func (a *addition) watchers(ctx context.Context) (list []*session) {
 	g.SetLimit(shardsAtATime)
 	for i, shard := range a.others {
 		g.Go(func() (err error) {
-			limited, cancel := context.WithTimeout(ctx, connTime)
+			limited, cancel := context.WithTimeout(ctx, timelimit.Of(connTime))
 			defer cancel()
 			all[i], err = a.open(limited, shard.Name, shard.Nodes[0])
 			return err

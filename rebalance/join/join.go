@@ -11,6 +11,7 @@ import (
 
 	"shardproxy/changes/publication"
 	"shardproxy/fence"
+	"shardproxy/internal/timelimit"
 	"shardproxy/topology"
 	"shardproxy/topology/catalog"
 	"shardproxy/topology/inspect"
@@ -99,7 +100,7 @@ func (j *Joiner) Add(ctx context.Context, shard topology.Shard, who catalog.Acto
 
 // begin connects to the new shard, and takes a lock so that no other proxy adds it at the same time.
 func (a *addition) begin(ctx context.Context) (err error) {
-	limited, cancel := context.WithTimeout(ctx, connTime)
+	limited, cancel := context.WithTimeout(ctx, timelimit.Of(connTime))
 	defer cancel()
 	if refusal := a.Unfit(limited, a.shard.Nodes[0]); refusal != nil {
 		return refusal

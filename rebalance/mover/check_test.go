@@ -90,7 +90,7 @@ func TestVerifyCountsTwins(t *testing.T) {
 
 func TestCleanupTakesOnlyWhatIsNotOwned(t *testing.T) {
 	w := newZoo(t)
-	ws := w.write(Source, newSeed(t), 2, 200, 0)
+	ws := w.write(Source, pgtest.Seed(t), 2, 200, 0)
 	ws.await(t, 800)
 	ws.stop(t)
 	before := w.outside(Source)
@@ -264,7 +264,7 @@ func TestTwoMovesFromOneSource(t *testing.T) {
 	other.spec.Target = other.config(Target, replicaRole)
 	other.m = other.mover()
 	t.Cleanup(func() { _ = other.m.Drop(context.Background()) })
-	ws := w.write(Source, newSeed(t), 3, 200, 0)
+	ws := w.write(Source, pgtest.Seed(t), 3, 200, 0)
 	ws.await(t, 500)
 	w.copy(CopyOptions{})
 	a := start(t, w.m, StreamOptions{})

@@ -31,7 +31,7 @@ func (r *Report) has(t *testing.T, warning bool, text string) {
 
 func TestPreflightOfAGoodMove(t *testing.T) {
 	w := newZoo(t)
-	ws := w.write(Source, newSeed(t), 2, 300, 0)
+	ws := w.write(Source, pgtest.Seed(t), 2, 300, 0)
 	ws.await(t, 500)
 	ws.stop(t)
 	w.fence(Target)

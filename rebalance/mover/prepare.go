@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"shardproxy/internal/timelimit"
 	"shardproxy/topology"
 	"shardproxy/wire/pgoutput"
 )
@@ -199,7 +200,7 @@ func (m *Mover) DropSide(ctx context.Context, side Side) error {
 }
 
 func (m *Mover) dropSource(ctx context.Context, source *pgx.Conn) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, slotPatience, fmt.Errorf("replication slot %s stays active", m.name))
+	ctx, cancel := context.WithTimeoutCause(ctx, timelimit.Of(slotPatience), fmt.Errorf("replication slot %s stays active", m.name))
 	defer cancel()
 	for {
 		if err := m.endSender(ctx, source); err != nil {

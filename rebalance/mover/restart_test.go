@@ -13,7 +13,7 @@ func TestServersRestart(t *testing.T) {
 		pgtest.Start(t, pgtest.Options{Settings: durable}), pgtest.Start(t, pgtest.Options{Settings: durable}),
 	}, replicaRole, zooSchema, zooTables()...)
 	w.fence(Target)
-	ws := w.write(Source, newSeed(t), 3, 200, 0)
+	ws := w.write(Source, pgtest.Seed(t), 3, 200, 0)
 	ws.await(t, 300)
 	w.copy(CopyOptions{})
 	s := start(t, w.m, StreamOptions{})

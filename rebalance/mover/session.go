@@ -9,6 +9,7 @@ import (
 
 	"shardproxy/changes/mark"
 	"shardproxy/fence"
+	"shardproxy/internal/timelimit"
 	"shardproxy/topology/inspect"
 	"shardproxy/wire/pgoutput"
 
@@ -118,7 +119,7 @@ func (m *Mover) lockKey() int64 {
 // claim makes conn the only session that writes for the move. Other ones belong to a mover that was killed, or that has lost its lease and does not
 // know it yet. claim ends them and waits until they are gone, so that none of them can commit later.
 func (m *Mover) claim(ctx context.Context, conn *pgx.Conn) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, takeover, errors.New("the sessions of an earlier mover do not end"))
+	ctx, cancel := context.WithTimeoutCause(ctx, timelimit.Of(takeover), errors.New("the sessions of an earlier mover do not end"))
 	defer cancel()
 	key := m.lockKey()
 	const end = `SELECT pg_terminate_backend(pid) FROM pg_locks

@@ -13,6 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"shardproxy/internal/pgtest"
 	"shardproxy/topology"
 )
 
@@ -282,17 +283,11 @@ func zooStatement(rng *rand.Rand, keys, base int) string {
 
 func pick(rng *rand.Rand, choices ...string) string { return choices[rng.IntN(len(choices))] }
 
-func newSeed(t testing.TB) uint64 {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
-	return seed
-}
-
 // TestZooMoves moves all tables of zooSchema while clients write. The mover's role is no superuser, and the target has a fence.
 func TestZooMoves(t *testing.T) {
 	w := newZoo(t)
 	w.fence(Target)
-	seed := newSeed(t)
+	seed := pgtest.Seed(t)
 	ws := w.write(Source, seed, 3, 250, 0)
 	ws.await(t, 1000)
 	w.copy(CopyOptions{Workers: 3})
@@ -320,7 +315,7 @@ func TestZooMoves(t *testing.T) {
 func TestKilledAtRandom(t *testing.T) {
 	w := newZoo(t)
 	w.fence(Target)
-	seed := newSeed(t)
+	seed := pgtest.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 99))
 	ws := w.write(Source, seed, 3, 200, 0)
 	ws.await(t, 500)
@@ -377,7 +372,7 @@ func TestKilledAtRandom(t *testing.T) {
 // TestReverse moves rows to the target and back, while both streams run all the time.
 func TestReverse(t *testing.T) {
 	w := newZoo(t)
-	seed := newSeed(t)
+	seed := pgtest.Seed(t)
 	ws := w.write(Source, seed, 3, 200, 0)
 	ws.await(t, 800)
 	w.copy(CopyOptions{Workers: 2})

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"shardproxy/internal/pgtest"
 )
 
 // simNet is a network in memory, for synctest. Packets are delayed, and may get lost. Streams are delayed, too, and as slow as
@@ -20,6 +22,7 @@ import (
 type simNet struct {
 	latency time.Duration
 	rate    float64 // bytes a second that a peer can send, 0 for no limit
+	random  *rand.Rand
 
 	mu    sync.Mutex
 	loss  float64
@@ -38,7 +41,7 @@ const (
 // memberlist for which memberlist's Shutdown does not wait.
 func newSimNet(t testing.TB) *simNet {
 	t.Cleanup(func() { time.Sleep(time.Minute) })
-	return &simNet{latency: 500 * time.Microsecond, rate: 125e6, ports: map[string]*simPort{}}
+	return &simNet{latency: 500 * time.Microsecond, rate: 125e6, random: pgtest.Random(t), ports: map[string]*simPort{}}
 }
 
 // simPort is the end of the network at one peer.
@@ -96,7 +99,7 @@ func (n *simNet) reach(from, to string) (p *simPort, lost bool) {
 	if n.apart != nil && n.apart(from, to) {
 		return nil, true
 	}
-	return n.ports[to], rand.Float64() < n.loss
+	return n.ports[to], n.random.Float64() < n.loss
 }
 
 func (p *simPort) GetAutoBindPort() int { return p.port }

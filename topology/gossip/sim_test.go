@@ -133,7 +133,7 @@ func (c *simCluster) since(before []float64) (average, most float64) {
 	return average, most
 }
 
-func (c *simCluster) anyone() *fakeProxy { return c.peers[rand.IntN(len(c.peers))] }
+func (c *simCluster) anyone() *fakeProxy { return c.peers[c.net.random.IntN(len(c.peers))] }
 
 // measure makes all measurements except those of whole maps and of the partition.
 func (c *simCluster) measure(loss float64) *simResult {
@@ -170,14 +170,14 @@ func (c *simCluster) measure(loss float64) *simResult {
 
 // mapOf returns a map as bytes: the start and the shard of each range.
 func mapOf(ranges int) []byte {
-	starts := make([]uint64, ranges)
+	random, starts := rand.New(rand.NewPCG(uint64(ranges), 0)), make([]uint64, ranges)
 	for i := range starts {
-		starts[i] = rand.Uint64()
+		starts[i] = random.Uint64()
 	}
 	slices.Sort(starts)
 	var b []byte
 	for _, start := range starts {
-		b = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(b, start), uint32(rand.IntN(1000)))
+		b = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(b, start), uint32(random.IntN(1000)))
 	}
 	return b
 }
