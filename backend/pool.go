@@ -435,6 +435,7 @@ func (w *Waiter) enlist(b *budget) {
 type Lease struct {
 	At     time.Time      // before the node was asked
 	Fenced bool           // the node has a fence
+	View   bool           // its fence is behind a view: see fence.ReadEpoch
 	Epoch  topology.Epoch // least epoch whose map says correctly what the node's shard owns; 0 without a fence
 }
 

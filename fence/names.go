@@ -11,9 +11,15 @@ const (
 	ConstraintOwner = "shardproxy_owner"
 )
 
-// IsInstalled asks whether a shard has a fence. ReadEpoch asks for the epoch of the fence, for the isolation
-// level of the transaction that reads it, and for the feature levels of the shard. Both work under every setting of a session.
-const (
-	IsInstalled = "SELECT pg_catalog.to_regclass('shardproxy.fence') IS NOT NULL"
-	ReadEpoch   = "SELECT epoch, pg_catalog.current_setting('transaction_isolation'), " + topology.LevelsSQL + " FROM shardproxy.fence"
-)
+// IsInstalled asks whether a shard has a fence, and whether shardproxy.fence is a view, as it is from feature level 1 on.
+const IsInstalled = "SELECT pg_catalog.to_regclass('shardproxy.fence') IS NOT NULL, pg_catalog.to_regclass('shardproxy.fence_state') IS NOT NULL"
+
+// ReadEpoch asks for the epoch of the fence, for the isolation level of the transaction that reads it, and for the feature levels of the shard. Like
+// IsInstalled, it works under every setting of a session. So it goes past the view if there is one: a session of pg_dump may not read views.
+func ReadEpoch(view bool) string {
+	const sql = "SELECT epoch, pg_catalog.current_setting('transaction_isolation'), " + topology.LevelsSQL + " FROM shardproxy.fence"
+	if view {
+		return sql + "_state"
+	}
+	return sql
+}

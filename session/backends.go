@@ -201,7 +201,7 @@ func (s *Backends) stamp(l *Lane) error {
 	outside := !l.Begun && l.Synced
 	if age := leaseAge(lease, time.Now()); age > topology.LeaseTime || age > topology.LeaseTime/2 && outside && pool.Renew() {
 		var err error
-		if lease, err = s.askFence(l, lease != nil && lease.Fenced); err != nil {
+		if lease, err = s.askFence(l, lease); err != nil {
 			return err
 		}
 	}

@@ -23,15 +23,16 @@ import (
 // working with all other shards.
 
 // askFence asks the lane's shard for the epoch of its fence. If the transaction there reads by an old snapshot, the answer is used only
-// for this transaction.
-func (s *Backends) askFence(l *Lane, fenced bool) (*backend.Lease, error) {
+// for this transaction. last is the earlier answer, nil if there is none.
+func (s *Backends) askFence(l *Lane, last *backend.Lease) (*backend.Lease, error) {
 	pool := l.Conn.Pool()
 	defer pool.Renewed()
 	at, outside := time.Now(), !l.Begun && l.Synced
 	if l.Conn.Status == 'E' {
 		return &backend.Lease{At: at}, nil // the transaction has failed there: only its end can follow
 	}
-	if !fenced {
+	view := last != nil && last.View
+	if last == nil || !last.Fenced || !view && s.Cluster.Snapshot().Schema.Levels.Needed > 0 {
 		rows, err := s.answers.Run(l, fence.IsInstalled)
 		if err != nil {
 			return nil, err
@@ -41,8 +42,9 @@ func (s *Backends) askFence(l *Lane, fenced bool) (*backend.Lease, error) {
 			pool.SetLease(lease)
 			return lease, nil
 		}
+		view = rows[0][1] == "t"
 	}
-	rows, err := s.answers.Run(l, fence.ReadEpoch)
+	rows, err := s.answers.Run(l, fence.ReadEpoch(view))
 	var server *ServerError
 	if errors.As(err, &server) {
 		pool.SetLease(nil)
@@ -60,7 +62,7 @@ func (s *Backends) askFence(l *Lane, fenced bool) (*backend.Lease, error) {
 		pool.SetLease(nil)
 		return nil, refusal
 	}
-	lease := &backend.Lease{At: at, Fenced: true, Epoch: topology.Epoch(ParseUint(rows[0][0]))}
+	lease := &backend.Lease{At: at, Fenced: true, View: view, Epoch: topology.Epoch(ParseUint(rows[0][0]))}
 	if outside || rows[0][1] == "read committed" {
 		if before := pool.Lease(); before != nil && before.Epoch > lease.Epoch { // the epoch went back: a dump may have been restored on the server. New connections are checked for that
 			s.Cluster.Pools.Reconnect(func(p *backend.Pool) bool { return p.Shard() == pool.Shard() })

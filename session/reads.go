@@ -58,7 +58,8 @@ func renewLease(ctx context.Context, of *cluster.Cluster, shard *topology.Shard,
 		if err != nil || rows[0][0] != "t" {
 			return err
 		}
-		if rows, err = c.Rows(ctx, fence.ReadEpoch); err == nil {
+		lease.View = rows[0][1] == "t"
+		if rows, err = c.Rows(ctx, fence.ReadEpoch(lease.View)); err == nil {
 			lease.Fenced, lease.Epoch = true, topology.Epoch(ParseUint(rows[0][0]))
 			levels = topology.ParseLevels(rows[0][2])
 		}
@@ -82,7 +83,7 @@ func (s *Backends) ConfirmReplicas() error {
 		}
 		rows, err := s.answers.Run(l, fence.IsInstalled)
 		if err == nil && len(rows) == 1 && rows[0][0] == "t" {
-			rows, err = s.answers.Run(l, fence.ReadEpoch)
+			rows, err = s.answers.Run(l, fence.ReadEpoch(rows[0][1] == "t"))
 			if err == nil && (len(rows) != 1 || topology.Epoch(ParseUint(rows[0][0])) > s.stampEpoch()) {
 				err = &ReplicaError{wire.Errorf(wire.CodeSerializationFailure, "key ranges of shard %s have moved", s.ShardName(l.Shard))}
 			} else if err == nil {

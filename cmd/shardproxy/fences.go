@@ -43,10 +43,10 @@ func (f fences) Install(ctx context.Context) []fence.Result {
 func (f fences) isNew(ctx context.Context, snap *topology.Snapshot) bool {
 	var rows [][]string
 	err := f.onShard(snap)(ctx, 0, func(query inspect.Query) (err error) {
-		rows, err = query(ctx, fence.IsInstalled+" OR pg_catalog.to_regnamespace('"+topology.IndexSchema+"') IS NOT NULL")
+		rows, err = query(ctx, fence.IsInstalled+", pg_catalog.to_regnamespace('"+topology.IndexSchema+"') IS NOT NULL")
 		return err
 	})
-	return err == nil && rows[0][0] == "f"
+	return err == nil && !slices.Contains(rows[0], "t")
 }
 
 // Check compares the fences with the map.
