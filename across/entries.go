@@ -196,7 +196,7 @@ func (s *settler) told(list []globalindex.EntryChange) ([]globalindex.EntryChang
 			lanes, rows = append(lanes, l), append(rows, session.PulledRows{Bounds: &bounds, Gives: "entries of unique values"})
 		}
 	}
-	told := s.Cluster.Schema.Statement(globalindex.Told(s.Parameters.Foreign))
+	told := &backend.Statement{SQL: globalindex.Told(s.Parameters.Foreign)} // without a name: see session.Answers.Call
 	var check *backend.Statement
 	if s.CurrentSchema().HasKeys() {
 		check = s.Cluster.Schema.Statement(globalindex.CheckKeys(false))
@@ -237,6 +237,7 @@ const entriesAtOnce = 1000
 // values wait for each other, and not in a circle.
 func (s *settler) writeEntries(ctx context.Context, told []globalindex.EntryChange, reword func(*wire.Error)) error {
 	changes := s.sortEntries(told)
+	caller := s.Answers.Caller()
 	var busy []*session.Lane
 	for _, shard := range slices.Sorted(maps.Keys(changes)) {
 		l, err := s.Backends.Lane(ctx, shard)
@@ -246,11 +247,16 @@ func (s *settler) writeEntries(ctx context.Context, told []globalindex.EntryChan
 		for _, name := range slices.Sorted(maps.Keys(changes[shard])) {
 			c := changes[shard][name]
 			l.WritesEntries(c.keys)
-			bind, err := (&wire.Bind{}).With(nil, nil, append(c.gone.Arrays(1), c.came.Arrays(1)...), session.PlainResult)
-			if err != nil {
+			if caller.Secret != nil && c.came.Rows > 0 { // after an error it is too late to ask
+				bind, err := (&wire.Bind{}).With(nil, nil, [][]byte{[]byte(name)}, session.PlainResult)
+				if err != nil {
+					return err
+				}
+				s.Answers.Ask(l, s.Cluster.Schema.Statement(globalindex.HidesKey), bind)
+			}
+			if err := s.Answers.Call(l, caller.Change(name, c.gone.Arrays(1)[0], c.came.Arrays(1)[0])); err != nil {
 				return err
 			}
-			s.Answers.Ask(l, s.Cluster.Schema.Statement(globalindex.Change(name, s.Parameters.Foreign)), bind)
 		}
 		if !s.Extended {
 			l.Sync()
@@ -273,16 +279,21 @@ func (s *settler) writeEntries(ctx context.Context, told []globalindex.EntryChan
 func (s *settler) entriesWritten(lanes []*session.Lane, told []globalindex.EntryChange, reword func(*wire.Error)) error {
 	for _, l := range lanes {
 		err := s.Answers.Receive(l)
+		for _, row := range l.Rows {
+			switch {
+			case len(row) > 1: // of globalindex.HidesKey
+				if !slices.Contains(s.Tx.HiddenKeys, row[1]) {
+					s.Tx.HiddenKeys = append(s.Tx.HiddenKeys, row[1])
+				}
+			case row[0] != "" && !slices.Contains(l.Late, row[0]):
+				l.Late = append(l.Late, row[0])
+			}
+		}
 		if e, ok := err.(*session.ServerError); ok && e.Code == wire.CodeUniqueViolation && e.Schema == topology.IndexSchema {
 			return s.taken(e.Table, told, (*wire.Error)(e), reword)
 		}
 		if err != nil {
 			return err
-		}
-		for _, row := range l.Rows {
-			if row[0] != "" && !slices.Contains(l.Late, row[0]) {
-				l.Late = append(l.Late, row[0])
-			}
 		}
 	}
 	return nil

@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 
+	"shardproxy/fence"
 	"shardproxy/globalindex"
 	"shardproxy/router"
 	"shardproxy/topology"
@@ -112,6 +113,9 @@ func (s *definer) followDefinition(ctx context.Context) error {
 	if err := s.fenceNew(); err != nil {
 		return err
 	}
+	if err := s.fenceDetached(); err != nil {
+		return err
+	}
 	if err := s.guardCopies(); err != nil {
 		return err
 	}
@@ -138,4 +142,22 @@ func (s *definer) fenceNew() error {
 	}
 	s.Tx.Own = s.Tx.Own.WithSchema(s.Tx.Own.Schema.WithFences(tables))
 	return s.onBegun(ddl)
+}
+
+// fenceDetached gives a table that was a partition its own row triggers: PostgreSQL has taken away the copies of its parent's.
+func (s *definer) fenceDetached() error {
+	detached := make(map[topology.TableName]*topology.Table)
+	for name, t := range s.changedPart().Now.Tables {
+		if was := s.Stmt.Snap.Schema.Tables[name]; was != nil && was.Whole != nil && t.Whole == nil {
+			detached[name] = t
+		}
+	}
+	var triggers []string
+	for _, t := range fence.Tables(&topology.Schema{Tables: detached}) {
+		triggers = append(triggers, fence.Triggers(t)...)
+	}
+	if len(triggers) == 0 {
+		return nil
+	}
+	return s.onBegun(strings.Join(triggers, ";"))
 }

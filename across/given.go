@@ -62,7 +62,9 @@ func (s *settler) askHolders(ctx context.Context, d topology.Drawn, told []globa
 		}
 		if len(l.Rows) > 0 && taken == nil {
 			e := wire.Errorf(wire.CodeUniqueViolation, "duplicate key value violates unique constraint \"%s\"", d.Unique.Name)
-			e.Detail = "Key (" + strings.Join(d.Unique.Columns, ", ") + ")=(" + l.Rows[0][0] + ") already exists."
+			if values := l.Rows[0][0]; values != "" { // else the role may not see them
+				e.Detail = "Key (" + strings.Join(d.Unique.Columns, ", ") + ")=(" + values + ") already exists."
+			}
 			e.Schema, e.Table, e.Constraint = d.Table.Schema, d.Table.Name, d.Unique.Name
 			taken = e
 		}

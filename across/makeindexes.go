@@ -88,12 +88,15 @@ func (s *definer) freeColumns(t *router.Template) error {
 	table := t.Reshapes
 	s.Stmt.Reshapes, s.Stmt.Retypes, s.Stmt.Rewrites = table, t.Retypes, t.Rewrites
 	s.Stmt.Restores = t.Restores
-	var statements []string
+	statements := slices.Clone(t.Frees)
 	if t.Retypes {
-		statements = s.freeKey(table)
+		statements = append(statements, s.freeKey(table)...)
 	}
 	if t.Unplaces { // spreadTables makes it a reference table
 		statements = append(statements, fence.Unplace(table.TableName))
+	}
+	if t.Attaches != nil { // it gets copies of the triggers of its new parent, which have the same names
+		statements = append(statements, fence.Unplace(t.Attaches.TableName))
 	}
 	schema := s.Stmt.Snap.Schema
 	free := func(t *topology.Table, sql func(entries string) string) {
@@ -179,4 +182,7 @@ func (s *definer) settleExisting(ctx context.Context, sql string, reword func(*w
 func duplicated(e *wire.Error) {
 	e.Message = strings.Replace(e.Message, "duplicate key value violates unique constraint", "could not create unique index", 1)
 	e.Detail = strings.Replace(e.Detail, "already exists", "is duplicated", 1)
+	if e.Detail == "" {
+		e.Detail = "Duplicate keys exist."
+	}
 }

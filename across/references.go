@@ -338,10 +338,7 @@ func (s *settler) bringKeys(ctx context.Context, keys string, wanted []globalind
 	for _, e := range wanted {
 		list.AppendText(e.Entry)
 	}
-	bind, err := (&wire.Bind{}).With(nil, nil, list.Arrays(1), session.PlainResult)
-	if err != nil {
-		return err
-	}
+	find := s.Answers.Caller().FindKeys(keys, list.Arrays(1)[0])
 	known := make(map[string]bool)
 	for _, shard := range shards {
 		l, err := s.Backends.Lane(ctx, shard)
@@ -349,7 +346,9 @@ func (s *settler) bringKeys(ctx context.Context, keys string, wanted []globalind
 			return err
 		}
 		l.Writes(router.Keys{})
-		s.Answers.Ask(l, s.Cluster.Schema.Statement(globalindex.FindKeys(keys, s.Parameters.Foreign)), bind)
+		if err := s.Answers.Call(l, find); err != nil {
+			return err
+		}
 		if err := s.pushOwn(l); err != nil {
 			return err
 		}
@@ -377,7 +376,7 @@ func (s *settler) bringKeys(ctx context.Context, keys string, wanted []globalind
 	return s.changeKeys(ctx, keys, new(session.PulledRows), &found)
 }
 
-// changeKeys changes a table of keys on all shards: see globalindex.ChangeKeys. It waits for the first shard before it asks the others, so that
+// changeKeys changes a table of keys on all shards: see globalindex.Caller.ChangeKeys. It waits for the first shard before it asks the others, so that
 // transactions with the same keys wait for each other there.
 func (s *settler) changeKeys(ctx context.Context, keys string, gone, came *session.PulledRows) error {
 	shards, err := s.keyShards(ctx)
@@ -385,10 +384,7 @@ func (s *settler) changeKeys(ctx context.Context, keys string, gone, came *sessi
 		return err
 	}
 	removes := gone.Rows > 0
-	bind, err := (&wire.Bind{}).With(nil, nil, append(gone.Arrays(1), came.Arrays(1)...), session.PlainResult)
-	if err != nil {
-		return err
-	}
+	caller, was, now := s.Answers.Caller(), gone.Arrays(1)[0], came.Arrays(1)[0]
 	for _, part := range [][]topology.ShardID{shards[:1], shards[1:]} {
 		var lanes []*session.Lane
 		for _, shard := range part {
@@ -397,7 +393,9 @@ func (s *settler) changeKeys(ctx context.Context, keys string, gone, came *sessi
 				return err
 			}
 			l.Writes(router.Keys{})
-			s.Answers.Ask(l, s.Cluster.Schema.Statement(globalindex.ChangeKeys(keys, s.Parameters.Foreign, s.HasCopies(shard))), bind)
+			if err := s.Answers.Call(l, caller.ChangeKeys(keys, was, now, s.HasCopies(shard))); err != nil {
+				return err
+			}
 			if err := s.pushOwn(l); err != nil {
 				return err
 			}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"shardproxy/backend"
+	"shardproxy/fence"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 )
@@ -35,6 +36,8 @@ type SchemaKeeper struct {
 	queryBytes atomic.Int64 // of their texts
 
 	confirming atomic.Bool // confirm is at work
+
+	secret atomic.Value // fence.Secret
 }
 
 // wholeAfter is how long after the last change through this proxy all is read again: it finds what was changed past the proxies meanwhile.
@@ -212,7 +215,26 @@ func (k *SchemaKeeper) load(ctx context.Context, c *backend.Conn, snap *topology
 		return nil, fmt.Errorf("read the schema: %w", err)
 	}
 	_ = k.level.Note(schema.Levels) // sessions ask the guard themselves
+	if changes == nil {
+		k.readSecret(ctx, query)
+	}
 	return schema, nil
+}
+
+// readSecret reads the secret of the shards. Without it most statements still work, so a failure keeps no schema from being used.
+func (k *SchemaKeeper) readSecret(ctx context.Context, query inspect.Query) {
+	secret, _, err := fence.ReadSecret(ctx, query)
+	if err != nil {
+		k.log.Warn("the secret of the shards cannot be read; cluster.service_user must own shardproxy.secret, or be a member of its owner", "error", err)
+		return
+	}
+	k.secret.Store(secret)
+}
+
+// Secret returns the secret with which sessions prove that a call is the proxy's.
+func (k *SchemaKeeper) Secret() fence.Secret {
+	secret, _ := k.secret.Load().(fence.Secret)
+	return secret
 }
 
 // Reload reads the schema again, unless another caller begins and ends that meanwhile.

@@ -42,7 +42,6 @@ func LastRestore(ctx context.Context, query inspect.Query) (r Restore, err error
 func BeginRestore(ctx context.Context, query inspect.Query, r Restore, who string) error {
 	_, err := query(ctx, fmt.Sprintf(`CREATE SCHEMA IF NOT EXISTS shardproxy; GRANT USAGE ON SCHEMA shardproxy TO PUBLIC;
 		CREATE TABLE IF NOT EXISTS shardproxy.restores (epoch bigint PRIMARY KEY, actor text NOT NULL, came text NOT NULL, began_at timestamptz NOT NULL DEFAULT now(), ended_at timestamptz);
-		GRANT SELECT ON shardproxy.restores TO PUBLIC;
 		INSERT INTO shardproxy.restores (epoch, actor, came) VALUES (%d, %s, '%s')`, r.Epoch, topology.Literal(who), appendPairs(nil, r.Came)))
 	return err
 }

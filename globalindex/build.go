@@ -88,7 +88,10 @@ func (b *Builder) install(ctx context.Context) error {
 	if err := b.placeNulls(ctx); err != nil {
 		return err
 	}
-	return b.onEach(ctx, func(query inspect.Query) error { return Install(ctx, query) })
+	if err := b.onEach(ctx, func(query inspect.Query) error { return Install(ctx, query) }); err != nil {
+		return err
+	}
+	return b.secure(ctx)
 }
 
 func (b *Builder) build(ctx context.Context, wanted func(Index) bool) ([]Result, error) {
@@ -96,12 +99,8 @@ func (b *Builder) build(ctx context.Context, wanted func(Index) bool) ([]Result,
 	if err != nil {
 		return nil, err
 	}
-	for _, name := range Leftover(schema) {
-		for _, sql := range []string{Disarm(name), Remove(name)} {
-			if err := b.everywhere(ctx, sql); err != nil {
-				return nil, err
-			}
-		}
+	if err := b.removeLeftovers(ctx, schema); err != nil {
+		return nil, err
 	}
 	if marked, err := b.renewOutdated(ctx, schema, wanted); err != nil {
 		return nil, err
@@ -140,6 +139,18 @@ func (b *Builder) build(ctx context.Context, wanted func(Index) bool) ([]Result,
 	}
 	b.Changed(ctx)
 	return results, nil
+}
+
+// removeLeftovers removes the tables of entries that no index has.
+func (b *Builder) removeLeftovers(ctx context.Context, schema *topology.Schema) error {
+	for _, name := range Leftover(schema) {
+		for _, sql := range []string{Disarm(name), Remove(name)} {
+			if err := b.everywhere(ctx, sql); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // renewOutdated gives tables in a family the triggers of today, if they have those of an earlier version: these missed rows of partitions, and took the rows of
@@ -239,14 +250,17 @@ func (b *Builder) onEach(ctx context.Context, f func(query inspect.Query) error)
 
 // everywhere runs SQL on all shards, with brief locks on tables.
 func (b *Builder) everywhere(ctx context.Context, sql string) error {
-	return b.onEach(ctx, func(query inspect.Query) error {
-		return patiently(ctx, func() error {
-			_, err := query(ctx, "BEGIN; SET LOCAL lock_timeout = '"+lockTime+"'; "+sql+"; COMMIT")
-			if err != nil {
-				_, _ = query(ctx, "ROLLBACK")
-			}
-			return err
-		})
+	return b.onEach(ctx, func(query inspect.Query) error { return briefly(ctx, query, sql) })
+}
+
+// briefly runs SQL in one transaction that waits only briefly for locks, and tries again if that fails.
+func briefly(ctx context.Context, query inspect.Query, sql string) error {
+	return patiently(ctx, func() error {
+		_, err := query(ctx, "BEGIN; SET LOCAL lock_timeout = '"+lockTime+"'; "+sql+"; COMMIT")
+		if err != nil {
+			_, _ = query(ctx, "ROLLBACK")
+		}
+		return err
 	})
 }
 

@@ -20,7 +20,7 @@ BEGIN
 END $$;
 
 -- holder gives the values of a row that the shard owns and that is in a list of what given has told, or NULL. It has the rights of its caller, and the search_path too, which
--- the functions of policies may need.
+-- the functions of policies may need. Under row level security it gives '' for the values: PostgreSQL leaves them out of its error.
 CREATE OR REPLACE FUNCTION shardproxy_index.holder(source text, drawn text, columns text, owned text, list text[]) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
 	held text;
@@ -28,7 +28,7 @@ BEGIN
 	EXECUTE pg_catalog.format('SELECT pg_catalog.concat_ws('', '', %3$s) FROM ONLY %1$s WHERE %2$I OPERATOR(pg_catalog.=) ANY (%5$L)
 		AND ROW(0, %2$I, pg_catalog.md5(ROW(%3$s)::text))::text OPERATOR(pg_catalog.=) ANY ($1) AND %4$s LIMIT 1',
 		source, drawn, columns, owned, ARRAY(SELECT pg_catalog.split_part(e, ',', 2) FROM pg_catalog.unnest(list) e)) INTO held USING list;
-	RETURN held;
+	RETURN CASE WHEN held IS NOT NULL AND pg_catalog.row_security_active(source) THEN '' ELSE held END;
 EXCEPTION WHEN insufficient_privilege THEN
 	RETURN NULL;
 END $$;

@@ -18,6 +18,16 @@ import (
 //go:embed install.sql
 var installSQL string
 
+//go:embed told.sql
+var toldSQL string
+
+//go:embed rights.sql
+var rightsSQL string
+
+// equalitySQL gives make the condition by which the proxies read the schema.
+const equalitySQL = `CREATE OR REPLACE FUNCTION shardproxy_index.other_equality(i pg_catalog.pg_index, a pg_catalog.pg_attribute) RETURNS boolean
+	LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$ SELECT ` + inspect.OtherEqualitySQL + ` $$`
+
 //go:embed introspect.sql
 var introspectSQL string
 
@@ -30,15 +40,9 @@ const installLock = "SELECT pg_catalog.pg_advisory_xact_lock(8314042154131417448
 // Install gives a shard what it needs before it can have a global index. From then on, new unique indexes hold over all
 // shards. The role needs CREATE on the database.
 func Install(ctx context.Context, query inspect.Query) error {
-	for _, sql := range []string{installSQL + "; " + givenSQL + "; " + referencesSQL + "; " + guestsSQL, introspectSQL} {
-		err := patiently(ctx, func() error { // new views wait for those who read the old ones
-			_, err := query(ctx, "BEGIN; SET LOCAL lock_timeout = '"+lockTime+"'; "+installLock+"; "+sql+"; COMMIT")
-			if err != nil {
-				_, _ = query(ctx, "ROLLBACK")
-			}
-			return err
-		})
-		if err != nil {
+	functions := strings.Join([]string{fence.SecretSQL, installSQL, equalitySQL, toldSQL, givenSQL, referencesSQL, guestsSQL, rightsSQL}, ";\n")
+	for _, sql := range []string{functions, introspectSQL} {
+		if err := briefly(ctx, query, installLock+"; "+sql); err != nil { // new views wait for the sessions that read the old ones
 			return fmt.Errorf("install global indexes: %w", err)
 		}
 	}
@@ -155,7 +159,7 @@ func Uncomputed(schema *topology.Schema) (list []string) {
 			read = read || v.Stored && strings.Contains(v.Definition, topology.Identifier(name.Name))
 		}
 		if schema.Tables[query] == nil || !read {
-			list = append(list, "DROP TABLE "+name.SQL()+" CASCADE", "DROP VIEW IF EXISTS "+query.SQL())
+			list = append(list, "DROP TABLE "+name.SQL()+" CASCADE", "DROP VIEW IF EXISTS "+query.SQL(), topology.IfInstalled("revoke_create", ""))
 		}
 	}
 	return list
@@ -261,21 +265,6 @@ func (x *Index) Tell(entries []string) string {
 	return "SELECT " + Function(x.Entries()) + "(" + list + ")"
 }
 
-// Change is the statement that changes entries. Its parameters are arrays of those that are gone, and of new ones, as ReadTold gives them. It gives
-// the name of their table if its constraint is DEFERRABLE: Defer is for that.
-func Change(entries string, foreign bool) string {
-	return "SELECT " + Function(entries) + "(" + readEntries("$1", foreign) + ", " + readEntries("$2", foreign) + ")"
-}
-
-// readEntries is the SQL of an array of entries that comes as a parameter in the form of Told.
-func readEntries(parameter string, foreign bool) string {
-	list := parameter + "::pg_catalog.text[]"
-	if foreign {
-		return "ARRAY(SELECT pg_catalog.convert_from(pg_catalog.decode(e, 'hex'), pg_catalog.getdatabaseencoding()) FROM pg_catalog.unnest(" + list + ") AS u(e))"
-	}
-	return list
-}
-
 // Defer is the SQL that has the entries of DEFERRABLE constraints checked when the transaction commits, or else now and after each statement.
 func Defer(entries []string, deferred bool) string {
 	return fmt.Sprintf("SELECT shardproxy_index.defer(%s, %t)", array(entries), deferred)
@@ -284,18 +273,6 @@ func Defer(entries []string, deferred bool) string {
 // Function is the name of the functions of an index, as SQL.
 func Function(entries string) string {
 	return topology.IndexSchema + "." + topology.Identifier(entries)
-}
-
-// Find is the query for the entries in some places: the place of each, the shard key of its row, and whether that is NULL. Its parameter is an array of
-// bigint as text, or with one a single place.
-func Find(entries string, one bool) string {
-	// The sub-query hides how long the array is. For a long one PostgreSQL would scan a table without statistics, and read the text again for each row.
-	places := "ANY ((SELECT $1::pg_catalog.text::pg_catalog.int8[])::pg_catalog.int8[])"
-	if one {
-		places = "$1::pg_catalog.text::pg_catalog.int8"
-	}
-	return "SELECT " + topology.EntryPlace + ", " + topology.EntryKey + ", " + topology.EntryKey + " IS NULL FROM " + Function(entries) +
-		" WHERE " + topology.EntryPlace + " OPERATOR(pg_catalog.=) " + places
 }
 
 // Taken is the query that gives a row if there is an entry in a place.

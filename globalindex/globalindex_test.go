@@ -195,10 +195,10 @@ func TestDeferrable(t *testing.T) {
 	s := newShard(t, "CREATE TABLE items (user_id int, pos int UNIQUE DEFERRABLE INITIALLY DEFERRED)")
 	const change = "SELECT shardproxy_index.items_pos_key("
 	s.run("SET shardproxy.epoch = 1; BEGIN")
-	if rows := s.run(change + "'{}', '{\"(7,1,5)\",\"(7,1,5)\",\"(7,1,5)\",\"(7,2,5)\"}')"); rows[0][0] != "items_pos_key" {
+	if rows := s.run(change + "'{}'::text[], '{\"(7,1,5)\",\"(7,1,5)\",\"(7,1,5)\",\"(7,2,5)\"}')"); rows[0][0] != "items_pos_key" {
 		t.Errorf("the change of deferred entries gives %q, want the name of their table", rows[0][0])
 	}
-	s.run(change + "'{\"(7,1,5)\",\"(7,1,5)\"}', '{}')")
+	s.run(change + "'{\"(7,1,5)\",\"(7,1,5)\"}', '{}'::text[])")
 	if got := s.run("SELECT string_agg(shardproxy_key::text, ' ' ORDER BY 1) FROM shardproxy_index.items_pos_key")[0][0]; got != "1 2" {
 		t.Errorf("entries of users %s are left, want one of each", got)
 	}
@@ -244,7 +244,7 @@ func TestOwner(t *testing.T) {
 	role := "owner_" + s.run("SELECT current_database()")[0][0]
 	s.run("CREATE ROLE " + role + "; ALTER TABLE users OWNER TO " + role)
 	for _, x := range All(s.schema()) {
-		s.run(x.Arm())
+		s.run(x.Rearm())
 	}
 	rows := s.run("SELECT DISTINCT pg_get_userbyid(proowner) FROM pg_proc WHERE proname = 'users_email_key'")
 	if len(rows) != 1 || rows[0][0] != role {
@@ -252,7 +252,7 @@ func TestOwner(t *testing.T) {
 	}
 	s.run("ALTER TABLE users OWNER TO CURRENT_USER")
 	for _, x := range All(s.schema()) {
-		s.run(x.Arm())
+		s.run(x.Rearm())
 	}
 	s.run("DROP ROLE " + role)
 }
@@ -261,7 +261,7 @@ func TestOwner(t *testing.T) {
 func TestFindUsesTheIndex(t *testing.T) {
 	s := newShard(t, "CREATE TABLE users (id int PRIMARY KEY, email text UNIQUE)")
 	s.run("INSERT INTO shardproxy_index.users_email_key SELECT i, i, i FROM generate_series(1, 20000) i")
-	s.run("PREPARE find AS " + Find("users_email_key", false))
+	s.run("PREPARE find AS " + Caller{}.Find("users_email_key", []byte("{}")).SQL)
 	places := make([]string, 500)
 	for i := range places {
 		places[i] = strconv.Itoa(i)

@@ -12,7 +12,7 @@ BEGIN
 	END IF;
 	key := (SELECT attname FROM pg_attribute WHERE attrelid = TG_RELID AND attnum = home.conkey[1]);
 	BEGIN
-		EXECUTE format('SELECT old.%1$I::text FROM (SELECT DISTINCT w.%1$I FROM written w) AS old WHERE %2$s LIMIT 1', key, coalesce(shardproxy_index.foreign_sql(TG_RELID), 'false')) INTO value;
+		EXECUTE format('SELECT old.%1$I::text FROM (SELECT DISTINCT w.%1$I FROM written w) AS old WHERE %2$s LIMIT 1', key, coalesce(shardproxy_index.foreign_sql(TG_RELID::regclass), 'false')) INTO value;
 	EXCEPTION WHEN insufficient_privilege THEN NULL; -- the role may not read the parent. With other rights, this would run a condition that any owner of a table can write
 	END;
 	IF value IS NULL THEN

@@ -77,7 +77,7 @@ func Free(schema *topology.Schema, parent *topology.Table) (list []string) {
 
 // Unbind is the reverse of Reference.Bind: the SQL has a foreign key lead to its parent again.
 func Unbind(t *topology.Table, f *topology.ForeignKey, parent *topology.Table) string {
-	return fmt.Sprintf("SELECT shardproxy_index.free_key(%s::pg_catalog.regclass, %s, %s::pg_catalog.regclass)",
+	return fmt.Sprintf("SELECT shardproxy_index.free_key(%s::pg_catalog.regclass, %s::pg_catalog.name, %s::pg_catalog.regclass)",
 		topology.Literal(t.SQL()), topology.Literal(f.Name), topology.Literal(parent.SQL()))
 }
 
@@ -120,7 +120,7 @@ func KeepOwned(schema *topology.Schema, t *topology.Table) string {
 // the foreign key is DEFERRABLE.
 func FreeUnchecked(schema *topology.Schema, t *topology.Table, f *topology.ForeignKey) string {
 	return fmt.Sprintf(`SELECT pg_catalog.format('ALTER TABLE %%s DROP CONSTRAINT %%I, ADD CONSTRAINT %%2$I %%s NOT VALID', c.conrelid::pg_catalog.regclass, c.conname,
-		pg_catalog.replace(pg_catalog.regexp_replace(pg_catalog.pg_get_constraintdef(c.oid), '( DEFERRABLE| NOT VALID).*$', ''),
+		pg_catalog.replace(pg_catalog.regexp_replace(pg_catalog.pg_get_constraintdef(c.oid), '( DEFERRABLE)?( INITIALLY DEFERRED)?( NOT VALID)?( NOT ENFORCED)?$', ''),
 		pg_catalog.format(') REFERENCES %%s(', c.confrelid::pg_catalog.regclass), pg_catalog.format(') REFERENCES %%s(', %s::pg_catalog.regclass)))
 		FROM pg_catalog.pg_constraint c WHERE c.conrelid = %s::pg_catalog.regclass AND c.conname = %s AND NOT c.condeferred
 		AND pg_catalog.obj_description(c.oid, 'pg_constraint') IS DISTINCT FROM 'DEFERRABLE'`,

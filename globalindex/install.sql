@@ -1,67 +1,7 @@
 -- What each shard has for global indexes, before there is one. It can run again at any time.
 
 CREATE SCHEMA IF NOT EXISTS shardproxy_index;
-GRANT USAGE, CREATE ON SCHEMA shardproxy_index TO PUBLIC; -- who makes a table makes its entries
-
--- tell keeps entries that have come or are gone for the proxy, as text: a sign, the name of their table, and one entry after another, such as
--- +"users_email_key"(8123,7,a@x)(-91,9,b@x). It is in settings, which a rollback takes back as it does rows. A setting of some 4 kB is followed by
--- the next one, as each addition copies it; later ones are longer, so that there are not too many.
-CREATE OR REPLACE FUNCTION shardproxy_index.tell(entries text, gone boolean, list text[]) RETURNS void LANGUAGE plpgsql AS $$
-DECLARE
-	most CONSTANT int := 20000; -- entries that are added together
-	part text := pg_catalog.current_setting('shardproxy.telling', true);
-	head text := pg_catalog.concat(CASE WHEN gone THEN '-' ELSE '+' END, '"', pg_catalog.replace(entries, '"', '""'), '"');
-	have text;
-BEGIN
-	IF list IS NULL THEN
-		RETURN;
-	END IF;
-	IF part IS NULL OR part OPERATOR(pg_catalog.=) '' THEN
-		RAISE EXCEPTION USING ERRCODE = '55000', SCHEMA = 'shardproxy_index', CONSTRAINT = 'shardproxy_untold',
-			MESSAGE = 'this statement changes unique values that other shards have to know of',
-			HINT = 'Write through a proxy, and not within a function.';
-	END IF;
-	FOR n IN 1 .. pg_catalog.cardinality(list) BY most LOOP
-		have := pg_catalog.current_setting(pg_catalog.concat('shardproxy.told_', part), true);
-		IF pg_catalog.octet_length(have) OPERATOR(pg_catalog.>) (4096 OPERATOR(pg_catalog.+) 64 OPERATOR(pg_catalog.*) part::int) THEN
-			part := (part::int OPERATOR(pg_catalog.+) 1)::text;
-			have := NULL;
-			PERFORM pg_catalog.set_config('shardproxy.telling', part, true);
-		END IF;
-		PERFORM pg_catalog.set_config(pg_catalog.concat('shardproxy.told_', part),
-			pg_catalog.concat(have, head, pg_catalog.array_to_string(list[n : n OPERATOR(pg_catalog.+) most OPERATOR(pg_catalog.-) 1], '')), true);
-	END LOOP;
-END $$;
-
--- told gives the first parts of what was told since the setting shardproxy.telling became '1'. more says that another part follows; after the
--- last one, nothing is kept any more.
-DROP FUNCTION IF EXISTS shardproxy_index.told();
-CREATE FUNCTION shardproxy_index.told(OUT told text, OUT more boolean) LANGUAGE plpgsql AS $$
-DECLARE
-	last int := pg_catalog.current_setting('shardproxy.telling')::int;
-	part int := pg_catalog.concat('0', pg_catalog.current_setting('shardproxy.heard', true))::int;
-	name text;
-	list text[];
-	size int := 0;
-BEGIN
-	LOOP
-		part := part OPERATOR(pg_catalog.+) 1;
-		name := pg_catalog.concat('shardproxy.told_', part);
-		told := pg_catalog.current_setting(name, true);
-		IF told OPERATOR(pg_catalog.<>) '' THEN
-			list := pg_catalog.array_append(list, told);
-			size := size OPERATOR(pg_catalog.+) pg_catalog.octet_length(told);
-			PERFORM pg_catalog.set_config(name, '', true);
-		END IF;
-		more := part OPERATOR(pg_catalog.<) last;
-		EXIT WHEN NOT more OR size OPERATOR(pg_catalog.>) 65536;
-	END LOOP;
-	told := pg_catalog.array_to_string(list, '');
-	PERFORM pg_catalog.set_config('shardproxy.heard', CASE WHEN more THEN part::text ELSE '' END, true);
-	IF NOT more THEN
-		PERFORM pg_catalog.set_config('shardproxy.telling', '', true);
-	END IF;
-END $$;
+GRANT USAGE ON SCHEMA shardproxy_index TO PUBLIC;
 
 -- unwatch removes the trigger that follows UPDATE, so that the columns which it compares can be dropped or get another type. arm makes it again.
 CREATE OR REPLACE FUNCTION shardproxy_index.unwatch(entries text) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -69,7 +9,7 @@ DECLARE
 	found record;
 BEGIN
 	FOR found IN SELECT t.tgname, t.tgrelid::regclass AS source FROM pg_trigger t
-		WHERE t.tgfoid = to_regprocedure(format('shardproxy_index.%I()', entries)) AND t.tgname LIKE '%\_update' LOOP
+		WHERE t.tgfoid = to_regprocedure(format('shardproxy_index.%I()', entries)) AND t.tgname ~ '_update$' LOOP
 		EXECUTE format('DROP TRIGGER %I ON %s', found.tgname, found.source);
 	END LOOP;
 END $$;
@@ -83,16 +23,19 @@ $$;
 -- make makes a table for the entries of a unique index, and functions of its name. If the table is there, it only makes the functions anew: they have the names
 -- of tables and columns, which may have changed. One is called by triggers; one changes entries, and
 -- gives their table if its constraint is DEFERRABLE; one tells the entries of rows that are there: of all that the shard owns (NULL), or those of a list, whose rows it locks; one opens a cursor for the
--- entries of all rows; one is for defer. key is the shard key, owned the condition that the shard owns a row.
+-- entries of all rows; one is for defer. Two more are for a proxy with its proof: they change and find entries. key is the shard key, owned the condition that the shard owns a row.
 CREATE OR REPLACE FUNCTION shardproxy_index.make(index regclass, entries text, definition text, key text, owned text)
-RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning SET check_function_bodies = off AS $make$
+RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning SET standard_conforming_strings = on AS $make$
 DECLARE
 	i pg_index := (SELECT x FROM pg_index x WHERE x.indexrelid = index);
 	source regclass := i.indrelid;
 	name text := format('shardproxy_index.%I', entries);
 	word text := quote_literal(entries);
+	definer CONSTANT text := ' SECURITY DEFINER SET search_path = pg_catalog, pg_temp';
 	columns text; -- of the table of entries
-	called text;
+	called text;  -- their names, with operator classes where their types have another equality
+	classed boolean; -- there are such operator classes
+	table_owner regrole := (SELECT c.relowner FROM pg_class c WHERE c.oid = source);
 	given text;   -- their values in a row of the table
 	same text;    -- the condition that a row has the values of an entry: the index finds it
 	hashed text;  -- those of them that all shards hash alike: enums and some others are numbers of the server's own
@@ -118,22 +61,32 @@ DECLARE
 	keys text := (SELECT CASE WHEN a.atttypid IN ('int2'::regtype, 'int4'::regtype) THEN 'bigint' ELSE format_type(a.atttypid, a.atttypmod) END
 		FROM pg_attribute a WHERE a.attrelid = source AND a.attname = key); -- the type of the shard key; an integer may grow later
 BEGIN
-	SELECT string_agg(format(', %I %s%s', v.def, CASE WHEN t.typname = 'cstring' THEN 'name' ELSE format_type(a.atttypid, a.atttypmod) END, CASE WHEN a.attcollation <> 0 THEN ' COLLATE ' || a.attcollation::regcollation END), '' ORDER BY a.attnum),
-	       string_agg(format(', %I', v.def), '' ORDER BY a.attnum), string_agg(v.expression, ', ' ORDER BY a.attnum),
-	       coalesce(string_agg(v.expression || CASE WHEN a.attcollation <> 0 THEN ' COLLATE ' || a.attcollation::regcollation ELSE '' END, ', ' ORDER BY a.attnum) FILTER (WHERE y.alike), ''),
+	IF EXISTS (SELECT FROM shardproxy_index.objects_of(ARRAY[entries]) o WHERE o.owner <> table_owner AND pg_get_userbyid(o.owner) <> current_user
+		AND NOT pg_has_role(o.owner, (SELECT n.nspowner FROM pg_namespace n WHERE n.nspname = 'shardproxy_index'), 'USAGE'))
+	AND NOT EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = source AND t.tgfoid = to_regprocedure(name || '()')) THEN -- else the table has just got another owner
+		RAISE EXCEPTION USING ERRCODE = '42710', MESSAGE = format('%s belongs to another role than table %s', name, source), HINT = 'Drop it, or give the index another name.';
+	END IF;
+	PERFORM shardproxy_index.grant_create(table_owner);
+	SELECT string_agg(format(', %I %s%s', v.def, coalesce(q.text_type, CASE WHEN t.typname = 'cstring' THEN 'name' ELSE format_type(a.atttypid, a.atttypmod) END), ' COLLATE ' || nullif(a.attcollation, 0)::regcollation), '' ORDER BY a.attnum),
+	       string_agg(format(', %I%s', v.def, ' ' || q.class), '' ORDER BY a.attnum), bool_or(q.class IS NOT NULL), string_agg(v.expression, ', ' ORDER BY a.attnum),
+	       coalesce(string_agg(concat(v.expression, '::' || q.text_type, ' COLLATE ' || nullif(a.attcollation, 0)::regcollation), ', ' ORDER BY a.attnum) FILTER (WHERE y.alike AND q.class IS NULL), ''),
 	       string_agg(format(CASE WHEN distinct_nulls THEN '%1$s %2$s %3$s' ELSE '(%1$s %2$s %3$s OR %1$s IS NULL AND %3$s IS NULL)' END,
-	           concat(v.expression, b.type, ' COLLATE ' || nullif(a.attcollation, 0)::regcollation), q.equals, format('(shardproxy_given).%I%s', v.def, b.type)), ' AND '),
+	           concat(v.expression, b.type, '::' || q.text_type, ' COLLATE ' || nullif(a.attcollation, 0)::regcollation), q.equals, format('(shardproxy_given).%I%s', v.def, coalesce('::' || q.text_type, b.type))), ' AND '),
 	       max(CASE WHEN y.worded THEN ' SET datestyle = ISO SET intervalstyle = postgres SET extra_float_digits = 3' ELSE '' END)
-	INTO columns, called, given, hashed, same, settings
+	INTO columns, called, classed, given, hashed, same, settings
 	FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid LEFT JOIN pg_type e ON e.oid = t.typelem AND t.typlen = -1,
 	     LATERAL (SELECT concat(t.typoutput, ' ', e.typoutput), greatest(t.oid, e.oid) >= 16384) AS o(put, own),
-	     LATERAL (SELECT o.put !~ '\m(enum_|reg[a-z]+|cash_)out\M' AND NOT (o.own AND o.put ~ '\m(record|range|multirange)_out\M'),
+	     LATERAL (SELECT o.put !~ '[[:<:]](enum_|reg[a-z]+|cash_)out[[:>:]]' AND NOT (o.own AND o.put ~ '[[:<:]](record|range|multirange)_out[[:>:]]'),
 	              t.typcategory <> 'S' AND o.put !~ '^(int[248]out|numeric_out|uuid_out|boolout|enum_out) $') AS y(alike, worded),
 	     LATERAL (SELECT pg_get_indexdef(index, a.attnum, false)) AS d(expression),
 	     LATERAL (SELECT d.expression, coalesce((SELECT c.attname::text FROM pg_attribute c WHERE c.attrelid = source AND c.attnum = i.indkey[a.attnum - 1] AND c.attnum > 0), pg_get_indexdef(index, a.attnum, true))) AS v(expression, def),
-	     LATERAL (SELECT format('OPERATOR(%I.%s)', o.oprnamespace::regnamespace, o.oprname) FROM pg_opclass c JOIN pg_amop m ON m.amopfamily = c.opcfamily
-	              AND m.amoplefttype = c.opcintype AND m.amoprighttype = c.opcintype AND m.amopstrategy = 3 JOIN pg_operator o ON o.oid = m.amopopr
-	              WHERE c.oid = i.indclass[a.attnum - 1]) AS q(equals),
+	     -- If the index has another equality than the type, the entries have the type of text whose equality that is. Else they have the operator class, and no hash fits it.
+	     LATERAL (SELECT format('OPERATOR(%s.%s)', o.oprnamespace::regnamespace, o.oprname), CASE WHEN x.other AND x.of_text THEN format_type(c.opcintype, -1) END,
+	                     CASE WHEN x.other AND NOT x.of_text THEN format('%s.%I', c.opcnamespace::regnamespace, c.opcname) END
+	              FROM pg_opclass c JOIN pg_amop m ON m.amopfamily = c.opcfamily
+	              AND m.amoplefttype = c.opcintype AND m.amoprighttype = c.opcintype AND m.amopstrategy = 3 JOIN pg_operator o ON o.oid = m.amopopr,
+	              LATERAL (SELECT shardproxy_index.other_equality(i, a), o.oprcode IN ('texteq'::regproc, 'bpchareq'::regproc)) AS x(other, of_text)
+	              WHERE c.oid = i.indclass[a.attnum - 1]) AS q(equals, text_type, class),
 	     LATERAL (WITH RECURSIVE d(type) AS (SELECT t.typbasetype UNION ALL SELECT u.typbasetype FROM d JOIN pg_type u ON u.oid = d.type WHERE u.typtype = 'd')
 	              SELECT '::' || format_type((SELECT d.type FROM d JOIN pg_type u ON u.oid = d.type AND u.typtype <> 'd'), NULL)) AS b(type) -- of a domain
 	WHERE a.attrelid = index AND a.attnum BETWEEN 1 AND i.indnkeyatts;
@@ -153,23 +106,27 @@ BEGIN
 		EXECUTE format('ALTER INDEX %s RENAME TO %I', name, concat('/', entries));
 	END IF;
 	IF to_regclass(name) IS NULL THEN
-		EXECUTE format('CREATE TABLE %s (shardproxy_place bigint NOT NULL, shardproxy_key %s%s, %s (shardproxy_place%s) %s)', name, keys, columns,
-			CASE WHEN NOT distinct_nulls THEN 'UNIQUE NULLS NOT DISTINCT' WHEN late IS NULL THEN 'PRIMARY KEY' ELSE 'UNIQUE' END, called, late);
+		IF classed THEN -- a constraint cannot have operator classes, so the index is not DEFERRABLE either
+			EXECUTE format('CREATE TABLE %s (shardproxy_place bigint NOT NULL, shardproxy_key %s%s)', name, keys, columns);
+			EXECUTE format('CREATE UNIQUE INDEX ON %s (shardproxy_place%s) %s', name, called, CASE WHEN NOT distinct_nulls THEN 'NULLS NOT DISTINCT' END);
+		ELSE
+			EXECUTE format('CREATE TABLE %s (shardproxy_place bigint NOT NULL, shardproxy_key %s%s, %s (shardproxy_place%s) %s)', name, keys, columns,
+				CASE WHEN NOT distinct_nulls THEN 'UNIQUE NULLS NOT DISTINCT' WHEN late IS NULL THEN 'PRIMARY KEY' ELSE 'UNIQUE' END, called, late);
+		END IF;
 		EXECUTE format('COMMENT ON TABLE %s IS %L', name, definition);
-		IF NOT distinct_nulls OR late IS NOT NULL THEN
+		IF NOT distinct_nulls OR late IS NOT NULL OR classed THEN
 			EXECUTE format('ALTER TABLE %s REPLICA IDENTITY FULL', name);
 		END IF;
-		EXECUTE format('GRANT SELECT (shardproxy_place, shardproxy_key) ON %s TO PUBLIC', name);
 	END IF;
 	IF late IS NOT NULL THEN
-		EXECUTE format($f$CREATE OR REPLACE FUNCTION %1$s(boolean) RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $b$
+		PERFORM shardproxy_index.define(name || '(boolean) RETURNS void' || definer, format($b$
 BEGIN
 	IF $1 THEN
-		SET CONSTRAINTS shardproxy_index.%2$I DEFERRED;
+		SET CONSTRAINTS shardproxy_index.%1$I DEFERRED;
 	ELSE
-		SET CONSTRAINTS shardproxy_index.%2$I IMMEDIATE;
+		SET CONSTRAINTS shardproxy_index.%1$I IMMEDIATE;
 	END IF;
-END $b$$f$, name, (SELECT c.conname FROM pg_constraint c WHERE c.conrelid = name::regclass AND c.contype = 'u'));
+END $b$, (SELECT c.conname FROM pg_constraint c WHERE c.conrelid = name::regclass AND c.contype = 'u')));
 	END IF;
 
 	place := format('hash_record_extended(ROW(%s), 8816678312871386365)', hashed);
@@ -194,7 +151,7 @@ END $b$$f$, name, (SELECT c.conname FROM pg_constraint c WHERE c.conrelid = name
 		WHERE a.attrelid = source AND a.attnum > 0 AND NOT a.attisdropped;
 	END IF;
 
-	EXECUTE format($f$CREATE OR REPLACE FUNCTION %1$s(text[], text[]) RETURNS text LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $b$
+	PERFORM shardproxy_index.define(name || '(text[], text[]) RETURNS text' || definer, format($b$
 BEGIN
 	IF $1 IS NULL THEN
 		TRUNCATE %1$s;
@@ -209,18 +166,35 @@ BEGIN
 	END IF;
 	INSERT INTO %1$s SELECT (c.entry).* FROM (SELECT u::%1$s AS entry FROM unnest($2) u OFFSET 0) c ORDER BY (c.entry).shardproxy_place; -- OFFSET: read each once
 	RETURN %2$L;
-END $b$$f$, name, CASE WHEN late IS NOT NULL THEN entries END);
+END $b$, name, CASE WHEN late IS NOT NULL THEN entries END));
 
-	EXECUTE format($f$CREATE OR REPLACE FUNCTION %1$s() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET search_path = %9$s%5$s AS $b$
+	PERFORM shardproxy_index.define(name || '(text[], text[], bytea) RETURNS text' || definer, format($b$
+BEGIN
+	PERFORM shardproxy.demand_proof($3, %2$L, array_to_string($1, '', '?'), array_to_string($2, '', '?'));
+	RETURN %1$s($1, $2);
+END $b$, name, 'change ' || entries));
+
+	-- The sub-query hides how long the array is. For a long one PostgreSQL would scan a table without statistics.
+	PERFORM shardproxy_index.define(name || '(text, bytea) RETURNS TABLE (place bigint, key text, key_is_null boolean) STABLE' || definer, format($b$
+BEGIN
+	PERFORM shardproxy.demand_proof($2, %2$L, $1, '');
+	IF starts_with($1, '{') THEN
+		RETURN QUERY SELECT e.shardproxy_place, concat(e.shardproxy_key), e.shardproxy_key IS NULL FROM %1$s e WHERE e.shardproxy_place = ANY ((SELECT $1::int8[])::int8[]);
+	ELSE
+		RETURN QUERY SELECT e.shardproxy_place, concat(e.shardproxy_key), e.shardproxy_key IS NULL FROM %1$s e WHERE e.shardproxy_place = $1::int8;
+	END IF;
+END $b$, name, 'find ' || entries));
+
+	PERFORM shardproxy_index.define(format('%s() RETURNS trigger SECURITY DEFINER SET search_path = %s%s', name, path, settings), format($b$
 #variable_conflict use_column
 DECLARE
 	shardproxy_given %1$s;
 	shardproxy_met text;
 BEGIN
 	IF TG_WHEN = 'BEFORE' THEN
-		SELECT shardproxy_entry.* INTO shardproxy_given FROM (%3$s %6$s AS r%4$s) AS shardproxy_entry;
+		SELECT shardproxy_entry.* INTO shardproxy_given FROM (%3$s %5$s AS r%4$s) AS shardproxy_entry;
 		IF FOUND THEN
-			shardproxy_met := coalesce((SELECT CASE WHEN %8$s OR strpos(current_setting('shardproxy.meeting'), format(' %%s ', shardproxy_given.shardproxy_place)) > 0 THEN 'row' ELSE 'copy' END FROM %7$s), 'none');
+			shardproxy_met := coalesce((SELECT CASE WHEN %7$s OR strpos(current_setting('shardproxy.meeting'), format(' %%s ', shardproxy_given.shardproxy_place)) > 0 THEN 'row' ELSE 'copy' END FROM %6$s), 'none');
 			IF shardproxy_met <> 'row' THEN
 				PERFORM shardproxy_index.tell(concat('shardproxy:', shardproxy_met, ':', %2$s), false, ARRAY[shardproxy_given::text]);
 			END IF;
@@ -248,7 +222,7 @@ BEGIN
 		PERFORM shardproxy_index.tell(%2$s, true, array_agg(shardproxy_entry::text)) FROM (%3$s gone%4$s) AS shardproxy_entry;
 	END IF;
 	RETURN NULL;
-END $b$$f$, name, word, row, rest, settings, new_row, 'ONLY ' || source || rest || ' AND ' || same, owned, path);
+END $b$, name, word, row, rest, new_row, 'ONLY ' || source || rest || ' AND ' || same, owned));
 	-- While key ranges move, ON CONFLICT could take the copy of a row that counts on another shard for a row. This trigger leaves the new row out instead, and tells its
 	-- entry. It also tells those of new rows that meet nothing. It is the last one BEFORE INSERT, as others may change the row. The setting has the indexes in which the
 	-- statement looks for rows.
@@ -257,22 +231,23 @@ END $b$$f$, name, word, row, rest, settings, new_row, 'ONLY ' || source || rest 
 			left(md5(entries), 8), source, format('"%s"', replace(entries, '"', '""')), name);
 	END IF;
 
-	EXECUTE format($f$CREATE OR REPLACE FUNCTION %1$s(text[]) RETURNS void LANGUAGE plpgsql SET search_path = %8$s SET row_security = off%5$s AS $b$
+	PERFORM shardproxy_index.define(format('%s(text[]) RETURNS void SET search_path = %s SET row_security = off%s', name, path, settings), format($b$
 #variable_conflict use_column
 BEGIN
 	IF $1 IS NULL THEN
-		PERFORM shardproxy_index.tell(%2$s, false, array_agg(shardproxy_entry::text)) FROM (%3$s %4$s AND %6$s) AS shardproxy_entry;
+		PERFORM shardproxy_index.tell(%2$s, false, array_agg(shardproxy_entry::text)) FROM (%3$s %4$s AND %5$s) AS shardproxy_entry;
 	ELSE
 		PERFORM shardproxy_index.tell(%2$s, false, array_agg(shardproxy_entry::text))
-		FROM (%3$s (SELECT shardproxy_given FROM unnest($1::%1$s[]) shardproxy_given) shardproxy_list, %4$s AND %7$s FOR SHARE) AS shardproxy_entry;
+		FROM (%3$s (SELECT shardproxy_given FROM unnest($1::%1$s[]) shardproxy_given) shardproxy_list, %4$s AND %6$s FOR SHARE) AS shardproxy_entry;
 	END IF;
-END $b$$f$, name, word, row, 'ONLY ' || source || rest, settings, owned, same, path);
+END $b$, name, word, row, 'ONLY ' || source || rest, owned, same));
 
-	EXECUTE format($f$CREATE OR REPLACE FUNCTION %1$s(refcursor) RETURNS void LANGUAGE plpgsql SET search_path = %5$s SET row_security = off AS $b$
+	PERFORM shardproxy_index.define(format('%s(refcursor) RETURNS void SET search_path = %s SET row_security = off', name, path), format($b$
 #variable_conflict use_column
 BEGIN
-	OPEN $1 NO SCROLL FOR SELECT shardproxy_entry::text FROM (%2$s %3$s AND %4$s) AS shardproxy_entry;
-END $b$$f$, name, row, 'ONLY ' || source || rest, owned, path);
+	OPEN $1 NO SCROLL FOR SELECT shardproxy_entry::text FROM (%s %s AND %s) AS shardproxy_entry;
+END $b$, row, 'ONLY ' || source || rest, owned));
+	PERFORM shardproxy_index.hand_over(ARRAY[entries], source);
 END $make$;
 
 -- arm makes the triggers that tell changes of entries. All who write must know of the index by then.
@@ -283,34 +258,23 @@ DECLARE
 	source regclass := i.indrelid;
 	name text := format('shardproxy_index.%I', entries);
 	trigger text := 'shardproxy_' || left(md5(entries), 8);
-	given text; -- the columns that decide about an entry
-	owner name := (SELECT pg_get_userbyid(c.relowner) FROM pg_class c WHERE c.oid = source);
+	was text; -- the columns that decide about an entry, of OLD
+	now text; -- and of NEW
 	-- A statement on a partitioned table fires no triggers FOR EACH STATEMENT of its partitions, and those of a table with children get the rows of these, too.
 	part boolean := EXISTS (SELECT FROM pg_inherits WHERE source IN (inhrelid, inhparent));
-	another boolean := owner <> current_user OR owner <> (SELECT pg_get_userbyid(c.relowner) FROM pg_class c WHERE c.oid = name::regclass);
-	object text;
 BEGIN
-	FOREACH object IN ARRAY ARRAY[format('TABLE %s', name), format('FUNCTION %s()', name), format('FUNCTION %s(text[])', name), format('FUNCTION %s(text[], text[])', name),
-		format('FUNCTION %s(refcursor)', name)] || CASE WHEN NOT i.indimmediate THEN ARRAY[format('FUNCTION %s(boolean)', name)] END LOOP
-		IF another THEN
-			EXECUTE format('ALTER %s OWNER TO %I', object, owner); -- who may drop the table may drop its entries
-		END IF;
-		IF object LIKE 'FUNCTION%' AND (SELECT p.proacl IS NOT NULL FROM pg_proc p WHERE p.oid = substr(object, 10)::regprocedure) THEN -- ALTER DEFAULT PRIVILEGES
-			EXECUTE format('GRANT EXECUTE ON %s TO PUBLIC', object);
-		END IF;
-	END LOOP;
 	EXECUTE format('CREATE OR REPLACE TRIGGER %s_insert AFTER INSERT ON %s %s EXECUTE FUNCTION %s()', trigger, source, CASE WHEN part THEN 'FOR EACH ROW' ELSE 'REFERENCING NEW TABLE AS came FOR EACH STATEMENT' END, name);
 	EXECUTE format('CREATE OR REPLACE TRIGGER %s_delete AFTER DELETE ON %s %s EXECUTE FUNCTION %s()', trigger, source, CASE WHEN part THEN 'FOR EACH ROW' ELSE 'REFERENCING OLD TABLE AS gone FOR EACH STATEMENT' END, name);
 	EXECUTE format('CREATE OR REPLACE TRIGGER %s_truncate AFTER TRUNCATE ON %s FOR EACH STATEMENT EXECUTE FUNCTION %s()', trigger, source, name);
-	SELECT string_agg(format('%%1$s.%I', a.attname), ', ') INTO given FROM pg_attribute a
+	SELECT string_agg(format('OLD.%I', a.attname), ', '), string_agg(format('NEW.%I', a.attname), ', ') INTO was, now FROM pg_attribute a
 	WHERE a.attrelid = source AND a.attnum > 0 AND NOT a.attisdropped AND (a.attname = key OR a.attnum = ANY (i.indkey) OR a.attnum = ANY (shardproxy_index.row_of(index, key))
 		OR EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = index AND d.refclassid = 'pg_class'::regclass AND d.refobjid = source AND d.refobjsubid = a.attnum));
 	EXECUTE format('CREATE OR REPLACE TRIGGER %s_update AFTER UPDATE ON %s FOR EACH ROW WHEN (record_image_ne(ROW(%s), ROW(%s))) EXECUTE FUNCTION %s()',
-		trigger, source, format(given, 'OLD'), format(given, 'NEW'), name);
+		trigger, source, was, now, name);
 END $arm$;
 
--- defer does SET CONSTRAINTS … DEFERRED or IMMEDIATE for the entries of DEFERRABLE constraints. It does so by the rights of their owner, as
--- PostgreSQL names the value that is taken only to who may read it. Some tables may be gone: they were dropped, or a savepoint has taken them back.
+-- defer does SET CONSTRAINTS … DEFERRED or IMMEDIATE for the entries of DEFERRABLE constraints. It does so by the rights of their owner, so that the error
+-- names the value: the proxy decides whether the client sees it. Some tables may be gone: they were dropped, or a savepoint has taken them back.
 CREATE OR REPLACE FUNCTION shardproxy_index.defer(tables text[], deferred boolean) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	name text;
@@ -341,11 +305,9 @@ BEGIN
 END $$;
 
 -- remove removes what make has made.
-CREATE OR REPLACE FUNCTION shardproxy_index.remove(entries text) RETURNS void LANGUAGE plpgsql SET client_min_messages = warning AS $$
-DECLARE
-	name text := pg_catalog.format('shardproxy_index.%I', entries);
+CREATE OR REPLACE FUNCTION shardproxy_index.remove(entries text) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $$
 BEGIN
-	EXECUTE pg_catalog.format('DROP FUNCTION IF EXISTS %s() CASCADE', name);
-	EXECUTE pg_catalog.format('DROP FUNCTION IF EXISTS %1$s(text[], text[]), %1$s(text[]), %1$s(refcursor), %1$s(boolean)', name);
-	EXECUTE pg_catalog.format('DROP TABLE IF EXISTS %s', name);
-END $$;
+	PERFORM shardproxy_index.drop_functions(ARRAY[entries]);
+	EXECUTE format('DROP TABLE IF EXISTS shardproxy_index.%I', entries);
+	PERFORM shardproxy_index.revoke_create();
+END $$

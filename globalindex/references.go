@@ -55,6 +55,11 @@ func ownedKeys(schema *topology.Schema, t *topology.Table) string {
 	return topology.Literal(key) + ", " + owned(key) + ", " + owned(topology.EntryKey)
 }
 
+// findKeys is the SQL that makes the functions of a table of keys anew.
+func findKeys(schema *topology.Schema, keys string, parent *topology.Table) string {
+	return "SELECT shardproxy_index.find_keys(" + topology.Literal(keys) + ", " + ownedKeys(schema, parent) + ")"
+}
+
 // Renamed gives the SQL that makes the functions anew which have the names of a table or of its columns: those for its indexes and keys, and for those of
 // the tables that live with it.
 func Renamed(schema *topology.Schema, t *topology.Table) (list []string) {
@@ -72,7 +77,7 @@ func Renamed(schema *topology.Schema, t *topology.Table) (list []string) {
 	}
 	for keys, parent := range schema.KeyParents() {
 		if concerns[parent] {
-			list = append(list, "SELECT shardproxy_index.find_keys("+topology.Literal(keys)+", "+ownedKeys(schema, parent)+")")
+			list = append(list, findKeys(schema, keys, parent))
 		}
 	}
 	slices.Sort(list)
@@ -106,7 +111,7 @@ func FreeKey(schema *topology.Schema, t *topology.Table) (list []string) {
 }
 
 func (r *Reference) name() string {
-	return topology.Literal(r.Table.TableName.SQL()) + "::pg_catalog.regclass, " + topology.Literal(r.Key.Name)
+	return topology.Literal(r.Table.TableName.SQL()) + "::pg_catalog.regclass, " + topology.Literal(r.Key.Name) + "::pg_catalog.name"
 }
 
 // MakeKeys is the SQL that makes its table of keys.
@@ -197,26 +202,6 @@ func CutKeyEvent(name string) (event KeyEvent, keys string) {
 		}
 	}
 	return "", ""
-}
-
-// FindKeys is the query for those of an array of keys whose row the shard has.
-func FindKeys(keys string, foreign bool) string {
-	found := "SELECT * FROM " + Function(keys+topology.HereSuffix) + "(" + readEntries("$1", foreign) + ") AS f(k)"
-	if foreign {
-		return "SELECT pg_catalog.encode(pg_catalog.convert_to(k, pg_catalog.getdatabaseencoding()), 'hex') FROM (" + found + ") s"
-	}
-	return found
-}
-
-// ChangeKeys is the statement that changes a table of keys. Its parameters are arrays of keys: with an empty first one, those of the second are new;
-// with an empty second one, those of the first are gone; else each of the first becomes the one at its place in the second. copies says that the shard may have copies of
-// rows that count on another one: these stay as they are.
-func ChangeKeys(keys string, foreign, copies bool) string {
-	change := Function(keys) + "(" + readEntries("$1", foreign) + ", " + readEntries("$2", foreign) + ")"
-	if copies {
-		change = "pg_catalog.set_config('shardproxy.copies', 'on', true), " + change + ", pg_catalog.set_config('shardproxy.copies', '', true)"
-	}
-	return "SELECT pg_catalog.set_config('shardproxy.path', pg_catalog.current_setting('search_path'), true), " + change
 }
 
 // CheckKeys is the SQL that checks the foreign keys which wait for the end of the client's statement: after it, unless keys are missing, or else once

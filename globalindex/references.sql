@@ -1,7 +1,7 @@
 -- What each shard has for foreign keys that lead to rows of other shards. It can run again at any time.
 --
 -- Such a foreign key leads to a table of keys, which is the same on all shards: shardproxy_index.projects has the keys of those projects to which any
--- row refers. "projects/here" has those of them whose project is on this shard.
+-- row refers. "projects/here" has those of them whose project is on this shard. The view "projects/change" is for change_keys.
 
 -- keys_of gives the name of the table of keys for a foreign key, and makes it if there is none. key is the shard key of the parent, owned the condition
 -- that the shard owns its row p, and owned_key the same for a row p that has its shard key in shardproxy_key.
@@ -13,24 +13,26 @@ DECLARE
 	names name[];
 	columns text;
 	typed text;
-	same text; -- the condition that k is the key of row p
 	keytype text;
 	keys text;
 	here text;
 BEGIN
 	SELECT array_agg(a.attname ORDER BY u.at), string_agg(format('%I', a.attname), ', ' ORDER BY u.at),
-	       string_agg(format('%I %s%s', a.attname, CASE WHEN a.atttypid IN ('int2'::regtype, 'int4'::regtype) THEN 'bigint' ELSE format_type(a.atttypid, -1) END, ' COLLATE ' || nullif(a.attcollation, 0)::regcollation), ', ' ORDER BY u.at),
-	       string_agg(format('k.%1$I OPERATOR(%2$I.%3$s) p.%1$I', a.attname, o.oprnamespace::regnamespace, o.oprname), ' AND ' ORDER BY u.at)
-	INTO names, columns, typed, same
-	FROM unnest(c.confkey, c.conppeqop) WITH ORDINALITY u(num, equals, at) JOIN pg_attribute a ON a.attrelid = parent AND a.attnum = u.num JOIN pg_operator o ON o.oid = u.equals;
+	       string_agg(format('%I %s%s', a.attname, CASE WHEN a.atttypid IN ('int2'::regtype, 'int4'::regtype) THEN 'bigint' ELSE format_type(a.atttypid, -1) END, ' COLLATE ' || nullif(a.attcollation, 0)::regcollation), ', ' ORDER BY u.at)
+	INTO names, columns, typed
+	FROM unnest(c.confkey) WITH ORDINALITY u(num, at) JOIN pg_attribute a ON a.attrelid = parent AND a.attnum = u.num;
 	-- An integer may get a longer type later, and a number that is too large for the parent's is only missing.
 
 	SELECT left(h.relname, -5) INTO keys FROM pg_constraint f JOIN pg_class h ON h.oid = f.conrelid
 	WHERE f.contype = 'f' AND f.conparentid = 0 AND f.confrelid = parent AND h.relnamespace = 'shardproxy_index'::regnamespace AND f.confkey @> c.confkey AND f.confkey <@ c.confkey
 	AND NOT EXISTS (SELECT FROM unnest(names) n WHERE n NOT IN (SELECT attname FROM pg_attribute WHERE attrelid = h.oid)); -- a column of the parent may have another name since
 	IF FOUND THEN
+		IF NOT has_table_privilege(format('shardproxy_index.%I', keys), 'REFERENCES') THEN
+			PERFORM shardproxy_index.lend_keys(child, keys, true);
+		END IF;
 		RETURN keys;
 	END IF;
+	PERFORM shardproxy_index.grant_create(r.relowner::regrole) FROM pg_class r WHERE r.oid IN (child, parent);
 	SELECT CASE n.nspname WHEN 'public' THEN p.relname::text ELSE concat(n.nspname, '/', p.relname) END INTO keys
 	FROM pg_class p JOIN pg_namespace n ON n.oid = p.relnamespace WHERE p.oid = parent;
 	WHILE octet_length(keys) > 50 LOOP
@@ -45,75 +47,149 @@ BEGIN
 	EXECUTE format('CREATE %6$s TABLE shardproxy_index.%1$I (%2$s, shardproxy_key %3$s, PRIMARY KEY (%4$s), FOREIGN KEY (%4$s) REFERENCES %5$s (%4$s) ON DELETE CASCADE ON UPDATE CASCADE)',
 		here, typed, keytype, columns, parent, (SELECT CASE relpersistence WHEN 'u' THEN 'UNLOGGED' END FROM pg_class WHERE oid = parent));
 	EXECUTE format('ALTER TABLE shardproxy_index.%I REPLICA IDENTITY FULL', here);
-	EXECUTE format('GRANT SELECT, REFERENCES ON shardproxy_index.%I TO PUBLIC', keys);
-
-	EXECUTE format('DROP FUNCTION IF EXISTS shardproxy_index.%I(text[]), shardproxy_index.%I(text[], text[])', here, keys); -- of a table that was dropped
-	-- This one adds keys, removes them, or gives them other values. A key that is gone may just have been added by a transaction that has not committed here
-	-- yet: to add it again waits for that, and under REPEATABLE READ it fails, as it must.
-	EXECUTE format($f$CREATE FUNCTION shardproxy_index.%1$I(gone text[], came text[]) RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $b$
-BEGIN
-	INSERT INTO shardproxy_index.%1$I SELECT k.* FROM unnest(CASE gone WHEN '{}' THEN came ELSE gone END::shardproxy_index.%1$I[]) k
-	WHERE NOT EXISTS (SELECT FROM shardproxy_index.%1$I p WHERE %2$s) ORDER BY k ON CONFLICT DO NOTHING;
-	IF gone = '{}' THEN
-		RETURN;
-	END IF;
-	PERFORM set_config('shardproxy.move', 'keys', true); -- the fence lets pass what ON DELETE and ON UPDATE do to copies of rows of other shards, unless spare_copy keeps them from it
-	IF came = '{}' THEN
-		PERFORM set_config('search_path', current_setting('shardproxy.path', true), true); -- for the triggers of users that fire for these
-		DELETE FROM shardproxy_index.%1$I p USING pg_catalog.unnest(gone::shardproxy_index.%1$I[]) k WHERE %2$s;
-	ELSE
-		PERFORM set_config('search_path', current_setting('shardproxy.path', true), true);
-		UPDATE shardproxy_index.%1$I p SET (%3$s) = ROW(%4$s) FROM pg_catalog.unnest(gone::shardproxy_index.%1$I[]) WITH ORDINALITY k, pg_catalog.unnest(came::shardproxy_index.%1$I[]) WITH ORDINALITY n
-		WHERE k.ordinality OPERATOR(pg_catalog.=) n.ordinality AND %2$s;
-	END IF;
-	PERFORM pg_catalog.set_config('shardproxy.move', '', true);
-END $b$$f$, keys, same, columns, (SELECT string_agg(format('n.%I', n), ', ') FROM unnest(names) n));
-
-	EXECUTE format('CREATE TRIGGER shardproxy_delete AFTER DELETE ON shardproxy_index.%I REFERENCING OLD TABLE AS gone FOR EACH STATEMENT EXECUTE FUNCTION shardproxy_index.lose_keys()', here);
-	EXECUTE format('CREATE TRIGGER shardproxy_update AFTER UPDATE ON shardproxy_index.%I FOR EACH ROW WHEN (record_image_ne(ROW(%s), ROW(%s))) EXECUTE FUNCTION shardproxy_index.lose_keys()', here,
-		(SELECT string_agg(format('OLD.%I', n), ', ') FROM unnest(names) n), (SELECT string_agg(format('NEW.%I', n), ', ') FROM unnest(names) n));
-	EXECUTE format('CREATE TRIGGER shardproxy_truncate AFTER TRUNCATE ON shardproxy_index.%I FOR EACH STATEMENT EXECUTE FUNCTION shardproxy_index.lose_keys()', here);
+	PERFORM shardproxy_index.drop_functions(ARRAY[keys, here]); -- of a table that was dropped
 	PERFORM shardproxy_index.find_keys(keys, key, owned, owned_key);
-	EXECUTE format('GRANT EXECUTE ON FUNCTION shardproxy_index.%I(text[]), shardproxy_index.%I(text[], text[]) TO PUBLIC', here, keys);
-	PERFORM shardproxy_index.own_keys(keys, parent);
+	PERFORM shardproxy_index.revoke_create();
 	RETURN keys;
 END $keys_of$;
 
--- find_keys makes what finds rows by their keys, again if a table or a shard key has another name. For the arguments see keys_of.
+-- find_keys makes the functions, the triggers and the view of a table of keys; again if a table or a shard key has another name. For the arguments see keys_of.
 CREATE OR REPLACE FUNCTION shardproxy_index.find_keys(keys text, key text, owned text, owned_key text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $find_keys$
 DECLARE
-	here text := concat(keys, '/here');
-	c pg_constraint := (SELECT x FROM pg_constraint x WHERE x.conrelid = format('shardproxy_index.%I', here)::regclass AND x.contype = 'f' AND x.conparentid = 0);
-	same text := (SELECT string_agg(format('k.%1$I OPERATOR(%2$I.%3$s) p.%1$I', a.attname, o.oprnamespace::regnamespace, o.oprname), ' AND ') -- k is the key of row p
-		FROM unnest(c.conkey, c.conppeqop) u(num, equals) JOIN pg_attribute a ON a.attrelid = c.conrelid AND a.attnum = u.num JOIN pg_operator o ON o.oid = u.equals);
+	definer CONSTANT text := ' SECURITY DEFINER SET search_path = pg_catalog, pg_temp';
+	name text := format('shardproxy_index.%I', keys);
+	here text := format('shardproxy_index.%I', keys || '/here');
+	change text := format('shardproxy_index.%I', keys || '/change');
+	c pg_constraint := (SELECT x FROM pg_constraint x WHERE x.conrelid = here::regclass AND x.contype = 'f' AND x.conparentid = 0);
+	same text;    -- the condition that k is the key of row p
+	columns text;
+	renewed text; -- the columns of a key c.now
+	was text;     -- of OLD
+	now text;     -- of NEW
 BEGIN
+	SELECT string_agg(format('k.%1$I OPERATOR(%2$s.%3$s) p.%1$I', a.attname, o.oprnamespace::regnamespace, o.oprname), ' AND ' ORDER BY a.attnum),
+	       string_agg(format('%I', a.attname), ', ' ORDER BY a.attnum), string_agg(format('(c.now::%s).%I', name, a.attname), ', ' ORDER BY a.attnum),
+	       string_agg(format('OLD.%I', a.attname), ', ' ORDER BY a.attnum), string_agg(format('NEW.%I', a.attname), ', ' ORDER BY a.attnum)
+	INTO same, columns, renewed, was, now
+	FROM unnest(c.conkey, c.conppeqop) u(num, equals) JOIN pg_attribute a ON a.attrelid = c.conrelid AND a.attnum = u.num JOIN pg_operator o ON o.oid = u.equals;
+	PERFORM shardproxy_index.grant_create((SELECT r.relowner::regrole FROM pg_class r WHERE r.oid = c.confrelid));
+
+	-- This one adds keys ($2), removes them ($1), or gives them other values. A key that is gone may just have been added by a transaction that has not committed here
+	-- yet: to add it again waits for that, and under REPEATABLE READ it fails, as it must.
+	PERFORM shardproxy_index.define(name || '(gone text[], came text[]) RETURNS void' || definer, format($b$
+#variable_conflict use_column
+BEGIN
+	INSERT INTO %1$s SELECT k.* FROM unnest(CASE $1 WHEN '{}' THEN $2 ELSE $1 END::%1$s[]) k
+	WHERE NOT EXISTS (SELECT FROM %1$s p WHERE %2$s) ORDER BY %3$s ON CONFLICT DO NOTHING;
+	IF $1 = '{}' THEN
+		RETURN;
+	END IF;
+	PERFORM set_config('shardproxy.move', 'keys', true); -- the fence lets pass what ON DELETE and ON UPDATE do to copies of rows of other shards, unless spare_copy keeps them from it
+	IF $2 = '{}' THEN
+		PERFORM set_config('search_path', current_setting('shardproxy.path', true), true); -- for the triggers of users that fire for these
+		DELETE FROM %1$s p USING pg_catalog.unnest($1::%1$s[]) k WHERE %2$s;
+	ELSE
+		PERFORM set_config('search_path', current_setting('shardproxy.path', true), true);
+		UPDATE %1$s p SET (%3$s) = ROW(%4$s) FROM ROWS FROM (pg_catalog.unnest($1), pg_catalog.unnest($2)) c(was, now), CAST(c.was AS %1$s) k WHERE %2$s;
+	END IF;
+	PERFORM pg_catalog.set_config('shardproxy.move', '', true);
+END $b$, name, same, columns, renewed));
+
+	-- The same for a proxy with its proof. With $4, keys that are gone are only added again: change_keys then removes them through the view.
+	PERFORM shardproxy_index.define(name || '(text[], text[], bytea, boolean) RETURNS void' || definer, format($b$
+BEGIN
+	PERFORM shardproxy.demand_proof($3, %2$L, array_to_string($1, '', '?'), array_to_string($2, '', '?'));
+	IF $4 THEN
+		PERFORM %1$s('{}'::text[], $1);
+	ELSE
+		PERFORM %1$s($1, $2);
+	END IF;
+END $b$, name, 'change ' || keys));
+
+	-- The actions of a rule have the rights of its owner, but current_user stays the client.
+	IF to_regclass(change) IS NULL THEN
+		EXECUTE format('CREATE VIEW %s AS SELECT NULL::text[] AS gone, NULL::text[] AS came, NULL::bytea AS proof WHERE false', change);
+		EXECUTE format('CREATE RULE change AS ON INSERT TO %1$s DO INSTEAD (DELETE FROM %2$s p USING %3$s WHERE c.now IS NULL AND %4$s;
+			UPDATE %2$s p SET (%5$s) = ROW(%6$s) FROM %3$s WHERE c.now IS NOT NULL AND %4$s)', change, name,
+			format('shardproxy_index.proven_keys(%L::text, NEW.gone, NEW.came, NEW.proof) c, CAST(c.was AS %s) k', keys, name), same, columns, renewed);
+	END IF;
+
 	-- This one finds which of some keys a row of this shard has, and notes it. The row cannot be deleted until the transaction ends.
-	EXECUTE format($f$CREATE OR REPLACE FUNCTION shardproxy_index.%1$I(text[]) RETURNS SETOF text LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET row_security = off AS $b$
+	PERFORM shardproxy_index.define(here || '(text[]) RETURNS SETOF text SET row_security = off' || definer, format($b$
 BEGIN
-	EXECUTE (SELECT format('INSERT INTO shardproxy_index.%%I SELECT %%s, p.%%I FROM unnest($1::shardproxy_index.%%I[]) k JOIN %%s p ON %%s WHERE %%s FOR KEY SHARE OF p ON CONFLICT DO NOTHING',
+	EXECUTE (SELECT format('INSERT INTO %%s SELECT %%s, p.%%I FROM unnest($1::%%s[]) k JOIN %%s p ON %%s WHERE %%s FOR KEY SHARE OF p ON CONFLICT DO NOTHING',
 		%1$L, string_agg(format('k.%%I', a.attname), ', ' ORDER BY a.attnum), %2$L, %3$L, f.confrelid::regclass,
-		string_agg(format('k.%%I OPERATOR(%%I.%%s) p.%%I', a.attname, o.oprnamespace::regnamespace, o.oprname, b.attname), ' AND '), %4$L) -- the parent may have another name by now
+		string_agg(format('k.%%I OPERATOR(%%s.%%s) p.%%I', a.attname, o.oprnamespace::regnamespace, o.oprname, b.attname), ' AND '), %4$L) -- the parent may have another name by now
 		FROM pg_constraint f, unnest(f.conkey, f.confkey, f.conppeqop) u(num, to_num, equals) JOIN pg_attribute a ON a.attnum = u.num JOIN pg_attribute b ON b.attnum = u.to_num JOIN pg_operator o ON o.oid = u.equals
-		WHERE f.conrelid = %5$L::regclass AND f.contype = 'f' AND f.conparentid = 0 AND a.attrelid = f.conrelid AND b.attrelid = f.confrelid GROUP BY f.confrelid) USING $1;
-	RETURN QUERY SELECT k::text FROM unnest($1::shardproxy_index.%3$I[]) k JOIN shardproxy_index.%1$I p ON %6$s WHERE %7$s FOR KEY SHARE OF p;
-END $b$$f$, here, key, keys, owned, format('shardproxy_index.%I', here), same, owned_key);
+		WHERE f.conrelid = %1$L::regclass AND f.contype = 'f' AND f.conparentid = 0 AND a.attrelid = f.conrelid AND b.attrelid = f.confrelid GROUP BY f.confrelid) USING $1;
+	RETURN QUERY SELECT ROW(k.*)::text FROM unnest($1::%3$s[]) k JOIN %1$s p ON %5$s WHERE %6$s FOR KEY SHARE OF p;
+END $b$, here, key, name, owned, same, owned_key));
+
+	PERFORM shardproxy_index.define(here || '(text[], bytea) RETURNS SETOF text' || definer, format($b$
+BEGIN
+	PERFORM shardproxy.demand_proof($2, %2$L, array_to_string($1, '', '?'), '');
+	RETURN QUERY SELECT * FROM %1$s($1);
+END $b$, here, 'find ' || keys));
+
 	EXECUTE format('CREATE OR REPLACE TRIGGER %1$I AFTER UPDATE OF %2$I ON %3$s FOR EACH ROW WHEN (OLD.%2$I IS DISTINCT FROM NEW.%2$I) EXECUTE FUNCTION shardproxy_index.follow_key(%4$L, %2$L)',
-		concat('shardproxy_', left(md5(keys), 8)), key, c.confrelid::regclass, here);
+		concat('shardproxy_', left(md5(keys), 8)), key, c.confrelid::regclass, keys || '/here');
+	EXECUTE format('CREATE OR REPLACE TRIGGER shardproxy_delete AFTER DELETE ON %s REFERENCING OLD TABLE AS gone FOR EACH STATEMENT EXECUTE FUNCTION shardproxy_index.tell_lost_keys()', here);
+	EXECUTE format('CREATE OR REPLACE TRIGGER shardproxy_update AFTER UPDATE ON %s FOR EACH ROW WHEN (record_image_ne(ROW(%s), ROW(%s))) EXECUTE FUNCTION shardproxy_index.tell_lost_keys()', here, was, now);
+	EXECUTE format('CREATE OR REPLACE TRIGGER shardproxy_truncate AFTER TRUNCATE ON %s FOR EACH STATEMENT EXECUTE FUNCTION shardproxy_index.truncate_keys()', here);
+	PERFORM shardproxy_index.own_keys(keys, c.confrelid::regclass);
 END $find_keys$;
 
--- own_keys gives a table of keys the owner of its parent: who may drop the parent may drop its keys.
+-- own_keys gives a table of keys the owner of its parent.
 CREATE OR REPLACE FUNCTION shardproxy_index.own_keys(keys text, parent regclass) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-	owner name := (SELECT pg_get_userbyid(relowner) FROM pg_class WHERE oid = parent);
-	here text := concat(keys, '/here');
-	object text;
 BEGIN
-	IF owner <> (SELECT pg_get_userbyid(relowner) FROM pg_class WHERE oid = format('shardproxy_index.%I', keys)::regclass) THEN
-		FOREACH object IN ARRAY ARRAY[format('TABLE shardproxy_index.%I', keys), format('TABLE shardproxy_index.%I', here),
-			format('FUNCTION shardproxy_index.%I(text[])', here), format('FUNCTION shardproxy_index.%I(text[], text[])', keys)] LOOP
-			EXECUTE format('ALTER %s OWNER TO %I', object, owner);
-		END LOOP;
+	PERFORM shardproxy_index.hand_over(ARRAY[keys, keys || '/here', keys || '/change'], parent);
+END $$;
+
+-- lend_keys lets the owner of a table refer to a table of keys, if a foreign key of the table leads to their parent already. bind_key takes the right back.
+CREATE OR REPLACE FUNCTION shardproxy_index.lend_keys(child regclass, keys text, lend boolean) RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+	borrower regrole := (SELECT r.relowner FROM pg_class r WHERE r.oid = child AND pg_has_role(session_user, r.relowner, 'MEMBER'));
+	k pg_class := (SELECT r FROM pg_class r WHERE r.oid = to_regclass(format('shardproxy_index.%I', keys)));
+BEGIN
+	IF lend AND borrower IS NOT NULL AND EXISTS (SELECT FROM pg_constraint f JOIN pg_constraint h ON h.confrelid = f.confrelid AND h.confkey @> f.confkey AND h.confkey <@ f.confkey
+		WHERE f.conrelid = child AND h.conrelid = to_regclass(format('shardproxy_index.%I', keys || '/here'))) THEN
+		EXECUTE format('GRANT REFERENCES ON %s TO %s', k.oid::regclass, borrower);
+	ELSIF NOT lend AND borrower <> k.relowner AND k.relacl @> makeaclitem(borrower, k.relowner, 'REFERENCES', false) THEN
+		EXECUTE format('REVOKE REFERENCES ON %s FROM %s', k.oid::regclass, borrower);
+	END IF;
+END $$;
+
+-- proven_keys pairs keys that are gone with their new values, if any, for the rule of a table of keys. The rule reads its arguments only here, and so only once.
+CREATE OR REPLACE FUNCTION shardproxy_index.proven_keys(keys text, gone text[], came text[], proof bytea) RETURNS TABLE (was text, now text)
+LANGUAGE plpgsql STABLE ROWS 10 SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+	PERFORM shardproxy.demand_proof(proof, 'change ' || keys, array_to_string(gone, '', '?'), array_to_string(came, '', '?'));
+	RETURN QUERY SELECT * FROM unnest(gone, came);
+END $$;
+
+-- change_keys removes keys, or gives them other values. PostgreSQL fires the AFTER triggers under a cascade, and words the errors of its foreign keys, for the role that
+-- runs the statement. Where that makes a difference, the keys are changed through the view, as the client. Else the owner changes them, and an error names the key.
+CREATE OR REPLACE FUNCTION shardproxy_index.change_keys(keys text, gone text[], came text[], proof bytea) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+	name text := format('shardproxy_index.%I', keys);
+	change text := format('INSERT INTO shardproxy_index.%I VALUES ($1, $2, $3)', keys || '/change');
+	as_client boolean := gone <> '{}' AND (SELECT pg_get_userbyid(k.relowner) <> current_user FROM pg_class k WHERE k.oid = name::regclass);
+BEGIN
+	IF as_client AND NOT shardproxy_index.hides_key(keys) THEN
+		WITH RECURSIVE reached(id) AS (SELECT name::regclass::oid UNION SELECT n.id FROM reached r, LATERAL (
+			SELECT f.conrelid FROM pg_trigger t JOIN pg_constraint f ON f.oid = t.tgconstraint
+			WHERE t.tgrelid = r.id AND f.confrelid = r.id AND (f.confdeltype NOT IN ('a', 'r') OR f.confupdtype NOT IN ('a', 'r'))
+			UNION ALL SELECT p.inhrelid FROM pg_inherits p WHERE p.inhparent = r.id) n(id))
+		SELECT count(*) > 0 INTO as_client FROM reached r WHERE (SELECT c.relnamespace FROM pg_class c WHERE c.oid = r.id) <> 'shardproxy_index'::regnamespace
+		AND (row_security_active(r.id) OR NOT has_table_privilege(r.id, 'SELECT') OR EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = r.id AND NOT t.tgisinternal AND t.tgtype & 2 = 0
+			AND (SELECT p.pronamespace FROM pg_proc p WHERE p.oid = t.tgfoid) NOT IN ('shardproxy'::regnamespace, 'shardproxy_index'::regnamespace)));
+	END IF;
+	EXECUTE format('SELECT %s($1, $2, $3, $4)', name) USING gone, came, proof, as_client;
+	IF as_client THEN
+		PERFORM set_config('shardproxy.move', 'keys', true), set_config('search_path', current_setting('shardproxy.path', true), true);
+		EXECUTE change USING gone, came, proof;
+		PERFORM pg_catalog.set_config('shardproxy.move', '', true);
 	END IF;
 END $$;
 
@@ -129,41 +205,54 @@ BEGIN
 	RETURN NULL;
 END $$;
 
--- lose_keys tells of rows to which others refer that they are gone, or have another key.
-CREATE OR REPLACE FUNCTION shardproxy_index.lose_keys() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+-- tell_lost_keys tells of rows to which others refer that they are gone, or have another key. Every role can put it on a table of its own, so it looks where it fires.
+CREATE OR REPLACE FUNCTION shardproxy_index.tell_lost_keys() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	keys text := left(TG_TABLE_NAME, -5);
-	columns text := (SELECT string_agg(format('$1.%I', attname), ', ' ORDER BY attnum) FROM pg_attribute WHERE attrelid = format('shardproxy_index.%I', keys)::regclass AND attnum > 0 AND NOT attisdropped);
+	key text; -- of a row r, as text
 	was text;
 	now text;
 	list text[];
 BEGIN
-	IF current_setting('shardproxy.move', true) NOT IN ('', 'keys') THEN
+	IF current_setting('shardproxy.move', true) NOT IN ('', 'keys') OR TG_TABLE_SCHEMA <> 'shardproxy_index' OR right(TG_TABLE_NAME, 5) <> '/here' THEN
 		RETURN NULL;
 	END IF;
-	CASE TG_OP
-	WHEN 'DELETE' THEN
-		EXECUTE format('SELECT array_agg(ROW(%s)::text) FROM gone', replace(columns, '$1.', 'gone.')) INTO list;
+	SELECT format('ROW(%s)::text', string_agg(format('r.%I', attname), ', ' ORDER BY attnum)) INTO key
+	FROM pg_attribute WHERE attrelid = format('shardproxy_index.%I', keys)::regclass AND attnum > 0 AND NOT attisdropped;
+	IF TG_OP = 'DELETE' THEN
+		EXECUTE format('SELECT array_agg(%s) FROM gone r', key) INTO list;
 		PERFORM shardproxy_index.tell(concat('shardproxy:gone:', keys), true, list);
-	WHEN 'UPDATE' THEN
-		EXECUTE format('SELECT ROW(%s)::text', columns) INTO was USING OLD;
-		EXECUTE format('SELECT ROW(%s)::text', columns) INTO now USING NEW;
+	ELSE
+		EXECUTE format('SELECT %s FROM (SELECT ($1).*) r', key) INTO was USING OLD;
+		EXECUTE format('SELECT %s FROM (SELECT ($1).*) r', key) INTO now USING NEW;
 		PERFORM shardproxy_index.tell(concat('shardproxy:was:', keys), true, ARRAY[was]);
 		PERFORM shardproxy_index.tell(concat('shardproxy:now:', keys), true, ARRAY[now]);
-	ELSE -- TRUNCATE, which runs on all shards. The proxy has named the table of keys in it, but not if a function truncates.
-		EXECUTE format('SELECT ARRAY(SELECT ''x'' FROM shardproxy_index.%I LIMIT 1)', keys) INTO list;
-		IF list <> '{}' THEN
-			EXECUTE format('TRUNCATE shardproxy_index.%I CASCADE', keys);
-		END IF;
-	END CASE;
+	END IF;
 	RETURN NULL;
 END $$;
 
--- missing_sql is a query for the keys to which rows of a table refer by a foreign key, and that its table of keys does not have.
+-- truncate_keys follows a TRUNCATE of the parent, which runs on all shards. The proxy has named the table of keys in it, but not if a function truncates.
+CREATE OR REPLACE FUNCTION shardproxy_index.truncate_keys() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+	keys text := left(TG_TABLE_NAME, -5);
+	filled boolean;
+BEGIN
+	IF current_setting('shardproxy.move', true) NOT IN ('', 'keys') THEN
+		RETURN NULL;
+	END IF;
+	EXECUTE format('SELECT EXISTS (SELECT FROM shardproxy_index.%I)', keys) INTO filled;
+	IF filled THEN
+		EXECUTE format('TRUNCATE shardproxy_index.%I CASCADE', keys);
+	END IF;
+	RETURN NULL;
+END $$;
+
+-- missing_sql is a query for the keys to which rows of a table refer by a foreign key, and that its table of keys does not have. For a role that may not read the table of
+-- keys, all count as missing.
 CREATE OR REPLACE FUNCTION shardproxy_index.missing_sql(c pg_constraint, keys regclass, rows text) RETURNS text LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN -- PL/pgSQL keeps the plan, which takes much longer to make than to run
-	RETURN (SELECT format('SELECT array_agg(DISTINCT ROW(%1$s)::text) FROM %2$s r WHERE num_nulls(%1$s) = 0 AND NOT EXISTS (SELECT FROM %3$s k WHERE %4$s)',
-		string_agg(format('r.%I', a.attname), ', ' ORDER BY k.attnum), rows, keys, string_agg(format('k.%I OPERATOR(%I.%s) r.%I', k.attname, o.oprnamespace::regnamespace, o.oprname, a.attname), ' AND '))
+	RETURN (SELECT format('SELECT array_agg(DISTINCT ROW(%1$s)::text) FROM %2$s r WHERE num_nulls(%1$s) = 0' || CASE WHEN has_table_privilege(keys::oid, 'SELECT') THEN ' AND NOT EXISTS (SELECT FROM %3$s k WHERE %4$s)' ELSE '' END,
+		string_agg(format('r.%I', a.attname), ', ' ORDER BY k.attnum), rows, keys, string_agg(format('k.%I OPERATOR(%s.%s) r.%I', k.attname, o.oprnamespace::regnamespace, o.oprname, a.attname), ' AND '))
 	FROM unnest(c.conkey, c.confkey, c.conpfeqop) u(num, to_num, equals) JOIN pg_attribute a ON a.attrelid = c.conrelid AND a.attnum = u.num
 	JOIN pg_attribute p ON p.attrelid = c.confrelid AND p.attnum = u.to_num JOIN pg_attribute k ON k.attrelid = keys AND k.attname = p.attname
 	JOIN pg_operator o ON o.oid = u.equals);
@@ -196,30 +285,45 @@ BEGIN
 	END LOOP;
 END $$;
 
--- refer has the foreign keys of a table wait until the end of the client's statement, and tells which keys are missing. check_keys then has them checked.
--- A statement on a partitioned table fires no such trigger of its partitions, so this one is also for their own foreign keys.
-CREATE OR REPLACE FUNCTION shardproxy_index.refer() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+-- references_of gives the foreign keys of a table that lead to tables of keys. A statement on a partitioned table fires no statement triggers of its partitions, so their
+-- own foreign keys are among them.
+CREATE OR REPLACE FUNCTION shardproxy_index.references_of(child oid) RETURNS SETOF pg_constraint LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+	RETURN QUERY SELECT x.* FROM pg_constraint x JOIN pg_class k ON k.oid = x.confrelid AND k.relnamespace = 'shardproxy_index'::regnamespace
+		WHERE x.conrelid = ANY (child || ARRAY(SELECT relid::oid FROM pg_partition_tree(child))) AND x.contype = 'f' AND (x.conrelid = child OR x.conparentid = 0);
+END $$;
+
+-- postpone_keys has these foreign keys wait until the end of the client's statement. check_keys then has them checked.
+CREATE OR REPLACE FUNCTION shardproxy_index.postpone_keys() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	c pg_constraint;
 	name text;
 	waiting text := coalesce(current_setting('shardproxy.waiting', true), '');
-	missing text[];
 BEGIN
-	FOR c IN SELECT x.* FROM pg_constraint x JOIN pg_class k ON k.oid = x.confrelid AND k.relnamespace = 'shardproxy_index'::regnamespace
-		WHERE x.conrelid = ANY (TG_RELID || ARRAY(SELECT relid::oid FROM pg_partition_tree(TG_RELID))) AND x.contype = 'f' AND (x.conrelid = TG_RELID OR x.conparentid = 0) LOOP
+	FOR c IN SELECT * FROM shardproxy_index.references_of(TG_RELID) LOOP
 		name := format('%s.%I', c.connamespace::regnamespace, c.conname);
-		IF TG_WHEN = 'AFTER' THEN
-			EXECUTE shardproxy_index.missing_sql(c, c.confrelid, 'came') INTO missing;
-			IF missing IS NOT NULL THEN
-				PERFORM shardproxy_index.tell(concat('shardproxy:want:', (SELECT relname FROM pg_class WHERE oid = c.confrelid)), false, missing);
-				PERFORM set_config('shardproxy.wanting', '1', true);
-			END IF;
-		ELSIF strpos(concat(', ', waiting, ', '), concat(', ', name, ', ')) = 0 AND NOT shardproxy_index.late(c) THEN
+		IF strpos(concat(', ', waiting, ', '), concat(', ', name, ', ')) = 0 AND NOT shardproxy_index.late(c) THEN
 			EXECUTE format('SET CONSTRAINTS %s DEFERRED', name);
 			waiting := concat_ws(', ', nullif(waiting, ''), name);
 		END IF;
 	END LOOP;
 	PERFORM set_config('shardproxy.waiting', waiting, true);
+	RETURN NULL;
+END $$;
+
+-- tell_wanted_keys tells which keys these foreign keys miss.
+CREATE OR REPLACE FUNCTION shardproxy_index.tell_wanted_keys() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+	c pg_constraint;
+	missing text[];
+BEGIN
+	FOR c IN SELECT * FROM shardproxy_index.references_of(TG_RELID) LOOP
+		EXECUTE shardproxy_index.missing_sql(c, c.confrelid::regclass, 'came') INTO missing;
+		IF missing IS NOT NULL THEN
+			PERFORM shardproxy_index.tell(concat('shardproxy:want:', (SELECT relname FROM pg_class WHERE oid = c.confrelid)), false, missing);
+			PERFORM set_config('shardproxy.wanting', '1', true);
+		END IF;
+	END LOOP;
 	RETURN NULL;
 END $$;
 
@@ -258,16 +362,16 @@ CREATE OR REPLACE FUNCTION shardproxy_index.want_keys(child regclass, name name,
 -- foreign key also gets the comment that late reads.
 CREATE OR REPLACE FUNCTION shardproxy_index.arm_keys(child regclass) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $$
 DECLARE
-	telling text := 'FOR EACH STATEMENT WHEN (pg_catalog.current_setting(''shardproxy.telling'', true) OPERATOR(pg_catalog.<>) '''') EXECUTE FUNCTION shardproxy_index.refer()';
+	telling text := 'FOR EACH STATEMENT WHEN (pg_catalog.current_setting(''shardproxy.telling'', true) OPERATOR(pg_catalog.<>) '''') EXECUTE FUNCTION shardproxy_index.';
 	t regclass;
 	c pg_constraint;
 	mark text;
 BEGIN
 	FOREACH t IN ARRAY coalesce((SELECT array_agg(relid ORDER BY level) FROM pg_partition_tree(pg_partition_root(child))), ARRAY[child]) LOOP
 		IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = t AND tgname = 'shardproxy_refer_insert') THEN
-			EXECUTE format('CREATE OR REPLACE TRIGGER shardproxy_refer BEFORE INSERT OR UPDATE ON %s %s', t, telling);
-			EXECUTE format('CREATE OR REPLACE TRIGGER shardproxy_refer_insert AFTER INSERT ON %s REFERENCING NEW TABLE AS came %s', t, telling);
-			EXECUTE format('CREATE OR REPLACE TRIGGER shardproxy_refer_update AFTER UPDATE ON %s REFERENCING NEW TABLE AS came %s', t, telling);
+			EXECUTE format('CREATE OR REPLACE TRIGGER shardproxy_refer BEFORE INSERT OR UPDATE ON %s %spostpone_keys()', t, telling);
+			EXECUTE format('CREATE OR REPLACE TRIGGER shardproxy_refer_insert AFTER INSERT ON %s REFERENCING NEW TABLE AS came %stell_wanted_keys()', t, telling);
+			EXECUTE format('CREATE OR REPLACE TRIGGER shardproxy_refer_update AFTER UPDATE ON %s REFERENCING NEW TABLE AS came %stell_wanted_keys()', t, telling);
 		END IF;
 		FOR c IN SELECT x.* FROM pg_constraint x JOIN pg_class k ON k.oid = x.confrelid AND k.relnamespace = 'shardproxy_index'::regnamespace WHERE x.conrelid = t AND x.contype = 'f' LOOP
 			mark := obj_description(c.conparentid, 'pg_constraint');
@@ -301,7 +405,7 @@ BEGIN
 	IF c.condeferrable AND NOT c.condeferred THEN
 		EXECUTE format('COMMENT ON CONSTRAINT %I ON %s IS ''DEFERRABLE''', name, whole);
 	END IF;
-	PERFORM shardproxy_index.arm_keys(whole);
+	PERFORM shardproxy_index.arm_keys(whole), shardproxy_index.lend_keys(child, keys, false);
 END $$;
 
 CREATE OR REPLACE FUNCTION shardproxy_index.bind_key(child regclass, name name, keys text, loose boolean) RETURNS void LANGUAGE sql AS 'SELECT shardproxy_index.bind_key(child, name, keys, loose, child)';
@@ -317,10 +421,10 @@ DECLARE
 BEGIN
 	SELECT x.* INTO home FROM pg_constraint x WHERE x.conrelid = of AND x.contype = 'f' AND obj_description(x.oid, 'pg_constraint') = 'shardproxy: its rows live with those to which they refer';
 	IF NOT FOUND THEN
-		RETURN (SELECT substring(pg_get_triggerdef(t.oid) FROM ' WHEN (\(.*\)) EXECUTE FUNCTION ') FROM pg_trigger t
+		RETURN (SELECT substring(pg_get_triggerdef(t.oid) FROM '^(?:[^"]|"[^"]*")* FOR EACH ROW WHEN ([(].*[)]) EXECUTE FUNCTION ') FROM pg_trigger t
 			WHERE t.tgrelid = of AND t.tgname IN ('shardproxy_owner_delete', 'shardproxy_owner_parts_delete'));
 	END IF;
-	RETURN format('(SELECT %s FROM (SELECT old.%I AS k) AS shardproxy_row JOIN %s AS old ON old.%I OPERATOR(pg_catalog.=) shardproxy_row.k)', shardproxy_index.foreign_sql(home.confrelid),
+	RETURN format('(SELECT %s FROM (SELECT old.%I AS k) AS shardproxy_row JOIN %s AS old ON old.%I OPERATOR(pg_catalog.=) shardproxy_row.k)', shardproxy_index.foreign_sql(home.confrelid::regclass),
 		(SELECT attname FROM pg_attribute WHERE attrelid = of AND attnum = home.conkey[1]), home.confrelid::regclass, (SELECT attname FROM pg_attribute WHERE attrelid = home.confrelid AND attnum = home.confkey[1]));
 END $$;
 
@@ -343,26 +447,18 @@ BEGIN
 EXCEPTION WHEN integrity_constraint_violation THEN NULL; -- then the client has to wait for the end of the move
 END $$;
 
--- spare_copy leaves a copy as it is. It keeps the condition of the table that it saw last, as a foreign key may change many rows.
+-- spare_copy leaves a copy as it is. It runs as the owner of the table, so it must not keep the condition in a setting: a client could write it.
 CREATE OR REPLACE FUNCTION shardproxy_index.spare_copy() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-	seen text := current_setting('shardproxy.copies_of', true);
-	table_mark text := concat(TG_RELID::oid, ' ');
-	condition text;
+	condition text := shardproxy_index.foreign_sql(TG_RELID::regclass);
 	is_copy boolean;
 BEGIN
-	IF starts_with(seen, table_mark) THEN
-		condition := substr(seen, length(table_mark) + 1);
-	ELSE
-		condition := coalesce(shardproxy_index.foreign_sql(TG_RELID), '');
-		PERFORM set_config('shardproxy.copies_of', table_mark || condition, true);
-	END IF;
-	IF condition <> '' THEN
+	IF condition IS NOT NULL THEN
 		EXECUTE format('SELECT %s FROM (SELECT ($1).*) AS old', condition) INTO is_copy USING OLD;
 	END IF;
 	IF is_copy THEN
 		IF TG_OP = 'DELETE' THEN
-			PERFORM shardproxy_index.unrefer(TG_RELID, OLD.ctid, condition);
+			PERFORM shardproxy_index.unrefer(TG_RELID::regclass, OLD.ctid, condition);
 		END IF;
 		RETURN NULL;
 	ELSIF TG_OP = 'DELETE' THEN
@@ -376,7 +472,7 @@ CREATE OR REPLACE FUNCTION shardproxy_index.free_key(child regclass, name name, 
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $$
 DECLARE
 	c pg_constraint := (SELECT x FROM pg_constraint x WHERE x.conrelid = child AND x.conname = name);
-	definition text := regexp_replace(pg_get_constraintdef(c.oid), '( DEFERRABLE| NOT VALID).*$', '');
+	definition text := regexp_replace(pg_get_constraintdef(c.oid), '( DEFERRABLE)?( INITIALLY DEFERRED)?( NOT VALID)?( NOT ENFORCED)?$', '');
 	was text; -- the columns as the table of keys calls them
 	now text; -- and as the parent does, which may have renamed them
 BEGIN
@@ -403,6 +499,8 @@ BEGIN
 		END IF;
 		EXECUTE format('DROP TRIGGER IF EXISTS %I ON %s', concat('shardproxy_', left(md5(keys), 8)), parent);
 	END IF;
-	EXECUTE format('DROP FUNCTION IF EXISTS shardproxy_index.%I(text[]), shardproxy_index.%I(text[], text[])', here, keys);
+	PERFORM shardproxy_index.drop_functions(ARRAY[keys, here]);
+	EXECUTE format('DROP VIEW IF EXISTS shardproxy_index.%I', keys || '/change');
 	EXECUTE format('DROP TABLE IF EXISTS shardproxy_index.%I, shardproxy_index.%I CASCADE', here, keys);
+	PERFORM shardproxy_index.revoke_create();
 END $$;

@@ -242,6 +242,9 @@ func (a *definer) dropKeys(s *pg.DropStmt) {
 		if table, _ := a.table(v); table != nil {
 			for _, keys := range a.schema.KeysOf(table) {
 				s.Objects = append(s.Objects, pg.MakeListNode([]*pg.Node{pg.MakeStrNode(keys.Schema), pg.MakeStrNode(keys.Name)}))
+				if view := a.schema.Tables[topology.TableName{Schema: keys.Schema, Name: keys.Name + topology.ChangeSuffix}]; view != nil { // without the right, DROP TABLE gives the error
+					a.t.Frees = append(a.t.Frees, "DO "+topology.Literal("BEGIN DROP VIEW IF EXISTS "+view.SQL()+"; EXCEPTION WHEN insufficient_privilege THEN NULL; END"))
+				}
 			}
 		}
 	}

@@ -98,6 +98,9 @@ func foreignKeyName(table string, columns, taken []string) string {
 
 // attach has the keys brought to which the rows of a new partition of table refer: PostgreSQL checks them by the foreign keys of the tables above it.
 func (a *definer) attach(table, part *topology.Table) {
+	if part.Partitioned {
+		a.t.Attaches = part
+	}
 	for _, whole := range a.schema.WithWholes(table) {
 		for i := range whole.ForeignKeys {
 			if f := &whole.ForeignKeys[i]; a.schema.LeadsToKeys(f) {

@@ -134,7 +134,7 @@ var hashedTypes = []string{"text", "varchar", "citext", "bytea", "bool", "date",
 // hashes. Both are nil if there is no such condition.
 func (a *placer) comparedValues(r *relation, u *topology.Unique, k int, entries *topology.Table) (keySet, *hashQuery) {
 	const before = 2 // columns of an entry: its place, and the shard key of its row
-	if len(r.conditions) == 0 || k >= len(u.Keys) || before+k >= len(entries.Columns) {
+	if len(r.conditions) == 0 || k >= len(u.Keys) || before+k >= len(entries.Columns) || u.Keys[k].OtherEquality {
 		return nil, nil
 	}
 	column, indexed := &entries.Columns[before+k], indexExpression(u.Keys[k].SQL)

@@ -53,11 +53,28 @@ func (a *definer) compute(s *pg.CreateTableAsStmt) {
 		return
 	}
 	a.refusal, a.t.Reason, a.t.Kind, a.t.First, a.cacheable = nil, nil, All, false, false
-	a.t.Computed = Computed{{first, true}, {"CREATE TABLE " + rows.SQL() + " AS SELECT * FROM " + query.SQL() + " WITH NO DATA", true}}
+	a.t.Computed = Computed{
+		{grantCreate(&pg.RoleSpec{}), true},
+		{first, true},
+		{"CREATE TABLE " + rows.SQL() + " AS SELECT * FROM " + query.SQL() + " WITH NO DATA", true},
+		{topology.IfInstalled("set_rights", "ARRAY["+topology.Literal(rows.Name)+", "+topology.Literal(query.Name)+"]"), true},
+	}
 	if !s.Into.SkipData {
 		a.t.Computed = append(a.t.Computed, ComputedStep{SQL: fill(rows, query)})
 	}
 	a.t.Computed = append(a.t.Computed, ComputedStep{last, true})
+}
+
+// grantCreate returns the SQL that lets a role own our table and view.
+func grantCreate(role *pg.RoleSpec) string {
+	name := "current_user"
+	switch role.Roletype {
+	case pg.RoleSpecType_ROLESPEC_CSTRING:
+		name = topology.Literal(role.Rolename)
+	case pg.RoleSpecType_ROLESPEC_SESSION_USER:
+		name = "session_user"
+	}
+	return topology.IfInstalled("grant_create", "pg_catalog.to_regrole(pg_catalog.quote_ident("+name+"))")
 }
 
 func fill(rows, query topology.TableName) string {
@@ -119,11 +136,12 @@ func (a *definer) ownView(s *pg.AlterTableStmt) {
 	if !computed {
 		return
 	}
+	a.t.Computed = Computed{{grantCreate(s.Cmds[0].GetAlterTableCmd().Newowner), true}}
 	for _, name := range []topology.TableName{rows, query} {
 		one := proto.Clone(s).(*pg.AlterTableStmt)
 		one.Relation.Schemaname, one.Relation.Relname, one.Objtype = name.Schema, name.Name, pg.ObjectType_OBJECT_TABLE
 		sql, _ := deparsed(&pg.Node{Node: &pg.Node_AlterTableStmt{AlterTableStmt: one}})
 		a.t.Computed = append(a.t.Computed, ComputedStep{sql, true})
 	}
-	a.t.Computed = append(a.t.Computed, ComputedStep{a.sql, true})
+	a.t.Computed = append(a.t.Computed, ComputedStep{topology.IfInstalled("revoke_create", ""), true}, ComputedStep{a.sql, true})
 }

@@ -124,9 +124,11 @@ type Template struct {
 	Unplaces  bool               // and among these is the one by which its rows live with others
 	Retypes   bool               // and among these is its shard key, whose values keep their hash
 	Rewrites  bool               // ALTER TABLE computes new values for a column that is there
+	Frees     []string           // SQL for all shards before the statement: it removes what is ours and would be in the way
 	Restores  []string           // ALTER TABLE: SQL for all shards behind it, as it also changes what is ours
 	Renumbers *NewNumbers        // ALTER TABLE adds columns with sequences to a sharded table
 	Times     *TimeDefaults      // CREATE and ALTER TABLE: defaults that would differ between shards
+	Attaches  *topology.Table    // ALTER TABLE makes this partitioned table a partition
 	Joins     *topology.Table    // ALTER TABLE makes it a partition or child table, and it was in no family
 	Extends   *Extension         // ALTER TABLE adds columns to a reference table
 	Leaves    *topology.Table    // ALTER TABLE drops the foreign key by which its rows live with others

@@ -63,6 +63,9 @@ func (s *Conversation) RewordEntry(e *wire.Error) bool {
 		if x.Entries() == e.Table {
 			e.Message, e.Detail = strings.Replace(e.Message, e.Constraint, x.Unique.Name, 1), x.Detail(e.Detail)
 			e.Schema, e.Table, e.Constraint, e.Where, e.Position = x.Table.Schema, x.Table.Name, x.Unique.Name, "", 0
+			if slices.Contains(s.Tx.HiddenKeys, x.Entries()) {
+				e.Detail = ""
+			}
 			return true
 		}
 	}

@@ -114,6 +114,12 @@ func (s *Answers) passError(l *Lane, e *wire.Error, m []byte, want Reply) error 
 	if want == QueryHidden {
 		l.Conn.Epoch = 0 // SET shardproxy.epoch may have failed: set it again
 	}
+	if strings.Contains(e.Where, OwnPortal) { // with log_parameter_max_length_on_error it has the parameters, such as a proof
+		e.Where = ""
+	}
+	if e.Code == wire.CodeInsufficientPrivilege && (want == ExecuteHidden || want == QueryHidden) && s.Cluster.Schema.Secret() == nil {
+		s.Cluster.Schema.Changed() // the shards may have a secret by now
+	}
 	if want == QueryHidden || want == QueryTag || want == ExecuteHidden || want == ParseProbe {
 		return (*ServerError)(e)
 	}

@@ -168,7 +168,7 @@ func (s *Planner) find(ctx context.Context, wanted []router.Entry, latest bool) 
 			certain, err = s.readEntries(l, receive, left[:n], latest)
 			return err
 		})
-		if e, ok := err.(*ServerError); ok && e.Code == wire.CodeUndefinedTable && !s.Tx.Open { // the index has just been dropped
+		if e, ok := err.(*ServerError); ok && (e.Code == wire.CodeUndefinedTable || e.Code == wire.CodeUndefinedFunction) && !s.Tx.Open { // the index has just been dropped
 			return false, nil
 		}
 		left, latest = left[n:], false
@@ -239,18 +239,16 @@ func (s *Planner) readEntries(l *Lane, receive func() error, wanted []router.Ent
 	for i, e := range wanted {
 		places[i] = strconv.FormatInt(e.Place, 10)
 	}
-	one, parameter := len(places) == 1, places[0]
-	if !one {
+	parameter := places[0]
+	if len(places) > 1 {
 		parameter = "{" + strings.Join(places, ",") + "}"
-	}
-	bind, err := (&wire.Bind{}).With(nil, nil, [][]byte{[]byte(parameter)}, PlainResult)
-	if err != nil {
-		return false, err
 	}
 	if latest {
 		s.answers.Ask(l, isolationLevel, BindNothing)
 	}
-	s.answers.Ask(l, s.Cluster.Schema.Statement(globalindex.Find(entries.Name, one)), bind)
+	if err := s.answers.Call(l, s.answers.Caller().Find(entries.Name, []byte(parameter))); err != nil {
+		return false, err
+	}
 	if err := receive(); err != nil {
 		return false, err
 	}

@@ -64,7 +64,7 @@ func (s *Control) recordFormer(first *Lane, tables []*topology.Table) error {
 		}
 		until[s.ShardName(l.Shard)] = rows[0][0]
 	}
-	_, err := run(first, slots.FormerSQL(tables, until))
+	_, err := run(first, slots.FormerSQL(tables, until, s.Cluster.Schema.Secret()))
 	return err
 }
 

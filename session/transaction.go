@@ -27,6 +27,7 @@ type Transaction struct {
 	OnlyReads  bool                        // it is READ ONLY, and its isolation level is one that replicas have
 	Told       bool                        // a statement has told what it has changed: so may the triggers that it has deferred
 	Wanted     []globalindex.EntryChange   // keys to which rows refer, and that no row had yet: see BringLate
+	HiddenKeys []string                    // tables of entries that it has written, and whose values its errors must not show
 	Trusted    int                         // how many statements have run with Statement.Trusts; TrustedMax: no further one may
 	Defers     bool                        // SET CONSTRAINTS … DEFERRED has run
 	untold     error                       // an error between two statements that failed the transaction: the next statement reports it
@@ -51,6 +52,7 @@ func (t *Transaction) Begin(sql string, settings *backend.Settings) {
 func (t *Transaction) end() {
 	t.End()
 	t.before, t.Everywhere, t.Planned, t.untold, t.Read = nil, false, false, nil, topology.ReadMode{}
+	t.HiddenKeys = nil
 	t.OnlyReads, t.Wanted, t.Defers, t.Told, t.Trusted, t.schema = false, nil, false, false, 0, nil
 	for name := range t.Cursors {
 		if !t.held[name] {

@@ -52,7 +52,7 @@ func (s *Control) commitTwoPhase(ctx context.Context) error {
 	}
 	commit := transaction.TwoPhase{
 		GID: transaction.NewGID(s.Cluster.Config.Cluster, s.ShardName(first.Shard)), Decider: s.committing(first),
-		BeforePrepare: func() error { return s.asLoginUser(others) }, Log: s.Cluster.Config.Log,
+		BeforePrepare: func() error { return s.asLoginUser(others) }, Log: s.Cluster.Config.Log, Secret: s.Cluster.Schema.Secret(),
 		Streamed: s.Cluster.Snapshot().Schema.Streamed, Epoch: s.Routes.Snap.Epoch, Notifies: first.Shard == 0 && s.held.notifies,
 	}
 	defer func() {

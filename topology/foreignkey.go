@@ -12,6 +12,9 @@ import (
 // HereSuffix, behind the name of a table of keys, makes the name of the second table, which is sharded like the parent.
 const HereSuffix = "/here"
 
+// ChangeSuffix, behind the name of a table of keys, makes the name of the view through which a client's role changes the keys.
+const ChangeSuffix = "/change"
+
 // ForeignKey is a foreign key of a table.
 type ForeignKey struct {
 	Name    string

@@ -23,6 +23,12 @@ const (
 	EntryKey   = "shardproxy_key"
 )
 
+// IfInstalled returns the SQL that calls a function of IndexSchema. It does nothing on a shard that lacks the function, as an earlier version has installed the shard.
+func IfInstalled(function, arguments string) string {
+	return "DO " + Literal("BEGIN IF EXISTS (SELECT FROM pg_catalog.pg_proc WHERE proname = "+Literal(function)+" AND pronamespace = pg_catalog.to_regnamespace('"+IndexSchema+"'))"+
+		" THEN PERFORM "+IndexSchema+"."+function+"("+arguments+"); END IF; END")
+}
+
 // LookUpSuffix ends the name of an index that is not unique, but is to have entries all the same: see Unique.Row.
 const LookUpSuffix = "_shardproxy"
 
@@ -33,7 +39,7 @@ type Unique struct {
 	Primary    bool     // it is the primary key
 	Late       bool     // DEFERRABLE: checked at the end of a statement or transaction
 	Columns    []string // "" for an expression
-	Recollated []string // the columns that it compares by another collation than their own: Columns has "" for these, too
+	Recollated []string // the columns that it compares by another collation or equality than their own: Columns has "" for these, too
 	Partial    bool     // it has a WHERE condition
 	Definition string   // all that decides which rows the index allows: equal definitions allow the same rows
 
@@ -57,6 +63,8 @@ func (t *Table) RepeatsEntries() bool { return strings.HasPrefix(t.Entries, "CRE
 type IndexKey struct {
 	SQL  string
 	Type string // the name of its type, without the schema
+
+	OtherEquality bool // its operator class finds other values equal than = does, as text_pattern_ops does for citext
 }
 
 // Targets returns the columns by which ON CONFLICT names u, sorted. An expression is "".

@@ -9,6 +9,7 @@ import (
 
 	"shardproxy/backend"
 	"shardproxy/changes/mark"
+	"shardproxy/fence"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
@@ -49,6 +50,7 @@ type TwoPhase struct {
 	Decider Lane   // is never prepared
 	Rows    []Lane
 	Entries []Lane // have written nothing but entries
+	Secret  fence.Secret
 
 	// Streamed gives each part a mark, by which a stream of changes puts the parts together again. Epoch is that of a map with all their shards.
 	Streamed bool
@@ -105,16 +107,15 @@ func (t *TwoPhase) record(others []Lane) error {
 	if err := t.Decider.Receive().Err; err != nil {
 		return err
 	}
-	shards, names := make([]string, len(others)), make([]string, len(others))
+	shards := make([]string, len(others))
 	for i, l := range others {
-		shards[i], names[i] = l.Shard(), backend.Literal(l.Shard())
+		shards[i] = l.Shard()
 	}
 	hold := ""
 	if t.Notifies {
 		hold = holdSenderSQL
 	}
-	t.Decider.Send(hold + t.markSQL(mark.Decides, shards...) +
-		"INSERT INTO shardproxy.commits (gid, participants) VALUES (" + backend.Literal(t.GID) + ", ARRAY[" + strings.Join(names, ",") + "])")
+	t.Decider.Send(hold + t.markSQL(mark.Decides, shards...) + t.Secret.DecisionSQL(t.GID, shards))
 	return nil
 }
 

@@ -44,6 +44,7 @@ const (
 	CodeInsufficientPrivilege     = "42501"
 	CodeUndefinedColumn           = "42703"
 	CodeUndefinedTable            = "42P01"
+	CodeUndefinedFunction         = "42883"
 	CodeUndefinedParameter        = "42P02"
 	CodeDuplicateCursor           = "42P03"
 	CodeDuplicateStatement        = "42P05"

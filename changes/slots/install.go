@@ -5,10 +5,11 @@ import (
 	"errors"
 	"fmt"
 
+	"shardproxy/fence"
 	"shardproxy/topology/inspect"
 )
 
-// installSQL makes the tables. Sessions of all roles write stream_tables, and pg_dump reads all of them. The lock keeps two proxies apart.
+// installSQL makes the tables. The lock keeps two proxies apart.
 const installSQL = `SELECT pg_catalog.pg_advisory_xact_lock(pg_catalog.hashtextextended('shardproxy: streams', 0));
 CREATE SCHEMA IF NOT EXISTS shardproxy;
 GRANT USAGE ON SCHEMA shardproxy TO PUBLIC;
@@ -36,8 +37,10 @@ CREATE TABLE IF NOT EXISTS shardproxy.stream_tables (
 	until jsonb NOT NULL,
 	first_only boolean NOT NULL,
 	at timestamptz DEFAULT pg_catalog.clock_timestamp(),
-	PRIMARY KEY (schema_name, table_name, at));
-GRANT SELECT ON shardproxy.streams, shardproxy.stream_rounds, shardproxy.stream_copies, shardproxy.stream_tables TO PUBLIC;
+	PRIMARY KEY (schema_name, table_name, at))`
+
+// openSQL is for a shard without a secret. There sessions of all roles write stream_tables, and pg_dump reads all tables.
+const openSQL = `GRANT SELECT ON shardproxy.streams, shardproxy.stream_rounds, shardproxy.stream_copies, shardproxy.stream_tables TO PUBLIC;
 GRANT INSERT ON shardproxy.stream_tables TO PUBLIC`
 
 // ErrMarksRefused says that the sessions of applications could not write their marks (package mark).
@@ -53,10 +56,23 @@ func Install(ctx context.Context, query inspect.Query) error {
 	case len(rows) != 1 || rows[0][1] != "t":
 		return ErrMarksRefused
 	case rows[0][0] != "t":
-		_, err = query(ctx, installSQL)
+		err = makeTables(ctx, query)
 	}
 	if err != nil {
 		return fmt.Errorf("making the tables for streams of changes: %w", err)
 	}
 	return nil
+}
+
+func makeTables(ctx context.Context, query inspect.Query) error {
+	_, required, err := fence.ReadSecret(ctx, query)
+	if err != nil {
+		return err
+	}
+	rights := openSQL
+	if required {
+		rights = fence.RequireSecret // default privileges may have given some
+	}
+	_, err = query(ctx, installSQL+"; "+rights)
+	return err
 }

@@ -2,9 +2,12 @@ package slots
 
 import (
 	"context"
+	"encoding/hex"
+	"encoding/json"
 	"strconv"
 	"strings"
 
+	"shardproxy/fence"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 	"shardproxy/wire/pgoutput"
@@ -18,7 +21,16 @@ type Former struct {
 }
 
 // FormerSQL returns the statement for the first shard that records what tables have been. until has the present position of each shard.
-func FormerSQL(tables []*topology.Table, until map[string]string) string {
+func FormerSQL(tables []*topology.Table, until map[string]string, secret fence.Secret) string {
+	if secret != nil {
+		list := make([]map[string]any, len(tables))
+		for i, t := range tables {
+			list[i] = map[string]any{"schema_name": t.Schema, "table_name": t.Name, "first_only": t.FirstOnly(), "until": until}
+		}
+		text, _ := json.Marshal(list) // texts and booleans never fail
+		digits := hex.EncodeToString(text)
+		return "SELECT shardproxy.record_former('" + digits + "', " + secret.ProofSQL("record former", digits, "") + ")"
+	}
 	rows := make([]string, len(tables))
 	for i, t := range tables {
 		rows[i] = "(" + topology.Literal(t.Schema) + ", " + topology.Literal(t.Name) + ", " + strconv.FormatBool(t.FirstOnly()) + ")"

@@ -41,7 +41,7 @@ const policy = `
 
 	topology wire/pgoutput                          < changes/mark
 	topology wire/pgoutput topology/inspect         < changes/slots
-	changes/mark                                    < changes/slots
+	changes/mark fence                              < changes/slots
 	topology topology/inspect topology/fingerprint  < changes/publication
 	wire wire/pgoutput topology topology/inspect    < changes/consumers
 	changes/mark changes/slots errgroup             < changes/consumers

@@ -85,7 +85,7 @@ func collectKeys(r *globalindex.Reference, constraint, between string) string {
 	BEGIN
 		EXECUTE shardproxy_index.missing_sql((SELECT x %s), pg_catalog.format('shardproxy_index.%%I', keys)::pg_catalog.regclass, %s) INTO missing;
 		FOR some_keys IN SELECT pg_catalog.array_agg(u.k) FROM pg_catalog.unnest(missing) WITH ORDINALITY u(k, n) GROUP BY u.n / 2000 LOOP
-			EXECUTE pg_catalog.format('SELECT shardproxy_index.%%I(''{}'', ARRAY(SELECT shardproxy_index.%%I($1)))', keys, keys || %s) USING some_keys;
+			EXECUTE pg_catalog.format('SELECT shardproxy_index.%%I(''{}''::text[], ARRAY(SELECT shardproxy_index.%%I($1)))', keys, keys || %s) USING some_keys;
 			%s
 		END LOOP;
 	END`, r.MakeKeys(), constraint, topology.Literal(r.Table.SQL()), topology.Literal(topology.HereSuffix), between))

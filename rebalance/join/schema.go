@@ -41,6 +41,9 @@ func (a *addition) makeSchema(ctx context.Context) error {
 	if err := unlessBusy(ctx, func() error { return fence.RaiseLevels(ctx, a.new.query, a.schema.Levels) }); err != nil {
 		return failed("the new shard cannot get the feature level of the cluster", err)
 	}
+	if err := fence.CopySecret(ctx, a.old.query, a.new.query); err != nil {
+		return failed("the new shard cannot get the secret of the cluster", err)
+	}
 	if len(differences) > 0 {
 		if err := a.restore(ctx); err != nil {
 			return err

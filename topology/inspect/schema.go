@@ -154,19 +154,31 @@ const uniquesSQL = `CASE WHEN ` + indexedSQL + ` AND n.nspname <> '` + topology.
 					WHERE k.conrelid = c.oid AND k.contype = 'p') END,
 				'Columns', (SELECT json_agg(coalesce(a.attname, '') ORDER BY k.at) FROM generate_series(0, i.indnkeyatts - 1) k(at)
 					LEFT JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = i.indkey[k.at] AND a.attnum > 0
-						AND a.attcollation = (SELECT b.attcollation FROM pg_attribute b WHERE b.attrelid = x.oid AND b.attnum = k.at + 1)),
-				'Keys', (SELECT json_agg(json_build_object('SQL', pg_get_indexdef(x.oid, a.attnum, false), 'Type', (SELECT y.typname FROM pg_type y WHERE y.oid = a.atttypid)) ORDER BY a.attnum)
+						AND a.attcollation = (SELECT a.attcollation FROM pg_attribute a WHERE a.attrelid = x.oid AND a.attnum = k.at + 1 AND NOT ` + keptEqualitySQL + `)),
+				'Keys', (SELECT json_agg(json_build_object('SQL', pg_get_indexdef(x.oid, a.attnum, false), 'Type', (SELECT y.typname FROM pg_type y WHERE y.oid = a.atttypid),
+					'OtherEquality', ` + keptEqualitySQL + `) ORDER BY a.attnum)
 					FROM pg_attribute a WHERE a.attrelid = x.oid AND a.attnum BETWEEN 1 AND i.indnkeyatts),
 				'Where', pg_get_expr(i.indpred, i.indrelid),
-				'Recollated', (SELECT json_agg(a.attname ORDER BY b.attnum) FROM pg_attribute b JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = i.indkey[b.attnum - 1]
-					WHERE b.attrelid = x.oid AND b.attnum BETWEEN 1 AND i.indnkeyatts AND a.attcollation <> b.attcollation),
+				'Recollated', (SELECT json_agg(b.attname ORDER BY a.attnum) FROM pg_attribute a JOIN pg_attribute b ON b.attrelid = c.oid AND b.attnum = i.indkey[a.attnum - 1]
+					WHERE a.attrelid = x.oid AND a.attnum BETWEEN 1 AND i.indnkeyatts AND (a.attcollation <> b.attcollation OR ` + keptEqualitySQL + `)),
 				'Definition', pg_get_indexdef(x.oid) || ' ' ||
-					(SELECT string_agg(format_type(a.atttypid, a.atttypmod) || ' ' || a.attcollation::regcollation, ', ' ORDER BY a.attnum)
+					(SELECT string_agg(format_type(a.atttypid, a.atttypmod) || ' ' || a.attcollation::regcollation || CASE WHEN ` + keptEqualitySQL + ` THEN ' by its class' ELSE '' END, ', ' ORDER BY a.attnum)
 					FROM pg_attribute a WHERE a.attrelid = x.oid AND a.attnum <= i.indnkeyatts) ||
 					coalesce((SELECT CASE WHEN k.condeferred THEN ' DEFERRED' ELSE ' DEFERRABLE' END FROM pg_constraint k
 						WHERE k.conrelid = c.oid AND k.conindid = x.oid AND k.contype IN ('p', 'u') AND k.condeferrable), '') ||
 					coalesce((SELECT ' ' || pg_get_constraintdef(k.oid) FROM pg_constraint k WHERE NOT i.indisunique AND k.conrelid = c.oid AND k.contype = 'p'), '')) ORDER BY NOT i.indisunique, x.relname)
 			FROM pg_index i JOIN pg_class x ON x.oid = i.indexrelid WHERE i.indrelid = c.oid AND i.indisvalid AND (i.indisunique OR ` + findsRows + `)) END`
+
+// OtherEqualitySQL is the condition that a, a column of index i, has an operator class whose equality is not that of its type. Strategy 3 of a B-tree is equality.
+const OtherEqualitySQL = `coalesce((SELECT CASE WHEN oc.opcintype = 'text'::regtype AND ty.typoutput NOT IN ('textout'::regproc, 'varcharout'::regproc)
+		OR oc.opcintype = 'bpchar'::regtype AND ty.typoutput <> 'bpcharout'::regproc THEN true WHEN oc.opcdefault THEN false
+		ELSE NOT EXISTS (SELECT FROM pg_amop own JOIN pg_amop usual ON usual.amopopr = own.amopopr JOIN pg_opclass uc ON uc.opcfamily = usual.amopfamily
+			WHERE own.amopfamily = oc.opcfamily AND own.amoplefttype = oc.opcintype AND own.amoprighttype = oc.opcintype AND own.amopstrategy = 3
+			AND uc.opcdefault AND uc.opcmethod = oc.opcmethod AND uc.opcintype = oc.opcintype) END
+	FROM pg_opclass oc, pg_type ty WHERE oc.oid = i.indclass[a.attnum - 1] AND ty.oid = a.atttypid), false)`
+
+// keptEqualitySQL is OtherEqualitySQL on shards whose entries keep that equality. Functions of an earlier version, which lack other_equality, do not.
+const keptEqualitySQL = `(` + OtherEqualitySQL + ` AND to_regprocedure('` + topology.IndexSchema + `.other_equality(pg_index, pg_attribute)') IS NOT NULL)`
 
 // findsRows is the condition that index x of table c is to have entries though it is not unique. Functions of an earlier version, which lack row_of, would take it for unique.
 const findsRows = `right(x.relname, length('` + topology.LookUpSuffix + `')) = '` + topology.LookUpSuffix + `' AND x.relam = (SELECT oid FROM pg_am WHERE amname = 'btree')
