@@ -31,6 +31,9 @@ func (s *settler) atomically(ctx context.Context, statement func() (string, erro
 		if s.Stmt.Tells {
 			err = s.settle(ctx, err, given, func(*wire.Error) {})
 		}
+		if err == nil {
+			err = s.OwnError(s.Residue.Agree())
+		}
 		return tag, err
 	}
 	if s.Tx.Open {

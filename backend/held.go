@@ -54,6 +54,9 @@ func (c *Conn) Hold(s *Statement) (evicted string) {
 	return evicted
 }
 
+// Holds returns how many statements the backend holds.
+func (c *Conn) Holds() int { return c.held.order.Len() }
+
 // Forget notes that the backend does not hold s, because its Parse failed.
 func (c *Conn) Forget(s *Statement) { c.held.forget(s.Name) }
 

@@ -125,6 +125,9 @@ func (s *Settings) Difference(want *Settings) string {
 	return sql.String()
 }
 
+// Reset returns the SQL that gives a backend the settings want, whichever settings it has.
+func Reset(want *Settings) string { return (*Settings)(nil).Difference(want) }
+
 func set(sql *strings.Builder, e Setting) {
 	sql.WriteString("SELECT pg_catalog.set_config(" + Literal(e.Name) + "," + Literal(e.Value) + ",false);")
 }

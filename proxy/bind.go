@@ -141,6 +141,7 @@ func (s *pipeline) target(ctx context.Context) (*session.Prepared, []topology.Sh
 	}
 	s.Names.NoteUse(p)
 	s.Stmt.Filled = p.Filled
+	s.Residue.Binds(t, b)
 	b.Types = p.Types
 	if p.Described != nil {
 		b.Types = p.Described

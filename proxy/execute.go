@@ -161,6 +161,10 @@ func (s *pipeline) execute(ctx context.Context, body []byte) error {
 	if s.Tx.Failed && !ends(t) {
 		return session.ErrAborted()
 	}
+	if _, err := s.Residue.Follow(t); err != nil {
+		return err
+	}
+	s.Residue.Executes(t, at.Prep.SQL)
 	s.Cluster.Stats.ByKind[t.Kind].Add(1)
 	s.Stmt.Filled = at.Prep.Filled // another Bind may stand between
 	s.rounds.repeat.noteExecute(s, at, body)

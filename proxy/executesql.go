@@ -80,6 +80,7 @@ func (s *runner) executePrepared(ctx context.Context, t *router.Template, p *ses
 	if isOurs(inner) {
 		return s.run(ctx, inner, p.SQL)
 	}
+	s.Residue.Executes(inner, p.SQL+" "+sql)
 	s.Stmt.Tells, s.Stmt.Conflicts, s.Stmt.Gives = s.Tells(inner), inner.Conflicts, inner.Gives
 	if s.Routes.Replicated {
 		s.chooseReadMode(inner)

@@ -7,7 +7,6 @@ import (
 	"runtime/debug"
 	"time"
 
-	"shardproxy/backend"
 	"shardproxy/cluster"
 	"shardproxy/session"
 	"shardproxy/wire"
@@ -83,7 +82,6 @@ func (s *Session) tidy(l *session.Lane) error {
 	if err := s.Answers.Receive(l); err != nil {
 		return err
 	}
-	l.Conn.ForgetAll()
-	l.Conn.Settings, l.Conn.Epoch = backend.NoSettings, 0
+	l.Discarded()
 	return nil
 }

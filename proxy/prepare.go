@@ -33,7 +33,11 @@ func (s *runner) plan(ctx context.Context, sql string) (*router.Template, error)
 
 // currentTemplate gives the template of a prepared statement by the newest map, and plans it again if necessary.
 func (s *runner) currentTemplate(ctx context.Context, p *session.Prepared) (*router.Template, error) {
+	if _, err := s.Residue.Follow(p.Template); err != nil {
+		return nil, err
+	}
 	if p.Snap == s.Planner.AdoptLatestMap() && p.Env == s.Parameters.Env {
+		s.Residue.Expect(p.Template)
 		s.Stmt.Snap = p.Snap
 		return p.Template, nil
 	}

@@ -190,7 +190,7 @@ func TestRestingClientsEnd(t *testing.T) {
 // TestRestingKeepsAll fails for a new field of a session, until somebody has decided whether it outlives a transaction. If it does, session.Lasting must keep it.
 func TestRestingKeepsAll(t *testing.T) {
 	kept := strings.Fields(`Identity Routes Round Requested messages Parameters Reads.Base Reads.Mode Reads.Seen Names.Prepared Names.Unnamed Names.Parses Sequences.Drawn Presence.Seen`)
-	dropped := strings.Fields(`Cluster Client Lanes Tx visits trace Asked Extended IgnoresHold MustTell TellsKeys MayEnd Rerun Stmt Ran Orphaned Killed
+	dropped := strings.Fields(`Cluster Client Lanes Tx expected visits trace Asked Extended IgnoresHold MustTell TellsKeys MayEnd Rerun Stmt Ran Orphaned Killed
 		Reads.Now Reads.Failed Reads.Asked Reads.From Reads.Doubted Reads.GoesOn Reads.Owed Reads.Doubt Reads.Blind Reads.Common Reads.Timed Reads.Usual Reads.end
 		Names.Binding Names.Doubted Names.Portals Names.Portal Names.Owed
 		Presence.Mu Presence.Wake Presence.phase Presence.Keeps Presence.Victim Presence.Overdue Presence.ending Presence.Cut Presence.Waiter

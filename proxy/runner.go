@@ -71,6 +71,7 @@ func (s *runner) run(ctx context.Context, t *router.Template, sql string) error 
 		return across.ErrUnbound(t)
 	}
 	s.BeginStatement(t)
+	s.Residue.Executes(t, sql)
 	switch t.Kind {
 	case router.Any, router.Keyed, router.Insert, router.Scatter, router.All, router.AllBare, router.Notify, router.Cursor:
 		return s.runOnShards(ctx, t, sql)

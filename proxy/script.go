@@ -96,7 +96,7 @@ func (s *runner) together(sql string, spans []router.Span) (shard topology.Shard
 	for _, span := range spans {
 		text := sql[span.Start:span.End]
 		t, err := s.Cluster.Router.Template(s.Stmt.Snap, s.Parameters.Env, text, &s.Planner.Scratch)
-		if err != nil || len(t.Unknown) > 0 || t.Single || t.Pin || t.Config || t.Alters || t.Numbered || t.Unbound != "" || t.Declare != "" || t.Schema || len(t.Lends) > 0 || s.Tells(t) || t.MovesRows(1) || s.Planner.HeldTables(t) != nil {
+		if err != nil || len(t.Unknown) > 0 || t.Single || t.Pin || t.Config || t.Residue != nil || t.Alters || t.Numbered || t.Unbound != "" || t.Declare != "" || t.Schema || len(t.Lends) > 0 || s.Tells(t) || t.MovesRows(1) || s.Planner.HeldTables(t) != nil {
 			return 0, false, false
 		}
 		switch t.Kind {

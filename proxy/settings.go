@@ -51,7 +51,10 @@ func (s *runner) set(ctx context.Context, t *router.Template, sql string) error 
 		if err := s.followLocal(t.Set.Name); err != nil {
 			return err
 		}
-		s.Tx.Note(transaction.Logged{SQL: strings.TrimRight(sql, "; \t\r\n"), Settings: s.Parameters.Settings, Mode: isMode(t.Set.Name)})
+		s.Tx.Note(transaction.Logged{
+			SQL: strings.TrimRight(sql, "; \t\r\n"), Settings: s.Parameters.Settings, Mode: isMode(t.Set.Name),
+			Sets: backend.Setting{Name: t.Set.Name, Value: t.Set.Value},
+		})
 		s.Complete(tag)
 		return nil
 	case perTransaction:
@@ -85,7 +88,13 @@ func (s *runner) followSet(set router.SetStmt) error {
 		names = []string{"default_transaction_isolation", "default_transaction_read_only", "default_transaction_deferrable"}
 	}
 	want := s.Parameters.Settings
+	if set.Name == "session_authorization" {
+		want = want.Without("role") // PostgreSQL resets the role with it
+	}
 	for _, name := range names {
+		if err := s.overrideLocal(name); err != nil {
+			return err
+		}
 		if set.Verb == router.SetDefault {
 			want = want.Without(name)
 			continue
@@ -98,13 +107,12 @@ func (s *runner) followSet(set router.SetStmt) error {
 			return err
 		}
 		want = want.With(name, value)
-		if name == "session_authorization" {
-			want = want.Without("role") // PostgreSQL resets the role with it
-		}
 	}
 	if s.Tx.Local != nil { // SET overrides an earlier SET LOCAL
 		for _, name := range names {
-			s.Tx.Local = s.Tx.Local.Without(name)
+			if s.Tx.Local = s.Tx.Local.Without(name); name == "session_authorization" {
+				s.Tx.Local = s.Tx.Local.Without("role")
+			}
 		}
 	}
 	for _, l := range s.Lanes {
@@ -114,6 +122,21 @@ func (s *runner) followSet(set router.SetStmt) error {
 	}
 	s.Parameters.Apply(want)
 	return nil
+}
+
+// overrideLocal is called after SET of a parameter. A shard that joins the transaction later runs an earlier SET LOCAL, and must not keep its value.
+func (s *runner) overrideLocal(name string) error {
+	if name == "session_authorization" {
+		return s.overrideLocal("role")
+	}
+	if _, local := s.Tx.LocalValue(name); !local {
+		return nil
+	}
+	value, err := s.Answers.Show(s.Lanes[0], name)
+	if e := (backend.Setting{Name: name, Value: value}); err == nil {
+		s.Tx.Note(transaction.Logged{SQL: session.SetLocalSQL(e), Settings: s.Parameters.Settings, Sets: e})
+	}
+	return err
 }
 
 // followCalls notes the parameters that a statement has changed on a shard by calls of set_config.
@@ -128,19 +151,7 @@ func (s *runner) followCalls(calls []router.SetStmt, shard topology.ShardID) err
 	}
 	want := s.Parameters.Settings
 	for _, set := range calls {
-		switch {
-		case set.Name == "": // the name is not in the text: read all parameters that are set in the session
-			l.Conn.Epoch = 0
-			l.Rows = nil
-			l.Query("SELECT name, pg_catalog.current_setting(name) FROM pg_catalog.pg_settings WHERE source = 'session'", session.QueryHidden)
-			if err := s.Answers.Receive(l); err != nil {
-				return err
-			}
-			for _, row := range l.Rows {
-				want = want.With(strings.ToLower(row[0]), row[1])
-			}
-			continue
-		case set.Local && !s.Tx.Open:
+		if set.Name == "" || set.Local && !s.Tx.Open { // session.Residue finds a setting whose name is not in the text
 			continue
 		}
 		value, err := s.Answers.Show(l, set.Name)
@@ -152,10 +163,8 @@ func (s *runner) followCalls(calls []router.SetStmt, shard topology.ShardID) err
 				return err
 			}
 			s.Parameters.SetLocal(set.Name, value)
-			s.Tx.Note(transaction.Logged{
-				SQL:      "SELECT pg_catalog.set_config(" + backend.Literal(set.Name) + "," + backend.Literal(value) + ",true)",
-				Settings: s.Parameters.Settings, Mode: isMode(set.Name),
-			})
+			e := backend.Setting{Name: set.Name, Value: value}
+			s.Tx.Note(transaction.Logged{SQL: session.SetLocalSQL(e), Settings: s.Parameters.Settings, Mode: isMode(set.Name), Sets: e})
 		} else {
 			want = want.With(strings.ToLower(set.Name), value)
 		}
@@ -190,7 +199,7 @@ func (s *runner) tellOthers(done *session.Lane, name, value string) error {
 		if l == done || !l.Begun {
 			continue
 		}
-		l.Query("SELECT pg_catalog.set_config("+backend.Literal(name)+","+backend.Literal(value)+",true)", session.QueryHidden)
+		l.Query(session.SetLocalSQL(backend.Setting{Name: name, Value: value}), session.QueryHidden)
 		if err := s.Answers.Receive(l); err != nil {
 			return err
 		}
@@ -333,9 +342,8 @@ func (s *runner) discard(t *router.Template, sql string) error {
 			l.Conn.Unnamed = 0
 		}
 		if all {
-			l.Conn.ForgetAll()
-			l.Conn.Settings, l.Conn.Epoch = backend.NoSettings, 0
-			l.Pinned, l.Keeps, l.Listen = s.Pooling == cluster.SessionPooling, 0, false
+			l.Discarded()
+			l.Pinned = s.Pooling == cluster.SessionPooling
 		}
 	}
 	if all || t.Name == "SEQUENCES" {

@@ -117,6 +117,9 @@ func (r *Router) Template(snap *topology.Snapshot, env *Env, sql string, sc *Scr
 	if err != nil {
 		return nil, err
 	}
+	if snap != nil && snap.Schema != nil {
+		noteResidue(t, snap.Schema, env, text, env.Bound || t.strays && sqltext.FindHint(text, true).Present)
+	}
 	t.Shape = sqltext.Shape(sql, env.StdStrings, t.Params)
 	if cacheable && keep {
 		r.cache.put(sc.Key, t, text, schemaVersion(snap))

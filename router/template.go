@@ -77,6 +77,7 @@ type Template struct {
 	Passing   bool              // the table that it makes is dropped at the end of the transaction
 	Block     bool              // PostgreSQL runs it in a transaction block only, else it gives 25P01 (LOCK TABLE, DECLARE without HOLD)
 	Config    bool              // calls set_config, on one shard: SetConfig holds what is set
+	Residue   *Residue          // the session state that triggers, functions and other code may leave on its backends; nil: none
 	Combine   bool              // Keyed or Scatter over several shards gives the exact answer
 	Reason    *Error            // Keyed, Insert without Combine: why several shards are refused. Reject: the error. Syntax: the error if the shard finds none
 	Several   *Error            // Keyed, Scatter with Combine: why it may need several shards, and what would leave one

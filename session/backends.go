@@ -128,6 +128,9 @@ func (s *Backends) MissingError(at *backend.Pool, err error) error {
 // behind it.
 func (s *Backends) Enter(l *Lane) error {
 	l.UsedIn = s.Round.Load()
+	if s.expected.Residue != nil {
+		l.ranCode, l.unread = true, l.unread || s.expected.running
+	}
 	l.worked = l.worked || !s.Reads.GoesOn
 	l.shown = l.shown || l.Node == nil && !s.Reads.Blind && !s.Reads.GoesOn
 	if err := s.applySettings(l); err != nil {

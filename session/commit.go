@@ -141,7 +141,7 @@ func (s *Control) LeaveBlock(l *Lane) {
 		l.Conn.Settings = l.joined
 	}
 	l.Begun, l.Tells, l.Late, l.joined, l.identity = false, false, nil, nil, transaction.Identity{}
-	if !l.Pinned {
+	if !l.Pinned && !l.ranCode { // a rollback does not free an advisory lock of the session
 		s.inUse.Drop(l)
 	}
 }
@@ -156,6 +156,7 @@ func (s *Control) afterEnd(committed bool) {
 			l.Conn.Settings = l.joined
 		}
 		s.replicas.noteSeen(l)
+		l.unread = l.ranCode
 		l.Begun, l.Tells, l.Late, l.joined, l.identity = false, false, nil, nil, transaction.Identity{}
 	}
 	for name := range s.Tx.held {

@@ -24,6 +24,7 @@ type Control struct {
 	answers    *Answers
 	backends   *Backends
 	temporary  *Temporary
+	residue    *Residue
 }
 
 // Run runs a transaction control statement.

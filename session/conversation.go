@@ -25,6 +25,8 @@ type Conversation struct {
 	Tx    Transaction
 	held  heldLocks
 
+	expected expected // see Residue
+
 	visits []visit // the shards that the current round has used
 	trace  trace
 

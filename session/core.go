@@ -3,10 +3,10 @@ package session
 import "shardproxy/cluster"
 
 // Core holds the parts of a session that statements run on: the client, the backends, and the transaction. A part uses
-// only the parts below it in this picture. One function leads back up, as it runs a further statement: Planner.KeyNumber.
+// only the parts below it in this picture. Two functions lead back up, as they run further statements: Planner.KeyNumber and Residue.clean.
 //
 //	Planner                       the map, and the shards of a statement
-//	Control                       BEGIN, COMMIT, savepoints
+//	Control, Residue              BEGIN, COMMIT, savepoints; state that triggers and functions leave on backends
 //	Backends                      connections with the session's settings and transaction
 //	Temporary                     the session's temporary tables
 //	Answers                       what backends answer
@@ -28,6 +28,7 @@ type Core struct {
 	Temporary  Temporary
 	Backends   Backends
 	Control    Control
+	Residue    Residue
 	Planner    Planner
 }
 
@@ -40,13 +41,14 @@ func (s *Core) Assemble(shared *cluster.Cluster) {
 	s.Parameters.Conversation = talk
 	s.Quota.Conversation, s.Quota.presence, s.Quota.parameters = talk, &s.Presence, &s.Parameters
 	s.Replicas = Replicas{talk, &s.Presence, &s.Quota}
-	s.InUse = InUse{Conversation: talk, presence: &s.Presence, quota: &s.Quota, replicas: &s.Replicas}
+	s.InUse = InUse{Conversation: talk, presence: &s.Presence, quota: &s.Quota, replicas: &s.Replicas, residue: &s.Residue}
 	s.Answers = Answers{Conversation: talk, names: &s.Names, presence: &s.Presence, parameters: &s.Parameters, inUse: &s.InUse}
 	s.Temporary = Temporary{Conversation: talk, parameters: &s.Parameters, answers: &s.Answers}
 	s.Backends = Backends{talk, &s.Names, &s.Presence, &s.Parameters, &s.Quota, &s.Replicas, &s.InUse, &s.Answers}
-	s.Control = Control{talk, &s.Names, &s.Presence, &s.Parameters, &s.Quota, &s.Replicas, &s.InUse, &s.Answers, &s.Backends, &s.Temporary}
+	s.Control = Control{talk, &s.Names, &s.Presence, &s.Parameters, &s.Quota, &s.Replicas, &s.InUse, &s.Answers, &s.Backends, &s.Temporary, &s.Residue}
+	s.Residue = Residue{talk, &s.Parameters, &s.Answers, &s.Temporary, &s.Control}
 	s.Planner = Planner{
 		Conversation: talk, names: &s.Names, presence: &s.Presence, parameters: &s.Parameters, inUse: &s.InUse, answers: &s.Answers,
-		backends: &s.Backends, control: &s.Control, temporary: &s.Temporary,
+		backends: &s.Backends, control: &s.Control, temporary: &s.Temporary, residue: &s.Residue,
 	}
 }

@@ -76,6 +76,9 @@ type Lane struct {
 	Pinned    bool          // the session keeps the backend after the transaction
 	Keeps     Kept          // why, unless all sessions do: state of the backend that no other could get
 	temporary bool          // the backend has the session's temporary objects, or had them in the open transaction
+	ranCode   bool          // code may have left state on the backend: see Residue
+	unread    bool          // and the backend was not asked for that state since
+	unreset   bool          // the backend may have settings that Conn.Settings lacks: the next session must reset all
 	Listen    bool          // the client LISTENs on this backend
 	Headed    bool          // COPY: the backend has been sent the header of the data
 	Tells     bool          // the backend keeps what the current statement changes in global indexes: see ListenFor
@@ -145,6 +148,13 @@ func (l *Lane) unkeep(why Kept, pooling cluster.PoolMode) {
 		l.Keeps &^= why
 		l.Pinned = l.Keeps != 0 || pooling == cluster.SessionPooling
 	}
+}
+
+// Discarded notes that the backend has run DISCARD ALL.
+func (l *Lane) Discarded() {
+	l.Conn.ForgetAll()
+	l.Conn.Settings, l.Conn.Epoch = backend.NoSettings, 0
+	l.Keeps, l.Listen, l.ranCode, l.unread, l.unreset = 0, false, false, false, false
 }
 
 // Pending reports whether the backend owes an answer.

@@ -17,6 +17,7 @@ type InUse struct {
 	presence *Presence
 	quota    *Quota
 	replicas *Replicas
+	residue  *Residue
 
 	spare []*Lane
 }
@@ -48,6 +49,9 @@ func (l *Lane) clear() {
 
 // Drop removes a lane from the session and gives its backend back to the pool.
 func (s *InUse) Drop(l *Lane) {
+	if l.ranCode {
+		s.residue.clean(l)
+	}
 	i := slices.Index(s.Lanes, l)
 	if i < 0 {
 		return
@@ -62,6 +66,9 @@ func (s *InUse) Drop(l *Lane) {
 	be, share, shard, stats := l.Conn, l.share, l.Shard, l.stats
 	if l.Pending() || !l.Synced {
 		be.Broken = true // the next session must not get a backend that is at work or owes answers
+	}
+	if l.unreset {
+		be.Settings = nil
 	}
 	l.clear()
 	l.Conn, l.Shard, l.stats, l.Synced = be, shard, stats, true
@@ -142,6 +149,7 @@ func (s *Control) ReleaseLanes() {
 		s.rollbackElsewhere()
 		return
 	}
+	s.residue.settle()
 	s.temporary.settle()
 	s.quota.paced, s.quota.beyond = false, false
 	s.Stmt.Args.Keys.Reset()

@@ -21,6 +21,7 @@ type Planner struct {
 	backends   *Backends
 	control    *Control
 	temporary  *Temporary
+	residue    *Residue
 	KeyNumber  func(context.Context, *router.Lend) (int64, error) // Sequences.keyNumber: the only way back up
 
 	Scratch router.Scratch
@@ -36,6 +37,13 @@ func (s *Planner) Template(ctx context.Context, sql string) (*router.Template, e
 		return nil, err
 	}
 	t, err := s.Cluster.Router.Template(s.Stmt.Snap, s.parameters.Env, sql, &s.Scratch)
+	if err == nil {
+		var asked bool
+		if asked, err = s.residue.Follow(t); asked && err == nil {
+			return s.Template(ctx, sql)
+		}
+		s.residue.Expect(t)
+	}
 	if err == nil && t.Config {
 		err = ownSettings(t.SetConfig)
 	}

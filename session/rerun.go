@@ -101,7 +101,7 @@ func (s *Conversation) Tells(t *router.Template) bool {
 	if t.Hides && s.Tx.Open { // it may defer foreign keys, and the proxy would not know
 		s.Tx.Trusted = TrustedMax
 	}
-	return t.Tells || t.Refers && s.TellsKeys || t.Hides && !s.MayEnd || s.MustTell
+	return t.Tells || t.Refers && s.TellsKeys || t.Hides && !s.MayEnd && s.CurrentSchema().Indexed || s.MustTell
 }
 
 // mayRestart reports whether the round could run again by now: see rounds.restart.

@@ -6,6 +6,7 @@ import (
 	"iter"
 	"maps"
 	"reflect"
+	"slices"
 	"sync/atomic"
 )
 
@@ -180,6 +181,8 @@ type Table struct {
 	Watches     []string    // its triggers that tell given values, sorted: see Drawn
 	Checks      []string    // SQL of the CHECKs that call functions of users: its own, and those of the domains in its columns
 	Filters     []string    // SQL of the conditions of its policies that call functions of users, if row security is on
+	Conditions  []string    // SQL of the conditions of all its policies, if row security is on
+	OfSession   []string    // SQL of its defaults and CHECKs that read or change the session by built-in functions: its role, settings or locks
 	ForeignKeys []ForeignKey
 	Entries     string // of a table of entries: the Unique.Definition of its index
 	Problem     string // why its rows cannot be placed; then Kind is Sharded and KeyType is KeyNone. "": there is no problem
@@ -201,6 +204,7 @@ type Function struct {
 	SetOf      bool        // one of them returns a set
 	Routines   []Routine   // those that users have made in SQL or another language
 	Others     bool        // there are also functions that Routines does not list: aggregates, and functions of PostgreSQL and of extensions
+	Implicit   bool        // PostgreSQL calls one of them for a cast, an operator, a domain or an event trigger
 	Steps      []TableName // the functions of users that its aggregates call for each row, or in the end
 }
 
@@ -230,6 +234,7 @@ type Schema struct {
 	Tables    map[TableName]*Table
 	Functions map[string]Function // by name without schema
 	Operators map[string]Operator // by name without schema
+	Implicit  []string            // the names of the functions with Function.Implicit
 	Rules     KeyRules            // the rules that have placed the tables, and will place new ones
 	Fenced    bool                // the shards have fences, and new tables must get them, too
 	Indexed   bool                // unique indexes must hold over all shards: see IndexSchema
@@ -278,6 +283,12 @@ func NewSchema(d Description, rules KeyRules) *Schema {
 		Rules: rules, Fenced: d.Fenced, Indexed: d.Indexed, Streamed: d.Streamed, Levels: d.Levels, Shown: d.Shown, Origin: d.Origin, relations: d.Relations,
 	}
 	s.ties, s.special = tied(s.relations), special(s.relations, maps.Keys(s.relations), s.Tables)
+	for name, fn := range d.Functions {
+		if fn.Implicit {
+			s.Implicit = append(s.Implicit, name)
+		}
+	}
+	slices.Sort(s.Implicit)
 	s.act()
 	s.Held = s.held()
 	return s

@@ -35,6 +35,7 @@ type Logged struct {
 	Savepoint string            // name of the savepoint, if the statement is a SAVEPOINT
 	Snapshots map[string]string // of SET TRANSACTION SNAPSHOT: the name of each shard's snapshot, by the shard
 	Mode      bool              // the statement sets the isolation level, or read-only, or deferrable
+	Sets      backend.Setting   // of SET LOCAL: the parameter and its value
 	Settings  *backend.Settings // the session's settings at that time
 
 	// Note sets these three to what the Block has at that time.
@@ -62,6 +63,16 @@ func (b *Block) Note(e Logged) {
 
 // Has reports whether any statement that a shard must run when it joins satisfies is.
 func (b *Block) Has(is func(Logged) bool) bool { return slices.ContainsFunc(b.log, is) }
+
+// LocalValue returns the value that the last SET LOCAL of the transaction has given a parameter, and whether there is one.
+func (b *Block) LocalValue(name string) (string, bool) {
+	for _, e := range slices.Backward(b.log) {
+		if e.Sets.Name == name {
+			return e.Sets.Value, true
+		}
+	}
+	return "", false
+}
 
 // Lost reports whether the transaction has failed, and there is no savepoint to which the client could return.
 func (b *Block) Lost() bool { return b.Failed && (b.Doomed || !b.Has(Logged.isSavepoint)) }

@@ -224,6 +224,19 @@ const filtersSQL = `CASE WHEN c.relrowsecurity THEN (SELECT json_agg(e.test ORDE
 			FROM pg_policy p, unnest(ARRAY[pg_get_expr(p.polqual, p.polrelid), pg_get_expr(p.polwithcheck, p.polrelid)]) e(test) WHERE p.polrelid = c.oid AND e.test IS NOT NULL
 			AND EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_policy'::regclass AND d.objid = p.oid AND d.refclassid = 'pg_proc'::regclass)) END`
 
+// conditionsSQL gives the conditions of all policies of table c.
+const conditionsSQL = `CASE WHEN c.relrowsecurity THEN (SELECT json_agg(e.test ORDER BY e.test)
+			FROM pg_policy p, unnest(ARRAY[pg_get_expr(p.polqual, p.polrelid), pg_get_expr(p.polwithcheck, p.polrelid)]) e(test) WHERE p.polrelid = c.oid AND e.test IS NOT NULL) END`
+
+// ofSession is a pattern for stored expressions that read or change the session: see topology.Table.OfSession.
+const ofSession = `set_config|current_setting|advisory_lock|_privilege|pg_has_role|USER|CURRENT_ROLE`
+
+var readsSession = regexp.MustCompile(ofSession)
+
+// sessionChecksSQL gives the CHECKs of table c that match ofSession.
+const sessionChecksSQL = `CASE WHEN c.relchecks > 0 THEN (SELECT json_agg(e.test ORDER BY e.test) FROM pg_constraint k, pg_get_expr(k.conbin, k.conrelid) e(test)
+			WHERE k.conrelid = c.oid AND k.contype = 'c' AND e.test ~ '` + ofSession + `') END`
+
 // sequenceName is SQL for the name of sequence s in schema sn, in the form that regclass reads.
 const sequenceName = `'"' || replace(sn.nspname, '"', '""') || '"."' || replace(s.relname, '"', '""') || '"'`
 
@@ -250,7 +263,8 @@ func tablesSQL(some bool) string {
 		       array_to_string(ARRAY(SELECT i.inhparent FROM pg_inherits i WHERE i.inhrelid = c.oid ORDER BY i.inhseqno), ','),
 		       CASE WHEN n.nspname = '` + topology.IndexSchema + `' THEN obj_description(c.oid, 'pg_class') END, ` + uniquesSQL + `, ` + foreignKeysSQL + `, ` + actionsSQL + `,
 		       CASE WHEN c.relkind = 'p' THEN (SELECT json_agg(a.attname) FROM pg_partitioned_table d JOIN pg_attribute a ON a.attrelid = d.partrelid AND a.attnum = ANY (d.partattrs)
-		               WHERE d.partrelid = c.oid) END, ` + checksSQL + `, ` + filtersSQL + `, ` + watchesSQL + `, ` + firedSQL + `,
+		               WHERE d.partrelid = c.oid) END, ` + checksSQL + `, ` + filtersSQL + `, ` + watchesSQL + `,
+		       ` + conditionsSQL + `, ` + sessionChecksSQL + `, ` + firedSQL + `,
 		       EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND t.tginitdeferred)
 		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 		WHERE c.relkind IN ('r', 'p', 'v', 'm', 'S', 'f') AND ` + UserNamespace + `
@@ -260,7 +274,7 @@ func tablesSQL(some bool) string {
 func (l *loader) takeTables(rows [][]string) error {
 	l.tables = make(map[uint32]*topology.Relation, len(rows))
 	for _, row := range rows {
-		f, err := newFields(row, 21)
+		f, err := newFields(row, 23)
 		if err != nil {
 			return err
 		}
@@ -274,7 +288,7 @@ func (l *loader) takeTables(rows [][]string) error {
 		t.Policies, t.Invoker = f.bool(), f.bool()
 		t.Unlogged, t.Parents = f.bool(), f.oids()
 		t.Entries = f.text()
-		for _, into := range []any{&t.Uniques, &t.ForeignKeys, &t.Actions, &t.Divided, &t.Checks, &t.Filters, &t.Watches} {
+		for _, into := range []any{&t.Uniques, &t.ForeignKeys, &t.Actions, &t.Divided, &t.Checks, &t.Filters, &t.Watches, &t.Conditions, &t.OfSession} {
 			if list := f.text(); list != "" && f.err == nil {
 				f.err = json.Unmarshal([]byte(list), into)
 			}
@@ -407,6 +421,9 @@ func (l *loader) takeColumns(rows [][]string) error {
 			if callsOwn.MatchString(expression) {
 				c.Calls = expression
 			}
+			if readsSession.MatchString(expression) {
+				t.OfSession = append(t.OfSession, expression)
+			}
 			t.Columns, t.Numbers = append(t.Columns, c), append(t.Numbers, number)
 			if c.Default != 0 && !c.Sequence && topology.KeyTypeOf(c.Type) != topology.KeyNone && topology.KeyTypeOf(c.Type) != topology.KeyNumeric {
 				if t.Defaults == nil {
@@ -429,6 +446,9 @@ func (l *loader) readFunctions(ctx context.Context) (map[string]topology.Functio
 		       json_agg(json_build_object('Schema', n.nspname, 'Definition', pg_get_functiondef(p.oid),
 				'Event', p.oid IN (SELECT e.evtfoid FROM pg_event_trigger e WHERE e.evtenabled IN ('O', 'A'))) ORDER BY n.nspname, p.oid) FILTER (WHERE own.made),
 		       bool_or(own.made IS NOT TRUE),
+		       bool_or(CASE WHEN own.made THEN EXISTS (SELECT FROM pg_depend d WHERE d.refclassid = 'pg_proc'::regclass AND d.refobjid = p.oid
+				AND (d.classid IN ('pg_cast'::regclass, 'pg_operator'::regclass, 'pg_event_trigger'::regclass)
+				OR d.classid = 'pg_constraint'::regclass AND EXISTS (SELECT FROM pg_constraint k WHERE k.oid = d.objid AND k.contypid <> 0))) ELSE false END),
 		       CASE WHEN bool_or(p.prokind = 'a' AND p.oid >= 16384) THEN (
 				SELECT json_agg(DISTINCT jsonb_build_object('Schema', sn.nspname, 'Name', s.proname)) FROM pg_aggregate g
 				JOIN pg_proc s ON s.oid >= 16384 AND s.oid IN (g.aggtransfn, g.aggfinalfn) JOIN pg_namespace sn ON sn.oid = s.pronamespace
@@ -443,7 +463,7 @@ func (l *loader) readFunctions(ctx context.Context) (map[string]topology.Functio
 	}
 	functions := make(map[string]topology.Function, len(rows))
 	for _, row := range rows {
-		f, err := newFields(row, 8)
+		f, err := newFields(row, 9)
 		if err != nil {
 			return nil, err
 		}
@@ -455,7 +475,7 @@ func (l *loader) readFunctions(ctx context.Context) (map[string]topology.Functio
 				fn.Routines[i].TakeErrands()
 			}
 		}
-		fn.Others = f.bool()
+		fn.Others, fn.Implicit = f.bool(), f.bool()
 		if steps := f.text(); steps != "" && f.err == nil {
 			f.err = json.Unmarshal([]byte(steps), &fn.Steps)
 		}
