@@ -96,7 +96,7 @@ func (s *Sequences) keyNumber(ctx context.Context, of *router.Lend) (int64, erro
 	}
 	next := fmt.Sprintf("SELECT COALESCE(pg_catalog.pg_sequence_last_value(seqrelid) + seqincrement, seqstart) FROM pg_catalog.pg_sequence WHERE seqrelid = %s::pg_catalog.regclass", backend.Literal(of.Sequence))
 	for {
-		list, err := s.askHome(ctx, of.Identity, next)
+		list, err := s.askHome(ctx, "", of.Identity, next)
 		if err != nil {
 			return 0, err
 		}

@@ -95,7 +95,7 @@ func (s *Sequences) takeNumbers(ctx context.Context, of router.Draw, n int) ([]i
 	list := s.Rerun.DrawnBefore[of.Sequence]
 	if len(list) < n {
 		var err error
-		if list, err = s.askHome(ctx, of.Identity, fmt.Sprintf("SELECT pg_catalog.nextval(%s) FROM pg_catalog.generate_series(1, %d)", backend.Literal(of.Sequence), n)); err != nil {
+		if list, err = s.askHome(ctx, "nextval", of.Identity, fmt.Sprintf("SELECT pg_catalog.nextval(%s) FROM pg_catalog.generate_series(1, %d)", backend.Literal(of.Sequence), n)); err != nil {
 			return nil, err
 		}
 	} else {

@@ -35,8 +35,9 @@ type Sequences struct {
 
 // Drawn is what a session has drawn from sequences. It outlives transactions.
 type Drawn struct {
-	current map[string]int64 // the value of currval, by sequence
-	Last    string           // the sequence whose number lastval gives, "" for none, or LastOfTemporary
+	current map[string]int64            // the value of currval, by sequence
+	schemas map[string]*topology.Schema // the schema in which each of these sequences was drawn from
+	Last    string                      // the sequence whose number lastval gives, "" for none, or LastOfTemporary
 }
 
 // LastOfTemporary says that the backend which has the session's temporary sequences knows lastval.
@@ -81,6 +82,9 @@ func ParameterType(d router.Draw) uint32 {
 // Draw gives the values that d asks for: numbers from sequences, the results of currval, lastval and setval, and
 // defaults of shard keys.
 func (s *Sequences) Draw(ctx context.Context, d *router.Drawing) (values []string, err error) {
+	if d.Command != "" && s.Control.IsReadOnly() {
+		return nil, errReadOnly(d.Command)
+	}
 	sets, count := false, make(map[string]int)
 	for _, one := range d.Draws {
 		sets = sets || one.Verb == router.DrawSet || one.Verb == router.DrawComputed
@@ -146,12 +150,12 @@ func (s *Sequences) Draw(ctx context.Context, d *router.Drawing) (values []strin
 			s.note(one.Sequence, number)
 			s.Last = one.Sequence
 		case router.DrawCurrent:
-			if !known {
+			if !known || s.isDropped(one.Sequence) {
 				return nil, wire.Errorf(wire.CodeObjectNotInPrerequisite, "currval of sequence %s is not yet defined in this session", bareName(one.Sequence))
 			}
 			number = current
 		case router.DrawLast:
-			if s.Last == "" {
+			if s.Last == "" || s.isDropped(s.Last) {
 				return nil, wire.Errorf(wire.CodeObjectNotInPrerequisite, "lastval is not yet defined in this session")
 			}
 			if number = s.current[s.Last]; s.Last == LastOfTemporary {
@@ -161,7 +165,7 @@ func (s *Sequences) Draw(ctx context.Context, d *router.Drawing) (values []strin
 			}
 		case router.DrawSet:
 			s.Rerun.Barred = true // a second setval would undo what other sessions draw after the first
-			list, err := s.askHome(ctx, false, fmt.Sprintf("SELECT pg_catalog.setval(%s, %s, %t)", backend.Literal(one.Sequence), one.Value, one.Called))
+			list, err := s.askHome(ctx, "setval", false, fmt.Sprintf("SELECT pg_catalog.setval(%s, %s, %t)", backend.Literal(one.Sequence), one.Value, one.Called))
 			if err != nil {
 				return nil, err
 			}
@@ -248,14 +252,26 @@ func (s *Sequences) askOn(ctx context.Context, shard topology.ShardID, sql strin
 }
 
 // Forget forgets what was drawn, as DISCARD SEQUENCES does.
-func (s *Sequences) Forget() { s.current, s.Last, s.locked = nil, "", nil }
+func (s *Sequences) Forget() { s.Drawn, s.locked = Drawn{}, nil }
 
 // note notes the value of currval for a sequence.
 func (s *Sequences) note(sequence string, number int64) {
 	if s.current == nil {
 		s.current = make(map[string]int64)
 	}
-	s.current[sequence] = number
+	if s.schemas == nil {
+		s.schemas = make(map[string]*topology.Schema)
+	}
+	s.current[sequence], s.schemas[sequence] = number, s.CurrentSchema()
+}
+
+// isDropped reports whether a sequence was dropped since the session has drawn from it.
+func (s *Sequences) isDropped(sequence string) bool {
+	return s.CurrentSchema().HasDropped(s.schemas[sequence], sequence)
+}
+
+func errReadOnly(command string) error {
+	return wire.Errorf(wire.CodeReadOnlyTransaction, "cannot execute %s in a read-only transaction", command)
 }
 
 // bareName gives the name of a sequence without its schema, quoted, as in messages of PostgreSQL.
@@ -269,13 +285,18 @@ func bareName(sequence string) string {
 // askHome runs a query that gives bigints on the shard that has the sequences. It uses another connection than the
 // session's transaction. So the numbers are on disk before anything that depends on them, and stay taken if the
 // transaction is rolled back. A transaction that has changed the schema uses its own connection: it may have created
-// the sequence, and commits on that shard in any case.
-func (s *Sequences) askHome(ctx context.Context, identity bool, sql string) (numbers []int64, err error) {
+// the sequence, and commits on that shard in any case. calls is the function by which the query changes the sequence, "" for none.
+func (s *Sequences) askHome(ctx context.Context, calls string, identity bool, sql string) (numbers []int64, err error) {
 	var rows [][]string
-	if s.Tx.Open && s.Tx.Everywhere && !s.Tx.KeysOnly {
+	switch {
+	case calls != "" && s.Control.IsReadOnly():
+		return nil, errReadOnly(calls + "()")
+	case s.Tx.Open && s.Tx.Everywhere && !s.Tx.KeysOnly:
 		rows, err = s.askHomeInside(ctx, sql)
-	} else {
+	case calls == "" || identity:
 		rows, err = s.askHomeOutside(ctx, identity, sql)
+	default:
+		rows, err = s.askHomeOutside(ctx, false, s.Parameters.Impersonation()+sql)
 	}
 	if err != nil {
 		return nil, err

@@ -57,8 +57,9 @@ type Draw struct {
 // Drawing lists the numbers that a statement takes from sequences, each exactly once, and their places in its text. The statement is a Reject
 // until the numbers stand in its text.
 type Drawing struct {
-	Draws []Draw // in the order in which PostgreSQL would take them
-	edits []drawEdit
+	Draws   []Draw // in the order in which PostgreSQL would take them
+	Command string // INSERT, UPDATE, DELETE or MERGE, if the statement is one and writes a permanent table
+	edits   []drawEdit
 }
 
 // drawEdit replaces sql[start:end] by before, the number of a draw, and after.
@@ -109,6 +110,11 @@ func (a *numbering) attachDrawing() {
 	}
 	slices.SortStableFunc(a.drawing.edits, func(x, y drawEdit) int { return x.start - y.start })
 	a.t.Draws = &a.drawing
+	lx := sqltext.Lexer{SQL: a.sql, StdStrings: true}
+	lx.Next()
+	if word := strings.ToUpper(a.sql[lx.Start:lx.Pos]); slices.Contains([]string{"INSERT", "UPDATE", "DELETE", "MERGE"}, word) && !a.t.Temporary {
+		a.drawing.Command = word
+	}
 	a.cacheable = false // the places are those of this text
 }
 

@@ -99,7 +99,8 @@ func (a *definer) refresh(s *pg.RefreshMatViewStmt) {
 		a.refuse(&Error{Code: codeNotSupported, Message: "the copies of materialized view " + quoteName(table.Name) + " would come to differ", Detail: upper(a.diverges) + "."})
 	}
 	sql := a.sql
-	if s.Concurrent && !a.env.Bound { // PostgreSQL cannot prepare such a transaction
+	concurrent := s.Concurrent && !s.SkipData && !a.env.Bound // with both, the shards give PostgreSQL's error
+	if concurrent {                                           // PostgreSQL cannot prepare such a transaction
 		plain := proto.Clone(s).(*pg.RefreshMatViewStmt)
 		plain.Concurrent = false
 		n := &pg.Node{Node: &pg.Node_RefreshMatViewStmt{RefreshMatViewStmt: plain}}
@@ -109,7 +110,24 @@ func (a *definer) refresh(s *pg.RefreshMatViewStmt) {
 	if rows, query, computed := a.computed(table); computed && !s.SkipData {
 		a.t.Instead = ""
 		a.t.Computed = Computed{{lockRows(rows), true}, {SQL: "DELETE FROM " + rows.SQL()}, {SQL: fill(rows, query)}, {sql, true}}
+	} else if concurrent {
+		a.t.Instead, a.t.Computed = "", Computed{{sql, true}}
 	}
+	if concurrent {
+		a.t.Computed = append(Computed{{checkConcurrent(table.TableName), true}}, a.t.Computed...)
+	}
+}
+
+// checkConcurrent returns SQL that gives the errors of REFRESH MATERIALIZED VIEW CONCURRENTLY, as the shards get the statement without that word.
+func checkConcurrent(view topology.TableName) string {
+	return "DO " + topology.Literal(`DECLARE v pg_catalog.pg_class; BEGIN
+		SELECT * INTO v FROM pg_catalog.pg_class WHERE oid = `+topology.Literal(view.SQL())+`::pg_catalog.regclass AND relkind = 'm' AND pg_catalog.pg_has_role(relowner, 'USAGE');
+		IF NOT v.relispopulated THEN
+			RAISE feature_not_supported USING MESSAGE = 'CONCURRENTLY cannot be used when the materialized view is not populated';
+		ELSIF FOUND AND NOT EXISTS (SELECT FROM pg_catalog.pg_index WHERE indrelid = v.oid AND indisunique AND indisvalid AND indpred IS NULL AND indexprs IS NULL) THEN
+			RAISE object_not_in_prerequisite_state USING MESSAGE = pg_catalog.format('cannot refresh materialized view "%s.%I" concurrently', v.relnamespace::pg_catalog.regnamespace, v.relname),
+				HINT = 'Create a unique index with no WHERE clause on one or more columns of the materialized view.';
+		END IF; END`)
 }
 
 // computed gives our table and view that a materialized view reads, if it does.

@@ -158,10 +158,10 @@ func (s *Control) endBlock(ctx context.Context, t *router.Template) error {
 			return err
 		}
 	}
+	if t.Tx.Chain && (!s.Tx.Open || s.Tx.Implicit) {
+		return wire.Errorf(wire.CodeNoActiveTransaction, "%s AND CHAIN can only be used in transaction blocks", verbName(commit))
+	}
 	if !s.Tx.Open || (s.Tx.Implicit && len(s.Lanes) == 0) {
-		if t.Tx.Chain {
-			return wire.Errorf(wire.CodeNoActiveTransaction, "%s AND CHAIN can only be used in transaction blocks", verbName(commit))
-		}
 		s.SendNotice(wire.SeverityWarning, wire.CodeNoActiveTransaction, "there is no transaction in progress")
 		if s.HasUnsynced() && !commit {
 			if err := s.AbortUnsynced(); err != nil {
@@ -317,6 +317,32 @@ func (s *Control) beginsReading(sql string, onlyReads bool) bool {
 	sql = strings.ToLower(sql)
 	usually, _ := s.parameters.Settings.Get("default_transaction_read_only")
 	return (onlyReads || usually == "on" && !strings.Contains(sql, "write")) && !strings.Contains(sql, "serializable")
+}
+
+// IsReadOnly reports whether the current transaction is read-only, by the modes that it was given and the session's default.
+func (s *Control) IsReadOnly() bool {
+	const mode = "transaction_read_only"
+	if !s.Tx.Open {
+		return isOn(s.parameters.valueIn(s.parameters.Settings, "default_"+mode))
+	}
+	readOnly := isOn(s.parameters.valueIn(s.Tx.before, "default_"+mode))
+	for _, e := range s.Tx.Modes(true) {
+		if e.Sets.Name == mode {
+			readOnly = isOn(e.Sets.Value)
+		}
+		lx := sqltext.Lexer{SQL: e.SQL, StdStrings: true}
+		for reads := false; lx.Next() != sqltext.TokEnd; reads = strings.EqualFold(e.SQL[lx.Start:lx.Pos], "read") {
+			if word := e.SQL[lx.Start:lx.Pos]; reads && (strings.EqualFold(word, "only") || strings.EqualFold(word, "write")) {
+				readOnly = strings.EqualFold(word, "only")
+			}
+		}
+	}
+	return readOnly
+}
+
+// isOn reads a valid value of a boolean parameter.
+func isOn(value string) bool {
+	return strings.EqualFold(value, "on") || value != "" && strings.ContainsRune("tTyY1", rune(value[0]))
 }
 
 // NoteReadOnly notes whether the transaction may read from replicas after SET TRANSACTION, or after SET LOCAL of the

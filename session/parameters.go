@@ -180,6 +180,20 @@ func (s *Parameters) SetLocal(name, value string) {
 	s.Apply(s.Settings)
 }
 
+// Impersonation returns SQL for the beginning of a simple Query on another connection of the session's user. The rest of that Query has the session's
+// role, and may write although the role's default is read-only. It is "" where the connection needs neither.
+func (s *Parameters) Impersonation() (sql string) {
+	if isOn(s.Defaults.Origin.Values["default_transaction_read_only"]) {
+		sql = "SET TRANSACTION READ WRITE;"
+	}
+	for _, name := range []string{"session_authorization", "role"} {
+		if value, ok := s.Reading.Get(name); ok {
+			sql += "SET LOCAL " + name + " = " + backend.Literal(value) + ";"
+		}
+	}
+	return sql
+}
+
 // Serializable reports whether the session has asked for the isolation level serializable, which replicas do not have.
 func (s *Parameters) Serializable() bool {
 	level, ok := s.Settings.Get("default_transaction_isolation")

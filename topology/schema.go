@@ -348,6 +348,20 @@ func (s *Schema) Changed(d Description, oids []uint32) *Schema {
 	return &next
 }
 
+// HasDropped reports whether a relation of an earlier schema is gone in s; another one may have its name. name is SQL. The result is false if the
+// OIDs of the two schemas cannot be compared.
+func (s *Schema) HasDropped(earlier *Schema, name string) bool {
+	if earlier == nil || s == earlier || s.Origin != earlier.Origin {
+		return false
+	}
+	for oid, r := range earlier.relations {
+		if s.relations[oid] == nil && r.SQL() == name {
+			return true
+		}
+	}
+	return false
+}
+
 // Frozen returns s for a transaction that does not see the commits of others since it began. It follows no other
 // schema.
 func (s *Schema) Frozen() *Schema {

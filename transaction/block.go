@@ -27,6 +27,7 @@ type Block struct {
 
 	Sequence int // number of the newest statement in log; it only grows
 	log      []Logged
+	chained  int // how many statements of log the block has got by AND CHAIN
 }
 
 // Logged is a statement that every shard of the transaction must run.
@@ -141,11 +142,13 @@ func (b *Block) RollbackTo(name string) Logged {
 
 // Modes gives what AND CHAIN hands on to the next transaction: BEGIN, and the statements that have set the modes of
 // this one. As in PostgreSQL, modes are lost that an error or the end of a savepoint has undone, also those of BEGIN
-// itself.
+// itself, but not those that the block has got by AND CHAIN.
 func (b *Block) Modes(committed bool) []Logged {
 	begin, rest := b.log[0], b.log[1:]
 	if i := slices.IndexFunc(rest, Logged.isSavepoint); i >= 0 && !committed {
 		rest = rest[:i]
+	} else if b.Failed && b.chained > 0 {
+		rest = rest[:b.chained-1]
 	} else if b.Failed {
 		begin.SQL, rest = "BEGIN", nil
 	}
@@ -159,4 +162,4 @@ func (b *Block) Modes(committed bool) []Logged {
 }
 
 // Chain gives a block that has just begun the Modes of the one before.
-func (b *Block) Chain(modes []Logged) { b.log = append(b.log[:0], modes...) }
+func (b *Block) Chain(modes []Logged) { b.log, b.chained = append(b.log[:0], modes...), len(modes) }
