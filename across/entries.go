@@ -58,6 +58,8 @@ func (s *settler) settle(ctx context.Context, failed error, given int64, reword 
 	}
 	var told []globalindex.EntryChange
 	var waiting []session.Errand
+	owner, assumed, denied := s.Stmt.Owner, s.Stmt.Assumed, s.Stmt.Denied
+	defer func() { s.Stmt.Owner, s.Stmt.Assumed, s.Stmt.Denied = owner, assumed, denied }()
 	var err error
 	for more := true; more && err == nil; {
 		told, err = s.told(told)
@@ -74,12 +76,16 @@ func (s *settler) settle(ctx context.Context, failed error, given int64, reword 
 		}
 		s.Stmt.Errands = nil
 	}
+	if err == nil && s.Stmt.Owner != owner {
+		err = s.resumeRole(owner)
+	}
 	if err == nil && s.Stmt.Brought {
 		err = s.checkKeys()
 	}
 	if err != nil {
 		for _, l := range s.Lanes {
 			l.Tells = false
+			l.DoubtRole()
 		}
 		if err != session.ErrSent { // else the client has the error by now
 			s.Client.TakeBack(given)

@@ -1,6 +1,7 @@
 package across
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"strings"
@@ -35,16 +36,28 @@ func (s *settler) takeErrands(list []globalindex.EntryChange, from int, l *sessi
 	for _, e := range list[from:] {
 		e.From = l.Shard
 		level, ours := strings.CutPrefix(e.Entries, topology.ErrandPrefix)
+		errand := session.Errand{Told: e.Entry, Depth: s.Stmt.Depth, Owner: s.Stmt.Owner}
+		if ours {
+			told := e.Entry
+			if s.Parameters.Foreign {
+				told, _ = hex.AppendDecode(nil, told) // globalindex.ReadTold has encoded it
+			}
+			if role, names := router.ErrandRole(told); names {
+				l.ToldRole = role
+				continue
+			}
+			errand.Owner, l.ToldRole = cmp.Or(l.ToldRole, errand.Owner), ""
+		}
 		switch {
 		case !ours:
 			if !s.Stmt.Met.Take(l.Shard, &e) {
 				rest = append(rest, e)
 			}
 		case level == "ROW":
-			s.Stmt.Errands = append(s.Stmt.Errands, session.Errand{Told: e.Entry, Depth: s.Stmt.Depth})
+			s.Stmt.Errands = append(s.Stmt.Errands, errand)
 		case s.Stmt.Once == nil || s.Stmt.Once == l: // a trigger FOR EACH STATEMENT fires on each shard of the statement
 			s.Stmt.Once = l
-			s.Stmt.Errands = append(s.Stmt.Errands, session.Errand{Told: e.Entry, Depth: s.Stmt.Depth})
+			s.Stmt.Errands = append(s.Stmt.Errands, errand)
 		}
 	}
 	return rest
@@ -55,12 +68,59 @@ func (s *settler) runErrand(ctx context.Context, e session.Errand) error {
 	if e.Depth > errandsMax {
 		return wire.Errorf(wire.CodeStatementTooComplex, "stack depth limit exceeded").WithHint("Triggers fire each other without end.")
 	}
+	if err := s.actFor(e.Owner); err != nil {
+		return err
+	}
 	s.Stmt.Once, s.Stmt.Entries, s.Stmt.Depth = nil, router.Entries{}, e.Depth+1
 	s.Stmt.Tells = true
 	lent, borrows := s.Stmt.Lent, s.Stmt.Borrows
 	s.Stmt.Lent = nil
 	defer func() { s.Stmt.Tells, s.Stmt.Lent, s.Stmt.Borrows = false, lent, borrows }()
 	return s.errand(ctx, e.Told)
+}
+
+// actFor prepares for errands that PostgreSQL would run as owner; "" is the session's role. The backends take that role if the session's user may. Otherwise
+// the errands run with the session's role, as far as that gives the same result.
+func (s *settler) actFor(owner string) (err error) {
+	if owner == s.Stmt.Owner {
+		return nil
+	}
+	s.Stmt.Owner, s.Stmt.Assumed, s.Stmt.Denied = owner, false, nil
+	if owner != "" {
+		if s.Stmt.Assumed, err = s.Backends.MayAssume(owner); !s.Stmt.Assumed {
+			s.Stmt.Denied = errNotOwner(owner, "the client lacks a privilege for that work")
+		}
+	}
+	return err
+}
+
+// resumeRole is actFor at the end of errands. The backends get the role at once, as COMMIT may be their next statement.
+func (s *settler) resumeRole(owner string) error {
+	if err := s.actFor(owner); err != nil {
+		return err
+	}
+	var changed []*session.Lane
+	for _, l := range s.Lanes {
+		synced := l.Synced
+		if !s.Backends.AssumeRole(l) {
+			continue
+		}
+		if changed = append(changed, l); synced {
+			l.Sync()
+		}
+	}
+	s.Answers.PushAll(changed)
+	for _, l := range changed {
+		if err := s.Answers.Receive(l); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func errNotOwner(owner, why string) *wire.Error {
+	return wire.Errorf(wire.CodeFeatureNotSupported, "a trigger has work for other shards as role \"%s\" (SECURITY DEFINER), which the client cannot take: %s", owner, why).
+		WithHint("Give the tables that the trigger writes the shard key of its row. Or let the function belong to a role of which the client's user is a member; NOINHERIT is enough.")
 }
 
 // errand runs the statement of an errand.
@@ -88,6 +148,8 @@ func (s *Writer) errand(ctx context.Context, told []byte) error {
 	switch {
 	case err != nil:
 		return err
+	case s.Stmt.Owner != "" && !s.Stmt.Assumed && router.DependsOnRole(s.CurrentSchema(), s.Parameters.Env, sql):
+		return errNotOwner(s.Stmt.Owner, "that work may depend on the role")
 	case t.Schema || t.Kind == router.AllBare || t.Kind >= router.Copy && t.Kind != router.Notify:
 		return wire.Errorf(wire.CodeFeatureNotSupported, "a trigger can run only SELECT, INSERT, UPDATE, DELETE, MERGE and NOTIFY on other shards")
 	}

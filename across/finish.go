@@ -52,7 +52,15 @@ func (s *Finisher) Run(ctx context.Context, w *Finishing) error {
 		}
 		w.known = false
 	}
-	if err = s.describeFinish(w); err == nil {
+	if plan.Exceeds {
+		denied := s.Stmt.Denied
+		defer func() { s.Stmt.Denied = denied }()
+		err = s.checkPrivileges(w)
+	}
+	if err == nil {
+		err = s.describeFinish(w)
+	}
+	if err == nil {
 		w.asBytes()
 		if i := w.f.Picks(); i >= 0 && s.Tx.Open {
 			err = s.pullPicked(ctx, w, i)

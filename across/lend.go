@@ -94,6 +94,9 @@ func (s *Sequences) keyNumber(ctx context.Context, of *router.Lend) (int64, erro
 			return lent.List[0], nil
 		}
 	}
+	borrows := s.Stmt.Borrows
+	s.Stmt.Borrows = true // see session.Conversation.RewordDenied
+	defer func() { s.Stmt.Borrows = borrows }()
 	next := fmt.Sprintf("SELECT COALESCE(pg_catalog.pg_sequence_last_value(seqrelid) + seqincrement, seqstart) FROM pg_catalog.pg_sequence WHERE seqrelid = %s::pg_catalog.regclass", backend.Literal(of.Sequence))
 	for {
 		list, err := s.askHome(ctx, "", of.Identity, next)

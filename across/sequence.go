@@ -357,5 +357,8 @@ func (s *Sequences) askHomeOutside(ctx context.Context, identity bool, sql strin
 	if err != nil && !errors.As(err, &refused) {
 		return nil, &session.LaneError{Shard: s.ShardName(session.SequenceHome), Err: err, Undone: true}
 	}
+	if refused != nil {
+		s.RewordDenied(refused)
+	}
 	return rows, err
 }

@@ -21,6 +21,7 @@ import (
 //	-- expect: equal | refused | either     refused: by the proxy, with 0A000 and a hint; either: a read that may be refused
 //	-- params: 1 | abc | \N                 values of $1, $2, …
 //	-- compare: shape                       neither rows nor their number
+//	-- compare: error                       of a failure only the error: the proxy finds it earlier than PostgreSQL
 //	-- rows: ordered                        though there is no ORDER BY
 //	-- fail: message                        answer COPY FROM with CopyFail
 //	-- protocol: simple                     leave the extended protocol out
@@ -34,6 +35,7 @@ type entry struct {
 	expect  string // equal, refused, either
 	params  []*string
 	shape   bool
+	early   bool // compare: error
 	ordered bool
 	fail    string
 	data    []byte
@@ -44,7 +46,9 @@ type entry struct {
 
 func (e *entry) String() string { return fmt.Sprintf("%s:%d", e.file, e.line) }
 
-func (e *entry) transcript() *transcript { return &transcript{ordered: e.ordered, shape: e.shape} }
+func (e *entry) transcript() *transcript {
+	return &transcript{ordered: e.ordered, shape: e.shape, early: e.early}
+}
 
 // copyIn says whether the server will ask for data.
 func (e *entry) copyIn() bool { return e.hasData || e.fail != "" }
@@ -125,6 +129,8 @@ func (e *entry) direct(key, value string) error {
 		}
 	case key == "compare" && value == "shape":
 		e.shape = true
+	case key == "compare" && value == "error":
+		e.early = true
 	case key == "rows" && value == "ordered":
 		e.ordered = true
 	case key == "protocol" && value == "simple":

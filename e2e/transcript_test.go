@@ -27,6 +27,7 @@ var ownNotice = regexp.MustCompile(`(?i)shardproxy|reference table|single table|
 type transcript struct {
 	ordered bool // keep the rows' order
 	shape   bool // leave the rows and their count out
+	early   bool // leave out all that comes before an error
 	strict  bool // keep what depends on when an error is found: BindComplete and rows before it
 
 	lines   []string
@@ -63,6 +64,9 @@ func (tr *transcript) add(msg pgproto3.BackendMessage) {
 		}
 		if !tr.strict && !tr.ordered { // which rows come before the error is chance
 			tr.rows = nil
+		}
+		if tr.early {
+			tr.lines, tr.rows = nil, nil
 		}
 		tr.flush()
 		tr.line("error %s %s %q detail=%q hint=%q on=%q position=%d", m.Severity, m.Code, m.Message, m.Detail, m.Hint,

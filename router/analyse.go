@@ -299,6 +299,10 @@ func (a *analysis) fillTemplate() {
 	case a.refusal != nil:
 		t.Kind, t.Reason = Reject, a.refusal
 	}
+	if t.Reason != nil && t.Reason.Code == codeNotSupported && a.ungathered != "" {
+		explained := *t.Reason
+		explained.Detail, t.Reason = upper(a.ungathered)+".", &explained
+	}
 	if t.Kind == 0 { // refused, but for the session being bound
 		t.Kind = Any
 	}

@@ -166,8 +166,6 @@ func (a triggering) fireOne(table *topology.Table, t *topology.Trigger, fn *topo
 	}
 	switch {
 	case len(b.errands) == 0:
-	case r.definer && slices.ContainsFunc(b.searched, func(t *topology.Table) bool { return t != nil && t.Policies }):
-		b.refuse("it is SECURITY DEFINER, and the client's policies would hold for a table that it uses there", "Give the client a policy for these rows, and make the function SECURITY INVOKER.")
 	case t.Late:
 		b.refuse("it is deferred to the end of the transaction", "Make it a trigger that is not deferred.")
 	case len(t.Passed) > 0:
@@ -234,6 +232,7 @@ func (b *triggerReader) sending(fn *topology.Routine, written string) (block str
 			b.refuse("a statement in it cannot be written anew", "Write it in a simpler way.")
 			return ""
 		}
+		text = tellRole + text
 		add = add || !strings.Contains(now, text)
 		run = s.in().ReplaceAllLiteralString(run, text+";")
 	}

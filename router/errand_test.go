@@ -60,7 +60,7 @@ func TestErrands(t *testing.T) {
 				got += "; or single tables"
 			}
 		case len(a.errands) > 0:
-			got = fmt.Sprintf("errands: %d", strings.Count(a.errands[0], "shardproxy:run:"))
+			got = fmt.Sprintf("errands: %d", strings.Count(a.errands[0], "shardproxy:run:")-strings.Count(a.errands[0], rolePrefix))
 		}
 		if got != c.want {
 			t.Errorf("%s: %s: got %s, want %s", c.table, c.body, got, c.want)

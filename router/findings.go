@@ -24,6 +24,7 @@ type findings struct {
 	firstBy      string // what needs the first shard
 	singleBy     string // the first single table, or function of such tables
 	primaryOnly  string // why a replica cannot answer it
+	ungathered   string // why the rows below a view cannot be collected with the client's rights
 	unknownTable string
 	parseOnly    bool // the server is certain to report an error: let it
 	cacheable    bool

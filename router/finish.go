@@ -26,6 +26,7 @@ type Finish struct {
 	FinalParams []int       // the number (0-based) that each parameter of Final has in the statement; the arrays come behind them
 	Merge       *Merge      // spares the last step where it can; or nil
 	Spread      *Finish     // a form for a statement with temporary tables that gathers no others, or nil: see placer.spread
+	Exceeds     bool        // its texts may need other privileges than the statement: they read the tables below a view, or further columns
 	Narrowings  []Narrowing // the inputs that are read after the others, in this order
 
 	sql     string         // the statement's text

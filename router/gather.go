@@ -20,7 +20,6 @@ import (
 type gatherer struct {
 	a        *placer
 	f        *Finish
-	names    map[string]bool  // that stand anywhere in the statement: other columns need not be gathered
 	wholes   map[string]bool  // names that stand for a whole row, as a value or by name.*: all columns of such a table are gathered
 	byText   map[string]int   // the input that has a text
 	links    []link           // between the inputs: see narrow
@@ -45,8 +44,8 @@ func (a *placer) gather() bool {
 		}
 	}
 	if g.why != "" {
-		if g.rights && a.single != "" {
-			a.single = g.why
+		if g.rights {
+			a.ungathered = g.why
 		}
 		a.cacheable = a.cacheable && len(a.lits) == 0 // the text of another may be no time
 		return false
@@ -56,7 +55,7 @@ func (a *placer) gather() bool {
 }
 
 func newGatherer(a *placer) *gatherer {
-	return &gatherer{a: a, f: &Finish{sql: a.sql}, names: map[string]bool{}, wholes: map[string]bool{}, byText: map[string]int{}}
+	return &gatherer{a: a, f: &Finish{sql: a.sql}, wholes: map[string]bool{}, byText: map[string]int{}}
 }
 
 // gatherParts makes the Finish. With averages the shards may give partial averages of groups.
@@ -117,15 +116,12 @@ func (g *gatherer) refuse(why string) {
 	}
 }
 
-// mention notes all names in s. First it shortens the names of columns to table.column.
+// mention notes the names in s that may stand for whole rows. First it shortens the names of columns to table.column.
 func (g *gatherer) mention(s protoreflect.Message) {
 	if !g.a.distinctNames(s) {
 		g.refuse("its tables of one name in several schemas need aliases")
 	}
 	walkMessage(s, func(n *pg.Node) {
-		if name := n.GetString_(); name != nil {
-			g.names[name.Sval] = true
-		}
 		if fields := n.GetColumnRef().GetFields(); len(fields) == 1 || len(fields) == 2 && fields[1].GetAStar() != nil {
 			g.wholes[fields[0].GetString_().GetSval()] = true
 		}

@@ -16,6 +16,8 @@ type gatherFrom struct {
 	env     *cteEnv
 	members []member
 	tables  []*gatheredTable // those so far whose names are not hidden by the alias of a join
+	used    usedColumns      // other columns are not gathered: the client may have no right to read them
+	unsure  bool             // a join hides which columns are used
 	every   bool             // all columns of each are used
 }
 
@@ -28,7 +30,7 @@ type member struct {
 
 // from replaces the sharded tables in the FROM list of s by their gathered rows.
 func (g *gatherer) from(s *pg.SelectStmt, env *cteEnv) {
-	f := &gatherFrom{gatherer: g, env: env}
+	f := &gatherFrom{gatherer: g, env: env, used: g.usedIn(s.ProtoReflect(), env)}
 	for _, n := range s.FromClause {
 		f.know(n)
 	}
@@ -55,7 +57,7 @@ func (f *gatherFrom) know(n *pg.Node) {
 	case *pg.Node_JoinExpr:
 		f.know(v.JoinExpr.Larg)
 		f.know(v.JoinExpr.Rarg)
-		f.every = f.every || v.JoinExpr.IsNatural || v.JoinExpr.Alias != nil
+		f.unsure = f.unsure || v.JoinExpr.IsNatural || v.JoinExpr.Alias != nil
 		if alias = v.JoinExpr.Alias; alias == nil {
 			return
 		}
@@ -145,10 +147,14 @@ func (f *gatherFrom) relation(v *pg.RangeVar, table *topology.Table, conditions 
 	s.TargetList = nil
 	s.FromClause = []*pg.Node{{Node: &pg.Node_RangeVar{RangeVar: v}}}
 	columns := tableColumns(table, v.Alias)
-	for i, c := range columns {
-		if f.every || f.names[c] || f.wholes[name] || len(v.Alias.GetColnames()) > 0 || i == max(table.Key, 0) {
+	f.f.Exceeds = f.f.Exceeds || f.unsure
+	for _, c := range columns {
+		if f.every || f.unsure || f.used.has(name, c) || f.wholes[name] {
 			s.TargetList = append(s.TargetList, pg.MakeResTargetNodeWithVal(exprOf("%s.%s", identifier(name), identifier(c)), 0))
 		}
+	}
+	if len(s.TargetList) == 0 { // only the number of rows matters
+		s.TargetList = []*pg.Node{pg.MakeResTargetNodeWithVal(exprOf("true"), 0)}
 	}
 	var own []*pg.Node
 	for _, c := range conditions {
@@ -197,6 +203,7 @@ func (f *gatherFrom) view(table *topology.Table) *pg.SelectStmt {
 		f.rights = true
 		return nil
 	}
+	f.f.Exceeds = true
 	f.mention(s.ProtoReflect())
 	return f.query(s, nil, false)
 }

@@ -26,13 +26,15 @@ func (a *placer) makeGatherFirst(n *pg.Node) bool {
 	g.mention(n.ProtoReflect())
 	var target *pg.RangeVar
 	var with *pg.WithClause
-	var from []*pg.Node
+	var from, returning []*pg.Node
 	var where **pg.Node
 	switch v := n.GetNode().(type) {
 	case *pg.Node_UpdateStmt:
 		with, target, from, where = v.UpdateStmt.WithClause, v.UpdateStmt.Relation, v.UpdateStmt.FromClause, &v.UpdateStmt.WhereClause
+		returning = v.UpdateStmt.ReturningList
 	case *pg.Node_DeleteStmt:
 		with, target, from, where = v.DeleteStmt.WithClause, v.DeleteStmt.Relation, v.DeleteStmt.UsingClause, &v.DeleteStmt.WhereClause
+		returning = v.DeleteStmt.ReturningList
 	default:
 		return false
 	}
@@ -41,7 +43,7 @@ func (a *placer) makeGatherFirst(n *pg.Node) bool {
 	}
 	table, _ := a.table(target)
 	g.apart = !table.IsTemporary() && (table == nil || table.Kind != topology.Single)
-	f := &gatherFrom{gatherer: g, every: true, env: g.with(with, nil)}
+	f := &gatherFrom{gatherer: g, every: slices.ContainsFunc(returning, isBareStar), used: g.usedIn(n.ProtoReflect(), nil), env: g.with(with, nil)}
 	for _, item := range slices.Concat([]*pg.Node{{Node: &pg.Node_RangeVar{RangeVar: target}}}, from) {
 		f.know(item)
 	}

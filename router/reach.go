@@ -12,7 +12,7 @@ import (
 // in turn. It follows names, not trees. So it also works where the analysis gives up or is not asked, as behind a routing comment. It may find too much.
 type reach struct {
 	*catalog
-	visit func(*code)
+	visit func(*lexed)
 
 	unread   bool // some code builds its SQL, or is in another language
 	cascades bool // foreign keys may carry an UPDATE or DELETE of a written table to tables with triggers
@@ -23,14 +23,13 @@ type reach struct {
 	byName map[string][]*topology.Table
 }
 
-// code is a text of SQL or PL/pgSQL.
-type code struct {
-	text   string
+// lexed is a text of SQL or PL/pgSQL, cut into tokens.
+type lexed struct {
 	top    bool // it is the statement itself
 	tokens []token
 }
 
-// token is a token of code. The text of a name is as PostgreSQL stores it; the text of a string is its value.
+// token is a token of such a text. The text of a name is as PostgreSQL stores it; the text of a string is its value.
 type token struct {
 	kind sqltext.Token
 	text string
@@ -39,7 +38,7 @@ type token struct {
 func (t token) isName() bool { return t.kind == sqltext.TokWord || t.kind == sqltext.TokQuoted }
 
 // word returns token i in lower case if it is a keyword, a name without quotes or punctuation, else "".
-func (c *code) word(i int) string {
+func (c *lexed) word(i int) string {
 	if i < 0 || i >= len(c.tokens) || c.tokens[i].kind.Literal() || c.tokens[i].kind == sqltext.TokQuoted {
 		return ""
 	}
@@ -47,13 +46,13 @@ func (c *code) word(i int) string {
 }
 
 // begins reports whether token i is the first one of a statement in a body.
-func (c *code) begins(i int) bool {
+func (c *lexed) begins(i int) bool {
 	return !c.top && (i == 0 || slices.Contains([]string{";", "begin", "then", "else", "loop"}, c.word(i-1)))
 }
 
-// readCode cuts a text into tokens. It leaves out numbers, and the strings of a statement other than DO: these may be many, and cannot be code.
-func readCode(text string, top bool) *code {
-	c := &code{text: text, top: top}
+// lex cuts a text into tokens. It leaves out numbers, and the strings of a statement other than DO: these may be many, and cannot be code.
+func lex(text string, top bool) *lexed {
+	c := &lexed{top: top}
 	lx := sqltext.Lexer{SQL: text, StdStrings: true}
 	for tok := lx.Next(); tok != sqltext.TokEnd; tok = lx.Next() {
 		t := token{tok, text[lx.Start:lx.Pos]}
@@ -73,7 +72,7 @@ func readCode(text string, top bool) *code {
 	return c
 }
 
-func newReach(schema *topology.Schema, env *Env, visit func(*code)) *reach {
+func newReach(schema *topology.Schema, env *Env, visit func(*lexed)) *reach {
 	return &reach{
 		catalog: &catalog{schema: schema, temporaries: env.Temporaries, path: env.SearchPath}, visit: visit,
 		texts: map[string]bool{}, tables: map[*topology.Table]bool{},
@@ -82,7 +81,7 @@ func newReach(schema *topology.Schema, env *Env, visit func(*code)) *reach {
 
 // statement visits a statement and the code that its names lead to. defines says that it changes the schema.
 func (r *reach) statement(sql string, defines bool) {
-	c := readCode(sql, true)
+	c := lex(sql, true)
 	r.follow(c, defines)
 	for _, t := range c.tokens {
 		if t.kind.Literal() { // the body of DO
@@ -114,12 +113,12 @@ func (r *reach) unnamed(defines bool) {
 func (r *reach) body(text string) {
 	if text != "" && !r.texts[text] {
 		r.texts[text] = true
-		r.follow(readCode(text, false), false)
+		r.follow(lex(text, false), false)
 	}
 }
 
 // follow visits code, and then the functions and tables that it names. writesAll says that each of these tables may be written.
-func (r *reach) follow(c *code, writesAll bool) {
+func (r *reach) follow(c *lexed, writesAll bool) {
 	r.visit(c)
 	builds, target := false, false
 	for i, t := range c.tokens {

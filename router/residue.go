@@ -97,7 +97,7 @@ func noteResidue(t *Template, schema *topology.Schema, env *Env, sql string, cho
 	}
 }
 
-func (f *residueReader) read(c *code) {
+func (f *residueReader) read(c *lexed) {
 	for i, t := range c.tokens {
 		switch word := c.word(i); {
 		case t.kind.Literal():
@@ -128,7 +128,7 @@ func (f *residueReader) read(c *code) {
 var beforeTemporary = []string{"create", "replace", "local", "global", "into"}
 
 // setConfig reads a call of set_config whose arguments begin at token i.
-func (f *residueReader) setConfig(c *code, i int) {
+func (f *residueReader) setConfig(c *lexed, i int) {
 	if i >= len(c.tokens) || !c.tokens[i].kind.Literal() || c.word(i+1) != "," && (c.word(i+1) != "::" || c.word(i+3) != ",") {
 		f.Unnamed = true
 		return
@@ -146,7 +146,7 @@ func (f *residueReader) setConfig(c *code, i int) {
 }
 
 // set reads SET or RESET, whose further words begin at token i.
-func (f *residueReader) set(c *code, i int) {
+func (f *residueReader) set(c *lexed, i int) {
 	local := c.word(i) == "local"
 	if local || c.word(i) == "session" {
 		i++

@@ -17,7 +17,6 @@ type routine struct {
 	params    []*pg.FunctionParameter
 	immutable bool
 	trigger   bool     // it is the function of triggers
-	definer   bool     // SECURITY DEFINER
 	variables []string // names of its variables
 	path      []string // its own search path
 	paths     bool     // it has one
@@ -83,8 +82,6 @@ func readRoutine(definition string) *routine {
 			language = strings.ToLower(d.Arg.GetString_().GetSval())
 		case "as":
 			body = names(d.Arg.GetList().GetItems())[0]
-		case "security":
-			r.definer = d.Arg.GetBoolean().GetBoolval()
 		case "volatility":
 			r.immutable = d.Arg.GetString_().GetSval() == "immutable"
 		case "set":

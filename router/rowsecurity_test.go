@@ -23,26 +23,23 @@ func TestViewsUnderPolicies(t *testing.T) {
 	}
 }
 
-// TestDefinersUnderPolicies: what a SECURITY DEFINER trigger writes on other shards is written with the rights of the client.
-func TestDefinersUnderPolicies(t *testing.T) {
-	for _, c := range []struct {
-		security string
-		policies bool
-		refused  bool
-	}{{"SECURITY DEFINER", false, false}, {"SECURITY DEFINER", true, true}, {"", true, false}} {
-		schema := testSnapshot(t).Schema
-		schema.Indexed = true
-		body := "BEGIN DELETE FROM countries WHERE code = NEW.title; RETURN NEW; END"
-		schema.Functions["f"] = topology.Function{Routines: []topology.Routine{{
-			Schema: "public", Definition: "CREATE FUNCTION public.f()\n RETURNS trigger\n LANGUAGE plpgsql\n " + c.security + "\nAS $function$" + body + "$function$\n",
-		}}}
-		schema.Tables[topology.TableName{Schema: "public", Name: "countries"}].Policies = c.policies
-		table := schema.Tables[topology.TableName{Schema: "public", Name: "tasks"}]
-		table.Fires = []topology.Trigger{{Events: topology.OnInsert, Each: true, Function: topology.TableName{Schema: "public", Name: "f"}, Language: "plpgsql", Source: body}}
-		a := newAnalysis(nil, &Env{SearchPath: []string{"public"}, StdStrings: true}, "", nil)
-		a.schema = schema
-		if a.triggering().fire(table, topology.OnInsert); a.refusal != nil != c.refused {
-			t.Errorf("%+v: %v", c, a.refusal)
+// TestDependsOnRole: which statements of a SECURITY DEFINER trigger the client's role may run in place of the owner.
+func TestDependsOnRole(t *testing.T) {
+	schema := testSnapshot(t).Schema
+	countries := schema.Tables[topology.TableName{Schema: "public", Name: "countries"}]
+	countries.Policies, countries.Conditions = true, []string{"(code = CURRENT_USER)"}
+	schema.Tables[topology.TableName{Schema: "public", Name: "projects"}].OfSession = []string{"CURRENT_USER"}
+	for sql, want := range map[string]bool{
+		"DELETE FROM tasks WHERE title = 'current_user'":            false,
+		"UPDATE tasks SET title = current_user":                     true,
+		"INSERT INTO projects (user_id) VALUES (1)":                 true,
+		"DELETE FROM countries":                                     true,
+		"INSERT INTO countries VALUES ('x')":                        false,
+		"INSERT INTO countries SELECT * FROM countries":             true,
+		"INSERT INTO countries VALUES ('x') ON CONFLICT DO NOTHING": true,
+	} {
+		if got := DependsOnRole(schema, &Env{SearchPath: []string{"public"}, StdStrings: true}, sql); got != want {
+			t.Errorf("DependsOnRole(%q) = %v, want %v", sql, got, want)
 		}
 	}
 }

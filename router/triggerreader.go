@@ -13,17 +13,16 @@ import (
 // triggerReader reads the function of a trigger for the rows of one table. Each of its statements gets an analysis of its own.
 type triggerReader struct {
 	*bodyReader
-	outer    *reader
-	of       *topology.Table
-	trigger  *topology.Trigger
-	row      *relation // NEW and OLD; nil for a trigger FOR EACH STATEMENT
-	errands  []*said
-	wrote    []*topology.Table // by errands
-	searched []*topology.Table // in which errands find rows that are there
-	reads    []*topology.Table // by what stays
-	builds   bool              // an errand so far is SQL that is put together at run time
-	sharded  bool              // it uses a sharded table
-	why      *Error
+	outer   *reader
+	of      *topology.Table
+	trigger *topology.Trigger
+	row     *relation // NEW and OLD; nil for a trigger FOR EACH STATEMENT
+	errands []*said
+	wrote   []*topology.Table // by errands
+	reads   []*topology.Table // by what stays
+	builds  bool              // an errand so far is SQL that is put together at run time
+	sharded bool              // it uses a sharded table
+	why     *Error
 }
 
 // refuse notes why the trigger cannot work. The first reason counts.
@@ -110,11 +109,7 @@ func (b *triggerReader) judge(p *placer, s *step) {
 		}
 		b.errands = append(b.errands, s.said)
 		if b.builds = b.builds || s.built; !s.built {
-			written := b.writtenBy(p, s.queries[0])
-			b.wrote = append(b.wrote, written...)
-			i := s.queries[0].GetInsertStmt()
-			blind := i != nil && i.OnConflictClause == nil && !contains(s.queries[0], func(n *pg.Node) bool { return n.GetRangeVar().GetRelname() == i.Relation.Relname })
-			b.searched = append(b.searched, slices.DeleteFunc(slices.Clone(p.t.Tables), func(t *topology.Table) bool { return blind && t == written[0] })...)
+			b.wrote = append(b.wrote, b.writtenBy(p, s.queries[0])...)
 		}
 	case len(p.copies) > 0 && len(s.into) > 0:
 		b.refuse("it needs the result of a write of reference table "+quoteName(p.copies[0].Name), "Leave RETURNING … INTO out, and put the condition into the next write.")

@@ -152,7 +152,7 @@ func (s *Backends) Enter(l *Lane) error {
 
 // joinTransaction begins the session's transaction on a lane.
 func (s *Backends) joinTransaction(l *Lane) error {
-	l.joined, l.joinedAt, l.Stamped = l.Conn.Settings, s.Tx.Sequence, l.Conn.Epoch
+	l.joined, l.joinedAt, l.Stamped, l.role = l.Conn.Settings, s.Tx.Sequence, l.Conn.Epoch, ""
 	l.Begun, l.JoinedIn, l.identity = true, l.UsedIn, transaction.Identity{}
 	if s.Tx.schema == nil {
 		s.Tx.schema = s.Cluster.Snapshot().Schema

@@ -12,6 +12,7 @@ import (
 // ListenFor has a lane's backend keep what the current statement changes in global indexes. The setting ends with told. Before that, it sets the
 // savepoint of across/metrows.go.
 func (s *Backends) ListenFor(l *Lane) {
+	s.AssumeRole(l)
 	for ; l.Marked < s.Stmt.Marks; l.Marked++ {
 		l.Execute("SAVEPOINT " + MetSavepoint)
 	}

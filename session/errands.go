@@ -15,6 +15,7 @@ import (
 type Errand struct {
 	Told  []byte
 	Depth int
+	Owner string // see Statement.Owner
 }
 
 // changeTriggers has all shards change the functions of triggers that a statement fires, and plans the statement again.

@@ -82,6 +82,7 @@ type Lane struct {
 	Listen    bool          // the client LISTENs on this backend
 	Headed    bool          // COPY: the backend has been sent the header of the data
 	Tells     bool          // the backend keeps what the current statement changes in global indexes: see ListenFor
+	ToldRole  string        // the role of the next errand that the backend tells: see router.ErrandRole
 	Marked    int           // how many savepoints of Statement.Marks the backend has set
 	Late      []string      // tables of entries that the transaction has written here, of DEFERRABLE constraints: see checkEntries
 	share     share
@@ -100,6 +101,7 @@ type Lane struct {
 	identity transaction.Identity // of the transaction, if the backend was asked for it
 	Stamped  topology.Epoch       // epoch by which the backend's transaction writes; 0: not known
 	joined   *backend.Settings    // settings of the backend when the transaction began on it
+	role     string               // the role that the transaction has taken for an errand: see Backends.AssumeRole
 	joinedAt int                  // Transaction.Sequence at that time
 	Expect   []Reply              // the answers that are owed, oldest first, from next on
 	Next     int

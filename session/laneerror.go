@@ -110,7 +110,7 @@ func (s *Answers) rewordCascade(e *wire.Error) bool {
 // passError passes a shard's error on. e is the error, m the message in which it came. The proxy gets a *ServerError if
 // the error answers something of its own.
 func (s *Answers) passError(l *Lane, e *wire.Error, m []byte, want Reply) error {
-	reworded := s.presence.rewordCancel(e) || s.rewordCascade(e) || want != ExecuteHidden && s.RewordEntry(e) || s.rewordDependents(e)
+	reworded := s.presence.rewordCancel(e) || s.rewordCascade(e) || want != ExecuteHidden && s.RewordEntry(e) || s.rewordDependents(e) || s.RewordDenied(e)
 	if want == QueryHidden {
 		l.Conn.Epoch = 0 // SET shardproxy.epoch may have failed: set it again
 	}

@@ -191,6 +191,9 @@ func (s *Parameters) Impersonation() (sql string) {
 			sql += "SET LOCAL " + name + " = " + backend.Literal(value) + ";"
 		}
 	}
+	if s.Stmt.Assumed {
+		sql += "SET LOCAL role = " + backend.Literal(s.Stmt.Owner) + ";"
+	}
 	return sql
 }
 

@@ -296,6 +296,9 @@ func (s *Residue) take(l *Lane, rows [][]string, changed *changedSettings) error
 
 // valueBefore returns the value that a setting has on a lane unless code has changed it.
 func (s *Residue) valueBefore(l *Lane, name string) string {
+	if name == "role" && l.role != "" && l.Begun {
+		return l.role
+	}
 	if value, ok := s.Tx.LocalValue(name); ok && l.Begun {
 		return value
 	}

@@ -3,6 +3,7 @@ package session
 import (
 	"shardproxy/router"
 	"shardproxy/topology"
+	"shardproxy/wire"
 )
 
 // Statement is what the session knows of the current statement.
@@ -46,6 +47,10 @@ type Statement struct {
 	Refusals   Refusals             // how often it had to be planned again
 	Unanswered int64                // client.Given when it was sent to its shards: the client has no part of the answer while Given is the same
 	Muted      bool                 // the client has been told that the statement failed, and gets no more answers to it
+
+	Denied  *wire.Error // the refusal that takes the place of 42501, while the proxy works with fewer privileges than PostgreSQL would have; or nil
+	Owner   string      // the role with which PostgreSQL would run the current errand; "": the session's role
+	Assumed bool        // the backends take that role: see Backends.AssumeRole
 
 	Errands []Errand // what triggers have told the proxy to do
 	Once    *Lane    // the one whose triggers FOR EACH STATEMENT count

@@ -8,6 +8,7 @@ CREATE SEQUENCE se_tickets
 
 BEGIN READ ONLY
 
+-- compare: error
 SELECT setval('se_tickets', 500)
 
 ROLLBACK
@@ -16,6 +17,7 @@ BEGIN
 
 SET TRANSACTION READ ONLY
 
+-- compare: error
 INSERT INTO se_notes (user_id) VALUES (1)
 
 ROLLBACK
@@ -26,12 +28,14 @@ SET LOCAL transaction_read_only = true
 
 COMMIT AND CHAIN
 
+-- compare: error
 SELECT nextval('se_tickets')
 
 ROLLBACK
 
 SET default_transaction_read_only = on
 
+-- compare: error
 SELECT nextval('se_tickets')
 
 BEGIN ISOLATION LEVEL READ COMMITTED, READ WRITE
@@ -70,12 +74,15 @@ ALTER SEQUENCE se_numbers RENAME TO se_tickets
 
 DROP SEQUENCE se_tickets
 
+-- compare: error
 SELECT lastval()
 
 CREATE SEQUENCE se_tickets
 
+-- compare: error
 SELECT currval('se_tickets')
 
+-- compare: error
 SELECT lastval()
 
 --- AND CHAIN needs a BEGIN.

@@ -1,0 +1,41 @@
+package across
+
+import (
+	"shardproxy/backend"
+	"shardproxy/session"
+	"shardproxy/wire"
+)
+
+// checkPrivileges has a shard check the privileges that the statement itself needs, for a Finish whose texts need others (router.Finish.Exceeds).
+// If one of these texts is denied afterwards, PostgreSQL would have answered: the client gets a refusal.
+func (s *Finisher) checkPrivileges(w *Finishing) error {
+	const explain = "EXPLAIN "
+	st := &backend.Statement{SQL: explain + w.SQL}
+	if w.declare != "" {
+		st.SQL = explain + InPlace(w.SQL, w.T.Prepare.Body)
+	}
+	if w.Bound != nil {
+		st.Types = w.Bound.Statement.Types
+	}
+	client, _ := w.client()
+	params := make([]int, client.Count())
+	for i := range params {
+		params[i] = i
+	}
+	rest, err := client.With(nil, params, nil, []byte{0, 0})
+	if err != nil {
+		return AsProtocol(err)
+	}
+	l := w.First
+	s.Answers.SendParse(l, st, session.ParseHidden)
+	l.Pulls, l.Restore = nil, func(e *wire.Error) { e.Position = max(e.Position-len(explain), 0) }
+	l.RunOwn("", rest, session.ExecutePull) // its rows are dropped
+	err = s.Answers.Receive(l)
+	if l.Restore = nil; err == nil && s.Stmt.Denied == nil {
+		s.Stmt.Denied = errGatheredRights
+	}
+	return err
+}
+
+var errGatheredRights = wire.Errorf(wire.CodeFeatureNotSupported, "the rows of several shards would have to be collected with privileges that the role does not have").
+	WithHint("Add a condition on the shard key, or grant SELECT on the tables below the view. For an aggregate, a materialized view needs no such grant. Write NATURAL JOIN with ON.")

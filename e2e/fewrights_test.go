@@ -1,0 +1,196 @@
+package e2e
+
+import (
+	"net/url"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"shardproxy/e2e/harness"
+	"shardproxy/internal/postgres"
+)
+
+// clerk is a role that may read and write the rows of the corpus, and nothing else. The owner of the tables may SET ROLE to it.
+const clerk = "clerk"
+
+// rightsSample are the files that TestCorpusWithFewRights runs with -short: those for which the proxy does the most work of its own.
+var rightsSample = []string{"22_gather", "28_update_key", "36_unique", "38_foreign_keys", "47_trigger_errands"}
+
+// furtherRefusals finds the refusals that the clerk may get where the owner gets none. The manual names each.
+var furtherRefusals = regexp.MustCompile(strings.Join([]string{
+	"cannot change its shard: the table has row level security",
+	"has tables under row security, where its owner may see other rows",
+	"the role may not set that sequence",
+}, "|"))
+
+// TestCorpusWithFewRights runs the corpus as applications are deployed: the owner changes the schema, and a role with few rights does all else. The second
+// variant also has a policy on each table, which hides the rows of one user. Each statement must be answered as by one plain PostgreSQL, or be refused.
+func TestCorpusWithFewRights(t *testing.T) {
+	paths, err := filepath.Glob("corpus/*.sql")
+	if err != nil || len(paths) == 0 {
+		t.Fatalf("no corpus: %v", err)
+	}
+	plainDSN, proxyDSN := serversWithClerk(t)
+	for _, variant := range []string{"grants", "policies"} {
+		for i, path := range paths {
+			file := strings.TrimSuffix(filepath.Base(path), ".sql")
+			if testing.Short() && !slices.Contains(rightsSample, file) {
+				continue
+			}
+			t.Run(variant+"/"+file, func(t *testing.T) {
+				v := variants[i%len(variants)]
+				d := &clerkDiffer{differ: differ{t: t, plain: connect(t, plainDSN), proxy: connect(t, proxyDSN), run: v.run}, policies: variant == "policies"}
+				d.newSchema()
+				for _, e := range readCorpus(t, path) {
+					if d.run = v.run; !v.only(e) {
+						d.run = (*session).simple
+					}
+					if !d.compare(e) {
+						return
+					}
+				}
+			})
+		}
+	}
+}
+
+// serversWithClerk starts a plain server and a cluster that have the role clerk, and returns the owner's DSNs.
+func serversWithClerk(t *testing.T) (plainDSN, proxyDSN string) {
+	t.Helper()
+	needCluster(t)
+	plain, err := harness.StartPlain(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := plain.Stop(); err != nil {
+			t.Error(err)
+		}
+	})
+	c := clusterFor(t, harness.Options{Binary: proxyBin, Shards: shardCount, Args: []string{"--servers", "1"}})
+	for _, server := range []string{plain.DSN(), c.Shards[0].Primary().DSN} {
+		dsn, err := url.Parse(server)
+		if err != nil {
+			t.Fatal(err)
+		}
+		dsn.User = url.User(postgres.Superuser)
+		connect(t, dsn.String()).mustf(t, "CREATE ROLE %[1]s; GRANT %[1]s TO app", clerk)
+	}
+	return plain.DSN(), c.DSN()
+}
+
+// clerkDiffer is a differ that changes the role between the entries.
+type clerkDiffer struct {
+	differ
+	policies bool
+	role     string // of both sessions; "": not known
+}
+
+var (
+	// ofOwner finds the statements that need the owner. DO may have DDL.
+	ofOwner = regexp.MustCompile(`(^|;)\s*(create|alter|drop|truncate|comment|grant|revoke|refresh|vacuum|analyze|reindex|cluster|do)\b|^\s*(select|with)\b[^;]*\binto\s+\S+\s+from\b|\bsetval\b`)
+	// ofAnyRole finds those before which the role must stay: SET ROLE would be a statement too many there.
+	ofAnyRole   = regexp.MustCompile(`^\s*(begin|start|commit|end|rollback|abort|savepoint|release|set|reset|show|discard)\b[^;]*;?\s*$`)
+	temporary   = regexp.MustCompile(`^\s*create\s+(or replace\s+)?(local\s+)?temp`)
+	changesRole = regexp.MustCompile(`\b(rollback|abort|commit|end|discard|role|authorization)\b`)
+	newSchema   = regexp.MustCompile(`^\s*create schema (?:if not exists )?(\w+)\s*$`)
+)
+
+// newSchema gives both servers an empty schema public: under policies, a file may not get to drop all that it has made.
+func (d *clerkDiffer) newSchema() {
+	for _, row := range d.ownerAsks(`SELECT 'DROP SCHEMA ' || oid::regnamespace || ' CASCADE' FROM pg_namespace WHERE nspname !~ '^pg_|^information_schema$'`) {
+		d.both(row)
+	}
+	d.both("CREATE SCHEMA public")
+	d.grantIn("public")
+}
+
+func (d *clerkDiffer) grantIn(schema string) {
+	d.both("GRANT USAGE ON SCHEMA " + schema + " TO " + clerk)
+	d.both("ALTER DEFAULT PRIVILEGES IN SCHEMA " + schema + " GRANT SELECT, INSERT, UPDATE, DELETE ON TABLES TO " + clerk)
+	d.both("ALTER DEFAULT PRIVILEGES IN SCHEMA " + schema + " GRANT USAGE, SELECT ON SEQUENCES TO " + clerk)
+}
+
+func (d *clerkDiffer) both(sql string) {
+	d.plain.must(d.t, sql)
+	d.proxy.must(d.t, sql)
+}
+
+// ownerAsks returns the one column of a query on the plain server.
+func (d *clerkDiffer) ownerAsks(sql string) (values []string) {
+	for _, line := range d.plain.must(d.t, sql).lines {
+		if value, ok := strings.CutPrefix(line, `row "`); ok {
+			values = append(values, strings.ReplaceAll(strings.TrimSuffix(value, `"`), `\"`, `"`))
+		}
+	}
+	return values
+}
+
+// missingPolicies gives SQL for each table without row security. The column of a policy cannot be dropped or get another type: so the policy hides rows only
+// where user_id is an integer, and the files that change this column run with errors that both servers give.
+const missingPolicies = `SELECT format('ALTER TABLE %s ENABLE ROW LEVEL SECURITY; CREATE POLICY clerk ON %1$s USING (%s) WITH CHECK (true)', c.oid::regclass,
+	CASE WHEN EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attname = 'user_id' AND atttypid IN (20, 23)) THEN 'user_id IS DISTINCT FROM 5' ELSE 'true' END)
+	FROM pg_class c WHERE relkind IN ('r', 'p') AND relpersistence <> 't' AND oid >= 16384 AND NOT relrowsecurity AND relname::text ~ '^[ -~]*$'
+	AND NOT EXISTS (SELECT FROM pg_policy WHERE polrelid = c.oid AND polname = 'clerk')`
+
+// compare is differ.compare with the role that the entry needs.
+func (d *clerkDiffer) compare(e *entry) bool {
+	text := topLevel(e.sql)
+	role := clerk
+	if ofOwner.MatchString(text) && !temporary.MatchString(text) {
+		role = "NONE"
+	}
+	if role != d.role && d.plain.tx != 'E' && !ofAnyRole.MatchString(text) {
+		d.both("SET ROLE " + role)
+		d.role = role
+	}
+	failed := d.compareAnswers(e)
+	if failed || changesRole.MatchString(text) {
+		d.role = ""
+	}
+	if !d.resume() {
+		return false
+	}
+	if m := newSchema.FindStringSubmatch(text); m != nil && !failed {
+		d.grantIn(m[1])
+	}
+	if d.policies && d.role == "NONE" && d.plain.tx == 'I' && strings.Contains(text, "create") {
+		for _, sql := range d.ownerAsks(missingPolicies) {
+			d.both(sql)
+		}
+	}
+	return true
+}
+
+// compareAnswers runs an entry on both servers, and reports whether it has failed. A statement that the proxy refuses is left out on the plain server.
+func (d *clerkDiffer) compareAnswers(e *entry) (failed bool) {
+	got := d.run(d.proxy, e)
+	_, failed = got.failed()
+	line, refused := got.refusal()
+	if !refused {
+		if diff := cmp.Diff(d.run(d.plain, e).lines, got.lines); diff != "" {
+			d.report(e, "(-plain +proxy)\n"+diff)
+		}
+		return failed
+	}
+	if d.plain.tx == 'I' {
+		d.plain.must(d.t, "BEGIN")
+		defer d.plain.must(d.t, "ROLLBACK")
+	} else {
+		defer d.plain.simple(&entry{sql: "SELECT 1/0"})
+	}
+	if e.expect != "equal" {
+		return true
+	}
+	if own, _ := d.plain.simple(e).failed(); !strings.HasPrefix(own, "error ERROR 0A000 ") {
+		d.checkRefusal(e, line)
+		if !furtherRefusals.MatchString(line) {
+			d.report(e, "is refused to the clerk only: "+line)
+		}
+	}
+	return true
+}

@@ -1,0 +1,65 @@
+package router
+
+import (
+	"bytes"
+	"encoding/hex"
+	"slices"
+	"strings"
+
+	pg "github.com/pganalyze/pg_query_go/v6"
+
+	"shardproxy/topology"
+)
+
+// Within a SECURITY DEFINER function, and in the triggers that it fires, the current role is not the session's. The changed function of a trigger then tells
+// that role in front of each errand. It does so by a further errand that changes nothing: a proxy that does not know of roles simply runs it.
+
+const (
+	rolePrefix = "SELECT 1 AS shardproxy_role -- "
+
+	tellRole = "PERFORM shardproxy_index.tell(pg_catalog.concat('" + topology.ErrandPrefix + "', TG_LEVEL), false, ARRAY[ROW(pg_catalog.concat('" + rolePrefix +
+		"', pg_catalog.encode(pg_catalog.convert_to(current_user, pg_catalog.pg_client_encoding()), 'hex')))::pg_catalog.text])" +
+		" WHERE current_user OPERATOR(pg_catalog.<>) COALESCE(NULLIF(pg_catalog.current_setting('role'), 'none'), session_user); "
+)
+
+// ErrandRole returns the role that an errand names for the next one, and whether it is such an errand. told is as for ErrandText.
+func ErrandRole(told []byte) (role string, ok bool) {
+	digits, ok := bytes.CutPrefix(told, []byte(`("`+rolePrefix))
+	if !ok {
+		return "", false
+	}
+	name, err := hex.DecodeString(strings.TrimSuffix(string(digits), `")`))
+	return string(name), err == nil
+}
+
+// DependsOnRole reports whether a statement may have another effect for another role, beyond being denied: it asks for the role, finds rows under row
+// security, or runs code that cannot be read.
+func DependsOnRole(schema *topology.Schema, env *Env, sql string) bool {
+	asks := false
+	r := newReach(schema, env, func(c *lexed) {
+		for i := range c.tokens {
+			word := c.word(i)
+			asks = asks || slices.Contains(roleWords, word) && c.word(i-1) != "." || word == "pg_has_role" || strings.HasPrefix(word, "has_") && strings.HasSuffix(word, "_privilege")
+		}
+	})
+	var target *topology.Table // of a plain INSERT: policies can only deny it
+	if n := oneStatement(sql); n.GetInsertStmt() != nil && n.GetInsertStmt().OnConflictClause == nil {
+		v := n.GetInsertStmt().Relation
+		if target, _ = r.table(v); contains(n, func(n *pg.Node) bool { return n.GetRangeVar().GetRelname() == v.Relname }) {
+			target = nil
+		}
+	}
+	if target != nil {
+		for _, text := range target.Conditions {
+			r.texts[text] = true
+		}
+	}
+	r.statement(sql, false)
+	r.unnamed(false)
+	for table := range r.tables {
+		asks = asks || table.Policies && table != target
+	}
+	return asks || r.unread
+}
+
+var roleWords = []string{"current_user", "current_role", "user"}
