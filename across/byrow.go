@@ -15,26 +15,22 @@ import (
 // shard gets all its rows in one statement: so PostgreSQL itself refuses to update a row twice.
 
 // insertByRow runs an INSERT … VALUES whose rows need the trial.
-func (s *Writer) insertByRow(ctx context.Context, t *router.Template, shards []topology.ShardID, sql string, bind *session.BoundPortal) error {
-	s.Stmt.Unanswered = s.Client.Given()
-	if err := s.several.claimAll(ctx, t, shards, true); err != nil {
-		return err
-	}
-	tag, err := s.several.atomically(ctx, func() (string, error) {
-		if err := s.placeValues(ctx, t, bind); err != nil {
+func (s *Writer) insertByRow(ctx context.Context, w *Finishing) error {
+	return s.transact(ctx, w, w.Shards, func() (string, error) {
+		if err := s.placeValues(ctx, w.T, w.Bound); err != nil {
 			return "", s.several.EndOwn(ctx, err)
 		}
-		parts, err := s.several.parts(t, shards, sql, bind)
-		if s.Stmt.Entries.Placed = nil; err != nil {
-			return "", err
-		}
-		return s.several.writeParts(ctx, t, parts)
+		return s.insertPlaced(ctx, w)
 	})
-	if err != nil {
-		return err
+}
+
+// insertPlaced runs an INSERT … VALUES whose rows go to the shards in Entries.Placed.
+func (s *Writer) insertPlaced(ctx context.Context, w *Finishing) (string, error) {
+	parts, err := s.partsOf(w)
+	if s.Stmt.Entries.Placed = nil; err != nil {
+		return "", err
 	}
-	s.Complete(tag)
-	return nil
+	return s.several.writeParts(ctx, w.T, parts)
 }
 
 // placeValues sets Entries.Placed for the INSERT … VALUES of Statement.Args.

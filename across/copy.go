@@ -24,6 +24,7 @@ const binarySignature = 19
 // Run runs COPY. Data of a sharded table comes from, or goes to, all its shards.
 func (s *Copier) Run(ctx context.Context, t *router.Template, sql string) error {
 	c := t.Copy
+	s.Stmt.Tables = t.Tables
 	s.Stmt.Args.Keys.Reset()
 	if err := s.Planner.HeldTables(t); err != nil {
 		return err

@@ -14,6 +14,10 @@ import (
 // createFilled runs CREATE TABLE AS and SELECT INTO (router.Filling) in one transaction. Every shard creates the table
 // without rows. Then the schema says how the table is sharded, and the rows are inserted like those of any INSERT.
 func (s *Writer) createFilled(ctx context.Context, t *router.Template, shards []topology.ShardID, sql string, bound *session.BoundPortal) error {
+	if t.Temporary && len(shards) > 1 {
+		return wire.Errorf(wire.CodeFeatureNotSupported, "CREATE TABLE AS cannot use temporary tables, as only one shard has them").
+			WithHint("Create the table, then fill it with INSERT … SELECT.")
+	}
 	w := &Finishing{T: t, SQL: sql, Bound: bound}
 	return s.inSteps(ctx, w, shards, func() (string, error) { return s.fill(ctx, w, shards) })
 }

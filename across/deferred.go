@@ -23,7 +23,7 @@ func (s *settler) fireDeferred(ctx context.Context) error {
 	if !s.mayHaveDeferred() {
 		return nil
 	}
-	return s.Firing(ctx, func() error { return s.Control.RunOnLanes("SET CONSTRAINTS ALL IMMEDIATE") })
+	return s.Firing(ctx, func() error { return s.Control.RunOnLanes(session.FireDeferred) })
 }
 
 // mayHaveDeferred reports whether triggers may be waiting that have something to tell.

@@ -67,14 +67,17 @@ func (s *settler) settle(ctx context.Context, failed error, given int64, reword 
 			err = s.passCopies()
 		}
 		if err == nil && len(told) > 0 && (!more || len(told) >= gatherMax) {
+			if !more { // cascades may follow
+				s.Stmt.NextCascade()
+			}
 			err = s.settleTold(ctx, told, reword)
 			told, more = told[:0], more || s.isTelling()
 		}
-		if waiting = append(s.Stmt.Errands, waiting...); err == nil && !more && len(waiting) > 0 {
+		waiting, s.Stmt.Errands = append(s.Stmt.Errands, waiting...), nil
+		if err == nil && !more && len(waiting) > 0 {
 			err = s.runErrand(ctx, waiting[0])
 			waiting, more = waiting[1:], true
 		}
-		s.Stmt.Errands = nil
 	}
 	if err == nil && s.Stmt.Owner != owner {
 		err = s.resumeRole(owner)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/hex"
+	"slices"
 	"strings"
 
 	"shardproxy/backend"
@@ -32,11 +33,12 @@ func (s *settler) followTriggers(ctx context.Context) error {
 
 // takeErrands takes the errands, and what new rows have met, out of what a lane has told: list[from:].
 func (s *settler) takeErrands(list []globalindex.EntryChange, from int, l *session.Lane) []globalindex.EntryChange {
+	var errands []session.Errand
 	rest := list[:from]
 	for _, e := range list[from:] {
 		e.From = l.Shard
 		level, ours := strings.CutPrefix(e.Entries, topology.ErrandPrefix)
-		errand := session.Errand{Told: e.Entry, Depth: s.Stmt.Depth, Owner: s.Stmt.Owner}
+		errand := session.Errand{Told: e.Entry, Depth: s.Stmt.Depth, Owner: s.Stmt.Owner, OfStatement: level != "ROW"}
 		if ours {
 			told := e.Entry
 			if s.Parameters.Foreign {
@@ -47,19 +49,12 @@ func (s *settler) takeErrands(list []globalindex.EntryChange, from int, l *sessi
 				continue
 			}
 			errand.Owner, l.ToldRole = cmp.Or(l.ToldRole, errand.Owner), ""
-		}
-		switch {
-		case !ours:
-			if !s.Stmt.Met.Take(l.Shard, &e) {
-				rest = append(rest, e)
-			}
-		case level == "ROW":
-			s.Stmt.Errands = append(s.Stmt.Errands, errand)
-		case s.Stmt.Once == nil || s.Stmt.Once == l: // a trigger FOR EACH STATEMENT fires on each shard of the statement
-			s.Stmt.Once = l
-			s.Stmt.Errands = append(s.Stmt.Errands, errand)
+			errands = append(errands, errand)
+		} else if !s.Stmt.Met.Take(l.Shard, &e) {
+			rest = append(rest, e)
 		}
 	}
+	s.Stmt.AddErrands(l, errands)
 	return rest
 }
 
@@ -160,6 +155,8 @@ func (s *Writer) errand(ctx context.Context, told []byte) error {
 		}
 	}
 	bound := &session.BoundPortal{Statement: &backend.Statement{SQL: sql}}
+	earlier := slices.DeleteFunc(slices.Clone(s.Stmt.Gives), func(d topology.Drawn) bool { return slices.Contains(t.Gives, d) })
+	s.Stmt.Tables, s.Stmt.Gives = t.Tables, slices.Concat(t.Gives, earlier)
 	if bound.Message, err = wire.ParseBind(append([]byte{0, 0}, session.BindNothing...)); err != nil {
 		return err
 	}

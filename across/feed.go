@@ -23,6 +23,7 @@ type feeding struct {
 	bound *session.BoundPortal // the client's Bind; in the simple protocol one without parameters
 	types []byte               // types of the client's parameters, 4 bytes each, as a shard describes them
 	head  []byte               // RowDescription of RETURNING, the whole message
+	heads bool                 // the client gets head with the rows
 
 	first   topology.ShardID      // the first shard of the query
 	columns []router.FinishColumn // columns of rows
@@ -30,24 +31,26 @@ type feeding struct {
 }
 
 // runFeed runs a statement by a router.Feed, in one transaction over all shards.
-func (s *Writer) runFeed(ctx context.Context, t *router.Template, sql string, bound *session.BoundPortal) error {
-	s.Stmt.Unanswered = s.Client.Given()
+func (s *Writer) runFeed(ctx context.Context, statement *Finishing) error {
+	bound := statement.Bound
 	if bound == nil {
-		bound = &session.BoundPortal{Statement: &backend.Statement{SQL: sql}}
+		bound = &session.BoundPortal{Statement: &backend.Statement{SQL: statement.SQL}}
 	}
-	w, shards, err := s.feedingOf(ctx, t, sql, bound)
+	if !statement.nested {
+		s.Stmt.Unanswered = s.Client.Given()
+	}
+	w, shards, err := s.feedingOf(ctx, statement.T, statement.SQL, bound)
 	if err != nil {
 		return err
 	}
-	tag, err := s.several.atomically(ctx, func() (string, error) {
+	w.heads = !s.Extended && !statement.nested
+	return s.transact(ctx, statement, nil, func() (string, error) {
 		tag, err := s.feed(ctx, w, shards)
+		if statement.nested {
+			return tag, err
+		}
 		return tag, s.several.EndOwn(ctx, err)
 	})
-	if err != nil {
-		return err
-	}
-	s.Complete(tag)
-	return nil
 }
 
 // feedingOf plans a statement that runFeed runs, and claims the shards of its query.
@@ -114,7 +117,14 @@ func (s *Writer) feed(ctx context.Context, w *feeding, shards []topology.ShardID
 	if err != nil {
 		return "", err
 	}
-	return s.put(ctx, w, parts)
+	targets := make([]topology.ShardID, len(parts))
+	for i, a := range parts {
+		targets[i] = a.shard
+	}
+	if err := s.Quota.CheckBudget(targets); err != nil {
+		return "", err
+	}
+	return s.several.readingAlike(ctx, w.f.Reads(), targets, func() (string, error) { return s.put(ctx, w, parts) })
 }
 
 // collate adds the collations to those columns of a query whose numbers are in collated, for a statement that compares their values.
@@ -325,13 +335,6 @@ func (s *Writer) keysOf(ctx context.Context, w *feeding, row *rowParams) (keys [
 // put writes the rows on their shards. The client gets the rows of RETURNING in the order of the query's rows, if each
 // of those gives one; else shard by shard.
 func (s *Writer) put(ctx context.Context, w *feeding, list []*allotted) (string, error) {
-	var shards []topology.ShardID
-	for _, a := range list {
-		shards = append(shards, a.shard)
-	}
-	if err := s.Quota.CheckBudget(shards); err != nil {
-		return "", err
-	}
 	lanes, err := s.putAll(ctx, w, list)
 	if err != nil {
 		return "", err
@@ -341,7 +344,7 @@ func (s *Writer) put(ctx context.Context, w *feeding, list []*allotted) (string,
 			return "", s.several.abandon(lanes[i:], s.several.onShard(l.Shard, err))
 		}
 	}
-	if !s.Extended && w.t.Returns {
+	if w.heads && w.t.Returns {
 		s.Client.Write(w.head)
 	}
 	if w.f.Copies() {

@@ -26,6 +26,7 @@ type Finishing struct {
 	Limit   uint32               // row limit of this Execute, 0 for none
 	into    *session.PulledRows  // receives the rows instead of the client; nil: the client gets them
 	copied  *copied              // set for COPY (sql) TO STDOUT
+	nested  bool                 // it is part of another statement: see Writer.writeOwn
 	told    bool                 // the client has the RowDescription already
 	declare string               // text in front of the query: DECLARE … CURSOR FOR
 
@@ -41,7 +42,7 @@ type Finishing struct {
 	narrowed *narrowed               // set while pullNarrowed reads an input in its narrowed form
 	bounds   session.PullBounds
 	lanes    []*session.Lane  // backends that may still owe an answer
-	tag      string           // command tag of an UPDATE or DELETE
+	tag      string           // command tag of a write
 	known    bool             // the types above were kept with the plan by an earlier run: no shard is asked
 	Merging  *session.Merging // set if the proxy merges the rows, without a last step
 }

@@ -66,7 +66,10 @@ func (s *settler) askHolders(ctx context.Context, d topology.Drawn, told []globa
 				e.Detail = "Key (" + strings.Join(d.Unique.Columns, ", ") + ")=(" + values + ") already exists."
 			}
 			e.Schema, e.Table, e.Constraint = d.Table.Schema, d.Table.Name, d.Unique.Name
-			taken = e
+			if taken = e; d.Arbiter {
+				taken = wire.Errorf(wire.CodeFeatureNotSupported, "ON CONFLICT does not reach the row of another shard that has this value of \"%s\"", d.Unique.Name).
+					WithHint("Send INSERT … VALUES by itself, or drop the default of column \"%s\" so that it gets a global index.", d.Column)
+			}
 		}
 	}
 	if taken != nil && s.Stmt.Tries {

@@ -13,23 +13,17 @@ import (
 // inSteps runs a write that consists of several statements of the proxy's own, in one transaction over the shards.
 // steps runs them, and gives the command tag.
 func (s *Writer) inSteps(ctx context.Context, w *Finishing, shards []topology.ShardID, steps func() (string, error)) error {
-	s.Stmt.Unanswered = s.Client.Given()
-	if err := s.several.claimAll(ctx, w.T, shards, true); err != nil {
-		return err
-	}
-	tag, err := s.several.atomically(ctx, func() (string, error) {
+	return s.transact(ctx, w, shards, func() (string, error) {
 		tag, err := steps()
+		if w.nested { // the outer statement ends the work of the lanes
+			return tag, err
+		}
 		w.lanes = slices.Clone(s.Lanes)
 		if err != nil {
 			return "", s.several.giveUp(ctx, w, err)
 		}
 		return tag, s.several.SyncLanes(w.lanes)
 	})
-	if err != nil {
-		return err
-	}
-	s.Complete(tag)
-	return nil
 }
 
 // ownPart makes the part for a shard from SQL of the proxy's own. Its parameters are some of the client's, and then

@@ -39,8 +39,8 @@ func (s *sender) interleaved(ctx context.Context, parts []Part) (string, error) 
 	return s.gather(lanes)
 }
 
-// stopsRow are the messages at which nextRow stops. Notices and notifications pass to the client.
-var stopsRow = wire.TypesOf("12TDCIEZSGW")
+// stopsRow are the messages at which nextRow stops. Notifications pass to the client.
+var stopsRow = wire.TypesOf("12TDCIEZSGWN")
 
 // awaitRow reads up to the lane's next row. It is an error if the lane has none.
 func (s *sender) awaitRow(l *session.Lane) error {
@@ -68,12 +68,16 @@ func (s *sender) nextRow(l *session.Lane) (more bool, err error) {
 			return false, s.Answers.StreamError(l, err)
 		case typ == 'D':
 			return true, nil
-		case typ == 'T':
+		case typ == 'T', typ == 'N':
 			m, err := l.Conn.Next(session.RowMax(typ))
 			if err != nil {
 				return false, s.Answers.Lose(l, err)
 			}
-			s.Answers.TakeMessage(l, want, typ, m)
+			if typ == 'N' {
+				s.Answers.PassNotice(l, m)
+			} else {
+				s.Answers.TakeMessage(l, want, typ, m)
+			}
 		default: // an error, or no more rows
 			if err := s.Answers.Receive(l); err != nil {
 				return false, err

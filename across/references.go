@@ -274,7 +274,7 @@ func (s *settler) checkKeys() error {
 // were taken away.
 func (s *settler) keysAnswered(lanes []*session.Lane, removes bool) (failed error) {
 	for _, l := range lanes {
-		err := s.Answers.Receive(l)
+		err := s.Answers.ReceiveNoticed(l, removes) // cascades may fire triggers
 		if e, ok := err.(*session.ServerError); ok && removes && (e.Code == wire.CodeForeignKeyViolation || e.Code == wire.CodeRestrictViolation) && s.HasCopies(l.Shard) {
 			e.Code, e.Hint = wire.CodeSerializationFailure, "Key ranges have moved, and the row that refers to it may be a copy that is not removed yet. Run the transaction again when the move has ended (shardctl finish)."
 		}

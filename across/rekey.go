@@ -30,13 +30,12 @@ type found struct {
 // key belongs to another shard are inserted there. Then the rows that stay are updated, and at last the rows that left
 // are deleted. In this order a new row violates the same unique constraints as on a single server that happens to write
 // the new row first.
-func (s *Writer) rekey(ctx context.Context, t *router.Template, shards []topology.ShardID, sql string, bind *session.BoundPortal) error {
-	r, refused := t.Rekey(sql)
+func (s *Writer) rekey(ctx context.Context, w *Finishing) error {
+	r, refused := w.T.Rekey(w.SQL)
 	if refused != nil {
 		return refused
 	}
-	w := &Finishing{T: t, SQL: sql, Bound: bind}
-	return s.inSteps(ctx, w, shards, func() (string, error) { return s.moveRows(ctx, w, r, shards[0]) })
+	return s.inSteps(ctx, w, w.Shards, func() (string, error) { return s.moveRows(ctx, w, r, w.Shards[0]) })
 }
 
 // moveRows does the steps of rekey within the transaction, and gives the command tag. first is the first shard of the
@@ -44,6 +43,15 @@ func (s *Writer) rekey(ctx context.Context, t *router.Template, shards []topolog
 func (s *Writer) moveRows(ctx context.Context, w *Finishing, r *router.Rekey, first topology.ShardID) (string, error) {
 	if err := s.describeOriginal(ctx, w, first); err != nil {
 		return "", err
+	}
+	if r.Default != "" {
+		rows, err := s.Answers.Run(w.First, r.Default)
+		if err != nil {
+			return "", err
+		}
+		for _, row := range rows {
+			r.KeyDefault = row[0]
+		}
 	}
 	sources, err := s.find(ctx, w, r)
 	if err != nil {
@@ -204,6 +212,13 @@ func (s *Writer) write(ctx context.Context, w *Finishing, r *router.Rekey, sourc
 		if err := add(&deletes, f.lane.Shard, r.Delete, &gone, 2, session.PlainResult); err != nil {
 			return "", err
 		}
+	}
+	if len(inserts)+len(updates) == 0 && r.Table.Triggers { // triggers FOR EACH STATEMENT fire without a row, too
+		p, err := s.finisher.ownPart(w, w.First.Shard, r.Update, new(session.PulledRows).Arrays(2), formats)
+		if err != nil {
+			return "", err
+		}
+		updates = append(updates, p)
 	}
 	sum := tagSum{verb: "UPDATE", counted: true}
 	for i, parts := range [][]Part{inserts, updates, deletes} {

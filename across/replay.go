@@ -14,31 +14,87 @@ import (
 )
 
 // replay runs a write of a reference table that would have a different result on each shard, as it uses now(), random()
-// or the like (router.Replay). The first shard runs it, and the other shards get the rows that it wrote.
-func (s *Writer) replay(ctx context.Context, t *router.Template, shards []topology.ShardID, sql string, bind *session.BoundPortal) error {
-	r, refused := t.Replay(sql)
+// or the rows of tables (router.Replay). The first shard runs it, and the other shards get the rows that it wrote.
+func (s *Writer) replay(ctx context.Context, w *Finishing) error {
+	r, refused := w.T.Replay(w.SQL)
 	if refused != nil {
 		return refused
 	}
-	w := &Finishing{T: t, SQL: sql, Bound: bind}
-	return s.inSteps(ctx, w, shards, func() (string, error) { return s.replaySteps(ctx, w, r, shards) })
+	return s.inSteps(ctx, w, w.Shards, func() (string, error) {
+		if may, err := s.mayReplay(ctx, w, r); err != nil {
+			return "", err
+		} else if may {
+			return s.replaySteps(ctx, w, r)
+		}
+		parts, err := s.partsOf(w)
+		if err != nil {
+			return "", err
+		}
+		return s.several.onAllAlike(ctx, w.T, parts)
+	})
 }
 
-// replaySteps does the steps of replay within the transaction, and gives the command tag.
-func (s *Writer) replaySteps(ctx context.Context, w *Finishing, r *router.Replay, shards []topology.ShardID) (string, error) {
-	if err := s.describeOriginal(ctx, w, shards[0]); err != nil {
+// replayRights asks whether the role may read and change all rows of table $1, as a replay does.
+var replayRights = &backend.Statement{
+	Name: backend.StatementPrefix + "replay", Types: []byte{0, 0, 0, wire.OIDText},
+	SQL: `SELECT pg_catalog.has_table_privilege($1, 'SELECT') AND pg_catalog.has_table_privilege($1, 'UPDATE') AND NOT pg_catalog.row_security_active($1)`,
+}
+
+// mayReplay reports whether to replay a statement. A replay needs more rights than the statement, and exact texts of values. Where it is only for
+// the rows that the statement reads, all shards can run the statement instead.
+func (s *Writer) mayReplay(ctx context.Context, w *Finishing, r *router.Replay) (bool, error) {
+	if len(w.T.Reads) == 0 {
+		return true, nil
+	}
+	if s.Parameters.Foreign { // the client's encoding may lack characters of the rows
+		return false, nil
+	}
+	l, err := s.Backends.Lane(ctx, w.Shards[0])
+	if err != nil {
+		return false, err
+	}
+	bind, err := (&wire.Bind{}).With(nil, nil, [][]byte{[]byte(r.Table.SQL())}, session.PlainResult)
+	if err != nil {
+		return false, err
+	}
+	s.Answers.Ask(l, replayRights, bind)
+	s.Answers.Ask(l, roundTripSettings, session.BindNothing)
+	if err := s.Answers.Receive(l); err != nil {
+		return false, err
+	}
+	return l.Rows[0][0] == "t" && checkRoundTrips(l.Rows[1:], nil) == nil, nil
+}
+
+// replaySteps does the steps of replay within the transaction, and gives the command tag. The rows go on in batches, so that their number has no limit.
+func (s *Writer) replaySteps(ctx context.Context, w *Finishing, r *router.Replay) (string, error) {
+	if err := s.describeOriginal(ctx, w, w.Shards[0]); err != nil {
 		return "", err
 	}
-	returned := 0
+	returned, head := 0, w.heads()
 	if w.Answer[0] == 'T' {
 		returned = int(binary.BigEndian.Uint16(w.Answer[5:]))
 	}
 	_, formats := w.client()
-	p, err := s.finisher.ownPart(w, shards[0], r.First, nil, formatsWithText(formats, returned))
+	p, err := s.finisher.ownPart(w, w.Shards[0], r.First, nil, formatsWithText(formats, returned))
 	if err != nil {
 		return "", err
 	}
 	rows := &session.PulledRows{Bounds: &w.bounds}
+	rows.Spill = func() error {
+		if rows.Rows > 0 {
+			written := &session.PulledRows{Columns: [][]byte{rows.Columns[returned]}, Rows: rows.Rows}
+			if err := s.writeOthers(ctx, w, r.Lock, r.Others, w.Shards[1:], written, rows.Rows); err != nil {
+				return err
+			}
+		}
+		if head {
+			s.Client.Write(w.Answer)
+		}
+		if head = false; w.Answer[0] == 'T' {
+			s.returnRows(rows, returned)
+		}
+		return nil
+	}
 	w.First.Writes(router.Keys{})
 	if r.Lock != "" {
 		w.First.Execute(r.Lock)
@@ -47,23 +103,13 @@ func (s *Writer) replaySteps(ctx context.Context, w *Finishing, r *router.Replay
 	if err := s.several.sendOwn(w.First, p, rows); err != nil {
 		return "", err
 	}
-	if err := s.several.drainOwn(w.First); err != nil {
+	w.First.Notices = true // the triggers fire there
+	err = s.several.drainOwn(w.First)
+	if w.First.Notices = false; err != nil {
 		return "", err
 	}
 	tag := w.First.Tag
-	if rows.Rows > 0 {
-		written := &session.PulledRows{Columns: [][]byte{rows.Columns[returned]}, Rows: rows.Rows}
-		if err := s.writeOthers(ctx, w, r.Lock, r.Others, shards[1:], written, rows.Rows); err != nil {
-			return "", err
-		}
-	}
-	if w.Answer[0] == 'T' {
-		if w.heads() {
-			s.Client.Write(w.Answer)
-		}
-		s.returnRows(rows, returned)
-	}
-	return tag, nil
+	return tag, rows.Spill()
 }
 
 // writeOthers gives the rows of the first shard to a statement on the others. Each shard must write count rows, as many as the first one has.

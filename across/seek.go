@@ -13,23 +13,19 @@ import (
 
 // insertSeeking runs an INSERT … ON CONFLICT that has a router.Seek. Mostly a new row meets a row of its own shard, or none: so that is tried first. If another
 // shard has one of the values, the try is taken back. All shards are asked for the rows, and each new row is brought together with the row that it meets.
-func (s *Writer) insertSeeking(ctx context.Context, t *router.Template, shards []topology.ShardID, sql string, bind *session.BoundPortal) error {
-	s.Stmt.Unanswered = s.Client.Given()
-	if err := s.several.claimAll(ctx, t, shards, true); err != nil {
-		return err
-	}
-	parts, err := s.several.parts(t, shards, sql, bind)
-	if err != nil {
-		return err
-	}
+func (s *Writer) insertSeeking(ctx context.Context, w *Finishing) error {
 	args := s.Stmt.Args // errands of triggers change them
-	tag, err := s.several.atomically(ctx, func() (string, error) {
+	return s.transact(ctx, w, w.Shards, func() (string, error) {
+		parts, err := s.partsOf(w)
+		if err != nil {
+			return "", err
+		}
 		if !s.Stmt.Entries.Moves {
-			if tag, elsewhere, err := s.tryOwnShards(ctx, t, parts); !elsewhere {
+			if tag, elsewhere, err := s.tryOwnShards(ctx, w.T, parts); !elsewhere {
+				s.Stmt.Tells = w.nested // the outer statement may write more
 				return tag, err
 			}
 		}
-		w := &Finishing{T: t, SQL: sql, Bound: bind}
 		placed, err := s.bringTogether(ctx, w, parts)
 		if err != nil {
 			w.lanes = slices.Clone(s.Lanes)
@@ -37,24 +33,24 @@ func (s *Writer) insertSeeking(ctx context.Context, t *router.Template, shards [
 		}
 		s.Stmt.Args, s.Stmt.Entries.Placed, s.Stmt.Tells = args, placed, true
 		s.Stmt.Guessed, s.Stmt.Entries.Met = true, map[topology.KeyHash][]router.Entry{} // a row may be gone by now: then the fence refuses the new one
-		parts, err := s.several.parts(t, shards, sql, bind)
-		if s.Stmt.Entries.Placed = nil; err != nil {
-			return "", err
-		}
-		return s.several.writeParts(ctx, t, parts)
+		return s.insertPlaced(ctx, w)
 	})
-	if err != nil {
-		return err
-	}
-	s.Complete(tag)
-	return nil
 }
 
 // tryOwnShards runs the parts. If another shard has a given value, it takes them back and sets elsewhere.
 func (s *Writer) tryOwnShards(ctx context.Context, t *router.Template, parts []Part) (tag string, elsewhere bool, err error) {
-	hold := s.Client.Hold
-	s.Client.Hold, s.Stmt.Tries = holdMax, true
-	defer func() { s.Client.Hold, s.Stmt.Tries = hold, false }()
+	hold, unanswered := s.Client.Hold, s.Stmt.Unanswered
+	s.Client.Hold, s.Stmt.Tries, s.Stmt.Unanswered = holdMax, true, s.Client.Given() // the rows of an outer statement stay
+	defer func() { s.Client.Hold, s.Stmt.Tries, s.Stmt.Unanswered = hold, false, unanswered }()
+	if keep := s.Client.Keep; keep != nil { // kept rows cannot be taken back
+		var answer []byte
+		s.Client.Keep = func(p []byte) { answer = append(answer, p...) }
+		defer func() {
+			if s.Client.Keep = keep; !elsewhere {
+				keep(answer)
+			}
+		}()
+	}
 	tag, err = s.several.savepointed(false, func() (string, error) {
 		tag, err := s.several.writeParts(ctx, t, parts)
 		return tag, s.several.settle(ctx, err, s.Stmt.Unanswered, func(*wire.Error) {})

@@ -271,6 +271,9 @@ func (s *sender) inTurn(ctx context.Context, parts []Part, first bool) (string, 
 		if err := s.rehearse(ctx, parts[i].trial); err != nil {
 			return "", err
 		}
+		if parts[i].rows != nil {
+			s.Stmt.NotePiece(parts[i].Shard)
+		}
 		tag, err := s.scatter(ctx, parts[i:i+1], true, first && i == 0)
 		if err != nil {
 			return "", err

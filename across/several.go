@@ -50,7 +50,7 @@ func (s *Several) RunParts(ctx context.Context, t *router.Template, shards []top
 			if session.DefinesTables(t) {
 				return s.defineTable(ctx, t.Create, list)
 			}
-			return s.onAll(ctx, list, nil)
+			return s.onAllAlike(ctx, t, list)
 		})
 	default:
 		tag, err = s.atomically(ctx, func() (string, error) { return s.writeParts(ctx, t, list) })

@@ -1,6 +1,7 @@
 package across
 
 import (
+	"context"
 	"slices"
 	"strings"
 
@@ -27,6 +28,19 @@ func (s *definer) guardCopies() error {
 	return s.onBegun(strings.Join(list, ";"))
 }
 
+// expectCascades prepares sparingCopies for a nested write of a reference table. The shards with copies may have no lane yet.
+func (s *settler) expectCascades(ctx context.Context, shards []topology.ShardID) error {
+	s.Stmt.Cascades = !s.Stmt.Sparing
+	for _, shard := range shards {
+		if s.HasCopies(shard) {
+			if _, err := s.Backends.Lane(ctx, shard); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
 // sparingCopies runs a statement. If it writes a reference table, the setting is on meanwhile on the shards that have copies.
 func (s *settler) sparingCopies(statement func() (string, error)) (string, error) {
 	if !s.Stmt.Cascades || !s.CurrentSchema().Indexed {
@@ -49,7 +63,9 @@ func (s *settler) sparingCopies(statement func() (string, error)) (string, error
 	if err := set("on"); err != nil {
 		return "", err
 	}
+	s.Stmt.Sparing = true
 	tag, err := statement()
+	s.Stmt.Sparing = false
 	if err != nil { // a rollback takes the setting back
 		return "", err
 	}

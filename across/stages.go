@@ -1,6 +1,7 @@
 package across
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"slices"
@@ -14,24 +15,25 @@ import (
 )
 
 // runStages runs a statement whose WITH writes by router.Stages, in one transaction over all shards.
-func (s *Writer) runStages(ctx context.Context, t *router.Template, shards []topology.ShardID, sql string, bind *session.BoundPortal) error {
-	stages, refused := s.Cluster.Router.Stages(s.Stmt.Snap, s.Parameters.Env, t, sql)
+func (s *Writer) runStages(ctx context.Context, w *Finishing) error {
+	stages, refused := s.Cluster.Router.Stages(s.Stmt.Snap, s.Parameters.Env, w.T, w.SQL)
 	if refused != nil {
 		return refused
 	}
-	w := &staging{Finishing: Finishing{T: t, SQL: sql, Bound: bind}, stages: stages.List}
-	return s.inSteps(ctx, &w.Finishing, shards, func() (string, error) { return s.runEach(ctx, w, shards[0]) })
+	return s.inSteps(ctx, w, w.Shards, func() (string, error) {
+		return s.runEach(ctx, &staging{w, stages.List}, s.Backends.FirstOf(w.T, w.Shards))
+	})
 }
 
 // staging is one run of a statement by router.Stages. Its inputs and columns are those of the stages.
 type staging struct {
-	Finishing
+	*Finishing
 	stages []*router.Stage
 }
 
 // runEach runs one stage after another, and gives the client the rows of the last one. The transaction is open already.
 func (s *Writer) runEach(ctx context.Context, w *staging, first topology.ShardID) (tag string, err error) {
-	if err := s.describeOriginal(ctx, &w.Finishing, first); err != nil {
+	if err := s.describeOriginal(ctx, w.Finishing, first); err != nil {
 		return "", err
 	}
 	s.several.BeforeNumbers(w.First, w.T)
@@ -77,7 +79,7 @@ func (s *Writer) stageQuery(w *staging, q *router.StageQuery, formats []byte) (*
 	if err != nil {
 		return nil, AsProtocol(err)
 	}
-	b := &session.BoundPortal{Statement: &backend.Statement{SQL: q.Text(w.columns), Types: withArrays(s.finisher.typesOf(&w.Finishing, q.Params), len(arrays))}}
+	b := &session.BoundPortal{Statement: &backend.Statement{SQL: q.Text(w.columns), Types: withArrays(s.finisher.typesOf(w.Finishing, q.Params), len(arrays))}}
 	if b.Message, err = wire.ParseBind(body); err != nil {
 		return nil, AsProtocol(err)
 	}
@@ -126,30 +128,29 @@ func (s *Writer) runStage(ctx context.Context, stage *router.Stage, query *sessi
 	return "SELECT " + strconv.Itoa(rows.Rows), nil
 }
 
-// writeInto is writeOwn for a write whose rows are collected in place of the client.
+// writeInto is writeOwn for a write whose rows are collected in place of the client. The client gets its notices and its error.
 func (s *Writer) writeInto(ctx context.Context, query *session.BoundPortal, into *session.PulledRows) (string, error) {
-	var answer []byte
+	var pending []byte // the first part of a message
+	var full error
 	outer := s.Client.Keep
 	s.Client.Keep = func(p []byte) {
-		if len(answer) <= into.Bounds.BytesMax {
-			answer = append(answer, p...)
+		if len(pending) > into.Bounds.BytesMax {
+			return
 		}
+		pending = eachMessage(append(pending, p...), func(m []byte) {
+			switch {
+			case m[0] == 'D' && full == nil:
+				full = into.Add(m[5:])
+			case m[0] != 'D' && m[0] != 'T':
+				s.Client.SetAppended(append(s.Client.Append(), m...))
+			}
+		})
 	}
 	tag, err := s.writeOwn(ctx, query)
 	s.Client.Keep = outer
-	for err == nil && len(answer) > 0 {
-		if len(answer) < 5 || len(answer) < 1+int(binary.BigEndian.Uint32(answer[1:])) { // the rest was too much
-			into.Bounds.Bytes = into.Bounds.BytesMax + 1
-			return "", into.Bounds.Exceeded(into.Gives)
-		}
-		message := answer[:1+binary.BigEndian.Uint32(answer[1:])]
-		switch answer = answer[len(message):]; message[0] {
-		case 'D':
-			err = into.Add(message[5:])
-		case 'T':
-		default: // a notice
-			s.Client.Write(message)
-		}
+	if len(pending) > 0 && full == nil { // one row was too long
+		into.Bounds.Bytes = into.Bounds.BytesMax + 1
+		full = into.Bounds.Exceeded(into.Gives)
 	}
-	return tag, err
+	return tag, cmp.Or(err, full)
 }

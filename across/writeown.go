@@ -10,65 +10,62 @@ import (
 	"shardproxy/wire"
 )
 
-// writeOwn runs a write that the proxy has made from the client's statement, within its transaction, and gives the
-// command tag.
+// writeOwn runs a nested statement: one that the proxy has made from the client's statement, or for a trigger. It runs within the
+// client's transaction, by the same method as if the client had sent it. The result is its command tag.
 func (s *Writer) writeOwn(ctx context.Context, bound *session.BoundPortal) (string, error) {
 	q, shards, err := s.finisher.planOwn(ctx, bound.Statement.SQL, &bound.Message)
 	if err != nil {
 		return "", err
 	}
-	switch t := q.Template; {
-	case t.MovesRows(len(shards)):
-		r, refused := t.Rekey(q.SQL)
-		if refused != nil {
-			return "", refused
-		}
-		return s.moveRows(ctx, &Finishing{T: t, SQL: q.SQL, Bound: bound}, r, shards[0])
-	case t.Replays():
-		r, refused := t.Replay(q.SQL)
-		if refused != nil {
-			return "", refused
-		}
-		return s.replaySteps(ctx, &Finishing{T: t, SQL: q.SQL, Bound: bound}, r, shards)
-	case t.Staged() && len(shards) > 1:
-		stages, refused := s.Cluster.Router.Stages(s.Stmt.Snap, s.Parameters.Env, t, q.SQL)
-		if refused != nil {
-			return "", refused
-		}
-		return s.runEach(ctx, &staging{Finishing: Finishing{T: t, SQL: q.SQL, Bound: bound}, stages: stages.List}, shards[0])
-	case t.Feeds() && (len(shards) > 1 || t.Kind != router.Keyed):
-		w, from, err := s.feedingOf(ctx, t, q.SQL, bound)
-		if err != nil {
-			return "", err
-		}
-		return s.feed(ctx, w, from)
-	}
-	s.Planner.SetArgs(q.SQL, q.Literals, &bound.Message)
-	if q.Template.PlacesByRow(&s.Stmt.Entries) {
-		if err := s.placeValues(ctx, q.Template, bound); err != nil {
-			return "", err
-		}
-	}
-	parts, err := s.several.parts(q.Template, shards, q.SQL, bound)
-	s.Stmt.Entries.Placed = nil
-	if err != nil {
+	t := q.Template
+	if err := s.Temporary.Reached(t, shards); err != nil {
 		return "", err
 	}
-	for i := range parts {
-		parts[i].Restore = noPosition
+	s.Planner.SetArgs(q.SQL, q.Literals, &bound.Message)
+	w := &Finishing{T: t, Shards: shards, SQL: q.SQL, Bound: bound, nested: true}
+	run := s.methodOf(t, len(shards))
+	if run == nil || s.Planner.FitsOneShard(t, shards) {
+		run = s.writeNestedParts
+	} else {
+		s.Stmt.Args.Keys = router.Keys{}
 	}
-	if q.Template.Kind == router.All {
-		return s.several.onAll(ctx, parts, nil)
+	if t.Kind == router.All && t.Write {
+		if err := s.several.expectCascades(ctx, shards); err != nil {
+			return "", err
+		}
 	}
-	switch t := q.Template; {
-	case len(t.Lends) > 0:
-		return s.several.lending(ctx, t, parts)
-	case t.LocksInTurn(), t.Kind == router.Insert && t.InTurn():
-		return s.several.inTurn(ctx, parts, false)
-	case t.Kind == router.Insert && t.Returns:
-		return s.several.interleaved(ctx, parts)
+	return s.several.sparingCopies(func() (string, error) {
+		err := run(ctx, w)
+		return w.tag, err
+	})
+}
+
+// writeNestedParts has each shard run its part of a nested statement.
+func (s *Writer) writeNestedParts(ctx context.Context, w *Finishing) error {
+	parts, err := s.partsOf(w)
+	if err != nil {
+		return err
 	}
-	return s.several.scatter(ctx, parts, true, false)
+	switch {
+	case w.T.Kind == router.All:
+		w.tag, err = s.several.onAllAlike(ctx, w.T, parts)
+	case len(w.T.Lends) > 0:
+		w.tag, err = s.several.lending(ctx, w.T, parts)
+	default:
+		w.tag, err = s.several.writeParts(ctx, w.T, parts)
+	}
+	return err
+}
+
+// partsOf returns what each shard is sent for a statement. The errors of a nested statement lose their position, as the client does not have its text.
+func (s *Writer) partsOf(w *Finishing) ([]Part, error) {
+	parts, err := s.several.parts(w.T, w.Shards, w.SQL, w.Bound)
+	if w.nested {
+		for i := range parts {
+			parts[i].Restore = noPosition
+		}
+	}
+	return parts, err
 }
 
 // writeOver runs the statement of gatherFirst over the collected rows, on the shards of the table that it changes.

@@ -100,8 +100,7 @@ func (s *runner) executePrepared(ctx context.Context, t *router.Template, p *ses
 	s.BeginStatement(inner)
 	s.NoteHeat(inner, len(shards))
 	if !s.Planner.FitsOneShard(inner, shards) {
-		if plain := inner.Combine || inner.Kind == router.All; !plain || inner.Finishes() || inner.GathersFirst() || inner.Feeds() || inner.Staged() ||
-			inner.Kind == router.Insert || inner.MovesRows(len(shards)) || inner.Replays() {
+		if plain := inner.Combine || inner.Kind == router.All; !plain || inner.Kind == router.Insert || s.writer.HasSteps(inner, len(shards)) {
 			shards = slices.Clone(shards)
 			if err := s.executeBound(ctx, inner, p, t, shards); err != nil || len(inner.Numbers) == 0 {
 				return err

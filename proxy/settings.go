@@ -229,7 +229,7 @@ func (s *runner) onLanes(ctx context.Context, sql string) (tag string, err error
 			return "", err
 		}
 		l.Query(sql, session.QueryHidden)
-		if err := s.Answers.Receive(l); err != nil {
+		if err := s.Answers.ReceiveNoticed(l, tag == "SET CONSTRAINTS"); err != nil { // it fires triggers on each shard
 			return "", err
 		}
 	}

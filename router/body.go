@@ -101,7 +101,7 @@ func (a *reader) body(r *routine, args []*pg.Node, sc *scope, only bool) {
 
 // endsItself plans a statement that may commit. It cannot tell what it changes of unique values, as that takes a transaction around it.
 func (a *findings) endsItself() {
-	a.t.Tells, a.t.Refers, a.t.Hides = false, false, false
+	a.t.Tells, a.t.Refers, a.t.Hides, a.t.Gives = false, false, false, nil
 	if len(a.t.Lends) > 0 {
 		a.refuse(&Error{
 			Code: codeNotSupported, Message: "a procedure that commits cannot draw from sequence " + a.t.Lends[0].Sequence,

@@ -31,6 +31,9 @@ func (a *catalog) enter(r *routine) {
 // table finds the table that v names. It is nil for relations of the system, which are known,
 // and for those that the schema does not hold.
 func (a *catalog) table(v *pg.RangeVar) (table *topology.Table, known bool) {
+	if v == nil { // some clauses, such as ALTER CONSTRAINT, leave the relation of their node out
+		return nil, true
+	}
 	if v.Schemaname != "" {
 		if systemSchema(v.Schemaname) {
 			return a.temporary(v), true

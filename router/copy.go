@@ -31,6 +31,9 @@ func (a *copyReader) copyStmt(s *pg.CopyStmt) {
 		if t.Kind == All {
 			a.refuse(&Error{Code: codeNotSupported, Message: "COPY of a statement that writes a reference table is not supported", Hint: "Run the statement by itself."})
 		}
+		if t.Kind == Scatter || t.rekey != nil && t.rekey.to == nil {
+			a.refuse(&Error{Code: codeNotSupported, Message: "COPY of a statement that writes on several shards is not supported", Hint: "Run the statement by itself."})
+		}
 		a.oneShard("COPY of a query over several shards is not supported")
 		a.later("COPY")
 		t.Returns = false

@@ -173,7 +173,8 @@ func (a *definer) placeByKeys(s *pg.AlterTableStmt, table *topology.Table, d *de
 			plain = false
 		}
 	}
-	if k := s.Cmds[0].GetAlterTableCmd().Def.GetConstraint(); len(s.Cmds) == 1 && k.GetContype() == pg.ConstrType_CONSTR_FOREIGN && !k.SkipValidation &&
+	first := s.Cmds[0].GetAlterTableCmd()
+	if k := first.Def.GetConstraint(); len(s.Cmds) == 1 && first.Subtype == pg.AlterTableType_AT_AddConstraint && k.GetContype() == pg.ConstrType_CONSTR_FOREIGN && !k.SkipValidation &&
 		!table.InFamily() && a.schema.Undecided(table) && a.lives(d, k) {
 		a.t.Settles = append([]*topology.Table{table}, a.schema.WouldFollow(table)...)
 	}

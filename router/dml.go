@@ -74,13 +74,25 @@ func (a *reader) tells(table *topology.Table, event topology.TriggerEvents, set 
 
 // gives notes that column i of a new or updated row gets another value than its default: see topology.Drawn.
 func (a *reader) gives(table *topology.Table, i int) {
-	if i < 0 || a.bodies > 0 || !a.schema.Indexed {
+	if i < 0 || !a.schema.Indexed {
+		return
+	}
+	drawn := func(l *Lend) bool { return l.Sequence == table.Columns[i].Draws }
+	if a.bodies > 0 && slices.ContainsFunc(a.t.Lends, drawn) { // the function has taken the number from the column's sequence
 		return
 	}
 	for _, d := range a.schema.Compared(table, table.Columns[i].Name) {
-		if !slices.Contains(a.t.Gives, d) {
-			a.t.Gives, a.t.Tells = append(a.t.Gives, d), true
-		}
+		a.t.addGiven(d)
+	}
+}
+
+// addGiven adds an index to Template.Gives.
+func (t *Template) addGiven(d topology.Drawn) {
+	i := slices.IndexFunc(t.Gives, func(other topology.Drawn) bool { return other.Unique == d.Unique && other.Table == d.Table })
+	if i < 0 {
+		t.Gives, t.Tells = append(t.Gives, d), true
+	} else if d.Arbiter {
+		t.Gives[i].Arbiter = true
 	}
 }
 

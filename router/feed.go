@@ -66,6 +66,9 @@ func (f *Feed) Compares() bool { return f.merges }
 // Copies reports whether all shards get all rows.
 func (f *Feed) Copies() bool { return f.row.Template.Kind == All }
 
+// Reads gives Template.Reads of the statement that writes the rows.
+func (f *Feed) Reads() []TableRead { return f.row.Template.Reads }
+
 // Stays reports whether the rows go into a temporary or single table, which is on one shard.
 func (f *Feed) Stays() bool { return f.row.Template.Kind == Any }
 

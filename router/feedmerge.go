@@ -75,6 +75,9 @@ func (a *feeder) planMergeFeed(s *pg.MergeStmt) {
 func (a *feeder) makeMergeFeed(s *pg.MergeStmt) (*Feed, *Error) {
 	f := &Feed{sql: a.sql, given: a.t.Params, merges: true}
 	s = proto.Clone(s).(*pg.MergeStmt)
+	if !a.merging.nameScalar(s) {
+		return nil, unfed("a sub-query uses the name of its source", "Use the name of the source's column.")
+	}
 	if a.merging.number(f, s); len(f.Draws) > 0 && a.merging.whole(s) {
 		return nil, unfed("it uses the whole row of its source beside numbers from sequences", "Name the columns of the source.")
 	}
@@ -128,6 +131,31 @@ func (a *feeder) mergeOne(f *Feed, s *pg.MergeStmt) *Error {
 	}
 	f.row = &Query{Template: b.t, SQL: b.sql, Literals: b.lits}
 	return nil
+}
+
+// nameScalar puts the column in the place of the source's name, if the source is a function that returns scalars. The name of such a function is
+// its value, while the name of the sub-query that replaces it is a row. nameScalar returns false if a sub-query has the name, and may mean another thing by it.
+func (m *merging) nameScalar(s *pg.MergeStmt) (ok bool) {
+	source := s.SourceRelation
+	if fn := source.GetRangeFunction(); fn == nil || len(fn.Coldeflist) > 0 || len(m.columns) != 1 {
+		return true
+	}
+	hidden := m.columns[0].name == m.source || columnIndex(m.table, m.source) >= 0 // the name of a column comes first
+	isSource := func(n *pg.Node) bool {
+		fields := n.GetColumnRef().GetFields()
+		return len(fields) > 0 && fields[0].GetString_().GetSval() == m.source && (len(fields) == 1 && !hidden || len(fields) == 2 && fields[1].GetAStar() != nil)
+	}
+	ok, s.SourceRelation = true, nil
+	walkMessage(s.ProtoReflect(), func(n *pg.Node) {
+		ok = ok && (n.GetSubLink() == nil || !contains(n.GetSubLink().Subselect, isSource))
+	})
+	walkMessage(s.ProtoReflect(), func(n *pg.Node) {
+		if isSource(n) {
+			n.GetColumnRef().Fields = []*pg.Node{pg.MakeStrNode(m.source), pg.MakeStrNode(m.columns[0].name)}
+		}
+	})
+	s.SourceRelation = source
+	return ok
 }
 
 // from gives s with rows as its source. The columns keep their names.

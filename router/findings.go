@@ -15,6 +15,8 @@ type findings struct {
 	t    *Template
 	uses int // references to tables so far
 
+	copiesRead []*topology.Table // the reference tables that it reads, apart from the rows that it writes
+
 	refusal      *Error // the first one
 	drawRefusal  *Error // the refusal that goes away when the numbers of numbering.drawing are in the text
 	single       string // why several shards at once would not be exact, whatever the tables

@@ -166,6 +166,9 @@ func (a *reader) tableItem(v *pg.RangeVar, sc *scope) *item {
 		}
 		return named(rowset{open: true}, v.Alias, v.Relname)
 	}
+	if table.Kind == topology.Reference && !slices.Contains(a.copiesRead, table) {
+		a.copiesRead = append(a.copiesRead, table)
+	}
 	it, _ := a.base(table, v.Alias)
 	a.noteSpot(it, v)
 	return it

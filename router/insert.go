@@ -352,6 +352,11 @@ func (a *insertReader) onConflict(sc *scope) {
 	}
 	a.meet(c)
 	a.seek(c)
+	for i := range a.t.Gives {
+		if d := &a.t.Gives[i]; a.t.seeking == nil && a.table != nil && slices.Contains(a.schema.WithParts(a.table), d.Table) && isArbiter(c, d.Unique) {
+			d.Arbiter = true
+		}
+	}
 }
 
 // conflictUpdate reads DO UPDATE SET. The shard key may be set to what it is.

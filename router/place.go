@@ -134,6 +134,7 @@ func (a *placer) placeCopies(n *pg.Node) {
 		}
 	}
 	if a.diverges == "" {
+		a.readAlike(n)
 		return
 	}
 	if hint := a.replay(n); hint != "" {

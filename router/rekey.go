@@ -1,6 +1,7 @@
 package router
 
 import (
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -35,6 +36,10 @@ type Rekey struct {
 	// Insert takes the rows as an array of text. The other two take arrays of tables and ctids.
 	Insert, Update, Delete Numbered
 
+	// Default is a query for the SQL of the shard key's default, if the statement sets the key to DEFAULT. The caller puts the result into
+	// KeyDefault before it calls Reading.
+	Default, KeyDefault string
+
 	place string  // SQL of where a row is: the table that it is in, and its ctid
 	home  *Finder // finds the row with which one lives by its new key, nil if the key decides by itself
 }
@@ -42,10 +47,19 @@ type Rekey struct {
 // rowPlace stands for Rekey.place in Read, as each shard has its own.
 const rowPlace = "'" + finishMark + "place'"
 
+// keyDefault stands for Rekey.KeyDefault in Read.
+const keyDefault = "'" + finishMark + "default'"
+
+// defaultSQL gives the default of column %[2]s in table %[1]s, or else that of its domain.
+const defaultSQL = `SELECT COALESCE(pg_catalog.pg_get_expr(d.adbin, d.adrelid), pg_catalog.pg_get_expr(t.typdefaultbin, 0), 'NULL')
+FROM pg_catalog.pg_attribute a JOIN pg_catalog.pg_type t ON t.oid = a.atttypid
+	LEFT JOIN pg_catalog.pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
+WHERE a.attrelid = %[1]s::pg_catalog.regclass AND a.attname = %[2]s`
+
 // Reading gives the text that finds the rows. For each row that meets the condition it gives the row as text, its new key, the table that
 // holds it, and its ctid. read is Read, or Read with one more condition.
 func (r *Rekey) Reading(read string) Numbered {
-	return number(strings.Replace(read, rowPlace, r.place, 1))
+	return number(strings.NewReplacer(rowPlace, r.place, keyDefault, "("+r.KeyDefault+")").Replace(read))
 }
 
 // Numbered is a text whose parameters are numbered without gaps. The proxy's own arrays are the parameters behind them.
@@ -114,6 +128,10 @@ func (a *placer) movable(s *pg.UpdateStmt, r *rekeying) bool {
 			t.Name == r.table.KeyColumn() && r.to == nil && !a.settledEverywhere(assigned(t), false) {
 			return false
 		}
+		if key := &r.table.Columns[r.table.Key]; t.Name == key.Name && assigned(t).GetSetToDefault() != nil &&
+			(key.Sequence || key.Default == topology.Volatile || key.Default == topology.Stable) {
+			return false
+		}
 	}
 	for _, n := range s.ReturningList {
 		if contains(n, func(n *pg.Node) bool { return isSubLink(n) || strings.HasPrefix(columnName(n), "old.") }) { // a new row has no old one
@@ -149,6 +167,9 @@ func (t *Template) Rekey(sql string) (*Rekey, *Error) {
 	name := identifier(w.name)
 	r := &Rekey{Table: t.rekey.table, home: t.rekey.home, place: name + ".tableoid::pg_catalog.text, " + name + ".ctid::pg_catalog.text"}
 	r.Read = w.text(w.read())
+	if w.defaults {
+		r.Default = fmt.Sprintf(defaultSQL, topology.Literal(r.Table.SQL()), topology.Literal(r.Table.KeyColumn()))
+	}
 	r.Insert, r.Update, r.Delete = number(w.text(w.insert())), number(w.text(w.update())), number(w.text(w.delete()))
 	if w.failed {
 		return nil, changedKey(r.Table)
@@ -158,10 +179,11 @@ func (t *Template) Rekey(sql string) (*Rekey, *Error) {
 
 // rekeyWriter writes the texts of a Rekey.
 type rekeyWriter struct {
-	s      *pg.UpdateStmt
-	table  *topology.Table
-	name   string // by which the statement calls its table
-	failed bool
+	s        *pg.UpdateStmt
+	table    *topology.Table
+	name     string // by which the statement calls its table
+	failed   bool
+	defaults bool // the statement sets the shard key to DEFAULT
 }
 
 func (w *rekeyWriter) text(n *pg.Node) string {
@@ -178,7 +200,11 @@ func (w *rekeyWriter) read() *pg.Node {
 	s := n.GetSelectStmt()
 	for _, set := range w.s.TargetList {
 		if t := set.GetResTarget(); t.Name == w.table.KeyColumn() {
-			s.TargetList[1].GetResTarget().Val.GetTypeCast().Arg.GetTypeCast().Arg = assigned(t)
+			key := assigned(t)
+			if w.defaults = key.GetSetToDefault() != nil; w.defaults {
+				key = exprOf(keyDefault)
+			}
+			s.TargetList[1].GetResTarget().Val.GetTypeCast().Arg.GetTypeCast().Arg = key
 		}
 	}
 	s.FromClause = []*pg.Node{{Node: &pg.Node_RangeVar{RangeVar: w.relation()}}}
@@ -219,7 +245,11 @@ func (w *rekeyWriter) insert() *pg.Node {
 		values = append(values, name+"."+identifier(c.Name))
 		given = append(given, v)
 	}
-	n := parsed("INSERT INTO t (" + strings.Join(columns, ", ") + ") OVERRIDING SYSTEM VALUE SELECT " + strings.Join(values, ", ") + " FROM " + textRows(w.table) + " AS " + name)
+	list := "" // all columns may get their defaults
+	if len(columns) > 0 {
+		list = "(" + strings.Join(columns, ", ") + ")"
+	}
+	n := parsed("INSERT INTO t " + list + " OVERRIDING SYSTEM VALUE SELECT " + strings.Join(values, ", ") + " FROM " + textRows(w.table) + " AS " + name)
 	s := n.GetInsertStmt()
 	for i, v := range given {
 		if v != nil {

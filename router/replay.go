@@ -12,12 +12,14 @@ import (
 	"shardproxy/topology"
 )
 
-// Replay runs a statement that writes a reference table and would do something else on each shard, for example because of now() or random().
+// Replay runs a statement that writes a reference table and would do something else on each shard, for example because of now() or random(), or of
+// the rows that it reads.
 // One shard runs it. The others are given the rows that it wrote there.
 type Replay struct {
 	First  Numbered // gives each row as text behind the columns of the client's RETURNING
 	Others Numbered // takes these rows as an array of text
-	Lock   string   // SQL that each shard runs first, or ""
+	Table  *topology.Table
+	Lock   string // SQL that each shard runs first, or ""
 }
 
 // Guards reports whether the table has triggers, which must not fire on the other shards for the rows that these are given.
@@ -53,6 +55,29 @@ func (a *placer) replay(n *pg.Node) (hint string) {
 	}
 	a.t.replayed = table
 	return ""
+}
+
+// TableRead is a reference table that a write of reference tables reads. Each shard has a snapshot of its own, so the shards may see different rows.
+type TableRead struct {
+	Table   *topology.Table
+	Written bool // the statement may also change it
+}
+
+// readAlike plans a write of reference tables that does the same on every shard, provided that all shards read the same rows. A Replay reads them
+// once. Without a Replay, the executor has to make sure of Template.Reads.
+func (a *placer) readAlike(n *pg.Node) {
+	if len(a.copiesRead) == 0 || a.refusal != nil {
+		return
+	}
+	written := a.schema.Referring(a.copies)
+	for _, table := range a.copiesRead {
+		a.t.Reads = append(a.t.Reads, TableRead{table, slices.Contains(written, table)})
+	}
+	slices.SortFunc(a.t.Reads, func(x, y TableRead) int { return strings.Compare(x.Table.SQL(), y.Table.SQL()) }) // the order of their locks
+	// A primary key does not cover child tables.
+	if table := a.copies[0]; len(stored(table)) > 0 && (table.Partitioned || !a.hasChildren(table)) {
+		a.replay(n)
+	}
 }
 
 // keepsPrimary reports whether the primary key finds the rows on the other shards that a statement with this SET list has changed.
@@ -129,7 +154,7 @@ func (t *Template) Replay(sql string) (*Replay, *Error) {
 	if !ok {
 		return nil, &Error{Code: codeNotSupported, Message: "the statement cannot be written anew for its table's other copies", Hint: "Give the values in the statement."}
 	}
-	return &Replay{First: number(first), Others: number(others), Lock: lock}, nil
+	return &Replay{Table: table, First: number(first), Others: number(others), Lock: lock}, nil
 }
 
 // joinOld joins each row of an UPDATE with its version from before the statement. It gives the column for RETURNING that has both versions, as an array of texts.

@@ -93,6 +93,7 @@ type Template struct {
 	Hides     bool              // it runs code that may do so, or that may end the transaction
 	Errands   []string          // blocks of PL/pgSQL that change functions of triggers on all shards, before the statement can run: see errand.go
 	Tables    []*topology.Table
+	Reads     []TableRead // All: only the rows of these tables could make the statement differ between shards
 
 	Tx      TxStmt
 	Set     SetStmt

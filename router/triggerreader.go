@@ -96,6 +96,9 @@ func (b *triggerReader) judge(p *placer, s *step) {
 	switch stays := b.stays(p); {
 	case stays && (!s.built || b.of.Kind == topology.Single && b.schema.OnlySingle(b.r.schema)):
 		b.reads = append(b.reads, p.t.Tables...)
+		for _, d := range p.t.Gives {
+			b.outer.t.addGiven(d)
+		}
 		if b.builds && len(p.t.Tables) > 0 {
 			b.refuse("it uses "+quoteName(p.t.Tables[0].Name)+" behind SQL that it has built, which may have written it", "Move that query to the front.")
 		}

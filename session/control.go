@@ -276,7 +276,7 @@ func (s *Control) RunOnLanes(sql string) error {
 	}
 	var failed error
 	for _, l := range slices.Clone(s.Lanes) {
-		if err := s.answers.Receive(l); err != nil && failed == nil {
+		if err := s.answers.ReceiveNoticed(l, sql == FireDeferred); err != nil && failed == nil {
 			failed = err
 		}
 	}

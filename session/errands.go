@@ -16,6 +16,8 @@ type Errand struct {
 	Told  []byte
 	Depth int
 	Owner string // see Statement.Owner
+
+	OfStatement bool // its trigger is FOR EACH STATEMENT
 }
 
 // changeTriggers has all shards change the functions of triggers that a statement fires, and plans the statement again.

@@ -94,6 +94,7 @@ type Lane struct {
 
 	taken, UsedIn, JoinedIn uint64 // numbers of the rounds in which the session got the backend, used it last, and began the transaction on it
 
+	answers uint32       // how many answers have ended: see Firings
 	Notices bool         // the client gets the notices of the proxy's own statements
 	Silent  bool         // the client gets no ParameterStatus of this backend
 	Copied  *CopyNotices // takes the notices at the end of COPY FROM over several shards
@@ -167,6 +168,7 @@ func (l *Lane) Await(r Reply) { l.Expect = append(l.Expect, r) }
 
 func (l *Lane) pop() {
 	l.Next++
+	l.answers++
 	if l.Next == len(l.Expect) {
 		l.Expect, l.Next, l.drawn = l.Expect[:0], 0, l.drawn[:0]
 	}

@@ -19,6 +19,9 @@ type PulledRows struct {
 	Rows    int
 	Gives   string // what the rows are, for error messages: router.Input.Gives
 	Bounds  *PullBounds
+
+	// Spill, if set, takes the rows that have come so far before the next one would exceed Bounds. Then they are dropped, and Bounds counts from zero.
+	Spill func() error
 }
 
 // PullBounds limits the rows and bytes that a statement collects, over all its inputs.
@@ -93,6 +96,13 @@ func (p *PulledRows) Add(body []byte) error {
 	b := p.Bounds
 	if b.Full {
 		return nil
+	}
+	if p.Spill != nil && p.Rows > 0 && (b.Bytes+len(body) > b.BytesMax || b.rows >= b.RowsMax) {
+		if err := p.Spill(); err != nil {
+			b.Full = true
+			return err
+		}
+		p.Columns, p.Rows, b.Bytes, b.rows = nil, 0, 0, 0
 	}
 	p.Rows++
 	b.rows++

@@ -163,9 +163,13 @@ func (s *Answers) Answer(l *Lane) error {
 				s.KeepNotification(l, m)
 			case bytes.Contains(m, crashNotice): // the connection ends next, and the client gets an error if that concerns it
 			case l.Copied != nil:
-				l.Copied.take(m)
-			case l.Notices || dst != nil && stop != stopsQuiet:
+				if !s.repeatsNotice(l, m) {
+					l.Copied.take(m)
+				}
+			case want == ExecuteReply && dst != nil: // in a pipeline, Stmt may be of a later statement
 				s.Client.Write(m)
+			case l.Notices || dst != nil && stop != stopsQuiet:
+				s.PassNotice(l, m)
 			}
 		case 'G':
 			l.pushed = false // during COPY a server ignores Flush

@@ -27,6 +27,7 @@ type Statement struct {
 	Alike      bool                 // it does the same on every shard, as a write of a reference table does
 	Moves      bool                 // it moves rows to other shards
 	Cascades   bool                 // it writes a reference table, and foreign keys may change other rows with it: see sparingCopies
+	Sparing    bool                 // sparingCopies has turned its setting on
 	Trusts     bool                 // it runs behind a savepoint without telling the keys that it refers to: see settler.trusting
 	Recalled   bool                 // its shard is a remembered one, and it needs that savepoint: see Planner.Recall
 	Brought    bool                 // keys were brought for which foreign keys wait: see checkKeys
@@ -52,9 +53,10 @@ type Statement struct {
 	Owner   string      // the role with which PostgreSQL would run the current errand; "": the session's role
 	Assumed bool        // the backends take that role: see Backends.AssumeRole
 
-	Errands []Errand // what triggers have told the proxy to do
-	Once    *Lane    // the one whose triggers FOR EACH STATEMENT count
-	Depth   int      // how many errands have led to what triggers tell now
+	Errands []Errand          // what triggers have told the proxy to do
+	Once    *Firings          // what triggers FOR EACH STATEMENT have done; nil: nothing yet
+	Tables  []*topology.Table // the tables that it uses, if it runs on several shards
+	Depth   int               // how many errands have led to what triggers tell now
 
 	Borrows bool           // its shard is lent numbers of sequences: see across/lend.go
 	Lent    []*LentNumbers // these

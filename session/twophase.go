@@ -124,7 +124,7 @@ func (c *committingLane) Send(sql string) {
 }
 
 func (c *committingLane) Receive() transaction.Answer {
-	err := c.s.answers.Receive(c.l)
+	err := c.s.answers.ReceiveNoticed(c.l, true) // PREPARE TRANSACTION fires deferred triggers
 	var refusal *ServerError
 	errors.As(err, &refusal)
 	_, lost := err.(*LaneError)
@@ -154,10 +154,10 @@ func (s *Control) asLoginUser(lanes []*Lane) error {
 	if !changed {
 		return nil
 	}
-	for _, sql := range []string{"SET CONSTRAINTS ALL IMMEDIATE", "RESET SESSION AUTHORIZATION", "RESET ROLE"} {
+	for _, sql := range []string{FireDeferred, "RESET SESSION AUTHORIZATION", "RESET ROLE"} {
 		for _, l := range lanes {
 			l.Query(sql, QueryHidden)
-			if err := s.answers.Receive(l); err != nil {
+			if err := s.answers.ReceiveNoticed(l, sql == FireDeferred); err != nil {
 				return err
 			}
 		}

@@ -13,6 +13,8 @@ type Drawn struct {
 	Table  *Table
 	Unique *Unique
 	Column string
+
+	Arbiter bool // in a plan: ON CONFLICT looks for a row in the index, but only on the shard of the new row
 }
 
 // WatchPrefix begins the name of that trigger.
@@ -30,7 +32,7 @@ func (t *Table) Drawn() (list []Drawn) {
 	for i := range t.Uniques {
 		if u := &t.Uniques[i]; t.lacksKey(u) {
 			if c := t.drawnColumn(u); c != nil {
-				list = append(list, Drawn{t, u, c.Name})
+				list = append(list, Drawn{Table: t, Unique: u, Column: c.Name})
 			}
 		}
 	}
