@@ -53,9 +53,8 @@ func (s *Finisher) Run(ctx context.Context, w *Finishing) error {
 		w.known = false
 	}
 	if plan.Exceeds {
-		denied := s.Stmt.Denied
-		defer func() { s.Stmt.Denied = denied }()
-		err = s.checkPrivileges(w)
+		err = s.several.checkPrivileges(w.First, w)
+		defer s.Stmt.Deny(errGatheredRights)()
 	}
 	if err == nil {
 		err = s.describeFinish(w)

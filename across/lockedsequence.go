@@ -79,6 +79,7 @@ func (q *lockedSequence) take(n int) ([]int64, error) {
 
 // setLocked sets the locked sequences to the last numbers that were taken.
 func (s *Sequences) setLocked(ctx context.Context) error {
+	defer s.Stmt.Deny(errLockedRights)()
 	for _, q := range s.locked {
 		if _, err := s.askHomeInside(ctx, fmt.Sprintf("SELECT pg_catalog.setval(%s, %d, %t)", backend.Literal(q.name), q.last, q.called)); err != nil {
 			return err
@@ -86,6 +87,9 @@ func (s *Sequences) setLocked(ctx context.Context) error {
 	}
 	return nil
 }
+
+var errLockedRights = wire.Errorf(wire.CodeFeatureNotSupported, "COPY takes numbers from a sequence that its transaction has locked, and the role may not set that sequence").
+	WithHint("Commit before the COPY, or grant UPDATE on the sequence.")
 
 // takeNumbers draws n numbers from one sequence.
 func (s *Sequences) takeNumbers(ctx context.Context, of router.Draw, n int) ([]int64, error) {

@@ -24,7 +24,6 @@ var rightsSample = []string{"22_gather", "28_update_key", "36_unique", "38_forei
 var furtherRefusals = regexp.MustCompile(strings.Join([]string{
 	"cannot change its shard: the table has row level security",
 	"has tables under row security, where its owner may see other rows",
-	"the role may not set that sequence",
 }, "|"))
 
 // TestCorpusWithFewRights runs the corpus as applications are deployed: the owner changes the schema, and a role with few rights does all else. The second
@@ -112,7 +111,7 @@ func (d *clerkDiffer) newSchema() {
 func (d *clerkDiffer) grantIn(schema string) {
 	d.both("GRANT USAGE ON SCHEMA " + schema + " TO " + clerk)
 	d.both("ALTER DEFAULT PRIVILEGES IN SCHEMA " + schema + " GRANT SELECT, INSERT, UPDATE, DELETE ON TABLES TO " + clerk)
-	d.both("ALTER DEFAULT PRIVILEGES IN SCHEMA " + schema + " GRANT USAGE, SELECT ON SEQUENCES TO " + clerk)
+	d.both("ALTER DEFAULT PRIVILEGES IN SCHEMA " + schema + " GRANT ALL ON SEQUENCES TO " + clerk) // functions need UPDATE
 }
 
 func (d *clerkDiffer) both(sql string) {
@@ -166,13 +165,21 @@ func (d *clerkDiffer) compare(e *entry) bool {
 	return true
 }
 
+var referencedKey = regexp.MustCompile(`Key \(.*\) is still`)
+
 // compareAnswers runs an entry on both servers, and reports whether it has failed. A statement that the proxy refuses is left out on the plain server.
 func (d *clerkDiffer) compareAnswers(e *entry) (failed bool) {
 	got := d.run(d.proxy, e)
 	_, failed = got.failed()
 	line, refused := got.refusal()
 	if !refused {
-		if diff := cmp.Diff(d.run(d.plain, e).lines, got.lines); diff != "" {
+		want := d.run(d.plain, e).lines
+		if line, _ := got.failed(); strings.Contains(line, `detail="Key is still referenced`) { // the proxy may hide a key, but never show more
+			for i := range want {
+				want[i] = referencedKey.ReplaceAllString(want[i], "Key is still")
+			}
+		}
+		if diff := cmp.Diff(want, got.lines); diff != "" {
 			d.report(e, "(-plain +proxy)\n"+diff)
 		}
 		return failed

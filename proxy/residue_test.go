@@ -105,6 +105,16 @@ func TestSettingOfCodeFollowsItsSession(t *testing.T) {
 	c.want(keys.Replace("INSERT INTO by_trigger VALUES (K1, 'a'), (K2, 'b')"), "E:0A000 Z:I")
 	c.want("SELECT v FROM by_trigger WHERE v IN ('a', 'b')", "T C:SELECT 0 Z:I")
 	c.wantOnAll("a refusal", org, "8")
+
+	// The commit in two phases resets the role on its backends.
+	for _, script := range []struct{ sql, commit string }{{"SELECT 1", "C:COMMIT Z:I"}, {"SET ROLE plain", "E:0A000 Z:I"}} {
+		c.query("SET ROLE lent")
+		c.query("BEGIN")
+		c.query(keys.Replace("INSERT INTO by_local VALUES (K1, '1'), (K2, '1')"))
+		c.query(on2 + "SELECT run('" + script.sql + "')")
+		c.want("COMMIT", script.commit)
+		c.wantOnAll("a commit in two phases", "current_user", "lent")
+	}
 	k.atRest()
 }
 

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
 	"strings"
@@ -100,6 +101,26 @@ func (s *Residue) Agree() error {
 	}
 	return nil
 }
+
+// beforeRoleReset is called before the commit in two phases resets the role on its backends. Afterwards nothing tells whether a role that code has
+// taken would outlive the transaction. So that is an error.
+func (s *Residue) beforeRoleReset() error {
+	if e := s.expected.Residue; e == nil || !e.Unnamed && !slices.ContainsFunc(e.Settings, isRole) {
+		return nil
+	}
+	if err := s.read(s.unread()); err != nil {
+		return err
+	}
+	for name, value := range s.expected.latest {
+		if old, _ := s.parameters.Settings.Get(name); isRole(name) && s.expected.Lasting && value != cmp.Or(old, "none") {
+			return wire.Errorf(wire.CodeFeatureNotSupported, "a trigger or function has changed the role in a transaction that writes on several shards").
+				WithHint("Have the client send SET ROLE, or write SET LOCAL ROLE in the function, without EXECUTE.")
+		}
+	}
+	return nil
+}
+
+func isRole(name string) bool { return name == "role" || name == "session_authorization" }
 
 // settle reads what the transaction has left, before its backends go back to their pools. The next statement reports an error.
 func (s *Residue) settle() {
@@ -219,7 +240,7 @@ func (s *Residue) settingsSQL(l *Lane) string {
 	var names []string
 	listed := want.Unnamed
 	for _, name := range want.Settings {
-		if _, set := have.Get(name); set || strings.Contains(name, ".") || name == "role" || name == "session_authorization" {
+		if _, set := have.Get(name); set || strings.Contains(name, ".") || isRole(name) {
 			names = append(names, backend.Literal(name))
 		} else {
 			listed = true
@@ -259,6 +280,7 @@ func (s *Residue) take(l *Lane, rows [][]string, changed *changedSettings) error
 		switch name, value := row[1], row[2]; row[0] {
 		case "setting":
 			ours := strings.HasPrefix(name, "shardproxy.") || strings.HasPrefix(name, "transaction_") || router.SkipsTriggers(name, value) != nil
+			ours = ours || isRole(name) && l.Conn.Settings == nil // the commit in two phases has reset the role
 			if e := (backend.Setting{Name: name, Value: value}); !ours && value != s.valueBefore(l, name) && !slices.Contains(*changed, e) {
 				*changed = append(*changed, e)
 			}

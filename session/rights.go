@@ -1,6 +1,8 @@
 package session
 
 import (
+	"cmp"
+
 	"shardproxy/backend"
 	"shardproxy/wire"
 )
@@ -12,13 +14,22 @@ func (s *Conversation) RewordDenied(e *wire.Error) bool {
 	if refusal == nil && s.Stmt.Borrows && e.File == "sequence.c" {
 		refusal = errLentRights
 	}
-	if refusal == nil || e.Code != wire.CodeInsufficientPrivilege {
+	// A policy or a trigger denies the proxy what it would deny the client's statement.
+	same := refusal == s.Stmt.Denied && s.Stmt.Owner == "" && (e.Routine != "aclcheck_error" && e.File != "sequence.c" || e.Where != "")
+	if refusal == nil || e.Code != wire.CodeInsufficientPrivilege || same {
 		return false
 	}
 	reason := e.Message
 	*e = *refusal
 	e.Detail = "The shard says: " + reason + "."
 	return true
+}
+
+// Deny sets Statement.Denied, unless that is set already, and returns the function that undoes this.
+func (t *Statement) Deny(refusal *wire.Error) (undo func()) {
+	before := t.Denied
+	t.Denied = cmp.Or(before, refusal)
+	return func() { t.Denied = before }
 }
 
 var errLentRights = wire.Errorf(wire.CodeFeatureNotSupported, "a function takes numbers from a sequence, and the role may not set that sequence on the function's shard").

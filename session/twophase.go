@@ -30,6 +30,10 @@ func (l *Lane) turn() int {
 
 // commitTwoPhase commits on all backends that have written, or on none.
 func (s *Control) commitTwoPhase(ctx context.Context) error {
+	if err := s.residue.beforeRoleReset(); err != nil {
+		_ = s.Rollback()
+		return err
+	}
 	var writers, readers []*Lane
 	for _, l := range s.Lanes {
 		switch {

@@ -6,9 +6,9 @@ import (
 	"shardproxy/wire"
 )
 
-// checkPrivileges has a shard check the privileges that the statement itself needs, for a Finish whose texts need others (router.Finish.Exceeds).
-// If one of these texts is denied afterwards, PostgreSQL would have answered: the client gets a refusal.
-func (s *Finisher) checkPrivileges(w *Finishing) error {
+// checkPrivileges has a shard check the privileges that the statement itself needs, where the proxy's texts for it need others.
+// If one of these texts is denied afterwards, PostgreSQL would have answered: see session.Statement.Denied.
+func (s *sender) checkPrivileges(l *session.Lane, w *Finishing) error {
 	const explain = "EXPLAIN "
 	st := &backend.Statement{SQL: explain + w.SQL}
 	if w.declare != "" {
@@ -26,14 +26,11 @@ func (s *Finisher) checkPrivileges(w *Finishing) error {
 	if err != nil {
 		return AsProtocol(err)
 	}
-	l := w.First
 	s.Answers.SendParse(l, st, session.ParseHidden)
 	l.Pulls, l.Restore = nil, func(e *wire.Error) { e.Position = max(e.Position-len(explain), 0) }
 	l.RunOwn("", rest, session.ExecutePull) // its rows are dropped
 	err = s.Answers.Receive(l)
-	if l.Restore = nil; err == nil && s.Stmt.Denied == nil {
-		s.Stmt.Denied = errGatheredRights
-	}
+	l.Restore = nil
 	return err
 }
 
