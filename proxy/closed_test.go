@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"shardproxy/changes/slots"
 	"shardproxy/cluster"
 	"shardproxy/fence"
 	"shardproxy/globalindex"
@@ -94,6 +95,19 @@ func (k *kit) buildUniques() {
 	}
 }
 
+// installStreams makes the tables for streams of changes.
+func (k *kit) installStreams() {
+	k.t.Helper()
+	for shard := range kitShards {
+		if err := slots.Install(k.t.Context(), k.as("keeper", shard)); err != nil {
+			k.t.Fatal(err)
+		}
+	}
+	if err := k.srv.Schema.Reload(k.t.Context()); err != nil {
+		k.t.Fatal(err)
+	}
+}
+
 // TestOursIsClosed: on a new cluster, roles with few rights work as on one PostgreSQL, and get at nothing of ours.
 func TestOursIsClosed(t *testing.T) {
 	k := newFewRolesKit(t, "ALTER DEFAULT PRIVILEGES FOR ROLE boss GRANT TRIGGER ON TABLES TO stranger")
@@ -103,6 +117,7 @@ func TestOursIsClosed(t *testing.T) {
 		}
 	})
 	k.buildUniques()
+	k.installStreams()
 	boss := k.connectAs("boss")
 	boss.does(fewRolesTables)
 	boss.does("CREATE MATERIALIZED VIEW mails AS SELECT email FROM users")
@@ -122,6 +137,9 @@ func TestOursIsClosed(t *testing.T) {
 
 	guest.want("DROP TABLE projects CASCADE", "E:42501 Z:I")
 	boss.does("DROP TABLE likes, pins, projects")
+	if n := k.count(0, "SELECT 1 FROM shardproxy.stream_tables WHERE table_name = 'likes' AND until ? 's3'"); n != 1 {
+		t.Errorf("stream_tables has %d rows for the table that was dropped, want 1", n)
+	}
 }
 
 // TestUpgradeClosesOurs: the proxy works on shards of the version without a secret, and Build closes them while sessions are logged in.
@@ -131,6 +149,7 @@ func TestUpgradeClosesOurs(t *testing.T) {
 		t.Fatal(err)
 	}
 	k := newFewRolesKit(t, string(open))
+	k.installStreams()
 	boss := k.connectAs("boss")
 	boss.does(fewRolesTables)
 	boss.does("CREATE MATERIALIZED VIEW mails AS SELECT email FROM users")
