@@ -225,6 +225,15 @@ func (a *applier) commit(ctx context.Context, lsn LSN) error {
 	}
 	const set = "UPDATE shardproxy.progress SET lsn = $1::pg_lsn, updated_at = now() WHERE name = $2 AND lsn = $3::pg_lsn"
 	a.send(set, expectation{missing: ErrTakenOver}, []byte(lsn.String()), []byte(a.mover.name), []byte(a.durable.String()))
+	if err := a.end(); err != nil {
+		return err
+	}
+	a.durable = lsn
+	return nil
+}
+
+// end commits the transaction.
+func (a *applier) end() error {
 	// Read all results before the commit is sent: for the server, an update that finds no row is no error.
 	if err := a.drain(0); err != nil {
 		return err
@@ -236,6 +245,5 @@ func (a *applier) commit(ctx context.Context, lsn LSN) error {
 		return err
 	}
 	a.inTransaction, a.changes, a.bytes = false, 0, 0
-	a.durable = lsn
 	return nil
 }

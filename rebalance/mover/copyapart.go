@@ -176,7 +176,7 @@ func (a *apart) check(ctx context.Context, identity [][]byte) error {
 		same = same && equalValue(was[i], is[i])
 	}
 	if same || isHidden {
-		return ErrTaken{a.table.TableName, a.met}
+		return ErrTaken{Table: a.table.TableName, err: a.met}
 	}
 	return nil
 }

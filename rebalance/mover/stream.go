@@ -66,6 +66,7 @@ type Stream struct {
 
 	// By table: up to which position updates are applied one by one (careful), and changes behind savepoints (apart). Only Run uses them.
 	careful, apart map[int]LSN
+	released       stall // the last one for which the outdated copies were released (release.go). Only Run uses it
 
 	mu       sync.Mutex
 	progress chan struct{} // closed and replaced when applied has grown or the stream has ended
@@ -97,7 +98,12 @@ func (s *Stream) Run(ctx context.Context) error {
 	began := time.Now()
 	var err error
 	for again := true; again; {
-		err = s.run(ctx)
+		err = s.run(ctx, s.apply)
+		if released, failed := s.releaseFor(ctx, err); released {
+			continue
+		} else if failed != nil {
+			err = failed
+		}
 		var missed errMissed
 		var met errMet
 		var taken ErrTaken
@@ -125,6 +131,29 @@ func (s *Stream) Run(ctx context.Context) error {
 	return err
 }
 
+// releaseFor releases the outdated copies if err says that the stream waits for a unique value, unless it has done so at this position already.
+func (s *Stream) releaseFor(ctx context.Context, err error) (released bool, _ error) {
+	var taken ErrTaken
+	if !errors.As(err, &taken) {
+		return false, nil
+	}
+	now := stall{durable: LSN(s.durable.Load()), at: taken.at}
+	if now == s.released {
+		return false, nil
+	}
+	err = s.run(ctx, func(ctx context.Context, in *queue, a *applier, _ *replication) error {
+		return a.release(ctx, in, now.at)
+	})
+	if !errors.Is(err, errReleased) {
+		return false, err
+	}
+	s.released = now
+	return true, nil
+}
+
+// consumer takes the changes of one run from the queue.
+type consumer func(ctx context.Context, in *queue, a *applier, rep *replication) error
+
 func (s *Stream) begin() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -141,7 +170,7 @@ func (s *Stream) end(err error) {
 	s.progress = make(chan struct{})
 }
 
-func (s *Stream) run(ctx context.Context) error {
+func (s *Stream) run(ctx context.Context, consume consumer) error {
 	m := s.mover
 	target, replica, err := m.writer(ctx, Target)
 	if err != nil {
@@ -204,7 +233,7 @@ func (s *Stream) run(ctx context.Context) error {
 	s.durable.Store(uint64(p.lsn))
 	out := newQueue(queueBytes)
 	r := &receiver{mover: m, tables: tables, shape: now, relations: map[uint32]*relation{}, resolve: m.resolver(now), out: out, skipped: &s.skipped, homes: found, stopAt: s.options.StopAt}
-	return s.pump(ctx, rep, r, a)
+	return s.pump(ctx, rep, r, a, consume)
 }
 
 // closeWriter ends a session without waiting for a server that does not answer.
@@ -215,7 +244,7 @@ func closeWriter(conn *pgx.Conn) {
 }
 
 // pump runs the three goroutines of a stream. When one of them ends, it ends the others.
-func (s *Stream) pump(ctx context.Context, rep *replication, r *receiver, a *applier) error {
+func (s *Stream) pump(ctx context.Context, rep *replication, r *receiver, a *applier, consume consumer) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return rep.report(ctx) })
 	g.Go(func() error {
@@ -230,7 +259,7 @@ func (s *Stream) pump(ctx context.Context, rep *replication, r *receiver, a *app
 	})
 	g.Go(func() error {
 		a.start(ctx)
-		return s.apply(ctx, r.out, a, rep)
+		return consume(ctx, r.out, a, rep)
 	})
 	return g.Wait()
 }

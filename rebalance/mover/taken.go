@@ -15,7 +15,7 @@ import (
 // While rows move, a value that is unique over all shards can go from one row to another. An example: row A is on its way to the target with a value that row B on
 // the target has got since. Then A has given up the value on the source already, but that change has not come in the stream yet. So A is left out, and is
 // doubtful until that change comes and inserts it (replace.go). If the source still has A with the value, B must be a copy by another move, and B's own
-// change is still to come. Then the step is tried again.
+// change is still to come. Then the stream makes way for the other one (release.go), and tries again.
 
 const (
 	// takenPatience is how long Run tries again while a row on the target still has the value.
@@ -29,6 +29,7 @@ const (
 type ErrTaken struct {
 	Table topology.TableName
 	err   error // the target's error
+	at    LSN   // the commit record of the row's transaction; 0: the row is one of the first copy
 }
 
 func (e ErrTaken) Error() string {
@@ -71,7 +72,7 @@ func (a *applier) applyApart(ctx context.Context, c *change) error {
 		return err
 	}
 	if same {
-		return ErrTaken{c.table.TableName, met.err}
+		return ErrTaken{Table: c.table.TableName, err: met.err, at: c.lsn}
 	}
 	if c.identity != nil { // delete the earlier version of the row, because the next change may have another identity
 		a.trust(c.table, c.identity)
