@@ -42,6 +42,8 @@ type Entries struct {
 	Unhashed []Values                      // a shard has to hash them first
 	Hashes   map[string][]topology.KeyHash // what it has answered, by Values.Key
 
+	loose bool // a value has no entry, or may have several rows: a copy with that value can be on a shard that the entries lead to
+
 	Finds   bool // the entries are wanted to find rows that are there, which a plan with Env.Asks finds without them
 	Unclear bool // a value cannot be hashed here: the statement has to be planned with Env.Asks
 	Unread  bool // nor can a parameter that a shard key is compared with: it has to be planned with Env.Blind
@@ -72,6 +74,7 @@ type lookup struct {
 	Finder
 	values []keySet           // of each column of the index
 	hashed map[int]*hashQuery // the columns whose values only a shard can hash: their values are nil
+	late   bool               // the constraint is deferrable: a shard takes a copy beside a row with the same values
 }
 
 // placesMax bounds the combinations of values that are looked up in an index of several columns. With more, all shards are asked.
@@ -132,7 +135,7 @@ func (a *placer) findByIndex(reach []map[*node]bool) {
 
 // lookupBy gives the lookup of a table's rows by an index. It is nil if their values there are not known, or if the index may lack some of the rows.
 func (a *placer) lookupBy(r *relation, u *topology.Unique) *lookup {
-	l := &lookup{Finder: Finder{a.schema.Entries(r.table, u), r.table}, values: make([]keySet, len(u.Columns)), hashed: map[int]*hashQuery{}}
+	l := &lookup{Finder: Finder{a.schema.Entries(r.table, u), r.table}, values: make([]keySet, len(u.Columns)), hashed: map[int]*hashQuery{}, late: u.Late}
 	if l.Entries == nil {
 		return nil
 	}
@@ -176,6 +179,7 @@ func (l *lookup) route(snap *topology.Snapshot, a *Args, dst []topology.ShardID,
 		a.Entries.Unclear = a.Entries.Unclear || len(a.Entries.Unhashed) == 0
 		return dst, LookUp
 	}
+	a.Entries.loose = a.Entries.loose || l.late
 	var unknown *Error
 	for _, place := range places {
 		if dst, err = l.owners(snap, a, place, dst, from); err == LookUp {
@@ -198,6 +202,7 @@ func (f *Finder) owners(snap *topology.Snapshot, a *Args, place int64, dst []top
 		a.Entries.Wanted = append(a.Entries.Wanted, e)
 		return dst, LookUp
 	}
+	a.Entries.loose = a.Entries.loose || len(keys) == 0 || f.Entries.RepeatsEntries()
 	for _, key := range keys {
 		if snap.Held(key) && !a.IgnoresHold {
 			return dst, Held
@@ -206,6 +211,25 @@ func (f *Finder) owners(snap *topology.Snapshot, a *Args, place int64, dst []top
 		dst = addShard(dst, from, snap.Owner(key))
 	}
 	return dst, nil
+}
+
+// avoidCopies is for a statement that entries have led to one shard or none, in dst[from:]. Its text has no condition on the shard key. So while key ranges move,
+// it may find an outdated copy of a row there. A statement for several shards leaves copies out (Template.Owned), so it gets a second shard.
+func avoidCopies(snap *topology.Snapshot, dst []topology.ShardID, from int) []topology.ShardID {
+	if len(dst) == from {
+		for id := range topology.ShardID(len(snap.Shards)) {
+			if len(snap.Foreign(id)) == 0 && snap.Shards[id].State != topology.ShardJoining {
+				return append(dst, id)
+			}
+		}
+		dst = append(dst, 0)
+	}
+	for id := topology.ShardID(0); len(dst) == from+1 && len(snap.Foreign(dst[from])) > 0; id++ { // a move has two shards, so there is another one
+		if snap.Shards[id].State != topology.ShardJoining {
+			dst = addShard(dst, from, id)
+		}
+	}
+	return dst
 }
 
 // places gives the hashes of the values, as globalindex makes them by hash_record_extended. It returns false if a value is not known.

@@ -263,6 +263,9 @@ func (t *Template) route(snap *topology.Snapshot, a *Args, dst []topology.ShardI
 	} else if t.unfed != nil && a.Entries != nil && a.Entries.Met != nil {
 		return dst, t.unfed
 	} else {
+		if a.Entries != nil {
+			a.Entries.loose = false
+		}
 		for _, set := range t.keys {
 			if dst, err = t.routeSet(snap, a, set, dst, from); err != nil {
 				if err == LookUp && a.Entries != nil {
@@ -270,6 +273,9 @@ func (t *Template) route(snap *topology.Snapshot, a *Args, dst []topology.ShardI
 				}
 				return dst, err
 			}
+		}
+		if a.Entries != nil && a.Entries.loose && len(snap.Moving()) > 0 && len(t.meetings) == 0 {
+			dst = avoidCopies(snap, dst, from)
 		}
 	}
 	switch n := len(dst) - from; {

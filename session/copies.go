@@ -74,6 +74,13 @@ func (s *Conversation) MeetsCopies() bool {
 	return s.Stmt.Tells && len(s.Cluster.Snapshot().Moving()) > 0
 }
 
+// metCopy reports whether a fence has refused a write that a look-up had led to its shard, while key ranges move. The row may have got another shard key since
+// the look-up, and a move may have brought its copy here.
+func (s *Answers) metCopy(e *wire.Error) bool {
+	return e.Schema == fence.Schema && e.Constraint == fence.ConstraintOwner && len(s.Stmt.Entries.Known) > 0 && len(s.Stmt.Conflicts) == 0 && !s.Stmt.Guessed && !s.Stmt.Muted &&
+		len(s.Routes.Snap.Moving())+len(s.Cluster.Snapshot().Moving()) > 0
+}
+
 // globalIndexOf finds the global index whose constraint an error names, nil if there is none.
 func globalIndexOf(schema *topology.Schema, e *wire.Error) *globalindex.Index {
 	t := schema.Tables[topology.TableName{Schema: e.Schema, Name: e.Table}]

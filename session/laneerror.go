@@ -64,6 +64,17 @@ func (s *Answers) takeError(l *Lane, m []byte, want Reply) error {
 			m = e.Append(nil)
 		}
 	}
+	if s.metCopy(e) {
+		if s.Stmt.Sole || s.Stmt.Marks > 0 {
+			if again := s.Missed(); again != nil {
+				return again
+			}
+		}
+		if !s.Stmt.Refusals.tooMany(s.Routes.Snap.Epoch) { // else the fence has another reason, such as a trigger that changes the key
+			e = wire.Errorf(wire.CodeSerializationFailure, "could not serialize access: a concurrent update has given the row another shard key").WithHint("Run the transaction again.")
+			m = e.Append(nil)
+		}
+	}
 	if e.Code == wire.CodeUndefinedColumn && (l.Restore != nil || want == ParseProbe) {
 		if again := s.keyRenamed(e); again != nil {
 			return again

@@ -22,6 +22,8 @@ import (
 //	its transaction
 //	a copy of a row that moves has a unique value,       the statement                          CopiesMax           Answers.clearWay
 //	and was removed; savepoints as for ON CONFLICT
+//	a write by a unique value has met the copy of its    the statement, after a new look-up     RefusalsMax         Answers.metCopy
+//	row, which has just got another shard key
 //	a new row of ON CONFLICT has met such a copy         the same, or where the row is       CopiesMax           settler.passCopies
 //	a new row of ON CONFLICT was on a wrong shard        the same, at last row by row           RefusalsMax         settler.placeRows
 //	the same, by an id that no global index has          the same, from a savepoint             once                Writer.insertSeeking
