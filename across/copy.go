@@ -111,7 +111,7 @@ func (s *Copier) ProbeCopy(ctx context.Context, sql string) error {
 	if err != nil {
 		return err
 	}
-	l.Query(sql, session.QueryTag)
+	l.Query(sql+"\n; SELECT 1 / 0", session.QueryTag) // the error keeps the shard from committing COPY (DELETE … RETURNING …) TO
 	if err := l.Conn.Flush(); err != nil {
 		return s.Answers.Lose(l, err)
 	}
@@ -138,8 +138,8 @@ func (s *Copier) ProbeCopy(ctx context.Context, sql string) error {
 			return err
 		}
 	}
-	return wire.Errorf(wire.CodeFeatureNotSupported, "this COPY is newer than the grammar of shardproxy").
-		WithHint("Name its shard: /* shardproxy: key=… */ in front of it.")
+	return wire.Errorf(wire.CodeFeatureNotSupported, "this COPY has syntax, an option or a value that shardproxy does not know").
+		WithHint("Write it without, or name its shard: /* shardproxy: key=… */ in front of it.")
 }
 
 // Copier runs COPY.

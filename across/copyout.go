@@ -54,7 +54,7 @@ func (s *Finisher) copyFrom(l *session.Lane, c *router.CopyStmt, first, last boo
 			return err
 		}
 	}
-	cut := !first && (c.Header || c.Format == copydata.Binary)
+	cut := !first && (c.HeaderLines > 0 || c.Format == copydata.Binary)
 	stop := stopsCopyPass
 	if cut || c.Format == copydata.Binary && !last {
 		stop = stopsCopy

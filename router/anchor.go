@@ -243,8 +243,10 @@ func (t *tokens) joined(found *anchor) {
 // copyAnchor makes the anchor of COPY table TO. That statement has no condition, so it becomes COPY (query) TO, which gives the same rows and
 // columns. It returns nil where the shard is certain to report an error.
 func (a *copyReader) copyAnchor(s *pg.CopyStmt, table *topology.Table) *anchor {
-	if table.Partitioned {
-		return nil
+	if table.Partitioned { // an error before PostgreSQL 19, which COPY (query) would hide
+		return &anchor{refusal: &Error{
+			Code: codeNotSupported, Message: "COPY of a partitioned table is not supported while its rows are being moved", Hint: "Write COPY (SELECT …) TO STDOUT.",
+		}}
 	}
 	list := "*"
 	columns := names(s.Attlist)

@@ -2,6 +2,7 @@ package router
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 
 	pg "github.com/pganalyze/pg_query_go/v6"
@@ -200,7 +201,8 @@ func (a *copyReader) copyDraws(s *pg.CopyStmt, c *CopyStmt, columns []int) {
 
 func isBinary(s *pg.CopyStmt) bool {
 	return slices.ContainsFunc(s.Options, func(n *pg.Node) bool {
-		return strings.EqualFold(n.GetDefElem().GetDefname(), "format") && optionText(n.GetDefElem()) == "binary"
+		format, _ := optionValue(n.GetDefElem())
+		return strings.EqualFold(n.GetDefElem().GetDefname(), "format") && format == "binary"
 	})
 }
 
@@ -214,13 +216,14 @@ func stored(table *topology.Table) (columns []int) {
 	return columns
 }
 
-// copyOptions reads the options, of the old syntax too, which the grammar gives the same names.
+// copyOptions reads the options, of the old syntax too, which the grammar gives the same names. An option or value that it does not know is never guessed at:
+// either a shard reports it as an error, or the statement is refused (parseOnly).
 func (a *copyReader) copyOptions(s *pg.CopyStmt, c *CopyStmt) {
 	c.Delimiter, c.Null = '\t', `\N`
 	var delimiter, null, quote, escape *string
 	for _, n := range s.Options {
 		d := n.GetDefElem()
-		value := optionText(d)
+		value, simple := optionValue(d)
 		switch strings.ToLower(d.Defname) {
 		case "format":
 			switch value {
@@ -236,13 +239,21 @@ func (a *copyReader) copyOptions(s *pg.CopyStmt, c *CopyStmt) {
 		case "delimiter":
 			delimiter = &value
 		case "null":
-			null = &value
+			null, a.parseOnly = &value, a.parseOnly || !simple
 		case "quote":
 			quote = &value
 		case "escape":
 			escape = &value
 		case "header":
-			c.Header = optionOn(d)
+			var known bool
+			if c.HeaderLines, known = headerLines(d); !known || c.HeaderLines > 1 && !s.IsFrom {
+				a.parseOnly = true
+			}
+		case "on_error":
+			if !strings.EqualFold(value, "stop") && !strings.EqualFold(value, "ignore") { // with set_null, the shard key of a row could become NULL
+				a.parseOnly = true
+			}
+		case "freeze", "force_quote", "log_verbosity": // each shard follows these by itself
 		case "force_null":
 			c.ForceNull = namesKey(d, c.Table)
 		case "force_not_null":
@@ -260,6 +271,8 @@ func (a *copyReader) copyOptions(s *pg.CopyStmt, c *CopyStmt) {
 			if s.IsFrom {
 				a.refuse(&Error{Code: codeNotSupported, Message: "option DEFAULT of COPY FROM is not supported", Hint: "Give the values."})
 			}
+		default:
+			a.parseOnly = true
 		}
 	}
 	if c.Format == copydata.CSV {
@@ -294,13 +307,35 @@ func namesKey(d *pg.DefElem, table *topology.Table) bool {
 	return table != nil && table.Key >= 0 && slices.Contains(names(d.GetArg().GetList().GetItems()), table.KeyColumn())
 }
 
-// optionText reads the value of an option that is a word or a literal.
-func optionText(d *pg.DefElem) string {
+// headerLines reads the option HEADER. From PostgreSQL 19 on it may be a number of lines.
+func headerLines(d *pg.DefElem) (lines int, known bool) {
+	value, _ := optionValue(d)
+	switch strings.ToLower(value) {
+	case "true", "on", "match":
+		return 1, true
+	case "false", "off":
+		return 0, true
+	}
+	if d.GetArg() == nil {
+		return 1, true
+	}
+	lines, err := strconv.Atoi(value)
+	return lines, err == nil && lines >= 0
+}
+
+// optionValue reads the value of an option as the text that PostgreSQL takes it for. simple is false if it is not a word, a string, a boolean or a number.
+func optionValue(d *pg.DefElem) (value string, simple bool) {
 	switch v := d.GetArg().GetNode().(type) {
 	case *pg.Node_String_:
-		return v.String_.Sval
+		return v.String_.Sval, true
 	case *pg.Node_AConst:
-		return v.AConst.GetSval().GetSval()
+		return v.AConst.GetSval().GetSval(), v.AConst.GetSval() != nil
+	case *pg.Node_Boolean:
+		return strconv.FormatBool(v.Boolean.Boolval), true
+	case *pg.Node_Integer:
+		return strconv.Itoa(int(v.Integer.Ival)), true
+	case *pg.Node_Float:
+		return v.Float.Fval, true
 	}
-	return ""
+	return "", false
 }

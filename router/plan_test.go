@@ -183,7 +183,7 @@ func describe(snap *topology.Snapshot, t *Template, args *Args) string {
 		note("filled", f.Insert, true)
 	}
 	if c := t.Copy; c != nil {
-		note("copy", fmt.Sprintf("from=%v columns=%d key=%d format=%d delimiter=%q null=%q quote=%q escape=%q header=%v", c.From, c.Columns, c.Key, c.Format, c.Delimiter, c.Null, c.Quote, c.Escape, c.Header), true)
+		note("copy", fmt.Sprintf("from=%v columns=%d key=%d format=%d delimiter=%q null=%q quote=%q escape=%q header=%v", c.From, c.Columns, c.Key, c.Format, c.Delimiter, c.Null, c.Quote, c.Escape, c.HeaderLines > 0), true)
 	}
 	if c := t.Copy; c != nil {
 		note("nowhere", true, c.Nowhere)

@@ -21,7 +21,7 @@ type Layout struct {
 	Quote        byte
 	Escape       byte
 	Null         string
-	Header       bool // the first line names the columns
+	HeaderLines  int  // lines before the first row
 	ForceNull    bool // CSV: a quoted key that looks like Null is NULL
 	ForceNotNull bool // CSV: a key that looks like Null is not NULL
 	PlacesNull   bool // see topology.Schema

@@ -26,13 +26,13 @@ type Splitter struct {
 	RowMax  int  // bytes; may be set before the first Feed
 	Foreign bool // the data's encoding is not the server's: a text key beyond ASCII is refused. As RowMax
 
-	stmt   *Layout
-	format rowReader
-	held   []byte // the begun row
-	header []byte
-	inRows bool // the header is complete
-	ended  bool // all that follows is ignored, or in binary refused
-	null   shardkey.NullRule
+	stmt       *Layout
+	format     rowReader
+	held       []byte // the begun row
+	header     []byte
+	headerLeft int  // lines of the header that are still to come; the head of the binary format counts as one
+	ended      bool // all that follows is ignored, or in binary refused
+	null       shardkey.NullRule
 }
 
 // rowReader finds the rows of one format.
@@ -69,11 +69,13 @@ func NewSplitter(stmt *Layout) *Splitter {
 	default:
 		s.format = &textReader{stmt: stmt}
 	}
-	s.inRows = stmt.Format != Binary && !stmt.Header
+	if s.headerLeft = stmt.HeaderLines; stmt.Format == Binary {
+		s.headerLeft = 1
+	}
 	return s
 }
 
-// Header is what the data of each shard begins with: a header line, or the head of the binary
+// Header is what the data of each shard begins with: the header lines, or the head of the binary
 // format. It is complete before the first row is given.
 func (s *Splitter) Header() []byte { return s.header }
 
@@ -110,7 +112,7 @@ func (s *Splitter) Finish(emit func(hash topology.KeyHash, row []byte) error) er
 	rest, err := s.take(s.held, true, emit)
 	switch {
 	case err != nil:
-	case s.stmt.Format == Binary && !s.inRows:
+	case s.stmt.Format == Binary && s.headerLeft > 0:
 		err = &sqltext.Error{Code: "22P04", Message: "COPY file signature not recognized"}
 	case len(rest) > 0:
 		err = &sqltext.Error{Code: "22P04", Message: "unexpected EOF in COPY data"}
@@ -121,7 +123,7 @@ func (s *Splitter) Finish(emit func(hash topology.KeyHash, row []byte) error) er
 
 // take gives the rows in data and returns what is left of it.
 func (s *Splitter) take(data []byte, last bool, emit func(topology.KeyHash, []byte) error) ([]byte, error) {
-	if !s.inRows && len(data) > 0 {
+	for s.headerLeft > 0 && len(data) > 0 && !s.ended {
 		n, err := s.takeHeader(data, last)
 		if n == 0 || err != nil {
 			return data, err
@@ -157,7 +159,7 @@ func (s *Splitter) take(data []byte, last bool, emit func(topology.KeyHash, []by
 	return nil, nil
 }
 
-// takeHeader keeps the header that data begins with, and gives its length, 0 for not yet.
+// takeHeader keeps the line of the header that data begins with, and gives its length, 0 for not yet.
 func (s *Splitter) takeHeader(data []byte, last bool) (size int, err error) {
 	var send int
 	if s.stmt.Format == Binary {
@@ -166,18 +168,22 @@ func (s *Splitter) takeHeader(data []byte, last bool) (size int, err error) {
 	} else {
 		size, send, s.ended, err = s.format.row(data, last)
 	}
-	if size > 0 {
-		s.header = append([]byte(nil), data[:send]...)
-		s.inRows = true
+	if size == 0 || err != nil {
+		return 0, err
 	}
-	if size > 0 && send > 0 && len(s.stmt.Drawn) > 0 && s.stmt.Format != Binary {
+	line := data[:send]
+	if send > 0 && len(s.stmt.Drawn) > 0 && s.stmt.Format != Binary {
 		names := make([]string, len(s.stmt.Drawn))
 		for i, column := range s.stmt.Drawn {
 			names[i] = s.stmt.Table.Columns[column].Name
 		}
-		s.header = s.stmt.with(nil, data[:send], names)
+		line = s.stmt.with(nil, line, names)
 	}
-	return size, err
+	s.headerLeft--
+	if s.header = append(s.header, line...); len(s.header) > s.RowMax {
+		return 0, s.tooLong()
+	}
+	return size, nil
 }
 
 // hash is the hash of a row's key.

@@ -77,11 +77,11 @@ func text(s string) topology.KeyHash { return topology.HashText(s) }
 
 func TestCopySplit(t *testing.T) {
 	headed, other, escaped := csvCopy(), textCopy(), csvCopy()
-	headed.Header = true
+	headed.HeaderLines = 1
 	other.Delimiter, other.Null = '|', "null"
 	escaped.Escape = '\\'
 	headedText := textCopy()
-	headedText.Header = true
+	headedText.HeaderLines = 1
 	for _, c := range []struct {
 		name   string
 		stmt   *Layout
@@ -315,7 +315,7 @@ func TestCopySplitAgreesWithServer(t *testing.T) {
 	escaped := withText(csvCopy())
 	escaped.Escape = '\\'
 	headed := withText(csvCopy())
-	headed.Header = true
+	headed.HeaderLines = 1
 	forced := withText(csvCopy())
 	forced.ForceNull, forced.ForceNotNull, forced.Table.Columns[1].NotNull = true, true, true
 	formats := []struct {
@@ -387,7 +387,7 @@ func FuzzCopy(f *testing.F) {
 	f.Add([]byte(binaryData("x", int64(1), nil)), uint8(5))
 	f.Fuzz(func(t *testing.T, data []byte, chunk uint8) {
 		escaped := csvCopy()
-		escaped.Escape, escaped.Header = '\\', true
+		escaped.Escape, escaped.HeaderLines = '\\', 1
 		for _, stmt := range []*Layout{textCopy(), csvCopy(), escaped, binaryCopy()} {
 			rows, header, err := splitCopy(stmt, string(data), int(chunk)+1)
 			again, header2, err2 := splitCopy(stmt, string(data), len(data)+1)
