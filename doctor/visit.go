@@ -23,14 +23,15 @@ type visit struct {
 	facts
 
 	// The fields below are only read from a primary. partly says why some of them could not be read.
-	partly   error
-	prepared []prepared
-	records  records
-	left     []mover.Leftover // what moves have on the shard, also those under way
-	sum      string           // fingerprint of its schema
-	invalid  []invalidIndex
-	streams  streams
-	levels   *topology.Levels // nil: the shard has no fence
+	partly       error
+	prepared     []prepared
+	records      records
+	left         []mover.Leftover // what moves have on the shard, also those under way
+	sum          string           // fingerprint of its schema
+	invalid      []invalidIndex
+	streams      streams
+	viewsMadeFor int              // see globalindex.ViewsMadeFor
+	levels       *topology.Levels // nil: the shard has no fence
 }
 
 // shardVisit is what was found on the nodes of one shard.

@@ -7,11 +7,14 @@
 --
 -- The database has the name by which clients connect (topology.DatabaseSetting), wherever a catalog shows its name or a function takes it.
 --
+-- pg_upgrade must be able to create them on a server whose catalogs have other columns. So in the end each view reads a function whose body is only a text, which
+-- the planner inlines. After pg_upgrade a view fails if it names a column that is gone, until this script runs again.
+--
 -- They are made anew only if this text or the server's version has changed, as views in use would have to be waited for.
 
 DO $introspect$
 DECLARE
-	stamp text := pg_catalog.md5(pg_catalog.concat(pg_catalog.current_query(), pg_catalog.version()));
+	stamp text := pg_catalog.concat(pg_catalog.md5(pg_catalog.concat(pg_catalog.current_query(), pg_catalog.version())), ' ', pg_catalog.current_setting('server_version_num')); -- see ViewsMadeFor
 	path text := pg_catalog.current_setting('search_path');
 	level text := pg_catalog.current_setting('client_min_messages');
 	ours CONSTANT text := '(''shardproxy''::regnamespace, ''shardproxy_index''::regnamespace, ''shardproxy_catalog''::regnamespace)';
@@ -164,6 +167,17 @@ BEGIN
 			CONTINUE WHEN found.schema IS NULL AND NOT found.renames;
 			EXECUTE format('CREATE VIEW shardproxy_catalog.%I AS SELECT %s FROM %s c', found.name, found.columns, found.source)
 				|| coalesce(' WHERE c.' || quote_ident(found.schema) || ' NOT IN ' || replace(ours, '::regnamespace', ''), '');
+		END LOOP;
+
+		FOR found IN SELECT c.relname AS name, pg_get_viewdef(c.oid) AS query,
+				string_agg(format('%I %s', a.attname, format_type(a.atttypid, a.atttypmod)) || coalesce(' COLLATE ' || nullif(a.attcollation, 0)::regcollation, ''), ', ' ORDER BY a.attnum) AS columns
+			FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid WHERE c.relnamespace = 'shardproxy_catalog'::regnamespace GROUP BY c.oid
+		LOOP
+			EXECUTE format('CREATE FUNCTION shardproxy_catalog.%I() RETURNS SETOF record LANGUAGE sql STABLE AS %L', found.name || '/rows', found.query);
+			query := format('SELECT * FROM shardproxy_catalog.%I() c(%s)', found.name || '/rows', found.columns);
+			EXECUTE format('CREATE OR REPLACE VIEW shardproxy_catalog.%I AS %s', found.name, query);
+			CONTINUE WHEN to_regprocedure(format('shardproxy_catalog.%I()', found.name)) IS NULL;
+			EXECUTE format('CREATE OR REPLACE FUNCTION shardproxy_catalog.%I() RETURNS SETOF shardproxy_catalog.%1$I LANGUAGE sql STABLE BEGIN ATOMIC %s; END', found.name, query);
 		END LOOP;
 		GRANT SELECT ON ALL TABLES IN SCHEMA shardproxy_catalog TO PUBLIC;
 		GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA shardproxy_catalog TO PUBLIC;

@@ -48,6 +48,14 @@ func Major(t testing.TB) int {
 	return bin.Major
 }
 
+// NeedPgDump skips a test if each pg_dump that is installed is older than the server, which it then refuses.
+func NeedPgDump(t testing.TB) {
+	t.Helper()
+	if _, err := postgres.ClientPrograms(Major(t)); err != nil {
+		t.Skip(err)
+	}
+}
+
 const tempPrefix = "shardproxy-pgtest"
 
 // workDir returns a temporary folder, which is removed after the test. If the tests run as root, the servers run as
@@ -162,6 +170,18 @@ func (s *Server) Follow(t testing.TB, primary *Server) {
 	}
 	if err != nil {
 		t.Fatalf("pgtest: replica: %v", err)
+	}
+}
+
+// Upgrade brings s to the major version of the programs in a folder, by pg_upgrade. s keeps its port.
+func (s *Server) Upgrade(t testing.TB, programs string) {
+	t.Helper()
+	err := s.pg.Upgrade(t.Context(), programs)
+	if err == nil {
+		err = s.Restart()
+	}
+	if err != nil {
+		t.Fatalf("pgtest: upgrade: %v", err)
 	}
 }
 

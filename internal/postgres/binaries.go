@@ -85,8 +85,14 @@ func inspect(dir string) (Binaries, error) {
 
 // run runs one of the programs as the servers' account. An error has the program's output.
 func (b Binaries) run(ctx context.Context, who account, program string, args ...string) error {
+	return b.runIn(ctx, who, "/", program, args...)
+}
+
+// runIn is run with dir as the current folder.
+func (b Binaries) runIn(ctx context.Context, who account, dir, program string, args ...string) error {
 	cmd := exec.CommandContext(ctx, filepath.Join(b.Dir, program), args...)
 	who.apply(cmd)
+	cmd.Dir = dir
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	if err := cmd.Run(); err != nil {
