@@ -20,7 +20,7 @@ func New(cfg Config) (*Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &Dialer{database: cfg.Database}
+	d := &Dialer{database: cfg.Database, log: cfg.Log}
 	s := &Cluster{
 		Config: cfg.Fixed, Router: r, Homes: router.NewHomes(homesMax), Dialer: d, Pools: backend.NewPools(d, cfg.Pools),
 		Statements: backend.NewStatements(cfg.Router.CacheEntries), learned: make(chan struct{}), routes: make(map[string]*Routes),

@@ -3,6 +3,8 @@ package cluster
 import (
 	"context"
 	"errors"
+	"fmt"
+	"log/slog"
 	"maps"
 	"strings"
 	"sync"
@@ -11,12 +13,15 @@ import (
 
 	"shardproxy/backend"
 	"shardproxy/topology"
+	"shardproxy/topology/inspect"
 	"shardproxy/wire"
 )
 
 // Dialer connects to nodes with the passwords of the users.
 type Dialer struct {
 	database string // the name by which clients connect
+	log      *slog.Logger
+	newer    sync.Map // the major versions above inspect.NewestMajor that the log has named
 	means    atomic.Pointer[means]
 	lookups  sync.Map // passwords of users that userQuery has found, by server user
 	known    sync.Map // *reached by backend.Key
@@ -115,7 +120,19 @@ func (d *Dialer) Dial(ctx context.Context, key backend.Key) (*wire.ServerConn, e
 		return nil, err
 	}
 	r.checked.Store(time.Now().Unix())
+	d.noteVersion(key, server.Params["server_version"])
 	return server, nil
+}
+
+// noteVersion logs a server whose version is newer than this program, once for each major version.
+func (d *Dialer) noteVersion(key backend.Key, version string) {
+	var major int
+	if _, err := fmt.Sscanf(version, "%d", &major); err != nil || major <= inspect.NewestMajor {
+		return
+	}
+	if _, named := d.newer.LoadOrStore(major, true); !named {
+		d.log.Warn("a server has a newer PostgreSQL than this proxy knows: upgrade shardproxy", "node", key.Address, "version", version, "known", inspect.NewestMajor)
+	}
 }
 
 // DialWith connects to a node with further startup parameters. No pool gets such a connection.

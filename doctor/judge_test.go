@@ -14,6 +14,7 @@ import (
 	"shardproxy/rebalance/mover"
 	"shardproxy/topology"
 	"shardproxy/topology/gossip"
+	"shardproxy/topology/inspect"
 )
 
 // ward returns an examination and its shards, whose facts the test sets. No server is asked.
@@ -54,6 +55,8 @@ func TestJudgeServers(t *testing.T) {
 	}{
 		{"well", func(*examination, []shardVisit) {}, "primaries ok [] 4 primaries answer and take writes"},
 		{"old", func(_ *examination, s []shardVisit) { s[1].primary.version = 130_011 }, "primaries error [s2] PostgreSQL 13.11 is too old\nprimaries warning [s2] PostgreSQL 13 here, 15 on s1"},
+		{"newer", func(_ *examination, s []shardVisit) { s[1].primary.version = 990_000 }, fmt.Sprintf(
+			"primaries warning [s2] PostgreSQL 99 is newer than this proxy, which knows %d at most\nprimaries warning [s2] PostgreSQL 99 here, 15 on s1", inspect.NewestMajor)},
 		{"very old", func(_ *examination, s []shardVisit) { s[0].primary.version = 90_624; s[1].primary.version = 90_624 }, `primaries error [s1, s2] PostgreSQL 9.6 is too old
 primaries warning [s3, s4] PostgreSQL 15 here, 9 on s1`},
 		{"no two-phase commit", func(_ *examination, s []shardVisit) { s[2].primary.preparedMax = 0 }, "primaries error [s3] max_prepared_transactions is 0: no transaction can write on this shard and another one"},

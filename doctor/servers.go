@@ -9,6 +9,7 @@ import (
 	"shardproxy/topology"
 	"shardproxy/topology/catalog"
 	"shardproxy/topology/gossip"
+	"shardproxy/topology/inspect"
 )
 
 const (
@@ -57,6 +58,10 @@ func (x *examination) judgeServer(shards []shardVisit, v *shardVisit, is func(st
 	p := &v.primary
 	if p.version < versionMin {
 		is(Error, "PostgreSQL "+versionText(p.version)+" is too old", "PostgreSQL 14 is the oldest that works.")
+	}
+	if majorOf(p.version) > inspect.NewestMajor {
+		is(Warning, fmt.Sprintf("PostgreSQL %d is newer than this proxy, which knows %d at most", majorOf(p.version), inspect.NewestMajor),
+			"Upgrade shardproxy. It refuses syntax and options that it does not know, but it is not tested with this version.")
 	}
 	if f := first(shards); majorOf(p.version) != majorOf(f.primary.version) {
 		is(Warning, fmt.Sprintf("PostgreSQL %d here, %d on %s", majorOf(p.version), majorOf(f.primary.version), f.Name), "Bring all shards to one major version: answers may differ in details.")

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"shardproxy/e2e/harness"
+	"shardproxy/internal/pgtest"
 )
 
 // growSchema has at least one of all that a new shard must get.
@@ -54,6 +55,7 @@ const growContents = `SELECT (SELECT md5(string_agg(t::text, ',' ORDER BY t::tex
 // fails. What cannot be a shard is refused, and leaves nothing.
 func TestGrow(t *testing.T) {
 	needCluster(t)
+	pgtest.NeedPgDump(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Minute)
 	defer cancel()
 	c := clusterFor(t, harness.Options{

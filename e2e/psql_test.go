@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"shardproxy/internal/pgtest"
 )
 
 // TestPsqlAndPgDump compares what psql's backslash commands and pg_dump print. They put OIDs of one answer in
@@ -58,6 +60,9 @@ func TestPsqlAndPgDump(t *testing.T) {
 		{"pg_dump", "--data-only", "--inserts", "-t", "client_r"},
 	} {
 		t.Run(strings.Join(args, " "), func(t *testing.T) {
+			if args[0] == "pg_dump" {
+				pgtest.NeedPgDump(t)
+			}
 			plain, proxied := output(t, plainDSN, args), output(t, proxyDSN, args)
 			if diff := cmp.Diff(plain, proxied); diff != "" {
 				t.Errorf("(-plain +proxy)\n%s", diff)
@@ -65,11 +70,14 @@ func TestPsqlAndPgDump(t *testing.T) {
 		})
 	}
 	// A commit over several shards has left its decision on one of them. Each session reads the catalog of another shard than the one before.
-	for range 4 {
-		if out := output(t, proxyDSN, []string{"pg_dump", "--schema-only"}); !slices.Contains(out, "-- PostgreSQL database dump complete") {
-			t.Errorf("pg_dump of all schemas: %q", out)
+	t.Run("pg_dump of all schemas", func(t *testing.T) {
+		pgtest.NeedPgDump(t)
+		for range 4 {
+			if out := output(t, proxyDSN, []string{"pg_dump", "--schema-only"}); !slices.Contains(out, "-- PostgreSQL database dump complete") {
+				t.Errorf("pg_dump of all schemas: %q", out)
+			}
 		}
-	}
+	})
 }
 
 // volatile is what differs between any two runs of pg_dump or any two servers.

@@ -92,6 +92,9 @@ func (s *Server) Clone(ctx context.Context) error {
 	if err := s.makeDir(); err != nil {
 		return err
 	}
+	if clients := clientVersion(s.cfg.Binaries.Dir); clients != 0 && clients < s.cfg.Binaries.Major {
+		return s.cloneFiles(ctx)
+	}
 	args := []string{
 		"-D", s.cfg.Dir, "-h", p.Host(), "-p", strconv.Itoa(p.Port()), "-U", Superuser,
 		"--wal-method=stream", "--checkpoint=fast", "--no-sync",
