@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"shardproxy/e2e/harness"
+	"shardproxy/internal/pgtest"
 )
 
 const warehouseSchema = `
@@ -37,6 +38,7 @@ const warehouseOrder = `
 // warehouses fills two plain databases by CREATE SUBSCRIPTION while clients write: one has a subscription for each shard, the other one for all. Then a shard
 // joins, gets key ranges, and another one is drained and removed.
 func (c *changesTest) warehouses(t *testing.T) {
+	pgtest.NeedPgDump(t) // a shard is added
 	c.app.must(t, warehouseSchema)
 	c.app.must(t, `INSERT INTO users SELECT g, 0 FROM generate_series(1, 200) g; INSERT INTO projects SELECT g, g, 0 FROM generate_series(1, 200) g;
 		INSERT INTO tracks SELECT g, g % 200 + 1 FROM generate_series(1, 400) g; INSERT INTO plans VALUES (1, 0);
