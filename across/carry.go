@@ -46,7 +46,21 @@ func (s *Writer) carryFrom(w *Finishing, from, to *session.Lane, guests []global
 	if err != nil {
 		return 0, AsProtocol(err)
 	}
+	var deletes []string
 	for i, g := range guests {
+		anew := false
+		if s.marksAnew(g) {
+			may, err := s.Answers.Run(from, "SELECT pg_catalog.has_table_privilege("+topology.Literal(g.Table.SQL())+", 'DELETE')")
+			if err != nil {
+				return 0, err
+			}
+			anew = may[0][0] == "f"
+		}
+		if anew {
+			g.Read = g.ReadKeys
+		} else {
+			deletes = append(deletes, g.Delete)
+		}
 		rows := &session.PulledRows{Bounds: &w.bounds, Gives: "rows of \"" + g.Table.Name + "\", which change their shard"}
 		if err := s.several.sendOwn(from, Part{statement: &backend.Statement{SQL: g.Read}, bind: bind, Restore: noPosition}, rows); err != nil {
 			return 0, err
@@ -60,6 +74,12 @@ func (s *Writer) carryFrom(w *Finishing, from, to *session.Lane, guests []global
 		if rows.Rows == 0 {
 			continue
 		}
+		if anew {
+			if err := s.mark(to, g.Keys, rows); err != nil {
+				return 0, err
+			}
+			continue
+		}
 		came, err := (&wire.Bind{}).With(nil, nil, rows.Arrays(1), session.PlainResult)
 		if err != nil {
 			return 0, AsProtocol(err)
@@ -69,10 +89,26 @@ func (s *Writer) carryFrom(w *Finishing, from, to *session.Lane, guests []global
 			return 0, err
 		}
 	}
-	for i := range guests {
-		s.Answers.Ask(from, s.Cluster.Schema.Statement(guests[len(guests)-1-i].Delete), bind)
+	for _, sql := range slices.Backward(deletes) {
+		s.Answers.Ask(from, s.Cluster.Schema.Statement(sql), bind)
 	}
 	return first, s.Answers.Receive(from)
+}
+
+// marksAnew reports whether a role that may not use a table of ours can do without it: see globalindex.Guest.Keys.
+func (s *Writer) marksAnew(g globalindex.Guest) bool { return g.Keys != "" && !s.Parameters.Foreign }
+
+// mark notes on a shard that other rows may refer to the rows with some keys, which the shard has just got.
+func (s *Writer) mark(l *session.Lane, keys string, rows *session.PulledRows) error {
+	want := rows.Rows
+	if err := s.Answers.Call(l, s.Answers.Caller().FindKeys(keys, rows.Arrays(1)[0])); err != nil {
+		return err
+	}
+	if err := s.Answers.Receive(l); err != nil || len(l.Rows) == want {
+		return err
+	}
+	refusal := *errMovingRights
+	return &refusal
 }
 
 // liveWith reports whether a table has the rows that carry takes along with those of host.

@@ -38,6 +38,9 @@ func (s *Writer) followers(l *session.Lane, table *topology.Table, sources []*fo
 		if !travels(schema, g.Table, list[:i]) {
 			return nil, nil
 		}
+		if s.marksAnew(g) {
+			continue
+		}
 		oid := "pg_catalog.to_regclass(" + topology.Literal(g.Table.SQL()) + ")::pg_catalog.oid"
 		may = append(may, "NOT pg_catalog.row_security_active("+oid+")")
 		for _, right := range []string{"SELECT", "INSERT", "UPDATE", "DELETE"} {

@@ -36,3 +36,9 @@ func (s *sender) checkPrivileges(l *session.Lane, w *Finishing) error {
 
 var errGatheredRights = wire.Errorf(wire.CodeFeatureNotSupported, "the rows of several shards would have to be collected with privileges that the role does not have").
 	WithHint("Add a condition on the shard key, or grant SELECT on the tables below the view. For an aggregate, a materialized view needs no such grant. Write NATURAL JOIN with ON.")
+
+var errMovingRights = wire.Errorf(wire.CodeFeatureNotSupported, "a row would have to move to another shard with privileges that the role does not have").
+	WithHint("Grant SELECT, INSERT and DELETE on the table, and on tables whose rows live with its rows.")
+
+var errReplayRights = wire.Errorf(wire.CodeFeatureNotSupported, "the written rows of a reference table would have to be copied to other shards with privileges that the role does not have").
+	WithHint("Grant SELECT on the table, and the privilege to write for all of its columns. Or give all values in the statement.")

@@ -44,6 +44,10 @@ func (s *Writer) moveRows(ctx context.Context, w *Finishing, r *router.Rekey, fi
 	if err := s.describeOriginal(ctx, w, first); err != nil {
 		return "", err
 	}
+	if err := s.several.checkPrivileges(w.First, w); err != nil {
+		return "", err
+	}
+	defer s.Stmt.Deny(errMovingRights)()
 	if r.Default != "" {
 		rows, err := s.Answers.Run(w.First, r.Default)
 		if err != nil {

@@ -70,6 +70,10 @@ func (s *Writer) replaySteps(ctx context.Context, w *Finishing, r *router.Replay
 	if err := s.describeOriginal(ctx, w, w.Shards[0]); err != nil {
 		return "", err
 	}
+	if err := s.several.checkPrivileges(w.First, w); err != nil {
+		return "", err
+	}
+	defer s.Stmt.Deny(errReplayRights)()
 	returned, head := 0, w.heads()
 	if w.Answer[0] == 'T' {
 		returned = int(binary.BigEndian.Uint16(w.Answer[5:]))

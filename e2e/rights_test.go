@@ -59,6 +59,21 @@ var rightsCases = []rightsCase{
 		AS clerk
 		SELECT setval('tickets', 9)
 		SELECT nextval('tickets')`},
+	{"steps", `AS app
+		CREATE TABLE notes (user_id int)
+		CREATE TABLE stamps (id int PRIMARY KEY, at timestamptz)
+		INSERT INTO notes SELECT generate_series(1, 9)
+		GRANT SELECT ON notes TO clerk
+		AS clerk
+		UPDATE notes SET user_id = user_id + 9
+		INSERT INTO stamps VALUES (1, now())
+		AS app
+		GRANT UPDATE ON notes TO clerk
+		GRANT INSERT ON stamps TO clerk
+		AS clerk
+		REFUSED UPDATE notes SET user_id = user_id + 9
+		REFUSED INSERT INTO stamps VALUES (1, now())
+		SELECT sum(user_id) FROM notes`},
 	{"definer", `AS app
 		` + definerSchema + `
 		AS clerk

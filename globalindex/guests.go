@@ -1,6 +1,7 @@
 package globalindex
 
 import (
+	"slices"
 	"strings"
 
 	"shardproxy/topology"
@@ -12,6 +13,10 @@ type Guest struct {
 	Table  *topology.Table
 	Read   string // gives the rows as text, and locks them
 	Delete string
+
+	// Only the owner may use a table of ours that marks rows to which others refer (topology.HereSuffix). For other roles, ReadKeys gives the keys of all
+	// rows that the table may mark, and Caller.FindKeys marks them on their new shard. The old marks go with their rows.
+	Keys, ReadKeys string
 }
 
 // Guests gives the tables that live with host. Each comes behind those to which its rows refer. The parameters are the places of the host's rows: an array of the
@@ -56,7 +61,26 @@ func withGuests(schema *topology.Schema, hosts []*topology.Table, condition func
 	}
 	list := make([]Guest, 0, len(tables))
 	for _, g := range schema.ParentsFirst(tables) {
-		list = append(list, Guest{g, "SELECT ROW(t.*)::pg_catalog.text " + conditions[g] + " FOR UPDATE OF t", "DELETE " + conditions[g]})
+		guest := Guest{Table: g, Read: "SELECT ROW(t.*)::pg_catalog.text " + conditions[g] + " FOR UPDATE OF t", Delete: "DELETE " + conditions[g]}
+		if keys, marks := strings.CutSuffix(g.Name, topology.HereSuffix); marks && g.Schema == topology.IndexSchema && len(g.ForeignKeys) > 0 {
+			if rows := conditions[schema.ParentOf(&g.ForeignKeys[0])]; rows != "" {
+				guest.Keys, guest.ReadKeys = keys, readKeys(g, rows)
+			}
+		}
+		list = append(list, guest)
 	}
 	return list
+}
+
+// readKeys returns the query for the keys of some rows, in the form of their table of keys. rows is its FROM and WHERE.
+func readKeys(here *topology.Table, rows string) string {
+	f := &here.ForeignKeys[0]
+	var columns []string
+	for _, c := range here.Columns {
+		if at := slices.Index(f.Columns, c.Name); at >= 0 {
+			columns = append(columns, "t."+topology.Identifier(f.To[at]))
+		}
+	}
+	list := strings.Join(columns, ", ")
+	return "SELECT ROW(" + list + ")::pg_catalog.text " + rows + " AND pg_catalog.num_nulls(" + list + ") = 0"
 }
