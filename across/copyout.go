@@ -1,6 +1,7 @@
 package across
 
 import (
+	"bytes"
 	"context"
 
 	"shardproxy/router"
@@ -97,6 +98,21 @@ func (s *Finisher) copyRow(l *session.Lane, c *router.CopyStmt, cut *bool, last 
 	_, body, err := l.Conn.Head()
 	if err != nil {
 		return s.Answers.Lose(l, err)
+	}
+	if c.Format == copydata.Binary && body == binarySignature+2 && !last { // a shard without rows sends header and end mark together
+		m, err := l.Conn.Next(body)
+		if err != nil {
+			return s.Answers.Lose(l, err)
+		}
+		data := m[5:]
+		if bytes.HasPrefix(data, []byte("PGCOPY")) {
+			if data = data[:binarySignature]; *cut {
+				*cut = false
+				return nil
+			}
+		}
+		s.Client.SetAppended(append(wire.AppendHead(s.Client.Append(), 'd', len(data)), data...))
+		return nil
 	}
 	skip := 0
 	switch {
