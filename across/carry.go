@@ -121,7 +121,9 @@ func liveWith(t, host *topology.Table) bool {
 func (s *Writer) lockMoved(l *session.Lane, host *topology.Table, with []globalindex.Guest) error {
 	schema, tables := s.Stmt.Snap.Schema, []*topology.Table{host}
 	for _, g := range with {
-		tables = append(tables, g.Table)
+		if g.Keys == "" { // nothing refers to a table of marks
+			tables = append(tables, g.Table)
+		}
 	}
 	var names, classes []string
 	for _, t := range tables {
