@@ -22,7 +22,7 @@ var rightsSample = []string{"22_gather", "28_update_key", "38_foreign_keys", "42
 
 // furtherRefusals finds the refusals that the clerk may get where the owner gets none. The manual names each.
 var furtherRefusals = regexp.MustCompile(strings.Join([]string{
-	"cannot change its shard: .*row level security",
+	"cannot change its shard: .*(row level security|might not hold or act there)",
 	"has tables under row security, where its owner may see other rows",
 }, "|"))
 
@@ -129,10 +129,12 @@ func (d *clerkDiffer) ownerAsks(sql string) (values []string) {
 	return values
 }
 
-// missingPolicies gives SQL for each table without row security. The policy hides rows where user_id is an integer without a default: an INSERT that
-// fails at a new number would leave another gap in the sequence on each server.
+// missingPolicies gives SQL for each table without row security. The policy hides rows where user_id is an integer, unless the table has a sequence: an INSERT that
+// fails at one of its rows would leave another gap in the sequence on each server.
 const missingPolicies = `SELECT format('ALTER TABLE %s ENABLE ROW LEVEL SECURITY; CREATE POLICY clerk ON %1$s USING (%s) WITH CHECK (true)', c.oid::regclass,
-	CASE WHEN EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attname = 'user_id' AND atttypid IN (20, 23) AND NOT atthasdef AND attidentity = '') THEN 'user_id IS DISTINCT FROM 5' ELSE 'true' END)
+	CASE WHEN EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attname = 'user_id' AND atttypid IN (20, 23))
+	AND NOT EXISTS (SELECT FROM pg_depend d JOIN pg_sequence s ON s.seqrelid = d.objid WHERE d.classid = 'pg_class'::regclass AND d.refobjid = c.oid)
+	THEN 'user_id IS DISTINCT FROM 5' ELSE 'true' END)
 	FROM pg_class c WHERE relkind IN ('r', 'p') AND relpersistence <> 't' AND oid >= 16384 AND NOT relrowsecurity AND relname::text ~ '^[ -~]*$'
 	AND NOT EXISTS (SELECT FROM pg_policy WHERE polrelid = c.oid AND polname = 'clerk')`
 
