@@ -67,14 +67,14 @@ func script(results ...[][]string) Query {
 
 func TestLoadText(t *testing.T) {
 	s, err := LoadSchema(t.Context(), script(
-		[][]string{{"4294967295", "public", "child", "r", "", "t", "-", "f", "f", "t", "7,8", "", "", "", "", "", "", "", "", "0"}, {"7", "public", "users", "r", "", "f", "", "f", "f", "f", "", "", "", "", "", "", "", "", "", "0"}},
+		[][]string{{"4294967295", "public", "child", "r", "", "t", "-", "f", "f", "t", "7,8", "", "", "", "", "", "", "", "", "", "", "0", "f"}, {"7", "public", "users", "r", "", "f", "", "f", "f", "f", "", "", "", "", "", "", "", "", "", "", "", "0", "f"}},
 		[][]string{
 			{"7", "id", "20", "", "t", "z", "\"public\".\"s\"", "t", "t", "f", "f", "", "1", "1", "f"},
 			{"9", "of a dropped table", "20", "", "f", "", "", "f", "f", "f", "f", "", "", "1", "f"},
 			{"4294967295", "id", "20", "", "f", "s", "", "f", "f", "f", "t", "-1", "", "1", "f"},
 			{"7", "code", "1043", "5", "f", "", "", "f", "f", "f", "f", "", "0", "2", "f"},
 		},
-		[][]string{{"now", "s", "t", "f", "f", "", "t", ""}},
+		[][]string{{"now", "s", "t", "f", "f", "", "t", "f", ""}},
 		[][]string{{"=", "i", "t"}},
 		nil,
 		[][]string{{"t", "f", "f", "here", ""}},
@@ -104,24 +104,24 @@ func TestLoadText(t *testing.T) {
 }
 
 func TestLoadFaults(t *testing.T) {
-	table := [][]string{{"7", "public", "users", "r", "", "f", "", "f", "f", "f", "", "", "", "", "", "", "", "", "", "0"}}
+	table := [][]string{{"7", "public", "users", "r", "", "f", "", "f", "f", "f", "", "", "", "", "", "", "", "", "", "", "", "0", "f"}}
 	tests := []struct {
 		want    string
 		results [][][]string
 	}{
-		{"6 values instead of 20", [][][]string{{{"7", "public", "users", "r", "", "f"}}}},
-		{`"x" is not an OID`, [][][]string{{{"x", "public", "users", "r", "", "f", "", "f", "f", "f", "", "", "", "", "", "", "", "", "", "0"}}}},
-		{`"4294967296" is not an OID`, [][][]string{{{"7", "public", "users", "r", "", "f", "", "f", "f", "f", "1,4294967296", "", "", "", "", "", "", "", "", "0"}}}},
-		{`"true" is not a bool`, [][][]string{{{"7", "public", "users", "r", "", "true", "", "f", "f", "f", "", "", "", "", "", "", "", "", "", "0"}}}},
-		{"view public.mine was dropped", [][][]string{{{"7", "public", "mine", "v", "", "f", "", "f", "f", "f", "", "", "", "", "", "", "", "", "", "0"}}}},
+		{"6 values instead of 23", [][][]string{{{"7", "public", "users", "r", "", "f"}}}},
+		{`"x" is not an OID`, [][][]string{{{"x", "public", "users", "r", "", "f", "", "f", "f", "f", "", "", "", "", "", "", "", "", "", "", "", "0", "f"}}}},
+		{`"4294967296" is not an OID`, [][][]string{{{"7", "public", "users", "r", "", "f", "", "f", "f", "f", "1,4294967296", "", "", "", "", "", "", "", "", "", "", "0", "f"}}}},
+		{`"true" is not a bool`, [][][]string{{{"7", "public", "users", "r", "", "true", "", "f", "f", "f", "", "", "", "", "", "", "", "", "", "", "", "0", "f"}}}},
+		{"view public.mine was dropped", [][][]string{{{"7", "public", "mine", "v", "", "f", "", "f", "f", "f", "", "", "", "", "", "", "", "", "", "", "", "0", "f"}}}},
 		{"11 values instead of 15", [][][]string{table, {{"7", "id", "20", "", "t", "", "", "f", "f", "f", "f"}}}},
 		{`"-1" is not an OID`, [][][]string{table, {{"7", "id", "-1", "", "t", "", "", "f", "f", "f", "f", "", "", "1", "f"}}}},
 		{`"-5" is not a number`, [][][]string{table, {{"7", "id", "20", "-5", "t", "", "", "f", "f", "f", "f", "", "", "1", "f"}}}},
 		{`"vv" is not a volatility`, [][][]string{table, {{"7", "id", "20", "", "t", "vv", "", "f", "f", "f", "f", "", "", "1", "f"}}}},
 		{`"x" is not a number`, [][][]string{table, {{"7", "id", "20", "", "t", "", "", "f", "f", "f", "f", "", "x", "1", "f"}}}},
-		{"0 values instead of 8", [][][]string{table, nil, {{}}}},
-		{`"" is not a volatility`, [][][]string{table, nil, {{"now", "", "t", "f", "f", "", "t", ""}}}},
-		{`"" is not a bool`, [][][]string{table, nil, {{"now", "s", "t", "f", "", "", "t", ""}}}},
+		{"0 values instead of 9", [][][]string{table, nil, {{}}}},
+		{`"" is not a volatility`, [][][]string{table, nil, {{"now", "", "t", "f", "f", "", "t", "f", ""}}}},
+		{`"" is not a bool`, [][][]string{table, nil, {{"now", "s", "t", "f", "", "", "t", "f", ""}}}},
 		{"2 values instead of 3", [][][]string{table, nil, nil, {{"=", "i"}}}},
 		{`"x" is not a volatility`, [][][]string{table, nil, nil, {{"=", "x", "t"}}}},
 	}
