@@ -156,7 +156,7 @@ BEGIN
 
 		-- Of the others, those that list what is in schemas leave ours out, and those that name the database rename it.
 		FOR found IN SELECT c.oid::regclass AS source, c.relname AS name,
-				(array_agg(a.attname ORDER BY u.at) FILTER (WHERE u.at IS NOT NULL AND c.relname !~ '^pg_(stat|publication|policies|rules)'))[1] AS schema, bool_or(n.renames) AS renames,
+				(array_agg(a.attname ORDER BY u.at) FILTER (WHERE u.at IS NOT NULL AND c.relname !~ '^pg_(stat|publication|policies)'))[1] AS schema, bool_or(n.renames) AS renames,
 				string_agg(format(CASE WHEN n.renames THEN renamed || '::%2$s AS %1$I' ELSE 'c.%1$I' END, a.attname, a.atttypid::regtype), ', ' ORDER BY a.attnum) AS columns
 			FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid
 			LEFT JOIN unnest('{schemaname,schema_name,table_schema,view_schema,sequence_schema,specific_schema,udt_schema,object_schema}'::name[]) WITH ORDINALITY u(name, at) ON u.name = a.attname
