@@ -71,13 +71,21 @@ func serversWithClerk(t *testing.T) (plainDSN, proxyDSN string) {
 		}
 	})
 	c := clusterFor(t, harness.Options{Binary: proxyBin, Shards: shardCount, Args: []string{"--servers", "1"}})
-	for _, server := range []string{plain.DSN(), c.Shards[0].Primary().DSN} {
-		dsn, err := url.Parse(server)
+	databases := []string{plain.DSN()}
+	for _, shard := range c.Shards {
+		databases = append(databases, shard.Primary().DSN)
+	}
+	for i, database := range databases {
+		dsn, err := url.Parse(database)
 		if err != nil {
 			t.Fatal(err)
 		}
 		dsn.User = url.User(postgres.Superuser)
-		connect(t, dsn.String()).mustf(t, "CREATE ROLE %[1]s; GRANT %[1]s TO app", clerk)
+		super := connect(t, dsn.String())
+		super.must(t, "ALTER SCHEMA public OWNER TO app") // on PostgreSQL 14 it belongs to the superuser
+		if i < 2 {                                        // all shards are on one server
+			super.mustf(t, "CREATE ROLE %[1]s; GRANT %[1]s TO app", clerk)
+		}
 	}
 	return plain.DSN(), c.DSN()
 }
