@@ -3,29 +3,52 @@
 GO    ?= go
 TOOLS := $(CURDIR)/bin/tools
 
-GOLANGCI_VERSION := v2.15.0
-GOLANGCI         := $(TOOLS)/golangci-lint-$(GOLANGCI_VERSION)
-NFPM_VERSION     := v2.48.0
-NFPM             := $(TOOLS)/nfpm-$(NFPM_VERSION)
+GOLANGCI_VERSION  := v2.15.0
+GOLANGCI          := $(TOOLS)/golangci-lint-$(GOLANGCI_VERSION)
+GOTESTSUM_VERSION := v1.13.0
+GOTESTSUM         := $(TOOLS)/gotestsum-$(GOTESTSUM_VERSION)
+NFPM_VERSION      := v2.48.0
+NFPM              := $(TOOLS)/nfpm-$(NFPM_VERSION)
 
 PREFIX ?= /usr/local
+
+# The three tiers of tests: make quick for every step, make test for every merge, make full for a release. Each has all tests of the tier before it.
+# make quick runs these packages, and of two large ones these tests.
+QUICK       = ./across/... ./cmd/shardctl/... ./internal/policy ./router/... ./topology ./topology/inspect ./upgrade ./wire/...
+QUICK_SKIP  = ^Test(.*AreExact|GuardedStatementsSurvive|UpdateSchema)$$
+QUICK_PROXY = ^Test(TwoPhaseForms|NextHolder.*|Notification.*|SettingOf.*|OursIsClosed|Pipeline.*)$$
+QUICK_E2E   = ^Test(Differential|RandomTransactions|Rights|Wire|WriteMatrix)$$/^([0-2][0-9]_|[^0-9])
+
+# Only make full runs these packages and tests. With -short, the corpus and the generated writes are samples: see docs/development.md.
+ifndef FULL
+LEFT_OUT  = ./bench/... ./e2e/apps
+E2E_FLAGS = -short -skip '^Test(Adopt|Doctor|ManyShards|MoveCrashes|MoveOfNullKeys|PgUpgrade|PlacesOnline|PlacesWhileMoving|RestoredShard|RestorePoint|SingleTables|TopologyIsShared|TPCBFaults)$$'
+SLOW      = |ChangedResult|Exact|LocksComeInOneOrder|MoveIsVerifiedOnTheWayBack|MoveSurvives.*|Orphans|ReadYourWrites
+endif
+
+# $(call gotest,NAME) is go test with a record in bin/tests/NAME.json, from which make slowest reads.
+gotest   = mkdir -p bin/tests && $(GOTESTSUM) --format standard-quiet --hide-summary skipped --jsonfile bin/tests/$(1).json -- -count=1 -timeout $(TIMEOUT)
+without  = $(filter-out $(shell $(GO) list $(2)),$(shell $(GO) list $(1)))
+NEW_SEED = SHARDPROXY_SEED=$${SHARDPROXY_SEED:-$$(date +%s)}
 
 # Packages whose tests run under the race detector: alone, or beside a run without it. What starts whole processes (e2e, cmd, bench) gains
 # nothing from it, and what runs in one goroutine becomes only slow.
 RACED     = ./backend/... ./changes/... ./transaction/... ./cluster/... ./session/... ./across/... ./proxy/... ./rebalance/... ./admin/... ./fence/... ./doctor/... ./internal/...
-RACED_TOO = ./wire/... ./topology/... ./router/...
-RACE_SKIP = ^Test(Random.*AreExact|MovingPlansAreExact|GuardedStatementsSurvive|GossipSimulation|PlaceMovesLittle|PlaceIsEven|PlaceHasRoom)$$
+RACED_TOO = ./wire/... ./topology/gossip ./topology/keeper $(if $(FULL),./topology/... ./router/...)
+RACE_SKIP = ^Test(Random.*AreExact|MovingPlansAreExact|GuardedStatementsSurvive|GossipSimulation|PlaceMovesLittle|PlaceIsEven|PlaceHasRoom$(SLOW))$$
 
 # make versions runs these tests on other major versions: the demo's path, the corpus, moves and their way back, a failover, a shard that joins, streams of changes.
-VERSIONS     ?= 14 18
-VERSIONED     = ^Test(Changes|DifferencesMakeDatabasesAlike|Differential|Failover|Grow|ListAndDrop|Moves|PsqlAndPgDump|Reverse|SessionsHaveNoTimeouts|ZooMoves)$$
+VERSIONS     ?= 14 18 19
+VERSIONED     = ^Test(Changes|DifferencesMakeDatabasesAlike|Differential|Failover|Grow|ListAndDrop|Moves|PsqlAndPgDump|Reverse|Rights|SessionsHaveNoTimeouts|ZooMoves)$$
 VERSIONED_IN  = ./e2e ./rebalance/mover ./changes/consumers ./changes/publication
 
+# For the tests of one package: enough for a tenfold load on the machine.
+TIMEOUT  ?= 4h
 FUZZTIME ?= 20s
 SOAK     ?= 5m
 BENCH    ?=
 
-.PHONY: build install package package-test setup test unit race versions soak fuzz bench bench-across bench-replicas bench-moves bench-changes bench-go lint fmt demo clean
+.PHONY: build install package package-test setup quick quick-e2e quick-packages test full end-to-end race race-proxy unit slowest versions soak fuzz bench bench-across bench-replicas bench-moves bench-changes bench-go lint fmt demo clean
 
 build:
 	$(GO) build -ldflags "-X shardproxy/internal/version.commit=$$(scripts/commit.sh)" -o bin/ ./cmd/...
@@ -45,15 +68,45 @@ package-test: setup package
 setup:
 	scripts/setup.sh
 
-# Both at a time, each one package after the other: e2e, the longest, leaves a third of two cores idle.
-test: setup build
-	$(MAKE) --no-print-directory -j2 -k unit race
+quick: setup $(GOTESTSUM)
+	rm -rf bin/tests
+	$(MAKE) --no-print-directory -j2 -k quick-e2e quick-packages
 
-unit:
-	$(GO) test -p 1 -count=1 -timeout 55m $(filter-out $(shell $(GO) list $(RACED)),$(shell $(GO) list ./...))
+quick-e2e: $(GOTESTSUM)
+	$(call gotest,$@) -short -run '$(QUICK_E2E)' ./e2e
 
-race:
-	$(GO) test -race -p 1 -count=1 -timeout 30m -skip '$(RACE_SKIP)' $(RACED) $(RACED_TOO)
+quick-packages: $(GOTESTSUM)
+	$(call gotest,$@) -p 1 -skip '$(QUICK_SKIP)' $(QUICK)
+	$(call gotest,quick-proxy) -run '$(QUICK_PROXY)' ./proxy
+
+# Three at a time, each one package after the other: tests spend much of their time waiting for servers.
+test: setup build $(GOTESTSUM)
+	rm -rf bin/tests
+	$(MAKE) --no-print-directory -j3 -k end-to-end race race-proxy unit; result=$$?; $(MAKE) --no-print-directory slowest; exit $$result
+
+full:
+	scripts/setup.sh chromium ruby-activerecord ruby-pg php-cli php-pgsql php-laravel-framework
+	scripts/postgres.sh $(VERSIONS)
+	$(MAKE) --no-print-directory lint package-test
+	$(NEW_SEED) $(MAKE) --no-print-directory test versions FULL=1
+	$(GO) test -count=1 -timeout $(TIMEOUT) -run 'AreExact$$' ./router -exact.count=600 -exact.seed=$$(date +%s)
+
+end-to-end: $(GOTESTSUM)
+	$(call gotest,$@) $(E2E_FLAGS) ./e2e
+
+race: $(GOTESTSUM)
+	$(call gotest,$@) -race -p 1 -skip '$(RACE_SKIP)' $(call without,$(RACED) $(RACED_TOO),./proxy)
+
+race-proxy: $(GOTESTSUM)
+	$(call gotest,$@) -race -skip '$(RACE_SKIP)' ./proxy
+
+unit: $(GOTESTSUM)
+	$(call gotest,$@) -p 1 $(call without,./...,$(RACED) ./e2e $(LEFT_OUT))
+
+# Of the last run, without subtests.
+slowest: $(GOTESTSUM)
+	@echo 'The 30 slowest tests:'
+	@grep -hv '"Test":"[^"]*/' bin/tests/*.json | $(GOTESTSUM) tool slowest --num 30
 
 # VERSIONS="16 17" are the others. A test that has another name now would be left out without a word, so they are counted first.
 versions: setup build
@@ -62,12 +115,13 @@ versions: setup build
 		{ echo 'versions: there is no longer a test of each name in VERSIONED'; exit 1; }
 	@set -e; for major in $(VERSIONS); do \
 		echo "PostgreSQL $$major"; \
-		PATH="$(TOOLS)/postgresql/$$major/bin:$$PATH" $(GO) test -short -p 1 -count=1 -timeout 25m -run '$(VERSIONED)' $(VERSIONED_IN); \
+		PATH="$(TOOLS)/postgresql/$$major/bin:$$PATH" $(GO) test -short -p 1 -count=1 -timeout $(TIMEOUT) -run '$(VERSIONED)' $(VERSIONED_IN); \
 	done
 
-# Moves and faults under load for SOAK, and all that can become of a shard's servers, then a victim at every state of a move, then random statements whose seed is printed, then the tests with package rapid by a seed of their own; SHARDPROXY_SOAK_SEED repeats the faults of an earlier run.
+# Moves and faults under load for SOAK, all that can become of a shard's servers, a victim at every state of a move, random statements, and the tests with
+# package rapid, all by a new seed. SHARDPROXY_SEED repeats the faults of an earlier run.
 soak:
-	SHARDPROXY_SOAK=$(SOAK) $(GO) test -count=1 -timeout 24h -v -run '^Test(Ledger|Failover|MoveCrashes)$$' ./e2e
+	$(NEW_SEED) SHARDPROXY_SOAK=$(SOAK) $(GO) test -count=1 -timeout 24h -v -run '^Test(Ledger|Failover|MoveCrashes)$$' ./e2e
 	$(GO) test -count=1 -timeout 24h -v -run '^Test(Random.*|MovingPlans)AreExact$$' ./router -exact.count=20000 -exact.seed=$$(date +%s)
 	$(GO) test -count=1 -timeout 24h $$(grep -rl --include='*_test.go' '"pgregory.net/rapid"$$' . | xargs dirname | sort -u) -rapid.seed=0 -rapid.checks=1000
 
@@ -108,7 +162,8 @@ fmt: $(GOLANGCI)
 # The version is part of the name, so that another one is built and an old one stays usable.
 $(GOLANGCI): TOOL = github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_VERSION)
 $(NFPM): TOOL = github.com/goreleaser/nfpm/v2/cmd/nfpm@$(NFPM_VERSION)
-$(GOLANGCI) $(NFPM):
+$(GOTESTSUM): TOOL = gotest.tools/gotestsum@$(GOTESTSUM_VERSION)
+$(GOLANGCI) $(NFPM) $(GOTESTSUM):
 	mkdir -p $@.build
 	GOBIN=$@.build $(GO) install $(TOOL)
 	mv $@.build/* $@
