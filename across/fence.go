@@ -152,8 +152,13 @@ func (s *definer) fenceDetached() error {
 			detached[name] = t
 		}
 	}
+	return s.createFenceTriggers(detached)
+}
+
+// createFenceTriggers creates the triggers of the fence for tables, on all shards of the transaction.
+func (s *definer) createFenceTriggers(tables map[topology.TableName]*topology.Table) error {
 	var triggers []string
-	for _, t := range fence.Tables(&topology.Schema{Tables: detached}) {
+	for _, t := range fence.Tables(&topology.Schema{Tables: tables}) {
 		triggers = append(triggers, fence.Triggers(t)...)
 	}
 	if len(triggers) == 0 {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"strings"
 
-	"shardproxy/fence"
 	"shardproxy/globalindex"
 	"shardproxy/router"
 	"shardproxy/session"
@@ -120,14 +119,7 @@ func (s *definer) fencePlaced(names []topology.TableName) error {
 			few[name] = t
 		}
 	}
-	var triggers []string
-	for _, t := range fence.Tables(&topology.Schema{Tables: few}) {
-		triggers = append(triggers, fence.Triggers(t)...)
-	}
-	if len(triggers) == 0 {
-		return nil
-	}
-	return s.onBegun(strings.Join(triggers, ";"))
+	return s.createFenceTriggers(few)
 }
 
 // spreadTables makes reference tables of those whose rows do not live with others any more, as their foreign key was dropped: each shard gets the rows of

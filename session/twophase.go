@@ -92,21 +92,19 @@ func (s *Control) commitTwoPhase(ctx context.Context) error {
 	return nil
 }
 
-// checkDeferred runs what the transaction has deferred, before any part is prepared. A check may wait for the lock of another transaction, and that one for a
+// checkDeferred runs the deferred constraints and triggers before any part is prepared. A check may wait for the lock of a client, and this client for a
 // prepared part. Nobody would find this deadlock, as a prepared part belongs to no session.
 func (s *Control) checkDeferred(writers []*Lane) error {
 	if !s.Tx.Defers && !s.CurrentSchema().Postpones() {
 		return nil
 	}
 	for _, l := range writers {
-		l.Notices = true
-		l.Query("SET CONSTRAINTS ALL IMMEDIATE", QueryHidden)
+		l.Query(FireDeferred, QueryHidden)
 		_ = l.Conn.Flush() // so that all shards work at the same time; Receive reports a failure
 	}
 	var failed error
 	for _, l := range writers {
-		failed = cmp.Or(failed, s.answers.Receive(l))
-		l.Notices = false
+		failed = cmp.Or(failed, s.answers.ReceiveNoticed(l, true))
 	}
 	return failed
 }
