@@ -53,6 +53,39 @@ func TestForeignKeysWhileRowsMove(t *testing.T) {
 	k.atRest()
 }
 
+// TestCascadeBehindACutover deletes a parent during a hold. The cascade waits for the cutover, after which the copies are on the old owner.
+func TestCascadeBehindACutover(t *testing.T) {
+	k := newIndexedKit(t)
+	c := k.connect()
+	from, far := itoa(k.keyOn(0, 0)), itoa(k.keyOn(2, 0))
+	photo := "INSERT INTO photos VALUES (" + from + ", 1)"
+	for _, sql := range []string{
+		"CREATE TABLE albums (user_id bigint, id int PRIMARY KEY)",
+		"CREATE TABLE photos (user_id bigint, album_id int REFERENCES albums ON DELETE CASCADE)",
+		"CREATE TABLE counts (user_id bigint PRIMARY KEY, photos int)",
+		"CREATE FUNCTION count_photos() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN UPDATE counts SET photos = photos - 1 WHERE user_id = " + far + "; RETURN NULL; END'",
+		"CREATE TRIGGER count AFTER DELETE ON photos FOR EACH ROW EXECUTE FUNCTION count_photos()",
+		"INSERT INTO albums VALUES (" + far + ", 1)",
+		"INSERT INTO counts VALUES (" + far + ", 1)",
+		photo,
+	} {
+		c.does(sql)
+	}
+	k.ask(1, "SET session_replication_role = replica; "+photo+"; SELECT 1")
+	k.held()
+	c.send(&pgproto3.Query{String: "DELETE FROM albums WHERE user_id = " + far})
+	waitFor(t, "the cascade waits for the cutover", func() bool { return k.srv.Stats.Held.Load() == 1 })
+	k.flip()
+	if got := c.answer("Z"); got != "C:DELETE 1 Z:I" {
+		t.Errorf("DELETE = %s, want C:DELETE 1 Z:I", got)
+	}
+	c.want("SELECT photos FROM counts", "T D:0 C:SELECT 1 Z:I")
+	if copies, rows := k.count(0, "SELECT 1 FROM photos"), k.count(1, "SELECT 1 FROM photos"); copies != 1 || rows != 0 {
+		t.Errorf("the old owner has %d copies and the new owner %d rows, want 1 and 0", copies, rows)
+	}
+	k.atRest()
+}
+
 // TestReferenceRowsWhileRowsMove changes rows of a reference table to which rows refer of which a shard has copies.
 func TestReferenceRowsWhileRowsMove(t *testing.T) {
 	k := newIndexedKit(t)

@@ -128,6 +128,9 @@ func (s *Planner) adoptMap() bool {
 		s.Reads.Seen.NoteAll(len(now.Shards), s.Cluster.MomentOf(time.Now())) // its entries belong to the old numbers of shards
 	}
 	s.Routes = routes
+	if s.Stmt.Snap != nil { // a statement that has waited for this map halfway goes on by it
+		s.Stmt.Snap = now.WithSchema(s.Stmt.Snap.Schema)
+	}
 	s.IgnoresHold = false                   // it was about a hold in the old map
 	for name, shard := range s.Tx.Cursors { // cursors WITH HOLD outlive their transaction
 		id, ok := now.ShardByName(old.Shards[shard].Name)
