@@ -14,7 +14,7 @@ PREFIX ?= /usr/local
 
 # The three tiers of tests: make quick for every step, make test for every merge, make full for a release. Each has all tests of the tier before it.
 # make quick runs these packages, and of two large ones these tests.
-QUICK       = ./across/... ./cmd/shardctl/... ./internal/policy ./router/... ./topology ./topology/inspect ./upgrade ./wire/...
+QUICK       = ./proxy/dispatch/... ./cmd/shardctl/... ./internal/policy ./router/... ./topology ./topology/inspect ./operate/upgrade ./wire/...
 QUICK_SKIP  = ^Test(.*AreExact|GuardedStatementsSurvive|UpdateSchema)$$
 QUICK_PROXY = ^Test(TwoPhaseForms|NextHolder.*|Notification.*|SettingOf.*|OursIsClosed|Pipeline.*)$$
 QUICK_E2E   = ^Test(Differential|RandomTransactions|Rights|Wire|WriteMatrix)$$/^([0-2][0-9]_|[^0-9])
@@ -33,7 +33,7 @@ NEW_SEED = SHARDPROXY_SEED=$${SHARDPROXY_SEED:-$$(date +%s)}
 
 # Packages whose tests run under the race detector: alone, or beside a run without it. What starts whole processes (e2e, cmd, bench) gains
 # nothing from it, and what runs in one goroutine becomes only slow.
-RACED     = ./backend/... ./changes/... ./transaction/... ./cluster/... ./session/... ./across/... ./proxy/... ./rebalance/... ./admin/... ./fence/... ./doctor/... ./internal/...
+RACED     = ./proxy/... ./changes/... ./rebalance/... ./admin/... ./shard/fence ./operate/... ./internal/...
 RACED_TOO = ./wire/... ./topology/gossip ./topology/keeper $(if $(FULL),./topology/... ./router/...)
 RACE_SKIP = ^Test(Random.*AreExact|MovingPlansAreExact|GuardedStatementsSurvive|GossipSimulation|PlaceMovesLittle|PlaceIsEven|PlaceHasRoom$(SLOW))$$
 

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"shardproxy/changes/consumers"
-	"shardproxy/cluster"
+	"shardproxy/proxy/cluster"
 	"shardproxy/rebalance/coordinator"
 	"shardproxy/wire"
 )

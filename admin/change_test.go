@@ -12,7 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"shardproxy/rebalance/join"
+	"shardproxy/operate/join"
 	"shardproxy/topology"
 	"shardproxy/topology/catalog"
 	"shardproxy/wire"

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"shardproxy/changes/consumers"
-	"shardproxy/cluster/heat"
-	"shardproxy/doctor"
+	"shardproxy/operate/doctor"
 	"shardproxy/proxy"
+	"shardproxy/proxy/cluster/heat"
 	"shardproxy/topology"
 	"shardproxy/topology/gossip"
 	"shardproxy/wire"

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"shardproxy/backend"
+	"shardproxy/proxy/backend"
 )
 
 // detailMost bounds the nodes, the pools and the shards that have metrics of their own, each with about ten series. A

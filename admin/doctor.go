@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"shardproxy/admin/form"
-	"shardproxy/doctor"
+	"shardproxy/operate/doctor"
 	"shardproxy/wire"
 )
 

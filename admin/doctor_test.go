@@ -9,8 +9,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"shardproxy/cluster/drift"
-	"shardproxy/doctor"
+	"shardproxy/operate/doctor"
+	"shardproxy/proxy/cluster/drift"
 	"shardproxy/topology/fingerprint"
 	"shardproxy/wire"
 )

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"shardproxy/fence"
+	"shardproxy/shard/fence"
 	"shardproxy/wire"
 )
 

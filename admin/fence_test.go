@@ -11,7 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"shardproxy/fence"
+	"shardproxy/shard/fence"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )

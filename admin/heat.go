@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"shardproxy/admin/form"
-	"shardproxy/cluster/heat"
+	"shardproxy/proxy/cluster/heat"
 	"shardproxy/topology"
 )
 

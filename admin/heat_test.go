@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"shardproxy/cluster/heat"
+	"shardproxy/proxy/cluster/heat"
 	"shardproxy/router"
 	"shardproxy/topology"
 )

@@ -12,13 +12,13 @@ import (
 	"testing"
 	"time"
 
-	"shardproxy/backend"
-	"shardproxy/cluster"
-	"shardproxy/cluster/drift"
 	"shardproxy/internal/pgtest"
 	"shardproxy/proxy"
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/cluster"
+	"shardproxy/proxy/cluster/drift"
+	"shardproxy/proxy/transaction"
 	"shardproxy/topology"
-	"shardproxy/transaction"
 	"shardproxy/wire"
 )
 

@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"shardproxy/admin/form"
-	"shardproxy/rebalance/join"
+	"shardproxy/operate/join"
 	"shardproxy/topology"
 	"shardproxy/topology/catalog"
 	"shardproxy/wire"

@@ -6,8 +6,8 @@ import (
 	"fmt"
 
 	"shardproxy/admin/form"
-	"shardproxy/backend"
-	"shardproxy/cluster"
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/cluster"
 	"shardproxy/wire"
 )
 

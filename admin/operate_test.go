@@ -14,8 +14,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"shardproxy/backend"
-	"shardproxy/cluster"
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/cluster"
 	"shardproxy/wire"
 )
 

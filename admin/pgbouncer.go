@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"shardproxy/backend"
+	"shardproxy/proxy/backend"
 )
 
 // likePgBouncer has the verbs with another answer for tools that monitor PgBouncer. These tools connect to its console with

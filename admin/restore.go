@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"shardproxy/admin/form"
-	"shardproxy/rebalance/join"
+	"shardproxy/operate/join"
 	"shardproxy/topology"
 	"shardproxy/topology/catalog"
 	"shardproxy/wire"

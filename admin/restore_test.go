@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"shardproxy/rebalance/join"
+	"shardproxy/operate/join"
 	"shardproxy/topology"
 	"shardproxy/topology/catalog"
 )

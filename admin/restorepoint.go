@@ -11,9 +11,9 @@ import (
 
 	"shardproxy/admin/form"
 	"shardproxy/internal/timelimit"
+	"shardproxy/proxy/transaction"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
-	"shardproxy/transaction"
 	"shardproxy/wire"
 )
 

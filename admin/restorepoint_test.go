@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"shardproxy/proxy/transaction"
 	"shardproxy/topology"
-	"shardproxy/transaction"
 )
 
 func TestRestorePointRefusals(t *testing.T) {

@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"shardproxy/admin/form"
-	"shardproxy/fence"
 	"shardproxy/internal/timelimit"
 	"shardproxy/rebalance"
 	"shardproxy/rebalance/weigh"
+	"shardproxy/shard/fence"
 	"shardproxy/topology"
 	"shardproxy/topology/catalog"
 	"shardproxy/wire"

@@ -6,7 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"shardproxy/cluster"
+	"shardproxy/proxy/cluster"
 )
 
 // The histogram of a shard has only these buckets of a cluster.Histogram, as there may be many shards: 256 µs to 8 s.

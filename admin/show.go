@@ -8,8 +8,8 @@ import (
 	"strconv"
 	"time"
 
-	"shardproxy/backend"
-	"shardproxy/cluster"
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/cluster"
 )
 
 // none fills columns of PgBouncer's for things that shardproxy does not have.

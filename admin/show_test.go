@@ -15,7 +15,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"shardproxy/cluster"
+	"shardproxy/proxy/cluster"
 	"shardproxy/topology"
 	"shardproxy/topology/gossip"
 	"shardproxy/wire"

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"shardproxy/cluster"
+	"shardproxy/proxy/cluster"
 	"shardproxy/topology"
 )
 

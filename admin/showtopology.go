@@ -7,7 +7,7 @@ import (
 	"math"
 	"slices"
 
-	"shardproxy/backend"
+	"shardproxy/proxy/backend"
 	"shardproxy/topology"
 )
 

@@ -5,12 +5,12 @@ import (
 	"context"
 	"slices"
 
-	"shardproxy/backend"
-	"shardproxy/cluster"
-	"shardproxy/cluster/drift"
 	"shardproxy/proxy"
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/cluster"
+	"shardproxy/proxy/cluster/drift"
+	"shardproxy/proxy/transaction"
 	"shardproxy/topology"
-	"shardproxy/transaction"
 	"shardproxy/wire"
 )
 

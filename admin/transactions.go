@@ -4,7 +4,7 @@ import (
 	"context"
 	"strings"
 
-	"shardproxy/transaction"
+	"shardproxy/proxy/transaction"
 	"shardproxy/wire"
 )
 

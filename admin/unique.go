@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"time"
 
-	"shardproxy/globalindex"
+	"shardproxy/operate/upgrade"
+	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
-	"shardproxy/upgrade"
 	"shardproxy/wire"
 )
 

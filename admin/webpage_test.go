@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"shardproxy/admin/page"
-	"shardproxy/backend"
+	"shardproxy/proxy/backend"
 	"shardproxy/topology/topologytest"
 )
 

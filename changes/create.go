@@ -9,7 +9,7 @@ import (
 	"slices"
 
 	"shardproxy/changes/slots"
-	"shardproxy/fence"
+	"shardproxy/shard/fence"
 	"shardproxy/topology"
 	"shardproxy/wire"
 	"shardproxy/wire/pgoutput"

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"shardproxy/changes/mark"
 	"shardproxy/changes/slots"
+	"shardproxy/shard/mark"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )

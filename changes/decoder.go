@@ -6,7 +6,7 @@ import (
 	"errors"
 	"fmt"
 
-	"shardproxy/changes/mark"
+	"shardproxy/shard/mark"
 	"shardproxy/topology"
 	"shardproxy/wire/pgoutput"
 )

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"shardproxy/fence"
 	"shardproxy/router"
+	"shardproxy/shard/fence"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"shardproxy/backend"
-	"shardproxy/changes/mark"
 	"shardproxy/changes/slots"
+	"shardproxy/proxy/backend"
+	"shardproxy/shard/mark"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )

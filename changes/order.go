@@ -4,9 +4,9 @@ import (
 	"slices"
 	"time"
 
-	"shardproxy/changes/mark"
 	"shardproxy/changes/slots"
-	twophase "shardproxy/transaction"
+	twophase "shardproxy/proxy/transaction"
+	"shardproxy/shard/mark"
 )
 
 // probeAfter is how long a part may be missing before its shard is asked whether it can still come.

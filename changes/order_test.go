@@ -7,8 +7,8 @@ import (
 	"slices"
 	"testing"
 
-	"shardproxy/changes/mark"
 	"shardproxy/changes/slots"
+	"shardproxy/shard/mark"
 	"shardproxy/topology"
 )
 

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"shardproxy/backend"
+	"shardproxy/proxy/backend"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 	"shardproxy/wire"

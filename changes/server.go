@@ -11,9 +11,9 @@ import (
 	"sync"
 	"time"
 
-	"shardproxy/backend"
 	"shardproxy/changes/slots"
-	"shardproxy/cluster"
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/cluster"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 	"shardproxy/wire"

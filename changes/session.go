@@ -9,9 +9,9 @@ import (
 	"slices"
 	"sync"
 
-	"shardproxy/backend"
 	"shardproxy/changes/slots"
-	"shardproxy/cluster"
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/cluster"
 	"shardproxy/topology"
 	"shardproxy/wire"
 	"shardproxy/wire/pgoutput"

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"shardproxy/changes/mark"
 	"shardproxy/changes/slots"
+	"shardproxy/shard/mark"
 	"shardproxy/wire"
 )
 

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"shardproxy/changes/slots"
-	"shardproxy/cluster"
+	"shardproxy/proxy/cluster"
 	"shardproxy/wire"
 )
 

@@ -9,7 +9,7 @@ import (
 	"strconv"
 
 	"shardproxy/changes/slots"
-	"shardproxy/cluster"
+	"shardproxy/proxy/cluster"
 	"shardproxy/topology"
 	"shardproxy/wire/pgoutput"
 )

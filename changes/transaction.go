@@ -6,7 +6,7 @@ import (
 	"os"
 	"sync/atomic"
 
-	"shardproxy/changes/mark"
+	"shardproxy/shard/mark"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"shardproxy/fence"
+	"shardproxy/shard/fence"
 	"shardproxy/topology"
 	"shardproxy/topology/catalog"
 	"shardproxy/topology/inspect"

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"shardproxy/across"
-	"shardproxy/backend"
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/dispatch"
 	"shardproxy/router"
 	"shardproxy/wire"
 )
@@ -26,9 +26,9 @@ func (s *runner) attempt(ctx context.Context, sql string) (row, caught string, e
 			return err
 		}
 		row, err = s.answerTo(ctx, sql)
-		caught = across.DrawnNull
+		caught = dispatch.DrawnNull
 		if refused, ok := err.(*wire.Error); ok && refused.Code == wire.CodeUniqueViolation {
-			row, caught = across.DrawnNull, refused.Detail
+			row, caught = dispatch.DrawnNull, refused.Detail
 			err = s.savepoint(ctx, router.RollbackTo)
 		}
 		if err != nil {
@@ -54,7 +54,7 @@ func (s *runner) computed(ctx context.Context, expression string) (value string,
 			return err
 		}
 		text, err := s.answerTo(ctx, sql)
-		if value = across.DrawnNull; strings.HasPrefix(text, some) {
+		if value = dispatch.DrawnNull; strings.HasPrefix(text, some) {
 			value = text[len(some):]
 		}
 		return err
@@ -111,7 +111,7 @@ func (s *runner) savepoint(ctx context.Context, verb router.TxVerb) error {
 
 // answered reads the answer to a statement that gives at most one row of one column. row is DrawnNull if there is none.
 func answered(messages []byte) (row string, refused *wire.Error) {
-	row = across.DrawnNull
+	row = dispatch.DrawnNull
 	for len(messages) >= 5 {
 		m := messages[:min(1+int(binary.BigEndian.Uint32(messages[1:])), len(messages))]
 		switch messages = messages[len(m):]; m[0] {

@@ -7,11 +7,11 @@ import (
 	"slices"
 	"strings"
 
-	"shardproxy/across"
-	"shardproxy/backend"
-	"shardproxy/globalindex"
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/dispatch"
+	"shardproxy/proxy/session"
 	"shardproxy/router"
-	"shardproxy/session"
+	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
@@ -212,7 +212,7 @@ func (r *bareRun) names(shards []topology.ShardID) string {
 	for i, shard := range shards {
 		list[i] = r.s.ShardName(shard)
 	}
-	return across.ListOf(list)
+	return dispatch.ListOf(list)
 }
 
 // followBare is followIndexes for a statement that has run outside of a transaction: CREATE INDEX CONCURRENTLY, DROP INDEX CONCURRENTLY and REINDEX. Other clients may

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	"shardproxy/across"
+	"shardproxy/proxy/dispatch"
+	"shardproxy/proxy/session"
 	"shardproxy/router"
-	"shardproxy/session"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
@@ -23,7 +23,7 @@ func (s *pipeline) bind(ctx context.Context, body []byte) error {
 		}
 	}
 	if s.bindMessage, err = wire.ParseBind(body); err != nil {
-		return across.AsProtocol(err)
+		return dispatch.AsProtocol(err)
 	}
 	p, shards, err := s.target(ctx)
 	if err != nil {
@@ -93,7 +93,7 @@ func (s *pipeline) bind(ctx context.Context, body []byte) error {
 	at.Bound = &session.BoundPortal{Statement: p.Statement, Shards: slices.Clone(shards), Epoch: s.Routes.Snap.Epoch, Recalled: s.Stmt.Recalled}
 	s.Stmt.Recalled = false
 	if at.Bound.Message, err = wire.ParseBind(bytes.Clone(body)); err != nil {
-		return across.AsProtocol(err)
+		return dispatch.AsProtocol(err)
 	}
 	at.Bound.Message.Types = p.Types
 	if !s.rounds.repeat.runs {
@@ -150,7 +150,7 @@ func (s *pipeline) target(ctx context.Context) (*session.Prepared, []topology.Sh
 		return p, nil, nil
 	}
 	if t.Unbound != "" && s.Parameters.Bound == session.Unbound {
-		return nil, nil, across.ErrUnbound(t)
+		return nil, nil, dispatch.ErrUnbound(t)
 	}
 	shards, err := s.destinationOf(p, b)
 	if err == nil {

@@ -5,8 +5,8 @@ import (
 	"crypto/subtle"
 	"time"
 
-	"shardproxy/backend"
 	"shardproxy/internal/timelimit"
+	"shardproxy/proxy/backend"
 	"shardproxy/wire"
 )
 

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"shardproxy/backend"
-	"shardproxy/cluster"
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/cluster"
 	"shardproxy/wire"
 )
 

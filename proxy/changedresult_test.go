@@ -10,8 +10,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"shardproxy/backend"
-	"shardproxy/cluster"
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/cluster"
 )
 
 // TestChangedResult compares with one PostgreSQL what becomes of prepared statements when the schema changes behind them, whatever backend

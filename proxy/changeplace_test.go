@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"shardproxy/cluster"
-	"shardproxy/globalindex"
+	"shardproxy/proxy/cluster"
+	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
 )
 

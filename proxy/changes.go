@@ -4,7 +4,7 @@ import (
 	"errors"
 
 	"shardproxy/changes"
-	"shardproxy/cluster"
+	"shardproxy/proxy/cluster"
 	"shardproxy/wire"
 )
 

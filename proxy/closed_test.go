@@ -9,9 +9,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"shardproxy/changes/slots"
-	"shardproxy/cluster"
-	"shardproxy/fence"
-	"shardproxy/globalindex"
+	"shardproxy/proxy/cluster"
+	"shardproxy/shard/fence"
+	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 )

@@ -7,8 +7,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"shardproxy/cluster"
-	"shardproxy/globalindex"
+	"shardproxy/proxy/cluster"
+	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 )

@@ -4,8 +4,8 @@ import (
 	"context"
 	"slices"
 
+	"shardproxy/proxy/session"
 	"shardproxy/router"
-	"shardproxy/session"
 	"shardproxy/topology"
 )
 

@@ -5,8 +5,8 @@ import (
 	"encoding/binary"
 	"slices"
 
+	"shardproxy/proxy/session"
 	"shardproxy/router"
-	"shardproxy/session"
 	"shardproxy/wire"
 )
 

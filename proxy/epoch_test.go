@@ -12,8 +12,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"shardproxy/cluster"
-	"shardproxy/fence"
+	"shardproxy/proxy/cluster"
+	"shardproxy/shard/fence"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 )

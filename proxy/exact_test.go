@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"shardproxy/cluster"
+	"shardproxy/proxy/cluster"
 	"shardproxy/topology"
 )
 

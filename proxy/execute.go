@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	"shardproxy/across"
+	"shardproxy/proxy/dispatch"
+	"shardproxy/proxy/session"
 	"shardproxy/router"
-	"shardproxy/session"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
@@ -16,11 +16,11 @@ import (
 // named returns the name in the body of Describe or Close. body[0] says whether it is that of a statement or of a portal.
 func named(body []byte) (string, error) {
 	if len(body) < 2 {
-		return "", across.AsProtocol(wire.ErrMalformed)
+		return "", dispatch.AsProtocol(wire.ErrMalformed)
 	}
 	name, _, err := wire.String(body[1:])
 	if err != nil {
-		return "", across.AsProtocol(err)
+		return "", dispatch.AsProtocol(err)
 	}
 	return name, nil
 }
@@ -94,7 +94,7 @@ func (s *pipeline) describeOurs(t *router.Template) {
 	case router.Export:
 		s.Client.SetAppended(wire.AppendRowDescription(s.Client.Append(), []wire.Field{{Name: exportColumn, Type: wire.OIDText}}))
 	case router.Explain:
-		s.Client.SetAppended(wire.AppendRowDescription(s.Client.Append(), []wire.Field{{Name: across.ExplainColumn, Type: wire.OIDText}}))
+		s.Client.SetAppended(wire.AppendRowDescription(s.Client.Append(), []wire.Field{{Name: dispatch.ExplainColumn, Type: wire.OIDText}}))
 	default:
 		s.Answers.Local(session.LocalNoData)
 	}
@@ -150,7 +150,7 @@ func (s *pipeline) describePortal(ctx context.Context, name string) error {
 func (s *pipeline) execute(ctx context.Context, body []byte) error {
 	name, rest, err := wire.String(body)
 	if err != nil || len(rest) != 4 {
-		return across.AsProtocol(wire.ErrMalformed)
+		return dispatch.AsProtocol(wire.ErrMalformed)
 	}
 	limit := binary.BigEndian.Uint32(rest)
 	at, err := s.Names.PortalOf(name)
@@ -182,7 +182,7 @@ func (s *pipeline) execute(ctx context.Context, body []byte) error {
 		return err
 	}
 	if t.Write && !s.Backends.IsConnected(l) {
-		return s.Answers.Lose(l, across.ErrClosedIdle)
+		return s.Answers.Lose(l, dispatch.ErrClosedIdle)
 	}
 	if l.Begun {
 		s.Backends.AskIdentity(l, t)
@@ -256,7 +256,7 @@ func (s *pipeline) executeFinish(ctx context.Context, at *session.Portal, name s
 	if len(at.Bound.Shards) == 1 { // a newer map has only one shard for it
 		return s.executeSeveral(ctx, at.Prep.Template, at)
 	}
-	w := &across.Finishing{T: at.Prep.Template, Shards: at.Bound.Shards, SQL: at.Prep.SQL, Bound: at.Bound, Portal: strings.Clone(name), Limit: limit}
+	w := &dispatch.Finishing{T: at.Prep.Template, Shards: at.Bound.Shards, SQL: at.Prep.SQL, Bound: at.Bound, Portal: strings.Clone(name), Limit: limit}
 	if err := s.finisher.Run(ctx, w); err != nil {
 		return err
 	}

@@ -8,11 +8,11 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"shardproxy/across"
-	"shardproxy/backend"
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/dispatch"
+	"shardproxy/proxy/session"
 	"shardproxy/router"
 	"shardproxy/router/sqltext"
-	"shardproxy/session"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
@@ -64,7 +64,7 @@ func withArguments(sql string, name int, values []string) string {
 	}
 	list := make([]string, len(values))
 	for i, v := range values {
-		if list[i] = "NULL"; v != across.DrawnNull {
+		if list[i] = "NULL"; v != dispatch.DrawnNull {
 			list[i] = backend.Literal(v)
 		}
 	}
@@ -121,7 +121,7 @@ func (s *runner) executePrepared(ctx context.Context, t *router.Template, p *ses
 	} else if len(shards) == 1 {
 		err = s.several.RunPlanOn(ctx, shards[0], inner, parts[0].SQL)
 	} else {
-		err = s.several.RunParts(ctx, inner, shards, func() ([]across.Part, error) { return parts, nil })
+		err = s.several.RunParts(ctx, inner, shards, func() ([]dispatch.Part, error) { return parts, nil })
 	}
 	if err != nil || !inner.Pin && !inner.Config && len(inner.Numbers) == 0 {
 		return err
@@ -191,7 +191,7 @@ func (s *runner) settleArguments(ctx context.Context, p *session.Prepared, e *ro
 	}
 	values := make([]string, len(e.Prepare.Arguments))
 	for i := range values {
-		values[i] = across.DrawnNull
+		values[i] = dispatch.DrawnNull
 		if value, _, null, _ := bound.Message.Param(i); !null {
 			values[i] = string(value)
 		}
@@ -238,7 +238,7 @@ func (s *runner) boundArgumentsOn(l *session.Lane, p *session.Prepared, e *route
 	}
 	b, err := wire.ParseBind(append(message, 0, 0))
 	if err != nil {
-		return nil, across.AsProtocol(err)
+		return nil, dispatch.AsProtocol(err)
 	}
 	b.Types = types
 	return &session.BoundPortal{Message: b, Statement: p.Statement, Heads: true}, nil
@@ -281,14 +281,14 @@ func (s *runner) evaluate(l *session.Lane, types []byte, e *router.Template) ([]
 
 // executeParts gives what each shard is sent for an EXECUTE. It also makes sure that each shard has the prepared
 // statement.
-func (s *runner) executeParts(ctx context.Context, inner *router.Template, p *session.Prepared, t *router.Template, sql string, shards []topology.ShardID) ([]across.Part, error) {
+func (s *runner) executeParts(ctx context.Context, inner *router.Template, p *session.Prepared, t *router.Template, sql string, shards []topology.ShardID) ([]dispatch.Part, error) {
 	span := t.Prepare.NameSpan
 	named := func(name string) string {
 		return sql[:span.Start] + topology.Identifier(name) + sql[span.End:]
 	}
-	parts := make([]across.Part, 0, len(shards))
+	parts := make([]dispatch.Part, 0, len(shards))
 	for _, shard := range shards {
-		q := across.Part{Shard: shard, SQL: p.SQL}
+		q := dispatch.Part{Shard: shard, SQL: p.SQL}
 		if len(shards) > 1 {
 			var err error
 			if q, err = s.several.Owned(inner, q); err != nil {

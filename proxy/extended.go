@@ -3,7 +3,7 @@ package proxy
 import (
 	"context"
 
-	"shardproxy/session"
+	"shardproxy/proxy/session"
 	"shardproxy/wire"
 )
 

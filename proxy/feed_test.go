@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"shardproxy/cluster"
+	"shardproxy/proxy/cluster"
 )
 
 // TestFeed inserts rows that are read on other shards than they belong to.

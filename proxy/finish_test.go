@@ -8,7 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"shardproxy/cluster"
+	"shardproxy/proxy/cluster"
 )
 
 // filled is a kit with so many rows on each shard, v from a to e.

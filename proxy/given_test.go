@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"shardproxy/globalindex"
+	"shardproxy/shard/globalindex"
 )
 
 // TestOnlyGivenIDsAskOtherShards: an id from the default leaves the other shards alone, also if the proxy writes the number into the statement.

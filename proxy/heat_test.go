@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"shardproxy/cluster/heat"
+	"shardproxy/proxy/cluster/heat"
 )
 
 // TestHeat: each way to send a statement leads to samples of its key, and to its shape.

@@ -8,9 +8,9 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"shardproxy/backend"
-	"shardproxy/cluster"
-	"shardproxy/fence"
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/cluster"
+	"shardproxy/shard/fence"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 )

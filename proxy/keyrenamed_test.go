@@ -3,7 +3,7 @@ package proxy
 import (
 	"testing"
 
-	"shardproxy/cluster"
+	"shardproxy/proxy/cluster"
 )
 
 // TestKeyRenamedBeside has another proxy give a shard key another name while key ranges move: the texts of this one still have the old name in the conditions

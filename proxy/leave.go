@@ -7,8 +7,8 @@ import (
 	"runtime/debug"
 	"time"
 
-	"shardproxy/cluster"
-	"shardproxy/session"
+	"shardproxy/proxy/cluster"
+	"shardproxy/proxy/session"
 	"shardproxy/wire"
 )
 

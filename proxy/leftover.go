@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"shardproxy/session"
+	"shardproxy/proxy/session"
 	"shardproxy/wire"
 )
 

@@ -3,7 +3,7 @@ package proxy
 import (
 	"testing"
 
-	"shardproxy/cluster"
+	"shardproxy/proxy/cluster"
 )
 
 // TestWriteTooLargeForPieces has a write whose rows the proxy would have to keep beyond its limit.

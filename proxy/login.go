@@ -9,9 +9,9 @@ import (
 	"strings"
 	"time"
 
-	"shardproxy/backend"
-	"shardproxy/cluster"
-	"shardproxy/session"
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/cluster"
+	"shardproxy/proxy/session"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"shardproxy/cluster"
-	"shardproxy/globalindex"
+	"shardproxy/proxy/cluster"
+	"shardproxy/shard/globalindex"
 )
 
 // TestLookUpInOneSnapshot changes unique values behind a transaction that has already seen the rows.

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"shardproxy/cluster"
+	"shardproxy/proxy/cluster"
 )
 
 // TestLostCommitIsLookedUp breaks the connection before a COMMIT has reached the shard, and behind it, of transactions of all forms.

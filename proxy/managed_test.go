@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"shardproxy/cluster"
 	"shardproxy/internal/pgtest"
+	"shardproxy/proxy/cluster"
 	"shardproxy/topology"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"shardproxy/cluster"
+	"shardproxy/proxy/cluster"
 )
 
 // TestMerge has rows put in order as they come, in both protocols.

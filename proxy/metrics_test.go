@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"shardproxy/cluster"
-	"shardproxy/transaction"
+	"shardproxy/proxy/cluster"
+	"shardproxy/proxy/transaction"
 )
 
 // counted returns the counters of each shard: rounds alone, rounds with others, and errors by cause.

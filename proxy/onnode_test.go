@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"shardproxy/cluster"
+	"shardproxy/proxy/cluster"
 	"shardproxy/topology/inspect"
 )
 

@@ -5,9 +5,9 @@ import (
 	"net"
 	"time"
 
-	"shardproxy/backend"
-	"shardproxy/cluster"
-	"shardproxy/session"
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/cluster"
+	"shardproxy/proxy/session"
 	"shardproxy/wire"
 )
 

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"shardproxy/cluster"
-	"shardproxy/globalindex"
+	"shardproxy/proxy/cluster"
+	"shardproxy/shard/globalindex"
 )
 
 // family is a kit with posts, and with likes by users of other shards: the foreign key of likes leads to a table of keys.

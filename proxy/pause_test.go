@@ -8,8 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"shardproxy/backend"
-	"shardproxy/cluster"
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/cluster"
 )
 
 // TestPauseWaitsForTransactions holds that a pause lets a transaction end that goes to a further shard, and holds back what

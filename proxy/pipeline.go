@@ -7,10 +7,10 @@ import (
 	"strings"
 	"time"
 
-	"shardproxy/across"
-	"shardproxy/backend"
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/dispatch"
+	"shardproxy/proxy/session"
 	"shardproxy/router"
-	"shardproxy/session"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
@@ -18,10 +18,10 @@ import (
 // pipeline handles the messages of the extended protocol.
 type pipeline struct {
 	*session.Core
-	several   *across.Several
-	sequences *across.Sequences
-	finisher  *across.Finisher
-	writer    *across.Writer
+	several   *dispatch.Several
+	sequences *dispatch.Sequences
+	finisher  *dispatch.Finisher
+	writer    *dispatch.Writer
 	rounds    *rounds
 	runner    *runner
 
@@ -51,7 +51,7 @@ func (s *pipeline) fail(err error) error {
 func (s *pipeline) parse(ctx context.Context, body []byte) error {
 	m, err := wire.ParseParse(body)
 	if err != nil {
-		return across.AsProtocol(err)
+		return dispatch.AsProtocol(err)
 	}
 	s.Planner.TraceText(m.SQL)
 	if err := s.sendOwedParse(ctx); err != nil {
@@ -197,7 +197,7 @@ func (s *pipeline) join(ctx context.Context, shard topology.ShardID, write bool)
 	if err != nil {
 		return nil, err
 	}
-	if l.Undrain > across.UndrainedMax {
+	if l.Undrain > dispatch.UndrainedMax {
 		if err := s.Answers.Receive(l); err != nil {
 			return nil, err
 		}

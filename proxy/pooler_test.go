@@ -11,9 +11,9 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"shardproxy/backend"
-	"shardproxy/cluster"
 	"shardproxy/internal/pgtest"
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/cluster"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )

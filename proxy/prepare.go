@@ -7,10 +7,10 @@ import (
 	"strings"
 	"time"
 
-	"shardproxy/backend"
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/session"
 	"shardproxy/router"
 	"shardproxy/router/sqltext"
-	"shardproxy/session"
 	"shardproxy/wire"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"shardproxy/cluster"
+	"shardproxy/proxy/cluster"
 )
 
 func closeS(name string) pgproto3.FrontendMessage {

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"shardproxy/cluster"
+	"shardproxy/proxy/cluster"
+	"shardproxy/proxy/session"
 	"shardproxy/router"
-	"shardproxy/session"
 	"shardproxy/topology"
 )
 

@@ -14,9 +14,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"shardproxy/backend"
-	"shardproxy/cluster"
 	"shardproxy/internal/pgtest"
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/cluster"
 	"shardproxy/topology"
 )
 

@@ -6,8 +6,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"shardproxy/cluster"
-	"shardproxy/globalindex"
+	"shardproxy/proxy/cluster"
+	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"shardproxy/cluster"
+	"shardproxy/proxy/cluster"
 )
 
 // TestReload holds that what begins after a reload goes by the new configuration, and that what runs goes on.

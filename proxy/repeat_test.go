@@ -9,8 +9,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"shardproxy/cluster"
-	"shardproxy/session"
+	"shardproxy/proxy/cluster"
+	"shardproxy/proxy/session"
 	"shardproxy/topology"
 )
 

@@ -6,8 +6,8 @@ import (
 	"net"
 	"time"
 
-	"shardproxy/across"
-	"shardproxy/session"
+	"shardproxy/proxy/dispatch"
+	"shardproxy/proxy/session"
 	"shardproxy/wire"
 	"shardproxy/wire/loop"
 )
@@ -40,7 +40,7 @@ type connection struct {
 // resting is all that a Session keeps between two transactions.
 type resting struct {
 	session.Lasting
-	drawn across.Drawn
+	drawn dispatch.Drawn
 	conn  net.Conn
 	since time.Time // when the client's silence began
 }

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"shardproxy/across"
-	"shardproxy/cluster"
-	"shardproxy/session"
+	"shardproxy/proxy/cluster"
+	"shardproxy/proxy/dispatch"
+	"shardproxy/proxy/session"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
@@ -138,7 +138,7 @@ func (r *repeatable) noteBind(s *pipeline, p *session.Prepared, body []byte) {
 	}
 	r.binds++
 	r.bind = r.bind[:0]
-	if r.binds == 1 && p.Template.Write && body[0] == 0 && s.Planner.Unsettled() && !across.MayCommit(p.SQL) {
+	if r.binds == 1 && p.Template.Write && body[0] == 0 && s.Planner.Unsettled() && !dispatch.MayCommit(p.SQL) {
 		r.bind = append(r.bind, body...)
 	}
 }

@@ -4,9 +4,9 @@ import (
 	"context"
 	"slices"
 
-	"shardproxy/across"
+	"shardproxy/proxy/dispatch"
+	"shardproxy/proxy/session"
 	"shardproxy/router"
-	"shardproxy/session"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
@@ -14,12 +14,12 @@ import (
 // runner runs one statement: it plans it, or takes the plan of a prepared one, and calls the part that can run it.
 type runner struct {
 	*session.Core
-	several   *across.Several
-	sequences *across.Sequences
-	finisher  *across.Finisher
-	writer    *across.Writer
-	copier    *across.Copier
-	explainer *across.Explainer
+	several   *dispatch.Several
+	sequences *dispatch.Sequences
+	finisher  *dispatch.Finisher
+	writer    *dispatch.Writer
+	copier    *dispatch.Copier
+	explainer *dispatch.Explainer
 }
 
 // runText plans and runs one statement of the simple protocol.
@@ -68,7 +68,7 @@ func (s *runner) planAndRun(ctx context.Context, sql string) error {
 // statements that the proxy itself answers.
 func (s *runner) run(ctx context.Context, t *router.Template, sql string) error {
 	if t.Unbound != "" && s.Parameters.Bound == session.Unbound {
-		return across.ErrUnbound(t)
+		return dispatch.ErrUnbound(t)
 	}
 	s.BeginStatement(t)
 	s.Residue.Executes(t, sql)
@@ -155,7 +155,7 @@ func (s *runner) runOnShards(ctx context.Context, t *router.Template, sql string
 	case s.Tx.HeadOf(t) != nil:
 		err = s.fetchCursor(ctx, shards[0], t, sql)
 	case s.Stmt.Recalled:
-		err = s.several.RunRecalled(ctx, t, across.Part{Shard: shards[0], SQL: sql})
+		err = s.several.RunRecalled(ctx, t, dispatch.Part{Shard: shards[0], SQL: sql})
 	case s.Planner.FitsOneShard(t, shards):
 		err = s.several.RunPlanOn(ctx, shards[0], t, sql)
 	case t.Kind == router.AllBare && t.Name != "" && s.Tx.Open:
@@ -213,7 +213,7 @@ func (s *runner) afterwards(ctx context.Context, t *router.Template, shards []to
 		}
 	}
 	if t.Numbered {
-		s.sequences.Last = across.LastOfTemporary
+		s.sequences.Last = dispatch.LastOfTemporary
 	}
 	if t.Declare != "" && (s.Tx.Open || t.Hold) {
 		s.Control.NoteCursor(t, shards[0], nil)

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"shardproxy/cluster"
+	"shardproxy/proxy/cluster"
 	"shardproxy/topology"
 )
 

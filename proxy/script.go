@@ -5,10 +5,10 @@ import (
 	"slices"
 	"strings"
 
-	"shardproxy/across"
+	"shardproxy/proxy/dispatch"
+	"shardproxy/proxy/session"
 	"shardproxy/router"
 	"shardproxy/router/sqltext"
-	"shardproxy/session"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
@@ -46,12 +46,12 @@ func (s *runner) runAll(ctx context.Context, sql string) error {
 	for i, span := range spans {
 		if !s.Tx.Open {
 			if i == len(spans)-1 {
-				return s.runText(ctx, across.InPlace(sql, span))
+				return s.runText(ctx, dispatch.InPlace(sql, span))
 			}
 			s.Tx.Begin("BEGIN", s.Parameters.Settings)
 			s.Tx.Implicit = true
 		}
-		if err := s.runText(ctx, across.InPlace(sql, span)); err != nil {
+		if err := s.runText(ctx, dispatch.InPlace(sql, span)); err != nil {
 			if err = s.Planner.ReportError(err); err != nil {
 				return err
 			}

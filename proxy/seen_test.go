@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"shardproxy/backend"
-	"shardproxy/cluster"
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/cluster"
 )
 
 // TestGoesOnSeeing: what a session has been shown it goes on seeing, whoever answers: the primary, a replica that follows closely, or one that

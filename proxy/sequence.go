@@ -7,9 +7,9 @@ import (
 	"strconv"
 	"strings"
 
-	"shardproxy/across"
+	"shardproxy/proxy/dispatch"
+	"shardproxy/proxy/session"
 	"shardproxy/router"
-	"shardproxy/session"
 	"shardproxy/wire"
 )
 
@@ -58,7 +58,7 @@ func prepareDrawn(m *wire.Parse, t *router.Template, before *session.FilledText)
 	filled := session.FilledText{SQL: strings.Clone(m.SQL), Inserted: inserted, Before: before}
 	types := append(bytes.Clone(m.Types), make([]byte, 4*d.Params-len(m.Types))...)
 	for _, one := range t.Draws.Draws {
-		types = binary.BigEndian.AppendUint32(types, across.ParameterType(one))
+		types = binary.BigEndian.AppendUint32(types, dispatch.ParameterType(one))
 	}
 	m.SQL, m.Types = text, types
 	return d, filled, nil
@@ -69,7 +69,7 @@ func (s *pipeline) bindDrawn(ctx context.Context, d *session.Drawn, body []byte)
 	b, err := wire.ParseBind(body)
 	results, ok := b.ResultFormats()
 	if err != nil || !ok {
-		return nil, across.AsProtocol(wire.ErrMalformed)
+		return nil, dispatch.AsProtocol(wire.ErrMalformed)
 	}
 	if b.Count() != d.Params {
 		return nil, wire.Errorf(wire.CodeProtocolViolation, "bind message supplies %d parameters, but prepared statement \"%s\" requires %d", b.Count(), b.Statement, d.Params)
@@ -83,7 +83,7 @@ func (s *pipeline) bindDrawn(ctx context.Context, d *session.Drawn, body []byte)
 		params[i] = i
 	}
 	for i, v := range values {
-		if v != across.DrawnNull {
+		if v != dispatch.DrawnNull {
 			more[i] = []byte(v)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"shardproxy/cluster"
+	"shardproxy/proxy/cluster"
 )
 
 // TestSequenceIsShared lets sessions of two proxies insert rows at once, whose shard key is an identity column and whose other

@@ -7,8 +7,8 @@ import (
 	"net"
 	"time"
 
-	"shardproxy/backend"
-	"shardproxy/session"
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/session"
 	"shardproxy/wire"
 )
 

@@ -8,10 +8,10 @@ import (
 	"sync/atomic"
 
 	"shardproxy/changes"
-	"shardproxy/cluster"
+	"shardproxy/proxy/cluster"
+	"shardproxy/proxy/transaction"
 	"shardproxy/topology"
 	"shardproxy/topology/gossip"
-	"shardproxy/transaction"
 	"shardproxy/wire"
 )
 

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"shardproxy/across"
-	"shardproxy/session"
+	"shardproxy/proxy/dispatch"
+	"shardproxy/proxy/session"
 	"shardproxy/wire"
 )
 
@@ -16,7 +16,7 @@ import (
 type Session struct {
 	session.Core
 
-	across   across.Parts
+	across   dispatch.Parts
 	rounds   rounds
 	runner   runner
 	pipeline pipeline

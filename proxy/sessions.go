@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"shardproxy/backend"
-	"shardproxy/session"
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/session"
 	"shardproxy/topology"
 	"shardproxy/topology/gossip"
 	"shardproxy/wire"

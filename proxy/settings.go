@@ -8,14 +8,14 @@ import (
 	"strings"
 	"time"
 
-	"shardproxy/backend"
-	"shardproxy/cluster"
-	"shardproxy/globalindex"
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/cluster"
+	"shardproxy/proxy/session"
+	"shardproxy/proxy/transaction"
 	"shardproxy/router"
 	"shardproxy/router/shardkey"
-	"shardproxy/session"
+	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
-	"shardproxy/transaction"
 	"shardproxy/wire"
 )
 

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"shardproxy/backend"
-	"shardproxy/cluster"
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/cluster"
 )
 
 // oneBackend gives each shard a single backend, so that all sessions meet on it.

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"shardproxy/cluster"
+	"shardproxy/proxy/cluster"
 )
 
 // ask sends a statement whose answer may take a while.

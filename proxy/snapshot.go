@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"shardproxy/session"
-	"shardproxy/transaction"
+	"shardproxy/proxy/session"
+	"shardproxy/proxy/transaction"
 	"shardproxy/wire"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"shardproxy/backend"
+	"shardproxy/proxy/backend"
 	"shardproxy/router"
 	"shardproxy/topology"
 	"shardproxy/wire"

@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"shardproxy/cluster"
-	"shardproxy/session"
+	"shardproxy/proxy/cluster"
+	"shardproxy/proxy/session"
 	"shardproxy/wire"
 )
 

@@ -11,9 +11,9 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"shardproxy/cluster"
-	"shardproxy/tracing"
-	"shardproxy/tracing/tracingtest"
+	"shardproxy/proxy/cluster"
+	"shardproxy/proxy/tracing"
+	"shardproxy/proxy/tracing/tracingtest"
 )
 
 func newTracedKit(t *testing.T, oneIn int) (*kit, *tracingtest.Collector) {

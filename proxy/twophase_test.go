@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"shardproxy/cluster"
+	"shardproxy/proxy/cluster"
 )
 
 // recoverAll waits until what is prepared is old enough to have lost its proxy, and has it recovered. Tests of recovery share

@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"shardproxy/cluster"
+	"shardproxy/proxy/cluster"
 )
 
 // Usage lists the limits on things that can be counted, each with its use.

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"shardproxy/backend"
-	"shardproxy/cluster"
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/cluster"
 	"shardproxy/wire"
 )
 

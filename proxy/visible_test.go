@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"shardproxy/cluster"
+	"shardproxy/proxy/cluster"
 )
 
 // halfCommitted sends the COMMIT of c, and stops it before the part on shard late. finish lets the commit end.

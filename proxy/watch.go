@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"shardproxy/session"
+	"shardproxy/proxy/session"
 	"shardproxy/wire"
 )
 

@@ -238,7 +238,7 @@ type Schema struct {
 	Rules     KeyRules            // the rules that have placed the tables, and will place new ones
 	Fenced    bool                // the shards have fences, and new tables must get them, too
 	Indexed   bool                // unique indexes must hold over all shards: see IndexSchema
-	Streamed  bool                // consumers may read streams of changes, so sessions write marks for them: see package changes/mark
+	Streamed  bool                // consumers may read streams of changes, so sessions write marks for them: see package shard/mark
 
 	Held map[TableName]TableHold // the tables for which statements wait; nil: none
 

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"shardproxy/admin"
-	"shardproxy/backend"
-	"shardproxy/cluster"
-	"shardproxy/transaction"
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/cluster"
+	"shardproxy/proxy/transaction"
 	"shardproxy/wire"
 )
 

@@ -11,9 +11,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"shardproxy/changes/mark"
 	"shardproxy/changes/slots"
 	"shardproxy/internal/timelimit"
+	"shardproxy/shard/mark"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 	"shardproxy/wire"

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"shardproxy/fence"
+	"shardproxy/shard/fence"
 	"shardproxy/topology/inspect"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"shardproxy/fence"
+	"shardproxy/shard/fence"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 	"shardproxy/wire/pgoutput"

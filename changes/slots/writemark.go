@@ -3,7 +3,7 @@ package slots
 import (
 	"context"
 
-	"shardproxy/changes/mark"
+	"shardproxy/shard/mark"
 	"shardproxy/topology/inspect"
 	"shardproxy/wire/pgoutput"
 )

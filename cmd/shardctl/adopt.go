@@ -14,8 +14,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"shardproxy/admin/form"
-	"shardproxy/rebalance/adopt"
-	"shardproxy/rebalance/adopt/advice"
+	"shardproxy/operate/adopt"
+	"shardproxy/operate/adopt/advice"
 	"shardproxy/topology"
 )
 

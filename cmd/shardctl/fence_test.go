@@ -8,7 +8,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"shardproxy/admin/admintest"
-	"shardproxy/fence"
+	"shardproxy/shard/fence"
 	"shardproxy/topology"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/spf13/cobra"
 
-	"shardproxy/rebalance/adopt/advice"
+	"shardproxy/operate/adopt/advice"
 	"shardproxy/router"
 	"shardproxy/topology"
 )

@@ -5,7 +5,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"shardproxy/rebalance/adopt/advice"
+	"shardproxy/operate/adopt/advice"
 	"shardproxy/topology/inspect"
 )
 

@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/spf13/cobra"
 
-	"shardproxy/rebalance/place"
+	"shardproxy/operate/place"
 	"shardproxy/topology"
 )
 

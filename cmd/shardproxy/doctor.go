@@ -3,7 +3,7 @@ package main
 import (
 	"context"
 
-	"shardproxy/doctor"
+	"shardproxy/operate/doctor"
 	"shardproxy/topology"
 	"shardproxy/topology/catalog"
 )

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"shardproxy/fence"
 	"shardproxy/internal/timelimit"
+	"shardproxy/shard/fence"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 )

@@ -3,7 +3,7 @@ package main
 import (
 	"context"
 
-	"shardproxy/cluster"
+	"shardproxy/proxy/cluster"
 	"shardproxy/topology/gossip"
 	"shardproxy/wire"
 )

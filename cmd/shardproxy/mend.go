@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"shardproxy/globalindex"
+	"shardproxy/shard/globalindex"
 )
 
 // mendAfter is how long after a failover the global indexes are compared with the rows, and how long after an attempt that has failed. By then the

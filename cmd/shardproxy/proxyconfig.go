@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strings"
 
-	"shardproxy/backend"
-	"shardproxy/cluster"
 	"shardproxy/internal/config"
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/cluster"
 	"shardproxy/router"
 	"shardproxy/topology"
 	"shardproxy/wire"

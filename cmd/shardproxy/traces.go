@@ -7,7 +7,7 @@ import (
 
 	"shardproxy/internal/config"
 	"shardproxy/internal/version"
-	"shardproxy/tracing"
+	"shardproxy/proxy/tracing"
 )
 
 // newTracer returns the tracer of a configuration that has passed Check, nil if traces are off.

@@ -3,8 +3,8 @@ package main
 import (
 	"context"
 
+	"shardproxy/operate/upgrade"
 	"shardproxy/topology"
-	"shardproxy/upgrade"
 )
 
 // upgrader returns the Upgrader of the cluster.

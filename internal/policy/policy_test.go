@@ -26,134 +26,134 @@ const (
 //
 // The data path points to the right: wire and topology know no other package, cmd knows all.
 const policy = `
-	pgproto3 scram stringprep unix                  < wire
+	pgproto3 scram stringprep unix                                      < wire
 
-	NONE                                            < wire/pgoutput
+	NONE                                                                < wire/pgoutput
 
-	consistent                                      < topology
-	topology pgx pgconn                             < topology/inspect
-	topology topology/inspect                       < topology/fingerprint
-	topology topology/inspect pgx pgconn            < topology/catalog
-	topology memberlist errgroup                    < topology/gossip
-	topology topology/catalog topology/gossip       < topology/keeper
-	internal/durable                                < topology/keeper
-	topology cmp rapid                              < topology/topologytest
+	consistent                                                          < topology
+	topology pgx pgconn                                                 < topology/inspect
+	topology topology/inspect                                           < topology/fingerprint
+	topology topology/inspect pgx pgconn                                < topology/catalog
+	topology memberlist errgroup                                        < topology/gossip
+	topology topology/catalog topology/gossip                           < topology/keeper
+	internal/durable                                                    < topology/keeper
+	topology cmp rapid                                                  < topology/topologytest
 
-	topology wire/pgoutput                          < changes/mark
-	topology wire/pgoutput topology/inspect         < changes/slots
-	changes/mark fence                              < changes/slots
-	topology topology/inspect topology/fingerprint  < changes/publication
-	wire wire/pgoutput topology topology/inspect    < changes/consumers
-	changes/mark changes/slots errgroup             < changes/consumers
+	topology wire/pgoutput                                              < shard/mark
+	topology wire/pgoutput topology/inspect                             < changes/slots
+	shard/mark shard/fence                                              < changes/slots
+	topology topology/inspect topology/fingerprint                      < changes/publication
+	wire wire/pgoutput topology topology/inspect                        < changes/consumers
+	shard/mark changes/slots errgroup                                   < changes/consumers
 
-	topology pg_query protobuf otter                < router
-	topology topology/inspect                       < fence
-	topology topology/inspect fence router          < globalindex
-	changes/mark                                    < globalindex
-	wire topology otter errgroup internal/durable   < backend
-	topology/inspect                                < backend
-	wire topology backend                           < backend/backendtest
-	internal/pgtest internal/postgres               < backend/backendtest
-	wire topology backend fence errgroup            < transaction
-	changes/mark                                    < transaction
-	topology/inspect topology/gossip                < transaction
+	topology pg_query protobuf otter                                    < router
+	topology topology/inspect                                           < shard/fence
+	topology topology/inspect shard/fence router                        < shard/globalindex
+	shard/mark                                                          < shard/globalindex
+	wire topology otter errgroup internal/durable                       < proxy/backend
+	topology/inspect                                                    < proxy/backend
+	wire topology proxy/backend                                         < proxy/backend/backendtest
+	internal/pgtest internal/postgres                                   < proxy/backend/backendtest
+	wire topology proxy/backend shard/fence errgroup                    < proxy/transaction
+	shard/mark                                                          < proxy/transaction
+	topology/inspect topology/gossip                                    < proxy/transaction
 
-	otel otlp protobuf                              < tracing
-	otlp protobuf                                   < tracing/tracingtest
+	otel otlp protobuf                                                  < proxy/tracing
+	otlp protobuf                                                       < proxy/tracing/tracingtest
 
-	backend topology                                < cluster/drift
-	topology/inspect topology/fingerprint           < cluster/drift
-	topology router                                 < cluster/heat
-	cluster/heat                                    < cluster
-	wire topology router backend globalindex        < cluster
-	transaction cluster/drift fence errgroup        < cluster
-	topology/inspect topology/gossip tracing        < cluster
-	wire topology router backend globalindex fence  < session
-	cluster cluster/heat transaction                < session
-	changes/mark changes/slots                      < session
-	topology/inspect topology/gossip tracing        < session
-	wire topology router backend globalindex fence  < across
-	cluster session topology/inspect changes/mark   < across
-	wire wire/pgoutput topology topology/inspect    < changes
-	router backend fence transaction cluster        < changes
-	changes/mark changes/slots errgroup             < changes
-	wire topology router backend topology/gossip    < proxy
-	cluster/heat changes                            < proxy
-	cluster transaction session across globalindex  < proxy
+	proxy/backend topology                                              < proxy/cluster/drift
+	topology/inspect topology/fingerprint                               < proxy/cluster/drift
+	topology router                                                     < proxy/cluster/heat
+	proxy/cluster/heat                                                  < proxy/cluster
+	wire topology router proxy/backend shard/globalindex                < proxy/cluster
+	proxy/transaction proxy/cluster/drift shard/fence errgroup          < proxy/cluster
+	topology/inspect topology/gossip proxy/tracing                      < proxy/cluster
+	wire topology router proxy/backend shard/globalindex shard/fence    < proxy/session
+	proxy/cluster proxy/cluster/heat proxy/transaction                  < proxy/session
+	shard/mark changes/slots                                            < proxy/session
+	topology/inspect topology/gossip proxy/tracing                      < proxy/session
+	wire topology router proxy/backend shard/globalindex shard/fence    < proxy/dispatch
+	proxy/cluster proxy/session topology/inspect shard/mark             < proxy/dispatch
+	wire wire/pgoutput topology topology/inspect                        < changes
+	router proxy/backend shard/fence proxy/transaction proxy/cluster    < changes
+	shard/mark changes/slots errgroup                                   < changes
+	wire topology router proxy/backend topology/gossip                  < proxy
+	proxy/cluster/heat changes                                          < proxy
+	proxy/cluster proxy/transaction proxy/session proxy/dispatch shard/globalindex < proxy
 
-	topology                                        < rebalance
-	rebalance topology topology/inspect errgroup    < rebalance/weigh
-	topology fence pgconn                           < rebalance/place
-	topology topology/inspect fence wire/pgoutput   < rebalance/mover
-	pgx pgconn pgproto3 errgroup changes/mark       < rebalance/mover
-	rebalance rebalance/mover fence pgx errgroup    < rebalance/coordinator
-	topology topology/catalog topology/keeper       < rebalance/coordinator
-	topology/inspect wire/pgoutput changes/mark     < rebalance/coordinator
-	rebalance/mover fence pgx pgconn errgroup       < rebalance/join
-	topology topology/catalog topology/keeper       < rebalance/join
-	topology/inspect topology/fingerprint           < rebalance/join
-	changes/consumers changes/publication           < rebalance/join
-	changes/slots wire/pgoutput                     < rebalance/join
-	topology topology/inspect topology/catalog      < rebalance/adopt
-	globalindex across pgconn                       < rebalance/adopt
+	topology                                                            < rebalance
+	rebalance topology topology/inspect errgroup                        < rebalance/weigh
+	topology shard/fence pgconn                                         < operate/place
+	topology topology/inspect shard/fence wire/pgoutput                 < rebalance/mover
+	pgx pgconn pgproto3 errgroup shard/mark                             < rebalance/mover
+	rebalance rebalance/mover shard/fence pgx errgroup                  < rebalance/coordinator
+	topology topology/catalog topology/keeper                           < rebalance/coordinator
+	topology/inspect wire/pgoutput shard/mark                           < rebalance/coordinator
+	rebalance/mover shard/fence pgx pgconn errgroup                     < operate/join
+	topology topology/catalog topology/keeper                           < operate/join
+	topology/inspect topology/fingerprint                               < operate/join
+	changes/consumers changes/publication                               < operate/join
+	changes/slots wire/pgoutput                                         < operate/join
+	topology topology/inspect topology/catalog                          < operate/adopt
+	shard/globalindex proxy/dispatch pgconn                             < operate/adopt
 
-	topology topology/inspect fence globalindex     < upgrade
-	topology/catalog topology/gossip                < upgrade
+	topology topology/inspect shard/fence shard/globalindex             < operate/upgrade
+	topology/catalog topology/gossip                                    < operate/upgrade
 
-	topology fence rebalance/mover errgroup         < doctor
-	topology/catalog topology/gossip globalindex    < doctor
-	topology/inspect topology/fingerprint           < doctor
-	changes/consumers changes/publication           < doctor
-	wire topology router backend proxy fence        < admin
-	transaction doctor prometheus errgroup          < admin
-	cluster cluster/drift cluster/heat globalindex  < admin
-	topology/catalog topology/gossip                < admin
-	topology/inspect topology/fingerprint           < admin
-	rebalance rebalance/coordinator rebalance/mover < admin
-	rebalance/join rebalance/weigh upgrade          < admin
-	changes/consumers                               < admin
-	admin/form                                      < admin
-	topology                                        < admin/form
-	admin/form router                               < admin/page
-	admin/page                                      < admin
-	admin/page                                      < cmd/shardproxy
+	topology shard/fence rebalance/mover errgroup                       < operate/doctor
+	topology/catalog topology/gossip shard/globalindex                  < operate/doctor
+	topology/inspect topology/fingerprint                               < operate/doctor
+	changes/consumers changes/publication                               < operate/doctor
+	wire topology router proxy/backend proxy shard/fence                < admin
+	proxy/transaction operate/doctor prometheus errgroup                < admin
+	proxy/cluster proxy/cluster/drift proxy/cluster/heat shard/globalindex < admin
+	topology/catalog topology/gossip                                    < admin
+	topology/inspect topology/fingerprint                               < admin
+	rebalance rebalance/coordinator rebalance/mover                     < admin
+	operate/join rebalance/weigh operate/upgrade                        < admin
+	changes/consumers                                                   < admin
+	admin/form                                                          < admin
+	topology                                                            < admin/form
+	admin/form router                                                   < admin/page
+	admin/page                                                          < admin
+	admin/page                                                          < cmd/shardproxy
 
-	text                                            < internal/textfile
-	topology toml internal/textfile                 < internal/config
-	prometheus                                      < internal/metrics
-	NONE                                            < internal/durable
-	NONE                                            < internal/child
-	NONE                                            < internal/timelimit
-	unix                                            < internal/postgres
-	internal/postgres pgx goleak                    < internal/pgtest
-	internal/postgres topology pgx errgroup         < internal/devcluster
-	topology/catalog                                < internal/devcluster
-	NONE                                            < internal/policy
-	NONE                                            < internal/version
-	NONE                                            < internal/plot
+	text                                                                < internal/textfile
+	topology toml internal/textfile                                     < internal/config
+	prometheus                                                          < internal/metrics
+	NONE                                                                < internal/durable
+	NONE                                                                < internal/child
+	NONE                                                                < internal/timelimit
+	unix                                                                < internal/postgres
+	internal/postgres pgx goleak                                        < internal/pgtest
+	internal/postgres topology pgx errgroup                             < internal/devcluster
+	topology/catalog                                                    < internal/devcluster
+	NONE                                                                < internal/policy
+	NONE                                                                < internal/version
+	NONE                                                                < internal/plot
 
-	wire topology router backend proxy fence        < cmd/shardproxy
-	admin doctor internal/config cluster upgrade    < cmd/shardproxy
-	rebalance/coordinator rebalance/join            < cmd/shardproxy
-	topology/catalog topology/gossip                < cmd/shardproxy
-	topology/keeper topology/inspect globalindex    < cmd/shardproxy
-	internal/metrics internal/devcluster            < cmd/shardproxy
-	internal/postgres internal/child                < cmd/shardproxy
-	internal/version changes/consumers              < cmd/shardproxy
-	cobra errgroup unix tracing                     < cmd/shardproxy
-	topology internal/config cobra pgconn           < cmd/shardctl
-	topology/catalog rebalance/place                < cmd/shardctl
-	rebalance/adopt topology/inspect                < cmd/shardctl
-	internal/textfile internal/version              < cmd/shardctl
-	admin admin/form router progressbar             < cmd/shardctl
+	wire topology router proxy/backend proxy shard/fence                < cmd/shardproxy
+	admin operate/doctor internal/config proxy/cluster operate/upgrade  < cmd/shardproxy
+	rebalance/coordinator operate/join                                  < cmd/shardproxy
+	topology/catalog topology/gossip                                    < cmd/shardproxy
+	topology/keeper topology/inspect shard/globalindex                  < cmd/shardproxy
+	internal/metrics internal/devcluster                                < cmd/shardproxy
+	internal/postgres internal/child                                    < cmd/shardproxy
+	internal/version changes/consumers                                  < cmd/shardproxy
+	cobra errgroup unix proxy/tracing                                   < cmd/shardproxy
+	topology internal/config cobra pgconn                               < cmd/shardctl
+	topology/catalog operate/place                                      < cmd/shardctl
+	operate/adopt topology/inspect                                      < cmd/shardctl
+	internal/textfile internal/version                                  < cmd/shardctl
+	admin admin/form router progressbar                                 < cmd/shardctl
 
-	internal/postgres internal/config topology      < bench
-	topology/catalog topology/keeper                < bench
-	internal/devcluster internal/child              < bench
-	pgx errgroup unix                               < bench
-	internal/plot rebalance/mover pgconn e2e        < bench
-	internal/postgres internal/child                < e2e
-	pgconn pgx errgroup                             < e2e
+	internal/postgres internal/config topology                          < bench
+	topology/catalog topology/keeper                                    < bench
+	internal/devcluster internal/child                                  < bench
+	pgx errgroup unix                                                   < bench
+	internal/plot rebalance/mover pgconn e2e                            < bench
+	internal/postgres internal/child                                    < e2e
+	pgconn pgx errgroup                                                 < e2e
 `
 
 // everywhere is the package that all may import but the pure ones.
@@ -161,9 +161,9 @@ const everywhere = "internal/timelimit"
 
 // testPolicy lists what every test may import, in addition to what its package may.
 var testPolicy = []string{
-	"admin/page", "backend/backendtest", "internal/pgtest", "internal/postgres", "internal/config", "internal/plot", "wire", "topology", "fence",
+	"admin/page", "proxy/backend/backendtest", "internal/pgtest", "internal/postgres", "internal/config", "internal/plot", "wire", "topology", "shard/fence",
 	"topology/topologytest", "topology/catalog", "topology/gossip", "topology/keeper", "topology/inspect",
-	"tracing", "tracing/tracingtest", "wire/pgoutput", "changes/slots",
+	"proxy/tracing", "proxy/tracing/tracingtest", "wire/pgoutput", "changes/slots",
 	"pgx", "pgconn", "pgproto3", "libpq", "cmp", "goleak", "rapid", "errgroup",
 }
 
@@ -382,7 +382,7 @@ func TestPolicyRefuses(t *testing.T) {
 		{"wire", "github.com/jackc/pgx/v5/pgproto3", false, true},
 		{"proxy", "github.com/jackc/pgx/v5/pgproto3", false, false},
 		{"proxy", "github.com/jackc/pgx/v5/pgproto3", true, true},
-		{"backend", "github.com/pganalyze/pg_query_go/v6", false, false},
+		{"proxy/backend", "github.com/pganalyze/pg_query_go/v6", false, false},
 		{"router", "github.com/pganalyze/pg_query_go/v6/parser", false, true},
 		{"router", "net", false, false},
 		{"topology", "shardproxy/topology/catalog", false, false},
@@ -394,10 +394,10 @@ func TestPolicyRefuses(t *testing.T) {
 		{"topology/gossip", "shardproxy/topology/catalog", false, false},
 		{"router", "time", true, true},
 		{"proxy", "time", false, true},
-		{"cluster", "shardproxy/session", false, false},
-		{"transaction", "shardproxy/session", false, false},
-		{"session", "shardproxy/across", false, false},
-		{"across", "shardproxy/proxy", false, false},
+		{"proxy/cluster", "shardproxy/proxy/session", false, false},
+		{"proxy/transaction", "shardproxy/proxy/session", false, false},
+		{"proxy/session", "shardproxy/proxy/dispatch", false, false},
+		{"proxy/dispatch", "shardproxy/proxy", false, false},
 		{"proxy", "github.com/pelletier/go-toml/v2/unstable", false, false},
 		{"internal/config", "github.com/pelletier/go-toml/v2/unstable", false, true},
 		{"proxy", "shardproxy/internal/config", false, false},

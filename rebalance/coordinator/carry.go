@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"shardproxy/fence"
 	"shardproxy/rebalance"
 	"shardproxy/rebalance/mover"
+	"shardproxy/shard/fence"
 	"shardproxy/topology"
 )
 

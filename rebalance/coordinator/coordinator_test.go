@@ -16,10 +16,10 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"shardproxy/fence"
 	"shardproxy/internal/pgtest"
 	"shardproxy/rebalance"
 	"shardproxy/rebalance/mover"
+	"shardproxy/shard/fence"
 	"shardproxy/topology"
 	"shardproxy/topology/catalog"
 	"shardproxy/topology/inspect"

@@ -8,9 +8,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"shardproxy/changes/mark"
 	"shardproxy/rebalance"
 	"shardproxy/rebalance/mover"
+	"shardproxy/shard/mark"
 	"shardproxy/topology"
 	"shardproxy/topology/catalog"
 )

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 
-	"shardproxy/fence"
 	"shardproxy/rebalance"
+	"shardproxy/shard/fence"
 	"shardproxy/topology"
 )
 

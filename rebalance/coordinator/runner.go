@@ -9,9 +9,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"shardproxy/fence"
 	"shardproxy/rebalance"
 	"shardproxy/rebalance/mover"
+	"shardproxy/shard/fence"
 	"shardproxy/topology"
 	"shardproxy/topology/catalog"
 )

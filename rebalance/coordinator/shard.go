@@ -7,8 +7,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"shardproxy/fence"
 	"shardproxy/rebalance"
+	"shardproxy/shard/fence"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 	"shardproxy/wire/pgoutput"

@@ -8,7 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"shardproxy/changes/mark"
+	"shardproxy/shard/mark"
 	"shardproxy/topology"
 	"shardproxy/wire/pgoutput"
 )

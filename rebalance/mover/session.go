@@ -7,9 +7,9 @@ import (
 	"hash/fnv"
 	"time"
 
-	"shardproxy/changes/mark"
-	"shardproxy/fence"
 	"shardproxy/internal/timelimit"
+	"shardproxy/shard/fence"
+	"shardproxy/shard/mark"
 	"shardproxy/topology/inspect"
 	"shardproxy/wire/pgoutput"
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"shardproxy/fence"
+	"shardproxy/shard/fence"
 	"shardproxy/topology"
 	"shardproxy/wire/pgoutput"
 )

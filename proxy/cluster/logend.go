@@ -1,0 +1,72 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"shardproxy/proxy/backend"
+	"shardproxy/topology/inspect"
+	"shardproxy/wire"
+)
+
+// LogEnd asks where the log of a shard's primary ends. One question serves all reads that came before it was sent.
+// Reads that come while it is running share the next question.
+type LogEnd struct {
+	turn sync.Mutex // held while a question is running
+
+	mu      sync.Mutex     // guards the fields below
+	next    *LogEndRequest // the question that is not sent yet; nil: no read waits
+	refused time.Time      // when the server said that it has no log positions; zero if it has not
+}
+
+// LogEndRequest is one question. end and known are valid once done is closed.
+type LogEndRequest struct {
+	Done  chan struct{}
+	End   inspect.LogEnd
+	Known bool
+}
+
+// logEndAgain is how long a server that has no log positions, such as Aurora, is not asked again.
+const logEndAgain = time.Minute
+
+// Ask asks the primary of a pool. It gives nil if the server is known to have no log positions.
+func (e *LogEnd) Ask(pool *backend.Pool) *LogEndRequest {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if !e.refused.IsZero() && time.Since(e.refused) < logEndAgain {
+		return nil
+	}
+	if e.next == nil {
+		e.next = &LogEndRequest{Done: make(chan struct{})}
+		go e.send(e.next, pool)
+	}
+	return e.next
+}
+
+// send sends the question when the one before it has ended. It takes at most the wait for a backend and RenewTime.
+func (e *LogEnd) send(q *LogEndRequest, pool *backend.Pool) {
+	defer close(q.Done)
+	e.turn.Lock()
+	defer e.turn.Unlock()
+	ctx := context.Background()
+	be, err := pool.Acquire(ctx, &backend.Waiter{})
+	e.mu.Lock()
+	e.next = nil
+	e.mu.Unlock()
+	if err != nil {
+		return
+	}
+	defer pool.Release(be)
+	ctx, cancel := context.WithTimeout(ctx, RenewTime)
+	defer cancel()
+	q.End, err = inspect.AskLogEnd(ctx, func(ctx context.Context, sql string) ([][]string, error) { return be.Rows(ctx, sql) })
+	q.Known = err == nil
+	var refused *wire.Error
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.refused = (time.Time{}); errors.As(err, &refused) {
+		e.refused = time.Now()
+	}
+}

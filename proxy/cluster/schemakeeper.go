@@ -1,0 +1,294 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"hash/fnv"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"shardproxy/proxy/backend"
+	"shardproxy/shard/fence"
+	"shardproxy/topology"
+	"shardproxy/topology/inspect"
+)
+
+// SchemaKeeper reads the schema of the shards, and puts snapshots with it in force. It lets one at a time change the snapshot in force.
+type SchemaKeeper struct {
+	service *backend.Service
+	pools   *backend.Pools // of sessions
+	current *InForce
+	level   *LevelGuard
+	log     *slog.Logger
+
+	mu     sync.Mutex         // held while the schema is read and while the snapshot is changed; guards the two below
+	next   *topology.Snapshot // published, but not in force: the tables could not be placed by its rules yet
+	partly time.Time          // when changes were read last, and not all since; zero if all was
+
+	Wholes  atomic.Uint64 // how often all has been read, or begun to be
+	pending atomic.Bool   // a change by another proxy waits to be read
+	missed  atomic.Bool   // it could not be read: run tries again
+
+	queries    sync.Map     // by text: see Statement
+	queryBytes atomic.Int64 // of their texts
+
+	confirming atomic.Bool // confirm is at work
+
+	secret atomic.Value // fence.Secret
+}
+
+// wholeAfter is how long after the last change through this proxy all is read again: it finds what was changed past the proxies meanwhile.
+const wholeAfter = 10 * time.Second
+
+func newSchemaKeeper(service *backend.Service, pools *backend.Pools, current *InForce, level *LevelGuard, log *slog.Logger) *SchemaKeeper {
+	return &SchemaKeeper{service: service, pools: pools, current: current, level: level, log: log}
+}
+
+// Publish puts next in force. Where the rules for tables have changed, it reads the schema again first.
+func (k *SchemaKeeper) Publish(next *topology.Snapshot) {
+	ctx, cancel := context.WithTimeout(context.Background(), backend.ServiceTime)
+	defer cancel()
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.next = next
+	k.adoptLocked(ctx)
+}
+
+// adoptLocked puts the published topology in force. The caller holds mu.
+func (k *SchemaKeeper) adoptLocked(ctx context.Context) {
+	next, old := k.next, k.current.Load()
+	if next == nil {
+		return
+	}
+	if old.Schema.Version == 0 { // learn will read it
+		k.current.adopt(next)
+		k.next = nil
+		return
+	}
+	with := next.WithSchema(old.Schema)
+	if held := old.Schema.WithHolds(next.Rules); held != nil { // a read would wait for whoever holds the table
+		with = next.WithSchema(held)
+	}
+	if with.SchemaFits() {
+		k.current.adopt(with)
+		k.next = nil
+		return
+	}
+	err := k.service.On(ctx, &next.Shards[0], func(c *backend.Conn) error { return k.read(ctx, c, next, nil) })
+	if err != nil {
+		k.log.Error("a new topology is not in force yet: the tables cannot be read to be placed by its rules", "epoch", next.Epoch, "error", err)
+		return
+	}
+	k.next = nil
+}
+
+// Changed reads the schema again, soon: another proxy has changed it.
+func (k *SchemaKeeper) Changed() {
+	if k.pending.Swap(true) {
+		return // the next read sees it
+	}
+	go func() {
+		ctx, cancel := context.WithTimeout(context.Background(), backend.ServiceTime)
+		defer cancel()
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		k.pending.Store(false)
+		if err := k.readLocked(ctx, nil); err != nil {
+			k.log.Warn("the schema could not be read after a change by another proxy", "error", err)
+		}
+	}()
+}
+
+// run tries again what publish and changed could not put in force, and reads all some time after changes, until ctx ends.
+func (k *SchemaKeeper) run(ctx context.Context) {
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		limited, cancel := context.WithTimeout(ctx, backend.ServiceTime)
+		k.mu.Lock()
+		k.adoptLocked(limited)
+		due := !k.partly.IsZero() && time.Since(k.partly) > wholeAfter
+		k.mu.Unlock()
+		cancel()
+		if k.missed.Swap(false) {
+			k.Changed()
+		}
+		if due && !k.confirming.Swap(true) {
+			go k.confirm()
+		}
+	}
+}
+
+// confirm reads all of the schema after changes of which only the difference was read. Nobody waits for it: after a change of the schema meanwhile it
+// begins anew some time later.
+func (k *SchemaKeeper) confirm() {
+	defer k.confirming.Store(false)
+	ctx, cancel := context.WithTimeout(context.Background(), backend.ServiceTime)
+	defer cancel()
+	now := k.current.Load()
+	var whole *topology.Schema
+	err := k.service.On(ctx, &now.Shards[0], func(c *backend.Conn) (err error) {
+		whole, err = k.load(ctx, c, now, nil)
+		return err
+	})
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	switch latest := k.current.Load(); {
+	case err != nil:
+		k.partly = time.Now() // and again later
+		k.log.Warn("the schema could not be read again after changes", "error", err)
+	case latest.Schema.Version != now.Schema.Version || !latest.WithSchema(whole).SchemaFits():
+	case whole.Same(now.Schema):
+		k.partly = time.Time{}
+	default:
+		k.partly = time.Time{}
+		k.current.adopt(latest.WithSchema(whole))
+	}
+}
+
+// learn reads the schema from the first shard that answers, after also has got what it needs from the same connection.
+func (k *SchemaKeeper) learn(ctx context.Context, also func(*backend.Conn) error) error {
+	var errs []error
+	for shard := range k.current.Load().Shards {
+		err := k.learnFrom(ctx, topology.ShardID(shard), also)
+		if err == nil {
+			return nil
+		}
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
+}
+
+func (k *SchemaKeeper) learnFrom(ctx context.Context, shard topology.ShardID, also func(*backend.Conn) error) error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	snap := k.current.Load()
+	if int(shard) >= len(snap.Shards) {
+		return errors.New("the topology has just changed")
+	}
+	return k.service.On(ctx, &snap.Shards[shard], func(c *backend.Conn) error {
+		if err := also(c); err != nil {
+			return err
+		}
+		return k.read(ctx, c, snap, nil)
+	})
+}
+
+// read reads the schema on c, places its tables by the rules of snap, and puts both in force: all of it where changes is nil, else
+// what a transaction has changed. The caller holds mu.
+func (k *SchemaKeeper) read(ctx context.Context, c *backend.Conn, snap *topology.Snapshot, changes *inspect.Changes) error {
+	if changes == nil {
+		k.Wholes.Add(1)
+	}
+	schema, err := k.load(ctx, c, snap, changes)
+	if err != nil {
+		return err
+	}
+	k.partly = time.Time{}
+	if changes != nil {
+		k.partly = time.Now()
+	}
+	k.current.adopt(snap.WithSchema(schema))
+	return nil
+}
+
+// load reads the schema on c: all of it where changes is nil.
+func (k *SchemaKeeper) load(ctx context.Context, c *backend.Conn, snap *topology.Snapshot, changes *inspect.Changes) (*topology.Schema, error) {
+	const begin = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; " + inspect.ReadSettings
+	if _, err := c.Rows(ctx, begin); err != nil {
+		return nil, err
+	}
+	query := func(_ context.Context, sql string) ([][]string, error) { return c.Rows(ctx, sql) }
+	schema, err := inspect.UpdateSchema(ctx, query, k.current.Load().Schema, snap.Rules, changes)
+	if _, e := c.Rows(ctx, "COMMIT"); err == nil {
+		err = e
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read the schema: %w", err)
+	}
+	_ = k.level.Note(schema.Levels) // sessions ask the guard themselves
+	if changes == nil {
+		k.readSecret(ctx, query)
+	}
+	return schema, nil
+}
+
+// readSecret reads the secret of the shards. Without it most statements still work, so a failure keeps no schema from being used.
+func (k *SchemaKeeper) readSecret(ctx context.Context, query inspect.Query) {
+	secret, _, err := fence.ReadSecret(ctx, query)
+	if err != nil {
+		k.log.Warn("the secret of the shards cannot be read; cluster.service_user must own shardproxy.secret, or be a member of its owner", "error", err)
+		return
+	}
+	k.secret.Store(secret)
+}
+
+// Secret returns the secret with which sessions prove that a call is the proxy's.
+func (k *SchemaKeeper) Secret() fence.Secret {
+	secret, _ := k.secret.Load().(fence.Secret)
+	return secret
+}
+
+// Reload reads the schema again, unless another caller begins and ends that meanwhile.
+func (k *SchemaKeeper) Reload(ctx context.Context) error {
+	wholes := k.Wholes.Load()
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.Wholes.Load() != wholes {
+		return nil
+	}
+	return k.readLocked(ctx, nil)
+}
+
+// Follow puts the schema in force that a transaction has made, which is committed now. own is the snapshot that the transaction worked with, and changes
+// is what it has read for that; nil: it has read nothing.
+func (k *SchemaKeeper) Follow(ctx context.Context, own *topology.Snapshot, changes *inspect.Changes) error {
+	if changes.Any() {
+		k.pools.SchemaChanged()
+	}
+	if own == nil || changes.All() {
+		return k.Reload(ctx)
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	now := k.current.Load()
+	if next := now.WithSchema(own.Schema); own.Schema.Follows(now.Schema) && next.SchemaFits() {
+		k.partly = time.Now()
+		k.current.adopt(next)
+		return nil
+	}
+	return k.readLocked(ctx, changes)
+}
+
+// readLocked reads the schema for the topology in force. The caller holds mu.
+func (k *SchemaKeeper) readLocked(ctx context.Context, changes *inspect.Changes) error {
+	now := k.current.Load()
+	err := k.service.On(ctx, &now.Shards[0], func(c *backend.Conn) error { return k.read(ctx, c, now, changes) })
+	if err != nil {
+		k.missed.Store(true)
+	}
+	return err
+}
+
+// Statement gives a query of the catalogs as backends keep it prepared: to plan it takes longer than to run it.
+func (k *SchemaKeeper) Statement(sql string) *backend.Statement {
+	if st, ok := k.queries.Load(sql); ok {
+		return st.(*backend.Statement)
+	}
+	if k.queryBytes.Add(int64(len(sql))) > memoBytesMax { // texts name tables, and these come and go
+		k.queries.Clear()
+		k.queryBytes.Store(int64(len(sql)))
+	}
+	name := fnv.New64a()
+	_, _ = name.Write([]byte(sql))
+	st, _ := k.queries.LoadOrStore(sql, &backend.Statement{Name: fmt.Sprintf("%sschema_%x", backend.StatementPrefix, name.Sum64()), SQL: sql})
+	return st.(*backend.Statement)
+}

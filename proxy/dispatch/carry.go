@@ -1,0 +1,160 @@
+package dispatch
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/session"
+	"shardproxy/shard/fence"
+	"shardproxy/shard/globalindex"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// A row that gets the shard key of another shard takes those along that live with it (topology.Home): a project its tracks, and these their plays. To them
+// nothing has happened, so no trigger of ours has to know.
+
+// carry brings the rows that live with those which leave their shard to the new shards. These have their new hosts by then, and the old ones are still there.
+func (s *Writer) carry(ctx context.Context, w *Finishing, host *topology.Table, sources []*found) error {
+	guests := globalindex.Guests(s.Stmt.Snap.Schema, host)
+	if len(guests) == 0 {
+		return nil
+	}
+	if err := s.several.onBegun("SET LOCAL " + fence.MoveSetting + " = 'copy'"); err != nil {
+		return err
+	}
+	for _, f := range sources {
+		for to, places := range f.leave {
+			there, err := s.Backends.Lane(ctx, to)
+			if err != nil {
+				return err
+			}
+			hosts := *places
+			if _, err := s.carryFrom(w, f.lane, there, guests, hosts.Arrays(2)); err != nil {
+				return err
+			}
+		}
+	}
+	return s.several.onBegun("SET LOCAL " + fence.MoveSetting + " = ''")
+}
+
+// carryFrom does the work of carry between two shards. params are for the statements of guests. The result is the number of rows of the first table.
+func (s *Writer) carryFrom(w *Finishing, from, to *session.Lane, guests []globalindex.Guest, params [][]byte) (first int, err error) {
+	bind, err := (&wire.Bind{}).With(nil, nil, params, session.PlainResult)
+	if err != nil {
+		return 0, AsProtocol(err)
+	}
+	var deletes []string
+	for i, g := range guests {
+		anew := false
+		if s.marksAnew(g) {
+			may, err := s.Answers.Run(from, "SELECT pg_catalog.has_table_privilege("+topology.Literal(g.Table.SQL())+", 'DELETE')")
+			if err != nil {
+				return 0, err
+			}
+			anew = may[0][0] == "f"
+		}
+		if anew {
+			g.Read = g.ReadKeys
+		} else {
+			deletes = append(deletes, g.Delete)
+		}
+		rows := &session.PulledRows{Bounds: &w.bounds, Gives: "rows of \"" + g.Table.Name + "\", which change their shard"}
+		if err := s.several.sendOwn(from, Part{statement: &backend.Statement{SQL: g.Read}, bind: bind, Restore: noPosition}, rows); err != nil {
+			return 0, err
+		}
+		if err := s.several.drainOwn(from); err != nil {
+			return 0, err
+		}
+		if i == 0 {
+			first = rows.Rows
+		}
+		if rows.Rows == 0 {
+			continue
+		}
+		if anew {
+			if err := s.mark(to, g.Keys, rows); err != nil {
+				return 0, err
+			}
+			continue
+		}
+		came, err := (&wire.Bind{}).With(nil, nil, rows.Arrays(1), session.PlainResult)
+		if err != nil {
+			return 0, AsProtocol(err)
+		}
+		s.Answers.Ask(to, s.Cluster.Schema.Statement(globalindex.InsertText(g.Table)), came)
+		if err := s.Answers.Receive(to); err != nil {
+			return 0, err
+		}
+	}
+	for _, sql := range slices.Backward(deletes) {
+		s.Answers.Ask(from, s.Cluster.Schema.Statement(sql), bind)
+	}
+	return first, s.Answers.Receive(from)
+}
+
+// marksAnew reports whether a role that may not use a table of ours can do without it: see globalindex.Guest.Keys.
+func (s *Writer) marksAnew(g globalindex.Guest) bool { return g.Keys != "" && !s.Parameters.Foreign }
+
+// mark notes on a shard that other rows may refer to the rows with some keys, which the shard has just got.
+func (s *Writer) mark(l *session.Lane, keys string, rows *session.PulledRows) error {
+	want := rows.Rows
+	if err := s.Answers.Call(l, s.Answers.Caller().FindKeys(keys, rows.Arrays(1)[0])); err != nil {
+		return err
+	}
+	if err := s.Answers.Receive(l); err != nil || len(l.Rows) == want {
+		return err
+	}
+	refusal := *errMovingRights
+	return &refusal
+}
+
+// liveWith reports whether a table has the rows that carry takes along with those of host.
+func liveWith(t, host *topology.Table) bool {
+	return t != nil && t.Home != nil && t.Home.Table == host.TableName
+}
+
+// lockMoved keeps other transactions from changing which tables refer to host and to the tables whose rows move with its rows. If the shard has other such tables than the
+// schema of the statement, rows would stay behind: then the round runs again with a newer schema.
+func (s *Writer) lockMoved(l *session.Lane, host *topology.Table, with []globalindex.Guest) error {
+	schema, tables := s.Stmt.Snap.Schema, []*topology.Table{host}
+	for _, g := range with {
+		if g.Keys == "" { // nothing refers to a table of marks
+			tables = append(tables, g.Table)
+		}
+	}
+	var names, classes []string
+	for _, t := range tables {
+		names, classes = append(names, t.SQL()), append(classes, topology.Literal(t.SQL())+"::pg_catalog.regclass")
+	}
+	l.Execute("LOCK TABLE " + strings.Join(names, ", ") + " IN ROW EXCLUSIVE MODE")
+	keys, err := s.Answers.Run(l, "SELECT n.nspname, c.relname, k.conname FROM pg_catalog.pg_constraint k JOIN pg_catalog.pg_class c ON c.oid = k.conrelid"+
+		" JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace WHERE k.contype = 'f' AND k.conparentid = 0 AND k.confrelid IN ("+strings.Join(classes, ", ")+")")
+	unknown := func(key []string) bool {
+		t := schema.Tables[topology.TableName{Schema: key[0], Name: key[1]}]
+		return t == nil || !slices.ContainsFunc(t.ForeignKeys, func(f topology.ForeignKey) bool {
+			return f.Name == key[2] && slices.Contains(tables, schema.ParentOf(&f))
+		})
+	}
+	if gone, ok := err.(*session.ServerError); ok && gone.Code == wire.CodeUndefinedTable || err == nil && slices.ContainsFunc(keys, unknown) {
+		return s.SchemaOutdated(host)
+	}
+	return err
+}
+
+// checkGuests refuses to carry rows of tables with triggers, rules or row level security: some might stay behind, or something else might happen.
+func (s *Writer) checkGuests(l *session.Lane, host *topology.Table) error {
+	for _, g := range globalindex.Guests(s.Stmt.Snap.Schema, host) {
+		rows, err := s.Answers.Run(l, "SELECT pg_catalog.row_security_active("+topology.Literal(g.Table.SQL())+"::pg_catalog.regclass::pg_catalog.oid)")
+		if err != nil {
+			return err
+		}
+		if g.Table.Triggers || rows[0][0] == "t" {
+			return wire.Errorf(wire.CodeFeatureNotSupported, "a row of \"%s\" cannot change its shard: rows of \"%s\" would go with it, which has triggers, rules or row level security", host.Name, g.Table.Name).
+				WithHint("Delete the rows and insert them with the new key.")
+		}
+	}
+	return nil
+}

@@ -1,0 +1,139 @@
+package dispatch
+
+import (
+	"bytes"
+	"context"
+
+	"shardproxy/proxy/session"
+	"shardproxy/router"
+	"shardproxy/router/copydata"
+	"shardproxy/wire"
+)
+
+// copyOut runs COPY TO STDOUT on several shards, one after another. The client gets their data as that of one COPY.
+func (s *Copier) copyOut(ctx context.Context, c *router.CopyStmt, parts []Part) error {
+	held := len(s.Lanes)
+	var sum tagSum
+	for i, p := range parts {
+		l, err := s.Backends.Lane(ctx, p.Shard)
+		if stale, ok := err.(*session.StaleError); ok && i > 0 { // the client has rows already, so the statement cannot be run again
+			return stale.ForClient(true)
+		}
+		if err != nil {
+			return err
+		}
+		l.Query(p.SQL, session.QueryTag)
+		if err := s.finisher.copyFrom(l, c, i == 0, i == len(parts)-1); err != nil {
+			return err
+		}
+		if err := s.Answers.Receive(l); err != nil {
+			return restored(err, p.Restore)
+		}
+		sum.add(l.Tag)
+		if !s.Tx.Open && len(s.Lanes) > held && !l.Pinned {
+			s.InUse.Drop(l)
+		}
+	}
+	s.Client.SetAppended(wire.AppendEmpty(s.Client.Append(), 'c'))
+	s.Complete(sum.String())
+	return nil
+}
+
+var (
+	stopsCopy     = wire.TypesOf("HdcCEZSGW") // also CopyData: the next one may be a header or an end mark
+	stopsCopyPass = wire.TypesOf("HcCEZSGW")  // CopyData passes to the client
+)
+
+// copyFrom passes the data of one shard's COPY TO on to the client. Only the first shard's header is passed, and only
+// the last shard's end mark of the binary format.
+func (s *Finisher) copyFrom(l *session.Lane, c *router.CopyStmt, first, last bool) error {
+	if err := l.Conn.Flush(); err != nil {
+		return s.Answers.Lose(l, err)
+	}
+	for l.Pending() && l.Expect[l.Next] != session.QueryTag {
+		if err := s.Answers.Answer(l); err != nil {
+			return err
+		}
+	}
+	cut := !first && (c.HeaderLines > 0 || c.Format == copydata.Binary)
+	stop := stopsCopyPass
+	if cut || c.Format == copydata.Binary && !last {
+		stop = stopsCopy
+	}
+	for {
+		typ, err := l.Conn.Forward(s.Client, stop)
+		if err != nil {
+			return s.Answers.StreamError(l, err)
+		}
+		switch typ {
+		case 'H':
+			m, err := l.Conn.Next(session.ErrorMax)
+			if err != nil {
+				return s.Answers.Lose(l, err)
+			}
+			if first {
+				s.Client.Write(m)
+			}
+		case 'd':
+			if err := s.copyRow(l, c, &cut, last); err != nil {
+				return err
+			}
+			if !cut && c.Format != copydata.Binary {
+				stop = stopsCopyPass
+			}
+		case 'c':
+			if _, err := l.Conn.Next(0); err != nil {
+				return s.Answers.Lose(l, err)
+			}
+			return nil
+		default:
+			return nil // ErrorResponse: receive reads it
+		}
+	}
+}
+
+// copyRow passes on one CopyData message. cut says that it begins with a header, which is dropped; last that the shard
+// is the last one, whose end mark is kept.
+func (s *Finisher) copyRow(l *session.Lane, c *router.CopyStmt, cut *bool, last bool) error {
+	_, body, err := l.Conn.Head()
+	if err != nil {
+		return s.Answers.Lose(l, err)
+	}
+	if c.Format == copydata.Binary && body == binarySignature+2 && !last { // a shard without rows sends header and end mark together
+		m, err := l.Conn.Next(body)
+		if err != nil {
+			return s.Answers.Lose(l, err)
+		}
+		data := m[5:]
+		if bytes.HasPrefix(data, []byte("PGCOPY")) {
+			if data = data[:binarySignature]; *cut {
+				*cut = false
+				return nil
+			}
+		}
+		s.Client.SetAppended(append(wire.AppendHead(s.Client.Append(), 'd', len(data)), data...))
+		return nil
+	}
+	skip := 0
+	switch {
+	case c.Format == copydata.Binary && body == 2 && !last: // the end mark
+		skip = body
+	case *cut && c.Format == copydata.Binary:
+		skip = min(binarySignature, body)
+	case *cut:
+		skip = body
+	}
+	*cut = false
+	if _, err := l.Conn.Peek(5 + skip); err != nil {
+		return s.Answers.Lose(l, err)
+	}
+	l.Conn.Skip(5 + skip)
+	if body == skip {
+		return nil
+	}
+	s.Client.Write(wire.AppendHead(nil, 'd', body-skip))
+	if err := l.Conn.ForwardBody(s.Client); err != nil {
+		return s.Answers.StreamError(l, err)
+	}
+	return nil
+}

@@ -1,0 +1,328 @@
+package dispatch
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/session"
+	"shardproxy/router"
+	"shardproxy/shard/globalindex"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// Some values must be unique over all shards (package globalindex). A statement that may change them runs in a
+// transaction, also on one shard: the shard tells which entries of global indexes have changed, and the proxy writes these
+// on their own shards before the client hears of success.
+
+// Telling runs a statement on one shard as it is, and then settles its entries. Before that it lends numbers to the shard if a function needs some.
+func (s *Several) Telling(ctx context.Context, t *router.Template, p Part) error {
+	s.Stmt.Unanswered = s.Client.Given()
+	if err := s.Planner.Claim(ctx, p.Shard); err != nil {
+		return err
+	}
+	s.Stmt.Borrows = s.Borrows(t, p.Shard)
+	if s.mayTrustKeys(t) {
+		if done, err := s.trusting(ctx, t, p); done {
+			return err
+		}
+	}
+	tag, err := s.atomically(ctx, func() (string, error) {
+		l, err := s.Backends.Lane(ctx, p.Shard)
+		if err != nil {
+			return "", err
+		}
+		s.Backends.AskIdentity(l, t)
+		return s.withNumbersLent(ctx, l, t, []Part{p}, true)
+	})
+	if err != nil {
+		return err
+	}
+	s.Complete(tag)
+	return nil
+}
+
+// settle writes the entries of the rows that the current statement has changed. failed is the error of the statement: then
+// its transaction is rolled back, or returns to a savepoint, and what was told is gone. The
+// client gets no rows of a statement that fails here: given is client.Given before them. reword changes the error of a value
+// that is taken.
+func (s *settler) settle(ctx context.Context, failed error, given int64, reword func(*wire.Error)) error {
+	s.Stmt.Tells, s.Tx.Told = false, true
+	if failed != nil {
+		for _, l := range s.Lanes {
+			l.Tells = false
+		}
+		return failed
+	}
+	var told []globalindex.EntryChange
+	var waiting []session.Errand
+	owner, assumed, denied := s.Stmt.Owner, s.Stmt.Assumed, s.Stmt.Denied
+	defer func() { s.Stmt.Owner, s.Stmt.Assumed, s.Stmt.Denied = owner, assumed, denied }()
+	var err error
+	for more := true; more && err == nil; {
+		told, err = s.told(told)
+		if more = s.isTelling(); err == nil && !more {
+			err = s.passCopies()
+		}
+		if err == nil && len(told) > 0 && (!more || len(told) >= gatherMax) {
+			if !more { // cascades may follow
+				s.Stmt.NextCascade()
+			}
+			err = s.settleTold(ctx, told, reword)
+			told, more = told[:0], more || s.isTelling()
+		}
+		waiting, s.Stmt.Errands = append(s.Stmt.Errands, waiting...), nil
+		if err == nil && !more && len(waiting) > 0 {
+			err = s.runErrand(ctx, waiting[0])
+			waiting, more = waiting[1:], true
+		}
+	}
+	if err == nil && s.Stmt.Owner != owner {
+		err = s.resumeRole(owner)
+	}
+	if err == nil && s.Stmt.Brought {
+		err = s.checkKeys()
+	}
+	if err != nil {
+		for _, l := range s.Lanes {
+			l.Tells = false
+			l.DoubtRole()
+		}
+		if err != session.ErrSent { // else the client has the error by now
+			s.Client.TakeBack(given)
+		}
+		return s.EndOwn(ctx, err)
+	}
+	return nil
+}
+
+// isTelling reports whether a shard has more to tell.
+func (s *settler) isTelling() bool {
+	return slices.ContainsFunc(s.Lanes, func(l *session.Lane) bool { return l.Tells })
+}
+
+// settleTold brings the tables of keys and the entries up to date with what was told.
+func (s *settler) settleTold(ctx context.Context, told []globalindex.EntryChange, reword func(*wire.Error)) error {
+	told, err := s.compareGiven(ctx, told)
+	if err == nil {
+		told, err = s.settleKeys(ctx, told)
+	}
+	if err == nil {
+		err = s.awaitPlaces(ctx, told)
+	}
+	if err == nil {
+		err = s.writeEntries(ctx, told, reword)
+	}
+	return err
+}
+
+// gatherMax is how many entries are gathered before they are written. They should be all of a statement: a value that one row gives up may be told
+// of after the row that gets it.
+const gatherMax = 100_000
+
+// awaitPlaces waits until no entry is about to move to another shard. If the transaction must keep its map, the statement
+// runs again by the next one, or the client has to run the transaction again.
+func (s *settler) awaitPlaces(ctx context.Context, told []globalindex.EntryChange) error {
+	held := func(e globalindex.EntryChange) bool { return s.Routes.Snap.Held(e.Hash()) }
+	for !s.IgnoresHold && slices.ContainsFunc(told, held) {
+		if again, err := s.Planner.Retry(ctx, router.Held); !again {
+			s.Client.TakeBack(s.Stmt.Unanswered) // the client gets an error, or the rows of the next attempt
+			return err
+		}
+	}
+	return nil
+}
+
+// entryChanges are changes of entries on one shard, by the names of their tables.
+type entryChanges map[string]*entryChange
+
+type entryChange struct {
+	gone, came session.PulledRows
+	keys       router.Keys
+}
+
+// sortEntries gives the changes by the shard that has the entries.
+func (s *settler) sortEntries(told []globalindex.EntryChange) map[topology.ShardID]entryChanges {
+	changes := make(map[topology.ShardID]entryChanges)
+	for _, e := range remaining(told) {
+		shard := s.Routes.Snap.Owner(e.Hash())
+		if changes[shard] == nil {
+			changes[shard] = make(entryChanges)
+		}
+		c := changes[shard][e.Entries]
+		if c == nil {
+			c = new(entryChange)
+			changes[shard][e.Entries] = c
+		}
+		if c.keys.Note(e.Hash()); e.Gone {
+			c.gone.AppendText(e.Entry)
+			s.Cluster.Homes.Forget(e.Entries, e.Place)
+		} else {
+			c.came.AppendText(e.Entry)
+		}
+	}
+	return changes
+}
+
+// remaining leaves out entries that came and went in the same statement, as when a trigger changes a new row.
+func remaining(told []globalindex.EntryChange) []globalindex.EntryChange {
+	if !slices.ContainsFunc(told, func(e globalindex.EntryChange) bool { return e.Gone }) {
+		return told
+	}
+	count := make(map[string]int)
+	name := func(e *globalindex.EntryChange) string { return e.Entries + "\x00" + string(e.Entry) }
+	for i := range told {
+		if told[i].Gone {
+			count[name(&told[i])]--
+		} else {
+			count[name(&told[i])]++
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(told), func(e globalindex.EntryChange) bool {
+		n := count[name(&e)]
+		switch {
+		case n == 0 || n < 0 != e.Gone:
+			return true
+		case n < 0:
+			count[name(&e)]++
+		default:
+			count[name(&e)]-- // DEFERRABLE values of one shard key may be equal for a time: then each row has its entry
+		}
+		return false
+	})
+}
+
+// told asks the lanes what the statement has changed, and adds it to a list. It gets a part of it if there is much: then Lane.Tells stays.
+func (s *settler) told(list []globalindex.EntryChange) ([]globalindex.EntryChange, error) {
+	var lanes []*session.Lane
+	var rows []session.PulledRows
+	bounds := s.Quota.PullBounds()
+	for _, l := range s.Lanes {
+		if l.Tells {
+			l.Tells = false
+			lanes, rows = append(lanes, l), append(rows, session.PulledRows{Bounds: &bounds, Gives: "entries of unique values"})
+		}
+	}
+	told := &backend.Statement{SQL: globalindex.Told(s.Parameters.Foreign)} // without a name: see session.Answers.Call
+	var check *backend.Statement
+	if s.CurrentSchema().HasKeys() {
+		check = s.Cluster.Schema.Statement(globalindex.CheckKeys(false))
+	}
+	for i, l := range lanes {
+		s.Answers.SendParse(l, told, session.ParseHidden)
+		l.Pulls = append(l.Pulls[:0], &rows[i])
+		l.RunOwn(told.Name, session.BindNothing, session.ExecutePull)
+		if check != nil {
+			s.Answers.SendParse(l, check, session.ParseHidden)
+			l.RunOwn(check.Name, session.BindNothing, session.ExecuteHidden)
+		}
+		if err := s.pushOwn(l); err != nil {
+			return nil, err
+		}
+	}
+	for i, l := range lanes {
+		err := s.drainOwn(l)
+		if err == nil {
+			l.Tells = string(session.Element(&rows[i].Columns[1])[4:]) == "t"
+			before := len(list)
+			if list, err = globalindex.ReadTold(list, session.Element(&rows[i].Columns[0])[4:], s.Parameters.Foreign); err == nil {
+				list = s.takeErrands(list, before, l)
+			}
+		}
+		if err != nil {
+			return nil, s.OwnError(err)
+		}
+	}
+	return list, nil
+}
+
+// entriesAtOnce is how many entries are written on one shard after another. With more, the shards work at the same time: that is
+// quicker, and who writes so many rows seldom meets another one who writes the same.
+const entriesAtOnce = 1000
+
+// writeEntries changes the entries, on one shard after another in the order of the map: so two statements with the same
+// values wait for each other, and not in a circle.
+func (s *settler) writeEntries(ctx context.Context, told []globalindex.EntryChange, reword func(*wire.Error)) error {
+	changes := s.sortEntries(told)
+	caller := s.Answers.Caller()
+	var busy []*session.Lane
+	for _, shard := range slices.Sorted(maps.Keys(changes)) {
+		l, err := s.Backends.Lane(ctx, shard)
+		if err != nil {
+			return err
+		}
+		for _, name := range slices.Sorted(maps.Keys(changes[shard])) {
+			c := changes[shard][name]
+			l.WritesEntries(c.keys)
+			if caller.Secret != nil && c.came.Rows > 0 { // after an error it is too late to ask
+				bind, err := (&wire.Bind{}).With(nil, nil, [][]byte{[]byte(name)}, session.PlainResult)
+				if err != nil {
+					return err
+				}
+				s.Answers.Ask(l, s.Cluster.Schema.Statement(globalindex.HidesKey), bind)
+			}
+			if err := s.Answers.Call(l, caller.Change(name, c.gone.Arrays(1)[0], c.came.Arrays(1)[0])); err != nil {
+				return err
+			}
+		}
+		if !s.Extended {
+			l.Sync()
+		}
+		if busy = append(busy, l); len(told) > entriesAtOnce {
+			if err := s.Answers.Push(l); err != nil {
+				return err
+			}
+			continue
+		}
+		if err := s.entriesWritten(busy, told, reword); err != nil {
+			return err
+		}
+		busy = busy[:0]
+	}
+	return s.entriesWritten(busy, told, reword)
+}
+
+// entriesWritten waits for the answers to writeEntries.
+func (s *settler) entriesWritten(lanes []*session.Lane, told []globalindex.EntryChange, reword func(*wire.Error)) error {
+	for _, l := range lanes {
+		err := s.Answers.Receive(l)
+		for _, row := range l.Rows {
+			switch {
+			case len(row) > 1: // of globalindex.HidesKey
+				if !slices.Contains(s.Tx.HiddenKeys, row[1]) {
+					s.Tx.HiddenKeys = append(s.Tx.HiddenKeys, row[1])
+				}
+			case row[0] != "" && !slices.Contains(l.Late, row[0]):
+				l.Late = append(l.Late, row[0])
+			}
+		}
+		if e, ok := err.(*session.ServerError); ok && e.Code == wire.CodeUniqueViolation && e.Schema == topology.IndexSchema {
+			return s.taken(e.Table, told, (*wire.Error)(e), reword)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// taken gives the error of a value that another row has: that of the row's own table. If ON CONFLICT is for that value, the
+// statement runs again, on the shard of the other row.
+func (s *settler) taken(entries string, told []globalindex.EntryChange, e *wire.Error, reword func(*wire.Error)) error {
+	if met, looked := s.met(entries, told, e.Detail); met != nil {
+		byRow := s.Stmt.Entries.ByRow || s.Stmt.Entries.Met != nil // Met has not helped: rows with one shard key may need different shards
+		s.Stmt.Entries, s.Stmt.Looked = router.Entries{Met: met, ByRow: byRow}, true
+		if again := s.Missed(); again != nil {
+			return again
+		}
+		if looked || byRow {
+			return session.ErrUnmet()
+		}
+	}
+	if s.RewordEntry(e) {
+		reword(e)
+	}
+	return e
+}

@@ -1,0 +1,168 @@
+package dispatch
+
+import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"slices"
+	"strings"
+
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/session"
+	"shardproxy/router"
+	"shardproxy/router/shardkey"
+	"shardproxy/shard/globalindex"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// What the function of a trigger does for rows of other shards, it gives the proxy as errands: see router/errand.go. They run behind the statement that has
+// fired the trigger, in the order in which they were told, and before the client hears of success.
+
+// errandsMax is how many errands may lead to each other. PostgreSQL stops such a circle where its stack is full.
+const errandsMax = 1000
+
+// followTriggers changes the functions of triggers that the statement has made.
+func (s *settler) followTriggers(ctx context.Context) error {
+	blocks := router.Changed(s.Stmt.Snap.Schema, s.Tx.Own.Schema, s.Parameters.Env)
+	if len(blocks) == 0 {
+		return nil
+	}
+	return s.Control.ChangeOwn(ctx, blocks)
+}
+
+// takeErrands takes the errands, and what new rows have met, out of what a lane has told: list[from:].
+func (s *settler) takeErrands(list []globalindex.EntryChange, from int, l *session.Lane) []globalindex.EntryChange {
+	var errands []session.Errand
+	rest := list[:from]
+	for _, e := range list[from:] {
+		e.From = l.Shard
+		level, ours := strings.CutPrefix(e.Entries, topology.ErrandPrefix)
+		errand := session.Errand{Told: e.Entry, Depth: s.Stmt.Depth, Owner: s.Stmt.Owner, OfStatement: level != "ROW"}
+		if ours {
+			told := e.Entry
+			if s.Parameters.Foreign {
+				told, _ = hex.AppendDecode(nil, told) // globalindex.ReadTold has encoded it
+			}
+			if role, names := router.ErrandRole(told); names {
+				l.ToldRole = role
+				continue
+			}
+			errand.Owner, l.ToldRole = cmp.Or(l.ToldRole, errand.Owner), ""
+			errands = append(errands, errand)
+		} else if !s.Stmt.Met.Take(l.Shard, &e) {
+			rest = append(rest, e)
+		}
+	}
+	s.Stmt.AddErrands(l, errands)
+	return rest
+}
+
+// runErrand runs one errand, within the statement's transaction. What it changes is settled before the next one.
+func (s *settler) runErrand(ctx context.Context, e session.Errand) error {
+	if e.Depth > errandsMax {
+		return wire.Errorf(wire.CodeStatementTooComplex, "stack depth limit exceeded").WithHint("Triggers fire each other without end.")
+	}
+	if err := s.actFor(e.Owner); err != nil {
+		return err
+	}
+	s.Stmt.Once, s.Stmt.Entries, s.Stmt.Depth = nil, router.Entries{}, e.Depth+1
+	s.Stmt.Tells = true
+	lent, borrows := s.Stmt.Lent, s.Stmt.Borrows
+	s.Stmt.Lent = nil
+	defer func() { s.Stmt.Tells, s.Stmt.Lent, s.Stmt.Borrows = false, lent, borrows }()
+	return s.errand(ctx, e.Told)
+}
+
+// actFor prepares for errands that PostgreSQL would run as owner; "" is the session's role. The backends take that role if the session's user may. Otherwise
+// the errands run with the session's role, as far as that gives the same result.
+func (s *settler) actFor(owner string) (err error) {
+	if owner == s.Stmt.Owner {
+		return nil
+	}
+	s.Stmt.Owner, s.Stmt.Assumed, s.Stmt.Denied = owner, false, nil
+	if owner != "" {
+		if s.Stmt.Assumed, err = s.Backends.MayAssume(owner); !s.Stmt.Assumed {
+			s.Stmt.Denied = errNotOwner(owner, "the client lacks a privilege for that work")
+		}
+	}
+	return err
+}
+
+// resumeRole is actFor at the end of errands. The backends get the role at once, as COMMIT may be their next statement.
+func (s *settler) resumeRole(owner string) error {
+	if err := s.actFor(owner); err != nil {
+		return err
+	}
+	var changed []*session.Lane
+	for _, l := range s.Lanes {
+		synced := l.Synced
+		if !s.Backends.AssumeRole(l) {
+			continue
+		}
+		if changed = append(changed, l); synced {
+			l.Sync()
+		}
+	}
+	s.Answers.PushAll(changed)
+	for _, l := range changed {
+		if err := s.Answers.Receive(l); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func errNotOwner(owner, why string) *wire.Error {
+	return wire.Errorf(wire.CodeFeatureNotSupported, "a trigger has work for other shards as role \"%s\" (SECURITY DEFINER), which the client cannot take: %s", owner, why).
+		WithHint("Give the tables that the trigger writes the shard key of its row. Or let the function belong to a role of which the client's user is a member; NOINHERIT is enough.")
+}
+
+// errand runs the statement of an errand.
+func (s *Writer) errand(ctx context.Context, told []byte) error {
+	if s.Parameters.Foreign {
+		text, err := hex.AppendDecode(nil, told)
+		if err != nil {
+			return err
+		}
+		if told = text; !shardkey.IsASCII(told) {
+			return wire.Errorf(wire.CodeFeatureNotSupported, "a trigger has given a text to other shards that the client's encoding may not have").
+				WithHint("SET client_encoding = 'UTF8'")
+		}
+	}
+	sql := router.ErrandText(told)
+	if sql == "" {
+		return wire.Errorf("22004", "query string argument of EXECUTE is null")
+	}
+	t, err := s.Cluster.Router.Template(s.Stmt.Snap, s.Parameters.Env, sql, new(router.Scratch))
+	if err == nil && len(t.Errands) > 0 {
+		if err = s.Planner.ChangeFunctions(ctx, t.Errands); err == nil && s.Tx.Own == nil {
+			s.Stmt.Snap = s.Stmt.Snap.WithSchema(s.Cluster.Snapshot().Schema)
+		}
+	}
+	switch {
+	case err != nil:
+		return err
+	case s.Stmt.Owner != "" && !s.Stmt.Assumed && router.DependsOnRole(s.CurrentSchema(), s.Parameters.Env, sql):
+		return errNotOwner(s.Stmt.Owner, "that work may depend on the role")
+	case t.Schema || t.Kind == router.AllBare || t.Kind >= router.Copy && t.Kind != router.Notify:
+		return wire.Errorf(wire.CodeFeatureNotSupported, "a trigger can run only SELECT, INSERT, UPDATE, DELETE, MERGE and NOTIFY on other shards")
+	}
+	s.BeginStatement(t)
+	if t.Draws != nil {
+		if sql, _, err = s.sequences.Fill(ctx, t.Draws, sql); err != nil {
+			return err
+		}
+	}
+	bound := &session.BoundPortal{Statement: &backend.Statement{SQL: sql}}
+	earlier := slices.DeleteFunc(slices.Clone(s.Stmt.Gives), func(d topology.Drawn) bool { return slices.Contains(t.Gives, d) })
+	s.Stmt.Tables, s.Stmt.Gives = t.Tables, slices.Concat(t.Gives, earlier)
+	if bound.Message, err = wire.ParseBind(append([]byte{0, 0}, session.BindNothing...)); err != nil {
+		return err
+	}
+	bounds := s.Quota.PullBounds()
+	if _, err = s.writeInto(ctx, bound, &session.PulledRows{Gives: "rows of a trigger's statement", Bounds: &bounds}); err != nil {
+		return err
+	}
+	return s.several.EndOwn(ctx, nil)
+}

@@ -1,0 +1,174 @@
+package dispatch
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"shardproxy/proxy/session"
+	"shardproxy/router"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+const oidJSON = 114
+
+// shardPlan is the answer of a shard to EXPLAIN.
+type shardPlan struct {
+	shard string
+	lines []string
+}
+
+// explainShards runs EXPLAIN of a statement that goes to several shards, and puts their plans below one Append node.
+// With ANALYZE the shards run their parts of the statement one after another.
+func (s *Several) explainShards(ctx context.Context, t *router.Template, shards []topology.ShardID, sql string, bind *session.BoundPortal) error {
+	shards = slices.Clone(shards)
+	if err := s.claimAll(ctx, t, shards, t.Write || s.Tx.Open); err != nil {
+		return err
+	}
+	parts := make([]Part, len(shards))
+	for i, shard := range shards {
+		parts[i] = Part{Shard: shard, SQL: sql}
+		if bind != nil {
+			parts[i].statement, parts[i].bind = bind.Statement, bind.Message.Rest
+		}
+		if t.Write {
+			var err error
+			if parts[i], err = s.Owned(t, parts[i]); err != nil {
+				return err
+			}
+		}
+	}
+	var plans []shardPlan
+	run := func() (string, error) {
+		for _, p := range parts {
+			lines, err := s.explainOn(ctx, p, t.Write)
+			if err != nil {
+				return "", err
+			}
+			plans = append(plans, shardPlan{s.ShardName(p.Shard), lines})
+		}
+		return "", nil
+	}
+	var err error
+	if t.Write {
+		_, err = s.atomically(ctx, run)
+	} else {
+		_, err = run()
+	}
+	if err != nil {
+		return err
+	}
+	lines := appendPlans(plans)
+	if t.Plans == router.PlanJSON {
+		if lines, err = appendPlansJSON(plans); err != nil {
+			return wire.Errorf(wire.CodeInternalError, "the plan of a shard cannot be read: %v", err)
+		}
+	}
+	s.sendPlan(t.Plans, lines)
+	return nil
+}
+
+// sendPlan sends the client the answer to EXPLAIN.
+func (s *Several) sendPlan(format router.PlanFormat, lines []string) {
+	column := wire.Field{Name: ExplainColumn, Type: wire.OIDText}
+	if format == router.PlanJSON {
+		column.Type = oidJSON
+	}
+	out := s.Client.Append()
+	if !s.Extended {
+		out = wire.AppendRowDescription(out, []wire.Field{column})
+	}
+	for _, line := range lines {
+		out = wire.AppendDataRow(out, line)
+	}
+	s.Client.SetAppended(wire.AppendCommandComplete(out, "EXPLAIN"))
+}
+
+// explainOn runs EXPLAIN on one shard, and gives the lines of the plan.
+func (s *Several) explainOn(ctx context.Context, p Part, write bool) ([]string, error) {
+	l, err := s.Backends.Lane(ctx, p.Shard)
+	if err != nil {
+		return nil, err
+	}
+	if write {
+		l.Writes(s.Stmt.Args.Keys)
+	}
+	l.Rows = nil
+	if p.bind != nil {
+		s.Answers.SendParse(l, p.statement, session.ParseHidden)
+		l.RunOwn(p.statement.Name, p.bind, session.ExecuteHidden)
+	} else {
+		l.Query(p.SQL, session.QueryHidden)
+	}
+	err = s.Answers.Push(l)
+	if err == nil {
+		err = s.Answers.Receive(l)
+	}
+	var lines []string
+	for _, row := range l.Rows {
+		lines = append(lines, row[0])
+	}
+	l.Rows = nil
+	if e, ok := err.(*session.ServerError); ok && p.Restore != nil {
+		p.Restore((*wire.Error)(e))
+	}
+	return lines, err
+}
+
+// appendPlans puts plans in text format below one Append node, as PostgreSQL prints the plans of partitions. Each plan
+// also names its shard and has its own times.
+func appendPlans(plans []shardPlan) []string {
+	lines := []string{"Append"}
+	for _, p := range plans {
+		for i, line := range p.lines {
+			switch {
+			case i == 0:
+				lines = append(lines, "  ->  "+line, "        Shard: "+p.shard)
+			case strings.HasPrefix(line, " "):
+				lines = append(lines, "      "+line)
+			default:
+				lines = append(lines, "        "+line)
+			}
+		}
+	}
+	return lines
+}
+
+// appendPlansJSON puts plans in JSON format below one Append node. Each plan is an array of one object.
+func appendPlansJSON(plans []shardPlan) ([]string, error) {
+	type node struct {
+		Type  string            `json:"Node Type"`
+		Plans []json.RawMessage `json:"Plans"`
+	}
+	type explained struct {
+		Plan      node
+		Planning  float64 `json:"Planning Time,omitempty"` // ms, the sum of all shards; so is Execution
+		Execution float64 `json:"Execution Time,omitempty"`
+	}
+	all := explained{Plan: node{Type: "Append"}}
+	for _, p := range plans {
+		var one []struct {
+			Plan      json.RawMessage
+			Planning  float64 `json:"Planning Time"`
+			Execution float64 `json:"Execution Time"`
+		}
+		if err := json.Unmarshal([]byte(strings.Join(p.lines, "\n")), &one); err != nil {
+			return nil, err
+		}
+		for _, o := range one {
+			shard, err := json.Marshal(p.shard)
+			if err != nil {
+				return nil, err
+			}
+			fields, _ := bytes.CutPrefix(bytes.TrimSpace(o.Plan), []byte("{"))
+			all.Plan.Plans = append(all.Plan.Plans, slices.Concat([]byte(`{"Shard": `), shard, []byte(", "), fields))
+			all.Planning += o.Planning
+			all.Execution += o.Execution
+		}
+	}
+	text, err := json.MarshalIndent([]explained{all}, "", "  ")
+	return []string{string(text)}, err
+}

@@ -1,0 +1,105 @@
+package dispatch
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"math"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/session"
+	"shardproxy/router"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// explainTimed answers EXPLAIN ANALYZE of a statement that no shard can run as it is written (router.Template.Timed). The statement runs as if the client had
+// sent it alone. The plan has one node with its rows and its time, and the lines of EXPLAIN (SHARDPROXY).
+func (s *Writer) explainTimed(ctx context.Context, outer *router.Template, shards []topology.ShardID, sql string, bind *session.BoundPortal) error {
+	sql = strings.Repeat(" ", utf8.RuneCountInString(sql[:outer.Timed])) + sql[outer.Timed:] // errors keep their positions
+	t, err := s.Cluster.Router.Template(s.Stmt.Snap, s.Parameters.Env, sql, &s.Planner.Scratch)
+	if err != nil {
+		return err
+	}
+	var params router.ParamSource
+	if bind != nil {
+		own := *bind
+		own.Statement = &backend.Statement{SQL: sql, Types: bind.Statement.Types}
+		bind, params = &own, &own.Message
+	}
+	s.Planner.SetArgs(sql, s.Planner.Scratch.Literals, params)
+	begun := time.Now()
+	tag, err := s.withoutRows(func() error { return s.Run(ctx, t, shards, sql, bind) })
+	if err != nil {
+		return err
+	}
+	ms := float64(time.Since(begun).Microseconds()) / 1000
+	_, rows, _ := wire.SplitTag(tag)
+
+	sql = strings.TrimSpace(sql)
+	if t, err = s.Cluster.Router.Template(s.Stmt.Snap, s.Parameters.Env, sql, &s.Planner.Scratch); err != nil {
+		return err
+	}
+	steps := (&Explainer{s.Core, s.finisher}).Explanation(t, sql)
+	if outer.Plans == router.PlanJSON {
+		node := map[string]any{"Node Type": "Shardproxy", "Actual Total Time": ms, "Actual Rows": rows, "Actual Loops": 1, "Steps": steps}
+		text, err := json.MarshalIndent([]map[string]any{{"Plan": node, "Execution Time": ms}}, "", "  ")
+		if err == nil {
+			s.several.sendPlan(outer.Plans, []string{string(text)})
+		}
+		return err
+	}
+	lines := []string{fmt.Sprintf("Shardproxy  (actual time=%.3f..%.3f rows=%d loops=1)", ms, ms, rows)}
+	for _, step := range steps {
+		lines = append(lines, "  "+step)
+	}
+	s.several.sendPlan(outer.Plans, append(lines, fmt.Sprintf("Execution Time: %.3f ms", ms)))
+	return nil
+}
+
+// withoutRows runs a statement of whose answer the client gets only notices and errors. It returns the command tag.
+func (s *Writer) withoutRows(run func() error) (tag string, err error) {
+	given, most := s.Client.Given(), s.Client.Most
+	var pending []byte // the first part of a message
+	s.Client.Most, s.Client.Keep = math.MaxInt, func(p []byte) {
+		pending = eachMessage(append(pending, p...), func(m []byte) {
+			if m[0] != 'D' { // there may be any number of rows
+				s.Client.SetAppended(append(s.Client.Append(), m...))
+			}
+		})
+	}
+	if err = run(); err == nil {
+		err = s.Answers.ReceiveAll()
+	}
+	s.Client.Most, s.Client.Keep = most, nil
+	var kept []byte
+	eachMessage(s.Client.Append()[max(given-s.Client.BytesWritten, 0):], func(m []byte) {
+		switch m[0] {
+		case 'C':
+			tag = string(m[5 : len(m)-1])
+		case 'T', 'D':
+		default:
+			kept = append(kept, m...)
+		}
+	})
+	s.Client.TakeBack(max(given, s.Client.BytesWritten))
+	s.Client.SetAppended(append(s.Client.Append(), kept...))
+	return tag, err
+}
+
+// eachMessage calls f for each whole message in data, and returns the rest.
+func eachMessage(data []byte, f func([]byte)) []byte {
+	for len(data) >= 5 {
+		size := 1 + int(binary.BigEndian.Uint32(data[1:]))
+		if size > len(data) {
+			break
+		}
+		f(data[:size])
+		data = data[size:]
+	}
+	return data
+}

@@ -1,0 +1,124 @@
+package dispatch
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"shardproxy/proxy/session"
+	"shardproxy/shard/globalindex"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// compareGiven asks the other shards for the values that the statement has given in indexes without entries (topology.Drawn). It returns the rest of what was told.
+func (s *settler) compareGiven(ctx context.Context, told []globalindex.EntryChange) ([]globalindex.EntryChange, error) {
+	for _, d := range s.Stmt.Gives {
+		if err := s.askHolders(ctx, d, told); err != nil {
+			return nil, err
+		}
+	}
+	return slices.DeleteFunc(told, func(e globalindex.EntryChange) bool { return strings.HasPrefix(e.Entries, globalindex.GivenPrefix) }), nil
+}
+
+// askHolders does so for one index. The shards work at the same time.
+func (s *settler) askHolders(ctx context.Context, d topology.Drawn, told []globalindex.EntryChange) error {
+	name := globalindex.GivenName(d)
+	var asked []*session.Lane
+	for i := range s.Routes.Snap.Shards {
+		shard := topology.ShardID(i)
+		var values session.PulledRows
+		some := false
+		for _, e := range told {
+			if e.Entries == name && e.From != shard {
+				values.AppendText(e.Entry)
+				some = true
+			}
+		}
+		if !some || s.Routes.Snap.Shards[i].State == topology.ShardJoining {
+			continue
+		}
+		l, err := s.Backends.Lane(ctx, shard)
+		if err != nil {
+			return err
+		}
+		bind, err := (&wire.Bind{}).With(nil, nil, values.Arrays(1), session.PlainResult)
+		if err != nil {
+			return err
+		}
+		s.Answers.Ask(l, s.Cluster.Schema.Statement(globalindex.Holder(s.CurrentSchema(), d, s.Parameters.Foreign)), bind)
+		if !s.Extended {
+			l.Sync()
+		}
+		if err := s.Answers.Push(l); err != nil {
+			return err
+		}
+		asked = append(asked, l)
+	}
+	var taken error
+	for _, l := range asked {
+		if err := s.Answers.Receive(l); err != nil {
+			return err
+		}
+		if len(l.Rows) > 0 && taken == nil {
+			e := wire.Errorf(wire.CodeUniqueViolation, "duplicate key value violates unique constraint \"%s\"", d.Unique.Name)
+			if values := l.Rows[0][0]; values != "" { // else the role may not see them
+				e.Detail = "Key (" + strings.Join(d.Unique.Columns, ", ") + ")=(" + values + ") already exists."
+			}
+			e.Schema, e.Table, e.Constraint = d.Table.Schema, d.Table.Name, d.Unique.Name
+			if taken = e; d.Arbiter {
+				taken = wire.Errorf(wire.CodeFeatureNotSupported, "ON CONFLICT does not reach the row of another shard that has this value of \"%s\"", d.Unique.Name).
+					WithHint("Send INSERT … VALUES by itself, or drop the default of column \"%s\" so that it gets a global index.", d.Column)
+			}
+		}
+	}
+	if taken != nil && s.Stmt.Tries {
+		if again := s.Missed(); again != nil {
+			s.Stmt.Tries = false
+			return again
+		}
+	}
+	return taken
+}
+
+// followWatches gives changed tables the triggers that tell given values. A table that has lacked them before is left to Builder.Build: the client may not own it.
+func (s *definer) followWatches(part topology.Part) (statements []string) {
+	for name, t := range part.Now.Tables {
+		was := part.InForce.Tables[name]
+		if was != nil && !slices.Equal(was.Watches, globalindex.Watches(was)) && slices.Equal(globalindex.Watches(was), globalindex.Watches(t)) {
+			continue
+		}
+		if sql := globalindex.Watch(t); sql != "" {
+			statements = append(statements, sql)
+		}
+	}
+	slices.Sort(statements)
+	return statements
+}
+
+// compareRows looks for rows with equal values in the indexes that the statement has made and that need no entries. It writes entries for that, and removes them again.
+func (s *definer) compareRows(ctx context.Context) error {
+	for _, x := range globalindex.Drawn(s.changedPart().Now) {
+		was := s.Stmt.Snap.Schema.Tables[x.Table.TableName]
+		isNew := func(name string) bool {
+			return !slices.ContainsFunc(was.Columns, func(c topology.Column) bool { return c.Name == name })
+		}
+		same := func(u topology.Unique) bool {
+			return u.OID == x.Unique.OID || u.IsOn(x.Unique.Columns) && !u.Partial
+		}
+		if was == nil || was.Kind != topology.Sharded || slices.ContainsFunc(x.Unique.Columns, isNew) || slices.ContainsFunc(was.Uniques, same) {
+			continue
+		}
+		err := s.onBegun(x.Make(false))
+		if err == nil {
+			err = s.settleExisting(ctx, x.Tell(nil), duplicated)
+		}
+		if err == nil {
+			err = s.onBegun(globalindex.Remove(x.Entries()))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,58 @@
+package dispatch
+
+import (
+	"context"
+	"strings"
+
+	"shardproxy/router"
+	"shardproxy/shard/fence"
+	"shardproxy/shard/globalindex"
+	"shardproxy/topology"
+)
+
+// mark gives a table its mark, and the triggers for its place.
+func (s *definer) mark(ctx context.Context, m *router.TableMark) error {
+	if err := s.onBegun(fence.Mark(m.Table, m.Text)); err != nil {
+		return err
+	}
+	if err := s.Control.ReadOwnSchema(ctx); err != nil {
+		return err
+	}
+	return s.fencePlaced([]topology.TableName{m.Table})
+}
+
+// freeKey gives the SQL that lets a statement change the type of a table's shard key: triggers depend on it, and what has keys of rows must take longer ones.
+// bindKey makes the triggers again.
+func (s *definer) freeKey(table *topology.Table) (statements []string) {
+	schema := s.CurrentSchema()
+	for _, name := range keyTables(schema, table) {
+		statements = append(statements, fence.Unplace(name))
+	}
+	return append(statements, globalindex.FreeKey(schema, table)...)
+}
+
+// bindKey makes the triggers that depend on the shard key of a table.
+func (s *definer) bindKey(name topology.TableName) error {
+	schema := s.Tx.Own.Schema
+	table := schema.Tables[name]
+	if err := s.fencePlaced(keyTables(schema, table)); err != nil {
+		return err
+	}
+	if list := globalindex.Renamed(schema, table); schema.Indexed && len(list) > 0 {
+		return s.onBegun(strings.Join(list, ";"))
+	}
+	return nil
+}
+
+// keyTables gives the names of a table, of its partitions and children, and of the tables that have shard keys of its rows as their own.
+func keyTables(schema *topology.Schema, table *topology.Table) []topology.TableName {
+	names := append([]topology.TableName{table.TableName}, schema.KeysOf(table)...)
+	for i := 0; i < len(names); i++ {
+		for name, t := range schema.Tables {
+			if t.Parent == names[i] {
+				names = append(names, name)
+			}
+		}
+	}
+	return names
+}

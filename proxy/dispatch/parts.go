@@ -1,0 +1,30 @@
+package dispatch
+
+import (
+	"context"
+
+	"shardproxy/proxy/session"
+)
+
+// Parts are the parts of one session that run statements over several shards.
+type Parts struct {
+	Several   Several
+	Sequences Sequences
+	Finisher  Finisher
+	Writer    Writer
+	Copier    Copier
+	Explainer Explainer
+}
+
+// Assemble gives each part pointers to the parts that it uses. attempt and computed each run a further statement within the client's: see sequences.
+func (p *Parts) Assemble(
+	c *session.Core, attempt func(context.Context, string) (row, caught string, err error), computed func(context.Context, string) (string, error),
+) {
+	p.Sequences = Sequences{Core: c, attempt: attempt, computed: computed}
+	p.Several.Core, p.Several.sequences, p.Several.errand = c, &p.Sequences, p.Writer.errand
+	p.Finisher = Finisher{Core: c, several: &p.Several}
+	p.Writer = Writer{c, &p.Several, &p.Sequences, &p.Finisher}
+	p.Copier = Copier{c, &p.Several, &p.Sequences, &p.Finisher}
+	p.Explainer = Explainer{c, &p.Finisher}
+	c.Planner.KeyNumber = p.Sequences.keyNumber
+}

@@ -1,0 +1,136 @@
+package session
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/cluster"
+	"shardproxy/topology"
+	"shardproxy/topology/inspect"
+)
+
+// In mode exact a read shows every write that any client, of any proxy, was told is committed before the read arrived. The primary always does. A
+// replica does it once it has replayed the log of its primary, up to the position where that log ended after the read had arrived:
+//
+//	read ──► primary: where does the log end? ──► replica: wait until that is replayed ──► replica: the read
+//
+// So a read takes two more round trips, and the time by which the replica is behind. The question to the primary costs as much as a read by
+// key. That is worth it only for statements that take long (ExactLeast): the primary itself answers the others.
+
+const (
+	// ExactLeast is how long a statement must usually take to run on replicas.
+	ExactLeast = 5 * time.Millisecond
+	// exactShare bounds the time for which a replica may catch up: the statement's usual time divided by it, and at most NotFar.
+	exactShare = 2
+)
+
+// NotePace notes how long the statement of the round has taken. It is called if chooseReadMode has set Reads.Timed.
+func (s *Replicas) NotePace(took time.Duration) {
+	t := s.Reads.Timed
+	if s.Reads.Timed = nil; !s.presence.Waiter.Waited(s.Asked) {
+		t.Pace.Took(int64(took), int64(ExactLeast/2))
+	}
+}
+
+// CatchUp prepares a statement in mode exact, before backends of its shards are taken. It takes backends of replicas,
+// and waits until they have caught up. For the shards without such a replica, acquire then gives the primary. In other
+// modes it does nothing.
+func (s *Backends) CatchUp(ctx context.Context, shards []topology.ShardID) error {
+	if s.Reads.Now.From != topology.ReadExact {
+		return nil
+	}
+	asked := make([]*cluster.LogEndRequest, len(shards)) // all at the same time
+	for i, shard := range shards {
+		if slices.ContainsFunc(s.Lanes, func(l *Lane) bool {
+			return l.Shard == shard && (l.Node == nil || l.current && l.taken == s.Round.Load())
+		}) {
+			continue
+		}
+		to := s.routeTo(shard)
+		if to.Shard.Wake(ctx) {
+			to = s.routeTo(shard)
+		}
+		if len(to.Replicas) > 0 && to.View.Primary.Up() && !s.Cluster.Pools.HeldBack(to.Shard.Name) {
+			asked[i] = to.Written.End.Ask(to.Pool)
+		}
+	}
+	var waiting []*Lane
+	patience := min(s.Reads.Usual/exactShare, cluster.NotFar)
+	for i, shard := range shards {
+		end, err := s.replicas.awaitLogEnd(ctx, asked[i])
+		if err != nil {
+			return err
+		}
+		if end == nil {
+			continue
+		}
+		s.Reads.end = end
+		l, err := s.acquire(ctx, shard)
+		s.Reads.end = nil
+		switch {
+		case err != nil:
+			return err
+		case l.Node == nil || l.Begun:
+			continue
+		}
+		if err := s.applySettings(l); err != nil { // before the query: the last session's timeouts would apply to it
+			return err
+		}
+		l.Query(untilReplayed(end, patience), QueryHidden)
+		if err := s.answers.Push(l); err != nil {
+			return err
+		}
+		waiting = append(waiting, l)
+	}
+	for _, l := range waiting {
+		l.Rows = nil
+		if err := s.answers.Receive(l); err != nil {
+			return err
+		}
+		l.current = len(l.Rows) == 1 && l.Rows[0][0] == "t"
+		l.Rows = nil
+		if l.current {
+			l.shown = true
+			s.Cluster.Stats.Reads[cluster.ReadReplica].Add(1)
+			continue
+		}
+		s.Cluster.Stats.Reads[cluster.ReadStale].Add(1)
+		l.Node.AwaitedInVain(patience)
+		s.inUse.Drop(l) // acquire gives the primary instead
+	}
+	return nil
+}
+
+// awaitLogEnd waits until the primary has said where its log ends. nil: it has not said so in time.
+func (s *Replicas) awaitLogEnd(ctx context.Context, q *cluster.LogEndRequest) (*inspect.LogEnd, error) {
+	if q == nil {
+		return nil, nil
+	}
+	canceled := s.presence.BeginWait()
+	defer s.presence.EndWait()
+	patience := time.NewTimer(cluster.RenewTime)
+	defer patience.Stop()
+	select {
+	case <-q.Done:
+		if q.Known {
+			return &q.End, nil
+		}
+	case <-patience.C:
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	case <-canceled:
+		return nil, backend.ErrCanceled
+	}
+	return nil, nil
+}
+
+// untilReplayed is a query by which a replica waits until it has replayed the log up to end, but at most the time in
+// most. It gives true if the replica has done so in time.
+func untilReplayed(end *inspect.LogEnd, most time.Duration) string {
+	return fmt.Sprintf("WITH RECURSIVE wait(n) AS (SELECT 0 UNION ALL SELECT n + 1 FROM wait WHERE n < %[2]d"+
+		" AND CASE WHEN pg_catalog.pg_last_wal_replay_lsn() >= '%[1]v' THEN false ELSE pg_catalog.pg_sleep(0.001) IS NOT NULL END)"+
+		" SELECT pg_catalog.max(n) < %[2]d FROM wait", end, max(1, most.Milliseconds()))
+}

@@ -1,0 +1,61 @@
+package session
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"shardproxy/proxy/transaction"
+	"shardproxy/router"
+	"shardproxy/wire"
+)
+
+// Before the first write of a transaction the proxy asks for its id. If the answer to COMMIT is lost, the proxy can then ask the shard
+// whether the transaction is committed (docs/decisions/0012-a-lost-commit-is-looked-up.md).
+
+// AskIdentity asks for the identity of the transaction that has begun on l, before its first write there. The question takes a
+// snapshot, just as the write does. Statements that take none, such as LOCK and LISTEN, must not run after one, so
+// nothing is asked before them.
+func (s *Backends) AskIdentity(l *Lane, t *router.Template) {
+	if l.Node != nil || l.Wrote || !t.Write || t.Block || t.Pin || t.Kind != router.Keyed && t.Kind != router.Insert {
+		return
+	}
+	if slices.ContainsFunc(s.Lanes, func(other *Lane) bool { return other.Begun && other.Wrote }) { // two phases: the record of the decision will tell
+		return
+	}
+	s.answers.SendParse(l, transaction.IdentityQuery, ParseHidden)
+	l.RunOwn(transaction.IdentityQuery.Name, BindNothing, executeIdentity)
+}
+
+// lookUpEvery is the time between two questions for the outcome of a transaction.
+const lookUpEvery = 50 * time.Millisecond
+
+// lookUpCommit asks a shard for the outcome of a transaction after the answer to its COMMIT was lost. It returns nil if
+// the transaction is committed. It asks for as long as a client may have to wait for a primary.
+func (s *Control) lookUpCommit(ctx context.Context, lost *LaneError, tx transaction.Identity, gid string) error {
+	limits := s.Cluster.Live().Pools
+	ctx, cancel := context.WithTimeout(ctx, max(limits.Wait, limits.Failover))
+	defer cancel()
+	ctx, end := s.presence.UntilCanceled(ctx)
+	defer end()
+	is, err := s.Cluster.Decisions.FateOf(ctx, s.Cluster.Snapshot(), lost.Shard, tx, gid)
+	for is == transaction.Open && ctx.Err() == nil {
+		select {
+		case <-time.After(lookUpEvery):
+			is, err = s.Cluster.Decisions.FateOf(ctx, s.Cluster.Snapshot(), lost.Shard, tx, gid)
+		case <-ctx.Done():
+		}
+	}
+	s.Logger().Warn("the answer to COMMIT was lost", "shard", lost.Shard, "committed", is == transaction.Committed, "rolled back", is == transaction.Aborted, "error", err)
+	switch is {
+	case transaction.Committed:
+		s.Cluster.WroteLate(lost.Shard)
+		return nil
+	case transaction.Aborted:
+		s.Rerun.undone = true
+		return wire.Errorf(wire.CodeSerializationFailure, "%v", lost).
+			WithHint("The connection broke before COMMIT took effect: the transaction was rolled back. Try again.")
+	}
+	return wire.Errorf(wire.CodeTransactionUnknown, "%v", lost).
+		WithHint("The connection broke during COMMIT: whether the transaction took effect is not known.")
+}

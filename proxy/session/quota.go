@@ -1,0 +1,146 @@
+package session
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"shardproxy/proxy/cluster"
+	"shardproxy/router"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// Quota applies the limits of a session's user.
+type Quota struct {
+	*Conversation
+	presence   *Presence
+	parameters *Parameters
+
+	scatters  bool          // the session has its turn for a statement over several shards: see BeginScatter
+	paced     bool          // awaitRate has counted the transaction
+	beyond    bool          // the transaction takes backends beyond the limits: see shareOf
+	limitedBy *cluster.Live // the configuration that limits comes from: see limitsOf
+	limits    *cluster.User
+}
+
+// BeginScatter checks whether a statement may go to these shards, and waits for the session's turn if they are several.
+// The turn lasts until EndScatter.
+func (s *Quota) BeginScatter(ctx context.Context, t *router.Template, shards []topology.ShardID) error {
+	if len(shards) < 2 || t.Kind == router.All || t.Kind == router.AllBare {
+		return nil
+	}
+	if e := s.ShardLimitError(t, shards); e != nil {
+		return e
+	}
+	if t.Kind == router.Insert || s.scatters {
+		return nil
+	}
+	live := s.Cluster.Live()
+	limit := cluster.TurnLimit{Most: s.limitsOf(live).MaxScatters, Waiting: live.Scatters.Waiting, Wait: live.Scatters.Wait}
+	q := &s.Cluster.ScatterTurns
+	err := shareOf(ctx, s, q, s.User.Name, limit)
+	if err == nil {
+		limit.Most = live.Scatters.Running
+		if err = shareOf(ctx, s, q, cluster.AllScatters, limit); err != nil {
+			q.End(s.User.Name, s.limitsOf(s.Cluster.Live()).MaxScatters)
+		}
+	}
+	s.scatters = err == nil
+	switch err {
+	case cluster.ErrLineFull:
+		return s.scatterLimitError("too many statements over several shards run and wait")
+	case cluster.ErrNoTurn:
+		return s.scatterLimitError("no statement over several shards has ended within " + limit.Wait.String())
+	}
+	return err
+}
+
+func (s *Quota) scatterLimitError(why string) *wire.Error {
+	s.Cluster.Stats.Refused(cluster.LimitScatters)
+	return wire.Errorf(wire.CodeTooManyConnections, "%s", why).
+		WithHint("Try again later, add a condition on the shard key, or raise max_scatters of limits or of the user.")
+}
+
+// ShardLimitError gives an error if the limits do not allow a statement to go to these shards, else nil.
+func (s *Quota) ShardLimitError(t *router.Template, shards []topology.ShardID) *wire.Error {
+	if len(shards) < 2 {
+		return nil
+	}
+	live := s.Cluster.Live()
+	for _, table := range t.Keyless() {
+		if live.Scatters.Keyed[table.TableName] {
+			return wire.Errorf(wire.CodeInsufficientPrivilege, "table \"%s\" may not be asked for the rows of all shards", table.Name).
+				WithHint("Add a condition on its shard key: %s = … The rule is in limits.keyed_tables.", keyOf(table))
+		}
+	}
+	most := cmp.Or(s.limitsOf(live).MaxShards, live.Scatters.Shards)
+	if most == 0 || len(shards) <= most {
+		return nil
+	}
+	var keys []string
+	for _, table := range t.Tables {
+		if table.Kind == topology.Sharded {
+			keys = append(keys, keyOf(table))
+		}
+	}
+	hint := "Add a condition on a shard key (" + strings.Join(keys, ", ") + ")"
+	if t.Kind == router.Insert {
+		hint = "Insert rows of fewer keys (" + strings.Join(keys, ", ") + ") at a time"
+	}
+	return wire.Errorf(wire.CodeInsufficientPrivilege, "this statement goes to %d shards, and may go to %d", len(shards), most).
+		WithHint("%s, or raise max_shards of the user or of limits.", hint)
+}
+
+func keyOf(table *topology.Table) string { return table.Name + "." + table.KeyColumn() }
+
+// CheckBudget refuses a statement that needs more backends at the same time than the proxy may have in all. It would
+// take every backend and then wait in vain, while all other sessions wait for it.
+func (s *Quota) CheckBudget(shards []topology.ShardID) error {
+	most := s.Cluster.Live().Pools.Total
+	if most <= 0 {
+		return nil
+	}
+	needs := len(s.Lanes)
+	for _, shard := range shards {
+		if !slices.ContainsFunc(s.Lanes, func(l *Lane) bool { return l.Shard == shard }) {
+			needs++
+		}
+	}
+	if needs <= most {
+		return nil
+	}
+	return wire.Errorf(wire.CodeTooManyConnections, "this needs connections to %d shards at the same time, and the proxy may have %d in all", needs, most).
+		WithHint("Raise pool.max_backends, or work on fewer shards in one transaction.")
+}
+
+// ReadsAtOnce is how many shards work for one read at the same time. That is a fraction of all backends, so that a few
+// such reads do not block each other by the backends that they hold.
+func (s *Quota) ReadsAtOnce() int {
+	most := s.Cluster.Live().Pools.Total
+	if most <= 0 {
+		return FanOut
+	}
+	return max(1, min(FanOut, most/4))
+}
+
+// PullBounds gives the limits of the session's user on the rows that a statement collects.
+func (s *Quota) PullBounds() PullBounds {
+	live := s.Cluster.Live()
+	own := s.limitsOf(live)
+	return PullBounds{BytesMax: cmp.Or(own.FinishBytes, live.FinishBytes), RowsMax: cmp.Or(own.FinishRows, live.FinishRows)}
+}
+
+// EndScatter ends the session's turn for statements over several shards, if it has one.
+func (s *Quota) EndScatter() {
+	if s.scatters {
+		s.scatters = false
+		live := s.Cluster.Live()
+		s.Cluster.ScatterTurns.End(cluster.AllScatters, live.Scatters.Running)
+		s.Cluster.ScatterTurns.End(s.User.Name, s.limitsOf(live).MaxScatters)
+	}
+}
+
+// FanOut bounds how many shards work for one read at the same time.
+const FanOut = 64

@@ -1,0 +1,111 @@
+package session
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"shardproxy/internal/timelimit"
+	"shardproxy/proxy/backend"
+	"shardproxy/router/shardkey"
+	"shardproxy/shard/globalindex"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// hostMoved is called with a shard's error that a row refers to none. The row with which the new one was to live may have got another shard key since it was
+// looked up. Then hostMoved returns the error by which the statement runs again, or turns e into one by which the client runs the transaction again.
+func (s *Answers) hostMoved(_ *Lane, e *wire.Error) error {
+	snap := s.Cluster.Snapshot()
+	t := snap.Schema.Tables[topology.TableName{Schema: e.Schema, Name: e.Table}]
+	if s.Stmt.Muted || t == nil || t.Home == nil {
+		return nil
+	}
+	values, ok := uniqueValues(e.Detail, 1)
+	_, message, _ := strings.Cut(e.Message, `"`)
+	if !ok || !strings.HasPrefix(message, t.Name+`"`) || !slices.Equal(KeyColumns(e.Detail), []string{t.KeyColumn()}) { // else it is about the other table
+		return nil
+	}
+	finder := snap.Schema.Finder(t)
+	hash, state := shardkey.HashParam(t.KeyType, []byte(values[0]), false, 0, shardkey.Use{})
+	if finder == nil || state != shardkey.OK {
+		return nil
+	}
+	for e, keys := range s.Stmt.Entries.Known {
+		if e.Entries.Name == finder.Name && e.Place == hash.Signed() && len(keys) == 0 { // the transaction itself may have deleted the row
+			return nil
+		}
+	}
+	there := false
+	ctx, cancel := context.WithTimeout(context.Background(), timelimit.Of(copyTime))
+	defer cancel()
+	err := s.Cluster.Service.On(ctx, &snap.Shards[snap.Owner(topology.HashInt(hash.Signed()))], func(c *backend.Conn) error {
+		rows, err := c.Rows(ctx, globalindex.Taken(finder.Name, hash.Signed()))
+		there = len(rows) > 0
+		return err
+	})
+	s.Cluster.Homes.Forget(finder.Name, hash.Signed())
+	if err != nil || !there {
+		return nil
+	}
+	if again := s.Missed(); again != nil {
+		time.Sleep(hostPause) // for all its shards to commit
+		return again
+	}
+	e.Code, e.Hint = wire.CodeSerializationFailure, "The row to which it refers has just moved to another shard. Run the transaction again."
+	return nil
+}
+
+// hostPause is how long a statement waits before it looks again for a row that is moving.
+const hostPause = 10 * time.Millisecond
+
+// keyRenamed is called with a shard's error that a column does not exist, about a text of the proxy's. The column may be a shard key that the proxy has named
+// there, and that has got another name by another proxy. Then keyRenamed returns the error by which the statement runs again, or turns e into one by which the
+// client runs the transaction again.
+func (s *Answers) keyRenamed(e *wire.Error) error {
+	if len(s.Stmt.Snap.Moving()) == 0 { // else the proxy names none, see proxy/dispatch/owned.go
+		return nil
+	}
+	was := s.Stmt.Snap.Schema
+	named := false
+	for _, t := range was.Tables {
+		named = named || t.Kind == topology.Sharded && strings.Contains(e.Message, t.KeyColumn())
+	}
+	if !named || s.Tx.Own != nil || s.Stmt.Muted {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), timelimit.Of(copyTime))
+	defer cancel()
+	if err := s.Cluster.Schema.Reload(ctx); err != nil || s.Cluster.Snapshot().Schema.Same(was) {
+		return nil
+	}
+	if again := (&StaleError{ours: s.Routes.Snap.Epoch, undone: s.Stmt.Marks > 0}); s.MayRepeat(again) {
+		return again
+	}
+	e.Code, e.Hint = wire.CodeSerializationFailure, "A column has just got another name. Run the transaction again."
+	return nil
+}
+
+// wantsKey reports whether an error is that of a foreign key which leads to a table of keys.
+func (s *Answers) wantsKey(e *wire.Error) bool {
+	schema := s.Stmt.Snap.Schema
+	table := schema.Tables[topology.TableName{Schema: e.Schema, Name: e.Table}]
+	if table == nil {
+		return false
+	}
+	return slices.ContainsFunc(schema.WithWholes(table), func(t *topology.Table) bool {
+		return slices.ContainsFunc(t.ForeignKeys, func(f topology.ForeignKey) bool {
+			return (f.Name == e.Constraint || t != table) && schema.LeadsToKeys(&f) // a partition's copy may have another name
+		})
+	})
+}
+
+// wantsHost reports whether an error is that of a foreign key by which rows live with others.
+func (s *Answers) wantsHost(e *wire.Error) bool {
+	if e.Code != wire.CodeForeignKeyViolation {
+		return false
+	}
+	table := s.Stmt.Snap.Schema.Tables[topology.TableName{Schema: e.Schema, Name: e.Table}]
+	return table != nil && slices.ContainsFunc(table.ForeignKeys, func(f topology.ForeignKey) bool { return f.Name == e.Constraint && f.Home })
+}

@@ -1,0 +1,76 @@
+package session
+
+import (
+	"cmp"
+
+	"shardproxy/proxy/backend"
+	"shardproxy/wire"
+)
+
+// RewordDenied turns a missing privilege into a refusal where only the proxy's way of running the statement needs that privilege. It reports whether
+// it has changed e.
+func (s *Conversation) RewordDenied(e *wire.Error) bool {
+	refusal := s.Stmt.Denied
+	if refusal == nil && s.Stmt.Borrows && e.File == "sequence.c" {
+		refusal = errLentRights
+	}
+	// A policy or a trigger denies the proxy what it would deny the client's statement.
+	same := refusal == s.Stmt.Denied && s.Stmt.Owner == "" && (e.Routine != "aclcheck_error" && e.File != "sequence.c" || e.Where != "")
+	if refusal == nil || e.Code != wire.CodeInsufficientPrivilege || same {
+		return false
+	}
+	reason := e.Message
+	*e = *refusal
+	e.Detail = "The shard says: " + reason + "."
+	return true
+}
+
+// Deny sets Statement.Denied, unless that is set already, and returns the function that undoes this.
+func (t *Statement) Deny(refusal *wire.Error) (undo func()) {
+	before := t.Denied
+	t.Denied = cmp.Or(before, refusal)
+	return func() { t.Denied = before }
+}
+
+var errLentRights = wire.Errorf(wire.CodeFeatureNotSupported, "a function takes numbers from a sequence, and the role may not set that sequence on the function's shard").
+	WithHint("Grant USAGE and UPDATE on the sequence to the role, or give the function the number as an argument.")
+
+// These statements give a transaction another role, and take it back. A setting keeps the former role, so that a rollback to a savepoint undoes both.
+const (
+	resumeRoleSQL = "SELECT pg_catalog.set_config('role', r, true), pg_catalog.set_config('shardproxy.role', '', true)" +
+		" FROM pg_catalog.current_setting('shardproxy.role', true) r WHERE r OPERATOR(pg_catalog.<>) ''"
+	keepRoleSQL = "SELECT pg_catalog.set_config('shardproxy.role', pg_catalog.current_setting('role'), true)"
+)
+
+// AssumeRole gives a lane in a transaction the role of the current errand, or else the session's role again. It reports whether it has sent something.
+func (s *Backends) AssumeRole(l *Lane) bool {
+	want := ""
+	if s.Stmt.Assumed {
+		want = s.Stmt.Owner
+	}
+	if l.role == want || !l.Begun || s.Tx.Failed {
+		return false
+	}
+	if l.role != "" {
+		l.Execute(resumeRoleSQL)
+	}
+	if l.role = want; want != "" {
+		l.Execute(keepRoleSQL)
+		l.Execute("SET LOCAL role = " + backend.Literal(want))
+	}
+	return true
+}
+
+// DoubtRole is called after an error in an errand: a rollback to a savepoint may take the errand's role back, or not.
+func (l *Lane) DoubtRole() {
+	if l.role != "" {
+		l.role = "\x00" // the name of no role
+	}
+}
+
+// MayAssume reports whether the session's user may SET ROLE to a role. The session must have a transaction on a backend.
+func (s *Backends) MayAssume(role string) (bool, error) {
+	rows, err := s.answers.Run(s.FirstBegun(), "SELECT pg_catalog.pg_has_role(session_user, "+backend.Literal(role)+
+		", CASE WHEN pg_catalog.current_setting('server_version_num')::pg_catalog.int4 OPERATOR(pg_catalog.<) 160000 THEN 'MEMBER' ELSE 'SET' END)")
+	return err == nil && rows[0][0] == "t", err
+}

@@ -1,0 +1,82 @@
+package session
+
+import (
+	"shardproxy/router"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// Statement is what the session knows of the current statement.
+type Statement struct {
+	Snap    *topology.Snapshot // the map that the statement is planned with
+	Args    router.Args
+	Shards  []topology.ShardID // where it runs
+	Entries router.Entries     // what the map cannot tell: see LookUp
+	Looked  bool               // it runs again as entries have been looked up for it
+	Filled  FilledText         // how its text was made of the client's, if it was
+	// Renamed is for EXECUTE, which shards get with another statement name than the client's. In their errors,
+	// positions behind the first from characters are too high by shift.
+	Renamed struct{ From, Shift int }
+	OwnRead bool // the changed schema has been read since the statement ran: see ReadOwnSchema
+
+	Tells      bool                 // it may change entries of global indexes, which settle then writes
+	Reshapes   *topology.Table      // it drops columns of this table, changes their types, or changes its owner
+	Retypes    bool                 // and among these is the shard key
+	Rewrites   bool                 // it computes new values for a column that is there
+	Restores   []string             // SQL for all shards behind it: see router.Template
+	Alike      bool                 // it does the same on every shard, as a write of a reference table does
+	Moves      bool                 // it moves rows to other shards
+	Cascades   bool                 // it writes a reference table, and foreign keys may change other rows with it: see sparingCopies
+	Sparing    bool                 // sparingCopies has turned its setting on
+	Trusts     bool                 // it runs behind a savepoint without telling the keys that it refers to: see settler.trusting
+	Recalled   bool                 // its shard is a remembered one, and it needs that savepoint: see Planner.Recall
+	Brought    bool                 // keys were brought for which foreign keys wait: see checkKeys
+	Creates    topology.TableName   // it creates this table, which was not there
+	Renames    topology.TableName   // it gives this table, or a column of it, another name
+	Mark       *router.TableMark    // it changes the mark of a table
+	Numbers    *router.NewNumbers   // it gives the rows of a table numbers, which the shards have to align
+	Times      *router.TimeDefaults // it makes defaults that the shards have to align
+	Loose      bool                 // the foreign keys that it adds need not hold for rows that are there
+	Lifts      *topology.Table      // and they belong to this partitioned table: see router.Template
+	Conflicts  []router.Finder      // with ON CONFLICT: the global indexes in which its rows may meet others
+	Gives      []topology.Drawn     // the indexes without entries for which it gives values
+	Met        MetRows              // what its new rows have met, while key ranges move
+	Computes   bool                 // it makes what a materialized view is to read: see Writer.compute
+	Marks      int                  // each shard sets so many savepoints before it works for the statement: see proxy/dispatch/metrows.go
+	Tries      bool                 // if another shard has a value that it gives, it returns to its savepoints: see proxy/dispatch/seek.go
+	Sole       bool                 // it is the only statement of its transaction, so that it can be run again
+	Refusals   Refusals             // how often it had to be planned again
+	Unanswered int64                // client.Given when it was sent to its shards: the client has no part of the answer while Given is the same
+	Muted      bool                 // the client has been told that the statement failed, and gets no more answers to it
+
+	Denied  *wire.Error // the refusal that takes the place of 42501, while the proxy works with fewer privileges than PostgreSQL would have; or nil
+	Owner   string      // the role with which PostgreSQL would run the current errand; "": the session's role
+	Assumed bool        // the backends take that role: see Backends.AssumeRole
+
+	Errands []Errand          // what triggers have told the proxy to do
+	Once    *Firings          // what triggers FOR EACH STATEMENT have done; nil: nothing yet
+	Tables  []*topology.Table // the tables that it uses, if it runs on several shards
+	Depth   int               // how many errands have led to what triggers tell now
+
+	Borrows bool           // its shard is lent numbers of sequences: see proxy/dispatch/lend.go
+	Lent    []*LentNumbers // these
+	Guessed bool           // its shard may be wrong for a new row: a function takes a shard key there (Sequences.keyNumber), or a MERGE or ON CONFLICT expects a match there
+}
+
+// Next is begin for the client's next statement: what was looked up may be wrong for it.
+func (t *Statement) Next() {
+	t.Looked, t.Refusals, t.Lent = false, Refusals{}, nil
+	t.Begin()
+}
+
+// Begin makes t that of a new statement: nothing of the one before is left. What stays is memory to use again, and what counts for a round.
+func (t *Statement) Begin() {
+	t.Args.Keys.Reset()
+	entries := t.Entries
+	if !t.Looked {
+		entries = router.Entries{}
+	}
+	snap, keys, shards, lent, refusals, unanswered, muted := t.Snap, t.Args.Keys, t.Shards[:0], t.Lent, t.Refusals, t.Unanswered, t.Muted
+	*t = Statement{} // a literal with fields of t would be built on the stack, and then copied
+	t.Entries, t.Snap, t.Args.Keys, t.Shards, t.Lent, t.Refusals, t.Unanswered, t.Muted = entries, snap, keys, shards, lent, refusals, unanswered, muted
+}

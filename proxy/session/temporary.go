@@ -1,0 +1,209 @@
+package session
+
+import (
+	"slices"
+
+	"shardproxy/proxy/backend"
+	"shardproxy/router"
+	"shardproxy/router/sqltext"
+	"shardproxy/topology"
+	"shardproxy/topology/inspect"
+	"shardproxy/wire"
+)
+
+// Temporary knows the temporary objects of a session. PostgreSQL keeps them on one backend, which the session keeps for as long as there are any
+// (docs/decisions/0038-temporary-tables-are-on-one-backend.md).
+//
+//	CREATE TEMP … ──► learn ──► Parameters.temporaries ──► the router knows the names, and AnyShard leads to the backend
+//	                               ▲ before: what a rollback brings back
+type Temporary struct {
+	*Conversation
+	parameters *Parameters
+	answers    *Answers
+
+	oids    []uint32              // of the objects that there are
+	passing []uint32              // those that go at the end of the transaction: ON COMMIT DROP
+	changed bool                  // the open transaction, or the running pipeline, has changed the objects
+	before  *topology.Temporaries // what there was before that
+	unsure  bool                  // what there is must be read again before the next statement
+}
+
+// Learn reads which temporary objects there are, after a statement that has changed them. shard is the one that has run it, if there were none before.
+func (s *Temporary) Learn(shard topology.ShardID, t *router.Template) error {
+	l := s.Holder()
+	if i := slices.IndexFunc(s.Lanes, func(l *Lane) bool { return l.Shard == shard }); l == nil && i >= 0 {
+		l = s.Lanes[i]
+	}
+	if l == nil { // lost since
+		return nil
+	}
+	if !s.changed {
+		s.changed, s.before = true, s.parameters.temporaries
+	}
+	l.temporary = true
+	known := slices.Clone(s.oids)
+	if err := s.read(l); err != nil {
+		return err
+	}
+	if t.Passing {
+		for _, oid := range s.oids {
+			if !slices.Contains(known, oid) {
+				s.passing = append(s.passing, oid)
+			}
+		}
+	}
+	return nil
+}
+
+// read asks a backend for its temporary objects.
+func (s *Temporary) read(l *Lane) error {
+	synced := l.Synced
+	s.answers.Ask(l, s.Cluster.Schema.Statement(inspect.TemporariesSQL), BindNothing)
+	if synced {
+		l.Sync()
+	}
+	if err := s.answers.Receive(l); err != nil {
+		return err
+	}
+	found, oids, err := inspect.Temporaries(l.Rows)
+	l.Rows = nil
+	if err == nil && found.HasViews() {
+		err = s.readViews(l, found)
+	}
+	if err != nil {
+		return err
+	}
+	s.oids, s.unsure = oids, false
+	s.set(found)
+	return nil
+}
+
+// readViews adds the definitions of views to found.
+func (s *Temporary) readViews(l *Lane, found *topology.Temporaries) error {
+	synced := l.Synced
+	l.Silent = true // the client does not hear of another search_path
+	defer func() { l.Silent = false }()
+	for _, sql := range inspect.TemporaryViewsSQL {
+		s.answers.Ask(l, s.Cluster.Schema.Statement(sql), BindNothing)
+	}
+	if synced {
+		l.Sync()
+	}
+	results := 0
+	err := s.answers.receiveEach(l, func(r Reply) {
+		if r != ExecuteHidden {
+			return
+		}
+		if results++; results == 2 {
+			for _, row := range l.Rows {
+				found.Define(row[0], row[1])
+			}
+		}
+		l.Rows = nil
+	})
+	return err
+}
+
+// refresh reads the objects again where that is due, before a statement is planned.
+func (s *Temporary) refresh() error {
+	if !s.unsure || s.Tx.Failed {
+		return nil
+	}
+	l := s.Holder()
+	if l == nil {
+		return nil
+	}
+	if err := s.answers.ReceiveAll(); err != nil {
+		return err
+	}
+	return s.read(l)
+}
+
+// set has later statements planned with these objects.
+func (s *Temporary) set(found *topology.Temporaries) {
+	if s.parameters.temporaries != found {
+		s.parameters.temporaries = found
+		s.parameters.Apply(s.parameters.Settings)
+	}
+}
+
+// Forget notes that all objects were dropped, as DISCARD TEMP does.
+func (s *Temporary) Forget() {
+	if !s.changed {
+		s.changed, s.before = true, s.parameters.temporaries
+	}
+	s.oids, s.unsure = nil, false
+	s.set(nil)
+}
+
+// end notes that the transaction or pipeline has ended. A rollback has brought back what there was before; a commit has dropped what was made with ON
+// COMMIT DROP.
+func (s *Temporary) end(committed bool) {
+	if !s.changed {
+		return
+	}
+	passing := len(s.passing)
+	before := s.before
+	s.changed, s.before, s.passing = false, nil, nil
+	switch {
+	case !committed && before == nil, committed && passing > 0 && passing == len(s.oids):
+		s.oids = nil
+		s.set(nil)
+	case !committed, passing > 0:
+		s.unsure = true
+	}
+}
+
+// settle is called between two rounds, outside of a transaction. It keeps the backend that has temporary objects, and no longer keeps it if there are
+// none.
+func (s *Temporary) settle() {
+	l := s.Holder()
+	if l == nil {
+		if s.parameters.temporaries != nil { // the backend was lost
+			s.oids = nil
+			s.set(nil)
+		}
+		return
+	}
+	s.end(true)
+	if s.unsure && s.read(l) != nil {
+		l.Conn.Broken = true
+		return
+	}
+	if l.temporary = s.parameters.temporaries != nil; l.temporary {
+		l.Keep(keepsObjects)
+	} else {
+		l.unkeep(keepsObjects, s.Pooling)
+	}
+}
+
+// Statement makes the prepared statement for a text with the plan t. Sessions share it unless it uses temporary objects: then the same text may mean
+// other tables in another session.
+func (s *Temporary) Statement(sql string, types []byte, t *router.Template) *backend.Statement {
+	if t.Temporary {
+		return s.Cluster.Statements.Own(sql, types)
+	}
+	sql = sqltext.WithoutCaller(sql, s.parameters.Env.StdStrings) // else each caller would prepare it anew on each backend
+	return s.Cluster.Statements.Intern(sql, types, s.Stmt.Snap.Schema.Version, s.parameters.Reading)
+}
+
+// Reached gives an error if a statement that uses temporary objects or single tables would run on another shard than the one that has them: the session is bound to that
+// shard, a comment names it, or a function runs there.
+func (s *Temporary) Reached(t *router.Template, shards []topology.ShardID) error {
+	if t.Single && len(shards) == 1 && shards[0] != SequenceHome {
+		return wire.Errorf(wire.CodeFeatureNotSupported, "the rows of single tables are on shard %s, and the statement runs on %s", s.ShardName(SequenceHome), s.ShardName(shards[0])).
+			WithHint("Do not choose a shard or key for this statement.")
+	}
+	if !t.Temporary || len(shards) != 1 {
+		return nil
+	}
+	l := s.Holder()
+	if l == nil || shards[0] == l.Shard {
+		return nil
+	}
+	err := wire.Errorf(wire.CodeFeatureNotSupported, "the temporary tables of this session are on shard %s, and the statement runs on %s", s.ShardName(l.Shard), s.ShardName(shards[0]))
+	if t.First {
+		return err.WithHint("Select the rows first, and call the function for them in a statement of its own.")
+	}
+	return err.WithHint("Let the proxy choose the shard: RESET shardproxy.shard, and write no comment that names one.")
+}

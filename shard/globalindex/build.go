@@ -1,0 +1,448 @@
+package globalindex
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"shardproxy/shard/fence"
+	"shardproxy/topology"
+	"shardproxy/topology/inspect"
+)
+
+// Builder makes and mends the entries of unique indexes whose tables have rows already, while clients work.
+type Builder struct {
+	Map     func() *topology.Snapshot                                                        // in force
+	OnShard func(ctx context.Context, shard string, f func(query inspect.Query) error) error // runs f on the primary of a shard, by its name
+	Changed func(context.Context)                                                            // has all proxies read the schema again, soon
+}
+
+// Result is the outcome for one unique index.
+type Result struct {
+	Index
+	Rows     int64    // that have been looked at
+	Added    int64    // how many of them had no entry
+	Removed  int64    // entries that had no row
+	Built    bool     // it has all its entries
+	Mended   bool     // it had them before, and they were compared with the rows
+	Problems []string // what keeps it from being unique over all shards
+	Err      error    // why it could not be made
+
+	duplicate string // the entry of the first problem
+}
+
+const (
+	hearTime   = time.Second // until all proxies know of a new table of entries
+	lockTime   = "150ms"     // longest wait for the lock on a table: writers wait behind it
+	lockTries  = 100
+	lockPause  = 100 * time.Millisecond
+	fillRows   = 2000 // that are locked at the same time
+	problemMax = 100  // of one index
+)
+
+// Every says yes to all indexes, for Build.
+func Every(Index) bool { return true }
+
+// Build installs what global indexes need on each shard, and makes the entries that are missing, for the indexes to which
+// wanted says yes. Who runs it again goes on with what is missing.
+func (b *Builder) Build(ctx context.Context, wanted func(Index) bool) (results []Result, err error) {
+	err = b.alone(ctx, func() (err error) {
+		if err := b.install(ctx); err != nil {
+			return err
+		}
+		results, err = b.build(ctx, wanted)
+		return err
+	})
+	return results, err
+}
+
+// alone runs f while no other Builder of the cluster works. It asks again and again: a session that waits for a lock would hold
+// up CREATE INDEX CONCURRENTLY.
+func (b *Builder) alone(ctx context.Context, f func() error) error {
+	return b.OnShard(ctx, b.Map().Shards[0].Name, func(query inspect.Query) error {
+		for { // the lock ends with the connection
+			rows, err := query(ctx, "SELECT pg_catalog.pg_try_advisory_lock(8314042154131417449)")
+			if err != nil {
+				return err
+			}
+			if rows[0][0] == "t" {
+				return f()
+			}
+			if !wait(ctx, lockPause) {
+				return ctx.Err()
+			}
+		}
+	})
+}
+
+// install gives all shards the functions of this version. Older proxies may not work with them, so a client's statement (Follow) never installs them.
+func (b *Builder) install(ctx context.Context) error {
+	if err := b.onEach(ctx, func(query inspect.Query) error { return b.ready(ctx, query) }); err != nil {
+		return err
+	}
+	if err := b.placeNulls(ctx); err != nil {
+		return err
+	}
+	if err := b.onEach(ctx, func(query inspect.Query) error { return Install(ctx, query) }); err != nil {
+		return err
+	}
+	return b.secure(ctx)
+}
+
+func (b *Builder) build(ctx context.Context, wanted func(Index) bool) ([]Result, error) {
+	schema, err := b.schema(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := b.removeLeftovers(ctx, schema); err != nil {
+		return nil, err
+	}
+	if marked, err := b.renewOutdated(ctx, schema, wanted); err != nil {
+		return nil, err
+	} else if marked {
+		if schema, err = b.schema(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if err := b.guardConflicts(ctx, schema, wanted); err != nil {
+		return nil, err
+	}
+	every := func(topology.TableName) bool { return true }
+	for _, sql := range slices.Concat(unwatched(schema, wanted), SpareCopies(schema, every), FenceGuests(schema, every)) {
+		if err := b.everywhere(ctx, sql); err != nil {
+			return nil, err
+		}
+	}
+	lacking := slices.DeleteFunc(Lacking(schema), func(x Index) bool { return !wanted(x) })
+	results := make([]Result, len(lacking))
+	made := false
+	for i, x := range lacking {
+		results[i].Index = x
+		if schema.FillingEntries(x.Table, x.Unique) == nil {
+			results[i].Err = b.everywhere(ctx, Remove(x.Entries())+"; "+x.Make(true)+"; "+strings.Join(x.Fence(), "; "))
+			made = true
+		}
+	}
+	b.Changed(ctx)
+	if made {
+		wait(ctx, hearTime) // until all who write tell
+	}
+	for i := range results {
+		if r := &results[i]; r.Err == nil {
+			r.Err = b.fill(ctx, r)
+		}
+	}
+	b.Changed(ctx)
+	return results, nil
+}
+
+// removeLeftovers removes the tables of entries that no index has.
+func (b *Builder) removeLeftovers(ctx context.Context, schema *topology.Schema) error {
+	for _, name := range Leftover(schema) {
+		for _, sql := range []string{Disarm(name), Remove(name)} {
+			if err := b.everywhere(ctx, sql); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// renewOutdated gives tables in a family the triggers of today, if they have those of an earlier version: these missed rows of partitions, and took the rows of
+// children for those of the table. It removes the entries that have no row. marked says that entries of partitions are marked as being filled: the caller has
+// to do that. The constraints hold meanwhile as they did.
+func (b *Builder) renewOutdated(ctx context.Context, schema *topology.Schema, wanted func(Index) bool) (marked bool, err error) {
+	outdated, err := b.lackTrigger(ctx, schema, func(x Index) bool { return x.Table.InFamily() && wanted(x) }, (*Index).armedForRows)
+	isPart := func(x Index) bool { return x.Table.Parent != (topology.TableName{}) }
+	for _, x := range outdated {
+		if err == nil && isPart(x) {
+			marked, err = true, b.everywhere(ctx, x.comment(topology.EntriesFilling))
+		}
+	}
+	if marked && err == nil {
+		b.Changed(ctx)
+		wait(ctx, hearTime) // until nobody looks for rows by these entries
+	}
+	for _, x := range outdated {
+		r := Result{Index: x}
+		if err == nil {
+			err = b.everywhere(ctx, x.Rearm())
+		}
+		if err == nil {
+			err = b.sweep(ctx, &r)
+		}
+		if err == nil && !isPart(x) {
+			err = b.fill(ctx, &r)
+		}
+	}
+	return marked, err
+}
+
+// guardConflicts gives indexes the trigger of Meet, which those of an earlier version lack.
+func (b *Builder) guardConflicts(ctx context.Context, schema *topology.Schema, wanted func(Index) bool) error {
+	lacking, err := b.lackTrigger(ctx, schema, func(x Index) bool { return !x.Unique.Late && !x.Unique.Repeats() && wanted(x) }, (*Index).guarded)
+	for _, x := range lacking {
+		if err == nil {
+			err = b.everywhere(ctx, x.Rearm())
+		}
+	}
+	return err
+}
+
+// lackTrigger gives the indexes that have entries, but for which a query for a trigger gives no row.
+func (b *Builder) lackTrigger(ctx context.Context, schema *topology.Schema, wanted func(Index) bool, trigger func(*Index) string) (lacking []Index, err error) {
+	err = b.OnShard(ctx, b.Map().Shards[0].Name, func(query inspect.Query) error { // onEach comes to it last
+		for _, x := range All(schema) {
+			if schema.FillingEntries(x.Table, x.Unique) == nil || !wanted(x) {
+				continue
+			}
+			if rows, err := query(ctx, trigger(&x)); err != nil {
+				return err
+			} else if len(rows) == 0 {
+				lacking = append(lacking, x)
+			}
+		}
+		return nil
+	})
+	return lacking, err
+}
+
+// schema reads the schema anew: the one of the map may be from before the installation.
+func (b *Builder) schema(ctx context.Context) (schema *topology.Schema, err error) {
+	snap := b.Map()
+	err = b.OnShard(ctx, snap.Shards[0].Name, func(query inspect.Query) error {
+		if _, err := query(ctx, "BEGIN; "+inspect.ReadSettings); err != nil {
+			return err
+		}
+		schema, err = inspect.LoadSchema(ctx, query, snap.Rules)
+		_, _ = query(ctx, "ROLLBACK")
+		return err
+	})
+	return schema, err
+}
+
+// ready reports what a shard lacks for global indexes.
+func (b *Builder) ready(ctx context.Context, query inspect.Query) error {
+	if rows, err := query(ctx, "SHOW max_prepared_transactions"); err != nil || len(b.Map().Shards) > 1 && rows[0][0] == "0" {
+		return cmp.Or(err, errors.New("max_prepared_transactions is 0, but a write of a unique value and its entry is a transaction over two shards"))
+	}
+	if rows, err := query(ctx, fence.IsInstalled); err != nil || rows[0][0] != "t" {
+		return cmp.Or(err, errors.New("the shard has no fence, which global indexes need: run shardctl fence install first"))
+	}
+	return nil
+}
+
+// onEach runs f on all shards, on the first one last: the proxies read its schema, and must not know of what other shards lack.
+func (b *Builder) onEach(ctx context.Context, f func(query inspect.Query) error) error {
+	snap := b.Map()
+	for shard := range slices.Backward(snap.Shards) {
+		if err := b.OnShard(ctx, snap.Shards[shard].Name, f); err != nil {
+			return fmt.Errorf("shard %s: %w", snap.Shards[shard].Name, err)
+		}
+	}
+	return nil
+}
+
+// everywhere runs SQL on all shards, with brief locks on tables.
+func (b *Builder) everywhere(ctx context.Context, sql string) error {
+	return b.onEach(ctx, func(query inspect.Query) error { return briefly(ctx, query, sql) })
+}
+
+// briefly runs SQL in one transaction that waits only briefly for locks, and tries again if that fails.
+func briefly(ctx context.Context, query inspect.Query, sql string) error {
+	return patiently(ctx, func() error {
+		_, err := query(ctx, "BEGIN; SET LOCAL lock_timeout = '"+lockTime+"'; "+sql+"; COMMIT")
+		if err != nil {
+			_, _ = query(ctx, "ROLLBACK")
+		}
+		return err
+	})
+}
+
+// patiently runs f again while clients or moves are in its way.
+func patiently(ctx context.Context, f func() error) (err error) {
+	for range lockTries {
+		if err = f(); err == nil || !passing(err) || !wait(ctx, lockPause) {
+			return err
+		}
+	}
+	return err
+}
+
+func wait(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(d):
+		return true
+	}
+}
+
+// fill arms the triggers of an index, and writes the entries of the rows that are there. If key ranges have moved meanwhile,
+// it reads all rows again: some may have changed their shard behind its back.
+func (b *Builder) fill(ctx context.Context, r *Result) error {
+	if err := b.everywhere(ctx, r.Rearm()); err != nil {
+		return err
+	}
+	for {
+		before := b.Map()
+		r.Rows, r.Added, r.Problems, r.duplicate = 0, 0, nil, ""
+		for shard := range before.Shards {
+			if err := b.fillFrom(ctx, r, before.Shards[shard].Name); err != nil {
+				return fmt.Errorf("shard %s: %w", before.Shards[shard].Name, err)
+			}
+		}
+		if b.Map().SameOwners(before) {
+			break
+		}
+	}
+	if len(r.Problems) > 0 {
+		return nil
+	}
+	r.Built = true
+	return b.everywhere(ctx, r.Filled())
+}
+
+// fillFrom writes the entries of the rows of one shard. It reads those of one snapshot, and looks for their rows again by the index: a client may
+// have changed a value meanwhile, and has told so. Some rows at a time are locked FOR SHARE, so that nobody changes a value whose entry is on its way.
+func (b *Builder) fillFrom(ctx context.Context, r *Result, shard string) error {
+	return b.eachEntry(ctx, shard, r.entriesOfRows(), func(entries []string) error { return b.fillThese(ctx, r, shard, entries) })
+}
+
+// entriesCursor is the cursor that eachEntry reads.
+const entriesCursor = "shardproxy_rows"
+
+// entriesOfRows is the SQL that opens entriesCursor with the entries that the rows of a shard should have.
+func (x *Index) entriesOfRows() string {
+	return "SELECT " + Function(x.Entries()) + "('" + entriesCursor + "'::pg_catalog.refcursor)"
+}
+
+// eachEntry opens entriesCursor on a shard by the statement open, and calls f with some of its entries at a time.
+func (b *Builder) eachEntry(ctx context.Context, shard, open string, f func(entries []string) error) error {
+	return b.OnShard(ctx, shard, func(snapshot inspect.Query) error {
+		defer func() { _, _ = snapshot(ctx, "ROLLBACK") }()
+		_, err := snapshot(ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; "+wordingSettings+open)
+		for err == nil {
+			var rows [][]string
+			rows, err = snapshot(ctx, fmt.Sprintf("FETCH %d FROM %s", fillRows, entriesCursor))
+			if err != nil || len(rows) == 0 {
+				break
+			}
+			entries := make([]string, len(rows))
+			for i, row := range rows {
+				entries[i] = row[0]
+			}
+			err = f(entries)
+		}
+		return err
+	})
+}
+
+// fillThese writes some entries of a shard's rows, if the rows still have these values.
+func (b *Builder) fillThese(ctx context.Context, r *Result, shard string, entries []string) error {
+	return patiently(ctx, func() error {
+		found := Result{Index: r.Index}
+		err := b.OnShard(ctx, shard, func(query inspect.Query) error { return b.fillOnce(ctx, &found, query, entries) })
+		if err != nil {
+			return err
+		}
+		r.Rows += found.Rows
+		r.Added += found.Added
+		r.duplicate = cmp.Or(r.duplicate, found.duplicate)
+		r.Problems = append(r.Problems, found.Problems[:min(len(found.Problems), problemMax-len(r.Problems))]...)
+		return nil
+	})
+}
+
+// fillOnce does the work of fillThese, and adds what it finds to r.
+func (b *Builder) fillOnce(ctx context.Context, r *Result, query inspect.Query, these []string) error {
+	defer func() { _, _ = query(ctx, "COMMIT") }()
+	told, err := tell(ctx, query, r.Tell(these))
+	if err != nil {
+		return err
+	}
+	r.Rows = int64(len(told))
+	snap := b.Map()
+	entries := make(map[topology.ShardID][]string)
+	for _, c := range told {
+		owner := snap.Owner(c.Hash())
+		entries[owner] = append(entries[owner], string(c.Entry))
+	}
+	for owner, list := range entries {
+		err := b.OnShard(ctx, snap.Shards[owner].Name, func(query inspect.Query) error {
+			rows, err := query(ctx, r.add(list, snap.Stamp()))
+			for i, row := range rows {
+				if i == 0 {
+					r.Added += parseCount(row[0])
+					continue
+				}
+				_, _, values := CutEntry(row[0])
+				r.duplicate = cmp.Or(r.duplicate, row[0])
+				r.Problems = append(r.Problems, fmt.Sprintf("(%s)=(%s is in the rows of %s %s and %s", strings.Join(r.names(), ", "), values, r.Table.KeyColumn(), row[1], row[2]))
+			}
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// tell begins a transaction, runs SQL in it that tells entries, and gives them.
+func tell(ctx context.Context, query inspect.Query, sql string) (told []EntryChange, err error) {
+	if _, err := query(ctx, "BEGIN; SET LOCAL lock_timeout = '"+lockTime+"'; SET LOCAL shardproxy.telling = '1'; "+sql); err != nil {
+		return nil, err
+	}
+	for more := true; more && err == nil; {
+		var rows [][]string
+		if rows, err = query(ctx, Told(false)); err == nil {
+			more = rows[0][1] == "t"
+			told, err = ReadTold(told, []byte(rows[0][0]), false)
+		}
+	}
+	return told, err
+}
+
+func parseCount(text string) int64 {
+	n, _ := strconv.ParseInt(text, 10, 64) // PostgreSQL has written it
+	return n
+}
+
+// names gives the columns of the index for a person.
+func (x *Index) names() []string {
+	names := slices.Clone(x.Unique.Columns)
+	for i := range names {
+		if names[i] == "" {
+			names[i] = "an expression"
+		}
+	}
+	return names
+}
+
+// add is the SQL that adds entries, if they are not there. It gives how many it has added, and then those whose values other rows
+// have: the entry, the shard key of the other row, and their own.
+func (x *Index) add(entries []string, epoch topology.Epoch) string {
+	list, table := array(entries), Function(x.Entries())
+	add := "WITH added AS (INSERT INTO " + table + " SELECT (c.e).* FROM (SELECT pg_catalog.unnest(" + list + "::" + table + "[]) AS e) c ORDER BY 1" +
+		" ON CONFLICT DO NOTHING RETURNING 1) SELECT pg_catalog.count(*) FROM added"
+	if x.Unique.Late {
+		add = "SELECT shardproxy_index.add(" + topology.Literal(x.Entries()) + ", " + list + ")"
+	}
+	return fmt.Sprintf(`SET shardproxy.epoch = %d; SET lock_timeout = '%s'; %s;
+		SELECT c.e::pg_catalog.text, coalesce(o.shardproxy_key::pg_catalog.text, 'NULL'), coalesce((c.e).shardproxy_key::pg_catalog.text, 'NULL') FROM (SELECT pg_catalog.unnest(%[5]s::%[4]s[]) AS e) c
+		JOIN %[4]s o ON o.shardproxy_place OPERATOR(pg_catalog.=) (c.e).shardproxy_place
+		WHERE NOT EXISTS (SELECT FROM %[4]s s WHERE s.shardproxy_place OPERATOR(pg_catalog.=) (c.e).shardproxy_place AND s OPERATOR(pg_catalog.*=) c.e)`,
+		epoch, lockTime, add, table, list)
+}
+
+// passing reports whether an error ends by itself: a lock of a client, or a map that is about to change.
+func passing(err error) bool {
+	text := err.Error()
+	return slices.ContainsFunc([]string{"55P03", "40P01", "40001", fence.ConstraintOwner}, func(code string) bool { return strings.Contains(text, code) })
+}

@@ -1,0 +1,108 @@
+package globalindex
+
+import (
+	"encoding/binary"
+	"encoding/hex"
+
+	"shardproxy/shard/fence"
+	"shardproxy/topology"
+)
+
+// Caller writes the calls by which a session reads and changes entries and keys.
+type Caller struct {
+	Secret  fence.Secret
+	Foreign bool // the client's encoding is foreign to the shards, so entries and keys are in hexadecimal digits: see Told
+}
+
+// Call is a statement with its parameters, in binary format.
+type Call struct {
+	SQL    string
+	Params [][]byte
+}
+
+// Change changes entries. gone and came are arrays of text in binary format, with entries as ReadTold gives them. The call gives the name of their table if its
+// constraint is DEFERRABLE: Defer is for that.
+func (c Caller) Change(entries string, gone, came []byte) Call {
+	if c.Secret == nil {
+		return Call{"SELECT " + Function(entries) + "(" + c.twoLists() + ")", [][]byte{gone, came}}
+	}
+	return Call{"SELECT " + Function(entries) + "(" + c.twoLists() + ", $3::pg_catalog.bytea)", c.provenChange(entries, gone, came)}
+}
+
+// ChangeKeys changes a table of keys. The arrays are as for Change. If gone is empty, the keys of came are new; if came is empty, those of gone are removed; else each of gone
+// becomes the one at its place in came. copies says that the shard may have copies of rows that count on another one: these stay as they are.
+func (c Caller) ChangeKeys(keys string, gone, came []byte, copies bool) Call {
+	call := Call{Function(keys) + "(" + c.twoLists() + ")", [][]byte{gone, came}}
+	if c.Secret != nil {
+		call = Call{"shardproxy_index.change_keys(" + topology.Literal(keys) + "::pg_catalog.text, " + c.twoLists() + ", $3::pg_catalog.bytea)", c.provenChange(keys, gone, came)}
+	}
+	if copies {
+		call.SQL = "pg_catalog.set_config('shardproxy.copies', 'on', true), " + call.SQL + ", pg_catalog.set_config('shardproxy.copies', '', true)"
+	}
+	call.SQL = "SELECT pg_catalog.set_config('shardproxy.path', pg_catalog.current_setting('search_path'), true), " + call.SQL
+	return call
+}
+
+// FindKeys gives those of an array of keys whose row the shard has.
+func (c Caller) FindKeys(keys string, wanted []byte) Call {
+	arguments, params := readEntries("$1", c.Foreign), [][]byte{wanted}
+	if c.Secret != nil {
+		arguments, params = arguments+", $2::pg_catalog.bytea", append(params, c.Secret.Prove("find "+keys, c.joined(wanted), nil))
+	}
+	key := "k"
+	if c.Foreign {
+		key = "pg_catalog.encode(pg_catalog.convert_to(k, pg_catalog.getdatabaseencoding()), 'hex')"
+	}
+	return Call{"SELECT " + key + " FROM " + Function(keys+topology.HereSuffix) + "(" + arguments + ") AS f(k)", params}
+}
+
+// Find gives the entries in some places: the place of each, the shard key of its row, and whether that is NULL. places is a number, or an array of numbers, as text.
+func (c Caller) Find(entries string, places []byte) Call {
+	if c.Secret != nil {
+		return Call{"SELECT * FROM " + Function(entries) + "($1::pg_catalog.text, $2::pg_catalog.bytea)", [][]byte{places, c.Secret.Prove("find "+entries, places, nil)}}
+	}
+	among := "$1::pg_catalog.text::pg_catalog.int8"
+	if places[0] == '{' { // the sub-query hides how long the array is: see make
+		among = "ANY ((SELECT $1::pg_catalog.text::pg_catalog.int8[])::pg_catalog.int8[])"
+	}
+	return Call{"SELECT " + topology.EntryPlace + ", " + topology.EntryKey + ", " + topology.EntryKey + " IS NULL FROM " + Function(entries) +
+		" WHERE " + topology.EntryPlace + " OPERATOR(pg_catalog.=) " + among, [][]byte{places}}
+}
+
+// HidesKey is the query that gives an empty text and its parameter, the name of a table of entries, if an error must not show their values to the session's role. Only
+// shards with a secret have its function.
+const HidesKey = "SELECT '', $1::pg_catalog.text WHERE shardproxy_index.hides_key($1::pg_catalog.text)"
+
+func (c Caller) twoLists() string {
+	return readEntries("$1", c.Foreign) + ", " + readEntries("$2", c.Foreign)
+}
+
+// provenChange gives the parameters of a change, with their proof.
+func (c Caller) provenChange(name string, gone, came []byte) [][]byte {
+	return [][]byte{gone, came, c.Secret.Prove("change "+name, c.joined(gone), c.joined(came))}
+}
+
+// joined gives the elements of an array in binary format one after another, in the encoding of the database.
+func (c Caller) joined(array []byte) []byte {
+	const head = 20 // of an array with one dimension; an empty one is shorter
+	all := make([]byte, 0, len(array))
+	for left := array[min(head, len(array)):]; len(left) > 0; {
+		end := 4 + binary.BigEndian.Uint32(left)
+		if c.Foreign {
+			all, _ = hex.AppendDecode(all, left[4:end]) // a shard has written the digits
+		} else {
+			all = append(all, left[4:end]...)
+		}
+		left = left[end:]
+	}
+	return all
+}
+
+// readEntries is the SQL of an array of entries that comes as a parameter in the form of Told.
+func readEntries(parameter string, foreign bool) string {
+	list := parameter + "::pg_catalog.text[]"
+	if foreign {
+		return "ARRAY(SELECT pg_catalog.convert_from(pg_catalog.decode(e, 'hex'), pg_catalog.getdatabaseencoding()) FROM pg_catalog.unnest(" + list + ") AS u(e))"
+	}
+	return list
+}

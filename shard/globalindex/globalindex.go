@@ -1,0 +1,286 @@
+package globalindex
+
+import (
+	"cmp"
+	"context"
+	"crypto/md5"
+	_ "embed"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"shardproxy/shard/fence"
+	"shardproxy/topology"
+	"shardproxy/topology/inspect"
+)
+
+//go:embed install.sql
+var installSQL string
+
+//go:embed told.sql
+var toldSQL string
+
+//go:embed rights.sql
+var rightsSQL string
+
+// equalitySQL gives make the condition by which the proxies read the schema.
+const equalitySQL = `CREATE OR REPLACE FUNCTION shardproxy_index.other_equality(i pg_catalog.pg_index, a pg_catalog.pg_attribute) RETURNS boolean
+	LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$ SELECT ` + inspect.OtherEqualitySQL + ` $$`
+
+//go:embed introspect.sql
+var introspectSQL string
+
+// ConstraintUntold is in the error of a statement that does not tell what it changes: 55000.
+const ConstraintUntold = "shardproxy_untold"
+
+// installLock is taken by who installs: two at once would create the same function.
+const installLock = "SELECT pg_catalog.pg_advisory_xact_lock(8314042154131417448)"
+
+// Install gives a shard what it needs before it can have a global index. From then on, new unique indexes hold over all
+// shards. The role needs CREATE on the database.
+func Install(ctx context.Context, query inspect.Query) error {
+	functions := strings.Join([]string{fence.SecretSQL, installSQL, equalitySQL, toldSQL, givenSQL, referencesSQL, guestsSQL, rightsSQL}, ";\n")
+	for _, sql := range []string{functions, introspectSQL} {
+		if err := briefly(ctx, query, installLock+"; "+sql); err != nil { // new views wait for the sessions that read the old ones
+			return fmt.Errorf("install global indexes: %w", err)
+		}
+	}
+	return nil
+}
+
+// Index is a unique index that is to hold over all shards.
+type Index struct {
+	Table  *topology.Table
+	Unique *topology.Unique
+
+	owned string // the condition that a shard owns a row of the table
+}
+
+func indexOf(schema *topology.Schema, t *topology.Table, u *topology.Unique) Index {
+	return Index{t, u, "shardproxy.owns(" + schema.HashSQL(t, t.SQL()+"."+topology.Identifier(t.KeyColumn())) + ")"}
+}
+
+// Entries is the name of the table of its entries.
+func (x *Index) Entries() string { return topology.EntriesName(x.Table.Schema, x.Unique.Name).Name }
+
+// All gives the indexes of a schema that span shards.
+func All(schema *topology.Schema) (list []Index) {
+	for _, t := range schema.Tables {
+		for i := range t.Uniques {
+			if schema.Keeps(t, &t.Uniques[i]) {
+				list = append(list, indexOf(schema, t, &t.Uniques[i]))
+			}
+		}
+	}
+	slices.SortFunc(list, func(a, b Index) int { return cmp.Compare(a.Entries(), b.Entries()) })
+	return list
+}
+
+// Lacking gives those of them that have no entries.
+func Lacking(schema *topology.Schema) []Index {
+	return slices.DeleteFunc(All(schema), func(x Index) bool { return schema.Entries(x.Table, x.Unique) != nil })
+}
+
+// New gives those indexes of a list that are new since a schema, or had their entries then. Others have been without for
+// longer: Builder.Build is for them.
+func New(before *topology.Schema, list []Index) []Index {
+	return slices.DeleteFunc(list, func(x Index) bool {
+		for _, was := range before.Tables {
+			for i := range was.Uniques {
+				u := &was.Uniques[i]
+				if u.OID == x.Unique.OID && was.Whole != nil && x.Table.Whole == nil && !was.Spans(u) {
+					return true // a detached partition: to write its entries would hold up all who use the whole table
+				}
+				anew := was.TableName == x.Table.TableName && u.Name == x.Unique.Name && was.Spans(u) // as by a change of a column's type
+				if was.Spans(u) && u.OID == x.Unique.OID || anew {                                    // those of a reference table needed none
+					return before.Entries(was, u) == nil
+				}
+			}
+		}
+		return false
+	})
+}
+
+// Leftover gives the tables of entries that no index of a schema has.
+func Leftover(schema *topology.Schema) (names []string) {
+	used := make(map[*topology.Table]bool)
+	for _, x := range All(schema) {
+		used[schema.FillingEntries(x.Table, x.Unique)] = true
+	}
+	for name, t := range schema.Tables {
+		if name.Schema == topology.IndexSchema && t.KeyColumn() == topology.EntryPlace && !used[t] {
+			names = append(names, name.Name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// Kept gives the SQL by which indexes keep their entries if only their names or those of their tables have changed since a schema, and these indexes. Rearm
+// has to follow.
+func Kept(before, now *topology.Schema, list []Index) (statements []string, kept []Index) {
+	for _, x := range list {
+		for _, was := range before.Tables {
+			at := slices.IndexFunc(was.Uniques, func(u topology.Unique) bool { return u.OID == x.Unique.OID })
+			if at < 0 {
+				continue
+			}
+			u := &was.Uniques[at]
+			e := before.Entries(was, u)
+			_, rest, _ := strings.Cut(u.Definition, " USING ")
+			if e == nil || now.Tables[e.TableName] == nil || was.KeyColumn() != x.Table.KeyColumn() || was.InFamily() || !strings.HasSuffix(x.Unique.Definition, " USING "+rest) {
+				continue
+			}
+			if name := topology.EntriesName(x.Table.Schema, x.Unique.Name); name != e.TableName {
+				if now.Tables[name] != nil {
+					continue
+				}
+				// the index of a table of keys may have the name: see make
+				statements = append(statements, "DO "+topology.Literal("BEGIN ALTER INDEX "+name.SQL()+" RENAME TO "+topology.Identifier("/"+name.Name)+"; EXCEPTION WHEN undefined_table THEN END"),
+					"ALTER TABLE "+e.SQL()+" RENAME TO "+topology.Identifier(name.Name), Remove(e.Name))
+			}
+			statements, kept = append(statements, x.Filled()), append(kept, x)
+		}
+	}
+	return statements, kept
+}
+
+// Uncomputed is the SQL that removes what no materialized view reads any more, or whose query is gone (router.Computed).
+func Uncomputed(schema *topology.Schema) (list []string) {
+	for name, t := range schema.Special() {
+		base, ok := strings.CutSuffix(name.Name, topology.RowsSuffix)
+		if !ok || name.Schema != topology.IndexSchema || t.Kind != topology.Reference {
+			continue
+		}
+		query := topology.TableName{Schema: name.Schema, Name: base + topology.QuerySuffix}
+		read := false
+		for _, v := range schema.Tables {
+			read = read || v.Stored && strings.Contains(v.Definition, topology.Identifier(name.Name))
+		}
+		if schema.Tables[query] == nil || !read {
+			list = append(list, "DROP TABLE "+name.SQL()+" CASCADE", "DROP VIEW IF EXISTS "+query.SQL(), topology.IfInstalled("revoke_create", ""))
+		}
+	}
+	return list
+}
+
+// Meet is the SQL that has a shard leave out new rows which would meet the copy of a row by their values in some indexes, given by the names of their entries.
+// The shard tells the entries of such new rows: see CopyMet and NoneMet. In the places of taken it lets them meet copies.
+func Meet(entries []string, taken []int64) string {
+	var list strings.Builder
+	for _, name := range entries {
+		list.WriteString(topology.Identifier(name))
+	}
+	for _, place := range taken {
+		fmt.Fprintf(&list, " %d ", place)
+	}
+	return "SET LOCAL shardproxy.meeting = " + topology.Literal(list.String())
+}
+
+// Remove is the SQL that removes entries. Disarm comes first, on all shards: then no shard tells changes to one that has no entries any more.
+func Remove(entries string) string {
+	return "SELECT shardproxy_index.remove(" + topology.Literal(entries) + ")"
+}
+
+// Disarm is the SQL that removes the triggers.
+func Disarm(entries string) string {
+	return "DROP FUNCTION IF EXISTS " + Function(entries) + "() CASCADE"
+}
+
+// Unwatch is the SQL that removes the trigger that follows UPDATE, as it depends on columns of the index's table. Arm makes it again.
+func Unwatch(entries string) string {
+	return "SELECT shardproxy_index.unwatch(" + topology.Literal(entries) + ")"
+}
+
+// Make is the SQL that makes the table of entries. filling says that Tell and Filled follow in other transactions.
+func (x *Index) Make(filling bool) string {
+	definition := x.Unique.Definition
+	if filling {
+		definition = topology.EntriesFilling + definition
+	}
+	return fmt.Sprintf("SELECT shardproxy_index.make(%s, %s, %s, %s, %s)", x.regclass(), topology.Literal(x.Entries()), topology.Literal(definition), topology.Literal(x.Table.KeyColumn()), topology.Literal(x.owned))
+}
+
+// Arm is the SQL that makes the triggers. From then on, a write is refused that does not tell its changes.
+func (x *Index) Arm() string {
+	return fmt.Sprintf("SELECT shardproxy_index.arm(%s, %s, %s)", x.regclass(), topology.Literal(x.Entries()), topology.Literal(x.Table.KeyColumn()))
+}
+
+// Rearm is the SQL that makes the triggers and their functions anew, after a change of the table.
+func (x *Index) Rearm() string { return x.Make(false) + "; " + x.Arm() }
+
+// Filled is the SQL that says that all rows have their entries.
+func (x *Index) Filled() string { return x.comment("") }
+
+// comment is the SQL that says for which definition the entries are, behind a prefix.
+func (x *Index) comment(prefix string) string {
+	return "COMMENT ON TABLE " + Function(x.Entries()) + " IS " + topology.Literal(prefix+x.Unique.Definition)
+}
+
+// armedForRows is the query that gives a row if the triggers of arm fire for each row, as they must for a table in a family.
+func (x *Index) armedForRows() string {
+	return fmt.Sprintf("SELECT 1 FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_index i ON i.indrelid = t.tgrelid WHERE i.indexrelid = %s AND t.tgname = 'shardproxy_%.4x_insert' AND t.tgtype & 1 = 1", x.regclass(), md5.Sum([]byte(x.Entries())))
+}
+
+// guarded is the query that gives a row if the index has the trigger of Meet.
+func (x *Index) guarded() string {
+	return "SELECT 1 FROM pg_catalog.pg_trigger WHERE tgfoid = pg_catalog.to_regprocedure(" + topology.Literal(Function(x.Entries())+"()") + ") AND tgtype & 2 = 2"
+}
+
+// Fence is the SQL that fences the table of entries.
+func (x *Index) Fence() []string {
+	return fence.Triggers(fence.Table{TableName: topology.TableName{Schema: topology.IndexSchema, Name: x.Entries()}, Key: topology.EntryPlace, KeyType: topology.KeyInt})
+}
+
+func (x *Index) regclass() string {
+	return topology.Literal(topology.Identifier(x.Table.Schema)+"."+topology.Identifier(x.Unique.Name)) + "::pg_catalog.regclass"
+}
+
+// quotedExpression is the name of an entry's column that has an expression: no other name has parentheses.
+var quotedExpression = regexp.MustCompile(`"(?:[^"]|"")*\((?:[^"]|"")*"`)
+
+// Detail turns the detail of an entry's error into that of the index: the place is no column of it, and an expression is no
+// name.
+func (x *Index) Detail(detail string) string {
+	detail = strings.Replace(detail, topology.EntryPlace+", ", "", 1)
+	columns, values, ok := strings.Cut(detail, ")=(")
+	if !ok {
+		return detail
+	}
+	_, values, _ = strings.Cut(values, ", ")
+	columns = quotedExpression.ReplaceAllStringFunc(columns, func(name string) string {
+		return strings.ReplaceAll(name[1:len(name)-1], `""`, `"`)
+	})
+	return columns + ")=(" + values
+}
+
+// Tell is the SQL that tells the entries of rows that are there, as if they were written now: those of entries that still have a row, which it
+// locks FOR SHARE, or of all rows that the shard owns if entries is nil.
+func (x *Index) Tell(entries []string) string {
+	list := "NULL::pg_catalog.text[]"
+	if entries != nil {
+		list = array(entries)
+	}
+	return "SELECT " + Function(x.Entries()) + "(" + list + ")"
+}
+
+// Defer is the SQL that has the entries of DEFERRABLE constraints checked when the transaction commits, or else now and after each statement.
+func Defer(entries []string, deferred bool) string {
+	return fmt.Sprintf("SELECT shardproxy_index.defer(%s, %t)", array(entries), deferred)
+}
+
+// Function is the name of the functions of an index, as SQL.
+func Function(entries string) string {
+	return topology.IndexSchema + "." + topology.Identifier(entries)
+}
+
+// Taken is the query that gives a row if there is an entry in a place.
+func Taken(entries string, place int64) string {
+	return fmt.Sprintf("SELECT 1 FROM %s WHERE %s = '%d'::pg_catalog.int8 LIMIT 1", Function(entries), topology.EntryPlace, place)
+}
+
+// Unsettled gives a row if the shard has a prepared transaction that should have been committed by now. Its entries are not
+// seen yet, though other shards may have committed their rows.
+const Unsettled = "SELECT gid FROM pg_catalog.pg_prepared_xacts WHERE database OPERATOR(pg_catalog.=) pg_catalog.current_database()" +
+	" AND prepared OPERATOR(pg_catalog.<) (pg_catalog.clock_timestamp() OPERATOR(pg_catalog.-) '100 ms'::pg_catalog.interval) LIMIT 1"

@@ -1,0 +1,128 @@
+package globalindex
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"shardproxy/shard/fence"
+	"shardproxy/shard/mark"
+	"shardproxy/topology"
+)
+
+// Homeless gives the foreign keys of a schema by which the rows of a reference table could live with those to which they refer (topology.Home): at most one of
+// each table, the first by name.
+func Homeless(schema *topology.Schema) (list []Reference) {
+	for _, t := range schema.Tables {
+		for i := range t.ForeignKeys {
+			f := &t.ForeignKeys[i]
+			if parent := schema.ParentOf(f); schema.MayLive(t, parent, f) {
+				list = append(list, Reference{Table: t, Parent: parent, Key: f, schema: schema})
+				break
+			}
+		}
+	}
+	slices.SortFunc(list, compareReferences)
+	return list
+}
+
+// hostMax is up to which size, in bytes, a table gets the index within a transaction by which others live with it.
+const hostMax = 256 << 20
+
+// MaySettle is the SQL that tells whether the rows of its table may live with those to which they refer from now on: there are none yet, and these can be found
+// soon.
+func (r *Reference) MaySettle() string {
+	sql := "SELECT NOT EXISTS (SELECT FROM " + r.Table.SQL() + ")"
+	if r.Key.To[0] != r.Parent.KeyColumn() && !r.found() {
+		sql += fmt.Sprintf(" AND pg_catalog.pg_table_size(%s) OPERATOR(pg_catalog.<) %d", topology.Literal(r.Parent.SQL()), hostMax)
+	}
+	return sql
+}
+
+// found reports whether there is a global index of the column to which it refers.
+func (r *Reference) found() bool {
+	return slices.ContainsFunc(r.Parent.Uniques, func(u topology.Unique) bool {
+		return u.IsOn(r.Key.To) && r.schema.Entries(r.Parent, &u) != nil
+	})
+}
+
+// Settle is the SQL by which the rows of its table live with those to which they refer from now on. The table has none yet. loose says that the foreign key
+// was made with NOT VALID.
+func (r *Reference) Settle(loose bool) string { return Settle(r.Table, r.Key, loose) }
+
+// Settle is the same for rows that are there, and live so already.
+func Settle(t *topology.Table, f *topology.ForeignKey, loose bool) string {
+	name := topology.Identifier(f.Name)
+	sql := "COMMENT ON CONSTRAINT " + name + " ON " + t.SQL() + " IS " + topology.Literal(topology.HomeMark)
+	if !loose {
+		sql += "; ALTER TABLE " + t.SQL() + " VALIDATE CONSTRAINT " + name
+	}
+	return sql
+}
+
+// Free gives the SQL by which foreign keys lead to a table itself that have led to its keys, as all shards have its rows now.
+func Free(schema *topology.Schema, parent *topology.Table) (list []string) {
+	parents := schema.KeyParents()
+	for _, t := range schema.Tables {
+		for i := range t.ForeignKeys {
+			f := &t.ForeignKeys[i]
+			if to := schema.ParentOf(f); t.Schema != topology.IndexSchema && to != nil && to.HoldsKeys() && parents[to.Name] == parent {
+				list = append(list, Unbind(t, f, parent))
+			}
+		}
+	}
+	slices.Sort(list)
+	return list
+}
+
+// Unbind is the reverse of Reference.Bind: the SQL has a foreign key lead to its parent again.
+func Unbind(t *topology.Table, f *topology.ForeignKey, parent *topology.Table) string {
+	return fmt.Sprintf("SELECT shardproxy_index.free_key(%s::pg_catalog.regclass, %s::pg_catalog.name, %s::pg_catalog.regclass)",
+		topology.Literal(t.SQL()), topology.Literal(f.Name), topology.Literal(parent.SQL()))
+}
+
+// Unsettle is the SQL that takes back what Settle has said of a foreign key.
+func Unsettle(t *topology.Table, f *topology.ForeignKey) string {
+	return "COMMENT ON CONSTRAINT " + topology.Identifier(f.Name) + " ON " + t.SQL() + " IS NULL"
+}
+
+// RowsAsText is the query for all rows of a table as text.
+func RowsAsText(t *topology.Table) string {
+	return "SELECT ROW(t.*)::pg_catalog.text FROM ONLY " + t.SQL() + " AS t"
+}
+
+// InsertText is the statement that inserts such rows. Its parameter is an array of them.
+func InsertText(t *topology.Table) string {
+	var columns []string
+	for _, c := range t.Columns {
+		if !c.Generated {
+			columns = append(columns, topology.Identifier(c.Name))
+		}
+	}
+	list := strings.Join(columns, ", ")
+	// OFFSET 0 keeps the text from being read once for each column.
+	return "INSERT INTO " + t.SQL() + " (" + list + ") OVERRIDING SYSTEM VALUE SELECT " + list + " FROM (SELECT (q.r).* FROM (SELECT u.v::" + t.SQL() +
+		" AS r FROM pg_catalog.unnest($1::pg_catalog.text[]) AS u(v) OFFSET 0) AS q) AS t"
+}
+
+// KeepOwned is the SQL by which a shard deletes those rows of a table that it does not own. They count on another shard, so nothing else has to know.
+func KeepOwned(schema *topology.Schema, t *topology.Table) string {
+	key := t.SQL() + "." + topology.Identifier(t.KeyColumn())
+	foreign := "NOT shardproxy.owns(" + schema.HashSQL(t, key) + ")"
+	if t.Home != nil {
+		foreign += " OR " + schema.HomeSQL(t, key) + " IS NULL"
+	}
+	return mark.Hide.Before(schema) + "SET LOCAL " + fence.MoveSetting + " = 'copy'; DELETE FROM " + t.SQL() + " WHERE " + foreign + "; " +
+		mark.Show.Before(schema) + "SET LOCAL " + fence.MoveSetting + " = ''"
+}
+
+// FreeUnchecked is the query for the SQL that has a foreign key lead to a table itself which has led to its keys. Some rows need not hold to it yet. There is none if
+// the foreign key is DEFERRABLE.
+func FreeUnchecked(schema *topology.Schema, t *topology.Table, f *topology.ForeignKey) string {
+	return fmt.Sprintf(`SELECT pg_catalog.format('ALTER TABLE %%s DROP CONSTRAINT %%I, ADD CONSTRAINT %%2$I %%s NOT VALID', c.conrelid::pg_catalog.regclass, c.conname,
+		pg_catalog.replace(pg_catalog.regexp_replace(pg_catalog.pg_get_constraintdef(c.oid), '( DEFERRABLE)?( INITIALLY DEFERRED)?( NOT VALID)?( NOT ENFORCED)?$', ''),
+		pg_catalog.format(') REFERENCES %%s(', c.confrelid::pg_catalog.regclass), pg_catalog.format(') REFERENCES %%s(', %s::pg_catalog.regclass)))
+		FROM pg_catalog.pg_constraint c WHERE c.conrelid = %s::pg_catalog.regclass AND c.conname = %s AND NOT c.condeferred
+		AND pg_catalog.obj_description(c.oid, 'pg_constraint') IS DISTINCT FROM 'DEFERRABLE'`,
+		topology.Literal(schema.KeyParent(f).SQL()), topology.Literal(t.SQL()), topology.Literal(f.Name))
+}

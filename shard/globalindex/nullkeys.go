@@ -1,0 +1,60 @@
+package globalindex
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"shardproxy/shard/fence"
+	"shardproxy/topology"
+	"shardproxy/topology/inspect"
+)
+
+// placeNulls prepares the shards for rows without a shard key, before the first global index says that all proxies know
+// them: see topology.Schema.PlacesNull. Such rows may be there already, from before the tables were sharded. Statements look
+// for them on one shard from now on, so it is an error if another one has some.
+func (b *Builder) placeNulls(ctx context.Context) error {
+	schema, err := b.schema(ctx)
+	if err != nil || schema.PlacesNull() {
+		return err
+	}
+	snap := b.Map()
+	if len(snap.Moving()) > 0 {
+		return errors.New("key ranges are moving, and rows without a shard key would stay behind; repeat the command when the moves have ended")
+	}
+	home := snap.Owner(topology.NullKey)
+	for id := range snap.Shards {
+		if topology.ShardID(id) == home {
+			continue
+		}
+		err := b.OnShard(ctx, snap.Shards[id].Name, func(query inspect.Query) error {
+			for _, t := range schema.Tables {
+				if t.Kind != topology.Sharded || t.KeyType == topology.KeyNone || t.Parent != (topology.TableName{}) || t.Columns[t.Key].NotNull {
+					continue
+				}
+				rows, err := query(ctx, "SELECT true FROM "+t.SQL()+" WHERE "+topology.Identifier(t.KeyColumn())+" IS NULL LIMIT 1")
+				if err != nil {
+					return err
+				}
+				if len(rows) > 0 {
+					return fmt.Errorf("table %v has rows without a shard key, which belong on shard %s from now on: the manual (docs/upgrade.md) says how to bring them there", t, snap.Shards[home].Name)
+				}
+			}
+			return nil
+		})
+		if err != nil {
+			return fmt.Errorf("shard %s: %w", snap.Shards[id].Name, err)
+		}
+	}
+	for id := range snap.Shards {
+		st := fence.StateOf(snap, topology.ShardID(id))
+		st.PlacesNull = true
+		err := b.OnShard(ctx, st.Shard, func(query inspect.Query) error {
+			return patiently(ctx, func() error { return fence.Install(ctx, query, st, nil) })
+		})
+		if err != nil {
+			return fmt.Errorf("the fence of shard %s: %w", st.Shard, err)
+		}
+	}
+	return nil
+}
