@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"shardproxy/changes/consumers"
+	"shardproxy/internal/sleep"
 	"shardproxy/operate/doctor"
 	"shardproxy/proxy"
 	"shardproxy/proxy/cluster/heat"
@@ -108,19 +109,13 @@ func (c *Console) role(user string) Role { return (*c.roles.Load())[user] }
 // Run takes a sample each minute for the averages of SHOW STATS, until ctx ends. Without Run, the averages are those
 // since the start of the proxy.
 func (c *Console) Run(ctx context.Context) error {
-	tick := time.NewTicker(statsPeriod)
-	defer tick.Stop()
 	last, at := c.src.Counters(), time.Now()
-	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case now := <-tick.C:
-			counters := c.src.Counters()
-			c.rates.Store(ratesOf(last, counters, now.Sub(at)))
-			last, at = counters, now
-		}
+	for now := range sleep.Ticks(ctx, statsPeriod) {
+		counters := c.src.Counters()
+		c.rates.Store(ratesOf(last, counters, now.Sub(at)))
+		last, at = counters, now
 	}
+	return ctx.Err()
 }
 
 // Serve runs the session of a client that has been authenticated and has got AuthenticationOk. It returns when the

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"shardproxy/admin/form"
+	"shardproxy/internal/sleep"
 	"shardproxy/internal/timelimit"
 	"shardproxy/rebalance"
 	"shardproxy/rebalance/coordinator"
@@ -289,10 +290,8 @@ func (s *session) order(ctx context.Context, id int64, order rebalance.Order) (_
 			return err
 		}
 		for !answered {
-			select {
-			case <-ctx.Done():
-				return ctx.Err()
-			case <-time.After(orderEvery):
+			if err := sleep.For(ctx, orderEvery); err != nil {
+				return err
 			}
 			if answered, refusal, err = m.MoveOrderAnswer(ctx, number); err != nil {
 				return err

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"shardproxy/admin/form"
+	"shardproxy/internal/sleep"
 	"shardproxy/operate/join"
 	"shardproxy/topology"
 	"shardproxy/topology/catalog"
@@ -97,12 +98,8 @@ func (s *session) restoreShard(ctx context.Context, shard string) ([]join.Restor
 	if err != nil {
 		return nil, err
 	}
-	again := time.NewTicker(soundEvery)
-	defer again.Stop()
 	for end := time.Now().Add(soundAgain); restorer.KeptOut(shard) != nil && time.Now().Before(end); {
-		select {
-		case <-again.C:
-		case <-ctx.Done():
+		if sleep.For(ctx, soundEvery) != nil {
 			return notes, nil
 		}
 	}

@@ -5,9 +5,9 @@ import (
 	"regexp"
 	"strings"
 
-	"shardproxy/topology"
 	"shardproxy/wire"
-	"shardproxy/wire/pgoutput"
+	"shardproxy/wire/replication"
+	"shardproxy/wire/wal"
 )
 
 // The commands of the replication protocol that the proxy answers itself. PostgreSQL takes them in upper case only.
@@ -19,24 +19,14 @@ const (
 	startSlot      = "START_REPLICATION"
 )
 
-// What CREATE_REPLICATION_SLOT does with its snapshot.
-const (
-	exportSnapshot = "export"
-	useSnapshot    = "use"
-	noSnapshot     = "nothing"
-)
-
-// olderSnapshot has the words of PostgreSQL 14 for them, which later versions still take.
-var olderSnapshot = map[string]string{exportSnapshot: "EXPORT_SNAPSHOT", useSnapshot: "USE_SNAPSHOT", noSnapshot: "NOEXPORT_SNAPSHOT"}
-
 // command is a parsed command of the replication protocol.
 type command struct {
 	verb      string
 	slot      string
 	temporary bool
 	wait      bool
-	snapshot  string
-	from      LSN
+	snapshot  replication.Snapshot
+	from      wal.LSN
 	options   map[string]string // an option without a value has "true"
 }
 
@@ -121,7 +111,7 @@ func parseCommand(sql string) (*command, error) {
 		if !w.take("LOGICAL") {
 			return nil, errPhysical()
 		}
-		if c.from, err = pgoutput.ParseLSN(w.next()); err != nil {
+		if c.from, err = wal.ParseLSN(w.next()); err != nil {
 			return nil, wire.Errorf(wire.CodeSyntaxError, "syntax error in %s: %v", c.verb, err)
 		}
 		c.options = w.options()
@@ -157,16 +147,16 @@ func (c *command) parseCreate(w *words) error {
 		return wire.Errorf(wire.CodeFeatureNotSupported, "output plugin \"%s\" is not supported", plugin).WithHint("Use pgoutput.")
 	}
 	c.options = w.options()
-	c.snapshot = cmp.Or(c.options["snapshot"], exportSnapshot)
+	c.snapshot = cmp.Or(replication.Snapshot(c.options["snapshot"]), replication.ExportSnapshot)
 	w.take("TWO_PHASE")
-	for what, word := range olderSnapshot {
+	for what, word := range replication.SnapshotKeywords {
 		if w.take(word) {
 			c.snapshot = what
 			break
 		}
 	}
 	w.take("TWO_PHASE")
-	if olderSnapshot[c.snapshot] == "" {
+	if replication.SnapshotKeywords[c.snapshot] == "" {
 		return wire.Errorf(wire.CodeInvalidParameterValue, "unrecognized value for %s option \"snapshot\": \"%s\"", createSlot, c.snapshot)
 	}
 	for name := range c.options {
@@ -179,24 +169,5 @@ func (c *command) parseCreate(w *words) error {
 
 // createSQL is the command for a shard, whose replication slot has this name.
 func (c *command) createSQL(slot string) string {
-	sql := createSlot + " " + topology.Identifier(slot)
-	if c.temporary {
-		sql += " TEMPORARY"
-	}
-	if isOn(c.options["failover"]) {
-		return sql + " LOGICAL pgoutput (SNAPSHOT '" + c.snapshot + "', FAILOVER)"
-	}
-	return sql + " LOGICAL pgoutput " + olderSnapshot[c.snapshot]
-}
-
-// startSQL is the command for a shard. The proxy needs the logical messages for its marks. It takes whole, committed transactions only, which a
-// consumer must accept from any server.
-func (c *command) startSQL(slot string, from LSN) string {
-	sql := startSlot + " SLOT " + topology.Identifier(slot) + " LOGICAL " + from.String() + " (messages 'true'"
-	for name, value := range c.options {
-		if name != "messages" && name != "streaming" && name != "two_phase" {
-			sql += ", " + topology.Identifier(name) + " '" + strings.ReplaceAll(value, "'", "''") + "'"
-		}
-	}
-	return sql + ")"
+	return replication.Slot{Name: slot, Snapshot: c.snapshot, Temporary: c.temporary, Failover: isOn(c.options["failover"])}.CreateSQL()
 }

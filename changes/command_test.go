@@ -3,6 +3,8 @@ package changes
 import (
 	"strings"
 	"testing"
+
+	"shardproxy/wire/replication"
 )
 
 // commands has what real consumers send, and what a shard then gets.
@@ -24,7 +26,7 @@ func TestCommandsForShards(t *testing.T) {
 			t.Errorf("parseCommand(%s): %v", sql, err)
 			continue
 		}
-		got := c.startSQL(c.slot, c.from)
+		got := replication.StartSQL(c.slot, c.from, c.options)
 		if strings.HasPrefix(sql, createSlot) {
 			got = c.createSQL(c.slot)
 		}

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"shardproxy/wire"
+	"shardproxy/wire/replication"
+	"shardproxy/wire/wal"
 )
 
 const (
@@ -28,8 +30,8 @@ type consumer struct {
 	relations map[uint32][]byte // the Relation messages that the consumer has, by OID
 	clock     uint64            // the time that the next messages have
 
-	position LSN       // the consumer has got everything before this position
-	told     LSN       // the position of the last commit or keepalive
+	position wal.LSN   // the consumer has got everything before this position
+	told     wal.LSN   // the position of the last commit or keepalive
 	askedAt  time.Time // when a keepalive last asked whether the consumer is there
 	prompt   bool      // the next keepalive asks for an answer
 
@@ -44,14 +46,15 @@ func (c *consumer) listen(in *wire.Stream, heard func()) error {
 		if err != nil {
 			return err
 		}
+		status, replyRequested, isStatus := replication.ParseStatus(m[5:])
 		switch body := m[5:]; {
 		case m[0] == 'c':
 			return nil
 		case m[0] == 'X':
 			return io.EOF
-		case m[0] == 'd' && len(body) == 34 && body[0] == 'r':
-			c.confirmed.Store(max(c.confirmed.Load(), binary.BigEndian.Uint64(body[9:])))
-			if body[33] != 0 {
+		case m[0] == 'd' && isStatus:
+			c.confirmed.Store(max(c.confirmed.Load(), uint64(status.Flushed)))
+			if replyRequested {
 				c.asks.Store(true)
 			}
 			c.silence.Reset(silenceMax)
@@ -64,14 +67,13 @@ func (c *consumer) listen(in *wire.Stream, heard func()) error {
 }
 
 // head begins a message of pgoutput that has size bytes.
-func (c *consumer) head(at LSN, size int) []byte {
-	b := append(wire.AppendHead(c.buffer, 'd', 25+size), 'w')
-	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, uint64(at)), uint64(at)), c.clock)
+func (c *consumer) head(at wal.LSN, size int) []byte {
+	return replication.AppendDataHead(c.buffer, at, c.clock, size)
 }
 
 // stamp says which positions a transaction has for the consumer.
 type stamp struct {
-	commit, end LSN
+	commit, end wal.LSN
 	merged      bool // its records are numbered up to commit. Debezium needs a position for each, to go on within a transaction
 }
 
@@ -83,7 +85,7 @@ func (c *consumer) send(parts []*transaction, at stamp) error {
 	if c.position = at.end; len(parts) == 0 && !tick {
 		return nil
 	}
-	c.clock, c.prompt = now(), c.prompt || tick
+	c.clock, c.prompt = replication.Now(), c.prompt || tick
 	if t.bare {
 		return t.scan(0, 1, func(_ int, r record) error { return c.record(t, r, at.end) })
 	}
@@ -93,7 +95,7 @@ func (c *consumer) send(parts []*transaction, at stamp) error {
 		// earlier transaction, Debezium before 3.7 would skip the records before it.
 		next = at.commit - 1
 		for _, p := range parts {
-			next -= LSN(2 * p.records)
+			next -= wal.LSN(2 * p.records)
 		}
 	}
 	b := binary.BigEndian.AppendUint64(append(c.head(next, 21), 'B'), uint64(at.commit))
@@ -112,7 +114,7 @@ func (c *consumer) send(parts []*transaction, at stamp) error {
 	return nil
 }
 
-func (c *consumer) record(t *transaction, r record, at LSN) error {
+func (c *consumer) record(t *transaction, r record, at wal.LSN) error {
 	switch r.kind {
 	case 'T':
 		relations := t.truncates[r.index].relations
@@ -154,11 +156,7 @@ func (c *consumer) describe(r *relation) {
 // flush sends what was written, and a keepalive if one is due. No transaction may be half written.
 func (c *consumer) flush() error {
 	if idle := time.Since(c.askedAt) > keepaliveEvery; c.asks.Swap(false) || c.position > c.told || c.prompt || idle {
-		b := binary.BigEndian.AppendUint64(append(wire.AppendHead(c.buffer, 'd', 18), 'k'), uint64(c.position))
-		c.buffer = append(binary.BigEndian.AppendUint64(b, now()), 0)
-		if c.prompt || idle {
-			c.buffer[len(c.buffer)-1] = 1
-		}
+		c.buffer = replication.AppendKeepalive(c.buffer, c.position, c.prompt || idle)
 		if c.told, c.prompt = c.position, false; idle {
 			c.askedAt = time.Now()
 		}

@@ -12,7 +12,8 @@ import (
 	"shardproxy/shard/fence"
 	"shardproxy/topology"
 	"shardproxy/wire"
-	"shardproxy/wire/pgoutput"
+	"shardproxy/wire/replication"
+	"shardproxy/wire/wal"
 )
 
 // tableSync matches the replication slot that a subscription makes for the first copy of a table.
@@ -20,7 +21,7 @@ var tableSync = regexp.MustCompile(`^pg_\d+_sync_(\d+_\d+)$`)
 
 // made is a shard's answer to CREATE_REPLICATION_SLOT.
 type made struct {
-	at       LSN // 0: the shard has made no replication slot
+	at       wal.LSN // 0: the shard has made no replication slot
 	snapshot string
 }
 
@@ -74,7 +75,7 @@ func (s *session) createOn(l *link, c *command) (m made, err error) {
 		return m, err
 	}
 	m.snapshot = rows[0][2]
-	m.at, err = pgoutput.ParseLSN(rows[0][1])
+	m.at, err = wal.ParseLSN(rows[0][1])
 	return m, err
 }
 
@@ -82,7 +83,7 @@ func (s *session) createOn(l *link, c *command) (m made, err error) {
 func (s *session) checkOwners(c *command, before *topology.Snapshot) error {
 	now := s.cluster.Snapshot()
 	held := func(m topology.Moving) bool { return m.Hold != 0 }
-	if c.snapshot != noSnapshot && (now.Epoch != before.Epoch || slices.ContainsFunc(now.Moving(), held)) {
+	if c.snapshot != replication.NoSnapshot && (now.Epoch != before.Epoch || slices.ContainsFunc(now.Moving(), held)) {
 		return errMapChanged(c)
 	}
 	return nil
@@ -108,7 +109,7 @@ func (s *session) createSingle(ctx context.Context, c *command) (made, error) {
 }
 
 // noteSingle tells the first shard about a new replication slot of one shard.
-func (s *session) noteSingle(ctx context.Context, c *command, snap *topology.Snapshot, at LSN) error {
+func (s *session) noteSingle(ctx context.Context, c *command, snap *topology.Snapshot, at wal.LSN) error {
 	if table := tableSync.FindStringSubmatch(c.slot); table != nil {
 		return s.noteCopy(ctx, slots.TableCopy+table[1], snap)
 	}
@@ -129,7 +130,7 @@ func (s *session) noteSingle(ctx context.Context, c *command, snap *topology.Sna
 		}
 	}
 	switch {
-	case named && c.snapshot != noSnapshot:
+	case named && c.snapshot != replication.NoSnapshot:
 		return s.noteCopy(ctx, consumer, snap)
 	case !named && !c.temporary:
 		s.out.Write(notice("over a move, this stream does not wait for the streams of other shards").

@@ -8,9 +8,11 @@ import (
 	"time"
 
 	"shardproxy/changes/slots"
+	"shardproxy/internal/sleep"
 	"shardproxy/shard/mark"
 	"shardproxy/topology"
 	"shardproxy/wire"
+	"shardproxy/wire/wal"
 )
 
 const (
@@ -26,7 +28,7 @@ func (s *session) createMerged(ctx context.Context, c *command) (_ made, err err
 		return made{}, err
 	}
 	// The row comes first: by the row, DROP_REPLICATION_SLOT finds the replication slots that a crash leaves behind.
-	stream := slots.Stream{Name: c.slot, Starts: map[string]slots.Start{}, Restart: slots.Cut{Logs: map[string]LSN{}}}
+	stream := slots.Stream{Name: c.slot, Starts: map[string]slots.Start{}, Restart: slots.Cut{Logs: map[string]wal.LSN{}}}
 	if tableSync.MatchString(c.slot) {
 		stream, err = s.follow(ctx, c.slot)
 	} else {
@@ -105,8 +107,8 @@ func (s *session) store(ctx context.Context, stream *slots.Stream, results []mad
 }
 
 // settle finds slots.Start.Early and Settled for each link. They are 0 if a prepared transaction does not end in time.
-func (s *session) settle(ctx context.Context) (early, settled []LSN, err error) {
-	early, settled = make([]LSN, len(s.links)), make([]LSN, len(s.links))
+func (s *session) settle(ctx context.Context) (early, settled []wal.LSN, err error) {
+	early, settled = make([]wal.LSN, len(s.links)), make([]wal.LSN, len(s.links))
 	if err := s.markAll(ctx, mark.Probe, early); err != nil {
 		return nil, nil, err
 	}
@@ -118,7 +120,7 @@ func (s *session) settle(ctx context.Context) (early, settled []LSN, err error) 
 				return settled, settled, nil
 			}
 			var still []string
-			if err = pause(ctx, pollEvery); err == nil {
+			if err = sleep.For(ctx, pollEvery); err == nil {
 				still, err = prepared(ctx, ask(s.cluster, &l.shard))
 			}
 			waiting = slices.DeleteFunc(waiting, func(gid string) bool { return !slices.Contains(still, gid) })
@@ -131,7 +133,7 @@ func (s *session) settle(ctx context.Context) (early, settled []LSN, err error) 
 }
 
 // markAll writes a mark on the shard of each link, and puts its position into at.
-func (s *session) markAll(ctx context.Context, kind mark.Kind, at []LSN) error {
+func (s *session) markAll(ctx context.Context, kind mark.Kind, at []wal.LSN) error {
 	return each(s.links, func(i int) (err error) {
 		at[i], err = slots.WriteMark(ctx, ask(s.cluster, &s.links[i].shard), kind)
 		return err
@@ -157,7 +159,7 @@ func (s *session) follow(ctx context.Context, slot string) (slots.Stream, error)
 // awaitLeader waits until the subscription has passed the snapshots of all shards. It then takes everything up to its position from the stream of the table,
 // and so nothing that the copy has.
 func (s *session) awaitLeader(ctx context.Context, stream *slots.Stream) error {
-	if err := s.markAll(ctx, mark.Tick, make([]LSN, len(s.links))); err != nil {
+	if err := s.markAll(ctx, mark.Tick, make([]wal.LSN, len(s.links))); err != nil {
 		return err
 	}
 	for deadline := time.Now().Add(leaderTime); time.Now().Before(deadline); {
@@ -171,7 +173,7 @@ func (s *session) awaitLeader(ctx context.Context, stream *slots.Stream) error {
 		}) {
 			return nil
 		}
-		if err := pause(ctx, pollEvery); err != nil {
+		if err := sleep.For(ctx, pollEvery); err != nil {
 			return err
 		}
 	}

@@ -6,9 +6,11 @@ import (
 	"errors"
 	"fmt"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/shard/mark"
 	"shardproxy/topology"
 	"shardproxy/wire/pgoutput"
+	"shardproxy/wire/wal"
 )
 
 // decoder makes transactions of the messages of one shard, and leaves out what no consumer may see.
@@ -22,13 +24,13 @@ type decoder struct {
 	serial  uint64 // counts the transactions
 	hidden  bool   // the rows of open do not count at this point
 	done    []*transaction
-	reached LSN
+	reached wal.LSN
 }
 
 var errOrder = errors.New("pgoutput: a message stands outside of a transaction, or names an unknown table")
 
 // take reads one message, which stands at a position of the log.
-func (d *decoder) take(ctx context.Context, at LSN, data []byte) error {
+func (d *decoder) take(ctx context.Context, at wal.LSN, data []byte) error {
 	kind := data[0]
 	if (kind == 'I' || kind == 'U' || kind == 'D') && d.open != nil && len(data) > 5 {
 		return d.row(ctx, at, data)
@@ -63,7 +65,7 @@ func (d *decoder) take(ctx context.Context, at LSN, data []byte) error {
 	return d.open.add(record{kind: kind, lsn: at, body: data[1:]}, &d.spiller) // its origin
 }
 
-func (d *decoder) row(ctx context.Context, at LSN, data []byte) error {
+func (d *decoder) row(ctx context.Context, at wal.LSN, data []byte) error {
 	t := d.open
 	t.last = at
 	r, err := d.counted(ctx, binary.BigEndian.Uint32(data[1:]), at)
@@ -83,14 +85,14 @@ func (d *decoder) row(ctx context.Context, at LSN, data []byte) error {
 }
 
 // counted returns a table, or nil if its change at a position does not count.
-func (d *decoder) counted(ctx context.Context, oid uint32, at LSN) (*relation, error) {
+func (d *decoder) counted(ctx context.Context, oid uint32, at wal.LSN) (*relation, error) {
 	if d.hidden {
 		return nil, nil
 	}
 	return d.tables.counted(ctx, oid, at)
 }
 
-func (d *decoder) truncate(ctx context.Context, m pgoutput.Truncate, at LSN, options byte) error {
+func (d *decoder) truncate(ctx context.Context, m pgoutput.Truncate, at wal.LSN, options byte) error {
 	t := d.open
 	t.last = at
 	found := truncation{record: t.records}
@@ -110,7 +112,7 @@ func (d *decoder) truncate(ctx context.Context, m pgoutput.Truncate, at LSN, opt
 	return t.add(record{kind: 'T', lsn: at, index: uint32(len(t.truncates) - 1), body: []byte{options}}, &d.spiller)
 }
 
-func (d *decoder) message(ctx context.Context, m pgoutput.Message, at LSN, data []byte) error {
+func (d *decoder) message(ctx context.Context, m pgoutput.Message, at wal.LSN, data []byte) error {
 	prefix, t := string(m.Prefix), d.open
 	own := prefix == mark.Prefix || prefix == mark.MovePrefix
 	switch {
@@ -161,7 +163,7 @@ func (d *decoder) awaitShards(ctx context.Context, m mark.Mark) error {
 		snap := d.tables.cluster.Snapshot()
 		if id, there := snap.ShardByName(m.Shards[i]); snap.Epoch >= m.Epoch || there && snap.Shards[id].State != topology.ShardJoining || d.source.ends() {
 			i++
-		} else if err := pause(ctx, pollEvery); err != nil {
+		} else if err := sleep.For(ctx, pollEvery); err != nil {
 			return err
 		}
 	}
@@ -179,7 +181,7 @@ func (d *decoder) reachable(ctx context.Context, m mark.Mark) bool {
 	return err != nil || rows[0][0] == "t"
 }
 
-func (d *decoder) commit(end LSN) error {
+func (d *decoder) commit(end wal.LSN) error {
 	t := d.open
 	if end <= t.commit {
 		return fmt.Errorf("pgoutput: a commit ends at %s, but begins at %s", end, t.commit)
@@ -201,7 +203,7 @@ func (d *decoder) commit(end LSN) error {
 }
 
 // idle takes the position of a keepalive.
-func (d *decoder) idle(at LSN) {
+func (d *decoder) idle(at wal.LSN) {
 	if d.open == nil {
 		d.reached = max(d.reached, at)
 	}

@@ -1,6 +1,7 @@
 package changes
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"shardproxy/proxy/cluster"
 	"shardproxy/topology"
 	"shardproxy/wire"
+	"shardproxy/wire/replication"
 )
 
 const (
@@ -76,6 +78,22 @@ func (l *link) close() {
 // begins. The error is the shard's *wire.Error, or a *linkError.
 func (l *link) exchange(sql string, take func(message []byte)) error {
 	l.stream.SetAppended(wire.AppendQuery(l.stream.Append(), sql))
+	return l.readAnswer(take)
+}
+
+// start starts a stream. Its errors are those of exchange.
+func (l *link) start(sql string) (*replication.Client, error) {
+	client, err := replication.Start(l.stream, sql)
+	if refusal, ok := err.(*wire.Error); ok && !refusal.Fatal() {
+		return nil, cmp.Or(l.readAnswer(func([]byte) {}), err)
+	} else if err != nil {
+		return nil, l.lost(err)
+	}
+	l.spent = true
+	return client, nil
+}
+
+func (l *link) readAnswer(take func(message []byte)) error {
 	var refused error
 	for {
 		if err := l.stream.Flush(); err != nil {

@@ -8,10 +8,12 @@ import (
 	"time"
 
 	"shardproxy/changes/slots"
+	"shardproxy/internal/sleep"
 	"shardproxy/proxy/backend"
 	"shardproxy/shard/mark"
 	"shardproxy/topology"
 	"shardproxy/wire"
+	"shardproxy/wire/wal"
 )
 
 const (
@@ -29,7 +31,7 @@ type merger struct {
 	stream slots.Stream
 	snap   *topology.Snapshot // for whose shards there are sources
 	cut    slots.Cut          // at the end of the last Round. Its map is never changed
-	skip   LSN                // the consumer has the transactions before this position
+	skip   wal.LSN            // the consumer has the transactions before this position
 
 	checkpoints []checkpoint
 	storedAt    time.Time // when stream.Confirmed was stored
@@ -38,7 +40,7 @@ type merger struct {
 // checkpoint says where reading can begin again once the consumer has confirmed a position. restart lies before each transaction of which a part lies behind
 // that position. So a part that is read without the part that has decided was never sent.
 type checkpoint struct {
-	at      LSN
+	at      wal.LSN
 	restart slots.Cut
 }
 
@@ -204,7 +206,7 @@ func (m *merger) lead(ctx, working context.Context) error {
 		if err := m.play(ctx, round); err != nil {
 			return err
 		}
-		if err := pause(ctx, time.Until(last.Add(roundEvery))); err != nil {
+		if err := sleep.For(ctx, time.Until(last.Add(roundEvery))); err != nil {
 			return err
 		}
 		if err := m.collect(ctx); err != nil {
@@ -215,7 +217,7 @@ func (m *merger) lead(ctx, working context.Context) error {
 
 // patience returns how long lead may wait without news.
 func (m *merger) patience(idle time.Duration) time.Duration {
-	if len(m.joints) > 0 || LSN(m.consumer.confirmed.Load()) > m.stream.Confirmed {
+	if len(m.joints) > 0 || wal.LSN(m.consumer.confirmed.Load()) > m.stream.Confirmed {
 		return confirmEvery
 	}
 	return min(idle, time.Second)
@@ -230,13 +232,13 @@ func (m *merger) play(ctx context.Context, round slots.Round) error {
 	cut := slots.Cut{At: m.cut.At, Logs: maps.Clone(m.cut.Logs)}
 	for _, p := range round.Pieces {
 		from := cut.Logs[p.Log]
-		to := from + LSN(p.Length)
+		to := from + wal.LSN(p.Length)
 		if s := m.byLog[p.Log]; s != nil { // otherwise the shard has left, or was copied again
 			if err := m.playPiece(ctx, s, to, cut.At-from); err != nil {
 				return err
 			}
 		}
-		cut.At, cut.Logs[p.Log] = cut.At+LSN(p.Length), to
+		cut.At, cut.Logs[p.Log] = cut.At+wal.LSN(p.Length), to
 	}
 	m.cut = cut
 	m.consumer.position = max(m.consumer.position, cut.At)
@@ -257,7 +259,7 @@ func (m *merger) play(ctx context.Context, round slots.Round) error {
 }
 
 // playPiece sends the transactions of a source that end up to a position of its log. shift turns their positions into those of the stream.
-func (m *merger) playPiece(ctx context.Context, s *source, to, shift LSN) error {
+func (m *merger) playPiece(ctx context.Context, s *source, to, shift wal.LSN) error {
 	for {
 		if len(s.queue) == 0 {
 			if s.reached >= to || s.gone {
@@ -324,8 +326,8 @@ func (m *merger) probe(ctx context.Context, j *joint, s *source) error {
 
 // confirm stores what the consumer has confirmed, and then tells the shards.
 func (m *merger) confirm(ctx context.Context) error {
-	at := min(LSN(m.consumer.confirmed.Load()), m.consumer.position)
-	passed, _ := slices.BinarySearchFunc(m.checkpoints, at, func(c checkpoint, at LSN) int {
+	at := min(wal.LSN(m.consumer.confirmed.Load()), m.consumer.position)
+	passed, _ := slices.BinarySearchFunc(m.checkpoints, at, func(c checkpoint, at wal.LSN) int {
 		if c.at <= at {
 			return -1
 		}

@@ -7,6 +7,7 @@ import (
 	"shardproxy/changes/slots"
 	twophase "shardproxy/proxy/transaction"
 	"shardproxy/shard/mark"
+	"shardproxy/wire/wal"
 )
 
 // probeAfter is how long a part may be missing before its shard is asked whether it can still come.
@@ -27,8 +28,8 @@ type order struct {
 // joint is a transaction over several shards, from its first part in a queue until the stream has passed the last one.
 type joint struct {
 	gid     string
-	parts   []*transaction  // the parts in the queues
-	bounds  map[*source]LSN // a part that a source does not have up to there does not come
+	parts   []*transaction      // the parts in the queues
+	bounds  map[*source]wal.LSN // a part that a source does not have up to there does not come
 	since   time.Time
 	planned bool       // the deciding part has its place
 	from    *slots.Cut // the beginning of the Round in which the transaction was sent
@@ -37,7 +38,7 @@ type joint struct {
 // planning is what order.plan knows of a source.
 type planning struct {
 	next     int     // the first transaction of the queue that has no place yet
-	planned  LSN     // the log has its place up to here
+	planned  wal.LSN // the log has its place up to here
 	waitsFor *source // the source that holds up next; nil: nothing
 	lacks    *joint  // if so because waitsFor has no part of this transaction yet
 	probed   time.Time
@@ -73,11 +74,11 @@ func (j *joint) on(s *source) *transaction {
 }
 
 // bound notes that all transactions known now have committed on a source before a position, except for those that were still prepared there.
-func (o *order) bound(s *source, at LSN, prepared []string) {
+func (o *order) bound(s *source, at wal.LSN, prepared []string) {
 	for _, j := range o.joints {
 		if j.bounds[s] == 0 && j.on(s) == nil && !slices.Contains(prepared, twophase.GIDOn(j.gid, s.shard.Name)) {
 			if j.bounds == nil {
-				j.bounds = make(map[*source]LSN)
+				j.bounds = make(map[*source]wal.LSN)
 			}
 			j.bounds[s] = at
 		}
@@ -85,7 +86,7 @@ func (o *order) bound(s *source, at LSN, prepared []string) {
 }
 
 // boundOf returns the position before which the part of t on another source has committed, 0 if that is not known.
-func boundOf(t *transaction, other *source) LSN {
+func boundOf(t *transaction, other *source) wal.LSN {
 	if t.end <= t.source.start.Early && other.start.Settled != 0 {
 		return other.start.Settled
 	}
@@ -133,7 +134,7 @@ func (o *order) ready(t *transaction) bool {
 // plan returns the pieces of the next Round, which begins at a cut. busy says that they have a transaction. Without one there are only pieces if idle is true.
 // A Round ends with its last transaction, as some consumers only confirm the end of one.
 func (o *order) plan(cut slots.Cut, idle bool) (pieces []slots.Piece, busy bool) {
-	advance := func(s *source, to LSN) {
+	advance := func(s *source, to wal.LSN) {
 		if to <= s.planned {
 			return
 		}

@@ -10,6 +10,7 @@ import (
 	"shardproxy/changes/slots"
 	"shardproxy/shard/mark"
 	"shardproxy/topology"
+	"shardproxy/wire/wal"
 )
 
 // history is the logs of some shards, written by transactions that lock keys and commit in two phases, while keys move.
@@ -17,7 +18,7 @@ type history struct {
 	random  *rand.Rand
 	sources []*source
 	logs    [][]*transaction
-	ends    []LSN
+	ends    []wal.LSN
 	owner   []int // the shard of each key
 	locked  []bool
 	version []int
@@ -29,7 +30,7 @@ type history struct {
 func newHistory(seed uint64) *history {
 	const shards, keys = 4, 12
 	h := &history{
-		random: rand.New(rand.NewPCG(seed, 0)), logs: make([][]*transaction, shards), ends: make([]LSN, shards),
+		random: rand.New(rand.NewPCG(seed, 0)), logs: make([][]*transaction, shards), ends: make([]wal.LSN, shards),
 		locked: make([]bool, keys), version: make([]int, keys), writes: make(map[*transaction][2]int),
 	}
 	for i := range shards {
@@ -52,8 +53,8 @@ func newHistory(seed uint64) *history {
 	return h
 }
 
-func (h *history) record(shard int) LSN {
-	h.ends[shard] += LSN(1 + h.random.IntN(9))
+func (h *history) record(shard int) wal.LSN {
+	h.ends[shard] += wal.LSN(1 + h.random.IntN(9))
 	return h.ends[shard]
 }
 
@@ -130,8 +131,8 @@ func TestOrder(t *testing.T) {
 		for _, s := range h.sources {
 			o.add(s)
 		}
-		cut, seen, sent := slots.Cut{Logs: map[string]LSN{}}, make([]int, len(h.owner)), make(map[uint32]bool)
-		decidedAt := make(map[*transaction]LSN) // of parts that were sent and not passed yet: the beginning of that Round
+		cut, seen, sent := slots.Cut{Logs: map[string]wal.LSN{}}, make([]int, len(h.owner)), make(map[uint32]bool)
+		decidedAt := make(map[*transaction]wal.LSN) // of parts that were sent and not passed yet: the beginning of that Round
 		for {
 			all := h.arrive(&o)
 			pieces, busy := o.plan(cut, false)
@@ -140,8 +141,8 @@ func TestOrder(t *testing.T) {
 			}
 			next := slots.Cut{At: cut.At, Logs: maps.Clone(cut.Logs)}
 			for _, p := range pieces {
-				next.At += LSN(p.Length)
-				next.Logs[p.Log] += LSN(p.Length)
+				next.At += wal.LSN(p.Length)
+				next.Logs[p.Log] += wal.LSN(p.Length)
 				for s := o.byLog[p.Log]; len(s.queue) > 0 && s.queue[0].end <= next.Logs[p.Log]; s.pop() {
 					head := s.queue[0]
 					delete(decidedAt, head)

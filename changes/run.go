@@ -11,7 +11,8 @@ import (
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 	"shardproxy/wire"
-	"shardproxy/wire/pgoutput"
+	"shardproxy/wire/replication"
+	"shardproxy/wire/wal"
 )
 
 const (
@@ -74,11 +75,11 @@ func (s *session) start(ctx context.Context, c *command) error {
 func fatal(err error) error { return errors.Join(err) }
 
 // slotState returns the position that a replication slot has confirmed. usable is false if it is missing, or if the shard has deleted its log.
-func slotState(rows [][]string) (confirmed LSN, usable bool) {
+func slotState(rows [][]string) (confirmed wal.LSN, usable bool) {
 	if len(rows) == 0 {
 		return 0, false
 	}
-	confirmed, err := pgoutput.ParseLSN(rows[0][0])
+	confirmed, err := wal.ParseLSN(rows[0][0])
 	return confirmed, err == nil
 }
 
@@ -89,13 +90,14 @@ func slotSQL(slot string) string {
 }
 
 // open starts the stream of a shard. working ends what its goroutines ask of the shards.
-func (r *run) open(working context.Context, l *link, from LSN) (*source, error) {
-	if err := l.exchange(r.command.startSQL(r.slotOn(l, r.command.slot), from), func([]byte) {}); err != nil {
+func (r *run) open(working context.Context, l *link, from wal.LSN) (*source, error) {
+	client, err := l.start(replication.StartSQL(r.slotOn(l, r.command.slot), from, r.command.options))
+	if err != nil {
 		return nil, err
 	}
 	s := &source{
-		link: l, budget: max(budgetLeast, budgetAll/int64(len(r.links))), reached: from,
-		room: make(chan struct{}, 1), changed: make(chan struct{}, 1), ending: make(chan struct{}),
+		link: l, client: client, budget: max(budgetLeast, budgetAll/int64(len(r.links))), reached: from,
+		room: make(chan struct{}, 1), ending: make(chan struct{}),
 	}
 	d := &decoder{source: s, tables: newTables(r.cluster, l, r.Shard == ""), messages: isOn(r.command.options["messages"])}
 	r.workers.Go(func() { s.receive(working, d, r.wake) })
@@ -106,7 +108,7 @@ func (r *run) open(working context.Context, l *link, from LSN) (*source, error) 
 
 // begin tells the consumer that the stream begins, and its position in the same packet: a subscription must not act on an older one.
 // heard is called by another goroutine whenever the consumer has reported.
-func (r *run) begin(position LSN, heard func()) error {
+func (r *run) begin(position wal.LSN, heard func()) error {
 	r.consumer.buffer, r.consumer.position = append(wire.AppendHead(nil, 'W', 3), 0, 0, 0), position
 	listened := make(chan error, 1)
 	r.listened, r.consumer.askedAt = listened, time.Now()
@@ -199,15 +201,6 @@ func (r *run) rest(ctx context.Context, d time.Duration) (err error) {
 		err = r.wait(ctx, time.Until(until))
 	}
 	return err
-}
-
-func pause(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(d):
-		return nil
-	}
 }
 
 // prepared returns the names of the prepared transactions of proxies on a shard.

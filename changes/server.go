@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"shardproxy/changes/slots"
+	"shardproxy/internal/sleep"
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/cluster"
 	"shardproxy/topology"
@@ -139,7 +140,7 @@ func install(ctx context.Context, c *cluster.Cluster) error {
 	}
 	if c.Config.SchemaChanged != nil {
 		c.Config.SchemaChanged()
-		_ = pause(ctx, peersTime) // reloadSchema reports the end of ctx
+		_ = sleep.For(ctx, peersTime) // reloadSchema reports the end of ctx
 	}
 	return reloadSchema(ctx, c)
 }

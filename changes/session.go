@@ -10,15 +10,14 @@ import (
 	"sync"
 
 	"shardproxy/changes/slots"
+	"shardproxy/internal/sleep"
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/cluster"
 	"shardproxy/topology"
 	"shardproxy/wire"
-	"shardproxy/wire/pgoutput"
+	"shardproxy/wire/replication"
+	"shardproxy/wire/wal"
 )
-
-// LSN is a position in the log of a shard, or in a stream.
-type LSN = pgoutput.LSN
 
 // session is the life of one client. in and out are the two directions of its connection, which have a goroutine each during a stream.
 type session struct {
@@ -51,11 +50,11 @@ func (s *session) open(ctx context.Context) error {
 	return err
 }
 
-func (s *session) dial(ctx context.Context, snap *topology.Snapshot, id topology.ShardID, replication bool) (*link, error) {
+func (s *session) dial(ctx context.Context, snap *topology.Snapshot, id topology.ShardID, replicates bool) (*link, error) {
 	params := maps.Clone(s.Settings)
 	params["default_transaction_read_only"] = "on" // a write would bypass the routing
-	if replication {
-		params["replication"], params["wal_sender_timeout"] = "database", senderTimeout
+	if replicates {
+		params["replication"], params["wal_sender_timeout"] = "database", replication.SenderTimeout
 	}
 	return dial(ctx, s.cluster, snap, id, s.User.ServerUser, params)
 }
@@ -185,7 +184,7 @@ func (s *session) whileThere(ctx context.Context, command func(context.Context) 
 	defer cancel()
 	watching.Go(func() {
 		for !wire.HungUp(s.in.Conn()) {
-			if pause(ctx, pollEvery) != nil {
+			if sleep.For(ctx, pollEvery) != nil {
 				return
 			}
 		}
@@ -213,9 +212,9 @@ func (s *session) identify() error {
 	if err != nil {
 		return err
 	}
-	var sum LSN
+	var sum wal.LSN
 	for _, row := range rows {
-		at, err := pgoutput.ParseLSN(row[2])
+		at, err := wal.ParseLSN(row[2])
 		if err != nil {
 			return err
 		}

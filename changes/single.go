@@ -7,6 +7,7 @@ import (
 	"shardproxy/changes/slots"
 	"shardproxy/shard/mark"
 	"shardproxy/wire"
+	"shardproxy/wire/wal"
 )
 
 const (
@@ -35,7 +36,7 @@ func (r *run) single(ctx, working context.Context) error {
 		return err
 	}
 	s.confirm(confirmed)
-	for err = r.begin(from, func() { s.confirm(LSN(r.consumer.confirmed.Load())) }); err == nil; err = r.wait(ctx, time.Second) {
+	for err = r.begin(from, func() { s.confirm(wal.LSN(r.consumer.confirmed.Load())) }); err == nil; err = r.wait(ctx, time.Second) {
 		for len(s.queue) > 0 {
 			t := s.queue[0]
 			if err := r.awaitPeer(ctx, t); err != nil {

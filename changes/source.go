@@ -2,8 +2,6 @@ package changes
 
 import (
 	"context"
-	"encoding/binary"
-	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -11,18 +9,17 @@ import (
 	"shardproxy/changes/slots"
 	"shardproxy/proxy/cluster"
 	"shardproxy/wire"
+	"shardproxy/wire/replication"
+	"shardproxy/wire/wal"
 )
 
-const (
-	senderTimeout = "60s"           // a shard ends a stream whose proxy says nothing for so long
-	reportEvery   = 5 * time.Second // longest pause between two reports to a shard
-	// A shard that shuts down asks for a report again and again, until all is confirmed. At other times it asks twice a minute at most.
-	hurriedAsks = 10
-)
+// A shard that shuts down asks for a report again and again, until all is confirmed. At other times it asks twice a minute at most.
+const hurriedAsks = 10
 
 // source is the stream of one shard. One goroutine reads it, another one reports positions, and the run takes its transactions.
 type source struct {
 	*link
+	client *replication.Client
 	start  slots.Start // only in a stream over all shards
 	budget int64       // reading pauses while transactions of so many bytes wait
 
@@ -30,18 +27,17 @@ type source struct {
 	demand    atomic.Bool   // read on beyond the budget, to disk: the run needs something that lies ahead
 	confirmed atomic.Uint64 // what is reported to the shard
 	room      chan struct{} // has an element after held or demand has changed
-	changed   chan struct{} // has an element when a report is due
 	ending    chan struct{} // closed when the stream is to end
 
 	mu    sync.Mutex // guards the three fields below
 	inbox []*transaction
-	read  LSN
+	read  wal.LSN
 	err   error
 
 	// The rest belongs to the run.
 	queue   []*transaction
-	reached LSN  // all transactions up to here were in queue
-	gone    bool // the shard has left the map
+	reached wal.LSN // all transactions up to here were in queue
+	gone    bool    // the shard has left the map
 	planning
 }
 
@@ -69,30 +65,24 @@ func (s *source) receiveAll(ctx context.Context, d *decoder, wake chan struct{})
 		if !s.stream.Whole() || s.held.Load() > s.budget {
 			s.deliver(d, wake)
 		}
-		m, err := s.stream.Next(messageMax)
-		if err != nil {
-			return s.lost(err)
+		m, err := s.client.Receive()
+		if refusal, ok := err.(*wire.Error); ok {
+			refusal.Message = "shard " + s.shard.Name + ": " + refusal.Message
 		}
-		switch body := m[5:]; {
-		case m[0] == 'Z' && s.ends():
+		switch ends := s.ends(); {
+		case ends && err == replication.ErrReady:
 			return nil
-		case m[0] == 'E':
-			e, err := wire.DecodeError(body)
-			if err != nil {
-				return s.lost(err)
-			}
-			e.Message = "shard " + s.shard.Name + ": " + e.Message
-			return s.lost(e)
-		case s.ends():
-		case m[0] == 'c', m[0] == 'C':
+		case ends && (err == nil || err == replication.ErrCopyDone):
+		case err == replication.ErrCopyDone:
 			return s.shutsDown()
-		case m[0] != 'd':
-		case len(body) > 25 && body[0] == 'w':
-			if err := d.take(ctx, LSN(binary.BigEndian.Uint64(body[1:])), body[25:]); err != nil {
+		case err != nil:
+			return s.lost(err)
+		case m.Data != nil:
+			if err := d.take(ctx, m.Start, m.Data); err != nil {
 				return s.lost(err)
 			}
-		case len(body) == 18 && body[0] == 'k':
-			if d.idle(LSN(binary.BigEndian.Uint64(body[1:]))); body[17] == 0 {
+		default:
+			if d.idle(m.End); !m.ReplyRequested {
 				break
 			}
 			if asks++; time.Since(asked) > time.Second {
@@ -100,9 +90,6 @@ func (s *source) receiveAll(ctx context.Context, d *decoder, wake chan struct{})
 			} else if asks == hurriedAsks {
 				return s.shutsDown()
 			}
-			signal(s.changed)
-		default:
-			return s.lost(errors.New("it sends what is not part of the replication protocol"))
 		}
 	}
 }
@@ -166,41 +153,23 @@ func (s *source) setDemand(on bool) {
 }
 
 // confirm lets the shard delete its log up to a position.
-func (s *source) confirm(at LSN) {
+func (s *source) confirm(at wal.LSN) {
 	if uint64(at) > s.confirmed.Load() {
 		s.confirmed.Store(uint64(at))
-		signal(s.changed)
+		s.client.ReportSoon()
 	}
 }
 
 // report tells the shard the confirmed position until the stream is to end, and then ends it. It closes the link when another node is the primary.
 func (s *source) report(c *cluster.Cluster) {
-	tick := time.NewTicker(reportEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-s.changed:
-		case <-s.ending:
-		case <-tick.C:
+	_ = s.client.Report(s.ending, func(periodic bool) replication.Status { // the reader notices a lost connection
+		if periodic {
 			snap := c.Snapshot()
 			if id, ok := snap.ShardByName(s.shard.Name); ok && c.Watch.Primary(&snap.Shards[id]).Address() != s.node.Address {
 				_ = s.Conn.Close()
 			}
 		}
-		ends := s.ends()
-		status := []byte{'r'}
-		for range 3 { // written, flushed, applied
-			status = binary.BigEndian.AppendUint64(status, s.confirmed.Load())
-		}
-		out := wire.AppendCopyData(nil, append(binary.BigEndian.AppendUint64(status, now()), 0))
-		if ends {
-			out = wire.AppendEmpty(out, 'c')
-		}
-		if _, err := s.Conn.Write(out); err != nil || ends { // the reader notices a lost connection
-			return
-		}
-	}
+		at := wal.LSN(s.confirmed.Load())
+		return replication.Status{Written: at, Flushed: at, Applied: at}
+	})
 }
-
-// now returns the time as the protocol has it: microseconds since the year 2000.
-func now() uint64 { return uint64(time.Now().UnixMicro() - 946_684_800_000_000) }

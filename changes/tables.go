@@ -12,6 +12,7 @@ import (
 	"shardproxy/proxy/cluster"
 	"shardproxy/topology"
 	"shardproxy/wire/pgoutput"
+	"shardproxy/wire/wal"
 )
 
 // relation is a table as one Relation message of a shard has described it.
@@ -52,7 +53,7 @@ func newTables(c *cluster.Cluster, l *link, merged bool) *tables {
 }
 
 // counted returns a table, or nil if its change at a position does not count.
-func (t *tables) counted(ctx context.Context, oid uint32, at LSN) (*relation, error) {
+func (t *tables) counted(ctx context.Context, oid uint32, at wal.LSN) (*relation, error) {
 	r := t.relations[oid]
 	switch {
 	case r == nil:
@@ -80,7 +81,7 @@ func (t *tables) counted(ctx context.Context, oid uint32, at LSN) (*relation, er
 }
 
 // firstOnly reports whether the first shard had all rows of a table when the log was at a position.
-func (t *tables) firstOnly(name topology.TableName, at LSN) (firstOnly, known bool) {
+func (t *tables) firstOnly(name topology.TableName, at wal.LSN) (firstOnly, known bool) {
 	for _, former := range t.formers[name] {
 		if at < former.Until {
 			return former.FirstOnly, true

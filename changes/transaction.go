@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"shardproxy/shard/mark"
+	"shardproxy/wire/wal"
 )
 
 const (
@@ -18,8 +19,8 @@ const (
 
 // transaction is what a consumer may get of one transaction of a shard. A source fills it, and then hands it to its run.
 type transaction struct {
-	begin, last LSN // of its first and last record, hidden ones included
-	commit, end LSN // where its commit record begins and ends
+	begin, last wal.LSN // of its first and last record, hidden ones included
+	commit, end wal.LSN // where its commit record begins and ends
 	time        uint64
 	xid         uint32
 	bare        bool // this is no transaction, but one logical message outside of all
@@ -51,7 +52,7 @@ type truncation struct {
 // record is one message of pgoutput.
 type record struct {
 	kind  byte
-	lsn   LSN
+	lsn   wal.LSN
 	index uint32 // of a row: its table in transaction.relations. Of a truncation: its place in transaction.truncates
 	body  []byte // what follows the kind, and the tables
 }
@@ -144,7 +145,7 @@ func (t *transaction) scan(from, to int, f func(n int, r record) error) error {
 		for ; len(data) > 0 && n < to; n++ {
 			end := recordHead + int(binary.BigEndian.Uint32(data[13:]))
 			if n >= from {
-				if err := f(n, record{data[0], LSN(binary.BigEndian.Uint64(data[1:])), binary.BigEndian.Uint32(data[9:]), data[recordHead:end]}); err != nil {
+				if err := f(n, record{data[0], wal.LSN(binary.BigEndian.Uint64(data[1:])), binary.BigEndian.Uint32(data[9:]), data[recordHead:end]}); err != nil {
 					return err
 				}
 			}

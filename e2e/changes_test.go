@@ -17,7 +17,7 @@ import (
 
 	"shardproxy/e2e/harness"
 	"shardproxy/internal/pgtest"
-	"shardproxy/wire/pgoutput"
+	"shardproxy/wire/wal"
 )
 
 // changesTest is two shards on one server, with two proxies and a spare server; and a plain server, for comparison and for warehouses.
@@ -71,7 +71,7 @@ func (c *changesTest) must(t *testing.T, r *changeReader, sql string) [][]string
 }
 
 // readTo reads transactions with changes, up to the one that inserts the row with the key 0 into a table. It confirms none, and ends the stream.
-func (c *changesTest) readTo(t *testing.T, r *changeReader, slot, publication string, from pgoutput.LSN, table string) (list []changeTx) {
+func (c *changesTest) readTo(t *testing.T, r *changeReader, slot, publication string, from wal.LSN, table string) (list []changeTx) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(c.ctx, waitPatience)
 	defer cancel()
@@ -218,7 +218,7 @@ func (c *changesTest) positions(t *testing.T) {
 	if want, err := sortedRows(c.ctx, c.DSN(), "SELECT * FROM items"); err != nil || len(m.faults) > 0 || !slices.Equal(m.rows("items"), want) {
 		t.Errorf("the stream gives %v with the faults %v, want %v, %v", m.rows("items"), m.faults, want, err)
 	}
-	again := func(from pgoutput.LSN, want []changeTx) {
+	again := func(from wal.LSN, want []changeTx) {
 		t.Helper()
 		got := c.readTo(t, c.reader(t, c.Proxies[1].DSN), "pos", "items", from, "items")
 		if diff := cmp.Diff(want, got, cmp.AllowUnexported(changeTx{}, rowChange{})); diff != "" {
@@ -401,7 +401,7 @@ func (c *changesTest) recvlogical(t *testing.T) {
 			return string(out)
 		}
 		run("--create-slot", "--plugin", "pgoutput")
-		from := pgoutput.LSN(0)
+		from := wal.LSN(0)
 		for _, id := range []int{7770 + i, 8880 + i} { // the second run goes on where the first has confirmed
 			c.app.mustf(t, "DELETE FROM words WHERE id = 0; INSERT INTO words VALUES (%d, %d), (0, %[2]d)", id, keyOn(t, c.Cluster, shardCount-1, 0))
 			r := c.reader(t, dsn)

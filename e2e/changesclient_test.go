@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"shardproxy/wire/pgoutput"
+	"shardproxy/wire/wal"
 )
 
 // shardDSN returns the DSN of one shard's changes, by that of a proxy. For the shard "" it is the DSN itself.
@@ -33,7 +34,7 @@ type changeReader struct {
 
 // changeTx is a transaction of a stream. Without an end it is a keepalive, whose position is commit.
 type changeTx struct {
-	commit, end pgoutput.LSN
+	commit, end wal.LSN
 	changes     []rowChange
 }
 
@@ -74,7 +75,7 @@ func (r *changeReader) rows(ctx context.Context, sql string) (rows [][]string, e
 	return rows, err
 }
 
-func (r *changeReader) start(ctx context.Context, slot, publication string, from pgoutput.LSN) error {
+func (r *changeReader) start(ctx context.Context, slot, publication string, from wal.LSN) error {
 	r.Frontend().SendQuery(&pgproto3.Query{
 		String: fmt.Sprintf("START_REPLICATION SLOT %s LOGICAL %s (proto_version '1', publication_names '%s', messages 'true')", slot, from, publication),
 	})
@@ -99,7 +100,7 @@ func (r *changeReader) until(ctx context.Context, is func(pgproto3.BackendMessag
 	}
 }
 
-func (r *changeReader) confirm(at pgoutput.LSN) error {
+func (r *changeReader) confirm(at wal.LSN) error {
 	status := []byte{'r'}
 	for range 3 {
 		status = binary.BigEndian.AppendUint64(status, uint64(at))
@@ -128,7 +129,7 @@ func (r *changeReader) next(ctx context.Context) (tx changeTx, err error) {
 			return false
 		case data.Data[0] == 'k':
 			if !open {
-				tx.commit = pgoutput.LSN(binary.BigEndian.Uint64(data.Data[1:]))
+				tx.commit = wal.LSN(binary.BigEndian.Uint64(data.Data[1:]))
 			}
 			return !open
 		}
@@ -149,7 +150,7 @@ func (r *changeReader) next(ctx context.Context) (tx changeTx, err error) {
 			}
 		case pgoutput.Message:
 			if tx.changes = append(tx.changes, rowChange{kind: 'M', table: string(m.Prefix), values: []string{string(m.Content)}}); !open {
-				tx.end = pgoutput.LSN(binary.BigEndian.Uint64(data.Data[1:]))
+				tx.end = wal.LSN(binary.BigEndian.Uint64(data.Data[1:]))
 				tx.commit = tx.end - 1
 			}
 		}

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shardproxy/internal/pgtest"
-	"shardproxy/wire/pgoutput"
+	"shardproxy/wire/wal"
 )
 
 // follower is a consumer that keeps a mirror of the ledger's tables by their streams, through any proxy. It hangs up at random, confirms late, and sometimes
@@ -161,8 +161,8 @@ func (f *follower) copy(ctx context.Context, r *changeReader, slot string, m *mi
 
 // read applies a stream until its replication slot is lost. A transaction that comes again must be the same, at the same position.
 func (f *follower) read(ctx context.Context, shard string, m *mirror) error {
-	var applied, confirmed pgoutput.LSN
-	unconfirmed := make(map[pgoutput.LSN]string)
+	var applied, confirmed wal.LSN
+	unconfirmed := make(map[wal.LSN]string)
 	take := func(tx changeTx) {
 		switch text := fmt.Sprint(tx.end, tx.changes); {
 		case len(tx.changes) == 0:

@@ -7,6 +7,7 @@ import (
 	"net"
 	"time"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/session"
 	"shardproxy/wire"
@@ -22,10 +23,8 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 			}
 			pause = min(max(2*pause, 5*time.Millisecond), time.Second)
 			s.Config.Log.Warn("accept failed", "error", err, "pause", pause)
-			select {
-			case <-ctx.Done():
+			if sleep.For(ctx, pause) != nil {
 				return nil
-			case <-time.After(pause):
 			}
 			continue
 		}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"shardproxy/topology"
+	"shardproxy/wire/wal"
 )
 
 // Effect is what the coordinator must do next. It carries out the effects of one Step in order. It waits until Journal
@@ -115,7 +116,7 @@ type ReadLSN struct{ Seq uint64 }
 // WaitApplied waits until the To side has applied the log up to LSN.
 type WaitApplied struct {
 	Seq uint64
-	LSN LSN
+	LSN wal.LSN
 }
 
 // TakeViews takes a snapshot of both sides, for Verify.

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"shardproxy/topology"
+	"shardproxy/wire/wal"
 )
 
 // Event is something that has happened. The answer to an effect has the Seq of the effect. An answer to an older effect
@@ -15,7 +16,7 @@ type Event interface{ event() }
 // on.
 type Done struct {
 	Seq   uint64
-	LSN   LSN            // of ReadLSN: the position; of Widen: the position from which the stream back counts
+	LSN   wal.LSN        // of ReadLSN: the position; of Widen: the position from which the stream back counts
 	Epoch topology.Epoch // of Grant: the epoch of the flip; of Burn: the catalog's epoch
 	Pause time.Duration  // of Release: how long clients waited
 }

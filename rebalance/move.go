@@ -9,16 +9,11 @@ import (
 	"time"
 
 	"shardproxy/topology"
+	"shardproxy/wire/wal"
 )
 
 // MoveID is the number of a move in the journal.
 type MoveID int64
-
-// LSN is a position in the log of a PostgreSQL server.
-type LSN uint64
-
-// String returns the position in PostgreSQL's own form.
-func (l LSN) String() string { return fmt.Sprintf("%X/%X", uint64(l)>>32, uint32(l)) }
 
 // Side is one of the two shards of a move.
 type Side uint8
@@ -106,11 +101,11 @@ type Move struct {
 	Return   topology.Epoch `json:"return,omitempty"`
 	Fence    FenceState     `json:"fence"`
 	Then     Then           `json:"then"`                // what follows Returning
-	L        LSN            `json:"lsn,omitempty"`       // log position of the old owner after it was narrowed
-	OpenedAt LSN            `json:"opened_at,omitempty"` // log position of the target from which the stream back counts
+	L        wal.LSN        `json:"lsn,omitempty"`       // log position of the old owner after it was narrowed
+	OpenedAt wal.LSN        `json:"opened_at,omitempty"` // log position of the target from which the stream back counts
 	// ReopenedAt is the same for the source, after the ranges came back to it.
-	ReopenedAt LSN `json:"reopened_at,omitempty"`
-	Flips      int `json:"flips"`
+	ReopenedAt wal.LSN `json:"reopened_at,omitempty"`
+	Flips      int     `json:"flips"`
 
 	Waiting  bool          `json:"-"` // a timer runs after a failure
 	Failures int           `json:"-"` // of the task, in a row

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"shardproxy/topology"
+	"shardproxy/wire/wal"
 )
 
 // simCoordinator is a process that has the lease, or believes that it has.
@@ -306,7 +307,7 @@ func (w *world) perform(p *pending) Event {
 		if !from.up {
 			return down
 		}
-		done.LSN = LSN(len(from.log))
+		done.LSN = wal.LSN(len(from.log))
 		return done
 	case TakeViews:
 		return w.takeViews(p, from, to)
@@ -521,7 +522,7 @@ func (w *world) fence(p *pending, side Side, epoch topology.Epoch, widen bool) E
 		s.fence, s.owned = epoch, owned
 		w.trace("shard %s: fence at epoch %d, owns %08b", m.Shard(side), epoch, s.owned)
 	}
-	return Done{Seq: m.Seq, LSN: LSN(len(s.log))}
+	return Done{Seq: m.Seq, LSN: wal.LSN(len(s.log))}
 }
 
 func (w *world) flip(p *pending, e Flip) Event {

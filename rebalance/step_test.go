@@ -16,6 +16,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"shardproxy/topology"
+	"shardproxy/wire/wal"
 )
 
 var update = flag.Bool("update", false, "write testdata anew")
@@ -152,7 +153,7 @@ func (s *script) event(t *testing.T, name string, args []string) Event {
 	switch name {
 	case "done":
 		pause := time.Duration(option("pause")) * time.Millisecond
-		return Done{Seq: seq, LSN: LSN(option("lsn")), Epoch: topology.Epoch(option("epoch")), Pause: pause}
+		return Done{Seq: seq, LSN: wal.LSN(option("lsn")), Epoch: topology.Epoch(option("epoch")), Pause: pause}
 	case "fail":
 		return Failed{Seq: seq, Fence: topology.Epoch(option("fence")), Err: strings.Join(args, " "), Final: final}
 	case "blocked":

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/xdg-go/scram"
+
+	"shardproxy/internal/sleep"
 )
 
 // ServerTLSFiles names the PEM files of the proxy's listener.
@@ -68,18 +70,12 @@ func (s *ServerTLS) Reload() error {
 // Run checks the files at every interval, and reloads them when their content has changed. It calls report after each
 // reload (with nil) and after each failure. It returns when ctx ends.
 func (s *ServerTLS) Run(ctx context.Context, interval time.Duration, report func(error)) error {
-	tick := time.NewTicker(interval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
-			if changed, err := s.reload(); changed || err != nil {
-				report(err)
-			}
+	for range sleep.Ticks(ctx, interval) {
+		if changed, err := s.reload(); changed || err != nil {
+			report(err)
 		}
 	}
+	return ctx.Err()
 }
 
 func (s *ServerTLS) reload() (changed bool, err error) {

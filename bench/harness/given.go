@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"shardproxy/internal/postgres"
+	"shardproxy/internal/sleep"
 )
 
 const (
@@ -131,10 +132,8 @@ func (e *environment) waitForGiven(ctx context.Context, k kind, at endpoint) err
 			reason = err.Error()
 			progress("%s: %s", k.name, reason)
 		}
-		select {
-		case <-ctx.Done():
+		if sleep.For(ctx, 500*time.Millisecond) != nil {
 			return fmt.Errorf("%s does not answer at %s: %w", k.name, at.address(), err)
-		case <-time.After(500 * time.Millisecond):
 		}
 	}
 }

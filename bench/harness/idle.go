@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"shardproxy/internal/sleep"
 )
 
 const (
@@ -41,10 +43,8 @@ func measureIdle(ctx context.Context, t *target, counts []int) ([]idleResult, er
 		if err := clients.open(ctx, t.at, count); err != nil {
 			return results, fmt.Errorf("%s with %d idle clients: %w", t.name, count, err)
 		}
-		select {
-		case <-time.After(idleSettle):
-		case <-ctx.Done():
-			return results, ctx.Err()
+		if err := sleep.For(ctx, idleSettle); err != nil {
+			return results, err
 		}
 		now, err := t.proxy.memory()
 		if err != nil {

@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"shardproxy/internal/sleep"
 )
 
 const (
@@ -50,10 +52,8 @@ func preferQuiet[S any](samples []S, noisy func(S) bool) []S {
 // busyShare looks for a moment at how much of the machine's processor time is used, 0 to 1.
 func busyShare(ctx context.Context) (float64, error) {
 	idle1, all1, err1 := cpuTicks()
-	select {
-	case <-time.After(quietLook):
-	case <-ctx.Done():
-		return 0, ctx.Err()
+	if err := sleep.For(ctx, quietLook); err != nil {
+		return 0, err
 	}
 	idle2, all2, err2 := cpuTicks()
 	if err := errors.Join(err1, err2); err != nil {

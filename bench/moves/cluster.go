@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"shardproxy/e2e/harness"
+	"shardproxy/internal/sleep"
 	"shardproxy/topology"
 )
 
@@ -199,10 +200,8 @@ func (c *cluster) await(ctx context.Context, id, phase string, see func(phase st
 				return fmt.Errorf("move %s is %s: %s", id, row["phase"], row["error"])
 			}
 		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(lookAgain):
+		if err := sleep.For(ctx, lookAgain); err != nil {
+			return err
 		}
 	}
 }

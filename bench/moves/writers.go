@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"shardproxy/internal/sleep"
 )
 
 // clients who write, half of them through each proxy.
@@ -45,10 +47,8 @@ func (c *cluster) write(ctx context.Context, rate int) (*writers, error) {
 			every := time.Second * clients / time.Duration(rate)
 			next := begin.Add(every * time.Duration(i) / clients)
 			for n := i; ; n++ {
-				select {
-				case <-ctx.Done():
+				if sleep.For(ctx, time.Until(next)) != nil {
 					return
-				case <-time.After(time.Until(next)):
 				}
 				next = next.Add(every)
 				kind := []int{0, 2, 1, 2}[n%4]
@@ -91,12 +91,10 @@ func (w *writers) stop() {
 
 // sleep lets the writers write for a time.
 func (w *writers) sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(d):
-		return w.failed()
+	if err := sleep.For(ctx, d); err != nil {
+		return err
 	}
+	return w.failed()
 }
 
 // all gives what was written, in its order. The writers have been stopped.

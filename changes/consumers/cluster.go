@@ -12,12 +12,13 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shardproxy/changes/slots"
+	"shardproxy/internal/sleep"
 	"shardproxy/internal/timelimit"
 	"shardproxy/shard/mark"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 	"shardproxy/wire"
-	"shardproxy/wire/pgoutput"
+	"shardproxy/wire/wal"
 )
 
 const (
@@ -136,7 +137,7 @@ var ErrNoAnswer = errors.New("the shard does not answer")
 // AwaitConfirmed waits until each consumer has confirmed all that a shard has now, for the time within at most. The shard is not the first one.
 // It returns the shard's replication slots, for Release.
 func (c *Cluster) AwaitConfirmed(ctx context.Context, shard *topology.Shard, within time.Duration) ([]Slot, error) {
-	var end pgoutput.LSN
+	var end wal.LSN
 	var refused *wire.Error
 	err := c.on(ctx, shard, func(ctx context.Context, query inspect.Query) error {
 		var err error
@@ -165,17 +166,15 @@ func (c *Cluster) AwaitConfirmed(ctx context.Context, shard *topology.Shard, wit
 		if time.Now().After(until) || slices.ContainsFunc(late, func(s Slot) bool { return s.Gone() }) {
 			return nil, unconfirmed(late)
 		}
-		select {
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		case <-time.After(wait):
+		if err := sleep.For(ctx, wait); err != nil {
+			return nil, err
 		}
 	}
 }
 
 // lacks reports whether a consumer would miss changes before a position if the shard went. A consumer with a stream for each shard drops its
 // replication slot to say that it has finished with the shard.
-func (s *Slot) lacks(end pgoutput.LSN) bool {
+func (s *Slot) lacks(end wal.LSN) bool {
 	if s.Kind == Other || s.Kind == PerShard && s.State == Missing {
 		return false
 	}
@@ -221,7 +220,7 @@ func (c *Cluster) awaitStreams(ctx context.Context, shard *topology.Shard, list 
 	_ = c.OnPrimary(ctx, shard, func(query inspect.Query) error { // evict reports a shard that does not answer
 		for _, slot := range list {
 			for slot.Stream != "" {
-				if rows, err := query(ctx, "SELECT 1"+ofSlot(slot.Name)+" AND active"); err != nil || len(rows) == 0 || !pause(ctx) {
+				if rows, err := query(ctx, "SELECT 1"+ofSlot(slot.Name)+" AND active"); err != nil || len(rows) == 0 || sleep.For(ctx, lookAgain) != nil {
 					break
 				}
 			}

@@ -17,6 +17,7 @@ import (
 
 	"shardproxy/changes/slots"
 	"shardproxy/internal/pgtest"
+	"shardproxy/internal/sleep"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 	"shardproxy/wire"
@@ -179,7 +180,7 @@ func TestShardWaitsForConsumers(t *testing.T) {
 	done, query := make(chan struct{}), w.query("s3")
 	go func() {
 		defer close(done)
-		for pause(confirming) {
+		for sleep.For(confirming, lookAgain) == nil {
 			_, _ = query(ctx, "SELECT pg_replication_slot_advance(s, pg_current_wal_lsn()) FROM unnest('{one_s3,each_s3}'::name[]) s")
 		}
 	}()

@@ -7,9 +7,10 @@ import (
 	"time"
 
 	"shardproxy/changes/slots"
+	"shardproxy/internal/sleep"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
-	"shardproxy/wire/pgoutput"
+	"shardproxy/wire/wal"
 )
 
 // Shard is what the primary of a shard has of consumers.
@@ -57,7 +58,7 @@ func (s *Shard) read(ctx context.Context, query inspect.Query, first bool) error
 		if slot.State != Lost {
 			slot.Behind, slot.Retained = number(row[5]), number(row[6])
 		}
-		if slot.Confirmed, err = pgoutput.ParseLSN(row[4]); err != nil {
+		if slot.Confirmed, err = wal.ParseLSN(row[4]); err != nil {
 			return err
 		}
 		s.Slots = append(s.Slots, slot)
@@ -98,21 +99,11 @@ func Evict(ctx context.Context, query inspect.Query, name string) error {
 		if err == nil {
 			return nil
 		}
-		if time.Now().After(until) || !pause(ctx) {
+		if time.Now().After(until) || sleep.For(ctx, lookAgain) != nil {
 			if notEnded != nil {
 				err = fmt.Errorf("%w, and its reader cannot be ended: %w", err, notEnded)
 			}
 			return fmt.Errorf("dropping replication slot %s: %w", name, err)
 		}
-	}
-}
-
-// pause waits for lookAgain. It returns false if ctx ends before.
-func pause(ctx context.Context) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(lookAgain):
-		return true
 	}
 }

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"shardproxy/changes/slots"
-	"shardproxy/wire/pgoutput"
+	"shardproxy/wire/wal"
 )
 
 // Kind says how a consumer reads.
@@ -39,7 +39,7 @@ type Slot struct {
 	Name      string
 	State     State
 	Failover  bool // PostgreSQL keeps it on the replicas, too
-	Confirmed pgoutput.LSN
+	Confirmed wal.LSN
 	Behind    int64 // bytes of log that the consumer has not confirmed
 	Retained  int64 // bytes of log that the server keeps for the slot
 

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/topology"
 )
 
@@ -77,12 +78,10 @@ func (w *Watcher) Summaries() []Summary {
 // Run watches until ctx ends.
 func (w *Watcher) Run(ctx context.Context) error {
 	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(max(watchEvery, time.Duration(len(w.Map().Shards))*watchPerShard)):
-			w.look(ctx)
+		if err := sleep.For(ctx, max(watchEvery, time.Duration(len(w.Map().Shards))*watchPerShard)); err != nil {
+			return err
 		}
+		w.look(ctx)
 	}
 }
 

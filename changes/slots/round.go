@@ -8,12 +8,12 @@ import (
 
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
-	"shardproxy/wire/pgoutput"
+	"shardproxy/wire/wal"
 )
 
 // Round is a stretch of a stream, stored as one row before the consumer gets any of it. It begins at the position Base, and lays Pieces end to end.
 type Round struct {
-	Base   pgoutput.LSN
+	Base   wal.LSN
 	Epoch  topology.Epoch // of the map that has its shards
 	Pieces []Piece
 }
@@ -39,7 +39,7 @@ func Append(ctx context.Context, first inspect.Query, name string, r Round) erro
 }
 
 // Rounds returns the next Rounds of a stream from a position on, none at the end.
-func Rounds(ctx context.Context, first inspect.Query, name string, from pgoutput.LSN) ([]Round, error) {
+func Rounds(ctx context.Context, first inspect.Query, name string, from wal.LSN) ([]Round, error) {
 	rows, err := first(ctx, fmt.Sprintf("SELECT base, pieces, epoch FROM shardproxy.stream_rounds WHERE name = %s AND base >= '%s' ORDER BY base LIMIT %d", topology.Literal(name), from, roundsMax))
 	if err != nil {
 		return nil, err
@@ -49,7 +49,7 @@ func Rounds(ctx context.Context, first inspect.Query, name string, from pgoutput
 		r := &list[i]
 		epoch, _ := strconv.ParseUint(row[2], 10, 64) // the column is a bigint
 		r.Epoch = topology.Epoch(epoch)
-		r.Base, err = pgoutput.ParseLSN(row[0])
+		r.Base, err = wal.ParseLSN(row[0])
 		for words := strings.Split(row[1], "\t"); len(words) > 1 && err == nil; words = words[2:] {
 			p := Piece{Log: words[0]}
 			p.Length, err = strconv.ParseUint(words[1], 10, 64)

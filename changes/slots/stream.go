@@ -8,7 +8,7 @@ import (
 
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
-	"shardproxy/wire/pgoutput"
+	"shardproxy/wire/wal"
 )
 
 // Stream is the row of a consumer that reads one stream over all shards. The functions of this file take a query of the first shard.
@@ -17,24 +17,24 @@ type Stream struct {
 	Follows   string           // the stream whose Rounds this one goes by, "" for its own
 	Starts    map[string]Start // by shard
 	Restart   Cut              // where reading begins again
-	Confirmed pgoutput.LSN     // the consumer has everything before this position of the stream
+	Confirmed wal.LSN          // the consumer has everything before this position of the stream
 }
 
 // Start says where the replication slot of a shard was made.
 type Start struct {
-	Log string       `json:"log"` // names the log of the shard in Cuts and Pieces. A new replication slot gets a new name, as its positions may be lower
-	LSN pgoutput.LSN `json:"lsn"`
+	Log string  `json:"log"` // names the log of the shard in Cuts and Pieces. A new replication slot gets a new name, as its positions may be lower
+	LSN wal.LSN `json:"lsn"`
 
 	// If a transaction has a part before Early on one shard, its other parts are before Settled on theirs. By that a stream knows early that a part
 	// lies before its replication slot. Both are 0 if that is not known.
-	Early   pgoutput.LSN `json:"early,omitempty"`
-	Settled pgoutput.LSN `json:"settled,omitempty"`
+	Early   wal.LSN `json:"early,omitempty"`
+	Settled wal.LSN `json:"settled,omitempty"`
 }
 
 // Cut is a position of a stream, with the position that each log has there. A log that is missing has position 0.
 type Cut struct {
-	At   pgoutput.LSN            `json:"at"`
-	Logs map[string]pgoutput.LSN `json:"logs"`
+	At   wal.LSN            `json:"at"`
+	Logs map[string]wal.LSN `json:"logs"`
 }
 
 // Slot returns the name of the stream's replication slot on a shard. On the first shard it is the consumer's own name, so that a consumer
@@ -80,7 +80,7 @@ func loadStreams(ctx context.Context, first inspect.Query, sql string) ([]Stream
 	for i, row := range rows {
 		s := &list[i]
 		s.Name, s.Follows = row[0], row[1]
-		s.Confirmed, err = pgoutput.ParseLSN(row[4])
+		s.Confirmed, err = wal.ParseLSN(row[4])
 		if err := errors.Join(err, json.Unmarshal([]byte(row[2]), &s.Starts), json.Unmarshal([]byte(row[3]), &s.Restart)); err != nil {
 			return nil, fmt.Errorf("the row of %q in shardproxy.streams: %w", s.Name, err)
 		}
@@ -99,7 +99,7 @@ func jsonLiteral(v any) string {
 // Reserve stores a stream without Starts, unless there is one of that name.
 func Reserve(ctx context.Context, first inspect.Query, name string) error {
 	_, err := first(ctx, fmt.Sprintf("%sINSERT INTO shardproxy.streams (%s) VALUES (%s, '', '{}', %s, '0/0') ON CONFLICT DO NOTHING",
-		durable, streamColumns, topology.Literal(name), jsonLiteral(Cut{Logs: map[string]pgoutput.LSN{}})))
+		durable, streamColumns, topology.Literal(name), jsonLiteral(Cut{Logs: map[string]wal.LSN{}})))
 	return err
 }
 
@@ -125,12 +125,12 @@ func SetStarts(ctx context.Context, first inspect.Query, name string, starts map
 }
 
 // Started tells the stream of a consumer, if it has one, that a shard has got a new replication slot at a position.
-func Started(ctx context.Context, first inspect.Query, consumer, shard string, at pgoutput.LSN) error {
+func Started(ctx context.Context, first inspect.Query, consumer, shard string, at wal.LSN) error {
 	return SetStarts(ctx, first, consumer, map[string]Start{shard: {Log: shard + "@" + at.String(), LSN: at}})
 }
 
 // Confirm stores what the consumer has confirmed, and deletes the Rounds that no stream needs any more.
-func Confirm(ctx context.Context, first inspect.Query, name string, confirmed pgoutput.LSN, restart Cut) error {
+func Confirm(ctx context.Context, first inspect.Query, name string, confirmed wal.LSN, restart Cut) error {
 	_, err := first(ctx, fmt.Sprintf(`%sUPDATE shardproxy.streams SET confirmed = '%s', restart = %s WHERE name = %s AND confirmed <= '%[2]s';
 		DELETE FROM shardproxy.stream_rounds WHERE name = %[4]s
 		AND base < (SELECT '0/0'::pg_lsn + min((restart->>'at')::numeric) FROM shardproxy.streams WHERE %[4]s IN (name, follows))`,

@@ -10,13 +10,13 @@ import (
 	"shardproxy/shard/fence"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
-	"shardproxy/wire/pgoutput"
+	"shardproxy/wire/wal"
 )
 
 // Former says what a name of a table has meant in the log of a shard, up to a position. There the table was dropped or renamed, or got another place.
 // A stream that is behind needs that, as the schema only tells of today.
 type Former struct {
-	Until     pgoutput.LSN
+	Until     wal.LSN
 	FirstOnly bool // see topology.Table.FirstOnly
 }
 
@@ -45,7 +45,7 @@ func Formers(ctx context.Context, first inspect.Query, shard string) (map[topolo
 	rows, err := first(ctx, "SELECT schema_name, table_name, first_only, until->>"+topology.Literal(shard)+" FROM shardproxy.stream_tables ORDER BY at")
 	found := make(map[topology.TableName][]Former)
 	for _, row := range rows {
-		if until, err := pgoutput.ParseLSN(row[3]); err == nil { // a shard that has joined later has no position
+		if until, err := wal.ParseLSN(row[3]); err == nil { // a shard that has joined later has no position
 			name := topology.TableName{Schema: row[0], Name: row[1]}
 			found[name] = append(found[name], Former{Until: until, FirstOnly: row[2] == "t"})
 		}

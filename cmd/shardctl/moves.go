@@ -11,9 +11,10 @@ import (
 	"strings"
 	"time"
 
-	"shardproxy/admin/form"
-
 	"github.com/spf13/cobra"
+
+	"shardproxy/admin/form"
+	"shardproxy/internal/sleep"
 )
 
 const (
@@ -131,10 +132,8 @@ func (o *options) moves(cmd *cobra.Command, all, watch bool) error {
 		if err := o.printMoves(cmd, t); err != nil || !watch {
 			return err
 		}
-		select {
-		case <-cmd.Context().Done():
+		if sleep.For(cmd.Context(), watchEvery) != nil {
 			return nil
-		case <-time.After(watchEvery):
 		}
 	}
 }
@@ -302,10 +301,7 @@ func (w *waiter) wait(ctx context.Context) error {
 		case time.Since(heard) > waitPatience:
 			return err
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(waitEvery):
-		}
+		_ = sleep.For(ctx, waitEvery)
 	}
 }
 

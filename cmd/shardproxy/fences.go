@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/internal/timelimit"
 	"shardproxy/shard/fence"
 	"shardproxy/topology"
@@ -20,7 +21,7 @@ type fences struct{ *service }
 func (f fences) Install(ctx context.Context) []fence.Result {
 	snap := f.server.Snapshot()
 	for end := time.Now().Add(fenceHoldTime); snap.AnyHeld() && time.Now().Before(end) && ctx.Err() == nil; snap = f.server.Snapshot() {
-		time.Sleep(fenceHoldAgain)
+		_ = sleep.For(ctx, fenceHoldAgain)
 	}
 	if snap.AnyHeld() {
 		return []fence.Result{{Shard: "all", Err: errors.New("key ranges are being cut over, and their shards do not own yet what the map says: try again")}}

@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/wire"
 )
 
@@ -68,10 +69,7 @@ func (s *service) handOver(ctx context.Context) error {
 			return err
 		}
 		s.log.Error("the new process has ended when it took over, another one is started", "error", err)
-		select {
-		case <-time.After(startAgain):
-		case <-ctx.Done():
-		}
+		_ = sleep.For(ctx, startAgain)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"shardproxy/internal/config"
+	"shardproxy/internal/sleep"
 	"shardproxy/internal/version"
 	"shardproxy/topology"
 	"shardproxy/topology/catalog"
@@ -49,10 +50,8 @@ func startKeeper(ctx context.Context, c *config.Config, log *slog.Logger, onSche
 			return keeper, nil
 		}
 		log.Warn("there is no map yet", "error", err)
-		select {
-		case <-ctx.Done():
+		if sleep.For(ctx, mapRetry) != nil {
 			return nil, fmt.Errorf("reading the map: %w", err)
-		case <-time.After(mapRetry):
 		}
 	}
 }

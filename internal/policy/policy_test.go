@@ -28,7 +28,9 @@ const (
 const policy = `
 	pgproto3 scram stringprep unix                                      < wire
 
+	NONE                                                                < wire/wal
 	NONE                                                                < wire/pgoutput
+	wire topology                                                       < wire/replication
 
 	consistent                                                          < topology
 	topology pgx pgconn                                                 < topology/inspect
@@ -39,11 +41,11 @@ const policy = `
 	internal/durable                                                    < topology/keeper
 	topology cmp rapid                                                  < topology/topologytest
 
-	topology wire/pgoutput                                              < shard/mark
-	topology wire/pgoutput topology/inspect                             < changes/slots
+	topology                                                            < shard/mark
+	topology topology/inspect                                           < changes/slots
 	shard/mark shard/fence                                              < changes/slots
 	topology topology/inspect topology/fingerprint                      < changes/publication
-	wire wire/pgoutput topology topology/inspect                        < changes/consumers
+	wire topology topology/inspect                                      < changes/consumers
 	shard/mark changes/slots errgroup                                   < changes/consumers
 
 	topology pg_query protobuf otter                                    < router
@@ -76,7 +78,7 @@ const policy = `
 	proxy/cluster proxy/session topology/inspect shard/mark             < proxy/dispatch
 	wire wire/pgoutput topology topology/inspect                        < changes
 	router proxy/backend shard/fence proxy/transaction proxy/cluster    < changes
-	shard/mark changes/slots errgroup                                   < changes
+	shard/mark changes/slots wire/replication errgroup                  < changes
 	wire topology router proxy/backend topology/gossip                  < proxy
 	proxy/cluster/heat changes                                          < proxy
 	proxy/cluster proxy/transaction proxy/session proxy/dispatch shard/globalindex < proxy
@@ -85,15 +87,15 @@ const policy = `
 	rebalance topology topology/inspect errgroup                        < rebalance/weigh
 	topology shard/fence pgconn                                         < operate/place
 	topology topology/inspect shard/fence wire/pgoutput                 < rebalance/mover
-	pgx pgconn pgproto3 errgroup shard/mark                             < rebalance/mover
+	pgx pgconn wire wire/replication errgroup shard/mark                < rebalance/mover
 	rebalance rebalance/mover shard/fence pgx errgroup                  < rebalance/coordinator
 	topology topology/catalog topology/keeper                           < rebalance/coordinator
-	topology/inspect wire/pgoutput shard/mark                           < rebalance/coordinator
+	topology/inspect shard/mark                                         < rebalance/coordinator
 	rebalance/mover shard/fence pgx pgconn errgroup                     < operate/join
 	topology topology/catalog topology/keeper                           < operate/join
 	topology/inspect topology/fingerprint                               < operate/join
 	changes/consumers changes/publication                               < operate/join
-	changes/slots wire/pgoutput                                         < operate/join
+	changes/slots                                                       < operate/join
 	topology topology/inspect topology/catalog                          < operate/adopt
 	shard/globalindex proxy/dispatch pgconn                             < operate/adopt
 
@@ -124,6 +126,8 @@ const policy = `
 	NONE                                                                < internal/durable
 	NONE                                                                < internal/child
 	NONE                                                                < internal/timelimit
+	NONE                                                                < internal/sleep
+	NONE                                                                < internal/sqlstate
 	unix                                                                < internal/postgres
 	internal/postgres pgx goleak                                        < internal/pgtest
 	internal/postgres topology pgx errgroup                             < internal/devcluster
@@ -156,8 +160,11 @@ const policy = `
 	pgconn pgx errgroup                                                 < e2e
 `
 
-// everywhere is the package that all may import but the pure ones.
-const everywhere = "internal/timelimit"
+// vocabulary lists the packages that all may import.
+var vocabulary = []string{"wire/wal", "internal/sqlstate"}
+
+// clocks lists the packages that all may import but the pure ones.
+var clocks = []string{"internal/timelimit", "internal/sleep"}
 
 // testPolicy lists what every test may import, in addition to what its package may.
 var testPolicy = []string{
@@ -257,7 +264,7 @@ func (r rules) check(pkg, imp string, test bool) string {
 	switch {
 	case name == "":
 		return "the policy does not know what it imports"
-	case name == everywhere && !slices.Contains(pure, rule), slices.Contains(r[rule], name), test && slices.Contains(testPolicy, name):
+	case slices.Contains(vocabulary, name), slices.Contains(clocks, name) && !slices.Contains(pure, rule), slices.Contains(r[rule], name), test && slices.Contains(testPolicy, name):
 		return ""
 	}
 	return fmt.Sprintf("no rule %q", name+" < "+rule)

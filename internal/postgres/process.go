@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"shardproxy/internal/sleep"
 )
 
 // poll is how often the state of another process is checked. There is no event for a server that has become ready,
@@ -94,7 +96,7 @@ func killAll(ctx context.Context, dir string) error {
 		for _, pid := range pids {
 			_ = syscall.Kill(pid, syscall.SIGKILL) // the process may have ended already
 		}
-		if err := pause(ctx); err != nil {
+		if err := sleep.For(ctx, poll); err != nil {
 			return fmt.Errorf("kill the processes of %s: %w", dir, err)
 		}
 	}
@@ -130,7 +132,7 @@ func endStale(ctx context.Context, dir string) error {
 }
 
 func waitGone(ctx context.Context, dir string) {
-	for len(processesOf(dir)) > 0 && pause(ctx) == nil {
+	for len(processesOf(dir)) > 0 && sleep.For(ctx, poll) == nil {
 	}
 }
 
@@ -143,14 +145,5 @@ func removeSharedMemory(f pidFile) {
 	var desc unix.SysvShmDesc
 	if _, err := unix.SysvShmCtl(f.shmID, unix.IPC_STAT, &desc); err == nil && desc.Nattch == 0 {
 		_, _ = unix.SysvShmCtl(f.shmID, unix.IPC_RMID, nil) // if this fails, a few bytes stay until the next reboot
-	}
-}
-
-func pause(ctx context.Context) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(poll):
-		return nil
 	}
 }

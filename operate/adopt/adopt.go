@@ -12,6 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"shardproxy/internal/sqlstate"
 	"shardproxy/operate/adopt/advice"
 	"shardproxy/topology"
 	"shardproxy/topology/catalog"
@@ -99,7 +100,7 @@ func (a *Adoption) first() topology.Node {
 func (a *Adoption) cluster(ctx context.Context) (*topology.Snapshot, error) {
 	snap, err := a.catalog.Load(ctx)
 	switch {
-	case errors.Is(err, catalog.ErrMissing), codeOf(err) == "3D000":
+	case errors.Is(err, catalog.ErrMissing), sqlstate.Of(err) == "3D000":
 		return nil, nil
 	case err != nil:
 		return nil, fmt.Errorf("the catalog: %w", err)
@@ -111,15 +112,6 @@ func (a *Adoption) cluster(ctx context.Context) (*topology.Snapshot, error) {
 
 func sameAs(n topology.Node) func(topology.Node) bool {
 	return func(other topology.Node) bool { return other.String() == n.String() }
-}
-
-// codeOf returns the SQLSTATE of an error, "" if it has none.
-func codeOf(err error) string {
-	var e *pgconn.PgError
-	if errors.As(err, &e) {
-		return e.Code
-	}
-	return ""
 }
 
 // Plan returns the places that the tables have or will get. Until the database has a fence, the choice can change them.

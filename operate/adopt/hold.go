@@ -4,11 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"shardproxy/internal/sleep"
+	"shardproxy/internal/sqlstate"
 	"shardproxy/topology"
 	"shardproxy/topology/catalog"
 )
@@ -28,21 +29,11 @@ const (
 // patiently runs f again while the locks of clients are in its way.
 func patiently(ctx context.Context, f func() error) (err error) {
 	for range lockTries {
-		if err = f(); !slices.Contains([]string{"55P03", "57014", "40P01"}, codeOf(err)) || !sleep(ctx, lockPause) {
+		if err = f(); !sqlstate.Is(err, "55P03", "57014", "40P01") || sleep.For(ctx, lockPause) != nil {
 			return err
 		}
 	}
 	return fmt.Errorf("long transactions keep the tables busy, see pg_stat_activity: %w", err)
-}
-
-// sleep returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
 }
 
 // change runs statements in one transaction on the first shard.
@@ -138,7 +129,7 @@ func (a *Adoption) changeRules(ctx context.Context, of func(*topology.KeyRules) 
 
 // awaitEpoch waits until the proxy has a map. It gives up without an error: a proxy that misses a hold can do no harm to rows, as the shard refuses its statements.
 func (a *Adoption) awaitEpoch(ctx context.Context, epoch topology.Epoch) {
-	for began := time.Now(); time.Since(began) < hearMax && sleep(ctx, hearTime/10); {
+	for began := time.Now(); time.Since(began) < hearMax && sleep.For(ctx, hearTime/10) == nil; {
 		epochs, err := a.Shardctl.Column("SHOW EPOCH", "epoch")
 		if err != nil {
 			return
@@ -147,5 +138,5 @@ func (a *Adoption) awaitEpoch(ctx context.Context, epoch topology.Epoch) {
 			break
 		}
 	}
-	sleep(ctx, hearTime)
+	_ = sleep.For(ctx, hearTime)
 }

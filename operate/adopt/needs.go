@@ -12,6 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"shardproxy/internal/sqlstate"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 )
@@ -180,7 +181,7 @@ func (s *serverNeeds) likeOld(old, now *facts, user string) {
 	if s.trouble != nil {
 		now.Settings = map[string]string{"wal_level": "logical", "max_prepared_transactions": "100"}
 	}
-	if codeOf(s.trouble) == "3D000" { // the login has worked
+	if sqlstate.Of(s.trouble) == "3D000" { // the login has worked
 		now.Roles = map[string]bool{user: true}
 	}
 	var passwords []string

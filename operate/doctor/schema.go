@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/topology/fingerprint"
 	"shardproxy/topology/inspect"
 )
@@ -63,10 +64,7 @@ func (x *examination) lasting(ctx context.Context, reference *shardVisit, others
 	if !slices.ContainsFunc(seen, func(d []fingerprint.Difference) bool { return len(d) > 0 }) {
 		return seen
 	}
-	select {
-	case <-ctx.Done():
-	case <-time.After(x.SecondLook):
-	}
+	_ = sleep.For(ctx, x.SecondLook)
 	again := x.differences(ctx, reference, others)
 	for i := range seen {
 		seen[i] = slices.DeleteFunc(seen[i], func(d fingerprint.Difference) bool { return !slices.Contains(again[i], d) })

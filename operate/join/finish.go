@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/internal/timelimit"
 	"shardproxy/shard/fence"
 	"shardproxy/topology"
@@ -158,14 +159,7 @@ func (a *addition) confirmed(ctx context.Context, epoch topology.Epoch) {
 	if err := a.Keeper.Confirmed(limited, epoch); err != nil {
 		a.Log.Debug("not all proxies have confirmed the map", "error", err)
 	}
-	sleep(ctx, inFlight)
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
+	_ = sleep.For(ctx, inFlight)
 }
 
 // raise raises the fence of the other shard to the epoch of the map in which the new shard is joining.
@@ -176,7 +170,7 @@ func (a *addition) raise(ctx context.Context, epoch topology.Epoch) error {
 		if !errors.Is(err, fence.ErrBusy) || ctx.Err() != nil {
 			return err
 		}
-		sleep(ctx, lookAgain)
+		_ = sleep.For(ctx, lookAgain)
 	}
 }
 
@@ -214,7 +208,7 @@ func (s *session) gone(ctx context.Context, sql string, list []string) error {
 		if !slices.ContainsFunc(list, func(t string) bool { return slices.Contains(now, t) }) {
 			return nil
 		}
-		sleep(ctx, lookAgain)
+		_ = sleep.For(ctx, lookAgain)
 	}
 }
 
@@ -240,7 +234,7 @@ func (a *addition) ended(ctx context.Context, writers []string) error {
 // quiet waits until the transactions that write on the other shard now have ended. Otherwise clients would have to wait for a long transaction later.
 func (a *addition) quiet(ctx context.Context) error {
 	writers, err := a.writers(ctx)
-	for until := time.Now().Add(quietTime); err == nil && len(writers) > 0 && time.Now().Before(until); sleep(ctx, 10*lookAgain) {
+	for until := time.Now().Add(quietTime); err == nil && len(writers) > 0 && time.Now().Before(until); _ = sleep.For(ctx, 10*lookAgain) {
 		var now []string
 		now, err = a.writers(ctx)
 		writers = slices.DeleteFunc(writers, func(w string) bool { return !slices.Contains(now, w) })

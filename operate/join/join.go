@@ -7,9 +7,8 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
-
 	"shardproxy/changes/publication"
+	"shardproxy/internal/sqlstate"
 	"shardproxy/internal/timelimit"
 	"shardproxy/shard/fence"
 	"shardproxy/topology"
@@ -109,7 +108,7 @@ func (a *addition) begin(ctx context.Context) (err error) {
 		return unreachable(fmt.Sprintf("the new shard %v", a.shard.Nodes[0]), err)
 	}
 	err = a.new.lock(ctx)
-	if answer := new(pgconn.PgError); errors.As(err, &answer) && answer.Code == lockNotHad {
+	if sqlstate.Is(err, lockNotHad) {
 		err = refuse(inUse, "Wait for it.", "somebody else is adding the shard %v", a.shard.Nodes[0])
 	}
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
-
+	"shardproxy/internal/sleep"
+	"shardproxy/internal/sqlstate"
 	"shardproxy/shard/fence"
 	"shardproxy/topology"
 	"shardproxy/topology/catalog"
@@ -141,7 +141,7 @@ const busyTime = 20 * time.Second
 
 // unlessBusy repeats f while it returns fence.ErrBusy, but for no longer than busyTime.
 func unlessBusy(ctx context.Context, f func() error) error {
-	for end := time.Now().Add(busyTime); ; sleep(ctx, 10*lookAgain) {
+	for end := time.Now().Add(busyTime); ; _ = sleep.For(ctx, 10*lookAgain) {
 		if err := f(); !errors.Is(err, fence.ErrBusy) || ctx.Err() != nil || time.Now().After(end) {
 			return err
 		}
@@ -193,7 +193,7 @@ func (r *restoration) close() {
 // claim takes a lock, so that only one proxy at a time brings the shard back.
 func (r *restoration) claim(ctx context.Context) error {
 	_, err := r.new.query(ctx, "SET LOCAL lock_timeout = '2s'; SELECT pg_advisory_lock(hashtextextended('shardproxy: restore shard', 0))")
-	if answer := new(pgconn.PgError); errors.As(err, &answer) && answer.Code == lockNotHad {
+	if sqlstate.Is(err, lockNotHad) {
 		return refuse(inUse, "Wait for it.", "somebody else is bringing shard %s back", r.shard.Name)
 	}
 	return err

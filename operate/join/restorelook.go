@@ -163,7 +163,7 @@ func (r *restoration) lookAtReplicas(ctx context.Context) error {
 		has, err := inspect.AskStanding(ctx, s.query)
 		s.close()
 		if err == nil && has.System == now.System && has.Position > now.Position {
-			r.tell(RestoreNewer, node.String(), -1, "this node has %d bytes of the log more: if nothing was written since, promote it instead, and make the restored server its replica", has.Position-now.Position)
+			r.tell(RestoreNewer, node.String(), -1, "this node has %d bytes of the log more: if nothing was written since, promote it instead, and make the restored server its replica", uint64(has.Position-now.Position))
 		}
 	}
 	return nil

@@ -10,6 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/rebalance/mover"
 	"shardproxy/shard/fence"
 	"shardproxy/topology"
@@ -80,7 +81,7 @@ func (r *restoration) dropStreams(ctx context.Context) error {
 		return err
 	}
 	for _, l := range left {
-		for end := time.Now().Add(slotTime); ; sleep(ctx, 10*lookAgain) {
+		for end := time.Now().Add(slotTime); ; _ = sleep.For(ctx, 10*lookAgain) {
 			if l.Kind == "replication slot" {
 				const hangUp = "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE active AND slot_name = "
 				if _, err := r.new.query(ctx, hangUp+topology.Literal(l.Name)); err != nil {

@@ -13,7 +13,7 @@ import (
 	"shardproxy/changes/publication"
 	"shardproxy/changes/slots"
 	"shardproxy/topology"
-	"shardproxy/wire/pgoutput"
+	"shardproxy/wire/wal"
 )
 
 // readers returns the consumers that need a replication slot on the new shard, by their slots on the first shard.
@@ -199,7 +199,7 @@ func (a *addition) startSlot(ctx context.Context, consumer, sql string) error {
 		return err
 	}
 	a.slots[consumer] = true
-	lsn, err := pgoutput.ParseLSN(at[0])
+	lsn, err := wal.ParseLSN(at[0])
 	if err != nil {
 		return err
 	}

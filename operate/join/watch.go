@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/topology"
 	"shardproxy/topology/catalog"
 )
@@ -16,16 +17,9 @@ const (
 // Watch takes a shard out of the map if it stays joining because the proxy that added it was killed. It runs until ctx ends. Every proxy runs it, and the
 // first one changes the map.
 func (j *Joiner) Watch(ctx context.Context) error {
-	tick := time.NewTicker(watchEvery)
-	defer tick.Stop()
 	var since time.Time
 	var was topology.Node
-	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
-		}
+	for range sleep.Ticks(ctx, watchEvery) {
 		shard := joining(j.Keeper.Snapshot())
 		switch {
 		case shard == nil:
@@ -42,6 +36,7 @@ func (j *Joiner) Watch(ctx context.Context) error {
 			}
 		}
 	}
+	return ctx.Err()
 }
 
 func joining(snap *topology.Snapshot) *topology.Shard {

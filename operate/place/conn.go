@@ -2,13 +2,13 @@ package place
 
 import (
 	"context"
-	"errors"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"shardproxy/internal/sleep"
+	"shardproxy/internal/sqlstate"
 	"shardproxy/topology"
 )
 
@@ -88,25 +88,17 @@ func patiently(ctx context.Context, limit time.Duration, step func() error) erro
 		if !contended(err) || time.Now().After(end) {
 			return err
 		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(min(5*time.Since(began), patience/2)):
+		if err := sleep.For(ctx, min(5*time.Since(began), patience/2)); err != nil {
+			return err
 		}
 	}
 }
 
-// hasCode reports whether err is an error of a server with one of some SQLSTATEs.
-func hasCode(err error, codes ...string) bool {
-	var e *pgconn.PgError
-	return errors.As(err, &e) && slices.Contains(codes, e.Code)
-}
-
 // contended reports whether a statement failed because of other transactions.
-func contended(err error) bool { return hasCode(err, "55P03", "40001", "40P01") }
+func contended(err error) bool { return sqlstate.Is(err, "55P03", "40001", "40P01") }
 
 // outdated reports whether rows were refused that may be older or newer than others in the new tables.
-func outdated(err error) bool { return contended(err) || hasCode(err, "23503", "23505", "23P01") }
+func outdated(err error) bool { return contended(err) || sqlstate.Is(err, "23503", "23505", "23P01") }
 
 // onShard has a statement run on one shard, as it is.
 func onShard(shard, sql string) string { return "/* shardproxy: shard=" + shard + " */ " + sql }

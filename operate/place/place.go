@@ -10,6 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"shardproxy/internal/sqlstate"
 	"shardproxy/topology"
 )
 
@@ -170,7 +171,7 @@ func (r *run) copyAndExchange(ctx context.Context) (err error) {
 	if r.pairs, err = r.read(ctx, r.was); err != nil {
 		return err
 	}
-	if err := r.prepare(ctx); hasCode(err, "0A000", "42501") {
+	if err := r.prepare(ctx); sqlstate.Is(err, "0A000", "42501") {
 		return &Unfit{"no copy of it can be made: " + err.Error()}
 	} else if err != nil {
 		return err

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"shardproxy/internal/sqlstate"
 	"shardproxy/shard/fence"
 	"shardproxy/topology"
 )
@@ -106,7 +107,7 @@ func (r *run) bringKeys(ctx context.Context, reader conn) error {
 			})
 			return r.refer(ctx, name, rows)
 		})
-		if err != nil && !hasCode(err, "42501") { // row level security: then the exchange brings the keys
+		if err != nil && !sqlstate.Is(err, "42501") { // row level security: then the exchange brings the keys
 			return err
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/shard/fence"
 	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
@@ -44,7 +45,7 @@ func (u *Upgrader) Upgrade(ctx context.Context, force bool) ([]globalindex.Resul
 	if err := u.raise(ctx, topology.Levels{Needed: topology.KnownLevel}); err != nil {
 		return nil, err
 	}
-	if err := sleep(ctx, u.LeaseTime); err != nil { // also if no older proxy was found: one may be cut off from gossip and catalog
+	if err := sleep.For(ctx, u.LeaseTime); err != nil { // also if no older proxy was found: one may be cut off from gossip and catalog
 		return nil, err
 	}
 	results, err := u.Build(ctx, globalindex.Every)
@@ -82,7 +83,7 @@ func (u *Upgrader) raise(ctx context.Context, to topology.Levels) error {
 	return u.onEach(ctx, func(query inspect.Query) error {
 		for end := time.Now().Add(busyTime); ; {
 			err := fence.RaiseLevels(ctx, query, to)
-			if !errors.Is(err, fence.ErrBusy) || time.Now().After(end) || sleep(ctx, busyPause) != nil {
+			if !errors.Is(err, fence.ErrBusy) || time.Now().After(end) || sleep.For(ctx, busyPause) != nil {
 				return err
 			}
 		}
@@ -97,13 +98,4 @@ func (u *Upgrader) onEach(ctx context.Context, f func(inspect.Query) error) erro
 		}
 	}
 	return nil
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(d):
-		return nil
-	}
 }

@@ -4,6 +4,8 @@ import (
 	"math"
 	"slices"
 	"time"
+
+	"shardproxy/wire/wal"
 )
 
 // historyMax bounds the remembered positions of a primary. Recent positions lie closer together than old ones, so
@@ -15,7 +17,7 @@ type history []mark
 
 type mark struct {
 	at       time.Time // before the primary was asked
-	position uint64
+	position wal.LSN
 }
 
 // add notes where the log ended at a later time than that of the last mark.
@@ -47,7 +49,7 @@ func (h *history) thin(now time.Time) {
 
 // upTo returns the last time at which the log ended at position or before it. A replica that has replayed the log up
 // to position has all that was committed by that time. It returns zero for a position before the first mark.
-func (h history) upTo(position uint64) time.Time {
+func (h history) upTo(position wal.LSN) time.Time {
 	for i := len(h) - 1; i >= 0; i-- {
 		if h[i].position <= position {
 			return h[i].at
@@ -58,7 +60,7 @@ func (h history) upTo(position uint64) time.Time {
 
 // lag estimates how far a replica that has replayed the log up to position is behind the last mark, in time and in
 // bytes.
-func (h history) lag(position uint64) (time.Duration, uint64) {
+func (h history) lag(position wal.LSN) (time.Duration, uint64) {
 	if len(h) == 0 || h[len(h)-1].position <= position {
 		return 0, 0
 	}
@@ -66,8 +68,8 @@ func (h history) lag(position uint64) (time.Duration, uint64) {
 	for i := len(h) - 2; i >= 0; i-- {
 		if from, to := h[i], h[i+1]; from.position <= position {
 			part := float64(to.position-position) / float64(to.position-from.position)
-			return last.at.Sub(to.at) + time.Duration(part*float64(to.at.Sub(from.at))), last.position - position
+			return last.at.Sub(to.at) + time.Duration(part*float64(to.at.Sub(from.at))), uint64(last.position - position)
 		}
 	}
-	return last.at.Sub(h[0].at), last.position - position
+	return last.at.Sub(h[0].at), uint64(last.position - position)
 }

@@ -3,6 +3,8 @@ package backend
 import (
 	"testing"
 	"time"
+
+	"shardproxy/wire/wal"
 )
 
 // TestHistory writes 100 bytes a second for six hours. The reported lag of a replica is never less than its true lag,
@@ -13,18 +15,18 @@ func TestHistory(t *testing.T) {
 	var h history
 	const last = 6 * 3600
 	for i := range last + 1 {
-		h.add(mark{at(i), uint64(100 * i)})
+		h.add(mark{at(i), wal.LSN(100 * i)})
 	}
 	if len(h) > historyMax {
 		t.Errorf("the history keeps %d marks, want at most %d", len(h), historyMax)
 	}
 	for _, behind := range []int{0, 1, 10, 60, 600, 3600, 5 * 3600} {
-		fresh := h.upTo(uint64(100 * (last - behind)))
+		fresh := h.upTo(wal.LSN(100 * (last - behind)))
 		told := int(at(last).Sub(fresh) / time.Second)
 		if told < behind || told > behind+behind/10+2 {
 			t.Errorf("upTo for a replica %d s behind = %d s ago, want between that and a tenth more", behind, told)
 		}
-		lag, bytes := h.lag(uint64(100 * (last - behind)))
+		lag, bytes := h.lag(wal.LSN(100 * (last - behind)))
 		if lag != time.Duration(behind)*time.Second || bytes != uint64(100*behind) {
 			t.Errorf("lag of a replica %d s behind = %v, %d bytes, want %d s, %d bytes", behind, lag, bytes, behind, 100*behind)
 		}

@@ -13,6 +13,7 @@ import (
 
 	"shardproxy/internal/durable"
 	"shardproxy/topology"
+	"shardproxy/wire/wal"
 )
 
 // rememberEvery is how much of what was seen of the shards is lost if the proxy crashes.
@@ -25,8 +26,8 @@ type remembered struct {
 	Node     string         `json:"node"`
 	System   uint64         `json:"system"`
 	Timeline uint32         `json:"timeline"`
-	Position uint64         `json:"position"`
-	Old      uint64         `json:"old"`
+	Position wal.LSN        `json:"position"`
+	Old      wal.LSN        `json:"old"`
 	Database string         `json:"database"`
 	Fence    topology.Epoch `json:"fence"`
 	Brought  topology.Epoch `json:"brought"`

@@ -10,6 +10,7 @@ import (
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 	"shardproxy/wire"
+	"shardproxy/wire/wal"
 )
 
 // A server that was restored from an older backup does not say so: it answers with the rows of that time, some of
@@ -60,17 +61,18 @@ const lifeSQL = `SELECT (pg_catalog.date_part('epoch', pg_catalog.pg_postmaster_
 
 // reach is how far the data of a database was when it was last known to be sound.
 type reach struct {
-	system, position uint64 // position: a position of the log that no crash takes back
-	timeline         uint32
-	database         string
+	system   uint64
+	position wal.LSN // a position of the log that no crash takes back
+	timeline uint32
+	database string
 	Proof
 	aging
 }
 
 // aging remembers a log position that the database reached at least lossTime ago.
 type aging struct {
-	old   uint64
-	later uint64    // the next value of old
+	old   wal.LSN
+	later wal.LSN   // the next value of old
 	since time.Time // when later was noted
 }
 
@@ -124,7 +126,7 @@ func (r *reach) older(now *reach, same bool) string {
 	case now.Brought < r.Brought:
 		return fmt.Sprintf("it does not know that it was brought back at epoch %d", r.Brought)
 	case now.position < least:
-		return fmt.Sprintf("its log ends at %s, and was at %s", lsn(now.position), lsn(least))
+		return fmt.Sprintf("its log ends at %s, and was at %s", now.position, least)
 	case now.timeline != r.timeline:
 		return ""
 	case r.database != "" && now.database != r.database:
@@ -134,8 +136,6 @@ func (r *reach) older(now *reach, same bool) string {
 	}
 	return ""
 }
-
-func lsn(position uint64) string { return fmt.Sprintf("%X/%X", position>>32, uint32(position)) }
 
 // prove asks a node over a new connection whether its database is sound, and returns a *RestoredError if it is not. A
 // database that does not answer the questions counts as sound. So does a replica, because its data is compared with

@@ -16,6 +16,7 @@ import (
 	"shardproxy/internal/pgtest"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
+	"shardproxy/wire/wal"
 )
 
 // backup stops a server, copies its folder, starts it again, and returns the folder of the copy.
@@ -103,8 +104,8 @@ func TestRestoredShards(t *testing.T) {
 			s := w.Shard(&snap.Shards[0])
 			seen := func() { // seen waits until the watch has seen all that the server has in its log.
 				t.Helper()
-				var least uint64
-				if err := a.Connect(t, "postgres").QueryRow(t.Context(), "SELECT pg_current_wal_flush_lsn() - '0/0'").Scan(&least); err != nil {
+				var least wal.LSN
+				if err := a.Connect(t, "postgres").QueryRow(t.Context(), "SELECT pg_current_wal_flush_lsn() - '0/0'").Scan((*uint64)(&least)); err != nil {
 					t.Fatal(err)
 				}
 				for end := time.Now().Add(time.Minute); ; {
@@ -188,7 +189,7 @@ func TestFailoverBehindOneAddress(t *testing.T) {
 			}
 		}
 	}
-	first := uint64(0)
+	first := wal.LSN(0)
 	seen("the server", func(r *reach) bool { first = r.position; return first > 0 })
 	a.Exec(t, "postgres", "CREATE TABLE lost_too AS SELECT generate_series(1, 100000)")
 	seen("what will be lost", func(r *reach) bool { return r.position > first })

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/cluster/drift"
 	"shardproxy/proxy/transaction"
@@ -85,10 +86,8 @@ func (s *Cluster) Start(ctx context.Context) error {
 			return nil
 		}
 		s.Config.Log.Warn("no shard answers yet", "error", err)
-		select {
-		case <-ctx.Done():
+		if sleep.For(ctx, time.Second) != nil {
 			return fmt.Errorf("reading the schema: %w", err)
-		case <-time.After(time.Second):
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/proxy/backend"
 	"shardproxy/shard/fence"
 	"shardproxy/topology"
@@ -104,14 +105,7 @@ func (k *SchemaKeeper) Changed() {
 
 // run tries again what publish and changed could not put in force, and reads all some time after changes, until ctx ends.
 func (k *SchemaKeeper) run(ctx context.Context) {
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	for range sleep.Ticks(ctx, time.Second) {
 		limited, cancel := context.WithTimeout(ctx, backend.ServiceTime)
 		k.mu.Lock()
 		k.adoptLocked(limited)

@@ -5,6 +5,8 @@ import (
 	"math"
 	"runtime"
 	"time"
+
+	"shardproxy/internal/sleep"
 )
 
 const (
@@ -26,16 +28,10 @@ type sweeper struct {
 // Sweep drops what the shared caches no longer need, until ctx ends. All of it can be made again, and sessions keep what they hold.
 func (s *Cluster) Sweep(ctx context.Context) error {
 	sweep := sweeper{Cluster: s}
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
-			sweep.look(s.Snapshot().Schema.Version)
-		}
+	for range sleep.Ticks(ctx, time.Second) {
+		sweep.look(s.Snapshot().Schema.Version)
 	}
+	return ctx.Err()
 }
 
 func (s *sweeper) look(schema uint64) {

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
@@ -97,16 +98,9 @@ func (h *TableHold) Renew(ctx context.Context, hold topology.TableHold) error {
 // keep renews the hold until ctx ends.
 func (h *TableHold) keep(ctx context.Context) {
 	defer close(h.done)
-	tick := time.NewTicker(topology.TableHoldTime / 4)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-			if !h.Rests.Load() {
-				_ = h.Renew(ctx, 0)
-			}
+	for range sleep.Ticks(ctx, topology.TableHoldTime/4) {
+		if !h.Rests.Load() {
+			_ = h.Renew(ctx, 0)
 		}
 	}
 }
@@ -147,10 +141,7 @@ func (h *TableHold) End(log *slog.Logger) {
 			return
 		}
 		log.Warn("statements still wait for a table whose rows were to get another place", "table", h.table, "error", err)
-		select {
-		case <-ctx.Done():
-		case <-time.After(topology.HoldTime / 5):
-		}
+		_ = sleep.For(ctx, topology.HoldTime/5)
 	}
 }
 
@@ -184,15 +175,8 @@ func (s *Cluster) NewHoldWatch() *HoldWatch { return &HoldWatch{cluster: s} }
 
 // run ends holds that are not renewed any more, until ctx ends.
 func (w *HoldWatch) run(ctx context.Context) {
-	tick := time.NewTicker(topology.HoldTime)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-			w.EndStale(ctx, time.Now())
-		}
+	for range sleep.Ticks(ctx, topology.HoldTime) {
+		w.EndStale(ctx, time.Now())
 	}
 }
 

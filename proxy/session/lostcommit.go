@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/proxy/transaction"
 	"shardproxy/router"
 	"shardproxy/wire"
@@ -40,10 +41,8 @@ func (s *Control) lookUpCommit(ctx context.Context, lost *LaneError, tx transact
 	defer end()
 	is, err := s.Cluster.Decisions.FateOf(ctx, s.Cluster.Snapshot(), lost.Shard, tx, gid)
 	for is == transaction.Open && ctx.Err() == nil {
-		select {
-		case <-time.After(lookUpEvery):
+		if sleep.For(ctx, lookUpEvery) == nil {
 			is, err = s.Cluster.Decisions.FateOf(ctx, s.Cluster.Snapshot(), lost.Shard, tx, gid)
-		case <-ctx.Done():
 		}
 	}
 	s.Logger().Warn("the answer to COMMIT was lost", "shard", lost.Shard, "committed", is == transaction.Committed, "rolled back", is == transaction.Aborted, "error", err)

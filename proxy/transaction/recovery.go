@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/proxy/backend"
 	"shardproxy/topology"
 )
@@ -53,14 +54,8 @@ func (r *Recovery) Run(ctx context.Context) error {
 
 // recover looks at the shards that this proxy has worked with, in turn.
 func (r *Recovery) recover(ctx context.Context) {
-	tick := time.NewTicker(recoverEvery)
-	defer tick.Stop()
-	for next := 0; ; {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	next := 0
+	for range sleep.Ticks(ctx, recoverEvery) {
 		snap := r.Snapshot()
 		shards := r.used(snap)
 		r.seen.keep(shards)

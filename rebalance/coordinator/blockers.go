@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/rebalance"
 	"shardproxy/rebalance/mover"
 	"shardproxy/topology"
@@ -54,10 +55,8 @@ func (s *side) blockers(ctx context.Context) (names []string, err error) {
 		if !first || len(names) == len(rows) {
 			return names, nil
 		}
-		select {
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		case <-time.After(longTransaction):
+		if err := sleep.For(ctx, longTransaction); err != nil {
+			return nil, err
 		}
 	}
 }
@@ -150,10 +149,8 @@ func (w *worker) moversRest(ctx context.Context) error {
 		if time.Now().After(deadline) {
 			return fmt.Errorf("the cutover waits for %s", busy)
 		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(rebalance.CutoverPause):
+		if err := sleep.For(ctx, rebalance.CutoverPause); err != nil {
+			return err
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/rebalance"
 	"shardproxy/rebalance/mover"
 	"shardproxy/shard/fence"
@@ -231,10 +232,8 @@ func patiently(ctx context.Context, f func() error) error {
 		if !errors.Is(err, fence.ErrBusy) || tries == 0 {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if sleep.For(ctx, rebalance.RetryPause) != nil {
 			return err
-		case <-time.After(rebalance.RetryPause):
 		}
 	}
 }
@@ -326,10 +325,7 @@ func (w *worker) announce(ctx context.Context, m *rebalance.Move) error {
 		}
 	}
 	w.known(ctx, 2*time.Second)
-	select { // time for statements that were planned with the map before: proxies only wait for these during a hold
-	case <-ctx.Done():
-	case <-time.After(250 * time.Millisecond):
-	}
+	_ = sleep.For(ctx, 250*time.Millisecond) // time for statements that were planned with the map before: proxies only wait for these during a hold
 	states, err := w.mapped(ctx)
 	for at := range rebalance.Side(2) {
 		if err == nil {
@@ -376,12 +372,7 @@ func (w *worker) waiting(ctx context.Context, at rebalance.Side, slot func() err
 	defer cancel()
 	there := w.there
 	looking.Go(func() {
-		for {
-			select {
-			case <-ctx.Done():
-				return
-			case <-time.After(watchEvery):
-			}
+		for sleep.For(ctx, watchEvery) == nil {
 			found, err := there.Blockers(ctx, mover.Side(at), watchEvery)
 			if err != nil {
 				w.log.Debug("what a replication slot waits for cannot be seen", "side", at, "error", err)

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/rebalance"
 	"shardproxy/topology"
 	"shardproxy/topology/catalog"
@@ -87,10 +88,7 @@ func (c *Coordinator) Run(ctx context.Context) error {
 		if errors.As(err, &held) {
 			pause = min(max(held.For, lookAgain), leaseTime)
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(pause):
-		}
+		_ = sleep.For(ctx, pause)
 	}
 	return ctx.Err()
 }
@@ -129,10 +127,8 @@ func (c *Coordinator) upToDate(ctx context.Context) error {
 		if err == nil {
 			c.cfg.Keeper.Behind(epoch)
 		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(rebalance.CutoverPause):
+		if err := sleep.For(ctx, rebalance.CutoverPause); err != nil {
+			return err
 		}
 	}
 }
@@ -141,10 +137,8 @@ func (c *Coordinator) upToDate(ctx context.Context) error {
 func (c *Coordinator) renew(ctx context.Context, lease catalog.Lease, asked time.Time) error {
 	for {
 		until := asked.Add(leaseTime - leaseMargin)
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(min(leaseRenew, time.Until(until))):
+		if err := sleep.For(ctx, min(leaseRenew, time.Until(until))); err != nil {
+			return err
 		}
 		attempt, cancel := context.WithDeadline(ctx, until)
 		now := time.Now()
@@ -329,10 +323,8 @@ func (c *Coordinator) quiet(ctx context.Context, id rebalance.MoveID) error {
 // claim waits until no move other than id is in its cutover. Unless who is 0, it notes that who is in its cutover now.
 func (c *Coordinator) claim(ctx context.Context, id, who rebalance.MoveID) error {
 	for !c.free(id, who) {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(rebalance.CutoverPause):
+		if err := sleep.For(ctx, rebalance.CutoverPause); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/rebalance"
 	"shardproxy/rebalance/mover"
 )
@@ -49,10 +50,8 @@ const copyWorkers = 2
 // mayWork waits while the copy is suspended, and while another move is in its cutover: the lock of a copy would keep the change of the fence waiting.
 func (w *worker) mayWork(ctx context.Context) error {
 	for w.suspended.Load() {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(lookAgain):
+		if err := sleep.For(ctx, lookAgain); err != nil {
+			return err
 		}
 	}
 	return w.c.quiet(ctx, w.of.ID)
@@ -77,10 +76,8 @@ func (w *worker) whileLagging(ctx context.Context) error {
 		}
 		text := fmt.Sprintf("replica %s of shard %s is %.1f MB behind", name, w.of.Target, float64(behind)/1e6)
 		w.lagging.Store(&text)
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(lagAgain):
+		if err := sleep.For(ctx, lagAgain); err != nil {
+			return err
 		}
 	}
 }

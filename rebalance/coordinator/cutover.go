@@ -212,7 +212,7 @@ func (w *worker) widen(ctx context.Context, m *rebalance.Move, e rebalance.Widen
 	var done rebalance.Done
 	if e.Side == m.To() && m.State == rebalance.Opened {
 		var err error
-		after := mark.Mark{Kind: mark.After, LSN: mover.LSN(m.L), Epoch: w.c.cfg.Keeper.Snapshot().Epoch, Shards: []string{m.Shard(m.From())}}
+		after := mark.Mark{Kind: mark.After, LSN: m.L, Epoch: w.c.cfg.Keeper.Snapshot().Epoch, Shards: []string{m.Shard(m.From())}}
 		// The commit of the fence flushes the mark.
 		if done.LSN, err = w.on(e.Side).lsn(ctx, "SET LOCAL synchronous_commit = off; "+after.SQL()+"; SELECT pg_catalog.pg_current_wal_flush_lsn()"); err != nil {
 			return done, err

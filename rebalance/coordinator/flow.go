@@ -5,8 +5,10 @@ import (
 	"errors"
 	"time"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/rebalance"
 	"shardproxy/rebalance/mover"
+	"shardproxy/wire/wal"
 )
 
 // flow is a stream that runs beside the tasks of a move, from one stage to the next.
@@ -27,7 +29,7 @@ func (f *flow) ended() bool {
 	}
 }
 
-func (f *flow) catchUp(ctx context.Context, lsn rebalance.LSN) error {
+func (f *flow) catchUp(ctx context.Context, lsn wal.LSN) error {
 	if f == nil {
 		return errors.New("there is no stream")
 	}
@@ -40,7 +42,7 @@ func (f *flow) catchUp(ctx context.Context, lsn rebalance.LSN) error {
 		case <-ctx.Done():
 		}
 	}()
-	return f.stream.CatchUp(ctx, mover.LSN(lsn))
+	return f.stream.CatchUp(ctx, lsn)
 }
 
 // recovers waits until the stream has applied what its source has written so far. It returns false if the stream ends first.
@@ -86,7 +88,7 @@ func (r *runner) stream(ctx context.Context, e rebalance.Stream) {
 		}
 		lsn, err := m.SourceLSN(ctx)
 		if err == nil {
-			err = f.catchUp(ctx, rebalance.LSN(lsn))
+			err = f.catchUp(ctx, lsn)
 		}
 		return rebalance.Done{}, err
 	})
@@ -107,7 +109,7 @@ func (r *runner) startFlow(ctx context.Context, e rebalance.Stream, m *mover.Mov
 	f := &flow{stream: m.NewStream(mover.StreamOptions{}), mover: m, cancel: cancel, over: make(chan struct{}), done: make(chan struct{})}
 	r.flow = f
 	r.streaming.Store(f.stream)
-	guard, opened, first, began := r.m.Guard(0), mover.LSN(r.m.OpenedAt), e.Back && !r.m.Reverse, time.Now()
+	guard, opened, first, began := r.m.Guard(0), r.m.OpenedAt, e.Back && !r.m.Reverse, time.Now()
 	go func() {
 		defer close(f.done)
 		defer cancel()
@@ -123,10 +125,8 @@ func (r *runner) startFlow(ctx context.Context, e rebalance.Stream, m *mover.Mov
 			return
 		}
 		if e.Back && !mover.Permanent(err) { // the move asks for it again at once
-			select {
-			case <-flowing.Done():
+			if sleep.For(flowing, streamPause-time.Since(began)) != nil {
 				return
-			case <-time.After(streamPause - time.Since(began)):
 			}
 		}
 		text := "it has ended"

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/rebalance"
 	"shardproxy/topology/inspect"
 )
@@ -51,12 +52,7 @@ func (w *worker) look(ctx context.Context, m *rebalance.Move, at rebalance.Side)
 
 // watch looks at both sides until ctx ends.
 func (r *runner) watch(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(watchEvery):
-		}
+	for sleep.For(ctx, watchEvery) == nil {
 		for at := range rebalance.Side(2) {
 			if err := r.worker.glance(ctx, at); err != nil {
 				r.log.Debug("a shard of a move cannot be looked at", "side", at, "error", err)

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/rebalance"
 	"shardproxy/rebalance/mover"
 	"shardproxy/shard/fence"
@@ -245,10 +246,8 @@ func (r *runner) journal(ctx context.Context) error {
 			return err
 		}
 		r.log.Warn("the journal of moves cannot be written", "error", err)
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(rebalance.RetryPause):
+		if err := sleep.For(ctx, rebalance.RetryPause); err != nil {
+			return err
 		}
 	}
 }

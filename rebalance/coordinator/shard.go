@@ -11,7 +11,7 @@ import (
 	"shardproxy/shard/fence"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
-	"shardproxy/wire/pgoutput"
+	"shardproxy/wire/wal"
 )
 
 // side is one shard of a move, with a connection for its fence. The connection is opened before clients wait.
@@ -63,13 +63,12 @@ func (s *side) query(ctx context.Context, sql string) (rows [][]string, err erro
 }
 
 // lsn runs a query whose result is a position in the log.
-func (s *side) lsn(ctx context.Context, sql string) (rebalance.LSN, error) {
+func (s *side) lsn(ctx context.Context, sql string) (wal.LSN, error) {
 	rows, err := s.query(ctx, sql)
 	if err != nil {
 		return 0, fmt.Errorf("the log of shard %s: %w", s.name, err)
 	}
-	lsn, err := pgoutput.ParseLSN(rows[0][0])
-	return rebalance.LSN(lsn), err
+	return wal.ParseLSN(rows[0][0])
 }
 
 // on returns the shard of a side.

@@ -158,7 +158,7 @@ func (w *worker) compareAgain(ctx context.Context, m *rebalance.Move) ([]mover.T
 	if m.Reverse {
 		opened = m.ReopenedAt
 	}
-	if err := back.StartAt(ctx, mover.LSN(opened)); err != nil {
+	if err := back.StartAt(ctx, opened); err != nil {
 		return nil, err
 	}
 	if err := back.NewStream(mover.StreamOptions{StopAt: snapshot.LSN}).Run(ctx); err != nil {

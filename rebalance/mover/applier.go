@@ -9,6 +9,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"shardproxy/internal/sqlstate"
+	"shardproxy/wire/wal"
 )
 
 const (
@@ -53,7 +56,7 @@ type applier struct {
 	inTransaction bool
 	changes       int
 	bytes         int
-	durable       LSN // as stored in the progress row
+	durable       wal.LSN // as stored in the progress row
 }
 
 // expectation says what the result of a statement must be.
@@ -67,7 +70,7 @@ type expectation struct {
 // place says where in the stream a change is.
 type place struct {
 	table int
-	lsn   LSN
+	lsn   wal.LSN
 }
 
 // errMissed says that an update found no row.
@@ -176,7 +179,7 @@ func (a *applier) drain(keep int) error {
 		expect := a.expected[0]
 		a.expected = slices.Delete(a.expected, 0, 1)
 		err := a.result(expect)
-		if expect.of.lsn != 0 && code(err) == "23505" {
+		if expect.of.lsn != 0 && sqlstate.Of(err) == "23505" {
 			err = errMet{expect.of, err}
 		}
 		if err != nil {
@@ -215,7 +218,7 @@ func (a *applier) result(expect expectation) error {
 }
 
 // commit stores lsn, the position that the target has then reached, and commits the transaction. It returns when that is durable.
-func (a *applier) commit(ctx context.Context, lsn LSN) error {
+func (a *applier) commit(ctx context.Context, lsn wal.LSN) error {
 	a.begin()
 	if err := a.drain(0); err != nil {
 		return err

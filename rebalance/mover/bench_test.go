@@ -69,12 +69,12 @@ func plainCopy(b *testing.B, w *world) int64 {
 	if err != nil {
 		b.Fatal(err)
 	}
-	defer closeWriter(source)
+	defer closeSession(source.PgConn())
 	target, err := w.m.connect(b.Context(), Target)
 	if err != nil {
 		b.Fatal(err)
 	}
-	defer closeWriter(target)
+	defer closeSession(target.PgConn())
 	r, p := io.Pipe()
 	c := &counter{Writer: p}
 	go func() {

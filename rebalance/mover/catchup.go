@@ -8,12 +8,14 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"golang.org/x/sync/errgroup"
+
+	"shardproxy/wire/wal"
 )
 
 // CatchUp waits until the target has all transactions that the source committed before lsn (see SourceLSN). Then it checks that nobody has changed
 // the definition of the moving tables, because the stream does not contain DDL, such as DROP TABLE of a partition. It may be called before Run. If
 // the stream has ended, it returns the stream's error at once.
-func (s *Stream) CatchUp(ctx context.Context, lsn LSN) error {
+func (s *Stream) CatchUp(ctx context.Context, lsn wal.LSN) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error {
 		err := s.watch.check(ctx)
@@ -31,7 +33,7 @@ func (s *Stream) CatchUp(ctx context.Context, lsn LSN) error {
 
 var errNotRunning = errors.New("the stream does not run")
 
-func (s *Stream) await(ctx context.Context, lsn LSN) error {
+func (s *Stream) await(ctx context.Context, lsn wal.LSN) error {
 	for {
 		s.mu.Lock()
 		next, ended := s.progress, s.ended

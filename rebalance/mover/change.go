@@ -5,6 +5,7 @@ import (
 
 	"shardproxy/topology"
 	"shardproxy/wire/pgoutput"
+	"shardproxy/wire/wal"
 )
 
 // changeKind says what the applier must do on the target.
@@ -27,7 +28,7 @@ const (
 // change is one step for the applier. Values are in PostgreSQL's text form.
 type change struct {
 	kind     changeKind
-	lsn      LSN              // of commitAt and position: that position; of others: that of their transaction's commit record
+	lsn      wal.LSN          // of commitAt and position: that position; of others: that of their transaction's commit record
 	xid      uint32           // the transaction on the source
 	table    *tracked         // none for commitAt and position
 	values   []pgoutput.Datum // the new row, in the order of table.stored
@@ -194,7 +195,7 @@ func (r *relation) keyOf(tuple []pgoutput.Datum, kind byte) *pgoutput.Datum {
 }
 
 // changes turns a row message into the changes for the target: none, one or two.
-func (r *relation) changes(m pgoutput.Row, moving ranges, at LSN) (list []change, err error) {
+func (r *relation) changes(m pgoutput.Row, moving ranges, at wal.LSN) (list []change, err error) {
 	oldKey, newKey := r.keyOf(m.Old, m.OldKind), r.keyOf(m.New, 'N')
 	switch m.Kind {
 	case 'I':
@@ -237,12 +238,12 @@ func (r *relation) changes(m pgoutput.Row, moving ranges, at LSN) (list []change
 	return r.update(m, was, is, at)
 }
 
-func (r *relation) insert(tuple []pgoutput.Datum, at LSN) ([]change, error) {
+func (r *relation) insert(tuple []pgoutput.Datum, at wal.LSN) ([]change, error) {
 	row, size, err := r.row(tuple)
 	return []change{{kind: insertRow, lsn: at, table: r.tracked, values: row, size: size + changeOverhead}}, err
 }
 
-func (r *relation) delete(tuple []pgoutput.Datum, at LSN) ([]change, error) {
+func (r *relation) delete(tuple []pgoutput.Datum, at wal.LSN) ([]change, error) {
 	row, size, err := r.row(tuple)
 	if err != nil {
 		return nil, err
@@ -251,7 +252,7 @@ func (r *relation) delete(tuple []pgoutput.Datum, at LSN) ([]change, error) {
 }
 
 // update returns the changes for an UPDATE of a row that is, or may be, in the ranges.
-func (r *relation) update(m pgoutput.Row, was, is membership, at LSN) ([]change, error) {
+func (r *relation) update(m pgoutput.Row, was, is membership, at wal.LSN) ([]change, error) {
 	row, size, err := r.row(m.New)
 	if err != nil {
 		return nil, err

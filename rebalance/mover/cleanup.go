@@ -7,6 +7,9 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"shardproxy/internal/sleep"
+	"shardproxy/internal/sqlstate"
 )
 
 const (
@@ -33,7 +36,7 @@ func (m *Mover) Cleanup(ctx context.Context, side Side, options CleanupOptions) 
 	if err != nil {
 		return err
 	}
-	defer closeWriter(conn)
+	defer closeSession(conn.PgConn())
 	if side == Target {
 		if err := m.claim(ctx, conn); err != nil {
 			return err
@@ -175,11 +178,11 @@ func (c *cleaner) delete(ctx context.Context, sql string) (n int64, err error) {
 			n = tag.RowsAffected()
 			return err
 		})
-		if code(err) != "40P01" {
+		if sqlstate.Of(err) != "40P01" {
 			return n, err
 		}
-		if err := pause(ctx, time.Duration(attempt+1)*50*time.Millisecond); err != nil {
-			return 0, err
+		if sleep.For(ctx, time.Duration(attempt+1)*50*time.Millisecond) != nil {
+			return 0, context.Cause(ctx)
 		}
 	}
 	return n, err

@@ -54,7 +54,7 @@ func (m *Mover) Copy(ctx context.Context, snapshot *Snapshot, options CopyOption
 	if err != nil {
 		return err
 	}
-	defer closeWriter(target)
+	defer closeSession(target.PgConn())
 	if err := m.claim(ctx, target); err != nil {
 		return err
 	}

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"shardproxy/internal/sleep"
 )
 
 // apartPatience is how long a copy waits until other rows on the target have given up unique values. Then the copy fails and begins anew.
@@ -40,7 +42,7 @@ func (c *copier) copyApart(ctx context.Context, target *pgx.Conn, one chunk, met
 	if err != nil {
 		return err
 	}
-	defer closeWriter(source)
+	defer closeSession(source.PgConn())
 	a.source = source
 	if err := a.prepare(ctx); err != nil {
 		return err
@@ -54,8 +56,8 @@ func (c *copier) copyApart(ctx context.Context, target *pgx.Conn, one chunk, met
 		if _, err := target.Exec(ctx, "ROLLBACK"); err != nil {
 			return err
 		}
-		if err := pause(ctx, wait); err != nil {
-			return err
+		if sleep.For(ctx, wait) != nil {
+			return context.Cause(ctx)
 		}
 	}
 }

@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5"
+
+	"shardproxy/internal/sqlstate"
 )
 
 // copyBuffer is the size of the buffer between the two connections, in bytes. PostgreSQL sends each row by itself, and the buffer collects them.
@@ -27,14 +29,14 @@ func (c *copier) work(ctx context.Context, next func() (chunk, bool)) error {
 	}
 	defer func() {
 		if source != nil {
-			closeWriter(source)
+			closeSession(source.PgConn())
 		}
 	}()
 	target, _, err := c.mover.writer(ctx, Target)
 	if err != nil {
 		return err
 	}
-	defer closeWriter(target)
+	defer closeSession(target.PgConn())
 	if err := c.mover.join(ctx, target); err != nil {
 		return err
 	}
@@ -49,9 +51,9 @@ func (c *copier) work(ctx context.Context, next func() (chunk, bool)) error {
 			}
 		}
 		err := c.copyChunk(ctx, source, target, one)
-		if code(err) == "23505" && (c.replica || !c.shape.refersTo(one.table.TableName)) {
+		if sqlstate.Of(err) == "23505" && (c.replica || !c.shape.refersTo(one.table.TableName)) {
 			if err = c.copyApart(ctx, target, one, err); err == nil {
-				closeWriter(source) // the source was interrupted while it sent rows
+				closeSession(source.PgConn()) // the source was interrupted while it sent rows
 				source, err = c.reader(ctx)
 			}
 		}
@@ -73,7 +75,7 @@ func (c *copier) reader(ctx context.Context) (*pgx.Conn, error) {
 	}
 	open := "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET TRANSACTION SNAPSHOT " + literal(c.snapshot.name)
 	if _, err := source.PgConn().Exec(ctx, open).ReadAll(); err != nil {
-		closeWriter(source)
+		closeSession(source.PgConn())
 		return nil, fmt.Errorf("taking the snapshot: %w", ended(ctx, err))
 	}
 	return source, nil
@@ -128,7 +130,7 @@ func (c *copier) pipe(ctx context.Context, source, target *pgx.Conn, one chunk, 
 		cancel(err) // ends the other side, with the error of the target as the reason
 	}
 	_ = out.CloseWithError(err)
-	if sentErr := <-sent; sentErr != nil && (err == nil || code(err) == "57014") {
+	if sentErr := <-sent; sentErr != nil && (err == nil || sqlstate.Of(err) == "57014") {
 		err = sentErr
 	}
 	return tag.RowsAffected(), err

@@ -6,8 +6,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/jackc/pgx/v5/pgconn"
-
+	"shardproxy/internal/sqlstate"
 	"shardproxy/topology"
 )
 
@@ -65,29 +64,21 @@ func Permanent(err error) bool {
 	case errors.Is(err, ErrNotPrepared), errors.Is(err, ErrSlotLost), errors.Is(err, ErrSlotAhead), errors.Is(err, ErrTakenOver), errors.Is(err, ErrOwned):
 		return true
 	}
-	var pg *pgconn.PgError
-	if !errors.As(err, &pg) || len(pg.Code) != 5 {
+	code := sqlstate.Of(err)
+	if len(code) != 5 {
 		return false
 	}
-	if pg.Code == "25006" { // a replica refuses writes: soon it or another node will be the primary
+	if code == "25006" { // a replica refuses writes: soon it or another node will be the primary
 		return false
 	}
 	// These classes go away by themselves: connection, resources, operator intervention, locks, serialization.
-	switch class := pg.Code[:2]; class {
+	switch class := code[:2]; class {
 	case "08", "53", "55", "57", "58", "40":
 		return false
 	case "28": // wrong password or role: an operator may correct it, but not within seconds
 		return true
 	}
-	return !strings.HasPrefix(pg.Code, "XX")
-}
-
-func code(err error) string {
-	var pg *pgconn.PgError
-	if errors.As(err, &pg) {
-		return pg.Code
-	}
-	return ""
+	return !strings.HasPrefix(code, "XX")
 }
 
 // ended returns the error of ctx if that is the reason for err, else err.

@@ -26,7 +26,7 @@ func (f *fetcher) connect(ctx context.Context) (err error) {
 
 func (f *fetcher) close() {
 	if f.conn != nil {
-		closeWriter(f.conn)
+		closeSession(f.conn.PgConn())
 		f.conn = nil
 	}
 }

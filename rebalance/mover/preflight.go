@@ -122,7 +122,7 @@ func (m *Mover) Preflight(ctx context.Context, options PreflightOptions) (*Repor
 		if err != nil {
 			return nil, err
 		}
-		defer closeWriter(conn)
+		defer closeSession(conn.PgConn())
 		p.conn[side], p.report.Replica[side] = conn, replica
 		for _, step := range []func(context.Context, Side) error{p.server, p.rights, p.blockers, p.tables} {
 			if err := step(ctx, side); err != nil {

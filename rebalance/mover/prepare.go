@@ -10,9 +10,12 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"shardproxy/internal/sleep"
+	"shardproxy/internal/sqlstate"
 	"shardproxy/internal/timelimit"
 	"shardproxy/topology"
-	"shardproxy/wire/pgoutput"
+	"shardproxy/wire/replication"
+	"shardproxy/wire/wal"
 )
 
 // slotPatience is how long Drop waits until a slot is not in use any more. The server's sender may use it for a while after the receiver has gone.
@@ -21,20 +24,13 @@ const slotPatience = 10 * time.Second
 // Snapshot is the state of the source at which the slot's stream begins. It lives as long as its connection: Close it
 // when the copy is done.
 type Snapshot struct {
-	LSN  LSN
+	LSN  wal.LSN
 	name string
 	conn *pgconn.PgConn
 }
 
 // Close ends the snapshot.
-func (s *Snapshot) Close() { closeReplication(s.conn) }
-
-// closeReplication closes a connection without waiting for a server that does not read.
-func closeReplication(conn *pgconn.PgConn) {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-	defer cancel()
-	_ = conn.Close(ctx)
-}
+func (s *Snapshot) Close() { closeSession(s.conn) }
 
 // Prepare makes the publication and the replication slot on the source, and the progress row on the target. It first removes those of an
 // earlier attempt. To make the slot, PostgreSQL waits until all transactions have ended that have written in any database of the source
@@ -45,7 +41,7 @@ func (m *Mover) Prepare(ctx context.Context) (*Snapshot, error) {
 
 // PrepareStream is Prepare for a stream without a copy. The stream begins at the position that PrepareStream returns. It is used for the way
 // back of a move, some time before the cutover.
-func (m *Mover) PrepareStream(ctx context.Context) (LSN, error) {
+func (m *Mover) PrepareStream(ctx context.Context) (wal.LSN, error) {
 	s, err := m.prepare(ctx, true)
 	if err != nil {
 		return 0, err
@@ -137,17 +133,16 @@ func (m *Mover) createSlot(ctx context.Context) (*Snapshot, error) {
 	if err != nil {
 		return nil, err
 	}
-	// All versions from 10 on understand this form.
-	results, err := conn.Exec(ctx, fmt.Sprintf("CREATE_REPLICATION_SLOT %s LOGICAL pgoutput EXPORT_SNAPSHOT", m.name)).ReadAll()
+	results, err := conn.Exec(ctx, replication.Slot{Name: m.name, Snapshot: replication.ExportSnapshot}.CreateSQL()).ReadAll()
 	if err == nil && (len(results) != 1 || len(results[0].Rows) != 1 || len(results[0].Rows[0]) < 3) {
 		err = errors.New("the answer is not that of CREATE_REPLICATION_SLOT")
 	}
-	var lsn LSN
+	var lsn wal.LSN
 	if err == nil {
-		lsn, err = pgoutput.ParseLSN(string(results[0].Rows[0][1]))
+		lsn, err = wal.ParseLSN(string(results[0].Rows[0][1]))
 	}
 	if err != nil {
-		closeReplication(conn)
+		closeSession(conn)
 		return nil, fmt.Errorf("creating replication slot %s: %w", m.name, err)
 	}
 	return &Snapshot{LSN: lsn, name: string(results[0].Rows[0][2]), conn: conn}, nil
@@ -155,7 +150,7 @@ func (m *Mover) createSlot(ctx context.Context) (*Snapshot, error) {
 
 // StartAt makes the stream leave out the transactions before lsn, a position of its source. It is for the way back of a
 // move: until the target got the ranges, only the mover wrote there.
-func (m *Mover) StartAt(ctx context.Context, lsn LSN) error {
+func (m *Mover) StartAt(ctx context.Context, lsn wal.LSN) error {
 	target, err := m.connect(ctx, Target)
 	if err != nil {
 		return err
@@ -166,7 +161,7 @@ func (m *Mover) StartAt(ctx context.Context, lsn LSN) error {
 	}
 	const set = "UPDATE shardproxy.progress SET lsn = greatest(lsn, $2::text::pg_lsn), updated_at = now() WHERE name = $1"
 	tag, err := target.Exec(ctx, set, m.name, lsn.String())
-	if err == nil && tag.RowsAffected() == 0 || code(err) == "42P01" {
+	if err == nil && tag.RowsAffected() == 0 || sqlstate.Of(err) == "42P01" {
 		return ErrNotPrepared
 	}
 	return err
@@ -193,7 +188,7 @@ func (m *Mover) DropSide(ctx context.Context, side Side) error {
 	if err := m.claim(ctx, conn); err != nil {
 		return err
 	}
-	if _, err := conn.Exec(ctx, "DELETE FROM shardproxy.progress WHERE name = $1", m.name); err != nil && code(err) != "42P01" {
+	if _, err := conn.Exec(ctx, "DELETE FROM shardproxy.progress WHERE name = $1", m.name); err != nil && sqlstate.Of(err) != "42P01" {
 		return fmt.Errorf("removing the progress: %w", err)
 	}
 	return nil
@@ -207,14 +202,14 @@ func (m *Mover) dropSource(ctx context.Context, source *pgx.Conn) error {
 			return fmt.Errorf("ending the stream of %s: %w", m.name, ended(ctx, err))
 		}
 		_, err := source.Exec(ctx, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1", m.name)
-		if err == nil || code(err) == "42704" { // another session has just dropped it
+		if err == nil || sqlstate.Of(err) == "42704" { // another session has just dropped it
 			break
 		}
-		if code(err) != "55006" {
+		if sqlstate.Of(err) != "55006" {
 			return fmt.Errorf("dropping replication slot %s: %w", m.name, ended(ctx, err))
 		}
-		if err := pause(ctx, 20*time.Millisecond); err != nil {
-			return err
+		if sleep.For(ctx, 20*time.Millisecond) != nil {
+			return context.Cause(ctx)
 		}
 	}
 	if _, err := source.Exec(ctx, "DROP PUBLICATION IF EXISTS "+quote(m.name)); err != nil {

@@ -9,15 +9,16 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"shardproxy/wire/pgoutput"
+	"shardproxy/internal/sqlstate"
+	"shardproxy/wire/wal"
 )
 
 // progress is the row of the move in table shardproxy.progress of the target.
 type progress struct {
-	lsn     LSN   // the target has all changes before this position
-	started bool  // a copy has begun, so the rows of the ranges on the target come from this move
-	copied  bool  // a copy has ended
-	shape   shape // the source's tables when the move was prepared
+	lsn     wal.LSN // the target has all changes before this position
+	started bool    // a copy has begun, so the rows of the ranges on the target come from this move
+	copied  bool    // a copy has ended
+	shape   shape   // the source's tables when the move was prepared
 }
 
 // ensureProgress creates the table of progress rows if it is missing. It does not use IF NOT EXISTS, which needs the right to create a table even
@@ -41,7 +42,7 @@ func ensureProgress(ctx context.Context, conn *pgx.Conn) error {
 	CREATE TABLE IF NOT EXISTS shardproxy.progress_doubtful (
 		name text REFERENCES shardproxy.progress ON DELETE CASCADE, identity text, PRIMARY KEY (name, identity))`
 	raced := []string{"23505", "42P06", "42P07", "42710"} // another move has just made the schema, the table, or its row type
-	if _, err := conn.PgConn().Exec(ctx, sql).ReadAll(); err != nil && !slices.Contains(raced, code(err)) {
+	if _, err := conn.PgConn().Exec(ctx, sql).ReadAll(); err != nil && !slices.Contains(raced, sqlstate.Of(err)) {
 		return fmt.Errorf("creating shardproxy.progress: %w", err)
 	}
 	return nil
@@ -63,7 +64,7 @@ func (m *Mover) readProgress(ctx context.Context, conn *pgx.Conn) (p progress, e
 	case err != nil:
 		return p, err
 	}
-	if p.lsn, err = pgoutput.ParseLSN(lsn); err != nil {
+	if p.lsn, err = wal.ParseLSN(lsn); err != nil {
 		return p, err
 	}
 	return p, json.Unmarshal([]byte(shape), &p.shape)

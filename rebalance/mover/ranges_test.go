@@ -14,6 +14,7 @@ import (
 
 	"shardproxy/internal/pgtest"
 	"shardproxy/topology"
+	"shardproxy/wire/wal"
 )
 
 func TestNewRanges(t *testing.T) {
@@ -127,7 +128,7 @@ func TestQueueIsBounded(t *testing.T) {
 		pushed := 0
 		go func() {
 			for i := range 100 {
-				if q.push(t.Context(), change{lsn: LSN(i), size: 300}) != nil {
+				if q.push(t.Context(), change{lsn: wal.LSN(i), size: 300}) != nil {
 					return
 				}
 				pushed++
@@ -138,7 +139,7 @@ func TestQueueIsBounded(t *testing.T) {
 		if pushed != 4 {
 			t.Errorf("%d changes of 300 bytes in a queue of 1000", pushed)
 		}
-		next := LSN(0)
+		next := wal.LSN(0)
 		var buffer []change
 		for {
 			list, err := q.take(t.Context(), buffer)

@@ -11,6 +11,7 @@ import (
 	"shardproxy/shard/mark"
 	"shardproxy/topology"
 	"shardproxy/wire/pgoutput"
+	"shardproxy/wire/wal"
 )
 
 // receiver turns the source's messages into changes for the applier. It leaves out rows that are not in the ranges.
@@ -26,13 +27,13 @@ type receiver struct {
 
 	// The transaction that is being received:
 	open    bool
-	at      LSN // position of its commit record
+	at      wal.LSN // position of its commit record
 	xid     uint32
 	own     bool
 	changes int
 
 	// The receiver leaves out transactions that commit at this position or later; 0: there is no such limit.
-	stopAt LSN
+	stopAt wal.LSN
 }
 
 // errStopped says that the stream has reached StreamOptions.StopAt.
@@ -75,7 +76,7 @@ func (r *receiver) commit(ctx context.Context, m pgoutput.Commit) error {
 
 // idle is called with a position up to which the source has sent everything. If that is within a transaction that is being received, idle ignores it:
 // a transaction on the target must not end there.
-func (r *receiver) idle(ctx context.Context, lsn LSN) error {
+func (r *receiver) idle(ctx context.Context, lsn wal.LSN) error {
 	if r.open {
 		return nil
 	}

@@ -3,6 +3,8 @@ package mover
 import (
 	"context"
 	"errors"
+
+	"shardproxy/wire/wal"
 )
 
 // Two streams into one target can wait for each other: each has a row to write whose unique value is on an outdated copy of the other stream. The change that
@@ -16,12 +18,12 @@ var errReleased = errors.New("the outdated copies are released")
 
 // stall says where a stream waits for a unique value.
 type stall struct {
-	durable LSN // what the target has
-	at      LSN // the commit record of the transaction that waits
+	durable wal.LSN // what the target has
+	at      wal.LSN // the commit record of the transaction that waits
 }
 
 // release deletes the rows that the changes in the queue make outdated, up to the transaction that commits at last. It returns errReleased when that is committed.
-func (a *applier) release(ctx context.Context, in *queue, last LSN) error {
+func (a *applier) release(ctx context.Context, in *queue, last wal.LSN) error {
 	for {
 		list, err := in.take(ctx, nil)
 		if err != nil {

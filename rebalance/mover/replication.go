@@ -2,76 +2,49 @@ package mover
 
 import (
 	"context"
-	"encoding/binary"
-	"errors"
 	"fmt"
-	"sync/atomic"
+	"net"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/jackc/pgx/v5/pgproto3"
+	"shardproxy/wire"
+	"shardproxy/wire/replication"
+	"shardproxy/wire/wal"
 )
 
-const (
-	// walSenderTimeout is after what time without a message the source ends the connection. The mover sets it, because the source may have a short one,
-	// and a mover that waits for its target must not lose its connection.
-	walSenderTimeout = 60 * time.Second
-	// statusEvery is the longest pause between two reports to the source.
-	statusEvery = 5 * time.Second
-)
-
-// replication is a connection for streaming replication. One goroutine reads from it, another one writes.
-type replication struct {
-	conn *pgconn.PgConn
-	wake chan struct{} // has an element if the position should be reported to the source at once
-
-	received atomic.Uint64 // up to this position the source has sent everything
-	applied  *atomic.Uint64
-	durable  *atomic.Uint64
-}
-
-// startReplication begins the stream of the move's slot at lsn.
-func (m *Mover) startReplication(ctx context.Context, lsn LSN) (*replication, error) {
-	conn, err := m.replicate(ctx, Source)
+// startReplication begins the stream of the move's slot at lsn. The caller closes the connection.
+func (m *Mover) startReplication(ctx context.Context, lsn wal.LSN) (*replication.Client, net.Conn, error) {
+	session, err := m.replicate(ctx, Source)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	start := fmt.Sprintf("START_REPLICATION SLOT %s LOGICAL %s (proto_version '1', publication_names '%s', messages 'true')", m.name, lsn, m.name)
-	conn.Frontend().SendQuery(&pgproto3.Query{String: start})
-	err = conn.Frontend().Flush()
-	for err == nil {
-		var msg pgproto3.BackendMessage
-		if msg, err = conn.ReceiveMessage(ctx); err != nil {
-			break
-		}
-		switch msg := msg.(type) {
-		case *pgproto3.CopyBothResponse:
-			return &replication{conn: conn, wake: make(chan struct{}, 1)}, nil
-		case *pgproto3.ErrorResponse:
-			err = pgconn.ErrorResponseToPgError(msg)
-		}
+	conn := session.Conn()
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	var client *replication.Client
+	if err = session.SyncConn(ctx); err == nil { // from here on, pgconn must not read
+		_, err = session.Hijack()
 	}
-	closeReplication(conn)
-	return nil, fmt.Errorf("starting the stream of %s: %w", m.name, ended(ctx, err))
+	if err == nil {
+		client, err = replication.Start(wire.NewStream(conn), replication.StartSQL(m.name, lsn, map[string]string{"proto_version": "1", "publication_names": m.name}))
+	}
+	if err != nil {
+		_ = conn.Close()
+		return nil, nil, fmt.Errorf("starting the stream of %s: %w", m.name, ended(ctx, err))
+	}
+	return client, conn, nil
 }
 
-// receive calls row with each message of the output plugin, and idle with the position of each keepalive. It returns when one of them fails, the
-// source ends the stream, or ctx ends.
-func (r *replication) receive(ctx context.Context, row func([]byte) error, idle func(LSN) error) error {
-	stop := context.AfterFunc(ctx, func() { _ = r.conn.Conn().SetReadDeadline(time.Unix(1, 0)) })
-	defer stop()
+// receive gives the source's messages to r, until r fails or the stream ends.
+func (s *Stream) receive(ctx context.Context, client *replication.Client, r *receiver) error {
 	for {
-		msg, err := r.conn.Frontend().Receive()
+		m, err := client.Receive()
 		if err != nil {
 			return ended(ctx, fmt.Errorf("receiving from the source: %w", err))
 		}
-		switch msg := msg.(type) {
-		case *pgproto3.CopyData:
-			err = r.data(msg.Data, row, idle)
-		case *pgproto3.ErrorResponse:
-			err = fmt.Errorf("the source ends the stream: %w", pgconn.ErrorResponseToPgError(msg))
-		case *pgproto3.CopyDone:
-			err = errors.New("the source ends the stream: it shuts down")
+		s.received.Store(max(s.received.Load(), uint64(m.End)))
+		if m.Data != nil {
+			err = r.message(ctx, m.Data)
+		} else {
+			err = r.idle(ctx, m.End)
 		}
 		if err != nil {
 			return err
@@ -79,62 +52,22 @@ func (r *replication) receive(ctx context.Context, row func([]byte) error, idle 
 	}
 }
 
-func (r *replication) data(data []byte, row func([]byte) error, idle func(LSN) error) error {
-	const rowHeader, keepaliveSize = 1 + 8 + 8 + 8, 1 + 8 + 8 + 1
-	switch {
-	case len(data) > rowHeader && data[0] == 'w':
-		r.reach(binary.BigEndian.Uint64(data[9:]))
-		return row(data[rowHeader:])
-	case len(data) >= keepaliveSize && data[0] == 'k':
-		end := binary.BigEndian.Uint64(data[1:])
-		r.reach(end)
-		if data[17] == 1 {
-			signal(r.wake)
-		}
-		return idle(LSN(end))
+// report reports the positions to the source until ctx ends. Only a position that is durable on the target counts as flushed.
+func (s *Stream) report(ctx context.Context, client *replication.Client) error {
+	client.ReportSoon()
+	err := client.Report(ctx.Done(), func(bool) replication.Status {
+		durable := wal.LSN(s.durable.Load())
+		return replication.Status{Written: max(wal.LSN(s.received.Load()), durable), Flushed: durable, Applied: max(wal.LSN(s.applied.Load()), durable)}
+	})
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
 	}
-	return errors.New("the source sends what is not part of the replication protocol")
+	return fmt.Errorf("reporting to the source: %w", err)
 }
 
-func (r *replication) reach(lsn uint64) {
-	if lsn > r.received.Load() {
-		r.received.Store(lsn)
-	}
+// hangUp ends the session of a stream. Without Terminate, the source would log an unexpected end.
+func hangUp(conn net.Conn) {
+	_ = conn.SetWriteDeadline(time.Now().Add(time.Second))
+	_, _ = conn.Write(wire.AppendEmpty(nil, 'X')) // if this fails, the source notices the closed connection
+	_ = conn.Close()
 }
-
-// report reports the position to the source, regularly and whenever wake has an element. So the source does not end the connection, and can
-// delete old log. It only reports a position as flushed that is durable on the target, because the source may then delete the log before it.
-func (r *replication) report(ctx context.Context) error {
-	stop := context.AfterFunc(ctx, func() { _ = r.conn.Conn().SetWriteDeadline(time.Unix(1, 0)) })
-	defer stop()
-	tick := time.NewTicker(statusEvery)
-	defer tick.Stop()
-	var buffer []byte
-	for {
-		durable := r.durable.Load()
-		msg := pgproto3.CopyData{Data: make([]byte, 0, 34)}
-		msg.Data = append(msg.Data, 'r')
-		msg.Data = binary.BigEndian.AppendUint64(msg.Data, max(r.received.Load(), durable))
-		msg.Data = binary.BigEndian.AppendUint64(msg.Data, durable)
-		msg.Data = binary.BigEndian.AppendUint64(msg.Data, max(r.applied.Load(), durable))
-		msg.Data = binary.BigEndian.AppendUint64(msg.Data, uint64(time.Since(postgresEpoch).Microseconds()))
-		msg.Data = append(msg.Data, 0)
-		buffer, err := msg.Encode(buffer[:0])
-		if err == nil {
-			// Write to the connection itself: the other goroutine reads by pgconn's frontend.
-			_, err = r.conn.Conn().Write(buffer)
-		}
-		if err != nil {
-			return ended(ctx, fmt.Errorf("reporting to the source: %w", err))
-		}
-		select {
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		case <-tick.C:
-		case <-r.wake:
-		}
-	}
-}
-
-// postgresEpoch is the zero of PostgreSQL's timestamps.
-var postgresEpoch = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)

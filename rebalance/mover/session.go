@@ -7,14 +7,17 @@ import (
 	"hash/fnv"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"shardproxy/internal/sleep"
+	"shardproxy/internal/sqlstate"
 	"shardproxy/internal/timelimit"
 	"shardproxy/shard/fence"
 	"shardproxy/shard/mark"
 	"shardproxy/topology/inspect"
-	"shardproxy/wire/pgoutput"
-
-	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
+	"shardproxy/wire/replication"
+	"shardproxy/wire/wal"
 )
 
 // takeover is how long a mover waits until the sessions of an earlier mover, which it has ended, are gone.
@@ -65,7 +68,7 @@ func (m *Mover) sessionConfig(side Side) *pgx.ConnConfig {
 func (m *Mover) replicate(ctx context.Context, side Side) (*pgconn.PgConn, error) {
 	cfg := m.sessionConfig(side)
 	cfg.RuntimeParams["replication"] = "database"
-	cfg.RuntimeParams["wal_sender_timeout"] = fmt.Sprint(walSenderTimeout.Milliseconds())
+	cfg.RuntimeParams["wal_sender_timeout"] = replication.SenderTimeout
 	conn, err := pgconn.ConnectConfig(ctx, &cfg.Config)
 	if err != nil {
 		return nil, fmt.Errorf("connecting to the %s for replication: %w", side, err)
@@ -76,14 +79,14 @@ func (m *Mover) replicate(ctx context.Context, side Side) (*pgconn.PgConn, error
 // mayReplicate tries to open a replication connection. It does not look at the attribute REPLICATION, because managed services have other rights instead.
 func (m *Mover) mayReplicate(ctx context.Context, side Side) (bool, error) {
 	conn, err := m.replicate(ctx, side)
-	switch code(err) {
+	switch sqlstate.Of(err) {
 	case "42501":
 		return false, nil
 	case "53300": // no WAL sender is free: that is another problem than a missing right
 		return true, nil
 	}
 	if err == nil {
-		closeReplication(conn)
+		closeSession(conn)
 	}
 	return err == nil, err
 }
@@ -91,7 +94,7 @@ func (m *Mover) mayReplicate(ctx context.Context, side Side) (bool, error) {
 // asReplica switches off user triggers, rules and foreign key checks for a session. It returns false if the role may not do that.
 func asReplica(ctx context.Context, conn *pgx.Conn) (bool, error) {
 	_, err := conn.Exec(ctx, fence.ReplicaSQL(false))
-	if code(err) == "42501" {
+	if sqlstate.Of(err) == "42501" {
 		return false, nil
 	}
 	return err == nil, err
@@ -137,8 +140,8 @@ func (m *Mover) claim(ctx context.Context, conn *pgx.Conn) error {
 		if _, err := conn.Exec(ctx, end, key); err != nil {
 			return fmt.Errorf("ending an earlier mover of %s: %w", m.name, ended(ctx, err))
 		}
-		if err := pause(ctx, 20*time.Millisecond); err != nil {
-			return err
+		if sleep.For(ctx, 20*time.Millisecond) != nil {
+			return context.Cause(ctx)
 		}
 	}
 	const share = "SELECT pg_advisory_lock_shared($1), pg_advisory_unlock($1)"
@@ -158,17 +161,6 @@ func (m *Mover) join(ctx context.Context, conn *pgx.Conn) error {
 	return nil
 }
 
-func pause(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	case <-t.C:
-		return nil
-	}
-}
-
 // markSQL returns the first statement of each transaction in which the mover writes. It writes a message into the log, by which the streams of this move,
 // and those of consumers, recognise the transaction and leave it out.
 func (m *Mover) markSQL() string {
@@ -177,7 +169,7 @@ func (m *Mover) markSQL() string {
 
 // SourceLSN returns a position in the source's log. It is after all transactions whose commit was reported to a client, or was visible to others, before
 // the call. SourceLSN also flushes the log, so that the stream reaches the position at once, even if commits are asynchronous.
-func (m *Mover) SourceLSN(ctx context.Context) (lsn LSN, err error) {
+func (m *Mover) SourceLSN(ctx context.Context) (lsn wal.LSN, err error) {
 	conn, err := m.connect(ctx, Source)
 	if err != nil {
 		return 0, err
@@ -186,12 +178,12 @@ func (m *Mover) SourceLSN(ctx context.Context) (lsn LSN, err error) {
 	return m.currentLSN(ctx, conn)
 }
 
-func (m *Mover) currentLSN(ctx context.Context, conn *pgx.Conn) (LSN, error) {
+func (m *Mover) currentLSN(ctx context.Context, conn *pgx.Conn) (wal.LSN, error) {
 	results, err := conn.PgConn().Exec(ctx, m.PositionSQL()).ReadAll()
 	if err != nil {
 		return 0, fmt.Errorf("reading the position of the log: %w", err)
 	}
-	return pgoutput.ParseLSN(string(results[len(results)-1].Rows[0][0]))
+	return wal.ParseLSN(string(results[len(results)-1].Rows[0][0]))
 }
 
 // PositionSQL returns SQL that does what SourceLSN does, for a connection of the caller. It must be sent as one simple Query. The only row has the position.

@@ -11,7 +11,6 @@ import (
 
 	"shardproxy/shard/fence"
 	"shardproxy/topology"
-	"shardproxy/wire/pgoutput"
 )
 
 // Table is one sharded table whose rows move.
@@ -126,9 +125,6 @@ func (m *Mover) Name() string { return m.name }
 // mark returns the text by which the streams of this move recognise the mover's transactions. It is the same for both directions, so that neither stream
 // contains what the other one has written.
 func (m *Mover) mark() string { return moveName(m.spec.Cluster, m.spec.ID) }
-
-// LSN is a position in the log of one server.
-type LSN = pgoutput.LSN
 
 // NamePrefix is the beginning of the names of all moves. By it one finds what a cluster that does not exist any more has left.
 const NamePrefix = "shardproxy_move_"

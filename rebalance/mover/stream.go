@@ -4,14 +4,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"golang.org/x/sync/errgroup"
 
+	"shardproxy/internal/sleep"
+	"shardproxy/internal/sqlstate"
 	"shardproxy/topology"
+	"shardproxy/wire/replication"
+	"shardproxy/wire/wal"
 )
 
 const (
@@ -31,7 +37,7 @@ type StreamOptions struct {
 	// StopAt, if not 0, is the position at which the stream ends. It has then applied all transactions that committed before, and none
 	// that committed later. There are two exceptions: a row that came into the ranges may have TOAST values from later (replace.go), and a row
 	// that has given up a unique value later may be missing (taken.go).
-	StopAt LSN
+	StopAt wal.LSN
 	// Wait, if not nil, is called before each transaction on the target, which begins when Wait returns. It may wait
 	// for replicas of the target.
 	Wait func(context.Context) error
@@ -39,9 +45,9 @@ type StreamOptions struct {
 
 // StreamStatus says how far a stream is. All positions are those of the source's log.
 type StreamStatus struct {
-	Received LSN // up to here the source has sent everything
-	Applied  LSN // the target has all transactions that committed before
-	Durable  LSN // like Applied, and the position is stored on the target
+	Received wal.LSN // up to here the source has sent everything
+	Applied  wal.LSN // the target has all transactions that committed before
+	Durable  wal.LSN // like Applied, and the position is stored on the target
 	// Lag is the number of bytes between Received and Applied.
 	Lag          int64
 	Changes      int64 // rows written
@@ -65,7 +71,7 @@ type Stream struct {
 	watch watch
 
 	// By table: up to which position updates are applied one by one (careful), and changes behind savepoints (apart). Only Run uses them.
-	careful, apart map[int]LSN
+	careful, apart map[int]wal.LSN
 	released       stall // the last one for which the outdated copies were released (release.go). Only Run uses it
 
 	mu       sync.Mutex
@@ -75,13 +81,13 @@ type Stream struct {
 
 // NewStream makes a stream; Run starts it.
 func (m *Mover) NewStream(options StreamOptions) *Stream {
-	return &Stream{mover: m, options: options, progress: make(chan struct{}), careful: map[int]LSN{}, apart: map[int]LSN{}}
+	return &Stream{mover: m, options: options, progress: make(chan struct{}), careful: map[int]wal.LSN{}, apart: map[int]wal.LSN{}}
 }
 
 // Status returns the present status. It may be called at any time.
 func (s *Stream) Status() StreamStatus {
 	st := StreamStatus{
-		Received: LSN(s.received.Load()), Applied: LSN(s.applied.Load()), Durable: LSN(s.durable.Load()),
+		Received: wal.LSN(s.received.Load()), Applied: wal.LSN(s.applied.Load()), Durable: wal.LSN(s.durable.Load()),
 		Changes: s.changes.Load(), Skipped: s.skipped.Load(), Transactions: s.transactions.Load(), Missed: s.misses.Load(), LeftOut: s.leftOut.Load(), Doubtful: s.doubtful.Load(),
 	}
 	st.Lag = max(0, int64(st.Received)-int64(st.Applied))
@@ -89,7 +95,7 @@ func (s *Stream) Status() StreamStatus {
 }
 
 // Applied returns the position before which all transactions are applied.
-func (s *Stream) Applied() LSN { return LSN(s.applied.Load()) }
+func (s *Stream) Applied() wal.LSN { return wal.LSN(s.applied.Load()) }
 
 // Run runs the stream until ctx ends or there is an error. It begins at the position that the target has stored. After an error that is not
 // Permanent, it may be called again. It returns nil when StopAt is reached.
@@ -116,7 +122,7 @@ func (s *Stream) Run(ctx context.Context) error {
 		case errors.As(err, &met):
 			s.apart[met.table] = met.lsn + carefulBytes
 		case errors.As(err, &taken) && time.Since(began) < takenPatience:
-			again = pause(ctx, takenPause) == nil
+			again = sleep.For(ctx, takenPause) == nil
 		default:
 			again = false
 		}
@@ -124,7 +130,7 @@ func (s *Stream) Run(ctx context.Context) error {
 	if errors.Is(err, errStopped) {
 		err = nil
 	}
-	if code(err) == "23503" {
+	if sqlstate.Of(err) == "23503" {
 		err = fmt.Errorf("a foreign key of the target that is not DEFERRABLE is checked row by row: %w; %w", errNeedsReplica, err)
 	}
 	s.end(err)
@@ -137,11 +143,11 @@ func (s *Stream) releaseFor(ctx context.Context, err error) (released bool, _ er
 	if !errors.As(err, &taken) {
 		return false, nil
 	}
-	now := stall{durable: LSN(s.durable.Load()), at: taken.at}
+	now := stall{durable: wal.LSN(s.durable.Load()), at: taken.at}
 	if now == s.released {
 		return false, nil
 	}
-	err = s.run(ctx, func(ctx context.Context, in *queue, a *applier, _ *replication) error {
+	err = s.run(ctx, func(ctx context.Context, in *queue, a *applier, _ *replication.Client) error {
 		return a.release(ctx, in, now.at)
 	})
 	if !errors.Is(err, errReleased) {
@@ -152,7 +158,7 @@ func (s *Stream) releaseFor(ctx context.Context, err error) (released bool, _ er
 }
 
 // consumer takes the changes of one run from the queue.
-type consumer func(ctx context.Context, in *queue, a *applier, rep *replication) error
+type consumer func(ctx context.Context, in *queue, a *applier, rep *replication.Client) error
 
 func (s *Stream) begin() {
 	s.mu.Lock()
@@ -176,7 +182,7 @@ func (s *Stream) run(ctx context.Context, consume consumer) error {
 	if err != nil {
 		return err
 	}
-	defer closeWriter(target)
+	defer closeSession(target.PgConn())
 	if err := m.claim(ctx, target); err != nil {
 		return err
 	}
@@ -223,34 +229,32 @@ func (s *Stream) run(ctx context.Context, consume consumer) error {
 	for _, k := range tables {
 		k.homes = found
 	}
-	rep, err := m.startReplication(ctx, p.lsn)
+	rep, conn, err := m.startReplication(ctx, p.lsn)
 	if err != nil {
 		return err
 	}
-	defer closeReplication(rep.conn)
-	rep.applied, rep.durable = &s.applied, &s.durable
+	defer hangUp(conn)
 	s.applied.Store(uint64(p.lsn))
 	s.durable.Store(uint64(p.lsn))
 	out := newQueue(queueBytes)
 	r := &receiver{mover: m, tables: tables, shape: now, relations: map[uint32]*relation{}, resolve: m.resolver(now), out: out, skipped: &s.skipped, homes: found, stopAt: s.options.StopAt}
-	return s.pump(ctx, rep, r, a, consume)
+	return s.pump(ctx, rep, conn, r, a, consume)
 }
 
-// closeWriter ends a session without waiting for a server that does not answer.
-func closeWriter(conn *pgx.Conn) {
+// closeSession ends a session without waiting for a server that does not answer.
+func closeSession(conn *pgconn.PgConn) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	_ = conn.Close(ctx)
 }
 
 // pump runs the three goroutines of a stream. When one of them ends, it ends the others.
-func (s *Stream) pump(ctx context.Context, rep *replication, r *receiver, a *applier, consume consumer) error {
+func (s *Stream) pump(ctx context.Context, rep *replication.Client, conn net.Conn, r *receiver, a *applier, consume consumer) error {
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return rep.report(ctx) })
+	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })()
+	g.Go(func() error { return s.report(ctx, rep) })
 	g.Go(func() error {
-		err := rep.receive(ctx,
-			func(data []byte) error { s.sawReceived(rep); return r.message(ctx, data) },
-			func(lsn LSN) error { s.sawReceived(rep); return r.idle(ctx, lsn) })
+		err := s.receive(ctx, rep, r)
 		r.out.close(err) // changes that were received before are still applied
 		if errors.Is(err, errStopped) {
 			return nil
@@ -264,14 +268,8 @@ func (s *Stream) pump(ctx context.Context, rep *replication, r *receiver, a *app
 	return g.Wait()
 }
 
-func (s *Stream) sawReceived(rep *replication) {
-	if n := rep.received.Load(); n > s.received.Load() {
-		s.received.Store(n)
-	}
-}
-
 // apply takes changes from the queue to the target until the stream ends.
-func (s *Stream) apply(ctx context.Context, in *queue, a *applier, rep *replication) error {
+func (s *Stream) apply(ctx context.Context, in *queue, a *applier, rep *replication.Client) error {
 	flushed := time.Now()
 	var buffer []change
 	for {
@@ -313,7 +311,7 @@ func (s *Stream) apply(ctx context.Context, in *queue, a *applier, rep *replicat
 	}
 }
 
-func (s *Stream) commit(ctx context.Context, a *applier, lsn LSN, rep *replication) error {
+func (s *Stream) commit(ctx context.Context, a *applier, lsn wal.LSN, rep *replication.Client) error {
 	if err := a.commit(ctx, max(lsn, a.durable)); err != nil {
 		return err
 	}
@@ -321,11 +319,11 @@ func (s *Stream) commit(ctx context.Context, a *applier, lsn LSN, rep *replicati
 	s.doubtful.Store(int64(len(a.doubtful)))
 	s.durable.Store(uint64(a.durable))
 	s.advance(a.durable)
-	signal(rep.wake)
+	rep.ReportSoon()
 	return nil
 }
 
-func (s *Stream) advance(lsn LSN) {
+func (s *Stream) advance(lsn wal.LSN) {
 	if uint64(lsn) <= s.applied.Load() {
 		return
 	}
@@ -357,7 +355,7 @@ func (m *Mover) onTarget(ctx context.Context, target *pgx.Conn, tables []*tracke
 }
 
 // takeSlot checks that the slot exists and is not ahead of the target. It ends an earlier stream that still uses the slot.
-func (m *Mover) takeSlot(ctx context.Context, source *pgx.Conn, lsn LSN) error {
+func (m *Mover) takeSlot(ctx context.Context, source *pgx.Conn, lsn wal.LSN) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, activePatience, fmt.Errorf("replication slot %s stays active", m.name))
 	defer cancel()
 	const look = `SELECT active, coalesce(confirmed_flush_lsn, '0/0') > $2::text::pg_lsn, coalesce(wal_status, '') = 'lost', database = current_database()
@@ -379,8 +377,8 @@ func (m *Mover) takeSlot(ctx context.Context, source *pgx.Conn, lsn LSN) error {
 		if err := m.endSender(ctx, source); err != nil {
 			return fmt.Errorf("ending an earlier stream of %s: %w", m.name, ended(ctx, err))
 		}
-		if err := pause(ctx, 20*time.Millisecond); err != nil {
-			return err
+		if sleep.For(ctx, 20*time.Millisecond) != nil {
+			return context.Cause(ctx)
 		}
 	}
 }

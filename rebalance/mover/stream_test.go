@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/topology"
 )
 
@@ -193,7 +194,7 @@ func TestMemoryIsBounded(t *testing.T) {
 			runtime.GC() // so that only memory in use counts
 			runtime.ReadMemStats(&now)
 			largest = max(largest, now.HeapAlloc)
-			_ = pause(ctx, 10*time.Millisecond)
+			_ = sleep.For(ctx, 10*time.Millisecond)
 		}
 		done <- largest
 	}()

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"shardproxy/topology"
+	"shardproxy/wire/wal"
 )
 
 // While rows move, a value that is unique over all shards can go from one row to another. An example: row A is on its way to the target with a value that row B on
@@ -28,8 +29,8 @@ const (
 // ErrTaken says that a row cannot be written, because another row on the target has one of its unique values.
 type ErrTaken struct {
 	Table topology.TableName
-	err   error // the target's error
-	at    LSN   // the commit record of the row's transaction; 0: the row is one of the first copy
+	err   error   // the target's error
+	at    wal.LSN // the commit record of the row's transaction; 0: the row is one of the first copy
 }
 
 func (e ErrTaken) Error() string {

@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"shardproxy/internal/sleep"
 )
 
 // throttle limits the number of units per second of all goroutines that share it. A goroutine waits until the units before its own have had their
@@ -31,8 +33,8 @@ func (t *throttle) wait(ctx context.Context, n int) error {
 	until := t.paid.Sub(now)
 	t.mu.Unlock()
 	for end := now.Add(until); until > 0 && t.perSecond() == perSecond; until = time.Until(end) { // if the limit changes, do not wait any longer for the old one
-		if err := pause(ctx, min(until, time.Second)); err != nil {
-			return err
+		if sleep.For(ctx, min(until, time.Second)) != nil {
+			return context.Cause(ctx)
 		}
 	}
 	return ctx.Err()

@@ -79,7 +79,7 @@ func (f *Frozen) Freeze(ctx context.Context) error {
 // Close ends the transaction.
 func (f *Frozen) Close() {
 	if f.conn != nil {
-		closeWriter(f.conn)
+		closeSession(f.conn.PgConn())
 	}
 }
 
@@ -92,7 +92,7 @@ func (m *Mover) Verify(ctx context.Context, options VerifyOptions) ([]TableCheck
 		if err != nil {
 			return nil, err
 		}
-		defer closeWriter(conn)
+		defer closeSession(conn.PgConn())
 		begin := "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY"
 		if f := options.Frozen[side]; f != nil {
 			begin += "; SET TRANSACTION SNAPSHOT " + literal(f.name)

@@ -15,6 +15,7 @@ import (
 
 	"shardproxy/internal/pgtest"
 	"shardproxy/internal/postgres"
+	"shardproxy/internal/sleep"
 	"shardproxy/topology"
 )
 
@@ -257,7 +258,7 @@ func start(t testing.TB, m *Mover, options StreamOptions) *running {
 				return
 			}
 			t.Logf("the stream is run again: %v", r.err)
-			_ = pause(ctx, 20*time.Millisecond)
+			_ = sleep.For(ctx, 20*time.Millisecond)
 		}
 	}()
 	t.Cleanup(func() { r.stop() })
@@ -290,7 +291,7 @@ func (r *running) catchUp() {
 		if ctx.Err() != nil || Permanent(err) {
 			r.t.Fatalf("CatchUp: %v; %+v", err, r.Status())
 		}
-		if err := pause(ctx, 20*time.Millisecond); err != nil {
+		if err := sleep.For(ctx, 20*time.Millisecond); err != nil {
 			r.t.Fatal(err)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"shardproxy/internal/pgtest"
+	"shardproxy/internal/sleep"
 	"shardproxy/topology"
 )
 
@@ -136,7 +137,7 @@ func (ws *writers) await(t testing.TB, more int64) {
 		if err := ws.other.Load(); err != nil {
 			t.Fatalf("a writer: %v", *err)
 		}
-		if err := pause(t.Context(), time.Millisecond); err != nil {
+		if err := sleep.For(t.Context(), time.Millisecond); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -146,10 +147,10 @@ func (ws *writers) await(t testing.TB, more int64) {
 func (w *world) writeUntilLost(ctx context.Context, side Side, ws *writers, rng *rand.Rand, keys, base int) error {
 	conn, err := pgx.Connect(ctx, w.server[side].DSN(w.db[side]))
 	if err != nil {
-		_ = pause(ctx, 10*time.Millisecond)
+		_ = sleep.For(ctx, 10*time.Millisecond)
 		return nil
 	}
-	defer closeWriter(conn)
+	defer closeSession(conn.PgConn())
 	for ctx.Err() == nil && !conn.IsClosed() {
 		if err := zooTransaction(ctx, conn, ws, rng, keys, base); err != nil {
 			switch pgCode(err) {

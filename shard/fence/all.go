@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/internal/timelimit"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
@@ -131,11 +132,6 @@ func onOne(ctx context.Context, onShard OnShard, shard topology.ShardID, st *Sta
 			}
 			return r
 		}
-		again := time.NewTimer(pause)
-		select {
-		case <-again.C:
-		case <-ctx.Done():
-			again.Stop()
-		}
+		_ = sleep.For(ctx, pause)
 	}
 }

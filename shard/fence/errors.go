@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"shardproxy/internal/sqlstate"
 	"shardproxy/topology"
 )
 
@@ -51,19 +52,10 @@ const (
 	uniqueViolation  = "23505"
 )
 
-// sqlState returns the SQLSTATE of an error that a server sent, "" for any other error.
-func sqlState(err error) string {
-	var answer interface{ SQLState() string }
-	if errors.As(err, &answer) {
-		return answer.SQLState()
-	}
-	return ""
-}
-
 // wrapBusy makes err match ErrBusy if it means that a lock was not free in time. limited says that the statement had
 // a time limit of its own: then a cancelled statement counts too, unless ctx has ended.
 func wrapBusy(ctx context.Context, err error, limited bool) error {
-	switch state := sqlState(err); {
+	switch state := sqlstate.Of(err); {
 	case state == lockNotAvailable, state == deadlockDetected, limited && state == queryCanceled && ctx.Err() == nil:
 		return fmt.Errorf("%w: %w", ErrBusy, err)
 	}

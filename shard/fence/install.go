@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"shardproxy/internal/sqlstate"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 )
@@ -47,7 +48,7 @@ func (tx *transaction) install(ctx context.Context, st *State, tables []Table, c
 	}
 	base := append(h.schemaSQL(), functionSQL...)
 	if err := tx.run(ctx, base...); err != nil {
-		if sqlState(err) == uniqueViolation { // in a system catalog: a proxy is creating the table of commits, or the schema, at this moment
+		if sqlstate.Of(err) == uniqueViolation { // in a system catalog: a proxy is creating the table of commits, or the schema, at this moment
 			err = fmt.Errorf("%w: %w", ErrBusy, err)
 		}
 		return 0, false, err

@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"shardproxy/internal/sqlstate"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 )
@@ -296,10 +297,10 @@ func TestOrdinaryRoles(t *testing.T) {
 		}
 	}
 	s.must(conn, "SELECT epoch FROM shardproxy.fence")
-	if err := Set(t.Context(), inspect.Over(conn.PgConn()), State{Shard: "s1", Epoch: 5}, s.tables()); sqlState(err) != "42501" {
+	if err := Set(t.Context(), inspect.Over(conn.PgConn()), State{Shard: "s1", Epoch: 5}, s.tables()); sqlstate.Of(err) != "42501" {
 		t.Errorf("Set as a role that may only insert = %v, want 42501", err)
 	}
-	if err := s.exec(conn, "UPDATE shardproxy.fence SET epoch = 1"); sqlState(err) != "42501" {
+	if err := s.exec(conn, "UPDATE shardproxy.fence SET epoch = 1"); sqlstate.Of(err) != "42501" {
 		t.Errorf("UPDATE of shardproxy.fence as a role that may only insert = %v, want 42501", err)
 	}
 

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"shardproxy/internal/pgtest"
+	"shardproxy/internal/sqlstate"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 )
@@ -15,7 +16,7 @@ func TestNullKeys(t *testing.T) {
 	query := inspect.Over(conn.PgConn())
 	exec := func(want, sql string) {
 		t.Helper()
-		if _, err := query(t.Context(), sql); sqlState(err) != want {
+		if _, err := query(t.Context(), sql); sqlstate.Of(err) != want {
 			t.Fatalf("%s = %v, want SQLSTATE %q", sql, err, want)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/jackc/pgx/v5"
 
+	"shardproxy/internal/sqlstate"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 )
@@ -93,7 +94,7 @@ func TestSetWaitsForWriters(t *testing.T) {
 		writer := s.session(5)
 		s.must(writer, fmt.Sprintf("BEGIN; INSERT INTO %s VALUES (%d)", table, upper[0]))
 		err := Set(t.Context(), s.query, next, s.tables())
-		if !errors.Is(err, ErrBusy) || sqlState(err) != lockNotAvailable {
+		if !errors.Is(err, ErrBusy) || sqlstate.Of(err) != lockNotAvailable {
 			t.Fatalf("Set while a session writes to %s = %v, want ErrBusy", table, err)
 		}
 		for _, want := range []string{fmt.Sprintf("pid %d,", writer.PgConn().PID()), "RowExclusiveLock on " + table} {
@@ -209,7 +210,7 @@ func TestLockTimeIsBounded(t *testing.T) {
 	timeout := func(ctx context.Context, sql string) ([][]string, error) {
 		return s.query(ctx, strings.Replace(sql, lock, "SELECT pg_sleep(60)", 1))
 	}
-	if err := Set(t.Context(), timeout, State{Shard: "s1", Epoch: 7, Owned: all}, s.tables()); !errors.Is(err, ErrBusy) || sqlState(err) != queryCanceled {
+	if err := Set(t.Context(), timeout, State{Shard: "s1", Epoch: 7, Owned: all}, s.tables()); !errors.Is(err, ErrBusy) || sqlstate.Of(err) != queryCanceled {
 		t.Errorf("Set whose locks take too long = %v, want ErrBusy with SQLSTATE %s", err, queryCanceled)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/shard/fence"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
@@ -73,7 +74,7 @@ func (b *Builder) alone(ctx context.Context, f func() error) error {
 			if rows[0][0] == "t" {
 				return f()
 			}
-			if !wait(ctx, lockPause) {
+			if sleep.For(ctx, lockPause) != nil {
 				return ctx.Err()
 			}
 		}
@@ -130,7 +131,7 @@ func (b *Builder) build(ctx context.Context, wanted func(Index) bool) ([]Result,
 	}
 	b.Changed(ctx)
 	if made {
-		wait(ctx, hearTime) // until all who write tell
+		_ = sleep.For(ctx, hearTime) // until all who write tell
 	}
 	for i := range results {
 		if r := &results[i]; r.Err == nil {
@@ -166,7 +167,7 @@ func (b *Builder) renewOutdated(ctx context.Context, schema *topology.Schema, wa
 	}
 	if marked && err == nil {
 		b.Changed(ctx)
-		wait(ctx, hearTime) // until nobody looks for rows by these entries
+		_ = sleep.For(ctx, hearTime) // until nobody looks for rows by these entries
 	}
 	for _, x := range outdated {
 		r := Result{Index: x}
@@ -267,20 +268,11 @@ func briefly(ctx context.Context, query inspect.Query, sql string) error {
 // patiently runs f again while clients or moves are in its way.
 func patiently(ctx context.Context, f func() error) (err error) {
 	for range lockTries {
-		if err = f(); err == nil || !passing(err) || !wait(ctx, lockPause) {
+		if err = f(); err == nil || !passing(err) || sleep.For(ctx, lockPause) != nil {
 			return err
 		}
 	}
 	return err
-}
-
-func wait(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
 }
 
 // fill arms the triggers of an index, and writes the entries of the rows that are there. If key ranges have moved meanwhile,

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 )
@@ -123,7 +124,7 @@ func (b *Builder) countMissing(ctx context.Context, x *Index, shard string, entr
 	if entries, err = b.absent(ctx, x, entries); err != nil || len(entries) == 0 {
 		return 0, err
 	}
-	wait(ctx, settleTime)
+	_ = sleep.For(ctx, settleTime)
 	err = patiently(ctx, func() error {
 		return b.OnShard(ctx, shard, func(query inspect.Query) error {
 			defer func() { _, _ = query(ctx, "COMMIT") }()

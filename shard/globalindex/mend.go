@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/router/shardkey"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
@@ -82,7 +83,7 @@ func (b *Builder) eachOrphan(ctx context.Context, r *Index, among string, found 
 			where := fmt.Sprintf("ctid OPERATOR(pg_catalog.>=) '(%d,0)'::pg_catalog.tid AND ctid OPERATOR(pg_catalog.<) '(%d,0)'::pg_catalog.tid", at, at+sweepBlocks)
 			lost, err := b.orphans(ctx, r, name, where+" AND "+among)
 			if err == nil && len(lost) > 0 {
-				wait(ctx, settleTime)
+				_ = sleep.For(ctx, settleTime)
 				lost, err = b.orphans(ctx, r, name, "shardproxy_entry::pg_catalog.text OPERATOR(pg_catalog.=) ANY ("+array(lost)+")")
 			}
 			if err == nil && len(lost) > 0 {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/shard/fence"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
@@ -36,7 +37,7 @@ func (b *Builder) secure(ctx context.Context) error {
 	}
 	b.Changed(ctx)
 	if len(schema.Tables) > 0 {
-		wait(ctx, hearTime)
+		_ = sleep.For(ctx, hearTime)
 		if schema, err = b.schema(ctx); err != nil {
 			return err
 		}

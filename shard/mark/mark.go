@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"shardproxy/topology"
-	"shardproxy/wire/pgoutput"
+	"shardproxy/wire/wal"
 )
 
 // The prefixes of the messages. A message with MovePrefix begins each transaction that a move writes, and has the name of the move.
@@ -46,7 +46,7 @@ const (
 type Mark struct {
 	Kind   Kind
 	GID    string
-	LSN    pgoutput.LSN
+	LSN    wal.LSN
 	Epoch  topology.Epoch // of a map that has Shards
 	Shards []string
 }
@@ -81,7 +81,7 @@ func Parse(content []byte) Mark {
 	if m.Kind != After {
 		m.GID = words[2]
 	} else if err == nil {
-		m.LSN, err = pgoutput.ParseLSN(words[2])
+		m.LSN, err = wal.ParseLSN(words[2])
 	}
 	if err != nil {
 		return Mark{}

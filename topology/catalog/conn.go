@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"shardproxy/internal/sqlstate"
 	"shardproxy/topology/inspect"
 )
 
@@ -135,13 +136,7 @@ func (c *Catalog) connect(ctx context.Context) (*pgx.Conn, error) {
 }
 
 // RefusedLogin reports whether err says that the server refuses the login of a role: by the password or by its pg_hba.conf.
-func RefusedLogin(err error) bool {
-	var server interface {
-		error
-		SQLState() string
-	}
-	return errors.As(err, &server) && (server.SQLState() == "28P01" || server.SQLState() == "28000")
-}
+func RefusedLogin(err error) bool { return sqlstate.Is(err, "28P01", "28000") }
 
 // Refusal returns a text that names the catalog and the user, if err says that the catalog refuses the login. For other errors it returns "".
 func (c *Catalog) Refusal(err error) string {

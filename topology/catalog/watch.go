@@ -6,9 +6,10 @@ import (
 	"strings"
 	"time"
 
-	"shardproxy/topology"
-
 	"github.com/jackc/pgx/v5"
+
+	"shardproxy/internal/sleep"
+	"shardproxy/topology"
 )
 
 const (
@@ -48,10 +49,8 @@ func (c *Catalog) Watch(ctx context.Context, news func(topology.Epoch, error), s
 		}
 		failed = true
 		news(last, fmt.Errorf("watching the catalog: %w", err))
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(pause):
+		if err := sleep.For(ctx, pause); err != nil {
+			return err
 		}
 		pause = min(2*pause, watchPauseMax)
 	}

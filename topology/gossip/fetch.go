@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/topology"
 )
 
@@ -90,7 +91,7 @@ func (g *Group) Fetch(ctx context.Context, peer string) ([]byte, error) {
 		if len(others) > 0 && (try%2 == 0 || rand.IntN(2) == 0) {
 			peer = others[rand.IntN(len(others))]
 		}
-		if !sleep(ctx, jitter(g.cfg.Timing.Gossip<<try)) {
+		if sleep.For(ctx, jitter(g.cfg.Timing.Gossip<<try)) != nil {
 			return nil, ctx.Err()
 		}
 	}

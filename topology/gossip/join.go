@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"shardproxy/internal/sleep"
 )
 
 const (
@@ -48,21 +50,9 @@ func (g *Group) joinLoop(ctx context.Context) {
 		default:
 			pause = joinPauseMin
 		}
-		if !sleep(ctx, jitter(wait)) {
+		if sleep.For(ctx, jitter(wait)) != nil {
 			return
 		}
-	}
-}
-
-// sleep waits for d. It returns false if ctx ends before that.
-func sleep(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }
 

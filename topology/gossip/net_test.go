@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"shardproxy/internal/pgtest"
+	"shardproxy/internal/sleep"
 )
 
 // simNet is a network in memory, for synctest. Packets are delayed, and may get lost. Streams are delayed, too, and as slow as
@@ -147,7 +148,7 @@ func (p *simPort) DialAddressTimeout(to memberlist.Address, timeout time.Duratio
 }
 
 func (p *simPort) DialContext(ctx context.Context, addr string) (net.Conn, error) {
-	if !sleep(ctx, 2*p.net.latency) {
+	if sleep.For(ctx, 2*p.net.latency) != nil {
 		return nil, ctx.Err()
 	}
 	other, _ := p.net.reach(p.addr, addr)

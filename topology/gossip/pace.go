@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"shardproxy/internal/sleep"
 )
 
 // memberlistPace makes memberlist look less often for messages to send: its pause is this many times Timing.Gossip. memberlist itself only sends messages when a
@@ -25,9 +27,7 @@ func (g *Group) sendLoop(ctx context.Context) {
 		}
 		pause := randomUpTo(g.cfg.Timing.Gossip) // so that the peers do not all send at the same time
 		for g.peers.size() > 1 && g.news.NumQueued()+g.items.NumQueued() > 0 {
-			select {
-			case <-time.After(pause):
-			case <-ctx.Done():
+			if sleep.For(ctx, pause) != nil {
 				return
 			}
 			g.sendQueued()

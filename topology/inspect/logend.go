@@ -5,15 +5,17 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+
+	"shardproxy/wire/wal"
 )
 
 // LogEnd is the position at which the log of a primary ends.
 type LogEnd struct {
-	Position uint64
+	Position wal.LSN
 	Timeline uint32
 }
 
-func (e LogEnd) String() string { return fmt.Sprintf("%X/%X", e.Position>>32, uint32(e.Position)) }
+func (e LogEnd) String() string { return e.Position.String() }
 
 // logEndSQL is the part of standingSQL that is needed often. On a replica it is an error.
 const logEndSQL = `SELECT pg_catalog.pg_current_wal_insert_lsn() OPERATOR(pg_catalog.-) '0/0',
@@ -35,5 +37,5 @@ func AskLogEnd(ctx context.Context, query Query) (end LogEnd, err error) {
 			return end, fmt.Errorf("the server does not say where its log ends: %w", err)
 		}
 	}
-	return LogEnd{Position: recordEnd(n[0], n[2], n[3]), Timeline: uint32(n[1])}, nil
+	return LogEnd{Position: wal.LSN(recordEnd(n[0], n[2], n[3])), Timeline: uint32(n[1])}, nil
 }

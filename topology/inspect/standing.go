@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+
+	"shardproxy/wire/wal"
 )
 
 // Standing is what a server says about its role and its log.
@@ -12,9 +14,9 @@ type Standing struct {
 	System   uint64 // identifier of its data: a server and its replicas have the same
 	Timeline uint32 // grows with each promotion
 	Replica  bool
-	Streams  bool   // it is a replica, and receives log from another server now
-	Position uint64 // position in the log: the end of the last record that a primary has written, or that a replica has replayed
-	Flushed  uint64 // of a primary: the log before this position survives a crash
+	Streams  bool    // it is a replica, and receives log from another server now
+	Position wal.LSN // position in the log: the end of the last record that a primary has written, or that a replica has replayed
+	Flushed  wal.LSN // of a primary: the log before this position survives a crash
 }
 
 // standingSQL returns a Standing. On a primary it takes the timeline from the log, because the control file only has the new one after a
@@ -58,9 +60,9 @@ func AskStanding(ctx context.Context, query Query) (s Standing, err error) {
 			}
 		}
 	}
-	s = Standing{System: n[0], Replica: n[1] == 1, Timeline: uint32(n[2]), Streams: n[3] == 1, Position: n[4], Flushed: n[7]}
+	s = Standing{System: n[0], Replica: n[1] == 1, Timeline: uint32(n[2]), Streams: n[3] == 1, Position: wal.LSN(n[4]), Flushed: wal.LSN(n[7])}
 	if !s.Replica {
-		s.Position = recordEnd(s.Position, n[5], n[6])
+		s.Position = wal.LSN(recordEnd(n[4], n[5], n[6]))
 	}
 	return s, nil
 }

@@ -64,7 +64,7 @@ func TestStandingAtPageEnds(t *testing.T) {
 				return
 			}
 			if time.Now().After(end) {
-				t.Fatalf("%s: the primary is at %x, the replica stays at %x", what, want.Position, got.Position)
+				t.Fatalf("%s: the primary is at %v, the replica stays at %v", what, want.Position, got.Position)
 			}
 		}
 	}
@@ -95,7 +95,7 @@ func TestStandingAtPageEnds(t *testing.T) {
 		t.Fatal(err)
 	}
 	if at()%(16<<20) != longPageHeader {
-		t.Fatalf("the log is at %x after a switch", at())
+		t.Fatalf("the log is at %v after a switch", at())
 	}
 	caughtUp("the end of a file")
 }
@@ -121,6 +121,6 @@ func TestStandingOfAurora(t *testing.T) {
 		t.Errorf("%+v and %+v are not of one cluster", writer, reader)
 	}
 	if writer.Position <= reader.Position {
-		t.Errorf("the reader is at %d, the writer at %d: the reader must not count as up to date", reader.Position, writer.Position)
+		t.Errorf("the reader is at %v, the writer at %v: the reader must not count as up to date", reader.Position, writer.Position)
 	}
 }

@@ -4,17 +4,19 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+
+	"shardproxy/wire/wal"
 )
 
 // The messages of protocol version 1. Byte slices point into the message.
 type (
 	// Begin begins a transaction.
 	Begin struct {
-		CommitLSN LSN // position at which the commit record begins
+		CommitLSN wal.LSN // position at which the commit record begins
 		XID       uint32
 	}
 	// Commit ends a transaction.
-	Commit struct{ EndLSN LSN } // position at which the commit record ends
+	Commit struct{ EndLSN wal.LSN } // position at which the commit record ends
 	// Message comes from pg_logical_emit_message.
 	Message struct{ Prefix, Content []byte }
 	// Truncate empties tables.
@@ -60,13 +62,13 @@ func Decode(data []byte) (any, error) {
 	var m any
 	switch data[0] {
 	case 'B':
-		b := Begin{CommitLSN: LSN(r.uint64())}
+		b := Begin{CommitLSN: wal.LSN(r.uint64())}
 		r.skip(8)
 		b.XID = r.uint32()
 		m = b
 	case 'C':
 		r.skip(1 + 8)
-		m = Commit{LSN(r.uint64())}
+		m = Commit{wal.LSN(r.uint64())}
 	case 'R':
 		m = r.relation()
 	case 'I', 'U', 'D':

@@ -10,6 +10,8 @@ import (
 	"runtime/debug"
 	"runtime/metrics"
 	"time"
+
+	"shardproxy/internal/sleep"
 )
 
 const (
@@ -25,22 +27,16 @@ const (
 // Run looks at the runtime once a second, and gives memory back when that pays, until ctx ends.
 func Run(ctx context.Context) error {
 	limitMalloc()
-	tick := time.NewTicker(every)
-	defer tick.Stop()
 	gauges := newGauges()
 	var j judge
 	j.begin(gauges.read())
-	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
-		}
+	for range sleep.Ticks(ctx, every) {
 		if j.due(gauges.read()) {
 			release()
 			j.begin(gauges.read())
 		}
 	}
+	return ctx.Err()
 }
 
 // release collects twice, because a sync.Pool keeps its content over one collection.

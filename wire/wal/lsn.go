@@ -1,4 +1,5 @@
-package pgoutput
+// Package wal has the LSN, a position in the write-ahead log of a PostgreSQL server.
+package wal
 
 import (
 	"fmt"
