@@ -47,7 +47,7 @@ func (s *runner) computed(ctx context.Context, expression string) (value string,
 	if err != nil {
 		return "", err
 	}
-	unread := t.Kind == router.Reject && t.Draws == nil // the proxy cannot read a function in it: what that does to sequences is not known
+	unread := t.Kind == router.Reject && t.Refusal.Draws == nil // the proxy cannot read a function in it: what that does to sequences is not known
 	err = s.aside(func() error {
 		if unread {
 			value, err = s.sequences.DefaultAtHome(ctx, expression)
@@ -106,7 +106,7 @@ func (s *runner) answerTo(ctx context.Context, sql string) (text string, err err
 // savepoint runs SAVEPOINT, ROLLBACK TO or RELEASE for attempt.
 func (s *runner) savepoint(ctx context.Context, verb router.TxVerb) error {
 	sql := map[router.TxVerb]string{router.Savepoint: "SAVEPOINT ", router.RollbackTo: "ROLLBACK TO SAVEPOINT ", router.Release: "RELEASE SAVEPOINT "}[verb] + attemptSavepoint
-	return s.Control.Run(ctx, &router.Template{Kind: router.Tx, Tx: router.TxStmt{Verb: verb, Name: attemptSavepoint}}, sql)
+	return s.Control.Run(ctx, &router.Template{Kind: router.Tx, Utility: router.Utility{Tx: router.TxStmt{Verb: verb, Name: attemptSavepoint}}}, sql)
 }
 
 // answered reads the answer to a statement that gives at most one row of one column. row is DrawnNull if there is none.

@@ -56,7 +56,7 @@ func (s *pipeline) bind(ctx context.Context, body []byte) error {
 			err = s.sendOwedParse(ctx)
 		}
 	} else if err = s.Planner.Claim(ctx, shards[0]); err == nil {
-		l, err = s.join(ctx, shards[0], p.Template.Write)
+		l, err = s.join(ctx, shards[0], p.Template.Traits.Write)
 	}
 	if err != nil { // no portal is made yet, so the message can be handled again with a newer map
 		return err
@@ -74,7 +74,7 @@ func (s *pipeline) bind(ctx context.Context, body []byte) error {
 		return nil
 	case alone:
 		at.Kind, at.Shard = session.OnShard, shards[0]
-		if p.Template.Write {
+		if p.Template.Traits.Write {
 			at.Keys = s.Stmt.Args.Keys.Clone()
 		}
 		s.Answers.SendParse(l, p.Statement, s.Names.TakeParseReply(p))
@@ -149,7 +149,7 @@ func (s *pipeline) target(ctx context.Context) (*session.Prepared, []topology.Sh
 	if isOurs(t) {
 		return p, nil, nil
 	}
-	if t.Unbound != "" && s.Parameters.Bound == session.Unbound {
+	if t.Refusal.Unbound != "" && s.Parameters.Bound == session.Unbound {
 		return nil, nil, dispatch.ErrUnbound(t)
 	}
 	shards, err := s.destinationOf(p, b)
@@ -172,8 +172,8 @@ func (s *pipeline) target(ctx context.Context) (*session.Prepared, []topology.Sh
 func (s *pipeline) destinationOf(p *session.Prepared, b *wire.Bind) ([]topology.ShardID, error) {
 	t := p.Template
 	s.Stmt.Args.Keys.Reset()
-	if _, open := s.Tx.Cursors[t.Declare]; open && t.Declare != "" {
-		return append(s.Stmt.Shards[:0], s.Tx.Cursors[t.Declare]), nil // the cursor exists: its shard gives that error at Execute
+	if _, open := s.Tx.Cursors[t.State.Cursor]; open && t.State.Cursor != "" {
+		return append(s.Stmt.Shards[:0], s.Tx.Cursors[t.State.Cursor]), nil // the cursor exists: its shard gives that error at Execute
 	}
 	if s.Parameters.Bound == session.Unbound && (t.Kind == router.Keyed || t.Kind == router.Insert) {
 		s.Planner.SetArgs(p.SQL, p.Literals, b)
@@ -238,7 +238,7 @@ func (s *pipeline) largeTarget(ctx context.Context) (*session.Prepared, []topolo
 	s.BeginStatement(p.Template)
 	s.NoteHeat(p.Template, 1)
 	if err = s.Planner.Claim(ctx, shards[0]); err == nil {
-		_, err = s.join(ctx, shards[0], p.Template.Write)
+		_, err = s.join(ctx, shards[0], p.Template.Traits.Write)
 	}
 	return p, shards, err
 }
@@ -249,7 +249,7 @@ func (s *pipeline) bindStream(ctx context.Context, p *session.Prepared, shard to
 	names := len(b.Portal) + 1 + len(b.Statement) + 1
 	name := strings.Clone(b.Portal)
 	var at *session.Portal
-	l, err := s.join(ctx, shard, p.Template.Write)
+	l, err := s.join(ctx, shard, p.Template.Traits.Write)
 	if err == nil {
 		at, err = s.newPortal(name)
 	}

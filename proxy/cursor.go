@@ -28,7 +28,7 @@ func (s *runner) fetchCursor(ctx context.Context, shard topology.ShardID, t *rou
 
 // closeCursor runs CLOSE on the shard of the cursor, and CLOSE ALL on every shard of the transaction.
 func (s *runner) closeCursor(ctx context.Context, t *router.Template, sql string) error {
-	if t.Name == "" {
+	if t.Utility.Name == "" {
 		if err := s.Control.RunOnLanes(sql); err != nil {
 			return err
 		}
@@ -47,15 +47,15 @@ func (s *runner) closeCursor(ctx context.Context, t *router.Template, sql string
 		s.Complete("CLOSE CURSOR ALL")
 		return nil
 	}
-	if at := s.Names.Portals[t.Name]; at != nil && at.Kind == session.OnShards {
+	if at := s.Names.Portals[t.Utility.Name]; at != nil && at.Kind == session.OnShards {
 		if at.Merging != nil {
 			s.finisher.LeaveMerge(at.Merging)
 		}
-		delete(s.Names.Portals, t.Name)
+		delete(s.Names.Portals, t.Utility.Name)
 		s.Complete("CLOSE CURSOR")
 		return s.several.SyncLanes(slices.Clone(s.Lanes))
 	}
-	shard, ok := s.Names.ShardOfCursor(t.Name)
+	shard, ok := s.Names.ShardOfCursor(t.Utility.Name)
 	if !ok {
 		shard = s.Backends.AnyShard()
 	}
@@ -67,8 +67,8 @@ func (s *runner) closeCursor(ctx context.Context, t *router.Template, sql string
 	if err := s.Answers.Receive(l); err != nil {
 		return err
 	}
-	s.Control.ForgetCursor(t.Name)
-	delete(s.Names.Portals, t.Name)
+	s.Control.ForgetCursor(t.Utility.Name)
+	delete(s.Names.Portals, t.Utility.Name)
 	s.Complete("CLOSE CURSOR")
 	return nil
 }

@@ -90,7 +90,7 @@ func (s *pipeline) relabelled(l *session.Lane, head []byte) error {
 func (s *pipeline) describeOurs(t *router.Template) {
 	switch t.Kind {
 	case router.Show:
-		s.Client.SetAppended(wire.AppendRowDescription(s.Client.Append(), []wire.Field{{Name: t.Set.Name, Type: wire.OIDText}}))
+		s.Client.SetAppended(wire.AppendRowDescription(s.Client.Append(), []wire.Field{{Name: t.Utility.Set.Name, Type: wire.OIDText}}))
 	case router.Export:
 		s.Client.SetAppended(wire.AppendRowDescription(s.Client.Append(), []wire.Field{{Name: exportColumn, Type: wire.OIDText}}))
 	case router.Explain:
@@ -177,21 +177,21 @@ func (s *pipeline) execute(ctx context.Context, body []byte) error {
 		}
 		return s.executeOnShards(ctx, at, name, limit)
 	}
-	l, err := s.joinThere(ctx, at.Shard, t.Write)
+	l, err := s.joinThere(ctx, at.Shard, t.Traits.Write)
 	if err != nil {
 		return err
 	}
-	if t.Write && !s.Backends.IsConnected(l) {
+	if t.Traits.Write && !s.Backends.IsConnected(l) {
 		return s.Answers.Lose(l, dispatch.ErrClosedIdle)
 	}
 	if l.Begun {
 		s.Backends.AskIdentity(l, t)
 	}
-	if t.Write {
+	if t.Traits.Write {
 		if err := s.Answers.AwaitDescriptions(l, true); err != nil {
 			return err
 		}
-		if !t.Private {
+		if !t.Traits.Private {
 			l.Writes(at.Keys)
 		}
 	}
@@ -221,18 +221,18 @@ func (s *pipeline) executeOnShards(ctx context.Context, at *session.Portal, name
 		err := s.reroute(ctx, at)
 		bound.Keys = at.Keys
 		s.Stmt.Args.Keys, s.Reads.Common, s.Stmt.Recalled = at.Keys.Clone(), false, at.Bound.Recalled
-		s.Stmt.Tells, s.Stmt.Conflicts, s.Stmt.Gives = s.Tells(at.Prep.Template), at.Prep.Template.Conflicts, at.Prep.Template.Gives
+		s.Stmt.Tells, s.Stmt.Conflicts, s.Stmt.Gives = s.Tells(at.Prep.Template), at.Prep.Template.Effects.Conflicts, at.Prep.Template.Effects.Gives
 		switch {
 		case err != nil:
-		case limit != 0 && at.Prep.Template.Returns && !s.givesPieces(at):
+		case limit != 0 && at.Prep.Template.Traits.Returns && !s.givesPieces(at):
 			err = s.executeWhole(ctx, at, name, limit)
-		case at.Prep.Template.Finishes(), limit != 0 && at.Prep.Template.Returns:
+		case at.Prep.Template.Finishes(), limit != 0 && at.Prep.Template.Traits.Returns:
 			err = s.executeFinish(ctx, at, name, limit)
 		default:
 			err = s.executeSeveral(ctx, at.Prep.Template, at)
-			if t := bound.Prep.Template; err == nil && t.Write {
+			if t := bound.Prep.Template; err == nil && t.Traits.Write {
 				at.Left = &session.Leftover{}
-			} else if err == nil && t.Combine && t.Returns {
+			} else if err == nil && t.Routing.Combine && t.Traits.Returns {
 				at.Left = &session.Leftover{Tag: "SELECT 0"}
 			}
 		}
@@ -260,7 +260,7 @@ func (s *pipeline) executeFinish(ctx context.Context, at *session.Portal, name s
 	if err := s.finisher.Run(ctx, w); err != nil {
 		return err
 	}
-	if w.T.Pin {
+	if w.T.State.Pin {
 		if err := s.runner.afterwards(ctx, w.T, w.Shards); err != nil {
 			return err
 		}
@@ -277,7 +277,7 @@ func (s *pipeline) executeFinish(ctx context.Context, at *session.Portal, name s
 func (s *pipeline) executeSeveral(ctx context.Context, t *router.Template, at *session.Portal) error {
 	s.runner.warn(t)
 	s.Planner.SetArgs(at.Prep.SQL, at.Prep.Literals, &at.Bound.Message)
-	if err := s.writer.Run(ctx, t, at.Bound.Shards, at.Prep.SQL, at.Bound); err != nil {
+	if err := s.runner.runSeveral(ctx, t, at.Bound.Shards, at.Prep.SQL, at.Bound); err != nil {
 		return err
 	}
 	return s.runner.afterwards(ctx, t, at.Bound.Shards)
@@ -289,12 +289,12 @@ func (s *pipeline) executeOurs(ctx context.Context, p *session.Prepared) error {
 		return err
 	}
 	t := p.Template
-	s.Stmt.Tells, s.Stmt.Gives = s.Tells(t), t.Gives
+	s.Stmt.Tells, s.Stmt.Gives = s.Tells(t), t.Effects.Gives
 	if t.Kind == router.Execute {
 		return wire.Errorf(wire.CodeFeatureNotSupported, "EXECUTE is not supported in the extended protocol").
 			WithHint("Bind the prepared statement by its name, or send EXECUTE as a simple query.")
 	}
-	if t.Kind == router.Set && !t.Set.Local && t.Set.Verb != router.SetTransaction && !s.Tx.Open { // so that an error later in the pipeline undoes the SET
+	if t.Kind == router.Set && !t.Utility.Set.Local && t.Utility.Set.Verb != router.SetTransaction && !s.Tx.Open { // so that an error later in the pipeline undoes the SET
 		if err := s.Control.BeginImplicit(); err != nil {
 			return err
 		}

@@ -20,23 +20,23 @@ import (
 // executeSQL runs SQL EXECUTE. Backends know the statement by a name that sessions share, which replaces the client's
 // name in the text.
 func (s *runner) executeSQL(ctx context.Context, t *router.Template, sql string) error {
-	p := s.Names.Prepared[t.Prepare.Name]
+	p := s.Names.Prepared[t.Utility.Prepare.Name]
 	if p == nil {
-		return wire.Errorf(wire.CodeInvalidStatementName, "prepared statement \"%s\" does not exist", t.Prepare.Name)
+		return wire.Errorf(wire.CodeInvalidStatementName, "prepared statement \"%s\" does not exist", t.Utility.Prepare.Name)
 	}
 	s.Names.NoteUse(p)
 	sql = strings.Clone(sql)
 	if p.Drawn == nil {
 		return s.executePrepared(ctx, t, p, sql)
 	}
-	if given := len(t.Prepare.Arguments); given != p.Drawn.Params {
+	if given := len(t.Utility.Prepare.Arguments); given != p.Drawn.Params {
 		return wrongArguments(t, p.Drawn.Params)
 	}
 	numbers, err := s.sequences.Draw(ctx, p.Drawn.Drawing)
 	if err != nil {
 		return err
 	}
-	sql = withArguments(sql, t.Prepare.NameSpan.End, numbers)
+	sql = withArguments(sql, t.Utility.Prepare.NameSpan.End, numbers)
 	return s.withNumbers(ctx, func() error {
 		t, err := s.Planner.Template(ctx, sql)
 		if err != nil {
@@ -48,8 +48,8 @@ func (s *runner) executeSQL(ctx context.Context, t *router.Template, sql string)
 
 // wrongArguments is PostgreSQL's error for an EXECUTE with too few arguments, or too many.
 func wrongArguments(t *router.Template, expected int) error {
-	err := wire.Errorf(wire.CodeSyntaxError, "wrong number of parameters for prepared statement \"%s\"", t.Prepare.Name)
-	err.Detail = fmt.Sprintf("Expected %d parameters but got %d.", expected, len(t.Prepare.Arguments))
+	err := wire.Errorf(wire.CodeSyntaxError, "wrong number of parameters for prepared statement \"%s\"", t.Utility.Prepare.Name)
+	err.Detail = fmt.Sprintf("Expected %d parameters but got %d.", expected, len(t.Utility.Prepare.Arguments))
 	return err
 }
 
@@ -81,14 +81,14 @@ func (s *runner) executePrepared(ctx context.Context, t *router.Template, p *ses
 		return s.run(ctx, inner, p.SQL)
 	}
 	s.Residue.Executes(inner, p.SQL+" "+sql)
-	s.Stmt.Tells, s.Stmt.Conflicts, s.Stmt.Gives = s.Tells(inner), inner.Conflicts, inner.Gives
+	s.Stmt.Tells, s.Stmt.Conflicts, s.Stmt.Gives = s.Tells(inner), inner.Effects.Conflicts, inner.Effects.Gives
 	if s.Routes.Replicated {
 		s.chooseReadMode(inner)
 	}
-	shards, err := s.destinationOfExecute(p, &t.Prepare)
-	if refused, ok := err.(*router.Error); ok && refused.Code == wire.CodeFeatureNotSupported && slices.ContainsFunc(t.Prepare.Arguments, func(a router.Argument) bool { return !a.Known }) {
+	shards, err := s.destinationOfExecute(p, &t.Utility.Prepare)
+	if refused, ok := err.(*router.Error); ok && refused.Code == wire.CodeFeatureNotSupported && slices.ContainsFunc(t.Utility.Prepare.Arguments, func(a router.Argument) bool { return !a.Known }) {
 		if t, sql, err = s.settleArguments(ctx, p, t, sql); err == nil {
-			shards, err = s.destinationOfExecute(p, &t.Prepare)
+			shards, err = s.destinationOfExecute(p, &t.Utility.Prepare)
 		}
 	}
 	if err == nil {
@@ -100,17 +100,17 @@ func (s *runner) executePrepared(ctx context.Context, t *router.Template, p *ses
 	s.BeginStatement(inner)
 	s.NoteHeat(inner, len(shards))
 	if !s.Planner.FitsOneShard(inner, shards) {
-		if plain := inner.Combine || inner.Kind == router.All; !plain || inner.Kind == router.Insert || s.writer.HasSteps(inner, len(shards)) {
+		if plain := inner.Routing.Combine || inner.Kind == router.All; !plain || inner.DDL != nil || inner.Kind == router.Insert || s.writer.HasSteps(inner, len(shards)) {
 			shards = slices.Clone(shards)
-			if err := s.executeBound(ctx, inner, p, t, shards); err != nil || len(inner.Numbers) == 0 {
+			if err := s.executeBound(ctx, inner, p, t, shards); err != nil || len(inner.Effects.Numbers) == 0 && !inner.Traits.Schema {
 				return err
 			}
 			return s.afterwards(ctx, inner, shards)
 		}
 	}
 	name := topology.Identifier(p.Statement.Name)
-	s.Stmt.Renamed.From = utf8.RuneCountInString(sql[:t.Prepare.NameSpan.Start])
-	s.Stmt.Renamed.Shift = len(name) - utf8.RuneCountInString(sql[t.Prepare.NameSpan.Start:t.Prepare.NameSpan.End])
+	s.Stmt.Renamed.From = utf8.RuneCountInString(sql[:t.Utility.Prepare.NameSpan.Start])
+	s.Stmt.Renamed.Shift = len(name) - utf8.RuneCountInString(sql[t.Utility.Prepare.NameSpan.Start:t.Utility.Prepare.NameSpan.End])
 	shards = slices.Clone(shards)
 	parts, err := s.executeParts(ctx, inner, p, t, sql, shards)
 	if err != nil {
@@ -123,7 +123,7 @@ func (s *runner) executePrepared(ctx context.Context, t *router.Template, p *ses
 	} else {
 		err = s.several.RunParts(ctx, inner, shards, func() ([]dispatch.Part, error) { return parts, nil })
 	}
-	if err != nil || !inner.Pin && !inner.Config && len(inner.Numbers) == 0 {
+	if err != nil || !inner.State.Pin && !inner.State.CallsSetConfig() && len(inner.Effects.Numbers) == 0 {
 		return err
 	}
 	return s.afterwards(ctx, inner, shards)
@@ -180,7 +180,7 @@ func (s *runner) executeBound(ctx context.Context, t *router.Template, p *sessio
 	}
 	bound.Shards = shards
 	s.Planner.SetArgs(p.SQL, p.Literals, &bound.Message)
-	return s.several.EndOwn(ctx, s.writer.Run(ctx, t, shards, p.SQL, bound))
+	return s.several.EndOwn(ctx, s.runSeveral(ctx, t, shards, p.SQL, bound))
 }
 
 // settleArguments has a shard evaluate the arguments of an EXECUTE, and gives the EXECUTE with their values: they may be shard keys.
@@ -189,14 +189,14 @@ func (s *runner) settleArguments(ctx context.Context, p *session.Prepared, e *ro
 	if err != nil {
 		return nil, "", err
 	}
-	values := make([]string, len(e.Prepare.Arguments))
+	values := make([]string, len(e.Utility.Prepare.Arguments))
 	for i := range values {
 		values[i] = dispatch.DrawnNull
 		if value, _, null, _ := bound.Message.Param(i); !null {
 			values[i] = string(value)
 		}
 	}
-	sql = withArguments(sql[:e.Prepare.NameSpan.End], e.Prepare.NameSpan.End, values)
+	sql = withArguments(sql[:e.Utility.Prepare.NameSpan.End], e.Utility.Prepare.NameSpan.End, values)
 	e, err = s.Planner.Template(ctx, sql)
 	return e, sql, err
 }
@@ -222,12 +222,12 @@ func (s *runner) boundArgumentsOn(l *session.Lane, p *session.Prepared, e *route
 		return nil, err
 	}
 	types := l.Params
-	if n := len(types) / 4; n != len(e.Prepare.Arguments) {
+	if n := len(types) / 4; n != len(e.Utility.Prepare.Arguments) {
 		return nil, wrongArguments(e, n)
 	}
 	message := []byte{0, 0, 0, 0} // empty names of portal and statement, and no formats: all values are text
-	message = binary.BigEndian.AppendUint16(message, uint16(len(e.Prepare.Arguments)))
-	if len(e.Prepare.Arguments) > 0 {
+	message = binary.BigEndian.AppendUint16(message, uint16(len(e.Utility.Prepare.Arguments)))
+	if len(e.Utility.Prepare.Arguments) > 0 {
 		values, err := s.evaluate(l, types, e)
 		if err != nil {
 			return nil, err
@@ -246,7 +246,7 @@ func (s *runner) boundArgumentsOn(l *session.Lane, p *session.Prepared, e *route
 
 // evaluate gives the values of the arguments, each with 4 bytes of length in front.
 func (s *runner) evaluate(l *session.Lane, types []byte, e *router.Template) ([][]byte, error) {
-	oids := make([]uint32, len(e.Prepare.Arguments))
+	oids := make([]uint32, len(e.Utility.Prepare.Arguments))
 	for i := range oids {
 		oids[i] = binary.BigEndian.Uint32(types[4*i:])
 	}
@@ -256,7 +256,7 @@ func (s *runner) evaluate(l *session.Lane, types []byte, e *router.Template) ([]
 	}
 	list, text, places := make([]string, len(oids)), len("SELECT "), make([]int, len(oids))
 	for i, oid := range oids {
-		sql, ok := e.ArgumentSQL(i)
+		sql, ok := e.Utility.ArgumentSQL(i)
 		if !ok {
 			return nil, wire.Errorf(wire.CodeFeatureNotSupported, "an argument of EXECUTE cannot be written anew").WithHint("Give a literal.")
 		}
@@ -269,7 +269,7 @@ func (s *runner) evaluate(l *session.Lane, types []byte, e *router.Template) ([]
 	l.Restore = func(err *wire.Error) {
 		at := slices.Index(places, err.Position)
 		if err.Position = 0; at >= 0 {
-			err.Position = e.Prepare.Arguments[at].At
+			err.Position = e.Utility.Prepare.Arguments[at].At
 		}
 	}
 	s.Answers.SendParse(l, &backend.Statement{SQL: "SELECT " + strings.Join(list, ", ")}, session.ParseHidden)
@@ -282,7 +282,7 @@ func (s *runner) evaluate(l *session.Lane, types []byte, e *router.Template) ([]
 // executeParts gives what each shard is sent for an EXECUTE. It also makes sure that each shard has the prepared
 // statement.
 func (s *runner) executeParts(ctx context.Context, inner *router.Template, p *session.Prepared, t *router.Template, sql string, shards []topology.ShardID) ([]dispatch.Part, error) {
-	span := t.Prepare.NameSpan
+	span := t.Utility.Prepare.NameSpan
 	named := func(name string) string {
 		return sql[:span.Start] + topology.Identifier(name) + sql[span.End:]
 	}
@@ -317,7 +317,7 @@ func (s *runner) executeParts(ctx context.Context, inner *router.Template, p *se
 			if e.Position > from {
 				e.Position -= shift
 			}
-			e.Message = strings.ReplaceAll(e.Message, `"`+ownedStatement+`"`, `"`+t.Prepare.Name+`"`)
+			e.Message = strings.ReplaceAll(e.Message, `"`+ownedStatement+`"`, `"`+t.Utility.Prepare.Name+`"`)
 		}
 		parts = append(parts, q)
 	}

@@ -14,7 +14,7 @@ import (
 // end its part before the client's first row.
 func (s *pipeline) givesPieces(at *session.Portal) bool {
 	t := at.Prep.Template
-	if t.GathersFirst() || t.Staged() || t.Plans != 0 {
+	if t.GathersFirst() || t.Staged() || t.Utility.Explain.Plans != 0 {
 		return false
 	}
 	_, refused := s.Cluster.Router.Finish(s.Stmt.Snap, s.Parameters.Env, t, at.Prep.SQL)

@@ -64,8 +64,8 @@ func (s *pipeline) parse(ctx context.Context, body []byte) error {
 		return nil
 	}
 	t, err := s.runner.plan(ctx, m.SQL)
-	if err == nil && t.Looks != nil {
-		t, m.SQL, err = s.Planner.Introspect(ctx, t.Looks, m.SQL)
+	if err == nil && t.Refusal.Looks != nil {
+		t, m.SQL, err = s.Planner.Introspect(ctx, t.Refusal.Looks, m.SQL)
 	}
 	if err != nil {
 		return err
@@ -74,7 +74,7 @@ func (s *pipeline) parse(ctx context.Context, body []byte) error {
 		return session.ErrAborted()
 	}
 	var numbers *session.Drawn
-	if t.Draws != nil {
+	if t.Refusal.Draws != nil {
 		if numbers, s.Stmt.Filled, err = prepareDrawn(&m, t, s.Stmt.Filled.OrNil()); err != nil {
 			return err
 		}
@@ -82,16 +82,16 @@ func (s *pipeline) parse(ctx context.Context, body []byte) error {
 			return err
 		}
 	}
-	if t.Unread != nil {
+	if t.Refusal.Unread != nil {
 		if err := s.Planner.ParseOnly(ctx, strings.Clone(m.SQL)); err != nil {
 			return err
 		}
-		t = t.Unread
+		t = t.Refusal.Unread
 	}
 	switch {
 	case t.Kind == router.Syntax && s.Parameters.Bound == session.Unbound && !isCopy(m.SQL):
 		return s.runner.syntax(ctx, t, strings.Clone(m.SQL))
-	case t.Kind == router.Reject && t.Reason != nil:
+	case t.Kind == router.Reject && t.Refusal.Reason != nil:
 		return s.runner.refuse(t)
 	case m.Name != "" && len(s.Names.Prepared) >= s.Cluster.Live().PreparedStatements:
 		return wire.Errorf(wire.CodeProgramLimitExceeded, "more than %d prepared statements in one session", s.Cluster.Live().PreparedStatements).
@@ -169,7 +169,7 @@ func (s *pipeline) sendOwedParse(ctx context.Context) error {
 // shardForParse gives the shard that parses or describes a statement before its parameters are known.
 func (s *pipeline) shardForParse(p *session.Prepared) topology.ShardID {
 	if p.Template.Kind == router.Cursor {
-		if shard, ok := s.Names.ShardOfCursor(p.Template.Name); ok {
+		if shard, ok := s.Names.ShardOfCursor(p.Template.Utility.Name); ok {
 			return shard
 		}
 	}
@@ -255,7 +255,7 @@ func isOurs(t *router.Template) bool {
 	case router.Any, router.Keyed, router.Insert, router.Scatter, router.All, router.Notify, router.Cursor:
 		return false
 	case router.Show:
-		return showsOwn(t.Set.Name)
+		return showsOwn(t.Utility.Set.Name)
 	}
 	return true
 }

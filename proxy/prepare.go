@@ -42,8 +42,8 @@ func (s *runner) currentTemplate(ctx context.Context, p *session.Prepared) (*rou
 		return p.Template, nil
 	}
 	t, err := s.plan(ctx, p.SQL)
-	if err == nil && t.Looks != nil { // it was prepared before the shards had the views
-		t, p.SQL, err = s.Planner.Introspect(ctx, t.Looks, p.SQL)
+	if err == nil && t.Refusal.Looks != nil { // it was prepared before the shards had the views
+		t, p.SQL, err = s.Planner.Introspect(ctx, t.Refusal.Looks, p.SQL)
 		p.Filled = s.Stmt.Filled
 		if p.Statement.Name == "" {
 			p.Statement = &backend.Statement{SQL: p.SQL, Types: p.Types}
@@ -54,10 +54,10 @@ func (s *runner) currentTemplate(ctx context.Context, p *session.Prepared) (*rou
 	if err != nil {
 		return nil, err
 	}
-	if t.Kind == router.Reject && t.Reason != nil {
-		return nil, t.Reason
+	if t.Kind == router.Reject && t.Refusal.Reason != nil {
+		return nil, t.Refusal.Reason
 	}
-	if p.Statement.Name != "" && t.Temporary != p.Template.Temporary { // a temporary table hides another one, or no longer
+	if p.Statement.Name != "" && t.Traits.Temporary != p.Template.Traits.Temporary { // a temporary table hides another one, or no longer
 		p.Statement = s.Temporary.Statement(p.SQL, p.Types, t)
 	}
 	p.Template, p.Snap, p.Env = t, s.Stmt.Snap, s.Parameters.Env
@@ -67,29 +67,29 @@ func (s *runner) currentTemplate(ctx context.Context, p *session.Prepared) (*rou
 
 // prepareSQL runs SQL PREPARE. As in PostgreSQL, the extended protocol knows the statement by the same name.
 func (s *runner) prepareSQL(ctx context.Context, t *router.Template, sql string) error {
-	if s.Names.Prepared[t.Prepare.Name] != nil {
-		return wire.Errorf(wire.CodeDuplicateStatement, "prepared statement \"%s\" already exists", t.Prepare.Name)
+	if s.Names.Prepared[t.Utility.Prepare.Name] != nil {
+		return wire.Errorf(wire.CodeDuplicateStatement, "prepared statement \"%s\" already exists", t.Utility.Prepare.Name)
 	}
 	if len(s.Names.Prepared) >= s.Cluster.Live().PreparedStatements {
 		return wire.Errorf(wire.CodeProgramLimitExceeded, "more than %d prepared statements in one session", s.Cluster.Live().PreparedStatements)
 	}
 	p := &session.Prepared{Made: time.Now().UnixNano(), Command: strings.Clone(s.Stmt.Filled.ClientText(sql))}
-	types, err := s.typeOIDs(ctx, t.Prepare.Types)
+	types, err := s.typeOIDs(ctx, t.Utility.Prepare.Types)
 	if err != nil {
 		return err
 	}
-	m := wire.Parse{SQL: strings.Clone(sql[t.Prepare.Body.Start:t.Prepare.Body.End]), Types: types}
+	m := wire.Parse{SQL: strings.Clone(sql[t.Utility.Prepare.Body.Start:t.Utility.Prepare.Body.End]), Types: types}
 	inner, err := s.Planner.Template(ctx, m.SQL)
-	if err == nil && inner.Draws != nil {
+	if err == nil && inner.Refusal.Draws != nil {
 		if p.Drawn, p.Filled, err = prepareDrawn(&m, inner, nil); err == nil {
 			inner, err = s.Planner.Template(ctx, m.SQL)
 		}
 	}
 	if err != nil {
-		return p.Within(sql[:t.Prepare.Body.Start], err)
+		return p.Within(sql[:t.Utility.Prepare.Body.Start], err)
 	}
-	if inner.Kind == router.Reject && inner.Reason != nil {
-		return inner.Reason
+	if inner.Kind == router.Reject && inner.Refusal.Reason != nil {
+		return inner.Refusal.Reason
 	}
 	p.SQL, p.Types, p.Template, p.Literals, p.Snap, p.Env = m.SQL, m.Types, inner, slices.Clone(s.Planner.Scratch.Literals), s.Stmt.Snap, s.Parameters.Env
 	p.Statement = s.Temporary.Statement(p.SQL, p.Types, inner)
@@ -99,7 +99,7 @@ func (s *runner) prepareSQL(ctx context.Context, t *router.Template, sql string)
 	}
 	s.Answers.SendParse(l, p.Statement, session.ParseProbe)
 	err = s.Answers.Receive(l)
-	err = p.Within(sql[:t.Prepare.Body.Start], err)
+	err = p.Within(sql[:t.Utility.Prepare.Body.Start], err)
 	l.Sync()
 	if e := s.Answers.Receive(l); err == nil {
 		err = e
@@ -110,8 +110,8 @@ func (s *runner) prepareSQL(ctx context.Context, t *router.Template, sql string)
 	if s.Names.Prepared == nil {
 		s.Names.Prepared = make(map[string]*session.Prepared)
 	}
-	s.Names.Prepared[t.Prepare.Name] = p
-	s.Rerun.Names = append(s.Rerun.Names, t.Prepare.Name)
+	s.Names.Prepared[t.Utility.Prepare.Name] = p
+	s.Rerun.Names = append(s.Rerun.Names, t.Utility.Prepare.Name)
 	s.Complete("PREPARE")
 	return nil
 }
@@ -151,15 +151,15 @@ func (s *runner) typeOIDs(ctx context.Context, names []string) ([]byte, error) {
 // deallocate runs DEALLOCATE. Backends keep the statement, because other sessions may use it.
 func (s *runner) deallocate(t *router.Template) error {
 	s.Rerun.Barred = true
-	if t.Name == "" {
+	if t.Utility.Name == "" {
 		clear(s.Names.Prepared)
 		s.Complete("DEALLOCATE ALL")
 		return nil
 	}
-	if s.Names.Prepared[t.Name] == nil {
-		return wire.Errorf(wire.CodeInvalidStatementName, "prepared statement \"%s\" does not exist", t.Name)
+	if s.Names.Prepared[t.Utility.Name] == nil {
+		return wire.Errorf(wire.CodeInvalidStatementName, "prepared statement \"%s\" does not exist", t.Utility.Name)
 	}
-	delete(s.Names.Prepared, t.Name)
+	delete(s.Names.Prepared, t.Utility.Name)
 	s.Complete("DEALLOCATE")
 	return nil
 }

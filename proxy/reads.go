@@ -23,11 +23,11 @@ func (s *runner) chooseReadMode(t *router.Template) {
 	if r.Failed || s.IgnoresHold || s.Pooling == cluster.SessionPooling {
 		return
 	}
-	alone := !s.Tx.Open && r.Asked >= 0 && t.Declare == "" && (len(s.Lanes) == 0 || s.Replicas.OnlyReplicas())
-	if !(alone && t.Replica || s.Tx.OnlyReads && s.goesOn(t) && !slices.ContainsFunc(s.Lanes, func(l *session.Lane) bool { return l.Pinned || l.Wrote })) {
+	alone := !s.Tx.Open && r.Asked >= 0 && t.State.Cursor == "" && (len(s.Lanes) == 0 || s.Replicas.OnlyReplicas())
+	if !(alone && t.Traits.Replica || s.Tx.OnlyReads && s.goesOn(t) && !slices.ContainsFunc(s.Lanes, func(l *session.Lane) bool { return l.Pinned || l.Wrote })) {
 		return
 	}
-	mode := t.Read
+	mode := t.Traits.Read
 	if mode.From == topology.ReadUnset {
 		mode = s.Replicas.ReadMode()
 	}
@@ -35,7 +35,7 @@ func (s *runner) chooseReadMode(t *router.Template) {
 		return
 	}
 	if mode.From == topology.ReadExact {
-		if r.Asked < 0 || t.Declare != "" || !t.Replica { // later statements would have to stay on the same replica
+		if r.Asked < 0 || t.State.Cursor != "" || !t.Traits.Replica { // later statements would have to stay on the same replica
 			return
 		}
 		r.Timed, r.Usual = t, time.Duration(t.Pace.Usual())
@@ -81,5 +81,5 @@ func (s *runner) goesOn(t *router.Template) bool {
 	case router.Set, router.Show, router.Tx, router.Cursor, router.Close: // these run where the queries have run
 		return slices.ContainsFunc(s.Lanes, func(l *session.Lane) bool { return l.Node != nil })
 	}
-	return t.ReplicaGoesOn()
+	return t.Traits.ReplicaGoesOn()
 }

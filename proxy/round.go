@@ -138,7 +138,7 @@ func (r *repeatable) noteBind(s *pipeline, p *session.Prepared, body []byte) {
 	}
 	r.binds++
 	r.bind = r.bind[:0]
-	if r.binds == 1 && p.Template.Write && body[0] == 0 && s.Planner.Unsettled() && !dispatch.MayCommit(p.SQL) {
+	if r.binds == 1 && p.Template.Traits.Write && body[0] == 0 && s.Planner.Unsettled() && !dispatch.MayCommit(p.SQL) {
 		r.bind = append(r.bind, body...)
 	}
 }

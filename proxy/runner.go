@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"shardproxy/proxy/define"
 	"shardproxy/proxy/dispatch"
 	"shardproxy/proxy/session"
 	"shardproxy/router"
@@ -20,6 +21,7 @@ type runner struct {
 	writer    *dispatch.Writer
 	copier    *dispatch.Copier
 	explainer *dispatch.Explainer
+	definer   define.Runner
 }
 
 // runText plans and runs one statement of the simple protocol.
@@ -41,13 +43,13 @@ func (s *runner) planAndRun(ctx context.Context, sql string) error {
 	s.Stmt.Begin()
 	s.Stmt.Sole = !s.Tx.Open
 	t, err := s.Planner.Template(ctx, sql)
-	if err == nil && t.Looks != nil {
-		t, sql, err = s.Planner.Introspect(ctx, t.Looks, sql)
+	if err == nil && t.Refusal.Looks != nil {
+		t, sql, err = s.Planner.Introspect(ctx, t.Refusal.Looks, sql)
 	}
 	if err != nil {
 		return err
 	}
-	s.Stmt.Tells, s.Stmt.Conflicts, s.Stmt.Gives = s.Tells(t), t.Conflicts, t.Gives
+	s.Stmt.Tells, s.Stmt.Conflicts, s.Stmt.Gives = s.Tells(t), t.Effects.Conflicts, t.Effects.Gives
 	s.Cluster.Stats.ByKind[t.Kind].Add(1)
 	if s.Tx.Failed && !ends(t) {
 		if len(s.Lanes) == 1 && s.Lanes[0].Conn.Status == 'E' {
@@ -55,8 +57,8 @@ func (s *runner) planAndRun(ctx context.Context, sql string) error {
 		}
 		return session.ErrAborted()
 	}
-	if t.Draws != nil {
-		return s.runDrawn(ctx, t.Draws, sql)
+	if t.Refusal.Draws != nil {
+		return s.runDrawn(ctx, t.Refusal.Draws, sql)
 	}
 	if s.Routes.Replicated {
 		s.chooseReadMode(t)
@@ -67,7 +69,7 @@ func (s *runner) planAndRun(ctx context.Context, sql string) error {
 // run runs one planned statement and sends the client its answer, but not ReadyForQuery. The extended protocol uses it for
 // statements that the proxy itself answers.
 func (s *runner) run(ctx context.Context, t *router.Template, sql string) error {
-	if t.Unbound != "" && s.Parameters.Bound == session.Unbound {
+	if t.Refusal.Unbound != "" && s.Parameters.Bound == session.Unbound {
 		return dispatch.ErrUnbound(t)
 	}
 	s.BeginStatement(t)
@@ -76,7 +78,7 @@ func (s *runner) run(ctx context.Context, t *router.Template, sql string) error 
 	case router.Any, router.Keyed, router.Insert, router.Scatter, router.All, router.AllBare, router.Notify, router.Cursor:
 		return s.runOnShards(ctx, t, sql)
 	case router.Tx:
-		if t.Tx.Verb == router.Commit {
+		if t.Utility.Tx.Verb == router.Commit {
 			s.Ran.Add(t, len(s.Lanes))
 			if err := s.several.BeforeCommit(ctx); err != nil { // the transaction ends as by any COMMIT that fails
 				_ = s.Control.Rollback()
@@ -85,7 +87,7 @@ func (s *runner) run(ctx context.Context, t *router.Template, sql string) error 
 		}
 		return s.Control.Run(ctx, t, sql)
 	case router.Set:
-		if t.Set.Name != "constraints" {
+		if t.Utility.Set.Name != "constraints" {
 			return s.set(ctx, t, sql)
 		}
 		if err := s.several.BringLate(ctx); err != nil {
@@ -94,14 +96,14 @@ func (s *runner) run(ctx context.Context, t *router.Template, sql string) error 
 		given := s.Client.Given()
 		err := s.several.Firing(ctx, func() error { return s.set(ctx, t, sql) })
 		if err == nil {
-			if err = s.several.OwnError(s.followConstraints(ctx, &t.Defers)); err != nil {
+			if err = s.several.OwnError(s.followConstraints(ctx, &t.Utility.Constraints)); err != nil {
 				s.Client.TakeBack(given)
 			}
 		}
 		return err
 	case router.Show:
-		if showsOwn(t.Set.Name) {
-			return s.showOwn(t.Set.Name)
+		if showsOwn(t.Utility.Set.Name) {
+			return s.showOwn(t.Utility.Set.Name)
 		}
 		return s.several.RunOn(ctx, s.Backends.AnyShard(), sql, false)
 	case router.Copy:
@@ -121,13 +123,13 @@ func (s *runner) run(ctx context.Context, t *router.Template, sql string) error 
 	case router.Export:
 		return s.exportSnapshot(ctx)
 	case router.Script:
-		return s.runScript(ctx, t.Steps)
+		return s.runScript(ctx, t.Utility.Script)
 	case router.Explain:
 		return s.explainer.Run(t)
 	case router.Syntax:
 		return s.syntax(ctx, t, sql)
 	}
-	if t.Reason == nil {
+	if t.Refusal.Reason == nil {
 		return wire.Errorf(wire.CodeInternalError, "statement of kind %d was refused without a reason", t.Kind)
 	}
 	return s.refuse(t)
@@ -158,16 +160,8 @@ func (s *runner) runOnShards(ctx context.Context, t *router.Template, sql string
 		err = s.several.RunRecalled(ctx, t, dispatch.Part{Shard: shards[0], SQL: sql})
 	case s.Planner.FitsOneShard(t, shards):
 		err = s.several.RunPlanOn(ctx, shards[0], t, sql)
-	case t.Kind == router.AllBare && t.Name != "" && s.Tx.Open:
-		return wire.Errorf(wire.CodeActiveTransaction, "%s cannot run inside a transaction block", t.Name).
-			WithHint("It changes the servers of all shards, one after the other: run it by itself.")
-	case t.Kind == router.AllBare && !s.Tx.Open:
-		err = s.bare(ctx, t, shards, sql)
-		if t.Name != "" { // ALTER ROLE … SET: the next login has it
-			s.Cluster.Origins.Outdate()
-		}
 	default:
-		err = s.writer.Run(ctx, t, shards, sql, nil)
+		err = s.runSeveral(ctx, t, shards, sql, nil)
 	}
 	if err != nil || after == nil {
 		return err
@@ -175,61 +169,69 @@ func (s *runner) runOnShards(ctx context.Context, t *router.Template, sql string
 	return s.afterwards(ctx, t, shards)
 }
 
+// runSeveral runs a statement that needs more than passing the client's messages to one shard. bound is nil in the simple protocol.
+func (s *runner) runSeveral(ctx context.Context, t *router.Template, shards []topology.ShardID, sql string, bound *session.BoundPortal) error {
+	if t.DDL == nil || len(shards) == 1 && (s.Borrows(t, shards[0]) || s.Stmt.Tells && s.Planner.FitsOneShard(t, shards)) {
+		return s.writer.Run(ctx, t, shards, sql, bound)
+	}
+	return s.definer.Run(ctx, t, shards, sql, bound)
+}
+
 // warn sends the notices of the plan, such as that UNIQUE holds on each shard only.
 func (s *runner) warn(t *router.Template) {
 	for _, n := range t.Notices {
 		s.SendNotice(wire.SeverityWarning, "01000", n)
 	}
-	if t.Create != nil && t.Create.Notice != "" {
-		s.SendNotice(wire.SeverityNotice, "00000", t.Create.Notice)
+	if t.DDL != nil && t.DDL.Create != nil && t.DDL.Create.Notice != "" {
+		s.SendNotice(wire.SeverityNotice, "00000", t.DDL.Create.Notice)
 	}
 }
 
 // refuse returns the error of a statement that is not supported. For PREPARE TRANSACTION it rolls back first, as PostgreSQL does if that fails.
 func (s *runner) refuse(t *router.Template) error {
-	if t.Tx.Verb == router.PrepareTransaction && s.Tx.Open {
+	if t.Utility.Tx.Verb == router.PrepareTransaction && s.Tx.Open {
 		if err := s.Control.Rollback(); err != nil {
 			return err
 		}
 	}
-	return t.Reason
+	return t.Refusal.Reason
 }
 
 // leavesState reports whether a statement changes something that the session must keep track of: a cursor, a setting, a sequence, the schema.
 func leavesState(t *router.Template) bool {
-	return t.Pin || t.Alters || t.Numbered || t.Declare != "" || t.Config || t.Schema || len(t.Numbers) > 0
+	return t.State.Changes() || t.Traits.Schema || len(t.Effects.Numbers) > 0
 }
 
 // afterwards keeps track of what a statement has changed: see leavesState.
 func (s *runner) afterwards(ctx context.Context, t *router.Template, shards []topology.ShardID) error {
 	for _, l := range s.Lanes {
-		if t.Pin && slices.Contains(shards, l.Shard) && (!t.First || l.Shard == 0 || len(shards) == 1) { // with several, the first shard has taken the locks
+		if t.State.Pin && slices.Contains(shards, l.Shard) && (!t.Traits.First || l.Shard == 0 || len(shards) == 1) { // with several, the first shard has taken the locks
 			l.Keep(session.KeepsState)
 		}
 	}
-	if t.Alters {
+	if t.State.AltersTemporary {
 		if err := s.Temporary.Learn(shards[0], t); err != nil {
 			return err
 		}
 	}
-	if t.Numbered {
+	if t.State.TemporaryNumbers {
 		s.sequences.Last = dispatch.LastOfTemporary
 	}
-	if t.Declare != "" && (s.Tx.Open || t.Hold) {
+	if t.State.Cursor != "" && (s.Tx.Open || t.State.WithHold) {
 		s.Control.NoteCursor(t, shards[0], nil)
 	}
-	if t.Config {
-		if err := s.followCalls(t.SetConfig, shards[0]); err != nil {
+	if t.State.CallsSetConfig() {
+		if err := s.followCalls(t.State.SetConfig, shards[0]); err != nil {
 			return err
 		}
 	}
-	if len(t.Lends) == 0 || slices.Contains(shards, session.SequenceHome) {
+	if len(t.Effects.Lends) == 0 || slices.Contains(shards, session.SequenceHome) {
 		if err := s.several.LearnNumbers(t); err != nil {
 			return err
 		}
 	}
-	if t.Schema {
-		return s.changedSchema(ctx)
+	if t.Traits.Schema {
+		return s.definer.SchemaChanged(ctx)
 	}
 	return nil
 }
@@ -237,20 +239,9 @@ func (s *runner) afterwards(ctx context.Context, t *router.Template, shards []to
 // ends reports whether a statement may run in a failed transaction, because it ends the transaction or returns to a
 // savepoint.
 func ends(t *router.Template) bool {
-	switch t.Tx.Verb {
+	switch t.Utility.Tx.Verb {
 	case router.Commit, router.Rollback, router.RollbackTo, router.PrepareTransaction:
 		return true
 	}
 	return false
-}
-
-// changedSchema is called after a change of the schema. It has later statements of the same transaction planned with the new schema.
-func (s *runner) changedSchema(ctx context.Context) error {
-	s.Tx.SchemaChanged = true
-	read := s.Stmt.OwnRead
-	s.Stmt.OwnRead = false // a portal that is executed later may change the schema, too
-	if read || !s.Tx.Open {
-		return nil
-	}
-	return s.Control.ReadOwnSchema(ctx)
 }

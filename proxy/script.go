@@ -72,7 +72,7 @@ func (s *runner) grammatical(ctx context.Context, sql string, spans []router.Spa
 		if err != nil {
 			return err
 		}
-		if t.Kind != router.Syntax || len(t.Unknown) > 0 {
+		if t.Kind != router.Syntax || len(t.Refusal.Unknown) > 0 {
 			continue
 		}
 		if err := s.Planner.ParseOnly(ctx, sql); !isManyCommands(err) {
@@ -96,15 +96,15 @@ func (s *runner) together(sql string, spans []router.Span) (shard topology.Shard
 	for _, span := range spans {
 		text := sql[span.Start:span.End]
 		t, err := s.Cluster.Router.Template(s.Stmt.Snap, s.Parameters.Env, text, &s.Planner.Scratch)
-		if err != nil || len(t.Unknown) > 0 || t.Single || t.Pin || t.Config || t.Residue != nil || t.Alters || t.Numbered || t.Unbound != "" || t.Declare != "" || t.Schema || len(t.Lends) > 0 || s.Tells(t) || t.MovesRows(1) || s.Planner.HeldTables(t) != nil {
+		if err != nil || len(t.Refusal.Unknown) > 0 || t.Traits.Single || t.State.Changes() || t.State.Residue != nil || t.Refusal.Unbound != "" || t.Traits.Schema || len(t.Effects.Lends) > 0 || s.Tells(t) || t.MovesRows(1) || s.Planner.HeldTables(t) != nil {
 			return 0, false, false
 		}
 		switch t.Kind {
 		case router.Any, router.Show:
-			if t.First || showsOwn(t.Set.Name) {
+			if t.Traits.First || showsOwn(t.Utility.Set.Name) {
 				return 0, false, false
 			}
-			s.Stmt.Args.Keys.More = s.Stmt.Args.Keys.More || t.Write
+			s.Stmt.Args.Keys.More = s.Stmt.Args.Keys.More || t.Traits.Write
 		case router.Keyed, router.Insert:
 			if s.Parameters.Bound == session.Unbound {
 				known := len(s.Stmt.Args.Keys.List)
@@ -117,7 +117,7 @@ func (s *runner) together(sql string, spans []router.Span) (shard topology.Shard
 		default:
 			return 0, false, false
 		}
-		write = write || t.Write
+		write = write || t.Traits.Write
 		s.Ran.Add(t, 1)
 	}
 	if shard == session.Unbound {

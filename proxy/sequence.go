@@ -27,7 +27,7 @@ func (s *runner) runDrawn(ctx context.Context, d *router.Drawing, sql string) er
 			return err
 		}
 		s.Stmt.Filled = filled
-		s.Stmt.Tells, s.Stmt.Conflicts, s.Stmt.Gives = s.Tells(t), t.Conflicts, t.Gives
+		s.Stmt.Tells, s.Stmt.Conflicts, s.Stmt.Gives = s.Tells(t), t.Effects.Conflicts, t.Effects.Gives
 		return s.run(ctx, t, text)
 	})
 }
@@ -50,14 +50,14 @@ func (s *runner) withNumbers(ctx context.Context, run func() error) error {
 // prepareDrawn changes a Parse message whose statement draws numbers: the numbers become parameters behind the client's
 // own. before says how the text has been made of the client's.
 func prepareDrawn(m *wire.Parse, t *router.Template, before *session.FilledText) (*session.Drawn, session.FilledText, error) {
-	d := &session.Drawn{Drawing: t.Draws, Params: max(t.Params, len(m.Types)/4)}
-	if d.Params+len(t.Draws.Draws) > 1<<16-1 {
+	d := &session.Drawn{Drawing: t.Refusal.Draws, Params: max(t.Params, len(m.Types)/4)}
+	if d.Params+len(t.Refusal.Draws.Draws) > 1<<16-1 {
 		return nil, session.FilledText{}, wire.Errorf(wire.CodeProgramLimitExceeded, "the statement has too many parameters with those that its sequences need")
 	}
-	text, inserted := t.Draws.Fill(m.SQL, func(i int) string { return "$" + strconv.Itoa(d.Params+i+1) })
+	text, inserted := t.Refusal.Draws.Fill(m.SQL, func(i int) string { return "$" + strconv.Itoa(d.Params+i+1) })
 	filled := session.FilledText{SQL: strings.Clone(m.SQL), Inserted: inserted, Before: before}
 	types := append(bytes.Clone(m.Types), make([]byte, 4*d.Params-len(m.Types))...)
-	for _, one := range t.Draws.Draws {
+	for _, one := range t.Refusal.Draws.Draws {
 		types = binary.BigEndian.AppendUint32(types, dispatch.ParameterType(one))
 	}
 	m.SQL, m.Types = text, types

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"shardproxy/proxy/define"
 	"shardproxy/proxy/dispatch"
 	"shardproxy/proxy/session"
 	"shardproxy/wire"
@@ -235,7 +236,7 @@ func (s *Server) blankSession() *Session {
 	c.Assemble(s.Cluster)
 	a := &c.across
 	c.rounds.Core = &c.Core
-	c.runner = runner{&c.Core, &a.Several, &a.Sequences, &a.Finisher, &a.Writer, &a.Copier, &a.Explainer}
+	c.runner = runner{&c.Core, &a.Several, &a.Sequences, &a.Finisher, &a.Writer, &a.Copier, &a.Explainer, define.NewRunner(&c.Core, &a.Several, a.Writer.RunNested)}
 	a.Assemble(&c.Core, c.runner.attempt, c.runner.computed)
 	c.pipeline = pipeline{
 		Core: &c.Core, several: &a.Several, sequences: &a.Sequences, finisher: &a.Finisher, writer: &a.Writer, rounds: &c.rounds, runner: &c.runner,

@@ -25,35 +25,35 @@ func (s *runner) set(ctx context.Context, t *router.Template, sql string) error 
 	if s.Tx.Failed {
 		return session.ErrAborted()
 	}
-	if strings.HasPrefix(t.Set.Name, "shardproxy.") {
-		return s.setOwn(ctx, &t.Set)
+	if strings.HasPrefix(t.Utility.Set.Name, "shardproxy.") {
+		return s.setOwn(ctx, &t.Utility.Set)
 	}
-	if t.Set.Name == "transaction snapshot" && s.Tx.Open && s.Parameters.Bound == session.Unbound {
-		return s.importSnapshot(ctx, t.Set.Value)
+	if t.Utility.Set.Name == "transaction snapshot" && s.Tx.Open && s.Parameters.Bound == session.Unbound {
+		return s.importSnapshot(ctx, t.Utility.Set.Value)
 	}
 	sql = strings.Clone(sql)
 	s.Tx.Isolation = "" // the statement may change it
-	perTransaction := t.Set.Local || t.Set.Verb == router.SetTransaction
-	if perTransaction && isMode(t.Set.Name) {
+	perTransaction := t.Utility.Set.Local || t.Utility.Set.Verb == router.SetTransaction
+	if perTransaction && isMode(t.Utility.Set.Name) {
 		defer s.Control.NoteReadOnly(t)
 	}
 	switch {
-	case t.Set.Verb == router.SetResetAll:
+	case t.Utility.Set.Verb == router.SetResetAll:
 		return s.resetAll()
 	case perTransaction && s.Tx.Open:
-		if c := t.Defers; len(c.Entries) > 0 {
+		if c := t.Utility.Constraints; len(c.Entries) > 0 {
 			sql = globalindex.Defer(c.Entries, c.Deferred) + ";" + sql
 		}
 		tag, err := s.onLanes(ctx, sql)
 		if err != nil {
 			return err
 		}
-		if err := s.followLocal(t.Set.Name); err != nil {
+		if err := s.followLocal(t.Utility.Set.Name); err != nil {
 			return err
 		}
 		s.Tx.Note(transaction.Logged{
-			SQL: strings.TrimRight(sql, "; \t\r\n"), Settings: s.Parameters.Settings, Mode: isMode(t.Set.Name),
-			Sets: backend.Setting{Name: t.Set.Name, Value: t.Set.Value},
+			SQL: strings.TrimRight(sql, "; \t\r\n"), Settings: s.Parameters.Settings, Mode: isMode(t.Utility.Set.Name),
+			Sets: backend.Setting{Name: t.Utility.Set.Name, Value: t.Utility.Set.Value},
 		})
 		s.Complete(tag)
 		return nil
@@ -61,11 +61,11 @@ func (s *runner) set(ctx context.Context, t *router.Template, sql string) error 
 		return s.several.RunOn(ctx, s.Backends.AnyShard(), sql, false)
 	}
 	name := "SET"
-	if t.Set.Verb == router.SetDefault && len(sql) > 5 && strings.EqualFold(strings.TrimLeft(sql, " \t\r\n(")[:5], "RESET") {
+	if t.Utility.Set.Verb == router.SetDefault && len(sql) > 5 && strings.EqualFold(strings.TrimLeft(sql, " \t\r\n(")[:5], "RESET") {
 		name = "RESET"
 	}
-	if value, ok := s.Parameters.LoginValue(t.Set.Name); ok && t.Set.Verb == router.SetDefault {
-		s.Parameters.Apply(s.Parameters.Settings.With(t.Set.Name, value)) // RESET goes back to the session's value at login, not to the backend's default
+	if value, ok := s.Parameters.LoginValue(t.Utility.Set.Name); ok && t.Utility.Set.Verb == router.SetDefault {
+		s.Parameters.Apply(s.Parameters.Settings.With(t.Utility.Set.Name, value)) // RESET goes back to the session's value at login, not to the backend's default
 		s.Parameters.Announce()
 		s.Complete(name)
 		return nil
@@ -74,7 +74,7 @@ func (s *runner) set(ctx context.Context, t *router.Template, sql string) error 
 	if err != nil {
 		return err
 	}
-	if err := s.followSet(t.Set); err != nil {
+	if err := s.followSet(t.Utility.Set); err != nil {
 		return err
 	}
 	s.Complete(tag)
@@ -326,7 +326,7 @@ func (s *runner) showOwn(name string) error {
 
 // discard runs DISCARD.
 func (s *runner) discard(t *router.Template, sql string) error {
-	all := t.Name == "ALL"
+	all := t.Utility.Name == "ALL"
 	if all && s.Tx.Open && !s.Tx.Implicit {
 		return wire.Errorf(wire.CodeActiveTransaction, "DISCARD ALL cannot run inside a transaction block")
 	}
@@ -338,7 +338,7 @@ func (s *runner) discard(t *router.Template, sql string) error {
 		if err != nil {
 			return err
 		}
-		if all || t.Name == "PLANS" {
+		if all || t.Utility.Name == "PLANS" {
 			l.Conn.Unnamed = 0
 		}
 		if all {
@@ -346,10 +346,10 @@ func (s *runner) discard(t *router.Template, sql string) error {
 			l.Pinned = s.Pooling == cluster.SessionPooling
 		}
 	}
-	if all || t.Name == "SEQUENCES" {
+	if all || t.Utility.Name == "SEQUENCES" {
 		s.sequences.Forget()
 	}
-	if all || t.Name == "TEMP" {
+	if all || t.Utility.Name == "TEMP" {
 		s.Temporary.Forget()
 	}
 	if all {
@@ -363,7 +363,7 @@ func (s *runner) discard(t *router.Template, sql string) error {
 		s.Parameters.Apply(s.Parameters.Base)
 		s.Parameters.Announce()
 	}
-	s.Complete("DISCARD " + t.Name)
+	s.Complete("DISCARD " + t.Utility.Name)
 	return nil
 }
 

@@ -13,19 +13,19 @@ func (s *runner) syntax(ctx context.Context, t *router.Template, sql string) err
 	if err := s.Planner.ParseOnly(ctx, sql); err != nil {
 		return err
 	}
-	if t.Unread != nil {
-		return s.run(ctx, t.Unread, sql)
+	if t.Refusal.Unread != nil {
+		return s.run(ctx, t.Refusal.Unread, sql)
 	}
 	if isCopy(sql) {
 		return s.copier.ProbeCopy(ctx, sql)
 	}
-	if t.Reason != nil && t.Reason.Code != wire.CodeSyntaxError {
-		return t.Reason
+	if t.Refusal.Reason != nil && t.Refusal.Reason.Code != wire.CodeSyntaxError {
+		return t.Refusal.Reason
 	}
 	newer := wire.Errorf(wire.CodeFeatureNotSupported, "this statement has syntax that is newer than the grammar of shardproxy").
 		WithHint("Write it without, or name its shard: /* shardproxy: key=… */ in front of it.")
-	if t.Reason != nil {
-		newer.Detail, newer.Position = "To the grammar of PostgreSQL 17 it has a "+t.Reason.Message+".", t.Reason.Position
+	if t.Refusal.Reason != nil {
+		newer.Detail, newer.Position = "To the grammar of PostgreSQL 17 it has a "+t.Refusal.Reason.Message+".", t.Refusal.Reason.Position
 	}
 	return newer
 }

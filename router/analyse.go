@@ -8,10 +8,10 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	pg "github.com/pganalyze/pg_query_go/v6"
 	"github.com/pganalyze/pg_query_go/v6/parser"
 
-	pg "github.com/pganalyze/pg_query_go/v6"
-
+	"shardproxy/router/ddl"
 	"shardproxy/router/shardkey"
 	"shardproxy/router/sqltext"
 	"shardproxy/topology"
@@ -19,14 +19,11 @@ import (
 
 // SQLSTATEs of the router's own refusals.
 const (
-	codeNotSupported   = "0A000"
-	codeNotNull        = "23502"
-	codeSyntax         = "42601"
-	codeTooComplex     = "54001"
-	codePrivilege      = "42501"
-	codeUndefined      = "42704"
-	codeUndefinedTable = "42P01"
-	codeSerialize      = "40001"
+	codeNotSupported = "0A000"
+	codeSyntax       = "42601"
+	codeTooComplex   = "54001"
+	codeUndefined    = "42704"
+	codeSerialize    = "40001"
 )
 
 const (
@@ -41,7 +38,7 @@ const (
 //
 //	analysis        reads the whole statement, and fills its Template
 //	 ├ feeder       INSERT and MERGE whose rows are read on other shards
-//	 ├ definer      CREATE, ALTER, DROP and all else that changes the schema
+//	 ├ definer      CREATE, ALTER, DROP and all else that changes the schema, with package ddl
 //	 ├ copyReader   COPY
 //	 └ placer       where the statement runs, and how the rows of several shards are put together
 //	    └ reader    which tables it reads and writes, which columns are equal, which constants limit the shard keys
@@ -80,7 +77,7 @@ func analyse(snap *topology.Snapshot, env *Env, sql string, lits []Literal) (*Te
 	a := newAnalysis(snap, env, sql, lits)
 	if err == nil && len(tree.Stmts) == 1 {
 		if looks := a.introspect(tree.Stmts[0].Stmt, cmp.Or(newer, sql), env); looks != nil {
-			return &Template{Kind: Reject, Reason: errLooks, Looks: looks}, true, nil
+			return &Template{Kind: Reject, Refusal: Refusal{Reason: errLooks, Looks: looks}}, true, nil
 		}
 	}
 	hint := sqltext.FindHint(sql, true)
@@ -94,7 +91,7 @@ func analyse(snap *topology.Snapshot, env *Env, sql string, lits []Literal) (*Te
 		a.readAs(newer)
 		a.cacheable = utf8.ValidString(sql) // the same text in the server's encoding has a plan that can do more
 	}
-	a.t.Read = hint.Read
+	a.t.Traits.Read = hint.Read
 	switch len(tree.Stmts) {
 	case 0:
 		return &Template{Kind: Any}, false, nil
@@ -103,7 +100,7 @@ func analyse(snap *topology.Snapshot, env *Env, sql string, lits []Literal) (*Te
 	default:
 		a.reject(&Error{Code: codeSyntax, Message: "cannot insert multiple commands into a prepared statement"})
 	}
-	return a.t, a.cacheable && len(a.t.Unknown) == 0, nil
+	return a.t, a.cacheable && len(a.t.Refusal.Unknown) == 0, nil
 }
 
 // inner begins the analysis of a text that the proxy has written for this statement, and gives its tree. This is the only way back up: the
@@ -126,21 +123,21 @@ func unparsed(snap *topology.Snapshot, env *Env, sql string, err error) *Templat
 	if p := new(parser.Error); errors.As(err, &p) {
 		e.Message, e.Position = p.Message, p.Cursorpos
 	}
-	t := &Template{Kind: Syntax, Write: true, Reason: e}
+	t := &Template{Kind: Syntax, Traits: Traits{Write: true}, Refusal: Refusal{Reason: e}}
 	if snap != nil && len(snap.Shards) == 1 || env.Bound {
-		t.Unread = unread(sql)
+		t.Refusal.Unread = unread(sql)
 	}
 	return t
 }
 
 // unread gives the Template by which one shard runs a statement of which only the first word is known.
 func unread(sql string) *Template {
-	t := &Template{Kind: Any, Write: true, Returns: true}
+	t := &Template{Kind: Any, Traits: Traits{Write: true, Returns: true}}
 	lx := sqltext.Lexer{SQL: sql, StdStrings: true}
 	lx.Next()
 	switch strings.ToUpper(sql[lx.Start:lx.Pos]) {
 	case "CREATE", "ALTER", "DROP":
-		t.Kind, t.Schema, t.Returns = All, true, false
+		t.Kind, t.Traits.Schema, t.Traits.Returns, t.DDL = All, true, false, new(ddl.Change)
 	}
 	return t
 }
@@ -148,7 +145,7 @@ func unread(sql string) *Template {
 // analyseHinted gives the Template of a statement whose shard a comment names. The statement is still read, for what it does to the session
 // and whether it writes; its tables and keys do not decide where it runs.
 func analyseHinted(snap *topology.Snapshot, env *Env, sql string, lits []Literal, hint Hint) (*Template, bool, error) {
-	t := &Template{Kind: Keyed, Write: true, Returns: true, Reason: differentShards()}
+	t := &Template{Kind: Keyed, Traits: Traits{Write: true, Returns: true}, Refusal: Refusal{Reason: differentShards()}}
 	keep := true
 	if tree, _, err := parse(sql); err == nil && len(tree.Stmts) == 1 {
 		a := newAnalysis(snap, &Env{SearchPath: env.SearchPath, StdStrings: true, Bound: true, Temporaries: env.Temporaries}, sql, lits)
@@ -161,33 +158,31 @@ func analyseHinted(snap *topology.Snapshot, env *Env, sql string, lits []Literal
 		case Reject: // not even a shard by itself could do it
 			return a.t, false, nil
 		}
-		for _, set := range a.t.SetConfig {
+		for _, set := range a.t.State.SetConfig {
 			if set.Local && set.Name == "" && !env.Bound {
-				return &Template{Kind: Reject, Reason: unclearConfig()}, false, nil
+				return &Template{Kind: Reject, Refusal: Refusal{Reason: unclearConfig()}}, false, nil
 			}
 		}
 		keep = a.cacheable
-		t.Write, t.Replica, t.Primary = a.t.Write, a.t.Replica, a.t.Primary
-		t.Returns, t.Params, t.Tables, t.Pin, t.Schema = a.t.Returns, a.t.Params, a.t.Tables, a.t.Pin, a.t.Schema
-		t.Declare, t.Hold, t.Unknown, t.Copy, t.Unbound = a.t.Declare, a.t.Hold, a.t.Unknown, a.t.Copy, a.t.Unbound
-		t.Temporary, t.Alters, t.Passing, t.Numbered = a.t.Temporary, a.t.Alters, a.t.Passing, a.t.Numbered
-		t.Block, t.Config, t.SetConfig, t.Tells, t.Refers, t.Hides, t.Errands = a.t.Block, a.t.Config, a.t.SetConfig, a.t.Tells, a.t.Refers, a.t.Hides, a.t.Errands
-		t.Gives, t.Single = a.t.Gives, a.t.Single
+		t.Traits, t.Params, t.Tables, t.State, t.Utility.Copy = a.t.Traits, a.t.Params, a.t.Tables, a.t.State, a.t.Utility.Copy
+		t.Traits.First, t.Traits.Private = false, false // the comment chooses the shard
+		t.Refusal = Refusal{Reason: t.Refusal.Reason, Unbound: a.t.Refusal.Unbound, Unknown: a.t.Refusal.Unknown, Triggers: a.t.Refusal.Triggers}
+		t.Effects = Effects{Reports: a.t.Effects.Reports, Refers: a.t.Effects.Refers, Opaque: a.t.Effects.Opaque, Gives: a.t.Effects.Gives}
 	}
-	t.strays = true
+	t.Routing.strays = true
 	switch {
 	case !hint.Readable():
 		t.Kind = Reject
-		t.Reason = &Error{
+		t.Refusal.Reason = &Error{
 			Code: codeSyntax, Message: "the shardproxy comment cannot be read",
 			Hint: "Write /* shardproxy: key=42 */, /* shardproxy: key='text' */, /* shardproxy: shard=name */ or /* shardproxy: read=replica */.",
 		}
 	case hint.Shard != "":
-		t.shard = strings.Clone(hint.Shard)
+		t.Routing.shard = strings.Clone(hint.Shard)
 	default:
-		t.keys = []keySet{{{origin: fromHash, hash: shardkey.OfHint(hint), wide: !shardkey.IsASCII(hint.Key)}}}
+		t.Routing.keys = []keySet{{{origin: fromHash, hash: shardkey.OfHint(hint), wide: !shardkey.IsASCII(hint.Key)}}}
 	}
-	return t, keep && len(t.Unknown) == 0, nil
+	return t, keep && len(t.Refusal.Unknown) == 0, nil
 }
 
 // statement fills the Template of a whole statement.
@@ -196,7 +191,7 @@ func (a *analysis) statement(n *pg.Node) {
 	switch v := n.GetNode().(type) {
 	case *pg.Node_SelectStmt:
 		if into := selectInto(n); into != nil {
-			(&definer{placer: a.placer}).createAs(into)
+			newDefiner(a.placer).createAs(into)
 			break
 		}
 		if !a.env.Bound && exportsSnapshot(v.SelectStmt) {
@@ -235,7 +230,7 @@ func (a *analysis) statement(n *pg.Node) {
 
 // rows reads a statement that gives or changes rows, and decides where it runs.
 func (a *placer) rows(n *pg.Node) {
-	a.t.Returns = n.GetSelectStmt() != nil
+	a.t.Traits.Returns = n.GetSelectStmt() != nil
 	if constantRow(n.GetSelectStmt()) {
 		a.constantTargets = n.GetSelectStmt().TargetList
 	}
@@ -244,25 +239,25 @@ func (a *placer) rows(n *pg.Node) {
 	a.result = rows
 	switch {
 	case a.cursor != "":
-		a.t.Kind, a.t.Name = Cursor, a.cursor
-		if len(a.copies) > 0 || len(a.sharded) != 1 && !a.t.Single || len(a.sharded) > 0 && a.t.Single {
+		a.t.Kind, a.t.Utility.Name = Cursor, a.cursor
+		if len(a.copies) > 0 || len(a.sharded) != 1 && !a.t.Traits.Single || len(a.sharded) > 0 && a.t.Traits.Single {
 			a.refuse(&Error{Code: codeNotSupported, Message: "WHERE CURRENT OF is only supported with one table", Hint: hintComment})
 		}
 	case a.env.Bound:
 		a.t.Kind = Any
-	case a.insert != nil && len(a.sharded) == 1 && !a.t.Temporary && !a.t.Single && len(a.copies) == 0 && !a.t.First && !a.lockedCopies && a.numberedBy == nil:
-		a.t.Kind, a.t.rows = Insert, a.insert
+	case a.insert != nil && len(a.sharded) == 1 && !a.t.Traits.Temporary && !a.t.Traits.Single && len(a.copies) == 0 && !a.t.Traits.First && !a.lockedCopies && a.numberedBy == nil:
+		a.t.Kind, a.t.Routing.rows = Insert, a.insert
 		if len(a.insert) > 1 {
-			a.t.Several = &Error{Message: "its rows may belong to several shards", Hint: "Insert rows of one shard key at a time."}
+			a.t.Routing.Several = &Error{Message: "its rows may belong to several shards", Hint: "Insert rows of one shard key at a time."}
 		}
 		if a.single == "" {
 			a.single = a.shuffled
 		}
-		if len(a.t.Lends) > 0 && a.single == "" {
-			a.single = "a function in it draws from sequence " + a.t.Lends[0].Sequence
+		if len(a.t.Effects.Lends) > 0 && a.single == "" {
+			a.single = "a function in it draws from sequence " + a.t.Effects.Lends[0].Sequence
 		}
-		if a.t.Combine = a.single == ""; !a.t.Combine {
-			a.t.Reason = &Error{
+		if a.t.Routing.Combine = a.single == ""; !a.t.Routing.Combine {
+			a.t.Refusal.Reason = &Error{
 				Code: codeNotSupported, Message: "the rows of this statement belong to several shards: " + a.single,
 				Hint: "Insert the rows of each shard key by themselves.",
 			}
@@ -285,40 +280,40 @@ func constantRow(s *pg.SelectStmt) bool {
 // fillTemplate turns the findings into the Template's kind, and fills what depends on the whole statement.
 func (a *analysis) fillTemplate() {
 	t := a.t
-	t.Write = t.Write || a.locks
-	t.skips = a.locks && a.top != nil && len(a.top.LockingClause) > 0 && skipsLocked(a.top)
-	t.strays = t.strays || t.Write && slices.ContainsFunc(t.Tables, func(table *topology.Table) bool { return table.Triggers })
+	t.Traits.Write = t.Traits.Write || a.locks
+	t.Routing.skips = a.locks && a.top != nil && len(a.top.LockingClause) > 0 && skipsLocked(a.top)
+	t.Routing.strays = t.Routing.strays || t.Traits.Write && slices.ContainsFunc(t.Tables, func(table *topology.Table) bool { return table.Triggers })
 	switch {
 	case a.parseOnly && !a.env.Bound:
 		t.Kind = Syntax
-		if t.Reason = a.refusal; t.Reason == nil {
-			t.Reason = &Error{Code: codeNotSupported, Message: "the proxy does not know what this statement writes", Hint: hintComment}
+		if t.Refusal.Reason = a.refusal; t.Refusal.Reason == nil {
+			t.Refusal.Reason = &Error{Code: codeNotSupported, Message: "the proxy does not know what this statement writes", Hint: hintComment}
 		}
 	case a.refusal != nil && a.unknownTable != "":
-		t.Kind, t.Reason = Syntax, a.refusal
+		t.Kind, t.Refusal.Reason = Syntax, a.refusal
 	case a.refusal != nil:
-		t.Kind, t.Reason = Reject, a.refusal
+		t.Kind, t.Refusal.Reason = Reject, a.refusal
 	}
-	if t.Reason != nil && t.Reason.Code == codeNotSupported && a.ungathered != "" {
-		explained := *t.Reason
-		explained.Detail, t.Reason = upper(a.ungathered)+".", &explained
+	if t.Refusal.Reason != nil && t.Refusal.Reason.Code == codeNotSupported && a.ungathered != "" {
+		explained := *t.Refusal.Reason
+		explained.Detail, t.Refusal.Reason = upper(a.ungathered)+".", &explained
 	}
 	if t.Kind == 0 { // refused, but for the session being bound
 		t.Kind = Any
 	}
 	if t.Kind == Reject || t.Kind == Syntax {
-		t.keys, t.rows, t.lookups, t.meetings = nil, nil, nil, nil
-		t.Combine, t.anchor, t.finish, t.rekey, t.replayed, t.stages = false, nil, nil, nil, nil, nil
+		t.Routing.keys, t.Routing.rows, t.Routing.lookups, t.Routing.meetings = nil, nil, nil, nil
+		t.Routing.Combine, t.across.anchor, t.across.finish, t.across.rekey, t.across.replayed, t.across.stages = false, nil, nil, nil, nil, nil
 	}
-	t.nullKey, t.Errands = a.nullKey, a.errands
-	t.Private = t.Temporary && (t.Kind == Any || t.Kind == Copy && len(t.Copy.Draws) == 0) && !t.First && !t.Hides && !a.lateTemporaries()
+	t.Routing.nullKey, t.Refusal.Triggers = a.nullKey, a.errands
+	t.Traits.Private = t.Traits.Temporary && (t.Kind == Any || t.Kind == Copy && len(t.Utility.Copy.Draws) == 0) && !t.Traits.First && !t.Effects.Opaque && !a.lateTemporaries()
 	if !a.env.Bound {
-		t.Numbers = append(a.numbers, a.drawn...)
-		for _, l := range t.Lends {
-			t.Numbers = append(t.Numbers, l.Sequence)
+		t.Effects.Numbers = append(a.numbers, a.drawn...)
+		for _, l := range t.Effects.Lends {
+			t.Effects.Numbers = append(t.Effects.Numbers, l.Sequence)
 		}
 	} else {
-		t.Lends = nil // it has asked for that shard's own numbers
+		t.Effects.Lends = nil // it has asked for that shard's own numbers
 	}
 	a.readCatalogOfFirst()
 	a.attachDrawing()

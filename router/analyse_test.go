@@ -40,14 +40,14 @@ func routed(t *testing.T, r *Router, snap *topology.Snapshot, sql string) {
 		switch {
 		case tpl.Kind == 0:
 			t.Errorf("%q has no kind", sql)
-		case tpl.Kind == Reject && tpl.Reason == nil:
+		case tpl.Kind == Reject && tpl.Refusal.Reason == nil:
 			t.Errorf("%q is refused without a reason", sql)
-		case (tpl.Kind == Keyed || tpl.Kind == Insert) && !tpl.Combine && tpl.Reason == nil:
+		case (tpl.Kind == Keyed || tpl.Kind == Insert) && !tpl.Routing.Combine && tpl.Refusal.Reason == nil:
 			t.Errorf("%q has no reason to refuse several shards", sql)
 		case tpl.Kind == Keyed || tpl.Kind == Insert:
 			args := &Args{SQL: sql, Literals: sc.Literals, Params: testParams{"1", "2", "{1,2}"}}
 			shards, err := tpl.Route(snap, args, nil)
-			if err == nil && len(shards) == 0 || err == nil && len(shards) > 1 && !tpl.Combine {
+			if err == nil && len(shards) == 0 || err == nil && len(shards) > 1 && !tpl.Routing.Combine {
 				t.Errorf("%q is routed to %v", sql, shards)
 			}
 			if err == nil && tpl.Kind == Insert {
@@ -128,8 +128,8 @@ func TestHintedConfigIsNotCached(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if !tpl.Config || len(tpl.SetConfig) != 1 || tpl.SetConfig[0].Name != name {
-			t.Errorf("%s: %+v", name, tpl.SetConfig)
+		if !tpl.State.CallsSetConfig() || len(tpl.State.SetConfig) != 1 || tpl.State.SetConfig[0].Name != name {
+			t.Errorf("%s: %+v", name, tpl.State.SetConfig)
 		}
 	}
 }

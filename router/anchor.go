@@ -6,6 +6,7 @@ import (
 	pg "github.com/pganalyze/pg_query_go/v6"
 
 	"shardproxy/router/sqltext"
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -249,10 +250,10 @@ func (a *copyReader) copyAnchor(s *pg.CopyStmt, table *topology.Table) *anchor {
 		}}
 	}
 	list := "*"
-	columns := names(s.Attlist)
+	columns := sqltree.Names(s.Attlist)
 	seen := map[string]bool{}
 	for _, name := range columns {
-		if i := columnIndex(table, name); seen[name] || systemColumns[name] || i >= 0 && table.Columns[i].Generated {
+		if i := table.ColumnIndex(name); seen[name] || systemColumns[name] || i >= 0 && table.Columns[i].Generated {
 			return nil
 		}
 		seen[name] = true

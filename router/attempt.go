@@ -6,6 +6,7 @@ import (
 
 	pg "github.com/pganalyze/pg_query_go/v6"
 
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -27,7 +28,7 @@ func (a *analysis) drawAttempt(s *pg.SelectStmt) bool {
 		return false
 	}
 	call := from.Functions[0].GetList().GetItems()[0].GetFuncCall()
-	parts := names(call.GetFuncname())
+	parts := sqltree.Names(call.GetFuncname())
 	if len(parts) != 2 || !topology.IsTemporary(parts[0]) || len(call.Args) > 0 {
 		return false
 	}
@@ -41,7 +42,7 @@ func (a *analysis) drawAttempt(s *pg.SelectStmt) bool {
 	}
 	at := int(call.Location)
 	a.usesTemporary(parts[1])
-	a.t.Write = true
+	a.t.Traits.Write = true
 	a.draw(Draw{Verb: DrawRow, Sequence: insert}, drawEdit{start: at, end: at, before: "(SELECT ", after: "::" + columns[0].sql + " AS " + identifier(columns[0].name)})
 	a.draw(Draw{Verb: DrawCaught}, drawEdit{start: at, end: a.endOf(at), before: ", ", after: "::" + columns[1].sql + " AS " + identifier(columns[1].name) + ") AS " + identifier(parts[1])})
 	a.refuseDraw(&Error{Code: codeNotSupported, Message: "function " + quoteName(parts[1]) + " inserts a row and looks for unique values of other shards", Hint: "Send the INSERT by itself."})
@@ -62,7 +63,7 @@ func readAttempt(definition string) (insert string, columns [2]attemptColumn) {
 	for _, n := range s.Options {
 		switch d := n.GetDefElem(); d.Defname {
 		case "as":
-			body = names(d.Arg.GetList().GetItems())[0]
+			body = sqltree.Names(d.Arg.GetList().GetItems())[0]
 		case "language":
 			if d.Arg.GetString_().GetSval() != "plpgsql" {
 				return "", columns
@@ -81,14 +82,14 @@ func readAttempt(definition string) (insert string, columns [2]attemptColumn) {
 			return "", columns
 		}
 		var quoted []string
-		for _, part := range names(p.ArgType.Names) {
+		for _, part := range sqltree.Names(p.ArgType.Names) {
 			quoted = append(quoted, identifier(part))
 		}
 		columns[i] = attemptColumn{p.Name, strings.Join(quoted, ".")}
 	}
 	n := oneStatement(m[1]).GetInsertStmt()
 	if n == nil || n.Relation.Alias != nil || len(n.ReturningList) > 0 || len(n.SelectStmt.GetSelectStmt().GetValuesLists()) != 1 ||
-		contains(n.SelectStmt, func(n *pg.Node) bool { return n.GetColumnRef() != nil || n.GetParamRef() != nil }) { // a variable
+		sqltree.Contains(n.SelectStmt, func(n *pg.Node) bool { return n.GetColumnRef() != nil || n.GetParamRef() != nil }) { // a variable
 		return "", columns
 	}
 	return m[1] + " RETURNING (" + identifier(n.Relation.Relname) + ".*)::pg_catalog.text", columns

@@ -7,6 +7,7 @@ import (
 
 	pg "github.com/pganalyze/pg_query_go/v6"
 
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -28,7 +29,7 @@ func (a *reader) call(f *pg.FuncCall, fn topology.Function, sc *scope) bool {
 	if len(fn.Routines) == 0 || fn.Others {
 		return false
 	}
-	parts := names(f.Funcname)
+	parts := sqltree.Names(f.Funcname)
 	type candidate struct {
 		r    *routine
 		args []*pg.Node
@@ -43,8 +44,8 @@ func (a *reader) call(f *pg.FuncCall, fn topology.Function, sc *scope) bool {
 		a.body(c.r, c.args, sc, len(list) == 1)
 	}
 	if len(list) == 0 { // the shard has to say so
-		a.t.Unknown = append(a.t.Unknown, strings.Join(parts, "."))
-		a.t.Write = true
+		a.t.Refusal.Unknown = append(a.t.Refusal.Unknown, strings.Join(parts, "."))
+		a.t.Traits.Write = true
 	}
 	return true
 }
@@ -54,7 +55,7 @@ func (a *reader) body(r *routine, args []*pg.Node, sc *scope, only bool) {
 	var defaults []step // they are computed for the call, whatever the body does
 	computes := func(n *pg.Node) bool { return n.GetFuncCall() != nil || n.GetSqlvalueFunction() != nil }
 	for i, p := range r.params {
-		if (i >= len(args) || args[i] == nil) && contains(p.Defexpr, computes) {
+		if (i >= len(args) || args[i] == nil) && sqltree.Contains(p.Defexpr, computes) {
 			defaults = append(defaults, step{queries: []*pg.Node{selecting(p.Defexpr)}, hidden: true})
 		}
 	}
@@ -101,10 +102,10 @@ func (a *reader) body(r *routine, args []*pg.Node, sc *scope, only bool) {
 
 // endsItself plans a statement that may commit. It cannot tell what it changes of unique values, as that takes a transaction around it.
 func (a *findings) endsItself() {
-	a.t.Tells, a.t.Refers, a.t.Hides, a.t.Gives = false, false, false, nil
-	if len(a.t.Lends) > 0 {
+	a.t.Effects.Reports, a.t.Effects.Refers, a.t.Effects.Opaque, a.t.Effects.Gives = false, false, false, nil
+	if len(a.t.Effects.Lends) > 0 {
 		a.refuse(&Error{
-			Code: codeNotSupported, Message: "a procedure that commits cannot draw from sequence " + a.t.Lends[0].Sequence,
+			Code: codeNotSupported, Message: "a procedure that commits cannot draw from sequence " + a.t.Effects.Lends[0].Sequence,
 			Hint: "Leave COMMIT to the client, or give the procedure the number as an argument.",
 		})
 	}
@@ -118,7 +119,7 @@ func (a *findings) endsItself() {
 
 // unseenCode refuses the call of a routine whose definition does not tell what it does.
 func (a *findings) unseenCode(r *routine) {
-	a.t.Write, a.t.Hides = true, true
+	a.t.Traits.Write, a.t.Effects.Opaque = true, true
 	a.primary(r.name + " may do what the proxy cannot see")
 	a.refuse(&Error{
 		Code: codeNotSupported, Message: r.name + " may read or change rows that the proxy cannot see: " + r.unseen,
@@ -170,13 +171,13 @@ func (a *catalog) readsTables(r *routine, seen map[string]bool) bool {
 	seen[r.text] = true
 	found := false
 	a.queries(r, func(n *pg.Node) {
-		found = found || contains(n, func(n *pg.Node) bool {
+		found = found || sqltree.Contains(n, func(n *pg.Node) bool {
 			if v := n.GetRangeVar(); v != nil {
 				table, _ := a.table(v)
 				return table != nil
 			}
-			called := names(n.GetFuncCall().GetFuncname())
-			return slices.ContainsFunc(a.routines(a.schema.Functions[last(called)], called), func(r *routine) bool { return a.readsTables(r, seen) })
+			called := sqltree.Names(n.GetFuncCall().GetFuncname())
+			return slices.ContainsFunc(a.routines(a.schema.Functions[sqltree.Last(called)], called), func(r *routine) bool { return a.readsTables(r, seen) })
 		})
 	})
 	return found
@@ -217,7 +218,7 @@ func (b *bodyReader) read() {
 	if a.refusal != nil && refused == nil && a.refusal.Detail == "" && !strings.HasPrefix(a.refusal.Message, r.name) {
 		within := *a.refusal
 		within.Detail = upper(r.name) + " does this."
-		a.refusal, a.t.Reason = &within, &within
+		a.refusal, a.t.Refusal.Reason = &within, &within
 	}
 }
 
@@ -315,7 +316,7 @@ func (b *bodyReader) query(n *pg.Node, blind bool) rowset {
 	if b.trusts(b.r) {
 		return rowset{}
 	}
-	b.t.Write = true
+	b.t.Traits.Write = true
 	b.refuse(&Error{
 		Code: codeNotSupported, Message: b.r.name + " runs another statement than SELECT, INSERT, UPDATE, DELETE and MERGE",
 		Hint: "Send that statement by itself. " + hintComment,

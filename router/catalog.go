@@ -6,6 +6,8 @@ import (
 
 	pg "github.com/pganalyze/pg_query_go/v6"
 
+	"shardproxy/router/sqltext"
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -105,14 +107,16 @@ func (a *catalog) ownOperator(name string) bool { return a.schema.Operators[name
 
 // isAggregate reports whether a call is one of an aggregate.
 func (a *catalog) isAggregate(f *pg.FuncCall) bool {
-	parts := names(f.Funcname)
+	parts := sqltree.Names(f.Funcname)
 	return a.schema.Functions[parts[len(parts)-1]].Aggregate || f.AggStar || f.AggDistinct || f.AggWithinGroup || f.AggFilter != nil || f.AggOrder != nil
 }
 
 // givesSet reports whether a select list may give more than one row.
 func (a *catalog) givesSet(list []*pg.Node) bool {
 	for _, n := range list {
-		if contains(n, func(n *pg.Node) bool { return a.schema.Functions[last(names(n.GetFuncCall().GetFuncname()))].SetOf }) {
+		if sqltree.Contains(n, func(n *pg.Node) bool {
+			return a.schema.Functions[sqltree.Last(sqltree.Names(n.GetFuncCall().GetFuncname()))].SetOf
+		}) {
 			return true
 		}
 	}
@@ -122,10 +126,10 @@ func (a *catalog) givesSet(list []*pg.Node) bool {
 // settledEverywhere reports whether an expression gives the same value for the same row on every shard, and at any time during the statement.
 // With chance it accepts random() and gen_random_uuid() too: these are no worse on several shards than on one.
 func (a *catalog) settledEverywhere(n *pg.Node, chance bool) bool {
-	return !contains(n, func(n *pg.Node) bool {
+	return !sqltree.Contains(n, func(n *pg.Node) bool {
 		switch v := n.GetNode().(type) {
 		case *pg.Node_FuncCall:
-			parts := names(v.FuncCall.Funcname)
+			parts := sqltree.Names(v.FuncCall.Funcname)
 			name := parts[len(parts)-1]
 			fn, ok := a.schema.Functions[name]
 			switch {
@@ -138,7 +142,7 @@ func (a *catalog) settledEverywhere(n *pg.Node, chance bool) bool {
 		case *pg.Node_SqlvalueFunction:
 			return currentTime(v.SqlvalueFunction)
 		case *pg.Node_AConst:
-			return movingTime(v.AConst.GetSval().GetSval())
+			return sqltext.MovingTime(v.AConst.GetSval().GetSval())
 		}
 		return false
 	})
@@ -150,7 +154,7 @@ func systemSchema(name string) bool {
 
 // builtinOperator is the name of a built-in operator, "" where another schema is named.
 func builtinOperator(nodes []*pg.Node) string {
-	parts := names(nodes)
+	parts := sqltree.Names(nodes)
 	switch {
 	case len(parts) == 1, len(parts) == 2 && parts[0] == "pg_catalog":
 		return parts[len(parts)-1]
@@ -164,7 +168,7 @@ func typeName(t *pg.TypeName) (name string, array bool) {
 	if t == nil || t.Setof || t.PctType || len(t.Typmods) > 0 {
 		return "", false
 	}
-	parts := names(t.Names)
+	parts := sqltree.Names(t.Names)
 	switch {
 	case len(parts) == 1, len(parts) == 2 && parts[0] == "pg_catalog":
 		return parts[len(parts)-1], len(t.ArrayBounds) > 0
@@ -187,13 +191,4 @@ func keyTypeNamed(name string) topology.KeyType {
 		return topology.KeyNumeric
 	}
 	return topology.KeyNone
-}
-
-func columnIndex(table *topology.Table, name string) int {
-	for i := range table.Columns {
-		if table.Columns[i].Name == name {
-			return i
-		}
-	}
-	return -1
 }

@@ -6,6 +6,7 @@ import (
 
 	pg "github.com/pganalyze/pg_query_go/v6"
 
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -57,7 +58,7 @@ func (a rowWork) filter(table *topology.Table) {
 // hide that shard keys are equal.
 func (a *catalog) uncast(table *topology.Table, expression string) string {
 	n, columns := oneStatement("SELECT "+expression), slices.Clone(table.Columns)
-	walk(n, func(n *pg.Node) {
+	sqltree.Walk(n, func(n *pg.Node) {
 		if v := n.GetRangeVar(); v != nil {
 			if read, _ := a.table(v); read != nil {
 				columns = append(columns, read.Columns...)
@@ -70,14 +71,14 @@ func (a *catalog) uncast(table *topology.Table, expression string) string {
 			return n, false
 		}
 		name, array := typeName(c.TypeName)
-		to, column := keyTypeNamed(name), last(names(c.Arg.GetColumnRef().Fields))
+		to, column := keyTypeNamed(name), sqltree.Last(sqltree.Names(c.Arg.GetColumnRef().Fields))
 		if array || to == topology.KeyNone || slices.ContainsFunc(columns, func(c topology.Column) bool { return c.Name == column && topology.KeyTypeOf(c.Type) != to }) {
 			return n, false
 		}
 		return c.Arg, true
 	})
 	if bare != nil {
-		if sql, ok := deparsed(bare); ok {
+		if sql, ok := sqltree.Deparse(bare); ok {
 			return strings.TrimPrefix(sql, "SELECT ")
 		}
 	}
@@ -93,7 +94,7 @@ func (a rowWork) staysWith(table *topology.Table, expression, unique string) boo
 	}
 	b.fired, b.computing = a.fired, table
 	b.statement(n)
-	if b.t.Single {
+	if b.t.Traits.Single {
 		return table.Kind == topology.Single && len(b.copies)+len(b.sharded) == 0
 	}
 	if unique != "" && len(b.copies) == 0 && a.onlyLooksFor(table, unique, oneStatement("SELECT "+expression), map[string]bool{}) {
@@ -103,19 +104,19 @@ func (a rowWork) staysWith(table *topology.Table, expression, unique string) boo
 	if table.Kind == topology.Sharded {
 		own = 1
 	}
-	return len(t.Unknown) > 0 || len(b.copies) == 0 && (len(b.sharded) <= own || t.Kind == Any || t.Kind == Scatter && t.Reason == nil && !t.Finishes())
+	return len(t.Refusal.Unknown) > 0 || len(b.copies) == 0 && (len(b.sharded) <= own || t.Kind == Any || t.Kind == Scatter && t.Refusal.Reason == nil && !t.Finishes())
 }
 
 // onlyLooksFor reports whether the functions that n calls read sharded tables only to find rows of one table that have some value in a column. seen has those
 // that were looked at.
 func (a *catalog) onlyLooksFor(table *topology.Table, column string, n *pg.Node, seen map[string]bool) bool {
-	isColumn := func(n *pg.Node) bool { return last(names(n.GetColumnRef().GetFields())) == column }
+	isColumn := func(n *pg.Node) bool { return sqltree.Last(sqltree.Names(n.GetColumnRef().GetFields())) == column }
 	looks := func(n *pg.Node) bool {
 		e := n.GetAExpr()
-		return e != nil && e.Kind == pg.A_Expr_Kind_AEXPR_OP && last(names(e.Name)) == "=" && (isColumn(e.Lexpr) || isColumn(e.Rexpr))
+		return e != nil && e.Kind == pg.A_Expr_Kind_AEXPR_OP && sqltree.Last(sqltree.Names(e.Name)) == "=" && (isColumn(e.Lexpr) || isColumn(e.Rexpr))
 	}
 	only, looked := true, map[*pg.Node]bool{}
-	walk(n, func(n *pg.Node) {
+	sqltree.Walk(n, func(n *pg.Node) {
 		if v := n.GetSelectStmt(); v != nil && len(v.FromClause) == 1 && slices.ContainsFunc(conjuncts(v.WhereClause), looks) {
 			looked[v.FromClause[0]] = true
 		}
@@ -123,8 +124,8 @@ func (a *catalog) onlyLooksFor(table *topology.Table, column string, n *pg.Node,
 			read, _ := a.table(v)
 			only = only && (read == nil || read.Kind == topology.Reference || read == table && looked[n])
 		}
-		called := names(n.GetFuncCall().GetFuncname())
-		for _, r := range a.routines(a.schema.Functions[last(called)], called) {
+		called := sqltree.Names(n.GetFuncCall().GetFuncname())
+		for _, r := range a.routines(a.schema.Functions[sqltree.Last(called)], called) {
 			if !seen[r.text] {
 				seen[r.text] = true
 				a.queries(r, func(n *pg.Node) { only = only && a.onlyLooksFor(table, column, n, seen) })

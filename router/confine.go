@@ -9,6 +9,7 @@ import (
 	pg "github.com/pganalyze/pg_query_go/v6"
 
 	"shardproxy/router/sqltext"
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -75,13 +76,13 @@ func (c *confiner) statement(n *pg.Node) {
 	default:
 		return
 	}
-	transform(n.ProtoReflect(), func(n *pg.Node) (*pg.Node, bool) {
+	sqltree.Transform(n.ProtoReflect(), func(n *pg.Node) (*pg.Node, bool) {
 		if cte := n.GetCommonTableExpr(); cte != nil {
 			c.ctes = append(c.ctes, cte.Ctename)
 		}
 		return nil, false
 	})
-	transform(n.ProtoReflect(), c.table)
+	sqltree.Transform(n.ProtoReflect(), c.table)
 }
 
 // copyOut gives COPY of a table a query, if the table is confined.
@@ -101,7 +102,7 @@ func (c *confiner) copyOut(s *pg.CopyStmt) {
 			for i := range columns {
 				columns[i] = topology.Identifier(columns[i])
 			}
-			s.Query = parsed("SELECT " + strings.Join(columns, ", "))
+			s.Query = sqltree.Parse("SELECT " + strings.Join(columns, ", "))
 			r.Inh = false
 			s.Query.GetSelectStmt().FromClause, s.Relation, s.Attlist = []*pg.Node{{Node: &pg.Node_RangeVar{RangeVar: r}}}, nil, nil
 		}

@@ -6,6 +6,7 @@ import (
 
 	pg "github.com/pganalyze/pg_query_go/v6"
 
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -26,7 +27,7 @@ func (c *Confined) NameDatabase(database string) error {
 		return column
 	}
 	given := func(n *pg.Node) bool { return n.GetAConst() != nil || n.GetParamRef() != nil }
-	transform(tree.ProtoReflect(), func(n *pg.Node) (*pg.Node, bool) {
+	sqltree.Transform(tree.ProtoReflect(), func(n *pg.Node) (*pg.Node, bool) {
 		switch target, e := n.GetResTarget(), n.GetAExpr(); {
 		case target != nil:
 			target.Name = cmp.Or(target.Name, replace(&target.Val))
@@ -50,7 +51,7 @@ func databaseColumn(n *pg.Node) string {
 		return "current_catalog"
 	}
 	call := n.GetFuncCall()
-	if name := strings.Join(names(call.GetFuncname()), "."); strings.TrimPrefix(name, "pg_catalog.") == "current_database" && len(call.Args) == 0 {
+	if name := strings.Join(sqltree.Names(call.GetFuncname()), "."); strings.TrimPrefix(name, "pg_catalog.") == "current_database" && len(call.Args) == 0 {
 		return "current_database"
 	}
 	return ""

@@ -10,6 +10,7 @@ import (
 	"shardproxy/router/copydata"
 	"shardproxy/router/shardkey"
 	"shardproxy/router/sqltext"
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -32,16 +33,16 @@ func (a *copyReader) copyStmt(s *pg.CopyStmt) {
 		if t.Kind == All {
 			a.refuse(&Error{Code: codeNotSupported, Message: "COPY of a statement that writes a reference table is not supported", Hint: "Run the statement by itself."})
 		}
-		if t.Kind == Scatter || t.rekey != nil && t.rekey.to == nil {
+		if t.Kind == Scatter || t.across.rekey != nil && t.across.rekey.to == nil {
 			a.refuse(&Error{Code: codeNotSupported, Message: "COPY of a statement that writes on several shards is not supported", Hint: "Run the statement by itself."})
 		}
 		a.oneShard("COPY of a query over several shards is not supported")
 		a.later("COPY")
-		t.Returns = false
+		t.Traits.Returns = false
 	} else if !a.copyTable(s, c) {
 		return
 	}
-	t.Copy = c
+	t.Utility.Copy = c
 	a.copyOptions(s, c)
 	if s.WhereClause != nil {
 		a.expression(s.WhereClause, &scope{level: &level{top: true}})
@@ -58,21 +59,21 @@ func (a *copyReader) copyStmt(s *pg.CopyStmt) {
 // copyQuery notes the query of COPY (query) TO where it needs several shards: the proxy then plans the query by itself.
 func (a *copyReader) copyQuery(s *pg.CopyStmt, c *CopyStmt) {
 	t := a.t
-	one := t.Kind == Any || t.Kind == Keyed && len(t.keys) == 1 && !t.keys[0].many()
-	if s.Query.GetSelectStmt() == nil || a.env.Bound || a.parseOnly || len(t.Unknown) > 0 || a.refusal == nil && one {
+	one := t.Kind == Any || t.Kind == Keyed && len(t.Routing.keys) == 1 && !t.Routing.keys[0].many()
+	if s.Query.GetSelectStmt() == nil || a.env.Bound || a.parseOnly || len(t.Refusal.Unknown) > 0 || a.refusal == nil && one {
 		return
 	}
 	lx := sqltext.Lexer{SQL: a.sql, StdStrings: a.env.StdStrings}
 	for lx.Next(); lx.Next() != sqltext.TokSelf; {
 	}
 	c.Query = Span{Start: lx.Pos, End: a.endOf(lx.Start) - 1}
-	a.refusal, t.Reason, t.Kind, t.keys, t.anchor = nil, nil, Copy, nil, nil
+	a.refusal, t.Refusal.Reason, t.Kind, t.Routing.keys, t.across.anchor = nil, nil, Copy, nil, nil
 }
 
 // copyTable reads the table and columns of COPY.
 func (a *copyReader) copyTable(s *pg.CopyStmt, c *CopyStmt) bool {
 	t := a.t
-	t.Write = s.IsFrom
+	t.Traits.Write = s.IsFrom
 	table, known := a.table(s.Relation)
 	if table.IsTemporary() {
 		a.usesTemporary(table.Name)
@@ -85,7 +86,7 @@ func (a *copyReader) copyTable(s *pg.CopyStmt, c *CopyStmt) bool {
 		a.parseOnly = s.IsFrom
 		fallthrough
 	case table == nil, !table.Placed() && !s.IsFrom:
-		t.Kind, t.Copy = Any, c
+		t.Kind, t.Utility.Copy = Any, c
 		c.Columns = len(s.Attlist)
 		a.copyOptions(s, c)
 		return false
@@ -111,7 +112,7 @@ func (a *copyReader) copyTable(s *pg.CopyStmt, c *CopyStmt) bool {
 	var columns []int
 	if s.IsFrom {
 		targets := make([]*pg.Node, len(s.Attlist))
-		for i, name := range names(s.Attlist) {
+		for i, name := range sqltree.Names(s.Attlist) {
 			targets[i] = pg.MakeResTargetNodeWithName(name, -1)
 		}
 		width := len(targets)
@@ -127,8 +128,8 @@ func (a *copyReader) copyTable(s *pg.CopyStmt, c *CopyStmt) bool {
 		}
 	} else if columns = stored(table); len(s.Attlist) > 0 {
 		columns = nil
-		for _, name := range names(s.Attlist) {
-			columns = append(columns, columnIndex(table, name))
+		for _, name := range sqltree.Names(s.Attlist) {
+			columns = append(columns, table.ColumnIndex(name))
 		}
 	}
 	c.Columns = len(columns)
@@ -138,7 +139,7 @@ func (a *copyReader) copyTable(s *pg.CopyStmt, c *CopyStmt) bool {
 		}
 	}
 	if !s.IsFrom && table.Kind == topology.Sharded {
-		t.anchor = a.copyAnchor(s, table)
+		t.across.anchor = a.copyAnchor(s, table)
 	}
 	if s.IsFrom && table.Home != nil {
 		c.Finder = a.neededFinder(table)
@@ -158,15 +159,15 @@ func (a *copyReader) copyTable(s *pg.CopyStmt, c *CopyStmt) bool {
 // numbers of other sequences than the session's own.
 func (a *copyReader) copyTemporary(s *pg.CopyStmt, c *CopyStmt, table *topology.Table) bool {
 	if s.IsFrom && len(s.Attlist) > 0 {
-		listed := names(s.Attlist)
+		listed := sqltree.Names(s.Attlist)
 		for i := range table.Columns {
 			if table.Columns[i].Sequence && !slices.Contains(listed, table.Columns[i].Name) {
 				return false
 			}
 		}
 	}
-	a.t.Kind, a.t.Copy, c.Table = Copy, c, table
-	a.t.Numbered = s.IsFrom && table.Numbered
+	a.t.Kind, a.t.Utility.Copy, c.Table = Copy, c, table
+	a.t.State.TemporaryNumbers = s.IsFrom && table.Numbered
 	return true
 }
 
@@ -196,7 +197,7 @@ func (a *copyReader) copyDraws(s *pg.CopyStmt, c *CopyStmt, columns []int) {
 	for tok := lx.Next(); tok != sqltext.TokEnd && tok != sqltext.TokSelf; tok = lx.Next() { // up to its parenthesis
 	}
 	c.list = lx.Pos
-	a.refusal, a.drawRefusal, a.t.Reason, a.t.Kind = nil, nil, nil, Copy
+	a.refusal, a.drawRefusal, a.t.Refusal.Reason, a.t.Kind = nil, nil, nil, Copy
 }
 
 func isBinary(s *pg.CopyStmt) bool {
@@ -304,7 +305,7 @@ func namesKey(d *pg.DefElem, table *topology.Table) bool {
 	if d.GetArg().GetAStar() != nil {
 		return true
 	}
-	return table != nil && table.Key >= 0 && slices.Contains(names(d.GetArg().GetList().GetItems()), table.KeyColumn())
+	return table != nil && table.Key >= 0 && slices.Contains(sqltree.Names(d.GetArg().GetList().GetItems()), table.KeyColumn())
 }
 
 // headerLines reads the option HEADER. From PostgreSQL 19 on it may be a number of lines.

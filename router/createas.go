@@ -1,34 +1,10 @@
 package router
 
 import (
-	"google.golang.org/protobuf/proto"
-
 	pg "github.com/pganalyze/pg_query_go/v6"
 
 	"shardproxy/topology"
 )
-
-// Filling is how CREATE TABLE AS and SELECT INTO are run (Template.Filling): the table is made without rows, and then filled by an INSERT,
-// which is planned when the table has its place.
-type Filling struct {
-	Table       topology.TableName // as the statement has it: without a schema, perhaps
-	Create      string
-	Insert      string
-	IfNotExists bool // Create fails all the same
-}
-
-// Placed gives what the client is to be told of the place of the new table, "" for nothing, or why it cannot have one.
-func Placed(schema *topology.Schema, name topology.TableName) (notice string, refused *Error) {
-	table := schema.Tables[name]
-	switch {
-	case table == nil:
-	case table.Problem != "":
-		return "", unplaced(table.Problem)
-	case table.Kind == topology.Reference && !schema.Rules.Reference[name]:
-		return isReference(name.Name), nil
-	}
-	return "", nil
-}
 
 // selectInto is the INTO of a SELECT, which stands in its leftmost part. It is taken out, and the SELECT is then that of CREATE TABLE AS.
 func selectInto(n *pg.Node) *pg.CreateTableAsStmt {
@@ -44,7 +20,7 @@ func selectInto(n *pg.Node) *pg.CreateTableAsStmt {
 // createAs reads CREATE TABLE AS, SELECT INTO and CREATE MATERIALIZED VIEW.
 func (a *definer) createAs(s *pg.CreateTableAsStmt) {
 	t, into := a.t, s.Into
-	t.Kind, t.Write, t.Schema, t.Returns = All, true, true, false
+	t.Kind, t.Traits.Write, t.Traits.Schema, t.Traits.Returns = All, true, true, false
 	if a.makesTemporary(into.Rel) {
 		a.createTemporaryAs(s)
 		return
@@ -55,15 +31,15 @@ func (a *definer) createAs(s *pg.CreateTableAsStmt) {
 	}
 	a.query(s.Query, nil, nil, &level{top: true})
 	a.later("CREATE TABLE AS")
-	t.Returns = false
-	if name := a.newName(into.Rel); s.Objtype != pg.ObjectType_OBJECT_MATVIEW && a.schema.Rules.SingleSchema(name.Schema) && a.schema.MayChoose(name) {
-		a.markSingle(&definition{name: name, kind: topology.Single}, nil)
+	t.Traits.Returns = false
+	if s.Objtype != pg.ObjectType_OBJECT_MATVIEW {
+		a.planner.CreateAs(s)
 	}
 	switch {
 	case s.Objtype == pg.ObjectType_OBJECT_MATVIEW:
 		a.createView(s)
 	case into.SkipData: // WITH NO DATA: an empty table has no place yet that could be wrong
-	case !t.Config && !a.env.Bound:
+	case !t.State.CallsSetConfig() && !a.env.Bound:
 		a.fill(s)
 	}
 }
@@ -73,8 +49,10 @@ func (a *definer) createView(s *pg.CreateTableAsStmt) {
 	a.movingTimes()
 	name := quoteName(s.Into.Rel.Relname)
 	switch {
-	case (len(a.sharded) > 0 || a.diverges != "") && a.schema.Indexed && !a.env.Bound && !a.parseOnly && !a.t.Config:
-		a.compute(s)
+	case (len(a.sharded) > 0 || a.diverges != "") && a.schema.Indexed && !a.env.Bound && !a.parseOnly && !a.t.State.CallsSetConfig():
+		if a.planner.ComputeView(s) {
+			a.deferQuery()
+		}
 	case s.Into.SkipData:
 	case len(a.sharded) > 0:
 		a.refuse(&Error{
@@ -89,41 +67,28 @@ func (a *definer) createView(s *pg.CreateTableAsStmt) {
 	}
 }
 
-// fill makes the Filling of CREATE TABLE AS. Its query is judged later, when the INSERT is planned.
+// fill has CREATE TABLE AS make an empty table, and fill it. Its query is judged later, when the INSERT is planned.
 func (a *definer) fill(s *pg.CreateTableAsStmt) {
-	t := a.t
-	a.refusal, t.Reason, t.Kind, t.First, a.parseOnly, a.cacheable = nil, nil, All, false, false, false
-	t.Unknown = nil
-	f := &Filling{Table: topology.TableName{Schema: s.Into.Rel.Schemaname, Name: s.Into.Rel.Relname}, IfNotExists: s.IfNotExists}
-	create := proto.Clone(s).(*pg.CreateTableAsStmt)
-	create.IfNotExists, create.Into.SkipData = false, true
-	query := proto.Clone(s.Query).(*pg.Node)
-	unhidden := a.unhide(query, s.Into.Rel.Relname)
-	insert := parsed("INSERT INTO t SELECT").GetInsertStmt()
-	insert.Relation.Schemaname, insert.Relation.Relname = s.Into.Rel.Schemaname, s.Into.Rel.Relname
-	insert.SelectStmt, insert.WithClause = query, query.GetSelectStmt().WithClause
-	query.GetSelectStmt().WithClause = nil // one that writes must stand on top
-	var made, filled bool
-	f.Create, made = deparsed(&pg.Node{Node: &pg.Node_CreateTableAsStmt{CreateTableAsStmt: create}})
-	f.Insert, filled = deparsed(&pg.Node{Node: &pg.Node_InsertStmt{InsertStmt: insert}})
-	if !made || !filled || !unhidden {
-		a.refuse(&Error{Code: codeNotSupported, Message: "the text of this statement cannot be written anew", Hint: "Create the table, then fill it with INSERT … SELECT."})
-		return
-	}
-	t.Filling = f
+	a.deferQuery()
+	a.parseOnly, a.t.Refusal.Unknown = false, nil
+	a.planner.Fill(s)
 }
 
-// unhide adds the schema to names in query that would stand for the new table once it exists, as it comes first in the search path. It returns
-// false where such a name may be that of a CTE.
-func (a *catalog) unhide(query *pg.Node, name string) bool {
-	hides, cte := false, false
-	walk(query, func(n *pg.Node) {
-		cte = cte || n.GetCommonTableExpr().GetCtename() == name
-		if v := n.GetRangeVar(); v != nil && v.Schemaname == "" && v.Relname == name {
-			if table, _ := a.table(v); table != nil {
-				v.Schemaname, hides = table.Schema, true
-			}
-		}
-	})
-	return !hides || !cte
+// deferQuery forgets what speaks against running the statement's query on each shard: the query runs as a nested statement, with a plan of its own.
+func (a *definer) deferQuery() {
+	a.refusal, a.t.Refusal.Reason, a.t.Kind, a.t.Traits.First, a.cacheable = nil, nil, All, false, false
+}
+
+// refresh reads REFRESH MATERIALIZED VIEW.
+func (a *definer) refresh(s *pg.RefreshMatViewStmt) {
+	a.t.Traits.Schema = false
+	table, _ := a.table(s.Relation)
+	if table == nil || table.Kind != topology.View {
+		return
+	}
+	a.view(table)
+	if a.diverges != "" {
+		a.refuse(&Error{Code: codeNotSupported, Message: "the copies of materialized view " + quoteName(table.Name) + " would come to differ", Detail: upper(a.diverges) + "."})
+	}
+	a.planner.Refresh(s, table, a.env.Bound)
 }

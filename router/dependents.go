@@ -3,10 +3,10 @@ package router
 import (
 	"slices"
 
+	pg "github.com/pganalyze/pg_query_go/v6"
 	"google.golang.org/protobuf/proto"
 
-	pg "github.com/pganalyze/pg_query_go/v6"
-
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -64,7 +64,7 @@ func (a *catalog) dependents(s *pg.SelectStmt, env *cteEnv, copies bool) (column
 func (a *catalog) unaggregated(s *pg.SelectStmt) map[string]bool {
 	used := map[string]bool{}
 	behind := proto.Clone(&pg.SelectStmt{TargetList: s.TargetList, HavingClause: s.HavingClause, SortClause: s.SortClause, DistinctClause: s.DistinctClause, WindowClause: s.WindowClause})
-	transform(behind.ProtoReflect(), func(n *pg.Node) (*pg.Node, bool) {
+	sqltree.Transform(behind.ProtoReflect(), func(n *pg.Node) (*pg.Node, bool) {
 		if f := n.GetFuncCall(); f != nil && f.Over == nil && a.isAggregate(f) || jsonAggregates(n) {
 			return n, true
 		}

@@ -11,7 +11,7 @@ import (
 // target reads the table that a statement writes. ok is false where the proxy does not place the table's rows; then nothing more has to be
 // proven for it.
 func (a *reader) target(v *pg.RangeVar) (it *item, table *topology.Table, ok bool) {
-	a.t.Write = true
+	a.t.Traits.Write = true
 	a.count()
 	table, known := a.table(v)
 	if table.IsTemporary() {
@@ -66,10 +66,10 @@ func (a *reader) tells(table *topology.Table, event topology.TriggerEvents, set 
 	if event != topology.OnDelete {
 		a.rowWork().check(table)
 	}
-	a.t.Tells = a.t.Tells || a.schema.Tells(table, event, columns)
+	a.t.Effects.Reports = a.t.Effects.Reports || a.schema.Tells(table, event, columns)
 	refers := a.schema.Refers(table, event, columns)
-	a.t.Refers = a.t.Refers || refers
-	a.t.Tells = a.t.Tells || refers && a.bodies > 0 // a function may catch the error by which the proxy learns that a key is missing
+	a.t.Effects.Refers = a.t.Effects.Refers || refers
+	a.t.Effects.Reports = a.t.Effects.Reports || refers && a.bodies > 0 // a function may catch the error by which the proxy learns that a key is missing
 }
 
 // gives notes that column i of a new or updated row gets another value than its default: see topology.Drawn.
@@ -78,21 +78,21 @@ func (a *reader) gives(table *topology.Table, i int) {
 		return
 	}
 	drawn := func(l *Lend) bool { return l.Sequence == table.Columns[i].Draws }
-	if a.bodies > 0 && slices.ContainsFunc(a.t.Lends, drawn) { // the function has taken the number from the column's sequence
+	if a.bodies > 0 && slices.ContainsFunc(a.t.Effects.Lends, drawn) { // the function has taken the number from the column's sequence
 		return
 	}
 	for _, d := range a.schema.Compared(table, table.Columns[i].Name) {
-		a.t.addGiven(d)
+		a.t.Effects.addGiven(d)
 	}
 }
 
-// addGiven adds an index to Template.Gives.
-func (t *Template) addGiven(d topology.Drawn) {
-	i := slices.IndexFunc(t.Gives, func(other topology.Drawn) bool { return other.Unique == d.Unique && other.Table == d.Table })
+// addGiven adds an index to Effects.Gives.
+func (e *Effects) addGiven(d topology.Drawn) {
+	i := slices.IndexFunc(e.Gives, func(other topology.Drawn) bool { return other.Unique == d.Unique && other.Table == d.Table })
 	if i < 0 {
-		t.Gives, t.Tells = append(t.Gives, d), true
+		e.Gives, e.Reports = append(e.Gives, d), true
 	} else if d.Arbiter {
-		t.Gives[i].Arbiter = true
+		e.Gives[i].Arbiter = true
 	}
 }
 
@@ -129,7 +129,7 @@ func (a *reader) deleteStmt(s *pg.DeleteStmt, outer *scope, env *cteEnv, lv *lev
 // returning reads RETURNING. A condition on its rows does not change which rows are written.
 func (a *reader) returning(list []*pg.Node, sc *scope, rows *rowset) {
 	if sc.level.top {
-		a.t.Returns = len(list) > 0
+		a.t.Traits.Returns = len(list) > 0
 	}
 	a.targets(list, sc, rows)
 	for i := range rows.columns {
@@ -146,7 +146,7 @@ func (a *reader) assignments(list []*pg.Node, sc *scope, placed bool, table *top
 		if !placed {
 			continue
 		}
-		i := columnIndex(table, t.Name)
+		i := table.ColumnIndex(t.Name)
 		if i < 0 {
 			a.unknownColumn(table, t.Name)
 		}

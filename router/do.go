@@ -6,14 +6,13 @@ import (
 
 	pg "github.com/pganalyze/pg_query_go/v6"
 
+	"shardproxy/router/ddl"
 	"shardproxy/router/sqltext"
+	"shardproxy/router/sqltree"
 )
 
-// How the names begin: of the parser's nodes for DDL, and of functions that only look into the catalog.
-var (
-	definitionKinds  = strings.Fields("create_ alter_ drop_ rename_ index_ view_ define_ composite_type_ comment_ grant_ truncate_ refresh_")
-	catalogFunctions = strings.Fields("to_reg pg_get_ has_ current_schema format pg_table_is_visible pg_type_is_visible")
-)
+// catalogFunctions are the beginnings of the names of functions that only look into the catalog.
+var catalogFunctions = strings.Fields("to_reg pg_get_ has_ current_schema format pg_table_is_visible pg_type_is_visible")
 
 // readBlock reads a DO as a routine.
 func readBlock(s *pg.DoStmt) *routine {
@@ -47,12 +46,12 @@ func (a *definer) do(s *pg.DoStmt) {
 	r := readBlock(s)
 	var queries []*pg.Node
 	each(slices.Concat(r.values, r.steps), func(n *pg.Node) { queries = append(queries, n) })
-	if r.unseen != "" || a.env.Bound || !slices.ContainsFunc(queries, isDefinition) {
+	if r.unseen != "" || a.env.Bound || !slices.ContainsFunc(queries, ddl.IsDefinition) {
 		a.runs(func(sc *scope) { a.body(r, nil, sc, true) })
 		return
 	}
 	if steps, ok := scriptOf(r, queries); ok {
-		a.t.Kind, a.t.Schema, a.t.Steps = Script, false, steps
+		a.t.Kind, a.t.DDL, a.t.Traits.Schema, a.t.Utility.Script = Script, nil, false, steps
 		return
 	}
 	if commits(r.steps) || !a.onEachShard(queries) {
@@ -72,7 +71,7 @@ func (a *definer) onEachShard(queries []*pg.Node) bool {
 		switch n.GetNode().(type) {
 		case *pg.Node_CreateEnumStmt, *pg.Node_AlterEnumStmt, *pg.Node_CompositeTypeStmt, *pg.Node_CreateDomainStmt, *pg.Node_CreateSchemaStmt,
 			*pg.Node_CreateExtensionStmt:
-			a.ddl(n)
+			a.definition(n)
 			schema = true
 		case *pg.Node_CreateStmt, *pg.Node_AlterTableStmt, *pg.Node_IndexStmt, *pg.Node_RenameStmt, *pg.Node_CreateTrigStmt:
 			if ofTable != nil || n.GetIndexStmt().GetConcurrent() {
@@ -86,24 +85,16 @@ func (a *definer) onEachShard(queries []*pg.Node) bool {
 		}
 	}
 	if ofTable != nil {
-		a.ddl(ofTable)
+		a.definition(ofTable)
 	}
 	t := a.t
-	t.Schema = t.Schema || schema
-	// In these cases the proxy acts on the statement about the table, whether the block comes to it or not.
-	return len(queries) == 1 || t.Instead == "" && t.Places == nil && t.Extends == nil && t.Renumbers == nil && t.Mark == nil && t.Settles == nil && !t.Temporary
+	t.Traits.Schema = t.Traits.Schema || schema
+	return len(queries) == 1 || !t.DDL.Unconditional() && !t.Traits.Temporary
 }
 
 // commits reports whether steps have COMMIT or ROLLBACK.
 func commits(steps []step) bool {
 	return slices.ContainsFunc(steps, func(s step) bool { return s.ends || slices.ContainsFunc(s.lists, commits) })
-}
-
-// isDefinition reports whether a statement defines, changes or drops objects.
-func isDefinition(n *pg.Node) bool {
-	m := n.ProtoReflect()
-	kind := m.WhichOneof(m.Descriptor().Oneofs().Get(0))
-	return kind != nil && hasAnyPrefix(string(kind.Name()), definitionKinds)
 }
 
 // oneStatement parses a text from within a DO, nil if it is not one statement. The guard has seen the whole body as one literal, so it reads
@@ -121,12 +112,12 @@ func oneStatement(sql string) *pg.Node {
 
 // readsCatalog reports whether a statement is a query that reads nothing but the catalog.
 func (a *catalog) readsCatalog(query *pg.Node) bool {
-	return query.GetSelectStmt() != nil && !contains(query, func(n *pg.Node) bool {
+	return query.GetSelectStmt() != nil && !sqltree.Contains(query, func(n *pg.Node) bool {
 		if v := n.GetRangeVar(); v != nil {
 			return !strings.HasPrefix(v.Relname, "pg_") && v.Schemaname != "information_schema"
 		}
 		if call := n.GetFuncCall(); call != nil {
-			name := last(names(call.Funcname))
+			name := sqltree.Last(sqltree.Names(call.Funcname))
 			looks := hasAnyPrefix(name, catalogFunctions)
 			return len(a.schema.Functions[name].Routines) > 0 || !looks && !a.settledEverywhere(n, false)
 		}

@@ -25,8 +25,9 @@
 //	place, anchor, owned       the proof; a text that leaves out rows which count on another shard
 //	finish…, merge, order      the last step over the rows of several shards, or their merge in the proxy
 //	gather…, feed…, stages, rekey, replay   statements in several steps
-//	ddl…, copy, utility, explain    everything else
+//	definition, createas       DDL, as far as it needs the analysis; package ddl plans the rest
+//	copy, utility, explain     everything else
 //	tree                       helpers for the grammar's trees, which know nothing of statements
 //
-// Below it, and knowing nothing of plans: sqltext reads texts, shardkey hashes values, copydata cuts the data of COPY.
+// Below it, and knowing nothing of plans: sqltext reads texts, sqltree trees, shardkey hashes values, copydata cuts the data of COPY.
 package router

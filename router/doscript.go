@@ -6,6 +6,9 @@ import (
 	"strings"
 
 	pg "github.com/pganalyze/pg_query_go/v6"
+
+	"shardproxy/router/ddl"
+	"shardproxy/router/sqltree"
 )
 
 // ScriptStep is a part of a DO block that the proxy runs itself. Its SQL is planned when its turn comes, by the schema that the steps before have left.
@@ -16,7 +19,9 @@ type ScriptStep struct {
 
 // scriptOf gives the steps of a DO block with these queries. It is false for a block with variables, loops or handlers.
 func scriptOf(r *routine, queries []*pg.Node) ([]ScriptStep, bool) {
-	readsFound := func(n *pg.Node) bool { return contains(n, func(n *pg.Node) bool { return bareName(n) == "found" }) }
+	readsFound := func(n *pg.Node) bool {
+		return sqltree.Contains(n, func(n *pg.Node) bool { return bareName(n) == "found" })
+	}
 	if len(r.variables) > 1 || slices.ContainsFunc(queries, readsFound) { // every block has FOUND
 		return nil, false
 	}
@@ -103,7 +108,7 @@ func (w *scriptWriter) sql(text string) []ScriptStep {
 		w.failed = w.failed || v.VariableSetStmt.Kind == pg.VariableSetKind_VAR_SET_MULTI
 	case *pg.Node_LockStmt:
 	default:
-		w.failed = w.failed || !isDefinition(n)
+		w.failed = w.failed || !ddl.IsDefinition(n)
 	}
 	return []ScriptStep{{SQL: text}}
 }

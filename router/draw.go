@@ -8,6 +8,7 @@ import (
 	pg "github.com/pganalyze/pg_query_go/v6"
 
 	"shardproxy/router/sqltext"
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -18,7 +19,7 @@ type numbering struct {
 	*findings
 	calls      map[*pg.FuncCall]*callPlace // of sequence functions in the statement's own text
 	wholes     map[*pg.FuncCall]bool       // calls that are a whole value of VALUES
-	numbers    []string                    // see Template.Numbers
+	numbers    []string                    // see Effects.Numbers
 	drawn      []string                    // sequences from which the first shard draws by itself, for single tables
 	setsEach   bool                        // setval is one of the calls
 	numberedBy *Error                      // what refuses a statement that the first shard cannot run
@@ -105,14 +106,14 @@ func (a *numbering) attachDrawing() {
 	if len(a.drawing.edits) == 0 || a.refusal == nil || a.refusal != a.drawRefusal || a.undrawn || a.t.Kind != Reject {
 		return
 	}
-	if len(a.t.Lends) > 0 && slices.ContainsFunc(a.drawing.Draws, func(d Draw) bool { return d.Verb == DrawCurrent || d.Verb == DrawLast }) {
+	if len(a.t.Effects.Lends) > 0 && slices.ContainsFunc(a.drawing.Draws, func(d Draw) bool { return d.Verb == DrawCurrent || d.Verb == DrawLast }) {
 		return // a function of the statement may draw before
 	}
 	slices.SortStableFunc(a.drawing.edits, func(x, y drawEdit) int { return x.start - y.start })
-	a.t.Draws = &a.drawing
+	a.t.Refusal.Draws = &a.drawing
 	lx := sqltext.Lexer{SQL: a.sql, StdStrings: true}
 	lx.Next()
-	if word := strings.ToUpper(a.sql[lx.Start:lx.Pos]); slices.Contains([]string{"INSERT", "UPDATE", "DELETE", "MERGE"}, word) && !a.t.Temporary {
+	if word := strings.ToUpper(a.sql[lx.Start:lx.Pos]); slices.Contains([]string{"INSERT", "UPDATE", "DELETE", "MERGE"}, word) && !a.t.Traits.Temporary {
 		a.drawing.Command = word
 	}
 	a.cacheable = false // the places are those of this text
@@ -133,11 +134,11 @@ func (a *numbering) sequenceCall(f *pg.FuncCall, name string) {
 		a.diverge("function " + name + " gives something else each time")
 		a.numberedBy = e
 	case place == nil || a.numbers != nil:
-		a.t.Write, a.undrawn = true, true
+		a.t.Traits.Write, a.undrawn = true, true
 		a.refuse(e)
 	case place.drawn: // in a CTE that is read twice
 	default:
-		a.t.Write, place.drawn = true, true
+		a.t.Traits.Write, place.drawn = true, true
 		d, _ := a.sequenceDraw(f, name)
 		end := a.endOf(int(f.Location))
 		edit := drawEdit{start: int(f.Location), end: end, after: "::bigint"}
@@ -155,7 +156,7 @@ func (a *numbering) sequenceCall(f *pg.FuncCall, name string) {
 // lent reports whether a call in the body of a function draws from a sequence whose numbers its shard can be lent, or gives again what the function has drawn.
 func (a *numbering) lent(f *pg.FuncCall, name string) bool {
 	if name == "lastval" {
-		return len(a.t.Lends) > 0
+		return len(a.t.Effects.Lends) > 0
 	}
 	text, ok := regclass(f.Args[0])
 	if !ok || name == "setval" {
@@ -165,7 +166,7 @@ func (a *numbering) lent(f *pg.FuncCall, name string) bool {
 	if name == "nextval" {
 		a.lend(Draw{Sequence: sequence})
 	}
-	return slices.ContainsFunc(a.t.Lends, func(l *Lend) bool { return l.Sequence == sequence })
+	return slices.ContainsFunc(a.t.Effects.Lends, func(l *Lend) bool { return l.Sequence == sequence })
 }
 
 // setsByRows reports whether the last step of the statement calls setval once, with a value that it finds in tables: SELECT setval('s',
@@ -176,7 +177,7 @@ func (a *numbering) setsByRows(f *pg.FuncCall) bool {
 		return false
 	}
 	return slices.ContainsFunc(f.Args, func(arg *pg.Node) bool {
-		return contains(arg, func(n *pg.Node) bool {
+		return sqltree.Contains(arg, func(n *pg.Node) bool {
 			return constantRow(a.top) && isSubLink(n) || n.GetFuncCall() != nil && a.isAggregate(n.GetFuncCall())
 		})
 	})
@@ -187,9 +188,9 @@ func (a *numbering) setsByRows(f *pg.FuncCall) bool {
 func (a *placer) placeSetting() {
 	a.primary("it sets a sequence")
 	everywhere := func(in *Input) bool { return in.t == nil || in.t.Kind == Scatter }
-	switch f := a.t.finish; {
+	switch f := a.t.across.finish; {
 	case a.t.Kind == Any:
-		a.t.First = true
+		a.t.Traits.First = true
 	case a.t.Kind != Scatter || f == nil || !slices.ContainsFunc(f.Inputs, everywhere):
 		a.refuse(&Error{Code: codeNotSupported, Message: "setval() with rows of some shards only is not supported", Hint: "Take the number by a SELECT of its own."})
 	}
@@ -231,7 +232,7 @@ func (a *numbering) sequenceDraw(f *pg.FuncCall, name string) (d Draw, ok bool) 
 
 // regclass reads the literal name of a sequence.
 func regclass(n *pg.Node) (string, bool) {
-	if cast := n.GetTypeCast(); cast != nil && last(names(cast.TypeName.GetNames())) == "regclass" {
+	if cast := n.GetTypeCast(); cast != nil && sqltree.Last(sqltree.Names(cast.TypeName.GetNames())) == "regclass" {
 		n = cast.Arg
 	}
 	text := n.GetAConst().GetSval()
@@ -241,8 +242,8 @@ func regclass(n *pg.Node) (string, bool) {
 // fixedArgument gives the SQL of a call's first argument, such as pg_get_serial_sequence('t', 'id'). It gives "" where the argument may have
 // another value for each row.
 func (a *numbering) fixedArgument(f *pg.FuncCall) string {
-	if contains(f.Args[0], func(n *pg.Node) bool {
-		fn := a.schema.Functions[last(names(n.GetFuncCall().GetFuncname()))]
+	if sqltree.Contains(f.Args[0], func(n *pg.Node) bool {
+		fn := a.schema.Functions[sqltree.Last(sqltree.Names(n.GetFuncCall().GetFuncname()))]
 		return n.GetColumnRef() != nil || n.GetParamRef() != nil || isSubLink(n) || n.GetFuncCall() != nil && (!fn.Builtin || fn.Volatility == topology.Volatile)
 	}) {
 		return ""
@@ -286,11 +287,11 @@ func integer(n *pg.Node) (text string, ok bool) {
 
 // ofTemporary reports whether a call of a sequence function is one for a temporary sequence, which PostgreSQL runs as it is.
 func (a *numbering) ofTemporary(f *pg.FuncCall) bool {
-	if a.temporaries == nil || len(f.Args) == 0 || !sequenceFunctions[last(names(f.Funcname))] {
+	if a.temporaries == nil || len(f.Args) == 0 || !sequenceFunctions[sqltree.Last(sqltree.Names(f.Funcname))] {
 		return false
 	}
 	parts := nameParts(a.sequenceOf(f))
-	v := &pg.RangeVar{Relname: last(parts)}
+	v := &pg.RangeVar{Relname: sqltree.Last(parts)}
 	if len(parts) == 2 {
 		v.Schemaname = parts[0]
 	}
@@ -300,7 +301,7 @@ func (a *numbering) ofTemporary(f *pg.FuncCall) bool {
 // sequenceOf gives the name of the sequence in a call, or that of its table in pg_get_serial_sequence; "" if it is not known.
 func (a *numbering) sequenceOf(f *pg.FuncCall) string {
 	of := f.Args[0]
-	if call := of.GetFuncCall(); call != nil && len(call.Args) > 0 && last(names(call.Funcname)) == "pg_get_serial_sequence" {
+	if call := of.GetFuncCall(); call != nil && len(call.Args) > 0 && sqltree.Last(sqltree.Names(call.Funcname)) == "pg_get_serial_sequence" {
 		of = call.Args[0]
 	}
 	text, _ := regclass(of)
@@ -344,7 +345,7 @@ func (a *numbering) drawCall(f *pg.FuncCall, table *topology.Table) bool {
 	if f == nil || !a.wholes[f] {
 		return false
 	}
-	name := last(names(f.Funcname))
+	name := sqltree.Last(sqltree.Names(f.Funcname))
 	fn := a.schema.Functions[name]
 	known := fn.Builtin && fn.Volatility != topology.Stable || harmlessExtension[name] // whose value does not depend on the session
 	if !known || sequenceFunctions[name] || slices.ContainsFunc(f.Args, func(n *pg.Node) bool { return n.GetAConst() == nil }) {

@@ -6,6 +6,7 @@ import (
 	pg "github.com/pganalyze/pg_query_go/v6"
 
 	"shardproxy/router/sqltext"
+	"shardproxy/router/sqltree"
 )
 
 // callPlace is a call of a sequence function in the statement's own text.
@@ -29,8 +30,8 @@ func (a *numbering) placeCalls(n *pg.Node) {
 	if !strings.Contains(strings.ToLower(a.sql), "val") { // as in all their names
 		return
 	}
-	walk(n, func(n *pg.Node) {
-		if f := n.GetFuncCall(); f != nil && sequenceFunctions[last(names(f.Funcname))] && !a.ofTemporary(f) {
+	sqltree.Walk(n, func(n *pg.Node) {
+		if f := n.GetFuncCall(); f != nil && sequenceFunctions[sqltree.Last(sqltree.Names(f.Funcname))] && !a.ofTemporary(f) {
 			a.calls[f] = &callPlace{}
 		}
 	})
@@ -38,13 +39,13 @@ func (a *numbering) placeCalls(n *pg.Node) {
 		return
 	}
 	a.placeOnce(n)
-	walk(n, func(n *pg.Node) {
+	sqltree.Walk(n, func(n *pg.Node) {
 		if t := n.GetResTarget(); t != nil && t.Name == "" {
 			a.placeAlias(t)
 		}
 	})
 	for f, place := range a.calls {
-		name := last(names(f.Funcname))
+		name := sqltree.Last(sqltree.Names(f.Funcname))
 		_, known := a.sequenceDraw(f, name)
 		if changes := name == "nextval" || name == "setval"; changes && (!place.once || !known || a.asked) && !a.setsByRows(f) {
 			a.numbers = append(a.numbers, a.numberOf(f))
@@ -55,7 +56,7 @@ func (a *numbering) placeCalls(n *pg.Node) {
 		return
 	}
 	for f := range a.calls {
-		if _, known := a.sequenceDraw(f, last(names(f.Funcname))); !known {
+		if _, known := a.sequenceDraw(f, sqltree.Last(sqltree.Names(f.Funcname))); !known {
 			delete(a.calls, f) // refused
 		}
 	}
@@ -170,10 +171,10 @@ func (a *placer) placeNumbers() {
 	case len(a.sharded) == 0:
 		t.Kind = Any
 	case a.gather():
-		t.Kind, t.keys, t.Combine = Scatter, nil, true
+		t.Kind, t.Routing.keys, t.Routing.Combine = Scatter, nil, true
 	default:
 		a.refuse(a.numberedBy)
 	}
-	t.First, t.Write = true, true
+	t.Traits.First, t.Traits.Write = true, true
 	a.primary("it draws from a sequence")
 }

@@ -11,11 +11,12 @@ import (
 	pg "github.com/pganalyze/pg_query_go/v6"
 
 	"shardproxy/router/sqltext"
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
 // A trigger of a user fires on the shard of its row. A statement in its function may be for rows of other shards, or for a reference table, which all shards
-// must write. The shard cannot run it. So the function is changed there, by Template.Errands: in place of such a statement it gives the proxy an errand, which
+// must write. The shard cannot run it. So the function is changed there, by Refusal.Triggers: in place of such a statement it gives the proxy an errand, which
 // is the statement's text with the values of the variables. The proxy runs errands behind the client's statement, in the same transaction.
 //
 //	UPDATE posts SET likes = likes + 1 WHERE id = NEW.post_id
@@ -177,7 +178,7 @@ func (a triggering) fireOne(table *topology.Table, t *topology.Trigger, fn *topo
 	case mentions(body, "found", "diagnostics"):
 		b.refuse("it asks how many rows a statement has changed", "Leave FOUND and GET DIAGNOSTICS out of it.")
 	}
-	a.t.Tells = a.t.Tells || len(b.errands) > 0 || fn.Sending != ""
+	a.t.Effects.Reports = a.t.Effects.Reports || len(b.errands) > 0 || fn.Sending != ""
 	changed := b.sending(fn, body)
 	if b.why != nil {
 		if table.Kind == topology.Reference && len(b.errands) > 0 && !b.sharded && !b.builds {
@@ -190,7 +191,7 @@ func (a triggering) fireOne(table *topology.Table, t *topology.Trigger, fn *topo
 	}
 }
 
-// Changed gives Template.Errands for triggers that are new, or whose functions are. Other proxies may not know of them yet: then the function tells them.
+// Changed gives Refusal.Triggers for triggers that are new, or whose functions are. Other proxies may not know of them yet: then the function tells them.
 func Changed(before, now *topology.Schema, env *Env) []string {
 	a := newAnalysis(nil, env, "", nil)
 	a.schema = now
@@ -298,11 +299,11 @@ func (b *triggerReader) filled(sql string) (expression string, ok bool) {
 	}
 	var edits []valueEdit
 	given := map[*pg.ColumnRef]bool{} // to functions, which take NEW.* for NEW
-	walk(n, func(n *pg.Node) {
+	sqltree.Walk(n, func(n *pg.Node) {
 		for _, arg := range n.GetFuncCall().GetArgs() {
 			given[arg.GetColumnRef()] = true
 		}
-		if ref := n.GetColumnRef(); ref != nil && b.isVariable(names(ref.Fields)[0]) {
+		if ref := n.GetColumnRef(); ref != nil && b.isVariable(sqltree.Names(ref.Fields)[0]) {
 			e := valueOf(sql, ref)
 			if given[ref] {
 				e.text = strings.TrimSuffix(e.text, ".*")

@@ -212,7 +212,7 @@ func (c *cluster) check(t *testing.T, sql string, params testParams) bool {
 		}
 	}
 	pieces, ok := c.pieces(t, tpl, args)
-	if !ok || len(tpl.Unknown) > 0 || tpl.Replays() || tpl.MovesRows(len(pieces)) || len(pieces) > 1 && (tpl.GathersFirst() || tpl.InTurn() || tpl.Staged()) || tpl.Feeds() && (len(pieces) > 1 || tpl.Kind != Keyed) {
+	if !ok || len(tpl.Refusal.Unknown) > 0 || tpl.Replays() || tpl.MovesRows(len(pieces)) || len(pieces) > 1 && (tpl.GathersFirst() || tpl.Routing.InTurn() || tpl.Staged()) || tpl.Feeds() && (len(pieces) > 1 || tpl.Kind != Keyed) {
 		return false // or it takes a proxy: e2e/corpus has them
 	}
 	ctx := context.Background()
@@ -264,11 +264,11 @@ func (c *cluster) check(t *testing.T, sql string, params testParams) bool {
 	if !slices.Equal(got, want) {
 		t.Errorf("%s\n%s on %v gave %d rows, want %d\n got: %.300q\nwant: %.300q", sql, tpl.Kind, shardsOf(pieces), len(got), len(want), got, want)
 	}
-	if tpl.Write {
+	if tpl.Traits.Write {
 		c.compareTables(t, sql, tpl)
 	}
 	for _, table := range tpl.Tables {
-		if tpl.Write && !slices.Equal(c.foreignRows(t, table), c.foreign[table]) {
+		if tpl.Traits.Write && !slices.Equal(c.foreignRows(t, table), c.foreign[table]) {
 			t.Errorf("%s\n%s on %v changed rows of %v that count elsewhere", sql, tpl.Kind, shardsOf(pieces), table)
 		}
 	}

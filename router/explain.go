@@ -3,11 +3,11 @@ package router
 import (
 	"strings"
 
+	pg "github.com/pganalyze/pg_query_go/v6"
 	"google.golang.org/protobuf/proto"
 
-	pg "github.com/pganalyze/pg_query_go/v6"
-
 	"shardproxy/router/sqltext"
+	"shardproxy/router/sqltree"
 )
 
 // PlanFormat is the format of the plans of several shards, which the proxy puts together.
@@ -18,7 +18,7 @@ const (
 	PlanJSON
 )
 
-// explain reads EXPLAIN. It runs where its statement would; the plans of several shards are put below one line (Template.Plans).
+// explain reads EXPLAIN. It runs where its statement would; the plans of several shards are put below one line (ExplainStmt.Plans).
 // EXPLAIN (SHARDPROXY) is answered by the proxy.
 func (a *analysis) explain(s *pg.ExplainStmt) {
 	t := a.t
@@ -40,16 +40,16 @@ func (a *analysis) explain(s *pg.ExplainStmt) {
 	}
 	if a.refusal != nil && a.refusal != a.drawRefusal && !analyze { // any shard can plan what runs in steps
 		if inner := a.byItself(s); inner != nil && inner.t.inSteps() {
-			a.refusal, t.Reason, t.keys, t.Kind = nil, nil, nil, Scatter
+			a.refusal, t.Refusal.Reason, t.Routing.keys, t.Kind = nil, nil, nil, Scatter
 			if inner.t.Kind == All {
 				t.Kind = All
 			}
 		}
 	}
 	a.plans(format, analyze)
-	t.Returns = true
+	t.Traits.Returns = true
 	if !analyze {
-		t.Write, t.Tells, t.Hides, t.Pin, t.Config, t.First, t.SetConfig, t.Set = false, false, false, false, false, t.Single, nil, SetStmt{}
+		t.Traits.Write, t.Traits.First, t.Effects.Reports, t.Effects.Opaque, t.State.Pin, t.State.SetConfig = false, t.Traits.Single, false, false, false, nil
 	}
 }
 
@@ -60,11 +60,11 @@ func explainOptions(s *pg.ExplainStmt) (analyze, ours bool, format PlanFormat) {
 	for _, n := range s.Options {
 		switch d := n.GetDefElem(); strings.ToLower(d.GetDefname()) {
 		case "analyze":
-			analyze = optionOn(d)
+			analyze = sqltree.OptionOn(d)
 		case "format":
 			format = planFormats[strings.ToLower(d.GetArg().GetString_().GetSval())]
 		case "shardproxy":
-			ours = optionOn(d)
+			ours = sqltree.OptionOn(d)
 		case "verbose", "costs", "settings", "buffers", "wal", "timing", "summary", "serialize", "memory":
 		default:
 			known = false
@@ -82,31 +82,31 @@ func (a *analysis) byItself(s *pg.ExplainStmt) *analysis {
 		return nil
 	}
 	inner := newAnalysis(nil, a.env, a.sql, a.lits)
-	inner.schema, inner.t.Read = a.schema, a.t.Read
+	inner.schema, inner.t.Traits.Read = a.schema, a.t.Traits.Read
 	inner.statement(proto.Clone(s.Query).(*pg.Node))
 	return inner
 }
 
 // inSteps reports whether several shards cannot simply run the statement as it is written.
 func (t *Template) inSteps() bool {
-	return t.Kind == Insert || t.Gathers() || t.GathersFirst() || t.Feeds() || t.Staged() || t.Replays() || t.rekey != nil || t.Write && t.Finishes() && len(t.Numbers) == 0
+	return t.Kind == Insert || t.Gathers() || t.GathersFirst() || t.Feeds() || t.Staged() || t.Replays() || t.across.rekey != nil || t.Traits.Write && t.Finishes() && len(t.Effects.Numbers) == 0
 }
 
-// explainTimed reads EXPLAIN ANALYZE of a statement that runs in steps (Template.Timed). It returns false for all other forms of EXPLAIN.
+// explainTimed reads EXPLAIN ANALYZE of a statement that runs in steps (ExplainStmt.Timed). It returns false for all other forms of EXPLAIN.
 func (a *analysis) explainTimed(s *pg.ExplainStmt) bool {
 	analyze, ours, format := explainOptions(s)
 	if !analyze || ours || format == 0 {
 		return false
 	}
 	inner := a.byItself(s)
-	if inner == nil || !inner.t.inSteps() && (inner.t.Draws == nil || s.Query.GetInsertStmt() == nil) {
+	if inner == nil || !inner.t.inSteps() && (inner.t.Refusal.Draws == nil || s.Query.GetInsertStmt() == nil) {
 		return false
 	}
 	*a = *inner
 	t := a.t
-	t.Plans, t.Timed, t.Returns = format, explained(a.sql), true
+	t.Utility.Explain.Plans, t.Utility.Explain.Timed, t.Traits.Returns = format, explained(a.sql), true
 	if t.Finishes() {
-		t.finish = nil
+		t.across.finish = nil
 	}
 	return true
 }
@@ -136,60 +136,41 @@ func (a *analysis) plans(format PlanFormat, analyze bool) {
 	t := a.t
 	const hint = "Use EXPLAIN (SHARDPROXY), or add a condition that leaves one shard key."
 	why := "EXPLAIN is of one shard, the statement runs on several"
-	asWritten := t.Combine && t.finish == nil && t.rekey == nil && t.feed == nil && t.Kind != Insert
+	asWritten := t.Routing.Combine && t.across.finish == nil && t.across.rekey == nil && t.across.feed == nil && t.Kind != Insert
 	switch {
 	case format == 0:
 		why = "the plans of several shards are put together as text or JSON only, and with known options"
 	case analyze && t.Gathers(): // see explainTimed
 	case t.Kind == Scatter, t.Kind == Keyed, t.Kind == Insert:
-		if !analyze || !a.setting && !t.Config && (!t.Write && !a.locks || asWritten) {
-			t.Plans = format
+		if !analyze || !a.setting && !t.State.CallsSetConfig() && (!t.Traits.Write && !a.locks || asWritten) {
+			t.Utility.Explain.Plans = format
 		}
 	}
 	switch {
-	case t.Plans == 0 && t.Kind == Scatter, t.Kind == Cursor:
+	case t.Utility.Explain.Plans == 0 && t.Kind == Scatter, t.Kind == Cursor:
 		a.refuse(&Error{Code: codeNotSupported, Message: why, Hint: hint})
 	case t.Kind == All && !analyze:
 		t.Kind = Any
 	}
 	a.oneShard(why)
-	if t.Kind == Keyed && t.Reason != nil {
-		t.Reason.Hint = hint
+	if t.Kind == Keyed && t.Refusal.Reason != nil {
+		t.Refusal.Reason.Hint = hint
 	}
-	if t.Plans != 0 {
-		if t.Kind == Scatter && t.finish != nil {
+	if t.Utility.Explain.Plans != 0 {
+		if t.Kind == Scatter && t.across.finish != nil {
 			t.Notices = append(t.Notices, "these are plans of the statement as it is written, but the shards get other queries for it: EXPLAIN (SHARDPROXY) shows them")
 		}
-		t.Combine, t.Reason, t.finish, t.rekey = true, nil, nil, nil
+		t.Routing.Combine, t.Refusal.Reason, t.across.finish, t.across.rekey = true, nil, nil, nil
 	}
 }
 
-// optionOn reads the value of a boolean option, which is true without one.
-func optionOn(d *pg.DefElem) bool {
-	switch v := d.GetArg().GetNode().(type) {
-	case nil:
-		return true
-	case *pg.Node_String_:
-		switch strings.ToLower(v.String_.Sval) {
-		case "false", "off", "0":
-			return false
-		}
-	case *pg.Node_Integer:
-		return v.Integer.Ival != 0
-	case *pg.Node_Boolean:
-		return v.Boolean.Boolval
-	}
-	return true
-}
-
-// explainOurs reads EXPLAIN (SHARDPROXY, …). The inner Template's literals are numbered as those of the
-// whole text.
+// explainOurs reads EXPLAIN (SHARDPROXY, …). The session plans its statement anew, by the text.
 func (a *analysis) explainOurs(s *pg.ExplainStmt) {
 	body := sqltext.Trim(a.sql, explained(a.sql), a.end())
 	inner := newAnalysis(nil, a.env, a.sql, a.lits)
 	inner.schema = a.schema
 	inner.statement(s.Query)
 	t := a.t
-	t.Kind, t.Returns, t.Inner, t.Text = Explain, true, inner.t, a.sql[body.Start:body.End]
-	t.Params, t.Unknown, t.Tables = inner.t.Params, inner.t.Unknown, inner.t.Tables
+	t.Kind, t.Traits.Returns, t.Utility.Explain.Text = Explain, true, a.sql[body.Start:body.End]
+	t.Params, t.Refusal.Unknown, t.Tables = inner.t.Params, inner.t.Refusal.Unknown, inner.t.Tables
 }

@@ -3,11 +3,11 @@ package router
 import (
 	"slices"
 
+	pg "github.com/pganalyze/pg_query_go/v6"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	pg "github.com/pganalyze/pg_query_go/v6"
-
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -91,7 +91,7 @@ func (a *reader) computedField(row *pg.ColumnRef, field *pg.Node, sc *scope) {
 	if len(a.schema.Functions[name].Routines) == 0 {
 		return
 	}
-	if r := sc.row(row); r != nil && columnIndex(r.table, name) < 0 {
+	if r := sc.row(row); r != nil && r.table.ColumnIndex(name) < 0 {
 		a.function(&pg.FuncCall{Funcname: []*pg.Node{field}, Args: []*pg.Node{{Node: &pg.Node_ColumnRef{ColumnRef: row}}}}, sc)
 	}
 }
@@ -107,7 +107,7 @@ func (a *reader) showsPlace(n *pg.Node, sc *scope) bool {
 		name, _ := typeName(c.TypeName)
 		n, casts = c.Arg, append(casts, name)
 	}
-	fields := names(n.GetColumnRef().GetFields())
+	fields := sqltree.Names(n.GetColumnRef().GetFields())
 	if len(fields) == 0 || !systemColumns[fields[len(fields)-1]] {
 		return false
 	}
@@ -176,35 +176,4 @@ func (a *reader) subquery(s *pg.SubLink, sc *scope) rowset {
 	a.unseenOperator(s.OperName)
 	a.expression(s.Testexpr, sc)
 	return a.query(s.Subselect, sc, sc.ctes, &level{})
-}
-
-// walk calls visit for n and all nodes inside it.
-func walk(n *pg.Node, visit func(*pg.Node)) {
-	if n == nil {
-		return
-	}
-	visit(n)
-	walkMessage(n.ProtoReflect(), visit)
-}
-
-func walkMessage(m protoreflect.Message, visit func(*pg.Node)) {
-	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
-		inside := func(m protoreflect.Message) {
-			if n, ok := m.Interface().(*pg.Node); ok {
-				walk(n, visit)
-			} else {
-				walkMessage(m, visit)
-			}
-		}
-		switch {
-		case f.Message() == nil || f.IsMap():
-		case f.IsList():
-			for i := range v.List().Len() {
-				inside(v.List().Get(i).Message())
-			}
-		default:
-			inside(v.Message())
-		}
-		return true
-	})
 }

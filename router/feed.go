@@ -6,10 +6,10 @@ import (
 	"strconv"
 	"strings"
 
+	pg "github.com/pganalyze/pg_query_go/v6"
 	"google.golang.org/protobuf/proto"
 
-	pg "github.com/pganalyze/pg_query_go/v6"
-
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -46,18 +46,18 @@ type Query struct {
 }
 
 // Feeds reports whether a Feed runs the statement where it needs more than one shard.
-func (t *Template) Feeds() bool { return t.feed != nil }
+func (t *Template) Feeds() bool { return t.across.feed != nil }
 
 // Feed gives the Feed of a statement whose Template Feeds. It is made anew for a statement with other literals, as by Router.Finish.
 func (r *Router) Feed(snap *topology.Snapshot, env *Env, t *Template, sql string) (*Feed, *Error) {
-	if t.feed.sql == sql {
-		return t.feed, nil
+	if t.across.feed.sql == sql {
+		return t.across.feed, nil
 	}
 	t, err := anew(snap, env, sql, false)
-	if err != nil || t.feed == nil {
+	if err != nil || t.across.feed == nil {
 		return nil, otherPlan(err)
 	}
-	return t.feed, nil
+	return t.across.feed, nil
 }
 
 // Compares reports whether the rows' columns are compared and not only stored. Then their collations matter.
@@ -66,22 +66,22 @@ func (f *Feed) Compares() bool { return f.merges }
 // Copies reports whether all shards get all rows.
 func (f *Feed) Copies() bool { return f.row.Template.Kind == All }
 
-// Reads gives Template.Reads of the statement that writes the rows.
-func (f *Feed) Reads() []TableRead { return f.row.Template.Reads }
+// Reads gives Routing.Reads of the statement that writes the rows.
+func (f *Feed) Reads() []TableRead { return f.row.Template.Routing.Reads }
 
 // Stays reports whether the rows go into a temporary or single table, which is on one shard.
 func (f *Feed) Stays() bool { return f.row.Template.Kind == Any }
 
 // Single reports whether that is a single table.
-func (f *Feed) Single() bool { return f.row.Template.Single }
+func (f *Feed) Single() bool { return f.row.Template.Traits.Single }
 
-// Private reports whether nobody else can notice what is inserted: see Template.Private.
-func (f *Feed) Private() bool { return f.row.Template.Private }
+// Private reports whether nobody else can notice what is inserted: see Traits.Private.
+func (f *Feed) Private() bool { return f.row.Template.Traits.Private }
 
 // Key gives the column of a row, from 0, that decides which shard owns the row, and the type of the shard key. It gives -1 where all rows have
 // the same key.
 func (f *Feed) Key() (column int, of topology.KeyType) {
-	keys := slices.Concat(append(f.row.Template.keys, f.row.Template.rows)...)
+	keys := slices.Concat(append(f.row.Template.Routing.keys, f.row.Template.Routing.rows)...)
 	for i := range keys {
 		if k := &keys[i]; k.origin == fromParam && int(k.index) >= f.given {
 			return int(k.index) - f.given, k.keyType
@@ -115,7 +115,7 @@ func (f *Feed) PlainText() string {
 
 // planFeed gives an INSERT a Feed where it would be refused, or refused on several shards, without one, or where the rows of its query may meet others.
 func (a *feeder) planFeed(s *pg.InsertStmt) {
-	a.meetsByRow = s.GetOnConflictClause() != nil && len(a.t.Conflicts) > 0 && s.SelectStmt.GetSelectStmt() != nil && !plainValues(s.SelectStmt.GetSelectStmt())
+	a.meetsByRow = s.GetOnConflictClause() != nil && len(a.t.Effects.Conflicts) > 0 && s.SelectStmt.GetSelectStmt() != nil && !plainValues(s.SelectStmt.GetSelectStmt())
 	if s == nil || !a.mayFeed() {
 		return
 	}
@@ -128,7 +128,7 @@ func (a *feeder) planFeed(s *pg.InsertStmt) {
 		if a.refusal != nil {
 			a.refusal, a.drawRefusal = refused, nil
 		} else if a.meetsByRow {
-			a.t.unfed = refused
+			a.t.Routing.unfed = refused
 		}
 		return
 	}
@@ -138,7 +138,7 @@ func (a *feeder) planFeed(s *pg.InsertStmt) {
 // mayFeed reports whether the statement needs a Feed, and can be written anew.
 func (a *feeder) mayFeed() bool {
 	t := a.t
-	return !a.oneRow && !a.undivided && !a.env.Bound && (a.refusal != nil || a.meetsByRow || t.Kind == Keyed && t.Reason != nil) && !a.parseOnly && len(t.Unknown) == 0 &&
+	return !a.oneRow && !a.undivided && !a.env.Bound && (a.refusal != nil || a.meetsByRow || t.Kind == Keyed && t.Refusal.Reason != nil) && !a.parseOnly && len(t.Refusal.Unknown) == 0 &&
 		a.rewritable()
 }
 
@@ -146,12 +146,12 @@ func (a *feeder) mayFeed() bool {
 func (a *feeder) runByFeed(f *Feed) {
 	t := a.t
 	a.numbers, a.drawn = nil, nil // its query and its row have their own
-	t.feed, t.Combine = f, true
+	t.across.feed, t.Routing.Combine = f, true
 	if a.refusal == nil && t.Kind == Keyed && !a.meetsByRow { // on one shard it runs as it is
-		t.Reason = nil
+		t.Refusal.Reason = nil
 		return
 	}
-	a.refusal, t.Reason, t.keys, t.rows, t.anchor, t.First = nil, nil, nil, nil, nil, false
+	a.refusal, t.Refusal.Reason, t.Routing.keys, t.Routing.rows, t.across.anchor, t.Traits.First = nil, nil, nil, nil, nil, false
 	if t.Kind = Scatter; f.Copies() {
 		t.Kind = All
 	}
@@ -228,12 +228,12 @@ func (a *feeder) feedQuery(f *Feed, source *pg.SelectStmt, listed int) (width in
 	q.Template, q.SQL, q.Literals = b.t, b.sql, b.lits
 	f.Query = q
 	switch t := b.t; {
-	case t.Kind == Reject && t.Reason != nil:
+	case t.Kind == Reject && t.Refusal.Reason != nil:
 		a.cacheable = a.cacheable && b.cacheable // another text may have a plan
-		return 0, nil, t.Reason
-	case t.Kind != Any && t.Kind != Keyed && t.Kind != Scatter, t.Config, t.Pin, t.stages != nil:
+		return 0, nil, t.Refusal.Reason
+	case t.Kind != Any && t.Kind != Keyed && t.Kind != Scatter, t.State.CallsSetConfig(), t.State.Pin, t.across.stages != nil:
 		return 0, nil, unfed("its query does more than to give rows", hintByRow)
-	case len(t.Lends) > 0:
+	case len(t.Effects.Lends) > 0:
 		return 0, nil, unfed("a function in its query takes numbers from a sequence", "Call the function first, and insert what it gives.")
 	}
 	if width = listed; width == 0 {
@@ -278,16 +278,16 @@ func (a *reader) untyped(targets []*pg.Node) (plain map[int]*pg.Node, ok bool) {
 // feedRow plans the INSERT of one row. That says where each row goes and which numbers of sequences it needs. Then it writes the INSERT of
 // many rows.
 func (a *feeder) feedRow(f *Feed, one *pg.InsertStmt, width int) *Error {
-	sql, ok := deparsed(&pg.Node{Node: &pg.Node_InsertStmt{InsertStmt: one}})
+	sql, ok := sqltree.Deparse(&pg.Node{Node: &pg.Node_InsertStmt{InsertStmt: one}})
 	if !ok {
 		return unfed("its text cannot be written anew", hintByRow)
 	}
 	b, n := a.inner(sql)
 	b.oneRow = true
 	b.statement(n)
-	if d := b.t.Draws; d != nil {
+	if d := b.t.Refusal.Draws; d != nil {
 		f.Draws = d.Draws
-		if numbers := f.Query.Template.Numbers; slices.ContainsFunc(f.Draws, func(d Draw) bool { return slices.Contains(numbers, d.Sequence) }) {
+		if numbers := f.Query.Template.Effects.Numbers; slices.ContainsFunc(f.Draws, func(d Draw) bool { return slices.Contains(numbers, d.Sequence) }) {
 			return unfed("its query draws from the sequence of a column too", hintByRow)
 		}
 		sql, _ = d.Fill(sql, func(i int) string { return "$" + strconv.Itoa(f.given+width+i+1) })
@@ -296,9 +296,9 @@ func (a *feeder) feedRow(f *Feed, one *pg.InsertStmt, width int) *Error {
 		b.statement(n)
 	}
 	switch t := b.t; {
-	case t.Kind == Reject && t.Reason != nil:
-		return t.Reason
-	case t.Kind != Insert && t.Kind != All && (t.Kind != Any || !t.Temporary && !t.Single), t.Config, t.Pin:
+	case t.Kind == Reject && t.Refusal.Reason != nil:
+		return t.Refusal.Reason
+	case t.Kind != Insert && t.Kind != All && (t.Kind != Any || !t.Traits.Temporary && !t.Traits.Single), t.State.CallsSetConfig(), t.State.Pin:
 		return unfed("ON CONFLICT or RETURNING needs more than the row", hintByRow)
 	}
 	c := one.OnConflictClause
@@ -323,7 +323,7 @@ func (f *Feed) write(s *pg.InsertStmt) *Error {
 	s.SelectStmt = &pg.Node{Node: &pg.Node_SelectStmt{SelectStmt: rows}}
 	f.Params = renumber(s)
 	var ok bool
-	if f.text, ok = deparsed(&pg.Node{Node: &pg.Node_InsertStmt{InsertStmt: s}}); !ok {
+	if f.text, ok = sqltree.Deparse(&pg.Node{Node: &pg.Node_InsertStmt{InsertStmt: s}}); !ok {
 		return unfed("its text cannot be written anew", hintByRow)
 	}
 	return nil

@@ -4,10 +4,10 @@ import (
 	"fmt"
 	"slices"
 
+	pg "github.com/pganalyze/pg_query_go/v6"
 	"google.golang.org/protobuf/proto"
 
-	pg "github.com/pganalyze/pg_query_go/v6"
-
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -33,7 +33,7 @@ func mergingBy(s *pg.MergeStmt, sc *scope, table *topology.Table) *merging {
 	}
 	for _, c := range conjuncts(s.JoinCondition) {
 		e := c.GetAExpr()
-		if e == nil || e.Kind != pg.A_Expr_Kind_AEXPR_OP || last(names(e.Name)) != "=" {
+		if e == nil || e.Kind != pg.A_Expr_Kind_AEXPR_OP || sqltree.Last(sqltree.Names(e.Name)) != "=" {
 			continue
 		}
 		for _, sides := range [][2]*pg.Node{{e.Lexpr, e.Rexpr}, {e.Rexpr, e.Lexpr}} {
@@ -59,9 +59,9 @@ func (a *feeder) planMergeFeed(s *pg.MergeStmt) {
 		return
 	}
 	stored := false // the MERGE asks where rows are stored, or for rows of the target that no row of the source meets
-	walkMessage(s.ProtoReflect(), func(n *pg.Node) {
-		fields := names(n.GetColumnRef().GetFields())
-		stored = stored || len(fields) > 2 || len(fields) > 0 && systemColumns[last(fields)] ||
+	sqltree.WalkMessage(s.ProtoReflect(), func(n *pg.Node) {
+		fields := sqltree.Names(n.GetColumnRef().GetFields())
+		stored = stored || len(fields) > 2 || len(fields) > 0 && systemColumns[sqltree.Last(fields)] ||
 			n.GetMergeWhenClause().GetMatchKind() == pg.MergeMatchKind_MERGE_WHEN_NOT_MATCHED_BY_SOURCE
 	})
 	if stored {
@@ -96,7 +96,7 @@ func (a *feeder) makeMergeFeed(s *pg.MergeStmt) (*Feed, *Error) {
 	s = a.merging.from(s, selectOf(fmt.Sprintf("SELECT "+targetsMark+" FROM "+sourceMark+" AS "+finishRows, 0, 0)))
 	f.Params = renumber(s)
 	var ok bool
-	if f.text, ok = deparsed(&pg.Node{Node: &pg.Node_MergeStmt{MergeStmt: s}}); !ok {
+	if f.text, ok = sqltree.Deparse(&pg.Node{Node: &pg.Node_MergeStmt{MergeStmt: s}}); !ok {
 		return nil, unfed("its text cannot be written anew", hintByRow)
 	}
 	return f, nil
@@ -116,7 +116,7 @@ func (a *feeder) mergeOne(f *Feed, s *pg.MergeStmt) *Error {
 		value := exprOf("$%d::bigint", f.given+len(a.merging.columns)+i+1)
 		row.TargetList = append(row.TargetList, pg.MakeResTargetNodeWithNameAndVal(NumberName(i), value, 0))
 	}
-	sql, ok := deparsed(&pg.Node{Node: &pg.Node_MergeStmt{MergeStmt: a.merging.from(s, row)}})
+	sql, ok := sqltree.Deparse(&pg.Node{Node: &pg.Node_MergeStmt{MergeStmt: a.merging.from(s, row)}})
 	if !ok {
 		return unfed("its text cannot be written anew", hintByRow)
 	}
@@ -124,8 +124,8 @@ func (a *feeder) mergeOne(f *Feed, s *pg.MergeStmt) *Error {
 	b.oneRow = true
 	b.statement(n)
 	switch {
-	case b.t.Kind == Reject && b.t.Reason != nil:
-		return b.t.Reason
+	case b.t.Kind == Reject && b.t.Refusal.Reason != nil:
+		return b.t.Refusal.Reason
 	case b.t.Kind != Keyed && (b.t.Kind != All || a.merging.by >= 0):
 		return unfed("more than its key decides what is done with it", hintByRow)
 	}
@@ -140,16 +140,16 @@ func (m *merging) nameScalar(s *pg.MergeStmt) (ok bool) {
 	if fn := source.GetRangeFunction(); fn == nil || len(fn.Coldeflist) > 0 || len(m.columns) != 1 {
 		return true
 	}
-	hidden := m.columns[0].name == m.source || columnIndex(m.table, m.source) >= 0 // the name of a column comes first
+	hidden := m.columns[0].name == m.source || m.table.ColumnIndex(m.source) >= 0 // the name of a column comes first
 	isSource := func(n *pg.Node) bool {
 		fields := n.GetColumnRef().GetFields()
 		return len(fields) > 0 && fields[0].GetString_().GetSval() == m.source && (len(fields) == 1 && !hidden || len(fields) == 2 && fields[1].GetAStar() != nil)
 	}
 	ok, s.SourceRelation = true, nil
-	walkMessage(s.ProtoReflect(), func(n *pg.Node) {
-		ok = ok && (n.GetSubLink() == nil || !contains(n.GetSubLink().Subselect, isSource))
+	sqltree.WalkMessage(s.ProtoReflect(), func(n *pg.Node) {
+		ok = ok && (n.GetSubLink() == nil || !sqltree.Contains(n.GetSubLink().Subselect, isSource))
 	})
-	walkMessage(s.ProtoReflect(), func(n *pg.Node) {
+	sqltree.WalkMessage(s.ProtoReflect(), func(n *pg.Node) {
 		if isSource(n) {
 			n.GetColumnRef().Fields = []*pg.Node{pg.MakeStrNode(m.source), pg.MakeStrNode(m.columns[0].name)}
 		}
@@ -198,10 +198,10 @@ func (m *merging) number(f *Feed, s *pg.MergeStmt) {
 func (m *merging) whole(s *pg.MergeStmt) (whole bool) {
 	others := proto.Clone(s).(*pg.MergeStmt)
 	others.SourceRelation = nil
-	walkMessage(others.ProtoReflect(), func(n *pg.Node) {
+	sqltree.WalkMessage(others.ProtoReflect(), func(n *pg.Node) {
 		ref := n.GetColumnRef()
 		whole = whole || ref != nil && (ref.Fields[len(ref.Fields)-1].GetAStar() != nil ||
-			len(ref.Fields) == 1 && names(ref.Fields)[0] == m.source && !slices.ContainsFunc(m.columns, func(c output) bool { return c.name == m.source }))
+			len(ref.Fields) == 1 && sqltree.Names(ref.Fields)[0] == m.source && !slices.ContainsFunc(m.columns, func(c output) bool { return c.name == m.source }))
 	})
 	return whole
 }
@@ -224,7 +224,7 @@ func withSource(s *pg.MergeStmt) {
 	others := proto.Clone(s).(*pg.MergeStmt)
 	others.WithClause, others.SourceRelation = nil, nil
 	used := false
-	walkMessage(others.ProtoReflect(), func(n *pg.Node) { used = used || n.GetRangeVar() != nil })
+	sqltree.WalkMessage(others.ProtoReflect(), func(n *pg.Node) { used = used || n.GetRangeVar() != nil })
 	if used || alias == nil || name == "" && source.GetRangeSubselect() == nil {
 		return
 	}

@@ -47,7 +47,7 @@ func (a *findings) reject(e *Error) {
 	if a.refusal == nil {
 		a.refusal = e
 	}
-	a.t.Kind, a.t.Reason = Reject, a.refusal
+	a.t.Kind, a.t.Refusal.Reason = Reject, a.refusal
 }
 
 // refuseDraw refuses something that is allowed once the numbers stand in the text.
@@ -70,26 +70,26 @@ func (a *findings) oneShard(why string) {
 	t := a.t
 	if t.Kind == Insert {
 		t.Kind = Keyed
-		for i := range t.rows {
-			t.addKeys(t.rows[i : i+1])
+		for i := range t.Routing.rows {
+			t.Routing.addKeys(t.Routing.rows[i : i+1])
 		}
-		t.rows = nil
+		t.Routing.rows = nil
 	}
 	if t.Kind == Keyed {
-		t.Combine = false
-		t.Reason = &Error{Code: codeNotSupported, Message: why, Hint: "Add a condition that leaves one shard key."}
+		t.Routing.Combine = false
+		t.Refusal.Reason = &Error{Code: codeNotSupported, Message: why, Hint: "Add a condition that leaves one shard key."}
 	}
 }
 
-// lend notes that a function draws from a sequence, and gives the number of the sequence in Template.Lends.
+// lend notes that a function draws from a sequence, and gives the number of the sequence in Effects.Lends.
 func (a *findings) lend(d Draw) int {
-	a.t.Write = true
-	i := slices.IndexFunc(a.t.Lends, func(l *Lend) bool { return l.Sequence == d.Sequence })
+	a.t.Traits.Write = true
+	i := slices.IndexFunc(a.t.Effects.Lends, func(l *Lend) bool { return l.Sequence == d.Sequence })
 	if i < 0 {
-		i = len(a.t.Lends)
-		a.t.Lends = append(a.t.Lends, &Lend{Draw: d})
+		i = len(a.t.Effects.Lends)
+		a.t.Effects.Lends = append(a.t.Effects.Lends, &Lend{Draw: d})
 	}
-	l := a.t.Lends[i]
+	l := a.t.Effects.Lends[i]
 	if l.calls++; l.Key && l.calls > 1 {
 		a.refuse(severalKeys(l))
 	}
@@ -105,7 +105,7 @@ func (a *findings) diverge(why string) {
 
 // first notes a function that must run on the first shard: sessions meet there.
 func (a *findings) first(name string) {
-	a.t.First, a.t.Write = true, true
+	a.t.Traits.First, a.t.Traits.Write = true, true
 	a.firstBy = "function " + name
 	a.diverge("function " + name + " runs on the first shard only")
 }
@@ -142,8 +142,8 @@ func (a *findings) unknown(v *pg.RangeVar) {
 	if v.Schemaname != "" {
 		name = v.Schemaname + "." + name
 	}
-	if !slices.Contains(a.t.Unknown, name) {
-		a.t.Unknown = append(a.t.Unknown, name)
+	if !slices.Contains(a.t.Refusal.Unknown, name) {
+		a.t.Refusal.Unknown = append(a.t.Refusal.Unknown, name)
 	}
 	if a.unknownTable == "" {
 		a.unknownTable = name
@@ -153,7 +153,7 @@ func (a *findings) unknown(v *pg.RangeVar) {
 // unknownColumn notes a column that the statement itself writes, and that the schema does not hold. It may be the shard key, which has just got that name.
 func (a *findings) unknownColumn(table *topology.Table, name string) {
 	if a.bodies == 0 {
-		a.t.Unknown = append(a.t.Unknown, table.Name+"."+name)
+		a.t.Refusal.Unknown = append(a.t.Refusal.Unknown, table.Name+"."+name)
 	}
 }
 
@@ -166,21 +166,21 @@ func (a *findings) elsewhere(table *topology.Table) {
 // unbound refuses the statement unless the session is bound to one shard.
 func (a *findings) unbound(why string) {
 	t := a.t
-	t.Kind, t.Pin, t.Write, t.Combine, t.Unbound = Any, true, true, false, why
-	t.keys, t.rows = nil, nil
+	t.Kind, t.State.Pin, t.Traits.Write, t.Routing.Combine, t.Refusal.Unbound = Any, true, true, false, why
+	t.Routing.keys, t.Routing.rows = nil, nil
 	a.refusal = nil
 }
 
 // usesTemporary notes that the statement uses a temporary object, which only one backend has.
 func (a *findings) usesTemporary(name string) {
-	a.t.Temporary = true
+	a.t.Traits.Temporary = true
 	a.primary(quoteName(name) + " is temporary")
 	a.alone("temporary " + quoteName(name) + " is on one shard")
 }
 
 // later refuses set_config inside a statement whose calls the session cannot follow.
 func (a *findings) later(what string) {
-	if a.t.Config {
+	if a.t.State.CallsSetConfig() {
 		a.reject(&Error{Code: codeNotSupported, Message: "set_config in " + what + " is not supported", Hint: "Call it in a statement of its own."})
 	}
 }

@@ -119,39 +119,39 @@ const (
 )
 
 // Finishes reports whether a Finish runs the statement where it needs several shards.
-func (t *Template) Finishes() bool { return t.finish != nil && !t.finish.write }
+func (t *Template) Finishes() bool { return t.across.finish != nil && !t.across.finish.write }
 
 // Gathers reports whether the statement's Finish has parts with shards of their own: see Finish.Gathers.
-func (t *Template) Gathers() bool { return t.finish != nil && t.finish.Gathers() }
+func (t *Template) Gathers() bool { return t.across.finish != nil && t.across.finish.Gathers() }
 
 // Finish gives the texts for a statement whose Template Finishes. It also gives them for a statement whose rows the proxy could merge, so that
 // a client can fetch these in pieces. The texts hold the statement's literals, so they are made anew for a statement with other literals.
 func (r *Router) Finish(snap *topology.Snapshot, env *Env, t *Template, sql string) (*Finish, *Error) {
-	known := t.finish
+	known := t.across.finish
 	if known == nil {
-		known = t.pieces.Load()
+		known = t.across.pieces.Load()
 	}
 	if known != nil && known.sql == sql {
 		return known, nil
 	}
-	own, err := anew(snap, env, sql, t.finish == nil)
+	own, err := anew(snap, env, sql, t.across.finish == nil)
 	switch {
-	case t.finish == nil && (err != nil || own.finish == nil):
+	case t.across.finish == nil && (err != nil || own.across.finish == nil):
 		return nil, &Error{
 			Code: codeNotSupported, Message: "the rows of this statement, which runs on several shards, cannot be taken in pieces",
 			Hint: "Fetch all rows at once, or add a condition on the shard key.",
 		}
-	case err != nil || own.finish == nil:
+	case err != nil || own.across.finish == nil:
 		return nil, otherPlan(err)
-	case t.finish == nil:
-		if t.pieces.Swap(own.finish) == nil {
+	case t.across.finish == nil:
+		if t.across.pieces.Swap(own.across.finish) == nil {
 			r.cache.weighAgain(t)
 		}
 	}
-	if m := own.finish.Merge; m != nil && known != nil && known.Merge != nil {
+	if m := own.across.finish.Merge; m != nil && known != nil && known.Merge != nil {
 		m.Unfit = known.Merge.Unfit
 	}
-	return own.finish, nil
+	return own.across.finish, nil
 }
 
 // anew plans a text by itself, with its own literals. With pieces it makes a Finish also where the rows need no last step.
@@ -165,7 +165,7 @@ func anew(snap *topology.Snapshot, env *Env, sql string, pieces bool) (*Template
 	a := newAnalysis(snap, env, strings.Clone(sql), sc.Literals)
 	a.pieces = pieces
 	a.statement(tree.Stmts[0].Stmt)
-	return a.t, a.t.Reason
+	return a.t, a.t.Refusal.Reason
 }
 
 // otherPlan gives err. Without one it gives an internal error: a text must have the same plan as the others of its Template.
@@ -194,7 +194,7 @@ func (in *Input) Pull(foreign []topology.KeyRange) (string, *Error) {
 }
 
 // Temporary reports whether one backend has all rows: those of the session's temporary tables, or of reference tables.
-func (in *Input) Temporary() bool { return in.t != nil && in.t.Kind == Any && !in.t.Single }
+func (in *Input) Temporary() bool { return in.t != nil && in.t.Kind == Any && !in.t.Traits.Single }
 
 // Shards gives the shards that have rows for the input, in ascending order. of are the shards of the statement. An input that is a part by
 // itself has those of its own keys.
@@ -202,7 +202,7 @@ func (in *Input) Shards(snap *topology.Snapshot, args *Args, of []topology.Shard
 	switch {
 	case in.t == nil:
 		return of, nil
-	case in.t.Single:
+	case in.t.Traits.Single:
 		return []topology.ShardID{0}, nil
 	case in.t.Kind == Keyed:
 		own := *args
@@ -223,13 +223,13 @@ func (f *Finish) Gathers() bool { return f.Inputs[0].t != nil }
 func (t *Template) Keyless() []*topology.Table {
 	var tables []*topology.Table
 	switch {
-	case t.finish != nil && t.finish.Gathers():
-		for _, in := range t.finish.Inputs {
+	case t.across.finish != nil && t.across.finish.Gathers():
+		for _, in := range t.across.finish.Inputs {
 			if in.t.Kind == Scatter {
 				tables = append(tables, in.t.Tables...)
 			}
 		}
-	case t.Kind == Scatter || t.Kind == Copy && !t.Copy.From:
+	case t.Kind == Scatter || t.Kind == Copy && !t.Utility.Copy.From:
 		tables = slices.Clone(t.Tables)
 	}
 	return slices.DeleteFunc(tables, func(table *topology.Table) bool { return table.Kind != topology.Sharded })

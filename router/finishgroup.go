@@ -3,9 +3,10 @@ package router
 import (
 	"slices"
 
+	pg "github.com/pganalyze/pg_query_go/v6"
 	"google.golang.org/protobuf/proto"
 
-	pg "github.com/pganalyze/pg_query_go/v6"
+	"shardproxy/router/sqltree"
 )
 
 // groups makes the Finish of a statement with aggregates. Each shard gives one row for each group, with partial aggregates. For a DISTINCT
@@ -135,7 +136,7 @@ func (g *grouper) combined(n *pg.Node) (*pg.Node, bool) {
 func (g *grouper) aggregate(n *pg.Node) *pg.Node {
 	g.combines = true
 	f := n.GetFuncCall()
-	parts := names(f.Funcname)
+	parts := sqltree.Names(f.Funcname)
 	name := parts[len(parts)-1]
 	fn := g.a.schema.Functions[name]
 	if !fn.Builtin || len(parts) > 1 && parts[0] != "pg_catalog" || f.AggWithinGroup || f.AggOrder != nil || f.FuncVariadic ||

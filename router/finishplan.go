@@ -6,9 +6,10 @@ import (
 	"strconv"
 	"strings"
 
+	pg "github.com/pganalyze/pg_query_go/v6"
 	"google.golang.org/protobuf/proto"
 
-	pg "github.com/pganalyze/pg_query_go/v6"
+	"shardproxy/router/sqltree"
 )
 
 // lastStep is a SELECT that gives the statement's own rows: what it does with the rows of FROM and WHERE can become a step of its own.
@@ -36,7 +37,7 @@ type finisher struct {
 // planFinish gives the statement a Finish if its rows of several shards are needed together. With a Finish only FROM and WHERE run on several
 // shards, so it returns what is known of these. Without one it returns rows, with the reason.
 func (a *placer) planFinish(rows rowset, reach []map[*node]bool) rowset {
-	if a.last == nil || a.single != "" || len(a.t.Unknown) > 0 || driver(rows.drives, reach) != nil && !a.pieces {
+	if a.last == nil || a.single != "" || len(a.t.Refusal.Unknown) > 0 || driver(rows.drives, reach) != nil && !a.pieces {
 		return rows
 	}
 	root := a.findDriver(reach)
@@ -48,7 +49,7 @@ func (a *placer) planFinish(rows rowset, reach []map[*node]bool) rowset {
 	}
 	a.last.whole = a.groupsWhole(reach)
 	var why string
-	if a.t.finish, why = a.makeFinish(); a.t.finish == nil {
+	if a.t.across.finish, why = a.makeFinish(); a.t.across.finish == nil {
 		rows.why = why
 		a.cacheable = a.cacheable && len(a.lits) == 0 // another literal may be the number of another column
 		return rows
@@ -69,11 +70,11 @@ func (a *placer) makeFinish() (f *Finish, why string) {
 	s := a.last.s
 	visits := a.visits + " finds the rows that it reads on their own shard only"
 	switch {
-	case a.t.Write || a.t.First || a.t.Config || a.t.Pin:
+	case a.t.Traits.Write || a.t.Traits.First || a.t.State.CallsSetConfig() || a.t.State.Pin:
 		return nil, "it does more than to read"
 	case !a.rewritable():
 		return nil, "its text cannot be written anew"
-	case contains(s.LimitCount, isSubLink) || contains(s.LimitOffset, isSubLink):
+	case sqltree.Contains(s.LimitCount, isSubLink) || sqltree.Contains(s.LimitOffset, isSubLink):
 		return nil, "LIMIT and OFFSET with a sub-query"
 	case a.locks && (len(s.LockingClause) == 0 || s.LimitOffset != nil || s.LimitCount != nil && failsLocked(s) && !a.locksOne(s)):
 		return nil, "rows that are not in the result would be locked"
@@ -121,7 +122,7 @@ func (b *finisher) refuse(why string) {
 
 // key gives a text that is the same for two expressions just when they are equal, and so give the same value for a row.
 func (b *finisher) key(n *pg.Node) string {
-	n = unlocated(n)
+	n = sqltree.Unlocated(n)
 	strip := func(n *pg.Node) (*pg.Node, bool) {
 		if c := n.GetColumnRef(); c != nil && len(c.Fields) == 2 && len(b.sc.items) == 1 && len(b.sc.items[0].relations) == 1 {
 			c.Fields = c.Fields[1:] // there is only one table
@@ -129,7 +130,7 @@ func (b *finisher) key(n *pg.Node) string {
 		return n, false
 	}
 	strip(n)
-	transform(n.ProtoReflect(), strip)
+	sqltree.Transform(n.ProtoReflect(), strip)
 	text, err := proto.MarshalOptions{Deterministic: true}.Marshal(n)
 	if err != nil {
 		b.refuse("an expression could not be read")
@@ -211,7 +212,7 @@ func (b *finisher) text(s *pg.SelectStmt) string {
 // guard adds to the table at a spot the condition that leaves out rows which count elsewhere.
 func (b *finisher) guard(s *pg.SelectStmt, at *spot, number int) {
 	found := false
-	transform(s.ProtoReflect(), func(n *pg.Node) (*pg.Node, bool) {
+	sqltree.Transform(s.ProtoReflect(), func(n *pg.Node) (*pg.Node, bool) {
 		v := n.GetRangeVar()
 		if v == nil || v.Location != at.v.Location || v.Relname != at.v.Relname {
 			return n, false

@@ -1,9 +1,10 @@
 package router
 
 import (
+	pg "github.com/pganalyze/pg_query_go/v6"
 	"google.golang.org/protobuf/proto"
 
-	pg "github.com/pganalyze/pg_query_go/v6"
+	"shardproxy/router/sqltree"
 )
 
 // targets replaces each target of s by what each gives for it. The target keeps the name that it has in the result.
@@ -131,7 +132,7 @@ func (b *finisher) expanded(n *pg.Node) []*pg.Node {
 		return []*pg.Node{n}
 	}
 	var list []*pg.Node
-	fields := names(n.GetResTarget().Val.GetColumnRef().GetFields())
+	fields := sqltree.Names(n.GetResTarget().Val.GetColumnRef().GetFields())
 	for _, it := range b.sc.items {
 		for _, r := range it.relations {
 			if len(fields) > 1 && r.name != fields[0] {

@@ -4,6 +4,8 @@ import (
 	"slices"
 
 	pg "github.com/pganalyze/pg_query_go/v6"
+
+	"shardproxy/router/sqltree"
 )
 
 // fixed reports whether the conditions where leave at most one row of n, a member of FROM. That is so if constants give the primary key of its
@@ -29,7 +31,7 @@ func (a *catalog) fixedTable(v *pg.RangeVar, conditions []*pg.Node, others bool)
 		return false
 	}
 	given := func(n *pg.Node) bool {
-		return !contains(n, func(n *pg.Node) bool {
+		return !sqltree.Contains(n, func(n *pg.Node) bool {
 			fields := n.GetColumnRef().GetFields()
 			own := len(fields) > 0 && (!others || len(fields) != 2 || fields[0].GetString_().GetSval() == name)
 			return own || isSubLink(n) || n.GetFuncCall() != nil

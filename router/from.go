@@ -6,6 +6,7 @@ import (
 	pg "github.com/pganalyze/pg_query_go/v6"
 
 	"shardproxy/router/shardkey"
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -158,7 +159,7 @@ func (a *reader) tableItem(v *pg.RangeVar, sc *scope) *item {
 		return it
 	case table.Sequence && !table.IsTemporary(): // all numbers are those of the first shard
 		a.mention(table)
-		a.t.First, a.firstBy = true, "sequence "+quoteName(table.Name)
+		a.t.Traits.First, a.firstBy = true, "sequence "+quoteName(table.Name)
 		return named(rowset{open: true}, v.Alias, v.Relname)
 	case table.Kind == topology.Other:
 		if !table.IsTemporary() {
@@ -254,7 +255,7 @@ func (a *reader) join(j *pg.JoinExpr, sc *scope) *item {
 // gives the merged ones.
 func (a *reader) using(j *pg.JoinExpr, on *scope, filtered sides, out *item) []output {
 	l, r := &on.items[0].rowset, &on.items[1].rowset
-	common := names(j.UsingClause)
+	common := sqltree.Names(j.UsingClause)
 	if j.IsNatural {
 		if out.open {
 			out.columns = nil

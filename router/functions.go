@@ -6,6 +6,8 @@ import (
 
 	pg "github.com/pganalyze/pg_query_go/v6"
 
+	"shardproxy/router/ddl"
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -19,16 +21,16 @@ type callReader struct {
 
 // function reads a function call by its name; what is nested in it is read elsewhere.
 func (a *reader) function(f *pg.FuncCall, sc *scope) {
-	(&callReader{a, f, last(names(f.Funcname)), sc}).read()
+	(&callReader{a, f, sqltree.Last(sqltree.Names(f.Funcname)), sc}).read()
 }
 
 func (a *callReader) read() {
-	parts := names(a.f.Funcname)
+	parts := sqltree.Names(a.f.Funcname)
 	f, name, sc := a.f, a.name, a.scope
 	if f.Over != nil {
 		sc.level.window = true
 	}
-	if len(parts) > 1 && parts[len(parts)-2] == ownSchema {
+	if len(parts) > 1 && parts[len(parts)-2] == ddl.OwnSchema {
 		a.diverge("function " + name + " is the proxy's own")
 	}
 	fn, ok := a.schema.Functions[name]
@@ -66,17 +68,17 @@ func (a *callReader) read() {
 		if f.Funcformat == pg.CoercionForm_COERCE_SQL_SYNTAX || castFunctions[name] {
 			return
 		}
-		a.t.Unknown = append(a.t.Unknown, strings.Join(parts, "."))
+		a.t.Refusal.Unknown = append(a.t.Refusal.Unknown, strings.Join(parts, "."))
 		a.diverge("function " + name + " is not known to the proxy")
-		a.t.Write = true
+		a.t.Traits.Write = true
 		return
 	}
 	a.ofServer(name, fn)
 	switch {
 	case fn.Volatility == topology.Immutable:
 	case !fn.Builtin && !harmlessExtension[name]:
-		a.t.Write = a.t.Write || fn.Volatility == topology.Volatile
-		a.t.Hides = a.t.Hides || fn.Volatility == topology.Volatile && a.schema.HasEntries()
+		a.t.Traits.Write = a.t.Traits.Write || fn.Volatility == topology.Volatile
+		a.t.Effects.Opaque = a.t.Effects.Opaque || fn.Volatility == topology.Volatile && a.schema.HasEntries()
 		a.refuse(&Error{
 			Code:    codeNotSupported,
 			Message: "function " + quoteName(name) + " may read or change rows that the proxy cannot see",
@@ -98,9 +100,9 @@ func (a *catalog) listsValues(s *pg.SelectStmt) bool {
 	varies := func(n *pg.Node) bool {
 		f := n.GetFuncCall()
 		return n.GetRangeVar() != nil || n.GetJoinExpr() != nil || n.GetSubLink() != nil || planned(n.GetSelectStmt()) ||
-			f != nil && !a.schema.Functions[last(names(f.Funcname))].Builtin
+			f != nil && !a.schema.Functions[sqltree.Last(sqltree.Names(f.Funcname))].Builtin
 	}
-	return !planned(s) && !slices.ContainsFunc(s.FromClause, func(n *pg.Node) bool { return contains(n, varies) }) && !contains(s.WhereClause, varies)
+	return !planned(s) && !slices.ContainsFunc(s.FromClause, func(n *pg.Node) bool { return sqltree.Contains(n, varies) }) && !sqltree.Contains(s.WhereClause, varies)
 }
 
 // isExact reports whether an expression is certain to be an integer or numeric, so that a sum of its values is the same in any order.
@@ -109,7 +111,7 @@ func (a *callReader) isExact(n *pg.Node) bool {
 	case *pg.Node_AConst:
 		return v.AConst.GetIval() != nil || v.AConst.GetFval() != nil
 	case *pg.Node_TypeCast:
-		return isExactType(typeOID(v.TypeCast.TypeName))
+		return isExactType(ddl.TypeOID(v.TypeCast.TypeName))
 	case *pg.Node_AExpr:
 		return slices.Contains([]string{"+", "-", "*", "/"}, builtinOperator(v.AExpr.Name)) && (v.AExpr.Lexpr == nil || a.isExact(v.AExpr.Lexpr)) && a.isExact(v.AExpr.Rexpr)
 	case *pg.Node_ColumnRef:
@@ -118,7 +120,7 @@ func (a *callReader) isExact(n *pg.Node) bool {
 			return false
 		}
 		r := a.scope.items[ref.item].relations[0]
-		at := slices.IndexFunc(r.columns, func(c output) bool { return c.name == last(names(v.ColumnRef.Fields)) })
+		at := slices.IndexFunc(r.columns, func(c output) bool { return c.name == sqltree.Last(sqltree.Names(v.ColumnRef.Fields)) })
 		return r.table != nil && at >= 0 && isExactType(r.table.Columns[at].Type)
 	}
 	return false
@@ -136,7 +138,7 @@ func (a *callReader) volatile() {
 		a.alone("function " + name + " in a sub-query or in FROM is to be evaluated once, not on each shard")
 	}
 	if !harmless[name] && !harmlessExtension[name] {
-		a.t.Write = true
+		a.t.Traits.Write = true
 	}
 }
 
@@ -180,7 +182,7 @@ func jsonAggregates(n *pg.Node) bool {
 func outerColumns(nodes []*pg.Node, sc *scope) bool {
 	outer, own := false, false
 	for _, n := range nodes {
-		walk(n, func(n *pg.Node) {
+		sqltree.Walk(n, func(n *pg.Node) {
 			if n.GetColumnRef() == nil {
 				return
 			}
@@ -217,24 +219,13 @@ func (a *reader) cast(c *pg.TypeCast) {
 	if name, array := typeName(c.TypeName); name != "" {
 		a.mark(c.Arg, keyTypeNamed(name), array)
 	}
-	parts := names(c.TypeName.Names)
+	parts := sqltree.Names(c.TypeName.Names)
 	switch parts[len(parts)-1] {
 	case "date", "time", "timetz", "timestamp", "timestamptz":
 		a.timed = true
 	case "regclass", "regproc", "regprocedure", "regtype", "regoper", "regoperator", "regrole", "regnamespace":
 		a.diverge("the OID of an object differs between shards")
 	}
-}
-
-// movingTime reports whether a text is one of PostgreSQL's names of a time that moves, perhaps with a time of day behind it.
-func movingTime(s string) bool {
-	if len(s) > 64 { // with a date, a time and a time zone
-		return false
-	}
-	words := strings.FieldsFunc(strings.ToLower(s), func(r rune) bool { return r < 'a' || r > 'z' }) // PostgreSQL reads 'now()', too
-	return (len(words) == 1 || len(words) <= 4 && strings.ContainsAny(s, "0123456789")) && slices.ContainsFunc(words, func(w string) bool {
-		return w == "now" || w == "today" || w == "tomorrow" || w == "yesterday"
-	})
 }
 
 // special handles the built-in functions that do more than give a value.
@@ -244,8 +235,8 @@ func (a *callReader) special() bool {
 	case name == "set_config":
 		a.setConfig()
 	case a.ofTemporary(f):
-		a.usesTemporary(last(nameParts(a.sequenceOf(f))))
-		a.t.Write, a.t.Numbered = true, true
+		a.usesTemporary(sqltree.Last(nameParts(a.sequenceOf(f))))
+		a.t.Traits.Write, a.t.State.TemporaryNumbers = true, true
 	case name == "setval" && a.setsByRows(f):
 		a.setting = true
 	case sequenceFunctions[name]:
@@ -258,18 +249,18 @@ func (a *callReader) special() bool {
 		a.alone("function " + name + " runs on the first shard")
 	case strings.HasPrefix(name, "pg_advisory_") || strings.HasPrefix(name, "pg_try_advisory_"):
 		a.first(name)
-		a.t.Pin = a.t.Pin || !strings.Contains(name, "_xact_")
+		a.t.State.Pin = a.t.State.Pin || !strings.Contains(name, "_xact_")
 	case name == "setseed":
-		a.t.Pin, a.t.Write = true, true
+		a.t.State.Pin, a.t.Traits.Write = true, true
 	case administrative[name] || strings.HasPrefix(name, "pg_wal_replay_") || strings.HasPrefix(name, "pg_stat_reset"):
-		a.t.Write = true
+		a.t.Traits.Write = true
 		a.refuse(&Error{
 			Code:    codeNotSupported,
 			Message: "function " + name + " acts on one server",
 			Hint:    "Connect to the node itself, or use the admin console (database shardproxy).",
 		})
 	case hidden[name] || hasAnyPrefix(name, hiddenPrefixes):
-		a.t.Write = true
+		a.t.Traits.Write = true
 		a.refuse(&Error{
 			Code:    codeNotSupported,
 			Message: "function " + name + " reads or changes data that the proxy cannot see",
@@ -285,7 +276,6 @@ func (a *callReader) special() bool {
 func (a *callReader) setConfig() {
 	f := a.f
 	a.cacheable = false
-	a.t.Config = true
 	name, named := textOf(arg(f, 0))
 	value, valued := textOf(arg(f, 1))
 	local, told := booleanOf(arg(f, 2))
@@ -304,10 +294,7 @@ func (a *callReader) setConfig() {
 	} else if local && !named {
 		a.refuse(unclearConfig())
 	}
-	if len(a.t.SetConfig) == 0 {
-		a.t.Set = set
-	}
-	a.t.SetConfig = append(a.t.SetConfig, set)
+	a.t.State.SetConfig = append(a.t.State.SetConfig, set)
 }
 
 func unclearConfig() *Error {
@@ -334,7 +321,7 @@ func (a *callReader) always() bool {
 // keepConfigOnOneShard keeps a statement that calls set_config to one shard, where the session can ask what was set.
 func (a *placer) keepConfigOnOneShard() {
 	const why = "set_config would be called on several shards"
-	if !a.t.Config || a.env.Bound {
+	if !a.t.State.CallsSetConfig() || a.env.Bound {
 		return
 	}
 	if a.t.Kind == Scatter || a.t.Kind == All || a.t.Kind == Cursor {

@@ -3,11 +3,11 @@ package router
 import (
 	"slices"
 
+	pg "github.com/pganalyze/pg_query_go/v6"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	pg "github.com/pganalyze/pg_query_go/v6"
-
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -34,7 +34,7 @@ type gatherer struct {
 
 // gather makes a Finish that gathers the parts of the statement. It returns false where that cannot be done.
 func (a *placer) gather() bool {
-	if a.top == nil || a.part != nil || a.refusal != nil || len(a.t.Unknown) > 0 || a.t.Write || a.locks || a.t.First || a.t.Config || a.t.Pin || a.visits != "" || !a.rewritable() {
+	if a.top == nil || a.part != nil || a.refusal != nil || len(a.t.Refusal.Unknown) > 0 || a.t.Traits.Write || a.locks || a.t.Traits.First || a.t.State.CallsSetConfig() || a.t.State.Pin || a.visits != "" || !a.rewritable() {
 		return false
 	}
 	g := a.gatherParts(true)
@@ -50,7 +50,7 @@ func (a *placer) gather() bool {
 		a.cacheable = a.cacheable && len(a.lits) == 0 // the text of another may be no time
 		return false
 	}
-	a.t.finish = g.f
+	a.t.across.finish = g.f
 	return true
 }
 
@@ -88,12 +88,12 @@ func (a *placer) gatherParts(averages bool) *gatherer {
 func (g *gatherer) readable(s protoreflect.Message) bool {
 	ctes := map[string]bool{}
 	ok := true
-	walkMessage(s, func(n *pg.Node) {
+	sqltree.WalkMessage(s, func(n *pg.Node) {
 		if c := n.GetCommonTableExpr(); c != nil {
 			ctes[c.Ctename] = true
 		}
 	})
-	walkMessage(s, func(n *pg.Node) {
+	sqltree.WalkMessage(s, func(n *pg.Node) {
 		switch v := n.GetNode().(type) {
 		case *pg.Node_LockingClause:
 			ok = ok && g.f.write // then it is one of a part, see query
@@ -121,7 +121,7 @@ func (g *gatherer) mention(s protoreflect.Message) {
 	if !g.a.distinctNames(s) {
 		g.refuse("its tables of one name in several schemas need aliases")
 	}
-	walkMessage(s, func(n *pg.Node) {
+	sqltree.WalkMessage(s, func(n *pg.Node) {
 		if fields := n.GetColumnRef().GetFields(); len(fields) == 1 || len(fields) == 2 && fields[1].GetAStar() != nil {
 			g.wholes[fields[0].GetString_().GetSval()] = true
 		}
@@ -181,7 +181,7 @@ func (g *gatherer) with(w *pg.WithClause, env *cteEnv) *cteEnv {
 func (g *gatherer) inside(s *pg.SelectStmt, env *cteEnv) {
 	with, from, larg, rarg := s.WithClause, s.FromClause, s.Larg, s.Rarg
 	s.WithClause, s.FromClause, s.Larg, s.Rarg = nil, nil, nil, nil
-	transform(s.ProtoReflect(), func(n *pg.Node) (*pg.Node, bool) { return g.nested(n, env) })
+	sqltree.Transform(s.ProtoReflect(), func(n *pg.Node) (*pg.Node, bool) { return g.nested(n, env) })
 	s.WithClause, s.FromClause, s.Larg, s.Rarg = with, from, larg, rarg
 }
 
@@ -206,7 +206,7 @@ func (g *gatherer) table(v *pg.RangeVar, env *cteEnv) *topology.Table {
 // sharded reports whether a query reads a sharded table. A view counts as one, as it may read one.
 func (g *gatherer) sharded(s *pg.SelectStmt) bool {
 	found := false
-	walkMessage(s.ProtoReflect(), func(n *pg.Node) {
+	sqltree.WalkMessage(s.ProtoReflect(), func(n *pg.Node) {
 		if v := n.GetRangeVar(); v != nil {
 			table, _ := g.a.table(v) // a CTE of its own name is none: then there is a part too many
 			found = found || table != nil && g.gathers(table)
@@ -221,7 +221,7 @@ func (g *gatherer) picksCopies(s *pg.SelectStmt) bool {
 		return false
 	}
 	picks, copies := s.LimitCount != nil || s.LimitOffset != nil || distinctOn(s), false
-	walkMessage(s.ProtoReflect(), func(n *pg.Node) {
+	sqltree.WalkMessage(s.ProtoReflect(), func(n *pg.Node) {
 		of := n.GetSelectStmt()
 		picks = picks || of.GetLimitCount() != nil || of.GetLimitOffset() != nil || of != nil && distinctOn(of)
 		if v := n.GetRangeVar(); v != nil {
@@ -246,7 +246,7 @@ func (g *gatherer) gathers(table *topology.Table) bool {
 // readsCTE reports whether s may refer to a query of env.
 func readsCTE(s *pg.SelectStmt, env *cteEnv) bool {
 	found := false
-	walkMessage(s.ProtoReflect(), func(n *pg.Node) {
+	sqltree.WalkMessage(s.ProtoReflect(), func(n *pg.Node) {
 		v := n.GetRangeVar()
 		found = found || v != nil && v.Schemaname == "" && env.find(v.Relname) != nil
 	})

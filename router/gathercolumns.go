@@ -3,9 +3,10 @@ package router
 import (
 	"slices"
 
+	pg "github.com/pganalyze/pg_query_go/v6"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	pg "github.com/pganalyze/pg_query_go/v6"
+	"shardproxy/router/sqltree"
 )
 
 // usedColumns are the columns that a query may use of the tables in its FROM. The table is "" where the query does not name it.
@@ -21,28 +22,28 @@ func (u usedColumns) has(table, column string) bool {
 
 // usedIn returns the columns that a statement or query uses.
 func (g *gatherer) usedIn(s protoreflect.Message, env *cteEnv) usedColumns {
-	walkMessage(s, func(n *pg.Node) {
+	sqltree.WalkMessage(s, func(n *pg.Node) {
 		if c := n.GetCommonTableExpr(); c != nil {
 			env = &cteEnv{parent: env, cte: &cte{expr: c}}
 		}
 	})
 	inner := map[*pg.ColumnRef]bool{}
-	walkMessage(s, func(n *pg.Node) {
+	sqltree.WalkMessage(s, func(n *pg.Node) {
 		if sub := n.GetSubLink().GetSubselect().GetSelectStmt(); sub != nil {
 			g.noteOwnColumns(sub, env, inner)
 		}
 	})
 	used := usedColumns{}
-	walkMessage(s, func(n *pg.Node) {
-		for _, column := range names(n.GetJoinExpr().GetUsingClause()) {
+	sqltree.WalkMessage(s, func(n *pg.Node) {
+		for _, column := range sqltree.Names(n.GetJoinExpr().GetUsingClause()) {
 			used.add("", column)
 		}
-		switch fields := names(n.GetColumnRef().GetFields()); {
+		switch fields := sqltree.Names(n.GetColumnRef().GetFields()); {
 		case len(fields) == 0, inner[n.GetColumnRef()]:
 		case len(fields) == 1:
 			used.add("", fields[0])
 		default:
-			used.add(fields[len(fields)-2], last(fields))
+			used.add(fields[len(fields)-2], sqltree.Last(fields))
 		}
 	})
 	return used
@@ -59,8 +60,8 @@ func (g *gatherer) noteOwnColumns(sub *pg.SelectStmt, env *cteEnv, own map[*pg.C
 		}
 	}
 	for _, clause := range slices.Concat(sub.TargetList, conjuncts(sub.WhereClause)) {
-		walk(clause, func(n *pg.Node) {
-			if ref := n.GetColumnRef(); len(ref.GetFields()) == 1 && slices.Contains(columns, last(names(ref.Fields))) {
+		sqltree.Walk(clause, func(n *pg.Node) {
+			if ref := n.GetColumnRef(); len(ref.GetFields()) == 1 && slices.Contains(columns, sqltree.Last(sqltree.Names(ref.Fields))) {
 				own[ref] = true
 			}
 		})

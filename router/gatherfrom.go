@@ -3,10 +3,10 @@ package router
 import (
 	"slices"
 
+	pg "github.com/pganalyze/pg_query_go/v6"
 	"google.golang.org/protobuf/proto"
 
-	pg "github.com/pganalyze/pg_query_go/v6"
-
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -78,7 +78,7 @@ func tableColumns(table *topology.Table, alias *pg.Alias) []string {
 	for i := range table.Columns {
 		columns = append(columns, table.Columns[i].Name)
 	}
-	copy(columns, names(alias.GetColnames()))
+	copy(columns, sqltree.Names(alias.GetColnames()))
 	return columns
 }
 
@@ -210,7 +210,7 @@ func (f *gatherFrom) view(table *topology.Table) *pg.SelectStmt {
 
 // underPolicies reports whether a query reads a table under row security, by itself or through views.
 func (a *catalog) underPolicies(n *pg.Node) bool {
-	return contains(n, func(n *pg.Node) bool {
+	return sqltree.Contains(n, func(n *pg.Node) bool {
 		if n.GetRangeVar() == nil {
 			return false
 		}
@@ -222,13 +222,13 @@ func (a *catalog) underPolicies(n *pg.Node) bool {
 // alone reports whether a condition is about the columns of one member of FROM only, and has the same value on every shard.
 func (f *gatherFrom) alone(c *pg.Node, name string, columns []string) bool {
 	some, others := false, false
-	walk(c, func(n *pg.Node) {
+	sqltree.Walk(c, func(n *pg.Node) {
 		ref := n.GetColumnRef()
 		if others = others || isSubLink(n); ref == nil {
 			return
 		}
 		some = true
-		fields := names(ref.Fields)
+		fields := sqltree.Names(ref.Fields)
 		switch len(ref.Fields) {
 		case 1:
 			others = others || len(fields) == 0 || !slices.Contains(columns, fields[0]) || f.having(fields[0]) != 1

@@ -3,10 +3,10 @@ package router
 import (
 	"slices"
 
+	pg "github.com/pganalyze/pg_query_go/v6"
 	"google.golang.org/protobuf/proto"
 
-	pg "github.com/pganalyze/pg_query_go/v6"
-
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -54,7 +54,7 @@ func (t *gatheredTable) keyType(column int) topology.KeyType {
 
 // link notes the links that the conditions of one clause make between the tables that the clause sees.
 func (f *gatherFrom) link(conditions []*pg.Node, seen []*gatheredTable) {
-	if f.f.write || f.a.t.Temporary {
+	if f.f.write || f.a.t.Traits.Temporary {
 		return
 	}
 	for _, c := range conditions {
@@ -106,10 +106,10 @@ func (f *gatherFrom) linkQuery(c, column *pg.Node, sub *pg.SubLink, seen []*gath
 
 // columnOf finds the column that n is certain to name, if its values can be passed on.
 func (f *gatherFrom) columnOf(n *pg.Node, seen []*gatheredTable) (*gatheredTable, int) {
-	fields := names(n.GetColumnRef().GetFields())
+	fields := sqltree.Names(n.GetColumnRef().GetFields())
 	for _, t := range seen {
 		if len(fields) == 1 && f.having(fields[0]) == 1 || len(fields) == 2 && fields[0] == t.name && f.named(t.name) == 1 {
-			if i := slices.Index(t.columns, last(fields)); i >= 0 && t.keyType(i) != topology.KeyNone {
+			if i := slices.Index(t.columns, sqltree.Last(fields)); i >= 0 && t.keyType(i) != topology.KeyNone {
 				return t, i
 			}
 		}
@@ -175,7 +175,7 @@ func (in *Input) Indexes() []string {
 	if in.t == nil {
 		return nil
 	}
-	return in.t.Indexes()
+	return in.t.Routing.Indexes()
 }
 
 // Keyed reports whether an input is a part with shard keys of its own.

@@ -3,9 +3,10 @@ package router
 import (
 	"fmt"
 
+	pg "github.com/pganalyze/pg_query_go/v6"
 	"google.golang.org/protobuf/proto"
 
-	pg "github.com/pganalyze/pg_query_go/v6"
+	"shardproxy/router/sqltree"
 )
 
 // part marks the analysis of a query that stands inside a statement and is read as a statement by itself.
@@ -18,7 +19,7 @@ type part struct {
 // column notes a reference to a column that is not the part's own: the part is then no statement by itself. Where that is not certain, the
 // shard decides: it reports an unknown column.
 func (p *part) column(c *pg.ColumnRef, sc *scope) {
-	fields := names(c.Fields)
+	fields := sqltree.Names(c.Fields)
 	if len(fields) == 0 || p.outer {
 		return
 	}
@@ -48,26 +49,26 @@ func (g *gatherer) part(s *pg.SelectStmt, operand bool) *pg.SelectStmt {
 		return nil
 	}
 	t := p.t
-	one := t.Kind == Keyed && len(t.keys) == 1 && !t.keys[0].many() || t.Kind == Any && t.Single ||
-		t.Kind == Any && !t.First && (g.apart && t.Temporary || g.f.write)
-	if !one && (t.Kind != Scatter && t.Kind != Keyed || !t.Combine) {
+	one := t.Kind == Keyed && len(t.Routing.keys) == 1 && !t.Routing.keys[0].many() || t.Kind == Any && t.Traits.Single ||
+		t.Kind == Any && !t.Traits.First && (g.apart && t.Traits.Temporary || g.f.write)
+	if !one && (t.Kind != Scatter && t.Kind != Keyed || !t.Routing.Combine) {
 		return nil
 	}
 	var f *Finish
 	switch {
 	case operand && typedOutside(s) || len(s.TargetList) == 0:
-		if contains(s.LimitCount, isSubLink) || contains(s.LimitOffset, isSubLink) {
+		if sqltree.Contains(s.LimitCount, isSubLink) || sqltree.Contains(s.LimitOffset, isSubLink) {
 			return nil
 		}
 		f, _ = p.newFinisher().raw()
 	case one:
 		f, _ = p.newFinisher().whole()
-	case t.finish == nil:
+	case t.across.finish == nil:
 		f, _ = p.newFinisher().rows()
-	case len(t.finish.Inputs[0].averages) > 0 && !g.averages:
-		f = t.finish.raw
+	case len(t.across.finish.Inputs[0].averages) > 0 && !g.averages:
+		f = t.across.finish.raw
 	default:
-		f = t.finish
+		f = t.across.finish
 	}
 	if f == nil {
 		return nil
@@ -89,7 +90,7 @@ func (g *gatherer) read(s *pg.SelectStmt) *analysis {
 		return nil
 	}
 	p := &part{source: len(g.f.sources), outputs: map[string]bool{}}
-	walkMessage(s.ProtoReflect(), func(n *pg.Node) {
+	sqltree.WalkMessage(s.ProtoReflect(), func(n *pg.Node) {
 		if t := n.GetResTarget(); t != nil {
 			p.outputs[t.Name] = true
 		}
@@ -104,7 +105,7 @@ func (g *gatherer) read(s *pg.SelectStmt) *analysis {
 func typedOutside(s *pg.SelectStmt) bool {
 	for _, n := range s.TargetList {
 		v := n.GetResTarget().GetVal()
-		if c := v.GetAConst(); c != nil && (c.Isnull || c.GetSval() != nil) || contains(v, func(n *pg.Node) bool { return n.GetCollateClause() != nil }) {
+		if c := v.GetAConst(); c != nil && (c.Isnull || c.GetSval() != nil) || sqltree.Contains(v, func(n *pg.Node) bool { return n.GetCollateClause() != nil }) {
 			return true
 		}
 	}

@@ -3,21 +3,21 @@ package router
 import (
 	"slices"
 
+	pg "github.com/pganalyze/pg_query_go/v6"
 	"google.golang.org/protobuf/proto"
 
-	pg "github.com/pganalyze/pg_query_go/v6"
-
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
 // GathersFirst reports whether an UPDATE or DELETE on several shards needs rows of other shards than those that it changes. These rows are
 // gathered first, as for a SELECT, and sent to every shard. Finish.Final is then a statement that has to be planned by itself.
-func (t *Template) GathersFirst() bool { return t.finish != nil && t.finish.write }
+func (t *Template) GathersFirst() bool { return t.across.finish != nil && t.across.finish.write }
 
 // makeGatherFirst makes the Finish for an UPDATE or DELETE that could not be placed. It returns false where there is none.
 func (a *placer) makeGatherFirst(n *pg.Node) bool {
 	t := a.t
-	if !a.itself || len(a.copies) > 1 || len(a.sharded) == 0 && !t.Temporary && !t.Single || t.Temporary && t.Single || a.rekeying != nil || len(t.Unknown) > 0 || t.First || t.Config || t.Pin || a.visits != "" || a.parseOnly || !a.rewritable() {
+	if !a.itself || len(a.copies) > 1 || len(a.sharded) == 0 && !t.Traits.Temporary && !t.Traits.Single || t.Traits.Temporary && t.Traits.Single || a.rekeying != nil || len(t.Refusal.Unknown) > 0 || t.Traits.First || t.State.CallsSetConfig() || t.State.Pin || a.visits != "" || a.parseOnly || !a.rewritable() {
 		return false
 	}
 	n = proto.Clone(n).(*pg.Node)
@@ -51,7 +51,7 @@ func (a *placer) makeGatherFirst(n *pg.Node) bool {
 	for i := range from {
 		from[i] = f.item(from[i], conditions)
 	}
-	transform(n.ProtoReflect(), func(n *pg.Node) (*pg.Node, bool) {
+	sqltree.Transform(n.ProtoReflect(), func(n *pg.Node) (*pg.Node, bool) {
 		if n.GetRangeSubselect() != nil {
 			return n, true // of from, where it has been read
 		}
@@ -62,10 +62,10 @@ func (a *placer) makeGatherFirst(n *pg.Node) bool {
 	}
 	g.f.FinalParams = renumber(n)
 	var ok bool
-	if g.f.final, ok = deparsed(n); !ok {
+	if g.f.final, ok = sqltree.Deparse(n); !ok {
 		return false
 	}
-	t.finish = g.f
+	t.across.finish = g.f
 	return true
 }
 
@@ -83,7 +83,7 @@ func (g *gatherer) picking() (n int) {
 // are gathered first. before is the refusal that the statement had before it was placed.
 func (a *placer) planGatherFirst(n *pg.Node, before *Error) {
 	t := a.t
-	if a.env.Bound || before != nil || a.refusal == nil && (t.Kind != Keyed || t.Combine) {
+	if a.env.Bound || before != nil || a.refusal == nil && (t.Kind != Keyed || t.Routing.Combine) {
 		return
 	}
 	if !a.makeGatherFirst(n) {
@@ -92,9 +92,9 @@ func (a *placer) planGatherFirst(n *pg.Node, before *Error) {
 	}
 	switch {
 	case len(a.copies) > 0:
-		t.Kind, t.keys = All, nil
+		t.Kind, t.Routing.keys = All, nil
 	case a.refusal != nil:
-		t.Kind, t.keys = Scatter, nil
+		t.Kind, t.Routing.keys = Scatter, nil
 	}
-	a.refusal, t.Reason, t.Combine, t.anchor = nil, nil, true, nil
+	a.refusal, t.Refusal.Reason, t.Routing.Combine, t.across.anchor = nil, nil, true, nil
 }

@@ -27,7 +27,7 @@ func (a *placer) settle() {
 		for _, o := range a.sharded {
 			switch {
 			case o.table.TableName == r.table.Home.Table && len(o.table.Parts) == 0: // rows of child tables are elsewhere
-				at := o.columns[columnIndex(o.table, r.table.Home.Column)].node
+				at := o.columns[o.table.ColumnIndex(r.table.Home.Column)].node
 				if near[at] {
 					r.home.follows = append(r.home.follows, o.place())
 				}

@@ -30,7 +30,7 @@ func (a *reader) insertStmt(s *pg.InsertStmt, outer *scope, env *cteEnv, lv *lev
 	it, table, ok := a.target(s.Relation)
 	it.open = it.open || !ok
 	a.tells(table, topology.OnInsert, nil)
-	a.t.Numbered = a.t.Numbered || table != nil && table.Numbered
+	a.t.State.TemporaryNumbers = a.t.State.TemporaryNumbers || table != nil && table.Numbered
 	sc := &scope{items: []*item{it}, parent: outer, level: lv, ctes: env}
 	r := &insertReader{reader: a, s: s, outer: outer, env: env, level: lv, table: table, target: it}
 	var rows rowset
@@ -97,7 +97,7 @@ func (a *reader) insertColumns(table *topology.Table, list []*pg.Node, width int
 	var columns []int
 	given := make([]bool, len(table.Columns))
 	for _, n := range list {
-		i := columnIndex(table, n.GetResTarget().GetName())
+		i := table.ColumnIndex(n.GetResTarget().GetName())
 		columns = append(columns, i)
 		if i < 0 {
 			a.parseOnly = true // 42703 is the shard's to report
@@ -214,7 +214,7 @@ func (a *insertReader) keys(rows keySet, count int) {
 			return
 		}
 		if rows = slices.Repeat(keySet{s}, count); s.origin == fromLend && count > 1 {
-			a.refuse(severalKeys(a.t.Lends[s.index]))
+			a.refuse(severalKeys(a.t.Effects.Lends[s.index]))
 		}
 	}
 	if len(rows) != count {
@@ -339,9 +339,9 @@ func (a *insertReader) onConflict(sc *scope) {
 	switch {
 	case len(a.s.ReturningList) == 0:
 	case c.Action == pg.OnConflictAction_ONCONFLICT_NOTHING:
-		a.t.inTurn = true
+		a.t.Routing.inTurn = true
 	case c.WhereClause != nil:
-		a.t.inTurn = true
+		a.t.Routing.inTurn = true
 	}
 	for _, e := range c.Infer.GetIndexElems() {
 		a.expression(e.GetIndexElem().GetExpr(), sc)
@@ -352,8 +352,8 @@ func (a *insertReader) onConflict(sc *scope) {
 	}
 	a.meet(c)
 	a.seek(c)
-	for i := range a.t.Gives {
-		if d := &a.t.Gives[i]; a.t.seeking == nil && a.table != nil && slices.Contains(a.schema.WithParts(a.table), d.Table) && isArbiter(c, d.Unique) {
+	for i := range a.t.Effects.Gives {
+		if d := &a.t.Effects.Gives[i]; a.t.across.seeking == nil && a.table != nil && slices.Contains(a.schema.WithParts(a.table), d.Table) && isArbiter(c, d.Unique) {
 			d.Arbiter = true
 		}
 	}
@@ -362,9 +362,9 @@ func (a *insertReader) onConflict(sc *scope) {
 // conflictUpdate reads DO UPDATE SET. The shard key may be set to what it is.
 func (a *insertReader) conflictUpdate(c *pg.OnConflictClause, sc *scope) {
 	table := a.table
-	a.t.upserts = true
+	a.t.Routing.upserts = true
 	a.tells(table, topology.OnUpdate, c.TargetList)
-	a.t.strays = a.t.strays || table == nil || table.Kind == topology.Sharded && !conflictsBy(c, table.KeyColumn())
+	a.t.Routing.strays = a.t.Routing.strays || table == nil || table.Kind == topology.Sharded && !conflictsBy(c, table.KeyColumn())
 	excluded := &relation{name: "excluded", aliased: true, open: table == nil}
 	inner := sc.within(a.target, &item{relations: []*relation{excluded}})
 	list := c.TargetList
@@ -376,7 +376,7 @@ func (a *insertReader) conflictUpdate(c *pg.OnConflictClause, sc *scope) {
 		for _, n := range c.TargetList {
 			if t := n.GetResTarget(); table.Kind == topology.Sharded && t.Name == table.KeyColumn() {
 				ref, ok := inner.resolve(t.Val)
-				a.t.takesKey = a.t.takesKey || excludedKey(t, table)
+				a.t.Routing.takesKey = a.t.Routing.takesKey || excludedKey(t, table)
 				if !excludedKey(t, table) && !(ok && ref.node == a.target.relations[0].key()) {
 					a.refuse(changedKey(table))
 				}
@@ -404,7 +404,7 @@ func conflictsBy(c *pg.OnConflictClause, column string) bool {
 // has another one, and so is likely to be on another shard.
 func (a *placer) blindConflict(s *pg.InsertStmt) {
 	by := s.GetOnConflictClause().GetInfer().GetIndexElems()
-	if len(by) == 0 || a.t.Meets() {
+	if len(by) == 0 || a.t.Routing.Meets() {
 		return
 	}
 	table, _ := a.table(s.Relation)

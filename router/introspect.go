@@ -8,6 +8,7 @@ import (
 	pg "github.com/pganalyze/pg_query_go/v6"
 
 	"shardproxy/router/sqltext"
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -21,7 +22,7 @@ type Introspection struct {
 	edits []nameEdit
 }
 
-// errLooks is for a caller that does not follow Template.Looks.
+// errLooks is for a caller that does not follow Refusal.Looks.
 var errLooks = &Error{Code: codeNotSupported, Message: "this statement cannot read the system catalogs here", Hint: "Read them in a statement of its own."}
 
 // nameEdit puts text in the place of some tokens.
@@ -80,7 +81,7 @@ func (a *catalog) introspect(n *pg.Node, sql string, env *Env) *Introspection {
 		return nil
 	}
 	in := &introspecter{catalog: a, env: env, ctes: map[string]bool{}, others: map[*pg.RangeVar]bool{}}
-	walk(n, in.read)
+	sqltree.Walk(n, in.read)
 	list := in.placed()
 	if len(list) == 0 {
 		return nil
@@ -142,7 +143,7 @@ func (a *introspecter) read(n *pg.Node) {
 		}
 	case *pg.Node_FuncCall:
 		a.calls = append(a.calls, v.FuncCall)
-		a.typed = a.typed || strings.HasPrefix(last(names(v.FuncCall.Funcname)), "_pg_truetyp")
+		a.typed = a.typed || strings.HasPrefix(sqltree.Last(sqltree.Names(v.FuncCall.Funcname)), "_pg_truetyp")
 	case *pg.Node_SqlvalueFunction:
 		a.values = append(a.values, v.SqlvalueFunction)
 	case *pg.Node_ColumnRef:
@@ -196,8 +197,8 @@ func (a *introspecter) placed() (list []placedName) {
 		list = append(list, p)
 	}
 	for _, f := range a.calls {
-		parts := names(f.Funcname)
-		if name := last(parts); a.schema.Shown[name+"()"] && (len(parts) == 1 || len(parts) == 2 && parts[0] == "pg_catalog") {
+		parts := sqltree.Names(f.Funcname)
+		if name := sqltree.Last(parts); a.schema.Shown[name+"()"] && (len(parts) == 1 || len(parts) == 2 && parts[0] == "pg_catalog") {
 			list = append(list, placedName{at: int(f.Location), tokens: int32(2*len(parts) - 1), text: topology.CatalogSchema + "." + identifier(name)})
 		}
 	}
@@ -207,7 +208,7 @@ func (a *introspecter) placed() (list []placedName) {
 		}
 	}
 	for _, c := range a.columns {
-		if parts := names(c.Fields); len(c.Fields) == 3 && changed[parts[0]+"."+parts[1]] {
+		if parts := sqltree.Names(c.Fields); len(c.Fields) == 3 && changed[parts[0]+"."+parts[1]] {
 			list = append(list, placedName{at: int(c.Location), tokens: 2})
 		}
 	}
@@ -249,8 +250,8 @@ func (a *introspecter) shown(v *pg.RangeVar) string {
 // have before them.
 func (a *introspecter) uses(name string) (stars, system bool) {
 	for _, c := range a.columns {
-		of := names(c.Fields[:len(c.Fields)-1])
-		if len(of) > 0 && last(of) != name {
+		of := sqltree.Names(c.Fields[:len(c.Fields)-1])
+		if len(of) > 0 && sqltree.Last(of) != name {
 			continue
 		}
 		end := c.Fields[len(c.Fields)-1]
@@ -265,16 +266,16 @@ func (a *introspecter) uses(name string) (stars, system bool) {
 func groupedAlso(s *pg.SelectStmt, changed map[string]bool) (list []placedName) {
 	in := map[string]bool{}
 	for _, n := range s.GroupClause {
-		in[strings.Join(names(n.GetColumnRef().GetFields()), ".")] = true
+		in[strings.Join(sqltree.Names(n.GetColumnRef().GetFields()), ".")] = true
 	}
 	for _, n := range s.GroupClause {
-		key := names(n.GetColumnRef().GetFields())
+		key := sqltree.Names(n.GetColumnRef().GetFields())
 		if len(key) != 2 || !changed[key[0]] || key[1] != "oid" {
 			continue
 		}
 		var text strings.Builder
-		walk(&pg.Node{Node: &pg.Node_SelectStmt{SelectStmt: s}}, func(n *pg.Node) {
-			c := names(n.GetColumnRef().GetFields())
+		sqltree.Walk(&pg.Node{Node: &pg.Node_SelectStmt{SelectStmt: s}}, func(n *pg.Node) {
+			c := sqltree.Names(n.GetColumnRef().GetFields())
 			if len(c) == 2 && c[0] == key[0] && c[1] != "" && !in[strings.Join(c, ".")] {
 				in[strings.Join(c, ".")] = true
 				text.WriteString(identifier(c[0]) + "." + identifier(c[1]) + ", ")

@@ -59,8 +59,8 @@ func TestIntrospection(t *testing.T) {
 			t.Fatal(err)
 		}
 		got := ""
-		if template.Looks != nil {
-			got, _ = template.Looks.Fill(sql)
+		if template.Refusal.Looks != nil {
+			got, _ = template.Refusal.Looks.Fill(sql)
 		}
 		if got != test.want {
 			t.Errorf("%s\nis   %s\nwant %s", test.sql, got, test.want)

@@ -3,16 +3,16 @@ package router
 import "slices"
 
 // KeyParams gives the numbers of the parameters, from 1 and ascending, that say on which shards the statement runs.
-func (t *Template) KeyParams() []int {
+func (r *Routing) KeyParams() []int {
 	var list []int
-	for _, set := range t.sources() {
+	for _, set := range r.sources() {
 		for i := range set {
 			if set[i].origin == fromParam || set[i].origin == fromArrayParam {
 				list = append(list, int(set[i].index)+1)
 			}
 		}
 	}
-	for _, l := range t.lookups {
+	for _, l := range r.lookups {
 		for _, q := range l.hashed {
 			if q != nil {
 				for _, i := range q.params {
@@ -26,12 +26,12 @@ func (t *Template) KeyParams() []int {
 }
 
 // sources gives all constants that decide where the statement runs.
-func (t *Template) sources() []keySet {
-	list := append(slices.Clone(t.keys), t.rows)
-	for _, l := range t.lookups {
+func (r *Routing) sources() []keySet {
+	list := append(slices.Clone(r.keys), r.rows)
+	for _, l := range r.lookups {
 		list = append(list, l.values...)
 	}
-	for _, m := range t.meetings {
+	for _, m := range r.meetings {
 		list = append(list, keySet{m.own})
 		for _, l := range m.lookups {
 			list = append(list, l.values...)

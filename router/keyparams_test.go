@@ -16,7 +16,7 @@ func TestKeyParams(t *testing.T) {
 		"SELECT count(*) FROM users WHERE name = $1":                 nil,
 	} {
 		template, _ := templateOf(t, snap, sql)
-		if got := template.KeyParams(); !slices.Equal(got, want) {
+		if got := template.Routing.KeyParams(); !slices.Equal(got, want) {
 			t.Errorf("%s: %v, want %v", sql, got, want)
 		}
 	}

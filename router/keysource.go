@@ -9,6 +9,7 @@ import (
 
 	"shardproxy/router/shardkey"
 	"shardproxy/router/sqltext"
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -29,9 +30,9 @@ const (
 	fromArrayLiteral                      // every element of the array that literal index spells
 	fromArrayParam                        // every element of the array parameter index
 	fromHash                              // hash itself: known when the statement was analysed
-	fromEntry                             // the keys that Template.lookups[index] finds
-	fromMeeting                           // the key of the row that Template.meetings[index] finds, or else its own
-	fromLend                              // the only number that a function takes from Template.Lends[index]
+	fromEntry                             // the keys that Routing.lookups[index] finds
+	fromMeeting                           // the key of the row that Routing.meetings[index] finds, or else its own
+	fromLend                              // the only number that a function takes from Effects.Lends[index]
 )
 
 // keySource is one value, or one array of values, that a shard key is compared with or set to.
@@ -277,22 +278,13 @@ func (a *constantReader) constantList(nodes []*pg.Node, t topology.KeyType) (key
 
 // unseenOperator refuses an operator that may read or change rows.
 func (a *reader) unseenOperator(nodes []*pg.Node) {
-	name := last(names(nodes))
+	name := sqltree.Last(sqltree.Names(nodes))
 	if o, ok := a.schema.Operators[name]; ok && o.Volatility != topology.Immutable && (len(nodes) == 1 || builtinOperator(nodes) == "") {
-		a.t.Write = a.t.Write || o.Volatility == topology.Volatile
+		a.t.Traits.Write = a.t.Traits.Write || o.Volatility == topology.Volatile
 		a.primary("operator " + name + " may do what the proxy cannot see")
 		a.refuse(&Error{
 			Code: codeNotSupported, Message: "operator " + name + " may read or change rows that the proxy cannot see",
 			Hint: "Declare its function IMMUTABLE if it reads no table. " + hintComment,
 		})
 	}
-}
-
-// names reads a list of String nodes.
-func names(nodes []*pg.Node) []string {
-	out := make([]string, len(nodes))
-	for i, n := range nodes {
-		out[i] = n.GetString_().GetSval()
-	}
-	return out
 }

@@ -12,10 +12,10 @@ import (
 // a shard key of its type. table is nil if the key is longer than room, or is not a literal or parameter of its own.
 func (t *Template) KeyText(a *Args, hash topology.KeyHash, room []byte) (table *topology.Table, size int) {
 	var scratch [64]byte
-	for n := range len(t.keys) + 1 {
-		set := t.rows
-		if n < len(t.keys) {
-			set = t.keys[n]
+	for n := range len(t.Routing.keys) + 1 {
+		set := t.Routing.rows
+		if n < len(t.Routing.keys) {
+			set = t.Routing.keys[n]
 		}
 		for i := range set {
 			s := &set[i]

@@ -5,6 +5,7 @@ import (
 
 	pg "github.com/pganalyze/pg_query_go/v6"
 
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -20,7 +21,7 @@ func (a *findings) drawsKey(table *topology.Table) bool {
 func (a *reader) lentKey(table *topology.Table) keySource {
 	c := &table.Columns[table.Key]
 	i := a.lend(Draw{Sequence: c.Draws, Identity: c.Identity})
-	l := a.t.Lends[i]
+	l := a.t.Effects.Lends[i]
 	if l.Key = true; l.calls > 1 || a.repeated > 0 || slices.ContainsFunc(a.callers[:max(len(a.callers)-1, 0)], func(n *pg.Node) bool { return !a.callsOnce(n) }) {
 		a.refuse(severalKeys(l))
 	}
@@ -49,17 +50,17 @@ func severalKeys(l *Lend) *Error {
 // callsOnce reports whether a statement certainly calls each function of users in it no more than once.
 func (a *catalog) callsOnce(n *pg.Node) bool {
 	s := n.GetSelectStmt()
-	if s == nil || contains(n, func(n *pg.Node) bool {
+	if s == nil || sqltree.Contains(n, func(n *pg.Node) bool {
 		return n.GetRangeVar() != nil || n.GetRangeSubselect() != nil || n.GetRangeTableFunc() != nil || n.GetSelectStmt().GetLarg() != nil || len(n.GetSelectStmt().GetValuesLists()) > 1
 	}) {
 		return false
 	}
 	function := func(n *pg.Node) topology.Function {
-		return a.schema.Functions[last(names(n.GetFuncCall().GetFuncname()))]
+		return a.schema.Functions[sqltree.Last(sqltree.Names(n.GetFuncCall().GetFuncname()))]
 	}
 	if len(s.FromClause) == 0 { // a set makes PostgreSQL evaluate everything beside it, and around it, for each of its rows
 		sets := 0
-		walk(n, func(n *pg.Node) {
+		sqltree.Walk(n, func(n *pg.Node) {
 			if function(n).SetOf {
 				sets++
 			}
@@ -72,7 +73,7 @@ func (a *catalog) callsOnce(n *pg.Node) bool {
 	}
 	rest := s.FromClause
 	s.FromClause = nil
-	calls := contains(n, func(n *pg.Node) bool {
+	calls := sqltree.Contains(n, func(n *pg.Node) bool {
 		return n.GetFuncCall() != nil && !function(n).Builtin || n.GetRangeFunction() != nil
 	})
 	s.FromClause = rest

@@ -29,7 +29,7 @@ type Entries struct {
 	new    map[Entry]topology.ShardID // where the first new row with a value goes
 	Needed bool                       // without them the statement cannot run: new rows live with those to which they refer
 
-	// Met are the places of new rows, by their shard keys, that other rows had taken when the statement ran before: see Template.Conflicts.
+	// Met are the places of new rows, by their shard keys, that other rows had taken when the statement ran before: see Effects.Conflicts.
 	Met map[topology.KeyHash][]Entry
 
 	ByRow  bool               // new rows went to wrong shards: now each tries its own shard first, and only Met sends it to another one
@@ -91,15 +91,15 @@ func (l *lookup) many() bool {
 }
 
 // Indexes gives the names of the global indexes that tell the statement's shards.
-func (t *Template) Indexes() (list []string) {
-	lookups := slices.Clone(t.lookups)
-	for _, m := range t.meetings {
+func (r *Routing) Indexes() (list []string) {
+	lookups := slices.Clone(r.lookups)
+	for _, m := range r.meetings {
 		lookups = append(lookups, m.lookups...)
 	}
 	for _, l := range lookups {
 		list = append(list, l.Entries.Name)
 	}
-	for _, s := range slices.Concat(t.sources()...) {
+	for _, s := range slices.Concat(r.sources()...) {
 		if s.home != nil {
 			list = append(list, s.home.Entries.Name)
 		}
@@ -125,8 +125,8 @@ func (a *placer) findByIndex(reach []map[*node]bool) {
 			if l == nil {
 				continue
 			}
-			s := keySource{origin: fromEntry, keyType: r.table.KeyType, index: int32(len(a.t.lookups)), several: l.many() || r.table.Uniques[u].Late || r.table.Uniques[u].Repeats()}
-			a.t.lookups = append(a.t.lookups, *l)
+			s := keySource{origin: fromEntry, keyType: r.table.KeyType, index: int32(len(a.t.Routing.lookups)), several: l.many() || r.table.Uniques[u].Late || r.table.Uniques[u].Repeats()}
+			a.t.Routing.lookups = append(a.t.Routing.lookups, *l)
 			r.place().among = append(r.place().among, keySet{s})
 			break
 		}
@@ -140,7 +140,7 @@ func (a *placer) lookupBy(r *relation, u *topology.Unique) *lookup {
 		return nil
 	}
 	for k, name := range u.Columns {
-		if i := columnIndex(r.table, name); i >= 0 && r.columns[i].node != nil {
+		if i := r.table.ColumnIndex(name); i >= 0 && r.columns[i].node != nil {
 			l.values[k] = constantsOf(reached(r.columns[i].node))
 		}
 		if l.values[k] == nil {

@@ -5,12 +5,12 @@ import (
 	"slices"
 	"strings"
 
-	"google.golang.org/protobuf/proto"
-
 	pg "github.com/pganalyze/pg_query_go/v6"
+	"google.golang.org/protobuf/proto"
 
 	"shardproxy/router/shardkey"
 	"shardproxy/router/sqltext"
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -25,7 +25,7 @@ func (a *conditionReader) noteCondition(n *pg.Node) {
 	}
 	var of *relation
 	alone := true
-	walk(n, func(n *pg.Node) {
+	sqltree.Walk(n, func(n *pg.Node) {
 		if alone = alone && !isSubLink(n); alone && n.GetColumnRef() != nil {
 			r := a.filteredTable(n)
 			alone, of = r != nil && (of == nil || of == r), r
@@ -48,10 +48,10 @@ func (a *conditionReader) filteredTable(column *pg.Node) *relation {
 	if !ok || !c.local {
 		return nil
 	}
-	fields := names(column.GetColumnRef().Fields)
+	fields := sqltree.Names(column.GetColumnRef().Fields)
 	var found *relation
 	for _, r := range a.scope.items[c.item].relations {
-		if _, has := find(r.columns, last(fields)); has == absent && !r.open || len(fields) > 1 && r.name != fields[len(fields)-2] {
+		if _, has := find(r.columns, sqltree.Last(fields)); has == absent && !r.open || len(fields) > 1 && r.name != fields[len(fields)-2] {
 			continue
 		}
 		if found != nil {
@@ -88,11 +88,11 @@ func indexExpression(sql string) *pg.Node {
 
 // sameExpression reports whether an expression of the statement means the same as one of an index.
 func (a *placer) sameExpression(table *topology.Table, given, indexed *pg.Node) bool {
-	if contains(given, isLiteral) && contains(indexed, isLiteral) {
+	if sqltree.Contains(given, isLiteral) && sqltree.Contains(indexed, isLiteral) {
 		a.cacheable = false
 	}
-	own := contains(given, func(n *pg.Node) bool { // the search path may give the name another meaning
-		name := names(n.GetFuncCall().GetFuncname())
+	own := sqltree.Contains(given, func(n *pg.Node) bool { // the search path may give the name another meaning
+		name := sqltree.Names(n.GetFuncCall().GetFuncname())
 		return len(name) == 1 && len(a.schema.Functions[name[0]].Routines) > 0 || n.GetAExpr() != nil && a.operator(n.GetAExpr().Name) == ""
 	})
 	return !own && indexed != nil && proto.Equal(plainForm(table, given), plainForm(table, indexed))
@@ -106,11 +106,11 @@ func isLiteral(n *pg.Node) bool {
 // plainForm gives an expression without the casts to text that PostgreSQL adds when it writes an index, and with b = false as NOT b.
 func plainForm(table *topology.Table, n *pg.Node) *pg.Node {
 	typed := func(n *pg.Node, types ...uint32) bool {
-		i := columnIndex(table, bareName(n))
+		i := table.ColumnIndex(bareName(n))
 		return i >= 0 && slices.Contains(types, table.Columns[i].Type)
 	}
 	const oidBool, oidJSON, oidJSONB = 16, 114, 3802
-	texts := !contains(n, func(n *pg.Node) bool { // so a bare literal is a text, too
+	texts := !sqltree.Contains(n, func(n *pg.Node) bool { // so a bare literal is a text, too
 		return n.GetColumnRef() != nil && !typed(n, shardkey.OIDText, shardkey.OIDVarchar, oidJSON, oidJSONB)
 	})
 	if e := n.GetAExpr(); e.GetKind() == pg.A_Expr_Kind_AEXPR_OP && builtinOperator(e.Name) == "=" && typed(e.Lexpr, oidBool) && e.Rexpr.GetAConst().GetBoolval() != nil {
@@ -118,7 +118,7 @@ func plainForm(table *topology.Table, n *pg.Node) *pg.Node {
 			n = pg.MakeBoolExprNode(pg.BoolExprType_NOT_EXPR, []*pg.Node{n}, 0)
 		}
 	}
-	return unlocated(transformed(n, func(n *pg.Node) (*pg.Node, bool) {
+	return sqltree.Unlocated(transformed(n, func(n *pg.Node) (*pg.Node, bool) {
 		c := n.GetTypeCast()
 		if name, array := typeName(c.GetTypeName()); name == "text" && !array && (typed(c.Arg, shardkey.OIDText, shardkey.OIDVarchar) || texts && c.Arg.GetAConst().GetSval() != nil) {
 			return c.Arg, true
@@ -138,8 +138,8 @@ func (a *placer) comparedValues(r *relation, u *topology.Unique, k int, entries 
 		return nil, nil
 	}
 	column, indexed := &entries.Columns[before+k], indexExpression(u.Keys[k].SQL)
-	if u.Columns[k] == "" && contains(indexed, func(n *pg.Node) bool { // the statement may find texts equal that the index does not
-		i := columnIndex(r.table, bareName(n))
+	if u.Columns[k] == "" && sqltree.Contains(indexed, func(n *pg.Node) bool { // the statement may find texts equal that the index does not
+		i := r.table.ColumnIndex(bareName(n))
 		return n.GetCollateClause() != nil || i >= 0 && r.table.Columns[i].Fuzzy
 	}) {
 		return nil, nil
@@ -160,7 +160,7 @@ func (a *placer) comparedValues(r *relation, u *topology.Unique, k int, entries 
 		}
 		// A varchar is compared with a char(n) as one of these, without the blanks at its end.
 		padded := u.Keys[k].Type == "varchar" && slices.ContainsFunc(values, func(n *pg.Node) bool { return n.GetFuncCall() == nil })
-		if slices.Contains(hashedTypes, u.Keys[k].Type) && !padded && !slices.ContainsFunc(values, func(n *pg.Node) bool { return contains(n, a.varies) }) {
+		if slices.Contains(hashedTypes, u.Keys[k].Type) && !padded && !slices.ContainsFunc(values, func(n *pg.Node) bool { return sqltree.Contains(n, a.varies) }) {
 			return nil, a.newHashQuery("(NULL::"+entries.SQL()+")."+identifier(column.Name), values, array)
 		}
 	}
@@ -173,7 +173,7 @@ func (a *placer) equalValues(table *topology.Table, e *pg.A_Expr, indexed *pg.No
 		return nil, false
 	}
 	key, value := e.Lexpr, e.Rexpr
-	if e.Kind == pg.A_Expr_Kind_AEXPR_OP && contains(value, func(n *pg.Node) bool { return n.GetColumnRef() != nil }) {
+	if e.Kind == pg.A_Expr_Kind_AEXPR_OP && sqltree.Contains(value, func(n *pg.Node) bool { return n.GetColumnRef() != nil }) {
 		key, value = value, key
 	}
 	switch {
@@ -205,7 +205,7 @@ func (a *placer) varies(n *pg.Node) bool {
 		}
 		return uses != 1
 	case *pg.Node_FuncCall:
-		name := last(names(v.FuncCall.Funcname))
+		name := sqltree.Last(sqltree.Names(v.FuncCall.Funcname))
 		f := a.schema.Functions[name]
 		return f.Volatility != topology.Immutable || f.SetOf || f.Aggregate || len(f.Routines) > 0 || name == "bpchar"
 	}

@@ -19,7 +19,7 @@ func (e *Entries) Again(met map[topology.KeyHash][]Entry) Entries {
 
 // PlacesByRow reports whether the rows of an Insert have to find their shards one by one: see Entries.ByRow.
 func (t *Template) PlacesByRow(e *Entries) bool {
-	return e.ByRow && t.Kind == Insert && t.Combine && len(t.rows) > 1 && len(t.Conflicts) > 0
+	return e.ByRow && t.Kind == Insert && t.Routing.Combine && len(t.Routing.rows) > 1 && len(t.Effects.Conflicts) > 0
 }
 
 // meeting says where a new row goes that may meet another one.
@@ -30,7 +30,7 @@ type meeting struct {
 
 // Meets reports whether rows of an Insert go to the shards of the rows that they meet by a unique value. If such a row is gone meanwhile, or
 // has just come, the statement has to be planned again.
-func (t *Template) Meets() bool { return t.meetings != nil }
+func (r *Routing) Meets() bool { return r.meetings != nil }
 
 // meet finds out which rows the new ones may meet. It changes nothing if that is only possible on the shard of their own key, or not known.
 func (a *insertReader) meet(c *pg.OnConflictClause) {
@@ -45,7 +45,7 @@ func (a *insertReader) meet(c *pg.OnConflictClause) {
 		})
 	}
 	for _, u := range uniques {
-		a.t.Conflicts = append(a.t.Conflicts, Finder{a.schema.Entries(u.Table, u.Unique), u.Table})
+		a.t.Effects.Conflicts = append(a.t.Effects.Conflicts, Finder{a.schema.Entries(u.Table, u.Unique), u.Table})
 	}
 	if !ok || len(uniques) == 0 || a.insert == nil || a.reader.env.Asks || len(a.cells) != len(a.insert) {
 		return
@@ -63,7 +63,7 @@ func (a *insertReader) meet(c *pg.OnConflictClause) {
 			}
 		}
 	}
-	a.t.meetings = meetings
+	a.t.Routing.meetings = meetings
 	for i := range a.insert {
 		a.insert[i] = keySource{origin: fromMeeting, keyType: a.table.KeyType, index: int32(i), null: a.insert[i].null}
 	}
@@ -117,7 +117,7 @@ func (a *catalog) conflictingBy(table *topology.Table, by []string, named string
 func (a *insertReader) newValues(u *topology.Unique, cells []*pg.Node) (l *lookup, known bool) {
 	l = &lookup{Finder: Finder{a.schema.Entries(a.table, u), a.table}}
 	for _, name := range u.Columns {
-		i := columnIndex(a.table, name)
+		i := a.table.ColumnIndex(name)
 		column := &a.table.Columns[i]
 		at := slices.Index(a.columns, i)
 		if at < 0 || cells[at].GetSetToDefault() != nil {
@@ -199,7 +199,7 @@ func (e *Entries) met(t *Template, snap *topology.Snapshot, a *Args, key topolog
 			e.new[entry] = own
 		case snap.Held(keys[0]) && !a.IgnoresHold:
 			return 0, Held
-		case t.takesKey && snap.Owner(keys[0]) != own:
+		case t.Routing.takesKey && snap.Owner(keys[0]) != own:
 			return 0, errMovesMet()
 		default:
 			return snap.Owner(keys[0]), nil
@@ -210,7 +210,7 @@ func (e *Entries) met(t *Template, snap *topology.Snapshot, a *Args, key topolog
 
 // shardFor gives the shard for a new row that meets a row of shard met. With SET key = EXCLUDED.key, that row may have to leave its shard.
 func (m *meeting) shardFor(t *Template, snap *topology.Snapshot, a *Args, met topology.ShardID) (topology.ShardID, *Error) {
-	if !t.takesKey {
+	if !t.Routing.takesKey {
 		return met, nil
 	}
 	own, err := t.routeSet(snap, a, keySet{m.own}, nil, 0)

@@ -5,9 +5,10 @@ import (
 	"slices"
 	"sync/atomic"
 
+	pg "github.com/pganalyze/pg_query_go/v6"
 	"google.golang.org/protobuf/proto"
 
-	pg "github.com/pganalyze/pg_query_go/v6"
+	"shardproxy/router/sqltree"
 )
 
 // Merge puts the rows of several shards together in the proxy, without a last step on a shard. Each shard gives its rows in the order of the
@@ -26,7 +27,7 @@ type Merge struct {
 // Merges reports whether a Merge puts the statement's rows together. It may turn out later that the proxy does not know the order
 // (Merge.Unfit).
 func (t *Template) Merges() bool {
-	return t.finish != nil && t.finish.Merge != nil && !t.finish.Merge.Unfit.Load()
+	return t.across.finish != nil && t.across.finish.Merge != nil && !t.across.finish.Merge.Unfit.Load()
 }
 
 // SortKey is a member of ORDER BY.
@@ -101,7 +102,7 @@ func (b *finisher) merge() *Merge {
 
 // mergeUnion makes the Merge of a UNION ALL whose operands each shard can answer for itself, nil where a last step is needed.
 func (a *placer) mergeUnion(reach []map[*node]bool) *Merge {
-	if a.union == nil || a.single != "" || driver(a.union.drives, reach) == nil || contains(a.union.s.LimitCount, isSubLink) || contains(a.union.s.LimitOffset, isSubLink) {
+	if a.union == nil || a.single != "" || driver(a.union.drives, reach) == nil || sqltree.Contains(a.union.s.LimitCount, isSubLink) || sqltree.Contains(a.union.s.LimitOffset, isSubLink) {
 		return nil
 	}
 	s := proto.Clone(a.union.s).(*pg.SelectStmt)

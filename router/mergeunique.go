@@ -4,16 +4,17 @@ import (
 	"maps"
 	"slices"
 
+	pg "github.com/pganalyze/pg_query_go/v6"
 	"google.golang.org/protobuf/proto"
 
-	pg "github.com/pganalyze/pg_query_go/v6"
+	"shardproxy/router/sqltree"
 )
 
 // MERGE … ON t.email = s.email has to run where the row with that e-mail is, or else where the new row belongs. So each row of its source goes to the
 // shard on which INSERT … ON CONFLICT (email) would run.
 
 // MergesByEntries reports whether the rows of a MERGE find their shards by a global index.
-func (f *Feed) MergesByEntries() bool { return f.merges && f.row.Template.Meets() }
+func (f *Feed) MergesByEntries() bool { return f.merges && f.row.Template.Routing.Meets() }
 
 // comparedColumns gives the columns of the source that a MERGE compares with columns of its target, by the names of these. It gives nil if the join has
 // any other condition. The items of sc are the target and the source.
@@ -21,7 +22,7 @@ func comparedColumns(s *pg.MergeStmt, sc *scope) map[string]int {
 	compared := map[string]int{}
 	for _, c := range conjuncts(s.JoinCondition) {
 		e := c.GetAExpr()
-		if e == nil || e.Kind != pg.A_Expr_Kind_AEXPR_OP || last(names(e.Name)) != "=" {
+		if e == nil || e.Kind != pg.A_Expr_Kind_AEXPR_OP || sqltree.Last(sqltree.Names(e.Name)) != "=" {
 			return nil
 		}
 		var of [2]string // the column of the target, and that of the source
@@ -44,7 +45,7 @@ func (a *feeder) mergeUnique(f *Feed, s *pg.MergeStmt) *Error {
 	var action *pg.MergeWhenClause
 	for _, n := range s.MergeWhenClauses {
 		w := n.GetMergeWhenClause()
-		if contains(n, func(n *pg.Node) bool { return n.GetSubLink() != nil }) || w.CommandType == pg.CmdType_CMD_INSERT && action != nil {
+		if sqltree.Contains(n, func(n *pg.Node) bool { return n.GetSubLink() != nil }) || w.CommandType == pg.CmdType_CMD_INSERT && action != nil {
 			return refused
 		}
 		if w.CommandType == pg.CmdType_CMD_INSERT {
@@ -62,7 +63,7 @@ func (a *feeder) mergeUnique(f *Feed, s *pg.MergeStmt) *Error {
 	if key == nil {
 		return refused
 	}
-	insert := parsed("INSERT INTO t VALUES (1) ON CONFLICT (c) DO NOTHING").GetInsertStmt()
+	insert := sqltree.Parse("INSERT INTO t VALUES (1) ON CONFLICT (c) DO NOTHING").GetInsertStmt()
 	insert.Relation, insert.Cols, insert.Override = s.Relation, action.TargetList, action.Override
 	infer := insert.OnConflictClause.Infer
 	model := infer.IndexElems[0]
@@ -93,13 +94,13 @@ func (a *feeder) mergeUnique(f *Feed, s *pg.MergeStmt) *Error {
 			return n, false
 		}))
 	}
-	sql, ok := deparsed(&pg.Node{Node: &pg.Node_InsertStmt{InsertStmt: insert}})
+	sql, ok := sqltree.Deparse(&pg.Node{Node: &pg.Node_InsertStmt{InsertStmt: insert}})
 	if !ok {
 		return refused
 	}
 	b, n := a.inner(sql)
 	b.oneRow = true
-	if b.statement(n); b.t.Kind != Insert || !b.t.Meets() {
+	if b.statement(n); b.t.Kind != Insert || !b.t.Routing.Meets() {
 		return refused
 	}
 	f.row = &Query{Template: b.t, SQL: b.sql, Literals: b.lits}
@@ -127,14 +128,14 @@ func (m *merging) byKey(f *Feed, s *pg.MergeStmt, key *pg.Node) *pg.MergeStmt {
 
 // columnOf gives the number of the source's column that n names in an INSERT of a MERGE, -1 if it names none. Numbers from sequences are further columns.
 func (m *merging) columnOf(f *Feed, n *pg.Node) int {
-	fields := names(n.GetColumnRef().GetFields())
+	fields := sqltree.Names(n.GetColumnRef().GetFields())
 	if len(fields) == 0 || len(fields) > 1 && fields[0] != m.source {
 		return -1
 	}
 	for i := range f.Draws {
-		if NumberName(i) == last(fields) {
+		if NumberName(i) == sqltree.Last(fields) {
 			return len(m.columns) + i
 		}
 	}
-	return slices.IndexFunc(m.columns, func(c output) bool { return c.name == last(fields) })
+	return slices.IndexFunc(m.columns, func(c output) bool { return c.name == sqltree.Last(fields) })
 }

@@ -4,9 +4,10 @@ import (
 	"fmt"
 	"slices"
 
+	pg "github.com/pganalyze/pg_query_go/v6"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	pg "github.com/pganalyze/pg_query_go/v6"
+	"shardproxy/router/sqltree"
 )
 
 // tableNames are the names by which columns can be qualified at one place of a statement: first the names of its own query, then those of the
@@ -42,7 +43,7 @@ func (a *catalog) shortNames(n *pg.Node) {
 // would change the meaning of another name.
 func (a *catalog) distinctNames(m protoreflect.Message) bool {
 	r := &namer{a: a, aliases: map[*pg.RangeVar]string{}, known: map[string]bool{}}
-	walkMessage(m, func(n *pg.Node) {
+	sqltree.WalkMessage(m, func(n *pg.Node) {
 		r.known[n.GetString_().GetSval()] = true
 		r.known[n.GetRangeVar().GetRelname()] = true
 	})

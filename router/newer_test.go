@@ -58,8 +58,8 @@ func TestUnknownSyntaxIsForOneShard(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if tpl.Kind != Syntax || tpl.Reason.Position == 0 || (tpl.Unread != nil) != c.runs {
-			t.Errorf("%s: kind %v, reason %v, runs %v, want %v", c.what, tpl.Kind, tpl.Reason, tpl.Unread != nil, c.runs)
+		if tpl.Kind != Syntax || tpl.Refusal.Reason.Position == 0 || (tpl.Refusal.Unread != nil) != c.runs {
+			t.Errorf("%s: kind %v, reason %v, runs %v, want %v", c.what, tpl.Kind, tpl.Refusal.Reason, tpl.Refusal.Unread != nil, c.runs)
 		}
 	}
 }

@@ -52,7 +52,7 @@ func (t *Template) Owned(sql string, foreign []topology.KeyRange) (Owned, *Error
 	if len(foreign) == 0 {
 		return o, nil
 	}
-	for at := t.anchor; at != nil; at = at.next {
+	for at := t.across.anchor; at != nil; at = at.next {
 		next, err := at.rewrite(o.SQL, foreign)
 		if err != nil {
 			return Owned{}, err
@@ -71,10 +71,10 @@ func (o *Owned) Changed() bool { return o.edits != [2]edit{} }
 
 // Guarded reports whether Owned would change the statement's text for a shard with foreign rows. The error says why it cannot.
 func (t *Template) Guarded() (bool, *Error) {
-	if t.anchor == nil {
+	if t.across.anchor == nil {
 		return false, nil
 	}
-	return true, t.anchor.refusal
+	return true, t.across.anchor.refusal
 }
 
 func (a *anchor) rewrite(sql string, foreign []topology.KeyRange) (Owned, *Error) {

@@ -65,7 +65,7 @@ func owned(t *testing.T, r *Router, snap *topology.Snapshot, env *Env, sql strin
 	if err != nil {
 		t.Fatalf("%s: %v", sql, err)
 	}
-	if tpl.Kind != Scatter && tpl.Kind != Copy && !(tpl.Kind == Keyed && tpl.Combine) {
+	if tpl.Kind != Scatter && tpl.Kind != Copy && !(tpl.Kind == Keyed && tpl.Routing.Combine) {
 		return tpl.Kind.String()
 	}
 	if same, err := tpl.Owned(sql, nil); err != nil || same.SQL != sql {

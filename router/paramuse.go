@@ -71,7 +71,7 @@ func (a *constantReader) markMixed(t *Template) {
 		}
 		uses[i] = use
 	}
-	for _, set := range t.sources() {
+	for _, set := range t.Routing.sources() {
 		for j := range set {
 			s := &set[j]
 			s.mixed = mixed[s.index] && (s.origin == fromParam || s.origin == fromArrayParam)

@@ -45,12 +45,12 @@ func (p *Piece) Position(position int) int {
 }
 
 // InTurn reports whether the pieces of an Insert must run one after another, so that their rows come in the right order.
-func (t *Template) InTurn() bool { return t.inTurn }
+func (r *Routing) InTurn() bool { return r.inTurn }
 
 // LocksInTurn reports whether the statement may wait for locks of rows. The proxy then visits its shards in the order of the map,
 // each when the one before has its locks. So two statements that name the same rows cannot wait for each other.
 func (t *Template) LocksInTurn() bool {
-	return t.Write && (t.Kind == Keyed || t.Kind == Scatter && !t.skips) || t.upserts
+	return t.Traits.Write && (t.Kind == Keyed || t.Kind == Scatter && !t.Routing.skips) || t.Routing.upserts
 }
 
 // Split cuts an Insert whose rows belong to several shards (see Route) into one statement for each shard, in ascending order of shards. Each
@@ -62,15 +62,15 @@ func (t *Template) Split(snap *topology.Snapshot, a *Args) ([]Piece, *Error) {
 	}
 	var pieces []Piece
 	a.Keys.Reset()
-	a.Keys.More = t.strays
+	a.Keys.More = t.Routing.strays
 	a.Entries.placeAnew()
-	for i := range t.rows {
+	for i := range t.Routing.rows {
 		shard, err := t.RouteRow(snap, a, i)
 		if err != nil {
 			return nil, err
 		}
 		at, found := slices.BinarySearchFunc(pieces, shard, byShard)
-		if t.inTurn {
+		if t.Routing.inTurn {
 			at = len(pieces)
 			if found = at > 0 && pieces[at-1].Shard == shard; found {
 				at--
@@ -89,7 +89,7 @@ func (t *Template) Split(snap *topology.Snapshot, a *Args) ([]Piece, *Error) {
 
 // Joined gives one piece for each shard, if pieces that run InTurn could update a row twice: PostgreSQL refuses that only within one statement.
 func (t *Template) Joined(a *Args, pieces []Piece) (joined []Piece) {
-	if !t.inTurn || !t.upserts {
+	if !t.Routing.inTurn || !t.Routing.upserts {
 		return nil
 	}
 	for _, p := range pieces {
@@ -117,7 +117,7 @@ func (t *Template) Singly(a *Args) ([]Piece, *Error) {
 	if err != nil {
 		return nil, err
 	}
-	pieces := make([]Piece, len(t.rows))
+	pieces := make([]Piece, len(t.Routing.rows))
 	for i := range pieces {
 		pieces[i].Rows = []int{i}
 		pieces[i].write(a, text)
@@ -131,7 +131,7 @@ func (t *Template) RouteRow(snap *topology.Snapshot, a *Args, row int) (topology
 		a.Keys.More = true
 		return a.Entries.Placed[row], nil
 	}
-	one, err := t.routeSet(snap, a, t.rows[row:row+1], nil, 0)
+	one, err := t.routeSet(snap, a, t.Routing.rows[row:row+1], nil, 0)
 	if err != nil || len(one) == 0 {
 		return 0, err
 	}
@@ -141,11 +141,11 @@ func (t *Template) RouteRow(snap *topology.Snapshot, a *Args, row int) (topology
 // rowsIn finds the rows in the text of an Insert that is to be cut.
 func (t *Template) rowsIn(a *Args) (*insertText, *Error) {
 	text := readInsert(a, 0)
-	if t.Kind != Insert || len(text.rows) != len(t.rows) {
+	if t.Kind != Insert || len(text.rows) != len(t.Routing.rows) {
 		return nil, &Error{Code: "XX000", Message: "the rows of INSERT were not found again in its text"}
 	}
-	if !t.Combine {
-		return nil, t.Reason
+	if !t.Routing.Combine {
+		return nil, t.Refusal.Reason
 	}
 	return text, nil
 }

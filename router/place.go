@@ -24,18 +24,18 @@ type placer struct {
 // of them by their shard keys; then each shard does its part of the statement.
 func (a *placer) place(rows rowset, n *pg.Node) {
 	switch {
-	case a.numbers != nil && a.top != nil && !a.t.Single:
+	case a.numbers != nil && a.top != nil && !a.t.Traits.Single:
 		a.placeNumbers()
 		return
 	case a.numberedBy != nil && len(a.sharded) > 0:
 		a.refuse(a.numberedBy)
 	case len(a.copies) > 0:
 		a.placeCopies(n)
-	case a.t.Single:
+	case a.t.Traits.Single:
 		a.placeSingle()
 	case len(a.sharded) == 0:
 		a.t.Kind = Any
-	case a.t.Temporary:
+	case a.t.Traits.Temporary:
 		a.placeWithTemporary()
 	default:
 		a.placeSharded(rows)
@@ -43,10 +43,10 @@ func (a *placer) place(rows rowset, n *pg.Node) {
 	if a.setting {
 		a.placeSetting()
 	}
-	if len(a.t.Lends) > 0 {
+	if len(a.t.Effects.Lends) > 0 {
 		a.placeLends()
 	}
-	if a.t.First && a.t.Kind != Any && (!a.t.Single || a.t.finish == nil) {
+	if a.t.Traits.First && a.t.Kind != Any && (!a.t.Traits.Single || a.t.across.finish == nil) {
 		a.refuse(&Error{
 			Code:    codeNotSupported,
 			Message: a.firstBy + " runs on the first shard, the rest of the statement does not",
@@ -62,7 +62,7 @@ func (a *placer) place(rows rowset, n *pg.Node) {
 	switch {
 	case !a.lockedCopies || a.t.Kind == All:
 	case a.t.Kind == Any:
-		a.t.First = true // so that two who lock one row meet
+		a.t.Traits.First = true // so that two who lock one row meet
 	default:
 		a.refuse(&Error{
 			Code:    codeNotSupported,
@@ -74,10 +74,10 @@ func (a *placer) place(rows rowset, n *pg.Node) {
 
 // placeLends keeps a statement to one shard whose functions draw from sequences: that of its rows, or else the one that has the sequences.
 func (a *placer) placeLends() {
-	why := "a function in it draws from sequence " + a.t.Lends[0].Sequence
+	why := "a function in it draws from sequence " + a.t.Effects.Lends[0].Sequence
 	switch a.t.Kind {
 	case Any:
-		a.t.First = true
+		a.t.Traits.First = true
 	case Keyed:
 		a.oneShard(why)
 	default:
@@ -87,7 +87,7 @@ func (a *placer) placeLends() {
 
 // placeRowLocks makes the first shard take the advisory locks, over the rows that are gathered there: all sessions meet on it.
 func (a *placer) placeRowLocks() {
-	if a.t.Kind != Scatter || a.t.finish == nil {
+	if a.t.Kind != Scatter || a.t.across.finish == nil {
 		a.refuse(&Error{
 			Code: codeNotSupported, Message: "function " + a.rowLocks + " runs on the first shard, the rest of the statement does not",
 			Hint: "Use it in a statement of its own.",
@@ -95,7 +95,7 @@ func (a *placer) placeRowLocks() {
 		return
 	}
 	a.primary("function " + a.rowLocks + " is of one session or server")
-	a.t.First, a.t.Write, a.t.Pin = true, true, a.rowPins
+	a.t.Traits.First, a.t.Traits.Write, a.t.State.Pin = true, true, a.rowPins
 }
 
 // placeCopies places a statement that writes reference tables. Every shard runs it, so every shard must come to the same rows.
@@ -105,9 +105,9 @@ func (a *placer) placeCopies(n *pg.Node) {
 	other := ""
 	if len(a.sharded) > 0 {
 		other = "sharded table " + quoteName(a.sharded[0].table.Name)
-	} else if a.t.Temporary {
+	} else if a.t.Traits.Temporary {
 		other = "a temporary table"
-	} else if a.t.Single {
+	} else if a.t.Traits.Single {
 		other = a.singleBy
 	}
 	if other != "" {
@@ -163,7 +163,7 @@ func (a *placer) movingTimes() {
 			continue
 		}
 		a.cacheable = false // it depends on the value
-		if s, ok := l.Text(a.sql, nil); !ok || movingTime(string(s)) {
+		if s, ok := l.Text(a.sql, nil); !ok || sqltext.MovingTime(string(s)) {
 			a.diverge("a text may stand for the current time, which differs between shards")
 		}
 	}
@@ -178,23 +178,23 @@ func (a *placer) placeSharded(rows rowset) {
 	}
 	a.findByIndex(reach)
 	free := a.groups(reach)
-	several := free != nil || len(a.t.keys) != 1 || a.t.keys[0].many()
+	several := free != nil || len(a.t.Routing.keys) != 1 || a.t.Routing.keys[0].many()
 	if several {
 		rows = a.planFinish(rows, reach)
 	}
 	root := driver(rows.drives, reach)
 	if several {
-		a.t.Several = a.several(free, root != nil || driver(a.sharded, reach) != nil)
+		a.t.Routing.Several = a.several(free, root != nil || driver(a.sharded, reach) != nil)
 	}
 	if a.part != nil && a.last != nil {
 		a.findDriver(reach)
 	}
 	switch {
 	case several && (root == nil || a.single != "" || a.pieces && a.union != nil) && a.gather():
-		a.t.Combine = true
-		a.t.finish.Merge = a.mergeUnion(reach)
+		a.t.Routing.Combine = true
+		a.t.across.finish.Merge = a.mergeUnion(reach)
 	case free == nil && root == nil && a.visits != "" && a.single == "":
-		a.t.Reason = differentShards()
+		a.t.Refusal.Reason = differentShards()
 	case root == nil || a.single != "":
 		why := a.single
 		if why == "" {
@@ -206,30 +206,30 @@ func (a *placer) placeSharded(rows rowset) {
 		if why == "" {
 			why = "its tables are not all joined by their shard keys"
 		}
-		a.t.Reason = &Error{
+		a.t.Refusal.Reason = &Error{
 			Code: codeNotSupported, Message: "this statement would need rows of several shards: " + why,
 			Hint: a.advice(),
 		}
 	case len(a.written) > 0 && several:
-		a.t.Reason = differentShards()
+		a.t.Refusal.Reason = differentShards()
 	default:
-		a.t.Combine = true
-		if a.t.finish == nil {
-			a.t.anchor = a.anchor(rows.drives, reach)
+		a.t.Routing.Combine = true
+		if a.t.across.finish == nil {
+			a.t.across.anchor = a.anchor(rows.drives, reach)
 		}
 	}
-	if free != nil && a.t.Combine {
-		a.t.keys = nil
+	if free != nil && a.t.Routing.Combine {
+		a.t.Routing.keys = nil
 	}
 	switch {
 	case free == nil:
 		a.t.Kind = Keyed
-	case len(a.t.keys) == 0 && a.t.Combine:
+	case len(a.t.Routing.keys) == 0 && a.t.Routing.Combine:
 		a.t.Kind = Scatter
-	case len(a.t.keys) == 0 && driver(a.sharded, reach) != nil:
-		a.refuse(a.t.Reason)
+	case len(a.t.Routing.keys) == 0 && driver(a.sharded, reach) != nil:
+		a.refuse(a.t.Refusal.Reason)
 	default:
-		a.t.keys = nil
+		a.t.Routing.keys = nil
 		refused := &Error{
 			Code:    codeNotSupported,
 			Message: "the statement does not tell on which shard the rows of " + quoteName(free.name) + " are",
@@ -248,8 +248,8 @@ func (a *placer) placeSharded(rows rowset) {
 // backend that has the temporary tables runs the statement over them. So it does not matter which shard that is.
 func (a *placer) placeWithTemporary() {
 	if a.gather() {
-		a.t.Kind, a.t.Combine = Scatter, true
-		a.t.finish.Spread = a.spread()
+		a.t.Kind, a.t.Routing.Combine = Scatter, true
+		a.t.across.finish.Spread = a.spread()
 		return
 	}
 	a.refuse(&Error{
@@ -300,7 +300,7 @@ func reached(n *node) map[*node]bool {
 	return seen
 }
 
-// groups fills Template.keys with the constants that place the tables: one set of constants that places all tables, or else one set for each
+// groups fills Routing.keys with the constants that place the tables: one set of constants that places all tables, or else one set for each
 // table. It returns a table that no constant places, nil if there is none.
 func (a *placer) groups(reach []map[*node]bool) (free *relation) {
 	var best keySet
@@ -310,7 +310,7 @@ func (a *placer) groups(reach []map[*node]bool) (free *relation) {
 		}
 	}
 	if best != nil && len(a.written) == 0 {
-		a.t.keys = []keySet{best}
+		a.t.Routing.keys = []keySet{best}
 		return nil
 	}
 	for i, r := range a.sharded {
@@ -322,10 +322,10 @@ func (a *placer) groups(reach []map[*node]bool) (free *relation) {
 			free = r
 			continue
 		}
-		a.t.addKeys(best)
+		a.t.Routing.addKeys(best)
 	}
 	for _, set := range a.written {
-		a.t.addKeys(set)
+		a.t.Routing.addKeys(set)
 	}
 	return free
 }
@@ -378,14 +378,14 @@ func (s keySource) before(o keySource) bool {
 	return s.index < o.index
 }
 
-// addKeys adds a set of keys to Template.keys, unless it is there already.
-func (t *Template) addKeys(set keySet) {
-	for _, other := range t.keys {
+// addKeys adds a set of keys to Routing.keys, unless it is there already.
+func (r *Routing) addKeys(set keySet) {
+	for _, other := range r.keys {
 		if len(other) == len(set) && &other[0] == &set[0] || len(set) == 1 && len(other) == 1 && set[0] == other[0] {
 			return
 		}
 	}
-	t.keys = append(t.keys, set)
+	r.keys = append(r.keys, set)
 }
 
 // driver finds a table in drives that all tables of the statement follow by their shard keys (reach has what each of them follows). Each row

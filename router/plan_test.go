@@ -2,12 +2,14 @@ package router
 
 import (
 	"bytes"
+	"cmp"
 	"flag"
 	"fmt"
 	"os"
 	"strings"
 	"testing"
 
+	"shardproxy/router/ddl"
 	"shardproxy/router/shardkey"
 	"shardproxy/topology"
 )
@@ -66,9 +68,10 @@ func plan(t *testing.T, r *Router, snap *topology.Snapshot, input string) string
 	t.Helper()
 	env := &Env{ID: 1, SearchPath: []string{"public"}, StdStrings: true}
 	var params testParams
+	var directives string
 	for strings.HasPrefix(input, "#") {
 		line, rest, _ := strings.Cut(input, "\n")
-		input = rest
+		input, directives = rest, directives+line+"\n"
 		name, value, _ := strings.Cut(strings.TrimSpace(line[1:]), ":")
 		switch name {
 		case "params":
@@ -96,6 +99,10 @@ func plan(t *testing.T, r *Router, snap *topology.Snapshot, input string) string
 	args := &Args{SQL: input, Literals: sc.Literals}
 	if params != nil {
 		args.Params = params
+	}
+	if tpl.Kind == Explain {
+		inner := plan(t, r, snap, directives+tpl.Utility.Explain.Text)
+		return describe(snap, tpl, args) + "\ninner: " + strings.ReplaceAll(inner, "\n", " | ")
 	}
 	return describe(snap, tpl, args)
 }
@@ -129,7 +136,7 @@ func (p testParams) Param(i int) (value []byte, binary, null, ok bool) {
 func (p testParams) ParamType(int) uint32 { return 0 }
 
 func describe(snap *topology.Snapshot, t *Template, args *Args) string {
-	words := []string{t.Kind.String()}
+	words, change := []string{t.Kind.String()}, cmp.Or(t.DDL, new(ddl.Change))
 	var routeErr *Error
 	if t.Kind == Keyed || t.Kind == Insert {
 		var shards []topology.ShardID
@@ -140,7 +147,7 @@ func describe(snap *topology.Snapshot, t *Template, args *Args) string {
 	for _, f := range []struct {
 		on   bool
 		name string
-	}{{t.Write, "write"}, {t.Returns, "returns"}, {t.Schema, "schema"}, {t.Temporary, "temporary"}, {t.Alters, "alters"}, {t.Passing, "passing"}, {t.First, "first"}, {t.Pin, "pin"}, {t.Config, "config"}, {t.Block, "block"}, {t.Roles, "roles"}, {t.Combine, "combine"}} {
+	}{{t.Traits.Write, "write"}, {t.Traits.Returns, "returns"}, {t.Traits.Schema, "schema"}, {t.Traits.Temporary, "temporary"}, {t.State.AltersTemporary, "alters"}, {t.State.DropsAtCommit, "passing"}, {t.Traits.First, "first"}, {t.State.Pin, "pin"}, {t.State.CallsSetConfig(), "config"}, {t.Traits.Block, "block"}, {change.Roles, "roles"}, {t.Routing.Combine, "combine"}} {
 		if f.on {
 			words = append(words, f.name)
 		}
@@ -151,44 +158,49 @@ func describe(snap *topology.Snapshot, t *Template, args *Args) string {
 			lines = append(lines, fmt.Sprintf("%s: %v", name, value))
 		}
 	}
-	note("unbound", t.Unbound, t.Unbound != "")
-	note("numbers", t.Numbers, len(t.Numbers) > 0)
-	for _, l := range t.Lends {
+	note("unbound", t.Refusal.Unbound, t.Refusal.Unbound != "")
+	note("numbers", t.Effects.Numbers, len(t.Effects.Numbers) > 0)
+	for _, l := range t.Effects.Lends {
 		note("lends", l.Sequence, true)
 	}
-	note("name", t.Name, t.Name != "")
-	note("declare", t.Declare, t.Declare != "")
-	note("tx", fmt.Sprintf("%+v", t.Tx), t.Tx != TxStmt{})
-	note("set", strings.Replace(fmt.Sprintf("%+v", t.Set), " Unread:false", "", 1), t.Set.Verb != 0 || t.Set.Name != "")
-	for i := 1; i < len(t.SetConfig); i++ {
-		note("and", fmt.Sprintf("%+v", t.SetConfig[i]), true)
+	name := cmp.Or(t.Utility.Name, change.Command, change.Dropped)
+	note("name", name, name != "")
+	note("declare", t.State.Cursor, t.State.Cursor != "")
+	note("tx", fmt.Sprintf("%+v", t.Utility.Tx), t.Utility.Tx != TxStmt{})
+	set := t.Utility.Set
+	if t.State.CallsSetConfig() {
+		set = t.State.SetConfig[0]
 	}
-	note("prepare", fmt.Sprintf("%+v", t.Prepare), t.Prepare.Name != "")
-	note("unknown", t.Unknown, len(t.Unknown) > 0)
-	if t.Draws != nil {
-		text, _ := t.Draws.Fill(args.SQL, func(i int) string { return fmt.Sprintf("$%d", 11+i) })
+	note("set", strings.Replace(fmt.Sprintf("%+v", set), " Unread:false", "", 1), set.Verb != 0 || set.Name != "")
+	for i := 1; i < len(t.State.SetConfig); i++ {
+		note("and", fmt.Sprintf("%+v", t.State.SetConfig[i]), true)
+	}
+	note("prepare", fmt.Sprintf("%+v", t.Utility.Prepare), t.Utility.Prepare.Name != "")
+	note("unknown", t.Refusal.Unknown, len(t.Refusal.Unknown) > 0)
+	if t.Refusal.Draws != nil {
+		text, _ := t.Refusal.Draws.Fill(args.SQL, func(i int) string { return fmt.Sprintf("$%d", 11+i) })
 		note("drawn", text, true)
-		for i, d := range t.Draws.Draws {
+		for i, d := range t.Refusal.Draws.Draws {
 			note(fmt.Sprintf("$%d", 11+i), strings.NewReplacer(" Named: Type:0", "", " Named: Type", " Type").Replace(fmt.Sprintf("%+v", d)), true)
 		}
 	}
 	for _, n := range t.Notices {
 		note("notice", n, true)
 	}
-	if t.Create != nil {
-		note("create", fmt.Sprintf("%v %v key=%d %s", t.Create.Name, t.Create.Kind, t.Create.Key, t.Create.Notice), true)
+	if change.Create != nil {
+		note("create", fmt.Sprintf("%v %v key=%d %s", change.Create.Name, change.Create.Kind, change.Create.Key, change.Create.Notice), true)
 	}
-	if f := t.Filling; f != nil {
+	if f := change.Filling; f != nil {
 		note("made", f.Create, true)
 		note("filled", f.Insert, true)
 	}
-	if c := t.Copy; c != nil {
+	if c := t.Utility.Copy; c != nil {
 		note("copy", fmt.Sprintf("from=%v columns=%d key=%d format=%d delimiter=%q null=%q quote=%q escape=%q header=%v", c.From, c.Columns, c.Key, c.Format, c.Delimiter, c.Null, c.Quote, c.Escape, c.HeaderLines > 0), true)
 	}
-	if c := t.Copy; c != nil {
+	if c := t.Utility.Copy; c != nil {
 		note("nowhere", true, c.Nowhere)
 	}
-	if f := t.finish; f != nil && f.sql == args.SQL {
+	if f := t.across.finish; f != nil && f.sql == args.SQL {
 		for _, in := range f.Inputs {
 			name := "pull"
 			if in.t != nil {
@@ -211,12 +223,12 @@ func describe(snap *topology.Snapshot, t *Template, args *Args) string {
 			note("limits", m.Limits, m.Limits != "")
 		}
 	}
-	if t.stages != nil && t.stages.sql == args.SQL {
-		for _, s := range t.stages.List {
+	if t.across.stages != nil && t.across.stages.sql == args.SQL {
+		for _, s := range t.across.stages.List {
 			note("stage", s.Run.PlainText(), true)
 		}
 	}
-	if t.rekey != nil {
+	if t.across.rekey != nil {
 		note("moves", "rows", t.MovesRows(2))
 		if r, err := t.Rekey(args.SQL); err == nil && t.MovesRows(2) {
 			note("read", r.Read, true)
@@ -231,15 +243,12 @@ func describe(snap *topology.Snapshot, t *Template, args *Args) string {
 			note("others", r.Others.SQL, true)
 		}
 	}
-	if t.Inner != nil {
-		note("text", t.Text, true)
-		note("inner", strings.ReplaceAll(describe(snap, t.Inner, args), "\n", " | "), true)
-	}
+	note("text", t.Utility.Explain.Text, t.Kind == Explain)
 	switch {
 	case routeErr != nil:
 		lines = append(lines, "error: "+explainError(routeErr))
 	case t.Kind == Reject || t.Kind == Syntax:
-		lines = append(lines, "error: "+explainError(t.Reason))
+		lines = append(lines, "error: "+explainError(t.Refusal.Reason))
 	}
 	return strings.Join(lines, "\n")
 }

@@ -28,14 +28,14 @@ type planCache struct {
 type cached struct {
 	key    string
 	schema uint64 // its Version
-	bytes  int    // without Template.pieces
+	bytes  int    // without across.pieces
 }
 
 func newPlanCache(entries int) (*planCache, error) {
 	c, err := otter.New(&otter.Options[string, *Template]{
 		MaximumWeight: uint64(entries) * entryBytes,
 		Weigher: func(_ string, t *Template) uint32 {
-			return uint32(min(max(t.cached.bytes+t.finishBytes(t.pieces.Load(), 2), entryBytes), math.MaxUint32))
+			return uint32(min(max(t.cached.bytes+t.finishBytes(t.across.pieces.Load(), 2), entryBytes), math.MaxUint32))
 		},
 	})
 	if err != nil {
@@ -59,7 +59,7 @@ func (c *planCache) put(key []byte, t *Template, text string, schema uint64) {
 	t.cached = cached{key: string(key), schema: schema}
 	size := deepsize.Counter{Text: text, Shared: t.shares}
 	size.Add(t)
-	t.cached.bytes = nodeBytes + size.Bytes + t.finishBytes(t.finish, 1)
+	t.cached.bytes = nodeBytes + size.Bytes + t.finishBytes(t.across.finish, 1)
 	c.entries.Set(t.cached.key, t)
 }
 
@@ -80,7 +80,7 @@ func (t *Template) finishBytes(f *Finish, copies int) int {
 
 // shares reports whether a pointer leads into the schema, which lives without the plan. Temporary tables do not.
 func (t *Template) shares(pointer reflect.Type) bool {
-	return pointer == reflect.TypeFor[*topology.Table]() && !t.Temporary
+	return pointer == reflect.TypeFor[*topology.Table]() && !t.Traits.Temporary
 }
 
 // CacheStats counts the statements that were found in the plan cache, and those that were put there.

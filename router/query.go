@@ -5,6 +5,7 @@ import (
 
 	pg "github.com/pganalyze/pg_query_go/v6"
 
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -44,7 +45,7 @@ type reader struct {
 	calling         map[string]*bool // the routines whose bodies are being read, by their definitions, and whether they call themselves
 	fired           map[firing]bool  // triggers that the statement may fire; false: what their functions do is not known
 	computing       *topology.Table  // the statement stands for an expression of this table: see staysWith
-	errands         []string         // see Template.Errands
+	errands         []string         // see Refusal.Triggers
 	visits          string           // a function that uses sharded tables, which it finds only where their rows are stored
 }
 
@@ -224,8 +225,8 @@ func (a *reader) targets(list []*pg.Node, sc *scope, rows *rowset) {
 // rowType gives the name of the table of which a value is a row: (…::table).*
 func rowType(i *pg.A_Indirection) *pg.RangeVar {
 	v := &pg.RangeVar{}
-	if of := names(i.Arg.GetTypeCast().GetTypeName().GetNames()); len(i.Indirection) == 1 && len(of) > 0 {
-		if v.Relname = last(of); len(of) > 1 {
+	if of := sqltree.Names(i.Arg.GetTypeCast().GetTypeName().GetNames()); len(i.Indirection) == 1 && len(of) > 0 {
+		if v.Relname = sqltree.Last(of); len(of) > 1 {
 			v.Schemaname = of[len(of)-2]
 		}
 	}

@@ -6,11 +6,11 @@ import (
 	"strconv"
 	"strings"
 
+	pg "github.com/pganalyze/pg_query_go/v6"
 	"google.golang.org/protobuf/proto"
 
-	pg "github.com/pganalyze/pg_query_go/v6"
-
 	"shardproxy/router/shardkey"
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -24,7 +24,7 @@ type rekeying struct {
 
 // MovesRows reports whether an UPDATE that goes to this many shards may give a row the key of another shard. A Rekey then runs it.
 func (t *Template) MovesRows(shards int) bool {
-	return t.rekey != nil && t.rekey.possible && (shards > 1 || t.rekey.to == nil)
+	return t.across.rekey != nil && t.across.rekey.possible && (shards > 1 || t.across.rekey.to == nil)
 }
 
 // Rekey runs an UPDATE that gives rows the key of another shard. Such a row is read and locked, written on its new shard, and deleted on the
@@ -102,29 +102,29 @@ func (a *placer) placeRekeying(s *pg.UpdateStmt) {
 	if r == nil || a.refusal != nil || t.Kind != Keyed && t.Kind != Scatter {
 		return
 	}
-	r.possible = t.Combine && a.movable(s, r)
+	r.possible = t.Routing.Combine && a.movable(s, r)
 	a.cacheable = a.cacheable && (r.to != nil || len(a.lits) == 0) // another literal may be a time
 	if !r.possible && (t.Kind == Scatter || r.to == nil) {
 		a.refuse(changedKey(r.table))
 		return
 	}
-	t.rekey = r
+	t.across.rekey = r
 	if t.Kind == Keyed && r.to != nil {
-		t.keys = append(t.keys[:len(t.keys):len(t.keys)], r.to)
+		t.Routing.keys = append(t.Routing.keys[:len(t.Routing.keys):len(t.Routing.keys)], r.to)
 		if !r.possible {
-			t.Combine, t.Reason = false, changedKey(r.table)
+			t.Routing.Combine, t.Refusal.Reason = false, changedKey(r.table)
 		}
 	}
 }
 
 // movable reports whether an INSERT on another shard can do to a row what the UPDATE s does.
 func (a *placer) movable(s *pg.UpdateStmt, r *rekeying) bool {
-	if !a.itself || len(s.FromClause) > 0 || s.WithClause != nil || len(a.t.Unknown) > 0 || !a.rewritable() {
+	if !a.itself || len(s.FromClause) > 0 || s.WithClause != nil || len(a.t.Refusal.Unknown) > 0 || !a.rewritable() {
 		return false
 	}
 	for _, n := range s.TargetList {
 		t := n.GetResTarget()
-		if slices.Contains(r.table.Hosts, t.Name) || len(t.Indirection) > 0 || assigned(t) == nil || contains(assigned(t), isSubLink) ||
+		if slices.Contains(r.table.Hosts, t.Name) || len(t.Indirection) > 0 || assigned(t) == nil || sqltree.Contains(assigned(t), isSubLink) ||
 			t.Name == r.table.KeyColumn() && r.to == nil && !a.settledEverywhere(assigned(t), false) {
 			return false
 		}
@@ -134,7 +134,7 @@ func (a *placer) movable(s *pg.UpdateStmt, r *rekeying) bool {
 		}
 	}
 	for _, n := range s.ReturningList {
-		if contains(n, func(n *pg.Node) bool { return isSubLink(n) || strings.HasPrefix(columnName(n), "old.") }) { // a new row has no old one
+		if sqltree.Contains(n, func(n *pg.Node) bool { return isSubLink(n) || strings.HasPrefix(columnName(n), "old.") }) { // a new row has no old one
 			return false
 		}
 	}
@@ -159,13 +159,13 @@ func (t *Template) Rekey(sql string) (*Rekey, *Error) {
 	if err != nil || len(tree.Stmts) != 1 || tree.Stmts[0].Stmt.GetUpdateStmt() == nil {
 		return nil, &Error{Code: "XX000", Message: "the statement could not be read again"}
 	}
-	w := rekeyWriter{s: tree.Stmts[0].Stmt.GetUpdateStmt(), table: t.rekey.table}
+	w := rekeyWriter{s: tree.Stmts[0].Stmt.GetUpdateStmt(), table: t.across.rekey.table}
 	w.name = w.s.Relation.Relname
 	if w.s.Relation.Alias != nil {
 		w.name = w.s.Relation.Alias.Aliasname
 	}
 	name := identifier(w.name)
-	r := &Rekey{Table: t.rekey.table, home: t.rekey.home, place: name + ".tableoid::pg_catalog.text, " + name + ".ctid::pg_catalog.text"}
+	r := &Rekey{Table: t.across.rekey.table, home: t.across.rekey.home, place: name + ".tableoid::pg_catalog.text, " + name + ".ctid::pg_catalog.text"}
 	r.Read = w.text(w.read())
 	if w.defaults {
 		r.Default = fmt.Sprintf(defaultSQL, topology.Literal(r.Table.SQL()), topology.Literal(r.Table.KeyColumn()))
@@ -187,7 +187,7 @@ type rekeyWriter struct {
 }
 
 func (w *rekeyWriter) text(n *pg.Node) string {
-	sql, ok := deparsed(n)
+	sql, ok := sqltree.Deparse(n)
 	w.failed = w.failed || !ok
 	return sql
 }
@@ -196,7 +196,7 @@ func (w *rekeyWriter) relation() *pg.RangeVar { return proto.Clone(w.s.Relation)
 
 func (w *rekeyWriter) read() *pg.Node {
 	name := identifier(w.name)
-	n := parsed("SELECT ROW(" + name + ".*)::pg_catalog.text, (0)::" + w.table.KeyType.Type() + "::pg_catalog.text, " + rowPlace + " FROM t FOR UPDATE OF " + name)
+	n := sqltree.Parse("SELECT ROW(" + name + ".*)::pg_catalog.text, (0)::" + w.table.KeyType.Type() + "::pg_catalog.text, " + rowPlace + " FROM t FOR UPDATE OF " + name)
 	s := n.GetSelectStmt()
 	for _, set := range w.s.TargetList {
 		if t := set.GetResTarget(); t.Name == w.table.KeyColumn() {
@@ -249,7 +249,7 @@ func (w *rekeyWriter) insert() *pg.Node {
 	if len(columns) > 0 {
 		list = "(" + strings.Join(columns, ", ") + ")"
 	}
-	n := parsed("INSERT INTO t " + list + " OVERRIDING SYSTEM VALUE SELECT " + strings.Join(values, ", ") + " FROM " + textRows(w.table) + " AS " + name)
+	n := sqltree.Parse("INSERT INTO t " + list + " OVERRIDING SYSTEM VALUE SELECT " + strings.Join(values, ", ") + " FROM " + textRows(w.table) + " AS " + name)
 	s := n.GetInsertStmt()
 	for i, v := range given {
 		if v != nil {

@@ -5,10 +5,10 @@ import (
 	"slices"
 	"strings"
 
+	pg "github.com/pganalyze/pg_query_go/v6"
 	"google.golang.org/protobuf/proto"
 
-	pg "github.com/pganalyze/pg_query_go/v6"
-
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -24,11 +24,11 @@ type Replay struct {
 
 // Guards reports whether the table has triggers, which must not fire on the other shards for the rows that these are given.
 func (t *Template) Guards() bool {
-	return t.replayed != nil && t.replayed.Triggers || t.Extends != nil && t.Extends.Table.Triggers
+	return t.across.replayed != nil && t.across.replayed.Triggers
 }
 
 // Replays reports whether a statement of kind All is run by a Replay, where there are several shards.
-func (t *Template) Replays() bool { return t.replayed != nil }
+func (t *Template) Replays() bool { return t.across.replayed != nil }
 
 // replay prepares a Replay for statement n, whose effects would differ between shards. Where that cannot be done it returns a hint for the
 // client.
@@ -39,7 +39,7 @@ func (a *placer) replay(n *pg.Node) (hint string) {
 		return give
 	}
 	table, _ := a.table(target)
-	if !a.itself || a.oneRow || len(a.copies) != 1 || table != a.copies[0] || a.t.First || a.t.Pin || a.t.Config || len(a.t.Unknown) > 0 ||
+	if !a.itself || a.oneRow || len(a.copies) != 1 || table != a.copies[0] || a.t.Traits.First || a.t.State.Pin || a.t.State.CallsSetConfig() || len(a.t.Refusal.Unknown) > 0 ||
 		!a.env.StdStrings || a.newer || strings.Contains(strings.ToLower(a.sql), arrayMark) {
 		return give
 	}
@@ -53,7 +53,7 @@ func (a *placer) replay(n *pg.Node) (hint string) {
 	case len(n.GetUpdateStmt().GetFromClause()) > 0 && slices.ContainsFunc(n.GetUpdateStmt().ReturningList, isBareStar):
 		return "Name the tables in RETURNING: table.*"
 	}
-	a.t.replayed = table
+	a.t.across.replayed = table
 	return ""
 }
 
@@ -64,16 +64,16 @@ type TableRead struct {
 }
 
 // readAlike plans a write of reference tables that does the same on every shard, provided that all shards read the same rows. A Replay reads them
-// once. Without a Replay, the executor has to make sure of Template.Reads.
+// once. Without a Replay, the executor has to make sure of Routing.Reads.
 func (a *placer) readAlike(n *pg.Node) {
 	if len(a.copiesRead) == 0 || a.refusal != nil {
 		return
 	}
 	written := a.schema.Referring(a.copies)
 	for _, table := range a.copiesRead {
-		a.t.Reads = append(a.t.Reads, TableRead{table, slices.Contains(written, table)})
+		a.t.Routing.Reads = append(a.t.Routing.Reads, TableRead{table, slices.Contains(written, table)})
 	}
-	slices.SortFunc(a.t.Reads, func(x, y TableRead) int { return strings.Compare(x.Table.SQL(), y.Table.SQL()) }) // the order of their locks
+	slices.SortFunc(a.t.Routing.Reads, func(x, y TableRead) int { return strings.Compare(x.Table.SQL(), y.Table.SQL()) }) // the order of their locks
 	// A primary key does not cover child tables.
 	if table := a.copies[0]; len(stored(table)) > 0 && (table.Partitioned || !a.hasChildren(table)) {
 		a.replay(n)
@@ -125,8 +125,8 @@ func (t *Template) Replay(sql string) (*Replay, *Error) {
 	if target.Alias != nil {
 		name = target.Alias.Aliasname
 	}
-	row := parsed("SELECT ROW(" + identifier(name) + ".*)::pg_catalog.text").GetSelectStmt().TargetList
-	table, others, lock := t.replayed, "", ""
+	row := sqltree.Parse("SELECT ROW(" + identifier(name) + ".*)::pg_catalog.text").GetSelectStmt().TargetList
+	table, others, lock := t.across.replayed, "", ""
 	rows, same := textRows(table), samePrimary(table)
 	byText := n.GetInsertStmt() == nil && !keepsPrimary(table, set)
 	if byText { // no other transaction may change rows between the look for a text and the write
@@ -145,12 +145,12 @@ func (t *Template) Replay(sql string) (*Replay, *Error) {
 		others = "UPDATE " + fullName(table) + " AS t SET " + setAll(table, "x") + " FROM " + rows + " AS x WHERE " + same
 	case *pg.Node_DeleteStmt:
 		if byText {
-			row = parsed("SELECT ARRAY[ROW(" + identifier(name) + ".*)::pg_catalog.text]::pg_catalog.text").GetSelectStmt().TargetList
+			row = sqltree.Parse("SELECT ARRAY[ROW(" + identifier(name) + ".*)::pg_catalog.text]::pg_catalog.text").GetSelectStmt().TargetList
 		}
 		v.DeleteStmt.ReturningList = append(v.DeleteStmt.ReturningList, row...)
 		others = "DELETE FROM " + fullName(table) + " AS t USING " + rows + " AS x WHERE " + same
 	}
-	first, ok := deparsed(n)
+	first, ok := sqltree.Deparse(n)
 	if !ok {
 		return nil, &Error{Code: codeNotSupported, Message: "the statement cannot be written anew for its table's other copies", Hint: "Give the values in the statement."}
 	}
@@ -161,7 +161,7 @@ func (t *Template) Replay(sql string) (*Replay, *Error) {
 // name is that of the table in the statement.
 func joinOld(s *pg.UpdateStmt, table *topology.Table, name string) []*pg.Node {
 	const old = finishMark + "old"
-	join := parsed(fmt.Sprintf("SELECT %[1]s.*, ARRAY[%[2]s_row, ROW(%[1]s.*)::pg_catalog.text]::pg_catalog.text "+
+	join := sqltree.Parse(fmt.Sprintf("SELECT %[1]s.*, ARRAY[%[2]s_row, ROW(%[1]s.*)::pg_catalog.text]::pg_catalog.text "+
 		"FROM (SELECT o.tableoid, o.ctid, ROW(o.*)::pg_catalog.text FROM %[3]s AS o) AS %[2]s(%[2]s_table, %[2]s_at, %[2]s_row) "+
 		"WHERE %[1]s.tableoid = %[2]s_table AND %[1]s.ctid = %[2]s_at", name, old, fullName(table))).GetSelectStmt()
 	for i, n := range s.ReturningList {

@@ -9,7 +9,7 @@ import "shardproxy/topology"
 const noTable = "it reads no table"
 
 // ReplicaGoesOn reports whether a transaction that reads from a replica may run the statement there.
-func (t *Template) ReplicaGoesOn() bool { return t.Replica || t.Primary == noTable }
+func (t *Traits) ReplicaGoesOn() bool { return t.Replica || t.Primary == noTable }
 
 // Blind reports whether the statement is certain to show no rows of tables.
 func (t *Template) Blind() bool {
@@ -17,10 +17,10 @@ func (t *Template) Blind() bool {
 	case Tx, Set, Show, Prepare, Deallocate, Discard, Listen, Notify:
 		return true
 	}
-	return t.Primary == noTable
+	return t.Traits.Primary == noTable
 }
 
-// judgeReplica decides whether a replica may answer the statement, and fills Template.Replica or Template.Primary.
+// judgeReplica decides whether a replica may answer the statement, and fills Traits.Replica or Traits.Primary.
 func (a *findings) judgeReplica() {
 	t := a.t
 	read := false
@@ -35,17 +35,17 @@ func (a *findings) judgeReplica() {
 	}
 	switch {
 	case a.top == nil:
-		t.Primary = "it is no query"
-	case t.Write:
-		t.Primary = "it may write or lock rows"
+		t.Traits.Primary = "it is no query"
+	case t.Traits.Write:
+		t.Traits.Primary = "it may write or lock rows"
 	case a.primaryOnly != "":
-		t.Primary = a.primaryOnly
+		t.Traits.Primary = a.primaryOnly
 	case !read:
-		t.Primary = noTable
+		t.Traits.Primary = noTable
 	case t.Kind != Any && t.Kind != Keyed && t.Kind != Scatter:
-		t.Primary = "it is not planned as a read"
+		t.Traits.Primary = "it is not planned as a read"
 	default:
-		t.Replica = true
+		t.Traits.Replica = true
 	}
 }
 

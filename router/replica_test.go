@@ -58,8 +58,8 @@ func TestReplica(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got.Replica != (test.why == "") || !strings.Contains(got.Primary, test.why) || got.Replica == (got.Primary != "") {
-				t.Errorf("%s (bound: %v): %v, %q", test.sql, env.Bound, got.Replica, got.Primary)
+			if got.Traits.Replica != (test.why == "") || !strings.Contains(got.Traits.Primary, test.why) || got.Traits.Replica == (got.Traits.Primary != "") {
+				t.Errorf("%s (bound: %v): %v, %q", test.sql, env.Bound, got.Traits.Replica, got.Traits.Primary)
 			}
 		}
 	}
@@ -71,8 +71,8 @@ func TestReplica(t *testing.T) {
 		"SELECT currval('tasks_id_seq') FROM countries":          "may write",
 	} {
 		var sc Scratch
-		if got, err := r.Template(snap, bound, sql, &sc); err != nil || got.Replica || !strings.Contains(got.Primary, why) {
-			t.Errorf("%s: %v, %q, %v", sql, got.Replica, got.Primary, err)
+		if got, err := r.Template(snap, bound, sql, &sc); err != nil || got.Traits.Replica || !strings.Contains(got.Traits.Primary, why) {
+			t.Errorf("%s: %v, %q, %v", sql, got.Traits.Replica, got.Traits.Primary, err)
 		}
 	}
 }
@@ -96,8 +96,8 @@ func TestReadHint(t *testing.T) {
 	} {
 		for range 2 { // the second time from the cache
 			var sc Scratch
-			if got, err := r.Template(snap, env, test.sql, &sc); err != nil || got.Read.String() != test.mode || got.Kind != test.kind {
-				t.Errorf("%s: %q, %v, %v", test.sql, got.Read, got.Kind, err)
+			if got, err := r.Template(snap, env, test.sql, &sc); err != nil || got.Traits.Read.String() != test.mode || got.Kind != test.kind {
+				t.Errorf("%s: %q, %v, %v", test.sql, got.Traits.Read, got.Kind, err)
 			}
 		}
 	}

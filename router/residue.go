@@ -9,7 +9,7 @@ import (
 )
 
 // Residue is the session state that the code behind a statement may leave on a backend. The session asks the backend for it afterwards.
-// A statement's own SET, and its set_config of a named setting, are no residue: see Template.SetConfig.
+// A statement's own SET, and its set_config of a named setting, are no residue: see SessionState.SetConfig.
 type Residue struct {
 	Settings []string // names of settings that may change; sorted
 	Unnamed  bool     // other settings may change, too
@@ -66,20 +66,20 @@ func noteResidue(t *Template, schema *topology.Schema, env *Env, sql string, cho
 	}
 	var found residueReader
 	r := newReach(schema, env, found.read)
-	r.statement(sql, t.Schema)
+	r.statement(sql, t.Traits.Schema)
 	onShards := t.Kind == Keyed || t.Kind == Insert || t.Kind == Scatter || t.Kind == Copy
-	if (found.locks && !found.unlocks || found.listens) && onShards && !t.First && !t.Single && !chosen {
-		*t = Template{Kind: Reject, Write: t.Write, Params: t.Params, Tables: t.Tables, Reason: &Error{
+	if (found.locks && !found.unlocks || found.listens) && onShards && !t.Traits.First && !t.Traits.Single && !chosen {
+		*t = Template{Kind: Reject, Traits: Traits{Write: t.Traits.Write}, Params: t.Params, Tables: t.Tables, Refusal: Refusal{Reason: &Error{
 			Code: codeNotSupported, Message: "a trigger, default or policy would keep an advisory lock or LISTEN on the shard of its row, where other sessions do not meet it",
 			Hint: "Use pg_advisory_xact_lock there, or lock and listen in a statement of its own.",
-		}}
+		}}}
 		return
 	}
-	r.unnamed(t.Schema)
-	for _, set := range t.SetConfig {
+	r.unnamed(t.Traits.Schema)
+	for _, set := range t.State.SetConfig {
 		found.Unnamed = found.Unnamed || set.Name == ""
 	}
-	if r.unread || t.Schema && found.defines {
+	if r.unread || t.Traits.Schema && found.defines {
 		found.Unnamed, found.Objects = true, true
 	}
 	if found.Unnamed {
@@ -87,13 +87,13 @@ func noteResidue(t *Template, schema *topology.Schema, env *Env, sql string, cho
 	}
 	slices.Sort(found.Settings)
 	found.Settings = slices.DeleteFunc(slices.Compact(found.Settings), func(name string) bool { // the session follows these calls one by one
-		return !found.Unnamed && slices.ContainsFunc(t.SetConfig, func(set SetStmt) bool { return set.Name == name && !set.Unread })
+		return !found.Unnamed && slices.ContainsFunc(t.State.SetConfig, func(set SetStmt) bool { return set.Name == name && !set.Unread })
 	})
 	for i, name := range found.Settings {
 		found.Settings[i] = strings.Clone(name)
 	}
 	if residue := found.Residue; residue.Sets() || residue.Objects {
-		t.Residue = &residue
+		t.State.Residue = &residue
 	}
 }
 

@@ -143,7 +143,7 @@ func TestMixedParameters(t *testing.T) {
 		tpl, args := templateOf(t, snap, c.sql)
 		args.Params = paramList{c.p}
 		if tpl.Kind != Keyed && tpl.Kind != Insert {
-			t.Errorf("%s: %v, %v", c.sql, tpl.Kind, tpl.Reason)
+			t.Errorf("%s: %v, %v", c.sql, tpl.Kind, tpl.Refusal.Reason)
 			continue
 		}
 		if _, err := tpl.Route(snap, args, nil); (err == nil) != c.ok {

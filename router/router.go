@@ -118,7 +118,7 @@ func (r *Router) Template(snap *topology.Snapshot, env *Env, sql string, sc *Scr
 		return nil, err
 	}
 	if snap != nil && snap.Schema != nil {
-		noteResidue(t, snap.Schema, env, text, env.Bound || t.strays && sqltext.FindHint(text, true).Present)
+		noteResidue(t, snap.Schema, env, text, env.Bound || t.Routing.strays && sqltext.FindHint(text, true).Present)
 	}
 	t.Shape = sqltext.Shape(sql, env.StdStrings, t.Params)
 	if cacheable && keep {
@@ -159,11 +159,11 @@ func standardStrings(sql string, literals []Literal) (string, []Literal, *Templa
 		moved = append(moved, l)
 	}
 	if refused {
-		return "", nil, &Template{Kind: Reject, Reason: &Error{
+		return "", nil, &Template{Kind: Reject, Refusal: Refusal{Reason: &Error{
 			Code:    "0A000",
 			Message: "backslash escapes in '…' are not supported in this statement",
 			Hint:    "Write E'…', or SET standard_conforming_strings = on.",
-		}}
+		}}}
 	}
 	return string(append(text, sql[from:]...)), moved, nil
 }
@@ -240,33 +240,33 @@ func (t *Template) Route(snap *topology.Snapshot, a *Args, dst []topology.ShardI
 // route is Route for one of several new rows: those before it keep their shards.
 func (t *Template) route(snap *topology.Snapshot, a *Args, dst []topology.ShardID) ([]topology.ShardID, *Error) {
 	from := len(dst)
-	a.Keys.More = a.Keys.More || t.strays
-	if t.shard != "" {
+	a.Keys.More = a.Keys.More || t.Routing.strays
+	if t.Routing.shard != "" {
 		for i := range snap.Shards {
-			if snap.Shards[i].Name == t.shard {
+			if snap.Shards[i].Name == t.Routing.shard {
 				return append(dst, topology.ShardID(i)), nil
 			}
 		}
-		return dst, &Error{Code: codeUndefined, Message: "shard " + quoteName(t.shard) + " does not exist", Hint: "SHOW SHARDS in the admin console lists them."}
+		return dst, &Error{Code: codeUndefined, Message: "shard " + quoteName(t.Routing.shard) + " does not exist", Hint: "SHOW SHARDS in the admin console lists them."}
 	}
 	var err *Error
-	if t.rekey != nil && t.rekey.to == nil && snap.AnyHeld() && !a.IgnoresHold { // it may be the new key
+	if t.across.rekey != nil && t.across.rekey.to == nil && snap.AnyHeld() && !a.IgnoresHold { // it may be the new key
 		return dst, Held
 	}
 	if t.Kind == Insert {
-		if dst, err = t.routeSet(snap, a, t.rows, dst, from); err != nil {
+		if dst, err = t.routeSet(snap, a, t.Routing.rows, dst, from); err != nil {
 			return dst, err
 		}
 		if len(dst)-from > 1 && t.fails(a) {
 			dst = dst[:from+1]
 		}
-	} else if t.unfed != nil && a.Entries != nil && a.Entries.Met != nil {
-		return dst, t.unfed
+	} else if t.Routing.unfed != nil && a.Entries != nil && a.Entries.Met != nil {
+		return dst, t.Routing.unfed
 	} else {
 		if a.Entries != nil {
 			a.Entries.loose = false
 		}
-		for _, set := range t.keys {
+		for _, set := range t.Routing.keys {
 			if dst, err = t.routeSet(snap, a, set, dst, from); err != nil {
 				if err == LookUp && a.Entries != nil {
 					a.Entries.Finds = true
@@ -274,7 +274,7 @@ func (t *Template) route(snap *topology.Snapshot, a *Args, dst []topology.ShardI
 				return dst, err
 			}
 		}
-		if a.Entries != nil && a.Entries.loose && len(snap.Moving()) > 0 && len(t.meetings) == 0 {
+		if a.Entries != nil && a.Entries.loose && len(snap.Moving()) > 0 && len(t.Routing.meetings) == 0 {
 			dst = avoidCopies(snap, dst, from)
 		}
 	}
@@ -282,8 +282,8 @@ func (t *Template) route(snap *topology.Snapshot, a *Args, dst []topology.ShardI
 	case n == 0: // no key, or none that the server would take: any shard knows the answer
 		dst = append(dst, 0)
 	case n == 1:
-	case !t.Combine:
-		return dst[:from], t.Reason
+	case !t.Routing.Combine:
+		return dst[:from], t.Refusal.Reason
 	default:
 		slices.Sort(dst[from:])
 	}
@@ -292,8 +292,8 @@ func (t *Template) route(snap *topology.Snapshot, a *Args, dst []topology.ShardI
 
 // fails reports whether one row of an Insert is certain to be refused, which refuses the whole statement. Then one shard may run it all.
 func (t *Template) fails(a *Args) bool {
-	for i := range t.rows {
-		if s := &t.rows[i]; s.null == shardkey.NullFails && (s.origin == fromNull || s.origin == fromParam) {
+	for i := range t.Routing.rows {
+		if s := &t.Routing.rows[i]; s.null == shardkey.NullFails && (s.origin == fromNull || s.origin == fromParam) {
 			if _, state := s.hash1(a); state == shardkey.IsNull {
 				return true
 			}
@@ -310,9 +310,9 @@ func (t *Template) routeSet(snap *topology.Snapshot, a *Args, set keySet, dst []
 		if s.origin == fromEntry || s.origin == fromMeeting {
 			var err *Error
 			if s.origin == fromEntry {
-				dst, err = t.lookups[s.index].route(snap, a, dst, from)
+				dst, err = t.Routing.lookups[s.index].route(snap, a, dst, from)
 			} else {
-				dst, err = t.meetings[s.index].route(t, snap, a, dst, from)
+				dst, err = t.Routing.meetings[s.index].route(t, snap, a, dst, from)
 			}
 			if err == LookUp {
 				unknown = err
@@ -332,7 +332,7 @@ func (t *Template) routeSet(snap *topology.Snapshot, a *Args, set keySet, dst []
 		}
 		hash, state := s.hash1(a)
 		if s.origin == fromLend {
-			number, known := a.Entries.number(t.Lends[s.index])
+			number, known := a.Entries.number(t.Effects.Lends[s.index])
 			if !known {
 				unknown = LookUp
 				continue
@@ -368,7 +368,7 @@ func (t *Template) routeSet(snap *topology.Snapshot, a *Args, set keySet, dst []
 		case state == shardkey.Unknown, state == shardkey.Foreign:
 			return dst, s.unread(a, state)
 		case state == shardkey.IsNull && s.null == shardkey.NullRefused:
-			return dst, t.nullKey
+			return dst, t.Routing.nullKey
 		}
 	}
 	return dst, unknown

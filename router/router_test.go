@@ -19,7 +19,7 @@ func newTestRouter(t testing.TB, config Config) *Router {
 		t.Fatal(err)
 	}
 	r.analyse = func(_ *topology.Snapshot, _ *Env, sql string, _ []Literal) (*Template, bool, error) {
-		return &Template{Text: sql}, true, nil
+		return &Template{Utility: Utility{Explain: ExplainStmt{Text: sql}}}, true, nil
 	}
 	return r
 }
@@ -49,7 +49,7 @@ func TestTemplateIsCached(t *testing.T) {
 	var fail error
 	r.analyse = func(_ *topology.Snapshot, _ *Env, sql string, _ []Literal) (*Template, bool, error) {
 		calls++
-		return &Template{Text: sql}, keep, fail
+		return &Template{Utility: Utility{Explain: ExplainStmt{Text: sql}}}, keep, fail
 	}
 	env := &Env{ID: 1, StdStrings: true}
 	snap := &topology.Snapshot{Schema: &topology.Schema{Version: 1}}
@@ -97,8 +97,8 @@ func TestTemplateKeepsNoText(t *testing.T) {
 	var sc Scratch
 	one, _ := r.Template(nil, &Env{StdStrings: true}, unsafe.String(&buffer[0], len(buffer)), &sc)
 	copy(buffer, "xxxxxxxxxxxxxxxx")
-	if got.Text != "SELECT a FROM t" || one.Text != "SELECT b FROM t" {
-		t.Errorf("a Template aliases the statement's buffer: %q", one.Text)
+	if got.Utility.Explain.Text != "SELECT a FROM t" || one.Utility.Explain.Text != "SELECT b FROM t" {
+		t.Errorf("a Template aliases the statement's buffer: %q", one.Utility.Explain.Text)
 	}
 	copy(buffer, "SELECT b FROM t")
 	if two, _ := r.Template(nil, &Env{StdStrings: true}, string(buffer), &sc); two != one {
@@ -133,7 +133,7 @@ func TestBackslashesInOldStrings(t *testing.T) {
 		t.Errorf("%d and %d literals, want %d", len(literals), len(sc.Literals), len(want))
 	}
 	got, err := r.Template(nil, env, `SET a = 'b\'c'`, &sc)
-	if err != nil || got.Kind != Reject || got.Reason.Code != "0A000" {
+	if err != nil || got.Kind != Reject || got.Refusal.Reason.Code != "0A000" {
 		t.Errorf("SET with a backslash gives %+v, %v", got, err)
 	}
 }

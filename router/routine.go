@@ -7,6 +7,7 @@ import (
 	pg "github.com/pganalyze/pg_query_go/v6"
 
 	"shardproxy/router/sqltext"
+	"shardproxy/router/sqltree"
 )
 
 // routine is a function or procedure of users, or a DO block, as far as its text tells what it does.
@@ -57,12 +58,12 @@ func readRoutine(definition string) *routine {
 	if s == nil {
 		return &routine{unseen: "its definition cannot be read"}
 	}
-	r := &routine{text: definition, name: "function " + quoteName(last(names(s.Funcname))), trigger: last(names(s.ReturnType.GetNames())) == "trigger"}
-	if name := names(s.Funcname); len(name) > 1 {
+	r := &routine{text: definition, name: "function " + quoteName(sqltree.Last(sqltree.Names(s.Funcname))), trigger: sqltree.Last(sqltree.Names(s.ReturnType.GetNames())) == "trigger"}
+	if name := sqltree.Names(s.Funcname); len(name) > 1 {
 		r.schema = name[0]
 	}
 	if s.IsProcedure {
-		r.name = "procedure " + quoteName(last(names(s.Funcname)))
+		r.name = "procedure " + quoteName(sqltree.Last(sqltree.Names(s.Funcname)))
 	}
 	for _, n := range s.Parameters {
 		switch p := n.GetFunctionParameter(); p.Mode {
@@ -81,7 +82,7 @@ func readRoutine(definition string) *routine {
 		case "language":
 			language = strings.ToLower(d.Arg.GetString_().GetSval())
 		case "as":
-			body = names(d.Arg.GetList().GetItems())[0]
+			body = sqltree.Names(d.Arg.GetList().GetItems())[0]
 		case "volatility":
 			r.immutable = d.Arg.GetString_().GetSval() == "immutable"
 		case "set":

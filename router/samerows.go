@@ -3,6 +3,7 @@ package router
 import (
 	pg "github.com/pganalyze/pg_query_go/v6"
 
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -39,7 +40,7 @@ func (a *conditionReader) sameRows(s *pg.SubLink) bool {
 }
 
 func isCtid(c *pg.ColumnRef) bool {
-	fields := names(c.GetFields())
+	fields := sqltree.Names(c.GetFields())
 	return len(fields) > 0 && len(fields) < 3 && fields[len(fields)-1] == "ctid"
 }
 

@@ -6,6 +6,7 @@ import (
 	pg "github.com/pganalyze/pg_query_go/v6"
 
 	"shardproxy/router/shardkey"
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -274,7 +275,7 @@ func (r *rowset) rename(list []*pg.Node) {
 		r.columns = nil
 	}
 	columns := append([]output(nil), r.columns...)
-	for i, name := range names(list) {
+	for i, name := range sqltree.Names(list) {
 		if i == len(columns) {
 			columns = append(columns, output{})
 		}

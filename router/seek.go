@@ -7,6 +7,7 @@ import (
 
 	pg "github.com/pganalyze/pg_query_go/v6"
 
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -27,7 +28,9 @@ type seeking struct {
 }
 
 // Seeks reports whether an Insert has a Seek.
-func (t *Template) Seeks() bool { return t.seeking != nil && t.Kind == Insert && t.Combine }
+func (t *Template) Seeks() bool {
+	return t.across.seeking != nil && t.Kind == Insert && t.Routing.Combine
+}
 
 // seek prepares a Seek, if ON CONFLICT is by given values that a default would make unique, or if it may move a row that a global index finds.
 func (a *insertReader) seek(c *pg.OnConflictClause) {
@@ -35,22 +38,22 @@ func (a *insertReader) seek(c *pg.OnConflictClause) {
 		return
 	}
 	s := &seeking{table: a.table, key: -1}
-	for _, d := range a.t.Gives {
+	for _, d := range a.t.Effects.Gives {
 		if s.columns == nil && isArbiter(c, d.Unique) {
 			s.columns = d.Unique.Columns
 		}
 	}
-	if a.t.takesKey && a.movesAhead(c) {
+	if a.t.Routing.takesKey && a.movesAhead(c) {
 		s.key = slices.Index(a.columns, a.table.Key)
 	}
-	if uniques, _ := a.conflicting(a.table, c); s.key >= 0 && a.t.Meets() && len(uniques) == 1 {
+	if uniques, _ := a.conflicting(a.table, c); s.key >= 0 && a.t.Routing.Meets() && len(uniques) == 1 {
 		s.columns = uniques[0].Unique.Columns
 	}
 	for _, name := range s.columns {
-		s.cells = append(s.cells, slices.Index(a.columns, columnIndex(a.table, name)))
+		s.cells = append(s.cells, slices.Index(a.columns, a.table.ColumnIndex(name)))
 	}
 	if s.columns != nil && !slices.ContainsFunc(s.cells, a.varies) && (s.key < 0 || !a.varies(s.key)) {
-		a.t.seeking = s
+		a.t.across.seeking = s
 	}
 }
 
@@ -66,17 +69,17 @@ func isArbiter(c *pg.OnConflictClause, u *topology.Unique) bool {
 // movesAhead reports whether DO UPDATE comes to the same if its row has the new shard key already.
 func (a *insertReader) movesAhead(c *pg.OnConflictClause) bool {
 	readsKey := func(n *pg.Node) bool {
-		name := names(n.GetColumnRef().GetFields())
-		at := columnIndex(a.table, last(name))
+		name := sqltree.Names(n.GetColumnRef().GetFields())
+		at := a.table.ColumnIndex(sqltree.Last(name))
 		return len(name) > 0 && name[0] != "excluded" && (at < 0 || at == a.table.Key || a.table.Columns[at].Generated)
 	}
-	return c.WhereClause == nil && !slices.ContainsFunc(c.TargetList, func(n *pg.Node) bool { return contains(n, readsKey) })
+	return c.WhereClause == nil && !slices.ContainsFunc(c.TargetList, func(n *pg.Node) bool { return sqltree.Contains(n, readsKey) })
 }
 
 // varies reports whether a place in the rows of VALUES may have anything but a constant or parameter.
 func (a *insertReader) varies(at int) bool {
 	return at < 0 || slices.ContainsFunc(a.cells, func(row []*pg.Node) bool {
-		return at >= len(row) || contains(row[at], func(n *pg.Node) bool {
+		return at >= len(row) || sqltree.Contains(row[at], func(n *pg.Node) bool {
 			return n.GetFuncCall() != nil || n.GetSubLink() != nil || n.GetSetToDefault() != nil || n.GetSqlvalueFunction() != nil
 		})
 	})
@@ -89,7 +92,7 @@ func (t *Template) Seek(sql string) (*Seek, *Error) {
 	if err != nil || len(tree.Stmts) != 1 {
 		return nil, failed
 	}
-	s, made := t.seeking, &Seek{}
+	s, made := t.across.seeking, &Seek{}
 	table := fullName(s.table)
 	typed, columns, same := []string{"-1"}, []string{}, []string{} // the first row gives the values the types of the columns
 	for i, name := range s.columns {
@@ -125,9 +128,9 @@ func (t *Template) Seek(sql string) (*Seek, *Error) {
 // Meet gives the shard for a new row of shard own that meets a row of shard holder. If that is own, the row has to be moved there first.
 func (t *Template) Meet(own, holder topology.ShardID) (topology.ShardID, *Error) {
 	switch {
-	case !t.takesKey:
+	case !t.Routing.takesKey:
 		return holder, nil
-	case own != holder && t.seeking.key < 0:
+	case own != holder && t.across.seeking.key < 0:
 		return 0, errMovesMet()
 	}
 	return own, nil

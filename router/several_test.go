@@ -33,8 +33,8 @@ func TestSeveral(t *testing.T) {
 			t.Fatalf("%s: %v", test.sql, err)
 		}
 		got := Error{}
-		if tpl.Several != nil {
-			got = *tpl.Several
+		if tpl.Routing.Several != nil {
+			got = *tpl.Routing.Several
 		}
 		if got.Message != test.why || got.Hint != test.hint {
 			t.Errorf("%s\n got: %s: %s\nwant: %s: %s", test.sql, got.Message, got.Hint, test.why, test.hint)

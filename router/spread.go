@@ -31,7 +31,7 @@ func (a *placer) spread() *Finish {
 		return nil
 	}
 	b.statement(n)
-	if t := b.t; t.Kind != Scatter && t.Kind != Keyed || !t.Combine && t.Reason != nil && t.Kind == Scatter || t.Gathers() || t.Write || t.Draws != nil {
+	if t := b.t; t.Kind != Scatter && t.Kind != Keyed || !t.Routing.Combine && t.Refusal.Reason != nil && t.Kind == Scatter || t.Gathers() || t.Traits.Write || t.Refusal.Draws != nil {
 		return nil
 	}
 	return g.f

@@ -6,10 +6,10 @@ import (
 	"strconv"
 	"strings"
 
+	pg "github.com/pganalyze/pg_query_go/v6"
 	"google.golang.org/protobuf/proto"
 
-	pg "github.com/pganalyze/pg_query_go/v6"
-
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -61,18 +61,18 @@ func (q *StageQuery) PlainText() string {
 }
 
 // Staged reports whether the statement runs in Stages where it needs more than one shard.
-func (t *Template) Staged() bool { return t.stages != nil }
+func (t *Template) Staged() bool { return t.across.stages != nil }
 
 // Stages gives those of a statement whose Template is Staged. They are made anew for a statement with other literals, as by Router.Finish.
 func (r *Router) Stages(snap *topology.Snapshot, env *Env, t *Template, sql string) (*Stages, *Error) {
-	if t.stages.sql == sql {
-		return t.stages, nil
+	if t.across.stages.sql == sql {
+		return t.across.stages, nil
 	}
 	own, err := anew(snap, env, sql, false)
-	if err != nil || own.stages == nil {
+	if err != nil || own.across.stages == nil {
 		return nil, otherPlan(err)
 	}
-	return own.stages, nil
+	return own.across.stages, nil
 }
 
 // stager makes the Stages of a statement.
@@ -110,8 +110,8 @@ func (a *placer) planStages(n *pg.Node) {
 	t, with := a.t, *withOf(n)
 	writes := func(n *pg.Node) bool { return n.GetCommonTableExpr().GetCtequery().GetSelectStmt() == nil }
 	switch {
-	case !slices.ContainsFunc(with.GetCtes(), writes), a.env.Bound, a.part != nil, a.oneRow, a.ends, t.feed != nil, len(t.Unknown) > 0, a.parseOnly, t.Config, t.Pin, !a.rewritable(),
-		a.refusal == nil && (t.Kind != Keyed || t.Combine),
+	case !slices.ContainsFunc(with.GetCtes(), writes), a.env.Bound, a.part != nil, a.oneRow, a.ends, t.across.feed != nil, len(t.Refusal.Unknown) > 0, a.parseOnly, t.State.CallsSetConfig(), t.State.Pin, !a.rewritable(),
+		a.refusal == nil && (t.Kind != Keyed || t.Routing.Combine),
 		a.refusal != nil && a.refusal == a.drawRefusal && !a.undrawn && len(a.drawing.Draws) > 0: // it is planned again with the numbers
 		return
 	}
@@ -120,17 +120,17 @@ func (a *placer) planStages(n *pg.Node) {
 	if b.why != nil {
 		a.cacheable = a.cacheable && len(a.lits) == 0 // another text may have a plan
 		if a.refusal != nil {
-			a.refusal, a.drawRefusal, t.Reason = b.why, nil, b.why
+			a.refusal, a.drawRefusal, t.Refusal.Reason = b.why, nil, b.why
 		} else {
-			t.Reason = b.why
+			t.Refusal.Reason = b.why
 		}
 		return
 	}
 	if a.refusal != nil {
-		t.Kind, t.keys, t.rows = Scatter, nil, nil
+		t.Kind, t.Routing.keys, t.Routing.rows = Scatter, nil, nil
 	}
 	a.refusal, a.drawRefusal, a.numbers = nil, nil, nil
-	t.stages, t.Reason, t.Combine, t.First, t.anchor, t.finish, t.replayed = &b.made, nil, true, false, nil, nil, nil
+	t.across.stages, t.Refusal.Reason, t.Routing.Combine, t.Traits.First, t.across.anchor, t.across.finish, t.across.replayed = &b.made, nil, true, false, nil, nil, nil
 }
 
 func (b *stager) refuse(why, hint string) {
@@ -168,7 +168,7 @@ func (b *stager) make(n *pg.Node) {
 			_, done := b.number[c.Ctename]
 			switch {
 			case done || b.plain[c.Ctename] || query != nil && !used[c.Ctename]:
-			case query != nil && !contains(c.Ctequery, func(n *pg.Node) bool { return n.GetRangeVar() != nil }) && b.settledEverywhere(c.Ctequery, false):
+			case query != nil && !sqltree.Contains(c.Ctequery, func(n *pg.Node) bool { return n.GetRangeVar() != nil }) && b.settledEverywhere(c.Ctequery, false):
 				b.plain[c.Ctename] = true
 			case late || query != nil && !b.waits(c.Ctequery):
 				b.add(c.Ctename, proto.Clone(c.Ctequery).(*pg.Node), used[c.Ctename])
@@ -193,7 +193,7 @@ func (b *stager) hoist(side *pg.SelectStmt) {
 	query := &pg.Node{Node: &pg.Node_SelectStmt{SelectStmt: proto.Clone(side).(*pg.SelectStmt)}}
 	written := slices.ContainsFunc(b.with.Ctes, func(n *pg.Node) bool {
 		target, _ := writes(n.GetCommonTableExpr().Ctequery)
-		return target != nil && contains(query, func(n *pg.Node) bool { return n.GetRangeVar().GetRelname() == target.Relname })
+		return target != nil && sqltree.Contains(query, func(n *pg.Node) bool { return n.GetRangeVar().GetRelname() == target.Relname })
 	})
 	untyped := slices.ContainsFunc(side.TargetList, func(n *pg.Node) bool { // it takes its type from the other side
 		c := n.GetResTarget().GetVal().GetAConst()
@@ -213,7 +213,7 @@ func (b *stager) hoist(side *pg.SelectStmt) {
 // uses gives the names of the WITH that stand in n.
 func (b *stager) uses(n *pg.Node) map[string]bool {
 	used := map[string]bool{}
-	walk(n, func(n *pg.Node) {
+	sqltree.Walk(n, func(n *pg.Node) {
 		if v := n.GetRangeVar(); v != nil && v.Schemaname == "" {
 			used[v.Relname] = true
 		}
@@ -241,8 +241,8 @@ func (b *stager) add(name string, n *pg.Node, gives bool) {
 	if len(s.Run.Sources) == 0 && b.why == nil { // the types of the others are known when it runs
 		if inner, tree := b.inner(s.Run.text); inner != nil {
 			inner.statement(tree)
-			if t := inner.t; t.Kind == Reject && t.Reason != nil && t.Reason != LookUp {
-				b.why = t.Reason
+			if t := inner.t; t.Kind == Reject && t.Refusal.Reason != nil && t.Refusal.Reason != LookUp {
+				b.why = t.Refusal.Reason
 			}
 		}
 	}
@@ -267,7 +267,7 @@ func (b *stager) text(n *pg.Node) StageQuery {
 		c = proto.Clone(c).(*pg.CommonTableExpr)
 		if staged {
 			q.Sources = append(q.Sources, at)
-			c.Ctequery = parsed(fmt.Sprintf("SELECT "+targetsMark+" FROM "+sourceMark+" AS "+finishRows, at, at))
+			c.Ctequery = sqltree.Parse(fmt.Sprintf("SELECT "+targetsMark+" FROM "+sourceMark+" AS "+finishRows, at, at))
 		}
 		for name := range b.uses(c.Ctequery) {
 			used[name] = true
@@ -287,7 +287,7 @@ func (b *stager) text(n *pg.Node) StageQuery {
 	}
 	q.Params = renumber(n)
 	var ok bool
-	if q.text, ok = deparsed(n); !ok {
+	if q.text, ok = sqltree.Deparse(n); !ok {
 		b.refuse("its text cannot be written anew", hintStages)
 	}
 	return q

@@ -1,10 +1,10 @@
 package router
 
 import (
+	pg "github.com/pganalyze/pg_query_go/v6"
 	"google.golang.org/protobuf/proto"
 
-	pg "github.com/pganalyze/pg_query_go/v6"
-
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -14,14 +14,14 @@ import (
 func (a *definer) definesTemporary(n *pg.Node) bool {
 	t := a.t
 	if topology.IsTemporary(objectSchema(n)) {
-		t.Kind, t.Schema, t.Temporary, t.Alters = Any, false, true, true
+		t.Kind, t.Traits.Schema, t.Traits.Temporary, t.State.AltersTemporary = Any, false, true, true
 		return true
 	}
 	if made, commit := newObject(n); made != nil {
 		if !a.makesTemporary(made) && (n.GetViewStmt() == nil || !a.readsTemporary(n.GetViewStmt().Query)) {
 			return false
 		}
-		t.Passing = commit == pg.OnCommitAction_ONCOMMIT_DROP
+		t.State.DropsAtCommit = commit == pg.OnCommitAction_ONCOMMIT_DROP
 	} else {
 		some, all := a.changesTemporary(n)
 		if !some {
@@ -32,11 +32,11 @@ func (a *definer) definesTemporary(n *pg.Node) bool {
 			return true
 		}
 	}
-	t.Kind, t.Schema, t.Temporary = Any, false, true
+	t.Kind, t.Traits.Schema, t.Traits.Temporary = Any, false, true
 	switch n.GetNode().(type) {
 	case *pg.Node_TruncateStmt, *pg.Node_LockStmt, *pg.Node_VacuumStmt, *pg.Node_ReindexStmt, *pg.Node_ClusterStmt:
 	default:
-		t.Alters = !n.GetCreateStmt().GetIfNotExists() || a.temporary(n.GetCreateStmt().Relation) == nil // else nothing is made
+		t.State.AltersTemporary = !n.GetCreateStmt().GetIfNotExists() || a.temporary(n.GetCreateStmt().Relation) == nil // else nothing is made
 	}
 	return true
 }
@@ -69,7 +69,7 @@ func objectSchema(n *pg.Node) string {
 			name = first.GetObjectWithArgs().GetObjname()
 		}
 	}
-	if parts := names(name); len(parts) > 1 {
+	if parts := sqltree.Names(name); len(parts) > 1 {
 		return parts[0]
 	}
 	return ""
@@ -97,7 +97,7 @@ func (a *catalog) makesTemporary(v *pg.RangeVar) bool {
 
 // readsTemporary reports whether a query names a temporary object. A view of it is then temporary, too.
 func (a *catalog) readsTemporary(query *pg.Node) bool {
-	return contains(query, func(n *pg.Node) bool { return n.GetRangeVar() != nil && a.temporary(n.GetRangeVar()) != nil })
+	return sqltree.Contains(query, func(n *pg.Node) bool { return n.GetRangeVar() != nil && a.temporary(n.GetRangeVar()) != nil })
 }
 
 // changesTemporary reports whether some or all of the relations that a statement changes or maintains are temporary.
@@ -173,7 +173,7 @@ func changed(n *pg.Node) (list []*pg.RangeVar) {
 // namedObject gives the relation that a list of names stands for. A column, trigger, rule or constraint is one of a relation. It gives nil for what is
 // none.
 func namedObject(kind pg.ObjectType, n *pg.Node) *pg.Node {
-	parts := names(n.GetList().GetItems())
+	parts := sqltree.Names(n.GetList().GetItems())
 	switch kind {
 	case pg.ObjectType_OBJECT_TABLE, pg.ObjectType_OBJECT_VIEW, pg.ObjectType_OBJECT_SEQUENCE, pg.ObjectType_OBJECT_INDEX:
 	case pg.ObjectType_OBJECT_COLUMN, pg.ObjectType_OBJECT_TRIGGER, pg.ObjectType_OBJECT_RULE, pg.ObjectType_OBJECT_TABCONSTRAINT:
@@ -184,7 +184,7 @@ func namedObject(kind pg.ObjectType, n *pg.Node) *pg.Node {
 	if len(parts) == 0 {
 		return nil
 	}
-	v := &pg.RangeVar{Relname: last(parts)}
+	v := &pg.RangeVar{Relname: sqltree.Last(parts)}
 	if len(parts) > 1 {
 		v.Schemaname = parts[len(parts)-2]
 	}
@@ -208,28 +208,28 @@ func (a *catalog) lateTemporaries() bool {
 // can run the query by itself. Otherwise the table is filled as by INSERT … SELECT.
 func (a *definer) createTemporaryAs(s *pg.CreateTableAsStmt) {
 	t := a.t
-	t.Kind, t.Schema, t.Temporary, t.Alters = Any, false, true, true
-	t.Passing = s.Into.OnCommit == pg.OnCommitAction_ONCOMMIT_DROP
+	t.Kind, t.Traits.Schema, t.Traits.Temporary, t.State.AltersTemporary = Any, false, true, true
+	t.State.DropsAtCommit = s.Into.OnCommit == pg.OnCommitAction_ONCOMMIT_DROP
 	if s.Query.GetSelectStmt() == nil { // EXECUTE, of a statement whose name on the backend is another one
 		a.refuse(&Error{Code: codeNotSupported, Message: "CREATE TABLE AS EXECUTE is not supported", Hint: "Write the query itself."})
 		return
 	}
-	t.Temporary = false
+	t.Traits.Temporary = false
 	a.query(s.Query, nil, nil, &level{top: true})
 	a.later("CREATE TABLE AS")
-	t.Temporary, t.Returns = true, false
-	if s.Into.SkipData || a.env.Bound || a.refusal == nil && len(a.sharded) == 0 && len(a.copies) == 0 && !t.First && !t.Single && !t.Hides {
+	t.Traits.Temporary, t.Traits.Returns = true, false
+	if s.Into.SkipData || a.env.Bound || a.refusal == nil && len(a.sharded) == 0 && len(a.copies) == 0 && !t.Traits.First && !t.Traits.Single && !t.Effects.Opaque {
 		if s.Into.SkipData {
-			a.refusal, t.Reason = nil, nil
+			a.refusal, t.Refusal.Reason = nil, nil
 		}
 		t.Kind = Any
 		return
 	}
-	if t.Config {
+	if t.State.CallsSetConfig() {
 		return
 	}
 	s = proto.Clone(s).(*pg.CreateTableAsStmt)
 	s.Into.Rel.Schemaname, s.Into.Rel.Relpersistence = topology.TemporarySchema, "t"
 	a.fill(s)
-	t.Kind, t.Write, t.Single = Any, true, false
+	t.Kind, t.Traits.Write, t.Traits.Single = Any, true, false
 }

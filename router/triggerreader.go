@@ -7,6 +7,7 @@ import (
 
 	pg "github.com/pganalyze/pg_query_go/v6"
 
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -76,7 +77,7 @@ func (b *triggerReader) steps(steps []step) {
 			rows = b.query(b.spread(n), s.hidden && j == 0)
 		}
 		b.judge(p, s)
-		b.outer.errands, b.outer.t.Tells = append(b.outer.errands, p.errands...), b.outer.t.Tells || p.t.Tells
+		b.outer.errands, b.outer.t.Effects.Reports = append(b.outer.errands, p.errands...), b.outer.t.Effects.Reports || p.t.Effects.Reports
 		b.forget(s.sets)
 		b.set(s.into, rows)
 		for _, list := range s.lists {
@@ -96,8 +97,8 @@ func (b *triggerReader) judge(p *placer, s *step) {
 	switch stays := b.stays(p); {
 	case stays && (!s.built || b.of.Kind == topology.Single && b.schema.OnlySingle(b.r.schema)):
 		b.reads = append(b.reads, p.t.Tables...)
-		for _, d := range p.t.Gives {
-			b.outer.t.addGiven(d)
+		for _, d := range p.t.Effects.Gives {
+			b.outer.t.Effects.addGiven(d)
 		}
 		if b.builds && len(p.t.Tables) > 0 {
 			b.refuse("it uses "+quoteName(p.t.Tables[0].Name)+" behind SQL that it has built, which may have written it", "Move that query to the front.")
@@ -149,7 +150,9 @@ func (b *triggerReader) condition(p *placer) string {
 
 // sendable reports whether the proxy can run a statement in place of the body: a write, or a call of a function.
 func (b *triggerReader) sendable(s *step) bool {
-	reads := func(n *pg.Node) bool { return contains(n, func(n *pg.Node) bool { return n.GetRangeVar() != nil }) }
+	reads := func(n *pg.Node) bool {
+		return sqltree.Contains(n, func(n *pg.Node) bool { return n.GetRangeVar() != nil })
+	}
 	if len(s.queries) == 0 || b.parseOnly || slices.ContainsFunc(s.queries[1:], reads) { // EXECUTE … USING has further ones
 		return false
 	}
@@ -166,10 +169,10 @@ func (b *triggerReader) sendable(s *step) bool {
 func (b *triggerReader) stays(p *placer) bool {
 	locks := strings.Contains(p.firstBy, "_advisory_") // of this user's rows, as far as one can know
 	if b.of.Kind == topology.Single {                  // the first shard has all that is not sharded
-		return p.refusal == nil && len(p.copies)+len(p.sharded)+len(p.t.Unknown) == 0 && !p.parseOnly && !p.t.Temporary
+		return p.refusal == nil && len(p.copies)+len(p.sharded)+len(p.t.Refusal.Unknown) == 0 && !p.parseOnly && !p.t.Traits.Temporary
 	}
-	if p.refusal != nil || p.t.Single || len(p.copies) > 0 || len(p.written) > 0 || p.numbers != nil || p.numberedBy != nil || p.parseOnly ||
-		(p.t.First || p.t.Pin) && !locks || p.t.Temporary || len(p.t.Lends) > 0 || len(p.t.Unknown) > 0 {
+	if p.refusal != nil || p.t.Traits.Single || len(p.copies) > 0 || len(p.written) > 0 || p.numbers != nil || p.numberedBy != nil || p.parseOnly ||
+		(p.t.Traits.First || p.t.State.Pin) && !locks || p.t.Traits.Temporary || len(p.t.Effects.Lends) > 0 || len(p.t.Refusal.Unknown) > 0 {
 		return false
 	}
 	p.settle()
@@ -191,7 +194,7 @@ func (b *triggerReader) spread(n *pg.Node) *pg.Node {
 			if target {
 				ref = n.GetResTarget().GetVal().GetColumnRef()
 			}
-			of := names(ref.GetFields())
+			of := sqltree.Names(ref.GetFields())
 			if len(ref.GetFields()) != 2 || ref.Fields[1].GetAStar() == nil || of[0] != "new" && of[0] != "old" {
 				wide = append(wide, n)
 				continue
@@ -207,7 +210,7 @@ func (b *triggerReader) spread(n *pg.Node) *pg.Node {
 		return wide
 	}
 	n = transformed(n, func(n *pg.Node) (*pg.Node, bool) { return n, false })
-	walk(n, func(n *pg.Node) {
+	sqltree.Walk(n, func(n *pg.Node) {
 		if v := n.GetRangeVar(); v != nil && v.Schemaname == "" && slices.Contains(b.trigger.Passed, v.Relname) {
 			if v.Alias == nil {
 				v.Alias = &pg.Alias{Aliasname: v.Relname}

@@ -5,6 +5,7 @@ import (
 
 	pg "github.com/pganalyze/pg_query_go/v6"
 
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -14,15 +15,15 @@ import (
 func (b *triggerReader) summarises(p *placer, s *step) bool {
 	passed := slices.Clone(b.trigger.Passed)
 	reads := func(n *pg.Node) bool {
-		return contains(n, func(n *pg.Node) bool { return slices.Contains(passed, n.GetRangeVar().GetRelname()) })
+		return sqltree.Contains(n, func(n *pg.Node) bool { return slices.Contains(passed, n.GetRangeVar().GetRelname()) })
 	}
 	return b.of.Kind == topology.Sharded && slices.ContainsFunc(s.queries, func(n *pg.Node) bool {
-		walk(n, func(n *pg.Node) {
+		sqltree.Walk(n, func(n *pg.Node) {
 			if c := n.GetCommonTableExpr(); c != nil && reads(c.Ctequery) {
 				passed = append(passed, c.Ctename)
 			}
 		})
-		return contains(n, func(n *pg.Node) bool {
+		return sqltree.Contains(n, func(n *pg.Node) bool {
 			v := n.GetSelectStmt()
 			return v != nil && slices.ContainsFunc(v.FromClause, reads) && b.aggregates(v) && !b.byKey(p, v)
 		})
@@ -38,25 +39,25 @@ func (b *triggerReader) aggregates(v *pg.SelectStmt) bool {
 			}
 			return n, false
 		})
-		return contains(own, func(n *pg.Node) bool { return n.GetFuncCall() != nil && b.outer.isAggregate(n.GetFuncCall()) })
+		return sqltree.Contains(own, func(n *pg.Node) bool { return n.GetFuncCall() != nil && b.outer.isAggregate(n.GetFuncCall()) })
 	})
 }
 
 // byKey reports whether a query groups by the shard key, or compares the shard key with a value from outside: a variable, or a column of an outer query.
 func (b *triggerReader) byKey(p *placer, v *pg.SelectStmt) bool {
 	isKey := func(n *pg.Node) bool {
-		name := names(n.GetColumnRef().GetFields())
-		return last(name) == b.of.KeyColumn() || slices.ContainsFunc(p.sharded, func(r *relation) bool {
+		name := sqltree.Names(n.GetColumnRef().GetFields())
+		return sqltree.Last(name) == b.of.KeyColumn() || slices.ContainsFunc(p.sharded, func(r *relation) bool {
 			return slices.Equal(name, []string{r.name, r.table.KeyColumn()})
 		})
 	}
 	outside := func(n *pg.Node) bool {
-		name := names(n.GetColumnRef().GetFields())
+		name := sqltree.Names(n.GetColumnRef().GetFields())
 		if len(name) < 2 {
-			return b.isVariable(last(name))
+			return b.isVariable(sqltree.Last(name))
 		}
 		return !slices.ContainsFunc(v.FromClause, func(n *pg.Node) bool {
-			return contains(n, func(n *pg.Node) bool {
+			return sqltree.Contains(n, func(n *pg.Node) bool {
 				r := n.GetRangeVar()
 				return r.GetAlias() == nil && r.GetRelname() == name[0] || r.GetAlias().GetAliasname() == name[0] || n.GetRangeSubselect().GetAlias().GetAliasname() == name[0]
 			})
@@ -69,6 +70,6 @@ func (b *triggerReader) byKey(p *placer, v *pg.SelectStmt) bool {
 		return isKey(n)
 	}) || slices.ContainsFunc(conjuncts(v.WhereClause), func(n *pg.Node) bool {
 		e := n.GetAExpr()
-		return e.GetKind() == pg.A_Expr_Kind_AEXPR_OP && last(names(e.Name)) == "=" && (isKey(e.Lexpr) && outside(e.Rexpr) || isKey(e.Rexpr) && outside(e.Lexpr))
+		return e.GetKind() == pg.A_Expr_Kind_AEXPR_OP && sqltree.Last(sqltree.Names(e.Name)) == "=" && (isKey(e.Lexpr) && outside(e.Rexpr) || isKey(e.Rexpr) && outside(e.Lexpr))
 	})
 }

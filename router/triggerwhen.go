@@ -7,6 +7,7 @@ import (
 	pg "github.com/pganalyze/pg_query_go/v6"
 
 	"shardproxy/router/sqltext"
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -19,7 +20,7 @@ func passesOver(table *topology.Table, t *topology.Trigger, set []string) bool {
 		return slices.Contains(set, name) || !slices.ContainsFunc(table.Columns, func(c topology.Column) bool { return c.Name == name && !c.Generated })
 	}
 	s := oneStatement(t.Narrowed).GetCreateTrigStmt()
-	if of := names(s.GetColumns()); len(of) > 0 && !slices.ContainsFunc(of, written) {
+	if of := sqltree.Names(s.GetColumns()); len(of) > 0 && !slices.ContainsFunc(of, written) {
 		return true
 	}
 	return neverHolds(s.GetWhenClause(), func(name string) bool {
@@ -64,7 +65,7 @@ func neverHolds(when *pg.Node, same func(column string) bool) bool {
 		return slices.ContainsFunc(all, never)
 	}
 	e := when.GetAExpr()
-	differs := e.GetKind() == pg.A_Expr_Kind_AEXPR_DISTINCT || e.GetKind() == pg.A_Expr_Kind_AEXPR_OP && slices.Equal(names(e.Name), []string{"<>"})
+	differs := e.GetKind() == pg.A_Expr_Kind_AEXPR_DISTINCT || e.GetKind() == pg.A_Expr_Kind_AEXPR_OP && slices.Equal(sqltree.Names(e.Name), []string{"<>"})
 	return differs && rowColumn(e.Lexpr) != "" && rowColumn(e.Lexpr) == rowColumn(e.Rexpr) && e.Lexpr.GetTypeCast() == nil == (e.Rexpr.GetTypeCast() == nil) && same(rowColumn(e.Lexpr))
 }
 
@@ -82,7 +83,7 @@ func claimOf(n *pg.Node) claim {
 	if e := n.GetNullTest(); e != nil {
 		return claim{rowColumn(e.Arg), "null", e.Nulltesttype == pg.NullTestType_IS_NULL}
 	}
-	if e := n.GetAExpr(); e.GetKind() == pg.A_Expr_Kind_AEXPR_OP && slices.Equal(names(e.Name), []string{"="}) && e.Rexpr.GetAConst().GetBoolval() != nil {
+	if e := n.GetAExpr(); e.GetKind() == pg.A_Expr_Kind_AEXPR_OP && slices.Equal(sqltree.Names(e.Name), []string{"="}) && e.Rexpr.GetAConst().GetBoolval() != nil {
 		return claim{rowColumn(e.Lexpr), "true", e.Rexpr.GetAConst().GetBoolval().Boolval}
 	}
 	return claim{rowColumn(n), "true", true}
@@ -90,7 +91,7 @@ func claimOf(n *pg.Node) claim {
 
 // rowColumn gives c for NEW.c and OLD.c, also below the cast to text that PostgreSQL gives to a varchar, and "" for other expressions.
 func rowColumn(n *pg.Node) string {
-	if cast := n.GetTypeCast(); cast != nil && slices.Equal(names(cast.TypeName.Names), []string{"text"}) {
+	if cast := n.GetTypeCast(); cast != nil && slices.Equal(sqltree.Names(cast.TypeName.Names), []string{"text"}) {
 		n = cast.Arg
 	}
 	if fields := n.GetColumnRef().GetFields(); len(fields) == 2 {

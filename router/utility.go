@@ -9,6 +9,7 @@ import (
 	pg "github.com/pganalyze/pg_query_go/v6"
 
 	"shardproxy/router/sqltext"
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -21,42 +22,42 @@ func (a *analysis) utility(n *pg.Node) {
 	case *pg.Node_VariableSetStmt:
 		a.set(v.VariableSetStmt)
 	case *pg.Node_VariableShowStmt:
-		t.Kind, t.Returns = Show, true
-		t.Set.Name = settingName(v.VariableShowStmt.Name)
+		t.Kind, t.Traits.Returns = Show, true
+		t.Utility.Set.Name = settingName(v.VariableShowStmt.Name)
 	case *pg.Node_ConstraintsSetStmt:
 		t.Kind = Set
-		t.Set = SetStmt{Verb: SetTransaction, Name: "constraints"}
-		t.Defers = ConstraintsStmt{Deferred: v.ConstraintsSetStmt.Deferred, Entries: a.deferrable(v.ConstraintsSetStmt.Constraints)}
+		t.Utility.Set = SetStmt{Verb: SetTransaction, Name: "constraints"}
+		t.Utility.Constraints = ConstraintsStmt{Deferred: v.ConstraintsSetStmt.Deferred, Entries: a.deferrable(v.ConstraintsSetStmt.Constraints)}
 		for _, n := range v.ConstraintsSetStmt.Constraints {
-			t.Defers.Names = append(t.Defers.Names, n.GetRangeVar().GetRelname())
+			t.Utility.Constraints.Names = append(t.Utility.Constraints.Names, n.GetRangeVar().GetRelname())
 		}
 	case *pg.Node_DiscardStmt:
 		t.Kind = Discard
-		t.Name = strings.TrimPrefix(v.DiscardStmt.Target.String(), "DISCARD_")
+		t.Utility.Name = strings.TrimPrefix(v.DiscardStmt.Target.String(), "DISCARD_")
 	case *pg.Node_PrepareStmt:
 		a.prepare(v.PrepareStmt)
 	case *pg.Node_ExecuteStmt:
 		a.execute(v.ExecuteStmt)
 	case *pg.Node_DeallocateStmt:
-		t.Kind, t.Name = Deallocate, v.DeallocateStmt.Name
+		t.Kind, t.Utility.Name = Deallocate, v.DeallocateStmt.Name
 	case *pg.Node_DeclareCursorStmt:
 		a.declare(v.DeclareCursorStmt)
 	case *pg.Node_FetchStmt:
-		t.Kind, t.Name, t.Returns = Cursor, v.FetchStmt.Portalname, !v.FetchStmt.Ismove
+		t.Kind, t.Utility.Name, t.Traits.Returns = Cursor, v.FetchStmt.Portalname, !v.FetchStmt.Ismove
 	case *pg.Node_ClosePortalStmt:
-		t.Kind, t.Name = Close, v.ClosePortalStmt.Portalname
+		t.Kind, t.Utility.Name = Close, v.ClosePortalStmt.Portalname
 	case *pg.Node_ListenStmt:
-		t.Kind, t.Name = Listen, v.ListenStmt.Conditionname
+		t.Kind, t.Utility.Name = Listen, v.ListenStmt.Conditionname
 	case *pg.Node_UnlistenStmt:
-		t.Kind, t.Name = Listen, v.UnlistenStmt.Conditionname
+		t.Kind, t.Utility.Name = Listen, v.UnlistenStmt.Conditionname
 	case *pg.Node_NotifyStmt:
-		t.Kind, t.Name, t.Write, t.First = Notify, v.NotifyStmt.Conditionname, true, true
+		t.Kind, t.Utility.Name, t.Traits.Write, t.Traits.First = Notify, v.NotifyStmt.Conditionname, true, true
 	case *pg.Node_ExplainStmt:
 		a.explain(v.ExplainStmt)
 	case *pg.Node_CopyStmt:
 		(&copyReader{a.placer}).copyStmt(v.CopyStmt)
 	default:
-		(&definer{placer: a.placer}).ddl(n)
+		newDefiner(a.placer).definition(n)
 	}
 }
 
@@ -101,26 +102,26 @@ func (a *analysis) deferrable(names []*pg.Node) (entries []string) {
 func (a *analysis) transaction(s *pg.TransactionStmt) {
 	t := a.t
 	t.Kind = Tx
-	t.Tx = TxStmt{Name: s.SavepointName, Chain: s.Chain}
+	t.Utility.Tx = TxStmt{Name: s.SavepointName, Chain: s.Chain}
 	switch s.Kind {
 	case pg.TransactionStmtKind_TRANS_STMT_BEGIN, pg.TransactionStmtKind_TRANS_STMT_START:
-		t.Tx.Verb = Begin
+		t.Utility.Tx.Verb = Begin
 		for _, mode := range modes(s.Options) {
-			t.Tx.Read = t.Tx.Read && !strings.HasPrefix(mode, "transaction_read_only") || mode == "transaction_read_only=on"
+			t.Utility.Tx.Read = t.Utility.Tx.Read && !strings.HasPrefix(mode, "transaction_read_only") || mode == "transaction_read_only=on"
 		}
 	case pg.TransactionStmtKind_TRANS_STMT_COMMIT:
-		t.Tx.Verb = Commit
+		t.Utility.Tx.Verb = Commit
 	case pg.TransactionStmtKind_TRANS_STMT_ROLLBACK:
-		t.Tx.Verb = Rollback
+		t.Utility.Tx.Verb = Rollback
 	case pg.TransactionStmtKind_TRANS_STMT_SAVEPOINT:
-		t.Tx.Verb = Savepoint
+		t.Utility.Tx.Verb = Savepoint
 	case pg.TransactionStmtKind_TRANS_STMT_RELEASE:
-		t.Tx.Verb = Release
+		t.Utility.Tx.Verb = Release
 	case pg.TransactionStmtKind_TRANS_STMT_ROLLBACK_TO:
-		t.Tx.Verb = RollbackTo
+		t.Utility.Tx.Verb = RollbackTo
 	default:
 		if s.Kind == pg.TransactionStmtKind_TRANS_STMT_PREPARE {
-			t.Tx.Verb = PrepareTransaction
+			t.Utility.Tx.Verb = PrepareTransaction
 		}
 		a.reject(&Error{
 			Code: codeNotSupported, Message: "PREPARE TRANSACTION, COMMIT PREPARED and ROLLBACK PREPARED are not supported",
@@ -153,35 +154,35 @@ func modes(options []*pg.Node) (list []string) {
 func (a *analysis) set(s *pg.VariableSetStmt) {
 	t := a.t
 	t.Kind = Set
-	t.Set = SetStmt{Name: settingName(s.Name), Local: s.IsLocal}
+	t.Utility.Set = SetStmt{Name: settingName(s.Name), Local: s.IsLocal}
 	switch s.Kind {
 	case pg.VariableSetKind_VAR_SET_VALUE:
-		t.Set.Verb = SetValue
-		t.Set.Values = settingValues(s.Args)
-		if len(s.Args) == 1 && len(t.Set.Values) == 1 {
-			t.Set.Value = t.Set.Values[0]
+		t.Utility.Set.Verb = SetValue
+		t.Utility.Set.Values = settingValues(s.Args)
+		if len(s.Args) == 1 && len(t.Utility.Set.Values) == 1 {
+			t.Utility.Set.Value = t.Utility.Set.Values[0]
 		}
-		if e := SkipsTriggers(t.Set.Name, t.Set.Value); e != nil {
+		if e := SkipsTriggers(t.Utility.Set.Name, t.Utility.Set.Value); e != nil {
 			a.reject(e)
 		}
 	case pg.VariableSetKind_VAR_SET_DEFAULT, pg.VariableSetKind_VAR_RESET:
-		t.Set.Verb = SetDefault
+		t.Utility.Set.Verb = SetDefault
 	case pg.VariableSetKind_VAR_RESET_ALL:
-		t.Set.Verb = SetResetAll
+		t.Utility.Set.Verb = SetResetAll
 	case pg.VariableSetKind_VAR_SET_MULTI:
-		t.Set.Verb = SetTransaction
+		t.Utility.Set.Verb = SetTransaction
 		switch s.Name {
 		case "TRANSACTION":
 		case "SESSION CHARACTERISTICS":
-			t.Set.Verb = SetCharacteristic
+			t.Utility.Set.Verb = SetCharacteristic
 		default:
-			t.Set.Value = s.Args[0].GetAConst().GetSval().GetSval()
+			t.Utility.Set.Value = s.Args[0].GetAConst().GetSval().GetSval()
 			return
 		}
-		t.Set.Values = modes(s.Args)
-		for _, mode := range t.Set.Values {
+		t.Utility.Set.Values = modes(s.Args)
+		for _, mode := range t.Utility.Set.Values {
 			if strings.HasPrefix(mode, "transaction_read_only") {
-				t.Tx.Read = mode == "transaction_read_only=on"
+				t.Utility.Tx.Read = mode == "transaction_read_only=on"
 			}
 		}
 	default:
@@ -238,13 +239,13 @@ func (a *analysis) declare(s *pg.DeclareCursorStmt) {
 	const withHold = 0x0020 // CURSOR_OPT_HOLD of parsenodes.h
 	a.top = s.Query.GetSelectStmt()
 	a.rows(s.Query)
-	a.t.Returns = false
+	a.t.Traits.Returns = false
 	a.later("a cursor")
-	a.t.Declare, a.t.Hold = s.Portalname, s.Options&withHold != 0
-	if len(a.t.Lends) > 0 {
+	a.t.State.Cursor, a.t.State.WithHold = s.Portalname, s.Options&withHold != 0
+	if len(a.t.Effects.Lends) > 0 {
 		a.refuse(&Error{Code: codeNotSupported, Message: "a function that takes numbers from a sequence cannot be called by a cursor: it would run later", Hint: "Call it in a SELECT of its own."})
 	}
-	if a.t.Block = !a.t.Hold; a.t.Hold {
+	if a.t.Traits.Block = !a.t.State.WithHold; a.t.State.WithHold {
 		a.primary("a cursor WITH HOLD stays open")
 	}
 	if a.cursorFinishes(s.Query) {
@@ -259,38 +260,38 @@ func (a *analysis) declare(s *pg.DeclareCursorStmt) {
 // cursorFinishes reports whether a Finish puts the rows of a cursor over several shards together, on the shard that has the cursor.
 func (a *analysis) cursorFinishes(query *pg.Node) bool {
 	t := a.t
-	locks := contains(query, func(n *pg.Node) bool { return n.GetLockingClause() != nil }) // when a row is fetched
+	locks := sqltree.Contains(query, func(n *pg.Node) bool { return n.GetLockingClause() != nil }) // when a row is fetched
 	switch {
-	case t.finish != nil || !t.Combine || t.Write || t.Kind != Scatter && (t.Kind != Keyed || len(t.keys) == 1 && !t.keys[0].many()):
+	case t.across.finish != nil || !t.Routing.Combine || t.Traits.Write || t.Kind != Scatter && (t.Kind != Keyed || len(t.Routing.keys) == 1 && !t.Routing.keys[0].many()):
 	case a.union != nil:
 		a.gather()
 	case a.last != nil:
-		t.finish, _ = a.newFinisher().rows()
+		t.across.finish, _ = a.newFinisher().rows()
 	}
-	if t.finish == nil || t.Write || locks {
-		t.finish = nil
+	if t.across.finish == nil || t.Traits.Write || locks {
+		t.across.finish = nil
 		return false
 	}
 	lx := sqltext.Lexer{SQL: a.sql, StdStrings: a.env.StdStrings}
 	for tok := lx.Next(); tok != sqltext.TokEnd && (tok != sqltext.TokWord || !strings.EqualFold(a.sql[lx.Start:lx.Pos], "for")); tok = lx.Next() {
 	}
-	t.Prepare.Body = sqltext.Trim(a.sql, lx.Pos, a.end())
+	t.Utility.Prepare.Body = sqltext.Trim(a.sql, lx.Pos, a.end())
 	return true
 }
 
 // prepare takes PREPARE name (types) AS body apart by its text.
 func (a *analysis) prepare(s *pg.PrepareStmt) {
 	t := a.t
-	t.Kind, t.Prepare.Name = Prepare, s.Name
+	t.Kind, t.Utility.Prepare.Name = Prepare, s.Name
 	lx := sqltext.Lexer{SQL: a.sql, StdStrings: true}
 	lx.Next() // PREPARE
 	lx.Next()
-	t.Prepare.NameSpan = Span{Start: lx.Start, End: lx.Pos}
+	t.Utility.Prepare.NameSpan = Span{Start: lx.Start, End: lx.Pos}
 	if len(s.Argtypes) > 0 {
-		t.Prepare.Types = a.typeList(&lx)
+		t.Utility.Prepare.Types = a.typeList(&lx)
 	}
 	lx.Next() // AS
-	t.Prepare.Body = sqltext.Trim(a.sql, lx.Pos, a.end())
+	t.Utility.Prepare.Body = sqltext.Trim(a.sql, lx.Pos, a.end())
 }
 
 // typeList reads the declared types of PREPARE, as they are written.
@@ -319,22 +320,22 @@ func (a *statementText) typeList(lx *sqltext.Lexer) (types []string) {
 
 func (a *analysis) execute(s *pg.ExecuteStmt) {
 	t := a.t
-	t.Kind, t.Returns, t.Write = Execute, true, true
-	t.Prepare.Name = s.Name
+	t.Kind, t.Traits.Returns, t.Traits.Write = Execute, true, true
+	t.Utility.Prepare.Name = s.Name
 	lx := sqltext.Lexer{SQL: a.sql, StdStrings: true}
 	lx.Next() // EXECUTE
 	lx.Next()
-	t.Prepare.NameSpan = Span{Start: lx.Start, End: lx.Pos}
-	t.arguments = s.Params
+	t.Utility.Prepare.NameSpan = Span{Start: lx.Start, End: lx.Pos}
+	t.Utility.arguments = s.Params
 	for _, n := range s.Params {
 		arg := argument(n)
 		if c := n.GetAConst(); c != nil {
 			arg.At = utf8.RuneCountInString(a.sql[:c.Location]) + 1
 		}
-		t.Prepare.Arguments = append(t.Prepare.Arguments, arg)
+		t.Utility.Prepare.Arguments = append(t.Utility.Prepare.Arguments, arg)
 		a.expression(n, &scope{level: &level{top: true}})
 	}
-	if len(a.sharded) > 0 || len(a.copies) > 0 || len(t.Lends) > 0 || t.Tells || t.Refers || t.Single { // any shard evaluates them
+	if len(a.sharded) > 0 || len(a.copies) > 0 || len(t.Effects.Lends) > 0 || t.Effects.Reports || t.Effects.Refers || t.Traits.Single { // any shard evaluates them
 		a.refuse(&Error{
 			Code: codeNotSupported, Message: "a function in an argument of EXECUTE reads or writes rows of a certain shard",
 			Hint: "Call the function first, and give EXECUTE its result.",

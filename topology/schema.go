@@ -188,6 +188,9 @@ type Table struct {
 	Problem     string // why its rows cannot be placed; then Kind is Sharded and KeyType is KeyNone. "": there is no problem
 }
 
+// ColumnIndex returns the position of a column in Columns, -1 if the table has none of this name.
+func (t *Table) ColumnIndex(name string) int { return columnIndex(t.Columns, name) }
+
 // KeyColumn returns the name of the shard key, "" if there is none.
 func (t *Table) KeyColumn() string {
 	if t.Key < 0 {

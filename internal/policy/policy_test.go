@@ -76,6 +76,9 @@ const policy = `
 	topology/inspect topology/gossip proxy/tracing                      < proxy/session
 	wire topology router proxy/backend shard/globalindex shard/fence    < proxy/dispatch
 	proxy/cluster proxy/session topology/inspect shard/mark             < proxy/dispatch
+	wire topology router proxy/backend shard/globalindex shard/fence    < proxy/define
+	proxy/session proxy/dispatch shard/mark                             < proxy/define
+	proxy/define                                                        < proxy
 	wire wire/pgoutput topology topology/inspect                        < changes
 	router proxy/backend shard/fence proxy/transaction proxy/cluster    < changes
 	shard/mark changes/slots wire/replication errgroup                  < changes
@@ -405,6 +408,7 @@ func TestPolicyRefuses(t *testing.T) {
 		{"proxy/transaction", "shardproxy/proxy/session", false, false},
 		{"proxy/session", "shardproxy/proxy/dispatch", false, false},
 		{"proxy/dispatch", "shardproxy/proxy", false, false},
+		{"proxy/dispatch", "shardproxy/proxy/define", false, false},
 		{"proxy", "github.com/pelletier/go-toml/v2/unstable", false, false},
 		{"internal/config", "github.com/pelletier/go-toml/v2/unstable", false, true},
 		{"proxy", "shardproxy/internal/config", false, false},

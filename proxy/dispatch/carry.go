@@ -22,7 +22,7 @@ func (s *Writer) carry(ctx context.Context, w *Finishing, host *topology.Table, 
 	if len(guests) == 0 {
 		return nil
 	}
-	if err := s.several.onBegun("SET LOCAL " + fence.MoveSetting + " = 'copy'"); err != nil {
+	if err := s.several.OnBegun("SET LOCAL " + fence.MoveSetting + " = 'copy'"); err != nil {
 		return err
 	}
 	for _, f := range sources {
@@ -37,7 +37,7 @@ func (s *Writer) carry(ctx context.Context, w *Finishing, host *topology.Table, 
 			}
 		}
 	}
-	return s.several.onBegun("SET LOCAL " + fence.MoveSetting + " = ''")
+	return s.several.OnBegun("SET LOCAL " + fence.MoveSetting + " = ''")
 }
 
 // carryFrom does the work of carry between two shards. params are for the statements of guests. The result is the number of rows of the first table.

@@ -117,7 +117,7 @@ func (s *Writer) cascade(ctx context.Context, w *Finishing, r *router.Rekey, sou
 	}
 	tag, err := s.several.scatter(ctx, updates, true, false)
 	if err == nil {
-		err = s.several.onBegun("SET LOCAL " + fence.MoveSetting + " = 'copy'")
+		err = s.several.OnBegun("SET LOCAL " + fence.MoveSetting + " = 'copy'")
 	}
 	for i := 0; i < len(sources) && err == nil; i++ {
 		err = s.sendOff(w, sources[i].lane, lanes, leave[i], followers)
@@ -128,7 +128,7 @@ func (s *Writer) cascade(ctx context.Context, w *Finishing, r *router.Rekey, sou
 		}
 		return "", err
 	}
-	return tag, s.several.onBegun("SET LOCAL " + fence.MoveSetting + " = ''")
+	return tag, s.several.OnBegun("SET LOCAL " + fence.MoveSetting + " = ''")
 }
 
 // passFences fills in the lanes of some shards, and has their fences let rows pass that the shard does not own. A write of no row shows first that the map of the
@@ -146,7 +146,7 @@ func (s *Writer) passFences(ctx context.Context, table *topology.Table, lanes ma
 			return err
 		}
 	}
-	return s.several.onBegun("SET LOCAL " + fence.MoveSetting + " = 'keys'")
+	return s.several.OnBegun("SET LOCAL " + fence.MoveSetting + " = 'keys'")
 }
 
 // sendOff brings the rows with some new keys from one shard to the shards of these keys.

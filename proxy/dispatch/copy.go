@@ -23,7 +23,7 @@ const binarySignature = 19
 
 // Run runs COPY. Data of a sharded table comes from, or goes to, all its shards.
 func (s *Copier) Run(ctx context.Context, t *router.Template, sql string) error {
-	c := t.Copy
+	c := t.Utility.Copy
 	s.Stmt.Tables = t.Tables
 	s.Stmt.Args.Keys.Reset()
 	if err := s.Planner.HeldTables(t); err != nil {
@@ -36,16 +36,16 @@ func (s *Copier) Run(ctx context.Context, t *router.Template, sql string) error 
 		}
 		return s.several.RunPlanOn(ctx, s.Parameters.Bound, t, sql)
 	case c.Table != nil && c.Table.Kind == topology.Temporary && len(c.Draws) == 0:
-		if t.Numbered {
+		if t.State.TemporaryNumbers {
 			s.sequences.Last = LastOfTemporary
 		}
 		return s.several.RunPlanOn(ctx, s.Backends.AnyShard(), t, sql)
 	case c.Query.End > 0:
 		return s.copyQuery(ctx, c, strings.Clone(sql))
-	case !c.From && t.Single:
-		return s.several.RunOn(ctx, session.SequenceHome, sql, t.Write)
+	case !c.From && t.Traits.Single:
+		return s.several.RunOn(ctx, session.SequenceHome, sql, t.Traits.Write)
 	case !c.From && (c.Table == nil || c.Table.Kind != topology.Sharded):
-		return s.several.RunOn(ctx, s.Backends.AnyShard(), sql, t.Write)
+		return s.several.RunOn(ctx, s.Backends.AnyShard(), sql, t.Traits.Write)
 	case !c.From:
 		if err := s.Planner.HeldKeys(); err != nil {
 			return err
@@ -56,13 +56,13 @@ func (s *Copier) Run(ctx context.Context, t *router.Template, sql string) error 
 		if err := s.Quota.BeginScatter(ctx, t, s.Stmt.Shards); err != nil {
 			return err
 		}
-		parts, err := s.several.parts(t, slices.Clone(s.Planner.EveryShard()), sql, nil)
+		parts, err := s.several.Fragments(t, slices.Clone(s.Planner.EveryShard()), sql, nil)
 		if err != nil {
 			return err
 		}
 		return s.copyOut(ctx, c, parts)
 	case c.Nowhere: // no row can be stored, and any shard gives PostgreSQL's error for that
-		return s.several.RunOn(ctx, s.Backends.AnyShard(), sql, t.Write)
+		return s.several.RunOn(ctx, s.Backends.AnyShard(), sql, t.Traits.Write)
 	case c.Table.Kind == topology.Sharded && c.Key < 0 && !c.PlacesNull:
 		return wire.Errorf(wire.CodeNotNullViolation, "COPY into \"%s\" does not give its shard key \"%s\"", c.Table.Name, c.Table.KeyColumn()).
 			WithHint("Add the column to the column list and to the data.")

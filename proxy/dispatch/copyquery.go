@@ -23,9 +23,9 @@ func (s *Copier) copyQuery(ctx context.Context, c *router.CopyStmt, sql string) 
 		return err
 	}
 	switch {
-	case t.Kind == router.Reject && t.Reason != nil:
-		return t.Reason
-	case t.Write:
+	case t.Kind == router.Reject && t.Refusal.Reason != nil:
+		return t.Refusal.Reason
+	case t.Traits.Write:
 		return wire.Errorf(wire.CodeFeatureNotSupported, "COPY of a query that writes or locks on several shards is not supported").
 			WithHint("Run the query by itself.")
 	}
@@ -42,8 +42,8 @@ func (s *Copier) copyQuery(ctx context.Context, c *router.CopyStmt, sql string) 
 				WithHint("SET client_encoding = 'UTF8'.")
 		}
 		return s.finisher.Run(ctx, &Finishing{T: t, Shards: shards, SQL: text, copied: around})
-	case !t.Combine:
-		return t.Reason
+	case !t.Routing.Combine:
+		return t.Refusal.Reason
 	}
 	if err := s.CheckEpochs(shards); err != nil {
 		return err
@@ -51,7 +51,7 @@ func (s *Copier) copyQuery(ctx context.Context, c *router.CopyStmt, sql string) 
 	if err := s.Quota.BeginScatter(ctx, t, shards); err != nil {
 		return err
 	}
-	parts, err := s.several.parts(t, shards, text, nil)
+	parts, err := s.several.Fragments(t, shards, text, nil)
 	if err != nil {
 		return err
 	}

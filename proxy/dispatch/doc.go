@@ -2,8 +2,7 @@
 //
 //	Writer, Copier, Explainer   writes in several steps; COPY; EXPLAIN (SHARDPROXY)
 //	Finisher                    reads with an order or a last step over the rows of all shards
-//	Several                     one text on one shard or several. It is made of three layers:
-//	  definer                     has all shards define the same tables, fences and global indexes
+//	Several                     one text on one shard or several. It is made of two layers:
 //	  settler                     writes the entries and keys of which the shards have told
 //	  sender                      sends each shard its part, and takes the answers
 //	Sequences                   numbers of sequences

@@ -98,6 +98,17 @@ func (s *settler) settle(ctx context.Context, failed error, given int64, reword 
 	return nil
 }
 
+// Settling calls run, which has all backends of the transaction report rows, and settles the reports. reword is as for settle.
+func (s *settler) Settling(ctx context.Context, run func() error, reword func(*wire.Error)) error {
+	s.Stmt.Tells = true
+	for _, l := range s.Lanes {
+		if l.Begun {
+			s.Backends.ListenFor(l)
+		}
+	}
+	return s.settle(ctx, run(), s.Client.Given(), reword)
+}
+
 // isTelling reports whether a shard has more to tell.
 func (s *settler) isTelling() bool {
 	return slices.ContainsFunc(s.Lanes, func(l *session.Lane) bool { return l.Tells })

@@ -22,15 +22,6 @@ import (
 // errandsMax is how many errands may lead to each other. PostgreSQL stops such a circle where its stack is full.
 const errandsMax = 1000
 
-// followTriggers changes the functions of triggers that the statement has made.
-func (s *settler) followTriggers(ctx context.Context) error {
-	blocks := router.Changed(s.Stmt.Snap.Schema, s.Tx.Own.Schema, s.Parameters.Env)
-	if len(blocks) == 0 {
-		return nil
-	}
-	return s.Control.ChangeOwn(ctx, blocks)
-}
-
 // takeErrands takes the errands, and what new rows have met, out of what a lane has told: list[from:].
 func (s *settler) takeErrands(list []globalindex.EntryChange, from int, l *session.Lane) []globalindex.EntryChange {
 	var errands []session.Errand
@@ -135,8 +126,8 @@ func (s *Writer) errand(ctx context.Context, told []byte) error {
 		return wire.Errorf("22004", "query string argument of EXECUTE is null")
 	}
 	t, err := s.Cluster.Router.Template(s.Stmt.Snap, s.Parameters.Env, sql, new(router.Scratch))
-	if err == nil && len(t.Errands) > 0 {
-		if err = s.Planner.ChangeFunctions(ctx, t.Errands); err == nil && s.Tx.Own == nil {
+	if err == nil && len(t.Refusal.Triggers) > 0 {
+		if err = s.Planner.ChangeFunctions(ctx, t.Refusal.Triggers); err == nil && s.Tx.Own == nil {
 			s.Stmt.Snap = s.Stmt.Snap.WithSchema(s.Cluster.Snapshot().Schema)
 		}
 	}
@@ -145,18 +136,18 @@ func (s *Writer) errand(ctx context.Context, told []byte) error {
 		return err
 	case s.Stmt.Owner != "" && !s.Stmt.Assumed && router.DependsOnRole(s.CurrentSchema(), s.Parameters.Env, sql):
 		return errNotOwner(s.Stmt.Owner, "that work may depend on the role")
-	case t.Schema || t.Kind == router.AllBare || t.Kind >= router.Copy && t.Kind != router.Notify:
+	case t.Traits.Schema || t.Kind == router.AllBare || t.Kind >= router.Copy && t.Kind != router.Notify:
 		return wire.Errorf(wire.CodeFeatureNotSupported, "a trigger can run only SELECT, INSERT, UPDATE, DELETE, MERGE and NOTIFY on other shards")
 	}
 	s.BeginStatement(t)
-	if t.Draws != nil {
-		if sql, _, err = s.sequences.Fill(ctx, t.Draws, sql); err != nil {
+	if t.Refusal.Draws != nil {
+		if sql, _, err = s.sequences.Fill(ctx, t.Refusal.Draws, sql); err != nil {
 			return err
 		}
 	}
 	bound := &session.BoundPortal{Statement: &backend.Statement{SQL: sql}}
-	earlier := slices.DeleteFunc(slices.Clone(s.Stmt.Gives), func(d topology.Drawn) bool { return slices.Contains(t.Gives, d) })
-	s.Stmt.Tables, s.Stmt.Gives = t.Tables, slices.Concat(t.Gives, earlier)
+	earlier := slices.DeleteFunc(slices.Clone(s.Stmt.Gives), func(d topology.Drawn) bool { return slices.Contains(t.Effects.Gives, d) })
+	s.Stmt.Tables, s.Stmt.Gives = t.Tables, slices.Concat(t.Effects.Gives, earlier)
 	if bound.Message, err = wire.ParseBind(append([]byte{0, 0}, session.BindNothing...)); err != nil {
 		return err
 	}

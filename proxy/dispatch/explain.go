@@ -19,11 +19,11 @@ const ExplainColumn = "QUERY PLAN"
 // Run answers EXPLAIN (SHARDPROXY): where the statement would run, and why.
 func (s *Explainer) Run(t *router.Template) error {
 	// The explained text is planned by itself, so that scratch has its literals and not those of EXPLAIN.
-	inner, err := s.Cluster.Router.Template(s.Stmt.Snap, s.Parameters.Env, t.Text, &s.Planner.Scratch)
+	inner, err := s.Cluster.Router.Template(s.Stmt.Snap, s.Parameters.Env, t.Utility.Explain.Text, &s.Planner.Scratch)
 	if err != nil {
 		return err
 	}
-	lines := s.Explanation(inner, t.Text)
+	lines := s.Explanation(inner, t.Utility.Explain.Text)
 	rows := make([][]string, len(lines))
 	for i, l := range lines {
 		rows[i] = []string{l}
@@ -57,12 +57,12 @@ func (s *Explainer) judge(t *router.Template, sql string) (Verdict, []topology.S
 	var shards []topology.ShardID
 	var err error
 	switch {
-	case t.Kind == router.Reject, t.Kind == router.Syntax && t.Reason != nil:
-		return refusedFor(session.Refusal(t.Reason)), nil
-	case t.Unbound != "" && s.Parameters.Bound == session.Unbound:
+	case t.Kind == router.Reject, t.Kind == router.Syntax && t.Refusal.Reason != nil:
+		return refusedFor(session.Refusal(t.Refusal.Reason)), nil
+	case t.Refusal.Unbound != "" && s.Parameters.Bound == session.Unbound:
 		return refusedFor(ErrUnbound(t)), nil
-	case len(t.Unknown) > 0:
-		return Verdict{planRefused, "not known: " + strings.Join(t.Unknown, ", "), "Create it through a proxy, or look at the search_path."}, nil
+	case len(t.Refusal.Unknown) > 0:
+		return Verdict{planRefused, "not known: " + strings.Join(t.Refusal.Unknown, ", "), "Create it through a proxy, or look at the search_path."}, nil
 	case t.Kind == router.Script:
 		return Verdict{Plan: planEvery}, s.Planner.EveryShard()
 	case t.Kind == router.Copy:
@@ -71,13 +71,13 @@ func (s *Explainer) judge(t *router.Template, sql string) (Verdict, []topology.S
 		shards, err = s.Planner.Destination(t, sql)
 	}
 	all := t.Kind == router.All || t.Kind == router.AllBare
-	open := session.LooksUp(err) || err != nil && len(t.KeyParams()) > 0 // the shards are known when it runs
+	open := session.LooksUp(err) || err != nil && len(t.Routing.KeyParams()) > 0 // the shards are known when it runs
 	v := Verdict{Plan: planScattered}
 	switch {
 	case (t.Kind == router.Any || t.Kind >= router.Tx) && s.Parameters.Bound == session.Unbound:
 		v.Plan = planAny
 		return v, shards
-	case open && t.Several == nil, err == nil && len(shards) == 1 && !t.MovesRows(1):
+	case open && t.Routing.Several == nil, err == nil && len(shards) == 1 && !t.MovesRows(1):
 		v.Plan = planOne
 		return v, shards
 	case err != nil && !open:
@@ -89,8 +89,8 @@ func (s *Explainer) judge(t *router.Template, sql string) (Verdict, []topology.S
 	case all:
 		v.Plan = planEvery
 		return v, shards
-	case !t.Combine && t.Reason != nil:
-		return refusedFor(session.Refusal(t.Reason)), shards
+	case !t.Routing.Combine && t.Refusal.Reason != nil:
+		return refusedFor(session.Refusal(t.Refusal.Reason)), shards
 	case t.Merges():
 		v.Plan = planMerged
 	case t.Finishes() && t.Gathers():
@@ -98,8 +98,8 @@ func (s *Explainer) judge(t *router.Template, sql string) (Verdict, []topology.S
 	case t.Finishes():
 		v.Plan = planFinished
 	}
-	if t.Several != nil {
-		v.Why, v.Hint = t.Several.Message, t.Several.Hint
+	if t.Routing.Several != nil {
+		v.Why, v.Hint = t.Routing.Several.Message, t.Routing.Several.Hint
 	} else if t.MovesRows(1) {
 		v.Why, v.Hint = "rows may get a key of another shard", "Leave the shard key as it is."
 	}
@@ -114,12 +114,12 @@ func (s *Explainer) judgeCopy(t *router.Template) Verdict {
 	switch {
 	case s.Parameters.Bound != session.Unbound:
 		return Verdict{Plan: planOne}
-	case t.Copy.Table != nil && t.Copy.Table.Kind == topology.Sharded:
-		if e := s.Quota.ShardLimitError(t, s.Planner.EveryShard()); e != nil && !t.Copy.From {
+	case t.Utility.Copy.Table != nil && t.Utility.Copy.Table.Kind == topology.Sharded:
+		if e := s.Quota.ShardLimitError(t, s.Planner.EveryShard()); e != nil && !t.Utility.Copy.From {
 			return refusedFor(e)
 		}
 		return Verdict{Plan: planScattered, Why: "it copies rows of all keys"}
-	case t.Copy.From:
+	case t.Utility.Copy.From:
 		return Verdict{Plan: planEvery}
 	}
 	return Verdict{Plan: planAny}
@@ -128,16 +128,16 @@ func (s *Explainer) judgeCopy(t *router.Template) Verdict {
 // withNumbers plans a statement that draws numbers from sequences as if the numbers were parameters, and one that reads the system catalogs as the
 // shards get it. It returns the new text, too.
 func (s *Explainer) withNumbers(t *router.Template, sql string) (*router.Template, string) {
-	if t.Looks != nil {
-		text, _ := t.Looks.Fill(sql)
+	if t.Refusal.Looks != nil {
+		text, _ := t.Refusal.Looks.Fill(sql)
 		if filled, err := s.Cluster.Router.Template(s.Stmt.Snap, s.Parameters.Env, text, &s.Planner.Scratch); err == nil {
 			t, sql = filled, text
 		}
 	}
-	if t.Draws == nil {
+	if t.Refusal.Draws == nil {
 		return t, sql
 	}
-	text, _ := t.Draws.Fill(sql, func(i int) string { return "$" + strconv.Itoa(t.Params+i+1) })
+	text, _ := t.Refusal.Draws.Fill(sql, func(i int) string { return "$" + strconv.Itoa(t.Params+i+1) })
 	if filled, err := s.Cluster.Router.Template(s.Stmt.Snap, s.Parameters.Env, text, &s.Planner.Scratch); err == nil {
 		return filled, text
 	}
@@ -155,21 +155,21 @@ func (s *Explainer) Explanation(t *router.Template, sql string) []string {
 	}
 	switch {
 	case t.Kind == router.Reject:
-		lines = append(lines, refusedLines(t.Reason)...)
-	case t.Unbound != "" && s.Parameters.Bound == session.Unbound:
+		lines = append(lines, refusedLines(t.Refusal.Reason)...)
+	case t.Refusal.Unbound != "" && s.Parameters.Bound == session.Unbound:
 		lines = append(lines, "Refused: "+v.Why, "Hint: "+v.Hint)
-	case len(t.Unknown) > 0:
-		lines = append(lines, "Shards: known once the schema has been read again", "Unknown: "+strings.Join(t.Unknown, ", "))
+	case len(t.Refusal.Unknown) > 0:
+		lines = append(lines, "Shards: known once the schema has been read again", "Unknown: "+strings.Join(t.Refusal.Unknown, ", "))
 	default:
 		lines = append(lines, s.placeLines(t, sql, given)...)
 	}
-	lines = append(lines, "Writes: "+map[bool]string{false: "no", true: "yes"}[t.Write])
+	lines = append(lines, "Writes: "+map[bool]string{false: "no", true: "yes"}[t.Traits.Write])
 	switch {
 	case !cluster.HasReplicas(s.Stmt.Snap):
-	case t.Replica:
+	case t.Traits.Replica:
 		lines = append(lines, "Replicas: yes, by shardproxy.read")
-	case t.Returns && t.Primary != "":
-		lines = append(lines, "Replicas: no, "+t.Primary)
+	case t.Traits.Returns && t.Traits.Primary != "":
+		lines = append(lines, "Replicas: no, "+t.Traits.Primary)
 	}
 	var tables []string
 	for _, table := range t.Tables {
@@ -202,27 +202,27 @@ func refusedLines(reason *router.Error) []string {
 // placeLines says on which shards the statement runs, which text they get, and how their answers are put together. given is the number of the
 // client's own parameters: those behind them stand for numbers from sequences.
 func (s *Explainer) placeLines(t *router.Template, sql string, given int) []string {
-	params := slices.DeleteFunc(t.KeyParams(), func(n int) bool { return n > given })
+	params := slices.DeleteFunc(t.Routing.KeyParams(), func(n int) bool { return n > given })
 	shards, err := s.Planner.Destination(t, sql)
 	var refused *router.Error
 	switch {
-	case err != nil && errors.As(err, &refused) && refused == t.Reason:
+	case err != nil && errors.As(err, &refused) && refused == t.Refusal.Reason:
 		return append([]string{"Shards: several"}, refusedLines(refused)...)
-	case err != nil && len(t.Indexes()) > 0 && (session.LooksUp(err) || len(t.KeyParams()) > 0):
-		line := "Shards: " + foundBy(t.Indexes())
-		if t.Meets() {
+	case err != nil && len(t.Routing.Indexes()) > 0 && (session.LooksUp(err) || len(t.Routing.KeyParams()) > 0):
+		line := "Shards: " + foundBy(t.Routing.Indexes())
+		if t.Routing.Meets() {
 			line += "; a row that meets none goes to the shard of its key"
 		}
 		return []string{line}
 	case err != nil && len(params) > 0:
 		return []string{"Shards: depends on " + parameterList(params)}
-	case session.LooksUp(err), err != nil && len(t.KeyParams()) > 0:
+	case session.LooksUp(err), err != nil && len(t.Routing.KeyParams()) > 0:
 		return []string{"Shards: depends on a number from a sequence"}
 	case err != nil:
 		return []string{"Shards: known when it runs", "Reason: " + err.Error()}
-	case t.Kind == router.Any && t.Temporary && s.Holder() != nil:
+	case t.Kind == router.Any && t.Traits.Temporary && s.Holder() != nil:
 		return []string{"Shards: " + s.ShardName(s.Holder().Shard) + ", which has the session's temporary tables"}
-	case t.Kind == router.Any && !t.First && s.Parameters.Bound == session.Unbound:
+	case t.Kind == router.Any && !t.Traits.First && s.Parameters.Bound == session.Unbound:
 		return []string{"Shards: any one"}
 	}
 	names := make([]string, len(shards))
@@ -232,24 +232,24 @@ func (s *Explainer) placeLines(t *router.Template, sql string, given int) []stri
 	lines := []string{"Shards: " + ListOf(names)}
 	all := t.Kind == router.All || t.Kind == router.AllBare
 	switch {
-	case t.Kind == router.Syntax && t.Reason != nil:
-		return append(lines, refusedLines(t.Reason)...)
+	case t.Kind == router.Syntax && t.Refusal.Reason != nil:
+		return append(lines, refusedLines(t.Refusal.Reason)...)
 	case len(shards) == 1 && !t.MovesRows(1):
 		return lines
-	case !all && !t.Combine && t.Reason != nil:
-		return append(lines, refusedLines(t.Reason)...)
+	case !all && !t.Routing.Combine && t.Refusal.Reason != nil:
+		return append(lines, refusedLines(t.Refusal.Reason)...)
 	case t.Kind == router.Insert:
 		lines = append(lines, s.pieceLines(t)...)
 	}
-	if t.Computed != nil {
+	if t.DDL != nil && t.DDL.Computed != nil {
 		lines = append(lines, "Merge: the rows are collected once, and stored on every shard")
-		for _, step := range t.Computed {
+		for _, step := range t.DDL.Computed {
 			lines = append(lines, "SQL: "+step.SQL)
 		}
 		return lines
 	}
-	if f := t.Filling; f != nil {
-		return append(lines, "Merge: the table is made without rows, and then filled", "SQL: "+f.Create, "Then: "+f.Insert)
+	if d := t.DDL; d != nil && d.Filling != nil {
+		return append(lines, "Merge: the table is made without rows, and then filled", "SQL: "+d.Filling.Create, "Then: "+d.Filling.Insert)
 	}
 	if t.Feeds() {
 		return append(lines, s.feedLines(t, sql)...)
@@ -393,9 +393,9 @@ func mergeOf(t *router.Template, all bool) string {
 		return "the first shard runs it, the others are given the rows that it wrote there"
 	case all:
 		return "the answer of the first shard, with which the others must agree"
-	case t.Kind == router.Insert && t.Returns:
+	case t.Kind == router.Insert && t.Traits.Returns:
 		return "rows in the order of the statement"
-	case t.Returns:
+	case t.Traits.Returns:
 		return "rows of one shard after those of another"
 	}
 	return "counts are added up"

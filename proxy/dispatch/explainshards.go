@@ -25,7 +25,7 @@ type shardPlan struct {
 // With ANALYZE the shards run their parts of the statement one after another.
 func (s *Several) explainShards(ctx context.Context, t *router.Template, shards []topology.ShardID, sql string, bind *session.BoundPortal) error {
 	shards = slices.Clone(shards)
-	if err := s.claimAll(ctx, t, shards, t.Write || s.Tx.Open); err != nil {
+	if err := s.claimAll(ctx, t, shards, t.Traits.Write || s.Tx.Open); err != nil {
 		return err
 	}
 	parts := make([]Part, len(shards))
@@ -34,7 +34,7 @@ func (s *Several) explainShards(ctx context.Context, t *router.Template, shards 
 		if bind != nil {
 			parts[i].statement, parts[i].bind = bind.Statement, bind.Message.Rest
 		}
-		if t.Write {
+		if t.Traits.Write {
 			var err error
 			if parts[i], err = s.Owned(t, parts[i]); err != nil {
 				return err
@@ -44,7 +44,7 @@ func (s *Several) explainShards(ctx context.Context, t *router.Template, shards 
 	var plans []shardPlan
 	run := func() (string, error) {
 		for _, p := range parts {
-			lines, err := s.explainOn(ctx, p, t.Write)
+			lines, err := s.explainOn(ctx, p, t.Traits.Write)
 			if err != nil {
 				return "", err
 			}
@@ -53,7 +53,7 @@ func (s *Several) explainShards(ctx context.Context, t *router.Template, shards 
 		return "", nil
 	}
 	var err error
-	if t.Write {
+	if t.Traits.Write {
 		_, err = s.atomically(ctx, run)
 	} else {
 		_, err = run()
@@ -62,12 +62,12 @@ func (s *Several) explainShards(ctx context.Context, t *router.Template, shards 
 		return err
 	}
 	lines := appendPlans(plans)
-	if t.Plans == router.PlanJSON {
+	if t.Utility.Explain.Plans == router.PlanJSON {
 		if lines, err = appendPlansJSON(plans); err != nil {
 			return wire.Errorf(wire.CodeInternalError, "the plan of a shard cannot be read: %v", err)
 		}
 	}
-	s.sendPlan(t.Plans, lines)
+	s.sendPlan(t.Utility.Explain.Plans, lines)
 	return nil
 }
 

@@ -17,10 +17,10 @@ import (
 	"shardproxy/wire"
 )
 
-// explainTimed answers EXPLAIN ANALYZE of a statement that no shard can run as it is written (router.Template.Timed). The statement runs as if the client had
+// explainTimed answers EXPLAIN ANALYZE of a statement that no shard can run as it is written (router.ExplainStmt.Timed). The statement runs as if the client had
 // sent it alone. The plan has one node with its rows and its time, and the lines of EXPLAIN (SHARDPROXY).
 func (s *Writer) explainTimed(ctx context.Context, outer *router.Template, shards []topology.ShardID, sql string, bind *session.BoundPortal) error {
-	sql = strings.Repeat(" ", utf8.RuneCountInString(sql[:outer.Timed])) + sql[outer.Timed:] // errors keep their positions
+	sql = strings.Repeat(" ", utf8.RuneCountInString(sql[:outer.Utility.Explain.Timed])) + sql[outer.Utility.Explain.Timed:] // errors keep their positions
 	t, err := s.Cluster.Router.Template(s.Stmt.Snap, s.Parameters.Env, sql, &s.Planner.Scratch)
 	if err != nil {
 		return err
@@ -45,11 +45,11 @@ func (s *Writer) explainTimed(ctx context.Context, outer *router.Template, shard
 		return err
 	}
 	steps := (&Explainer{s.Core, s.finisher}).Explanation(t, sql)
-	if outer.Plans == router.PlanJSON {
+	if outer.Utility.Explain.Plans == router.PlanJSON {
 		node := map[string]any{"Node Type": "Shardproxy", "Actual Total Time": ms, "Actual Rows": rows, "Actual Loops": 1, "Steps": steps}
 		text, err := json.MarshalIndent([]map[string]any{{"Plan": node, "Execution Time": ms}}, "", "  ")
 		if err == nil {
-			s.several.sendPlan(outer.Plans, []string{string(text)})
+			s.several.sendPlan(outer.Utility.Explain.Plans, []string{string(text)})
 		}
 		return err
 	}
@@ -57,7 +57,7 @@ func (s *Writer) explainTimed(ctx context.Context, outer *router.Template, shard
 	for _, step := range steps {
 		lines = append(lines, "  "+step)
 	}
-	s.several.sendPlan(outer.Plans, append(lines, fmt.Sprintf("Execution Time: %.3f ms", ms)))
+	s.several.sendPlan(outer.Utility.Explain.Plans, append(lines, fmt.Sprintf("Execution Time: %.3f ms", ms)))
 	return nil
 }
 

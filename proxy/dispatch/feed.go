@@ -63,7 +63,7 @@ func (s *Writer) feedingOf(ctx context.Context, t *router.Template, sql string, 
 	if err := s.Planner.HeldKeys(); err != nil { // the rows may have any key
 		return nil, nil, err
 	}
-	query, err := s.finisher.boundQuery(w.f.Query, bound, bound.Message.Types)
+	query, err := Rebind(w.f.Query.SQL, &bound.Message, w.f.Query.Params, bound.Message.Types)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -90,7 +90,7 @@ func (s *Writer) feed(ctx context.Context, w *feeding, shards []topology.ShardID
 		return "", err
 	}
 	w.types, w.head = l.Params, l.Described
-	query, err := s.finisher.boundQuery(w.f.Query, w.bound, w.types)
+	query, err := Rebind(w.f.Query.SQL, &w.bound.Message, w.f.Query.Params, w.types)
 	if err != nil {
 		return "", err
 	}
@@ -227,7 +227,7 @@ func (s *Writer) allot(ctx context.Context, w *feeding) ([]*allotted, error) {
 		return nil, err
 	}
 	var placed []topology.ShardID
-	if s.Stmt.Entries.ByRow && w.rows.Rows > 1 && len(w.t.Conflicts) > 0 {
+	if s.Stmt.Entries.ByRow && w.rows.Rows > 1 && len(w.t.Effects.Conflicts) > 0 {
 		if placed, err = s.placeFed(ctx, w, &row, keys); err != nil {
 			return nil, err
 		}
@@ -344,7 +344,7 @@ func (s *Writer) put(ctx context.Context, w *feeding, list []*allotted) (string,
 			return "", s.several.abandon(lanes[i:], s.several.onShard(l.Shard, err))
 		}
 	}
-	if w.heads && w.t.Returns {
+	if w.heads && w.t.Traits.Returns {
 		s.Client.Write(w.head)
 	}
 	if w.f.Copies() {
@@ -354,7 +354,7 @@ func (s *Writer) put(ctx context.Context, w *feeding, list []*allotted) (string,
 		}
 		return tag, s.several.checkAgreement(lanes[0], lanes[0].Tag, lanes[1:])
 	}
-	if !w.t.Returns || !w.f.Each {
+	if !w.t.Traits.Returns || !w.f.Each {
 		return s.several.gather(lanes)
 	}
 	owner := make([]*session.Lane, w.rows.Rows)

@@ -19,8 +19,8 @@ func (s *Finisher) Run(ctx context.Context, w *Finishing) error {
 	if w.f.Gathers() { // the inputs may have other shard keys than the statement
 		s.Stmt.Args.Keys = router.Keys{}
 	}
-	if w.T.Declare != "" {
-		w.declare = w.SQL[:w.T.Prepare.Body.Start]
+	if w.T.State.Cursor != "" {
+		w.declare = w.SQL[:w.T.Utility.Prepare.Body.Start]
 	}
 	if err := s.Planner.LookedUp(ctx, func() error { return s.placeInputs(w) }); err != nil {
 		return err

@@ -21,7 +21,7 @@ func (s *Finisher) describeFinish(w *Finishing) error {
 		original = w.Bound.Statement
 	}
 	if w.declare != "" {
-		original = &backend.Statement{SQL: InPlace(w.SQL, w.T.Prepare.Body), Types: original.Types}
+		original = &backend.Statement{SQL: InPlace(w.SQL, w.T.Utility.Prepare.Body), Types: original.Types}
 	}
 	kept := w.f.Described(original.Types)
 	if w.known = kept != nil && !s.Parameters.Foreign && s.Answers.MatchesDescription(original, kept.Answer); w.known {

@@ -26,7 +26,7 @@ type Finishing struct {
 	Limit   uint32               // row limit of this Execute, 0 for none
 	into    *session.PulledRows  // receives the rows instead of the client; nil: the client gets them
 	copied  *copied              // set for COPY (sql) TO STDOUT
-	nested  bool                 // it is part of another statement: see Writer.writeOwn
+	nested  bool                 // it is part of another statement: see Writer.RunNested
 	told    bool                 // the client has the RowDescription already
 	declare string               // text in front of the query: DECLARE … CURSOR FOR
 
@@ -134,7 +134,7 @@ func (w *Finishing) mergeFormats() ([]byte, error) {
 // statementOf makes a statement for SQL of the proxy's own. It is interned, so that backends keep it prepared, if keep
 // is set and the client's statement is interned too.
 func (s *Finisher) statementOf(w *Finishing, sql string, types []byte, keep bool) *backend.Statement {
-	if keep && w.Bound != nil && w.Bound.Statement.Name != "" && !w.T.Temporary {
+	if keep && w.Bound != nil && w.Bound.Statement.Name != "" && !w.T.Traits.Temporary {
 		return s.Cluster.Statements.Intern(sql, types, s.Stmt.Snap.Schema.Version, s.Parameters.Reading)
 	}
 	return &backend.Statement{SQL: sql, Types: types}
@@ -167,10 +167,10 @@ func (s *Finisher) placeInputs(w *Finishing) error {
 		w.inputs[i] = session.PulledRows{Shards: shards, Gives: in.Gives, Bounds: &w.bounds}
 		all = append(all, shards...)
 	}
-	if w.T.First {
+	if w.T.Traits.First {
 		all = append(all, session.SequenceHome)
 	}
-	if w.T.Temporary {
+	if w.T.Traits.Temporary {
 		all = append(all, s.Backends.AnyShard())
 	}
 	slices.Sort(all)

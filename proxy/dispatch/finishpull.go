@@ -73,7 +73,7 @@ func (s *Finisher) pull(ctx context.Context, w *Finishing) error {
 
 // pullsOnce reports whether the statement only reads, and sends one query to each shard but the first.
 func (w *Finishing) pullsOnce() bool {
-	return len(w.f.Inputs) == 1 && w.into == nil && w.over == nil && !w.T.Write
+	return len(w.f.Inputs) == 1 && w.into == nil && w.over == nil && !w.T.Traits.Write
 }
 
 // pullFrom gives a lane the queries for its rows of all inputs. The last query is still to be sent.

@@ -16,7 +16,7 @@ const keysSavepoint = "shardproxy_keys"
 
 // mayTrustKeys reports whether a statement that would tell its keys can first run without that.
 func (s *settler) mayTrustKeys(t *router.Template) bool {
-	return t.Refers && s.MayTrust(t) && !s.isTelling()
+	return t.Effects.Refers && s.MayTrust(t) && !s.isTelling()
 }
 
 // RunRecalled runs a statement with Statement.Recalled. If its shard was the wrong one, the statement is planned again.

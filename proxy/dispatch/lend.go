@@ -23,7 +23,7 @@ func (s *settler) lend(ctx context.Context, l *session.Lane, t *router.Template)
 		s.Stmt.Guessed, s.Stmt.Lent = true, nil
 		return nil
 	}
-	for _, of := range t.Lends {
+	for _, of := range t.Effects.Lends {
 		if !slices.ContainsFunc(s.Stmt.Lent, func(lent *session.LentNumbers) bool { return lent.Of.Sequence == of.Sequence }) {
 			s.Stmt.Lent = append(s.Stmt.Lent, &session.LentNumbers{Of: of, Need: max(int(of.Usual.Load()), 1)})
 		}
@@ -57,7 +57,7 @@ func (s *settler) lend(ctx context.Context, l *session.Lane, t *router.Template)
 // lending runs a statement that is part of the client's, and whose functions draw numbers.
 func (s *settler) lending(ctx context.Context, t *router.Template, parts []Part) (string, error) {
 	if len(parts) > 1 {
-		return "", wire.Errorf(wire.CodeFeatureNotSupported, "a function that takes numbers from sequence %s would run on several shards", t.Lends[0].Sequence).
+		return "", wire.Errorf(wire.CodeFeatureNotSupported, "a function that takes numbers from sequence %s would run on several shards", t.Effects.Lends[0].Sequence).
 			WithHint("Give the function the shard key.")
 	}
 	l, err := s.Backends.Lane(ctx, parts[0].Shard)
@@ -73,12 +73,12 @@ func (s *settler) lending(ctx context.Context, t *router.Template, parts []Part)
 func (s *settler) withNumbersLent(ctx context.Context, l *session.Lane, t *router.Template, parts []Part, first bool) (string, error) {
 	s.BeforeNumbers(l, t)
 	if !s.Stmt.Borrows {
-		return s.scatter(ctx, parts, t.Write, first)
+		return s.scatter(ctx, parts, t.Traits.Write, first)
 	}
 	if err := s.lend(ctx, l, t); err != nil {
 		return "", err
 	}
-	tag, err := s.scatter(ctx, parts, t.Write, first)
+	tag, err := s.scatter(ctx, parts, t.Traits.Write, first)
 	if err == nil {
 		err = s.takeBack(l, t)
 	}
@@ -125,7 +125,7 @@ func (s *settler) guessedRight(t *router.Template) (bool, error) {
 	if s.sequences.current = before; err != nil {
 		return false, err
 	}
-	for _, of := range t.Lends {
+	for _, of := range t.Effects.Lends {
 		if number, ok := taken[of.Sequence]; ok && of.Key && s.Stmt.Snap.Owner(topology.HashInt(number)) != session.SequenceHome {
 			return false, nil
 		}

@@ -12,12 +12,12 @@ import (
 )
 
 // A statement may call sequence functions more than once, or not at all, for instance within CASE. It then runs on the first shard as it is
-// written (router.Template.Numbers). Afterwards the session asks that backend for currval and lastval: the next statement may use another one.
+// written (router.Effects.Numbers). Afterwards the session asks that backend for currval and lastval: the next statement may use another one.
 
 // BeforeNumbers makes the first shard's backend forget the numbers that it drew for other sessions. It must come before
 // the Parse of an unnamed statement, since it may itself use the unnamed statement.
 func (s *settler) BeforeNumbers(l *session.Lane, t *router.Template) {
-	if len(t.Numbers) == 0 || l.Shard != session.SequenceHome {
+	if len(t.Effects.Numbers) == 0 || l.Shard != session.SequenceHome {
 		return
 	}
 	l.Writes(router.Keys{})
@@ -31,10 +31,10 @@ func (s *settler) BeforeNumbers(l *session.Lane, t *router.Template) {
 // LearnNumbers asks the backend which numbers a statement has drawn, and notes them for the session.
 func (s *settler) LearnNumbers(t *router.Template) error {
 	i := slices.IndexFunc(s.Lanes, func(l *session.Lane) bool { return l.Shard == session.SequenceHome })
-	if len(t.Numbers) == 0 || i < 0 {
+	if len(t.Effects.Numbers) == 0 || i < 0 {
 		return nil
 	}
-	names := t.Numbers
+	names := t.Effects.Numbers
 	if slices.Contains(names, "") {
 		names = s.allSequences()
 	}

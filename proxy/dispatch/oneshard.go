@@ -32,10 +32,10 @@ func (s *Several) RunPlanOn(ctx context.Context, shard topology.ShardID, t *rout
 	if l.Begun {
 		s.Backends.AskIdentity(l, t)
 	}
-	if len(t.Numbers) > 0 {
+	if len(t.Effects.Numbers) > 0 {
 		s.BeforeNumbers(l, t)
 	}
-	return s.query(l, sql, t.Write && !t.Private)
+	return s.query(l, sql, t.Traits.Write && !t.Traits.Private)
 }
 
 // query sends a lane a simple Query of the client, and passes the answer on.

@@ -12,7 +12,7 @@ func (s *sender) checkPrivileges(l *session.Lane, w *Finishing) error {
 	const explain = "EXPLAIN "
 	st := &backend.Statement{SQL: explain + w.SQL}
 	if w.declare != "" {
-		st.SQL = explain + InPlace(w.SQL, w.T.Prepare.Body)
+		st.SQL = explain + InPlace(w.SQL, w.T.Utility.Prepare.Body)
 	}
 	if w.Bound != nil {
 		st.Types = w.Bound.Statement.Types

@@ -12,7 +12,7 @@ import (
 	"shardproxy/wire"
 )
 
-// A write of reference tables that every shard runs keeps the copies equal only if all shards read the same rows (router.Template.Reads).
+// A write of reference tables that every shard runs keeps the copies equal only if all shards read the same rows (router.Routing.Reads).
 //
 //	READ COMMITTED                    the tables are locked against writers
 //	the same, without that privilege  their digests must be equal on all shards, before the write and behind it
@@ -20,7 +20,7 @@ import (
 
 // onAllAlike is onAll for a write that may read tables.
 func (s *settler) onAllAlike(ctx context.Context, t *router.Template, parts []Part) (string, error) {
-	return s.readingAlike(ctx, t.Reads, shardsOf(parts), func() (string, error) { return s.onAll(ctx, parts, nil) })
+	return s.readingAlike(ctx, t.Routing.Reads, shardsOf(parts), func() (string, error) { return s.OnAll(ctx, parts, nil) })
 }
 
 // readingAlike calls write, which runs a statement on the shards and returns its command tag.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"slices"
-	"strconv"
 
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/session"
@@ -43,7 +42,7 @@ var replayRights = &backend.Statement{
 // mayReplay reports whether to replay a statement. A replay needs more rights than the statement, and exact texts of values. Where it is only for
 // the rows that the statement reads, all shards can run the statement instead.
 func (s *Writer) mayReplay(ctx context.Context, w *Finishing, r *router.Replay) (bool, error) {
-	if len(w.T.Reads) == 0 {
+	if len(w.T.Routing.Reads) == 0 {
 		return true, nil
 	}
 	if s.Parameters.Foreign { // the client's encoding may lack characters of the rows
@@ -123,57 +122,7 @@ func (s *Writer) writeOthers(ctx context.Context, w *Finishing, before string, w
 	if err != nil {
 		return err
 	}
-	var lanes []*session.Lane
-	for _, shard := range shards {
-		p.Shard = shard
-		if w.T.Guards() {
-			if err := s.setCopying(ctx, shard, "on"); err != nil {
-				return s.several.abandon(lanes, err)
-			}
-		}
-		if before != "" {
-			l, err := s.Backends.Lane(ctx, shard)
-			if err != nil {
-				return s.several.abandon(lanes, err)
-			}
-			l.Execute(before)
-		}
-		l, err := s.several.dispatch(ctx, p, true, false, false)
-		if err != nil {
-			return s.several.abandon(lanes, err)
-		}
-		lanes = append(lanes, l)
-	}
-	for i, l := range lanes {
-		err := s.Answers.Receive(l)
-		l.KeepTag, l.Restore = false, nil
-		if err == nil {
-			if _, n, _ := wire.SplitTag(l.Tag); n != int64(count) {
-				err = wire.Errorf("XX001", "shards differ: %s rows written on %s, %s on %s",
-					strconv.Itoa(count), s.ShardName(w.First.Shard), strconv.FormatInt(n, 10), s.ShardName(l.Shard)).
-					WithHint("Nothing was changed. Compare the table on both shards.")
-			}
-		}
-		if err != nil {
-			return s.several.abandon(lanes[i+1:], s.several.onShard(l.Shard, err))
-		}
-		if w.T.Guards() {
-			if err := s.setCopying(ctx, l.Shard, "off"); err != nil {
-				return s.several.abandon(lanes[i+1:], err)
-			}
-		}
-	}
-	return nil
-}
-
-// setCopying sets topology.CopyingSetting on a shard, to "on" or "off". While it is on, triggers do not fire again for
-// rows that are the result of the triggers on the first shard.
-func (s *Writer) setCopying(ctx context.Context, shard topology.ShardID, value string) error {
-	l, err := s.Backends.Lane(ctx, shard)
-	if err == nil {
-		l.Execute("SELECT pg_catalog.set_config('" + topology.CopyingSetting + "', '" + value + "', true)")
-	}
-	return err
+	return s.several.WriteCopies(ctx, CopyWrite{From: w.First.Shard, Before: before, Quiet: w.T.Guards(), Rows: count}, p, shards)
 }
 
 // returnRows sends the client the rows without the columns behind the first ones: columns says how many it gets.

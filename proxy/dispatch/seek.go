@@ -156,6 +156,6 @@ func (s *Writer) moveMet(ctx context.Context, w *Finishing, move router.Numbered
 		return AsProtocol(err)
 	}
 	message.Types = p.statement.Types
-	_, err = s.writeOwn(ctx, &session.BoundPortal{Message: message, Statement: p.statement})
+	_, err = s.RunNested(ctx, &session.BoundPortal{Message: message, Statement: p.statement})
 	return err
 }

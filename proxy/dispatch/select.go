@@ -4,27 +4,11 @@ import (
 	"context"
 	"slices"
 
-	"shardproxy/proxy/backend"
 	"shardproxy/proxy/session"
 	"shardproxy/router"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
-
-// boundQuery binds a query that is part of a statement. Its parameters are some of those in of. types are the types of
-// all parameters of the statement.
-func (s *Finisher) boundQuery(q *router.Query, of *session.BoundPortal, types []byte) (*session.BoundPortal, error) {
-	body, err := of.Message.With([]byte{0, 0}, q.Params, nil, []byte{0, 0}) // no names, and rows as text
-	if err != nil {
-		return nil, AsProtocol(err)
-	}
-	b := &session.BoundPortal{Statement: &backend.Statement{SQL: q.SQL, Types: session.Portable(subset(types, q.Params))}}
-	if b.Message, err = wire.ParseBind(body); err != nil {
-		return nil, AsProtocol(err)
-	}
-	b.Message.Types = b.Statement.Types
-	return b, nil
-}
 
 // planOwn plans SQL of the proxy's own, and finds its shards.
 func (s *Finisher) planOwn(ctx context.Context, sql string, params *wire.Bind) (*router.Query, []topology.ShardID, error) {
@@ -48,8 +32,8 @@ func (s *Finisher) planOwn(ctx context.Context, sql string, params *wire.Bind) (
 // shardsOfQuery gives the shards for a query that is part of a statement.
 func (s *Finisher) shardsOfQuery(q *router.Query, params *wire.Bind) ([]topology.ShardID, error) {
 	switch t := q.Template; {
-	case t.Reason != nil && (t.Kind == router.Reject || t.Kind == router.Syntax):
-		return nil, t.Reason
+	case t.Refusal.Reason != nil && (t.Kind == router.Reject || t.Kind == router.Syntax):
+		return nil, t.Refusal.Reason
 	case t.Kind == router.Keyed, t.Kind == router.Insert:
 		args := router.Args{SQL: q.SQL, Literals: q.Literals, Params: params, Foreign: s.Parameters.Foreign, IgnoresHold: s.IgnoresHold, Entries: &s.Stmt.Entries}
 		shards, refused := t.Route(s.Stmt.Snap, &args, nil)
@@ -62,7 +46,7 @@ func (s *Finisher) shardsOfQuery(q *router.Query, params *wire.Bind) ([]topology
 	case t.Kind == router.All:
 		shards, err := s.Planner.AllShards()
 		return slices.Clone(shards), err
-	case t.First:
+	case t.Traits.First:
 		return []topology.ShardID{0}, nil
 	}
 	return []topology.ShardID{s.Backends.AnyShard()}, nil
@@ -88,7 +72,7 @@ func (s *Finisher) selectRows(ctx context.Context, q *router.Query, bound *sessi
 
 // pullResult collects the rows of a query from its shards, one shard after another.
 func (s *Finisher) pullResult(ctx context.Context, w *Finishing, q *router.Query) error {
-	parts, err := s.several.parts(q.Template, w.Shards, q.SQL, w.Bound)
+	parts, err := s.several.Fragments(q.Template, w.Shards, q.SQL, w.Bound)
 	if err != nil {
 		return err
 	}
@@ -98,7 +82,7 @@ func (s *Finisher) pullResult(ctx context.Context, w *Finishing, q *router.Query
 			return err
 		}
 		w.lanes = append(w.lanes, l)
-		if q.Template.Write && !q.Template.Private {
+		if q.Template.Traits.Write && !q.Template.Traits.Private {
 			l.Writes(router.Keys{})
 		}
 		s.several.BeforeNumbers(l, q.Template)

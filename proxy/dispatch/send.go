@@ -44,14 +44,33 @@ func (s *sender) admit(ctx context.Context, t *router.Template, shards []topolog
 	return nil
 }
 
-// enterAll brings all backends of the session into its transaction.
-func (s *sender) enterAll() error {
+// EnterAll brings all backends of the session into its transaction.
+func (s *sender) EnterAll() error {
 	for _, l := range slices.Clone(s.Lanes) {
 		if err := s.Backends.Enter(l); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// OnBegun runs SQL of the proxy's own on all backends of the transaction, at the same time and in one round trip.
+func (s *sender) OnBegun(statements ...string) error {
+	if len(statements) == 0 {
+		return nil
+	}
+	s.SendBegun(strings.Join(statements, ";"))
+	return s.Answers.ReceiveAll()
+}
+
+// SendBegun is OnBegun without waiting for the answers.
+func (s *sender) SendBegun(sql string) {
+	for _, l := range s.Lanes {
+		if l.Begun {
+			l.Query(sql, session.QueryHidden)
+			_ = l.Conn.Flush() // so that all shards work at the same time; receive reports a failure
+		}
+	}
 }
 
 // dispatch sends a part to its shard without waiting for the answer. rows says that the client gets the rows, first
@@ -196,10 +215,10 @@ func (s *sender) abandon(lanes []*session.Lane, err error) error {
 	return session.ErrSent
 }
 
-// onAll runs a write on every shard, and gives an error unless all have the same command tag. It waits for the first
+// OnAll runs a write on every shard, and gives an error unless all have the same command tag. It waits for the first
 // shard before it sends the others their part: the locks there put concurrent writers of a reference table in the same
 // order on all shards. While the others work, it calls meanwhile, if that is not nil.
-func (s *sender) onAll(ctx context.Context, parts []Part, meanwhile func(context.Context) error) (string, error) {
+func (s *sender) OnAll(ctx context.Context, parts []Part, meanwhile func(context.Context) error) (string, error) {
 	first, err := s.dispatch(ctx, parts[0], true, !s.Extended, true)
 	if err != nil {
 		return "", err
@@ -263,7 +282,7 @@ func ListOf(names []string) string {
 }
 
 // inTurn runs the parts one after another: each shard must have its locks before the next one is asked
-// (router.Template.LocksInTurn), or the order of rows depends on it (router.Template.InTurn). first says that the
+// (router.Template.LocksInTurn), or the order of rows depends on it (router.Routing.InTurn). first says that the
 // client still needs the RowDescription.
 func (s *sender) inTurn(ctx context.Context, parts []Part, first bool) (string, error) {
 	var sum tagSum
@@ -320,6 +339,43 @@ type Part struct {
 	statement *backend.Statement
 	bind      []byte // the Rest of the Bind message
 	heads     bool   // see BoundPortal
+}
+
+// OwnPart returns the Part for SQL of the proxy's own. bind is the rest of its Bind message, behind the names.
+func OwnPart(sql string, bind []byte) Part {
+	return Part{statement: &backend.Statement{SQL: sql}, bind: bind, Restore: noPosition}
+}
+
+// Rebind binds SQL of the proxy's own with some parameters of the client's statement. params are their numbers, from 0; types are those of all parameters
+// of the statement.
+func Rebind(sql string, client *wire.Bind, params []int, types []byte) (*session.BoundPortal, error) {
+	body, err := client.With([]byte{0, 0}, params, nil, []byte{0, 0}) // no names, and rows as text
+	if err != nil {
+		return nil, AsProtocol(err)
+	}
+	b := &session.BoundPortal{Statement: &backend.Statement{SQL: sql, Types: session.Portable(subset(types, params))}}
+	if b.Message, err = wire.ParseBind(body); err != nil {
+		return nil, AsProtocol(err)
+	}
+	b.Message.Types = b.Statement.Types
+	return b, nil
+}
+
+// Pull runs a query of the proxy's own that has no parameters, and adds its rows to rows.
+func (s *sender) Pull(l *session.Lane, query *backend.Statement, rows *session.PulledRows) error {
+	if err := s.sendOwn(l, Part{statement: query, bind: session.BindNothing, Restore: noPosition}, rows); err != nil {
+		return err
+	}
+	return s.drainOwn(l)
+}
+
+// CheckRoundTrips returns an error if, with the settings of a lane, a value that is written as text may be read as another one.
+func (s *sender) CheckRoundTrips(l *session.Lane) error {
+	s.Answers.Ask(l, roundTripSettings, session.BindNothing)
+	if err := s.Answers.Receive(l); err != nil {
+		return err
+	}
+	return checkRoundTrips(l.Rows, nil)
 }
 
 // subset gives the types, 4 bytes each, of the parameters with these numbers (0-based); 0 if the client has declared

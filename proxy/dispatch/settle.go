@@ -42,7 +42,7 @@ func (s *settler) atomically(ctx context.Context, statement func() (string, erro
 	if err := s.Control.BeginImplicit(); err != nil {
 		return "", err
 	}
-	tag, err := "", s.enterAll()
+	tag, err := "", s.EnterAll()
 	if err == nil {
 		tag, err = s.marked(f)
 	}
@@ -70,10 +70,10 @@ func (s *settler) atomically(ctx context.Context, statement func() (string, erro
 	return tag, s.Control.Commit(ctx)
 }
 
-// parts gives what each shard is sent. For INSERT that is a text with the shard's own rows. Otherwise it is the
+// Fragments gives what each shard is sent. For INSERT that is a text with the shard's own rows. Otherwise it is the
 // client's text, but a shard with rows that another shard owns, as key ranges move, gets a condition that leaves them
 // out.
-func (s *settler) parts(t *router.Template, shards []topology.ShardID, sql string, bind *session.BoundPortal) ([]Part, error) {
+func (s *settler) Fragments(t *router.Template, shards []topology.ShardID, sql string, bind *session.BoundPortal) ([]Part, error) {
 	parts := make([]Part, 0, len(shards))
 	if t.Kind == router.Insert {
 		pieces, err := t.Split(s.Stmt.Snap, &s.Stmt.Args)
@@ -98,13 +98,13 @@ func (s *settler) parts(t *router.Template, shards []topology.ShardID, sql strin
 	}
 	for _, shard := range shards {
 		q := Part{Shard: shard, SQL: sql}
-		if t.Instead != "" {
-			q.SQL, q.Restore = t.Instead, func(e *wire.Error) { s.restoreKeys(e, t.Name) }
-		}
 		if bind != nil {
 			q.statement, q.bind, q.heads = bind.Statement, bind.Message.Rest, bind.Heads
-			if t.Instead != "" {
-				q.statement = &backend.Statement{SQL: t.Instead}
+		}
+		if d := t.DDL; d != nil && d.Instead != "" { // also the TRUNCATE of a trigger
+			q.SQL, q.Restore = d.Instead, func(e *wire.Error) { s.restoreKeys(e, d.Dropped) }
+			if bind != nil {
+				q.statement = &backend.Statement{SQL: d.Instead}
 			}
 		}
 		if len(shards) > 1 {

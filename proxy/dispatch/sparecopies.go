@@ -3,30 +3,13 @@ package dispatch
 import (
 	"context"
 	"slices"
-	"strings"
 
 	"shardproxy/proxy/session"
-	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
 )
 
 // While key ranges move, ON DELETE and ON UPDATE must not change the copies of rows that a shard has: the mover brings to them what has happened to their rows.
 // A trigger sees to that, as long as the setting shardproxy.copies is on.
-
-// guardCopies puts that trigger on the tables which the transaction has made to follow the rows of a reference table. Tables whose rows live with others get their fence.
-func (s *definer) guardCopies() error {
-	own := s.Tx.Own.Schema
-	if !own.Indexed {
-		return nil
-	}
-	changed := s.changedPart().Now.Tables
-	concerns := func(name topology.TableName) bool { return changed[name] != nil }
-	list := append(globalindex.SpareCopies(own, concerns), globalindex.FenceGuests(own, concerns)...)
-	if len(list) == 0 {
-		return nil
-	}
-	return s.onBegun(strings.Join(list, ";"))
-}
 
 // expectCascades prepares sparingCopies for a nested write of a reference table. The shards with copies may have no lane yet.
 func (s *settler) expectCascades(ctx context.Context, shards []topology.ShardID) error {

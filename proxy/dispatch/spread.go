@@ -47,7 +47,7 @@ func (s *Finisher) passRows(ctx context.Context, w *Finishing, q *router.Query) 
 	if err := s.several.claimAll(ctx, w.T, w.Shards, s.Tx.Open); err != nil {
 		return err
 	}
-	parts, err := s.several.parts(w.T, w.Shards, q.SQL, w.Bound)
+	parts, err := s.several.Fragments(w.T, w.Shards, q.SQL, w.Bound)
 	if err != nil {
 		return err
 	}

@@ -117,7 +117,7 @@ func (s *Writer) runStage(ctx context.Context, stage *router.Stage, query *sessi
 	if err != nil {
 		return "", err
 	}
-	if len(q.Template.Lends) > 0 {
+	if len(q.Template.Effects.Lends) > 0 {
 		return s.writeInto(ctx, query, into)
 	}
 	rows, _, err := s.finisher.selectRows(ctx, q, query, shards)
@@ -128,7 +128,7 @@ func (s *Writer) runStage(ctx context.Context, stage *router.Stage, query *sessi
 	return "SELECT " + strconv.Itoa(rows.Rows), nil
 }
 
-// writeInto is writeOwn for a write whose rows are collected in place of the client. The client gets its notices and its error.
+// writeInto is RunNested for a write whose rows are collected in place of the client. The client gets its notices and its error.
 func (s *Writer) writeInto(ctx context.Context, query *session.BoundPortal, into *session.PulledRows) (string, error) {
 	var pending []byte // the first part of a message
 	var full error
@@ -146,7 +146,7 @@ func (s *Writer) writeInto(ctx context.Context, query *session.BoundPortal, into
 			}
 		})
 	}
-	tag, err := s.writeOwn(ctx, query)
+	tag, err := s.RunNested(ctx, query)
 	s.Client.Keep = outer
 	if len(pending) > 0 && full == nil { // one row was too long
 		into.Bounds.Bytes = into.Bounds.BytesMax + 1

@@ -10,9 +10,9 @@ import (
 	"shardproxy/wire"
 )
 
-// writeOwn runs a nested statement: one that the proxy has made from the client's statement, or for a trigger. It runs within the
+// RunNested runs a nested statement: one that the proxy has made from the client's statement, or for a trigger. It runs within the
 // client's transaction, by the same method as if the client had sent it. The result is its command tag.
-func (s *Writer) writeOwn(ctx context.Context, bound *session.BoundPortal) (string, error) {
+func (s *Writer) RunNested(ctx context.Context, bound *session.BoundPortal) (string, error) {
 	q, shards, err := s.finisher.planOwn(ctx, bound.Statement.SQL, &bound.Message)
 	if err != nil {
 		return "", err
@@ -29,7 +29,7 @@ func (s *Writer) writeOwn(ctx context.Context, bound *session.BoundPortal) (stri
 	} else {
 		s.Stmt.Args.Keys = router.Keys{}
 	}
-	if t.Kind == router.All && t.Write {
+	if t.Kind == router.All && t.Traits.Write {
 		if err := s.several.expectCascades(ctx, shards); err != nil {
 			return "", err
 		}
@@ -49,7 +49,7 @@ func (s *Writer) writeNestedParts(ctx context.Context, w *Finishing) error {
 	switch {
 	case w.T.Kind == router.All:
 		w.tag, err = s.several.onAllAlike(ctx, w.T, parts)
-	case len(w.T.Lends) > 0:
+	case len(w.T.Effects.Lends) > 0:
 		w.tag, err = s.several.lending(ctx, w.T, parts)
 	default:
 		w.tag, err = s.several.writeParts(ctx, w.T, parts)
@@ -59,7 +59,7 @@ func (s *Writer) writeNestedParts(ctx context.Context, w *Finishing) error {
 
 // partsOf returns what each shard is sent for a statement. The errors of a nested statement lose their position, as the client does not have its text.
 func (s *Writer) partsOf(w *Finishing) ([]Part, error) {
-	parts, err := s.several.parts(w.T, w.Shards, w.SQL, w.Bound)
+	parts, err := s.several.Fragments(w.T, w.Shards, w.SQL, w.Bound)
 	if w.nested {
 		for i := range parts {
 			parts[i].Restore = noPosition
@@ -80,7 +80,7 @@ func (s *Writer) writeOver(ctx context.Context, w *Finishing) error {
 		return AsProtocol(err)
 	}
 	message.Types = st.Types
-	w.tag, err = s.writeOwn(ctx, &session.BoundPortal{Message: message, Statement: &backend.Statement{SQL: st.SQL, Types: st.Types}})
+	w.tag, err = s.RunNested(ctx, &session.BoundPortal{Message: message, Statement: &backend.Statement{SQL: st.SQL, Types: st.Types}})
 	w.lanes = slices.Clone(s.Lanes)
 	return err
 }

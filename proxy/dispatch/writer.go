@@ -33,57 +33,27 @@ func (s *Writer) Run(ctx context.Context, t *router.Template, shards []topology.
 		}
 		return s.several.Telling(ctx, t, p)
 	}
-	if t.Roles {
-		var err error
-		if shards, err = s.Planner.Servers(ctx, shards); err != nil {
-			return err
-		}
-	}
-	if t.Timed > 0 {
+	if t.Utility.Explain.Timed > 0 {
 		return s.explainTimed(ctx, t, slices.Clone(shards), sql, bind)
 	}
-	if t.Plans != 0 {
+	if t.Utility.Explain.Plans != 0 {
 		return s.several.explainShards(ctx, t, shards, sql, bind)
 	}
-	s.Stmt.Tables, s.Stmt.Alike = t.Tables, len(t.Reads) > 0
-	s.Stmt.Cascades = t.Kind == router.All && t.Write && !session.DefinesTables(t)
+	s.Stmt.Tables, s.Stmt.Alike = t.Tables, len(t.Routing.Reads) > 0
+	s.Stmt.Cascades = t.Kind == router.All && t.Traits.Write && !session.DefinesTables(t)
 	keys := s.Stmt.Args.Keys
-	if t.Write && !t.PlacesByRow(&s.Stmt.Entries) && !t.Seeks() { // the steps of the write may concern other keys than those in the client's text
+	if t.Traits.Write && !t.PlacesByRow(&s.Stmt.Entries) && !t.Seeks() { // the steps of the write may concern other keys than those in the client's text
 		s.Stmt.Args.Keys = router.Keys{}
-	}
-	if t.Places != nil {
-		return s.changePlace(ctx, t, slices.Clone(shards), strings.Clone(sql), bind)
-	}
-	if t.Settles != nil {
-		if restores, err := s.restoresRows(ctx, t.Settles[0]); err != nil {
-			return err
-		} else if restores {
-			return s.settleRestored(ctx, t, slices.Clone(shards), strings.Clone(sql), bind)
-		}
 	}
 	if run := s.methodOf(t, len(shards)); run != nil {
 		return run(ctx, &Finishing{T: t, Shards: slices.Clone(shards), SQL: strings.Clone(sql), Bound: bind})
 	}
-	if t.Extends != nil {
-		return s.addColumns(ctx, t, slices.Clone(shards), strings.Clone(sql), bind)
-	}
-	if t.Computed != nil {
-		return s.compute(ctx, t, slices.Clone(shards), strings.Clone(sql), bind)
-	}
-	if t.Filling != nil {
-		return s.createFilled(ctx, t, slices.Clone(shards), strings.Clone(sql), bind)
-	}
-	if t.Leaves != nil && s.Tx.Own == nil {
-		if err := s.holdLeaving(ctx, t.Leaves, shards); err != nil {
-			return err
-		}
-	}
 	s.Stmt.Args.Keys = keys
-	return s.several.RunParts(ctx, t, shards, func() ([]Part, error) { return s.several.parts(t, shards, sql, bind) })
+	return s.several.RunParts(ctx, t, shards, func() ([]Part, error) { return s.several.Fragments(t, shards, sql, bind) })
 }
 
 // methodOf returns the method that runs a statement on this many shards, or nil if each shard runs its part of the text. It is the only
-// dispatcher for statements that read or write rows: those of the client (Run), and those nested in a WITH or a trigger (writeOwn).
+// dispatcher for statements that read or write rows: those of the client (Run), and those nested in a WITH or a trigger (RunNested).
 func (s *Writer) methodOf(t *router.Template, shards int) func(context.Context, *Finishing) error {
 	switch {
 	case t.Staged():

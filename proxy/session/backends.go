@@ -257,7 +257,7 @@ func (s *Backends) AnyShard() topology.ShardID {
 // FirstOf returns the first of the shards that a statement runs on, which describes the statement. With temporary tables only the backend that has them
 // can do that, and with single tables the first shard.
 func (s *Backends) FirstOf(t *router.Template, shards []topology.ShardID) topology.ShardID {
-	if t.Temporary || t.Single {
+	if t.Traits.Temporary || t.Traits.Single {
 		return s.AnyShardFor(t)
 	}
 	return shards[0]
@@ -265,7 +265,7 @@ func (s *Backends) FirstOf(t *router.Template, shards []topology.ShardID) topolo
 
 // AnyShardFor is AnyShard for a shard that is to describe a statement. Some single tables exist on the first shard only.
 func (s *Backends) AnyShardFor(t *router.Template) topology.ShardID {
-	if t.Single && !t.Temporary && s.parameters.Bound == Unbound {
+	if t.Traits.Single && !t.Traits.Temporary && s.parameters.Bound == Unbound {
 		return SequenceHome
 	}
 	return s.AnyShard()

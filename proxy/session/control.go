@@ -29,9 +29,9 @@ type Control struct {
 
 // Run runs a transaction control statement.
 func (s *Control) Run(ctx context.Context, t *router.Template, sql string) error {
-	switch t.Tx.Verb {
+	switch t.Utility.Tx.Verb {
 	case router.Begin:
-		return s.begin(sql, t.Tx.Read)
+		return s.begin(sql, t.Utility.Tx.Read)
 	case router.Commit, router.Rollback:
 		return s.endBlock(ctx, t)
 	default:
@@ -152,13 +152,13 @@ func (s *Control) EndImplicit(ctx context.Context) error {
 
 // endBlock runs COMMIT and ROLLBACK, also with AND CHAIN.
 func (s *Control) endBlock(ctx context.Context, t *router.Template) error {
-	commit := t.Tx.Verb == router.Commit
-	if commit && !t.Tx.Chain { // COMMIT also commits the work of a pipeline, even if a later statement of it fails
+	commit := t.Utility.Tx.Verb == router.Commit
+	if commit && !t.Utility.Tx.Chain { // COMMIT also commits the work of a pipeline, even if a later statement of it fails
 		if err := s.KeepPipelineOpen(); err != nil {
 			return err
 		}
 	}
-	if t.Tx.Chain && (!s.Tx.Open || s.Tx.Implicit) {
+	if t.Utility.Tx.Chain && (!s.Tx.Open || s.Tx.Implicit) {
 		return wire.Errorf(wire.CodeNoActiveTransaction, "%s AND CHAIN can only be used in transaction blocks", verbName(commit))
 	}
 	if !s.Tx.Open || (s.Tx.Implicit && len(s.Lanes) == 0) {
@@ -186,7 +186,7 @@ func (s *Control) endBlock(ctx context.Context, t *router.Template) error {
 	if err != nil {
 		return err
 	}
-	if t.Tx.Chain {
+	if t.Utility.Tx.Chain {
 		s.Tx.Begin("BEGIN", s.parameters.Settings)
 		s.Tx.Chain(modes)
 	}
@@ -203,7 +203,7 @@ func verbName(commit bool) string {
 
 // savepoint runs SAVEPOINT, RELEASE and ROLLBACK TO on every backend of the transaction.
 func (s *Control) savepoint(ctx context.Context, t *router.Template, sql string) error {
-	verb := t.Tx.Verb
+	verb := t.Utility.Tx.Verb
 	if !s.Tx.Open || s.Tx.Implicit {
 		name := map[router.TxVerb]string{router.Savepoint: "SAVEPOINT", router.Release: "RELEASE SAVEPOINT", router.RollbackTo: "ROLLBACK TO SAVEPOINT"}[verb]
 		return wire.Errorf(wire.CodeNoActiveTransaction, "%s can only be used in transaction blocks", name)
@@ -214,8 +214,8 @@ func (s *Control) savepoint(ctx context.Context, t *router.Template, sql string)
 	if s.Tx.Doomed {
 		return ErrAborted().WithHint("A shard of this transaction was lost: ROLLBACK, and try again.")
 	}
-	if verb != router.Savepoint && !s.Tx.HasSavepoint(t.Tx.Name) {
-		return wire.Errorf("3B001", "savepoint \"%s\" does not exist", t.Tx.Name)
+	if verb != router.Savepoint && !s.Tx.HasSavepoint(t.Utility.Tx.Name) {
+		return wire.Errorf("3B001", "savepoint \"%s\" does not exist", t.Utility.Tx.Name)
 	}
 	if err := s.RunOnLanes(strings.Clone(sql)); err != nil {
 		return err
@@ -223,14 +223,14 @@ func (s *Control) savepoint(ctx context.Context, t *router.Template, sql string)
 	s.Rerun.Barred = true
 	switch verb {
 	case router.Savepoint:
-		s.Tx.Note(transaction.Logged{SQL: "SAVEPOINT " + topology.Identifier(t.Tx.Name), Savepoint: t.Tx.Name, Settings: s.parameters.Settings})
+		s.Tx.Note(transaction.Logged{SQL: "SAVEPOINT " + topology.Identifier(t.Utility.Tx.Name), Savepoint: t.Utility.Tx.Name, Settings: s.parameters.Settings})
 		s.Complete("SAVEPOINT")
 	case router.Release:
-		s.Tx.Release(t.Tx.Name)
+		s.Tx.Release(t.Utility.Tx.Name)
 		s.Complete("RELEASE")
 	case router.RollbackTo:
 		local := s.Tx.Local
-		mark := s.Tx.RollbackTo(t.Tx.Name)
+		mark := s.Tx.RollbackTo(t.Utility.Tx.Name)
 		s.forgetBehind(mark.Sequence)
 		for _, l := range s.Lanes {
 			l.Tells = false
@@ -351,6 +351,6 @@ func isOn(value string) bool {
 func (s *Control) NoteReadOnly(t *router.Template) {
 	settled := s.Tx.Has(func(e transaction.Logged) bool { return e.Savepoint != "" || e.Snapshots != nil })
 	prelude, _ := s.Tx.Prelude("")
-	s.Tx.OnlyReads = s.Routes.Replicated && s.Tx.Open && !s.Tx.Failed && t.Tx.Read && !settled &&
+	s.Tx.OnlyReads = s.Routes.Replicated && s.Tx.Open && !s.Tx.Failed && t.Utility.Tx.Read && !settled &&
 		!strings.Contains(strings.ToLower(prelude), "serializable")
 }

@@ -11,17 +11,17 @@ import (
 // NoteCursor notes the shard of a new cursor. A cursor WITH HOLD keeps its backend pinned until it is closed. head is
 // as for Transaction.declare.
 func (s *Control) NoteCursor(t *router.Template, shard topology.ShardID, head []byte) {
-	s.Tx.declare(t.Declare, shard, head)
-	i := slices.IndexFunc(s.Lanes, func(l *Lane) bool { return l.Shard == s.Tx.Cursors[t.Declare] })
-	if !t.Hold || s.Tx.held[t.Declare] || i < 0 {
+	s.Tx.declare(t.State.Cursor, shard, head)
+	i := slices.IndexFunc(s.Lanes, func(l *Lane) bool { return l.Shard == s.Tx.Cursors[t.State.Cursor] })
+	if !t.State.WithHold || s.Tx.held[t.State.Cursor] || i < 0 {
 		return
 	}
 	if s.Tx.held == nil {
 		s.Tx.held = make(map[string]bool)
 	}
-	s.Tx.held[t.Declare] = true
+	s.Tx.held[t.State.Cursor] = true
 	if !s.Tx.Open {
-		s.Tx.declared[t.Declare] = -1
+		s.Tx.declared[t.State.Cursor] = -1
 	}
 	s.Lanes[i].Keep(KeepsCursors)
 }

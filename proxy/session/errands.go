@@ -24,19 +24,19 @@ type Errand struct {
 func (s *Planner) changeTriggers(ctx context.Context, t *router.Template, sql string) (*router.Template, error) {
 	sql = strings.Clone(sql)
 	for range 3 { // somebody may replace them meanwhile
-		if err := s.ChangeFunctions(ctx, t.Errands); err != nil {
+		if err := s.ChangeFunctions(ctx, t.Refusal.Triggers); err != nil {
 			return nil, err
 		}
 		s.Stmt.Snap = s.AdoptLatestMap()
 		var err error
-		if t, err = s.Cluster.Router.Template(s.Stmt.Snap, s.parameters.Env, sql, &s.Scratch); err != nil || len(t.Errands) == 0 {
+		if t, err = s.Cluster.Router.Template(s.Stmt.Snap, s.parameters.Env, sql, &s.Scratch); err != nil || len(t.Refusal.Triggers) == 0 {
 			return t, err
 		}
 	}
 	return nil, wire.Errorf(wire.CodeObjectNotInPrerequisite, "the function of a trigger changes all the time").WithHint("Run the statement again.")
 }
 
-// ChangeFunctions runs blocks of router.Template.Errands on all shards.
+// ChangeFunctions runs blocks of router.Refusal.Triggers on all shards.
 func (s *Planner) ChangeFunctions(ctx context.Context, blocks []string) error {
 	if s.Tx.Own != nil { // others do not see these functions yet
 		return s.control.ChangeOwn(ctx, blocks)

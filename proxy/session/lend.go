@@ -27,7 +27,7 @@ type LentNumbers struct {
 
 // Borrows reports whether a statement needs numbers that its shard has to be lent.
 func (s *Conversation) Borrows(t *router.Template, shard topology.ShardID) bool {
-	return len(t.Lends) > 0 && (shard != SequenceHome || slices.ContainsFunc(t.Lends, func(l *router.Lend) bool { return l.Key }))
+	return len(t.Effects.Lends) > 0 && (shard != SequenceHome || slices.ContainsFunc(t.Effects.Lends, func(l *router.Lend) bool { return l.Key }))
 }
 
 // findNumbers finds the numbers that functions are to take as shard keys.

@@ -18,7 +18,7 @@ import (
 // snapshot, just as the write does. Statements that take none, such as LOCK and LISTEN, must not run after one, so
 // nothing is asked before them.
 func (s *Backends) AskIdentity(l *Lane, t *router.Template) {
-	if l.Node != nil || l.Wrote || !t.Write || t.Block || t.Pin || t.Kind != router.Keyed && t.Kind != router.Insert {
+	if l.Node != nil || l.Wrote || !t.Traits.Write || t.Traits.Block || t.State.Pin || t.Kind != router.Keyed && t.Kind != router.Insert {
 		return
 	}
 	if slices.ContainsFunc(s.Lanes, func(other *Lane) bool { return other.Begun && other.Wrote }) { // two phases: the record of the decision will tell

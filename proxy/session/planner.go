@@ -44,18 +44,18 @@ func (s *Planner) Template(ctx context.Context, sql string) (*router.Template, e
 		}
 		s.residue.Expect(t)
 	}
-	if err == nil && t.Config {
-		err = ownSettings(t.SetConfig)
+	if err == nil && t.State.CallsSetConfig() {
+		err = ownSettings(t.State.SetConfig)
 	}
-	if err == nil && (t.Kind != router.Tx || t.Tx.Verb != router.Rollback) {
+	if err == nil && (t.Kind != router.Tx || t.Utility.Tx.Verb != router.Rollback) {
 		err = s.Tx.takeUntold()
 	}
 	switch {
 	case err != nil, s.parameters.Bound != Unbound, s.Tx.Failed:
 		return t, err
-	case len(t.Unknown) > 0:
+	case len(t.Refusal.Unknown) > 0:
 		return s.planUnknown(ctx, t, sql)
-	case len(t.Errands) > 0:
+	case len(t.Refusal.Triggers) > 0:
 		return s.changeTriggers(ctx, t, sql)
 	}
 	return t, nil
@@ -87,9 +87,9 @@ func (s *Planner) Destination(t *router.Template, sql string) ([]topology.ShardI
 		return nil, err
 	}
 	if t.Kind == router.Cursor {
-		if shard, open := s.names.ShardOfCursor(t.Name); open && (s.Tx.Open || s.Tx.held[t.Name]) { // a cursor stays on its shard, even if its key has moved
-			if t.Write && s.Tx.heads[t.Name] != nil {
-				return nil, wire.Errorf(wire.CodeFeatureNotSupported, "cursor \"%s\" has rows of several shards, which cannot be written through it", t.Name).
+		if shard, open := s.names.ShardOfCursor(t.Utility.Name); open && (s.Tx.Open || s.Tx.held[t.Utility.Name]) { // a cursor stays on its shard, even if its key has moved
+			if t.Traits.Write && s.Tx.heads[t.Utility.Name] != nil {
+				return nil, wire.Errorf(wire.CodeFeatureNotSupported, "cursor \"%s\" has rows of several shards, which cannot be written through it", t.Utility.Name).
 					WithHint("Write them by their key.")
 			}
 			return append(s.Stmt.Shards[:0], shard), nil
@@ -98,11 +98,11 @@ func (s *Planner) Destination(t *router.Template, sql string) ([]topology.ShardI
 	if s.parameters.Bound != Unbound {
 		return append(s.Stmt.Shards[:0], s.parameters.Bound), s.parameters.heldBound()
 	}
-	if t.Block && !s.Tx.Open {
+	if t.Traits.Block && !s.Tx.Open {
 		return append(s.Stmt.Shards[:0], s.backends.AnyShard()), nil // outside of a transaction the statement is an error, which any shard words as PostgreSQL does
 	}
-	if _, open := s.Tx.Cursors[t.Declare]; open && t.Declare != "" {
-		return nil, wire.Errorf(wire.CodeDuplicateCursor, "cursor \"%s\" already exists", t.Declare)
+	if _, open := s.Tx.Cursors[t.State.Cursor]; open && t.State.Cursor != "" {
+		return nil, wire.Errorf(wire.CodeDuplicateCursor, "cursor \"%s\" already exists", t.State.Cursor)
 	}
 	switch t.Kind {
 	case router.Keyed, router.Insert:
@@ -114,24 +114,24 @@ func (s *Planner) Destination(t *router.Template, sql string) ([]topology.ShardI
 		return s.EveryShard(), s.HeldKeys()
 	case router.All, router.AllBare:
 		sharded := func(table *topology.Table) bool { return table.Kind == topology.Sharded } // a reference table has no keys
-		if t.Schema || t.Kind == router.AllBare || slices.ContainsFunc(t.Tables, sharded) {
+		if t.Traits.Schema || t.Kind == router.AllBare || slices.ContainsFunc(t.Tables, sharded) {
 			if err := s.HeldKeys(); err != nil {
 				return nil, err
 			}
 		}
 		shards, err := s.AllShards()
-		if err == nil && t.Database != "" {
+		if err == nil && t.DDL != nil && t.DDL.Database != "" {
 			err = s.checkDatabase(t, shards)
 		}
 		return shards, err
 	case router.Cursor:
-		if shard, ok := s.names.ShardOfCursor(t.Name); ok {
+		if shard, ok := s.names.ShardOfCursor(t.Utility.Name); ok {
 			return append(s.Stmt.Shards[:0], shard), nil
 		}
 	case router.Notify:
 		return append(s.Stmt.Shards[:0], 0), nil
 	case router.Any:
-		if t.First {
+		if t.Traits.First {
 			return append(s.Stmt.Shards[:0], 0), nil
 		}
 	}
@@ -154,10 +154,10 @@ func (s *Planner) FitsOneShard(t *router.Template, shards []topology.ShardID) bo
 	switch {
 	case len(shards) != 1 || s.Borrows(t, shards[0]) || t.PlacesByRow(&s.Stmt.Entries) || t.Seeks() && len(s.Stmt.Snap.Shards) > 1:
 		return false
-	case s.parameters.Bound != Unbound, t.Kind == router.Keyed && !t.Write:
+	case s.parameters.Bound != Unbound, t.Kind == router.Keyed && !t.Traits.Write:
 		return true
 	}
-	return !DefinesTables(t) && t.Filling == nil && t.Computed == nil && t.Instead == "" && !t.MovesRows(1) && (t.Kind == router.Keyed || !t.Feeds())
+	return !DefinesTables(t) && !t.DDL.Rewritten() && !t.MovesRows(1) && (t.Kind == router.Keyed || !t.Feeds())
 }
 
 // Claim takes backends on these shards. If the map has changed while the session waited for a backend, claim returns a StaleError:
@@ -194,7 +194,7 @@ func (s *Planner) ClaimLane(ctx context.Context, shard topology.ShardID) (*Lane,
 }
 
 // DefinesTables reports whether a statement may change the schema of all shards.
-func DefinesTables(t *router.Template) bool { return t.Schema && t.Kind == router.All }
+func DefinesTables(t *router.Template) bool { return t.Traits.Schema && t.Kind == router.All }
 
 // ownSettings returns an error if set_config would change a setting of the proxy on a shard. Only the proxy itself sets those.
 func ownSettings(calls []router.SetStmt) error {

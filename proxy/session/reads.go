@@ -14,7 +14,7 @@ import (
 	"shardproxy/wire"
 )
 
-// Reads may go to replicas. The router finds out which statements a replica answers as the primary would (Template.Replica). The session says
+// Reads may go to replicas. The router finds out which statements a replica answers as the primary would (Traits.Replica). The session says
 // by shardproxy.read how old the answer may be. A replica answers only if all of this holds, else the primary does:
 //
 //   - the replica has all that was committed when this proxy got its current map and schema. So it has the rows that moved to the shard,

@@ -16,7 +16,7 @@ import (
 // Recall is for a statement that has to look up its shard (LooksUp). It reports whether the statement can use a remembered shard instead, which is then in
 // Statement.Shards. If the statement needs a savepoint for that, Recall sets Statement.Recalled.
 func (s *Planner) Recall(t *router.Template) bool {
-	if !s.Tx.Open || t.Kind != router.Insert || t.Temporary || len(t.Conflicts) > 0 || s.Stmt.Looked || s.Stmt.Depth > 0 || s.Rerun.Times > 0 {
+	if !s.Tx.Open || t.Kind != router.Insert || t.Traits.Temporary || len(t.Effects.Conflicts) > 0 || s.Stmt.Looked || s.Stmt.Depth > 0 || s.Rerun.Times > 0 {
 		return false
 	}
 	args := s.Stmt.Args
@@ -55,7 +55,7 @@ func (s *Conversation) MayTrust(t *router.Template) bool {
 		return own(t) || t.InFamily() && slices.ContainsFunc(append(schema.WithWholes(t), schema.WithParts(t)...), own)
 	}
 	return s.Tx.Open && !s.Tx.Failed && !s.Tx.Defers && s.Tx.Trusted < TrustedMax && !s.MustTell &&
-		!t.Tells && !t.Hides && len(t.Numbers) == 0 && !slices.ContainsFunc(t.Tables, late) &&
+		!t.Effects.Reports && !t.Effects.Opaque && len(t.Effects.Numbers) == 0 && !slices.ContainsFunc(t.Tables, late) &&
 		!s.Stmt.Borrows && len(s.Stmt.Conflicts) == 0 && s.Stmt.Marks == 0 && s.Stmt.Depth == 0 && !s.MeetsCopies()
 }
 

@@ -95,13 +95,13 @@ func (s *Conversation) SchemaOutdated(t *topology.Table) error {
 
 // Tells reports whether a statement has to tell which entries of global indexes it changes.
 func (s *Conversation) Tells(t *router.Template) bool {
-	if t.Refers && !s.TellsKeys { // PostgreSQL may miss a key at the first attempt: then the round has to run again, and numbers that a shard draws are lost
-		s.TellsKeys = s.Tx.Open || len(t.Numbers) > 0 || t.Kind == router.Copy || s.Extended && !s.endsRound() || !s.mayRestart()
+	if t.Effects.Refers && !s.TellsKeys { // PostgreSQL may miss a key at the first attempt: then the round has to run again, and numbers that a shard draws are lost
+		s.TellsKeys = s.Tx.Open || len(t.Effects.Numbers) > 0 || t.Kind == router.Copy || s.Extended && !s.endsRound() || !s.mayRestart()
 	}
-	if t.Hides && s.Tx.Open { // it may defer foreign keys, and the proxy would not know
+	if t.Effects.Opaque && s.Tx.Open { // it may defer foreign keys, and the proxy would not know
 		s.Tx.Trusted = TrustedMax
 	}
-	return t.Tells || t.Refers && s.TellsKeys || t.Hides && !s.MayEnd && s.CurrentSchema().Indexed || s.MustTell
+	return t.Effects.Reports || t.Effects.Refers && s.TellsKeys || t.Effects.Opaque && !s.MayEnd && s.CurrentSchema().Indexed || s.MustTell
 }
 
 // mayRestart reports whether the round could run again by now: see rounds.restart.

@@ -35,10 +35,10 @@ type expected struct {
 
 // Expect notes that a statement is about to be parsed or bound. PostgreSQL may run its code already for planning.
 func (s *Residue) Expect(t *router.Template) {
-	if s.expected.running = false; t.Residue == nil {
+	if s.expected.running = false; t.State.Residue == nil {
 		return
 	}
-	s.expected.Residue = s.expected.With(t.Residue)
+	s.expected.Residue = s.expected.With(t.State.Residue)
 	for _, l := range s.Lanes {
 		l.ranCode = true
 	}
@@ -47,14 +47,14 @@ func (s *Residue) Expect(t *router.Template) {
 // Executes is Expect for a statement that is about to be executed. sql is its text.
 func (s *Residue) Executes(t *router.Template, sql string) {
 	s.Expect(t)
-	if s.expected.running = t.Residue != nil; s.expected.running && t.Residue.Unnamed {
+	if s.expected.running = t.State.Residue != nil; s.expected.running && t.State.Residue.Unnamed {
 		s.expectNames(sql)
 	}
 }
 
 // Binds notes the parameters of a statement: they may be the names of the settings that it changes.
 func (s *Residue) Binds(t *router.Template, b *wire.Bind) {
-	if t.Residue == nil || !t.Residue.Unnamed {
+	if t.State.Residue == nil || !t.State.Residue.Unnamed {
 		return
 	}
 	for i := range b.Count() {
@@ -78,7 +78,7 @@ func (s *Residue) expectNames(text string) {
 // Follow brings the session up to date with what earlier statements have left, before the statement t runs. It reports whether it has asked a backend:
 // t may then need another plan.
 func (s *Residue) Follow(t *router.Template) (asked bool, err error) {
-	ends := t.Tx.Verb == router.Commit && s.expected.latest == nil || t.Tx.Verb == router.Rollback || t.Tx.Verb == router.RollbackTo
+	ends := t.Utility.Tx.Verb == router.Commit && s.expected.latest == nil || t.Utility.Tx.Verb == router.Rollback || t.Utility.Tx.Verb == router.RollbackTo
 	if s.expected.Residue == nil || ends || s.Tx.Failed || s.unread() == nil {
 		return false, nil
 	}

@@ -17,37 +17,24 @@ type Statement struct {
 	// Renamed is for EXECUTE, which shards get with another statement name than the client's. In their errors,
 	// positions behind the first from characters are too high by shift.
 	Renamed struct{ From, Shift int }
-	OwnRead bool // the changed schema has been read since the statement ran: see ReadOwnSchema
 
-	Tells      bool                 // it may change entries of global indexes, which settle then writes
-	Reshapes   *topology.Table      // it drops columns of this table, changes their types, or changes its owner
-	Retypes    bool                 // and among these is the shard key
-	Rewrites   bool                 // it computes new values for a column that is there
-	Restores   []string             // SQL for all shards behind it: see router.Template
-	Alike      bool                 // it does the same on every shard, as a write of a reference table does
-	Moves      bool                 // it moves rows to other shards
-	Cascades   bool                 // it writes a reference table, and foreign keys may change other rows with it: see sparingCopies
-	Sparing    bool                 // sparingCopies has turned its setting on
-	Trusts     bool                 // it runs behind a savepoint without telling the keys that it refers to: see settler.trusting
-	Recalled   bool                 // its shard is a remembered one, and it needs that savepoint: see Planner.Recall
-	Brought    bool                 // keys were brought for which foreign keys wait: see checkKeys
-	Creates    topology.TableName   // it creates this table, which was not there
-	Renames    topology.TableName   // it gives this table, or a column of it, another name
-	Mark       *router.TableMark    // it changes the mark of a table
-	Numbers    *router.NewNumbers   // it gives the rows of a table numbers, which the shards have to align
-	Times      *router.TimeDefaults // it makes defaults that the shards have to align
-	Loose      bool                 // the foreign keys that it adds need not hold for rows that are there
-	Lifts      *topology.Table      // and they belong to this partitioned table: see router.Template
-	Conflicts  []router.Finder      // with ON CONFLICT: the global indexes in which its rows may meet others
-	Gives      []topology.Drawn     // the indexes without entries for which it gives values
-	Met        MetRows              // what its new rows have met, while key ranges move
-	Computes   bool                 // it makes what a materialized view is to read: see Writer.compute
-	Marks      int                  // each shard sets so many savepoints before it works for the statement: see proxy/dispatch/metrows.go
-	Tries      bool                 // if another shard has a value that it gives, it returns to its savepoints: see proxy/dispatch/seek.go
-	Sole       bool                 // it is the only statement of its transaction, so that it can be run again
-	Refusals   Refusals             // how often it had to be planned again
-	Unanswered int64                // client.Given when it was sent to its shards: the client has no part of the answer while Given is the same
-	Muted      bool                 // the client has been told that the statement failed, and gets no more answers to it
+	Tells      bool             // it may change entries of global indexes, which settle then writes
+	Alike      bool             // it does the same on every shard, as a write of a reference table does
+	Moves      bool             // it moves rows to other shards
+	Cascades   bool             // it writes a reference table, and foreign keys may change other rows with it: see sparingCopies
+	Sparing    bool             // sparingCopies has turned its setting on
+	Trusts     bool             // it runs behind a savepoint without telling the keys that it refers to: see settler.trusting
+	Recalled   bool             // its shard is a remembered one, and it needs that savepoint: see Planner.Recall
+	Brought    bool             // keys were brought for which foreign keys wait: see checkKeys
+	Conflicts  []router.Finder  // with ON CONFLICT: the global indexes in which its rows may meet others
+	Gives      []topology.Drawn // the indexes without entries for which it gives values
+	Met        MetRows          // what its new rows have met, while key ranges move
+	Marks      int              // each shard sets so many savepoints before it works for the statement: see proxy/dispatch/metrows.go
+	Tries      bool             // if another shard has a value that it gives, it returns to its savepoints: see proxy/dispatch/seek.go
+	Sole       bool             // it is the only statement of its transaction, so that it can be run again
+	Refusals   Refusals         // how often it had to be planned again
+	Unanswered int64            // client.Given when it was sent to its shards: the client has no part of the answer while Given is the same
+	Muted      bool             // the client has been told that the statement failed, and gets no more answers to it
 
 	Denied  *wire.Error // the refusal that takes the place of 42501, while the proxy works with fewer privileges than PostgreSQL would have; or nil
 	Owner   string      // the role with which PostgreSQL would run the current errand; "": the session's role

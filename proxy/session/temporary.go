@@ -45,7 +45,7 @@ func (s *Temporary) Learn(shard topology.ShardID, t *router.Template) error {
 	if err := s.read(l); err != nil {
 		return err
 	}
-	if t.Passing {
+	if t.State.DropsAtCommit {
 		for _, oid := range s.oids {
 			if !slices.Contains(known, oid) {
 				s.passing = append(s.passing, oid)
@@ -180,7 +180,7 @@ func (s *Temporary) settle() {
 // Statement makes the prepared statement for a text with the plan t. Sessions share it unless it uses temporary objects: then the same text may mean
 // other tables in another session.
 func (s *Temporary) Statement(sql string, types []byte, t *router.Template) *backend.Statement {
-	if t.Temporary {
+	if t.Traits.Temporary {
 		return s.Cluster.Statements.Own(sql, types)
 	}
 	sql = sqltext.WithoutCaller(sql, s.parameters.Env.StdStrings) // else each caller would prepare it anew on each backend
@@ -190,11 +190,11 @@ func (s *Temporary) Statement(sql string, types []byte, t *router.Template) *bac
 // Reached gives an error if a statement that uses temporary objects or single tables would run on another shard than the one that has them: the session is bound to that
 // shard, a comment names it, or a function runs there.
 func (s *Temporary) Reached(t *router.Template, shards []topology.ShardID) error {
-	if t.Single && len(shards) == 1 && shards[0] != SequenceHome {
+	if t.Traits.Single && len(shards) == 1 && shards[0] != SequenceHome {
 		return wire.Errorf(wire.CodeFeatureNotSupported, "the rows of single tables are on shard %s, and the statement runs on %s", s.ShardName(SequenceHome), s.ShardName(shards[0])).
 			WithHint("Do not choose a shard or key for this statement.")
 	}
-	if !t.Temporary || len(shards) != 1 {
+	if !t.Traits.Temporary || len(shards) != 1 {
 		return nil
 	}
 	l := s.Holder()
@@ -202,7 +202,7 @@ func (s *Temporary) Reached(t *router.Template, shards []topology.ShardID) error
 		return nil
 	}
 	err := wire.Errorf(wire.CodeFeatureNotSupported, "the temporary tables of this session are on shard %s, and the statement runs on %s", s.ShardName(l.Shard), s.ShardName(shards[0]))
-	if t.First {
+	if t.Traits.First {
 		return err.WithHint("Select the rows first, and call the function for them in a statement of its own.")
 	}
 	return err.WithHint("Let the proxy choose the shard: RESET shardproxy.shard, and write no comment that names one.")

@@ -83,10 +83,10 @@ func (t *Transaction) Forget(cursor string) {
 
 // HeadOf gives the RowDescription that declare was given for the cursor of a FETCH, nil if there is none.
 func (t *Transaction) HeadOf(fetch *router.Template) []byte {
-	if _, open := t.Cursors[fetch.Name]; !open || fetch.Kind != router.Cursor || fetch.Write {
+	if _, open := t.Cursors[fetch.Utility.Name]; !open || fetch.Kind != router.Cursor || fetch.Traits.Write {
 		return nil
 	}
-	return t.heads[fetch.Name]
+	return t.heads[fetch.Utility.Name]
 }
 
 // takeUntold gives the error that the client has not been told yet, once.

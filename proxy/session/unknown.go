@@ -30,8 +30,8 @@ func (s *Planner) planUnknown(ctx context.Context, t *router.Template, sql strin
 	}
 	s.Stmt.Snap = s.AdoptLatestMap()
 	again, err := s.Cluster.Router.Template(s.Stmt.Snap, s.parameters.Env, sql, &s.Scratch)
-	if err == nil && len(again.Unknown) > 0 && analysed(sql) {
-		return nil, wire.Errorf(wire.CodeFeatureNotSupported, "%s is known to the shards, but not to shardproxy", again.Unknown[0]).
+	if err == nil && len(again.Refusal.Unknown) > 0 && analysed(sql) {
+		return nil, wire.Errorf(wire.CodeFeatureNotSupported, "%s is known to the shards, but not to shardproxy", again.Refusal.Unknown[0]).
 			WithHint("Name the shard: /* shardproxy: key=… */ in front of the statement.")
 	}
 	return again, err

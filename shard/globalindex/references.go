@@ -18,7 +18,7 @@ var referencesSQL string
 type Reference struct {
 	Table, Parent *topology.Table
 	Key           *topology.ForeignKey
-	Whole         *topology.Table // the partitioned table for which Table only stands in (router.Template.Lifts), or nil
+	Whole         *topology.Table // the partitioned table for which Table only stands in (ddl.Change.Lifts), or nil
 
 	schema *topology.Schema
 }

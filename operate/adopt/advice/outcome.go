@@ -53,8 +53,8 @@ func (p *Plan) Judge(statements []Statement, shards int) ([]Judged, error) {
 			v, t = judge.Verdict(s.First)
 		}
 		judged[i] = Judged{Statement: s, Verdict: v}
-		if t != nil && !t.Schema && len(t.Unknown) == 0 {
-			judged[i].tables, judged[i].looksUp = t.Tables, len(t.Indexes()) > 0
+		if t != nil && !t.Traits.Schema && len(t.Refusal.Unknown) == 0 {
+			judged[i].tables, judged[i].looksUp = t.Tables, len(t.Routing.Indexes()) > 0
 		}
 	}
 	return judged, nil

@@ -93,7 +93,7 @@ func (s *Statements) add(one ran, scatter bool, now time.Time, took time.Duratio
 	sum := s.now[key]
 	if sum == nil {
 		s.makeRoom()
-		sum = &Statement{Shape: key.text, Scatter: scatter, Kind: one.t.Kind, Why: one.t.Several}
+		sum = &Statement{Shape: key.text, Scatter: scatter, Kind: one.t.Kind, Why: one.t.Routing.Several}
 		s.now[key] = sum
 	}
 	sum.include(&Statement{Calls: calls, Shards: calls * float64(one.shards), Seconds: calls * took.Seconds(), Longest: took})

@@ -1,0 +1,286 @@
+package define
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/dispatch"
+	"shardproxy/proxy/session"
+	"shardproxy/router/ddl"
+	"shardproxy/shard/globalindex"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// bare runs a statement that PostgreSQL refuses in a transaction, on one shard after another. If it fails somewhere,
+// the error says on which shards. A client may send CREATE or DROP INDEX CONCURRENTLY again: shards that have done it
+// are skipped.
+func (s *change) bare(ctx context.Context) error {
+	shards := s.shards
+	r := bareRun{s: s, index: ddl.ReadConcurrently(s.sql)}
+	if r.index != nil && r.index.Verb != ddl.Reindex {
+		if everywhere, err := r.everywhere(ctx, shards); err != nil {
+			return err
+		} else if everywhere { // let PostgreSQL say that the index exists, or does not exist
+			if err := s.followBare(ctx, nil); err != nil { // the earlier run may have ended before that
+				return err
+			}
+			return s.several.RunOn(ctx, shards[0], s.sql, false)
+		}
+	}
+	for i, shard := range shards {
+		err := r.on(ctx, shard)
+		if err == nil {
+			r.done = append(r.done, shard)
+			s.Control.ReleaseLanes()
+			continue
+		}
+		e := s.Planner.ErrorFor(err)
+		if e == nil {
+			return err
+		}
+		r.failed = append(r.failed, shard)
+		if r.first == nil {
+			r.first = e
+		}
+		if e.Code == wire.CodeQueryCanceled {
+			r.left = shards[i+1:]
+			break
+		}
+	}
+	if r.first != nil {
+		return s.followBare(ctx, r.report())
+	}
+	if err := s.followBare(ctx, nil); err != nil {
+		return err
+	}
+	s.Complete(r.tag)
+	return nil
+}
+
+// bareRun is one run of such a statement.
+type bareRun struct {
+	s     *change
+	index *ddl.Concurrently // nil: the statement is not about an index, and cannot be continued
+
+	done, failed, left []topology.ShardID // the shards where it has succeeded, has failed, or was not tried
+	first              *wire.Error        // the first error of a shard
+	tag                string
+}
+
+// everywhere reports whether all shards have done CREATE or DROP INDEX CONCURRENTLY before. It is false if a shard does
+// not answer.
+func (r *bareRun) everywhere(ctx context.Context, shards []topology.ShardID) (bool, error) {
+	for _, shard := range shards {
+		l, err := r.s.Backends.Lane(ctx, shard)
+		var found *foundIndex
+		if err == nil {
+			found, err = r.find(l)
+			r.s.Control.ReleaseLanes()
+		}
+		if err != nil && r.s.Planner.ErrorFor(err) == nil {
+			return false, err
+		}
+		if err != nil || (found == nil) != (r.index.Verb == ddl.DropIndex) || found != nil && !found.valid {
+			return false, nil
+		}
+	}
+	return true, nil
+}
+
+// foundIndex is an index as a shard has it.
+type foundIndex struct {
+	name, definition string // SQL
+	valid, atWork    bool   // atWork: a session is building the index
+}
+
+// find looks for the index of CREATE or DROP on a shard. It gives nil if there is none.
+func (r *bareRun) find(l *session.Lane) (*foundIndex, error) {
+	which := "i.indexrelid = pg_catalog.to_regclass(" + backend.Literal(r.index.Index) + ")"
+	if r.index.Verb == ddl.CreateIndex {
+		which = "x.relname = " + backend.Literal(r.index.Name) +
+			" AND x.relnamespace = (SELECT t.relnamespace FROM pg_catalog.pg_class t WHERE t.oid = pg_catalog.to_regclass(" + backend.Literal(r.index.Table) + "))"
+	}
+	rows, err := r.s.Answers.Run(l, "SELECT i.indexrelid::pg_catalog.regclass, pg_catalog.pg_get_indexdef(i.indexrelid), i.indisvalid,"+
+		" EXISTS (SELECT FROM pg_catalog.pg_stat_progress_create_index p WHERE p.index_relid = i.indexrelid)"+
+		" FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class x ON x.oid = i.indexrelid WHERE "+which)
+	if err != nil || len(rows) == 0 {
+		return nil, err
+	}
+	return &foundIndex{name: rows[0][0], definition: definition(rows[0][1]), valid: rows[0][2] == "t", atWork: rows[0][3] == "t"}, nil
+}
+
+// on runs the statement on one shard, unless the shard has done it before.
+func (r *bareRun) on(ctx context.Context, shard topology.ShardID) error {
+	l, err := r.s.Backends.Lane(ctx, shard)
+	if err != nil {
+		return err
+	}
+	if r.index != nil {
+		if done, err := r.resume(l); done || err != nil {
+			r.tag = r.index.Verb
+			return err
+		}
+	}
+	l.Query(r.s.sql, session.QueryTag)
+	if err := r.s.Answers.Receive(l); err != nil {
+		return err
+	}
+	r.tag = l.Tag
+	return nil
+}
+
+// resume removes what an earlier, failed run of the same statement has left on a shard. done means that the earlier run
+// has succeeded there.
+func (r *bareRun) resume(l *session.Lane) (done bool, err error) {
+	if r.index.Verb == ddl.Reindex {
+		return false, r.dropCopies(l)
+	}
+	found, err := r.find(l)
+	if r.index.Verb == ddl.DropIndex || found == nil || err != nil {
+		return err == nil && found == nil && r.index.Verb == ddl.DropIndex, err
+	}
+	if found.atWork {
+		return false, wire.Errorf(wire.CodeObjectInUse, "index %s is being built by another session", found.name).WithHint("Send the statement again when that has ended.")
+	}
+	like, err := r.s.Answers.Run(l, "CREATE TEMPORARY TABLE "+ddl.LikeTable+" (LIKE "+r.index.Table+"); "+r.index.Like+
+		"; SELECT pg_catalog.pg_get_indexdef(indexrelid) FROM pg_catalog.pg_index WHERE indrelid = 'pg_temp."+ddl.LikeTable+"'::pg_catalog.regclass"+
+		"; DROP TABLE pg_temp."+ddl.LikeTable)
+	switch {
+	case err != nil:
+		return false, err
+	case len(like) != 1 || definition(like[0][0]) != found.definition:
+		return false, wire.Errorf(session.CodeDuplicateTable, "there is an index %s with another definition", found.name).
+			WithHint("Give the new one another name, or drop the old one.")
+	case found.valid:
+		return true, nil
+	}
+	_, err = r.s.Answers.Run(l, "DROP INDEX CONCURRENTLY "+found.name)
+	return false, err
+}
+
+// definition gives the part of an index definition, as pg_get_indexdef writes it, that does not depend on the names of
+// the index and its table.
+func definition(def string) string {
+	head, what, _ := strings.Cut(def, " USING ")
+	return fmt.Sprint(strings.HasPrefix(head, "CREATE UNIQUE "), what)
+}
+
+// dropCopies drops the invalid copies of indexes that a failed REINDEX CONCURRENTLY has left.
+func (r *bareRun) dropCopies(l *session.Lane) error {
+	of := "true"
+	switch {
+	case r.index.Table != "":
+		of = "i.indrelid = pg_catalog.to_regclass(" + backend.Literal(r.index.Table) + ")"
+	case r.index.Index != "":
+		of = "i.indrelid = (SELECT o.indrelid FROM pg_catalog.pg_index o WHERE o.indexrelid = pg_catalog.to_regclass(" + backend.Literal(r.index.Index) + "))"
+	}
+	copies, err := r.s.Answers.Run(l, "SELECT i.indexrelid::pg_catalog.regclass FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class x ON x.oid = i.indexrelid"+
+		" WHERE NOT i.indisvalid AND x.relkind = 'i' AND x.relname ~ '_cc(new|old)[0-9]*$' AND x.relnamespace <> 'pg_toast'::pg_catalog.regnamespace AND "+of+
+		" AND NOT EXISTS (SELECT FROM pg_catalog.pg_stat_progress_create_index p WHERE p.relid = i.indrelid)")
+	for i := 0; i < len(copies) && err == nil; i++ {
+		_, err = r.s.Answers.Run(l, "DROP INDEX CONCURRENTLY "+copies[i][0])
+	}
+	return err
+}
+
+// report gives the first error, with the shards where the statement was done, has failed, or was not tried.
+func (r *bareRun) report() error {
+	e := r.first
+	if len(r.done) == 0 && len(r.left) == 0 {
+		return e
+	}
+	e.Detail = strings.TrimSpace(fmt.Sprintf("%s\nFailed on: %s. Done on: %s.", e.Detail, r.names(r.failed), r.names(r.done)))
+	if len(r.left) > 0 {
+		e.Detail += " Not tried on: " + r.names(r.left) + "."
+	}
+	e.Hint = "The shards differ now. Remove the cause and send the statement again"
+	if r.index != nil && r.index.Verb != ddl.Reindex {
+		e.Hint += ": it goes on where it has failed"
+	}
+	e.Hint += "."
+	return e
+}
+
+func (r *bareRun) names(shards []topology.ShardID) string {
+	list := make([]string, len(shards))
+	for i, shard := range shards {
+		list[i] = r.s.ShardName(shard)
+	}
+	return dispatch.ListOf(list)
+}
+
+// followBare is followIndexes for a statement that has run outside of a transaction: CREATE INDEX CONCURRENTLY, DROP INDEX CONCURRENTLY and REINDEX. Other clients may
+// write the table. failed is the error of the statement. If there is an error, a new index is left invalid on all shards: else it would hold on each shard by itself.
+func (s *change) followBare(ctx context.Context, failed error) error {
+	t := s.t
+	if !t.DDL.GlobalIndexes || failed != nil && (len(t.Tables) == 0 || t.DDL.Index == "" || !isDuplicate(failed)) {
+		return failed
+	}
+	var made []topology.TableName
+	note := func(table topology.TableName, index string) (isNew bool) {
+		was := s.Stmt.Snap.Schema.Tables[table]
+		isNew = was != nil && !slices.ContainsFunc(was.Uniques, func(u topology.Unique) bool { return u.Name == index })
+		if name := (topology.TableName{Schema: table.Schema, Name: index}); isNew && !slices.Contains(made, name) {
+			made = append(made, name)
+		}
+		return isNew
+	}
+	if failed == nil {
+		failed = s.buildBare(ctx, func(x globalindex.Index) bool {
+			if t.DDL.Index != "" && t.DDL.Index != x.Unique.Name || len(t.Tables) > 0 && x.Table.TableName != t.Tables[0].TableName {
+				return false
+			}
+			return note(x.Table.TableName, x.Unique.Name) || len(t.Tables) > 0 && t.DDL.Index != ""
+		})
+	} else {
+		note(t.Tables[0].TableName, t.DDL.Index)
+	}
+	if failed == nil || len(made) == 0 {
+		return failed
+	}
+	if err := s.Cluster.Uniques().Invalidate(ctx, made); err != nil {
+		if e := s.Planner.ErrorFor(failed); e != nil {
+			return e.WithHint("The index may hold on each shard by itself. Drop it, or remove the cause and run: shardctl unique build")
+		}
+	}
+	return failed
+}
+
+func isDuplicate(err error) bool {
+	var e *wire.Error
+	return errors.As(err, &e) && e.Code == wire.CodeUniqueViolation
+}
+
+// buildBare writes the entries of the wanted indexes. A value that several rows have is an error.
+func (s *change) buildBare(ctx context.Context, wanted func(globalindex.Index) bool) error {
+	ctx, end := s.Presence.UntilCanceled(ctx)
+	defer end()
+	results, err := s.Cluster.Uniques().Follow(ctx, wanted)
+	failed := err != nil || slices.ContainsFunc(results, func(r globalindex.Result) bool { return r.Err != nil })
+	if failed && context.Cause(ctx) == backend.ErrCanceled {
+		return backend.ErrCanceled
+	}
+	if err != nil {
+		return err
+	}
+	for i := range results {
+		r := &results[i]
+		if r.Err != nil {
+			return r.Err
+		}
+		if len(r.Problems) > 0 {
+			e := wire.Errorf(wire.CodeUniqueViolation, "could not create unique index \"%s\"", r.Unique.Name)
+			e.Schema, e.Table, e.Constraint = r.Table.Schema, r.Table.Name, r.Unique.Name
+			if e.Detail, err = s.Cluster.Uniques().Duplicated(ctx, r); err != nil {
+				return err
+			}
+			return e
+		}
+	}
+	return nil
+}

@@ -1,0 +1,171 @@
+package define
+
+import (
+	"context"
+
+	"shardproxy/router/ddl"
+	"shardproxy/shard/globalindex"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// colocateNew has the rows of new tables live with those to which they refer (topology.Home), if they may. A table that has rows already stays a reference
+// table. One that finds its home may be that of others.
+func (s *change) colocateNew(ctx context.Context) error {
+	stay := make(map[string]bool)
+	var moved []topology.TableName
+	for {
+		settled := false
+		for _, r := range globalindex.Homeless(s.Tx.Own.Schema) {
+			if stay[r.Table.String()] {
+				continue
+			}
+			rows, err := s.Answers.Run(s.Control.FirstBegun(), r.MaySettle())
+			if err != nil {
+				return err
+			}
+			if rows[0][0] != "t" {
+				stay[r.Table.String()] = true
+				continue
+			}
+			if err := s.several.OnBegun(r.Settle(s.applied.NotValid)); err != nil {
+				return err
+			}
+			settled, moved = true, append(moved, r.Table.TableName)
+		}
+		if !settled {
+			return s.fencePlaced(moved)
+		}
+		if err := s.Control.ReadOwnAgain(ctx); err != nil {
+			return err
+		}
+	}
+}
+
+// restoresRows reports whether the session restores a dump, and a reference table has got its rows already. Every dump of pg_dump begins with these two
+// settings. It is false while tables cannot get another place.
+func (s *change) restoresRows(ctx context.Context, t *topology.Table) (bool, error) {
+	l, err := s.Backends.Lane(ctx, 0)
+	if err != nil {
+		return false, err
+	}
+	rows, err := s.Answers.Run(l, "SELECT NOT (pg_catalog.current_setting('check_function_bodies')::boolean OR pg_catalog.current_setting('row_security')::boolean)")
+	if err != nil || rows[0][0] != "t" {
+		return false, err
+	}
+	if filled, err := s.hasRows(l, t); !filled {
+		return false, err
+	}
+	if s.Tx.TableHold == nil && s.Cluster.Snapshot().Rules.Holds() || s.Cluster.MovesNot(ctx, t.TableName) != nil {
+		s.SendNotice(wire.SeverityNotice, "00000", "\""+t.Name+"\" stays a reference table, as other rows are on their way; see shardctl table place")
+		return false, nil
+	}
+	return true, nil
+}
+
+// colocateRestored adds a foreign key of a dump, which comes after the rows. The tables then get the places that they would have got without rows.
+func (s *change) colocateRestored(ctx context.Context) error {
+	if err := s.holdAll(ctx, s.t.DDL.Colocates); err != nil {
+		return err
+	}
+	return s.several.RunSteps(ctx, s.t, s.shards, func() (string, error) {
+		if err := s.several.EnterAll(); err != nil {
+			return "", err
+		}
+		for _, table := range s.t.DDL.Colocates {
+			if err := s.lockTable(table.TableName, "ACCESS EXCLUSIVE"); err != nil {
+				return "", err
+			}
+		}
+		tag, err := s.apply(ctx)
+		for _, was := range s.t.DDL.Colocates {
+			if err != nil {
+				break
+			}
+			own := s.Tx.Own.Schema
+			if table := own.Tables[was.TableName]; own.Undecided(table) && own.HomeColumn(table) != "" {
+				err = s.place(ctx, &ddl.PlacementChange{Table: table, Parent: own.HomeColumn(table)}, false)
+			}
+		}
+		return tag, err
+	})
+}
+
+// holdLeaving has others wait for a table whose rows will not live with others any more, if it has rows.
+func (s *change) holdLeaving(ctx context.Context, t *topology.Table) error {
+	for _, shard := range s.shards {
+		l, err := s.Backends.Lane(ctx, shard)
+		if err != nil {
+			return err
+		}
+		filled, err := s.hasRows(l, t)
+		if err != nil {
+			return err
+		}
+		if filled {
+			return s.beginHold(ctx, t.TableName, topology.HoldAll)
+		}
+	}
+	return nil
+}
+
+// releaseChildren makes reference tables of those whose rows do not live with others any more, as their foreign key was dropped: each shard gets the rows of
+// all. before is the schema from before the statement.
+func (s *change) releaseChildren(ctx context.Context, before *topology.Schema) error {
+	list := s.Tx.Own.Schema.Unsettled(before)
+	if len(list) == 0 {
+		return nil
+	}
+	for _, t := range list {
+		if f := s.Tx.Own.Schema.Resettled(t, before.Tables[t.TableName]); f != nil {
+			if err := s.several.OnBegun(globalindex.Settle(t, f, false)); err != nil {
+				return err
+			}
+			continue
+		}
+		if err := s.unplace(t); err != nil {
+			return err
+		}
+		if err := s.broadcastReleased(ctx, t); err != nil {
+			return err
+		}
+		if free := globalindex.Free(s.Tx.Own.Schema, t); len(free) > 0 && t.Kind == topology.Reference {
+			if err := s.several.OnBegun(free...); err != nil {
+				return err
+			}
+		}
+	}
+	return s.Control.ReadOwnAgain(ctx)
+}
+
+// broadcastReleased gives all shards the rows of a table that the others have, as it has just become a reference table.
+func (s *change) broadcastReleased(ctx context.Context, t *topology.Table) error {
+	refuse := func(why, hint string) error {
+		return wire.Errorf(wire.CodeFeatureNotSupported, "the rows of \"%s\" would have to be stored elsewhere: %s", t.Name, why).WithHint("%s", hint)
+	}
+	empty := true
+	for _, l := range s.Lanes {
+		if !l.Begun {
+			continue
+		}
+		filled, err := s.hasRows(l, t)
+		if err != nil {
+			return err
+		}
+		empty = empty && !filled
+	}
+	switch {
+	case empty:
+		return nil
+	case t.Kind != topology.Reference:
+		return refuse("they would be sharded by \""+t.KeyColumn()+"\"", "Create a new table and copy the rows.")
+	case t.Triggers:
+		return refuse("the table has triggers or rules for what happens to it", "Drop these first.")
+	case !s.Backends.ReadsCommitted(s.Control.FirstBegun()):
+		return refuse("this transaction does not see the latest ones", "Use BEGIN ISOLATION LEVEL READ COMMITTED.")
+	}
+	if err := s.Cluster.MovesNot(ctx, t.TableName); err != nil {
+		return err
+	}
+	return s.broadcastRows(t)
+}

@@ -1,0 +1,94 @@
+package define
+
+import (
+	"context"
+	"strings"
+
+	"shardproxy/router/ddl"
+	"shardproxy/shard/fence"
+	"shardproxy/shard/globalindex"
+	"shardproxy/topology"
+)
+
+// mark gives a table its mark, and the triggers for its place.
+func (s *change) mark(ctx context.Context, m *ddl.TableMark) error {
+	if err := s.several.OnBegun(fence.Mark(m.Table, m.Text)); err != nil {
+		return err
+	}
+	if err := s.Control.ReadOwnSchema(ctx); err != nil {
+		return err
+	}
+	return s.fencePlaced([]topology.TableName{m.Table})
+}
+
+// fenceNew puts the fence on the tables that have none.
+func (s *change) fenceNew() error {
+	sql, tables := unfenced(s.Tx.Own.Schema)
+	if len(tables) == 0 {
+		return nil
+	}
+	s.Tx.Own = s.Tx.Own.WithSchema(s.Tx.Own.Schema.WithFences(tables))
+	return s.several.OnBegun(sql)
+}
+
+// fenceDetached gives a table that was a partition its own row triggers: PostgreSQL has taken away the copies of its parent's.
+func (s *change) fenceDetached() error {
+	detached := make(map[topology.TableName]*topology.Table)
+	for name, t := range s.changedPart().Now.Tables {
+		if was := s.Stmt.Snap.Schema.Tables[name]; was != nil && was.Whole != nil && t.Whole == nil {
+			detached[name] = t
+		}
+	}
+	return s.createFenceTriggers(detached)
+}
+
+// createFenceTriggers creates the triggers of the fence for tables, on all shards of the transaction.
+func (s *change) createFenceTriggers(tables map[topology.TableName]*topology.Table) error {
+	var triggers []string
+	for _, t := range fence.Tables(&topology.Schema{Tables: tables}) {
+		triggers = append(triggers, fence.Triggers(t)...)
+	}
+	return s.several.OnBegun(triggers...)
+}
+
+// fencePlaced gives tables the triggers for their rows that have got their place after their fence.
+func (s *change) fencePlaced(names []topology.TableName) error {
+	few := make(map[topology.TableName]*topology.Table)
+	for _, name := range names {
+		if t := s.Tx.Own.Schema.Tables[name]; t.Fenced {
+			few[name] = t
+		}
+	}
+	return s.createFenceTriggers(few)
+}
+
+// unfenced gives the tables of a schema that need a fence and have none, and the SQL that creates the fences.
+func unfenced(schema *topology.Schema) (sql string, tables []topology.TableName) {
+	few := make(map[topology.TableName]*topology.Table) // these tables, and their parents
+	for name, t := range schema.Special() {
+		if t.LacksFence() {
+			few[name] = t
+			if parent := schema.Tables[t.Parent]; parent != nil {
+				few[t.Parent] = parent
+			}
+		}
+	}
+	var triggers []string
+	for _, t := range fence.Tables(&topology.Schema{Tables: few}) {
+		if !schema.Tables[t.TableName].Fenced {
+			triggers, tables = append(triggers, fence.Triggers(t)...), append(tables, t.TableName)
+		}
+	}
+	return strings.Join(triggers, ";"), tables
+}
+
+// guardCopies puts the trigger that spares the copies of moving rows (proxy/dispatch/sparecopies.go) on the tables which the transaction has made to follow the rows of a reference table. Tables whose rows live with others get their fence.
+func (s *change) guardCopies() error {
+	own := s.Tx.Own.Schema
+	if !own.Indexed {
+		return nil
+	}
+	changed := s.changedPart().Now.Tables
+	concerns := func(name topology.TableName) bool { return changed[name] != nil }
+	return s.several.OnBegun(append(globalindex.SpareCopies(own, concerns), globalindex.FenceGuests(own, concerns)...)...)
+}

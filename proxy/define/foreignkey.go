@@ -1,0 +1,130 @@
+package define
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"shardproxy/router/ddl"
+	"shardproxy/shard/globalindex"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// followReferences makes the tables of keys for new foreign keys, and removes those that nobody needs any more. The result has the new foreign keys,
+// which are still to be bound to them.
+func (s *change) followReferences(ctx context.Context) ([]globalindex.Reference, error) {
+	own := s.Tx.Own.Schema
+	if !own.Indexed {
+		return nil, nil
+	}
+	var statements []string
+	if t := s.applied.Reshapes; t != nil {
+		for keys, parent := range own.KeyParents() {
+			if parent.TableName == t.TableName {
+				statements = append(statements, globalindex.OwnKeys(keys, parent))
+			}
+		}
+	}
+	for _, keys := range own.UnusedKeys() {
+		statements = append(statements, globalindex.DropKeys(keys))
+	}
+	references := globalindex.Unbound(own)
+	for _, r := range references {
+		statements = append(statements, r.MakeKeys())
+	}
+	if len(statements) == 0 {
+		return nil, nil
+	}
+	return references, s.onBegunThenRead(ctx, strings.Join(statements, ";"))
+}
+
+// bindReferences has foreign keys lead to their tables of keys, which get the keys to which rows refer already.
+func (s *change) bindReferences(ctx context.Context, references []globalindex.Reference) error {
+	if len(references) == 0 {
+		return nil
+	}
+	var want, bind []string
+	for _, r := range references {
+		if whole := s.applied.Lifts; whole != nil && slices.Contains(whole.Parts, r.Table.TableName) {
+			r.Whole = whole
+		}
+		want, bind = append(want, r.Want()), append(bind, r.Bind(s.applied.NotValid))
+	}
+	if err := s.settleExisting(ctx, strings.Join(want, ";"), func(*wire.Error) {}); err != nil {
+		return err
+	}
+	return s.several.OwnError(s.onBegunThenRead(ctx, strings.Join(bind, ";")))
+}
+
+// bringValidated looks for the keys to which rows refer that were there before a foreign key, which was made with NOT VALID: their rows may have come since.
+// It does the same for the rows of a table that is to become a partition.
+func (s *change) bringValidated(ctx context.Context, list []ddl.Validated) error {
+	if len(list) == 0 {
+		return nil
+	}
+	if err := s.several.EnterAll(); err != nil {
+		return err
+	}
+	want := make([]string, len(list))
+	for i, v := range list {
+		want[i] = globalindex.WantAgain(v.Table, v.Key, v.Keys, v.Rows)
+	}
+	return s.settleExisting(ctx, strings.Join(want, ";"), func(*wire.Error) {})
+}
+
+// armPartitions gives new partitions the triggers for foreign keys to tables of keys.
+func (s *change) armPartitions() error {
+	own := s.Tx.Own.Schema
+	for name, t := range s.changedPart().Now.Tables {
+		if was := s.Stmt.Snap.Schema.Tables[name]; t.Whole == nil || was != nil && was.Parent == t.Parent {
+			continue
+		}
+		if wholes := own.WithWholes(t); own.Refers(wholes[len(wholes)-1], topology.OnInsert, nil) {
+			if err := s.several.OnBegun(globalindex.ArmKeys(t)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// freeNames makes plain foreign keys deferrable that have the name of one which leads to a table of keys: SET CONSTRAINTS means all constraints of a name.
+func (s *change) freeNames() error {
+	own := s.Tx.Own.Schema
+	if !own.HasKeys() {
+		return nil
+	}
+	type name struct{ schema, constraint string }
+	bound := make(map[name]bool)
+	var plain []string
+	for _, keys := range []bool{true, false} {
+		for _, t := range own.Tables {
+			for i := range t.ForeignKeys {
+				f := &t.ForeignKeys[i]
+				parent := own.ParentOf(f)
+				switch n := (name{t.Schema, f.Name}); {
+				case keys != (parent != nil && parent.HoldsKeys()):
+				case keys:
+					bound[n] = true
+				case bound[n] && !f.Deferrable:
+					plain = append(plain, "ALTER TABLE "+t.TableName.SQL()+" ALTER CONSTRAINT "+topology.Identifier(f.Name)+" DEFERRABLE")
+				}
+			}
+		}
+	}
+	slices.Sort(plain)
+	return s.several.OnBegun(plain...)
+}
+
+// refuseObstacles refuses a change of the schema after which a foreign key that leads to a table of keys would not work.
+func (s *change) refuseObstacles() error {
+	if !s.Tx.Own.Schema.HasKeys() {
+		return nil
+	}
+	rows, err := s.Answers.Run(s.Control.FirstBegun(), globalindex.Obstacle)
+	if err != nil || len(rows) == 0 {
+		return err
+	}
+	return wire.Errorf(wire.CodeFeatureNotSupported, "%s", rows[0][0]).WithHint("%s", rows[0][1])
+}

@@ -1,0 +1,144 @@
+package define
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"shardproxy/shard/globalindex"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// followIndexes makes the tables of entries for new unique indexes that span shards, and removes those of indexes that are
+// gone. Renaming a column makes another index of it. The result has the new indexes, whose entries are still to be written.
+func (s *change) followIndexes(ctx context.Context) ([]globalindex.Index, error) {
+	if !s.Tx.Own.Schema.Indexed {
+		return nil, nil
+	}
+	part, err := s.keepEntries(ctx, s.changedPart())
+	if err != nil {
+		return nil, err
+	}
+	own := s.Tx.Own.Schema
+	statements := s.followWatches(part)
+	if len(globalindex.Leftover(part.Now)) > 0 {
+		for _, name := range globalindex.Leftover(own) {
+			statements = append(statements, globalindex.Remove(name))
+		}
+	}
+	if !s.computes {
+		statements = append(statements, globalindex.Uncomputed(own)...)
+	}
+	var made []globalindex.Index
+	for _, x := range globalindex.All(part.Now) {
+		was, name := s.Stmt.Snap.Schema.Tables[x.Table.TableName], x.Table.TableName
+		reshaped := s.applied.Reshapes != nil && (name == s.applied.Reshapes.TableName || slices.Contains(s.applied.Reshapes.Parts, name))
+		joins := was != nil && !was.InFamily() && x.Table.InFamily() // who makes it leave may not own it, and its triggers are right for both
+		switch {
+		case !reshaped && !joins || own.FillingEntries(x.Table, x.Unique) == nil:
+		case s.applied.Rewrites && !slices.ContainsFunc(was.Uniques, func(u topology.Unique) bool { return u.OID == x.Unique.OID }): // made anew: it may have other values
+			statements = append(statements, globalindex.Remove(x.Entries()))
+			if own.Entries(x.Table, x.Unique) != nil {
+				made = append(made, x)
+			}
+		default:
+			statements = append(statements, x.Rearm())
+		}
+	}
+	made = append(made, globalindex.New(part.InForce, globalindex.Lacking(part.Now))...)
+	for _, x := range made {
+		statements = append(statements, x.Make(false), x.Arm())
+		statements = append(statements, x.Fence()...)
+	}
+	if len(statements) == 0 {
+		return nil, nil
+	}
+	if sql, tables := unfenced(own); len(tables) > 0 { // they need no round trip of their own
+		statements = append(statements, sql)
+	}
+	return made, s.onBegunThenRead(ctx, strings.Join(statements, ";"))
+}
+
+// keepEntries has the entries follow an index that has got another name, or whose table has: to write them anew would keep clients waiting. It returns the
+// changed part of the schema as it is afterwards.
+func (s *change) keepEntries(ctx context.Context, part topology.Part) (topology.Part, error) {
+	if s.applied.Reshapes != nil {
+		return part, nil
+	}
+	statements, kept := globalindex.Kept(s.Stmt.Snap.Schema, s.Tx.Own.Schema, globalindex.Lacking(part.Now))
+	if len(kept) == 0 {
+		return part, nil
+	}
+	for _, x := range kept {
+		statements = append(statements, x.Rearm())
+	}
+	if err := s.onBegunThenRead(ctx, strings.Join(statements, ";")); err != nil {
+		return part, err
+	}
+	return s.changedPart(), nil
+}
+
+// fillIndexes writes the entries of the rows that are there. The transaction has locked their tables. A table that the statement has created has none.
+func (s *change) fillIndexes(ctx context.Context, made []globalindex.Index) error {
+	for _, x := range made {
+		if create := s.applied.Create; create != nil && create.New && create.Name == x.Table.TableName {
+			continue
+		}
+		if err := s.settleExisting(ctx, x.Tell(nil), duplicated); err != nil {
+			return err
+		}
+	}
+	return s.compareRows(ctx)
+}
+
+// duplicated rewords the error of an entry for CREATE INDEX, which finds two rows that are there.
+func duplicated(e *wire.Error) {
+	e.Message = strings.Replace(e.Message, "duplicate key value violates unique constraint", "could not create unique index", 1)
+	e.Detail = strings.Replace(e.Detail, "already exists", "is duplicated", 1)
+	if e.Detail == "" {
+		e.Detail = "Duplicate keys exist."
+	}
+}
+
+// followWatches gives changed tables the triggers that tell given values. A table that has lacked them before is left to Builder.Build: the client may not own it.
+func (s *change) followWatches(part topology.Part) (statements []string) {
+	for name, t := range part.Now.Tables {
+		was := part.InForce.Tables[name]
+		if was != nil && !slices.Equal(was.Watches, globalindex.Watches(was)) && slices.Equal(globalindex.Watches(was), globalindex.Watches(t)) {
+			continue
+		}
+		if sql := globalindex.Watch(t); sql != "" {
+			statements = append(statements, sql)
+		}
+	}
+	slices.Sort(statements)
+	return statements
+}
+
+// compareRows looks for rows with equal values in the indexes that the statement has made and that need no entries. It writes entries for that, and removes them again.
+func (s *change) compareRows(ctx context.Context) error {
+	for _, x := range globalindex.Drawn(s.changedPart().Now) {
+		was := s.Stmt.Snap.Schema.Tables[x.Table.TableName]
+		isNew := func(name string) bool {
+			return !slices.ContainsFunc(was.Columns, func(c topology.Column) bool { return c.Name == name })
+		}
+		same := func(u topology.Unique) bool {
+			return u.OID == x.Unique.OID || u.IsOn(x.Unique.Columns) && !u.Partial
+		}
+		if was == nil || was.Kind != topology.Sharded || slices.ContainsFunc(x.Unique.Columns, isNew) || slices.ContainsFunc(was.Uniques, same) {
+			continue
+		}
+		err := s.several.OnBegun(x.Make(false))
+		if err == nil {
+			err = s.settleExisting(ctx, x.Tell(nil), duplicated)
+		}
+		if err == nil {
+			err = s.several.OnBegun(globalindex.Remove(x.Entries()))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

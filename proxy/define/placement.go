@@ -1,0 +1,351 @@
+package define
+
+import (
+	"context"
+	"reflect"
+	"slices"
+
+	"shardproxy/proxy/session"
+	"shardproxy/router/ddl"
+	"shardproxy/shard/fence"
+	"shardproxy/shard/globalindex"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// The rows of a table get another place in one transaction over all shards: first every shard gets all rows, as of a reference table. If it is to be sharded, each
+// then keeps those that it owns. What the shards need for the place (indexes, foreign keys, fences) is made by the same means as for new tables.
+
+// changePlacement runs a statement that gives the rows of a table another place.
+func (s *change) changePlacement(ctx context.Context) error {
+	p := s.t.DDL.Placement
+	if p.Holds != nil {
+		return s.holdTables(ctx)
+	}
+	if p.There() {
+		if s.Tx.TableHold != nil { // another table may have taken its name
+			s.notePlacement(p)
+		}
+		s.Complete("ALTER TABLE")
+		return nil
+	}
+	alone := standsAlone(s.Stmt.Snap.Schema, p.Table) && !p.Runs
+	hold := topology.HoldAll
+	if alone { // then clients read it while its rows are copied
+		hold = topology.HoldWrites
+	}
+	if err := s.beginHold(ctx, p.Table.TableName, hold); err != nil {
+		return err
+	}
+	if err := s.holdAll(ctx, p.Children); err != nil {
+		return err
+	}
+	return s.several.RunSteps(ctx, s.t, s.shards, func() (string, error) {
+		if err := s.placeWithChildren(ctx, p, alone); err != nil {
+			return "", err
+		}
+		s.notePlacement(p)
+		if !p.Runs {
+			s.SendNotice(wire.SeverityNotice, "00000", "the rows of \""+p.Table.Name+"\" are at their new place; the way back: "+p.Back())
+			return "ALTER TABLE", nil
+		}
+		s.Stmt.Snap = s.Stmt.Snap.WithSchema(s.Tx.Own.Schema) // the statement finds the rows at their new places
+		tag, err := s.apply(ctx)
+		if err == nil && p.Then != "" {
+			err = s.shardAgain(ctx, p)
+		}
+		if err == nil && p.Returns {
+			err = s.colocateAgain(ctx, append([]*topology.Table{p.Table}, p.Children...), "its parent is sharded and their keys have one type")
+		}
+		return tag, err
+	})
+}
+
+// notePlacement has the map get a rule for the new place, once the transaction has committed.
+func (s *change) notePlacement(p *ddl.PlacementChange) {
+	rule := topology.SetTable{Table: p.Table.TableName, Column: p.Then}
+	if !p.Runs {
+		rule.Column, rule.Reference = p.Key, p.Key == "" && p.Parent == ""
+	}
+	if rule.Table.Schema != topology.PlaceSchema { // such a table is soon gone
+		s.Tx.Placed = append(slices.Clip(s.Tx.Placed), rule)
+	}
+}
+
+// shardAgain shards a table that was a reference table while its shard key got another type.
+func (s *change) shardAgain(ctx context.Context, p *ddl.PlacementChange) error {
+	name := p.Table.TableName
+	table := s.Tx.Own.Schema.Tables[name]
+	rules := topology.KeyRules{Explicit: map[topology.TableName]string{name: p.Then}}
+	if _, _, _, err := rules.Place(name, table.Columns); err != nil {
+		return wire.Errorf(wire.CodeFeatureNotSupported, "the rows of \"%s\" cannot get another place: %v", name.Name, err).WithHint("Choose another type.")
+	}
+	return s.place(ctx, &ddl.PlacementChange{Table: table, Key: p.Then}, false)
+}
+
+// placeWithChildren is place for a table with which others may live. These are reference tables meanwhile, and stay so if the table becomes one.
+func (s *change) placeWithChildren(ctx context.Context, p *ddl.PlacementChange, alone bool) error {
+	if err := s.several.EnterAll(); err != nil {
+		return err
+	}
+	mode := "ACCESS EXCLUSIVE"
+	if alone {
+		mode = "EXCLUSIVE"
+	}
+	for _, t := range append([]*topology.Table{p.Table}, p.Children...) {
+		if err := s.lockTable(t.TableName, mode); err != nil {
+			return err
+		}
+		if err := s.asPlanned(ctx, t, alone); err != nil {
+			return err
+		}
+	}
+	if own := s.Tx.Own.Schema; len(own.Guests(own.Tables[p.Table.TableName])) != len(p.Children) {
+		return justChanged(p.Table)
+	}
+	for _, t := range slices.Backward(p.Children) {
+		if err := s.place(ctx, &ddl.PlacementChange{Table: t}, false); err != nil {
+			return err
+		}
+	}
+	if err := s.place(ctx, p, alone); err != nil || p.Returns {
+		return err
+	}
+	return s.colocateAgain(ctx, p.Children, "its parent is sharded")
+}
+
+// colocateAgain has tables live with others again that did so before the statement. A table that cannot stays a reference table; lacks says what it would need.
+func (s *change) colocateAgain(ctx context.Context, tables []*topology.Table, lacks string) error {
+	for _, t := range tables {
+		if !t.Settled {
+			continue
+		}
+		if own := s.Tx.Own.Schema; own.HomeKey(own.Tables[t.TableName], t.KeyColumn()) == nil {
+			s.SendNotice(wire.SeverityNotice, "00000", "table \""+t.Name+"\" is a reference table now, too; the way back, once "+lacks+": "+(&ddl.PlacementChange{Table: t}).Back())
+		} else if err := s.place(ctx, &ddl.PlacementChange{Table: t, Parent: t.KeyColumn()}, false); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// asPlanned returns an error if others have changed a table before the transaction could lock it.
+func (s *change) asPlanned(ctx context.Context, was *topology.Table, alone bool) error {
+	if !s.Backends.ReadsCommitted(s.Control.FirstBegun()) {
+		return wire.Errorf(wire.CodeFeatureNotSupported, "the rows of \"%s\" cannot get another place in a transaction that does not see the latest rows", was.Name).
+			WithHint("Use BEGIN ISOLATION LEVEL READ COMMITTED.")
+	}
+	if err := s.Control.ReadOwnSchema(ctx); err != nil {
+		return err
+	}
+	schema := s.Tx.Own.Schema
+	now := schema.Tables[was.TableName]
+	if now != nil && now.Kind == was.Kind && now.Key == was.Key && now.Triggers == was.Triggers && slices.Equal(now.Columns, was.Columns) &&
+		slices.EqualFunc(now.ForeignKeys, was.ForeignKeys, func(a, b topology.ForeignKey) bool { return reflect.DeepEqual(a, b) }) && (!alone || standsAlone(schema, now)) {
+		return nil
+	}
+	return justChanged(was)
+}
+
+func justChanged(t *topology.Table) error {
+	return wire.Errorf(wire.CodeSerializationFailure, "table \"%s\" has just been changed", t.Name).WithHint("Nothing was changed. Try again.")
+}
+
+// place brings the rows of one table to their new place. The transaction has locked it. alone says that no foreign keys lead from the table or to it: then its
+// rows are copied first, while clients read.
+func (s *change) place(ctx context.Context, p *ddl.PlacementChange, alone bool) error {
+	name := p.Table.TableName
+	table := s.Tx.Own.Schema.Tables[name]
+	rows := func() error { // every shard gets all of them
+		if table.Kind == topology.Reference {
+			return nil
+		}
+		if err := s.progress("\"" + name.Name + "\": each shard gets a copy of all rows"); err != nil {
+			return err
+		}
+		return s.broadcastRows(table)
+	}
+	awake, err := s.quietTriggers(table)
+	if err != nil {
+		return err
+	}
+	if alone {
+		if err := rows(); err != nil {
+			return err
+		}
+		if p.Key != "" && p.Key != topology.SingleKey {
+			if err := s.keepOwned(shardedBy(table, p.Key)); err != nil {
+				return err
+			}
+		}
+		if err := s.HoldTable(ctx, name, topology.HoldAll); err != nil {
+			return err
+		}
+		if err := s.lockTable(name, "ACCESS EXCLUSIVE"); err != nil {
+			return err
+		}
+		rows = func() error { return nil }
+	}
+	if table.Kind != topology.Reference {
+		if err := s.becomeReference(ctx, table, rows); err != nil {
+			return err
+		}
+	}
+	switch {
+	case p.Key != "":
+		err = s.becomeSharded(ctx, &ddl.TableMark{Table: name, Text: topology.MarkOf(p.Key)})
+	case p.Parent != "":
+		err = s.becomeChild(ctx, name, p.Parent)
+	case table.Kind == topology.Reference:
+		err = s.mark(ctx, &ddl.TableMark{Table: name, Text: topology.MarkOf("")})
+	}
+	if err != nil {
+		return err
+	}
+	if awake != "" {
+		if err := s.several.OnBegun(awake); err != nil {
+			return err
+		}
+	}
+	s.schemaRead = true
+	if err := s.guardCopies(); err != nil {
+		return err
+	}
+	if err := s.freeNames(); err != nil {
+		return err
+	}
+	return s.Tx.TableHold.Holds()
+}
+
+// shardedBy gives a table as it will be with another shard key.
+func shardedBy(t *topology.Table, key string) *topology.Table {
+	next := *t
+	next.Kind, next.Home, next.Settled = topology.Sharded, nil, false
+	next.Key = slices.IndexFunc(t.Columns, func(c topology.Column) bool { return c.Name == key })
+	next.KeyType = topology.KeyTypeOf(t.Columns[next.Key].Type)
+	return &next
+}
+
+// becomeReference makes a sharded table a reference table. rows gives each shard the rows of all.
+func (s *change) becomeReference(ctx context.Context, t *topology.Table, rows func() error) error {
+	if err := s.unplace(t); err != nil {
+		return err
+	}
+	if err := s.mark(ctx, &ddl.TableMark{Table: t.TableName, Text: topology.MarkOf("")}); err != nil {
+		return err
+	}
+	if err := s.followPlacement(ctx, t.TableName, rows); err != nil {
+		return err
+	}
+	free := globalindex.Free(s.Tx.Own.Schema, s.Tx.Own.Schema.Tables[t.TableName])
+	if len(free) == 0 {
+		return nil
+	}
+	if err := s.several.OnBegun(free...); err != nil {
+		return err
+	}
+	if err := s.Control.ReadOwnSchema(ctx); err != nil {
+		return err
+	}
+	_, err := s.followReferences(ctx) // its keys are not needed any more
+	return err
+}
+
+// becomeSharded makes a reference table a sharded one: each shard keeps the rows that it owns.
+func (s *change) becomeSharded(ctx context.Context, m *ddl.TableMark) error {
+	if err := s.mark(ctx, m); err != nil {
+		return err
+	}
+	return s.followPlacement(ctx, m.Table, func() error { return s.keepOwned(s.Tx.Own.Schema.Tables[m.Table]) })
+}
+
+// keepOwned has each shard delete the rows of a table that it does not own.
+func (s *change) keepOwned(t *topology.Table) error {
+	if err := s.progress("\"" + t.Name + "\": each shard keeps only its own rows"); err != nil {
+		return err
+	}
+	if t.Kind == topology.Single {
+		return s.several.OnBegun("DELETE FROM " + t.SQL() + " WHERE (SELECT shard FROM shardproxy.fence) <> " + topology.Literal(s.ShardName(session.SequenceHome)))
+	}
+	return s.several.OnBegun(globalindex.KeepOwned(s.Tx.Own.Schema, t))
+}
+
+// becomeChild has the rows of a reference table live with those to which they refer by a column.
+func (s *change) becomeChild(ctx context.Context, name topology.TableName, column string) error {
+	schema := s.CurrentSchema()
+	t := schema.Tables[name]
+	f := schema.HomeKey(t, column)
+	free, err := s.Answers.Run(s.Control.FirstBegun(), globalindex.FreeUnchecked(schema, t, f))
+	if err != nil {
+		return err
+	}
+	if len(free) == 0 {
+		return wire.Errorf(wire.CodeFeatureNotSupported, "the foreign key \"%s\" is DEFERRABLE", f.Name).WithHint("Make it anew without that.")
+	}
+	if err := s.several.OnBegun(free[0][0] + ";" + globalindex.Settle(t, f, true) + ";" + fence.Mark(name, "")); err != nil {
+		return err
+	}
+	if err := s.Control.ReadOwnSchema(ctx); err != nil {
+		return err
+	}
+	if now := s.Tx.Own.Schema.Tables[name]; !now.Settled {
+		return wire.Errorf(wire.CodeFeatureNotSupported, "the rows of \"%s\" cannot live with those to which they refer by \"%s\"", name.Name, column)
+	}
+	if err := s.fencePlaced([]topology.TableName{name}); err != nil {
+		return err
+	}
+	return s.followPlacement(ctx, name, func() error {
+		if err := s.keepOwned(s.Tx.Own.Schema.Tables[name]); err != nil {
+			return err
+		}
+		return s.several.OnBegun(globalindex.Settle(t, f, false))
+	})
+}
+
+// followPlacement makes what the shards need for the new place of a table, and calls rows when its foreign keys and those to it hold wherever the rows are.
+func (s *change) followPlacement(ctx context.Context, name topology.TableName, rows func() error) error {
+	made, err := s.followIndexes(ctx)
+	if err != nil {
+		return err
+	}
+	references, err := s.followReferences(ctx)
+	if err != nil {
+		return err
+	}
+	if err := s.fenceNew(); err != nil {
+		return err
+	}
+	if len(references) > 0 {
+		if err := s.progress("\"" + name.Name + "\": each shard gets the keys to which its rows refer"); err != nil {
+			return err
+		}
+	}
+	if err := s.bindReferences(ctx, references); err != nil {
+		return err
+	}
+	if err := rows(); err != nil {
+		return err
+	}
+	if len(made) > 0 {
+		if err := s.progress("\"" + name.Name + "\": each shard gets its entries of the global indexes"); err != nil {
+			return err
+		}
+	}
+	return s.fillIndexes(ctx, made)
+}
+
+// unplace has each shard take any row of a table again, and forget by which foreign key the rows lived with others.
+func (s *change) unplace(t *topology.Table) error {
+	sql := []string{fence.Unplace(t.TableName)}
+	for i := range t.ForeignKeys {
+		if f := &t.ForeignKeys[i]; f.Home {
+			sql = append(sql, globalindex.Unsettle(t, f))
+		}
+	}
+	return s.several.OnBegun(sql...)
+}
+
+// standsAlone reports whether no foreign keys lead from a table or to it.
+func standsAlone(schema *topology.Schema, t *topology.Table) bool {
+	return len(t.ForeignKeys) == 0 && len(schema.Referring([]*topology.Table{t})) == 1
+}

@@ -1,0 +1,43 @@
+package define
+
+import (
+	"shardproxy/shard/fence"
+	"shardproxy/shard/globalindex"
+	"shardproxy/topology"
+)
+
+// freeKey gives the SQL that lets a statement change the type of a table's shard key: triggers depend on it, and what has keys of rows must take longer ones.
+// bindKey makes the triggers again.
+func (s *change) freeKey(table *topology.Table) (statements []string) {
+	schema := s.CurrentSchema()
+	for _, name := range keyTables(schema, table) {
+		statements = append(statements, fence.Unplace(name))
+	}
+	return append(statements, globalindex.FreeKey(schema, table)...)
+}
+
+// bindKey makes the triggers that depend on the shard key of a table.
+func (s *change) bindKey(name topology.TableName) error {
+	schema := s.Tx.Own.Schema
+	table := schema.Tables[name]
+	if err := s.fencePlaced(keyTables(schema, table)); err != nil {
+		return err
+	}
+	if schema.Indexed {
+		return s.several.OnBegun(globalindex.Renamed(schema, table)...)
+	}
+	return nil
+}
+
+// keyTables gives the names of a table, of its partitions and children, and of the tables that have shard keys of its rows as their own.
+func keyTables(schema *topology.Schema, table *topology.Table) []topology.TableName {
+	names := append([]topology.TableName{table.TableName}, schema.KeysOf(table)...)
+	for i := 0; i < len(names); i++ {
+		for name, t := range schema.Tables {
+			if t.Parent == names[i] {
+				names = append(names, name)
+			}
+		}
+	}
+	return names
+}

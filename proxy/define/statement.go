@@ -1,0 +1,204 @@
+package define
+
+import (
+	"context"
+	"slices"
+
+	"shardproxy/proxy/dispatch"
+	"shardproxy/proxy/session"
+	"shardproxy/router"
+	"shardproxy/router/ddl"
+	"shardproxy/shard/fence"
+	"shardproxy/shard/globalindex"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// apply runs the client's statement on all shards, within the transaction. It returns the command tag.
+func (s *change) apply(ctx context.Context) (string, error) {
+	s.applied = s.t.DDL
+	if err := s.clearWay(); err != nil {
+		return "", err
+	}
+	if s.applied.Placement == nil { // else the tables of keys have just been made anew
+		if err := s.bringValidated(ctx, s.applied.Validates); err != nil {
+			return "", err
+		}
+	}
+	fragments, err := s.several.Fragments(s.t, s.shards, s.sql, s.bound)
+	switch {
+	case err != nil:
+		return "", err
+	case !session.DefinesTables(s.t):
+		return s.several.OnAll(ctx, fragments, nil)
+	}
+	return s.define(ctx, fragments)
+}
+
+// clearWay lets the statement drop columns of a table or change their types, or make it a partition. Triggers of global indexes and of the fence would keep
+// it from that: followIndexes and fenceNew make them again.
+func (s *change) clearWay() error {
+	d, schema := s.applied, s.Stmt.Snap.Schema
+	statements := slices.Clone(d.Before)
+	if d.Retypes {
+		statements = append(statements, s.freeKey(d.Reshapes)...)
+	}
+	for _, t := range d.Unfences {
+		statements = append(statements, fence.Unplace(t.TableName))
+	}
+	free := func(t *topology.Table, sql func(entries string) string) {
+		for i := range t.Uniques {
+			if e := schema.FillingEntries(t, &t.Uniques[i]); e != nil {
+				statements = append(statements, sql(e.Name))
+			}
+		}
+	}
+	if d.Reshapes != nil {
+		for _, part := range schema.WithParts(d.Reshapes) {
+			free(part, globalindex.Unwatch)
+		}
+	}
+	if d.Joins != nil { // PostgreSQL before 14.19, 15.14, 16.10 and 17.6 takes no table whose triggers have transition tables
+		free(d.Joins, globalindex.Disarm)
+		if schema.Indexed {
+			statements = append(statements, globalindex.DisarmKeys(d.Joins))
+		}
+	}
+	if len(statements) == 0 {
+		return nil
+	}
+	if err := s.several.EnterAll(); err != nil {
+		return err
+	}
+	return s.several.OnBegun(statements...)
+}
+
+// define runs a statement that may change the schema. It puts the fence on the new tables, on every shard and in the same transaction, so that no table is
+// ever without one. The client's role does this, as it owns the tables.
+func (s *change) define(ctx context.Context, fragments []dispatch.Part) (string, error) {
+	d, read := s.applied, s.Control.ReadOwnSchema
+	if d.Mark != nil || len(d.After) > 0 {
+		read = nil
+	}
+	tag, err := s.several.OnAll(ctx, fragments, read)
+	if err == nil {
+		err = s.several.OnBegun(d.After...)
+	}
+	switch {
+	case err != nil || read != nil:
+	case d.Mark != nil:
+		err = s.mark(ctx, d.Mark)
+	default:
+		err = s.Control.ReadOwnSchema(ctx)
+	}
+	if err == nil && d.Create != nil && d.Create.Unsure {
+		err = s.placeUnsure(ctx, d.Create.Name)
+	}
+	if err == nil {
+		err = s.alignDefaults()
+	}
+	if err == nil {
+		err = s.alignNumbers(ctx)
+	}
+	if err == nil {
+		s.schemaRead = true
+		err = s.followDefinition(ctx)
+	}
+	return tag, err
+}
+
+// placeUnsure is for a new table of whose shard key only the shards knew the type. If the column cannot be a shard key, the table gets another place, or is refused.
+func (s *change) placeUnsure(ctx context.Context, name topology.TableName) error {
+	schema := s.Tx.Own.Schema
+	_, refused := ddl.Placed(schema, name)
+	if refused == nil {
+		return nil
+	}
+	t := schema.Tables[name]
+	key, ok := schema.Fallback(name, t.Columns, nil)
+	if !ok {
+		return refused
+	}
+	if err := s.mark(ctx, &ddl.TableMark{Table: name, Text: topology.MarkOf(key)}); err != nil {
+		return err
+	}
+	if schema = s.Tx.Own.Schema; key != "" || schema.HomeColumn(schema.Tables[name]) == "" {
+		s.SendNotice(wire.SeverityNotice, "00000", ddl.FallbackNotice(name.Name, t.KeyColumn(), ddl.UnfitValues, key))
+	}
+	return nil
+}
+
+// followDefinition adds what the shards need for the tables and indexes that the transaction has made.
+func (s *change) followDefinition(ctx context.Context) error {
+	if s.Tx.Own == nil || !s.Tx.Own.Schema.Fenced {
+		return nil
+	}
+	if s.applied.Retypes {
+		if err := s.bindKey(s.applied.Reshapes.TableName); err != nil {
+			return err
+		}
+	}
+	if err := s.followTriggers(ctx); err != nil {
+		return err
+	}
+	links := s.changedPart().Links
+	if links {
+		if err := s.releaseChildren(ctx, s.Stmt.Snap.Schema); err != nil {
+			return err
+		}
+		if err := s.colocateNew(ctx); err != nil {
+			return err
+		}
+	}
+	made, err := s.followIndexes(ctx)
+	if err != nil {
+		return err
+	}
+	if renamed := s.Tx.Own.Schema.Tables[s.applied.Renames]; renamed != nil && s.Tx.Own.Schema.Indexed {
+		if err := s.several.OnBegun(globalindex.Renamed(s.Tx.Own.Schema, renamed)...); err != nil {
+			return err
+		}
+	}
+	var references []globalindex.Reference
+	if links || s.applied.Reshapes != nil {
+		if references, err = s.followReferences(ctx); err != nil {
+			return err
+		}
+	}
+	if err := s.fenceNew(); err != nil {
+		return err
+	}
+	if err := s.fenceDetached(); err != nil {
+		return err
+	}
+	if err := s.guardCopies(); err != nil {
+		return err
+	}
+	if err := s.fillIndexes(ctx, made); err != nil {
+		return err
+	}
+	if err := s.bindReferences(ctx, references); err != nil {
+		return err
+	}
+	if err := s.armPartitions(); err != nil {
+		return err
+	}
+	if err := s.refuseObstacles(); err != nil || !links {
+		return err
+	}
+	return s.freeNames()
+}
+
+// followTriggers changes the functions of triggers that the statement has made.
+func (s *change) followTriggers(ctx context.Context) error {
+	blocks := router.Changed(s.Stmt.Snap.Schema, s.Tx.Own.Schema, s.Parameters.Env)
+	if len(blocks) == 0 {
+		return nil
+	}
+	return s.Control.ChangeOwn(ctx, blocks)
+}
+
+// changedPart gives what the transaction has changed of the schema.
+func (s *change) changedPart() topology.Part {
+	return s.Tx.Own.Schema.Part(s.Cluster.Snapshot().Schema, s.Stmt.Snap.Schema)
+}

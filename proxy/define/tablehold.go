@@ -1,0 +1,118 @@
+package define
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"shardproxy/proxy/session"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// drainTime is how long a hold waits for the transactions that use its tables. Clients wait behind it.
+const drainTime = 2 * time.Second
+
+// holdTables runs ALTER TABLE … SET (shardproxy.hold). Statements that use the tables wait before they are planned, so the transaction may put other tables in their place.
+func (s *change) holdTables(ctx context.Context) error {
+	tables := s.t.DDL.Placement.Holds
+	if err := s.beginHold(ctx, tables[0].TableName, topology.HoldAll); err != nil {
+		return err
+	}
+	names := make([]string, len(tables))
+	for i, table := range tables {
+		if err := s.HoldTable(ctx, table.TableName, topology.HoldAll); err != nil {
+			return err
+		}
+		names[i] = table.SQL()
+	}
+	s.Stmt.Snap = s.Planner.AdoptLatestMap()
+	return s.several.RunSteps(ctx, s.t, s.shards, func() (string, error) {
+		if err := s.several.EnterAll(); err != nil {
+			return "", err
+		}
+		if err := s.several.OnBegun(drained(names)); err != nil {
+			return "", err
+		}
+		for _, table := range tables {
+			if err := s.lockTable(table.TableName, "ACCESS EXCLUSIVE"); err != nil {
+				return "", err
+			}
+		}
+		return "ALTER TABLE", nil
+	})
+}
+
+// drained is the SQL that waits until no other transaction uses some tables, except for VACUUM. It asks for no lock: a transaction that has one of the tables may
+// still need another.
+func drained(tables []string) string {
+	regclasses := make([]string, len(tables))
+	for i, t := range tables {
+		regclasses[i] = topology.Literal(t) + "::pg_catalog.regclass"
+	}
+	return "DO " + topology.Literal(fmt.Sprintf(`DECLARE
+		busy record;
+	BEGIN
+		LOOP
+			SELECT l.relation::pg_catalog.regclass AS name, l.pid INTO busy FROM pg_catalog.pg_locks l JOIN pg_catalog.pg_database d ON d.oid = l.database
+			WHERE d.datname = pg_catalog.current_database() AND l.relation IN (%s) AND l.pid IS DISTINCT FROM pg_catalog.pg_backend_pid() AND l.mode <> 'ShareUpdateExclusiveLock';
+			EXIT WHEN NOT FOUND;
+			IF pg_catalog.clock_timestamp() > pg_catalog.statement_timestamp() + interval '%d ms' THEN
+				RAISE lock_not_available USING MESSAGE = pg_catalog.format('a transaction uses table %%s: process %%s of shard %%s', busy.name, busy.pid, (SELECT shard FROM shardproxy.fence));
+			END IF;
+			PERFORM pg_catalog.pg_sleep(0.005);
+		END LOOP;
+	END`, strings.Join(regclasses, ", "), drainTime.Milliseconds()))
+}
+
+// beginHold has others wait for a table that is to get another place, if the user may change it.
+func (s *change) beginHold(ctx context.Context, table topology.TableName, hold topology.TableHold) error {
+	l, err := s.Backends.Lane(ctx, 0)
+	if err != nil {
+		return err
+	}
+	owned, err := s.Answers.Run(l, "SELECT pg_catalog.pg_has_role(relowner, 'USAGE') FROM pg_catalog.pg_class WHERE oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass("+topology.Literal(table.SQL())+")")
+	if err != nil {
+		return err
+	}
+	if len(owned) > 0 && owned[0][0] != "t" {
+		return wire.Errorf(wire.CodeInsufficientPrivilege, "must be owner of table %s", table.Name)
+	}
+	if err := s.Cluster.MovesNot(ctx, table); err != nil {
+		return err
+	}
+	err = s.HoldTable(ctx, table, hold)
+	s.Stmt.Snap = s.Planner.AdoptLatestMap() // which has the hold
+	if err != nil {
+		return err
+	}
+	return s.Cluster.MovesNot(ctx, table) // one that was planned meanwhile; others do not begin while a table is held
+}
+
+// holdAll has all statements wait that use these tables.
+func (s *change) holdAll(ctx context.Context, tables []*topology.Table) error {
+	for _, t := range tables {
+		if err := s.beginHold(ctx, t.TableName, topology.HoldAll); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// lockTable locks a table on all shards, on the first one first, as all sessions do.
+func (s *change) lockTable(name topology.TableName, mode string) error {
+	sql := "SET LOCAL row_security = off; LOCK TABLE " + name.SQL() + " IN " + mode + " MODE"
+	if name.Schema != topology.PlaceSchema { // shardctl table place has a shorter limit, by which it gives way before a client is the victim of a deadlock
+		sql = "SET LOCAL lock_timeout = '" + lockTableTime + "'; " + sql
+	}
+	first := s.Control.FirstBegun()
+	first.Query(sql, session.QueryHidden)
+	if err := s.Answers.Receive(first); err != nil {
+		return err
+	}
+	return s.several.OnBegun(sql)
+}
+
+// lockTableTime is how long a change of the place waits for a lock on each shard: clients wait behind it.
+const lockTableTime = "10s"

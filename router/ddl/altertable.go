@@ -1,0 +1,224 @@
+package ddl
+
+import (
+	"slices"
+	"strings"
+
+	pg "github.com/pganalyze/pg_query_go/v6"
+
+	"shardproxy/router/sqltext"
+	"shardproxy/topology"
+)
+
+// alterTable reads ALTER TABLE: it must not touch the shard key.
+func (p *Planner) alterTable(s *pg.AlterTableStmt) {
+	table := p.changed(s.Relation)
+	if table == nil {
+		return
+	}
+	if o := placeOption(s); o != nil {
+		p.setPlace(s, table, o)
+		return
+	}
+	d := &definition{name: table.TableName, kind: table.Kind, key: table.KeyColumn(), primary: table.Primary, columns: slices.Clone(table.Columns), parts: table.InParts()}
+	d.inherits = table.Parent != (topology.TableName{}) && table.Whole == nil
+	p.placeByKeys(s, table, d)
+	defers := p.Change.Placement == nil && p.deferHome(s, table, d)
+	plain := false // something in it was made simpler
+	for _, n := range s.Cmds {
+		plain = p.withoutCast(table, n.GetAlterTableCmd()) || plain
+		p.alterCommand(table, d, n.GetAlterTableCmd())
+		p.analysis.PerRow("an expression of table "+quoteName(table.Name), s.Relation, computed(n.GetAlterTableCmd())...)
+	}
+	if len(p.strays) > 0 {
+		p.checkLater(s, table)
+	} else if plain {
+		p.Change.Instead = p.deparse(&pg.Node{Node: &pg.Node_AlterTableStmt{AlterTableStmt: s}})
+	}
+	p.leaveHome(s, table)
+	p.Change.Retypes = p.Change.Retypes && p.Change.Placement == nil // the change of the place makes all triggers anew
+	kept := func(c topology.Column) bool { return c.Name == d.key }
+	dropsKey := func(n *pg.Node) bool {
+		c := n.GetAlterTableCmd()
+		return c.Subtype == pg.AlterTableType_AT_DropColumn && c.Name == d.key
+	}
+	switch {
+	case p.Change.Placement != nil && d.reset != nil, defers: // placeByKeys or deferHome has decided
+	case table.Kind == topology.Sharded && slices.ContainsFunc(s.Cmds, dropsKey) && slices.ContainsFunc(d.columns, kept): // the new column has other values
+		p.keyAltered(table)
+	case p.Change.Placement != nil && slices.ContainsFunc(s.Cmds, beyondColumn):
+		p.refuse("the rows of "+quoteName(table.Name)+" would get another place while it gets or loses a column or constraint",
+			"Change the type of the shard key by a statement of its own.")
+	case table.Settled && !slices.ContainsFunc(d.columns, kept):
+		p.Change.Unfences, p.Change.LeavesParent = append(p.Change.Unfences, table), table // it becomes a reference table
+	case table.Kind == topology.Sharded && table.Problem == "" && !slices.ContainsFunc(d.columns, kept):
+		p.dropKey(table, d)
+	case p.Change.Placement != nil: // the change of the place sets its marks
+	case table.Placed() && (p.Change.Extends == nil || !p.Change.Extends.Shards):
+		p.samePlace(table, d)
+	}
+	if p.Change.Placement != nil && p.Change.Renumbers != nil {
+		p.refuse("the rows of "+quoteName(table.Name)+" would get new numbers and another place at the same time", "Use a statement for each.")
+	}
+}
+
+// beyondColumn reports whether a command of ALTER TABLE does more than to change the type, the default or NOT NULL of a column.
+func beyondColumn(n *pg.Node) bool {
+	switch n.GetAlterTableCmd().Subtype {
+	case pg.AlterTableType_AT_AlterColumnType, pg.AlterTableType_AT_ColumnDefault, pg.AlterTableType_AT_SetNotNull, pg.AlterTableType_AT_DropNotNull:
+		return false
+	}
+	return true
+}
+
+// computed gives the expressions in a command that PostgreSQL computes for rows of the table, nil where there is none.
+func computed(c *pg.AlterTableCmd) []*pg.Node {
+	column := c.Def.GetColumnDef()
+	list := []*pg.Node{column.GetRawDefault(), c.Def.GetConstraint().GetRawExpr()}
+	if c.Subtype == pg.AlterTableType_AT_SetExpression {
+		list = append(list, c.Def)
+	}
+	for _, n := range column.GetConstraints() {
+		list = append(list, n.GetConstraint().GetRawExpr())
+	}
+	return list
+}
+
+// leaveHome notes that a table loses the foreign key by which its rows live with others, and gets no other one that may say the same.
+func (p *Planner) leaveHome(s *pg.AlterTableStmt, table *topology.Table) {
+	leaves := false
+	for _, n := range s.Cmds {
+		switch c := n.GetAlterTableCmd(); c.Subtype {
+		case pg.AlterTableType_AT_AddConstraint:
+			if c.Def.GetConstraint().GetContype() == pg.ConstrType_CONSTR_FOREIGN {
+				return
+			}
+		case pg.AlterTableType_AT_DropConstraint:
+			leaves = leaves || slices.ContainsFunc(table.ForeignKeys, func(f topology.ForeignKey) bool { return f.Home && f.Name == c.Name })
+		}
+	}
+	if leaves && table.Settled {
+		p.Change.LeavesParent = table
+	}
+}
+
+// shardExtended notes that new columns make a reference table a sharded one.
+func (p *Planner) shardExtended(table *topology.Table, d *definition) {
+	if table.Kind != topology.Reference || p.Change.Extends.Shards || table.InParts() || table.Mark != "" {
+		return
+	}
+	kind, key, _, err := p.schema.Rules.Place(d.name, d.columns)
+	if p.Change.Extends.Shards = err == nil && kind == topology.Sharded && !slices.Contains(d.reset, d.columns[key].Name); p.Change.Extends.Shards {
+		d.kind, d.key = kind, d.columns[key].Name
+	}
+}
+
+func (p *Planner) alterCommand(table *topology.Table, d *definition, c *pg.AlterTableCmd) {
+	isKey := c.Name != "" && c.Name == d.key
+	switch c.Subtype {
+	case pg.AlterTableType_AT_AddColumn:
+		def := c.Def.GetColumnDef()
+		d.columns = append(d.columns, newColumn(def))
+		if table.Kind == topology.Reference && p.Change.Extends == nil {
+			p.Change.Extends = &Extension{Table: table}
+		}
+		p.shardExtended(table, d)
+		p.timeDefaults(table.TableName, def)
+		for _, k := range columnConstraints(def) {
+			p.constraint(d, k)
+		}
+		p.newDefault(table, def)
+	case pg.AlterTableType_AT_DropColumn:
+		p.Change.Reshapes = table
+		d.columns = slices.DeleteFunc(d.columns, func(column topology.Column) bool { return column.Name == c.Name })
+	case pg.AlterTableType_AT_AlterColumnType:
+		p.Change.Reshapes = table
+		p.Change.Rewrites = p.Change.Rewrites || c.Def.GetColumnDef().GetRawDefault() != nil
+		p.retype(table, c)
+	case pg.AlterTableType_AT_DropExpression:
+		p.Change.Reshapes = table
+	case pg.AlterTableType_AT_SetExpression:
+		p.Change.Reshapes, p.Change.Rewrites = table, true
+		if isKey {
+			p.keyAltered(table)
+		}
+	case pg.AlterTableType_AT_ColumnDefault:
+		p.timeDefault(table.TableName, c.Name, c.Def)
+	case pg.AlterTableType_AT_ValidateConstraint:
+		for i := range table.ForeignKeys {
+			f := &table.ForeignKeys[i]
+			if parent := p.schema.ParentOf(f); f.Name == c.Name && parent != nil && parent.HoldsKeys() {
+				p.Change.Validates = append(p.Change.Validates, Validated{Table: table, Key: f, Keys: parent.Name})
+			}
+		}
+	case pg.AlterTableType_AT_ChangeOwner: // its entries get the same owner
+		p.Change.Reshapes = table
+	case pg.AlterTableType_AT_DropNotNull:
+		if isKey && !p.schema.PlacesNull() {
+			p.keyAltered(table)
+		}
+	case pg.AlterTableType_AT_AddConstraint:
+		p.constraint(d, c.Def.GetConstraint())
+	case pg.AlterTableType_AT_AttachPartition, pg.AlterTableType_AT_AddInherit:
+		v := c.Def.GetPartitionCmd().GetName()
+		if v == nil {
+			v = c.Def.GetRangeVar()
+		}
+		other, _ := p.analysis.Table(v)
+		if other != nil && (other.Kind != table.Kind || other.KeyColumn() != table.KeyColumn()) {
+			p.analysis.Refuse(&sqltext.Error{Code: codeNotSupported, Message: quoteName(table.Name) + " and " + quoteName(other.Name) + " are not sharded alike"})
+		}
+		if c.Subtype == pg.AlterTableType_AT_AddInherit {
+			other = table
+			p.inherit(table)
+		} else if other != nil {
+			p.attach(table, other)
+		}
+		p.join(other)
+	case pg.AlterTableType_AT_DetachPartition:
+		if c.Def.GetPartitionCmd().GetConcurrent() {
+			p.result.Scope = Bare
+		}
+		if part, _ := p.analysis.Table(c.Def.GetPartitionCmd().GetName()); part != nil {
+			p.leave(part)
+		}
+	case pg.AlterTableType_AT_DropInherit:
+		p.leave(table)
+	case pg.AlterTableType_AT_DisableTrigAll, pg.AlterTableType_AT_DisableTrigUser:
+		p.Change.After = append(p.Change.After, enableOurs(p.schema.WithParts(table)))
+	case pg.AlterTableType_AT_AlterConstraint:
+		p.alterConstraint(table, d, c.Def.GetConstraint())
+	}
+}
+
+// enableOurs is the SQL that enables those triggers of tables that are ours: fences, and what tells of unique values and keys.
+func enableOurs(tables []*topology.Table) string {
+	names := make([]string, len(tables))
+	for i, t := range tables {
+		names[i] = topology.Literal(t.SQL())
+	}
+	return "DO " + topology.Literal(`DECLARE command text; BEGIN
+		FOR command IN SELECT pg_catalog.format('ALTER TABLE %s ENABLE TRIGGER %I', t.tgrelid::pg_catalog.regclass, t.tgname)
+			FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_proc p ON p.oid = t.tgfoid JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace
+			WHERE t.tgrelid = ANY (ARRAY[`+strings.Join(names, ", ")+`]::pg_catalog.regclass[]) AND t.tgenabled = 'D' AND n.nspname IN ('`+OwnSchema+`', '`+topology.IndexSchema+`') LOOP
+			EXECUTE command;
+		END LOOP;
+	END`)
+}
+
+// join reads that a table becomes a partition or child table, nil if it is not known.
+func (p *Planner) join(part *topology.Table) {
+	if part != nil && !part.InFamily() {
+		p.Change.Joins = part
+	}
+}
+
+// leave has a table keep its place that is no part of another one any more.
+func (p *Planner) leave(part *topology.Table) {
+	p.keepPlace(part, &definition{name: part.TableName, kind: part.Kind, key: part.KeyColumn(), columns: part.Columns})
+}
+
+func (p *Planner) keyAltered(table *topology.Table) {
+	p.refuse("the shard key "+quoteName(table.Name)+"."+quoteName(table.KeyColumn())+" cannot be dropped or changed like this",
+		"Give the rows another place first: ALTER TABLE "+table.Name+" SET (shardproxy.reference), or SET (shardproxy.key = …).")
+}

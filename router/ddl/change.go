@@ -1,0 +1,88 @@
+package ddl
+
+import "shardproxy/topology"
+
+// Change is what a statement that defines or maintains objects needs besides running its text on each shard. The zero value needs nothing.
+type Change struct {
+	Instead string   // the text that the shards get in place of the client's; "": the client's
+	Dropped string   // with Instead: the only table of DROP TABLE
+	Before  []string // SQL for all shards before the statement: it removes objects of the proxy that would be in the way
+	After   []string // SQL for all shards behind the statement: it restores objects of the proxy that the statement changes too
+
+	// The placement of rows.
+	Create       *CreateTable      // the new table
+	Mark         *TableMark        // the rows stay where they are, and the rules for shard keys say otherwise, or do so no more
+	Placement    *PlacementChange  // the rows get another placement
+	Colocates    []*topology.Table // a reference table that may become a child table by its new foreign key, and the tables that may then follow it
+	LeavesParent *topology.Table   // a child table that loses the foreign key to its parent
+
+	// Tables and their columns.
+	Renames   topology.TableName // RENAME, SET SCHEMA: the name that the table has then, also if a column of it is renamed
+	Reshapes  *topology.Table    // the statement drops columns of this table, changes their types, or changes its owner
+	Retypes   bool               // and among these is the shard key, whose values keep their hash
+	Rewrites  bool               // it computes new values for a column that is there
+	Unfences  []*topology.Table  // tables whose fence triggers would be in the way
+	Joins     *topology.Table    // it becomes a partition or inherits, and was in no family
+	Extends   *Extension         // new columns of a reference table
+	Renumbers *NewNumbers        // new columns with sequences in a sharded table
+	Times     *TimeDefaults      // defaults that would differ between shards
+
+	// Foreign keys that may refer to rows of other shards.
+	NotValid  bool            // the new ones need not hold for the rows that are there
+	Lifts     *topology.Table // the new ones belong to this partitioned table; Instead adds them to one partition: see lift
+	Validates []Validated     // existing ones whose rows are to be checked
+
+	// Statements with a query.
+	Computed Computed // CREATE and REFRESH MATERIALIZED VIEW: their steps, where the rows have to be collected
+	Filling  *Filling // CREATE TABLE AS, SELECT INTO
+
+	// Statements outside of a transaction.
+	GlobalIndexes bool   // it makes or drops indexes that need entries on other shards
+	Index         string // with GlobalIndexes: the name of the new index, "" if PostgreSQL chooses it
+	Command       string // the name of the command, if PostgreSQL would also run it in a transaction block
+
+	// Objects of a whole server.
+	Roles    bool   // it changes roles, which all databases of a server share
+	Database string // the database that it is about
+}
+
+// Rewritten reports whether the shards get other texts than the client's. c may be nil.
+func (c *Change) Rewritten() bool {
+	return c != nil && (c.Instead != "" || c.Computed != nil || c.Filling != nil)
+}
+
+// Unconditional reports whether the proxy would change a table even if the statement itself did not run, as in a branch of a DO block.
+func (c *Change) Unconditional() bool {
+	return c.Instead != "" || c.Placement != nil || c.Extends != nil || c.Renumbers != nil || c.Mark != nil || c.Colocates != nil
+}
+
+// TableMark is a new mark of a table (see topology.MarkOf), "" if it needs none any more.
+type TableMark struct {
+	Table topology.TableName // as it is called behind the statement
+	Text  string
+}
+
+// Validated is a foreign key whose rows are to be checked, with the name of its table of keys.
+type Validated struct {
+	Table *topology.Table
+	Key   *topology.ForeignKey
+	Keys  string
+	Rows  *topology.Table // the table whose rows these are, if it is only to become a partition of Table
+}
+
+// NewNumbers are new columns of a sharded table that have a sequence: serial and identity. Each shard numbers its rows from the start.
+type NewNumbers struct {
+	Table   *topology.Table // as it was before
+	Columns []string
+}
+
+// CreateTable is the table that CREATE TABLE makes.
+type CreateTable struct {
+	Name    topology.TableName
+	Columns []topology.Column
+	Kind    topology.TableKind
+	Key     int    // index into Columns, -1 for a reference table
+	Notice  string // says where its rows will live, "" where the rules name the table
+	Unsure  bool   // the type of its shard key is known when the table is there: see Placed
+	New     bool   // the statement fails if the table is there already
+}

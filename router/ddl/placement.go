@@ -1,0 +1,260 @@
+package ddl
+
+import (
+	"maps"
+	"slices"
+
+	pg "github.com/pganalyze/pg_query_go/v6"
+
+	"shardproxy/router/sqltext"
+	"shardproxy/router/sqltree"
+	"shardproxy/topology"
+)
+
+// PlacementChange is a new placement for the rows of a table.
+type PlacementChange struct {
+	Table    *topology.Table   // as it was before
+	Key      string            // its shard key from then on; topology.SingleKey: the first shard gets all rows; "": every shard does, unless Parent says otherwise
+	Parent   string            // the column by which it becomes a child table: see topology.Home
+	Children []*topology.Table // its child tables, which follow it: see topology.Schema.Guests
+	Runs     bool              // the statement itself has to run behind that
+	Then     string            // with Runs: the shard key that the table gets behind the statement
+	Returns  bool              // with Runs: behind the statement, tables go back to the rows with which they lived, if the types of the keys still allow it
+
+	// Holds is for ALTER TABLE … SET (shardproxy.hold), which changes nothing: until the transaction ends, it alone uses these tables. They are the table,
+	// its children, and those that a foreign key connects with them.
+	Holds []*topology.Table
+}
+
+// There reports whether the rows have that place already.
+func (c *PlacementChange) There() bool {
+	return !c.Runs && c.Table.RuleKey() == c.Key+c.Parent && c.Table.Settled == (c.Parent != "")
+}
+
+// Back gives the statement that takes the change back.
+func (c *PlacementChange) Back() string {
+	option := "reference"
+	switch t := c.Table; {
+	case t.Settled:
+		option = "parent = " + topology.Identifier(t.KeyColumn())
+	case t.Kind == topology.Single:
+		option = "single"
+	case t.Kind == topology.Sharded:
+		option = "key = " + topology.Identifier(t.KeyColumn())
+	}
+	return "ALTER TABLE " + c.Table.SQL() + " SET (" + OwnSchema + "." + option + ")"
+}
+
+// placeOption gives the option of ALTER TABLE … SET (shardproxy.key = column), (shardproxy.parent = column) or (shardproxy.reference), nil if the statement is another.
+func placeOption(s *pg.AlterTableStmt) *pg.DefElem {
+	for _, n := range s.Cmds {
+		for _, o := range n.GetAlterTableCmd().GetDef().GetList().GetItems() {
+			if e := o.GetDefElem(); e.GetDefnamespace() == OwnSchema && n.GetAlterTableCmd().Subtype == pg.AlterTableType_AT_SetRelOptions {
+				return e
+			}
+		}
+	}
+	return nil
+}
+
+// setPlace reads ALTER TABLE … SET (shardproxy.…).
+func (p *Planner) setPlace(s *pg.AlterTableStmt, table *topology.Table, o *pg.DefElem) {
+	column := o.Arg.GetString_().GetSval()
+	if t := o.Arg.GetTypeName(); t != nil {
+		column = sqltree.Last(sqltree.Names(t.Names))
+	}
+	to := &PlacementChange{Table: table}
+	switch {
+	case len(s.Cmds) > 1 || len(s.Cmds[0].GetAlterTableCmd().Def.GetList().Items) > 1:
+		p.refuse("the place of rows cannot be changed together with something else", "Write a statement for each.")
+		return
+	case o.Defname == "reference" && o.Arg == nil:
+	case o.Defname == "single" && o.Arg == nil:
+		to.Key = topology.SingleKey
+	case o.Defname == "hold" && o.Arg == nil:
+		to.Holds = p.schema.WithNeighbours(append([]*topology.Table{table}, p.schema.Guests(table)...))
+	case o.Defname == "key" && column != "":
+		to.Key = column
+	case o.Defname == "parent" && column != "":
+		to.Parent = column
+	default:
+		p.analysis.Refuse(&sqltext.Error{
+			Code: "22023", Message: "unrecognized parameter \"" + OwnSchema + "." + o.Defname + "\"",
+			Hint: "There are shardproxy.key = column, shardproxy.parent = column, shardproxy.reference, and shardproxy.single.",
+		})
+		return
+	}
+	if column != "" && table.ColumnIndex(column) < 0 {
+		p.analysis.Refuse(&sqltext.Error{Code: "42703", Message: "column " + quoteName(column) + " of relation " + quoteName(table.Name) + " does not exist"})
+		return
+	}
+	p.changePlace(to)
+}
+
+// dropKey has the rows of a table get the place that the rules have for it without its shard key.
+func (p *Planner) dropKey(table *topology.Table, d *definition) {
+	rules := p.schema.Rules
+	if rules.Unhold(d.name).Column != "" {
+		rules.Explicit = maps.Clone(rules.Explicit)
+		delete(rules.Explicit, d.name)
+	} else {
+		p.Change.Mark = &TableMark{d.name, ""}
+	}
+	kind, key, _, err := rules.Place(d.name, d.columns)
+	to := &PlacementChange{Table: table, Runs: true}
+	if kind == topology.Sharded && err == nil {
+		to.Key = d.columns[key].Name
+	}
+	if err != nil || to.Key != "" && table.ColumnIndex(to.Key) < 0 {
+		p.keyAltered(table)
+		return
+	}
+	p.changePlace(to)
+}
+
+// changePlace has the rows of a table get another place, if they can.
+func (p *Planner) changePlace(to *PlacementChange) {
+	t := to.Table
+	refuse := func(why, hint string) {
+		p.refuse("the rows of "+quoteName(t.Name)+" cannot get another place: "+why, hint)
+	}
+	var err error
+	if to.Key != "" {
+		_, _, _, err = topology.KeyRules{Explicit: map[topology.TableName]string{t.TableName: to.Key}}.Place(t.TableName, t.Columns)
+	}
+	to.Children = p.schema.Guests(t)
+	switch {
+	case !t.Placed() || t.Schema == topology.IndexSchema:
+		refuse("it is no table of rows", "")
+	case !p.schema.Indexed || !t.Fenced:
+		refuse("the shards lack fences, or what foreign keys and unique values need", "Run first: shardctl fence install, and shardctl unique build")
+	case t.Problem != "":
+		refuse(t.Problem, "")
+	case err != nil:
+		refuse(err.Error(), "Choose another column.")
+	case t.InParts() || t.InFamily():
+		refuse("it has partitions or child tables, or is one", "Create a new table and copy the rows.")
+	case slices.ContainsFunc(t.ForeignKeys, func(f topology.ForeignKey) bool { return f.Resets && slices.Contains(f.Columns, to.Key) }):
+		refuse("a foreign key would change the shard key "+quoteName(to.Key)+" of a row", "Drop that foreign key, or make it anew with ON DELETE CASCADE.")
+	case p.tiedToSingle(to) != nil:
+		refuse("a foreign key would lead from other shards to a single table", "Give "+quoteName(p.tiedToSingle(to).Name)+" that place first.")
+	case to.Parent != "" && p.schema.HomeKey(t, to.Parent) == nil:
+		refuse("column "+quoteName(to.Parent)+" does not say to which row of a sharded table they belong", "It must be NOT NULL, and by itself a foreign key that is ON DELETE CASCADE and not DEFERRABLE.")
+	case to.Parent != "" && slices.Contains(to.Children, p.schema.KeyParent(p.schema.HomeKey(t, to.Parent))):
+		refuse("column "+quoteName(to.Parent)+" refers to rows that live with them", "Give that table another place first.")
+	default:
+		p.Change.Placement = to
+	}
+}
+
+// placeByKeys reads what the new foreign keys of ALTER TABLE mean for the place of the rows. A column that one of them resets cannot be the shard key.
+func (p *Planner) placeByKeys(s *pg.AlterTableStmt, table *topology.Table, d *definition) {
+	plain := true // the statement computes no values, so it does the same at any place
+	for _, n := range s.Cmds {
+		switch c := n.GetAlterTableCmd(); c.Subtype {
+		case pg.AlterTableType_AT_AddConstraint:
+			d.reset = append(d.reset, resetBy(c.Def.GetConstraint())...)
+		case pg.AlterTableType_AT_DropConstraint, pg.AlterTableType_AT_DropNotNull:
+		case pg.AlterTableType_AT_AddColumn:
+			for _, k := range columnConstraints(c.Def.GetColumnDef()) {
+				d.reset = append(d.reset, resetBy(k)...)
+			}
+			plain = false
+		default:
+			plain = false
+		}
+	}
+	first := s.Cmds[0].GetAlterTableCmd()
+	if k := first.Def.GetConstraint(); len(s.Cmds) == 1 && first.Subtype == pg.AlterTableType_AT_AddConstraint && k.GetContype() == pg.ConstrType_CONSTR_FOREIGN && !k.SkipValidation &&
+		!table.InFamily() && p.schema.Undecided(table) && p.lives(d, k) {
+		p.Change.Colocates = append([]*topology.Table{table}, p.schema.WouldFollow(table)...)
+	}
+	if !plain || table.Kind != topology.Sharded || !slices.Contains(d.reset, d.key) || !p.schema.MayChoose(d.name) {
+		return
+	}
+	to := &PlacementChange{Table: table, Runs: true}
+	for _, f := range table.ForeignKeys {
+		if f.Resets {
+			d.reset = append(d.reset, f.Columns...)
+		}
+	}
+	to.Key, _ = p.schema.Fallback(d.name, d.columns, d.reset)
+	notice := FallbackNotice(table.Name, d.key, "a foreign key resets it", to.Key)
+	if home := p.schema.HomeColumn(table); to.Key == "" && home != "" && len(s.Cmds) == 1 && !slices.Contains(d.reset, home) {
+		if parent := p.schema.KeyParent(p.schema.HomeKey(table, home)); !slices.Contains(p.schema.Guests(table), parent) {
+			to.Parent, notice = home, storedWith(table.Name, parent.Name)
+		}
+	}
+	d.place(to.Key)
+	p.Change.Mark = &TableMark{d.name, topology.MarkOf(to.Key)}
+	p.warn(notice)
+	p.changePlace(to)
+}
+
+func storedWith(table, parent string) string {
+	return "the rows of " + quoteName(table) + " are stored with the rows of " + quoteName(parent) + " to which they refer"
+}
+
+// deferHome makes a table a reference table if the foreign key by which its rows live with others becomes DEFERRABLE, or is replaced by one that is: a row that
+// comes before its parent would have no shard. It reports whether that is so.
+func (p *Planner) deferHome(s *pg.AlterTableStmt, table *topology.Table, d *definition) bool {
+	at := slices.IndexFunc(table.ForeignKeys, func(f topology.ForeignKey) bool { return f.Home })
+	if !table.Settled || at < 0 {
+		return false
+	}
+	home := &table.ForeignKeys[at]
+	var alters, drops, adds, other bool
+	for _, n := range s.Cmds {
+		c := n.GetAlterTableCmd()
+		switch k := c.Def.GetConstraint(); c.Subtype {
+		case pg.AlterTableType_AT_AlterConstraint:
+			alters = alters || k.Deferrable && k.Conname == home.Name && table.Home != nil
+		case pg.AlterTableType_AT_DropConstraint:
+			drops = drops || c.Name == home.Name
+		case pg.AlterTableType_AT_AddConstraint:
+			adds = adds || k.Deferrable && slices.Equal(sqltree.Names(k.FkAttrs), home.Columns)
+		default:
+			other = true
+		}
+	}
+	switch {
+	case !alters && (!drops || !adds):
+		return false
+	case other:
+		p.refuse("the rows of "+quoteName(table.Name)+" would get another place while more than its constraints change",
+			"Make the foreign key DEFERRABLE by a statement of its own.")
+	}
+	d.place("")
+	p.warn("rows cannot be stored with others by a DEFERRABLE foreign key, so table " + quoteName(table.Name) + " is a reference table now: every shard has all of its rows")
+	p.changePlace(&PlacementChange{Table: table, Runs: true})
+	return true
+}
+
+// samePlace has the rows of a table stay where they are when d is changed of it. Where the rules for shard keys would then place them elsewhere, the table gets a
+// mark.
+func (p *Planner) samePlace(table *topology.Table, d *definition) {
+	if table.Parent == (topology.TableName{}) && !table.Settled && table.Problem == "" {
+		p.keepPlace(table, d)
+	}
+}
+
+func (p *Planner) keepPlace(table *topology.Table, d *definition) {
+	mark := topology.MarkOf(d.key)
+	if d.kind == topology.Single { // it keeps its mark: see markSingle
+		mark = topology.SingleMark
+	}
+	kind, key, _, err := p.schema.Rules.Place(d.name, d.columns)
+	if err == nil && kind == d.kind && (kind != topology.Single || table.Mark == "") && (key < 0 || d.columns[key].Name == d.key) {
+		mark = ""
+	}
+	if mark == table.Mark {
+		return
+	}
+	if hint := "Run first: shardctl fence install"; !table.Fenced || p.result.Scope != Atomic {
+		if table.Fenced {
+			hint = "Leave CONCURRENTLY out."
+		}
+		p.refuse("the rules for shard keys would then place table "+quoteName(table.Name)+" elsewhere than its rows are", hint)
+	}
+	p.Change.Mark = &TableMark{d.name, mark}
+}
