@@ -14,12 +14,12 @@ PREFIX ?= /usr/local
 
 # The three tiers of tests: make quick for every step, make test for every merge, make full for a release. Each has all tests of the tier before it.
 # make quick runs these packages, and of two large ones these tests.
-QUICK       = ./proxy/dispatch/... ./cmd/shardctl/... ./internal/policy ./router/... ./topology ./topology/inspect ./operate/upgrade ./wire/...
+QUICK       = ./proxy/dispatch/... ./cmd/shardctl/... ./internal/manual ./internal/policy ./router/... ./topology ./topology/inspect ./operate/upgrade ./wire/...
 QUICK_SKIP  = ^Test(.*AreExact|GuardedStatementsSurvive|UpdateSchema)$$
 QUICK_PROXY = ^Test(TwoPhaseForms|NextHolder.*|Notification.*|SettingOf.*|OursIsClosed|Pipeline.*)$$
 QUICK_E2E   = ^Test(Differential|RandomTransactions|Rights|Wire|WriteMatrix)$$/^([0-2][0-9]_|[^0-9])
 
-# Only make full runs these packages and tests. With -short, the corpus and the generated writes are samples: see docs/development.md.
+# Only make full runs these packages and tests. With -short, the corpus and the generated writes are samples: see docs/internals/development.md.
 ifndef FULL
 LEFT_OUT  = ./bench/... ./e2e/apps
 E2E_FLAGS = -short -skip '^Test(Adopt|Doctor|ManyShards|MoveCrashes|MoveOfNullKeys|PgUpgrade|PlacesOnline|PlacesWhileMoving|RestoredShard|RestorePoint|SingleTables|TopologyIsShared|TPCBFaults)$$'
@@ -133,21 +133,21 @@ fuzz:
 bench: setup build
 	$(GO) run ./bench/harness $(BENCH)
 
-# Statements over several shards, two-phase commits and TPC-B: writes the tables in docs/performance.md; BENCH holds further flags.
+# Statements over several shards, two-phase commits and TPC-B: writes the tables in docs/reference/figures.md; BENCH holds further flags.
 bench-across: setup build
-	$(GO) run ./bench/harness -across 4,16,64 -clients 1,16 -targets plain,pgbouncer,shardproxy1,shardproxy4 -docs docs $(BENCH)
+	$(GO) run ./bench/harness -across 4,16,64 -clients 1,16 -targets plain,pgbouncer,shardproxy1,shardproxy4 -docs docs/reference $(BENCH)
 
-# Reads from two replicas by each mode: writes the table in docs/replicas.md; BENCH holds further flags.
+# Reads from two replicas by each mode: writes the table in docs/reference/figures.md; BENCH holds further flags.
 bench-replicas: setup build
-	$(GO) run ./bench/harness -replicas 2 -clients 8 -targets shardproxy1 -docs docs $(BENCH)
+	$(GO) run ./bench/harness -replicas 2 -clients 8 -targets shardproxy1 -docs docs/reference $(BENCH)
 
-# What moves cost: writes docs/moves.json, docs/moves.svg and the tables in docs/moves.md; BENCH holds further flags.
+# What moves cost: writes moves.json, moves.svg and the tables in docs/reference/figures.md; BENCH holds further flags.
 bench-moves:
-	$(GO) run ./bench/moves -docs docs $(BENCH)
+	$(GO) run ./bench/moves -docs docs/reference $(BENCH)
 
-# Streams of changes beside pg_recvlogical on one server: writes the tables in docs/performance.md; BENCH holds further flags.
+# Streams of changes beside pg_recvlogical on one server: writes the tables in docs/reference/figures.md; BENCH holds further flags.
 bench-changes: setup
-	$(GO) run ./bench/changes -docs docs $(BENCH)
+	$(GO) run ./bench/changes -docs docs/reference $(BENCH)
 
 bench-go:
 	$(GO) test -run '^$$' -bench . -benchmem ./topology/... ./router ./wire

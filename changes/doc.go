@@ -7,5 +7,5 @@
 //	                      one shard: in the order of its log ◄── run ──► merged: by stored Rounds (package slots)
 //	                                             └─────────► consumer ◄─────────┘
 //
-// docs/decisions/0050 says why the positions of the one stream are what they are.
+// docs/decisions/0050-the-order-of-changes-is-stored.md explains the positions of the merged stream.
 package changes

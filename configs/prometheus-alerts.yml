@@ -1,5 +1,5 @@
 # Alert rules for Prometheus: name this file in rule_files. They take the proxies of one job for one cluster.
-# docs/monitoring.md explains the metrics.
+# docs/reference/metrics.md explains the metrics.
 groups:
   - name: shardproxy
     rules:
@@ -18,7 +18,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} shards have no primary that answers"
-          description: "SHOW NODES in the console says which. See docs/failover.md."
+          description: "SHOW NODES in the console says which. See docs/operate/failover.md."
 
       - alert: ShardproxyNodeAlarm
         expr: max by (job) (shardproxy_node_alarms) > 0
@@ -26,7 +26,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "A node works, but not for its shard"
-          description: "The column trouble of SHOW NODES says why. See docs/node-roles.md."
+          description: "The column trouble of SHOW NODES says why. See docs/reference/nodes.md."
 
       - alert: ShardproxyNodeDown
         expr: min by (job, shard, node) (shardproxy_node_up) == 0
@@ -42,7 +42,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Replica {{ $labels.node }} of shard {{ $labels.shard }} is {{ $value | humanizeDuration }} behind"
-          description: "Above reads.lag_max it answers no reads. See docs/replicas.md."
+          description: "Above reads.lag_max it answers no reads. See docs/applications/replicas.md."
 
       - alert: ShardproxyShardConnectionsFail
         expr: sum by (job, shard) (rate(shardproxy_shard_errors_total{cause=~"lost|no_connection"}[2m])) > 0.1
@@ -99,7 +99,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Proxy {{ $labels.instance }} uses {{ $value | humanizePercentage }} of {{ $labels.limit }}"
-          description: "See docs/limits.md."
+          description: "See docs/reference/limits.md."
 
       - alert: ShardproxyLimitRefuses
         expr: sum by (job, limit) (rate(shardproxy_limit_refused_total{limit!="limits.client_idle_timeout"}[2m])) > 0
@@ -107,7 +107,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.limit }} refuses work of clients"
-          description: "Look at SHOW LIMITS. See docs/limits.md."
+          description: "Look at SHOW LIMITS. See docs/reference/limits.md."
 
       - alert: ShardproxyCertificateExpires
         expr: shardproxy_certificate_expiry_timestamp_seconds - time() < 14 * 86400
@@ -131,7 +131,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A move needs an operator ({{ $labels.reason }})"
-          description: "Look at shardctl moves. See docs/monitoring.md."
+          description: "Look at shardctl moves. See docs/reference/metrics.md."
 
       - alert: ShardproxyStreamRetainsLog
         expr: max by (job, consumer) (shardproxy_stream_alarm{reason="retained"}) > 0
@@ -139,7 +139,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Consumer {{ $labels.consumer }} makes a shard keep more log than streams.retained_alarm"
-          description: "Look at shardctl streams, before the disk is full. See docs/changes-operate.md."
+          description: "Look at shardctl streams, before the disk is full. See docs/reference/streams.md."
 
       - alert: ShardproxyStreamLost
         expr: max by (job, consumer, shard) (shardproxy_stream_alarm{reason="lost"}) > 0
@@ -147,7 +147,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Consumer {{ $labels.consumer }} gets no changes of shard {{ $labels.shard }}, and must copy it again"
-          description: "shardctl streams names all such shards. See docs/changes-operate.md."
+          description: "shardctl streams names all such shards. See docs/reference/streams.md."
 
       - alert: ShardproxyPaused
         expr: max by (job) (shardproxy_paused_shards) > 0
@@ -170,4 +170,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Proxy {{ $labels.instance }} loses spans"
-          description: "The collector is slow or away. See docs/traces.md."
+          description: "The collector is slow or away. See docs/reference/diagnostics.md."

@@ -41,7 +41,7 @@ const adoptedSchema = `
 const adoptedRows = `SELECT concat_ws(' ', u.email, t.isrc, y.day, l.track_id) FROM users u JOIN projects p ON p.owner_id = u.id JOIN tracks t ON t.project_id = p.id
 	JOIN plays y ON y.track_id = t.id JOIN likes l ON l.user_id = u.id ORDER BY u.id`
 
-// TestAdopt follows docs/adopt.md from one server with rows and clients to three shards, and back. It does what the command prints, and nothing else.
+// TestAdopt follows docs/start/adopt.md from one server with rows and clients to three shards, and back. It does what the command prints, and nothing else.
 func TestAdopt(t *testing.T) {
 	needCluster(t)
 	ctx, ctl := t.Context(), buildShardctl(t)
@@ -188,7 +188,7 @@ func adoptedClients(t *testing.T, dsn string) (stop func() []string) {
 		if last%2 == 0 {
 			err = addUser(ctx, conn, last)
 		}
-		for again := last%2 == 1; again; { // a cutover ends a transaction that it would have to wait for: docs/move-protocol.md
+		for again := last%2 == 1; again; { // a cutover ends a transaction that it would have to wait for: docs/internals/moves.md
 			err = pgx.BeginFunc(ctx, conn, func(pgx.Tx) error { return addUser(ctx, conn, last) })
 			again = err != nil && strings.Contains(err.Error(), "about to move to another shard (SQLSTATE 40001)")
 		}

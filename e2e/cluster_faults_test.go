@@ -329,7 +329,7 @@ func (c *faultCluster) change(t *testing.T, i int, command string) string {
 // documented gives the SQLSTATEs that the manual tells operators of.
 func documented(t *testing.T) map[string]bool {
 	t.Helper()
-	text, err := os.ReadFile("../docs/errors.md")
+	text, err := os.ReadFile("../docs/reference/errors.md")
 	if err != nil {
 		t.Fatal(err)
 	}

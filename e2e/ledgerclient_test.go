@@ -24,7 +24,7 @@ const (
 	unknown
 )
 
-// retryable are the errors that docs/errors.md tells clients to expect when nodes fail or ranges move, with what is known of a
+// retryable are the errors that docs/reference/errors.md tells clients to expect when nodes fail or ranges move, with what is known of a
 // single statement or a COMMIT that got one. A statement in a transaction that was not committed is undone in any case.
 var retryable = map[string]outcome{
 	"40001": undone,  // key ranges have moved

@@ -14,7 +14,7 @@ import (
 // upgradePrograms is a whole installation of PostgreSQL 18, with pg_upgrade. scripts/postgres.sh makes it.
 const upgradePrograms = "../bin/tools/postgresql/clients/embedded_postgres/pginstall/bin"
 
-// TestPgUpgrade follows docs/upgrade.md for one shard after the other. The application works before, in between, and afterwards.
+// TestPgUpgrade follows docs/operate/upgrade.md for one shard after the other. The application works before, in between, and afterwards.
 func TestPgUpgrade(t *testing.T) {
 	needCluster(t)
 	programs, err := filepath.Abs(upgradePrograms)

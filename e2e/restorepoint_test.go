@@ -30,7 +30,7 @@ type restorePoint struct {
 	begun  int64   // the last transaction that had begun at its end
 }
 
-// TestRestorePoint follows docs/backup.md: it restores base backups and archived log to points that were made under load, some servers by name, some
+// TestRestorePoint follows docs/operate/backup.md: it restores base backups and archived log to points that were made under load, some servers by name, some
 // by position and some by time. With whole seconds the marks are a second apart, so the test is sure to fail without the barrier.
 func TestRestorePoint(t *testing.T) {
 	needCluster(t)

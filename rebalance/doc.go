@@ -9,6 +9,6 @@
 //	  └──── the move, before each effect that must not be forgotten
 //
 // The central type is Move, the value that is stored in the journal. If a coordinator is lost, the next one to get the
-// lease continues the move by Resume. Packages coordinator, mover, join and weigh do the work. docs/move-protocol.md
+// lease continues the move by Resume. Packages coordinator, mover, join and weigh do the work. docs/internals/moves.md
 // describes the protocol, its guarantees, and what it requires of the effects.
 package rebalance

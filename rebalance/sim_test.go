@@ -230,7 +230,7 @@ func (w *world) crash(s *simShard) {
 }
 
 // failover makes another server the primary of a shard. It has no slots. It may lack the last widening of the fence, if the catalog has it: a move
-// to or from the shard finds that out. It must not lack a narrowing: see "not guaranteed" in docs/move-protocol.md.
+// to or from the shard finds that out. It must not lack a narrowing: see "Guarantees" in docs/internals/moves.md.
 func (w *world) failover(n int) {
 	s := w.shards[n]
 	w.crash(s)

@@ -29,6 +29,6 @@ done
 sed "s|@PREFIX@|$prefix|" packaging/shardproxy.service | put 644 lib/systemd/system/shardproxy.service
 sed "s|@PREFIX@|$prefix|" packaging/setup.sh | put 755 share/shardproxy/setup
 put 644 share/shardproxy/shardproxy.toml <packaging/shardproxy.toml
-find README.md docs configs -type f | while read -r file; do
+find README.md CONTRIBUTING.md docs configs -type f | while read -r file; do
 	put 644 "share/doc/shardproxy/$file" <"$file"
 done

@@ -3,7 +3,7 @@ package topology
 import "fmt"
 
 // Level is a feature level. It counts the changes to what shardproxy keeps on the shards with which an older proxy would answer wrongly.
-// Level 0 is that of the proxies that know no levels. docs/upgrade.md lists the others.
+// Level 0 is that of the proxies that know no levels. docs/reference/versions.md lists the others.
 type Level int
 
 // KnownLevel is the feature level of this program. To lock older proxies out of something new, raise it by one, and use the new thing only

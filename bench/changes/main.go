@@ -1,6 +1,6 @@
 // Command changes measures streams of changes: how fast pg_recvlogical reads a backlog, how soon it has a commit, and what that costs the proxy.
 //
-//	go run ./bench/changes -docs docs
+//	go run ./bench/changes -docs docs/reference
 //
 // It starts one plain PostgreSQL and a cluster of four shards, which do not sync to disk, and writes the same rows to both.
 package main
@@ -37,7 +37,7 @@ type options struct {
 
 func main() {
 	var o options
-	flag.StringVar(&o.docs, "docs", "", "folder of performance.md, which is written; without it, the tables are printed")
+	flag.StringVar(&o.docs, "docs", "", "folder of figures.md, which is written; without it, the tables are printed")
 	flag.IntVar(&o.rows, "rows", 80_000, "transactions of one row; those over two shards are a quarter, and COPY writes three times as many rows")
 	flag.IntVar(&o.rounds, "rounds", 3, "how often each backlog is read in each way; the median counts")
 	flag.IntVar(&o.mbytes, "large", 300, "MB of the large transaction")
@@ -77,7 +77,7 @@ func run(ctx context.Context, out io.Writer, o options) (err error) {
 		_, err := io.WriteString(out, text)
 		return err
 	}
-	return plot.Replace(filepath.Join(o.docs, "performance.md"), figuresBegin, figuresEnd, text)
+	return plot.Replace(filepath.Join(o.docs, "figures.md"), figuresBegin, figuresEnd, text)
 }
 
 func newBench(plain *harness.Plain, cluster *harness.Cluster, o options) (*bench, error) {

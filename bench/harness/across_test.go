@@ -20,7 +20,7 @@ func TestAcrossTables(t *testing.T) {
 		}
 	}
 	dir := t.TempDir()
-	page := filepath.Join(dir, "performance.md")
+	page := filepath.Join(dir, "figures.md")
 	if err := os.WriteFile(page, []byte("before\n"+acrossBegin+"\nold\n"+acrossEnd+"\nbehind\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}

@@ -14,9 +14,9 @@ const (
 	acrossEnd   = "<!-- end -->"
 )
 
-// writeAcross puts the tables into performance.md in a folder.
+// writeAcross puts the tables into figures.md in a folder.
 func (a *across) writeTo(docs string) error {
-	return plot.Replace(filepath.Join(docs, "performance.md"), acrossBegin, acrossEnd, a.tables())
+	return plot.Replace(filepath.Join(docs, "figures.md"), acrossBegin, acrossEnd, a.tables())
 }
 
 // tables are what the page shows.

@@ -84,7 +84,7 @@ func run(ctx context.Context, opts *options) (err error) {
 			_, err = os.Stdout.WriteString(table)
 			return err
 		}
-		return plot.Replace(filepath.Join(opts.docs, "replicas.md"), replicasBegin, acrossEnd, table)
+		return plot.Replace(filepath.Join(opts.docs, "figures.md"), replicasBegin, acrossEnd, table)
 	}
 	r := newReport(opts)
 	err = errors.Join(

@@ -61,7 +61,7 @@ func parseOptions(args []string) (*options, error) {
 	large := flags.Int("large", 500, "megabytes of the large result; 0: none")
 	across := flags.String("across", "", "measure statements over such numbers of shards, two-phase commits and TPC-B, and nothing else")
 	replicas := flags.Int("replicas", 0, "measure reads from so many replicas, and nothing else")
-	docs := flags.String("docs", "", "folder of performance.md and replicas.md, into which the tables of -across and -replicas are written; without it, they are printed")
+	docs := flags.String("docs", "", "folder of figures.md, into which the tables of -across and -replicas are written; without it, they are printed")
 	binary := flags.String("shardproxy", "bin/shardproxy", "the binary to measure")
 	out := flags.String("out", "bench/results.json", "file for the results")
 	if err := flags.Parse(args); err != nil {

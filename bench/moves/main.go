@@ -1,6 +1,6 @@
 // Command moves measures what moves cost: those who wait for a cutover, those who write elsewhere, and how fast rows are copied.
 //
-//	go run ./bench/moves -docs docs
+//	go run ./bench/moves -docs docs/reference
 //
 // It starts a cluster of its own (four shards that sync to disk, a catalog, two proxies), and writes to it through both proxies while
 // ranges move to and fro. A write that fails ends it with an error.
@@ -36,7 +36,7 @@ type options struct {
 
 func main() {
 	var o options
-	docs := flag.String("docs", "", "folder of moves.md, moves.svg and moves.json, which are written; without it, the table is printed")
+	docs := flag.String("docs", "", "folder of figures.md, moves.svg and moves.json, which are written; without it, the table is printed")
 	flag.IntVar(&o.cutovers, "cutovers", 32, "cutovers to measure")
 	flag.IntVar(&o.rate, "rate", 1000, "writes per second")
 	flag.IntVar(&o.rows, "rows", 600_000, "rows of half a KB to copy")
@@ -82,7 +82,7 @@ func run(ctx context.Context, out io.Writer, docs string, o options) (err error)
 	if err := os.WriteFile(filepath.Join(docs, "moves.svg"), []byte(r.draw().SVG()), 0o644); err != nil {
 		return err
 	}
-	return plot.Replace(filepath.Join(docs, "moves.md"), figuresBegin, figuresEnd, r.table()+"\n![cutovers by how long they took](moves.svg)\n")
+	return plot.Replace(filepath.Join(docs, "figures.md"), figuresBegin, figuresEnd, r.table()+"\n![cutovers by how long they took](moves.svg)\n")
 }
 
 // measure takes all figures from one cluster.

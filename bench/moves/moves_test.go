@@ -19,7 +19,7 @@ func TestMoves(t *testing.T) {
 		t.Skip(err)
 	}
 	dir := t.TempDir()
-	page := filepath.Join(dir, "moves.md")
+	page := filepath.Join(dir, "figures.md")
 	if err := os.WriteFile(page, []byte("above\n"+figuresBegin+"\nold\n"+figuresEnd+"\nbelow\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}

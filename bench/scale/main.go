@@ -1,6 +1,6 @@
-// Command scale measures what large topologies cost a proxy and the catalog, and writes docs/scale.md and docs/scale.svg:
+// Command scale measures what large topologies cost a proxy and the catalog, and writes a table and a plot for docs/reference/figures.md:
 //
-//	go run ./bench/scale -docs docs
+//	go run ./bench/scale -docs docs/reference
 //
 // It starts a PostgreSQL of its own for the catalog, with data that is synced to disk, as in production.
 package main
@@ -25,7 +25,7 @@ const (
 )
 
 func main() {
-	docs := flag.String("docs", "", "folder of scale.md and scale.svg, which are written; without it, the table is printed")
+	docs := flag.String("docs", "", "folder of figures.md and scale.svg, which are written; without it, the table is printed")
 	sizes := flag.String("shards", "1000,10000,100000", "sizes to measure")
 	rounds := flag.Int("rounds", 5, "how often each is measured; the shortest counts")
 	flag.Parse()
@@ -64,7 +64,7 @@ func run(ctx context.Context, out io.Writer, docs, sizes string, rounds int) err
 		_, err := io.WriteString(out, table(all))
 		return err
 	}
-	if err := plot.Replace(filepath.Join(docs, "scale.md"), figuresBegin, figuresEnd, table(all)); err != nil {
+	if err := plot.Replace(filepath.Join(docs, "figures.md"), figuresBegin, figuresEnd, table(all)); err != nil {
 		return err
 	}
 	return os.WriteFile(filepath.Join(docs, "scale.svg"), []byte(draw(all).SVG()), 0o644)

@@ -12,7 +12,7 @@ import (
 // TestScale runs the program over small topologies, and looks at what it writes.
 func TestScale(t *testing.T) {
 	dir := t.TempDir()
-	page := filepath.Join(dir, "scale.md")
+	page := filepath.Join(dir, "figures.md")
 	if err := os.WriteFile(page, []byte("above\n"+figuresBegin+"\nold\n"+figuresEnd+"\nbelow\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -1,7 +1,7 @@
 // Command schema measures how long schema changes take, and what constraints cost, through shardproxy, and on one plain PostgreSQL.
 //
-//	go run ./bench/schema -docs docs
-//	go run ./bench/schema -constraints -shards 64 -rounds 3000 -docs docs
+//	go run ./bench/schema -docs docs/reference
+//	go run ./bench/schema -constraints -shards 64 -rounds 3000 -docs docs/reference
 //
 // It starts both with the defaults of `shardproxy dev --ephemeral --replicas 0`, or takes a cluster that runs: -dev .dev/dev.json.
 package main
@@ -39,7 +39,7 @@ type options struct {
 
 func main() {
 	var o options
-	flag.StringVar(&o.docs, "docs", "", "folder of performance.md, which is written; without it, the tables are printed")
+	flag.StringVar(&o.docs, "docs", "", "folder of figures.md, which is written; without it, the tables are printed")
 	flag.StringVar(&o.dev, "dev", "", "dev.json of a running cluster, which keeps the further tables")
 	flag.IntVar(&o.shards, "shards", 4, "shards of the cluster that is started")
 	flag.IntVar(&o.rounds, "rounds", 60, "statements of each kind")
@@ -113,5 +113,5 @@ func run(ctx context.Context, out io.Writer, o options) (err error) {
 		_, err := io.WriteString(out, text)
 		return err
 	}
-	return plot.Replace(filepath.Join(o.docs, "performance.md"), begin, figuresEnd, text)
+	return plot.Replace(filepath.Join(o.docs, "figures.md"), begin, figuresEnd, text)
 }

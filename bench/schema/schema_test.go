@@ -15,7 +15,7 @@ func TestSchema(t *testing.T) {
 		t.Skip(err)
 	}
 	dir := t.TempDir()
-	page := filepath.Join(dir, "performance.md")
+	page := filepath.Join(dir, "figures.md")
 	if err := os.WriteFile(page, []byte("above\n"+figuresBegin+"\nold\n"+figuresEnd+"\n"+constraintsBegin+"\n"+figuresEnd+"\nbelow\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}

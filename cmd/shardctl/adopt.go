@@ -41,7 +41,7 @@ pg_stat_statements one shard would answer, what would be refused or slow, what o
 With --yes it takes the steps, while clients work. It stops where you must act: run SQL as a superuser, start the proxy, point the
 application at it, restart PostgreSQL. Repeat the same command then, or after an interruption: it goes on with what is missing.
 
---undo brings all rows back to the server of DSN, and removes all that shardproxy has made there. See docs/adopt.md.
+--undo brings all rows back to the server of DSN, and removes all that shardproxy has made there. See docs/start/adopt.md.
 
 Exit status: 0 done; 1 not done, or the next step is yours.`,
 		Example: `  shardctl adopt postgres://app:secret@db1/app --shards 8

@@ -75,7 +75,7 @@ func (o *options) lintCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "lint [--from DSN] [--file FILE] [--shards N]",
 		Short: "Which statements of an application run on one shard, which on several, and which are refused",
-		Long: `Plans each statement as the proxy would, and says how it would be run (docs/sql.md), how much of all calls and of all time it is, why it
+		Long: `Plans each statement as the proxy would, and says how it would be run (docs/applications/statements.md), how much of all calls and of all time it is, why it
 is not for one shard, and what would help. Nothing is run.
 
 With --shards no proxy is needed: the tables are those of --from, at the places that adopt would give them on so many shards. Without

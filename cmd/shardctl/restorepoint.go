@@ -19,7 +19,7 @@ Keep what it prints with your backups. Each server is restored by one of its thr
   LSN   for recovery_target_lsn, with recovery_target_inclusive = off
   TIME  for recovery_target_time, and for managed services
 
-docs/backup.md has the steps of a restore.
+docs/operate/backup.md has the steps of a restore.
 
 Exit status: 0 the point is made; 1 it is not, and standard error says why.`,
 		Example: "  shardctl restore-point nightly\n  shardctl restore-point before_migration --whole-seconds --json",

@@ -17,7 +17,7 @@ func (o *options) streamsCommand() *cobra.Command {
   missing  the shard has no such slot: the same
   unknown  the shard does not answer
 
-docs/changes-operate.md has more.`
+docs/reference/streams.md has more.`
 	cmd.AddCommand(&cobra.Command{
 		Use: "drop CONSUMER", Short: "Drop the replication slots of a consumer on all shards",
 		Long:    "The consumer loses its place, and has to begin with a new copy. Stop it first. The command may be repeated.",

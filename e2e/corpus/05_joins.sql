@@ -1,4 +1,4 @@
---- The tables of the README: users, projects and events, joined where their rows live together.
+--- The tables of the demo: users, projects and events, joined where their rows live together.
 
 DROP TABLE IF EXISTS users, projects, events, plans CASCADE
 

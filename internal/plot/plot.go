@@ -1,6 +1,6 @@
 // Package plot draws the plots of docs/ as SVG, and writes figures into its pages between marks:
 //
-//	Plot{…}.SVG() ──► docs/name.svg        Replace(docs/name.md, begin, end, table)
+//	Plot{…}.SVG() ──► name.svg        Replace(docs/reference/figures.md, begin, end, table)
 package plot
 
 import (

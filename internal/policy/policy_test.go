@@ -135,6 +135,7 @@ const policy = `
 	internal/postgres pgx goleak                                        < internal/pgtest
 	internal/postgres topology pgx errgroup                             < internal/devcluster
 	topology/catalog                                                    < internal/devcluster
+	NONE                                                                < internal/manual
 	NONE                                                                < internal/policy
 	NONE                                                                < internal/version
 	NONE                                                                < internal/plot

@@ -5,7 +5,7 @@ import "fmt"
 // LetMoveRows returns SQL by which a superuser allows a role to move rows between shards. Moved rows must not fire
 // triggers and foreign keys again, which have acted on them already. PostgreSQL 14 has no such right, so the SQL
 // creates a function for it in the current database. Run in template1, it also works for all databases that are
-// created later. docs/move-requirements.md explains both to users.
+// created later. docs/reference/requirements.md explains both to users.
 func LetMoveRows(role string) string {
 	return fmt.Sprintf(`DO $do$ BEGIN
 	IF pg_catalog.current_setting('server_version_num')::int >= 150000 THEN

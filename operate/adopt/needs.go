@@ -136,7 +136,7 @@ func (s *serverNeeds) enter() {
 	}
 }
 
-// rights adds what docs/move-requirements.md lists for the service user.
+// rights adds what docs/reference/requirements.md lists for the service user.
 func (s *serverNeeds) rights(old, now *facts, user string) {
 	if !now.Replication {
 		s.add("ALTER ROLE %s REPLICATION", user)

@@ -68,7 +68,7 @@ func (x *examination) compareMaps(s *topology.Snapshot) {
 		x.notes.add(checkCatalog, Warning, "", fmt.Sprintf("the catalog is at epoch %d, this proxy at %d", s.Epoch, ours.Epoch), hint)
 	case s.Epoch < ours.Epoch:
 		x.notes.add(checkCatalog, Error, "", fmt.Sprintf("the catalog is at epoch %d, behind this proxy, which is at %d", s.Epoch, ours.Epoch),
-			"It was restored from a backup: proxies do not go back. Import the newest map with an epoch above theirs (docs/backup.md).")
+			"It was restored from a backup: proxies do not go back. Import the newest map with an epoch above theirs (docs/operate/backup.md).")
 	case s.Checksum() != ours.Checksum():
 		x.notes.add(checkCatalog, Error, "", fmt.Sprintf("the map of epoch %d is another one in the catalog than in this proxy", s.Epoch), "Restart this proxy, so that it takes the catalog's.")
 	default:

@@ -76,7 +76,7 @@ func (a *addition) pastTriggers(ctx context.Context) error {
 	if err != nil || len(acting) == 0 {
 		return err
 	}
-	return refuse(noPrivilege, "GRANT SET ON PARAMETER session_replication_role TO it. PostgreSQL 14 needs a function for that: docs/move-requirements.md.",
+	return refuse(noPrivilege, "GRANT SET ON PARAMETER session_replication_role TO it. PostgreSQL 14 needs a function for that: docs/reference/requirements.md.",
 		"the service user may not copy rows to shard %s past triggers and foreign keys, which these reference tables have: %s (%v)", a.shard.Name, strings.Join(acting, ", "), denied)
 }
 

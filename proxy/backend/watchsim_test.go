@@ -24,7 +24,7 @@ import (
 )
 
 // simDocs makes TestWatchSimulation write its results into the documentation.
-var simDocs = flag.String("watchsim", "", "folder of node-roles.md: simulate up to 1,000 proxies before 10,000 nodes and write the results there")
+var simDocs = flag.String("watchsim", "", "folder of figures.md: simulate up to 1,000 proxies before 10,000 nodes and write the results there")
 
 const (
 	simNodes = 4  // nodes of each shard
@@ -317,7 +317,7 @@ func TestWatchSimulation(t *testing.T) {
 		}
 	}
 	if *simDocs != "" {
-		if err := plot.Replace(filepath.Join(*simDocs, "node-roles.md"), "<!-- written by TestWatchSimulation: begin -->", "<!-- end -->", strings.TrimSpace(table)+"\n"); err != nil {
+		if err := plot.Replace(filepath.Join(*simDocs, "figures.md"), "<!-- written by TestWatchSimulation: begin -->", "<!-- end -->", strings.TrimSpace(table)+"\n"); err != nil {
 			t.Fatal(err)
 		}
 	}

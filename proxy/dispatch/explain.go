@@ -32,7 +32,7 @@ func (s *Explainer) Run(t *router.Template) error {
 	return nil
 }
 
-// The ways to run a statement, by their names in docs/sql.md.
+// The ways to run a statement, by their names in docs/applications/statements.md.
 const (
 	planOne       = "one shard"
 	planAny       = "any shard"

@@ -21,7 +21,7 @@ import (
 
 // While key ranges move, a shard has copies of rows that count on another one. A copy may be older than its row, and still have a unique value that the row
 // has given up. Then the shard refuses with 23505 what PostgreSQL would take. In such a case the proxy removes the copy, and the statement runs again. The
-// change that the copy has not seen yet is on its way to the shard, and writes the row anew (docs/mover.md).
+// change that the copy has not seen yet is on its way to the shard, and writes the row anew (docs/internals/mover.md).
 
 const (
 	copyTime     = 5 * time.Second // for all that the proxy does about one copy

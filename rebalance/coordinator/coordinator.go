@@ -37,7 +37,7 @@ type Config struct {
 	Catalog *catalog.Catalog
 	Keeper  *keeper.Keeper
 	Schema  func() *topology.Schema // that the shards have
-	// DSN returns the DSN of a node: a direct connection, with a role that may move rows (docs/move-requirements.md).
+	// DSN returns the DSN of a node: a direct connection, with a role that may move rows (docs/reference/requirements.md).
 	DSN func(topology.Node) string
 	// Limits returns the present limits of copies; nil: there are none.
 	Limits func() CopyLimits

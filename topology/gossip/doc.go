@@ -4,5 +4,5 @@
 //	Group ──► memberlist (UDP and TCP) ──► the Groups of the other proxies
 //	  └─ Handler: what this proxy does with the news
 //
-// The central type is Group. docs/gossip.md describes the protocol and what it costs.
+// The central type is Group. docs/internals/gossip.md describes the protocol.
 package gossip

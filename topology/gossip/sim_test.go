@@ -13,7 +13,7 @@ import (
 )
 
 // simDocs makes TestGossipSimulation run for longer, and write its results to the docs.
-var simDocs = flag.String("gossipsim", "", "folder of gossip.md and gossip.svg: simulate 10, 100 and 500 peers and write the results there")
+var simDocs = flag.String("gossipsim", "", "folder of figures.md and gossip.svg: simulate 10, 100 and 500 peers and write the results there")
 
 // simLoss has the shares of packets that get lost.
 var simLoss = []float64{0, 0.05, 0.20}

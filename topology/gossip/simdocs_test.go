@@ -16,10 +16,10 @@ const (
 	figuresEnd   = "<!-- end -->"
 )
 
-// writeSimulation replaces the figures in gossip.md and draws gossip.svg.
+// writeSimulation replaces its tables in figures.md and draws gossip.svg.
 func writeSimulation(t *testing.T, dir string, all []*simResult) {
 	t.Helper()
-	if err := plot.Replace(filepath.Join(dir, "gossip.md"), figuresBegin, figuresEnd, simTables(all)); err != nil {
+	if err := plot.Replace(filepath.Join(dir, "figures.md"), figuresBegin, figuresEnd, simTables(all)); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.WriteFile(filepath.Join(dir, "gossip.svg"), []byte(simPlot(all)), 0o644); err != nil {
