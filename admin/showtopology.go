@@ -130,7 +130,7 @@ func upgradeState(schema *topology.Schema) string {
 	switch {
 	case schema.Levels.Check() != nil:
 		return "this proxy is too old"
-	case schema.Fenced && schema.Levels.UpgradeDue():
+	case schema.UpgradeDue():
 		return "due"
 	}
 	return "not due"

@@ -49,7 +49,7 @@ func (a *definer) createView(s *pg.CreateTableAsStmt) {
 	a.movingTimes()
 	name := quoteName(s.Into.Rel.Relname)
 	switch {
-	case (len(a.sharded) > 0 || a.diverges != "") && a.schema.Indexed && !a.env.Bound && !a.parseOnly && !a.t.State.CallsSetConfig():
+	case (len(a.sharded) > 0 || a.diverges != "") && a.schema.ComputesViews() && !a.env.Bound && !a.parseOnly && !a.t.State.CallsSetConfig():
 		if a.planner.ComputeView(s) {
 			a.deferQuery()
 		}

@@ -74,7 +74,7 @@ func (a *reader) tells(table *topology.Table, event topology.TriggerEvents, set 
 
 // gives notes that column i of a new or updated row gets another value than its default: see topology.Drawn.
 func (a *reader) gives(table *topology.Table, i int) {
-	if i < 0 || !a.schema.Indexed {
+	if i < 0 {
 		return
 	}
 	drawn := func(l *Lend) bool { return l.Sequence == table.Columns[i].Draws }

@@ -87,7 +87,7 @@ func (a *reader) triggering() triggering { return triggering{a} }
 
 // fire reads the triggers of users that a write may fire. set are the columns of an UPDATE, if they are known.
 func (a triggering) fire(table *topology.Table, by topology.TriggerEvents, set ...string) {
-	if !a.schema.Indexed {
+	if !a.schema.DefersTriggers() {
 		return
 	}
 	var list []topology.Trigger
@@ -114,7 +114,7 @@ func (a triggering) fire(table *topology.Table, by topology.TriggerEvents, set .
 // fireBehind reads the triggers of tables that foreign keys change, where rows of table are deleted or some of its columns are set.
 func (a triggering) fireBehind(table *topology.Table, deleted bool, set []string) {
 	of := firing{table: table.TableName, by: strings.Join(set, ",")}
-	if _, done := a.fired[of]; done || !deleted && len(set) == 0 || !a.schema.Indexed || !a.schema.Fires() {
+	if _, done := a.fired[of]; done || !deleted && len(set) == 0 || !a.schema.DefersTriggers() || !a.schema.Fires() {
 		return
 	}
 	a.fired[of] = true

@@ -11,7 +11,7 @@ import (
 func nullableSnapshot(t *testing.T, rng *rand.Rand) *topology.Snapshot {
 	t.Helper()
 	schema := testSchema()
-	schema.Indexed = true
+	schema.Mode |= topology.ModeGlobalIndexes
 	for _, table := range schema.Tables {
 		if table.Kind == topology.Sharded && table.Key >= 0 && table.Name != "users" {
 			table.Columns[table.Key].NotNull = false

@@ -111,7 +111,7 @@ func (r *Routing) Indexes() (list []string) {
 // findByIndex finds shard keys by global indexes: for tables whose shard key no constant limits, but whose unique values are limited.
 func (a *placer) findByIndex(reach []map[*node]bool) {
 	for i, r := range a.sharded {
-		if a.env.Asks || !a.schema.Indexed {
+		if a.env.Asks {
 			return
 		}
 		if len(r.table.Parts) > 0 { // their rows are also in r, and have no entries in its indexes

@@ -20,7 +20,7 @@ import (
 // noteCondition keeps a part of the clause that is about one table with unique indexes, and removes rows of that table. The columns of the kept
 // copy have no table before their names.
 func (a *conditionReader) noteCondition(n *pg.Node) {
-	if !a.schema.Indexed || a.viewDepth > 0 {
+	if a.viewDepth > 0 {
 		return
 	}
 	var of *relation

@@ -359,7 +359,7 @@ func (b *stager) follows(n *pg.Node) {
 	for _, t := range b.schema.Referring([]*topology.Table{table}) {
 		b.wrote[t] = true
 	}
-	if !b.schema.Indexed { // then it is not known which foreign keys lead to the table
+	if !b.schema.KnowsForeignKeys() {
 		b.wroteAny = "foreign keys"
 	}
 }

@@ -67,19 +67,6 @@ func (t *Table) HoldsKeys() bool {
 	return t.Schema == IndexSchema && t.Kind == Reference && !strings.HasSuffix(t.Name, RowsSuffix)
 }
 
-// HasKeys reports whether there is any table of keys.
-func (s *Schema) HasKeys() bool {
-	if !s.Indexed {
-		return false
-	}
-	for name := range s.Special() {
-		if name.Schema == IndexSchema && strings.HasSuffix(name.Name, HereSuffix) {
-			return true
-		}
-	}
-	return false
-}
-
 // Refers reports whether an INSERT into t, or an UPDATE of these columns, may refer to a row whose key is not in its table of keys yet.
 func (s *Schema) Refers(t *Table, event TriggerEvents, columns []string) bool {
 	refers := func(f ForeignKey) bool {
@@ -258,6 +245,9 @@ func (s *Schema) UnusedKeys() (names []string) {
 // FollowReferenceRows returns the sharded tables whose rows a foreign key changes when rows of a reference table are updated or deleted. concerns must hold for the
 // table or for the reference table. A partitioned table is left out, its partitions are not.
 func (s *Schema) FollowReferenceRows(concerns func(TableName) bool) (tables []*Table) {
+	if !s.ConstraintsSpanShards() {
+		return nil
+	}
 	for _, r := range s.relations {
 		acts := func(a Action) bool {
 			parent := s.ParentOf(&ForeignKey{Parent: a.Parent})

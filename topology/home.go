@@ -113,7 +113,7 @@ func (s *Schema) HomeColumn(t *Table) string {
 
 // couldLive is MayLive without regard to the rules and the mark of t.
 func (s *Schema) couldLive(t, parent *Table, f *ForeignKey) bool {
-	if !s.Indexed || t.Kind != Reference || t.Schema == IndexSchema || t.InParts() || parent == nil || parent.InParts() ||
+	if !s.ConstraintsSpanShards() || t.Kind != Reference || t.Schema == IndexSchema || t.InParts() || parent == nil || parent.InParts() ||
 		parent.Kind != Sharded || parent.Problem != "" || parent.Schema == IndexSchema || !f.Cascades || f.Deferrable || len(f.Columns) != 1 {
 		return false
 	}

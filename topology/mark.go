@@ -51,7 +51,7 @@ func (s *Schema) Fallback(name TableName, columns []Column, reset []string) (key
 
 // MayChoose reports whether the proxy may choose a place for a table, and say it by a mark. It may not if a rule names the table, or if all tables need one.
 func (s *Schema) MayChoose(name TableName) bool {
-	return s.Fenced && !s.Rules.RefuseUnlisted && !s.Rules.names(name)
+	return s.FencesTables() && !s.Rules.RefuseUnlisted && !s.Rules.names(name)
 }
 
 // lacksKey reports whether t has the mark of a reference table only because its shard key by the rules cannot be one.

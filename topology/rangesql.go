@@ -20,10 +20,6 @@ func (k KeyType) HashSQL(value string) string {
 // NullKey is the key hash of all rows without a shard key. On the server it is 0.
 const NullKey KeyHash = 1 << 63
 
-// PlacesNull reports whether the proxy stores rows whose shard key is NULL. Their hash is NullKey. Earlier versions refuse such rows, and their moves leave out
-// those that exist. So the proxy may only store them when no proxy of an earlier version is left. The operator says so by shardctl unique build.
-func (s *Schema) PlacesNull() bool { return s != nil && s.Indexed }
-
 // HashSQL returns SQL that computes the key hash of a row of t. key is SQL for the row's shard key. If the row lives with a row of another table, the SQL takes
 // the hash of that row, which it looks up on the same shard.
 func (s *Schema) HashSQL(t *Table, key string) string {

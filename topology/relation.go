@@ -41,13 +41,13 @@ func (r *Relation) AddPrimary(at int, column string) {
 // placer places relations by the rules, or at the place of their parents.
 type placer struct {
 	rules     KeyRules
-	fenced    bool // see Schema.Fenced
+	fenced    bool // see Schema.FencesTables
 	relations map[uint32]*Relation
 }
 
 // place places the relations with these OIDs, and returns them by name. Their parents and children must be among them.
-func place(relations map[uint32]*Relation, oids iter.Seq[uint32], rules KeyRules, fenced bool) map[TableName]*Table {
-	p := placer{rules: rules, fenced: fenced, relations: make(map[uint32]*Relation)}
+func place(relations map[uint32]*Relation, oids iter.Seq[uint32], rules KeyRules, mode Mode) map[TableName]*Table {
+	p := placer{rules: rules, fenced: mode.Has(ModeFences), relations: make(map[uint32]*Relation)}
 	for oid := range oids {
 		if r := relations[oid]; r != nil {
 			c := *r
@@ -200,7 +200,7 @@ func (s *Schema) replace(fresh map[uint32]*Relation, oids []uint32) {
 			s.touched = append(s.touched, was.TableName)
 		}
 	}
-	placed := place(relations, maps.Keys(family), s.Rules, s.Fenced)
+	placed := place(relations, maps.Keys(family), s.Rules, s.Mode)
 	s.touched = slices.AppendSeq(s.touched, maps.Keys(placed))
 	maps.Copy(tables, placed)
 	if s.moveTriggers(relations, family) {

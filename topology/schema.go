@@ -239,9 +239,8 @@ type Schema struct {
 	Operators map[string]Operator // by name without schema
 	Implicit  []string            // the names of the functions with Function.Implicit
 	Rules     KeyRules            // the rules that have placed the tables, and will place new ones
-	Fenced    bool                // the shards have fences, and new tables must get them, too
-	Indexed   bool                // unique indexes must hold over all shards: see IndexSchema
-	Streamed  bool                // consumers may read streams of changes, so sessions write marks for them: see package shard/mark
+	Mode      Mode
+	Streamed  bool // consumers may read streams of changes, so sessions write marks for them: see package shard/mark
 
 	Held map[TableName]TableHold // the tables for which statements wait; nil: none
 
@@ -272,8 +271,7 @@ type Description struct {
 	Relations map[uint32]*Relation
 	Functions map[string]Function
 	Operators map[string]Operator
-	Fenced    bool
-	Indexed   bool
+	Mode      Mode
 	Streamed  bool
 	Levels    Levels
 	Shown     map[string]bool
@@ -282,8 +280,8 @@ type Description struct {
 // NewSchema places the tables of d by the rules. The schema owns the maps of d from then on.
 func NewSchema(d Description, rules KeyRules) *Schema {
 	s := &Schema{
-		Version: nextSchemaVersion(), Tables: place(d.Relations, maps.Keys(d.Relations), rules, d.Fenced), Functions: d.Functions, Operators: d.Operators,
-		Rules: rules, Fenced: d.Fenced, Indexed: d.Indexed, Streamed: d.Streamed, Levels: d.Levels, Shown: d.Shown, Origin: d.Origin, relations: d.Relations,
+		Version: nextSchemaVersion(), Tables: place(d.Relations, maps.Keys(d.Relations), rules, d.Mode), Functions: d.Functions, Operators: d.Operators,
+		Rules: rules, Mode: d.Mode, Streamed: d.Streamed, Levels: d.Levels, Shown: d.Shown, Origin: d.Origin, relations: d.Relations,
 	}
 	s.ties, s.special = tied(s.relations), special(s.relations, maps.Keys(s.relations), s.Tables)
 	for name, fn := range d.Functions {
@@ -340,10 +338,10 @@ func (s *Schema) act() {
 
 // Changed returns s with the changes of one transaction, which sees the commits of others. d describes the relations
 // with these OIDs anew; if one is missing in d, it was dropped. The functions and operators of d do not count. Without
-// OIDs, only Fenced, Indexed, Streamed and Levels may differ.
+// OIDs, only Mode, Streamed and Levels may differ.
 func (s *Schema) Changed(d Description, oids []uint32) *Schema {
 	next := *s
-	next.Version, next.Fenced, next.Indexed, next.base, next.touched = nextSchemaVersion(), d.Fenced, d.Indexed, s.Version, nil
+	next.Version, next.Mode, next.base, next.touched = nextSchemaVersion(), d.Mode, s.Version, nil
 	next.Streamed, next.Levels = d.Streamed, d.Levels
 	if len(oids) > 0 {
 		next.replace(d.Relations, oids)
@@ -400,7 +398,7 @@ func (s *Schema) WithFences(names []TableName) *Schema {
 
 // Same reports whether two schemas of one database differ only in the version.
 func (s *Schema) Same(t *Schema) bool {
-	return s.Origin == t.Origin && s.Fenced == t.Fenced && s.Indexed == t.Indexed && s.Streamed == t.Streamed && s.Levels == t.Levels && reflect.DeepEqual(s.Telling, t.Telling) && maps.Equal(s.Shown, t.Shown) && s.Rules.Same(t.Rules) &&
+	return s.Origin == t.Origin && s.Mode == t.Mode && s.Streamed == t.Streamed && s.Levels == t.Levels && reflect.DeepEqual(s.Telling, t.Telling) && maps.Equal(s.Shown, t.Shown) && s.Rules.Same(t.Rules) &&
 		reflect.DeepEqual(s.relations, t.relations) && reflect.DeepEqual(s.Acting, t.Acting) && reflect.DeepEqual(s.Functions, t.Functions) && maps.Equal(s.Operators, t.Operators)
 }
 

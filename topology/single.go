@@ -57,7 +57,7 @@ func (r *KeyRules) names(t TableName) bool {
 // BecomesSingle reports whether a new table that no rule names gets the mark of a single table. The tables of a well-known queue do, unless that queue
 // has tables at another place already: its statements use them together.
 func (s *Schema) BecomesSingle(name TableName, columns []Column) bool {
-	if !s.Fenced || s.Rules.names(name) {
+	if !s.FencesTables() || s.Rules.names(name) {
 		return false
 	}
 	if s.Rules.Explicit[TableName{name.Schema, EveryTable}] == SingleKey {
@@ -98,7 +98,7 @@ func queueOf(table string) int {
 
 // OnlySingle reports whether a schema is one for single tables, and has no others. Its functions are then trusted to use no rows of other shards.
 func (s *Schema) OnlySingle(schema string) bool {
-	if !s.Fenced || !s.Rules.SingleSchema(schema) {
+	if !s.FencesTables() || !s.Rules.SingleSchema(schema) {
 		return false
 	}
 	for name, t := range s.Tables {

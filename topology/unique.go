@@ -120,9 +120,6 @@ const EntriesFilling = "being filled: "
 
 // FillingEntries is like Entries, but also returns a table that still lacks entries of some rows.
 func (s *Schema) FillingEntries(t *Table, u *Unique) *Table {
-	if !s.Indexed {
-		return nil
-	}
 	if e := s.Tables[EntriesName(t.Schema, u.Name)]; e != nil && strings.TrimPrefix(e.Entries, EntriesFilling) == u.Definition {
 		return e
 	}
@@ -132,9 +129,6 @@ func (s *Schema) FillingEntries(t *Table, u *Unique) *Table {
 // Tells reports whether an event on t may change entries of global indexes: those of t, or of other tables that foreign keys or triggers change then.
 // columns are the ones that an UPDATE sets.
 func (s *Schema) Tells(t *Table, event TriggerEvents, columns []string) bool {
-	if !s.Indexed {
-		return false
-	}
 	sets := func(column string) bool { return slices.Contains(columns, column) }
 	if slices.ContainsFunc(s.WithParts(t), func(t *Table) bool { return s.tellsItself(t, event, sets) }) {
 		return true
@@ -207,17 +201,4 @@ func (s *Schema) PartIndexes(t *Table, u *Unique) (list []PartIndex) {
 		}
 	}
 	return list
-}
-
-// HasEntries reports whether there is any global index.
-func (s *Schema) HasEntries() bool {
-	if !s.Indexed {
-		return false
-	}
-	for name := range s.Special() {
-		if name.Schema == IndexSchema {
-			return true
-		}
-	}
-	return false
 }

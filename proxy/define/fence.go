@@ -85,9 +85,6 @@ func unfenced(schema *topology.Schema) (sql string, tables []topology.TableName)
 // guardCopies puts the trigger that spares the copies of moving rows (proxy/dispatch/sparecopies.go) on the tables which the transaction has made to follow the rows of a reference table. Tables whose rows live with others get their fence.
 func (s *change) guardCopies() error {
 	own := s.Tx.Own.Schema
-	if !own.Indexed {
-		return nil
-	}
 	changed := s.changedPart().Now.Tables
 	concerns := func(name topology.TableName) bool { return changed[name] != nil }
 	return s.several.OnBegun(append(globalindex.SpareCopies(own, concerns), globalindex.FenceGuests(own, concerns)...)...)

@@ -15,9 +15,6 @@ import (
 // which are still to be bound to them.
 func (s *change) followReferences(ctx context.Context) ([]globalindex.Reference, error) {
 	own := s.Tx.Own.Schema
-	if !own.Indexed {
-		return nil, nil
-	}
 	var statements []string
 	if t := s.applied.Reshapes; t != nil {
 		for keys, parent := range own.KeyParents() {

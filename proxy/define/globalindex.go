@@ -13,9 +13,6 @@ import (
 // followIndexes makes the tables of entries for new unique indexes that span shards, and removes those of indexes that are
 // gone. Renaming a column makes another index of it. The result has the new indexes, whose entries are still to be written.
 func (s *change) followIndexes(ctx context.Context) ([]globalindex.Index, error) {
-	if !s.Tx.Own.Schema.Indexed {
-		return nil, nil
-	}
 	part, err := s.keepEntries(ctx, s.changedPart())
 	if err != nil {
 		return nil, err

@@ -23,10 +23,7 @@ func (s *change) bindKey(name topology.TableName) error {
 	if err := s.fencePlaced(keyTables(schema, table)); err != nil {
 		return err
 	}
-	if schema.Indexed {
-		return s.several.OnBegun(globalindex.Renamed(schema, table)...)
-	}
-	return nil
+	return s.several.OnBegun(globalindex.Renamed(schema, table)...)
 }
 
 // keyTables gives the names of a table, of its partitions and children, and of the tables that have shard keys of its rows as their own.

@@ -60,9 +60,7 @@ func (s *change) clearWay() error {
 	}
 	if d.Joins != nil { // PostgreSQL before 14.19, 15.14, 16.10 and 17.6 takes no table whose triggers have transition tables
 		free(d.Joins, globalindex.Disarm)
-		if schema.Indexed {
-			statements = append(statements, globalindex.DisarmKeys(d.Joins))
-		}
+		statements = append(statements, globalindex.DisarmKeys(d.Joins))
 	}
 	if len(statements) == 0 {
 		return nil
@@ -130,7 +128,7 @@ func (s *change) placeUnsure(ctx context.Context, name topology.TableName) error
 
 // followDefinition adds what the shards need for the tables and indexes that the transaction has made.
 func (s *change) followDefinition(ctx context.Context) error {
-	if s.Tx.Own == nil || !s.Tx.Own.Schema.Fenced {
+	if s.Tx.Own == nil || !s.Tx.Own.Schema.FencesTables() {
 		return nil
 	}
 	if s.applied.Retypes {
@@ -154,7 +152,7 @@ func (s *change) followDefinition(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if renamed := s.Tx.Own.Schema.Tables[s.applied.Renames]; renamed != nil && s.Tx.Own.Schema.Indexed {
+	if renamed := s.Tx.Own.Schema.Tables[s.applied.Renames]; renamed != nil {
 		if err := s.several.OnBegun(globalindex.Renamed(s.Tx.Own.Schema, renamed)...); err != nil {
 			return err
 		}

@@ -26,7 +26,7 @@ func (s *settler) expectCascades(ctx context.Context, shards []topology.ShardID)
 
 // sparingCopies runs a statement. If it writes a reference table, the setting is on meanwhile on the shards that have copies.
 func (s *settler) sparingCopies(statement func() (string, error)) (string, error) {
-	if !s.Stmt.Cascades || !s.CurrentSchema().Indexed {
+	if !s.Stmt.Cascades || !s.CurrentSchema().ConstraintsSpanShards() {
 		return statement()
 	}
 	s.Stmt.Cascades = false // not for statements within this one

@@ -101,7 +101,7 @@ func (s *Conversation) Tells(t *router.Template) bool {
 	if t.Effects.Opaque && s.Tx.Open { // it may defer foreign keys, and the proxy would not know
 		s.Tx.Trusted = TrustedMax
 	}
-	return t.Effects.Reports || t.Effects.Refers && s.TellsKeys || t.Effects.Opaque && !s.MayEnd && s.CurrentSchema().Indexed || s.MustTell
+	return t.Effects.Reports || t.Effects.Refers && s.TellsKeys || t.Effects.Opaque && !s.MayEnd && s.CurrentSchema().ConstraintsSpanShards() || s.MustTell
 }
 
 // mayRestart reports whether the round could run again by now: see rounds.restart.

@@ -35,7 +35,7 @@ func (p *Planner) foreignKey(d *definition, c *pg.Constraint) {
 	if !topology.Apart(t, parent, from, to) { // the server says what it thinks of a view
 		return
 	}
-	if p.schema.Indexed && !d.inherits {
+	if p.schema.ConstraintsSpanShards() && !d.inherits {
 		p.strays = append(p.strays, c)
 		return
 	}
@@ -43,7 +43,7 @@ func (p *Planner) foreignKey(d *definition, c *pg.Constraint) {
 		Code: codeNotSupported, Message: "the foreign key from " + quoteName(d.name.Name) + " to " + quoteName(c.Pktable.Relname) + " could refer to a row of another shard",
 		Hint: "Foreign keys hold over shards after: shardctl unique build",
 	}
-	if p.schema.Indexed {
+	if p.schema.ConstraintsSpanShards() {
 		e.Hint = "Child tables (INHERITS) need the shard keys of both tables in it, such as FOREIGN KEY (" + d.key + ", …) REFERENCES " + c.Pktable.Relname + " (" + parent.KeyColumn() + ", …). Or leave it out (Django: db_constraint=False)."
 	}
 	p.analysis.Refuse(e)

@@ -126,7 +126,7 @@ func (p *Planner) changePlace(to *PlacementChange) {
 	switch {
 	case !t.Placed() || t.Schema == topology.IndexSchema:
 		refuse("it is no table of rows", "")
-	case !p.schema.Indexed || !t.Fenced:
+	case !p.schema.ConstraintsSpanShards() || !t.Fenced:
 		refuse("the shards lack fences, or what foreign keys and unique values need", "Run first: shardctl fence install, and shardctl unique build")
 	case t.Problem != "":
 		refuse(t.Problem, "")

@@ -93,7 +93,7 @@ func (p *Planner) Plan(n *pg.Node) Result {
 	case *pg.Node_VacuumStmt, *pg.Node_ClusterStmt:
 		p.result = Result{Scope: Bare}
 	case *pg.Node_ReindexStmt: // an invalid unique index gets valid, and then needs entries
-		p.result, p.Change.GlobalIndexes = Result{Scope: Bare, Schema: p.schema.Indexed}, p.schema.Indexed
+		p.result, p.Change.GlobalIndexes = Result{Scope: Bare, Schema: p.schema.ConstraintsSpanShards()}, p.schema.ConstraintsSpanShards()
 		if v.ReindexStmt.Kind == pg.ReindexObjectType_REINDEX_OBJECT_INDEX {
 			p.Change.Index = v.ReindexStmt.Relation.GetRelname()
 		}

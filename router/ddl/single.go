@@ -6,7 +6,7 @@ import "shardproxy/topology"
 // schema is read next, and count as topology.Table.Unshared.
 func (p *Planner) markSingle(d *definition, parent *topology.Table) {
 	switch {
-	case !p.schema.Fenced || p.Change.Mark != nil || p.schema.Tables[d.name] != nil:
+	case !p.schema.FencesTables() || p.Change.Mark != nil || p.schema.Tables[d.name] != nil:
 	case d.kind == topology.Single:
 		p.Change.Mark = &TableMark{d.name, topology.SingleMark}
 	case parent == nil && p.schema.Rules.SingleSchema(d.name.Schema):

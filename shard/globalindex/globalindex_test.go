@@ -215,7 +215,7 @@ func TestNew(t *testing.T) {
 			TableName: topology.TableName{Schema: "public", Name: "users"}, Kind: topology.Sharded, KeyType: topology.KeyInt,
 			Columns: []topology.Column{{Name: "id"}, {Name: "email"}}, Uniques: []topology.Unique{{Name: index, OID: oid, Columns: []string{"email"}, Definition: "email"}},
 		}
-		s := &topology.Schema{Indexed: true, Tables: map[topology.TableName]*topology.Table{users.TableName: users}}
+		s := &topology.Schema{Mode: topology.ModeGlobalIndexes, Tables: map[topology.TableName]*topology.Table{users.TableName: users}}
 		if entries {
 			name := topology.EntriesName("public", index)
 			s.Tables[name] = &topology.Table{TableName: name, Entries: "email"}

@@ -155,7 +155,7 @@ func update(ctx context.Context, batch Batch, changed string, s *topology.Schema
 	if err != nil {
 		return nil, nil, err
 	}
-	if judge(changes); changes.All() || now.Origin != s.Origin || s.Origin == "" || now.Indexed != s.Indexed || !rules.Same(s.Rules) {
+	if judge(changes); changes.All() || now.Origin != s.Origin || s.Origin == "" || now.Mode != s.Mode || !rules.Same(s.Rules) {
 		whole, err := LoadSchema(ctx, batch.query, rules)
 		return whole, changes, err
 	}

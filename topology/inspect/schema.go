@@ -129,7 +129,12 @@ func takeState(rows [][]string, further int, d *topology.Description) (fields, e
 	if err != nil {
 		return f, err
 	}
-	d.Fenced, d.Indexed, d.Streamed, d.Origin = f.bool(), f.bool(), f.bool(), f.text()
+	for _, part := range []topology.Mode{topology.ModeFences, topology.ModeGlobalIndexes} {
+		if f.bool() {
+			d.Mode |= part
+		}
+	}
+	d.Streamed, d.Origin = f.bool(), f.text()
 	d.Levels = topology.ParseLevels(f.text())
 	return f, f.err
 }

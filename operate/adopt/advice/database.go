@@ -67,7 +67,7 @@ func Read(ctx context.Context, query inspect.Query) (*Database, error) {
 	if err != nil {
 		return nil, fmt.Errorf("reading the schema: %w", err)
 	}
-	d.Fenced, d.described = described.Fenced, asWritten(*described)
+	d.Fenced, d.described = described.Mode.Has(topology.ModeFences), asWritten(*described)
 	return d, nil
 }
 
@@ -81,7 +81,7 @@ func asWritten(d topology.Description) topology.Description {
 	for oid, r := range d.Relations {
 		oids[r.TableName] = oid
 	}
-	d.Fenced, d.Shown, d.Relations = true, nil, clone(d.Relations)
+	d.Mode, d.Shown, d.Relations = d.Mode|topology.ModeFences, nil, clone(d.Relations)
 	for oid, r := range d.Relations {
 		if r.Schema == topology.IndexSchema || r.Schema == StandInSchema {
 			delete(d.Relations, oid)

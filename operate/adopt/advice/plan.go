@@ -228,7 +228,7 @@ func fitsAsKey(t *topology.Table, column string) bool {
 
 // propose gives a table the rule that it needs. It decides as CREATE TABLE does, and also shards a table by its foreign key to the owner.
 func (p *Plan) propose(t, owner *topology.Table) {
-	empty := &topology.Schema{Fenced: true, Rules: p.rules}
+	empty := &topology.Schema{Mode: topology.ModeFences, Rules: p.rules}
 	fallback, unfit := empty.Fallback(t.TableName, t.Columns, resetColumns(t))
 	switch {
 	case t.Mark != "" || t.Settled:
@@ -298,7 +298,7 @@ func (p *Plan) homeKey(t *topology.Table) *topology.ForeignKey {
 	if place, chosen := p.choice.Places[t.TableName]; chosen {
 		return p.Schema.HomeKey(t, place.Parent)
 	}
-	general := &topology.Schema{Fenced: true, Rules: topology.KeyRules{Columns: p.rules.Columns, Named: p.rules.Named}}
+	general := &topology.Schema{Mode: topology.ModeFences, Rules: topology.KeyRules{Columns: p.rules.Columns, Named: p.rules.Named}}
 	if _, unfit := general.Fallback(t.TableName, t.Columns, resetColumns(t)); !unfit && !p.Schema.Undecided(t) {
 		return nil
 	}
