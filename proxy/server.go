@@ -97,7 +97,9 @@ func (s *Server) Publish(next *topology.Snapshot) {
 // Ready gives the reasons why the server should get no clients, none where it should.
 func (s *Server) Ready() []string {
 	var reasons []string
-	if s.Defaults.Load() == nil {
+	if s.Defaults.Load() == nil && s.Snapshot().Schema.Origin != "" {
+		reasons = append(reasons, "the shards are getting their fences and global indexes")
+	} else if s.Defaults.Load() == nil {
 		reasons = append(reasons, "no shard has answered yet")
 		for _, n := range s.Nodes() {
 			if n.Refuses != "" {

@@ -30,6 +30,9 @@ func (o *options) initCommand() *cobra.Command {
 of that name is there already, its topology is left alone; a cluster of another name is refused. With --migrate-only no cluster
 is created: that is for an upgrade.
 
+The first proxy gives the shards their fences and global indexes, before it serves a client. Only if sharded tables have rows
+already, it leaves that to you: shardctl fence install, then shardctl upgrade.
+
 Without [[ranges]] the shards get equal parts of the keys, in their order, or with
 
     [cluster]
@@ -122,7 +125,7 @@ func (o *options) createCluster(cmd *cobra.Command, dsn, file string) error {
 		return err
 	}
 	snap := from.snap
-	created, err := catalog.Init(cmd.Context(), snap, actor())
+	created, err := catalog.InitNew(cmd.Context(), snap, actor())
 	if err != nil {
 		return explained(err)
 	}

@@ -44,7 +44,7 @@ func (o *options) importFile(cmd *cobra.Command, dsn, file string, yes bool) err
 	}
 	have, err := store.Load(cmd.Context())
 	if errors.Is(err, catalog.ErrMissing) {
-		if _, err = store.Init(cmd.Context(), from.snap, actor()); err != nil {
+		if _, err = store.InitNew(cmd.Context(), from.snap, actor()); err != nil {
 			return explained(err)
 		}
 		return o.printFilled(cmd, from.snap, true)

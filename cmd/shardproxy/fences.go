@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"shardproxy/internal/sleep"
-	"shardproxy/internal/timelimit"
 	"shardproxy/shard/fence"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
@@ -16,23 +15,30 @@ import (
 // fences manages the fences of all shards of the proxy's present map, for the console.
 type fences struct{ *service }
 
-// Install installs the fences. Afterwards it makes the proxies read the schema, so that they also fence tables that
-// are created later.
+// Install installs the fences. A cluster that had none gets the newest feature level.
 func (f fences) Install(ctx context.Context) []fence.Result {
-	snap := f.server.Snapshot()
-	for end := time.Now().Add(fenceHoldTime); snap.AnyHeld() && time.Now().Before(end) && ctx.Err() == nil; snap = f.server.Snapshot() {
-		_ = sleep.For(ctx, fenceHoldAgain)
-	}
-	if snap.AnyHeld() {
-		return []fence.Result{{Shard: "all", Err: errors.New("key ranges are being cut over, and their shards do not own yet what the map says: try again")}}
-	}
-	isNew := f.isNew(ctx, snap)
-	results := fence.InstallAll(ctx, snap, f.onShard(snap))
+	isNew := f.isNew(ctx, f.server.Snapshot())
+	results := f.installAll(ctx)
 	if isNew && !slices.ContainsFunc(results, func(r fence.Result) bool { return r.Err != nil }) {
 		if err := f.upgrader().StartAtNewest(ctx); err != nil {
 			f.log.Warn("the cluster does not have the newest feature level; shardctl upgrade raises it", "error", err)
 		}
 	}
+	return results
+}
+
+var errCutover = errors.New("key ranges are being cut over, and their shards do not own yet what the map says: try again")
+
+// installAll installs the fences. Afterwards it makes the proxies read the schema, so that they also fence tables that are created later.
+func (f fences) installAll(ctx context.Context) []fence.Result {
+	snap := f.server.Snapshot()
+	for end := time.Now().Add(fenceHoldTime); snap.AnyHeld() && time.Now().Before(end) && ctx.Err() == nil; snap = f.server.Snapshot() {
+		_ = sleep.For(ctx, fenceHoldAgain)
+	}
+	if snap.AnyHeld() {
+		return []fence.Result{{Shard: "all", Err: errCutover}}
+	}
+	results := fence.InstallAll(ctx, snap, f.onShard(snap))
 	f.server.SchemaChanged()
 	if f.keeper != nil {
 		f.keeper.SchemaChanged()
@@ -69,41 +75,3 @@ const (
 	fenceHoldTime  = 10 * time.Second
 	fenceHoldAgain = 50 * time.Millisecond
 )
-
-// devFenceTime is how long the fences of a dev cluster may take. Even a slow machine needs less.
-const devFenceTime = time.Minute
-
-// serveFenced is serve for a dev cluster. Its shards get their fences, and its folder of an older version is upgraded, before the first client is served.
-func serveFenced(ctx context.Context, file string, ready func()) error {
-	return serve(ctx, file, nil, func(ctx context.Context, s *service) { s.installFences(ctx) }, ready)
-}
-
-// installFences logs problems and goes on: without fences everything works, but a proxy that is cut off could write
-// by an old map.
-func (s *service) installFences(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, timelimit.Of(devFenceTime))
-	defer cancel()
-	for _, r := range (fences{s}).Install(ctx) {
-		if ctx.Err() == context.Canceled {
-			return // the proxy is being stopped
-		}
-		if r.Err != nil {
-			s.log.Warn("a shard has no fence; shardctl fence install tries again", "shard", r.Shard, "error", r.Err)
-		}
-		for _, p := range r.Problems {
-			s.log.Warn("a fence is not complete", "shard", r.Shard, "problem", p.String(), "hint", p.Hint)
-		}
-	}
-	results, err := s.upgrader().Upgrade(ctx, false)
-	if err != nil {
-		s.log.Warn("the shards lack what this version installs, such as global indexes; shardctl upgrade tries again", "error", err)
-	}
-	for _, r := range results {
-		const each = "a unique index holds on each shard by itself; shardctl unique build says more"
-		if r.Err != nil {
-			s.log.Warn(each, "index", r.Unique.Name, "error", r.Err)
-		} else if len(r.Problems) > 0 {
-			s.log.Warn(each, "index", r.Unique.Name, "duplicates", len(r.Problems))
-		}
-	}
-}

@@ -42,6 +42,6 @@ func newRootCommand() *cobra.Command {
 		Version:       version.Text(),
 		SilenceErrors: true, // main prints them
 	}
-	root.AddCommand(newServeCommand(), newCheckCommand(), newDevCommand(serveFenced))
+	root.AddCommand(newServeCommand(), newCheckCommand(), newDevCommand(serveDev))
 	return root
 }

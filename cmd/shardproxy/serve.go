@@ -47,7 +47,7 @@ func newServeCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			replace := make(chan os.Signal, 1)
 			signal.Notify(replace, syscall.SIGUSR2)
-			return serve(cmd.Context(), file, replace, func(context.Context, *service) {}, func() {})
+			return serve(cmd.Context(), file, replace, (*service).prepareNew, func() {})
 		},
 	}
 	cmd.Flags().StringVar(&file, "config", "", "configuration file (TOML)")
@@ -57,14 +57,17 @@ func newServeCommand() *cobra.Command {
 	return cmd
 }
 
+// prepareFunc prepares the shards: see cluster.Fixed.Prepare.
+type prepareFunc func(*service, context.Context) error
+
 // serve runs the proxy of a configuration file until ctx ends, or until another process takes over after a signal
-// from replace. It calls first before it waits for a shard, and ready when clients can be served.
-func serve(ctx context.Context, file string, replace <-chan os.Signal, first func(context.Context, *service), ready func()) error {
+// from replace. It calls ready when clients can be served.
+func serve(ctx context.Context, file string, replace <-chan os.Signal, prepare prepareFunc, ready func()) error {
 	hangup := make(chan os.Signal, 1)
 	signal.Notify(hangup, syscall.SIGHUP) // as early as possible, because without a handler SIGHUP ends the process
 	defer signal.Stop(hangup)
 
-	s, err := newService(ctx, file)
+	s, err := newService(ctx, file, prepare)
 	if err != nil {
 		return err
 	}
@@ -80,7 +83,6 @@ func serve(ctx context.Context, file string, replace <-chan os.Signal, first fun
 	if s.elder == nil {
 		s.serveClients(running, g)
 	}
-	first(ctx, s)
 	err = s.start(ctx, running)
 	if err == nil && s.elder != nil && ctx.Err() == nil {
 		if err := s.elder.takeOver(); err != nil {
@@ -99,7 +101,9 @@ func serve(ctx context.Context, file string, replace <-chan os.Signal, first fun
 		s.replaceOnSignal(serving, replace)
 		return nil
 	})
-	ready()
+	if s.server.Defaults.Load() != nil { // else a signal has ended the start
+		ready()
+	}
 	tellSystemd("READY=1")
 	s.end(ctx, s.awaitEnd(ctx, running), stop)
 	stop()
@@ -131,7 +135,7 @@ type service struct {
 }
 
 // newService creates the parts that a configuration file needs. They do not run or listen yet.
-func newService(ctx context.Context, file string) (*service, error) {
+func newService(ctx context.Context, file string, prepare prepareFunc) (*service, error) {
 	c, err := config.Load(file)
 	if err != nil {
 		return nil, err
@@ -156,6 +160,7 @@ func newService(ctx context.Context, file string) (*service, error) {
 		return nil, err
 	}
 	cfg := cluster.Config{Fixed: fixedConfig(c, first, s.log), Live: *live}
+	cfg.Prepare = func(ctx context.Context) error { return prepare(s, ctx) }
 	cfg.Tracer = newTracer(&c.Traces, s.log)
 	if file := c.Catalog.StateFile; file != "" {
 		cfg.Seen = file + ".seen"

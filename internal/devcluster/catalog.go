@@ -33,7 +33,7 @@ func (c *Cluster) SyncCatalog(ctx context.Context, explicit map[topology.TableNa
 		return err
 	}
 	who := catalog.Actor{User: "dev", From: "shardproxy dev"}
-	created, err := store.Init(ctx, want, who)
+	created, err := store.InitNew(ctx, want, who)
 	if err != nil || created {
 		return err
 	}

@@ -217,7 +217,7 @@ func (a *Adoption) storeRules(ctx context.Context, snap *topology.Snapshot, rule
 			Cluster: a.From.Database, Epoch: 1, Ranges: topology.EqualRanges(1), Rules: rules, Shards: []topology.Shard{{Name: "s1", Nodes: []topology.Node{a.first()}}},
 		})
 		if err == nil {
-			_, err = a.catalog.Init(ctx, snap, a.Actor)
+			_, err = a.catalog.Init(ctx, snap, a.Actor) // not InitNew: the fence must wait until all clients use the proxy
 		}
 	case !snap.Rules.Same(rules):
 		a.say("The catalog gets other rules for the tables")

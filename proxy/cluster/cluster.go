@@ -71,7 +71,7 @@ func (s *Cluster) Configure(live *Live) {
 	s.Service.Reconnect(changed)
 }
 
-// Start learns from a shard what a fresh backend reports, and reads the schema. It waits for a shard to answer
+// Start learns from a shard what a fresh backend reports, reads the schema, and calls Config.Prepare. It waits for a shard to answer
 // as long as ctx lets it.
 func (s *Cluster) Start(ctx context.Context) error {
 	var fresh *Defaults
@@ -80,6 +80,11 @@ func (s *Cluster) Start(ctx context.Context) error {
 			fresh, err = s.Origins.readDefaults(ctx, c, c.Pool().Key().User)
 			return err
 		})
+		if err == nil && s.Config.Prepare != nil {
+			if err := s.Config.Prepare(ctx); err != nil {
+				return err
+			}
+		}
 		if err == nil {
 			s.Defaults.Store(fresh)
 			close(s.learned)

@@ -64,6 +64,9 @@ type Fixed struct {
 
 	SchemaChanged func() // called after a session here has changed the schema; may be nil
 
+	// Prepare is called when Start has read the schema, before the first client is served. Its error ends Start. It may be nil.
+	Prepare func(context.Context) error
+
 	Peers Peers // zero value: the proxy has no peers
 
 	Elder func(wire.CancelKey) // passes a CancelRequest on to the process that this one has replaced; nil: there is none

@@ -29,6 +29,28 @@ const migrationLock = 0x73686172647078 // "shardpx"
 // Init creates the catalog or brings it to the newest version. If the catalog is empty, Init stores s there. If it has the cluster of that name already,
 // Init does not change the topology, and returns false. So it may be repeated. If the catalog has another cluster, the error is ErrOtherCluster.
 func (c *Catalog) Init(ctx context.Context, s *topology.Snapshot, who Actor) (created bool, err error) {
+	return c.store(ctx, s, who, "NULL")
+}
+
+// prepareMark is the comment on shardproxy.meta of a cluster that InitNew has created. A comment needs no new version of the catalog, which older proxies
+// would refuse.
+const prepareMark = "shardproxy: proxies install fences and global indexes before they serve"
+
+// InitNew is Init for a cluster that must have fences and global indexes from its start: see WantsPreparing.
+func (c *Catalog) InitNew(ctx context.Context, s *topology.Snapshot, who Actor) (created bool, err error) {
+	return c.store(ctx, s, who, topology.Literal(prepareMark))
+}
+
+// WantsPreparing reports whether InitNew has created the cluster.
+func (c *Catalog) WantsPreparing(ctx context.Context) (wanted bool, err error) {
+	err = c.transact(ctx, readOnly, func(tx pgx.Tx) error {
+		return tx.QueryRow(ctx, "SELECT obj_description(to_regclass('shardproxy.meta'), 'pg_class') IS NOT DISTINCT FROM $1", prepareMark).Scan(&wanted)
+	})
+	return wanted, err
+}
+
+// store does the work of Init. comment is SQL.
+func (c *Catalog) store(ctx context.Context, s *topology.Snapshot, who Actor, comment string) (created bool, err error) {
 	err = c.transact(ctx, readWrite, func(tx pgx.Tx) error {
 		if err := migrate(ctx, tx); err != nil {
 			return err
@@ -37,6 +59,9 @@ func (c *Catalog) Init(ctx context.Context, s *topology.Snapshot, who Actor) (cr
 		switch {
 		case errors.Is(err, ErrMissing):
 			created = true
+			if _, err := tx.Exec(ctx, "COMMENT ON TABLE shardproxy.meta IS "+comment); err != nil {
+				return err
+			}
 			return insertAll(ctx, tx, s, who)
 		case err != nil:
 			return err
