@@ -105,7 +105,7 @@ func (s size) comparisons() []comparison {
 			work: sql(fmt.Sprintf("UPDATE users SET n = $r WHERE id <= %d", people)), base: sql("UPDATE people SET n = $r"),
 		},
 		{what: fmt.Sprintf("`COPY` of %d rows", copied), with: "no unique column", work: copying("copied_unique", copied), base: copying("copied", copied), bulk: true},
-		{what: "`INSERT` of a row that lives with a known parent", with: "no foreign key", work: sql(track), base: sql(own)},
+		{what: "`INSERT` of a child row with a known parent", with: "no foreign key", work: sql(track), base: sql(own)},
 		{what: "the same within a transaction", with: "no foreign key", work: sql("BEGIN", track, "COMMIT"), base: sql("BEGIN", own, "COMMIT")},
 		{what: "the same after a read on its shard", with: "no foreign key", work: sql("BEGIN", read, track, "COMMIT"), base: sql("BEGIN", read, own, "COMMIT")},
 		{what: "`INSERT` of a row that refers to a known row of another shard", with: "no foreign key", work: sql(like), base: sql(note)},
