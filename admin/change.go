@@ -141,14 +141,8 @@ func (s *session) staysPut(ctx context.Context, before *topology.Snapshot, c top
 			return nil
 		}
 	}
-	option := "reference"
-	if set.Column == topology.SingleKey {
-		option = "single"
-	} else if set.Column != "" {
-		option = "key = " + topology.Identifier(set.Column)
-	}
 	return wire.Errorf(wire.CodeObjectNotInPrerequisite, "table %v has its rows elsewhere", t).
-		WithHint("%s", "To bring them to their new place, use shardctl table place, or this in the database of the clients: ALTER TABLE "+t.SQL()+" SET (shardproxy."+option+")")
+		WithHint("%s", "To bring them to their new place, use shardctl table place, or this in the database of the clients: "+topology.Placement{Key: set.Column}.AlterTable(t.SQL()))
 }
 
 // refence installs the fences again after the rule of a table has changed: fences with the old rule would refuse the

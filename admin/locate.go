@@ -33,9 +33,9 @@ func placeKey(snap *topology.Snapshot, name topology.TableName, key string) (p p
 	switch {
 	case t == nil:
 		return p, wire.Errorf(wire.CodeUndefinedTable, "there is no table %v", name).WithHint("SHOW TABLES lists them.")
-	case t.KeyType == topology.KeyNone && t.Kind == topology.Reference:
+	case t.Kind.Replicated():
 		return p, wire.Errorf(wire.CodeInvalidParameterValue, "%v is a reference table: every shard has all of its rows", name)
-	case t.Kind == topology.Single:
+	case t.Kind.OnFirstShard():
 		return p, wire.Errorf(wire.CodeInvalidParameterValue, "%v is a single table: shard %s has all of its rows", name, snap.Shards[0].Name)
 	case t.Home != nil:
 		return p, wire.Errorf(wire.CodeInvalidParameterValue, "the rows of %v are where those of %v are to which they refer", name, t.Home.Table).

@@ -235,7 +235,7 @@ func topologyMetrics() []metric {
 				for _, t := range p.snapshot.Schema.Tables {
 					kinds[t.Kind]++
 				}
-				for _, k := range []topology.TableKind{topology.Sharded, topology.Reference, topology.Single, topology.View} {
+				for _, k := range append(topology.PlacedKinds(), topology.View) {
 					emit(float64(kinds[k]), k.String())
 				}
 			}),

@@ -165,9 +165,7 @@ func (at where) find(snap *topology.Snapshot) (shards []topology.ShardID, within
 // parent.
 func keyed(schema *topology.Schema) []*topology.Table {
 	tables := slices.SortedFunc(maps.Values(schema.Tables), func(a, b *topology.Table) int { return compareNames(a.TableName, b.TableName) })
-	return slices.DeleteFunc(tables, func(t *topology.Table) bool {
-		return t.Kind != topology.Sharded || t.KeyType == topology.KeyNone || t.Parent.Name != ""
-	})
+	return slices.DeleteFunc(tables, func(t *topology.Table) bool { return !t.HashedRoot() })
 }
 
 // rangesOf returns the ranges that a shard owns, and those that it may have rows of because of a move.

@@ -96,7 +96,7 @@ func find(schema *topology.Schema, name topology.TableName) (found *topology.Tab
 }
 
 func (s *session) confineTable(schema *topology.Schema, t *topology.Table, rows string) (router.Confinement, error) {
-	c := router.Confinement{Spread: t.Kind == topology.Sharded}
+	c := router.Confinement{Spread: t.Kind.ByKey()}
 	switch {
 	case t.Kind == topology.View || t.Problem != "":
 		return c, wire.Errorf(wire.CodeFeatureNotSupported, "\"%s\" cannot be read by a connection for changes", t.Name).WithHint("Use an ordinary connection.")

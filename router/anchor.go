@@ -28,7 +28,7 @@ func (a *reader) noteSpot(it *item, v *pg.RangeVar) {
 	}
 	shown := it.relations[0]
 	for _, r := range it.drives {
-		if r.table == nil || r.table.Kind != topology.Sharded {
+		if r.table == nil || !r.table.Kind.ByKey() {
 			continue
 		}
 		for _, c := range shown.columns {

@@ -95,13 +95,13 @@ func (a rowWork) staysWith(table *topology.Table, expression, unique string) boo
 	b.fired, b.computing = a.fired, table
 	b.statement(n)
 	if b.t.Traits.Single {
-		return table.Kind == topology.Single && len(b.copies)+len(b.sharded) == 0
+		return table.Kind.OnFirstShard() && len(b.copies)+len(b.sharded) == 0
 	}
 	if unique != "" && len(b.copies) == 0 && a.onlyLooksFor(table, unique, oneStatement("SELECT "+expression), map[string]bool{}) {
 		return true
 	}
 	t, own := b.t, 0
-	if table.Kind == topology.Sharded {
+	if table.Kind.ByKey() {
 		own = 1
 	}
 	return len(t.Refusal.Unknown) > 0 || len(b.copies) == 0 && (len(b.sharded) <= own || t.Kind == Any || t.Kind == Scatter && t.Refusal.Reason == nil && !t.Finishes())
@@ -122,7 +122,7 @@ func (a *catalog) onlyLooksFor(table *topology.Table, column string, n *pg.Node,
 		}
 		if v := n.GetRangeVar(); v != nil {
 			read, _ := a.table(v)
-			only = only && (read == nil || read.Kind == topology.Reference || read == table && looked[n])
+			only = only && (read == nil || read.Kind.Replicated() || read == table && looked[n])
 		}
 		called := sqltree.Names(n.GetFuncCall().GetFuncname())
 		for _, r := range a.routines(a.schema.Functions[sqltree.Last(called)], called) {

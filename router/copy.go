@@ -47,7 +47,7 @@ func (a *copyReader) copyStmt(s *pg.CopyStmt) {
 	if s.WhereClause != nil {
 		a.expression(s.WhereClause, &scope{level: &level{top: true}})
 	}
-	if s.IsFrom && c.Table != nil && c.Table.Kind == topology.Reference {
+	if s.IsFrom && c.Table != nil && c.Table.Kind.Replicated() {
 		a.copies = append(a.copies, c.Table)
 		a.placeCopies(nil)
 		if a.refusal == nil {
@@ -96,12 +96,12 @@ func (a *copyReader) copyTable(s *pg.CopyStmt, c *CopyStmt) bool {
 	case table.Kind == topology.View:
 		a.refuse(&Error{Code: codeNotSupported, Message: "COPY into view " + quoteName(table.Name) + " is not supported", Hint: "Copy into the table below it."})
 		return false
-	case table.Problem != "" || table.Kind == topology.Sharded && table.Key < 0:
+	case table.Problem != "" || table.Kind.ByKey() && table.Key < 0:
 		a.refuse(&Error{Code: codeNotSupported, Message: "table " + quoteName(table.Name) + " has no usable shard key", Detail: table.Problem})
 		return false
 	}
 	a.mention(table)
-	if table.Kind == topology.Single {
+	if table.Kind.OnFirstShard() {
 		a.usesSingle("table " + quoteName(table.Name))
 	}
 	a.rowWork().filter(table)
@@ -134,17 +134,17 @@ func (a *copyReader) copyTable(s *pg.CopyStmt, c *CopyStmt) bool {
 	}
 	c.Columns = len(columns)
 	for i, column := range append(columns[:len(columns):len(columns)], c.Drawn...) {
-		if table.Kind == topology.Sharded && column == table.Key {
+		if table.Kind.ByKey() && column == table.Key {
 			c.Key = i
 		}
 	}
-	if !s.IsFrom && table.Kind == topology.Sharded {
+	if !s.IsFrom && table.Kind.ByKey() {
 		t.across.anchor = a.copyAnchor(s, table)
 	}
 	if s.IsFrom && table.Home != nil {
 		c.Finder = a.neededFinder(table)
 	}
-	if s.IsFrom && table.Kind == topology.Sharded && c.Key < 0 {
+	if s.IsFrom && table.Kind.ByKey() && c.Key < 0 {
 		switch shardkey.ByDefault(table, c.PlacesNull) {
 		case shardkey.NullFails:
 			c.Nowhere = true

@@ -7,7 +7,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"shardproxy/router/sqltree"
-	"shardproxy/topology"
 )
 
 // dependents gives the columns of s that stand outside of aggregates although GROUP BY does not have them. PostgreSQL allows that where GROUP
@@ -45,7 +44,7 @@ func (a *catalog) dependents(s *pg.SelectStmt, env *cteEnv, copies bool) (column
 			name = v.Alias.Aliasname
 		}
 		in := func(set map[string]bool, column string) bool { return set[column] || set[name+"."+column] }
-		if table == nil || table.Kind == topology.Reference && !copies || len(table.Primary) == 0 || slices.ContainsFunc(table.Primary, func(c string) bool { return !in(grouped, c) }) {
+		if table == nil || table.Kind.Replicated() && !copies || len(table.Primary) == 0 || slices.ContainsFunc(table.Primary, func(c string) bool { return !in(grouped, c) }) {
 			return
 		}
 		for _, c := range table.Columns {

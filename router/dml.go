@@ -40,7 +40,7 @@ func (a *reader) target(v *pg.RangeVar) (it *item, table *topology.Table, ok boo
 	if it, ok = a.base(table, v.Alias); !ok {
 		return it, nil, false
 	}
-	if table.Kind == topology.Reference {
+	if table.Kind.Replicated() {
 		a.copies = append(a.copies, table)
 	}
 	a.noteSpot(it, v)
@@ -159,7 +159,7 @@ func (a *reader) assignments(list []*pg.Node, sc *scope, placed bool, table *top
 			a.gives(table, i)
 		}
 		switch {
-		case table.Kind != topology.Sharded || i != table.Key || i < 0:
+		case !table.Kind.ByKey() || i != table.Key || i < 0:
 		case moves:
 			a.setsKey(table, assigned(t), sc, target.relations[0].key())
 		case !a.sameKey(t.Val, sc, target.relations[0].key()):
@@ -222,14 +222,14 @@ func (a *reader) defaulted(table *topology.Table, i int) {
 		a.rowWork().compute(table, "the default of column "+quoteName(c.Name), c.Calls, unique, "Give the value in the statement.")
 	}
 	switch {
-	case table.Kind == topology.Single && c.Sequence && !a.oneRow:
+	case table.Kind.OnFirstShard() && c.Sequence && !a.oneRow:
 		a.drawn = append(a.drawn, c.Draws)
 	case a.copying && c.Sequence:
 		a.numbers = append(a.numbers, c.Draws)
 		a.diverge("column " + quoteName(c.Name) + " draws from a sequence")
-	case a.bodies > 0 && table.Kind == topology.Sharded && c.Draws != "":
+	case a.bodies > 0 && table.Kind.ByKey() && c.Draws != "":
 		a.lend(Draw{Sequence: c.Draws, Identity: c.Identity})
-	case a.bodies > 0 && table.Kind == topology.Sharded && c.Computes != "":
+	case a.bodies > 0 && table.Kind.ByKey() && c.Computes != "":
 		tree, err := pg.Parse("SELECT " + c.Computes)
 		if err != nil { // PostgreSQL may be newer than our grammar
 			a.refuse(&Error{Code: codeNotSupported, Message: "the default of column " + quoteName(c.Name) + " cannot be analysed", Hint: "Give the value in the statement."})
@@ -242,7 +242,7 @@ func (a *reader) defaulted(table *topology.Table, i int) {
 			Message: "column " + quoteName(table.Name) + "." + quoteName(c.Name) + " draws from a sequence, which is only supported for INSERT … VALUES by itself",
 			Hint:    "Give the value in the statement, or use a uuid column with gen_random_uuid().",
 		})
-	case table.Kind == topology.Reference && (c.Default == topology.Volatile || c.Default == topology.Stable):
+	case table.Kind.Replicated() && (c.Default == topology.Volatile || c.Default == topology.Stable):
 		a.diverge("the default of column " + quoteName(c.Name) + " may give something else on each shard")
 	}
 }
@@ -272,7 +272,7 @@ func (a *reader) mergeStmt(s *pg.MergeStmt, outer *scope, env *cteEnv, lv *level
 		}
 	}
 	a.condition(s.JoinCondition, sc, filtered)
-	if ok && lv.top && (table.Kind == topology.Sharded || table.Kind == topology.Reference) {
+	if ok && lv.top && (table.Kind.ByKey() || table.Kind.Replicated()) {
 		a.merging = mergingBy(s, sc, table)
 	}
 	for _, n := range s.MergeWhenClauses {
@@ -309,7 +309,7 @@ func (a *reader) mergeInsert(w *pg.MergeWhenClause, sc *scope, table *topology.T
 			a.mark(w.Values[i], topology.KeyTypeOf(table.Columns[c].Type), false)
 		}
 	}
-	if table.Kind != topology.Sharded {
+	if !table.Kind.ByKey() {
 		return
 	}
 	for i, c := range columns {
@@ -351,7 +351,7 @@ func (a *reader) locking(list []*pg.Node, sc *scope) {
 					continue
 				}
 				a.lockedQuery = a.lockedQuery || r.table == nil
-				a.lockedCopies = a.lockedCopies || r.table != nil && r.table.Kind == topology.Reference
+				a.lockedCopies = a.lockedCopies || r.table != nil && r.table.Kind.Replicated()
 			}
 		}
 	}

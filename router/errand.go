@@ -147,7 +147,7 @@ func (a triggering) fireOne(table *topology.Table, t *topology.Trigger, fn *topo
 		return
 	}
 	r := readRoutine(fn.Definition)
-	if table.Kind == topology.Single && r.unseen != "" && a.trusts(r) {
+	if table.Kind.OnFirstShard() && r.unseen != "" && a.trusts(r) {
 		return
 	}
 	b := &triggerReader{
@@ -181,7 +181,7 @@ func (a triggering) fireOne(table *topology.Table, t *topology.Trigger, fn *topo
 	a.t.Effects.Reports = a.t.Effects.Reports || len(b.errands) > 0 || fn.Sending != ""
 	changed := b.sending(fn, body)
 	if b.why != nil {
-		if table.Kind == topology.Reference && len(b.errands) > 0 && !b.sharded && !b.builds {
+		if table.Kind.Replicated() && len(b.errands) > 0 && !b.sharded && !b.builds {
 			b.why.Hint += " Or keep this table and those that the trigger writes on the first shard: run shardctl table add --single before they are made."
 		}
 		a.refuse(b.why)

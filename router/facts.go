@@ -229,7 +229,7 @@ func (a *conditionReader) placesNull(c reference) bool {
 		return false
 	}
 	table := c.node.relation.table
-	return table != nil && table.Kind == topology.Sharded && c.node == c.node.relation.key()
+	return table != nil && table.Kind.ByKey() && c.node == c.node.relation.key()
 }
 
 // nullFacts gives the key that a condition limits to NULL.

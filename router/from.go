@@ -167,7 +167,7 @@ func (a *reader) tableItem(v *pg.RangeVar, sc *scope) *item {
 		}
 		return named(rowset{open: true}, v.Alias, v.Relname)
 	}
-	if table.Kind == topology.Reference && !slices.Contains(a.copiesRead, table) {
+	if table.Kind.Replicated() && !slices.Contains(a.copiesRead, table) {
 		a.copiesRead = append(a.copiesRead, table)
 	}
 	it, _ := a.base(table, v.Alias)
@@ -198,10 +198,10 @@ func (a *reader) base(table *topology.Table, alias *pg.Alias) (it *item, ok bool
 	if table.Kind == topology.Temporary {
 		rows.why = "temporary table " + quoteName(table.Name) + " is on one shard"
 	}
-	if table.Kind == topology.Single {
+	if table.Kind.OnFirstShard() {
 		a.usesSingle("table " + quoteName(table.Name))
 	}
-	if table.Kind == topology.Sharded {
+	if table.Kind.ByKey() {
 		if table.Problem != "" || table.Key < 0 || r.columns[table.Key].node == nil {
 			a.refuse(&Error{
 				Code: codeNotSupported, Message: "table " + quoteName(table.Name) + " has no usable shard key", Detail: table.Problem,

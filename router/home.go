@@ -147,7 +147,7 @@ func (t *Template) routeHome(snap *topology.Snapshot, a *Args, home *Finder, has
 func (t *Template) mayReadHome() bool {
 	sharded := 0
 	for _, table := range t.Tables {
-		if table.Kind == topology.Sharded {
+		if table.Kind.ByKey() {
 			sharded++
 		}
 		if sharded > 1 || table.Triggers || table.Policies || len(table.Checks) > 0 {

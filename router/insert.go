@@ -117,7 +117,7 @@ func (a *reader) insertColumns(table *topology.Table, list []*pg.Node, width int
 	}
 	for i, c := range table.Columns {
 		switch {
-		case table.Kind == topology.Sharded && i == table.Key && !given[i]: // the caller's to judge
+		case table.Kind.ByKey() && i == table.Key && !given[i]: // the caller's to judge
 		case !given[i] || c.Sequence && override == pg.OverridingKind_OVERRIDING_USER_VALUE:
 			a.defaulted(table, i)
 		}
@@ -176,7 +176,7 @@ func (a *insertReader) values(source *pg.SelectStmt) {
 
 // row reads one row of VALUES, and gives its shard key, if it is known. A column that is named twice gives two.
 func (a *insertReader) row(cells []*pg.Node, columns []int, sc *scope, only bool) (keys keySet) {
-	isKey := func(c int) bool { return a.table.Kind == topology.Sharded && c == a.table.Key }
+	isKey := func(c int) bool { return a.table.Kind.ByKey() && c == a.table.Key }
 	for i, c := range columns {
 		switch {
 		case i >= len(cells) || c < 0:
@@ -205,7 +205,7 @@ func (a *insertReader) row(cells []*pg.Node, columns []int, sc *scope, only bool
 // keys takes the shard keys of count new rows. None at all are those of rows without a key.
 func (a *insertReader) keys(rows keySet, count int) {
 	table := a.table
-	if table.Kind != topology.Sharded {
+	if !table.Kind.ByKey() {
 		return
 	}
 	if len(rows) == 0 {
@@ -286,13 +286,13 @@ func (a *insertReader) query() rowset {
 			width = len(table.Columns)
 		}
 	}
-	a.copying = table.Kind == topology.Reference && a.level.top && a.itself && !a.oneRow
+	a.copying = table.Kind.Replicated() && a.level.top && a.itself && !a.oneRow
 	columns := a.insertColumns(table, s.Cols, width, s.Override)
 	a.copying = false
 	if s.OnConflictClause != nil && s.OnConflictClause.Action == pg.OnConflictAction_ONCONFLICT_NOTHING {
 		a.diverge("ON CONFLICT DO NOTHING may keep another of several rows on each shard")
 	}
-	if table.Kind != topology.Sharded {
+	if !table.Kind.ByKey() {
 		return rows
 	}
 	for _, c := range columns {
@@ -364,7 +364,7 @@ func (a *insertReader) conflictUpdate(c *pg.OnConflictClause, sc *scope) {
 	table := a.table
 	a.t.Routing.upserts = true
 	a.tells(table, topology.OnUpdate, c.TargetList)
-	a.t.Routing.strays = a.t.Routing.strays || table == nil || table.Kind == topology.Sharded && !conflictsBy(c, table.KeyColumn())
+	a.t.Routing.strays = a.t.Routing.strays || table == nil || table.Kind.ByKey() && !conflictsBy(c, table.KeyColumn())
 	excluded := &relation{name: "excluded", aliased: true, open: table == nil}
 	inner := sc.within(a.target, &item{relations: []*relation{excluded}})
 	list := c.TargetList
@@ -374,7 +374,7 @@ func (a *insertReader) conflictUpdate(c *pg.OnConflictClause, sc *scope) {
 		}
 		list = nil
 		for _, n := range c.TargetList {
-			if t := n.GetResTarget(); table.Kind == topology.Sharded && t.Name == table.KeyColumn() {
+			if t := n.GetResTarget(); table.Kind.ByKey() && t.Name == table.KeyColumn() {
 				ref, ok := inner.resolve(t.Val)
 				a.t.Routing.takesKey = a.t.Routing.takesKey || excludedKey(t, table)
 				if !excludedKey(t, table) && !(ok && ref.node == a.target.relations[0].key()) {
@@ -408,7 +408,7 @@ func (a *placer) blindConflict(s *pg.InsertStmt) {
 		return
 	}
 	table, _ := a.table(s.Relation)
-	if table == nil || table.Kind != topology.Sharded || table.Key < 0 || !table.Columns[table.Key].Sequence && table.KeyDefault == "" {
+	if table == nil || !table.Kind.ByKey() || table.Key < 0 || !table.Columns[table.Key].Sequence && table.KeyDefault == "" {
 		return
 	}
 	if indexes, _ := a.conflicting(table, s.OnConflictClause); len(indexes) > 0 {

@@ -30,7 +30,7 @@ func (a *reader) lentKey(table *topology.Table) keySource {
 
 // lent gives the shard key of the new row if it is such a number.
 func (a *insertReader) lent() *node {
-	if a.table == nil || a.table.Kind != topology.Sharded {
+	if a.table == nil || !a.table.Kind.ByKey() {
 		return nil
 	}
 	key := a.target.relations[0].key()

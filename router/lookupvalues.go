@@ -59,7 +59,7 @@ func (a *conditionReader) filteredTable(column *pg.Node) *relation {
 		}
 		found = r
 	}
-	if found == nil || !found.isTable() || found.open || found.table.Kind != topology.Sharded || len(found.table.Uniques) == 0 {
+	if found == nil || !found.isTable() || found.open || !found.table.Kind.ByKey() || len(found.table.Uniques) == 0 {
 		return nil
 	}
 	if c.output = found.columns[found.table.Key]; c.nulled || !c.removable(a.filtered) {

@@ -7,7 +7,6 @@ import (
 	pg "github.com/pganalyze/pg_query_go/v6"
 
 	"shardproxy/router/sqltext"
-	"shardproxy/topology"
 )
 
 // placer decides where a statement runs that has been read.
@@ -57,7 +56,7 @@ func (a *placer) place(rows rowset, n *pg.Node) {
 		a.placeRowLocks()
 	}
 	for _, t := range a.t.Tables {
-		a.lockedCopies = a.lockedCopies || a.lockedQuery && t.Kind == topology.Reference
+		a.lockedCopies = a.lockedCopies || a.lockedQuery && t.Kind.Replicated()
 	}
 	switch {
 	case !a.lockedCopies || a.t.Kind == All:
@@ -411,7 +410,7 @@ func drivesAll(r *relation, reach []map[*node]bool) bool {
 		}
 		return len(reach) == 0
 	}
-	return r.table != nil && r.table.Kind == topology.Sharded && inAll(r.place(), reach)
+	return r.table != nil && r.table.Kind.ByKey() && inAll(r.place(), reach)
 }
 
 // advice gives a hint that names a condition with which the statement would run.

@@ -25,7 +25,7 @@ func (a *findings) judgeReplica() {
 	t := a.t
 	read := false
 	for _, table := range t.Tables {
-		read = read || table.Kind == topology.Sharded || table.Kind == topology.Reference
+		read = read || table.Kind.ByKey() || table.Kind.Replicated()
 		switch {
 		case table.Kind == topology.Other:
 			a.primary("relation " + quoteName(table.Name) + " is a sequence or foreign table")

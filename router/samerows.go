@@ -57,7 +57,7 @@ func (a *conditionReader) rowOf(c *pg.ColumnRef) (table *topology.Table) {
 			table = r.table
 		}
 	}
-	if table == nil || table.Kind != topology.Sharded || table.Problem != "" || table.Partitioned || table.Parent != (topology.TableName{}) || a.hasChildren(table) {
+	if table == nil || !table.Kind.ByKey() || table.Problem != "" || table.Partitioned || table.Parent != (topology.TableName{}) || a.hasChildren(table) {
 		return nil
 	}
 	return table

@@ -8,7 +8,6 @@ import (
 
 	"shardproxy/router/ddl"
 	"shardproxy/router/sqltree"
-	"shardproxy/topology"
 )
 
 // The rows of single tables are on the first shard (topology.Single). A statement that uses them runs there, or its last step does.
@@ -42,7 +41,7 @@ func (a *catalog) namesSharded(r *routine) (found bool) {
 				return false
 			}
 			table, _ := a.table(n.GetRangeVar())
-			return table != nil && table.Kind == topology.Sharded
+			return table != nil && table.Kind.ByKey()
 		})
 	})
 	return found

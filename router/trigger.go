@@ -20,7 +20,7 @@ const notCopying = "pg_catalog.current_setting('" + topology.CopyingSetting + "'
 // shard.
 func (a *definer) createTrigger(s *pg.CreateTrigStmt) {
 	table, _ := a.table(s.Relation)
-	if table == nil || table.Kind != topology.Reference || a.env.Bound || a.newer || s.Timing&(1<<6) != 0 || strings.Contains(a.sql, topology.CopyingSetting) {
+	if table == nil || !table.Kind.Replicated() || a.env.Bound || a.newer || s.Timing&(1<<6) != 0 || strings.Contains(a.sql, topology.CopyingSetting) {
 		return
 	}
 	lx := sqltext.Lexer{SQL: a.sql, StdStrings: a.env.StdStrings, Pos: int(s.Relation.Location)}

@@ -37,7 +37,7 @@ func (b *triggerReader) refuse(why, hint string) {
 
 func (b *triggerReader) read() {
 	p := b.next()
-	if b.trigger.Each && b.of.Kind == topology.Sharded {
+	if b.trigger.Each && b.of.Kind.ByKey() {
 		it, _ := p.base(b.of, nil)
 		b.row = it.relations[0]
 		b.record["new"], b.record["old"] = b.row.columns, b.row.columns
@@ -95,7 +95,7 @@ func (b *triggerReader) judge(p *placer, s *step) {
 		b.outer.alone("trigger " + b.r.name + " computes an aggregate over the rows of the statement")
 	}
 	switch stays := b.stays(p); {
-	case stays && (!s.built || b.of.Kind == topology.Single && b.schema.OnlySingle(b.r.schema)):
+	case stays && (!s.built || b.of.Kind.OnFirstShard() && b.schema.OnlySingle(b.r.schema)):
 		b.reads = append(b.reads, p.t.Tables...)
 		for _, d := range p.t.Effects.Gives {
 			b.outer.t.Effects.addGiven(d)
@@ -168,7 +168,7 @@ func (b *triggerReader) sendable(s *step) bool {
 // stays reports whether a statement does the same on the shard of the trigger's row as on one PostgreSQL.
 func (b *triggerReader) stays(p *placer) bool {
 	locks := strings.Contains(p.firstBy, "_advisory_") // of this user's rows, as far as one can know
-	if b.of.Kind == topology.Single {                  // the first shard has all that is not sharded
+	if b.of.Kind.OnFirstShard() {                      // the first shard has all that is not sharded
 		return p.refusal == nil && len(p.copies)+len(p.sharded)+len(p.t.Refusal.Unknown) == 0 && !p.parseOnly && !p.t.Traits.Temporary
 	}
 	if p.refusal != nil || p.t.Traits.Single || len(p.copies) > 0 || len(p.written) > 0 || p.numbers != nil || p.numberedBy != nil || p.parseOnly ||

@@ -6,7 +6,6 @@ import (
 	pg "github.com/pganalyze/pg_query_go/v6"
 
 	"shardproxy/router/sqltree"
-	"shardproxy/topology"
 )
 
 // A transition table has the rows of one shard. An aggregate over it is only right if it is computed for each shard key by itself.
@@ -17,7 +16,7 @@ func (b *triggerReader) summarises(p *placer, s *step) bool {
 	reads := func(n *pg.Node) bool {
 		return sqltree.Contains(n, func(n *pg.Node) bool { return slices.Contains(passed, n.GetRangeVar().GetRelname()) })
 	}
-	return b.of.Kind == topology.Sharded && slices.ContainsFunc(s.queries, func(n *pg.Node) bool {
+	return b.of.Kind.ByKey() && slices.ContainsFunc(s.queries, func(n *pg.Node) bool {
 		sqltree.Walk(n, func(n *pg.Node) {
 			if c := n.GetCommonTableExpr(); c != nil && reads(c.Ctequery) {
 				passed = append(passed, c.Ctename)

@@ -3,7 +3,7 @@
 //
 //	shard key ──Hash…──► KeyHash ──Snapshot.Owner──► ShardID ──► Shard ──► Node
 //
-// A Snapshot is all of it at one epoch. It never changes: Apply makes a new one of it and a Change.
+// A Snapshot is all of it at one epoch. It never changes: Apply makes a new one of it and a Change. placement.go says where the rows of a table are.
 //
 // Everything here is a value: no network, no files, no clock. What works with these values is in folders of its own:
 //

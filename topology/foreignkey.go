@@ -48,12 +48,12 @@ func (s *Schema) Strays(t *Table, f *ForeignKey) bool {
 // Apart reports whether a foreign key of t may lead to rows of other shards. from are its columns in t, and to the columns of the parent that they
 // refer to. A key type that is not known may be any, and texts have one hash, whatever their type.
 func Apart(t, parent *Table, from, to []string) bool {
-	if parent.Kind != Sharded {
+	if !parent.Kind.ByKey() {
 		return false
 	}
 	isText := func(k KeyType) bool { return k == KeyText || k == KeyChar }
-	alike := t.Kind == Sharded && (t.KeyType == parent.KeyType || t.KeyType == KeyNone || parent.KeyType == KeyNone || isText(t.KeyType) && isText(parent.KeyType)) &&
-		(t.Home == parent.Home || t.Home != nil && parent.Home != nil && *t.Home == *parent.Home)
+	alike := t.Kind.ByKey() && (t.KeyType == parent.KeyType || t.KeyType == KeyNone || parent.KeyType == KeyNone || isText(t.KeyType) && isText(parent.KeyType)) &&
+		t.sameHome(parent)
 	for i := range min(len(from), len(to)) {
 		if alike && from[i] == t.KeyColumn() && to[i] == parent.KeyColumn() {
 			return false
@@ -64,7 +64,7 @@ func Apart(t, parent *Table, from, to []string) bool {
 
 // HoldsKeys reports whether t is a table of keys.
 func (t *Table) HoldsKeys() bool {
-	return t.Schema == IndexSchema && t.Kind == Reference && !strings.HasSuffix(t.Name, RowsSuffix)
+	return t.Schema == IndexSchema && t.Kind.Replicated() && !strings.HasSuffix(t.Name, RowsSuffix)
 }
 
 // Refers reports whether an INSERT into t, or an UPDATE of these columns, may refer to a row whose key is not in its table of keys yet.
@@ -136,7 +136,7 @@ func (s *Schema) Carried(keys string) *Table {
 	of := s.Tables[TableName{IndexSchema, keys}]
 	for _, r := range s.relations {
 		t := s.Tables[r.TableName]
-		if t == nil || t.Kind != Sharded {
+		if t == nil || !t.Kind.ByKey() {
 			continue
 		}
 		for _, f := range t.ForeignKeys {
@@ -164,7 +164,7 @@ func (s *Schema) Followers(t *Table) []*Table {
 			follows := func(f ForeignKey) bool {
 				return s.ParentOf(&f) == list[i] && (other.Schema == IndexSchema || r.updatesKey(other, &f))
 			}
-			if other != nil && other.Kind == Sharded && other.Home == nil && slices.ContainsFunc(other.ForeignKeys, follows) && !slices.Contains(list, other) {
+			if other != nil && other.Kind.ByKey() && other.Home == nil && slices.ContainsFunc(other.ForeignKeys, follows) && !slices.Contains(list, other) {
 				list = append(list, other)
 			}
 		}
@@ -251,12 +251,12 @@ func (s *Schema) FollowReferenceRows(concerns func(TableName) bool) (tables []*T
 	for _, r := range s.relations {
 		acts := func(a Action) bool {
 			parent := s.ParentOf(&ForeignKey{Parent: a.Parent})
-			return parent != nil && parent.Kind == Reference && !parent.HoldsKeys() && (concerns(r.TableName) || concerns(parent.TableName))
+			return parent != nil && parent.Kind.Replicated() && !parent.HoldsKeys() && (concerns(r.TableName) || concerns(parent.TableName))
 		}
 		if !slices.ContainsFunc(r.Actions, acts) {
 			continue
 		}
-		if t := s.Tables[r.TableName]; t != nil && t.Kind == Sharded && !t.Partitioned {
+		if t := s.Tables[r.TableName]; t != nil && t.Kind.ByKey() && !t.Partitioned {
 			tables = append(tables, t)
 		}
 	}

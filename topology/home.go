@@ -37,7 +37,7 @@ func (p *placer) settle(r *Relation) bool {
 			r.Home = parent.Home
 			return false
 		}
-		if parent.Kind != Sharded || parent.Problem != "" {
+		if !parent.Kind.ByKey() || parent.Problem != "" {
 			return false
 		}
 		r.Kind, r.Key = Sharded, columnIndex(r.Columns, f.Columns[0])
@@ -70,7 +70,7 @@ func (s *Schema) MayLive(t, parent *Table, f *ForeignKey) bool {
 
 // Undecided reports whether t is a reference table only for lack of a shard key: nobody has asked for that.
 func (s *Schema) Undecided(t *Table) bool {
-	return t.Kind == Reference && (t.Mark == "" || s.lacksKey(t)) && !s.Rules.Unhold(t.TableName).Reference
+	return t.Kind.Replicated() && (t.Mark == "" || s.lacksKey(t)) && !s.Rules.Unhold(t.TableName).Reference
 }
 
 // Guests returns the tables whose rows live with those of t, also by way of others. Each comes after the table with which it lives.
@@ -113,8 +113,8 @@ func (s *Schema) HomeColumn(t *Table) string {
 
 // couldLive is MayLive without regard to the rules and the mark of t.
 func (s *Schema) couldLive(t, parent *Table, f *ForeignKey) bool {
-	if !s.ConstraintsSpanShards() || t.Kind != Reference || t.Schema == IndexSchema || t.InParts() || parent == nil || parent.InParts() ||
-		parent.Kind != Sharded || parent.Problem != "" || parent.Schema == IndexSchema || !f.Cascades || f.Deferrable || len(f.Columns) != 1 {
+	if !s.ConstraintsSpanShards() || !t.Kind.Replicated() || t.Schema == IndexSchema || t.InParts() || parent == nil || parent.InParts() ||
+		!parent.Kind.ByKey() || parent.Problem != "" || parent.Schema == IndexSchema || !f.Cascades || f.Deferrable || len(f.Columns) != 1 {
 		return false
 	}
 	from, to := columnIndex(t.Columns, f.Columns[0]), columnIndex(parent.Columns, f.To[0])
@@ -187,7 +187,7 @@ func (s *Schema) Resettled(t, before *Table) *ForeignKey {
 	was := &before.ForeignKeys[slices.IndexFunc(before.ForeignKeys, marked)]
 	for i := range t.ForeignKeys {
 		f := &t.ForeignKeys[i]
-		if f.Parent == was.Parent && slices.Equal(f.Columns, was.Columns) && slices.Equal(f.To, was.To) && !f.Deferrable && !f.Resets && s.ParentOf(f).Kind == Sharded {
+		if f.Parent == was.Parent && slices.Equal(f.Columns, was.Columns) && slices.Equal(f.To, was.To) && !f.Deferrable && !f.Resets && s.ParentOf(f).Kind.ByKey() {
 			return f
 		}
 	}

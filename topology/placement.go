@@ -1,85 +1,160 @@
 package topology
 
-import (
-	"fmt"
+// TableKind says what a relation is, and so where its rows are stored. Ask its methods: compare it with a constant only to learn what sort of relation it is.
+type TableKind uint8
 
-	"github.com/buraksezer/consistent"
-)
-
-// These are limits of Place.
 const (
-	SlotsDefault = 16_384
-	SlotsMax     = 131_072
-	LoadDefault  = 1.25 // the library's own; a lower bound moves more slots when a shard joins
-	// PlaceShardsMax bounds the time to a few seconds, because the library sorts its whole ring for every shard.
-	PlaceShardsMax = 1_024
-	// placePoints is how many points a shard has on the library's ring. The shares differ by 1/√points. The number is
-	// the same for any number of shards, because another one would place all slots anew.
-	placePoints = 64
+	Sharded   TableKind = iota + 1 // each row is on the shard that owns its key hash; for a child table, that of its parent row (Table.Home)
+	Reference                      // a full copy is on every shard
+	View                           // it has no rows of its own: see Table.Definition
+	Other                          // a sequence or foreign table, whose content differs between the shards
+	Temporary                      // it belongs to one session, and is on one of its backends
+	Single                         // all rows are on the first shard
 )
 
-// Place chooses a shard for each slot. It returns an index into shards for each of them. It uses consistent hashing
-// with bounded loads (Mirrokni, Thorup and Zadimoghaddam 2016): no shard gets more than load times its share (0 means
-// LoadDefault). When a shard joins or leaves, few slots move other than its own. The result depends on the names only,
-// not on their order.
-func Place(shards []string, slots int, load float64) ([]int, error) {
-	if load == 0 {
-		load = LoadDefault
-	}
-	switch {
-	case len(shards) == 0 || len(shards) > PlaceShardsMax:
-		return nil, fmt.Errorf("topology: slots can be placed on 1 to %d shards, not on %d; equal ranges have no such limit", PlaceShardsMax, len(shards))
-	case slots < len(shards) || slots > SlotsMax:
-		return nil, fmt.Errorf("topology: there must be at least as many slots as shards and at most %d, not %d", SlotsMax, slots)
-	case load < LoadDefault || load > 100:
-		return nil, fmt.Errorf("topology: a load of %v is not between %v and 100", load, LoadDefault)
-	}
-	index := make(map[string]int, len(shards))
-	members := make([]consistent.Member, len(shards))
-	for i, name := range shards {
-		if _, ok := index[name]; ok {
-			return nil, fmt.Errorf("topology: shard %q is listed twice", name)
-		}
-		index[name] = i
-		members[i] = placed(name)
-	}
-	ring := consistent.New(members, consistent.Config{
-		Hasher: ringHash{}, PartitionCount: slots, Load: load,
-		ReplicationFactor: placePoints,
-	})
-	owners := make([]int, slots)
-	for slot := range owners {
-		owners[slot] = index[string(ring.GetPartitionOwner(slot).(placed))]
-	}
-	return owners, nil
+// Storage says which shards store a row.
+type Storage uint8
+
+const (
+	NotStored Storage = iota // the relation has no rows that the proxy places
+	OnOwner                  // the shard that owns the row's key hash
+	OnEvery                  // every shard
+	OnFirst                  // the first shard
+	InSession                // the backend that has the session's temporary objects
+)
+
+var tableKinds = [...]struct {
+	name    string // in EXPLAIN, the console and metrics
+	storage Storage
+}{
+	0:         {"unknown", NotStored},
+	Sharded:   {"sharded", OnOwner},
+	Reference: {"reference", OnEvery},
+	Single:    {"single", OnFirst},
+	Temporary: {"temporary", InSession},
+	View:      {"view", NotStored},
+	Other:     {"other", NotStored},
 }
 
-// placed is a shard on the library's ring.
-type placed string
-
-// String ends in a character that no number begins with. The library appends numbers to it, and s1 with 10 must differ
-// from s11 with 0.
-func (p placed) String() string { return string(p) + "/" }
-
-type ringHash struct{}
-
-func (ringHash) Sum64(b []byte) uint64 { return spread(uint64(HashText(b))) }
-
-// PlanRanges makes the ranges of a new cluster by Place. Neighbouring slots on the same shard are one range. The
-// ShardIDs are indexes into shards.
-func PlanRanges(shards []string, slots int) ([]KeyRange, error) {
-	owners, err := Place(shards, slots, 0)
-	if err != nil {
-		return nil, err
-	}
-	var ranges []KeyRange
-	for i, cell := range EqualRanges(slots) {
-		cell.Shard = ShardID(owners[i])
-		if n := len(ranges); n > 0 && ranges[n-1].Shard == cell.Shard {
-			ranges[n-1].End = cell.End
-			continue
+// PlacedKinds returns the kinds of tables whose rows are on the shards for all sessions.
+func PlacedKinds() (list []TableKind) {
+	for k := range TableKind(len(tableKinds)) {
+		if k.placed() {
+			list = append(list, k)
 		}
-		ranges = append(ranges, cell)
 	}
-	return ranges, nil
+	return list
+}
+
+func (k TableKind) String() string { return tableKinds[k].name }
+
+// Storage says which shards store a row of such a table.
+func (k TableKind) Storage() Storage { return tableKinds[k].storage }
+
+// ByKey reports whether each shard has a part of the rows, by their shard key. These rows move with key ranges.
+func (k TableKind) ByKey() bool { return k.Storage() == OnOwner }
+
+// Replicated reports whether all shards have the same rows. A write must then do the same on each of them.
+func (k TableKind) Replicated() bool { return k.Storage() == OnEvery }
+
+// OnFirstShard reports whether the first shard alone has rows.
+func (k TableKind) OnFirstShard() bool { return k.Storage() == OnFirst }
+
+func (k TableKind) placed() bool { return k.ByKey() || k.Replicated() || k.OnFirstShard() }
+
+// Placed reports whether t is a table whose rows are on the shards for all sessions.
+func (t *Table) Placed() bool { return t.Kind.placed() }
+
+// FirstOnly reports whether the first shard has all rows of the table. Then only the changes of that shard count in streams.
+func (t *Table) FirstOnly() bool { return t.Kind.Replicated() || t.Kind.OnFirstShard() }
+
+// Hashed reports whether the rows have key hashes: the table is divided by a shard key, and that key is usable.
+func (t *Table) Hashed() bool { return t.Kind.ByKey() && t.KeyType != KeyNone }
+
+// HashedRoot is Hashed without partitions and inheritance children, whose rows are also rows of the table above them.
+func (t *Table) HashedRoot() bool { return t.Hashed() && t.Parent == (TableName{}) }
+
+// Fenceable reports whether all shards have the table, and can tell which of its rows they may write.
+func (t *Table) Fenceable() bool {
+	return t.Placed() && t.Problem == "" && !t.Unshared && (!t.Kind.ByKey() || t.Hashed())
+}
+
+// sameHome reports whether equal shard keys of two tables stand for the same parent row, or for none.
+func (t *Table) sameHome(other *Table) bool {
+	return t.Home == other.Home || t.Home != nil && other.Home != nil && *t.Home == *other.Home
+}
+
+// Describe names the table with its placement, as EXPLAIN (SHARDPROXY) does.
+func (t *Table) Describe() string {
+	text := t.Kind.String() + " " + t.String()
+	if key := t.KeyColumn(); key != "" {
+		text += " by " + key
+	}
+	if t.Home != nil {
+		text += ", with " + t.Home.Table.String()
+	}
+	return text
+}
+
+// Placement is where a user wants the rows of a table, or where they are. The zero value is that of a reference table.
+type Placement struct {
+	Key    string // the shard key, or SingleKey: as in a rule or mark
+	Parent string // in place of Key: the column by which a child table is co-located with its parent
+}
+
+// Placement returns the placement of a table that is Placed.
+func (t *Table) Placement() Placement {
+	if t.Settled {
+		return Placement{Parent: t.KeyColumn()}
+	}
+	return Placement{Key: t.ruleKey()}
+}
+
+// ruleKey returns what a rule or mark has as the shard key of t.
+func (t *Table) ruleKey() string {
+	if t.Kind == Single {
+		return SingleKey
+	}
+	return t.KeyColumn()
+}
+
+// Kind returns the kind of a table with this placement.
+func (p Placement) Kind() TableKind {
+	switch {
+	case p.Key == SingleKey:
+		return Single
+	case p != Placement{}:
+		return Sharded
+	}
+	return Reference
+}
+
+// Option returns the placement as users write it, in ALTER TABLE … SET (shardproxy.name = column) and in the flags of shardctl. column may be "".
+func (p Placement) Option() (name, column string) {
+	switch {
+	case p.Kind() != Sharded:
+		return p.Kind().String(), ""
+	case p.Key != "":
+		return "key", p.Key
+	}
+	return "parent", p.Parent
+}
+
+// ParsePlacement is the reverse of Placement.Option. ok is false if there is no such option.
+func ParsePlacement(name, column string) (p Placement, ok bool) {
+	for _, p := range []Placement{{}, {Key: SingleKey}, {Key: column}, {Parent: column}} {
+		if n, c := p.Option(); n == name && c == column {
+			return p, true
+		}
+	}
+	return p, false
+}
+
+// AlterTable returns the statement that gives a table this placement. table is SQL.
+func (p Placement) AlterTable(table string) string {
+	option, column := p.Option()
+	if column != "" {
+		option += " = " + Identifier(column)
+	}
+	return "ALTER TABLE " + table + " SET (shardproxy." + option + ")"
 }

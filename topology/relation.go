@@ -113,7 +113,7 @@ func (p *placer) place(r *Relation) {
 		return
 	}
 	r.inherit(&parents[0].Table)
-	r.Unshared = r.Kind == Single && p.fenced && !r.Fenced
+	r.Unshared = r.Kind.OnFirstShard() && p.fenced && !r.Fenced
 	if parents[0].Partitioned {
 		r.Whole = &parents[0].Table
 	}
@@ -123,7 +123,7 @@ func (p *placer) place(r *Relation) {
 		}
 	}
 	column, listed := p.rules.Explicit[r.TableName]
-	if listed && column != r.RuleKey() || p.rules.Reference[r.TableName] && r.Kind != Reference {
+	if listed && column != r.ruleKey() || p.rules.Reference[r.TableName] && !r.Kind.Replicated() {
 		r.refuse(fmt.Sprintf("the rules place table %v elsewhere than %v, of which it is a part", r.TableName, r.Parent))
 	}
 }
@@ -131,7 +131,7 @@ func (p *placer) place(r *Relation) {
 // inherit places t like parent. t has all columns of parent, perhaps in another order.
 func (t *Table) inherit(parent *Table) {
 	t.Parent, t.Kind, t.KeyType, t.Problem = parent.TableName, parent.Kind, parent.KeyType, parent.Problem
-	if t.Kind == Sharded {
+	if t.Kind.ByKey() {
 		t.Key = columnIndex(t.Columns, parent.KeyColumn())
 	}
 }

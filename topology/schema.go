@@ -67,36 +67,6 @@ func (k KeyType) String() string {
 	return "none"
 }
 
-// TableKind says where the rows of a table are stored.
-type TableKind uint8
-
-const (
-	Sharded   TableKind = iota + 1 // each row is on the shard that owns its key hash
-	Reference                      // a full copy is on every shard
-	View                           // it has no rows of its own: see Table.Definition
-	Other                          // a sequence or foreign table, whose content differs between the shards
-	Temporary                      // it belongs to one session, and is on one of its backends
-	Single                         // all rows are on the first shard
-)
-
-func (k TableKind) String() string {
-	switch k {
-	case Sharded:
-		return "sharded"
-	case Reference:
-		return "reference"
-	case View:
-		return "view"
-	case Other:
-		return "other"
-	case Temporary:
-		return "temporary"
-	case Single:
-		return "single"
-	}
-	return "unknown"
-}
-
 // Volatility is PostgreSQL's provolatile.
 type Volatility byte
 
@@ -326,9 +296,6 @@ func (t *Table) special() bool {
 
 // LacksFence reports whether the table should have a fence but has none.
 func (t *Table) LacksFence() bool { return !t.Fenced && t.Placed() && !t.Unshared }
-
-// Placed reports whether t is a table whose rows are on the shards for all sessions.
-func (t *Table) Placed() bool { return t.Kind == Sharded || t.Kind == Reference || t.Kind == Single }
 
 // act computes Acting and Telling.
 func (s *Schema) act() {

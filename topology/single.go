@@ -15,14 +15,6 @@ const SingleKey = "shardproxy:single"
 // SingleMark is the mark of a single table.
 const SingleMark = markKey + SingleKey
 
-// RuleKey returns what a rule or mark has as the shard key of t.
-func (t *Table) RuleKey() string {
-	if t.Kind == Single {
-		return SingleKey
-	}
-	return t.KeyColumn()
-}
-
 // EveryTable is the name of a table in a rule for a whole schema: new tables of that schema are single tables.
 const EveryTable = "*"
 
@@ -79,7 +71,7 @@ func (s *Schema) BecomesSingle(name TableName, columns []Column) bool {
 		together = func(other string) bool { return queueOf(other) == queue }
 	}
 	for other, t := range s.Tables {
-		if other.Schema == name.Schema && t.Kind == Reference && together(other.Name) {
+		if other.Schema == name.Schema && t.Kind.Replicated() && together(other.Name) {
 			return false
 		}
 	}
@@ -102,7 +94,7 @@ func (s *Schema) OnlySingle(schema string) bool {
 		return false
 	}
 	for name, t := range s.Tables {
-		if name.Schema == schema && (t.Kind == Sharded || t.Kind == Reference) {
+		if name.Schema == schema && (t.Kind.ByKey() || t.Kind.Replicated()) {
 			return false
 		}
 	}

@@ -8,9 +8,6 @@ func OwnSchemas() []string { return []string{"shardproxy", IndexSchema, PlaceSch
 // IsOwnSchema reports whether a schema is one of OwnSchemas.
 func IsOwnSchema(name string) bool { return slices.Contains(OwnSchemas(), name) }
 
-// FirstOnly reports whether the first shard has all rows of the table. Then only the changes of that shard count in streams.
-func (t *Table) FirstOnly() bool { return t.Kind == Reference || t.Kind == Single }
-
 // Recast returns the tables of users in before that s does not have any more, or with another FirstOnly.
 func (s *Schema) Recast(before *Schema) (list []*Table) {
 	for name, was := range before.Tables {

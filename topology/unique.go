@@ -78,7 +78,7 @@ func (t *Table) Spans(u *Unique) bool { return t.lacksKey(u) && t.drawnColumn(u)
 
 // lacksKey reports whether t has rows on several shards, and u does not have the shard key.
 func (t *Table) lacksKey(u *Unique) bool {
-	return t.Kind == Sharded && t.Problem == "" && !t.Partitioned && !slices.Contains(u.Columns, t.KeyColumn())
+	return t.Kind.ByKey() && t.Problem == "" && !t.Partitioned && !slices.Contains(u.Columns, t.KeyColumn())
 }
 
 // dividedBy reports whether t is a partition, and column belongs to the partition key of its table, or of a table above that.

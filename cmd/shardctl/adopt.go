@@ -152,11 +152,11 @@ func (c *choiceFlags) add(cmd *cobra.Command) {
 }
 
 func (c *choiceFlags) choice() (choice advice.Choice, failed error) {
-	choice.Places = map[topology.TableName]advice.Place{}
+	choice.Places = map[topology.TableName]topology.Placement{}
 	if c.owner != "" {
 		choice.Owner, failed = topology.ParseTableName(c.owner, "public")
 	}
-	note := func(name topology.TableName, place advice.Place, err error) {
+	note := func(name topology.TableName, place topology.Placement, err error) {
 		if _, twice := choice.Places[name]; twice && err == nil {
 			err = fmt.Errorf("%v is given two places", name)
 		}
@@ -164,19 +164,19 @@ func (c *choiceFlags) choice() (choice advice.Choice, failed error) {
 	}
 	for _, arg := range c.key {
 		name, column, err := topology.ParseColumnName(arg, "public")
-		note(name, advice.Place{Key: column}, err)
+		note(name, topology.Placement{Key: column}, err)
 	}
 	for _, arg := range c.parent {
 		name, column, err := topology.ParseColumnName(arg, "public")
-		note(name, advice.Place{Parent: column}, err)
+		note(name, topology.Placement{Parent: column}, err)
 	}
 	for _, arg := range c.reference {
 		name, err := topology.ParseTableName(arg, "public")
-		note(name, advice.Place{}, err)
+		note(name, topology.Placement{}, err)
 	}
 	for _, arg := range c.single {
 		name, err := topology.ParseTableName(arg, "public")
-		note(name, advice.Place{Key: topology.SingleKey}, err)
+		note(name, topology.Placement{Key: topology.SingleKey}, err)
 	}
 	return choice, failed
 }

@@ -38,7 +38,7 @@ If no other table can take the place of this one, the command says why, and goes
 				}
 			}
 			if single {
-				change.Key = topology.SingleKey
+				change.To.Key = topology.SingleKey
 			}
 			if change.Proxy, _, err = o.database(cmd); err != nil {
 				return err
@@ -52,8 +52,8 @@ If no other table can take the place of this one, the command says why, and goes
 			return o.place(cmd, &change)
 		},
 	}
-	cmd.Flags().StringVar(&change.Key, "key", "", "the column that is the shard key")
-	cmd.Flags().StringVar(&change.Parent, "parent", "", "the column that refers to the rows with which those of the table live")
+	cmd.Flags().StringVar(&change.To.Key, "key", "", "the column that is the shard key")
+	cmd.Flags().StringVar(&change.To.Parent, "parent", "", "the column that refers to the rows with which those of the table live")
 	cmd.Flags().BoolVar(&reference, "reference", false, "a full copy on every shard")
 	cmd.Flags().BoolVar(&single, "single", false, "all rows on the first shard")
 	cmd.Flags().BoolVar(&wait, "wait", false, "change the table itself, in one transaction, and have clients wait until its end")

@@ -66,7 +66,7 @@ func (x *examination) readRows(ctx context.Context, v *shardVisit, tables []*top
 		for _, t := range tables {
 			var err error
 			switch hash := x.keyHash(t); {
-			case t.Kind == topology.Reference:
+			case t.Kind.Replicated():
 				r.contents[t.TableName], err = readContents(ctx, query, t)
 			case hash != "":
 				r.misplaced[t.TableName], err = countMisplaced(ctx, query, t, hash, bounds)
@@ -111,7 +111,7 @@ func countMisplaced(ctx context.Context, query inspect.Query, t *topology.Table,
 
 // keyHash returns the SQL for the key hash of a row of t, "" if t has no shard key.
 func (x *examination) keyHash(t *topology.Table) string {
-	if t.Kind != topology.Sharded || t.Key < 0 || t.KeyType == topology.KeyNone {
+	if !t.Hashed() {
 		return ""
 	}
 	return x.snap.Schema.HashSQL(t, "t."+topology.Identifier(t.KeyColumn()))
@@ -183,7 +183,7 @@ func (x *examination) judgeReference(ctx context.Context, shards []shardVisit, f
 	}
 	n := 0
 	for _, t := range tables {
-		if t.Kind != topology.Reference {
+		if !t.Kind.Replicated() {
 			continue
 		}
 		n++

@@ -21,7 +21,7 @@ func (x *examination) judgeTables(ctx context.Context, shards []shardVisit) {
 		if t.Problem != "" {
 			x.notes.add(checkTables, Error, t.String(), "its rows cannot be placed: "+t.Problem, "shardctl table add names its shard key, or makes it a reference table.")
 		}
-		if len(t.Primary) == 0 && t.Kind == topology.Sharded && t.Problem == "" { // only sharded tables: a new shard gets reference tables by the hashes of their rows
+		if len(t.Primary) == 0 && t.Kind.ByKey() && t.Problem == "" { // only sharded tables: a new shard gets reference tables by the hashes of their rows
 			x.notes.add(checkTables, Warning, t.String(), "has no primary key: without another replica identity its rows cannot be moved to another shard", "Add one, with the shard key in it.")
 		}
 	}
@@ -38,7 +38,7 @@ func (x *examination) tables() []*topology.Table {
 	for _, t := range slices.SortedFunc(maps.Values(x.snap.Schema.Tables), func(a, b *topology.Table) int {
 		return cmp.Or(cmp.Compare(a.Schema, b.Schema), cmp.Compare(a.Name, b.Name))
 	}) {
-		if (t.Kind == topology.Sharded || t.Kind == topology.Reference) && t.Parent == (topology.TableName{}) && t.Schema != topology.IndexSchema {
+		if (t.Kind.ByKey() || t.Kind.Replicated()) && t.Parent == (topology.TableName{}) && t.Schema != topology.IndexSchema {
 			list = append(list, t)
 		}
 	}
@@ -84,7 +84,7 @@ func (x *examination) judgeUnique(ctx context.Context, reference *shardVisit) {
 		}
 		u := uniqueIndex{table: topology.TableName{Schema: row[0], Name: row[1]}, name: row[2], columns: strings.Split(row[3], "\x1f")}
 		t := x.snap.Schema.Tables[u.table]
-		if t == nil || t.Schema == topology.IndexSchema || t.Kind != topology.Sharded || t.Key < 0 || slices.Contains(u.columns, t.KeyColumn()) {
+		if t == nil || t.Schema == topology.IndexSchema || !t.Kind.ByKey() || t.Key < 0 || slices.Contains(u.columns, t.KeyColumn()) {
 			continue
 		}
 		at := slices.IndexFunc(t.Uniques, func(known topology.Unique) bool { return known.Name == u.name })

@@ -143,7 +143,7 @@ func (a *addition) prepare(ctx context.Context) error {
 	if err := a.empty(ctx); err != nil {
 		return err
 	}
-	a.tables = tablesOf(a.schema, topology.Reference)
+	a.tables = tablesOf(a.schema, topology.OnEvery)
 	if err := a.copyAhead(ctx); err != nil {
 		return failed("the rows of the reference tables cannot be copied", err)
 	}

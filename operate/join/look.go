@@ -65,7 +65,7 @@ func (a *addition) pastTriggers(ctx context.Context) error {
 		a.asReplica = fence.ReplicaSQL(true)
 		return err
 	}
-	tables := tablesOf(a.schema, topology.Reference)
+	tables := tablesOf(a.schema, topology.OnEvery)
 	names := make([]string, len(tables))
 	for i, t := range tables {
 		names[i] = topology.Literal(t.TableName.SQL()) + "::regclass"

@@ -69,7 +69,7 @@ func (r *restoration) look(ctx context.Context) error {
 	} else if err := r.pastTriggers(ctx); err != nil {
 		return err
 	}
-	r.tables, r.sharded = tablesOf(r.schema, topology.Reference), tablesOf(r.schema, topology.Sharded)
+	r.tables, r.sharded = tablesOf(r.schema, topology.OnEvery), tablesOf(r.schema, topology.OnOwner)
 	for _, part := range []func(context.Context) error{r.lookAtReplicas, r.lookAtRanges, r.lookAtSchema, r.lookAtTransactions} {
 		if err := part(ctx); err != nil {
 			return err

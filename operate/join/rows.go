@@ -31,10 +31,10 @@ type table struct {
 
 // tablesOf lists the reference tables or the sharded tables of a schema by name. A partitioned table includes the rows of its partitions, which are not listed.
 // Inheritance children are listed apart from their parents.
-func tablesOf(schema *topology.Schema, kind topology.TableKind) (list []*table) {
+func tablesOf(schema *topology.Schema, storage topology.Storage) (list []*table) {
 	for _, t := range schema.Tables {
 		parent := schema.Tables[t.Parent]
-		if t.Kind != kind || t.Problem != "" || parent != nil && parent.Partitioned {
+		if t.Kind.Storage() != storage || t.Problem != "" || parent != nil && parent.Partitioned {
 			continue
 		}
 		one := &table{TableName: t.TableName, from: "ONLY " + t.TableName.SQL(), buckets: 1}
@@ -230,7 +230,7 @@ func (a *addition) otherRows(t *table) error {
 // empty returns an error if the new shard has rows of sharded tables. It owns no keys yet, and statements for all keys would count these rows.
 func (a *addition) empty(ctx context.Context) error {
 	for _, t := range a.schema.Tables {
-		if t.Kind != topology.Sharded {
+		if !t.Kind.ByKey() {
 			continue
 		}
 		rows, err := a.new.column(ctx, "SELECT true FROM ONLY "+t.TableName.SQL()+" LIMIT 1")

@@ -26,7 +26,7 @@ func TestRowsAreCompared(t *testing.T) {
 	schema := &topology.Schema{Tables: map[topology.TableName]*topology.Table{}}
 	name := topology.TableName{Schema: "public", Name: "r"}
 	schema.Tables[name] = &topology.Table{TableName: name, Kind: topology.Reference, Columns: []topology.Column{{Name: "t"}, {Name: "v"}}}
-	tables := tablesOf(schema, topology.Reference)
+	tables := tablesOf(schema, topology.OnEvery)
 	for _, sql := range []string{
 		"INSERT INTO r SELECT 't' || n, 'v' FROM generate_series(1, 10) n", "UPDATE r SET v = 'w' WHERE t = 't3'",
 		"INSERT INTO r VALUES (NULL, NULL), (NULL, 'null')", "UPDATE r SET v = 'x' WHERE t IS NULL", "DELETE FROM r WHERE t = 't4'", "TRUNCATE r",

@@ -16,10 +16,9 @@ import (
 
 // Change is an order to give the rows of a table another place.
 type Change struct {
-	Proxy  *pgconn.Config // the database of the clients, as the owner of the table
-	Table  topology.TableName
-	Key    string // the new shard key, or topology.SingleKey
-	Parent string // or the column by which the rows are to live with others; without both, it becomes a reference table
+	Proxy *pgconn.Config // the database of the clients, as the owner of the table
+	Table topology.TableName
+	To    topology.Placement
 
 	Cluster  func() (*Cluster, error) // asks the proxy
 	Progress func(text string)
@@ -51,43 +50,24 @@ func (c *Cluster) withGuests(table topology.TableName) []Guest {
 	return list
 }
 
-// flag is the flag of shardctl for the place that a table has.
-func (c *Cluster) flag(table topology.TableName) string {
+// placement returns the placement that a table has.
+func (c *Cluster) placement(table topology.TableName) topology.Placement {
 	if slices.ContainsFunc(c.Guests, func(g Guest) bool { return g.Table == table }) {
-		return flag("", c.Keys[table])
+		return topology.Placement{Parent: c.Keys[table]}
 	}
-	return flag(c.Keys[table], "")
+	return topology.Placement{Key: c.Keys[table]}
 }
 
 // Statement is the ALTER TABLE that makes the same change in one transaction, while clients wait.
-func (c *Change) Statement() string { return setPlace(c.Table.SQL(), c.Key, c.Parent) }
+func (c *Change) Statement() string { return c.To.AlterTable(c.Table.SQL()) }
 
-// shards reports whether the table is to be sharded. If not, the tables that live with it become reference tables.
-func (c *Change) shards() bool { return c.Key+c.Parent != "" && c.Key != topology.SingleKey }
-
-func flag(key, parent string) string {
-	switch {
-	case key == topology.SingleKey:
-		return "--single"
-	case key != "":
-		return "--key " + key
-	case parent != "":
-		return "--parent " + parent
+// flag is the flag of shardctl table place for a placement.
+func flag(p topology.Placement) string {
+	name, column := p.Option()
+	if column != "" {
+		column = " " + column
 	}
-	return "--reference"
-}
-
-func setPlace(table, key, parent string) string {
-	option := "reference"
-	switch {
-	case key == topology.SingleKey:
-		option = "single"
-	case key != "":
-		option = "key = " + topology.Identifier(key)
-	case parent != "":
-		option = "parent = " + topology.Identifier(parent)
-	}
-	return "ALTER TABLE " + table + " SET (shardproxy." + option + ")"
+	return "--" + name + column
 }
 
 // Unfit is the error for a table that no other one can replace. Nothing was changed, and Change.Statement may still work.
@@ -110,7 +90,7 @@ func (c *Change) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if _, there := was.Keys[c.Table]; there && was.flag(c.Table) == flag(c.Key, c.Parent) {
+	if _, there := was.Keys[c.Table]; there && was.placement(c.Table) == c.To {
 		c.Progress("the rows have that place already")
 		return nil
 	}
@@ -228,15 +208,15 @@ func (r *run) read(ctx context.Context, cluster *Cluster) (pairs []*pair, err er
 		p := &pair{table: t, name: name, log: own("log " + strconv.Itoa(i+1)), changed: make(map[string]bool)}
 		at := slices.IndexFunc(t.ForeignKeys, func(f foreignKey) bool {
 			if i == 0 {
-				return f.Child == name && slices.Equal(f.Columns, []string{r.Parent}) && strings.Contains(f.Definition, " ON DELETE CASCADE")
+				return f.Child == name && slices.Equal(f.Columns, []string{r.To.Parent}) && strings.Contains(f.Definition, " ON DELETE CASCADE")
 			}
 			return f.Child == name && f.Name == g.ForeignKey
 		})
 		switch {
-		case at >= 0 && r.shards():
+		case at >= 0 && r.To.Kind().ByKey():
 			p.home = &t.ForeignKeys[at]
-		case i == 0 && r.Parent != "":
-			return nil, &Unfit{"column " + r.Parent + " is no foreign key with ON DELETE CASCADE"}
+		case i == 0 && r.To.Parent != "":
+			return nil, &Unfit{"column " + r.To.Parent + " is no foreign key with ON DELETE CASCADE"}
 		}
 		pairs = append(pairs, p)
 	}

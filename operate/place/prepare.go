@@ -25,13 +25,13 @@ func (r *run) prepare(ctx context.Context) error {
 		}
 		statements = append(statements,
 			"CREATE TABLE "+next+" (LIKE "+p.name.SQL()+" INCLUDING DEFAULTS INCLUDING GENERATED INCLUDING STORAGE INCLUDING COMPRESSION INCLUDING COMMENTS)",
-			"ALTER TABLE "+next+" OWNER TO "+p.Owner, setPlace(next, key, ""))
+			"ALTER TABLE "+next+" OWNER TO "+p.Owner, topology.Placement{Key: key}.AlterTable(next))
 		statements = slices.Concat(statements, p.Early, p.Grants)
 		switch {
 		case p.home != nil:
-			statements = append(statements, "ALTER TABLE "+next+p.home.add(), setPlace(next, "", key))
+			statements = append(statements, "ALTER TABLE "+next+p.home.add(), topology.Placement{Parent: key}.AlterTable(next))
 		case i == 0:
-			statements = append(statements, setPlace(next, r.Key, ""))
+			statements = append(statements, topology.Placement{Key: r.To.Key}.AlterTable(next))
 		}
 		statements = append(statements, createLike(p.log, p.name.SQL(), p.Key))
 	}
@@ -139,15 +139,15 @@ func (r *run) refer(ctx context.Context, table string, rows []row) error {
 func (r *run) staysOnShard(f *foreignKey) bool {
 	key := func(name topology.TableName) string {
 		switch {
-		case r.pairOf(name) != nil && !r.shards():
+		case r.pairOf(name) != nil && !r.To.Kind().ByKey():
 			return ""
 		case name == r.Table:
-			return r.Key + r.Parent
+			return r.To.Key + r.To.Parent
 		}
 		return r.was.Keys[name]
 	}
 	at := slices.Index(f.To, key(f.Parent))
-	return key(f.Parent) == "" || key(f.Parent) == topology.SingleKey || at >= 0 && f.Columns[at] == key(f.Child)
+	return !topology.Placement{Key: key(f.Parent)}.Kind().ByKey() || at >= 0 && f.Columns[at] == key(f.Child)
 }
 
 // noteTime is how often the user hears how far a step is.

@@ -27,7 +27,7 @@ func (s *change) broadcastRows(t *topology.Table) error {
 		return err
 	}
 	const cursor = "shardproxy_rows"
-	err := s.several.OnBegun(mark.Hide.Before(s.CurrentSchema()) + "SET LOCAL " + fence.MoveSetting + " = 'copy'; DECLARE " + cursor + " NO SCROLL CURSOR FOR " + globalindex.RowsAsText(t)) // no trigger of ours has to know
+	err := s.several.OnBegun(mark.Hide.Before(s.CurrentSchema()) + "SET LOCAL " + fence.MoveSetting + " = 'copy'; DECLARE " + cursor + " NO SCROLL CURSOR FOR " + globalindex.RowsAsText(t)) // the proxy's triggers need not fire
 	if err != nil {
 		return err
 	}
@@ -67,7 +67,7 @@ func (s *change) broadcastRows(t *topology.Table) error {
 	return s.several.OnBegun(mark.Show.Before(s.CurrentSchema()) + "CLOSE " + cursor + "; SET LOCAL " + fence.MoveSetting + " = ''")
 }
 
-// quietTriggers keeps the triggers of users from firing for rows that only change their place. The result is the SQL that wakes them again.
+// quietTriggers keeps the triggers of users from firing for rows that only change their placement. The result is the SQL that wakes them again.
 func (s *change) quietTriggers(t *topology.Table) (awake string, err error) {
 	if !t.Triggers {
 		return "", nil

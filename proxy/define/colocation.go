@@ -3,14 +3,13 @@ package define
 import (
 	"context"
 
-	"shardproxy/router/ddl"
 	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
 
-// colocateNew has the rows of new tables live with those to which they refer (topology.Home), if they may. A table that has rows already stays a reference
-// table. One that finds its home may be that of others.
+// colocateNew makes new tables child tables of the tables to which they refer (topology.Home), if they may be. A table that has rows already stays a
+// reference table. A new child table may in turn be the parent of others.
 func (s *change) colocateNew(ctx context.Context) error {
 	stay := make(map[string]bool)
 	var moved []topology.TableName
@@ -43,7 +42,7 @@ func (s *change) colocateNew(ctx context.Context) error {
 }
 
 // restoresRows reports whether the session restores a dump, and a reference table has got its rows already. Every dump of pg_dump begins with these two
-// settings. It is false while tables cannot get another place.
+// settings. It is false while tables cannot get another placement.
 func (s *change) restoresRows(ctx context.Context, t *topology.Table) (bool, error) {
 	l, err := s.Backends.Lane(ctx, 0)
 	if err != nil {
@@ -63,7 +62,7 @@ func (s *change) restoresRows(ctx context.Context, t *topology.Table) (bool, err
 	return true, nil
 }
 
-// colocateRestored adds a foreign key of a dump, which comes after the rows. The tables then get the places that they would have got without rows.
+// colocateRestored adds a foreign key of a dump, which comes after the rows. The tables then get the placements that they would have got without rows.
 func (s *change) colocateRestored(ctx context.Context) error {
 	if err := s.holdAll(ctx, s.t.DDL.Colocates); err != nil {
 		return err
@@ -84,14 +83,14 @@ func (s *change) colocateRestored(ctx context.Context) error {
 			}
 			own := s.Tx.Own.Schema
 			if table := own.Tables[was.TableName]; own.Undecided(table) && own.HomeColumn(table) != "" {
-				err = s.place(ctx, &ddl.PlacementChange{Table: table, Parent: own.HomeColumn(table)}, false)
+				err = s.place(ctx, table.TableName, topology.Placement{Parent: own.HomeColumn(table)}, false)
 			}
 		}
 		return tag, err
 	})
 }
 
-// holdLeaving has others wait for a table whose rows will not live with others any more, if it has rows.
+// holdLeaving has other sessions wait for a child table that loses its parent, if it has rows.
 func (s *change) holdLeaving(ctx context.Context, t *topology.Table) error {
 	for _, shard := range s.shards {
 		l, err := s.Backends.Lane(ctx, shard)
@@ -109,8 +108,8 @@ func (s *change) holdLeaving(ctx context.Context, t *topology.Table) error {
 	return nil
 }
 
-// releaseChildren makes reference tables of those whose rows do not live with others any more, as their foreign key was dropped: each shard gets the rows of
-// all. before is the schema from before the statement.
+// releaseChildren makes reference tables of the child tables whose foreign key to the parent was dropped: each shard gets all rows. before is the schema from
+// before the statement.
 func (s *change) releaseChildren(ctx context.Context, before *topology.Schema) error {
 	list := s.Tx.Own.Schema.Unsettled(before)
 	if len(list) == 0 {
@@ -129,7 +128,7 @@ func (s *change) releaseChildren(ctx context.Context, before *topology.Schema) e
 		if err := s.broadcastReleased(ctx, t); err != nil {
 			return err
 		}
-		if free := globalindex.Free(s.Tx.Own.Schema, t); len(free) > 0 && t.Kind == topology.Reference {
+		if free := globalindex.Free(s.Tx.Own.Schema, t); len(free) > 0 && t.Kind.Replicated() {
 			if err := s.several.OnBegun(free...); err != nil {
 				return err
 			}
@@ -157,7 +156,7 @@ func (s *change) broadcastReleased(ctx context.Context, t *topology.Table) error
 	switch {
 	case empty:
 		return nil
-	case t.Kind != topology.Reference:
+	case !t.Kind.Replicated():
 		return refuse("they would be sharded by \""+t.KeyColumn()+"\"", "Create a new table and copy the rows.")
 	case t.Triggers:
 		return refuse("the table has triggers or rules for what happens to it", "Drop these first.")

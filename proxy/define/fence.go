@@ -10,7 +10,7 @@ import (
 	"shardproxy/topology"
 )
 
-// mark gives a table its mark, and the triggers for its place.
+// mark gives a table its mark, and the triggers for its placement.
 func (s *change) mark(ctx context.Context, m *ddl.TableMark) error {
 	if err := s.several.OnBegun(fence.Mark(m.Table, m.Text)); err != nil {
 		return err
@@ -51,7 +51,7 @@ func (s *change) createFenceTriggers(tables map[topology.TableName]*topology.Tab
 	return s.several.OnBegun(triggers...)
 }
 
-// fencePlaced gives tables the triggers for their rows that have got their place after their fence.
+// fencePlaced gives tables the triggers for their rows that have got their placement after their fence.
 func (s *change) fencePlaced(names []topology.TableName) error {
 	few := make(map[topology.TableName]*topology.Table)
 	for _, name := range names {
@@ -82,7 +82,8 @@ func unfenced(schema *topology.Schema) (sql string, tables []topology.TableName)
 	return strings.Join(triggers, ";"), tables
 }
 
-// guardCopies puts the trigger that spares the copies of moving rows (proxy/dispatch/sparecopies.go) on the tables which the transaction has made to follow the rows of a reference table. Tables whose rows live with others get their fence.
+// guardCopies puts the trigger that spares the copies of moving rows (proxy/dispatch/sparecopies.go) on the changed tables that refer to a reference table.
+// Child tables get their fence.
 func (s *change) guardCopies() error {
 	own := s.Tx.Own.Schema
 	changed := s.changedPart().Now.Tables

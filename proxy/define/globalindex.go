@@ -31,7 +31,7 @@ func (s *change) followIndexes(ctx context.Context) ([]globalindex.Index, error)
 	for _, x := range globalindex.All(part.Now) {
 		was, name := s.Stmt.Snap.Schema.Tables[x.Table.TableName], x.Table.TableName
 		reshaped := s.applied.Reshapes != nil && (name == s.applied.Reshapes.TableName || slices.Contains(s.applied.Reshapes.Parts, name))
-		joins := was != nil && !was.InFamily() && x.Table.InFamily() // who makes it leave may not own it, and its triggers are right for both
+		joins := was != nil && !was.InFamily() && x.Table.InFamily() // its new triggers also work outside of a family: the role that detaches it may not own it
 		switch {
 		case !reshaped && !joins || own.FillingEntries(x.Table, x.Unique) == nil:
 		case s.applied.Rewrites && !slices.ContainsFunc(was.Uniques, func(u topology.Unique) bool { return u.OID == x.Unique.OID }): // made anew: it may have other values
@@ -98,7 +98,7 @@ func duplicated(e *wire.Error) {
 	}
 }
 
-// followWatches gives changed tables the triggers that tell given values. A table that has lacked them before is left to Builder.Build: the client may not own it.
+// followWatches gives changed tables the triggers that report given values. A table that has lacked them before is left to Builder.Build: the client may not own it.
 func (s *change) followWatches(part topology.Part) (statements []string) {
 	for name, t := range part.Now.Tables {
 		was := part.InForce.Tables[name]
@@ -123,7 +123,7 @@ func (s *change) compareRows(ctx context.Context) error {
 		same := func(u topology.Unique) bool {
 			return u.OID == x.Unique.OID || u.IsOn(x.Unique.Columns) && !u.Partial
 		}
-		if was == nil || was.Kind != topology.Sharded || slices.ContainsFunc(x.Unique.Columns, isNew) || slices.ContainsFunc(was.Uniques, same) {
+		if was == nil || !was.Kind.ByKey() || slices.ContainsFunc(x.Unique.Columns, isNew) || slices.ContainsFunc(was.Uniques, same) {
 			continue
 		}
 		err := s.several.OnBegun(x.Make(false))

@@ -13,16 +13,16 @@ import (
 	"shardproxy/wire"
 )
 
-// The rows of a table get another place in one transaction over all shards: first every shard gets all rows, as of a reference table. If it is to be sharded, each
-// then keeps those that it owns. What the shards need for the place (indexes, foreign keys, fences) is made by the same means as for new tables.
+// The rows of a table get another placement in one transaction over all shards: first every shard gets all rows, as of a reference table. If it is to be sharded, each
+// then keeps those that it owns. What the shards need for the placement (indexes, foreign keys, fences) is made by the same means as for new tables.
 
-// changePlacement runs a statement that gives the rows of a table another place.
+// changePlacement runs a statement that gives the rows of a table another placement.
 func (s *change) changePlacement(ctx context.Context) error {
 	p := s.t.DDL.Placement
 	if p.Holds != nil {
 		return s.holdTables(ctx)
 	}
-	if p.There() {
+	if !p.Runs && p.Table.Placement() == p.To {
 		if s.Tx.TableHold != nil { // another table may have taken its name
 			s.notePlacement(p)
 		}
@@ -46,10 +46,10 @@ func (s *change) changePlacement(ctx context.Context) error {
 		}
 		s.notePlacement(p)
 		if !p.Runs {
-			s.SendNotice(wire.SeverityNotice, "00000", "the rows of \""+p.Table.Name+"\" are at their new place; the way back: "+p.Back())
+			s.SendNotice(wire.SeverityNotice, "00000", "the rows of \""+p.Table.Name+"\" are at their new place; the way back: "+wayBack(p.Table))
 			return "ALTER TABLE", nil
 		}
-		s.Stmt.Snap = s.Stmt.Snap.WithSchema(s.Tx.Own.Schema) // the statement finds the rows at their new places
+		s.Stmt.Snap = s.Stmt.Snap.WithSchema(s.Tx.Own.Schema) // the statement finds the rows at their new placements
 		tag, err := s.apply(ctx)
 		if err == nil && p.Then != "" {
 			err = s.shardAgain(ctx, p)
@@ -61,11 +61,14 @@ func (s *change) changePlacement(ctx context.Context) error {
 	})
 }
 
-// notePlacement has the map get a rule for the new place, once the transaction has committed.
+// wayBack returns the statement that gives a table the placement again that it has in t.
+func wayBack(t *topology.Table) string { return t.Placement().AlterTable(t.SQL()) }
+
+// notePlacement has the map get a rule for the new placement, once the transaction has committed.
 func (s *change) notePlacement(p *ddl.PlacementChange) {
 	rule := topology.SetTable{Table: p.Table.TableName, Column: p.Then}
 	if !p.Runs {
-		rule.Column, rule.Reference = p.Key, p.Key == "" && p.Parent == ""
+		rule.Column, rule.Reference = p.To.Key, p.To.Kind().Replicated()
 	}
 	if rule.Table.Schema != topology.PlaceSchema { // such a table is soon gone
 		s.Tx.Placed = append(slices.Clip(s.Tx.Placed), rule)
@@ -80,10 +83,10 @@ func (s *change) shardAgain(ctx context.Context, p *ddl.PlacementChange) error {
 	if _, _, _, err := rules.Place(name, table.Columns); err != nil {
 		return wire.Errorf(wire.CodeFeatureNotSupported, "the rows of \"%s\" cannot get another place: %v", name.Name, err).WithHint("Choose another type.")
 	}
-	return s.place(ctx, &ddl.PlacementChange{Table: table, Key: p.Then}, false)
+	return s.place(ctx, name, topology.Placement{Key: p.Then}, false)
 }
 
-// placeWithChildren is place for a table with which others may live. These are reference tables meanwhile, and stay so if the table becomes one.
+// placeWithChildren is place for a table that may have child tables. The children are reference tables meanwhile, and stay so if the parent becomes one.
 func (s *change) placeWithChildren(ctx context.Context, p *ddl.PlacementChange, alone bool) error {
 	if err := s.several.EnterAll(); err != nil {
 		return err
@@ -104,25 +107,26 @@ func (s *change) placeWithChildren(ctx context.Context, p *ddl.PlacementChange, 
 		return justChanged(p.Table)
 	}
 	for _, t := range slices.Backward(p.Children) {
-		if err := s.place(ctx, &ddl.PlacementChange{Table: t}, false); err != nil {
+		if err := s.place(ctx, t.TableName, topology.Placement{}, false); err != nil {
 			return err
 		}
 	}
-	if err := s.place(ctx, p, alone); err != nil || p.Returns {
+	if err := s.place(ctx, p.Table.TableName, p.To, alone); err != nil || p.Returns {
 		return err
 	}
 	return s.colocateAgain(ctx, p.Children, "its parent is sharded")
 }
 
-// colocateAgain has tables live with others again that did so before the statement. A table that cannot stays a reference table; lacks says what it would need.
+// colocateAgain makes child tables again of the tables that were so before the statement. A table that cannot be one stays a reference table; lacks says what
+// it would need.
 func (s *change) colocateAgain(ctx context.Context, tables []*topology.Table, lacks string) error {
 	for _, t := range tables {
 		if !t.Settled {
 			continue
 		}
 		if own := s.Tx.Own.Schema; own.HomeKey(own.Tables[t.TableName], t.KeyColumn()) == nil {
-			s.SendNotice(wire.SeverityNotice, "00000", "table \""+t.Name+"\" is a reference table now, too; the way back, once "+lacks+": "+(&ddl.PlacementChange{Table: t}).Back())
-		} else if err := s.place(ctx, &ddl.PlacementChange{Table: t, Parent: t.KeyColumn()}, false); err != nil {
+			s.SendNotice(wire.SeverityNotice, "00000", "table \""+t.Name+"\" is a reference table now, too; the way back, once "+lacks+": "+wayBack(t))
+		} else if err := s.place(ctx, t.TableName, t.Placement(), false); err != nil {
 			return err
 		}
 	}
@@ -151,13 +155,12 @@ func justChanged(t *topology.Table) error {
 	return wire.Errorf(wire.CodeSerializationFailure, "table \"%s\" has just been changed", t.Name).WithHint("Nothing was changed. Try again.")
 }
 
-// place brings the rows of one table to their new place. The transaction has locked it. alone says that no foreign keys lead from the table or to it: then its
+// place brings the rows of one table to their new placement. The transaction has locked it. alone says that no foreign keys lead from the table or to it: then its
 // rows are copied first, while clients read.
-func (s *change) place(ctx context.Context, p *ddl.PlacementChange, alone bool) error {
-	name := p.Table.TableName
+func (s *change) place(ctx context.Context, name topology.TableName, to topology.Placement, alone bool) error {
 	table := s.Tx.Own.Schema.Tables[name]
 	rows := func() error { // every shard gets all of them
-		if table.Kind == topology.Reference {
+		if table.Kind.Replicated() {
 			return nil
 		}
 		if err := s.progress("\"" + name.Name + "\": each shard gets a copy of all rows"); err != nil {
@@ -173,8 +176,8 @@ func (s *change) place(ctx context.Context, p *ddl.PlacementChange, alone bool) 
 		if err := rows(); err != nil {
 			return err
 		}
-		if p.Key != "" && p.Key != topology.SingleKey {
-			if err := s.keepOwned(shardedBy(table, p.Key)); err != nil {
+		if to.Key != "" && to.Kind().ByKey() {
+			if err := s.keepOwned(shardedBy(table, to.Key)); err != nil {
 				return err
 			}
 		}
@@ -186,17 +189,17 @@ func (s *change) place(ctx context.Context, p *ddl.PlacementChange, alone bool) 
 		}
 		rows = func() error { return nil }
 	}
-	if table.Kind != topology.Reference {
+	if !table.Kind.Replicated() {
 		if err := s.becomeReference(ctx, table, rows); err != nil {
 			return err
 		}
 	}
 	switch {
-	case p.Key != "":
-		err = s.becomeSharded(ctx, &ddl.TableMark{Table: name, Text: topology.MarkOf(p.Key)})
-	case p.Parent != "":
-		err = s.becomeChild(ctx, name, p.Parent)
-	case table.Kind == topology.Reference:
+	case to.Key != "":
+		err = s.becomeSharded(ctx, &ddl.TableMark{Table: name, Text: topology.MarkOf(to.Key)})
+	case to.Parent != "":
+		err = s.becomeChild(ctx, name, to.Parent)
+	case table.Kind.Replicated():
 		err = s.mark(ctx, &ddl.TableMark{Table: name, Text: topology.MarkOf("")})
 	}
 	if err != nil {
@@ -264,13 +267,13 @@ func (s *change) keepOwned(t *topology.Table) error {
 	if err := s.progress("\"" + t.Name + "\": each shard keeps only its own rows"); err != nil {
 		return err
 	}
-	if t.Kind == topology.Single {
+	if t.Kind.OnFirstShard() {
 		return s.several.OnBegun("DELETE FROM " + t.SQL() + " WHERE (SELECT shard FROM shardproxy.fence) <> " + topology.Literal(s.ShardName(session.SequenceHome)))
 	}
 	return s.several.OnBegun(globalindex.KeepOwned(s.Tx.Own.Schema, t))
 }
 
-// becomeChild has the rows of a reference table live with those to which they refer by a column.
+// becomeChild makes a reference table a child of the table to which it refers by a column.
 func (s *change) becomeChild(ctx context.Context, name topology.TableName, column string) error {
 	schema := s.CurrentSchema()
 	t := schema.Tables[name]
@@ -302,7 +305,7 @@ func (s *change) becomeChild(ctx context.Context, name topology.TableName, colum
 	})
 }
 
-// followPlacement makes what the shards need for the new place of a table, and calls rows when its foreign keys and those to it hold wherever the rows are.
+// followPlacement makes what the shards need for the new placement of a table, and calls rows when its foreign keys and those to it hold wherever the rows are.
 func (s *change) followPlacement(ctx context.Context, name topology.TableName, rows func() error) error {
 	made, err := s.followIndexes(ctx)
 	if err != nil {
@@ -334,7 +337,7 @@ func (s *change) followPlacement(ctx context.Context, name topology.TableName, r
 	return s.fillIndexes(ctx, made)
 }
 
-// unplace has each shard take any row of a table again, and forget by which foreign key the rows lived with others.
+// unplace has each shard accept any row of a table again, and forget the foreign key to its parent.
 func (s *change) unplace(t *topology.Table) error {
 	sql := []string{fence.Unplace(t.TableName)}
 	for i := range t.ForeignKeys {

@@ -105,7 +105,7 @@ func (s *change) define(ctx context.Context, fragments []dispatch.Part) (string,
 	return tag, err
 }
 
-// placeUnsure is for a new table of whose shard key only the shards knew the type. If the column cannot be a shard key, the table gets another place, or is refused.
+// placeUnsure is for a new table of whose shard key only the shards knew the type. If the column cannot be a shard key, the table gets another placement, or is refused.
 func (s *change) placeUnsure(ctx context.Context, name topology.TableName) error {
 	schema := s.Tx.Own.Schema
 	_, refused := ddl.Placed(schema, name)

@@ -14,7 +14,7 @@ import (
 // drainTime is how long a hold waits for the transactions that use its tables. Clients wait behind it.
 const drainTime = 2 * time.Second
 
-// holdTables runs ALTER TABLE … SET (shardproxy.hold). Statements that use the tables wait before they are planned, so the transaction may put other tables in their place.
+// holdTables runs ALTER TABLE … SET (shardproxy.hold). Statements that use the tables wait before they are planned, so the transaction may put other tables in their placement.
 func (s *change) holdTables(ctx context.Context) error {
 	tables := s.t.DDL.Placement.Holds
 	if err := s.beginHold(ctx, tables[0].TableName, topology.HoldAll); err != nil {
@@ -66,7 +66,7 @@ func drained(tables []string) string {
 	END`, strings.Join(regclasses, ", "), drainTime.Milliseconds()))
 }
 
-// beginHold has others wait for a table that is to get another place, if the user may change it.
+// beginHold has others wait for a table that is to get another placement, if the user may change it.
 func (s *change) beginHold(ctx context.Context, table topology.TableName, hold topology.TableHold) error {
 	l, err := s.Backends.Lane(ctx, 0)
 	if err != nil {
@@ -114,5 +114,5 @@ func (s *change) lockTable(name topology.TableName, mode string) error {
 	return s.several.OnBegun(sql)
 }
 
-// lockTableTime is how long a change of the place waits for a lock on each shard: clients wait behind it.
+// lockTableTime is how long a change of the placement waits for a lock on each shard: clients wait behind it.
 const lockTableTime = "10s"

@@ -44,7 +44,7 @@ func (s *Copier) Run(ctx context.Context, t *router.Template, sql string) error 
 		return s.copyQuery(ctx, c, strings.Clone(sql))
 	case !c.From && t.Traits.Single:
 		return s.several.RunOn(ctx, session.SequenceHome, sql, t.Traits.Write)
-	case !c.From && (c.Table == nil || c.Table.Kind != topology.Sharded):
+	case !c.From && (c.Table == nil || !c.Table.Kind.ByKey()):
 		return s.several.RunOn(ctx, s.Backends.AnyShard(), sql, t.Traits.Write)
 	case !c.From:
 		if err := s.Planner.HeldKeys(); err != nil {
@@ -63,10 +63,10 @@ func (s *Copier) Run(ctx context.Context, t *router.Template, sql string) error 
 		return s.copyOut(ctx, c, parts)
 	case c.Nowhere: // no row can be stored, and any shard gives PostgreSQL's error for that
 		return s.several.RunOn(ctx, s.Backends.AnyShard(), sql, t.Traits.Write)
-	case c.Table.Kind == topology.Sharded && c.Key < 0 && !c.PlacesNull:
+	case c.Table.Kind.ByKey() && c.Key < 0 && !c.PlacesNull:
 		return wire.Errorf(wire.CodeNotNullViolation, "COPY into \"%s\" does not give its shard key \"%s\"", c.Table.Name, c.Table.KeyColumn()).
 			WithHint("Add the column to the column list and to the data.")
-	case c.Table.Kind == topology.Sharded && !copydata.SafeEncoding(s.copyEncoding(c)):
+	case c.Table.Kind.ByKey() && !copydata.SafeEncoding(s.copyEncoding(c)):
 		return wire.Errorf(wire.CodeFeatureNotSupported, "COPY in encoding %s cannot be split by key", s.copyEncoding(c)).
 			WithHint("SET client_encoding = 'UTF8'.")
 	}
@@ -78,7 +78,7 @@ func (s *Copier) Run(ctx context.Context, t *router.Template, sql string) error 
 		return err
 	}
 	sql = string([]byte(sql)) // sql is in the client's buffer, which the data will overwrite
-	in := &copyIn{s: s, sql: c.Filled(sql), split: c.Table.Kind == topology.Sharded}
+	in := &copyIn{s: s, sql: c.Filled(sql), split: c.Table.Kind.ByKey()}
 	if !c.Computes() { // else the transaction's own backend draws: see drawValues
 		if err := s.sequences.findLocked(ctx, c.Draws); err != nil {
 			return err

@@ -129,12 +129,12 @@ func (in *copyIn) end() error {
 
 // copiedTo gives the shards that may get rows of COPY FROM.
 func (s *Copier) copiedTo(c *router.CopyStmt) ([]topology.ShardID, error) {
-	switch c.Table.Kind {
-	case topology.Sharded:
+	switch c.Table.Kind.Storage() {
+	case topology.OnOwner:
 		return s.Planner.EveryShard(), s.Planner.HeldKeys()
-	case topology.Single:
+	case topology.OnFirst:
 		return []topology.ShardID{session.SequenceHome}, nil
-	case topology.Temporary:
+	case topology.InSession:
 		return []topology.ShardID{s.Backends.AnyShard()}, nil
 	}
 	return s.Planner.AllShards()

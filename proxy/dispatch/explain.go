@@ -173,14 +173,7 @@ func (s *Explainer) Explanation(t *router.Template, sql string) []string {
 	}
 	var tables []string
 	for _, table := range t.Tables {
-		name := table.Kind.String() + " " + table.String()
-		if key := table.KeyColumn(); key != "" {
-			name += " by " + key
-		}
-		if table.Home != nil {
-			name += ", with " + table.Home.Table.String()
-		}
-		tables = append(tables, name)
+		tables = append(tables, table.Describe())
 	}
 	if len(tables) > 0 {
 		lines = append(lines, "Tables: "+strings.Join(tables, ", "))

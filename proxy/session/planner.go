@@ -113,7 +113,7 @@ func (s *Planner) Destination(t *router.Template, sql string) ([]topology.ShardI
 	case router.Scatter:
 		return s.EveryShard(), s.HeldKeys()
 	case router.All, router.AllBare:
-		sharded := func(table *topology.Table) bool { return table.Kind == topology.Sharded } // a reference table has no keys
+		sharded := func(table *topology.Table) bool { return table.Kind.ByKey() } // a reference table has no keys
 		if t.Traits.Schema || t.Kind == router.AllBare || slices.ContainsFunc(t.Tables, sharded) {
 			if err := s.HeldKeys(); err != nil {
 				return nil, err

@@ -81,7 +81,7 @@ func (s *Quota) ShardLimitError(t *router.Template, shards []topology.ShardID) *
 	}
 	var keys []string
 	for _, table := range t.Tables {
-		if table.Kind == topology.Sharded {
+		if table.Kind.ByKey() {
 			keys = append(keys, keyOf(table))
 		}
 	}

@@ -70,7 +70,7 @@ func (s *Answers) keyRenamed(e *wire.Error) error {
 	was := s.Stmt.Snap.Schema
 	named := false
 	for _, t := range was.Tables {
-		named = named || t.Kind == topology.Sharded && strings.Contains(e.Message, t.KeyColumn())
+		named = named || t.Kind.ByKey() && strings.Contains(e.Message, t.KeyColumn())
 	}
 	if !named || s.Tx.Own != nil || s.Stmt.Muted {
 		return nil

@@ -63,7 +63,7 @@ func Ring(ctx context.Context, snap *topology.Snapshot, ask OnNode) (*rebalance.
 // weighed returns the sharded tables without partitions and inheritance children, which are weighed with their parents.
 func weighed(s *topology.Schema) (tables []*topology.Table) {
 	for _, t := range s.Tables {
-		if t.Kind == topology.Sharded && t.KeyType != topology.KeyNone && t.Parent.Name == "" {
+		if t.HashedRoot() {
 			tables = append(tables, t)
 		}
 	}

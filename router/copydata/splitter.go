@@ -58,7 +58,7 @@ const (
 // NewSplitter makes the splitter of a COPY … FROM STDIN with the key among its columns.
 func NewSplitter(stmt *Layout) *Splitter {
 	s := &Splitter{RowMax: DefaultRowMax, stmt: stmt}
-	if stmt.Table.Kind == topology.Sharded {
+	if stmt.Table.Kind.ByKey() {
 		s.null = shardkey.NullRuleOf(stmt.Table, stmt.PlacesNull)
 	}
 	switch stmt.Format {

@@ -17,13 +17,13 @@ func (p *Planner) alterTable(s *pg.AlterTableStmt) {
 		return
 	}
 	if o := placeOption(s); o != nil {
-		p.setPlace(s, table, o)
+		p.setPlacement(s, table, o)
 		return
 	}
 	d := &definition{name: table.TableName, kind: table.Kind, key: table.KeyColumn(), primary: table.Primary, columns: slices.Clone(table.Columns), parts: table.InParts()}
 	d.inherits = table.Parent != (topology.TableName{}) && table.Whole == nil
 	p.placeByKeys(s, table, d)
-	defers := p.Change.Placement == nil && p.deferHome(s, table, d)
+	defers := p.Change.Placement == nil && p.deferParent(s, table, d)
 	plain := false // something in it was made simpler
 	for _, n := range s.Cmds {
 		plain = p.withoutCast(table, n.GetAlterTableCmd()) || plain
@@ -35,27 +35,27 @@ func (p *Planner) alterTable(s *pg.AlterTableStmt) {
 	} else if plain {
 		p.Change.Instead = p.deparse(&pg.Node{Node: &pg.Node_AlterTableStmt{AlterTableStmt: s}})
 	}
-	p.leaveHome(s, table)
-	p.Change.Retypes = p.Change.Retypes && p.Change.Placement == nil // the change of the place makes all triggers anew
+	p.leaveParent(s, table)
+	p.Change.Retypes = p.Change.Retypes && p.Change.Placement == nil // the change of the placement makes all triggers anew
 	kept := func(c topology.Column) bool { return c.Name == d.key }
 	dropsKey := func(n *pg.Node) bool {
 		c := n.GetAlterTableCmd()
 		return c.Subtype == pg.AlterTableType_AT_DropColumn && c.Name == d.key
 	}
 	switch {
-	case p.Change.Placement != nil && d.reset != nil, defers: // placeByKeys or deferHome has decided
-	case table.Kind == topology.Sharded && slices.ContainsFunc(s.Cmds, dropsKey) && slices.ContainsFunc(d.columns, kept): // the new column has other values
+	case p.Change.Placement != nil && d.reset != nil, defers: // placeByKeys or deferParent has decided
+	case table.Kind.ByKey() && slices.ContainsFunc(s.Cmds, dropsKey) && slices.ContainsFunc(d.columns, kept): // the new column has other values
 		p.keyAltered(table)
 	case p.Change.Placement != nil && slices.ContainsFunc(s.Cmds, beyondColumn):
 		p.refuse("the rows of "+quoteName(table.Name)+" would get another place while it gets or loses a column or constraint",
 			"Change the type of the shard key by a statement of its own.")
 	case table.Settled && !slices.ContainsFunc(d.columns, kept):
 		p.Change.Unfences, p.Change.LeavesParent = append(p.Change.Unfences, table), table // it becomes a reference table
-	case table.Kind == topology.Sharded && table.Problem == "" && !slices.ContainsFunc(d.columns, kept):
+	case table.Kind.ByKey() && table.Problem == "" && !slices.ContainsFunc(d.columns, kept):
 		p.dropKey(table, d)
-	case p.Change.Placement != nil: // the change of the place sets its marks
+	case p.Change.Placement != nil: // the change of the placement sets its marks
 	case table.Placed() && (p.Change.Extends == nil || !p.Change.Extends.Shards):
-		p.samePlace(table, d)
+		p.samePlacement(table, d)
 	}
 	if p.Change.Placement != nil && p.Change.Renumbers != nil {
 		p.refuse("the rows of "+quoteName(table.Name)+" would get new numbers and another place at the same time", "Use a statement for each.")
@@ -84,8 +84,8 @@ func computed(c *pg.AlterTableCmd) []*pg.Node {
 	return list
 }
 
-// leaveHome notes that a table loses the foreign key by which its rows live with others, and gets no other one that may say the same.
-func (p *Planner) leaveHome(s *pg.AlterTableStmt, table *topology.Table) {
+// leaveParent notes that a child table loses the foreign key to its parent, and gets no other one that may replace it.
+func (p *Planner) leaveParent(s *pg.AlterTableStmt, table *topology.Table) {
 	leaves := false
 	for _, n := range s.Cmds {
 		switch c := n.GetAlterTableCmd(); c.Subtype {
@@ -104,11 +104,11 @@ func (p *Planner) leaveHome(s *pg.AlterTableStmt, table *topology.Table) {
 
 // shardExtended notes that new columns make a reference table a sharded one.
 func (p *Planner) shardExtended(table *topology.Table, d *definition) {
-	if table.Kind != topology.Reference || p.Change.Extends.Shards || table.InParts() || table.Mark != "" {
+	if !table.Kind.Replicated() || p.Change.Extends.Shards || table.InParts() || table.Mark != "" {
 		return
 	}
 	kind, key, _, err := p.schema.Rules.Place(d.name, d.columns)
-	if p.Change.Extends.Shards = err == nil && kind == topology.Sharded && !slices.Contains(d.reset, d.columns[key].Name); p.Change.Extends.Shards {
+	if p.Change.Extends.Shards = err == nil && kind.ByKey() && !slices.Contains(d.reset, d.columns[key].Name); p.Change.Extends.Shards {
 		d.kind, d.key = kind, d.columns[key].Name
 	}
 }
@@ -119,7 +119,7 @@ func (p *Planner) alterCommand(table *topology.Table, d *definition, c *pg.Alter
 	case pg.AlterTableType_AT_AddColumn:
 		def := c.Def.GetColumnDef()
 		d.columns = append(d.columns, newColumn(def))
-		if table.Kind == topology.Reference && p.Change.Extends == nil {
+		if table.Kind.Replicated() && p.Change.Extends == nil {
 			p.Change.Extends = &Extension{Table: table}
 		}
 		p.shardExtended(table, d)
@@ -191,7 +191,7 @@ func (p *Planner) alterCommand(table *topology.Table, d *definition, c *pg.Alter
 	}
 }
 
-// enableOurs is the SQL that enables those triggers of tables that are ours: fences, and what tells of unique values and keys.
+// enableOurs is the SQL that enables the proxy's triggers on tables: fences, and the triggers that report unique values and keys.
 func enableOurs(tables []*topology.Table) string {
 	names := make([]string, len(tables))
 	for i, t := range tables {
@@ -213,9 +213,9 @@ func (p *Planner) join(part *topology.Table) {
 	}
 }
 
-// leave has a table keep its place that is no part of another one any more.
+// leave has a table keep its placement when it stops being a partition or inheriting.
 func (p *Planner) leave(part *topology.Table) {
-	p.keepPlace(part, &definition{name: part.TableName, kind: part.Kind, key: part.KeyColumn(), columns: part.Columns})
+	p.keepPlacement(part, &definition{name: part.TableName, kind: part.Kind, key: part.KeyColumn(), columns: part.Columns})
 }
 
 func (p *Planner) keyAltered(table *topology.Table) {

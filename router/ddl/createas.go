@@ -10,7 +10,7 @@ import (
 )
 
 // Filling is how CREATE TABLE AS and SELECT INTO are run (Change.Filling): the table is made without rows, and then filled by an INSERT,
-// which is planned when the table has its place.
+// which is planned when the table has its placement.
 type Filling struct {
 	Table       topology.TableName // as the statement has it: without a schema, perhaps
 	Create      string
@@ -18,14 +18,14 @@ type Filling struct {
 	IfNotExists bool // Create fails all the same
 }
 
-// Placed gives what the client is to be told of the place of the new table, "" for nothing, or why it cannot have one.
+// Placed gives what the client is to be told of the placement of the new table, "" for nothing, or why it cannot have one.
 func Placed(schema *topology.Schema, name topology.TableName) (notice string, refused *sqltext.Error) {
 	table := schema.Tables[name]
 	switch {
 	case table == nil:
 	case table.Problem != "":
 		return "", unplaced(table.Problem)
-	case table.Kind == topology.Reference && !schema.Rules.Reference[name]:
+	case table.Kind.Replicated() && !schema.Rules.Reference[name]:
 		return isReference(name.Name), nil
 	}
 	return "", nil

@@ -11,7 +11,7 @@ import (
 	"shardproxy/topology"
 )
 
-// definition is a table as CREATE TABLE or ALTER TABLE would leave it: what decides the place of its rows and what its constraints mean.
+// definition is a table as CREATE TABLE or ALTER TABLE would leave it: what decides the placement of its rows and what its constraints mean.
 type definition struct {
 	name     topology.TableName
 	kind     topology.TableKind
@@ -59,9 +59,9 @@ func (p *Planner) createTable(s *pg.CreateStmt) {
 	case parent == nil && p.schema.BecomesSingle(d.name, d.columns):
 		d.kind = topology.Single
 		p.Change.Create = &CreateTable{Name: d.name, Columns: d.columns, Kind: d.kind, Key: -1, Notice: isSingle(d.name.Name)}
-	case parent == nil && like != nil && like.Mark != "" && like.Kind == topology.Sharded && !like.Settled:
+	case parent == nil && like != nil && like.Mark != "" && like.Kind.ByKey() && !like.Settled:
 		p.placeAt(d, like.KeyColumn()) // it may become a partition of that table
-	case parent == nil && p.choosePlace(d, constraints):
+	case parent == nil && p.choosePlacement(d, constraints):
 	case !p.placeNew(d, parent):
 		return
 	}
@@ -74,14 +74,14 @@ func (p *Planner) createTable(s *pg.CreateStmt) {
 	}
 	for _, c := range constraints {
 		p.constraint(d, c)
-		if c.Contype == pg.ConstrType_CONSTR_FOREIGN && p.lives(d, c) {
+		if c.Contype == pg.ConstrType_CONSTR_FOREIGN && p.mayBeChild(d, c) {
 			p.Change.Create.Notice = storedWith(d.name.Name, c.Pktable.Relname)
 		}
 	}
 }
 
-// lives reports whether the rows of a new table will live with those to which they refer by a foreign key: see topology.Schema.MayLive.
-func (p *Planner) lives(d *definition, c *pg.Constraint) bool {
+// mayBeChild reports whether a foreign key makes a new table a child table: see topology.Schema.MayLive.
+func (p *Planner) mayBeChild(d *definition, c *pg.Constraint) bool {
 	parent, _ := p.analysis.Table(c.Pktable)
 	if parent == nil || len(c.FkAttrs) != 1 {
 		return false
@@ -117,7 +117,7 @@ func (p *Planner) inherited(s *pg.CreateStmt, d *definition) (parent *topology.T
 	return parent
 }
 
-// placeNew finds the place of a new table, and fills Change.Create.
+// placeNew finds the placement of a new table, and fills Change.Create.
 func (p *Planner) placeNew(d *definition, parent *topology.Table) bool {
 	create := &CreateTable{Name: d.name, Columns: d.columns, Key: -1}
 	p.Change.Create = create
@@ -136,14 +136,14 @@ func (p *Planner) placeNew(d *definition, parent *topology.Table) bool {
 	create.Kind, create.Key, d.kind = kind, key, kind
 	if key >= 0 {
 		d.key = d.columns[key].Name
-	} else if kind == topology.Reference && !p.schema.Rules.Reference[d.name] {
+	} else if kind.Replicated() && !p.schema.Rules.Reference[d.name] {
 		create.Notice = isReference(d.name.Name)
 	}
 	return true
 }
 
-// choosePlace places a new table for which the rules have no good place, and reports whether it is one.
-func (p *Planner) choosePlace(d *definition, constraints []*pg.Constraint) bool {
+// choosePlacement places a new table for which the rules have no good placement, and reports whether it is one.
+func (p *Planner) choosePlacement(d *definition, constraints []*pg.Constraint) bool {
 	if !p.schema.MayChoose(d.name) || p.schema.Tables[d.name] != nil {
 		return false
 	}
@@ -273,11 +273,11 @@ func columnConstraints(d *pg.ColumnDef) (list []*pg.Constraint) {
 func (p *Planner) constraint(d *definition, c *pg.Constraint) {
 	switch c.Contype {
 	case pg.ConstrType_CONSTR_PRIMARY, pg.ConstrType_CONSTR_UNIQUE:
-		if d.kind == topology.Sharded && c.Indexname == "" {
+		if d.kind.ByKey() && c.Indexname == "" {
 			p.uniqueness(d, sqltree.Names(c.Keys))
 		}
 	case pg.ConstrType_CONSTR_EXCLUSION:
-		if d.kind == topology.Sharded {
+		if d.kind.ByKey() {
 			p.warn("the exclusion constraint on " + quoteName(d.name.Name) + " is checked on each shard by itself")
 		}
 	case pg.ConstrType_CONSTR_FOREIGN:

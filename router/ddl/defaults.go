@@ -65,7 +65,7 @@ func (p *Planner) newDefault(table *topology.Table, c *pg.ColumnDef) {
 		}
 	}
 	switch {
-	case !varies && !sequence, table.Kind == topology.Single:
+	case !varies && !sequence, table.Kind.OnFirstShard():
 	case p.Change.Extends != nil:
 		p.Change.Extends.varies = append(p.Change.Extends.varies, c.Colname)
 	case newColumn(c).Sequence && !table.InParts():

@@ -49,7 +49,7 @@ func (p *Planner) foreignKey(d *definition, c *pg.Constraint) {
 	p.analysis.Refuse(e)
 }
 
-// defined gives the place of a table's rows as topology.Apart wants it.
+// defined gives the placement of a table's rows as topology.Apart wants it.
 func (p *Planner) defined(d *definition) *topology.Table {
 	t := &topology.Table{TableName: d.name, Kind: d.kind, Columns: d.columns, Key: slices.IndexFunc(d.columns, func(c topology.Column) bool { return c.Name == d.key })}
 	if old := p.schema.Tables[d.name]; old != nil && old.KeyColumn() == d.key {
@@ -70,9 +70,9 @@ func resetBy(c *pg.Constraint) []string {
 	return sqltree.Names(c.GetFkDelSetCols())
 }
 
-// resetKey refuses a foreign key that would change the shard key of a row, where the table cannot get another place for that.
+// resetKey refuses a foreign key that would change the shard key of a row, where the table cannot get another placement for that.
 func (p *Planner) resetKey(d *definition, c *pg.Constraint) {
-	if d.kind == topology.Sharded && slices.Contains(resetBy(c), d.key) {
+	if d.kind.ByKey() && slices.Contains(resetBy(c), d.key) {
 		p.refuse("the foreign key would change the shard key "+quoteName(d.name.Name)+"."+quoteName(d.key)+" of a row",
 			"Use ON DELETE CASCADE, or SET NULL (…) of the other columns. If no rule names the table, you can add the foreign key by a statement of its own: the rows then get another place.")
 	}
@@ -99,7 +99,7 @@ func (p *Planner) checkLater(s *pg.AlterTableStmt, table *topology.Table) {
 	p.Change.Instead = p.deparse(&pg.Node{Node: &pg.Node_AlterTableStmt{AlterTableStmt: s}})
 }
 
-// alterConstraint has a foreign key stay DEFERRABLE that leads to a table of keys, or will at the table's new place. Its comment says whether the user has made it so, as after bind_key.
+// alterConstraint has a foreign key stay DEFERRABLE that leads to a table of keys, or will at the table's new placement. Its comment says whether the user has made it so, as after bind_key.
 func (p *Planner) alterConstraint(table *topology.Table, d *definition, c *pg.Constraint) {
 	leads := func(f topology.ForeignKey) bool {
 		parent := p.schema.ParentOf(&f)
@@ -220,7 +220,7 @@ func (p *Planner) attach(table, part *topology.Table) {
 	}
 }
 
-// inherit refuses to make a table a child table that has a foreign key over shards: an UPDATE of its parent would not fire the triggers that tell of missing keys.
+// inherit refuses INHERIT for a table that has a foreign key over shards: an UPDATE of its parent would not fire the triggers that report missing keys.
 func (p *Planner) inherit(child *topology.Table) {
 	for i := range child.ForeignKeys {
 		if f := &child.ForeignKeys[i]; p.schema.LeadsToKeys(f) {

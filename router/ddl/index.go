@@ -22,7 +22,7 @@ func (p *Planner) index(s *pg.IndexStmt) {
 		return
 	}
 	p.analysis.Mention(table)
-	if !p.result.Schema || table.Kind != topology.Sharded || table.Key < 0 {
+	if !p.result.Schema || !table.Kind.ByKey() || table.Key < 0 {
 		return
 	}
 	var columns []string

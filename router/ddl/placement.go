@@ -13,36 +13,16 @@ import (
 
 // PlacementChange is a new placement for the rows of a table.
 type PlacementChange struct {
-	Table    *topology.Table   // as it was before
-	Key      string            // its shard key from then on; topology.SingleKey: the first shard gets all rows; "": every shard does, unless Parent says otherwise
-	Parent   string            // the column by which it becomes a child table: see topology.Home
+	Table    *topology.Table // as it was before
+	To       topology.Placement
 	Children []*topology.Table // its child tables, which follow it: see topology.Schema.Guests
 	Runs     bool              // the statement itself has to run behind that
 	Then     string            // with Runs: the shard key that the table gets behind the statement
-	Returns  bool              // with Runs: behind the statement, tables go back to the rows with which they lived, if the types of the keys still allow it
+	Returns  bool              // with Runs: behind the statement, the child tables go back to their parents, if the types of the keys still allow it
 
 	// Holds is for ALTER TABLE … SET (shardproxy.hold), which changes nothing: until the transaction ends, it alone uses these tables. They are the table,
 	// its children, and those that a foreign key connects with them.
 	Holds []*topology.Table
-}
-
-// There reports whether the rows have that place already.
-func (c *PlacementChange) There() bool {
-	return !c.Runs && c.Table.RuleKey() == c.Key+c.Parent && c.Table.Settled == (c.Parent != "")
-}
-
-// Back gives the statement that takes the change back.
-func (c *PlacementChange) Back() string {
-	option := "reference"
-	switch t := c.Table; {
-	case t.Settled:
-		option = "parent = " + topology.Identifier(t.KeyColumn())
-	case t.Kind == topology.Single:
-		option = "single"
-	case t.Kind == topology.Sharded:
-		option = "key = " + topology.Identifier(t.KeyColumn())
-	}
-	return "ALTER TABLE " + c.Table.SQL() + " SET (" + OwnSchema + "." + option + ")"
 }
 
 // placeOption gives the option of ALTER TABLE … SET (shardproxy.key = column), (shardproxy.parent = column) or (shardproxy.reference), nil if the statement is another.
@@ -57,27 +37,21 @@ func placeOption(s *pg.AlterTableStmt) *pg.DefElem {
 	return nil
 }
 
-// setPlace reads ALTER TABLE … SET (shardproxy.…).
-func (p *Planner) setPlace(s *pg.AlterTableStmt, table *topology.Table, o *pg.DefElem) {
+// setPlacement reads ALTER TABLE … SET (shardproxy.…).
+func (p *Planner) setPlacement(s *pg.AlterTableStmt, table *topology.Table, o *pg.DefElem) {
 	column := o.Arg.GetString_().GetSval()
 	if t := o.Arg.GetTypeName(); t != nil {
 		column = sqltree.Last(sqltree.Names(t.Names))
 	}
-	to := &PlacementChange{Table: table}
+	placement, known := topology.ParsePlacement(o.Defname, column)
+	change := &PlacementChange{Table: table, To: placement}
 	switch {
 	case len(s.Cmds) > 1 || len(s.Cmds[0].GetAlterTableCmd().Def.GetList().Items) > 1:
 		p.refuse("the place of rows cannot be changed together with something else", "Write a statement for each.")
 		return
-	case o.Defname == "reference" && o.Arg == nil:
-	case o.Defname == "single" && o.Arg == nil:
-		to.Key = topology.SingleKey
 	case o.Defname == "hold" && o.Arg == nil:
-		to.Holds = p.schema.WithNeighbours(append([]*topology.Table{table}, p.schema.Guests(table)...))
-	case o.Defname == "key" && column != "":
-		to.Key = column
-	case o.Defname == "parent" && column != "":
-		to.Parent = column
-	default:
+		change.Holds = p.schema.WithNeighbours(append([]*topology.Table{table}, p.schema.Guests(table)...))
+	case !known || column == "" && o.Arg != nil:
 		p.analysis.Refuse(&sqltext.Error{
 			Code: "22023", Message: "unrecognized parameter \"" + OwnSchema + "." + o.Defname + "\"",
 			Hint: "There are shardproxy.key = column, shardproxy.parent = column, shardproxy.reference, and shardproxy.single.",
@@ -88,10 +62,10 @@ func (p *Planner) setPlace(s *pg.AlterTableStmt, table *topology.Table, o *pg.De
 		p.analysis.Refuse(&sqltext.Error{Code: "42703", Message: "column " + quoteName(column) + " of relation " + quoteName(table.Name) + " does not exist"})
 		return
 	}
-	p.changePlace(to)
+	p.changePlacement(change)
 }
 
-// dropKey has the rows of a table get the place that the rules have for it without its shard key.
+// dropKey has the rows of a table get the placement that the rules have for it without its shard key.
 func (p *Planner) dropKey(table *topology.Table, d *definition) {
 	rules := p.schema.Rules
 	if rules.Unhold(d.name).Column != "" {
@@ -101,28 +75,28 @@ func (p *Planner) dropKey(table *topology.Table, d *definition) {
 		p.Change.Mark = &TableMark{d.name, ""}
 	}
 	kind, key, _, err := rules.Place(d.name, d.columns)
-	to := &PlacementChange{Table: table, Runs: true}
-	if kind == topology.Sharded && err == nil {
-		to.Key = d.columns[key].Name
+	change := &PlacementChange{Table: table, Runs: true}
+	if kind.ByKey() && err == nil {
+		change.To.Key = d.columns[key].Name
 	}
-	if err != nil || to.Key != "" && table.ColumnIndex(to.Key) < 0 {
+	if err != nil || change.To.Key != "" && table.ColumnIndex(change.To.Key) < 0 {
 		p.keyAltered(table)
 		return
 	}
-	p.changePlace(to)
+	p.changePlacement(change)
 }
 
-// changePlace has the rows of a table get another place, if they can.
-func (p *Planner) changePlace(to *PlacementChange) {
-	t := to.Table
+// changePlacement has the rows of a table get another placement, if they can.
+func (p *Planner) changePlacement(change *PlacementChange) {
+	t := change.Table
 	refuse := func(why, hint string) {
 		p.refuse("the rows of "+quoteName(t.Name)+" cannot get another place: "+why, hint)
 	}
 	var err error
-	if to.Key != "" {
-		_, _, _, err = topology.KeyRules{Explicit: map[topology.TableName]string{t.TableName: to.Key}}.Place(t.TableName, t.Columns)
+	if change.To.Key != "" {
+		_, _, _, err = topology.KeyRules{Explicit: map[topology.TableName]string{t.TableName: change.To.Key}}.Place(t.TableName, t.Columns)
 	}
-	to.Children = p.schema.Guests(t)
+	change.Children = p.schema.Guests(t)
 	switch {
 	case !t.Placed() || t.Schema == topology.IndexSchema:
 		refuse("it is no table of rows", "")
@@ -134,22 +108,22 @@ func (p *Planner) changePlace(to *PlacementChange) {
 		refuse(err.Error(), "Choose another column.")
 	case t.InParts() || t.InFamily():
 		refuse("it has partitions or child tables, or is one", "Create a new table and copy the rows.")
-	case slices.ContainsFunc(t.ForeignKeys, func(f topology.ForeignKey) bool { return f.Resets && slices.Contains(f.Columns, to.Key) }):
-		refuse("a foreign key would change the shard key "+quoteName(to.Key)+" of a row", "Drop that foreign key, or make it anew with ON DELETE CASCADE.")
-	case p.tiedToSingle(to) != nil:
-		refuse("a foreign key would lead from other shards to a single table", "Give "+quoteName(p.tiedToSingle(to).Name)+" that place first.")
-	case to.Parent != "" && p.schema.HomeKey(t, to.Parent) == nil:
-		refuse("column "+quoteName(to.Parent)+" does not say to which row of a sharded table they belong", "It must be NOT NULL, and by itself a foreign key that is ON DELETE CASCADE and not DEFERRABLE.")
-	case to.Parent != "" && slices.Contains(to.Children, p.schema.KeyParent(p.schema.HomeKey(t, to.Parent))):
-		refuse("column "+quoteName(to.Parent)+" refers to rows that live with them", "Give that table another place first.")
+	case slices.ContainsFunc(t.ForeignKeys, func(f topology.ForeignKey) bool { return f.Resets && slices.Contains(f.Columns, change.To.Key) }):
+		refuse("a foreign key would change the shard key "+quoteName(change.To.Key)+" of a row", "Drop that foreign key, or make it anew with ON DELETE CASCADE.")
+	case p.tiedToSingle(change) != nil:
+		refuse("a foreign key would lead from other shards to a single table", "Give "+quoteName(p.tiedToSingle(change).Name)+" that place first.")
+	case change.To.Parent != "" && p.schema.HomeKey(t, change.To.Parent) == nil:
+		refuse("column "+quoteName(change.To.Parent)+" does not say to which row of a sharded table they belong", "It must be NOT NULL, and by itself a foreign key that is ON DELETE CASCADE and not DEFERRABLE.")
+	case change.To.Parent != "" && slices.Contains(change.Children, p.schema.KeyParent(p.schema.HomeKey(t, change.To.Parent))):
+		refuse("column "+quoteName(change.To.Parent)+" refers to rows that live with them", "Give that table another place first.")
 	default:
-		p.Change.Placement = to
+		p.Change.Placement = change
 	}
 }
 
-// placeByKeys reads what the new foreign keys of ALTER TABLE mean for the place of the rows. A column that one of them resets cannot be the shard key.
+// placeByKeys reads what the new foreign keys of ALTER TABLE mean for the placement of the rows. A column that one of them resets cannot be the shard key.
 func (p *Planner) placeByKeys(s *pg.AlterTableStmt, table *topology.Table, d *definition) {
-	plain := true // the statement computes no values, so it does the same at any place
+	plain := true // the statement computes no values, so it does the same at any placement
 	for _, n := range s.Cmds {
 		switch c := n.GetAlterTableCmd(); c.Subtype {
 		case pg.AlterTableType_AT_AddConstraint:
@@ -166,38 +140,38 @@ func (p *Planner) placeByKeys(s *pg.AlterTableStmt, table *topology.Table, d *de
 	}
 	first := s.Cmds[0].GetAlterTableCmd()
 	if k := first.Def.GetConstraint(); len(s.Cmds) == 1 && first.Subtype == pg.AlterTableType_AT_AddConstraint && k.GetContype() == pg.ConstrType_CONSTR_FOREIGN && !k.SkipValidation &&
-		!table.InFamily() && p.schema.Undecided(table) && p.lives(d, k) {
+		!table.InFamily() && p.schema.Undecided(table) && p.mayBeChild(d, k) {
 		p.Change.Colocates = append([]*topology.Table{table}, p.schema.WouldFollow(table)...)
 	}
-	if !plain || table.Kind != topology.Sharded || !slices.Contains(d.reset, d.key) || !p.schema.MayChoose(d.name) {
+	if !plain || !table.Kind.ByKey() || !slices.Contains(d.reset, d.key) || !p.schema.MayChoose(d.name) {
 		return
 	}
-	to := &PlacementChange{Table: table, Runs: true}
+	change := &PlacementChange{Table: table, Runs: true}
 	for _, f := range table.ForeignKeys {
 		if f.Resets {
 			d.reset = append(d.reset, f.Columns...)
 		}
 	}
-	to.Key, _ = p.schema.Fallback(d.name, d.columns, d.reset)
-	notice := FallbackNotice(table.Name, d.key, "a foreign key resets it", to.Key)
-	if home := p.schema.HomeColumn(table); to.Key == "" && home != "" && len(s.Cmds) == 1 && !slices.Contains(d.reset, home) {
+	change.To.Key, _ = p.schema.Fallback(d.name, d.columns, d.reset)
+	notice := FallbackNotice(table.Name, d.key, "a foreign key resets it", change.To.Key)
+	if home := p.schema.HomeColumn(table); change.To.Key == "" && home != "" && len(s.Cmds) == 1 && !slices.Contains(d.reset, home) {
 		if parent := p.schema.KeyParent(p.schema.HomeKey(table, home)); !slices.Contains(p.schema.Guests(table), parent) {
-			to.Parent, notice = home, storedWith(table.Name, parent.Name)
+			change.To.Parent, notice = home, storedWith(table.Name, parent.Name)
 		}
 	}
-	d.place(to.Key)
-	p.Change.Mark = &TableMark{d.name, topology.MarkOf(to.Key)}
+	d.place(change.To.Key)
+	p.Change.Mark = &TableMark{d.name, topology.MarkOf(change.To.Key)}
 	p.warn(notice)
-	p.changePlace(to)
+	p.changePlacement(change)
 }
 
 func storedWith(table, parent string) string {
 	return "the rows of " + quoteName(table) + " are stored with the rows of " + quoteName(parent) + " to which they refer"
 }
 
-// deferHome makes a table a reference table if the foreign key by which its rows live with others becomes DEFERRABLE, or is replaced by one that is: a row that
-// comes before its parent would have no shard. It reports whether that is so.
-func (p *Planner) deferHome(s *pg.AlterTableStmt, table *topology.Table, d *definition) bool {
+// deferParent makes a child table a reference table if the foreign key to its parent becomes DEFERRABLE, or is replaced by one that is: a row that comes
+// before its parent row would have no shard. It reports whether that is so.
+func (p *Planner) deferParent(s *pg.AlterTableStmt, table *topology.Table, d *definition) bool {
 	at := slices.IndexFunc(table.ForeignKeys, func(f topology.ForeignKey) bool { return f.Home })
 	if !table.Settled || at < 0 {
 		return false
@@ -226,25 +200,25 @@ func (p *Planner) deferHome(s *pg.AlterTableStmt, table *topology.Table, d *defi
 	}
 	d.place("")
 	p.warn("rows cannot be stored with others by a DEFERRABLE foreign key, so table " + quoteName(table.Name) + " is a reference table now: every shard has all of its rows")
-	p.changePlace(&PlacementChange{Table: table, Runs: true})
+	p.changePlacement(&PlacementChange{Table: table, Runs: true})
 	return true
 }
 
-// samePlace has the rows of a table stay where they are when d is changed of it. Where the rules for shard keys would then place them elsewhere, the table gets a
+// samePlacement has the rows of a table stay where they are when d is changed of it. Where the rules for shard keys would then place them elsewhere, the table gets a
 // mark.
-func (p *Planner) samePlace(table *topology.Table, d *definition) {
+func (p *Planner) samePlacement(table *topology.Table, d *definition) {
 	if table.Parent == (topology.TableName{}) && !table.Settled && table.Problem == "" {
-		p.keepPlace(table, d)
+		p.keepPlacement(table, d)
 	}
 }
 
-func (p *Planner) keepPlace(table *topology.Table, d *definition) {
+func (p *Planner) keepPlacement(table *topology.Table, d *definition) {
 	mark := topology.MarkOf(d.key)
-	if d.kind == topology.Single { // it keeps its mark: see markSingle
+	if d.kind.OnFirstShard() { // it keeps its mark: see markSingle
 		mark = topology.SingleMark
 	}
 	kind, key, _, err := p.schema.Rules.Place(d.name, d.columns)
-	if err == nil && kind == d.kind && (kind != topology.Single || table.Mark == "") && (key < 0 || d.columns[key].Name == d.key) {
+	if err == nil && kind == d.kind && (!kind.OnFirstShard() || table.Mark == "") && (key < 0 || d.columns[key].Name == d.key) {
 		mark = ""
 	}
 	if mark == table.Mark {

@@ -32,7 +32,7 @@ func (p *Planner) rename(s *pg.RenameStmt) {
 		return
 	}
 	p.Change.Renames = d.name
-	p.samePlace(table, d)
+	p.samePlacement(table, d)
 }
 
 // renamed finds and mentions the table that gets another name. It is nil if the statement renames something else.
@@ -52,5 +52,5 @@ func (p *Planner) moveToSchema(s *pg.AlterObjectSchemaStmt) {
 	}
 	d := &definition{name: topology.TableName{Schema: s.Newschema, Name: table.Name}, kind: table.Kind, key: table.KeyColumn(), columns: table.Columns}
 	p.Change.Renames = d.name
-	p.samePlace(table, d)
+	p.samePlacement(table, d)
 }

@@ -17,7 +17,7 @@ func (p *Planner) retype(table *topology.Table, c *pg.AlterTableCmd) {
 	if placesRows(table, c.Name) {
 		p.retypeKey(table, c.Name, def)
 	}
-	if why := p.analysis.Divergence(def.GetRawDefault()); why != "" && (table.Kind == topology.Reference || p.Change.Placement != nil) {
+	if why := p.analysis.Divergence(def.GetRawDefault()); why != "" && (table.Kind.Replicated() || p.Change.Placement != nil) {
 		p.analysis.Refuse(&sqltext.Error{
 			Code: codeNotSupported, Message: "column " + quoteName(c.Name) + " would hold other values on each shard", Detail: why,
 			Hint: "Add a column of the new type, and fill it by UPDATE.",
@@ -25,12 +25,12 @@ func (p *Planner) retype(table *topology.Table, c *pg.AlterTableCmd) {
 	}
 }
 
-// placesRows reports whether the values of a column decide where rows are: those of the table itself, or those that live with them.
+// placesRows reports whether the values of a column decide where rows are: the rows of the table itself, or of its child tables.
 func placesRows(table *topology.Table, column string) bool {
-	return table.Kind == topology.Sharded && (column == table.KeyColumn() || slices.Contains(table.Hosts, column))
+	return table.Kind.ByKey() && (column == table.KeyColumn() || slices.Contains(table.Hosts, column))
 }
 
-// retypeKey reads a new type of a column that places rows. If its values may get other hashes, the table and those that live with it are reference tables while
+// retypeKey reads a new type of a column that places rows. If its values may get other hashes, the table and its child tables are reference tables while
 // the statement runs.
 func (p *Planner) retypeKey(table *topology.Table, column string, def *pg.ColumnDef) {
 	oid, isKey := TypeOID(def.TypeName), column == table.KeyColumn()
@@ -38,11 +38,11 @@ func (p *Planner) retypeKey(table *topology.Table, column string, def *pg.Column
 	case def.RawDefault == nil && def.CollClause == nil && hashesAlike(table, column, def.TypeName):
 		p.Change.Retypes = p.Change.Retypes || isKey
 	case table.Settled:
-		p.changePlace(&PlacementChange{Table: table, Runs: true, Returns: true})
+		p.changePlacement(&PlacementChange{Table: table, Runs: true, Returns: true})
 	case isKey && oid != 0 && topology.KeyTypeOf(oid) == topology.KeyNone:
 		p.keyAltered(table)
 	default:
-		p.changePlace(&PlacementChange{Table: table, Runs: true, Returns: true, Then: table.KeyColumn()})
+		p.changePlacement(&PlacementChange{Table: table, Runs: true, Returns: true, Then: table.KeyColumn()})
 	}
 }
 

@@ -7,7 +7,7 @@ import "shardproxy/topology"
 func (p *Planner) markSingle(d *definition, parent *topology.Table) {
 	switch {
 	case !p.schema.FencesTables() || p.Change.Mark != nil || p.schema.Tables[d.name] != nil:
-	case d.kind == topology.Single:
+	case d.kind.OnFirstShard():
 		p.Change.Mark = &TableMark{d.name, topology.SingleMark}
 	case parent == nil && p.schema.Rules.SingleSchema(d.name.Schema):
 		p.Change.Mark = &TableMark{d.name, topology.MarkOf(d.key)}
@@ -16,24 +16,24 @@ func (p *Planner) markSingle(d *definition, parent *topology.Table) {
 
 // referToSingle refuses a foreign key from rows that may be on other shards to a single table.
 func (p *Planner) referToSingle(d *definition, parent *topology.Table) {
-	if parent.Kind == topology.Single && d.kind != topology.Single {
+	if parent.Kind.OnFirstShard() && !d.kind.OnFirstShard() {
 		p.refuse("the foreign key from "+quoteName(d.name.Name)+" cannot refer to "+quoteName(parent.Name)+", whose rows only the first shard has",
 			"Leave the foreign key out, or give both tables the same place before they are made: shardctl table add --single, or --reference.")
 	}
 }
 
 // tiedToSingle gives a table that must get the new place first, since only single tables may refer to single tables. It gives nil if there is none.
-func (p *Planner) tiedToSingle(to *PlacementChange) *topology.Table {
-	if to.Key == topology.SingleKey {
-		for _, other := range p.schema.Referring([]*topology.Table{to.Table})[1:] {
-			if other.Kind != topology.Single && other.Schema != topology.IndexSchema {
+func (p *Planner) tiedToSingle(change *PlacementChange) *topology.Table {
+	if change.To.Kind().OnFirstShard() {
+		for _, other := range p.schema.Referring([]*topology.Table{change.Table})[1:] {
+			if !other.Kind.OnFirstShard() && other.Schema != topology.IndexSchema {
 				return other
 			}
 		}
 		return nil
 	}
-	for i := range to.Table.ForeignKeys {
-		if parent := p.schema.ParentOf(&to.Table.ForeignKeys[i]); parent != nil && parent != to.Table && parent.Kind == topology.Single {
+	for i := range change.Table.ForeignKeys {
+		if parent := p.schema.ParentOf(&change.Table.ForeignKeys[i]); parent != nil && parent != change.Table && parent.Kind.OnFirstShard() {
 			return parent
 		}
 	}

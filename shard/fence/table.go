@@ -24,7 +24,7 @@ type Table struct {
 func Tables(schema *topology.Schema) []Table {
 	var list []Table
 	for _, t := range schema.Tables {
-		if !placed(t) {
+		if !t.Fenceable() {
 			continue
 		}
 		parent := schema.Tables[t.Parent]
@@ -35,10 +35,6 @@ func Tables(schema *topology.Schema) []Table {
 	}
 	slices.SortFunc(list, func(a, b Table) int { return compareNames(a.TableName, b.TableName) })
 	return list
-}
-
-func placed(t *topology.Table) bool {
-	return t.Problem == "" && (t.Kind == topology.Reference || t.Kind == topology.Single && !t.Unshared || t.Kind == topology.Sharded && t.KeyType != topology.KeyNone)
 }
 
 // unplaced returns a problem for each table of a schema that cannot have a fence.

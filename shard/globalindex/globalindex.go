@@ -150,7 +150,7 @@ func Kept(before, now *topology.Schema, list []Index) (statements []string, kept
 func Uncomputed(schema *topology.Schema) (list []string) {
 	for name, t := range schema.Special() {
 		base, ok := strings.CutSuffix(name.Name, topology.RowsSuffix)
-		if !ok || name.Schema != topology.IndexSchema || t.Kind != topology.Reference {
+		if !ok || name.Schema != topology.IndexSchema || !t.Kind.Replicated() {
 			continue
 		}
 		query := topology.TableName{Schema: name.Schema, Name: base + topology.QuerySuffix}

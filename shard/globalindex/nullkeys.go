@@ -29,7 +29,7 @@ func (b *Builder) placeNulls(ctx context.Context) error {
 		}
 		err := b.OnShard(ctx, snap.Shards[id].Name, func(query inspect.Query) error {
 			for _, t := range schema.Tables {
-				if t.Kind != topology.Sharded || t.KeyType == topology.KeyNone || t.Parent != (topology.TableName{}) || t.Columns[t.Key].NotNull {
+				if !t.HashedRoot() || t.Columns[t.Key].NotNull {
 					continue
 				}
 				rows, err := query(ctx, "SELECT true FROM "+t.SQL()+" WHERE "+topology.Identifier(t.KeyColumn())+" IS NULL LIMIT 1")

@@ -92,7 +92,7 @@ func (p *Plan) outcome(judged []Judged) Outcome {
 		}
 	}
 	for _, t := range p.Tables() {
-		if o.Bytes += p.db.size(t); t.Kind == topology.Sharded {
+		if o.Bytes += p.db.size(t); t.Kind.ByKey() {
 			o.Spread += p.db.size(t)
 		}
 	}
@@ -122,7 +122,7 @@ func (p *Plan) alternatives(judged []Judged, shards int) (list []alternative) {
 	now := p.outcome(judged)
 	try := func(flag string, c Choice, wanted func(Outcome) bool) {
 		other, err := p.db.Propose(c)
-		if err != nil || !slices.ContainsFunc(other.Tables(), func(t *topology.Table) bool { return PlaceOf(t) != PlaceOf(p.Schema.Tables[t.TableName]) }) {
+		if err != nil || !slices.ContainsFunc(other.Tables(), func(t *topology.Table) bool { return t.Placement() != p.Schema.Tables[t.TableName].Placement() }) {
 			return
 		}
 		if judged, err := other.Judge(statements, shards); err == nil && wanted(other.outcome(judged)) {
@@ -141,13 +141,13 @@ func (p *Plan) alternatives(judged []Judged, shards int) (list []alternative) {
 	}
 	for _, t := range p.troubled(judged) {
 		for _, place := range p.otherPlaces(t) {
-			places := map[topology.TableName]Place{t.TableName: place}
+			places := map[topology.TableName]topology.Placement{t.TableName: place}
 			for name, chosen := range p.choice.Places {
 				if name != t.TableName {
 					places[name] = chosen
 				}
 			}
-			try(place.Flag(t.TableName), Choice{p.choice.Owner, places}, better)
+			try(flag(t.TableName, place), Choice{p.choice.Owner, places}, better)
 		}
 	}
 	slices.SortStableFunc(list, func(a, b alternative) int {
@@ -166,7 +166,7 @@ func (p *Plan) troubled(judged []Judged) []*topology.Table {
 			}
 		}
 	}
-	list := slices.DeleteFunc(p.Tables(), func(t *topology.Table) bool { return t.Kind == topology.Single }) // a job queue needs its place
+	list := slices.DeleteFunc(p.Tables(), func(t *topology.Table) bool { return t.Kind.OnFirstShard() }) // a job queue needs its place
 	slices.SortStableFunc(list, func(a, b *topology.Table) int {
 		return cmp.Or(cmp.Compare(calls[b.TableName], calls[a.TableName]), cmp.Compare(p.db.size(b), p.db.size(a)))
 	})
@@ -174,22 +174,22 @@ func (p *Plan) troubled(judged []Judged) []*topology.Table {
 }
 
 // otherPlaces returns the places that a table could have: by its foreign keys, by its primary key, and on every shard.
-func (p *Plan) otherPlaces(t *topology.Table) []Place {
-	places := []Place{{}}
-	add := func(place Place) {
+func (p *Plan) otherPlaces(t *topology.Table) []topology.Placement {
+	places := []topology.Placement{{}}
+	add := func(place topology.Placement) {
 		if !slices.Contains(places, place) {
 			places = append(places, place)
 		}
 	}
 	for _, f := range t.ForeignKeys {
 		if p.Schema.HomeKey(t, f.Columns[0]) != nil {
-			add(Place{Parent: f.Columns[0]})
+			add(topology.Placement{Parent: f.Columns[0]})
 		} else {
-			add(Place{Key: f.Columns[0]})
+			add(topology.Placement{Key: f.Columns[0]})
 		}
 	}
 	if len(t.Primary) > 0 {
-		add(Place{Key: t.Primary[0]})
+		add(topology.Placement{Key: t.Primary[0]})
 	}
 	return places
 }

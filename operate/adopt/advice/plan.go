@@ -14,34 +14,16 @@ import (
 // Choice is what the user has decided. The zero value leaves all to the advice.
 type Choice struct {
 	Owner  topology.TableName // the table whose rows own those of the others, such as users
-	Places map[topology.TableName]Place
+	Places map[topology.TableName]topology.Placement
 }
 
-// Place is where the rows of a table are. The zero value is a reference table.
-type Place struct {
-	Key    string // the shard key, or topology.SingleKey
-	Parent string // the column by which its rows live with those of another table
-}
-
-// Flag returns the flag of shardctl that gives a table this place.
-func (p Place) Flag(t topology.TableName) string {
-	switch {
-	case p.Parent != "":
-		return "--parent " + Short(t) + "." + p.Parent
-	case p.Key == topology.SingleKey:
-		return "--single " + Short(t)
-	case p.Key != "":
-		return "--key " + Short(t) + "." + p.Key
+// flag returns the flag of shardctl that gives a table a placement.
+func flag(t topology.TableName, p topology.Placement) string {
+	name, column := p.Option()
+	if column != "" {
+		column = "." + column
 	}
-	return "--reference " + Short(t)
-}
-
-// PlaceOf returns the place that a table has.
-func PlaceOf(t *topology.Table) Place {
-	if t.Settled {
-		return Place{Parent: t.KeyColumn()}
-	}
-	return Place{Key: t.RuleKey()}
+	return "--" + name + " " + Short(t) + column
 }
 
 // Short returns the name of a table as users write it.
@@ -151,7 +133,7 @@ func (p *Plan) owner() (*topology.Table, error) {
 		return list[at], nil
 	}
 	for _, t := range p.Tables() {
-		byRules = byRules || t.Kind == topology.Sharded
+		byRules = byRules || t.Kind.ByKey()
 	}
 	if byRules || len(list) == 0 {
 		return nil, nil
@@ -238,7 +220,7 @@ func (p *Plan) propose(t, owner *topology.Table) {
 		if p.why[t.TableName] = "other tables belong to it"; t.KeyColumn() != t.Primary[0] {
 			p.rules.Explicit[t.TableName] = t.Primary[0]
 		}
-	case t.Kind == topology.Sharded && !unfit:
+	case t.Kind.ByKey() && !unfit:
 	case fallback == "" && owner != nil && ownerColumn(p.Schema, t, owner) != "":
 		p.setRule(t.TableName, ownerColumn(p.Schema, t, owner), "each row refers to a row of "+Short(owner.TableName))
 	case unfit:
@@ -260,16 +242,16 @@ func (p *Plan) finish(settle bool) error {
 	for name, place := range p.choice.Places {
 		switch t := p.Schema.Tables[name]; {
 		case t == nil || !t.Placed():
-			return fmt.Errorf("%s: there is no such table", place.Flag(name))
+			return fmt.Errorf("%s: there is no such table", flag(name, place))
 		case t.Problem != "":
-			return fmt.Errorf("%s: %s", place.Flag(name), t.Problem)
+			return fmt.Errorf("%s: %s", flag(name, place), t.Problem)
 		case slices.Contains(resetColumns(t), place.Key):
-			return fmt.Errorf("%s: a foreign key resets that column", place.Flag(name))
-		case PlaceOf(t) == place:
+			return fmt.Errorf("%s: a foreign key resets that column", flag(name, place))
+		case t.Placement() == place:
 		case p.db.Fenced:
-			return fmt.Errorf("%s: the table has another place already; shardctl table place changes it", place.Flag(name))
+			return fmt.Errorf("%s: the table has another place already; shardctl table place changes it", flag(name, place))
 		default:
-			return fmt.Errorf("%s is not possible: a partition has the place of its table, and --parent needs a NOT NULL column whose foreign key to a sharded table is ON DELETE CASCADE and not DEFERRABLE", place.Flag(name))
+			return fmt.Errorf("%s is not possible: a partition has the place of its table, and --parent needs a NOT NULL column whose foreign key to a sharded table is ON DELETE CASCADE and not DEFERRABLE", flag(name, place))
 		}
 	}
 	return nil
@@ -292,7 +274,7 @@ func (p *Plan) settle() bool {
 
 // homeKey returns the foreign key by which a table is to live with others, nil if there is none.
 func (p *Plan) homeKey(t *topology.Table) *topology.ForeignKey {
-	if t.Kind != topology.Reference || t.InFamily() {
+	if !t.Kind.Replicated() || t.InFamily() {
 		return nil
 	}
 	if place, chosen := p.choice.Places[t.TableName]; chosen {
@@ -326,12 +308,12 @@ func (p *Plan) Obstacles() (list []string) {
 			list = append(list, t.Problem)
 		}
 		for _, part := range p.Schema.WithParts(t) {
-			if why := p.db.unmovable[part.TableName]; why != "" && t.Kind == topology.Sharded {
+			if why := p.db.unmovable[part.TableName]; why != "" && t.Kind.ByKey() {
 				list = append(list, "the rows of "+Short(part.TableName)+" cannot move, because "+why)
 			}
 		}
 	}
-	if !slices.ContainsFunc(p.Tables(), func(t *topology.Table) bool { return t.Kind == topology.Sharded }) {
+	if !slices.ContainsFunc(p.Tables(), func(t *topology.Table) bool { return t.Kind.ByKey() }) {
 		list = append(list, "no table would be sharded: name one by --owner or --key")
 	}
 	return list

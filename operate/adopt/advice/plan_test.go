@@ -34,25 +34,27 @@ func TestPropose(t *testing.T) {
 		t.Fatal(err)
 	}
 	table := func(name string) topology.TableName { return topology.TableName{Schema: "public", Name: name} }
-	one := func(name string, p Place) Choice { return Choice{Places: map[topology.TableName]Place{table(name): p}} }
+	one := func(name string, p topology.Placement) Choice {
+		return Choice{Places: map[topology.TableName]topology.Placement{table(name): p}}
+	}
 	const rest = "--single river_job --key sessions.sid"
 	for _, test := range []struct {
 		choice Choice
 		want   string
 	}{
 		{Choice{}, "--key accounts.id --parent edits.page_id --key hits.account_id --key invoices.payer --key keys.account_id --reference orphans --parent pages.site_id " + rest + " --key sites.account_id"},
-		{one("pages", Place{}), "--key accounts.id --reference edits --key hits.account_id --key invoices.payer --key keys.account_id --reference orphans --reference pages " + rest + " --key sites.account_id"},
+		{one("pages", topology.Placement{}), "--key accounts.id --reference edits --key hits.account_id --key invoices.payer --key keys.account_id --reference orphans --reference pages " + rest + " --key sites.account_id"},
 		{Choice{Owner: table("sites")}, "--reference accounts --parent edits.page_id --reference hits --reference invoices --reference keys --key orphans.site_id --key pages.site_id " + rest + " --key sites.id"},
 		{Choice{Owner: table("hits")}, "hits cannot own rows: it must be a table with a primary key of one integer, numeric, text or uuid column"},
-		{one("edits", Place{Key: "account_id"}), "--key edits.account_id: a foreign key resets that column"},
-		{one("nothing", Place{}), "--reference nothing: there is no such table"},
+		{one("edits", topology.Placement{Key: "account_id"}), "--key edits.account_id: a foreign key resets that column"},
+		{one("nothing", topology.Placement{}), "--reference nothing: there is no such table"},
 	} {
 		var got []string
 		if p, err := db.Propose(test.choice); err != nil {
 			got = append(got, err.Error())
 		} else {
 			for _, t := range p.Tables() {
-				got = append(got, PlaceOf(t).Flag(t.TableName))
+				got = append(got, flag(t.TableName, t.Placement()))
 			}
 		}
 		if diff := cmp.Diff(test.want, strings.Join(got, " ")); diff != "" {

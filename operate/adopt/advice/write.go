@@ -56,9 +56,9 @@ func (p *Plan) explain(t *topology.Table) (place, why string) {
 	case t.Settled:
 		f := &t.ForeignKeys[slices.IndexFunc(t.ForeignKeys, func(f topology.ForeignKey) bool { return f.Home })]
 		return "with " + Short(p.Schema.ParentOf(f).TableName) + ", by " + t.KeyColumn(), "that column is NOT NULL and ON DELETE CASCADE"
-	case t.Kind == topology.Single:
+	case t.Kind.OnFirstShard():
 		return "on the first shard", cmp.Or(why, "a rule says so")
-	case t.Kind == topology.Sharded:
+	case t.Kind.ByKey():
 		return "sharded by " + t.KeyColumn(), cmp.Or(why, "a rule names that column")
 	case why == "" && !p.Schema.Undecided(t):
 		why = "a rule says so"
@@ -123,7 +123,7 @@ func (p *Plan) costs() (list []string) {
 	}
 	var copied []string
 	for _, t := range p.Tables() {
-		if t.Kind == topology.Reference {
+		if t.Kind.Replicated() {
 			copied = append(copied, Short(t.TableName))
 		}
 	}
