@@ -148,4 +148,19 @@ RESET search_path
 
 DROP SCHEMA cas_own CASCADE
 
+-- protocol: simple
+PREPARE cas_into (int) AS SELECT user_id, grp INTO cas_prepared FROM cas WHERE grp >= $1
+
+-- protocol: simple
+EXECUTE cas_into(0)
+
+-- protocol: simple
+SELECT count(*), sum(user_id) FROM cas_prepared
+
+-- protocol: simple
+DEALLOCATE cas_into
+
+-- protocol: simple
+DROP TABLE cas_prepared
+
 DROP TABLE IF EXISTS cas, cas_item, cas_kind, cas1, cas2, cas3, cas4, cas5, cas6, cas7, cas8
