@@ -28,7 +28,7 @@ func (s *session) createMerged(ctx context.Context, c *command) (_ made, err err
 		return made{}, err
 	}
 	// The row comes first: by the row, DROP_REPLICATION_SLOT finds the replication slots that a crash leaves behind.
-	stream := slots.Stream{Name: c.slot, Starts: map[string]slots.Start{}, Restart: slots.Cut{Logs: map[string]wal.LSN{}}}
+	stream := slots.Stream{Name: c.slot, Starts: map[string]slots.Start{}, Restart: slots.Cut{WALs: map[string]wal.LSN{}}}
 	if tableSync.MatchString(c.slot) {
 		stream, err = s.follow(ctx, c.slot)
 	} else {
@@ -90,8 +90,8 @@ func (s *session) store(ctx context.Context, stream *slots.Stream, results []mad
 		start := stream.Starts[l.shard.Name]
 		start.LSN, start.Early, start.Settled = results[i].at, early[i], settled[i]
 		if stream.Follows == "" {
-			start.Log = l.shard.Name
-			stream.Restart.Logs[start.Log] = start.LSN
+			start.WAL = l.shard.Name
+			stream.Restart.WALs[start.WAL] = start.LSN
 			stream.Restart.At += start.LSN
 		}
 		stream.Starts[l.shard.Name] = start
@@ -169,7 +169,7 @@ func (s *session) awaitLeader(ctx context.Context, stream *slots.Stream) error {
 		}
 		if !slices.ContainsFunc(s.links, func(l *link) bool {
 			start := stream.Starts[l.shard.Name]
-			return leader.Restart.Logs[start.Log] < start.LSN
+			return leader.Restart.WALs[start.WAL] < start.LSN
 		}) {
 			return nil
 		}

@@ -29,7 +29,7 @@ type decoder struct {
 
 var errOrder = errors.New("pgoutput: a message stands outside of a transaction, or names an unknown table")
 
-// take reads one message, which stands at a position of the log.
+// take reads one message, which stands at a position of the WAL.
 func (d *decoder) take(ctx context.Context, at wal.LSN, data []byte) error {
 	kind := data[0]
 	if (kind == 'I' || kind == 'U' || kind == 'D') && d.open != nil && len(data) > 5 {
@@ -170,7 +170,7 @@ func (d *decoder) awaitShards(ctx context.Context, m mark.Mark) error {
 	return nil
 }
 
-// reachable reports false if the log of the old owner ends before the position of an After, as a failover has lost that part. The stream would wait for ever.
+// reachable reports false if the WAL of the old owner ends before the position of an After, as a failover has lost that part. The stream would wait for ever.
 func (d *decoder) reachable(ctx context.Context, m mark.Mark) bool {
 	snap := d.tables.cluster.Snapshot()
 	id, there := snap.ShardByName(m.Shards[0])

@@ -4,7 +4,7 @@
 //	shard ─► link ─► source: whole transactions, without what moves and copies write ─┐
 //	shard ─► link ─► source ──────────────────────────────────────────────────────────┤
 //	                                                                                  ▼
-//	                      one shard: in the order of its log ◄── run ──► merged: by stored Rounds (package slots)
+//	                      one shard: in the order of its WAL ◄── run ──► merged: by stored Rounds (package slots)
 //	                                             └─────────► consumer ◄─────────┘
 //
 // docs/decisions/0050-the-order-of-changes-is-stored.md explains the positions of the merged stream.

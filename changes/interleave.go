@@ -8,7 +8,7 @@ import (
 	"shardproxy/wire/pgoutput"
 )
 
-// The logs do not tell in which order a transaction has written on its shards. That order only matters in two cases. A TRUNCATE is in each part, but the
+// The WALs do not tell in which order a transaction has written on its shards. That order only matters in two cases. A TRUNCATE is in each part, but the
 // consumer must get it once, between all that came before and all that came after. And a row that changes its shard is inserted there before it is deleted
 // here, with the same key.
 

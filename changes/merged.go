@@ -120,9 +120,9 @@ func (m *merger) openSource(ctx, working context.Context, l *link) error {
 		if err != nil {
 			return err
 		}
-		start.Log = leader.Starts[l.shard.Name].Log
+		start.WAL = leader.Starts[l.shard.Name].WAL
 	}
-	from := max(start.LSN, m.cut.Logs[start.Log])
+	from := max(start.LSN, m.cut.WALs[start.WAL])
 	if confirmed, usable := slotState(rows); !known || !usable || confirmed > from {
 		return wire.Errorf(wire.CodeObjectNotInPrerequisite, "replication slot \"%s\" has lost changes of shard %s", m.stream.Name, l.shard.Name).
 			WithDetail("The shard has had a failover, has reached a limit on its log, or was added without the replication slot.").
@@ -229,16 +229,16 @@ func (m *merger) play(ctx context.Context, round slots.Round) error {
 		return wire.Errorf(wire.CodeObjectNotInPrerequisite, "the order of replication slot \"%s\" is lost at %s", m.stream.Name, m.cut.At).
 			WithHint("Drop the replication slot, make it again, and copy all tables again.")
 	}
-	cut := slots.Cut{At: m.cut.At, Logs: maps.Clone(m.cut.Logs)}
+	cut := slots.Cut{At: m.cut.At, WALs: maps.Clone(m.cut.WALs)}
 	for _, p := range round.Pieces {
-		from := cut.Logs[p.Log]
+		from := cut.WALs[p.WAL]
 		to := from + wal.LSN(p.Length)
-		if s := m.byLog[p.Log]; s != nil { // otherwise the shard has left, or was copied again
+		if s := m.byWAL[p.WAL]; s != nil { // otherwise the shard has left, or was copied again
 			if err := m.playPiece(ctx, s, to, cut.At-from); err != nil {
 				return err
 			}
 		}
-		cut.At, cut.Logs[p.Log] = cut.At+wal.LSN(p.Length), to
+		cut.At, cut.WALs[p.WAL] = cut.At+wal.LSN(p.Length), to
 	}
 	m.cut = cut
 	m.consumer.position = max(m.consumer.position, cut.At)
@@ -258,7 +258,7 @@ func (m *merger) play(ctx context.Context, round slots.Round) error {
 	return m.confirm(ctx)
 }
 
-// playPiece sends the transactions of a source that end up to a position of its log. shift turns their positions into those of the stream.
+// playPiece sends the transactions of a source that end up to a position of its WAL. shift turns their positions into those of the stream.
 func (m *merger) playPiece(ctx context.Context, s *source, to, shift wal.LSN) error {
 	for {
 		if len(s.queue) == 0 {
@@ -345,7 +345,7 @@ func (m *merger) confirm(ctx context.Context) error {
 	}
 	m.stream.Confirmed, m.stream.Restart, m.storedAt, m.checkpoints = at, restart, time.Now(), slices.Delete(m.checkpoints, 0, passed)
 	for _, s := range m.byShard {
-		if at := restart.Logs[s.start.Log]; at > s.start.LSN {
+		if at := restart.WALs[s.start.WAL]; at > s.start.LSN {
 			s.confirm(at)
 		}
 	}

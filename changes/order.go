@@ -21,7 +21,7 @@ const probeAfter = 100 * time.Millisecond
 type order struct {
 	sources []*source
 	byShard map[string]*source // without those that have gone
-	byLog   map[string]*source
+	byWAL   map[string]*source
 	joints  map[string]*joint // by the name of the transaction
 }
 
@@ -38,18 +38,18 @@ type joint struct {
 // planning is what order.plan knows of a source.
 type planning struct {
 	next     int     // the first transaction of the queue that has no place yet
-	planned  wal.LSN // the log has its place up to here
+	planned  wal.LSN // the WAL has its place up to here
 	waitsFor *source // the source that holds up next; nil: nothing
 	lacks    *joint  // if so because waitsFor has no part of this transaction yet
 	probed   time.Time
 }
 
 func newOrder() order {
-	return order{byShard: make(map[string]*source), byLog: make(map[string]*source), joints: make(map[string]*joint)}
+	return order{byShard: make(map[string]*source), byWAL: make(map[string]*source), joints: make(map[string]*joint)}
 }
 
 func (o *order) add(s *source) {
-	o.sources, o.byShard[s.shard.Name], o.byLog[s.start.Log] = append(o.sources, s), s, s
+	o.sources, o.byShard[s.shard.Name], o.byWAL[s.start.WAL] = append(o.sources, s), s, s
 }
 
 // arrive notes a transaction that has come into its queue.
@@ -138,14 +138,14 @@ func (o *order) plan(cut slots.Cut, idle bool) (pieces []slots.Piece, busy bool)
 		if to <= s.planned {
 			return
 		}
-		if len(pieces) == 0 || pieces[len(pieces)-1].Log != s.start.Log {
-			pieces = append(pieces, slots.Piece{Log: s.start.Log})
+		if len(pieces) == 0 || pieces[len(pieces)-1].WAL != s.start.WAL {
+			pieces = append(pieces, slots.Piece{WAL: s.start.WAL})
 		}
 		pieces[len(pieces)-1].Length += uint64(to - s.planned)
 		s.planned = to
 	}
 	for _, s := range o.sources {
-		s.next, s.planned, s.waitsFor, s.lacks = 0, cut.Logs[s.start.Log], nil, nil
+		s.next, s.planned, s.waitsFor, s.lacks = 0, cut.WALs[s.start.WAL], nil, nil
 	}
 	var count int
 	var last slots.Piece

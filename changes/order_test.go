@@ -35,7 +35,7 @@ func newHistory(seed uint64) *history {
 	}
 	for i := range shards {
 		name := fmt.Sprint(i)
-		h.sources = append(h.sources, &source{link: &link{shard: topology.Shard{Name: name}}, start: slots.Start{Log: name}})
+		h.sources = append(h.sources, &source{link: &link{shard: topology.Shard{Name: name}}, start: slots.Start{WAL: name}})
 	}
 	for key := range keys {
 		h.owner = append(h.owner, key%shards)
@@ -131,7 +131,7 @@ func TestOrder(t *testing.T) {
 		for _, s := range h.sources {
 			o.add(s)
 		}
-		cut, seen, sent := slots.Cut{Logs: map[string]wal.LSN{}}, make([]int, len(h.owner)), make(map[uint32]bool)
+		cut, seen, sent := slots.Cut{WALs: map[string]wal.LSN{}}, make([]int, len(h.owner)), make(map[uint32]bool)
 		decidedAt := make(map[*transaction]wal.LSN) // of parts that were sent and not passed yet: the beginning of that Round
 		for {
 			all := h.arrive(&o)
@@ -139,11 +139,11 @@ func TestOrder(t *testing.T) {
 			if all && !busy {
 				break
 			}
-			next := slots.Cut{At: cut.At, Logs: maps.Clone(cut.Logs)}
+			next := slots.Cut{At: cut.At, WALs: maps.Clone(cut.WALs)}
 			for _, p := range pieces {
 				next.At += wal.LSN(p.Length)
-				next.Logs[p.Log] += wal.LSN(p.Length)
-				for s := o.byLog[p.Log]; len(s.queue) > 0 && s.queue[0].end <= next.Logs[p.Log]; s.pop() {
+				next.WALs[p.WAL] += wal.LSN(p.Length)
+				for s := o.byWAL[p.WAL]; len(s.queue) > 0 && s.queue[0].end <= next.WALs[p.WAL]; s.pop() {
 					head := s.queue[0]
 					delete(decidedAt, head)
 					parts := o.pass(head, cut)
@@ -182,7 +182,7 @@ func TestOrder(t *testing.T) {
 func TestPartBeforeSlot(t *testing.T) {
 	for _, kind := range []mark.Kind{mark.Decides, mark.Part} {
 		o := newOrder()
-		a, b := &source{link: &link{shard: topology.Shard{Name: "a"}}, start: slots.Start{Log: "a"}}, &source{link: &link{shard: topology.Shard{Name: "b"}}, start: slots.Start{Log: "b"}}
+		a, b := &source{link: &link{shard: topology.Shard{Name: "a"}}, start: slots.Start{WAL: "a"}}, &source{link: &link{shard: topology.Shard{Name: "b"}}, start: slots.Start{WAL: "b"}}
 		o.add(a)
 		o.add(b)
 		a.queue = []*transaction{{source: a, commit: 10, end: 20, part: mark.Mark{Kind: kind, GID: "g", Shards: []string{"b"}}}}

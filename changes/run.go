@@ -74,7 +74,7 @@ func (s *session) start(ctx context.Context, c *command) error {
 // fatal wraps an error, so that the session ends with it: see session.execute.
 func fatal(err error) error { return errors.Join(err) }
 
-// slotState returns the position that a replication slot has confirmed. usable is false if it is missing, or if the shard has deleted its log.
+// slotState returns the position that a replication slot has confirmed. usable is false if it is missing, or if the shard has deleted its WAL.
 func slotState(rows [][]string) (confirmed wal.LSN, usable bool) {
 	if len(rows) == 0 {
 		return 0, false

@@ -152,7 +152,7 @@ func (s *source) setDemand(on bool) {
 	}
 }
 
-// confirm lets the shard delete its log up to a position.
+// confirm lets the shard delete its WAL up to a position.
 func (s *source) confirm(at wal.LSN) {
 	if uint64(at) > s.confirmed.Load() {
 		s.confirmed.Store(uint64(at))

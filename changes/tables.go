@@ -80,7 +80,7 @@ func (t *tables) counted(ctx context.Context, oid uint32, at wal.LSN) (*relation
 	return r, nil
 }
 
-// firstOnly reports whether the first shard had all rows of a table when the log was at a position.
+// firstOnly reports whether the first shard had all rows of a table when the WAL was at a position.
 func (t *tables) firstOnly(name topology.TableName, at wal.LSN) (firstOnly, known bool) {
 	for _, former := range t.formers[name] {
 		if at < former.Until {
@@ -101,7 +101,7 @@ func (t *tables) reload(ctx context.Context) (err error) {
 	return err
 }
 
-// checkRules notices that an operator has given an empty table another rule, which leaves no mark in the log.
+// checkRules notices that an operator has given an empty table another rule, which leaves no mark in the WAL.
 func (t *tables) checkRules() {
 	if now := t.cluster.Snapshot().Schema; t.schema != nil && now != t.compared {
 		t.compared, t.stale = now, t.stale || !now.Rules.Same(t.schema.Rules)

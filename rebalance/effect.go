@@ -110,10 +110,10 @@ type Widen struct {
 	Epoch topology.Epoch
 }
 
-// ReadLSN reads the log position of the From side.
+// ReadLSN reads the WAL position of the From side.
 type ReadLSN struct{ Seq uint64 }
 
-// WaitApplied waits until the To side has applied the log up to LSN.
+// WaitApplied waits until the To side has applied the WAL up to LSN.
 type WaitApplied struct {
 	Seq uint64
 	LSN wal.LSN

@@ -101,8 +101,8 @@ type Move struct {
 	Return   topology.Epoch `json:"return,omitempty"`
 	Fence    FenceState     `json:"fence"`
 	Then     Then           `json:"then"`                // what follows Returning
-	L        wal.LSN        `json:"lsn,omitempty"`       // log position of the old owner after it was narrowed
-	OpenedAt wal.LSN        `json:"opened_at,omitempty"` // log position of the target from which the stream back counts
+	L        wal.LSN        `json:"lsn,omitempty"`       // WAL position of the old owner after it was narrowed
+	OpenedAt wal.LSN        `json:"opened_at,omitempty"` // WAL position of the target from which the stream back counts
 	// ReopenedAt is the same for the source, after the ranges came back to it.
 	ReopenedAt wal.LSN `json:"reopened_at,omitempty"`
 	Flips      int     `json:"flips"`

@@ -34,7 +34,7 @@ const (
 	Copying                         // rows are copied as they are in the slot's snapshot
 	Streaming                       // the target follows the source
 	Hold                            // proxies keep new work for the ranges waiting
-	Fenced                          // the source is narrowed; then the target must reach the source's log position
+	Fenced                          // the source is narrowed; then the target must reach the source's WAL position
 	Drained                         // the target has all rows, and nobody writes
 	Opened                          // the target is widened
 	Returning                       // the cutover is taken back: the epoch is burnt, then the old owner gets everything back

@@ -78,7 +78,7 @@ var programs = [statesMax][]Task{
 	Copying:   {TaskCopy},
 	Streaming: {TaskStream, TaskPrepareReverse, TaskBlockers, TaskGrant},
 	Hold:      {TaskHold},
-	// The log position is read when nobody can write any more. So it is not below any commit.
+	// The WAL position is read when nobody can write any more. So it is not below any commit.
 	Fenced:  {TaskNarrow, TaskReadLSN, TaskApply},
 	Drained: {TaskViews},
 	Opened:  {TaskWiden, TaskFlip},

@@ -10,6 +10,6 @@
 //	catalog      keeps the map in a PostgreSQL database, where changes are decided
 //	gossip       carries news between the proxies
 //	keeper       holds the map of this proxy: it takes newer ones from the two above, and keeps the last one in a file
-//	inspect      asks a PostgreSQL server for its schema, its role and its log position
+//	inspect      asks a PostgreSQL server for its schema, its role and its WAL position
 //	fingerprint  compares the schemas of two shards
 package topology

@@ -2,7 +2,7 @@
 //
 //	Read, on each shard ─► List ─► a Slot for each consumer and shard ─┬─► SHOW STREAMS, doctor
 //	                                                                   ├─► Cluster.Drop, Cluster.Release
-//	                                                                   └─► Watcher: metrics, alarms, the limit on retained log
+//	                                                                   └─► Watcher: metrics, alarms, the limit on retained WAL
 //
 // It does not read changes: package changes does.
 package consumers

@@ -25,7 +25,7 @@ type State string
 const (
 	Reading State = "reading"
 	Idle    State = "idle"
-	Lost    State = "lost" // PostgreSQL has removed log that the slot needs
+	Lost    State = "lost" // PostgreSQL has removed WAL that the slot needs
 	Missing State = "missing"
 	Unknown State = "unknown" // the shard does not answer
 )
@@ -40,13 +40,13 @@ type Slot struct {
 	State     State
 	Failover  bool // PostgreSQL keeps it on the replicas, too
 	Confirmed wal.LSN
-	Behind    int64 // bytes of log that the consumer has not confirmed
-	Retained  int64 // bytes of log that the server keeps for the slot
+	Behind    int64 // bytes of WAL that the consumer has not confirmed
+	Retained  int64 // bytes of WAL that the server keeps for the slot
 
 	plain bool // it is permanent, and for pgoutput
 }
 
-// Usable reports whether the replication slot is known to exist with its log.
+// Usable reports whether the replication slot is known to exist with its WAL.
 func (s *Slot) Usable() bool { return s.State == Reading || s.State == Idle }
 
 // Gone reports whether the consumer has lost changes of the shard.

@@ -16,11 +16,11 @@ const (
 	// watchPerShard makes the pause longer in a large cluster, so that ten shards a second are asked on average.
 	watchPerShard = 100 * time.Millisecond
 	// looksSpared is how many looks in a row a replication slot that is being read may be above Limits.Max. After a burst of writes, PostgreSQL
-	// takes up to half a minute to release log that a consumer has confirmed.
+	// takes up to half a minute to release WAL that a consumer has confirmed.
 	looksSpared = 2
 )
 
-// Limits bound the log that one replication slot retains, in bytes. 0 is no limit.
+// Limits bound the WAL that one replication slot retains, in bytes. 0 is no limit.
 type Limits struct {
 	Alarm int64 // above it, an alarm names the consumer
 	Max   int64 // above it, the replication slot of a consumer is dropped

@@ -18,9 +18,9 @@ type Round struct {
 	Pieces []Piece
 }
 
-// Piece is the next Length bytes of a log (Start.Log).
+// Piece is the next Length bytes of a WAL (Start.WAL).
 type Piece struct {
-	Log    string
+	WAL    string
 	Length uint64
 }
 
@@ -31,7 +31,7 @@ const roundsMax = 256
 func Append(ctx context.Context, first inspect.Query, name string, r Round) error {
 	var text []byte
 	for _, p := range r.Pieces {
-		text = fmt.Appendf(text, "%s\t%d\t", p.Log, p.Length)
+		text = fmt.Appendf(text, "%s\t%d\t", p.WAL, p.Length)
 	}
 	_, err := first(ctx, fmt.Sprintf("%sINSERT INTO shardproxy.stream_rounds VALUES (%s, '%s', %d, %s)",
 		durable, topology.Literal(name), r.Base, r.Epoch, topology.Literal(string(text))))
@@ -51,7 +51,7 @@ func Rounds(ctx context.Context, first inspect.Query, name string, from wal.LSN)
 		r.Epoch = topology.Epoch(epoch)
 		r.Base, err = wal.ParseLSN(row[0])
 		for words := strings.Split(row[1], "\t"); len(words) > 1 && err == nil; words = words[2:] {
-			p := Piece{Log: words[0]}
+			p := Piece{WAL: words[0]}
 			p.Length, err = strconv.ParseUint(words[1], 10, 64)
 			r.Pieces = append(r.Pieces, p)
 		}

@@ -22,7 +22,7 @@ type Stream struct {
 
 // Start says where the replication slot of a shard was made.
 type Start struct {
-	Log string  `json:"log"` // names the log of the shard in Cuts and Pieces. A new replication slot gets a new name, as its positions may be lower
+	WAL string  `json:"log"` // names the WAL of the shard in Cuts and Pieces. A new replication slot gets a new name, as its positions may be lower
 	LSN wal.LSN `json:"lsn"`
 
 	// If a transaction has a part before Early on one shard, its other parts are before Settled on theirs. By that a stream knows early that a part
@@ -31,10 +31,10 @@ type Start struct {
 	Settled wal.LSN `json:"settled,omitempty"`
 }
 
-// Cut is a position of a stream, with the position that each log has there. A log that is missing has position 0.
+// Cut is a position of a stream, with the position that each WAL has there. A WAL that is missing has position 0.
 type Cut struct {
 	At   wal.LSN            `json:"at"`
-	Logs map[string]wal.LSN `json:"logs"`
+	WALs map[string]wal.LSN `json:"logs"`
 }
 
 // Slot returns the name of the stream's replication slot on a shard. On the first shard it is the consumer's own name, so that a consumer
@@ -99,7 +99,7 @@ func jsonLiteral(v any) string {
 // Reserve stores a stream without Starts, unless there is one of that name.
 func Reserve(ctx context.Context, first inspect.Query, name string) error {
 	_, err := first(ctx, fmt.Sprintf("%sINSERT INTO shardproxy.streams (%s) VALUES (%s, '', '{}', %s, '0/0') ON CONFLICT DO NOTHING",
-		durable, streamColumns, topology.Literal(name), jsonLiteral(Cut{Logs: map[string]wal.LSN{}})))
+		durable, streamColumns, topology.Literal(name), jsonLiteral(Cut{WALs: map[string]wal.LSN{}})))
 	return err
 }
 
@@ -126,7 +126,7 @@ func SetStarts(ctx context.Context, first inspect.Query, name string, starts map
 
 // Started tells the stream of a consumer, if it has one, that a shard has got a new replication slot at a position.
 func Started(ctx context.Context, first inspect.Query, consumer, shard string, at wal.LSN) error {
-	return SetStarts(ctx, first, consumer, map[string]Start{shard: {Log: shard + "@" + at.String(), LSN: at}})
+	return SetStarts(ctx, first, consumer, map[string]Start{shard: {WAL: shard + "@" + at.String(), LSN: at}})
 }
 
 // Confirm stores what the consumer has confirmed, and deletes the Rounds that no stream needs any more.

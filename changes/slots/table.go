@@ -13,7 +13,7 @@ import (
 	"shardproxy/wire/wal"
 )
 
-// Former says what a name of a table has meant in the log of a shard, up to a position. There the table was dropped or renamed, or got another place.
+// Former says what a name of a table has meant in the WAL of a shard, up to a position. There the table was dropped or renamed, or got another place.
 // A stream that is behind needs that, as the schema only tells of today.
 type Former struct {
 	Until     wal.LSN
@@ -39,7 +39,7 @@ func FormerSQL(tables []*topology.Table, until map[string]string, secret fence.S
 		"::pg_catalog.jsonb FROM (VALUES " + strings.Join(rows, ", ") + ") t"
 }
 
-// Formers returns what names have meant on a shard, in the order of its log. It includes all from before a stream's beginning: a transaction that commits
+// Formers returns what names have meant on a shard, in the order of its WAL. It includes all from before a stream's beginning: a transaction that commits
 // there may have written long before.
 func Formers(ctx context.Context, first inspect.Query, shard string) (map[topology.TableName][]Former, error) {
 	rows, err := first(ctx, "SELECT schema_name, table_name, first_only, until->>"+topology.Literal(shard)+" FROM shardproxy.stream_tables ORDER BY at")

@@ -12,7 +12,7 @@ import (
 // that the lag of a replica that is hours behind is known to within a tenth.
 const historyMax = 128
 
-// history lists where the log of a primary ended at different times, oldest first.
+// history lists where the WAL of a primary ended at different times, oldest first.
 type history []mark
 
 type mark struct {
@@ -20,7 +20,7 @@ type mark struct {
 	position wal.LSN
 }
 
-// add notes where the log ended at a later time than that of the last mark.
+// add notes where the WAL ended at a later time than that of the last mark.
 func (h *history) add(m mark) {
 	n := len(*h)
 	switch {
@@ -47,7 +47,7 @@ func (h *history) thin(now time.Time) {
 	*h = slices.Delete(*h, least, least+1)
 }
 
-// upTo returns the last time at which the log ended at position or before it. A replica that has replayed the log up
+// upTo returns the last time at which the WAL ended at position or before it. A replica that has replayed the WAL up
 // to position has all that was committed by that time. It returns zero for a position before the first mark.
 func (h history) upTo(position wal.LSN) time.Time {
 	for i := len(h) - 1; i >= 0; i-- {
@@ -58,7 +58,7 @@ func (h history) upTo(position wal.LSN) time.Time {
 	return time.Time{}
 }
 
-// lag estimates how far a replica that has replayed the log up to position is behind the last mark, in time and in
+// lag estimates how far a replica that has replayed the WAL up to position is behind the last mark, in time and in
 // bytes.
 func (h history) lag(position wal.LSN) (time.Duration, uint64) {
 	if len(h) == 0 || h[len(h)-1].position <= position {

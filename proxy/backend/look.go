@@ -113,7 +113,7 @@ func (s *Shard) judge() {
 	s.byPeer = false
 	next, troubles := judge(s.sights(), s.known, s.watch.cfg.Promoted != nil)
 	if next != s.known {
-		s.past = s.past[:0] // log positions of different timelines cannot be compared
+		s.past = s.past[:0] // WAL positions of different timelines cannot be compared
 	}
 	if p := s.nodes[next.at]; troubles[next.at] == Fine && p.System != 0 {
 		s.past.add(mark{p.asked, p.Position})

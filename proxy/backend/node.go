@@ -49,7 +49,7 @@ type Node struct {
 	proven time.Time            // birth of the Watch's connection that last proved the node; belongs to the goroutine that set asking
 
 	lag    time.Duration // about how old the node's data is; 0: it has all, or nothing is known
-	behind uint64        // bytes of the log that the node has not replayed
+	behind uint64        // bytes of the WAL that the node has not replayed
 }
 
 // Up reports whether the node answers and has the role that its place in the View says: the primary, or a replica
@@ -93,7 +93,7 @@ func (n *Node) Lag() time.Duration {
 	return math.MaxInt64
 }
 
-// Follows reports whether the shard was on this timeline when the node was last asked. Log positions of another
+// Follows reports whether the shard was on this timeline when the node was last asked. WAL positions of another
 // timeline cannot be compared with the node's.
 func (n *Node) Follows(timeline uint32) bool {
 	f := n.fresh.Load()

@@ -16,7 +16,7 @@ type NodeInfo struct {
 	Timeline uint32    // 0: unknown to this proxy
 	Asked    time.Time // when this proxy last got an answer from the node; zero: never
 
-	// Lag and Behind say about how far a replica is behind its primary: the age of its data, and the bytes of the log
+	// Lag and Behind say about how far a replica is behind its primary: the age of its data, and the bytes of the WAL
 	// that it has to replay. For a shard that another proxy looks after, only a lag of a second or more is known, and
 	// no bytes.
 	Lag    time.Duration

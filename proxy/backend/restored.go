@@ -20,7 +20,7 @@ import (
 //	new connection ──► same life as the one proven sound? ── yes ──► in use
 //	                         │ no: the server was started, or the database made anew
 //	                         ▼
-//	                   older than its own log was, than that of the shard's primary, or than the map? ── yes ──► RestoredError, trouble Restored
+//	                   older than its own WAL was, than that of the shard's primary, or than the map? ── yes ──► RestoredError, trouble Restored
 //
 // The check is done on each new connection of a pool, and on each that the Watch makes. One check is enough for a
 // connection, because no connection survives a restart of its server.
@@ -62,21 +62,21 @@ const lifeSQL = `SELECT (pg_catalog.date_part('epoch', pg_catalog.pg_postmaster_
 // reach is how far the data of a database was when it was last known to be sound.
 type reach struct {
 	system   uint64
-	position wal.LSN // a position of the log that no crash takes back
+	position wal.LSN // a position of the WAL that no crash takes back
 	timeline uint32
 	database string
 	Proof
 	aging
 }
 
-// aging remembers a log position that the database reached at least lossTime ago.
+// aging remembers a WAL position that the database reached at least lossTime ago.
 type aging struct {
 	old   wal.LSN
 	later wal.LSN   // the next value of old
 	since time.Time // when later was noted
 }
 
-// lossTime is how much of the end of its log, in time, a shard may lose when a replica takes over at the same
+// lossTime is how much of the end of its WAL, in time, a shard may lose when a replica takes over at the same
 // address. A restore from a backup usually loses more. If it loses less, the map shows it where keys have moved
 // meanwhile.
 const lossTime = time.Minute
@@ -110,7 +110,7 @@ func (r *reach) advance(before, now inspect.Standing) {
 }
 
 // older returns why a database whose earlier state was r is older now, "" where it is not. same says that both states
-// are of one server. If not, the server may be a promoted replica that had not received the whole log.
+// are of one server. If not, the server may be a promoted replica that had not received the whole WAL.
 func (r *reach) older(now *reach, same bool) string {
 	least := r.position
 	if now.timeline != r.timeline {

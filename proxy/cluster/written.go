@@ -28,7 +28,7 @@ type Written struct {
 type WrittenOn struct {
 	Any     Latest
 	Unkeyed Latest // writes whose shard keys are not known, or that have none
-	End     LogEnd // position of the primary's log, which covers the writes of all proxies: see proxy/session/exact.go
+	End     WALEnd // position of the primary's WAL, which covers the writes of all proxies: see proxy/session/exact.go
 }
 
 // Latest is the latest of the moments that it was given.

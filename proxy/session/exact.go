@@ -42,7 +42,7 @@ func (s *Backends) CatchUp(ctx context.Context, shards []topology.ShardID) error
 	if s.Reads.Now.From != topology.ReadExact {
 		return nil
 	}
-	asked := make([]*cluster.LogEndRequest, len(shards)) // all at the same time
+	asked := make([]*cluster.WALEndRequest, len(shards)) // all at the same time
 	for i, shard := range shards {
 		if slices.ContainsFunc(s.Lanes, func(l *Lane) bool {
 			return l.Shard == shard && (l.Node == nil || l.current && l.taken == s.Round.Load())
@@ -60,7 +60,7 @@ func (s *Backends) CatchUp(ctx context.Context, shards []topology.ShardID) error
 	var waiting []*Lane
 	patience := min(s.Reads.Usual/exactShare, cluster.NotFar)
 	for i, shard := range shards {
-		end, err := s.replicas.awaitLogEnd(ctx, asked[i])
+		end, err := s.replicas.awaitWALEnd(ctx, asked[i])
 		if err != nil {
 			return err
 		}
@@ -104,8 +104,8 @@ func (s *Backends) CatchUp(ctx context.Context, shards []topology.ShardID) error
 	return nil
 }
 
-// awaitLogEnd waits until the primary has said where its log ends. nil: it has not said so in time.
-func (s *Replicas) awaitLogEnd(ctx context.Context, q *cluster.LogEndRequest) (*inspect.LogEnd, error) {
+// awaitWALEnd waits until the primary has said where its log ends. nil: it has not said so in time.
+func (s *Replicas) awaitWALEnd(ctx context.Context, q *cluster.WALEndRequest) (*inspect.WALEnd, error) {
 	if q == nil {
 		return nil, nil
 	}
@@ -129,7 +129,7 @@ func (s *Replicas) awaitLogEnd(ctx context.Context, q *cluster.LogEndRequest) (*
 
 // untilReplayed is a query by which a replica waits until it has replayed the log up to end, but at most the time in
 // most. It gives true if the replica has done so in time.
-func untilReplayed(end *inspect.LogEnd, most time.Duration) string {
+func untilReplayed(end *inspect.WALEnd, most time.Duration) string {
 	return fmt.Sprintf("WITH RECURSIVE wait(n) AS (SELECT 0 UNION ALL SELECT n + 1 FROM wait WHERE n < %[2]d"+
 		" AND CASE WHEN pg_catalog.pg_last_wal_replay_lsn() >= '%[1]v' THEN false ELSE pg_catalog.pg_sleep(0.001) IS NOT NULL END)"+
 		" SELECT pg_catalog.max(n) < %[2]d FROM wait", end, max(1, most.Milliseconds()))

@@ -42,7 +42,7 @@ type Reads struct {
 
 	Timed *router.Template // set if the statement's duration is to be measured
 	Usual time.Duration    // mode exact: how long the statement usually takes
-	end   *inspect.LogEnd  // mode exact: the log position that the replica must reach; nil: the primary answers
+	end   *inspect.WALEnd  // mode exact: the log position that the replica must reach; nil: the primary answers
 }
 
 // renewLease asks the primary of a shard for the epoch of its fence. It is for pools of a primary that are not used

@@ -49,7 +49,7 @@ type Config struct {
 // CopyLimits keep a copy from taking too much of the shards; 0 is no limit.
 type CopyLimits struct {
 	BytesPerSecond  int64 // of each move
-	ReplicaLagBytes int64 // how much of the target's log its slowest streaming replica may lack
+	ReplicaLagBytes int64 // how much of the target's WAL its slowest streaming replica may lack
 }
 
 // Coordinator carries out the moves of the journal while it holds the lease. All proxies run one, and one of them acts.

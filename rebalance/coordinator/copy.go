@@ -44,7 +44,7 @@ func (w *worker) copy(ctx context.Context) error {
 	})
 }
 
-// copyWorkers is the number of workers of one copy. More seldom help, because writing the target's log is the limit.
+// copyWorkers is the number of workers of one copy. More seldom help, because writing the target's WAL is the limit.
 const copyWorkers = 2
 
 // mayWork waits while the copy is suspended, and while another move is in its cutover: the lock of a copy would keep the change of the fence waiting.
@@ -92,7 +92,7 @@ SELECT coalesce(nullif(s.application_name, ''), host(s.client_addr), 'pid ' || s
 FROM pg_catalog.pg_stat_replication s LEFT JOIN pg_catalog.pg_replication_slots l ON l.active_pid = s.pid
 WHERE s.replay_lsn IS NOT NULL AND l.slot_type IS DISTINCT FROM 'logical' ORDER BY 2 DESC LIMIT 1`
 
-// replicaLag returns the replica of the target that is furthest behind, and how many bytes of log it lacks.
+// replicaLag returns the replica of the target that is furthest behind, and how many bytes of WAL it lacks.
 func (w *worker) replicaLag(ctx context.Context) (name string, bytes int64, err error) {
 	rows, err := w.on(rebalance.Target).query(ctx, lagSQL)
 	if err != nil || len(rows) == 0 {

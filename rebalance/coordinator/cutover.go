@@ -206,7 +206,7 @@ func (w *worker) narrow(ctx context.Context, m *rebalance.Move, e rebalance.Narr
 	return w.sameTables(ctx)
 }
 
-// widen adds the ranges to those that a side owns. For the new owner it returns the log position from before that: only the mover has written there until then,
+// widen adds the ranges to those that a side owns. For the new owner it returns the WAL position from before that: only the mover has written there until then,
 // so the stream back begins at that position. It also leaves a mark there: streams of changes must first have what the old owner had.
 func (w *worker) widen(ctx context.Context, m *rebalance.Move, e rebalance.Widen) (rebalance.Done, error) {
 	var done rebalance.Done

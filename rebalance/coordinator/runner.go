@@ -83,7 +83,7 @@ type answer struct {
 type Status struct {
 	Move    rebalance.Move
 	Told    bool          // another proxy coordinates the move. Then Move only has ID, Rev, Task, Error, Blockers, Alarmed, Rows and Bytes
-	Lag     int64         // bytes of log that the stream is behind; -1: it does not run
+	Lag     int64         // bytes of WAL that the stream is behind; -1: it does not run
 	Copied  int64         // chunks
 	Chunks  int64         // number of all chunks
 	Copying time.Duration // since the copy began; 0: none runs

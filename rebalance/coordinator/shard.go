@@ -62,7 +62,7 @@ func (s *side) query(ctx context.Context, sql string) (rows [][]string, err erro
 	return inspect.Over(s.conn.PgConn())(ctx, sql)
 }
 
-// lsn runs a query whose result is a position in the log.
+// lsn runs a query whose result is a position in the WAL.
 func (s *side) lsn(ctx context.Context, sql string) (wal.LSN, error) {
 	rows, err := s.query(ctx, sql)
 	if err != nil {

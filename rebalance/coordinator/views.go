@@ -79,7 +79,7 @@ func (w *worker) compare(ctx context.Context, options mover.VerifyOptions) ([]mo
 	return left.Verify(ctx, options)
 }
 
-// probe returns a mover that is only there to make a replication slot on a side: with the slot comes a snapshot, and its position in the log.
+// probe returns a mover that is only there to make a replication slot on a side: with the slot comes a snapshot, and its position in the WAL.
 func (w *worker) probe(at rebalance.Side) (*mover.Mover, error) {
 	spec := w.there.Spec()
 	spec.ID += mover.Apart * (1 + int64(at))
@@ -137,7 +137,7 @@ func lasting(compare func() ([]mover.TableCheck, error)) (checks []mover.TableCh
 	return checks, nil
 }
 
-// compareAgain compares the new owner at a position of its log with the old owner, once the stream back has brought that one to the same position.
+// compareAgain compares the new owner at a position of its WAL with the old owner, once the stream back has brought that one to the same position.
 func (w *worker) compareAgain(ctx context.Context, m *rebalance.Move) ([]mover.TableCheck, error) {
 	probe, err := w.probe(m.To())
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 type Leftover struct {
 	Kind   string // "replication slot", "publication" or "progress"
 	Name   string // Mover.Name of the move
-	Keeps  string // how much log a replication slot keeps, as text for people
+	Keeps  string // how much WAL a replication slot keeps, as text for people
 	Active bool   // somebody streams from the replication slot
 }
 

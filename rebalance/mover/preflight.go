@@ -30,7 +30,7 @@ type Report struct {
 	// FreeSlots and FreeSenders say, by Side, how many of max_replication_slots and max_wal_senders are free. A move needs one of each on
 	// the source, and its way back one of each on the target.
 	FreeSlots, FreeSenders [2]int
-	// MaxSlotWALBytes is max_slot_wal_keep_size of the source, -1 for no limit. If more log is written during the copy, the move loses its slot.
+	// MaxSlotWALBytes is max_slot_wal_keep_size of the source, -1 for no limit. If more WAL is written during the copy, the move loses its slot.
 	MaxSlotWALBytes int64
 	// BytesPerSecond is the limit of the copy, 0 for none. The coordinator fills it in.
 	BytesPerSecond int64
@@ -42,7 +42,7 @@ type TableReport struct {
 	Bytes       int64 // of the whole table, with TOAST and indexes
 	Rows        int64 // of the whole table, estimated
 	MovingRows  int64 // estimated from a sample
-	MovingBytes int64 // estimated, too: about the room that the target needs. Its log needs as much again
+	MovingBytes int64 // estimated, too: about the room that the target needs. Its WAL needs as much again
 	Binary      bool  // COPY in the binary format
 }
 

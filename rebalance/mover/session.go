@@ -161,14 +161,14 @@ func (m *Mover) join(ctx context.Context, conn *pgx.Conn) error {
 	return nil
 }
 
-// markSQL returns the first statement of each transaction in which the mover writes. It writes a message into the log, by which the streams of this move,
+// markSQL returns the first statement of each transaction in which the mover writes. It writes a message into the WAL, by which the streams of this move,
 // and those of consumers, recognise the transaction and leave it out.
 func (m *Mover) markSQL() string {
 	return "SELECT pg_logical_emit_message(true, " + literal(mark.MovePrefix) + ", " + literal(m.mark()) + ")"
 }
 
-// SourceLSN returns a position in the source's log. It is after all transactions whose commit was reported to a client, or was visible to others, before
-// the call. SourceLSN also flushes the log, so that the stream reaches the position at once, even if commits are asynchronous.
+// SourceLSN returns a position in the source's WAL. It is after all transactions whose commit was reported to a client, or was visible to others, before
+// the call. SourceLSN also flushes the WAL, so that the stream reaches the position at once, even if commits are asynchronous.
 func (m *Mover) SourceLSN(ctx context.Context) (lsn wal.LSN, err error) {
 	conn, err := m.connect(ctx, Source)
 	if err != nil {
@@ -188,6 +188,6 @@ func (m *Mover) currentLSN(ctx context.Context, conn *pgx.Conn) (wal.LSN, error)
 
 // PositionSQL returns SQL that does what SourceLSN does, for a connection of the caller. It must be sent as one simple Query. The only row has the position.
 func (m *Mover) PositionSQL() string {
-	// Flush the log on this server only: a cutover must not wait for a replica that is down.
+	// Flush the WAL on this server only: a cutover must not wait for a replica that is down.
 	return "SET LOCAL synchronous_commit = local; " + m.markSQL() + "::text"
 }

@@ -42,7 +42,7 @@ type column struct {
 
 	equals  string // the equality operator of the index on Identity, as SQL
 	binary  bool   // its binary form is the same on every server
-	virtual bool   // GENERATED ALWAYS AS (…) VIRTUAL: its values are not stored, and not in the log
+	virtual bool   // GENERATED ALWAYS AS (…) VIRTUAL: its values are not stored, and not in the WAL
 }
 
 // leaf is a table that holds rows.

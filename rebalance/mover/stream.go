@@ -23,10 +23,10 @@ import (
 const (
 	// queueBytes is how much received data may wait for the target.
 	queueBytes = 8 << 20
-	// A stream without changes for the target stores its position after this time, or after this much log, so that the source can delete the log.
+	// A stream without changes for the target stores its position after this time, or after this much WAL, so that the source can delete the WAL.
 	idleFlush      = 10 * time.Second
 	idleFlushBytes = 16 << 20
-	// If an update finds no row on the target, the updates of that table are applied one by one for the next carefulBytes of the log.
+	// If an update finds no row on the target, the updates of that table are applied one by one for the next carefulBytes of the WAL.
 	carefulBytes = 16 << 20
 	// activePatience is how long a stream waits until an earlier one does not use the slot any more.
 	activePatience = 10 * time.Second
@@ -43,7 +43,7 @@ type StreamOptions struct {
 	Wait func(context.Context) error
 }
 
-// StreamStatus says how far a stream is. All positions are those of the source's log.
+// StreamStatus says how far a stream is. All positions are those of the source's WAL.
 type StreamStatus struct {
 	Received wal.LSN // up to here the source has sent everything
 	Applied  wal.LSN // the target has all transactions that committed before

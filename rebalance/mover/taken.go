@@ -117,7 +117,7 @@ func (a *applier) undo() error {
 }
 
 // same reports whether the source still has the row as the change has written it. It also returns true if other sessions do not see that change yet: a transaction
-// is in the log before it is visible, for example while it waits for a synchronous replica.
+// is in the WAL before it is visible, for example while it waits for a synchronous replica.
 func (f *fetcher) same(ctx context.Context, c *change) (bool, error) {
 	if err := f.connect(ctx); err != nil {
 		return false, err

@@ -9,17 +9,17 @@ import (
 	"shardproxy/wire/wal"
 )
 
-// Standing is what a server says about its role and its log.
+// Standing is what a server says about its role and its WAL.
 type Standing struct {
 	System   uint64 // identifier of its data: a server and its replicas have the same
 	Timeline uint32 // grows with each promotion
 	Replica  bool
-	Streams  bool    // it is a replica, and receives log from another server now
-	Position wal.LSN // position in the log: the end of the last record that a primary has written, or that a replica has replayed
-	Flushed  wal.LSN // of a primary: the log before this position survives a crash
+	Streams  bool    // it is a replica, and receives WAL from another server now
+	Position wal.LSN // position in the WAL: the end of the last record that a primary has written, or that a replica has replayed
+	Flushed  wal.LSN // of a primary: the WAL before this position survives a crash
 }
 
-// standingSQL returns a Standing. On a primary it takes the timeline from the log, because the control file only has the new one after a
+// standingSQL returns a Standing. On a primary it takes the timeline from the WAL, because the control file only has the new one after a
 // checkpoint. On a replica it takes the timeline that the replica receives. Only members of pg_read_all_stats may read that one. For others it
 // takes the timeline in the control file, which changes later.
 const standingSQL = `SELECT c.system_identifier, r.replica,
@@ -33,7 +33,7 @@ FROM (SELECT pg_catalog.pg_is_in_recovery() AS replica OFFSET 0) r, pg_catalog.p
 WHERE pg_catalog.to_regproc('pg_catalog.aurora_version') IS NULL` + auroraSQL
 
 // auroraSQL is standingSQL for Amazon Aurora, which refuses most of the functions there. The instances of Aurora share their storage, so they all have the same system and
-// the same timeline. It is one that no real log has, because their positions must not be compared. A reader always counts as behind, because one cannot find out how
+// the same timeline. It is one that no real WAL has, because their positions must not be compared. A reader always counts as behind, because one cannot find out how
 // far it is.
 const auroraSQL = `
 UNION ALL SELECT 1, r.replica, 2147483647, false, CASE WHEN r.replica THEN 0 ELSE 1 END, 8192, 16777216, 0
@@ -67,15 +67,15 @@ func AskStanding(ctx context.Context, query Query) (s Standing, err error) {
 	return s, nil
 }
 
-// These are the lengths of the page headers in the log: of the first page of a file, and of any other page.
+// These are the lengths of the page headers in the WAL: of the first page of a file, and of any other page.
 const (
 	longPageHeader  = 40
 	shortPageHeader = 24
 )
 
-// recordEnd returns the position in the log where the last record ends. insert is the position where the next record will begin. The two differ
+// recordEnd returns the position in the WAL where the last record ends. insert is the position where the next record will begin. The two differ
 // if the last record has filled its page: the next one then begins after the header of a new page, and no replica reaches that position before
-// the record is written. page and segment are the sizes of a page and of a file of the log.
+// the record is written. page and segment are the sizes of a page and of a file of the WAL.
 func recordEnd(insert, page, segment uint64) uint64 {
 	if insert%segment == longPageHeader {
 		return insert - longPageHeader

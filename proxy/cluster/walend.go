@@ -11,42 +11,42 @@ import (
 	"shardproxy/wire"
 )
 
-// LogEnd asks where the log of a shard's primary ends. One question serves all reads that came before it was sent.
+// WALEnd asks where the WAL of a shard's primary ends. One question serves all reads that came before it was sent.
 // Reads that come while it is running share the next question.
-type LogEnd struct {
+type WALEnd struct {
 	turn sync.Mutex // held while a question is running
 
 	mu      sync.Mutex     // guards the fields below
-	next    *LogEndRequest // the question that is not sent yet; nil: no read waits
-	refused time.Time      // when the server said that it has no log positions; zero if it has not
+	next    *WALEndRequest // the question that is not sent yet; nil: no read waits
+	refused time.Time      // when the server said that it has no WAL positions; zero if it has not
 }
 
-// LogEndRequest is one question. end and known are valid once done is closed.
-type LogEndRequest struct {
+// WALEndRequest is one question. end and known are valid once done is closed.
+type WALEndRequest struct {
 	Done  chan struct{}
-	End   inspect.LogEnd
+	End   inspect.WALEnd
 	Known bool
 }
 
-// logEndAgain is how long a server that has no log positions, such as Aurora, is not asked again.
-const logEndAgain = time.Minute
+// walEndAgain is how long a server that has no WAL positions, such as Aurora, is not asked again.
+const walEndAgain = time.Minute
 
-// Ask asks the primary of a pool. It gives nil if the server is known to have no log positions.
-func (e *LogEnd) Ask(pool *backend.Pool) *LogEndRequest {
+// Ask asks the primary of a pool. It gives nil if the server is known to have no WAL positions.
+func (e *WALEnd) Ask(pool *backend.Pool) *WALEndRequest {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if !e.refused.IsZero() && time.Since(e.refused) < logEndAgain {
+	if !e.refused.IsZero() && time.Since(e.refused) < walEndAgain {
 		return nil
 	}
 	if e.next == nil {
-		e.next = &LogEndRequest{Done: make(chan struct{})}
+		e.next = &WALEndRequest{Done: make(chan struct{})}
 		go e.send(e.next, pool)
 	}
 	return e.next
 }
 
 // send sends the question when the one before it has ended. It takes at most the wait for a backend and RenewTime.
-func (e *LogEnd) send(q *LogEndRequest, pool *backend.Pool) {
+func (e *WALEnd) send(q *WALEndRequest, pool *backend.Pool) {
 	defer close(q.Done)
 	e.turn.Lock()
 	defer e.turn.Unlock()
@@ -61,7 +61,7 @@ func (e *LogEnd) send(q *LogEndRequest, pool *backend.Pool) {
 	defer pool.Release(be)
 	ctx, cancel := context.WithTimeout(ctx, RenewTime)
 	defer cancel()
-	q.End, err = inspect.AskLogEnd(ctx, func(ctx context.Context, sql string) ([][]string, error) { return be.Rows(ctx, sql) })
+	q.End, err = inspect.AskWALEnd(ctx, func(ctx context.Context, sql string) ([][]string, error) { return be.Rows(ctx, sql) })
 	q.Known = err == nil
 	var refused *wire.Error
 	e.mu.Lock()

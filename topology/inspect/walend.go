@@ -9,22 +9,22 @@ import (
 	"shardproxy/wire/wal"
 )
 
-// LogEnd is the position at which the log of a primary ends.
-type LogEnd struct {
+// WALEnd is the position at which the WAL of a primary ends.
+type WALEnd struct {
 	Position wal.LSN
 	Timeline uint32
 }
 
-func (e LogEnd) String() string { return e.Position.String() }
+func (e WALEnd) String() string { return e.Position.String() }
 
-// logEndSQL is the part of standingSQL that is needed often. On a replica it is an error.
-const logEndSQL = `SELECT pg_catalog.pg_current_wal_insert_lsn() OPERATOR(pg_catalog.-) '0/0',
+// walEndSQL is the part of standingSQL that is needed often. On a replica it is an error.
+const walEndSQL = `SELECT pg_catalog.pg_current_wal_insert_lsn() OPERATOR(pg_catalog.-) '0/0',
 	('x' || pg_catalog.left(pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_lsn()), 8))::pg_catalog.bit(32)::pg_catalog.int4,
 	pg_catalog.current_setting('wal_block_size'), pg_catalog.pg_size_bytes(pg_catalog.current_setting('wal_segment_size'))`
 
-// AskLogEnd asks a primary where its log ends. A replica that has replayed the log up to there has everything that was committed before the call.
-func AskLogEnd(ctx context.Context, query Query) (end LogEnd, err error) {
-	rows, err := query(ctx, logEndSQL)
+// AskWALEnd asks a primary where its WAL ends. A replica that has replayed the WAL up to there has everything that was committed before the call.
+func AskWALEnd(ctx context.Context, query Query) (end WALEnd, err error) {
+	rows, err := query(ctx, walEndSQL)
 	if err != nil {
 		return end, err
 	}
@@ -37,5 +37,5 @@ func AskLogEnd(ctx context.Context, query Query) (end LogEnd, err error) {
 			return end, fmt.Errorf("the server does not say where its log ends: %w", err)
 		}
 	}
-	return LogEnd{Position: wal.LSN(recordEnd(n[0], n[2], n[3])), Timeline: uint32(n[1])}, nil
+	return WALEnd{Position: wal.LSN(recordEnd(n[0], n[2], n[3])), Timeline: uint32(n[1])}, nil
 }
