@@ -164,7 +164,7 @@ func (at where) find(snap *topology.Snapshot) (shards []topology.ShardID, within
 // keyed returns the sharded tables, sorted by name. It omits partitions, because their rows are also rows of the
 // parent.
 func keyed(schema *topology.Schema) []*topology.Table {
-	tables := slices.SortedFunc(maps.Values(schema.Tables), func(a, b *topology.Table) int { return compareNames(a.TableName, b.TableName) })
+	tables := slices.SortedFunc(maps.Values(schema.Tables), func(a, b *topology.Table) int { return a.TableName.Compare(b.TableName) })
 	return slices.DeleteFunc(tables, func(t *topology.Table) bool { return !t.HashedRoot() })
 }
 

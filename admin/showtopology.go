@@ -89,7 +89,7 @@ func hashText(h topology.KeyHash) string { return fmt.Sprintf("%016x", uint64(h)
 
 func (c *Console) showTables() [][]any {
 	tables := slices.SortedFunc(maps.Values(c.src.Snapshot().Schema.Tables), func(a, b *topology.Table) int {
-		return compareNames(a.TableName, b.TableName)
+		return a.TableName.Compare(b.TableName)
 	})
 	var rows [][]any
 	for _, t := range tables {
@@ -104,7 +104,7 @@ func (c *Console) showTables() [][]any {
 
 func (c *Console) showParents() (rows [][]any) {
 	schema := c.src.Snapshot().Schema
-	for _, name := range slices.SortedFunc(maps.Keys(schema.Tables), compareNames) {
+	for _, name := range slices.SortedFunc(maps.Keys(schema.Tables), topology.TableName.Compare) {
 		t := schema.Tables[name]
 		for i := range t.ForeignKeys {
 			if f := &t.ForeignKeys[i]; f.Home && t.Settled {
@@ -143,7 +143,7 @@ func (c *Console) showRules() [][]any {
 	rules := c.src.Snapshot().Rules
 	var rows [][]any
 	byTable := func(rule string, columns map[topology.TableName]string) {
-		for _, t := range slices.SortedFunc(maps.Keys(columns), compareNames) {
+		for _, t := range slices.SortedFunc(maps.Keys(columns), topology.TableName.Compare) {
 			name := t.String()
 			if t.Schema == "" {
 				name = t.Name // in any schema
@@ -170,10 +170,6 @@ func (c *Console) showRules() [][]any {
 		rest = "all others are refused"
 	}
 	return append(rows, []any{rest, nil, nil})
-}
-
-func compareNames(a, b topology.TableName) int {
-	return cmp.Or(cmp.Compare(a.Schema, b.Schema), cmp.Compare(a.Name, b.Name))
 }
 
 func (c *Console) showPeers() [][]any {

@@ -15,7 +15,7 @@ import (
 // schemaDiffers compares what the proxy knows of the tables with what the first shard has.
 func (k *kit) schemaDiffers() string {
 	k.t.Helper()
-	whole, err := inspect.LoadSchemaConn(k.t.Context(), k.pg.Connect(k.t, shardDatabases()[0]), topology.DefaultKeyRules())
+	whole, err := inspect.LoadSchemaAlone(k.t.Context(), inspect.Over(k.pg.Connect(k.t, shardDatabases()[0]).PgConn()), topology.DefaultKeyRules())
 	if err != nil {
 		k.t.Fatal(err)
 	}

@@ -154,7 +154,7 @@ func ruleChanges(have, want *KeyRules) (batch Batch) {
 			tables[t] = true
 		}
 	}
-	for _, t := range slices.SortedFunc(maps.Keys(tables), compareTables) {
+	for _, t := range slices.SortedFunc(maps.Keys(tables), TableName.Compare) {
 		to := SetTable{Table: t, Column: want.Explicit[t]}
 		to.Reference = to.Column == "" && want.Reference[t]
 		if to.Column != have.Explicit[t] || want.Reference[t] != have.Reference[t] {

@@ -1,7 +1,6 @@
 package topology
 
 import (
-	"cmp"
 	"encoding/binary"
 	"maps"
 	"slices"
@@ -73,7 +72,7 @@ func appendString(dst []byte, s string) []byte {
 func appendRules(dst []byte, r *KeyRules) []byte {
 	dst = appendColumns(dst, r.Explicit)
 	dst = binary.AppendUvarint(dst, uint64(len(r.Reference)))
-	for _, t := range slices.SortedFunc(maps.Keys(r.Reference), compareTables) {
+	for _, t := range slices.SortedFunc(maps.Keys(r.Reference), TableName.Compare) {
 		dst = appendTable(dst, t)
 	}
 	dst = binary.AppendUvarint(dst, uint64(len(r.Columns)))
@@ -86,7 +85,7 @@ func appendRules(dst []byte, r *KeyRules) []byte {
 
 func appendColumns(dst []byte, columns map[TableName]string) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(columns)))
-	for _, t := range slices.SortedFunc(maps.Keys(columns), compareTables) {
+	for _, t := range slices.SortedFunc(maps.Keys(columns), TableName.Compare) {
 		dst = appendString(appendTable(dst, t), columns[t])
 	}
 	return dst
@@ -101,8 +100,4 @@ func appendBool(dst []byte, b bool) []byte {
 		return append(dst, 1)
 	}
 	return append(dst, 0)
-}
-
-func compareTables(a, b TableName) int {
-	return cmp.Or(cmp.Compare(a.Schema, b.Schema), cmp.Compare(a.Name, b.Name))
 }

@@ -11,7 +11,7 @@ const (
 var (
 	AppendCRC     = appendCRC
 	ColumnNames   = columnNames
-	CompareTables = compareTables
+	CompareTables = TableName.Compare
 	HexHash       = hexHash
 	InRanges      = inRanges
 	JoinName      = joinName

@@ -79,12 +79,12 @@ func (s *Snapshot) File() File {
 			f.Ranges[i].End = hexHash(r.End)
 		}
 	}
-	for _, t := range slices.SortedFunc(maps.Keys(s.Rules.Explicit), compareTables) {
+	for _, t := range slices.SortedFunc(maps.Keys(s.Rules.Explicit), TableName.Compare) {
 		if s.Rules.Explicit[t] == SingleKey {
 			f.Tables.Single = append(f.Tables.Single, joinName(t.Schema, t.Name))
 		}
 	}
-	for _, t := range slices.SortedFunc(maps.Keys(s.Rules.Reference), compareTables) {
+	for _, t := range slices.SortedFunc(maps.Keys(s.Rules.Reference), TableName.Compare) {
 		f.Tables.Reference = append(f.Tables.Reference, joinName(t.Schema, t.Name))
 	}
 	if s.Rules.RefuseUnlisted {
@@ -95,7 +95,7 @@ func (s *Snapshot) File() File {
 
 // columnNames writes each table and its column as schema.table.column.
 func columnNames(columns map[TableName]string) (names []string) {
-	for _, t := range slices.SortedFunc(maps.Keys(columns), compareTables) {
+	for _, t := range slices.SortedFunc(maps.Keys(columns), TableName.Compare) {
 		if t.Schema == "" {
 			names = append(names, joinName(t.Name, columns[t]))
 			continue

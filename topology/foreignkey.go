@@ -217,7 +217,7 @@ func (s *Schema) WithNeighbours(tables []*Table) []*Table {
 			}
 		}
 	}
-	slices.SortFunc(list[len(tables):], func(a, b *Table) int { return compareTables(a.TableName, b.TableName) })
+	slices.SortFunc(list[len(tables):], func(a, b *Table) int { return a.TableName.Compare(b.TableName) })
 	return list
 }
 

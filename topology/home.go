@@ -96,7 +96,7 @@ func (s *Schema) below(t *Table, counts func(*Table, *ForeignKey) bool) []*Table
 				list = append(list, other)
 			}
 		}
-		slices.SortFunc(list[from:], func(a, b *Table) int { return compareTables(a.TableName, b.TableName) })
+		slices.SortFunc(list[from:], func(a, b *Table) int { return a.TableName.Compare(b.TableName) })
 	}
 	return list[1:]
 }

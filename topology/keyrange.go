@@ -65,3 +65,12 @@ func cut(i, n int) KeyHash {
 	}
 	return KeyHash(uint64(i)*q + uint64(i)*r/uint64(n))
 }
+
+// AppendJoined appends r to sorted ranges. If r begins at the end of the last one, it extends that one instead, whatever their shards are.
+func AppendJoined(ranges []KeyRange, r KeyRange) []KeyRange {
+	if n := len(ranges); n > 0 && ranges[n-1].End == r.Start && r.Start != 0 {
+		ranges[n-1].End = r.End
+		return ranges
+	}
+	return append(ranges, r)
+}

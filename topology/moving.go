@@ -193,12 +193,7 @@ func (s *Snapshot) notOwned(id ShardID, r KeyRange) (parts []KeyRange) {
 		if own.Shard == id {
 			continue
 		}
-		part := KeyRange{Start: max(own.Start, r.Start), End: min(own.End-1, r.End-1) + 1, Shard: own.Shard}
-		if n := len(parts); n > 0 && parts[n-1].End == part.Start && part.Start != 0 {
-			parts[n-1].End = part.End
-			continue
-		}
-		parts = append(parts, part)
+		parts = AppendJoined(parts, KeyRange{Start: max(own.Start, r.Start), End: min(own.End-1, r.End-1) + 1, Shard: own.Shard})
 	}
 	return parts
 }

@@ -76,7 +76,7 @@ func (p *placer) tellParents(child, r *Relation) {
 		if parent == nil {
 			continue
 		}
-		if at, found := slices.BinarySearchFunc(parent.Parts, child.TableName, compareTables); !found {
+		if at, found := slices.BinarySearchFunc(parent.Parts, child.TableName, TableName.Compare); !found {
 			parent.Parts = slices.Insert(parent.Parts, at, child.TableName)
 		}
 		parent.Triggers, parent.PartsFire = parent.Triggers || child.Triggers, parent.PartsFire || child.Triggers

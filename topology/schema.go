@@ -1,6 +1,7 @@
 package topology
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"iter"
@@ -80,6 +81,11 @@ const (
 type TableName struct{ Schema, Name string }
 
 func (n TableName) String() string { return n.Schema + "." + n.Name }
+
+// Compare orders names by schema, then by name.
+func (n TableName) Compare(other TableName) int {
+	return cmp.Or(cmp.Compare(n.Schema, other.Schema), cmp.Compare(n.Name, other.Name))
+}
 
 // Column is a column of a table, in the order of the table. Dropped columns are left out.
 type Column struct {

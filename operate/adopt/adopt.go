@@ -282,12 +282,3 @@ func (a *Adoption) step(purpose string, args ...string) error {
 }
 
 func (a *Adoption) say(format string, args ...any) { fmt.Fprintf(a.Out, "\n* "+format+"\n", args...) }
-
-// schema reads the schema of the first shard as it is now.
-func (a *Adoption) schema(ctx context.Context, rules topology.KeyRules) (*topology.Schema, error) {
-	defer func() { _, _ = a.query(ctx, "ROLLBACK") }()
-	if _, err := a.query(ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; "+inspect.ReadSettings); err != nil {
-		return nil, err
-	}
-	return inspect.LoadSchema(ctx, a.query, rules)
-}

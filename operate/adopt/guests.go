@@ -8,6 +8,7 @@ import (
 	"shardproxy/operate/adopt/advice"
 	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
+	"shardproxy/topology/inspect"
 )
 
 // With one shard, the rows of a table are with their parents already, so a comment on the foreign key is all that the table needs (topology.HomeMark). But from
@@ -23,7 +24,7 @@ func (a *Adoption) settleGuests(ctx context.Context, levels [][]advice.Guest) er
 		if err != nil {
 			return err
 		}
-		schema, err := a.schema(ctx, snap.Rules)
+		schema, err := inspect.LoadSchemaAlone(ctx, a.query, snap.Rules)
 		if err != nil {
 			return err
 		}

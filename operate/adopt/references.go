@@ -8,6 +8,7 @@ import (
 	"shardproxy/operate/adopt/advice"
 	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
+	"shardproxy/topology/inspect"
 )
 
 // bindReferences lets the foreign keys that will cross shards lead to tables of keys. The keys are collected while clients work.
@@ -16,7 +17,7 @@ func (a *Adoption) bindReferences(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	schema, err := a.schema(ctx, snap.Rules)
+	schema, err := inspect.LoadSchemaAlone(ctx, a.query, snap.Rules)
 	if err != nil {
 		return err
 	}

@@ -93,7 +93,7 @@ func (a *Adoption) strip(ctx context.Context) error {
 	if len(snap.Shards) > 1 {
 		return errors.New("a shard was added meanwhile: repeat the command")
 	}
-	schema, err := a.schema(ctx, snap.Rules)
+	schema, err := inspect.LoadSchemaAlone(ctx, a.query, snap.Rules)
 	if err != nil {
 		return err
 	}

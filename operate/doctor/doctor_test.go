@@ -74,7 +74,7 @@ func (c *clinic) publish(content topology.Content) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	s, err := inspect.LoadSchemaConn(c.t.Context(), c.pg.Connect(c.t, c.databases[0]), snap.Rules)
+	s, err := inspect.LoadSchemaAlone(c.t.Context(), inspect.Over(c.pg.Connect(c.t, c.databases[0]).PgConn()), snap.Rules)
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -1,7 +1,6 @@
 package doctor
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -36,7 +35,7 @@ func (x *examination) judgeTables(ctx context.Context, shards []shardVisit) {
 func (x *examination) tables() []*topology.Table {
 	var list []*topology.Table
 	for _, t := range slices.SortedFunc(maps.Values(x.snap.Schema.Tables), func(a, b *topology.Table) int {
-		return cmp.Or(cmp.Compare(a.Schema, b.Schema), cmp.Compare(a.Name, b.Name))
+		return a.Compare(b.TableName)
 	}) {
 		if (t.Kind.ByKey() || t.Kind.Replicated()) && t.Parent == (topology.TableName{}) && t.Schema != topology.IndexSchema {
 			list = append(list, t)

@@ -131,7 +131,7 @@ func (a *addition) prepare(ctx context.Context) error {
 		return err
 	}
 	var err error
-	if a.schema, err = inspect.LoadSchemaConn(ctx, a.old.Conn, a.Keeper.Snapshot().Rules); err != nil {
+	if a.schema, err = inspect.LoadSchemaAlone(ctx, a.old.query, a.Keeper.Snapshot().Rules); err != nil {
 		return failed("the schema of shard "+a.old.name+" cannot be read", err)
 	}
 	if err := a.pastTriggers(ctx); err != nil {

@@ -61,7 +61,7 @@ func (r *restoration) look(ctx context.Context) error {
 	if from == nil {
 		from = r.new
 	}
-	if r.schema, err = inspect.LoadSchemaConn(ctx, from.Conn, r.snap.Rules); err != nil {
+	if r.schema, err = inspect.LoadSchemaAlone(ctx, from.query, r.snap.Rules); err != nil {
 		return err
 	}
 	if r.old == nil {

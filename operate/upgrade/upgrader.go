@@ -3,8 +3,6 @@ package upgrade
 import (
 	"context"
 	"errors"
-	"fmt"
-	"slices"
 	"time"
 
 	"shardproxy/internal/sleep"
@@ -69,7 +67,7 @@ func (u *Upgrader) StartAtNewest(ctx context.Context) error {
 // lowestLevels returns the lowest levels of all shards. They differ after an interrupted upgrade, or the restore of an older backup.
 func (u *Upgrader) lowestLevels(ctx context.Context) (topology.Levels, error) {
 	lowest := newest
-	err := u.onEach(ctx, func(query inspect.Query) error {
+	err := u.OnEach(ctx, func(query inspect.Query) error {
 		l, err := fence.ReadLevels(ctx, query)
 		lowest = topology.Levels{Needed: min(lowest.Needed, l.Needed), Installed: min(lowest.Installed, l.Installed)}
 		return err
@@ -80,7 +78,7 @@ func (u *Upgrader) lowestLevels(ctx context.Context) (topology.Levels, error) {
 // raise raises the levels of all shards, and tells the proxies.
 func (u *Upgrader) raise(ctx context.Context, to topology.Levels) error {
 	defer u.Changed(ctx)
-	return u.onEach(ctx, func(query inspect.Query) error {
+	return u.OnEach(ctx, func(query inspect.Query) error {
 		for end := time.Now().Add(busyTime); ; {
 			err := fence.RaiseLevels(ctx, query, to)
 			if !errors.Is(err, fence.ErrBusy) || time.Now().After(end) || sleep.For(ctx, busyPause) != nil {
@@ -88,14 +86,4 @@ func (u *Upgrader) raise(ctx context.Context, to topology.Levels) error {
 			}
 		}
 	})
-}
-
-// onEach runs f on all shards. The first shard comes last, because proxies take its levels for those of the cluster.
-func (u *Upgrader) onEach(ctx context.Context, f func(inspect.Query) error) error {
-	for _, shard := range slices.Backward(u.Map().Shards) {
-		if err := u.OnShard(ctx, shard.Name, f); err != nil {
-			return fmt.Errorf("shard %s: %w", shard.Name, err)
-		}
-	}
-	return nil
 }

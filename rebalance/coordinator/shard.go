@@ -144,11 +144,7 @@ func with(owned []topology.KeyRange, ranges []rebalance.Range) []topology.KeyRan
 			next = topology.KeyRange{Start: ranges[j].Start, End: ranges[j].End}
 			j++
 		}
-		if n := len(all); n > 0 && all[n-1].End == next.Start && next.Start != 0 {
-			all[n-1].End = next.End
-			continue
-		}
-		all = append(all, next)
+		all = topology.AppendJoined(all, next)
 	}
 	return all
 }

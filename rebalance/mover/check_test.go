@@ -110,7 +110,7 @@ func TestCleanupTakesOnlyWhatIsNotOwned(t *testing.T) {
 		t.Error("nothing was deleted")
 	}
 	for _, table := range w.spec.Tables {
-		if n := w.one(Source, fmt.Sprintf("SELECT count(*) FROM %s WHERE %s", quoteName(table.TableName), w.inside(table))); n != "0" {
+		if n := w.one(Source, fmt.Sprintf("SELECT count(*) FROM %s WHERE %s", table.TableName.SQL(), w.inside(table))); n != "0" {
 			t.Errorf("%s rows are left in %s", n, table.TableName)
 		}
 	}

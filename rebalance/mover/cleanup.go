@@ -82,7 +82,7 @@ func vacuum(ctx context.Context, conn *pgx.Conn, side Side, s shape) error {
 		return err
 	}
 	for _, t := range s {
-		if _, err := conn.Exec(ctx, "VACUUM (TRUNCATE false) "+quoteName(t.TableName)); err != nil {
+		if _, err := conn.Exec(ctx, "VACUUM (TRUNCATE false) "+t.TableName.SQL()); err != nil {
 			return fmt.Errorf("VACUUM of %s on the %s: %w", t.TableName, side, err)
 		}
 	}

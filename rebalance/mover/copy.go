@@ -85,7 +85,7 @@ func (m *Mover) Copy(ctx context.Context, snapshot *Snapshot, options CopyOption
 		return err
 	}
 	for _, t := range s { // so that the first queries after the cutover are planned well
-		if _, err := target.Exec(ctx, "ANALYZE "+quoteName(t.TableName)); err != nil {
+		if _, err := target.Exec(ctx, "ANALYZE "+t.TableName.SQL()); err != nil {
 			return fmt.Errorf("ANALYZE of %s: %w", t.TableName, err)
 		}
 	}

@@ -93,7 +93,7 @@ func (a *apart) try(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	insert := fmt.Sprintf("INSERT INTO %s (%s) OVERRIDING SYSTEM VALUE SELECT %s FROM %s ON CONFLICT DO NOTHING", quoteName(a.table.TableName), columns, columns, apartTable)
+	insert := fmt.Sprintf("INSERT INTO %s (%s) OVERRIDING SYSTEM VALUE SELECT %s FROM %s ON CONFLICT DO NOTHING", a.table.TableName.SQL(), columns, columns, apartTable)
 	tag, err := a.target.Exec(ctx, insert)
 	if err != nil {
 		return err

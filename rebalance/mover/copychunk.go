@@ -96,7 +96,7 @@ func (c *copier) copyChunk(ctx context.Context, source, target *pgx.Conn, one ch
 	if err := c.begin(ctx, target); err != nil {
 		return err
 	}
-	rows, err := c.pipe(ctx, source, target, one, quoteName(one.table.TableName))
+	rows, err := c.pipe(ctx, source, target, one, one.table.TableName.SQL())
 	if err != nil {
 		return err
 	}

@@ -25,7 +25,7 @@ type homes struct {
 
 // host returns a name for the row of a host table that has this value in a column.
 func host(table topology.TableName, column string, value []byte) string {
-	return quoteName(table) + "." + quote(column) + "=" + string(value)
+	return table.SQL() + "." + quote(column) + "=" + string(value)
 }
 
 // of returns the key hash of a guest's host. key is the value by which the guest refers to it. It returns false if the source has no such host.

@@ -98,7 +98,7 @@ func TestHomesMove(t *testing.T) {
 				t.Fatal(err)
 			}
 			for _, table := range w.spec.Tables {
-				if left := w.one(Source, "SELECT count(*) FROM "+quoteName(table.TableName)+" WHERE "+w.inside(table)); left != "0" {
+				if left := w.one(Source, "SELECT count(*) FROM "+table.TableName.SQL()+" WHERE "+w.inside(table)); left != "0" {
 					t.Errorf("%s rows of %s are left on the source", left, table.TableName)
 				}
 			}

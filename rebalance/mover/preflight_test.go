@@ -43,7 +43,7 @@ func TestPreflightOfAGoodMove(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 	for _, one := range r.Tables {
-		want := w.one(Source, "SELECT count(*) FROM "+quoteName(one.Table)+" WHERE "+w.inside(Table{TableName: one.Table, Key: keyOf(w, one.Table), KeyType: topology.KeyInt}))
+		want := w.one(Source, "SELECT count(*) FROM "+one.Table.SQL()+" WHERE "+w.inside(Table{TableName: one.Table, Key: keyOf(w, one.Table), KeyType: topology.KeyInt}))
 		if got := one.MovingRows; want != "0" && got == 0 || one.MovingBytes > one.Bytes {
 			t.Errorf("%+v, %s rows move", one, want)
 		}

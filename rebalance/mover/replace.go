@@ -144,7 +144,7 @@ func (a *applier) settle(ctx context.Context, c *change) (doubted, done bool, er
 }
 
 func doubtKey(k *tracked, identity [][]byte) string {
-	text := []string{quoteName(k.TableName)}
+	text := []string{k.TableName.SQL()}
 	for _, v := range identity {
 		text = append(text, string(v))
 	}

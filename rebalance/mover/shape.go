@@ -62,14 +62,14 @@ type reference struct {
 }
 
 // only returns SQL for the table without its inheritance children, which are tables of their own.
-func (l leaf) only() string { return "ONLY " + quoteName(l.TableName) }
+func (l leaf) only() string { return "ONLY " + l.TableName.SQL() }
 
 // from returns SQL for the table with all its rows, those of its partitions included.
 func (t *table) from() string {
 	if t.Partitioned {
-		return quoteName(t.TableName)
+		return t.TableName.SQL()
 	}
-	return "ONLY " + quoteName(t.TableName)
+	return "ONLY " + t.TableName.SQL()
 }
 
 // stored returns the columns that the mover writes: all that are not generated.

@@ -156,7 +156,7 @@ func (r *shapeReader) identity(ctx context.Context, t *table) error {
 	case len(t.Identity) == 0:
 		for _, l := range t.Leaves {
 			if l.ReplicaIdentity != "f" {
-				t.Problem = "it has neither a primary key nor a replica identity index: add one, or ALTER TABLE " + quoteName(l.TableName) + " REPLICA IDENTITY FULL"
+				t.Problem = "it has neither a primary key nor a replica identity index: add one, or ALTER TABLE " + l.TableName.SQL() + " REPLICA IDENTITY FULL"
 			}
 		}
 		t.Whole = true

@@ -154,7 +154,5 @@ func (m *Mover) config(side Side) *pgx.ConnConfig {
 
 func quote(parts ...string) string { return pgx.Identifier(parts).Sanitize() }
 
-func quoteName(n topology.TableName) string { return quote(n.Schema, n.Name) }
-
 // literal quotes a string for SQL; backslashes are plain because our sessions set standard_conforming_strings.
 func literal(s string) string { return "'" + strings.ReplaceAll(s, "'", "''") + "'" }

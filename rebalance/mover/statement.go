@@ -82,7 +82,7 @@ func (k *tracked) changeable(c *change) (list []int) {
 func (k *tracked) buildInsert() statement {
 	b := builder{k: k}
 	columns := k.allStored()
-	b.WriteString("INSERT INTO " + quoteName(k.TableName) + " (" + b.names(columns) + ") OVERRIDING SYSTEM VALUE ")
+	b.WriteString("INSERT INTO " + k.TableName.SQL() + " (" + b.names(columns) + ") OVERRIDING SYSTEM VALUE ")
 	if values := b.parameters(columns); k.Home != nil {
 		b.WriteString("SELECT " + values + " WHERE " + k.hosted())
 	} else {
@@ -95,7 +95,7 @@ func (k *tracked) buildInsert() statement {
 // ranges later, its guests are copied with it (homes.go).
 func (k *tracked) hosted() string {
 	key := fmt.Sprintf("$%d", k.key+1)
-	return "(" + key + " IS NULL OR EXISTS (SELECT FROM " + quoteName(k.Home.Table) + " h WHERE h." + quote(k.Home.Column) + " OPERATOR(pg_catalog.=) " + key + "))"
+	return "(" + key + " IS NULL OR EXISTS (SELECT FROM " + k.Home.Table.SQL() + " h WHERE h." + quote(k.Home.Column) + " OPERATOR(pg_catalog.=) " + key + "))"
 }
 
 // buildUpdateOrInsert does not use ON CONFLICT, because a row of other ranges with the same identity must lead to an error.
@@ -120,7 +120,7 @@ func (k *tracked) buildUpdateOrInsert(moving ranges) statement {
 		set = append(set, fmt.Sprintf("%s = $%d", quote(k.stored[k.key].Name), k.key+1))
 	}
 	fmt.Fprintf(&b, "WITH found AS (UPDATE %s SET %s WHERE %s%s RETURNING 1) INSERT INTO %s (%s) OVERRIDING SYSTEM VALUE SELECT %s WHERE NOT EXISTS (SELECT FROM found)%s",
-		k.from(), strings.Join(set, ", "), strings.Join(found, " AND "), b.guard(moving), quoteName(k.TableName), b.names(columns), parameters, hosted)
+		k.from(), strings.Join(set, ", "), strings.Join(found, " AND "), b.guard(moving), k.TableName.SQL(), b.names(columns), parameters, hosted)
 	return b.done(columns, false)
 }
 

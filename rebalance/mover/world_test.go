@@ -176,7 +176,7 @@ func (w *world) inside(t Table) string {
 	if t.Home != nil {
 		for _, h := range w.spec.Tables {
 			if h.TableName == t.Home.Table {
-				return fmt.Sprintf("%s IN (SELECT %s FROM %s WHERE %s)", quote(t.Key), quote(t.Home.Column), quoteName(h.TableName), w.inside(h))
+				return fmt.Sprintf("%s IN (SELECT %s FROM %s WHERE %s)", quote(t.Key), quote(t.Home.Column), h.TableName.SQL(), w.inside(h))
 			}
 		}
 	}
@@ -207,8 +207,8 @@ func (w *world) same() {
 func (w *world) difference() string {
 	w.t.Helper()
 	for _, t := range w.spec.Tables {
-		columns := w.one(Source, fmt.Sprintf("SELECT string_agg(quote_ident(attname), ',' ORDER BY attname) FROM pg_attribute WHERE attrelid = %s::regclass AND attnum > 0 AND NOT attisdropped", literal(quoteName(t.TableName))))
-		sql := fmt.Sprintf("SELECT ROW(%s)::text FROM %s WHERE %s ORDER BY 1", columns, quoteName(t.TableName), w.inside(t))
+		columns := w.one(Source, fmt.Sprintf("SELECT string_agg(quote_ident(attname), ',' ORDER BY attname) FROM pg_attribute WHERE attrelid = %s::regclass AND attnum > 0 AND NOT attisdropped", literal(t.TableName.SQL())))
+		sql := fmt.Sprintf("SELECT ROW(%s)::text FROM %s WHERE %s ORDER BY 1", columns, t.TableName.SQL(), w.inside(t))
 		want, got := w.rows(Source, sql), w.rows(Target, sql)
 		if diff := cmp.Diff(want, got); diff != "" {
 			if len(diff) > 3000 {
@@ -216,7 +216,7 @@ func (w *world) difference() string {
 			}
 			return fmt.Sprintf("table %s: %d rows, %d on the target\n%s", t.TableName, len(want), len(got), diff)
 		}
-		if n := w.one(Target, fmt.Sprintf("SELECT count(*) FROM %s WHERE NOT %s", quoteName(t.TableName), w.inside(t))); n != "0" {
+		if n := w.one(Target, fmt.Sprintf("SELECT count(*) FROM %s WHERE NOT %s", t.TableName.SQL(), w.inside(t))); n != "0" {
 			return fmt.Sprintf("table %s: %s rows outside the ranges on the target", t.TableName, n)
 		}
 	}

@@ -68,7 +68,7 @@ CREATE FUNCTION shardproxy.refuse_foreign() RETURNS trigger LANGUAGE plpgsql AS 
 `
 
 func fenceTable(t Table) string {
-	return fmt.Sprintf("CREATE TRIGGER shardproxy_owner AFTER INSERT OR DELETE OR UPDATE ON %s FOR EACH ROW EXECUTE FUNCTION shardproxy.refuse_foreign();\n", quoteName(t.TableName))
+	return fmt.Sprintf("CREATE TRIGGER shardproxy_owner AFTER INSERT OR DELETE OR UPDATE ON %s FOR EACH ROW EXECUTE FUNCTION shardproxy.refuse_foreign();\n", t.TableName.SQL())
 }
 
 func zooTables() []Table {
@@ -427,7 +427,7 @@ func TestReverse(t *testing.T) {
 func (w *world) outside(side Side) string {
 	s := ""
 	for _, t := range w.spec.Tables {
-		s += w.one(side, fmt.Sprintf("SELECT md5(coalesce(string_agg(x::text, ',' ORDER BY x::text), '')) FROM %s x WHERE NOT %s", quoteName(t.TableName), w.inside(t)))
+		s += w.one(side, fmt.Sprintf("SELECT md5(coalesce(string_agg(x::text, ',' ORDER BY x::text), '')) FROM %s x WHERE NOT %s", t.TableName.SQL(), w.inside(t)))
 	}
 	return s
 }
@@ -439,7 +439,7 @@ func (w *world) writeInside(side Side, seed uint64) *writers {
 		for _, row := range []string{"NEW", "OLD"} {
 			event := map[string]string{"NEW": "INSERT OR UPDATE", "OLD": "DELETE OR UPDATE"}[row]
 			cond := strings.ReplaceAll(w.inside(t), quote(t.Key), row+"."+quote(t.Key))
-			w.exec(side, fmt.Sprintf("CREATE OR REPLACE TRIGGER only_inside_%s AFTER %s ON %s FOR EACH ROW WHEN (NOT %s) EXECUTE FUNCTION only_inside()", row, event, quoteName(t.TableName), cond))
+			w.exec(side, fmt.Sprintf("CREATE OR REPLACE TRIGGER only_inside_%s AFTER %s ON %s FOR EACH ROW WHEN (NOT %s) EXECUTE FUNCTION only_inside()", row, event, t.TableName.SQL(), cond))
 		}
 	}
 	return w.write(side, seed, 3, 200, 1_000_000)

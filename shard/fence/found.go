@@ -174,6 +174,6 @@ func (h *found) fenced(tables []Table) []topology.TableName {
 	for name := range names {
 		list = append(list, name)
 	}
-	slices.SortFunc(list, compareNames)
+	slices.SortFunc(list, topology.TableName.Compare)
 	return list
 }

@@ -62,7 +62,7 @@ func (tx *transaction) install(ctx context.Context, st *State, tables []Table, c
 	if len(functionSQL) > 0 && len(h.functions) > 0 { // see the end of prepareSet
 		held = h.fenced(tables)
 	}
-	slices.SortFunc(held, compareNames)
+	slices.SortFunc(held, topology.TableName.Compare)
 	if err := tx.lock(ctx, slices.Compact(held)); err != nil {
 		return 0, false, err
 	}

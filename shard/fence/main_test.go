@@ -79,7 +79,7 @@ func (s *shard) one(sql string) string {
 // tables returns the tables that the database has now and that need a fence.
 func (s *shard) tables() []Table {
 	s.Helper()
-	schema, err := inspect.LoadSchemaConn(s.Context(), s.conn, s.rules)
+	schema, err := inspect.LoadSchemaAlone(s.Context(), inspect.Over(s.conn.PgConn()), s.rules)
 	if err != nil {
 		s.Fatal(err)
 	}

@@ -45,11 +45,7 @@ func statesOf(snap *topology.Snapshot) []State {
 
 // add appends a range, which must begin at or after the end of the last one.
 func (st *State) add(r topology.KeyRange) {
-	if n := len(st.Owned); n > 0 && st.Owned[n-1].End == r.Start && r.Start != 0 {
-		st.Owned[n-1].End = r.End
-		return
-	}
-	st.Owned = append(st.Owned, topology.KeyRange{Start: r.Start, End: r.End})
+	st.Owned = topology.AppendJoined(st.Owned, topology.KeyRange{Start: r.Start, End: r.End})
 }
 
 // check returns an error for a state that a fence cannot have.

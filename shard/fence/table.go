@@ -1,7 +1,6 @@
 package fence
 
 import (
-	"cmp"
 	"slices"
 
 	"shardproxy/topology"
@@ -33,7 +32,7 @@ func Tables(schema *topology.Schema) []Table {
 			Partitioned: t.Partitioned, Partition: parent != nil && parent.Partitioned,
 		})
 	}
-	slices.SortFunc(list, func(a, b Table) int { return compareNames(a.TableName, b.TableName) })
+	slices.SortFunc(list, func(a, b Table) int { return a.TableName.Compare(b.TableName) })
 	return list
 }
 
@@ -48,10 +47,6 @@ func unplaced(schema *topology.Schema) []Problem {
 			})
 		}
 	}
-	slices.SortFunc(list, func(a, b Problem) int { return compareNames(a.Table, b.Table) })
+	slices.SortFunc(list, func(a, b Problem) int { return a.Table.Compare(b.Table) })
 	return list
-}
-
-func compareNames(a, b topology.TableName) int {
-	return cmp.Or(cmp.Compare(a.Schema, b.Schema), cmp.Compare(a.Name, b.Name))
 }

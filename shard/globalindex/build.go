@@ -83,13 +83,13 @@ func (b *Builder) alone(ctx context.Context, f func() error) error {
 
 // install gives all shards the functions of this version. Older proxies may not work with them, so a client's statement (Follow) never installs them.
 func (b *Builder) install(ctx context.Context) error {
-	if err := b.onEach(ctx, func(query inspect.Query) error { return b.ready(ctx, query) }); err != nil {
+	if err := b.OnEach(ctx, func(query inspect.Query) error { return b.ready(ctx, query) }); err != nil {
 		return err
 	}
 	if err := b.placeNulls(ctx); err != nil {
 		return err
 	}
-	if err := b.onEach(ctx, func(query inspect.Query) error { return Install(ctx, query) }); err != nil {
+	if err := b.OnEach(ctx, func(query inspect.Query) error { return Install(ctx, query) }); err != nil {
 		return err
 	}
 	return b.secure(ctx)
@@ -197,7 +197,7 @@ func (b *Builder) guardConflicts(ctx context.Context, schema *topology.Schema, w
 
 // lackTrigger gives the indexes that have entries, but for which a query for a trigger gives no row.
 func (b *Builder) lackTrigger(ctx context.Context, schema *topology.Schema, wanted func(Index) bool, trigger func(*Index) string) (lacking []Index, err error) {
-	err = b.OnShard(ctx, b.Map().Shards[0].Name, func(query inspect.Query) error { // onEach comes to it last
+	err = b.OnShard(ctx, b.Map().Shards[0].Name, func(query inspect.Query) error { // OnEach comes to it last
 		for _, x := range All(schema) {
 			if schema.FillingEntries(x.Table, x.Unique) == nil || !wanted(x) {
 				continue
@@ -238,8 +238,8 @@ func (b *Builder) ready(ctx context.Context, query inspect.Query) error {
 	return nil
 }
 
-// onEach runs f on all shards, on the first one last: the proxies read its schema, and must not know of what other shards lack.
-func (b *Builder) onEach(ctx context.Context, f func(query inspect.Query) error) error {
+// OnEach runs f on all shards, on the first one last: the proxies read its schema and its feature level, and must not know of what other shards lack.
+func (b *Builder) OnEach(ctx context.Context, f func(query inspect.Query) error) error {
 	snap := b.Map()
 	for shard := range slices.Backward(snap.Shards) {
 		if err := b.OnShard(ctx, snap.Shards[shard].Name, f); err != nil {
@@ -251,7 +251,7 @@ func (b *Builder) onEach(ctx context.Context, f func(query inspect.Query) error)
 
 // everywhere runs SQL on all shards, with brief locks on tables.
 func (b *Builder) everywhere(ctx context.Context, sql string) error {
-	return b.onEach(ctx, func(query inspect.Query) error { return briefly(ctx, query, sql) })
+	return b.OnEach(ctx, func(query inspect.Query) error { return briefly(ctx, query, sql) })
 }
 
 // briefly runs SQL in one transaction that waits only briefly for locks, and tries again if that fails.

@@ -37,7 +37,7 @@ func Unbound(schema *topology.Schema) (list []Reference) {
 }
 
 func compareReferences(a, b Reference) int {
-	return cmp.Or(cmp.Compare(a.Table.Schema, b.Table.Schema), cmp.Compare(a.Table.Name, b.Table.Name), cmp.Compare(a.Key.Name, b.Key.Name))
+	return cmp.Or(a.Table.Compare(b.Table.TableName), cmp.Compare(a.Key.Name, b.Key.Name))
 }
 
 // keys is the SQL of the name of its table of keys, which is made if there is none.

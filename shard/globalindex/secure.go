@@ -29,10 +29,10 @@ func (b *Builder) secure(ctx context.Context) error {
 		return err
 	}
 	renewed := renewals(schema)
-	if err := b.onEach(ctx, func(query inspect.Query) error { return renew(ctx, query, renewed) }); err != nil {
+	if err := b.OnEach(ctx, func(query inspect.Query) error { return renew(ctx, query, renewed) }); err != nil {
 		return err
 	}
-	if err := b.onEach(ctx, func(query inspect.Query) error { return secret.Store(ctx, query) }); err != nil {
+	if err := b.OnEach(ctx, func(query inspect.Query) error { return secret.Store(ctx, query) }); err != nil {
 		return err
 	}
 	b.Changed(ctx)
@@ -43,7 +43,7 @@ func (b *Builder) secure(ctx context.Context) error {
 		}
 	}
 	late := slices.DeleteFunc(renewals(schema), func(sql string) bool { return slices.Contains(renewed, sql) }) // of tables that clients were just making
-	return b.onEach(ctx, func(query inspect.Query) error {
+	return b.OnEach(ctx, func(query inspect.Query) error {
 		if err := renew(ctx, query, late); err != nil {
 			return err
 		}
@@ -54,7 +54,7 @@ func (b *Builder) secure(ctx context.Context) error {
 // findSecret returns the secret of the cluster, or a new one if no shard has any. closed says that all shards require it.
 func (b *Builder) findSecret(ctx context.Context) (secret fence.Secret, closed bool, err error) {
 	closed = true
-	err = b.onEach(ctx, func(query inspect.Query) error { // the first shard comes last, and decides
+	err = b.OnEach(ctx, func(query inspect.Query) error { // the first shard comes last, and decides
 		has, required, err := fence.ReadSecret(ctx, query)
 		closed = closed && required && (secret == nil || slices.Equal(has, secret))
 		if has != nil {

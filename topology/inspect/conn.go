@@ -4,27 +4,18 @@ import (
 	"context"
 	"fmt"
 
-	"shardproxy/topology"
-
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"shardproxy/topology"
 )
 
-// LoadSchemaConn is LoadSchema for a connection that is not in a transaction. It reads in a transaction of its
-// own, from one snapshot of the system catalogs.
-func LoadSchemaConn(ctx context.Context, conn *pgx.Conn, rules topology.KeyRules) (s *topology.Schema, err error) {
-	options := pgx.TxOptions{IsoLevel: pgx.RepeatableRead, AccessMode: pgx.ReadOnly}
-	err = pgx.BeginTxFunc(ctx, conn, options, func(tx pgx.Tx) (err error) {
-		if _, err = tx.Exec(ctx, ReadSettings); err != nil {
-			return err
-		}
-		s, err = loadSchema(ctx, Over(conn.PgConn()), rules)
-		return err
-	})
-	if err != nil {
+// LoadSchemaAlone is LoadSchema for a session that is not in a transaction. It reads in a transaction of its own, from one snapshot of the system catalogs.
+func LoadSchemaAlone(ctx context.Context, query Query, rules topology.KeyRules) (*topology.Schema, error) {
+	defer func() { _, _ = query(ctx, "ROLLBACK") }()
+	if _, err := query(ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; "+ReadSettings); err != nil {
 		return nil, fmt.Errorf("loading the schema: %w", err)
 	}
-	return s, nil
+	return LoadSchema(ctx, query, rules)
 }
 
 // Over returns a Query that runs on conn. It uses the simple protocol, which returns values as text.

@@ -31,23 +31,15 @@ type Query func(ctx context.Context, sql string) (rows [][]string, err error)
 // queries themselves. Plans are made once and used for all reads, also after the catalogs have grown. So the settings make the planner use indexes, as if
 // the catalogs were large already. Other settings of a client, such as standard_conforming_strings, do not matter.
 func LoadSchema(ctx context.Context, query Query, rules topology.KeyRules) (*topology.Schema, error) {
-	s, err := loadSchema(ctx, query, rules)
+	d, err := describe(ctx, query)
 	if err != nil {
 		return nil, fmt.Errorf("loading the schema: %w", err)
 	}
-	return s, nil
+	return topology.NewSchema(*d, rules), nil
 }
 
 // ReadSettings is SQL for a transaction that reads the schema.
 const ReadSettings = "SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL jit = off; SET LOCAL join_collapse_limit = 1; SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off"
-
-func loadSchema(ctx context.Context, query Query, rules topology.KeyRules) (*topology.Schema, error) {
-	d, err := describe(ctx, query)
-	if err != nil {
-		return nil, err
-	}
-	return topology.NewSchema(*d, rules), nil
-}
 
 // indexedSQL is the condition that the database has what global indexes need. Only then are unique indexes and foreign keys read.
 const indexedSQL = `to_regnamespace('` + topology.IndexSchema + `') IS NOT NULL`

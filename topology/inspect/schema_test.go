@@ -16,7 +16,7 @@ import (
 
 func mustLoad(t testing.TB, conn *pgx.Conn, rules topology.KeyRules) *topology.Schema {
 	t.Helper()
-	s, err := LoadSchemaConn(t.Context(), conn, rules)
+	s, err := LoadSchemaAlone(t.Context(), Over(conn.PgConn()), rules)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -335,7 +335,7 @@ func TestLoadError(t *testing.T) {
 	if err := conn.Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := LoadSchemaConn(t.Context(), conn, topology.DefaultKeyRules()); err == nil {
+	if _, err := LoadSchemaAlone(t.Context(), Over(conn.PgConn()), topology.DefaultKeyRules()); err == nil {
 		t.Error("a closed connection gave a schema")
 	}
 }
