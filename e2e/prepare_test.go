@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/jackc/pgx/v5/pgconn"
 	"golang.org/x/sync/errgroup"
 
 	"shardproxy/e2e/harness"
@@ -192,6 +193,24 @@ func TestNewClusterHasFencesAndGlobalIndexes(t *testing.T) {
 		c.wantInstalled(t, "t f")
 		console(t, p, "built", "unique", "build")
 		wantUniqueOverShards(t, p.DSN)
+	})
+
+	t.Run("an older proxy is not locked out", func(t *testing.T) {
+		c := initBare(t, pg, ctl, "mixed")
+		older, err := pgconn.ParseConfig(pg.DSNAs("app", "app", "mixed"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		older.RuntimeParams["application_name"] = catalogNameOfLevelZero
+		conn, err := pgconn.ConnectConfig(t.Context(), older)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close(t.Context())
+		if log := c.serve(t, 1).Log(); !strings.Contains(log, "older proxies run") {
+			t.Errorf("the log does not name the older proxy:\n%s", log)
+		}
+		c.wantInstalled(t, "f f")
 	})
 
 	t.Run("shards with rows from before their catalog stay as they are", func(t *testing.T) {

@@ -14,6 +14,7 @@ import (
 	"shardproxy/internal/sleep"
 	"shardproxy/internal/sqlstate"
 	"shardproxy/internal/timelimit"
+	"shardproxy/operate/upgrade"
 	"shardproxy/shard/fence"
 	"shardproxy/topology"
 )
@@ -41,10 +42,10 @@ func (s *service) prepareNew(ctx context.Context) error {
 		if !wanted {
 			return err
 		}
-		if used, err := s.hasShardedRows(ctx); err != nil {
+		if use, err := s.earlierUse(ctx); err != nil {
 			return err
-		} else if used { // a fence would lock out clients that write to the shards directly
-			s.log.Warn("the cluster has rows from before its catalog, so it gets neither fences nor global indexes by itself: run shardctl fence install, then shardctl upgrade")
+		} else if use != "" { // a fence would lock out clients that write to the shards directly, and the feature level would lock out older proxies
+			s.log.Warn("the cluster is in use, so it gets neither fences nor global indexes by itself: run shardctl fence install, then shardctl upgrade", "because", use)
 			return nil
 		}
 		return s.install(ctx)
@@ -99,14 +100,23 @@ func mayPass(err error) bool {
 	return errors.As(err, new(net.Error)) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, fence.ErrBusy) || errors.Is(err, errCutover)
 }
 
-// hasShardedRows reports whether any sharded table has rows.
-func (s *service) hasShardedRows(ctx context.Context) (found bool, err error) {
+// earlierUse returns a sign that the cluster was in use before it was prepared, "" if there is none.
+func (s *service) earlierUse(ctx context.Context) (string, error) {
+	err := s.upgrader().Proxies.RefuseOlder(ctx)
+	if older, ok := errors.AsType[*upgrade.OlderProxiesError](err); ok {
+		return "older proxies run: " + strings.Join(older.Names, "; "), nil
+	} else if err != nil {
+		return "", err
+	}
 	for _, t := range s.server.Snapshot().Schema.Tables {
-		if t.Kind == topology.Sharded && !found && err == nil {
-			found, err = s.server.HasRows(ctx, t)
+		if t.Kind != topology.Sharded {
+			continue
+		}
+		if found, err := s.server.HasRows(ctx, t); found || err != nil {
+			return "table " + t.String() + " has rows", err
 		}
 	}
-	return found, err
+	return "", nil
 }
 
 // install does what shardctl fence install and shardctl upgrade do. It goes on where an earlier call has failed, and several proxies may run it at once.

@@ -25,8 +25,8 @@ func (e *OlderProxiesError) Error() string {
 	return fmt.Sprintf("the cluster must be raised to feature level %d for this, but older proxies still run: %s", topology.KnownLevel, strings.Join(e.Names, "; "))
 }
 
-// refuseOlder returns an *OlderProxiesError if a proxy below topology.KnownLevel is in gossip, or is connected to the catalog.
-func (p Proxies) refuseOlder(ctx context.Context) error {
+// RefuseOlder returns an *OlderProxiesError if a proxy below topology.KnownLevel is in gossip, or is connected to the catalog.
+func (p Proxies) RefuseOlder(ctx context.Context) error {
 	var names []string
 	named := map[string]bool{} // by host
 	if p.Peers != nil {

@@ -28,7 +28,7 @@ func TestOlderProxiesAreNamedOnce(t *testing.T) {
 	}
 	want := []string{"old at 10.0.0.2:7946 (version 1.0.0)", "silent at 10.0.0.3:7946 (version unknown)", "a proxy that uses the catalog as proxy from 10.0.0.5"}
 	var older *OlderProxiesError
-	if err := p.refuseOlder(t.Context()); !errors.As(err, &older) || !slices.Equal(older.Names, want) {
-		t.Errorf("refuseOlder() = %v, want the names %q", err, want)
+	if err := p.RefuseOlder(t.Context()); !errors.As(err, &older) || !slices.Equal(older.Names, want) {
+		t.Errorf("RefuseOlder() = %v, want the names %q", err, want)
 	}
 }

@@ -33,7 +33,7 @@ func (u *Upgrader) Upgrade(ctx context.Context, force bool) ([]globalindex.Resul
 		return nil, err
 	}
 	if lowest.Needed < topology.KnownLevel && !force {
-		if err := u.Proxies.refuseOlder(ctx); err != nil {
+		if err := u.Proxies.RefuseOlder(ctx); err != nil {
 			return nil, err
 		}
 	}
@@ -58,7 +58,7 @@ var newest = topology.Levels{Needed: topology.KnownLevel, Installed: topology.Kn
 // StartAtNewest gives the newest level to a cluster that has just got its first fences, and so has nothing to upgrade. While older proxies run, the error is
 // an *OlderProxiesError, and the cluster stays at level 0.
 func (u *Upgrader) StartAtNewest(ctx context.Context) error {
-	if err := u.Proxies.refuseOlder(ctx); err != nil {
+	if err := u.Proxies.RefuseOlder(ctx); err != nil {
 		return err
 	}
 	return u.raise(ctx, newest)
