@@ -23,7 +23,7 @@ func (s *pipeline) bind(ctx context.Context, body []byte) error {
 		}
 	}
 	if s.bindMessage, err = wire.ParseBind(body); err != nil {
-		return dispatch.AsProtocol(err)
+		return wire.AsProtocol(err)
 	}
 	p, shards, err := s.target(ctx)
 	if err != nil {
@@ -93,7 +93,7 @@ func (s *pipeline) bind(ctx context.Context, body []byte) error {
 	at.Bound = &session.BoundPortal{Statement: p.Statement, Shards: slices.Clone(shards), Epoch: s.Routes.Snap.Epoch, Recalled: s.Stmt.Recalled}
 	s.Stmt.Recalled = false
 	if at.Bound.Message, err = wire.ParseBind(bytes.Clone(body)); err != nil {
-		return dispatch.AsProtocol(err)
+		return wire.AsProtocol(err)
 	}
 	at.Bound.Message.Types = p.Types
 	if !s.rounds.repeat.runs {
@@ -162,7 +162,7 @@ func (s *pipeline) target(ctx context.Context) (*session.Prepared, []topology.Sh
 	if s.Planner.Recall(t) {
 		return p, s.Stmt.Shards, nil
 	}
-	if err := s.Planner.LookUp(ctx); err != nil {
+	if _, err := s.Planner.LookUp(ctx); err != nil {
 		return nil, nil, err
 	}
 	return s.target(ctx)
@@ -305,7 +305,7 @@ func (s *pipeline) reroute(ctx context.Context, at *session.Portal) error {
 func (s *pipeline) newPortal(name string) (*session.Portal, error) {
 	if name == "" {
 		if s.Names.Portal.Merging != nil {
-			s.finisher.LeaveMerge(s.Names.Portal.Merging)
+			s.several.LeaveMerge(s.Names.Portal.Merging)
 		}
 		s.Names.Portal = session.Portal{}
 		return &s.Names.Portal, nil

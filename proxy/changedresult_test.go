@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"shardproxy/proxy/backend"
-	"shardproxy/proxy/cluster"
+	"shardproxy/wire"
 )
 
 // TestChangedResult compares with one PostgreSQL what becomes of prepared statements when the schema changes behind them, whatever backend
@@ -132,18 +132,18 @@ func (w *changedWorld) story(statements []string, change, back string) (lines []
 		}
 		binary := bind("", described, args...).(*pgproto3.Bind)
 		binary.ResultFormatCodes = []int16{1}
-		note("described", c.told(bind("", described, args...), execute("", 0)))
-		note("in binary", c.told(binary, execute("", 0)))
-		note("with its portal", c.told(bind("", described, args...), describeP(""), execute("", 0)))
+		note("described", c.told(bind("", described, args...), executeM("", 0)))
+		note("in binary", c.told(binary, executeM("", 0)))
+		note("with its portal", c.told(bind("", described, args...), describeP(""), executeM("", 0)))
 		if !strings.HasPrefix(statements[i], "DELETE") { // PostgreSQL knows without a look that it has no rows
 			note("described again", c.told(describeS(described)))
 		}
-		note("not described", c.told(bind("", named("silent", i), args...), execute("", 0)))
+		note("not described", c.told(bind("", named("silent", i), args...), executeM("", 0)))
 		note("by EXECUTE", c.told(&pgproto3.Query{String: call}))
 		if args == nil {
 			note("as text", c.told(&pgproto3.Query{String: statements[i]}))
 		}
-		note("unnamed", unnamed[i].told(bind("", "", args...), execute("", 0)))
+		note("unnamed", unnamed[i].told(bind("", "", args...), executeM("", 0)))
 	}
 	each("prepared", func(i int, _ []any, note func(what, said string)) {
 		sql := statements[i]
@@ -159,13 +159,13 @@ func (w *changedWorld) story(statements []string, change, back string) (lines []
 	each("anew", func(i int, args []any, note func(what, said string)) {
 		sql, anew, once := statements[i], named("anew", i), named("once", i)
 		note("prepared", c.told(parse(anew, sql), describeS(anew)))
-		note("run", c.told(bind("", anew, args...), execute("", 0)))
-		note("at once", c.told(parse(once, sql), bind("", once, args...), describeP(""), execute("", 0)))
+		note("run", c.told(bind("", anew, args...), executeM("", 0)))
+		note("at once", c.told(parse(once, sql), bind("", once, args...), describeP(""), executeM("", 0)))
 	})
 	w.fresh()
 	each("elsewhere", func(i int, args []any, note func(what, said string)) {
-		note("anew", c.told(bind("", named("anew", i), args...), execute("", 0)))
-		note("old", c.told(bind("", named("described", i), args...), execute("", 0)))
+		note("anew", c.told(bind("", named("anew", i), args...), executeM("", 0)))
+		note("old", c.told(bind("", named("described", i), args...), executeM("", 0)))
 	})
 	if back != "" {
 		w.change(back)
@@ -228,7 +228,7 @@ func (c *client) told(messages ...pgproto3.FrontendMessage) string {
 // ownAlike writes the types that a database has made itself alike for all databases.
 func ownAlike(oids ...uint32) []uint32 {
 	for i, oid := range oids {
-		oids[i] = min(oid, cluster.FirstOwn)
+		oids[i] = min(oid, wire.OIDFirstOwn)
 	}
 	return oids
 }
@@ -245,10 +245,10 @@ func TestTypeOfOpenTransaction(t *testing.T) {
 		c.query("CREATE TABLE felt (id int PRIMARY KEY, m mood[])")
 		last = "feel" + strconv.Itoa(i)
 		c.wantPipe("1 t n Z:T", parse(last, "INSERT INTO felt VALUES ($1, $2::mood[])"), &pgproto3.Describe{ObjectType: 'S', Name: last}, syncM)
-		c.wantPipe("2 C:INSERT 0 1 Z:T", bind("", last, i, "{ok}"), execute("", 0), syncM)
+		c.wantPipe("2 C:INSERT 0 1 Z:T", bind("", last, i, "{ok}"), executeM("", 0), syncM)
 		c.want(end, "C:"+end+" Z:I")
 	}
-	c.wantPipe("2 C:INSERT 0 1 Z:I", bind("", last, 7, "{ok}"), execute("", 0), syncM)
+	c.wantPipe("2 C:INSERT 0 1 Z:I", bind("", last, 7, "{ok}"), executeM("", 0), syncM)
 	for i := range kitShards {
 		if got := k.ask(i, "SELECT id FROM felt ORDER BY id"); !slices.Equal(got, []string{"2", "7"}) {
 			t.Errorf("shard %d has %q, want %q", i, got, []string{"2", "7"})

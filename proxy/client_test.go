@@ -221,7 +221,7 @@ func bind(portal, statement string, params ...any) pgproto3.FrontendMessage {
 	return m
 }
 
-func execute(portal string, rows uint32) pgproto3.FrontendMessage {
+func executeM(portal string, rows uint32) pgproto3.FrontendMessage {
 	return &pgproto3.Execute{Portal: portal, MaxRows: rows}
 }
 
@@ -232,7 +232,7 @@ var (
 
 // run is Parse, Bind and Execute of an unnamed statement.
 func run(sql string, params ...any) []pgproto3.FrontendMessage {
-	return []pgproto3.FrontendMessage{parse("", sql), bind("", "", params...), execute("", 0)}
+	return []pgproto3.FrontendMessage{parse("", sql), bind("", "", params...), executeM("", 0)}
 }
 
 func join(lists ...[]pgproto3.FrontendMessage) (all []pgproto3.FrontendMessage) {

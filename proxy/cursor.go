@@ -49,11 +49,11 @@ func (s *runner) closeCursor(ctx context.Context, t *router.Template, sql string
 	}
 	if at := s.Names.Portals[t.Utility.Name]; at != nil && at.Kind == session.OnShards {
 		if at.Merging != nil {
-			s.finisher.LeaveMerge(at.Merging)
+			s.several.LeaveMerge(at.Merging)
 		}
 		delete(s.Names.Portals, t.Utility.Name)
 		s.Complete("CLOSE CURSOR")
-		return s.several.SyncLanes(slices.Clone(s.Lanes))
+		return s.several.SyncLanes()
 	}
 	shard, ok := s.Names.ShardOfCursor(t.Utility.Name)
 	if !ok {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"shardproxy/proxy/dispatch"
+	"shardproxy/proxy/execute"
 	"shardproxy/proxy/session"
 	"shardproxy/router"
 	"shardproxy/topology"
@@ -16,11 +17,11 @@ import (
 // named returns the name in the body of Describe or Close. body[0] says whether it is that of a statement or of a portal.
 func named(body []byte) (string, error) {
 	if len(body) < 2 {
-		return "", dispatch.AsProtocol(wire.ErrMalformed)
+		return "", wire.AsProtocol(wire.ErrMalformed)
 	}
 	name, _, err := wire.String(body[1:])
 	if err != nil {
-		return "", dispatch.AsProtocol(err)
+		return "", wire.AsProtocol(err)
 	}
 	return name, nil
 }
@@ -150,7 +151,7 @@ func (s *pipeline) describePortal(ctx context.Context, name string) error {
 func (s *pipeline) execute(ctx context.Context, body []byte) error {
 	name, rest, err := wire.String(body)
 	if err != nil || len(rest) != 4 {
-		return dispatch.AsProtocol(wire.ErrMalformed)
+		return wire.AsProtocol(wire.ErrMalformed)
 	}
 	limit := binary.BigEndian.Uint32(rest)
 	at, err := s.Names.PortalOf(name)
@@ -211,7 +212,7 @@ func (s *pipeline) execute(ctx context.Context, body []byte) error {
 // newer map where that is possible.
 func (s *pipeline) executeOnShards(ctx context.Context, at *session.Portal, name string, limit uint32) error {
 	if at.Merging != nil {
-		return s.finisher.MergeOn(ctx, at.Merging, name, limit)
+		return s.several.MergeOn(ctx, at.Merging, name, limit)
 	}
 	if at.Left != nil {
 		return s.giveLeft(at.Left, name, limit)
@@ -222,19 +223,8 @@ func (s *pipeline) executeOnShards(ctx context.Context, at *session.Portal, name
 		bound.Keys = at.Keys
 		s.Stmt.Args.Keys, s.Reads.Common, s.Stmt.Recalled = at.Keys.Clone(), false, at.Bound.Recalled
 		s.Stmt.Tells, s.Stmt.Conflicts, s.Stmt.Gives = s.Tells(at.Prep.Template), at.Prep.Template.Effects.Conflicts, at.Prep.Template.Effects.Gives
-		switch {
-		case err != nil:
-		case limit != 0 && at.Prep.Template.Traits.Returns && !s.givesPieces(at):
-			err = s.executeWhole(ctx, at, name, limit)
-		case at.Prep.Template.Finishes(), limit != 0 && at.Prep.Template.Traits.Returns:
-			err = s.executeFinish(ctx, at, name, limit)
-		default:
-			err = s.executeSeveral(ctx, at.Prep.Template, at)
-			if t := bound.Prep.Template; err == nil && t.Traits.Write {
-				at.Left = &session.Leftover{}
-			} else if err == nil && t.Routing.Combine && t.Traits.Returns {
-				at.Left = &session.Leftover{Tag: "SELECT 0"}
-			}
+		if err == nil {
+			err = s.executePortal(ctx, at, name, limit)
 		}
 		if s.MayRepeat(err) {
 			if err := s.Control.AbortUnsynced(); err != nil {
@@ -250,37 +240,41 @@ func (s *pipeline) executeOnShards(ctx context.Context, at *session.Portal, name
 	}
 }
 
-// executeFinish runs a portal by a router.Finish. After a last step the portal exists on the shard that has run it. If
-// the proxy merges the rows, the portal stays in the proxy.
-func (s *pipeline) executeFinish(ctx context.Context, at *session.Portal, name string, limit uint32) error {
-	if len(at.Bound.Shards) == 1 { // a newer map has only one shard for it
-		return s.executeSeveral(ctx, at.Prep.Template, at)
+// executePortal runs a portal for the first time. After a final step the portal exists on the shard that has run it. If the proxy merges the rows, the
+// portal stays in the proxy.
+func (s *pipeline) executePortal(ctx context.Context, at *session.Portal, name string, limit uint32) error {
+	t := at.Prep.Template
+	if !t.Traits.Returns {
+		limit = 0
 	}
-	w := &dispatch.Finishing{T: at.Prep.Template, Shards: at.Bound.Shards, SQL: at.Prep.SQL, Bound: at.Bound, Portal: strings.Clone(name), Limit: limit}
-	if err := s.finisher.Run(ctx, w); err != nil {
-		return err
+	if limit != 0 && !s.givesPieces(at) {
+		return s.executeWhole(ctx, at, name, limit)
 	}
-	if w.T.State.Pin {
-		if err := s.runner.afterwards(ctx, w.T, w.Shards); err != nil {
-			return err
-		}
-	} else if err := s.several.LearnNumbers(w.T); err != nil {
-		return err
+	err := s.executeSeveral(ctx, at, &execute.Portal{Name: strings.Clone(name), Limit: limit})
+	switch {
+	case err != nil, at.Kind == session.OnShard, at.Merging != nil:
+	case t.Traits.Write:
+		at.Left = &session.Leftover{}
+	case t.Routing.Combine && t.Traits.Returns:
+		at.Left = &session.Leftover{Tag: "SELECT 0"}
 	}
-	if at.Merging = w.Merging; w.Merging == nil {
-		at.Kind, at.Shard, at.Head = session.OnShard, w.First.Shard, w.Answer
-	}
-	return nil
+	return err
 }
 
-// executeSeveral runs a portal on several shards, without a row limit.
-func (s *pipeline) executeSeveral(ctx context.Context, t *router.Template, at *session.Portal) error {
+// executeSeveral runs a portal on several shards. If portal is nil, it runs to its end.
+func (s *pipeline) executeSeveral(ctx context.Context, at *session.Portal, portal *execute.Portal) (err error) {
+	t, bound := at.Prep.Template, at.Bound
 	s.runner.warn(t)
-	s.Planner.SetArgs(at.Prep.SQL, at.Prep.Literals, &at.Bound.Message)
-	if err := s.runner.runSeveral(ctx, t, at.Bound.Shards, at.Prep.SQL, at.Bound); err != nil {
+	s.Planner.SetArgs(at.Prep.SQL, at.Prep.Literals, &bound.Message)
+	if portal != nil && t.DDL == nil {
+		err = s.several.RunPortal(ctx, at, *portal)
+	} else {
+		err = s.runner.runSeveral(ctx, t, bound.Shards, at.Prep.SQL, bound)
+	}
+	if err != nil {
 		return err
 	}
-	return s.runner.afterwards(ctx, t, at.Bound.Shards)
+	return s.runner.afterwards(ctx, t, bound.Shards)
 }
 
 // executeOurs runs a statement that the proxy answers itself, within a pipeline.
@@ -324,7 +318,7 @@ func (s *pipeline) closeNamed(body []byte) error {
 	case 'P':
 		at, err := s.Names.PortalOf(name)
 		if err == nil && at.Merging != nil {
-			s.finisher.LeaveMerge(at.Merging)
+			s.several.LeaveMerge(at.Merging)
 		}
 		if err == nil && at.Kind == session.OnShard {
 			if i := slices.IndexFunc(s.Lanes, func(l *session.Lane) bool { return l.Shard == at.Shard }); i >= 0 {

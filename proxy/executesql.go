@@ -10,6 +10,8 @@ import (
 
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/dispatch"
+	"shardproxy/proxy/execute"
+	"shardproxy/proxy/rowbuf"
 	"shardproxy/proxy/session"
 	"shardproxy/router"
 	"shardproxy/router/sqltext"
@@ -100,7 +102,7 @@ func (s *runner) executePrepared(ctx context.Context, t *router.Template, p *ses
 	s.BeginStatement(inner)
 	s.NoteHeat(inner, len(shards))
 	if !s.Planner.FitsOneShard(inner, shards) {
-		if plain := inner.Routing.Combine || inner.Kind == router.All; !plain || inner.DDL != nil || inner.Kind == router.Insert || s.writer.HasSteps(inner, len(shards)) {
+		if plain := inner.Routing.Combine || inner.Kind == router.All; !plain || inner.DDL != nil || inner.Kind == router.Insert || inner.Root(len(shards), &s.Stmt.Entries) != (router.Run{}) {
 			shards = slices.Clone(shards)
 			if err := s.executeBound(ctx, inner, p, t, shards); err != nil || len(inner.Effects.Numbers) == 0 && !inner.Traits.Schema {
 				return err
@@ -121,7 +123,7 @@ func (s *runner) executePrepared(ctx context.Context, t *router.Template, p *ses
 	} else if len(shards) == 1 {
 		err = s.several.RunPlanOn(ctx, shards[0], inner, parts[0].SQL)
 	} else {
-		err = s.several.RunParts(ctx, inner, shards, func() ([]dispatch.Part, error) { return parts, nil })
+		err = s.several.RunFragments(ctx, inner, parts)
 	}
 	if err != nil || !inner.State.Pin && !inner.State.CallsSetConfig() && len(inner.Effects.Numbers) == 0 {
 		return err
@@ -238,10 +240,10 @@ func (s *runner) boundArgumentsOn(l *session.Lane, p *session.Prepared, e *route
 	}
 	b, err := wire.ParseBind(append(message, 0, 0))
 	if err != nil {
-		return nil, dispatch.AsProtocol(err)
+		return nil, wire.AsProtocol(err)
 	}
 	b.Types = types
-	return &session.BoundPortal{Message: b, Statement: p.Statement, Heads: true}, nil
+	return &session.BoundPortal{Message: b, Statement: p.Statement}, nil
 }
 
 // evaluate gives the values of the arguments, each with 4 bytes of length in front.
@@ -264,7 +266,7 @@ func (s *runner) evaluate(l *session.Lane, types []byte, e *router.Template) ([]
 		list[i] = "(" + sql + ")::" + named[oid].Name
 		text += utf8.RuneCountInString(list[i]) + len(", ")
 	}
-	row := &session.PulledRows{Bounds: &session.PullBounds{BytesMax: s.Cluster.Live().QueryBytes, RowsMax: 1}}
+	row := &rowbuf.Buffer{Bounds: &rowbuf.Bounds{BytesMax: s.Cluster.Live().QueryBytes, RowsMax: 1}}
 	l.Pulls = append(l.Pulls[:0], row)
 	l.Restore = func(err *wire.Error) {
 		at := slices.Index(places, err.Position)
@@ -281,17 +283,16 @@ func (s *runner) evaluate(l *session.Lane, types []byte, e *router.Template) ([]
 
 // executeParts gives what each shard is sent for an EXECUTE. It also makes sure that each shard has the prepared
 // statement.
-func (s *runner) executeParts(ctx context.Context, inner *router.Template, p *session.Prepared, t *router.Template, sql string, shards []topology.ShardID) ([]dispatch.Part, error) {
+func (s *runner) executeParts(ctx context.Context, inner *router.Template, p *session.Prepared, t *router.Template, sql string, shards []topology.ShardID) ([]execute.Fragment, error) {
 	span := t.Utility.Prepare.NameSpan
 	named := func(name string) string {
 		return sql[:span.Start] + topology.Identifier(name) + sql[span.End:]
 	}
-	parts := make([]dispatch.Part, 0, len(shards))
+	parts := make([]execute.Fragment, 0, len(shards))
 	for _, shard := range shards {
-		q := dispatch.Part{Shard: shard, SQL: p.SQL}
+		q := execute.Fragment{Shard: shard, SQL: p.SQL}
 		if len(shards) > 1 {
-			var err error
-			if q, err = s.several.Owned(inner, q); err != nil {
+			if err := q.LeaveOutCopies(inner, s.several.State()); err != nil {
 				return nil, err
 			}
 		}

@@ -50,10 +50,10 @@ func TestFeedExtended(t *testing.T) {
 	k := filled(t, 5)
 	c := k.connect()
 	c.wantPipe("1 t T Z:I", parse("f", "INSERT INTO t SELECT $1 + row_number() OVER (ORDER BY user_id), $2 FROM t WHERE v = $3 RETURNING v, user_id"), describeS("f"), syncM)
-	c.wantPipe("2 T D:x,2000001 D:x,2000002 D:x,2000003 C:INSERT 0 3 Z:I", bind("", "f", "2000000", "x", "b"), describeP(""), execute("", 0), syncM)
+	c.wantPipe("2 T D:x,2000001 D:x,2000002 D:x,2000003 C:INSERT 0 3 Z:I", bind("", "f", "2000000", "x", "b"), describeP(""), executeM("", 0), syncM)
 	c.wantPipe("2 C:INSERT 0 0 2 D:,3000001 D:,3000002 D:,3000003 C:INSERT 0 3 Z:I",
-		bind("", "f", "2000000", "x", "nothing"), execute("", 0), bind("", "f", "3000000", "", "x"), execute("", 0), syncM)
-	c.wantPipe("2 E:23505 Z:I", bind("", "f", "2000001", "x", "b"), execute("", 0), syncM)
+		bind("", "f", "2000000", "x", "nothing"), executeM("", 0), bind("", "f", "3000000", "", "x"), executeM("", 0), syncM)
+	c.wantPipe("2 E:23505 Z:I", bind("", "f", "2000001", "x", "b"), executeM("", 0), syncM)
 	c.wantPipe("1 2 C:INSERT 0 1 1 E:22012 Z:I", join(run("INSERT INTO t SELECT count(*), 'n' FROM t")[:3], run("SELECT 1 / $1", "0"))...)
 	c.want("SELECT count(*) FROM t", "T D:21 C:SELECT 1 Z:I")
 	c.want("PREPARE f2 AS INSERT INTO t SELECT count(*), 'n' FROM t", "C:PREPARE Z:I")

@@ -73,17 +73,17 @@ func TestFinishExtended(t *testing.T) {
 	c := k.connect()
 	c.wantPipe("1 t T Z:I", parse("g", "SELECT v, count(*) + $3 FROM t WHERE v <> $1 GROUP BY v HAVING count(*) < $2 ORDER BY v LIMIT $4"), describeS("g"), syncM)
 	for range 2 { // the second time the backends have the texts
-		c.wantPipe("2 T D:a,4 D:c,4 C:SELECT 2 Z:I", bind("", "g", "b", "9", "1", "2"), describeP(""), execute("", 0), syncM)
+		c.wantPipe("2 T D:a,4 D:c,4 C:SELECT 2 Z:I", bind("", "g", "b", "9", "1", "2"), describeP(""), executeM("", 0), syncM)
 	}
-	c.wantPipe("2 C:SELECT 0 Z:I", bind("", "g", "b", "2", "1", "2"), execute("", 0), syncM)
+	c.wantPipe("2 C:SELECT 0 Z:I", bind("", "g", "b", "2", "1", "2"), executeM("", 0), syncM)
 	c.wantPipe("1 2 D:15 C:SELECT 1 1 2 D:1 C:SELECT 1 Z:I", join(run("SELECT count(*) FROM t")[:3], run("SELECT 1"))...)
 	const sorted = "SELECT v FROM t WHERE user_id <> $1 ORDER BY v, user_id"
-	c.wantPipe("1 2 D:a D:a s D:a D:b s Z:I", parse("", sorted), bind("p", "", "0"), execute("p", 2), execute("p", 2), syncM)
+	c.wantPipe("1 2 D:a D:a s D:a D:b s Z:I", parse("", sorted), bind("p", "", "0"), executeM("p", 2), executeM("p", 2), syncM)
 	c.want("BEGIN", "C:BEGIN Z:T")
-	c.wantPipe("1 2 D:a D:a s Z:T", parse("", sorted), bind("p", "", "0"), execute("p", 2), syncM)
+	c.wantPipe("1 2 D:a D:a s Z:T", parse("", sorted), bind("p", "", "0"), executeM("p", 2), syncM)
 	c.want("SELECT count(*) FROM t", "T D:15 C:SELECT 1 Z:T")
-	c.wantPipe("D:a D:b s 3 Z:T", execute("p", 2), &pgproto3.Close{ObjectType: 'P', Name: "p"}, syncM)
-	c.wantPipe("E:34000 Z:E", execute("p", 2), syncM)
+	c.wantPipe("D:a D:b s 3 Z:T", executeM("p", 2), &pgproto3.Close{ObjectType: 'P', Name: "p"}, syncM)
+	c.wantPipe("E:34000 Z:E", executeM("p", 2), syncM)
 	c.want("ROLLBACK", "C:ROLLBACK Z:I")
 	c.wantPipe("1 2 E:22012 Z:I", join(run("SELECT 1 / (count(*) - 15) FROM t"))...)
 	c.wantPipe("1 2 E:22012 Z:I", join(run("SELECT sum(1 / (user_id - user_id)) FROM t"))...)
@@ -100,12 +100,12 @@ func TestGather(t *testing.T) {
 	const joined = "SELECT a.v, count(*) FROM t a JOIN t b ON b.v = a.v AND b.user_id <> $1 GROUP BY a.v ORDER BY a.v"
 	c.want("SELECT v FROM t UNION SELECT 'z' ORDER BY 1 DESC LIMIT 2", "T D:z D:e C:SELECT 2 Z:I")
 	c.want("SELECT count(*) FROM t WHERE v > (SELECT min(v) FROM t)", "T D:12 C:SELECT 1 Z:I")
-	c.wantPipe("1 2 D:a,9 D:b,9 s Z:I", parse("", joined), bind("p", "", "0"), execute("p", 2), syncM)
+	c.wantPipe("1 2 D:a,9 D:b,9 s Z:I", parse("", joined), bind("p", "", "0"), executeM("p", 2), syncM)
 	c.wantPipe("1 2 D:1 C:SELECT 1 Z:I", join(run("SELECT count(*) FROM t WHERE user_id = $1 AND v IN (SELECT v FROM t)", itoa(k.keyOn(1, 0))))...)
 	c.want("BEGIN", "C:BEGIN Z:T")
 	c.want("INSERT INTO t VALUES ("+itoa(k.keyOn(1, 7))+", 'y'), ("+itoa(k.keyOn(2, 7))+", 'y')", "C:INSERT 0 2 Z:T")
-	c.wantPipe("1 2 D:a,9 s Z:T", parse("g", joined), bind("p", "g", "0"), execute("p", 1), syncM)
-	c.wantPipe("D:b,9 D:c,9 D:d,9 D:e,9 D:y,4 C:SELECT 5 Z:T", execute("p", 0), syncM)
+	c.wantPipe("1 2 D:a,9 s Z:T", parse("g", joined), bind("p", "g", "0"), executeM("p", 1), syncM)
+	c.wantPipe("D:b,9 D:c,9 D:d,9 D:e,9 D:y,4 C:SELECT 5 Z:T", executeM("p", 0), syncM)
 	c.want("SELECT v FROM t WHERE v = (SELECT max(v) FROM t) EXCEPT ALL SELECT 'y'", "T D:y C:SELECT 1 Z:T")
 	c.want("SELECT v FROM t UNION SELECT 1 / (user_id - user_id) || '' FROM t", "T E:22012 Z:E")
 	c.want("ROLLBACK", "C:ROLLBACK Z:I")
@@ -129,7 +129,7 @@ func TestFinishAgain(t *testing.T) {
 		for i := range 6 {
 			k.lease(time.Now()) // or a shard is asked for its fence
 			before := k.mid[0].asked.Load()
-			answer := c.roundTrip(bind("", "p", "b"), execute("", 0), syncM)
+			answer := c.roundTrip(bind("", "p", "b"), executeM("", 0), syncM)
 			n := k.mid[0].asked.Load() - before
 			if i == 0 {
 				first, got, asked = n, answer, n
@@ -229,7 +229,7 @@ func TestFinishMoves(t *testing.T) {
 	c.want("SELECT count(*), min(v) FROM t", "T D:3,new C:SELECT 1 Z:I")
 	c.want("SELECT v FROM t ORDER BY v DESC, user_id LIMIT 4", "T D:new D:new D:new C:SELECT 3 Z:I")
 	c.want("SELECT string_agg(v, ',' ORDER BY v) FROM t x WHERE user_id IN ("+strings.Join(keys[:], ", ")+")", "T D:new,new,new C:SELECT 1 Z:I")
-	c.wantPipe("2 D:new,3 C:SELECT 1 Z:I", bind("", "p", "x"), execute("", 0), syncM)
+	c.wantPipe("2 D:new,3 C:SELECT 1 Z:I", bind("", "p", "x"), executeM("", 0), syncM)
 	c.want("SELECT count(*) FROM t a JOIN t b USING (user_id)", "T D:3 C:SELECT 1 Z:I")
 	c.want("SELECT count(*) FROM t a JOIN t b USING (v)", "T D:9 C:SELECT 1 Z:I") // gathered
 	c.want("SELECT v FROM t UNION ALL SELECT max(v) FROM t WHERE v <> (SELECT min(v) || 'er' FROM t)", "T D:new D:new D:new D:new C:SELECT 4 Z:I")

@@ -183,7 +183,7 @@ func TestWritersOfTheGainer(t *testing.T) {
 	within, after := k.connect(), k.connect() // one asks for the fence when it has changed, the other need not
 	do := func(c *client, key string) {
 		t.Helper()
-		c.wantPipe("2 C:UPDATE 1 Z:T", bind("", "u", key), execute("", 0), syncM)
+		c.wantPipe("2 C:UPDATE 1 Z:T", bind("", "u", key), executeM("", 0), syncM)
 	}
 	for i, c := range []*client{within, after} {
 		c.wantPipe("1 Z:I", parse("u", "UPDATE t SET v = v || '+' WHERE user_id = $1"), syncM)
@@ -323,10 +323,10 @@ func TestUnnamedPortalStays(t *testing.T) {
 	k := newKit(t)
 	c := k.connect()
 	c.want("BEGIN", "C:BEGIN Z:T")
-	c.wantPipe("1 2 D:1 s Z:T", parse("", "SELECT generate_series(1, 3)"), bind("", ""), execute("", 1), &pgproto3.Sync{})
+	c.wantPipe("1 2 D:1 s Z:T", parse("", "SELECT generate_series(1, 3)"), bind("", ""), executeM("", 1), &pgproto3.Sync{})
 	k.srv.Publish(k.apply(k.moveOf(0, 1)))
 	c.wantPipe("1 Z:T", parse("other", "SELECT 1"), &pgproto3.Sync{})
-	c.wantPipe("D:2 D:3 C:SELECT 2 Z:T", execute("", 0), &pgproto3.Sync{})
+	c.wantPipe("D:2 D:3 C:SELECT 2 Z:T", executeM("", 0), &pgproto3.Sync{})
 	c.want("COMMIT", "C:COMMIT Z:I")
 	k.atRest()
 }

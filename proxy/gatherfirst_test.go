@@ -24,7 +24,7 @@ func TestGatherFirst(t *testing.T) {
 	c.want("ROLLBACK", "C:ROLLBACK Z:I")
 	k.rowsAre(2, "newer")
 	c.want("BEGIN", "C:BEGIN Z:T")
-	c.wantPipe("1 2 D:newer s Z:T", parse("", remove), bind("", "", "er"), execute("", 1), syncM) // all are gone with the first row
+	c.wantPipe("1 2 D:newer s Z:T", parse("", remove), bind("", "", "er"), executeM("", 1), syncM) // all are gone with the first row
 	c.want("SELECT v FROM t WHERE v LIKE 'new%'", "T C:SELECT 0 Z:T")
 	c.want("ROLLBACK", "C:ROLLBACK Z:I")
 	k.rowsAre(2, "newer")

@@ -85,7 +85,7 @@ func TestHoldOfAPipeline(t *testing.T) {
 	k.held()
 	c := k.connect()
 	c.wantPipe("1 2 C:INSERT 0 1 E:40001 Z:I", join(run("INSERT INTO r VALUES (7, 'lost')"), run(insertT, from, "lost"))...)
-	portal := []pgproto3.FrontendMessage{parse("s", series), bind("p", "s"), execute("p", 1)}
+	portal := []pgproto3.FrontendMessage{parse("s", series), bind("p", "s"), executeM("p", 1)}
 	waits := []struct {
 		pipe []pgproto3.FrontendMessage
 		want string
@@ -94,7 +94,7 @@ func TestHoldOfAPipeline(t *testing.T) {
 		{pipe: join(run(insertT, free, "free"), run(insertT, from, "moved"), run(read, free)), want: "1 2 C:INSERT 0 1 1 2 C:INSERT 0 1 1 2 D:free C:SELECT 1 Z:I"},
 		{pipe: join(run(read, to), run(insertT, to, "other")), want: "1 2 C:SELECT 0 1 2 C:INSERT 0 1 Z:I"},
 		{pipe: join(run(insertT, itoa(k.keyOn(2, 1)), "free"), run("SELECT v FROM t WHERE v = 'none'")), want: "1 2 C:INSERT 0 1 1 2 C:SELECT 0 Z:I"},
-		{pipe: join(portal, run(read, itoa(k.keyOn(0, 1))), []pgproto3.FrontendMessage{execute("p", 0)}), want: "1 2 D:1 s 1 2 C:SELECT 0 D:2 D:3 C:SELECT 2 Z:I"},
+		{pipe: join(portal, run(read, itoa(k.keyOn(0, 1))), []pgproto3.FrontendMessage{executeM("p", 0)}), want: "1 2 D:1 s 1 2 C:SELECT 0 D:2 D:3 C:SELECT 2 Z:I"},
 		{pipe: join(run("BEGIN"), run(read, free), run(read, itoa(k.keyOn(0, 1))), run("COMMIT")), want: "1 2 C:BEGIN 1 2 C:SELECT 0 1 2 C:SELECT 0 1 2 C:COMMIT Z:I"},
 	}
 	n := k.srv.Stats.Held.Load()
@@ -188,7 +188,7 @@ func TestPortalIsPlannedAnew(t *testing.T) {
 				waits.want("SELECT v FROM t WHERE user_id = "+itoa(k.keyOn(1, 0)), "T C:SELECT 0 Z:T")
 				state = "T"
 			}
-			waits.send(join([]pgproto3.FrontendMessage{bind("", "insert"), execute("", 0)})...)
+			waits.send(join([]pgproto3.FrontendMessage{bind("", "insert"), executeM("", 0)})...)
 			waitFor(t, "it waits for a backend", func() bool {
 				return slices.ContainsFunc(k.srv.PoolStats(), func(p backend.Stats) bool { return p.Waiting == 1 })
 			})

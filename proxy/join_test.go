@@ -83,7 +83,7 @@ func TestWritersGoOnBehindAJoin(t *testing.T) {
 	k.fences(k.srv.Snapshot())
 	key := itoa(k.keyOn(0, 0))
 	portal := func(name string) []pgproto3.FrontendMessage {
-		return []pgproto3.FrontendMessage{parse("", "UPDATE t SET v = v WHERE user_id = $1"), bind(name, "", key), execute(name, 0), syncM}
+		return []pgproto3.FrontendMessage{parse("", "UPDATE t SET v = v WHERE user_id = $1"), bind(name, "", key), executeM(name, 0), syncM}
 	}
 	for name, before := range map[string][]pgproto3.FrontendMessage{
 		"unnamed": nil,

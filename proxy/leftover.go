@@ -7,18 +7,15 @@ import (
 	"strings"
 
 	"shardproxy/proxy/session"
+	"shardproxy/router"
 	"shardproxy/wire"
 )
 
 // givesPieces reports whether the shards can give the rows of a portal in pieces. They cannot where it writes: each shard has to
 // end its part before the client's first row.
 func (s *pipeline) givesPieces(at *session.Portal) bool {
-	t := at.Prep.Template
-	if t.GathersFirst() || t.Staged() || t.Utility.Explain.Plans != 0 {
-		return false
-	}
-	_, refused := s.Cluster.Router.Finish(s.Stmt.Snap, s.Parameters.Env, t, at.Prep.SQL)
-	return refused == nil
+	_, refused := s.Cluster.Router.Plan(s.Stmt.Snap, s.Parameters.Env, at.Prep.Template, at.Prep.SQL, router.Use{Pieces: true})
+	return refused == nil && len(at.Bound.Shards) > 1
 }
 
 // executeWhole runs a portal to its end and keeps the rows, so that the client can take them in pieces. PostgreSQL does the same
@@ -27,7 +24,7 @@ func (s *pipeline) executeWhole(ctx context.Context, at *session.Portal, name st
 	bytesMax := s.Quota.PullBounds().BytesMax
 	given := s.Client.Given()
 	s.Client.Most, s.Client.Dropped = s.Client.Unsent()+bytesMax, false
-	err := s.executeSeveral(ctx, at.Prep.Template, at)
+	err := s.executeSeveral(ctx, at, nil)
 	if err == nil {
 		err = s.Answers.ReceiveAll()
 	}

@@ -122,7 +122,7 @@ func TestLostWhereNothingWasDone(t *testing.T) {
 		c := k.connect()
 		c.want("BEGIN", "C:BEGIN Z:T")
 		c.wantPipe("1 t T Z:T", describe("one")...)
-		c.wantPipe("2 C:SELECT 0 Z:T", bind("", "one", k.keyOn(0, 0)), execute("", 0), syncM)
+		c.wantPipe("2 C:SELECT 0 Z:T", bind("", "one", k.keyOn(0, 0)), executeM("", 0), syncM)
 		k.mid[1].cut()
 		k.mid[2].cut()
 		c.wantPipe("1 t T Z:T", describe("two")...)

@@ -50,10 +50,10 @@ func TestUnionAllStreams(t *testing.T) {
 	const sorted = union + " ORDER BY v"
 	for range 2 {
 		c.want(sorted, "T"+strings.Repeat(" D:E", 3)+strings.Repeat(" D:a", 3)+strings.Repeat(" D:b", 3)+" C:SELECT 9 Z:I")
-		c.wantPipe("1 2 D:E D:E s D:E D:a D:a D:a D:b D:b D:b C:SELECT 7 Z:I", parse("", sorted), bind("", ""), execute("", 2), execute("", 0), syncM)
+		c.wantPipe("1 2 D:E D:E s D:E D:a D:a D:a D:b D:b D:b C:SELECT 7 Z:I", parse("", sorted), bind("", ""), executeM("", 2), executeM("", 0), syncM)
 	}
 	c.want(sorted+" DESC LIMIT 2 OFFSET 2", "T D:b D:a C:SELECT 2 Z:I")
-	got := c.roundTrip(parse("", union), bind("", ""), execute("", 4), execute("", 0), syncM) // taken in pieces
+	got := c.roundTrip(parse("", union), bind("", ""), executeM("", 4), executeM("", 0), syncM) // taken in pieces
 	if first, rest, _ := strings.Cut(got, " s "); strings.Count(first, "D:") != 4 || strings.Count(rest, "D:") != 5 {
 		t.Errorf("got: %s", got)
 	}
@@ -77,7 +77,7 @@ func TestMergeFormats(t *testing.T) {
 		{[]int16{0, 0, 1}, "1 2 D:1,,\x00\x00\x00\x02 D:1,x,\x00\x00\x00\x02 D:1,,\x00\x00\x00\x02 C:SELECT 3 Z:I"},
 		{[]int16{0, 1}, "1 2 E:08P01 Z:I"},
 	} {
-		c.wantPipe(f.want, parse("", sql), &pgproto3.Bind{Parameters: [][]byte{[]byte("7")}, ResultFormatCodes: f.formats}, execute("", 0), syncM)
+		c.wantPipe(f.want, parse("", sql), &pgproto3.Bind{Parameters: [][]byte{[]byte("7")}, ResultFormatCodes: f.formats}, executeM("", 0), syncM)
 	}
 	k.atRest()
 }
@@ -88,28 +88,28 @@ func TestMergePortals(t *testing.T) {
 	c := k.connect()
 	const sorted = "SELECT v, user_id <> $1 FROM t ORDER BY v"
 	c.wantPipe("1 Z:I", parse("s", sorted), syncM)
-	c.wantPipe("2 D:a,t D:a,t s D:a,t D:b,t s Z:I", bind("p", "s", "0"), execute("p", 2), execute("p", 2), syncM)
-	c.wantPipe("E:34000 Z:I", execute("p", 2), syncM)
+	c.wantPipe("2 D:a,t D:a,t s D:a,t D:b,t s Z:I", bind("p", "s", "0"), executeM("p", 2), executeM("p", 2), syncM)
+	c.wantPipe("E:34000 Z:I", executeM("p", 2), syncM)
 	const scattered = "SELECT 1 FROM t WHERE user_id <> $1" // each shard's rows
-	c.wantPipe("1 2 D:1 D:1 s D:1 s"+strings.Repeat(" D:1", 12)+" C:SELECT 12 Z:I", parse("", scattered), bind("", "", "0"), execute("", 2), execute("", 1), execute("", 0), syncM)
-	c.wantPipe("1 2"+strings.Repeat(" D:1", 15)+" C:SELECT 15 C:SELECT 0 C:SELECT 0 Z:I", parse("", scattered), bind("", "", "0"), execute("", 0), execute("", 0), execute("", 7), syncM)
-	c.wantPipe("1 2 D:a D:b s Z:I", parse("", "UPDATE t SET v = v RETURNING v"), bind("", ""), execute("", 2), syncM)
-	c.wantPipe("2 D:a,t D:a,t s 2 D:a,t s D:a,t s D:a,t s Z:I", bind("p", "s", "0"), execute("p", 2), bind("", "s", "0"), execute("", 1), execute("", 1), execute("p", 1), syncM)
+	c.wantPipe("1 2 D:1 D:1 s D:1 s"+strings.Repeat(" D:1", 12)+" C:SELECT 12 Z:I", parse("", scattered), bind("", "", "0"), executeM("", 2), executeM("", 1), executeM("", 0), syncM)
+	c.wantPipe("1 2"+strings.Repeat(" D:1", 15)+" C:SELECT 15 C:SELECT 0 C:SELECT 0 Z:I", parse("", scattered), bind("", "", "0"), executeM("", 0), executeM("", 0), executeM("", 7), syncM)
+	c.wantPipe("1 2 D:a D:b s Z:I", parse("", "UPDATE t SET v = v RETURNING v"), bind("", ""), executeM("", 2), syncM)
+	c.wantPipe("2 D:a,t D:a,t s 2 D:a,t s D:a,t s D:a,t s Z:I", bind("p", "s", "0"), executeM("p", 2), bind("", "s", "0"), executeM("", 1), executeM("", 1), executeM("p", 1), syncM)
 	c.want("BEGIN", "C:BEGIN Z:T")
-	c.wantPipe("2 D:a,t D:a,t s Z:T", bind("p", "s", "0"), execute("p", 2), syncM)
+	c.wantPipe("2 D:a,t D:a,t s Z:T", bind("p", "s", "0"), executeM("p", 2), syncM)
 	c.want("SELECT count(*) FROM t", "T D:15 C:SELECT 1 Z:T")
-	c.wantPipe("2 D:a,t s Z:T", bind("q", "s", "0"), execute("q", 1), syncM)
+	c.wantPipe("2 D:a,t s Z:T", bind("q", "s", "0"), executeM("q", 1), syncM)
 	c.want("SELECT v FROM t ORDER BY v DESC LIMIT 1", "T D:e C:SELECT 1 Z:T")
-	c.wantPipe("D:a,t D:b,t s Z:T", execute("p", 2), syncM)
+	c.wantPipe("D:a,t D:b,t s Z:T", executeM("p", 2), syncM)
 	c.want("SAVEPOINT a", "C:SAVEPOINT Z:T")
-	c.wantPipe("2 D:a,t s Z:T", bind("late", "s", "0"), execute("late", 1), syncM)
+	c.wantPipe("2 D:a,t s Z:T", bind("late", "s", "0"), executeM("late", 1), syncM)
 	c.want("ROLLBACK TO a", "C:ROLLBACK Z:T")
-	c.wantPipe("D:b,t D:b,t D:c,t D:c,t D:c,t D:d,t D:d,t D:d,t D:e,t D:e,t D:e,t C:SELECT 11 C:SELECT 0 Z:T", execute("p", 0), execute("p", 0), syncM)
-	c.wantPipe("3 D:a,t s 3 Z:T", &pgproto3.Close{ObjectType: 'P', Name: "p"}, execute("q", 1), &pgproto3.Close{ObjectType: 'P', Name: "q"}, syncM)
+	c.wantPipe("D:b,t D:b,t D:c,t D:c,t D:c,t D:d,t D:d,t D:d,t D:e,t D:e,t D:e,t C:SELECT 11 C:SELECT 0 Z:T", executeM("p", 0), executeM("p", 0), syncM)
+	c.wantPipe("3 D:a,t s 3 Z:T", &pgproto3.Close{ObjectType: 'P', Name: "p"}, executeM("q", 1), &pgproto3.Close{ObjectType: 'P', Name: "q"}, syncM)
 	if n := k.count(0, "SELECT name FROM pg_cursors"); n != 0 {
 		t.Errorf("%d portals are left", n)
 	}
-	c.wantPipe("E:34000 Z:E", execute("late", 1), syncM)
+	c.wantPipe("E:34000 Z:E", executeM("late", 1), syncM)
 	c.want("ROLLBACK", "C:ROLLBACK Z:I")
 	k.atRest()
 }
@@ -166,18 +166,18 @@ func TestMergeAfterError(t *testing.T) {
 	c.want("INSERT INTO t SELECT g + 1000000, 'z' FROM generate_series(1, 2000) g", "C:INSERT 0 2000 Z:I")
 	c.wantPipe("1 Z:I", parse("s", "SELECT v, 1 / (user_id - $1) FROM t WHERE user_id > 1000000"), syncM)
 	c.want("BEGIN", "C:BEGIN Z:T")
-	c.wantPipe("2 D:z,0 s Z:T", bind("p", "s", "1001900"), execute("p", 1), syncM)
+	c.wantPipe("2 D:z,0 s Z:T", bind("p", "s", "1001900"), executeM("p", 1), syncM)
 	c.want("SAVEPOINT a", "C:SAVEPOINT Z:T")
-	c.wantPipe("D:z,0 s Z:T", execute("p", 1), syncM)
-	if got := c.roundTrip(execute("p", 0), syncM); !strings.HasSuffix(got, " E:22012 Z:E") {
-		t.Errorf(`roundTrip(execute("p", 0), syncM) = %s, want an answer that ends in E:22012 Z:E`, got)
+	c.wantPipe("D:z,0 s Z:T", executeM("p", 1), syncM)
+	if got := c.roundTrip(executeM("p", 0), syncM); !strings.HasSuffix(got, " E:22012 Z:E") {
+		t.Errorf(`roundTrip(executeM("p", 0), syncM) = %s, want an answer that ends in E:22012 Z:E`, got)
 	}
 	c.want("ROLLBACK TO a", "C:ROLLBACK Z:T")
-	c.wantPipe("E:55000 Z:E", execute("p", 1), syncM)
+	c.wantPipe("E:55000 Z:E", executeM("p", 1), syncM)
 	c.want("ROLLBACK TO a", "C:ROLLBACK Z:T")
-	c.wantPipe("2 D:z,0 s Z:T", bind("", "s", "0"), execute("", 1), syncM)
+	c.wantPipe("2 D:z,0 s Z:T", bind("", "s", "0"), executeM("", 1), syncM)
 	c.want("SELECT count(*) FROM t", "T D:2015 C:SELECT 1 Z:T")
-	c.wantPipe("E:34000 Z:E", execute("", 1), syncM) // a simple Query has taken its place
+	c.wantPipe("E:34000 Z:E", executeM("", 1), syncM) // a simple Query has taken its place
 	c.want("ROLLBACK", "C:ROLLBACK Z:I")
 	k.atRest()
 }
@@ -189,12 +189,12 @@ func TestPortalsOverShardsAreCursors(t *testing.T) {
 	c.want("BEGIN", "C:BEGIN Z:T")
 	c.want("SAVEPOINT a", "C:SAVEPOINT Z:T")
 	for _, sql := range []string{"CLOSE p", "CLOSE ALL"} {
-		c.wantPipe("1 2 D:a s Z:T", parse("", "SELECT v FROM t ORDER BY v"), bind("p", ""), execute("p", 1), syncM)
+		c.wantPipe("1 2 D:a s Z:T", parse("", "SELECT v FROM t ORDER BY v"), bind("p", ""), executeM("p", 1), syncM)
 		c.want(sql, "C:CLOSE CURSOR"+strings.TrimSuffix(sql[5:], " p")+" Z:T")
-		c.wantPipe("E:34000 Z:E", execute("p", 1), syncM)
+		c.wantPipe("E:34000 Z:E", executeM("p", 1), syncM)
 		c.want("ROLLBACK TO a", "C:ROLLBACK Z:T")
 	}
-	c.send(parse("", "SELECT length(v) + 1, count(*) FROM t GROUP BY 1"), bind("p", ""), execute("p", 1), describeP("p"), syncM)
+	c.send(parse("", "SELECT length(v) + 1, count(*) FROM t GROUP BY 1"), bind("p", ""), executeM("p", 1), describeP("p"), syncM)
 	for {
 		m, err := c.f.Receive()
 		if err != nil {

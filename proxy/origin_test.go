@@ -136,7 +136,7 @@ func TestLiteralsOfPrepared(t *testing.T) {
 		first := connect()
 		first.query("SET timezone = 'UTC'")
 		first.told(parse("s", sql))
-		note := func(c *client) { said = append(said, c.told(bind("", "s"), execute("", 0))) }
+		note := func(c *client) { said = append(said, c.told(bind("", "s"), executeM("", 0))) }
 		note(first)
 		for _, change := range []string{"SET timezone = 'Asia/Tokyo'", "SET datestyle = 'ISO, DMY'", "BEGIN; SET LOCAL timezone = 'Asia/Dubai'", "ROLLBACK", "RESET timezone", "SET search_path = pg_catalog"} {
 			first.query(change)

@@ -101,20 +101,20 @@ func TestOwnedExtended(t *testing.T) {
 	list := "{" + strings.Join(keys[:], ",") + "}"
 	c.wantPipe("1 1 1 Z:I", parse("scatter", "SELECT * FROM t WHERE v <> $1"), parse("keyed", "SELECT * FROM t WHERE user_id = ANY ($1)"),
 		parse("write", "UPDATE t SET v = $1 WHERE v = $2 OR true"), syncM)
-	if got := strings.Count(c.roundTrip(bind("", "scatter", "x"), execute("", 0), syncM), " D:"); got != 5 {
+	if got := strings.Count(c.roundTrip(bind("", "scatter", "x"), executeM("", 0), syncM), " D:"); got != 5 {
 		t.Fatalf("%d rows without the moves in the map, want 5: the test shows nothing", got)
 	}
 	moves()
-	scatter := []pgproto3.FrontendMessage{bind("", "scatter", "x"), execute("", 0)}
+	scatter := []pgproto3.FrontendMessage{bind("", "scatter", "x"), executeM("", 0)}
 	c.wantPipe("2"+all+" C:SELECT 3 Z:I", join(scatter)...)
-	c.wantPipe("t T 2 T"+all+" C:SELECT 3 Z:I", describeS("scatter"), bind("", "scatter", "x"), describeP(""), execute("", 0), syncM)
-	c.wantPipe("2"+all+" C:SELECT 3 Z:I", bind("", "keyed", list), execute("", 0), syncM)
+	c.wantPipe("t T 2 T"+all+" C:SELECT 3 Z:I", describeS("scatter"), bind("", "scatter", "x"), describeP(""), executeM("", 0), syncM)
+	c.wantPipe("2"+all+" C:SELECT 3 Z:I", bind("", "keyed", list), executeM("", 0), syncM)
 	c.wantPipe("1 2"+all+" C:SELECT 3 Z:I", join(run("TABLE t"))...)
 	// The client's unnamed statement is still its own behind that.
 	c.wantPipe("1 2 D:1 C:SELECT 1 2"+all+" C:SELECT 3 2 D:1 C:SELECT 1 Z:I",
-		join(run("SELECT 1"), scatter, []pgproto3.FrontendMessage{bind("", ""), execute("", 0)})...)
-	c.wantPipe("2 C:UPDATE 3 2 D:"+keys[1]+",newer C:SELECT 1 Z:I", bind("", "write", "newer", "none"), execute("", 0),
-		bind("", "keyed", "{"+keys[1]+"}"), execute("", 0), syncM)
+		join(run("SELECT 1"), scatter, []pgproto3.FrontendMessage{bind("", ""), executeM("", 0)})...)
+	c.wantPipe("2 C:UPDATE 3 2 D:"+keys[1]+",newer C:SELECT 1 Z:I", bind("", "write", "newer", "none"), executeM("", 0),
+		bind("", "keyed", "{"+keys[1]+"}"), executeM("", 0), syncM)
 	k.rowsAre(0, "newer", "old")
 	k.rowsAre(1, "newer", "old")
 	for id := range int64(2) {

@@ -20,8 +20,6 @@ type pipeline struct {
 	*session.Core
 	several   *dispatch.Several
 	sequences *dispatch.Sequences
-	finisher  *dispatch.Finisher
-	writer    *dispatch.Writer
 	rounds    *rounds
 	runner    *runner
 
@@ -51,7 +49,7 @@ func (s *pipeline) fail(err error) error {
 func (s *pipeline) parse(ctx context.Context, body []byte) error {
 	m, err := wire.ParseParse(body)
 	if err != nil {
-		return dispatch.AsProtocol(err)
+		return wire.AsProtocol(err)
 	}
 	s.Planner.TraceText(m.SQL)
 	if err := s.sendOwedParse(ctx); err != nil {

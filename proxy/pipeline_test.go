@@ -72,10 +72,10 @@ func TestNamedPortalsWithLimits(t *testing.T) {
 	}
 	c.want("BEGIN", "C:BEGIN Z:T")
 	const rows = "SELECT g FROM t, generate_series(1, 3) g WHERE user_id = $1"
-	c.wantPipe("1 2 2 D:1 D:2 s D:1 s Z:T", parse("s", rows), bind("pa", "s", a), bind("pb", "s", b), execute("pa", 2), execute("pb", 1), syncM)
-	c.wantPipe("D:3 C:SELECT 1 D:2 s 3 T 3 Z:T", execute("pa", 2), execute("pb", 1), &pgproto3.Close{ObjectType: 'P', Name: "pa"},
+	c.wantPipe("1 2 2 D:1 D:2 s D:1 s Z:T", parse("s", rows), bind("pa", "s", a), bind("pb", "s", b), executeM("pa", 2), executeM("pb", 1), syncM)
+	c.wantPipe("D:3 C:SELECT 1 D:2 s 3 T 3 Z:T", executeM("pa", 2), executeM("pb", 1), &pgproto3.Close{ObjectType: 'P', Name: "pa"},
 		&pgproto3.Describe{ObjectType: 'P', Name: "pb"}, &pgproto3.Close{ObjectType: 'P', Name: "pb"}, syncM)
-	c.wantPipe("E:34000 Z:E", execute("pb", 1), syncM)
+	c.wantPipe("E:34000 Z:E", executeM("pb", 1), syncM)
 	c.want("ROLLBACK", "C:ROLLBACK Z:I")
 	k.atRest()
 }
@@ -125,7 +125,7 @@ func TestLargePipelineLargeResults(t *testing.T) {
 		c.wantPipe("1 2 C:INSERT 0 1 Z:I", join(run(insertT, keys[i], "v"))...)
 	}
 	for i := range n {
-		msgs = append(msgs, bind("", "big", keys[i%3]), execute("", 0))
+		msgs = append(msgs, bind("", "big", keys[i%3]), executeM("", 0))
 	}
 	done := make(chan struct{})
 	go func() { // a client must read while it writes
@@ -145,7 +145,7 @@ func TestParseFailsBehindUnnamed(t *testing.T) {
 	k := newKit(t)
 	c := k.connect()
 	key := k.keyOn(0, 0)
-	bad := []pgproto3.FrontendMessage{parse("bad", "SELECT missing FROM t WHERE user_id = $1"), bind("", "bad", key), execute("", 0)}
+	bad := []pgproto3.FrontendMessage{parse("bad", "SELECT missing FROM t WHERE user_id = $1"), bind("", "bad", key), executeM("", 0)}
 	c.wantPipe("1 2 C:SELECT 0 E:42703 Z:I", join(run("SELECT v FROM t WHERE user_id = $1", key), bad)...)
 	c.wantPipe("E:42703 Z:I", join(bad)...)
 	k.atRest()

@@ -41,13 +41,13 @@ func TestOrderOfAnswers(t *testing.T) {
 	c := k.connect()
 	const one = "SELECT 1"
 	c.wantPipe("1 3 Z:I", parse("a", one), closeS("a"), syncM)
-	c.wantPipe("1 2 1 D:1 C:SELECT 1 Z:I", parse("b", one), bind("", "b"), parse("c", one), execute("", 0), syncM)
+	c.wantPipe("1 2 1 D:1 C:SELECT 1 Z:I", parse("b", one), bind("", "b"), parse("c", one), executeM("", 0), syncM)
 	c.wantPipe("2 1 T Z:I", bind("", "b"), parse("d", one), describeP(""), syncM)
 	c.wantPipe("2 1 3 Z:I", bind("", "b"), parse("e", one), closeP(""), syncM)
-	c.wantPipe("1 1 t T 1 t n 2 C:SET Z:I", parse("f", one), parse("g", one), describeS("g"), parse("h", "SET work_mem = '5MB'"), describeS("h"), bind("", "h"), execute("", 0), syncM)
-	c.wantPipe("1 I Z:I"[:0]+"1 2 I Z:I", parse("", ""), bind("", ""), execute("", 0), syncM)
+	c.wantPipe("1 1 t T 1 t n 2 C:SET Z:I", parse("f", one), parse("g", one), describeS("g"), parse("h", "SET work_mem = '5MB'"), describeS("h"), bind("", "h"), executeM("", 0), syncM)
+	c.wantPipe("1 I Z:I"[:0]+"1 2 I Z:I", parse("", ""), bind("", ""), executeM("", 0), syncM)
 	// A statement that fails to parse keeps what comes behind it from running.
-	c.wantPipe("2 E:42703 Z:I", bind("", "b"), parse("x", "SELECT nothing FROM t"), execute("", 0), syncM)
+	c.wantPipe("2 E:42703 Z:I", bind("", "b"), parse("x", "SELECT nothing FROM t"), executeM("", 0), syncM)
 	k.atRest()
 }
 
@@ -59,13 +59,13 @@ func TestUnnamedPortalSurvives(t *testing.T) {
 	const read = "SELECT v FROM t WHERE user_id = $1"
 	// The write on one shard and the read on another make a transaction of the pipeline after "" was bound.
 	c.wantPipe("1 1 1 Z:I", parse("w", insertT), parse("r", read), parse("u", "UPDATE t SET v = 'updated'"), syncM)
-	c.wantPipe("2 2 C:INSERT 0 1 C:SELECT 0 Z:I", bind("", "w", a, "x"), bind("p", "r", b), execute("", 0), execute("p", 0), syncM)
+	c.wantPipe("2 2 C:INSERT 0 1 C:SELECT 0 Z:I", bind("", "w", a, "x"), bind("p", "r", b), executeM("", 0), executeM("p", 0), syncM)
 	if got := k.rowsOf("true"); got != [3]int{1, 0, 0} {
 		t.Errorf(`rowsOf("true") = %v, want %v`, got, [3]int{1, 0, 0})
 	}
 	// A portal over all shards is described, then the unnamed one executed: not the other.
 	c.wantPipe("2 2 n C:INSERT 0 1 C:UPDATE 2 Z:I", bind("", "w", k.keyOn(0, 1), "y"), bind("p", "u"),
-		describeP("p"), execute("", 0), execute("p", 0), syncM)
+		describeP("p"), executeM("", 0), executeM("p", 0), syncM)
 	k.atRest()
 }
 
@@ -76,9 +76,9 @@ func TestPortalOfFailedBindIsNotTaken(t *testing.T) {
 	key := k.keyOn(0, 0)
 	c.want("BEGIN", "C:BEGIN Z:T")
 	c.want("SAVEPOINT s", "C:SAVEPOINT Z:T")
-	c.wantPipe("1 E:22P02 Z:E", parse("s", on1+"SELECT $1::int"), bind("p", "s", "no number"), execute("p", 0), syncM)
+	c.wantPipe("1 E:22P02 Z:E", parse("s", on1+"SELECT $1::int"), bind("p", "s", "no number"), executeM("p", 0), syncM)
 	c.want("ROLLBACK TO s", "C:ROLLBACK Z:T")
-	c.wantPipe("2 D:5 C:SELECT 1 Z:T", bind("p", "s", 5), execute("p", 0), syncM)
+	c.wantPipe("2 D:5 C:SELECT 1 Z:T", bind("p", "s", 5), executeM("p", 0), syncM)
 	c.want("ROLLBACK", "C:ROLLBACK Z:I")
 	_ = key
 	k.atRest()
@@ -98,8 +98,8 @@ func TestQueryIsPassedOverUpToSync(t *testing.T) {
 func TestOddMessages(t *testing.T) {
 	k := newKit(t, func(c *cluster.Config) { c.MessageBytes = 300 << 10; c.QueryBytes = 10000; c.PreparedStatements = 3 })
 	c := k.connect()
-	c.wantPipe("E:34000 Z:I", execute("", 0), syncM)
-	c.wantPipe("E:26000 Z:I", bind("", "nothing"), execute("", 0), syncM)
+	c.wantPipe("E:34000 Z:I", executeM("", 0), syncM)
+	c.wantPipe("E:26000 Z:I", bind("", "nothing"), executeM("", 0), syncM)
 	c.wantPipe("E:34000 Z:I", describeP("nothing"), syncM)
 	c.wantPipe("E:26000 Z:I", describeS("nothing"), syncM)
 	c.wantPipe("3 3 Z:I", closeP("nothing"), closeS("nothing"), syncM)
@@ -170,7 +170,7 @@ func TestTooFewParameters(t *testing.T) {
 	c := k.connect()
 	a, b := itoa(k.keyOn(0, 0)), itoa(k.keyOn(1, 0))
 	short := &pgproto3.Bind{ParameterFormatCodes: []int16{0, 0, 0}, Parameters: [][]byte{[]byte(a), []byte("x"), []byte(b)}}
-	got := c.roundTrip(parse("", "INSERT INTO t VALUES ($1, $2), ($3, $4)"), short, execute("", 0), syncM)
+	got := c.roundTrip(parse("", "INSERT INTO t VALUES ($1, $2), ($3, $4)"), short, executeM("", 0), syncM)
 	if !strings.HasSuffix(got, "E:08P01 Z:I") {
 		t.Errorf("got %s, want an answer that ends in E:08P01 Z:I", got)
 	}
@@ -189,7 +189,7 @@ func TestForeignMessagesInCopy(t *testing.T) {
 		if got := c.answer("G", "Z"); got != "G" {
 			t.Fatalf("%s: %s, want G", sql, got)
 		}
-		c.send(execute("nothing", 0))
+		c.send(executeM("nothing", 0))
 		got := c.answer("Z", "EOF")
 		if !strings.HasPrefix(got, "E:08P01") {
 			t.Errorf("%s gave %s, want an answer that begins with E:08P01", sql, got)
@@ -243,18 +243,18 @@ func TestEvictedStatementComesBack(t *testing.T) {
 	k := newKit(t, oneBackend, func(c *cluster.Config) { c.Pools.Statements = 2 })
 	c := k.connect()
 	one := func(name string, n int64) []pgproto3.FrontendMessage {
-		return []pgproto3.FrontendMessage{parse(name, on1+"SELECT "+itoa(n)), bind("", name), execute("", 0)}
+		return []pgproto3.FrontendMessage{parse(name, on1+"SELECT "+itoa(n)), bind("", name), executeM("", 0)}
 	}
 	c.wantPipe("1 2 D:1 C:SELECT 1 1 2 D:2 C:SELECT 1 Z:I", join(one("a", 1), one("b", 2))...)
 	// c pushes a out, but the backend passes over that behind the error.
-	c.wantPipe("1 E:22012 Z:I", join([]pgproto3.FrontendMessage{parse("", on1+"SELECT 1/0"), bind("", ""), execute("", 0)}, one("c", 3))...)
+	c.wantPipe("1 E:22012 Z:I", join([]pgproto3.FrontendMessage{parse("", on1+"SELECT 1/0"), bind("", ""), executeM("", 0)}, one("c", 3))...)
 	for range 2 {
-		c.wantPipe("2 D:1 C:SELECT 1 Z:I", bind("", "a"), execute("", 0), syncM)
-		c.wantPipe("2 D:2 C:SELECT 1 Z:I", bind("", "b"), execute("", 0), syncM)
+		c.wantPipe("2 D:1 C:SELECT 1 Z:I", bind("", "a"), executeM("", 0), syncM)
+		c.wantPipe("2 D:2 C:SELECT 1 Z:I", bind("", "b"), executeM("", 0), syncM)
 	}
 	// Within the limit, statements come and go in one pipeline.
 	c.wantPipe("1 2 D:4 C:SELECT 1 2 D:1 C:SELECT 1 1 2 D:5 C:SELECT 1 2 D:2 C:SELECT 1 2 D:4 C:SELECT 1 Z:I",
-		join(one("d", 4), []pgproto3.FrontendMessage{bind("", "a"), execute("", 0)}, one("e", 5), []pgproto3.FrontendMessage{bind("", "b"), execute("", 0), bind("", "d"), execute("", 0)})...)
+		join(one("d", 4), []pgproto3.FrontendMessage{bind("", "a"), executeM("", 0)}, one("e", 5), []pgproto3.FrontendMessage{bind("", "b"), executeM("", 0), bind("", "d"), executeM("", 0)})...)
 }
 
 // TestUnnamedStatementBehindAnError: after the server has ignored a Parse, Bind does not run the backend's earlier unnamed statement.
@@ -268,8 +268,8 @@ func TestUnnamedStatementBehindAnError(t *testing.T) {
 	c.wantPipe("1 2 C:INSERT 0 1 Z:I", join(run(insertT, b, "mine"))...)
 	d.wantPipe("1 2 D:of another client C:SELECT 1 Z:I", join(run("SELECT 'of another client' FROM t WHERE user_id = $1", b))...)
 	c.wantPipe("1 2 C:SELECT 0 Z:I", join(run("SELECT v FROM t WHERE user_id = $1", a))...)
-	c.wantPipe("1 2 E:22012 Z:I", parse("bad", "SELECT 1/(user_id - user_id) FROM t WHERE user_id = $1"), bind("", "bad", b), execute("", 0), bind("", "", b), execute("", 0), syncM)
-	c.wantPipe("2 D:mine C:SELECT 1 Z:I", bind("", "", b), execute("", 0), syncM)
+	c.wantPipe("1 2 E:22012 Z:I", parse("bad", "SELECT 1/(user_id - user_id) FROM t WHERE user_id = $1"), bind("", "bad", b), executeM("", 0), bind("", "", b), executeM("", 0), syncM)
+	c.wantPipe("2 D:mine C:SELECT 1 Z:I", bind("", "", b), executeM("", 0), syncM)
 }
 
 func TestFailedParseIsNotHeld(t *testing.T) {
@@ -281,12 +281,12 @@ func TestFailedParseIsNotHeld(t *testing.T) {
 	for _, db := range shardDatabases() {
 		k.pg.Exec(t, db, "CREATE FUNCTION nothing(int) RETURNS int LANGUAGE sql AS 'SELECT 7'")
 	}
-	c.wantPipe("1 2 D:7 C:SELECT 1 Z:I", parse("p", on1+"SELECT nothing(1)"), bind("", "p"), execute("", 0), syncM)
+	c.wantPipe("1 2 D:7 C:SELECT 1 Z:I", parse("p", on1+"SELECT nothing(1)"), bind("", "p"), executeM("", 0), syncM)
 	c.want("DEALLOCATE p", "C:DEALLOCATE Z:I")
 	c.wantPipe("E:26000 Z:I", bind("", "p"), syncM)
-	c.wantPipe("1 2 D:7 C:SELECT 1 Z:I", parse("p", on1+"SELECT nothing(1)"), bind("", "p"), execute("", 0), syncM)
+	c.wantPipe("1 2 D:7 C:SELECT 1 Z:I", parse("p", on1+"SELECT nothing(1)"), bind("", "p"), executeM("", 0), syncM)
 	c.want("DISCARD ALL", "C:DISCARD ALL Z:I")
-	c.wantPipe("1 2 D:7 C:SELECT 1 Z:I", parse("p", on1+"SELECT nothing(1)"), bind("", "p"), execute("", 0), syncM)
+	c.wantPipe("1 2 D:7 C:SELECT 1 Z:I", parse("p", on1+"SELECT nothing(1)"), bind("", "p"), executeM("", 0), syncM)
 }
 
 func TestSchemaChangeBetweenParseAndBind(t *testing.T) {
@@ -296,7 +296,7 @@ func TestSchemaChangeBetweenParseAndBind(t *testing.T) {
 	d.want("DROP TABLE r", "C:DROP TABLE Z:I")
 	d.want("CREATE TABLE r (user_id int PRIMARY KEY, v text)", "C:CREATE TABLE Z:I")
 	for i := range 3 {
-		c.wantPipe("2 C:INSERT 0 1 Z:I", bind("", "p", k.keyOn(i, 0), "x"), execute("", 0), syncM)
+		c.wantPipe("2 C:INSERT 0 1 Z:I", bind("", "p", k.keyOn(i, 0), "x"), executeM("", 0), syncM)
 	}
 	for i := range 3 {
 		if got := k.count(i, "SELECT 1 FROM r"); got != 1 {

@@ -150,10 +150,10 @@ func TestObjectsOfCodeStayWithTheirSession(t *testing.T) {
 	}
 
 	first, next := k.connect(), k.connect()
-	next.wantPipe("1 2 D:1 C:SELECT 1 Z:I", parse("one", on2+"SELECT 1"), bind("", "one"), execute("", 0), syncM)
+	next.wantPipe("1 2 D:1 C:SELECT 1 Z:I", parse("one", on2+"SELECT 1"), bind("", "one"), executeM("", 0), syncM)
 	next.query("BEGIN") // in a transaction, the proxy cannot repeat a failed Bind unnoticed
 	first.query(on2 + "SELECT run('DEALLOCATE ALL')")
-	next.wantPipe("2 D:1 C:SELECT 1 Z:T", bind("", "one"), execute("", 0), syncM)
+	next.wantPipe("2 D:1 C:SELECT 1 Z:T", bind("", "one"), executeM("", 0), syncM)
 	next.query("COMMIT")
 	first.want("INSERT INTO by_lock VALUES (1)", "E:0A000 Z:I")
 	k.atRest()

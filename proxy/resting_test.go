@@ -47,7 +47,7 @@ func TestRestingKeepsState(t *testing.T) {
 	}
 	c.wantPipe("1 1 Z:I", join([]pgproto3.FrontendMessage{parse("named", "SELECT 1"), parse("", "SELECT 2")})...)
 	k.resting(1)
-	c.wantPipe("2 D:2 C:SELECT 1 2 D:1 C:SELECT 1 Z:I", join([]pgproto3.FrontendMessage{bind("", ""), execute("", 0), bind("", "named"), execute("", 0)})...)
+	c.wantPipe("2 D:2 C:SELECT 1 2 D:1 C:SELECT 1 Z:I", join([]pgproto3.FrontendMessage{bind("", ""), executeM("", 0), bind("", "named"), executeM("", 0)})...)
 	for _, step := range [][2]string{
 		{"EXECUTE p (" + key + ")", "a"},
 		{"SELECT currval('numbers')", "7"},

@@ -6,6 +6,7 @@ import (
 
 	"shardproxy/proxy/define"
 	"shardproxy/proxy/dispatch"
+	"shardproxy/proxy/execute"
 	"shardproxy/proxy/session"
 	"shardproxy/router"
 	"shardproxy/topology"
@@ -17,8 +18,6 @@ type runner struct {
 	*session.Core
 	several   *dispatch.Several
 	sequences *dispatch.Sequences
-	finisher  *dispatch.Finisher
-	writer    *dispatch.Writer
 	copier    *dispatch.Copier
 	explainer *dispatch.Explainer
 	definer   define.Runner
@@ -157,7 +156,7 @@ func (s *runner) runOnShards(ctx context.Context, t *router.Template, sql string
 	case s.Tx.HeadOf(t) != nil:
 		err = s.fetchCursor(ctx, shards[0], t, sql)
 	case s.Stmt.Recalled:
-		err = s.several.RunRecalled(ctx, t, dispatch.Part{Shard: shards[0], SQL: sql})
+		err = s.several.RunRecalled(ctx, t, execute.Fragment{Shard: shards[0], SQL: sql})
 	case s.Planner.FitsOneShard(t, shards):
 		err = s.several.RunPlanOn(ctx, shards[0], t, sql)
 	default:
@@ -172,7 +171,7 @@ func (s *runner) runOnShards(ctx context.Context, t *router.Template, sql string
 // runSeveral runs a statement that needs more than passing the client's messages to one shard. bound is nil in the simple protocol.
 func (s *runner) runSeveral(ctx context.Context, t *router.Template, shards []topology.ShardID, sql string, bound *session.BoundPortal) error {
 	if t.DDL == nil || len(shards) == 1 && (s.Borrows(t, shards[0]) || s.Stmt.Tells && s.Planner.FitsOneShard(t, shards)) {
-		return s.writer.Run(ctx, t, shards, sql, bound)
+		return s.several.Run(ctx, t, shards, sql, bound)
 	}
 	return s.definer.Run(ctx, t, shards, sql, bound)
 }

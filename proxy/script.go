@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	"shardproxy/proxy/dispatch"
 	"shardproxy/proxy/session"
 	"shardproxy/router"
 	"shardproxy/router/sqltext"
@@ -46,12 +45,12 @@ func (s *runner) runAll(ctx context.Context, sql string) error {
 	for i, span := range spans {
 		if !s.Tx.Open {
 			if i == len(spans)-1 {
-				return s.runText(ctx, dispatch.InPlace(sql, span))
+				return s.runText(ctx, span.InPlace(sql))
 			}
 			s.Tx.Begin("BEGIN", s.Parameters.Settings)
 			s.Tx.Implicit = true
 		}
-		if err := s.runText(ctx, dispatch.InPlace(sql, span)); err != nil {
+		if err := s.runText(ctx, span.InPlace(sql)); err != nil {
 			if err = s.Planner.ReportError(err); err != nil {
 				return err
 			}
@@ -96,7 +95,7 @@ func (s *runner) together(sql string, spans []router.Span) (shard topology.Shard
 	for _, span := range spans {
 		text := sql[span.Start:span.End]
 		t, err := s.Cluster.Router.Template(s.Stmt.Snap, s.Parameters.Env, text, &s.Planner.Scratch)
-		if err != nil || len(t.Refusal.Unknown) > 0 || t.Traits.Single || t.State.Changes() || t.State.Residue != nil || t.Refusal.Unbound != "" || t.Traits.Schema || len(t.Effects.Lends) > 0 || s.Tells(t) || t.MovesRows(1) || s.Planner.HeldTables(t) != nil {
+		if err != nil || len(t.Refusal.Unknown) > 0 || t.Traits.Single || t.State.Changes() || t.State.Residue != nil || t.Refusal.Unbound != "" || t.Traits.Schema || len(t.Effects.Lends) > 0 || s.Tells(t) || t.Relocates() || s.Planner.HeldTables(t) != nil {
 			return 0, false, false
 		}
 		switch t.Kind {

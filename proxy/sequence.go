@@ -69,7 +69,7 @@ func (s *pipeline) bindDrawn(ctx context.Context, d *session.Drawn, body []byte)
 	b, err := wire.ParseBind(body)
 	results, ok := b.ResultFormats()
 	if err != nil || !ok {
-		return nil, dispatch.AsProtocol(wire.ErrMalformed)
+		return nil, wire.AsProtocol(wire.ErrMalformed)
 	}
 	if b.Count() != d.Params {
 		return nil, wire.Errorf(wire.CodeProtocolViolation, "bind message supplies %d parameters, but prepared statement \"%s\" requires %d", b.Count(), b.Statement, d.Params)

@@ -172,10 +172,10 @@ func TestPositionsBesideSequences(t *testing.T) {
 	c.wantPipe("1 Z:I", parse("plain", "SELECT v FROM t WHERE user_id = 1"), syncM)
 	for _, behind := range [][]pgproto3.FrontendMessage{
 		{syncM},
-		{bind("", "plain"), execute("", 0), syncM},
+		{bind("", "plain"), executeM("", 0), syncM},
 	} {
 		c.position = 0
-		c.wantPipe("E:42703 Z:I", append([]pgproto3.FrontendMessage{parse("", wrong), bind("", ""), execute("", 0)}, behind...)...)
+		c.wantPipe("E:42703 Z:I", append([]pgproto3.FrontendMessage{parse("", wrong), bind("", ""), executeM("", 0)}, behind...)...)
 		if want := strings.Index(wrong, "missing") + 1; c.position != want {
 			t.Errorf("Parse(%q) with %d messages behind it: error at position %d, want %d", wrong, len(behind), c.position, want)
 		}
@@ -188,7 +188,7 @@ func TestPositionsBesideSequences(t *testing.T) {
 	c.want("BEGIN", "C:BEGIN Z:T")
 	c.wantPipe("1 2 Z:T", parse("a", gone), bind("one", "a"), syncM)
 	c.want("ALTER TABLE drawn DROP COLUMN v", "C:ALTER TABLE Z:T")
-	c.wantPipe("1 2 E:42703 Z:E", parse("b", "SELECT 1"), bind("two", "b"), execute("one", 0), syncM)
+	c.wantPipe("1 2 E:42703 Z:E", parse("b", "SELECT 1"), bind("two", "b"), executeM("one", 0), syncM)
 	if want := strings.LastIndex(gone, "v") + 1; c.position != want {
 		t.Errorf("Execute(%q) behind another Bind: error at position %d, want %d", gone, c.position, want)
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"runtime/debug"
-	"slices"
 	"sync/atomic"
 
 	"shardproxy/proxy/define"
@@ -197,8 +196,8 @@ func (s *Session) simple(ctx context.Context, body int) error {
 			err = s.Control.KeepPipelineOpen()
 		}
 		if err == nil && s.Names.Portal.Merging != nil {
-			s.across.Finisher.LeaveMerge(s.Names.Portal.Merging)
-			err = s.across.Several.SyncLanes(slices.Clone(s.Lanes))
+			s.across.Several.LeaveMerge(s.Names.Portal.Merging)
+			err = s.across.Several.SyncLanes()
 		}
 		if err != nil {
 			return s.pipeline.fail(err)
@@ -236,10 +235,10 @@ func (s *Server) blankSession() *Session {
 	c.Assemble(s.Cluster)
 	a := &c.across
 	c.rounds.Core = &c.Core
-	c.runner = runner{&c.Core, &a.Several, &a.Sequences, &a.Finisher, &a.Writer, &a.Copier, &a.Explainer, define.NewRunner(&c.Core, &a.Several, a.Writer.RunNested)}
+	c.runner = runner{&c.Core, &a.Several, &a.Sequences, &a.Copier, &a.Explainer, define.NewRunner(&c.Core, &a.Several)}
 	a.Assemble(&c.Core, c.runner.attempt, c.runner.computed)
 	c.pipeline = pipeline{
-		Core: &c.Core, several: &a.Several, sequences: &a.Sequences, finisher: &a.Finisher, writer: &a.Writer, rounds: &c.rounds, runner: &c.runner,
+		Core: &c.Core, several: &a.Several, sequences: &a.Sequences, rounds: &c.rounds, runner: &c.runner,
 	}
 	return c
 }

@@ -224,7 +224,7 @@ func TestPreparedTextDependsOnSettings(t *testing.T) {
 		{us, "/* shardproxy: shard=s1 */ SELECT '02/01/2000'::date", "D:2000-02-01"},
 		{eu, "/* shardproxy: shard=s1 */ SELECT '02/01/2000'::date", "D:2000-01-02"},
 	} {
-		c.c.wantPipe("1 2 "+c.want+" C:SELECT 1 Z:I", parse("p", c.sql), bind("", "p"), execute("", 0), syncM)
+		c.c.wantPipe("1 2 "+c.want+" C:SELECT 1 Z:I", parse("p", c.sql), bind("", "p"), executeM("", 0), syncM)
 	}
 }
 

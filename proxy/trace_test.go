@@ -76,8 +76,8 @@ func TestTracesOfCallers(t *testing.T) {
 	c.query("INSERT INTO t VALUES (" + a + ", 'secret'); " + calledBy(1, "01"))
 	c.query(calledBy(2, "01") + " SELECT v FROM t WHERE v <> 'secret' ORDER BY v")
 	c.roundTrip(join(run("SELECT v::int FROM t WHERE user_id = $1 AND v = $2 "+calledBy(3, "01"), a, "secret"))...)
-	c.roundTrip(join([]pgproto3.FrontendMessage{parse("named", "SELECT v FROM t WHERE user_id = $1 "+calledBy(4, "01")), bind("", "named", b), execute("", 0)})...)
-	c.roundTrip(join([]pgproto3.FrontendMessage{bind("", "named", a), execute("", 0)})...) // its comment is of the earlier caller
+	c.roundTrip(join([]pgproto3.FrontendMessage{parse("named", "SELECT v FROM t WHERE user_id = $1 "+calledBy(4, "01")), bind("", "named", b), executeM("", 0)})...)
+	c.roundTrip(join([]pgproto3.FrontendMessage{bind("", "named", a), executeM("", 0)})...) // its comment is of the earlier caller
 	c.query("BEGIN; INSERT INTO t VALUES (" + b + ", 'secret'); SET LOCAL app.name = secret; DELETE FROM t WHERE user_id = " + a)
 	c.query("COMMIT " + calledBy(5, "01"))
 	c.query("SET app.name = secret " + calledBy(6, "01"))
@@ -113,7 +113,7 @@ func TestCallersShareStatements(t *testing.T) {
 	for i := range 20 {
 		name := "p" + itoa(int64(i))
 		c.query("SELECT v FROM t WHERE user_id = " + key + calledBy(i+1, "01"))
-		c.wantPipe("1 2 C:SELECT 0 Z:I", join([]pgproto3.FrontendMessage{parse(name, calledBy(i+1, "01")+"SELECT v FROM t WHERE user_id = $1"), bind("", name, key), execute("", 0)})...)
+		c.wantPipe("1 2 C:SELECT 0 Z:I", join([]pgproto3.FrontendMessage{parse(name, calledBy(i+1, "01")+"SELECT v FROM t WHERE user_id = $1"), bind("", name, key), executeM("", 0)})...)
 		if i == 0 {
 			_, misses = k.srv.PlanCache()
 		}

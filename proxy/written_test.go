@@ -50,7 +50,7 @@ func TestReadsWhatOthersWrote(t *testing.T) {
 		{query("EXECUTE p ('%[1]d', " + k0 + ")"), true},
 		{query("WITH w AS (" + one + " RETURNING v) SELECT v FROM w"), true},
 		{join(run("UPDATE t SET v = '%[1]d' WHERE user_id = "+k1), run(one)), true},
-		{join([]pgproto3.FrontendMessage{parse("", one), bind("p", ""), parse("", ofKey+still), bind("", ""), execute("p", 0)}), false},
+		{join([]pgproto3.FrontendMessage{parse("", one), bind("p", ""), parse("", ofKey+still), bind("", ""), executeM("p", 0)}), false},
 		{query("UPDATE t SET v = '%[1]d'"), false},
 		{query("UPDATE t SET v = '%[1]d' WHERE v >= ''"), false},
 		{query("INSERT INTO t SELECT user_id, '%[1]d' FROM t ON CONFLICT (user_id) DO UPDATE SET v = excluded.v"), false},

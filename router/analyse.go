@@ -49,7 +49,7 @@ const (
 //	       └ statementText   its text and literals
 //
 // A clause or part with state of its own has a type too: conditionReader, insertReader, callReader; finisher and gatherer for the texts of a
-// Finish. A query inside the statement that is planned as a statement by itself gets an analysis of its own: see reader.inner.
+// Gather. A query inside the statement that is planned as a statement by itself gets an analysis of its own: see reader.inner.
 type analysis struct {
 	*placer
 }
@@ -303,7 +303,7 @@ func (a *analysis) fillTemplate() {
 	}
 	if t.Kind == Reject || t.Kind == Syntax {
 		t.Routing.keys, t.Routing.rows, t.Routing.lookups, t.Routing.meetings = nil, nil, nil, nil
-		t.Routing.Combine, t.across.anchor, t.across.finish, t.across.rekey, t.across.replayed, t.across.stages = false, nil, nil, nil, nil, nil
+		t.Routing.Combine, t.across.anchor, t.across.gather, t.across.rekey, t.across.replicated, t.across.steps = false, nil, nil, nil, nil, nil
 	}
 	t.Routing.nullKey, t.Refusal.Triggers = a.nullKey, a.errands
 	t.Traits.Private = t.Traits.Temporary && (t.Kind == Any || t.Kind == Copy && len(t.Utility.Copy.Draws) == 0) && !t.Traits.First && !t.Effects.Opaque && !a.lateTemporaries()

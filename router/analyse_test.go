@@ -109,8 +109,8 @@ func TestOwnEquality(t *testing.T) {
 		if tpl.Kind != want {
 			t.Errorf("%s: %v, want %v", sql, tpl.Kind, want)
 		}
-		if joined := strings.Contains(sql, "tasks") && !strings.Contains(sql, "pg_catalog"); tpl.Finishes() != joined {
-			t.Errorf("%s: gathered: %v, want %v", sql, tpl.Finishes(), joined)
+		if joined := strings.Contains(sql, "tasks") && !strings.Contains(sql, "pg_catalog"); tpl.hasFinalStep() != joined {
+			t.Errorf("%s: gathered: %v, want %v", sql, tpl.hasFinalStep(), joined)
 		}
 	}
 }

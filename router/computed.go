@@ -104,7 +104,7 @@ func (a rowWork) staysWith(table *topology.Table, expression, unique string) boo
 	if table.Kind.ByKey() {
 		own = 1
 	}
-	return len(t.Refusal.Unknown) > 0 || len(b.copies) == 0 && (len(b.sharded) <= own || t.Kind == Any || t.Kind == Scatter && t.Refusal.Reason == nil && !t.Finishes())
+	return len(t.Refusal.Unknown) > 0 || len(b.copies) == 0 && (len(b.sharded) <= own || t.Kind == Any || t.Kind == Scatter && t.Refusal.Reason == nil && !t.hasFinalStep())
 }
 
 // onlyLooksFor reports whether the functions that n calls read sharded tables only to find rows of one table that have some value in a column. seen has those

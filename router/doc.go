@@ -10,7 +10,7 @@
 // A Template is what is known of a statement before the values of its literals and parameters are. The plan cache
 // keeps it for all sessions. The rule is "exact or refused": what cannot be proven is Kind Reject with a reason.
 //
-// A SELECT that needs the rows of several shards together has a Finish: a text by which each shard gives rows, and one
+// A SELECT that needs the rows of several shards together has a Gather: a text by which each shard gives rows, and one
 // by which one of them does the last step over all.
 //
 // Where to look:

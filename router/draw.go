@@ -23,7 +23,7 @@ type numbering struct {
 	drawn      []string                    // sequences from which the first shard draws by itself, for single tables
 	setsEach   bool                        // setval is one of the calls
 	numberedBy *Error                      // what refuses a statement that the first shard cannot run
-	asked      bool                        // the statement is a query of a Feed
+	asked      bool                        // the statement is a query of a Repartition
 	drawing    Drawing
 	undrawn    bool // drawing lacks something
 }
@@ -187,11 +187,11 @@ func (a *numbering) setsByRows(f *pg.FuncCall) bool {
 // have a part in it, so all shards must have one.
 func (a *placer) placeSetting() {
 	a.primary("it sets a sequence")
-	everywhere := func(in *Input) bool { return in.t == nil || in.t.Kind == Scatter }
-	switch f := a.t.across.finish; {
+	everywhere := func(in *Scan) bool { return in.t == nil || in.t.Kind == Scatter }
+	switch f := a.t.across.gather; {
 	case a.t.Kind == Any:
 		a.t.Traits.First = true
-	case a.t.Kind != Scatter || f == nil || !slices.ContainsFunc(f.Inputs, everywhere):
+	case a.t.Kind != Scatter || f == nil || !slices.ContainsFunc(f.Scans, everywhere):
 		a.refuse(&Error{Code: codeNotSupported, Message: "setval() with rows of some shards only is not supported", Hint: "Take the number by a SELECT of its own."})
 	}
 }

@@ -26,7 +26,7 @@ type cluster struct {
 	shards []*pgx.Conn
 
 	owned    int                          // texts that Owned has changed
-	finished int                          // statements that were run by a Finish
+	finished int                          // statements that were run by a Gather
 	merged   int                          // of them also by a Merge
 	foreign  map[*topology.Table][]string // rows that count elsewhere: nothing may change them
 }
@@ -212,7 +212,7 @@ func (c *cluster) check(t *testing.T, sql string, params testParams) bool {
 		}
 	}
 	pieces, ok := c.pieces(t, tpl, args)
-	if !ok || len(tpl.Refusal.Unknown) > 0 || tpl.Replays() || tpl.MovesRows(len(pieces)) || len(pieces) > 1 && (tpl.GathersFirst() || tpl.Routing.InTurn() || tpl.Staged()) || tpl.Feeds() && (len(pieces) > 1 || tpl.Kind != Keyed) {
+	if !ok || len(tpl.Refusal.Unknown) > 0 || tpl.across.replicated != nil || tpl.movesRows(len(pieces)) || len(pieces) > 1 && (tpl.across.gather != nil && tpl.across.gather.Writes || tpl.Routing.InTurn() || tpl.across.steps != nil) || tpl.across.repartition != nil && (len(pieces) > 1 || tpl.Kind != Keyed) {
 		return false // or it takes a proxy: e2e/corpus has them
 	}
 	ctx := context.Background()
@@ -226,7 +226,7 @@ func (c *cluster) check(t *testing.T, sql string, params testParams) bool {
 			mustExec(t, conn, "ROLLBACK")
 		}
 	}()
-	if len(pieces) > 1 && tpl.Kind != Insert && !tpl.Finishes() {
+	if len(pieces) > 1 && tpl.Kind != Insert && !tpl.hasFinalStep() {
 		for i := range pieces {
 			o, refused := tpl.Owned(pieces[i].SQL, c.snap.Foreign(pieces[i].Shard))
 			if refused != nil {
@@ -238,7 +238,7 @@ func (c *cluster) check(t *testing.T, sql string, params testParams) bool {
 			}
 		}
 	}
-	if len(pieces) > 1 && tpl.Finishes() {
+	if len(pieces) > 1 && tpl.hasFinalStep() {
 		return c.checkFinish(t, tpl, sql, pieces, values)
 	}
 	columns, want, wantErr := answerOf(ctx, c.whole, sql, values)

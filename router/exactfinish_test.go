@@ -13,12 +13,12 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// checkFinish runs a statement by its Finish, and compares the columns, the rows and, with ORDER BY, their order with those of
+// checkFinish runs a statement by its Gather, and compares the columns, the rows and, with ORDER BY, their order with those of
 // the database with all rows.
 func (c *cluster) checkFinish(t *testing.T, tpl *Template, sql string, pieces []Piece, values []any) bool {
 	t.Helper()
 	ctx := context.Background()
-	f, refused := c.router.Finish(c.snap, &Env{ID: 1, SearchPath: []string{"public"}, StdStrings: true}, tpl, sql)
+	f, refused := gatherOf(c.router, c.snap, &Env{ID: 1, SearchPath: []string{"public"}, StdStrings: true}, tpl, sql)
 	if refused != nil {
 		t.Errorf("%s: %v", sql, refused)
 		return false
@@ -44,8 +44,8 @@ func (c *cluster) checkFinish(t *testing.T, tpl *Template, sql string, pieces []
 	case !slices.Equal(finishTypes(described), finishTypes(columns)):
 		t.Errorf("%s\n%s\nhas columns %q, want %q", sql, final, described, columns)
 	}
-	if f.Merge != nil && values == nil {
-		c.checkMerge(t, f.Merge, sql, pieces, want)
+	if f.merge != nil && values == nil {
+		c.checkMerge(t, f.merge, sql, pieces, want)
 	}
 	if top := outside(sql); !strings.Contains(top, "ORDER BY") {
 		slices.Sort(got)
@@ -81,9 +81,9 @@ func outside(sql string) string {
 // anyRows matches statements that leave it to the server which rows they give, if they do not say an order.
 var anyRows = regexp.MustCompile(`\b(LIMIT|OFFSET|FETCH)\b`)
 
-func pullsOf(f *Finish) string {
+func pullsOf(f *Gather) string {
 	var list []string
-	for _, in := range f.Inputs {
+	for _, in := range f.Scans {
 		list = append(list, in.pull)
 	}
 	return strings.Join(list, "\n")
@@ -98,10 +98,10 @@ func finishTypes(columns []string) (types []string) {
 	return types
 }
 
-var errUnfit = errors.New("no Finish fits")
+var errUnfit = errors.New("no Gather fits")
 
 // finish does what the proxy does.
-func (c *cluster) finish(ctx context.Context, f *Finish, sql string, pieces []Piece, values []any) (rows, described []string, final string, err error) {
+func (c *cluster) finish(ctx context.Context, f *Gather, sql string, pieces []Piece, values []any) (rows, described []string, final string, err error) {
 	first := c.shards[pieces[0].Shard]
 	oids, err := inputTypes(ctx, first, f, values)
 	if err != nil {
@@ -112,9 +112,9 @@ func (c *cluster) finish(ctx context.Context, f *Finish, sql string, pieces []Pi
 			return nil, nil, "", errUnfit
 		}
 	}
-	columns := make([][]FinishColumn, len(f.Inputs))
-	given := subsetOf(values, f.FinalParams)
-	for i, in := range f.Inputs {
+	columns := make([][]Column, len(f.Scans))
+	given := subsetOf(values, f.Params)
+	for i, in := range f.Scans {
 		if columns[i], err = inputColumns(ctx, first, in, values); err != nil {
 			return nil, nil, in.pull, err
 		}
@@ -126,14 +126,14 @@ func (c *cluster) finish(ctx context.Context, f *Finish, sql string, pieces []Pi
 			given = append(given, arrays[k])
 		}
 	}
-	final = f.Final(columns)
+	final = f.Fill(columns, nil)
 	described, rows, err = answerOf(ctx, first, final, given[1:])
 	return rows, described, final, err
 }
 
-func inputTypes(ctx context.Context, conn *pgx.Conn, f *Finish, values []any) ([][]uint32, error) {
-	oids := make([][]uint32, len(f.Inputs))
-	for i, in := range f.Inputs {
+func inputTypes(ctx context.Context, conn *pgx.Conn, f *Gather, values []any) ([][]uint32, error) {
+	oids := make([][]uint32, len(f.Scans))
+	for i, in := range f.Scans {
 		fields, err := describedAs(ctx, conn, in, values)
 		if err != nil {
 			return nil, err
@@ -145,7 +145,7 @@ func inputTypes(ctx context.Context, conn *pgx.Conn, f *Finish, values []any) ([
 	return oids, nil
 }
 
-func describedAs(ctx context.Context, conn *pgx.Conn, in *Input, values []any) ([]pgconn.FieldDescription, error) {
+func describedAs(ctx context.Context, conn *pgx.Conn, in *Scan, values []any) ([]pgconn.FieldDescription, error) {
 	r, err := conn.Query(ctx, "SELECT * FROM ("+in.pull+") q LIMIT 0", subsetOf(values, in.Params)...)
 	if err != nil {
 		return nil, err
@@ -155,13 +155,13 @@ func describedAs(ctx context.Context, conn *pgx.Conn, in *Input, values []any) (
 	return fields, r.Err()
 }
 
-// inputColumns finds what FinishColumn says.
-func inputColumns(ctx context.Context, conn *pgx.Conn, in *Input, values []any) ([]FinishColumn, error) {
+// inputColumns finds what Column says.
+func inputColumns(ctx context.Context, conn *pgx.Conn, in *Scan, values []any) ([]Column, error) {
 	fields, err := describedAs(ctx, conn, in, values)
 	if err != nil {
 		return nil, err
 	}
-	columns := make([]FinishColumn, len(fields))
+	columns := make([]Column, len(fields))
 	for i, d := range fields {
 		columns[i].OID, columns[i].Name = d.DataTypeOID, d.Name
 		var collated bool
@@ -189,7 +189,7 @@ func inputColumns(ctx context.Context, conn *pgx.Conn, in *Input, values []any) 
 }
 
 // pulled gives the rows of an input, column by column.
-func (c *cluster) pulled(ctx context.Context, in *Input, sql string, pieces []Piece, values []any) (arrays [64][]*string, text string, err error) {
+func (c *cluster) pulled(ctx context.Context, in *Scan, sql string, pieces []Piece, values []any) (arrays [64][]*string, text string, err error) {
 	var params testParams
 	for _, v := range values {
 		if v == nil {

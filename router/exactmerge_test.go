@@ -24,10 +24,10 @@ func (c *cluster) checkMerge(t *testing.T, m *Merge, sql string, pieces []Piece,
 		return
 	}
 	offset, limit := 0, int64(-1)
-	if m.Limits != "" {
+	if m.Limits.SQL != "" {
 		var count, from *int64
-		if err := c.whole.QueryRow(ctx, m.Limits).Scan(&count, &from); err != nil {
-			t.Errorf("%s\n%s: %v", sql, m.Limits, err)
+		if err := c.whole.QueryRow(ctx, m.Limits.SQL).Scan(&count, &from); err != nil {
+			t.Errorf("%s\n%s: %v", sql, m.Limits.SQL, err)
 			return
 		}
 		if count != nil {
@@ -39,7 +39,7 @@ func (c *cluster) checkMerge(t *testing.T, m *Merge, sql string, pieces []Piece,
 	}
 	var rows [][][]byte
 	for _, p := range pieces {
-		text, refused := m.Input.Pull(c.snap.Foreign(p.Shard))
+		text, refused := m.From.Pull(c.snap.Foreign(p.Shard))
 		if refused != nil {
 			return
 		}
@@ -74,7 +74,7 @@ func (c *cluster) checkMerge(t *testing.T, m *Merge, sql string, pieces []Piece,
 		slices.Sort(got)
 	}
 	if !slices.Equal(got, want) {
-		t.Errorf("%s\n%s\nmerged %d rows, want %d\n got: %.500q\nwant: %.500q", sql, m.Input.pull, len(got), len(want), got, want)
+		t.Errorf("%s\n%s\nmerged %d rows, want %d\n got: %.500q\nwant: %.500q", sql, m.From.pull, len(got), len(want), got, want)
 	}
 	c.merged++
 }
@@ -82,18 +82,18 @@ func (c *cluster) checkMerge(t *testing.T, m *Merge, sql string, pieces []Piece,
 // mergeOrder asks a shard for the types and collations of the keys.
 func mergeOrder(ctx context.Context, t *testing.T, conn *pgx.Conn, m *Merge) Order {
 	t.Helper()
-	described, err := conn.Prepare(ctx, "", m.Input.pull)
+	described, err := conn.Prepare(ctx, "", m.From.pull)
 	if err != nil {
-		t.Errorf("%s: %v", m.Input.pull, err)
+		t.Errorf("%s: %v", m.From.pull, err)
 		return nil
 	}
-	keys := make([]FinishColumn, len(m.Keys))
+	keys := make([]Column, len(m.Keys))
 	for i := range keys {
 		keys[i].OID = described.Fields[i].DataTypeOID
 		if Collated(keys[i].OID) {
 			var collation *string
-			if err := conn.QueryRow(ctx, Collations(m.Input.pull, len(described.Fields), []int{i})).Scan(&collation); err != nil {
-				t.Errorf("%s: %v", m.Input.pull, err)
+			if err := conn.QueryRow(ctx, Collations(m.From.pull, len(described.Fields), []int{i})).Scan(&collation); err != nil {
+				t.Errorf("%s: %v", m.From.pull, err)
 			}
 			if collation != nil {
 				keys[i].Collation = *collation
@@ -208,7 +208,7 @@ func TestOrderIsPostgreSQLs(t *testing.T) {
 			if !found {
 				collation = `"C"`
 			}
-			order := m.Order([]FinishColumn{{OID: of.oid, Collation: collation}})
+			order := m.Order([]Column{{OID: of.oid, Collation: collation}})
 			if order == nil {
 				t.Fatalf("%s has no order", of.name)
 			}

@@ -89,7 +89,9 @@ func (a *analysis) byItself(s *pg.ExplainStmt) *analysis {
 
 // inSteps reports whether several shards cannot simply run the statement as it is written.
 func (t *Template) inSteps() bool {
-	return t.Kind == Insert || t.Gathers() || t.GathersFirst() || t.Feeds() || t.Staged() || t.Replays() || t.across.rekey != nil || t.Traits.Write && t.Finishes() && len(t.Effects.Numbers) == 0
+	a := &t.across
+	return t.Kind == Insert || t.gathersApart() || a.repartition != nil || a.steps != nil || a.replicated != nil || a.rekey != nil ||
+		t.Traits.Write && t.hasFinalStep() && len(t.Effects.Numbers) == 0
 }
 
 // explainTimed reads EXPLAIN ANALYZE of a statement that runs in steps (ExplainStmt.Timed). It returns false for all other forms of EXPLAIN.
@@ -105,8 +107,8 @@ func (a *analysis) explainTimed(s *pg.ExplainStmt) bool {
 	*a = *inner
 	t := a.t
 	t.Utility.Explain.Plans, t.Utility.Explain.Timed, t.Traits.Returns = format, explained(a.sql), true
-	if t.Finishes() {
-		t.across.finish = nil
+	if t.hasFinalStep() {
+		t.across.gather = nil
 	}
 	return true
 }
@@ -136,11 +138,11 @@ func (a *analysis) plans(format PlanFormat, analyze bool) {
 	t := a.t
 	const hint = "Use EXPLAIN (SHARDPROXY), or add a condition that leaves one shard key."
 	why := "EXPLAIN is of one shard, the statement runs on several"
-	asWritten := t.Routing.Combine && t.across.finish == nil && t.across.rekey == nil && t.across.feed == nil && t.Kind != Insert
+	asWritten := t.Routing.Combine && t.across.gather == nil && t.across.rekey == nil && t.across.repartition == nil && t.Kind != Insert
 	switch {
 	case format == 0:
 		why = "the plans of several shards are put together as text or JSON only, and with known options"
-	case analyze && t.Gathers(): // see explainTimed
+	case analyze && t.gathersApart(): // see explainTimed
 	case t.Kind == Scatter, t.Kind == Keyed, t.Kind == Insert:
 		if !analyze || !a.setting && !t.State.CallsSetConfig() && (!t.Traits.Write && !a.locks || asWritten) {
 			t.Utility.Explain.Plans = format
@@ -157,10 +159,10 @@ func (a *analysis) plans(format PlanFormat, analyze bool) {
 		t.Refusal.Reason.Hint = hint
 	}
 	if t.Utility.Explain.Plans != 0 {
-		if t.Kind == Scatter && t.across.finish != nil {
+		if t.Kind == Scatter && t.across.gather != nil {
 			t.Notices = append(t.Notices, "these are plans of the statement as it is written, but the shards get other queries for it: EXPLAIN (SHARDPROXY) shows them")
 		}
-		t.Routing.Combine, t.Refusal.Reason, t.across.finish, t.across.rekey = true, nil, nil, nil
+		t.Routing.Combine, t.Refusal.Reason, t.across.gather, t.across.rekey = true, nil, nil, nil
 	}
 }
 

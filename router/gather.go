@@ -11,7 +11,7 @@ import (
 	"shardproxy/topology"
 )
 
-// gatherer makes the Finish of a SELECT of which no shard can answer its share as it stands: tables are joined by other columns than their
+// gatherer makes the Gather of a SELECT of which no shard can answer its share as it stands: tables are joined by other columns than their
 // shard keys, or a sub-query reads rows of other shards.
 //
 // The statement runs on one shard. Each part of it that needs sharded tables is replaced by the rows of that part, which are gathered from the
@@ -19,20 +19,20 @@ import (
 // that table alone.
 type gatherer struct {
 	a        *placer
-	f        *Finish
-	wholes   map[string]bool  // names that stand for a whole row, as a value or by name.*: all columns of such a table are gathered
-	byText   map[string]int   // the input that has a text
-	links    []link           // between the inputs: see narrow
-	averages bool             // averages of groups may be put together
-	apart    bool             // the last step runs where the temporary or single tables are not: their rows are gathered, too
-	spreads  bool             // with apart: no others are gathered
-	columns  [][]FinishColumn // with spreads: of each input, as far as the plan depends on them
-	why      string           // why there is no such Finish, "" as long as there is one
-	averaged bool             // some are
-	rights   bool             // the client would read a view with its own rights, not with those of the owner
+	f        *Gather
+	wholes   map[string]bool // names that stand for a whole row, as a value or by name.*: all columns of such a table are gathered
+	byText   map[string]int  // the input that has a text
+	links    []link          // between the inputs: see narrow
+	averages bool            // averages of groups may be put together
+	apart    bool            // the last step runs where the temporary or single tables are not: their rows are gathered, too
+	spreads  bool            // with apart: no others are gathered
+	columns  [][]Column      // with spreads: of each input, as far as the plan depends on them
+	why      string          // why there is no such Gather, "" as long as there is one
+	averaged bool            // some are
+	rights   bool            // the client would read a view with its own rights, not with those of the owner
 }
 
-// gather makes a Finish that gathers the parts of the statement. It returns false where that cannot be done.
+// gather makes a Gather that gathers the parts of the statement. It returns false where that cannot be done.
 func (a *placer) gather() bool {
 	if a.top == nil || a.part != nil || a.refusal != nil || len(a.t.Refusal.Unknown) > 0 || a.t.Traits.Write || a.locks || a.t.Traits.First || a.t.State.CallsSetConfig() || a.t.State.Pin || a.visits != "" || !a.rewritable() {
 		return false
@@ -50,15 +50,15 @@ func (a *placer) gather() bool {
 		a.cacheable = a.cacheable && len(a.lits) == 0 // the text of another may be no time
 		return false
 	}
-	a.t.across.finish = g.f
+	a.t.across.gather = g.f
 	return true
 }
 
 func newGatherer(a *placer) *gatherer {
-	return &gatherer{a: a, f: &Finish{sql: a.sql}, wholes: map[string]bool{}, byText: map[string]int{}}
+	return &gatherer{a: a, f: &Gather{sql: a.sql}, wholes: map[string]bool{}, byText: map[string]int{}}
 }
 
-// gatherParts makes the Finish. With averages the shards may give partial averages of groups.
+// gatherParts makes the Gather. With averages the shards may give partial averages of groups.
 func (a *placer) gatherParts(averages bool) *gatherer {
 	g := newGatherer(a)
 	g.averages = averages
@@ -75,12 +75,20 @@ func (a *placer) gatherParts(averages bool) *gatherer {
 		return g
 	}
 	g.narrow()
-	g.f.FinalParams = renumber(g.f.tree)
-	var ok bool
-	if g.f.final, ok = deparse(g.f.tree); !ok {
+	g.write(&pg.Node{Node: &pg.Node_SelectStmt{SelectStmt: g.f.tree}})
+	return g
+}
+
+// write sets the Text of the Gather, and reports whether it could.
+func (g *gatherer) write(n *pg.Node) bool {
+	params := renumber(n)
+	sql, ok := sqltree.Deparse(n)
+	if !ok {
 		g.refuse("its text cannot be written anew")
 	}
-	return g
+	g.f.setText(sql, params)
+	g.f.Broadcast = g.f.Writes || g.spreads
+	return ok
 }
 
 // readable reports whether s gives the same answer wherever its rows are stored. So it must lock no rows, and name no column or relation that
@@ -96,7 +104,7 @@ func (g *gatherer) readable(s protoreflect.Message) bool {
 	sqltree.WalkMessage(s, func(n *pg.Node) {
 		switch v := n.GetNode().(type) {
 		case *pg.Node_LockingClause:
-			ok = ok && g.f.write // then it is one of a part, see query
+			ok = ok && g.f.Writes // then it is one of a part, see query
 		case *pg.Node_RangeTableSample:
 			ok = false
 		case *pg.Node_ColumnRef:
@@ -217,7 +225,7 @@ func (g *gatherer) sharded(s *pg.SelectStmt) bool {
 
 // picksCopies reports whether each shard could pick other rows of reference tables, as LIMIT does, to write its own rows by. One shard then picks them for all.
 func (g *gatherer) picksCopies(s *pg.SelectStmt) bool {
-	if !g.f.write {
+	if !g.f.Writes {
 		return false
 	}
 	picks, copies := s.LimitCount != nil || s.LimitOffset != nil || distinctOn(s), false
@@ -253,19 +261,19 @@ func readsCTE(s *pg.SelectStmt, env *cteEnv) bool {
 	return found
 }
 
-// add takes the only input of f into the gathered Finish, once for equal texts. It gives the query that stands in the last step for the rows
+// add takes the only input of f into the gathered Gather, once for equal texts. It gives the query that stands in the last step for the rows
 // of that input. p is the analysis of the part.
-func (g *gatherer) add(f *Finish, p *analysis) *pg.SelectStmt {
-	in := f.Inputs[0]
+func (g *gatherer) add(f *Gather, p *analysis) *pg.SelectStmt {
+	in := f.Scans[0]
 	key := in.pull + "\x00" + string(rune(in.hidden))
 	for _, n := range in.Params {
 		key += "," + string(rune(n))
 	}
 	i, known := g.byText[key]
 	if !known {
-		i = len(g.f.Inputs)
+		i = len(g.f.Scans)
 		in.t, in.sql, in.literals = p.t, p.sql, slices.Clone(p.lits)
-		g.f.Inputs = append(g.f.Inputs, in)
+		g.f.Scans = append(g.f.Scans, in)
 		g.byText[key] = i
 		if g.spreads {
 			columns, ok := columnsOf(p.result)

@@ -15,13 +15,23 @@ import (
 
 // Narrowing is a form of an input that only gives the rows with some values in one column.
 type Narrowing struct {
-	Input  int      // the number of the input
-	Form   *Input   // its last parameter is the array of the values, which the statement does not have
-	Values []Column // where the values are: in inputs that are not narrowed, or that come earlier in Finish.Narrowings
+	Scan   int         // the number of the input
+	Form   *Scan       // its last parameter is the array of the values, which the statement does not have
+	Values []ColumnRef // where the values are: in inputs that are not narrowed, or that come earlier in Gather.Narrowings
 }
 
-// Column is a column of an input. Both numbers count from 0.
-type Column struct{ Input, Number int }
+// NarrowingOf returns the Narrowing of a scan, nil if it has none. In some client encodings a byte of a character looks like a backslash, so the array of
+// the values cannot be written.
+func (f *Gather) NarrowingOf(scan int, args *Args) *Narrowing {
+	i := slices.IndexFunc(f.Narrowings, func(n Narrowing) bool { return n.Scan == scan })
+	if i < 0 || args.Foreign {
+		return nil
+	}
+	return &f.Narrowings[i]
+}
+
+// ColumnRef is a column of a scan. Both numbers count from 0.
+type ColumnRef struct{ Scan, Number int }
 
 // gatheredTable is a table in FROM whose rows are a source of the last step.
 type gatheredTable struct {
@@ -37,7 +47,7 @@ type gatheredTable struct {
 type link struct {
 	*gatheredTable
 	column int
-	values Column
+	values ColumnRef
 }
 
 // arrayTypes are the types of arrays that equal values of a type have the same text in.
@@ -54,7 +64,7 @@ func (t *gatheredTable) keyType(column int) topology.KeyType {
 
 // link notes the links that the conditions of one clause make between the tables that the clause sees.
 func (f *gatherFrom) link(conditions []*pg.Node, seen []*gatheredTable) {
-	if f.f.write || f.a.t.Traits.Temporary {
+	if f.f.Writes || f.a.t.Traits.Temporary {
 		return
 	}
 	for _, c := range conditions {
@@ -80,7 +90,7 @@ func (f *gatherFrom) linkEqual(c, column, value *pg.Node, seen []*gatheredTable)
 	}
 	at := slices.IndexFunc(from.query.TargetList, func(n *pg.Node) bool { return targetName(n.GetResTarget().Val) == from.columns[k] })
 	if at >= 0 {
-		f.links = append(f.links, link{to, i, Column{f.f.sources[from.source], at}})
+		f.links = append(f.links, link{to, i, ColumnRef{f.f.sources[from.source], at}})
 	}
 }
 
@@ -99,8 +109,8 @@ func (f *gatherFrom) linkQuery(c, column *pg.Node, sub *pg.SubLink, seen []*gath
 		return
 	}
 	from := f.f.sources[len(f.f.sources)-1]
-	if gives := f.f.Inputs[from].Gives; gives == GivesRows || gives == givesWhole {
-		f.links = append(f.links, link{to, i, Column{from, 0}})
+	if gives := f.f.Scans[from].Gives; gives == GivesRows || gives == givesWhole {
+		f.links = append(f.links, link{to, i, ColumnRef{from, 0}})
 	}
 }
 
@@ -117,17 +127,17 @@ func (f *gatherFrom) columnOf(n *pg.Node, seen []*gatheredTable) (*gatheredTable
 	return nil, 0
 }
 
-// narrow fills Finish.Narrowings: with the inputs that would need all shards, and have links to inputs that do not.
+// narrow fills Gather.Narrowings: with the inputs that would need all shards, and have links to inputs that do not.
 func (g *gatherer) narrow() {
-	few := make([]bool, len(g.f.Inputs))
-	for i, in := range g.f.Inputs {
+	few := make([]bool, len(g.f.Scans))
+	for i, in := range g.f.Scans {
 		few[i] = in.t.Kind == Keyed
 	}
 	for found := true; found; {
 		found = false
 		for _, l := range g.links {
 			i := g.f.sources[l.source]
-			if few[i] || g.f.Inputs[i].t.Kind != Scatter {
+			if few[i] || g.f.Scans[i].t.Kind != Scatter {
 				continue
 			}
 			if values := g.valuesFor(i, l.column, few); values != nil {
@@ -141,12 +151,12 @@ func (g *gatherer) narrow() {
 }
 
 // valuesFor gives the values to which a column of an input is limited. Several sources may share the input: each needs a link, or the result is nil.
-func (g *gatherer) valuesFor(input, column int, few []bool) (values []Column) {
+func (g *gatherer) valuesFor(input, column int, few []bool) (values []ColumnRef) {
 	for source, i := range g.f.sources {
 		if i != input {
 			continue
 		}
-		at := slices.IndexFunc(g.links, func(l link) bool { return l.source == source && l.column == column && few[l.values.Input] })
+		at := slices.IndexFunc(g.links, func(l link) bool { return l.source == source && l.column == column && few[l.values.Scan] })
 		if at < 0 {
 			return nil
 		}
@@ -156,7 +166,7 @@ func (g *gatherer) valuesFor(input, column int, few []bool) (values []Column) {
 }
 
 // narrowed gives the input of a link's table with the condition on the link's column, nil if there is none.
-func (g *gatherer) narrowed(l link) *Input {
+func (g *gatherer) narrowed(l link) *Scan {
 	s := proto.Clone(l.query).(*pg.SelectStmt)
 	among := exprOf("%s.%s = ANY ($%d::pg_catalog.%s[])", identifier(l.name), identifier(l.columns[l.column]), g.a.t.Params+1, arrayTypes[l.keyType(l.column)])
 	if own := conjuncts(s.WhereClause); len(own) > 0 {
@@ -167,16 +177,5 @@ func (g *gatherer) narrowed(l link) *Input {
 	if apart.part(s, false) == nil {
 		return nil
 	}
-	return apart.f.Inputs[0]
+	return apart.f.Scans[0]
 }
-
-// Indexes gives the names of the global indexes that tell the shards of an input.
-func (in *Input) Indexes() []string {
-	if in.t == nil {
-		return nil
-	}
-	return in.t.Routing.Indexes()
-}
-
-// Keyed reports whether an input is a part with shard keys of its own.
-func (in *Input) Keyed() bool { return in.t != nil && in.t.Kind == Keyed }

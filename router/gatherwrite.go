@@ -10,11 +10,8 @@ import (
 	"shardproxy/topology"
 )
 
-// GathersFirst reports whether an UPDATE or DELETE on several shards needs rows of other shards than those that it changes. These rows are
-// gathered first, as for a SELECT, and sent to every shard. Finish.Final is then a statement that has to be planned by itself.
-func (t *Template) GathersFirst() bool { return t.across.finish != nil && t.across.finish.write }
-
-// makeGatherFirst makes the Finish for an UPDATE or DELETE that could not be placed. It returns false where there is none.
+// makeGatherFirst makes the Gather for an UPDATE or DELETE that needs rows of other shards than those that it changes. These rows are broadcast.
+// It returns false where there is none.
 func (a *placer) makeGatherFirst(n *pg.Node) bool {
 	t := a.t
 	if !a.itself || len(a.copies) > 1 || len(a.sharded) == 0 && !t.Traits.Temporary && !t.Traits.Single || t.Traits.Temporary && t.Traits.Single || a.rekeying != nil || len(t.Refusal.Unknown) > 0 || t.Traits.First || t.State.CallsSetConfig() || t.State.Pin || a.visits != "" || a.parseOnly || !a.rewritable() {
@@ -22,7 +19,7 @@ func (a *placer) makeGatherFirst(n *pg.Node) bool {
 	}
 	n = proto.Clone(n).(*pg.Node)
 	g := newGatherer(a)
-	g.f.write = true
+	g.f.Writes = true
 	g.mention(n.ProtoReflect())
 	var target *pg.RangeVar
 	var with *pg.WithClause
@@ -60,18 +57,16 @@ func (a *placer) makeGatherFirst(n *pg.Node) bool {
 	if g.why != "" || len(g.f.sources) == 0 || g.picking() > 1 {
 		return false
 	}
-	g.f.FinalParams = renumber(n)
-	var ok bool
-	if g.f.final, ok = sqltree.Deparse(n); !ok {
+	if !g.write(n) {
 		return false
 	}
-	t.across.finish = g.f
+	t.across.gather = g.f
 	return true
 }
 
 // picking counts the inputs that lock more rows than the result may need.
 func (g *gatherer) picking() (n int) {
-	for _, in := range g.f.Inputs {
+	for _, in := range g.f.Scans {
 		if in.pick != "" {
 			n++
 		}

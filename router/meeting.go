@@ -17,8 +17,8 @@ func (e *Entries) Again(met map[topology.KeyHash][]Entry) Entries {
 	return Entries{Met: met, ByRow: e.ByRow}
 }
 
-// PlacesByRow reports whether the rows of an Insert have to find their shards one by one: see Entries.ByRow.
-func (t *Template) PlacesByRow(e *Entries) bool {
+// placesByRow reports whether the rows of an Insert have to find their shards one by one: see Entries.ByRow.
+func (t *Template) placesByRow(e *Entries) bool {
 	return e.ByRow && t.Kind == Insert && t.Routing.Combine && len(t.Routing.rows) > 1 && len(t.Effects.Conflicts) > 0
 }
 
@@ -217,7 +217,7 @@ func (m *meeting) shardFor(t *Template, snap *topology.Snapshot, a *Args, met to
 	switch {
 	case err != nil || len(own) == 0 || own[0] == met:
 		return met, err
-	case !t.Seeks():
+	case !t.seeks():
 		return met, errMovesMet()
 	}
 	a.Entries.Moves = true

@@ -11,44 +11,21 @@ import (
 	"shardproxy/router/sqltree"
 )
 
-// Merge puts the rows of several shards together in the proxy, without a last step on a shard. Each shard gives its rows in the order of the
+// Merge puts the rows of several shards together in the proxy, without a final step on a shard. Each shard gives its rows in the order of the
 // result, with the sort keys as their first columns.
 type Merge struct {
-	Input        *Input
-	Keys         []SortKey // of its first columns
-	Distinct     int       // how many of the keys are another in each row, 0 where rows may be alike
-	Limits       string    // a query for LIMIT and OFFSET as int8, "" where the statement has neither
-	LimitsParams []int     // as Finish.FinalParams
+	From     *Scan
+	Keys     []SortKey // of its first columns
+	Distinct int       // how many of the keys are another in each row, 0 where rows may be alike
+	Limits   Text      // a query for LIMIT and OFFSET as int8, empty if the statement has neither
 
+	Otherwise *Gather      // runs if the proxy cannot merge the rows
 	Unfit     *atomic.Bool // the order is one that the proxy does not know; shared by all texts of a Template
-	described atomic.Pointer[MergeDescribed]
-}
-
-// Merges reports whether a Merge puts the statement's rows together. It may turn out later that the proxy does not know the order
-// (Merge.Unfit).
-func (t *Template) Merges() bool {
-	return t.across.finish != nil && t.across.finish.Merge != nil && !t.across.finish.Merge.Unfit.Load()
+	Kept
 }
 
 // SortKey is a member of ORDER BY.
 type SortKey struct{ Desc, NullsFirst bool }
-
-// MergeDescribed is what a shard has told of a Merge, as Described is for a Finish.
-type MergeDescribed struct {
-	Declared, Params, Answer []byte
-	Order                    Order // nil: only PostgreSQL knows the order of these types
-}
-
-// Described is what was kept for parameters that are declared so, nil if nothing was.
-func (m *Merge) Described(declared []byte) *MergeDescribed {
-	if d := m.described.Load(); d != nil && slices.Equal(d.Declared, declared) {
-		return d
-	}
-	return nil
-}
-
-// Keep keeps a description, and no other. nil forgets it.
-func (m *Merge) Keep(d *MergeDescribed) { m.described.Store(d) }
 
 // merge makes the Merge of a statement without aggregates, nil where a last step is needed.
 func (b *finisher) merge() *Merge {
@@ -90,12 +67,12 @@ func (b *finisher) merge() *Merge {
 	if b.s.LimitCount != nil || b.s.LimitOffset != nil {
 		limits.TargetList = []*pg.Node{int8Target(b.s.LimitCount), int8Target(b.s.LimitOffset)}
 	}
-	f, _ := b.texts(&Input{Gives: "its rows in order"}, pull, limits)
+	f, _ := b.texts(&Scan{Gives: "its rows in order"}, pull, limits)
 	if f == nil {
 		return nil
 	}
-	if m.Input = f.Inputs[0]; len(limits.TargetList) > 0 {
-		m.Limits, m.LimitsParams = f.final, f.FinalParams
+	if m.From = f.Scans[0]; len(limits.TargetList) > 0 {
+		m.Limits = Text{SQL: f.SQL, Params: f.Params}
 	}
 	return m
 }

@@ -14,7 +14,9 @@ import (
 // shard on which INSERT … ON CONFLICT (email) would run.
 
 // MergesByEntries reports whether the rows of a MERGE find their shards by a global index.
-func (f *Feed) MergesByEntries() bool { return f.merges && f.row.Template.Routing.Meets() }
+func (f *Repartition) MergesByEntries() bool {
+	return f.From.Compared && f.row.Template.Routing.Meets()
+}
 
 // comparedColumns gives the columns of the source that a MERGE compares with columns of its target, by the names of these. It gives nil if the join has
 // any other condition. The items of sc are the target and the source.
@@ -40,7 +42,7 @@ func comparedColumns(s *pg.MergeStmt, sc *scope) map[string]int {
 }
 
 // mergeUnique is mergeOne for a MERGE by the columns of a global index. It must have one INSERT, which gives these columns the values of the join.
-func (a *feeder) mergeUnique(f *Feed, s *pg.MergeStmt) *Error {
+func (a *feeder) mergeUnique(f *Repartition, s *pg.MergeStmt) *Error {
 	m, refused := a.merging, unfed("more than a unique value decides what is done with it", hintByRow)
 	var action *pg.MergeWhenClause
 	for _, n := range s.MergeWhenClauses {
@@ -103,12 +105,12 @@ func (a *feeder) mergeUnique(f *Feed, s *pg.MergeStmt) *Error {
 	if b.statement(n); b.t.Kind != Insert || !b.t.Routing.Meets() {
 		return refused
 	}
-	f.row = &Query{Template: b.t, SQL: b.sql, Literals: b.lits}
+	f.row = &Planned{Template: b.t, SQL: b.sql, Literals: b.lits}
 	return nil
 }
 
 // byKey gives s as a MERGE by the shard key, which is the key of its new rows: all else in s must be possible on one shard, as for such a MERGE.
-func (m *merging) byKey(f *Feed, s *pg.MergeStmt, key *pg.Node) *pg.MergeStmt {
+func (m *merging) byKey(f *Repartition, s *pg.MergeStmt, key *pg.Node) *pg.MergeStmt {
 	s = proto.Clone(s).(*pg.MergeStmt)
 	target := s.Relation.Relname
 	if s.Relation.Alias != nil {
@@ -127,7 +129,7 @@ func (m *merging) byKey(f *Feed, s *pg.MergeStmt, key *pg.Node) *pg.MergeStmt {
 }
 
 // columnOf gives the number of the source's column that n names in an INSERT of a MERGE, -1 if it names none. Numbers from sequences are further columns.
-func (m *merging) columnOf(f *Feed, n *pg.Node) int {
+func (m *merging) columnOf(f *Repartition, n *pg.Node) int {
 	fields := sqltree.Names(n.GetColumnRef().GetFields())
 	if len(fields) == 0 || len(fields) > 1 && fields[0] != m.source {
 		return -1

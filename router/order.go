@@ -20,7 +20,7 @@ type keyOrder struct {
 
 // Order gives the order for keys of these types. It gives nil where one of them needs PostgreSQL itself: texts with a collation, ranges, types
 // that users have made.
-func (m *Merge) Order(keys []FinishColumn) Order {
+func (m *Merge) Order(keys []Column) Order {
 	order := make(Order, len(m.Keys))
 	for i, k := range m.Keys {
 		compare := comparisons[keys[i].OID]

@@ -71,13 +71,13 @@ func owned(t *testing.T, r *Router, snap *topology.Snapshot, env *Env, sql strin
 	if same, err := tpl.Owned(sql, nil); err != nil || same.SQL != sql {
 		t.Errorf("%s: without foreign rows %q, %v", sql, same.SQL, err)
 	}
-	if tpl.Finishes() {
-		f, refused := r.Finish(snap, env, tpl, sql)
+	if tpl.hasFinalStep() {
+		f, refused := gatherOf(r, snap, env, tpl, sql)
 		if refused != nil {
 			return "refused: " + refused.Message
 		}
 		var pulls []string
-		for _, in := range f.Inputs {
+		for _, in := range f.Scans {
 			pull, refused := in.Pull(testForeign)
 			if refused != nil {
 				return "refused: " + refused.Message

@@ -13,7 +13,7 @@ import (
 type placer struct {
 	*reader
 	result rowset // what the statement itself gives
-	pieces bool   // make a Finish even if the rows need no last step
+	pieces bool   // make a Gather even if the rows need no last step
 }
 
 // place decides where the statement n runs. rows are what it gives.
@@ -45,7 +45,7 @@ func (a *placer) place(rows rowset, n *pg.Node) {
 	if len(a.t.Effects.Lends) > 0 {
 		a.placeLends()
 	}
-	if a.t.Traits.First && a.t.Kind != Any && (!a.t.Traits.Single || a.t.across.finish == nil) {
+	if a.t.Traits.First && a.t.Kind != Any && (!a.t.Traits.Single || a.t.across.gather == nil) {
 		a.refuse(&Error{
 			Code:    codeNotSupported,
 			Message: a.firstBy + " runs on the first shard, the rest of the statement does not",
@@ -86,7 +86,7 @@ func (a *placer) placeLends() {
 
 // placeRowLocks makes the first shard take the advisory locks, over the rows that are gathered there: all sessions meet on it.
 func (a *placer) placeRowLocks() {
-	if a.t.Kind != Scatter || a.t.across.finish == nil {
+	if a.t.Kind != Scatter || a.t.across.gather == nil {
 		a.refuse(&Error{
 			Code: codeNotSupported, Message: "function " + a.rowLocks + " runs on the first shard, the rest of the statement does not",
 			Hint: "Use it in a statement of its own.",
@@ -191,7 +191,7 @@ func (a *placer) placeSharded(rows rowset) {
 	switch {
 	case several && (root == nil || a.single != "" || a.pieces && a.union != nil) && a.gather():
 		a.t.Routing.Combine = true
-		a.t.across.finish.Merge = a.mergeUnion(reach)
+		a.t.across.gather.setMerge(a.mergeUnion(reach))
 	case free == nil && root == nil && a.visits != "" && a.single == "":
 		a.t.Refusal.Reason = differentShards()
 	case root == nil || a.single != "":
@@ -213,7 +213,7 @@ func (a *placer) placeSharded(rows rowset) {
 		a.t.Refusal.Reason = differentShards()
 	default:
 		a.t.Routing.Combine = true
-		if a.t.across.finish == nil {
+		if a.t.across.gather == nil {
 			a.t.across.anchor = a.anchor(rows.drives, reach)
 		}
 	}
@@ -248,7 +248,7 @@ func (a *placer) placeSharded(rows rowset) {
 func (a *placer) placeWithTemporary() {
 	if a.gather() {
 		a.t.Kind, a.t.Routing.Combine = Scatter, true
-		a.t.across.finish.Spread = a.spread()
+		a.t.across.gather.spread = a.spread()
 		return
 	}
 	a.refuse(&Error{

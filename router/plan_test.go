@@ -200,8 +200,8 @@ func describe(snap *topology.Snapshot, t *Template, args *Args) string {
 	if c := t.Utility.Copy; c != nil {
 		note("nowhere", true, c.Nowhere)
 	}
-	if f := t.across.finish; f != nil && f.sql == args.SQL {
-		for _, in := range f.Inputs {
+	if f := t.across.gather; f != nil && f.sql == args.SQL {
+		for _, in := range f.Scans {
 			name := "pull"
 			if in.t != nil {
 				name += fmt.Sprint(" ", in.t.Kind)
@@ -211,34 +211,36 @@ func describe(snap *topology.Snapshot, t *Template, args *Args) string {
 			}
 			note(name, in.pull, true)
 		}
-		note("final", f.FinalText(), true)
-		if f.Spread != nil {
-			for _, in := range f.Spread.Inputs {
+		note("final", f.finalText(), true)
+		if f.spread != nil {
+			for _, in := range f.spread.Scans {
 				note("or pull", in.pull, true)
 			}
-			note("and spread", f.Spread.FinalText(), true)
+			note("and spread", f.spread.finalText(), true)
 		}
-		if m := f.Merge; m != nil {
-			note("merge", m.Input.pull, true)
-			note("limits", m.Limits, m.Limits != "")
+		if m := f.merge; m != nil {
+			note("merge", m.From.pull, true)
+			note("limits", m.Limits.SQL, m.Limits.SQL != "")
 		}
 	}
-	if t.across.stages != nil && t.across.stages.sql == args.SQL {
-		for _, s := range t.across.stages.List {
-			note("stage", s.Run.PlainText(), true)
+	if t.across.steps != nil && t.across.steps.sql == args.SQL {
+		for _, s := range t.across.steps.List {
+			note("stage", s.plain("rows", true), true)
 		}
 	}
 	if t.across.rekey != nil {
-		note("moves", "rows", t.MovesRows(2))
-		if r, err := t.Rekey(args.SQL); err == nil && t.MovesRows(2) {
+		note("moves", "rows", t.movesRows(2))
+		if op, err := new(Relocate).forText(&planning{t: t, sql: args.SQL}); err == nil && t.movesRows(2) {
+			r := op.(*Relocate)
 			note("read", r.Read, true)
 			note("insert", r.Insert.SQL, true)
 			note("update", r.Update.SQL, true)
 			note("delete", r.Delete.SQL, true)
 		}
 	}
-	if t.Replays() {
-		if r, err := t.Replay(args.SQL); err == nil {
+	if table := t.across.replicated; table != nil {
+		if op, err := (&Replicate{Table: table}).forText(&planning{t: t, sql: args.SQL}); err == nil {
+			r := op.(*Replicate)
 			note("first", r.First.SQL, true)
 			note("others", r.Others.SQL, true)
 		}
@@ -259,4 +261,9 @@ func explainError(e *Error) string {
 		s += " [" + e.Detail + "]"
 	}
 	return s
+}
+
+// gatherOf returns the Gather of a text, before a Merge takes its place.
+func gatherOf(r *Router, snap *topology.Snapshot, env *Env, t *Template, sql string) (*Gather, *Error) {
+	return (&planning{router: r, snap: snap, env: env, t: t, sql: sql}).gatherOfText()
 }

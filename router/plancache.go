@@ -59,7 +59,7 @@ func (c *planCache) put(key []byte, t *Template, text string, schema uint64) {
 	t.cached = cached{key: string(key), schema: schema}
 	size := deepsize.Counter{Text: text, Shared: t.shares}
 	size.Add(t)
-	t.cached.bytes = nodeBytes + size.Bytes + t.finishBytes(t.across.finish, 1)
+	t.cached.bytes = nodeBytes + size.Bytes + t.finishBytes(t.across.gather, 1)
 	c.entries.Set(t.cached.key, t)
 }
 
@@ -69,7 +69,7 @@ func (c *planCache) weighAgain(t *Template) {
 }
 
 // finishBytes is the size of some copies of f. One copy stands for what a shard describes later: see Described.
-func (t *Template) finishBytes(f *Finish, copies int) int {
+func (t *Template) finishBytes(f *Gather, copies int) int {
 	if f == nil {
 		return 0
 	}

@@ -47,7 +47,7 @@ func TestCacheIsBoundedByBytes(t *testing.T) {
 				t.Fatalf("%s: Template = %+v, %v", name, tpl, err)
 			}
 			if test.pieces {
-				if _, err := r.Finish(snap, env, tpl, sql); err != nil {
+				if _, err := gatherOf(r, snap, env, tpl, sql); err != nil {
 					t.Fatal(err)
 				}
 			}

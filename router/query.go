@@ -36,7 +36,7 @@ type reader struct {
 	constantTargets []*pg.Node
 	part            *part            // the statement is a part of one that is gathered, nil if it is not
 	itself          bool             // the statement is a write, not one that holds another, such as EXPLAIN
-	oneRow          bool             // the statement is the INSERT of one row of a Feed
+	oneRow          bool             // the statement is the INSERT of one row of a Repartition
 	copying         bool             // new rows of a reference table are made by the first shard, with its defaults
 	rekeying        *rekeying        // the statement is an UPDATE of the shard key
 	merging         *merging         // the statement is a MERGE by the shard key

@@ -14,9 +14,9 @@ import (
 // Seek is for an INSERT … VALUES … ON CONFLICT whose new rows may meet rows that no global index leads to, or that have to leave their shards.
 type Seek struct {
 	// Find gives for each new row: its number from 0, that of the first new row with the same values, and whether the shard has a row with these.
-	Find Numbered
+	Find Text
 	// Moves has an UPDATE for each new row, if ON CONFLICT sets the shard key. It gives the row that is met the new key.
-	Moves []Numbered
+	Moves []Text
 }
 
 // seeking is what a Template keeps for its Seek.
@@ -27,8 +27,8 @@ type seeking struct {
 	key     int      // that of the shard key, -1 if the rows that are met cannot be moved beforehand
 }
 
-// Seeks reports whether an Insert has a Seek.
-func (t *Template) Seeks() bool {
+// seeks reports whether an Insert has a Seek.
+func (t *Template) seeks() bool {
 	return t.across.seeking != nil && t.Kind == Insert && t.Routing.Combine
 }
 
@@ -85,7 +85,7 @@ func (a *insertReader) varies(at int) bool {
 	})
 }
 
-// Seek gives the texts for a statement of a Template that Seeks.
+// Seek gives the texts for a statement of a Template whose plan is an Upsert.
 func (t *Template) Seek(sql string) (*Seek, *Error) {
 	failed := &Error{Code: "XX000", Message: "the rows of the statement could not be read again"}
 	tree, err := pg.Parse(sql)

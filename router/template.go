@@ -157,16 +157,16 @@ func (s *SessionState) Changes() bool {
 	return s.Pin || s.AltersTemporary || s.TemporaryNumbers || s.Cursor != "" || s.CallsSetConfig()
 }
 
-// across holds the steps of a statement that needs rows of several shards together.
+// across holds the operators that the analysis has found for a statement: see Template.Root.
 type across struct {
-	anchor   *anchor                // Keyed with Combine, Scatter, Copy to the client: see Owned
-	finish   *Finish                // Keyed with Combine, Scatter: the last step is one shard's
-	pieces   atomic.Pointer[Finish] // a Finish for rows that need no last step, so that they can be fetched in pieces: see Router.Finish
-	rekey    *rekeying              // Keyed, Scatter: an UPDATE of the shard key
-	replayed *topology.Table        // All: the reference table that a Replay writes
-	stages   *Stages                // Keyed with Combine, Scatter: its WITH writes
-	feed     *Feed                  // Keyed with Combine, Scatter, All: an INSERT whose rows are read elsewhere
-	seeking  *seeking               // Insert: see Seek
+	anchor      *anchor                // Keyed with Combine, Scatter, Copy to the client: see Owned
+	gather      *Gather                // Keyed with Combine, Scatter
+	pieces      atomic.Pointer[Gather] // for rows that need no final step, so that they can be fetched in pieces
+	rekey       *rekeying              // Keyed, Scatter: an UPDATE of the shard key
+	replicated  *topology.Table        // All: the reference table that a Replicate writes
+	steps       *Steps                 // Keyed with Combine, Scatter: its WITH writes
+	repartition *Repartition           // Keyed with Combine, Scatter, All: an INSERT whose rows are read elsewhere
+	seeking     *seeking               // Insert: see Seek
 }
 
 // TakesSnapshot reports whether the statement reads or writes rows. PostgreSQL allows SET TRANSACTION only before such a statement, and LOCK must come before it to be of use.

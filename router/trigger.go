@@ -10,7 +10,7 @@ import (
 	"shardproxy/topology"
 )
 
-// The triggers of a reference table fire on the first shard alone; the others are given the rows that came of it (Replay). So a trigger may set a column to
+// The triggers of a reference table fire on the first shard alone; the others are given the rows that came of it (Replicate). So a trigger may set a column to
 // now(), but what it does to other tables would be done on one shard only. On the other shards a condition keeps it from firing, which CREATE TRIGGER
 // gets here.
 

@@ -257,19 +257,19 @@ func (a *analysis) declare(s *pg.DeclareCursorStmt) {
 	a.oneShard("a cursor over several shards that locks or writes is not supported")
 }
 
-// cursorFinishes reports whether a Finish puts the rows of a cursor over several shards together, on the shard that has the cursor.
+// cursorFinishes reports whether a Gather puts the rows of a cursor over several shards together, on the shard that has the cursor.
 func (a *analysis) cursorFinishes(query *pg.Node) bool {
 	t := a.t
 	locks := sqltree.Contains(query, func(n *pg.Node) bool { return n.GetLockingClause() != nil }) // when a row is fetched
 	switch {
-	case t.across.finish != nil || !t.Routing.Combine || t.Traits.Write || t.Kind != Scatter && (t.Kind != Keyed || len(t.Routing.keys) == 1 && !t.Routing.keys[0].many()):
+	case t.across.gather != nil || !t.Routing.Combine || t.Traits.Write || t.Kind != Scatter && (t.Kind != Keyed || len(t.Routing.keys) == 1 && !t.Routing.keys[0].many()):
 	case a.union != nil:
 		a.gather()
 	case a.last != nil:
-		t.across.finish, _ = a.newFinisher().rows()
+		t.across.gather, _ = a.newFinisher().rows()
 	}
-	if t.across.finish == nil || t.Traits.Write || locks {
-		t.across.finish = nil
+	if t.across.gather == nil || t.Traits.Write || locks {
+		t.across.gather = nil
 		return false
 	}
 	lx := sqltext.Lexer{SQL: a.sql, StdStrings: a.env.StdStrings}

@@ -1,6 +1,7 @@
 package topology
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -103,6 +104,20 @@ func (s *Snapshot) WithSchema(schema *Schema) *Snapshot {
 	c := *s
 	c.Schema = schema
 	return &c
+}
+
+// NamesOf lists the names of some shards, at most 20 of them.
+func (s *Snapshot) NamesOf(shards []ShardID) string {
+	const most = 20
+	names := make([]string, min(len(shards), most))
+	for i := range names {
+		names[i] = s.Shards[shards[i]].Name
+	}
+	list := cmp.Or(strings.Join(names, ", "), "none")
+	if len(shards) > most {
+		list += fmt.Sprintf(" and %d more", len(shards)-most)
+	}
+	return list
 }
 
 // ShardByName finds a shard in log(n) steps.

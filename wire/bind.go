@@ -3,6 +3,7 @@ package wire
 import (
 	"encoding/binary"
 	"fmt"
+	"slices"
 )
 
 // Bind is a Bind message, decoded as far as routing needs it: the router reads parameter values from it. It shares
@@ -207,4 +208,27 @@ func AppendBindHead(dst []byte, portal, statement string, rest int) []byte {
 	dst = append(dst, 'B')
 	dst = binary.BigEndian.AppendUint32(dst, uint32(4+len(portal)+1+len(statement)+1+rest))
 	return cstring(cstring(dst, portal), statement)
+}
+
+// OIDFirstOwn is the first OID of objects that do not come with PostgreSQL. These OIDs differ between servers.
+const OIDFirstOwn = 16384
+
+// Portable returns a copy of a list of types, 4 bytes each, with 0 (unspecified) for types that users have created.
+func Portable(types []byte) []byte {
+	types = slices.Clone(types)
+	for i := 0; i+4 <= len(types); i += 4 {
+		if oid := types[i : i+4]; binary.BigEndian.Uint32(oid) >= OIDFirstOwn {
+			clear(oid)
+		}
+	}
+	return types
+}
+
+// TypesOfFields returns the type of each field.
+func TypesOfFields(fields []Field) []uint32 {
+	types := make([]uint32, len(fields))
+	for i, f := range fields {
+		types[i] = f.Type
+	}
+	return types
 }

@@ -306,3 +306,17 @@ func number(s string) int {
 	}
 	return n
 }
+
+// AsProtocol returns the client's error for a message that cannot be read.
+func AsProtocol(err error) error { return Errorf(CodeProtocolViolation, "%v", err) }
+
+// KeyColumns returns the columns in a detail such as "Key (a, b)=(1, 2) already exists."
+func (e *Error) KeyColumns() []string {
+	_, list, _ := strings.Cut(e.Detail, "(")
+	list, _, _ = strings.Cut(list, ")=(")
+	columns := strings.Split(list, ", ")
+	for i, c := range columns {
+		columns[i] = strings.ReplaceAll(strings.Trim(c, `"`), `""`, `"`)
+	}
+	return columns
+}

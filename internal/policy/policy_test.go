@@ -70,15 +70,21 @@ const policy = `
 	wire topology router proxy/backend shard/globalindex                < proxy/cluster
 	proxy/transaction proxy/cluster/drift shard/fence errgroup          < proxy/cluster
 	topology/inspect topology/gossip proxy/tracing                      < proxy/cluster
+	wire router                                                         < proxy/rowbuf
+	wire topology router proxy/backend proxy/rowbuf                     < proxy/execute
+	proxy/rowbuf                                                        < proxy/session
 	wire topology router proxy/backend shard/globalindex shard/fence    < proxy/session
 	proxy/cluster proxy/cluster/heat proxy/transaction                  < proxy/session
 	shard/mark changes/slots                                            < proxy/session
 	topology/inspect topology/gossip proxy/tracing                      < proxy/session
 	wire topology router proxy/backend shard/globalindex shard/fence    < proxy/dispatch
+	proxy/execute proxy/rowbuf                                          < proxy/dispatch
 	proxy/cluster proxy/session topology/inspect shard/mark             < proxy/dispatch
 	wire topology router proxy/backend shard/globalindex shard/fence    < proxy/define
+	proxy/execute proxy/rowbuf                                          < proxy/define
 	proxy/session proxy/dispatch shard/mark                             < proxy/define
 	proxy/define                                                        < proxy
+	proxy/execute proxy/rowbuf                                          < proxy
 	wire wire/pgoutput topology topology/inspect                        < changes
 	router proxy/backend shard/fence proxy/transaction proxy/cluster    < changes
 	shard/mark changes/slots wire/replication errgroup                  < changes

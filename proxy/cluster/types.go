@@ -14,10 +14,6 @@ import (
 	"shardproxy/wire"
 )
 
-// FirstOwn is the first OID that PostgreSQL gives to objects which users create. Such an object has a different OID on
-// each shard.
-const FirstOwn = 16384
-
 // SameDescription compares descriptions as PostgreSQL does: the names, types and type modifiers of the columns, and the
 // types of the parameters. The OIDs of types that users have created differ between shards, so these types are compared
 // by name.
@@ -27,7 +23,7 @@ func (t *OwnTypes) SameDescription(snap *topology.Snapshot, a, b *backend.Descri
 	}
 	var own [][2]ownType
 	sameType := func(x, y uint32) bool {
-		if x != y && x >= FirstOwn && y >= FirstOwn {
+		if x != y && x >= wire.OIDFirstOwn && y >= wire.OIDFirstOwn {
 			own = append(own, [2]ownType{{a.Shard, x}, {b.Shard, y}})
 			return true
 		}
@@ -75,7 +71,7 @@ func (t *OwnTypes) same(snap *topology.Snapshot, pairs [][2]ownType) bool {
 // Learn reads the names of the types in a description now, because later the shard may be away, or the type dropped.
 func (t *OwnTypes) Learn(snap *topology.Snapshot, d *backend.Description) {
 	wire.SameColumns(d.Columns, d.Columns, func(oid, _ uint32) bool {
-		if oid >= FirstOwn {
+		if oid >= wire.OIDFirstOwn {
 			t.name(snap, ownType{d.Shard, oid}, false)
 		}
 		return true

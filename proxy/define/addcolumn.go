@@ -5,8 +5,10 @@ import (
 	"strconv"
 
 	"shardproxy/proxy/backend"
-	"shardproxy/proxy/dispatch"
+	"shardproxy/proxy/execute"
+	"shardproxy/proxy/rowbuf"
 	"shardproxy/proxy/session"
+	"shardproxy/router"
 	"shardproxy/router/ddl"
 	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
@@ -95,18 +97,18 @@ func (s *change) alignColumns(ctx context.Context, e *ddl.Extension, after *topo
 		return err
 	}
 	bounds := s.Quota.PullBounds()
-	rows := &session.PulledRows{Bounds: &bounds}
-	if err := s.several.Pull(first, &backend.Statement{SQL: read}, rows); err != nil {
+	rows := &rowbuf.Buffer{Bounds: &bounds}
+	if err := s.several.Pull(ctx, s.t, first.Shard, read, rows); err != nil {
 		return err
 	}
 	count, err := strconv.Atoi(found[0][0])
 	if err != nil {
 		return err
 	}
-	copies := dispatch.CopyWrite{From: s.shards[0], Before: before, Quiet: e.Table.Triggers, Rows: count}
 	bind, err := (&wire.Bind{}).With(nil, nil, rows.Arrays(1), session.PlainResult)
 	if err != nil {
-		return dispatch.AsProtocol(err)
+		return wire.AsProtocol(err)
 	}
-	return s.several.WriteCopies(ctx, copies, dispatch.OwnPart(write, bind), s.shards[1:])
+	copies := execute.Fragment{Shard: first.Shard, Prepared: &backend.Statement{SQL: write}, Bind: bind, Restore: execute.NoPosition}
+	return execute.WriteCopies(ctx, s.several.Within(s.t), &router.Replicate{Table: e.Table, Lock: before}, copies, s.shards[1:], count)
 }

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"shardproxy/proxy/backend"
-	"shardproxy/proxy/dispatch"
 	"shardproxy/proxy/session"
 	"shardproxy/router/ddl"
 	"shardproxy/shard/globalindex"
@@ -194,9 +193,9 @@ func (r *bareRun) report() error {
 	if len(r.done) == 0 && len(r.left) == 0 {
 		return e
 	}
-	e.Detail = strings.TrimSpace(fmt.Sprintf("%s\nFailed on: %s. Done on: %s.", e.Detail, r.names(r.failed), r.names(r.done)))
+	e.Detail = strings.TrimSpace(fmt.Sprintf("%s\nFailed on: %s. Done on: %s.", e.Detail, r.s.Routes.Snap.NamesOf(r.failed), r.s.Routes.Snap.NamesOf(r.done)))
 	if len(r.left) > 0 {
-		e.Detail += " Not tried on: " + r.names(r.left) + "."
+		e.Detail += " Not tried on: " + r.s.Routes.Snap.NamesOf(r.left) + "."
 	}
 	e.Hint = "The shards differ now. Remove the cause and send the statement again"
 	if r.index != nil && r.index.Verb != ddl.Reindex {
@@ -204,14 +203,6 @@ func (r *bareRun) report() error {
 	}
 	e.Hint += "."
 	return e
-}
-
-func (r *bareRun) names(shards []topology.ShardID) string {
-	list := make([]string, len(shards))
-	for i, shard := range shards {
-		list[i] = r.s.ShardName(shard)
-	}
-	return dispatch.ListOf(list)
 }
 
 // followBare is followIndexes for a statement that has run outside of a transaction: CREATE INDEX CONCURRENTLY, DROP INDEX CONCURRENTLY and REINDEX. Other clients may

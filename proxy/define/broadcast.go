@@ -1,12 +1,12 @@
 package define
 
 import (
+	"context"
 	"slices"
 	"strconv"
 	"time"
 
-	"shardproxy/proxy/backend"
-	"shardproxy/proxy/dispatch"
+	"shardproxy/proxy/rowbuf"
 	"shardproxy/proxy/session"
 	"shardproxy/shard/fence"
 	"shardproxy/shard/globalindex"
@@ -21,7 +21,7 @@ const (
 )
 
 // broadcastRows gives all shards the rows of a table that the others have. The transaction has locked the table.
-func (s *change) broadcastRows(t *topology.Table) error {
+func (s *change) broadcastRows(ctx context.Context, t *topology.Table) error {
 	lanes := slices.DeleteFunc(slices.Clone(s.Lanes), func(l *session.Lane) bool { return !l.Begun })
 	if err := s.several.CheckRoundTrips(lanes[0]); err != nil {
 		return err
@@ -31,12 +31,12 @@ func (s *change) broadcastRows(t *topology.Table) error {
 	if err != nil {
 		return err
 	}
-	insert, fetch := s.Cluster.Schema.Statement(globalindex.InsertText(t)), &backend.Statement{SQL: "FETCH " + strconv.Itoa(broadcastStep) + " FROM " + cursor}
+	insert, fetch := s.Cluster.Schema.Statement(globalindex.InsertText(t)), "FETCH "+strconv.Itoa(broadcastStep)+" FROM "+cursor
 	copied, noted := 0, time.Now()
 	for from, open := 0, len(lanes); open > 0; from = (from + 1) % len(lanes) {
 		bounds := s.Quota.PullBounds()
-		rows := session.PulledRows{Bounds: &bounds, Gives: "rows of \"" + t.Name + "\", which every shard gets"}
-		if err := s.several.Pull(lanes[from], fetch, &rows); err != nil {
+		rows := rowbuf.Buffer{Bounds: &bounds, Gives: "rows of \"" + t.Name + "\", which every shard gets"}
+		if err := s.several.Pull(ctx, s.t, lanes[from].Shard, fetch, &rows); err != nil {
 			return err
 		}
 		if rows.Rows == 0 {
@@ -46,7 +46,7 @@ func (s *change) broadcastRows(t *topology.Table) error {
 		open = len(lanes)
 		bind, err := (&wire.Bind{}).With(nil, nil, rows.Arrays(1), session.PlainResult)
 		if err != nil {
-			return dispatch.AsProtocol(err)
+			return wire.AsProtocol(err)
 		}
 		for to, l := range lanes {
 			if to != from {

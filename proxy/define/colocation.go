@@ -166,5 +166,5 @@ func (s *change) broadcastReleased(ctx context.Context, t *topology.Table) error
 	if err := s.Cluster.MovesNot(ctx, t.TableName); err != nil {
 		return err
 	}
-	return s.broadcastRows(t)
+	return s.broadcastRows(ctx, t)
 }

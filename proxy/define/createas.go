@@ -5,7 +5,6 @@ import (
 	"strconv"
 
 	"shardproxy/proxy/backend"
-	"shardproxy/proxy/dispatch"
 	"shardproxy/proxy/session"
 	"shardproxy/router/ddl"
 	"shardproxy/topology"
@@ -102,7 +101,7 @@ func (s *change) describeFilling(ctx context.Context, name topology.TableName) (
 	s.Answers.AskDescription(l, original, session.ParseHidden)
 	bind, err := (&wire.Bind{}).With(nil, nil, [][]byte{[]byte(name.Schema), []byte(name.Name)}, session.PlainResult)
 	if err != nil {
-		return name, false, dispatch.AsProtocol(err)
+		return name, false, wire.AsProtocol(err)
 	}
 	s.Answers.Ask(l, newRelation, bind)
 	if err := s.Answers.Receive(l); err != nil {

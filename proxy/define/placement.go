@@ -166,7 +166,7 @@ func (s *change) place(ctx context.Context, name topology.TableName, to topology
 		if err := s.progress("\"" + name.Name + "\": each shard gets a copy of all rows"); err != nil {
 			return err
 		}
-		return s.broadcastRows(table)
+		return s.broadcastRows(ctx, table)
 	}
 	awake, err := s.quietTriggers(table)
 	if err != nil {

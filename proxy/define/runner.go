@@ -13,21 +13,17 @@ import (
 	"shardproxy/wire"
 )
 
-// Nested plans and runs a statement that reads or writes rows, within the client's statement. It returns the command tag.
-type Nested func(context.Context, *session.BoundPortal) (string, error)
-
 // Runner runs the DDL of one session.
 type Runner struct {
 	*session.Core
 	several *dispatch.Several
-	nested  Nested
 
 	schemaRead bool // the last Run has read the changed schema: see SchemaChanged
 }
 
 // NewRunner returns the Runner of a session.
-func NewRunner(core *session.Core, several *dispatch.Several, nested Nested) Runner {
-	return Runner{Core: core, several: several, nested: nested}
+func NewRunner(core *session.Core, several *dispatch.Several) Runner {
+	return Runner{Core: core, several: several}
 }
 
 // change is one statement being run.

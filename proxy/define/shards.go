@@ -3,7 +3,8 @@ package define
 import (
 	"context"
 
-	"shardproxy/proxy/dispatch"
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/execute"
 	"shardproxy/proxy/session"
 	"shardproxy/topology"
 	"shardproxy/wire"
@@ -37,29 +38,29 @@ func (s *change) runOnAll(ctx context.Context, sql string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return s.several.OnAll(ctx, fragments, nil)
+	return s.several.OnAll(ctx, fragments, nil, nil)
 }
 
 // fragments returns what each shard is sent for runOnAll.
-func (s *change) fragments(sql string) ([]dispatch.Part, error) {
-	bound, err := s.withParams(sql)
+func (s *change) fragments(sql string) ([]execute.Fragment, error) {
+	q, err := s.withParams(sql)
 	if err != nil {
 		return nil, err
 	}
-	return s.several.Fragments(s.t, s.shards, sql, bound)
+	return s.several.Fragments(s.t, s.shards, sql, &session.BoundPortal{Message: *q.Bind, Statement: q.Prepared})
 }
 
 // runNested plans and runs SQL that reads or writes rows within the client's statement, with the client's parameters. It returns the command tag.
 func (s *change) runNested(ctx context.Context, sql string) (string, error) {
-	bound, err := s.withParams(sql)
+	q, err := s.withParams(sql)
 	if err != nil {
 		return "", err
 	}
-	return s.nested(ctx, bound)
+	return s.several.RunNested(ctx, q, &execute.Sink{})
 }
 
 // withParams binds SQL of the proxy's own with all parameters of the client's statement.
-func (s *change) withParams(sql string) (*session.BoundPortal, error) {
+func (s *change) withParams(sql string) (execute.Nested, error) {
 	client, params := new(wire.Bind), make([]int, len(s.paramTypes)/4)
 	if s.bound != nil {
 		client = &s.bound.Message
@@ -67,7 +68,7 @@ func (s *change) withParams(sql string) (*session.BoundPortal, error) {
 	for i := range params {
 		params[i] = i
 	}
-	return dispatch.Rebind(sql, client, params, s.paramTypes)
+	return execute.NewNested(&backend.Statement{SQL: sql, Types: wire.Portable(s.paramTypes)}, client, params, nil, session.PlainResult)
 }
 
 // hasRows reports whether a table itself has rows on the shard of a lane.

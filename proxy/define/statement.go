@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"shardproxy/proxy/dispatch"
+	"shardproxy/proxy/execute"
 	"shardproxy/proxy/session"
 	"shardproxy/router"
 	"shardproxy/router/ddl"
@@ -30,7 +30,7 @@ func (s *change) apply(ctx context.Context) (string, error) {
 	case err != nil:
 		return "", err
 	case !session.DefinesTables(s.t):
-		return s.several.OnAll(ctx, fragments, nil)
+		return s.several.OnAll(ctx, fragments, nil, nil)
 	}
 	return s.define(ctx, fragments)
 }
@@ -73,12 +73,12 @@ func (s *change) clearWay() error {
 
 // define runs a statement that may change the schema. It puts the fence on the new tables, on every shard and in the same transaction, so that no table is
 // ever without one. The client's role does this, as it owns the tables.
-func (s *change) define(ctx context.Context, fragments []dispatch.Part) (string, error) {
+func (s *change) define(ctx context.Context, fragments []execute.Fragment) (string, error) {
 	d, read := s.applied, s.Control.ReadOwnSchema
 	if d.Mark != nil || len(d.After) > 0 {
 		read = nil
 	}
-	tag, err := s.several.OnAll(ctx, fragments, read)
+	tag, err := s.several.OnAll(ctx, fragments, nil, read)
 	if err == nil {
 		err = s.several.OnBegun(d.After...)
 	}

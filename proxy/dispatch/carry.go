@@ -6,8 +6,9 @@ import (
 	"strings"
 
 	"shardproxy/proxy/backend"
+	"shardproxy/proxy/execute"
+	"shardproxy/proxy/rowbuf"
 	"shardproxy/proxy/session"
-	"shardproxy/shard/fence"
 	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
 	"shardproxy/wire"
@@ -16,35 +17,19 @@ import (
 // A row that gets the shard key of another shard takes those along that live with it (topology.Home): a project its tracks, and these their plays. To them
 // nothing has happened, so no trigger of ours has to know.
 
-// carry brings the rows that live with those which leave their shard to the new shards. These have their new hosts by then, and the old ones are still there.
-func (s *Writer) carry(ctx context.Context, w *Finishing, host *topology.Table, sources []*found) error {
-	guests := globalindex.Guests(s.Stmt.Snap.Schema, host)
-	if len(guests) == 0 {
-		return nil
+// carry brings rows of some tables from one shard to another. params are for the statements of guests. The result is the number of rows of the first table.
+func (s *statement) carry(ctx context.Context, m execute.Move, guests []globalindex.Guest, params [][]byte, bounds *rowbuf.Bounds) (first int, err error) {
+	from, err := s.Backends.Lane(ctx, m.From)
+	if err != nil {
+		return 0, err
 	}
-	if err := s.several.OnBegun("SET LOCAL " + fence.MoveSetting + " = 'copy'"); err != nil {
-		return err
+	to, err := s.Backends.Lane(ctx, m.To)
+	if err != nil {
+		return 0, err
 	}
-	for _, f := range sources {
-		for to, places := range f.leave {
-			there, err := s.Backends.Lane(ctx, to)
-			if err != nil {
-				return err
-			}
-			hosts := *places
-			if _, err := s.carryFrom(w, f.lane, there, guests, hosts.Arrays(2)); err != nil {
-				return err
-			}
-		}
-	}
-	return s.several.OnBegun("SET LOCAL " + fence.MoveSetting + " = ''")
-}
-
-// carryFrom does the work of carry between two shards. params are for the statements of guests. The result is the number of rows of the first table.
-func (s *Writer) carryFrom(w *Finishing, from, to *session.Lane, guests []globalindex.Guest, params [][]byte) (first int, err error) {
 	bind, err := (&wire.Bind{}).With(nil, nil, params, session.PlainResult)
 	if err != nil {
-		return 0, AsProtocol(err)
+		return 0, wire.AsProtocol(err)
 	}
 	var deletes []string
 	for i, g := range guests {
@@ -61,11 +46,9 @@ func (s *Writer) carryFrom(w *Finishing, from, to *session.Lane, guests []global
 		} else {
 			deletes = append(deletes, g.Delete)
 		}
-		rows := &session.PulledRows{Bounds: &w.bounds, Gives: "rows of \"" + g.Table.Name + "\", which change their shard"}
-		if err := s.several.sendOwn(from, Part{statement: &backend.Statement{SQL: g.Read}, bind: bind, Restore: noPosition}, rows); err != nil {
-			return 0, err
-		}
-		if err := s.several.drainOwn(from); err != nil {
+		rows := &rowbuf.Buffer{Bounds: bounds, Gives: "rows of \"" + g.Table.Name + "\", which change their shard"}
+		read := execute.Fragment{Shard: m.From, Prepared: &backend.Statement{SQL: g.Read}, Bind: bind, Restore: execute.NoPosition, Into: rows}
+		if err := s.Collect(ctx, []execute.Fragment{read}); err != nil {
 			return 0, err
 		}
 		if i == 0 {
@@ -82,7 +65,7 @@ func (s *Writer) carryFrom(w *Finishing, from, to *session.Lane, guests []global
 		}
 		came, err := (&wire.Bind{}).With(nil, nil, rows.Arrays(1), session.PlainResult)
 		if err != nil {
-			return 0, AsProtocol(err)
+			return 0, wire.AsProtocol(err)
 		}
 		s.Answers.Ask(to, s.Cluster.Schema.Statement(globalindex.InsertText(g.Table)), came)
 		if err := s.Answers.Receive(to); err != nil {
@@ -96,10 +79,10 @@ func (s *Writer) carryFrom(w *Finishing, from, to *session.Lane, guests []global
 }
 
 // marksAnew reports whether a role that may not use a table of ours can do without it: see globalindex.Guest.Keys.
-func (s *Writer) marksAnew(g globalindex.Guest) bool { return g.Keys != "" && !s.Parameters.Foreign }
+func (s *statement) marksAnew(g globalindex.Guest) bool { return g.Keys != "" && !s.Parameters.Foreign }
 
 // mark notes on a shard that other rows may refer to the rows with some keys, which the shard has just got.
-func (s *Writer) mark(l *session.Lane, keys string, rows *session.PulledRows) error {
+func (s *statement) mark(l *session.Lane, keys string, rows *rowbuf.Buffer) error {
 	want := rows.Rows
 	if err := s.Answers.Call(l, s.Answers.Caller().FindKeys(keys, rows.Arrays(1)[0])); err != nil {
 		return err
@@ -107,7 +90,7 @@ func (s *Writer) mark(l *session.Lane, keys string, rows *session.PulledRows) er
 	if err := s.Answers.Receive(l); err != nil || len(l.Rows) == want {
 		return err
 	}
-	refusal := *errMovingRights
+	refusal := *execute.ErrMovingRights
 	return &refusal
 }
 
@@ -118,7 +101,7 @@ func liveWith(t, host *topology.Table) bool {
 
 // lockMoved keeps other transactions from changing which tables refer to host and to the tables whose rows move with its rows. If the shard has other such tables than the
 // schema of the statement, rows would stay behind: then the round runs again with a newer schema.
-func (s *Writer) lockMoved(l *session.Lane, host *topology.Table, with []globalindex.Guest) error {
+func (s *statement) lockMoved(l *session.Lane, host *topology.Table, with []globalindex.Guest) error {
 	schema, tables := s.Stmt.Snap.Schema, []*topology.Table{host}
 	for _, g := range with {
 		if g.Keys == "" { // nothing refers to a table of marks
@@ -145,7 +128,7 @@ func (s *Writer) lockMoved(l *session.Lane, host *topology.Table, with []globali
 }
 
 // checkGuests refuses to carry rows of tables with triggers, rules or row level security: some might stay behind, or something else might happen.
-func (s *Writer) checkGuests(l *session.Lane, host *topology.Table) error {
+func (s *statement) checkGuests(l *session.Lane, host *topology.Table) error {
 	for _, g := range globalindex.Guests(s.Stmt.Snap.Schema, host) {
 		rows, err := s.Answers.Run(l, "SELECT pg_catalog.row_security_active("+topology.Literal(g.Table.SQL())+"::pg_catalog.regclass::pg_catalog.oid)")
 		if err != nil {

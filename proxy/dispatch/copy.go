@@ -147,5 +147,4 @@ type Copier struct {
 	*session.Core
 	several   *Several
 	sequences *Sequences
-	finisher  *Finisher
 }

@@ -269,7 +269,7 @@ func (in *copyIn) receive(ctx context.Context) error {
 			}
 			reason, err := wire.QueryText(m[5:])
 			if err != nil {
-				return AsProtocol(err)
+				return wire.AsProtocol(err)
 			}
 			return wire.Errorf(wire.CodeQueryCanceled, "COPY from stdin failed: %s", reason)
 		case 'H', 'S':

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 
+	"shardproxy/proxy/execute"
 	"shardproxy/proxy/session"
 	"shardproxy/router"
 	"shardproxy/router/copydata"
@@ -11,7 +12,7 @@ import (
 )
 
 // copyOut runs COPY TO STDOUT on several shards, one after another. The client gets their data as that of one COPY.
-func (s *Copier) copyOut(ctx context.Context, c *router.CopyStmt, parts []Part) error {
+func (s *Copier) copyOut(ctx context.Context, c *router.CopyStmt, parts []execute.Fragment) error {
 	held := len(s.Lanes)
 	var sum tagSum
 	for i, p := range parts {
@@ -23,7 +24,7 @@ func (s *Copier) copyOut(ctx context.Context, c *router.CopyStmt, parts []Part) 
 			return err
 		}
 		l.Query(p.SQL, session.QueryTag)
-		if err := s.finisher.copyFrom(l, c, i == 0, i == len(parts)-1); err != nil {
+		if err := s.several.copyFrom(l, c, i == 0, i == len(parts)-1); err != nil {
 			return err
 		}
 		if err := s.Answers.Receive(l); err != nil {
@@ -46,7 +47,7 @@ var (
 
 // copyFrom passes the data of one shard's COPY TO on to the client. Only the first shard's header is passed, and only
 // the last shard's end mark of the binary format.
-func (s *Finisher) copyFrom(l *session.Lane, c *router.CopyStmt, first, last bool) error {
+func (s *sender) copyFrom(l *session.Lane, c *router.CopyStmt, first, last bool) error {
 	if err := l.Conn.Flush(); err != nil {
 		return s.Answers.Lose(l, err)
 	}
@@ -94,7 +95,7 @@ func (s *Finisher) copyFrom(l *session.Lane, c *router.CopyStmt, first, last boo
 
 // copyRow passes on one CopyData message. cut says that it begins with a header, which is dropped; last that the shard
 // is the last one, whose end mark is kept.
-func (s *Finisher) copyRow(l *session.Lane, c *router.CopyStmt, cut *bool, last bool) error {
+func (s *sender) copyRow(l *session.Lane, c *router.CopyStmt, cut *bool, last bool) error {
 	_, body, err := l.Conn.Head()
 	if err != nil {
 		return s.Answers.Lose(l, err)

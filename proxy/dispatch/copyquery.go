@@ -4,20 +4,15 @@ import (
 	"context"
 	"slices"
 
+	"shardproxy/proxy/execute"
 	"shardproxy/router"
 	"shardproxy/router/copydata"
 	"shardproxy/wire"
 )
 
-// copied has the parts of COPY (query) TO STDOUT around the query.
-type copied struct {
-	stmt         *router.CopyStmt
-	before, tail string // text in front of the query, and behind it
-}
-
 // copyQuery runs COPY (query) TO STDOUT, where the query may need several shards.
 func (s *Copier) copyQuery(ctx context.Context, c *router.CopyStmt, sql string) error {
-	text, around := InPlace(sql, c.Query), &copied{c, sql[:c.Query.Start], sql[c.Query.End:]}
+	text, tail := c.Query.InPlace(sql), sql[c.Query.End:]
 	t, err := s.Planner.Template(ctx, text)
 	if err != nil {
 		return err
@@ -33,15 +28,17 @@ func (s *Copier) copyQuery(ctx context.Context, c *router.CopyStmt, sql string) 
 	if err != nil {
 		return err
 	}
-	switch shards = slices.Clone(shards); {
-	case s.Planner.FitsOneShard(t, shards):
+	if s.Planner.FitsOneShard(t, shards) {
 		return s.several.RunOn(ctx, shards[0], sql, false)
-	case t.Finishes():
+	}
+	shards = slices.Clone(shards)
+	switch {
+	case t.Root(len(shards), &s.Stmt.Entries) != router.Run{}:
 		if !copydata.SafeEncoding(s.Parameters.ClientEncoding()) {
 			return wire.Errorf(wire.CodeFeatureNotSupported, "COPY of a query over several shards is not supported in encoding %s", s.Parameters.ClientEncoding()).
 				WithHint("SET client_encoding = 'UTF8'.")
 		}
-		return s.finisher.Run(ctx, &Finishing{T: t, Shards: shards, SQL: text, copied: around})
+		return s.several.statementOf(t, shards, text, nil).run(ctx, &execute.Sink{Copy: &execute.Copy{Stmt: c, Tail: tail}})
 	case !t.Routing.Combine:
 		return t.Refusal.Reason
 	}
@@ -57,7 +54,7 @@ func (s *Copier) copyQuery(ctx context.Context, c *router.CopyStmt, sql string) 
 	}
 	blanks := len(text) - (c.Query.End - c.Query.Start) // InPlace has put them in front of the query, one for each character there
 	for i := range parts {
-		parts[i].SQL = around.before + parts[i].SQL[blanks:] + around.tail
+		parts[i].SQL = sql[:c.Query.Start] + parts[i].SQL[blanks:] + tail
 	}
 	return s.copyOut(ctx, c, parts)
 }

@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"shardproxy/proxy/backend"
+	"shardproxy/proxy/execute"
+	"shardproxy/proxy/rowbuf"
 	"shardproxy/proxy/session"
 	"shardproxy/router"
 	"shardproxy/shard/globalindex"
@@ -18,7 +20,7 @@ import (
 // on their own shards before the client hears of success.
 
 // Telling runs a statement on one shard as it is, and then settles its entries. Before that it lends numbers to the shard if a function needs some.
-func (s *Several) Telling(ctx context.Context, t *router.Template, p Part) error {
+func (s *Several) Telling(ctx context.Context, t *router.Template, p execute.Fragment) error {
 	s.Stmt.Unanswered = s.Client.Given()
 	if err := s.Planner.Claim(ctx, p.Shard); err != nil {
 		return err
@@ -35,7 +37,7 @@ func (s *Several) Telling(ctx context.Context, t *router.Template, p Part) error
 			return "", err
 		}
 		s.Backends.AskIdentity(l, t)
-		return s.withNumbersLent(ctx, l, t, []Part{p}, true)
+		return s.withNumbersLent(ctx, l, t, []execute.Fragment{p}, true)
 	})
 	if err != nil {
 		return err
@@ -150,7 +152,7 @@ func (s *settler) awaitPlaces(ctx context.Context, told []globalindex.EntryChang
 type entryChanges map[string]*entryChange
 
 type entryChange struct {
-	gone, came session.PulledRows
+	gone, came rowbuf.Buffer
 	keys       router.Keys
 }
 
@@ -208,12 +210,12 @@ func remaining(told []globalindex.EntryChange) []globalindex.EntryChange {
 // told asks the lanes what the statement has changed, and adds it to a list. It gets a part of it if there is much: then Lane.Tells stays.
 func (s *settler) told(list []globalindex.EntryChange) ([]globalindex.EntryChange, error) {
 	var lanes []*session.Lane
-	var rows []session.PulledRows
+	var rows []rowbuf.Buffer
 	bounds := s.Quota.PullBounds()
 	for _, l := range s.Lanes {
 		if l.Tells {
 			l.Tells = false
-			lanes, rows = append(lanes, l), append(rows, session.PulledRows{Bounds: &bounds, Gives: "entries of unique values"})
+			lanes, rows = append(lanes, l), append(rows, rowbuf.Buffer{Bounds: &bounds, Gives: "entries of unique values"})
 		}
 	}
 	told := &backend.Statement{SQL: globalindex.Told(s.Parameters.Foreign)} // without a name: see session.Answers.Call
@@ -234,11 +236,11 @@ func (s *settler) told(list []globalindex.EntryChange) ([]globalindex.EntryChang
 		}
 	}
 	for i, l := range lanes {
-		err := s.drainOwn(l)
+		err := s.Answers.Receive(l)
 		if err == nil {
-			l.Tells = string(session.Element(&rows[i].Columns[1])[4:]) == "t"
+			l.Tells = string(rowbuf.Element(&rows[i].Columns[1])[4:]) == "t"
 			before := len(list)
-			if list, err = globalindex.ReadTold(list, session.Element(&rows[i].Columns[0])[4:], s.Parameters.Foreign); err == nil {
+			if list, err = globalindex.ReadTold(list, rowbuf.Element(&rows[i].Columns[0])[4:], s.Parameters.Foreign); err == nil {
 				list = s.takeErrands(list, before, l)
 			}
 		}
@@ -329,7 +331,7 @@ func (s *settler) taken(entries string, told []globalindex.EntryChange, e *wire.
 			return again
 		}
 		if looked || byRow {
-			return session.ErrUnmet()
+			return router.Unmet()
 		}
 	}
 	if s.RewordEntry(e) {

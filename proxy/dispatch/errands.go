@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"shardproxy/proxy/backend"
+	"shardproxy/proxy/execute"
+	"shardproxy/proxy/rowbuf"
 	"shardproxy/proxy/session"
 	"shardproxy/router"
 	"shardproxy/router/shardkey"
@@ -109,8 +111,8 @@ func errNotOwner(owner, why string) *wire.Error {
 		WithHint("Give the tables that the trigger writes the shard key of its row. Or let the function belong to a role of which the client's user is a member; NOINHERIT is enough.")
 }
 
-// errand runs the statement of an errand.
-func (s *Writer) errand(ctx context.Context, told []byte) error {
+// runErrandText runs the statement of an errand.
+func (s *Several) runErrandText(ctx context.Context, told []byte) error {
 	if s.Parameters.Foreign {
 		text, err := hex.AppendDecode(nil, told)
 		if err != nil {
@@ -145,15 +147,15 @@ func (s *Writer) errand(ctx context.Context, told []byte) error {
 			return err
 		}
 	}
-	bound := &session.BoundPortal{Statement: &backend.Statement{SQL: sql}}
 	earlier := slices.DeleteFunc(slices.Clone(s.Stmt.Gives), func(d topology.Drawn) bool { return slices.Contains(t.Effects.Gives, d) })
 	s.Stmt.Tables, s.Stmt.Gives = t.Tables, slices.Concat(t.Effects.Gives, earlier)
-	if bound.Message, err = wire.ParseBind(append([]byte{0, 0}, session.BindNothing...)); err != nil {
+	q, err := execute.NewNested(&backend.Statement{SQL: sql}, new(wire.Bind), nil, nil, session.PlainResult)
+	if err != nil {
 		return err
 	}
 	bounds := s.Quota.PullBounds()
-	if _, err = s.writeInto(ctx, bound, &session.PulledRows{Gives: "rows of a trigger's statement", Bounds: &bounds}); err != nil {
+	if _, err = s.RunNested(ctx, q, &execute.Sink{Rows: &rowbuf.Buffer{Gives: "rows of a trigger's statement", Bounds: &bounds}}); err != nil {
 		return err
 	}
-	return s.several.EndOwn(ctx, nil)
+	return s.EndOwn(ctx, nil)
 }

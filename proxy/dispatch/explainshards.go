@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 
+	"shardproxy/proxy/execute"
 	"shardproxy/proxy/session"
 	"shardproxy/router"
-	"shardproxy/topology"
 	"shardproxy/wire"
 )
 
@@ -23,20 +23,15 @@ type shardPlan struct {
 
 // explainShards runs EXPLAIN of a statement that goes to several shards, and puts their plans below one Append node.
 // With ANALYZE the shards run their parts of the statement one after another.
-func (s *Several) explainShards(ctx context.Context, t *router.Template, shards []topology.ShardID, sql string, bind *session.BoundPortal) error {
-	shards = slices.Clone(shards)
+func (s *statement) explainShards(ctx context.Context) error {
+	t, shards := s.Template, s.Shards
 	if err := s.claimAll(ctx, t, shards, t.Traits.Write || s.Tx.Open); err != nil {
 		return err
 	}
-	parts := make([]Part, len(shards))
+	parts := make([]execute.Fragment, len(shards))
 	for i, shard := range shards {
-		parts[i] = Part{Shard: shard, SQL: sql}
-		if bind != nil {
-			parts[i].statement, parts[i].bind = bind.Statement, bind.Message.Rest
-		}
-		if t.Traits.Write {
-			var err error
-			if parts[i], err = s.Owned(t, parts[i]); err != nil {
+		if parts[i] = s.AsWritten(shard); t.Traits.Write {
+			if err := parts[i].LeaveOutCopies(t, s.State()); err != nil {
 				return err
 			}
 		}
@@ -88,7 +83,7 @@ func (s *Several) sendPlan(format router.PlanFormat, lines []string) {
 }
 
 // explainOn runs EXPLAIN on one shard, and gives the lines of the plan.
-func (s *Several) explainOn(ctx context.Context, p Part, write bool) ([]string, error) {
+func (s *Several) explainOn(ctx context.Context, p execute.Fragment, write bool) ([]string, error) {
 	l, err := s.Backends.Lane(ctx, p.Shard)
 	if err != nil {
 		return nil, err
@@ -97,9 +92,9 @@ func (s *Several) explainOn(ctx context.Context, p Part, write bool) ([]string, 
 		l.Writes(s.Stmt.Args.Keys)
 	}
 	l.Rows = nil
-	if p.bind != nil {
-		s.Answers.SendParse(l, p.statement, session.ParseHidden)
-		l.RunOwn(p.statement.Name, p.bind, session.ExecuteHidden)
+	if p.Bind != nil {
+		s.Answers.SendParse(l, p.Prepared, session.ParseHidden)
+		l.RunOwn(p.Prepared.Name, p.Bind, session.ExecuteHidden)
 	} else {
 		l.Query(p.SQL, session.QueryHidden)
 	}

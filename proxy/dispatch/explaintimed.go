@@ -11,29 +11,28 @@ import (
 	"unicode/utf8"
 
 	"shardproxy/proxy/backend"
-	"shardproxy/proxy/session"
+	"shardproxy/proxy/execute"
 	"shardproxy/router"
-	"shardproxy/topology"
 	"shardproxy/wire"
 )
 
 // explainTimed answers EXPLAIN ANALYZE of a statement that no shard can run as it is written (router.ExplainStmt.Timed). The statement runs as if the client had
 // sent it alone. The plan has one node with its rows and its time, and the lines of EXPLAIN (SHARDPROXY).
-func (s *Writer) explainTimed(ctx context.Context, outer *router.Template, shards []topology.ShardID, sql string, bind *session.BoundPortal) error {
+func (s *statement) explainTimed(ctx context.Context) error {
+	outer, sql := s.Template, s.SQL
 	sql = strings.Repeat(" ", utf8.RuneCountInString(sql[:outer.Utility.Explain.Timed])) + sql[outer.Utility.Explain.Timed:] // errors keep their positions
 	t, err := s.Cluster.Router.Template(s.Stmt.Snap, s.Parameters.Env, sql, &s.Planner.Scratch)
 	if err != nil {
 		return err
 	}
 	var params router.ParamSource
-	if bind != nil {
-		own := *bind
-		own.Statement = &backend.Statement{SQL: sql, Types: bind.Statement.Types}
-		bind, params = &own, &own.Message
+	inner := s.statementOf(t, s.Shards, sql, nil)
+	if s.Bind != nil {
+		inner.Prepared, inner.Bind, params = &backend.Statement{SQL: sql, Types: s.Prepared.Types}, s.Bind, s.Bind
 	}
 	s.Planner.SetArgs(sql, s.Planner.Scratch.Literals, params)
 	begun := time.Now()
-	tag, err := s.withoutRows(func() error { return s.Run(ctx, t, shards, sql, bind) })
+	tag, err := s.withoutRows(func() error { return inner.run(ctx, &execute.Sink{}) })
 	if err != nil {
 		return err
 	}
@@ -44,12 +43,12 @@ func (s *Writer) explainTimed(ctx context.Context, outer *router.Template, shard
 	if t, err = s.Cluster.Router.Template(s.Stmt.Snap, s.Parameters.Env, sql, &s.Planner.Scratch); err != nil {
 		return err
 	}
-	steps := (&Explainer{s.Core, s.finisher}).Explanation(t, sql)
+	steps := (&Explainer{s.Core}).Explanation(t, sql)
 	if outer.Utility.Explain.Plans == router.PlanJSON {
 		node := map[string]any{"Node Type": "Shardproxy", "Actual Total Time": ms, "Actual Rows": rows, "Actual Loops": 1, "Steps": steps}
 		text, err := json.MarshalIndent([]map[string]any{{"Plan": node, "Execution Time": ms}}, "", "  ")
 		if err == nil {
-			s.several.sendPlan(outer.Utility.Explain.Plans, []string{string(text)})
+			s.sendPlan(outer.Utility.Explain.Plans, []string{string(text)})
 		}
 		return err
 	}
@@ -57,12 +56,12 @@ func (s *Writer) explainTimed(ctx context.Context, outer *router.Template, shard
 	for _, step := range steps {
 		lines = append(lines, "  "+step)
 	}
-	s.several.sendPlan(outer.Utility.Explain.Plans, append(lines, fmt.Sprintf("Execution Time: %.3f ms", ms)))
+	s.sendPlan(outer.Utility.Explain.Plans, append(lines, fmt.Sprintf("Execution Time: %.3f ms", ms)))
 	return nil
 }
 
 // withoutRows runs a statement of whose answer the client gets only notices and errors. It returns the command tag.
-func (s *Writer) withoutRows(run func() error) (tag string, err error) {
+func (s *sender) withoutRows(run func() error) (tag string, err error) {
 	given, most := s.Client.Given(), s.Client.Most
 	var pending []byte // the first part of a message
 	s.Client.Most, s.Client.Keep = math.MaxInt, func(p []byte) {

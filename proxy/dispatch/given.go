@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"shardproxy/proxy/rowbuf"
 	"shardproxy/proxy/session"
 	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
@@ -27,7 +28,7 @@ func (s *settler) askHolders(ctx context.Context, d topology.Drawn, told []globa
 	var asked []*session.Lane
 	for i := range s.Routes.Snap.Shards {
 		shard := topology.ShardID(i)
-		var values session.PulledRows
+		var values rowbuf.Buffer
 		some := false
 		for _, e := range told {
 			if e.Entries == name && e.From != shard {

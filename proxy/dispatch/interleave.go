@@ -4,32 +4,30 @@ import (
 	"context"
 	"slices"
 
+	"shardproxy/proxy/execute"
 	"shardproxy/proxy/session"
 	"shardproxy/wire"
 )
 
-// interleaved runs INSERT … RETURNING over several shards, and gives the client the rows in the order of its VALUES.
-func (s *sender) interleaved(ctx context.Context, parts []Part) (string, error) {
-	lanes := make([]*session.Lane, 0, len(parts))
+// errorsFirst runs a write for execute.ErrorsFirst. head is the RowDescription for the client, nil if it needs none or gets that of the first shard.
+func (s *sender) errorsFirst(ctx context.Context, fragments []execute.Fragment, write bool, head []byte) (string, error) {
+	lanes := make([]*session.Lane, 0, len(fragments))
 	total := 0
-	for i, p := range parts {
-		l, err := s.dispatch(ctx, p, true, i == 0 && !s.Extended, true)
+	for i, f := range fragments {
+		l, err := s.dispatch(ctx, f, write, i == 0 && !s.Extended, true)
 		if err != nil {
 			return "", s.abandon(lanes, err)
 		}
-		lanes = append(lanes, l)
-		total += len(p.rows)
+		lanes, total = append(lanes, l), total+len(f.Rows)
 	}
 	owner := make([]*session.Lane, total)
-	for i, p := range parts {
-		for _, row := range p.rows {
+	for i, f := range fragments {
+		for _, row := range f.Rows {
 			owner[row] = lanes[i]
 		}
 	}
-	for _, l := range slices.Backward(lanes) { // the first shard last, as its RowDescription goes to the client: errors of the others come before it
-		if err := s.awaitRow(l); err != nil {
-			return "", s.abandon(lanes, err)
-		}
+	if err := s.openAnswer(lanes, head); err != nil {
+		return "", err
 	}
 	for _, l := range owner {
 		if err := s.passRow(l); err != nil {
@@ -39,17 +37,19 @@ func (s *sender) interleaved(ctx context.Context, parts []Part) (string, error) 
 	return s.gather(lanes)
 }
 
+// openAnswer waits until each lane has its first row, or has ended. Then the client gets head.
+func (s *sender) openAnswer(lanes []*session.Lane, head []byte) error {
+	for _, l := range slices.Backward(lanes) { // the first shard last, as its RowDescription may go to the client: errors of the others come before it
+		if _, err := s.nextRow(l); err != nil {
+			return s.abandon(lanes, err)
+		}
+	}
+	s.Client.Write(head)
+	return nil
+}
+
 // stopsRow are the messages at which nextRow stops. Notifications pass to the client.
 var stopsRow = wire.TypesOf("12TDCIEZSGWN")
-
-// awaitRow reads up to the lane's next row. It is an error if the lane has none.
-func (s *sender) awaitRow(l *session.Lane) error {
-	more, err := s.nextRow(l)
-	if err == nil && !more {
-		err = wire.Errorf(wire.CodeInternalError, "shard %s returned fewer rows than it was given", s.ShardName(l.Shard))
-	}
-	return err
-}
 
 // nextRow reads up to the lane's next row, which stays in the lane's buffer. more is false if there is none; then the
 // lane owes no answer any more.
@@ -89,8 +89,10 @@ func (s *sender) nextRow(l *session.Lane) (more bool, err error) {
 
 // passRow passes the lane's next row to the client.
 func (s *sender) passRow(l *session.Lane) error {
-	if err := s.awaitRow(l); err != nil {
+	if more, err := s.nextRow(l); err != nil {
 		return err
+	} else if !more {
+		return wire.Errorf(wire.CodeInternalError, "shard %s returned fewer rows than it was given", s.ShardName(l.Shard))
 	}
 	head, err := l.Conn.Peek(5)
 	if err != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"shardproxy/proxy/execute"
 	"shardproxy/proxy/session"
 	"shardproxy/router"
 )
@@ -20,7 +21,7 @@ func (s *settler) mayTrustKeys(t *router.Template) bool {
 }
 
 // RunRecalled runs a statement with Statement.Recalled. If its shard was the wrong one, the statement is planned again.
-func (s *Several) RunRecalled(ctx context.Context, t *router.Template, p Part) error {
+func (s *Several) RunRecalled(ctx context.Context, t *router.Template, p execute.Fragment) error {
 	s.Stmt.Unanswered = s.Client.Given()
 	if err := s.Planner.Claim(ctx, p.Shard); err != nil {
 		return err
@@ -35,7 +36,7 @@ func (s *Several) RunRecalled(ctx context.Context, t *router.Template, p Part) e
 }
 
 // trusting runs a statement behind the savepoint. If it is not done then, it has had no effect.
-func (s *settler) trusting(ctx context.Context, t *router.Template, p Part) (done bool, err error) {
+func (s *settler) trusting(ctx context.Context, t *router.Template, p execute.Fragment) (done bool, err error) {
 	s.Stmt.Tells = false
 	l, err := s.Backends.Lane(ctx, p.Shard)
 	if err == nil && slices.Contains(l.Expect[l.Next:], session.ExecuteReply) { // an error of an earlier statement of the pipeline must not pass for one of this
@@ -51,7 +52,7 @@ func (s *settler) trusting(ctx context.Context, t *router.Template, p Part) (don
 	l.Writes(s.Stmt.Args.Keys)
 	l.Execute("SAVEPOINT " + keysSavepoint)
 	s.queue(l, p, true, true)
-	if p.bind != nil {
+	if p.Bind != nil {
 		l.Execute("RELEASE SAVEPOINT " + keysSavepoint)
 	} else {
 		l.Query("RELEASE SAVEPOINT "+keysSavepoint, session.QueryHidden)

@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"shardproxy/proxy/backend"
+	"shardproxy/proxy/execute"
 	"shardproxy/proxy/session"
 	"shardproxy/router"
 	"shardproxy/topology"
@@ -55,7 +56,7 @@ func (s *settler) lend(ctx context.Context, l *session.Lane, t *router.Template)
 }
 
 // lending runs a statement that is part of the client's, and whose functions draw numbers.
-func (s *settler) lending(ctx context.Context, t *router.Template, parts []Part) (string, error) {
+func (s *settler) lending(ctx context.Context, t *router.Template, parts []execute.Fragment) (string, error) {
 	if len(parts) > 1 {
 		return "", wire.Errorf(wire.CodeFeatureNotSupported, "a function that takes numbers from sequence %s would run on several shards", t.Effects.Lends[0].Sequence).
 			WithHint("Give the function the shard key.")
@@ -70,7 +71,7 @@ func (s *settler) lending(ctx context.Context, t *router.Template, parts []Part)
 
 // withNumbersLent runs a statement on one lane. If its functions borrow numbers (Statement.Borrows), the lane is lent these before. first says that the client
 // still needs the RowDescription.
-func (s *settler) withNumbersLent(ctx context.Context, l *session.Lane, t *router.Template, parts []Part, first bool) (string, error) {
+func (s *settler) withNumbersLent(ctx context.Context, l *session.Lane, t *router.Template, parts []execute.Fragment, first bool) (string, error) {
 	s.BeforeNumbers(l, t)
 	if !s.Stmt.Borrows {
 		return s.scatter(ctx, parts, t.Traits.Write, first)

@@ -2,201 +2,261 @@ package dispatch
 
 import (
 	"context"
-	"math"
+	"encoding/binary"
 	"slices"
 	"strconv"
 
-	"shardproxy/proxy/backend"
+	"shardproxy/proxy/execute"
 	"shardproxy/proxy/session"
-	"shardproxy/router"
-	"shardproxy/topology"
 	"shardproxy/wire"
 )
 
-// merges reports whether the proxy can merge the rows of a statement itself, provided that mergeOrder finds out how
-// they compare. All shards must be able to work at the same time.
-func (s *Finisher) merges(f *router.Finish, shards []topology.ShardID) bool {
-	return f.Merge != nil && !f.Merge.Unfit.Load() && len(shards) <= s.Quota.ReadsAtOnce()
-}
-
-// mergeOrder finds out how the statement's rows compare. nil: only PostgreSQL can compare them, so one shard has to run
-// the last step.
-func (s *Finisher) mergeOrder(w *Finishing) (router.Order, error) {
-	original := &backend.Statement{SQL: w.SQL}
-	if w.Bound != nil {
-		original = w.Bound.Statement
+// Merge implements execute.Shards.
+func (s *statement) Merge(ctx context.Context, m execute.Merging, out *execute.Sink) error {
+	s.merges++
+	g := &session.Merging{
+		M: m.Op, Order: m.Order, Skip: m.Offset, Left: m.Limit, Portal: session.OwnPortal + strconv.Itoa(s.merges), Sequence: s.Tx.Sequence,
+		Last: make([][]byte, len(m.Op.Keys)),
 	}
-	m := w.f.Merge
-	if kept := m.Described(original.Types); kept != nil && !s.Parameters.Foreign && s.Answers.MatchesDescription(original, kept.Answer) {
-		w.params, w.Answer, w.known = kept.Params, kept.Answer, true
-		return kept.Order, nil
+	s.merging = g
+	var limit uint32
+	if out.Portal != nil {
+		limit = out.Portal.Limit
 	}
-	l := w.First
-	s.Answers.AskDescription(l, original, session.ParseHidden)
-	if err := s.Answers.Receive(l); err != nil {
-		return nil, err
-	}
-	w.params, w.Answer = l.Params, l.Described
-	fields, err := s.describePull(w, m.Input)
-	if err != nil {
-		return nil, err
-	}
-	keys, err := s.mergeKeys(w, fields)
-	if err != nil {
-		return nil, err
-	}
-	order := m.Order(keys)
-	if order == nil {
-		m.Unfit.Store(true)
-		return nil, nil
-	}
-	shown, err := wire.RowDescription(w.Answer[5:])
-	if err != nil {
-		return nil, s.Answers.Lose(l, err)
-	}
-	if _, formats := w.client(); slices.Contains(formats[2:], 1) && !sameEverywhere(nil, session.OidsOf(shown)) {
-		return nil, nil // in binary format an array or a row contains OIDs of types, which differ between shards
-	}
-	if s.Parameters.Foreign {
-		for _, k := range keys {
-			if router.Collated(k.OID) { // the text arrives in the client's encoding, but is ordered by the server's
-				return nil, nil
+	batch, lanes := g.Batch(limit, len(m.Fragments)), make([]*session.Lane, 0, len(m.Fragments))
+	for _, f := range m.Fragments {
+		l, err := s.lane(ctx, f.Shard)
+		if err != nil {
+			return err
+		}
+		prepared := s.prepared(&f)
+		lanes, l.Restore = append(lanes, l), f.Restore
+		s.Answers.SendParse(l, prepared, session.ParseProbe)
+		l.Send(func(dst []byte) []byte { return wire.AppendBind(dst, g.Portal, prepared.Name, f.Bind) })
+		l.Await(session.BindHidden)
+		front := &session.Front{L: l, Bounds: m.Bounds, Keys: make([][]byte, len(m.Op.Keys))}
+		g.Fronts = append(g.Fronts, front)
+		if s.askRows(g, front, batch); s.Template.LocksInTurn() {
+			if err := s.Answers.Receive(l); err != nil {
+				return restored(err, f.Restore)
 			}
 		}
-	} else if sameEverywhere(w.params, session.OidsOf(shown)) {
-		m.Keep(&router.MergeDescribed{Declared: original.Types, Params: w.params, Answer: w.Answer, Order: order})
 	}
-	return order, nil
+	s.Answers.PushAll(lanes)
+	if err := s.giveRows(g, limit); err != nil {
+		return restored(err, execute.NoPosition)
+	}
+	if out.Portal != nil {
+		s.portal.Merging = g
+	}
+	return nil
 }
 
-// databaseCollation asks how texts without a COLLATE clause compare: '"C"' if by their bytes, else NULL. All locales of
-// the builtin provider compare bytes. So does C.UTF-8 by its definition: it compares code points, whose order in UTF-8
-// is that of the bytes.
-var databaseCollation = &backend.Statement{
-	Name: backend.StatementPrefix + "collation",
-	SQL: `SELECT CASE COALESCE(pg_catalog.to_jsonb(d)->>'datlocprovider', 'c') WHEN 'b' THEN '"C"'
-		WHEN 'c' THEN CASE WHEN d.datcollate IN ('C', 'POSIX') OR d.datcollate IN ('C.UTF-8', 'C.utf8') AND pg_catalog.pg_encoding_to_char(d.encoding) = 'UTF8' THEN '"C"' END END
-		FROM pg_catalog.pg_database d WHERE d.datname = pg_catalog.current_database()`,
+// askRows adds a request for a number of rows, 0 for all, to the lane's output. The caller pushes the lane.
+func (s *sender) askRows(g *session.Merging, f *session.Front, rows uint32) {
+	l := f.L
+	l.Front, f.Reading, f.More = f, true, false
+	l.Send(func(dst []byte) []byte { return wire.AppendExecute(dst, g.Portal, rows) })
+	l.Await(session.ExecuteMerged)
+	if rows == 0 {
+		g.Close(f)
+		if !s.Extended {
+			l.Sync()
+		}
+	}
 }
 
-// mergeKeys finds the types and collations of the sort keys. They are the first columns in fields.
-func (s *Finisher) mergeKeys(w *Finishing, fields []wire.Field) ([]router.FinishColumn, error) {
-	m := w.f.Merge
-	keys := make([]router.FinishColumn, len(m.Keys))
-	var collated []int
-	for i := range keys {
-		if keys[i].OID = fields[i].Type; router.Collated(keys[i].OID) {
-			collated = append(collated, i)
+// giveRows sends the client up to limit rows, 0 for all, and then the end of the answer to Execute.
+func (s *sender) giveRows(g *session.Merging, limit uint32) error {
+	batch := g.Batch(limit, max(1, len(g.Fronts)))
+	g.Heap = g.Heap[:0]
+	for _, f := range g.Fronts {
+		if err := s.advance(g, f, batch); err != nil {
+			return err
+		}
+		if f.Row != nil {
+			g.Heap = append(g.Heap, f)
 		}
 	}
-	if len(collated) == 0 {
-		return keys, nil
+	for i := len(g.Heap) / 2; i >= 0; i-- {
+		g.Sink(i)
 	}
-	names, err := s.collationsOf(w, m.Input, len(fields), collated)
-	if err != nil {
-		return nil, err
-	}
-	for k, i := range collated {
-		keys[i].Collation = names[k]
-		if names[k] != `"default"` {
-			continue
-		}
-		s.Answers.Ask(w.First, databaseCollation, session.BindNothing)
-		if err := s.Answers.Receive(w.First); err != nil {
-			return nil, err
-		}
-		if len(w.First.Rows) == 1 {
-			keys[i].Collation = w.First.Rows[0][0]
-		}
-	}
-	return keys, nil
-}
-
-// mergeRows runs a statement by its router.Merge.
-func (s *Finisher) mergeRows(ctx context.Context, w *Finishing, order router.Order) error {
-	m := w.f.Merge
-	s.merged++
-	g := &session.Merging{
-		M: m, Order: order, Left: math.MaxInt64, Portal: session.OwnPortal + strconv.Itoa(s.merged), Sequence: s.Tx.Sequence,
-		Last: make([][]byte, len(m.Keys)),
-	}
-	w.Merging = g
-	if !s.Extended && !w.told {
-		s.Client.Write(w.Answer)
-	}
-	if err := s.mergeLimits(w, g); err != nil {
-		return err
-	}
-	formats, err := w.mergeFormats()
-	if err != nil {
-		return err
-	}
-	client, _ := w.client()
-	bind, err := client.With(nil, m.Input.Params, nil, formats)
-	if err != nil {
-		return AsProtocol(err)
-	}
-	batch := g.Batch(w.Limit, len(w.Shards))
-	for _, shard := range w.Shards {
-		l, err := s.Backends.Lane(ctx, shard)
+	given := uint64(0)
+	for len(g.Heap) > 0 && g.Left > 0 {
+		f := g.Heap[0]
+		wanted, err := g.Admit(f)
 		if err != nil {
 			return err
 		}
-		if l != w.First {
-			w.lanes = append(w.lanes, l)
+		if wanted {
+			given++
 		}
-		sql, keep, err := s.pullText(m.Input, shard)
-		if err != nil {
+		if err := s.pass(f, wanted); err != nil {
 			return err
 		}
-		st := s.statementOf(w, sql, s.typesOf(w, m.Input.Params), keep)
-		l.Restore = noPosition
-		s.Answers.SendParse(l, st, session.ParseProbe)
-		l.Send(func(dst []byte) []byte { return wire.AppendBind(dst, g.Portal, st.Name, bind) })
-		l.Await(session.BindHidden)
-		f := &session.Front{L: l, Bounds: &w.bounds, Keys: make([][]byte, len(m.Keys))}
-		g.Fronts = append(g.Fronts, f)
-		s.askRows(g, f, batch)
-		if w.T.LocksInTurn() {
-			if err := s.Answers.Receive(l); err != nil {
+		if limit != 0 && given == uint64(limit) {
+			s.Client.SetAppended(wire.AppendEmpty(s.Client.Append(), 's'))
+			for _, f := range g.Fronts {
+				f.L.Restore = nil // the next message on the lane may belong to another statement
+			}
+			return nil
+		}
+		if g.Left == 0 {
+			break
+		}
+		if err := s.advance(g, f, batch); err != nil {
+			return err
+		}
+		if f.Row == nil {
+			n := len(g.Heap) - 1
+			g.Heap[0], g.Heap = g.Heap[n], g.Heap[:n]
+		}
+		g.Sink(0)
+	}
+	if err := s.endMerge(g); err != nil {
+		return err
+	}
+	s.Complete("SELECT " + strconv.FormatUint(given, 10))
+	return nil
+}
+
+// MergeOn executes the portal of a merge again: the portal was suspended, or has no more rows. It cannot go on if rows
+// were lost, which happens when an error ended the portals on the shards and the client then rolled back to a
+// savepoint.
+func (s *sender) MergeOn(ctx context.Context, g *session.Merging, name string, limit uint32) error {
+	if s.Tx.Failed {
+		return session.ErrAborted()
+	}
+	if slices.ContainsFunc(g.Fronts, func(f *session.Front) bool { return f.Done }) {
+		return wire.Errorf(wire.CodeObjectNotInPrerequisite, "portal \"%s\" cannot be run", name)
+	}
+	for _, f := range g.Fronts {
+		f.L.UsedIn = s.Round.Load()
+	}
+	if err := s.giveRows(g, limit); err != nil {
+		return s.giveUp(ctx, err, true)
+	}
+	return nil
+}
+
+// LeaveMerge closes the shards' portals of a merge whose further rows the client does not want.
+func (s *sender) LeaveMerge(g *session.Merging) {
+	for _, f := range g.Fronts {
+		if f.Done, f.Held = true, nil; slices.Contains(s.Lanes, f.L) {
+			g.Close(f)
+		}
+	}
+	g.Fronts, g.Left = nil, 0
+}
+
+// endMerge ends a merge: it closes the portals on the shards, and drops the rows that still arrive.
+func (s *sender) endMerge(g *session.Merging) error {
+	lanes := make([]*session.Lane, len(g.Fronts))
+	for i, f := range g.Fronts {
+		f.Done, lanes[i] = true, f.L
+		if g.Close(f); !s.Extended {
+			f.L.Sync()
+		}
+	}
+	s.Answers.PushAll(lanes)
+	for _, f := range g.Fronts {
+		if err := s.Answers.Receive(f.L); err != nil {
+			return err
+		}
+		f.L.Front, f.L.Restore = nil, nil
+	}
+	g.Fronts, g.Left = nil, 0
+	return nil
+}
+
+// advance finds the next row of a front, and waits for the shard if necessary. f.row is nil if the shard has no more.
+func (s *sender) advance(g *session.Merging, f *session.Front, batch uint32) error {
+	f.Row = nil
+	if f.Taken < len(f.Held) {
+		n := 1 + int(binary.BigEndian.Uint32(f.Held[f.Taken+1:]))
+		return f.Read(f.Held[f.Taken:f.Taken+n], true)
+	}
+	for f.Reading || f.More {
+		if !f.Reading {
+			s.askRows(g, f, batch)
+			if err := s.Answers.Push(f.L); err != nil {
 				return err
 			}
 		}
-	}
-	s.Answers.PushAll(w.lanes)
-	return s.giveRows(g, w.Limit)
-}
-
-// mergeLimits has the first shard compute the values of LIMIT and OFFSET.
-func (s *Finisher) mergeLimits(w *Finishing, g *session.Merging) error {
-	if g.M.Limits == "" {
-		return nil
-	}
-	client, _ := w.client()
-	bind, err := client.With(nil, g.M.LimitsParams, nil, []byte{0, 0})
-	if err != nil {
-		return AsProtocol(err)
-	}
-	s.Answers.Ask(w.First, s.statementOf(w, g.M.Limits, s.typesOf(w, g.M.LimitsParams), true), bind)
-	if err := s.Answers.Receive(w.First); err != nil {
-		if e, ok := err.(*session.ServerError); ok {
-			e.Position = 0
+		f.Awaited, f.Arrived = true, false
+		err := s.Answers.Answer(f.L)
+		f.Awaited = false
+		switch {
+		case err != nil:
+			return err
+		case f.Arrived:
+			return s.peekRow(g, f)
 		}
-		return err
-	}
-	if len(w.First.Rows) != 1 || len(w.First.Rows[0]) != 2 {
-		return wire.Errorf(wire.CodeInternalError, "LIMIT and OFFSET have no value")
-	}
-	limit, offset := w.First.Rows[0][0], w.First.Rows[0][1]
-	if limit != "" {
-		g.Left, _ = strconv.ParseInt(limit, 10, 64)
-	}
-	g.Skip, _ = strconv.ParseInt(offset, 10, 64) // 0 for "", which is NULL
-	switch {
-	case g.Skip < 0:
-		return wire.Errorf("2201X", "OFFSET must not be negative")
-	case g.Left < 0:
-		return wire.Errorf("2201W", "LIMIT must not be negative")
 	}
 	return nil
+}
+
+// peekMin is how many bytes of a row are read at first to find its sort keys.
+const peekMin = 8 << 10
+
+// peekRow reads the next message of a lane, a row, up to the end of the sort keys. The message stays in the lane's
+// buffer.
+func (s *sender) peekRow(g *session.Merging, f *session.Front) error {
+	for size := peekMin; ; size *= 4 {
+		m, err := f.L.Conn.Peek(size)
+		if err != nil {
+			return s.Answers.Lose(f.L, err)
+		}
+		if err = f.Read(m, len(m) < size); err != nil {
+			return s.Answers.Lose(f.L, err)
+		}
+		if f.Row != nil {
+			return nil
+		}
+		if size*len(g.Fronts) > f.Bounds.BytesMax {
+			return wire.Errorf(wire.CodeOutOfMemory, "the values by which rows are ordered are too long").
+				WithHint("Order by a part of them, or raise limits.finish_bytes.")
+		}
+	}
+}
+
+// pass takes the row of a front from its lane, or from held. If wanted is set, the client gets it, without the sort
+// keys.
+func (s *sender) pass(f *session.Front, wanted bool) error {
+	m := f.Row
+	length, columns := binary.BigEndian.Uint32(m[1:]), binary.BigEndian.Uint16(m[5:])
+	live := f.Taken == len(f.Held)
+	if live {
+		f.L.Conn.Skip(len(m))
+	} else if f.Taken += len(m); f.Taken == len(f.Held) {
+		f.Bounds.Bytes -= len(f.Held)
+		f.Taken, f.Held = 0, nil
+	}
+	if wanted {
+		cut := f.Shown - session.RowHead
+		m = m[cut:] // the new head overwrites the last bytes of the keys
+		m[0] = 'D'
+		binary.BigEndian.PutUint32(m[1:], length-uint32(cut))
+		binary.BigEndian.PutUint16(m[5:], columns-uint16(len(f.Keys)))
+		s.Client.Write(m)
+	}
+	if err := s.Client.Err(); err != nil {
+		return &session.ClientError{Err: err}
+	}
+	if !live || !f.L.Conn.Partial() {
+		return nil
+	}
+	if wanted {
+		if err := f.L.Conn.ForwardBody(s.Client); err != nil {
+			return s.Answers.StreamError(f.L, err)
+		}
+		return nil
+	}
+	for {
+		if p, err := f.L.Conn.Chunk(); err != nil {
+			return s.Answers.Lose(f.L, err)
+		} else if p == nil {
+			return nil
+		}
+	}
 }

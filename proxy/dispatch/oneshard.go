@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strings"
 
+	"shardproxy/proxy/execute"
 	"shardproxy/proxy/session"
 	"shardproxy/router"
 	"shardproxy/topology"
@@ -23,7 +24,7 @@ func (s *Several) RunOn(ctx context.Context, shard topology.ShardID, sql string,
 // id before a write, and the numbers that it draws from sequences.
 func (s *Several) RunPlanOn(ctx context.Context, shard topology.ShardID, t *router.Template, sql string) error {
 	if s.Stmt.Tells {
-		return s.Telling(ctx, t, Part{Shard: shard, SQL: sql})
+		return s.Telling(ctx, t, execute.Fragment{Shard: shard, SQL: sql})
 	}
 	l, err := s.Planner.ClaimLane(ctx, shard)
 	if err != nil {

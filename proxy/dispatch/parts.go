@@ -10,8 +10,6 @@ import (
 type Parts struct {
 	Several   Several
 	Sequences Sequences
-	Finisher  Finisher
-	Writer    Writer
 	Copier    Copier
 	Explainer Explainer
 }
@@ -21,10 +19,8 @@ func (p *Parts) Assemble(
 	c *session.Core, attempt func(context.Context, string) (row, caught string, err error), computed func(context.Context, string) (string, error),
 ) {
 	p.Sequences = Sequences{Core: c, attempt: attempt, computed: computed}
-	p.Several.Core, p.Several.sequences, p.Several.errand = c, &p.Sequences, p.Writer.errand
-	p.Finisher = Finisher{Core: c, several: &p.Several}
-	p.Writer = Writer{c, &p.Several, &p.Sequences, &p.Finisher}
-	p.Copier = Copier{c, &p.Several, &p.Sequences, &p.Finisher}
-	p.Explainer = Explainer{c, &p.Finisher}
+	p.Several.Core, p.Several.sequences, p.Several.errand = c, &p.Sequences, p.Several.runErrandText
+	p.Copier = Copier{c, &p.Several, &p.Sequences}
+	p.Explainer = Explainer{c}
 	c.Planner.KeyNumber = p.Sequences.keyNumber
 }

@@ -7,12 +7,9 @@ import (
 	"encoding/json"
 	"maps"
 	"slices"
-	"strings"
 	"time"
-	"unicode/utf8"
 
 	"shardproxy/proxy/session"
-	"shardproxy/router"
 	"shardproxy/wire"
 )
 
@@ -88,15 +85,4 @@ func (s *Sequences) parameterTypes(ctx context.Context, p *session.Prepared) ([]
 		}
 	}
 	return names, nil
-}
-
-// inPlaceMax bounds the blanks that InPlace adds. Without it, each statement of a long script would be sent with the length of all before it.
-const inPlaceMax = 4 << 10
-
-// InPlace returns one statement of a text, with blanks in place of what stands before it. So error positions of a shard are right for the whole text.
-func InPlace(sql string, span router.Span) string {
-	if span.Start > inPlaceMax {
-		return sql[span.Start:span.End]
-	}
-	return strings.Repeat(" ", utf8.RuneCountInString(sql[:span.Start])) + sql[span.Start:span.End]
 }

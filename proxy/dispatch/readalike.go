@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"shardproxy/proxy/execute"
 	"shardproxy/proxy/session"
 	"shardproxy/router"
 	"shardproxy/topology"
@@ -18,16 +19,12 @@ import (
 //	the same, without that privilege  their digests must be equal on all shards, before the write and behind it
 //	a snapshot for the transaction    their digests must be equal on all shards
 
-// onAllAlike is onAll for a write that may read tables.
-func (s *settler) onAllAlike(ctx context.Context, t *router.Template, parts []Part) (string, error) {
-	return s.readingAlike(ctx, t.Routing.Reads, shardsOf(parts), func() (string, error) { return s.OnAll(ctx, parts, nil) })
-}
-
 // readingAlike calls write, which runs a statement on the shards and returns its command tag.
-func (s *settler) readingAlike(ctx context.Context, reads []router.TableRead, shards []topology.ShardID, write func() (string, error)) (string, error) {
-	if len(reads) == 0 || len(shards) == 1 {
+func (s *settler) readingAlike(ctx context.Context, reads []router.TableRead, fragments []execute.Fragment, write func() (string, error)) (string, error) {
+	if len(reads) == 0 || len(fragments) == 1 {
 		return write()
 	}
+	shards := shardsOf(fragments)
 	before, after, err := s.lockReads(ctx, reads, shards)
 	if err != nil {
 		return "", err

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"shardproxy/proxy/rowbuf"
 	"shardproxy/proxy/session"
 	"shardproxy/router"
 	"shardproxy/shard/globalindex"
@@ -70,7 +71,7 @@ func (s *settler) OwnError(err error) error {
 // keyEvents are what the shards have told of one table of keys. The same key may be told by several shards.
 type keyEvents struct {
 	wanted         []globalindex.EntryChange
-	gone, was, now session.PulledRows
+	gone, was, now rowbuf.Buffer
 }
 
 // settleKeys brings the tables of keys up to date with what a statement has done. It returns what was told of other things.
@@ -123,7 +124,7 @@ func (s *settler) settleKeys(ctx context.Context, told []globalindex.EntryChange
 				return nil, err
 			}
 		}
-		for _, change := range [][2]*session.PulledRows{{&of.gone, new(session.PulledRows)}, {&of.was, &of.now}} {
+		for _, change := range [][2]*rowbuf.Buffer{{&of.gone, new(rowbuf.Buffer)}, {&of.was, &of.now}} {
 			if change[0].Rows == 0 {
 				continue
 			}
@@ -225,7 +226,7 @@ func (s *settler) bringKeys(ctx context.Context, keys string, wanted []globalind
 	if err != nil {
 		return err
 	}
-	var list, found session.PulledRows
+	var list, found rowbuf.Buffer
 	for _, e := range wanted {
 		list.AppendText(e.Entry)
 	}
@@ -264,12 +265,12 @@ func (s *settler) bringKeys(ctx context.Context, keys string, wanted []globalind
 	if found.Rows == 0 {
 		return nil
 	}
-	return s.changeKeys(ctx, keys, new(session.PulledRows), &found)
+	return s.changeKeys(ctx, keys, new(rowbuf.Buffer), &found)
 }
 
 // changeKeys changes a table of keys on all shards: see globalindex.Caller.ChangeKeys. It waits for the first shard before it asks the others, so that
 // transactions with the same keys wait for each other there.
-func (s *settler) changeKeys(ctx context.Context, keys string, gone, came *session.PulledRows) error {
+func (s *settler) changeKeys(ctx context.Context, keys string, gone, came *rowbuf.Buffer) error {
 	shards, err := s.keyShards(ctx)
 	if err != nil {
 		return err

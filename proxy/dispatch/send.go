@@ -2,12 +2,12 @@ package dispatch
 
 import (
 	"context"
-	"fmt"
+	"errors"
 	"slices"
 	"strconv"
 	"strings"
 
-	"shardproxy/proxy/backend"
+	"shardproxy/proxy/execute"
 	"shardproxy/proxy/session"
 	"shardproxy/router"
 	"shardproxy/topology"
@@ -75,7 +75,7 @@ func (s *sender) SendBegun(sql string) {
 
 // dispatch sends a part to its shard without waiting for the answer. rows says that the client gets the rows, first
 // that it gets the RowDescription. The command tag is kept in Lane.Tag.
-func (s *sender) dispatch(ctx context.Context, p Part, write, first, rows bool) (*session.Lane, error) {
+func (s *sender) dispatch(ctx context.Context, p execute.Fragment, write, first, rows bool) (*session.Lane, error) {
 	l, err := s.load(ctx, p, write, first, rows)
 	if err != nil {
 		return nil, err
@@ -84,7 +84,7 @@ func (s *sender) dispatch(ctx context.Context, p Part, write, first, rows bool) 
 }
 
 // load is dispatch without sending.
-func (s *sender) load(ctx context.Context, p Part, write, first, rows bool) (*session.Lane, error) {
+func (s *sender) load(ctx context.Context, p execute.Fragment, write, first, rows bool) (*session.Lane, error) {
 	l, err := s.Backends.Lane(ctx, p.Shard)
 	if err != nil {
 		return nil, err
@@ -97,16 +97,16 @@ func (s *sender) load(ctx context.Context, p Part, write, first, rows bool) (*se
 }
 
 // queue adds a part to the output for its shard: see dispatch.
-func (s *sender) queue(l *session.Lane, p Part, first, rows bool) {
+func (s *sender) queue(l *session.Lane, p execute.Fragment, first, rows bool) {
 	l.KeepTag, l.Restore = true, p.Restore
 	switch {
-	case p.bind != nil:
-		s.Answers.SendParse(l, p.statement, session.ParseHidden)
+	case p.Bind != nil:
+		s.Answers.SendParse(l, p.Prepared, session.ParseHidden)
 		answer := session.ExecuteHidden
 		if rows {
 			answer = session.ExecuteTag
 		}
-		l.RunHeaded(p.statement.Name, p.bind, answer, p.heads && first && rows)
+		l.RunHeaded(p.Prepared.Name, p.Bind, answer, p.Heads && first && rows)
 	case !rows:
 		l.Query(p.SQL, session.QueryTag)
 	case first:
@@ -116,9 +116,9 @@ func (s *sender) queue(l *session.Lane, p Part, first, rows bool) {
 	}
 }
 
-// readInTurns reads from all shards, at most ReadsAtOnce of them at a time. The client gets the rows of one shard after
+// readInWaves reads from all shards, at most ReadsAtOnce of them at a time. The client gets the rows of one shard after
 // those of another.
-func (s *sender) readInTurns(ctx context.Context, parts []Part) (string, error) {
+func (s *sender) readInWaves(ctx context.Context, parts []execute.Fragment) (string, error) {
 	var sum tagSum
 	for first := true; len(parts) > 0; first = false {
 		n := min(s.Quota.ReadsAtOnce(), len(parts))
@@ -131,23 +131,16 @@ func (s *sender) readInTurns(ctx context.Context, parts []Part) (string, error) 
 			return "", err
 		}
 		sum.add(tag)
-		if parts = parts[n:]; len(parts) == 0 || s.Tx.Open {
-			continue
-		}
-		done := slices.Clone(s.Lanes[held:])
-		if err := s.Answers.SyncAll(done); err != nil {
-			return "", err
-		}
-		for _, l := range done {
-			if !l.Pinned {
-				s.InUse.Drop(l)
+		if parts = parts[n:]; len(parts) > 0 {
+			if err := s.releaseFrom(held); err != nil {
+				return "", err
 			}
 		}
 	}
 	return sum.String(), nil
 }
 
-func shardsOf(parts []Part) []topology.ShardID {
+func shardsOf(parts []execute.Fragment) []topology.ShardID {
 	shards := make([]topology.ShardID, len(parts))
 	for i := range parts {
 		shards[i] = parts[i].Shard
@@ -157,7 +150,7 @@ func shardsOf(parts []Part) []topology.ShardID {
 
 // scatter sends all parts before it reads the first answer. The client gets the rows in the order of the parts, and
 // none after an error. first says that the client still needs the RowDescription.
-func (s *sender) scatter(ctx context.Context, parts []Part, write, first bool) (string, error) {
+func (s *sender) scatter(ctx context.Context, parts []execute.Fragment, write, first bool) (string, error) {
 	lanes := make([]*session.Lane, 0, len(parts))
 	for i, p := range parts {
 		s.pushBeforeWait(lanes, p.Shard)
@@ -217,9 +210,12 @@ func (s *sender) abandon(lanes []*session.Lane, err error) error {
 
 // OnAll runs a write on every shard, and gives an error unless all have the same command tag. It waits for the first
 // shard before it sends the others their part: the locks there put concurrent writers of a reference table in the same
-// order on all shards. While the others work, it calls meanwhile, if that is not nil.
-func (s *sender) OnAll(ctx context.Context, parts []Part, meanwhile func(context.Context) error) (string, error) {
+// order on all shards. While the others work, it calls meanwhile, if that is not nil. head is as for errorsFirst.
+func (s *sender) OnAll(ctx context.Context, parts []execute.Fragment, head []byte, meanwhile func(context.Context) error) (string, error) {
 	first, err := s.dispatch(ctx, parts[0], true, !s.Extended, true)
+	if err == nil && head != nil {
+		err = s.openAnswer([]*session.Lane{first}, head)
+	}
 	if err != nil {
 		return "", err
 	}
@@ -269,31 +265,18 @@ func (s *sender) onShard(shard topology.ShardID, err error) error {
 	return err
 }
 
-// ListOf writes a list of names, at most 20 of them.
-func ListOf(names []string) string {
-	const most = 20
-	switch {
-	case len(names) == 0:
-		return "none"
-	case len(names) > most:
-		return strings.Join(names[:most], ", ") + fmt.Sprintf(" and %d more", len(names)-most)
-	}
-	return strings.Join(names, ", ")
-}
-
 // inTurn runs the parts one after another: each shard must have its locks before the next one is asked
-// (router.Template.LocksInTurn), or the order of rows depends on it (router.Routing.InTurn). first says that the
-// client still needs the RowDescription.
-func (s *sender) inTurn(ctx context.Context, parts []Part, first bool) (string, error) {
+// (router.Template.LocksInTurn), or the order of rows depends on it (router.Routing.InTurn).
+func (s *sender) inTurn(ctx context.Context, parts []execute.Fragment) (string, error) {
 	var sum tagSum
 	for i := range parts {
-		if err := s.rehearse(ctx, parts[i].trial); err != nil {
+		if err := s.rehearse(ctx, parts[i].Trial); err != nil {
 			return "", err
 		}
-		if parts[i].rows != nil {
+		if parts[i].Rows != nil {
 			s.Stmt.NotePiece(parts[i].Shard)
 		}
-		tag, err := s.scatter(ctx, parts[i:i+1], true, first && i == 0)
+		tag, err := s.scatter(ctx, parts[i:i+1], true, i == 0)
 		if err != nil {
 			return "", err
 		}
@@ -307,14 +290,12 @@ type tagSum struct {
 	verb    string
 	rows    int64
 	counted bool // the tag has a number of rows
-	parts   int
 }
 
 func (t *tagSum) add(tag string) {
 	verb, rows, counted := wire.SplitTag(tag)
 	t.verb, t.counted = verb, counted
 	t.rows += rows
-	t.parts++
 }
 
 func (t *tagSum) String() string {
@@ -324,123 +305,77 @@ func (t *tagSum) String() string {
 	return t.verb + " " + strconv.FormatInt(t.rows, 10)
 }
 
-// Part is what one shard is sent for a statement that runs on several shards.
-type Part struct {
-	Shard topology.ShardID
-	SQL   string
-	rows  []int  // INSERT: which rows of the client's VALUES the shard gets, from 0
-	trial []Part // the first part of an INSERT: what runs before all parts, and is rolled back: see router.Template.Joined
-
-	// Restore changes an error about sql into one about the client's text, above all its position. nil: sql is the
-	// client's text.
-	Restore func(*wire.Error)
-
-	// In the extended protocol:
-	statement *backend.Statement
-	bind      []byte // the Rest of the Bind message
-	heads     bool   // see BoundPortal
-}
-
-// OwnPart returns the Part for SQL of the proxy's own. bind is the rest of its Bind message, behind the names.
-func OwnPart(sql string, bind []byte) Part {
-	return Part{statement: &backend.Statement{SQL: sql}, bind: bind, Restore: noPosition}
-}
-
-// Rebind binds SQL of the proxy's own with some parameters of the client's statement. params are their numbers, from 0; types are those of all parameters
-// of the statement.
-func Rebind(sql string, client *wire.Bind, params []int, types []byte) (*session.BoundPortal, error) {
-	body, err := client.With([]byte{0, 0}, params, nil, []byte{0, 0}) // no names, and rows as text
-	if err != nil {
-		return nil, AsProtocol(err)
-	}
-	b := &session.BoundPortal{Statement: &backend.Statement{SQL: sql, Types: session.Portable(subset(types, params))}}
-	if b.Message, err = wire.ParseBind(body); err != nil {
-		return nil, AsProtocol(err)
-	}
-	b.Message.Types = b.Statement.Types
-	return b, nil
-}
-
-// Pull runs a query of the proxy's own that has no parameters, and adds its rows to rows.
-func (s *sender) Pull(l *session.Lane, query *backend.Statement, rows *session.PulledRows) error {
-	if err := s.sendOwn(l, Part{statement: query, bind: session.BindNothing, Restore: noPosition}, rows); err != nil {
-		return err
-	}
-	return s.drainOwn(l)
-}
-
 // CheckRoundTrips returns an error if, with the settings of a lane, a value that is written as text may be read as another one.
 func (s *sender) CheckRoundTrips(l *session.Lane) error {
-	s.Answers.Ask(l, roundTripSettings, session.BindNothing)
+	s.Answers.Ask(l, execute.RoundTripSettings, session.BindNothing)
 	if err := s.Answers.Receive(l); err != nil {
 		return err
 	}
-	return checkRoundTrips(l.Rows, nil)
-}
-
-// subset gives the types, 4 bytes each, of the parameters with these numbers (0-based); 0 if the client has declared
-// none.
-func subset(types []byte, params []int) []byte {
-	var of []byte
-	for _, i := range params {
-		if 4*i+4 <= len(types) {
-			of = append(of, types[4*i:4*i+4]...)
-		} else {
-			of = append(of, 0, 0, 0, 0)
-		}
-	}
-	return of
-}
-
-// giveUp ends a statement that failed with err: it reports err to the client, and stops the work that the shards still
-// do. The result is ErrSent once the client has the error; err itself where the statement can be run again, or where
-// the connection to the client has failed.
-func (s *sender) giveUp(ctx context.Context, w *Finishing, err error) error {
-	if s.Planner.ErrorFor(err) == nil && err != session.ErrSent { // the client is gone
-		return err
-	}
-	if w.bounds.Full || w.Merging != nil {
-		s.Answers.PushAll(w.lanes) // else a query might begin after its cancel
-		s.Backends.CancelLanes(ctx, w.lanes)
-	}
-	err = s.abandon(w.lanes, err)
-	s.Stmt.Muted = true
-	defer func() { s.Stmt.Muted = false }()
-	if e := s.SyncLanes(w.lanes); e != nil && s.Planner.ErrorFor(e) == nil && e != session.ErrSent {
-		return e
-	}
-	return err
+	return execute.CheckRoundTrips(l.Rows, nil)
 }
 
 // EndOwn ends a statement that the proxy has sent to its lanes by the extended protocol. err is the statement's error, or
 // nil. If the client used the simple protocol, EndOwn sends Sync to the lanes, or gives the statement up after an error. If
 // the client used the extended protocol, its own Sync ends the statement, and EndOwn only returns err.
 func (s *sender) EndOwn(ctx context.Context, err error) error {
-	switch lanes := slices.Clone(s.Lanes); {
+	switch {
 	case s.Extended:
 		return err
 	case err != nil:
-		return s.giveUp(ctx, &Finishing{lanes: lanes}, err)
+		return s.giveUp(ctx, err, false)
 	default:
-		return s.SyncLanes(lanes)
+		return s.SyncLanes()
 	}
 }
 
-// SyncLanes sends Sync to the lanes of a statement of the simple protocol, and reads their answers. In the extended
-// protocol it does nothing: the client sends Sync.
-func (s *sender) SyncLanes(lanes []*session.Lane) error {
+// SyncLanes sends Sync to the lanes after a statement of the simple protocol, and reads their answers. In the extended protocol it does nothing: the
+// client sends Sync.
+func (s *sender) SyncLanes() error {
 	if s.Extended {
 		return nil
 	}
-	var held []*session.Lane
-	for _, l := range lanes {
-		if slices.Contains(s.Lanes, l) && !slices.Contains(held, l) {
-			l.Pulls, l.Restore, held = nil, nil, append(held, l)
+	var open []*session.Lane
+	for _, l := range s.Lanes {
+		if l.Restore = nil; !l.Synced || l.Pending() {
+			open = append(open, l)
 		}
 	}
-	return s.Answers.SyncAll(held)
+	if open == nil {
+		return nil
+	}
+	return s.Answers.SyncAll(open)
+}
+
+// restored changes a shard's error about a fragment into one about the client's text, by Fragment.Restore.
+func restored(err error, restore func(*wire.Error)) error {
+	if e, ok := errors.AsType[*session.ServerError](err); ok && restore != nil {
+		restore(e.Reported())
+	}
+	return err
 }
 
 // UndrainedMax bounds the bytes that are sent to a backend before its answers are read. It is well below what the kernel buffers.
 // With more, backend and proxy could both block in writing to each other.
 const UndrainedMax = 32 << 10
+
+// giveUp ends a statement that failed with err: it reports err to the client, and stops the work that the shards still do. The result is ErrSent once the
+// client has the error. It is err itself if the statement can be run again, or if the connection to the client has failed. endless says that the shards may
+// have any number of rows left.
+func (s *sender) giveUp(ctx context.Context, err error, endless bool) error {
+	e := s.Planner.ErrorFor(err)
+	if e == nil && err != session.ErrSent { // the client is gone
+		return err
+	}
+	lanes := slices.Clone(s.Lanes)
+	if endless || e != nil && e.Code == wire.CodeOutOfMemory {
+		s.Answers.PushAll(lanes) // else a query might begin after its cancel
+		s.Backends.CancelLanes(ctx, lanes)
+	}
+	err = s.abandon(lanes, err)
+	s.Stmt.Muted = true
+	defer func() { s.Stmt.Muted = false }()
+	if e := s.SyncLanes(); e != nil && s.Planner.ErrorFor(e) == nil && e != session.ErrSent {
+		return e
+	}
+	return err
+}

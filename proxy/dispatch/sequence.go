@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"shardproxy/proxy/backend"
-	"shardproxy/proxy/cluster"
 	"shardproxy/proxy/session"
 	"shardproxy/router"
 	"shardproxy/router/copydata"
@@ -73,7 +72,7 @@ func ParameterType(d router.Draw) uint32 {
 		return wire.OIDText
 	case d.Verb < router.DrawDefault:
 		return wire.OIDInt8
-	case d.Type >= cluster.FirstOwn: // each shard may have another OID for it
+	case d.Type >= wire.OIDFirstOwn: // each shard may have another OID for it
 		return 0
 	}
 	return d.Type

@@ -1,14 +1,10 @@
 package session
 
 import (
-	"encoding/binary"
-	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 
 	"shardproxy/proxy/backend"
-	"shardproxy/proxy/cluster"
 	"shardproxy/router"
 	"shardproxy/wire"
 )
@@ -20,24 +16,20 @@ type TypeInfo struct {
 	pseudo   bool // a pseudo-type such as record: its text cannot be read back
 }
 
-func errUnread(of TypeInfo) *wire.Error {
-	return ErrUnfinished(fmt.Sprintf("a column of type %s cannot be read again from its text", of.Name))
-}
-
 // TypedColumns gives the columns of a result with their types, and the numbers of those that have a collation. The collations themselves are not in the columns:
 // values that are only stored need none. A type whose text cannot be read back is an error.
-func (s *Answers) TypedColumns(l *Lane, fields []wire.Field) (columns []router.FinishColumn, collated []int, err error) {
-	types, err := s.TypesNamed(l, OidsOf(fields))
+func (s *Answers) TypedColumns(l *Lane, fields []wire.Field) (columns []router.Column, collated []int, err error) {
+	types, err := s.TypesNamed(l, wire.TypesOfFields(fields))
 	if err != nil {
 		return nil, nil, err
 	}
-	columns = make([]router.FinishColumn, len(fields))
+	columns = make([]router.Column, len(fields))
 	for i, f := range fields {
 		of := types[f.Type]
 		if of.pseudo || of.Name == "" {
-			return nil, nil, errUnread(of)
+			return nil, nil, router.Unfinished("a column of type " + of.Name + " cannot be read again from its text")
 		}
-		columns[i] = router.FinishColumn{Name: f.Name, OID: f.Type, Type: of.Name}
+		columns[i] = router.Column{Name: f.Name, OID: f.Type, Type: of.Name}
 		if of.collated {
 			collated = append(collated, i)
 		}
@@ -69,32 +61,11 @@ func (s *Answers) TypesNamed(l *Lane, oids []uint32) (map[uint32]TypeInfo, error
 	for _, row := range l.Rows {
 		oid := uint32(ParseUint(row[0]))
 		types[oid] = TypeInfo{Name: row[1], collated: row[2] == "t", pseudo: row[3] == "t"}
-		if oid < cluster.FirstOwn {
+		if oid < wire.OIDFirstOwn {
 			s.Cluster.Types.Store(oid, types[oid])
 		}
 	}
 	return types, nil
-}
-
-// Portable gives a copy of a list of types, 4 bytes each, with 0 (unspecified) for types that users have created: their
-// OIDs differ between shards.
-func Portable(types []byte) []byte {
-	types = slices.Clone(types)
-	for i := 0; i+4 <= len(types); i += 4 {
-		if oid := types[i : i+4]; binary.BigEndian.Uint32(oid) >= cluster.FirstOwn {
-			clear(oid)
-		}
-	}
-	return types
-}
-
-// OidsOf returns the types of the fields.
-func OidsOf(fields []wire.Field) []uint32 {
-	list := make([]uint32, len(fields))
-	for i, f := range fields {
-		list[i] = f.Type
-	}
-	return list
 }
 
 // ParseUint reads a number that a shard has sent as text. Any other text gives 0.

@@ -31,7 +31,7 @@ func (l *Lane) Compare(st *backend.Statement, by Reply) {
 // with these on every backend.
 func typesFor(st *backend.Statement, r Reply) []byte {
 	if d := st.Description(); d != nil && r == ParseHidden {
-		return Portable(d.Params)
+		return wire.Portable(d.Params)
 	}
 	return st.Types
 }

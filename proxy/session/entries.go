@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"shardproxy/router/shardkey"
 	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
 	"shardproxy/wire"
@@ -71,4 +72,20 @@ func (s *Conversation) RewordEntry(e *wire.Error) bool {
 		}
 	}
 	return false
+}
+
+// PlainResult is the list of result formats in a Bind message that asks for text.
+var PlainResult = []byte{0, 0}
+
+// RowKey gives the hash of the shard key that an entry has of its row. null says that the row has none.
+func RowKey(entries *topology.Table, key string, null bool) (topology.KeyHash, error) {
+	if null {
+		return topology.NullKey, nil
+	}
+	column := entries.Columns[1]
+	hash, state := shardkey.HashParam(topology.KeyTypeOf(column.Type), []byte(key), false, 0, shardkey.Into(&column))
+	if state != shardkey.OK {
+		return 0, shardkey.ValueError(state)
+	}
+	return hash, nil
 }

@@ -31,12 +31,6 @@ func Refusal(refused *router.Error) *wire.Error {
 	return e
 }
 
-// ErrUnfinished refuses a statement whose result cannot be computed from the rows of several shards.
-func ErrUnfinished(why string) *wire.Error {
-	return wire.Errorf(wire.CodeFeatureNotSupported, "this statement would need rows of several shards: %s", why).
-		WithHint("EXPLAIN (SHARDPROXY) shows how it would be run. Add a condition on the shard key, or write it in a simpler way.")
-}
-
 // LaneError is the loss of a backend: its connection broke, or its answers made no sense.
 type LaneError struct {
 	Shard  string
@@ -67,6 +61,9 @@ var ErrSent = errors.New("statement failed on the shard")
 type ServerError wire.Error
 
 func (e *ServerError) Error() string { return (*wire.Error)(e).Error() }
+
+// Reported returns the error as the shard has reported it.
+func (e *ServerError) Reported() *wire.Error { return (*wire.Error)(e) }
 
 // ClientError is a failure to read from or write to the client: the session ends.
 type ClientError struct{ Err error }

@@ -7,6 +7,7 @@ import (
 
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/cluster"
+	"shardproxy/proxy/rowbuf"
 	"shardproxy/proxy/transaction"
 	"shardproxy/router"
 	"shardproxy/topology"
@@ -116,12 +117,12 @@ type Lane struct {
 	Tag      string               // the last command tag that the client was not sent
 	Rows     [][]string           // rows of the proxy's own statements; the caller empties it
 	KeepTag  bool                 // QueryReply: the tag goes to Lane.Tag, not to the client
-	Restore  func(*wire.Error)    // see Part.Restore
+	Restore  func(*wire.Error)    // see execute.Fragment.Restore
 
-	Pulls             []*PulledRows // take the rows of ExecutePull, oldest first; rows without one are dropped
-	Front             *Front        // takes the rows of ExecuteMerged
-	Params, Described []byte        // the answer to describeKept: types of the parameters, and RowDescription
-	Head              []byte        // RowDescription that the client gets instead of the backend's, which knows less of the columns; or nil
+	Pulls             []*rowbuf.Buffer // take the rows of ExecutePull, oldest first; rows without one are dropped
+	Front             *Front           // takes the rows of ExecuteMerged
+	Params, Described []byte           // the answer to describeKept: types of the parameters, and RowDescription
+	Head              []byte           // RowDescription that the client gets instead of the backend's, which knows less of the columns; or nil
 }
 
 // Kept says which state keeps a session on its backend.
@@ -170,7 +171,7 @@ func (l *Lane) pop() {
 	l.Next++
 	l.answers++
 	if l.Next == len(l.Expect) {
-		l.Expect, l.Next, l.drawn = l.Expect[:0], 0, l.drawn[:0]
+		l.Expect, l.Next, l.drawn, l.Pulls = l.Expect[:0], 0, l.drawn[:0], nil
 	}
 }
 

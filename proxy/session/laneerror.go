@@ -60,7 +60,7 @@ func (s *Answers) takeError(l *Lane, m []byte, want Reply) error {
 			return again
 		}
 		if sent {
-			e = ErrUnmet()
+			e = Refusal(router.Unmet())
 			m = e.Append(nil)
 		}
 	}

@@ -22,15 +22,9 @@ func LooksUp(err error) bool {
 	return ok && refused == router.LookUp
 }
 
-// LookUp reads the entries that the current statement needs to find its shards (router.LookUp), from the primaries. The
-// statement is then planned again. If it cannot be certain that all entries are there, all shards are asked for the rows.
-func (s *Planner) LookUp(ctx context.Context) error {
-	_, err := s.lookUp(ctx)
-	return err
-}
-
-// lookUp is LookUp. It returns false if all shards have to be asked.
-func (s *Planner) lookUp(ctx context.Context) (certain bool, err error) {
+// LookUp reads the entries that the current statement needs to find its shards (router.LookUp), from the primaries. The statement is then planned
+// again. certain is false if entries may be missing: then all shards are asked for the rows.
+func (s *Planner) LookUp(ctx context.Context) (certain bool, err error) {
 	e := &s.Stmt.Entries
 	if err := s.answers.ReceiveAll(); err != nil {
 		return false, err
@@ -104,7 +98,7 @@ func (s *Planner) hashValues(ctx context.Context, list []router.Values) (fit boo
 			values = append(binary.BigEndian.AppendUint32(values, size), p.Value...)
 		}
 		count := binary.BigEndian.AppendUint16(nil, uint16(len(v.Params)))
-		st := &backend.Statement{SQL: v.SQL, Types: Portable(types)}
+		st := &backend.Statement{SQL: v.SQL, Types: wire.Portable(types)}
 		err := s.onPrimary(ctx, s.backends.AnyShard(), func(l *Lane, receive func() error) error {
 			restore := l.Restore
 			l.Restore = func(e *wire.Error) { e.Position = 0 } // an invalid value is the statement's error, but the text is not the client's
@@ -224,7 +218,7 @@ func (s *Planner) LookedUp(ctx context.Context, place func() error) error {
 		if !LooksUp(err) || s.Stmt.Entries.Unclear {
 			return err
 		}
-		if certain, failed := s.lookUp(ctx); !certain || failed != nil {
+		if certain, failed := s.LookUp(ctx); !certain || failed != nil {
 			return cmp.Or(failed, err)
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"math"
 
+	"shardproxy/proxy/rowbuf"
 	"shardproxy/router"
 	"shardproxy/wire"
 )
@@ -36,7 +37,7 @@ type Merging struct {
 // Front is the next row of one shard in a merge.
 type Front struct {
 	L       *Lane
-	Bounds  *PullBounds
+	Bounds  *rowbuf.Bounds
 	Row     []byte   // the DataRow message, at least up to the end of the sort keys; nil: no row
 	Keys    [][]byte // the sort keys, as parts of row
 	Shown   int      // offset in row of the first column that the client gets

@@ -5,17 +5,10 @@ import (
 
 	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
-	"shardproxy/wire"
 )
 
 // MetSavepoint is the savepoint that each shard sets before it works for such a statement within a transaction.
 const MetSavepoint = "shardproxy_met"
-
-// ErrUnmet is the error of an INSERT … ON CONFLICT that has not found the shards of its rows, and cannot run again.
-func ErrUnmet() *wire.Error {
-	return wire.Errorf(wire.CodeSerializationFailure, "another transaction has written a row with the same unique value at the same time").
-		WithHint("Run the transaction again. If the statement returns more than 1 MB, insert fewer rows at a time.")
-}
 
 // MetRows is what the new rows of a statement have met on their shards.
 type MetRows struct {

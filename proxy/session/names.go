@@ -224,7 +224,6 @@ type BoundPortal struct {
 	Shards    []topology.ShardID
 	Epoch     topology.Epoch // epoch of the map that shards belongs to
 	Recalled  bool           // see Statement.Recalled
-	Heads     bool           // it is an EXECUTE of the simple protocol: the client gets the RowDescription with the rows
 }
 
 // Within changes a shard's error about the statement into one about the text of PREPARE, which begins with head.

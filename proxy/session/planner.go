@@ -151,13 +151,7 @@ func (s *Planner) EveryShard() []topology.ShardID {
 
 // FitsOneShard reports whether a statement can be sent to its one shard as it is.
 func (s *Planner) FitsOneShard(t *router.Template, shards []topology.ShardID) bool {
-	switch {
-	case len(shards) != 1 || s.Borrows(t, shards[0]) || t.PlacesByRow(&s.Stmt.Entries) || t.Seeks() && len(s.Stmt.Snap.Shards) > 1:
-		return false
-	case s.parameters.Bound != Unbound, t.Kind == router.Keyed && !t.Traits.Write:
-		return true
-	}
-	return !DefinesTables(t) && !t.DDL.Rewritten() && !t.MovesRows(1) && (t.Kind == router.Keyed || !t.Feeds())
+	return len(shards) == 1 && !s.Borrows(t, shards[0]) && t.FitsOneShard(s.Stmt.Snap, &s.Stmt.Entries, s.parameters.Bound != Unbound)
 }
 
 // Claim takes backends on these shards. If the map has changed while the session waited for a backend, claim returns a StaleError:

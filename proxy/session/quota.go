@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"shardproxy/proxy/cluster"
+	"shardproxy/proxy/rowbuf"
 	"shardproxy/router"
 	"shardproxy/topology"
 	"shardproxy/wire"
@@ -126,10 +127,10 @@ func (s *Quota) ReadsAtOnce() int {
 }
 
 // PullBounds gives the limits of the session's user on the rows that a statement collects.
-func (s *Quota) PullBounds() PullBounds {
+func (s *Quota) PullBounds() rowbuf.Bounds {
 	live := s.Cluster.Live()
 	own := s.limitsOf(live)
-	return PullBounds{BytesMax: cmp.Or(own.FinishBytes, live.FinishBytes), RowsMax: cmp.Or(own.FinishRows, live.FinishRows)}
+	return rowbuf.Bounds{BytesMax: cmp.Or(own.FinishBytes, live.FinishBytes), RowsMax: cmp.Or(own.FinishRows, live.FinishRows)}
 }
 
 // EndScatter ends the session's turn for statements over several shards, if it has one.

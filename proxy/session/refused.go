@@ -24,7 +24,7 @@ func (s *Answers) hostMoved(_ *Lane, e *wire.Error) error {
 	}
 	values, ok := uniqueValues(e.Detail, 1)
 	_, message, _ := strings.Cut(e.Message, `"`)
-	if !ok || !strings.HasPrefix(message, t.Name+`"`) || !slices.Equal(KeyColumns(e.Detail), []string{t.KeyColumn()}) { // else it is about the other table
+	if !ok || !strings.HasPrefix(message, t.Name+`"`) || !slices.Equal(e.KeyColumns(), []string{t.KeyColumn()}) { // else it is about the other table
 		return nil
 	}
 	finder := snap.Schema.Finder(t)

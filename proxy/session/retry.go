@@ -63,7 +63,7 @@ func (s *Planner) Retry(ctx context.Context, err error) (bool, error) {
 	case err == ErrJoining:
 		return s.awaitJoin(ctx)
 	case LooksUp(err):
-		err := s.LookUp(ctx)
+		_, err := s.LookUp(ctx)
 		return err == nil, err
 	case errors.As(err, &refused) && refused == router.Held:
 	default:

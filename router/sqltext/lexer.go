@@ -2,6 +2,7 @@ package sqltext
 
 import (
 	"strings"
+	"unicode/utf8"
 	"unsafe"
 )
 
@@ -39,6 +40,17 @@ func (t Token) Literal() bool { return t <= TokNational }
 
 // Span is a stretch of bytes in a statement's text.
 type Span struct{ Start, End int }
+
+// inPlaceMax bounds the blanks that InPlace adds. Without it, each statement of a long script would be sent with the length of all before it.
+const inPlaceMax = 4 << 10
+
+// InPlace returns the span of a text, with blanks in place of what stands before it. So error positions of a shard are right for the whole text.
+func (s Span) InPlace(sql string) string {
+	if s.Start > inPlaceMax {
+		return sql[s.Start:s.End]
+	}
+	return strings.Repeat(" ", utf8.RuneCountInString(sql[:s.Start])) + sql[s.Start:s.End]
+}
 
 // Lexer cuts a statement into tokens as PostgreSQL does. It neither allocates nor copies.
 //

@@ -1,0 +1,147 @@
+package dispatch
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"strconv"
+
+	"shardproxy/proxy/execute"
+	"shardproxy/proxy/rowbuf"
+	"shardproxy/proxy/session"
+	"shardproxy/wire"
+)
+
+// Send implements execute.Shards.
+func (s *statement) Send(ctx context.Context, b execute.Batch, out *execute.Sink) (string, error) {
+	switch {
+	case out.Rows != nil && s.query:
+		return s.collectQuery(ctx, b, out.Rows)
+	case out.Rows != nil:
+		return s.divert(out.Rows, func() (string, error) { return s.Send(ctx, b, &execute.Sink{}) })
+	case b.Order == execute.Final:
+		return s.sendFinal(ctx, b.Fragments[0], out)
+	case s.Nested && b.Order != execute.Alike && len(s.Template.Effects.Lends) > 0:
+		return s.lending(ctx, s.Template, b.Fragments)
+	}
+	s.Stmt.Guessed = s.Stmt.Guessed || b.Guessed
+	if b.Writes {
+		if err := s.Quota.CheckBudget(shardsOf(b.Fragments)); err != nil {
+			return "", err
+		}
+	}
+	return s.readingAlike(ctx, b.Reads, b.Fragments, func() (string, error) {
+		switch b.Order {
+		case execute.InWaves:
+			return s.readInWaves(ctx, b.Fragments)
+		case execute.InTurn:
+			return s.inTurn(ctx, b.Fragments)
+		case execute.ErrorsFirst:
+			return s.errorsFirst(ctx, b.Fragments, b.Writes, out.TakeHead())
+		case execute.Alike:
+			return s.OnAll(ctx, b.Fragments, out.TakeHead(), nil)
+		}
+		return s.scatter(ctx, b.Fragments, b.Writes, true)
+	})
+}
+
+// collectQuery is Send for a nested SELECT.
+func (s *statement) collectQuery(ctx context.Context, b execute.Batch, into *rowbuf.Buffer) (string, error) {
+	for i := range b.Fragments {
+		if b.Fragments[i].Into = into; b.Writes && !s.Template.Traits.Private {
+			b.Fragments[i].Effect = execute.Writes
+		}
+	}
+	err := s.Collect(ctx, b.Fragments)
+	return "SELECT " + strconv.Itoa(into.Rows), err
+}
+
+// divert calls send, and takes the rows that it gives the client. The client still gets notices and errors.
+func (s *sender) divert(into *rowbuf.Buffer, send func() (string, error)) (string, error) {
+	var pending []byte // the first part of a message
+	var full error
+	outer := s.Client.Keep
+	s.Client.Keep = func(p []byte) {
+		if len(pending) > into.Bounds.BytesMax {
+			return
+		}
+		pending = eachMessage(append(pending, p...), func(m []byte) {
+			switch {
+			case m[0] == 'D' && full == nil:
+				full = into.Add(m[5:])
+			case m[0] != 'D' && m[0] != 'T':
+				s.Client.SetAppended(append(s.Client.Append(), m...))
+			}
+		})
+	}
+	tag, err := send()
+	s.Client.Keep = outer
+	if len(pending) > 0 && full == nil { // one row was too long
+		into.Bounds.Bytes = into.Bounds.BytesMax + 1
+		full = into.Bounds.Exceeded(into.Gives)
+	}
+	return tag, cmp.Or(err, full)
+}
+
+// Answer implements execute.Shards.
+func (s *statement) Answer(out *execute.Sink, rows *rowbuf.Buffer) error {
+	if head := out.TakeHead(); head != nil {
+		s.Client.Write(head)
+	}
+	if rows == nil {
+		return nil
+	}
+	var m []byte
+	for row := range rows.All() {
+		m = binary.BigEndian.AppendUint16(append(m[:0], 'D', 0, 0, 0, 0), uint16(len(row)))
+		for _, e := range row {
+			m = append(m, e...)
+		}
+		binary.BigEndian.PutUint32(m[1:], uint32(len(m)-1))
+		if out.Rows == nil {
+			s.Client.Write(m)
+		} else if err := out.Rows.Add(m[5:]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// sendFinal runs the final step of a Gather. A portal or a cursor stays on its shard.
+func (s *statement) sendFinal(ctx context.Context, f execute.Fragment, out *execute.Sink) (tag string, err error) {
+	l, err := s.lane(ctx, f.Shard)
+	if err != nil {
+		return "", err
+	}
+	switch {
+	case out.Copy != nil:
+		l.Query(f.SQL, session.QueryTag)
+		if err = s.copyFrom(l, out.Copy.Stmt, true, true); err == nil {
+			err = restored(s.Answers.Receive(l), execute.NoPosition)
+		}
+		if tag = l.Tag; err == nil {
+			s.Client.SetAppended(wire.AppendEmpty(s.Client.Append(), 'c'))
+		}
+	case out.Portal != nil:
+		prepared := s.prepared(&f)
+		l.Restore = f.Restore
+		s.Answers.SendParse(l, prepared, session.ParseHidden)
+		l.Send(func(dst []byte) []byte {
+			return wire.AppendExecute(wire.AppendBind(dst, out.Portal.Name, prepared.Name, f.Bind), out.Portal.Name, out.Portal.Limit)
+		})
+		l.Await(session.BindHidden)
+		l.Await(session.ExecuteReply)
+		err = s.Answers.Receive(l)
+		if l.Restore = nil; err == nil {
+			s.portal.Kind, s.portal.Shard, s.portal.Head = session.OnShard, l.Shard, out.Answer
+		}
+	default:
+		f.Prepared = s.prepared(&f)
+		s.queue(l, f, false, true)
+		tag, err = s.gather([]*session.Lane{l})
+	}
+	if err == nil && s.Template.State.Cursor != "" {
+		s.Control.NoteCursor(s.Template, l.Shard, out.Answer)
+	}
+	return tag, err
+}

@@ -1,0 +1,264 @@
+package dispatch
+
+import (
+	"context"
+	"encoding/binary"
+	"math"
+	"slices"
+
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/execute"
+	"shardproxy/proxy/rowbuf"
+	"shardproxy/proxy/session"
+	"shardproxy/router"
+	"shardproxy/shard/globalindex"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// statement implements execute.Shards on the lanes of a session, for one statement.
+type statement struct {
+	*Several
+	*execute.Statement
+
+	literals []router.Literal // of a nested statement
+
+	inWrite bool // an outer statement has taken the shards and opened the transaction
+	query   bool // see execute.Nested
+	writes  bool
+
+	admitted []topology.ShardID // the shards for which the user's limits were checked
+	numbered bool               // BeforeNumbers was called
+	merging  *session.Merging   // set if the proxy merges the rows
+	moving   moving
+
+	portal *session.Portal // the client's, which an operator may leave open; or nil
+}
+
+// moving is what PrepareMove has found.
+type moving struct {
+	followers []globalindex.Guest // nil without a cascade
+	given     int64               // Client.Given before the first row
+}
+
+// State implements execute.Shards.
+func (s *sender) State() execute.State {
+	return execute.State{
+		Snap: s.Stmt.Snap, Latest: s.Cluster.Snapshot(), Args: &s.Stmt.Args, Entries: &s.Stmt.Entries,
+		ForeignEncoding: s.Parameters.Foreign, IgnoresHold: s.IgnoresHold, IgnoresEntries: s.Parameters.Env.Asks,
+		InTransaction: s.Tx.Open, OnReplicas: s.Reads.Now.From != topology.ReadUnset,
+		ShardsAtOnce: s.Quota.ReadsAtOnce(), Bounds: s.Quota.PullBounds(),
+	}
+}
+
+// AnyShard implements execute.Shards.
+func (s *statement) AnyShard() topology.ShardID { return s.Backends.AnyShard() }
+
+// LookUp implements execute.Shards.
+func (s *statement) LookUp(ctx context.Context) (bool, error) { return s.Planner.LookUp(ctx) }
+
+// Deny implements execute.Shards.
+func (s *statement) Deny(refusal *wire.Error) func() { return s.Stmt.Deny(refusal) }
+
+// Expects implements execute.Shards.
+func (s *statement) Expects(answer []byte) bool {
+	return s.Prepared == nil || s.Template.State.Cursor != "" || s.Answers.MatchesDescription(s.Prepared, answer)
+}
+
+// Nest implements execute.Shards.
+func (s *statement) Nest(ctx context.Context, q execute.Nested) (*execute.Statement, execute.Shards, error) {
+	inner, err := s.nest(ctx, q)
+	if err != nil {
+		return nil, nil, err
+	}
+	inner.inWrite, inner.portal = s.inWrite || s.writes, s.portal
+	return inner.Statement, inner, nil
+}
+
+// nest plans a nested statement, and finds its shards.
+func (s *Several) nest(ctx context.Context, q execute.Nested) (*statement, error) {
+	for {
+		planned := q.Planned
+		if planned == nil {
+			var scratch router.Scratch
+			t, err := s.Cluster.Router.Template(s.Stmt.Snap, s.Parameters.Env, q.Prepared.SQL, &scratch)
+			if err != nil {
+				return nil, err
+			}
+			planned = &router.Planned{Template: t, SQL: q.Prepared.SQL, Literals: scratch.Literals}
+		}
+		shards, err := s.shardsOfNested(planned, q.Bind)
+		if err == nil {
+			st := &execute.Statement{Template: planned.Template, Plan: router.Run{}, SQL: planned.SQL, Shards: shards, Prepared: q.Prepared, Bind: q.Bind, Nested: true}
+			if !s.Planner.FitsOneShard(st.Template, shards) && (!q.Query || len(shards) > 1) {
+				err = s.plan(st, router.Use{})
+			}
+			return &statement{Several: s, Statement: st, literals: planned.Literals, query: q.Query && len(st.Template.Effects.Lends) == 0}, err
+		}
+		if !session.LooksUp(err) {
+			return nil, err
+		}
+		if _, err := s.Planner.LookUp(ctx); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// plan sets the plan of a statement.
+func (s *Several) plan(st *execute.Statement, use router.Use) error {
+	use.Shards, use.Entries = len(st.Shards), &s.Stmt.Entries
+	op, refused := s.Cluster.Router.Plan(s.Stmt.Snap, s.Parameters.Env, st.Template, st.SQL, use)
+	if st.Plan = op; refused != nil {
+		return refused
+	}
+	return nil
+}
+
+func (s *Several) shardsOfNested(q *router.Planned, params *wire.Bind) ([]topology.ShardID, error) {
+	switch t := q.Template; {
+	case t.Refusal.Reason != nil && (t.Kind == router.Reject || t.Kind == router.Syntax):
+		return nil, t.Refusal.Reason
+	case t.Kind == router.Keyed, t.Kind == router.Insert:
+		args := router.Args{SQL: q.SQL, Literals: q.Literals, Params: params, Foreign: s.Parameters.Foreign, IgnoresHold: s.IgnoresHold, Entries: &s.Stmt.Entries}
+		shards, refused := t.Route(s.Stmt.Snap, &args, nil)
+		if refused != nil {
+			return nil, refused
+		}
+		return shards, nil
+	case t.Kind == router.Scatter:
+		return slices.Clone(s.Planner.EveryShard()), nil
+	case t.Kind == router.All:
+		shards, err := s.Planner.AllShards()
+		return slices.Clone(shards), err
+	case t.Traits.First:
+		return []topology.ShardID{0}, nil
+	}
+	return []topology.ShardID{s.Backends.AnyShard()}, nil
+}
+
+// Transact implements execute.Shards.
+func (s *statement) Transact(ctx context.Context, needs execute.Needs, steps func() (string, error)) (string, error) {
+	s.writes = needs.Writes
+	if s.Nested {
+		if err := s.Temporary.Reached(s.Template, s.Shards); err != nil {
+			return "", err
+		}
+		s.Planner.SetArgs(s.SQL, s.literals, s.Bind)
+	}
+	if s.inWrite {
+		return s.withinWrite(ctx, steps)
+	}
+	if err := s.CheckEpochs(needs.Later); err != nil {
+		return "", err
+	}
+	if err := s.claimAll(ctx, needs.Template, needs.Shards, needs.Writes || s.Tx.Open); err != nil {
+		return "", err
+	}
+	s.admitted = needs.Shards
+	run := func() (string, error) {
+		tag, err := steps()
+		if err != nil {
+			return "", s.giveUp(ctx, err, s.merging != nil)
+		}
+		return tag, s.SyncLanes()
+	}
+	if needs.Writes {
+		return s.atomically(ctx, run)
+	}
+	return run()
+}
+
+// withinWrite runs the steps of a statement that is nested in a write.
+func (s *statement) withinWrite(ctx context.Context, steps func() (string, error)) (string, error) {
+	if s.Template.Kind == router.All && s.Template.Traits.Write {
+		if err := s.expectCascades(ctx, s.Shards); err != nil {
+			return "", err
+		}
+	}
+	tag, err := s.sparingCopies(steps)
+	switch {
+	case err == nil && s.query:
+		err = s.LearnNumbers(s.Template)
+	case err != nil && slices.ContainsFunc(s.Lanes, (*session.Lane).Pending):
+		err = s.giveUp(ctx, err, false)
+	}
+	return tag, err
+}
+
+// lane returns the lane for a text of the proxy's own.
+func (s *statement) lane(ctx context.Context, shard topology.ShardID) (*session.Lane, error) {
+	l, err := s.Backends.Lane(ctx, shard)
+	if err == nil && shard == session.SequenceHome && !s.numbered {
+		s.numbered = true
+		s.BeforeNumbers(l, s.Template)
+	}
+	return l, err
+}
+
+// Describe implements execute.Shards.
+func (s *statement) Describe(ctx context.Context, shard topology.ShardID, text *backend.Statement, clients bool) (params, answer []byte, err error) {
+	l, err := s.lane(ctx, shard)
+	if err != nil {
+		return nil, nil, err
+	}
+	reply := session.ParseProbe
+	if clients {
+		reply = session.ParseHidden
+	}
+	if clients && s.Nested {
+		l.Restore = execute.NoPosition
+	}
+	s.Answers.AskDescription(l, text, reply)
+	err = s.Answers.Receive(l)
+	l.Restore = nil
+	return l.Params, l.Described, err
+}
+
+// Columns implements execute.Shards.
+func (s *statement) Columns(ctx context.Context, shard topology.ShardID, fields []wire.Field) ([]router.Column, []int, error) {
+	l, err := s.lane(ctx, shard)
+	if err != nil {
+		return nil, nil, err
+	}
+	return s.Answers.TypedColumns(l, fields)
+}
+
+// numberedAtOnce is the number of rows for which numbers are drawn from sequences by one request.
+const numberedAtOnce = 10_000
+
+// Number implements execute.Shards.
+func (s *statement) Number(ctx context.Context, shard topology.ShardID, draws []router.Draw, rows *rowbuf.Buffer) ([]router.Column, error) {
+	numbers := make([][]byte, len(draws))
+	for left := rows.Rows; left > 0; left -= numberedAtOnce {
+		drawn, err := s.sequences.Draw(ctx, &router.Drawing{Draws: slices.Repeat(draws, min(left, numberedAtOnce))})
+		if err != nil {
+			return nil, err
+		}
+		for i, text := range drawn {
+			if c := &numbers[i%len(draws)]; text == DrawnNull {
+				*c = binary.BigEndian.AppendUint32(*c, math.MaxUint32) // a length of -1
+			} else {
+				*c = append(binary.BigEndian.AppendUint32(*c, uint32(len(text))), text...)
+			}
+		}
+	}
+	rows.Columns = append(rows.Columns, numbers...)
+	columns := make([]router.Column, len(draws))
+	for i, d := range draws {
+		columns[i] = router.Column{Name: router.NumberName(i), OID: ParameterType(d)}
+		on, oid := shard, columns[i].OID
+		if oid == 0 {
+			on, oid = session.SequenceHome, d.Type // an OID of that shard
+		}
+		l, err := s.Backends.Lane(ctx, on)
+		if err != nil {
+			return nil, err
+		}
+		types, err := s.Answers.TypesNamed(l, []uint32{oid})
+		if err != nil {
+			return nil, err
+		}
+		columns[i].Type = types[oid].Name
+	}
+	return columns, nil
+}

@@ -1,0 +1,181 @@
+package execute
+
+import (
+	"context"
+
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/rowbuf"
+	"shardproxy/router"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// Shards is all that the executor sees of a session. One value serves one Statement. After an error the executor only returns.
+type Shards interface {
+	State() State
+	// AnyShard returns the shard for a text that any shard can answer. It has the session's temporary tables.
+	AnyShard() topology.ShardID
+	// LookUp reads the entries of global indexes that State.Entries asks for. certain is false if all shards have to be asked instead.
+	LookUp(ctx context.Context) (certain bool, err error)
+	// Nest plans a statement that runs within this one.
+	Nest(ctx context.Context, q Nested) (*Statement, Shards, error)
+	// Transact takes the shards, and calls steps. The methods below may only be called by steps. A write is atomic.
+	Transact(ctx context.Context, needs Needs, steps func() (tag string, err error)) (string, error)
+
+	// Describe returns the types of a text's parameters, and its RowDescription or NoData. The client gets the errors in its own text directly.
+	Describe(ctx context.Context, shard topology.ShardID, text *backend.Statement, clients bool) (params, answer []byte, err error)
+	// Expects reports whether the client may be given rows by this RowDescription, which another execution has kept.
+	Expects(answer []byte) bool
+	// Columns names the types of a result. collated has the numbers of the columns with a collation.
+	Columns(ctx context.Context, shard topology.ShardID, fields []wire.Field) (columns []router.Column, collated []int, err error)
+	// Deny replaces the error 42501 by refusal until undo is called.
+	Deny(refusal *wire.Error) (undo func())
+	// Number adds a column to rows for each draw from a sequence.
+	Number(ctx context.Context, shard topology.ShardID, draws []router.Draw, rows *rowbuf.Buffer) ([]router.Column, error)
+
+	// Queue puts a fragment in front of whatever its shard gets next. Its rows and its error arrive with the answer to that.
+	Queue(ctx context.Context, f Fragment) error
+	// Collect runs fragments for the proxy. Those of one shard must be neighbours.
+	Collect(ctx context.Context, fragments []Fragment) error
+	// Send runs fragments for a sink, and adds up their command tags.
+	Send(ctx context.Context, b Batch, out *Sink) (tag string, err error)
+	// Merge runs fragments whose rows are in order, and gives the client all rows in that order, with the end of the answer.
+	Merge(ctx context.Context, m Merging, out *Sink) error
+	// Answer gives a sink the RowDescription, if it still lacks that, and rows. rows may be nil.
+	Answer(out *Sink, rows *rowbuf.Buffer) error
+
+	Conflicts
+	Moves
+}
+
+// Conflicts has what INSERT … ON CONFLICT needs, whose rows must find rows of other shards.
+type Conflicts interface {
+	// Try calls write behind a savepoint. If another shard has a value that was written, all is taken back, and taken is true.
+	Try(ctx context.Context, write func() (string, error)) (tag string, taken bool, err error)
+	// PlaceRows inserts rows one by one, and takes them back. It returns the shard on which each row has ended. alone gives the INSERT of one row.
+	PlaceRows(ctx context.Context, rows int, alone func(row int) (Fragment, error)) ([]topology.ShardID, error)
+	// Settle calls write, and brings the global indexes up to date at once.
+	Settle(ctx context.Context, write func() error) error
+}
+
+// Moves has what an UPDATE needs whose rows change their shard.
+type Moves interface {
+	// PrepareMove refuses moves that would not have the effect of the UPDATE. With cascades, the caller must update all rows where they are, and
+	// Carry brings them to their new shards. Otherwise the caller inserts and deletes them, and Carry brings their child rows in between.
+	PrepareMove(ctx context.Context, table *topology.Table, moves []Move) (cascades bool, err error)
+	Carry(ctx context.Context, table *topology.Table, moves []Move) error
+}
+
+// State is what the executor knows of a session at one moment.
+type State struct {
+	Snap    *topology.Snapshot // the map of the statement
+	Latest  *topology.Snapshot // the newest map
+	Args    *router.Args       // by which the statement was routed
+	Entries *router.Entries
+
+	ForeignEncoding bool // the client's encoding is not the server's
+	IgnoresHold     bool
+	IgnoresEntries  bool // see router.Env.Asks
+	InTransaction   bool
+	OnReplicas      bool
+
+	ShardsAtOnce int // that may work for one read
+	Bounds       rowbuf.Bounds
+}
+
+// copiesOn returns the key ranges of which a shard may have rows that count on another shard.
+func (s State) copiesOn(shard topology.ShardID) []topology.KeyRange {
+	return s.Snap.ForeignOf(s.Latest, shard)
+}
+
+// Needs says which shards a statement takes before it begins.
+type Needs struct {
+	Template *router.Template // whose limits hold
+	Shards   []topology.ShardID
+	Later    []topology.ShardID // it may use some of these when it is too late to plan anew
+	Writes   bool
+}
+
+// Nested is a statement that the proxy has made of a part of the client's.
+type Nested struct {
+	Prepared *backend.Statement
+	Bind     *wire.Bind
+	Planned  *router.Planned // nil: it has no template yet
+	Query    bool            // it is a SELECT
+}
+
+// Fragment is what one shard runs.
+type Fragment struct {
+	Shard topology.ShardID
+	SQL   string // without Prepared: the text, which has no parameters
+
+	Prepared *backend.Statement
+	Bind     []byte // the Rest of the Bind message; nil: Prepared is only parsed, which takes its locks
+	Heads    bool   // the sink gets the shard's RowDescription
+	Reused   bool   // Prepared is the same for each execution, so backends may keep it
+
+	// Restore changes an error about the fragment into one about the client's text, above all its position. nil: it is the client's text.
+	Restore func(*wire.Error)
+
+	// For Send:
+	Rows  []int      // INSERT: the numbers of the statement's rows that the shard gets, from 0
+	Trial []Fragment // runs before all fragments, and is rolled back: see router.Template.Joined
+
+	// For Queue and Collect:
+	Into   *rowbuf.Buffer // nil: its rows are dropped
+	Tag    *string        // receives the command tag of a shard's last fragment; may be nil
+	Effect Effect
+}
+
+// Effect says what a fragment for the proxy means to the session.
+type Effect uint8
+
+const (
+	Reads     Effect = iota
+	ReadsLast        // and its shard gets nothing further in this statement
+	Writes
+	WritesFirst // and the client gets the notices of its triggers
+	RollsBack   // to a savepoint
+)
+
+// Batch is the fragments of one statement.
+type Batch struct {
+	Fragments []Fragment
+	Order     Order
+	Writes    bool
+	Reads     []router.TableRead // the reference tables of which all shards must read the same rows
+	Guessed   bool               // a row may be on a wrong shard, whose fence then refuses it
+}
+
+// Order says how the shards of a Batch work together.
+type Order uint8
+
+const (
+	AtOnce      Order = iota // the rows of one shard come after those of another
+	InWaves                  // the same, on State.ShardsAtOnce at a time
+	InTurn                   // each shard ends before the next one begins
+	ErrorsFirst              // no row comes before an error. Fragment.Rows, if set, orders the rows
+	Alike                    // the first shard gives the answer, then the others must agree
+	Final                    // one fragment, which may stay open for a Portal or a cursor
+)
+
+// Merging is the fragments of a router.Merge.
+type Merging struct {
+	Op            *router.Merge
+	Fragments     []Fragment
+	Order         router.Order
+	Offset, Limit int64
+	Bounds        *rowbuf.Bounds // of rows that arrive before the client asks for them
+}
+
+// Move is the rows of one shard whose new keys belong to one shard, which may be the same.
+type Move struct {
+	From, To topology.ShardID
+	rows     *rowbuf.Buffer // as router.Relocate.Reading gives them
+}
+
+// Keys returns the new shard keys.
+func (m Move) Keys() *rowbuf.Buffer { return m.rows.Project(1, 2) }
+
+// Locations returns the table and the ctid of each row.
+func (m Move) Locations() *rowbuf.Buffer { return m.rows.Project(2, 4) }

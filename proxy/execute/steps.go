@@ -1,0 +1,48 @@
+package execute
+
+import (
+	"context"
+
+	"shardproxy/proxy/rowbuf"
+	"shardproxy/router"
+)
+
+// steps runs a router.Steps.
+func (x *executor) steps(ctx context.Context, op *router.Steps, out *Sink) (string, error) {
+	return x.transact(ctx, x.writeAll(), func() (tag string, err error) {
+		if err := x.describeWrite(ctx, out); err != nil {
+			return "", err
+		}
+		last := len(op.List) - 1
+		x.sources, x.columns = make([]rowbuf.Buffer, last+1), make([][]router.Column, last+1)
+		for i, step := range op.List {
+			formats := asText
+			if i == last {
+				formats = x.formats()
+			}
+			if tag, err = x.collectSubplan(ctx, i, step, formats); err != nil {
+				return "", err
+			}
+		}
+		return tag, x.shards.Answer(out, &x.sources[last])
+	})
+}
+
+// collectSubplan runs a subplan, whose rows become source i.
+func (x *executor) collectSubplan(ctx context.Context, i int, sub *router.Subplan, formats []byte) (string, error) {
+	if sub.Shape != nil {
+		shape, err := x.fragment(x.first, sub.Shape, x.arrays(sub.Shape), asText)
+		if err != nil {
+			return "", err
+		}
+		fields, err := x.fieldsOf(ctx, shape.Prepared)
+		if err != nil {
+			return "", err
+		}
+		if x.columns[i], err = x.columnsOf(ctx, shape, fields, sub.Compared); err != nil {
+			return "", unfinished(err)
+		}
+	}
+	x.sources[i] = rowbuf.Buffer{Gives: sub.Gives, Bounds: &x.bounds}
+	return x.runNested(ctx, sub, x.arrays(&sub.Text), formats, &Sink{Rows: &x.sources[i]})
+}

@@ -1,0 +1,415 @@
+package router
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	pg "github.com/pganalyze/pg_query_go/v6"
+	"google.golang.org/protobuf/proto"
+
+	"shardproxy/router/sqltree"
+)
+
+// lastStep is a SELECT that gives the statement's own rows: what it does with the rows of FROM and WHERE can become a step of its own.
+type lastStep struct {
+	s      *pg.SelectStmt
+	scope  *scope
+	drives []*relation
+	why    string
+
+	guarded []*relation // tables of drives whose places in the text are known: one, or one for each arm of a UNION ALL
+	whole   bool        // GROUP BY has a shard key: no group has rows of two shards
+}
+
+// finisher writes the two texts of a Gather: Pull, for every shard, and Final, for the last step.
+type finisher struct {
+	a      *placer
+	s      *pg.SelectStmt
+	sc     *scope
+	source int        // the number of the source that its rows are in Final
+	pulled []*pg.Node // what the columns of Pull are, each once
+	index  map[string]int
+	why    string // why there is no such Gather, "" as long as there is one
+}
+
+// planFinish gives the statement a Gather if its rows of several shards are needed together. With a Gather only FROM and WHERE run on several
+// shards, so it returns what is known of these. Without one it returns rows, with the reason.
+func (a *placer) planFinish(rows rowset, reach []map[*node]bool) rowset {
+	if a.last == nil || a.single != "" || len(a.t.Refusal.Unknown) > 0 || driver(rows.drives, reach) != nil && !a.pieces {
+		return rows
+	}
+	root := a.findDriver(reach)
+	if root == nil {
+		if a.last.why != "" {
+			rows.why = a.last.why
+		}
+		return rows
+	}
+	a.last.whole = a.groupsWhole(reach)
+	var why string
+	if a.t.across.gather, why = a.makeFinish(); a.t.across.gather == nil {
+		rows.why = why
+		a.cacheable = a.cacheable && len(a.lits) == 0 // another literal may be the number of another column
+		return rows
+	}
+	rows.drives = []*relation{root}
+	return rows
+}
+
+// findDriver finds a table that drives FROM and WHERE and that all others follow, nil if there is none. It also notes the places where the
+// text can be told to leave rows of such tables out.
+func (a *placer) findDriver(reach []map[*node]bool) *relation {
+	a.last.guarded = places(a.last.drives, reach, func(r *relation) bool { return r.spot != nil })
+	return driver(a.last.drives, reach)
+}
+
+// makeFinish makes the Gather of the statement, or says why there is none.
+func (a *placer) makeFinish() (f *Gather, why string) {
+	s := a.last.s
+	visits := a.visits + " finds the rows that it reads on their own shard only"
+	switch {
+	case a.t.Traits.Write || a.t.Traits.First || a.t.State.CallsSetConfig() || a.t.State.Pin:
+		return nil, "it does more than to read"
+	case !a.rewritable():
+		return nil, "its text cannot be written anew"
+	case sqltree.Contains(s.LimitCount, isSubLink) || sqltree.Contains(s.LimitOffset, isSubLink):
+		return nil, "LIMIT and OFFSET with a sub-query"
+	case a.locks && (len(s.LockingClause) == 0 || s.LimitOffset != nil || s.LimitCount != nil && failsLocked(s) && !a.locksOne(s)):
+		return nil, "rows that are not in the result would be locked"
+	case a.last.scope.level.window && a.visits != "":
+		return nil, visits
+	case a.last.scope.level.window:
+		return a.newFinisher().raw()
+	case a.last.scope.level.aggregate || s.HavingClause != nil || len(s.GroupClause) > 0:
+		if a.last.whole {
+			if f, _ = a.newFinisher().rows(); f != nil {
+				f.setMerge(a.newFinisher().merge())
+				return f, ""
+			}
+		}
+		if a.visits != "" {
+			return nil, visits
+		}
+		if f, _ = a.newFinisher().groups(); f == nil {
+			return a.newFinisher().raw()
+		}
+		if len(f.Scans[0].averages) > 0 {
+			f.raw, _ = a.newFinisher().raw()
+		}
+		return f, ""
+	}
+	if f, why = a.newFinisher().rows(); f != nil && !a.locks {
+		f.setMerge(a.newFinisher().merge())
+	}
+	return f, why
+}
+
+func (a *placer) newFinisher() *finisher {
+	b := &finisher{a: a, s: a.last.s, sc: a.last.scope, index: map[string]int{}}
+	if a.part != nil {
+		b.source = a.part.source
+	}
+	return b
+}
+
+func (b *finisher) refuse(why string) {
+	if b.why == "" {
+		b.why = why
+	}
+}
+
+// key gives a text that is the same for two expressions just when they are equal, and so give the same value for a row.
+func (b *finisher) key(n *pg.Node) string {
+	n = sqltree.Unlocated(n)
+	strip := func(n *pg.Node) (*pg.Node, bool) {
+		if c := n.GetColumnRef(); c != nil && len(c.Fields) == 2 && len(b.sc.items) == 1 && len(b.sc.items[0].relations) == 1 {
+			c.Fields = c.Fields[1:] // there is only one table
+		}
+		return n, false
+	}
+	strip(n)
+	sqltree.Transform(n.ProtoReflect(), strip)
+	text, err := proto.MarshalOptions{Deterministic: true}.Marshal(n)
+	if err != nil {
+		b.refuse("an expression could not be read")
+	}
+	return string(text)
+}
+
+// column makes expression n a column of Pull, and gives the name of that column in Final.
+func (b *finisher) column(n *pg.Node) *pg.Node { return pulledColumn(b.add(n)) }
+
+func pulledColumn(i int) *pg.Node {
+	return exprOf(finishRows+"."+finishColumn, i+1)
+}
+
+func (b *finisher) add(n *pg.Node) int {
+	k := b.key(n)
+	i, ok := b.index[k]
+	if !ok {
+		i = len(b.pulled)
+		b.index[k] = i
+		b.pulled = append(b.pulled, n)
+	}
+	return i
+}
+
+// pull gives the query that each shard runs: the pulled columns of the rows in FROM and WHERE.
+func (b *finisher) pull() *pg.SelectStmt {
+	s := proto.Clone(b.s).(*pg.SelectStmt)
+	s.TargetList = make([]*pg.Node, len(b.pulled))
+	for i, n := range b.pulled {
+		s.TargetList[i] = pg.MakeResTargetNodeWithNameAndVal(fmt.Sprintf(finishColumn, i+1), proto.Clone(n).(*pg.Node), 0)
+	}
+	s.DistinctClause, s.GroupClause, s.HavingClause, s.WindowClause, s.SortClause = nil, nil, nil, nil, nil
+	s.LimitCount, s.LimitOffset, s.LimitOption, s.GroupDistinct = nil, nil, pg.LimitOption_LIMIT_OPTION_DEFAULT, false
+	return s
+}
+
+// last gives the statement as the last step runs it, over the pulled rows.
+func (b *finisher) last() *pg.SelectStmt {
+	s := proto.Clone(b.s).(*pg.SelectStmt)
+	s.WithClause, s.WhereClause, s.LockingClause = nil, nil, nil
+	s.FromClause = selectOf(fmt.Sprintf("SELECT FROM "+sourceMark+" AS "+finishRows, b.source)).FromClause
+	return s
+}
+
+// texts writes both queries.
+func (b *finisher) texts(in *Scan, pull, final *pg.SelectStmt) (*Gather, string) {
+	f := &Gather{Scans: []*Scan{in}, sql: b.a.sql, tree: proto.Clone(final).(*pg.SelectStmt), sources: []int{0}}
+	in.Params = renumber(pull)
+	in.pull = b.text(pull)
+	params := renumber(final)
+	f.setText(b.text(final), params)
+	if b.a.last.guarded == nil && len(b.a.sharded) > 0 {
+		in.moving = b.a.unguarded()
+	}
+	for i, r := range b.a.last.guarded {
+		if slices.ContainsFunc(b.a.last.guarded[:i], func(other *relation) bool { return other.spot.v == r.spot.v }) {
+			continue // a CTE that is read twice
+		}
+		b.guard(pull, r.spot, len(in.hashes))
+		in.hashes = append(in.hashes, b.a.schema.HashSQL(r.table, identifier(r.spot.name)+"."+identifier(r.spot.column)))
+	}
+	if in.hashes != nil {
+		in.owned = b.text(pull)
+	}
+	if b.why != "" {
+		return nil, b.why
+	}
+	return f, ""
+}
+
+// text writes a query. It must read as the same query again.
+func (b *finisher) text(s *pg.SelectStmt) string {
+	sql, ok := deparse(s)
+	if !ok {
+		b.refuse("its text cannot be written anew")
+	}
+	return sql
+}
+
+// guard adds to the table at a spot the condition that leaves out rows which count elsewhere.
+func (b *finisher) guard(s *pg.SelectStmt, at *spot, number int) {
+	found := false
+	sqltree.Transform(s.ProtoReflect(), func(n *pg.Node) (*pg.Node, bool) {
+		v := n.GetRangeVar()
+		if v == nil || v.Location != at.v.Location || v.Relname != at.v.Relname {
+			return n, false
+		}
+		found = true
+		join := selectOf("SELECT FROM t" + joinNothing + fmt.Sprintf(ownedMark, number)).FromClause[0]
+		join.GetJoinExpr().Larg = n
+		return join, true
+	})
+	if !found {
+		b.refuse("its tables were not found again in its text")
+	}
+}
+
+// groupsWhole reports whether all rows of a group are on one shard: GROUP BY has the shard key that all tables follow.
+func (a *placer) groupsWhole(reach []map[*node]bool) bool {
+	b := a.newFinisher()
+	for _, n := range a.last.s.GroupClause {
+		if i := ordinal(n); i > 0 && i <= len(b.s.TargetList) && !slices.ContainsFunc(b.s.TargetList[:i], isStar) {
+			n = b.s.TargetList[i-1].GetResTarget().Val
+		} else if t := b.groupedTarget(n); t != nil {
+			n = t
+		}
+		ref, ok := b.sc.resolve(n)
+		if ok && ref.local && slices.ContainsFunc(a.last.drives, func(r *relation) bool {
+			return r.arms == nil && drivesAll(r, reach) && ref.node == r.key() && (r.table.Columns[r.table.Key].NotNull || a.schema.PlacesNull())
+		}) {
+			return true
+		}
+	}
+	return false
+}
+
+// rows makes the Gather of a statement each of whose result rows comes from one shard. The shards give these rows, and the last step sorts,
+// limits or compares them.
+func (b *finisher) rows() (*Gather, string) {
+	f := &Scan{Gives: GivesRows}
+	pull := proto.Clone(b.s).(*pg.SelectStmt)
+	final := b.last()
+	final.TargetList = selectOf(fmt.Sprintf("SELECT "+targetsMark, b.source)).TargetList
+	final.GroupClause, final.HavingClause, final.GroupDistinct = nil, nil, false
+	plain := len(b.s.DistinctClause) > 0 && !distinctOn(b.s)
+	if plain {
+		for i := range b.s.TargetList {
+			b.settledTarget(i)
+		}
+	}
+	hidden := func(n *pg.Node) *pg.Node {
+		k := b.key(n)
+		for i, t := range b.s.TargetList {
+			if isStar(t) {
+				break
+			}
+			if b.key(t.GetResTarget().Val) == k {
+				b.settledTarget(i)
+				return pulledColumn(i)
+			}
+		}
+		if !b.a.settledEverywhere(n, true) {
+			b.refuse("the order depends on what differs between shards")
+		}
+		i, ok := b.index[k]
+		if !ok {
+			i = len(b.pulled)
+			b.index[k] = i
+			b.pulled = append(b.pulled, n)
+			pull.TargetList = append(pull.TargetList, pg.MakeResTargetNodeWithNameAndVal(fmt.Sprintf(hiddenColumn, i+1), proto.Clone(n).(*pg.Node), 0))
+		}
+		return exprOf(finishRows+"."+hiddenColumn, i+1)
+	}
+	b.orders(final, true, hidden)
+	f.hidden = len(b.pulled)
+	if b.firstRows(pull); b.s.LimitCount == nil && !distinctOn(b.s) {
+		pull.SortClause = nil
+	}
+	picks := b.a.locks && b.s.LimitCount != nil && !b.a.locksOne(b.s)
+	if picks {
+		f.hidden++
+		pull.TargetList = append(pull.TargetList, pg.MakeResTargetNodeWithNameAndVal(fmt.Sprintf(hiddenColumn, f.hidden), exprOf("'"+shardMark+"'::pg_catalog.text"), 0))
+	}
+	finish, why := b.texts(f, pull, final)
+	if finish == nil || !picks {
+		return finish, why
+	}
+	final.TargetList = append(final.TargetList, selectOf("SELECT "+finishRows+"."+fmt.Sprintf(hiddenColumn, f.hidden)+" AS "+shardMark).TargetList...)
+	f.pickParams, f.source, f.Waits = finish.Params, b.source, !skipsLocked(b.s)
+	f.pick = "SELECT p." + shardMark + " FROM (" + b.text(final) + ") AS p" // the order may be that of a column by its name
+	return finish, b.why
+}
+
+// skipsLocked reports whether a SELECT passes over rows that others have locked, instead of waiting for them.
+func skipsLocked(s *pg.SelectStmt) bool {
+	return !slices.ContainsFunc(s.LockingClause, func(n *pg.Node) bool {
+		return n.GetLockingClause().WaitPolicy != pg.LockWaitPolicy_LockWaitSkip
+	})
+}
+
+// failsLocked reports whether a SELECT fails if others have locked one of its rows.
+func failsLocked(s *pg.SelectStmt) bool {
+	return slices.ContainsFunc(s.LockingClause, func(n *pg.Node) bool {
+		return n.GetLockingClause().WaitPolicy == pg.LockWaitPolicy_LockWaitError
+	})
+}
+
+// locksOne reports whether the conditions of a SELECT leave at most one row, so that it locks no more than its result has.
+func (a *placer) locksOne(s *pg.SelectStmt) bool {
+	return len(s.FromClause) == 1 && s.WithClause == nil && a.fixed(s.FromClause[0], conjuncts(s.WhereClause))
+}
+
+// firstRows limits the rows that a shard gives to those that the result may need.
+func (b *finisher) firstRows(pull *pg.SelectStmt) {
+	pull.LimitOffset = nil
+	switch {
+	case b.s.LimitCount == nil:
+		pull.LimitOption = pg.LimitOption_LIMIT_OPTION_DEFAULT
+	case b.s.LimitOffset != nil:
+		pull.LimitCount = replaced(exprOf("LEAST($1::pg_catalog.int8::pg_catalog.numeric + "+
+			"COALESCE($2::pg_catalog.int8::pg_catalog.numeric, 0), 9223372036854775807)::pg_catalog.int8"), b.s.LimitCount, b.s.LimitOffset)
+	}
+}
+
+// replaced puts nodes in the place of the parameters of n.
+func replaced(n *pg.Node, nodes ...*pg.Node) *pg.Node {
+	return transformed(n, func(n *pg.Node) (*pg.Node, bool) {
+		if p := n.GetParamRef(); p != nil {
+			return proto.Clone(nodes[p.Number-1]).(*pg.Node), true
+		}
+		return n, false
+	})
+}
+
+// raw makes a Gather that is right for any statement: the shards give the columns that it uses of the rows in FROM and WHERE, and the last
+// step does all the rest.
+func (b *finisher) raw() (*Gather, string) {
+	f := &Scan{Gives: "columns of the rows that are read"}
+	final := b.last()
+	final.TargetList = nil
+	for _, t := range b.s.TargetList {
+		final.TargetList = append(final.TargetList, b.expanded(t)...)
+	}
+	each := func(n *pg.Node) *pg.Node { return transformed(n, b.rawColumn) }
+	b.targets(final, each)
+	final.GroupClause = append(final.GroupClause, b.a.dependents(b.s, b.sc.ctes, true)...)
+	for i, n := range final.GroupClause {
+		final.GroupClause[i] = b.groupItem(n, each)
+	}
+	final.HavingClause = each(final.HavingClause)
+	for i, n := range final.WindowClause {
+		final.WindowClause[i] = each(n)
+	}
+	b.orders(final, false, each)
+	if len(b.pulled) == 0 {
+		b.add(exprOf("true"))
+	}
+	return b.texts(f, b.pull(), final)
+}
+
+func (b *finisher) rawColumn(n *pg.Node) (*pg.Node, bool) {
+	switch {
+	case n.GetSubLink() != nil:
+		b.refuse("a sub-query beside an aggregate or a window function")
+		return n, true
+	case n.GetColumnRef() != nil:
+		fields := n.GetColumnRef().Fields
+		if fields[len(fields)-1].GetAStar() != nil {
+			b.refuse("* in an expression")
+		}
+		if b.record(bareName(n)) {
+			b.refuse("a row of a sub-query in an expression")
+		}
+		return b.column(n), true
+	}
+	return n, false
+}
+
+// record reports whether name may stand for a whole row that has no type of its own, so that its text cannot be read again.
+func (b *finisher) record(name string) bool {
+	if _, _, found := b.sc.unqualified(name); found == one {
+		return false
+	}
+	return slices.ContainsFunc(b.sc.items, func(it *item) bool {
+		return slices.ContainsFunc(it.relations, func(r *relation) bool { return r.name == name && r.table == nil })
+	})
+}
+
+// positions writes a GROUP BY of targets by their numbers. list counts them from 0.
+func positions(list []int) []*pg.Node {
+	if len(list) == 0 {
+		return nil
+	}
+	list = slices.Clone(list)
+	slices.Sort(list)
+	numbers := make([]string, 0, len(list))
+	for _, i := range slices.Compact(list) {
+		numbers = append(numbers, strconv.Itoa(i+1))
+	}
+	return selectOf("SELECT GROUP BY " + strings.Join(numbers, ", ")).GroupClause
+}

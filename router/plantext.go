@@ -1,0 +1,137 @@
+package router
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+)
+
+// Text is SQL that the proxy has written for a statement. Its parameters are some of the statement's, and behind them arrays: one for each column of each source.
+type Text struct {
+	SQL     string // with marks where the rows of sources stand
+	Params  []int  // the number (0-based) that each parameter has in the statement
+	Sources []int  // the scans or subplans whose rows it reads, in the order of their arrays
+
+	reads   []sourceRef
+	replans bool // it may need marks of its own when it is planned
+}
+
+// sourceRef is one place in a Text that reads the rows of a source.
+type sourceRef struct {
+	number int // that its marks have
+	source int
+	hidden int // how many columns, the last, are only there for the order
+}
+
+// Column is a column of a scan or subplan, as PostgreSQL names its type and collation in SQL.
+type Column struct {
+	Name      string
+	OID       uint32
+	Type      string
+	Collation string // "" of a type that has none
+	Raw       bool   // its array is one of bytea, not of text
+}
+
+// Marks in the texts of operators. A statement that has one of them itself gets no such texts. Those of a Text have the number of a
+// source, and that of a column from 1.
+const (
+	finishMark   = "shardproxy_"
+	finishRows   = finishMark + "rows" // the rows of a source
+	sourceMark   = finishMark + "source%d_"
+	targetsMark  = finishMark + "targets%d_"
+	ownedMark    = finishMark + "owned%d_"
+	finishColumn = finishMark + "c%d_"
+	hiddenColumn = finishMark + "h%d_"
+	typeMark     = finishMark + "s%d_t%d_" // the type of a column
+	shardMark    = finishMark + "shard"    // in Pull: the number of the shard
+	averageMark  = finishMark + "s%d_a%d_" // the type by which the sum of that column is divided
+)
+
+// Fill returns the SQL for sources with these columns. array writes the arrays, which it counts from 0; if it is nil, they are parameters.
+func (t *Text) Fill(columns [][]Column, array func(i int) string) string {
+	if len(t.reads) == 0 && !t.replans {
+		return t.SQL
+	}
+	if array == nil {
+		array = func(i int) string { return "$" + strconv.Itoa(len(t.Params)+i+1) }
+	}
+	var marks []string
+	first := 0
+	for _, source := range t.Sources {
+		for _, ref := range t.reads {
+			if ref.source == source {
+				marks = append(marks, sourceMarks(ref.number, columns[source], ref.hidden, func(k int) string { return array(first + k) })...)
+			}
+		}
+		first += len(columns[source])
+	}
+	sql := strings.NewReplacer(marks...).Replace(t.SQL)
+	if t.replans {
+		return strings.ReplaceAll(sql, finishMark, "staged_")
+	}
+	return sql
+}
+
+// plain returns the SQL as EXPLAIN shows it, before the types are known. The rows of a source are called name, with its number from 1 if numbered.
+func (t *Text) plain(name string, numbered bool) string {
+	var marks []string
+	for _, ref := range t.reads {
+		rows := name
+		if numbered {
+			rows += strconv.Itoa(ref.source + 1)
+		}
+		marks = append(marks, fmt.Sprintf(sourceMark, ref.number), rows, fmt.Sprintf(targetsMark, ref.number), "*")
+	}
+	return strings.NewReplacer(marks...).Replace(t.SQL)
+}
+
+// sourceMarks gives the marks of a source, each followed by the text that replaces it. array writes the array of a column.
+func sourceMarks(number int, columns []Column, hidden int, array func(column int) string) (marks []string) {
+	var source, list, from, values strings.Builder
+	shown := len(columns) - hidden
+	for i, c := range columns {
+		name := fmt.Sprintf(finishColumn, i+1)
+		if i >= shown {
+			name = fmt.Sprintf(hiddenColumn, i-shown+1)
+		} else {
+			comma(&list, i).WriteString(finishRows + "." + name + " AS " + identifier(c.Name))
+		}
+		value := "v" + strconv.Itoa(i)
+		comma(&source, i).WriteString("u." + value + "::" + c.Type)
+		if c.Collation != "" {
+			source.WriteString(" COLLATE " + c.Collation)
+		}
+		source.WriteString(" AS " + name)
+		elements := "text"
+		if c.Raw {
+			elements = "bytea"
+		}
+		comma(&from, i).WriteString("pg_catalog.unnest(" + array(i) + "::pg_catalog." + elements + "[])")
+		comma(&values, i).WriteString(value)
+		marks = append(marks, fmt.Sprintf(typeMark, number, i+1), c.Type, fmt.Sprintf(averageMark, number, i+1), averageDivisor[c.OID])
+	}
+	return append(marks, fmt.Sprintf(targetsMark, number), list.String(), fmt.Sprintf(sourceMark, number),
+		"(SELECT "+source.String()+" FROM ROWS FROM ("+from.String()+") AS u("+values.String()+"))")
+}
+
+// Collations gives a query for the collations of some columns of pull, which is a text of Pull with so many columns. The answer is one row
+// with the values for Column.Collation, NULL where a collation is not known. The query takes the parameters of pull and reads none of
+// its rows.
+func Collations(pull string, columns int, of []int) string {
+	var list, all strings.Builder
+	for i := range columns {
+		comma(&all, i).WriteString("v" + strconv.Itoa(i))
+	}
+	for i, c := range of {
+		comma(&list, i).WriteString("pg_catalog.pg_collation_for(q.v" + strconv.Itoa(c) + ")")
+	}
+	return "SELECT " + list.String() + " FROM (SELECT) AS one LEFT JOIN (" + pull + ") AS q(" + all.String() + ") ON false"
+}
+
+// comma writes a comma before every member of a list but the first.
+func comma(b *strings.Builder, i int) *strings.Builder {
+	if i > 0 {
+		b.WriteString(", ")
+	}
+	return b
+}
