@@ -5,8 +5,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/jackc/pgx/v5/pgproto3"
+
 	"shardproxy/proxy/cluster"
 	"shardproxy/shard/globalindex"
+	"shardproxy/topology"
 )
 
 // TestLookUpInOneSnapshot changes unique values behind a transaction that has already seen the rows.
@@ -59,6 +62,28 @@ func TestLookUpAsksOneShard(t *testing.T) {
 			t.Errorf("EXPLAIN of %s = %s, want index %s", sql, got, test.index)
 		}
 	}
+}
+
+// TestLookUpBesideLateCommit commits an entry between the read that misses it and the question for prepared transactions.
+func TestLookUpBesideLateCommit(t *testing.T) {
+	k := newIndexedKit(t)
+	writer, reader := k.connect(), k.connect()
+	id := int64(1)
+	for k.srv.Snapshot().Owner(topology.HashInt(topology.HashInt(id).Signed())) != 1 { // its entry is on the second shard
+		id++
+	}
+	writer.does("CREATE TABLE tickets (id bigint PRIMARY KEY, user_id bigint NOT NULL)")
+	writer.does("BEGIN; INSERT INTO tickets VALUES (" + itoa(id) + ", " + itoa(k.keyOn(2, 0)) + ")")
+	finish := k.halfCommitted(writer, 1)
+	question := k.mid[1].on("'100 ms'", holdBack)
+	reader.send(&pgproto3.Query{String: "DELETE FROM tickets WHERE id = " + itoa(id)})
+	<-question.done
+	finish()
+	close(question.pass)
+	if got := reader.answer("Z"); got != "C:DELETE 1 Z:I" {
+		t.Errorf("DELETE = %s, want C:DELETE 1 Z:I", got)
+	}
+	k.atRest()
 }
 
 // TestJoinPassesValuesOn joins to a table that has more rows than a statement may gather.

@@ -226,6 +226,9 @@ func (s *Planner) LookedUp(ctx context.Context, place func() error) error {
 
 var isolationLevel = &backend.Statement{Name: backend.StatementPrefix + "isolation", SQL: "SELECT pg_catalog.current_setting('transaction_isolation')"}
 
+// unsettled gives a row of one column if entries may be prepared, but not committed.
+var unsettled = &backend.Statement{SQL: globalindex.Unsettled}
+
 // readEntries reads entries of one table from their shard. It returns false if some are missing that may only not be
 // committed yet: the proxy that wrote them has died between the two phases of a commit. latest is as for find.
 func (s *Planner) readEntries(l *Lane, receive func() error, wanted []router.Entry, latest bool) (certain bool, err error) {
@@ -237,47 +240,57 @@ func (s *Planner) readEntries(l *Lane, receive func() error, wanted []router.Ent
 	if len(places) > 1 {
 		parameter = "{" + strings.Join(places, ",") + "}"
 	}
-	if latest {
-		s.answers.Ask(l, isolationLevel, BindNothing)
-	}
-	if err := s.answers.Call(l, s.answers.Caller().Find(entries.Name, []byte(parameter))); err != nil {
-		return false, err
-	}
-	if err := receive(); err != nil {
-		return false, err
-	}
-	found := l.Rows
-	if latest {
-		if !strings.HasPrefix(found[0][0], "read ") { // committed, or uncommitted, which is the same
-			return false, nil
-		}
-		found = found[1:]
-	}
 	known := s.Stmt.Entries.Known
+	// If an entry is missing, or a further row may have the value, the shard is first asked for prepared transactions. In the other order, a commit between the
+	// two questions would hide its entry from both.
+	for doubts := entries.RepeatsEntries(); ; doubts, latest = true, false {
+		if latest {
+			s.answers.Ask(l, isolationLevel, BindNothing)
+		}
+		if doubts {
+			s.answers.Ask(l, unsettled, BindNothing)
+		}
+		if err := s.answers.Call(l, s.answers.Caller().Find(entries.Name, []byte(parameter))); err != nil {
+			return false, err
+		}
+		if err := receive(); err != nil {
+			return false, err
+		}
+		found := l.Rows
+		if latest {
+			if !strings.HasPrefix(found[0][0], "read ") { // committed, or uncommitted, which is the same
+				return false, nil
+			}
+			found = found[1:]
+		}
+		if certain = len(found) == 0 || len(found[0]) > 1; !certain {
+			found = found[1:]
+		}
+		if err := noteEntries(known, wanted, found); err != nil {
+			return false, err
+		}
+		if doubts || !slices.ContainsFunc(wanted, func(e router.Entry) bool { return len(known[e]) == 0 }) {
+			return certain, nil
+		}
+	}
+}
+
+// noteEntries sets the shard keys of the rows for all wanted entries. found is what the shard has given.
+func noteEntries(known map[router.Entry][]topology.KeyHash, wanted []router.Entry, found [][]string) error {
+	for _, e := range wanted {
+		known[e] = []topology.KeyHash{}
+	}
 	for _, row := range found {
 		place, err := strconv.ParseInt(row[0], 10, 64)
 		if err != nil {
-			return false, err
+			return err
 		}
-		hash, err := RowKey(entries, row[1], row[2] == "t")
+		hash, err := RowKey(wanted[0].Entries, row[1], row[2] == "t")
 		if err != nil {
-			return false, err
+			return err
 		}
 		e := router.Entry{Finder: wanted[0].Finder, Place: place}
 		known[e] = append(known[e], hash)
 	}
-	certain = !entries.RepeatsEntries() // a further row may have the value
-	for _, e := range wanted {
-		if known[e] == nil {
-			known[e], certain = []topology.KeyHash{}, false
-		}
-	}
-	if !certain {
-		rows, err := s.answers.Run(l, globalindex.Unsettled)
-		if err != nil {
-			return false, err
-		}
-		certain = len(rows) == 0
-	}
-	return certain, nil
+	return nil
 }
