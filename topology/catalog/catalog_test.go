@@ -227,18 +227,19 @@ func TestCatalogCommitRefuses(t *testing.T) {
 // cutConn is a connection that breaks after it has sent a COMMIT.
 type cutConn struct {
 	net.Conn
-	cut bool
+	cut atomic.Bool // pgx may read in another goroutine
 }
 
 func (c *cutConn) Write(b []byte) (int, error) {
-	n, err := c.Conn.Write(b)
-	c.cut = c.cut || bytes.Contains(bytes.ToLower(b), []byte("commit\x00"))
-	return n, err
+	if bytes.Contains(bytes.ToLower(b), []byte("commit\x00")) {
+		c.cut.Store(true)
+	}
+	return c.Conn.Write(b)
 }
 
 func (c *cutConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b) // wait for the answer, so that the server has committed
-	if c.cut {
+	if c.cut.Load() {
 		_ = c.Conn.Close()
 		return 0, errors.New("the cable was cut")
 	}
