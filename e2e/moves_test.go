@@ -209,7 +209,7 @@ func (c *controller) phase(id string) string {
 // waitForMove waits longer than leases last, for which moves wait, and than a move that was taken back on a busy machine takes to try again.
 func waitForMove(t *testing.T, ctl *controller, id, column, value string) {
 	t.Helper()
-	for deadline := time.Now().Add(3 * time.Minute); ctl.value(id, column) != value; time.Sleep(100 * time.Millisecond) {
+	for deadline := time.Now().Add(waitPatience); ctl.value(id, column) != value; time.Sleep(100 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("move %s: %s is not %s:\n%s", id, column, value, ctl.ok("moves", "--all", "--json"))
 		}

@@ -9,10 +9,12 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
+
+	"shardproxy/internal/timelimit"
 )
 
 // answerPatience is how long any one answer may take before the test gives up on the server.
-const answerPatience = 60 * time.Second
+var answerPatience = timelimit.Of(time.Minute)
 
 // session is one connection that is driven message by message, so that nothing between the test and the
 // server prepares, caches or reorders anything.

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"shardproxy/e2e/harness"
+	"shardproxy/internal/timelimit"
 	"shardproxy/topology/inspect"
 )
 
@@ -50,7 +51,7 @@ func onShards(t testing.TB, c *harness.Cluster, sql string) (sum int) {
 }
 
 // waitPatience is what nothing takes that works, on a busy machine either.
-const waitPatience = time.Minute
+var waitPatience = timelimit.Of(time.Minute)
 
 // waitFor polls a condition that nothing announces.
 func waitFor(t testing.TB, what string, holds func() bool) {

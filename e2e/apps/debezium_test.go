@@ -249,7 +249,7 @@ func (d *debezium) stop(name string) { fmt.Fprintln(d.commands, "stop", name) }
 func (d *debezium) await(what string, done func() bool) {
 	d.t.Helper()
 	if !d.takeUntil(done) {
-		d.t.Fatalf("%s: not within a minute, or the JVM has ended", what)
+		d.t.Fatalf("%s: not within %v, or the JVM has ended", what, patience)
 	}
 }
 
@@ -263,7 +263,7 @@ func (d *debezium) awaitRows(when string, want map[string]string) {
 
 func (d *debezium) takeUntil(done func() bool) bool {
 	d.t.Helper()
-	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(50 * time.Millisecond) {
+	for deadline := time.Now().Add(patience); time.Now().Before(deadline); time.Sleep(50 * time.Millisecond) {
 		for waiting := true; waiting; {
 			select {
 			case line, open := <-d.lines:

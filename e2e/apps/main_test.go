@@ -12,9 +12,10 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"shardproxy/e2e/harness"
+	"shardproxy/internal/timelimit"
 )
 
-const patience = 10 * time.Minute // with one run of an application
+var patience = timelimit.Of(10 * time.Minute) // with one run of an application
 
 var proxyBin string
 

@@ -6,9 +6,10 @@ import (
 	"time"
 
 	"shardproxy/e2e/harness"
+	"shardproxy/internal/timelimit"
 )
 
-const smokePatience = 2 * time.Minute
+var smokePatience = timelimit.Of(2 * time.Minute)
 
 // TestPsycopg runs the suites of psycopg 3 and psycopg2.
 func TestPsycopg(t *testing.T) {

@@ -110,8 +110,8 @@ func (p *process) Stop() error {
 			return fmt.Errorf("shardproxy ended after Ctrl-C with: %w\n%s", p.err, p.Log())
 		}
 		return nil
-	case <-time.After(stopPatience):
-		return errors.Join(fmt.Errorf("shardproxy did not end within %v of Ctrl-C\n%s", stopPatience, p.Log()),
+	case <-time.After(timelimit.Of(stopPatience)):
+		return errors.Join(fmt.Errorf("shardproxy did not end within %v of Ctrl-C\n%s", timelimit.Of(stopPatience), p.Log()),
 			syscall.Kill(-p.pid, syscall.SIGKILL))
 	}
 }
