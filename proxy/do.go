@@ -4,13 +4,15 @@ import (
 	"context"
 	"encoding/binary"
 	"slices"
+	"strconv"
+	"strings"
 
 	"shardproxy/proxy/session"
 	"shardproxy/router"
 	"shardproxy/wire"
 )
 
-// runScript runs a DO block with DDL: its statements one by one in one transaction, each as if the client had sent it.
+// runScript runs a DO block as a router.Script: its statements one by one in one transaction, each as if the client had sent it.
 func (s *runner) runScript(ctx context.Context, steps []router.ScriptStep) error {
 	alone := !s.Tx.Open && !s.Extended // a pipeline ends its transaction at Sync
 	_, err := s.runSteps(ctx, steps)
@@ -34,7 +36,7 @@ func (s *runner) runSteps(ctx context.Context, steps []router.ScriptStep) (retur
 		if step.SQL == "" {
 			return true, nil
 		}
-		value, err := s.runStep(ctx, step.SQL)
+		value, err := s.runStep(ctx, &step)
 		if err != nil {
 			return false, err
 		}
@@ -50,12 +52,12 @@ func (s *runner) runSteps(ctx context.Context, steps []router.ScriptStep) (retur
 }
 
 // runStep runs one statement of a block, and gives its value if it has one. The client gets its notices and its error, but no rows and no tag.
-func (s *runner) runStep(ctx context.Context, sql string) (value string, err error) {
+func (s *runner) runStep(ctx context.Context, step *router.ScriptStep) (value string, err error) {
 	var answer []byte
 	err = s.aside(func() error {
 		given, extended := s.Client.Given(), s.Extended
 		s.Extended = false
-		failed := s.runText(ctx, sql)
+		failed := s.runText(ctx, step.SQL)
 		s.Extended = extended
 		if err := s.Planner.ReportError(failed); err != nil {
 			return err
@@ -68,19 +70,19 @@ func (s *runner) runStep(ctx context.Context, sql string) (value string, err err
 		}
 		return nil
 	})
-	s.Client.SetAppended(appendReports(s.Client.Append(), answer))
+	s.Client.SetAppended(appendReports(s.Client.Append(), answer, step))
 	value, _ = answered(answer)
 	return value, err
 }
 
-// appendReports appends those of the messages that are no part of a result. An error loses its position, which is not one in the client's text.
-func appendReports(out, messages []byte) []byte {
+// appendReports appends those of the messages that are no part of a result. An error names the step, as in PL/pgSQL.
+func appendReports(out, messages []byte, step *router.ScriptStep) []byte {
 	for len(messages) >= 5 {
 		m := messages[:min(1+int(binary.BigEndian.Uint32(messages[1:])), len(messages))]
 		switch messages = messages[len(m):]; m[0] {
 		case 'E':
 			if e, err := wire.DecodeError(m[5:]); err == nil {
-				e.Position = 0
+				locate(e, step)
 				m = e.Append(nil)
 			}
 			out = append(out, m...)
@@ -89,4 +91,18 @@ func appendReports(out, messages []byte) []byte {
 		}
 	}
 	return out
+}
+
+// locate moves the position of an error, which is not one in the client's text, into its context.
+func locate(e *wire.Error, step *router.ScriptStep) {
+	position := e.Position
+	if e.Position = 0; step.Line == 0 {
+		return
+	}
+	if position > 0 {
+		e.InternalPosition, e.InternalQuery = position, step.SQL
+	} else {
+		e.Where += "\nSQL statement \"" + step.SQL + `"`
+	}
+	e.Where = strings.TrimPrefix(e.Where+"\nPL/pgSQL function inline_code_block line "+strconv.Itoa(step.Line)+" at SQL statement", "\n")
 }

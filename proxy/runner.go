@@ -106,7 +106,10 @@ func (s *runner) run(ctx context.Context, t *router.Template, sql string) error 
 		}
 		return s.several.RunOn(ctx, s.Backends.AnyShard(), sql, false)
 	case router.Copy:
-		return s.copier.Run(ctx, t, sql)
+		if err := s.copier.Run(ctx, t, sql); err != nil || t.Utility.Copy.Query.End == 0 {
+			return err
+		}
+		return s.several.LearnNumbers(t)
 	case router.Discard:
 		return s.discard(t, sql)
 	case router.Prepare:

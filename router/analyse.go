@@ -97,6 +97,9 @@ func analyse(snap *topology.Snapshot, env *Env, sql string, lits []Literal) (*Te
 		return &Template{Kind: Any}, false, nil
 	case 1:
 		a.statement(tree.Stmts[0].Stmt)
+		if script := inSteps(tree.Stmts[0].Stmt.GetDoStmt(), a.t); script != nil {
+			return script, false, nil
+		}
 	default:
 		a.reject(&Error{Code: codeSyntax, Message: "cannot insert multiple commands into a prepared statement"})
 	}

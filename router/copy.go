@@ -30,12 +30,6 @@ func (a *copyReader) copyStmt(s *pg.CopyStmt) {
 	if s.Query != nil {
 		a.rows(s.Query)
 		a.copyQuery(s, c)
-		if t.Kind == All {
-			a.refuse(&Error{Code: codeNotSupported, Message: "COPY of a statement that writes a reference table is not supported", Hint: "Run the statement by itself."})
-		}
-		if t.Kind == Scatter || t.across.rekey != nil && t.across.rekey.to == nil {
-			a.refuse(&Error{Code: codeNotSupported, Message: "COPY of a statement that writes on several shards is not supported", Hint: "Run the statement by itself."})
-		}
 		a.oneShard("COPY of a query over several shards is not supported")
 		a.later("COPY")
 		t.Traits.Returns = false
@@ -59,15 +53,20 @@ func (a *copyReader) copyStmt(s *pg.CopyStmt) {
 // copyQuery notes the query of COPY (query) TO where it needs several shards: the proxy then plans the query by itself.
 func (a *copyReader) copyQuery(s *pg.CopyStmt, c *CopyStmt) {
 	t := a.t
-	one := t.Kind == Any || t.Kind == Keyed && len(t.Routing.keys) == 1 && !t.Routing.keys[0].many()
-	if s.Query.GetSelectStmt() == nil || a.env.Bound || a.parseOnly || len(t.Refusal.Unknown) > 0 || a.refusal == nil && one {
+	one := t.Kind == Any || t.Kind == Keyed && t.Routing.oneKey() && !t.Relocates()
+	draws := a.refusal != nil && a.refusal == a.drawRefusal && s.Query.GetSelectStmt() == nil // it is planned again with the numbers
+	if a.env.Bound || a.parseOnly || draws || len(t.Refusal.Unknown) > 0 || a.refusal == nil && one {
+		return
+	}
+	if s.Query.GetSelectStmt() == nil && returningOf(s.Query) == nil {
+		a.reject(&Error{Code: codeNotSupported, Message: "COPY query must have a RETURNING clause"})
 		return
 	}
 	lx := sqltext.Lexer{SQL: a.sql, StdStrings: a.env.StdStrings}
 	for lx.Next(); lx.Next() != sqltext.TokSelf; {
 	}
 	c.Query = Span{Start: lx.Pos, End: a.endOf(lx.Start) - 1}
-	a.refusal, t.Refusal.Reason, t.Kind, t.Routing.keys, t.across.anchor = nil, nil, Copy, nil, nil
+	a.refusal, t.Refusal.Reason, t.Kind, t.Routing.keys, t.Routing.rows, t.across.anchor = nil, nil, Copy, nil, nil, nil
 }
 
 // copyTable reads the table and columns of COPY.

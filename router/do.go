@@ -44,8 +44,7 @@ func stringConstant(text string) string {
 func (a *definer) do(s *pg.DoStmt) {
 	a.cacheable = false // it depends on the text within
 	r := readBlock(s)
-	var queries []*pg.Node
-	each(slices.Concat(r.values, r.steps), func(n *pg.Node) { queries = append(queries, n) })
+	queries := r.queries()
 	if r.unseen != "" || a.env.Bound || !slices.ContainsFunc(queries, ddl.IsDefinition) {
 		a.runs(func(sc *scope) { a.body(r, nil, sc, true) })
 		return
@@ -60,6 +59,34 @@ func (a *definer) do(s *pg.DoStmt) {
 			Hint: "Without variables, loops, EXCEPTION and COMMIT a block may have any DDL. Else it may change one table, and read only the system catalogs: divide it.",
 		})
 	}
+}
+
+// inSteps returns the Template that runs a DO block as a Script, if the block writes and may need more than its Template whole can do. Else it is nil.
+func inSteps(s *pg.DoStmt, whole *Template) *Template {
+	several := whole.Kind == Reject && whole.Refusal.Draws == nil || whole.Kind == Keyed && !whole.Routing.oneKey()
+	if s == nil || !several || len(whole.Refusal.Unknown)+len(whole.Refusal.Triggers) > 0 {
+		return nil
+	}
+	r := readBlock(s)
+	queries := r.queries()
+	if r.unseen != "" || !slices.ContainsFunc(queries, isWrite) { // PERFORM and RAISE are steps as blocks of their own, which would come here again
+		return nil
+	}
+	steps, ok := scriptOf(r, queries)
+	if !ok {
+		return nil
+	}
+	return &Template{Kind: Script, Traits: Traits{Write: true}, Utility: Utility{Script: steps}}
+}
+
+// queries returns all statements and expressions of a routine.
+func (r *routine) queries() (list []*pg.Node) {
+	each(slices.Concat(r.values, r.steps), func(n *pg.Node) { list = append(list, n) })
+	return list
+}
+
+func isWrite(n *pg.Node) bool {
+	return n.GetInsertStmt() != nil || n.GetUpdateStmt() != nil || n.GetDeleteStmt() != nil || n.GetMergeStmt() != nil
 }
 
 // onEachShard reads the queries of a block that every shard runs as a whole. All shards have the same schema, so it does the same on each. The result is
@@ -121,6 +148,6 @@ func (a *catalog) readsCatalog(query *pg.Node) bool {
 			looks := hasAnyPrefix(name, catalogFunctions)
 			return len(a.schema.Functions[name].Routines) > 0 || !looks && !a.settledEverywhere(n, false)
 		}
-		return n.GetInsertStmt() != nil || n.GetUpdateStmt() != nil || n.GetDeleteStmt() != nil || n.GetMergeStmt() != nil
+		return isWrite(n)
 	})
 }

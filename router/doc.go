@@ -10,8 +10,7 @@
 // A Template is what is known of a statement before the values of its literals and parameters are. The plan cache
 // keeps it for all sessions. The rule is "exact or refused": what cannot be proven is Kind Reject with a reason.
 //
-// A SELECT that needs the rows of several shards together has a Gather: a text by which each shard gives rows, and one
-// by which one of them does the last step over all.
+// A statement that needs several shards gets a tree of operators: see Op.
 //
 // Where to look:
 //
@@ -23,8 +22,9 @@
 //	routine, plpgsql, body     what functions, procedures and DO blocks of users do
 //	insert, dml, draw…         writes, and the numbers that they take from sequences
 //	place, anchor, owned       the proof; a text that leaves out rows which count on another shard
-//	finish…, merge, order      the last step over the rows of several shards, or their merge in the proxy
-//	gather…, feed…, stages, rekey, replay   statements in several steps
+//	plan…                      the operators, their texts, and how EXPLAIN prints them
+//	gather…, final…, merge     Gather and Merge; partialaggregate, broadcast
+//	steps, repartition…, replicate, relocate, seek   the operators of writes
 //	definition, createas       DDL, as far as it needs the analysis; package ddl plans the rest
 //	copy, utility, explain     everything else
 //	tree                       helpers for the grammar's trees, which know nothing of statements

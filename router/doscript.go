@@ -15,6 +15,7 @@ import (
 type ScriptStep struct {
 	SQL        string       // "" for RETURN
 	Then, Else []ScriptStep // of IF: SQL gives the boolean that chooses between them
+	Line       int          // of a statement of SQL in the block, else 0
 }
 
 // scriptOf gives the steps of a DO block with these queries. It is false for a block with variables, loops or handlers.
@@ -64,7 +65,10 @@ func (w *scriptWriter) statement(kind string, fields map[string]any) []ScriptSte
 		}
 		return w.choice(fields["cond"], fields["then_body"], rest)
 	case "PLpgSQL_stmt_execsql":
-		return w.sql(plText(fields["sqlstmt"]))
+		steps := w.sql(plText(fields["sqlstmt"]))
+		line, _ := fields["lineno"].(float64)
+		steps[0].Line = int(line)
+		return steps
 	case "PLpgSQL_stmt_dynexecute": // of a constant: see plBody.expression
 		w.failed = w.failed || fields["params"] != nil
 		constant := oneStatement("SELECT " + plText(fields["query"])).GetSelectStmt().GetTargetList()[0]

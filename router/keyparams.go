@@ -25,6 +25,9 @@ func (r *Routing) KeyParams() []int {
 	return slices.Compact(list)
 }
 
+// oneKey reports whether the statement has one key, which no value can make several.
+func (r *Routing) oneKey() bool { return len(r.keys) == 1 && !r.keys[0].many() }
+
 // sources gives all constants that decide where the statement runs.
 func (r *Routing) sources() []keySet {
 	list := append(slices.Clone(r.keys), r.rows)

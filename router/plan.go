@@ -113,6 +113,9 @@ func (r *Router) Plan(snap *topology.Snapshot, env *Env, t *Template, sql string
 	if use.Pieces {
 		return p.gather()
 	}
+	if use.Copied && t.Traits.Write && t.across.steps == nil { // the shards write first, and one of them then makes the data
+		return &Steps{List: []*Subplan{{Text: Text{SQL: sql}, Writes: true, Gives: "rows of the statement"}}}, nil
+	}
 	return t.Root(use.Shards, use.Entries).forText(p)
 }
 

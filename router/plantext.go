@@ -72,6 +72,14 @@ func (t *Text) Fill(columns [][]Column, array func(i int) string) string {
 	return sql
 }
 
+// RowsOf returns the query that gives the rows of a source.
+func RowsOf(source int) *Text {
+	return &Text{
+		SQL:     fmt.Sprintf("SELECT "+targetsMark+" FROM "+sourceMark+" AS "+finishRows, source, source),
+		Sources: []int{source}, reads: []sourceRef{{number: source, source: source}},
+	}
+}
+
 // plain returns the SQL as EXPLAIN shows it, before the types are known. The rows of a source are called name, with its number from 1 if numbered.
 func (t *Text) plain(name string, numbered bool) string {
 	var marks []string

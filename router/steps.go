@@ -229,7 +229,7 @@ func (b *stager) text(n *pg.Node) Text {
 		c = proto.Clone(c).(*pg.CommonTableExpr)
 		if staged {
 			q.Sources, q.reads = append(q.Sources, at), append(q.reads, sourceRef{number: at, source: at})
-			c.Ctequery = sqltree.Parse(fmt.Sprintf("SELECT "+targetsMark+" FROM "+sourceMark+" AS "+finishRows, at, at))
+			c.Ctequery = sqltree.Parse(RowsOf(at).SQL)
 		}
 		for name := range b.uses(c.Ctequery) {
 			used[name] = true

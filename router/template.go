@@ -33,7 +33,7 @@ const (
 	Listen                     // LISTEN, UNLISTEN: Utility.Name ("" for UNLISTEN *)
 	Notify                     // NOTIFY: runs on the first shard, where LISTEN listens
 	Export                     // SELECT pg_export_snapshot(): every shard exports its own, and the client gets one name for all
-	Script                     // DO with DDL: the proxy runs Utility.Script one by one
+	Script                     // DO with DDL, or with writes of several shards: the proxy runs Utility.Script one by one
 	Explain                    // EXPLAIN (SHARDPROXY) …: answered by the proxy for Utility.Explain
 )
 

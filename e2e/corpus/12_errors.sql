@@ -220,7 +220,6 @@ DO $$ BEGIN RAISE NOTICE '%', (SELECT count(*) FROM err); END $$
 -- expect: refused
 DO $$ BEGIN RAISE NOTICE '%', 1 USING detail = (SELECT count(*)::text FROM err); END $$
 
--- expect: refused
 DO $$ BEGIN RAISE NOTICE 'x'; DELETE FROM err WHERE false; END $$
 
 DO $$ BEGIN ASSERT true; END $$

@@ -125,10 +125,38 @@ EXPLAIN ANALYZE INSERT INTO wo_ref SELECT 77, (random() * 0)::int
 -- compare: shape
 EXPLAIN INSERT INTO wo_ref SELECT 77, (random() * 10)::int
 
--- expect: refused
 COPY (DELETE FROM wo_a WHERE x IN (SELECT y FROM wo_b) RETURNING *) TO STDOUT
 
--- expect: refused
 COPY (UPDATE wo_a SET user_id = user_id + 1000 RETURNING *) TO STDOUT
+
+COPY (INSERT INTO wo_a VALUES (21, 1, E'a\\b''c\n'), (22, NULL, ''), (23, 3, NULL), (24, 4, 'x,"y"') RETURNING t, t, x + 0.50 AS "a b") TO STDOUT (FORMAT csv, FORCE_QUOTE ("a b"))
+
+COPY (DELETE FROM wo_a WHERE x < 0 RETURNING *) TO STDOUT (FORMAT csv, HEADER)
+
+COPY (UPDATE wo_a SET x = x + 1 WHERE t = '' RETURNING user_id, x, ARRAY[x, 2]) TO STDOUT (FORMAT binary)
+
+COPY (WITH moved AS (DELETE FROM wo_a WHERE user_id IN (21, 22) RETURNING user_id) SELECT sum(user_id) FROM moved) TO STDOUT
+
+COPY (SELECT user_id FROM wo_a ORDER BY user_id FOR UPDATE) TO STDOUT
+
+COPY (UPDATE wo_ref SET x = x + 1 RETURNING *) TO STDOUT
+
+--- An option that fails after the write takes the write back.
+COPY (DELETE FROM wo_a RETURNING *) TO STDOUT (FORMAT csv, FORCE_QUOTE (nothing))
+
+DO $$ BEGIN
+  INSERT INTO wo_a SELECT y + 100, y, t FROM wo_b ON CONFLICT DO NOTHING;
+  IF (SELECT count(*) FROM wo_a) > 3 THEN UPDATE wo_a SET t = (SELECT min(t) FROM wo_b) WHERE t IS NULL; END IF;
+  RAISE NOTICE 'done';
+END $$
+
+--- A block is one transaction.
+DO $$ BEGIN DELETE FROM wo_a WHERE user_id <> 23; INSERT INTO wo_a VALUES (31, 0, ''), (23, 0, ''); END $$
+
+DO $$ BEGIN DELETE FROM wo_b; UPDATE wo_a SET nothing = 1; END $$
+
+SELECT * FROM wo_a
+
+SELECT * FROM wo_b
 
 DROP TABLE wo_a, wo_b, wo_ref

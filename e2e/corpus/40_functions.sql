@@ -263,11 +263,9 @@ DO $$ BEGIN PERFORM fn_add(8, 'by DO'); END $$
 
 SELECT title FROM fn_post WHERE user_id = 8 ORDER BY n
 
--- expect: refused
 DO $$ BEGIN UPDATE fn_user SET posts = 0; END $$
 
--- expect: refused
-DO $$ BEGIN INSERT INTO fn_ref VALUES (9, random()::text); END $$
+DO $$ BEGIN INSERT INTO fn_ref VALUES (9, floor(random())::text); END $$
 
 DROP FUNCTION fn_posts, fn_count, fn_plus, fn_name(int), fn_name(text), fn_play, fn_all, fn_both, fn_factorial, fn_many, fn_add, fn_loop, fn_try, fn_dynamic, fn_literal, fn_changed, fn_perhaps, fn_same
 

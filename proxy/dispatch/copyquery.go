@@ -17,23 +17,22 @@ func (s *Copier) copyQuery(ctx context.Context, c *router.CopyStmt, sql string) 
 	if err != nil {
 		return err
 	}
-	switch {
-	case t.Kind == router.Reject && t.Refusal.Reason != nil:
+	if t.Kind == router.Reject && t.Refusal.Reason != nil {
 		return t.Refusal.Reason
-	case t.Traits.Write:
-		return wire.Errorf(wire.CodeFeatureNotSupported, "COPY of a query that writes or locks on several shards is not supported").
-			WithHint("Run the query by itself.")
 	}
 	shards, err := s.Planner.Destination(t, text)
+	if err == nil {
+		err = s.Temporary.Reached(t, shards)
+	}
 	if err != nil {
 		return err
 	}
-	if s.Planner.FitsOneShard(t, shards) {
+	if s.Planner.FitsOneShard(t, shards) && !t.Traits.Write {
 		return s.several.RunOn(ctx, shards[0], sql, false)
 	}
 	shards = slices.Clone(shards)
 	switch {
-	case t.Root(len(shards), &s.Stmt.Entries) != router.Run{}:
+	case t.Traits.Write, t.Root(len(shards), &s.Stmt.Entries) != router.Run{}:
 		if !copydata.SafeEncoding(s.Parameters.ClientEncoding()) {
 			return wire.Errorf(wire.CodeFeatureNotSupported, "COPY of a query over several shards is not supported in encoding %s", s.Parameters.ClientEncoding()).
 				WithHint("SET client_encoding = 'UTF8'.")

@@ -44,7 +44,7 @@ func (s *Several) statementOf(t *router.Template, shards []topology.ShardID, sql
 func (s *statement) run(ctx context.Context, out *execute.Sink) error {
 	t := s.Template
 	switch {
-	case len(s.Shards) == 1 && (s.Stmt.Recalled || s.Borrows(t, s.Shards[0]) || s.Stmt.Tells && s.Planner.FitsOneShard(t, s.Shards)):
+	case len(s.Shards) == 1 && out.Copy == nil && (s.Stmt.Recalled || s.Borrows(t, s.Shards[0]) || s.Stmt.Tells && s.Planner.FitsOneShard(t, s.Shards)):
 		f := s.AsWritten(s.Shards[0])
 		if f.Heads = out.Describes; s.Stmt.Recalled {
 			return s.RunRecalled(ctx, t, f)

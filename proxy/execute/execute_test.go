@@ -93,7 +93,7 @@ func testSnapshot(t *testing.T) *topology.Snapshot {
 	schema := &topology.Schema{
 		Version: 1, Mode: topology.ModeFull, Rules: topology.DefaultKeyRules(), Tables: map[topology.TableName]*topology.Table{},
 		Functions: map[string]topology.Function{
-			"count": {Volatility: topology.Immutable, Aggregate: true, Builtin: true},
+			"count":  {Volatility: topology.Immutable, Aggregate: true, Builtin: true},
 			"unnest": {Volatility: topology.Immutable, SetOf: true, Builtin: true}, "random": {Volatility: topology.Volatile, Builtin: true},
 		},
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"slices"
-	"strings"
 
 	"shardproxy/proxy/rowbuf"
 	"shardproxy/router"
@@ -308,29 +307,15 @@ func (g *gathering) finalStep(ctx context.Context, out *Sink) (string, error) {
 			return "", router.Unfinished("the last step would give it columns of other types")
 		}
 	}
-	f, err := g.finalFragment(out.Copy)
+	if out.Copy != nil {
+		return g.copyOut(ctx, &g.op.Text, out)
+	}
+	f, err := g.fragment(g.first, &g.op.Text, g.takeArrays(), g.formats())
 	if err != nil {
 		return "", err
 	}
-	return g.shards.Send(ctx, Batch{Fragments: []Fragment{f}, Order: Final}, out)
-}
-
-func (g *gathering) finalFragment(around *Copy) (Fragment, error) {
-	if around != nil { // PostgreSQL writes the data. COPY takes no parameters, so the rows stand in its text
-		fields, err := wire.RowDescription(g.answer[5:])
-		var names, arrays []string
-		for _, f := range fields {
-			names = append(names, topology.Identifier(f.Name))
-		}
-		for i := range g.sources {
-			arrays = append(arrays, g.sources[i].Literals(len(g.columns[i]))...)
-		}
-		query := g.op.Fill(g.columns, func(i int) string { return arrays[i] })
-		return Fragment{Shard: g.first, SQL: "COPY (SELECT * FROM (" + query + ") AS q(" + strings.Join(names, ", ") + ")" + around.Tail}, err
-	}
-	f, err := g.fragment(g.first, &g.op.Text, g.takeArrays(), g.formats())
-	if f.Reused = g.Template.State.Cursor == ""; !f.Reused && err == nil {
+	if f.Reused = g.Template.State.Cursor == ""; !f.Reused {
 		f.Prepared.SQL = g.SQL[:g.Template.Utility.Prepare.Body.Start] + " " + f.Prepared.SQL
 	}
-	return f, err
+	return g.shards.Send(ctx, Batch{Fragments: []Fragment{f}, Order: Final}, out)
 }

@@ -1,8 +1,13 @@
 package execute
 
 import (
+	"context"
+	"strings"
+
 	"shardproxy/proxy/rowbuf"
 	"shardproxy/router"
+	"shardproxy/topology"
+	"shardproxy/wire"
 )
 
 // Sink receives the answer of a statement. The zero value is a client of the extended protocol that takes all rows at once.
@@ -41,4 +46,22 @@ func (s *Sink) describe(answer []byte) {
 	if s.Answer == nil {
 		s.Answer = answer
 	}
+}
+
+// copyOut has the first shard write the rows of a text as the data of COPY. COPY takes no parameters, so the rows of the sources stand in its text.
+func (x *executor) copyOut(ctx context.Context, text *router.Text, out *Sink) (string, error) {
+	fields, err := wire.RowDescription(x.answer[5:])
+	if err != nil {
+		return "", err
+	}
+	var names, arrays []string
+	for _, f := range fields {
+		names = append(names, topology.Identifier(f.Name))
+	}
+	for _, i := range text.Sources {
+		arrays = append(arrays, x.sources[i].Literals(len(x.columns[i]))...)
+	}
+	query := text.Fill(x.columns, func(i int) string { return arrays[i] })
+	f := Fragment{Shard: x.first, SQL: "COPY (SELECT * FROM (" + query + ") AS q(" + strings.Join(names, ", ") + ")" + out.Copy.Tail}
+	return x.shards.Send(ctx, Batch{Fragments: []Fragment{f}, Order: Final}, out)
 }

@@ -5,6 +5,7 @@ import (
 
 	"shardproxy/proxy/rowbuf"
 	"shardproxy/router"
+	"shardproxy/wire"
 )
 
 // steps runs a router.Steps.
@@ -24,8 +25,26 @@ func (x *executor) steps(ctx context.Context, op *router.Steps, out *Sink) (stri
 				return "", err
 			}
 		}
+		if out.Copy != nil {
+			return x.copySource(ctx, last, out)
+		}
 		return tag, x.shards.Answer(out, &x.sources[last])
 	})
+}
+
+// copySource answers COPY with a source that has the statement's own columns.
+func (x *executor) copySource(ctx context.Context, source int, out *Sink) (string, error) {
+	if x.returned() == 0 {
+		return "", router.Unfinished("it has no columns to copy")
+	}
+	fields, err := wire.RowDescription(x.answer[5:])
+	if err == nil {
+		x.columns[source], _, err = x.shards.Columns(ctx, x.first, fields)
+	}
+	if err != nil {
+		return "", err
+	}
+	return x.copyOut(ctx, router.RowsOf(source), out)
 }
 
 // collectSubplan runs a subplan, whose rows become source i.

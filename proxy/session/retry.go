@@ -26,7 +26,7 @@ import (
 //	row, which has just got another shard key
 //	a new row of ON CONFLICT has met such a copy         the same, or where the row is       CopiesMax           settler.passCopies
 //	a new row of ON CONFLICT was on a wrong shard        the same, at last row by row           RefusalsMax         settler.placeRows
-//	the same, by an id that no global index has          the same, from a savepoint             once                Writer.insertSeeking
+//	the same, by an id that no global index has          the same, from a savepoint             once                execute.upsert
 //	in a transaction, a new row refers to a key that     the statement, from a savepoint; it    once                settler.trusting
 //	its shard does not know yet                          then tells its keys
 //	in a transaction, the parent of a new row is not on  the statement, from a savepoint, or    once                Planner.Recall

@@ -30,7 +30,7 @@ type Statement struct {
 	Gives      []topology.Drawn // the indexes without entries for which it gives values
 	Met        MetRows          // what its new rows have met, while key ranges move
 	Marks      int              // each shard sets so many savepoints before it works for the statement: see proxy/dispatch/metrows.go
-	Tries      bool             // if another shard has a value that it gives, it returns to its savepoints: see proxy/dispatch/seek.go
+	Tries      bool             // if another shard has a value that it gives, it returns to its savepoints: see proxy/dispatch/upsert.go
 	Sole       bool             // it is the only statement of its transaction, so that it can be run again
 	Refusals   Refusals         // how often it had to be planned again
 	Unanswered int64            // client.Given when it was sent to its shards: the client has no part of the answer while Given is the same
