@@ -54,7 +54,7 @@ func (a *copyReader) copyStmt(s *pg.CopyStmt) {
 func (a *copyReader) copyQuery(s *pg.CopyStmt, c *CopyStmt) {
 	t := a.t
 	one := t.Kind == Any || t.Kind == Keyed && t.Routing.oneKey() && !t.Relocates()
-	draws := a.refusal != nil && a.refusal == a.drawRefusal && s.Query.GetSelectStmt() == nil // it is planned again with the numbers
+	draws := a.awaitsNumbers() && s.Query.GetSelectStmt() == nil
 	if a.env.Bound || a.parseOnly || draws || len(t.Refusal.Unknown) > 0 || a.refusal == nil && one {
 		return
 	}

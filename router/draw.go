@@ -119,6 +119,11 @@ func (a *numbering) attachDrawing() {
 	a.cacheable = false // the places are those of this text
 }
 
+// awaitsNumbers reports whether the statement is refused only until it is planned again, with numbers of sequences in its text.
+func (a *numbering) awaitsNumbers() bool {
+	return a.refusal != nil && a.refusal == a.drawRefusal && !a.undrawn && len(a.drawing.Draws) > 0
+}
+
 // sequenceCall reads a call of nextval or a function like it. Either the number replaces the call in the text (callPlace), or the first shard
 // makes the call (numbering.numbers).
 func (a *numbering) sequenceCall(f *pg.FuncCall, name string) {

@@ -156,7 +156,7 @@ func (c *cluster) fill(t *testing.T, table *topology.Table, i int, rng *rand.Ran
 				values[j] = fmt.Sprintf("z%d", small)
 			}
 		}
-		if table.Kind == topology.Sharded && j == table.Key {
+		if table.Kind.ByKey() && j == table.Key {
 			var state shardkey.State
 			if hash, state = shardkey.HashInput(table.KeyType, []byte(fmt.Sprint(values[j])), shardkey.Use{}); state != shardkey.OK {
 				t.Fatalf("key %v of %v", values[j], table)
@@ -176,8 +176,8 @@ func (c *cluster) fill(t *testing.T, table *topology.Table, i int, rng *rand.Ran
 	sql := "INSERT INTO " + tableSQL(table) + " VALUES (" + strings.Join(marks, ", ") + ")"
 	mustExec(t, c.whole, sql, values...)
 	for i, conn := range c.shards {
-		twice := table.Kind == topology.Sharded && (values[table.Key] != nil || placed) && isForeign(c.snap, topology.ShardID(i), hash)
-		if table.Kind == topology.Reference || c.snap.Owner(hash) == topology.ShardID(i) || twice {
+		twice := table.Kind.ByKey() && (values[table.Key] != nil || placed) && isForeign(c.snap, topology.ShardID(i), hash)
+		if table.Kind.Replicated() || c.snap.Owner(hash) == topology.ShardID(i) || twice {
 			mustExec(t, conn, sql, values...)
 		}
 	}
@@ -373,7 +373,7 @@ func (c *cluster) compareTables(t *testing.T, sql string, tpl *Template) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if table.Kind == topology.Reference {
+			if table.Kind.Replicated() {
 				if slices.Sort(rows); !slices.Equal(rows, want) {
 					t.Errorf("%s\nshard %d has other rows of %v", sql, i, table.TableName)
 				}
@@ -381,7 +381,7 @@ func (c *cluster) compareTables(t *testing.T, sql string, tpl *Template) {
 			}
 			got = append(got, rows...)
 		}
-		if slices.Sort(got); table.Kind == topology.Sharded && !slices.Equal(got, want) {
+		if slices.Sort(got); table.Kind.ByKey() && !slices.Equal(got, want) {
 			t.Errorf("%s\nleft %d rows of %v, want %d", sql, len(got), table.TableName, len(want))
 		}
 	}
@@ -426,6 +426,7 @@ func undetermined(sql string) bool {
 		"random", "now()", "clock_", "set_config", "TABLESAMPLE", "pg_", "version()", "txid", "uuid_generate", "user_cache", "country_cache",
 		"information_schema", "shardproxy", "setseed", "INTO t", "currencies", "user_email", "do_things", "OF c", "audited", "NOT MATCHED BY SOURCE", "ON CONFLICT (email)", "projects LIMIT 5",
 		"JOIN t ON p.creator_user_id = t.id", // never ends
+		"FROM countries c WHERE c.id = p.id", // a project meets several countries, and the server's plan chooses one
 	} {
 		if strings.Contains(sql, word) {
 			return true

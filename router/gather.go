@@ -234,7 +234,7 @@ func (g *gatherer) picksCopies(s *pg.SelectStmt) bool {
 		picks = picks || of.GetLimitCount() != nil || of.GetLimitOffset() != nil || of != nil && distinctOn(of)
 		if v := n.GetRangeVar(); v != nil {
 			table, _ := g.a.table(v)
-			copies = copies || table != nil && (table.Kind == topology.Reference || table.Stored)
+			copies = copies || table != nil && (table.Kind.Replicated() || table.Stored)
 		}
 	})
 	return picks && copies
@@ -243,12 +243,12 @@ func (g *gatherer) picksCopies(s *pg.SelectStmt) bool {
 // gathers reports whether the last step needs the rows of a table, or perhaps of those below a view.
 func (g *gatherer) gathers(table *topology.Table) bool {
 	switch {
-	case table.Kind == topology.Temporary, table.Kind == topology.Single:
+	case table.Kind == topology.Temporary, table.Kind.OnFirstShard():
 		return g.apart
 	case g.spreads:
 		return table.IsTemporary()
 	}
-	return table.Kind == topology.Sharded || table.Kind == topology.View && !table.Stored
+	return table.Kind.ByKey() || table.Kind == topology.View && !table.Stored
 }
 
 // readsCTE reports whether s may refer to a query of env.

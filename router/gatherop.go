@@ -242,7 +242,7 @@ func (t *Template) Keyless() []*topology.Table {
 	case t.Kind == Scatter || t.Kind == Copy && !t.Utility.Copy.From:
 		tables = slices.Clone(t.Tables)
 	}
-	return slices.DeleteFunc(tables, func(table *topology.Table) bool { return table.Kind != topology.Sharded })
+	return slices.DeleteFunc(tables, func(table *topology.Table) bool { return !table.Kind.ByKey() })
 }
 
 // Fit gives the form of the Gather that is exact for input columns of these types: f itself, or one without averages of parts, or nil.

@@ -7,7 +7,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"shardproxy/router/sqltree"
-	"shardproxy/topology"
 )
 
 // makeGatherFirst makes the Gather for an UPDATE or DELETE that needs rows of other shards than those that it changes. These rows are broadcast.
@@ -39,7 +38,7 @@ func (a *placer) makeGatherFirst(n *pg.Node) bool {
 		return false
 	}
 	table, _ := a.table(target)
-	g.apart = !table.IsTemporary() && (table == nil || table.Kind != topology.Single)
+	g.apart = !table.IsTemporary() && (table == nil || !table.Kind.OnFirstShard())
 	f := &gatherFrom{gatherer: g, every: slices.ContainsFunc(returning, isBareStar), used: g.usedIn(n.ProtoReflect(), nil), env: g.with(with, nil)}
 	for _, item := range slices.Concat([]*pg.Node{{Node: &pg.Node_RangeVar{RangeVar: target}}}, from) {
 		f.know(item)

@@ -96,7 +96,7 @@ func (a *feeder) planFeed(s *pg.InsertStmt) {
 		return
 	}
 	source := sourceOf(s)
-	if source == nil || a.refusal != nil && a.refusal == a.drawRefusal && !a.undrawn && len(a.drawing.Draws) > 0 {
+	if source == nil || a.awaitsNumbers() {
 		return
 	}
 	f, refused := a.makeFeed(s, source)

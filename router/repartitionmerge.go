@@ -28,7 +28,7 @@ func mergingBy(s *pg.MergeStmt, sc *scope, table *topology.Table) *merging {
 	if source.open || len(source.relations) != 1 || slices.ContainsFunc(source.columns, func(c output) bool { return c.name == "" }) {
 		return nil
 	}
-	if table.Kind == topology.Reference {
+	if table.Kind.Replicated() {
 		return &merging{table: table, source: source.relations[0].name, columns: source.columns, by: -1}
 	}
 	for _, c := range conjuncts(s.JoinCondition) {

@@ -73,8 +73,7 @@ func (a *placer) planStages(n *pg.Node) {
 	writes := func(n *pg.Node) bool { return n.GetCommonTableExpr().GetCtequery().GetSelectStmt() == nil }
 	switch {
 	case !slices.ContainsFunc(with.GetCtes(), writes), a.env.Bound, a.part != nil, a.oneRow, a.ends, t.across.repartition != nil, len(t.Refusal.Unknown) > 0, a.parseOnly, t.State.CallsSetConfig(), t.State.Pin, !a.rewritable(),
-		a.refusal == nil && (t.Kind != Keyed || t.Routing.Combine),
-		a.refusal != nil && a.refusal == a.drawRefusal && !a.undrawn && len(a.drawing.Draws) > 0: // it is planned again with the numbers
+		a.refusal == nil && (t.Kind != Keyed || t.Routing.Combine), a.awaitsNumbers():
 		return
 	}
 	b := &stager{placer: a, with: with, plain: map[string]bool{}, number: map[string]int{}, made: Steps{sql: a.sql}, wrote: map[*topology.Table]bool{}}

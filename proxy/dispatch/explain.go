@@ -101,7 +101,7 @@ func (s *Explainer) judgeCopy(t *router.Template) Verdict {
 	switch {
 	case s.Parameters.Bound != session.Unbound:
 		return Verdict{Plan: planOne}
-	case t.Utility.Copy.Table != nil && t.Utility.Copy.Table.Kind == topology.Sharded:
+	case t.Utility.Copy.Table != nil && t.Utility.Copy.Table.Kind.ByKey():
 		if e := s.Quota.ShardLimitError(t, s.Planner.EveryShard()); e != nil && !t.Utility.Copy.From {
 			return refusedFor(e)
 		}

@@ -121,7 +121,7 @@ func travels(schema *topology.Schema, t *topology.Table, before []globalindex.Gu
 	}
 	stays := func(f topology.ForeignKey) bool {
 		parent := schema.ParentOf(&f)
-		return parent == nil || schema.Strays(t, &f) || parent.Kind == topology.Sharded && (parent != t || len(before) == 0) &&
+		return parent == nil || schema.Strays(t, &f) || parent.Kind.ByKey() && (parent != t || len(before) == 0) &&
 			!slices.ContainsFunc(before, func(g globalindex.Guest) bool { return g.Table == parent })
 	}
 	return !slices.ContainsFunc(schema.WithParts(t), func(t *topology.Table) bool { return slices.ContainsFunc(t.ForeignKeys, stays) })
@@ -194,11 +194,11 @@ func (s *statement) checkMovable(l *session.Lane, table *topology.Table) error {
 	for _, row := range l.Rows {
 		kind, key, column := row[0], row[1], row[4]
 		other := s.Stmt.Snap.Schema.Tables[topology.TableName{Schema: row[2], Name: row[3]}]
-		together := other != nil && other.Kind == topology.Sharded && column == other.KeyColumn()
+		together := other != nil && other.Kind.ByKey() && column == other.KeyColumn()
 		switch {
 		case key == "":
 			return refuse("the table has " + kind)
-		case kind == "to" && (together || other != nil && other.Kind == topology.Reference || liveWith(table, other)), kind == "from" && together,
+		case kind == "to" && (together || other != nil && other.Kind.Replicated() || liveWith(table, other)), kind == "from" && together,
 			kind != "to" && liveWith(other, table):
 		default:
 			return refuse("foreign key \"" + key + "\" might not hold or act there")

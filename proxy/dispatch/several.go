@@ -22,7 +22,7 @@ type Several struct {
 
 // Run runs a statement that needs more than passing the client's messages to one shard. bound is nil in the simple protocol.
 func (s *Several) Run(ctx context.Context, t *router.Template, shards []topology.ShardID, sql string, bound *session.BoundPortal) error {
-	return s.statementOf(t, shards, sql, bound).run(ctx, &execute.Sink{Describes: !s.Extended})
+	return s.statementOf(t, shards, sql, bound).run(ctx, &execute.Sink{Describes: !s.Extended && t.State.Cursor == ""})
 }
 
 // RunPortal is Run for a portal, which may stay open. Then at says where it is.
