@@ -37,8 +37,8 @@ func placeKey(snap *topology.Snapshot, name topology.TableName, key string) (p p
 		return p, wire.Errorf(wire.CodeInvalidParameterValue, "%v is a reference table: every shard has all of its rows", name)
 	case t.Kind.OnFirstShard():
 		return p, wire.Errorf(wire.CodeInvalidParameterValue, "%v is a single table: shard %s has all of its rows", name, snap.Shards[0].Name)
-	case t.Home != nil:
-		return p, wire.Errorf(wire.CodeInvalidParameterValue, "the rows of %v are where those of %v are to which they refer", name, t.Home.Table).
+	case t.Colocation != nil:
+		return p, wire.Errorf(wire.CodeInvalidParameterValue, "the rows of %v are where those of %v are to which they refer", name, t.Colocation.Table).
 			WithHint("Name that table and its shard key.")
 	case t.KeyType == topology.KeyNone:
 		return p, wire.Errorf(wire.CodeInvalidParameterValue, "%v has no shard key", name).WithHint("SHOW TABLES tells why.")

@@ -107,7 +107,7 @@ func (c *Console) showParents() (rows [][]any) {
 	for _, name := range slices.SortedFunc(maps.Keys(schema.Tables), topology.TableName.Compare) {
 		t := schema.Tables[name]
 		for i := range t.ForeignKeys {
-			if f := &t.ForeignKeys[i]; f.Home && t.Settled {
+			if f := &t.ForeignKeys[i]; f.Colocation && t.Settled {
 				rows = append(rows, []any{t.Schema, t.Name, f.Name, schema.ParentOf(f).Schema, schema.ParentOf(f).Name})
 			}
 		}

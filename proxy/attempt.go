@@ -50,7 +50,7 @@ func (s *runner) computed(ctx context.Context, expression string) (value string,
 	unread := t.Kind == router.Reject && t.Refusal.Draws == nil // the proxy cannot read a function in it: what that does to sequences is not known
 	err = s.aside(func() error {
 		if unread {
-			value, err = s.sequences.DefaultAtHome(ctx, expression)
+			value, err = s.sequences.DefaultOnFirstShard(ctx, expression)
 			return err
 		}
 		text, err := s.answerTo(ctx, sql)

@@ -104,7 +104,7 @@ func (s *pipeline) bind(ctx context.Context, body []byte) error {
 
 // goesAsItIs reports whether the client's messages for a statement can be passed to one shard.
 func (s *pipeline) goesAsItIs(t *router.Template, shards []topology.ShardID) bool {
-	return s.Planner.FitsOneShard(t, shards) && !s.Tells(t) && !s.Stmt.Recalled
+	return s.Planner.FitsOneShard(t, shards) && !s.Reports(t) && !s.Stmt.Recalled
 }
 
 // closeUnnamed closes the unnamed portal on its shard, if the next one will not replace it there. An open portal would

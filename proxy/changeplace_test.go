@@ -139,8 +139,8 @@ func (k *kit) wantPlaces(t *testing.T, keys map[string]string) {
 	}
 }
 
-// TestPlaceOfGuests makes tables as a dump does, with the foreign keys after the rows. Then they follow their parent to other places.
-func TestPlaceOfGuests(t *testing.T) {
+// TestPlaceOfChildren makes tables as a dump does, with the foreign keys after the rows. Then they follow their parent to other places.
+func TestPlaceOfChildren(t *testing.T) {
 	k := placing(t)
 	c := k.connect()
 	for _, sql := range []string{

@@ -181,8 +181,8 @@ func TestConflictWithCopy(t *testing.T) {
 	k.atRest()
 }
 
-// TestCopyInTheWayTakesItsGuests removes the copy of a row with the copies of the rows that live with it.
-func TestCopyInTheWayTakesItsGuests(t *testing.T) {
+// TestCopyInTheWayTakesItsChildren removes the copy of a row with the copies of the rows that live with it.
+func TestCopyInTheWayTakesItsChildren(t *testing.T) {
 	k := newIndexedKit(t)
 	c := k.connect()
 	c.does("CREATE TABLE projects (id int PRIMARY KEY, user_id bigint NOT NULL)")

@@ -222,7 +222,7 @@ func (s *pipeline) executeOnShards(ctx context.Context, at *session.Portal, name
 		err := s.reroute(ctx, at)
 		bound.Keys = at.Keys
 		s.Stmt.Args.Keys, s.Reads.Common, s.Stmt.Recalled = at.Keys.Clone(), false, at.Bound.Recalled
-		s.Stmt.Tells, s.Stmt.Conflicts, s.Stmt.Gives = s.Tells(at.Prep.Template), at.Prep.Template.Effects.Conflicts, at.Prep.Template.Effects.Gives
+		s.Stmt.Reports, s.Stmt.Conflicts, s.Stmt.Gives = s.Reports(at.Prep.Template), at.Prep.Template.Effects.Conflicts, at.Prep.Template.Effects.Gives
 		if err == nil {
 			err = s.executePortal(ctx, at, name, limit)
 		}
@@ -283,7 +283,7 @@ func (s *pipeline) executeOurs(ctx context.Context, p *session.Prepared) error {
 		return err
 	}
 	t := p.Template
-	s.Stmt.Tells, s.Stmt.Gives = s.Tells(t), t.Effects.Gives
+	s.Stmt.Reports, s.Stmt.Gives = s.Reports(t), t.Effects.Gives
 	if t.Kind == router.Execute {
 		return wire.Errorf(wire.CodeFeatureNotSupported, "EXECUTE is not supported in the extended protocol").
 			WithHint("Bind the prepared statement by its name, or send EXECUTE as a simple query.")

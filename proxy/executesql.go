@@ -83,7 +83,7 @@ func (s *runner) executePrepared(ctx context.Context, t *router.Template, p *ses
 		return s.run(ctx, inner, p.SQL)
 	}
 	s.Residue.Executes(inner, p.SQL+" "+sql)
-	s.Stmt.Tells, s.Stmt.Conflicts, s.Stmt.Gives = s.Tells(inner), inner.Effects.Conflicts, inner.Effects.Gives
+	s.Stmt.Reports, s.Stmt.Conflicts, s.Stmt.Gives = s.Reports(inner), inner.Effects.Conflicts, inner.Effects.Gives
 	if s.Routes.Replicated {
 		s.chooseReadMode(inner)
 	}
@@ -118,8 +118,8 @@ func (s *runner) executePrepared(ctx context.Context, t *router.Template, p *ses
 	if err != nil {
 		return err
 	}
-	if len(shards) == 1 && s.Borrows(inner, shards[0]) {
-		err = s.several.Telling(ctx, inner, parts[0])
+	if len(shards) == 1 && s.Reserves(inner, shards[0]) {
+		err = s.several.Reporting(ctx, inner, parts[0])
 	} else if len(shards) == 1 {
 		err = s.several.RunPlanOn(ctx, shards[0], inner, parts[0].SQL)
 	} else {
@@ -267,7 +267,7 @@ func (s *runner) evaluate(l *session.Lane, types []byte, e *router.Template) ([]
 		text += utf8.RuneCountInString(list[i]) + len(", ")
 	}
 	row := &rowbuf.Buffer{Bounds: &rowbuf.Bounds{BytesMax: s.Cluster.Live().QueryBytes, RowsMax: 1}}
-	l.Pulls = append(l.Pulls[:0], row)
+	l.Buffers = append(l.Buffers[:0], row)
 	l.Restore = func(err *wire.Error) {
 		at := slices.Index(places, err.Position)
 		if err.Position = 0; at >= 0 {
@@ -275,9 +275,9 @@ func (s *runner) evaluate(l *session.Lane, types []byte, e *router.Template) ([]
 		}
 	}
 	s.Answers.SendParse(l, &backend.Statement{SQL: "SELECT " + strings.Join(list, ", ")}, session.ParseHidden)
-	l.RunOwn("", session.BindNothing, session.ExecutePull)
+	l.RunOwn("", session.BindNothing, session.ExecuteCollect)
 	err = s.Answers.Receive(l)
-	l.Restore, l.Pulls = nil, nil
+	l.Restore, l.Buffers = nil, nil
 	return row.Columns, err
 }
 

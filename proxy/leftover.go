@@ -21,7 +21,7 @@ func (s *pipeline) givesPieces(at *session.Portal) bool {
 // executeWhole runs a portal to its end and keeps the rows, so that the client can take them in pieces. PostgreSQL does the same
 // with a write.
 func (s *pipeline) executeWhole(ctx context.Context, at *session.Portal, name string, limit uint32) error {
-	bytesMax := s.Quota.PullBounds().BytesMax
+	bytesMax := s.Quota.CollectBounds().BytesMax
 	given := s.Client.Given()
 	s.Client.Most, s.Client.Dropped = s.Client.Unsent()+bytesMax, false
 	err := s.executeSeveral(ctx, at, nil)

@@ -161,7 +161,7 @@ func (s *Server) newSession(ctx context.Context, conn net.Conn, startup *wire.St
 		return nil, err
 	}
 	c.Routes = s.RoutesFor(user)
-	c.Home = topology.ShardID(c.ID % uint64(len(c.Routes.Snap.Shards)))
+	c.Preferred = topology.ShardID(c.ID % uint64(len(c.Routes.Snap.Shards)))
 	c.Parameters.Defaults = s.Origins.Of(ctx, s.Snapshot(), user.ServerUser, s.Defaults.Load())
 	c.Parameters.Apply(backend.NoSettings)
 	if err := c.LogIn(ctx, base); err != nil {

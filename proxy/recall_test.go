@@ -78,8 +78,8 @@ func TestRememberedHomeWithTrigger(t *testing.T) {
 	}
 }
 
-// TestFenceOfGuests writes rows whose parent is only a copy on their shard, two steps below the table with the shard key.
-func TestFenceOfGuests(t *testing.T) {
+// TestFenceOfChildren writes rows whose parent is only a copy on their shard, two steps below the table with the shard key.
+func TestFenceOfChildren(t *testing.T) {
 	k := placing(t)
 	c := k.connect()
 	c.does("CREATE TABLE projects (id int PRIMARY KEY, user_id int NOT NULL)")

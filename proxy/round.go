@@ -192,7 +192,7 @@ func (s *rounds) end(ctx context.Context) {
 	if s.Answers.HasNotifications() {
 		_ = s.Answers.PassNotifications() // the loss of the listening backend ends the session when it rests
 	}
-	s.IgnoresHold, s.MustTell, s.TellsKeys, s.MayEnd, s.Rerun.Drawn, s.Rerun.DrawnBefore = false, false, false, false, nil, nil
+	s.IgnoresHold, s.MustReport, s.ReportsKeys, s.MayEnd, s.Rerun.Drawn, s.Rerun.DrawnBefore = false, false, false, false, nil, nil
 	if s.Parameters.Env.Asks {
 		s.Parameters.Apply(s.Parameters.Settings)
 	}

@@ -25,7 +25,7 @@ type runner struct {
 
 // runText plans and runs one statement of the simple protocol.
 func (s *runner) runText(ctx context.Context, sql string) error {
-	s.Stmt.Looked, s.Stmt.Refusals, s.Stmt.Lent = false, session.Refusals{}, nil // as in Statement.Next: a Query may have several statements
+	s.Stmt.Looked, s.Stmt.Refusals, s.Stmt.Reserved = false, session.Refusals{}, nil // as in Statement.Next: a Query may have several statements
 	for {
 		err := s.planAndRun(ctx, sql)
 		if err == nil {
@@ -48,7 +48,7 @@ func (s *runner) planAndRun(ctx context.Context, sql string) error {
 	if err != nil {
 		return err
 	}
-	s.Stmt.Tells, s.Stmt.Conflicts, s.Stmt.Gives = s.Tells(t), t.Effects.Conflicts, t.Effects.Gives
+	s.Stmt.Reports, s.Stmt.Conflicts, s.Stmt.Gives = s.Reports(t), t.Effects.Conflicts, t.Effects.Gives
 	s.Cluster.Stats.ByKind[t.Kind].Add(1)
 	if s.Tx.Failed && !ends(t) {
 		if len(s.Lanes) == 1 && s.Lanes[0].Conn.Status == 'E' {
@@ -173,7 +173,7 @@ func (s *runner) runOnShards(ctx context.Context, t *router.Template, sql string
 
 // runSeveral runs a statement that needs more than passing the client's messages to one shard. bound is nil in the simple protocol.
 func (s *runner) runSeveral(ctx context.Context, t *router.Template, shards []topology.ShardID, sql string, bound *session.BoundPortal) error {
-	if t.DDL == nil || len(shards) == 1 && (s.Borrows(t, shards[0]) || s.Stmt.Tells && s.Planner.FitsOneShard(t, shards)) {
+	if t.DDL == nil || len(shards) == 1 && (s.Reserves(t, shards[0]) || s.Stmt.Reports && s.Planner.FitsOneShard(t, shards)) {
 		return s.several.Run(ctx, t, shards, sql, bound)
 	}
 	return s.definer.Run(ctx, t, shards, sql, bound)
@@ -227,7 +227,7 @@ func (s *runner) afterwards(ctx context.Context, t *router.Template, shards []to
 			return err
 		}
 	}
-	if len(t.Effects.Lends) == 0 || slices.Contains(shards, session.SequenceHome) {
+	if len(t.Effects.Reservations) == 0 || slices.Contains(shards, session.FirstShard) {
 		if err := s.several.LearnNumbers(t); err != nil {
 			return err
 		}

@@ -95,7 +95,7 @@ func (s *runner) together(sql string, spans []router.Span) (shard topology.Shard
 	for _, span := range spans {
 		text := sql[span.Start:span.End]
 		t, err := s.Cluster.Router.Template(s.Stmt.Snap, s.Parameters.Env, text, &s.Planner.Scratch)
-		if err != nil || len(t.Refusal.Unknown) > 0 || t.Traits.Single || t.State.Changes() || t.State.Residue != nil || t.Refusal.Unbound != "" || t.Traits.Schema || len(t.Effects.Lends) > 0 || s.Tells(t) || t.Relocates() || s.Planner.HeldTables(t) != nil {
+		if err != nil || len(t.Refusal.Unknown) > 0 || t.Traits.Single || t.State.Changes() || t.State.Residue != nil || t.Refusal.Unbound != "" || t.Traits.Schema || len(t.Effects.Reservations) > 0 || s.Reports(t) || t.Relocates() || s.Planner.HeldTables(t) != nil {
 			return 0, false, false
 		}
 		switch t.Kind {

@@ -27,7 +27,7 @@ func (s *runner) runDrawn(ctx context.Context, d *router.Drawing, sql string) er
 			return err
 		}
 		s.Stmt.Filled = filled
-		s.Stmt.Tells, s.Stmt.Conflicts, s.Stmt.Gives = s.Tells(t), t.Effects.Conflicts, t.Effects.Gives
+		s.Stmt.Reports, s.Stmt.Conflicts, s.Stmt.Gives = s.Reports(t), t.Effects.Conflicts, t.Effects.Gives
 		return s.run(ctx, t, text)
 	})
 }

@@ -207,7 +207,7 @@ func (a *analysis) statement(n *pg.Node) {
 		a.top = v.SelectStmt
 		a.placeCalls(n)
 		a.rows(n)
-		a.planStages(n)
+		a.planSteps(n)
 	case *pg.Node_InsertStmt, *pg.Node_UpdateStmt, *pg.Node_DeleteStmt, *pg.Node_MergeStmt:
 		a.itself = true
 		if n.GetMergeStmt() != nil {
@@ -215,11 +215,11 @@ func (a *analysis) statement(n *pg.Node) {
 		}
 		a.placeCalls(n)
 		a.rows(n)
-		f := feeder{placer: a.placer}
-		f.planFeed(n.GetInsertStmt())
+		f := repartitioner{placer: a.placer}
+		f.planRepartition(n.GetInsertStmt())
 		a.blindConflict(n.GetInsertStmt())
-		f.planMergeFeed(n.GetMergeStmt())
-		a.planStages(n)
+		f.planMergeRepartition(n.GetMergeStmt())
+		a.planSteps(n)
 	case *pg.Node_ExplainStmt:
 		if a.explainTimed(v.ExplainStmt) {
 			return
@@ -256,8 +256,8 @@ func (a *placer) rows(n *pg.Node) {
 		if a.single == "" {
 			a.single = a.shuffled
 		}
-		if len(a.t.Effects.Lends) > 0 && a.single == "" {
-			a.single = "a function in it draws from sequence " + a.t.Effects.Lends[0].Sequence
+		if len(a.t.Effects.Reservations) > 0 && a.single == "" {
+			a.single = "a function in it draws from sequence " + a.t.Effects.Reservations[0].Sequence
 		}
 		if a.t.Routing.Combine = a.single == ""; !a.t.Routing.Combine {
 			a.t.Refusal.Reason = &Error{
@@ -269,7 +269,7 @@ func (a *placer) rows(n *pg.Node) {
 		before := a.refusal
 		a.place(rows, n)
 		a.planGatherFirst(n, before)
-		a.placeRekeying(n.GetUpdateStmt())
+		a.placeRelocation(n.GetUpdateStmt())
 	}
 	a.keepConfigOnOneShard()
 }
@@ -306,17 +306,17 @@ func (a *analysis) fillTemplate() {
 	}
 	if t.Kind == Reject || t.Kind == Syntax {
 		t.Routing.keys, t.Routing.rows, t.Routing.lookups, t.Routing.meetings = nil, nil, nil, nil
-		t.Routing.Combine, t.across.anchor, t.across.gather, t.across.rekey, t.across.replicated, t.across.steps = false, nil, nil, nil, nil, nil
+		t.Routing.Combine, t.across.anchor, t.across.gather, t.across.relocation, t.across.replicated, t.across.steps = false, nil, nil, nil, nil, nil
 	}
-	t.Routing.nullKey, t.Refusal.Triggers = a.nullKey, a.errands
+	t.Routing.nullKey, t.Refusal.Triggers = a.nullKey, a.deferred
 	t.Traits.Private = t.Traits.Temporary && (t.Kind == Any || t.Kind == Copy && len(t.Utility.Copy.Draws) == 0) && !t.Traits.First && !t.Effects.Opaque && !a.lateTemporaries()
 	if !a.env.Bound {
 		t.Effects.Numbers = append(a.numbers, a.drawn...)
-		for _, l := range t.Effects.Lends {
+		for _, l := range t.Effects.Reservations {
 			t.Effects.Numbers = append(t.Effects.Numbers, l.Sequence)
 		}
 	} else {
-		t.Effects.Lends = nil // it has asked for that shard's own numbers
+		t.Effects.Reservations = nil // it has asked for that shard's own numbers
 	}
 	a.readCatalogOfFirst()
 	a.attachDrawing()

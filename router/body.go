@@ -103,9 +103,9 @@ func (a *reader) body(r *routine, args []*pg.Node, sc *scope, only bool) {
 // endsItself plans a statement that may commit. It cannot tell what it changes of unique values, as that takes a transaction around it.
 func (a *findings) endsItself() {
 	a.t.Effects.Reports, a.t.Effects.Refers, a.t.Effects.Opaque, a.t.Effects.Gives = false, false, false, nil
-	if len(a.t.Effects.Lends) > 0 {
+	if len(a.t.Effects.Reservations) > 0 {
 		a.refuse(&Error{
-			Code: codeNotSupported, Message: "a procedure that commits cannot draw from sequence " + a.t.Effects.Lends[0].Sequence,
+			Code: codeNotSupported, Message: "a procedure that commits cannot draw from sequence " + a.t.Effects.Reservations[0].Sequence,
 			Hint: "Leave COMMIT to the client, or give the procedure the number as an argument.",
 		})
 	}

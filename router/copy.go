@@ -140,7 +140,7 @@ func (a *copyReader) copyTable(s *pg.CopyStmt, c *CopyStmt) bool {
 	if !s.IsFrom && table.Kind.ByKey() {
 		t.across.anchor = a.copyAnchor(s, table)
 	}
-	if s.IsFrom && table.Home != nil {
+	if s.IsFrom && table.Colocation != nil {
 		c.Finder = a.neededFinder(table)
 	}
 	if s.IsFrom && table.Kind.ByKey() && c.Key < 0 {

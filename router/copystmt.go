@@ -16,7 +16,7 @@ type CopyStmt struct {
 	// one shard will say of the first one.
 	Nowhere bool
 
-	Finder *Finder // FROM STDIN: finds the rows with which the new ones live, nil if these are placed by their shard key alone
+	Finder *Finder // FROM STDIN: finds the rows with which the new ones are co-located, nil if these are placed by their shard key alone
 
 	Draws []Draw // FROM STDIN: the numbers of sequences for the columns Layout.Drawn
 	list  int    // where the list of columns begins

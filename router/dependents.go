@@ -10,8 +10,8 @@ import (
 )
 
 // dependents gives the columns of s that stand outside of aggregates although GROUP BY does not have them. PostgreSQL allows that where GROUP
-// BY has the primary key of their table. The last step does not know that key, so its GROUP BY must have these columns; that makes no other
-// groups. copies says that the last step does not have reference tables either.
+// BY has the primary key of their table. The final step does not know that key, so its GROUP BY must have these columns; that makes no other
+// groups. copies says that the final step does not have reference tables either.
 func (a *catalog) dependents(s *pg.SelectStmt, env *cteEnv, copies bool) (columns []*pg.Node) {
 	grouped := map[string]bool{}
 	for _, n := range s.GroupClause {

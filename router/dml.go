@@ -66,7 +66,7 @@ func (a *reader) tells(table *topology.Table, event topology.TriggerEvents, set 
 	if event != topology.OnDelete {
 		a.rowWork().check(table)
 	}
-	a.t.Effects.Reports = a.t.Effects.Reports || a.schema.Tells(table, event, columns)
+	a.t.Effects.Reports = a.t.Effects.Reports || a.schema.Reports(table, event, columns)
 	refers := a.schema.Refers(table, event, columns)
 	a.t.Effects.Refers = a.t.Effects.Refers || refers
 	a.t.Effects.Reports = a.t.Effects.Reports || refers && a.bodies > 0 // a function may catch the error by which the proxy learns that a key is missing
@@ -77,8 +77,8 @@ func (a *reader) gives(table *topology.Table, i int) {
 	if i < 0 {
 		return
 	}
-	drawn := func(l *Lend) bool { return l.Sequence == table.Columns[i].Draws }
-	if a.bodies > 0 && slices.ContainsFunc(a.t.Effects.Lends, drawn) { // the function has taken the number from the column's sequence
+	drawn := func(l *Reservation) bool { return l.Sequence == table.Columns[i].Draws }
+	if a.bodies > 0 && slices.ContainsFunc(a.t.Effects.Reservations, drawn) { // the function has taken the number from the column's sequence
 		return
 	}
 	for _, d := range a.schema.Compared(table, table.Columns[i].Name) {
@@ -228,7 +228,7 @@ func (a *reader) defaulted(table *topology.Table, i int) {
 		a.numbers = append(a.numbers, c.Draws)
 		a.diverge("column " + quoteName(c.Name) + " draws from a sequence")
 	case a.bodies > 0 && table.Kind.ByKey() && c.Draws != "":
-		a.lend(Draw{Sequence: c.Draws, Identity: c.Identity})
+		a.reserve(Draw{Sequence: c.Draws, Identity: c.Identity})
 	case a.bodies > 0 && table.Kind.ByKey() && c.Computes != "":
 		tree, err := pg.Parse("SELECT " + c.Computes)
 		if err != nil { // PostgreSQL may be newer than our grammar
@@ -317,7 +317,7 @@ func (a *reader) mergeInsert(w *pg.MergeWhenClause, sc *scope, table *topology.T
 			continue
 		}
 		if s, ok := a.constant(w.Values[i], table.KeyType); ok {
-			a.written = append(a.written, a.homed(table, keySet{a.stored(table, s)}))
+			a.written = append(a.written, a.viaParent(table, keySet{a.stored(table, s)}))
 			return
 		}
 		written := &relation{name: table.Name, table: table, columns: make([]output, len(table.Columns))}

@@ -106,7 +106,7 @@ func (a *numbering) attachDrawing() {
 	if len(a.drawing.edits) == 0 || a.refusal == nil || a.refusal != a.drawRefusal || a.undrawn || a.t.Kind != Reject {
 		return
 	}
-	if len(a.t.Effects.Lends) > 0 && slices.ContainsFunc(a.drawing.Draws, func(d Draw) bool { return d.Verb == DrawCurrent || d.Verb == DrawLast }) {
+	if len(a.t.Effects.Reservations) > 0 && slices.ContainsFunc(a.drawing.Draws, func(d Draw) bool { return d.Verb == DrawCurrent || d.Verb == DrawLast }) {
 		return // a function of the statement may draw before
 	}
 	slices.SortStableFunc(a.drawing.edits, func(x, y drawEdit) int { return x.start - y.start })
@@ -134,7 +134,7 @@ func (a *numbering) sequenceCall(f *pg.FuncCall, name string) {
 	}
 	place := a.calls[f]
 	switch {
-	case a.bodies > 0 && a.lent(f, name):
+	case a.bodies > 0 && a.reserved(f, name):
 	case a.numbers != nil && a.viewDepth == 0 && place != nil:
 		a.diverge("function " + name + " gives something else each time")
 		a.numberedBy = e
@@ -158,10 +158,10 @@ func (a *numbering) sequenceCall(f *pg.FuncCall, name string) {
 	}
 }
 
-// lent reports whether a call in the body of a function draws from a sequence whose numbers its shard can be lent, or gives again what the function has drawn.
-func (a *numbering) lent(f *pg.FuncCall, name string) bool {
+// reserved reports whether a call in the body of a function draws from a sequence whose numbers its shard can be given, or gives again what the function has drawn.
+func (a *numbering) reserved(f *pg.FuncCall, name string) bool {
 	if name == "lastval" {
-		return len(a.t.Effects.Lends) > 0
+		return len(a.t.Effects.Reservations) > 0
 	}
 	text, ok := regclass(f.Args[0])
 	if !ok || name == "setval" {
@@ -169,12 +169,12 @@ func (a *numbering) lent(f *pg.FuncCall, name string) bool {
 	}
 	sequence := a.sequenceNamed(text)
 	if name == "nextval" {
-		a.lend(Draw{Sequence: sequence})
+		a.reserve(Draw{Sequence: sequence})
 	}
-	return slices.ContainsFunc(a.t.Effects.Lends, func(l *Lend) bool { return l.Sequence == sequence })
+	return slices.ContainsFunc(a.t.Effects.Reservations, func(l *Reservation) bool { return l.Sequence == sequence })
 }
 
-// setsByRows reports whether the last step of the statement calls setval once, with a value that it finds in tables: SELECT setval('s',
+// setsByRows reports whether the final step of the statement calls setval once, with a value that it finds in tables: SELECT setval('s',
 // max(id)) FROM t.
 func (a *numbering) setsByRows(f *pg.FuncCall) bool {
 	if a.top == nil || len(a.top.GroupClause) > 0 ||
@@ -188,7 +188,7 @@ func (a *numbering) setsByRows(f *pg.FuncCall) bool {
 	})
 }
 
-// placeSetting makes the first shard run the last step of a statement that sets a sequence. The last step runs on the first of the shards that
+// placeSetting makes the first shard run the final step of a statement that sets a sequence. The final step runs on the first of the shards that
 // have a part in it, so all shards must have one.
 func (a *placer) placeSetting() {
 	a.primary("it sets a sequence")

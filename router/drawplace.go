@@ -162,7 +162,7 @@ func (a *numbering) placeAlias(t *pg.ResTarget) {
 var endsTarget = wordSet("from where group having window union intersect except order limit offset fetch for into on")
 
 // placeNumbers makes the first shard call the sequence functions of a SELECT, as its sequences are the ones that count. With reference tables
-// the whole statement runs there, with sharded tables its last step does.
+// the whole statement runs there, with sharded tables its final step does.
 func (a *placer) placeNumbers() {
 	t := a.t
 	switch {

@@ -39,7 +39,7 @@ func (c *cluster) checkMerge(t *testing.T, m *Merge, sql string, pieces []Piece,
 	}
 	var rows [][][]byte
 	for _, p := range pieces {
-		text, refused := m.From.Pull(c.snap.Foreign(p.Shard))
+		text, refused := m.From.Fragment(c.snap.Foreign(p.Shard))
 		if refused != nil {
 			return
 		}

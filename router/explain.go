@@ -90,7 +90,7 @@ func (a *analysis) byItself(s *pg.ExplainStmt) *analysis {
 // inSteps reports whether several shards cannot simply run the statement as it is written.
 func (t *Template) inSteps() bool {
 	a := &t.across
-	return t.Kind == Insert || t.gathersApart() || a.repartition != nil || a.steps != nil || a.replicated != nil || a.rekey != nil ||
+	return t.Kind == Insert || t.gathersApart() || a.repartition != nil || a.steps != nil || a.replicated != nil || a.relocation != nil ||
 		t.Traits.Write && t.hasFinalStep() && len(t.Effects.Numbers) == 0
 }
 
@@ -138,7 +138,7 @@ func (a *analysis) plans(format PlanFormat, analyze bool) {
 	t := a.t
 	const hint = "Use EXPLAIN (SHARDPROXY), or add a condition that leaves one shard key."
 	why := "EXPLAIN is of one shard, the statement runs on several"
-	asWritten := t.Routing.Combine && t.across.gather == nil && t.across.rekey == nil && t.across.repartition == nil && t.Kind != Insert
+	asWritten := t.Routing.Combine && t.across.gather == nil && t.across.relocation == nil && t.across.repartition == nil && t.Kind != Insert
 	switch {
 	case format == 0:
 		why = "the plans of several shards are put together as text or JSON only, and with known options"
@@ -162,7 +162,7 @@ func (a *analysis) plans(format PlanFormat, analyze bool) {
 		if t.Kind == Scatter && t.across.gather != nil {
 			t.Notices = append(t.Notices, "these are plans of the statement as it is written, but the shards get other queries for it: EXPLAIN (SHARDPROXY) shows them")
 		}
-		t.Routing.Combine, t.Refusal.Reason, t.across.gather, t.across.rekey = true, nil, nil, nil
+		t.Routing.Combine, t.Refusal.Reason, t.across.gather, t.across.relocation = true, nil, nil, nil
 	}
 }
 

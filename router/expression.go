@@ -39,7 +39,7 @@ func (a *reader) expression(n *pg.Node, sc *scope) {
 	case *pg.Node_AExpr:
 		a.unseenOperator(v.AExpr.Name)
 		a.compared(v.AExpr, sc)
-		if a.part != nil || a.rekeying != nil || !asksWhetherNew(v.AExpr) { // a row that may move is locked first, which xmax tells
+		if a.part != nil || a.relocation != nil || !asksWhetherNew(v.AExpr) { // a row that may move is locked first, which xmax tells
 			a.expression(v.AExpr.Lexpr, sc)
 		}
 		a.expression(v.AExpr.Rexpr, sc)

@@ -23,20 +23,20 @@ type lastStep struct {
 	whole   bool        // GROUP BY has a shard key: no group has rows of two shards
 }
 
-// finisher writes the two texts of a Gather: Pull, for every shard, and Final, for the last step.
-type finisher struct {
-	a      *placer
-	s      *pg.SelectStmt
-	sc     *scope
-	source int        // the number of the source that its rows are in Final
-	pulled []*pg.Node // what the columns of Pull are, each once
-	index  map[string]int
-	why    string // why there is no such Gather, "" as long as there is one
+// finalStepper writes the two texts of a Gather: the fragment, for every shard, and the final step.
+type finalStepper struct {
+	a         *placer
+	s         *pg.SelectStmt
+	sc        *scope
+	source    int        // the number of the source that its rows are in Final
+	collected []*pg.Node // what the columns of the fragment are, each once
+	index     map[string]int
+	why       string // why there is no such Gather, "" as long as there is one
 }
 
-// planFinish gives the statement a Gather if its rows of several shards are needed together. With a Gather only FROM and WHERE run on several
+// planFinalStep gives the statement a Gather if its rows of several shards are needed together. With a Gather only FROM and WHERE run on several
 // shards, so it returns what is known of these. Without one it returns rows, with the reason.
-func (a *placer) planFinish(rows rowset, reach []map[*node]bool) rowset {
+func (a *placer) planFinalStep(rows rowset, reach []map[*node]bool) rowset {
 	if a.last == nil || a.single != "" || len(a.t.Refusal.Unknown) > 0 || driver(rows.drives, reach) != nil && !a.pieces {
 		return rows
 	}
@@ -49,7 +49,7 @@ func (a *placer) planFinish(rows rowset, reach []map[*node]bool) rowset {
 	}
 	a.last.whole = a.groupsWhole(reach)
 	var why string
-	if a.t.across.gather, why = a.makeFinish(); a.t.across.gather == nil {
+	if a.t.across.gather, why = a.makeFinalStep(); a.t.across.gather == nil {
 		rows.why = why
 		a.cacheable = a.cacheable && len(a.lits) == 0 // another literal may be the number of another column
 		return rows
@@ -65,8 +65,8 @@ func (a *placer) findDriver(reach []map[*node]bool) *relation {
 	return driver(a.last.drives, reach)
 }
 
-// makeFinish makes the Gather of the statement, or says why there is none.
-func (a *placer) makeFinish() (f *Gather, why string) {
+// makeFinalStep makes the Gather of the statement, or says why there is none.
+func (a *placer) makeFinalStep() (f *Gather, why string) {
 	s := a.last.s
 	visits := a.visits + " finds the rows that it reads on their own shard only"
 	switch {
@@ -81,47 +81,47 @@ func (a *placer) makeFinish() (f *Gather, why string) {
 	case a.last.scope.level.window && a.visits != "":
 		return nil, visits
 	case a.last.scope.level.window:
-		return a.newFinisher().raw()
+		return a.newFinalStepper().raw()
 	case a.last.scope.level.aggregate || s.HavingClause != nil || len(s.GroupClause) > 0:
 		if a.last.whole {
-			if f, _ = a.newFinisher().rows(); f != nil {
-				f.setMerge(a.newFinisher().merge())
+			if f, _ = a.newFinalStepper().rows(); f != nil {
+				f.setMerge(a.newFinalStepper().merge())
 				return f, ""
 			}
 		}
 		if a.visits != "" {
 			return nil, visits
 		}
-		if f, _ = a.newFinisher().groups(); f == nil {
-			return a.newFinisher().raw()
+		if f, _ = a.newFinalStepper().groups(); f == nil {
+			return a.newFinalStepper().raw()
 		}
 		if len(f.Scans[0].averages) > 0 {
-			f.raw, _ = a.newFinisher().raw()
+			f.raw, _ = a.newFinalStepper().raw()
 		}
 		return f, ""
 	}
-	if f, why = a.newFinisher().rows(); f != nil && !a.locks {
-		f.setMerge(a.newFinisher().merge())
+	if f, why = a.newFinalStepper().rows(); f != nil && !a.locks {
+		f.setMerge(a.newFinalStepper().merge())
 	}
 	return f, why
 }
 
-func (a *placer) newFinisher() *finisher {
-	b := &finisher{a: a, s: a.last.s, sc: a.last.scope, index: map[string]int{}}
+func (a *placer) newFinalStepper() *finalStepper {
+	b := &finalStepper{a: a, s: a.last.s, sc: a.last.scope, index: map[string]int{}}
 	if a.part != nil {
 		b.source = a.part.source
 	}
 	return b
 }
 
-func (b *finisher) refuse(why string) {
+func (b *finalStepper) refuse(why string) {
 	if b.why == "" {
 		b.why = why
 	}
 }
 
 // key gives a text that is the same for two expressions just when they are equal, and so give the same value for a row.
-func (b *finisher) key(n *pg.Node) string {
+func (b *finalStepper) key(n *pg.Node) string {
 	n = sqltree.Unlocated(n)
 	strip := func(n *pg.Node) (*pg.Node, bool) {
 		if c := n.GetColumnRef(); c != nil && len(c.Fields) == 2 && len(b.sc.items) == 1 && len(b.sc.items[0].relations) == 1 {
@@ -138,46 +138,46 @@ func (b *finisher) key(n *pg.Node) string {
 	return string(text)
 }
 
-// column makes expression n a column of Pull, and gives the name of that column in Final.
-func (b *finisher) column(n *pg.Node) *pg.Node { return pulledColumn(b.add(n)) }
+// column makes expression n a column of the fragment, and gives the name of that column in the final step.
+func (b *finalStepper) column(n *pg.Node) *pg.Node { return collectedColumn(b.add(n)) }
 
-func pulledColumn(i int) *pg.Node {
-	return exprOf(finishRows+"."+finishColumn, i+1)
+func collectedColumn(i int) *pg.Node {
+	return exprOf(rowsAlias+"."+columnMark, i+1)
 }
 
-func (b *finisher) add(n *pg.Node) int {
+func (b *finalStepper) add(n *pg.Node) int {
 	k := b.key(n)
 	i, ok := b.index[k]
 	if !ok {
-		i = len(b.pulled)
+		i = len(b.collected)
 		b.index[k] = i
-		b.pulled = append(b.pulled, n)
+		b.collected = append(b.collected, n)
 	}
 	return i
 }
 
-// pull gives the query that each shard runs: the pulled columns of the rows in FROM and WHERE.
-func (b *finisher) pull() *pg.SelectStmt {
+// pull gives the query that each shard runs: the collected columns of the rows in FROM and WHERE.
+func (b *finalStepper) pull() *pg.SelectStmt {
 	s := proto.Clone(b.s).(*pg.SelectStmt)
-	s.TargetList = make([]*pg.Node, len(b.pulled))
-	for i, n := range b.pulled {
-		s.TargetList[i] = pg.MakeResTargetNodeWithNameAndVal(fmt.Sprintf(finishColumn, i+1), proto.Clone(n).(*pg.Node), 0)
+	s.TargetList = make([]*pg.Node, len(b.collected))
+	for i, n := range b.collected {
+		s.TargetList[i] = pg.MakeResTargetNodeWithNameAndVal(fmt.Sprintf(columnMark, i+1), proto.Clone(n).(*pg.Node), 0)
 	}
 	s.DistinctClause, s.GroupClause, s.HavingClause, s.WindowClause, s.SortClause = nil, nil, nil, nil, nil
 	s.LimitCount, s.LimitOffset, s.LimitOption, s.GroupDistinct = nil, nil, pg.LimitOption_LIMIT_OPTION_DEFAULT, false
 	return s
 }
 
-// last gives the statement as the last step runs it, over the pulled rows.
-func (b *finisher) last() *pg.SelectStmt {
+// last gives the statement as the final step runs it, over the collected rows.
+func (b *finalStepper) last() *pg.SelectStmt {
 	s := proto.Clone(b.s).(*pg.SelectStmt)
 	s.WithClause, s.WhereClause, s.LockingClause = nil, nil, nil
-	s.FromClause = selectOf(fmt.Sprintf("SELECT FROM "+sourceMark+" AS "+finishRows, b.source)).FromClause
+	s.FromClause = selectOf(fmt.Sprintf("SELECT FROM "+sourceMark+" AS "+rowsAlias, b.source)).FromClause
 	return s
 }
 
 // texts writes both queries.
-func (b *finisher) texts(in *Scan, pull, final *pg.SelectStmt) (*Gather, string) {
+func (b *finalStepper) texts(in *Scan, pull, final *pg.SelectStmt) (*Gather, string) {
 	f := &Gather{Scans: []*Scan{in}, sql: b.a.sql, tree: proto.Clone(final).(*pg.SelectStmt), sources: []int{0}}
 	in.Params = renumber(pull)
 	in.pull = b.text(pull)
@@ -203,7 +203,7 @@ func (b *finisher) texts(in *Scan, pull, final *pg.SelectStmt) (*Gather, string)
 }
 
 // text writes a query. It must read as the same query again.
-func (b *finisher) text(s *pg.SelectStmt) string {
+func (b *finalStepper) text(s *pg.SelectStmt) string {
 	sql, ok := deparse(s)
 	if !ok {
 		b.refuse("its text cannot be written anew")
@@ -212,7 +212,7 @@ func (b *finisher) text(s *pg.SelectStmt) string {
 }
 
 // guard adds to the table at a spot the condition that leaves out rows which count elsewhere.
-func (b *finisher) guard(s *pg.SelectStmt, at *spot, number int) {
+func (b *finalStepper) guard(s *pg.SelectStmt, at *spot, number int) {
 	found := false
 	sqltree.Transform(s.ProtoReflect(), func(n *pg.Node) (*pg.Node, bool) {
 		v := n.GetRangeVar()
@@ -231,7 +231,7 @@ func (b *finisher) guard(s *pg.SelectStmt, at *spot, number int) {
 
 // groupsWhole reports whether all rows of a group are on one shard: GROUP BY has the shard key that all tables follow.
 func (a *placer) groupsWhole(reach []map[*node]bool) bool {
-	b := a.newFinisher()
+	b := a.newFinalStepper()
 	for _, n := range a.last.s.GroupClause {
 		if i := ordinal(n); i > 0 && i <= len(b.s.TargetList) && !slices.ContainsFunc(b.s.TargetList[:i], isStar) {
 			n = b.s.TargetList[i-1].GetResTarget().Val
@@ -248,9 +248,9 @@ func (a *placer) groupsWhole(reach []map[*node]bool) bool {
 	return false
 }
 
-// rows makes the Gather of a statement each of whose result rows comes from one shard. The shards give these rows, and the last step sorts,
+// rows makes the Gather of a statement each of whose result rows comes from one shard. The shards give these rows, and the final step sorts,
 // limits or compares them.
-func (b *finisher) rows() (*Gather, string) {
+func (b *finalStepper) rows() (*Gather, string) {
 	f := &Scan{Gives: GivesRows}
 	pull := proto.Clone(b.s).(*pg.SelectStmt)
 	final := b.last()
@@ -270,7 +270,7 @@ func (b *finisher) rows() (*Gather, string) {
 			}
 			if b.key(t.GetResTarget().Val) == k {
 				b.settledTarget(i)
-				return pulledColumn(i)
+				return collectedColumn(i)
 			}
 		}
 		if !b.a.settledEverywhere(n, true) {
@@ -278,15 +278,15 @@ func (b *finisher) rows() (*Gather, string) {
 		}
 		i, ok := b.index[k]
 		if !ok {
-			i = len(b.pulled)
+			i = len(b.collected)
 			b.index[k] = i
-			b.pulled = append(b.pulled, n)
+			b.collected = append(b.collected, n)
 			pull.TargetList = append(pull.TargetList, pg.MakeResTargetNodeWithNameAndVal(fmt.Sprintf(hiddenColumn, i+1), proto.Clone(n).(*pg.Node), 0))
 		}
-		return exprOf(finishRows+"."+hiddenColumn, i+1)
+		return exprOf(rowsAlias+"."+hiddenColumn, i+1)
 	}
 	b.orders(final, true, hidden)
-	f.hidden = len(b.pulled)
+	f.hidden = len(b.collected)
 	if b.firstRows(pull); b.s.LimitCount == nil && !distinctOn(b.s) {
 		pull.SortClause = nil
 	}
@@ -299,7 +299,7 @@ func (b *finisher) rows() (*Gather, string) {
 	if finish == nil || !picks {
 		return finish, why
 	}
-	final.TargetList = append(final.TargetList, selectOf("SELECT "+finishRows+"."+fmt.Sprintf(hiddenColumn, f.hidden)+" AS "+shardMark).TargetList...)
+	final.TargetList = append(final.TargetList, selectOf("SELECT "+rowsAlias+"."+fmt.Sprintf(hiddenColumn, f.hidden)+" AS "+shardMark).TargetList...)
 	f.pickParams, f.source, f.Waits = finish.Params, b.source, !skipsLocked(b.s)
 	f.pick = "SELECT p." + shardMark + " FROM (" + b.text(final) + ") AS p" // the order may be that of a column by its name
 	return finish, b.why
@@ -325,7 +325,7 @@ func (a *placer) locksOne(s *pg.SelectStmt) bool {
 }
 
 // firstRows limits the rows that a shard gives to those that the result may need.
-func (b *finisher) firstRows(pull *pg.SelectStmt) {
+func (b *finalStepper) firstRows(pull *pg.SelectStmt) {
 	pull.LimitOffset = nil
 	switch {
 	case b.s.LimitCount == nil:
@@ -348,7 +348,7 @@ func replaced(n *pg.Node, nodes ...*pg.Node) *pg.Node {
 
 // raw makes a Gather that is right for any statement: the shards give the columns that it uses of the rows in FROM and WHERE, and the last
 // step does all the rest.
-func (b *finisher) raw() (*Gather, string) {
+func (b *finalStepper) raw() (*Gather, string) {
 	f := &Scan{Gives: "columns of the rows that are read"}
 	final := b.last()
 	final.TargetList = nil
@@ -366,13 +366,13 @@ func (b *finisher) raw() (*Gather, string) {
 		final.WindowClause[i] = each(n)
 	}
 	b.orders(final, false, each)
-	if len(b.pulled) == 0 {
+	if len(b.collected) == 0 {
 		b.add(exprOf("true"))
 	}
 	return b.texts(f, b.pull(), final)
 }
 
-func (b *finisher) rawColumn(n *pg.Node) (*pg.Node, bool) {
+func (b *finalStepper) rawColumn(n *pg.Node) (*pg.Node, bool) {
 	switch {
 	case n.GetSubLink() != nil:
 		b.refuse("a sub-query beside an aggregate or a window function")
@@ -391,7 +391,7 @@ func (b *finisher) rawColumn(n *pg.Node) (*pg.Node, bool) {
 }
 
 // record reports whether name may stand for a whole row that has no type of its own, so that its text cannot be read again.
-func (b *finisher) record(name string) bool {
+func (b *finalStepper) record(name string) bool {
 	if _, _, found := b.sc.unqualified(name); found == one {
 		return false
 	}

@@ -8,7 +8,7 @@ import (
 )
 
 // targets replaces each target of s by what each gives for it. The target keeps the name that it has in the result.
-func (b *finisher) targets(s *pg.SelectStmt, each func(*pg.Node) *pg.Node) {
+func (b *finalStepper) targets(s *pg.SelectStmt, each func(*pg.Node) *pg.Node) {
 	for i, n := range s.TargetList {
 		t := n.GetResTarget()
 		name := t.Name
@@ -22,7 +22,7 @@ func (b *finisher) targets(s *pg.SelectStmt, each func(*pg.Node) *pg.Node) {
 }
 
 // groupItem replaces the expressions in a member of GROUP BY by what each gives for them.
-func (b *finisher) groupItem(n *pg.Node, each func(*pg.Node) *pg.Node) *pg.Node {
+func (b *finalStepper) groupItem(n *pg.Node, each func(*pg.Node) *pg.Node) *pg.Node {
 	if set := n.GetGroupingSet(); set != nil {
 		n = proto.Clone(n).(*pg.Node)
 		set = n.GetGroupingSet()
@@ -38,7 +38,7 @@ func (b *finisher) groupItem(n *pg.Node, each func(*pg.Node) *pg.Node) *pg.Node 
 }
 
 // groupedTarget gives the target that a name in GROUP BY stands for, nil if it stands for a column of FROM, which comes first.
-func (b *finisher) groupedTarget(n *pg.Node) *pg.Node {
+func (b *finalStepper) groupedTarget(n *pg.Node) *pg.Node {
 	name := bareName(n)
 	if name == "" {
 		return nil
@@ -60,8 +60,8 @@ func (b *finisher) groupedTarget(n *pg.Node) *pg.Node {
 }
 
 // orders replaces the expressions in ORDER BY and DISTINCT ON of s by what each gives for them. Numbers and names of targets stay. With listed
-// the targets are the first columns of Pull, and names of targets become such columns.
-func (b *finisher) orders(s *pg.SelectStmt, listed bool, each func(*pg.Node) *pg.Node) {
+// the targets are the first columns of the fragment, and names of targets become such columns.
+func (b *finalStepper) orders(s *pg.SelectStmt, listed bool, each func(*pg.Node) *pg.Node) {
 	item := func(n *pg.Node) *pg.Node {
 		if i := ordinal(n); i != 0 {
 			b.settledTarget(i - 1)
@@ -75,7 +75,7 @@ func (b *finisher) orders(s *pg.SelectStmt, listed bool, each func(*pg.Node) *pg
 		case !shown:
 			return each(n)
 		case listed && i >= 0: // another column of the result may have its name
-			return pulledColumn(i)
+			return collectedColumn(i)
 		}
 		return n
 	}
@@ -92,7 +92,7 @@ func (b *finisher) orders(s *pg.SelectStmt, listed bool, each func(*pg.Node) *pg
 }
 
 // output reports whether name is that of a column of the result, and which target it is, -1 where * stands before it.
-func (b *finisher) output(name string) (target int, shown bool) {
+func (b *finalStepper) output(name string) (target int, shown bool) {
 	unsure, star := false, false
 	for i, n := range b.s.TargetList {
 		t := n.GetResTarget()
@@ -127,7 +127,7 @@ func (b *finisher) output(name string) (target int, shown bool) {
 }
 
 // expanded gives the target itself, or the columns that * stands for.
-func (b *finisher) expanded(n *pg.Node) []*pg.Node {
+func (b *finalStepper) expanded(n *pg.Node) []*pg.Node {
 	if !isStar(n) {
 		return []*pg.Node{n}
 	}
@@ -157,7 +157,7 @@ func (b *finisher) expanded(n *pg.Node) []*pg.Node {
 }
 
 // settledTarget refuses a target by which rows are compared if its value may differ between shards.
-func (b *finisher) settledTarget(i int) {
+func (b *finalStepper) settledTarget(i int) {
 	if i >= 0 && i < len(b.s.TargetList) && !b.a.settledEverywhere(b.s.TargetList[i], true) {
 		b.refuse("the order depends on what differs between shards")
 	}

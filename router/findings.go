@@ -81,15 +81,15 @@ func (a *findings) oneShard(why string) {
 	}
 }
 
-// lend notes that a function draws from a sequence, and gives the number of the sequence in Effects.Lends.
-func (a *findings) lend(d Draw) int {
+// reserve notes that a function draws from a sequence, and gives the number of the sequence in Effects.Reservations.
+func (a *findings) reserve(d Draw) int {
 	a.t.Traits.Write = true
-	i := slices.IndexFunc(a.t.Effects.Lends, func(l *Lend) bool { return l.Sequence == d.Sequence })
+	i := slices.IndexFunc(a.t.Effects.Reservations, func(l *Reservation) bool { return l.Sequence == d.Sequence })
 	if i < 0 {
-		i = len(a.t.Effects.Lends)
-		a.t.Effects.Lends = append(a.t.Effects.Lends, &Lend{Draw: d})
+		i = len(a.t.Effects.Reservations)
+		a.t.Effects.Reservations = append(a.t.Effects.Reservations, &Reservation{Draw: d})
 	}
-	l := a.t.Effects.Lends[i]
+	l := a.t.Effects.Reservations[i]
 	if l.calls++; l.Key && l.calls > 1 {
 		a.refuse(severalKeys(l))
 	}

@@ -24,7 +24,7 @@ type gatherer struct {
 	byText   map[string]int  // the input that has a text
 	links    []link          // between the inputs: see narrow
 	averages bool            // averages of groups may be put together
-	apart    bool            // the last step runs where the temporary or single tables are not: their rows are gathered, too
+	apart    bool            // the final step runs where the temporary or single tables are not: their rows are gathered, too
 	spreads  bool            // with apart: no others are gathered
 	columns  [][]Column      // with spreads: of each input, as far as the plan depends on them
 	why      string          // why there is no such Gather, "" as long as there is one
@@ -136,7 +136,7 @@ func (g *gatherer) mention(s protoreflect.Message) {
 	})
 }
 
-// query gives the query that stands in the last step for s. operand says that s is an operand of a set operation.
+// query gives the query that stands in the final step for s. operand says that s is an operand of a set operation.
 func (g *gatherer) query(s *pg.SelectStmt, env *cteEnv, operand bool) *pg.SelectStmt {
 	if g.why != "" || !g.sharded(s) && !g.picksCopies(s) {
 		return s
@@ -161,7 +161,7 @@ func (g *gatherer) query(s *pg.SelectStmt, env *cteEnv, operand bool) *pg.Select
 	return s
 }
 
-// with replaces the queries of WITH by those that stand for them in the last step. It gives env with their names.
+// with replaces the queries of WITH by those that stand for them in the final step. It gives env with their names.
 func (g *gatherer) with(w *pg.WithClause, env *cteEnv) *cteEnv {
 	if w == nil {
 		return env
@@ -240,7 +240,7 @@ func (g *gatherer) picksCopies(s *pg.SelectStmt) bool {
 	return picks && copies
 }
 
-// gathers reports whether the last step needs the rows of a table, or perhaps of those below a view.
+// gathers reports whether the final step needs the rows of a table, or perhaps of those below a view.
 func (g *gatherer) gathers(table *topology.Table) bool {
 	switch {
 	case table.Kind == topology.Temporary, table.Kind.OnFirstShard():
@@ -261,7 +261,7 @@ func readsCTE(s *pg.SelectStmt, env *cteEnv) bool {
 	return found
 }
 
-// add takes the only input of f into the gathered Gather, once for equal texts. It gives the query that stands in the last step for the rows
+// add takes the only input of f into the gathered Gather, once for equal texts. It gives the query that stands in the final step for the rows
 // of that input. p is the analysis of the part.
 func (g *gatherer) add(f *Gather, p *analysis) *pg.SelectStmt {
 	in := f.Scans[0]

@@ -96,7 +96,7 @@ func conjuncts(n *pg.Node) (list []*pg.Node) {
 	return list
 }
 
-// item gives what stands in the last step for a member of FROM. conditions must be true for a row to matter, so rows that break one need not
+// item gives what stands in the final step for a member of FROM. conditions must be true for a row to matter, so rows that break one need not
 // be gathered.
 func (f *gatherFrom) item(n *pg.Node, conditions []*pg.Node) *pg.Node {
 	switch v := n.GetNode().(type) {

@@ -10,7 +10,7 @@ import (
 	"shardproxy/topology"
 )
 
-// In posts p JOIN users u ON u.email = p.author WHERE p.user_id = 3, no condition limits users alone. But the last step has no other posts than the
+// In posts p JOIN users u ON u.email = p.author WHERE p.user_id = 3, no condition limits users alone. But the final step has no other posts than the
 // gathered ones. So these are read first, and users is read with email = ANY (their authors), which finds its shards by key or by global index.
 
 // Narrowing is a form of an input that only gives the rows with some values in one column.
@@ -33,7 +33,7 @@ func (f *Gather) NarrowingOf(scan int, args *Args) *Narrowing {
 // ColumnRef is a column of a scan. Both numbers count from 0.
 type ColumnRef struct{ Scan, Number int }
 
-// gatheredTable is a table in FROM whose rows are a source of the last step.
+// gatheredTable is a table in FROM whose rows are a source of the final step.
 type gatheredTable struct {
 	name       string
 	table      *topology.Table

@@ -91,19 +91,19 @@ func (k *Kept) Described(declared []byte) *Described {
 // Keep replaces the description that is kept. nil removes it.
 func (k *Kept) Keep(d *Described) { k.described.Store(d) }
 
-// Scan is what the shards give to the last step of a Gather. It is one of three: groups with partial aggregates, where PostgreSQL's own
+// Scan is what the shards give to the final step of a Gather. It is one of three: groups with partial aggregates, where PostgreSQL's own
 // functions can combine these exactly; rows of the result, where the statement has no aggregates; or the columns that the statement uses of
 // the rows in FROM.
 type Scan struct {
 	Gives  string // in words
-	Params []int  // the number (0-based) that each parameter of Pull has in the statement
+	Params []int  // the number (0-based) that each parameter of the fragment has in the statement
 	Waits  bool   // with LIMIT: the shards wait for rows that others have locked
 
 	pull     string
 	owned    string   // the same, with ownedMarks in the places of conditions on the rows that count
 	hashes   []string // SQL of a row's key hash at each of them
 	moving   *Error   // set where the text has no place for such a condition: why
-	hidden   int      // how many columns of Pull, the last, are only there for the order
+	hidden   int      // how many columns of the fragment, the last, are only there for the order
 	averages []int    // the columns that are sums of an avg
 
 	// Of an input whose rows are locked, and of which no more than the result may stay so: see Gather.Pick.
@@ -177,8 +177,8 @@ func (p *planning) gatherOfText() (*Gather, *Error) {
 	return own.gather, nil
 }
 
-// Pull gives the text for a shard that may hold rows of the ranges foreign. These rows count on another shard, so the text leaves them out.
-func (in *Scan) Pull(foreign []topology.KeyRange) (string, *Error) {
+// Fragment gives the text for a shard that may hold rows of the ranges foreign. These rows count on another shard, so the text leaves them out.
+func (in *Scan) Fragment(foreign []topology.KeyRange) (string, *Error) {
 	if len(foreign) == 0 || len(in.hashes) == 0 && in.moving == nil {
 		return in.pull, nil
 	}
@@ -194,9 +194,9 @@ func (in *Scan) Pull(foreign []topology.KeyRange) (string, *Error) {
 	return strings.NewReplacer(marks...).Replace(in.owned), nil
 }
 
-// Text returns the text for a shard. same reports whether it is the same for every shard and map. See Pull for foreign.
+// Text returns the text for a shard. same reports whether it is the same for every shard and map. See Fragment for foreign.
 func (in *Scan) Text(shard topology.ShardID, foreign []topology.KeyRange) (text Text, same bool, refused *Error) {
-	sql, refused := in.Pull(foreign)
+	sql, refused := in.Fragment(foreign)
 	if in.pick != "" {
 		sql = strings.Replace(sql, shardMark, strconv.Itoa(int(shard)), 1)
 	}

@@ -11,7 +11,7 @@ import (
 
 // part marks the analysis of a query that stands inside a statement and is read as a statement by itself.
 type part struct {
-	source  int             // its number in the last step
+	source  int             // its number in the final step
 	outputs map[string]bool // the names that it gives to columns
 	outer   bool            // it uses a column of the query around it
 }
@@ -42,7 +42,7 @@ func (p *part) column(c *pg.ColumnRef, sc *scope) {
 	p.outer = true
 }
 
-// part gives the query that stands in the last step for a query which shards can answer by themselves, nil where they cannot.
+// part gives the query that stands in the final step for a query which shards can answer by themselves, nil where they cannot.
 func (g *gatherer) part(s *pg.SelectStmt, operand bool) *pg.SelectStmt {
 	p := g.read(s)
 	if p == nil || p.part.outer || p.last == nil || p.locks && (!g.f.Writes || operand || len(s.LockingClause) == 0) {
@@ -60,11 +60,11 @@ func (g *gatherer) part(s *pg.SelectStmt, operand bool) *pg.SelectStmt {
 		if sqltree.Contains(s.LimitCount, isSubLink) || sqltree.Contains(s.LimitOffset, isSubLink) {
 			return nil
 		}
-		f, _ = p.newFinisher().raw()
+		f, _ = p.newFinalStepper().raw()
 	case one:
-		f, _ = p.newFinisher().whole()
+		f, _ = p.newFinalStepper().whole()
 	case t.across.gather == nil:
-		f, _ = p.newFinisher().rows()
+		f, _ = p.newFinalStepper().rows()
 	case len(t.across.gather.Scans[0].averages) > 0 && !g.averages:
 		f = t.across.gather.raw
 	default:
@@ -101,7 +101,7 @@ func (g *gatherer) read(s *pg.SelectStmt) *analysis {
 }
 
 // typedOutside reports whether the other operand of a set operation has a say in the type or collation of a column of s. That is so for
-// literals and for COLLATE. These columns must stand in the last step as they are written.
+// literals and for COLLATE. These columns must stand in the final step as they are written.
 func typedOutside(s *pg.SelectStmt) bool {
 	for _, n := range s.TargetList {
 		v := n.GetResTarget().GetVal()
@@ -113,7 +113,7 @@ func typedOutside(s *pg.SelectStmt) bool {
 }
 
 // whole makes the Gather of a query that runs on one shard, which gives the complete result.
-func (b *finisher) whole() (*Gather, string) {
-	final := selectOf(fmt.Sprintf("SELECT "+targetsMark+" FROM "+sourceMark+" AS "+finishRows, b.source, b.source))
+func (b *finalStepper) whole() (*Gather, string) {
+	final := selectOf(fmt.Sprintf("SELECT "+targetsMark+" FROM "+sourceMark+" AS "+rowsAlias, b.source, b.source))
 	return b.texts(&Scan{Gives: givesWhole}, proto.Clone(b.s).(*pg.SelectStmt), final)
 }

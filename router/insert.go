@@ -48,7 +48,7 @@ func (a *reader) insertStmt(s *pg.InsertStmt, outer *scope, env *cteEnv, lv *lev
 	r.onConflict(sc)
 	rows.columns, rows.open = nil, false
 	a.returning(s.ReturningList, sc, &rows)
-	if key := r.lent(); key != nil && s.OnConflictClause == nil && !a.triggering().suppresses(table) { // there is a row, and it has a key
+	if key := r.reserved(); key != nil && s.OnConflictClause == nil && !a.triggering().suppresses(table) { // there is a row, and it has a key
 		for i := range rows.columns {
 			rows.columns[i].nulled = rows.columns[i].node != key
 		}
@@ -213,8 +213,8 @@ func (a *insertReader) keys(rows keySet, count int) {
 		if !ok {
 			return
 		}
-		if rows = slices.Repeat(keySet{s}, count); s.origin == fromLend && count > 1 {
-			a.refuse(severalKeys(a.t.Effects.Lends[s.index]))
+		if rows = slices.Repeat(keySet{s}, count); s.origin == fromReservation && count > 1 {
+			a.refuse(severalKeys(a.t.Effects.Reservations[s.index]))
 		}
 	}
 	if len(rows) != count {
@@ -223,14 +223,14 @@ func (a *insertReader) keys(rows keySet, count int) {
 	key := a.target.relations[0].key()
 	key.among = append(key.among, rows)
 	if a.level.top {
-		a.insert = a.homed(table, rows)
+		a.insert = a.viaParent(table, rows)
 	}
 }
 
 // noValue is the key of a row that is given none. It is refused if it may get one.
 func (a *insertReader) noValue() (keySource, bool) {
 	if a.drawsKey(a.table) {
-		return a.lentKey(a.table), true
+		return a.reservedKey(a.table), true
 	}
 	rule := shardkey.ByDefault(a.table, a.schema.PlacesNull())
 	if rule == shardkey.NullRefused {
@@ -313,7 +313,7 @@ func (a *insertReader) query() rowset {
 // at is the position of the key among width columns.
 func (a *insertReader) selectsParameter(at, width int) bool {
 	s := a.s.SelectStmt.GetSelectStmt()
-	if at < 0 || at >= width || width != len(s.TargetList) || a.table.Home != nil || len(s.FromClause)+len(s.DistinctClause)+len(s.GroupClause)+len(s.SortClause) > 0 {
+	if at < 0 || at >= width || width != len(s.TargetList) || a.table.Colocation != nil || len(s.FromClause)+len(s.DistinctClause)+len(s.GroupClause)+len(s.SortClause) > 0 {
 		return false
 	}
 	n := s.TargetList[at].GetResTarget().GetVal()

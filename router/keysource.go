@@ -32,7 +32,7 @@ const (
 	fromHash                              // hash itself: known when the statement was analysed
 	fromEntry                             // the keys that Routing.lookups[index] finds
 	fromMeeting                           // the key of the row that Routing.meetings[index] finds, or else its own
-	fromLend                              // the only number that a function takes from Effects.Lends[index]
+	fromReservation                       // the only number that a function takes from Effects.Reservations[index]
 )
 
 // keySource is one value, or one array of values, that a shard key is compared with or set to.
@@ -49,7 +49,7 @@ type keySource struct {
 	index    int32
 	use      shardkey.Use
 	hash     topology.KeyHash
-	home     *Finder // finds the row whose place this one has: see topology.Home
+	home     *Finder // finds the row whose place this one has: see topology.Colocation
 }
 
 // stored gives s as the shard key of a new row.

@@ -33,7 +33,7 @@ func (t *Template) KeyText(a *Args, hash topology.KeyHash, room []byte) (table *
 
 func (t *Template) tableWithKey(keyType topology.KeyType) *topology.Table {
 	for _, table := range t.Tables {
-		if table.Kind.ByKey() && table.KeyType == keyType && table.Home == nil {
+		if table.Kind.ByKey() && table.KeyType == keyType && table.Colocation == nil {
 			return table
 		}
 	}

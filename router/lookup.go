@@ -27,7 +27,7 @@ type Entries struct {
 	Wanted []Entry // in no order, some perhaps twice
 	Known  map[Entry][]topology.KeyHash
 	new    map[Entry]topology.ShardID // where the first new row with a value goes
-	Needed bool                       // without them the statement cannot run: new rows live with those to which they refer
+	Needed bool                       // without them the statement cannot run: new rows are co-located with those to which they refer
 
 	// Met are the places of new rows, by their shard keys, that other rows had taken when the statement ran before: see Effects.Conflicts.
 	Met map[topology.KeyHash][]Entry
@@ -37,7 +37,7 @@ type Entries struct {
 	Placed []topology.ShardID // the shard of each row of VALUES, once all have tried
 
 	Numbers map[string]int64 // the shard keys that functions take from sequences, by these
-	Lacking []*Lend          // where such a number is not known yet
+	Lacking []*Reservation   // where such a number is not known yet
 
 	Unhashed []Values                      // a shard has to hash them first
 	Hashes   map[string][]topology.KeyHash // what it has answered, by Values.Key
@@ -157,7 +157,7 @@ func (a *placer) lookupBy(r *relation, u *topology.Unique) *lookup {
 }
 
 // constantsOf gives the smallest set of values to which one of some nodes is limited, nil if there is none. The values that a lookup finds, or
-// by which others live with a row, are not known here: only the shards are.
+// by which others are co-located with a row, are not known here: only the shards are.
 func constantsOf(nodes map[*node]bool) (best keySet) {
 	for n := range nodes {
 		for _, set := range n.among {

@@ -220,7 +220,7 @@ type hashQuery struct {
 	many     bool
 }
 
-const literalMark = finishMark + "l%d_"
+const literalMark = ownPrefix + "l%d_"
 
 // newHashQuery makes the query for some values. null is SQL for a NULL of the type and collation that the index has.
 func (a *placer) newHashQuery(null string, values []*pg.Node, array bool) *hashQuery {

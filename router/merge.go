@@ -27,8 +27,8 @@ type Merge struct {
 // SortKey is a member of ORDER BY.
 type SortKey struct{ Desc, NullsFirst bool }
 
-// merge makes the Merge of a statement without aggregates, nil where a last step is needed.
-func (b *finisher) merge() *Merge {
+// merge makes the Merge of a statement without aggregates, nil where a final step is needed.
+func (b *finalStepper) merge() *Merge {
 	distinct := len(b.s.DistinctClause) > 0
 	if b.a.part != nil || b.s.LimitOption == pg.LimitOption_LIMIT_OPTION_WITH_TIES || distinct && len(b.s.SortClause) == 0 {
 		return nil
@@ -53,13 +53,13 @@ func (b *finisher) merge() *Merge {
 		}
 		m.Distinct = len(m.Keys)
 	}
-	for _, n := range b.pulled {
+	for _, n := range b.collected {
 		pull.TargetList = append(pull.TargetList, pg.MakeResTargetNodeWithVal(proto.Clone(n).(*pg.Node), 0))
 	}
 	pull.TargetList = append(pull.TargetList, b.s.TargetList...)
 	for i, n := range pull.GroupClause {
 		if at := ordinal(n); at != 0 {
-			pull.GroupClause[i] = pg.MakeAConstIntNode(int64(len(b.pulled)+at), 0)
+			pull.GroupClause[i] = pg.MakeAConstIntNode(int64(len(b.collected)+at), 0)
 		}
 	}
 	b.firstRows(pull)
@@ -77,13 +77,13 @@ func (b *finisher) merge() *Merge {
 	return m
 }
 
-// mergeUnion makes the Merge of a UNION ALL whose operands each shard can answer for itself, nil where a last step is needed.
+// mergeUnion makes the Merge of a UNION ALL whose operands each shard can answer for itself, nil where a final step is needed.
 func (a *placer) mergeUnion(reach []map[*node]bool) *Merge {
 	if a.union == nil || a.single != "" || driver(a.union.drives, reach) == nil || sqltree.Contains(a.union.s.LimitCount, isSubLink) || sqltree.Contains(a.union.s.LimitOffset, isSubLink) {
 		return nil
 	}
 	s := proto.Clone(a.union.s).(*pg.SelectStmt)
-	all := selectOf("SELECT * FROM (SELECT) AS " + finishRows)
+	all := selectOf("SELECT * FROM (SELECT) AS " + rowsAlias)
 	all.WithClause, all.LimitCount, all.LimitOffset, all.LimitOption = s.WithClause, s.LimitCount, s.LimitOffset, s.LimitOption
 	of := all.FromClause[0].GetRangeSubselect()
 	for _, n := range s.SortClause {
@@ -92,16 +92,16 @@ func (a *placer) mergeUnion(reach []map[*node]bool) *Merge {
 			return nil
 		}
 		for k := len(of.Alias.Colnames); k < i; k++ {
-			of.Alias.Colnames = append(of.Alias.Colnames, pg.MakeStrNode(fmt.Sprintf(finishColumn, k+1)))
+			of.Alias.Colnames = append(of.Alias.Colnames, pg.MakeStrNode(fmt.Sprintf(columnMark, k+1)))
 		}
-		n.GetSortBy().Node = pulledColumn(i - 1)
+		n.GetSortBy().Node = collectedColumn(i - 1)
 	}
 	all.SortClause = s.SortClause
 	s.WithClause, s.SortClause, s.LimitCount, s.LimitOffset, s.LimitOption = nil, nil, nil, nil, pg.LimitOption_LIMIT_OPTION_DEFAULT
 	of.Subquery = &pg.Node{Node: &pg.Node_SelectStmt{SelectStmt: s}}
 	a.last = &lastStep{s: all, scope: &scope{level: &level{}}, drives: a.union.drives}
 	a.findDriver(reach)
-	return a.newFinisher().merge()
+	return a.newFinalStepper().merge()
 }
 
 // column is the number of the column by which a set operation is ordered, from 1; 0 where it is not known.
@@ -122,7 +122,7 @@ func sortBy(n *pg.Node) *pg.SortBy {
 }
 
 // sort makes an expression the next sort key, unless it is one already. It gives the number of the key.
-func (m *Merge) sort(b *finisher, pull *pg.SelectStmt, by *pg.SortBy) int {
+func (m *Merge) sort(b *finalStepper, pull *pg.SelectStmt, by *pg.SortBy) int {
 	if by.SortbyDir == pg.SortByDir_SORTBY_USING {
 		b.refuse("an order by an operator")
 	}
@@ -140,7 +140,7 @@ func (m *Merge) sort(b *finisher, pull *pg.SelectStmt, by *pg.SortBy) int {
 }
 
 // sortKey gives the expression that a member of ORDER BY stands for.
-func (b *finisher) sortKey(n *pg.Node) *pg.Node {
+func (b *finalStepper) sortKey(n *pg.Node) *pg.Node {
 	i, name := ordinal(n), bareName(n)
 	if name != "" {
 		if _, shown := b.output(name); !shown {
@@ -168,7 +168,7 @@ func (b *finisher) sortKey(n *pg.Node) *pg.Node {
 }
 
 // outputs gives the targets, with columns in the place of *.
-func (b *finisher) outputs() (list []*pg.Node) {
+func (b *finalStepper) outputs() (list []*pg.Node) {
 	for _, n := range b.s.TargetList {
 		list = append(list, b.expanded(n)...)
 	}

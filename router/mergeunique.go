@@ -42,8 +42,8 @@ func comparedColumns(s *pg.MergeStmt, sc *scope) map[string]int {
 }
 
 // mergeUnique is mergeOne for a MERGE by the columns of a global index. It must have one INSERT, which gives these columns the values of the join.
-func (a *feeder) mergeUnique(f *Repartition, s *pg.MergeStmt) *Error {
-	m, refused := a.merging, unfed("more than a unique value decides what is done with it", hintByRow)
+func (a *repartitioner) mergeUnique(f *Repartition, s *pg.MergeStmt) *Error {
+	m, refused := a.merging, noRepartition("more than a unique value decides what is done with it", hintByRow)
 	var action *pg.MergeWhenClause
 	for _, n := range s.MergeWhenClauses {
 		w := n.GetMergeWhenClause()

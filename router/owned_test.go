@@ -78,7 +78,7 @@ func owned(t *testing.T, r *Router, snap *topology.Snapshot, env *Env, sql strin
 		}
 		var pulls []string
 		for _, in := range f.Scans {
-			pull, refused := in.Pull(testForeign)
+			pull, refused := in.Fragment(testForeign)
 			if refused != nil {
 				return "refused: " + refused.Message
 			}

@@ -11,8 +11,8 @@ import (
 
 // groups makes the Gather of a statement with aggregates. Each shard gives one row for each group, with partial aggregates. For a DISTINCT
 // aggregate the shards also group by its argument.
-func (b *finisher) groups() (*Gather, string) {
-	g := &grouper{finisher: b, in: &Scan{Gives: GivesGroups}, by: map[string]int{}}
+func (b *finalStepper) groups() (*Gather, string) {
+	g := &grouper{finalStepper: b, in: &Scan{Gives: GivesGroups}, by: map[string]int{}}
 	final := b.last()
 	for i, n := range final.GroupClause {
 		if g.sets = g.sets || n.GetGroupingSet() != nil; n.GetGroupingSet() != nil {
@@ -29,12 +29,12 @@ func (b *finisher) groups() (*Gather, string) {
 		b.refuse("an aggregate in a sub-query may be one of the query around it")
 	}
 	for _, i := range g.loose {
-		final.GroupClause = append(final.GroupClause, pulledColumn(i))
+		final.GroupClause = append(final.GroupClause, collectedColumn(i))
 	}
 	if len(g.loose) > 0 && g.sets {
 		b.refuse("grouping sets beside other columns")
 	}
-	if len(b.pulled) == 0 {
+	if len(b.collected) == 0 {
 		b.add(exprOf("pg_catalog.count(*)"))
 	}
 	pull := b.pull()
@@ -44,10 +44,10 @@ func (b *finisher) groups() (*Gather, string) {
 
 // grouper is the finisher of a statement with aggregates.
 type grouper struct {
-	*finisher
+	*finalStepper
 	in      *Scan
-	by      map[string]int // GROUP BY: which columns of Pull its expressions are
-	grouped []int          // the columns by which Pull is grouped
+	by      map[string]int // GROUP BY: which columns of the fragment its expressions are
+	grouped []int          // the columns by which the fragment is grouped
 	loose   []int          // columns that are one in a group, as PostgreSQL knows by a primary key
 	sets    bool
 
@@ -88,7 +88,7 @@ func (g *grouper) group(n *pg.Node) *pg.Node {
 	i := g.add(n)
 	g.by[g.key(n)] = i
 	g.grouped = append(g.grouped, i)
-	return pulledColumn(i)
+	return collectedColumn(i)
 }
 
 // combined gives the expression in Final that stands for expression n of the statement.
@@ -104,7 +104,7 @@ func (g *grouper) combined(n *pg.Node) (*pg.Node, bool) {
 		return n, true
 	case *pg.Node_FuncCall:
 		if i, ok := g.by[g.key(n)]; ok {
-			return pulledColumn(i), true
+			return collectedColumn(i), true
 		}
 		if g.a.isAggregate(v.FuncCall) {
 			return g.aggregate(n), true
@@ -112,7 +112,7 @@ func (g *grouper) combined(n *pg.Node) (*pg.Node, bool) {
 		return n, false
 	case *pg.Node_ColumnRef:
 		if i, ok := g.by[g.key(n)]; ok {
-			return pulledColumn(i), true
+			return collectedColumn(i), true
 		}
 		if fields := v.ColumnRef.Fields; fields[len(fields)-1].GetAStar() != nil {
 			g.refuse("* beside an aggregate")
@@ -122,11 +122,11 @@ func (g *grouper) combined(n *pg.Node) (*pg.Node, bool) {
 		if !slices.Contains(g.loose, i) {
 			g.loose = append(g.loose, i)
 		}
-		return pulledColumn(i), true
+		return collectedColumn(i), true
 	}
 	if len(g.by) > 0 {
 		if i, ok := g.by[g.key(n)]; ok {
-			return pulledColumn(i), true
+			return collectedColumn(i), true
 		}
 	}
 	return n, false
@@ -152,11 +152,11 @@ func (g *grouper) aggregate(n *pg.Node) *pg.Node {
 		return replaced(exprOf("COALESCE(pg_catalog.sum($1), 0)::pg_catalog.int8"), g.column(n))
 	case "sum":
 		i := g.add(n)
-		return replaced(exprOf("pg_catalog.sum($1)::"+typeMark, g.source, i+1), pulledColumn(i))
+		return replaced(exprOf("pg_catalog.sum($1)::"+typeMark, g.source, i+1), collectedColumn(i))
 	case "avg":
 		sum, count := g.add(renamed(n, "sum")), g.add(renamed(n, "count"))
 		g.in.averages = append(g.in.averages, sum)
-		return replaced(exprOf("pg_catalog.sum($1) OPERATOR(pg_catalog./) pg_catalog.sum($2)::"+averageMark, g.source, sum+1), pulledColumn(sum), pulledColumn(count))
+		return replaced(exprOf("pg_catalog.sum($1) OPERATOR(pg_catalog./) pg_catalog.sum($2)::"+averageMark, g.source, sum+1), collectedColumn(sum), collectedColumn(count))
 	case "min", "max", "bool_and", "bool_or", "every", "bit_and", "bit_or", "bit_xor":
 		return replaced(exprOf("pg_catalog.%s($1)", name), g.column(n))
 	}
@@ -171,7 +171,7 @@ func renamed(n *pg.Node, name string) *pg.Node {
 	return n
 }
 
-// distinct is a DISTINCT aggregate over a column by which Pull is grouped.
+// distinct is a DISTINCT aggregate over a column by which the fragment is grouped.
 func (g *grouper) distinct(n *pg.Node, name string) *pg.Node {
 	f := n.GetFuncCall()
 	switch name {
@@ -187,6 +187,6 @@ func (g *grouper) distinct(n *pg.Node, name string) *pg.Node {
 	i := g.add(f.Args[0])
 	g.grouped = append(g.grouped, i)
 	n = proto.Clone(n).(*pg.Node)
-	n.GetFuncCall().Args = []*pg.Node{pulledColumn(i)}
+	n.GetFuncCall().Args = []*pg.Node{collectedColumn(i)}
 	return n
 }

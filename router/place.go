@@ -13,7 +13,7 @@ import (
 type placer struct {
 	*reader
 	result rowset // what the statement itself gives
-	pieces bool   // make a Gather even if the rows need no last step
+	pieces bool   // make a Gather even if the rows need no final step
 }
 
 // place decides where the statement n runs. rows are what it gives.
@@ -42,8 +42,8 @@ func (a *placer) place(rows rowset, n *pg.Node) {
 	if a.setting {
 		a.placeSetting()
 	}
-	if len(a.t.Effects.Lends) > 0 {
-		a.placeLends()
+	if len(a.t.Effects.Reservations) > 0 {
+		a.placeReservations()
 	}
 	if a.t.Traits.First && a.t.Kind != Any && (!a.t.Traits.Single || a.t.across.gather == nil) {
 		a.refuse(&Error{
@@ -71,9 +71,9 @@ func (a *placer) place(rows rowset, n *pg.Node) {
 	}
 }
 
-// placeLends keeps a statement to one shard whose functions draw from sequences: that of its rows, or else the one that has the sequences.
-func (a *placer) placeLends() {
-	why := "a function in it draws from sequence " + a.t.Effects.Lends[0].Sequence
+// placeReservations keeps a statement to one shard whose functions draw from sequences: that of its rows, or else the one that has the sequences.
+func (a *placer) placeReservations() {
+	why := "a function in it draws from sequence " + a.t.Effects.Reservations[0].Sequence
 	switch a.t.Kind {
 	case Any:
 		a.t.Traits.First = true
@@ -179,7 +179,7 @@ func (a *placer) placeSharded(rows rowset) {
 	free := a.groups(reach)
 	several := free != nil || len(a.t.Routing.keys) != 1 || a.t.Routing.keys[0].many()
 	if several {
-		rows = a.planFinish(rows, reach)
+		rows = a.planFinalStep(rows, reach)
 	}
 	root := driver(rows.drives, reach)
 	if several {
@@ -261,7 +261,7 @@ func (a *placer) placeWithTemporary() {
 // no constant places, nil if each has one. together says that each shard can do its part of the statement.
 func (a *placer) several(free *relation, together bool) *Error {
 	var keys []string
-	lives := false // some rows live with others, so a join by the shard keys would mean nothing
+	lives := false // some rows are co-located with others, so a join by the shard keys would mean nothing
 	for _, r := range a.sharded {
 		lives = lives || r.home != nil
 		if key := keyOf(r); !slices.Contains(keys, key) {

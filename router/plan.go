@@ -75,7 +75,7 @@ func (t *Template) Root(shards int, entries *Entries) Op {
 	case a.gather != nil:
 		return a.gather.root()
 	case t.movesRows(shards):
-		return &Relocate{Table: a.rekey.table}
+		return &Relocate{Table: a.relocation.table}
 	case a.replicated != nil:
 		return &Replicate{Table: a.replicated}
 	case a.repartition != nil:
@@ -147,8 +147,8 @@ var errOtherPlan = &Error{Code: "XX000", Message: "the statement has another pla
 func (op Run) forText(*planning) (Op, *Error)    { return op, nil }
 func (op Upsert) forText(*planning) (Op, *Error) { return op, nil }
 
-// Unfinished refuses a statement whose result cannot be computed from the rows of several shards.
-func Unfinished(why string) *Error {
+// NotCombinable refuses a statement whose result cannot be computed from the rows of several shards.
+func NotCombinable(why string) *Error {
 	return &Error{
 		Code: codeNotSupported, Message: "this statement would need rows of several shards: " + why,
 		Hint: "EXPLAIN (SHARDPROXY) shows how it would be run. Add a condition on the shard key, or write it in a simpler way.",

@@ -160,7 +160,7 @@ func describe(snap *topology.Snapshot, t *Template, args *Args) string {
 	}
 	note("unbound", t.Refusal.Unbound, t.Refusal.Unbound != "")
 	note("numbers", t.Effects.Numbers, len(t.Effects.Numbers) > 0)
-	for _, l := range t.Effects.Lends {
+	for _, l := range t.Effects.Reservations {
 		note("lends", l.Sequence, true)
 	}
 	name := cmp.Or(t.Utility.Name, change.Command, change.Dropped)
@@ -228,7 +228,7 @@ func describe(snap *topology.Snapshot, t *Template, args *Args) string {
 			note("stage", s.plain("rows", true), true)
 		}
 	}
-	if t.across.rekey != nil {
+	if t.across.relocation != nil {
 		note("moves", "rows", t.movesRows(2))
 		if op, err := new(Relocate).forText(&planning{t: t, sql: args.SQL}); err == nil && t.movesRows(2) {
 			r := op.(*Relocate)

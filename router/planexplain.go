@@ -11,12 +11,12 @@ import (
 
 // The names of plans in EXPLAIN (SHARDPROXY).
 const (
-	PlanScattered = "scattered"
-	PlanMerged    = "merged"
-	PlanFinished  = "finished"
-	PlanGathered  = "gathered"
-	PlanFed       = "fed"
-	PlanStaged    = "in parts"
+	PlanScattered   = "scattered"
+	PlanMerged      = "merged"
+	PlanFinalStep   = "finished"
+	PlanGathered    = "gathered"
+	PlanRepartition = "fed"
+	PlanSteps       = "in parts"
 )
 
 // Name implements Op.
@@ -35,10 +35,10 @@ func (*Replicate) Name() string { return PlanScattered }
 func (*Merge) Name() string { return PlanMerged }
 
 // Name implements Op.
-func (*Repartition) Name() string { return PlanFed }
+func (*Repartition) Name() string { return PlanRepartition }
 
 // Name implements Op.
-func (*Steps) Name() string { return PlanStaged }
+func (*Steps) Name() string { return PlanSteps }
 
 // Name implements Op.
 func (g *Gather) Name() string {
@@ -48,7 +48,7 @@ func (g *Gather) Name() string {
 	case g.Apart():
 		return PlanGathered
 	}
-	return PlanFinished
+	return PlanFinalStep
 }
 
 // Explanation prints a plan for EXPLAIN (SHARDPROXY).
@@ -206,7 +206,7 @@ func (in *Scan) explain(e *Explanation, shards []topology.ShardID, heading strin
 	plain := false
 	for _, shard := range shards {
 		copies := e.Snap.ForeignOf(e.Latest, shard)
-		switch sql, refused := in.Pull(copies); {
+		switch sql, refused := in.Fragment(copies); {
 		case refused != nil:
 			e.add(RefusedLines(refused)...)
 			return

@@ -35,16 +35,16 @@ type Column struct {
 // Marks in the texts of operators. A statement that has one of them itself gets no such texts. Those of a Text have the number of a
 // source, and that of a column from 1.
 const (
-	finishMark   = "shardproxy_"
-	finishRows   = finishMark + "rows" // the rows of a source
-	sourceMark   = finishMark + "source%d_"
-	targetsMark  = finishMark + "targets%d_"
-	ownedMark    = finishMark + "owned%d_"
-	finishColumn = finishMark + "c%d_"
-	hiddenColumn = finishMark + "h%d_"
-	typeMark     = finishMark + "s%d_t%d_" // the type of a column
-	shardMark    = finishMark + "shard"    // in Pull: the number of the shard
-	averageMark  = finishMark + "s%d_a%d_" // the type by which the sum of that column is divided
+	ownPrefix    = "shardproxy_"
+	rowsAlias    = ownPrefix + "rows" // the rows of a source
+	sourceMark   = ownPrefix + "source%d_"
+	targetsMark  = ownPrefix + "targets%d_"
+	ownedMark    = ownPrefix + "owned%d_"
+	columnMark   = ownPrefix + "c%d_"
+	hiddenColumn = ownPrefix + "h%d_"
+	typeMark     = ownPrefix + "s%d_t%d_" // the type of a column
+	shardMark    = ownPrefix + "shard"    // in a fragment: the number of the shard
+	averageMark  = ownPrefix + "s%d_a%d_" // the type by which the sum of that column is divided
 )
 
 // Fill returns the SQL for sources with these columns. array writes the arrays, which it counts from 0; if it is nil, they are parameters.
@@ -67,7 +67,7 @@ func (t *Text) Fill(columns [][]Column, array func(i int) string) string {
 	}
 	sql := strings.NewReplacer(marks...).Replace(t.SQL)
 	if t.replans {
-		return strings.ReplaceAll(sql, finishMark, "staged_")
+		return strings.ReplaceAll(sql, ownPrefix, "staged_")
 	}
 	return sql
 }
@@ -75,7 +75,7 @@ func (t *Text) Fill(columns [][]Column, array func(i int) string) string {
 // RowsOf returns the query that gives the rows of a source.
 func RowsOf(source int) *Text {
 	return &Text{
-		SQL:     fmt.Sprintf("SELECT "+targetsMark+" FROM "+sourceMark+" AS "+finishRows, source, source),
+		SQL:     fmt.Sprintf("SELECT "+targetsMark+" FROM "+sourceMark+" AS "+rowsAlias, source, source),
 		Sources: []int{source}, reads: []sourceRef{{number: source, source: source}},
 	}
 }
@@ -98,11 +98,11 @@ func sourceMarks(number int, columns []Column, hidden int, array func(column int
 	var source, list, from, values strings.Builder
 	shown := len(columns) - hidden
 	for i, c := range columns {
-		name := fmt.Sprintf(finishColumn, i+1)
+		name := fmt.Sprintf(columnMark, i+1)
 		if i >= shown {
 			name = fmt.Sprintf(hiddenColumn, i-shown+1)
 		} else {
-			comma(&list, i).WriteString(finishRows + "." + name + " AS " + identifier(c.Name))
+			comma(&list, i).WriteString(rowsAlias + "." + name + " AS " + identifier(c.Name))
 		}
 		value := "v" + strconv.Itoa(i)
 		comma(&source, i).WriteString("u." + value + "::" + c.Type)
@@ -122,7 +122,7 @@ func sourceMarks(number int, columns []Column, hidden int, array func(column int
 		"(SELECT "+source.String()+" FROM ROWS FROM ("+from.String()+") AS u("+values.String()+"))")
 }
 
-// Collations gives a query for the collations of some columns of pull, which is a text of Pull with so many columns. The answer is one row
+// Collations gives a query for the collations of some columns of pull, which is a fragment with so many columns. The answer is one row
 // with the values for Column.Collation, NULL where a collation is not known. The query takes the parameters of pull and reads none of
 // its rows.
 func Collations(pull string, columns int, of []int) string {

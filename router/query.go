@@ -22,7 +22,7 @@ type reader struct {
 	written      []keySet          // keys of rows to be written, besides the tables' own
 	insert       keySet            // keys of the rows of a top-level INSERT … VALUES
 	nullKey      *Error            // what a row without its shard key is refused with
-	setting      bool              // its last step sets a sequence
+	setting      bool              // its final step sets a sequence
 	rowLocks     string            // the function that takes an advisory lock for each row
 	rowPins      bool              // one of them holds its locks past the transaction
 	cursor       string            // of WHERE CURRENT OF
@@ -38,14 +38,14 @@ type reader struct {
 	itself          bool             // the statement is a write, not one that holds another, such as EXPLAIN
 	oneRow          bool             // the statement is the INSERT of one row of a Repartition
 	copying         bool             // new rows of a reference table are made by the first shard, with its defaults
-	rekeying        *rekeying        // the statement is an UPDATE of the shard key
+	relocation      *relocation      // the statement is an UPDATE of the shard key
 	merging         *merging         // the statement is a MERGE by the shard key
 	callers         []*pg.Node       // the statements through whose calls the node is reached that is read, and its own
 	repeated        int              // in how many loops of functions it stands
 	calling         map[string]*bool // the routines whose bodies are being read, by their definitions, and whether they call themselves
 	fired           map[firing]bool  // triggers that the statement may fire; false: what their functions do is not known
 	computing       *topology.Table  // the statement stands for an expression of this table: see staysWith
-	errands         []string         // see Refusal.Triggers
+	deferred        []string         // see Refusal.Triggers
 	visits          string           // a function that uses sharded tables, which it finds only where their rows are stored
 }
 
@@ -125,7 +125,7 @@ func (a *reader) oneOf(s *pg.SelectStmt, sc *scope) bool {
 
 // overGathered reports whether a SELECT reads rows that the proxy has gathered, which each shard is sent in the same order.
 func overGathered(s *pg.SelectStmt) bool {
-	return len(s.FromClause) == 1 && s.FromClause[0].GetRangeSubselect().GetAlias().GetAliasname() == finishRows
+	return len(s.FromClause) == 1 && s.FromClause[0].GetRangeSubselect().GetAlias().GetAliasname() == rowsAlias
 }
 
 // picksForKey reports whether a sub-query compares a column with the shard key of a table around it. All rows of that key are on one shard, so it does not

@@ -15,8 +15,8 @@ import (
 	"shardproxy/topology"
 )
 
-// rekeying is an UPDATE that sets the shard key. Rows that stay on their shard are updated there by the statement as it is.
-type rekeying struct {
+// relocation is an UPDATE that sets the shard key. Rows that stay on their shard are updated there by the statement as it is.
+type relocation struct {
 	table    *topology.Table
 	to       keySet // the new key, nil where it is computed from the row
 	possible bool   // a row can be written on another shard
@@ -25,7 +25,7 @@ type rekeying struct {
 
 // movesRows reports whether an UPDATE that goes to this many shards may give a row the key of another shard. A Relocate then runs it.
 func (t *Template) movesRows(shards int) bool {
-	return t.across.rekey != nil && t.across.rekey.possible && (shards > 1 || t.across.rekey.to == nil)
+	return t.across.relocation != nil && t.across.relocation.possible && (shards > 1 || t.across.relocation.to == nil)
 }
 
 // Relocates reports whether a Relocate runs the statement even if its keys lead to one shard.
@@ -44,14 +44,14 @@ type Relocate struct {
 	Default string
 
 	place string  // SQL of where a row is: the table that it is in, and its ctid
-	home  *Finder // finds the row with which one lives by its new key, nil if the key decides by itself
+	home  *Finder // finds the row with which one is co-located by its new key, nil if the key decides by itself
 }
 
 // rowPlace stands for Relocate.place in Read, as each shard has its own.
-const rowPlace = "'" + finishMark + "place'"
+const rowPlace = "'" + ownPrefix + "place'"
 
 // keyDefault stands for the result of Relocate.Default in Read.
-const keyDefault = "'" + finishMark + "default'"
+const keyDefault = "'" + ownPrefix + "default'"
 
 // defaultSQL gives the default of column %[2]s in table %[1]s, or else that of its domain.
 const defaultSQL = `SELECT COALESCE(pg_catalog.pg_get_expr(d.adbin, d.adrelid), pg_catalog.pg_get_expr(t.typdefaultbin, 0), 'NULL')
@@ -66,7 +66,7 @@ func (r *Relocate) Reading(read, byDefault string) Text {
 }
 
 // arrayMark stands for an array of the proxy's own, with its number from 1.
-const arrayMark = finishMark + "a"
+const arrayMark = ownPrefix + "a"
 
 // number numbers the parameters of a text that the proxy has written.
 func number(sql string) Text {
@@ -84,18 +84,18 @@ func (a *reader) setsKey(table *topology.Table, v *pg.Node, sc *scope, key *node
 	if ref, ok := sc.resolve(v); ok && ref.node == key || a.env.Bound {
 		return
 	}
-	a.rekeying = &rekeying{table: table}
-	if table.Home != nil {
-		a.rekeying.home = a.finder(table)
+	a.relocation = &relocation{table: table}
+	if table.Colocation != nil {
+		a.relocation.home = a.finder(table)
 	}
 	if s, ok := a.constant(v, table.KeyType); ok {
-		a.rekeying.to = a.homed(table, keySet{a.stored(table, s)})
+		a.relocation.to = a.viaParent(table, keySet{a.stored(table, s)})
 	}
 }
 
-// placeRekeying decides how an UPDATE of the shard key runs. The statement has been placed by its conditions already.
-func (a *placer) placeRekeying(s *pg.UpdateStmt) {
-	r, t := a.rekeying, a.t
+// placeRelocation decides how an UPDATE of the shard key runs. The statement has been placed by its conditions already.
+func (a *placer) placeRelocation(s *pg.UpdateStmt) {
+	r, t := a.relocation, a.t
 	if r == nil || a.refusal != nil || t.Kind != Keyed && t.Kind != Scatter {
 		return
 	}
@@ -105,7 +105,7 @@ func (a *placer) placeRekeying(s *pg.UpdateStmt) {
 		a.refuse(changedKey(r.table))
 		return
 	}
-	t.across.rekey = r
+	t.across.relocation = r
 	if t.Kind == Keyed && r.to != nil {
 		t.Routing.keys = append(t.Routing.keys[:len(t.Routing.keys):len(t.Routing.keys)], r.to)
 		if !r.possible {
@@ -115,13 +115,13 @@ func (a *placer) placeRekeying(s *pg.UpdateStmt) {
 }
 
 // movable reports whether an INSERT on another shard can do to a row what the UPDATE s does.
-func (a *placer) movable(s *pg.UpdateStmt, r *rekeying) bool {
+func (a *placer) movable(s *pg.UpdateStmt, r *relocation) bool {
 	if !a.itself || len(s.FromClause) > 0 || s.WithClause != nil || len(a.t.Refusal.Unknown) > 0 || !a.rewritable() {
 		return false
 	}
 	for _, n := range s.TargetList {
 		t := n.GetResTarget()
-		if slices.Contains(r.table.Hosts, t.Name) || len(t.Indirection) > 0 || assigned(t) == nil || sqltree.Contains(assigned(t), isSubLink) ||
+		if slices.Contains(r.table.ReferredByChildren, t.Name) || len(t.Indirection) > 0 || assigned(t) == nil || sqltree.Contains(assigned(t), isSubLink) ||
 			t.Name == r.table.KeyColumn() && r.to == nil && !a.settledEverywhere(assigned(t), false) {
 			return false
 		}
@@ -156,13 +156,13 @@ func (*Relocate) forText(p *planning) (Op, *Error) {
 		return nil, cmp.Or(err, errOtherPlan)
 	}
 	t := p.t
-	w := rekeyWriter{s: n.GetUpdateStmt(), table: t.across.rekey.table}
+	w := relocationWriter{s: n.GetUpdateStmt(), table: t.across.relocation.table}
 	w.name = w.s.Relation.Relname
 	if w.s.Relation.Alias != nil {
 		w.name = w.s.Relation.Alias.Aliasname
 	}
 	name := identifier(w.name)
-	r := &Relocate{Table: t.across.rekey.table, home: t.across.rekey.home, place: name + ".tableoid::pg_catalog.text, " + name + ".ctid::pg_catalog.text"}
+	r := &Relocate{Table: t.across.relocation.table, home: t.across.relocation.home, place: name + ".tableoid::pg_catalog.text, " + name + ".ctid::pg_catalog.text"}
 	r.Read = w.text(w.read())
 	if w.defaults {
 		r.Default = fmt.Sprintf(defaultSQL, topology.Literal(r.Table.SQL()), topology.Literal(r.Table.KeyColumn()))
@@ -174,8 +174,8 @@ func (*Relocate) forText(p *planning) (Op, *Error) {
 	return r, nil
 }
 
-// rekeyWriter writes the texts of a Relocate.
-type rekeyWriter struct {
+// relocationWriter writes the texts of a Relocate.
+type relocationWriter struct {
 	s        *pg.UpdateStmt
 	table    *topology.Table
 	name     string // by which the statement calls its table
@@ -183,15 +183,15 @@ type rekeyWriter struct {
 	defaults bool // the statement sets the shard key to DEFAULT
 }
 
-func (w *rekeyWriter) text(n *pg.Node) string {
+func (w *relocationWriter) text(n *pg.Node) string {
 	sql, ok := sqltree.Deparse(n)
 	w.failed = w.failed || !ok
 	return sql
 }
 
-func (w *rekeyWriter) relation() *pg.RangeVar { return proto.Clone(w.s.Relation).(*pg.RangeVar) }
+func (w *relocationWriter) relation() *pg.RangeVar { return proto.Clone(w.s.Relation).(*pg.RangeVar) }
 
-func (w *rekeyWriter) read() *pg.Node {
+func (w *relocationWriter) read() *pg.Node {
 	name := identifier(w.name)
 	n := sqltree.Parse("SELECT ROW(" + name + ".*)::pg_catalog.text, (0)::" + w.table.KeyType.Type() + "::pg_catalog.text, " + rowPlace + " FROM t FOR UPDATE OF " + name)
 	s := n.GetSelectStmt()
@@ -220,7 +220,7 @@ func fullName(table *topology.Table) string {
 }
 
 // insert writes the rows as the UPDATE makes them: its SET is read by the server as it would be there.
-func (w *rekeyWriter) insert() *pg.Node {
+func (w *relocationWriter) insert() *pg.Node {
 	name := identifier(w.name)
 	set := map[string]*pg.Node{}
 	for _, n := range w.s.TargetList {
@@ -258,20 +258,20 @@ func (w *rekeyWriter) insert() *pg.Node {
 }
 
 // found gives the condition that selects the rows that were read.
-func (w *rekeyWriter) found() *pg.Node {
+func (w *relocationWriter) found() *pg.Node {
 	const tables, rows = arrayMark + "1::pg_catalog.text[]", arrayMark + "2::pg_catalog.text[]"
 	name := identifier(w.name)
 	return exprOf("%s.ctid = ANY (%s::pg_catalog.tid[]) AND (%s.tableoid, %s.ctid) IN (SELECT u.o::pg_catalog.oid, u.c::pg_catalog.tid FROM ROWS FROM (pg_catalog.unnest(%s), pg_catalog.unnest(%s)) AS u(o, c))",
 		name, rows, name, name, tables, rows)
 }
 
-func (w *rekeyWriter) update() *pg.Node {
+func (w *relocationWriter) update() *pg.Node {
 	s := proto.Clone(w.s).(*pg.UpdateStmt)
 	s.WhereClause = w.found()
 	return &pg.Node{Node: &pg.Node_UpdateStmt{UpdateStmt: s}}
 }
 
-func (w *rekeyWriter) delete() *pg.Node {
+func (w *relocationWriter) delete() *pg.Node {
 	return &pg.Node{Node: &pg.Node_DeleteStmt{DeleteStmt: &pg.DeleteStmt{Relation: w.relation(), WhereClause: w.found()}}}
 }
 
@@ -299,7 +299,7 @@ func (r *Relocate) Owner(snap *topology.Snapshot, key []byte, null bool, from to
 	case r.home != nil && !null:
 		a.Entries.Needed = true
 		found, err := r.home.owners(snap, a, hash.Signed(), nil, 0)
-		if err != nil || len(found) == 0 { // there is no row with which it could live: the shard refuses the new key
+		if err != nil || len(found) == 0 { // there is no row with which it could be co-located: the shard refuses the new key
 			return from, err
 		}
 		return found[0], nil

@@ -13,8 +13,8 @@ import (
 	"shardproxy/topology"
 )
 
-// feeder makes the Repartition of an INSERT or MERGE.
-type feeder struct {
+// repartitioner makes the Repartition of an INSERT or MERGE.
+type repartitioner struct {
 	*placer
 	meetsByRow bool // each row of an INSERT's query may meet another one, on whatever shard that is
 }
@@ -35,7 +35,7 @@ type Repartition struct {
 	sql   string   // the statement's text
 }
 
-func (a *feeder) newRepartition() *Repartition {
+func (a *repartitioner) newRepartition() *Repartition {
 	return &Repartition{Text: Text{Sources: []int{0}, reads: []sourceRef{{}}}, From: &Subplan{Gives: "rows of the query"}, sql: a.sql, given: a.t.Params}
 }
 
@@ -89,37 +89,37 @@ func (f *Repartition) Route(snap *topology.Snapshot, args *Args, dst []topology.
 // Given is the number of parameters that the statement has.
 func (f *Repartition) Given() int { return f.given }
 
-// planFeed gives an INSERT a Repartition where it would be refused, or refused on several shards, without one, or where the rows of its query may meet others.
-func (a *feeder) planFeed(s *pg.InsertStmt) {
+// planRepartition gives an INSERT a Repartition where it would be refused, or refused on several shards, without one, or where the rows of its query may meet others.
+func (a *repartitioner) planRepartition(s *pg.InsertStmt) {
 	a.meetsByRow = s.GetOnConflictClause() != nil && len(a.t.Effects.Conflicts) > 0 && s.SelectStmt.GetSelectStmt() != nil && !plainValues(s.SelectStmt.GetSelectStmt())
-	if s == nil || !a.mayFeed() {
+	if s == nil || !a.mayRepartition() {
 		return
 	}
 	source := sourceOf(s)
 	if source == nil || a.awaitsNumbers() {
 		return
 	}
-	f, refused := a.makeFeed(s, source)
+	f, refused := a.makeRepartition(s, source)
 	if refused != nil {
 		if a.refusal != nil {
 			a.refusal, a.drawRefusal = refused, nil
 		} else if a.meetsByRow {
-			a.t.Routing.unfed = refused
+			a.t.Routing.noRepartition = refused
 		}
 		return
 	}
-	a.runByFeed(f)
+	a.runByRepartition(f)
 }
 
-// mayFeed reports whether the statement needs a Repartition, and can be written anew.
-func (a *feeder) mayFeed() bool {
+// mayRepartition reports whether the statement needs a Repartition, and can be written anew.
+func (a *repartitioner) mayRepartition() bool {
 	t := a.t
 	return !a.oneRow && !a.undivided && !a.env.Bound && (a.refusal != nil || a.meetsByRow || t.Kind == Keyed && t.Refusal.Reason != nil) && !a.parseOnly && len(t.Refusal.Unknown) == 0 &&
 		a.rewritable()
 }
 
-// runByFeed makes f run the statement wherever it needs more than one shard.
-func (a *feeder) runByFeed(f *Repartition) {
+// runByRepartition makes f run the statement wherever it needs more than one shard.
+func (a *repartitioner) runByRepartition(f *Repartition) {
 	t := a.t
 	a.numbers, a.drawn = nil, nil // its query and its row have their own
 	t.across.repartition, t.Routing.Combine = f, true
@@ -163,8 +163,8 @@ func sourceOf(s *pg.InsertStmt) *pg.SelectStmt {
 	return source
 }
 
-// makeFeed makes the Repartition of an INSERT that takes its rows from source, or says why there is none.
-func (a *feeder) makeFeed(s *pg.InsertStmt, source *pg.SelectStmt) (*Repartition, *Error) {
+// makeRepartition makes the Repartition of an INSERT that takes its rows from source, or says why there is none.
+func (a *repartitioner) makeRepartition(s *pg.InsertStmt, source *pg.SelectStmt) (*Repartition, *Error) {
 	f := a.newRepartition()
 	width, plain, refused := a.feedQuery(f, source, len(s.Cols))
 	if refused != nil {
@@ -183,7 +183,7 @@ func (a *feeder) makeFeed(s *pg.InsertStmt, source *pg.SelectStmt) (*Repartition
 	return f, a.feedRow(f, one, width)
 }
 
-func unfed(why, hint string) *Error {
+func noRepartition(why, hint string) *Error {
 	return &Error{Code: codeNotSupported, Message: "the rows of this INSERT may belong to other shards: " + why, Hint: hint}
 }
 
@@ -191,12 +191,12 @@ const hintByRow = "Select the rows first, then insert them by INSERT … VALUES 
 
 // feedQuery plans the query as a statement by itself. width is the number of its columns. plain are targets that take their type from the
 // table's column, such as a literal: they must stand in the INSERT as they are written. Their numbers count from 0.
-func (a *feeder) feedQuery(f *Repartition, source *pg.SelectStmt, listed int) (width int, plain map[int]*pg.Node, refused *Error) {
+func (a *repartitioner) feedQuery(f *Repartition, source *pg.SelectStmt, listed int) (width int, plain map[int]*pg.Node, refused *Error) {
 	targets := proto.Clone(source).(*pg.SelectStmt).TargetList
 	params := renumber(source)
 	sql, ok := deparse(source)
 	if !ok {
-		return 0, nil, unfed("its query cannot be written anew", hintByRow)
+		return 0, nil, noRepartition("its query cannot be written anew", hintByRow)
 	}
 	b, n := a.inner(sql)
 	b.asked = true
@@ -208,13 +208,13 @@ func (a *feeder) feedQuery(f *Repartition, source *pg.SelectStmt, listed int) (w
 		a.cacheable = a.cacheable && b.cacheable // another text may have a plan
 		return 0, nil, t.Refusal.Reason
 	case t.Kind != Any && t.Kind != Keyed && t.Kind != Scatter, t.State.CallsSetConfig(), t.State.Pin, t.across.steps != nil:
-		return 0, nil, unfed("its query does more than to give rows", hintByRow)
-	case len(t.Effects.Lends) > 0:
-		return 0, nil, unfed("a function in its query takes numbers from a sequence", "Call the function first, and insert what it gives.")
+		return 0, nil, noRepartition("its query does more than to give rows", hintByRow)
+	case len(t.Effects.Reservations) > 0:
+		return 0, nil, noRepartition("a function in its query takes numbers from a sequence", "Call the function first, and insert what it gives.")
 	}
 	if width = listed; width == 0 {
 		if width = len(b.result.columns); b.result.open || width == 0 {
-			return 0, nil, unfed("the number of its columns is not known", "List the columns that it fills.")
+			return 0, nil, noRepartition("the number of its columns is not known", "List the columns that it fills.")
 		}
 	}
 	if source.Larg != nil || len(source.DistinctClause) > 0 {
@@ -222,7 +222,7 @@ func (a *feeder) feedQuery(f *Repartition, source *pg.SelectStmt, listed int) (w
 	}
 	plain, ok = b.untyped(targets)
 	if !ok {
-		return 0, nil, unfed("the columns of * in its query are not known", "Name them.")
+		return 0, nil, noRepartition("the columns of * in its query are not known", "Name them.")
 	}
 	return width, plain, nil
 }
@@ -253,10 +253,10 @@ func (a *reader) untyped(targets []*pg.Node) (plain map[int]*pg.Node, ok bool) {
 
 // feedRow plans the INSERT of one row. That says where each row goes and which numbers of sequences it needs. Then it writes the INSERT of
 // many rows.
-func (a *feeder) feedRow(f *Repartition, one *pg.InsertStmt, width int) *Error {
+func (a *repartitioner) feedRow(f *Repartition, one *pg.InsertStmt, width int) *Error {
 	sql, ok := sqltree.Deparse(&pg.Node{Node: &pg.Node_InsertStmt{InsertStmt: one}})
 	if !ok {
-		return unfed("its text cannot be written anew", hintByRow)
+		return noRepartition("its text cannot be written anew", hintByRow)
 	}
 	b, n := a.inner(sql)
 	b.oneRow = true
@@ -264,7 +264,7 @@ func (a *feeder) feedRow(f *Repartition, one *pg.InsertStmt, width int) *Error {
 	if d := b.t.Refusal.Draws; d != nil {
 		f.Draws = d.Draws
 		if numbers := f.From.Planned.Template.Effects.Numbers; slices.ContainsFunc(f.Draws, func(d Draw) bool { return slices.Contains(numbers, d.Sequence) }) {
-			return unfed("its query draws from the sequence of a column too", hintByRow)
+			return noRepartition("its query draws from the sequence of a column too", hintByRow)
 		}
 		sql, _ = d.Fill(sql, func(i int) string { return "$" + strconv.Itoa(f.given+width+i+1) })
 		b, n = a.inner(sql)
@@ -275,7 +275,7 @@ func (a *feeder) feedRow(f *Repartition, one *pg.InsertStmt, width int) *Error {
 	case t.Kind == Reject && t.Refusal.Reason != nil:
 		return t.Refusal.Reason
 	case t.Kind != Insert && t.Kind != All && (t.Kind != Any || !t.Traits.Temporary && !t.Traits.Single), t.State.CallsSetConfig(), t.State.Pin:
-		return unfed("ON CONFLICT or RETURNING needs more than the row", hintByRow)
+		return noRepartition("ON CONFLICT or RETURNING needs more than the row", hintByRow)
 	}
 	c := one.OnConflictClause
 	f.Each = !a.triggering().suppresses(b.t.Tables[0]) && (c == nil || c.Action == pg.OnConflictAction_ONCONFLICT_UPDATE && c.WhereClause == nil)
@@ -286,11 +286,11 @@ func (a *feeder) feedRow(f *Repartition, one *pg.InsertStmt, width int) *Error {
 // write turns the INSERT of one row into that of many.
 func (f *Repartition) write(s *pg.InsertStmt) *Error {
 	s = proto.Clone(s).(*pg.InsertStmt)
-	rows := selectOf(fmt.Sprintf("SELECT FROM "+sourceMark+" AS "+finishRows, 0))
+	rows := selectOf(fmt.Sprintf("SELECT FROM "+sourceMark+" AS "+rowsAlias, 0))
 	for _, cell := range s.SelectStmt.GetSelectStmt().ValuesLists[0].GetList().Items {
 		value := transformed(cell, func(n *pg.Node) (*pg.Node, bool) {
 			if p := n.GetParamRef(); p != nil && int(p.Number) > f.given {
-				return pulledColumn(int(p.Number) - f.given - 1), true
+				return collectedColumn(int(p.Number) - f.given - 1), true
 			}
 			return n, false
 		})
@@ -300,7 +300,7 @@ func (f *Repartition) write(s *pg.InsertStmt) *Error {
 	f.Params = renumber(s)
 	var ok bool
 	if f.SQL, ok = sqltree.Deparse(&pg.Node{Node: &pg.Node_InsertStmt{InsertStmt: s}}); !ok {
-		return unfed("its text cannot be written anew", hintByRow)
+		return noRepartition("its text cannot be written anew", hintByRow)
 	}
 	return nil
 }

@@ -53,9 +53,9 @@ func mergingBy(s *pg.MergeStmt, sc *scope, table *topology.Table) *merging {
 	return nil
 }
 
-// planMergeFeed gives a MERGE a Repartition where it would be refused without one: the rows of its source go to the shards that own their keys.
-func (a *feeder) planMergeFeed(s *pg.MergeStmt) {
-	if s == nil || a.merging == nil || s.WithClause != nil || len(s.ReturningList) > 0 || !a.mayFeed() {
+// planMergeRepartition gives a MERGE a Repartition where it would be refused without one: the rows of its source go to the shards that own their keys.
+func (a *repartitioner) planMergeRepartition(s *pg.MergeStmt) {
+	if s == nil || a.merging == nil || s.WithClause != nil || len(s.ReturningList) > 0 || !a.mayRepartition() {
 		return
 	}
 	stored := false // the MERGE asks where rows are stored, or for rows of the target that no row of the source meets
@@ -67,20 +67,20 @@ func (a *feeder) planMergeFeed(s *pg.MergeStmt) {
 	if stored {
 		return
 	}
-	if f, refused := a.makeMergeFeed(s); refused == nil {
-		a.runByFeed(f)
+	if f, refused := a.makeMergeRepartition(s); refused == nil {
+		a.runByRepartition(f)
 	}
 }
 
-func (a *feeder) makeMergeFeed(s *pg.MergeStmt) (*Repartition, *Error) {
+func (a *repartitioner) makeMergeRepartition(s *pg.MergeStmt) (*Repartition, *Error) {
 	f := a.newRepartition()
 	f.From.Compared = true
 	s = proto.Clone(s).(*pg.MergeStmt)
 	if !a.merging.nameScalar(s) {
-		return nil, unfed("a sub-query uses the name of its source", "Use the name of the source's column.")
+		return nil, noRepartition("a sub-query uses the name of its source", "Use the name of the source's column.")
 	}
 	if a.merging.number(f, s); len(f.Draws) > 0 && a.merging.whole(s) {
-		return nil, unfed("it uses the whole row of its source beside numbers from sequences", "Name the columns of the source.")
+		return nil, noRepartition("it uses the whole row of its source beside numbers from sequences", "Name the columns of the source.")
 	}
 	source := selectOf("SELECT * FROM t")
 	source.FromClause = []*pg.Node{proto.Clone(s.SourceRelation).(*pg.Node)}
@@ -94,17 +94,17 @@ func (a *feeder) makeMergeFeed(s *pg.MergeStmt) (*Repartition, *Error) {
 	if refused := one(f, s); refused != nil {
 		return nil, refused
 	}
-	s = a.merging.from(s, selectOf(fmt.Sprintf("SELECT "+targetsMark+" FROM "+sourceMark+" AS "+finishRows, 0, 0)))
+	s = a.merging.from(s, selectOf(fmt.Sprintf("SELECT "+targetsMark+" FROM "+sourceMark+" AS "+rowsAlias, 0, 0)))
 	f.Params = renumber(s)
 	var ok bool
 	if f.SQL, ok = sqltree.Deparse(&pg.Node{Node: &pg.Node_MergeStmt{MergeStmt: s}}); !ok {
-		return nil, unfed("its text cannot be written anew", hintByRow)
+		return nil, noRepartition("its text cannot be written anew", hintByRow)
 	}
 	return f, nil
 }
 
 // mergeOne plans the MERGE of one row. That says where each row goes, and proves that the rest of the statement needs one shard only.
-func (a *feeder) mergeOne(f *Repartition, s *pg.MergeStmt) *Error {
+func (a *repartitioner) mergeOne(f *Repartition, s *pg.MergeStmt) *Error {
 	row := selectOf("SELECT")
 	for i, c := range a.merging.columns {
 		value := exprOf("$%d", f.given+i+1)
@@ -119,7 +119,7 @@ func (a *feeder) mergeOne(f *Repartition, s *pg.MergeStmt) *Error {
 	}
 	sql, ok := sqltree.Deparse(&pg.Node{Node: &pg.Node_MergeStmt{MergeStmt: a.merging.from(s, row)}})
 	if !ok {
-		return unfed("its text cannot be written anew", hintByRow)
+		return noRepartition("its text cannot be written anew", hintByRow)
 	}
 	b, n := a.inner(sql)
 	b.oneRow = true
@@ -128,7 +128,7 @@ func (a *feeder) mergeOne(f *Repartition, s *pg.MergeStmt) *Error {
 	case b.t.Kind == Reject && b.t.Refusal.Reason != nil:
 		return b.t.Refusal.Reason
 	case b.t.Kind != Keyed && (b.t.Kind != All || a.merging.by >= 0):
-		return unfed("more than its key decides what is done with it", hintByRow)
+		return noRepartition("more than its key decides what is done with it", hintByRow)
 	}
 	f.row = &Planned{Template: b.t, SQL: b.sql, Literals: b.lits}
 	return nil

@@ -119,7 +119,7 @@ func (op *Replicate) forText(p *planning) (Op, *Error) {
 	rows, same := textRows(table), samePrimary(table)
 	byText := n.GetInsertStmt() == nil && !keepsPrimary(table, set)
 	if byText { // no other transaction may change rows between the look for a text and the write
-		rows, same = rowsByText(table), "t.tableoid = x."+finishMark+"table AND t.ctid = x."+finishMark+"at"
+		rows, same = rowsByText(table), "t.tableoid = x."+ownPrefix+"table AND t.ctid = x."+ownPrefix+"at"
 		lock = "LOCK TABLE " + fullName(table) + " IN SHARE ROW EXCLUSIVE MODE"
 	}
 	switch v := n.GetNode().(type) {
@@ -149,7 +149,7 @@ func (op *Replicate) forText(p *planning) (Op, *Error) {
 // joinOld joins each row of an UPDATE with its version from before the statement. It gives the column for RETURNING that has both versions, as an array of texts.
 // name is that of the table in the statement.
 func joinOld(s *pg.UpdateStmt, table *topology.Table, name string) []*pg.Node {
-	const old = finishMark + "old"
+	const old = ownPrefix + "old"
 	join := sqltree.Parse(fmt.Sprintf("SELECT %[1]s.*, ARRAY[%[2]s_row, ROW(%[1]s.*)::pg_catalog.text]::pg_catalog.text "+
 		"FROM (SELECT o.tableoid, o.ctid, ROW(o.*)::pg_catalog.text FROM %[3]s AS o) AS %[2]s(%[2]s_table, %[2]s_at, %[2]s_row) "+
 		"WHERE %[1]s.tableoid = %[2]s_table AND %[1]s.ctid = %[2]s_at", name, old, fullName(table))).GetSelectStmt()
@@ -170,7 +170,7 @@ func rowsByText(table *topology.Table) string {
 		"FROM pg_catalog.unnest(%[2]s1::pg_catalog.text[]) AS u(pair), CAST(pair AS pg_catalog.text[]) AS v) "+
 		"SELECT (w.r).*, o.of AS %[3]stable, o.at AS %[3]sat FROM w JOIN (SELECT q.*, pg_catalog.row_number() OVER (PARTITION BY q.was) AS n "+
 		"FROM (SELECT k.tableoid, k.ctid, ROW(k.*)::pg_catalog.text FROM %[1]s AS k) AS q(of, at, was) WHERE q.was IN (SELECT w.was FROM w)) AS o USING (was, n))",
-		fullName(table), arrayMark, finishMark)
+		fullName(table), arrayMark, ownPrefix)
 }
 
 func replayInsert(table *topology.Table, upsert bool) string {

@@ -184,9 +184,9 @@ type Args struct {
 	IgnoresHold bool        // keys that are held are routed to their owner all the same
 	Foreign     bool        // the client's encoding is not the server's: a text key beyond ASCII is refused
 
-	Keys    Keys     // Route adds what it finds
-	Entries *Entries // nil: no entries can be looked up
-	Homes   *Homes   // with Entries; may be nil
+	Keys        Keys         // Route adds what it finds
+	Entries     *Entries     // nil: no entries can be looked up
+	LookUpCache *LookUpCache // with Entries; may be nil
 }
 
 // Keys tell whose rows statements read or change, by the hashes of their shard keys. The zero value says that this is not known.
@@ -250,7 +250,7 @@ func (t *Template) route(snap *topology.Snapshot, a *Args, dst []topology.ShardI
 		return dst, &Error{Code: codeUndefined, Message: "shard " + quoteName(t.Routing.shard) + " does not exist", Hint: "SHOW SHARDS in the admin console lists them."}
 	}
 	var err *Error
-	if t.across.rekey != nil && t.across.rekey.to == nil && snap.AnyHeld() && !a.IgnoresHold { // it may be the new key
+	if t.across.relocation != nil && t.across.relocation.to == nil && snap.AnyHeld() && !a.IgnoresHold { // it may be the new key
 		return dst, Held
 	}
 	if t.Kind == Insert {
@@ -260,8 +260,8 @@ func (t *Template) route(snap *topology.Snapshot, a *Args, dst []topology.ShardI
 		if len(dst)-from > 1 && t.fails(a) {
 			dst = dst[:from+1]
 		}
-	} else if t.Routing.unfed != nil && a.Entries != nil && a.Entries.Met != nil {
-		return dst, t.Routing.unfed
+	} else if t.Routing.noRepartition != nil && a.Entries != nil && a.Entries.Met != nil {
+		return dst, t.Routing.noRepartition
 	} else {
 		if a.Entries != nil {
 			a.Entries.loose = false
@@ -331,8 +331,8 @@ func (t *Template) routeSet(snap *topology.Snapshot, a *Args, set keySet, dst []
 			continue
 		}
 		hash, state := s.hash1(a)
-		if s.origin == fromLend {
-			number, known := a.Entries.number(t.Effects.Lends[s.index])
+		if s.origin == fromReservation {
+			number, known := a.Entries.number(t.Effects.Reservations[s.index])
 			if !known {
 				unknown = LookUp
 				continue
@@ -346,7 +346,7 @@ func (t *Template) routeSet(snap *topology.Snapshot, a *Args, set keySet, dst []
 		switch {
 		case state == shardkey.OK && home != nil:
 			var err *Error
-			if dst, err = t.routeHome(snap, a, home, hash, dst, from); err == LookUp {
+			if dst, err = t.routeByParent(snap, a, home, hash, dst, from); err == LookUp {
 				unknown = err
 			} else if err != nil {
 				return dst, err

@@ -44,7 +44,7 @@ type relation struct {
 	spot    *spot  // where the statement can say which of its rows count, nil if it cannot
 	within  string // the function in whose body it stands, "" for the statement itself
 	arms    []arm  // of a UNION ALL: each of its rows is one of one of them
-	home    *node  // of a table that lives with another one: see place
+	home    *node  // of a table that is co-located with another one: see place
 
 	conditions []*pg.Node // on its own columns alone, which all its rows that matter meet: see noteCondition
 }
@@ -68,7 +68,7 @@ func (r *relation) isTable() bool {
 // key is the node of the relation's shard key.
 func (r *relation) key() *node { return r.columns[r.table.Key].node }
 
-// place is the node of what decides where the relation's rows are: its shard key, or that of the rows with which they live.
+// place is the node of what decides where the relation's rows are: its shard key, or that of the rows with which they are co-located.
 func (r *relation) place() *node {
 	if r.home != nil {
 		return r.home

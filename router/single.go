@@ -10,7 +10,7 @@ import (
 	"shardproxy/router/sqltree"
 )
 
-// The rows of single tables are on the first shard (topology.Single). A statement that uses them runs there, or its last step does.
+// The rows of single tables are on the first shard (topology.Single). A statement that uses them runs there, or its final step does.
 
 // usesSingle notes that the statement needs the first shard for the rows of single tables. what names the table or function.
 func (a *findings) usesSingle(what string) {
@@ -56,10 +56,10 @@ func definesInText(definition string) bool {
 // placeSingle places a statement that uses single tables, and writes no reference table. The rows of sharded tables are gathered on the first shard.
 func (a *placer) placeSingle() {
 	t := a.t
-	for _, l := range t.Effects.Lends { // the sequences are there, too
+	for _, l := range t.Effects.Reservations { // the sequences are there, too
 		a.drawn = append(a.drawn, l.Sequence)
 	}
-	t.Effects.Lends = nil
+	t.Effects.Reservations = nil
 	switch {
 	case t.Traits.Temporary:
 		a.refuse(&Error{
@@ -78,7 +78,7 @@ func (a *placer) placeSingle() {
 	}
 }
 
-// gatherForSingle is gather for a last step on the first shard. Its functions may write single tables there, lock their rows, and notify.
+// gatherForSingle is gather for a final step on the first shard. Its functions may write single tables there, lock their rows, and notify.
 func (a *placer) gatherForSingle() bool {
 	t := a.t
 	write, first, locks := t.Traits.Write, t.Traits.First, a.locks

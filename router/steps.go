@@ -37,16 +37,16 @@ func (s *Steps) forText(p *planning) (Op, *Error) {
 	return own.steps, nil
 }
 
-// stager makes the Steps of a statement.
-type stager struct {
+// stepper makes the Steps of a statement.
+type stepper struct {
 	*placer
 	with   *pg.WithClause
 	plain  map[string]bool // queries of the WITH that read nothing: they stay as they are
-	number map[string]int  // the stage of each other one
+	number map[string]int  // the step of each other one
 	made   Steps
 	why    *Error // why there are none, nil as long as there are some
 
-	wrote    map[*topology.Table]bool // what earlier stages may have changed
+	wrote    map[*topology.Table]bool // what earlier steps may have changed
 	wroteAny string                   // why they may have changed any table, "" if they have not
 }
 
@@ -67,8 +67,8 @@ func withOf(n *pg.Node) **pg.WithClause {
 	return new(*pg.WithClause)
 }
 
-// planStages gives a statement Steps that would be refused without them, or could run on one shard only, as its WITH writes.
-func (a *placer) planStages(n *pg.Node) {
+// planSteps gives a statement Steps that would be refused without them, or could run on one shard only, as its WITH writes.
+func (a *placer) planSteps(n *pg.Node) {
 	t, with := a.t, *withOf(n)
 	writes := func(n *pg.Node) bool { return n.GetCommonTableExpr().GetCtequery().GetSelectStmt() == nil }
 	switch {
@@ -76,7 +76,7 @@ func (a *placer) planStages(n *pg.Node) {
 		a.refusal == nil && (t.Kind != Keyed || t.Routing.Combine), a.awaitsNumbers():
 		return
 	}
-	b := &stager{placer: a, with: with, plain: map[string]bool{}, number: map[string]int{}, made: Steps{sql: a.sql}, wrote: map[*topology.Table]bool{}}
+	b := &stepper{placer: a, with: with, plain: map[string]bool{}, number: map[string]int{}, made: Steps{sql: a.sql}, wrote: map[*topology.Table]bool{}}
 	b.make(n)
 	if b.why != nil {
 		a.cacheable = a.cacheable && len(a.lits) == 0 // another text may have a plan
@@ -94,18 +94,18 @@ func (a *placer) planStages(n *pg.Node) {
 	t.across.steps, t.Refusal.Reason, t.Routing.Combine, t.Traits.First, t.across.anchor, t.across.gather, t.across.replicated = &b.made, nil, true, false, nil, nil, nil
 }
 
-func (b *stager) refuse(why, hint string) {
+func (b *stepper) refuse(why, hint string) {
 	if b.why == nil {
 		b.why = &Error{Code: codeNotSupported, Message: "this statement would need rows of several shards: " + why, Hint: hint}
 	}
 }
 
-const hintStages = "Run the parts one after another, in a transaction."
+const hintSteps = "Run the parts one after another, in a transaction."
 
-// make makes the stages: first the queries that only read, as they see the tables before all changes.
-func (b *stager) make(n *pg.Node) {
+// make makes the steps: first the queries that only read, as they see the tables before all changes.
+func (b *stepper) make(n *pg.Node) {
 	if b.with.Recursive {
-		b.refuse("WITH RECURSIVE writes", hintStages)
+		b.refuse("WITH RECURSIVE writes", hintSteps)
 		return
 	}
 	n = proto.Clone(n).(*pg.Node)
@@ -142,7 +142,7 @@ func (b *stager) make(n *pg.Node) {
 // hoist moves a side of a UNION into the WITH, if it reads a table that the WITH writes: there it runs before the write. Clients get or create a row so:
 //
 //	WITH made AS (INSERT … ON CONFLICT DO NOTHING RETURNING *) SELECT * FROM made UNION ALL SELECT * FROM users WHERE email = $1
-func (b *stager) hoist(side *pg.SelectStmt) {
+func (b *stepper) hoist(side *pg.SelectStmt) {
 	if side == nil || side.WithClause != nil {
 		return
 	}
@@ -172,7 +172,7 @@ func (b *stager) hoist(side *pg.SelectStmt) {
 }
 
 // uses gives the names of the WITH that stand in n.
-func (b *stager) uses(n *pg.Node) map[string]bool {
+func (b *stepper) uses(n *pg.Node) map[string]bool {
 	used := map[string]bool{}
 	sqltree.Walk(n, func(n *pg.Node) {
 		if v := n.GetRangeVar(); v != nil && v.Schemaname == "" {
@@ -182,8 +182,8 @@ func (b *stager) uses(n *pg.Node) map[string]bool {
 	return used
 }
 
-// waits reports whether n uses a query of the WITH that is no stage yet.
-func (b *stager) waits(n *pg.Node) bool {
+// waits reports whether n uses a query of the WITH that is no step yet.
+func (b *stepper) waits(n *pg.Node) bool {
 	used := b.uses(n)
 	return slices.ContainsFunc(b.with.Ctes, func(n *pg.Node) bool {
 		name := n.GetCommonTableExpr().Ctename
@@ -192,8 +192,8 @@ func (b *stager) waits(n *pg.Node) bool {
 	})
 }
 
-// add makes a stage of a query. gives says that others use its rows.
-func (b *stager) add(name string, n *pg.Node, gives bool) {
+// add makes a step of a query. gives says that others use its rows.
+func (b *stepper) add(name string, n *pg.Node, gives bool) {
 	s := &Subplan{Writes: n.GetSelectStmt() == nil, Compared: true, Gives: "rows of a query in WITH"}
 	b.follows(n)
 	if s.Text = b.text(n); gives && (!s.Writes || returningOf(n) != nil) {
@@ -214,7 +214,7 @@ func (b *stager) add(name string, n *pg.Node, gives bool) {
 }
 
 // text writes a query with a WITH of all that it uses.
-func (b *stager) text(n *pg.Node) Text {
+func (b *stepper) text(n *pg.Node) Text {
 	n = proto.Clone(n).(*pg.Node)
 	q := Text{replans: true}
 	used := b.uses(n)
@@ -249,7 +249,7 @@ func (b *stager) text(n *pg.Node) Text {
 	q.Params = renumber(n)
 	var ok bool
 	if q.SQL, ok = sqltree.Deparse(n); !ok {
-		b.refuse("its text cannot be written anew", hintStages)
+		b.refuse("its text cannot be written anew", hintSteps)
 	}
 	return q
 }
@@ -289,13 +289,13 @@ func shapeOf(n *pg.Node) *pg.SelectStmt {
 	return proto.Clone(s).(*pg.SelectStmt)
 }
 
-// follows proves that a stage reads nothing that an earlier one may have changed, and notes what it changes itself.
-func (b *stager) follows(n *pg.Node) {
+// follows proves that a step reads nothing that an earlier one may have changed, and notes what it changes itself.
+func (b *stepper) follows(n *pg.Node) {
 	for _, t := range b.reads(n) {
 		if b.wroteAny != "" {
-			b.refuse("the WITH may change "+quoteName(t.Name)+" by "+b.wroteAny, hintStages)
+			b.refuse("the WITH may change "+quoteName(t.Name)+" by "+b.wroteAny, hintSteps)
 		} else if b.wrote[t] {
-			b.refuse("it needs "+quoteName(t.Name)+" as it was before its WITH writes", hintStages)
+			b.refuse("it needs "+quoteName(t.Name)+" as it was before its WITH writes", hintSteps)
 		}
 	}
 	target, _ := writes(n)
@@ -326,7 +326,7 @@ func (b *stager) follows(n *pg.Node) {
 }
 
 // reads gives the tables whose rows a statement reads. An INSERT only reads its own table to find rows that are in its way.
-func (b *stager) reads(n *pg.Node) []*topology.Table {
+func (b *stepper) reads(n *pg.Node) []*topology.Table {
 	if insert := n.GetInsertStmt(); insert != nil && insert.OnConflictClause == nil {
 		source := proto.Clone(insert.SelectStmt).(*pg.Node)
 		if source.GetSelectStmt() == nil {
@@ -341,15 +341,15 @@ func (b *stager) reads(n *pg.Node) []*topology.Table {
 	sql := strings.NewReplacer(b.unknownRows()...).Replace(q.SQL)
 	inner, tree := b.inner(sql)
 	if inner == nil {
-		b.refuse("its text cannot be written anew", hintStages)
+		b.refuse("its text cannot be written anew", hintSteps)
 		return nil
 	}
 	inner.statement(tree)
 	return inner.t.Tables
 }
 
-// unknownRows replaces the marks of all stages by rows of which nothing is known.
-func (b *stager) unknownRows() (marks []string) {
+// unknownRows replaces the marks of all steps by rows of which nothing is known.
+func (b *stepper) unknownRows() (marks []string) {
 	for i := range b.made.List {
 		marks = append(marks, fmt.Sprintf(sourceMark, i), "pg_catalog.json_populate_recordset(NULL::pg_catalog.record, NULL)", fmt.Sprintf(targetsMark, i), "*")
 	}

@@ -102,13 +102,13 @@ type Routing struct {
 	strays  bool     // Keyed, Insert: on its shard it may also read or change rows of other keys
 	skips   bool     // Scatter: it passes over rows that others have locked
 
-	rows     keySet    // Insert: the shard key of each row
-	meetings []meeting // Insert: of each row, if it goes to the shard of the row with which it conflicts
-	inTurn   bool      // Insert: a row may give no row to RETURNING, so the pieces run one after another, in the order of the rows
-	upserts  bool      // Insert: ON CONFLICT DO UPDATE
-	takesKey bool      // ON CONFLICT DO UPDATE sets the shard key to that of the new row
-	unfed    *Error    // INSERT … SELECT … ON CONFLICT: why its rows cannot go to the conflicting rows of other shards
-	nullKey  *Error    // the refusal of a row whose shard key turns out to be NULL, where a shard might store it
+	rows          keySet    // Insert: the shard key of each row
+	meetings      []meeting // Insert: of each row, if it goes to the shard of the row with which it conflicts
+	inTurn        bool      // Insert: a row may give no row to RETURNING, so the pieces run one after another, in the order of the rows
+	upserts       bool      // Insert: ON CONFLICT DO UPDATE
+	takesKey      bool      // ON CONFLICT DO UPDATE sets the shard key to that of the new row
+	noRepartition *Error    // INSERT … SELECT … ON CONFLICT: why its rows cannot go to the conflicting rows of other shards
+	nullKey       *Error    // the refusal of a row whose shard key turns out to be NULL, where a shard might store it
 }
 
 // Refusal says why a statement cannot run as it stands, and what lets the session plan it again.
@@ -122,19 +122,19 @@ type Refusal struct {
 	// Unknown names relations and functions that the schema does not hold. The session may load the
 	// schema again and plan once more; if they stay unknown, a shard says so itself (42P01, 42883).
 	Unknown []string
-	// Triggers are blocks of PL/pgSQL that must change functions of triggers on all shards before the statement can run: see errand.go.
+	// Triggers are blocks of PL/pgSQL that must change functions of triggers on all shards before the statement can run: see deferredstatement.go.
 	Triggers []string
 }
 
 // Effects are the consequences of a statement for other shards than its own, which the proxy settles before the client hears of success.
 type Effects struct {
-	Reports   bool             // its shards may report entries of global indexes, keys or deferred statements: see topology.Schema.Tells
-	Refers    bool             // its rows may refer to rows of other shards: see topology.Schema.Refers
-	Opaque    bool             // it runs code that may do either, or that may end the transaction
-	Gives     []topology.Drawn // it gives values that a default would make unique: other shards are asked for them
-	Conflicts []Finder         // INSERT … ON CONFLICT: the global indexes in which a new row may conflict with another one
-	Numbers   []string         // sequences, as regclass reads them, that it draws from on the first shard; "": it may be any
-	Lends     []*Lend          // sequences from which a function draws on a shard that does not have them
+	Reports      bool             // its shards may report entries of global indexes, keys or deferred statements: see topology.Schema.Reports
+	Refers       bool             // its rows may refer to rows of other shards: see topology.Schema.Refers
+	Opaque       bool             // it runs code that may do either, or that may end the transaction
+	Gives        []topology.Drawn // it gives values that a default would make unique: other shards are asked for them
+	Conflicts    []Finder         // INSERT … ON CONFLICT: the global indexes in which a new row may conflict with another one
+	Numbers      []string         // sequences, as regclass reads them, that it draws from on the first shard; "": it may be any
+	Reservations []*Reservation   // sequences from which a function draws on a shard that does not have them
 }
 
 // SessionState is what a statement leaves on its backend, where the session has to follow it.
@@ -162,7 +162,7 @@ type across struct {
 	anchor      *anchor                // Keyed with Combine, Scatter, Copy to the client: see Owned
 	gather      *Gather                // Keyed with Combine, Scatter
 	pieces      atomic.Pointer[Gather] // for rows that need no final step, so that they can be fetched in pieces
-	rekey       *rekeying              // Keyed, Scatter: an UPDATE of the shard key
+	relocation  *relocation            // Keyed, Scatter: an UPDATE of the shard key
 	replicated  *topology.Table        // All: the reference table that a Replicate writes
 	steps       *Steps                 // Keyed with Combine, Scatter: its WITH writes
 	repartition *Repartition           // Keyed with Combine, Scatter, All: an INSERT whose rows are read elsewhere
@@ -178,9 +178,9 @@ func (t *Template) TakesSnapshot() bool {
 	return false
 }
 
-// Lend is a sequence from which the body of a function draws numbers. All sequences are those of the first shard, so another shard is lent numbers for the
+// Reservation is a sequence from which the body of a function draws numbers. All sequences are those of the first shard, so another shard is given numbers for the
 // call.
-type Lend struct {
+type Reservation struct {
 	Draw
 	Key   bool         // the only number is the shard key of a new row: it decides on which shard the function runs
 	calls int          // in how many places a number is taken

@@ -14,16 +14,16 @@ import (
 // triggerReader reads the function of a trigger for the rows of one table. Each of its statements gets an analysis of its own.
 type triggerReader struct {
 	*bodyReader
-	outer   *reader
-	of      *topology.Table
-	trigger *topology.Trigger
-	row     *relation // NEW and OLD; nil for a trigger FOR EACH STATEMENT
-	errands []*said
-	wrote   []*topology.Table // by errands
-	reads   []*topology.Table // by what stays
-	builds  bool              // an errand so far is SQL that is put together at run time
-	sharded bool              // it uses a sharded table
-	why     *Error
+	outer    *reader
+	of       *topology.Table
+	trigger  *topology.Trigger
+	row      *relation // NEW and OLD; nil for a trigger FOR EACH STATEMENT
+	deferred []*said
+	wrote    []*topology.Table // by deferred statements
+	reads    []*topology.Table // by what stays
+	builds   bool              // a deferred statement so far is SQL that is put together at run time
+	sharded  bool              // it uses a sharded table
+	why      *Error
 }
 
 // refuse notes why the trigger cannot work. The first reason counts.
@@ -77,7 +77,7 @@ func (b *triggerReader) steps(steps []step) {
 			rows = b.query(b.spread(n), s.hidden && j == 0)
 		}
 		b.judge(p, s)
-		b.outer.errands, b.outer.t.Effects.Reports = append(b.outer.errands, p.errands...), b.outer.t.Effects.Reports || p.t.Effects.Reports
+		b.outer.deferred, b.outer.t.Effects.Reports = append(b.outer.deferred, p.deferred...), b.outer.t.Effects.Reports || p.t.Effects.Reports
 		b.forget(s.sets)
 		b.set(s.into, rows)
 		for _, list := range s.lists {
@@ -87,7 +87,7 @@ func (b *triggerReader) steps(steps []step) {
 	}
 }
 
-// judge decides whether a step runs where the trigger fires, or is an errand.
+// judge decides whether a step runs where the trigger fires, or is a deferred statement.
 func (b *triggerReader) judge(p *placer, s *step) {
 	b.sharded = b.sharded || len(p.sharded) > 0
 	if b.summarises(p, s) {
@@ -111,7 +111,7 @@ func (b *triggerReader) judge(p *placer, s *step) {
 		if b.trigger.Before && slices.Contains(p.t.Tables, b.of) {
 			b.refuse("it uses its own table, which is written by the time that other shards are asked", "Make it a trigger AFTER the event.")
 		}
-		b.errands = append(b.errands, s.said)
+		b.deferred = append(b.deferred, s.said)
 		if b.builds = b.builds || s.built; !s.built {
 			b.wrote = append(b.wrote, b.writtenBy(p, s.queries[0])...)
 		}
@@ -125,7 +125,7 @@ func (b *triggerReader) judge(p *placer, s *step) {
 	}
 }
 
-// writtenBy gives the tables that an errand may write: that of a write, and all that a function uses.
+// writtenBy gives the tables that a deferred statement may write: that of a write, and all that a function uses.
 func (b *triggerReader) writtenBy(p *placer, n *pg.Node) []*topology.Table {
 	target, _ := writes(n)
 	if m := n.GetMergeStmt(); m != nil {
@@ -172,7 +172,7 @@ func (b *triggerReader) stays(p *placer) bool {
 		return p.refusal == nil && len(p.copies)+len(p.sharded)+len(p.t.Refusal.Unknown) == 0 && !p.parseOnly && !p.t.Traits.Temporary
 	}
 	if p.refusal != nil || p.t.Traits.Single || len(p.copies) > 0 || len(p.written) > 0 || p.numbers != nil || p.numberedBy != nil || p.parseOnly ||
-		(p.t.Traits.First || p.t.State.Pin) && !locks || p.t.Traits.Temporary || len(p.t.Effects.Lends) > 0 || len(p.t.Refusal.Unknown) > 0 {
+		(p.t.Traits.First || p.t.State.Pin) && !locks || p.t.Traits.Temporary || len(p.t.Effects.Reservations) > 0 || len(p.t.Refusal.Unknown) > 0 {
 		return false
 	}
 	p.settle()

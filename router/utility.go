@@ -242,13 +242,13 @@ func (a *analysis) declare(s *pg.DeclareCursorStmt) {
 	a.t.Traits.Returns = false
 	a.later("a cursor")
 	a.t.State.Cursor, a.t.State.WithHold = s.Portalname, s.Options&withHold != 0
-	if len(a.t.Effects.Lends) > 0 {
+	if len(a.t.Effects.Reservations) > 0 {
 		a.refuse(&Error{Code: codeNotSupported, Message: "a function that takes numbers from a sequence cannot be called by a cursor: it would run later", Hint: "Call it in a SELECT of its own."})
 	}
 	if a.t.Traits.Block = !a.t.State.WithHold; a.t.State.WithHold {
 		a.primary("a cursor WITH HOLD stays open")
 	}
-	if a.cursorFinishes(s.Query) {
+	if a.cursorGathers(s.Query) {
 		return
 	}
 	if a.t.Kind == Scatter {
@@ -257,8 +257,8 @@ func (a *analysis) declare(s *pg.DeclareCursorStmt) {
 	a.oneShard("a cursor over several shards that locks or writes is not supported")
 }
 
-// cursorFinishes reports whether a Gather puts the rows of a cursor over several shards together, on the shard that has the cursor.
-func (a *analysis) cursorFinishes(query *pg.Node) bool {
+// cursorGathers reports whether a Gather puts the rows of a cursor over several shards together, on the shard that has the cursor.
+func (a *analysis) cursorGathers(query *pg.Node) bool {
 	t := a.t
 	locks := sqltree.Contains(query, func(n *pg.Node) bool { return n.GetLockingClause() != nil }) // when a row is fetched
 	switch {
@@ -266,7 +266,7 @@ func (a *analysis) cursorFinishes(query *pg.Node) bool {
 	case a.union != nil:
 		a.gather()
 	case a.last != nil:
-		t.across.gather, _ = a.newFinisher().rows()
+		t.across.gather, _ = a.newFinalStepper().rows()
 	}
 	if t.across.gather == nil || t.Traits.Write || locks {
 		t.across.gather = nil
@@ -335,7 +335,7 @@ func (a *analysis) execute(s *pg.ExecuteStmt) {
 		t.Utility.Prepare.Arguments = append(t.Utility.Prepare.Arguments, arg)
 		a.expression(n, &scope{level: &level{top: true}})
 	}
-	if len(a.sharded) > 0 || len(a.copies) > 0 || len(t.Effects.Lends) > 0 || t.Effects.Reports || t.Effects.Refers || t.Traits.Single { // any shard evaluates them
+	if len(a.sharded) > 0 || len(a.copies) > 0 || len(t.Effects.Reservations) > 0 || t.Effects.Reports || t.Effects.Refers || t.Traits.Single { // any shard evaluates them
 		a.refuse(&Error{
 			Code: codeNotSupported, Message: "a function in an argument of EXECUTE reads or writes rows of a certain shard",
 			Hint: "Call the function first, and give EXECUTE its result.",

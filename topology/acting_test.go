@@ -11,7 +11,7 @@ func TestActing(t *testing.T) {
 	relation := func(name string, fired, told TriggerEvents, actions ...Action) *Relation {
 		return &Relation{
 			Table:   Table{TableName: TableName{"public", name}, Columns: []Column{{Name: "id"}, {Name: "code"}, {Name: "up"}}},
-			Numbers: []int{1, 2, 4}, Fired: fired, Told: told, Actions: actions,
+			Numbers: []int{1, 2, 4}, Fired: fired, Reported: told, Actions: actions,
 		}
 	}
 	relations := map[uint32]*Relation{
@@ -32,7 +32,7 @@ func TestActing(t *testing.T) {
 	if diff := cmp.Diff(names(map[string][]string{"plays": {""}, "tracks": {"", "code"}, "projects": {"", "id", "up"}, "users": {""}}), s.Acting); diff != "" {
 		t.Errorf("Acting (-want +got):\n%s", diff)
 	}
-	if diff := cmp.Diff(names(map[string][]string{"tracks": {""}}), s.Telling); diff != "" {
+	if diff := cmp.Diff(names(map[string][]string{"tracks": {""}}), s.Reporting); diff != "" {
 		t.Errorf("Telling (-want +got):\n%s", diff)
 	}
 }

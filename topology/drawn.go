@@ -61,7 +61,7 @@ func (t *Table) drawnColumn(u *Unique) *Column {
 	if len(rest) == 0 {
 		rest = u.Columns
 	}
-	if u.Partial || u.Late || u.Repeats() || len(rest) != 1 || slices.Contains(t.Hosts, rest[0]) {
+	if u.Partial || u.Late || u.Repeats() || len(rest) != 1 || slices.Contains(t.ReferredByChildren, rest[0]) {
 		return nil
 	}
 	refers := func(f ForeignKey) bool { return slices.Contains(f.Columns, rest[0]) }

@@ -28,7 +28,7 @@ type ForeignKey struct {
 	Late       bool // it is checked at the end of the transaction
 	Cascades   bool // ON DELETE CASCADE
 	Resets     bool // ON DELETE SET NULL or SET DEFAULT
-	Home       bool // each row is on the shard of the row that it refers to: see Table.Home
+	Colocation bool // each row is on the shard of the row that it refers to: see Table.Colocation
 }
 
 // ParentOf returns the table that a foreign key refers to, nil if it is not known.
@@ -42,7 +42,7 @@ func (s *Schema) ParentOf(f *ForeignKey) *Table {
 // Strays reports whether, by the foreign key f, a row of t may refer to a row of another shard.
 func (s *Schema) Strays(t *Table, f *ForeignKey) bool {
 	parent := s.ParentOf(f)
-	return parent != nil && t.Schema != IndexSchema && !f.Home && Apart(t, parent, f.Columns, f.To)
+	return parent != nil && t.Schema != IndexSchema && !f.Colocation && Apart(t, parent, f.Columns, f.To)
 }
 
 // Apart reports whether a foreign key of t may lead to rows of other shards. from are its columns in t, and to the columns of the parent that they
@@ -53,7 +53,7 @@ func Apart(t, parent *Table, from, to []string) bool {
 	}
 	isText := func(k KeyType) bool { return k == KeyText || k == KeyChar }
 	alike := t.Kind.ByKey() && (t.KeyType == parent.KeyType || t.KeyType == KeyNone || parent.KeyType == KeyNone || isText(t.KeyType) && isText(parent.KeyType)) &&
-		t.sameHome(parent)
+		t.sameParent(parent)
 	for i := range min(len(from), len(to)) {
 		if alike && from[i] == t.KeyColumn() && to[i] == parent.KeyColumn() {
 			return false
@@ -164,7 +164,7 @@ func (s *Schema) Followers(t *Table) []*Table {
 			follows := func(f ForeignKey) bool {
 				return s.ParentOf(&f) == list[i] && (other.Schema == IndexSchema || r.updatesKey(other, &f))
 			}
-			if other != nil && other.Kind.ByKey() && other.Home == nil && slices.ContainsFunc(other.ForeignKeys, follows) && !slices.Contains(list, other) {
+			if other != nil && other.Kind.ByKey() && other.Colocation == nil && slices.ContainsFunc(other.ForeignKeys, follows) && !slices.Contains(list, other) {
 				list = append(list, other)
 			}
 		}

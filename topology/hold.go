@@ -138,7 +138,7 @@ func (s *Schema) WithHolds(rules KeyRules) *Schema {
 // SamePlace reports whether the rows of a table have the same place in s and in an earlier schema.
 func (s *Schema) SamePlace(earlier *Schema, name TableName) bool {
 	was, now := earlier.Tables[name], s.Tables[name]
-	return was == nil || now == nil || was.Kind == now.Kind && was.KeyColumn() == now.KeyColumn() && was.sameHome(now)
+	return was == nil || now == nil || was.Kind == now.Kind && was.KeyColumn() == now.KeyColumn() && was.sameParent(now)
 }
 
 // held returns the tables for which statements wait. These are the tables with a hold, and for writes also each table that a foreign key connects with one of them.

@@ -3,7 +3,7 @@ package topology
 // Part has only those tables of a schema that a transaction has changed. After a statement that changes the schema, the proxy looks there for what is left to do,
 // such as a global index to make. So the time for that depends on the number of changed tables, not on that of all tables.
 type Part struct {
-	InForce, Now *Schema // before and after the changes: the changed tables, the tables with whose rows theirs live, and the entries of all these
+	InForce, Now *Schema // before and after the changes: the changed tables, the tables with whose rows theirs are co-located, and the entries of all these
 	Links        bool    // foreign keys were changed, or may now have to lead to another table: look at all tables for them
 }
 
@@ -19,7 +19,7 @@ func (s *Schema) Part(inForce, before *Schema) Part {
 		for _, t := range []*Table{was, now} {
 			p.Links = p.Links || t != nil && len(t.ForeignKeys) > 0
 		}
-		p.Links = p.Links || was != nil && now != nil && (was.Kind != now.Kind || was.KeyColumn() != now.KeyColumn() || was.Home != now.Home)
+		p.Links = p.Links || was != nil && now != nil && (was.Kind != now.Kind || was.KeyColumn() != now.KeyColumn() || was.Colocation != now.Colocation)
 		if was != nil {
 			for i := range was.Uniques { // the index may be gone, while the table of its entries is still there
 				s.addEntries(p.Now, was, &was.Uniques[i])
@@ -29,7 +29,7 @@ func (s *Schema) Part(inForce, before *Schema) Part {
 	return p
 }
 
-// among returns s with only these tables, the tables with whose rows theirs live, and the tables of entries for the unique indexes of all of them.
+// among returns s with only these tables, the tables with whose rows theirs are co-located, and the tables of entries for the unique indexes of all of them.
 func (s *Schema) among(names []TableName) *Schema {
 	part := *s
 	part.Tables = make(map[TableName]*Table, len(names))
@@ -39,10 +39,10 @@ func (s *Schema) among(names []TableName) *Schema {
 			for i := range t.Uniques {
 				s.addEntries(&part, t, &t.Uniques[i])
 			}
-			if t.Home == nil {
+			if t.Colocation == nil {
 				break
 			}
-			t = s.Tables[t.Home.Table]
+			t = s.Tables[t.Colocation.Table]
 		}
 	}
 	return &part

@@ -4,7 +4,7 @@ package topology
 type TableKind uint8
 
 const (
-	Sharded   TableKind = iota + 1 // each row is on the shard that owns its key hash; for a child table, that of its parent row (Table.Home)
+	Sharded   TableKind = iota + 1 // each row is on the shard that owns its key hash; for a child table, that of its parent row (Table.Colocation)
 	Reference                      // a full copy is on every shard
 	View                           // it has no rows of its own: see Table.Definition
 	Other                          // a sequence or foreign table, whose content differs between the shards
@@ -79,9 +79,9 @@ func (t *Table) Fenceable() bool {
 	return t.Placed() && t.Problem == "" && !t.Unshared && (!t.Kind.ByKey() || t.Hashed())
 }
 
-// sameHome reports whether equal shard keys of two tables stand for the same parent row, or for none.
-func (t *Table) sameHome(other *Table) bool {
-	return t.Home == other.Home || t.Home != nil && other.Home != nil && *t.Home == *other.Home
+// sameParent reports whether equal shard keys of two tables stand for the same parent row, or for none.
+func (t *Table) sameParent(other *Table) bool {
+	return t.Colocation == other.Colocation || t.Colocation != nil && other.Colocation != nil && *t.Colocation == *other.Colocation
 }
 
 // Describe names the table with its placement, as EXPLAIN (SHARDPROXY) does.
@@ -90,8 +90,8 @@ func (t *Table) Describe() string {
 	if key := t.KeyColumn(); key != "" {
 		text += " by " + key
 	}
-	if t.Home != nil {
-		text += ", with " + t.Home.Table.String()
+	if t.Colocation != nil {
+		text += ", with " + t.Colocation.Table.String()
 	}
 	return text
 }

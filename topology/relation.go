@@ -15,7 +15,7 @@ type Relation struct {
 	Numbers  []int             // of its Columns; a column keeps its number when it gets another name
 	Actions  []Action          // what its foreign keys change in its rows
 	Fired    TriggerEvents     // events that fire triggers of users
-	Told     TriggerEvents     // events that fire triggers of global indexes
+	Reported TriggerEvents     // events that fire triggers of global indexes
 }
 
 // named returns the names of the columns with these numbers.
@@ -215,11 +215,11 @@ func (s *Schema) replace(fresh map[uint32]*Relation, oids []uint32) {
 	maps.Copy(s.special, special(relations, maps.Keys(family), placed))
 }
 
-// moveTriggers reports whether Acting and Telling may have to be computed again after these relations have changed.
+// moveTriggers reports whether Acting and Reporting may have to be computed again after these relations have changed.
 func (s *Schema) moveTriggers(relations map[uint32]*Relation, changed map[uint32]bool) bool {
 	for oid := range changed {
 		for _, r := range []*Relation{s.relations[oid], relations[oid]} {
-			if r != nil && (len(r.Actions) > 0 || s.Acting[r.TableName] != nil || s.Telling[r.TableName] != nil) {
+			if r != nil && (len(r.Actions) > 0 || s.Acting[r.TableName] != nil || s.Reporting[r.TableName] != nil) {
 				return true
 			}
 		}
@@ -227,11 +227,11 @@ func (s *Schema) moveTriggers(relations map[uint32]*Relation, changed map[uint32
 	return false
 }
 
-// above returns the OIDs of the tables that decide where the rows of r are: its parents, and the tables with whose rows its own live.
+// above returns the OIDs of the tables that decide where the rows of r are: its parents, and the tables with whose rows its own are co-located.
 func (r *Relation) above() []uint32 {
 	above := r.Parents
 	for i := range r.ForeignKeys {
-		if f := &r.ForeignKeys[i]; f.Home || r.Schema == IndexSchema {
+		if f := &r.ForeignKeys[i]; f.Colocation || r.Schema == IndexSchema {
 			above = append(above[:len(above):len(above)], f.Parent)
 		}
 	}

@@ -125,43 +125,43 @@ func (c *Column) keyType() (KeyType, error) {
 // Table is a table or view of the shards, with the place of its rows.
 type Table struct {
 	TableName
-	Kind        TableKind
-	KeyType     KeyType
-	Key         int // index of the shard key in Columns; -1: none
-	Columns     []Column
-	KeyDefault  string      // SQL of the shard key's default; "" if it has none, or takes a number from a sequence
-	Primary     []string    // the columns of its primary key, in the order of the key
-	Definition  string      // of a view: its query, with the schema before each table and function outside pg_catalog
-	Triggers    bool        // the table, a partition or a child has triggers of users, or rewrite rules; a view has rules besides its own SELECT
-	Fires       []Trigger   // the triggers of the table itself
-	Postpones   bool        // it has a constraint or trigger that is INITIALLY DEFERRED
-	PartsFire   bool        // a statement on the table may also fire triggers of its partitions or child tables
-	Stored      bool        // a materialized view: each shard has the rows of the last refresh on that shard
-	Sequence    bool        // it is a sequence (of Kind Other), whose numbers come from the first shard
-	Policies    bool        // row security is on: which rows a role sees depends on policies
-	Invoker     bool        // a view that reads its tables with the rights of the client, not with those of its owner
-	Numbered    bool        // a temporary table: new rows may take numbers from temporary sequences
-	Unlogged    bool        // the table, a partition or a child is unlogged: replicas do not have its rows
-	Fenced      bool        // it has the triggers of package fence
-	Unshared    bool        // a single table that a function has made: only the first shard has it
-	Mark        string      // says where its rows are: see MarkOf; "": the rules decide
-	Partitioned bool        // it may have partitions, which get its row triggers from PostgreSQL
-	Parent      TableName   // of a partition or inheritance child: the table at whose place its rows are
-	Whole       *Table      // of a partition: the partitioned table
-	Divided     []string    // of a partitioned table: the columns of its partition key
-	Parts       []TableName // its partitions and inheritance children, and in turn theirs
-	Settled     bool        // a foreign key says where its rows are: see HomeMark
-	Home        *Home       // the rows live with those of another table, found by the value of the column Key; nil: the hash of the key decides
-	Hosts       []string    // columns by which rows of other tables live with those of this one
-	Uniques     []Unique    // its unique indexes
-	Watches     []string    // its triggers that tell given values, sorted: see Drawn
-	Checks      []string    // SQL of the CHECKs that call functions of users: its own, and those of the domains in its columns
-	Filters     []string    // SQL of the conditions of its policies that call functions of users, if row security is on
-	Conditions  []string    // SQL of the conditions of all its policies, if row security is on
-	OfSession   []string    // SQL of its defaults and CHECKs that read or change the session by built-in functions: its role, settings or locks
-	ForeignKeys []ForeignKey
-	Entries     string // of a table of entries: the Unique.Definition of its index
-	Problem     string // why its rows cannot be placed; then Kind is Sharded and KeyType is KeyNone. "": there is no problem
+	Kind               TableKind
+	KeyType            KeyType
+	Key                int // index of the shard key in Columns; -1: none
+	Columns            []Column
+	KeyDefault         string      // SQL of the shard key's default; "" if it has none, or takes a number from a sequence
+	Primary            []string    // the columns of its primary key, in the order of the key
+	Definition         string      // of a view: its query, with the schema before each table and function outside pg_catalog
+	Triggers           bool        // the table, a partition or a child has triggers of users, or rewrite rules; a view has rules besides its own SELECT
+	Fires              []Trigger   // the triggers of the table itself
+	Postpones          bool        // it has a constraint or trigger that is INITIALLY DEFERRED
+	PartsFire          bool        // a statement on the table may also fire triggers of its partitions or child tables
+	Stored             bool        // a materialized view: each shard has the rows of the last refresh on that shard
+	Sequence           bool        // it is a sequence (of Kind Other), whose numbers come from the first shard
+	Policies           bool        // row security is on: which rows a role sees depends on policies
+	Invoker            bool        // a view that reads its tables with the rights of the client, not with those of its owner
+	Numbered           bool        // a temporary table: new rows may take numbers from temporary sequences
+	Unlogged           bool        // the table, a partition or a child is unlogged: replicas do not have its rows
+	Fenced             bool        // it has the triggers of package fence
+	Unshared           bool        // a single table that a function has made: only the first shard has it
+	Mark               string      // says where its rows are: see MarkOf; "": the rules decide
+	Partitioned        bool        // it may have partitions, which get its row triggers from PostgreSQL
+	Parent             TableName   // of a partition or inheritance child: the table at whose place its rows are
+	Whole              *Table      // of a partition: the partitioned table
+	Divided            []string    // of a partitioned table: the columns of its partition key
+	Parts              []TableName // its partitions and inheritance children, and in turn theirs
+	Settled            bool        // a foreign key says where its rows are: see ColocationMark
+	Colocation         *Colocation // the rows are co-located with those of another table, found by the value of the column Key; nil: the hash of the key decides
+	ReferredByChildren []string    // columns by which rows of other tables are co-located with those of this one
+	Uniques            []Unique    // its unique indexes
+	Watches            []string    // its triggers that tell given values, sorted: see Drawn
+	Checks             []string    // SQL of the CHECKs that call functions of users: its own, and those of the domains in its columns
+	Filters            []string    // SQL of the conditions of its policies that call functions of users, if row security is on
+	Conditions         []string    // SQL of the conditions of all its policies, if row security is on
+	OfSession          []string    // SQL of its defaults and CHECKs that read or change the session by built-in functions: its role, settings or locks
+	ForeignKeys        []ForeignKey
+	Entries            string // of a table of entries: the Unique.Definition of its index
+	Problem            string // why its rows cannot be placed; then Kind is Sharded and KeyType is KeyNone. "": there is no problem
 }
 
 // ColumnIndex returns the position of a column in Columns, -1 if the table has none of this name.
@@ -191,7 +191,7 @@ type Function struct {
 type Routine struct {
 	Schema     string
 	Definition string // its CREATE FUNCTION. Types have their schema in front. Names in the body are as the user wrote them, but with their schema in a body of BEGIN ATOMIC
-	Sending    string // of a function with errands: its CREATE FUNCTION as the shards have it, see WithErrands; "" for any other function
+	Sending    string // of a function with deferred statements: its CREATE FUNCTION as the shards have it, see WithDeferred; "" for any other function
 	Event      bool   // an event trigger runs it that is not disabled
 }
 
@@ -223,8 +223,8 @@ type Schema struct {
 	// Acting has the tables from which an UPDATE or DELETE reaches triggers of users on other tables, because foreign keys
 	// change rows there (ON UPDATE, ON DELETE). The values are the columns whose UPDATE does that, and "" for DELETE.
 	Acting map[TableName][]string
-	// Telling is like Acting, but for the triggers of global indexes.
-	Telling map[TableName][]string
+	// Reporting is like Acting, but for the triggers of global indexes.
+	Reporting map[TableName][]string
 
 	Levels Levels // the feature levels of the cluster, as its first shard has them
 
@@ -303,10 +303,10 @@ func (t *Table) special() bool {
 // LacksFence reports whether the table should have a fence but has none.
 func (t *Table) LacksFence() bool { return !t.Fenced && t.Placed() && !t.Unshared }
 
-// act computes Acting and Telling.
+// act computes Acting and Reporting.
 func (s *Schema) act() {
 	s.Acting = acting(s.relations, func(r *Relation) TriggerEvents { return r.Fired })
-	s.Telling = acting(s.relations, func(r *Relation) TriggerEvents { return r.Told })
+	s.Reporting = acting(s.relations, func(r *Relation) TriggerEvents { return r.Reported })
 }
 
 // Changed returns s with the changes of one transaction, which sees the commits of others. d describes the relations
@@ -371,7 +371,7 @@ func (s *Schema) WithFences(names []TableName) *Schema {
 
 // Same reports whether two schemas of one database differ only in the version.
 func (s *Schema) Same(t *Schema) bool {
-	return s.Origin == t.Origin && s.Mode == t.Mode && s.Streamed == t.Streamed && s.Levels == t.Levels && reflect.DeepEqual(s.Telling, t.Telling) && maps.Equal(s.Shown, t.Shown) && s.Rules.Same(t.Rules) &&
+	return s.Origin == t.Origin && s.Mode == t.Mode && s.Streamed == t.Streamed && s.Levels == t.Levels && reflect.DeepEqual(s.Reporting, t.Reporting) && maps.Equal(s.Shown, t.Shown) && s.Rules.Same(t.Rules) &&
 		reflect.DeepEqual(s.relations, t.relations) && reflect.DeepEqual(s.Acting, t.Acting) && reflect.DeepEqual(s.Functions, t.Functions) && maps.Equal(s.Operators, t.Operators)
 }
 

@@ -126,9 +126,9 @@ func (s *Schema) FillingEntries(t *Table, u *Unique) *Table {
 	return nil
 }
 
-// Tells reports whether an event on t may change entries of global indexes: those of t, or of other tables that foreign keys or triggers change then.
+// Reports reports whether an event on t may change entries of global indexes: those of t, or of other tables that foreign keys or triggers change then.
 // columns are the ones that an UPDATE sets.
-func (s *Schema) Tells(t *Table, event TriggerEvents, columns []string) bool {
+func (s *Schema) Reports(t *Table, event TriggerEvents, columns []string) bool {
 	sets := func(column string) bool { return slices.Contains(columns, column) }
 	if slices.ContainsFunc(s.WithParts(t), func(t *Table) bool { return s.tellsItself(t, event, sets) }) {
 		return true
@@ -136,7 +136,7 @@ func (s *Schema) Tells(t *Table, event TriggerEvents, columns []string) bool {
 	if t.Triggers && s.HasEntries() { // triggers may write any table
 		return true
 	}
-	return slices.ContainsFunc(s.Telling[t.TableName], func(column string) bool {
+	return slices.ContainsFunc(s.Reporting[t.TableName], func(column string) bool {
 		return event == OnUpdate && sets(column) || column == "" && (event == OnDelete || sets(t.KeyColumn())) // an UPDATE of the shard key may move the row
 	})
 }

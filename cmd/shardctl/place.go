@@ -101,7 +101,7 @@ func (o *options) clusterOfPlaces(cmd *cobra.Command) (*place.Cluster, error) {
 		}
 	}
 	for i := range parents.rows {
-		c.Guests = append(c.Guests, place.Guest{Table: name(parents, i, ""), Parent: name(parents, i, "parent_"), ForeignKey: parents.value(i, "foreign_key")})
+		c.Children = append(c.Children, place.Child{Table: name(parents, i, ""), Parent: name(parents, i, "parent_"), ForeignKey: parents.value(i, "foreign_key")})
 	}
 	return c, nil
 }

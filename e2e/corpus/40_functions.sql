@@ -267,6 +267,9 @@ DO $$ BEGIN UPDATE fn_user SET posts = 0; END $$
 
 DO $$ BEGIN INSERT INTO fn_ref VALUES (9, floor(random())::text); END $$
 
+-- expect: refused
+DO $$ DECLARE n int := 10; BEGIN INSERT INTO fn_ref VALUES (n, random()::text); END $$
+
 DROP FUNCTION fn_posts, fn_count, fn_plus, fn_name(int), fn_name(text), fn_play, fn_all, fn_both, fn_factorial, fn_many, fn_add, fn_loop, fn_try, fn_dynamic, fn_literal, fn_changed, fn_perhaps, fn_same
 
 -- from: 14

@@ -202,7 +202,7 @@ func (a *Adoption) prepareFirst(ctx context.Context, snap *topology.Snapshot, pl
 	if err := a.buildIndexes(); err != nil {
 		return err
 	}
-	if err := a.settleGuests(ctx, plan.Guests); err != nil {
+	if err := a.placeChildren(ctx, plan.Children); err != nil {
 		return err
 	}
 	return a.bindReferences(ctx)

@@ -106,7 +106,7 @@ func (a *Adoption) strip(ctx context.Context) error {
 		}
 		tables = append(tables, name)
 		for _, f := range t.ForeignKeys {
-			if f.Home {
+			if f.Colocation {
 				statements = append(statements, showingComment(name, f.Name, globalindex.Unsettle(t, &f)))
 			} else if schema.LeadsToKeys(&f) {
 				statements = append(statements, showingComment(name, f.Name, globalindex.Unbind(t, &f, schema.KeyParent(&f))))

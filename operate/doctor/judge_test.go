@@ -288,8 +288,8 @@ func TestBounds(t *testing.T) {
 	}
 }
 
-// TestTold checks the limits on the number of findings and subjects.
-func TestTold(t *testing.T) {
+// TestReport checks the limits on the number of findings and subjects.
+func TestReport(t *testing.T) {
 	var n notes
 	n.ok(checkSchema, "well")
 	for i := range 12 {

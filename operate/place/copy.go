@@ -25,7 +25,7 @@ const (
 type pair struct {
 	*table
 	name    topology.TableName
-	home    *foreignKey // by which the rows of the new table live with others; nil: they do not
+	home    *foreignKey // by which the rows of the new table are co-located with others; nil: they do not
 	log     string      // the name of the table, and of the function that writes it; each shard has rows of its own there
 	changed map[string]bool
 }
@@ -172,7 +172,7 @@ func (r *run) copyChanged(ctx context.Context) error {
 			if err := r.conn.exec(ctx, "DELETE FROM "+own(p.Name)+" WHERE "+among("", p.Key, keys)); err != nil {
 				return err
 			}
-			if err := r.noteGuests(ctx, p, keys); err != nil {
+			if err := r.noteChildren(ctx, p, keys); err != nil {
 				return err
 			}
 		}
@@ -198,14 +198,14 @@ func (r *run) copyChanged(ctx context.Context) error {
 	return nil
 }
 
-// noteGuests counts the rows as changed that live with some rows of host: the new tables have just lost them.
-func (r *run) noteGuests(ctx context.Context, host *pair, keys []string) error {
+// noteChildren counts the rows as changed that are co-located with some rows of parent: the new tables have just lost them.
+func (r *run) noteChildren(ctx context.Context, parent *pair, keys []string) error {
 	for _, p := range r.pairs {
-		if p.home == nil || p.home.Parent != host.name {
+		if p.home == nil || p.home.Parent != parent.name {
 			continue
 		}
-		rows, err := r.conn.rows(ctx, "SELECT "+keyOf("g.", p.Key)+" FROM "+host.name.SQL()+" h JOIN "+p.name.SQL()+" g ON "+names("g.", p.home.Columns)+" = "+names("h.", p.home.To)+
-			" WHERE "+among("h.", host.Key, keys))
+		rows, err := r.conn.rows(ctx, "SELECT "+keyOf("g.", p.Key)+" FROM "+parent.name.SQL()+" h JOIN "+p.name.SQL()+" g ON "+names("g.", p.home.Columns)+" = "+names("h.", p.home.To)+
+			" WHERE "+among("h.", parent.Key, keys))
 		if err != nil {
 			return err
 		}

@@ -26,22 +26,22 @@ type Change struct {
 
 // Cluster has the names of the shards, and the places of the tables.
 type Cluster struct {
-	Shards []string                      // in order
-	Keys   map[topology.TableName]string // the shard key, or the column by which the rows live with others
-	Guests []Guest
+	Shards   []string                      // in order
+	Keys     map[topology.TableName]string // the shard key, or the column by which the rows are co-located with others
+	Children []Child
 }
 
-// Guest is a table that lives with another.
-type Guest struct {
+// Child is a table that is co-located with another.
+type Child struct {
 	Table, Parent topology.TableName
 	ForeignKey    string
 }
 
-// withGuests gives a table and those that live with it, each behind its parent.
-func (c *Cluster) withGuests(table topology.TableName) []Guest {
-	list := []Guest{{Table: table}}
+// withChildren gives a table and those that are co-located with it, each behind its parent.
+func (c *Cluster) withChildren(table topology.TableName) []Child {
+	list := []Child{{Table: table}}
 	for i := 0; i < len(list); i++ {
-		for _, g := range c.Guests {
+		for _, g := range c.Children {
 			if g.Parent == list[i].Table {
 				list = append(list, g)
 			}
@@ -52,7 +52,7 @@ func (c *Cluster) withGuests(table topology.TableName) []Guest {
 
 // placement returns the placement that a table has.
 func (c *Cluster) placement(table topology.TableName) topology.Placement {
-	if slices.ContainsFunc(c.Guests, func(g Guest) bool { return g.Table == table }) {
+	if slices.ContainsFunc(c.Children, func(g Child) bool { return g.Table == table }) {
 		return topology.Placement{Parent: c.Keys[table]}
 	}
 	return topology.Placement{Key: c.Keys[table]}
@@ -81,7 +81,7 @@ type run struct {
 	conn    conn
 	was     *Cluster // in the beginning
 	started []string // see servers
-	pairs   []*pair  // the table, and then its guests, each behind its parent
+	pairs   []*pair  // the table, and then its children, each behind its parent
 }
 
 // Run makes the change. After an error the tables are as they were, unless the error says otherwise.
@@ -192,9 +192,9 @@ func (r *run) servers(ctx context.Context, cluster *Cluster) (started []string, 
 	return started, nil
 }
 
-// read reads the table and its guests.
+// read reads the table and its children.
 func (r *run) read(ctx context.Context, cluster *Cluster) (pairs []*pair, err error) {
-	for i, g := range cluster.withGuests(r.Table) {
+	for i, g := range cluster.withChildren(r.Table) {
 		name := g.Table
 		t, err := readTable(ctx, r.conn, name)
 		switch {

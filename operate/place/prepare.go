@@ -15,12 +15,12 @@ import (
 // prepare makes the new tables, and the logs.
 func (r *run) prepare(ctx context.Context) error {
 	statements := []string{"CREATE SCHEMA " + topology.PlaceSchema + " AUTHORIZATION " + r.pairs[0].Owner}
-	if !r.hides() { // if a client gives a row another owner, the rows in the new tables that live with it follow, by the client's rights
+	if !r.hides() { // if a client gives a row another owner, the rows in the new tables that are co-located with it follow, by the client's rights
 		statements = append(statements, "GRANT USAGE ON SCHEMA "+topology.PlaceSchema+" TO PUBLIC")
 	}
 	for i, p := range r.pairs {
 		next, key := own(p.Name), ""
-		if p.home != nil { // a reference table would go to live with its parent by itself, and other proxies would not know at once
+		if p.home != nil { // a reference table would join its parent by itself, and other proxies would not know at once
 			key = p.home.Columns[0]
 		}
 		statements = append(statements,

@@ -23,7 +23,7 @@ func New(cfg Config) (*Cluster, error) {
 	}
 	d := &Dialer{database: cfg.Database, log: cfg.Log}
 	s := &Cluster{
-		Config: cfg.Fixed, Router: r, Homes: router.NewHomes(homesMax), Dialer: d, Pools: backend.NewPools(d, cfg.Pools),
+		Config: cfg.Fixed, Router: r, LookUpCache: router.NewLookUpCache(lookUpCacheMax), Dialer: d, Pools: backend.NewPools(d, cfg.Pools),
 		Statements: backend.NewStatements(cfg.Router.CacheEntries), learned: make(chan struct{}), routes: make(map[string]*Routes),
 	}
 	s.Pools.Loop = new(loop.Loop)
@@ -122,8 +122,8 @@ func (s *Cluster) SchemaChanged() {
 	s.Schema.Changed()
 }
 
-// homesMax is for how many rows the proxy remembers the shard keys, as others live with them: some 10 MB.
-const homesMax = 50_000
+// lookUpCacheMax is for how many rows the proxy remembers the shard keys, as others live with them: some 10 MB.
+const lookUpCacheMax = 50_000
 
 // AwaitStart waits for the server to be able to serve.
 func (s *Cluster) AwaitStart(ctx context.Context) bool {

@@ -16,12 +16,12 @@ type Cluster struct {
 	Config Fixed
 	live   atomic.Pointer[Live]
 
-	InForce *InForce      // the map
-	Level   *LevelGuard   // stops the proxy if the cluster needs a newer one
-	Schema  *SchemaKeeper // reads the schema that belongs to the map
-	Router  *router.Router
-	Homes   *router.Homes // the shards on which look-ups have found rows
-	drift   *drift.Checker
+	InForce     *InForce      // the map
+	Level       *LevelGuard   // stops the proxy if the cluster needs a newer one
+	Schema      *SchemaKeeper // reads the schema that belongs to the map
+	Router      *router.Router
+	LookUpCache *router.LookUpCache // the shards on which look-ups have found rows
+	drift       *drift.Checker
 
 	Dialer     *Dialer
 	Watch      *backend.Watch

@@ -96,7 +96,7 @@ func (s *change) alignColumns(ctx context.Context, e *ddl.Extension, after *topo
 	if err := s.several.CheckRoundTrips(first); err != nil {
 		return err
 	}
-	bounds := s.Quota.PullBounds()
+	bounds := s.Quota.CollectBounds()
 	rows := &rowbuf.Buffer{Bounds: &bounds}
 	if err := s.several.Pull(ctx, s.t, first.Shard, read, rows); err != nil {
 		return err

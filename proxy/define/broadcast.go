@@ -34,7 +34,7 @@ func (s *change) broadcastRows(ctx context.Context, t *topology.Table) error {
 	insert, fetch := s.Cluster.Schema.Statement(globalindex.InsertText(t)), "FETCH "+strconv.Itoa(broadcastStep)+" FROM "+cursor
 	copied, noted := 0, time.Now()
 	for from, open := 0, len(lanes); open > 0; from = (from + 1) % len(lanes) {
-		bounds := s.Quota.PullBounds()
+		bounds := s.Quota.CollectBounds()
 		rows := rowbuf.Buffer{Bounds: &bounds, Gives: "rows of \"" + t.Name + "\", which every shard gets"}
 		if err := s.several.Pull(ctx, s.t, lanes[from].Shard, fetch, &rows); err != nil {
 			return err

@@ -8,14 +8,14 @@ import (
 	"shardproxy/wire"
 )
 
-// colocateNew makes new tables child tables of the tables to which they refer (topology.Home), if they may be. A table that has rows already stays a
+// colocateNew makes new tables child tables of the tables to which they refer (topology.Colocation), if they may be. A table that has rows already stays a
 // reference table. A new child table may in turn be the parent of others.
 func (s *change) colocateNew(ctx context.Context) error {
 	stay := make(map[string]bool)
 	var moved []topology.TableName
 	for {
 		settled := false
-		for _, r := range globalindex.Homeless(s.Tx.Own.Schema) {
+		for _, r := range globalindex.Parentless(s.Tx.Own.Schema) {
 			if stay[r.Table.String()] {
 				continue
 			}
@@ -82,8 +82,8 @@ func (s *change) colocateRestored(ctx context.Context) error {
 				break
 			}
 			own := s.Tx.Own.Schema
-			if table := own.Tables[was.TableName]; own.Undecided(table) && own.HomeColumn(table) != "" {
-				err = s.place(ctx, table.TableName, topology.Placement{Parent: own.HomeColumn(table)}, false)
+			if table := own.Tables[was.TableName]; own.Undecided(table) && own.ColocationColumn(table) != "" {
+				err = s.place(ctx, table.TableName, topology.Placement{Parent: own.ColocationColumn(table)}, false)
 			}
 		}
 		return tag, err

@@ -88,5 +88,5 @@ func (s *change) guardCopies() error {
 	own := s.Tx.Own.Schema
 	changed := s.changedPart().Now.Tables
 	concerns := func(name topology.TableName) bool { return changed[name] != nil }
-	return s.several.OnBegun(append(globalindex.SpareCopies(own, concerns), globalindex.FenceGuests(own, concerns)...)...)
+	return s.several.OnBegun(append(globalindex.SpareCopies(own, concerns), globalindex.FenceChildren(own, concerns)...)...)
 }

@@ -103,7 +103,7 @@ func (s *change) placeWithChildren(ctx context.Context, p *ddl.PlacementChange, 
 			return err
 		}
 	}
-	if own := s.Tx.Own.Schema; len(own.Guests(own.Tables[p.Table.TableName])) != len(p.Children) {
+	if own := s.Tx.Own.Schema; len(own.Children(own.Tables[p.Table.TableName])) != len(p.Children) {
 		return justChanged(p.Table)
 	}
 	for _, t := range slices.Backward(p.Children) {
@@ -124,7 +124,7 @@ func (s *change) colocateAgain(ctx context.Context, tables []*topology.Table, la
 		if !t.Settled {
 			continue
 		}
-		if own := s.Tx.Own.Schema; own.HomeKey(own.Tables[t.TableName], t.KeyColumn()) == nil {
+		if own := s.Tx.Own.Schema; own.ColocationKey(own.Tables[t.TableName], t.KeyColumn()) == nil {
 			s.SendNotice(wire.SeverityNotice, "00000", "table \""+t.Name+"\" is a reference table now, too; the way back, once "+lacks+": "+wayBack(t))
 		} else if err := s.place(ctx, t.TableName, t.Placement(), false); err != nil {
 			return err
@@ -223,7 +223,7 @@ func (s *change) place(ctx context.Context, name topology.TableName, to topology
 // shardedBy gives a table as it will be with another shard key.
 func shardedBy(t *topology.Table, key string) *topology.Table {
 	next := *t
-	next.Kind, next.Home, next.Settled = topology.Sharded, nil, false
+	next.Kind, next.Colocation, next.Settled = topology.Sharded, nil, false
 	next.Key = slices.IndexFunc(t.Columns, func(c topology.Column) bool { return c.Name == key })
 	next.KeyType = topology.KeyTypeOf(t.Columns[next.Key].Type)
 	return &next
@@ -268,7 +268,7 @@ func (s *change) keepOwned(t *topology.Table) error {
 		return err
 	}
 	if t.Kind.OnFirstShard() {
-		return s.several.OnBegun("DELETE FROM " + t.SQL() + " WHERE (SELECT shard FROM shardproxy.fence) <> " + topology.Literal(s.ShardName(session.SequenceHome)))
+		return s.several.OnBegun("DELETE FROM " + t.SQL() + " WHERE (SELECT shard FROM shardproxy.fence) <> " + topology.Literal(s.ShardName(session.FirstShard)))
 	}
 	return s.several.OnBegun(globalindex.KeepOwned(s.Tx.Own.Schema, t))
 }
@@ -277,7 +277,7 @@ func (s *change) keepOwned(t *topology.Table) error {
 func (s *change) becomeChild(ctx context.Context, name topology.TableName, column string) error {
 	schema := s.CurrentSchema()
 	t := schema.Tables[name]
-	f := schema.HomeKey(t, column)
+	f := schema.ColocationKey(t, column)
 	free, err := s.Answers.Run(s.Control.FirstBegun(), globalindex.FreeUnchecked(schema, t, f))
 	if err != nil {
 		return err
@@ -341,7 +341,7 @@ func (s *change) followPlacement(ctx context.Context, name topology.TableName, r
 func (s *change) unplace(t *topology.Table) error {
 	sql := []string{fence.Unplace(t.TableName)}
 	for i := range t.ForeignKeys {
-		if f := &t.ForeignKeys[i]; f.Home {
+		if f := &t.ForeignKeys[i]; f.Colocation {
 			sql = append(sql, globalindex.Unsettle(t, f))
 		}
 	}

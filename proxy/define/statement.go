@@ -120,7 +120,7 @@ func (s *change) placeUnsure(ctx context.Context, name topology.TableName) error
 	if err := s.mark(ctx, &ddl.TableMark{Table: name, Text: topology.MarkOf(key)}); err != nil {
 		return err
 	}
-	if schema = s.Tx.Own.Schema; key != "" || schema.HomeColumn(schema.Tables[name]) == "" {
+	if schema = s.Tx.Own.Schema; key != "" || schema.ColocationColumn(schema.Tables[name]) == "" {
 		s.SendNotice(wire.SeverityNotice, "00000", ddl.FallbackNotice(name.Name, t.KeyColumn(), ddl.UnfitValues, key))
 	}
 	return nil

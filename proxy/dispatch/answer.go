@@ -21,8 +21,8 @@ func (s *statement) Send(ctx context.Context, b execute.Batch, out *execute.Sink
 		return s.divert(out.Rows, func() (string, error) { return s.Send(ctx, b, &execute.Sink{}) })
 	case b.Order == execute.Final:
 		return s.sendFinal(ctx, b.Fragments[0], out)
-	case s.Nested && b.Order != execute.Alike && len(s.Template.Effects.Lends) > 0:
-		return s.lending(ctx, s.Template, b.Fragments)
+	case s.Nested && b.Order != execute.Alike && len(s.Template.Effects.Reservations) > 0:
+		return s.reserving(ctx, s.Template, b.Fragments)
 	}
 	s.Stmt.Guessed = s.Stmt.Guessed || b.Guessed
 	if b.Writes {

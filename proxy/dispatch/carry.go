@@ -14,11 +14,11 @@ import (
 	"shardproxy/wire"
 )
 
-// A row that gets the shard key of another shard takes those along that live with it (topology.Home): a project its tracks, and these their plays. To them
+// A row that gets the shard key of another shard takes those along that are co-located with it (topology.Colocation): a project its tracks, and these their plays. To them
 // nothing has happened, so no trigger of ours has to know.
 
-// carry brings rows of some tables from one shard to another. params are for the statements of guests. The result is the number of rows of the first table.
-func (s *statement) carry(ctx context.Context, m execute.Move, guests []globalindex.Guest, params [][]byte, bounds *rowbuf.Bounds) (first int, err error) {
+// carry brings rows of some tables from one shard to another. params are for the statements of children. The result is the number of rows of the first table.
+func (s *statement) carry(ctx context.Context, m execute.Move, children []globalindex.Child, params [][]byte, bounds *rowbuf.Bounds) (first int, err error) {
 	from, err := s.Backends.Lane(ctx, m.From)
 	if err != nil {
 		return 0, err
@@ -32,7 +32,7 @@ func (s *statement) carry(ctx context.Context, m execute.Move, guests []globalin
 		return 0, wire.AsProtocol(err)
 	}
 	var deletes []string
-	for i, g := range guests {
+	for i, g := range children {
 		anew := false
 		if s.marksAnew(g) {
 			may, err := s.Answers.Run(from, "SELECT pg_catalog.has_table_privilege("+topology.Literal(g.Table.SQL())+", 'DELETE')")
@@ -78,8 +78,8 @@ func (s *statement) carry(ctx context.Context, m execute.Move, guests []globalin
 	return first, s.Answers.Receive(from)
 }
 
-// marksAnew reports whether a role that may not use a table of ours can do without it: see globalindex.Guest.Keys.
-func (s *statement) marksAnew(g globalindex.Guest) bool { return g.Keys != "" && !s.Parameters.Foreign }
+// marksAnew reports whether a role that may not use a table of ours can do without it: see globalindex.Child.Keys.
+func (s *statement) marksAnew(g globalindex.Child) bool { return g.Keys != "" && !s.Parameters.Foreign }
 
 // mark notes on a shard that other rows may refer to the rows with some keys, which the shard has just got.
 func (s *statement) mark(l *session.Lane, keys string, rows *rowbuf.Buffer) error {
@@ -94,15 +94,15 @@ func (s *statement) mark(l *session.Lane, keys string, rows *rowbuf.Buffer) erro
 	return &refusal
 }
 
-// liveWith reports whether a table has the rows that carry takes along with those of host.
-func liveWith(t, host *topology.Table) bool {
-	return t != nil && t.Home != nil && t.Home.Table == host.TableName
+// colocatedWith reports whether a table has the rows that carry takes along with those of parent.
+func colocatedWith(t, parent *topology.Table) bool {
+	return t != nil && t.Colocation != nil && t.Colocation.Table == parent.TableName
 }
 
-// lockMoved keeps other transactions from changing which tables refer to host and to the tables whose rows move with its rows. If the shard has other such tables than the
+// lockMoved keeps other transactions from changing which tables refer to parent and to the tables whose rows move with its rows. If the shard has other such tables than the
 // schema of the statement, rows would stay behind: then the round runs again with a newer schema.
-func (s *statement) lockMoved(l *session.Lane, host *topology.Table, with []globalindex.Guest) error {
-	schema, tables := s.Stmt.Snap.Schema, []*topology.Table{host}
+func (s *statement) lockMoved(l *session.Lane, parent *topology.Table, with []globalindex.Child) error {
+	schema, tables := s.Stmt.Snap.Schema, []*topology.Table{parent}
 	for _, g := range with {
 		if g.Keys == "" { // nothing refers to a table of marks
 			tables = append(tables, g.Table)
@@ -122,20 +122,20 @@ func (s *statement) lockMoved(l *session.Lane, host *topology.Table, with []glob
 		})
 	}
 	if gone, ok := err.(*session.ServerError); ok && gone.Code == wire.CodeUndefinedTable || err == nil && slices.ContainsFunc(keys, unknown) {
-		return s.SchemaOutdated(host)
+		return s.SchemaOutdated(parent)
 	}
 	return err
 }
 
-// checkGuests refuses to carry rows of tables with triggers, rules or row level security: some might stay behind, or something else might happen.
-func (s *statement) checkGuests(l *session.Lane, host *topology.Table) error {
-	for _, g := range globalindex.Guests(s.Stmt.Snap.Schema, host) {
+// checkChildren refuses to carry rows of tables with triggers, rules or row level security: some might stay behind, or something else might happen.
+func (s *statement) checkChildren(l *session.Lane, parent *topology.Table) error {
+	for _, g := range globalindex.Children(s.Stmt.Snap.Schema, parent) {
 		rows, err := s.Answers.Run(l, "SELECT pg_catalog.row_security_active("+topology.Literal(g.Table.SQL())+"::pg_catalog.regclass::pg_catalog.oid)")
 		if err != nil {
 			return err
 		}
 		if g.Table.Triggers || rows[0][0] == "t" {
-			return wire.Errorf(wire.CodeFeatureNotSupported, "a row of \"%s\" cannot change its shard: rows of \"%s\" would go with it, which has triggers, rules or row level security", host.Name, g.Table.Name).
+			return wire.Errorf(wire.CodeFeatureNotSupported, "a row of \"%s\" cannot change its shard: rows of \"%s\" would go with it, which has triggers, rules or row level security", parent.Name, g.Table.Name).
 				WithHint("Delete the rows and insert them with the new key.")
 		}
 	}

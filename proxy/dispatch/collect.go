@@ -41,8 +41,8 @@ func (s *statement) queueOwn(l *session.Lane, f *execute.Fragment) {
 	case f.Into == nil:
 		l.RunOwn(prepared.Name, f.Bind, session.ExecuteHidden)
 	default:
-		l.Pulls = append(l.Pulls, f.Into)
-		l.RunOwn(prepared.Name, f.Bind, session.ExecutePull)
+		l.Buffers = append(l.Buffers, f.Into)
+		l.RunOwn(prepared.Name, f.Bind, session.ExecuteCollect)
 	}
 }
 

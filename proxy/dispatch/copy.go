@@ -43,7 +43,7 @@ func (s *Copier) Run(ctx context.Context, t *router.Template, sql string) error 
 	case c.Query.End > 0:
 		return s.copyQuery(ctx, c, strings.Clone(sql))
 	case !c.From && t.Traits.Single:
-		return s.several.RunOn(ctx, session.SequenceHome, sql, t.Traits.Write)
+		return s.several.RunOn(ctx, session.FirstShard, sql, t.Traits.Write)
 	case !c.From && (c.Table == nil || !c.Table.Kind.ByKey()):
 		return s.several.RunOn(ctx, s.Backends.AnyShard(), sql, t.Traits.Write)
 	case !c.From:

@@ -58,7 +58,7 @@ func (in *copyIn) row(ctx context.Context, h topology.KeyHash, row []byte) error
 	if len(d.draws()) == 0 {
 		return in.send(ctx, h, row)
 	}
-	if d.add(h, row); len(d.data) < drawnBatch || len(d.data) < homesBatch && d.stmt.Computes() {
+	if d.add(h, row); len(d.data) < drawnBatch || len(d.data) < childrenBatch && d.stmt.Computes() {
 		return nil
 	}
 	return in.draw(ctx)
@@ -92,7 +92,7 @@ func (in *copyIn) drawValues(ctx context.Context, d *router.Drawing) ([]string, 
 	s := in.s
 	if !in.drawing.stmt.Computes() {
 		everywhere := s.Tx.Everywhere
-		s.Tx.Everywhere = false // makes askHome use another connection
+		s.Tx.Everywhere = false // makes askFirstShard use another connection
 		defer func() { s.Tx.Everywhere = everywhere }()
 		return s.sequences.Draw(ctx, d)
 	}

@@ -23,7 +23,7 @@ type copyIn struct {
 	rows  *copydata.Splitter // finds the rows in the data; nil: all shards get the data as it arrives
 
 	drawing copyDrawing
-	homes   copyHomes
+	homes   copyChildren
 	sum     tagSum // of the pieces that have ended
 
 	lines       map[*session.Lane]*copyLines // for errors: where the lines of each shard are in the client's data
@@ -133,7 +133,7 @@ func (s *Copier) copiedTo(c *router.CopyStmt) ([]topology.ShardID, error) {
 	case topology.OnOwner:
 		return s.Planner.EveryShard(), s.Planner.HeldKeys()
 	case topology.OnFirst:
-		return []topology.ShardID{session.SequenceHome}, nil
+		return []topology.ShardID{session.FirstShard}, nil
 	case topology.InSession:
 		return []topology.ShardID{s.Backends.AnyShard()}, nil
 	}

@@ -16,16 +16,16 @@ import (
 )
 
 // Some values must be unique over all shards (package globalindex). A statement that may change them runs in a
-// transaction, also on one shard: the shard tells which entries of global indexes have changed, and the proxy writes these
+// transaction, also on one shard: the shard reports which entries of global indexes have changed, and the proxy writes these
 // on their own shards before the client hears of success.
 
-// Telling runs a statement on one shard as it is, and then settles its entries. Before that it lends numbers to the shard if a function needs some.
-func (s *Several) Telling(ctx context.Context, t *router.Template, p execute.Fragment) error {
+// Reporting runs a statement on one shard as it is, and then settles its entries. Before that it reserves numbers for the shard if a function needs some.
+func (s *Several) Reporting(ctx context.Context, t *router.Template, p execute.Fragment) error {
 	s.Stmt.Unanswered = s.Client.Given()
 	if err := s.Planner.Claim(ctx, p.Shard); err != nil {
 		return err
 	}
-	s.Stmt.Borrows = s.Borrows(t, p.Shard)
+	s.Stmt.Reserves = s.Reserves(t, p.Shard)
 	if s.mayTrustKeys(t) {
 		if done, err := s.trusting(ctx, t, p); done {
 			return err
@@ -37,7 +37,7 @@ func (s *Several) Telling(ctx context.Context, t *router.Template, p execute.Fra
 			return "", err
 		}
 		s.Backends.AskIdentity(l, t)
-		return s.withNumbersLent(ctx, l, t, []execute.Fragment{p}, true)
+		return s.withNumbersReserved(ctx, l, t, []execute.Fragment{p}, true)
 	})
 	if err != nil {
 		return err
@@ -47,37 +47,37 @@ func (s *Several) Telling(ctx context.Context, t *router.Template, p execute.Fra
 }
 
 // settle writes the entries of the rows that the current statement has changed. failed is the error of the statement: then
-// its transaction is rolled back, or returns to a savepoint, and what was told is gone. The
+// its transaction is rolled back, or returns to a savepoint, and what was reported is gone. The
 // client gets no rows of a statement that fails here: given is client.Given before them. reword changes the error of a value
 // that is taken.
 func (s *settler) settle(ctx context.Context, failed error, given int64, reword func(*wire.Error)) error {
-	s.Stmt.Tells, s.Tx.Told = false, true
+	s.Stmt.Reports, s.Tx.Reported = false, true
 	if failed != nil {
 		for _, l := range s.Lanes {
-			l.Tells = false
+			l.Reports = false
 		}
 		return failed
 	}
-	var told []globalindex.EntryChange
-	var waiting []session.Errand
+	var reported []globalindex.EntryChange
+	var waiting []session.DeferredStatement
 	owner, assumed, denied := s.Stmt.Owner, s.Stmt.Assumed, s.Stmt.Denied
 	defer func() { s.Stmt.Owner, s.Stmt.Assumed, s.Stmt.Denied = owner, assumed, denied }()
 	var err error
 	for more := true; more && err == nil; {
-		told, err = s.told(told)
-		if more = s.isTelling(); err == nil && !more {
+		reported, err = s.reported(reported)
+		if more = s.isReporting(); err == nil && !more {
 			err = s.passCopies()
 		}
-		if err == nil && len(told) > 0 && (!more || len(told) >= gatherMax) {
+		if err == nil && len(reported) > 0 && (!more || len(reported) >= gatherMax) {
 			if !more { // cascades may follow
 				s.Stmt.NextCascade()
 			}
-			err = s.settleTold(ctx, told, reword)
-			told, more = told[:0], more || s.isTelling()
+			err = s.settleReported(ctx, reported, reword)
+			reported, more = reported[:0], more || s.isReporting()
 		}
-		waiting, s.Stmt.Errands = append(s.Stmt.Errands, waiting...), nil
+		waiting, s.Stmt.Deferred = append(s.Stmt.Deferred, waiting...), nil
 		if err == nil && !more && len(waiting) > 0 {
-			err = s.runErrand(ctx, waiting[0])
+			err = s.runDeferred(ctx, waiting[0])
 			waiting, more = waiting[1:], true
 		}
 	}
@@ -89,7 +89,7 @@ func (s *settler) settle(ctx context.Context, failed error, given int64, reword 
 	}
 	if err != nil {
 		for _, l := range s.Lanes {
-			l.Tells = false
+			l.Reports = false
 			l.DoubtRole()
 		}
 		if err != session.ErrSent { // else the client has the error by now
@@ -102,7 +102,7 @@ func (s *settler) settle(ctx context.Context, failed error, given int64, reword 
 
 // Settling calls run, which has all backends of the transaction report rows, and settles the reports. reword is as for settle.
 func (s *settler) Settling(ctx context.Context, run func() error, reword func(*wire.Error)) error {
-	s.Stmt.Tells = true
+	s.Stmt.Reports = true
 	for _, l := range s.Lanes {
 		if l.Begun {
 			s.Backends.ListenFor(l)
@@ -111,35 +111,35 @@ func (s *settler) Settling(ctx context.Context, run func() error, reword func(*w
 	return s.settle(ctx, run(), s.Client.Given(), reword)
 }
 
-// isTelling reports whether a shard has more to tell.
-func (s *settler) isTelling() bool {
-	return slices.ContainsFunc(s.Lanes, func(l *session.Lane) bool { return l.Tells })
+// isReporting reports whether a shard has more to report.
+func (s *settler) isReporting() bool {
+	return slices.ContainsFunc(s.Lanes, func(l *session.Lane) bool { return l.Reports })
 }
 
-// settleTold brings the tables of keys and the entries up to date with what was told.
-func (s *settler) settleTold(ctx context.Context, told []globalindex.EntryChange, reword func(*wire.Error)) error {
-	told, err := s.compareGiven(ctx, told)
+// settleReported brings the tables of keys and the entries up to date with what was reported.
+func (s *settler) settleReported(ctx context.Context, reported []globalindex.EntryChange, reword func(*wire.Error)) error {
+	reported, err := s.compareGiven(ctx, reported)
 	if err == nil {
-		told, err = s.settleKeys(ctx, told)
+		reported, err = s.settleKeys(ctx, reported)
 	}
 	if err == nil {
-		err = s.awaitPlaces(ctx, told)
+		err = s.awaitPlaces(ctx, reported)
 	}
 	if err == nil {
-		err = s.writeEntries(ctx, told, reword)
+		err = s.writeEntries(ctx, reported, reword)
 	}
 	return err
 }
 
-// gatherMax is how many entries are gathered before they are written. They should be all of a statement: a value that one row gives up may be told
+// gatherMax is how many entries are gathered before they are written. They should be all of a statement: a value that one row gives up may be reported
 // of after the row that gets it.
 const gatherMax = 100_000
 
 // awaitPlaces waits until no entry is about to move to another shard. If the transaction must keep its map, the statement
 // runs again by the next one, or the client has to run the transaction again.
-func (s *settler) awaitPlaces(ctx context.Context, told []globalindex.EntryChange) error {
+func (s *settler) awaitPlaces(ctx context.Context, reported []globalindex.EntryChange) error {
 	held := func(e globalindex.EntryChange) bool { return s.Routes.Snap.Held(e.Hash()) }
-	for !s.IgnoresHold && slices.ContainsFunc(told, held) {
+	for !s.IgnoresHold && slices.ContainsFunc(reported, held) {
 		if again, err := s.Planner.Retry(ctx, router.Held); !again {
 			s.Client.TakeBack(s.Stmt.Unanswered) // the client gets an error, or the rows of the next attempt
 			return err
@@ -157,9 +157,9 @@ type entryChange struct {
 }
 
 // sortEntries gives the changes by the shard that has the entries.
-func (s *settler) sortEntries(told []globalindex.EntryChange) map[topology.ShardID]entryChanges {
+func (s *settler) sortEntries(reported []globalindex.EntryChange) map[topology.ShardID]entryChanges {
 	changes := make(map[topology.ShardID]entryChanges)
-	for _, e := range remaining(told) {
+	for _, e := range remaining(reported) {
 		shard := s.Routes.Snap.Owner(e.Hash())
 		if changes[shard] == nil {
 			changes[shard] = make(entryChanges)
@@ -171,7 +171,7 @@ func (s *settler) sortEntries(told []globalindex.EntryChange) map[topology.Shard
 		}
 		if c.keys.Note(e.Hash()); e.Gone {
 			c.gone.AppendText(e.Entry)
-			s.Cluster.Homes.Forget(e.Entries, e.Place)
+			s.Cluster.LookUpCache.Forget(e.Entries, e.Place)
 		} else {
 			c.came.AppendText(e.Entry)
 		}
@@ -180,20 +180,20 @@ func (s *settler) sortEntries(told []globalindex.EntryChange) map[topology.Shard
 }
 
 // remaining leaves out entries that came and went in the same statement, as when a trigger changes a new row.
-func remaining(told []globalindex.EntryChange) []globalindex.EntryChange {
-	if !slices.ContainsFunc(told, func(e globalindex.EntryChange) bool { return e.Gone }) {
-		return told
+func remaining(reported []globalindex.EntryChange) []globalindex.EntryChange {
+	if !slices.ContainsFunc(reported, func(e globalindex.EntryChange) bool { return e.Gone }) {
+		return reported
 	}
 	count := make(map[string]int)
 	name := func(e *globalindex.EntryChange) string { return e.Entries + "\x00" + string(e.Entry) }
-	for i := range told {
-		if told[i].Gone {
-			count[name(&told[i])]--
+	for i := range reported {
+		if reported[i].Gone {
+			count[name(&reported[i])]--
 		} else {
-			count[name(&told[i])]++
+			count[name(&reported[i])]++
 		}
 	}
-	return slices.DeleteFunc(slices.Clone(told), func(e globalindex.EntryChange) bool {
+	return slices.DeleteFunc(slices.Clone(reported), func(e globalindex.EntryChange) bool {
 		n := count[name(&e)]
 		switch {
 		case n == 0 || n < 0 != e.Gone:
@@ -207,26 +207,26 @@ func remaining(told []globalindex.EntryChange) []globalindex.EntryChange {
 	})
 }
 
-// told asks the lanes what the statement has changed, and adds it to a list. It gets a part of it if there is much: then Lane.Tells stays.
-func (s *settler) told(list []globalindex.EntryChange) ([]globalindex.EntryChange, error) {
+// reported asks the lanes what the statement has changed, and adds it to a list. It gets a part of it if there is much: then Lane.Reports stays.
+func (s *settler) reported(list []globalindex.EntryChange) ([]globalindex.EntryChange, error) {
 	var lanes []*session.Lane
 	var rows []rowbuf.Buffer
-	bounds := s.Quota.PullBounds()
+	bounds := s.Quota.CollectBounds()
 	for _, l := range s.Lanes {
-		if l.Tells {
-			l.Tells = false
+		if l.Reports {
+			l.Reports = false
 			lanes, rows = append(lanes, l), append(rows, rowbuf.Buffer{Bounds: &bounds, Gives: "entries of unique values"})
 		}
 	}
-	told := &backend.Statement{SQL: globalindex.Told(s.Parameters.Foreign)} // without a name: see session.Answers.Call
+	reported := &backend.Statement{SQL: globalindex.Reported(s.Parameters.Foreign)} // without a name: see session.Answers.Call
 	var check *backend.Statement
 	if s.CurrentSchema().HasKeys() {
 		check = s.Cluster.Schema.Statement(globalindex.CheckKeys(false))
 	}
 	for i, l := range lanes {
-		s.Answers.SendParse(l, told, session.ParseHidden)
-		l.Pulls = append(l.Pulls[:0], &rows[i])
-		l.RunOwn(told.Name, session.BindNothing, session.ExecutePull)
+		s.Answers.SendParse(l, reported, session.ParseHidden)
+		l.Buffers = append(l.Buffers[:0], &rows[i])
+		l.RunOwn(reported.Name, session.BindNothing, session.ExecuteCollect)
 		if check != nil {
 			s.Answers.SendParse(l, check, session.ParseHidden)
 			l.RunOwn(check.Name, session.BindNothing, session.ExecuteHidden)
@@ -238,10 +238,10 @@ func (s *settler) told(list []globalindex.EntryChange) ([]globalindex.EntryChang
 	for i, l := range lanes {
 		err := s.Answers.Receive(l)
 		if err == nil {
-			l.Tells = string(rowbuf.Element(&rows[i].Columns[1])[4:]) == "t"
+			l.Reports = string(rowbuf.Element(&rows[i].Columns[1])[4:]) == "t"
 			before := len(list)
-			if list, err = globalindex.ReadTold(list, rowbuf.Element(&rows[i].Columns[0])[4:], s.Parameters.Foreign); err == nil {
-				list = s.takeErrands(list, before, l)
+			if list, err = globalindex.ReadReport(list, rowbuf.Element(&rows[i].Columns[0])[4:], s.Parameters.Foreign); err == nil {
+				list = s.takeDeferred(list, before, l)
 			}
 		}
 		if err != nil {
@@ -257,8 +257,8 @@ const entriesAtOnce = 1000
 
 // writeEntries changes the entries, on one shard after another in the order of the map: so two statements with the same
 // values wait for each other, and not in a circle.
-func (s *settler) writeEntries(ctx context.Context, told []globalindex.EntryChange, reword func(*wire.Error)) error {
-	changes := s.sortEntries(told)
+func (s *settler) writeEntries(ctx context.Context, reported []globalindex.EntryChange, reword func(*wire.Error)) error {
+	changes := s.sortEntries(reported)
 	caller := s.Answers.Caller()
 	var busy []*session.Lane
 	for _, shard := range slices.Sorted(maps.Keys(changes)) {
@@ -283,22 +283,22 @@ func (s *settler) writeEntries(ctx context.Context, told []globalindex.EntryChan
 		if !s.Extended {
 			l.Sync()
 		}
-		if busy = append(busy, l); len(told) > entriesAtOnce {
+		if busy = append(busy, l); len(reported) > entriesAtOnce {
 			if err := s.Answers.Push(l); err != nil {
 				return err
 			}
 			continue
 		}
-		if err := s.entriesWritten(busy, told, reword); err != nil {
+		if err := s.entriesWritten(busy, reported, reword); err != nil {
 			return err
 		}
 		busy = busy[:0]
 	}
-	return s.entriesWritten(busy, told, reword)
+	return s.entriesWritten(busy, reported, reword)
 }
 
 // entriesWritten waits for the answers to writeEntries.
-func (s *settler) entriesWritten(lanes []*session.Lane, told []globalindex.EntryChange, reword func(*wire.Error)) error {
+func (s *settler) entriesWritten(lanes []*session.Lane, reported []globalindex.EntryChange, reword func(*wire.Error)) error {
 	for _, l := range lanes {
 		err := s.Answers.Receive(l)
 		for _, row := range l.Rows {
@@ -312,7 +312,7 @@ func (s *settler) entriesWritten(lanes []*session.Lane, told []globalindex.Entry
 			}
 		}
 		if e, ok := err.(*session.ServerError); ok && e.Code == wire.CodeUniqueViolation && e.Schema == topology.IndexSchema {
-			return s.taken(e.Table, told, (*wire.Error)(e), reword)
+			return s.taken(e.Table, reported, (*wire.Error)(e), reword)
 		}
 		if err != nil {
 			return err
@@ -323,8 +323,8 @@ func (s *settler) entriesWritten(lanes []*session.Lane, told []globalindex.Entry
 
 // taken gives the error of a value that another row has: that of the row's own table. If ON CONFLICT is for that value, the
 // statement runs again, on the shard of the other row.
-func (s *settler) taken(entries string, told []globalindex.EntryChange, e *wire.Error, reword func(*wire.Error)) error {
-	if met, looked := s.met(entries, told, e.Detail); met != nil {
+func (s *settler) taken(entries string, reported []globalindex.EntryChange, e *wire.Error, reword func(*wire.Error)) error {
+	if met, looked := s.met(entries, reported, e.Detail); met != nil {
 		byRow := s.Stmt.Entries.ByRow || s.Stmt.Entries.Met != nil // Met has not helped: rows with one shard key may need different shards
 		s.Stmt.Entries, s.Stmt.Looked = router.Entries{Met: met, ByRow: byRow}, true
 		if again := s.Missed(); again != nil {

@@ -75,9 +75,9 @@ func (s *Explainer) judge(t *router.Template, sql string) (Verdict, []topology.S
 		return v, shards
 	case err != nil && !open:
 		return refusedFor(s.Planner.ErrorFor(err)), nil
-	case v.Plan == router.PlanFed:
+	case v.Plan == router.PlanRepartition:
 		return Verdict{v.Plan, "its rows may belong to other shards than those on which they are read", "Take the shard key from a table of the query that has it."}, shards
-	case v.Plan == router.PlanStaged:
+	case v.Plan == router.PlanSteps:
 		return Verdict{v.Plan, "its WITH writes rows of several shards", "Add a condition on the shard key to each part."}, shards
 	case all:
 		v.Plan = planEvery

@@ -12,25 +12,25 @@ import (
 	"shardproxy/wire"
 )
 
-// compareGiven asks the other shards for the values that the statement has given in indexes without entries (topology.Drawn). It returns the rest of what was told.
-func (s *settler) compareGiven(ctx context.Context, told []globalindex.EntryChange) ([]globalindex.EntryChange, error) {
+// compareGiven asks the other shards for the values that the statement has given in indexes without entries (topology.Drawn). It returns the rest of what was reported.
+func (s *settler) compareGiven(ctx context.Context, reported []globalindex.EntryChange) ([]globalindex.EntryChange, error) {
 	for _, d := range s.Stmt.Gives {
-		if err := s.askHolders(ctx, d, told); err != nil {
+		if err := s.askHolders(ctx, d, reported); err != nil {
 			return nil, err
 		}
 	}
-	return slices.DeleteFunc(told, func(e globalindex.EntryChange) bool { return strings.HasPrefix(e.Entries, globalindex.GivenPrefix) }), nil
+	return slices.DeleteFunc(reported, func(e globalindex.EntryChange) bool { return strings.HasPrefix(e.Entries, globalindex.GivenPrefix) }), nil
 }
 
 // askHolders does so for one index. The shards work at the same time.
-func (s *settler) askHolders(ctx context.Context, d topology.Drawn, told []globalindex.EntryChange) error {
+func (s *settler) askHolders(ctx context.Context, d topology.Drawn, reported []globalindex.EntryChange) error {
 	name := globalindex.GivenName(d)
 	var asked []*session.Lane
 	for i := range s.Routes.Snap.Shards {
 		shard := topology.ShardID(i)
 		var values rowbuf.Buffer
 		some := false
-		for _, e := range told {
+		for _, e := range reported {
 			if e.Entries == name && e.From != shard {
 				values.AppendText(e.Entry)
 				some = true

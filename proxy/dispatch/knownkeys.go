@@ -11,13 +11,13 @@ import (
 
 // Most rows refer to keys that the tables of keys have already, and most parents are still on the shard that the proxy remembers (session.Planner.Recall). So within
 // a transaction, a statement for one shard first runs as it is, behind a savepoint and in one round trip. Only if a foreign key refuses a row, the shard returns to
-// the savepoint. Then the statement tells its keys, or looks up its shard.
+// the savepoint. Then the statement reports its keys, or looks up its shard.
 
 const keysSavepoint = "shardproxy_keys"
 
-// mayTrustKeys reports whether a statement that would tell its keys can first run without that.
+// mayTrustKeys reports whether a statement that would report its keys can first run without that.
 func (s *settler) mayTrustKeys(t *router.Template) bool {
-	return t.Effects.Refers && s.MayTrust(t) && !s.isTelling()
+	return t.Effects.Refers && s.MayTrust(t) && !s.isReporting()
 }
 
 // RunRecalled runs a statement with Statement.Recalled. If its shard was the wrong one, the statement is planned again.
@@ -37,17 +37,17 @@ func (s *Several) RunRecalled(ctx context.Context, t *router.Template, p execute
 
 // trusting runs a statement behind the savepoint. If it is not done then, it has had no effect.
 func (s *settler) trusting(ctx context.Context, t *router.Template, p execute.Fragment) (done bool, err error) {
-	s.Stmt.Tells = false
+	s.Stmt.Reports = false
 	l, err := s.Backends.Lane(ctx, p.Shard)
 	if err == nil && slices.Contains(l.Expect[l.Next:], session.ExecuteReply) { // an error of an earlier statement of the pipeline must not pass for one of this
 		err = s.Answers.Receive(l)
 	}
 	if err != nil || !l.Begun {
-		s.Stmt.Tells = true
+		s.Stmt.Reports = true
 		return err != nil, err
 	}
 	s.Tx.Trusted++
-	s.Tx.Told, s.Stmt.Unanswered = true, s.Client.Given()
+	s.Tx.Reported, s.Stmt.Unanswered = true, s.Client.Given()
 	s.Backends.AskIdentity(l, t)
 	l.Writes(s.Stmt.Args.Keys)
 	l.Execute("SAVEPOINT " + keysSavepoint)
@@ -67,7 +67,7 @@ func (s *settler) trusting(ctx context.Context, t *router.Template, p execute.Fr
 	case err != session.ErrKeyMissed:
 		return true, s.abandon([]*session.Lane{l}, err)
 	}
-	s.Tx.Trusted, s.Stmt.Tells, s.Stmt.Muted = session.TrustedMax, true, true
+	s.Tx.Trusted, s.Stmt.Reports, s.Stmt.Muted = session.TrustedMax, true, true
 	l.Sync()
 	_ = s.Answers.Receive(l) // a lost connection fails again below
 	s.Stmt.Muted, l.Stamped = false, 0

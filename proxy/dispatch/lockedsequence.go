@@ -30,7 +30,7 @@ func (s *Sequences) findLocked(ctx context.Context, draws []router.Draw) error {
 		if d.Verb != router.DrawNext || s.locked[d.Sequence] != nil {
 			continue
 		}
-		rows, err := s.askHomeInside(ctx, "SELECT l.last_value, l.is_called, q.seqincrement, q.seqmin, q.seqmax, q.seqcycle FROM "+d.Sequence+" AS l, pg_catalog.pg_sequence AS q "+
+		rows, err := s.askInTransaction(ctx, "SELECT l.last_value, l.is_called, q.seqincrement, q.seqmin, q.seqmax, q.seqcycle FROM "+d.Sequence+" AS l, pg_catalog.pg_sequence AS q "+
 			"WHERE q.seqrelid = "+backend.Literal(d.Sequence)+"::pg_catalog.regclass AND EXISTS (SELECT FROM pg_catalog.pg_locks AS k WHERE k.pid = pg_catalog.pg_backend_pid() "+
 			"AND k.locktype = 'relation' AND k.relation = q.seqrelid AND k.mode IN ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock'))")
 		if err != nil {
@@ -81,7 +81,7 @@ func (q *lockedSequence) take(n int) ([]int64, error) {
 func (s *Sequences) setLocked(ctx context.Context) error {
 	defer s.Stmt.Deny(errLockedRights)()
 	for _, q := range s.locked {
-		if _, err := s.askHomeInside(ctx, fmt.Sprintf("SELECT pg_catalog.setval(%s, %d, %t)", backend.Literal(q.name), q.last, q.called)); err != nil {
+		if _, err := s.askInTransaction(ctx, fmt.Sprintf("SELECT pg_catalog.setval(%s, %d, %t)", backend.Literal(q.name), q.last, q.called)); err != nil {
 			return err
 		}
 	}
@@ -99,7 +99,7 @@ func (s *Sequences) takeNumbers(ctx context.Context, of router.Draw, n int) ([]i
 	list := s.Rerun.DrawnBefore[of.Sequence]
 	if len(list) < n {
 		var err error
-		if list, err = s.askHome(ctx, "nextval", of.Identity, fmt.Sprintf("SELECT pg_catalog.nextval(%s) FROM pg_catalog.generate_series(1, %d)", backend.Literal(of.Sequence), n)); err != nil {
+		if list, err = s.askFirstShard(ctx, "nextval", of.Identity, fmt.Sprintf("SELECT pg_catalog.nextval(%s) FROM pg_catalog.generate_series(1, %d)", backend.Literal(of.Sequence), n)); err != nil {
 			return nil, err
 		}
 	} else {

@@ -17,7 +17,7 @@ import (
 // BeforeNumbers makes the first shard's backend forget the numbers that it drew for other sessions. It must come before
 // the Parse of an unnamed statement, since it may itself use the unnamed statement.
 func (s *settler) BeforeNumbers(l *session.Lane, t *router.Template) {
-	if len(t.Effects.Numbers) == 0 || l.Shard != session.SequenceHome {
+	if len(t.Effects.Numbers) == 0 || l.Shard != session.FirstShard {
 		return
 	}
 	l.Writes(router.Keys{})
@@ -30,7 +30,7 @@ func (s *settler) BeforeNumbers(l *session.Lane, t *router.Template) {
 
 // LearnNumbers asks the backend which numbers a statement has drawn, and notes them for the session.
 func (s *settler) LearnNumbers(t *router.Template) error {
-	i := slices.IndexFunc(s.Lanes, func(l *session.Lane) bool { return l.Shard == session.SequenceHome })
+	i := slices.IndexFunc(s.Lanes, func(l *session.Lane) bool { return l.Shard == session.FirstShard })
 	if len(t.Effects.Numbers) == 0 || i < 0 {
 		return nil
 	}

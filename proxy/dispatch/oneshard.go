@@ -23,8 +23,8 @@ func (s *Several) RunOn(ctx context.Context, shard topology.ShardID, sql string,
 // RunPlanOn runs a planned statement on one shard, as RunOn does. It also notes what its template asks for: the transaction's
 // id before a write, and the numbers that it draws from sequences.
 func (s *Several) RunPlanOn(ctx context.Context, shard topology.ShardID, t *router.Template, sql string) error {
-	if s.Stmt.Tells {
-		return s.Telling(ctx, t, execute.Fragment{Shard: shard, SQL: sql})
+	if s.Stmt.Reports {
+		return s.Reporting(ctx, t, execute.Fragment{Shard: shard, SQL: sql})
 	}
 	l, err := s.Planner.ClaimLane(ctx, shard)
 	if err != nil {

@@ -19,7 +19,7 @@ func (p *Parts) Assemble(
 	c *session.Core, attempt func(context.Context, string) (row, caught string, err error), computed func(context.Context, string) (string, error),
 ) {
 	p.Sequences = Sequences{Core: c, attempt: attempt, computed: computed}
-	p.Several.Core, p.Several.sequences, p.Several.errand = c, &p.Sequences, p.Several.runErrandText
+	p.Several.Core, p.Several.sequences, p.Several.deferredStatement = c, &p.Sequences, p.Several.runDeferredText
 	p.Copier = Copier{c, &p.Several, &p.Sequences}
 	p.Explainer = Explainer{c}
 	c.Planner.KeyNumber = p.Sequences.keyNumber

@@ -68,18 +68,18 @@ func (s *settler) OwnError(err error) error {
 	return err
 }
 
-// keyEvents are what the shards have told of one table of keys. The same key may be told by several shards.
+// keyEvents are what the shards have reported of one table of keys. The same key may be reported by several shards.
 type keyEvents struct {
 	wanted         []globalindex.EntryChange
 	gone, was, now rowbuf.Buffer
 }
 
-// settleKeys brings the tables of keys up to date with what a statement has done. It returns what was told of other things.
-func (s *settler) settleKeys(ctx context.Context, told []globalindex.EntryChange) ([]globalindex.EntryChange, error) {
+// settleKeys brings the tables of keys up to date with what a statement has done. It returns what was reported of other things.
+func (s *settler) settleKeys(ctx context.Context, reported []globalindex.EntryChange) ([]globalindex.EntryChange, error) {
 	events := make(map[string]*keyEvents)
 	late := make(map[string]bool) // tables of keys for which a row may get the same key until the end of the transaction
 	seen := make(map[string]bool)
-	told = slices.DeleteFunc(told, func(e globalindex.EntryChange) bool {
+	reported = slices.DeleteFunc(reported, func(e globalindex.EntryChange) bool {
 		event, keys := globalindex.CutKeyEvent(e.Entries)
 		if event == "" {
 			return false
@@ -132,22 +132,22 @@ func (s *settler) settleKeys(ctx context.Context, told []globalindex.EntryChange
 				return nil, wire.Errorf(wire.CodeFeatureNotSupported, "ON UPDATE CASCADE would change the shard key \"%s\".\"%s\" of rows", t.Name, t.KeyColumn()).
 					WithHint("Insert a row with the new key, have the others refer to it by UPDATE, and delete the old one.")
 			}
-			s.Stmt.Tells = true // rows that are deleted with them may have entries, and others may refer to them
+			s.Stmt.Reports = true // rows that are deleted with them may have entries, and others may refer to them
 			err := s.changeKeys(ctx, keys, change[0], change[1])
-			s.Stmt.Tells = false
+			s.Stmt.Reports = false
 			if err != nil {
 				return nil, err
 			}
 		}
 	}
-	return told, nil
+	return reported, nil
 }
 
 // checkKeys has the foreign keys checked that have waited for their keys.
 func (s *settler) checkKeys() error {
 	s.Stmt.Brought = false
-	s.Stmt.Tells = true // all keys were looked for: a violation is final, and the round must not run again
-	defer func() { s.Stmt.Tells = false }()
+	s.Stmt.Reports = true // all keys were looked for: a violation is final, and the round must not run again
+	defer func() { s.Stmt.Reports = false }()
 	check := s.Cluster.Schema.Statement(globalindex.CheckKeys(true))
 	var lanes []*session.Lane
 	for _, l := range s.Lanes {

@@ -42,12 +42,12 @@ func (s *statement) PrepareMove(ctx context.Context, table *topology.Table, move
 func (s *statement) Carry(ctx context.Context, table *topology.Table, moves []execute.Move) error {
 	tables, cascades := s.moving.followers, s.moving.followers != nil
 	if !cascades {
-		tables = globalindex.Guests(s.Stmt.Snap.Schema, table)
+		tables = globalindex.Children(s.Stmt.Snap.Schema, table)
 	}
 	if len(tables) == 0 {
 		return nil
 	}
-	bounds := s.Quota.PullBounds()
+	bounds := s.Quota.CollectBounds()
 	err := s.OnBegun("SET LOCAL " + fence.MoveSetting + " = 'copy'")
 	for _, m := range moves {
 		switch {
@@ -72,10 +72,10 @@ func (s *statement) Carry(ctx context.Context, table *topology.Table, moves []ex
 }
 
 // followers returns the tables whose rows go with a new shard key by ON UPDATE CASCADE, nil if the rows cannot move in that way.
-func (s *statement) followers(l *session.Lane, table *topology.Table, moves []execute.Move) ([]globalindex.Guest, error) {
+func (s *statement) followers(l *session.Lane, table *topology.Table, moves []execute.Move) ([]globalindex.Child, error) {
 	meetsCopies := func(m execute.Move) bool { return m.From != m.To && (s.HasCopies(m.From) || s.HasCopies(m.To)) } // a copy with the new key would pass for a row
 	schema := s.Stmt.Snap.Schema
-	if slices.ContainsFunc(moves, meetsCopies) || table.Home != nil || !keyReferred(schema, table) {
+	if slices.ContainsFunc(moves, meetsCopies) || table.Colocation != nil || !keyReferred(schema, table) {
 		return nil, nil
 	}
 	list := globalindex.Followers(schema, table)
@@ -115,20 +115,20 @@ func keyReferred(schema *topology.Schema, table *topology.Table) bool {
 
 // travels reports whether rows of t can be deleted on one shard and inserted on another one without any effect, behind those of some other tables. Their foreign
 // keys must hold on both shards.
-func travels(schema *topology.Schema, t *topology.Table, before []globalindex.Guest) bool {
+func travels(schema *topology.Schema, t *topology.Table, before []globalindex.Child) bool {
 	if t.Triggers || t.Parent != (topology.TableName{}) || len(t.Parts) > 0 && !t.Partitioned {
 		return false
 	}
 	stays := func(f topology.ForeignKey) bool {
 		parent := schema.ParentOf(&f)
 		return parent == nil || schema.Strays(t, &f) || parent.Kind.ByKey() && (parent != t || len(before) == 0) &&
-			!slices.ContainsFunc(before, func(g globalindex.Guest) bool { return g.Table == parent })
+			!slices.ContainsFunc(before, func(g globalindex.Child) bool { return g.Table == parent })
 	}
 	return !slices.ContainsFunc(schema.WithParts(t), func(t *topology.Table) bool { return slices.ContainsFunc(t.ForeignKeys, stays) })
 }
 
 // passFences has the fences of the shards in moves let rows pass that the shard does not own. A write of no row shows first that the map of the
-// session is not stale. Triggers still tell of entries and keys.
+// session is not stale. Triggers still report entries and keys.
 func (s *statement) passFences(ctx context.Context, table *topology.Table, moves []execute.Move) error {
 	var shards []topology.ShardID
 	for _, m := range moves {
@@ -177,10 +177,10 @@ func (s *statement) checkMovable(l *session.Lane, table *topology.Table) error {
 	if table.Triggers {
 		return refuse("the table has triggers or rules for what happens to it")
 	}
-	if err := s.lockMoved(l, table, globalindex.Guests(s.Stmt.Snap.Schema, table)); err != nil {
+	if err := s.lockMoved(l, table, globalindex.Children(s.Stmt.Snap.Schema, table)); err != nil {
 		return err
 	}
-	if err := s.checkGuests(l, table); err != nil {
+	if err := s.checkChildren(l, table); err != nil {
 		return err
 	}
 	bind, err := (&wire.Bind{}).With(nil, nil, [][]byte{[]byte(table.SQL()), []byte(table.KeyColumn())}, session.PlainResult)
@@ -198,8 +198,8 @@ func (s *statement) checkMovable(l *session.Lane, table *topology.Table) error {
 		switch {
 		case key == "":
 			return refuse("the table has " + kind)
-		case kind == "to" && (together || other != nil && other.Kind.Replicated() || liveWith(table, other)), kind == "from" && together,
-			kind != "to" && liveWith(other, table):
+		case kind == "to" && (together || other != nil && other.Kind.Replicated() || colocatedWith(table, other)), kind == "from" && together,
+			kind != "to" && colocatedWith(other, table):
 		default:
 			return refuse("foreign key \"" + key + "\" might not hold or act there")
 		}

@@ -164,7 +164,7 @@ func (s *Sequences) Draw(ctx context.Context, d *router.Drawing) (values []strin
 			}
 		case router.DrawSet:
 			s.Rerun.Barred = true // a second setval would undo what other sessions draw after the first
-			list, err := s.askHome(ctx, "setval", false, fmt.Sprintf("SELECT pg_catalog.setval(%s, %s, %t)", backend.Literal(one.Sequence), one.Value, one.Called))
+			list, err := s.askFirstShard(ctx, "setval", false, fmt.Sprintf("SELECT pg_catalog.setval(%s, %s, %t)", backend.Literal(one.Sequence), one.Value, one.Called))
 			if err != nil {
 				return nil, err
 			}
@@ -202,14 +202,14 @@ func (s *Sequences) defaultOf(ctx context.Context, expression string) (string, e
 	return s.valueOn(ctx, s.Backends.AnyShard(), expression)
 }
 
-// DefaultAtHome is defaultOf for an expression that may take numbers from sequences.
-func (s *Sequences) DefaultAtHome(ctx context.Context, expression string) (string, error) {
-	l, err := s.Backends.Lane(ctx, session.SequenceHome)
+// DefaultOnFirstShard is defaultOf for an expression that may take numbers from sequences.
+func (s *Sequences) DefaultOnFirstShard(ctx context.Context, expression string) (string, error) {
+	l, err := s.Backends.Lane(ctx, session.FirstShard)
 	if err != nil {
 		return "", err
 	}
 	l.Writes(router.Keys{})
-	return s.valueOn(ctx, session.SequenceHome, expression)
+	return s.valueOn(ctx, session.FirstShard, expression)
 }
 
 func (s *Sequences) valueOn(ctx context.Context, shard topology.ShardID, expression string) (string, error) {
@@ -281,21 +281,21 @@ func bareName(sequence string) string {
 	return `"` + sequence + `"`
 }
 
-// askHome runs a query that gives bigints on the shard that has the sequences. It uses another connection than the
+// askFirstShard runs a query that gives bigints on the shard that has the sequences. It uses another connection than the
 // session's transaction. So the numbers are on disk before anything that depends on them, and stay taken if the
 // transaction is rolled back. A transaction that has changed the schema uses its own connection: it may have created
 // the sequence, and commits on that shard in any case. calls is the function by which the query changes the sequence, "" for none.
-func (s *Sequences) askHome(ctx context.Context, calls string, identity bool, sql string) (numbers []int64, err error) {
+func (s *Sequences) askFirstShard(ctx context.Context, calls string, identity bool, sql string) (numbers []int64, err error) {
 	var rows [][]string
 	switch {
 	case calls != "" && s.Control.IsReadOnly():
 		return nil, errReadOnly(calls + "()")
 	case s.Tx.Open && s.Tx.Everywhere && !s.Tx.KeysOnly:
-		rows, err = s.askHomeInside(ctx, sql)
+		rows, err = s.askInTransaction(ctx, sql)
 	case calls == "" || identity:
-		rows, err = s.askHomeOutside(ctx, identity, sql)
+		rows, err = s.askOutsideTransaction(ctx, identity, sql)
 	default:
-		rows, err = s.askHomeOutside(ctx, false, s.Parameters.Impersonation()+sql)
+		rows, err = s.askOutsideTransaction(ctx, false, s.Parameters.Impersonation()+sql)
 	}
 	if err != nil {
 		return nil, err
@@ -313,12 +313,12 @@ func (s *Sequences) askHome(ctx context.Context, calls string, identity bool, sq
 	return numbers, nil
 }
 
-// askHomeInside runs a query for sequences on the transaction's own backend.
-func (s *Sequences) askHomeInside(ctx context.Context, sql string) ([][]string, error) {
+// askInTransaction runs a query for sequences on the transaction's own backend.
+func (s *Sequences) askInTransaction(ctx context.Context, sql string) ([][]string, error) {
 	if err := s.Answers.ReceiveAll(); err != nil {
 		return nil, err
 	}
-	l, err := s.Backends.Lane(ctx, session.SequenceHome)
+	l, err := s.Backends.Lane(ctx, session.FirstShard)
 	if err != nil {
 		return nil, err
 	}
@@ -334,16 +334,16 @@ func (s *Sequences) askHomeInside(ctx context.Context, sql string) ([][]string, 
 	return rows, err
 }
 
-// askHomeOutside runs a query for sequences on another connection than the transaction's. For an identity column that is
+// askOutsideTransaction runs a query for sequences on another connection than the transaction's. For an identity column that is
 // one of the service user, since PostgreSQL asks for no privilege on the sequence there: INSERT into the table is
 // enough.
-func (s *Sequences) askHomeOutside(ctx context.Context, identity bool, sql string) ([][]string, error) {
+func (s *Sequences) askOutsideTransaction(ctx context.Context, identity bool, sql string) ([][]string, error) {
 	user := s.User
 	if identity {
 		user = s.Cluster.Live().Service
 	}
 	pool := func() *backend.Pool {
-		return s.Cluster.Service.Pool(user.ServerUser, &s.Routes.Snap.Shards[session.SequenceHome])
+		return s.Cluster.Service.Pool(user.ServerUser, &s.Routes.Snap.Shards[session.FirstShard])
 	}
 	s.InUse.ResetWaiter()
 	c, err := pool().Acquire(ctx, &s.Presence.Waiter)
@@ -354,7 +354,7 @@ func (s *Sequences) askHomeOutside(ctx context.Context, identity bool, sql strin
 	rows, err := c.Rows(ctx, sql)
 	var refused *wire.Error
 	if err != nil && !errors.As(err, &refused) {
-		return nil, &session.LaneError{Shard: s.ShardName(session.SequenceHome), Err: err, Undone: true}
+		return nil, &session.LaneError{Shard: s.ShardName(session.FirstShard), Err: err, Undone: true}
 	}
 	if refused != nil {
 		s.RewordDenied(refused)

@@ -7,25 +7,25 @@ import (
 	"shardproxy/wire"
 )
 
-// settler settles what shards have told of a statement: entries of global indexes, keys, errands of triggers, numbers from sequences.
+// settler settles what shards have reported a statement: entries of global indexes, keys, deferred statements of triggers, numbers from sequences.
 type settler struct {
 	sender
-	sequences *Sequences
-	errand    func(context.Context, []byte) error // Several.runErrandText: a statement of its own in this one, and the only way back up
+	sequences         *Sequences
+	deferredStatement func(context.Context, []byte) error // Several.runDeferredText: a statement of its own in this one, and the only way back up
 }
 
 // atomically runs f, which gives a command tag, in the open transaction or else in a new one. The new one ends here in
 // the simple protocol, and at the next Sync in the extended protocol.
 func (s *settler) atomically(ctx context.Context, statement func() (string, error)) (string, error) {
 	f := func() (string, error) {
-		s.Stmt.Errands, s.Stmt.Once, s.Stmt.Met = nil, nil, session.MetRows{} // of an earlier attempt
-		if len(s.Stmt.Conflicts) > 0 || s.Stmt.Borrows || s.MeetsCopies() {
+		s.Stmt.Deferred, s.Stmt.Once, s.Stmt.Met = nil, nil, session.RowConflicts{} // of an earlier attempt
+		if len(s.Stmt.Conflicts) > 0 || s.Stmt.Reserves || s.MeetsCopies() {
 			s.Client.Hold = holdMax
 			defer func() { s.Client.Hold = 0 }()
 		}
 		given := s.Client.Given()
 		tag, err := s.sparingCopies(statement)
-		if s.Stmt.Tells {
+		if s.Stmt.Reports {
 			err = s.settle(ctx, err, given, func(*wire.Error) {})
 		}
 		if err == nil {

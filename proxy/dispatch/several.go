@@ -44,12 +44,12 @@ func (s *Several) statementOf(t *router.Template, shards []topology.ShardID, sql
 func (s *statement) run(ctx context.Context, out *execute.Sink) error {
 	t := s.Template
 	switch {
-	case len(s.Shards) == 1 && out.Copy == nil && (s.Stmt.Recalled || s.Borrows(t, s.Shards[0]) || s.Stmt.Tells && s.Planner.FitsOneShard(t, s.Shards)):
+	case len(s.Shards) == 1 && out.Copy == nil && (s.Stmt.Recalled || s.Reserves(t, s.Shards[0]) || s.Stmt.Reports && s.Planner.FitsOneShard(t, s.Shards)):
 		f := s.AsWritten(s.Shards[0])
 		if f.Heads = out.Describes; s.Stmt.Recalled {
 			return s.RunRecalled(ctx, t, f)
 		}
-		return s.Telling(ctx, t, f)
+		return s.Reporting(ctx, t, f)
 	case t.Utility.Explain.Timed > 0:
 		return s.explainTimed(ctx)
 	case t.Utility.Explain.Plans != 0:

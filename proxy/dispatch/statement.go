@@ -37,7 +37,7 @@ type statement struct {
 
 // moving is what PrepareMove has found.
 type moving struct {
-	followers []globalindex.Guest // nil without a cascade
+	followers []globalindex.Child // nil without a cascade
 	given     int64               // Client.Given before the first row
 }
 
@@ -47,7 +47,7 @@ func (s *sender) State() execute.State {
 		Snap: s.Stmt.Snap, Latest: s.Cluster.Snapshot(), Args: &s.Stmt.Args, Entries: &s.Stmt.Entries,
 		ForeignEncoding: s.Parameters.Foreign, IgnoresHold: s.IgnoresHold, IgnoresEntries: s.Parameters.Env.Asks,
 		InTransaction: s.Tx.Open, OnReplicas: s.Reads.Now.From != topology.ReadUnset,
-		ShardsAtOnce: s.Quota.ReadsAtOnce(), Bounds: s.Quota.PullBounds(),
+		ShardsAtOnce: s.Quota.ReadsAtOnce(), Bounds: s.Quota.CollectBounds(),
 	}
 }
 
@@ -93,7 +93,7 @@ func (s *Several) nest(ctx context.Context, q execute.Nested) (*statement, error
 			if !s.Planner.FitsOneShard(st.Template, shards) && (!q.Query || len(shards) > 1) {
 				err = s.plan(st, router.Use{})
 			}
-			return &statement{Several: s, Statement: st, literals: planned.Literals, query: q.Query && len(st.Template.Effects.Lends) == 0}, err
+			return &statement{Several: s, Statement: st, literals: planned.Literals, query: q.Query && len(st.Template.Effects.Reservations) == 0}, err
 		}
 		if !session.LooksUp(err) {
 			return nil, err
@@ -188,7 +188,7 @@ func (s *statement) withinWrite(ctx context.Context, steps func() (string, error
 // lane returns the lane for a text of the proxy's own.
 func (s *statement) lane(ctx context.Context, shard topology.ShardID) (*session.Lane, error) {
 	l, err := s.Backends.Lane(ctx, shard)
-	if err == nil && shard == session.SequenceHome && !s.numbered {
+	if err == nil && shard == session.FirstShard && !s.numbered {
 		s.numbered = true
 		s.BeforeNumbers(l, s.Template)
 	}
@@ -248,7 +248,7 @@ func (s *statement) Number(ctx context.Context, shard topology.ShardID, draws []
 		columns[i] = router.Column{Name: router.NumberName(i), OID: ParameterType(d)}
 		on, oid := shard, columns[i].OID
 		if oid == 0 {
-			on, oid = session.SequenceHome, d.Type // an OID of that shard
+			on, oid = session.FirstShard, d.Type // an OID of that shard
 		}
 		l, err := s.Backends.Lane(ctx, on)
 		if err != nil {

@@ -22,23 +22,23 @@ func (s *statement) Try(ctx context.Context, write func() (string, error)) (tag 
 		return tag, s.settle(ctx, err, s.Stmt.Unanswered, func(*wire.Error) {})
 	})
 	if taken = !s.Stmt.Tries && session.IsUndone(err); taken {
-		s.Stmt.Errands, s.Stmt.Once, s.Stmt.Met = nil, nil, session.MetRows{}
+		s.Stmt.Deferred, s.Stmt.Once, s.Stmt.Met = nil, nil, session.RowConflicts{}
 	} else {
-		s.Stmt.Tells = s.Nested // the outer statement may write more
+		s.Stmt.Reports = s.Nested // the outer statement may write more
 	}
 	return tag, taken, err
 }
 
 // Settle implements execute.Conflicts.
 func (s *statement) Settle(ctx context.Context, write func() error) error {
-	s.Stmt.Args.Keys, s.Stmt.Tells = router.Keys{More: true}, true
+	s.Stmt.Args.Keys, s.Stmt.Reports = router.Keys{More: true}, true
 	err := write()
 	if err == nil {
 		err = s.SyncLanes()
 	}
 	if err == nil {
 		err = s.settle(ctx, nil, s.Stmt.Unanswered, func(*wire.Error) {})
-		s.Stmt.Tells = true
+		s.Stmt.Reports = true
 	}
 	return err
 }
@@ -58,7 +58,7 @@ func (s *settler) PlaceRows(ctx context.Context, rows int, alone func(row int) (
 		return "", err
 	})
 	refusals.Taken = s.Stmt.Refusals.Taken
-	s.Stmt.Entries, s.Stmt.Refusals, s.Stmt.Tells = router.Entries{ByRow: true, Met: map[topology.KeyHash][]router.Entry{}}, refusals, true
+	s.Stmt.Entries, s.Stmt.Refusals, s.Stmt.Reports = router.Entries{ByRow: true, Met: map[topology.KeyHash][]router.Entry{}}, refusals, true
 	if err != nil {
 		return nil, err
 	}
@@ -83,8 +83,8 @@ func (s *settler) placeRow(ctx context.Context, alone func() (execute.Fragment, 
 
 // tryRow runs the statement of one row, and writes its entries.
 func (s *settler) tryRow(ctx context.Context, p execute.Fragment) error {
-	s.Stmt.Tells = true
-	defer func() { s.Stmt.Errands, s.Stmt.Once, s.Stmt.Met, s.Stmt.Depth = nil, nil, session.MetRows{}, 0 }()
+	s.Stmt.Reports = true
+	defer func() { s.Stmt.Deferred, s.Stmt.Once, s.Stmt.Met, s.Stmt.Depth = nil, nil, session.RowConflicts{}, 0 }()
 	return s.settle(ctx, s.runHidden(ctx, p), s.Stmt.Unanswered, func(*wire.Error) {})
 }
 

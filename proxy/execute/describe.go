@@ -59,7 +59,7 @@ func (x *executor) returned() int {
 func (x *executor) fieldsOf(ctx context.Context, text *backend.Statement) ([]wire.Field, error) {
 	_, answer, err := x.shards.Describe(ctx, x.first, text, false)
 	if err != nil {
-		return nil, unfinished(err)
+		return nil, notCombinable(err)
 	}
 	return wire.RowDescription(answer[5:])
 }
@@ -74,7 +74,7 @@ func (x *executor) columnsOf(ctx context.Context, query Fragment, fields []wire.
 		return nil, err
 	}
 	if slices.ContainsFunc(collated, func(i int) bool { return columns[i].Collation == "" }) {
-		return nil, router.Unfinished("the collation of a column is not known")
+		return nil, router.NotCombinable("the collation of a column is not known")
 	}
 	return columns, nil
 }
@@ -92,12 +92,12 @@ func (x *executor) collate(ctx context.Context, query Fragment, width int, colum
 	return err
 }
 
-// unfinished converts a shard's error about a text that the proxy has made. Class 42 (syntax, names, types) means that the plan does not work,
+// notCombinable converts a shard's error about a text that the proxy has made. Class 42 (syntax, names, types) means that the plan does not work,
 // although the statement is correct.
-func unfinished(err error) error {
+func notCombinable(err error) error {
 	var shard interface{ Reported() *wire.Error }
 	if errors.As(err, &shard) && strings.HasPrefix(shard.Reported().Code, "42") {
-		return router.Unfinished(shard.Reported().Message)
+		return router.NotCombinable(shard.Reported().Message)
 	}
 	return err
 }

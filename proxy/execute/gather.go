@@ -150,7 +150,7 @@ func (g *gathering) explained(err error) error {
 	if g.reusing {
 		return err
 	}
-	return unfinished(err)
+	return notCombinable(err)
 }
 
 // use replaces the operator by another form of it.
@@ -193,7 +193,7 @@ func (g *gathering) describeScans(ctx context.Context) error {
 		types[i] = wire.TypesOfFields(fields[i])
 	}
 	if fit := g.op.Fit(types); fit == nil {
-		return router.Unfinished("an average of this type needs all rows")
+		return router.NotCombinable("an average of this type needs all rows")
 	} else if fit != g.op {
 		if err := g.use(fit); err != nil {
 			return err
@@ -304,7 +304,7 @@ func (g *gathering) finalStep(ctx context.Context, out *Sink) (string, error) {
 			return "", err
 		}
 		if !slices.Equal(wire.TypesOfFields(fields), g.answerTypes()) {
-			return "", router.Unfinished("the last step would give it columns of other types")
+			return "", router.NotCombinable("the last step would give it columns of other types")
 		}
 	}
 	if out.Copy != nil {

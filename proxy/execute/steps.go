@@ -35,7 +35,7 @@ func (x *executor) steps(ctx context.Context, op *router.Steps, out *Sink) (stri
 // copySource answers COPY with a source that has the statement's own columns.
 func (x *executor) copySource(ctx context.Context, source int, out *Sink) (string, error) {
 	if x.returned() == 0 {
-		return "", router.Unfinished("it has no columns to copy")
+		return "", router.NotCombinable("it has no columns to copy")
 	}
 	fields, err := wire.RowDescription(x.answer[5:])
 	if err == nil {
@@ -59,7 +59,7 @@ func (x *executor) collectSubplan(ctx context.Context, i int, sub *router.Subpla
 			return "", err
 		}
 		if x.columns[i], err = x.columnsOf(ctx, shape, fields, sub.Compared); err != nil {
-			return "", unfinished(err)
+			return "", notCombinable(err)
 		}
 	}
 	x.sources[i] = rowbuf.Buffer{Gives: sub.Gives, Bounds: &x.bounds}

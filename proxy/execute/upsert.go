@@ -19,7 +19,7 @@ func (x *executor) upsert(ctx context.Context, op router.Upsert, out *Sink) (str
 		args := *state.Args // nested statements change them
 		var placed []topology.ShardID
 		if op.ByRow {
-			args.Keys, args.Homes = router.Keys{}, nil
+			args.Keys, args.LookUpCache = router.Keys{}, nil
 			placed, err = x.placeValues(ctx, &args)
 		} else {
 			var fragments []Fragment

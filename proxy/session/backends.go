@@ -248,10 +248,10 @@ func (s *Backends) AnyShard() topology.ShardID {
 	if len(s.Lanes) > 0 {
 		return s.Lanes[0].Shard
 	}
-	if n := len(s.Routes.Snap.Shards); int(s.Home) >= n {
-		s.Home %= topology.ShardID(n)
+	if n := len(s.Routes.Snap.Shards); int(s.Preferred) >= n {
+		s.Preferred %= topology.ShardID(n)
 	}
-	return s.nextUsable(s.Home)
+	return s.nextUsable(s.Preferred)
 }
 
 // FirstOf returns the first of the shards that a statement runs on, which describes the statement. With temporary tables only the backend that has them
@@ -266,7 +266,7 @@ func (s *Backends) FirstOf(t *router.Template, shards []topology.ShardID) topolo
 // AnyShardFor is AnyShard for a shard that is to describe a statement. Some single tables exist on the first shard only.
 func (s *Backends) AnyShardFor(t *router.Template) topology.ShardID {
 	if t.Traits.Single && !t.Traits.Temporary && s.parameters.Bound == Unbound {
-		return SequenceHome
+		return FirstShard
 	}
 	return s.AnyShard()
 }

@@ -27,7 +27,7 @@ func (s *Answers) TypedColumns(l *Lane, fields []wire.Field) (columns []router.C
 	for i, f := range fields {
 		of := types[f.Type]
 		if of.pseudo || of.Name == "" {
-			return nil, nil, router.Unfinished("a column of type " + of.Name + " cannot be read again from its text")
+			return nil, nil, router.NotCombinable("a column of type " + of.Name + " cannot be read again from its text")
 		}
 		columns[i] = router.Column{Name: f.Name, OID: f.Type, Type: of.Name}
 		if of.collated {

@@ -140,7 +140,7 @@ func (s *Control) LeaveBlock(l *Lane) {
 	if l.joined != nil {
 		l.Conn.Settings = l.joined
 	}
-	l.Begun, l.Tells, l.Late, l.joined, l.identity = false, false, nil, nil, transaction.Identity{}
+	l.Begun, l.Reports, l.Late, l.joined, l.identity = false, false, nil, nil, transaction.Identity{}
 	if !l.Pinned && !l.ranCode { // a rollback does not free an advisory lock of the session
 		s.inUse.Drop(l)
 	}
@@ -157,7 +157,7 @@ func (s *Control) afterEnd(committed bool) {
 		}
 		s.replicas.noteSeen(l)
 		l.unread = l.ranCode
-		l.Begun, l.Tells, l.Late, l.joined, l.identity = false, false, nil, nil, transaction.Identity{}
+		l.Begun, l.Reports, l.Late, l.joined, l.identity = false, false, nil, nil, transaction.Identity{}
 	}
 	for name := range s.Tx.held {
 		if s.Tx.declared[name] >= 0 && !committed {

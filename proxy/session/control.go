@@ -233,7 +233,7 @@ func (s *Control) savepoint(ctx context.Context, t *router.Template, sql string)
 		mark := s.Tx.RollbackTo(t.Utility.Tx.Name)
 		s.forgetBehind(mark.Sequence)
 		for _, l := range s.Lanes {
-			l.Tells = false
+			l.Reports = false
 			if l.Stamped != l.Conn.Epoch { // the rollback may have undone SET LOCAL shardproxy.epoch
 				l.Stamped = 0
 			}

@@ -36,8 +36,8 @@ type Conversation struct {
 	messages    string        // the setting client_min_messages, in lower case
 	Extended    bool          // the current statement arrived by the extended protocol
 	IgnoresHold bool          // a hold has lasted too long: the current statement runs although its keys are held
-	MustTell    bool          // the round runs again, as it changes global indexes which its plan does not know of: see Statement.Tells
-	TellsKeys   bool          // statements of the round tell keys that they refer to: see router.Effects.Refers
+	MustReport  bool          // the round runs again, as it changes global indexes which its plan does not know of: see Statement.Reports
+	ReportsKeys bool          // statements of the round report keys that they refer to: see router.Effects.Refers
 	MayEnd      bool          // the round runs again, as a procedure in it commits: see router.Effects.Opaque
 	Reads       Reads
 	Rerun       Rerun // how to run the current round again after the loss of a backend

@@ -71,7 +71,7 @@ func (s *Answers) clearWay(l *Lane, e *wire.Error) error {
 
 // MeetsCopies reports whether a copy of a row may be in the way of the current statement.
 func (s *Conversation) MeetsCopies() bool {
-	return s.Stmt.Tells && len(s.Cluster.Snapshot().Moving()) > 0
+	return s.Stmt.Reports && len(s.Cluster.Snapshot().Moving()) > 0
 }
 
 // metCopy reports whether a fence has refused a write that a look-up had led to its shard, while key ranges move. The row may have got another shard key since
@@ -206,16 +206,16 @@ func (f *copyFinder) askOwner(ctx context.Context, c *backend.Conn) error {
 	})
 }
 
-// remove deletes the copy, unless it was written anew since find. It also deletes the copy's guests (topology.Home): a guest without its host has no key hash,
-// so no cleanup would find it. If the row lives on, the mover brings the row and its guests anew.
+// remove deletes the copy, unless it was written anew since find. It also deletes the copy's children (topology.Colocation): a child without its parent has no key hash,
+// so no cleanup would find it. If the row lives on, the mover brings the row and its children anew.
 func (f *copyFinder) remove(ctx context.Context, c *backend.Conn) error {
 	return f.within(ctx, c, mark.Hide.Before(f.schema)+"SET LOCAL "+fence.MoveSetting+" = 'copy'; "+fence.ReplicaSQL(true), func() error {
 		sql := fmt.Sprintf("WITH h0 AS (DELETE FROM %s WHERE ctid = '%s' AND xmin = '%s' RETURNING *)", f.table(), f.at, f.xmin)
 		step := map[topology.TableName]int{f.x.Table.TableName: 0}
-		for i, g := range f.schema.Guests(f.x.Table) {
+		for i, g := range f.schema.Children(f.x.Table) {
 			step[g.TableName] = i + 1
 			sql += fmt.Sprintf(", h%d AS (DELETE FROM %s t USING h%d h WHERE t.%s = h.%s RETURNING t.*)",
-				i+1, g.SQL(), step[g.Home.Table], topology.Identifier(g.KeyColumn()), topology.Identifier(g.Home.Column))
+				i+1, g.SQL(), step[g.Colocation.Table], topology.Identifier(g.KeyColumn()), topology.Identifier(g.Colocation.Column))
 		}
 		_, err := c.Rows(ctx, sql+" SELECT")
 		return err

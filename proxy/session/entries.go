@@ -10,14 +10,14 @@ import (
 	"shardproxy/wire"
 )
 
-// ListenFor has a lane's backend keep what the current statement changes in global indexes. The setting ends with told. Before that, it sets the
-// savepoint of proxy/dispatch/metrows.go.
+// ListenFor has a lane's backend keep what the current statement changes in global indexes. The setting ends with the report. Before that, it sets the
+// savepoint of proxy/dispatch/conflictrows.go.
 func (s *Backends) ListenFor(l *Lane) {
 	s.AssumeRole(l)
 	for ; l.Marked < s.Stmt.Marks; l.Marked++ {
-		l.Execute("SAVEPOINT " + MetSavepoint)
+		l.Execute("SAVEPOINT " + ConflictSavepoint)
 	}
-	if s.Stmt.Tells && !l.Tells {
+	if s.Stmt.Reports && !l.Reports {
 		l.Execute("SET LOCAL shardproxy.telling = '1'")
 		if len(s.Stmt.Gives) > 0 {
 			l.Execute(globalindex.Giving(s.Stmt.Gives))
@@ -29,7 +29,7 @@ func (s *Backends) ListenFor(l *Lane) {
 			}
 			l.Execute(globalindex.Meet(names, s.Stmt.Refusals.Taken))
 		}
-		l.Tells = true
+		l.Reports = true
 	}
 }
 

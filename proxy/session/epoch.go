@@ -131,7 +131,7 @@ func (s *Conversation) stampEpoch() topology.Epoch {
 	return s.Cluster.InForce.StampOf(s.Routes.Snap)
 }
 
-// movingSetting is set with each epoch. It arms the fence of tables whose rows live with others, if the lane's shard has copies of rows or is about to.
+// movingSetting is set with each epoch. It arms the fence of tables whose rows are co-located with others, if the lane's shard has copies of rows or is about to.
 func (s *Conversation) movingSetting(l *Lane) string {
 	if snap := s.Routes.Snap; snap.AnyHeld() || len(snap.ForeignOf(s.Cluster.Snapshot(), l.Shard)) > 0 {
 		return globalindex.MovingSetting + " = 'on'"

@@ -87,7 +87,7 @@ type StaleError struct {
 	Early bool // the statement was not sent to any shard
 
 	Freed  bool // a copy was removed that was in the way: see Answers.clearWay
-	undone bool // the shards have returned to a savepoint, so that the transaction goes on: see proxy/dispatch/metrows.go
+	undone bool // the shards have returned to a savepoint, so that the transaction goes on: see proxy/dispatch/conflictrows.go
 }
 
 func (e *StaleError) Error() string {

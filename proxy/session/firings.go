@@ -9,12 +9,12 @@ import (
 )
 
 // Firings makes triggers FOR EACH STATEMENT count once. Such a trigger fires on each shard of the statement, for each piece of an INSERT on a
-// shard, and in each step of a cascade over shards. Its errands and notices count as often as one of these runs has them.
+// shard, and in each step of a cascade over shards. Its deferred statements and notices count as often as one of these runs has them.
 type Firings struct {
-	errands map[string]int           // how often each errand has counted
-	first   *Lane                    // the first lane that told errands in the current step of the cascade
-	told    map[*Lane]map[string]int // how often a lane has told each errand in that step
-	pieces  map[topology.ShardID]int // how many pieces of an INSERT a shard has run
+	deferred map[string]int           // how often each deferred statement has counted
+	first    *Lane                    // the first lane that reported deferred statements in the current step of the cascade
+	told     map[*Lane]map[string]int // how often a lane has reported each deferred statement in that step
+	pieces   map[topology.ShardID]int // how many pieces of an INSERT a shard has run
 
 	notices map[string]int // how often each notice was passed on
 	raised  map[raised]int
@@ -33,7 +33,7 @@ const FireDeferred = "SET CONSTRAINTS ALL IMMEDIATE"
 func (t *Statement) firings() *Firings {
 	if t.Once == nil {
 		t.Once = &Firings{
-			errands: map[string]int{}, told: map[*Lane]map[string]int{}, pieces: map[topology.ShardID]int{},
+			deferred: map[string]int{}, told: map[*Lane]map[string]int{}, pieces: map[topology.ShardID]int{},
 			notices: map[string]int{}, raised: map[raised]int{},
 		}
 	}
@@ -43,7 +43,7 @@ func (t *Statement) firings() *Firings {
 // NotePiece notes that a shard runs one more piece of the statement.
 func (t *Statement) NotePiece(shard topology.ShardID) { t.firings().pieces[shard]++ }
 
-// NextCascade notes that what the shards tell from now on comes from the next step of a cascade.
+// NextCascade notes that what the shards report from now on comes from the next step of a cascade.
 func (t *Statement) NextCascade() {
 	if f := t.Once; f != nil {
 		f.first = nil
@@ -52,10 +52,10 @@ func (t *Statement) NextCascade() {
 	}
 }
 
-// AddErrands adds the errands that a lane has told to Errands, without the repeated ones of triggers FOR EACH STATEMENT.
-func (t *Statement) AddErrands(l *Lane, errands []Errand) {
-	if !slices.ContainsFunc(errands, func(e Errand) bool { return e.OfStatement }) {
-		t.Errands = append(t.Errands, errands...)
+// AddDeferred adds the deferred statements that a lane has reported to Deferred, without the repeated ones of triggers FOR EACH STATEMENT.
+func (t *Statement) AddDeferred(l *Lane, deferred []DeferredStatement) {
+	if !slices.ContainsFunc(deferred, func(e DeferredStatement) bool { return e.OfStatement }) {
+		t.Deferred = append(t.Deferred, deferred...)
 		return
 	}
 	f := t.firings()
@@ -65,28 +65,28 @@ func (t *Statement) AddErrands(l *Lane, errands []Errand) {
 	if f.told[l] == nil {
 		f.told[l] = map[string]int{}
 	}
-	// An errand of the first lane that this lane lacks may be the same one with other values, such as the time.
+	// A deferred statement of the first lane that this lane lacks may be the same one with other values, such as the time.
 	varying := 0
 	for text := range f.told[f.first] {
-		if l != f.first && !slices.ContainsFunc(errands, func(e Errand) bool { return string(e.Told) == text }) {
+		if l != f.first && !slices.ContainsFunc(deferred, func(e DeferredStatement) bool { return string(e.Reported) == text }) {
 			varying++
 		}
 	}
 	pieces := max(f.pieces[l.Shard], 1)
-	for _, e := range errands {
+	for _, e := range deferred {
 		if e.OfStatement {
-			text := string(e.Told)
+			text := string(e.Reported)
 			f.told[l][text]++
 			times := (f.told[l][text] + pieces - 1) / pieces
-			if times <= f.errands[text] {
+			if times <= f.deferred[text] {
 				continue
 			}
-			if f.errands[text] = times; varying > 0 {
+			if f.deferred[text] = times; varying > 0 {
 				varying--
 				continue
 			}
 		}
-		t.Errands = append(t.Errands, e)
+		t.Deferred = append(t.Deferred, e)
 	}
 }
 

@@ -28,7 +28,7 @@ const (
 	ExecuteTag       Reply = 'e' // rows for the client, but its tag in Lane.Tag: one of several shards
 	ExecuteHidden    Reply = 'x'
 	executeIdentity  Reply = 'i' // its row becomes Lane.identity
-	ExecutePull      Reply = 'u' // rows for the first of Lane.Pulls
+	ExecuteCollect   Reply = 'u' // rows for the first of Lane.Buffers
 	ExecuteMerged    Reply = 'm' // rows for Lane.Front
 	describeCompared Reply = 'h' // like DescribeReply, for the proxy: see compare
 	describeRows     Reply = 'R' // RowDescription for the client, as in the simple protocol; NoData is for the proxy
@@ -59,34 +59,34 @@ const ErrorMax = 1 << 20
 
 // Lane is a backend that a session holds, with the list of answers that it still owes.
 type Lane struct {
-	Shard     topology.ShardID
-	Conn      *backend.Conn
-	Node      *backend.Node // the replica that the backend is connected to; nil: the primary
-	known     *time.Time    // when the map in force came, at the time that the replica was chosen
-	Begun     bool          // the backend is in a transaction block, opened by the proxy or the client
-	worked    bool          // the backend has done more for the client than describe statements
-	Wrote     bool          // may have written in this transaction: set for all that is not certain to be read-only
-	locking   bool          // may have taken locks since the last BeginStatement
-	current   bool          // the replica has all that was committed before the current statement arrived: see CatchUp
-	shown     bool          // the client may have seen rows of this backend: see seen
-	aside     bool          // has written nothing but entries of global indexes in this transaction
-	locks     bool          // at the last look, the transaction held table locks as a write does: see Backends.locks
-	Synced    bool          // no message was sent since the last Sync or simple Query
-	pushed    bool          // no message was sent since the last Flush
-	failed    bool          // after an error: the server ignores all messages up to Sync
-	Pinned    bool          // the session keeps the backend after the transaction
-	Keeps     Kept          // why, unless all sessions do: state of the backend that no other could get
-	temporary bool          // the backend has the session's temporary objects, or had them in the open transaction
-	ranCode   bool          // code may have left state on the backend: see Residue
-	unread    bool          // and the backend was not asked for that state since
-	unreset   bool          // the backend may have settings that Conn.Settings lacks: the next session must reset all
-	Listen    bool          // the client LISTENs on this backend
-	Headed    bool          // COPY: the backend has been sent the header of the data
-	Tells     bool          // the backend keeps what the current statement changes in global indexes: see ListenFor
-	ToldRole  string        // the role of the next errand that the backend tells: see router.ErrandRole
-	Marked    int           // how many savepoints of Statement.Marks the backend has set
-	Late      []string      // tables of entries that the transaction has written here, of DEFERRABLE constraints: see checkEntries
-	share     share
+	Shard        topology.ShardID
+	Conn         *backend.Conn
+	Node         *backend.Node // the replica that the backend is connected to; nil: the primary
+	known        *time.Time    // when the map in force came, at the time that the replica was chosen
+	Begun        bool          // the backend is in a transaction block, opened by the proxy or the client
+	worked       bool          // the backend has done more for the client than describe statements
+	Wrote        bool          // may have written in this transaction: set for all that is not certain to be read-only
+	locking      bool          // may have taken locks since the last BeginStatement
+	current      bool          // the replica has all that was committed before the current statement arrived: see CatchUp
+	shown        bool          // the client may have seen rows of this backend: see seen
+	aside        bool          // has written nothing but entries of global indexes in this transaction
+	locks        bool          // at the last look, the transaction held table locks as a write does: see Backends.locks
+	Synced       bool          // no message was sent since the last Sync or simple Query
+	pushed       bool          // no message was sent since the last Flush
+	failed       bool          // after an error: the server ignores all messages up to Sync
+	Pinned       bool          // the session keeps the backend after the transaction
+	Keeps        Kept          // why, unless all sessions do: state of the backend that no other could get
+	temporary    bool          // the backend has the session's temporary objects, or had them in the open transaction
+	ranCode      bool          // code may have left state on the backend: see Residue
+	unread       bool          // and the backend was not asked for that state since
+	unreset      bool          // the backend may have settings that Conn.Settings lacks: the next session must reset all
+	Listen       bool          // the client LISTENs on this backend
+	Headed       bool          // COPY: the backend has been sent the header of the data
+	Reports      bool          // the backend keeps what the current statement changes in global indexes: see ListenFor
+	ReportedRole string        // the role of the next deferred statement that the backend reports: see router.DeferredRole
+	Marked       int           // how many savepoints of Statement.Marks the backend has set
+	Late         []string      // tables of entries that the transaction has written here, of DEFERRABLE constraints: see checkEntries
+	share        share
 
 	stats *cluster.ShardStats
 	visit int // in Conversation.visits, unless that has been emptied since
@@ -103,7 +103,7 @@ type Lane struct {
 	identity transaction.Identity // of the transaction, if the backend was asked for it
 	Stamped  topology.Epoch       // epoch by which the backend's transaction writes; 0: not known
 	joined   *backend.Settings    // settings of the backend when the transaction began on it
-	role     string               // the role that the transaction has taken for an errand: see Backends.AssumeRole
+	role     string               // the role that the transaction has taken for a deferred statement: see Backends.AssumeRole
 	joinedAt int                  // Transaction.Sequence at that time
 	Expect   []Reply              // the answers that are owed, oldest first, from next on
 	Next     int
@@ -119,7 +119,7 @@ type Lane struct {
 	KeepTag  bool                 // QueryReply: the tag goes to Lane.Tag, not to the client
 	Restore  func(*wire.Error)    // see execute.Fragment.Restore
 
-	Pulls             []*rowbuf.Buffer // take the rows of ExecutePull, oldest first; rows without one are dropped
+	Buffers           []*rowbuf.Buffer // take the rows of ExecuteCollect, oldest first; rows without one are dropped
 	Front             *Front           // takes the rows of ExecuteMerged
 	Params, Described []byte           // the answer to describeKept: types of the parameters, and RowDescription
 	Head              []byte           // RowDescription that the client gets instead of the backend's, which knows less of the columns; or nil
@@ -171,7 +171,7 @@ func (l *Lane) pop() {
 	l.Next++
 	l.answers++
 	if l.Next == len(l.Expect) {
-		l.Expect, l.Next, l.drawn, l.Pulls = l.Expect[:0], 0, l.drawn[:0], nil
+		l.Expect, l.Next, l.drawn, l.Buffers = l.Expect[:0], 0, l.drawn[:0], nil
 	}
 }
 

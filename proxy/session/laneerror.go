@@ -15,7 +15,7 @@ import (
 	"shardproxy/wire"
 )
 
-// ErrKeyMissed says that a statement with Statement.Trusts has failed, and might not if it told what it needs, or looked up its shard.
+// ErrKeyMissed says that a statement with Statement.Trusts has failed, and might not if it reported what it needs, or looked up its shard.
 var ErrKeyMissed = errors.New("the shard lacks a key to which a row refers")
 
 // takeError handles an ErrorResponse of a backend. The client gets it, unless the proxy itself has asked, or the
@@ -33,22 +33,22 @@ func (s *Answers) takeError(l *Lane, m []byte, want Reply) error {
 			return stale
 		}
 	}
-	untold := e.Schema == topology.IndexSchema && e.Constraint == globalindex.ConstraintUntold
+	untold := e.Schema == topology.IndexSchema && e.Constraint == globalindex.ConstraintUnreported
 	if s.Stmt.Trusts && (untold || e.Code == wire.CodeForeignKeyViolation && (s.Stmt.Recalled || s.wantsKey(e))) {
 		s.Client.TakeBack(s.Stmt.Unanswered)
 		return ErrKeyMissed
 	}
-	if s.Rerun.recalled && s.wantsHost(e) { // the round runs again, and looks up the shard
+	if s.Rerun.recalled && s.wantsParent(e) { // the round runs again, and looks up the shard
 		s.Rerun.Code, s.Client.Corked = e.Code, true
 	}
-	if untold && !s.MustTell && !s.MayEnd { // the round runs again
-		s.MustTell, s.Rerun.Code, s.Client.Corked = true, e.Code, true
+	if untold && !s.MustReport && !s.MayEnd { // the round runs again
+		s.MustReport, s.Rerun.Code, s.Client.Corked = true, e.Code, true
 		s.Cluster.Schema.Changed() // perhaps the index is newer than our schema
 	}
-	if e.Code == wire.CodeForeignKeyViolation && !s.Stmt.Tells && !s.MustTell && !s.MayEnd && s.wantsKey(e) { // perhaps a key was not wanted before
-		s.MustTell, s.Rerun.Code, s.Client.Corked = true, e.Code, true
+	if e.Code == wire.CodeForeignKeyViolation && !s.Stmt.Reports && !s.MustReport && !s.MayEnd && s.wantsKey(e) { // perhaps a key was not wanted before
+		s.MustReport, s.Rerun.Code, s.Client.Corked = true, e.Code, true
 	}
-	if e.Code == wire.CodeInvalidTermination && s.Tx.Implicit && s.Stmt.Tells && !s.MayEnd { // so does this
+	if e.Code == wire.CodeInvalidTermination && s.Tx.Implicit && s.Stmt.Reports && !s.MayEnd { // so does this
 		s.MayEnd, s.Rerun.Code, s.Client.Corked = true, e.Code, true
 	}
 	if e.Schema == fence.Schema && e.Constraint == fence.ConstraintOwner && (len(s.Stmt.Conflicts) > 0 || s.Stmt.Guessed) && !s.Stmt.Muted {
@@ -86,7 +86,7 @@ func (s *Answers) takeError(l *Lane, m []byte, want Reply) error {
 		}
 		look := s.clearWay
 		if code == wire.CodeForeignKeyViolation {
-			look = s.hostMoved
+			look = s.parentMoved
 		}
 		if again := look(l, e); again != nil {
 			return again

@@ -61,9 +61,9 @@ func (s *Planner) LookUp(ctx context.Context) (certain bool, err error) {
 	}
 	for _, w := range wanted {
 		if keys := e.Known[w]; certain && needed && len(keys) == 1 {
-			s.Cluster.Homes.Note(w, keys[0])
+			s.Cluster.LookUpCache.Note(w, keys[0])
 		} else if needed && keys != nil {
-			s.Cluster.Homes.Forget(w.Entries.Name, w.Place)
+			s.Cluster.LookUpCache.Forget(w.Entries.Name, w.Place)
 		}
 	}
 	if !certain && needed && !latest {
@@ -170,11 +170,11 @@ func (s *Planner) find(ctx context.Context, wanted []router.Entry, latest bool) 
 	if err != nil || !certain {
 		return false, err
 	}
-	return s.findHomes(ctx, wanted)
+	return s.findParents(ctx, wanted)
 }
 
-// findHomes is for entries of tables that live with others: what they have as shard keys of their rows leads to the rows with which these live.
-func (s *Planner) findHomes(ctx context.Context, found []router.Entry) (certain bool, err error) {
+// findParents is for entries of tables that are co-located with others: what they have as shard keys of their rows leads to the rows with which these are co-located.
+func (s *Planner) findParents(ctx context.Context, found []router.Entry) (certain bool, err error) {
 	known := s.Stmt.Entries.Known
 	var next []router.Entry
 	homes := make(map[router.Entry][]router.Entry)
@@ -183,7 +183,7 @@ func (s *Planner) findHomes(ctx context.Context, found []router.Entry) (certain 
 		if entries == nil {
 			continue
 		}
-		host := router.Finder{Entries: entries, Of: s.Stmt.Snap.Schema.Tables[e.Of.Home.Table]}
+		host := router.Finder{Entries: entries, Of: s.Stmt.Snap.Schema.Tables[e.Of.Colocation.Table]}
 		homes[e] = []router.Entry{}
 		for _, key := range known[e] {
 			if key == topology.NullKey { // it refers to none

@@ -190,7 +190,7 @@ type Portal struct {
 	Left    *Leftover // OnShards: what the client can still take, once it has run to its end; else nil
 
 	Sequence int    // Transaction.Sequence when it was made
-	Head     []byte // the RowDescription for the client, if the shard's portal is that of a last step; else nil
+	Head     []byte // the RowDescription for the client, if the shard's portal is that of a final step; else nil
 }
 
 // rename finds the shard of a portal in a new map, where it may have another number. If the shard has gone, the portal

@@ -35,7 +35,7 @@ func (s *Control) readOwn(ctx context.Context, known *topology.Schema, ours bool
 	}
 	before := cmp.Or(s.Tx.Own, s.Stmt.Snap).Schema
 	s.Tx.Own, s.Tx.Changes = s.Stmt.Snap.WithSchema(schema), changes
-	if !schema.Streamed || l.Shard != SequenceHome {
+	if !schema.Streamed || l.Shard != FirstShard {
 		return nil
 	}
 	return s.recordFormer(l, schema.Recast(before))

@@ -22,7 +22,7 @@ type Planner struct {
 	control    *Control
 	temporary  *Temporary
 	residue    *Residue
-	KeyNumber  func(context.Context, *router.Lend) (int64, error) // Sequences.keyNumber: the only way back up
+	KeyNumber  func(context.Context, *router.Reservation) (int64, error) // Sequences.keyNumber: the only way back up
 
 	Scratch router.Scratch
 	Spans   []router.Span
@@ -65,7 +65,7 @@ func (s *Planner) Template(ctx context.Context, sql string) (*router.Template, e
 func (s *Planner) SetArgs(sql string, literals []router.Literal, params router.ParamSource) {
 	s.Stmt.Args = router.Args{SQL: sql, Literals: literals, Params: params, Foreign: s.parameters.Foreign, IgnoresHold: s.IgnoresHold, Keys: s.Stmt.Args.Keys, Entries: &s.Stmt.Entries}
 	if !s.Tx.Open {
-		s.Stmt.Args.Homes = s.Cluster.Homes
+		s.Stmt.Args.LookUpCache = s.Cluster.LookUpCache
 	}
 }
 
@@ -151,7 +151,7 @@ func (s *Planner) EveryShard() []topology.ShardID {
 
 // FitsOneShard reports whether a statement can be sent to its one shard as it is.
 func (s *Planner) FitsOneShard(t *router.Template, shards []topology.ShardID) bool {
-	return len(shards) == 1 && !s.Borrows(t, shards[0]) && t.FitsOneShard(s.Stmt.Snap, &s.Stmt.Entries, s.parameters.Bound != Unbound)
+	return len(shards) == 1 && !s.Reserves(t, shards[0]) && t.FitsOneShard(s.Stmt.Snap, &s.Stmt.Entries, s.parameters.Bound != Unbound)
 }
 
 // Claim takes backends on these shards. If the map has changed while the session waited for a backend, claim returns a StaleError:

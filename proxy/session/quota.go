@@ -126,8 +126,8 @@ func (s *Quota) ReadsAtOnce() int {
 	return max(1, min(FanOut, most/4))
 }
 
-// PullBounds gives the limits of the session's user on the rows that a statement collects.
-func (s *Quota) PullBounds() rowbuf.Bounds {
+// CollectBounds gives the limits of the session's user on the rows that a statement collects.
+func (s *Quota) CollectBounds() rowbuf.Bounds {
 	live := s.Cluster.Live()
 	own := s.limitsOf(live)
 	return rowbuf.Bounds{BytesMax: cmp.Or(own.FinishBytes, live.FinishBytes), RowsMax: cmp.Or(own.FinishRows, live.FinishRows)}

@@ -7,7 +7,7 @@ import (
 	"shardproxy/topology"
 )
 
-// The proxy remembers the shards of rows with which new ones live (router.Homes). On a wrong shard the foreign key refuses the new row, and that fails the
+// The proxy remembers the shards of rows with which new ones are co-located (router.LookUpCache). On a wrong shard the foreign key refuses the new row, and that fails the
 // shard's transaction. So within a transaction the memory is used only where the proxy can take the failure back:
 //
 //	the shard joins the transaction in this round    the round runs again, which costs nothing before     rounds.restart
@@ -20,7 +20,7 @@ func (s *Planner) Recall(t *router.Template) bool {
 		return false
 	}
 	args := s.Stmt.Args
-	args.Homes, args.Entries, args.Keys = s.Cluster.Homes, &router.Entries{}, router.Keys{}
+	args.LookUpCache, args.Entries, args.Keys = s.Cluster.LookUpCache, &router.Entries{}, router.Keys{}
 	shards, err := t.Route(s.Stmt.Snap, &args, s.Stmt.Shards[:0])
 	if err != nil || !s.FitsOneShard(t, shards) {
 		return false
@@ -45,7 +45,7 @@ func (s *Conversation) mayRestartWith(shard topology.ShardID) bool {
 	return !slices.ContainsFunc(s.Lanes, earlier) && !s.Rerun.Dead && len(s.Tx.Cursors) == s.Rerun.Cursors && s.mayRestart() && (!s.Extended || s.endsRound())
 }
 
-// MayTrust reports whether a statement can run with Statement.Trusts: it has nothing to tell but missing keys, notices these before it ends, and can run twice.
+// MayTrust reports whether a statement can run with Statement.Trusts: it has nothing to report but missing keys, notices these before it ends, and can run twice.
 func (s *Conversation) MayTrust(t *router.Template) bool {
 	late := func(t *topology.Table) bool {
 		own := func(t *topology.Table) bool {
@@ -54,9 +54,9 @@ func (s *Conversation) MayTrust(t *router.Template) bool {
 		schema := s.Stmt.Snap.Schema
 		return own(t) || t.InFamily() && slices.ContainsFunc(append(schema.WithWholes(t), schema.WithParts(t)...), own)
 	}
-	return s.Tx.Open && !s.Tx.Failed && !s.Tx.Defers && s.Tx.Trusted < TrustedMax && !s.MustTell &&
+	return s.Tx.Open && !s.Tx.Failed && !s.Tx.Defers && s.Tx.Trusted < TrustedMax && !s.MustReport &&
 		!t.Effects.Reports && !t.Effects.Opaque && len(t.Effects.Numbers) == 0 && !slices.ContainsFunc(t.Tables, late) &&
-		!s.Stmt.Borrows && len(s.Stmt.Conflicts) == 0 && s.Stmt.Marks == 0 && s.Stmt.Depth == 0 && !s.MeetsCopies()
+		!s.Stmt.Reserves && len(s.Stmt.Conflicts) == 0 && s.Stmt.Marks == 0 && s.Stmt.Depth == 0 && !s.MeetsCopies()
 }
 
 // Undone gives the error by which a statement is planned again that has had no effect.

@@ -81,7 +81,7 @@ func (s *Answers) Answer(l *Lane) error {
 		stop = StopsRows
 	case QueryTag:
 		dst, stop = nil, StopsRows
-	case QueryHidden, ExecuteHidden, ExecutePull, executeIdentity:
+	case QueryHidden, ExecuteHidden, ExecuteCollect, executeIdentity:
 		dst, stop = nil, stopsQuiet
 	case ExecuteReply:
 		s.Stmt.Unanswered = s.Client.Given()
@@ -111,8 +111,8 @@ func (s *Answers) Answer(l *Lane) error {
 		}
 		var m []byte
 		limit := RowMax(typ)
-		if typ == 'D' && want == ExecutePull && len(l.Pulls) > 0 {
-			limit = max(limit, l.Pulls[0].Bounds.BytesMax)
+		if typ == 'D' && want == ExecuteCollect && len(l.Buffers) > 0 {
+			limit = max(limit, l.Buffers[0].Bounds.BytesMax)
 		}
 		if m, err = l.Conn.Next(limit); typ == 'D' && errors.Is(err, wire.ErrTooLong) {
 			if err := s.skipHugeRow(l); err != nil {
@@ -179,11 +179,11 @@ func (s *Answers) Answer(l *Lane) error {
 		case 'W':
 			return s.Lose(l, errors.New("the server began a replication stream"))
 		default:
-			if typ == 'D' && want == ExecutePull {
-				if len(l.Pulls) == 0 {
+			if typ == 'D' && want == ExecuteCollect {
+				if len(l.Buffers) == 0 {
 					continue
 				}
-				if err := l.Pulls[0].Add(m[5:]); err != nil {
+				if err := l.Buffers[0].Add(m[5:]); err != nil {
 					return err
 				}
 				continue
@@ -314,11 +314,11 @@ func (s *Answers) skipHugeRow(l *Lane) error {
 			break
 		}
 	}
-	if len(l.Pulls) > 0 {
-		if l.Pulls[0].Bounds.Full {
+	if len(l.Buffers) > 0 {
+		if l.Buffers[0].Bounds.Full {
 			return nil
 		}
-		l.Pulls[0].Bounds.Full, l.Pulls[0].Columns = true, nil
+		l.Buffers[0].Bounds.Full, l.Buffers[0].Columns = true, nil
 	}
 	return wire.Errorf(wire.CodeOutOfMemory, "a row of %d bytes is too large for a statement that needs rows of several shards at one place", size).
 		WithHint("Read it by its shard key, or leave the large column out. A bytea is twice as long as text.")
@@ -385,14 +385,14 @@ func (s *Answers) TakeMessage(l *Lane, want Reply, typ byte, m []byte) (ends boo
 				l.Tag = string(append([]byte(nil), tag...))
 			}
 		}
-		if want == ExecutePull && len(l.Pulls) > 0 {
-			l.Pulls = append(l.Pulls[:0], l.Pulls[1:]...)
+		if want == ExecuteCollect && len(l.Buffers) > 0 {
+			l.Buffers = append(l.Buffers[:0], l.Buffers[1:]...)
 		}
 		if want == ExecuteMerged {
 			l.Front.Reading, l.Front.More = false, typ == 's'
 		}
 		pass(want == ExecuteReply)
-		return want == ExecuteReply || want == ExecuteMerged || want == ExecuteTag || want == ExecuteHidden || want == ExecutePull || want == executeIdentity
+		return want == ExecuteReply || want == ExecuteMerged || want == ExecuteTag || want == ExecuteHidden || want == ExecuteCollect || want == executeIdentity
 	}
 	return false
 }

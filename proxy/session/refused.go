@@ -14,12 +14,12 @@ import (
 	"shardproxy/wire"
 )
 
-// hostMoved is called with a shard's error that a row refers to none. The row with which the new one was to live may have got another shard key since it was
-// looked up. Then hostMoved returns the error by which the statement runs again, or turns e into one by which the client runs the transaction again.
-func (s *Answers) hostMoved(_ *Lane, e *wire.Error) error {
+// parentMoved is called with a shard's error that a row refers to none. The row with which the new one was to live may have got another shard key since it was
+// looked up. Then parentMoved returns the error by which the statement runs again, or turns e into one by which the client runs the transaction again.
+func (s *Answers) parentMoved(_ *Lane, e *wire.Error) error {
 	snap := s.Cluster.Snapshot()
 	t := snap.Schema.Tables[topology.TableName{Schema: e.Schema, Name: e.Table}]
-	if s.Stmt.Muted || t == nil || t.Home == nil {
+	if s.Stmt.Muted || t == nil || t.Colocation == nil {
 		return nil
 	}
 	values, ok := uniqueValues(e.Detail, 1)
@@ -45,7 +45,7 @@ func (s *Answers) hostMoved(_ *Lane, e *wire.Error) error {
 		there = len(rows) > 0
 		return err
 	})
-	s.Cluster.Homes.Forget(finder.Name, hash.Signed())
+	s.Cluster.LookUpCache.Forget(finder.Name, hash.Signed())
 	if err != nil || !there {
 		return nil
 	}
@@ -101,11 +101,11 @@ func (s *Answers) wantsKey(e *wire.Error) bool {
 	})
 }
 
-// wantsHost reports whether an error is that of a foreign key by which rows live with others.
-func (s *Answers) wantsHost(e *wire.Error) bool {
+// wantsParent reports whether an error is that of a foreign key by which rows are co-located with others.
+func (s *Answers) wantsParent(e *wire.Error) bool {
 	if e.Code != wire.CodeForeignKeyViolation {
 		return false
 	}
 	table := s.Stmt.Snap.Schema.Tables[topology.TableName{Schema: e.Schema, Name: e.Table}]
-	return table != nil && slices.ContainsFunc(table.ForeignKeys, func(f topology.ForeignKey) bool { return f.Name == e.Constraint && f.Home })
+	return table != nil && slices.ContainsFunc(table.ForeignKeys, func(f topology.ForeignKey) bool { return f.Name == e.Constraint && f.Colocation })
 }

@@ -93,15 +93,15 @@ func (s *Conversation) SchemaOutdated(t *topology.Table) error {
 	return wire.Errorf(wire.CodeSerializationFailure, "the tables that refer to \"%s\" have just been changed", t.Name).WithHint("Run the transaction again.")
 }
 
-// Tells reports whether a statement has to tell which entries of global indexes it changes.
-func (s *Conversation) Tells(t *router.Template) bool {
-	if t.Effects.Refers && !s.TellsKeys { // PostgreSQL may miss a key at the first attempt: then the round has to run again, and numbers that a shard draws are lost
-		s.TellsKeys = s.Tx.Open || len(t.Effects.Numbers) > 0 || t.Kind == router.Copy || s.Extended && !s.endsRound() || !s.mayRestart()
+// Reports is true if a statement has to report which entries of global indexes it changes.
+func (s *Conversation) Reports(t *router.Template) bool {
+	if t.Effects.Refers && !s.ReportsKeys { // PostgreSQL may miss a key at the first attempt: then the round has to run again, and numbers that a shard draws are lost
+		s.ReportsKeys = s.Tx.Open || len(t.Effects.Numbers) > 0 || t.Kind == router.Copy || s.Extended && !s.endsRound() || !s.mayRestart()
 	}
 	if t.Effects.Opaque && s.Tx.Open { // it may defer foreign keys, and the proxy would not know
 		s.Tx.Trusted = TrustedMax
 	}
-	return t.Effects.Reports || t.Effects.Refers && s.TellsKeys || t.Effects.Opaque && !s.MayEnd && s.CurrentSchema().ConstraintsSpanShards() || s.MustTell
+	return t.Effects.Reports || t.Effects.Refers && s.ReportsKeys || t.Effects.Opaque && !s.MayEnd && s.CurrentSchema().ConstraintsSpanShards() || s.MustReport
 }
 
 // mayRestart reports whether the round could run again by now: see rounds.restart.

@@ -28,14 +28,14 @@ import (
 //	a new row of ON CONFLICT was on a wrong shard        the same, at last row by row           RefusalsMax         settler.placeRows
 //	the same, by an id that no global index has          the same, from a savepoint             once                execute.upsert
 //	in a transaction, a new row refers to a key that     the statement, from a savepoint; it    once                settler.trusting
-//	its shard does not know yet                          then tells its keys
+//	its shard does not know yet                          then reports its keys
 //	in a transaction, the parent of a new row is not on  the statement, from a savepoint, or    once                Planner.Recall
 //	the shard that the proxy remembers                   all messages of the round
 //	a replica                                            its messages, for the primary          once                rounds.retryOnPrimary
 //	a write has changed a global index unexpectedly, as  all messages of the round; their     once                rounds.restart
-//	by a function                                        writes now tell their changes
+//	by a function                                        writes now report their changes
 //	a procedure commits, which it may not do in a        all messages of the round; their     once                rounds.restart
-//	transaction of the proxy's: it was rolled back       writes then tell nothing
+//	transaction of the proxy's: it was rolled back       writes then report nothing
 //	rows change their shard, and the schema that says    all messages of the round, once the    RerunsMax           rounds.restart
 //	which others go with them is outdated                schema has been read
 //	the connection to a server was lost, or a prepared   all messages of the round              RerunsMax, or       rounds.restart

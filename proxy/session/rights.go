@@ -11,8 +11,8 @@ import (
 // it has changed e.
 func (s *Conversation) RewordDenied(e *wire.Error) bool {
 	refusal := s.Stmt.Denied
-	if refusal == nil && s.Stmt.Borrows && e.File == "sequence.c" {
-		refusal = errLentRights
+	if refusal == nil && s.Stmt.Reserves && e.File == "sequence.c" {
+		refusal = errReserveRights
 	}
 	// A policy or a trigger denies the proxy what it would deny the client's statement.
 	same := refusal == s.Stmt.Denied && s.Stmt.Owner == "" && (e.Routine != "aclcheck_error" && e.File != "sequence.c" || e.Where != "")
@@ -32,7 +32,7 @@ func (t *Statement) Deny(refusal *wire.Error) (undo func()) {
 	return func() { t.Denied = before }
 }
 
-var errLentRights = wire.Errorf(wire.CodeFeatureNotSupported, "a function takes numbers from a sequence, and the role may not set that sequence on the function's shard").
+var errReserveRights = wire.Errorf(wire.CodeFeatureNotSupported, "a function takes numbers from a sequence, and the role may not set that sequence on the function's shard").
 	WithHint("Grant USAGE and UPDATE on the sequence to the role, or give the function the number as an argument.")
 
 // These statements give a transaction another role, and take it back. A setting keeps the former role, so that a rollback to a savepoint undoes both.
@@ -42,7 +42,7 @@ const (
 	keepRoleSQL = "SELECT pg_catalog.set_config('shardproxy.role', pg_catalog.current_setting('role'), true)"
 )
 
-// AssumeRole gives a lane in a transaction the role of the current errand, or else the session's role again. It reports whether it has sent something.
+// AssumeRole gives a lane in a transaction the role of the current deferred statement, or else the session's role again. It reports whether it has sent something.
 func (s *Backends) AssumeRole(l *Lane) bool {
 	want := ""
 	if s.Stmt.Assumed {
@@ -61,7 +61,7 @@ func (s *Backends) AssumeRole(l *Lane) bool {
 	return true
 }
 
-// DoubtRole is called after an error in an errand: a rollback to a savepoint may take the errand's role back, or not.
+// DoubtRole is called after an error in a deferred statement: a rollback to a savepoint may take the deferred statement's role back, or not.
 func (l *Lane) DoubtRole() {
 	if l.role != "" {
 		l.role = "\x00" // the name of no role

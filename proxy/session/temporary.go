@@ -190,8 +190,8 @@ func (s *Temporary) Statement(sql string, types []byte, t *router.Template) *bac
 // Reached gives an error if a statement that uses temporary objects or single tables would run on another shard than the one that has them: the session is bound to that
 // shard, a comment names it, or a function runs there.
 func (s *Temporary) Reached(t *router.Template, shards []topology.ShardID) error {
-	if t.Traits.Single && len(shards) == 1 && shards[0] != SequenceHome {
-		return wire.Errorf(wire.CodeFeatureNotSupported, "the rows of single tables are on shard %s, and the statement runs on %s", s.ShardName(SequenceHome), s.ShardName(shards[0])).
+	if t.Traits.Single && len(shards) == 1 && shards[0] != FirstShard {
+		return wire.Errorf(wire.CodeFeatureNotSupported, "the rows of single tables are on shard %s, and the statement runs on %s", s.ShardName(FirstShard), s.ShardName(shards[0])).
 			WithHint("Do not choose a shard or key for this statement.")
 	}
 	if !t.Traits.Temporary || len(shards) != 1 {

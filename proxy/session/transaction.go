@@ -25,7 +25,7 @@ type Transaction struct {
 	KeysOnly   bool                        // and only to change tables of keys
 	Read       topology.ReadMode           // mode of SET LOCAL shardproxy.read
 	OnlyReads  bool                        // it is READ ONLY, and its isolation level is one that replicas have
-	Told       bool                        // a statement has told what it has changed: so may the triggers that it has deferred
+	Reported   bool                        // a statement has reported what it has changed: so may the triggers that it has deferred
 	Wanted     []globalindex.EntryChange   // keys to which rows refer, and that no row had yet: see BringLate
 	HiddenKeys []string                    // tables of entries that it has written, and whose values its errors must not show
 	Trusted    int                         // how many statements have run with Statement.Trusts; TrustedMax: no further one may
@@ -53,7 +53,7 @@ func (t *Transaction) end() {
 	t.End()
 	t.before, t.Everywhere, t.Planned, t.untold, t.Read = nil, false, false, nil, topology.ReadMode{}
 	t.HiddenKeys = nil
-	t.OnlyReads, t.Wanted, t.Defers, t.Told, t.Trusted, t.schema = false, nil, false, false, 0, nil
+	t.OnlyReads, t.Wanted, t.Defers, t.Reported, t.Trusted, t.schema = false, nil, false, false, 0, nil
 	for name := range t.Cursors {
 		if !t.held[name] {
 			t.Forget(name)

@@ -48,7 +48,7 @@ type applier struct {
 	unsentSize int
 	parameters [][]byte
 
-	entered []entered // hosts that have come into the ranges: their guests must be copied before the transaction ends (homes.go)
+	entered []entered // parents that have come into the ranges: their children must be copied before the transaction ends (parents.go)
 
 	// doubtful has the rows whose values may be wrong until their next change (replace.go), by doubtKey.
 	doubtful map[string]bool
@@ -63,7 +63,7 @@ type applier struct {
 type expectation struct {
 	missing error // the error if the statement has found no row; nil: it need not find one
 	sync    bool
-	enters  *entered // not nil: if the statement inserts a row, this host has come into the ranges
+	enters  *entered // not nil: if the statement inserts a row, this parent has come into the ranges
 	of      place    // of the change; zero for statements of the applier's own
 }
 
@@ -127,7 +127,7 @@ func (a *applier) change(ctx context.Context, c *change) error {
 		return err
 	}
 	expect := expectation{}
-	if len(c.table.guests) > 0 && (c.enters || c.kind == updateOrInsert) {
+	if len(c.table.children) > 0 && (c.enters || c.kind == updateOrInsert) {
 		expect.enters = &entered{c.table, c.values}
 	}
 	if c.kind == updateRow {

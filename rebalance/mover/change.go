@@ -35,7 +35,7 @@ type change struct {
 	identity [][]byte         // which row to update or delete
 	rekeyed  bool             // the update changes the identity, so that values have another one
 	enters   bool             // an insert of a row that was outside of the ranges before
-	leaves   bool             // a delete of a row that takes its guests along
+	leaves   bool             // a delete of a row that takes its children along
 	size     int              // memory that the change takes, in bytes
 }
 
@@ -56,12 +56,12 @@ const (
 // tracked is a table as the stream sees it.
 type tracked struct {
 	*table
-	index    int // among the tables of the move
-	stored   []column
-	key      int   // index into stored
-	identity []int // indexes into stored
-	guests   []guest
-	homes    *homes // only the receiver has them
+	index      int // among the tables of the move
+	stored     []column
+	key        int   // index into stored
+	identity   []int // indexes into stored
+	children   []child
+	parentKeys *parentKeys // only the receiver has them
 }
 
 func newTracked(t *table, index int) (*tracked, error) {
@@ -170,13 +170,13 @@ func (r *relation) where(moving ranges, d *pgoutput.Datum) (membership, error) {
 	return outside, nil
 }
 
-// keyHash returns the hash of a shard key. If the rows of the table live with others, that is the hash of their host. found is false if the source has no such host.
+// keyHash returns the hash of a shard key. If the rows of the table are co-located with others, that is the hash of their parent. found is false if the source has no such parent.
 func (r *relation) keyHash(key *pgoutput.Datum) (hash topology.KeyHash, found bool, err error) {
 	switch {
 	case key.Value == nil:
 		return topology.NullKey, true, nil
-	case r.Home != nil:
-		hash, found = r.homes.of(r.tracked, key.Value)
+	case r.Colocation != nil:
+		hash, found = r.parentKeys.of(r.tracked, key.Value)
 		return hash, found, nil
 	}
 	hash, err = r.hash(key.Value)
@@ -248,7 +248,7 @@ func (r *relation) delete(tuple []pgoutput.Datum, at wal.LSN) ([]change, error) 
 	if err != nil {
 		return nil, err
 	}
-	return []change{{kind: deleteRow, lsn: at, table: r.tracked, identity: r.identityOf(row), leaves: len(r.guests) > 0, size: size + changeOverhead}}, nil
+	return []change{{kind: deleteRow, lsn: at, table: r.tracked, identity: r.identityOf(row), leaves: len(r.children) > 0, size: size + changeOverhead}}, nil
 }
 
 // update returns the changes for an UPDATE of a row that is, or may be, in the ranges.

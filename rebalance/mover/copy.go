@@ -147,7 +147,7 @@ type copier struct {
 
 func (c *copier) run(ctx context.Context, source *pgx.Conn, s shape, replica bool) error {
 	c.replica, c.shape = replica, s
-	levels := s.hostsFirst()
+	levels := s.parentsFirst()
 	if !replica {
 		var err error
 		if levels, err = s.levels(); err != nil {

@@ -12,12 +12,12 @@ func TestHostsFirst(t *testing.T) {
 	for _, names := range [][2]string{{"plays", "tracks"}, {"tracks", "projects"}, {"users", ""}, {"projects", ""}, {"covers", "projects"}} {
 		of := Table{TableName: topology.TableName{Name: names[0]}}
 		if names[1] != "" {
-			of.Home = &Home{Home: topology.Home{Table: topology.TableName{Name: names[1]}}}
+			of.Colocation = &Colocation{Colocation: topology.Colocation{Table: topology.TableName{Name: names[1]}}}
 		}
 		s = append(s, &table{Table: of})
 	}
 	var got [][]string
-	for _, level := range s.hostsFirst() {
+	for _, level := range s.parentsFirst() {
 		var names []string
 		for _, of := range level {
 			names = append(names, of.Name)

@@ -76,14 +76,16 @@ func (t Table) hashSQL(alias string) string {
 	if alias != "" {
 		column = alias + "." + column
 	}
-	if t.Home != nil {
-		return "coalesce(" + t.hostHash(column) + ", '0'::int8)"
+	if t.Colocation != nil {
+		return "coalesce(" + t.parentHash(column) + ", '0'::int8)"
 	}
 	return t.KeyType.RowSQL(column, t.PlacesNull)
 }
 
-// hostHash returns SQL for the key hash of the host of a row with this key. The SQL gives NULL if there is no such host.
-func (t Table) hostHash(key string) string { return strings.ReplaceAll(t.Home.Hash, homeKey, key) }
+// parentHash returns SQL for the key hash of the parent of a row with this key. The SQL gives NULL if there is no such parent.
+func (t Table) parentHash(key string) string {
+	return strings.ReplaceAll(t.Colocation.Hash, colocationKey, key)
+}
 
 // hash returns the hash of a shard key in PostgreSQL's text form, as it is in the stream.
 func (t Table) hash(key []byte) (topology.KeyHash, error) {

@@ -16,14 +16,14 @@ import (
 
 // receiver turns the source's messages into changes for the applier. It leaves out rows that are not in the ranges.
 type receiver struct {
-	mover     *Mover
-	tables    []*tracked
-	shape     shape
-	relations map[uint32]*relation
-	resolve   func(ctx context.Context, oid uint32) (*table, error) // finds the table to which a new partition belongs
-	out       *queue
-	skipped   *atomic.Int64
-	homes     *homes
+	mover      *Mover
+	tables     []*tracked
+	shape      shape
+	relations  map[uint32]*relation
+	resolve    func(ctx context.Context, oid uint32) (*table, error) // finds the table to which a new partition belongs
+	out        *queue
+	skipped    *atomic.Int64
+	parentKeys *parentKeys
 
 	// The transaction that is being received:
 	open    bool
@@ -50,7 +50,7 @@ func (r *receiver) message(ctx context.Context, data []byte) error {
 			return errStopped
 		}
 		r.open, r.at, r.xid, r.own, r.changes = true, m.CommitLSN, m.XID, false, 0
-		clear(r.homes.known)
+		clear(r.parentKeys.known)
 	case pgoutput.Commit:
 		return r.commit(ctx, m)
 	case pgoutput.Message:
@@ -94,14 +94,14 @@ func (r *receiver) row(ctx context.Context, m pgoutput.Row) error {
 	if rel == nil {
 		return fmt.Errorf("pgoutput: a row of relation %d, which was not described", m.Relation)
 	}
-	if rel.Home != nil {
-		if err := r.homes.learn(ctx, rel, m); err != nil {
+	if rel.Colocation != nil {
+		if err := r.parentKeys.learn(ctx, rel, m); err != nil {
 			return err
 		}
 	}
 	list, err := rel.changes(m, r.mover.ranges, r.at)
 	if err == nil {
-		err = r.homes.note(rel, m)
+		err = r.parentKeys.note(rel, m)
 	}
 	if err != nil {
 		return err

@@ -42,7 +42,7 @@ func (a *applier) release(ctx context.Context, in *queue, last wal.LSN) error {
 				continue
 			}
 			a.begin()
-			a.execute(&change{kind: deleteRow, table: c.table, identity: c.identity, leaves: len(c.table.guests) > 0, size: c.size}, expectation{})
+			a.execute(&change{kind: deleteRow, table: c.table, identity: c.identity, leaves: len(c.table.children) > 0, size: c.size}, expectation{})
 			if err := a.advance(); err != nil {
 				return err
 			}

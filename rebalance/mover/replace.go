@@ -51,7 +51,7 @@ func (a *applier) applyCarefully(ctx context.Context, c *change) error {
 
 // enter notes that a row has come into the ranges.
 func (a *applier) enter(k *tracked, row []pgoutput.Datum) {
-	if len(k.guests) > 0 {
+	if len(k.children) > 0 {
 		a.entered = append(a.entered, entered{k, row})
 	}
 }

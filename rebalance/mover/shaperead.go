@@ -212,7 +212,7 @@ func (r *shapeReader) references(ctx context.Context, t *table) error {
 		f.parent = p.TableName
 		i := slices.Index(child, t.Key)
 		f.coLocated = i >= 0 && referenced[i] == p.Key || t.Schema == topology.IndexSchema || // the second table of a table of keys is always co-located
-			i >= 0 && t.Home != nil && t.Home.Table == p.TableName && referenced[i] == t.Home.Column
+			i >= 0 && t.Colocation != nil && t.Colocation.Table == p.TableName && referenced[i] == t.Colocation.Column
 		t.References = append(t.References, f)
 		return nil
 	})

@@ -20,17 +20,17 @@ type Table struct {
 	KeyType topology.KeyType
 	// PlacesNull says that rows without a shard key move with topology.NullKey. Otherwise they stay where they are.
 	PlacesNull bool
-	Home       *Home `json:",omitempty"` // the rows live with those of another table; nil: the hash of the key decides
+	Colocation *Colocation `json:"Home,omitempty"` // the rows are co-located with those of another table; nil: the hash of the key decides
 }
 
-// Home says with which rows of another table the rows of a table live: see topology.Home.
-type Home struct {
-	topology.Home
-	Hash string // SQL of the key hash of the other table's row, NULL if there is no such row. homeKey stands in it for the key
+// Colocation says with which rows of another table the rows of a table live: see topology.Colocation.
+type Colocation struct {
+	topology.Colocation
+	Hash string // SQL of the key hash of the other table's row, NULL if there is no such row. colocationKey stands in it for the key
 }
 
-// homeKey stands for the key in Home.Hash.
-const homeKey = "$key"
+// colocationKey stands for the key in Colocation.Hash.
+const colocationKey = "$key"
 
 // TablesOf returns the tables of a schema whose rows move.
 func TablesOf(schema *topology.Schema) (list []Table) {
@@ -39,8 +39,8 @@ func TablesOf(schema *topology.Schema) (list []Table) {
 			continue
 		}
 		table := Table{TableName: t.TableName, Key: t.Key, KeyType: t.KeyType, PlacesNull: schema.PlacesNull()}
-		if of := schema.Tables[t.TableName]; of.Home != nil {
-			table.Home = &Home{*of.Home, schema.HomeSQL(of, homeKey)}
+		if of := schema.Tables[t.TableName]; of.Colocation != nil {
+			table.Colocation = &Colocation{*of.Colocation, schema.ParentKeySQL(of, colocationKey)}
 		}
 		list = append(list, table)
 	}

@@ -83,19 +83,19 @@ func (k *tracked) buildInsert() statement {
 	b := builder{k: k}
 	columns := k.allStored()
 	b.WriteString("INSERT INTO " + k.TableName.SQL() + " (" + b.names(columns) + ") OVERRIDING SYSTEM VALUE ")
-	if values := b.parameters(columns); k.Home != nil {
-		b.WriteString("SELECT " + values + " WHERE " + k.hosted())
+	if values := b.parameters(columns); k.Colocation != nil {
+		b.WriteString("SELECT " + values + " WHERE " + k.hasParent())
 	} else {
 		b.WriteString("VALUES (" + values + ")")
 	}
 	return b.done(columns, false)
 }
 
-// hosted returns the condition that the target has the host of the row in the parameters. Without its host, the row is not inserted: if the host comes into the
-// ranges later, its guests are copied with it (homes.go).
-func (k *tracked) hosted() string {
+// hasParent returns the condition that the target has the parent of the row in the parameters. Without its parent, the row is not inserted: if the parent comes into the
+// ranges later, its children are copied with it (parents.go).
+func (k *tracked) hasParent() string {
 	key := fmt.Sprintf("$%d", k.key+1)
-	return "(" + key + " IS NULL OR EXISTS (SELECT FROM " + k.Home.Table.SQL() + " h WHERE h." + quote(k.Home.Column) + " OPERATOR(pg_catalog.=) " + key + "))"
+	return "(" + key + " IS NULL OR EXISTS (SELECT FROM " + k.Colocation.Table.SQL() + " h WHERE h." + quote(k.Colocation.Column) + " OPERATOR(pg_catalog.=) " + key + "))"
 }
 
 // buildUpdateOrInsert does not use ON CONFLICT, because a row of other ranges with the same identity must lead to an error.
@@ -112,15 +112,15 @@ func (k *tracked) buildUpdateOrInsert(moving ranges) statement {
 			set = append(set, fmt.Sprintf("%s = $%d", quote(k.stored[i].Name), n+1))
 		}
 	}
-	hosted := ""
-	if k.Home != nil {
-		hosted = " AND " + k.hosted()
+	hasParent := ""
+	if k.Colocation != nil {
+		hasParent = " AND " + k.hasParent()
 	}
 	if len(set) == 0 {
 		set = append(set, fmt.Sprintf("%s = $%d", quote(k.stored[k.key].Name), k.key+1))
 	}
 	fmt.Fprintf(&b, "WITH found AS (UPDATE %s SET %s WHERE %s%s RETURNING 1) INSERT INTO %s (%s) OVERRIDING SYSTEM VALUE SELECT %s WHERE NOT EXISTS (SELECT FROM found)%s",
-		k.from(), strings.Join(set, ", "), strings.Join(found, " AND "), b.guard(moving), k.TableName.SQL(), b.names(columns), parameters, hosted)
+		k.from(), strings.Join(set, ", "), strings.Join(found, " AND "), b.guard(moving), k.TableName.SQL(), b.names(columns), parameters, hasParent)
 	return b.done(columns, false)
 }
 
@@ -204,8 +204,8 @@ func (b *builder) guard(moving ranges) string {
 	if moving.all() {
 		return ""
 	}
-	if b.k.Home != nil { // a host is deleted before its guests
-		return " AND " + moving.predicate(b.k.hostHash(quote(b.k.Key))) + " IS NOT FALSE"
+	if b.k.Colocation != nil { // a parent is deleted before its children
+		return " AND " + moving.predicate(b.k.parentHash(quote(b.k.Key))) + " IS NOT FALSE"
 	}
 	return " AND " + moving.predicate(b.k.hashSQL(""))
 }

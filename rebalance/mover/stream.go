@@ -224,10 +224,10 @@ func (s *Stream) run(ctx context.Context, consume consumer) error {
 	if a.tables, err = m.onTarget(ctx, target, tables); err != nil {
 		return err
 	}
-	found := &homes{fetch: &fetcher{mover: m}, known: map[string]topology.KeyHash{}}
+	found := &parentKeys{fetch: &fetcher{mover: m}, known: map[string]topology.KeyHash{}}
 	defer found.fetch.close()
 	for _, k := range tables {
-		k.homes = found
+		k.parentKeys = found
 	}
 	rep, conn, err := m.startReplication(ctx, p.lsn)
 	if err != nil {
@@ -237,7 +237,7 @@ func (s *Stream) run(ctx context.Context, consume consumer) error {
 	s.applied.Store(uint64(p.lsn))
 	s.durable.Store(uint64(p.lsn))
 	out := newQueue(queueBytes)
-	r := &receiver{mover: m, tables: tables, shape: now, relations: map[uint32]*relation{}, resolve: m.resolver(now), out: out, skipped: &s.skipped, homes: found, stopAt: s.options.StopAt}
+	r := &receiver{mover: m, tables: tables, shape: now, relations: map[uint32]*relation{}, resolve: m.resolver(now), out: out, skipped: &s.skipped, parentKeys: found, stopAt: s.options.StopAt}
 	return s.pump(ctx, rep, conn, r, a, consume)
 }
 

@@ -77,7 +77,7 @@ func (a *applier) applyApart(ctx context.Context, c *change) error {
 	}
 	if c.identity != nil { // delete the earlier version of the row, because the next change may have another identity
 		a.trust(c.table, c.identity)
-		a.execute(&change{kind: deleteRow, table: c.table, identity: c.identity, leaves: len(c.table.guests) > 0}, expectation{})
+		a.execute(&change{kind: deleteRow, table: c.table, identity: c.identity, leaves: len(c.table.children) > 0}, expectation{})
 	}
 	a.doubt(c.table, c.table.identityOf(c.values))
 	a.leftOut()

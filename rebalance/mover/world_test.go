@@ -173,10 +173,10 @@ func (w *world) left(side Side) []Leftover {
 
 // inside returns SQL that is true for rows of the ranges. It does not use the code under test.
 func (w *world) inside(t Table) string {
-	if t.Home != nil {
+	if t.Colocation != nil {
 		for _, h := range w.spec.Tables {
-			if h.TableName == t.Home.Table {
-				return fmt.Sprintf("%s IN (SELECT %s FROM %s WHERE %s)", quote(t.Key), quote(t.Home.Column), h.TableName.SQL(), w.inside(h))
+			if h.TableName == t.Colocation.Table {
+				return fmt.Sprintf("%s IN (SELECT %s FROM %s WHERE %s)", quote(t.Key), quote(t.Colocation.Column), h.TableName.SQL(), w.inside(h))
 			}
 		}
 	}

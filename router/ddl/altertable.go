@@ -94,7 +94,7 @@ func (p *Planner) leaveParent(s *pg.AlterTableStmt, table *topology.Table) {
 				return
 			}
 		case pg.AlterTableType_AT_DropConstraint:
-			leaves = leaves || slices.ContainsFunc(table.ForeignKeys, func(f topology.ForeignKey) bool { return f.Home && f.Name == c.Name })
+			leaves = leaves || slices.ContainsFunc(table.ForeignKeys, func(f topology.ForeignKey) bool { return f.Colocation && f.Name == c.Name })
 		}
 	}
 	if leaves && table.Settled {

@@ -9,7 +9,7 @@ import (
 	"shardproxy/topology"
 )
 
-// commentOnKey keeps a user's comment on a foreign key apart from the marks that have the same place in the shards: topology.HomeMark and DeferrableMark. The
+// commentOnKey keeps a user's comment on a foreign key apart from the marks that have the same place in the shards: topology.ColocationMark and DeferrableMark. The
 // comment goes to a trigger that PostgreSQL has made for the foreign key. The views of the catalogs show it as that of the foreign key.
 func (p *Planner) commentOnKey(s *pg.CommentStmt) {
 	parts := sqltree.Names(s.Object.GetList().GetItems())
@@ -27,11 +27,11 @@ func (p *Planner) commentOnKey(s *pg.CommentStmt) {
 	}
 	f, stays := &table.ForeignKeys[at], s.Comment
 	switch {
-	case f.Home:
-		stays = topology.HomeMark
+	case f.Colocation:
+		stays = topology.ColocationMark
 	case f.Marked:
 		stays = topology.DeferrableMark
-	case stays == topology.HomeMark, stays == topology.DeferrableMark:
+	case stays == topology.ColocationMark, stays == topology.DeferrableMark:
 		stays = ""
 	}
 	p.Change.After = append(p.Change.After, "DO "+topology.Literal(`DECLARE command text; BEGIN

@@ -80,7 +80,7 @@ func (p *Planner) createTable(s *pg.CreateStmt) {
 	}
 }
 
-// mayBeChild reports whether a foreign key makes a new table a child table: see topology.Schema.MayLive.
+// mayBeChild reports whether a foreign key makes a new table a child table: see topology.Schema.MayColocate.
 func (p *Planner) mayBeChild(d *definition, c *pg.Constraint) bool {
 	parent, _ := p.analysis.Table(c.Pktable)
 	if parent == nil || len(c.FkAttrs) != 1 {
@@ -94,7 +94,7 @@ func (p *Planner) mayBeChild(d *definition, c *pg.Constraint) bool {
 	for i := range t.Columns {
 		t.Columns[i].NotNull = t.Columns[i].NotNull || slices.Contains(d.primary, t.Columns[i].Name)
 	}
-	return len(f.To) == 1 && p.schema.MayLive(t, parent, &f)
+	return len(f.To) == 1 && p.schema.MayColocate(t, parent, &f)
 }
 
 // inherited adds the columns of the parents to a new table's definition. It returns the first parent.

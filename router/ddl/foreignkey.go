@@ -53,7 +53,7 @@ func (p *Planner) foreignKey(d *definition, c *pg.Constraint) {
 func (p *Planner) defined(d *definition) *topology.Table {
 	t := &topology.Table{TableName: d.name, Kind: d.kind, Columns: d.columns, Key: slices.IndexFunc(d.columns, func(c topology.Column) bool { return c.Name == d.key })}
 	if old := p.schema.Tables[d.name]; old != nil && old.KeyColumn() == d.key {
-		t.KeyType, t.Home = old.KeyType, old.Home
+		t.KeyType, t.Colocation = old.KeyType, old.Colocation
 	} else if t.Key >= 0 {
 		t.KeyType = topology.KeyTypeOf(t.Columns[t.Key].Type)
 	}

@@ -15,7 +15,7 @@ import (
 type PlacementChange struct {
 	Table    *topology.Table // as it was before
 	To       topology.Placement
-	Children []*topology.Table // its child tables, which follow it: see topology.Schema.Guests
+	Children []*topology.Table // its child tables, which follow it: see topology.Schema.Children
 	Runs     bool              // the statement itself has to run behind that
 	Then     string            // with Runs: the shard key that the table gets behind the statement
 	Returns  bool              // with Runs: behind the statement, the child tables go back to their parents, if the types of the keys still allow it
@@ -50,7 +50,7 @@ func (p *Planner) setPlacement(s *pg.AlterTableStmt, table *topology.Table, o *p
 		p.refuse("the place of rows cannot be changed together with something else", "Write a statement for each.")
 		return
 	case o.Defname == "hold" && o.Arg == nil:
-		change.Holds = p.schema.WithNeighbours(append([]*topology.Table{table}, p.schema.Guests(table)...))
+		change.Holds = p.schema.WithNeighbours(append([]*topology.Table{table}, p.schema.Children(table)...))
 	case !known || column == "" && o.Arg != nil:
 		p.analysis.Refuse(&sqltext.Error{
 			Code: "22023", Message: "unrecognized parameter \"" + OwnSchema + "." + o.Defname + "\"",
@@ -96,7 +96,7 @@ func (p *Planner) changePlacement(change *PlacementChange) {
 	if change.To.Key != "" {
 		_, _, _, err = topology.KeyRules{Explicit: map[topology.TableName]string{t.TableName: change.To.Key}}.Place(t.TableName, t.Columns)
 	}
-	change.Children = p.schema.Guests(t)
+	change.Children = p.schema.Children(t)
 	switch {
 	case !t.Placed() || t.Schema == topology.IndexSchema:
 		refuse("it is no table of rows", "")
@@ -112,9 +112,9 @@ func (p *Planner) changePlacement(change *PlacementChange) {
 		refuse("a foreign key would change the shard key "+quoteName(change.To.Key)+" of a row", "Drop that foreign key, or make it anew with ON DELETE CASCADE.")
 	case p.tiedToSingle(change) != nil:
 		refuse("a foreign key would lead from other shards to a single table", "Give "+quoteName(p.tiedToSingle(change).Name)+" that place first.")
-	case change.To.Parent != "" && p.schema.HomeKey(t, change.To.Parent) == nil:
+	case change.To.Parent != "" && p.schema.ColocationKey(t, change.To.Parent) == nil:
 		refuse("column "+quoteName(change.To.Parent)+" does not say to which row of a sharded table they belong", "It must be NOT NULL, and by itself a foreign key that is ON DELETE CASCADE and not DEFERRABLE.")
-	case change.To.Parent != "" && slices.Contains(change.Children, p.schema.KeyParent(p.schema.HomeKey(t, change.To.Parent))):
+	case change.To.Parent != "" && slices.Contains(change.Children, p.schema.KeyParent(p.schema.ColocationKey(t, change.To.Parent))):
 		refuse("column "+quoteName(change.To.Parent)+" refers to rows that live with them", "Give that table another place first.")
 	default:
 		p.Change.Placement = change
@@ -154,8 +154,8 @@ func (p *Planner) placeByKeys(s *pg.AlterTableStmt, table *topology.Table, d *de
 	}
 	change.To.Key, _ = p.schema.Fallback(d.name, d.columns, d.reset)
 	notice := FallbackNotice(table.Name, d.key, "a foreign key resets it", change.To.Key)
-	if home := p.schema.HomeColumn(table); change.To.Key == "" && home != "" && len(s.Cmds) == 1 && !slices.Contains(d.reset, home) {
-		if parent := p.schema.KeyParent(p.schema.HomeKey(table, home)); !slices.Contains(p.schema.Guests(table), parent) {
+	if home := p.schema.ColocationColumn(table); change.To.Key == "" && home != "" && len(s.Cmds) == 1 && !slices.Contains(d.reset, home) {
+		if parent := p.schema.KeyParent(p.schema.ColocationKey(table, home)); !slices.Contains(p.schema.Children(table), parent) {
 			change.To.Parent, notice = home, storedWith(table.Name, parent.Name)
 		}
 	}
@@ -172,7 +172,7 @@ func storedWith(table, parent string) string {
 // deferParent makes a child table a reference table if the foreign key to its parent becomes DEFERRABLE, or is replaced by one that is: a row that comes
 // before its parent row would have no shard. It reports whether that is so.
 func (p *Planner) deferParent(s *pg.AlterTableStmt, table *topology.Table, d *definition) bool {
-	at := slices.IndexFunc(table.ForeignKeys, func(f topology.ForeignKey) bool { return f.Home })
+	at := slices.IndexFunc(table.ForeignKeys, func(f topology.ForeignKey) bool { return f.Colocation })
 	if !table.Settled || at < 0 {
 		return false
 	}
@@ -182,7 +182,7 @@ func (p *Planner) deferParent(s *pg.AlterTableStmt, table *topology.Table, d *de
 		c := n.GetAlterTableCmd()
 		switch k := c.Def.GetConstraint(); c.Subtype {
 		case pg.AlterTableType_AT_AlterConstraint:
-			alters = alters || k.Deferrable && k.Conname == home.Name && table.Home != nil
+			alters = alters || k.Deferrable && k.Conname == home.Name && table.Colocation != nil
 		case pg.AlterTableType_AT_DropConstraint:
 			drops = drops || c.Name == home.Name
 		case pg.AlterTableType_AT_AddConstraint:

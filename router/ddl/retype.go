@@ -27,7 +27,7 @@ func (p *Planner) retype(table *topology.Table, c *pg.AlterTableCmd) {
 
 // placesRows reports whether the values of a column decide where rows are: the rows of the table itself, or of its child tables.
 func placesRows(table *topology.Table, column string) bool {
-	return table.Kind.ByKey() && (column == table.KeyColumn() || slices.Contains(table.Hosts, column))
+	return table.Kind.ByKey() && (column == table.KeyColumn() || slices.Contains(table.ReferredByChildren, column))
 }
 
 // retypeKey reads a new type of a column that places rows. If its values may get other hashes, the table and its child tables are reference tables while

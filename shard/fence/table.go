@@ -11,8 +11,8 @@ type Table struct {
 	topology.TableName
 	Key     string           // the column that is the shard key, "" for a reference or single table
 	KeyType topology.KeyType // of a sharded table
-	// Lives says that its rows live with those of another table (topology.Home). Foreign keys and globalindex.FenceGuests keep it from having others.
-	Lives bool
+	// Colocated says that its rows are co-located with those of another table (topology.Colocation). Foreign keys and globalindex.FenceChildren keep it from having others.
+	Colocated bool
 	// PostgreSQL copies the row triggers of a partitioned table to its partitions, also to later ones, so a partition
 	// gets no row triggers of its own. It does not copy statement triggers.
 	Partitioned, Partition bool
@@ -28,7 +28,7 @@ func Tables(schema *topology.Schema) []Table {
 		}
 		parent := schema.Tables[t.Parent]
 		list = append(list, Table{
-			TableName: t.TableName, Key: t.KeyColumn(), KeyType: t.KeyType, Lives: t.Home != nil,
+			TableName: t.TableName, Key: t.KeyColumn(), KeyType: t.KeyType, Colocated: t.Colocation != nil,
 			Partitioned: t.Partitioned, Partition: parent != nil && parent.Partitioned,
 		})
 	}

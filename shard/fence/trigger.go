@@ -73,7 +73,7 @@ func triggersOf(t *Table) []trigger {
 		epochTrigger,
 		"BEFORE INSERT OR DELETE OR UPDATE OR TRUNCATE" + on + " FOR EACH STATEMENT EXECUTE FUNCTION " + Schema + "." + staleName + "()",
 	}}
-	if t.Key == "" || t.Partition || t.Lives {
+	if t.Key == "" || t.Partition || t.Colocated {
 		return list
 	}
 	prefix := ownerTrigger

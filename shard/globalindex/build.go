@@ -114,7 +114,7 @@ func (b *Builder) build(ctx context.Context, wanted func(Index) bool) ([]Result,
 		return nil, err
 	}
 	every := func(topology.TableName) bool { return true }
-	for _, sql := range slices.Concat(unwatched(schema, wanted), SpareCopies(schema, every), FenceGuests(schema, every)) {
+	for _, sql := range slices.Concat(unwatched(schema, wanted), SpareCopies(schema, every), FenceChildren(schema, every)) {
 		if err := b.everywhere(ctx, sql); err != nil {
 			return nil, err
 		}
@@ -131,7 +131,7 @@ func (b *Builder) build(ctx context.Context, wanted func(Index) bool) ([]Result,
 	}
 	b.Changed(ctx)
 	if made {
-		_ = sleep.For(ctx, hearTime) // until all who write tell
+		_ = sleep.For(ctx, hearTime) // until all who write report
 	}
 	for i := range results {
 		if r := &results[i]; r.Err == nil {
@@ -301,7 +301,7 @@ func (b *Builder) fill(ctx context.Context, r *Result) error {
 }
 
 // fillFrom writes the entries of the rows of one shard. It reads those of one snapshot, and looks for their rows again by the index: a client may
-// have changed a value meanwhile, and has told so. Some rows at a time are locked FOR SHARE, so that nobody changes a value whose entry is on its way.
+// have changed a value meanwhile, and has reported that. Some rows at a time are locked FOR SHARE, so that nobody changes a value whose entry is on its way.
 func (b *Builder) fillFrom(ctx context.Context, r *Result, shard string) error {
 	return b.eachEntry(ctx, shard, r.entriesOfRows(), func(entries []string) error { return b.fillThese(ctx, r, shard, entries) })
 }
@@ -386,16 +386,16 @@ func (b *Builder) fillOnce(ctx context.Context, r *Result, query inspect.Query, 
 	return nil
 }
 
-// tell begins a transaction, runs SQL in it that tells entries, and gives them.
+// tell begins a transaction, runs SQL in it that reports entries, and gives them.
 func tell(ctx context.Context, query inspect.Query, sql string) (told []EntryChange, err error) {
 	if _, err := query(ctx, "BEGIN; SET LOCAL lock_timeout = '"+lockTime+"'; SET LOCAL shardproxy.telling = '1'; "+sql); err != nil {
 		return nil, err
 	}
 	for more := true; more && err == nil; {
 		var rows [][]string
-		if rows, err = query(ctx, Told(false)); err == nil {
+		if rows, err = query(ctx, Reported(false)); err == nil {
 			more = rows[0][1] == "t"
-			told, err = ReadTold(told, []byte(rows[0][0]), false)
+			told, err = ReadReport(told, []byte(rows[0][0]), false)
 		}
 	}
 	return told, err

@@ -11,7 +11,7 @@ import (
 // Caller writes the calls by which a session reads and changes entries and keys.
 type Caller struct {
 	Secret  fence.Secret
-	Foreign bool // the client's encoding is foreign to the shards, so entries and keys are in hexadecimal digits: see Told
+	Foreign bool // the client's encoding is foreign to the shards, so entries and keys are in hexadecimal digits: see Reported
 }
 
 // Call is a statement with its parameters, in binary format.
@@ -20,7 +20,7 @@ type Call struct {
 	Params [][]byte
 }
 
-// Change changes entries. gone and came are arrays of text in binary format, with entries as ReadTold gives them. The call gives the name of their table if its
+// Change changes entries. gone and came are arrays of text in binary format, with entries as ReadReport gives them. The call gives the name of their table if its
 // constraint is DEFERRABLE: Defer is for that.
 func (c Caller) Change(entries string, gone, came []byte) Call {
 	if c.Secret == nil {
@@ -98,7 +98,7 @@ func (c Caller) joined(array []byte) []byte {
 	return all
 }
 
-// readEntries is the SQL of an array of entries that comes as a parameter in the form of Told.
+// readEntries is the SQL of an array of entries that comes as a parameter in the form of Reported.
 func readEntries(parameter string, foreign bool) string {
 	list := parameter + "::pg_catalog.text[]"
 	if foreign {

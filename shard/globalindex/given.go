@@ -10,13 +10,13 @@ import (
 	"shardproxy/topology"
 )
 
-// An index of topology.Drawn has no entries. Its rows are compared once, when it is made. After that a trigger tells the values that statements give, and the
+// An index of topology.Drawn has no entries. Its rows are compared once, when it is made. After that a trigger reports the values that statements give, and the
 // proxy asks the other shards for them.
 
 //go:embed given.sql
 var givenSQL string
 
-// GivenPrefix begins the name under which a shard tells given values.
+// GivenPrefix begins the name under which a shard reports given values.
 const GivenPrefix = "shardproxy:given:"
 
 // GivenName is that name for an index.
@@ -74,7 +74,7 @@ func columnList(prefix string, columns ...string) string {
 	return strings.Join(list, ", ")
 }
 
-// Giving is the SQL that has a shard tell the values that new and changed rows have in some indexes.
+// Giving is the SQL that has a shard report the values that new and changed rows have in some indexes.
 func Giving(list []topology.Drawn) string {
 	names := make([]string, len(list))
 	for i, d := range list {
@@ -85,7 +85,7 @@ func Giving(list []topology.Drawn) string {
 }
 
 // Holder is the query that gives a row if the shard owns a row with one of some given values: its values, as an error shows them. The parameter is an array of
-// what other shards have told.
+// what other shards have reported.
 func Holder(schema *topology.Schema, d topology.Drawn, foreign bool) string {
 	return fmt.Sprintf("SELECT h FROM shardproxy_index.holder(%s, %s, %s, %s, %s) h WHERE h IS NOT NULL", topology.Literal(d.Table.SQL()), topology.Literal(d.Column),
 		topology.Literal(columnList("", d.Unique.Columns...)), topology.Literal(indexOf(schema, d.Table, d.Unique).owned), readEntries("$1", foreign))

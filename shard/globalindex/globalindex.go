@@ -18,8 +18,8 @@ import (
 //go:embed install.sql
 var installSQL string
 
-//go:embed told.sql
-var toldSQL string
+//go:embed report.sql
+var reportSQL string
 
 //go:embed rights.sql
 var rightsSQL string
@@ -31,8 +31,8 @@ const equalitySQL = `CREATE OR REPLACE FUNCTION shardproxy_index.other_equality(
 //go:embed introspect.sql
 var introspectSQL string
 
-// ConstraintUntold is in the error of a statement that does not tell what it changes: 55000.
-const ConstraintUntold = "shardproxy_untold"
+// ConstraintUnreported is in the error of a statement that does not report what it changes: 55000.
+const ConstraintUnreported = "shardproxy_untold"
 
 // installLock is taken by who installs: two at once would create the same function.
 const installLock = "SELECT pg_catalog.pg_advisory_xact_lock(8314042154131417448)"
@@ -40,7 +40,7 @@ const installLock = "SELECT pg_catalog.pg_advisory_xact_lock(8314042154131417448
 // Install gives a shard what it needs before it can have a global index. From then on, new unique indexes hold over all
 // shards. The role needs CREATE on the database.
 func Install(ctx context.Context, query inspect.Query) error {
-	functions := strings.Join([]string{fence.SecretSQL, installSQL, equalitySQL, toldSQL, givenSQL, referencesSQL, guestsSQL, rightsSQL}, ";\n")
+	functions := strings.Join([]string{fence.SecretSQL, installSQL, equalitySQL, reportSQL, givenSQL, referencesSQL, childFenceSQL, rightsSQL}, ";\n")
 	for _, sql := range []string{functions, introspectSQL} {
 		if err := briefly(ctx, query, installLock+"; "+sql); err != nil { // new views wait for the sessions that read the old ones
 			return fmt.Errorf("install global indexes: %w", err)
@@ -166,7 +166,7 @@ func Uncomputed(schema *topology.Schema) (list []string) {
 }
 
 // Meet is the SQL that has a shard leave out new rows which would meet the copy of a row by their values in some indexes, given by the names of their entries.
-// The shard tells the entries of such new rows: see CopyMet and NoneMet. In the places of taken it lets them meet copies.
+// The shard reports the entries of such new rows: see CopyMet and NoneMet. In the places of taken it lets them meet copies.
 func Meet(entries []string, taken []int64) string {
 	var list strings.Builder
 	for _, name := range entries {
@@ -178,7 +178,7 @@ func Meet(entries []string, taken []int64) string {
 	return "SET LOCAL shardproxy.meeting = " + topology.Literal(list.String())
 }
 
-// Remove is the SQL that removes entries. Disarm comes first, on all shards: then no shard tells changes to one that has no entries any more.
+// Remove is the SQL that removes entries. Disarm comes first, on all shards: then no shard reports changes to one that has no entries any more.
 func Remove(entries string) string {
 	return "SELECT shardproxy_index.remove(" + topology.Literal(entries) + ")"
 }
@@ -202,7 +202,7 @@ func (x *Index) Make(filling bool) string {
 	return fmt.Sprintf("SELECT shardproxy_index.make(%s, %s, %s, %s, %s)", x.regclass(), topology.Literal(x.Entries()), topology.Literal(definition), topology.Literal(x.Table.KeyColumn()), topology.Literal(x.owned))
 }
 
-// Arm is the SQL that makes the triggers. From then on, a write is refused that does not tell its changes.
+// Arm is the SQL that makes the triggers. From then on, a write is refused that does not report its changes.
 func (x *Index) Arm() string {
 	return fmt.Sprintf("SELECT shardproxy_index.arm(%s, %s, %s)", x.regclass(), topology.Literal(x.Entries()), topology.Literal(x.Table.KeyColumn()))
 }
@@ -255,7 +255,7 @@ func (x *Index) Detail(detail string) string {
 	return columns + ")=(" + values
 }
 
-// Tell is the SQL that tells the entries of rows that are there, as if they were written now: those of entries that still have a row, which it
+// Tell is the SQL that reports the entries of rows that are there, as if they were written now: those of entries that still have a row, which it
 // locks FOR SHARE, or of all rows that the shard owns if entries is nil.
 func (x *Index) Tell(entries []string) string {
 	list := "NULL::pg_catalog.text[]"

@@ -84,9 +84,9 @@ func (s *shard) told(sql string) string {
 func (s *shard) changes() (list []EntryChange) {
 	s.Helper()
 	for more := true; more; {
-		row := s.run(Told(false))[0]
+		row := s.run(Reported(false))[0]
 		var err error
-		if list, err = ReadTold(list, []byte(row[0]), false); err != nil {
+		if list, err = ReadReport(list, []byte(row[0]), false); err != nil {
 			s.Fatalf("ReadTold(%.200q) = %v, want no error", row[0], err)
 		}
 		more = row[1] == "t"
@@ -94,7 +94,7 @@ func (s *shard) changes() (list []EntryChange) {
 	return list
 }
 
-func TestTells(t *testing.T) {
+func TestReports(t *testing.T) {
 	s := newShard(t, `CREATE TABLE users (id bigserial PRIMARY KEY, email text UNIQUE, name text, "Found" int, deleted bool DEFAULT false);
 		CREATE UNIQUE INDEX by_name ON users (lower(name), "Found") WHERE NOT deleted;
 		CREATE TABLE cards (user_id bigint REFERENCES users ON DELETE CASCADE, number numeric UNIQUE, price money UNIQUE)`)

@@ -116,7 +116,7 @@ func (b *Builder) orphansOnce(ctx context.Context, r *Index, shard, where string
 	})
 	rows, expected := make(map[topology.ShardID][]string), make(map[string]bool)
 	for _, row := range entries {
-		if r.Table.Home != nil { // the entry does not tell the row's shard
+		if r.Table.Colocation != nil { // the entry does not tell the row's shard
 			for shard := range snap.Shards {
 				rows[topology.ShardID(shard)] = append(rows[topology.ShardID(shard)], row[0])
 			}

@@ -8,8 +8,8 @@ import (
 	"shardproxy/topology"
 )
 
-// TestPartsTell: a row tells once of its entry, by whatever table a statement writes it.
-func TestPartsTell(t *testing.T) {
+// TestPartitionsReport: a row tells once of its entry, by whatever table a statement writes it.
+func TestPartitionsReport(t *testing.T) {
 	s := newShard(t, `CREATE TABLE events (user_id int, day int, code text, UNIQUE (day, code)) PARTITION BY RANGE (day);
 		CREATE TABLE events_1 PARTITION OF events FOR VALUES FROM (0) TO (10);
 		CREATE TABLE events_2 PARTITION OF events FOR VALUES FROM (10) TO (20);

@@ -61,13 +61,13 @@ func findKeys(schema *topology.Schema, keys string, parent *topology.Table) stri
 }
 
 // Renamed gives the SQL that makes the functions anew which have the names of a table or of its columns: those for its indexes and keys, and for those of
-// the tables that live with it.
+// the tables that are co-located with it.
 func Renamed(schema *topology.Schema, t *topology.Table) (list []string) {
 	concerns := make(map[*topology.Table]bool)
 	for _, part := range schema.WithParts(t) {
 		concerns[part] = true
 	}
-	for _, g := range Guests(schema, t) {
+	for _, g := range Children(schema, t) {
 		concerns[g.Table] = true
 	}
 	for _, x := range All(schema) {
@@ -126,7 +126,7 @@ func (r *Reference) whole() string {
 	return ", " + topology.Literal(t.SQL()) + "::pg_catalog.regclass"
 }
 
-// Want is the SQL that tells the keys to which the rows refer that are there.
+// Want is the SQL that reports the keys to which the rows refer that are there.
 func (r *Reference) Want() string {
 	return fmt.Sprintf("SELECT shardproxy_index.want_keys(%s, %s%s)", r.name(), r.keys(), r.whole())
 }
@@ -184,7 +184,7 @@ func DropKeys(keys string) string {
 	return "SELECT shardproxy_index.drop_keys(" + topology.Literal(keys) + ")"
 }
 
-// KeyEvent is what a shard tells of keys that foreign keys lead to. It stands in the place where the name of entries would be.
+// KeyEvent is what a shard reports keys that foreign keys lead to. It stands in the place where the name of entries would be.
 type KeyEvent string
 
 const (

@@ -185,7 +185,7 @@ const findsRows = `right(x.relname, length('` + topology.LookUpSuffix + `')) = '
 // foreignKeysSQL returns the foreign keys of table c as JSON, if foreign keys must hold over all shards: see topology.ForeignKey.
 const foreignKeysSQL = `CASE WHEN ` + indexedSQL + ` AND c.relkind IN ('r', 'p') THEN (
 			SELECT json_agg(json_build_object('Name', k.conname, 'Parent', k.confrelid::bigint, 'Deferrable', k.condeferrable, 'Late', k.condeferred,
-				'Cascades', k.confdeltype = 'c', 'Resets', k.confdeltype IN ('n', 'd'), 'Home', coalesce(obj_description(k.oid, 'pg_constraint') = '` + topology.HomeMark + `', false),
+				'Cascades', k.confdeltype = 'c', 'Resets', k.confdeltype IN ('n', 'd'), 'Colocation', coalesce(obj_description(k.oid, 'pg_constraint') = '` + topology.ColocationMark + `', false),
 				'Marked', k.condeferrable AND coalesce(obj_description(k.oid, 'pg_constraint') = '` + topology.DeferrableMark + `', false),
 				'Numbers', k.confkey, 'Columns', (SELECT json_agg(a.attname ORDER BY u.at) FROM unnest(k.conkey) WITH ORDINALITY u(num, at) JOIN pg_attribute a ON a.attrelid = k.conrelid AND a.attnum = u.num),
 				'To', (SELECT json_agg(a.attname ORDER BY u.at) FROM unnest(k.confkey) WITH ORDINALITY u(num, at) JOIN pg_attribute a ON a.attrelid = k.confrelid AND a.attnum = u.num)) ORDER BY k.conname)
@@ -195,11 +195,11 @@ const foreignKeysSQL = `CASE WHEN ` + indexedSQL + ` AND c.relkind IN ('r', 'p')
 const actionsSQL = `(SELECT json_agg(json_build_object('Parent', k.confrelid::bigint, 'To', k.confkey, 'Delete', k.confdeltype, 'Update', k.confupdtype) ORDER BY k.oid)
 			FROM pg_constraint k WHERE k.conrelid = c.oid AND k.contype = 'f' AND (k.confdeltype IN ('c', 'n', 'd') OR k.confupdtype IN ('c', 'n', 'd')))`
 
-// firedSQL returns the events that fire triggers of table c: those of users, plus 256 times those of global indexes. It leaves out !shardproxy_copy, the fence of guests and the triggers of
+// firedSQL returns the events that fire triggers of table c: those of users, plus 256 times those of global indexes. It leaves out !shardproxy_copy, the fence of children and the triggers of
 // watchesSQL, because they change no entries.
 const firedSQL = `(SELECT coalesce(bit_or(t.tgtype & 28 << CASE WHEN p.pronamespace = to_regnamespace('` + topology.IndexSchema + `') THEN 8 ELSE 0 END), 0)
 			FROM pg_trigger t JOIN pg_proc p ON p.oid = t.tgfoid
-			WHERE t.tgrelid = c.oid AND NOT t.tgisinternal AND t.tgenabled <> 'D' AND t.tgname <> '!shardproxy_copy' AND t.tgname !~ '^(` + topology.WatchPrefix + `|` + topology.GuestFencePrefix + `)'
+			WHERE t.tgrelid = c.oid AND NOT t.tgisinternal AND t.tgenabled <> 'D' AND t.tgname <> '!shardproxy_copy' AND t.tgname !~ '^(` + topology.WatchPrefix + `|` + topology.ChildFencePrefix + `)'
 			AND p.pronamespace IN (to_regnamespace('shardproxy'), to_regnamespace('` + topology.PlaceSchema + `')) IS NOT TRUE)`
 
 // watchesSQL returns the triggers of table c as JSON that tell given values: see topology.Drawn.
@@ -291,7 +291,7 @@ func (l *loader) takeTables(rows [][]string) error {
 			}
 		}
 		fired := f.number()
-		t.Fired, t.Told = topology.TriggerEvents(fired), topology.TriggerEvents(fired>>8)
+		t.Fired, t.Reported = topology.TriggerEvents(fired), topology.TriggerEvents(fired>>8)
 		t.Postpones = f.bool()
 		if f.err != nil {
 			return f.err
@@ -469,7 +469,7 @@ func (l *loader) readFunctions(ctx context.Context) (map[string]topology.Functio
 		if list := f.text(); list != "" && f.err == nil {
 			f.err = json.Unmarshal([]byte(list), &fn.Routines)
 			for i := range fn.Routines {
-				fn.Routines[i].TakeErrands()
+				fn.Routines[i].TakeDeferred()
 			}
 		}
 		fn.Others, fn.Implicit = f.bool(), f.bool()

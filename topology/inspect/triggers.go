@@ -49,7 +49,7 @@ func (l *loader) takeTriggers(rows [][]string) error {
 		}
 		trigger.When = f.text()
 		trigger.Function = topology.TableName{Schema: f.text(), Name: f.text()}
-		trigger.Language, trigger.Source = f.text(), topology.WithoutErrands(f.text())
+		trigger.Language, trigger.Source = f.text(), topology.WithoutDeferred(f.text())
 		trigger.Narrowed = f.text()
 		if f.err != nil || err != nil {
 			return f.err

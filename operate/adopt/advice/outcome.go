@@ -182,7 +182,7 @@ func (p *Plan) otherPlaces(t *topology.Table) []topology.Placement {
 		}
 	}
 	for _, f := range t.ForeignKeys {
-		if p.Schema.HomeKey(t, f.Columns[0]) != nil {
+		if p.Schema.ColocationKey(t, f.Columns[0]) != nil {
 			add(topology.Placement{Parent: f.Columns[0]})
 		} else {
 			add(topology.Placement{Key: f.Columns[0]})

@@ -36,8 +36,8 @@ func Short(t topology.TableName) string {
 
 // Plan has a place for each table.
 type Plan struct {
-	Schema *topology.Schema // as the proxies will see it, with its rules
-	Guests [][]Guest        // the tables that are still to live with others; those of one list live with tables of the lists before it
+	Schema   *topology.Schema // as the proxies will see it, with its rules
+	Children [][]Child        // the tables that are still to be co-located with others; those of one list are co-located with tables of the lists before it
 
 	db        *Database
 	choice    Choice
@@ -46,8 +46,8 @@ type Plan struct {
 	why       map[topology.TableName]string
 }
 
-// Guest is a table that is to live with the rows to which a foreign key refers.
-type Guest struct {
+// Child is a table that is to be co-located with the rows to which a foreign key refers.
+type Child struct {
 	Table, Parent topology.TableName
 	Key           topology.ForeignKey
 }
@@ -76,7 +76,7 @@ func (d *Database) Propose(c Choice) (*Plan, error) {
 	return p, p.finish(true)
 }
 
-// Continue is Propose for a database whose tables have their rules already. settle says that tables may still come to live with others.
+// Continue is Propose for a database whose tables have their rules already. settle says that tables may still come to be co-located with others.
 func (d *Database) Continue(rules topology.KeyRules, c Choice, settle bool) (*Plan, error) {
 	p := d.newPlan(rules, c)
 	return p, p.finish(settle)
@@ -230,7 +230,7 @@ func (p *Plan) propose(t, owner *topology.Table) {
 	}
 }
 
-// finish lets tables live with others, adds the global indexes, and checks that all tables of the choice have their place.
+// finish co-locates tables with others, adds the global indexes, and checks that all tables of the choice have their place.
 func (p *Plan) finish(settle bool) error {
 	for p.place(); settle && p.settle(); {
 		p.place()
@@ -257,34 +257,34 @@ func (p *Plan) finish(settle bool) error {
 	return nil
 }
 
-// settle lets those reference tables live with others whose parent is sharded by now. It reports whether there was one.
+// settle co-locates those reference tables with others whose parent is sharded by now. It reports whether there was one.
 func (p *Plan) settle() bool {
-	var guests []Guest
+	var children []Child
 	for _, t := range p.Tables() {
-		if f := p.homeKey(t); f != nil && !p.db.unvalidated[foreignKey{t.TableName, f.Name}] {
-			guests = append(guests, Guest{t.TableName, p.Schema.ParentOf(f).TableName, *f})
-			f.Home = true // the table shares its foreign keys with its relation
+		if f := p.colocationKey(t); f != nil && !p.db.unvalidated[foreignKey{t.TableName, f.Name}] {
+			children = append(children, Child{t.TableName, p.Schema.ParentOf(f).TableName, *f})
+			f.Colocation = true // the table shares its foreign keys with its relation
 		}
 	}
-	if len(guests) > 0 {
-		p.Guests = append(p.Guests, guests)
+	if len(children) > 0 {
+		p.Children = append(p.Children, children)
 	}
-	return len(guests) > 0
+	return len(children) > 0
 }
 
-// homeKey returns the foreign key by which a table is to live with others, nil if there is none.
-func (p *Plan) homeKey(t *topology.Table) *topology.ForeignKey {
+// colocationKey returns the foreign key by which a table is to be co-located with others, nil if there is none.
+func (p *Plan) colocationKey(t *topology.Table) *topology.ForeignKey {
 	if !t.Kind.Replicated() || t.InFamily() {
 		return nil
 	}
 	if place, chosen := p.choice.Places[t.TableName]; chosen {
-		return p.Schema.HomeKey(t, place.Parent)
+		return p.Schema.ColocationKey(t, place.Parent)
 	}
 	general := &topology.Schema{Mode: topology.ModeFences, Rules: topology.KeyRules{Columns: p.rules.Columns, Named: p.rules.Named}}
 	if _, unfit := general.Fallback(t.TableName, t.Columns, resetColumns(t)); !unfit && !p.Schema.Undecided(t) {
 		return nil
 	}
-	return p.Schema.HomeKey(t, p.Schema.HomeColumn(t))
+	return p.Schema.ColocationKey(t, p.Schema.ColocationColumn(t))
 }
 
 // entriesOf describes the table of entries that a global index will have, as far as the router looks at it.

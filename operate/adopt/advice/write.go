@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	statementsWeighed = 500 // those with the most calls count for the shares
-	statementsTold    = 5   // of those that are slow; as many again of those that are refused
-	statementWidth    = 130 // in characters
+	statementsWeighed  = 500 // those with the most calls count for the shares
+	statementsReported = 5   // of those that are slow; as many again of those that are refused
+	statementWidth     = 130 // in characters
 )
 
 // Write writes the advice for people: the place of each table, how the statements would run on some shards, what will be slow, and the alternatives.
@@ -54,7 +54,7 @@ func (p *Plan) explain(t *topology.Table) (place, why string) {
 	why = p.why[t.TableName]
 	switch {
 	case t.Settled:
-		f := &t.ForeignKeys[slices.IndexFunc(t.ForeignKeys, func(f topology.ForeignKey) bool { return f.Home })]
+		f := &t.ForeignKeys[slices.IndexFunc(t.ForeignKeys, func(f topology.ForeignKey) bool { return f.Colocation })]
 		return "with " + Short(p.Schema.ParentOf(f).TableName) + ", by " + t.KeyColumn(), "that column is NOT NULL and ON DELETE CASCADE"
 	case t.Kind.OnFirstShard():
 		return "on the first shard", cmp.Or(why, "a rule says so")
@@ -72,7 +72,7 @@ func writeStatements(w io.Writer, title string, judged []Judged, calls int64, wa
 		return
 	}
 	fmt.Fprintf(w, "\n%s:\n", title)
-	for _, j := range judged[:min(len(judged), statementsTold)] {
+	for _, j := range judged[:min(len(judged), statementsReported)] {
 		sql := []rune(strings.Join(strings.Fields(j.SQL), " "))
 		if len(sql) > statementWidth { // the end has the conditions
 			sql = slices.Concat(sql[:statementWidth/3], []rune(" … "), sql[len(sql)-statementWidth*2/3:])
@@ -82,8 +82,8 @@ func writeStatements(w io.Writer, title string, judged []Judged, calls int64, wa
 			fmt.Fprintf(w, "  \t\t  %s. %s\n", j.Why, j.Hint)
 		}
 	}
-	if len(judged) > statementsTold {
-		fmt.Fprintf(w, "  and %d more, which shardctl lint --shards lists\n", len(judged)-statementsTold)
+	if len(judged) > statementsReported {
+		fmt.Fprintf(w, "  and %d more, which shardctl lint --shards lists\n", len(judged)-statementsReported)
 	}
 }
 

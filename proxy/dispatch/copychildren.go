@@ -7,14 +7,14 @@ import (
 	"shardproxy/topology"
 )
 
-// The rows of some tables live with those to which they refer (topology.Home). Where these are has to be looked up, which the backends cannot do while they
+// The rows of some tables are co-located with those to which they refer (topology.Colocation). Where these are has to be looked up, which the backends cannot do while they
 // take the data of a COPY. So the data is cut into pieces, each of which is a COPY of its own on the shards.
 
-// homesBatch is how many bytes of rows are collected before their shards are looked up.
-const homesBatch = 4 << 20
+// childrenBatch is how many bytes of rows are collected before their shards are looked up.
+const childrenBatch = 4 << 20
 
-// copyHomes holds rows of a COPY whose shards are not known yet.
-type copyHomes struct {
+// copyChildren holds rows of a COPY whose shards are not known yet.
+type copyChildren struct {
 	heldRows
 	finder *router.Finder // nil: the key decides by itself
 }
@@ -22,7 +22,7 @@ type copyHomes struct {
 // await has a row wait until its shard is known.
 func (in *copyIn) await(ctx context.Context, key topology.KeyHash, row []byte) error {
 	h := &in.homes
-	if h.add(key, row); len(h.data) < homesBatch {
+	if h.add(key, row); len(h.data) < childrenBatch {
 		return nil
 	}
 	return in.sendAwaited(ctx)

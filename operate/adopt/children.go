@@ -11,15 +11,15 @@ import (
 	"shardproxy/topology/inspect"
 )
 
-// With one shard, the rows of a table are with their parents already, so a comment on the foreign key is all that the table needs (topology.HomeMark). But from
+// With one shard, the rows of a table are with their parents already, so a comment on the foreign key is all that the table needs (topology.ColocationMark). But from
 // that moment, the proxies look up each parent in a global index. That index must be complete before, and unique build makes it only for a table with which
-// another one lives. So an empty table, the stand-in, lives with the parent first. No client waits for any of this.
+// another one lives. So an empty table, the stand-in, is co-located with the parent first. No client waits for any of this.
 
 const dropStandIns = "DROP SCHEMA IF EXISTS " + advice.StandInSchema + " CASCADE"
 
-// settleGuests lets tables live with their parents.
-func (a *Adoption) settleGuests(ctx context.Context, levels [][]advice.Guest) error {
-	for _, guests := range levels {
+// placeChildren co-locates tables with their parents.
+func (a *Adoption) placeChildren(ctx context.Context, levels [][]advice.Child) error {
+	for _, children := range levels {
 		snap, err := a.catalog.Load(ctx)
 		if err != nil {
 			return err
@@ -29,11 +29,11 @@ func (a *Adoption) settleGuests(ctx context.Context, levels [][]advice.Guest) er
 			return err
 		}
 		standIns, marks := []string{dropStandIns, "CREATE SCHEMA " + advice.StandInSchema}, []string{dropStandIns}
-		var bound []advice.Guest
-		for i, g := range guests {
+		var bound []advice.Child
+		for i, g := range children {
 			a.say("The rows of %s live with those of %s", advice.Short(g.Table), advice.Short(g.Parent))
 			table := schema.Tables[g.Table]
-			if f := schema.HomeKey(table, g.Key.Columns[0]); f == nil || schema.LeadsToKeys(f) { // a schema change through a proxy has come between
+			if f := schema.ColocationKey(table, g.Key.Columns[0]); f == nil || schema.LeadsToKeys(f) { // a schema change through a proxy has come between
 				bound = append(bound, g)
 				continue
 			}
@@ -61,8 +61,8 @@ func (a *Adoption) settleGuests(ctx context.Context, levels [][]advice.Guest) er
 	return a.buildIndexes()
 }
 
-// standIn returns the SQL that makes an empty table live with the parent of a guest.
-func standIn(n int, g advice.Guest) string {
+// standIn returns the SQL that co-locates an empty table with the parent of a child.
+func standIn(n int, g advice.Child) string {
 	name := topology.TableName{Schema: advice.StandInSchema, Name: "guest" + strconv.Itoa(n)}
 	return fmt.Sprintf("CREATE TABLE %s AS SELECT %s AS k FROM %s WITH NO DATA; ALTER TABLE %[1]s ADD CONSTRAINT home FOREIGN KEY (k) REFERENCES %[3]s (%[2]s) ON DELETE CASCADE; %[4]s",
 		name.SQL(), topology.Identifier(g.Key.To[0]), g.Parent.SQL(), globalindex.Settle(&topology.Table{TableName: name}, &topology.ForeignKey{Name: "home"}, true))

@@ -19,7 +19,7 @@ import (
 // marked runs f, which is a whole statement. If that is an INSERT … ON CONFLICT which has to run again, or if a copy of a row was in its way, all shards
 // return to where they were.
 func (s *settler) marked(f func() (string, error)) (string, error) {
-	if s.Stmt.Sole || s.Stmt.Marks > 0 || len(s.Stmt.Conflicts) == 0 && !s.Stmt.Borrows && !s.MeetsCopies() {
+	if s.Stmt.Sole || s.Stmt.Marks > 0 || len(s.Stmt.Conflicts) == 0 && !s.Stmt.Reserves && !s.MeetsCopies() {
 		return f()
 	}
 	return s.savepointed(false, f)
@@ -27,7 +27,7 @@ func (s *settler) marked(f func() (string, error)) (string, error) {
 
 // savepointed runs f behind a savepoint on each shard that it uses. The shards return there if f has to run again, or if it is only a trial.
 func (s *sender) savepointed(trial bool, f func() (string, error)) (string, error) {
-	telling := slices.DeleteFunc(slices.Clone(s.Lanes), func(l *session.Lane) bool { return !trial || !l.Tells }) // of what the statement has done before its trial
+	telling := slices.DeleteFunc(slices.Clone(s.Lanes), func(l *session.Lane) bool { return !trial || !l.Reports }) // of what the statement has done before its trial
 	s.Stmt.Marks++
 	tag, err := f()
 	s.Stmt.Marks--
@@ -42,14 +42,14 @@ func (s *sender) savepointed(trial bool, f func() (string, error)) (string, erro
 			l.Sync()
 			_ = s.Answers.Receive(l)
 			s.Stmt.Muted = false
-			sql := "ROLLBACK TO SAVEPOINT " + session.MetSavepoint + "; RELEASE SAVEPOINT " + session.MetSavepoint
-			if l.Tells = slices.Contains(telling, l); !l.Tells {
+			sql := "ROLLBACK TO SAVEPOINT " + session.ConflictSavepoint + "; RELEASE SAVEPOINT " + session.ConflictSavepoint
+			if l.Reports = slices.Contains(telling, l); !l.Reports {
 				sql += "; SET LOCAL shardproxy.telling = ''"
 			}
 			l.Query(sql, session.QueryHidden) // a portal of the failed statement is in the way of Lane.Execute
 			l.Stamped = 0
 		default:
-			l.Execute("RELEASE SAVEPOINT " + session.MetSavepoint)
+			l.Execute("RELEASE SAVEPOINT " + session.ConflictSavepoint)
 			if !s.Extended {
 				l.Sync()
 			}
@@ -63,21 +63,21 @@ func (s *sender) savepointed(trial bool, f func() (string, error)) (string, erro
 
 // met gives the places of all new rows in the global indexes that ON CONFLICT is for, by the rows' shard keys. detail is that of the error of
 // an entry that is taken. The result is nil if that entry is not one of those. looked says that it was free when it was looked up.
-func (s *settler) met(entries string, told []globalindex.EntryChange, detail string) (met map[topology.KeyHash][]router.Entry, looked bool) {
+func (s *settler) met(entries string, reported []globalindex.EntryChange, detail string) (met map[topology.KeyHash][]router.Entry, looked bool) {
 	if !slices.ContainsFunc(s.Stmt.Conflicts, func(f router.Finder) bool { return f.Entries.Name == entries }) {
 		return nil, false
 	}
 	if s.Parameters.Foreign {
-		told = slices.Clone(told)
-		for i := range told {
-			told[i].Entry, _ = hex.AppendDecode(nil, told[i].Entry)
+		reported = slices.Clone(reported)
+		for i := range reported {
+			reported[i].Entry, _ = hex.AppendDecode(nil, reported[i].Entry)
 		}
 	}
 	_, values, _ := strings.Cut(detail, ")=(")
 	number, _, _ := strings.Cut(values, ",")
 	place, _ := strconv.ParseInt(number, 10, 64) // PostgreSQL has written it
 	changed := make(map[string]bool)             // entries of rows that were there: these have not come, but have another value
-	for _, e := range told {
+	for _, e := range reported {
 		if e.Gone {
 			key, _ := e.Key()
 			changed[e.Entries+" "+key] = true
@@ -85,7 +85,7 @@ func (s *settler) met(entries string, told []globalindex.EntryChange, detail str
 	}
 	found := false
 	met = maps.Clone(s.Stmt.Entries.Met)
-	for _, e := range told {
+	for _, e := range reported {
 		i := slices.IndexFunc(s.Stmt.Conflicts, func(f router.Finder) bool { return f.Entries.Name == e.Entries })
 		key, null := e.Key()
 		if i < 0 || e.Gone || changed[e.Entries+" "+key] {

@@ -10,13 +10,13 @@ import (
 	"shardproxy/topology"
 )
 
-// Homeless gives the foreign keys of a schema by which the rows of a reference table could live with those to which they refer (topology.Home): at most one of
+// Parentless gives the foreign keys of a schema by which the rows of a reference table could be co-located with those to which they refer (topology.Colocation): at most one of
 // each table, the first by name.
-func Homeless(schema *topology.Schema) (list []Reference) {
+func Parentless(schema *topology.Schema) (list []Reference) {
 	for _, t := range schema.Tables {
 		for i := range t.ForeignKeys {
 			f := &t.ForeignKeys[i]
-			if parent := schema.ParentOf(f); schema.MayLive(t, parent, f) {
+			if parent := schema.ParentOf(f); schema.MayColocate(t, parent, f) {
 				list = append(list, Reference{Table: t, Parent: parent, Key: f, schema: schema})
 				break
 			}
@@ -26,15 +26,15 @@ func Homeless(schema *topology.Schema) (list []Reference) {
 	return list
 }
 
-// hostMax is up to which size, in bytes, a table gets the index within a transaction by which others live with it.
-const hostMax = 256 << 20
+// parentMax is up to which size, in bytes, a table gets the index within a transaction by which others are co-located with it.
+const parentMax = 256 << 20
 
-// MaySettle is the SQL that tells whether the rows of its table may live with those to which they refer from now on: there are none yet, and these can be found
+// MaySettle is the SQL that tells whether the rows of its table may be co-located with those to which they refer from now on: there are none yet, and these can be found
 // soon.
 func (r *Reference) MaySettle() string {
 	sql := "SELECT NOT EXISTS (SELECT FROM " + r.Table.SQL() + ")"
 	if r.Key.To[0] != r.Parent.KeyColumn() && !r.found() {
-		sql += fmt.Sprintf(" AND pg_catalog.pg_table_size(%s) OPERATOR(pg_catalog.<) %d", topology.Literal(r.Parent.SQL()), hostMax)
+		sql += fmt.Sprintf(" AND pg_catalog.pg_table_size(%s) OPERATOR(pg_catalog.<) %d", topology.Literal(r.Parent.SQL()), parentMax)
 	}
 	return sql
 }
@@ -46,14 +46,14 @@ func (r *Reference) found() bool {
 	})
 }
 
-// Settle is the SQL by which the rows of its table live with those to which they refer from now on. The table has none yet. loose says that the foreign key
+// Settle is the SQL by which the rows of its table are co-located with those to which they refer from now on. The table has none yet. loose says that the foreign key
 // was made with NOT VALID.
 func (r *Reference) Settle(loose bool) string { return Settle(r.Table, r.Key, loose) }
 
 // Settle is the same for rows that are there, and live so already.
 func Settle(t *topology.Table, f *topology.ForeignKey, loose bool) string {
 	name := topology.Identifier(f.Name)
-	sql := "COMMENT ON CONSTRAINT " + name + " ON " + t.SQL() + " IS " + topology.Literal(topology.HomeMark)
+	sql := "COMMENT ON CONSTRAINT " + name + " ON " + t.SQL() + " IS " + topology.Literal(topology.ColocationMark)
 	if !loose {
 		sql += "; ALTER TABLE " + t.SQL() + " VALIDATE CONSTRAINT " + name
 	}
@@ -109,8 +109,8 @@ func InsertText(t *topology.Table) string {
 func KeepOwned(schema *topology.Schema, t *topology.Table) string {
 	key := t.SQL() + "." + topology.Identifier(t.KeyColumn())
 	foreign := "NOT shardproxy.owns(" + schema.HashSQL(t, key) + ")"
-	if t.Home != nil {
-		foreign += " OR " + schema.HomeSQL(t, key) + " IS NULL"
+	if t.Colocation != nil {
+		foreign += " OR " + schema.ParentKeySQL(t, key) + " IS NULL"
 	}
 	return mark.Hide.Before(schema) + "SET LOCAL " + fence.MoveSetting + " = 'copy'; DELETE FROM " + t.SQL() + " WHERE " + foreign + "; " +
 		mark.Show.Before(schema) + "SET LOCAL " + fence.MoveSetting + " = ''"

@@ -5,36 +5,36 @@ import (
 	"strings"
 )
 
-// The rows of a table without a shard key may live with those of another table: each row is on the shard of the row that it refers to. An example is
+// The rows of a table without a shard key may be co-located with those of another table: each row is on the shard of the row that it refers to. An example is
 // tracks (project_id … REFERENCES projects ON DELETE CASCADE), where each track is on the shard of its project. So foreign keys and joins between the two
 // tables stay on one shard. To find the shard of a project, the proxy looks up the project's entry in a global index.
 
-// Home is a column of another table, such as projects.id. Each row of the table that has this Home is on the shard of the other table's row with the same value.
-type Home struct {
+// Colocation is a column of another table, such as projects.id. Each row of the table that has this Colocation is on the shard of the other table's row with the same value.
+type Colocation struct {
 	Table  TableName
 	Column string
 }
 
-// HomeMark is the comment, on a foreign key in the shards, that says that the rows of its table live with those to which they refer.
-const HomeMark = "shardproxy: its rows live with those to which they refer"
+// ColocationMark is the comment, on a foreign key in the shards, that says that the rows of its table are co-located with those to which they refer.
+const ColocationMark = "shardproxy: its rows live with those to which they refer"
 
-// GuestFencePrefix begins the names of the triggers that refuse rows which live with a copy.
-const GuestFencePrefix = "shardproxy_guest_"
+// ChildFencePrefix begins the names of the triggers that refuse rows which are co-located with a copy.
+const ChildFencePrefix = "shardproxy_guest_"
 
 // DeferrableMark is the comment, on a foreign key that leads to a table of keys, that says that the user has made it DEFERRABLE.
 const DeferrableMark = "DEFERRABLE"
 
-// settle sets the place of r if a foreign key says that its rows live with others. It reports whether r is then placed. The other table may have a Home, too.
+// settle sets the place of r if a foreign key says that its rows are co-located with others. It reports whether r is then placed. The other table may have a Colocation, too.
 func (p *placer) settle(r *Relation) bool {
 	for i := range r.ForeignKeys {
 		f := &r.ForeignKeys[i]
 		parent := p.relations[f.Parent]
-		if parent == nil || parent == r || !f.Home && r.Schema != IndexSchema {
+		if parent == nil || parent == r || !f.Colocation && r.Schema != IndexSchema {
 			continue
 		}
 		p.place(parent)
 		if r.Schema == IndexSchema { // the second table of a table of keys: each row is on the shard of the parent's row whose key it has
-			r.Home = parent.Home
+			r.Colocation = parent.Colocation
 			return false
 		}
 		if !parent.Kind.ByKey() || parent.Problem != "" {
@@ -42,29 +42,29 @@ func (p *placer) settle(r *Relation) bool {
 		}
 		r.Kind, r.Key = Sharded, columnIndex(r.Columns, f.Columns[0])
 		r.KeyType, r.Settled = KeyTypeOf(r.Columns[r.Key].Type), true
-		if r.Home = parent.Home; f.To[0] != parent.KeyColumn() {
-			r.Home = &Home{parent.TableName, f.To[0]}
+		if r.Colocation = parent.Colocation; f.To[0] != parent.KeyColumn() {
+			r.Colocation = &Colocation{parent.TableName, f.To[0]}
 		}
 		return true
 	}
 	return false
 }
 
-// host sets Table.Hosts of the tables with whose rows others live.
+// host sets Table.ReferredByChildren of the tables with whose rows others are co-located.
 func (p *placer) host(tables map[TableName]*Table) {
 	for _, r := range p.relations {
-		if r.Home == nil {
+		if r.Colocation == nil {
 			continue
 		}
-		if t := tables[r.Home.Table]; !slices.Contains(t.Hosts, r.Home.Column) {
-			t.Hosts = append(t.Hosts, r.Home.Column)
+		if t := tables[r.Colocation.Table]; !slices.Contains(t.ReferredByChildren, r.Colocation.Column) {
+			t.ReferredByChildren = append(t.ReferredByChildren, r.Colocation.Column)
 		}
 	}
 }
 
-// MayLive reports whether the rows of t, a reference table, could live with the rows of parent to which they refer by f. For that, each row of t must refer to a
+// MayColocate reports whether the rows of t, a reference table, could be co-located with the rows of parent to which they refer by f. For that, each row of t must refer to a
 // row of parent and be deleted with it, and PostgreSQL must check that at once. No rule or mark may say that t is a reference table.
-func (s *Schema) MayLive(t, parent *Table, f *ForeignKey) bool {
+func (s *Schema) MayColocate(t, parent *Table, f *ForeignKey) bool {
 	return s.couldLive(t, parent, f) && s.Undecided(t)
 }
 
@@ -73,12 +73,12 @@ func (s *Schema) Undecided(t *Table) bool {
 	return t.Kind.Replicated() && (t.Mark == "" || s.lacksKey(t)) && !s.Rules.Unhold(t.TableName).Reference
 }
 
-// Guests returns the tables whose rows live with those of t, also by way of others. Each comes after the table with which it lives.
-func (s *Schema) Guests(t *Table) []*Table {
-	return s.below(t, func(other *Table, f *ForeignKey) bool { return other.Settled && f.Home })
+// Children returns the tables whose rows are co-located with those of t, also by way of others. Each comes after the table with which it is co-located.
+func (s *Schema) Children(t *Table) []*Table {
+	return s.below(t, func(other *Table, f *ForeignKey) bool { return other.Settled && f.Colocation })
 }
 
-// WouldFollow returns the reference tables whose rows might live with those of t if t were sharded, in the order of Guests.
+// WouldFollow returns the reference tables whose rows might be co-located with those of t if t were sharded, in the order of Children.
 func (s *Schema) WouldFollow(t *Table) []*Table {
 	return s.below(t, func(other *Table, f *ForeignKey) bool {
 		return f.Cascades && len(f.Columns) == 1 && !other.InFamily() && other.Schema != IndexSchema && s.Undecided(other)
@@ -101,17 +101,17 @@ func (s *Schema) below(t *Table, counts func(*Table, *ForeignKey) bool) []*Table
 	return list[1:]
 }
 
-// HomeColumn returns the column of the first foreign key by which the rows of t can live with others, "" if there is none.
-func (s *Schema) HomeColumn(t *Table) string {
+// ColocationColumn returns the column of the first foreign key by which the rows of t can be co-located with others, "" if there is none.
+func (s *Schema) ColocationColumn(t *Table) string {
 	for _, f := range t.ForeignKeys {
-		if s.HomeKey(t, f.Columns[0]) != nil {
+		if s.ColocationKey(t, f.Columns[0]) != nil {
 			return f.Columns[0]
 		}
 	}
 	return ""
 }
 
-// couldLive is MayLive without regard to the rules and the mark of t.
+// couldLive is MayColocate without regard to the rules and the mark of t.
 func (s *Schema) couldLive(t, parent *Table, f *ForeignKey) bool {
 	if !s.ConstraintsSpanShards() || !t.Kind.Replicated() || t.Schema == IndexSchema || t.InParts() || parent == nil || parent.InParts() ||
 		!parent.Kind.ByKey() || parent.Problem != "" || parent.Schema == IndexSchema || !f.Cascades || f.Deferrable || len(f.Columns) != 1 {
@@ -126,8 +126,8 @@ func (s *Schema) couldLive(t, parent *Table, f *ForeignKey) bool {
 	return errA == nil && errB == nil && a == b
 }
 
-// HomeKey returns the foreign key of this one column, if the rows of t can live with others by it, else nil.
-func (s *Schema) HomeKey(t *Table, column string) *ForeignKey {
+// ColocationKey returns the foreign key of this one column, if the rows of t can be co-located with others by it, else nil.
+func (s *Schema) ColocationKey(t *Table, column string) *ForeignKey {
 	reference := *t
 	reference.Kind = Reference
 	for i := range t.ForeignKeys {
@@ -180,10 +180,10 @@ func (s *Schema) ParentsFirst(list []*Table) []*Table {
 	return ordered
 }
 
-// Resettled is for a table of Unsettled. The foreign key by which its rows lived with others may only have been made anew, or have lost its comment (HomeMark).
+// Resettled is for a table of Unsettled. The foreign key by which its rows lived with others may only have been made anew, or have lost its comment (ColocationMark).
 // Then Resettled returns the foreign key that has taken its place, and the rows can stay where they are. Otherwise it returns nil.
 func (s *Schema) Resettled(t, before *Table) *ForeignKey {
-	marked := func(f ForeignKey) bool { return f.Home }
+	marked := func(f ForeignKey) bool { return f.Colocation }
 	was := &before.ForeignKeys[slices.IndexFunc(before.ForeignKeys, marked)]
 	for i := range t.ForeignKeys {
 		f := &t.ForeignKeys[i]
@@ -201,15 +201,15 @@ func (t *Table) InParts() bool { return t.Partitioned || t.Parent != (TableName{
 // change rows of other tables.
 func (t *Table) InFamily() bool { return len(t.Parts) > 0 || t.Parent != (TableName{}) }
 
-// Finder returns the table of entries by which the proxy finds the shard of a row of t whose rows live with others. It is nil if t has a shard key of its own, or
+// Finder returns the table of entries by which the proxy finds the shard of a row of t whose rows are co-located with others. It is nil if t has a shard key of its own, or
 // if there are no such entries.
 func (s *Schema) Finder(t *Table) *Table {
-	if t.Home == nil {
+	if t.Colocation == nil {
 		return nil
 	}
-	host := s.Tables[t.Home.Table]
+	host := s.Tables[t.Colocation.Table]
 	for i := range host.Uniques {
-		if u := &host.Uniques[i]; u.IsOn([]string{t.Home.Column}) && !u.Partial && !u.Late {
+		if u := &host.Uniques[i]; u.IsOn([]string{t.Colocation.Column}) && !u.Partial && !u.Late {
 			if e := s.Entries(host, u); e != nil {
 				return e
 			}

@@ -14,33 +14,33 @@ import (
 
 // drawsKey reports whether the shard key of a new row is a number that the body of a function takes from a sequence.
 func (a *findings) drawsKey(table *topology.Table) bool {
-	return a.bodies > 0 && table.KeyType == topology.KeyInt && table.Home == nil && table.Columns[table.Key].Draws != ""
+	return a.bodies > 0 && table.KeyType == topology.KeyInt && table.Colocation == nil && table.Columns[table.Key].Draws != ""
 }
 
-// lentKey is the shard key of such a row.
-func (a *reader) lentKey(table *topology.Table) keySource {
+// reservedKey is the shard key of such a row.
+func (a *reader) reservedKey(table *topology.Table) keySource {
 	c := &table.Columns[table.Key]
-	i := a.lend(Draw{Sequence: c.Draws, Identity: c.Identity})
-	l := a.t.Effects.Lends[i]
+	i := a.reserve(Draw{Sequence: c.Draws, Identity: c.Identity})
+	l := a.t.Effects.Reservations[i]
 	if l.Key = true; l.calls > 1 || a.repeated > 0 || slices.ContainsFunc(a.callers[:max(len(a.callers)-1, 0)], func(n *pg.Node) bool { return !a.callsOnce(n) }) {
 		a.refuse(severalKeys(l))
 	}
-	return keySource{origin: fromLend, keyType: table.KeyType, index: int32(i)}
+	return keySource{origin: fromReservation, keyType: table.KeyType, index: int32(i)}
 }
 
-// lent gives the shard key of the new row if it is such a number.
-func (a *insertReader) lent() *node {
+// reserved gives the shard key of the new row if it is such a number.
+func (a *insertReader) reserved() *node {
 	if a.table == nil || !a.table.Kind.ByKey() {
 		return nil
 	}
 	key := a.target.relations[0].key()
-	if len(key.among) == 1 && len(key.among[0]) == 1 && key.among[0][0].origin == fromLend {
+	if len(key.among) == 1 && len(key.among[0]) == 1 && key.among[0][0].origin == fromReservation {
 		return key
 	}
 	return nil
 }
 
-func severalKeys(l *Lend) *Error {
+func severalKeys(l *Reservation) *Error {
 	return &Error{
 		Code: codeNotSupported, Message: "a function may take several numbers from sequence " + l.Sequence + ", and they decide on which shards its rows are",
 		Hint: "Insert one such row in a call, and call the function by itself: SELECT f(…).",
@@ -81,7 +81,7 @@ func (a *catalog) callsOnce(n *pg.Node) bool {
 }
 
 // number gives the number that a function is to take from a sequence, or notes that it is not known yet.
-func (e *Entries) number(l *Lend) (number int64, known bool) {
+func (e *Entries) number(l *Reservation) (number int64, known bool) {
 	if e == nil {
 		return 0, false
 	}

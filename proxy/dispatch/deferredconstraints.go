@@ -26,9 +26,9 @@ func (s *settler) fireDeferred(ctx context.Context) error {
 	return s.Firing(ctx, func() error { return s.Control.RunOnLanes(session.FireDeferred) })
 }
 
-// mayHaveDeferred reports whether triggers may be waiting that have something to tell.
+// mayHaveDeferred reports whether triggers may be waiting that have something to report.
 func (s *settler) mayHaveDeferred() bool {
-	return s.Tx.Told && s.Tx.Open && !s.Tx.Failed && s.CurrentSchema().Defers()
+	return s.Tx.Reported && s.Tx.Open && !s.Tx.Failed && s.CurrentSchema().Defers()
 }
 
 // Firing runs set, which is a SET CONSTRAINTS, and settles what the triggers change that fire then.
@@ -37,7 +37,7 @@ func (s *settler) Firing(ctx context.Context, set func() error) error {
 		return set()
 	}
 	given := s.Client.Given()
-	s.Stmt.Entries, s.Stmt.Met, s.Stmt.Conflicts, s.Stmt.Once = router.Entries{}, session.MetRows{}, nil, nil // of the statement before
-	s.Stmt.Tells, s.Stmt.Sole, s.Stmt.Unanswered = true, false, given
+	s.Stmt.Entries, s.Stmt.Met, s.Stmt.Conflicts, s.Stmt.Once = router.Entries{}, session.RowConflicts{}, nil, nil // of the statement before
+	s.Stmt.Reports, s.Stmt.Sole, s.Stmt.Unanswered = true, false, given
 	return s.settle(ctx, set(), given, func(*wire.Error) {})
 }

@@ -18,57 +18,57 @@ import (
 	"shardproxy/wire"
 )
 
-// What the function of a trigger does for rows of other shards, it gives the proxy as errands: see router/errand.go. They run behind the statement that has
-// fired the trigger, in the order in which they were told, and before the client hears of success.
+// What the function of a trigger does for rows of other shards, it gives the proxy as deferred statements: see router/deferredstatement.go. They run behind the statement that has
+// fired the trigger, in the order in which they were reported, and before the client hears of success.
 
-// errandsMax is how many errands may lead to each other. PostgreSQL stops such a circle where its stack is full.
-const errandsMax = 1000
+// deferredDepthMax is how many deferred statements may lead to each other. PostgreSQL stops such a circle where its stack is full.
+const deferredDepthMax = 1000
 
-// takeErrands takes the errands, and what new rows have met, out of what a lane has told: list[from:].
-func (s *settler) takeErrands(list []globalindex.EntryChange, from int, l *session.Lane) []globalindex.EntryChange {
-	var errands []session.Errand
+// takeDeferred takes the deferred statements, and what new rows have met, out of what a lane has reported: list[from:].
+func (s *settler) takeDeferred(list []globalindex.EntryChange, from int, l *session.Lane) []globalindex.EntryChange {
+	var deferred []session.DeferredStatement
 	rest := list[:from]
 	for _, e := range list[from:] {
 		e.From = l.Shard
-		level, ours := strings.CutPrefix(e.Entries, topology.ErrandPrefix)
-		errand := session.Errand{Told: e.Entry, Depth: s.Stmt.Depth, Owner: s.Stmt.Owner, OfStatement: level != "ROW"}
+		level, ours := strings.CutPrefix(e.Entries, topology.DeferredPrefix)
+		deferredStatement := session.DeferredStatement{Reported: e.Entry, Depth: s.Stmt.Depth, Owner: s.Stmt.Owner, OfStatement: level != "ROW"}
 		if ours {
-			told := e.Entry
+			reported := e.Entry
 			if s.Parameters.Foreign {
-				told, _ = hex.AppendDecode(nil, told) // globalindex.ReadTold has encoded it
+				reported, _ = hex.AppendDecode(nil, reported) // globalindex.ReadReport has encoded it
 			}
-			if role, names := router.ErrandRole(told); names {
-				l.ToldRole = role
+			if role, names := router.DeferredRole(reported); names {
+				l.ReportedRole = role
 				continue
 			}
-			errand.Owner, l.ToldRole = cmp.Or(l.ToldRole, errand.Owner), ""
-			errands = append(errands, errand)
+			deferredStatement.Owner, l.ReportedRole = cmp.Or(l.ReportedRole, deferredStatement.Owner), ""
+			deferred = append(deferred, deferredStatement)
 		} else if !s.Stmt.Met.Take(l.Shard, &e) {
 			rest = append(rest, e)
 		}
 	}
-	s.Stmt.AddErrands(l, errands)
+	s.Stmt.AddDeferred(l, deferred)
 	return rest
 }
 
-// runErrand runs one errand, within the statement's transaction. What it changes is settled before the next one.
-func (s *settler) runErrand(ctx context.Context, e session.Errand) error {
-	if e.Depth > errandsMax {
+// runDeferred runs one deferred statement, within the statement's transaction. What it changes is settled before the next one.
+func (s *settler) runDeferred(ctx context.Context, e session.DeferredStatement) error {
+	if e.Depth > deferredDepthMax {
 		return wire.Errorf(wire.CodeStatementTooComplex, "stack depth limit exceeded").WithHint("Triggers fire each other without end.")
 	}
 	if err := s.actFor(e.Owner); err != nil {
 		return err
 	}
 	s.Stmt.Once, s.Stmt.Entries, s.Stmt.Depth = nil, router.Entries{}, e.Depth+1
-	s.Stmt.Tells = true
-	lent, borrows := s.Stmt.Lent, s.Stmt.Borrows
-	s.Stmt.Lent = nil
-	defer func() { s.Stmt.Tells, s.Stmt.Lent, s.Stmt.Borrows = false, lent, borrows }()
-	return s.errand(ctx, e.Told)
+	s.Stmt.Reports = true
+	reserved, reserves := s.Stmt.Reserved, s.Stmt.Reserves
+	s.Stmt.Reserved = nil
+	defer func() { s.Stmt.Reports, s.Stmt.Reserved, s.Stmt.Reserves = false, reserved, reserves }()
+	return s.deferredStatement(ctx, e.Reported)
 }
 
-// actFor prepares for errands that PostgreSQL would run as owner; "" is the session's role. The backends take that role if the session's user may. Otherwise
-// the errands run with the session's role, as far as that gives the same result.
+// actFor prepares for deferred statements that PostgreSQL would run as owner; "" is the session's role. The backends take that role if the session's user may. Otherwise
+// the deferred statements run with the session's role, as far as that gives the same result.
 func (s *settler) actFor(owner string) (err error) {
 	if owner == s.Stmt.Owner {
 		return nil
@@ -82,7 +82,7 @@ func (s *settler) actFor(owner string) (err error) {
 	return err
 }
 
-// resumeRole is actFor at the end of errands. The backends get the role at once, as COMMIT may be their next statement.
+// resumeRole is actFor at the end of deferred statements. The backends get the role at once, as COMMIT may be their next statement.
 func (s *settler) resumeRole(owner string) error {
 	if err := s.actFor(owner); err != nil {
 		return err
@@ -111,19 +111,19 @@ func errNotOwner(owner, why string) *wire.Error {
 		WithHint("Give the tables that the trigger writes the shard key of its row. Or let the function belong to a role of which the client's user is a member; NOINHERIT is enough.")
 }
 
-// runErrandText runs the statement of an errand.
-func (s *Several) runErrandText(ctx context.Context, told []byte) error {
+// runDeferredText runs the statement of a deferred statement.
+func (s *Several) runDeferredText(ctx context.Context, reported []byte) error {
 	if s.Parameters.Foreign {
-		text, err := hex.AppendDecode(nil, told)
+		text, err := hex.AppendDecode(nil, reported)
 		if err != nil {
 			return err
 		}
-		if told = text; !shardkey.IsASCII(told) {
+		if reported = text; !shardkey.IsASCII(reported) {
 			return wire.Errorf(wire.CodeFeatureNotSupported, "a trigger has given a text to other shards that the client's encoding may not have").
 				WithHint("SET client_encoding = 'UTF8'")
 		}
 	}
-	sql := router.ErrandText(told)
+	sql := router.DeferredText(reported)
 	if sql == "" {
 		return wire.Errorf("22004", "query string argument of EXECUTE is null")
 	}
@@ -153,7 +153,7 @@ func (s *Several) runErrandText(ctx context.Context, told []byte) error {
 	if err != nil {
 		return err
 	}
-	bounds := s.Quota.PullBounds()
+	bounds := s.Quota.CollectBounds()
 	if _, err = s.RunNested(ctx, q, &execute.Sink{Rows: &rowbuf.Buffer{Gives: "rows of a trigger's statement", Bounds: &bounds}}); err != nil {
 		return err
 	}

@@ -12,20 +12,20 @@ import (
 	"shardproxy/topology"
 )
 
-// Within a SECURITY DEFINER function, and in the triggers that it fires, the current role is not the session's. The changed function of a trigger then tells
-// that role in front of each errand. It does so by a further errand that changes nothing: a proxy that does not know of roles simply runs it.
+// Within a SECURITY DEFINER function, and in the triggers that it fires, the current role is not the session's. The changed function of a trigger then reports
+// that role in front of each deferred statement. It does so by a further deferred statement that changes nothing: a proxy that does not know of roles simply runs it.
 
 const (
 	rolePrefix = "SELECT 1 AS shardproxy_role -- "
 
-	tellRole = "PERFORM shardproxy_index.tell(pg_catalog.concat('" + topology.ErrandPrefix + "', TG_LEVEL), false, ARRAY[ROW(pg_catalog.concat('" + rolePrefix +
+	tellRole = "PERFORM shardproxy_index.tell(pg_catalog.concat('" + topology.DeferredPrefix + "', TG_LEVEL), false, ARRAY[ROW(pg_catalog.concat('" + rolePrefix +
 		"', pg_catalog.encode(pg_catalog.convert_to(current_user, pg_catalog.pg_client_encoding()), 'hex')))::pg_catalog.text])" +
 		" WHERE current_user OPERATOR(pg_catalog.<>) COALESCE(NULLIF(pg_catalog.current_setting('role'), 'none'), session_user); "
 )
 
-// ErrandRole returns the role that an errand names for the next one, and whether it is such an errand. told is as for ErrandText.
-func ErrandRole(told []byte) (role string, ok bool) {
-	digits, ok := bytes.CutPrefix(told, []byte(`("`+rolePrefix))
+// DeferredRole returns the role that a deferred statement names for the next one, and whether it is such a deferred statement. reported is as for DeferredText.
+func DeferredRole(reported []byte) (role string, ok bool) {
+	digits, ok := bytes.CutPrefix(reported, []byte(`("`+rolePrefix))
 	if !ok {
 		return "", false
 	}

@@ -16,8 +16,8 @@ import (
 )
 
 // A trigger of a user fires on the shard of its row. A statement in its function may be for rows of other shards, or for a reference table, which all shards
-// must write. The shard cannot run it. So the function is changed there, by Refusal.Triggers: in place of such a statement it gives the proxy an errand, which
-// is the statement's text with the values of the variables. The proxy runs errands behind the client's statement, in the same transaction.
+// must write. The shard cannot run it. So the function is changed there, by Refusal.Triggers: in place of such a statement it gives the proxy a deferred statement, which
+// is the statement's text with the values of the variables. The proxy runs deferred statements behind the client's statement, in the same transaction.
 //
 //	UPDATE posts SET likes = likes + 1 WHERE id = NEW.post_id
 //	PERFORM shardproxy_index.tell('shardproxy:run:ROW', …, format('UPDATE posts SET likes = likes + 1 WHERE id = (%L::%s)', NEW.post_id, 'bigint'))
@@ -160,13 +160,13 @@ func (a triggering) fireOne(table *topology.Table, t *topology.Trigger, fn *topo
 	} else {
 		b.read()
 	}
-	for _, t := range b.reads { // also in front of the errand: the function runs for each row, and errands behind all of them
+	for _, t := range b.reads { // also in front of the deferred statement: the function runs for each row, and deferred statements behind all of them
 		if slices.Contains(b.wrote, t) {
 			b.refuse("it uses "+quoteName(t.Name)+", which it also writes on other shards", "Leave one of the two to the client.")
 		}
 	}
 	switch {
-	case len(b.errands) == 0:
+	case len(b.deferred) == 0:
 	case t.Late:
 		b.refuse("it is deferred to the end of the transaction", "Make it a trigger that is not deferred.")
 	case len(t.Passed) > 0:
@@ -178,15 +178,15 @@ func (a triggering) fireOne(table *topology.Table, t *topology.Trigger, fn *topo
 	case mentions(body, "found", "diagnostics"):
 		b.refuse("it asks how many rows a statement has changed", "Leave FOUND and GET DIAGNOSTICS out of it.")
 	}
-	a.t.Effects.Reports = a.t.Effects.Reports || len(b.errands) > 0 || fn.Sending != ""
+	a.t.Effects.Reports = a.t.Effects.Reports || len(b.deferred) > 0 || fn.Sending != ""
 	changed := b.sending(fn, body)
 	if b.why != nil {
-		if table.Kind.Replicated() && len(b.errands) > 0 && !b.sharded && !b.builds {
+		if table.Kind.Replicated() && len(b.deferred) > 0 && !b.sharded && !b.builds {
 			b.why.Hint += " Or keep this table and those that the trigger writes on the first shard: run shardctl table add --single before they are made."
 		}
 		a.refuse(b.why)
 	} else if changed != "" {
-		a.errands = append(a.errands, changed)
+		a.deferred = append(a.deferred, changed)
 		a.cacheable = false
 	}
 }
@@ -209,7 +209,7 @@ func Changed(before, now *topology.Schema, env *Env) []string {
 			}
 		}
 	}
-	return a.errands
+	return a.deferred
 }
 
 // mentions reports whether one of some words stands in a body, outside of texts and comments.
@@ -227,8 +227,8 @@ func mentions(body string, words ...string) bool {
 func (b *triggerReader) sending(fn *topology.Routine, written string) (block string) {
 	_, now, _, _ := topology.CutBody(fn.Sending)
 	run, add := written, false
-	for _, s := range append(b.errands, b.sentBefore(now)...) {
-		text, ok := b.errand(s)
+	for _, s := range append(b.deferred, b.sentBefore(now)...) {
+		text, ok := b.deferredStatement(s)
 		if !ok || !s.in().MatchString(run) && !strings.Contains(run, text) {
 			b.refuse("a statement in it cannot be written anew", "Write it in a simpler way.")
 			return ""
@@ -245,12 +245,12 @@ func (b *triggerReader) sending(fn *topology.Routine, written string) (block str
 	if now != "" {
 		had = now
 	}
-	create := head + topology.WithErrands(written, run) + tail
+	create := head + topology.WithDeferred(written, run) + tail
 	return fmt.Sprintf("BEGIN IF (SELECT p.prosrc FROM pg_catalog.pg_proc p WHERE p.oid = %s::pg_catalog.regprocedure) OPERATOR(pg_catalog.=) %s THEN EXECUTE %s; END IF; END",
 		topology.Literal(b.trigger.Function.SQL()+"()"), topology.Literal(had), topology.Literal(create))
 }
 
-// sentBefore gives the statements that are errands already, for a trigger of another table.
+// sentBefore gives the statements that are deferred statements already, for a trigger of another table.
 func (b *triggerReader) sentBefore(now string) (list []*said) {
 	if now == "" {
 		return nil
@@ -258,8 +258,8 @@ func (b *triggerReader) sentBefore(now string) (list []*said) {
 	var visit func(steps []step)
 	visit = func(steps []step) {
 		for i := range steps {
-			if s := steps[i].said; s != nil && !slices.Contains(b.errands, s) {
-				if text, ok := b.errand(s); ok && strings.Contains(now, text) {
+			if s := steps[i].said; s != nil && !slices.Contains(b.deferred, s) {
+				if text, ok := b.deferredStatement(s); ok && strings.Contains(now, text) {
 					list = append(list, s)
 				}
 			}
@@ -272,8 +272,8 @@ func (b *triggerReader) sentBefore(now string) (list []*said) {
 	return list
 }
 
-// errand writes the statement by which the body gives the proxy an errand.
-func (b *triggerReader) errand(s *said) (text string, ok bool) {
+// deferredStatement writes the statement by which the body gives the proxy a deferred statement.
+func (b *triggerReader) deferredStatement(s *said) (text string, ok bool) {
 	values := []string{s.query}
 	for _, param := range s.using {
 		values = append(values, "pg_catalog.format('%L::%s', "+typed(param)+")")
@@ -283,7 +283,7 @@ func (b *triggerReader) errand(s *said) (text string, ok bool) {
 			return "", false
 		}
 	}
-	return "PERFORM shardproxy_index.tell(pg_catalog.concat('" + string(topology.ErrandPrefix) + "', TG_LEVEL), false, ARRAY[ROW(" + strings.Join(values, ", ") + ")::pg_catalog.text])", true
+	return "PERFORM shardproxy_index.tell(pg_catalog.concat('" + string(topology.DeferredPrefix) + "', TG_LEVEL), false, ARRAY[ROW(" + strings.Join(values, ", ") + ")::pg_catalog.text])", true
 }
 
 // typed gives the arguments of format() for a value and its type.
@@ -375,9 +375,9 @@ func (b *triggerReader) placeName(v *pg.RangeVar) []valueEdit {
 	return []valueEdit{{start: int(v.Location), end: int(v.Location), text: strings.ReplaceAll(identifier(table.Schema), "%", "%%") + "."}}
 }
 
-// ErrandText gives the SQL of an errand. A shard tells it as the text of a row: the statement, and the values of its parameters as SQL.
-func ErrandText(told []byte) string {
-	values := rowValues(told)
+// DeferredText gives the SQL of a deferred statement. A shard reports it as the text of a row: the statement, and the values of its parameters as SQL.
+func DeferredText(reported []byte) string {
+	values := rowValues(reported)
 	if len(values) == 1 {
 		return values[0]
 	}

@@ -3,22 +3,22 @@ package topology
 import "strings"
 
 // The function of a trigger may have statements for rows of other shards, or for reference tables. The shard that fires the trigger cannot run these. So package
-// router writes another body for the function, and the shards have that one: it tells such statements to the proxy, as errands. The body that the user has
+// router writes another body for the function, and the shards have that one: it reports such statements to the proxy, as deferred statements. The body that the user has
 // written follows as a comment. Clients see only the user's body.
 
-// ErrandPrefix is the beginning of the name under which a shard tells an errand. ROW or STATEMENT follows: for which of them the trigger fires.
-const ErrandPrefix = "shardproxy:run:"
+// DeferredPrefix is the beginning of the name under which a shard reports a deferred statement. ROW or STATEMENT follows: for which of them the trigger fires.
+const DeferredPrefix = "shardproxy:run:"
 
-const errandsMark = "\n-- shardproxy runs some of these statements on other shards. This was written:\n"
+const deferredMark = "\n-- shardproxy runs some of these statements on other shards. This was written:\n"
 
-// WithErrands returns the body that the shards store: the statements to run, and behind them the user's body as a comment.
-func WithErrands(written, run string) string {
-	return run + errandsMark + "--" + strings.ReplaceAll(written, "\n", "\n--") + "\n"
+// WithDeferred returns the body that the shards store: the statements to run, and behind them the user's body as a comment.
+func WithDeferred(written, run string) string {
+	return run + deferredMark + "--" + strings.ReplaceAll(written, "\n", "\n--") + "\n"
 }
 
-// WithoutErrands returns the user's body, given the one that the shards store.
-func WithoutErrands(body string) string {
-	_, written, ok := strings.Cut(body, errandsMark)
+// WithoutDeferred returns the user's body, given the one that the shards store.
+func WithoutDeferred(body string) string {
+	_, written, ok := strings.Cut(body, deferredMark)
 	if !ok {
 		return body
 	}
@@ -38,10 +38,10 @@ func CutBody(definition string) (head, body, tail string, ok bool) {
 	return definition[:end], definition[end:last], definition[last:], last >= end
 }
 
-// TakeErrands sets Sending and Definition of a routine whose Definition was read from a shard.
-func (r *Routine) TakeErrands() {
-	if head, body, tail, ok := CutBody(r.Definition); ok && strings.Contains(body, errandsMark) {
-		r.Sending, r.Definition = r.Definition, head+WithoutErrands(body)+tail
+// TakeDeferred sets Sending and Definition of a routine whose Definition was read from a shard.
+func (r *Routine) TakeDeferred() {
+	if head, body, tail, ok := CutBody(r.Definition); ok && strings.Contains(body, deferredMark) {
+		r.Sending, r.Definition = r.Definition, head+WithoutDeferred(body)+tail
 	}
 }
 

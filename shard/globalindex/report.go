@@ -11,9 +11,9 @@ import (
 	"shardproxy/topology"
 )
 
-// Told is the query for what was told: text for ReadTold, and whether more follows. If the client's encoding is foreign to the shards, it may lack
+// Reported is the query for what was reported: text for ReadReport, and whether more follows. If the client's encoding is foreign to the shards, it may lack
 // characters of the entries: then the text comes in hexadecimal digits.
-func Told(foreign bool) string {
+func Reported(foreign bool) string {
 	if foreign {
 		return "SELECT pg_catalog.encode(pg_catalog.convert_to(told, pg_catalog.getdatabaseencoding()), 'hex'), more FROM shardproxy_index.told()"
 	}
@@ -25,7 +25,7 @@ type EntryChange struct {
 	Entries string // name of their table
 	Place   int64
 	Gone    bool
-	From    topology.ShardID // the shard that has told it
+	From    topology.ShardID // the shard that has reported it
 	Entry   []byte           // its text: the place, the shard key of the row, and the values
 }
 
@@ -38,17 +38,17 @@ func (c *EntryChange) Key() (key string, null bool) {
 	return key, null
 }
 
-// These begin the name under which a shard tells the entry of a new row before it is written: see Meet.
+// These begin the name under which a shard reports the entry of a new row before it is written: see Meet.
 const (
 	CopyMet = "shardproxy:copy:" // it has met the copy of another row
 	NoneMet = "shardproxy:none:" // it meets nothing, unless another transaction is just writing a row or a copy
 )
 
-// errTold is the error of a text that no shard tells.
-var errTold = errors.New("a shard tells changes of unique values in a form that is not known")
+// errReport is the error of a text that no shard reports.
+var errReport = errors.New("a shard tells changes of unique values in a form that is not known")
 
-// ReadTold adds the changes in a text of Told to a list. They use its memory. A foreign one gives the entries in hexadecimal digits, too.
-func ReadTold(list []EntryChange, told []byte, foreign bool) ([]EntryChange, error) {
+// ReadReport adds the changes in a text of Reported to a list. They use its memory. A foreign one gives the entries in hexadecimal digits, too.
+func ReadReport(list []EntryChange, told []byte, foreign bool) ([]EntryChange, error) {
 	if foreign {
 		n, err := hex.Decode(told, told)
 		if err != nil {
@@ -63,11 +63,11 @@ func ReadTold(list []EntryChange, told []byte, foreign bool) ([]EntryChange, err
 		if told[0] != '(' { // +"name of a table"
 			end := quotedUntil(told, '(')
 			if end < 3 {
-				return nil, errTold
+				return nil, errReport
 			}
 			of.Gone, of.Entries = told[0] == '-', strings.ReplaceAll(string(told[2:end-1]), `""`, `"`)
 			event, _ := CutKeyEvent(of.Entries) // those of CopyMet and NoneMet do, too
-			placed = event == "" && !strings.HasPrefix(of.Entries, topology.ErrandPrefix)
+			placed = event == "" && !strings.HasPrefix(of.Entries, topology.DeferredPrefix)
 			told = told[end:]
 		}
 		end := quotedUntil(told, ')') + 1
@@ -75,7 +75,7 @@ func ReadTold(list []EntryChange, told []byte, foreign bool) ([]EntryChange, err
 		if placed {
 			var err error
 			if of.Place, err = strconv.ParseInt(string(place), 10, 64); err != nil || !ok {
-				return nil, errTold
+				return nil, errReport
 			}
 		}
 		if of.Entry = told[:end:end]; foreign {

@@ -13,7 +13,7 @@ import (
 	"shardproxy/wire"
 )
 
-// While key ranges move, INSERT … ON CONFLICT must not take the copy of a row for a row. The shard leaves out new rows that would meet one, and tells so
+// While key ranges move, INSERT … ON CONFLICT must not take the copy of a row for a row. The shard leaves out new rows that would meet one, and reports that
 // (globalindex.Meet). The statement then runs again:
 //
 //	the entry of the value is not known yet    where the row is that has the value
@@ -28,7 +28,7 @@ const entryPause = 10 * time.Millisecond
 // passCopies has the statement run again if new rows have met copies, or may have.
 func (s *settler) passCopies() error {
 	met, again := s.Stmt.Met, &s.Stmt.Refusals
-	s.Stmt.Met = session.MetRows{}
+	s.Stmt.Met = session.RowConflicts{}
 	doubt := len(met.None) > 0 && !again.Doubted && s.Client.BytesWritten <= s.Stmt.Unanswered
 	if len(met.Copies) == 0 && !doubt {
 		return nil
@@ -38,7 +38,7 @@ func (s *settler) passCopies() error {
 	for _, c := range met.Copies {
 		i := slices.IndexFunc(s.Stmt.Conflicts, func(f router.Finder) bool { return f.Entries.Name == c.Entry.Entries })
 		if i < 0 {
-			return errMetCopy()
+			return errCopyConflict()
 		}
 		if s.Parameters.Foreign {
 			c.Entry.Entry, _ = hex.AppendDecode(nil, c.Entry.Entry)
@@ -64,21 +64,21 @@ func (s *settler) passCopies() error {
 		stale.Freed = true
 		return stale
 	}
-	return errMetCopy()
+	return errCopyConflict()
 }
 
-func errMetCopy() error {
+func errCopyConflict() error {
 	return wire.Errorf(wire.CodeSerializationFailure, "a new row has met the copy of a row").
 		WithHint("Key ranges are moving, and the copy is not removed yet. Run the transaction again.")
 }
 
 // removeMet removes the outdated copy that a new row has met.
-func (s *settler) removeMet(c *session.MetCopy, f router.Finder) error {
+func (s *settler) removeMet(c *session.CopyConflict, f router.Finder) error {
 	i := slices.IndexFunc(f.Of.Uniques, func(u topology.Unique) bool { return topology.EntriesName(f.Of.Schema, u.Name).Name == f.Entries.Name })
 	x := &globalindex.Index{Table: f.Of, Unique: &f.Of.Uniques[i]}
 	values, ok := globalindex.EntryValues(string(c.Entry.Entry), len(x.Unique.Columns))
 	if !ok {
-		return errMetCopy()
+		return errCopyConflict()
 	}
 	err := s.Answers.RemoveCopy(s.Cluster.Snapshot(), c.Shard, x, values)
 	switch err {
@@ -89,5 +89,5 @@ func (s *settler) removeMet(c *session.MetCopy, f router.Finder) error {
 		return nil
 	}
 	s.Logger().Debug("an outdated copy is in the way", "shard", s.ShardName(c.Shard), "index", x.Unique.Name, "error", err)
-	return errMetCopy()
+	return errCopyConflict()
 }

@@ -13,7 +13,7 @@ const homesSchema = `
 	CREATE TABLE tracks (id int PRIMARY KEY, project_id int NOT NULL REFERENCES projects ON DELETE CASCADE ON UPDATE CASCADE, title text);
 	CREATE TABLE plays (track_id int NOT NULL REFERENCES tracks ON DELETE CASCADE, day int, n int, PRIMARY KEY (track_id, day));`
 
-// homesTables are the tables of homesSchema: plays live with tracks, and these with projects.
+// homesTables are the tables of homesSchema: plays are co-located with tracks, and these with projects.
 func homesTables() []Table {
 	column := func(name string) topology.Column { return topology.Column{Name: name, Type: 23, NotNull: true} }
 	relation := func(name string, home *topology.ForeignKey, columns ...string) *topology.Relation {
@@ -28,12 +28,12 @@ func homesTables() []Table {
 	}
 	return TablesOf(topology.NewSchema(topology.Description{Mode: topology.ModeGlobalIndexes, Relations: map[uint32]*topology.Relation{
 		1: relation("projects", nil, "id", "user_id"),
-		2: relation("tracks", &topology.ForeignKey{Parent: 1, Columns: []string{"project_id"}, To: []string{"id"}, Home: true}, "id", "project_id"),
-		3: relation("plays", &topology.ForeignKey{Parent: 2, Columns: []string{"track_id"}, To: []string{"id"}, Home: true}, "track_id", "day"),
+		2: relation("tracks", &topology.ForeignKey{Parent: 1, Columns: []string{"project_id"}, To: []string{"id"}, Colocation: true}, "id", "project_id"),
+		3: relation("plays", &topology.ForeignKey{Parent: 2, Columns: []string{"track_id"}, To: []string{"id"}, Colocation: true}, "track_id", "day"),
 	}}, topology.DefaultKeyRules()))
 }
 
-// TestHomesMove moves hosts and guests (homes.go) while both change at random: their values, the hosts of the guests, and the shard keys of the hosts.
+// TestHomesMove moves hosts and children (parents.go) while both change at random: their values, the hosts of the children, and the shard keys of the hosts.
 func TestHomesMove(t *testing.T) {
 	for _, role := range []string{plainRole, replicaRole} {
 		t.Run(role, func(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"shardproxy/topology"
 )
 
-// TestErrands: of a trigger's function, a shard runs what is for rows of the same shard key. The rest is errands, or refused.
-func TestErrands(t *testing.T) {
+// TestDeferredStatements: of a trigger's function, a shard runs what is for rows of the same shard key. The rest is deferred statements, or refused.
+func TestDeferredStatements(t *testing.T) {
 	for _, c := range []struct{ table, body, want string }{
 		{"tasks", "UPDATE users SET name = NEW.title WHERE id = NEW.user_id;", "stays"},
 		{"tasks", "INSERT INTO projects SELECT OLD.id, OLD.user_id, OLD.title, 1;", "stays"},
@@ -59,8 +59,8 @@ func TestErrands(t *testing.T) {
 			if got = "refused: " + why; strings.Contains(a.refusal.Hint, "--single") {
 				got += "; or single tables"
 			}
-		case len(a.errands) > 0:
-			got = fmt.Sprintf("errands: %d", strings.Count(a.errands[0], "shardproxy:run:")-strings.Count(a.errands[0], rolePrefix))
+		case len(a.deferred) > 0:
+			got = fmt.Sprintf("errands: %d", strings.Count(a.deferred[0], "shardproxy:run:")-strings.Count(a.deferred[0], rolePrefix))
 		}
 		if got != c.want {
 			t.Errorf("%s: %s: got %s, want %s", c.table, c.body, got, c.want)
@@ -68,13 +68,13 @@ func TestErrands(t *testing.T) {
 	}
 }
 
-func TestErrandText(t *testing.T) {
+func TestDeferredText(t *testing.T) {
 	for told, want := range map[string]string{
 		`(x)`: "x",
 		`("DELETE FROM ""A b"" WHERE c = 'x\\y, (z)'")`:          `DELETE FROM "A b" WHERE c = 'x\y, (z)'`,
 		`("SELECT $2, $1, '$1', $3",'a'::text,"('b, c'::text)")`: "SELECT (('b, c'::text)), ('a'::text), '$1', $3",
 	} {
-		if got := ErrandText([]byte(told)); got != want {
+		if got := DeferredText([]byte(told)); got != want {
 			t.Errorf("%s: got %s, want %s", told, got, want)
 		}
 	}
@@ -83,7 +83,7 @@ func TestErrandText(t *testing.T) {
 // TestWrittenBody: clients see the functions of triggers as they were written.
 func TestWrittenBody(t *testing.T) {
 	for _, written := range []string{"", "\nBEGIN\n-- x\nEND\n", "BEGIN\r\nEND"} {
-		if got := topology.WithoutErrands(topology.WithErrands(written, "x")); got != written {
+		if got := topology.WithoutDeferred(topology.WithDeferred(written, "x")); got != written {
 			t.Errorf("got %q, want %q", got, written)
 		}
 	}

@@ -11,23 +11,23 @@ import (
 	"shardproxy/wire"
 )
 
-// SequenceHome is the first shard, whose sequences serve all shards.
-const SequenceHome topology.ShardID = 0
+// FirstShard is the first shard, whose sequences serve all shards.
+const FirstShard topology.ShardID = 0
 
-// LentMax is how many numbers are taken ahead for a call, as another one of the same statement has drawn so many.
-const LentMax = 10_000
+// ReservedMax is how many numbers are taken ahead for a call, as another one of the same statement has drawn so many.
+const ReservedMax = 10_000
 
-// LentNumbers are what a call is lent of one sequence.
-type LentNumbers struct {
-	Of   *router.Lend
+// ReservedNumbers are what a call is given of one sequence.
+type ReservedNumbers struct {
+	Of   *router.Reservation
 	List []int64 // also those of an earlier attempt
 	Need int     // how many the earlier attempt has drawn
 	Last bool    // the number that was drawn last is of this sequence
 }
 
-// Borrows reports whether a statement needs numbers that its shard has to be lent.
-func (s *Conversation) Borrows(t *router.Template, shard topology.ShardID) bool {
-	return len(t.Effects.Lends) > 0 && (shard != SequenceHome || slices.ContainsFunc(t.Effects.Lends, func(l *router.Lend) bool { return l.Key }))
+// Reserves reports whether a statement needs numbers that its shard has to be given.
+func (s *Conversation) Reserves(t *router.Template, shard topology.ShardID) bool {
+	return len(t.Effects.Reservations) > 0 && (shard != FirstShard || slices.ContainsFunc(t.Effects.Reservations, func(l *router.Reservation) bool { return l.Key }))
 }
 
 // findNumbers finds the numbers that functions are to take as shard keys.
@@ -48,7 +48,7 @@ func (s *Planner) findNumbers(ctx context.Context) error {
 }
 
 // InRow reports whether the numbers are those that a sequence gives which counts by step. A step of 0 is not known.
-func (n *LentNumbers) InRow(step int64) bool {
+func (n *ReservedNumbers) InRow(step int64) bool {
 	for i, number := range n.List {
 		if step != 0 && number != n.List[0]+int64(i)*step {
 			return false
@@ -57,27 +57,27 @@ func (n *LentNumbers) InRow(step int64) bool {
 	return true
 }
 
-// overdrawn is called with a shard's error 23505. If the value that is there already may be a number that the function has drawn without having been lent it,
+// overdrawn is called with a shard's error 23505. If the value that is there already may be a number that the function has drawn without having been given it,
 // overdrawn gives the error by which the statement runs again, with more numbers.
 func (s *Conversation) overdrawn(e *wire.Error) error {
-	if !s.Stmt.Borrows || s.Stmt.Muted {
+	if !s.Stmt.Reserves || s.Stmt.Muted {
 		return nil
 	}
 	_, values, _ := strings.Cut(e.Detail, ")=(")
 	values = values[:max(strings.LastIndexByte(values, ')'), 0)]
 	more := false
-	for _, lent := range s.Stmt.Lent {
-		step := max(lent.Of.Step.Load(), 1)
-		if lent.Of.Key {
+	for _, reserved := range s.Stmt.Reserved {
+		step := max(reserved.Of.Step.Load(), 1)
+		if reserved.Of.Key {
 			continue
 		}
 		for value := range strings.SplitSeq(values, ", ") {
 			number, err := strconv.ParseInt(value, 10, 64)
-			if err != nil || len(lent.List) == 0 {
+			if err != nil || len(reserved.List) == 0 {
 				continue
 			}
-			if at := (number - lent.List[0]) / step; at >= int64(len(lent.List)) && at < LentMax {
-				lent.Need, more = int(at)+1, true
+			if at := (number - reserved.List[0]) / step; at >= int64(len(reserved.List)) && at < ReservedMax {
+				reserved.Need, more = int(at)+1, true
 			}
 		}
 	}

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestReadTold writes random changes as a shard tells them, and reads them.
-func TestReadTold(t *testing.T) {
+// TestReadReport writes random changes as a shard tells them, and reads them.
+func TestReadReport(t *testing.T) {
 	r := rand.New(rand.NewPCG(36, 0))
 	text := func() string {
 		parts := []string{"a", "(", ")", `"`, `\`, ",", "\n", "é", "+", "-", " "}
@@ -38,7 +38,7 @@ func TestReadTold(t *testing.T) {
 			if foreign {
 				sent = hex.AppendEncode(nil, sent)
 			}
-			list, err := ReadTold(nil, sent, foreign)
+			list, err := ReadReport(nil, sent, foreign)
 			var got []string
 			for _, c := range list {
 				if foreign {
@@ -53,8 +53,8 @@ func TestReadTold(t *testing.T) {
 	}
 }
 
-// FuzzReadTold: no text makes ReadTold fail otherwise than by an error.
-func FuzzReadTold(f *testing.F) {
+// FuzzReadReport: no text makes ReadReport fail otherwise than by an error.
+func FuzzReadReport(f *testing.F) {
 	f.Add([]byte(`+"i"(1,2,a@x)(3,4,"b ""c""")`))
-	f.Fuzz(func(_ *testing.T, told []byte) { _, _ = ReadTold(nil, told, false) })
+	f.Fuzz(func(_ *testing.T, told []byte) { _, _ = ReadReport(nil, told, false) })
 }

@@ -203,7 +203,7 @@ func (c *cluster) pulled(ctx context.Context, in *Scan, sql string, pieces []Pie
 	}
 	for _, shard := range shards {
 		foreign := c.snap.Foreign(shard)
-		if text, refused = in.Pull(foreign); refused != nil {
+		if text, refused = in.Fragment(foreign); refused != nil {
 			return arrays, "", refused
 		}
 		if text != in.pull {

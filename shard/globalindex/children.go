@@ -7,9 +7,9 @@ import (
 	"shardproxy/topology"
 )
 
-// Guest is a table whose rows live with those of another one, its host, directly or by way of others. The statements are about the guests of some rows of the
-// host, which the parameters name.
-type Guest struct {
+// Child is a table whose rows are co-located with those of another one, its parent, directly or by way of others. The statements are about the children of some rows of the
+// parent, which the parameters name.
+type Child struct {
 	Table  *topology.Table
 	Read   string // gives the rows as text, and locks them
 	Delete string
@@ -19,55 +19,55 @@ type Guest struct {
 	Keys, ReadKeys string
 }
 
-// Guests gives the tables that live with host. Each comes behind those to which its rows refer. The parameters are the places of the host's rows: an array of the
+// Children gives the tables that are co-located with parent. Each comes behind those to which its rows refer. The parameters are the places of the parent's rows: an array of the
 // tables that have them, and one of ctids.
-func Guests(schema *topology.Schema, host *topology.Table) []Guest {
-	return withGuests(schema, []*topology.Table{host}, func(*topology.Table, string) string {
+func Children(schema *topology.Schema, parent *topology.Table) []Child {
+	return withChildren(schema, []*topology.Table{parent}, func(*topology.Table, string) string {
 		return "h.ctid = ANY ($2::pg_catalog.text[]::pg_catalog.tid[]) AND (h.tableoid, h.ctid) IN" +
 			" (SELECT u.o::pg_catalog.oid, u.c::pg_catalog.tid FROM ROWS FROM (pg_catalog.unnest($1::pg_catalog.text[]), pg_catalog.unnest($2::pg_catalog.text[])) AS u(o, c))"
 	}, false)
 }
 
-// Followers is Guests for all rows that get a new shard key with those of t (topology.Schema.Followers), and for the rows that live with these. The rows of t are
+// Followers is Children for all rows that get a new shard key with those of t (topology.Schema.Followers), and for the rows that are co-located with these. The rows of t are
 // among them. The parameter is an array of the new keys as text.
-func Followers(schema *topology.Schema, t *topology.Table) []Guest {
-	return withGuests(schema, schema.Followers(t), func(follower *topology.Table, alias string) string {
+func Followers(schema *topology.Schema, t *topology.Table) []Child {
+	return withChildren(schema, schema.Followers(t), func(follower *topology.Table, alias string) string {
 		return alias + "." + topology.Identifier(follower.KeyColumn()) + " = ANY ($1::pg_catalog.text[]::" + t.KeyType.Type() + "[])"
 	}, true)
 }
 
-// withGuests gives the guests of the rows of hosts that meet a condition, and with themselves also these rows.
-func withGuests(schema *topology.Schema, hosts []*topology.Table, condition func(host *topology.Table, alias string) string, themselves bool) []Guest {
+// withChildren gives the children of the rows of parents that meet a condition, and with themselves also these rows.
+func withChildren(schema *topology.Schema, parents []*topology.Table, condition func(parent *topology.Table, alias string) string, themselves bool) []Child {
 	var tables []*topology.Table
 	conditions := make(map[*topology.Table]string)
-	var add func(t *topology.Table, hosts string)
-	add = func(t *topology.Table, hosts string) {
+	var add func(t *topology.Table, parents string)
+	add = func(t *topology.Table, parents string) {
 		for _, g := range schema.Tables {
-			if g.Home == nil || g.Home.Table != t.TableName || conditions[g] != "" {
+			if g.Colocation == nil || g.Colocation.Table != t.TableName || conditions[g] != "" {
 				continue
 			}
-			of := "FROM " + g.SQL() + " AS t WHERE t." + topology.Identifier(g.KeyColumn()) + " IN (SELECT h." + topology.Identifier(g.Home.Column) + " " + hosts + ")"
+			of := "FROM " + g.SQL() + " AS t WHERE t." + topology.Identifier(g.KeyColumn()) + " IN (SELECT h." + topology.Identifier(g.Colocation.Column) + " " + parents + ")"
 			tables, conditions[g] = append(tables, g), of
 			if g.Schema != topology.IndexSchema {
 				add(g, strings.Replace(of, " AS t WHERE t.", " AS h WHERE h.", 1))
 			}
 		}
 	}
-	for _, host := range hosts {
+	for _, parent := range parents {
 		if themselves {
-			tables, conditions[host] = append(tables, host), "FROM "+host.SQL()+" AS t WHERE "+condition(host, "t")
+			tables, conditions[parent] = append(tables, parent), "FROM "+parent.SQL()+" AS t WHERE "+condition(parent, "t")
 		}
-		add(host, "FROM "+host.SQL()+" AS h WHERE "+condition(host, "h"))
+		add(parent, "FROM "+parent.SQL()+" AS h WHERE "+condition(parent, "h"))
 	}
-	list := make([]Guest, 0, len(tables))
+	list := make([]Child, 0, len(tables))
 	for _, g := range schema.ParentsFirst(tables) {
-		guest := Guest{Table: g, Read: "SELECT ROW(t.*)::pg_catalog.text " + conditions[g] + " FOR UPDATE OF t", Delete: "DELETE " + conditions[g]}
+		child := Child{Table: g, Read: "SELECT ROW(t.*)::pg_catalog.text " + conditions[g] + " FOR UPDATE OF t", Delete: "DELETE " + conditions[g]}
 		if keys, marks := strings.CutSuffix(g.Name, topology.HereSuffix); marks && g.Schema == topology.IndexSchema && len(g.ForeignKeys) > 0 {
 			if rows := conditions[schema.ParentOf(&g.ForeignKeys[0])]; rows != "" {
-				guest.Keys, guest.ReadKeys = keys, readKeys(g, rows)
+				child.Keys, child.ReadKeys = keys, readKeys(g, rows)
 			}
 		}
-		list = append(list, guest)
+		list = append(list, child)
 	}
 	return list
 }

@@ -11,11 +11,11 @@ import (
 	"shardproxy/wire"
 )
 
-// Errand is the text of such a statement, and how many errands have led to it.
-type Errand struct {
-	Told  []byte
-	Depth int
-	Owner string // see Statement.Owner
+// DeferredStatement is the text of such a statement, and how many deferred statements have led to it.
+type DeferredStatement struct {
+	Reported []byte
+	Depth    int
+	Owner    string // see Statement.Owner
 
 	OfStatement bool // its trigger is FOR EACH STATEMENT
 }

@@ -113,8 +113,8 @@ func TestUpdateKeyWhileRowsMove(t *testing.T) {
 	k.atRest()
 }
 
-// TestUpdateKeyWithOutdatedGuests moves a row through a proxy that has not heard yet which tables live with it.
-func TestUpdateKeyWithOutdatedGuests(t *testing.T) {
+// TestUpdateKeyWithOutdatedChildren moves a row through a proxy that has not heard yet which tables live with it.
+func TestUpdateKeyWithOutdatedChildren(t *testing.T) {
 	k := placing(t)
 	c := k.connect()
 	c.does("CREATE TABLE projects (id int PRIMARY KEY, user_id int NOT NULL)")
@@ -159,8 +159,8 @@ func TestUpdateKeyBesideStrongerLock(t *testing.T) {
 	k.rowsAre(2, "a")
 }
 
-// TestCascadeWithOutdatedGuests is TestUpdateKeyWithOutdatedGuests for rows that follow by ON UPDATE CASCADE.
-func TestCascadeWithOutdatedGuests(t *testing.T) {
+// TestCascadeWithOutdatedChildren is TestUpdateKeyWithOutdatedChildren for rows that follow by ON UPDATE CASCADE.
+func TestCascadeWithOutdatedChildren(t *testing.T) {
 	k := placing(t)
 	c := k.connect()
 	c.does("CREATE TABLE people (user_id int PRIMARY KEY)")

@@ -87,7 +87,7 @@ func fact(column string, i int, rng *rand.Rand) string {
 	return fmt.Sprint(rng.IntN(9) - 3)
 }
 
-// TestRandomFinishesAreExact compares random statements whose last step is one shard's with what a database with all rows
+// TestRandomFinishesAreExact compares random statements whose final step is one shard's with what a database with all rows
 // gives: rows, their order and types. While rows are on two shards, too.
 func TestRandomFinishesAreExact(t *testing.T) {
 	for name, of := range map[string]func() *topology.Snapshot{
