@@ -20,7 +20,7 @@ var update = flag.Bool("update", false, "rewrite testdata with what the executor
 //	= s2      | TEXT | 1,ann; 2,NULL        the rows that a shard gives; "all" stands for each shard
 //	= s2      | TEXT | tag DELETE 2         its command tag. Without such a line the tag counts the rows that the shard was given, or gives
 //	= s2      | TEXT | error 23505          the shard fails
-//	= state   | in a transaction            also: cascades, taken, no limits, one shard at once
+//	= state   | in a transaction            also: cascades, taken, no limits, one shard at once, within COPY
 func TestOperators(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
@@ -77,9 +77,12 @@ func runBlock(t *testing.T, input string) string {
 	}
 	shards := &scripted{script: s}
 	st, err := shards.plan(strings.Join(sql, " "), nil)
-	tag := ""
+	tag, out := "", &Sink{Describes: true}
+	if s.is("within COPY") {
+		out = &Sink{Copy: &Copy{Tail: ") TO STDOUT"}}
+	}
 	if err == nil {
-		tag, err = Run(t.Context(), shards, st, &Sink{Describes: true})
+		tag, err = Run(t.Context(), shards, st, out)
 	}
 	if err != nil {
 		tag = "error: " + err.Error()
