@@ -190,3 +190,35 @@ func (k *kit) waits() (n int) {
 	})
 	return n
 }
+
+// TestGatherMeetsFence: the shard of the final step has a later map. Before the scans, even a transaction waits for that map. After them, it does not matter.
+func TestGatherMeetsFence(t *testing.T) {
+	k := newKit(t)
+	k.fences(k.srv.Snapshot())
+	c, count := k.connect(), &pgproto3.Query{String: "SELECT count(*) FROM t"}
+	c.want(count.String, "T D:0 C:SELECT 1 Z:I")
+
+	blocker := k.directTo(shardDatabases()[2])
+	blocker.want("BEGIN; LOCK t", "C:BEGIN C:LOCK TABLE Z:T")
+	c.send(count)
+	waitFor(t, "a scan waits", func() bool { return k.count(2, "SELECT 1 FROM pg_locks WHERE NOT granted AND relation = 't'::regclass") == 1 })
+	next := k.apply(k.moveOf(1, 0))
+	k.widen(0, next)
+	k.expire()
+	blocker.want("COMMIT", "C:COMMIT Z:I")
+	if got := c.answer("Z"); got != "T D:0 C:SELECT 1 Z:I" {
+		t.Errorf("with a new fence during the scans: %s, want T D:0 C:SELECT 1 Z:I", got)
+	}
+
+	k.expire()
+	c.want("BEGIN", "C:BEGIN Z:T")
+	c.send(count)
+	waitFor(t, "it waits for the map", func() bool { return k.waits() == 1 })
+	k.fence(1, next)
+	k.widen(2, next)
+	k.srv.Publish(next)
+	if got := c.answer("Z"); got != "T D:0 C:SELECT 1 Z:T" {
+		t.Errorf("with a new fence before the scans: %s, want T D:0 C:SELECT 1 Z:T", got)
+	}
+	c.want("COMMIT", "C:COMMIT Z:I")
+}

@@ -151,3 +151,21 @@ func TestLookUpOfRepeatedValues(t *testing.T) {
 		t.Errorf("the shard still has the entries %v, want none", got)
 	}
 }
+
+// TestLookUpAtExecute: the entries that Bind has looked up are gone when Execute comes in a later round. COPY of a write looks up, too.
+func TestLookUpAtExecute(t *testing.T) {
+	k := newIndexedKit(t)
+	c, a, b := k.connect(), itoa(k.keyOn(0, 0)), itoa(k.keyOn(2, 0))
+	c.does("CREATE TABLE members (user_id bigint, email text UNIQUE)")
+	c.does("INSERT INTO members VALUES (" + itoa(k.keyOn(1, 0)) + ", 'ann')")
+	insert := "INSERT INTO members VALUES (" + a + ", 'ann'), (" + b + ", 'bob') ON CONFLICT (email) DO NOTHING"
+	c.want("BEGIN", "C:BEGIN Z:T")
+	c.wantPipe("1 2 Z:T", &pgproto3.Parse{Name: "s", Query: insert}, &pgproto3.Bind{DestinationPortal: "p", PreparedStatement: "s"}, &pgproto3.Sync{})
+	c.wantPipe("C:INSERT 0 1 Z:T", &pgproto3.Execute{Portal: "p"}, &pgproto3.Sync{})
+	c.want("ROLLBACK", "C:ROLLBACK Z:I")
+	if got := c.roundTrip(join(run("COPY (" + insert + " RETURNING email) TO STDOUT"))...); !strings.HasSuffix(got, "C:COPY 1 Z:I") {
+		t.Errorf("COPY of the INSERT = %s, want C:COPY 1 Z:I at its end", got)
+	}
+	c.want("SELECT email FROM members ORDER BY 1", "T D:ann D:bob C:SELECT 2 Z:I")
+	k.atRest()
+}

@@ -109,7 +109,7 @@ func (s *runner) run(ctx context.Context, t *router.Template, sql string) error 
 		if err := s.copier.Run(ctx, t, sql); err != nil || t.Utility.Copy.Query.End == 0 {
 			return err
 		}
-		return s.several.LearnNumbers(t)
+		return s.afterwards(ctx, t, s.Stmt.Shards)
 	case router.Discard:
 		return s.discard(t, sql)
 	case router.Prepare:

@@ -97,7 +97,7 @@ func analyse(snap *topology.Snapshot, env *Env, sql string, lits []Literal) (*Te
 		return &Template{Kind: Any}, false, nil
 	case 1:
 		a.statement(tree.Stmts[0].Stmt)
-		if script := inSteps(tree.Stmts[0].Stmt.GetDoStmt(), a.t); script != nil {
+		if script := inSteps(snap, tree.Stmts[0].Stmt.GetDoStmt(), a.t, &Args{SQL: sql, Literals: lits}); script != nil {
 			return script, false, nil
 		}
 	default:

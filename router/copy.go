@@ -53,9 +53,9 @@ func (a *copyReader) copyStmt(s *pg.CopyStmt) {
 // copyQuery notes the query of COPY (query) TO where it needs several shards: the proxy then plans the query by itself.
 func (a *copyReader) copyQuery(s *pg.CopyStmt, c *CopyStmt) {
 	t := a.t
-	one := t.Kind == Any || t.Kind == Keyed && t.Routing.oneKey() && !t.Relocates()
+	one := t.Kind == Any || t.Kind == Cursor || t.Kind == Keyed && t.Routing.oneKey() && !t.Relocates() || t.Kind == Insert && len(t.Routing.rows) == 1 && !t.seeks()
 	draws := a.awaitsNumbers() && s.Query.GetSelectStmt() == nil
-	if a.env.Bound || a.parseOnly || draws || len(t.Refusal.Unknown) > 0 || a.refusal == nil && one {
+	if s.IsProgram || s.Filename != "" || a.env.Bound || a.parseOnly || draws || len(t.Refusal.Unknown) > 0 || a.refusal == nil && one {
 		return
 	}
 	if s.Query.GetSelectStmt() == nil && returningOf(s.Query) == nil {

@@ -9,6 +9,7 @@ import (
 	"shardproxy/router/ddl"
 	"shardproxy/router/sqltext"
 	"shardproxy/router/sqltree"
+	"shardproxy/topology"
 )
 
 // catalogFunctions are the beginnings of the names of functions that only look into the catalog.
@@ -61,10 +62,18 @@ func (a *definer) do(s *pg.DoStmt) {
 	}
 }
 
-// inSteps returns the Template that runs a DO block as a Script, if the block writes and may need more than its Template whole can do. Else it is nil.
-func inSteps(s *pg.DoStmt, whole *Template) *Template {
-	several := whole.Kind == Reject && whole.Refusal.Draws == nil || whole.Kind == Keyed && !whole.Routing.oneKey()
-	if s == nil || !several || len(whole.Refusal.Unknown)+len(whole.Refusal.Triggers) > 0 {
+// inSteps returns the Template that runs a DO block as a Script, if the block writes and its Template whole is of no use. Else it is nil.
+func inSteps(snap *topology.Snapshot, s *pg.DoStmt, whole *Template, args *Args) *Template {
+	if s == nil || len(whole.Refusal.Unknown)+len(whole.Refusal.Triggers) > 0 {
+		return nil
+	}
+	several := whole.Kind == Reject && whole.Refusal.Draws == nil
+	if whole.Kind == Keyed && !whole.Routing.oneKey() && snap != nil { // a block has no parameters, so its keys are known now
+		args.IgnoresHold, args.Entries = true, &Entries{}
+		_, refused := whole.Route(snap, args, nil)
+		several = refused != nil
+	}
+	if !several {
 		return nil
 	}
 	r := readBlock(s)

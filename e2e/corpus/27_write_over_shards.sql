@@ -141,8 +141,40 @@ COPY (SELECT user_id FROM wo_a ORDER BY user_id FOR UPDATE) TO STDOUT
 
 COPY (UPDATE wo_ref SET x = x + 1 RETURNING *) TO STDOUT
 
+COPY (INSERT INTO wo_a VALUES (25, 1, 'one') RETURNING ROW(user_id, t)) TO STDOUT
+
+COPY (INSERT INTO wo_a VALUES (26, 1, E'a\\b"c'), (27, 1, E'\\'), (28, 1, '"'), (29, 1, '{}') RETURNING t) TO STDOUT
+
+SET standard_conforming_strings = off
+
+COPY (DELETE FROM wo_a WHERE user_id BETWEEN 25 AND 29 RETURNING t) TO STDOUT
+
+RESET standard_conforming_strings
+
+BEGIN
+
+SELECT count(*) FROM wo_b
+
+DECLARE wo_c CURSOR FOR SELECT * FROM wo_a WHERE user_id = 24 FOR UPDATE
+
+FETCH wo_c
+
+COPY (DELETE FROM wo_a WHERE CURRENT OF wo_c RETURNING *) TO STDOUT
+
+COMMIT
+
+COPY (SELECT pg_advisory_lock(user_id) FROM wo_a WHERE user_id BETWEEN 21 AND 23) TO STDOUT
+
+SELECT pg_advisory_unlock(23)
+
 --- An option that fails after the write takes the write back.
 COPY (DELETE FROM wo_a RETURNING *) TO STDOUT (FORMAT csv, FORCE_QUOTE (nothing))
+
+-- expect: refused
+COPY (DELETE FROM wo_a RETURNING *) TO 'relative'
+
+-- expect: refused
+COPY (SELECT * FROM wo_a) TO 'relative'
 
 DO $$ BEGIN
   INSERT INTO wo_a SELECT y + 100, y, t FROM wo_b ON CONFLICT DO NOTHING;

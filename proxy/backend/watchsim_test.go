@@ -75,7 +75,7 @@ func (c *simConn) Write(b []byte) (int, error) {
 	c.of.world.looks.Add(1)
 	c.of.asked.Add(1)
 	is := c.of.is
-	row := []string{fmt.Sprint(is.System), fmt.Sprint(is.Replica)[:1], fmt.Sprint(is.Timeline), fmt.Sprint(is.Streams)[:1], fmt.Sprint(is.Position), "8192", "16777216", fmt.Sprint(is.Flushed)}
+	row := []string{fmt.Sprint(is.System), fmt.Sprint(is.Replica)[:1], fmt.Sprint(is.Timeline), fmt.Sprint(is.Streams)[:1], fmt.Sprint(uint64(is.Position)), "8192", "16777216", fmt.Sprint(uint64(is.Flushed))}
 	c.unread = wire.AppendDataRow(c.unread, row...)
 	c.unread = append(c.unread, 'Z', 0, 0, 0, 5, 'I')
 	return len(b), nil

@@ -109,7 +109,7 @@ func (s *statement) Answer(out *execute.Sink, rows *rowbuf.Buffer) error {
 
 // sendFinal runs the final step of a Gather. A portal or a cursor stays on its shard.
 func (s *statement) sendFinal(ctx context.Context, f execute.Fragment, out *execute.Sink) (tag string, err error) {
-	l, err := s.lane(ctx, f.Shard)
+	l, err := s.finalLane(ctx, f.Shard)
 	if err != nil {
 		return "", err
 	}

@@ -41,7 +41,7 @@ func (s *Copier) Run(ctx context.Context, t *router.Template, sql string) error 
 		}
 		return s.several.RunPlanOn(ctx, s.Backends.AnyShard(), t, sql)
 	case c.Query.End > 0:
-		return s.copyQuery(ctx, c, strings.Clone(sql))
+		return s.copyQuery(ctx, t, strings.Clone(sql))
 	case !c.From && t.Traits.Single:
 		return s.several.RunOn(ctx, session.FirstShard, sql, t.Traits.Write)
 	case !c.From && (c.Table == nil || !c.Table.Kind.ByKey()):

@@ -7,11 +7,13 @@ import (
 	"shardproxy/proxy/execute"
 	"shardproxy/router"
 	"shardproxy/router/copydata"
+	"shardproxy/topology"
 	"shardproxy/wire"
 )
 
-// copyQuery runs COPY (query) TO STDOUT, where the query may need several shards.
-func (s *Copier) copyQuery(ctx context.Context, c *router.CopyStmt, sql string) error {
+// copyQuery runs COPY (query) TO STDOUT, where the query may need several shards. Afterwards Statement.Shards has these.
+func (s *Copier) copyQuery(ctx context.Context, whole *router.Template, sql string) error {
+	c := whole.Utility.Copy
 	text, tail := c.Query.InPlace(sql), sql[c.Query.End:]
 	t, err := s.Planner.Template(ctx, text)
 	if err != nil {
@@ -20,18 +22,22 @@ func (s *Copier) copyQuery(ctx context.Context, c *router.CopyStmt, sql string) 
 	if t.Kind == router.Reject && t.Refusal.Reason != nil {
 		return t.Refusal.Reason
 	}
-	shards, err := s.Planner.Destination(t, text)
+	var shards []topology.ShardID
+	err = s.Planner.LookedUp(ctx, func() (err error) {
+		shards, err = s.Planner.Destination(t, text)
+		return err
+	})
 	if err == nil {
 		err = s.Temporary.Reached(t, shards)
 	}
 	if err != nil {
 		return err
 	}
-	if s.Planner.FitsOneShard(t, shards) && !t.Traits.Write {
-		return s.several.RunOn(ctx, shards[0], sql, false)
-	}
-	shards = slices.Clone(shards)
+	shards, s.Stmt.Conflicts = slices.Clone(shards), t.Effects.Conflicts
+	defer func() { s.Stmt.Shards = shards }()
 	switch {
+	case s.Planner.FitsOneShard(t, shards):
+		return s.several.RunPlanOn(ctx, shards[0], whole, sql)
 	case t.Traits.Write, t.Root(len(shards), &s.Stmt.Entries) != router.Run{}:
 		if !copydata.SafeEncoding(s.Parameters.ClientEncoding()) {
 			return wire.Errorf(wire.CodeFeatureNotSupported, "COPY of a query over several shards is not supported in encoding %s", s.Parameters.ClientEncoding()).

@@ -28,6 +28,7 @@ type statement struct {
 	writes  bool
 
 	admitted []topology.ShardID // the shards for which the user's limits were checked
+	final    *session.Lane      // see execute.Needs
 	numbered bool               // BeforeNumbers was called
 	merging  *session.Merging   // set if the proxy merges the rows
 	moving   moving
@@ -146,6 +147,9 @@ func (s *statement) Transact(ctx context.Context, needs execute.Needs, steps fun
 		s.Planner.SetArgs(s.SQL, s.literals, s.Bind)
 	}
 	if s.inWrite {
+		if err := s.takeFinal(ctx, needs); err != nil {
+			return "", err
+		}
 		return s.withinWrite(ctx, steps)
 	}
 	if err := s.CheckEpochs(needs.Later); err != nil {
@@ -156,6 +160,9 @@ func (s *statement) Transact(ctx context.Context, needs execute.Needs, steps fun
 	}
 	s.admitted = needs.Shards
 	run := func() (string, error) {
+		if err := s.takeFinal(ctx, needs); err != nil { // nothing has been sent, so even a transaction can plan the statement anew
+			return "", err
+		}
 		tag, err := steps()
 		if err != nil {
 			return "", s.giveUp(ctx, err, s.merging != nil)
@@ -195,9 +202,24 @@ func (s *statement) lane(ctx context.Context, shard topology.ShardID) (*session.
 	return l, err
 }
 
+func (s *statement) takeFinal(ctx context.Context, needs execute.Needs) (err error) {
+	if needs.Final != nil {
+		s.final, err = s.lane(ctx, *needs.Final)
+	}
+	return err
+}
+
+// finalLane is lane for a text that reads no rows of sharded tables.
+func (s *statement) finalLane(ctx context.Context, shard topology.ShardID) (*session.Lane, error) {
+	if l := s.final; l != nil && l.Shard == shard && slices.Contains(s.Lanes, l) {
+		return l, nil
+	}
+	return s.lane(ctx, shard)
+}
+
 // Describe implements execute.Shards.
 func (s *statement) Describe(ctx context.Context, shard topology.ShardID, text *backend.Statement, clients bool) (params, answer []byte, err error) {
-	l, err := s.lane(ctx, shard)
+	l, err := s.finalLane(ctx, shard)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -216,7 +238,7 @@ func (s *statement) Describe(ctx context.Context, shard topology.ShardID, text *
 
 // Columns implements execute.Shards.
 func (s *statement) Columns(ctx context.Context, shard topology.ShardID, fields []wire.Field) ([]router.Column, []int, error) {
-	l, err := s.lane(ctx, shard)
+	l, err := s.finalLane(ctx, shard)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -56,7 +56,7 @@ func (g *gathering) locateScans() error {
 		params = g.Bind
 	}
 	state, args := g.shards.State(), g.routeArgs(params)
-	g.on, g.needs = make([][]topology.ShardID, len(g.op.Scans)), Needs{Template: g.Template, Writes: g.op.Writes}
+	g.on, g.needs = make([][]topology.ShardID, len(g.op.Scans)), Needs{Template: g.Template, Writes: g.op.Writes, Final: &g.first}
 	var all []topology.ShardID
 	for i, scan := range g.op.Scans {
 		shards, refused := scan.Shards(state.Snap, args, g.Shards)
@@ -110,9 +110,6 @@ func (g *gathering) run(ctx context.Context, out *Sink) (string, error) {
 	}
 	if err == nil {
 		err = g.explained(g.scanAll(ctx, out))
-	}
-	if err == nil && settings.Rows == 0 { // the first shard has no scan
-		err = g.shards.Collect(ctx, []Fragment{{Shard: g.first}})
 	}
 	if err == nil {
 		err = checkRoundTrips(settings, g.types())
@@ -271,6 +268,9 @@ func (g *gathering) scan(ctx context.Context, only bool) error {
 			}
 			fragments = append(fragments, f)
 		}
+	}
+	if !slices.ContainsFunc(fragments, func(f Fragment) bool { return f.Shard == g.first }) { // it answers meanwhile what is queued for it
+		fragments = append(fragments, Fragment{Shard: g.first})
 	}
 	slices.SortStableFunc(fragments, func(a, b Fragment) int { return int(a.Shard - b.Shard) })
 	return g.shards.Collect(ctx, fragments)

@@ -47,21 +47,26 @@ func (g *gathering) scanPicked(ctx context.Context) error {
 		}
 	}
 	g.sources[i] = kept
-	var unlocks []Fragment
-	for _, shard := range shards {
-		if excess(shard) {
-			unlocks = append(unlocks, Fragment{Shard: shard, SQL: "ROLLBACK TO" + pickSavepoint, Effect: RollsBack})
-		}
+	unlocks := make([]Fragment, len(shards))
+	for k, shard := range shards {
+		unlocks[k] = Fragment{Shard: shard, SQL: "ROLLBACK TO" + pickSavepoint, Effect: RollsBack}
 	}
-	if err := g.shards.Collect(ctx, unlocks); err != nil {
-		return err
+	if anew {
+		if err := g.shards.Collect(ctx, unlocks); err != nil {
+			return err
+		}
 	}
 	releases := make([]Fragment, len(shards))
 	for k, shard := range shards {
-		if releases[k] = (Fragment{Shard: shard, SQL: "RELEASE" + pickSavepoint}); excess(shard) && picked[shard] > 0 {
-			if err := g.lockAgain(ctx, i, shard, picked[shard]); err != nil {
-				return err
-			}
+		releases[k] = Fragment{Shard: shard, SQL: "RELEASE" + pickSavepoint}
+		if excess(shard) && !anew { // in one write with the statement that locks the rows again
+			err = g.shards.Queue(ctx, unlocks[k])
+		}
+		if err == nil && excess(shard) && picked[shard] > 0 {
+			err = g.lockAgain(ctx, i, shard, picked[shard])
+		}
+		if err != nil {
+			return err
 		}
 	}
 	return g.shards.Collect(ctx, releases)

@@ -27,7 +27,7 @@ func (x *executor) replicate(ctx context.Context, op *router.Replicate, out *Sin
 		if may, err := x.mayReplicate(ctx, op); err != nil {
 			return "", err
 		} else if !may {
-			return x.sendWritten(ctx, out, false)
+			return x.sendWritten(ctx, nil, out, false)
 		}
 		if err := x.describeWrite(ctx, out); err != nil {
 			return "", err

@@ -94,6 +94,9 @@ type Needs struct {
 	Shards   []topology.ShardID
 	Later    []topology.ShardID // it may use some of these when it is too late to plan anew
 	Writes   bool
+
+	// Final is the shard of a final step, or nil. It is taken first, and its map is not checked again when the rows have been read.
+	Final *topology.ShardID
 }
 
 // Nested is a statement that the proxy has made of a part of the client's.

@@ -63,5 +63,8 @@ func (x *executor) collectSubplan(ctx context.Context, i int, sub *router.Subpla
 		}
 	}
 	x.sources[i] = rowbuf.Buffer{Gives: sub.Gives, Bounds: &x.bounds}
+	if !sub.Writes { // a query has the limits that it has by itself
+		x.sources[i].Bounds = new(x.shards.State().Bounds)
+	}
 	return x.runNested(ctx, sub, x.arrays(&sub.Text), formats, &Sink{Rows: &x.sources[i]})
 }

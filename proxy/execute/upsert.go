@@ -11,6 +11,11 @@ import (
 
 // upsert runs a router.Upsert. Once each row has its shard, each shard gets all its rows in one statement: so PostgreSQL itself refuses to update a row twice.
 func (x *executor) upsert(ctx context.Context, op router.Upsert, out *Sink) (string, error) {
+	if !op.ByRow {
+		if _, err := x.splitEarly(); err != nil {
+			return "", err
+		}
+	}
 	return x.shards.Transact(ctx, x.writeAll(), func() (_ string, err error) {
 		state := x.shards.State()
 		if x.Nested {
@@ -39,7 +44,7 @@ func (x *executor) upsert(ctx context.Context, op router.Upsert, out *Sink) (str
 		}
 		*state.Args, state.Entries.Placed = args, placed
 		defer func() { state.Entries.Placed = nil }()
-		return x.sendWritten(ctx, out, !op.ByRow) // a row that was sought may be gone by now
+		return x.sendWritten(ctx, nil, out, !op.ByRow) // a row that was sought may be gone by now
 	})
 }
 
@@ -65,13 +70,14 @@ func (x *executor) placeValues(ctx context.Context, args *router.Args) ([]topolo
 func (x *executor) tryOwnShards(ctx context.Context, out *Sink) (tag string, taken bool, err error) {
 	describes := out.Describes
 	var before *rowbuf.Buffer
+	var counted rowbuf.Bounds
 	if out.Rows != nil {
-		before = out.Rows.Clone()
+		before, counted = out.Rows.Clone(), *out.Rows.Bounds
 	}
-	tag, taken, err = x.shards.Try(ctx, func() (string, error) { return x.sendWritten(ctx, out, false) })
+	tag, taken, err = x.shards.Try(ctx, func() (string, error) { return x.sendWritten(ctx, nil, out, false) })
 	if taken {
 		if out.Describes = describes; before != nil {
-			*out.Rows = *before
+			*out.Rows, *out.Rows.Bounds = *before, counted
 		}
 	}
 	return tag, taken, err

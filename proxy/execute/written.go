@@ -18,15 +18,29 @@ func (x *executor) runWritten(ctx context.Context, out *Sink) (string, error) {
 		}
 		return "", wire.Errorf(wire.CodeFeatureNotSupported, "this statement does not run on several shards")
 	}
-	needs := Needs{Template: t, Shards: x.Shards, Writes: BatchOf(t, nil).Writes}
-	return x.shards.Transact(ctx, needs, func() (string, error) { return x.sendWritten(ctx, out, false) })
-}
-
-// sendWritten has each shard run its fragment of the statement as it is written. guessed is Batch.Guessed.
-func (x *executor) sendWritten(ctx context.Context, out *Sink, guessed bool) (string, error) {
-	fragments, err := x.Fragments(x.shards.State())
+	fragments, err := x.splitEarly()
 	if err != nil {
 		return "", err
+	}
+	needs := Needs{Template: t, Shards: x.Shards, Writes: BatchOf(t, nil).Writes}
+	return x.shards.Transact(ctx, needs, func() (string, error) { return x.sendWritten(ctx, fragments, out, false) })
+}
+
+// splitEarly returns the fragments of the client's INSERT, and nil for other statements. Splitting may need a look-up, after which the statement begins
+// anew. That is only possible before Shards.Transact.
+func (x *executor) splitEarly() ([]Fragment, error) {
+	if x.Nested || x.Template.Kind != router.Insert {
+		return nil, nil
+	}
+	return x.Fragments(x.shards.State())
+}
+
+// sendWritten has each shard run its fragment of the statement as it is written. It makes the fragments if there are none. guessed is Batch.Guessed.
+func (x *executor) sendWritten(ctx context.Context, fragments []Fragment, out *Sink, guessed bool) (tag string, err error) {
+	if fragments == nil {
+		if fragments, err = x.Fragments(x.shards.State()); err != nil {
+			return "", err
+		}
 	}
 	fragments[0].Heads, out.Describes = out.Describes, false
 	b := BatchOf(x.Template, fragments)

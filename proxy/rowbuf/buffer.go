@@ -185,13 +185,13 @@ func (p *Buffer) Arrays(columns int) [][]byte {
 	return list
 }
 
-// Literals is Arrays for SQL literals.
+// Literals is Arrays for SQL literals, which do not depend on standard_conforming_strings.
 func (p *Buffer) Literals(columns int) []string {
-	escape := strings.NewReplacer(`"`, `\"`, `\`, `\\`, `'`, `''`)
+	escape := strings.NewReplacer(`"`, `\\"`, `\`, `\\\\`, `'`, `''`)
 	list := make([]string, columns)
 	for i := range list {
 		var text strings.Builder
-		text.WriteString("'{")
+		text.WriteString("E'{")
 		if i < len(p.Columns) {
 			for left, comma := p.Columns[i], ""; len(left) > 0; comma = "," {
 				if e := Element(&left); IsNull(e) {

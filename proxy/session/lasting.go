@@ -15,7 +15,7 @@ type Identity struct {
 	Key         wire.CancelKey
 	Started     time.Time
 	Application string           // application_name of the startup message
-	Preferred  topology.ShardID // the shard for statements that any shard can answer
+	Preferred   topology.ShardID // the shard for statements that any shard can answer
 	Pooling     cluster.PoolMode
 	TLS         bool
 	OffersTLS   bool
