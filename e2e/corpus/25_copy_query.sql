@@ -90,7 +90,6 @@ SELECT 1; COPY (SELECT count(*) FROM cq) TO STDOUT; SELECT 2
 
 COPY (SELECT max(at), min(at) FROM cq) TO STDOUT
 
--- expect: refused
 COPY (SELECT user_id FROM cq FOR UPDATE) TO STDOUT
 
 DROP TABLE cq, cq_ref

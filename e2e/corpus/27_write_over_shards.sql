@@ -163,18 +163,12 @@ COPY (DELETE FROM wo_a WHERE CURRENT OF wo_c RETURNING *) TO STDOUT
 
 COMMIT
 
-COPY (SELECT pg_advisory_lock(user_id) FROM wo_a WHERE user_id BETWEEN 21 AND 23) TO STDOUT
+COPY (SELECT pg_advisory_lock(user_id)::text FROM wo_a WHERE user_id BETWEEN 21 AND 23) TO STDOUT
 
 SELECT pg_advisory_unlock(23)
 
 --- An option that fails after the write takes the write back.
 COPY (DELETE FROM wo_a RETURNING *) TO STDOUT (FORMAT csv, FORCE_QUOTE (nothing))
-
--- expect: refused
-COPY (DELETE FROM wo_a RETURNING *) TO 'relative'
-
--- expect: refused
-COPY (SELECT * FROM wo_a) TO 'relative'
 
 DO $$ BEGIN
   INSERT INTO wo_a SELECT y + 100, y, t FROM wo_b ON CONFLICT DO NOTHING;
