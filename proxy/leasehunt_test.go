@@ -201,7 +201,9 @@ func TestGatherMeetsFence(t *testing.T) {
 	blocker := k.directTo(shardDatabases()[2])
 	blocker.want("BEGIN; LOCK t", "C:BEGIN C:LOCK TABLE Z:T")
 	c.send(count)
-	waitFor(t, "a scan waits", func() bool { return k.count(2, "SELECT 1 FROM pg_locks WHERE NOT granted AND relation = 't'::regclass") == 1 })
+	waitFor(t, "a scan waits", func() bool {
+		return k.count(2, "SELECT 1 FROM pg_locks WHERE NOT granted AND relation = 't'::regclass") == 1
+	})
 	next := k.apply(k.moveOf(1, 0))
 	k.widen(0, next)
 	k.expire()
