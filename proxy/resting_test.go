@@ -190,13 +190,13 @@ func TestRestingClientsEnd(t *testing.T) {
 // TestRestingKeepsAll fails for a new field of a session, until somebody has decided whether it outlives a transaction. If it does, session.Lasting must keep it.
 func TestRestingKeepsAll(t *testing.T) {
 	kept := strings.Fields(`Identity Routes Round Requested messages Parameters Reads.Base Reads.Mode Reads.Seen Names.Prepared Names.Unnamed Names.Parses Sequences.Drawn Presence.Seen`)
-	dropped := strings.Fields(`Cluster Client Lanes Tx held expected visits trace Asked Extended IgnoresHold MustTell TellsKeys MayEnd Rerun Stmt Ran Orphaned Killed
+	dropped := strings.Fields(`Cluster Client Lanes Tx held expected visits trace Asked Extended IgnoresHold MustReport ReportsKeys MayEnd Rerun Stmt Ran Orphaned Killed
 		Reads.Now Reads.Failed Reads.Asked Reads.From Reads.Doubted Reads.GoesOn Reads.Owed Reads.Doubt Reads.Blind Reads.Common Reads.Timed Reads.Usual Reads.end
 		Names.Binding Names.Doubted Names.Portals Names.Portal Names.Owed
 		Presence.Mu Presence.Wake Presence.phase Presence.Keeps Presence.Victim Presence.Overdue Presence.ending Presence.Cut Presence.Waiter
 		Quota.scatters Quota.paced Quota.beyond Quota.limitedBy Quota.limits InUse.spare Answers.notifications Answers.senders
 		Temporary.oids Temporary.passing Temporary.changed Temporary.before Temporary.unsure Planner.KeyNumber Planner.Scratch Planner.Spans
-		Several.errand Sequences.locked Sequences.attempt Sequences.computed Finisher.merged rounds.repeat pipeline.bindMessage pipeline.skip server conn mayRest`)
+		Several.deferredStatement Sequences.locked Sequences.attempt Sequences.computed Several.merges definer.schemaRead rounds.repeat pipeline.bindMessage pipeline.skip server conn mayRest`)
 	parts := make(map[reflect.Type]bool)
 	var fields []reflect.StructField
 	var walk func(of reflect.Type, prefix string)
