@@ -129,25 +129,25 @@ COPY (DELETE FROM wo_a WHERE x IN (SELECT y FROM wo_b) RETURNING *) TO STDOUT
 
 COPY (UPDATE wo_a SET user_id = user_id + 1000 RETURNING *) TO STDOUT
 
-COPY (INSERT INTO wo_a VALUES (21, 1, E'a\\b''c\n'), (22, NULL, ''), (23, 3, NULL), (24, 4, 'x,"y"') RETURNING t, t, x + 0.50 AS "a b") TO STDOUT (FORMAT csv, FORCE_QUOTE ("a b"))
+COPY (INSERT INTO wo_a VALUES (721, 1, E'a\\b''c\n'), (722, NULL, ''), (723, 3, NULL), (724, 4, 'x,"y"') RETURNING t, t, x + 0.50 AS "a b") TO STDOUT (FORMAT csv, FORCE_QUOTE ("a b"))
 
 COPY (DELETE FROM wo_a WHERE x < 0 RETURNING *) TO STDOUT (FORMAT csv, HEADER)
 
 COPY (UPDATE wo_a SET x = x + 1 WHERE t = '' RETURNING user_id, x, ARRAY[x, 2]) TO STDOUT (FORMAT binary)
 
-COPY (WITH moved AS (DELETE FROM wo_a WHERE user_id IN (21, 22) RETURNING user_id) SELECT sum(user_id) FROM moved) TO STDOUT
+COPY (WITH moved AS (DELETE FROM wo_a WHERE user_id IN (721, 722) RETURNING user_id) SELECT sum(user_id) FROM moved) TO STDOUT
 
 COPY (SELECT user_id FROM wo_a ORDER BY user_id FOR UPDATE) TO STDOUT
 
 COPY (UPDATE wo_ref SET x = x + 1 RETURNING *) TO STDOUT
 
-COPY (INSERT INTO wo_a VALUES (25, 1, 'one') RETURNING ROW(user_id, t)) TO STDOUT
+COPY (INSERT INTO wo_a VALUES (725, 1, 'one') RETURNING ROW(user_id, t)) TO STDOUT
 
-COPY (INSERT INTO wo_a VALUES (26, 1, E'a\\b"c'), (27, 1, E'\\'), (28, 1, '"'), (29, 1, '{}') RETURNING t) TO STDOUT
+COPY (INSERT INTO wo_a VALUES (726, 1, E'a\\b"c'), (727, 1, E'\\'), (728, 1, '"'), (729, 1, '{}') RETURNING t) TO STDOUT
 
 SET standard_conforming_strings = off
 
-COPY (DELETE FROM wo_a WHERE user_id BETWEEN 25 AND 29 RETURNING t) TO STDOUT
+COPY (DELETE FROM wo_a WHERE user_id BETWEEN 725 AND 729 RETURNING t) TO STDOUT
 
 RESET standard_conforming_strings
 
@@ -155,7 +155,7 @@ BEGIN
 
 SELECT count(*) FROM wo_b
 
-DECLARE wo_c CURSOR FOR SELECT * FROM wo_a WHERE user_id = 24 FOR UPDATE
+DECLARE wo_c CURSOR FOR SELECT * FROM wo_a WHERE user_id = 724 FOR UPDATE
 
 FETCH wo_c
 
@@ -163,9 +163,9 @@ COPY (DELETE FROM wo_a WHERE CURRENT OF wo_c RETURNING *) TO STDOUT
 
 COMMIT
 
-COPY (SELECT pg_advisory_lock(user_id)::text FROM wo_a WHERE user_id BETWEEN 21 AND 23) TO STDOUT
+COPY (SELECT pg_advisory_lock(user_id)::text FROM wo_a WHERE user_id BETWEEN 721 AND 723) TO STDOUT
 
-SELECT pg_advisory_unlock(23)
+SELECT pg_advisory_unlock(723)
 
 --- An option that fails after the write takes the write back.
 COPY (DELETE FROM wo_a RETURNING *) TO STDOUT (FORMAT csv, FORCE_QUOTE (nothing))
@@ -177,7 +177,7 @@ DO $$ BEGIN
 END $$
 
 --- A block is one transaction.
-DO $$ BEGIN DELETE FROM wo_a WHERE user_id <> 23; INSERT INTO wo_a VALUES (31, 0, ''), (23, 0, ''); END $$
+DO $$ BEGIN DELETE FROM wo_a WHERE user_id <> 723; INSERT INTO wo_a VALUES (731, 0, ''), (723, 0, ''); END $$
 
 DO $$ BEGIN DELETE FROM wo_b; UPDATE wo_a SET nothing = 1; END $$
 
