@@ -58,12 +58,14 @@ func TestSingleTables(t *testing.T) {
 		"/* shardproxy: shard=s2 */ INSERT INTO later VALUES (100)",
 		"SELECT queue.users()",
 		"CREATE TABLE notes (user_id int, task int REFERENCES tasks)",
-		"DO $$ BEGIN INSERT INTO later VALUES (100); DELETE FROM users WHERE id = 1; END $$",
+		"DO $$ DECLARE n int := 100; BEGIN INSERT INTO later VALUES (n); DELETE FROM users WHERE id = 1; END $$",
 	} {
 		if line, failed := s.simple(&entry{sql: sql}).failed(); !failed || !strings.Contains(line, "0A000") {
 			t.Errorf("%s: %s, want 0A000", sql, line)
 		}
 	}
+	s.must(t, "DO $$ BEGIN INSERT INTO later VALUES (100); INSERT INTO users VALUES (100); END $$")
+	check("behind a block that also writes a sharded table", "later", 41, 0)
 
 	spare := harness.Shard{Name: "s3", Nodes: c.Spares}
 	growAdd(t, ctl, spare)
