@@ -92,15 +92,17 @@ func (c *cluster) foreignRows(t *testing.T, table *topology.Table) (rows []strin
 // of it holds without the conditions which Owned adds is seen by the count of them, and of the rows that count elsewhere.
 func TestMovingPlansAreExact(t *testing.T) {
 	rng := rand.New(rand.NewPCG(*exactSeed, 1))
-	c := newClusterOf(t, movingSnapshot(t, rng))
-	second := 0
-	c.foreign = map[*topology.Table][]string{}
-	for _, table := range c.sorted() {
-		c.foreign[table] = c.foreignRows(t, table)
-		second += len(c.foreign[table])
-	}
-	if second < 100 {
-		t.Fatalf("only %d rows are on a second shard", second)
+	var c *cluster
+	for tries, second := 0, 0; second < 100; tries++ { // by chance, a map may move few rows
+		if tries == 10 {
+			t.Fatalf("only %d rows are on a second shard", second)
+		}
+		c, second = newClusterOf(t, movingSnapshot(t, rng)), 0
+		c.foreign = map[*topology.Table][]string{}
+		for _, table := range c.sorted() {
+			c.foreign[table] = c.foreignRows(t, table)
+			second += len(c.foreign[table])
+		}
 	}
 	text, err := os.ReadFile("testdata/plans.txt")
 	if err != nil {
