@@ -190,10 +190,15 @@ func TestMemoryIsBounded(t *testing.T) {
 	go func() {
 		var largest uint64
 		for ctx.Err() == nil {
-			var now runtime.MemStats
-			runtime.GC() // so that only memory in use counts
-			runtime.ReadMemStats(&now)
-			largest = max(largest, now.HeapAlloc)
+			// A sample also has the garbage that came during and after its collection, and on a busy machine that is much. Memory in use is in each of several.
+			var samples [3]uint64
+			for i := range samples {
+				var now runtime.MemStats
+				runtime.GC()
+				runtime.ReadMemStats(&now)
+				samples[i] = now.HeapAlloc
+			}
+			largest = max(largest, min(samples[0], samples[1], samples[2]))
 			_ = sleep.For(ctx, 10*time.Millisecond)
 		}
 		done <- largest
