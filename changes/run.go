@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/proxy/backend"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
@@ -119,9 +120,9 @@ func (r *run) begin(position wal.LSN, heard func()) error {
 	r.workers.Go(func() {
 		listened <- r.consumer.listen(r.in, func() {
 			heard()
-			signal(r.wake)
+			sleep.Wake(r.wake)
 		})
-		signal(r.wake)
+		sleep.Wake(r.wake)
 	})
 	return r.consumer.flush()
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"shardproxy/changes/slots"
+	"shardproxy/internal/sleep"
 	"shardproxy/proxy/cluster"
 	"shardproxy/wire"
 	"shardproxy/wire/replication"
@@ -41,13 +42,6 @@ type source struct {
 	planning
 }
 
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
 // receive reads the stream until its end, and signals wake when the inbox has changed.
 func (s *source) receive(ctx context.Context, d *decoder, wake chan struct{}) {
 	err := safely(d.tables.cluster, func() error { return s.receiveAll(ctx, d, wake) })
@@ -55,7 +49,7 @@ func (s *source) receive(ctx context.Context, d *decoder, wake chan struct{}) {
 	s.mu.Lock()
 	s.err = err
 	s.mu.Unlock()
-	signal(wake)
+	sleep.Wake(wake)
 }
 
 func (s *source) receiveAll(ctx context.Context, d *decoder, wake chan struct{}) error {
@@ -106,7 +100,7 @@ func (s *source) deliver(d *decoder, wake chan struct{}) {
 	s.mu.Unlock()
 	clear(d.done)
 	if d.done = d.done[:0]; news {
-		signal(wake)
+		sleep.Wake(wake)
 	}
 	for s.held.Load() > s.budget && !s.demand.Load() && !s.ends() {
 		select {
@@ -142,13 +136,13 @@ func (s *source) pop() {
 	s.queue[0], s.queue = nil, s.queue[1:]
 	t.release()
 	if size := int64(t.size + txBytes); s.held.Add(-size)+size > s.budget {
-		signal(s.room)
+		sleep.Wake(s.room)
 	}
 }
 
 func (s *source) setDemand(on bool) {
 	if s.demand.Swap(on) != on {
-		signal(s.room)
+		sleep.Wake(s.room)
 	}
 }
 

@@ -6,6 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"shardproxy/internal/sleep"
 )
 
 // pieceMax is how many bytes are written to a slow client at a time. After each piece it is known that the client
@@ -111,9 +113,6 @@ func (b *backlog) deliver(conn net.Conn, bounds *Backlogs) {
 		if err != nil {
 			return
 		}
-		select {
-		case b.moved <- struct{}{}:
-		default: // the last signal has not been taken yet
-		}
+		sleep.Wake(b.moved)
 	}
 }

@@ -118,10 +118,7 @@ func (s *service) promoted(ctx context.Context, shard string, primary topology.N
 		return
 	}
 	s.log.Info("the map has the primary that was found", "shard", shard, "primary", primary, "epoch", next.Epoch)
-	select {
-	case s.failedOver <- struct{}{}:
-	default: // an earlier one is still to be noticed, which is enough
-	}
+	sleep.Wake(s.failedOver)
 }
 
 // setRule changes the rule for a table, and returns when all proxies go by it.

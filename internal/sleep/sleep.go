@@ -1,4 +1,4 @@
-// Package sleep waits for a time, unless a context ends first.
+// Package sleep waits for a time, unless a context ends first, and wakes goroutines that wait for a signal.
 package sleep
 
 import (
@@ -32,5 +32,13 @@ func Ticks(ctx context.Context, period time.Duration) iter.Seq[time.Time] {
 				}
 			}
 		}
+	}
+}
+
+// Wake sends a signal on c, which has room for one. It does not wait: if the last signal has not been taken yet, that one is enough.
+func Wake(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"slices"
+
+	"shardproxy/internal/sleep"
 )
 
 // ErrPaused says that the shard, or the proxy as a whole, is paused already.
@@ -192,10 +194,7 @@ func (s *gates) wakePauses() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, p := range s.pauses {
-		select {
-		case p.news <- struct{}{}:
-		default: // the last signal has not been taken yet
-		}
+		sleep.Wake(p.news)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/wire/loop"
 )
 
@@ -231,10 +232,7 @@ func (b *budget) take(p *Pool, w *Waiter) (*Conn, error) {
 }
 
 func (b *budget) wakeRun() {
-	select {
-	case b.stirred <- struct{}{}:
-	default:
-	}
+	sleep.Wake(b.stirred)
 }
 
 // room reports whether one more connection may be opened. The caller holds mu.

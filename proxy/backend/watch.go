@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 )
@@ -225,10 +226,7 @@ func (w *Watch) Run(ctx context.Context) error {
 
 // hasten makes the next turn come soon, because a shard must be looked at earlier than the last turn knew.
 func (w *Watch) hasten() {
-	select {
-	case w.hurry <- struct{}{}:
-	default:
-	}
+	sleep.Wake(w.hurry)
 }
 
 // turn begins the looks that are due, from the place next in the order on. It returns the place for the next turn,

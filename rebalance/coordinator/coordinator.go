@@ -202,18 +202,11 @@ func (c *Coordinator) look(ctx context.Context, lease catalog.Lease, g *errgroup
 	}
 	for _, r := range c.fresh(lease, moves, orders) {
 		g.Go(func() error {
-			defer c.noteEnded()
+			defer sleep.Wake(c.ended) // one element is enough: the next look finds all runners that have ended
 			return r.run(ctx)
 		})
 	}
 	return idle, c.orders(ctx, lease, orders)
-}
-
-func (c *Coordinator) noteEnded() {
-	select {
-	case c.ended <- struct{}{}:
-	default: // one element is enough: the next look finds all runners that have ended
-	}
 }
 
 // fresh makes runners for moves that have none, if the move may begin or has an order.

@@ -3,6 +3,8 @@ package mover
 import (
 	"context"
 	"sync"
+
+	"shardproxy/internal/sleep"
 )
 
 // queue passes changes from the receiver to the applier, in order. It holds at most limit bytes, and one more change of any size. So if the
@@ -30,7 +32,7 @@ func (q *queue) push(ctx context.Context, c change) error {
 			q.items = append(q.items, c)
 			q.bytes += c.size
 			q.mu.Unlock()
-			signal(q.more)
+			sleep.Wake(q.more)
 			return nil
 		}
 		q.mu.Unlock()
@@ -47,7 +49,7 @@ func (q *queue) close(err error) {
 	q.mu.Lock()
 	q.closed = err
 	q.mu.Unlock()
-	signal(q.more)
+	sleep.Wake(q.more)
 }
 
 // take returns all changes in the queue. It waits until there is one. The queue uses buffer for the next changes.
@@ -61,7 +63,7 @@ func (q *queue) take(ctx context.Context, buffer []change) ([]change, error) {
 		q.mu.Unlock()
 		switch {
 		case len(items) > 0:
-			signal(q.room)
+			sleep.Wake(q.room)
 			return items, nil
 		case err != nil:
 			return nil, err
@@ -78,11 +80,4 @@ func (q *queue) empty() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return len(q.items) == 0
-}
-
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

@@ -66,7 +66,7 @@ func (c *Catalog) watch(ctx context.Context, news func(topology.Epoch), schema f
 	if _, err := conn.Exec(ctx, "LISTEN "+epochChannel+"; LISTEN "+schemaChannel+"; LISTEN "+movesChannel); err != nil {
 		return err
 	}
-	c.noteOrdered() // there may have been moves or orders since the last connection
+	sleep.Wake(c.ordered) // there may have been moves or orders since the last connection
 	told := topology.Epoch(0)
 	for ask := true; ; {
 		if ask {
@@ -95,7 +95,7 @@ func (c *Catalog) watch(ctx context.Context, news func(topology.Epoch), schema f
 		case heard.Channel == schemaChannel:
 			schema(heard.Payload)
 		case heard.Channel == movesChannel:
-			c.noteOrdered()
+			sleep.Wake(c.ordered)
 		}
 	}
 }
@@ -110,10 +110,3 @@ func (c *Catalog) TellSchema(ctx context.Context, from string) error {
 // Ordered has an element if there may be new moves or orders since it was read last. It only works while Watch runs, and Watch may miss a
 // notification. So the journal must be read from time to time all the same.
 func (c *Catalog) Ordered() <-chan struct{} { return c.ordered }
-
-func (c *Catalog) noteOrdered() {
-	select {
-	case c.ordered <- struct{}{}:
-	default: // the last element was not read yet, and one is enough
-	}
-}

@@ -15,6 +15,8 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"golang.org/x/sync/errgroup"
+
+	"shardproxy/internal/sleep"
 )
 
 // MapState identifies a map: snapshots with the same epoch and checksum are equal. Epoch 0 means that there is no map.
@@ -239,7 +241,7 @@ func (g *Group) spread(msg []byte) {
 	if g.news.NumQueued() > queuedNews {
 		g.news.Prune(queuedNews)
 	}
-	g.wakeSender()
+	sleep.Wake(g.queued)
 }
 
 // send sends one packet to one peer. The packet may get lost.
@@ -265,10 +267,7 @@ func (g *Group) settle() {
 
 // lookAhead wakes the catch-up loop, which looks whether a peer has a later map.
 func (g *Group) lookAhead() {
-	select {
-	case g.wake <- struct{}{}:
-	default:
-	}
+	sleep.Wake(g.wake)
 }
 
 func (g *Group) deliverLoop(ctx context.Context) {

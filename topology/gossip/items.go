@@ -8,6 +8,8 @@ import (
 	"shardproxy/topology"
 
 	"github.com/hashicorp/memberlist"
+
+	"shardproxy/internal/sleep"
 )
 
 // healthDiff is a peer whose items differ from ours in these buckets.
@@ -90,7 +92,7 @@ func (g *Group) queueItem(it topology.HealthItem) {
 	if g.items.NumQueued() > queuedItems {
 		g.items.Prune(queuedItems)
 	}
-	g.wakeSender()
+	sleep.Wake(g.queued)
 }
 
 // itemBroadcast is a queued item. It replaces an older one with the same key.

@@ -46,14 +46,6 @@ func (g *Group) sendQueued() {
 	}
 }
 
-// wakeSender wakes sendLoop, because there is a message to send.
-func (g *Group) wakeSender() {
-	select {
-	case g.queued <- struct{}{}:
-	default:
-	}
-}
-
 // carryGoodbye probes a few peers again and again until done is closed. memberlist sends the goodbye of this proxy in the same packet as a probe, and by itself it
 // would wait longer for the next one.
 func (g *Group) carryGoodbye(list *memberlist.Memberlist, done <-chan struct{}) {

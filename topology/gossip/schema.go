@@ -1,5 +1,7 @@
 package gossip
 
+import "shardproxy/internal/sleep"
+
 // When a proxy has changed tables, it sends news to all peers. The news only have a stamp. If a proxy gets a later stamp than it knows, it reads
 // the schema again. The latest stamp is also in the record of each proxy. So if the news do not reach a peer, because it was cut off, it learns of
 // the change with the next message that it gets.
@@ -25,7 +27,7 @@ func (t *peerTable) toldSchema(stamp uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if stamp <= t.self.schema {
-		t.wakeSchema()
+		sleep.Wake(t.schema)
 	}
 }
 
@@ -35,13 +37,5 @@ func (t *peerTable) heardSchema(stamp uint64) {
 		return
 	}
 	t.self.schema, t.self.stamp = stamp, nextStamp(t.self.stamp)
-	t.wakeSchema()
-}
-
-// wakeSchema makes deliverLoop call Handler.SchemaNews.
-func (t *peerTable) wakeSchema() {
-	select {
-	case t.schema <- struct{}{}:
-	default:
-	}
+	sleep.Wake(t.schema)
 }

@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/topology"
 	"shardproxy/topology/catalog"
 	"shardproxy/topology/gossip"
@@ -217,10 +218,7 @@ func (k *Keeper) takeLocked(s *topology.Snapshot) {
 	if g := k.gossip.Load(); g != nil {
 		g.Announce()
 	}
-	select {
-	case k.unkept <- struct{}{}:
-	default:
-	}
+	sleep.Wake(k.unkept)
 }
 
 // keep writes each new map to the state file until ctx ends. Before it returns, it writes the latest map if the file does not have it yet.

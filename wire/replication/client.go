@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/wire"
 )
 
@@ -83,10 +84,7 @@ func (c *Client) next() ([]byte, error) {
 
 // ReportSoon makes Report send a status at once. It does not wait.
 func (c *Client) ReportSoon() {
-	select {
-	case c.due <- struct{}{}:
-	default:
-	}
+	sleep.Wake(c.due)
 }
 
 // Report sends the result of status periodically, and after ReportSoon. When end is closed, it sends a last status and asks the server to end the stream.
