@@ -2,6 +2,7 @@ package config
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 
 	"github.com/pelletier/go-toml/v2"
@@ -101,14 +102,11 @@ func (f *clusterFile) place(c *topology.Content) (err error) {
 	if len(f.Ranges) > 0 {
 		return fmt.Errorf("the file has ranges, so cluster.placement must not be %q", placementConsistent)
 	}
-	if slots == 0 {
-		slots = topology.SlotsDefault
-	}
 	names := make([]string, len(c.Shards))
 	for i, s := range c.Shards {
 		names[i] = s.Name
 	}
-	c.Ranges, err = topology.PlanRanges(names, slots)
+	c.Ranges, err = topology.PlanRanges(names, cmp.Or(slots, topology.SlotsDefault))
 	return err
 }
 

@@ -68,28 +68,28 @@ func (c *Config) KeyRules() (topology.KeyRules, error) {
 		RefuseUnlisted: c.Tables.Unlisted == "refuse",
 	}
 	for i, s := range c.Tables.Explicit {
-		table, column, err := parseColumn(s, "public")
+		table, column, err := topology.ParseColumnName(s, "public")
 		if err != nil {
 			return rules, keyErrorf("tables.explicit[%d]", i, err)
 		}
 		rules.Explicit[table] = column
 	}
 	for i, s := range c.Tables.Reference {
-		table, err := parseTable(s)
+		table, err := topology.ParseTableName(s, "public")
 		if err != nil {
 			return rules, keyErrorf("tables.reference[%d]", i, err)
 		}
 		rules.Reference[table] = true
 	}
 	for i, s := range c.Tables.Single {
-		table, err := parseTable(s)
+		table, err := topology.ParseTableName(s, "public")
 		if err != nil {
 			return rules, keyErrorf("tables.single[%d]", i, err)
 		}
 		rules.Explicit[table] = topology.SingleKey
 	}
 	for i, s := range c.Tables.Named {
-		table, column, err := parseColumn(s, "")
+		table, column, err := topology.ParseColumnName(s, "")
 		if err != nil {
 			return rules, keyErrorf("tables.named[%d]", i, err)
 		}
@@ -102,7 +102,7 @@ func (c *Config) KeyRules() (topology.KeyRules, error) {
 func (l *Limits) Keyed() (map[topology.TableName]bool, error) {
 	keyed := make(map[topology.TableName]bool, len(l.KeyedTables))
 	for i, s := range l.KeyedTables {
-		table, err := parseTable(s)
+		table, err := topology.ParseTableName(s, "public")
 		if err != nil {
 			return nil, keyErrorf("limits.keyed_tables[%d]", i, err)
 		}
@@ -120,62 +120,6 @@ func parseHash(s string) (topology.KeyHash, error) {
 		return 0, fmt.Errorf("%q is not 16 hexadecimal digits", s)
 	}
 	return topology.KeyHash(h), nil
-}
-
-// parseTable parses table or schema.table.
-func parseTable(s string) (topology.TableName, error) {
-	parts, err := nameParts(s)
-	switch {
-	case err != nil:
-	case len(parts) == 1:
-		return topology.TableName{Schema: "public", Name: parts[0]}, nil
-	case len(parts) == 2:
-		return topology.TableName{Schema: parts[0], Name: parts[1]}, nil
-	default:
-		err = fmt.Errorf("%q is not of the form table or schema.table", s)
-	}
-	return topology.TableName{}, err
-}
-
-// parseColumn parses table.column or schema.table.column. schema is used for the first form.
-func parseColumn(s, schema string) (topology.TableName, string, error) {
-	parts, err := nameParts(s)
-	switch {
-	case err != nil:
-	case len(parts) == 2:
-		return topology.TableName{Schema: schema, Name: parts[0]}, parts[1], nil
-	case len(parts) == 3:
-		return topology.TableName{Schema: parts[0], Name: parts[1]}, parts[2], nil
-	default:
-		err = fmt.Errorf("%q is not of the form table.column or schema.table.column", s)
-	}
-	return topology.TableName{}, "", err
-}
-
-// nameParts splits a name at its dots. A part may be in double quotes. Names are used as written, without a change to
-// lower case.
-func nameParts(s string) (parts []string, err error) {
-	for rest := s; ; rest = rest[1:] {
-		var part string
-		if strings.HasPrefix(rest, `"`) {
-			if part, rest, err = quoted(rest); err != nil {
-				return nil, err
-			}
-		} else {
-			end := strings.IndexByte(rest, '.')
-			if end < 0 {
-				end = len(rest)
-			}
-			part, rest = rest[:end], rest[end:]
-		}
-		if part == "" || rest != "" && rest[0] != '.' {
-			return nil, errors.New(strconv.Quote(s) + " is not a name")
-		}
-		parts = append(parts, part)
-		if rest == "" {
-			return parts, nil
-		}
-	}
 }
 
 // adminDatabase is the virtual database of the admin console.
@@ -260,7 +204,7 @@ func (k *checker) tables(t *Tables) {
 		k.addf("tables.explicit", "a table is listed twice")
 	}
 	for i, s := range t.Reference {
-		if table, _ := parseTable(s); rules.Explicit[table] != "" {
+		if table, _ := topology.ParseTableName(s, "public"); rules.Explicit[table] != "" {
 			k.addf(fmt.Sprintf("tables.reference[%d]", i), "table %v is in tables.explicit too", table)
 		}
 	}
