@@ -23,24 +23,19 @@ type Client struct {
 }
 
 // Clients lists the clients of the catalog, except for those whose DSN sets an application_name.
-func (c *Catalog) Clients(ctx context.Context) (list []Client, err error) {
+func (c *Catalog) Clients(ctx context.Context) ([]Client, error) {
 	const query = `SELECT DISTINCT coalesce(usename::text, ''), coalesce(host(client_addr), ''), application_name FROM pg_stat_activity
 		WHERE datname = current_database() AND starts_with(application_name, $1) ORDER BY 2, 1, 3`
-	err = c.transact(ctx, readOnly, func(tx pgx.Tx) error {
+	return transactFor(ctx, c, readOnly, "asking the catalog which proxies run", func(tx pgx.Tx) ([]Client, error) {
 		rows, err := tx.Query(ctx, query, applicationPrefix)
 		if err != nil {
-			return err
+			return nil, err
 		}
-		list, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (client Client, err error) {
+		return pgx.CollectRows(rows, func(row pgx.CollectableRow) (client Client, err error) {
 			var application string
 			err = row.Scan(&client.User, &client.Host, &application)
 			_, _ = fmt.Sscanf(application, applicationFormat, &client.Level) // without a number it stays 0
 			return client, err
 		})
-		return err
 	})
-	if err != nil {
-		return nil, fmt.Errorf("asking the catalog which proxies run: %w", err)
-	}
-	return list, nil
 }

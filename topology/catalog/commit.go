@@ -106,14 +106,9 @@ func store(ctx context.Context, tx pgx.Tx, base, next *topology.Snapshot, change
 }
 
 // Epoch reads the newest epoch.
-func (c *Catalog) Epoch(ctx context.Context) (epoch topology.Epoch, err error) {
-	err = c.transact(ctx, readOnly, func(tx pgx.Tx) error {
+func (c *Catalog) Epoch(ctx context.Context) (topology.Epoch, error) {
+	return transactFor(ctx, c, readOnly, "asking the catalog for its epoch", func(tx pgx.Tx) (topology.Epoch, error) {
 		head, err := readHead(ctx, tx)
-		epoch = head.epoch
-		return err
+		return head.epoch, err
 	})
-	if err != nil {
-		return 0, fmt.Errorf("asking the catalog for its epoch: %w", err)
-	}
-	return epoch, nil
 }

@@ -208,3 +208,24 @@ func beginning(begin string) pgx.TxOptions {
 // waitForDisk switches synchronous_commit on if it is off. Otherwise the server could lose its last commits in a crash, and then give the same epoch to
 // another change. Other values stay as they are.
 const waitForDisk = "SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'"
+
+// transactFor is transact for an f that has a result. An error begins with doing, and comes with the zero result.
+func transactFor[T any](ctx context.Context, c *Catalog, options pgx.TxOptions, doing string, f func(tx pgx.Tx) (T, error)) (result T, err error) {
+	err = c.transact(ctx, options, func(tx pgx.Tx) (err error) {
+		result, err = f(tx)
+		return err
+	})
+	if err != nil {
+		var none T
+		return none, fmt.Errorf("%s: %w", doing, err)
+	}
+	return result, nil
+}
+
+// write is transact for an f that writes. An error begins with doing.
+func (c *Catalog) write(ctx context.Context, doing string, f func(tx pgx.Tx) error) error {
+	if err := c.transact(ctx, readWrite, f); err != nil {
+		return fmt.Errorf("%s: %w", doing, err)
+	}
+	return nil
+}

@@ -202,23 +202,19 @@ func (d *diff) nodeStep(next *topology.Snapshot) diffStep {
 }
 
 func (d *diff) rangeStep(next *topology.Snapshot) diffStep {
-	lasts, shards := make([]int64, len(d.addedRanges)), make([]string, len(d.addedRanges))
+	shards := make([]string, len(d.addedRanges))
 	for i, r := range d.addedRanges {
-		lasts[i], shards[i] = (r.End - 1).Signed(), next.Shards[r.Shard].Name
+		shards[i] = next.Shards[r.Shard].Name
 	}
 	const sql = `INSERT INTO shardproxy.ranges (first, last, shard_id)
 		SELECT u.first, u.last, s.id FROM unnest($1::bigint[], $2::bigint[], $3::text[]) u(first, last, shard)
 		JOIN shardproxy.shards s ON s.name = u.shard`
-	return diffStep{len(d.addedRanges), sql, []any{firsts(d.addedRanges), lasts, shards}}
+	return diffStep{len(d.addedRanges), sql, []any{firsts(d.addedRanges), lasts(d.addedRanges), shards}}
 }
 
 func movingStep(m *topology.Moving) diffStep {
-	lasts := make([]int64, len(m.Ranges))
-	for i, r := range m.Ranges {
-		lasts[i] = (r.End - 1).Signed()
-	}
 	const sql = "INSERT INTO shardproxy.moving (id, source, target, hold_epoch, firsts, lasts) VALUES ($1, $2, $3, $4, $5, $6)"
-	return diffStep{1, sql, []any{m.ID, m.Source, m.Target, int64(m.Hold), firsts(m.Ranges), lasts}}
+	return diffStep{1, sql, []any{m.ID, m.Source, m.Target, int64(m.Hold), firsts(m.Ranges), lasts(m.Ranges)}}
 }
 
 func firsts(ranges []topology.KeyRange) []int64 {
@@ -227,6 +223,14 @@ func firsts(ranges []topology.KeyRange) []int64 {
 		starts[i] = r.Start.Signed()
 	}
 	return starts
+}
+
+func lasts(ranges []topology.KeyRange) []int64 {
+	ends := make([]int64, len(ranges))
+	for i, r := range ranges {
+		ends[i] = (r.End - 1).Signed()
+	}
+	return ends
 }
 
 func namesOf(s *topology.Snapshot, ids []topology.ShardID) []string {

@@ -32,25 +32,20 @@ func (e ErrLeaseHeld) Error() string {
 
 // TakeLease makes holder the coordinator for a time. If there is a lease that has not ended, the error is ErrLeaseHeld, even if its holder has the same name:
 // that may be an earlier process of this proxy, which still works.
-func (c *Catalog) TakeLease(ctx context.Context, holder string, lasts time.Duration) (l Lease, err error) {
-	err = c.transact(ctx, readWrite, func(tx pgx.Tx) error {
+func (c *Catalog) TakeLease(ctx context.Context, holder string, lasts time.Duration) (Lease, error) {
+	return transactFor(ctx, c, readWrite, "taking the coordinator's lease", func(tx pgx.Tx) (Lease, error) {
 		if _, err := readHead(ctx, tx); err != nil {
-			return err
+			return Lease{}, err
 		}
 		const take = `UPDATE shardproxy.coordinator SET holder = $1, token = token + 1, expires_at = clock_timestamp() + $2, progress = NULL
 			WHERE expires_at <= clock_timestamp() RETURNING token`
 		var token int64
 		err := tx.QueryRow(ctx, take, holder, lasts).Scan(&token)
 		if errors.Is(err, pgx.ErrNoRows) {
-			return heldBy(ctx, tx)
+			return Lease{}, heldBy(ctx, tx)
 		}
-		l = Lease{holder, uint64(token)}
-		return err
+		return Lease{holder, uint64(token)}, err
 	})
-	if err != nil {
-		return Lease{}, fmt.Errorf("taking the coordinator's lease: %w", err)
-	}
-	return l, nil
 }
 
 func heldBy(ctx context.Context, tx pgx.Tx) error {
@@ -69,19 +64,15 @@ func (c *Catalog) RenewLease(ctx context.Context, l Lease, lasts time.Duration, 
 }
 
 // Progress returns what the coordinator has stored by RenewLease. It returns nil if there is no coordinator, or if it has stored nothing.
-func (c *Catalog) Progress(ctx context.Context) (progress []byte, err error) {
-	err = c.transact(ctx, readOnly, func(tx pgx.Tx) error {
+func (c *Catalog) Progress(ctx context.Context) ([]byte, error) {
+	return transactFor(ctx, c, readOnly, "reading the progress of moves", func(tx pgx.Tx) (progress []byte, err error) {
 		const query = "SELECT progress::text FROM shardproxy.coordinator WHERE expires_at > clock_timestamp()"
-		err := tx.QueryRow(ctx, query).Scan(&progress)
+		err = tx.QueryRow(ctx, query).Scan(&progress)
 		if errors.Is(err, pgx.ErrNoRows) {
-			return nil
+			return nil, nil
 		}
-		return err
+		return progress, err
 	})
-	if err != nil {
-		return nil, fmt.Errorf("reading the progress of moves: %w", err)
-	}
-	return progress, nil
 }
 
 // EndLease ends a lease, so that another proxy can take it at once.
@@ -90,7 +81,7 @@ func (c *Catalog) EndLease(ctx context.Context, l Lease) error {
 }
 
 func (c *Catalog) setLease(ctx context.Context, what string, l Lease, lasts time.Duration, progress []byte) error {
-	err := c.transact(ctx, readWrite, func(tx pgx.Tx) error {
+	return c.write(ctx, what, func(tx pgx.Tx) error {
 		const set = "UPDATE shardproxy.coordinator SET expires_at = clock_timestamp() + $1, progress = coalesce($3::text::jsonb, progress) WHERE token = $2"
 		var text *string
 		if progress != nil {
@@ -103,10 +94,6 @@ func (c *Catalog) setLease(ctx context.Context, what string, l Lease, lasts time
 		}
 		return err
 	})
-	if err != nil {
-		return fmt.Errorf("%s: %w", what, err)
-	}
-	return nil
 }
 
 // checkLease returns ErrLeaseLost if another proxy has taken the lease. Otherwise no proxy can take it until the transaction has ended.

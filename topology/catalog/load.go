@@ -14,15 +14,10 @@ import (
 
 // Load reads the whole topology from one state of the catalog, and checks everything. If there is a gap or an overlap of ranges, an
 // unknown shard, or a checksum that does not fit the content, the error is ErrDamaged with the reason.
-func (c *Catalog) Load(ctx context.Context) (s *topology.Snapshot, err error) {
-	err = c.transact(ctx, readOnly, func(tx pgx.Tx) (err error) {
-		s, err = loadSnapshot(ctx, tx)
-		return err
+func (c *Catalog) Load(ctx context.Context) (*topology.Snapshot, error) {
+	return transactFor(ctx, c, readOnly, "loading the topology from the catalog", func(tx pgx.Tx) (*topology.Snapshot, error) {
+		return loadSnapshot(ctx, tx)
 	})
-	if err != nil {
-		return nil, fmt.Errorf("loading the topology from the catalog: %w", err)
-	}
-	return s, nil
 }
 
 func loadSnapshot(ctx context.Context, tx pgx.Tx) (*topology.Snapshot, error) {
@@ -123,7 +118,7 @@ func (l *loader) readRanges(ctx context.Context) error {
 	var first, last, id int64
 	const query = "SELECT first, last, shard_id FROM shardproxy.ranges ORDER BY first"
 	return l.each(ctx, query, []any{&first, &last, &id}, func() error {
-		r := topology.KeyRange{Start: fromSigned(first), End: fromSigned(last) + 1}
+		r := rangeOf(first, last)
 		shard, found := l.shard(id)
 		if !found {
 			return fmt.Errorf("%w: range %v is of shard id %d, which is not there", topology.ErrDamaged, r, id)
@@ -146,15 +141,17 @@ func (l *loader) readMoving(ctx context.Context) error {
 		next := m
 		next.Hold, next.Ranges = topology.Epoch(hold), make([]topology.KeyRange, len(starts))
 		for i := range starts {
-			next.Ranges[i] = topology.KeyRange{Start: fromSigned(starts[i]), End: fromSigned(lasts[i]) + 1}
+			next.Ranges[i] = rangeOf(starts[i], lasts[i])
 		}
 		l.content.Moving = append(l.content.Moving, next)
 		return nil
 	})
 }
 
-// fromSigned is the inverse of KeyHash.Signed.
-func fromSigned(h int64) topology.KeyHash { return topology.KeyHash(uint64(h) ^ 1<<63) }
+// rangeOf returns the range whose first and last hash the catalog has stored.
+func rangeOf(first, last int64) topology.KeyRange {
+	return topology.KeyRange{Start: topology.FromSigned(first), End: topology.FromSigned(last) + 1}
+}
 
 func (l *loader) readRules(ctx context.Context) error {
 	rules := topology.KeyRules{Explicit: map[topology.TableName]string{}, Reference: map[topology.TableName]bool{}, Named: map[topology.TableName]string{}}
@@ -187,25 +184,21 @@ const deltasMax = 1000
 
 // ChangesSince returns the deltas from an epoch to the newest one. The error is ErrOutOfStep if the log does not have all of them, or if
 // there are more than deltasMax. Then the caller must use Load.
-func (c *Catalog) ChangesSince(ctx context.Context, since topology.Epoch) (deltas []topology.Delta, err error) {
-	err = c.transact(ctx, readOnly, func(tx pgx.Tx) error {
+func (c *Catalog) ChangesSince(ctx context.Context, since topology.Epoch) ([]topology.Delta, error) {
+	return transactFor(ctx, c, readOnly, fmt.Sprintf("reading the changes since epoch %d from the catalog", since), func(tx pgx.Tx) ([]topology.Delta, error) {
 		head, err := readHead(ctx, tx)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		if since > head.epoch || head.epoch-since > deltasMax {
-			return fmt.Errorf("%w: of epoch %d; the catalog is at epoch %d", topology.ErrOutOfStep, since, head.epoch)
+			return nil, fmt.Errorf("%w: of epoch %d; the catalog is at epoch %d", topology.ErrOutOfStep, since, head.epoch)
 		}
-		deltas, err = readDeltas(ctx, tx, since)
+		deltas, err := readDeltas(ctx, tx, since)
 		if err == nil && len(deltas) != int(head.epoch-since) {
-			return fmt.Errorf("%w: the log has %d changes since epoch %d, not %d", topology.ErrOutOfStep, len(deltas), since, head.epoch-since)
+			return nil, fmt.Errorf("%w: the log has %d changes since epoch %d, not %d", topology.ErrOutOfStep, len(deltas), since, head.epoch-since)
 		}
-		return err
+		return deltas, err
 	})
-	if err != nil {
-		return nil, fmt.Errorf("reading the changes since epoch %d from the catalog: %w", since, err)
-	}
-	return deltas, nil
 }
 
 func readDeltas(ctx context.Context, tx pgx.Tx, since topology.Epoch) (deltas []topology.Delta, err error) {
@@ -241,18 +234,18 @@ type LogEntry struct {
 }
 
 // Log returns the last n changes, the newest first.
-func (c *Catalog) Log(ctx context.Context, n int) (entries []LogEntry, err error) {
+func (c *Catalog) Log(ctx context.Context, n int) ([]LogEntry, error) {
 	if n <= 0 {
 		return nil, errors.New("reading the log of the catalog: no entries were asked for")
 	}
-	err = c.transact(ctx, readOnly, func(tx pgx.Tx) error {
+	return transactFor(ctx, c, readOnly, "reading the log of the catalog", func(tx pgx.Tx) (entries []LogEntry, err error) {
 		if _, err := readHead(ctx, tx); err != nil {
-			return err
+			return nil, err
 		}
 		const query = "SELECT epoch, at, actor, origin, what FROM shardproxy.changes ORDER BY epoch DESC LIMIT $1"
 		rows, err := tx.Query(ctx, query, n)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		var e LogEntry
 		var epoch int64
@@ -261,10 +254,6 @@ func (c *Catalog) Log(ctx context.Context, n int) (entries []LogEntry, err error
 			entries = append(entries, e)
 			return nil
 		})
-		return err
+		return entries, err
 	})
-	if err != nil {
-		return nil, fmt.Errorf("reading the log of the catalog: %w", err)
-	}
-	return entries, nil
 }

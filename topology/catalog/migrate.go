@@ -150,15 +150,13 @@ func insertAll(ctx context.Context, tx pgx.Tx, s *topology.Snapshot, who Actor) 
 	for i := range s.Shards {
 		nodes += len(s.Shards[i].Nodes)
 	}
-	i := -1
-	if err := copyRows(ctx, tx, "shards", []string{"id", "name", "state"}, len(s.Shards), func() []any {
-		i++
+	if err := copyRows(ctx, tx, "shards", []string{"id", "name", "state"}, len(s.Shards), func(i int) []any {
 		return []any{int64(i + 1), s.Shards[i].Name, s.Shards[i].State.String()}
 	}); err != nil {
 		return err
 	}
 	shard, j := 0, -1
-	if err := copyRows(ctx, tx, "nodes", []string{"shard_id", "host", "port", "database", "role"}, nodes, func() []any {
+	if err := copyRows(ctx, tx, "nodes", []string{"shard_id", "host", "port", "database", "role"}, nodes, func(int) []any {
 		for j++; j == len(s.Shards[shard].Nodes); j = 0 {
 			shard++
 		}
@@ -167,10 +165,8 @@ func insertAll(ctx context.Context, tx pgx.Tx, s *topology.Snapshot, who Actor) 
 	}); err != nil {
 		return err
 	}
-	k := -1
-	if err := copyRows(ctx, tx, "ranges", []string{"first", "last", "shard_id"}, len(s.Ranges()), func() []any {
-		k++
-		r := s.Ranges()[k]
+	if err := copyRows(ctx, tx, "ranges", []string{"first", "last", "shard_id"}, len(s.Ranges()), func(i int) []any {
+		r := s.Ranges()[i]
 		return []any{r.Start.Signed(), (r.End - 1).Signed(), int64(r.Shard + 1)}
 	}); err != nil {
 		return err
@@ -198,9 +194,9 @@ func insertAll(ctx context.Context, tx pgx.Tx, s *topology.Snapshot, who Actor) 
 	return tx.SendBatch(ctx, batch).Close()
 }
 
-// copyRows writes n rows to a table by COPY. next returns one row at a time.
-func copyRows(ctx context.Context, tx pgx.Tx, table string, columns []string, n int, next func() []any) error {
-	rows := pgx.CopyFromSlice(n, func(int) ([]any, error) { return next(), nil })
+// copyRows writes n rows to a table by COPY. next returns row i, and is called in order.
+func copyRows(ctx context.Context, tx pgx.Tx, table string, columns []string, n int, next func(i int) []any) error {
+	rows := pgx.CopyFromSlice(n, func(i int) ([]any, error) { return next(i), nil })
 	if _, err := tx.CopyFrom(ctx, pgx.Identifier{"shardproxy", table}, columns, rows); err != nil {
 		return fmt.Errorf("filling %s: %w", table, err)
 	}
@@ -219,9 +215,7 @@ func insertRules(ctx context.Context, tx pgx.Tx, r *topology.KeyRules) error {
 	for t, column := range r.Named {
 		rows = append(rows, []any{t.Schema, t.Name, "by_name", column})
 	}
-	i := -1
-	return copyRows(ctx, tx, "tables", []string{"schema_name", "table_name", "kind", "key_column"}, len(rows), func() []any {
-		i++
+	return copyRows(ctx, tx, "tables", []string{"schema_name", "table_name", "kind", "key_column"}, len(rows), func(i int) []any {
 		return rows[i]
 	})
 }

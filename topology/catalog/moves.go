@@ -23,7 +23,7 @@ const movesChannel = "shardproxy_moves"
 
 // AddMoves adds new moves to the journal, all or none, and notifies the coordinator. It sets the IDs and revisions of the records.
 func (c *Catalog) AddMoves(ctx context.Context, records []topology.MoveRecord) error {
-	err := c.transact(ctx, readWrite, func(tx pgx.Tx) error {
+	return c.write(ctx, "adding moves to the journal", func(tx pgx.Tx) error {
 		if _, err := readHead(ctx, tx); err != nil {
 			return err
 		}
@@ -35,10 +35,6 @@ func (c *Catalog) AddMoves(ctx context.Context, records []topology.MoveRecord) e
 		_, err := tx.Exec(ctx, "SELECT pg_notify($1, '')", movesChannel)
 		return err
 	})
-	if err != nil {
-		return fmt.Errorf("adding moves to the journal: %w", err)
-	}
-	return nil
 }
 
 func insertMove(ctx context.Context, tx pgx.Tx, r *topology.MoveRecord) error {
@@ -48,12 +44,8 @@ func insertMove(ctx context.Context, tx pgx.Tx, r *topology.MoveRecord) error {
 	if err != nil {
 		return err
 	}
-	lasts := make([]int64, len(r.Ranges))
-	for i, a := range r.Ranges {
-		lasts[i] = (a.End - 1).Signed()
-	}
 	const ranges = "INSERT INTO shardproxy.move_ranges (move_id, first, last) SELECT $1, u.first, u.last FROM unnest($2::bigint[], $3::bigint[]) u(first, last)"
-	_, err = tx.Exec(ctx, ranges, r.ID, firsts(r.Ranges), lasts)
+	_, err = tx.Exec(ctx, ranges, r.ID, firsts(r.Ranges), lasts(r.Ranges))
 	var refused *pgconn.PgError
 	if errors.As(err, &refused) && refused.ConstraintName == "move_ranges_do_not_overlap" {
 		return ErrMoveOverlap
@@ -64,16 +56,12 @@ func insertMove(ctx context.Context, tx pgx.Tx, r *topology.MoveRecord) error {
 // SaveMove writes the next revision of a move. If the outcome of a call is not known, it may be repeated. If another proxy writes the move, the error is
 // ErrLeaseLost or ErrMoveConflict.
 func (c *Catalog) SaveMove(ctx context.Context, l Lease, r topology.MoveRecord) error {
-	err := c.transact(ctx, readWrite, func(tx pgx.Tx) error {
+	return c.write(ctx, fmt.Sprintf("journalling move %d", r.ID), func(tx pgx.Tx) error {
 		if err := checkLease(ctx, tx, l); err != nil {
 			return err
 		}
 		return updateMove(ctx, tx, l, &r, 0)
 	})
-	if err != nil {
-		return fmt.Errorf("journalling move %d: %w", r.ID, err)
-	}
-	return nil
 }
 
 // updateMove replaces the last revision of a move. flip is the epoch of a flip, or 0.
@@ -148,18 +136,13 @@ func (c *Catalog) flippedBefore(ctx context.Context, base *topology.Snapshot, ch
 }
 
 // LoadMoves returns the moves under way, in the order in which they were added. If all is true, it also returns those that have ended.
-func (c *Catalog) LoadMoves(ctx context.Context, all bool) (records []topology.MoveRecord, err error) {
-	err = c.transact(ctx, readOnly, func(tx pgx.Tx) error {
+func (c *Catalog) LoadMoves(ctx context.Context, all bool) ([]topology.MoveRecord, error) {
+	return transactFor(ctx, c, readOnly, "reading the journal of moves", func(tx pgx.Tx) ([]topology.MoveRecord, error) {
 		if _, err := readHead(ctx, tx); err != nil {
-			return err
+			return nil, err
 		}
-		records, err = readMoves(ctx, tx, all)
-		return err
+		return readMoves(ctx, tx, all)
 	})
-	if err != nil {
-		return nil, fmt.Errorf("reading the journal of moves: %w", err)
-	}
-	return records, nil
 }
 
 func readMoves(ctx context.Context, tx pgx.Tx, all bool) (records []topology.MoveRecord, err error) {
@@ -185,7 +168,7 @@ func readMoves(ctx context.Context, tx pgx.Tx, all bool) (records []topology.Mov
 		r.Epoch, r.Flipped, r.State = topology.Epoch(epoch), topology.Epoch(flipped), append(json.RawMessage(nil), state...)
 		r.Ranges = make([]topology.KeyRange, len(starts))
 		for i := range starts {
-			r.Ranges[i] = topology.KeyRange{Start: fromSigned(starts[i]), End: fromSigned(lasts[i]) + 1}
+			r.Ranges[i] = rangeOf(starts[i], lasts[i])
 		}
 		records = append(records, r)
 		return nil

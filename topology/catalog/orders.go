@@ -38,26 +38,21 @@ func (c *Catalog) AddMoveOrder(ctx context.Context, move int64, what string, who
 }
 
 // MoveOrders returns the orders without an answer, the oldest first.
-func (c *Catalog) MoveOrders(ctx context.Context) (orders []MoveOrder, err error) {
-	err = c.transact(ctx, readOnly, func(tx pgx.Tx) error {
+func (c *Catalog) MoveOrders(ctx context.Context) ([]MoveOrder, error) {
+	return transactFor(ctx, c, readOnly, "reading the orders for moves", func(tx pgx.Tx) ([]MoveOrder, error) {
 		rows, err := tx.Query(ctx, "SELECT id, move_id, what, actor, origin FROM shardproxy.move_orders WHERE answered_at IS NULL ORDER BY id")
 		if err != nil {
-			return err
+			return nil, err
 		}
-		orders, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (o MoveOrder, err error) {
+		return pgx.CollectRows(rows, func(row pgx.CollectableRow) (o MoveOrder, err error) {
 			return o, row.Scan(&o.ID, &o.Move, &o.What, &o.Who.User, &o.Who.From)
 		})
-		return err
 	})
-	if err != nil {
-		return nil, fmt.Errorf("reading the orders for moves: %w", err)
-	}
-	return orders, nil
 }
 
 // AnswerMoveOrder stores the answer to an order. refusal says why the order is refused; "": it was carried out. If there is an answer already, that one stays.
 func (c *Catalog) AnswerMoveOrder(ctx context.Context, l Lease, id int64, refusal string) error {
-	err := c.transact(ctx, readWrite, func(tx pgx.Tx) error {
+	return c.write(ctx, fmt.Sprintf("answering order %d", id), func(tx pgx.Tx) error {
 		if err := checkLease(ctx, tx, l); err != nil {
 			return err
 		}
@@ -65,10 +60,6 @@ func (c *Catalog) AnswerMoveOrder(ctx context.Context, l Lease, id int64, refusa
 		_, err := tx.Exec(ctx, update, id, refusal)
 		return err
 	})
-	if err != nil {
-		return fmt.Errorf("answering order %d: %w", id, err)
-	}
-	return nil
 }
 
 // MoveOrderAnswer returns whether an order has an answer, and why it was refused.
