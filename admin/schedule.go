@@ -138,25 +138,18 @@ func (p *planned) goOnWith(open []topology.MoveRecord, shard string) {
 	var leaving []topology.KeyRange
 	for _, r := range open {
 		if m, err := rebalance.FromRecord(r); err == nil && m.Source == shard && !m.Reverse && m.State != rebalance.Aborting {
-			p.begun, leaving = append(p.begun, m), fence.Union(leaving, keyRanges(m.Ranges))
+			p.begun, leaving = append(p.begun, m), fence.Union(leaving, rebalance.KeyRanges(m.Ranges))
 		}
 	}
 	for i := range p.Moves {
 		m := &p.Moves[i]
-		left := fence.Without(keyRanges(m.Ranges), leaving)
+		left := fence.Without(rebalance.KeyRanges(m.Ranges), leaving)
 		m.Ranges = nil
 		for _, r := range left {
 			m.Ranges = append(m.Ranges, rebalance.Range{Start: r.Start, End: r.End})
 		}
 	}
 	p.Moves = slices.DeleteFunc(p.Moves, func(m rebalance.Move) bool { return len(m.Ranges) == 0 })
-}
-
-func keyRanges(ranges []rebalance.Range) (list []topology.KeyRange) {
-	for _, r := range ranges {
-		list = append(list, topology.KeyRange{Start: r.Start, End: r.End})
-	}
-	return list
 }
 
 // schedule changes the map at once, and adds the moves to the journal for the coordinator.

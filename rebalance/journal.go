@@ -15,10 +15,7 @@ func (m *Move) Record() (topology.MoveRecord, error) {
 	}
 	r := topology.MoveRecord{
 		ID: int64(m.ID), Rev: m.Rev, Kind: m.Kind.String(), Error: m.Error, Source: m.Source, Target: m.Target, Phase: m.State.String(), Done: m.State.Terminal(),
-		Epoch: m.Epoch, Actor: m.Who, State: state, Ranges: make([]topology.KeyRange, len(m.Ranges)),
-	}
-	for i, a := range m.Ranges {
-		r.Ranges[i] = topology.KeyRange{Start: a.Start, End: a.End}
+		Epoch: m.Epoch, Actor: m.Who, State: state, Ranges: KeyRanges(m.Ranges),
 	}
 	return r, nil
 }

@@ -145,6 +145,15 @@ type Range struct {
 
 func (r Range) String() string { return topology.KeyRange{Start: r.Start, End: r.End}.String() }
 
+// KeyRanges returns ranges as the topology has them, without a shard.
+func KeyRanges(ranges []Range) []topology.KeyRange {
+	list := make([]topology.KeyRange, len(ranges))
+	for i, r := range ranges {
+		list[i] = topology.KeyRange{Start: r.Start, End: r.End}
+	}
+	return list
+}
+
 // Last returns the highest key hash of r.
 func (r Range) Last() topology.KeyHash { return r.End - 1 }
 
@@ -289,11 +298,10 @@ func (k Kind) MarshalText() ([]byte, error) { return []byte(k.String()), nil }
 
 // UnmarshalText reads the text of MarshalText.
 func (k *Kind) UnmarshalText(text []byte) error {
-	for known := range kindsMax {
-		if kindNames[known] == string(text) {
-			*k = known
-			return nil
-		}
+	i := slices.Index(kindNames[:], string(text))
+	if i < 0 {
+		return fmt.Errorf("%q is no kind of move", text)
 	}
-	return fmt.Errorf("%q is no kind of move", text)
+	*k = Kind(i)
+	return nil
 }

@@ -185,7 +185,21 @@ func (p *planner) shardWeights() []float64 {
 }
 
 // Move plans to bring a range to a shard. Several shards may own parts of it.
-func (p Planner) Move(r Range, to string) (Schedule, error) { return p.move(KindMove, r, to) }
+func (p Planner) Move(r Range, to string) (Schedule, error) {
+	plan, err := p.begin(KindMove)
+	if err != nil {
+		return Schedule{}, err
+	}
+	if r.End <= r.Start && r.End != 0 {
+		return Schedule{}, errors.New("the range is empty")
+	}
+	id, err := plan.target(to)
+	if err != nil {
+		return Schedule{}, err
+	}
+	plan.give(r, id)
+	return plan.schedule()
+}
 
 // Isolate plans to give one key hash a range of its own, on the given shard.
 func (p Planner) Isolate(h topology.KeyHash, to string) (Schedule, error) {
@@ -211,22 +225,6 @@ func (p *planner) cutAt(h topology.KeyHash) {
 	if _, begins := topology.RangeAt(p.snap.Ranges(), h); !begins && h != 0 {
 		p.changes = append(p.changes, topology.SplitRange{At: h})
 	}
-}
-
-func (p Planner) move(kind Kind, r Range, to string) (Schedule, error) {
-	plan, err := p.begin(kind)
-	if err != nil {
-		return Schedule{}, err
-	}
-	if r.End <= r.Start && r.End != 0 {
-		return Schedule{}, errors.New("the range is empty")
-	}
-	id, err := plan.target(to)
-	if err != nil {
-		return Schedule{}, err
-	}
-	plan.give(r, id)
-	return plan.schedule()
 }
 
 // Merge plans to join the two ranges that meet at a key hash. If they have two owners, the lighter range moves first.

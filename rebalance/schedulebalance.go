@@ -22,9 +22,7 @@ const (
 // Rebalance plans to give each active shard its equal share by weight, within the tolerance (0 means ToleranceDefault),
 // and each draining shard nothing. Shards within the tolerance keep what they have. No more moves than necessary.
 func (p Planner) Rebalance(tolerance float64) (Schedule, error) {
-	if tolerance == 0 {
-		tolerance = ToleranceDefault
-	}
+	tolerance = cmp.Or(tolerance, ToleranceDefault)
 	if tolerance < toleranceMin || tolerance >= 1 {
 		return Schedule{}, fmt.Errorf("a tolerance of %v is not between %v and 1", tolerance, toleranceMin)
 	}
@@ -271,9 +269,7 @@ func (p Planner) Place(slots int) (Schedule, error) {
 			names, ids = append(names, s.Name), append(ids, topology.ShardID(i))
 		}
 	}
-	if slots == 0 {
-		slots = topology.SlotsDefault
-	}
+	slots = cmp.Or(slots, topology.SlotsDefault)
 	owners, err := topology.Place(names, slots, 0)
 	if err != nil {
 		return Schedule{}, err

@@ -1,6 +1,9 @@
 package rebalance
 
-import "fmt"
+import (
+	"fmt"
+	"slices"
+)
 
 // State of a move. A state is journalled before its first effect, so it says what may have been done, not what has.
 //
@@ -98,10 +101,8 @@ func (s State) String() string {
 
 // ParseState reads the text of String.
 func ParseState(name string) (State, error) {
-	for s := range statesMax {
-		if stateNames[s] == name {
-			return s, nil
-		}
+	if i := slices.Index(stateNames[:], name); i >= 0 {
+		return State(i), nil
 	}
 	return 0, fmt.Errorf("%q is no state of a move", name)
 }

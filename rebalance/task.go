@@ -1,6 +1,9 @@
 package rebalance
 
-import "fmt"
+import (
+	"fmt"
+	"slices"
+)
 
 // Task is the one effect whose answer the move waits for.
 type Task uint8
@@ -60,13 +63,12 @@ func (t Task) MarshalText() ([]byte, error) { return []byte(t.String()), nil }
 
 // UnmarshalText reads the text of MarshalText.
 func (t *Task) UnmarshalText(text []byte) error {
-	for known := range tasksMax {
-		if taskNames[known] == string(text) {
-			*t = known
-			return nil
-		}
+	i := slices.Index(taskNames[:], string(text))
+	if i < 0 {
+		return fmt.Errorf("%q is no task of a move", text)
 	}
-	return fmt.Errorf("%q is no task of a move", text)
+	*t = Task(i)
+	return nil
 }
 
 // programs has the tasks of each state, in order. leave decides what follows the last task.
@@ -99,10 +101,8 @@ var programs = [statesMax][]Task{
 
 // after returns the task that follows t in the program of a state, or NoTask after the last one.
 func after(s State, t Task) Task {
-	for i, task := range programs[s] {
-		if task == t && i+1 < len(programs[s]) {
-			return programs[s][i+1]
-		}
+	if i := slices.Index(programs[s], t); i >= 0 && i+1 < len(programs[s]) {
+		return programs[s][i+1]
 	}
 	return NoTask
 }

@@ -81,10 +81,7 @@ func (w *worker) movers() error {
 		}
 	}
 	spec := mover.Spec{Cluster: w.c.cfg.Cluster, ID: int64(w.of.ID), Source: w.sides[rebalance.Source].config.Copy(), Target: w.sides[rebalance.Target].config.Copy()}
-	spec.Tables = w.tablesNow()
-	for _, a := range w.of.Ranges {
-		spec.Ranges = append(spec.Ranges, topology.KeyRange{Start: a.Start, End: a.End})
-	}
+	spec.Tables, spec.Ranges = w.tablesNow(), rebalance.KeyRanges(w.of.Ranges)
 	there, err := mover.New(spec)
 	if err != nil {
 		return err

@@ -135,11 +135,7 @@ func (w *worker) told() *topology.Moving {
 
 // moving returns what the map has to say of the move. hold is the epoch of the hold, 0 for none.
 func (w *worker) moving(hold topology.Epoch) topology.Moving {
-	m := topology.Moving{ID: int64(w.of.ID), Source: w.of.Source, Target: w.of.Target, Hold: hold}
-	for _, a := range w.of.Ranges {
-		m.Ranges = append(m.Ranges, topology.KeyRange{Start: a.Start, End: a.End})
-	}
-	return m
+	return topology.Moving{ID: int64(w.of.ID), Source: w.of.Source, Target: w.of.Target, Ranges: rebalance.KeyRanges(w.of.Ranges), Hold: hold}
 }
 
 func (w *worker) actor() catalog.Actor {
@@ -155,10 +151,7 @@ func (w *worker) apply(ctx context.Context, m *rebalance.Move, change topology.C
 func (w *worker) tell(ctx context.Context, m *rebalance.Move, change topology.Change) error {
 	for {
 		_, err := w.apply(ctx, m, change)
-		if !errors.As(err, new(catalog.ErrConflict)) {
-			return err
-		}
-		if ctx.Err() != nil {
+		if !errors.As(err, new(catalog.ErrConflict)) || ctx.Err() != nil {
 			return err
 		}
 	}

@@ -83,9 +83,10 @@ func (w *worker) fenceTo(ctx context.Context, at rebalance.Side, owns bool, epoc
 func (w *worker) wanted(at rebalance.Side, owns bool, epoch topology.Epoch) (fence.State, error) {
 	st, err := w.owned(at)
 	st.Epoch = epoch
-	st.Owned = without(st.Owned, w.of.Ranges)
-	if owns {
-		st.Owned = with(st.Owned, w.of.Ranges)
+	if ranges := rebalance.KeyRanges(w.of.Ranges); owns {
+		st.Owned = fence.Union(st.Owned, ranges)
+	} else {
+		st.Owned = fence.Without(st.Owned, ranges)
 	}
 	return st, err
 }

@@ -7,7 +7,6 @@ import (
 
 	"shardproxy/rebalance"
 	"shardproxy/shard/fence"
-	"shardproxy/topology"
 )
 
 // If a shard was restored from an older backup, no proxy uses it until an operator brings it back (package join). Meanwhile no move may set the shard's fence to
@@ -41,10 +40,7 @@ func (w *worker) refence(ctx context.Context, at rebalance.Side, st fence.State)
 	if !errors.As(err, &behind) {
 		return err
 	}
-	ranges := make([]topology.KeyRange, len(w.of.Ranges))
-	for i, a := range w.of.Ranges {
-		ranges[i] = topology.KeyRange{Start: a.Start, End: a.End}
-	}
+	ranges := rebalance.KeyRanges(w.of.Ranges)
 	if len(fence.Without(behind.Came, ranges))+len(fence.Without(behind.Went, ranges)) > 0 {
 		return fmt.Errorf("shard %s: %w", w.sides[at].name, err)
 	}
