@@ -2,6 +2,7 @@ package mover
 
 import (
 	"fmt"
+	"slices"
 
 	"shardproxy/topology"
 	"shardproxy/wire/pgoutput"
@@ -65,12 +66,8 @@ type tracked struct {
 }
 
 func newTracked(t *table, index int) (*tracked, error) {
-	k := &tracked{table: t, index: index, stored: t.stored(), key: -1}
-	for i, c := range k.stored {
-		if c.Name == t.Key {
-			k.key = i
-		}
-	}
+	k := &tracked{table: t, index: index, stored: t.stored()}
+	k.key = indexOf(k.stored, t.Key)
 	for _, name := range t.Identity {
 		i := indexOf(k.stored, name)
 		if i < 0 {
@@ -85,12 +82,7 @@ func newTracked(t *table, index int) (*tracked, error) {
 }
 
 func indexOf(columns []column, name string) int {
-	for i, c := range columns {
-		if c.Name == name {
-			return i
-		}
-	}
-	return -1
+	return slices.IndexFunc(columns, func(c column) bool { return c.Name == name })
 }
 
 // relation is a table or partition as a Relation message describes it. order has, for each of the table's stored
@@ -305,14 +297,7 @@ func (r *relation) complete(row, old []pgoutput.Datum, kind byte) {
 	}
 }
 
-func (k *tracked) isIdentity(column int) bool {
-	for _, i := range k.identity {
-		if i == column {
-			return true
-		}
-	}
-	return false
-}
+func (k *tracked) isIdentity(column int) bool { return slices.Contains(k.identity, column) }
 
 func (k *tracked) identityOf(row []pgoutput.Datum) [][]byte {
 	id := make([][]byte, len(k.identity))
@@ -323,21 +308,11 @@ func (k *tracked) identityOf(row []pgoutput.Datum) [][]byte {
 }
 
 func (k *tracked) sameIdentity(a, b []pgoutput.Datum) bool {
-	for _, i := range k.identity {
-		if (a[i].Value == nil) != (b[i].Value == nil) || string(a[i].Value) != string(b[i].Value) {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(k.identity, func(i int) bool { return !equalValue(a[i].Value, b[i].Value) })
 }
 
 func (k *tracked) alwaysInIdentity() bool {
-	for _, i := range k.identity {
-		if k.stored[i].Always {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(k.identity, func(i int) bool { return k.stored[i].Always })
 }
 
 // alwaysOutsideIdentity reports whether a column outside of the identity is GENERATED ALWAYS AS IDENTITY. If its value changes, an UPDATE cannot do that on the
@@ -352,12 +327,7 @@ func (k *tracked) alwaysOutsideIdentity() bool {
 }
 
 func hasUnchanged(row []pgoutput.Datum) bool {
-	for i := range row {
-		if row[i].Unchanged {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(row, func(d pgoutput.Datum) bool { return d.Unchanged })
 }
 
 // trackAll prepares the tables for the stream.

@@ -19,12 +19,11 @@ const (
 	cleanupAttempts = 5
 )
 
-// CleanupOptions of a cleanup; the zero value is at full speed.
+// CleanupOptions are the options of a cleanup.
 type CleanupOptions struct {
-	RowsPerSecond int64                       // 0 for no limit
-	Wait          func(context.Context) error // if not nil, called before each batch, which begins when it returns
-	Progress      func(rows int64)            // rows deleted so far
-	Vacuum        bool                        // VACUUM the tables afterwards
+	Wait     func(context.Context) error // if not nil, called before each batch, which begins when it returns
+	Progress func(rows int64)            // rows deleted so far
+	Vacuum   bool                        // VACUUM the tables afterwards
 }
 
 // Cleanup deletes the rows of the ranges from the side that does not own them: children before parents, in small transactions. If
@@ -58,7 +57,7 @@ func (m *Mover) clear(ctx context.Context, side Side, conn *pgx.Conn, replica bo
 			return err
 		}
 	}
-	c := cleaner{mover: m, conn: conn, replica: replica, options: options, throttle: &throttle{perSecond: func() int64 { return options.RowsPerSecond }}}
+	c := cleaner{mover: m, conn: conn, replica: replica, options: options}
 	if c.fenced, err = m.disowned(ctx, conn); err != nil {
 		return err
 	}
@@ -122,13 +121,12 @@ func (m *Mover) disowned(ctx context.Context, conn *pgx.Conn) (fenced bool, err 
 
 // cleaner deletes rows by one connection.
 type cleaner struct {
-	mover    *Mover
-	conn     *pgx.Conn
-	options  CleanupOptions
-	throttle *throttle
-	replica  bool
-	fenced   bool
-	rows     int64
+	mover   *Mover
+	conn    *pgx.Conn
+	options CleanupOptions
+	replica bool
+	fenced  bool
+	rows    int64
 }
 
 func (c *cleaner) leaf(ctx context.Context, t *table, l leaf) error {
@@ -161,7 +159,7 @@ func (c *cleaner) leaf(ctx context.Context, t *table, l leaf) error {
 		if c.options.Progress != nil {
 			c.options.Progress(c.rows)
 		}
-		if err := c.throttle.wait(ctx, int(n)); err != nil {
+		if err := ctx.Err(); err != nil {
 			return err
 		}
 	}

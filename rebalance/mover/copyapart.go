@@ -49,8 +49,7 @@ func (c *copier) copyApart(ctx context.Context, target *pgx.Conn, one chunk, met
 	}
 	for began, wait := time.Now(), takenPause; ; wait = min(2*wait, apartPatience/10) {
 		err := a.try(ctx)
-		var taken ErrTaken
-		if !errors.As(err, &taken) || time.Since(began) > apartPatience {
+		if !errors.As(err, new(ErrTaken)) || time.Since(began) > apartPatience {
 			return err
 		}
 		if _, err := target.Exec(ctx, "ROLLBACK"); err != nil {
@@ -113,11 +112,8 @@ func (a *apart) try(ctx context.Context) error {
 // leaveOut handles the rows that were not inserted. It checks that the source has changed each of them since, and notes them as doubtful, so that their next change
 // in the stream inserts them.
 func (a *apart) leaveOut(ctx context.Context, expected int64) error {
-	var names []string
-	for _, i := range a.there.identity {
-		names = append(names, quote(a.there.stored[i].Name))
-	}
-	missing := fmt.Sprintf("SELECT %s FROM %s x WHERE NOT EXISTS (SELECT FROM %s t WHERE %s)", strings.Join(names, ", "), apartTable, a.there.from(), a.matches())
+	b := builder{k: a.there}
+	missing := fmt.Sprintf("SELECT %s FROM %s x WHERE NOT EXISTS (SELECT FROM %s t WHERE %s)", b.names(a.there.identity), apartTable, a.there.from(), a.matches())
 	result := a.target.PgConn().ExecParams(ctx, missing, nil, nil, nil, nil).Read()
 	if result.Err != nil {
 		return result.Err

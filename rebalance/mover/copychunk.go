@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 
 	"github.com/jackc/pgx/v5"
 
@@ -137,11 +136,7 @@ func (c *copier) pipe(ctx context.Context, source, target *pgx.Conn, one chunk, 
 }
 
 func (one chunk) columns() string {
-	var names []string
-	for _, col := range one.table.stored() {
-		names = append(names, quote(col.Name))
-	}
-	return strings.Join(names, ", ")
+	return joined(one.table.stored(), ", ", func(c column) string { return quote(c.Name) })
 }
 
 func (one chunk) format() string {

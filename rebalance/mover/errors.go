@@ -52,14 +52,10 @@ func (e ErrNotEmpty) Error() string {
 // Permanent reports whether another attempt would meet the same error. All other errors may go away, such as a lost
 // connection, a server that restarts, or a lock that was not granted.
 func Permanent(err error) bool {
-	var truncated ErrTruncated
-	var changed ErrSchemaChanged
-	var full ErrNotEmpty
-	var taken ErrTaken
 	switch {
-	case errors.As(err, &taken):
+	case errors.As(err, new(ErrTaken)):
 		return false
-	case errors.As(err, &truncated), errors.As(err, &changed), errors.As(err, &full):
+	case errors.As(err, new(ErrTruncated)), errors.As(err, new(ErrSchemaChanged)), errors.As(err, new(ErrNotEmpty)):
 		return true
 	case errors.Is(err, ErrNotPrepared), errors.Is(err, ErrSlotLost), errors.Is(err, ErrSlotAhead), errors.Is(err, ErrTakenOver), errors.Is(err, ErrOwned):
 		return true

@@ -1,6 +1,7 @@
 package mover
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,11 +13,8 @@ import (
 	"shardproxy/topology"
 )
 
-// PreflightOptions of a preflight; the zero value looks at everything.
+// PreflightOptions are the options of a preflight.
 type PreflightOptions struct {
-	// SkipCollisions leaves out the search for rows on the target that have the same unique values as rows that move. That search reads the
-	// unique values of all rows that move.
-	SkipCollisions bool
 	// OldTransaction is the age from which on the report names a transaction; 0 means a second.
 	OldTransaction time.Duration
 }
@@ -113,9 +111,6 @@ type preflight struct {
 // Preflight looks for everything that would make the move fail or stall. It changes nothing. The problems are in the report. An error
 // says that Preflight could not look.
 func (m *Mover) Preflight(ctx context.Context, options PreflightOptions) (*Report, error) {
-	if options.OldTransaction == 0 {
-		options.OldTransaction = time.Second
-	}
 	p := &preflight{mover: m, options: options, report: &Report{}}
 	for _, side := range []Side{Source, Target} {
 		conn, replica, err := m.writer(ctx, side)
@@ -243,7 +238,7 @@ func (p *preflight) rights(ctx context.Context, side Side) error {
 }
 
 func (p *preflight) blockers(ctx context.Context, side Side) error {
-	found, err := blockers(ctx, p.conn[side], side, p.options.OldTransaction)
+	found, err := blockers(ctx, p.conn[side], side, cmp.Or(p.options.OldTransaction, time.Second))
 	p.report.Blockers = append(p.report.Blockers, found...)
 	return err
 }

@@ -103,9 +103,6 @@ func (p *preflight) target(ctx context.Context, t, other *table) error {
 	if there {
 		p.problem(Target, t.TableName, "clean up what an earlier move left", "there are rows of the ranges already")
 	}
-	if p.options.SkipCollisions {
-		return nil
-	}
 	indexes, err := p.indexesWithoutKey(ctx, other)
 	if err != nil {
 		return err

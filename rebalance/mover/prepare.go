@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -13,7 +12,6 @@ import (
 	"shardproxy/internal/sleep"
 	"shardproxy/internal/sqlstate"
 	"shardproxy/internal/timelimit"
-	"shardproxy/topology"
 	"shardproxy/wire/replication"
 	"shardproxy/wire/wal"
 )
@@ -112,11 +110,7 @@ func (m *Mover) bothShapes(ctx context.Context, source, target *pgx.Conn) (shape
 // publish makes the publication for the tables. It does not use publish_via_partition_root, because PostgreSQL 15 then leaves out TRUNCATE of a
 // partition. So the stream has the changes of a partition under the partition's own name.
 func (m *Mover) publish(ctx context.Context, source *pgx.Conn, s shape) error {
-	var tables []string
-	for _, t := range s {
-		tables = append(tables, t.from())
-	}
-	sql := fmt.Sprintf("CREATE PUBLICATION %s FOR TABLE %s", quote(m.name), strings.Join(tables, ", "))
+	sql := fmt.Sprintf("CREATE PUBLICATION %s FOR TABLE %s", quote(m.name), joined(s, ", ", (*table).from))
 	var version int
 	if err := source.QueryRow(ctx, "SELECT current_setting('server_version_num')::int").Scan(&version); err != nil {
 		return err
@@ -240,18 +234,4 @@ func (m *Mover) checkShape(ctx context.Context, source *pgx.Conn, prepared shape
 		}
 	}
 	return now, nil
-}
-
-// Tables returns the names of the moving tables, without partitions, for locks and messages. It reads the source.
-func (m *Mover) Tables(ctx context.Context) (names []topology.TableName, err error) {
-	conn, err := m.connect(ctx, Source)
-	if err != nil {
-		return nil, err
-	}
-	defer conn.Close(context.WithoutCancel(ctx))
-	s, err := m.readShape(ctx, conn)
-	for _, t := range s {
-		names = append(names, t.TableName)
-	}
-	return names, err
 }

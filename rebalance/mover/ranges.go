@@ -42,11 +42,8 @@ func newRanges(list []topology.KeyRange) (ranges, error) {
 }
 
 func (r ranges) contain(h topology.KeyHash) bool {
-	i, found := slices.BinarySearchFunc(r, h, func(a topology.KeyRange, h topology.KeyHash) int { return cmp.Compare(a.Start, h) })
-	if found {
-		return true
-	}
-	return i > 0 && h <= r[i-1].End-1
+	i, _ := topology.RangeAt(r, h)
+	return i >= 0 && h <= r[i].End-1
 }
 
 // all reports whether the ranges are the whole ring.

@@ -63,8 +63,7 @@ func (a *applier) update(c *change) (found bool, err error) {
 	}
 	a.execute(c, expectation{missing: errMissed{c.place()}})
 	err = a.drain(0)
-	var missed errMissed
-	if errors.As(err, &missed) {
+	if errors.As(err, new(errMissed)) {
 		return false, nil
 	}
 	return true, err

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/fnv"
+	"maps"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -54,9 +55,7 @@ func (m *Mover) connect(ctx context.Context, side Side) (*pgx.Conn, error) {
 
 func (m *Mover) sessionConfig(side Side) *pgx.ConnConfig {
 	cfg := m.config(side).Copy()
-	for name, value := range sessionSettings {
-		cfg.RuntimeParams[name] = value
-	}
+	maps.Copy(cfg.RuntimeParams, sessionSettings)
 	cfg.RuntimeParams[fence.MoveSetting] = m.mark()
 	cfg.RuntimeParams["application_name"] = m.name
 	delete(cfg.RuntimeParams, "options")

@@ -83,7 +83,7 @@ func (t *table) stored() (list []column) {
 }
 
 func (t *table) column(name string) (column, bool) {
-	i := slices.IndexFunc(t.Columns, func(c column) bool { return c.Name == name })
+	i := indexOf(t.Columns, name)
 	if i < 0 {
 		return column{}, false
 	}
@@ -95,22 +95,23 @@ func (t *table) binary() bool {
 	return !slices.ContainsFunc(t.Columns, func(c column) bool { return !c.Generated && !c.binary })
 }
 
-func (s shape) byName(n topology.TableName) *table {
-	i := slices.IndexFunc(s, func(t *table) bool { return t.TableName == n })
-	if i < 0 {
-		return nil
+// find returns the first table that satisfies is, or nil.
+func (s shape) find(is func(*table) bool) *table {
+	if i := slices.IndexFunc(s, is); i >= 0 {
+		return s[i]
 	}
-	return s[i]
+	return nil
+}
+
+func (s shape) byName(n topology.TableName) *table {
+	return s.find(func(t *table) bool { return t.TableName == n })
 }
 
 // byOID finds the table whose rows the relation holds.
 func (s shape) byOID(oid uint32) *table {
-	for _, t := range s {
-		if t.OID == oid || slices.ContainsFunc(t.Leaves, func(l leaf) bool { return l.OID == oid }) {
-			return t
-		}
-	}
-	return nil
+	return s.find(func(t *table) bool {
+		return t.OID == oid || slices.ContainsFunc(t.Leaves, func(l leaf) bool { return l.OID == oid })
+	})
 }
 
 // differs says how now, the present table, differs from t in a way that matters to the move; "": it does not. A new partition does not matter. A missing one

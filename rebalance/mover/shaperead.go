@@ -220,11 +220,7 @@ func (r *shapeReader) references(ctx context.Context, t *table) error {
 }
 
 func (s shape) byRoot(oid uint32) *table {
-	i := slices.IndexFunc(s, func(t *table) bool { return t.OID == oid })
-	if i < 0 {
-		return nil
-	}
-	return s[i]
+	return s.find(func(t *table) bool { return t.OID == oid })
 }
 
 // compare says, for each table that is not the same on the target, how it differs.

@@ -145,27 +145,15 @@ func (b *builder) parameter(column int) string {
 }
 
 func (b *builder) names(columns []int) string {
-	var list []string
-	for _, i := range columns {
-		list = append(list, quote(b.k.stored[i].Name))
-	}
-	return strings.Join(list, ", ")
+	return joined(columns, ", ", func(i int) string { return quote(b.k.stored[i].Name) })
 }
 
 func (b *builder) parameters(columns []int) string {
-	var list []string
-	for _, i := range columns {
-		list = append(list, b.parameter(i))
-	}
-	return strings.Join(list, ", ")
+	return joined(columns, ", ", b.parameter)
 }
 
 func (b *builder) assign(columns []int) string {
-	var list []string
-	for _, i := range columns {
-		list = append(list, quote(b.k.stored[i].Name)+" = "+b.parameter(i))
-	}
-	return strings.Join(list, ", ")
+	return joined(columns, ", ", func(i int) string { return quote(b.k.stored[i].Name) + " = " + b.parameter(i) })
 }
 
 func (b *builder) same(columns []int) string {
@@ -181,11 +169,9 @@ func (b *builder) identified() string {
 	if b.k.Whole {
 		return b.oneOfEqual()
 	}
-	var list []string
-	for _, i := range b.k.identity {
-		list = append(list, quote(b.k.stored[i].Name)+" "+b.k.stored[i].equals+" "+b.parameter(i))
-	}
-	return strings.Join(list, " AND ")
+	return joined(b.k.identity, " AND ", func(i int) string {
+		return quote(b.k.stored[i].Name) + " " + b.k.stored[i].equals + " " + b.parameter(i)
+	})
 }
 
 // oneOfEqual returns the condition for one row out of those that are equal in every byte. It compares the rows as a whole, because the type of a column may have
@@ -236,4 +222,13 @@ func (k *tracked) onTarget(t *table) *tracked {
 		own.stored = append(own.stored, other)
 	}
 	return &own
+}
+
+// joined puts sep between the texts of the elements of list.
+func joined[T any](list []T, sep string, text func(T) string) string {
+	texts := make([]string, len(list))
+	for i, element := range list {
+		texts[i] = text(element)
+	}
+	return strings.Join(texts, sep)
 }

@@ -38,9 +38,6 @@ type StreamOptions struct {
 	// that committed later. There are two exceptions: a row that came into the ranges may have TOAST values from later (replace.go), and a row
 	// that has given up a unique value later may be missing (taken.go).
 	StopAt wal.LSN
-	// Wait, if not nil, is called before each transaction on the target, which begins when Wait returns. It may wait
-	// for replicas of the target.
-	Wait func(context.Context) error
 }
 
 // StreamStatus says how far a stream is. All positions are those of the source's WAL.
@@ -281,12 +278,7 @@ func (s *Stream) apply(ctx context.Context, in *queue, a *applier, rep *replicat
 			c := &list[i]
 			switch {
 			case c.kind < commitAt:
-				if !a.inTransaction && s.options.Wait != nil {
-					err = s.options.Wait(ctx)
-				}
-				if err == nil {
-					err = a.apply(ctx, c)
-				}
+				err = a.apply(ctx, c)
 				s.changes.Add(1)
 			case a.inTransaction:
 				// The next change may also be a position, between two transactions of the source that share one transaction on the target.
