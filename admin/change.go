@@ -64,11 +64,8 @@ func change[C any, P valueOf[C]](args, help string, of func(P) topology.Change) 
 		name: P(new(C)).Name(), args: args, help: help, role: RoleAdmin, fields: fields("epoch# change"), alone: true,
 		read: func(a *arguments) (reply, *wire.Error) {
 			c := take[C, P](a)
-			if err := a.done(); err != nil {
-				return nil, err
-			}
 			made := of(c)
-			return func(ctx context.Context, s *session) ([][]any, *wire.Error) { return s.change(ctx, made) }, nil
+			return func(ctx context.Context, s *session) ([][]any, *wire.Error) { return s.change(ctx, made) }, a.done()
 		},
 	}
 }

@@ -59,11 +59,7 @@ func settings() []verb {
 func (c *Console) showConfig() [][]any {
 	var rows [][]any
 	for _, s := range c.cfg.Process.Settings() {
-		changeable := "no"
-		if s.Live {
-			changeable = "yes"
-		}
-		rows = append(rows, []any{s.Key, s.Value, s.Default, changeable})
+		rows = append(rows, []any{s.Key, s.Value, s.Default, yesNo(s.Live)})
 	}
 	return rows
 }

@@ -83,9 +83,7 @@ type Console struct {
 func NewConsole(cfg Config, src Source) *Console {
 	c := &Console{cfg: cfg, src: src, verbs: verbs(), sessions: make(map[uint32]*session)}
 	c.SetRoles(cfg.AdminUsers, cfg.StatsUsers)
-	if c.cfg.MaxSessions == 0 {
-		c.cfg.MaxSessions = sessionsMax
-	}
+	c.cfg.MaxSessions = cmp.Or(cfg.MaxSessions, sessionsMax)
 	if c.cfg.Heat == nil {
 		c.cfg.Heat = new(heat.Heat)
 	}

@@ -37,10 +37,7 @@ func doctors() []verb {
 
 func readDoctor(care doctor.Care) func(a *arguments) (reply, *wire.Error) {
 	return func(a *arguments) (reply, *wire.Error) {
-		if err := a.done(); err != nil {
-			return nil, err
-		}
-		return func(ctx context.Context, s *session) ([][]any, *wire.Error) { return s.examine(ctx, care) }, nil
+		return func(ctx context.Context, s *session) ([][]any, *wire.Error) { return s.examine(ctx, care) }, a.done()
 	}
 }
 

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -239,10 +240,7 @@ func (s *session) execute(ctx context.Context, p *portal, limit int) (err *wire.
 	if o.err != nil {
 		return o.err
 	}
-	if o.tag == "" {
-		o.tag = st.tag
-	}
-	s.write(wire.AppendCommandComplete(nil, o.tag))
+	s.write(wire.AppendCommandComplete(nil, cmp.Or(o.tag, st.tag)))
 	return nil
 }
 

@@ -39,9 +39,6 @@ func fences() []verb {
 // readFence reads a verb without arguments.
 func readFence(run func(s *session, ctx context.Context) []fence.Result) func(a *arguments) (reply, *wire.Error) {
 	return func(a *arguments) (reply, *wire.Error) {
-		if err := a.done(); err != nil {
-			return nil, err
-		}
 		return func(ctx context.Context, s *session) ([][]any, *wire.Error) {
 			if s.console.cfg.Fences == nil {
 				return nil, wire.Errorf(wire.CodeFeatureNotSupported, "this proxy has nothing to do with fences")
@@ -62,7 +59,7 @@ func readFence(run func(s *session, ctx context.Context) []fence.Result) func(a 
 				rows = append(rows, fenceRows(&results[i])...)
 			}
 			return rows, nil
-		}, nil
+		}, a.done()
 	}
 }
 

@@ -68,18 +68,12 @@ func fingerprintOf(typed string) gossip.KeyFingerprint {
 func ringVerb(name, args, help string, read func(a *arguments) ringStep) verb {
 	return verb{
 		name: name, args: args, help: help, role: RoleAdmin, fields: fields(ringColumns), alone: true,
-		read: func(a *arguments) (reply, *wire.Error) {
-			step := read(a)
-			return ringReply(a, func(ctx context.Context, g Gossip) ([]gossip.PeerKeys, error) { return step(ctx, g) })
-		},
+		read: func(a *arguments) (reply, *wire.Error) { return ringReply(a, read(a)) },
 	}
 }
 
 // ringReply runs a step, and answers with the key rings of all proxies.
 func ringReply(a *arguments, step ringStep) (reply, *wire.Error) {
-	if err := a.done(); err != nil {
-		return nil, err
-	}
 	name, changes := a.verb.name, a.verb.role == RoleAdmin
 	return func(ctx context.Context, s *session) ([][]any, *wire.Error) {
 		g := s.console.cfg.Gossip
@@ -98,7 +92,7 @@ func ringReply(a *arguments, step ringStep) (reply, *wire.Error) {
 			s.warnOfDead(g)
 		}
 		return ringRows(rings), nil
-	}, nil
+	}, a.done()
 }
 
 // warnOfDead names the dead peers, which have not got the change. A peer that is only cut off will not find the

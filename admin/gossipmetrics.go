@@ -92,11 +92,7 @@ func gossipStateMetrics() []gossipMetric {
 		state("key_info", "1 for the key that encrypts, 0 for one that is only accepted.", []string{"fingerprint"},
 			func(p *gossipPicture, emit func(float64, ...string)) {
 				for i, key := range p.Keys {
-					used := 0.0
-					if i == 0 {
-						used = 1
-					}
-					emit(used, string(key))
+					emit(float64(number(i == 0)), string(key))
 				}
 			}),
 	}

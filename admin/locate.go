@@ -12,12 +12,9 @@ import (
 // readLocate reads LOCATE. The key is hashed with the type of the table's shard key.
 func readLocate(a *arguments) (reply, *wire.Error) {
 	key := take[form.Locate](a).Key
-	if err := a.done(); err != nil {
-		return nil, err
-	}
 	return func(_ context.Context, s *session) ([][]any, *wire.Error) {
 		return locate(s.console.src.Snapshot(), key.Table, key.Value)
-	}, nil
+	}, a.done()
 }
 
 // placed is the position of a key in the map.

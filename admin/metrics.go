@@ -273,11 +273,7 @@ func nodeMetrics() []metric {
 		gauge("node_up", "1 for every node that answers and is what it should be, 0 for the others: see SHOW NODES.", labels,
 			func(p *picture, emit func(float64, ...string)) {
 				for _, n := range p.nodes {
-					up := 0.0
-					if n.Trouble == backend.Fine {
-						up = 1
-					}
-					emit(up, n.Shard, n.Address(), n.Database)
+					emit(float64(number(n.Trouble == backend.Fine)), n.Shard, n.Address(), n.Database)
 				}
 			}),
 		gauge("node_alarms", "Nodes that work, but not for their shard, as a second primary: somebody must look after them.", nil,

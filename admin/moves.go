@@ -221,15 +221,12 @@ func shareOf(ranges []rebalance.Range) string {
 func readOrder(order rebalance.Order) func(a *arguments) (reply, *wire.Error) {
 	return func(a *arguments) (reply, *wire.Error) {
 		c := take[form.Order](a)
-		if err := a.done(); err != nil {
-			return nil, err
-		}
 		return func(ctx context.Context, s *session) ([][]any, *wire.Error) {
 			if c.Move == 0 {
 				return s.orderAll(ctx, c.Shard, order)
 			}
 			return s.order(ctx, c.Move, order)
-		}, nil
+		}, a.done()
 	}
 }
 
@@ -317,17 +314,23 @@ func (s *session) order(ctx context.Context, id int64, order rebalance.Order) (_
 
 // refuseEnded returns an error if a move does not exist or has ended, so that it cannot follow an order.
 func refuseEnded(ctx context.Context, m Mover, id int64) *wire.Error {
-	records, err := m.LoadMoves(ctx, true)
-	if err != nil {
-		return journalError(err)
-	}
-	i := slices.IndexFunc(records, func(r topology.MoveRecord) bool { return r.ID == id })
-	switch {
-	case i < 0:
-		return wire.Errorf(wire.CodeUndefinedObject, "there is no move %d", id).WithHint("SHOW MOVES ALL lists them.")
-	case records[i].Done:
-		return wire.Errorf(wire.CodeObjectNotInPrerequisite, "move %d has ended: it is %s", id, records[i].Phase).
+	r, refused := loadMove(ctx, m, id)
+	if refused == nil && r.Done {
+		return wire.Errorf(wire.CodeObjectNotInPrerequisite, "move %d has ended: it is %s", id, r.Phase).
 			WithHint("SHOW MOVES lists those that go on.")
 	}
-	return nil
+	return refused
+}
+
+// loadMove reads a move from the journal, also one that has ended.
+func loadMove(ctx context.Context, m Mover, id int64) (*topology.MoveRecord, *wire.Error) {
+	records, err := m.LoadMoves(ctx, true)
+	if err != nil {
+		return nil, journalError(err)
+	}
+	i := slices.IndexFunc(records, func(r topology.MoveRecord) bool { return r.ID == id })
+	if i < 0 {
+		return nil, wire.Errorf(wire.CodeUndefinedObject, "there is no move %d", id).WithHint("SHOW MOVES ALL lists them.")
+	}
+	return &records[i], nil
 }

@@ -20,9 +20,6 @@ type Joiner interface {
 // The client can cancel it.
 func readAddShard(a *arguments) (reply, *wire.Error) {
 	typed := take[form.AddShard](a)
-	if err := a.done(); err != nil {
-		return nil, err
-	}
 	c := topology.AddShard{Shard: topology.Shard{Name: typed.Shard}}
 	role := topology.Primary
 	for _, n := range typed.Nodes {
@@ -34,7 +31,7 @@ func readAddShard(a *arguments) (reply, *wire.Error) {
 			return nil, errFixedTopology()
 		}
 		return s.addShard(ctx, c)
-	}, nil
+	}, a.done()
 }
 
 // addShard adds a shard, and sends the client a notice for each step.
@@ -42,11 +39,7 @@ func (s *session) addShard(ctx context.Context, c topology.AddShard) ([][]any, *
 	before := s.console.src.Snapshot()
 	var snap *topology.Snapshot
 	err := s.patiently(ctx, func(ctx context.Context) (err error) {
-		snap, err = s.console.cfg.Joiner.Add(ctx, c.Shard, s.actor(), func(text string) {
-			notice := &wire.Error{Severity: wire.SeverityNotice, Code: "00000", Message: text}
-			s.write(notice.AppendNotice(nil))
-			_ = s.client.Flush() // patiently notices if the client has gone
-		})
+		snap, err = s.console.cfg.Joiner.Add(ctx, c.Shard, s.actor(), s.notify)
 		return err
 	})
 	var refused *join.Refusal

@@ -41,10 +41,7 @@ func placements() []verb {
 			name: name, args: args, help: help, role: RoleAdmin, fields: fields(placementColumns),
 			read: func(a *arguments) (reply, *wire.Error) {
 				at := read(a)
-				if err := a.done(); err != nil {
-					return nil, err
-				}
-				return func(ctx context.Context, s *session) ([][]any, *wire.Error) { return s.verify(ctx, at) }, nil
+				return func(ctx context.Context, s *session) ([][]any, *wire.Error) { return s.verify(ctx, at) }, a.done()
 			},
 		}
 	}
@@ -228,15 +225,11 @@ func (s *session) verifyMove(ctx context.Context, id int64) ([][]any, *wire.Erro
 	}
 	ctx, cancel := context.WithTimeout(ctx, timelimit.Of(journalTimeout))
 	defer cancel()
-	records, err := mover.LoadMoves(ctx, true)
-	if err != nil {
-		return nil, journalError(err)
+	record, refused := loadMove(ctx, mover, id)
+	if refused != nil {
+		return nil, refused
 	}
-	i := slices.IndexFunc(records, func(r topology.MoveRecord) bool { return r.ID == id })
-	if i < 0 {
-		return nil, wire.Errorf(wire.CodeUndefinedObject, "there is no move %d", id).WithHint("SHOW MOVES ALL lists them.")
-	}
-	m, err := rebalance.FromRecord(records[i])
+	m, err := rebalance.FromRecord(*record)
 	if err != nil {
 		return nil, wire.Errorf(wire.CodeInternalError, "%v", err)
 	}

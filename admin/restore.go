@@ -44,9 +44,6 @@ func restores() []verb {
 func readRestore(run func(s *session, ctx context.Context, shard string) ([]join.RestoreNote, error)) func(a *arguments) (reply, *wire.Error) {
 	return func(a *arguments) (reply, *wire.Error) {
 		shard := take[form.Restore](a).Shard
-		if err := a.done(); err != nil {
-			return nil, err
-		}
 		return func(ctx context.Context, s *session) ([][]any, *wire.Error) {
 			if s.console.cfg.Restorer == nil {
 				return nil, wire.Errorf(wire.CodeFeatureNotSupported, "without a catalog no key ranges move, so there is nothing that a shard could be brought up to").
@@ -69,7 +66,7 @@ func readRestore(run func(s *session, ctx context.Context, shard string) ([]join
 				rows[i] = []any{n.What.String(), orNull(n.Object), count, n.Detail}
 			}
 			return rows, nil
-		}, nil
+		}, a.done()
 	}
 }
 
@@ -87,14 +84,9 @@ const (
 // restoreShard brings a shard back, and sends the client a notice for each step. It waits until this proxy uses the
 // shard again.
 func (s *session) restoreShard(ctx context.Context, shard string) ([]join.RestoreNote, error) {
-	tell := func(text string) {
-		notice := &wire.Error{Severity: wire.SeverityNotice, Code: "00000", Message: text}
-		s.write(notice.AppendNotice(nil))
-		_ = s.client.Flush() // patiently notices if the client has gone
-	}
 	restorer := s.console.cfg.Restorer
 	s.done("RESTORE SHARD "+shard+" begins", nil)
-	_, notes, err := restorer.Restore(ctx, shard, s.actor(), tell)
+	_, notes, err := restorer.Restore(ctx, shard, s.actor(), s.notify)
 	if err != nil {
 		return nil, err
 	}
@@ -104,9 +96,9 @@ func (s *session) restoreShard(ctx context.Context, shard string) ([]join.Restor
 		}
 	}
 	if kept := restorer.KeptOut(shard); kept != nil {
-		tell("this proxy still keeps clients away: " + kept.Error())
+		s.notify("this proxy still keeps clients away: " + kept.Error())
 	} else {
-		tell("shard " + shard + " serves again")
+		s.notify("shard " + shard + " serves again")
 	}
 	s.done("RESTORE SHARD "+shard, nil)
 	return notes, nil

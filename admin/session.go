@@ -207,3 +207,10 @@ func (s *session) write(message []byte) {
 		_ = s.client.Flush()
 	}
 }
+
+// notify tells the client at once how far a long command is.
+func (s *session) notify(text string) {
+	notice := &wire.Error{Severity: wire.SeverityNotice, Code: "00000", Message: text}
+	s.write(notice.AppendNotice(nil))
+	_ = s.client.Flush() // patiently notices if the client has gone
+}

@@ -178,15 +178,12 @@ func (c *Console) showPeers() [][]any {
 	}
 	var rows [][]any
 	for _, p := range c.cfg.Peers() {
-		row := []any{p.Name, p.Addr, p.Status.String(), nil, nil, timeText(p.LastHeard), nil, nil}
+		row := []any{p.Name, p.Addr, p.Status.String(), nil, nil, timeText(p.LastHeard), nil, orNull(p.Version)}
 		if p.Map.Epoch != 0 {
 			row[3], row[4] = int64(p.Map.Epoch), checksum(p.Map.Checksum)
 		}
 		if p.RTT != 0 {
 			row[6] = p.RTT.Microseconds()
-		}
-		if p.Version != "" {
-			row[7] = p.Version
 		}
 		rows = append(rows, row)
 	}

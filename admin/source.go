@@ -49,7 +49,6 @@ type pool struct {
 type place struct {
 	shard string
 	index int // of the shard in the map; larger than all others if there is none
-	node  topology.Node
 }
 
 // pools returns the pools, sorted by shard, node, database and user.
@@ -82,7 +81,7 @@ func placesOf(snap *topology.Snapshot) places {
 	p := make(places)
 	for i, shard := range snap.Shards {
 		for _, n := range shard.Nodes {
-			p[backend.Key{Address: n.Address(), Database: n.Database}] = place{shard: shard.Name, index: i, node: n}
+			p[backend.Key{Address: n.Address(), Database: n.Database}] = place{shard: shard.Name, index: i}
 		}
 	}
 	return p

@@ -63,10 +63,7 @@ func upgradeWork(force bool) uniqueWork {
 // readUnique reads a verb without arguments.
 func readUnique(work uniqueWork) func(a *arguments) (reply, *wire.Error) {
 	return func(a *arguments) (reply, *wire.Error) {
-		if err := a.done(); err != nil {
-			return nil, err
-		}
-		return func(ctx context.Context, s *session) ([][]any, *wire.Error) { return s.uniques(ctx, work) }, nil
+		return func(ctx context.Context, s *session) ([][]any, *wire.Error) { return s.uniques(ctx, work) }, a.done()
 	}
 }
 

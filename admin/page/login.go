@@ -1,6 +1,7 @@
 package page
 
 import (
+	"maps"
 	"net/http"
 	"net/netip"
 	"net/url"
@@ -93,11 +94,7 @@ func (g *guesses) take(from netip.Addr, now time.Time) bool {
 	}
 	at, known := g.clear[guesser(from)]
 	if !known && len(g.clear) >= guessersMax {
-		for other, at := range g.clear {
-			if at.Before(now) {
-				delete(g.clear, other)
-			}
-		}
+		maps.DeleteFunc(g.clear, func(_ netip.Prefix, at time.Time) bool { return at.Before(now) })
 	}
 	owed := max(at.Sub(now), 0) + guessEvery
 	if owed > guessesAtOnce*guessEvery || !known && len(g.clear) >= guessersMax {
