@@ -119,9 +119,7 @@ func (a *adoptFlags) read(dsn string) (err error) {
 		port, _ := strconv.Atoi(cmp.Or(u.Port(), "5432")) // Parse has checked it
 		a.To = append(a.To, topology.Node{Host: u.Hostname(), Port: port, Database: cmp.Or(strings.TrimPrefix(u.Path, "/"), a.From.Database)})
 	}
-	if a.shards == 0 {
-		a.shards = 1 + cmp.Or(len(a.To), 2)
-	}
+	a.shards = cmp.Or(a.shards, 1+cmp.Or(len(a.To), 2))
 	if err := checkShards(a.shards); err != nil {
 		return err
 	}

@@ -75,13 +75,18 @@ func (c *client) connected(cmd *cobra.Command, timeout time.Duration, f func(ctx
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), timeout)
 	defer cancel()
+	return onConn(ctx, "the proxy", cfg, f)
+}
+
+// onConn runs f on a new connection. whom names the other side in an error.
+func onConn(ctx context.Context, whom string, cfg *pgconn.Config, f func(context.Context, *pgconn.PgConn) error) error {
 	conn, err := pgconn.ConnectConfig(ctx, cfg)
-	if err != nil {
-		return explain("the proxy", cfg, err)
+	if err == nil {
+		defer conn.Close(context.WithoutCancel(ctx))
+		err = f(ctx, conn)
 	}
-	defer conn.Close(context.WithoutCancel(ctx))
-	if err := f(ctx, conn); err != nil {
-		return explain("the proxy", cfg, err)
+	if err != nil {
+		return explain(whom, cfg, err)
 	}
 	return nil
 }

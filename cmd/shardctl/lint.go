@@ -213,16 +213,9 @@ func (o *options) tellWorkload(cmd *cobra.Command, w *workload) error {
 		}
 	}
 	if err == nil && refused > 0 {
-		err = fmt.Errorf("%s refused", agreeOn(refused, "statement"))
+		err = fmt.Errorf("%s would be refused", plural(refused, "statement"))
 	}
 	return err
-}
-
-func agreeOn(n int, what string) string {
-	if n == 1 {
-		return "1 " + what + " would be"
-	}
-	return plural(n, what) + " would be"
 }
 
 // share returns a part in percent, "" if the whole is 0.

@@ -38,15 +38,7 @@ func onServer(ctx context.Context, dsn string, f func(context.Context, *pgconn.P
 	}
 	ctx, cancel := context.WithTimeout(ctx, lintTime)
 	defer cancel()
-	conn, err := pgconn.ConnectConfig(ctx, cfg)
-	if err == nil {
-		defer conn.Close(context.WithoutCancel(ctx))
-		err = f(ctx, conn)
-	}
-	if err != nil {
-		return explain("the server", cfg, err)
-	}
-	return nil
+	return onConn(ctx, "the server", cfg, f)
 }
 
 // readShards reads the statements of all shards, through the proxy. It omits the proxy's own statements, also those

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -311,9 +312,7 @@ func (w *waiter) checkSettled() (done bool, first error) {
 	for row := range w.last.rows {
 		s := settledOf(&w.last, row, w.finish)
 		done = done && s.done
-		if first == nil {
-			first = s.err
-		}
+		first = cmp.Or(first, s.err)
 		if id := w.last.value(row, "id"); w.finish && w.last.value(row, "phase") == "soak" && !w.asked[id] {
 			move, _ := strconv.ParseInt(id, 10, 64) // the console always sends numbers
 			_, err := w.o.query(w.cmd, form.Text(&form.Order{Order: "finish", Move: move}))

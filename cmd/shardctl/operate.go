@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -160,13 +161,8 @@ func (o *options) configCommand() *cobra.Command {
 				return err
 			}
 			if len(args) == 1 {
-				var some [][][]byte
-				for _, row := range t.rows {
-					if strings.HasPrefix(string(row[0]), args[0]) {
-						some = append(some, row)
-					}
-				}
-				if t.rows = some; len(some) == 0 {
+				t.rows = slices.DeleteFunc(t.rows, func(row [][]byte) bool { return !strings.HasPrefix(string(row[0]), args[0]) })
+				if len(t.rows) == 0 {
 					return fmt.Errorf("no key begins with %s", args[0])
 				}
 			}

@@ -108,13 +108,8 @@ func (o *options) clusterOfPlaces(cmd *cobra.Command) (*place.Cluster, error) {
 
 // placeAtOnce makes a change in one transaction.
 func placeAtOnce(ctx context.Context, change *place.Change) error {
-	conn, err := pgconn.ConnectConfig(ctx, change.Proxy)
-	if err != nil {
-		return explain("the proxy", change.Proxy, err)
-	}
-	defer conn.Close(context.WithoutCancel(ctx))
-	if _, err := conn.Exec(ctx, change.Statement()).ReadAll(); err != nil {
-		return explain("the proxy", change.Proxy, err)
-	}
-	return nil
+	return onConn(ctx, "the proxy", change.Proxy, func(ctx context.Context, conn *pgconn.PgConn) error {
+		_, err := conn.Exec(ctx, change.Statement()).ReadAll()
+		return err
+	})
 }

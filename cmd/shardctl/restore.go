@@ -40,13 +40,10 @@ Exit status: 0 told, or done: the shard serves again; 1 it does not, and standar
 			if err != nil {
 				return err
 			}
-			if o.json {
-				return t.json(cmd.OutOrStdout())
-			}
-			if err := t.text(cmd.OutOrStdout()); err != nil {
+			if err := o.print(cmd, t); err != nil {
 				return err
 			}
-			if !yes {
+			if !yes && !o.json {
 				fmt.Fprintln(cmd.OutOrStdout(), "Nothing was changed yet: --yes does this.")
 			}
 			return nil

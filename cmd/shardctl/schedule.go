@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"regexp"
@@ -254,10 +255,7 @@ func (s *schedule) run(cmd *cobra.Command, c form.Command) error {
 	} else {
 		w.last = *t
 	}
-	if printed := o.printWaited(cmd, &w); err == nil {
-		err = printed
-	}
-	return err
+	return cmp.Or(err, o.printWaited(cmd, &w))
 }
 
 func (p *printer) printWaited(cmd *cobra.Command, w *waiter) error {

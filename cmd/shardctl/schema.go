@@ -27,13 +27,10 @@ Exit status: 0 they are alike; 1 they differ, or one cannot be read.`,
 			if err != nil {
 				return err
 			}
-			switch {
-			case o.json:
-				err = t.json(cmd.OutOrStdout())
-			case len(t.rows) == 0:
+			if len(t.rows) == 0 && !o.json {
 				_, err = fmt.Fprintln(cmd.OutOrStdout(), "the schemas are alike")
-			default:
-				err = t.text(cmd.OutOrStdout())
+			} else {
+				err = o.print(cmd, t)
 			}
 			if err == nil && len(t.rows) > 0 {
 				err = fmt.Errorf("the schemas have %s", plural(len(t.rows), "difference"))
