@@ -31,7 +31,7 @@ func ward(t *testing.T, shards int) (*examination, []shardVisit) {
 	}
 	list := make([]shardVisit, shards)
 	for i := range list {
-		list[i] = shardVisit{Shard: &snap.Shards[i], id: topology.ShardID(i), primary: visit{node: snap.Shards[i].Nodes[0], facts: facts{
+		list[i] = shardVisit{Shard: &snap.Shards[i], primary: visit{node: snap.Shards[i].Nodes[0], facts: facts{
 			version: 150_003, preparedMax: 100, walLevel: "logical", replicationMax: 10, connections: 97, server: fmt.Sprint(i), identity: fmt.Sprint(i),
 			encoding: "UTF8", collation: "c en_US.UTF-8 en_US.UTF-8", settings: settingsOf(make([]string, len(comparedSettings))),
 		}}}

@@ -163,17 +163,12 @@ func (x *examination) judgePlacement(shards []shardVisit, found []rowsOf, tables
 			}
 		}
 	}
-	x.tellUnread(checkPlacement, shards, found)
-	x.notes.ok(checkPlacement, "all rows of %s are where the map has them", plural(n, "sharded table"))
-}
-
-// tellUnread adds findings for the shards that could not be read at all.
-func (x *examination) tellUnread(check string, shards []shardVisit, found []rowsOf) {
 	for i := range shards {
 		if err := found[i].err; err != nil {
-			x.notes.add(check, Warning, shards[i].Name, "not all tables could be read: "+err.Error(), "Repeat this.")
+			x.notes.add(checkPlacement, Warning, shards[i].Name, "not all tables could be read: "+err.Error(), "Repeat this.")
 		}
 	}
+	x.notes.ok(checkPlacement, "all rows of %s are where the map has them", plural(n, "sharded table"))
 }
 
 func (x *examination) judgeReference(ctx context.Context, shards []shardVisit, found []rowsOf, tables []*topology.Table) {

@@ -1,12 +1,10 @@
 package doctor
 
 import (
+	"cmp"
 	"fmt"
-	"net"
-	"strconv"
 	"time"
 
-	"shardproxy/topology"
 	"shardproxy/topology/catalog"
 	"shardproxy/topology/gossip"
 	"shardproxy/topology/inspect"
@@ -141,7 +139,7 @@ func (x *examination) judgeReplicas(shards []shardVisit) {
 		for j := range shards[i].replicas {
 			r := &shards[i].replicas[j]
 			is := func(status Status, detail, hint string) {
-				x.notes.add(checkReplicas, status, shards[i].Name+" "+nodeName(r.node), detail, hint)
+				x.notes.add(checkReplicas, status, shards[i].Name+" "+r.node.String(), detail, hint)
 			}
 			switch {
 			case r.err != nil:
@@ -156,10 +154,6 @@ func (x *examination) judgeReplicas(shards []shardVisit) {
 		}
 	}
 	x.notes.ok(checkReplicas, "%s", agree(well, "replica", "answers and is in recovery", "answer and are in recovery"))
-}
-
-func nodeName(n topology.Node) string {
-	return net.JoinHostPort(n.Host, strconv.Itoa(n.Port)) + "/" + n.Database
 }
 
 // judgeSettings compares the settings that must be equal on all databases with those of the first shard that answers.
@@ -177,7 +171,7 @@ func (x *examination) judgeSettings(shards []shardVisit) {
 		n++
 		differ := func(status Status, what, here, there, hint string) {
 			if here != there {
-				x.notes.add(checkSettings, status, v.Name, fmt.Sprintf("%s is %s here, %s on %s", what, orNone(here), orNone(there), reference.Name), hint)
+				x.notes.add(checkSettings, status, v.Name, fmt.Sprintf("%s is %s here, %s on %s", what, cmp.Or(here, "empty"), cmp.Or(there, "empty"), reference.Name), hint)
 			}
 		}
 		const anew = "It can only be chosen when a database is made: make the shard anew, and move its keys there."
@@ -193,11 +187,4 @@ func (x *examination) judgeSettings(shards []shardVisit) {
 		}
 	}
 	x.notes.ok(checkSettings, "encoding, collation and %s are the same on %s", plural(len(comparedSettings), "setting"), plural(n, "shard"))
-}
-
-func orNone(s string) string {
-	if s == "" {
-		return "empty"
-	}
-	return s
 }

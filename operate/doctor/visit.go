@@ -37,7 +37,6 @@ type visit struct {
 // shardVisit is what was found on the nodes of one shard.
 type shardVisit struct {
 	*topology.Shard
-	id       topology.ShardID
 	primary  visit
 	replicas []visit
 }
@@ -47,7 +46,7 @@ func (x *examination) visitAll(ctx context.Context) []shardVisit {
 	list := make([]shardVisit, len(x.snap.Shards))
 	each(len(list), func(i int) {
 		v := &list[i]
-		v.Shard, v.id = &x.snap.Shards[i], topology.ShardID(i)
+		v.Shard = &x.snap.Shards[i]
 		for _, node := range v.Nodes {
 			if node.Role == topology.Primary {
 				v.primary = x.visitPrimary(ctx, v.Name, node)

@@ -23,7 +23,6 @@ func (r *Refusal) Error() string { return r.Message }
 // SQLSTATEs of refusals.
 const (
 	cannotConnect  = "08001"
-	notSupported   = "0A000"
 	noPrivilege    = "42501"
 	undefined      = "42704"
 	duplicate      = "42710"
@@ -49,9 +48,7 @@ func (e mapError) Unwrap() error { return e.error }
 
 // failed returns a Refusal for an unexpected error. It has the server's SQLSTATE, and a hint to try again.
 func failed(what string, err error) error {
-	var r *Refusal
-	var m mapError
-	if errors.As(err, &r) || errors.As(err, &m) {
+	if errors.As(err, new(*Refusal)) || errors.As(err, new(mapError)) {
 		return err
 	}
 	code := notInState

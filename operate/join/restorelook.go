@@ -1,9 +1,11 @@
 package join
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -57,10 +59,7 @@ func (r *restoration) look(ctx context.Context) error {
 	if err := r.openOther(ctx); err != nil {
 		return err
 	}
-	from := r.old
-	if from == nil {
-		from = r.new
-	}
+	from := cmp.Or(r.old, r.new)
 	if r.schema, err = inspect.LoadSchemaAlone(ctx, from.query, r.snap.Rules); err != nil {
 		return err
 	}
@@ -274,7 +273,7 @@ func (r *restoration) lookAtReference(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("table %v: %w", t.TableName, err)
 		}
-		if fmt.Sprint(there) == fmt.Sprint(here) {
+		if maps.Equal(there, here) {
 			continue
 		}
 		n, err := r.old.number(ctx, "SELECT count(*) FROM "+t.from+" t")

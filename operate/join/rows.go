@@ -1,10 +1,12 @@
 package join
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -170,9 +172,7 @@ func (a *addition) sumsOfBoth(ctx context.Context, t *table) (there, here map[in
 		done <- err
 	}()
 	here, err = t.sums(ctx, a.new)
-	if e := <-done; e != nil {
-		err = e
-	}
+	err = cmp.Or(<-done, err)
 	return there, here, err
 }
 
@@ -189,9 +189,7 @@ func (a *addition) copyRows(ctx context.Context, t *table, where string) error {
 	}()
 	tag, err := a.new.PgConn().CopyFrom(ctx, from, "COPY "+t.TableName.SQL()+" ("+t.columns+") FROM STDIN")
 	_ = from.CloseWithError(err)
-	if e := <-done; e != nil && err == nil {
-		err = e
-	}
+	err = cmp.Or(err, <-done)
 	a.copied += tag.RowsAffected()
 	return err
 }
@@ -210,13 +208,8 @@ func (a *addition) sameRows(ctx context.Context, tables []*table) error {
 		if err != nil {
 			return err
 		}
-		if len(there) != len(here) {
+		if !maps.Equal(there, here) {
 			return a.otherRows(t)
-		}
-		for bucket, sum := range there {
-			if here[bucket] != sum {
-				return a.otherRows(t)
-			}
 		}
 	}
 	return nil

@@ -2,6 +2,7 @@ package join
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -111,14 +112,11 @@ func toolFailed(what string, err error, said string) error {
 	if m := serverError.FindStringSubmatch(said); m != nil {
 		code, message = m[1], m[2]
 	}
-	if message == "" {
-		message = err.Error()
-	}
 	hint := "Nothing of it was made. Repeat the command once that is mended."
 	if code == noPrivilege {
 		hint = "The service user must be a superuser on the new server, or have what it needs to make the objects and give them to their owners. An extension or event trigger that only a superuser may make can be made there before. " + hint
 	}
-	return refuse(code, hint, "%s: %s", what, message)
+	return refuse(code, hint, "%s: %s", what, cmp.Or(message, err.Error()))
 }
 
 // sameSchema returns an error if the schemas differ in a way that makes statements do something else on the new shard.

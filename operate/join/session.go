@@ -2,6 +2,7 @@ package join
 
 import (
 	"context"
+	"maps"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -37,9 +38,7 @@ func (j *Joiner) open(ctx context.Context, shard string, node topology.Node) (*s
 		return nil, err
 	}
 	inspect.WithoutTimeouts(&cfg.Config)
-	for name, value := range sessionSettings {
-		cfg.RuntimeParams[name] = value
-	}
+	maps.Copy(cfg.RuntimeParams, sessionSettings)
 	cfg.RuntimeParams["application_name"] = "shardproxy: add shard"
 	conn, err := pgx.ConnectConfig(ctx, cfg)
 	if err != nil {

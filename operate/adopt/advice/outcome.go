@@ -2,6 +2,7 @@ package advice
 
 import (
 	"cmp"
+	"maps"
 	"regexp"
 	"slices"
 	"strconv"
@@ -141,12 +142,9 @@ func (p *Plan) alternatives(judged []Judged, shards int) (list []alternative) {
 	}
 	for _, t := range p.troubled(judged) {
 		for _, place := range p.otherPlaces(t) {
-			places := map[topology.TableName]topology.Placement{t.TableName: place}
-			for name, chosen := range p.choice.Places {
-				if name != t.TableName {
-					places[name] = chosen
-				}
-			}
+			places := map[topology.TableName]topology.Placement{}
+			maps.Copy(places, p.choice.Places)
+			places[t.TableName] = place
 			try(flag(t.TableName, place), Choice{p.choice.Owner, places}, better)
 		}
 	}

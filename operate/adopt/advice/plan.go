@@ -187,7 +187,7 @@ func commonColumn(s *topology.Schema, owner *topology.Table) (name string) {
 }
 
 func columnOf(t *topology.Table, name string) topology.Column {
-	if at := slices.IndexFunc(t.Columns, func(c topology.Column) bool { return c.Name == name }); at >= 0 {
+	if at := t.ColumnIndex(name); at >= 0 {
 		return t.Columns[at]
 	}
 	return topology.Column{}
