@@ -36,12 +36,8 @@ func (s *Snapshot) clusterSum() uint64 { return spread(uint64(HashText(s.Cluster
 func shardSum(s *Shard, buf []byte) (uint64, []byte) {
 	buf = append(buf[:0], 's', byte(s.State))
 	buf = appendString(buf, s.Name)
-	for i := range s.Nodes {
-		n := &s.Nodes[i]
-		buf = appendString(buf, n.Host)
-		buf = binary.AppendUvarint(buf, uint64(n.Port))
-		buf = appendString(buf, n.Database)
-		buf = append(buf, byte(n.Role))
+	for _, n := range s.Nodes {
+		buf = appendNode(buf, n)
 	}
 	return spread(uint64(HashText(buf))), buf
 }

@@ -53,19 +53,7 @@ func KeyTypeOf(oid uint32) KeyType {
 }
 
 func (k KeyType) String() string {
-	switch k {
-	case KeyInt:
-		return "int"
-	case KeyText:
-		return "text"
-	case KeyUUID:
-		return "uuid"
-	case KeyChar:
-		return "char"
-	case KeyNumeric:
-		return "numeric"
-	}
-	return "none"
+	return [...]string{KeyNone: "none", KeyInt: "int", KeyText: "text", KeyUUID: "uuid", KeyChar: "char", KeyNumeric: "numeric"}[k]
 }
 
 // Volatility is PostgreSQL's provolatile.

@@ -1,6 +1,7 @@
 package topology
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/buraksezer/consistent"
@@ -23,9 +24,7 @@ const (
 // LoadDefault). When a shard joins or leaves, few slots move other than its own. The result depends on the names only,
 // not on their order.
 func Place(shards []string, slots int, load float64) ([]int, error) {
-	if load == 0 {
-		load = LoadDefault
-	}
+	load = cmp.Or(load, LoadDefault)
 	switch {
 	case len(shards) == 0 || len(shards) > PlaceShardsMax:
 		return nil, fmt.Errorf("topology: slots can be placed on 1 to %d shards, not on %d; equal ranges have no such limit", PlaceShardsMax, len(shards))

@@ -92,10 +92,7 @@ var objectsSQL = func() string {
 }()
 
 func (k *objectKind) write(b *strings.Builder) {
-	place := k.place
-	if place == "" {
-		place = "0"
-	}
+	place := cmp.Or(k.place, "0")
 	b.WriteString("SELECT '" + k.kind + "', " + k.name + ", " + k.part + ", " + place + ", concat(''")
 	for i, a := range k.aspects {
 		if i > 0 {

@@ -181,7 +181,7 @@ func (g *Group) receive(b []byte) error {
 		return errOtherCluster
 	}
 	if kind == kindItem {
-		return g.receiveItems(&r)
+		return g.receiveItems(&r, true)
 	}
 	rec := r.record()
 	switch kind {
@@ -227,10 +227,7 @@ func (g *Group) hear(rec record, kind byte, msg, payload []byte) {
 		g.peers.toldSchema(rec.schema)
 	}
 	g.peers.apply(rec, false)
-	if rec.leaving {
-		return
-	}
-	if kind == newsSchema {
+	if rec.leaving || kind == newsSchema {
 		return
 	}
 	if kind == 0 && len(payload) == 0 {

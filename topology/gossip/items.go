@@ -38,14 +38,7 @@ func (g *Group) fetchHealth(ctx context.Context, d healthDiff) error {
 	if err != nil {
 		return err
 	}
-	for r := (messageReader{b: b}); len(r.b) > 0; {
-		it := r.item()
-		if r.bad {
-			return errFormat
-		}
-		g.mergeItem(it, false)
-	}
-	return nil
+	return g.receiveItems(&messageReader{b: b}, false)
 }
 
 // serveHealth writes the items that a peer asks for.
@@ -61,14 +54,14 @@ func (g *Group) serveHealth(r *messageReader, w io.Writer) error {
 	return err
 }
 
-// receiveItems stores the items of a packet, and forwards the new ones.
-func (g *Group) receiveItems(r *messageReader) error {
+// receiveItems stores the items of a message. With passOn it forwards the new ones.
+func (g *Group) receiveItems(r *messageReader, passOn bool) error {
 	for len(r.b) > 0 {
 		it := r.item()
 		if r.bad {
 			return errFormat
 		}
-		g.mergeItem(it, true)
+		g.mergeItem(it, passOn)
 	}
 	return nil
 }

@@ -2,6 +2,7 @@ package gossip
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"log"
 	"log/slog"
@@ -85,10 +86,7 @@ func (w memberlistWriter) Write(b []byte) (int, error) {
 	case "[WARN":
 		w.log.tell(slog.LevelInfo, kind, "gossip: "+text)
 	default:
-		if text == "" {
-			text = line
-		}
-		w.log.log.Debug("gossip: " + text)
+		w.log.log.Debug("gossip: " + cmp.Or(text, line))
 	}
 	return len(b), nil
 }

@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"encoding/json"
 	"fmt"
 	"strconv"
 	"strings"
@@ -99,5 +100,14 @@ func (f *fields) defaultVolatility() (v topology.Volatility, sequence bool) {
 func (f *fields) fail(want, value string) {
 	if f.err == nil {
 		f.err = fmt.Errorf("%q is not %s", value, want)
+	}
+}
+
+// json decodes one value for each of targets. NULL leaves its target as it is.
+func (f *fields) json(targets ...any) {
+	for _, target := range targets {
+		if text := f.text(); text != "" && f.err == nil {
+			f.err = json.Unmarshal([]byte(text), target)
+		}
 	}
 }

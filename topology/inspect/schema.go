@@ -2,7 +2,6 @@ package inspect
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"regexp"
 	"strings"
@@ -53,10 +52,10 @@ func DescribeAsIndexed(ctx context.Context, query Query) (*topology.Description,
 
 func describe(ctx context.Context, query Query) (*topology.Description, error) {
 	l := loader{query: query}
-	if err := l.readTables(ctx); err != nil {
+	if err := l.read(ctx, tablesSQL(false), l.takeTables); err != nil {
 		return nil, err
 	}
-	if err := l.readColumns(ctx); err != nil {
+	if err := l.read(ctx, columnsSQL(false), l.takeColumns); err != nil {
 		return nil, err
 	}
 	functions, err := l.readFunctions(ctx)
@@ -68,7 +67,7 @@ func describe(ctx context.Context, query Query) (*topology.Description, error) {
 		return nil, err
 	}
 	d := topology.Description{Functions: functions, Operators: operators}
-	if err := l.readTriggers(ctx); err != nil {
+	if err := l.read(ctx, triggersSQL(false), l.takeTriggers); err != nil {
 		return nil, err
 	}
 	if err := l.readState(ctx, &d); err != nil {
@@ -79,6 +78,15 @@ func describe(ctx context.Context, query Query) (*topology.Description, error) {
 	}
 	d.Relations = l.tables
 	return &d, nil
+}
+
+// read passes the rows of sql to take.
+func (l *loader) read(ctx context.Context, sql string, take func(rows [][]string) error) error {
+	rows, err := l.query(ctx, sql)
+	if err != nil {
+		return err
+	}
+	return take(rows)
 }
 
 // readState reads which database this is, and whether it has a fence, global indexes and streams.
@@ -237,14 +245,6 @@ const sessionChecksSQL = `CASE WHEN c.relchecks > 0 THEN (SELECT json_agg(e.test
 // sequenceName is SQL for the name of sequence s in schema sn, in the form that regclass reads.
 const sequenceName = `'"' || replace(sn.nspname, '"', '""') || '"."' || replace(s.relname, '"', '""') || '"'`
 
-func (l *loader) readTables(ctx context.Context) error {
-	rows, err := l.query(ctx, tablesSQL(false))
-	if err != nil {
-		return err
-	}
-	return l.takeTables(rows)
-}
-
 // tablesSQL returns the query for tables, views and sequences. It leaves out tables with the name of a system catalog,
 // because without a schema that name means the catalog.
 func tablesSQL(some bool) string {
@@ -285,11 +285,7 @@ func (l *loader) takeTables(rows [][]string) error {
 		t.Policies, t.Invoker = f.bool(), f.bool()
 		t.Unlogged, t.Parents = f.bool(), f.oids()
 		t.Entries = f.text()
-		for _, into := range []any{&t.Uniques, &t.ForeignKeys, &t.Actions, &t.Divided, &t.Checks, &t.Filters, &t.Watches, &t.Conditions, &t.OfSession} {
-			if list := f.text(); list != "" && f.err == nil {
-				f.err = json.Unmarshal([]byte(list), into)
-			}
-		}
+		f.json(&t.Uniques, &t.ForeignKeys, &t.Actions, &t.Divided, &t.Checks, &t.Filters, &t.Watches, &t.Conditions, &t.OfSession)
 		fired := f.number()
 		t.Fired, t.Reported = topology.TriggerEvents(fired), topology.TriggerEvents(fired>>8)
 		t.Postpones = f.bool()
@@ -310,14 +306,6 @@ func (l *loader) takeTables(rows [][]string) error {
 		l.tables[oid] = t
 	}
 	return nil
-}
-
-func (l *loader) readColumns(ctx context.Context) error {
-	rows, err := l.query(ctx, columnsSQL(false))
-	if err != nil {
-		return err
-	}
-	return l.takeColumns(rows)
 }
 
 // columnsSQL returns the query for columns. It also finds the primary key, the modifier of a varchar or numeric, and how
@@ -466,16 +454,12 @@ func (l *loader) readFunctions(ctx context.Context) (map[string]topology.Functio
 		}
 		name := f.text()
 		fn := topology.Function{Volatility: f.volatility(), Builtin: f.bool(), Aggregate: f.bool(), SetOf: f.bool()}
-		if list := f.text(); list != "" && f.err == nil {
-			f.err = json.Unmarshal([]byte(list), &fn.Routines)
-			for i := range fn.Routines {
-				fn.Routines[i].TakeDeferred()
-			}
+		f.json(&fn.Routines)
+		for i := range fn.Routines {
+			fn.Routines[i].TakeDeferred()
 		}
 		fn.Others, fn.Implicit = f.bool(), f.bool()
-		if steps := f.text(); steps != "" && f.err == nil {
-			f.err = json.Unmarshal([]byte(steps), &fn.Steps)
-		}
+		f.json(&fn.Steps)
 		functions[name] = fn
 		if f.err != nil {
 			return nil, f.err

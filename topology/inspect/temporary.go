@@ -1,7 +1,6 @@
 package inspect
 
 import (
-	"encoding/json"
 	"strconv"
 	"strings"
 
@@ -76,11 +75,7 @@ func Temporaries(rows [][]string) (t *topology.Temporaries, oids []uint32, err e
 			NotNull, Generated, Own bool
 		}
 		var indexes []string
-		for _, into := range []any{&columns, &o.Primary, &indexes} {
-			if list := f.text(); list != "" && f.err == nil {
-				f.err = json.Unmarshal([]byte(list), into)
-			}
-		}
+		f.json(&columns, &o.Primary, &indexes)
 		t.Late = f.bool() || t.Late
 		o.Triggers = f.bool()
 		if f.err != nil {

@@ -1,19 +1,10 @@
 package inspect
 
 import (
-	"context"
 	"strconv"
 
 	"shardproxy/topology"
 )
-
-func (l *loader) readTriggers(ctx context.Context) error {
-	rows, err := l.query(ctx, triggersSQL(false))
-	if err != nil {
-		return err
-	}
-	return l.takeTriggers(rows)
-}
 
 // triggersSQL returns the query for triggers. It also returns rewrite rules, as triggers without a function.
 func triggersSQL(some bool) string {
