@@ -10,18 +10,12 @@ import (
 
 // The SQLSTATEs that shardproxy itself sends. All are PostgreSQL's, because drivers act on them.
 const (
-	CodeConnectionException       = "08000"
-	CodeConnectionDoesNotExist    = "08003"
 	CodeConnectionFailure         = "08006"
 	CodeTransactionUnknown        = "08007" // the outcome of a COMMIT is not known
 	CodeProtocolViolation         = "08P01"
 	CodeFeatureNotSupported       = "0A000"
-	CodeCardinalityViolation      = "21000"
-	CodeDataException             = "22000"
 	CodeInvalidParameterValue     = "22023"
 	CodeInvalidTextRepresentation = "22P02"
-	CodeInvalidBinary             = "22P03"
-	CodeBadCopyFormat             = "22P04"
 	CodeRestrictViolation         = "23001" // of ON DELETE RESTRICT, from PostgreSQL 18 on
 	CodeNotNullViolation          = "23502"
 	CodeForeignKeyViolation       = "23503"
@@ -31,26 +25,22 @@ const (
 	CodeNoActiveTransaction       = "25P01"
 	CodeInvalidTermination        = "2D000"
 	CodeFailedTransaction         = "25P02"
-	CodeIdleInTransactionTimeout  = "25P03"
 	CodeInvalidStatementName      = "26000"
 	CodeInvalidAuthorization      = "28000"
 	CodeInvalidPassword           = "28P01"
 	CodeInvalidCursorName         = "34000"
 	CodeInvalidCatalogName        = "3D000"
 	CodeSerializationFailure      = "40001"
-	CodeStatementUnknown          = "40003" // whether the statement took effect is not known
 	CodeDeadlock                  = "40P01"
 	CodeSyntaxError               = "42601"
 	CodeInsufficientPrivilege     = "42501"
 	CodeUndefinedColumn           = "42703"
 	CodeUndefinedTable            = "42P01"
 	CodeUndefinedFunction         = "42883"
-	CodeUndefinedParameter        = "42P02"
 	CodeDuplicateCursor           = "42P03"
 	CodeDuplicateStatement        = "42P05"
 	CodeUndefinedObject           = "42704"
 	CodeDuplicateObject           = "42710"
-	CodeIndeterminateDatatype     = "42P18"
 	CodeOutOfMemory               = "53200"
 	CodeTooManyConnections        = "53300"
 	CodeIdleInTransaction         = "25P03"
@@ -64,7 +54,6 @@ const (
 	CodeAdminShutdown             = "57P01"
 	CodeCrashShutdown             = "57P02"
 	CodeCannotConnectNow          = "57P03"
-	CodeIdleSessionTimeout        = "57P05"
 	CodeInternalError             = "XX000"
 )
 

@@ -19,7 +19,6 @@ const (
 	OIDBytea = 17
 	OIDText  = 25
 	OIDInt8  = 20
-	OIDUUID  = 2950
 
 	OIDByteaArray = 1001
 	OIDTextArray  = 1009
