@@ -230,9 +230,7 @@ func (b *bodyReader) declarations() {
 		b.forget(b.r.steps[i].sets)
 	}
 	b.run(b.r.values)
-	for name, value := range known {
-		b.scalar[name] = value
-	}
+	maps.Copy(b.scalar, known)
 }
 
 // run reads steps in their order.

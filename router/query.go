@@ -165,12 +165,7 @@ func distinctOn(s *pg.SelectStmt) bool {
 }
 
 func groupingSets(s *pg.SelectStmt) bool {
-	for _, n := range s.GroupClause {
-		if n.GetGroupingSet() != nil {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(s.GroupClause, func(n *pg.Node) bool { return n.GetGroupingSet() != nil })
 }
 
 func (a *reader) plainSelect(s *pg.SelectStmt, outer *scope, env *cteEnv, lv *level) (rowset, *scope) {

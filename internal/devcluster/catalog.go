@@ -75,9 +75,6 @@ func (c *Cluster) joined(have *topology.Snapshot) (shards []topology.Shard) {
 
 // nodeChanges returns the changes that turn the nodes of have into the wanted ones.
 func nodeChanges(have *topology.Snapshot, want []topology.Shard) (changes topology.Batch) {
-	same := func(a topology.Node) func(topology.Node) bool {
-		return func(b topology.Node) bool { return a.Host == b.Host && a.Port == b.Port && a.Database == b.Database }
-	}
 	for _, shard := range want {
 		id, ok := have.ShardByName(shard.Name)
 		if !ok {
@@ -85,20 +82,20 @@ func nodeChanges(have *topology.Snapshot, want []topology.Shard) (changes topolo
 		}
 		old := have.Shards[id].Nodes
 		for _, n := range old[1:] {
-			if !slices.ContainsFunc(shard.Nodes, same(n)) {
+			if !slices.ContainsFunc(shard.Nodes, n.Same) {
 				changes = append(changes, topology.RemoveNode{Shard: shard.Name, Node: n})
 			}
 		}
 		for i, n := range shard.Nodes {
-			if !slices.ContainsFunc(old, same(n)) {
+			if !slices.ContainsFunc(old, n.Same) {
 				n.Role = topology.Replica
 				changes = append(changes, topology.AddNode{Shard: shard.Name, Node: n})
 			}
-			if i == 0 && !same(n)(old[0]) {
+			if i == 0 && !n.Same(old[0]) {
 				changes = append(changes, topology.SetPrimary{Shard: shard.Name, Node: n})
 			}
 		}
-		if !slices.ContainsFunc(shard.Nodes, same(old[0])) {
+		if !slices.ContainsFunc(shard.Nodes, old[0].Same) {
 			changes = append(changes, topology.RemoveNode{Shard: shard.Name, Node: old[0]})
 		}
 	}

@@ -1,6 +1,7 @@
 package devcluster
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -67,12 +68,8 @@ type shape struct {
 // newShape fills in the defaults.
 func newShape(o Options) (shape, error) {
 	s := shape{Shards: o.Shards, Servers: o.Servers, Replicas: o.Replicas, Spares: o.Spares, Ephemeral: o.Ephemeral}
-	if s.Shards == 0 {
-		s.Shards = max(defaultShards, s.Servers)
-	}
-	if s.Servers == 0 {
-		s.Servers = min(s.Shards, defaultServersMax)
-	}
+	s.Shards = cmp.Or(s.Shards, max(defaultShards, s.Servers))
+	s.Servers = cmp.Or(s.Servers, min(s.Shards, defaultServersMax))
 	if s.Replicas < 0 {
 		s.Replicas = defaultReplicas
 	}

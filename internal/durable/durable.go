@@ -2,6 +2,7 @@
 package durable
 
 import (
+	"cmp"
 	"os"
 	"path/filepath"
 )
@@ -23,10 +24,7 @@ func WriteFile(path string, data []byte) (err error) {
 	if err == nil {
 		err = f.Sync()
 	}
-	if e := f.Close(); err == nil {
-		err = e
-	}
-	if err == nil {
+	if err = cmp.Or(err, f.Close()); err == nil {
 		err = os.Rename(f.Name(), path)
 	}
 	if err != nil {

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"os"
@@ -74,11 +75,7 @@ func (s *Server) writeConf(port int) error {
 	if err := s.write(confName, b.String()); err != nil {
 		return err
 	}
-	hba := s.cfg.HBA
-	if hba == "" {
-		hba = trustLoopback
-	}
-	if err := s.write("pg_hba.conf", hba); err != nil {
+	if err := s.write("pg_hba.conf", cmp.Or(s.cfg.HBA, trustLoopback)); err != nil {
 		return err
 	}
 	return s.includeConf()

@@ -2,6 +2,8 @@ package backend
 
 import (
 	"errors"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -211,9 +213,5 @@ func (s *gates) sweep(now time.Time) (waits bool) {
 func (s *gates) all() []*gate {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	list := make([]*gate, 0, len(s.byShard))
-	for _, g := range s.byShard {
-		list = append(list, g)
-	}
-	return list
+	return slices.Collect(maps.Values(s.byShard))
 }

@@ -3,6 +3,7 @@ package backend
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 
 	"shardproxy/internal/sleep"
@@ -110,10 +111,7 @@ func (s *gates) targets(shard string) (list []*gate, way int) {
 	if shard != "" {
 		return []*gate{s.ofLocked(shard)}, byItself
 	}
-	for _, g := range s.byShard {
-		list = append(list, g)
-	}
-	return list, withAll
+	return slices.Collect(maps.Values(s.byShard)), withAll
 }
 
 // close begins a pause of a shard, with "" of all shards.

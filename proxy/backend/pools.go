@@ -2,6 +2,7 @@ package backend
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -69,11 +70,7 @@ func (s *Pools) Get(key Key, shard string) *Pool {
 func (s *Pools) All() []*Pool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	all := make([]*Pool, 0, len(s.pools))
-	for _, p := range s.pools {
-		all = append(all, p)
-	}
-	return all
+	return slices.AppendSeq(make([]*Pool, 0, len(s.pools)), maps.Values(s.pools))
 }
 
 // Run ends waits that have taken too long and closes connections that are not needed, until ctx ends. Then it closes

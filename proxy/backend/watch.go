@@ -3,6 +3,7 @@ package backend
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -288,10 +289,7 @@ func (w *Watch) all() []*Shard {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.order == nil {
-		w.order = make([]*Shard, 0, len(w.shards))
-		for _, s := range w.shards {
-			w.order = append(w.order, s)
-		}
+		w.order = slices.AppendSeq(make([]*Shard, 0, len(w.shards)), maps.Values(w.shards))
 	}
 	return slices.Clip(w.order)
 }

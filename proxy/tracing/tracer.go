@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"math/rand/v2"
 	"net/http"
 	"net/url"
@@ -141,9 +142,7 @@ func (t *Tracer) post(ctx context.Context, batch []*tracepb.Span) error {
 	if err != nil {
 		return err
 	}
-	for name, values := range t.cfg.Header {
-		request.Header[name] = values
-	}
+	maps.Copy(request.Header, t.cfg.Header)
 	request.Header.Set("Content-Type", "application/x-protobuf")
 	response, err := t.client.Do(request)
 	if failed, ok := errors.AsType[*url.Error](err); ok {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 
@@ -170,10 +171,5 @@ func (h *found) fenced(tables []Table) []topology.TableName {
 			names[name] = true
 		}
 	}
-	list := make([]topology.TableName, 0, len(names))
-	for name := range names {
-		list = append(list, name)
-	}
-	slices.SortFunc(list, topology.TableName.Compare)
-	return list
+	return slices.SortedFunc(maps.Keys(names), topology.TableName.Compare)
 }

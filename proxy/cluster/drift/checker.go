@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -66,10 +67,7 @@ func NewChecker(cfg Config) *Checker {
 // time apart: a change of the schema does not come to all shards at once.
 func (c *Checker) Findings() []Finding {
 	c.mu.Lock()
-	list := make([]Finding, 0, len(c.shards))
-	for _, f := range c.shards {
-		list = append(list, f)
-	}
+	list := slices.AppendSeq(make([]Finding, 0, len(c.shards)), maps.Values(c.shards))
 	c.mu.Unlock()
 	slices.SortFunc(list, func(a, b Finding) int { return cmp.Compare(a.Shard, b.Shard) })
 	return list
