@@ -32,7 +32,7 @@ func (x *executor) upsert(ctx context.Context, op router.Upsert, out *Sink) (str
 				return "", err
 			}
 			if !state.Entries.Moves {
-				if tag, taken, err := x.tryOwnShards(ctx, out); !taken {
+				if tag, taken, err := x.tryOwnShards(ctx, fragments, out); !taken {
 					return tag, err
 				}
 			}
@@ -67,14 +67,14 @@ func (x *executor) placeValues(ctx context.Context, args *router.Args) ([]topolo
 }
 
 // tryOwnShards inserts each row on the shard of its key: mostly a new row meets a row there, or none.
-func (x *executor) tryOwnShards(ctx context.Context, out *Sink) (tag string, taken bool, err error) {
+func (x *executor) tryOwnShards(ctx context.Context, fragments []Fragment, out *Sink) (tag string, taken bool, err error) {
 	describes := out.Describes
 	var before *rowbuf.Buffer
 	var counted rowbuf.Bounds
 	if out.Rows != nil {
 		before, counted = out.Rows.Clone(), *out.Rows.Bounds
 	}
-	tag, taken, err = x.shards.Try(ctx, func() (string, error) { return x.sendWritten(ctx, nil, out, false) })
+	tag, taken, err = x.shards.Try(ctx, func() (string, error) { return x.sendWritten(ctx, fragments, out, false) })
 	if taken {
 		if out.Describes = describes; before != nil {
 			*out.Rows, *out.Rows.Bounds = *before, counted
