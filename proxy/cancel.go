@@ -2,22 +2,15 @@ package proxy
 
 import (
 	"context"
-	"crypto/subtle"
 	"time"
 
 	"shardproxy/internal/timelimit"
-	"shardproxy/proxy/backend"
+	"shardproxy/proxy/session"
 	"shardproxy/wire"
 )
 
-// The process id in a cancel key says which proxy has made it, because a load balancer may send a CancelRequest to any proxy:
-//
-//	0 | console | 10 bits: the proxy's tag, 0 if it has no peers | 20 bits: the session
-const (
-	sessionBits = 20
-	sessionsMax = 1<<sessionBits - 1
-	peerTagMask = 1<<10 - 1
-)
+// peerTagMask is the greatest tag of a proxy: see session.TagShift.
+const peerTagMask = 1<<10 - 1
 
 // cancelTime bounds the work for one CancelRequest.
 const cancelTime = 10 * time.Second
@@ -27,7 +20,7 @@ const cancelTime = 10 * time.Second
 func (s *Server) Cancel(ctx context.Context, key wire.CancelKey) {
 	ctx, stop := context.WithTimeout(ctx, timelimit.Of(cancelTime))
 	defer stop()
-	tag := key.PID >> sessionBits
+	tag := key.PID >> session.TagShift
 	if s.CancelHere(ctx, key) {
 		return
 	}
@@ -44,20 +37,9 @@ func (s *Server) Cancel(ctx context.Context, key wire.CancelKey) {
 // that key.
 func (s *Server) CancelHere(ctx context.Context, key wire.CancelKey) bool {
 	s.changes.Cancel(ctx, key)
-	c := s.sessions.find(key.PID)
-	if c == nil && s.Console != nil {
+	found, ok := s.sessions.Cancel(ctx, key)
+	if !found && s.Console != nil {
 		s.Console.Cancel(key)
 	}
-	if c == nil || subtle.ConstantTimeCompare([]byte(c.Key.Secret), []byte(key.Secret)) != 1 {
-		return false // two proxies may share a tag
-	}
-	c.InUse.Cancel(ctx)
-	return true
-}
-
-// cancelAbandoned cancels what a backend still runs for a client that has gone.
-func cancelAbandoned(be *backend.Conn) {
-	ctx, stop := context.WithTimeout(context.Background(), time.Second)
-	defer stop()
-	_ = be.Cancel(ctx)
+	return ok
 }

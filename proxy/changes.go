@@ -5,6 +5,7 @@ import (
 
 	"shardproxy/changes"
 	"shardproxy/proxy/cluster"
+	"shardproxy/proxy/session"
 	"shardproxy/wire"
 )
 
@@ -28,7 +29,7 @@ func (s *Server) serveChanges(conn *wire.ClientConn, accepted *wire.Accepted, us
 	if shard != "" {
 		login.Database += "@" + shard
 	}
-	settings, _, err := startupSettings(accepted.Startup.Params)
+	settings, _, err := session.StartupSettings(accepted.Startup.Params)
 	if e, ok := errors.AsType[*wire.Error](err); ok {
 		return s.refuse(accepted.Conn, e)
 	}

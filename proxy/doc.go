@@ -1,11 +1,8 @@
-// Package proxy serves clients: it accepts them, logs them in, and speaks both query protocols with them.
+// Package proxy is the server for clients: it accepts and authenticates them, and gives each connection to the package that serves it.
 //
-//	Server ─► Session ─► pipeline (the extended protocol)
-//	             │          │
-//	             └──────────┴─► runner (one statement) ─► packages across and session
-//	                            rounds (ReadyForQuery, or the same messages once more)
+//	Server ─┬─► package session    SQL; its DDL runs by package define
+//	        ├─► package changes    the replication protocol
+//	        └─► Console            database shardproxy
 //
-// One task of the loop (package wire/loop) owns a Session. A client that is silent has no Session: see connection.
-// The session itself makes each ReadyForQuery, from the state of its transaction. The other answers of a shard are passed
-// on as they are, unless the proxy itself has asked.
+// Its tests run the packages below it together, against real servers.
 package proxy

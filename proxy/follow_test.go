@@ -246,7 +246,7 @@ func TestHoldAwaitsWhatRuns(t *testing.T) {
 			over := make(chan struct{})
 			go func() {
 				defer close(over)
-				k.srv.sessions.awaitInFlight(next, math.MaxInt)
+				k.srv.sessions.AwaitInFlight(next, math.MaxInt)
 			}()
 			select {
 			case <-over:

@@ -7,6 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"shardproxy/proxy/session"
 	"shardproxy/topology"
 )
 
@@ -147,7 +148,7 @@ func TestHoldOfALargeBind(t *testing.T) {
 	first := k.srv.Snapshot()
 	k.hold(topology.Moving{ID: 1, Source: "s1", Target: "s2", Hold: first.Epoch + 2, Ranges: first.Ranges()[:1]})
 	c := k.connect()
-	c.send(join(run("INSERT INTO t VALUES ($1, $2)", itoa(k.keyOn(0, 0)), strings.Repeat("x", 2*streamAbove)))...)
+	c.send(join(run("INSERT INTO t VALUES ($1, $2)", itoa(k.keyOn(0, 0)), strings.Repeat("x", 2*session.StreamAbove)))...)
 	waitFor(t, "it waits", func() bool { return k.srv.Stats.Held.Load() == 1 })
 	k.srv.Publish(k.apply(topology.Batch{k.moveOf(0, 1), topology.EndMoving{ID: 1}}))
 	if got := c.answer("Z"); got != "1 2 C:INSERT 0 1 Z:I" {
@@ -180,16 +181,7 @@ func TestFencedScatterInPipeline(t *testing.T) {
 }
 
 // waits counts the sessions that wait for a map.
-func (k *kit) waits() (n int) {
-	k.srv.sessions.each(func(s *Session) {
-		s.Presence.Mu.Lock()
-		defer s.Presence.Mu.Unlock()
-		if s.Presence.Wake != nil {
-			n++
-		}
-	})
-	return n
-}
+func (k *kit) waits() int { return k.srv.sessions.Count().Waiting }
 
 // TestGatherMeetsFence: the shard of the final step has a later map. Before the scans, even a transaction waits for that map. After them, it does not matter.
 func TestGatherMeetsFence(t *testing.T) {

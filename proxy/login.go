@@ -2,27 +2,23 @@ package proxy
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"io"
 	"net"
 	"strings"
-	"time"
 
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/cluster"
-	"shardproxy/proxy/session"
-	"shardproxy/topology"
 	"shardproxy/wire"
 )
 
-// admit brings a connection to the point where its session may run. nil: there is nothing more to do.
-func (s *Server) admit(ctx context.Context, conn *wire.ClientConn) *Session {
+// admit logs a client in, and reports whether a session now has its connection.
+func (s *Server) admit(ctx context.Context, conn *wire.ClientConn) bool {
 	log := s.Config.Log.With("client", conn.RemoteAddr().String())
 	if n := s.unauthenticated.Add(1); int(n) > s.Live().MaxUnauthenticated {
 		s.unauthenticated.Add(-1)
 		_, _ = conn.Write(wire.Fatalf(wire.CodeTooManyConnections, "too many connections that are not logged in yet").Append(nil))
-		return nil
+		return false
 	}
 	accepted, user, shard, err := s.authenticate(s.consoles, conn)
 	s.unauthenticated.Add(-1)
@@ -30,35 +26,34 @@ func (s *Server) admit(ctx context.Context, conn *wire.ClientConn) *Session {
 		if err != io.EOF {
 			log.Info("login failed", "error", err)
 		}
-		return nil
+		return false
 	}
 	if user == nil { // a cancel request: done
-		return nil
+		return false
 	}
 	if s.isConsole(accepted.Startup) {
 		if err := s.Console.Serve(s.consoles, wire.NewStream(accepted.Conn), accepted.Startup); err != nil {
 			log.Debug("console session ended", "error", err)
 		}
-		return nil
+		return false
 	}
 	if shard != "" || replicates(accepted.Startup) {
 		if err := s.serveChanges(conn, accepted, user, shard); err != nil {
 			log.Info("connection for changes ended", "error", err)
 		}
 		conn.Finish(backend.Farewell)
-		return nil
+		return false
 	}
-	c, err := s.newSession(ctx, accepted.Conn, accepted.Startup, user)
-	if err != nil {
+	if err := s.sessions.Start(ctx, conn, accepted, user); err != nil {
 		var e *wire.Error
 		if !errors.As(err, &e) {
 			e = wire.Errorf(wire.CodeCannotConnectNow, "%v", err)
 		}
 		e.Severity, e.SeverityText = wire.SeverityFatal, ""
 		log.Info("login failed", "error", s.refuse(accepted.Conn, e))
-		return nil
+		return false
 	}
-	return c
+	return true
 }
 
 // isConsole says whether a client wants the console.
@@ -140,68 +135,4 @@ func (s *Server) lookup(ctx context.Context, live *cluster.Live, name string) (*
 		s.Dialer.Found(u)
 	}
 	return u, ok, err
-}
-
-// newSession registers the session and greets the client.
-func (s *Server) newSession(ctx context.Context, conn net.Conn, startup *wire.Startup, user *cluster.User) (*Session, error) {
-	base, read, err := startupSettings(startup.Params)
-	if err != nil {
-		return nil, err
-	}
-	if err := wire.JoinLoop(conn, s.Pools.Loop); err != nil {
-		return nil, err
-	}
-	c := s.blankSession()
-	c.Client = wire.NewStream(conn)
-	c.Identity = session.Identity{
-		User: user, Started: time.Now(), Application: strings.Clone(startup.Params["application_name"]), Pooling: user.Pooling, TLS: startup.TLS, OffersTLS: startup.OffersTLS,
-	}
-	c.Parameters.Base, c.Reads.Base = backend.NoSettings, read
-	if err := s.enroll(c, startup); err != nil {
-		return nil, err
-	}
-	c.Routes = s.RoutesFor(user)
-	c.Preferred = topology.ShardID(c.ID % uint64(len(c.Routes.Snap.Shards)))
-	c.Parameters.Defaults = s.Origins.Of(ctx, s.Snapshot(), user.ServerUser, s.Defaults.Load())
-	c.Parameters.Apply(backend.NoSettings)
-	if err := c.LogIn(ctx, base); err != nil {
-		c.leave()
-		s.forget(c)
-		if c.Killed.Load() != nil {
-			return nil, session.ErrShuttingDown()
-		}
-		return nil, err
-	}
-	out := c.Client.Append()
-	for _, name := range session.Reportable {
-		if value, ok := c.Parameters.Told(name); ok {
-			out = wire.AppendParameterStatus(out, name, value)
-		}
-	}
-	out = append(out, 'K', 0, 0, 0, byte(8+len(c.Key.Secret)))
-	if len(c.Key.Secret) > 200 {
-		panic("the cancel key does not fit its message")
-	}
-	out = append(out, byte(c.Key.PID>>24), byte(c.Key.PID>>16), byte(c.Key.PID>>8), byte(c.Key.PID))
-	out = append(out, c.Key.Secret...)
-	c.Client.SetAppended(wire.AppendReadyForQuery(out, 'I'))
-	return c, nil
-}
-
-// enroll gives the session its number and cancel key, and counts it.
-func (s *Server) enroll(c *Session, startup *wire.Startup) error {
-	secret := make([]byte, 4)
-	if startup.Minor >= 2 {
-		secret = make([]byte, 32)
-	}
-	_, _ = rand.Read(secret) // never fails
-	c.Key.Secret = string(secret)
-	if s.hasty.Load() {
-		return errClosing()
-	}
-	if err := s.sessions.add(c, s.Live().MaxClients); err != nil {
-		return err
-	}
-	s.Stats.Clients.Add(1)
-	return nil
 }

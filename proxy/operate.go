@@ -2,8 +2,6 @@ package proxy
 
 import (
 	"context"
-	"net"
-	"time"
 
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/cluster"
@@ -17,19 +15,21 @@ func (s *Server) Kill(ctx context.Context) int {
 	s.Pools.Hold("")
 	s.Service.CloseIdle("")
 	var pids []uint32
-	s.sessions.eachWoken(func(c *Session) { pids = append(pids, c.Key.PID) })
-	return s.sessions.kill(ctx, pids...)
+	for _, c := range s.Clients() {
+		pids = append(pids, c.ID)
+	}
+	return s.sessions.Kill(ctx, pids...)
 }
 
 // KillClient ends one session and closes its backends. It returns once the session has ended, and is false if there is
 // no session with that number.
 func (s *Server) KillClient(ctx context.Context, id uint32) bool {
-	return s.sessions.kill(ctx, id) > 0
+	return s.sessions.Kill(ctx, id) > 0
 }
 
 // AwaitClients lets no more clients in, and waits until all have left by themselves, or until ctx ends. The listeners must
 // have been closed.
-func (s *Server) AwaitClients(ctx context.Context) { s.sessions.awaitNone(ctx) }
+func (s *Server) AwaitClients(ctx context.Context) { s.sessions.AwaitNone(ctx) }
 
 // Reload puts another configuration in force. Running sessions keep their user and their way of pooling. Connections
 // whose password has changed are closed as by Reconnect.
@@ -59,57 +59,16 @@ func (s *Server) Explain(sql string) ([]string, *wire.Error) {
 	if d == nil {
 		return nil, wire.Errorf(wire.CodeCannotConnectNow, "no shard has answered yet: the tables are not known")
 	}
-	snap := s.Snapshot()
-	c := s.blankSession()
-	c.Routes, c.User, c.Stmt.Snap = &cluster.Routes{Snap: snap}, &cluster.User{}, snap
-	c.Parameters.Defaults, c.Parameters.Env = d, s.Envs.Of(d, backend.NoSettings, "", false)
-	t, err := s.Router.Template(snap, c.Parameters.Env, sql, &c.Planner.Scratch)
-	if err != nil {
-		return nil, c.Planner.ErrorFor(err)
-	}
-	return c.across.Explainer.Explanation(t, sql), nil
+	return session.JudgeFor(s.Cluster, s.Snapshot(), d, s.Envs.Of(d, backend.NoSettings, "", false)).Explain(sql)
 }
 
 // ClientInfo is one session as SHOW CLIENTS gives it.
-type ClientInfo struct {
-	ID          uint32
-	User        string
-	Database    string
-	Application string
-	State       string
-	Keeps       string // why it keeps a backend after its transactions, "" if it does not
-	Address     string
-	Connected   time.Time
-	Requested   time.Time // when its last statement came, or else when it connected
-	TLS         bool
-}
+type ClientInfo = session.ClientInfo
 
 // Clients lists the sessions.
-func (s *Server) Clients() []ClientInfo {
-	list := []ClientInfo{}
-	add := func(id *session.Identity, conn net.Conn, requested int64, state session.State, keeps session.Kept) {
-		info := ClientInfo{
-			ID: id.Key.PID, User: id.User.Name, Database: s.Config.Database, Application: id.Application, State: state.String(), Keeps: keeps.String(),
-			Address: conn.RemoteAddr().String(), Connected: id.Started, Requested: id.Started, TLS: id.TLS,
-		}
-		if requested != 0 {
-			info.Requested = time.Unix(0, requested)
-		}
-		list = append(list, info)
-	}
-	s.sessions.mu.Lock()
-	defer s.sessions.mu.Unlock()
-	for _, c := range s.sessions.byPID {
-		add(&c.Identity, c.Client.Conn(), c.Requested.Load(), c.Presence.State(), session.Kept(c.Presence.Keeps.Load()))
-	}
-	for _, cl := range s.sessions.resting {
-		add(&cl.resting.Identity, cl.resting.conn, cl.resting.Requested, session.Idle, 0)
-	}
-	return list
-}
+func (s *Server) Clients() []ClientInfo { return s.sessions.Clients() }
 
 // Caches lists what the server keeps for sessions.
 func (s *Server) Caches() []cluster.CacheInfo {
-	sessions := s.sessions.count()
-	return append([]cluster.CacheInfo{{Name: "sessions", Held: sessions, Most: s.Live().MaxClients}}, s.Cluster.Caches()...)
+	return append([]cluster.CacheInfo{{Name: "sessions", Held: s.sessions.Count().Clients, Most: s.Live().MaxClients}}, s.Cluster.Caches()...)
 }

@@ -8,7 +8,6 @@ import (
 	"encoding/pem"
 	"os"
 	"path/filepath"
-	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -26,10 +25,8 @@ func (k *kit) resting(n int) {
 	k.t.Helper()
 	s := k.srv.sessions
 	waitFor(k.t, "clients rest", func() bool {
-		s.lull(time.Now(), 0)
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		return len(s.resting) == n
+		s.Lull(time.Now(), 0)
+		return s.Count().Resting == n
 	})
 }
 
@@ -120,14 +117,8 @@ func TestRestingOnlyBetweenRounds(t *testing.T) {
 		t.Fatal(err)
 	}
 	waitFor(t, "the first bytes are read", func() bool { // the client may rest until then
-		k.srv.sessions.lull(time.Now(), 0)
-		awake := 0
-		k.srv.sessions.each(func(c *Session) {
-			if !c.mayRest.Load() {
-				awake++
-			}
-		})
-		return awake == 3
+		k.srv.sessions.Lull(time.Now(), 0)
+		return k.srv.sessions.Count().Awake == 3
 	})
 	k.resting(1)
 	if _, err := halfway.conn.Write(query[3:]); err != nil {
@@ -152,7 +143,7 @@ func TestRestingClientsEnd(t *testing.T) {
 		if got := c.answer("EOF"); got != want {
 			t.Errorf("%s: %s, want %s", how, got, want)
 		}
-		waitFor(t, "one client is left", func() bool { return k.srv.sessions.count() == 1 })
+		waitFor(t, "one client is left", func() bool { return k.srv.sessions.Count().Clients == 1 })
 	}
 	last, c := k.connect(), k.connectAs("plain")
 	k.resting(2)
@@ -160,7 +151,7 @@ func TestRestingClientsEnd(t *testing.T) {
 		t.Errorf("a third client gets %s, want 53300", got)
 	}
 	c.reset()
-	waitFor(t, "the client has left", func() bool { return k.srv.sessions.count() == 1 })
+	waitFor(t, "the client has left", func() bool { return k.srv.sessions.Count().Clients == 1 })
 
 	c = k.connectAs("plain")
 	k.resting(2)
@@ -174,7 +165,7 @@ func TestRestingClientsEnd(t *testing.T) {
 
 	c = k.connectAs("plain")
 	k.resting(2)
-	k.relimitUser("plain", func(u *cluster.User) { u.Timeouts.IdleClient = restAfter / 2 })
+	k.relimitUser("plain", func(u *cluster.User) { u.Timeouts.IdleClient = time.Second / 2 })
 	ends(c, "the timeout", "E:57P05 EOF")
 
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -184,43 +175,5 @@ func TestRestingClientsEnd(t *testing.T) {
 	}
 	if got, want := last.answer("EOF"), "E:57P01 EOF"; got != want {
 		t.Errorf("Shutdown: %s, want %s", got, want)
-	}
-}
-
-// TestRestingKeepsAll fails for a new field of a session, until somebody has decided whether it outlives a transaction. If it does, session.Lasting must keep it.
-func TestRestingKeepsAll(t *testing.T) {
-	kept := strings.Fields(`Identity Routes Round Requested messages Parameters Reads.Base Reads.Mode Reads.Seen Names.Prepared Names.Unnamed Names.Parses Sequences.Drawn Presence.Seen`)
-	dropped := strings.Fields(`Cluster Client Lanes Tx held expected visits trace Asked Extended IgnoresHold MustReport ReportsKeys MayEnd Rerun Stmt Ran Orphaned Killed
-		Reads.Now Reads.Failed Reads.Asked Reads.From Reads.Doubted Reads.GoesOn Reads.Owed Reads.Doubt Reads.Blind Reads.Common Reads.Timed Reads.Usual Reads.end
-		Names.Binding Names.Doubted Names.Portals Names.Portal Names.Owed
-		Presence.Mu Presence.Wake Presence.phase Presence.Keeps Presence.Victim Presence.Overdue Presence.ending Presence.Cut Presence.Waiter
-		Quota.scatters Quota.paced Quota.beyond Quota.limitedBy Quota.limits InUse.spare Answers.notifications Answers.senders
-		Temporary.oids Temporary.passing Temporary.changed Temporary.before Temporary.unsure Planner.KeyNumber Planner.Scratch Planner.Spans
-		Several.deferredStatement Sequences.locked Sequences.attempt Sequences.computed Several.merges definer.schemaRead rounds.repeat pipeline.bindMessage pipeline.skip server conn mayRest`)
-	parts := make(map[reflect.Type]bool)
-	var fields []reflect.StructField
-	var walk func(of reflect.Type, prefix string)
-	walk = func(of reflect.Type, prefix string) {
-		parts[of] = true
-		for f := range of.Fields() {
-			name := prefix + f.Name
-			switch {
-			case slices.Contains(kept, name), slices.Contains(dropped, name):
-				parts[f.Type] = true
-			case f.Type.Kind() != reflect.Struct || !strings.HasPrefix(f.Type.PkgPath(), "shardproxy/"):
-				f.Name = name
-				fields = append(fields, f)
-			case f.Anonymous:
-				walk(f.Type, prefix)
-			default:
-				walk(f.Type, f.Name+".")
-			}
-		}
-	}
-	walk(reflect.TypeFor[Session](), "")
-	for _, f := range fields {
-		if f.Type.Kind() != reflect.Pointer || !parts[f.Type.Elem()] { // else it only leads to another part
-			t.Errorf("%s is neither kept nor dropped when a client rests", f.Name)
-		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"shardproxy/proxy/cluster"
+	"shardproxy/proxy/session"
 )
 
 // TestSequenceIsShared lets sessions of two proxies insert rows at once, whose shard key is an identity column and whose other
@@ -141,7 +142,7 @@ func TestSequenceInPipeline(t *testing.T) {
 	}
 	c.wantPipe("2 C:INSERT 0 1 2 C:INSERT 0 1 2 C:INSERT 0 1 Z:I", append(pipe, &pgproto3.Sync{})...)
 	c.wantPipe("E:08P01 Z:I", &pgproto3.Bind{PreparedStatement: "p"}, &pgproto3.Sync{})
-	big := strings.Repeat("x", 2*streamAbove)
+	big := strings.Repeat("x", 2*session.StreamAbove)
 	c.wantPipe("2 C:INSERT 0 1 Z:I", &pgproto3.Bind{PreparedStatement: "p", Parameters: [][]byte{[]byte(big)}}, &pgproto3.Execute{}, &pgproto3.Sync{})
 	c.want("SELECT count(*), count(DISTINCT user_id), max(length(v)) FROM p", "T D:4,4,131072 C:SELECT 1 Z:I")
 	k.atRest()

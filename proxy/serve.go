@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"shardproxy/internal/sleep"
-	"shardproxy/proxy/backend"
 	"shardproxy/proxy/session"
 	"shardproxy/wire"
 )
@@ -31,12 +30,9 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 		pause = 0
 		conn := wire.NewClientConn(accepted, &s.backlogs)
 		s.wg.Go(func() {
-			c := s.admit(ctx, conn)
-			if c == nil {
+			if !s.admit(ctx, conn) {
 				_ = conn.Close()
-				return
 			}
-			s.start(ctx, c, conn)
 		})
 	}
 }
@@ -54,6 +50,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	done := make(chan struct{})
 	go func() {
 		s.wg.Wait()
+		s.sessions.Wait()
 		close(done)
 	}()
 	tick := time.NewTicker(20 * time.Millisecond)
@@ -67,30 +64,17 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	}
 	for {
 		now := time.Now()
-		s.hasty.Store(timed && now.After(last))
-		if since := now.Sub(begun); since > 5*quiet || since > quiet && s.unauthenticated.Load() == 0 || s.hasty.Load() {
+		hasty := timed && now.After(last)
+		if since := now.Sub(begun); since > 5*quiet || since > quiet && s.unauthenticated.Load() == 0 || hasty {
 			s.closeConsoles() // and logins
 		}
-		s.sessions.eachWoken(func(c *Session) {
-			if since := c.Presence.SteadyFor(now); c.Presence.Seen.State() == session.Idle && (s.hasty.Load() || since >= quiet) {
-				c.Presence.Rouse(c.Presence.Seen.Phase, session.ErrShuttingDown())
-			}
-		})
+		s.sessions.Drain(now, quiet, hasty)
 		select {
 		case <-done:
 			return nil
 		case <-tick.C:
 		case <-ctx.Done():
-			var busy []*backend.Conn
-			left := s.sessions.eachWoken(func(c *Session) { busy = append(busy, c.InUse.Interrupt()...) })
-			backend.CancelAll(context.WithoutCancel(ctx), busy)
-			select {
-			case <-done:
-			case <-time.After(session.FarewellTime):
-				s.sessions.each(func(c *Session) { _ = c.Client.Conn().Close() })
-				<-done
-			}
-			return fmt.Errorf("%d sessions did not end in time", left)
+			return fmt.Errorf("%d sessions did not end in time", s.sessions.CutOff(context.WithoutCancel(ctx), done))
 		}
 	}
 }

@@ -9,6 +9,8 @@ import (
 
 	"shardproxy/changes"
 	"shardproxy/proxy/cluster"
+	"shardproxy/proxy/define"
+	"shardproxy/proxy/session"
 	"shardproxy/proxy/transaction"
 	"shardproxy/topology"
 	"shardproxy/topology/gossip"
@@ -45,10 +47,9 @@ type Server struct {
 	backlogs wire.Backlogs // of slow clients
 
 	draining        atomic.Bool
-	hasty           atomic.Bool // draining, and no time left to wait for clients to be quiet
 	unauthenticated atomic.Int32
 
-	sessions *sessions
+	sessions *session.Registry
 	wg       sync.WaitGroup
 
 	alone sync.Mutex // held while setRuleAlone changes the map
@@ -56,7 +57,7 @@ type Server struct {
 
 // NewServer makes a Server that has connected to nothing yet: call Start.
 func NewServer(cfg cluster.Config) (*Server, error) {
-	s := &Server{mockKey: make([]byte, 32), reloaded: make(chan struct{}, 1), sessions: newSessions(cfg.Peers.Tag)}
+	s := &Server{mockKey: make([]byte, 32), reloaded: make(chan struct{}, 1)}
 	_, _ = rand.Read(s.mockKey) // never fails
 	if cfg.SetRule == nil {
 		cfg.SetRule = s.setRuleAlone
@@ -65,7 +66,7 @@ func NewServer(cfg cluster.Config) (*Server, error) {
 	if s.Cluster, err = cluster.New(cfg); err != nil {
 		return nil, err
 	}
-	s.changes.Cluster = s.Cluster
+	s.changes.Cluster, s.sessions = s.Cluster, session.NewRegistry(s.Cluster, define.Run)
 	s.Reload(&cfg.Live)
 	s.consoles, s.closeConsoles = context.WithCancel(context.Background())
 	s.deadlocks = transaction.NewDeadlocks(transaction.DeadlocksConfig{
@@ -91,7 +92,7 @@ func (s *Server) setRuleAlone(_ context.Context, change func(*topology.KeyRules)
 // Where the rules for tables have changed, the schema is read again first. A map with a hold has Publish wait for what was planned before.
 func (s *Server) Publish(next *topology.Snapshot) {
 	s.Schema.Publish(next)
-	s.sessions.awaitInFlight(next, inFlightLooks)
+	s.sessions.AwaitInFlight(next, session.InFlightLooks)
 }
 
 // Ready gives the reasons why the server should get no clients, none where it should.
@@ -107,7 +108,7 @@ func (s *Server) Ready() []string {
 			}
 		}
 	}
-	if s.draining.Load() || s.sessions.closing.Load() {
+	if s.draining.Load() || s.sessions.Closing() {
 		reasons = append(reasons, "shutting down")
 	}
 	if refusal := s.Level.Refusal(); refusal != nil {
@@ -125,20 +126,9 @@ func (s *Server) Run(ctx context.Context) error {
 	wg.Go(func() { s.Maintain(ctx) })
 	wg.Go(func() { _ = s.deadlocks.Run(ctx) })
 	wg.Go(func() { s.watchTimeouts(ctx) })
-	wg.Go(func() { s.sessions.tend(ctx) })
+	wg.Go(func() { s.sessions.Tend(ctx) })
 	wg.Wait()
 	return ctx.Err()
-}
-
-func (s *Server) forget(c *Session) {
-	s.sessions.remove(c)
-	s.countBytes(c)
-}
-
-// countBytes counts the traffic of a Session that is not used any more.
-func (s *Server) countBytes(c *Session) {
-	s.Stats.Received.Add(c.Client.BytesRead)
-	s.Stats.Sent.Add(c.Client.BytesWritten)
 }
 
 // Ties gives the sessions of this proxy that use some of these processes, with all that they use: another proxy looks for a deadlock.

@@ -72,17 +72,14 @@ const policy = `
 	topology/inspect topology/gossip proxy/tracing                      < proxy/cluster
 	wire router                                                         < proxy/rowbuf
 	wire topology router proxy/backend proxy/rowbuf                     < proxy/execute
-	proxy/rowbuf                                                        < proxy/session
+	proxy/execute proxy/rowbuf                                          < proxy/session
 	wire topology router proxy/backend shard/globalindex shard/fence    < proxy/session
 	proxy/cluster proxy/cluster/heat proxy/transaction                  < proxy/session
 	shard/mark changes/slots                                            < proxy/session
 	topology/inspect topology/gossip proxy/tracing                      < proxy/session
-	wire topology router proxy/backend shard/globalindex shard/fence    < proxy/dispatch
-	proxy/execute proxy/rowbuf                                          < proxy/dispatch
-	proxy/cluster proxy/session topology/inspect shard/mark             < proxy/dispatch
 	wire topology router proxy/backend shard/globalindex shard/fence    < proxy/define
 	proxy/execute proxy/rowbuf                                          < proxy/define
-	proxy/session proxy/dispatch shard/mark                             < proxy/define
+	proxy/session proxy/cluster shard/mark                              < proxy/define
 	proxy/define                                                        < proxy
 	proxy/execute proxy/rowbuf                                          < proxy
 	wire wire/pgoutput topology topology/inspect                        < changes
@@ -90,7 +87,7 @@ const policy = `
 	shard/mark changes/slots wire/replication errgroup                  < changes
 	wire topology router proxy/backend topology/gossip                  < proxy
 	proxy/cluster/heat changes                                          < proxy
-	proxy/cluster proxy/transaction proxy/session proxy/dispatch shard/globalindex < proxy
+	proxy/cluster proxy/transaction proxy/session shard/globalindex     < proxy
 
 	topology                                                            < rebalance
 	rebalance topology topology/inspect errgroup                        < rebalance/weigh
@@ -106,7 +103,7 @@ const policy = `
 	changes/consumers changes/publication                               < operate/join
 	changes/slots                                                       < operate/join
 	topology topology/inspect topology/catalog                          < operate/adopt
-	shard/globalindex proxy/dispatch pgconn                             < operate/adopt
+	shard/globalindex proxy/session pgconn                              < operate/adopt
 
 	topology topology/inspect shard/fence shard/globalindex             < operate/upgrade
 	topology/catalog topology/gossip                                    < operate/upgrade
@@ -413,9 +410,8 @@ func TestPolicyRefuses(t *testing.T) {
 		{"proxy", "time", false, true},
 		{"proxy/cluster", "shardproxy/proxy/session", false, false},
 		{"proxy/transaction", "shardproxy/proxy/session", false, false},
-		{"proxy/session", "shardproxy/proxy/dispatch", false, false},
-		{"proxy/dispatch", "shardproxy/proxy", false, false},
-		{"proxy/dispatch", "shardproxy/proxy/define", false, false},
+		{"proxy/session", "shardproxy/proxy", false, false},
+		{"proxy/session", "shardproxy/proxy/define", false, false},
 		{"proxy", "github.com/pelletier/go-toml/v2/unstable", false, false},
 		{"internal/config", "github.com/pelletier/go-toml/v2/unstable", false, true},
 		{"proxy", "shardproxy/internal/config", false, false},

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"shardproxy/proxy/backend"
-	"shardproxy/proxy/session"
 	"shardproxy/router/ddl"
 	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
@@ -28,17 +27,17 @@ func (s *change) bare(ctx context.Context) error {
 			if err := s.followBare(ctx, nil); err != nil { // the earlier run may have ended before that
 				return err
 			}
-			return s.several.RunOn(ctx, shards[0], s.sql, false)
+			return s.Pass(ctx, shards[0], s.sql)
 		}
 	}
 	for i, shard := range shards {
 		err := r.on(ctx, shard)
 		if err == nil {
 			r.done = append(r.done, shard)
-			s.Control.ReleaseLanes()
+			s.Release()
 			continue
 		}
-		e := s.Planner.ErrorFor(err)
+		e := s.ErrorFor(err)
 		if e == nil {
 			return err
 		}
@@ -75,13 +74,9 @@ type bareRun struct {
 // not answer.
 func (r *bareRun) everywhere(ctx context.Context, shards []topology.ShardID) (bool, error) {
 	for _, shard := range shards {
-		l, err := r.s.Backends.Lane(ctx, shard)
-		var found *foundIndex
-		if err == nil {
-			found, err = r.find(l)
-			r.s.Control.ReleaseLanes()
-		}
-		if err != nil && r.s.Planner.ErrorFor(err) == nil {
+		found, err := r.find(ctx, shard)
+		r.s.Release()
+		if err != nil && r.s.ErrorFor(err) == nil {
 			return false, err
 		}
 		if err != nil || (found == nil) != (r.index.Verb == ddl.DropIndex) || found != nil && !found.valid {
@@ -98,13 +93,13 @@ type foundIndex struct {
 }
 
 // find looks for the index of CREATE or DROP on a shard. It gives nil if there is none.
-func (r *bareRun) find(l *session.Lane) (*foundIndex, error) {
+func (r *bareRun) find(ctx context.Context, shard topology.ShardID) (*foundIndex, error) {
 	which := "i.indexrelid = pg_catalog.to_regclass(" + backend.Literal(r.index.Index) + ")"
 	if r.index.Verb == ddl.CreateIndex {
 		which = "x.relname = " + backend.Literal(r.index.Name) +
 			" AND x.relnamespace = (SELECT t.relnamespace FROM pg_catalog.pg_class t WHERE t.oid = pg_catalog.to_regclass(" + backend.Literal(r.index.Table) + "))"
 	}
-	rows, err := r.s.Answers.Run(l, "SELECT i.indexrelid::pg_catalog.regclass, pg_catalog.pg_get_indexdef(i.indexrelid), i.indisvalid,"+
+	rows, err := r.s.Query(ctx, shard, "SELECT i.indexrelid::pg_catalog.regclass, pg_catalog.pg_get_indexdef(i.indexrelid), i.indisvalid,"+
 		" EXISTS (SELECT FROM pg_catalog.pg_stat_progress_create_index p WHERE p.index_relid = i.indexrelid)"+
 		" FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class x ON x.oid = i.indexrelid WHERE "+which)
 	if err != nil || len(rows) == 0 {
@@ -115,50 +110,45 @@ func (r *bareRun) find(l *session.Lane) (*foundIndex, error) {
 
 // on runs the statement on one shard, unless the shard has done it before.
 func (r *bareRun) on(ctx context.Context, shard topology.ShardID) error {
-	l, err := r.s.Backends.Lane(ctx, shard)
-	if err != nil {
-		return err
-	}
 	if r.index != nil {
-		if done, err := r.resume(l); done || err != nil {
+		if done, err := r.resume(ctx, shard); done || err != nil {
 			r.tag = r.index.Verb
 			return err
 		}
 	}
-	l.Query(r.s.sql, session.QueryTag)
-	if err := r.s.Answers.Receive(l); err != nil {
-		return err
+	tag, err := r.s.Alone(ctx, shard, r.s.sql)
+	if err == nil {
+		r.tag = tag
 	}
-	r.tag = l.Tag
-	return nil
+	return err
 }
 
 // resume removes what an earlier, failed run of the same statement has left on a shard. done means that the earlier run
 // has succeeded there.
-func (r *bareRun) resume(l *session.Lane) (done bool, err error) {
+func (r *bareRun) resume(ctx context.Context, shard topology.ShardID) (done bool, err error) {
 	if r.index.Verb == ddl.Reindex {
-		return false, r.dropCopies(l)
+		return false, r.dropCopies(ctx, shard)
 	}
-	found, err := r.find(l)
+	found, err := r.find(ctx, shard)
 	if r.index.Verb == ddl.DropIndex || found == nil || err != nil {
 		return err == nil && found == nil && r.index.Verb == ddl.DropIndex, err
 	}
 	if found.atWork {
 		return false, wire.Errorf(wire.CodeObjectInUse, "index %s is being built by another session", found.name).WithHint("Send the statement again when that has ended.")
 	}
-	like, err := r.s.Answers.Run(l, "CREATE TEMPORARY TABLE "+ddl.LikeTable+" (LIKE "+r.index.Table+"); "+r.index.Like+
+	like, err := r.s.Query(ctx, shard, "CREATE TEMPORARY TABLE "+ddl.LikeTable+" (LIKE "+r.index.Table+"); "+r.index.Like+
 		"; SELECT pg_catalog.pg_get_indexdef(indexrelid) FROM pg_catalog.pg_index WHERE indrelid = 'pg_temp."+ddl.LikeTable+"'::pg_catalog.regclass"+
 		"; DROP TABLE pg_temp."+ddl.LikeTable)
 	switch {
 	case err != nil:
 		return false, err
 	case len(like) != 1 || definition(like[0][0]) != found.definition:
-		return false, wire.Errorf(session.CodeDuplicateTable, "there is an index %s with another definition", found.name).
+		return false, wire.Errorf("42P07", "there is an index %s with another definition", found.name).
 			WithHint("Give the new one another name, or drop the old one.")
 	case found.valid:
 		return true, nil
 	}
-	_, err = r.s.Answers.Run(l, "DROP INDEX CONCURRENTLY "+found.name)
+	_, err = r.s.Query(ctx, shard, "DROP INDEX CONCURRENTLY "+found.name)
 	return false, err
 }
 
@@ -170,7 +160,7 @@ func definition(def string) string {
 }
 
 // dropCopies drops the invalid copies of indexes that a failed REINDEX CONCURRENTLY has left.
-func (r *bareRun) dropCopies(l *session.Lane) error {
+func (r *bareRun) dropCopies(ctx context.Context, shard topology.ShardID) error {
 	of := "true"
 	switch {
 	case r.index.Table != "":
@@ -178,11 +168,11 @@ func (r *bareRun) dropCopies(l *session.Lane) error {
 	case r.index.Index != "":
 		of = "i.indrelid = (SELECT o.indrelid FROM pg_catalog.pg_index o WHERE o.indexrelid = pg_catalog.to_regclass(" + backend.Literal(r.index.Index) + "))"
 	}
-	copies, err := r.s.Answers.Run(l, "SELECT i.indexrelid::pg_catalog.regclass FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class x ON x.oid = i.indexrelid"+
+	copies, err := r.s.Query(ctx, shard, "SELECT i.indexrelid::pg_catalog.regclass FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class x ON x.oid = i.indexrelid"+
 		" WHERE NOT i.indisvalid AND x.relkind = 'i' AND x.relname ~ '_cc(new|old)[0-9]*$' AND x.relnamespace <> 'pg_toast'::pg_catalog.regnamespace AND "+of+
 		" AND NOT EXISTS (SELECT FROM pg_catalog.pg_stat_progress_create_index p WHERE p.relid = i.indrelid)")
 	for i := 0; i < len(copies) && err == nil; i++ {
-		_, err = r.s.Answers.Run(l, "DROP INDEX CONCURRENTLY "+copies[i][0])
+		_, err = r.s.Query(ctx, shard, "DROP INDEX CONCURRENTLY "+copies[i][0])
 	}
 	return err
 }
@@ -193,9 +183,9 @@ func (r *bareRun) report() error {
 	if len(r.done) == 0 && len(r.left) == 0 {
 		return e
 	}
-	e.Detail = strings.TrimSpace(fmt.Sprintf("%s\nFailed on: %s. Done on: %s.", e.Detail, r.s.Routes.Snap.NamesOf(r.failed), r.s.Routes.Snap.NamesOf(r.done)))
+	e.Detail = strings.TrimSpace(fmt.Sprintf("%s\nFailed on: %s. Done on: %s.", e.Detail, r.s.State().Map.NamesOf(r.failed), r.s.State().Map.NamesOf(r.done)))
 	if len(r.left) > 0 {
-		e.Detail += " Not tried on: " + r.s.Routes.Snap.NamesOf(r.left) + "."
+		e.Detail += " Not tried on: " + r.s.State().Map.NamesOf(r.left) + "."
 	}
 	e.Hint = "The shards differ now. Remove the cause and send the statement again"
 	if r.index != nil && r.index.Verb != ddl.Reindex {
@@ -214,7 +204,7 @@ func (s *change) followBare(ctx context.Context, failed error) error {
 	}
 	var made []topology.TableName
 	note := func(table topology.TableName, index string) (isNew bool) {
-		was := s.Stmt.Snap.Schema.Tables[table]
+		was := s.planned().Tables[table]
 		isNew = was != nil && !slices.ContainsFunc(was.Uniques, func(u topology.Unique) bool { return u.Name == index })
 		if name := (topology.TableName{Schema: table.Schema, Name: index}); isNew && !slices.Contains(made, name) {
 			made = append(made, name)
@@ -234,8 +224,8 @@ func (s *change) followBare(ctx context.Context, failed error) error {
 	if failed == nil || len(made) == 0 {
 		return failed
 	}
-	if err := s.Cluster.Uniques().Invalidate(ctx, made); err != nil {
-		if e := s.Planner.ErrorFor(failed); e != nil {
+	if err := s.State().Cluster.Uniques().Invalidate(ctx, made); err != nil {
+		if e := s.ErrorFor(failed); e != nil {
 			return e.WithHint("The index may hold on each shard by itself. Drop it, or remove the cause and run: shardctl unique build")
 		}
 	}
@@ -249,9 +239,9 @@ func isDuplicate(err error) bool {
 
 // buildBare writes the entries of the wanted indexes. A value that several rows have is an error.
 func (s *change) buildBare(ctx context.Context, wanted func(globalindex.Index) bool) error {
-	ctx, end := s.Presence.UntilCanceled(ctx)
+	ctx, end := s.UntilCanceled(ctx)
 	defer end()
-	results, err := s.Cluster.Uniques().Follow(ctx, wanted)
+	results, err := s.State().Cluster.Uniques().Follow(ctx, wanted)
 	failed := err != nil || slices.ContainsFunc(results, func(r globalindex.Result) bool { return r.Err != nil })
 	if failed && context.Cause(ctx) == backend.ErrCanceled {
 		return backend.ErrCanceled
@@ -267,7 +257,7 @@ func (s *change) buildBare(ctx context.Context, wanted func(globalindex.Index) b
 		if len(r.Problems) > 0 {
 			e := wire.Errorf(wire.CodeUniqueViolation, "could not create unique index \"%s\"", r.Unique.Name)
 			e.Schema, e.Table, e.Constraint = r.Table.Schema, r.Table.Name, r.Unique.Name
-			if e.Detail, err = s.Cluster.Uniques().Duplicated(ctx, r); err != nil {
+			if e.Detail, err = s.State().Cluster.Uniques().Duplicated(ctx, r); err != nil {
 				return err
 			}
 			return e

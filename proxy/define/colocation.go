@@ -15,11 +15,11 @@ func (s *change) colocateNew(ctx context.Context) error {
 	var moved []topology.TableName
 	for {
 		settled := false
-		for _, r := range globalindex.Parentless(s.Tx.Own.Schema) {
+		for _, r := range globalindex.Parentless(s.own()) {
 			if stay[r.Table.String()] {
 				continue
 			}
-			rows, err := s.Answers.Run(s.Control.FirstBegun(), r.MaySettle())
+			rows, err := s.QueryFirst(r.MaySettle())
 			if err != nil {
 				return err
 			}
@@ -27,7 +27,7 @@ func (s *change) colocateNew(ctx context.Context) error {
 				stay[r.Table.String()] = true
 				continue
 			}
-			if err := s.several.OnBegun(r.Settle(s.applied.NotValid)); err != nil {
+			if err := s.OnShards(r.Settle(s.applied.NotValid)); err != nil {
 				return err
 			}
 			settled, moved = true, append(moved, r.Table.TableName)
@@ -35,7 +35,7 @@ func (s *change) colocateNew(ctx context.Context) error {
 		if !settled {
 			return s.fencePlaced(moved)
 		}
-		if err := s.Control.ReadOwnAgain(ctx); err != nil {
+		if err := s.ChangeSchema(ctx, ""); err != nil {
 			return err
 		}
 	}
@@ -44,19 +44,15 @@ func (s *change) colocateNew(ctx context.Context) error {
 // restoresRows reports whether the session restores a dump, and a reference table has got its rows already. Every dump of pg_dump begins with these two
 // settings. It is false while tables cannot get another placement.
 func (s *change) restoresRows(ctx context.Context, t *topology.Table) (bool, error) {
-	l, err := s.Backends.Lane(ctx, 0)
-	if err != nil {
-		return false, err
-	}
-	rows, err := s.Answers.Run(l, "SELECT NOT (pg_catalog.current_setting('check_function_bodies')::boolean OR pg_catalog.current_setting('row_security')::boolean)")
+	rows, err := s.Query(ctx, 0, "SELECT NOT (pg_catalog.current_setting('check_function_bodies')::boolean OR pg_catalog.current_setting('row_security')::boolean)")
 	if err != nil || rows[0][0] != "t" {
 		return false, err
 	}
-	if filled, err := s.hasRows(l, t); !filled {
+	if filled, err := s.hasRows(ctx, 0, t); !filled {
 		return false, err
 	}
-	if s.Tx.TableHold == nil && s.Cluster.Snapshot().Rules.Holds() || s.Cluster.MovesNot(ctx, t.TableName) != nil {
-		s.SendNotice(wire.SeverityNotice, "00000", "\""+t.Name+"\" stays a reference table, as other rows are on their way; see shardctl table place")
+	if s.State().Hold == nil && s.State().Cluster.Snapshot().Rules.Holds() || s.State().Cluster.MovesNot(ctx, t.TableName) != nil {
+		s.Notice("\"" + t.Name + "\" stays a reference table, as other rows are on their way; see shardctl table place")
 		return false, nil
 	}
 	return true, nil
@@ -67,8 +63,8 @@ func (s *change) colocateRestored(ctx context.Context) error {
 	if err := s.holdAll(ctx, s.t.DDL.Colocates); err != nil {
 		return err
 	}
-	return s.several.RunSteps(ctx, s.t, s.shards, func() (string, error) {
-		if err := s.several.EnterAll(); err != nil {
+	return s.Transact(ctx, s.shards, false, func() (string, error) {
+		if err := s.EnterAll(); err != nil {
 			return "", err
 		}
 		for _, table := range s.t.DDL.Colocates {
@@ -81,7 +77,7 @@ func (s *change) colocateRestored(ctx context.Context) error {
 			if err != nil {
 				break
 			}
-			own := s.Tx.Own.Schema
+			own := s.own()
 			if table := own.Tables[was.TableName]; own.Undecided(table) && own.ColocationColumn(table) != "" {
 				err = s.place(ctx, table.TableName, topology.Placement{Parent: own.ColocationColumn(table)}, false)
 			}
@@ -93,11 +89,7 @@ func (s *change) colocateRestored(ctx context.Context) error {
 // holdLeaving has other sessions wait for a child table that loses its parent, if it has rows.
 func (s *change) holdLeaving(ctx context.Context, t *topology.Table) error {
 	for _, shard := range s.shards {
-		l, err := s.Backends.Lane(ctx, shard)
-		if err != nil {
-			return err
-		}
-		filled, err := s.hasRows(l, t)
+		filled, err := s.hasRows(ctx, shard, t)
 		if err != nil {
 			return err
 		}
@@ -111,13 +103,13 @@ func (s *change) holdLeaving(ctx context.Context, t *topology.Table) error {
 // releaseChildren makes reference tables of the child tables whose foreign key to the parent was dropped: each shard gets all rows. before is the schema from
 // before the statement.
 func (s *change) releaseChildren(ctx context.Context, before *topology.Schema) error {
-	list := s.Tx.Own.Schema.Unsettled(before)
+	list := s.own().Unsettled(before)
 	if len(list) == 0 {
 		return nil
 	}
 	for _, t := range list {
-		if f := s.Tx.Own.Schema.Resettled(t, before.Tables[t.TableName]); f != nil {
-			if err := s.several.OnBegun(globalindex.Settle(t, f, false)); err != nil {
+		if f := s.own().Resettled(t, before.Tables[t.TableName]); f != nil {
+			if err := s.OnShards(globalindex.Settle(t, f, false)); err != nil {
 				return err
 			}
 			continue
@@ -128,13 +120,13 @@ func (s *change) releaseChildren(ctx context.Context, before *topology.Schema) e
 		if err := s.broadcastReleased(ctx, t); err != nil {
 			return err
 		}
-		if free := globalindex.Free(s.Tx.Own.Schema, t); len(free) > 0 && t.Kind.Replicated() {
-			if err := s.several.OnBegun(free...); err != nil {
+		if free := globalindex.Free(s.own(), t); len(free) > 0 && t.Kind.Replicated() {
+			if err := s.OnShards(free...); err != nil {
 				return err
 			}
 		}
 	}
-	return s.Control.ReadOwnAgain(ctx)
+	return s.ChangeSchema(ctx, "")
 }
 
 // broadcastReleased gives all shards the rows of a table that the others have, as it has just become a reference table.
@@ -143,11 +135,8 @@ func (s *change) broadcastReleased(ctx context.Context, t *topology.Table) error
 		return wire.Errorf(wire.CodeFeatureNotSupported, "the rows of \"%s\" would have to be stored elsewhere: %s", t.Name, why).WithHint("%s", hint)
 	}
 	empty := true
-	for _, l := range s.Lanes {
-		if !l.Begun {
-			continue
-		}
-		filled, err := s.hasRows(l, t)
+	for _, shard := range s.Shards() {
+		filled, err := s.hasRows(ctx, shard, t)
 		if err != nil {
 			return err
 		}
@@ -160,10 +149,10 @@ func (s *change) broadcastReleased(ctx context.Context, t *topology.Table) error
 		return refuse("they would be sharded by \""+t.KeyColumn()+"\"", "Create a new table and copy the rows.")
 	case t.Triggers:
 		return refuse("the table has triggers or rules for what happens to it", "Drop these first.")
-	case !s.Backends.ReadsCommitted(s.Control.FirstBegun()):
+	case !s.ReadsCommitted():
 		return refuse("this transaction does not see the latest ones", "Use BEGIN ISOLATION LEVEL READ COMMITTED.")
 	}
-	if err := s.Cluster.MovesNot(ctx, t.TableName); err != nil {
+	if err := s.State().Cluster.MovesNot(ctx, t.TableName); err != nil {
 		return err
 	}
 	return s.broadcastRows(ctx, t)

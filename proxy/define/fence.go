@@ -12,10 +12,10 @@ import (
 
 // mark gives a table its mark, and the triggers for its placement.
 func (s *change) mark(ctx context.Context, m *ddl.TableMark) error {
-	if err := s.several.OnBegun(fence.Mark(m.Table, m.Text)); err != nil {
+	if err := s.OnShards(fence.Mark(m.Table, m.Text)); err != nil {
 		return err
 	}
-	if err := s.Control.ReadOwnSchema(ctx); err != nil {
+	if err := s.ReadSchema(ctx); err != nil {
 		return err
 	}
 	return s.fencePlaced([]topology.TableName{m.Table})
@@ -23,19 +23,19 @@ func (s *change) mark(ctx context.Context, m *ddl.TableMark) error {
 
 // fenceNew puts the fence on the tables that have none.
 func (s *change) fenceNew() error {
-	sql, tables := unfenced(s.Tx.Own.Schema)
+	sql, tables := unfenced(s.own())
 	if len(tables) == 0 {
 		return nil
 	}
-	s.Tx.Own = s.Tx.Own.WithSchema(s.Tx.Own.Schema.WithFences(tables))
-	return s.several.OnBegun(sql)
+	s.NoteFenced(tables)
+	return s.OnShards(sql)
 }
 
 // fenceDetached gives a table that was a partition its own row triggers: PostgreSQL has taken away the copies of its parent's.
 func (s *change) fenceDetached() error {
 	detached := make(map[topology.TableName]*topology.Table)
 	for name, t := range s.changedPart().Now.Tables {
-		if was := s.Stmt.Snap.Schema.Tables[name]; was != nil && was.Whole != nil && t.Whole == nil {
+		if was := s.planned().Tables[name]; was != nil && was.Whole != nil && t.Whole == nil {
 			detached[name] = t
 		}
 	}
@@ -48,14 +48,14 @@ func (s *change) createFenceTriggers(tables map[topology.TableName]*topology.Tab
 	for _, t := range fence.Tables(&topology.Schema{Tables: tables}) {
 		triggers = append(triggers, fence.Triggers(t)...)
 	}
-	return s.several.OnBegun(triggers...)
+	return s.OnShards(triggers...)
 }
 
 // fencePlaced gives tables the triggers for their rows that have got their placement after their fence.
 func (s *change) fencePlaced(names []topology.TableName) error {
 	few := make(map[topology.TableName]*topology.Table)
 	for _, name := range names {
-		if t := s.Tx.Own.Schema.Tables[name]; t.Fenced {
+		if t := s.own().Tables[name]; t.Fenced {
 			few[name] = t
 		}
 	}
@@ -82,11 +82,11 @@ func unfenced(schema *topology.Schema) (sql string, tables []topology.TableName)
 	return strings.Join(triggers, ";"), tables
 }
 
-// guardCopies puts the trigger that spares the copies of moving rows (proxy/dispatch/sparecopies.go) on the changed tables that refer to a reference table.
+// guardCopies puts the trigger that spares the copies of moving rows (proxy/session/sparecopies.go) on the changed tables that refer to a reference table.
 // Child tables get their fence.
 func (s *change) guardCopies() error {
-	own := s.Tx.Own.Schema
+	own := s.own()
 	changed := s.changedPart().Now.Tables
 	concerns := func(name topology.TableName) bool { return changed[name] != nil }
-	return s.several.OnBegun(append(globalindex.SpareCopies(own, concerns), globalindex.FenceChildren(own, concerns)...)...)
+	return s.OnShards(append(globalindex.SpareCopies(own, concerns), globalindex.FenceChildren(own, concerns)...)...)
 }

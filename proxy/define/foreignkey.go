@@ -14,7 +14,7 @@ import (
 // followReferences makes the tables of keys for new foreign keys, and removes those that nobody needs any more. The result has the new foreign keys,
 // which are still to be bound to them.
 func (s *change) followReferences(ctx context.Context) ([]globalindex.Reference, error) {
-	own := s.Tx.Own.Schema
+	own := s.own()
 	var statements []string
 	if t := s.applied.Reshapes; t != nil {
 		for keys, parent := range own.KeyParents() {
@@ -33,7 +33,7 @@ func (s *change) followReferences(ctx context.Context) ([]globalindex.Reference,
 	if len(statements) == 0 {
 		return nil, nil
 	}
-	return references, s.onBegunThenRead(ctx, strings.Join(statements, ";"))
+	return references, s.ChangeSchema(ctx, strings.Join(statements, ";"))
 }
 
 // bindReferences has foreign keys lead to their tables of keys, which get the keys to which rows refer already.
@@ -48,10 +48,10 @@ func (s *change) bindReferences(ctx context.Context, references []globalindex.Re
 		}
 		want, bind = append(want, r.Want()), append(bind, r.Bind(s.applied.NotValid))
 	}
-	if err := s.settleExisting(ctx, strings.Join(want, ";"), func(*wire.Error) {}); err != nil {
+	if err := s.Settle(ctx, strings.Join(want, ";"), func(*wire.Error) {}); err != nil {
 		return err
 	}
-	return s.several.OwnError(s.onBegunThenRead(ctx, strings.Join(bind, ";")))
+	return s.KeysError(s.ChangeSchema(ctx, strings.Join(bind, ";")))
 }
 
 // bringValidated looks for the keys to which rows refer that were there before a foreign key, which was made with NOT VALID: their rows may have come since.
@@ -60,25 +60,25 @@ func (s *change) bringValidated(ctx context.Context, list []ddl.Validated) error
 	if len(list) == 0 {
 		return nil
 	}
-	if err := s.several.EnterAll(); err != nil {
+	if err := s.EnterAll(); err != nil {
 		return err
 	}
 	want := make([]string, len(list))
 	for i, v := range list {
 		want[i] = globalindex.WantAgain(v.Table, v.Key, v.Keys, v.Rows)
 	}
-	return s.settleExisting(ctx, strings.Join(want, ";"), func(*wire.Error) {})
+	return s.Settle(ctx, strings.Join(want, ";"), func(*wire.Error) {})
 }
 
 // armPartitions gives new partitions the triggers for foreign keys to tables of keys.
 func (s *change) armPartitions() error {
-	own := s.Tx.Own.Schema
+	own := s.own()
 	for name, t := range s.changedPart().Now.Tables {
-		if was := s.Stmt.Snap.Schema.Tables[name]; t.Whole == nil || was != nil && was.Parent == t.Parent {
+		if was := s.planned().Tables[name]; t.Whole == nil || was != nil && was.Parent == t.Parent {
 			continue
 		}
 		if wholes := own.WithWholes(t); own.Refers(wholes[len(wholes)-1], topology.OnInsert, nil) {
-			if err := s.several.OnBegun(globalindex.ArmKeys(t)); err != nil {
+			if err := s.OnShards(globalindex.ArmKeys(t)); err != nil {
 				return err
 			}
 		}
@@ -88,7 +88,7 @@ func (s *change) armPartitions() error {
 
 // freeNames makes plain foreign keys deferrable that have the name of one which leads to a table of keys: SET CONSTRAINTS means all constraints of a name.
 func (s *change) freeNames() error {
-	own := s.Tx.Own.Schema
+	own := s.own()
 	if !own.HasKeys() {
 		return nil
 	}
@@ -111,15 +111,15 @@ func (s *change) freeNames() error {
 		}
 	}
 	slices.Sort(plain)
-	return s.several.OnBegun(plain...)
+	return s.OnShards(plain...)
 }
 
 // refuseObstacles refuses a change of the schema after which a foreign key that leads to a table of keys would not work.
 func (s *change) refuseObstacles() error {
-	if !s.Tx.Own.Schema.HasKeys() {
+	if !s.own().HasKeys() {
 		return nil
 	}
-	rows, err := s.Answers.Run(s.Control.FirstBegun(), globalindex.Obstacle)
+	rows, err := s.QueryFirst(globalindex.Obstacle)
 	if err != nil || len(rows) == 0 {
 		return err
 	}

@@ -17,7 +17,7 @@ func (s *change) followIndexes(ctx context.Context) ([]globalindex.Index, error)
 	if err != nil {
 		return nil, err
 	}
-	own := s.Tx.Own.Schema
+	own := s.own()
 	statements := s.followWatches(part)
 	if len(globalindex.Leftover(part.Now)) > 0 {
 		for _, name := range globalindex.Leftover(own) {
@@ -29,7 +29,7 @@ func (s *change) followIndexes(ctx context.Context) ([]globalindex.Index, error)
 	}
 	var made []globalindex.Index
 	for _, x := range globalindex.All(part.Now) {
-		was, name := s.Stmt.Snap.Schema.Tables[x.Table.TableName], x.Table.TableName
+		was, name := s.planned().Tables[x.Table.TableName], x.Table.TableName
 		reshaped := s.applied.Reshapes != nil && (name == s.applied.Reshapes.TableName || slices.Contains(s.applied.Reshapes.Parts, name))
 		joins := was != nil && !was.InFamily() && x.Table.InFamily() // its new triggers also work outside of a family: the role that detaches it may not own it
 		switch {
@@ -54,7 +54,7 @@ func (s *change) followIndexes(ctx context.Context) ([]globalindex.Index, error)
 	if sql, tables := unfenced(own); len(tables) > 0 { // they need no round trip of their own
 		statements = append(statements, sql)
 	}
-	return made, s.onBegunThenRead(ctx, strings.Join(statements, ";"))
+	return made, s.ChangeSchema(ctx, strings.Join(statements, ";"))
 }
 
 // keepEntries has the entries follow an index that has got another name, or whose table has: to write them anew would keep clients waiting. It returns the
@@ -63,14 +63,14 @@ func (s *change) keepEntries(ctx context.Context, part topology.Part) (topology.
 	if s.applied.Reshapes != nil {
 		return part, nil
 	}
-	statements, kept := globalindex.Kept(s.Stmt.Snap.Schema, s.Tx.Own.Schema, globalindex.Lacking(part.Now))
+	statements, kept := globalindex.Kept(s.planned(), s.own(), globalindex.Lacking(part.Now))
 	if len(kept) == 0 {
 		return part, nil
 	}
 	for _, x := range kept {
 		statements = append(statements, x.Rearm())
 	}
-	if err := s.onBegunThenRead(ctx, strings.Join(statements, ";")); err != nil {
+	if err := s.ChangeSchema(ctx, strings.Join(statements, ";")); err != nil {
 		return part, err
 	}
 	return s.changedPart(), nil
@@ -82,7 +82,7 @@ func (s *change) fillIndexes(ctx context.Context, made []globalindex.Index) erro
 		if create := s.applied.Create; create != nil && create.New && create.Name == x.Table.TableName {
 			continue
 		}
-		if err := s.settleExisting(ctx, x.Tell(nil), duplicated); err != nil {
+		if err := s.Settle(ctx, x.Tell(nil), duplicated); err != nil {
 			return err
 		}
 	}
@@ -116,7 +116,7 @@ func (s *change) followWatches(part topology.Part) (statements []string) {
 // compareRows looks for rows with equal values in the indexes that the statement has made and that need no entries. It writes entries for that, and removes them again.
 func (s *change) compareRows(ctx context.Context) error {
 	for _, x := range globalindex.Drawn(s.changedPart().Now) {
-		was := s.Stmt.Snap.Schema.Tables[x.Table.TableName]
+		was := s.planned().Tables[x.Table.TableName]
 		isNew := func(name string) bool {
 			return !slices.ContainsFunc(was.Columns, func(c topology.Column) bool { return c.Name == name })
 		}
@@ -126,12 +126,12 @@ func (s *change) compareRows(ctx context.Context) error {
 		if was == nil || !was.Kind.ByKey() || slices.ContainsFunc(x.Unique.Columns, isNew) || slices.ContainsFunc(was.Uniques, same) {
 			continue
 		}
-		err := s.several.OnBegun(x.Make(false))
+		err := s.OnShards(x.Make(false))
 		if err == nil {
-			err = s.settleExisting(ctx, x.Tell(nil), duplicated)
+			err = s.Settle(ctx, x.Tell(nil), duplicated)
 		}
 		if err == nil {
-			err = s.several.OnBegun(globalindex.Remove(x.Entries()))
+			err = s.OnShards(globalindex.Remove(x.Entries()))
 		}
 		if err != nil {
 			return err

@@ -5,7 +5,6 @@ import (
 	"reflect"
 	"slices"
 
-	"shardproxy/proxy/session"
 	"shardproxy/router/ddl"
 	"shardproxy/shard/fence"
 	"shardproxy/shard/globalindex"
@@ -23,13 +22,13 @@ func (s *change) changePlacement(ctx context.Context) error {
 		return s.holdTables(ctx)
 	}
 	if !p.Runs && p.Table.Placement() == p.To {
-		if s.Tx.TableHold != nil { // another table may have taken its name
+		if s.State().Hold != nil { // another table may have taken its name
 			s.notePlacement(p)
 		}
 		s.Complete("ALTER TABLE")
 		return nil
 	}
-	alone := standsAlone(s.Stmt.Snap.Schema, p.Table) && !p.Runs
+	alone := standsAlone(s.planned(), p.Table) && !p.Runs
 	hold := topology.HoldAll
 	if alone { // then clients read it while its rows are copied
 		hold = topology.HoldWrites
@@ -40,16 +39,16 @@ func (s *change) changePlacement(ctx context.Context) error {
 	if err := s.holdAll(ctx, p.Children); err != nil {
 		return err
 	}
-	return s.several.RunSteps(ctx, s.t, s.shards, func() (string, error) {
+	return s.Transact(ctx, s.shards, false, func() (string, error) {
 		if err := s.placeWithChildren(ctx, p, alone); err != nil {
 			return "", err
 		}
 		s.notePlacement(p)
 		if !p.Runs {
-			s.SendNotice(wire.SeverityNotice, "00000", "the rows of \""+p.Table.Name+"\" are at their new place; the way back: "+wayBack(p.Table))
+			s.Notice("the rows of \"" + p.Table.Name + "\" are at their new place; the way back: " + wayBack(p.Table))
 			return "ALTER TABLE", nil
 		}
-		s.Stmt.Snap = s.Stmt.Snap.WithSchema(s.Tx.Own.Schema) // the statement finds the rows at their new placements
+		s.PlanAnew() // the statement finds the rows at their new placements
 		tag, err := s.apply(ctx)
 		if err == nil && p.Then != "" {
 			err = s.shardAgain(ctx, p)
@@ -71,14 +70,14 @@ func (s *change) notePlacement(p *ddl.PlacementChange) {
 		rule.Column, rule.Reference = p.To.Key, p.To.Kind().Replicated()
 	}
 	if rule.Table.Schema != topology.PlaceSchema { // such a table is soon gone
-		s.Tx.Placed = append(slices.Clip(s.Tx.Placed), rule)
+		s.NotePlacement(rule)
 	}
 }
 
 // shardAgain shards a table that was a reference table while its shard key got another type.
 func (s *change) shardAgain(ctx context.Context, p *ddl.PlacementChange) error {
 	name := p.Table.TableName
-	table := s.Tx.Own.Schema.Tables[name]
+	table := s.own().Tables[name]
 	rules := topology.KeyRules{Explicit: map[topology.TableName]string{name: p.Then}}
 	if _, _, _, err := rules.Place(name, table.Columns); err != nil {
 		return wire.Errorf(wire.CodeFeatureNotSupported, "the rows of \"%s\" cannot get another place: %v", name.Name, err).WithHint("Choose another type.")
@@ -88,7 +87,7 @@ func (s *change) shardAgain(ctx context.Context, p *ddl.PlacementChange) error {
 
 // placeWithChildren is place for a table that may have child tables. The children are reference tables meanwhile, and stay so if the parent becomes one.
 func (s *change) placeWithChildren(ctx context.Context, p *ddl.PlacementChange, alone bool) error {
-	if err := s.several.EnterAll(); err != nil {
+	if err := s.EnterAll(); err != nil {
 		return err
 	}
 	mode := "ACCESS EXCLUSIVE"
@@ -103,7 +102,7 @@ func (s *change) placeWithChildren(ctx context.Context, p *ddl.PlacementChange, 
 			return err
 		}
 	}
-	if own := s.Tx.Own.Schema; len(own.Children(own.Tables[p.Table.TableName])) != len(p.Children) {
+	if own := s.own(); len(own.Children(own.Tables[p.Table.TableName])) != len(p.Children) {
 		return justChanged(p.Table)
 	}
 	for _, t := range slices.Backward(p.Children) {
@@ -124,8 +123,8 @@ func (s *change) colocateAgain(ctx context.Context, tables []*topology.Table, la
 		if !t.Settled {
 			continue
 		}
-		if own := s.Tx.Own.Schema; own.ColocationKey(own.Tables[t.TableName], t.KeyColumn()) == nil {
-			s.SendNotice(wire.SeverityNotice, "00000", "table \""+t.Name+"\" is a reference table now, too; the way back, once "+lacks+": "+wayBack(t))
+		if own := s.own(); own.ColocationKey(own.Tables[t.TableName], t.KeyColumn()) == nil {
+			s.Notice("table \"" + t.Name + "\" is a reference table now, too; the way back, once " + lacks + ": " + wayBack(t))
 		} else if err := s.place(ctx, t.TableName, t.Placement(), false); err != nil {
 			return err
 		}
@@ -135,14 +134,14 @@ func (s *change) colocateAgain(ctx context.Context, tables []*topology.Table, la
 
 // asPlanned returns an error if others have changed a table before the transaction could lock it.
 func (s *change) asPlanned(ctx context.Context, was *topology.Table, alone bool) error {
-	if !s.Backends.ReadsCommitted(s.Control.FirstBegun()) {
+	if !s.ReadsCommitted() {
 		return wire.Errorf(wire.CodeFeatureNotSupported, "the rows of \"%s\" cannot get another place in a transaction that does not see the latest rows", was.Name).
 			WithHint("Use BEGIN ISOLATION LEVEL READ COMMITTED.")
 	}
-	if err := s.Control.ReadOwnSchema(ctx); err != nil {
+	if err := s.ReadSchema(ctx); err != nil {
 		return err
 	}
-	schema := s.Tx.Own.Schema
+	schema := s.own()
 	now := schema.Tables[was.TableName]
 	if now != nil && now.Kind == was.Kind && now.Key == was.Key && now.Triggers == was.Triggers && slices.Equal(now.Columns, was.Columns) &&
 		slices.EqualFunc(now.ForeignKeys, was.ForeignKeys, func(a, b topology.ForeignKey) bool { return reflect.DeepEqual(a, b) }) && (!alone || standsAlone(schema, now)) {
@@ -158,12 +157,12 @@ func justChanged(t *topology.Table) error {
 // place brings the rows of one table to their new placement. The transaction has locked it. alone says that no foreign keys lead from the table or to it: then its
 // rows are copied first, while clients read.
 func (s *change) place(ctx context.Context, name topology.TableName, to topology.Placement, alone bool) error {
-	table := s.Tx.Own.Schema.Tables[name]
+	table := s.own().Tables[name]
 	rows := func() error { // every shard gets all of them
 		if table.Kind.Replicated() {
 			return nil
 		}
-		if err := s.progress("\"" + name.Name + "\": each shard gets a copy of all rows"); err != nil {
+		if err := s.Progress("\"" + name.Name + "\": each shard gets a copy of all rows"); err != nil {
 			return err
 		}
 		return s.broadcastRows(ctx, table)
@@ -206,7 +205,7 @@ func (s *change) place(ctx context.Context, name topology.TableName, to topology
 		return err
 	}
 	if awake != "" {
-		if err := s.several.OnBegun(awake); err != nil {
+		if err := s.OnShards(awake); err != nil {
 			return err
 		}
 	}
@@ -217,7 +216,7 @@ func (s *change) place(ctx context.Context, name topology.TableName, to topology
 	if err := s.freeNames(); err != nil {
 		return err
 	}
-	return s.Tx.TableHold.Holds()
+	return s.State().Hold.Holds()
 }
 
 // shardedBy gives a table as it will be with another shard key.
@@ -240,14 +239,14 @@ func (s *change) becomeReference(ctx context.Context, t *topology.Table, rows fu
 	if err := s.followPlacement(ctx, t.TableName, rows); err != nil {
 		return err
 	}
-	free := globalindex.Free(s.Tx.Own.Schema, s.Tx.Own.Schema.Tables[t.TableName])
+	free := globalindex.Free(s.own(), s.own().Tables[t.TableName])
 	if len(free) == 0 {
 		return nil
 	}
-	if err := s.several.OnBegun(free...); err != nil {
+	if err := s.OnShards(free...); err != nil {
 		return err
 	}
-	if err := s.Control.ReadOwnSchema(ctx); err != nil {
+	if err := s.ReadSchema(ctx); err != nil {
 		return err
 	}
 	_, err := s.followReferences(ctx) // its keys are not needed any more
@@ -259,49 +258,49 @@ func (s *change) becomeSharded(ctx context.Context, m *ddl.TableMark) error {
 	if err := s.mark(ctx, m); err != nil {
 		return err
 	}
-	return s.followPlacement(ctx, m.Table, func() error { return s.keepOwned(s.Tx.Own.Schema.Tables[m.Table]) })
+	return s.followPlacement(ctx, m.Table, func() error { return s.keepOwned(s.own().Tables[m.Table]) })
 }
 
 // keepOwned has each shard delete the rows of a table that it does not own.
 func (s *change) keepOwned(t *topology.Table) error {
-	if err := s.progress("\"" + t.Name + "\": each shard keeps only its own rows"); err != nil {
+	if err := s.Progress("\"" + t.Name + "\": each shard keeps only its own rows"); err != nil {
 		return err
 	}
 	if t.Kind.OnFirstShard() {
-		return s.several.OnBegun("DELETE FROM " + t.SQL() + " WHERE (SELECT shard FROM shardproxy.fence) <> " + topology.Literal(s.ShardName(session.FirstShard)))
+		return s.OnShards("DELETE FROM " + t.SQL() + " WHERE (SELECT shard FROM shardproxy.fence) <> " + topology.Literal(s.State().Map.Shards[0].Name))
 	}
-	return s.several.OnBegun(globalindex.KeepOwned(s.Tx.Own.Schema, t))
+	return s.OnShards(globalindex.KeepOwned(s.own(), t))
 }
 
 // becomeChild makes a reference table a child of the table to which it refers by a column.
 func (s *change) becomeChild(ctx context.Context, name topology.TableName, column string) error {
-	schema := s.CurrentSchema()
+	schema := s.current()
 	t := schema.Tables[name]
 	f := schema.ColocationKey(t, column)
-	free, err := s.Answers.Run(s.Control.FirstBegun(), globalindex.FreeUnchecked(schema, t, f))
+	free, err := s.QueryFirst(globalindex.FreeUnchecked(schema, t, f))
 	if err != nil {
 		return err
 	}
 	if len(free) == 0 {
 		return wire.Errorf(wire.CodeFeatureNotSupported, "the foreign key \"%s\" is DEFERRABLE", f.Name).WithHint("Make it anew without that.")
 	}
-	if err := s.several.OnBegun(free[0][0] + ";" + globalindex.Settle(t, f, true) + ";" + fence.Mark(name, "")); err != nil {
+	if err := s.OnShards(free[0][0] + ";" + globalindex.Settle(t, f, true) + ";" + fence.Mark(name, "")); err != nil {
 		return err
 	}
-	if err := s.Control.ReadOwnSchema(ctx); err != nil {
+	if err := s.ReadSchema(ctx); err != nil {
 		return err
 	}
-	if now := s.Tx.Own.Schema.Tables[name]; !now.Settled {
+	if now := s.own().Tables[name]; !now.Settled {
 		return wire.Errorf(wire.CodeFeatureNotSupported, "the rows of \"%s\" cannot live with those to which they refer by \"%s\"", name.Name, column)
 	}
 	if err := s.fencePlaced([]topology.TableName{name}); err != nil {
 		return err
 	}
 	return s.followPlacement(ctx, name, func() error {
-		if err := s.keepOwned(s.Tx.Own.Schema.Tables[name]); err != nil {
+		if err := s.keepOwned(s.own().Tables[name]); err != nil {
 			return err
 		}
-		return s.several.OnBegun(globalindex.Settle(t, f, false))
+		return s.OnShards(globalindex.Settle(t, f, false))
 	})
 }
 
@@ -319,7 +318,7 @@ func (s *change) followPlacement(ctx context.Context, name topology.TableName, r
 		return err
 	}
 	if len(references) > 0 {
-		if err := s.progress("\"" + name.Name + "\": each shard gets the keys to which its rows refer"); err != nil {
+		if err := s.Progress("\"" + name.Name + "\": each shard gets the keys to which its rows refer"); err != nil {
 			return err
 		}
 	}
@@ -330,7 +329,7 @@ func (s *change) followPlacement(ctx context.Context, name topology.TableName, r
 		return err
 	}
 	if len(made) > 0 {
-		if err := s.progress("\"" + name.Name + "\": each shard gets its entries of the global indexes"); err != nil {
+		if err := s.Progress("\"" + name.Name + "\": each shard gets its entries of the global indexes"); err != nil {
 			return err
 		}
 	}
@@ -345,7 +344,7 @@ func (s *change) unplace(t *topology.Table) error {
 			sql = append(sql, globalindex.Unsettle(t, f))
 		}
 	}
-	return s.several.OnBegun(sql...)
+	return s.OnShards(sql...)
 }
 
 // standsAlone reports whether no foreign keys lead from a table or to it.

@@ -9,7 +9,7 @@ import (
 // freeKey gives the SQL that lets a statement change the type of a table's shard key: triggers depend on it, and what has keys of rows must take longer ones.
 // bindKey makes the triggers again.
 func (s *change) freeKey(table *topology.Table) (statements []string) {
-	schema := s.CurrentSchema()
+	schema := s.current()
 	for _, name := range keyTables(schema, table) {
 		statements = append(statements, fence.Unplace(name))
 	}
@@ -18,12 +18,12 @@ func (s *change) freeKey(table *topology.Table) (statements []string) {
 
 // bindKey makes the triggers that depend on the shard key of a table.
 func (s *change) bindKey(name topology.TableName) error {
-	schema := s.Tx.Own.Schema
+	schema := s.own()
 	table := schema.Tables[name]
 	if err := s.fencePlaced(keyTables(schema, table)); err != nil {
 		return err
 	}
-	return s.several.OnBegun(globalindex.Renamed(schema, table)...)
+	return s.OnShards(globalindex.Renamed(schema, table)...)
 }
 
 // keyTables gives the names of a table, of its partitions and children, and of the tables that have shard keys of its rows as their own.

@@ -4,14 +4,11 @@ import (
 	"context"
 	"slices"
 
-	"shardproxy/proxy/execute"
-	"shardproxy/proxy/session"
 	"shardproxy/router"
 	"shardproxy/router/ddl"
 	"shardproxy/shard/fence"
 	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
-	"shardproxy/wire"
 )
 
 // apply runs the client's statement on all shards, within the transaction. It returns the command tag.
@@ -25,20 +22,16 @@ func (s *change) apply(ctx context.Context) (string, error) {
 			return "", err
 		}
 	}
-	fragments, err := s.several.Fragments(s.t, s.shards, s.sql, s.bound)
-	switch {
-	case err != nil:
-		return "", err
-	case !session.DefinesTables(s.t):
-		return s.several.OnAll(ctx, fragments, nil, nil)
+	if !s.t.Traits.Schema || s.t.Kind != router.All {
+		return s.RunClients(ctx, s.shards, s.sql, nil)
 	}
-	return s.define(ctx, fragments)
+	return s.define(ctx, s.RunClients, s.sql)
 }
 
 // clearWay lets the statement drop columns of a table or change their types, or make it a partition. Triggers of global indexes and of the fence would keep
 // it from that: followIndexes and fenceNew make them again.
 func (s *change) clearWay() error {
-	d, schema := s.applied, s.Stmt.Snap.Schema
+	d, schema := s.applied, s.planned()
 	statements := slices.Clone(d.Before)
 	if d.Retypes {
 		statements = append(statements, s.freeKey(d.Reshapes)...)
@@ -65,29 +58,32 @@ func (s *change) clearWay() error {
 	if len(statements) == 0 {
 		return nil
 	}
-	if err := s.several.EnterAll(); err != nil {
+	if err := s.EnterAll(); err != nil {
 		return err
 	}
-	return s.several.OnBegun(statements...)
+	return s.OnShards(statements...)
 }
+
+// onAll is session.DDL.RunClients or RunInstead.
+type onAll func(context.Context, []topology.ShardID, string, func(context.Context) error) (string, error)
 
 // define runs a statement that may change the schema. It puts the fence on the new tables, on every shard and in the same transaction, so that no table is
 // ever without one. The client's role does this, as it owns the tables.
-func (s *change) define(ctx context.Context, fragments []execute.Fragment) (string, error) {
-	d, read := s.applied, s.Control.ReadOwnSchema
+func (s *change) define(ctx context.Context, run onAll, sql string) (string, error) {
+	d, read := s.applied, s.ReadSchema
 	if d.Mark != nil || len(d.After) > 0 {
 		read = nil
 	}
-	tag, err := s.several.OnAll(ctx, fragments, nil, read)
+	tag, err := run(ctx, s.shards, sql, read)
 	if err == nil {
-		err = s.several.OnBegun(d.After...)
+		err = s.OnShards(d.After...)
 	}
 	switch {
 	case err != nil || read != nil:
 	case d.Mark != nil:
 		err = s.mark(ctx, d.Mark)
 	default:
-		err = s.Control.ReadOwnSchema(ctx)
+		err = s.ReadSchema(ctx)
 	}
 	if err == nil && d.Create != nil && d.Create.Unsure {
 		err = s.placeUnsure(ctx, d.Create.Name)
@@ -107,7 +103,7 @@ func (s *change) define(ctx context.Context, fragments []execute.Fragment) (stri
 
 // placeUnsure is for a new table of whose shard key only the shards knew the type. If the column cannot be a shard key, the table gets another placement, or is refused.
 func (s *change) placeUnsure(ctx context.Context, name topology.TableName) error {
-	schema := s.Tx.Own.Schema
+	schema := s.own()
 	_, refused := ddl.Placed(schema, name)
 	if refused == nil {
 		return nil
@@ -120,15 +116,15 @@ func (s *change) placeUnsure(ctx context.Context, name topology.TableName) error
 	if err := s.mark(ctx, &ddl.TableMark{Table: name, Text: topology.MarkOf(key)}); err != nil {
 		return err
 	}
-	if schema = s.Tx.Own.Schema; key != "" || schema.ColocationColumn(schema.Tables[name]) == "" {
-		s.SendNotice(wire.SeverityNotice, "00000", ddl.FallbackNotice(name.Name, t.KeyColumn(), ddl.UnfitValues, key))
+	if schema = s.own(); key != "" || schema.ColocationColumn(schema.Tables[name]) == "" {
+		s.Notice(ddl.FallbackNotice(name.Name, t.KeyColumn(), ddl.UnfitValues, key))
 	}
 	return nil
 }
 
 // followDefinition adds what the shards need for the tables and indexes that the transaction has made.
 func (s *change) followDefinition(ctx context.Context) error {
-	if s.Tx.Own == nil || !s.Tx.Own.Schema.FencesTables() {
+	if s.own() == nil || !s.own().FencesTables() {
 		return nil
 	}
 	if s.applied.Retypes {
@@ -141,7 +137,7 @@ func (s *change) followDefinition(ctx context.Context) error {
 	}
 	links := s.changedPart().Links
 	if links {
-		if err := s.releaseChildren(ctx, s.Stmt.Snap.Schema); err != nil {
+		if err := s.releaseChildren(ctx, s.planned()); err != nil {
 			return err
 		}
 		if err := s.colocateNew(ctx); err != nil {
@@ -152,8 +148,8 @@ func (s *change) followDefinition(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if renamed := s.Tx.Own.Schema.Tables[s.applied.Renames]; renamed != nil {
-		if err := s.several.OnBegun(globalindex.Renamed(s.Tx.Own.Schema, renamed)...); err != nil {
+	if renamed := s.own().Tables[s.applied.Renames]; renamed != nil {
+		if err := s.OnShards(globalindex.Renamed(s.own(), renamed)...); err != nil {
 			return err
 		}
 	}
@@ -189,14 +185,14 @@ func (s *change) followDefinition(ctx context.Context) error {
 
 // followTriggers changes the functions of triggers that the statement has made.
 func (s *change) followTriggers(ctx context.Context) error {
-	blocks := router.Changed(s.Stmt.Snap.Schema, s.Tx.Own.Schema, s.Parameters.Env)
+	blocks := router.Changed(s.planned(), s.own(), s.State().Env)
 	if len(blocks) == 0 {
 		return nil
 	}
-	return s.Control.ChangeOwn(ctx, blocks)
+	return s.ChangeFunctions(ctx, blocks)
 }
 
 // changedPart gives what the transaction has changed of the schema.
 func (s *change) changedPart() topology.Part {
-	return s.Tx.Own.Schema.Part(s.Cluster.Snapshot().Schema, s.Stmt.Snap.Schema)
+	return s.own().Part(s.State().Cluster.Snapshot().Schema, s.planned())
 }

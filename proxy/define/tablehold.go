@@ -3,10 +3,10 @@ package define
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
-	"shardproxy/proxy/session"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
@@ -27,12 +27,12 @@ func (s *change) holdTables(ctx context.Context) error {
 		}
 		names[i] = table.SQL()
 	}
-	s.Stmt.Snap = s.Planner.AdoptLatestMap()
-	return s.several.RunSteps(ctx, s.t, s.shards, func() (string, error) {
-		if err := s.several.EnterAll(); err != nil {
+	s.PlanAnew()
+	return s.Transact(ctx, s.shards, false, func() (string, error) {
+		if err := s.EnterAll(); err != nil {
 			return "", err
 		}
-		if err := s.several.OnBegun(drained(names)); err != nil {
+		if err := s.OnShards(drained(names)); err != nil {
 			return "", err
 		}
 		for _, table := range tables {
@@ -68,26 +68,22 @@ func drained(tables []string) string {
 
 // beginHold has others wait for a table that is to get another placement, if the user may change it.
 func (s *change) beginHold(ctx context.Context, table topology.TableName, hold topology.TableHold) error {
-	l, err := s.Backends.Lane(ctx, 0)
-	if err != nil {
-		return err
-	}
-	owned, err := s.Answers.Run(l, "SELECT pg_catalog.pg_has_role(relowner, 'USAGE') FROM pg_catalog.pg_class WHERE oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass("+topology.Literal(table.SQL())+")")
+	owned, err := s.Query(ctx, 0, "SELECT pg_catalog.pg_has_role(relowner, 'USAGE') FROM pg_catalog.pg_class WHERE oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass("+topology.Literal(table.SQL())+")")
 	if err != nil {
 		return err
 	}
 	if len(owned) > 0 && owned[0][0] != "t" {
 		return wire.Errorf(wire.CodeInsufficientPrivilege, "must be owner of table %s", table.Name)
 	}
-	if err := s.Cluster.MovesNot(ctx, table); err != nil {
+	if err := s.State().Cluster.MovesNot(ctx, table); err != nil {
 		return err
 	}
 	err = s.HoldTable(ctx, table, hold)
-	s.Stmt.Snap = s.Planner.AdoptLatestMap() // which has the hold
+	s.PlanAnew() // which has the hold
 	if err != nil {
 		return err
 	}
-	return s.Cluster.MovesNot(ctx, table) // one that was planned meanwhile; others do not begin while a table is held
+	return s.State().Cluster.MovesNot(ctx, table) // one that was planned meanwhile; others do not begin while a table is held
 }
 
 // holdAll has all statements wait that use these tables.
@@ -106,12 +102,11 @@ func (s *change) lockTable(name topology.TableName, mode string) error {
 	if name.Schema != topology.PlaceSchema { // shardctl table place has a shorter limit, by which it gives way before a client is the victim of a deadlock
 		sql = "SET LOCAL lock_timeout = '" + lockTableTime + "'; " + sql
 	}
-	first := s.Control.FirstBegun()
-	first.Query(sql, session.QueryHidden)
-	if err := s.Answers.Receive(first); err != nil {
+	first := slices.Min(s.Shards())
+	if err := s.OnEach(func(shard topology.ShardID) string { return map[topology.ShardID]string{first: sql}[shard] }); err != nil {
 		return err
 	}
-	return s.several.OnBegun(sql)
+	return s.OnShards(sql)
 }
 
 // lockTableTime is how long a change of the placement waits for a lock on each shard: clients wait behind it.

@@ -8,34 +8,34 @@ import (
 	"shardproxy/wire"
 )
 
-// Answers reads the answers of backends. It passes on what is meant for the client, and takes out the answers to the proxy's own messages.
-type Answers struct {
-	*Conversation
-	names      *Names
-	presence   *Presence
-	parameters *Parameters
-	inUse      *InUse
+// answers reads the answers of backends. It passes on what is meant for the client, and takes out the answers to the proxy's own messages.
+type answers struct {
+	*conversation
+	names      *names
+	presence   *presence
+	parameters *parameters
+	inUse      *inUse
 
-	notifications []byte   // of LISTEN: the client gets them at the end of the round, see PassNotifications
+	notifications []byte   // of LISTEN: the client gets them at the end of the round, see passNotifications
 	senders       []uint32 // the process ids of other backends in them
 }
 
-// Push sends the lane's unsent messages, with a Flush if no Sync ends them, so that the backend answers.
-func (s *Answers) Push(l *Lane) error {
+// push sends the lane's unsent messages, with a Flush if no Sync ends them, so that the backend answers.
+func (s *answers) push(l *lane) error {
 	s.complete(l)
-	if err := l.Conn.Flush(); err != nil {
-		return s.Lose(l, err)
+	if err := l.conn.Flush(); err != nil {
+		return s.lose(l, err)
 	}
 	return nil
 }
 
-// PushAll is Push for several lanes, whose shards then work at the same time. Receive reports a failure.
-func (s *Answers) PushAll(lanes []*Lane) {
+// pushAll is Push for several lanes, whose shards then work at the same time. Receive reports a failure.
+func (s *answers) pushAll(lanes []*lane) {
 	streams := make([]*wire.Stream, 0, len(lanes))
 	for _, l := range lanes {
-		if l.Pending() && (l.Conn.Unsent() > 0 || !l.Synced && !l.pushed) {
+		if l.pending() && (l.conn.Unsent() > 0 || !l.synced && !l.pushed) {
 			s.complete(l)
-			streams = append(streams, l.Conn.Stream)
+			streams = append(streams, l.conn.Stream)
 		}
 	}
 	wire.FlushTogether(streams)
@@ -45,54 +45,54 @@ func (s *Answers) PushAll(lanes []*Lane) {
 }
 
 // complete makes the lane's output ready to be sent.
-func (s *Answers) complete(l *Lane) {
+func (s *answers) complete(l *lane) {
 	if s.visit(l); s.trace.round != nil {
 		v := s.traceVisit(l)
-		v.Address, v.Replica = l.Conn.Pool().Key().Address, l.Node != nil
+		v.Address, v.Replica = l.conn.Pool().Key().Address, l.node != nil
 	}
-	if !l.Synced && !l.pushed {
-		l.Conn.SetAppended(wire.AppendEmpty(l.Conn.Append(), 'H'))
+	if !l.synced && !l.pushed {
+		l.conn.SetAppended(wire.AppendEmpty(l.conn.Append(), 'H'))
 		l.pushed = true
 	}
 }
 
-// SyncAll sends Sync to some lanes at the same time, and reads all that they owe. It returns the first error.
-func (s *Answers) SyncAll(lanes []*Lane) (failed error) {
+// syncAll sends Sync to some lanes at the same time, and reads all that they owe. It returns the first error.
+func (s *answers) syncAll(lanes []*lane) (failed error) {
 	for _, l := range lanes {
-		l.Sync()
+		l.sync()
 	}
-	s.PushAll(lanes)
+	s.pushAll(lanes)
 	for _, l := range lanes {
-		if err := s.Receive(l); failed == nil {
+		if err := s.receive(l); failed == nil {
 			failed = err
 		}
 	}
 	return failed
 }
 
-// ReceiveAll reads all answers that the session's lanes owe. At most one lane owes an answer that the client sees.
-func (s *Answers) ReceiveAll() error {
+// receiveAll reads all answers that the session's lanes owe. At most one lane owes an answer that the client sees.
+func (s *answers) receiveAll() error {
 	var failed error
-	for i := 0; i < len(s.Lanes); i++ {
-		l := s.Lanes[i]
-		if err := s.Receive(l); err != nil && failed == nil {
+	for i := 0; i < len(s.lanes); i++ {
+		l := s.lanes[i]
+		if err := s.receive(l); err != nil && failed == nil {
 			failed = err
 		}
-		if i < len(s.Lanes) && s.Lanes[i] != l {
+		if i < len(s.lanes) && s.lanes[i] != l {
 			i--
 		}
 	}
 	return failed
 }
 
-// ReceiveOthers reads the answers of all lanes but l, so that the client gets them before those of l.
-func (s *Answers) ReceiveOthers(l *Lane) error {
-	if len(s.Lanes) == 1 {
+// receiveOthers reads the answers of all lanes but l, so that the client gets them before those of l.
+func (s *answers) receiveOthers(l *lane) error {
+	if len(s.lanes) == 1 {
 		return nil
 	}
-	for _, other := range slices.Clone(s.Lanes) {
+	for _, other := range slices.Clone(s.lanes) {
 		if other != l {
-			if err := s.Receive(other); err != nil {
+			if err := s.receive(other); err != nil {
 				return err
 			}
 		}
@@ -100,74 +100,74 @@ func (s *Answers) ReceiveOthers(l *Lane) error {
 	return nil
 }
 
-// Local sends the client a message without a body, such as CloseComplete, after the answers that a lane still owes.
-func (s *Answers) Local(r Reply) {
-	for _, l := range s.Lanes {
-		if l.Pending() {
-			l.Await(r)
+// local sends the client a message without a body, such as CloseComplete, after the answers that a lane still owes.
+func (s *answers) local(r reply) {
+	for _, l := range s.lanes {
+		if l.pending() {
+			l.await(r)
 			return
 		}
 	}
-	if r == LocalParse {
+	if r == localParse {
 		s.names.parseSucceeded()
 	}
-	s.Client.SetAppended(wire.AppendEmpty(s.Client.Append(), byte(r)))
+	s.client.SetAppended(wire.AppendEmpty(s.client.Append(), byte(r)))
 }
 
-// Run runs a statement of the proxy's own on a lane and returns its rows. It uses the extended protocol while the client has a pipeline or a
+// run runs a statement of the proxy's own on a lane and returns its rows. It uses the extended protocol while the client has a pipeline or a
 // transaction there: a simple Query would end the pipeline, and close the client's unnamed portal.
-func (s *Answers) Run(l *Lane, sql string) ([][]string, error) {
-	l.Rows = nil
-	if synced := l.Synced; synced && !l.Begun {
-		l.Query(sql, QueryHidden)
+func (s *answers) run(l *lane, sql string) ([][]string, error) {
+	l.rows = nil
+	if synced := l.synced; synced && !l.begun {
+		l.query(sql, queryHidden)
 	} else {
-		l.Execute(sql)
+		l.execute(sql)
 		if synced {
-			l.Sync()
+			l.sync()
 		}
 	}
-	err := s.Receive(l)
-	rows := l.Rows
-	l.Rows = nil
+	err := s.receive(l)
+	rows := l.rows
+	l.rows = nil
 	return rows, err
 }
 
-// Ask sends a query of the proxy's own within a pipeline. After receive, Lane.Rows has its rows. bind is the body of its Bind after the names.
-func (s *Answers) Ask(l *Lane, st *backend.Statement, bind []byte) {
-	l.Rows = nil
-	s.SendParse(l, st, ParseHidden)
-	l.RunOwn(st.Name, bind, ExecuteHidden)
+// ask sends a query of the proxy's own within a pipeline. After receive, lane.rows has its rows. bind is the body of its Bind after the names.
+func (s *answers) ask(l *lane, st *backend.Statement, bind []byte) {
+	l.rows = nil
+	s.sendParse(l, st, parseHidden)
+	l.runOwn(st.Name, bind, executeHidden)
 }
 
-// AskDescription sends Parse and Describe. After receive, Lane.Params and Lane.Described have the answer.
-func (s *Answers) AskDescription(l *Lane, st *backend.Statement, r Reply) {
-	l.Params, l.Described = nil, nil
-	s.SendParse(l, st, r)
-	l.Send(func(dst []byte) []byte { return wire.AppendDescribe(dst, 'S', st.Name) })
-	l.Await(describeKept)
+// askDescription sends Parse and Describe. After receive, lane.params and lane.described have the answer.
+func (s *answers) askDescription(l *lane, st *backend.Statement, r reply) {
+	l.params, l.described = nil, nil
+	s.sendParse(l, st, r)
+	l.send(func(dst []byte) []byte { return wire.AppendDescribe(dst, 'S', st.Name) })
+	l.await(describeKept)
 }
 
-// SendParse sends Parse unless the lane's backend has the statement already. r says who gets ParseComplete: the client or the proxy.
-func (s *Answers) SendParse(l *Lane, st *backend.Statement, r Reply) {
-	l.Latest = st
+// sendParse sends Parse unless the lane's backend has the statement already. r says who gets ParseComplete: the client or the proxy.
+func (s *answers) sendParse(l *lane, st *backend.Statement, r reply) {
+	l.latest = st
 	if st.Name == "" {
 		token := uint64(0)
-		if s.names.Unnamed != nil && s.names.Unnamed.Statement == st {
-			token = s.names.Unnamed.Token
+		if s.names.unnamed != nil && s.names.unnamed.statement == st {
+			token = s.names.unnamed.token
 		}
-		if r == ParseHidden && token != 0 && l.Conn.Unnamed == token {
+		if r == parseHidden && token != 0 && l.conn.Unnamed == token {
 			return
 		}
 		l.parse(st, typesFor(st, r), r)
-		l.Conn.Unnamed = token
-		if r == ParseHidden && st.Description() != nil {
-			l.Compare(st, r)
+		l.conn.Unnamed = token
+		if r == parseHidden && st.Description() != nil {
+			l.compare(st, r)
 		}
 		return
 	}
-	if l.Conn.Has(st) {
+	if l.conn.Has(st) {
 		if r == parseReply {
-			l.Await(LocalParse)
+			l.await(localParse)
 		}
 		return
 	}
@@ -178,20 +178,20 @@ func (s *Answers) SendParse(l *Lane, st *backend.Statement, r Reply) {
 	back := s.readAsThen(l, st)
 	l.parse(st, typesFor(st, r), r)
 	if back != "" {
-		l.Execute(back)
+		l.execute(back)
 	}
-	l.Compare(st, r)
+	l.compare(st, r)
 }
 
-// Show returns the value of a parameter on a lane.
-func (s *Answers) Show(l *Lane, name string) (string, error) {
-	l.Rows = nil
-	l.Query("SHOW "+topology.Identifier(name), QueryHidden) // not SELECT: it would take the transaction's snapshot, and a later SET TRANSACTION would fail
-	if err := s.Receive(l); err != nil {
+// show returns the value of a parameter on a lane.
+func (s *answers) show(l *lane, name string) (string, error) {
+	l.rows = nil
+	l.query("SHOW "+topology.Identifier(name), queryHidden) // not SELECT: it would take the transaction's snapshot, and a later SET TRANSACTION would fail
+	if err := s.receive(l); err != nil {
 		return "", err
 	}
-	if len(l.Rows) != 1 {
-		return "", wire.Errorf(wire.CodeInternalError, "shard %s gave no value of %s", s.ShardName(l.Shard), name)
+	if len(l.rows) != 1 {
+		return "", wire.Errorf(wire.CodeInternalError, "shard %s gave no value of %s", s.shardName(l.shard), name)
 	}
-	return l.Rows[0][0], nil
+	return l.rows[0][0], nil
 }

@@ -7,21 +7,21 @@ import (
 	"shardproxy/proxy/transaction"
 )
 
-// Commit commits on every backend: in one phase if at most one has written, else in two. After an error nothing is
+// commit commits on every backend: in one phase if at most one has written, else in two. After an error nothing is
 // committed, unless the error says that the outcome is not known.
-func (s *Control) Commit(ctx context.Context) error {
-	err := s.Tx.TableHold.Holds()
+func (s *control) commit(ctx context.Context) error {
+	err := s.tx.tableHold.Holds()
 	if err == nil {
 		err = s.checkEntries()
 	}
 	if err != nil {
-		_ = s.Rollback()
+		_ = s.rollback()
 		return err
 	}
 	writers := 0
-	var writer *Lane
-	for _, l := range s.Lanes {
-		if l.Begun && l.Wrote {
+	var writer *lane
+	for _, l := range s.lanes {
+		if l.begun && l.wrote {
 			writers++
 			writer = l
 		}
@@ -31,19 +31,19 @@ func (s *Control) Commit(ctx context.Context) error {
 	}
 	if writer != nil {
 		if err := s.commitLane(ctx, writer, ""); err != nil {
-			_ = s.Rollback()
+			_ = s.rollback()
 			return err
 		}
 	}
-	for _, l := range slices.Clone(s.Lanes) {
-		if l.Begun && l != writer {
-			l.Query("COMMIT", QueryHidden)
+	for _, l := range slices.Clone(s.lanes) {
+		if l.begun && l != writer {
+			l.query("COMMIT", queryHidden)
 		}
 	}
 	var failed error
-	for _, l := range slices.Clone(s.Lanes) {
+	for _, l := range slices.Clone(s.lanes) {
 		worked := l.worked
-		if err := s.answers.Receive(l); err != nil && failed == nil && worked {
+		if err := s.answers.receive(l); err != nil && failed == nil && worked {
 			failed = err
 		}
 	}
@@ -56,50 +56,50 @@ func (s *Control) Commit(ctx context.Context) error {
 
 // commitLane commits on one backend. It is an error if the shard has rolled the transaction back instead. If the answer
 // is lost, the shard is asked for the outcome. gid names the transaction's decision record, "" if it has none.
-func (s *Control) commitLane(ctx context.Context, l *Lane, gid string) error {
-	if err := s.answers.Receive(l); err != nil {
+func (s *control) commitLane(ctx context.Context, l *lane, gid string) error {
+	if err := s.answers.receive(l); err != nil {
 		return err
 	}
 	tx := l.identity
-	l.Tag = ""
-	l.Notices = true
-	l.Query("COMMIT", QueryHidden)
-	err := s.answers.Receive(l)
-	l.Notices = false
-	if lost, ok := err.(*LaneError); ok {
+	l.tag = ""
+	l.notices = true
+	l.query("COMMIT", queryHidden)
+	err := s.answers.receive(l)
+	l.notices = false
+	if lost, ok := err.(*laneError); ok {
 		return s.lookUpCommit(ctx, lost, tx, gid) // before the round ends, as its end counts as the time of the write: see seen
 	}
-	if err == nil && l.Tag != "COMMIT" {
-		err = transaction.ErrRolledBack(s.ShardName(l.Shard))
+	if err == nil && l.tag != "COMMIT" {
+		err = transaction.ErrRolledBack(s.shardName(l.shard))
 	}
 	if err == nil {
-		l.Begun = false
+		l.begun = false
 		s.replicas.noteSeen(l)
 	}
 	return err
 }
 
-// Rollback rolls back on every backend. If that fails the backend is closed, and then PostgreSQL rolls back.
-func (s *Control) Rollback() error {
-	for _, l := range slices.Clone(s.Lanes) {
+// rollback rolls back on every backend. If that fails the backend is closed, and then PostgreSQL rolls back.
+func (s *control) rollback() error {
+	for _, l := range slices.Clone(s.lanes) {
 		if l.failed {
-			l.Sync()
+			l.sync()
 		}
-		if err := s.answers.Receive(l); err != nil {
-			if _, ok := err.(*ClientError); ok {
+		if err := s.answers.receive(l); err != nil {
+			if _, ok := err.(*clientError); ok {
 				return err
 			}
 		}
 	}
-	for _, l := range s.Lanes {
-		if l.Begun || l.Conn.Status != 'I' {
-			l.Query("ROLLBACK", QueryHidden)
+	for _, l := range s.lanes {
+		if l.begun || l.conn.Status != 'I' {
+			l.query("ROLLBACK", queryHidden)
 		}
 	}
-	for _, l := range slices.Clone(s.Lanes) {
-		if err := s.answers.Receive(l); err != nil && slices.Contains(s.Lanes, l) {
-			l.Conn.Broken = true
-			s.inUse.Drop(l)
+	for _, l := range slices.Clone(s.lanes) {
+		if err := s.answers.receive(l); err != nil && slices.Contains(s.lanes, l) {
+			l.conn.Broken = true
+			s.inUse.drop(l)
 		}
 	}
 	s.afterEnd(false)
@@ -110,79 +110,78 @@ func (s *Control) Rollback() error {
 // of the error. They would keep their locks until the client sends ROLLBACK, while a single PostgreSQL releases them at
 // once. Their backends leave the transaction. If there is a savepoint nothing is rolled back, as the client may return
 // to it and go on.
-func (s *Control) rollbackElsewhere() {
-	if !s.Tx.Lost() {
+func (s *control) rollbackElsewhere() {
+	if !s.tx.Lost() {
 		return
 	}
-	if !slices.ContainsFunc(s.Lanes, func(l *Lane) bool { return l.Begun && l.Conn.Status == 'T' }) {
+	if !slices.ContainsFunc(s.lanes, func(l *lane) bool { return l.begun && l.conn.Status == 'T' }) {
 		return
 	}
-	s.Client.FlushTo(s.Client.Given()) // the client gets the error now, even if a shard does not answer
-	for _, l := range s.Lanes {
-		l.Sync()
+	s.client.FlushTo(s.client.Given()) // the client gets the error now, even if a shard does not answer
+	for _, l := range s.lanes {
+		l.sync()
 	}
-	_ = s.answers.ReceiveAll() // a shard whose connection is lost rolls back by itself
-	for _, l := range s.Lanes {
-		if l.Begun && l.Conn.Status == 'T' {
-			l.Query("ROLLBACK", QueryHidden)
-			_ = l.Conn.Flush() // so that all shards work at the same time; receive reports a failure
+	_ = s.answers.receiveAll() // a shard whose connection is lost rolls back by itself
+	for _, l := range s.lanes {
+		if l.begun && l.conn.Status == 'T' {
+			l.start("ROLLBACK")
 		}
 	}
-	for _, l := range slices.Clone(s.Lanes) {
-		if l.Pending() && s.answers.Receive(l) == nil {
-			s.LeaveBlock(l)
+	for _, l := range slices.Clone(s.lanes) {
+		if l.pending() && s.answers.receive(l) == nil {
+			s.leaveBlock(l)
 		}
 	}
 }
 
-// LeaveBlock takes a backend out of the transaction after it has rolled back.
-func (s *Control) LeaveBlock(l *Lane) {
+// leaveBlock takes a backend out of the transaction after it has rolled back.
+func (s *control) leaveBlock(l *lane) {
 	if l.joined != nil {
-		l.Conn.Settings = l.joined
+		l.conn.Settings = l.joined
 	}
-	l.Begun, l.Reports, l.Late, l.joined, l.identity = false, false, nil, nil, transaction.Identity{}
-	if !l.Pinned && !l.ranCode { // a rollback does not free an advisory lock of the session
-		s.inUse.Drop(l)
+	l.begun, l.reports, l.late, l.joined, l.identity = false, false, nil, nil, transaction.Identity{}
+	if !l.pinned && !l.ranCode { // a rollback does not free an advisory lock of the session
+		s.inUse.drop(l)
 	}
 }
 
 // afterEnd updates the session and its backends after the end of a transaction. A rollback has restored earlier
 // settings, and closed cursors.
-func (s *Control) afterEnd(committed bool) {
-	s.Rerun.Barred = s.Rerun.Barred || committed || s.Rerun.Open
-	before := s.Tx.before
-	for _, l := range s.Lanes {
-		if l.Begun && !committed && l.joined != nil {
-			l.Conn.Settings = l.joined
+func (s *control) afterEnd(committed bool) {
+	s.rerun.barred = s.rerun.barred || committed || s.rerun.open
+	before := s.tx.before
+	for _, l := range s.lanes {
+		if l.begun && !committed && l.joined != nil {
+			l.conn.Settings = l.joined
 		}
 		s.replicas.noteSeen(l)
 		l.unread = l.ranCode
-		l.Begun, l.Reports, l.Late, l.joined, l.identity = false, false, nil, nil, transaction.Identity{}
+		l.begun, l.reports, l.late, l.joined, l.identity = false, false, nil, nil, transaction.Identity{}
 	}
-	for name := range s.Tx.held {
-		if s.Tx.declared[name] >= 0 && !committed {
-			s.ForgetCursor(name)
+	for name := range s.tx.held {
+		if s.tx.declared[name] >= 0 && !committed {
+			s.forgetCursor(name)
 			continue
 		}
-		s.Tx.declared[name] = -1
+		s.tx.declared[name] = -1
 	}
-	local := s.Tx.Local
-	s.Tx.Local = nil
+	local := s.tx.Local
+	s.tx.Local = nil
 	switch {
-	case !committed && before != nil && before != s.parameters.Settings:
-		s.parameters.Apply(before)
-		s.parameters.Announce()
+	case !committed && before != nil && before != s.parameters.settings:
+		s.parameters.apply(before)
+		s.parameters.announce()
 	case local != nil:
-		s.parameters.Apply(s.parameters.Settings)
+		s.parameters.apply(s.parameters.settings)
 	}
 	if !committed {
-		s.Tx.Own, s.Tx.Changes = nil, nil
-		s.Tx.SchemaChanged = false
-	} else if s.Tx.Placed != nil {
-		s.Tx.TableHold.Placed = append(s.Tx.TableHold.Placed, s.Tx.Placed...)
+		s.tx.own, s.tx.changes = nil, nil
+		s.tx.schemaChanged = false
+	} else if s.tx.Placed != nil {
+		s.tx.tableHold.Placed = append(s.tx.tableHold.Placed, s.tx.Placed...)
 	}
-	s.Tx.Placed = nil
-	s.Tx.end()
+	s.tx.Placed = nil
+	s.tx.end()
 	s.temporary.end(committed)
-	s.names.ForgetPortals()
+	s.names.forgetPortals()
 }

@@ -1,25 +1,136 @@
 package session
 
 import (
+	"encoding/hex"
+	"maps"
+	"slices"
+	"strconv"
 	"strings"
 
+	"shardproxy/router"
 	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
 )
 
-// ConflictSavepoint is the savepoint that each shard sets before it works for such a statement within a transaction.
-const ConflictSavepoint = "shardproxy_met"
+// An INSERT … ON CONFLICT whose values are not known before it runs, as with lower(email), a default or a trigger, runs on the shard of its
+// own key. If another shard has a row with such a value, it runs again: now the new row's values are known by its entries.
 
-// RowConflicts is what the new rows of a statement have met on their shards.
-type RowConflicts struct {
-	Copies []CopyConflict
-	None   map[conflictPlace]bool // those that have met nothing, and are not inserted yet
+// marked runs f, which is a whole statement. If that is an INSERT … ON CONFLICT which has to run again, or if a copy of a row was in its way, all shards
+// return to where they were.
+func (s *settler) marked(f func() (string, error)) (string, error) {
+	if s.stmt.sole || s.stmt.marks > 0 || len(s.stmt.conflicts) == 0 && !s.stmt.reserves && !s.meetsCopies() {
+		return f()
+	}
+	return s.savepointed(false, f)
 }
 
-// CopyConflict says that a new row has met a copy of a row on a shard.
-type CopyConflict struct {
-	Shard topology.ShardID
-	Entry globalindex.EntryChange // of the new row
+// savepointed runs f behind a savepoint on each shard that it uses. The shards return there if f has to run again, or if it is only a trial.
+func (s *sender) savepointed(trial bool, f func() (string, error)) (string, error) {
+	telling := slices.DeleteFunc(slices.Clone(s.lanes), func(l *lane) bool { return !trial || !l.reports }) // of what the statement has done before its trial
+	s.stmt.marks++
+	tag, err := f()
+	s.stmt.marks--
+	for _, l := range slices.Clone(s.lanes) {
+		marked := l.marked > s.stmt.marks
+		l.marked = min(l.marked, s.stmt.marks)
+		switch {
+		case !marked || err != nil && !isUndone(err): // then the client's transaction has failed
+			continue
+		case err != nil || trial:
+			s.stmt.muted = true
+			l.sync()
+			_ = s.answers.receive(l)
+			s.stmt.muted = false
+			sql := "ROLLBACK TO SAVEPOINT " + conflictSavepoint + "; RELEASE SAVEPOINT " + conflictSavepoint
+			if l.reports = slices.Contains(telling, l); !l.reports {
+				sql += "; SET LOCAL shardproxy.telling = ''"
+			}
+			l.query(sql, queryHidden) // a portal of the failed statement is in the way of lane.execute
+			l.stamped = 0
+		default:
+			l.execute("RELEASE SAVEPOINT " + conflictSavepoint)
+			if !s.extended {
+				l.sync()
+			}
+		}
+		if failed := s.answers.receive(l); failed != nil {
+			return "", failed
+		}
+	}
+	return tag, err
+}
+
+// met gives the places of all new rows in the global indexes that ON CONFLICT is for, by the rows' shard keys. detail is that of the error of
+// an entry that is taken. The result is nil if that entry is not one of those. looked says that it was free when it was looked up.
+func (s *settler) met(entries string, reported []globalindex.EntryChange, detail string) (met map[topology.KeyHash][]router.Entry, looked bool) {
+	if !slices.ContainsFunc(s.stmt.conflicts, func(f router.Finder) bool { return f.Entries.Name == entries }) {
+		return nil, false
+	}
+	if s.parameters.foreign {
+		reported = slices.Clone(reported)
+		for i := range reported {
+			reported[i].Entry, _ = hex.AppendDecode(nil, reported[i].Entry)
+		}
+	}
+	_, values, _ := strings.Cut(detail, ")=(")
+	number, _, _ := strings.Cut(values, ",")
+	place, _ := strconv.ParseInt(number, 10, 64) // PostgreSQL has written it
+	changed := make(map[string]bool)             // entries of rows that were there: these have not come, but have another value
+	for _, e := range reported {
+		if e.Gone {
+			key, _ := e.Key()
+			changed[e.Entries+" "+key] = true
+		}
+	}
+	found := false
+	met = maps.Clone(s.stmt.entries.Met)
+	for _, e := range reported {
+		i := slices.IndexFunc(s.stmt.conflicts, func(f router.Finder) bool { return f.Entries.Name == e.Entries })
+		key, null := e.Key()
+		if i < 0 || e.Gone || changed[e.Entries+" "+key] {
+			continue
+		}
+		of := router.Entry{Finder: s.stmt.conflicts[i], Place: e.Place}
+		hash, err := rowKey(of.Entries, key, null)
+		if err != nil {
+			return nil, false
+		}
+		if e.Entries == entries && e.Place == place {
+			found = true
+			_, looked = s.stmt.entries.Known[of]
+		}
+		met = meet(met, hash, of)
+	}
+	if !found {
+		return nil, false
+	}
+	return met, looked
+}
+
+// meet adds the place of a new row to router.Entries.Met.
+func meet(met map[topology.KeyHash][]router.Entry, hash topology.KeyHash, of router.Entry) map[topology.KeyHash][]router.Entry {
+	if met == nil {
+		met = make(map[topology.KeyHash][]router.Entry)
+	}
+	if !slices.Contains(met[hash], of) {
+		met[hash] = append(met[hash][:len(met[hash]):len(met[hash])], of)
+	}
+	return met
+}
+
+// conflictSavepoint is the savepoint that each shard sets before it works for such a statement within a transaction.
+const conflictSavepoint = "shardproxy_met"
+
+// rowConflicts is what the new rows of a statement have met on their shards.
+type rowConflicts struct {
+	copies []copyConflict
+	none   map[conflictPlace]bool // those that have met nothing, and are not inserted yet
+}
+
+// copyConflict says that a new row has met a copy of a row on a shard.
+type copyConflict struct {
+	shard topology.ShardID
+	entry globalindex.EntryChange // of the new row
 }
 
 type conflictPlace struct {
@@ -27,23 +138,23 @@ type conflictPlace struct {
 	place   int64
 }
 
-// Take notes what a shard reports. It returns false if that is the change of an entry, which others need, too.
-func (m *RowConflicts) Take(shard topology.ShardID, e *globalindex.EntryChange) bool {
+// take notes what a shard reports. It returns false if that is the change of an entry, which others need, too.
+func (m *rowConflicts) take(shard topology.ShardID, e *globalindex.EntryChange) bool {
 	if name, ok := strings.CutPrefix(e.Entries, globalindex.CopyMet); ok {
-		c := CopyConflict{shard, *e}
-		c.Entry.Entries = name
-		m.Copies = append(m.Copies, c)
+		c := copyConflict{shard, *e}
+		c.entry.Entries = name
+		m.copies = append(m.copies, c)
 		return true
 	}
 	if name, ok := strings.CutPrefix(e.Entries, globalindex.NoneMet); ok {
-		if m.None == nil {
-			m.None = make(map[conflictPlace]bool)
+		if m.none == nil {
+			m.none = make(map[conflictPlace]bool)
 		}
-		m.None[conflictPlace{name, e.Place}] = true
+		m.none[conflictPlace{name, e.Place}] = true
 		return true
 	}
-	if len(m.None) > 0 && !e.Gone {
-		delete(m.None, conflictPlace{e.Entries, e.Place})
+	if len(m.none) > 0 && !e.Gone {
+		delete(m.none, conflictPlace{e.Entries, e.Place})
 	}
 	return false
 }

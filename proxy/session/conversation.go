@@ -12,17 +12,17 @@ import (
 	"shardproxy/wire"
 )
 
-// Conversation is the state that all parts of a session share: its client, its transaction, its round and its current
+// conversation is the state that all parts of a session share: its client, its transaction, its round and its current
 // statement.
-type Conversation struct {
-	Identity
+type conversation struct {
+	identity
 
-	Cluster *cluster.Cluster
-	Client  *wire.Stream
-	Routes  *cluster.Routes
+	cluster *cluster.Cluster
+	client  *wire.Stream
+	routes  *cluster.Routes
 
-	Lanes []*Lane // the session's backends: those of the current transaction, and pinned ones. Changed only under Presence.Mu
-	Tx    Transaction
+	lanes []*lane // the session's backends: those of the current transaction, and pinned ones. Changed only under presence.mu
+	tx    transactionState
 	held  heldLocks
 
 	expected expected // see Residue
@@ -30,87 +30,87 @@ type Conversation struct {
 	visits []visit // the shards that the current round has used
 	trace  trace
 
-	Round       atomic.Uint64 // number of rounds that have ended: ReadyForQuery messages sent to the client
-	Asked       time.Time     // when the first message of the current round arrived; zero between rounds
-	Requested   atomic.Int64  // the same in ns since 1970, for other goroutines: it stays between rounds
+	round       atomic.Uint64 // number of rounds that have ended: ReadyForQuery messages sent to the client
+	asked       time.Time     // when the first message of the current round arrived; zero between rounds
+	requested   atomic.Int64  // the same in ns since 1970, for other goroutines: it stays between rounds
 	messages    string        // the setting client_min_messages, in lower case
-	Extended    bool          // the current statement arrived by the extended protocol
-	IgnoresHold bool          // a hold has lasted too long: the current statement runs although its keys are held
-	MustReport  bool          // the round runs again, as it changes global indexes which its plan does not know of: see Statement.Reports
-	ReportsKeys bool          // statements of the round report keys that they refer to: see router.Effects.Refers
-	MayEnd      bool          // the round runs again, as a procedure in it commits: see router.Effects.Opaque
-	Reads       Reads
-	Rerun       Rerun // how to run the current round again after the loss of a backend
-	Stmt        Statement
-	Ran         heat.Round // the statements of the current round
+	extended    bool          // the current statement arrived by the extended protocol
+	ignoresHold bool          // a hold has lasted too long: the current statement runs although its keys are held
+	mustReport  bool          // the round runs again, as it changes global indexes which its plan does not know of: see statementState.reports
+	reportsKeys bool          // statements of the round report keys that they refer to: see router.Effects.Refers
+	mayEnd      bool          // the round runs again, as a procedure in it commits: see router.Effects.Opaque
+	reads       reads
+	rerun       rerun // how to run the current round again after the loss of a backend
+	stmt        statementState
+	ran         heat.Round // the statements of the current round
 
-	// Orphaned: name of a shard whose pinned backend was lost with state that cannot be restored, else "": the session must end
-	Orphaned string
-	Killed   atomic.Pointer[Killing] // set when an operator ends the session: see Server.KillClient
+	// orphaned: name of a shard whose pinned backend was lost with state that cannot be restored, else "": the session must end
+	orphaned string
+	killed   atomic.Pointer[killing] // set when an operator ends the session: see Server.KillClient
 }
 
-// BeginRound notes that the client has sent the first message of a round.
-func (s *Conversation) BeginRound(extended bool) {
-	if s.Asked.IsZero() { // else the round runs again, or a Query ends a pipeline
+// beginRound notes that the client has sent the first message of a round.
+func (s *conversation) beginRound(extended bool) {
+	if s.asked.IsZero() { // else the round runs again, or a Query ends a pipeline
 		s.visits, s.trace = s.visits[:0], trace{}
 	}
-	s.Asked, s.Extended = time.Now(), extended
-	s.Requested.Store(s.Asked.UnixNano())
+	s.asked, s.extended = time.Now(), extended
+	s.requested.Store(s.asked.UnixNano())
 }
 
-// NoteHeat counts a statement that has just been routed to its shards, for the figures of hot keys and slow statements.
-func (s *Conversation) NoteHeat(t *router.Template, shards int) {
-	s.Ran.Add(t, shards)
-	s.Cluster.Heat.Keys.Note(t, &s.Stmt.Args, s.Stmt.Args.Keys.List)
+// noteHeat counts a statement that has just been routed to its shards, for the figures of hot keys and slow statements.
+func (s *conversation) noteHeat(t *router.Template, shards int) {
+	s.ran.Add(t, shards)
+	s.cluster.Heat.Keys.Note(t, &s.stmt.args, s.stmt.args.Keys.List)
 }
 
-// CurrentSchema returns the schema of the statement, with the changes that its transaction has made.
-func (s *Conversation) CurrentSchema() *topology.Schema {
-	if s.Tx.Own != nil {
-		return s.Tx.Own.Schema
+// currentSchema returns the schema of the statement, with the changes that its transaction has made.
+func (s *conversation) currentSchema() *topology.Schema {
+	if s.tx.own != nil {
+		return s.tx.own.Schema
 	}
-	return s.Stmt.Snap.Schema
+	return s.stmt.snap.Schema
 }
 
-// ShardName returns the name of a shard in the session's map.
-func (s *Conversation) ShardName(id topology.ShardID) string { return s.Routes.Snap.Shards[id].Name }
+// shardName returns the name of a shard in the session's map.
+func (s *conversation) shardName(id topology.ShardID) string { return s.routes.Snap.Shards[id].Name }
 
-// Logger makes a logger for each call: an idle session keeps none in memory.
-func (s *Conversation) Logger() *slog.Logger {
-	return s.Cluster.Config.Log.With("session", s.ID, "user", s.User.Name, "client", s.Client.Conn().RemoteAddr().String())
+// logger makes a logger for each call: an idle session keeps none in memory.
+func (s *conversation) logger() *slog.Logger {
+	return s.cluster.Config.Log.With("session", s.id, "user", s.user.Name, "client", s.client.Conn().RemoteAddr().String())
 }
 
-// NextMessage takes the client's next message, type and length included, of up to limit bytes of body. An error is a
-// *ClientError and ends the session.
-func (s *Conversation) NextMessage(limit int) ([]byte, error) {
-	m, err := s.Client.Next(limit)
+// nextMessage takes the client's next message, type and length included, of up to limit bytes of body. An error is a
+// *clientError and ends the session.
+func (s *conversation) nextMessage(limit int) ([]byte, error) {
+	m, err := s.client.Next(limit)
 	if err != nil {
-		return nil, &ClientError{err}
+		return nil, &clientError{err}
 	}
 	return m, nil
 }
 
-// PeekMessage gives up to n bytes of the client's next message without taking them. An error ends the session.
-func (s *Conversation) PeekMessage(n int) ([]byte, error) {
-	m, err := s.Client.Peek(n)
+// peekMessage gives up to n bytes of the client's next message without taking them. An error ends the session.
+func (s *conversation) peekMessage(n int) ([]byte, error) {
+	m, err := s.client.Peek(n)
 	if err != nil {
-		return nil, &ClientError{err}
+		return nil, &clientError{err}
 	}
 	return m, nil
 }
 
-// SkipMessage takes the client's next message and drops it. An error ends the session.
-func (s *Conversation) SkipMessage() error {
-	s.Client.Skip(5)
-	return s.SkipRest()
+// skipMessage takes the client's next message and drops it. An error ends the session.
+func (s *conversation) skipMessage() error {
+	s.client.Skip(5)
+	return s.skipRest()
 }
 
-// SkipRest drops the rest of a client message whose beginning has been taken. An error ends the session.
-func (s *Conversation) SkipRest() error {
+// skipRest drops the rest of a client message whose beginning has been taken. An error ends the session.
+func (s *conversation) skipRest() error {
 	for {
-		p, err := s.Client.Chunk()
+		p, err := s.client.Chunk()
 		if err != nil {
-			return &ClientError{err}
+			return &clientError{err}
 		}
 		if p == nil {
 			return nil
@@ -118,56 +118,56 @@ func (s *Conversation) SkipRest() error {
 	}
 }
 
-// Complete sends CommandComplete for a statement whose answer the proxy makes itself.
-func (s *Conversation) Complete(tag string) {
-	s.Client.SetAppended(wire.AppendCommandComplete(s.Client.Append(), tag))
+// sendTag sends CommandComplete for a statement whose answer the proxy makes itself.
+func (s *conversation) sendTag(tag string) {
+	s.client.SetAppended(wire.AppendCommandComplete(s.client.Append(), tag))
 }
 
-// SendError sends the client an ErrorResponse, and counts it.
-func (s *Conversation) SendError(e *wire.Error) {
-	s.CountError(e.Code)
-	s.Client.SetAppended(e.Append(s.Client.Append()))
+// sendError sends the client an ErrorResponse, and counts it.
+func (s *conversation) sendError(e *wire.Error) {
+	s.countError(e.Code)
+	s.client.SetAppended(e.Append(s.client.Append()))
 }
 
-// SendNotice sends a NOTICE or WARNING of the proxy's own, if client_min_messages lets it pass.
-func (s *Conversation) SendNotice(severity, code, message string) {
+// sendNotice sends a NOTICE or WARNING of the proxy's own, if client_min_messages lets it pass.
+func (s *conversation) sendNotice(severity, code, message string) {
 	if s.messages == "error" || s.messages == "warning" && severity == wire.SeverityNotice {
 		return
 	}
 	e := &wire.Error{Severity: severity, Code: code, Message: message}
-	s.Client.SetAppended(e.AppendNotice(s.Client.Append()))
+	s.client.SetAppended(e.AppendNotice(s.client.Append()))
 }
 
-// SendRows answers a statement with rows that the proxy makes itself, all columns as text. In the extended protocol
+// sendRows answers a statement with rows that the proxy makes itself, all columns as text. In the extended protocol
 // RowDescription is left out: Describe has sent it.
-func (s *Conversation) SendRows(names []string, rows [][]string, tag string) {
+func (s *conversation) sendRows(names []string, rows [][]string, tag string) {
 	fields := make([]wire.Field, len(names))
 	for i, n := range names {
 		fields[i] = wire.Field{Name: n, Type: wire.OIDText}
 	}
-	out := s.Client.Append()
-	if !s.Extended {
+	out := s.client.Append()
+	if !s.extended {
 		out = wire.AppendRowDescription(out, fields)
 	}
 	for _, row := range rows {
 		out = wire.AppendDataRow(out, row...)
 	}
-	s.Client.SetAppended(wire.AppendCommandComplete(out, tag))
+	s.client.SetAppended(wire.AppendCommandComplete(out, tag))
 }
 
-// OrphanError is the error that ends a session whose state on a shard was lost and cannot be restored: see
-// Conversation.Orphaned.
-func (s *Conversation) OrphanError() error {
-	return wire.Fatalf(wire.CodeAdminShutdown, "the state of this session on shard %s was lost with its connection", s.Orphaned).
+// orphanError is the error that ends a session whose state on a shard was lost and cannot be restored: see
+// conversation.orphaned.
+func (s *conversation) orphanError() error {
+	return wire.Fatalf(wire.CodeAdminShutdown, "the state of this session on shard %s was lost with its connection", s.orphaned).
 		WithHint("It listened, held a lock, or had temporary tables. Connect again.")
 }
 
 // routeTo gives the session's route to a shard.
-func (s *Conversation) routeTo(shard topology.ShardID) *cluster.Route { return s.Routes.ToShard(shard) }
+func (s *conversation) routeTo(shard topology.ShardID) *cluster.Route { return s.routes.ToShard(shard) }
 
-// Holder gives the backend that has the session's temporary objects, nil if there is none.
-func (s *Conversation) Holder() *Lane {
-	for _, l := range s.Lanes {
+// holder gives the backend that has the session's temporary objects, nil if there is none.
+func (s *conversation) holder() *lane {
+	for _, l := range s.lanes {
 		if l.temporary {
 			return l
 		}
@@ -175,19 +175,19 @@ func (s *Conversation) Holder() *Lane {
 	return nil
 }
 
-// FirstBegun gives the backend on the first of the shards that take part in the transaction, nil if there is none. What is known of the schema is what the
+// firstBegun gives the backend on the first of the shards that take part in the transaction, nil if there is none. What is known of the schema is what the
 // first shard of all has.
-func (s *Conversation) FirstBegun() *Lane {
-	var first *Lane
-	for _, l := range s.Lanes {
-		if l.Begun && (first == nil || l.Shard < first.Shard) {
+func (s *conversation) firstBegun() *lane {
+	var first *lane
+	for _, l := range s.lanes {
+		if l.begun && (first == nil || l.shard < first.shard) {
 			first = l
 		}
 	}
 	return first
 }
 
-// HasCopies reports whether a shard may have copies of rows that count on another one.
-func (s *Conversation) HasCopies(shard topology.ShardID) bool {
-	return len(s.Stmt.Snap.ForeignOf(s.Cluster.Snapshot(), shard)) > 0
+// hasCopies reports whether a shard may have copies of rows that count on another one.
+func (s *conversation) hasCopies(shard topology.ShardID) bool {
+	return len(s.stmt.snap.ForeignOf(s.cluster.Snapshot(), shard)) > 0
 }

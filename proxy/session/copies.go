@@ -26,59 +26,59 @@ import (
 const (
 	copyTime     = 5 * time.Second // for all that the proxy does about one copy
 	copyLockTime = "1s"            // longest wait for a writer of the row or of its copy
-	CopiesMax    = 100             // that one statement may find in its way
+	copiesMax    = 100             // that one statement may find in its way
 )
 
-// ErrRowThere: the value belongs to a row that counts. ErrNoCopy: no other transaction sees a row with the value.
+// errRowThere: the value belongs to a row that counts. errNoCopy: no other transaction sees a row with the value.
 var (
-	ErrRowThere = errors.New("a row has the value")
-	ErrNoCopy   = errors.New("there is no row with the value")
+	errRowThere = errors.New("a row has the value")
+	errNoCopy   = errors.New("there is no row with the value")
 )
 
 // clearWay is called with a shard's error 23505. If a copy of a row is the reason for it, clearWay removes the copy and returns the error by which the
 // statement runs again. If that is not possible, or if nothing is certain, it turns e into one by which the client runs the transaction again.
-func (s *Answers) clearWay(l *Lane, e *wire.Error) error {
-	snap := s.Cluster.Snapshot()
-	if s.Stmt.Muted || len(s.Routes.Snap.ForeignOf(snap, l.Shard)) == 0 {
+func (s *answers) clearWay(l *lane, e *wire.Error) error {
+	snap := s.cluster.Snapshot()
+	if s.stmt.muted || len(s.routes.Snap.ForeignOf(snap, l.shard)) == 0 {
 		return nil
 	}
 	x := globalIndexOf(snap.Schema, e)
 	if x == nil {
 		return nil
 	}
-	again := &s.Stmt.Refusals
+	again := &s.stmt.refusals
 	err := errors.New("the error does not tell the values")
-	if values, ok := uniqueValues(e.Detail, len(x.Unique.Columns)); ok && (!s.parameters.Foreign || shardkey.IsASCII([]byte(e.Detail))) {
-		err = s.RemoveCopy(snap, l.Shard, x, values)
+	if values, ok := uniqueValues(e.Detail, len(x.Unique.Columns)); ok && (!s.parameters.foreign || shardkey.IsASCII([]byte(e.Detail))) {
+		err = s.removeCopy(snap, l.shard, x, values)
 	}
 	switch {
-	case err == ErrRowThere, err == ErrNoCopy && again.noCopy: // an earlier row of the client's own transaction may have the value
+	case err == errRowThere, err == errNoCopy && again.noCopy: // an earlier row of the client's own transaction may have the value
 		return nil
-	case err == nil, err == ErrNoCopy: // the copy has just changed
+	case err == nil, err == errNoCopy: // the copy has just changed
 		again.noCopy = err != nil
-		if stale, ok := s.Missed().(*StaleError); ok && again.Copies < CopiesMax {
-			stale.Freed = true
+		if stale, ok := s.missed().(*staleError); ok && again.copies < copiesMax {
+			stale.freed = true
 			return stale
 		}
 		e.Hint = "Key ranges are moving, and a copy was in the way that has been removed. Run the transaction again."
 	default:
-		s.Logger().Debug("a unique value may be that of a copy", "shard", s.ShardName(l.Shard), "index", x.Unique.Name, "error", err)
+		s.logger().Debug("a unique value may be that of a copy", "shard", s.shardName(l.shard), "index", x.Unique.Name, "error", err)
 		e.Hint = "Key ranges are moving, and the other row may be a copy that is not removed yet. Run the transaction again."
 	}
 	e.Code = wire.CodeSerializationFailure
 	return nil
 }
 
-// MeetsCopies reports whether a copy of a row may be in the way of the current statement.
-func (s *Conversation) MeetsCopies() bool {
-	return s.Stmt.Reports && len(s.Cluster.Snapshot().Moving()) > 0
+// meetsCopies reports whether a copy of a row may be in the way of the current statement.
+func (s *conversation) meetsCopies() bool {
+	return s.stmt.reports && len(s.cluster.Snapshot().Moving()) > 0
 }
 
 // metCopy reports whether a fence has refused a write that a look-up had led to its shard, while key ranges move. The row may have got another shard key since
 // the look-up, and a move may have brought its copy here.
-func (s *Answers) metCopy(e *wire.Error) bool {
-	return e.Schema == fence.Schema && e.Constraint == fence.ConstraintOwner && len(s.Stmt.Entries.Known) > 0 && len(s.Stmt.Conflicts) == 0 && !s.Stmt.Guessed && !s.Stmt.Muted &&
-		len(s.Routes.Snap.Moving())+len(s.Cluster.Snapshot().Moving()) > 0
+func (s *answers) metCopy(e *wire.Error) bool {
+	return e.Schema == fence.Schema && e.Constraint == fence.ConstraintOwner && len(s.stmt.entries.Known) > 0 && len(s.stmt.conflicts) == 0 && !s.stmt.guessed && !s.stmt.muted &&
+		len(s.routes.Snap.Moving())+len(s.cluster.Snapshot().Moving()) > 0
 }
 
 // globalIndexOf finds the global index whose constraint an error names, nil if there is none.
@@ -94,21 +94,21 @@ func globalIndexOf(schema *topology.Schema, e *wire.Error) *globalindex.Index {
 	return &globalindex.Index{Table: t, Unique: &t.Uniques[i]}
 }
 
-// RemoveCopy looks for the row that is in the way on a shard. If the shard does not own that row, and the owner has no such row any more, RemoveCopy
+// removeCopy looks for the row that is in the way on a shard. If the shard does not own that row, and the owner has no such row any more, removeCopy
 // removes it.
-func (s *Answers) RemoveCopy(snap *topology.Snapshot, shard topology.ShardID, x *globalindex.Index, values []string) error {
+func (s *answers) removeCopy(snap *topology.Snapshot, shard topology.ShardID, x *globalindex.Index, values []string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), timelimit.Of(copyTime))
 	defer cancel()
-	style, _ := s.parameters.Settings.Get("datestyle") // in which the error has its dates
+	style, _ := s.parameters.settings.Get("datestyle") // in which the error has its dates
 	f := copyFinder{x: x, schema: snap.Schema, style: style}
-	here := &s.Routes.Snap.Shards[shard]
-	if err := s.Cluster.Service.On(ctx, here, func(c *backend.Conn) error { return f.find(ctx, c, values) }); err != nil {
+	here := &s.routes.Snap.Shards[shard]
+	if err := s.cluster.Service.On(ctx, here, func(c *backend.Conn) error { return f.find(ctx, c, values) }); err != nil {
 		return err
 	}
-	if err := s.Cluster.Service.On(ctx, &snap.Shards[snap.Owner(f.hash)], func(c *backend.Conn) error { return f.askOwner(ctx, c) }); err != nil {
+	if err := s.cluster.Service.On(ctx, &snap.Shards[snap.Owner(f.hash)], func(c *backend.Conn) error { return f.askOwner(ctx, c) }); err != nil {
 		return err
 	}
-	return s.Cluster.Service.On(ctx, here, func(c *backend.Conn) error { return f.remove(ctx, c) })
+	return s.cluster.Service.On(ctx, here, func(c *backend.Conn) error { return f.remove(ctx, c) })
 }
 
 // uniqueValues gives the values in a detail such as "Key (a, b)=(1, 2) already exists.", in any language. It returns false if they cannot be told apart.
@@ -173,9 +173,9 @@ func (f *copyFinder) find(ctx context.Context, c *backend.Conn, values []string)
 		case err != nil:
 			return err
 		case len(rows) == 0:
-			return ErrNoCopy
+			return errNoCopy
 		case rows[0][3] == "t":
-			return ErrRowThere
+			return errRowThere
 		}
 		f.key, f.at, f.xmin, f.null = rows[0][0], rows[0][1], rows[0][2], rows[0][4] == "t"
 		hash64, err := strconv.ParseInt(rows[0][5], 10, 64)
@@ -200,7 +200,7 @@ func (f *copyFinder) askOwner(ctx context.Context, c *backend.Conn) error {
 		}
 		rows, err = c.Rows(ctx, fmt.Sprintf("SELECT 1 FROM %s WHERE %s AND %s%s FOR SHARE", f.table(), f.where, key, is))
 		if err == nil && len(rows) > 0 {
-			return ErrRowThere
+			return errRowThere
 		}
 		return err
 	})

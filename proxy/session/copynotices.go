@@ -7,17 +7,17 @@ import (
 	"shardproxy/wire"
 )
 
-// CopyNotices passes on the notices of the shards at the end of COPY FROM. With ON_ERROR ignore (PostgreSQL 17) each
+// copyNotices passes on the notices of the shards at the end of COPY FROM. With ON_ERROR ignore (PostgreSQL 17) each
 // shard says how many rows it has skipped; the client gets one notice with the sum.
-type CopyNotices struct {
-	S       *Conversation
+type copyNotices struct {
+	s       *conversation
 	skipped int
 	last    *wire.Error // the notice of the last shard that skipped rows
 }
 
 // take takes the NoticeResponse message m of a shard. It counts skipped rows, and passes all other notices to the
 // client.
-func (n *CopyNotices) take(m []byte) {
+func (n *copyNotices) take(m []byte) {
 	e, err := wire.DecodeError(m[5:])
 	switch {
 	case err == nil && e.Routine == "CopyFrom" && e.Severity == wire.SeverityNotice:
@@ -30,13 +30,13 @@ func (n *CopyNotices) take(m []byte) {
 		n.last = e
 	case err == nil && strings.HasPrefix(e.Routine, "CopyFrom"): // LOG_VERBOSITY verbose: dropped, since it names a line of the shard's data, not of the client's
 	default:
-		n.S.Client.Write(m)
+		n.s.client.Write(m)
 	}
 }
 
-// End sends the client the notice with the sum, if any shard has skipped rows.
-func (n *CopyNotices) End() {
+// end sends the client the notice with the sum, if any shard has skipped rows.
+func (n *copyNotices) end() {
 	if n.last != nil {
-		n.S.Client.SetAppended(n.last.AppendNotice(n.S.Client.Append()))
+		n.s.client.SetAppended(n.last.AppendNotice(n.s.client.Append()))
 	}
 }

@@ -2,53 +2,53 @@ package session
 
 import "shardproxy/proxy/cluster"
 
-// Core holds the parts of a session that statements run on: the client, the backends, and the transaction. A part uses
-// only the parts below it in this picture. Two functions lead back up, as they run further statements: Planner.KeyNumber and Residue.clean.
+// core holds the parts of a session that statements run on: the client, the backends, and the transaction. A part uses
+// only the parts below it in this picture. Two functions lead back up, as they run further statements: planner.keyNumber and residue.clean.
 //
-//	Planner                       the map, and the shards of a statement
-//	Control, Residue              BEGIN, COMMIT, savepoints; state that triggers and functions leave on backends
-//	Backends                      connections with the session's settings and transaction
-//	Temporary                     the session's temporary tables
-//	Answers                       what backends answer
-//	InUse, Replicas, Quota        give backends back; which replica may answer; limits
-//	Presence, Parameters, Names   how others see the session; its settings; its prepared statements and portals
-//	Conversation                  the client, its transaction, round and statement
+//	planner                       the map, and the shards of a statement
+//	control, residue              BEGIN, COMMIT, savepoints; state that triggers and functions leave on backends
+//	backends                      connections with the session's settings and transaction
+//	temporary                     the session's temporary tables
+//	answers                       what backends answer
+//	inUse, replicas, quota        give backends back; which replica may answer; limits
+//	presence, parameters, names   how others see the session; its settings; its prepared statements and portals
+//	conversation                  the client, its transaction, round and statement
 //
 // Only the task that runs the session may use the fields, except where a field's comment says otherwise.
-type Core struct {
-	Conversation
+type core struct {
+	conversation
 
-	Names      Names
-	Presence   Presence
-	Parameters Parameters
-	Quota      Quota
-	Replicas   Replicas
-	InUse      InUse
-	Answers    Answers
-	Temporary  Temporary
-	Backends   Backends
-	Control    Control
-	Residue    Residue
-	Planner    Planner
+	names      names
+	presence   presence
+	parameters parameters
+	quota      quota
+	replicas   replicas
+	inUse      inUse
+	answers    answers
+	temporary  temporary
+	backends   backends
+	control    control
+	residue    residue
+	planner    planner
 }
 
-// Assemble gives each part pointers to the parts that it uses.
-func (s *Core) Assemble(shared *cluster.Cluster) {
-	talk := &s.Conversation
-	s.Cluster, s.Parameters.Bound = shared, Unbound
-	s.Names.Conversation = talk
-	s.Presence.Conversation, s.Presence.Waiter.HungUp = talk, s.Presence.HungUp
-	s.Parameters.Conversation = talk
-	s.Quota.Conversation, s.Quota.presence, s.Quota.parameters = talk, &s.Presence, &s.Parameters
-	s.Replicas = Replicas{talk, &s.Presence, &s.Quota}
-	s.InUse = InUse{Conversation: talk, presence: &s.Presence, quota: &s.Quota, replicas: &s.Replicas, residue: &s.Residue}
-	s.Answers = Answers{Conversation: talk, names: &s.Names, presence: &s.Presence, parameters: &s.Parameters, inUse: &s.InUse}
-	s.Temporary = Temporary{Conversation: talk, parameters: &s.Parameters, answers: &s.Answers}
-	s.Backends = Backends{talk, &s.Names, &s.Presence, &s.Parameters, &s.Quota, &s.Replicas, &s.InUse, &s.Answers}
-	s.Control = Control{talk, &s.Names, &s.Presence, &s.Parameters, &s.Quota, &s.Replicas, &s.InUse, &s.Answers, &s.Backends, &s.Temporary, &s.Residue}
-	s.Residue = Residue{talk, &s.Parameters, &s.Answers, &s.Temporary, &s.Control}
-	s.Planner = Planner{
-		Conversation: talk, names: &s.Names, presence: &s.Presence, parameters: &s.Parameters, inUse: &s.InUse, answers: &s.Answers,
-		backends: &s.Backends, control: &s.Control, temporary: &s.Temporary, residue: &s.Residue,
+// assemble gives each part pointers to the parts that it uses.
+func (s *core) assemble(shared *cluster.Cluster) {
+	talk := &s.conversation
+	s.cluster, s.parameters.bound = shared, unbound
+	s.names.conversation = talk
+	s.presence.conversation, s.presence.waiter.HungUp = talk, s.presence.hungUp
+	s.parameters.conversation = talk
+	s.quota.conversation, s.quota.presence, s.quota.parameters = talk, &s.presence, &s.parameters
+	s.replicas = replicas{talk, &s.presence, &s.quota}
+	s.inUse = inUse{conversation: talk, presence: &s.presence, quota: &s.quota, replicas: &s.replicas, residue: &s.residue}
+	s.answers = answers{conversation: talk, names: &s.names, presence: &s.presence, parameters: &s.parameters, inUse: &s.inUse}
+	s.temporary = temporary{conversation: talk, parameters: &s.parameters, answers: &s.answers}
+	s.backends = backends{talk, &s.names, &s.presence, &s.parameters, &s.quota, &s.replicas, &s.inUse, &s.answers}
+	s.control = control{talk, &s.names, &s.presence, &s.parameters, &s.quota, &s.replicas, &s.inUse, &s.answers, &s.backends, &s.temporary, &s.residue}
+	s.residue = residue{talk, &s.parameters, &s.answers, &s.temporary, &s.control}
+	s.planner = planner{
+		conversation: talk, names: &s.names, presence: &s.presence, parameters: &s.parameters, inUse: &s.inUse, answers: &s.answers,
+		backends: &s.backends, control: &s.control, temporary: &s.temporary, residue: &s.residue,
 	}
 }

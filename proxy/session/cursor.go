@@ -1,6 +1,7 @@
 package session
 
 import (
+	"context"
 	"maps"
 	"slices"
 
@@ -8,54 +9,118 @@ import (
 	"shardproxy/topology"
 )
 
-// NoteCursor notes the shard of a new cursor. A cursor WITH HOLD keeps its backend pinned until it is closed. head is
-// as for Transaction.declare.
-func (s *Control) NoteCursor(t *router.Template, shard topology.ShardID, head []byte) {
-	s.Tx.declare(t.State.Cursor, shard, head)
-	i := slices.IndexFunc(s.Lanes, func(l *Lane) bool { return l.Shard == s.Tx.Cursors[t.State.Cursor] })
-	if !t.State.WithHold || s.Tx.held[t.State.Cursor] || i < 0 {
-		return
+// fetchCursor runs FETCH of a cursor for which the client gets another RowDescription than the shard's: see
+// transaction.declare.
+func (s *runner) fetchCursor(ctx context.Context, shard topology.ShardID, t *router.Template, sql string) error {
+	l, err := s.planner.claimLane(ctx, shard)
+	if err != nil {
+		return err
 	}
-	if s.Tx.held == nil {
-		s.Tx.held = make(map[string]bool)
+	l.head, l.keepTag = s.tx.headOf(t), true
+	l.query(sql, queryReply)
+	err = s.answers.receive(l)
+	l.head, l.keepTag = nil, false
+	if err == nil {
+		s.sendTag(l.tag)
 	}
-	s.Tx.held[t.State.Cursor] = true
-	if !s.Tx.Open {
-		s.Tx.declared[t.State.Cursor] = -1
-	}
-	s.Lanes[i].Keep(KeepsCursors)
+	return err
 }
 
-// ForgetCursor forgets a cursor that is closed, and unpins its backend if no other cursor needs it.
-func (s *Control) ForgetCursor(name string) {
-	shard, held := s.Tx.Cursors[name], s.Tx.held[name]
-	s.Tx.Forget(name)
+// closeCursor runs CLOSE on the shard of the cursor, and CLOSE ALL on every shard of the transaction.
+func (s *runner) closeCursor(ctx context.Context, t *router.Template, sql string) error {
+	if t.Utility.Name == "" {
+		if err := s.control.runOnLanes(sql); err != nil {
+			return err
+		}
+		for _, l := range slices.Clone(s.lanes) {
+			if l.keeps&keepsCursors != 0 && !l.begun {
+				l.query(sql, queryHidden)
+				if err := s.answers.receive(l); err != nil {
+					return err
+				}
+			}
+		}
+		for name := range s.tx.cursors {
+			s.control.forgetCursor(name)
+		}
+		clear(s.names.portals)
+		s.sendTag("CLOSE CURSOR ALL")
+		return nil
+	}
+	if at := s.names.portals[t.Utility.Name]; at != nil && at.kind == onShards {
+		if at.merging != nil {
+			s.several.leaveMerge(at.merging)
+		}
+		delete(s.names.portals, t.Utility.Name)
+		s.sendTag("CLOSE CURSOR")
+		return s.several.syncLanes()
+	}
+	shard, ok := s.names.shardOfCursor(t.Utility.Name)
+	if !ok {
+		shard = s.backends.anyShard()
+	}
+	l, err := s.backends.lane(ctx, shard)
+	if err != nil {
+		return err
+	}
+	l.query(sql, queryHidden)
+	if err := s.answers.receive(l); err != nil {
+		return err
+	}
+	s.control.forgetCursor(t.Utility.Name)
+	delete(s.names.portals, t.Utility.Name)
+	s.sendTag("CLOSE CURSOR")
+	return nil
+}
+
+// noteCursor notes the shard of a new cursor. A cursor WITH HOLD keeps its backend pinned until it is closed. head is
+// as for transactionState.declare.
+func (s *control) noteCursor(t *router.Template, shard topology.ShardID, head []byte) {
+	s.tx.declare(t.State.Cursor, shard, head)
+	i := slices.IndexFunc(s.lanes, func(l *lane) bool { return l.shard == s.tx.cursors[t.State.Cursor] })
+	if !t.State.WithHold || s.tx.held[t.State.Cursor] || i < 0 {
+		return
+	}
+	if s.tx.held == nil {
+		s.tx.held = make(map[string]bool)
+	}
+	s.tx.held[t.State.Cursor] = true
+	if !s.tx.Open {
+		s.tx.declared[t.State.Cursor] = -1
+	}
+	s.lanes[i].keep(keepsCursors)
+}
+
+// forgetCursor forgets a cursor that is closed, and unpins its backend if no other cursor needs it.
+func (s *control) forgetCursor(name string) {
+	shard, held := s.tx.cursors[name], s.tx.held[name]
+	s.tx.forget(name)
 	if !held {
 		return
 	}
-	for other := range s.Tx.held {
-		if s.Tx.Cursors[other] == shard {
+	for other := range s.tx.held {
+		if s.tx.cursors[other] == shard {
 			return
 		}
 	}
-	for _, l := range s.Lanes {
-		if l.Shard == shard {
-			l.unkeep(KeepsCursors, s.Pooling)
+	for _, l := range s.lanes {
+		if l.shard == shard {
+			l.unkeep(keepsCursors, s.pooling)
 		}
 	}
 }
 
 // forgetBehind forgets the cursors, portals and merges that were begun after a savepoint, which has this number in
 // Transaction.Sequence. ROLLBACK TO has ended them on the shards.
-func (s *Control) forgetBehind(savepoint int) {
-	gone := func(at *Portal) bool { return at.Merging != nil && at.Merging.Sequence >= savepoint }
-	if gone(&s.names.Portal) {
-		s.names.Portal = Portal{}
+func (s *control) forgetBehind(savepoint int) {
+	gone := func(at *portal) bool { return at.merging != nil && at.merging.sequence >= savepoint }
+	if gone(&s.names.portal) {
+		s.names.portal = portal{}
 	}
-	maps.DeleteFunc(s.names.Portals, func(_ string, at *Portal) bool { return at.Sequence >= savepoint || gone(at) })
-	for name := range s.Tx.Cursors {
-		if s.Tx.declared[name] >= savepoint {
-			s.ForgetCursor(name)
+	maps.DeleteFunc(s.names.portals, func(_ string, at *portal) bool { return at.sequence >= savepoint || gone(at) })
+	for name := range s.tx.cursors {
+		if s.tx.declared[name] >= savepoint {
+			s.forgetCursor(name)
 		}
 	}
 }

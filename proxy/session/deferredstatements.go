@@ -1,49 +1,197 @@
 package session
 
 import (
+	"cmp"
 	"context"
+	"encoding/hex"
 	"slices"
 	"strings"
 
 	"shardproxy/proxy/backend"
+	"shardproxy/proxy/execute"
+	"shardproxy/proxy/rowbuf"
 	"shardproxy/router"
+	"shardproxy/router/shardkey"
+	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
 
-// DeferredStatement is the text of such a statement, and how many deferred statements have led to it.
-type DeferredStatement struct {
-	Reported []byte
-	Depth    int
-	Owner    string // see Statement.Owner
+// What the function of a trigger does for rows of other shards, it gives the proxy as deferred statements: see router/deferredstatement.go. They run behind the statement that has
+// fired the trigger, in the order in which they were reported, and before the client hears of success.
 
-	OfStatement bool // its trigger is FOR EACH STATEMENT
+// deferredDepthMax is how many deferred statements may lead to each other. PostgreSQL stops such a circle where its stack is full.
+const deferredDepthMax = 1000
+
+// takeDeferred takes the deferred statements, and what new rows have met, out of what a lane has reported: list[from:].
+func (s *settler) takeDeferred(list []globalindex.EntryChange, from int, l *lane) []globalindex.EntryChange {
+	var deferred []deferredStatement
+	rest := list[:from]
+	for _, e := range list[from:] {
+		e.From = l.shard
+		level, ours := strings.CutPrefix(e.Entries, topology.DeferredPrefix)
+		deferredStatement := deferredStatement{reported: e.Entry, depth: s.stmt.depth, owner: s.stmt.owner, ofStatement: level != "ROW"}
+		if ours {
+			reported := e.Entry
+			if s.parameters.foreign {
+				reported, _ = hex.AppendDecode(nil, reported) // globalindex.ReadReport has encoded it
+			}
+			if role, names := router.DeferredRole(reported); names {
+				l.reportedRole = role
+				continue
+			}
+			deferredStatement.owner, l.reportedRole = cmp.Or(l.reportedRole, deferredStatement.owner), ""
+			deferred = append(deferred, deferredStatement)
+		} else if !s.stmt.met.take(l.shard, &e) {
+			rest = append(rest, e)
+		}
+	}
+	s.stmt.addDeferred(l, deferred)
+	return rest
+}
+
+// runDeferred runs one deferred statement, within the statement's transaction. What it changes is settled before the next one.
+func (s *settler) runDeferred(ctx context.Context, e deferredStatement) error {
+	if e.depth > deferredDepthMax {
+		return wire.Errorf(wire.CodeStatementTooComplex, "stack depth limit exceeded").WithHint("Triggers fire each other without end.")
+	}
+	if err := s.actFor(e.owner); err != nil {
+		return err
+	}
+	s.stmt.once, s.stmt.entries, s.stmt.depth = nil, router.Entries{}, e.depth+1
+	s.stmt.reports = true
+	reserved, reserves := s.stmt.reserved, s.stmt.reserves
+	s.stmt.reserved = nil
+	defer func() { s.stmt.reports, s.stmt.reserved, s.stmt.reserves = false, reserved, reserves }()
+	return s.deferredStatement(ctx, e.reported)
+}
+
+// actFor prepares for deferred statements that PostgreSQL would run as owner; "" is the session's role. The backends take that role if the session's user may. Otherwise
+// the deferred statements run with the session's role, as far as that gives the same result.
+func (s *settler) actFor(owner string) (err error) {
+	if owner == s.stmt.owner {
+		return nil
+	}
+	s.stmt.owner, s.stmt.assumed, s.stmt.denied = owner, false, nil
+	if owner != "" {
+		if s.stmt.assumed, err = s.backends.mayAssume(owner); !s.stmt.assumed {
+			s.stmt.denied = errNotOwner(owner, "the client lacks a privilege for that work")
+		}
+	}
+	return err
+}
+
+// resumeRole is actFor at the end of deferred statements. The backends get the role at once, as COMMIT may be their next statement.
+func (s *settler) resumeRole(owner string) error {
+	if err := s.actFor(owner); err != nil {
+		return err
+	}
+	var changed []*lane
+	for _, l := range s.lanes {
+		synced := l.synced
+		if !s.backends.assumeRole(l) {
+			continue
+		}
+		if changed = append(changed, l); synced {
+			l.sync()
+		}
+	}
+	s.answers.pushAll(changed)
+	for _, l := range changed {
+		if err := s.answers.receive(l); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func errNotOwner(owner, why string) *wire.Error {
+	return wire.Errorf(wire.CodeFeatureNotSupported, "a trigger has work for other shards as role \"%s\" (SECURITY DEFINER), which the client cannot take: %s", owner, why).
+		WithHint("Give the tables that the trigger writes the shard key of its row. Or let the function belong to a role of which the client's user is a member; NOINHERIT is enough.")
+}
+
+// runDeferredText runs the statement of a deferred statement.
+func (s *several) runDeferredText(ctx context.Context, reported []byte) error {
+	if s.parameters.foreign {
+		text, err := hex.AppendDecode(nil, reported)
+		if err != nil {
+			return err
+		}
+		if reported = text; !shardkey.IsASCII(reported) {
+			return wire.Errorf(wire.CodeFeatureNotSupported, "a trigger has given a text to other shards that the client's encoding may not have").
+				WithHint("SET client_encoding = 'UTF8'")
+		}
+	}
+	sql := router.DeferredText(reported)
+	if sql == "" {
+		return wire.Errorf("22004", "query string argument of EXECUTE is null")
+	}
+	t, err := s.cluster.Router.Template(s.stmt.snap, s.parameters.env, sql, new(router.Scratch))
+	if err == nil && len(t.Refusal.Triggers) > 0 {
+		if err = s.planner.changeFunctions(ctx, t.Refusal.Triggers); err == nil && s.tx.own == nil {
+			s.stmt.snap = s.stmt.snap.WithSchema(s.cluster.Snapshot().Schema)
+		}
+	}
+	switch {
+	case err != nil:
+		return err
+	case s.stmt.owner != "" && !s.stmt.assumed && router.DependsOnRole(s.currentSchema(), s.parameters.env, sql):
+		return errNotOwner(s.stmt.owner, "that work may depend on the role")
+	case t.Traits.Schema || t.Kind == router.AllBare || t.Kind >= router.Copy && t.Kind != router.Notify:
+		return wire.Errorf(wire.CodeFeatureNotSupported, "a trigger can run only SELECT, INSERT, UPDATE, DELETE, MERGE and NOTIFY on other shards")
+	}
+	s.beginStatement(t)
+	if t.Refusal.Draws != nil {
+		if sql, _, err = s.sequences.fill(ctx, t.Refusal.Draws, sql); err != nil {
+			return err
+		}
+	}
+	earlier := slices.DeleteFunc(slices.Clone(s.stmt.gives), func(d topology.Drawn) bool { return slices.Contains(t.Effects.Gives, d) })
+	s.stmt.tables, s.stmt.gives = t.Tables, slices.Concat(t.Effects.Gives, earlier)
+	q, err := execute.NewNested(&backend.Statement{SQL: sql}, new(wire.Bind), nil, nil, plainResult)
+	if err != nil {
+		return err
+	}
+	bounds := s.quota.collectBounds()
+	if _, err = s.runNested(ctx, q, &execute.Sink{Rows: &rowbuf.Buffer{Gives: "rows of a trigger's statement", Bounds: &bounds}}); err != nil {
+		return err
+	}
+	return s.endOwn(ctx, nil)
+}
+
+// deferredStatement is the text of such a statement, and how many deferred statements have led to it.
+type deferredStatement struct {
+	reported []byte
+	depth    int
+	owner    string // see statementState.owner
+
+	ofStatement bool // its trigger is FOR EACH STATEMENT
 }
 
 // changeTriggers has all shards change the functions of triggers that a statement fires, and plans the statement again.
-func (s *Planner) changeTriggers(ctx context.Context, t *router.Template, sql string) (*router.Template, error) {
+func (s *planner) changeTriggers(ctx context.Context, t *router.Template, sql string) (*router.Template, error) {
 	sql = strings.Clone(sql)
 	for range 3 { // somebody may replace them meanwhile
-		if err := s.ChangeFunctions(ctx, t.Refusal.Triggers); err != nil {
+		if err := s.changeFunctions(ctx, t.Refusal.Triggers); err != nil {
 			return nil, err
 		}
-		s.Stmt.Snap = s.AdoptLatestMap()
+		s.stmt.snap = s.adoptLatestMap()
 		var err error
-		if t, err = s.Cluster.Router.Template(s.Stmt.Snap, s.parameters.Env, sql, &s.Scratch); err != nil || len(t.Refusal.Triggers) == 0 {
+		if t, err = s.planOnly(sql); err != nil || len(t.Refusal.Triggers) == 0 {
 			return t, err
 		}
 	}
 	return nil, wire.Errorf(wire.CodeObjectNotInPrerequisite, "the function of a trigger changes all the time").WithHint("Run the statement again.")
 }
 
-// ChangeFunctions runs blocks of router.Refusal.Triggers on all shards.
-func (s *Planner) ChangeFunctions(ctx context.Context, blocks []string) error {
-	if s.Tx.Own != nil { // others do not see these functions yet
-		return s.control.ChangeOwn(ctx, blocks)
+// changeFunctions runs blocks of router.Refusal.Triggers on all shards.
+func (s *planner) changeFunctions(ctx context.Context, blocks []string) error {
+	if s.tx.own != nil { // others do not see these functions yet
+		return s.control.changeOwn(ctx, blocks)
 	}
-	snap := s.Cluster.Snapshot()
+	snap := s.cluster.Snapshot()
 	for i := range slices.Backward(snap.Shards) { // the first one last: what is known of the schema is what it has
-		err := s.Cluster.Service.On(ctx, &snap.Shards[i], func(c *backend.Conn) error {
+		err := s.cluster.Service.On(ctx, &snap.Shards[i], func(c *backend.Conn) error {
 			_, err := c.Rows(ctx, "SELECT pg_catalog.pg_advisory_xact_lock(pg_catalog.hashtextextended('shardproxy errands', 0));"+doAll(blocks))
 			return err
 		})
@@ -52,7 +200,7 @@ func (s *Planner) ChangeFunctions(ctx context.Context, blocks []string) error {
 				WithHint("cluster.service_user must own the function, be a member of the role that owns it, or be a superuser.")
 		}
 	}
-	return s.Cluster.Schema.Reload(ctx)
+	return s.cluster.Schema.Reload(ctx)
 }
 
 func doAll(blocks []string) string {
@@ -63,14 +211,14 @@ func doAll(blocks []string) string {
 	return strings.Join(list, ";")
 }
 
-// ChangeOwn does that within the transaction, which has changed the schema.
-func (s *Control) ChangeOwn(ctx context.Context, blocks []string) error {
-	for _, l := range s.Lanes {
-		if l.Begun {
-			l.Query(doAll(blocks), QueryHidden)
+// changeOwn does that within the transaction, which has changed the schema.
+func (s *control) changeOwn(ctx context.Context, blocks []string) error {
+	for _, l := range s.lanes {
+		if l.begun {
+			l.query(doAll(blocks), queryHidden)
 		}
 	}
-	if err := s.answers.ReceiveAll(); err != nil {
+	if err := s.answers.receiveAll(); err != nil {
 		return err
 	}
 	return s.readOwn(ctx, &topology.Schema{}, false)

@@ -10,11 +10,11 @@ import (
 
 // rewordDependents changes the error of a DROP whose detail names the foreign key from the keys of a table to the table. It names the foreign keys that lead to these
 // keys instead, and reports whether it has changed the error.
-func (s *Conversation) rewordDependents(e *wire.Error) bool {
+func (s *conversation) rewordDependents(e *wire.Error) bool {
 	if !strings.Contains(e.Detail, topology.HereSuffix+`" depends on `) {
 		return false
 	}
-	schema := s.CurrentSchema()
+	schema := s.currentSchema()
 	var lines []string
 	for line := range strings.SplitSeq(e.Detail, "\n") {
 		_, rest, _ := strings.Cut(line, " on table "+topology.IndexSchema+`."`)

@@ -12,25 +12,25 @@ import (
 // never seen the earlier schema. So all backends that have a statement must agree on its backend.Description: a backend that is sent the
 // statement is asked for its description, and if that differs, nothing that the backend was sent with it counts.
 
-// Question is a Describe of a statement that a lane has not answered yet.
-type Question struct {
-	Statement *backend.Statement
-	Client    *Prepared // the client's prepared statement, if the client has asked; nil: the proxy compares
-	by        Reply     // the answer to the Parse before it, which decides who gets the error
+// question is a Describe of a statement that a lane has not answered yet.
+type question struct {
+	statement *backend.Statement
+	client    *prepared // the client's prepared statement, if the client has asked; nil: the proxy compares
+	by        reply     // the answer to the Parse before it, which decides who gets the error
 	params    []byte    // the first part of the answer: the parameter types, 4 bytes each
 }
 
-// Compare asks for the description of a statement that the lane has just been sent. takeDescription compares it.
-func (l *Lane) Compare(st *backend.Statement, by Reply) {
-	l.Send(func(dst []byte) []byte { return wire.AppendDescribe(dst, 'S', st.Name) })
-	l.Await(describeCompared)
-	l.Asked = append(l.Asked, Question{Statement: st, by: by})
+// compare asks for the description of a statement that the lane has just been sent. takeDescription compares it.
+func (l *lane) compare(st *backend.Statement, by reply) {
+	l.send(func(dst []byte) []byte { return wire.AppendDescribe(dst, 'S', st.Name) })
+	l.await(describeCompared)
+	l.asked = append(l.asked, question{statement: st, by: by})
 }
 
 // typesFor gives the parameter types for a Parse. If clients have been told the types of the statement, it is parsed
 // with these on every backend.
-func typesFor(st *backend.Statement, r Reply) []byte {
-	if d := st.Description(); d != nil && r == ParseHidden {
+func typesFor(st *backend.Statement, r reply) []byte {
+	if d := st.Description(); d != nil && r == parseHidden {
 		return wire.Portable(d.Params)
 	}
 	return st.Types
@@ -39,8 +39,8 @@ func typesFor(st *backend.Statement, r Reply) []byte {
 // readAsThen sets the parameters by which the statement was read when the client prepared it, and returns SQL that sets
 // the session's own values again. "" means that nothing was set, which is the usual case. A change of search_path is
 // the exception: after it PostgreSQL reads a statement by the new settings, and nothing is set here.
-func (s *Answers) readAsThen(l *Lane, st *backend.Statement) (back string) {
-	then, now := st.Reading(), s.parameters.Reading
+func (s *answers) readAsThen(l *lane, st *backend.Statement) (back string) {
+	then, now := st.Reading(), s.parameters.reading
 	if then == now || then.Equal(now) || s.parameters.searchPathIn(then) != s.parameters.searchPathIn(now) {
 		return ""
 	}
@@ -56,13 +56,13 @@ func (s *Answers) readAsThen(l *Lane, st *backend.Statement) (back string) {
 	if len(before) == 0 {
 		return ""
 	}
-	l.Execute("SELECT " + strings.Join(before, ","))
+	l.execute("SELECT " + strings.Join(before, ","))
 	return "SELECT " + strings.Join(after, ",")
 }
 
-// MatchesDescription reports whether columns are what clients were told for a statement. columns is a RowDescription or NoData
+// matchesDescription reports whether columns are what clients were told for a statement. columns is a RowDescription or NoData
 // message of any shard.
-func (s *Answers) MatchesDescription(st *backend.Statement, columns []byte) bool {
+func (s *answers) matchesDescription(st *backend.Statement, columns []byte) bool {
 	was := st.Description()
-	return was == nil || s.Cluster.OwnTypes.SameDescription(s.Routes.Snap, was, &backend.Description{Shard: was.Shard, Params: was.Params, Columns: columns})
+	return was == nil || s.cluster.OwnTypes.SameDescription(s.routes.Snap, was, &backend.Description{Shard: was.Shard, Params: was.Params, Columns: columns})
 }

@@ -10,41 +10,40 @@ import (
 	"shardproxy/wire"
 )
 
-// ListenFor has a lane's backend keep what the current statement changes in global indexes. The setting ends with the report. Before that, it sets the
-// savepoint of proxy/dispatch/conflictrows.go.
-func (s *Backends) ListenFor(l *Lane) {
-	s.AssumeRole(l)
-	for ; l.Marked < s.Stmt.Marks; l.Marked++ {
-		l.Execute("SAVEPOINT " + ConflictSavepoint)
+// listenFor has a lane's backend keep what the current statement changes in global indexes. The setting ends with the report. Before that, it sets the
+// savepoint of conflictrows.go.
+func (s *backends) listenFor(l *lane) {
+	s.assumeRole(l)
+	for ; l.marked < s.stmt.marks; l.marked++ {
+		l.execute("SAVEPOINT " + conflictSavepoint)
 	}
-	if s.Stmt.Reports && !l.Reports {
-		l.Execute("SET LOCAL shardproxy.telling = '1'")
-		if len(s.Stmt.Gives) > 0 {
-			l.Execute(globalindex.Giving(s.Stmt.Gives))
+	if s.stmt.reports && !l.reports {
+		l.execute("SET LOCAL shardproxy.telling = '1'")
+		if len(s.stmt.gives) > 0 {
+			l.execute(globalindex.Giving(s.stmt.gives))
 		}
-		if s.MeetsCopies() {
-			names := make([]string, len(s.Stmt.Conflicts))
-			for i, f := range s.Stmt.Conflicts {
+		if s.meetsCopies() {
+			names := make([]string, len(s.stmt.conflicts))
+			for i, f := range s.stmt.conflicts {
 				names[i] = f.Entries.Name
 			}
-			l.Execute(globalindex.Meet(names, s.Stmt.Refusals.Taken))
+			l.execute(globalindex.Meet(names, s.stmt.refusals.taken))
 		}
-		l.Reports = true
+		l.reports = true
 	}
 }
 
 // checkEntries checks the entries of DEFERRABLE constraints before the transaction commits. It waits here for others who write the same values, as
 // nobody finds a deadlock with a transaction that is prepared.
-func (s *Control) checkEntries() error {
-	for _, l := range s.Lanes {
-		if len(l.Late) > 0 {
-			l.Query(globalindex.Defer(l.Late, false), QueryHidden)
-			_ = l.Conn.Flush() // so that all shards work at the same time; receive reports a failure
+func (s *control) checkEntries() error {
+	for _, l := range s.lanes {
+		if len(l.late) > 0 {
+			l.start(globalindex.Defer(l.late, false))
 		}
 	}
-	for _, l := range slices.Clone(s.Lanes) {
-		if len(l.Late) > 0 {
-			if err := s.answers.Receive(l); err != nil {
+	for _, l := range slices.Clone(s.lanes) {
+		if len(l.late) > 0 {
+			if err := s.answers.receive(l); err != nil {
 				return err
 			}
 		}
@@ -52,20 +51,20 @@ func (s *Control) checkEntries() error {
 	return nil
 }
 
-// RewordEntry turns the error of an entry whose value is taken into that of the row's own table. It reports whether the error was one.
-func (s *Conversation) RewordEntry(e *wire.Error) bool {
+// rewordEntry turns the error of an entry whose value is taken into that of the row's own table. It reports whether the error was one.
+func (s *conversation) rewordEntry(e *wire.Error) bool {
 	if e.Code != wire.CodeUniqueViolation || e.Schema != topology.IndexSchema {
 		return false
 	}
-	schema := s.Stmt.Snap.Schema
-	if s.Tx.Own != nil {
-		schema = s.Tx.Own.Schema
+	schema := s.stmt.snap.Schema
+	if s.tx.own != nil {
+		schema = s.tx.own.Schema
 	}
 	for _, x := range append(globalindex.All(schema), globalindex.Drawn(schema)...) {
 		if x.Entries() == e.Table {
 			e.Message, e.Detail = strings.Replace(e.Message, e.Constraint, x.Unique.Name, 1), x.Detail(e.Detail)
 			e.Schema, e.Table, e.Constraint, e.Where, e.Position = x.Table.Schema, x.Table.Name, x.Unique.Name, "", 0
-			if slices.Contains(s.Tx.HiddenKeys, x.Entries()) {
+			if slices.Contains(s.tx.hiddenKeys, x.Entries()) {
 				e.Detail = ""
 			}
 			return true
@@ -74,11 +73,11 @@ func (s *Conversation) RewordEntry(e *wire.Error) bool {
 	return false
 }
 
-// PlainResult is the list of result formats in a Bind message that asks for text.
-var PlainResult = []byte{0, 0}
+// plainResult is the list of result formats in a Bind message that asks for text.
+var plainResult = []byte{0, 0}
 
-// RowKey gives the hash of the shard key that an entry has of its row. null says that the row has none.
-func RowKey(entries *topology.Table, key string, null bool) (topology.KeyHash, error) {
+// rowKey gives the hash of the shard key that an entry has of its row. null says that the row has none.
+func rowKey(entries *topology.Table, key string, null bool) (topology.KeyHash, error) {
 	if null {
 		return topology.NullKey, nil
 	}

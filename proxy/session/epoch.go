@@ -24,16 +24,16 @@ import (
 
 // askFence asks the lane's shard for the epoch of its fence. If the transaction there reads by an old snapshot, the answer is used only
 // for this transaction. last is the earlier answer, nil if there is none.
-func (s *Backends) askFence(l *Lane, last *backend.Lease) (*backend.Lease, error) {
-	pool := l.Conn.Pool()
+func (s *backends) askFence(l *lane, last *backend.Lease) (*backend.Lease, error) {
+	pool := l.conn.Pool()
 	defer pool.Renewed()
-	at, outside := time.Now(), !l.Begun && l.Synced
-	if l.Conn.Status == 'E' {
+	at, outside := time.Now(), !l.begun && l.synced
+	if l.conn.Status == 'E' {
 		return &backend.Lease{At: at}, nil // the transaction has failed there: only its end can follow
 	}
 	view := last != nil && last.View
-	if last == nil || !last.Fenced || !view && s.Cluster.Snapshot().Schema.Levels.Needed > 0 {
-		rows, err := s.answers.Run(l, fence.IsInstalled)
+	if last == nil || !last.Fenced || !view && s.cluster.Snapshot().Schema.Levels.Needed > 0 {
+		rows, err := s.answers.run(l, fence.IsInstalled)
 		if err != nil {
 			return nil, err
 		}
@@ -44,69 +44,69 @@ func (s *Backends) askFence(l *Lane, last *backend.Lease) (*backend.Lease, error
 		}
 		view = rows[0][1] == "t"
 	}
-	rows, err := s.answers.Run(l, fence.ReadEpoch(view))
-	var server *ServerError
+	rows, err := s.answers.run(l, fence.ReadEpoch(view))
+	var server *serverError
 	if errors.As(err, &server) {
 		pool.SetLease(nil)
-		return nil, wire.Errorf(wire.CodeCannotConnectNow, "the fence of shard %s cannot be read: %s", s.ShardName(l.Shard), server.Message).
+		return nil, wire.Errorf(wire.CodeCannotConnectNow, "the fence of shard %s cannot be read: %s", s.shardName(l.shard), server.Message).
 			WithHint("shardctl fence check tells what is wrong with it.")
 	}
 	if err != nil {
 		return nil, err
 	}
 	if len(rows) != 1 || len(rows[0]) != 3 {
-		return nil, wire.Errorf(wire.CodeCannotConnectNow, "the fence of shard %s is empty", s.ShardName(l.Shard)).
+		return nil, wire.Errorf(wire.CodeCannotConnectNow, "the fence of shard %s is empty", s.shardName(l.shard)).
 			WithHint("shardctl fence install mends it.")
 	}
-	if refusal := s.Cluster.Level.Note(topology.ParseLevels(rows[0][2])); refusal != nil {
+	if refusal := s.cluster.Level.Note(topology.ParseLevels(rows[0][2])); refusal != nil {
 		pool.SetLease(nil)
 		return nil, refusal
 	}
-	lease := &backend.Lease{At: at, Fenced: true, View: view, Epoch: topology.Epoch(ParseUint(rows[0][0]))}
+	lease := &backend.Lease{At: at, Fenced: true, View: view, Epoch: topology.Epoch(parseUint(rows[0][0]))}
 	if outside || rows[0][1] == "read committed" {
 		if before := pool.Lease(); before != nil && before.Epoch > lease.Epoch { // the epoch went back: a dump may have been restored on the server. New connections are checked for that
-			s.Cluster.Pools.Reconnect(func(p *backend.Pool) bool { return p.Shard() == pool.Shard() })
+			s.cluster.Pools.Reconnect(func(p *backend.Pool) bool { return p.Shard() == pool.Shard() })
 		}
 		pool.SetLease(lease)
 	}
 	return lease, nil
 }
 
-// noteFenced is called after the fence of a shard has refused a write of an older map. It returns a *StaleError if the statement can run
-// again: see MayRepeat.
-func (s *Answers) noteFenced(l *Lane) error {
-	l.Conn.Pool().SetLease(nil) // so that the next statement asks the shard
-	l.Conn.Epoch = 0
-	if stale := (&StaleError{shard: s.ShardName(l.Shard), ours: s.stampEpoch()}); s.MayRepeat(stale) {
+// noteFenced is called after the fence of a shard has refused a write of an older map. It returns a *staleError if the statement can run
+// again: see mayRepeat.
+func (s *answers) noteFenced(l *lane) error {
+	l.conn.Pool().SetLease(nil) // so that the next statement asks the shard
+	l.conn.Epoch = 0
+	if stale := (&staleError{shard: s.shardName(l.shard), ours: s.stampEpoch()}); s.mayRepeat(stale) {
 		return stale
 	}
 	return nil
 }
 
-// Missed gives the error by which an INSERT … ON CONFLICT runs again that did not meet the row which it was sent to, or met
+// missed gives the error by which an INSERT … ON CONFLICT runs again that did not meet the row which it was sent to, or met
 // one that it was not sent to. It is nil if the statement cannot run again.
-func (s *Conversation) Missed() error {
-	s.Client.TakeBack(s.Stmt.Unanswered)
-	if again := (&StaleError{ours: s.Routes.Snap.Epoch, undone: s.Stmt.Marks > 0}); s.MayRepeat(again) {
+func (s *conversation) missed() error {
+	s.client.TakeBack(s.stmt.unanswered)
+	if again := (&staleError{ours: s.routes.Snap.Epoch, undone: s.stmt.marks > 0}); s.mayRepeat(again) {
 		return again
 	}
 	return nil
 }
 
-// HeldKeys returns router.Held if a statement for all keys must wait for the end of a hold.
-func (s *Planner) HeldKeys() error {
-	if s.Stmt.Snap.AnyHeld() && !s.IgnoresHold {
+// heldKeys returns router.Held if a statement for all keys must wait for the end of a hold.
+func (s *planner) heldKeys() error {
+	if s.stmt.snap.AnyHeld() && !s.ignoresHold {
 		return router.Held
 	}
 	return nil
 }
 
-// CheckEpochs calls checkEpoch for all shards of a statement whose lease is recent. The other shards are asked when the statement
+// checkEpochs calls checkEpoch for all shards of a statement whose lease is recent. The other shards are asked when the statement
 // takes a backend on them.
-func (s *Conversation) CheckEpochs(shards []topology.ShardID) error {
+func (s *conversation) checkEpochs(shards []topology.ShardID) error {
 	now := time.Now()
 	for _, shard := range shards {
-		to := s.Routes.To[shard].Load()
+		to := s.routes.To[shard].Load()
 		if to == nil {
 			continue
 		}
@@ -115,7 +115,7 @@ func (s *Conversation) CheckEpochs(shards []topology.ShardID) error {
 			continue
 		}
 		if stale := s.checkEpoch(shard, lease); stale != nil {
-			stale.Early = true
+			stale.early = true
 			return stale
 		}
 	}
@@ -124,26 +124,26 @@ func (s *Conversation) CheckEpochs(shards []topology.ShardID) error {
 
 // stampEpoch returns the epoch that is set on the session's backends. A statement that did not wait for the end of a hold keeps the epoch of the
 // map with the hold, even if the next map arrives meanwhile.
-func (s *Conversation) stampEpoch() topology.Epoch {
-	if s.IgnoresHold {
-		return s.Routes.Snap.Epoch
+func (s *conversation) stampEpoch() topology.Epoch {
+	if s.ignoresHold {
+		return s.routes.Snap.Epoch
 	}
-	return s.Cluster.InForce.StampOf(s.Routes.Snap)
+	return s.cluster.InForce.StampOf(s.routes.Snap)
 }
 
 // movingSetting is set with each epoch. It arms the fence of tables whose rows are co-located with others, if the lane's shard has copies of rows or is about to.
-func (s *Conversation) movingSetting(l *Lane) string {
-	if snap := s.Routes.Snap; snap.AnyHeld() || len(snap.ForeignOf(s.Cluster.Snapshot(), l.Shard)) > 0 {
+func (s *conversation) movingSetting(l *lane) string {
+	if snap := s.routes.Snap; snap.AnyHeld() || len(snap.ForeignOf(s.cluster.Snapshot(), l.shard)) > 0 {
 		return globalindex.MovingSetting + " = 'on'"
 	}
 	return globalindex.MovingSetting + " = ''"
 }
 
 // checkEpoch returns an error if the shard is fenced for a later map than the session's.
-func (s *Conversation) checkEpoch(shard topology.ShardID, lease *backend.Lease) *StaleError {
+func (s *conversation) checkEpoch(shard topology.ShardID, lease *backend.Lease) *staleError {
 	if ours := s.stampEpoch(); lease.Epoch > ours {
-		s.Cluster.InForce.Heard(lease.Epoch)
-		return &StaleError{shard: s.ShardName(shard), fence: lease.Epoch, ours: ours}
+		s.cluster.InForce.Heard(lease.Epoch)
+		return &staleError{shard: s.shardName(shard), fence: lease.Epoch, ours: ours}
 	}
 	return nil
 }

@@ -18,34 +18,34 @@ import (
 //	read ──► primary: where does the log end? ──► replica: wait until that is replayed ──► replica: the read
 //
 // So a read takes two more round trips, and the time by which the replica is behind. The question to the primary costs as much as a read by
-// key. That is worth it only for statements that take long (ExactLeast): the primary itself answers the others.
+// key. That is worth it only for statements that take long (exactLeast): the primary itself answers the others.
 
 const (
-	// ExactLeast is how long a statement must usually take to run on replicas.
-	ExactLeast = 5 * time.Millisecond
+	// exactLeast is how long a statement must usually take to run on replicas.
+	exactLeast = 5 * time.Millisecond
 	// exactShare bounds the time for which a replica may catch up: the statement's usual time divided by it, and at most NotFar.
 	exactShare = 2
 )
 
-// NotePace notes how long the statement of the round has taken. It is called if chooseReadMode has set Reads.Timed.
-func (s *Replicas) NotePace(took time.Duration) {
-	t := s.Reads.Timed
-	if s.Reads.Timed = nil; !s.presence.Waiter.Waited(s.Asked) {
-		t.Pace.Took(int64(took), int64(ExactLeast/2))
+// notePace notes how long the statement of the round has taken. It is called if chooseReadMode has set reads.timed.
+func (s *replicas) notePace(took time.Duration) {
+	t := s.reads.timed
+	if s.reads.timed = nil; !s.presence.waiter.Waited(s.asked) {
+		t.Pace.Took(int64(took), int64(exactLeast/2))
 	}
 }
 
-// CatchUp prepares a statement in mode exact, before backends of its shards are taken. It takes backends of replicas,
+// catchUp prepares a statement in mode exact, before backends of its shards are taken. It takes backends of replicas,
 // and waits until they have caught up. For the shards without such a replica, acquire then gives the primary. In other
 // modes it does nothing.
-func (s *Backends) CatchUp(ctx context.Context, shards []topology.ShardID) error {
-	if s.Reads.Now.From != topology.ReadExact {
+func (s *backends) catchUp(ctx context.Context, shards []topology.ShardID) error {
+	if s.reads.now.From != topology.ReadExact {
 		return nil
 	}
 	asked := make([]*cluster.WALEndRequest, len(shards)) // all at the same time
 	for i, shard := range shards {
-		if slices.ContainsFunc(s.Lanes, func(l *Lane) bool {
-			return l.Shard == shard && (l.Node == nil || l.current && l.taken == s.Round.Load())
+		if slices.ContainsFunc(s.lanes, func(l *lane) bool {
+			return l.shard == shard && (l.node == nil || l.current && l.taken == s.round.Load())
 		}) {
 			continue
 		}
@@ -53,12 +53,12 @@ func (s *Backends) CatchUp(ctx context.Context, shards []topology.ShardID) error
 		if to.Shard.Wake(ctx) {
 			to = s.routeTo(shard)
 		}
-		if len(to.Replicas) > 0 && to.View.Primary.Up() && !s.Cluster.Pools.HeldBack(to.Shard.Name) {
+		if len(to.Replicas) > 0 && to.View.Primary.Up() && !s.cluster.Pools.HeldBack(to.Shard.Name) {
 			asked[i] = to.Written.End.Ask(to.Pool)
 		}
 	}
-	var waiting []*Lane
-	patience := min(s.Reads.Usual/exactShare, cluster.NotFar)
+	var waiting []*lane
+	patience := min(s.reads.usual/exactShare, cluster.NotFar)
 	for i, shard := range shards {
 		end, err := s.replicas.awaitWALEnd(ctx, asked[i])
 		if err != nil {
@@ -67,50 +67,50 @@ func (s *Backends) CatchUp(ctx context.Context, shards []topology.ShardID) error
 		if end == nil {
 			continue
 		}
-		s.Reads.end = end
+		s.reads.end = end
 		l, err := s.acquire(ctx, shard)
-		s.Reads.end = nil
+		s.reads.end = nil
 		switch {
 		case err != nil:
 			return err
-		case l.Node == nil || l.Begun:
+		case l.node == nil || l.begun:
 			continue
 		}
 		if err := s.applySettings(l); err != nil { // before the query: the last session's timeouts would apply to it
 			return err
 		}
-		l.Query(untilReplayed(end, patience), QueryHidden)
-		if err := s.answers.Push(l); err != nil {
+		l.query(untilReplayed(end, patience), queryHidden)
+		if err := s.answers.push(l); err != nil {
 			return err
 		}
 		waiting = append(waiting, l)
 	}
 	for _, l := range waiting {
-		l.Rows = nil
-		if err := s.answers.Receive(l); err != nil {
+		l.rows = nil
+		if err := s.answers.receive(l); err != nil {
 			return err
 		}
-		l.current = len(l.Rows) == 1 && l.Rows[0][0] == "t"
-		l.Rows = nil
+		l.current = len(l.rows) == 1 && l.rows[0][0] == "t"
+		l.rows = nil
 		if l.current {
 			l.shown = true
-			s.Cluster.Stats.Reads[cluster.ReadReplica].Add(1)
+			s.cluster.Stats.Reads[cluster.ReadReplica].Add(1)
 			continue
 		}
-		s.Cluster.Stats.Reads[cluster.ReadStale].Add(1)
-		l.Node.AwaitedInVain(patience)
-		s.inUse.Drop(l) // acquire gives the primary instead
+		s.cluster.Stats.Reads[cluster.ReadStale].Add(1)
+		l.node.AwaitedInVain(patience)
+		s.inUse.drop(l) // acquire gives the primary instead
 	}
 	return nil
 }
 
 // awaitWALEnd waits until the primary has said where its log ends. nil: it has not said so in time.
-func (s *Replicas) awaitWALEnd(ctx context.Context, q *cluster.WALEndRequest) (*inspect.WALEnd, error) {
+func (s *replicas) awaitWALEnd(ctx context.Context, q *cluster.WALEndRequest) (*inspect.WALEnd, error) {
 	if q == nil {
 		return nil, nil
 	}
-	canceled := s.presence.BeginWait()
-	defer s.presence.EndWait()
+	canceled := s.presence.beginWait()
+	defer s.presence.endWait()
 	patience := time.NewTimer(cluster.RenewTime)
 	defer patience.Stop()
 	select {

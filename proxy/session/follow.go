@@ -24,91 +24,91 @@ import (
 // mustKeepMap reports whether the session must keep its map if the next one has other owners for some keys. That is so
 // within a pipeline, and in a transaction that reads from one snapshot. It may have to ask a shard for the isolation
 // level.
-func (s *Planner) mustKeepMap() bool {
+func (s *planner) mustKeepMap() bool {
 	begun, busy := s.underWay()
-	return busy || begun != nil && !s.backends.ReadsCommitted(begun)
+	return busy || begun != nil && !s.backends.readsCommitted(begun)
 }
 
 // underWay gives a backend of the open transaction, nil if there is none. busy means that the session can use no other
 // map now: a pipeline is running, or the transaction has failed or has changed the schema.
-func (s *Planner) underWay() (begun *Lane, busy bool) {
-	for _, l := range s.Lanes {
-		if l.Pending() || !l.Synced {
+func (s *planner) underWay() (begun *lane, busy bool) {
+	for _, l := range s.lanes {
+		if l.pending() || !l.synced {
 			return nil, true
 		}
-		if l.Begun {
+		if l.begun {
 			begun = l
 		}
 	}
-	return begun, begun != nil && (s.Tx.Failed || s.Tx.Own != nil)
+	return begun, begun != nil && (s.tx.Failed || s.tx.own != nil)
 }
 
 // settlePipeline ends a running pipeline without committing its work: the work becomes part of a transaction, which may
 // then change to a newer map.
-func (s *Planner) settlePipeline() error {
-	err := s.answers.ReceiveAll()
+func (s *planner) settlePipeline() error {
+	err := s.answers.receiveAll()
 	if err == nil {
-		err = s.control.KeepPipelineOpen()
+		err = s.control.keepPipelineOpen()
 	}
 	if err != nil {
 		return err
 	}
-	for _, l := range s.Lanes {
-		l.Sync()
+	for _, l := range s.lanes {
+		l.sync()
 	}
-	return s.answers.ReceiveAll()
+	return s.answers.receiveAll()
 }
 
-// ReadsCommitted reports whether the open transaction is READ COMMITTED. It asks the backend, because settings of the
+// readsCommitted reports whether the open transaction is READ COMMITTED. It asks the backend, because settings of the
 // server may decide that.
-func (s *Backends) ReadsCommitted(l *Lane) bool {
-	if s.Tx.Isolation == "" {
-		rows, err := s.answers.Run(l, "SHOW transaction_isolation")
+func (s *backends) readsCommitted(l *lane) bool {
+	if s.tx.isolation == "" {
+		rows, err := s.answers.run(l, "SHOW transaction_isolation")
 		if err != nil || len(rows) != 1 {
-			s.Tx.untold = err
+			s.tx.untold = err
 			return false
 		}
-		s.Tx.Isolation = rows[0][0]
+		s.tx.isolation = rows[0][0]
 	}
-	return s.Tx.Isolation == "read committed"
+	return s.tx.isolation == "read committed"
 }
 
 // canFollow reports whether the session may change to the map next.
-func (s *Planner) canFollow(next *topology.Snapshot) bool {
+func (s *planner) canFollow(next *topology.Snapshot) bool {
 	begun, busy := s.underWay()
-	if busy || s.leavesOut(next) || begun != nil && !s.backends.ReadsCommitted(begun) && (next.AnyHeld() || !next.SameOwners(s.Routes.Snap)) {
+	if busy || s.leavesOut(next) || begun != nil && !s.backends.readsCommitted(begun) && (next.AnyHeld() || !next.SameOwners(s.routes.Snap)) {
 		return false
 	}
-	return !slices.ContainsFunc(s.Lanes, func(l *Lane) bool {
-		if !l.Begun {
+	return !slices.ContainsFunc(s.lanes, func(l *lane) bool {
+		if !l.begun {
 			return false
 		}
-		name := s.ShardName(l.Shard)
+		name := s.shardName(l.shard)
 		_, there := next.ShardByName(name)
-		return !there || l.Wrote && !s.Routes.Snap.Keeps(l.Shard, next) || next.Loses(name) && s.backends.locks(l)
+		return !there || l.wrote && !s.routes.Snap.Keeps(l.shard, next) || next.Loses(name) && s.backends.locks(l)
 	})
 }
 
 // locksWhereHeld reports whether a cutover is waiting for the open transaction to end. Such a transaction must not wait
 // for the cutover.
-func (s *Planner) locksWhereHeld() bool {
-	return slices.ContainsFunc(s.Lanes, func(l *Lane) bool {
-		return l.Begun && s.Routes.Snap.Loses(s.ShardName(l.Shard)) && s.backends.locks(l)
+func (s *planner) locksWhereHeld() bool {
+	return slices.ContainsFunc(s.lanes, func(l *lane) bool {
+		return l.begun && s.routes.Snap.Loses(s.shardName(l.shard)) && s.backends.locks(l)
 	})
 }
 
 // locks reports whether the fence of a shard would wait for the open transaction. It would if the transaction has
 // written there, or has locked tables as a write does. Parse, Describe and EXPLAIN of a write lock tables, too, which
 // only the shard knows: it is asked.
-func (s *Backends) locks(l *Lane) bool {
-	if !l.Wrote && !l.locks {
-		rows, err := s.answers.Run(l, locksSQL)
+func (s *backends) locks(l *lane) bool {
+	if !l.wrote && !l.locks {
+		rows, err := s.answers.run(l, locksSQL)
 		if err != nil {
-			s.Tx.untold = err
+			s.tx.untold = err
 		}
 		l.locks = err != nil || len(rows) > 0
 	}
-	return l.Wrote || l.locks
+	return l.wrote || l.locks
 }
 
 // locksSQL gives a row if the transaction has a lock that conflicts with the fence's. It names its operators in full,
@@ -118,77 +118,77 @@ const locksSQL = "SELECT mode FROM pg_catalog.pg_locks WHERE pid OPERATOR(pg_cat
 
 // adoptMap changes the session to the newest map. It is false if the session must keep its map. The numbers of shards
 // belong to one map, so everything that refers to a shard is found again by the shard's name.
-func (s *Planner) adoptMap() bool {
-	routes := s.Cluster.RoutesFor(s.User)
+func (s *planner) adoptMap() bool {
+	routes := s.cluster.RoutesFor(s.user)
 	if !s.canFollow(routes.Snap) {
 		return false
 	}
-	old, now := s.Routes.Snap, routes.Snap
-	if !s.Routes.Replicated || !slices.EqualFunc(old.Shards, now.Shards, func(a, b topology.Shard) bool { return a.Name == b.Name }) {
-		s.Reads.Seen.NoteAll(len(now.Shards), s.Cluster.MomentOf(time.Now())) // its entries belong to the old numbers of shards
+	old, now := s.routes.Snap, routes.Snap
+	if !s.routes.Replicated || !slices.EqualFunc(old.Shards, now.Shards, func(a, b topology.Shard) bool { return a.Name == b.Name }) {
+		s.reads.seen.noteAll(len(now.Shards), s.cluster.MomentOf(time.Now())) // its entries belong to the old numbers of shards
 	}
-	s.Routes = routes
-	if s.Stmt.Snap != nil { // a statement that has waited for this map halfway goes on by it
-		s.Stmt.Snap = now.WithSchema(s.Stmt.Snap.Schema)
+	s.routes = routes
+	if s.stmt.snap != nil { // a statement that has waited for this map halfway goes on by it
+		s.stmt.snap = now.WithSchema(s.stmt.snap.Schema)
 	}
-	s.IgnoresHold = false                   // it was about a hold in the old map
-	for name, shard := range s.Tx.Cursors { // cursors WITH HOLD outlive their transaction
+	s.ignoresHold = false                   // it was about a hold in the old map
+	for name, shard := range s.tx.cursors { // cursors WITH HOLD outlive their transaction
 		id, ok := now.ShardByName(old.Shards[shard].Name)
 		if !ok {
-			delete(s.Tx.Cursors, name)
+			delete(s.tx.cursors, name)
 			continue
 		}
-		s.Tx.Cursors[name] = id
+		s.tx.cursors[name] = id
 	}
-	s.names.Portal.rename(old, now)
-	for _, at := range s.names.Portals {
+	s.names.portal.rename(old, now)
+	for _, at := range s.names.portals {
 		at.rename(old, now)
 	}
-	for _, l := range slices.Clone(s.Lanes) {
-		name := old.Shards[l.Shard].Name
+	for _, l := range slices.Clone(s.lanes) {
+		name := old.Shards[l.shard].Name
 		id, ok := now.ShardByName(name)
 		if !ok {
-			s.Orphaned = name
-			l.Conn.Broken = true
-			s.inUse.Drop(l)
+			s.orphaned = name
+			l.conn.Broken = true
+			s.inUse.drop(l)
 			continue
 		}
-		s.presence.Mu.Lock()
-		l.Shard = id
-		s.presence.Mu.Unlock()
-		l.Stamped = 0 // so that stamp runs again, even if the epoch is the same
+		s.presence.mu.Lock()
+		l.shard = id
+		s.presence.mu.Unlock()
+		l.stamped = 0 // so that stamp runs again, even if the epoch is the same
 	}
-	if s.parameters.Bound == Unbound {
+	if s.parameters.bound == unbound {
 		return true
 	}
-	kind, of, _ := strings.Cut(s.parameters.BoundBy, " ")
+	kind, of, _ := strings.Cut(s.parameters.boundBy, " ")
 	if kind == "key" {
-		s.parameters.Bound = now.Owner(shardkey.OfHint(router.Hint{Key: of}))
+		s.parameters.bound = now.Owner(shardkey.OfHint(router.Hint{Key: of}))
 		return true
 	}
 	id, ok := now.ShardByName(of)
 	if !ok {
-		s.Orphaned = of
+		s.orphaned = of
 		return true
 	}
-	s.parameters.Bound = id
+	s.parameters.bound = id
 	return true
 }
 
-// AdoptLatestMap moves the session to the newest map, if its transaction allows that, and returns the snapshot to plan with. Backends on shards that
+// adoptLatestMap moves the session to the newest map, if its transaction allows that, and returns the snapshot to plan with. Backends on shards that
 // have left the map are closed.
-func (s *Planner) AdoptLatestMap() *topology.Snapshot {
-	latest := s.Cluster.Snapshot()
-	if latest.Epoch != s.Routes.Snap.Epoch {
+func (s *planner) adoptLatestMap() *topology.Snapshot {
+	latest := s.cluster.Snapshot()
+	if latest.Epoch != s.routes.Snap.Epoch {
 		if s.adoptMap() {
-			latest = s.Cluster.Snapshot()
+			latest = s.cluster.Snapshot()
 		}
-		if latest.Epoch != s.Routes.Snap.Epoch {
-			latest = s.Routes.Snap.WithSchema(latest.Schema)
+		if latest.Epoch != s.routes.Snap.Epoch {
+			latest = s.routes.Snap.WithSchema(latest.Schema)
 		}
 	}
-	if s.Tx.Own != nil {
-		return s.Tx.Own
+	if s.tx.own != nil {
+		return s.tx.own
 	}
 	return latest
 }

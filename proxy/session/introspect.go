@@ -7,11 +7,11 @@ import (
 	"shardproxy/router"
 )
 
-// Introspect plans a statement that reads the system catalogs. It also gives the text for the shards, which reads their views instead.
-func (s *Planner) Introspect(ctx context.Context, looks *router.Introspection, sql string) (*router.Template, string, error) {
+// introspect plans a statement that reads the system catalogs. It also gives the text for the shards, which reads their views instead.
+func (s *planner) introspect(ctx context.Context, looks *router.Introspection, sql string) (*router.Template, string, error) {
 	text, inserted := looks.Fill(sql)
-	s.Stmt.Filled = FilledText{SQL: strings.Clone(sql), Inserted: inserted}
-	t, err := s.Template(ctx, text)
+	s.stmt.filled = filledText{sql: strings.Clone(sql), inserted: inserted}
+	t, err := s.template(ctx, text)
 	return t, text, err
 }
 

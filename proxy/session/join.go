@@ -16,42 +16,42 @@ import (
 // (see canFollow); if not, the fence of the shard from which the rows are copied refuses its writes. A transaction that has written on all
 // shards keeps its map, and that fence waits for it to end.
 
-// ErrJoining is the error of a statement for all shards while one of them is joining. The statement is planned again
+// errJoining is the error of a statement for all shards while one of them is joining. The statement is planned again
 // later: see awaitJoin.
-var ErrJoining error = wire.Errorf(wire.CodeCannotConnectNow, "a shard is being added, and is not ready for what all shards must do").
+var errJoining error = wire.Errorf(wire.CodeCannotConnectNow, "a shard is being added, and is not ready for what all shards must do").
 	WithHint("Try again. SHOW SHARDS tells which one is joining. If it stays so, repeat shardctl shard add, or give it up by shardctl shard remove.")
 
-// AllShards gives the shards for a statement that must run on every shard. A shard that is joining in the session's map
+// allShards gives the shards for a statement that must run on every shard. A shard that is joining in the session's map
 // counts if it has become active since, and not if its addition was given up. Until either happens the error is
-// ErrJoining.
-func (s *Planner) AllShards() ([]topology.ShardID, error) {
-	s.Stmt.Shards = s.Stmt.Shards[:0]
-	for i := range s.Stmt.Snap.Shards {
-		if shard := &s.Stmt.Snap.Shards[i]; shard.State == topology.ShardJoining {
-			latest := s.Cluster.Snapshot()
+// errJoining.
+func (s *planner) allShards() ([]topology.ShardID, error) {
+	s.stmt.shards = s.stmt.shards[:0]
+	for i := range s.stmt.snap.Shards {
+		if shard := &s.stmt.snap.Shards[i]; shard.State == topology.ShardJoining {
+			latest := s.cluster.Snapshot()
 			id, there := latest.ShardByName(shard.Name)
 			same := there && latest.Shards[id].Nodes[0] == shard.Nodes[0]
 			switch is := there && latest.Shards[id].State == topology.ShardJoining; {
 			case !there || is && !same:
 				continue
 			case is:
-				return nil, ErrJoining
+				return nil, errJoining
 			case !same: // it is active, but its primary is another node than in the session's map
 				return nil, wire.Errorf(wire.CodeSerializationFailure, "shard %s has another primary than when the transaction began", shard.Name).
 					WithHint("Run the transaction again.")
 			}
 		}
-		s.Stmt.Shards = append(s.Stmt.Shards, topology.ShardID(i))
+		s.stmt.shards = append(s.stmt.shards, topology.ShardID(i))
 	}
-	s.Tx.Planned = s.Tx.Planned || !s.Tx.Everywhere
-	s.Tx.Everywhere, s.Tx.KeysOnly = true, false
-	return s.Stmt.Shards, nil
+	s.tx.planned = s.tx.planned || !s.tx.everywhere
+	s.tx.everywhere, s.tx.keysOnly = true, false
+	return s.stmt.shards, nil
 }
 
 // leavesOut reports whether a map has a shard that lacks what the open transaction has done on all shards.
-func (s *Planner) leavesOut(next *topology.Snapshot) bool {
-	return s.Tx.Open && s.Tx.Everywhere && !s.Tx.Planned && slices.ContainsFunc(next.Shards, func(shard topology.Shard) bool {
-		_, there := s.Routes.Snap.ShardByName(shard.Name)
+func (s *planner) leavesOut(next *topology.Snapshot) bool {
+	return s.tx.Open && s.tx.everywhere && !s.tx.planned && slices.ContainsFunc(next.Shards, func(shard topology.Shard) bool {
+		_, there := s.routes.Snap.ShardByName(shard.Name)
 		return !there
 	})
 }

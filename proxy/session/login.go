@@ -2,35 +2,92 @@ package session
 
 import (
 	"context"
+	"crypto/rand"
 	"maps"
 	"slices"
+	"strings"
+	"time"
 
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/cluster"
+	"shardproxy/topology"
+	"shardproxy/wire"
 )
 
-// LogIn makes the settings of the startup message the session's own.
-func (s *Core) LogIn(ctx context.Context, base *backend.Settings) error {
+// Start registers a session for a client that is authenticated, greets the client, and runs the session. socket is the connection below TLS.
+func (s *Registry) Start(ctx context.Context, socket *wire.ClientConn, accepted *wire.Accepted, user *cluster.User) error {
+	conn, startup := accepted.Conn, accepted.Startup
+	base, read, err := StartupSettings(startup.Params)
+	if err != nil {
+		return err
+	}
+	if err := wire.JoinLoop(conn, s.cluster.Pools.Loop); err != nil {
+		return err
+	}
+	c := s.blankSession()
+	c.client = wire.NewStream(conn)
+	c.identity = identity{
+		user: user, started: time.Now(), application: strings.Clone(startup.Params["application_name"]), pooling: user.Pooling, tls: startup.TLS, offersTLS: startup.OffersTLS,
+	}
+	c.parameters.base, c.reads.base = backend.NoSettings, read
+	secret := make([]byte, 4)
+	if startup.Minor >= 2 {
+		secret = make([]byte, 32)
+	}
+	_, _ = rand.Read(secret) // never fails
+	c.key.Secret = string(secret)
+	if err := s.add(c, s.cluster.Live().MaxClients); err != nil {
+		return err
+	}
+	s.cluster.Stats.Clients.Add(1)
+	c.routes = s.cluster.RoutesFor(user)
+	c.preferred = topology.ShardID(c.id % uint64(len(c.routes.Snap.Shards)))
+	c.parameters.defaults = s.cluster.Origins.Of(ctx, s.cluster.Snapshot(), user.ServerUser, s.cluster.Defaults.Load())
+	c.parameters.apply(backend.NoSettings)
+	if err := c.logIn(ctx, base); err != nil {
+		c.leave()
+		s.remove(c)
+		if c.killed.Load() != nil {
+			return ErrShuttingDown()
+		}
+		return err
+	}
+	out := c.client.Append()
+	for _, name := range reportable {
+		if value, ok := c.parameters.told(name); ok {
+			out = wire.AppendParameterStatus(out, name, value)
+		}
+	}
+	out = append(out, 'K', 0, 0, 0, byte(8+len(c.key.Secret)))
+	out = append(out, byte(c.key.PID>>24), byte(c.key.PID>>16), byte(c.key.PID>>8), byte(c.key.PID))
+	out = append(out, c.key.Secret...)
+	c.client.SetAppended(wire.AppendReadyForQuery(out, 'I'))
+	s.start(ctx, c, socket)
+	return nil
+}
+
+// logIn makes the settings of the startup message the session's own.
+func (s *core) logIn(ctx context.Context, base *backend.Settings) error {
 	name, named := base.Get("application_name")
 	checked := base.Without("application_name") // any text will do, and many differ
-	l, err := s.Parameters.Defaults.Logins.Of(checked, func() (*cluster.Login, error) { return s.askSettings(ctx, checked) })
+	l, err := s.parameters.defaults.Logins.Of(checked, func() (*cluster.Login, error) { return s.askSettings(ctx, checked) })
 	if err != nil {
 		return err
 	}
 	if named {
 		name = cleanASCII(name)
 	}
-	s.Parameters.reported, s.Parameters.application = l.Reports, name
-	s.Parameters.Base = l.WithName(name)
-	s.Parameters.Apply(s.Parameters.Base)
+	s.parameters.reported, s.parameters.application = l.Reports, name
+	s.parameters.base = l.WithName(name)
+	s.parameters.apply(s.parameters.base)
 	return nil
 }
 
 // askSettings lets a shard check the settings and say what they become.
-func (s *Core) askSettings(ctx context.Context, settings *backend.Settings) (*cluster.Login, error) {
-	params := s.Parameters.Defaults.Params
-	reports := make(map[string]string, len(Reportable))
-	for _, name := range Reportable {
+func (s *core) askSettings(ctx context.Context, settings *backend.Settings) (*cluster.Login, error) {
+	params := s.parameters.defaults.Params
+	reports := make(map[string]string, len(reportable))
+	for _, name := range reportable {
 		if v, ok := params[name]; ok {
 			reports[name] = v
 		}
@@ -38,19 +95,19 @@ func (s *Core) askSettings(ctx context.Context, settings *backend.Settings) (*cl
 	if len(settings.All()) == 0 {
 		return &cluster.Login{Settings: settings, Reports: reports}, nil
 	}
-	s.Parameters.Apply(settings)
-	l, err := s.Backends.Lane(ctx, s.Backends.AnyShard())
+	s.parameters.apply(settings)
+	l, err := s.backends.lane(ctx, s.backends.anyShard())
 	if err != nil {
-		if e := s.Planner.ErrorFor(err); e != nil {
+		if e := s.planner.errorFor(err); e != nil {
 			return nil, e
 		}
 		return nil, err
 	}
-	l.Silent = true // the client is told all of it at once
-	defer func() { s.Control.ReleaseLanes() }()
-	if err := s.Answers.Receive(l); err != nil {
-		l.Conn.Broken = true
-		if e := s.Planner.ErrorFor(err); e != nil {
+	l.silent = true // the client is told all of it at once
+	defer func() { s.control.releaseLanes() }()
+	if err := s.answers.receive(l); err != nil {
+		l.conn.Broken = true
+		if e := s.planner.errorFor(err); e != nil {
 			return nil, e
 		}
 		return nil, err
@@ -60,7 +117,7 @@ func (s *Core) askSettings(ctx context.Context, settings *backend.Settings) (*cl
 		names = append(names, e.Name)
 	}
 	for _, name := range names {
-		value, err := s.Answers.Show(l, name)
+		value, err := s.answers.show(l, name)
 		if err != nil {
 			return nil, err
 		}
@@ -71,8 +128,8 @@ func (s *Core) askSettings(ctx context.Context, settings *backend.Settings) (*cl
 			settings = settings.With(name, value)
 		}
 	}
-	s.Parameters.Apply(settings)
-	l.Conn.Settings = s.Parameters.ForBackend(l.Conn, settings)
+	s.parameters.apply(settings)
+	l.conn.Settings = s.parameters.forBackend(l.conn, settings)
 	return &cluster.Login{Settings: settings, Reports: reports}, nil
 }
 

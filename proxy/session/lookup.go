@@ -16,35 +16,35 @@ import (
 	"shardproxy/wire"
 )
 
-// LooksUp reports whether a statement failed because LookUp has to find its shards first.
-func LooksUp(err error) bool {
+// looksUp reports whether a statement failed because LookUp has to find its shards first.
+func looksUp(err error) bool {
 	refused, ok := err.(*router.Error)
 	return ok && refused == router.LookUp
 }
 
-// LookUp reads the entries that the current statement needs to find its shards (router.LookUp), from the primaries. The statement is then planned
+// lookUp reads the entries that the current statement needs to find its shards (router.LookUp), from the primaries. The statement is then planned
 // again. certain is false if entries may be missing: then all shards are asked for the rows.
-func (s *Planner) LookUp(ctx context.Context) (certain bool, err error) {
-	e := &s.Stmt.Entries
-	if err := s.answers.ReceiveAll(); err != nil {
+func (s *planner) lookUp(ctx context.Context) (certain bool, err error) {
+	e := &s.stmt.entries
+	if err := s.answers.receiveAll(); err != nil {
 		return false, err
 	}
 	if e.Unread {
 		e.Take()
-		e.Unread, s.Stmt.Looked, s.parameters.Env = false, true, s.Cluster.Envs.Blind(s.parameters.Env)
+		e.Unread, s.stmt.looked, s.parameters.env = false, true, s.cluster.Envs.Blind(s.parameters.env)
 		return false, nil
 	}
-	reads := s.Reads.Now
-	s.Reads.Now = topology.ReadMode{}
-	defer func() { s.Reads.Now = reads }()
+	reads := s.reads.now
+	s.reads.now = topology.ReadMode{}
+	defer func() { s.reads.now = reads }()
 	if len(e.Lacking) > 0 {
 		err := s.findNumbers(ctx)
-		if s.Stmt.Looked = true; err != nil || len(e.Wanted)+len(e.Unhashed) == 0 && !e.Unclear {
+		if s.stmt.looked = true; err != nil || len(e.Wanted)+len(e.Unhashed) == 0 && !e.Unclear {
 			return true, err
 		}
 	}
 	// A transaction with one snapshot for each shard takes them at different times. So its entries may be older or newer than its rows.
-	latest := e.Finds && !s.parameters.Env.Asks && (s.Tx.Open || len(s.Lanes) > 0)
+	latest := e.Finds && !s.parameters.env.Asks && (s.tx.Open || len(s.lanes) > 0)
 	unhashed, needed := e.Unhashed, e.Needed
 	certain = !e.Unclear && len(e.Wanted)+len(unhashed) > 0
 	if e.Known == nil {
@@ -61,9 +61,9 @@ func (s *Planner) LookUp(ctx context.Context) (certain bool, err error) {
 	}
 	for _, w := range wanted {
 		if keys := e.Known[w]; certain && needed && len(keys) == 1 {
-			s.Cluster.LookUpCache.Note(w, keys[0])
+			s.cluster.LookUpCache.Note(w, keys[0])
 		} else if needed && keys != nil {
-			s.Cluster.LookUpCache.Forget(w.Entries.Name, w.Place)
+			s.cluster.LookUpCache.Forget(w.Entries.Name, w.Place)
 		}
 	}
 	if !certain && needed && !latest {
@@ -74,15 +74,15 @@ func (s *Planner) LookUp(ctx context.Context) (certain bool, err error) {
 		clear(e.Known)
 	}
 	if !certain {
-		s.parameters.Env = s.Cluster.Envs.Asking(s.parameters.Env)
+		s.parameters.env = s.cluster.Envs.Asking(s.parameters.env)
 	}
-	s.Stmt.Looked = true
+	s.stmt.looked = true
 	return certain, nil
 }
 
 // hashValues has a shard hash values that the proxy cannot hash. It returns false if a value has another type than the index.
-func (s *Planner) hashValues(ctx context.Context, list []router.Values) (fit bool, err error) {
-	e := &s.Stmt.Entries
+func (s *planner) hashValues(ctx context.Context, list []router.Values) (fit bool, err error) {
+	e := &s.stmt.entries
 	if e.Hashes == nil {
 		e.Hashes = make(map[string][]topology.KeyHash)
 	}
@@ -99,16 +99,16 @@ func (s *Planner) hashValues(ctx context.Context, list []router.Values) (fit boo
 		}
 		count := binary.BigEndian.AppendUint16(nil, uint16(len(v.Params)))
 		st := &backend.Statement{SQL: v.SQL, Types: wire.Portable(types)}
-		err := s.onPrimary(ctx, s.backends.AnyShard(), func(l *Lane, receive func() error) error {
-			restore := l.Restore
-			l.Restore = func(e *wire.Error) { e.Position = 0 } // an invalid value is the statement's error, but the text is not the client's
-			defer func() { l.Restore = restore }()
-			s.answers.Ask(l, st, slices.Concat(count, formats, count, values, PlainResult))
+		err := s.onPrimary(ctx, s.backends.anyShard(), func(l *lane, receive func() error) error {
+			restore := l.restore
+			l.restore = func(e *wire.Error) { e.Position = 0 } // an invalid value is the statement's error, but the text is not the client's
+			defer func() { l.restore = restore }()
+			s.answers.ask(l, st, slices.Concat(count, formats, count, values, plainResult))
 			if err := receive(); err != nil {
 				return err
 			}
-			hashes := make([]topology.KeyHash, len(l.Rows))
-			for i, row := range l.Rows {
+			hashes := make([]topology.KeyHash, len(l.rows))
+			for i, row := range l.rows {
 				hash, err := strconv.ParseInt(row[0], 10, 64)
 				if err != nil || row[1] != "t" {
 					return err
@@ -126,28 +126,28 @@ func (s *Planner) hashValues(ctx context.Context, list []router.Values) (fit boo
 }
 
 // onPrimary calls ask with the lane of a shard, and releases a backend that only ask has needed. receive waits for the answers to what ask has sent.
-func (s *Planner) onPrimary(ctx context.Context, shard topology.ShardID, ask func(l *Lane, receive func() error) error) error {
-	had := slices.ContainsFunc(s.Lanes, func(l *Lane) bool { return l.Shard == shard && l.Node == nil })
-	l, err := s.backends.Lane(ctx, shard)
+func (s *planner) onPrimary(ctx context.Context, shard topology.ShardID, ask func(l *lane, receive func() error) error) error {
+	had := slices.ContainsFunc(s.lanes, func(l *lane) bool { return l.shard == shard && l.node == nil })
+	l, err := s.backends.lane(ctx, shard)
 	if err != nil {
 		return err
 	}
 	err = ask(l, func() error {
-		if !had || !s.Extended {
-			l.Sync()
+		if !had || !s.extended {
+			l.sync()
 		}
-		return s.answers.Receive(l)
+		return s.answers.receive(l)
 	})
-	if err == nil && !had && !s.Tx.Open && !l.Pinned {
-		s.inUse.Drop(l)
+	if err == nil && !had && !s.tx.Open && !l.pinned {
+		s.inUse.drop(l)
 	}
 	return err
 }
 
 // find reads entries, and notes the shard keys of their rows. It returns false if it cannot be certain that all are there. With
 // latest, it also does so in a transaction above READ COMMITTED.
-func (s *Planner) find(ctx context.Context, wanted []router.Entry, latest bool) (certain bool, err error) {
-	owner := func(e router.Entry) topology.ShardID { return s.Stmt.Snap.Owner(topology.HashInt(e.Place)) }
+func (s *planner) find(ctx context.Context, wanted []router.Entry, latest bool) (certain bool, err error) {
+	owner := func(e router.Entry) topology.ShardID { return s.stmt.snap.Owner(topology.HashInt(e.Place)) }
 	slices.SortFunc(wanted, func(a, b router.Entry) int {
 		return cmp.Or(cmp.Compare(owner(a), owner(b)), strings.Compare(a.Entries.Name, b.Entries.Name), cmp.Compare(a.Place, b.Place))
 	})
@@ -158,11 +158,11 @@ func (s *Planner) find(ctx context.Context, wanted []router.Entry, latest bool) 
 		for n < len(left) && left[n].Entries == left[0].Entries && owner(left[n]) == owner(left[0]) {
 			n++
 		}
-		err = s.onPrimary(ctx, owner(left[0]), func(l *Lane, receive func() error) (err error) {
+		err = s.onPrimary(ctx, owner(left[0]), func(l *lane, receive func() error) (err error) {
 			certain, err = s.readEntries(l, receive, left[:n], latest)
 			return err
 		})
-		if e, ok := err.(*ServerError); ok && (e.Code == wire.CodeUndefinedTable || e.Code == wire.CodeUndefinedFunction) && !s.Tx.Open { // the index has just been dropped
+		if e, ok := err.(*serverError); ok && (e.Code == wire.CodeUndefinedTable || e.Code == wire.CodeUndefinedFunction) && !s.tx.Open { // the index has just been dropped
 			return false, nil
 		}
 		left, latest = left[n:], false
@@ -174,16 +174,16 @@ func (s *Planner) find(ctx context.Context, wanted []router.Entry, latest bool) 
 }
 
 // findParents is for entries of tables that are co-located with others: what they have as shard keys of their rows leads to the rows with which these are co-located.
-func (s *Planner) findParents(ctx context.Context, found []router.Entry) (certain bool, err error) {
-	known := s.Stmt.Entries.Known
+func (s *planner) findParents(ctx context.Context, found []router.Entry) (certain bool, err error) {
+	known := s.stmt.entries.Known
 	var next []router.Entry
 	homes := make(map[router.Entry][]router.Entry)
 	for _, e := range found {
-		entries := s.Stmt.Snap.Schema.Finder(e.Of)
+		entries := s.stmt.snap.Schema.Finder(e.Of)
 		if entries == nil {
 			continue
 		}
-		host := router.Finder{Entries: entries, Of: s.Stmt.Snap.Schema.Tables[e.Of.Colocation.Table]}
+		host := router.Finder{Entries: entries, Of: s.stmt.snap.Schema.Tables[e.Of.Colocation.Table]}
 		homes[e] = []router.Entry{}
 		for _, key := range known[e] {
 			if key == topology.NullKey { // it refers to none
@@ -210,15 +210,15 @@ func (s *Planner) findParents(ctx context.Context, found []router.Entry) (certai
 	return true, nil
 }
 
-// LookedUp calls place, and does so again after what it needs was looked up: it may be in a step of a statement that must not
+// lookedUp calls place, and does so again after what it needs was looked up: it may be in a step of a statement that must not
 // begin anew. If all shards have to be asked, that is all the same what has to happen.
-func (s *Planner) LookedUp(ctx context.Context, place func() error) error {
+func (s *planner) lookedUp(ctx context.Context, place func() error) error {
 	for {
 		err := place()
-		if !LooksUp(err) || s.Stmt.Entries.Unclear {
+		if !looksUp(err) || s.stmt.entries.Unclear {
 			return err
 		}
-		if certain, failed := s.LookUp(ctx); !certain || failed != nil {
+		if certain, failed := s.lookUp(ctx); !certain || failed != nil {
 			return cmp.Or(failed, err)
 		}
 	}
@@ -231,7 +231,7 @@ var unsettled = &backend.Statement{SQL: globalindex.Unsettled}
 
 // readEntries reads entries of one table from their shard. It returns false if some are missing that may only not be
 // committed yet: the proxy that wrote them has died between the two phases of a commit. latest is as for find.
-func (s *Planner) readEntries(l *Lane, receive func() error, wanted []router.Entry, latest bool) (certain bool, err error) {
+func (s *planner) readEntries(l *lane, receive func() error, wanted []router.Entry, latest bool) (certain bool, err error) {
 	entries, places := wanted[0].Entries, make([]string, len(wanted))
 	for i, e := range wanted {
 		places[i] = strconv.FormatInt(e.Place, 10)
@@ -240,23 +240,23 @@ func (s *Planner) readEntries(l *Lane, receive func() error, wanted []router.Ent
 	if len(places) > 1 {
 		parameter = "{" + strings.Join(places, ",") + "}"
 	}
-	known := s.Stmt.Entries.Known
+	known := s.stmt.entries.Known
 	// If an entry is missing, or a further row may have the value, the shard is first asked for prepared transactions. In the other order, a commit between the
 	// two questions would hide its entry from both.
 	for doubts := entries.RepeatsEntries(); ; doubts, latest = true, false {
 		if latest {
-			s.answers.Ask(l, isolationLevel, BindNothing)
+			s.answers.ask(l, isolationLevel, bindNothing)
 		}
 		if doubts {
-			s.answers.Ask(l, unsettled, BindNothing)
+			s.answers.ask(l, unsettled, bindNothing)
 		}
-		if err := s.answers.Call(l, s.answers.Caller().Find(entries.Name, []byte(parameter))); err != nil {
+		if err := s.answers.call(l, s.answers.caller().Find(entries.Name, []byte(parameter))); err != nil {
 			return false, err
 		}
 		if err := receive(); err != nil {
 			return false, err
 		}
-		found := l.Rows
+		found := l.rows
 		if latest {
 			if !strings.HasPrefix(found[0][0], "read ") { // committed, or uncommitted, which is the same
 				return false, nil
@@ -285,7 +285,7 @@ func noteEntries(known map[router.Entry][]topology.KeyHash, wanted []router.Entr
 		if err != nil {
 			return err
 		}
-		hash, err := RowKey(wanted[0].Entries, row[1], row[2] == "t")
+		hash, err := rowKey(wanted[0].Entries, row[1], row[2] == "t")
 		if err != nil {
 			return err
 		}

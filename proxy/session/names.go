@@ -11,51 +11,51 @@ import (
 	"shardproxy/wire"
 )
 
-// Names holds the prepared statements and portals of the client, by the client's names for them.
-type Names struct {
-	*Conversation
+// names holds the prepared statements and portals of the client, by the client's names for them.
+type names struct {
+	*conversation
 
-	Prepared map[string]*Prepared // named statements, also those of SQL PREPARE
-	Unnamed  *Prepared            // the unnamed statement
-	Binding  []string             // named portals whose BindComplete the client has not been sent, oldest first
-	Doubted  []Doubt              // statements whose ParseComplete the client has not been sent, oldest first
-	Portals  map[string]*Portal   // named portals
-	Portal   Portal               // the unnamed portal
-	Parses   uint64               // how often the client has parsed the unnamed statement
-	Owed     *Prepared            // the statement whose Parse no backend has been sent yet, so that ParseComplete is owed
+	prepared map[string]*prepared // named statements, also those of SQL PREPARE
+	unnamed  *prepared            // the unnamed statement
+	binding  []string             // named portals whose BindComplete the client has not been sent, oldest first
+	doubted  []doubt              // statements whose ParseComplete the client has not been sent, oldest first
+	portals  map[string]*portal   // named portals
+	portal   portal               // the unnamed portal
+	parses   uint64               // how often the client has parsed the unnamed statement
+	owed     *prepared            // the statement whose Parse no backend has been sent yet, so that ParseComplete is owed
 }
 
-// Prepared is a statement that the client has prepared.
-type Prepared struct {
-	SQL       string
-	Types     []byte // parameter types that the client declared, 4 bytes each
-	Described []byte // parameter types as a shard described them, nil before that
-	Template  *router.Template
-	Literals  []router.Literal   // the literals in sql
-	Snap      *topology.Snapshot // the map that template was made with
-	Env       *router.Env        // the settings that template was made with
-	Statement *backend.Statement // what backends are sent; its Name is "" for the unnamed statement
-	Drawn     *Drawn             // the numbers that it draws from sequences, nil for none
-	Filled    FilledText         // how sql was made of the client's text, if it was
-	Token     uint64             // tells one Parse of the unnamed statement from another
-	Made      int64              // when it was prepared, in nanoseconds since 1970
-	Command   string             // the text of its SQL PREPARE, "" for the extended protocol
+// prepared is a statement that the client has prepared.
+type prepared struct {
+	sql       string
+	types     []byte // parameter types that the client declared, 4 bytes each
+	described []byte // parameter types as a shard described them, nil before that
+	template  *router.Template
+	literals  []router.Literal   // the literals in sql
+	snap      *topology.Snapshot // the map that template was made with
+	env       *router.Env        // the settings that template was made with
+	statement *backend.Statement // what backends are sent; its Name is "" for the unnamed statement
+	drawn     *drawnParams       // the numbers that it draws from sequences, nil for none
+	filled    filledText         // how sql was made of the client's text, if it was
+	token     uint64             // tells one Parse of the unnamed statement from another
+	made      int64              // when it was prepared, in nanoseconds since 1970
+	command   string             // the text of its SQL PREPARE, "" for the extended protocol
 
 	firstIn, usedIn uint64 // the first and last round, from 1, in which the client used it; 0: never
 	bound           bool   // a Bind has named it; only set if there are traces
 }
 
-// Doubt is a statement whose Parse has not succeeded yet: it may turn out not to exist.
-type Doubt struct {
-	Name string
-	P    *Prepared
+// doubt is a statement whose Parse has not succeeded yet: it may turn out not to exist.
+type doubt struct {
+	name string
+	p    *prepared
 }
 
-// Lookup gives the prepared statement of a name, or PostgreSQL's error that it does not exist.
-func (s *Names) Lookup(name string) (*Prepared, error) {
-	p := s.Prepared[name]
+// lookup gives the prepared statement of a name, or PostgreSQL's error that it does not exist.
+func (s *names) lookup(name string) (*prepared, error) {
+	p := s.prepared[name]
 	if name == "" {
-		p = s.Unnamed
+		p = s.unnamed
 	}
 	if p == nil {
 		if name == "" {
@@ -67,99 +67,99 @@ func (s *Names) Lookup(name string) (*Prepared, error) {
 }
 
 // parseSucceeded notes that the oldest statement in doubted exists.
-func (s *Names) parseSucceeded() {
-	if len(s.Doubted) > 0 {
-		s.Doubted = slices.Delete(s.Doubted, 0, 1) // clears the last element, which would keep a closed statement alive
+func (s *names) parseSucceeded() {
+	if len(s.doubted) > 0 {
+		s.doubted = slices.Delete(s.doubted, 0, 1) // clears the last element, which would keep a closed statement alive
 	}
 }
 
-// ForgetFailed forgets the statements and portals whose Parse or Bind has failed, or was skipped after an error.
-func (s *Names) ForgetFailed() {
-	for _, name := range s.Binding {
-		delete(s.Portals, name)
+// forgetFailed forgets the statements and portals whose Parse or Bind has failed, or was skipped after an error.
+func (s *names) forgetFailed() {
+	for _, name := range s.binding {
+		delete(s.portals, name)
 	}
-	s.Binding = s.Binding[:0]
-	for _, d := range s.Doubted {
-		if d.Name == "" && s.Unnamed == d.P {
-			s.Unnamed = nil
-		} else if s.Prepared[d.Name] == d.P {
-			delete(s.Prepared, d.Name)
+	s.binding = s.binding[:0]
+	for _, d := range s.doubted {
+		if d.name == "" && s.unnamed == d.p {
+			s.unnamed = nil
+		} else if s.prepared[d.name] == d.p {
+			delete(s.prepared, d.name)
 		}
 	}
-	s.Doubted = slices.Delete(s.Doubted, 0, len(s.Doubted))
+	s.doubted = slices.Delete(s.doubted, 0, len(s.doubted))
 }
 
-// TakeParseReply says whether the client gets the ParseComplete for the next Parse of p. It does once, if the Parse was
+// takeParseReply says whether the client gets the ParseComplete for the next Parse of p. It does once, if the Parse was
 // owed.
-func (s *Names) TakeParseReply(p *Prepared) Reply {
-	if s.Owed == p {
-		s.Owed = nil
+func (s *names) takeParseReply(p *prepared) reply {
+	if s.owed == p {
+		s.owed = nil
 		return parseReply
 	}
-	return ParseHidden
+	return parseHidden
 }
 
-// NoteUse notes that the client uses p in this round.
-func (s *Names) NoteUse(p *Prepared) {
-	p.usedIn = 1 + s.Round.Load()
+// noteUse notes that the client uses p in this round.
+func (s *names) noteUse(p *prepared) {
+	p.usedIn = 1 + s.round.Load()
 	if p.firstIn == 0 {
 		p.firstIn = p.usedIn
 	}
 }
 
-// PortalOf gives the portal of a name. A cursor that was made by SQL DECLARE counts as one, as in PostgreSQL.
-func (s *Names) PortalOf(name string) (*Portal, error) {
-	at := s.Portals[name]
+// portalOf gives the portal of a name. A cursor that was made by SQL DECLARE counts as one, as in PostgreSQL.
+func (s *names) portalOf(name string) (*portal, error) {
+	at := s.portals[name]
 	if name == "" {
-		at = &s.Portal
-	} else if shard, ok := s.Tx.Cursors[name]; ok && at == nil { // DECLAREd by SQL
-		return &Portal{Kind: OnShard, Shard: shard, Prep: &Prepared{Template: EmptyStatement}}, nil
+		at = &s.portal
+	} else if shard, ok := s.tx.cursors[name]; ok && at == nil { // DECLAREd by SQL
+		return &portal{kind: onShard, shard: shard, prep: &prepared{template: emptyStatement}}, nil
 	}
-	if at == nil || at.Kind == noPortal {
+	if at == nil || at.kind == noPortal {
 		return nil, wire.Errorf(wire.CodeInvalidCursorName, "portal \"%s\" does not exist", name)
 	}
 	return at, nil
 }
 
-// ShardOfCursor gives the shard of a cursor. In SQL that is one made by DECLARE, or a named portal of the extended
+// shardOfCursor gives the shard of a cursor. In SQL that is one made by DECLARE, or a named portal of the extended
 // protocol.
-func (s *Names) ShardOfCursor(name string) (topology.ShardID, bool) {
-	shard, ok := s.Tx.Cursors[name]
-	if at := s.Portals[name]; !ok && at != nil && at.Kind == OnShard {
-		return at.Shard, true
+func (s *names) shardOfCursor(name string) (topology.ShardID, bool) {
+	shard, ok := s.tx.cursors[name]
+	if at := s.portals[name]; !ok && at != nil && at.kind == onShard {
+		return at.shard, true
 	}
 	return shard, ok
 }
 
-// RemovePortal forgets a portal; "" is the unnamed one.
-func (s *Names) RemovePortal(name string) {
+// removePortal forgets a portal; "" is the unnamed one.
+func (s *names) removePortal(name string) {
 	if name == "" {
-		s.Portal = Portal{}
+		s.portal = portal{}
 	} else {
-		delete(s.Portals, name)
+		delete(s.portals, name)
 	}
 }
 
-// ForgetPortals forgets all portals, as the end of a transaction closes them.
-func (s *Names) ForgetPortals() {
-	s.Portal = Portal{}
-	clear(s.Portals)
+// forgetPortals forgets all portals, as the end of a transaction closes them.
+func (s *names) forgetPortals() {
+	s.portal = portal{}
+	clear(s.portals)
 }
 
 // clientNames replaces, in a message of PostgreSQL, the names by which backends know prepared statements by those of
 // the client.
-func (s *Names) clientNames(message string) string {
-	for name, p := range s.Prepared {
-		if p.Statement.Name != "" {
-			message = strings.ReplaceAll(message, "\""+p.Statement.Name+"\"", "\""+name+"\"")
+func (s *names) clientNames(message string) string {
+	for name, p := range s.prepared {
+		if p.statement.Name != "" {
+			message = strings.ReplaceAll(message, "\""+p.statement.Name+"\"", "\""+name+"\"")
 		}
 	}
 	return message
 }
 
-// DrawnOf gives the numbers that the statement of a Bind message draws from sequences, nil for none. bind is the
+// drawnOf gives the numbers that the statement of a Bind message draws from sequences, nil for none. bind is the
 // message without its head.
-func (s *Names) DrawnOf(bind []byte) *Drawn {
+func (s *names) drawnOf(bind []byte) *drawnParams {
 	_, rest, err := wire.String(bind)
 	if err != nil {
 		return nil
@@ -168,78 +168,78 @@ func (s *Names) DrawnOf(bind []byte) *Drawn {
 	if err != nil {
 		return nil
 	}
-	p := s.Prepared[name]
+	p := s.prepared[name]
 	if name == "" {
-		p = s.Unnamed
+		p = s.unnamed
 	}
 	if p == nil {
 		return nil
 	}
-	return p.Drawn
+	return p.drawn
 }
 
-// Portal is a prepared statement with its parameters.
-type Portal struct {
-	Kind  PortalKind
-	Prep  *Prepared
-	Shard topology.ShardID // onShard: where it exists
-	Bound *BoundPortal     // OnShards: its parameters and shards
-	Keys  router.Keys      // OnShards, or if it writes: the shard keys that it concerns
+// portal is a prepared statement with its parameters.
+type portal struct {
+	kind  portalKind
+	prep  *prepared
+	shard topology.ShardID // onShard: where it exists
+	bound *boundPortal     // OnShards: its parameters and shards
+	keys  router.Keys      // OnShards, or if it writes: the shard keys that it concerns
 
-	Merging *Merging  // OnShards: the merge that gives its rows, once it has begun; else nil
-	Left    *Leftover // OnShards: what the client can still take, once it has run to its end; else nil
+	merging *merging  // OnShards: the merge that gives its rows, once it has begun; else nil
+	left    *leftover // OnShards: what the client can still take, once it has run to its end; else nil
 
-	Sequence int    // Transaction.Sequence when it was made
-	Head     []byte // the RowDescription for the client, if the shard's portal is that of a final step; else nil
+	sequence int    // Transaction.Sequence when it was made
+	head     []byte // the RowDescription for the client, if the shard's portal is that of a final step; else nil
 }
 
 // rename finds the shard of a portal in a new map, where it may have another number. If the shard has gone, the portal
 // is gone with its transaction.
-func (p *Portal) rename(old, now *topology.Snapshot) {
-	if p.Kind != OnShard {
+func (p *portal) rename(old, now *topology.Snapshot) {
+	if p.kind != onShard {
 		return
 	}
-	id, ok := now.ShardByName(old.Shards[p.Shard].Name)
+	id, ok := now.ShardByName(old.Shards[p.shard].Name)
 	if !ok {
-		*p = Portal{}
+		*p = portal{}
 		return
 	}
-	p.Shard = id
+	p.shard = id
 }
 
-// PortalKind says where a portal exists.
-type PortalKind uint8
+// portalKind says where a portal exists.
+type portalKind uint8
 
 const (
-	noPortal PortalKind = iota
-	OnShard             // exists on a backend
-	OnShards            // only in the proxy: Execute binds it on each of its shards
-	Ours                // only in the proxy, which runs the statement itself
+	noPortal portalKind = iota
+	onShard             // exists on a backend
+	onShards            // only in the proxy: Execute binds it on each of its shards
+	ours                // only in the proxy, which runs the statement itself
 )
 
-// BoundPortal has the parameters of a statement that goes to several shards.
-type BoundPortal struct {
-	Message   wire.Bind // a copy: it does not use the client's buffer
-	Statement *backend.Statement
-	Shards    []topology.ShardID
-	Epoch     topology.Epoch // epoch of the map that shards belongs to
-	Recalled  bool           // see Statement.Recalled
+// boundPortal has the parameters of a statement that goes to several shards.
+type boundPortal struct {
+	message   wire.Bind // a copy: it does not use the client's buffer
+	statement *backend.Statement
+	shards    []topology.ShardID
+	epoch     topology.Epoch // epoch of the map that shards belongs to
+	recalled  bool           // see statementState.recalled
 }
 
-// Within changes a shard's error about the statement into one about the text of PREPARE, which begins with head.
-func (p *Prepared) Within(head string, err error) error {
-	if e, ok := err.(*ServerError); ok && e.Position > 0 {
-		p.Filled.restore((*wire.Error)(e))
+// within changes a shard's error about the statement into one about the text of PREPARE, which begins with head.
+func (p *prepared) within(head string, err error) error {
+	if e, ok := err.(*serverError); ok && e.Position > 0 {
+		p.filled.restore((*wire.Error)(e))
 		e.Position += utf8.RuneCountInString(head)
 	}
 	return err
 }
 
-// Leftover is what the client has not taken yet of an answer that several shards have given whole.
-type Leftover struct {
-	Rows []byte // DataRow messages
-	Tag  string // command tag; "": the portal cannot run again
+// leftover is what the client has not taken yet of an answer that several shards have given whole.
+type leftover struct {
+	rows []byte // DataRow messages
+	tag  string // command tag; "": the portal cannot run again
 }
 
-// EmptyStatement is the plan of a text without a statement.
-var EmptyStatement = &router.Template{Kind: router.Any}
+// emptyStatement is the plan of a text without a statement.
+var emptyStatement = &router.Template{Kind: router.Any}

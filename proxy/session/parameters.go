@@ -13,52 +13,52 @@ import (
 	"shardproxy/wire"
 )
 
-// Parameters holds the settings of a session, how statements are read by them, and which values the client has been
+// parameters holds the settings of a session, how statements are read by them, and which values the client has been
 // told.
-type Parameters struct {
-	*Conversation
+type parameters struct {
+	*conversation
 
-	Defaults *cluster.Defaults // the values that the session began with
-	Base     *backend.Settings // values from the client's startup message: RESET goes back to them
-	Settings *backend.Settings // values that the session has set, by the startup message or since
-	other    otherOrigin       // the last result of ForBackend
-	Reading  *backend.Settings // values of the parameters by which PostgreSQL reads a statement: see the list of that name
-	Env      *router.Env       // what the router needs to know of the settings
-	Foreign  bool              // client_encoding is not the server's encoding: the proxy cannot hash text keys beyond ASCII
+	defaults *cluster.Defaults // the values that the session began with
+	base     *backend.Settings // values from the client's startup message: RESET goes back to them
+	settings *backend.Settings // values that the session has set, by the startup message or since
+	other    otherOrigin       // the last result of forBackend
+	reading  *backend.Settings // values of the parameters by which PostgreSQL reads a statement: see the list of that name
+	env      *router.Env       // what the router needs to know of the settings
+	foreign  bool              // client_encoding is not the server's encoding: the proxy cannot hash text keys beyond ASCII
 
 	temporaries *topology.Temporaries // the session's temporary objects, nil for none: see temporary
 
-	Bound   topology.ShardID // the shard that SET shardproxy.key or shardproxy.shard has bound the session to; else unbound
-	BoundBy string           // "key …" or "shard …": the value of that SET
+	bound   topology.ShardID // the shard that SET shardproxy.key or shardproxy.shard has bound the session to; else unbound
+	boundBy string           // "key …" or "shard …": the value of that SET
 
 	reported    map[string]string // values as the client was told last. Sessions share this map until one of them differs
 	ownReports  bool              // reported belongs to this session alone
 	application string            // application_name as the client was told last
 }
 
-// Reportable are the parameters whose changes PostgreSQL reports to clients. Some versions do not report all of them.
-var Reportable = []string{
+// reportable are the parameters whose changes PostgreSQL reports to clients. Some versions do not report all of them.
+var reportable = []string{
 	"application_name", "client_encoding", "DateStyle", "default_transaction_read_only", "in_hot_standby",
 	"integer_datetimes", "IntervalStyle", "is_superuser", "scram_iterations", "search_path", "server_encoding", "server_version",
 	"session_authorization", "standard_conforming_strings", "TimeZone",
 }
 
-// Apply makes settings those of the session, and updates what follows from them for the reading of statements.
-func (s *Parameters) Apply(settings *backend.Settings) {
-	s.Settings = settings
+// apply makes settings those of the session, and updates what follows from them for the reading of statements.
+func (s *parameters) apply(settings *backend.Settings) {
+	s.settings = settings
 	seen := settings
-	if s.Tx.Local != nil {
-		for _, e := range s.Tx.Local.All() {
+	if s.tx.Local != nil {
+		for _, e := range s.tx.Local.All() {
 			seen = seen.With(e.Name, e.Value)
 		}
 	}
-	s.Reading = s.Defaults.Origin.With(seen).Only(reading)
-	server, client := s.Defaults.Params["server_encoding"], s.encodingOf(seen)
-	s.Foreign = client != server && client != "SQL_ASCII" && server != "SQL_ASCII"
+	s.reading = s.defaults.Origin.With(seen).Only(reading)
+	server, client := s.defaults.Params["server_encoding"], s.encodingOf(seen)
+	s.foreign = client != server && client != "SQL_ASCII" && server != "SQL_ASCII"
 	s.messages = strings.ToLower(s.valueIn(seen, "client_min_messages"))
-	s.Env = s.Cluster.Envs.Of(s.Defaults, seen, s.User.Name, s.Bound != Unbound)
+	s.env = s.cluster.Envs.Of(s.defaults, seen, s.user.Name, s.bound != unbound)
 	if s.temporaries != nil {
-		s.Env = s.Cluster.Envs.Holding(s.Env, s.temporaries)
+		s.env = s.cluster.Envs.Holding(s.env, s.temporaries)
 	}
 }
 
@@ -69,55 +69,55 @@ var reading = []string{
 	"timezone_abbreviations", "transform_null_equals", "xmlbinary", "xmloption",
 }
 
-// Announce tells the client the changed values of reported parameters, after the proxy has changed settings itself, so
+// announce tells the client the changed values of reported parameters, after the proxy has changed settings itself, so
 // that no shard has reported them.
-func (s *Parameters) Announce() {
-	for _, name := range Reportable {
-		if _, reported := s.Defaults.Params[name]; !reported { // servers of this version do not
+func (s *parameters) announce() {
+	for _, name := range reportable {
+		if _, reported := s.defaults.Params[name]; !reported { // servers of this version do not
 			continue
 		}
-		if value, ok := effective(s.Defaults.Params, s.Settings, name); ok {
+		if value, ok := effective(s.defaults.Params, s.settings, name); ok {
 			s.tell(name, value)
 		}
 	}
 }
 
-// ForBackend gives what must be set on a backend so that the session has these settings. They differ if the backend's
+// forBackend gives what must be set on a backend so that the session has these settings. They differ if the backend's
 // defaults (its origin) are not those that the session began with.
-func (s *Parameters) ForBackend(be *backend.Conn, settings *backend.Settings) *backend.Settings {
-	if be.Origin == s.Defaults.Origin || be.Origin == nil {
+func (s *parameters) forBackend(be *backend.Conn, settings *backend.Settings) *backend.Settings {
+	if be.Origin == s.defaults.Origin || be.Origin == nil {
 		return settings
 	}
 	if s.other.origin != be.Origin || s.other.settings != settings {
-		s.other = otherOrigin{be.Origin, settings, s.Defaults.Origin.Onto(be.Origin, settings)}
+		s.other = otherOrigin{be.Origin, settings, s.defaults.Origin.Onto(be.Origin, settings)}
 	}
 	return s.other.onto
 }
 
-// otherOrigin keeps a result of ForBackend: onto is what settings are on backends of that origin.
+// otherOrigin keeps a result of forBackend: onto is what settings are on backends of that origin.
 type otherOrigin struct {
 	origin         *backend.Origin
 	settings, onto *backend.Settings
 }
 
-// Told gives the value of a reported parameter as the client was told last.
-func (s *Parameters) Told(name string) (string, bool) {
+// told gives the value of a reported parameter as the client was told last.
+func (s *parameters) told(name string) (string, bool) {
 	switch name {
 	case "application_name":
 		return s.application, true
 	case "session_authorization":
-		return s.User.Name, true
+		return s.user.Name, true
 	}
 	v, ok := s.reported[name]
 	return v, ok
 }
 
 // tell reports the value of a parameter to the client, unless the client knows that value.
-func (s *Parameters) tell(name, value string) {
-	if known, _ := s.Told(name); known == value || s.reported == nil { // nil: the login is not complete
+func (s *parameters) tell(name, value string) {
+	if known, _ := s.told(name); known == value || s.reported == nil { // nil: the login is not complete
 		return
 	}
-	s.Rerun.Barred = true // a second run of the round would not report the value again
+	s.rerun.barred = true // a second run of the round would not report the value again
 	switch {
 	case name == "application_name":
 		s.application = value
@@ -127,7 +127,7 @@ func (s *Parameters) tell(name, value string) {
 	default:
 		s.reported[name] = value
 	}
-	s.Client.SetAppended(wire.AppendParameterStatus(s.Client.Append(), name, value))
+	s.client.SetAppended(wire.AppendParameterStatus(s.client.Append(), name, value))
 }
 
 // effective gives the value of a parameter: from settings, or else from params.
@@ -141,7 +141,7 @@ func effective(params map[string]string, settings *backend.Settings, name string
 
 // takeReport handles the ParameterStatus message m of a shard. The client gets it only if the value is new to it:
 // several shards report the same, and so does a backend that is brought to the session's settings.
-func (s *Parameters) takeReport(m []byte) error {
+func (s *parameters) takeReport(m []byte) error {
 	name, rest, err := wire.String(m[5:])
 	if err != nil {
 		return err
@@ -156,84 +156,84 @@ func (s *Parameters) takeReport(m []byte) error {
 	return nil
 }
 
-// LoginValue gives the value of a parameter at login, if RESET on a backend may give another one: the startup message
+// loginValue gives the value of a parameter at login, if RESET on a backend may give another one: the startup message
 // has set it, or the server's defaults have changed since.
-func (s *Parameters) LoginValue(name string) (value string, ok bool) {
-	if value, ok = s.Base.Get(name); !ok && s.Cluster.Origins.Changed(s.User.ServerUser) {
-		value, ok = s.Defaults.Origin.Values[name]
+func (s *parameters) loginValue(name string) (value string, ok bool) {
+	if value, ok = s.base.Get(name); !ok && s.cluster.Origins.Changed(s.user.ServerUser) {
+		value, ok = s.defaults.Origin.Values[name]
 	}
 	return value, ok
 }
 
-// Watched are the parameters by which the proxy itself reads a statement, and sends notices.
-var Watched = []string{"client_min_messages", "search_path", "standard_conforming_strings", "client_encoding", "role", "session_authorization"}
+// watched are the parameters by which the proxy itself reads a statement, and sends notices.
+var watched = []string{"client_min_messages", "search_path", "standard_conforming_strings", "client_encoding", "role", "session_authorization"}
 
-// SetLocal notes the value that SET LOCAL has given a watched parameter.
-func (s *Parameters) SetLocal(name, value string) {
-	if name = strings.ToLower(name); !slices.Contains(Watched, name) {
+// setLocal notes the value that SET LOCAL has given a watched parameter.
+func (s *parameters) setLocal(name, value string) {
+	if name = strings.ToLower(name); !slices.Contains(watched, name) {
 		return
 	}
-	if s.Tx.Local == nil {
-		s.Tx.Local = backend.NoSettings
+	if s.tx.Local == nil {
+		s.tx.Local = backend.NoSettings
 	}
-	s.Tx.Local = s.Tx.Local.With(name, value)
-	s.Apply(s.Settings)
+	s.tx.Local = s.tx.Local.With(name, value)
+	s.apply(s.settings)
 }
 
-// Impersonation returns SQL for the beginning of a simple Query on another connection of the session's user. The rest of that Query has the session's
+// impersonation returns SQL for the beginning of a simple Query on another connection of the session's user. The rest of that Query has the session's
 // role, and may write although the role's default is read-only. It is "" where the connection needs neither.
-func (s *Parameters) Impersonation() (sql string) {
-	if isOn(s.Defaults.Origin.Values["default_transaction_read_only"]) {
+func (s *parameters) impersonation() (sql string) {
+	if isOn(s.defaults.Origin.Values["default_transaction_read_only"]) {
 		sql = "SET TRANSACTION READ WRITE;"
 	}
 	for _, name := range []string{"session_authorization", "role"} {
-		if value, ok := s.Reading.Get(name); ok {
+		if value, ok := s.reading.Get(name); ok {
 			sql += "SET LOCAL " + name + " = " + backend.Literal(value) + ";"
 		}
 	}
-	if s.Stmt.Assumed {
-		sql += "SET LOCAL role = " + backend.Literal(s.Stmt.Owner) + ";"
+	if s.stmt.assumed {
+		sql += "SET LOCAL role = " + backend.Literal(s.stmt.owner) + ";"
 	}
 	return sql
 }
 
-// Serializable reports whether the session has asked for the isolation level serializable, which replicas do not have.
-func (s *Parameters) Serializable() bool {
-	level, ok := s.Settings.Get("default_transaction_isolation")
+// serializable reports whether the session has asked for the isolation level serializable, which replicas do not have.
+func (s *parameters) serializable() bool {
+	level, ok := s.settings.Get("default_transaction_isolation")
 	return ok && level == "serializable"
 }
 
 // valueIn gives the value of a parameter by settings, or else the one that the session began with.
-func (s *Parameters) valueIn(settings *backend.Settings, name string) string {
+func (s *parameters) valueIn(settings *backend.Settings, name string) string {
 	if value, ok := settings.Get(name); ok {
 		return value
 	}
-	return s.Defaults.Origin.Values[name]
+	return s.defaults.Origin.Values[name]
 }
 
-func (s *Parameters) searchPathIn(settings *backend.Settings) string {
+func (s *parameters) searchPathIn(settings *backend.Settings) string {
 	return s.valueIn(settings, "search_path")
 }
 
-// ClientEncoding returns the setting client_encoding as it holds now, with SET LOCAL.
-func (s *Parameters) ClientEncoding() string {
-	if s.Tx.Local != nil {
-		if v, ok := s.Tx.Local.Get("client_encoding"); ok {
+// clientEncoding returns the setting client_encoding as it holds now, with SET LOCAL.
+func (s *parameters) clientEncoding() string {
+	if s.tx.Local != nil {
+		if v, ok := s.tx.Local.Get("client_encoding"); ok {
 			return v
 		}
 	}
-	return s.encodingOf(s.Settings)
+	return s.encodingOf(s.settings)
 }
 
-func (s *Parameters) encodingOf(settings *backend.Settings) string {
-	v, _ := effective(s.Defaults.Params, settings, "client_encoding")
+func (s *parameters) encodingOf(settings *backend.Settings) string {
+	v, _ := effective(s.defaults.Params, settings, "client_encoding")
 	return v
 }
 
 // heldBound gives router.Held if the session is bound to a key that is held.
-func (s *Parameters) heldBound() error {
-	if kind, key, _ := strings.Cut(s.BoundBy, " "); kind == "key" && s.Stmt.Snap.AnyHeld() && !s.IgnoresHold &&
-		s.Stmt.Snap.Held(shardkey.OfHint(router.Hint{Key: key})) {
+func (s *parameters) heldBound() error {
+	if kind, key, _ := strings.Cut(s.boundBy, " "); kind == "key" && s.stmt.snap.AnyHeld() && !s.ignoresHold &&
+		s.stmt.snap.Held(shardkey.OfHint(router.Hint{Key: key})) {
 		return router.Held
 	}
 	return nil

@@ -10,48 +10,48 @@ import (
 	"shardproxy/wire"
 )
 
-// Planner plans statements by the newest map, finds their shards, and decides whether a statement must be planned again.
-type Planner struct {
-	*Conversation
-	names      *Names
-	presence   *Presence
-	parameters *Parameters
-	inUse      *InUse
-	answers    *Answers
-	backends   *Backends
-	control    *Control
-	temporary  *Temporary
-	residue    *Residue
-	KeyNumber  func(context.Context, *router.Reservation) (int64, error) // Sequences.keyNumber: the only way back up
+// planner plans statements by the newest map, finds their shards, and decides whether a statement must be planned again.
+type planner struct {
+	*conversation
+	names      *names
+	presence   *presence
+	parameters *parameters
+	inUse      *inUse
+	answers    *answers
+	backends   *backends
+	control    *control
+	temporary  *temporary
+	residue    *residue
+	keyNumber  func(context.Context, *router.Reservation) (int64, error) // sequences.keyNumber: the only way back up
 
-	Scratch router.Scratch
-	Spans   []router.Span
+	scratch router.Scratch
+	spans   []router.Span
 }
 
-const Unbound topology.ShardID = -1
+const unbound topology.ShardID = -1
 
-// Template plans a statement with the newest snapshot.
-func (s *Planner) Template(ctx context.Context, sql string) (*router.Template, error) {
-	s.Stmt.Snap = s.AdoptLatestMap()
+// template plans a statement with the newest snapshot.
+func (s *planner) template(ctx context.Context, sql string) (*router.Template, error) {
+	s.stmt.snap = s.adoptLatestMap()
 	if err := s.temporary.refresh(); err != nil {
 		return nil, err
 	}
-	t, err := s.Cluster.Router.Template(s.Stmt.Snap, s.parameters.Env, sql, &s.Scratch)
+	t, err := s.planOnly(sql)
 	if err == nil {
 		var asked bool
-		if asked, err = s.residue.Follow(t); asked && err == nil {
-			return s.Template(ctx, sql)
+		if asked, err = s.residue.follow(t); asked && err == nil {
+			return s.template(ctx, sql)
 		}
-		s.residue.Expect(t)
+		s.residue.expect(t)
 	}
 	if err == nil && t.State.CallsSetConfig() {
 		err = ownSettings(t.State.SetConfig)
 	}
 	if err == nil && (t.Kind != router.Tx || t.Utility.Tx.Verb != router.Rollback) {
-		err = s.Tx.takeUntold()
+		err = s.tx.takeUntold()
 	}
 	switch {
-	case err != nil, s.parameters.Bound != Unbound, s.Tx.Failed:
+	case err != nil, s.parameters.bound != unbound, s.tx.Failed:
 		return t, err
 	case len(t.Refusal.Unknown) > 0:
 		return s.planUnknown(ctx, t, sql)
@@ -61,104 +61,133 @@ func (s *Planner) Template(ctx context.Context, sql string) (*router.Template, e
 	return t, nil
 }
 
-// SetArgs sets the arguments of the current statement: all that differs between two executions of one template. The keys found so far stay.
-func (s *Planner) SetArgs(sql string, literals []router.Literal, params router.ParamSource) {
-	s.Stmt.Args = router.Args{SQL: sql, Literals: literals, Params: params, Foreign: s.parameters.Foreign, IgnoresHold: s.IgnoresHold, Keys: s.Stmt.Args.Keys, Entries: &s.Stmt.Entries}
-	if !s.Tx.Open {
-		s.Stmt.Args.LookUpCache = s.Cluster.LookUpCache
+// planOnly plans a text by the map of the current statement, and asks no shard.
+func (s *planner) planOnly(sql string) (*router.Template, error) {
+	return s.cluster.Router.Template(s.stmt.snap, s.parameters.env, sql, &s.scratch)
+}
+
+// setArgs sets the arguments of the current statement: all that differs between two executions of one template. The keys found so far stay.
+func (s *planner) setArgs(sql string, literals []router.Literal, params router.ParamSource) {
+	s.stmt.args = router.Args{SQL: sql, Literals: literals, Params: params, Foreign: s.parameters.foreign, IgnoresHold: s.ignoresHold, Keys: s.stmt.args.Keys, Entries: &s.stmt.entries}
+	if !s.tx.Open {
+		s.stmt.args.LookUpCache = s.cluster.LookUpCache
 	}
 }
 
-// Route sets stmt.shards by the keys in the statement's literals or parameters.
-func (s *Planner) Route(t *router.Template, sql string, params router.ParamSource) error {
-	s.SetArgs(sql, s.Scratch.Literals, params)
+// route sets stmt.shards by the keys in the statement's literals or parameters.
+func (s *planner) route(t *router.Template, sql string, params router.ParamSource) error {
+	s.setArgs(sql, s.scratch.Literals, params)
 	var err *router.Error
-	s.Stmt.Shards, err = t.Route(s.Stmt.Snap, &s.Stmt.Args, s.Stmt.Shards[:0])
+	s.stmt.shards, err = t.Route(s.stmt.snap, &s.stmt.args, s.stmt.shards[:0])
 	if err != nil {
 		return err
 	}
 	return nil
 }
 
-// Destination returns the shards that a statement runs on.
-func (s *Planner) Destination(t *router.Template, sql string) ([]topology.ShardID, error) {
-	s.Stmt.Args.Keys.Reset()
-	if err := s.HeldTables(t); err != nil {
+// destination returns the shards that a statement runs on.
+func (s *planner) destination(t *router.Template, sql string) ([]topology.ShardID, error) {
+	s.stmt.args.Keys.Reset()
+	if err := s.heldTables(t); err != nil {
 		return nil, err
 	}
 	if t.Kind == router.Cursor {
-		if shard, open := s.names.ShardOfCursor(t.Utility.Name); open && (s.Tx.Open || s.Tx.held[t.Utility.Name]) { // a cursor stays on its shard, even if its key has moved
-			if t.Traits.Write && s.Tx.heads[t.Utility.Name] != nil {
+		if shard, open := s.names.shardOfCursor(t.Utility.Name); open && (s.tx.Open || s.tx.held[t.Utility.Name]) { // a cursor stays on its shard, even if its key has moved
+			if t.Traits.Write && s.tx.heads[t.Utility.Name] != nil {
 				return nil, wire.Errorf(wire.CodeFeatureNotSupported, "cursor \"%s\" has rows of several shards, which cannot be written through it", t.Utility.Name).
 					WithHint("Write them by their key.")
 			}
-			return append(s.Stmt.Shards[:0], shard), nil
+			return append(s.stmt.shards[:0], shard), nil
 		}
 	}
-	if s.parameters.Bound != Unbound {
-		return append(s.Stmt.Shards[:0], s.parameters.Bound), s.parameters.heldBound()
+	if s.parameters.bound != unbound {
+		return append(s.stmt.shards[:0], s.parameters.bound), s.parameters.heldBound()
 	}
-	if t.Traits.Block && !s.Tx.Open {
-		return append(s.Stmt.Shards[:0], s.backends.AnyShard()), nil // outside of a transaction the statement is an error, which any shard words as PostgreSQL does
+	if t.Traits.Block && !s.tx.Open {
+		return append(s.stmt.shards[:0], s.backends.anyShard()), nil // outside of a transaction the statement is an error, which any shard words as PostgreSQL does
 	}
-	if _, open := s.Tx.Cursors[t.State.Cursor]; open && t.State.Cursor != "" {
+	if _, open := s.tx.cursors[t.State.Cursor]; open && t.State.Cursor != "" {
 		return nil, wire.Errorf(wire.CodeDuplicateCursor, "cursor \"%s\" already exists", t.State.Cursor)
 	}
 	switch t.Kind {
 	case router.Keyed, router.Insert:
-		if err := s.Route(t, sql, nil); err != nil {
+		if err := s.route(t, sql, nil); err != nil {
 			return nil, err
 		}
-		return s.Stmt.Shards, nil
+		return s.stmt.shards, nil
 	case router.Scatter:
-		return s.EveryShard(), s.HeldKeys()
+		return s.everyShard(), s.heldKeys()
 	case router.All, router.AllBare:
 		sharded := func(table *topology.Table) bool { return table.Kind.ByKey() } // a reference table has no keys
 		if t.Traits.Schema || t.Kind == router.AllBare || slices.ContainsFunc(t.Tables, sharded) {
-			if err := s.HeldKeys(); err != nil {
+			if err := s.heldKeys(); err != nil {
 				return nil, err
 			}
 		}
-		shards, err := s.AllShards()
+		shards, err := s.allShards()
 		if err == nil && t.DDL != nil && t.DDL.Database != "" {
 			err = s.checkDatabase(t, shards)
 		}
 		return shards, err
 	case router.Cursor:
-		if shard, ok := s.names.ShardOfCursor(t.Utility.Name); ok {
-			return append(s.Stmt.Shards[:0], shard), nil
+		if shard, ok := s.names.shardOfCursor(t.Utility.Name); ok {
+			return append(s.stmt.shards[:0], shard), nil
 		}
 	case router.Notify:
-		return append(s.Stmt.Shards[:0], 0), nil
+		return append(s.stmt.shards[:0], 0), nil
 	case router.Any:
 		if t.Traits.First {
-			return append(s.Stmt.Shards[:0], 0), nil
+			return append(s.stmt.shards[:0], 0), nil
 		}
 	}
-	return append(s.Stmt.Shards[:0], s.backends.AnyShard()), nil
+	return append(s.stmt.shards[:0], s.backends.anyShard()), nil
 }
 
-// EveryShard returns all shards that may own keys: those that are not joining.
-func (s *Planner) EveryShard() []topology.ShardID {
-	s.Stmt.Shards = s.Stmt.Shards[:0]
-	for i := range s.Stmt.Snap.Shards {
-		if s.Stmt.Snap.Shards[i].State != topology.ShardJoining {
-			s.Stmt.Shards = append(s.Stmt.Shards, topology.ShardID(i))
+// destinationOf returns the shards of a prepared statement with these parameters. absent is set by params when the router asks for one that is missing.
+func (s *planner) destinationOf(p *prepared, params router.ParamSource, absent *bool) ([]topology.ShardID, error) {
+	t := p.template
+	s.stmt.args.Keys.Reset()
+	if shard, open := s.tx.cursors[t.State.Cursor]; open && t.State.Cursor != "" {
+		return append(s.stmt.shards[:0], shard), nil // the cursor exists: its shard gives that error at Execute
+	}
+	if s.parameters.bound != unbound || t.Kind != router.Keyed && t.Kind != router.Insert {
+		return s.destination(t, p.sql)
+	}
+	s.setArgs(p.sql, p.literals, params)
+	if err := s.heldTables(t); err != nil {
+		return nil, err
+	}
+	var err *router.Error
+	switch s.stmt.shards, err = t.Route(s.stmt.snap, &s.stmt.args, s.stmt.shards[:0]); {
+	case err == nil:
+		return s.stmt.shards, nil
+	case *absent: // any shard gives PostgreSQL's error
+		return append(s.stmt.shards[:0], s.backends.anyShard()), nil
+	}
+	return nil, err
+}
+
+// everyShard returns all shards that may own keys: those that are not joining.
+func (s *planner) everyShard() []topology.ShardID {
+	s.stmt.shards = s.stmt.shards[:0]
+	for i := range s.stmt.snap.Shards {
+		if s.stmt.snap.Shards[i].State != topology.ShardJoining {
+			s.stmt.shards = append(s.stmt.shards, topology.ShardID(i))
 		}
 	}
-	return s.Stmt.Shards
+	return s.stmt.shards
 }
 
-// FitsOneShard reports whether a statement can be sent to its one shard as it is.
-func (s *Planner) FitsOneShard(t *router.Template, shards []topology.ShardID) bool {
-	return len(shards) == 1 && !s.Reserves(t, shards[0]) && t.FitsOneShard(s.Stmt.Snap, &s.Stmt.Entries, s.parameters.Bound != Unbound)
+// fitsOneShard reports whether a statement can be sent to its one shard as it is.
+func (s *planner) fitsOneShard(t *router.Template, shards []topology.ShardID) bool {
+	return len(shards) == 1 && !s.reserves(t, shards[0]) && t.FitsOneShard(s.stmt.snap, &s.stmt.entries, s.parameters.bound != unbound)
 }
 
-// Claim takes backends on these shards. If the map has changed while the session waited for a backend, claim returns a StaleError:
+// claim takes backends on these shards. If the map has changed while the session waited for a backend, claim returns a staleError:
 // nothing of the statement was sent, and it must be planned again.
-func (s *Planner) Claim(ctx context.Context, shards ...topology.ShardID) error {
-	if s.Reads.Now.From == topology.ReadExact {
-		if err := s.backends.CatchUp(ctx, shards); err != nil {
+func (s *planner) claim(ctx context.Context, shards ...topology.ShardID) error {
+	if s.reads.now.From == topology.ReadExact {
+		if err := s.backends.catchUp(ctx, shards); err != nil {
 			return err
 		}
 	}
@@ -167,28 +196,25 @@ func (s *Planner) Claim(ctx context.Context, shards ...topology.ShardID) error {
 			return err
 		}
 	}
-	ours, latest := s.Routes.Snap.Epoch, s.Cluster.Snapshot()
-	if latest.Epoch != ours && s.Tx.Planned { // a shard may be joining: until the statement has its locks on the first shard, the join does not wait for it
+	ours, latest := s.routes.Snap.Epoch, s.cluster.Snapshot()
+	if latest.Epoch != ours && s.tx.planned { // a shard may be joining: until the statement has its locks on the first shard, the join does not wait for it
 		if err := s.settlePipeline(); err != nil {
 			return err
 		}
 	}
 	if latest.Epoch != ours && s.canFollow(latest) {
-		return &StaleError{shard: s.ShardName(shards[0]), ours: ours, Early: true}
+		return &staleError{shard: s.shardName(shards[0]), ours: ours, early: true}
 	}
-	return s.Tx.takeUntold()
+	return s.tx.takeUntold()
 }
 
-// ClaimLane claims one shard and returns its lane, ready for the statement. claim takes the backend, and lane finds it.
-func (s *Planner) ClaimLane(ctx context.Context, shard topology.ShardID) (*Lane, error) {
-	if err := s.Claim(ctx, shard); err != nil {
+// claimLane claims one shard and returns its lane, ready for the statement. claim takes the backend, and lane finds it.
+func (s *planner) claimLane(ctx context.Context, shard topology.ShardID) (*lane, error) {
+	if err := s.claim(ctx, shard); err != nil {
 		return nil, err
 	}
-	return s.backends.Lane(ctx, shard)
+	return s.backends.lane(ctx, shard)
 }
-
-// DefinesTables reports whether a statement may change the schema of all shards.
-func DefinesTables(t *router.Template) bool { return t.Traits.Schema && t.Kind == router.All }
 
 // ownSettings returns an error if set_config would change a setting of the proxy on a shard. Only the proxy itself sets those.
 func ownSettings(calls []router.SetStmt) error {
@@ -201,15 +227,15 @@ func ownSettings(calls []router.SetStmt) error {
 	return nil
 }
 
-// Servers gives the shards on which a statement runs about roles, which the databases of a server share: one shard of each server.
-func (s *Planner) Servers(ctx context.Context, shards []topology.ShardID) ([]topology.ShardID, error) {
+// servers gives the shards on which a statement runs about roles, which the databases of a server share: one shard of each server.
+func (s *planner) servers(ctx context.Context, shards []topology.ShardID) ([]topology.ShardID, error) {
 	seen, first := make(map[string]bool, len(shards)), make([]topology.ShardID, 0, len(shards))
 	for _, shard := range shards {
-		l, err := s.ClaimLane(ctx, shard)
+		l, err := s.claimLane(ctx, shard)
 		if err != nil {
 			return nil, err
 		}
-		server, err := s.answers.Run(l, serverOf)
+		server, err := s.answers.run(l, serverOf)
 		if err != nil {
 			return nil, err
 		}
@@ -217,7 +243,7 @@ func (s *Planner) Servers(ctx context.Context, shards []topology.ShardID) ([]top
 			seen[name], first = true, append(first, shard)
 		}
 	}
-	if s.Tx.Open && len(first) < len(shards) { // another shard of the server could not see the role before the transaction is committed
+	if s.tx.Open && len(first) < len(shards) { // another shard of the server could not see the role before the transaction is committed
 		return nil, wire.Errorf(wire.CodeActiveTransaction, "roles cannot be changed inside a transaction block, as several shards are on one server").
 			WithHint("Run the statement by itself.")
 	}

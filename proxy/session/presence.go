@@ -16,111 +16,111 @@ import (
 	"shardproxy/wire"
 )
 
-// Presence is how other goroutines see what a session does, wake it, and end it.
-type Presence struct {
-	*Conversation
+// presence is how other goroutines see what a session does, wake it, and end it.
+type presence struct {
+	*conversation
 
-	// Mu guards changes of Conversation.Lanes, and the field wake: Cancel reads both in another goroutine.
-	Mu   sync.Mutex
-	Wake chan struct{} // closed by Cancel; nil while the session waits for nothing that it should wake
+	// mu guards changes of conversation.lanes, and the field wake: Cancel reads both in another goroutine.
+	mu   sync.Mutex
+	wake chan struct{} // closed by Cancel; nil while the session waits for nothing that it should wake
 
 	phase   atomic.Uint64  // what the session does: see become
-	Keeps   atomic.Uint32  // for which state (kept) the session keeps backends, since the end of its last transaction
-	Victim  atomic.Uint64  // 1 + the round that was cancelled to end a deadlock, 0 for none
-	Overdue atomic.Uint64  // the same for a statement that has reached its time limit
+	keeps   atomic.Uint32  // for which state (kept) the session keeps backends, since the end of its last transaction
+	victim  atomic.Uint64  // 1 + the round that was cancelled to end a deadlock, 0 for none
+	overdue atomic.Uint64  // the same for a statement that has reached its time limit
 	ending  *wire.Error    // why rouse has ended the session; guarded by mu
-	Cut     atomic.Bool    // interrupt has been called; changed under mu
-	Seen    Sight          // what SteadyFor saw last; guarded by the mu of cluster.sessions
-	Waiter  backend.Waiter // the session's place in the line for a backend
+	cut     atomic.Bool    // interrupt has been called; changed under mu
+	seen    sight          // what steadyFor saw last; guarded by the mu of cluster.sessions
+	waiter  backend.Waiter // the session's place in the line for a backend
 }
 
-// ErrRest says that the session has been roused only to give up its memory while its client is silent.
-var ErrRest = errors.New("the session rests")
+// errRest says that the session has been roused only to give up its memory while its client is silent.
+var errRest = errors.New("the session rests")
 
-// Rouse ends the session with the error why, or with ErrRest for nil, if it still waits for its client in the phase from. Any goroutine may call it.
-func (s *Presence) Rouse(from uint64, why *wire.Error) {
-	s.Mu.Lock()
-	defer s.Mu.Unlock()
-	if s.phase.CompareAndSwap(from, from|Roused) {
+// rouse ends the session with the error why, or with errRest for nil, if it still waits for its client in the phase from. Any goroutine may call it.
+func (s *presence) rouse(from uint64, why *wire.Error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.phase.CompareAndSwap(from, from|roused) {
 		s.ending = why
-		_ = s.Client.Conn().SetReadDeadline(time.Unix(1, 0))
+		_ = s.client.Conn().SetReadDeadline(time.Unix(1, 0))
 	}
 }
 
-// IsEnding reports whether the session's wait for its client was ended by rouse or interrupt.
-func (s *Presence) IsEnding() bool { return s.phase.Load()&Roused != 0 || s.Cut.Load() }
+// isEnding reports whether the session's wait for its client was ended by rouse or interrupt.
+func (s *presence) isEnding() bool { return s.phase.Load()&roused != 0 || s.cut.Load() }
 
 // lastLook is how long a roused session still reads from its client, for a message that was sent before the client
 // could know of the end.
 const lastLook = time.Millisecond
 
-// WakeReason is called with the error that ended the wait for the client. If rouse did that, it gives the reason, or
+// wakeReason is called with the error that ended the wait for the client. If rouse did that, it gives the reason, or
 // else the message that has arrived at the last moment.
-func (s *Presence) WakeReason(err error) (typ byte, body int, _ error) {
-	if s.phase.Load()&Roused == 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
+func (s *presence) wakeReason(err error) (typ byte, body int, _ error) {
+	if s.phase.Load()&roused == 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
 		return 0, 0, err
 	}
-	s.Mu.Lock()
+	s.mu.Lock()
 	why := s.ending
-	s.Mu.Unlock()
+	s.mu.Unlock()
 	if why == nil {
-		return 0, 0, ErrRest
+		return 0, 0, errRest
 	}
-	_ = s.Client.Conn().SetReadDeadline(time.Now().Add(lastLook))
-	if typ, body, err = s.Client.Head(); errors.Is(err, os.ErrDeadlineExceeded) {
+	_ = s.client.Conn().SetReadDeadline(time.Now().Add(lastLook))
+	if typ, body, err = s.client.Head(); errors.Is(err, os.ErrDeadlineExceeded) {
 		err = why
 	}
 	return typ, body, err
 }
 
-// Sight is the phase and round in which a session was seen, and since when.
-type Sight struct {
-	Phase, Round uint64
-	Since        time.Time
+// sight is the phase and round in which a session was seen, and since when.
+type sight struct {
+	phase, round uint64
+	since        time.Time
 }
 
-// State returns what the session did when it was seen.
-func (s *Sight) State() State { return State(s.Phase & stateBits) }
+// state returns what the session did when it was seen.
+func (s *sight) state() activity { return activity(s.phase & stateBits) }
 
-// SteadyFor gives for how long the session has been in the same phase and round, as far as earlier calls can tell.
-// The caller holds sessions.mu.
-func (s *Presence) SteadyFor(now time.Time) time.Duration {
-	phase, round := s.phase.Load(), s.Round.Load()
-	if phase|Roused != s.Seen.Phase|Roused || round != s.Seen.Round || s.Seen.Since.IsZero() {
-		s.Seen.Since = now
+// steadyFor gives for how long the session has been in the same phase and round, as far as earlier calls can tell.
+// The caller holds Registry.mu.
+func (s *presence) steadyFor(now time.Time) time.Duration {
+	phase, round := s.phase.Load(), s.round.Load()
+	if phase|roused != s.seen.phase|roused || round != s.seen.round || s.seen.since.IsZero() {
+		s.seen.since = now
 	}
-	s.Seen.Phase, s.Seen.Round = phase, round
-	return now.Sub(s.Seen.Since)
+	s.seen.phase, s.seen.round = phase, round
+	return now.Sub(s.seen.since)
 }
 
-// BeginWait gives a channel that Cancel closes. It is valid until EndWait.
-func (s *Presence) BeginWait() <-chan struct{} {
-	s.Waiter.Task.StepAside()
-	s.Mu.Lock()
-	defer s.Mu.Unlock()
-	s.Wake = make(chan struct{})
-	return s.Wake
+// beginWait gives a channel that Cancel closes. It is valid until endWait.
+func (s *presence) beginWait() <-chan struct{} {
+	s.waiter.Task.StepAside()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.wake = make(chan struct{})
+	return s.wake
 }
 
-// EndWait ends what BeginWait has begun.
-func (s *Presence) EndWait() {
-	s.Mu.Lock()
-	defer s.Mu.Unlock()
-	s.Wake = nil
+// endWait ends what beginWait has begun.
+func (s *presence) endWait() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.wake = nil
 }
 
-// cancelWait closes the channel of BeginWait, if the session waits. The caller holds mu.
-func (s *Presence) cancelWait() {
-	if s.Wake != nil {
-		close(s.Wake)
-		s.Wake = nil
+// cancelWait closes the channel of beginWait, if the session waits. The caller holds mu.
+func (s *presence) cancelWait() {
+	if s.wake != nil {
+		close(s.wake)
+		s.wake = nil
 	}
 }
 
-// UntilCanceled gives a context that Cancel ends, with backend.ErrCanceled as the cause. The caller must call end.
-func (s *Presence) UntilCanceled(ctx context.Context) (canceled context.Context, end func()) {
+// untilCanceled gives a context that Cancel ends, with backend.ErrCanceled as the cause. The caller must call end.
+func (s *presence) untilCanceled(ctx context.Context) (canceled context.Context, end func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	wake := s.BeginWait()
+	wake := s.beginWait()
 	go func() {
 		select {
 		case <-wake:
@@ -130,30 +130,30 @@ func (s *Presence) UntilCanceled(ctx context.Context) (canceled context.Context,
 	}()
 	return ctx, func() {
 		cancel(nil)
-		s.EndWait()
+		s.endWait()
 	}
 }
 
-// HungUp reports whether the client has closed its connection. Any goroutine may call it.
-func (s *Presence) HungUp() bool { return wire.HungUp(s.Client.Conn()) }
+// hungUp reports whether the client has closed its connection. Any goroutine may call it.
+func (s *presence) hungUp() bool { return wire.HungUp(s.client.Conn()) }
 
-// CanceledFor reports whether the session was cancelled for the reason of mark, which is victim or overdue. A late
+// canceledFor reports whether the session was cancelled for the reason of mark, which is victim or overdue. A late
 // cancel may have hit the next round instead, which counts too.
-func (s *Presence) CanceledFor(mark *atomic.Uint64) bool {
+func (s *presence) canceledFor(mark *atomic.Uint64) bool {
 	v := mark.Load()
-	return v != 0 && s.Round.Load()+1-v <= 1
+	return v != 0 && s.round.Load()+1-v <= 1
 }
 
 // rewordCancel changes an error whose real reason only the proxy knows, such as a cancel that ended a deadlock. It is
 // false for all other errors.
-func (s *Presence) rewordCancel(e *wire.Error) bool {
+func (s *presence) rewordCancel(e *wire.Error) bool {
 	switch {
-	case e.Code == wire.CodeQueryCanceled && s.CanceledFor(&s.Victim):
+	case e.Code == wire.CodeQueryCanceled && s.canceledFor(&s.victim):
 		s.becomeDeadlock(e)
-	case e.Code == wire.CodeQueryCanceled && s.CanceledFor(&s.Overdue):
+	case e.Code == wire.CodeQueryCanceled && s.canceledFor(&s.overdue):
 		e.Message = "canceling statement due to query timeout"
 		e.Hint = "Make it faster, or raise limits.query_timeout or that of the user."
-	case e.Schema == fence.Schema && e.Constraint == fence.ConstraintOwner && s.IgnoresHold:
+	case e.Schema == fence.Schema && e.Constraint == fence.ConstraintOwner && s.ignoresHold:
 		// The statement ran after a hold had lasted too long. A cutover that is taken back can take longer than a hold:
 		// until its end the fence of the old owner refuses the keys.
 		e.Code, e.Message = wire.CodeSerializationFailure, router.Held.Message
@@ -165,51 +165,51 @@ func (s *Presence) rewordCancel(e *wire.Error) bool {
 }
 
 // becomeDeadlock changes the error of a cancelled statement to PostgreSQL's error for a deadlock.
-func (s *Presence) becomeDeadlock(e *wire.Error) {
+func (s *presence) becomeDeadlock(e *wire.Error) {
 	e.Code, e.Message = wire.CodeDeadlock, "deadlock detected"
-	e.Detail = "The transaction works with " + strconv.Itoa(len(s.Lanes)) + " shards, and waits for others that wait for it."
+	e.Detail = "The transaction works with " + strconv.Itoa(len(s.lanes)) + " shards, and waits for others that wait for it."
 	e.Hint = "Run the transaction again."
 }
 
-// State is what a session does at the moment.
-type State uint64
+// activity is what a session does at the moment.
+type activity uint64
 
-func (s State) String() string {
+func (s activity) String() string {
 	return [...]string{"idle", "active", "idle in transaction", "sending"}[s]
 }
 
 const (
-	Idle State = iota
-	Active
-	InTransaction // waits for the client within a transaction
-	Sending       // waits for the client to take what it was sent
+	idle activity = iota
+	active
+	inTransaction // waits for the client within a transaction
+	sending       // waits for the client to take what it was sent
 )
 
 // A phase has a State in its lowest bits, then the bit roused, then a count of changes. So two equal phases mean that nothing has happened in between.
 const (
 	stateBits = 1<<2 - 1
-	Roused    = 1 << 2 // another goroutine has ended the session's wait for its client
+	roused    = 1 << 2 // another goroutine has ended the session's wait for its client
 )
 
-// State is what the session does. Any goroutine may call it.
-func (s *Presence) State() State { return State(s.phase.Load() & stateBits) }
+// state is what the session does. Any goroutine may call it.
+func (s *presence) state() activity { return activity(s.phase.Load() & stateBits) }
 
-// Become notes what the session does from now on. If rouse was called, but a message of the client came first, rouse
+// become notes what the session does from now on. If rouse was called, but a message of the client came first, rouse
 // has no effect.
-func (s *Presence) Become(next State) {
+func (s *presence) become(next activity) {
 	for {
 		old := s.phase.Load()
-		following := (old | stateBits | Roused) + 1 | uint64(next)
+		following := (old | stateBits | roused) + 1 | uint64(next)
 		switch {
-		case old&Roused != 0:
-			s.Mu.Lock()
-			defer s.Mu.Unlock()
-			if !s.Cut.Load() {
-				_ = s.Client.Conn().SetReadDeadline(time.Time{})
+		case old&roused != 0:
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			if !s.cut.Load() {
+				_ = s.client.Conn().SetReadDeadline(time.Time{})
 			}
 			s.phase.Store(following)
 			return
-		case State(old&stateBits) == next, s.phase.CompareAndSwap(old, following):
+		case activity(old&stateBits) == next, s.phase.CompareAndSwap(old, following):
 			return
 		}
 	}
@@ -220,9 +220,9 @@ const awaitEvery = 100 * time.Millisecond
 
 // await waits until come is closed, for at most the time in most. The time of a pause or a failover does not count,
 // because the session that has the turn may be waiting for its end.
-func (s *Presence) await(ctx context.Context, come <-chan struct{}, most time.Duration) error {
-	canceled := s.BeginWait()
-	defer s.EndWait()
+func (s *presence) await(ctx context.Context, come <-chan struct{}, most time.Duration) error {
+	canceled := s.beginWait()
+	defer s.endWait()
 	begun := time.Now()
 	end := begun.Add(most)
 	look := time.NewTicker(max(min(most, awaitEvery), time.Millisecond))
@@ -232,7 +232,7 @@ func (s *Presence) await(ctx context.Context, come <-chan struct{}, most time.Du
 		case <-come:
 			return nil
 		case now := <-look.C:
-			if pools := s.Cluster.Pools; pools.AnyPaused() || pools.AnyAway() && now.Sub(begun) < s.Cluster.Live().Pools.Failover {
+			if pools := s.cluster.Pools; pools.AnyPaused() || pools.AnyAway() && now.Sub(begun) < s.cluster.Live().Pools.Failover {
 				end = now.Add(most)
 			} else if !now.Before(end) {
 				return cluster.ErrNoTurn
@@ -245,20 +245,20 @@ func (s *Presence) await(ctx context.Context, come <-chan struct{}, most time.Du
 	}
 }
 
-// Killing is the end of a session by an operator.
-type Killing struct {
-	Gone chan struct{} // closed when the session is registered no longer
+// killing is the end of a session by an operator.
+type killing struct {
+	gone chan struct{} // closed when the session is registered no longer
 }
 
-// Over reports whether the session has ended.
-func (k *Killing) Over() bool {
+// over reports whether the session has ended.
+func (k *killing) over() bool {
 	select {
-	case <-k.Gone:
+	case <-k.gone:
 		return true
 	default:
 		return false
 	}
 }
 
-// FarewellTime is for clients to be told that they are cut off.
-const FarewellTime = time.Second
+// farewellTime is for clients to be told that they are cut off.
+const farewellTime = time.Second

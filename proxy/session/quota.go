@@ -13,39 +13,39 @@ import (
 	"shardproxy/wire"
 )
 
-// Quota applies the limits of a session's user.
-type Quota struct {
-	*Conversation
-	presence   *Presence
-	parameters *Parameters
+// quota applies the limits of a session's user.
+type quota struct {
+	*conversation
+	presence   *presence
+	parameters *parameters
 
-	scatters  bool          // the session has its turn for a statement over several shards: see BeginScatter
+	scatters  bool          // the session has its turn for a statement over several shards: see beginScatter
 	paced     bool          // awaitRate has counted the transaction
 	beyond    bool          // the transaction takes backends beyond the limits: see shareOf
 	limitedBy *cluster.Live // the configuration that limits comes from: see limitsOf
 	limits    *cluster.User
 }
 
-// BeginScatter checks whether a statement may go to these shards, and waits for the session's turn if they are several.
-// The turn lasts until EndScatter.
-func (s *Quota) BeginScatter(ctx context.Context, t *router.Template, shards []topology.ShardID) error {
+// beginScatter checks whether a statement may go to these shards, and waits for the session's turn if they are several.
+// The turn lasts until endScatter.
+func (s *quota) beginScatter(ctx context.Context, t *router.Template, shards []topology.ShardID) error {
 	if len(shards) < 2 || t.Kind == router.All || t.Kind == router.AllBare {
 		return nil
 	}
-	if e := s.ShardLimitError(t, shards); e != nil {
+	if e := s.shardLimitError(t, shards); e != nil {
 		return e
 	}
 	if t.Kind == router.Insert || s.scatters {
 		return nil
 	}
-	live := s.Cluster.Live()
+	live := s.cluster.Live()
 	limit := cluster.TurnLimit{Most: s.limitsOf(live).MaxScatters, Waiting: live.Scatters.Waiting, Wait: live.Scatters.Wait}
-	q := &s.Cluster.ScatterTurns
-	err := shareOf(ctx, s, q, s.User.Name, limit)
+	q := &s.cluster.ScatterTurns
+	err := shareOf(ctx, s, q, s.user.Name, limit)
 	if err == nil {
 		limit.Most = live.Scatters.Running
 		if err = shareOf(ctx, s, q, cluster.AllScatters, limit); err != nil {
-			q.End(s.User.Name, s.limitsOf(s.Cluster.Live()).MaxScatters)
+			q.End(s.user.Name, s.limitsOf(s.cluster.Live()).MaxScatters)
 		}
 	}
 	s.scatters = err == nil
@@ -58,18 +58,18 @@ func (s *Quota) BeginScatter(ctx context.Context, t *router.Template, shards []t
 	return err
 }
 
-func (s *Quota) scatterLimitError(why string) *wire.Error {
-	s.Cluster.Stats.Refused(cluster.LimitScatters)
+func (s *quota) scatterLimitError(why string) *wire.Error {
+	s.cluster.Stats.Refused(cluster.LimitScatters)
 	return wire.Errorf(wire.CodeTooManyConnections, "%s", why).
 		WithHint("Try again later, add a condition on the shard key, or raise max_scatters of limits or of the user.")
 }
 
-// ShardLimitError gives an error if the limits do not allow a statement to go to these shards, else nil.
-func (s *Quota) ShardLimitError(t *router.Template, shards []topology.ShardID) *wire.Error {
+// shardLimitError gives an error if the limits do not allow a statement to go to these shards, else nil.
+func (s *quota) shardLimitError(t *router.Template, shards []topology.ShardID) *wire.Error {
 	if len(shards) < 2 {
 		return nil
 	}
-	live := s.Cluster.Live()
+	live := s.cluster.Live()
 	for _, table := range t.Keyless() {
 		if live.Scatters.Keyed[table.TableName] {
 			return wire.Errorf(wire.CodeInsufficientPrivilege, "table \"%s\" may not be asked for the rows of all shards", table.Name).
@@ -96,16 +96,16 @@ func (s *Quota) ShardLimitError(t *router.Template, shards []topology.ShardID) *
 
 func keyOf(table *topology.Table) string { return table.Name + "." + table.KeyColumn() }
 
-// CheckBudget refuses a statement that needs more backends at the same time than the proxy may have in all. It would
+// checkBudget refuses a statement that needs more backends at the same time than the proxy may have in all. It would
 // take every backend and then wait in vain, while all other sessions wait for it.
-func (s *Quota) CheckBudget(shards []topology.ShardID) error {
-	most := s.Cluster.Live().Pools.Total
+func (s *quota) checkBudget(shards []topology.ShardID) error {
+	most := s.cluster.Live().Pools.Total
 	if most <= 0 {
 		return nil
 	}
-	needs := len(s.Lanes)
+	needs := len(s.lanes)
 	for _, shard := range shards {
-		if !slices.ContainsFunc(s.Lanes, func(l *Lane) bool { return l.Shard == shard }) {
+		if !slices.ContainsFunc(s.lanes, func(l *lane) bool { return l.shard == shard }) {
 			needs++
 		}
 	}
@@ -116,32 +116,32 @@ func (s *Quota) CheckBudget(shards []topology.ShardID) error {
 		WithHint("Raise pool.max_backends, or work on fewer shards in one transaction.")
 }
 
-// ReadsAtOnce is how many shards work for one read at the same time. That is a fraction of all backends, so that a few
+// readsAtOnce is how many shards work for one read at the same time. That is a fraction of all backends, so that a few
 // such reads do not block each other by the backends that they hold.
-func (s *Quota) ReadsAtOnce() int {
-	most := s.Cluster.Live().Pools.Total
+func (s *quota) readsAtOnce() int {
+	most := s.cluster.Live().Pools.Total
 	if most <= 0 {
-		return FanOut
+		return fanOut
 	}
-	return max(1, min(FanOut, most/4))
+	return max(1, min(fanOut, most/4))
 }
 
-// CollectBounds gives the limits of the session's user on the rows that a statement collects.
-func (s *Quota) CollectBounds() rowbuf.Bounds {
-	live := s.Cluster.Live()
+// collectBounds gives the limits of the session's user on the rows that a statement collects.
+func (s *quota) collectBounds() rowbuf.Bounds {
+	live := s.cluster.Live()
 	own := s.limitsOf(live)
 	return rowbuf.Bounds{BytesMax: cmp.Or(own.FinishBytes, live.FinishBytes), RowsMax: cmp.Or(own.FinishRows, live.FinishRows)}
 }
 
-// EndScatter ends the session's turn for statements over several shards, if it has one.
-func (s *Quota) EndScatter() {
+// endScatter ends the session's turn for statements over several shards, if it has one.
+func (s *quota) endScatter() {
 	if s.scatters {
 		s.scatters = false
-		live := s.Cluster.Live()
-		s.Cluster.ScatterTurns.End(cluster.AllScatters, live.Scatters.Running)
-		s.Cluster.ScatterTurns.End(s.User.Name, s.limitsOf(live).MaxScatters)
+		live := s.cluster.Live()
+		s.cluster.ScatterTurns.End(cluster.AllScatters, live.Scatters.Running)
+		s.cluster.ScatterTurns.End(s.user.Name, s.limitsOf(live).MaxScatters)
 	}
 }
 
-// FanOut bounds how many shards work for one read at the same time.
-const FanOut = 64
+// fanOut bounds how many shards work for one read at the same time.
+const fanOut = 64

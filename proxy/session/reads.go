@@ -24,24 +24,24 @@ import (
 //
 // Freshness is a time by the clock of this process: backend.Node.Fresh.
 
-// Reads holds how a session reads from replicas.
-type Reads struct {
-	Base    topology.ReadMode // mode that the startup message asks for
-	Mode    topology.ReadMode // mode of SET shardproxy.read
-	Now     topology.ReadMode // mode of the current statement; ReadUnset: it runs on primaries
-	Failed  bool              // a replica could not answer the statement: the primary does
-	Asked   int64             // client.Taken in front of the statement's first message; -1: it is one of several statements
-	From    int64             // client.Given in front of the answer; -1: no retry on the primary, the client gets the replica's error
-	Doubted bool              // the replica's primary is away and has not confirmed the map: see ConfirmReplicas
-	GoesOn  bool              // the statement continues a cursor or portal, so that it stays on its node
-	Owed    *Prepared         // Names.Owed, and Names.Doubted in doubt, from before the statement: restored for a retry on the primary
-	Doubt   []Doubt
-	Blind   bool // the statement shows no rows of tables
-	Common  bool // the statement reads no rows of sharded tables
-	Seen    Seen
+// reads holds how a session reads from replicas.
+type reads struct {
+	base    topology.ReadMode // mode that the startup message asks for
+	mode    topology.ReadMode // mode of SET shardproxy.read
+	now     topology.ReadMode // mode of the current statement; ReadUnset: it runs on primaries
+	failed  bool              // a replica could not answer the statement: the primary does
+	asked   int64             // client.Taken in front of the statement's first message; -1: it is one of several statements
+	from    int64             // client.Given in front of the answer; -1: no retry on the primary, the client gets the replica's error
+	doubted bool              // the replica's primary is away and has not confirmed the map: see confirmReplicas
+	goesOn  bool              // the statement continues a cursor or portal, so that it stays on its node
+	owed    *prepared         // names.owed, and names.doubted in doubt, from before the statement: restored for a retry on the primary
+	doubt   []doubt
+	blind   bool // the statement shows no rows of tables
+	common  bool // the statement reads no rows of sharded tables
+	seen    seen
 
-	Timed *router.Template // set if the statement's duration is to be measured
-	Usual time.Duration    // mode exact: how long the statement usually takes
+	timed *router.Template // set if the statement's duration is to be measured
+	usual time.Duration    // mode exact: how long the statement usually takes
 	end   *inspect.WALEnd  // mode exact: the log position that the replica must reach; nil: the primary answers
 }
 
@@ -60,7 +60,7 @@ func renewLease(ctx context.Context, of *cluster.Cluster, shard *topology.Shard,
 		}
 		lease.View = rows[0][1] == "t"
 		if rows, err = c.Rows(ctx, fence.ReadEpoch(lease.View)); err == nil {
-			lease.Fenced, lease.Epoch = true, topology.Epoch(ParseUint(rows[0][0]))
+			lease.Fenced, lease.Epoch = true, topology.Epoch(parseUint(rows[0][0]))
 			levels = topology.ParseLevels(rows[0][2])
 		}
 		return err
@@ -72,23 +72,23 @@ func renewLease(ctx context.Context, of *cluster.Cluster, shard *topology.Shard,
 	return lease
 }
 
-// ConfirmReplicas is for answers of replicas whose primary is away (Reads.Doubted). It asks each replica, after its
+// confirmReplicas is for answers of replicas whose primary is away (reads.doubted). It asks each replica, after its
 // answer, for the epoch of the fence. If that is not above the epoch of the session's map, it was not when the replica
 // answered, either. Else it gives an error, and the answer is not sent.
-func (s *Backends) ConfirmReplicas() error {
-	s.Reads.Doubted = false
-	for _, l := range slices.Clone(s.Lanes) {
-		if l.Node == nil {
+func (s *backends) confirmReplicas() error {
+	s.reads.doubted = false
+	for _, l := range slices.Clone(s.lanes) {
+		if l.node == nil {
 			continue
 		}
-		rows, err := s.answers.Run(l, fence.IsInstalled)
+		rows, err := s.answers.run(l, fence.IsInstalled)
 		if err == nil && len(rows) == 1 && rows[0][0] == "t" {
-			rows, err = s.answers.Run(l, fence.ReadEpoch(rows[0][1] == "t"))
-			if err == nil && (len(rows) != 1 || topology.Epoch(ParseUint(rows[0][0])) > s.stampEpoch()) {
-				err = &ReplicaError{wire.Errorf(wire.CodeSerializationFailure, "key ranges of shard %s have moved", s.ShardName(l.Shard))}
+			rows, err = s.answers.run(l, fence.ReadEpoch(rows[0][1] == "t"))
+			if err == nil && (len(rows) != 1 || topology.Epoch(parseUint(rows[0][0])) > s.stampEpoch()) {
+				err = &replicaError{wire.Errorf(wire.CodeSerializationFailure, "key ranges of shard %s have moved", s.shardName(l.shard))}
 			} else if err == nil {
-				if refusal := s.Cluster.Level.Note(topology.ParseLevels(rows[0][2])); refusal != nil {
-					err = &ReplicaError{refusal}
+				if refusal := s.cluster.Level.Note(topology.ParseLevels(rows[0][2])); refusal != nil {
+					err = &replicaError{refusal}
 				}
 			}
 		}
@@ -99,8 +99,8 @@ func (s *Backends) ConfirmReplicas() error {
 	return nil
 }
 
-// EndRound forgets what belongs to a round. It is called when the client is told that the round has ended, or when the
+// endRound forgets what belongs to a round. It is called when the client is told that the round has ended, or when the
 // round is run again.
-func (r *Reads) EndRound() {
-	r.Now, r.Failed, r.Doubted, r.Blind, r.Asked, r.From = topology.ReadMode{}, false, false, false, -1, -1
+func (r *reads) endRound() {
+	r.now, r.failed, r.doubted, r.blind, r.asked, r.from = topology.ReadMode{}, false, false, false, -1, -1
 }

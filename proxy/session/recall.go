@@ -13,51 +13,51 @@ import (
 //	the shard joins the transaction in this round    the round runs again, which costs nothing before     rounds.restart
 //	else                                             the statement runs behind a savepoint                settler.trusting
 
-// Recall is for a statement that has to look up its shard (LooksUp). It reports whether the statement can use a remembered shard instead, which is then in
-// Statement.Shards. If the statement needs a savepoint for that, Recall sets Statement.Recalled.
-func (s *Planner) Recall(t *router.Template) bool {
-	if !s.Tx.Open || t.Kind != router.Insert || t.Traits.Temporary || len(t.Effects.Conflicts) > 0 || s.Stmt.Looked || s.Stmt.Depth > 0 || s.Rerun.Times > 0 {
+// recall is for a statement that has to look up its shard (looksUp). It reports whether the statement can use a remembered shard instead, which is then in
+// statementState.shards. If the statement needs a savepoint for that, Recall sets statementState.recalled.
+func (s *planner) recall(t *router.Template) bool {
+	if !s.tx.Open || t.Kind != router.Insert || t.Traits.Temporary || len(t.Effects.Conflicts) > 0 || s.stmt.looked || s.stmt.depth > 0 || s.rerun.times > 0 {
 		return false
 	}
-	args := s.Stmt.Args
-	args.LookUpCache, args.Entries, args.Keys = s.Cluster.LookUpCache, &router.Entries{}, router.Keys{}
-	shards, err := t.Route(s.Stmt.Snap, &args, s.Stmt.Shards[:0])
-	if err != nil || !s.FitsOneShard(t, shards) {
+	args := s.stmt.args
+	args.LookUpCache, args.Entries, args.Keys = s.cluster.LookUpCache, &router.Entries{}, router.Keys{}
+	shards, err := t.Route(s.stmt.snap, &args, s.stmt.shards[:0])
+	if err != nil || !s.fitsOneShard(t, shards) {
 		return false
 	}
 	switch {
 	case s.mayRestartWith(shards[0]):
-		s.Rerun.recalled = true
-	case s.MayTrust(t):
-		s.Stmt.Recalled = true
+		s.rerun.recalled = true
+	case s.mayTrust(t):
+		s.stmt.recalled = true
 	default:
 		return false
 	}
-	s.Stmt.Entries.Take()
-	s.Stmt.Shards, s.Stmt.Args.Keys = shards, args.Keys
+	s.stmt.entries.Take()
+	s.stmt.shards, s.stmt.args.Keys = shards, args.Keys
 	return true
 }
 
 // mayRestartWith reports whether the round can run again after the current statement has failed on a shard.
-func (s *Conversation) mayRestartWith(shard topology.ShardID) bool {
-	round := s.Round.Load()
-	earlier := func(l *Lane) bool { return l.Begun && l.JoinedIn != round && (l.Shard == shard || l.UsedIn == round) }
-	return !slices.ContainsFunc(s.Lanes, earlier) && !s.Rerun.Dead && len(s.Tx.Cursors) == s.Rerun.Cursors && s.mayRestart() && (!s.Extended || s.endsRound())
+func (s *conversation) mayRestartWith(shard topology.ShardID) bool {
+	round := s.round.Load()
+	earlier := func(l *lane) bool { return l.begun && l.joinedIn != round && (l.shard == shard || l.usedIn == round) }
+	return !slices.ContainsFunc(s.lanes, earlier) && !s.rerun.dead && len(s.tx.cursors) == s.rerun.cursors && s.mayRestart() && (!s.extended || s.endsRound())
 }
 
-// MayTrust reports whether a statement can run with Statement.Trusts: it has nothing to report but missing keys, notices these before it ends, and can run twice.
-func (s *Conversation) MayTrust(t *router.Template) bool {
+// mayTrust reports whether a statement can run with statementState.trusts: it has nothing to report but missing keys, notices these before it ends, and can run twice.
+func (s *conversation) mayTrust(t *router.Template) bool {
 	late := func(t *topology.Table) bool {
 		own := func(t *topology.Table) bool {
 			return slices.ContainsFunc(t.ForeignKeys, func(f topology.ForeignKey) bool { return f.Late })
 		}
-		schema := s.Stmt.Snap.Schema
+		schema := s.stmt.snap.Schema
 		return own(t) || t.InFamily() && slices.ContainsFunc(append(schema.WithWholes(t), schema.WithParts(t)...), own)
 	}
-	return s.Tx.Open && !s.Tx.Failed && !s.Tx.Defers && s.Tx.Trusted < TrustedMax && !s.MustReport &&
+	return s.tx.Open && !s.tx.Failed && !s.tx.defers && s.tx.trusted < trustedMax && !s.mustReport &&
 		!t.Effects.Reports && !t.Effects.Opaque && len(t.Effects.Numbers) == 0 && !slices.ContainsFunc(t.Tables, late) &&
-		!s.Stmt.Reserves && len(s.Stmt.Conflicts) == 0 && s.Stmt.Marks == 0 && s.Stmt.Depth == 0 && !s.MeetsCopies()
+		!s.stmt.reserves && len(s.stmt.conflicts) == 0 && s.stmt.marks == 0 && s.stmt.depth == 0 && !s.meetsCopies()
 }
 
-// Undone gives the error by which a statement is planned again that has had no effect.
-func (s *Conversation) Undone() error { return &StaleError{ours: s.Routes.Snap.Epoch, undone: true} }
+// undone gives the error by which a statement is planned again that has had no effect.
+func (s *conversation) undone() error { return &staleError{ours: s.routes.Snap.Epoch, undone: true} }

@@ -12,40 +12,40 @@ import (
 	"shardproxy/wire"
 )
 
-// Receive reads all answers that the lane owes. It returns ErrSent if the client has been given an ErrorResponse. The server has then
+// receive reads all answers that the lane owes. It returns errSent if the client has been given an ErrorResponse. The server has then
 // ignored all messages up to the next Sync.
-func (s *Answers) Receive(l *Lane) error { return s.receiveEach(l, nil) }
+func (s *answers) receive(l *lane) error { return s.receiveEach(l, nil) }
 
-// ReceiveTag is Receive for a lane that may owe answers behind that to the client's statement. It returns the command tag of that statement.
-func (s *Answers) ReceiveTag(l *Lane) (tag string, err error) {
-	err = s.receiveEach(l, func(r Reply) {
-		if r == QueryReply || r == ExecuteTag {
-			tag = l.Tag
+// receiveTag is Receive for a lane that may owe answers behind that to the client's statement. It returns the command tag of that statement.
+func (s *answers) receiveTag(l *lane) (tag string, err error) {
+	err = s.receiveEach(l, func(r reply) {
+		if r == queryReply || r == executeTag {
+			tag = l.tag
 		}
 	})
 	return tag, err
 }
 
 // receiveEach is receive. It calls ended, if that is not nil, at the end of each answer.
-func (s *Answers) receiveEach(l *Lane, ended func(Reply)) error {
-	if !l.Pending() {
+func (s *answers) receiveEach(l *lane, ended func(reply)) error {
+	if !l.pending() {
 		return nil
 	}
-	if err := s.Push(l); err != nil {
+	if err := s.push(l); err != nil {
 		return err
 	}
-	l.Undrain = 0
+	l.undrain = 0
 	var failed error
-	for l.Pending() {
-		want := l.Expect[l.Next]
-		err := s.Answer(l)
+	for l.pending() {
+		want := l.expect[l.next]
+		err := s.answer(l)
 		if err == nil {
 			if ended != nil {
 				ended(want)
 			}
 			continue
 		}
-		if _, ok := err.(*ServerError); !ok && err != ErrSent {
+		if _, ok := err.(*serverError); !ok && err != errSent {
 			return err
 		}
 		if failed == nil {
@@ -55,121 +55,121 @@ func (s *Answers) receiveEach(l *Lane, ended func(Reply)) error {
 	return failed
 }
 
-// Answer reads the oldest answer that the lane owes to its end. For a merge it stops at the next row.
-func (s *Answers) Answer(l *Lane) error {
+// answer reads the oldest answer that the lane owes to its end. For a merge it stops at the next row.
+func (s *answers) answer(l *lane) error {
 	if s.trace.round != nil {
 		defer s.traceVisit(l)
 	}
-	want := l.Expect[l.Next]
-	dst, stop := s.Client, stops
+	want := l.expect[l.next]
+	dst, stop := s.client, stops
 	switch want {
-	case LocalParse, LocalBind, LocalClose, LocalNoData:
+	case localParse, localBind, localClose, localNoData:
 		if !l.void {
-			s.Client.SetAppended(wire.AppendEmpty(s.Client.Append(), byte(want)))
-			if want == LocalParse {
+			s.client.SetAppended(wire.AppendEmpty(s.client.Append(), byte(want)))
+			if want == localParse {
 				s.names.parseSucceeded()
 			}
 		}
 		l.pop()
 		return nil
-	case QueryReply:
+	case queryReply:
 		stop = stopsQuery
-		if l.KeepTag {
-			stop = StopsRows
+		if l.keepTag {
+			stop = stopsRows
 		}
-	case QueryRows:
-		stop = StopsRows
-	case QueryTag:
-		dst, stop = nil, StopsRows
-	case QueryHidden, ExecuteHidden, ExecuteCollect, executeIdentity:
+	case queryRows:
+		stop = stopsRows
+	case queryTag:
+		dst, stop = nil, stopsRows
+	case queryHidden, executeHidden, executeCollect, executeIdentity:
 		dst, stop = nil, stopsQuiet
-	case ExecuteReply:
-		s.Stmt.Unanswered = s.Client.Given()
-	case ExecuteMerged:
-		if stop = stopsQuiet; l.Front.Done || s.Stmt.Muted {
-			l.Front.Done, dst, stop = true, nil, stops
+	case executeReply:
+		s.stmt.unanswered = s.client.Given()
+	case executeMerged:
+		if stop = stopsQuiet; l.front.done || s.stmt.muted {
+			l.front.done, dst, stop = true, nil, stops
 		}
 	}
-	if s.Stmt.Muted || l.void {
+	if s.stmt.muted || l.void {
 		dst = nil
 	}
 	var failed error
-	if l.Conn.Buffered() == 0 { // the rest of the client's output waits until the shard answers: until it is sent, the round can run again
-		s.Client.FlushTo(s.Rerun.Given) // but the answers of earlier rounds must not wait
-		if err := l.Conn.More(); err != nil {
-			return s.Lose(l, err)
+	if l.conn.Buffered() == 0 { // the rest of the client's output waits until the shard answers: until it is sent, the round can run again
+		s.client.FlushTo(s.rerun.given) // but the answers of earlier rounds must not wait
+		if err := l.conn.More(); err != nil {
+			return s.lose(l, err)
 		}
 	}
 	for {
-		typ, err := l.Conn.Forward(dst, stop)
+		typ, err := l.conn.Forward(dst, stop)
 		if err != nil {
-			return s.StreamError(l, err)
+			return s.streamError(l, err)
 		}
-		if typ == 'D' && want == ExecuteMerged && l.Front.Awaited {
-			l.Front.Arrived = true
+		if typ == 'D' && want == executeMerged && l.front.awaited {
+			l.front.arrived = true
 			return nil
 		}
 		var m []byte
-		limit := RowMax(typ)
-		if typ == 'D' && want == ExecuteCollect && len(l.Buffers) > 0 {
-			limit = max(limit, l.Buffers[0].Bounds.BytesMax)
+		limit := rowMax(typ)
+		if typ == 'D' && want == executeCollect && len(l.buffers) > 0 {
+			limit = max(limit, l.buffers[0].Bounds.BytesMax)
 		}
-		if m, err = l.Conn.Next(limit); typ == 'D' && errors.Is(err, wire.ErrTooLong) {
+		if m, err = l.conn.Next(limit); typ == 'D' && errors.Is(err, wire.ErrTooLong) {
 			if err := s.skipHugeRow(l); err != nil {
 				return err
 			}
 			continue
 		}
 		if err != nil {
-			return s.Lose(l, err)
+			return s.lose(l, err)
 		}
 		switch typ {
 		case 'Z':
-			l.Conn.Status, l.void = m[5], false
+			l.conn.Status, l.void = m[5], false
 			l.pop()
 			return failed
 		case 'E':
 			if failed = s.takeError(l, m, want); failed == nil {
-				failed = ErrSent
+				failed = errSent
 			}
-			if !slices.Contains(s.Lanes, l) { // lost
+			if !slices.Contains(s.lanes, l) { // lost
 				return failed
 			}
 			if want.endsReady() {
 				continue // its ReadyForQuery follows
 			}
 			l.dropToSync()
-			if l.Pending() && l.Expect[l.Next] != syncReply {
+			if l.pending() && l.expect[l.next] != syncReply {
 				// The server ignores a simple Query behind a failed BEGIN, too. A Sync brings the ReadyForQuery that it would have given.
-				for i := l.Next; i < len(l.Expect) && l.Expect[i] != syncReply && l.Expect[i].endsReady(); i++ {
-					l.Conn.SetAppended(wire.AppendEmpty(l.Conn.Append(), 'S'))
+				for i := l.next; i < len(l.expect) && l.expect[i] != syncReply && l.expect[i].endsReady(); i++ {
+					l.conn.SetAppended(wire.AppendEmpty(l.conn.Append(), 'S'))
 				}
-				if err := l.Conn.Flush(); err != nil {
-					return s.Lose(l, err)
+				if err := l.conn.Flush(); err != nil {
+					return s.lose(l, err)
 				}
 				l.failed = false
 			}
 			return failed
 		case 'S':
-			if l.Silent {
+			if l.silent {
 				continue
 			}
 			if err := s.parameters.takeReport(m); err != nil {
-				return s.Lose(l, err)
+				return s.lose(l, err)
 			}
 		case 'A', 'N':
 			switch {
 			case typ == 'A':
-				s.KeepNotification(l, m)
+				s.keepNotification(l, m)
 			case bytes.Contains(m, crashNotice): // the connection ends next, and the client gets an error if that concerns it
-			case l.Copied != nil:
+			case l.copied != nil:
 				if !s.repeatsNotice(l, m) {
-					l.Copied.take(m)
+					l.copied.take(m)
 				}
-			case want == ExecuteReply && dst != nil: // in a pipeline, Stmt may be of a later statement
-				s.Client.Write(m)
-			case l.Notices || dst != nil && stop != stopsQuiet:
-				s.PassNotice(l, m)
+			case want == executeReply && dst != nil: // in a pipeline, Stmt may be of a later statement
+				s.client.Write(m)
+			case l.notices || dst != nil && stop != stopsQuiet:
+				s.passNotice(l, m)
 			}
 		case 'G':
 			l.pushed = false // during COPY a server ignores Flush
@@ -177,19 +177,19 @@ func (s *Answers) Answer(l *Lane) error {
 				return err
 			}
 		case 'W':
-			return s.Lose(l, errors.New("the server began a replication stream"))
+			return s.lose(l, errors.New("the server began a replication stream"))
 		default:
-			if typ == 'D' && want == ExecuteCollect {
-				if len(l.Buffers) == 0 {
+			if typ == 'D' && want == executeCollect {
+				if len(l.buffers) == 0 {
 					continue
 				}
-				if err := l.Buffers[0].Add(m[5:]); err != nil {
+				if err := l.buffers[0].Add(m[5:]); err != nil {
 					return err
 				}
 				continue
 			}
-			if typ == 'D' && want == ExecuteMerged {
-				if err := l.Front.hold(m); err != nil {
+			if typ == 'D' && want == executeMerged {
+				if err := l.front.hold(m); err != nil {
 					return err
 				}
 				continue
@@ -197,18 +197,18 @@ func (s *Answers) Answer(l *Lane) error {
 			if typ == 'D' {
 				row, err := wire.DataRow(m[5:])
 				if err != nil {
-					return s.Lose(l, err)
+					return s.lose(l, err)
 				}
 				if want == executeIdentity {
 					l.identity = transaction.IdentityOf(row)
 				} else {
-					l.Rows = append(l.Rows, row)
+					l.rows = append(l.rows, row)
 				}
 				continue
 			}
-			if s.TakeMessage(l, want, typ, m) {
+			if s.takeMessage(l, want, typ, m) {
 				l.pop()
-				if (typ == 'T' || typ == 'n') && len(l.Asked) > 0 && l.Asked[0].params != nil {
+				if (typ == 'T' || typ == 'n') && len(l.asked) > 0 && l.asked[0].params != nil {
 					return s.takeDescription(l, m)
 				}
 				return nil
@@ -220,12 +220,12 @@ func (s *Answers) Answer(l *Lane) error {
 // crashNotice is a part of the warning by which a server ends all connections after one of its processes has crashed.
 var crashNotice = []byte("\x00C" + wire.CodeCrashShutdown + "\x00")
 
-// RowMax returns how long a message of this type may be if the proxy has to decode it.
-func RowMax(typ byte) int {
+// rowMax returns how long a message of this type may be if the proxy has to decode it.
+func rowMax(typ byte) int {
 	if typ == 'T' || typ == 't' || typ == 'D' {
 		return 64 << 20
 	}
-	return ErrorMax
+	return errorMax
 }
 
 // These are the types of messages that answer looks at, by what it waits for. All others pass to the client unread.
@@ -233,49 +233,49 @@ var (
 	stops      = wire.TypesOf("123TntCIsEZSGWNA")
 	stopsQuiet = wire.TypesOf("123TntCIsEZSGWDAN") // statements of the proxy's own: their rows too
 	stopsQuery = wire.TypesOf("EZSGWNA")           // a simple Query for the client
-	StopsRows  = wire.TypesOf("TCIEZSGWNA")        // one of several shards that answer together
+	stopsRows  = wire.TypesOf("TCIEZSGWNA")        // one of several shards that answer together
 )
 
 // pumpCopy passes COPY data from the client to the one shard that has asked for it. ask is the shard's CopyInResponse,
 // and want the answer that the lane owes.
-func (s *Answers) pumpCopy(l *Lane, ask []byte, want Reply) error {
-	if want != QueryReply && want != ExecuteReply {
-		return s.Lose(l, errors.New("the server asked for COPY data unexpectedly"))
+func (s *answers) pumpCopy(l *lane, ask []byte, want reply) error {
+	if want != queryReply && want != executeReply {
+		return s.lose(l, errors.New("the server asked for COPY data unexpectedly"))
 	}
-	s.Client.Write(ask)
-	if err := s.Client.Flush(); err != nil {
-		return &ClientError{err}
+	s.client.Write(ask)
+	if err := s.client.Flush(); err != nil {
+		return &clientError{err}
 	}
 	for {
-		typ, body, err := s.Client.Head()
+		typ, body, err := s.client.Head()
 		if err != nil {
-			return &ClientError{err}
+			return &clientError{err}
 		}
 		switch typ {
 		case 'd', 'c', 'f':
-			l.Conn.Write(wire.AppendHead(nil, typ, body))
-			s.Client.Skip(5)
-			if err := s.Client.ForwardBody(l.Conn.Stream); err != nil {
+			l.conn.Write(wire.AppendHead(nil, typ, body))
+			s.client.Skip(5)
+			if err := s.client.ForwardBody(l.conn.Stream); err != nil {
 				if w, ok := err.(*wire.WriteError); ok {
-					_ = s.SkipRest()
-					return s.Lose(l, w.Err)
+					_ = s.skipRest()
+					return s.lose(l, w.Err)
 				}
-				return &ClientError{err}
+				return &clientError{err}
 			}
-			if typ == 'd' && s.Client.Buffered() == 0 && l.Conn.Spoke() {
-				if typ, err := l.Conn.Forward(nil, StopsRows); err == nil && typ == 'E' {
-					return nil // Session.message drops the rest of the client's data
+			if typ == 'd' && s.client.Buffered() == 0 && l.conn.Spoke() {
+				if typ, err := l.conn.Forward(nil, stopsRows); err == nil && typ == 'E' {
+					return nil // clientSession.message drops the rest of the client's data
 				}
 			}
 			if typ != 'd' {
-				if err := l.Conn.Flush(); err != nil {
-					return s.Lose(l, err)
+				if err := l.conn.Flush(); err != nil {
+					return s.lose(l, err)
 				}
 				return nil
 			}
 		case 'H', 'S': // PostgreSQL ignores Flush and Sync during COPY
-			if err := s.SkipMessage(); err != nil {
-				return &ClientError{err}
+			if err := s.skipMessage(); err != nil {
+				return err
 			}
 		default:
 			return wire.Fatalf(wire.CodeProtocolViolation, "unexpected message type 0x%02X during COPY from stdin", typ)
@@ -283,116 +283,116 @@ func (s *Answers) pumpCopy(l *Lane, ask []byte, want Reply) error {
 	}
 }
 
-// RefusedEarly gives the error by which a server has ended a COPY while the client still sends data; nil if there is
+// refusedEarly gives the error by which a server has ended a COPY while the client still sends data; nil if there is
 // none.
-func (s *Answers) RefusedEarly(l *Lane) error {
-	if !l.Conn.Spoke() {
+func (s *answers) refusedEarly(l *lane) error {
+	if !l.conn.Spoke() {
 		return nil
 	}
-	if typ, err := l.Conn.Forward(nil, StopsRows); err != nil {
-		return s.StreamError(l, err)
+	if typ, err := l.conn.Forward(nil, stopsRows); err != nil {
+		return s.streamError(l, err)
 	} else if typ != 'E' {
 		return nil // a notice: it waits for the end
 	}
-	return s.Receive(l)
+	return s.receive(l)
 }
 
-// skipHugeRow drops a row that is longer than RowMax, and gives the error for it; nil if the statement has failed by a
+// skipHugeRow drops a row that is longer than rowMax, and gives the error for it; nil if the statement has failed by a
 // limit before.
-func (s *Answers) skipHugeRow(l *Lane) error {
-	_, size, err := l.Conn.Head()
+func (s *answers) skipHugeRow(l *lane) error {
+	_, size, err := l.conn.Head()
 	if err != nil {
-		return s.Lose(l, err)
+		return s.lose(l, err)
 	}
-	l.Conn.Skip(1)
+	l.conn.Skip(1)
 	for {
-		chunk, err := l.Conn.Chunk()
+		chunk, err := l.conn.Chunk()
 		if err != nil {
-			return s.Lose(l, err)
+			return s.lose(l, err)
 		}
 		if chunk == nil {
 			break
 		}
 	}
-	if len(l.Buffers) > 0 {
-		if l.Buffers[0].Bounds.Full {
+	if len(l.buffers) > 0 {
+		if l.buffers[0].Bounds.Full {
 			return nil
 		}
-		l.Buffers[0].Bounds.Full, l.Buffers[0].Columns = true, nil
+		l.buffers[0].Bounds.Full, l.buffers[0].Columns = true, nil
 	}
 	return wire.Errorf(wire.CodeOutOfMemory, "a row of %d bytes is too large for a statement that needs rows of several shards at one place", size).
 		WithHint("Read it by its shard key, or leave the large column out. A bytea is twice as long as text.")
 }
 
-// TakeMessage handles a message that is neither an error nor ReadyForQuery. It reports whether the message ends the answer.
-func (s *Answers) TakeMessage(l *Lane, want Reply, typ byte, m []byte) (ends bool) {
+// takeMessage handles a message that is neither an error nor ReadyForQuery. It reports whether the message ends the answer.
+func (s *answers) takeMessage(l *lane, want reply, typ byte, m []byte) (ends bool) {
 	pass := func(visible bool) {
-		if visible && !s.Stmt.Muted && !l.void {
-			s.Client.Write(m)
+		if visible && !s.stmt.muted && !l.void {
+			s.client.Write(m)
 		}
 	}
 	switch typ {
 	case '1':
-		if len(l.Parsing) > 0 {
-			l.Parsing = slices.Delete(l.Parsing, 0, 1)
+		if len(l.parsing) > 0 {
+			l.parsing = slices.Delete(l.parsing, 0, 1)
 		}
 		pass(want == parseReply)
 		if want == parseReply {
 			s.names.parseSucceeded()
 		}
-		return want == parseReply || want == ParseHidden || want == ParseProbe
+		return want == parseReply || want == parseHidden || want == parseProbe
 	case '2':
-		pass(want == BindReply)
-		if want == BindReply && len(s.names.Binding) > 0 { // if this BindComplete was of the unnamed portal, a named one counts as bound a little early, which does no harm
-			s.names.Binding = append(s.names.Binding[:0], s.names.Binding[1:]...)
+		pass(want == bindReply)
+		if want == bindReply && len(s.names.binding) > 0 { // if this BindComplete was of the unnamed portal, a named one counts as bound a little early, which does no harm
+			s.names.binding = append(s.names.binding[:0], s.names.binding[1:]...)
 		}
-		return want == BindReply || want == BindHidden
+		return want == bindReply || want == bindHidden
 	case '3':
 		if want == closeHidden && len(l.closing) > 0 {
 			l.closing = append(l.closing[:0], l.closing[1:]...)
 		}
-		pass(want == CloseReply)
-		return want == CloseReply || want == closeHidden || want == ClosePortal
+		pass(want == closeReply)
+		return want == closeReply || want == closeHidden || want == closePortal
 	case 't':
 		if want == describeKept {
-			l.Params = append([]byte(nil), m[min(7, len(m)):]...)
+			l.params = append([]byte(nil), m[min(7, len(m)):]...)
 			return false
 		}
-		if len(l.Asked) > 0 {
-			q := &l.Asked[0]
+		if len(l.asked) > 0 {
+			q := &l.asked[0]
 			q.params = append([]byte{}, m[min(7, len(m)):]...)
-			if q.Client != nil {
-				q.Client.Described = q.params
-				if q.Client.Drawn != nil {
-					m = q.Client.Drawn.describe(m)
+			if q.client != nil {
+				q.client.described = q.params
+				if q.client.drawn != nil {
+					m = q.client.drawn.describe(m)
 				}
 			}
 		}
-		pass(want == DescribeReply)
+		pass(want == describeReply)
 	case 'T', 'n':
 		if want == describeKept {
-			l.Described = append([]byte(nil), m...)
+			l.described = append([]byte(nil), m...)
 			return true
 		}
-		if l.Head != nil && typ == 'T' {
-			m = wire.Relabel(m, l.Head)
+		if l.head != nil && typ == 'T' {
+			m = wire.Relabel(m, l.head)
 		}
-		pass(want == DescribeReply || want == QueryReply || want == describeRows && typ == 'T')
-		return want == DescribeReply || want == describeRows || want == describeCompared
+		pass(want == describeReply || want == queryReply || want == describeRows && typ == 'T')
+		return want == describeReply || want == describeRows || want == describeCompared
 	case 'C', 'I', 's':
-		if typ == 'C' && (want != ExecuteReply) {
+		if typ == 'C' && (want != executeReply) {
 			if tag, err := wire.QueryText(m[5:]); err == nil {
-				l.Tag = string(append([]byte(nil), tag...))
+				l.tag = string(append([]byte(nil), tag...))
 			}
 		}
-		if want == ExecuteCollect && len(l.Buffers) > 0 {
-			l.Buffers = append(l.Buffers[:0], l.Buffers[1:]...)
+		if want == executeCollect && len(l.buffers) > 0 {
+			l.buffers = append(l.buffers[:0], l.buffers[1:]...)
 		}
-		if want == ExecuteMerged {
-			l.Front.Reading, l.Front.More = false, typ == 's'
+		if want == executeMerged {
+			l.front.reading, l.front.more = false, typ == 's'
 		}
-		pass(want == ExecuteReply)
-		return want == ExecuteReply || want == ExecuteMerged || want == ExecuteTag || want == ExecuteHidden || want == ExecuteCollect || want == executeIdentity
+		pass(want == executeReply)
+		return want == executeReply || want == executeMerged || want == executeTag || want == executeHidden || want == executeCollect || want == executeIdentity
 	}
 	return false
 }
@@ -400,35 +400,35 @@ func (s *Answers) TakeMessage(l *Lane, want Reply, typ byte, m []byte) (ends boo
 // takeDescription takes the second part of the answer to the lane's oldest question. m is a RowDescription or NoData
 // message. If the statement is no longer what clients were told, its answers do not count, and the client gets
 // PostgreSQL's error for that.
-func (s *Answers) takeDescription(l *Lane, m []byte) error {
-	q := l.Asked[0]
-	l.Asked = slices.Delete(l.Asked, 0, 1)
-	st := q.Statement
+func (s *answers) takeDescription(l *lane, m []byte) error {
+	q := l.asked[0]
+	l.asked = slices.Delete(l.asked, 0, 1)
+	st := q.statement
 	// Its Parse was compared already, and the columns of FETCH depend on the cursor.
-	if q.Client != nil && (st.Description() != nil || q.Client.Template.Kind == router.Cursor) {
+	if q.client != nil && (st.Description() != nil || q.client.template.Kind == router.Cursor) {
 		return nil
 	}
-	is := &backend.Description{Shard: s.ShardName(l.Shard), Params: q.params, Columns: m}
+	is := &backend.Description{Shard: s.shardName(l.shard), Params: q.params, Columns: m}
 	was := st.Description()
 	if was == nil {
 		is.Columns = bytes.Clone(m)
 		if was = st.Describe(is); was == is {
-			s.Cluster.OwnTypes.Learn(s.Routes.Snap, is)
+			s.cluster.OwnTypes.Learn(s.routes.Snap, is)
 		}
 	}
-	if was == is || s.Cluster.OwnTypes.SameDescription(s.Routes.Snap, was, is) {
+	if was == is || s.cluster.OwnTypes.SameDescription(s.routes.Snap, was, is) {
 		return nil
 	}
 	if st.Name == "" {
-		l.Conn.Unnamed = 0
+		l.conn.Unnamed = 0
 	} else {
-		l.Conn.Spoil(st)
+		l.conn.Spoil(st)
 	}
 	e := wire.Errorf(wire.CodeFeatureNotSupported, "cached plan must not change result type")
 	e.Routine = changedRoutine
 	l.void = true                                               // the server will answer what it was sent, as it knows of no error
-	if l.Node != nil && s.Client.BytesWritten <= s.Reads.From { // the replica may not have replayed a change of the schema yet
-		return &ReplicaError{e}
+	if l.node != nil && s.client.BytesWritten <= s.reads.from { // the replica may not have replayed a change of the schema yet
+		return &replicaError{e}
 	}
 	s.supersede(st, e.Code)
 	return s.passError(l, e, e.Append(nil), q.by)
@@ -437,23 +437,23 @@ func (s *Answers) takeDescription(l *Lane, m []byte) error {
 // distrust reports whether the error e may only mean that a backend's prepared statement is older than a change of the
 // schema. Then the backend forgets the statement, and the round is to be run again: the backend is sent the statement
 // anew, and its description shows whether it is still what the client was told.
-func (s *Answers) distrust(l *Lane, e *wire.Error, want Reply) bool {
-	binds := want == BindReply || want == BindHidden || want == DescribeReply || want == describeKept || want == describeCompared
+func (s *answers) distrust(l *lane, e *wire.Error, want reply) bool {
+	binds := want == bindReply || want == bindHidden || want == describeReply || want == describeKept || want == describeCompared
 	switch {
-	case l.void || l.Latest == nil || s.Rerun.Times >= RerunsMax:
+	case l.void || l.latest == nil || s.rerun.times >= rerunsMax:
 		return false
 	case e.Code == wire.CodeFeatureNotSupported && e.Routine == changedRoutine:
 	case binds && (strings.HasPrefix(e.Code, "42") && e.Code != wire.CodeInsufficientPrivilege || e.Code == wire.CodeInternalError):
 	default:
 		return false
 	}
-	spoiled := l.Conn.Spoil(l.Latest)
-	for _, p := range s.names.Prepared {
-		if p.usedIn != 1+s.Round.Load() {
+	spoiled := l.conn.Spoil(l.latest)
+	for _, p := range s.names.prepared {
+		if p.usedIn != 1+s.round.Load() {
 			continue
 		}
-		for _, other := range s.Lanes {
-			spoiled = other.Conn.Spoil(p.Statement) || spoiled
+		for _, other := range s.lanes {
+			spoiled = other.conn.Spoil(p.statement) || spoiled
 		}
 	}
 	return spoiled
@@ -463,22 +463,22 @@ func (s *Answers) distrust(l *Lane, e *wire.Error, want Reply) bool {
 // same text from now on gets a new statement. This client gets one, too, and the round is run again, if it has used the
 // statement in no earlier round, and no change of the schema was known since it prepared the statement. A single
 // PostgreSQL would have had the new schema then.
-func (s *Answers) supersede(st *backend.Statement, code string) {
+func (s *answers) supersede(st *backend.Statement, code string) {
 	if !st.Interned() {
 		return
 	}
 	st.Outdate()
-	latest, again := s.Cluster.Snapshot().Schema.Version, true
-	for _, p := range s.names.Prepared {
-		if p.Statement != st || p.usedIn != 1+s.Round.Load() {
+	latest, again := s.cluster.Snapshot().Schema.Version, true
+	for _, p := range s.names.prepared {
+		if p.statement != st || p.usedIn != 1+s.round.Load() {
 			continue
 		}
 		if again = p.firstIn == p.usedIn && st.Generation() == latest; again {
-			p.Statement = s.Cluster.Statements.Intern(st.SQL, p.Types, latest, s.parameters.Reading)
+			p.statement = s.cluster.Statements.Intern(st.SQL, p.types, latest, s.parameters.reading)
 		}
 	}
-	if again && s.Rerun.Times < RerunsMax {
-		s.Rerun.Code = code
+	if again && s.rerun.times < rerunsMax {
+		s.rerun.code = code
 	}
 }
 

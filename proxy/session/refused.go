@@ -16,10 +16,10 @@ import (
 
 // parentMoved is called with a shard's error that a row refers to none. The row with which the new one was to live may have got another shard key since it was
 // looked up. Then parentMoved returns the error by which the statement runs again, or turns e into one by which the client runs the transaction again.
-func (s *Answers) parentMoved(_ *Lane, e *wire.Error) error {
-	snap := s.Cluster.Snapshot()
+func (s *answers) parentMoved(_ *lane, e *wire.Error) error {
+	snap := s.cluster.Snapshot()
 	t := snap.Schema.Tables[topology.TableName{Schema: e.Schema, Name: e.Table}]
-	if s.Stmt.Muted || t == nil || t.Colocation == nil {
+	if s.stmt.muted || t == nil || t.Colocation == nil {
 		return nil
 	}
 	values, ok := uniqueValues(e.Detail, 1)
@@ -32,7 +32,7 @@ func (s *Answers) parentMoved(_ *Lane, e *wire.Error) error {
 	if finder == nil || state != shardkey.OK {
 		return nil
 	}
-	for e, keys := range s.Stmt.Entries.Known {
+	for e, keys := range s.stmt.entries.Known {
 		if e.Entries.Name == finder.Name && e.Place == hash.Signed() && len(keys) == 0 { // the transaction itself may have deleted the row
 			return nil
 		}
@@ -40,16 +40,16 @@ func (s *Answers) parentMoved(_ *Lane, e *wire.Error) error {
 	there := false
 	ctx, cancel := context.WithTimeout(context.Background(), timelimit.Of(copyTime))
 	defer cancel()
-	err := s.Cluster.Service.On(ctx, &snap.Shards[snap.Owner(topology.HashInt(hash.Signed()))], func(c *backend.Conn) error {
+	err := s.cluster.Service.On(ctx, &snap.Shards[snap.Owner(topology.HashInt(hash.Signed()))], func(c *backend.Conn) error {
 		rows, err := c.Rows(ctx, globalindex.Taken(finder.Name, hash.Signed()))
 		there = len(rows) > 0
 		return err
 	})
-	s.Cluster.LookUpCache.Forget(finder.Name, hash.Signed())
+	s.cluster.LookUpCache.Forget(finder.Name, hash.Signed())
 	if err != nil || !there {
 		return nil
 	}
-	if again := s.Missed(); again != nil {
+	if again := s.missed(); again != nil {
 		time.Sleep(hostPause) // for all its shards to commit
 		return again
 	}
@@ -63,24 +63,24 @@ const hostPause = 10 * time.Millisecond
 // keyRenamed is called with a shard's error that a column does not exist, about a text of the proxy's. The column may be a shard key that the proxy has named
 // there, and that has got another name by another proxy. Then keyRenamed returns the error by which the statement runs again, or turns e into one by which the
 // client runs the transaction again.
-func (s *Answers) keyRenamed(e *wire.Error) error {
-	if len(s.Stmt.Snap.Moving()) == 0 { // else the proxy names none, see proxy/dispatch/owned.go
+func (s *answers) keyRenamed(e *wire.Error) error {
+	if len(s.stmt.snap.Moving()) == 0 { // else the proxy names none, see router/owned.go
 		return nil
 	}
-	was := s.Stmt.Snap.Schema
+	was := s.stmt.snap.Schema
 	named := false
 	for _, t := range was.Tables {
 		named = named || t.Kind.ByKey() && strings.Contains(e.Message, t.KeyColumn())
 	}
-	if !named || s.Tx.Own != nil || s.Stmt.Muted {
+	if !named || s.tx.own != nil || s.stmt.muted {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timelimit.Of(copyTime))
 	defer cancel()
-	if err := s.Cluster.Schema.Reload(ctx); err != nil || s.Cluster.Snapshot().Schema.Same(was) {
+	if err := s.cluster.Schema.Reload(ctx); err != nil || s.cluster.Snapshot().Schema.Same(was) {
 		return nil
 	}
-	if again := (&StaleError{ours: s.Routes.Snap.Epoch, undone: s.Stmt.Marks > 0}); s.MayRepeat(again) {
+	if again := (&staleError{ours: s.routes.Snap.Epoch, undone: s.stmt.marks > 0}); s.mayRepeat(again) {
 		return again
 	}
 	e.Code, e.Hint = wire.CodeSerializationFailure, "A column has just got another name. Run the transaction again."
@@ -88,8 +88,8 @@ func (s *Answers) keyRenamed(e *wire.Error) error {
 }
 
 // wantsKey reports whether an error is that of a foreign key which leads to a table of keys.
-func (s *Answers) wantsKey(e *wire.Error) bool {
-	schema := s.Stmt.Snap.Schema
+func (s *answers) wantsKey(e *wire.Error) bool {
+	schema := s.stmt.snap.Schema
 	table := schema.Tables[topology.TableName{Schema: e.Schema, Name: e.Table}]
 	if table == nil {
 		return false
@@ -102,10 +102,10 @@ func (s *Answers) wantsKey(e *wire.Error) bool {
 }
 
 // wantsParent reports whether an error is that of a foreign key by which rows are co-located with others.
-func (s *Answers) wantsParent(e *wire.Error) bool {
+func (s *answers) wantsParent(e *wire.Error) bool {
 	if e.Code != wire.CodeForeignKeyViolation {
 		return false
 	}
-	table := s.Stmt.Snap.Schema.Tables[topology.TableName{Schema: e.Schema, Name: e.Table}]
+	table := s.stmt.snap.Schema.Tables[topology.TableName{Schema: e.Schema, Name: e.Table}]
 	return table != nil && slices.ContainsFunc(table.ForeignKeys, func(f topology.ForeignKey) bool { return f.Name == e.Constraint && f.Colocation })
 }

@@ -11,52 +11,52 @@ import (
 	"shardproxy/wire"
 )
 
-// ReportError tells the client that its statement has failed, and notes that in the transaction. An error that is not
+// reportError tells the client that its statement has failed, and notes that in the transaction. An error that is not
 // about the statement is returned: it ends the session.
-func (s *Planner) ReportError(err error) error {
+func (s *planner) reportError(err error) error {
 	if err == nil {
 		return nil
 	}
-	if s.Orphaned != "" {
-		return s.OrphanError()
+	if s.orphaned != "" {
+		return s.orphanError()
 	}
-	if s.Killed.Load() != nil {
+	if s.killed.Load() != nil {
 		return s.killedError(err)
 	}
-	if e := s.ErrorFor(err); e != nil && s.Rerun.causes(err) {
-		s.Rerun.Code = e.Code
-		s.Client.SetAppended(e.Append(s.Client.Append()))
+	if e := s.errorFor(err); e != nil && s.rerun.causes(err) {
+		s.rerun.code = e.Code
+		s.client.SetAppended(e.Append(s.client.Append()))
 	} else if e != nil {
-		s.SendError(e)
-	} else if err != ErrSent {
+		s.sendError(e)
+	} else if err != errSent {
 		return err
 	}
-	s.Tx.Fail()
+	s.tx.fail()
 	return nil
 }
 
-// ErrorFor gives the error as the client gets it. It is nil if the client has been told already, or if the error is not
+// errorFor gives the error as the client gets it. It is nil if the client has been told already, or if the error is not
 // about a statement.
-func (s *Planner) ErrorFor(err error) *wire.Error {
+func (s *planner) errorFor(err error) *wire.Error {
 	var (
 		refused *router.Error
 		ours    *wire.Error
-		lost    *LaneError
-		server  *ServerError
-		client  *ClientError
-		stale   *StaleError
+		lost    *laneError
+		server  *serverError
+		client  *clientError
+		stale   *staleError
 
 		restored *backend.RestoredError
 	)
 	switch {
-	case err == ErrSent:
+	case err == errSent:
 		return nil
 	case errors.As(err, &client):
 		return nil
 	case errors.As(err, &stale):
-		return stale.ForClient(s.Tx.Open)
+		return stale.forClient(s.tx.Open)
 	case errors.As(err, &lost):
-		if lost.Undone { // 40001, since drivers and frameworks run the transaction again by themselves then
+		if lost.undone { // 40001, since drivers and frameworks run the transaction again by themselves then
 			return wire.Errorf(wire.CodeSerializationFailure, "%v", lost).WithHint("The transaction was rolled back: run it again.")
 		}
 		return wire.Errorf(wire.CodeConnectionFailure, "%v", lost).WithHint("Whether the statement took effect is not known.")
@@ -74,7 +74,7 @@ func (s *Planner) ErrorFor(err error) *wire.Error {
 		e.Severity, e.SeverityText = wire.SeverityError, ""
 		return &e
 	case errors.As(err, &refused):
-		return Refusal(refused)
+		return refusal(refused)
 	case errors.Is(err, backend.ErrCanceled):
 		e := wire.Errorf(wire.CodeQueryCanceled, "canceling statement due to user request")
 		s.presence.rewordCancel(e) // a deadlock can include the wait for a backend, with locks held on other shards
@@ -84,11 +84,11 @@ func (s *Planner) ErrorFor(err error) *wire.Error {
 	case errors.Is(err, backend.ErrAwaited):
 		return wire.Errorf(wire.CodeTooManyConnections, "%v", err).WithHint("Nothing of the statement was run. pool.failover_waiting bounds how many may wait.")
 	case errors.Is(err, backend.ErrFull):
-		s.Cluster.Stats.Refused(cluster.LimitAcquire)
-		return wire.Errorf(wire.CodeTooManyConnections, "no backend connection became free within %v", s.Cluster.Live().Pools.Wait).
+		s.cluster.Stats.Refused(cluster.LimitAcquire)
+		return wire.Errorf(wire.CodeTooManyConnections, "no backend connection became free within %v", s.cluster.Live().Pools.Wait).
 			WithHint("Raise pool.size_max or pool.max_backends, or make transactions shorter.")
 	case errors.Is(err, backend.ErrCrowded):
-		return s.Cluster.OverLimit(cluster.LimitWaiting, "%d sessions wait for a backend connection of the shard already", s.Cluster.Live().Pools.Waiting)
+		return s.cluster.OverLimit(cluster.LimitWaiting, "%d sessions wait for a backend connection of the shard already", s.cluster.Live().Pools.Waiting)
 	}
 	var (
 		n    net.Error
@@ -102,9 +102,9 @@ func (s *Planner) ErrorFor(err error) *wire.Error {
 
 // killedError is the error for the client of a session that an operator has ended. err is what the client would have
 // got otherwise.
-func (s *Planner) killedError(err error) error {
+func (s *planner) killedError(err error) error {
 	e := ErrShuttingDown()
-	if cause := s.ErrorFor(err); cause != nil {
+	if cause := s.errorFor(err); cause != nil {
 		e.Detail, e.Hint = cause.Message, cause.Hint // such as that the outcome of COMMIT is not known
 	}
 	return e

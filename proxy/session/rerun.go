@@ -14,7 +14,7 @@ import (
 	"shardproxy/wire"
 )
 
-// Rerun is what the proxy needs to run a round again after it has lost a server. A round is what a client sends until it gets
+// rerun is what the proxy needs to run a round again after it has lost a server. A round is what a client sends until it gets
 // ReadyForQuery: a simple Query, or a pipeline up to its Sync. It runs again if it cannot have had an effect and the client has
 // not been sent a byte of its answers:
 //
@@ -23,97 +23,102 @@ import (
 //   - never if an administrator has ended just this connection.
 //
 // The client's messages are still in the buffer that they were read into, so no copy of them is kept.
-type Rerun struct {
-	// Drawn has the numbers that the round has drawn, by sequence, and DrawnBefore those of its last run: they are used first.
-	Drawn, DrawnBefore map[string][]int64
+type rerun struct {
+	// Drawn has the numbers that the round has drawn, by sequence, and drawnBefore those of its last run: they are used first.
+	drawn, drawnBefore map[string][]int64
 
-	Round uint64 // 1 + the number of the round that the other fields describe
-	Taken int64  // client.Taken before the first message of the round
-	Given int64  // client.Given before its first answer
-	Open  bool   // a transaction was open when the round began
-	Dead  bool   // and that transaction had failed
+	round uint64 // 1 + the number of the round that the other fields describe
+	taken int64  // client.Taken before the first message of the round
+	given int64  // client.Given before its first answer
+	open  bool   // a transaction was open when the round began
+	dead  bool   // and that transaction had failed
 
-	Unnamed *Prepared // Names.Unnamed when the round began
-	Cursors int       // how many cursors the transaction had then
-	Names   []string  // names of statements that the round has prepared
-	Portals []string  // names of portals that the round has bound
-	Barred  bool      // the round has had an effect, or may have had one: it must not run again
+	unnamed *prepared // names.unnamed when the round began
+	cursors int       // how many cursors the transaction had then
+	names   []string  // names of statements that the round has prepared
+	portals []string  // names of portals that the round has bound
+	barred  bool      // the round has had an effect, or may have had one: it must not run again
 	undone  bool      // the answer to COMMIT was lost, and the shard has confirmed that nothing was committed
-	Ended   time.Time // when a server reported that an administrator ended the connection
-	By      *backend.Shard
-	Lacked  *backend.Pool // pool whose node was away for longer than the round could wait with the backends that it held
-	Culprit bool          // a server ended without an error message: the statement may have crashed it
-	Code    string        // SQLSTATE of the error that the client gets if the round does not run again; "": there was none
-	Times   int           // how often the round has run again
+	ended   time.Time // when a server reported that an administrator ended the connection
+	by      *backend.Shard
+	lacked  *backend.Pool // pool whose node was away for longer than the round could wait with the backends that it held
+	culprit bool          // a server ended without an error message: the statement may have crashed it
+	code    string        // SQLSTATE of the error that the client gets if the round does not run again; "": there was none
+	times   int           // how often the round has run again
 
-	Outdated bool // the schema must be read before the round runs again: see SchemaOutdated
+	outdated bool // the schema must be read before the round runs again: see schemaOutdated
 
-	recalled bool // a statement of the round relies on a remembered shard: see Planner.Recall
+	recalled bool // a statement of the round relies on a remembered shard: see planner.recall
 }
 
 // lose records the loss of a lane, and whether the round may still run again. why is the error of the connection.
-func (r *Rerun) lose(s *Conversation, l *Lane, why error) {
-	round := s.Round.Load()
+func (r *rerun) lose(s *conversation, l *lane, why error) {
+	round := s.round.Load()
 	var said *wire.Error
 	told := errors.As(why, &said)
 	if told && said.Code == wire.CodeAdminShutdown {
-		r.Ended, r.By = time.Now(), s.routeTo(l.Shard).Shard
+		r.ended, r.by = time.Now(), s.routeTo(l.shard).Shard
 	}
 	switch {
-	case l.Wrote && !l.Begun, // a write without a transaction may have taken effect
-		l.Keeps != 0 && l.taken != round, // the backend had state from earlier rounds
-		r.Open && l.Begun && l.worked && l.JoinedIn != round,
+	case l.wrote && !l.begun, // a write without a transaction may have taken effect
+		l.keeps != 0 && l.taken != round, // the backend had state from earlier rounds
+		r.open && l.begun && l.worked && l.joinedIn != round,
 		told && !strings.HasPrefix(said.Code, "57P"): // the server ended only this statement: it is not shutting down
-		r.Barred = true
+		r.barred = true
 	}
-	r.Culprit = r.Culprit || !told
+	r.culprit = r.culprit || !told
 }
 
 // causes reports whether err is the loss of a server. The statistics count such an error only if the client gets it in the end.
-func (r *Rerun) causes(err error) bool {
-	var lost *LaneError
-	return r.Code == "" && (r.undone || errors.As(err, &lost))
+func (r *rerun) causes(err error) bool {
+	var lost *laneError
+	return r.code == "" && (r.undone || errors.As(err, &lost))
 }
 
-// Begin records the state of the session at the start of a round.
-func (r *Rerun) Begin(s *Core) {
-	*r = Rerun{Round: 1 + s.Round.Load(), Names: r.Names[:0], Portals: r.Portals[:0]}
-	r.Mark(s)
+// begin records the state of the session at the start of a round.
+func (r *rerun) begin(s *core) {
+	*r = rerun{round: 1 + s.round.Load(), names: r.names[:0], portals: r.portals[:0]}
+	r.mark(s)
 }
 
-// Mark records the state to which the session returns if the round runs again.
-func (r *Rerun) Mark(s *Core) {
-	r.Taken, r.Given, r.Open, r.Cursors = s.Client.Taken(), s.Client.Given(), s.Tx.Open, len(s.Tx.Cursors)
-	r.Dead, r.Unnamed = s.Tx.Failed, s.Names.Unnamed
+// mark records the state to which the session returns if the round runs again.
+func (r *rerun) mark(s *core) {
+	r.taken, r.given, r.open, r.cursors = s.client.Taken(), s.client.Given(), s.tx.Open, len(s.tx.cursors)
+	r.dead, r.unnamed = s.tx.Failed, s.names.unnamed
 }
 
-// SchemaOutdated has the round run again, as a shard has other foreign keys around a table than the proxy knows of. The error is for a round that cannot run again.
-func (s *Conversation) SchemaOutdated(t *topology.Table) error {
-	s.Rerun.Code, s.Rerun.Outdated, s.Client.Corked = wire.CodeSerializationFailure, true, true
+// schemaOutdated has the round run again, as a shard has other foreign keys around a table than the proxy knows of. The error is for a round that cannot run again.
+func (s *conversation) schemaOutdated(t *topology.Table) error {
+	s.rerun.code, s.rerun.outdated, s.client.Corked = wire.CodeSerializationFailure, true, true
 	return wire.Errorf(wire.CodeSerializationFailure, "the tables that refer to \"%s\" have just been changed", t.Name).WithHint("Run the transaction again.")
 }
 
-// Reports is true if a statement has to report which entries of global indexes it changes.
-func (s *Conversation) Reports(t *router.Template) bool {
-	if t.Effects.Refers && !s.ReportsKeys { // PostgreSQL may miss a key at the first attempt: then the round has to run again, and numbers that a shard draws are lost
-		s.ReportsKeys = s.Tx.Open || len(t.Effects.Numbers) > 0 || t.Kind == router.Copy || s.Extended && !s.endsRound() || !s.mayRestart()
+// reports is true if a statement has to report which entries of global indexes it changes.
+func (s *conversation) reports(t *router.Template) bool {
+	if t.Effects.Refers && !s.reportsKeys { // PostgreSQL may miss a key at the first attempt: then the round has to run again, and numbers that a shard draws are lost
+		s.reportsKeys = s.tx.Open || len(t.Effects.Numbers) > 0 || t.Kind == router.Copy || s.extended && !s.endsRound() || !s.mayRestart()
 	}
-	if t.Effects.Opaque && s.Tx.Open { // it may defer foreign keys, and the proxy would not know
-		s.Tx.Trusted = TrustedMax
+	if t.Effects.Opaque && s.tx.Open { // it may defer foreign keys, and the proxy would not know
+		s.tx.trusted = trustedMax
 	}
-	return t.Effects.Reports || t.Effects.Refers && s.ReportsKeys || t.Effects.Opaque && !s.MayEnd && s.CurrentSchema().ConstraintsSpanShards() || s.MustReport
+	return t.Effects.Reports || t.Effects.Refers && s.reportsKeys || t.Effects.Opaque && !s.mayEnd && s.currentSchema().ConstraintsSpanShards() || s.mustReport
+}
+
+// expectReports notes what the shards are to report of the current statement.
+func (s *conversation) expectReports(t *router.Template) {
+	s.stmt.reports, s.stmt.conflicts, s.stmt.gives = s.reports(t), t.Effects.Conflicts, t.Effects.Gives
 }
 
 // mayRestart reports whether the round could run again by now: see rounds.restart.
-func (s *Conversation) mayRestart() bool {
-	r := &s.Rerun
-	return !r.Barred && s.Pooling != cluster.SessionPooling && s.Client.BytesWritten <= r.Given && s.Client.Holds(r.Taken) &&
-		!slices.ContainsFunc(s.Lanes, func(l *Lane) bool { return l.Pinned })
+func (s *conversation) mayRestart() bool {
+	r := &s.rerun
+	return !r.barred && s.pooling != cluster.SessionPooling && s.client.BytesWritten <= r.given && s.client.Holds(r.taken) &&
+		!slices.ContainsFunc(s.lanes, func(l *lane) bool { return l.pinned })
 }
 
 // endsRound reports whether no further statement of the client's pipeline follows: then the round is short, and can run again.
-func (s *Conversation) endsRound() bool {
-	for rest := s.Client.Unread(); len(rest) >= 5; {
+func (s *conversation) endsRound() bool {
+	for rest := s.client.Unread(); len(rest) >= 5; {
 		switch rest[0] {
 		case 'S':
 			return true
@@ -130,34 +135,34 @@ func (s *Conversation) endsRound() bool {
 	return false
 }
 
-// MayRepeat reports whether the current statement, which failed with err, can run again without the client's noticing.
-func (s *Conversation) MayRepeat(err error) bool {
-	if _, replica := err.(*ReplicaError); replica {
-		return s.Client.BytesWritten <= s.Reads.From // see rounds.retryOnPrimary
+// mayRepeat reports whether the current statement, which failed with err, can run again without the client's noticing.
+func (s *conversation) mayRepeat(err error) bool {
+	if _, replica := err.(*replicaError); replica {
+		return s.client.BytesWritten <= s.reads.from // see rounds.retryOnPrimary
 	}
-	_, stale := err.(*StaleError)
+	_, stale := err.(*staleError)
 	refused, _ := err.(*router.Error)
-	return (stale || refused == router.Held) && (s.Stmt.Sole || IsUndone(err)) && !s.Stmt.Refusals.tooMany(s.Routes.Snap.Epoch) && s.Client.Given() == s.Stmt.Unanswered
+	return (stale || refused == router.Held) && (s.stmt.sole || isUndone(err)) && !s.stmt.refusals.tooMany(s.routes.Snap.Epoch) && s.client.Given() == s.stmt.unanswered
 }
 
-// Refusals counts how often a statement had to run again by one map. A new map sets the count back: while maps follow each other quickly, each
+// refusalCount counts how often a statement had to run again by one map. A new map sets the count back: while maps follow each other quickly, each
 // may be outdated before the statement has backends on all its shards.
-type Refusals struct {
+type refusalCount struct {
 	by    topology.Epoch // the map
 	times int
 
-	Copies int  // that were in the way of the statement: see Answers.clearWay
+	copies int  // that were in the way of the statement: see answers.clearWay
 	noCopy bool // and the last time there was none
 
-	Taken   []int64 // places of values that rows of other shards have, though the statement has met copies of these rows: see settler.passCopies
-	Doubted bool    // it has run again as it may have met something that was just being written
+	taken   []int64 // places of values that rows of other shards have, though the statement has met copies of these rows: see settler.passCopies
+	doubted bool    // it has run again as it may have met something that was just being written
 }
 
-func (r *Refusals) add(by topology.Epoch) {
+func (r *refusalCount) add(by topology.Epoch) {
 	if r.by != by {
 		r.by, r.times = by, 0
 	}
 	r.times++
 }
 
-func (r *Refusals) tooMany(by topology.Epoch) bool { return r.by == by && r.times >= RefusalsMax }
+func (r *refusalCount) tooMany(by topology.Epoch) bool { return r.by == by && r.times >= RefusalsMax }

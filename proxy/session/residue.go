@@ -12,18 +12,18 @@ import (
 	"shardproxy/wire"
 )
 
-// Residue follows the session state that triggers, defaults, policies and functions leave on backends (router.Residue), and keeps that state from
+// residue follows the session state that triggers, defaults, policies and functions leave on backends (router.Residue), and keeps that state from
 // other sessions. A statement without such code costs nothing here.
 //
-//	Expect ──► Backends.Enter marks each lane ──► read, within a transaction: before the next statement; the other shards get SET LOCAL
+//	expect ──► backends.enter marks each lane ──► read, within a transaction: before the next statement; the other shards get SET LOCAL
 //	                                          └─► read, after the transaction: the session takes the settings over, and keeps a backend
 //	                                              with locks or other objects; any other backend is reset
-type Residue struct {
-	*Conversation
-	parameters *Parameters
-	answers    *Answers
-	temporary  *Temporary
-	control    *Control
+type residue struct {
+	*conversation
+	parameters *parameters
+	answers    *answers
+	temporary  *temporary
+	control    *control
 }
 
 // expected is the residue that the statements of a transaction may have left.
@@ -33,27 +33,27 @@ type expected struct {
 	latest          map[string]string // the value that each setting got last within the transaction
 }
 
-// Expect notes that a statement is about to be parsed or bound. PostgreSQL may run its code already for planning.
-func (s *Residue) Expect(t *router.Template) {
+// expect notes that a statement is about to be parsed or bound. PostgreSQL may run its code already for planning.
+func (s *residue) expect(t *router.Template) {
 	if s.expected.running = false; t.State.Residue == nil {
 		return
 	}
 	s.expected.Residue = s.expected.With(t.State.Residue)
-	for _, l := range s.Lanes {
+	for _, l := range s.lanes {
 		l.ranCode = true
 	}
 }
 
-// Executes is Expect for a statement that is about to be executed. sql is its text.
-func (s *Residue) Executes(t *router.Template, sql string) {
-	s.Expect(t)
+// executes is Expect for a statement that is about to be executed. sql is its text.
+func (s *residue) executes(t *router.Template, sql string) {
+	s.expect(t)
 	if s.expected.running = t.State.Residue != nil; s.expected.running && t.State.Residue.Unnamed {
 		s.expectNames(sql)
 	}
 }
 
-// Binds notes the parameters of a statement: they may be the names of the settings that it changes.
-func (s *Residue) Binds(t *router.Template, b *wire.Bind) {
+// binds notes the parameters of a statement: they may be the names of the settings that it changes.
+func (s *residue) binds(t *router.Template, b *wire.Bind) {
 	if t.State.Residue == nil || !t.State.Residue.Unnamed {
 		return
 	}
@@ -69,31 +69,31 @@ const (
 	namesMax     = 1000 // settings that a backend is asked for because they stand in statements of the transaction
 )
 
-func (s *Residue) expectNames(text string) {
+func (s *residue) expectNames(text string) {
 	if len(s.expected.Settings) < namesMax {
 		s.expected.Residue = s.expected.With(&router.Residue{Settings: router.CustomNames(text)})
 	}
 }
 
-// Follow brings the session up to date with what earlier statements have left, before the statement t runs. It reports whether it has asked a backend:
+// follow brings the session up to date with what earlier statements have left, before the statement t runs. It reports whether it has asked a backend:
 // t may then need another plan.
-func (s *Residue) Follow(t *router.Template) (asked bool, err error) {
+func (s *residue) follow(t *router.Template) (asked bool, err error) {
 	ends := t.Utility.Tx.Verb == router.Commit && s.expected.latest == nil || t.Utility.Tx.Verb == router.Rollback || t.Utility.Tx.Verb == router.RollbackTo
-	if s.expected.Residue == nil || ends || s.Tx.Failed || s.unread() == nil {
+	if s.expected.Residue == nil || ends || s.tx.Failed || s.unread() == nil {
 		return false, nil
 	}
-	if err := s.answers.ReceiveAll(); err != nil {
+	if err := s.answers.receiveAll(); err != nil {
 		return false, err
 	}
-	if err := s.control.KeepPipelineOpen(); err != nil {
+	if err := s.control.keepPipelineOpen(); err != nil {
 		return false, err
 	}
 	return true, s.read(s.unread())
 }
 
-// Agree returns an error if a write over several shards has left different values of a setting on them. It is called before the write is committed.
-func (s *Residue) Agree() error {
-	if !s.expected.running || !s.expected.Sets() || !s.expected.Lasting && s.Tx.Implicit {
+// agree returns an error if a write over several shards has left different values of a setting on them. It is called before the write is committed.
+func (s *residue) agree() error {
+	if !s.expected.running || !s.expected.Sets() || !s.expected.Lasting && s.tx.Implicit {
 		return nil
 	}
 	if lanes := s.unread(); len(lanes) > 1 {
@@ -104,7 +104,7 @@ func (s *Residue) Agree() error {
 
 // beforeRoleReset is called before the commit in two phases resets the role on its backends. Afterwards nothing tells whether a role that code has
 // taken would outlive the transaction. So that is an error.
-func (s *Residue) beforeRoleReset() error {
+func (s *residue) beforeRoleReset() error {
 	if e := s.expected.Residue; e == nil || !e.Unnamed && !slices.ContainsFunc(e.Settings, isRole) {
 		return nil
 	}
@@ -112,7 +112,7 @@ func (s *Residue) beforeRoleReset() error {
 		return err
 	}
 	for name, value := range s.expected.latest {
-		if old, _ := s.parameters.Settings.Get(name); isRole(name) && s.expected.Lasting && value != cmp.Or(old, "none") {
+		if old, _ := s.parameters.settings.Get(name); isRole(name) && s.expected.Lasting && value != cmp.Or(old, "none") {
 			return wire.Errorf(wire.CodeFeatureNotSupported, "a trigger or function has changed the role in a transaction that writes on several shards").
 				WithHint("Have the client send SET ROLE, or write SET LOCAL ROLE in the function, without EXECUTE.")
 		}
@@ -123,36 +123,36 @@ func (s *Residue) beforeRoleReset() error {
 func isRole(name string) bool { return name == "role" || name == "session_authorization" }
 
 // settle reads what the transaction has left, before its backends go back to their pools. The next statement reports an error.
-func (s *Residue) settle() {
+func (s *residue) settle() {
 	if s.expected.Residue == nil {
 		return
 	}
-	for _, l := range s.Lanes {
+	for _, l := range s.lanes {
 		l.unread = l.ranCode && l.isIdle()
 	}
 	if err := s.read(s.unread()); err != nil {
-		if _, lost := err.(*LaneError); !lost {
-			s.Tx.untold = err
+		if _, lost := err.(*laneError); !lost {
+			s.tx.untold = err
 		}
 	}
 	s.expected = expected{}
 }
 
 // clean reads a backend that the session gives back before the end of its round. The backend is closed unless it is as a new one afterwards.
-func (s *Residue) clean(l *Lane) {
-	if s.expected.Residue != nil && l.isIdle() && s.read([]*Lane{l}) != nil {
-		l.Conn.Broken = true
+func (s *residue) clean(l *lane) {
+	if s.expected.Residue != nil && l.isIdle() && s.read([]*lane{l}) != nil {
+		l.conn.Broken = true
 	}
-	l.Conn.Broken = l.Conn.Broken || l.ranCode || l.Keeps != 0 || l.temporary
+	l.conn.Broken = l.conn.Broken || l.ranCode || l.keeps != 0 || l.temporary
 }
 
 // isIdle reports whether the backend is well, outside of a transaction, and owes nothing.
-func (l *Lane) isIdle() bool {
-	return !l.Begun && l.Synced && !l.Pending() && l.Conn.Status == 'I' && !l.Conn.Broken
+func (l *lane) isIdle() bool {
+	return !l.begun && l.synced && !l.pending() && l.conn.Status == 'I' && !l.conn.Broken
 }
 
-func (s *Residue) unread() (lanes []*Lane) {
-	for _, l := range s.Lanes {
+func (s *residue) unread() (lanes []*lane) {
+	for _, l := range s.lanes {
 		if l.unread && !l.failed {
 			lanes = append(lanes, l)
 		}
@@ -161,15 +161,15 @@ func (s *Residue) unread() (lanes []*Lane) {
 }
 
 // read asks all lanes at the same time what has been left on them, and takes it over.
-func (s *Residue) read(lanes []*Lane) (failed error) {
-	lanes = slices.DeleteFunc(lanes, func(l *Lane) bool { return !s.ask(l) })
-	s.answers.PushAll(lanes)
+func (s *residue) read(lanes []*lane) (failed error) {
+	lanes = slices.DeleteFunc(lanes, func(l *lane) bool { return !s.ask(l) })
+	s.answers.pushAll(lanes)
 	var local, lasting changedSettings
 	for _, l := range lanes {
-		err := s.answers.Receive(l)
-		rows := l.Rows
-		l.Rows, l.Silent = nil, false
-		if err == nil && l.Begun {
+		err := s.answers.receive(l)
+		rows := l.rows
+		l.rows, l.silent = nil, false
+		if err == nil && l.begun {
 			err = s.take(l, rows, &local)
 		} else if err == nil {
 			err = s.take(l, rows, &lasting)
@@ -190,9 +190,9 @@ func (s *Residue) read(lanes []*Lane) (failed error) {
 
 // ask sends a lane the query for its residue, and reports whether there is one. Outside of a transaction the same round trip resets the backend,
 // unless the session keeps it.
-func (s *Residue) ask(l *Lane) bool {
+func (s *residue) ask(l *lane) bool {
 	want := s.expected.Residue
-	sets, objects := want.Sets() && (l.Begun || want.Lasting), want.Objects && (want.Sets() || l.Keeps&KeepsState == 0)
+	sets, objects := want.Sets() && (l.begun || want.Lasting), want.Objects && (want.Sets() || l.keeps&keepsState == 0)
 	var queries []string
 	if sets {
 		queries = append(queries, s.settingsSQL(l))
@@ -200,25 +200,25 @@ func (s *Residue) ask(l *Lane) bool {
 	if objects {
 		queries = append(queries, temporarySQL)
 	}
-	if objects && !l.Begun {
+	if objects && !l.begun {
 		queries = append(queries, objectsSQL)
 	}
-	l.unread, l.Rows = false, nil
+	l.unread, l.rows = false, nil
 	switch sql := strings.Join(queries, " UNION ALL "); {
 	case sql == "":
-		l.ranCode = l.Begun
+		l.ranCode = l.begun
 		return false
-	case l.Begun:
-		synced := l.Synced
-		if l.Execute(sql); synced {
-			l.Sync()
+	case l.begun:
+		synced := l.synced
+		if l.execute(sql); synced {
+			l.sync()
 		}
-	case l.Pinned || l.Conn.Settings == nil:
+	case l.pinned || l.conn.Settings == nil:
 		l.unreset = true
-		l.Query(sql, QueryHidden)
+		l.query(sql, queryHidden)
 	default:
-		l.Silent, l.Conn.Epoch = true, 0
-		l.Query(sql+"; DISCARD SEQUENCES;"+backend.Reset(l.Conn.Settings), QueryHidden)
+		l.silent, l.conn.Epoch = true, 0
+		l.query(sql+"; DISCARD SEQUENCES;"+backend.Reset(l.conn.Settings), queryHidden)
 	}
 	return true
 }
@@ -235,7 +235,7 @@ const (
 )
 
 // settingsSQL returns the query for the settings that may have changed. pg_settings lacks custom settings and roles, and does not show what was reset.
-func (s *Residue) settingsSQL(l *Lane) string {
+func (s *residue) settingsSQL(l *lane) string {
 	want, have := s.expected.Residue, s.settingsOf(l)
 	var names []string
 	listed := want.Unnamed
@@ -260,18 +260,18 @@ func (s *Residue) settingsSQL(l *Lane) string {
 	return sql
 }
 
-func (s *Residue) settingsOf(l *Lane) *backend.Settings {
-	if l.Conn.Settings == nil {
-		return s.parameters.Settings
+func (s *residue) settingsOf(l *lane) *backend.Settings {
+	if l.conn.Settings == nil {
+		return s.parameters.settings
 	}
-	return l.Conn.Settings
+	return l.conn.Settings
 }
 
 // changedSettings are the new values that backends have reported, in the order of their answers.
 type changedSettings []backend.Setting
 
 // take handles the answer of a lane.
-func (s *Residue) take(l *Lane, rows [][]string, changed *changedSettings) error {
+func (s *residue) take(l *lane, rows [][]string, changed *changedSettings) error {
 	temporary, deallocated := l.temporary && s.expected.Objects, false
 	for _, row := range rows {
 		if len(row) != 3 { // of the reset
@@ -280,48 +280,48 @@ func (s *Residue) take(l *Lane, rows [][]string, changed *changedSettings) error
 		switch name, value := row[1], row[2]; row[0] {
 		case "setting":
 			ours := strings.HasPrefix(name, "shardproxy.") || strings.HasPrefix(name, "transaction_") || router.SkipsTriggers(name, value) != nil
-			ours = ours || isRole(name) && l.Conn.Settings == nil // the commit in two phases has reset the role
+			ours = ours || isRole(name) && l.conn.Settings == nil // the commit in two phases has reset the role
 			if e := (backend.Setting{Name: name, Value: value}); !ours && value != s.valueBefore(l, name) && !slices.Contains(*changed, e) {
 				*changed = append(*changed, e)
 			}
 		case "temporary":
 			temporary = true
 		case "cursor":
-			if !s.Tx.held[name] {
-				l.Keep(KeepsState)
+			if !s.tx.held[name] {
+				l.keep(keepsState)
 			}
 		case "listen":
-			l.Listen = true
-			l.Keep(KeepsState)
+			l.listen = true
+			l.keep(keepsState)
 		case "state":
-			l.Keep(KeepsState)
+			l.keep(keepsState)
 		case "prepared":
 			count, _ := strconv.Atoi(value)
-			deallocated = count < l.Conn.Holds()
+			deallocated = count < l.conn.Holds()
 		}
 	}
 	if deallocated {
-		if _, err := s.answers.Run(l, "DEALLOCATE ALL"); err != nil {
+		if _, err := s.answers.run(l, "DEALLOCATE ALL"); err != nil {
 			return err
 		}
-		l.Conn.ForgetAll()
+		l.conn.ForgetAll()
 	}
-	switch holder := s.Holder(); {
+	switch holder := s.holder(); {
 	case !temporary:
 	case holder == nil || holder == l:
-		return s.temporary.Learn(l.Shard, &router.Template{})
-	case !l.Begun: // the session uses temporary objects on one backend only
-		l.Keep(KeepsState)
+		return s.temporary.learn(l.shard, &router.Template{})
+	case !l.begun: // the session uses temporary objects on one backend only
+		l.keep(keepsState)
 	}
 	return nil
 }
 
 // valueBefore returns the value that a setting has on a lane unless code has changed it.
-func (s *Residue) valueBefore(l *Lane, name string) string {
-	if name == "role" && l.role != "" && l.Begun {
+func (s *residue) valueBefore(l *lane, name string) string {
+	if name == "role" && l.role != "" && l.begun {
 		return l.role
 	}
-	if value, ok := s.Tx.LocalValue(name); ok && l.Begun {
+	if value, ok := s.tx.LocalValue(name); ok && l.begun {
 		return value
 	}
 	if value, ok := s.settingsOf(l).Get(name); ok {
@@ -331,63 +331,63 @@ func (s *Residue) valueBefore(l *Lane, name string) string {
 	case name == "role":
 		return "none"
 	case name == "session_authorization":
-		return s.User.ServerUser
-	case l.Conn.Origin == nil:
+		return s.user.ServerUser
+	case l.conn.Origin == nil:
 		return ""
 	}
-	return l.Conn.Origin.Values[name]
+	return l.conn.Origin.Values[name]
 }
 
 // adopt makes values that have outlived their transaction settings of the session.
-func (s *Residue) adopt(changed changedSettings) error {
-	want := s.parameters.Settings
+func (s *residue) adopt(changed changedSettings) error {
+	want := s.parameters.settings
 	for _, e := range changed {
 		if latest, ok := s.expected.latest[e.Name]; ok && slices.Contains(changed, backend.Setting{Name: e.Name, Value: latest}) {
 			e.Value = latest // the other shards have had it by SET LOCAL only
-		} else if old, _ := s.parameters.Settings.Get(e.Name); ok && latest == old {
+		} else if old, _ := s.parameters.settings.Get(e.Name); ok && latest == old {
 			continue
 		} else if err := changed.conflict(e); err != nil {
 			return err
 		}
-		if want = want.With(e.Name, e.Value); s.Tx.Open {
-			s.Tx.before = s.Tx.before.With(e.Name, e.Value)
+		if want = want.With(e.Name, e.Value); s.tx.Open {
+			s.tx.before = s.tx.before.With(e.Name, e.Value)
 		}
 	}
-	if want != s.parameters.Settings {
-		s.parameters.Apply(want)
+	if want != s.parameters.settings {
+		s.parameters.apply(want)
 	}
 	return nil
 }
 
 // spread gives all shards of the transaction the values that some of them have got. Whether a value outlives the transaction shows after its end.
-func (s *Residue) spread(changed changedSettings) error {
+func (s *residue) spread(changed changedSettings) error {
 	for _, e := range changed {
 		if err := changed.conflict(e); err != nil {
 			return err
 		}
 	}
 	for _, e := range changed {
-		sql := SetLocalSQL(e)
-		for _, l := range slices.Clone(s.Lanes) {
-			if !l.Begun {
+		sql := setLocalSQL(e)
+		for _, l := range slices.Clone(s.lanes) {
+			if !l.begun {
 				continue
 			}
-			if _, err := s.answers.Run(l, sql); err != nil {
+			if _, err := s.answers.run(l, sql); err != nil {
 				return err
 			}
 		}
 		if s.expected.latest == nil {
 			s.expected.latest = make(map[string]string)
 		}
-		s.expected.latest[e.Name], s.Rerun.Barred = e.Value, true
-		s.parameters.SetLocal(e.Name, e.Value)
-		s.Tx.Note(transaction.Logged{SQL: sql, Settings: s.parameters.Settings, Sets: e})
+		s.expected.latest[e.Name], s.rerun.barred = e.Value, true
+		s.parameters.setLocal(e.Name, e.Value)
+		s.tx.Note(transaction.Logged{SQL: sql, Settings: s.parameters.settings, Sets: e})
 	}
 	return nil
 }
 
-// SetLocalSQL returns a statement that sets a parameter up to the end of the transaction.
-func SetLocalSQL(e backend.Setting) string {
+// setLocalSQL returns a statement that sets a parameter up to the end of the transaction.
+func setLocalSQL(e backend.Setting) string {
 	return "SELECT pg_catalog.set_config(" + backend.Literal(e.Name) + "," + backend.Literal(e.Value) + ",true)"
 }
 

@@ -14,89 +14,89 @@ import (
 // answer has been sent:
 //
 //	what failed                                          what runs again                        how often           where
-//	the shard of a unique value is not known,            the statement, once its entry is read   once, or twice      Planner.LookUp
+//	the shard of a unique value is not known,            the statement, once its entry is read   once, or twice      planner.lookUp
 //	nothing was sent
-//	a key is held, a shard is joining, or a shard is     the statement, planned by the map      RefusalsMax by      Planner.Retry
+//	a key is held, a shard is joining, or a shard is     the statement, planned by the map      RefusalsMax by      planner.retry
 //	ahead of our map; nothing was sent                   that follows                           one map
-//	a fence refused a write that is all there is of      the same                               the same            Conversation.MayRepeat
+//	a fence refused a write that is all there is of      the same                               the same            conversation.mayRepeat
 //	its transaction
-//	a copy of a row that moves has a unique value,       the statement                          CopiesMax           Answers.clearWay
+//	a copy of a row that moves has a unique value,       the statement                          copiesMax           answers.clearWay
 //	and was removed; savepoints as for ON CONFLICT
-//	a write by a unique value has met the copy of its    the statement, after a new look-up     RefusalsMax         Answers.metCopy
+//	a write by a unique value has met the copy of its    the statement, after a new look-up     RefusalsMax         answers.metCopy
 //	row, which has just got another shard key
-//	a new row of ON CONFLICT has met such a copy         the same, or where the row is       CopiesMax           settler.passCopies
+//	a new row of ON CONFLICT has met such a copy         the same, or where the row is       copiesMax           settler.passCopies
 //	a new row of ON CONFLICT was on a wrong shard        the same, at last row by row           RefusalsMax         settler.placeRows
 //	the same, by an id that no global index has          the same, from a savepoint             once                execute.upsert
 //	in a transaction, a new row refers to a key that     the statement, from a savepoint; it    once                settler.trusting
 //	its shard does not know yet                          then reports its keys
-//	in a transaction, the parent of a new row is not on  the statement, from a savepoint, or    once                Planner.Recall
+//	in a transaction, the parent of a new row is not on  the statement, from a savepoint, or    once                planner.recall
 //	the shard that the proxy remembers                   all messages of the round
 //	a replica                                            its messages, for the primary          once                rounds.retryOnPrimary
 //	a write has changed a global index unexpectedly, as  all messages of the round; their     once                rounds.restart
 //	by a function                                        writes now report their changes
 //	a procedure commits, which it may not do in a        all messages of the round; their     once                rounds.restart
 //	transaction of the proxy's: it was rolled back       writes then report nothing
-//	rows change their shard, and the schema that says    all messages of the round, once the    RerunsMax           rounds.restart
+//	rows change their shard, and the schema that says    all messages of the round, once the    rerunsMax           rounds.restart
 //	which others go with them is outdated                schema has been read
-//	the connection to a server was lost, or a prepared   all messages of the round              RerunsMax, or       rounds.restart
-//	statement has another result by now                                                         RerunsMaxCulprit
+//	the connection to a server was lost, or a prepared   all messages of the round              rerunsMax, or       rounds.restart
+//	statement has another result by now                                                         rerunsMaxCulprit
 const (
 	RefusalsMax      = 4 // a statement that one map has refused so often will not succeed by it
-	RerunsMax        = 5 // in one round: several servers can be lost one after the other
-	RerunsMaxCulprit = 1 // a statement that crashes servers runs no more than twice
+	rerunsMax        = 5 // in one round: several servers can be lost one after the other
+	rerunsMaxCulprit = 1 // a statement that crashes servers runs no more than twice
 
 	joinPatience = topology.HoldTime + time.Second // longer than package join keeps statements waiting; a shard that joins for longer was left behind by a command that died
-	CatchUpTime  = 5 * time.Second                 // longest wait for the map that a shard is fenced for
+	catchUpTime  = 5 * time.Second                 // longest wait for the map that a shard is fenced for
 	catchUpAgain = 200 * time.Millisecond          // how often the source of maps is asked again meanwhile
 )
 
-// Retry reports whether a statement that ended with err must be planned and run again. It waits for the next map if the statement's
+// retry reports whether a statement that ended with err must be planned and run again. It waits for the next map if the statement's
 // keys are held, or if a shard is fenced for a later map. Otherwise it returns the error for the client.
-func (s *Planner) Retry(ctx context.Context, err error) (bool, error) {
+func (s *planner) retry(ctx context.Context, err error) (bool, error) {
 	if err == nil { // the usual case: nothing is allocated
 		return false, nil
 	}
-	var stale *StaleError
+	var stale *staleError
 	var refused *router.Error
 	switch {
 	case errors.As(err, &stale):
-	case err == ErrJoining:
+	case err == errJoining:
 		return s.awaitJoin(ctx)
-	case LooksUp(err):
-		_, err := s.LookUp(ctx)
+	case looksUp(err):
+		_, err := s.lookUp(ctx)
 		return err == nil, err
 	case errors.As(err, &refused) && refused == router.Held:
 	default:
 		return false, err
 	}
-	s.Stmt.Entries = s.Stmt.Entries.Again(s.Stmt.Entries.Met) // what was looked up for the last attempt may be wrong by now
+	s.stmt.entries = s.stmt.entries.Again(s.stmt.entries.Met) // what was looked up for the last attempt may be wrong by now
 	if err := s.settlePipeline(); err != nil {
 		return false, err
 	}
 	if stale == nil {
 		return s.awaitHold(ctx, err)
 	}
-	if stale.Freed {
-		s.Stmt.Refusals.Copies++
+	if stale.freed {
+		s.stmt.refusals.copies++
 		return true, nil
 	}
 	if stale.undone {
-		s.Stmt.Refusals.add(s.Routes.Snap.Epoch)
+		s.stmt.refusals.add(s.routes.Snap.Epoch)
 		return true, nil
 	}
-	if known := stale.Early && stale.fence == 0; !known && s.mustKeepMap() { // claim has found that the session can use the next map
-		return false, stale.ForClient(true)
+	if known := stale.early && stale.fence == 0; !known && s.mustKeepMap() { // claim has found that the session can use the next map
+		return false, stale.forClient(true)
 	}
 	if stale.fence == 0 { // the next attempt asks the shard, or uses a newer map
-		s.Stmt.Refusals.add(s.Routes.Snap.Epoch)
-		s.AdoptLatestMap() // a portal finds its shards again only if the session's map is another one
+		s.stmt.refusals.add(s.routes.Snap.Epoch)
+		s.adoptLatestMap() // a portal finds its shards again only if the session's map is another one
 		return true, nil
 	}
-	reached := func(snap *topology.Snapshot) bool { return s.Cluster.InForce.StampOf(snap) >= stale.fence }
-	if err := s.AwaitMap(ctx, CatchUpTime, reached, stale.fence); err != nil {
+	reached := func(snap *topology.Snapshot) bool { return s.cluster.InForce.StampOf(snap) >= stale.fence }
+	if err := s.awaitMap(ctx, catchUpTime, reached, stale.fence); err != nil {
 		return false, err
 	}
-	if !reached(s.AdoptLatestMap()) {
+	if !reached(s.adoptLatestMap()) {
 		return false, stale
 	}
 	return true, nil
@@ -104,24 +104,24 @@ func (s *Planner) Retry(ctx context.Context, err error) (bool, error) {
 
 // awaitHold waits for the map that ends a hold. If that does not come in time, the statement runs on the old owner of its keys. If the keys
 // have moved, the old owner's fence refuses it.
-func (s *Planner) awaitHold(ctx context.Context, held error) (bool, error) {
+func (s *planner) awaitHold(ctx context.Context, held error) (bool, error) {
 	if s.mustKeepMap() || s.locksWhereHeld() {
 		return false, held
 	}
-	s.Cluster.Stats.Held.Add(1)
-	epoch, most := s.Routes.Snap.Epoch, topology.HoldTime
+	s.cluster.Stats.Held.Add(1)
+	epoch, most := s.routes.Snap.Epoch, topology.HoldTime
 	begun, _ := s.underWay()
-	waitsForTable := s.Stmt.Snap.Schema.Held != nil
+	waitsForTable := s.stmt.snap.Schema.Held != nil
 	if waitsForTable && begun == nil {
 		most = topology.TableHoldTime
 	}
 	next := func(snap *topology.Snapshot) bool { return snap.Epoch > epoch }
-	if err := s.AwaitMap(ctx, most-s.Cluster.InForce.Age(), next, 0); err != nil {
+	if err := s.awaitMap(ctx, most-s.cluster.InForce.Age(), next, 0); err != nil {
 		return false, err
 	}
-	s.IgnoresHold = !next(s.AdoptLatestMap())
-	if s.IgnoresHold && waitsForTable && begun != nil && s.Cluster.InForce.Age() < topology.TableHoldTime { // the table may be waiting for this very transaction
-		s.IgnoresHold = false
+	s.ignoresHold = !next(s.adoptLatestMap())
+	if s.ignoresHold && waitsForTable && begun != nil && s.cluster.InForce.Age() < topology.TableHoldTime { // the table may be waiting for this very transaction
+		s.ignoresHold = false
 		return false, held
 	}
 	return true, nil
@@ -129,40 +129,40 @@ func (s *Planner) awaitHold(ctx context.Context, held error) (bool, error) {
 
 // awaitJoin waits until no shard of the session's map is joining. A transaction may go on afterwards, as its map has the new
 // shard.
-func (s *Planner) awaitJoin(ctx context.Context) (bool, error) {
-	s.Cluster.Stats.Held.Add(1)
+func (s *planner) awaitJoin(ctx context.Context) (bool, error) {
+	s.cluster.Stats.Held.Add(1)
 	over := func(*topology.Snapshot) bool {
-		_, err := s.AllShards()
-		return err != ErrJoining
+		_, err := s.allShards()
+		return err != errJoining
 	}
-	if err := s.AwaitMap(ctx, joinPatience, over, 0); err != nil {
+	if err := s.awaitMap(ctx, joinPatience, over, 0); err != nil {
 		return false, err
 	}
 	if !over(nil) {
-		return false, ErrJoining
+		return false, errJoining
 	}
 	return true, nil
 }
 
-// AwaitMap waits until the proxy's map satisfies will, at most for the time most. If epoch is not 0, it asks the source of maps for
+// awaitMap waits until the proxy's map satisfies will, at most for the time most. If epoch is not 0, it asks the source of maps for
 // that epoch again and again. It returns an error only if the client cancels.
-func (s *Planner) AwaitMap(ctx context.Context, most time.Duration, will func(*topology.Snapshot) bool, epoch topology.Epoch) error {
-	canceled := s.presence.BeginWait()
-	defer s.presence.EndWait()
+func (s *planner) awaitMap(ctx context.Context, most time.Duration, will func(*topology.Snapshot) bool, epoch topology.Epoch) error {
+	canceled := s.presence.beginWait()
+	defer s.presence.endWait()
 	ctx, cancel := context.WithTimeout(ctx, most)
 	defer cancel()
 	remind := time.NewTicker(catchUpAgain)
 	defer remind.Stop()
 	for {
-		published := s.Cluster.InForce.Published()
-		if will(s.Cluster.Snapshot()) {
+		published := s.cluster.InForce.Published()
+		if will(s.cluster.Snapshot()) {
 			return nil
 		}
 		select {
 		case <-published:
 		case <-remind.C:
 			if epoch != 0 {
-				s.Cluster.InForce.Heard(epoch)
+				s.cluster.InForce.Heard(epoch)
 			}
 		case <-canceled:
 			return backend.ErrCanceled
@@ -172,7 +172,7 @@ func (s *Planner) AwaitMap(ctx context.Context, most time.Duration, will func(*t
 	}
 }
 
-// Unsettled reports whether key ranges move now, or did so within the last HoldTime.
-func (s *Planner) Unsettled() bool {
-	return len(s.Routes.Snap.Moving()) > 0 || s.Asked.Sub(*s.Cluster.InForce.Adopted.Load()) < topology.HoldTime
+// unsettled reports whether key ranges move now, or did so within the last HoldTime.
+func (s *planner) unsettled() bool {
+	return len(s.routes.Snap.Moving()) > 0 || s.asked.Sub(*s.cluster.InForce.Adopted.Load()) < topology.HoldTime
 }

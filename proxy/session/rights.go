@@ -7,15 +7,15 @@ import (
 	"shardproxy/wire"
 )
 
-// RewordDenied turns a missing privilege into a refusal where only the proxy's way of running the statement needs that privilege. It reports whether
+// rewordDenied turns a missing privilege into a refusal where only the proxy's way of running the statement needs that privilege. It reports whether
 // it has changed e.
-func (s *Conversation) RewordDenied(e *wire.Error) bool {
-	refusal := s.Stmt.Denied
-	if refusal == nil && s.Stmt.Reserves && e.File == "sequence.c" {
+func (s *conversation) rewordDenied(e *wire.Error) bool {
+	refusal := s.stmt.denied
+	if refusal == nil && s.stmt.reserves && e.File == "sequence.c" {
 		refusal = errReserveRights
 	}
 	// A policy or a trigger denies the proxy what it would deny the client's statement.
-	same := refusal == s.Stmt.Denied && s.Stmt.Owner == "" && (e.Routine != "aclcheck_error" && e.File != "sequence.c" || e.Where != "")
+	same := refusal == s.stmt.denied && s.stmt.owner == "" && (e.Routine != "aclcheck_error" && e.File != "sequence.c" || e.Where != "")
 	if refusal == nil || e.Code != wire.CodeInsufficientPrivilege || same {
 		return false
 	}
@@ -25,11 +25,11 @@ func (s *Conversation) RewordDenied(e *wire.Error) bool {
 	return true
 }
 
-// Deny sets Statement.Denied, unless that is set already, and returns the function that undoes this.
-func (t *Statement) Deny(refusal *wire.Error) (undo func()) {
-	before := t.Denied
-	t.Denied = cmp.Or(before, refusal)
-	return func() { t.Denied = before }
+// deny sets statementState.denied, unless that is set already, and returns the function that undoes this.
+func (t *statementState) deny(refusal *wire.Error) (undo func()) {
+	before := t.denied
+	t.denied = cmp.Or(before, refusal)
+	return func() { t.denied = before }
 }
 
 var errReserveRights = wire.Errorf(wire.CodeFeatureNotSupported, "a function takes numbers from a sequence, and the role may not set that sequence on the function's shard").
@@ -42,35 +42,35 @@ const (
 	keepRoleSQL = "SELECT pg_catalog.set_config('shardproxy.role', pg_catalog.current_setting('role'), true)"
 )
 
-// AssumeRole gives a lane in a transaction the role of the current deferred statement, or else the session's role again. It reports whether it has sent something.
-func (s *Backends) AssumeRole(l *Lane) bool {
+// assumeRole gives a lane in a transaction the role of the current deferred statement, or else the session's role again. It reports whether it has sent something.
+func (s *backends) assumeRole(l *lane) bool {
 	want := ""
-	if s.Stmt.Assumed {
-		want = s.Stmt.Owner
+	if s.stmt.assumed {
+		want = s.stmt.owner
 	}
-	if l.role == want || !l.Begun || s.Tx.Failed {
+	if l.role == want || !l.begun || s.tx.Failed {
 		return false
 	}
 	if l.role != "" {
-		l.Execute(resumeRoleSQL)
+		l.execute(resumeRoleSQL)
 	}
 	if l.role = want; want != "" {
-		l.Execute(keepRoleSQL)
-		l.Execute("SET LOCAL role = " + backend.Literal(want))
+		l.execute(keepRoleSQL)
+		l.execute("SET LOCAL role = " + backend.Literal(want))
 	}
 	return true
 }
 
-// DoubtRole is called after an error in a deferred statement: a rollback to a savepoint may take the deferred statement's role back, or not.
-func (l *Lane) DoubtRole() {
+// doubtRole is called after an error in a deferred statement: a rollback to a savepoint may take the deferred statement's role back, or not.
+func (l *lane) doubtRole() {
 	if l.role != "" {
 		l.role = "\x00" // the name of no role
 	}
 }
 
-// MayAssume reports whether the session's user may SET ROLE to a role. The session must have a transaction on a backend.
-func (s *Backends) MayAssume(role string) (bool, error) {
-	rows, err := s.answers.Run(s.FirstBegun(), "SELECT pg_catalog.pg_has_role(session_user, "+backend.Literal(role)+
+// mayAssume reports whether the session's user may SET ROLE to a role. The session must have a transaction on a backend.
+func (s *backends) mayAssume(role string) (bool, error) {
+	rows, err := s.answers.run(s.firstBegun(), "SELECT pg_catalog.pg_has_role(session_user, "+backend.Literal(role)+
 		", CASE WHEN pg_catalog.current_setting('server_version_num')::pg_catalog.int4 OPERATOR(pg_catalog.<) 160000 THEN 'MEMBER' ELSE 'SET' END)")
 	return err == nil && rows[0][0] == "t", err
 }

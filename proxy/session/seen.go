@@ -8,7 +8,7 @@ import (
 	"shardproxy/topology"
 )
 
-// Seen says what the session has seen of each shard, and when. Rows that a replica has shown must not disappear from
+// seen says what the session has seen of each shard, and when. Rows that a replica has shown must not disappear from
 // the session's view:
 //
 //   - the replica that has answered may answer again, since a replica only goes forward,
@@ -17,9 +17,9 @@ import (
 // The primary is ahead of all replicas. What it has shown matters only for replicas that are far behind (NotFar). The
 // others have it a moment later, and a session that reads continuously would otherwise never go back to replicas.
 // Writes have stricter rules: see written. Nothing is noted if no shard has replicas.
-type Seen struct {
+type seen struct {
 	list []look // the entry of a shard is at its number. With more than LooksMax shards some share an entry, which has their latest times
-	Open bool   // an entry has the time ThisRound
+	open bool   // an entry has the time ThisRound
 }
 
 // look is what the session has seen of a shard.
@@ -32,7 +32,7 @@ type look struct {
 
 // note notes that the session has seen rows of a shard, or has written there. by is the replica, nil for the primary.
 // shards is the number of all shards.
-func (v *Seen) note(shard topology.ShardID, shards int, by *backend.Node, wrote bool) {
+func (v *seen) note(shard topology.ShardID, shards int, by *backend.Node, wrote bool) {
 	last := v.of(shard, shards)
 	if by != nil {
 		last.by, last.at = by, cluster.ThisRound
@@ -44,29 +44,29 @@ func (v *Seen) note(shard topology.ShardID, shards int, by *backend.Node, wrote 
 	}
 }
 
-// RequireLatest makes the session's next read of a shard see all that is committed there by now.
-func (v *Seen) RequireLatest(shard topology.ShardID, shards int) {
+// requireLatest makes the session's next read of a shard see all that is committed there by now.
+func (v *seen) requireLatest(shard topology.ShardID, shards int) {
 	last := v.of(shard, shards)
 	last.by, last.at = nil, cluster.ThisRound
 }
 
 // of gives the entry of a shard, to be changed in this round.
-func (v *Seen) of(shard topology.ShardID, shards int) *look {
+func (v *seen) of(shard topology.ShardID, shards int) *look {
 	if v.list == nil {
 		v.list = make([]look, min(shards, cluster.LooksMax))
 	}
-	v.Open = true
+	v.open = true
 	return &v.list[int(shard)%len(v.list)]
 }
 
-// NoteAll is for a session that may have seen anything on any shard until now.
-func (v *Seen) NoteAll(shards int, now cluster.Moment) {
+// noteAll is for a session that may have seen anything on any shard until now.
+func (v *seen) noteAll(shards int, now cluster.Moment) {
 	v.list = slices.Repeat([]look{{at: now}}, min(shards, cluster.LooksMax))
 }
 
-// Answered ends a round: its time is now.
-func (v *Seen) Answered(now cluster.Moment) {
-	v.Open = false
+// answered ends a round: its time is now.
+func (v *seen) answered(now cluster.Moment) {
+	v.open = false
 	for i := range v.list {
 		last := &v.list[i]
 		last.at, last.primary, last.wrote = min(last.at, now), min(last.primary, now), min(last.wrote, now)
@@ -74,7 +74,7 @@ func (v *Seen) Answered(now cluster.Moment) {
 }
 
 // last gives a copy of a shard's entry.
-func (v *Seen) last(shard topology.ShardID) look {
+func (v *seen) last(shard topology.ShardID) look {
 	if v.list == nil {
 		return look{}
 	}

@@ -10,10 +10,10 @@ import (
 const serverOf = "SELECT pg_catalog.concat(pg_catalog.pg_postmaster_start_time(), ' ', pg_catalog.current_setting('port'))"
 
 // checkDatabase refuses a statement about another database than that of all shards.
-func (s *Planner) checkDatabase(t *router.Template, shards []topology.ShardID) error {
+func (s *planner) checkDatabase(t *router.Template, shards []topology.ShardID) error {
 	for _, shard := range shards {
 		if t.DDL.Database != s.routeTo(shard).View.Primary.Database {
-			return wire.Errorf(wire.CodeFeatureNotSupported, "the database of shard %s is not \"%s\"", s.Stmt.Snap.Shards[shard].Name, t.DDL.Database).
+			return wire.Errorf(wire.CodeFeatureNotSupported, "the database of shard %s is not \"%s\"", s.stmt.snap.Shards[shard].Name, t.DDL.Database).
 				WithHint("Run the statement on each server.")
 		}
 	}

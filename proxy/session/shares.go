@@ -23,9 +23,9 @@ type share struct {
 
 // acquireShare waits until the limits on transactions of one shard key, and of one user, let the session take a backend
 // of a shard. It waits for the key first: sessions that wait for a much used key then take no share of their user.
-func (s *Quota) acquireShare(ctx context.Context, shard topology.ShardID) (got share, err error) {
+func (s *quota) acquireShare(ctx context.Context, shard topology.ShardID) (got share, err error) {
 	key, ofKey := s.workKey()
-	live := s.Cluster.Live()
+	live := s.cluster.Live()
 	user := live.MostOf(s.limitsOf(live))
 	if user == 0 && live.KeyTransactions == 0 {
 		return got, nil
@@ -37,14 +37,14 @@ func (s *Quota) acquireShare(ctx context.Context, shard topology.ShardID) (got s
 	}()
 	limit := cluster.TurnLimit{Most: live.KeyTransactions, Waiting: cmp.Or(live.Pools.Waiting, math.MaxInt), Wait: live.Pools.Wait}
 	if ofKey && limit.Most > 0 {
-		if err = shareOf(ctx, s, s.Cluster.Shares.OfKey(key), key, limit); err != nil {
+		if err = shareOf(ctx, s, s.cluster.Shares.OfKey(key), key, limit); err != nil {
 			return got, s.shareError(err, limit, "of this shard key", cluster.LimitKey)
 		}
 		got.key, got.ofKey = key, true
 	}
 	if limit.Most = user; user > 0 {
-		on := cluster.UserOn{User: s.User.Name, Shard: s.ShardName(shard)}
-		if err = shareOf(ctx, s, &s.Cluster.Shares.Users, on, limit); err != nil {
+		on := cluster.UserOn{User: s.user.Name, Shard: s.shardName(shard)}
+		if err = shareOf(ctx, s, &s.cluster.Shares.Users, on, limit); err != nil {
 			return got, s.shareError(err, limit, "of this user", cluster.LimitUser)
 		}
 		got.user, got.ofUser = on, true
@@ -54,46 +54,46 @@ func (s *Quota) acquireShare(ctx context.Context, shard topology.ShardID) (got s
 
 // workKey gives the shard key of the current statement. one is false if the statement has several keys or none, or if
 // the session has a share of the key already.
-func (s *Quota) workKey() (key topology.KeyHash, one bool) {
-	if s.parameters.Bound != Unbound {
-		kind, of, _ := strings.Cut(s.parameters.BoundBy, " ")
+func (s *quota) workKey() (key topology.KeyHash, one bool) {
+	if s.parameters.bound != unbound {
+		kind, of, _ := strings.Cut(s.parameters.boundBy, " ")
 		key, one = shardkey.OfHint(router.Hint{Key: of}), kind == "key"
-	} else if len(s.Stmt.Args.Keys.List) == 1 {
-		key, one = s.Stmt.Args.Keys.List[0], true
+	} else if len(s.stmt.args.Keys.List) == 1 {
+		key, one = s.stmt.args.Keys.List[0], true
 	}
-	return key, one && !slices.ContainsFunc(s.Lanes, func(l *Lane) bool { return l.share.ofKey && l.share.key == key })
+	return key, one && !slices.ContainsFunc(s.lanes, func(l *lane) bool { return l.share.ofKey && l.share.key == key })
 }
 
 // releaseShare gives back what acquireShare has taken.
-func (s *Quota) releaseShare(had share) {
+func (s *quota) releaseShare(had share) {
 	if had.ofKey {
-		s.Cluster.Shares.OfKey(had.key).End(had.key, s.Cluster.Live().KeyTransactions)
+		s.cluster.Shares.OfKey(had.key).End(had.key, s.cluster.Live().KeyTransactions)
 	}
 	if had.ofUser {
-		live := s.Cluster.Live()
-		s.Cluster.Shares.Users.End(had.user, live.MostOf(s.limitsOf(live)))
+		live := s.cluster.Live()
+		s.cluster.Shares.Users.End(had.user, live.MostOf(s.limitsOf(live)))
 	}
 }
 
 // shareError is the client's error for a share that the session did not get. whose says whom the limit is for.
-func (s *Quota) shareError(err error, most cluster.TurnLimit, whose string, by cluster.Limit) error {
+func (s *quota) shareError(err error, most cluster.TurnLimit, whose string, by cluster.Limit) error {
 	switch err {
 	case cluster.ErrLineFull:
-		return s.Cluster.OverLimit(by, "%d transactions %s wait for the shard already", most.Waiting, whose)
+		return s.cluster.OverLimit(by, "%d transactions %s wait for the shard already", most.Waiting, whose)
 	case cluster.ErrNoTurn:
-		return s.Cluster.OverLimit(by, "no other transaction %s has ended on the shard within %v", whose, most.Wait)
+		return s.cluster.OverLimit(by, "no other transaction %s has ended on the shard within %v", whose, most.Wait)
 	}
 	return err
 }
 
 // awaitRate waits until the session may begin a transaction, by the limit on transactions per second of its user.
-func (s *Quota) awaitRate(ctx context.Context) error {
-	live := s.Cluster.Live()
+func (s *quota) awaitRate(ctx context.Context) error {
+	live := s.cluster.Live()
 	limits := s.limitsOf(live)
 	if limits.Rate > 0 {
-		wait := s.Cluster.Shares.Paces.Reserve(s.User.Name, limits.Rate, cmp.Or(limits.Burst, limits.Rate), live.Pools.Wait)
+		wait := s.cluster.Shares.Paces.Reserve(s.user.Name, limits.Rate, cmp.Or(limits.Burst, limits.Rate), live.Pools.Wait)
 		if wait > live.Pools.Wait {
-			return s.Cluster.OverLimit(cluster.LimitRate, "more than %d transactions a second of this user", limits.Rate)
+			return s.cluster.OverLimit(cluster.LimitRate, "more than %d transactions a second of this user", limits.Rate)
 		}
 		if wait > 0 {
 			due := make(chan struct{})
@@ -108,9 +108,9 @@ func (s *Quota) awaitRate(ctx context.Context) error {
 }
 
 // limitsOf gives the limits of the session's user in a configuration.
-func (s *Quota) limitsOf(live *cluster.Live) *cluster.User {
+func (s *quota) limitsOf(live *cluster.Live) *cluster.User {
 	if s.limitedBy != live {
-		s.limitedBy, s.limits = live, cmp.Or(live.Users[s.User.Name], s.User)
+		s.limitedBy, s.limits = live, cmp.Or(live.Users[s.user.Name], s.user)
 	}
 	return s.limits
 }
@@ -122,8 +122,8 @@ const insidePatience = time.Second
 
 // shareOf takes a turn from q. If the session already holds a backend and gets no turn in time, it exceeds the limit,
 // so that it can end its transaction.
-func shareOf[K comparable](ctx context.Context, s *Quota, q *cluster.Turns[K], k K, limit cluster.TurnLimit) error {
-	if len(s.Lanes) == 0 {
+func shareOf[K comparable](ctx context.Context, s *quota, q *cluster.Turns[K], k K, limit cluster.TurnLimit) error {
+	if len(s.lanes) == 0 {
 		return takeTurn(ctx, s.presence, q, k, limit)
 	}
 	var err error
@@ -139,8 +139,8 @@ func shareOf[K comparable](ctx context.Context, s *Quota, q *cluster.Turns[K], k
 }
 
 // takeTurn waits for the session's turn.
-func takeTurn[K comparable](ctx context.Context, s *Presence, q *cluster.Turns[K], k K, limit cluster.TurnLimit) error {
-	if s.Cluster.Pools.AnyPaused() {
+func takeTurn[K comparable](ctx context.Context, s *presence, q *cluster.Turns[K], k K, limit cluster.TurnLimit) error {
+	if s.cluster.Pools.AnyPaused() {
 		limit.Waiting = math.MaxInt // the running sessions may be held back by the pause, so the line may grow
 	}
 	place, err := q.Join(k, limit)

@@ -10,41 +10,41 @@ import (
 	"shardproxy/wire"
 )
 
-// HoldTable begins a hold for the open transaction, or raises the one that it has.
-func (s *Conversation) HoldTable(ctx context.Context, table topology.TableName, hold topology.TableHold) error {
-	h := s.Tx.TableHold
+// holdTable begins a hold for the open transaction, or raises the one that it has.
+func (s *conversation) holdTable(ctx context.Context, table topology.TableName, hold topology.TableHold) error {
+	h := s.tx.tableHold
 	if h == nil {
-		if s.Cluster.Snapshot().Rules.Holds() {
+		if s.cluster.Snapshot().Rules.Holds() {
 			return wire.Errorf(wire.CodeObjectInUse, "the rows of a table are getting another place already").WithHint("Try again when that has ended.")
 		}
-		h = s.Cluster.NewTableHold(table)
+		h = s.cluster.NewTableHold(table)
 	}
-	s.Tx.TableHold = h
+	s.tx.tableHold = h
 	return h.Raise(ctx, table, hold)
 }
 
-// EndTableHold ends the hold of a transaction that has ended, or can only be rolled back.
-func (s *Conversation) EndTableHold() {
-	h := s.Tx.TableHold
-	s.Tx.TableHold = nil
-	h.End(s.Logger())
+// endTableHold ends the hold of a transaction that has ended, or can only be rolled back.
+func (s *conversation) endTableHold() {
+	h := s.tx.tableHold
+	s.tx.tableHold = nil
+	h.End(s.logger())
 }
 
-// HeldTables returns router.Held if a statement must wait for a table whose rows get another place. A transaction goes on that has a lock for which the change of
+// heldTables returns router.Held if a statement must wait for a table whose rows get another place. A transaction goes on that has a lock for which the change of
 // the place has to wait.
-func (s *Planner) HeldTables(t *router.Template) error {
+func (s *planner) heldTables(t *router.Template) error {
 	if s.seesReplaced(t) {
 		return router.Held
 	}
-	held := s.Stmt.Snap.Schema.Held
-	if held == nil || s.IgnoresHold || s.Tx.TableHold != nil || !t.HeldBy(held) {
+	held := s.stmt.snap.Schema.Held
+	if held == nil || s.ignoresHold || s.tx.tableHold != nil || !t.HeldBy(held) {
 		return nil
 	}
-	for _, l := range s.Lanes {
-		if !l.Begun || l.Pending() || !l.Synced {
+	for _, l := range s.lanes {
+		if !l.begun || l.pending() || !l.synced {
 			continue
 		}
-		rows, err := s.answers.Run(l, locksInTheWay(held, t.Tables))
+		rows, err := s.answers.run(l, locksInTheWay(held, t.Tables))
 		if err != nil || len(rows) > 0 {
 			return err
 		}
@@ -69,12 +69,12 @@ func locksInTheWay(held map[topology.TableName]topology.TableHold, used []*topol
 
 // seesReplaced reports whether a statement uses a table whose rows have got another place since the transaction began to read from one snapshot: on some shards it
 // would see them at the old place, on others at the new one.
-func (s *Planner) seesReplaced(t *router.Template) bool {
-	was, now := s.Tx.schema, s.Stmt.Snap.Schema
-	if !s.Tx.Open || was == nil || was == now || s.Tx.Own != nil {
+func (s *planner) seesReplaced(t *router.Template) bool {
+	was, now := s.tx.schema, s.stmt.snap.Schema
+	if !s.tx.Open || was == nil || was == now || s.tx.own != nil {
 		return false
 	}
-	begun := s.FirstBegun()
+	begun := s.firstBegun()
 	replaced := func(table *topology.Table) bool { return !now.SamePlace(was, table.TableName) }
-	return begun != nil && slices.ContainsFunc(t.Tables, replaced) && !s.backends.ReadsCommitted(begun)
+	return begun != nil && slices.ContainsFunc(t.Tables, replaced) && !s.backends.readsCommitted(begun)
 }

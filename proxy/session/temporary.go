@@ -11,15 +11,15 @@ import (
 	"shardproxy/wire"
 )
 
-// Temporary knows the temporary objects of a session. PostgreSQL keeps them on one backend, which the session keeps for as long as there are any
+// temporary knows the temporary objects of a session. PostgreSQL keeps them on one backend, which the session keeps for as long as there are any
 // (docs/decisions/0038-temporary-tables-are-on-one-backend.md).
 //
-//	CREATE TEMP … ──► learn ──► Parameters.temporaries ──► the router knows the names, and AnyShard leads to the backend
+//	CREATE TEMP … ──► learn ──► parameters.temporaries ──► the router knows the names, and AnyShard leads to the backend
 //	                               ▲ before: what a rollback brings back
-type Temporary struct {
-	*Conversation
-	parameters *Parameters
-	answers    *Answers
+type temporary struct {
+	*conversation
+	parameters *parameters
+	answers    *answers
 
 	oids    []uint32              // of the objects that there are
 	passing []uint32              // those that go at the end of the transaction: ON COMMIT DROP
@@ -28,11 +28,11 @@ type Temporary struct {
 	unsure  bool                  // what there is must be read again before the next statement
 }
 
-// Learn reads which temporary objects there are, after a statement that has changed them. shard is the one that has run it, if there were none before.
-func (s *Temporary) Learn(shard topology.ShardID, t *router.Template) error {
-	l := s.Holder()
-	if i := slices.IndexFunc(s.Lanes, func(l *Lane) bool { return l.Shard == shard }); l == nil && i >= 0 {
-		l = s.Lanes[i]
+// learn reads which temporary objects there are, after a statement that has changed them. shard is the one that has run it, if there were none before.
+func (s *temporary) learn(shard topology.ShardID, t *router.Template) error {
+	l := s.holder()
+	if i := slices.IndexFunc(s.lanes, func(l *lane) bool { return l.shard == shard }); l == nil && i >= 0 {
+		l = s.lanes[i]
 	}
 	if l == nil { // lost since
 		return nil
@@ -56,17 +56,17 @@ func (s *Temporary) Learn(shard topology.ShardID, t *router.Template) error {
 }
 
 // read asks a backend for its temporary objects.
-func (s *Temporary) read(l *Lane) error {
-	synced := l.Synced
-	s.answers.Ask(l, s.Cluster.Schema.Statement(inspect.TemporariesSQL), BindNothing)
+func (s *temporary) read(l *lane) error {
+	synced := l.synced
+	s.answers.ask(l, s.cluster.Schema.Statement(inspect.TemporariesSQL), bindNothing)
 	if synced {
-		l.Sync()
+		l.sync()
 	}
-	if err := s.answers.Receive(l); err != nil {
+	if err := s.answers.receive(l); err != nil {
 		return err
 	}
-	found, oids, err := inspect.Temporaries(l.Rows)
-	l.Rows = nil
+	found, oids, err := inspect.Temporaries(l.rows)
+	l.rows = nil
 	if err == nil && found.HasViews() {
 		err = s.readViews(l, found)
 	}
@@ -79,56 +79,56 @@ func (s *Temporary) read(l *Lane) error {
 }
 
 // readViews adds the definitions of views to found.
-func (s *Temporary) readViews(l *Lane, found *topology.Temporaries) error {
-	synced := l.Synced
-	l.Silent = true // the client does not hear of another search_path
-	defer func() { l.Silent = false }()
+func (s *temporary) readViews(l *lane, found *topology.Temporaries) error {
+	synced := l.synced
+	l.silent = true // the client does not hear of another search_path
+	defer func() { l.silent = false }()
 	for _, sql := range inspect.TemporaryViewsSQL {
-		s.answers.Ask(l, s.Cluster.Schema.Statement(sql), BindNothing)
+		s.answers.ask(l, s.cluster.Schema.Statement(sql), bindNothing)
 	}
 	if synced {
-		l.Sync()
+		l.sync()
 	}
 	results := 0
-	err := s.answers.receiveEach(l, func(r Reply) {
-		if r != ExecuteHidden {
+	err := s.answers.receiveEach(l, func(r reply) {
+		if r != executeHidden {
 			return
 		}
 		if results++; results == 2 {
-			for _, row := range l.Rows {
+			for _, row := range l.rows {
 				found.Define(row[0], row[1])
 			}
 		}
-		l.Rows = nil
+		l.rows = nil
 	})
 	return err
 }
 
 // refresh reads the objects again where that is due, before a statement is planned.
-func (s *Temporary) refresh() error {
-	if !s.unsure || s.Tx.Failed {
+func (s *temporary) refresh() error {
+	if !s.unsure || s.tx.Failed {
 		return nil
 	}
-	l := s.Holder()
+	l := s.holder()
 	if l == nil {
 		return nil
 	}
-	if err := s.answers.ReceiveAll(); err != nil {
+	if err := s.answers.receiveAll(); err != nil {
 		return err
 	}
 	return s.read(l)
 }
 
 // set has later statements planned with these objects.
-func (s *Temporary) set(found *topology.Temporaries) {
+func (s *temporary) set(found *topology.Temporaries) {
 	if s.parameters.temporaries != found {
 		s.parameters.temporaries = found
-		s.parameters.Apply(s.parameters.Settings)
+		s.parameters.apply(s.parameters.settings)
 	}
 }
 
-// Forget notes that all objects were dropped, as DISCARD TEMP does.
-func (s *Temporary) Forget() {
+// forget notes that all objects were dropped, as DISCARD TEMP does.
+func (s *temporary) forget() {
 	if !s.changed {
 		s.changed, s.before = true, s.parameters.temporaries
 	}
@@ -138,7 +138,7 @@ func (s *Temporary) Forget() {
 
 // end notes that the transaction or pipeline has ended. A rollback has brought back what there was before; a commit has dropped what was made with ON
 // COMMIT DROP.
-func (s *Temporary) end(committed bool) {
+func (s *temporary) end(committed bool) {
 	if !s.changed {
 		return
 	}
@@ -156,8 +156,8 @@ func (s *Temporary) end(committed bool) {
 
 // settle is called between two rounds, outside of a transaction. It keeps the backend that has temporary objects, and no longer keeps it if there are
 // none.
-func (s *Temporary) settle() {
-	l := s.Holder()
+func (s *temporary) settle() {
+	l := s.holder()
 	if l == nil {
 		if s.parameters.temporaries != nil { // the backend was lost
 			s.oids = nil
@@ -167,41 +167,41 @@ func (s *Temporary) settle() {
 	}
 	s.end(true)
 	if s.unsure && s.read(l) != nil {
-		l.Conn.Broken = true
+		l.conn.Broken = true
 		return
 	}
 	if l.temporary = s.parameters.temporaries != nil; l.temporary {
-		l.Keep(keepsObjects)
+		l.keep(keepsObjects)
 	} else {
-		l.unkeep(keepsObjects, s.Pooling)
+		l.unkeep(keepsObjects, s.pooling)
 	}
 }
 
-// Statement makes the prepared statement for a text with the plan t. Sessions share it unless it uses temporary objects: then the same text may mean
+// statement makes the prepared statement for a text with the plan t. Sessions share it unless it uses temporary objects: then the same text may mean
 // other tables in another session.
-func (s *Temporary) Statement(sql string, types []byte, t *router.Template) *backend.Statement {
+func (s *temporary) statement(sql string, types []byte, t *router.Template) *backend.Statement {
 	if t.Traits.Temporary {
-		return s.Cluster.Statements.Own(sql, types)
+		return s.cluster.Statements.Own(sql, types)
 	}
-	sql = sqltext.WithoutCaller(sql, s.parameters.Env.StdStrings) // else each caller would prepare it anew on each backend
-	return s.Cluster.Statements.Intern(sql, types, s.Stmt.Snap.Schema.Version, s.parameters.Reading)
+	sql = sqltext.WithoutCaller(sql, s.parameters.env.StdStrings) // else each caller would prepare it anew on each backend
+	return s.cluster.Statements.Intern(sql, types, s.stmt.snap.Schema.Version, s.parameters.reading)
 }
 
-// Reached gives an error if a statement that uses temporary objects or single tables would run on another shard than the one that has them: the session is bound to that
+// reached gives an error if a statement that uses temporary objects or single tables would run on another shard than the one that has them: the session is bound to that
 // shard, a comment names it, or a function runs there.
-func (s *Temporary) Reached(t *router.Template, shards []topology.ShardID) error {
-	if t.Traits.Single && len(shards) == 1 && shards[0] != FirstShard {
-		return wire.Errorf(wire.CodeFeatureNotSupported, "the rows of single tables are on shard %s, and the statement runs on %s", s.ShardName(FirstShard), s.ShardName(shards[0])).
+func (s *temporary) reached(t *router.Template, shards []topology.ShardID) error {
+	if t.Traits.Single && len(shards) == 1 && shards[0] != firstShard {
+		return wire.Errorf(wire.CodeFeatureNotSupported, "the rows of single tables are on shard %s, and the statement runs on %s", s.shardName(firstShard), s.shardName(shards[0])).
 			WithHint("Do not choose a shard or key for this statement.")
 	}
 	if !t.Traits.Temporary || len(shards) != 1 {
 		return nil
 	}
-	l := s.Holder()
-	if l == nil || shards[0] == l.Shard {
+	l := s.holder()
+	if l == nil || shards[0] == l.shard {
 		return nil
 	}
-	err := wire.Errorf(wire.CodeFeatureNotSupported, "the temporary tables of this session are on shard %s, and the statement runs on %s", s.ShardName(l.Shard), s.ShardName(shards[0]))
+	err := wire.Errorf(wire.CodeFeatureNotSupported, "the temporary tables of this session are on shard %s, and the statement runs on %s", s.shardName(l.shard), s.shardName(shards[0]))
 	if t.Traits.First {
 		return err.WithHint("Select the rows first, and call the function for them in a statement of its own.")
 	}

@@ -20,35 +20,35 @@ type trace struct {
 	drawn, called bool
 }
 
-// TraceText tells the trace of the round of a text that the client has sent.
-func (s *Planner) TraceText(sql string) {
-	if s.Cluster.Config.Tracer != nil {
-		s.traceText(sql, true)
+// traceText tells the trace of the round of a text that the client has sent.
+func (s *planner) traceText(sql string) {
+	if s.cluster.Config.Tracer != nil {
+		s.traceStatement(sql, true)
 	}
 }
 
-// TraceBind is TraceText for a prepared statement. Its comment names the caller of its first execution only.
-func (s *Planner) TraceBind(p *Prepared) {
-	if s.Cluster.Config.Tracer != nil {
-		s.traceText(p.SQL, !p.bound)
+// traceBind is traceText for a prepared statement. Its comment names the caller of its first execution only.
+func (s *planner) traceBind(p *prepared) {
+	if s.cluster.Config.Tracer != nil {
+		s.traceStatement(p.sql, !p.bound)
 		p.bound = true
 	}
 }
 
-func (s *Planner) traceText(sql string, fresh bool) {
-	t, std := &s.trace, s.parameters.Env.StdStrings
+func (s *planner) traceStatement(sql string, fresh bool) {
+	t, std := &s.trace, s.parameters.env.StdStrings
 	var caller tracing.Caller
 	if fresh && !t.called {
 		caller = callerOf(sql, std)
 	}
 	switch {
 	case caller.Sampled():
-		t.round = cmp.Or(t.round, &tracing.Round{Start: s.Asked})
+		t.round = cmp.Or(t.round, &tracing.Round{Start: s.asked})
 		t.round.Caller = caller
 	case caller.Known():
 		t.round = nil
-	case !t.drawn && s.Cluster.Config.Tracer.Draw():
-		t.round = &tracing.Round{Start: s.Asked}
+	case !t.drawn && s.cluster.Config.Tracer.Draw():
+		t.round = &tracing.Round{Start: s.asked}
 	}
 	t.drawn, t.called = true, t.called || caller.Known()
 	r := t.round
@@ -76,7 +76,7 @@ func callerOf(sql string, stdStrings bool) tracing.Caller {
 }
 
 // traceVisit notes that a lane is at work at this moment. The round is traced.
-func (s *Conversation) traceVisit(l *Lane) *tracing.Visit {
+func (s *conversation) traceVisit(l *lane) *tracing.Visit {
 	v := s.visit(l)
 	if v.traced == nil {
 		v.traced = &tracing.Visit{Shard: l.stats.Name, Start: time.Now()}
@@ -86,15 +86,15 @@ func (s *Conversation) traceVisit(l *Lane) *tracing.Visit {
 }
 
 // endTrace passes the round to the tracer.
-func (s *Conversation) endTrace(end time.Time) {
+func (s *conversation) endTrace(end time.Time) {
 	r := s.trace.round
 	s.trace.round = nil
-	r.End, r.User, r.Database, r.Shards = end, s.User.Name, s.Cluster.Database(), len(s.visits)
+	r.End, r.User, r.Database, r.Shards = end, s.user.Name, s.cluster.Database(), len(s.visits)
 	r.Operation = cmp.Or(r.Operation, "postgresql") // as OpenTelemetry names a span without an operation
 	for _, v := range s.visits {
 		if v.traced != nil && len(r.Visits) < tracing.VisitsMax {
 			r.Visits = append(r.Visits, *v.traced)
 		}
 	}
-	s.Cluster.Config.Tracer.Record(r)
+	s.cluster.Config.Tracer.Record(r)
 }

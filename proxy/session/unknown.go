@@ -13,23 +13,23 @@ import (
 // planUnknown plans a statement that names what the schema does not hold. It may have been made behind our back, so
 // it must not run anywhere before the schema has been read again. A shard is asked first, which costs less: mostly the
 // name is wrong, and the shard says so.
-func (s *Planner) planUnknown(ctx context.Context, t *router.Template, sql string) (*router.Template, error) {
+func (s *planner) planUnknown(ctx context.Context, t *router.Template, sql string) (*router.Template, error) {
 	sql = strings.Clone(sql)
 	if t.Kind == router.All || t.Kind == router.AllBare {
 		return t, nil // every shard does it, whatever it is
 	}
-	if err := s.ParseOnly(ctx, sql); err != nil {
+	if err := s.parseOnly(ctx, sql); err != nil {
 		return nil, err
 	}
-	if s.Tx.Own != nil {
+	if s.tx.own != nil {
 		if err := s.control.readOwn(ctx, &topology.Schema{}, false); err != nil {
 			return nil, err
 		}
-	} else if err := s.Cluster.Schema.Reload(ctx); err != nil {
+	} else if err := s.cluster.Schema.Reload(ctx); err != nil {
 		return nil, err
 	}
-	s.Stmt.Snap = s.AdoptLatestMap()
-	again, err := s.Cluster.Router.Template(s.Stmt.Snap, s.parameters.Env, sql, &s.Scratch)
+	s.stmt.snap = s.adoptLatestMap()
+	again, err := s.planOnly(sql)
 	if err == nil && len(again.Refusal.Unknown) > 0 && analysed(sql) {
 		return nil, wire.Errorf(wire.CodeFeatureNotSupported, "%s is known to the shards, but not to shardproxy", again.Refusal.Unknown[0]).
 			WithHint("Name the shard: /* shardproxy: key=… */ in front of the statement.")
@@ -50,22 +50,22 @@ func analysed(sql string) bool {
 	return false
 }
 
-// ParseOnly has a shard parse and analyse a statement without running it, and returns the shard's error.
-func (s *Planner) ParseOnly(ctx context.Context, sql string) error {
-	if err := s.answers.ReceiveAll(); err != nil {
+// parseOnly has a shard parse and analyse a statement without running it, and returns the shard's error.
+func (s *planner) parseOnly(ctx context.Context, sql string) error {
+	if err := s.answers.receiveAll(); err != nil {
 		return err
 	}
-	l, err := s.backends.Lane(ctx, s.backends.AnyShard())
+	l, err := s.backends.lane(ctx, s.backends.anyShard())
 	if err != nil {
 		return err
 	}
-	fresh := l.Synced
-	l.parse(&backend.Statement{SQL: sql}, nil, ParseProbe)
-	l.Conn.Unnamed = 0
-	err = s.answers.Receive(l)
+	fresh := l.synced
+	l.parse(&backend.Statement{SQL: sql}, nil, parseProbe)
+	l.conn.Unnamed = 0
+	err = s.answers.receive(l)
 	if fresh { // Sync is safe: no pipeline is open here that it would commit
-		l.Sync()
-		if e := s.answers.Receive(l); e != nil && err == nil {
+		l.sync()
+		if e := s.answers.receive(l); e != nil && err == nil {
 			err = e
 		}
 	}

@@ -21,17 +21,17 @@ type heldLocks struct {
 	notifies bool                        // a statement of the transaction may have sent a notification
 }
 
-// BeginStatement must be called before a statement of the client or of a trigger takes its lanes.
-func (s *Conversation) BeginStatement(t *router.Template) {
+// beginStatement must be called before a statement of the client or of a trigger takes its lanes.
+func (s *conversation) beginStatement(t *router.Template) {
 	h := &s.held
 	var fresh transaction.Groups
-	var locker *Lane
+	var locker *lane
 	lockers, holds := 0, false
-	for _, l := range s.Lanes {
-		if l.Wrote || l.Keeps&KeepsState != 0 { // an advisory lock of the session outlives the transaction
+	for _, l := range s.lanes {
+		if l.wrote || l.keeps&keepsState != 0 { // an advisory lock of the session outlives the transaction
 			holds = true
 			if l.locking {
-				fresh, locker, lockers = fresh|transaction.GroupOf(s.ShardName(l.Shard)), l, lockers+1
+				fresh, locker, lockers = fresh|transaction.GroupOf(s.shardName(l.shard)), l, lockers+1
 			}
 		}
 		l.locking = false
@@ -39,14 +39,14 @@ func (s *Conversation) BeginStatement(t *router.Template) {
 	if !holds {
 		h.on, h.taken, h.notifies = 0, 0, false
 	}
-	if len(h.awaited) > 0 && (!holds || s.Tx.Failed || s.Rerun.Times > 0) { // after an error, a wait may not have come to its end
+	if len(h.awaited) > 0 && (!holds || s.tx.Failed || s.rerun.times > 0) { // after an error, a wait may not have come to its end
 		clear(h.awaited)
 	}
 	if lockers > 0 {
-		current := lockers == 1 && h.awaited[locker.Shard] == h.taken // a shard shows all that its own locks protect
+		current := lockers == 1 && h.awaited[locker.shard] == h.taken // a shard shows all that its own locks protect
 		h.on, h.taken = h.on|fresh, h.taken+1
 		if current {
-			h.noteAwaited(locker.Shard)
+			h.noteAwaited(locker.shard)
 		}
 	}
 	h.snapshot = t.TakesSnapshot()
@@ -62,59 +62,59 @@ func (h *heldLocks) noteAwaited(shard topology.ShardID) {
 
 // awaitParts has a lane wait for prepared parts, if the session has taken locks elsewhere since the last wait on that shard. Within a transaction the wait
 // leaves in one write with the statement.
-func (s *Backends) awaitParts(l *Lane) error {
+func (s *backends) awaitParts(l *lane) error {
 	h := &s.held
-	if h.on == 0 || !h.snapshot || l.Node != nil || s.Tx.Failed || h.awaited[l.Shard] == h.taken {
+	if h.on == 0 || !h.snapshot || l.node != nil || s.tx.Failed || h.awaited[l.shard] == h.taken {
 		return nil
 	}
-	synced, groups := l.Synced, h.on.Array()
+	synced, groups := l.synced, h.on.Array()
 	bind := binary.BigEndian.AppendUint32([]byte{0, 0, 0, 1}, uint32(len(groups))) // one parameter, as text
-	s.answers.SendParse(l, transaction.AwaitParts, ParseHidden)
-	l.RunOwn(transaction.AwaitParts.Name, append(append(bind, groups...), 0, 0), ExecuteHidden)
-	if synced && !l.Begun { // without a transaction block the statement would run even if the wait failed
-		l.Sync()
-		if err := s.answers.Receive(l); err != nil {
+	s.answers.sendParse(l, transaction.AwaitParts, parseHidden)
+	l.runOwn(transaction.AwaitParts.Name, append(append(bind, groups...), 0, 0), executeHidden)
+	if synced && !l.begun { // without a transaction block the statement would run even if the wait failed
+		l.sync()
+		if err := s.answers.receive(l); err != nil {
 			return err
 		}
 	}
-	h.noteAwaited(l.Shard)
+	h.noteAwaited(l.shard)
 	return nil
 }
 
-// PassNotifications sends the client the notifications that have arrived, once the transactions of their senders are visible on all shards. While the
-// listening backend is in a transaction they stay, as on PostgreSQL. Further notifications may arrive during the wait: see HasNotifications.
-func (s *Answers) PassNotifications() error {
+// passNotifications sends the client the notifications that have arrived, once the transactions of their senders are visible on all shards. While the
+// listening backend is in a transaction they stay, as on PostgreSQL. Further notifications may arrive during the wait: see hasNotifications.
+func (s *answers) passNotifications() error {
 	arrived := len(s.notifications)
 	senders := s.senders
-	if i := slices.IndexFunc(s.Lanes, func(l *Lane) bool { return l.Listen }); i >= 0 && len(senders) > 0 {
-		l := s.Lanes[i]
-		if l.Begun || !l.Synced || l.Conn.Status != 'I' {
+	if i := slices.IndexFunc(s.lanes, func(l *lane) bool { return l.listen }); i >= 0 && len(senders) > 0 {
+		l := s.lanes[i]
+		if l.begun || !l.synced || l.conn.Status != 'I' {
 			return nil
 		}
 		s.senders = nil
-		l.Query(transaction.AwaitSenderSQL(senders), QueryHidden)
-		if err := s.Receive(l); err != nil {
-			if _, gaveUp := err.(*ServerError); !gaveUp { // after a time-out a late notification is better than none
+		l.query(transaction.AwaitSenderSQL(senders), queryHidden)
+		if err := s.receive(l); err != nil {
+			if _, gaveUp := err.(*serverError); !gaveUp { // after a time-out a late notification is better than none
 				return err
 			}
 		}
 	} else {
 		s.senders = nil
 	}
-	s.Client.Write(s.notifications[:arrived])
+	s.client.Write(s.notifications[:arrived])
 	s.notifications = slices.Delete(s.notifications, 0, arrived)
 	return nil
 }
 
-// HasNotifications reports whether notifications wait for PassNotifications.
-func (s *Answers) HasNotifications() bool { return len(s.notifications) > 0 }
+// hasNotifications reports whether notifications wait for passNotifications.
+func (s *answers) hasNotifications() bool { return len(s.notifications) > 0 }
 
-// KeepNotification keeps the notification m for PassNotifications. If the session itself sent the NOTIFY, the process id in m becomes the one that the client
+// keepNotification keeps the notification m for passNotifications. If the session itself sent the NOTIFY, the process id in m becomes the one that the client
 // was given at login: applications recognise their own notifications by it.
-func (s *Answers) KeepNotification(l *Lane, m []byte) {
+func (s *answers) keepNotification(l *lane, m []byte) {
 	if len(m) >= 9 {
-		if pid := binary.BigEndian.Uint32(m[5:]); pid == l.Conn.Key.PID {
-			binary.BigEndian.PutUint32(m[5:], s.Key.PID)
+		if pid := binary.BigEndian.Uint32(m[5:]); pid == l.conn.Key.PID {
+			binary.BigEndian.PutUint32(m[5:], s.key.PID)
 		} else if !slices.Contains(s.senders, pid) {
 			s.senders = append(s.senders, pid)
 		}

@@ -18,7 +18,7 @@ type visit struct {
 }
 
 // visit returns the round's visit to the shard of a lane, and begins one if there is none.
-func (s *Conversation) visit(l *Lane) *visit {
+func (s *conversation) visit(l *lane) *visit {
 	if l.visit >= len(s.visits) || s.visits[l.visit].stats != l.stats {
 		if l.visit = slices.IndexFunc(s.visits, func(v visit) bool { return v.stats == l.stats }); l.visit < 0 {
 			l.visit, s.visits = len(s.visits), append(s.visits, visit{stats: l.stats})
@@ -28,25 +28,25 @@ func (s *Conversation) visit(l *Lane) *visit {
 }
 
 // countFault counts an error on the shard of a lane.
-func (s *Conversation) countFault(l *Lane, cause cluster.Fault, code string) {
+func (s *conversation) countFault(l *lane, cause cluster.Fault, code string) {
 	l.stats.Errors[cause].Add(1)
 	if s.trace.round != nil {
 		s.traceVisit(l).Code = code
 	}
 }
 
-// CountError counts an error that the client is sent.
-func (s *Conversation) CountError(code string) {
-	s.Cluster.Stats.Failed(code)
+// countError counts an error that the client is sent.
+func (s *conversation) countError(code string) {
+	s.cluster.Stats.Failed(code)
 	if r := s.trace.round; r != nil && r.Code == "" {
 		r.Code = code
 	}
 }
 
-// CountRound counts the round that has ended for the shards that it has used, and ends its trace.
-func (s *Conversation) CountRound(took time.Duration) {
+// countRound counts the round that has ended for the shards that it has used, and ends its trace.
+func (s *conversation) countRound(took time.Duration) {
 	if s.trace.round != nil {
-		s.endTrace(s.Asked.Add(took))
+		s.endTrace(s.asked.Add(took))
 	}
 	if len(s.visits) == 1 {
 		s.visits[0].stats.Alone.Observe(took)

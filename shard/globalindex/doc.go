@@ -12,5 +12,5 @@
 // Foreign keys hold over all shards in a like way: references.go and references.sql. Clients can neither use these tables nor make up what is reported: call.go,
 // report.sql and rights.sql. secure.go brings shards of earlier versions to that state.
 //
-// The package has the SQL of all that. The proxy runs it: see proxy/dispatch/entries.go and proxy/dispatch/references.go.
+// The package has the SQL of all that. The proxy runs it: see proxy/session/writeentries.go and proxy/session/references.go.
 package globalindex

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strconv"
 
-	"shardproxy/proxy/dispatch"
+	"shardproxy/proxy/session"
 	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
 )
@@ -22,7 +22,7 @@ type Statement struct {
 // Judged is a statement with the way in which it would run.
 type Judged struct {
 	Statement
-	dispatch.Verdict
+	session.Verdict
 	tables  []*topology.Table // none for a schema change, and for a statement with a table that does not exist any more
 	looksUp bool              // a global index tells its shard
 }
@@ -37,7 +37,7 @@ func (p *Plan) Judge(statements []Statement, shards int) ([]Judged, error) {
 	if err != nil {
 		return nil, err
 	}
-	judge, err := dispatch.NewJudge(snap, p.db.searchPath)
+	judge, err := session.NewJudge(snap, p.db.searchPath)
 	if err != nil {
 		return nil, err
 	}

@@ -1,0 +1,142 @@
+package session
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/execute"
+	"shardproxy/proxy/rowbuf"
+	"shardproxy/shard/globalindex"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// A row that gets the shard key of another shard takes those along that are co-located with it (topology.Colocation): a project its tracks, and these their plays. To them
+// nothing has happened, so no trigger of ours has to know.
+
+// carry brings rows of some tables from one shard to another. params are for the statements of children. The result is the number of rows of the first table.
+func (s *statement) carry(ctx context.Context, m execute.Move, children []globalindex.Child, params [][]byte, bounds *rowbuf.Bounds) (first int, err error) {
+	from, err := s.backends.lane(ctx, m.From)
+	if err != nil {
+		return 0, err
+	}
+	to, err := s.backends.lane(ctx, m.To)
+	if err != nil {
+		return 0, err
+	}
+	bind, err := (&wire.Bind{}).With(nil, nil, params, plainResult)
+	if err != nil {
+		return 0, wire.AsProtocol(err)
+	}
+	var deletes []string
+	for i, g := range children {
+		anew := false
+		if s.marksAnew(g) {
+			may, err := s.answers.run(from, "SELECT pg_catalog.has_table_privilege("+topology.Literal(g.Table.SQL())+", 'DELETE')")
+			if err != nil {
+				return 0, err
+			}
+			anew = may[0][0] == "f"
+		}
+		if anew {
+			g.Read = g.ReadKeys
+		} else {
+			deletes = append(deletes, g.Delete)
+		}
+		rows := &rowbuf.Buffer{Bounds: bounds, Gives: "rows of \"" + g.Table.Name + "\", which change their shard"}
+		read := execute.Fragment{Shard: m.From, Prepared: &backend.Statement{SQL: g.Read}, Bind: bind, Restore: execute.NoPosition, Into: rows}
+		if err := s.Collect(ctx, []execute.Fragment{read}); err != nil {
+			return 0, err
+		}
+		if i == 0 {
+			first = rows.Rows
+		}
+		if rows.Rows == 0 {
+			continue
+		}
+		if anew {
+			if err := s.mark(to, g.Keys, rows); err != nil {
+				return 0, err
+			}
+			continue
+		}
+		came, err := (&wire.Bind{}).With(nil, nil, rows.Arrays(1), plainResult)
+		if err != nil {
+			return 0, wire.AsProtocol(err)
+		}
+		s.answers.ask(to, s.cluster.Schema.Statement(globalindex.InsertText(g.Table)), came)
+		if err := s.answers.receive(to); err != nil {
+			return 0, err
+		}
+	}
+	for _, sql := range slices.Backward(deletes) {
+		s.answers.ask(from, s.cluster.Schema.Statement(sql), bind)
+	}
+	return first, s.answers.receive(from)
+}
+
+// marksAnew reports whether a role that may not use a table of ours can do without it: see globalindex.Child.Keys.
+func (s *statement) marksAnew(g globalindex.Child) bool { return g.Keys != "" && !s.parameters.foreign }
+
+// mark notes on a shard that other rows may refer to the rows with some keys, which the shard has just got.
+func (s *statement) mark(l *lane, keys string, rows *rowbuf.Buffer) error {
+	want := rows.Rows
+	if err := s.answers.call(l, s.answers.caller().FindKeys(keys, rows.Arrays(1)[0])); err != nil {
+		return err
+	}
+	if err := s.answers.receive(l); err != nil || len(l.rows) == want {
+		return err
+	}
+	refusal := *execute.ErrMovingRights
+	return &refusal
+}
+
+// colocatedWith reports whether a table has the rows that carry takes along with those of parent.
+func colocatedWith(t, parent *topology.Table) bool {
+	return t != nil && t.Colocation != nil && t.Colocation.Table == parent.TableName
+}
+
+// lockMoved keeps other transactions from changing which tables refer to parent and to the tables whose rows move with its rows. If the shard has other such tables than the
+// schema of the statement, rows would stay behind: then the round runs again with a newer schema.
+func (s *statement) lockMoved(l *lane, parent *topology.Table, with []globalindex.Child) error {
+	schema, tables := s.stmt.snap.Schema, []*topology.Table{parent}
+	for _, g := range with {
+		if g.Keys == "" { // nothing refers to a table of marks
+			tables = append(tables, g.Table)
+		}
+	}
+	var names, classes []string
+	for _, t := range tables {
+		names, classes = append(names, t.SQL()), append(classes, topology.Literal(t.SQL())+"::pg_catalog.regclass")
+	}
+	l.execute("LOCK TABLE " + strings.Join(names, ", ") + " IN ROW EXCLUSIVE MODE")
+	keys, err := s.answers.run(l, "SELECT n.nspname, c.relname, k.conname FROM pg_catalog.pg_constraint k JOIN pg_catalog.pg_class c ON c.oid = k.conrelid"+
+		" JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace WHERE k.contype = 'f' AND k.conparentid = 0 AND k.confrelid IN ("+strings.Join(classes, ", ")+")")
+	unknown := func(key []string) bool {
+		t := schema.Tables[topology.TableName{Schema: key[0], Name: key[1]}]
+		return t == nil || !slices.ContainsFunc(t.ForeignKeys, func(f topology.ForeignKey) bool {
+			return f.Name == key[2] && slices.Contains(tables, schema.ParentOf(&f))
+		})
+	}
+	if gone, ok := err.(*serverError); ok && gone.Code == wire.CodeUndefinedTable || err == nil && slices.ContainsFunc(keys, unknown) {
+		return s.schemaOutdated(parent)
+	}
+	return err
+}
+
+// checkChildren refuses to carry rows of tables with triggers, rules or row level security: some might stay behind, or something else might happen.
+func (s *statement) checkChildren(l *lane, parent *topology.Table) error {
+	for _, g := range globalindex.Children(s.stmt.snap.Schema, parent) {
+		rows, err := s.answers.run(l, "SELECT pg_catalog.row_security_active("+topology.Literal(g.Table.SQL())+"::pg_catalog.regclass::pg_catalog.oid)")
+		if err != nil {
+			return err
+		}
+		if g.Table.Triggers || rows[0][0] == "t" {
+			return wire.Errorf(wire.CodeFeatureNotSupported, "a row of \"%s\" cannot change its shard: rows of \"%s\" would go with it, which has triggers, rules or row level security", parent.Name, g.Table.Name).
+				WithHint("Delete the rows and insert them with the new key.")
+		}
+	}
+	return nil
+}

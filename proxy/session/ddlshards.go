@@ -1,0 +1,209 @@
+package session
+
+import (
+	"context"
+
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/execute"
+	"shardproxy/proxy/rowbuf"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// Transact calls steps in one transaction over the shards, and sends the client the command tag that steps returns. asWritten says that the steps run only the client's
+// text and what the schema needs; else they may send any statements.
+func (d *DDL) Transact(ctx context.Context, shards []topology.ShardID, asWritten bool, steps func() (string, error)) error {
+	s := d.s.several
+	s.stmt.alike, s.stmt.unanswered = asWritten && s.stmt.cascades, s.client.Given()
+	if err := s.claimAll(ctx, d.t, shards, true); err != nil {
+		return err
+	}
+	return s.complete(s.atomically(ctx, func() (string, error) {
+		tag, err := steps()
+		switch {
+		case asWritten:
+			return tag, err
+		case err != nil:
+			return "", s.giveUp(ctx, err, false)
+		}
+		return tag, s.syncLanes()
+	}))
+}
+
+// EnterAll brings all shards of Transact into the transaction before they have run anything.
+func (d *DDL) EnterAll() error { return d.s.several.enterAll() }
+
+// Shards returns the shards of the transaction.
+func (d *DDL) Shards() (shards []topology.ShardID) {
+	for _, l := range d.s.lanes {
+		if l.begun {
+			shards = append(shards, l.shard)
+		}
+	}
+	return shards
+}
+
+// Query runs SQL on one shard, and returns its rows.
+func (d *DDL) Query(ctx context.Context, shard topology.ShardID, sql string) ([][]string, error) {
+	l, err := d.s.backends.lane(ctx, shard)
+	if err != nil {
+		return nil, err
+	}
+	return d.s.answers.run(l, sql)
+}
+
+// QueryFirst is Query for the first of the shards.
+func (d *DDL) QueryFirst(sql string) ([][]string, error) {
+	return d.s.answers.run(d.s.firstBegun(), sql)
+}
+
+// OnShards runs statements on the shards, at the same time and in one round trip.
+func (d *DDL) OnShards(statements ...string) error { return d.s.several.onBegun(statements...) }
+
+// OnEach is OnShards with another text for each shard. A shard whose text is "" runs nothing.
+func (d *DDL) OnEach(sql func(topology.ShardID) string) error {
+	for _, l := range d.s.lanes {
+		if text := sql(l.shard); l.begun && text != "" {
+			l.start(text)
+		}
+	}
+	return d.s.answers.receiveAll()
+}
+
+// OnOthers runs a statement on the shards but one. bind is the body of its Bind message after the names.
+func (d *DDL) OnOthers(but topology.ShardID, st *backend.Statement, bind []byte) error {
+	for _, l := range d.s.lanes {
+		if l.begun && l.shard != but {
+			d.s.answers.ask(l, st, bind)
+			_ = l.conn.Flush()
+		}
+	}
+	return d.s.answers.receiveAll()
+}
+
+// Settle runs SQL on the shards that reports the rows which are there, as if they were written now, and settles the reports. reword changes the error of a unique
+// value that is taken.
+func (d *DDL) Settle(ctx context.Context, sql string, reword func(*wire.Error)) error {
+	s := d.s.several
+	s.stmt.reports = true
+	for _, l := range s.lanes {
+		if l.begun {
+			s.backends.listenFor(l)
+		}
+	}
+	return s.settle(ctx, s.onBegun(sql), s.client.Given(), reword)
+}
+
+// KeysError changes an error about tables of keys into one about the tables for which they stand.
+func (d *DDL) KeysError(err error) error { return d.s.several.ownError(err) }
+
+// Alone runs SQL on one shard outside of a transaction, and returns its command tag. The client gets its notices.
+func (d *DDL) Alone(ctx context.Context, shard topology.ShardID, sql string) (string, error) {
+	l, err := d.s.backends.lane(ctx, shard)
+	if err != nil {
+		return "", err
+	}
+	l.query(sql, queryTag)
+	err = d.s.answers.receive(l)
+	return l.tag, err
+}
+
+// Release gives back the backends that Query and Alone have taken outside of a transaction.
+func (d *DDL) Release() { d.s.control.releaseLanes() }
+
+// Pass has one shard answer the client's text.
+func (d *DDL) Pass(ctx context.Context, shard topology.ShardID, sql string) error {
+	return d.s.several.runOn(ctx, shard, sql, false)
+}
+
+// RunClients runs the client's text on all shards, and returns the command tag. While the later shards work, it calls meanwhile, if that is not nil.
+func (d *DDL) RunClients(ctx context.Context, shards []topology.ShardID, sql string, meanwhile func(context.Context) error) (string, error) {
+	return d.onAll(ctx, shards, sql, d.bound, meanwhile)
+}
+
+// RunInstead is RunClients for a text that stands for the client's, and has its parameters.
+func (d *DDL) RunInstead(ctx context.Context, shards []topology.ShardID, sql string, meanwhile func(context.Context) error) (string, error) {
+	q, err := d.withParams(sql)
+	if err != nil {
+		return "", err
+	}
+	return d.onAll(ctx, shards, sql, &boundPortal{message: *q.Bind, statement: q.Prepared}, meanwhile)
+}
+
+func (d *DDL) onAll(ctx context.Context, shards []topology.ShardID, sql string, bound *boundPortal, meanwhile func(context.Context) error) (string, error) {
+	s := d.s.several
+	fragments, err := s.fragments(d.t, shards, sql, bound)
+	if err != nil {
+		return "", err
+	}
+	for i := 0; i < len(fragments) && d.t.DDL.Instead != ""; i++ {
+		fragments[i].Restore = func(e *wire.Error) { s.restoreKeys(e, d.t.DDL.Dropped) }
+	}
+	return s.onAll(ctx, fragments, nil, meanwhile)
+}
+
+// RunNested plans and runs SQL that reads or writes rows, with the client's parameters. It returns the command tag.
+func (d *DDL) RunNested(ctx context.Context, sql string) (string, error) {
+	q, err := d.withParams(sql)
+	if err != nil {
+		return "", err
+	}
+	return d.s.several.runNested(ctx, q, &execute.Sink{})
+}
+
+// withParams binds SQL of the proxy's own with all parameters of the client's statement.
+func (d *DDL) withParams(sql string) (execute.Nested, error) {
+	client, params := new(wire.Bind), make([]int, len(d.paramTypes)/4)
+	if d.bound != nil {
+		client = &d.bound.message
+	}
+	for i := range params {
+		params[i] = i
+	}
+	return execute.NewNested(&backend.Statement{SQL: sql, Types: wire.Portable(d.paramTypes)}, client, params, nil, plainResult)
+}
+
+// Describe has a shard parse the client's text, which RunInstead and RunNested need if it has parameters.
+func (d *DDL) Describe(ctx context.Context, shard topology.ShardID, sql string) error {
+	l, err := d.s.backends.lane(ctx, shard)
+	if err != nil {
+		return err
+	}
+	original := &backend.Statement{SQL: sql}
+	if d.bound != nil {
+		original = d.bound.statement
+	}
+	d.s.answers.askDescription(l, original, parseHidden)
+	err = d.s.answers.receive(l)
+	d.paramTypes = l.params
+	return err
+}
+
+// Pull runs a query whose one column has rows as text, and adds them to rows. The result is the body of a Bind message that has them as an array.
+func (d *DDL) Pull(ctx context.Context, shard topology.ShardID, query string, rows *rowbuf.Buffer) (bind []byte, err error) {
+	f := execute.Fragment{Shard: shard, Prepared: &backend.Statement{SQL: query}, Bind: bindNothing, Restore: execute.NoPosition, Into: rows}
+	if err := d.Executor().Collect(ctx, []execute.Fragment{f}); err != nil {
+		return nil, err
+	}
+	if bind, err = (&wire.Bind{}).With(nil, nil, rows.Arrays(1), plainResult); err != nil {
+		return nil, wire.AsProtocol(err)
+	}
+	return bind, nil
+}
+
+// CheckRoundTrips returns an error if, with the session's settings, a value that is written as text may be read as another one.
+func (d *DDL) CheckRoundTrips() error {
+	l := d.s.firstBegun()
+	d.s.answers.ask(l, execute.RoundTripSettings, bindNothing)
+	if err := d.s.answers.receive(l); err != nil {
+		return err
+	}
+	return execute.CheckRoundTrips(l.rows, nil)
+}
+
+// Executor returns the shards as package execute uses them.
+func (d *DDL) Executor() execute.Shards {
+	st := d.s.several.statementOf(d.t, nil, "", nil)
+	st.inWrite, st.numbered = true, true
+	return st
+}

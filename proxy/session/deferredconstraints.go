@@ -1,0 +1,42 @@
+package session
+
+import (
+	"context"
+
+	"shardproxy/router"
+	"shardproxy/wire"
+)
+
+// A deferred trigger fires at COMMIT, which is too late to write the entries of the rows that it changes. So the proxy has it fire just before.
+
+// beforeCommit does what the transaction has deferred, as far as other shards have to know of it.
+func (s *settler) beforeCommit(ctx context.Context) error {
+	if err := s.bringLate(ctx); err != nil {
+		return err
+	}
+	return s.fireDeferred(ctx)
+}
+
+// fireDeferred fires the triggers that wait for the end of the transaction.
+func (s *settler) fireDeferred(ctx context.Context) error {
+	if !s.mayHaveDeferred() {
+		return nil
+	}
+	return s.firing(ctx, func() error { return s.control.runOnLanes(fireDeferred) })
+}
+
+// mayHaveDeferred reports whether triggers may be waiting that have something to report.
+func (s *settler) mayHaveDeferred() bool {
+	return s.tx.reported && s.tx.Open && !s.tx.Failed && s.currentSchema().Defers()
+}
+
+// firing runs set, which is a SET CONSTRAINTS, and settles what the triggers change that fire then.
+func (s *settler) firing(ctx context.Context, set func() error) error {
+	if !s.mayHaveDeferred() {
+		return set()
+	}
+	given := s.client.Given()
+	s.stmt.entries, s.stmt.met, s.stmt.conflicts, s.stmt.once = router.Entries{}, rowConflicts{}, nil, nil // of the statement before
+	s.stmt.reports, s.stmt.sole, s.stmt.unanswered = true, false, given
+	return s.settle(ctx, set(), given, func(*wire.Error) {})
+}

@@ -1,0 +1,339 @@
+package session
+
+import (
+	"context"
+	"encoding/binary"
+	"slices"
+	"strings"
+
+	"shardproxy/proxy/execute"
+	"shardproxy/router"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// named returns the name in the body of Describe or Close. body[0] says whether it is that of a statement or of a portal.
+func named(body []byte) (string, error) {
+	if len(body) < 2 {
+		return "", wire.AsProtocol(wire.ErrMalformed)
+	}
+	name, _, err := wire.String(body[1:])
+	if err != nil {
+		return "", wire.AsProtocol(err)
+	}
+	return name, nil
+}
+
+// describe handles Describe of a statement or a portal.
+func (s *pipeline) describe(ctx context.Context, body []byte) error {
+	name, err := named(body)
+	if err != nil {
+		return err
+	}
+	switch body[0] {
+	case 'S':
+		return s.describeStatement(ctx, name)
+	case 'P':
+		return s.describePortal(ctx, name)
+	}
+	return wire.Errorf(wire.CodeProtocolViolation, "invalid DESCRIBE message subtype %d", body[0])
+}
+
+func (s *pipeline) describeStatement(ctx context.Context, name string) error {
+	p, err := s.names.lookup(name)
+	if err != nil {
+		return err
+	}
+	if s.names.owed != p {
+		if err := s.sendOwedParse(ctx); err != nil {
+			return err
+		}
+	}
+	if isOurs(p.template) {
+		if err := s.sendOwedParse(ctx); err != nil {
+			return err
+		}
+		if err := s.answers.receiveAll(); err != nil {
+			return err
+		}
+		s.client.SetAppended(append(s.client.Append(), 't', 0, 0, 0, 6, 0, 0)) // no parameters
+		s.describeOurs(p.template)
+		return nil
+	}
+	if s.tx.Failed {
+		return errAborted()
+	}
+	s.names.noteUse(p)
+	l, err := s.joinThere(ctx, s.shardForParse(p), false)
+	if err != nil {
+		return err
+	}
+	s.answers.sendParse(l, p.statement, s.names.takeParseReply(p))
+	l.send(func(dst []byte) []byte { return wire.AppendDescribe(dst, 'S', p.statement.Name) })
+	l.await(describeReply)
+	l.asked = append(l.asked, question{statement: p.statement, client: p})
+	return s.relabelled(l, s.tx.headOf(p.template))
+}
+
+// relabelled waits for a description whose columns the client is to get as in head, which is a RowDescription. If head
+// is nil the client gets the shard's own, and nothing is waited for.
+func (s *pipeline) relabelled(l *lane, head []byte) error {
+	if l.head = head; head == nil {
+		return nil
+	}
+	defer func() { l.head = nil }()
+	return s.answers.receive(l)
+}
+
+// describeOurs describes the rows of a statement that the proxy answers itself.
+func (s *pipeline) describeOurs(t *router.Template) {
+	switch t.Kind {
+	case router.Show:
+		s.client.SetAppended(wire.AppendRowDescription(s.client.Append(), []wire.Field{{Name: t.Utility.Set.Name, Type: wire.OIDText}}))
+	case router.Export:
+		s.client.SetAppended(wire.AppendRowDescription(s.client.Append(), []wire.Field{{Name: exportColumn, Type: wire.OIDText}}))
+	case router.Explain:
+		s.client.SetAppended(wire.AppendRowDescription(s.client.Append(), []wire.Field{{Name: explainColumn, Type: wire.OIDText}}))
+	default:
+		s.answers.local(localNoData)
+	}
+}
+
+func (s *pipeline) describePortal(ctx context.Context, name string) error {
+	at, err := s.names.portalOf(name)
+	if err != nil {
+		return err
+	}
+	if s.tx.Failed && !ends(at.prep.template) {
+		return errAborted()
+	}
+	switch at.kind {
+	case ours:
+		if err := s.answers.receiveAll(); err != nil {
+			return err
+		}
+		s.describeOurs(at.prep.template)
+		return nil
+	case onShards: // all shards would describe it in the same way
+		if err := s.reroute(ctx, at); err != nil {
+			return err
+		}
+		l, err := s.join(ctx, s.backends.firstOf(at.prep.template, at.bound.shards), false)
+		if err != nil {
+			return err
+		}
+		s.answers.sendParse(l, at.bound.statement, parseHidden)
+		l.send(func(dst []byte) []byte {
+			dst = wire.AppendBind(dst, ownPortal, at.bound.statement.Name, at.bound.message.Rest)
+			dst = wire.AppendDescribe(dst, 'P', ownPortal)
+			return wire.AppendClose(dst, 'P', ownPortal)
+		})
+		l.await(bindHidden)
+		l.await(describeReply)
+		l.await(closePortal)
+		return nil
+	}
+	l, err := s.joinThere(ctx, at.shard, false)
+	if err != nil {
+		return err
+	}
+	l.send(func(dst []byte) []byte { return wire.AppendDescribe(dst, 'P', name) })
+	l.await(describeReply)
+	if at.head != nil {
+		return s.relabelled(l, at.head)
+	}
+	return s.relabelled(l, s.tx.headOf(at.prep.template))
+}
+
+// execute handles Execute.
+func (s *pipeline) execute(ctx context.Context, body []byte) error {
+	name, rest, err := wire.String(body)
+	if err != nil || len(rest) != 4 {
+		return wire.AsProtocol(wire.ErrMalformed)
+	}
+	limit := binary.BigEndian.Uint32(rest)
+	at, err := s.names.portalOf(name)
+	if err != nil {
+		return err
+	}
+	t := at.prep.template
+	if s.tx.Failed && !ends(t) {
+		return errAborted()
+	}
+	if _, err := s.residue.follow(t); err != nil {
+		return err
+	}
+	s.residue.executes(t, at.prep.sql)
+	s.cluster.Stats.ByKind[t.Kind].Add(1)
+	s.stmt.filled = at.prep.filled // another Bind may stand between
+	s.rounds.repeat.noteExecute(s, at, body)
+	switch at.kind {
+	case ours:
+		return s.executeOurs(ctx, at.prep)
+	case onShards:
+		if err := s.answers.receiveAll(); err != nil {
+			return err
+		}
+		return s.executeOnShards(ctx, at, name, limit)
+	}
+	l, err := s.joinThere(ctx, at.shard, t.Traits.Write)
+	if err != nil {
+		return err
+	}
+	if t.Traits.Write && !s.backends.isConnected(l) {
+		return s.answers.lose(l, errClosedIdle)
+	}
+	if l.begun {
+		s.backends.askIdentity(l, t)
+	}
+	if t.Traits.Write {
+		if err := s.answers.awaitDescriptions(l, true); err != nil {
+			return err
+		}
+		if !t.Traits.Private {
+			l.writes(at.keys)
+		}
+	}
+	s.several.beforeNumbers(l, t)
+	l.send(func(dst []byte) []byte { return wire.AppendExecute(dst, name, limit) })
+	l.awaitOf(at.prep, executeReply)
+	if leavesState(t) {
+		if err := s.answers.receive(l); err != nil {
+			return err
+		}
+		return s.runner.afterwards(ctx, t, []topology.ShardID{at.shard})
+	}
+	return nil
+}
+
+// executeOnShards runs a portal that belongs to several shards. If a fence refuses the statement, it is run again by a
+// newer map where that is possible.
+func (s *pipeline) executeOnShards(ctx context.Context, at *portal, name string, limit uint32) error {
+	if at.merging != nil {
+		return s.several.mergeOn(ctx, at.merging, name, limit)
+	}
+	if at.left != nil {
+		return s.giveLeft(at.left, name, limit)
+	}
+	defer func() { s.stmt.looked, s.stmt.recalled = false, false }() // what was looked up may be wrong for the next statement
+	for bound := *at; ; *at = bound {                                // a rollback clears the portal, so each run gets a copy
+		err := s.reroute(ctx, at)
+		bound.keys = at.keys
+		s.stmt.args.Keys, s.reads.common, s.stmt.recalled = at.keys.Clone(), false, at.bound.recalled
+		s.expectReports(at.prep.template)
+		if err == nil {
+			err = s.executePortal(ctx, at, name, limit)
+		}
+		if s.mayRepeat(err) {
+			if err := s.control.abortUnsynced(); err != nil {
+				return err
+			}
+		} else if stale, ok := err.(*staleError); !looksUp(err) && (!ok || !stale.early) {
+			return err
+		}
+		if again, err := s.planner.retry(ctx, err); !again {
+			return err
+		}
+		bound.bound.epoch = 0 // its rows may go to other shards now
+	}
+}
+
+// executePortal runs a portal for the first time. After a final step the portal exists on the shard that has run it. If the proxy merges the rows, the
+// portal stays in the proxy.
+func (s *pipeline) executePortal(ctx context.Context, at *portal, name string, limit uint32) error {
+	t := at.prep.template
+	if !t.Traits.Returns {
+		limit = 0
+	}
+	if limit != 0 && !s.givesPieces(at) {
+		return s.executeWhole(ctx, at, name, limit)
+	}
+	err := s.executeSeveral(ctx, at, &execute.Portal{Name: strings.Clone(name), Limit: limit})
+	switch {
+	case err != nil, at.kind == onShard, at.merging != nil:
+	case t.Traits.Write:
+		at.left = &leftover{}
+	case t.Routing.Combine && t.Traits.Returns:
+		at.left = &leftover{tag: "SELECT 0"}
+	}
+	return err
+}
+
+// executeSeveral runs a portal on several shards. If portal is nil, it runs to its end.
+func (s *pipeline) executeSeveral(ctx context.Context, at *portal, portal *execute.Portal) (err error) {
+	t, bound := at.prep.template, at.bound
+	s.runner.warn(t)
+	s.planner.setArgs(at.prep.sql, at.prep.literals, &bound.message)
+	if portal != nil && t.DDL == nil {
+		err = s.several.runPortal(ctx, at, *portal)
+	} else {
+		err = s.runner.runSeveral(ctx, t, bound.shards, at.prep.sql, bound)
+	}
+	if err != nil {
+		return err
+	}
+	return s.runner.afterwards(ctx, t, bound.shards)
+}
+
+// executeOurs runs a statement that the proxy answers itself, within a pipeline.
+func (s *pipeline) executeOurs(ctx context.Context, p *prepared) error {
+	if err := s.answers.receiveAll(); err != nil {
+		return err
+	}
+	t := p.template
+	s.stmt.reports, s.stmt.gives = s.reports(t), t.Effects.Gives
+	if t.Kind == router.Execute {
+		return wire.Errorf(wire.CodeFeatureNotSupported, "EXECUTE is not supported in the extended protocol").
+			WithHint("Bind the prepared statement by its name, or send EXECUTE as a simple query.")
+	}
+	if t.Kind == router.Set && !t.Utility.Set.Local && t.Utility.Set.Verb != router.SetTransaction && !s.tx.Open { // so that an error later in the pipeline undoes the SET
+		if err := s.control.beginImplicit(); err != nil {
+			return err
+		}
+	}
+	if t.Kind != router.Tx {
+		if err := s.control.keepPipelineOpen(); err != nil {
+			return err
+		}
+	}
+	return s.runner.run(ctx, t, p.sql)
+}
+
+// closeNamed handles Close of a statement or a portal.
+func (s *pipeline) closeNamed(body []byte) error {
+	name, err := named(body)
+	if err != nil {
+		return err
+	}
+	switch body[0] {
+	case 'S':
+		if name == "" {
+			s.names.unnamed = nil
+		} else {
+			delete(s.names.prepared, name)
+			s.rerun.barred = true
+		}
+	case 'P':
+		at, err := s.names.portalOf(name)
+		if err == nil && at.merging != nil {
+			s.several.leaveMerge(at.merging)
+		}
+		if err == nil && at.kind == onShard {
+			if i := slices.IndexFunc(s.lanes, func(l *lane) bool { return l.shard == at.shard }); i >= 0 {
+				l := s.lanes[i]
+				if err := s.answers.receiveOthers(l); err != nil {
+					return err
+				}
+				l.send(func(dst []byte) []byte { return wire.AppendClose(dst, 'P', name) })
+				l.await(closeReply)
+				s.names.removePortal(name)
+				return nil
+			}
+		}
+		s.names.removePortal(name)
+	default:
+		return wire.Errorf(wire.CodeProtocolViolation, "invalid CLOSE message subtype %d", body[0])
+	}
+	s.answers.local(localClose)
+	return nil
+}

@@ -1,0 +1,104 @@
+package session
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"math"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/execute"
+	"shardproxy/router"
+	"shardproxy/wire"
+)
+
+// explainTimed answers EXPLAIN ANALYZE of a statement that no shard can run as it is written (router.ExplainStmt.Timed). The statement runs as if the client had
+// sent it alone. The plan has one node with its rows and its time, and the lines of EXPLAIN (SHARDPROXY).
+func (s *statement) explainTimed(ctx context.Context) error {
+	outer, sql := s.Template, s.SQL
+	sql = strings.Repeat(" ", utf8.RuneCountInString(sql[:outer.Utility.Explain.Timed])) + sql[outer.Utility.Explain.Timed:] // errors keep their positions
+	t, err := s.planner.planOnly(sql)
+	if err != nil {
+		return err
+	}
+	var params router.ParamSource
+	inner := s.statementOf(t, s.Shards, sql, nil)
+	if s.Bind != nil {
+		inner.Prepared, inner.Bind, params = &backend.Statement{SQL: sql, Types: s.Prepared.Types}, s.Bind, s.Bind
+	}
+	s.planner.setArgs(sql, s.planner.scratch.Literals, params)
+	begun := time.Now()
+	tag, err := s.withoutRows(func() error { return inner.run(ctx, &execute.Sink{}) })
+	if err != nil {
+		return err
+	}
+	ms := float64(time.Since(begun).Microseconds()) / 1000
+	_, rows, _ := wire.SplitTag(tag)
+
+	sql = strings.TrimSpace(sql)
+	if t, err = s.planner.planOnly(sql); err != nil {
+		return err
+	}
+	steps := (&explainer{s.core}).explanation(t, sql)
+	if outer.Utility.Explain.Plans == router.PlanJSON {
+		node := map[string]any{"Node Type": "Shardproxy", "Actual Total Time": ms, "Actual Rows": rows, "Actual Loops": 1, "Steps": steps}
+		text, err := json.MarshalIndent([]map[string]any{{"Plan": node, "Execution Time": ms}}, "", "  ")
+		if err == nil {
+			s.sendPlan(outer.Utility.Explain.Plans, []string{string(text)})
+		}
+		return err
+	}
+	lines := []string{fmt.Sprintf("Shardproxy  (actual time=%.3f..%.3f rows=%d loops=1)", ms, ms, rows)}
+	for _, step := range steps {
+		lines = append(lines, "  "+step)
+	}
+	s.sendPlan(outer.Utility.Explain.Plans, append(lines, fmt.Sprintf("Execution Time: %.3f ms", ms)))
+	return nil
+}
+
+// withoutRows runs a statement of whose answer the client gets only notices and errors. It returns the command tag.
+func (s *sender) withoutRows(run func() error) (tag string, err error) {
+	given, most := s.client.Given(), s.client.Most
+	var pending []byte // the first part of a message
+	s.client.Most, s.client.Keep = math.MaxInt, func(p []byte) {
+		pending = eachMessage(append(pending, p...), func(m []byte) {
+			if m[0] != 'D' { // there may be any number of rows
+				s.client.SetAppended(append(s.client.Append(), m...))
+			}
+		})
+	}
+	if err = run(); err == nil {
+		err = s.answers.receiveAll()
+	}
+	s.client.Most, s.client.Keep = most, nil
+	var kept []byte
+	eachMessage(s.client.Append()[max(given-s.client.BytesWritten, 0):], func(m []byte) {
+		switch m[0] {
+		case 'C':
+			tag = string(m[5 : len(m)-1])
+		case 'T', 'D':
+		default:
+			kept = append(kept, m...)
+		}
+	})
+	s.client.TakeBack(max(given, s.client.BytesWritten))
+	s.client.SetAppended(append(s.client.Append(), kept...))
+	return tag, err
+}
+
+// eachMessage calls f for each whole message in data, and returns the rest.
+func eachMessage(data []byte, f func([]byte)) []byte {
+	for len(data) >= 5 {
+		size := 1 + int(binary.BigEndian.Uint32(data[1:]))
+		if size > len(data) {
+			break
+		}
+		f(data[:size])
+		data = data[size:]
+	}
+	return data
+}

@@ -1,0 +1,79 @@
+package session
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"shardproxy/proxy/rowbuf"
+	"shardproxy/shard/globalindex"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// compareGiven asks the other shards for the values that the statement has given in indexes without entries (topology.Drawn). It returns the rest of what was reported.
+func (s *settler) compareGiven(ctx context.Context, reported []globalindex.EntryChange) ([]globalindex.EntryChange, error) {
+	for _, d := range s.stmt.gives {
+		if err := s.askHolders(ctx, d, reported); err != nil {
+			return nil, err
+		}
+	}
+	return slices.DeleteFunc(reported, func(e globalindex.EntryChange) bool { return strings.HasPrefix(e.Entries, globalindex.GivenPrefix) }), nil
+}
+
+// askHolders does so for one index. The shards work at the same time.
+func (s *settler) askHolders(ctx context.Context, d topology.Drawn, reported []globalindex.EntryChange) error {
+	name := globalindex.GivenName(d)
+	var asked []*lane
+	for i := range s.routes.Snap.Shards {
+		shard := topology.ShardID(i)
+		var values rowbuf.Buffer
+		some := false
+		for _, e := range reported {
+			if e.Entries == name && e.From != shard {
+				values.AppendText(e.Entry)
+				some = true
+			}
+		}
+		if !some || s.routes.Snap.Shards[i].State == topology.ShardJoining {
+			continue
+		}
+		l, err := s.backends.lane(ctx, shard)
+		if err != nil {
+			return err
+		}
+		bind, err := (&wire.Bind{}).With(nil, nil, values.Arrays(1), plainResult)
+		if err != nil {
+			return err
+		}
+		s.answers.ask(l, s.cluster.Schema.Statement(globalindex.Holder(s.currentSchema(), d, s.parameters.foreign)), bind)
+		if err := s.pushOwn(l); err != nil {
+			return err
+		}
+		asked = append(asked, l)
+	}
+	var taken error
+	for _, l := range asked {
+		if err := s.answers.receive(l); err != nil {
+			return err
+		}
+		if len(l.rows) > 0 && taken == nil {
+			e := wire.Errorf(wire.CodeUniqueViolation, "duplicate key value violates unique constraint \"%s\"", d.Unique.Name)
+			if values := l.rows[0][0]; values != "" { // else the role may not see them
+				e.Detail = "Key (" + strings.Join(d.Unique.Columns, ", ") + ")=(" + values + ") already exists."
+			}
+			e.Schema, e.Table, e.Constraint = d.Table.Schema, d.Table.Name, d.Unique.Name
+			if taken = e; d.Arbiter {
+				taken = wire.Errorf(wire.CodeFeatureNotSupported, "ON CONFLICT does not reach the row of another shard that has this value of \"%s\"", d.Unique.Name).
+					WithHint("Send INSERT … VALUES by itself, or drop the default of column \"%s\" so that it gets a global index.", d.Column)
+			}
+		}
+	}
+	if taken != nil && s.stmt.tries {
+		if again := s.missed(); again != nil {
+			s.stmt.tries = false
+			return again
+		}
+	}
+	return taken
+}

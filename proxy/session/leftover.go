@@ -1,0 +1,81 @@
+package session
+
+import (
+	"context"
+	"encoding/binary"
+	"strconv"
+	"strings"
+
+	"shardproxy/router"
+	"shardproxy/wire"
+)
+
+// givesPieces reports whether the shards can give the rows of a portal in pieces. They cannot where it writes: each shard has to
+// end its part before the client's first row.
+func (s *pipeline) givesPieces(at *portal) bool {
+	_, refused := s.cluster.Router.Plan(s.stmt.snap, s.parameters.env, at.prep.template, at.prep.sql, router.Use{Pieces: true})
+	return refused == nil && len(at.bound.shards) > 1
+}
+
+// executeWhole runs a portal to its end and keeps the rows, so that the client can take them in pieces. PostgreSQL does the same
+// with a write.
+func (s *pipeline) executeWhole(ctx context.Context, at *portal, name string, limit uint32) error {
+	bytesMax := s.quota.collectBounds().BytesMax
+	given := s.client.Given()
+	s.client.Most, s.client.Dropped = s.client.Unsent()+bytesMax, false
+	err := s.executeSeveral(ctx, at, nil)
+	if err == nil {
+		err = s.answers.receiveAll()
+	}
+	s.client.Most = 0
+	if s.client.Dropped {
+		s.client.TakeBack(given)
+		if err == nil || err == errSent { // that error may be among what was dropped
+			err = wire.Errorf(wire.CodeOutOfMemory, "this statement gives more than %d bytes of rows, which the client wants in pieces", bytesMax).
+				WithHint("Fetch all rows at once, or raise limits.finish_bytes.")
+		}
+	}
+	if err != nil {
+		return err
+	}
+	at.left = &leftover{}
+	out := s.client.Append()
+	answer := out[given-s.client.BytesWritten:]
+	out = out[:len(out)-len(answer)]
+	for len(answer) > 0 {
+		m := answer[:1+binary.BigEndian.Uint32(answer[1:])]
+		answer = answer[len(m):]
+		switch m[0] {
+		case 'D':
+			at.left.rows = append(at.left.rows, m...)
+		case 'C':
+			at.left.tag = string(m[5 : len(m)-1])
+		default: // a notice
+			out = append(out, m...)
+		}
+	}
+	s.client.SetAppended(out)
+	return s.giveLeft(at.left, name, limit)
+}
+
+// giveLeft sends the client up to limit of the rows that are left, 0 for all, and then the end of the answer to Execute.
+func (s *pipeline) giveLeft(left *leftover, name string, limit uint32) error {
+	if left.tag == "" {
+		return wire.Errorf(wire.CodeObjectNotInPrerequisite, "portal \"%s\" cannot be run", name)
+	}
+	end, rows := 0, uint32(0)
+	for ; end < len(left.rows) && (limit == 0 || rows < limit); rows++ {
+		end += 1 + int(binary.BigEndian.Uint32(left.rows[end+1:]))
+	}
+	s.client.Write(left.rows[:end])
+	if left.rows = left.rows[end:]; limit != 0 && rows == limit {
+		s.client.SetAppended(wire.AppendEmpty(s.client.Append(), 's'))
+		return nil
+	}
+	tag := left.tag
+	if number := strings.LastIndexByte(tag, ' ') + 1; number > 0 { // that of EXPLAIN has none
+		tag = tag[:number] + strconv.FormatUint(uint64(rows), 10) // PostgreSQL counts the rows of this piece only
+	}
+	s.sendTag(tag)
+	return nil
+}

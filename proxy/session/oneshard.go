@@ -1,0 +1,75 @@
+package session
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"shardproxy/proxy/execute"
+	"shardproxy/router"
+	"shardproxy/topology"
+)
+
+// runOn runs SQL on one shard, in the simple protocol. The client gets the answer as it is.
+func (s *several) runOn(ctx context.Context, shard topology.ShardID, sql string, write bool) error {
+	l, err := s.planner.claimLane(ctx, shard)
+	if err != nil {
+		return err
+	}
+	return s.query(l, sql, write)
+}
+
+// runPlanOn runs a planned statement on one shard, as runOn does. It also notes what its template asks for: the transaction's
+// id before a write, and the numbers that it draws from sequences.
+func (s *several) runPlanOn(ctx context.Context, shard topology.ShardID, t *router.Template, sql string) error {
+	if s.stmt.reports {
+		return s.reporting(ctx, t, execute.Fragment{Shard: shard, SQL: sql})
+	}
+	l, err := s.planner.claimLane(ctx, shard)
+	if err != nil {
+		return err
+	}
+	if l.begun {
+		s.backends.askIdentity(l, t)
+	}
+	if len(t.Effects.Numbers) > 0 {
+		s.beforeNumbers(l, t)
+	}
+	return s.query(l, sql, t.Traits.Write && !t.Traits.Private)
+}
+
+// query sends a lane a simple Query of the client, and passes the answer on.
+func (s *sender) query(l *lane, sql string, write bool) error {
+	if write && !s.backends.isConnected(l) {
+		return s.answers.lose(l, errClosedIdle)
+	}
+	if write {
+		l.writes(s.stmt.args.Keys)
+	}
+	s.stmt.unanswered = s.client.Given()
+	l.query(sql, queryReply)
+	err := s.answers.receive(l)
+	if stale, ok := err.(*staleError); ok && mayCommit(sql) {
+		return stale.forClient(true)
+	}
+	return err
+}
+
+// errClosedIdle says that the server closed a connection while it was idle.
+var errClosedIdle = errors.New("the server had closed the connection")
+
+// mayCommit reports whether a statement, CALL or DO, runs code that may commit before it fails. Then the statement must
+// not be run again.
+func mayCommit(sql string) bool {
+	sql = strings.TrimLeft(sql, " \t\r\n\f\v")
+	for _, comment := range [][2]string{{"--", "\n"}, {"/*", "*/"}} {
+		if strings.HasPrefix(sql, comment[0]) {
+			_, rest, _ := strings.Cut(sql, comment[1])
+			return comment[0] == "/*" && strings.Contains(rest, "*/") || mayCommit(rest) // a comment may contain another one: then say yes
+		}
+	}
+	if i := strings.IndexFunc(sql, func(r rune) bool { return r < 'A' || r > 'z' }); i >= 0 {
+		sql = sql[:i]
+	}
+	return strings.EqualFold(sql, "CALL") || strings.EqualFold(sql, "DO")
+}

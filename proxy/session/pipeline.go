@@ -1,0 +1,257 @@
+package session
+
+import (
+	"bytes"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"shardproxy/proxy/backend"
+	"shardproxy/router"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// pipeline handles the messages of the extended protocol.
+type pipeline struct {
+	*core
+	several   *several
+	sequences *sequences
+	rounds    *rounds
+	runner    *runner
+
+	bindMessage wire.Bind // the Bind message that is being handled
+	skip        bool      // an error has occurred: all messages up to Sync are dropped
+}
+
+// fail reports an error to the client, after the answers of earlier messages. All further messages up to Sync are
+// dropped.
+func (s *pipeline) fail(err error) error {
+	if s.planner.errorFor(err) == nil && err != errSent {
+		return err
+	}
+	if err != errSent {
+		if earlier := s.answers.receiveAll(); earlier != nil {
+			err = earlier
+		}
+	}
+	s.names.owed = nil
+	s.skip = true
+	s.names.forgetFailed()
+	return s.planner.reportError(err)
+}
+
+// parse handles Parse. The message is sent to a shard only when Bind or Describe shows which one runs the statement.
+// Until then ParseComplete is owed to the client: see names.owed.
+func (s *pipeline) parse(ctx context.Context, body []byte) error {
+	m, err := wire.ParseParse(body)
+	if err != nil {
+		return wire.AsProtocol(err)
+	}
+	s.planner.traceText(m.SQL)
+	if err := s.sendOwedParse(ctx); err != nil {
+		return err
+	}
+	if m.Name != "" && s.names.prepared[m.Name] != nil {
+		return wire.Errorf(wire.CodeDuplicateStatement, "prepared statement \"%s\" already exists", m.Name)
+	}
+	if m.Name == "" && s.reparse(m) {
+		return nil
+	}
+	t, err := s.runner.plan(ctx, m.SQL)
+	if err == nil && t.Refusal.Looks != nil {
+		t, m.SQL, err = s.planner.introspect(ctx, t.Refusal.Looks, m.SQL)
+	}
+	if err != nil {
+		return err
+	}
+	if s.tx.Failed && !ends(t) {
+		return errAborted()
+	}
+	var numbers *drawnParams
+	if t.Refusal.Draws != nil {
+		if numbers, s.stmt.filled, err = prepareDrawn(&m, t, s.stmt.filled.orNil()); err != nil {
+			return err
+		}
+		if t, err = s.runner.plan(ctx, m.SQL); err != nil {
+			return err
+		}
+	}
+	if t.Refusal.Unread != nil {
+		if err := s.planner.parseOnly(ctx, strings.Clone(m.SQL)); err != nil {
+			return err
+		}
+		t = t.Refusal.Unread
+	}
+	switch {
+	case t.Kind == router.Syntax && s.parameters.bound == unbound && !isCopy(m.SQL):
+		return s.runner.syntax(ctx, t, strings.Clone(m.SQL))
+	case t.Kind == router.Reject && t.Refusal.Reason != nil:
+		return s.runner.refuse(t)
+	case m.Name != "" && len(s.names.prepared) >= s.cluster.Live().PreparedStatements:
+		return wire.Errorf(wire.CodeProgramLimitExceeded, "more than %d prepared statements in one session", s.cluster.Live().PreparedStatements).
+			WithHint("Close statements that are no longer used, or raise limits.prepared_statements.")
+	}
+	p := &prepared{
+		sql: strings.Clone(m.SQL), types: bytes.Clone(m.Types), template: t, literals: slices.Clone(s.planner.scratch.Literals),
+		snap: s.stmt.snap, env: s.parameters.env, drawn: numbers, filled: s.stmt.filled,
+	}
+	if t.Kind == router.Cursor {
+		// Parsed anew each time: PostgreSQL 15 crashes when a prepared FETCH is described after its cursor has gone.
+		p.statement = &backend.Statement{SQL: p.sql, Types: p.types}
+	}
+	if m.Name == "" {
+		p.statement = &backend.Statement{SQL: p.sql, Types: p.types}
+		s.names.parses++
+		p.token = s.id<<32 | s.names.parses&0xffffffff
+		s.names.unnamed = p
+		s.names.doubted = append(s.names.doubted, doubt{p: p})
+	} else {
+		if p.statement == nil {
+			p.statement = s.temporary.statement(p.sql, p.types, t)
+		}
+		if s.names.prepared == nil {
+			s.names.prepared = make(map[string]*prepared)
+		}
+		name := strings.Clone(m.Name)
+		p.made = time.Now().UnixNano()
+		s.names.prepared[name] = p
+		s.names.doubted = append(s.names.doubted, doubt{name: name, p: p})
+		s.rerun.names = append(s.rerun.names, name)
+	}
+	s.names.owed = p
+	return nil
+}
+
+// reparse handles a Parse of the unnamed statement that has the same text as the last one, without planning it again.
+// It is false if that is not possible.
+func (s *pipeline) reparse(m wire.Parse) bool {
+	p := s.names.unnamed
+	if p == nil || s.tx.Failed || p.sql != m.SQL || p.env != s.parameters.env || p.snap != s.planner.adoptLatestMap() || !bytes.Equal(p.types, m.Types) {
+		return false
+	}
+	s.stmt.snap = p.snap
+	s.names.parses++
+	p.token = s.id<<32 | s.names.parses&0xffffffff
+	p.statement.Renew()
+	s.names.owed = p
+	s.names.doubted = append(s.names.doubted, doubt{p: p})
+	return true
+}
+
+// sendOwedParse sends a Parse that is still owed, if no Bind or Describe has sent it.
+func (s *pipeline) sendOwedParse(ctx context.Context) error {
+	p := s.names.owed
+	if p == nil {
+		return nil
+	}
+	if isOurs(p.template) {
+		s.names.owed = nil
+		s.answers.local(localParse)
+		return nil
+	}
+	l, err := s.joinThere(ctx, s.shardForParse(p), false)
+	if err != nil {
+		return err
+	}
+	s.answers.sendParse(l, p.statement, s.names.takeParseReply(p))
+	if p.statement.Name == "" && p.template.Kind != router.Cursor {
+		l.compare(p.statement, parseHidden) // a later Bind may use another backend, which must describe it in the same way
+	}
+	return nil
+}
+
+// shardForParse gives the shard that parses or describes a statement before its parameters are known.
+func (s *pipeline) shardForParse(p *prepared) topology.ShardID {
+	if p.template.Kind == router.Cursor {
+		if shard, ok := s.names.shardOfCursor(p.template.Utility.Name); ok {
+			return shard
+		}
+	}
+	return s.backends.anyShardFor(p.template)
+}
+
+// join gives the session's backend on a shard for a statement of a pipeline. If the pipeline writes, and uses more than
+// one shard, it becomes one transaction over them.
+func (s *pipeline) join(ctx context.Context, shard topology.ShardID, write bool) (*lane, error) {
+	if !s.tx.Open && len(s.lanes) > 0 {
+		others, wrote := false, write
+		for _, l := range s.lanes {
+			if !l.synced {
+				others = others || l.shard != shard
+				wrote = wrote || l.wrote
+			}
+		}
+		if others && wrote {
+			if err := s.control.beginImplicit(); err != nil {
+				return nil, err
+			}
+		}
+	}
+	l, err := s.backends.lane(ctx, shard)
+	if err != nil {
+		return nil, err
+	}
+	if l.undrain > undrainedMax {
+		if err := s.answers.receive(l); err != nil {
+			return nil, err
+		}
+	}
+	return l, s.answers.receiveOthers(l)
+}
+
+// joinThere is join for messages that may run on any node of the shard, such as Parse, or that continue a portal on the
+// node which the session already uses.
+func (s *pipeline) joinThere(ctx context.Context, shard topology.ShardID, write bool) (*lane, error) {
+	s.reads.goesOn = true
+	planned := s.tx.planned && !write
+	defer func() { s.reads.goesOn, s.tx.planned = false, planned }()
+	return s.join(ctx, shard, write)
+}
+
+// syncAll sends Sync to all backends, and reads their answers.
+func (s *pipeline) syncAll() error {
+	for _, l := range s.lanes {
+		l.sync()
+	}
+	if len(s.lanes) > 1 {
+		for _, l := range s.lanes {
+			_ = l.conn.Flush() // so that all shards work at the same time; receive reports a failure
+		}
+	}
+	return s.answers.receiveAll()
+}
+
+// undo ends a pipeline that has failed: its work is rolled back, or the client's transaction fails.
+func (s *pipeline) undo() error {
+	if !s.tx.Open {
+		return s.control.abortUnsynced()
+	}
+	s.tx.fail()
+	s.stmt.muted = true
+	defer func() { s.stmt.muted = false }()
+	for _, l := range slices.Clone(s.lanes) {
+		l.sync()
+		if err := s.answers.receive(l); err != nil {
+			if _, ok := err.(*clientError); ok {
+				return err
+			}
+		}
+	}
+	if s.tx.Implicit {
+		return s.control.rollback()
+	}
+	return nil
+}
+
+// isOurs reports whether the proxy itself runs the statement, without passing the client's messages to a shard.
+func isOurs(t *router.Template) bool {
+	switch t.Kind {
+	case router.Any, router.Keyed, router.Insert, router.Scatter, router.All, router.Notify, router.Cursor:
+		return false
+	case router.Show:
+		return showsOwn(t.Utility.Set.Name)
+	}
+	return true
+}

@@ -1,0 +1,192 @@
+package session
+
+import (
+	"context"
+	"encoding/binary"
+	"slices"
+	"strings"
+	"time"
+
+	"shardproxy/proxy/backend"
+	"shardproxy/router"
+	"shardproxy/router/sqltext"
+	"shardproxy/wire"
+)
+
+// plan plans the text of a Parse message, which must have one statement or none.
+func (s *runner) plan(ctx context.Context, sql string) (*router.Template, error) {
+	if !single(sql) {
+		s.planner.spans = sqltext.Split(sql, s.parameters.env.StdStrings, s.planner.spans[:0])
+		switch len(s.planner.spans) {
+		case 0:
+			s.stmt.snap = s.planner.adoptLatestMap()
+			s.planner.scratch.Literals = s.planner.scratch.Literals[:0]
+			return emptyStatement, nil
+		case 1:
+		default:
+			return nil, wire.Errorf(wire.CodeSyntaxError, "cannot insert multiple commands into a prepared statement")
+		}
+	}
+	return s.planner.template(ctx, sql)
+}
+
+// currentTemplate gives the template of a prepared statement by the newest map, and plans it again if necessary.
+func (s *runner) currentTemplate(ctx context.Context, p *prepared) (*router.Template, error) {
+	if _, err := s.residue.follow(p.template); err != nil {
+		return nil, err
+	}
+	if p.snap == s.planner.adoptLatestMap() && p.env == s.parameters.env {
+		s.residue.expect(p.template)
+		s.stmt.snap = p.snap
+		return p.template, nil
+	}
+	t, err := s.plan(ctx, p.sql)
+	if err == nil && t.Refusal.Looks != nil { // it was prepared before the shards had the views
+		t, p.sql, err = s.planner.introspect(ctx, t.Refusal.Looks, p.sql)
+		p.filled = s.stmt.filled
+		if p.statement.Name == "" {
+			p.statement = &backend.Statement{SQL: p.sql, Types: p.types}
+		} else {
+			p.statement = s.temporary.statement(p.sql, p.types, t)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	if t.Kind == router.Reject && t.Refusal.Reason != nil {
+		return nil, t.Refusal.Reason
+	}
+	if p.statement.Name != "" && t.Traits.Temporary != p.template.Traits.Temporary { // a temporary table hides another one, or no longer
+		p.statement = s.temporary.statement(p.sql, p.types, t)
+	}
+	p.template, p.snap, p.env = t, s.stmt.snap, s.parameters.env
+	p.literals = append(p.literals[:0], s.planner.scratch.Literals...)
+	return t, nil
+}
+
+// prepareSQL runs SQL PREPARE. As in PostgreSQL, the extended protocol knows the statement by the same name.
+func (s *runner) prepareSQL(ctx context.Context, t *router.Template, sql string) error {
+	if s.names.prepared[t.Utility.Prepare.Name] != nil {
+		return wire.Errorf(wire.CodeDuplicateStatement, "prepared statement \"%s\" already exists", t.Utility.Prepare.Name)
+	}
+	if len(s.names.prepared) >= s.cluster.Live().PreparedStatements {
+		return wire.Errorf(wire.CodeProgramLimitExceeded, "more than %d prepared statements in one session", s.cluster.Live().PreparedStatements)
+	}
+	p := &prepared{made: time.Now().UnixNano(), command: strings.Clone(s.stmt.filled.clientText(sql))}
+	types, err := s.typeOIDs(ctx, t.Utility.Prepare.Types)
+	if err != nil {
+		return err
+	}
+	m := wire.Parse{SQL: strings.Clone(sql[t.Utility.Prepare.Body.Start:t.Utility.Prepare.Body.End]), Types: types}
+	inner, err := s.planner.template(ctx, m.SQL)
+	if err == nil && inner.Refusal.Draws != nil {
+		if p.drawn, p.filled, err = prepareDrawn(&m, inner, nil); err == nil {
+			inner, err = s.planner.template(ctx, m.SQL)
+		}
+	}
+	if err != nil {
+		return p.within(sql[:t.Utility.Prepare.Body.Start], err)
+	}
+	if inner.Kind == router.Reject && inner.Refusal.Reason != nil {
+		return inner.Refusal.Reason
+	}
+	p.sql, p.types, p.template, p.literals, p.snap, p.env = m.SQL, m.Types, inner, slices.Clone(s.planner.scratch.Literals), s.stmt.snap, s.parameters.env
+	p.statement = s.temporary.statement(p.sql, p.types, inner)
+	l, err := s.backends.lane(ctx, s.backends.anyShardFor(inner))
+	if err != nil {
+		return err
+	}
+	s.answers.sendParse(l, p.statement, parseProbe)
+	err = s.answers.receive(l)
+	err = p.within(sql[:t.Utility.Prepare.Body.Start], err)
+	l.sync()
+	if e := s.answers.receive(l); err == nil {
+		err = e
+	}
+	if err != nil {
+		return err
+	}
+	if s.names.prepared == nil {
+		s.names.prepared = make(map[string]*prepared)
+	}
+	s.names.prepared[t.Utility.Prepare.Name] = p
+	s.rerun.names = append(s.rerun.names, t.Utility.Prepare.Name)
+	s.sendTag("PREPARE")
+	return nil
+}
+
+// typeOIDs asks a shard for the OIDs of the type names in PREPARE. The result has 4 bytes for each.
+func (s *runner) typeOIDs(ctx context.Context, names []string) ([]byte, error) {
+	if len(names) == 0 {
+		return nil, nil
+	}
+	l, err := s.backends.lane(ctx, s.backends.anyShard())
+	if err != nil {
+		return nil, err
+	}
+	var sql strings.Builder
+	for i, n := range names {
+		if i > 0 {
+			sql.WriteString(" UNION ALL ")
+		}
+		sql.WriteString("SELECT pg_catalog.to_regtype(" + backend.Literal(n) + ")::pg_catalog.oid")
+	}
+	l.rows = nil
+	l.query(sql.String(), queryHidden)
+	if err := s.answers.receive(l); err != nil {
+		return nil, err
+	}
+	var types []byte
+	for i, row := range l.rows {
+		oid := parseUint(row[0])
+		if oid == 0 {
+			return nil, wire.Errorf(wire.CodeUndefinedObject, "type \"%s\" does not exist", names[i])
+		}
+		types = binary.BigEndian.AppendUint32(types, uint32(oid))
+	}
+	return types, nil
+}
+
+// deallocate runs DEALLOCATE. Backends keep the statement, because other sessions may use it.
+func (s *runner) deallocate(t *router.Template) error {
+	s.rerun.barred = true
+	if t.Utility.Name == "" {
+		clear(s.names.prepared)
+		s.sendTag("DEALLOCATE ALL")
+		return nil
+	}
+	if s.names.prepared[t.Utility.Name] == nil {
+		return wire.Errorf(wire.CodeInvalidStatementName, "prepared statement \"%s\" does not exist", t.Utility.Name)
+	}
+	delete(s.names.prepared, t.Utility.Name)
+	s.sendTag("DEALLOCATE")
+	return nil
+}
+
+// ensurePrepared makes sure that a backend has a prepared statement.
+func (s *runner) ensurePrepared(l *lane, st *backend.Statement) error {
+	if l.conn.Has(st) {
+		l.latest = st
+		return nil
+	}
+	s.answers.sendParse(l, st, parseHidden)
+	l.sync()
+	return s.answers.receive(l)
+}
+
+// replacePrepared prepares a statement on a backend in place of an earlier one with the same name.
+func (s *runner) replacePrepared(l *lane, st *backend.Statement) error {
+	l.send(func(dst []byte) []byte {
+		dst = wire.AppendClose(dst, 'S', st.Name)
+		return wire.AppendParse(dst, st.Name, st.SQL, st.Types)
+	})
+	l.await(closePortal)
+	l.await(parseHidden)
+	l.parsing = append(l.parsing, st)
+	l.sync()
+	return s.answers.receive(l)
+}
+
+// ownedStatement is the name of a prepared statement that leaves out rows which another shard owns. Its text is valid
+// for one map only, so each EXECUTE prepares it again.
+const ownedStatement = "shardproxy-owned"

@@ -1,0 +1,132 @@
+package session
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"shardproxy/proxy/execute"
+	"shardproxy/router"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// A write of reference tables that every shard runs keeps the copies equal only if all shards read the same rows (router.Routing.Reads).
+//
+//	READ COMMITTED                    the tables are locked against writers
+//	the same, without that privilege  their digests must be equal on all shards, before the write and behind it
+//	a snapshot for the transaction    their digests must be equal on all shards
+
+// readingAlike calls write, which runs a statement on the shards and returns its command tag.
+func (s *settler) readingAlike(ctx context.Context, reads []router.TableRead, fragments []execute.Fragment, write func() (string, error)) (string, error) {
+	if len(reads) == 0 || len(fragments) == 1 {
+		return write()
+	}
+	shards := shardsOf(fragments)
+	before, after, err := s.lockReads(ctx, reads, shards)
+	if err != nil {
+		return "", err
+	}
+	digests := map[*topology.Table]string{}
+	if err := s.compareDigests(ctx, before, shards, digests); err != nil {
+		return "", err
+	}
+	given := s.client.Given()
+	tag, err := write()
+	if err != nil {
+		return "", err
+	}
+	for _, read := range after {
+		if read.Written {
+			delete(digests, read.Table)
+		}
+	}
+	if err = s.compareDigests(ctx, after, shards, digests); err != nil && err != errSent {
+		s.client.TakeBack(given)
+	}
+	return tag, err
+}
+
+// lockReads locks the tables for which that is enough. It returns the others, whose digests are to be compared before the write and after it.
+func (s *settler) lockReads(ctx context.Context, reads []router.TableRead, shards []topology.ShardID) (before, after []router.TableRead, err error) {
+	ask := "SELECT pg_catalog.current_setting('transaction_isolation') IN ('read committed', 'read uncommitted')"
+	for _, read := range reads {
+		ask += fmt.Sprintf(", "+rightsSQL, topology.Literal(read.Table.Schema), topology.Literal(read.Table.Name))
+	}
+	rows, err := s.runOnEach(ctx, shards[:1], ask)
+	if err != nil {
+		return nil, nil, err
+	}
+	committed := rows[0][0] == "t"
+	var locks []string
+	for i, read := range reads {
+		switch rights := rows[0][1+i]; {
+		case committed && strings.Contains(rights, "lock") && read.Written: // with SHARE, two such statements would wait for each other
+			locks = append(locks, "LOCK TABLE "+read.Table.SQL()+" IN SHARE ROW EXCLUSIVE MODE")
+		case committed && strings.Contains(rights, "lock"):
+			locks = append(locks, "LOCK TABLE "+read.Table.SQL()+" IN SHARE MODE")
+		case strings.Contains(rights, "read"):
+			before = append(before, read)
+		}
+	}
+	for _, lock := range locks {
+		for _, some := range [][]topology.ShardID{shards[:1], shards[1:]} { // the first shard puts all writers in one order
+			if _, err := s.runOnEach(ctx, some, lock); err != nil {
+				return nil, nil, err
+			}
+		}
+	}
+	if committed {
+		after = before
+	}
+	return before, after, nil
+}
+
+// rightsSQL tells whether the role may "lock" and "read" a table, which is given by its schema and its name.
+const rightsSQL = `(SELECT pg_catalog.concat(CASE WHEN pg_catalog.has_table_privilege(c.oid, 'UPDATE, DELETE, TRUNCATE') THEN 'lock' END,
+	CASE WHEN pg_catalog.has_table_privilege(c.oid, 'SELECT') THEN 'read' END)
+	FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+	WHERE n.nspname = %s AND c.relname = %s AND pg_catalog.has_schema_privilege(n.oid, 'USAGE'))`
+
+// compareDigests returns 40001 unless each table has the same digest on all shards, and in known if it is there. It adds the digests to known.
+func (s *settler) compareDigests(ctx context.Context, reads []router.TableRead, shards []topology.ShardID, known map[*topology.Table]string) error {
+	for _, read := range reads {
+		table := read.Table
+		rows, err := s.runOnEach(ctx, shards, "SELECT COALESCE(pg_catalog.sum(pg_catalog.hashtextextended(ROW(t.*)::pg_catalog.text, 0)), 0) FROM "+table.SQL()+" AS t")
+		if err != nil {
+			return err
+		}
+		if known[table] == "" {
+			known[table] = rows[0][0]
+		}
+		if slices.ContainsFunc(rows, func(row []string) bool { return row[0] != known[table] }) {
+			return wire.Errorf(wire.CodeSerializationFailure, "could not serialize access due to concurrent update of reference table \"%s\"", table.Name).
+				WithHint("Run the transaction again.")
+		}
+	}
+	return nil
+}
+
+// runOnEach runs SQL on some shards at the same time, and returns the rows of all.
+func (s *settler) runOnEach(ctx context.Context, shards []topology.ShardID, sql string) (rows [][]string, err error) {
+	var lanes []*lane
+	for _, shard := range shards {
+		l, err := s.backends.lane(ctx, shard)
+		if err != nil {
+			return nil, s.abandon(lanes, err)
+		}
+		lanes, l.rows = append(lanes, l), nil
+		l.execute(sql)
+		if err := s.pushOwn(l); err != nil {
+			return nil, s.abandon(lanes, err)
+		}
+	}
+	for i, l := range lanes {
+		if err := s.answers.receive(l); err != nil {
+			return nil, s.abandon(lanes[i+1:], err)
+		}
+		rows = append(rows, l.rows...)
+	}
+	return rows, nil
+}

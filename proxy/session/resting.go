@@ -1,0 +1,157 @@
+package session
+
+import (
+	"context"
+	"errors"
+	"net"
+	"time"
+
+	"shardproxy/wire"
+	"shardproxy/wire/loop"
+)
+
+const (
+	// restAfter is how long a client is silent, at least, until its Session is dropped.
+	restAfter = time.Second
+
+	// While many clients log in, they rest sooner, and every so many logins: Go never frees all of the memory that goroutines have needed at the same time.
+	crowdRestAfter = 20 * time.Millisecond
+	crowdLogins    = 256
+)
+
+// connection belongs to a client that has logged in. While the client is silent, and holds no backend, it has neither a Session nor a goroutine.
+//
+//	        silent for restAfter: Registry.Lull, then Registry.rest
+//	awake ───────────────────────────────────────────────────────────► resting
+//	  ▲       a message, an operator, a timeout: Registry.wakeLocked      │
+//	  └───────────────────────────────────────────────────────────────────┘
+type connection struct {
+	registry *Registry
+	socket   *wire.ClientConn // below TLS
+	task     *loop.Task
+
+	// One of these two is set. Registry.mu guards them.
+	awake   *clientSession
+	resting *resting
+}
+
+// resting is all that a Session keeps between two transactions.
+type resting struct {
+	lastingState
+	drawn sequenceValues
+	conn  net.Conn
+	since time.Time // when the client's silence began
+}
+
+// start runs the session of a client that has just logged in.
+func (s *Registry) start(ctx context.Context, c *clientSession, socket *wire.ClientConn) {
+	cl := &connection{registry: s, socket: socket, awake: c}
+	cl.task = s.cluster.Pools.Loop.NewTask(func() bool { return cl.run(ctx) })
+	c.belongTo(cl)
+	s.running.Add(1)
+	cl.task.Wake()
+	if s.started.Add(1)%crowdLogins == 0 {
+		s.Lull(time.Now(), crowdRestAfter)
+	}
+}
+
+// belongTo has the task of a client run the session.
+func (s *clientSession) belongTo(cl *connection) {
+	s.conn, s.presence.waiter.Task = cl.socket, cl.task
+	s.client.Lend(cl.task)
+	for _, l := range s.lanes {
+		l.conn.Lend(cl.task)
+	}
+}
+
+// run serves the client until it rests, and then reports true, or until its session has ended.
+func (cl *connection) run(ctx context.Context) (rests bool) {
+	s := cl.registry
+	c := s.wake(cl)
+	err := c.serve(ctx)
+	if err == errRest {
+		if s.rest(cl) {
+			return true
+		}
+		err = c.goodbye(errDrain)
+	}
+	if err != nil && !errors.Is(err, errDrain) {
+		c.logger().Debug("session ended", "error", err)
+	}
+	s.remove(c)
+	if cl.socket.Slow() {
+		cl.task.StepAside()
+	}
+	cl.socket.Finish(farewellTime)
+	s.running.Done()
+	return false
+}
+
+// Lull has the sessions rest whose clients have been silent for some time, as far as earlier calls can tell.
+func (s *Registry) Lull(now time.Time, silence time.Duration) {
+	s.each(func(c *clientSession) {
+		seen := &c.presence.seen
+		if c.presence.steadyFor(now) >= silence && seen.state() == idle && seen.phase&roused == 0 && c.mayRest.Load() {
+			c.presence.rouse(seen.phase, nil)
+		}
+	})
+}
+
+// rest drops the Session of a client, whose serve has returned errRest. It is false if the session is to end.
+func (s *Registry) rest(cl *connection) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c := cl.awake
+	if c.killed.Load() != nil || c.presence.cut.Load() {
+		return false
+	}
+	cl.awake, cl.resting = nil, &resting{c.lasting(), c.sequences.sequenceValues, c.client.Conn(), c.presence.seen.since}
+	delete(s.byPID, c.key.PID)
+	s.resting[c.key.PID] = cl
+	c.countBytes()
+	c.client.WakeOnData()
+	return true
+}
+
+// wake returns the Session of a client, and makes it if the client rests.
+func (s *Registry) wake(cl *connection) *clientSession {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.wakeLocked(cl)
+}
+
+func (s *Registry) wakeLocked(cl *connection) *clientSession {
+	if r := cl.resting; r != nil {
+		c := s.blankSession()
+		c.resume(&r.lastingState, r.since)
+		c.client, c.sequences.sequenceValues = wire.NewStream(r.conn), r.drawn
+		c.belongTo(cl)
+		c.mayRest.Store(true)
+		cl.awake, cl.resting = c, nil
+		delete(s.resting, c.key.PID)
+		s.byPID[c.key.PID] = c
+	}
+	return cl.awake
+}
+
+// eachWoken is each for all clients, also those that rest.
+func (s *Registry) eachWoken(do func(*clientSession)) int {
+	return s.eachOf(func(*resting) bool { return true }, do)
+}
+
+// eachOf is each, after the resting clients have been woken for which wakes holds, if it is not nil. It returns the number of sessions.
+func (s *Registry) eachOf(wakes func(*resting) bool, do func(*clientSession)) int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if wakes != nil {
+		for _, cl := range s.resting {
+			if wakes(cl.resting) {
+				s.wakeLocked(cl)
+			}
+		}
+	}
+	for _, c := range s.byPID {
+		do(c)
+	}
+	return len(s.byPID)
+}

@@ -1,0 +1,362 @@
+package session
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"shardproxy/proxy/backend"
+	"shardproxy/router"
+	"shardproxy/router/copydata"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// Only the sequences of the first shard are used. The proxy draws the numbers that a statement needs there, and puts them into
+// its text or parameters before it is planned (docs/decisions/0014-sequences-live-on-the-first-shard.md).
+
+// sequences draws numbers from sequences, and knows what the session has drawn.
+type sequences struct {
+	*core
+
+	sequenceValues
+
+	locked map[string]*lockedSequence // sequences that a COPY of this transaction cannot draw from
+
+	// These two are methods of the runner, and the only way back up: each runs a further statement within the client's.
+	attempt  func(context.Context, string) (row, caught string, err error)
+	computed func(context.Context, string) (value string, err error)
+}
+
+// sequenceValues is what a session has drawn from sequences. It outlives transactions.
+type sequenceValues struct {
+	current map[string]int64            // the value of currval, by sequence
+	schemas map[string]*topology.Schema // the schema in which each of these sequences was drawn from
+	last    string                      // the sequence whose number lastval gives, "" for none, or lastOfTemporary
+}
+
+// lastOfTemporary says that the backend which has the session's temporary sequences knows lastval.
+const lastOfTemporary = topology.TemporarySchema
+
+// fill draws the numbers that a statement needs, and puts them into its text.
+func (s *sequences) fill(ctx context.Context, d *router.Drawing, sql string) (string, []router.Insertion, error) {
+	values, err := s.draw(ctx, d)
+	if err != nil {
+		return "", nil, err
+	}
+	text, inserted := d.Fill(sql, func(i int) string {
+		switch {
+		case values[i] == drawnNull:
+			return "NULL"
+		case d.Draws[i].Verb >= router.DrawDefault:
+			return backend.Literal(values[i])
+		case values[i][0] == '-':
+			return "(" + values[i] + ")"
+		}
+		return values[i]
+	})
+	return text, inserted, nil
+}
+
+// drawnNull stands for NULL among the values that are drawn.
+const drawnNull = copydata.Null
+
+// parameterType is the type of the parameter for a number, or for another value that was drawn.
+func parameterType(d router.Draw) uint32 {
+	switch {
+	case d.Verb >= router.DrawPrepared:
+		return wire.OIDText
+	case d.Verb < router.DrawDefault:
+		return wire.OIDInt8
+	case d.Type >= wire.OIDFirstOwn: // each shard may have another OID for it
+		return 0
+	}
+	return d.Type
+}
+
+// draw gives the values that d asks for: numbers from sequences, the results of currval, lastval and setval, and
+// defaults of shard keys.
+func (s *sequences) draw(ctx context.Context, d *router.Drawing) (values []string, err error) {
+	if d.Command != "" && s.control.isReadOnly() {
+		return nil, errReadOnly(d.Command)
+	}
+	sets, count := false, make(map[string]int)
+	for _, one := range d.Draws {
+		sets = sets || one.Verb == router.DrawSet || one.Verb == router.DrawComputed
+		if one.Verb == router.DrawNext && one.Named == "" {
+			count[one.Sequence]++
+		}
+	}
+	ahead := make(map[string][]int64)
+	var row, caught string // of the last DrawRow
+	for _, one := range d.Draws {
+		var number int64
+		if one.Named != "" {
+			if one.Sequence, err = s.sequenceOf(ctx, one.Named); err != nil {
+				return nil, err
+			}
+			if one.Sequence == "" { // the sequence is NULL, and so is the result of these functions
+				values = append(values, drawnNull)
+				continue
+			}
+		}
+		current, known := s.current[one.Sequence]
+		switch one.Verb {
+		case router.DrawDefault, router.DrawComputed:
+			of := s.defaultOf
+			if one.Verb == router.DrawComputed {
+				of = s.computed
+			}
+			v, err := of(ctx, one.Sequence)
+			if err != nil {
+				return nil, err
+			}
+			values = append(values, v)
+			continue
+		case router.DrawRow, router.DrawCaught:
+			if one.Verb == router.DrawRow {
+				if row, caught, err = s.attempt(ctx, one.Sequence); err != nil {
+					return nil, err
+				}
+				values = append(values, row)
+			} else {
+				values = append(values, caught)
+			}
+			continue
+		case router.DrawPrepared:
+			v, err := s.preparedStatements(ctx)
+			if err != nil {
+				return nil, err
+			}
+			values = append(values, v)
+			continue
+		case router.DrawNext:
+			list := ahead[one.Sequence]
+			if len(list) == 0 {
+				n := count[one.Sequence]
+				if sets || n == 0 { // one at a time: setval may come between, or the name was only known now
+					n = 1
+				}
+				if list, err = s.takeNumbers(ctx, one, n); err != nil {
+					return nil, err
+				}
+			}
+			number, ahead[one.Sequence] = list[0], list[1:]
+			s.note(one.Sequence, number)
+			s.last = one.Sequence
+		case router.DrawCurrent:
+			if !known || s.isDropped(one.Sequence) {
+				return nil, wire.Errorf(wire.CodeObjectNotInPrerequisite, "currval of sequence %s is not yet defined in this session", bareName(one.Sequence))
+			}
+			number = current
+		case router.DrawLast:
+			if s.last == "" || s.isDropped(s.last) {
+				return nil, wire.Errorf(wire.CodeObjectNotInPrerequisite, "lastval is not yet defined in this session")
+			}
+			if number = s.current[s.last]; s.last == lastOfTemporary {
+				if number, err = s.lastOfTemporary(); err != nil {
+					return nil, err
+				}
+			}
+		case router.DrawSet:
+			s.rerun.barred = true // a second setval would undo what other sessions draw after the first
+			list, err := s.askFirstShard(ctx, "setval", false, fmt.Sprintf("SELECT pg_catalog.setval(%s, %s, %t)", backend.Literal(one.Sequence), one.Value, one.Called))
+			if err != nil {
+				return nil, err
+			}
+			if number = list[0]; one.Called {
+				s.note(one.Sequence, number)
+			}
+		}
+		values = append(values, strconv.FormatInt(number, 10))
+	}
+	return values, nil
+}
+
+// lastOfTemporary asks for the number that was taken last from a temporary sequence.
+func (s *sequences) lastOfTemporary() (int64, error) {
+	l := s.holder()
+	if l == nil {
+		return 0, wire.Errorf(wire.CodeObjectNotInPrerequisite, "lastval is not yet defined in this session")
+	}
+	rows, err := s.answers.run(l, "SELECT pg_catalog.lastval()")
+	if err != nil {
+		return 0, err
+	}
+	return strconv.ParseInt(rows[0][0], 10, 64)
+}
+
+// defaultOf gives the value of a default expression. It uses no row, but may depend on the session's settings, so a
+// shard evaluates it. Only a random uuid is made here.
+func (s *sequences) defaultOf(ctx context.Context, expression string) (string, error) {
+	if expression == "gen_random_uuid()" {
+		var id [16]byte
+		_, _ = rand.Read(id[:]) // never fails
+		id[6], id[8] = id[6]&0x0f|0x40, id[8]&0x3f|0x80
+		return fmt.Sprintf("%x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:]), nil
+	}
+	return s.valueOn(ctx, s.backends.anyShard(), expression)
+}
+
+// defaultOnFirstShard is defaultOf for an expression that may take numbers from sequences.
+func (s *sequences) defaultOnFirstShard(ctx context.Context, expression string) (string, error) {
+	l, err := s.backends.lane(ctx, firstShard)
+	if err != nil {
+		return "", err
+	}
+	l.writes(router.Keys{})
+	return s.valueOn(ctx, firstShard, expression)
+}
+
+func (s *sequences) valueOn(ctx context.Context, shard topology.ShardID, expression string) (string, error) {
+	rows, err := s.askOn(ctx, shard, "SELECT v, v IS NULL FROM (SELECT ("+expression+")::pg_catalog.text AS v OFFSET 0) AS d")
+	if err != nil {
+		return "", err
+	}
+	if rows[0][1] == "t" {
+		return drawnNull, nil
+	}
+	return rows[0][0], nil
+}
+
+// sequenceOf evaluates an SQL expression as regclass, and gives the name of the sequence; "" for NULL.
+func (s *sequences) sequenceOf(ctx context.Context, expression string) (string, error) {
+	rows, err := s.askOn(ctx, s.backends.anyShard(), `SELECT '"' || pg_catalog.replace(n.nspname, '"', '""') || '"."' || pg_catalog.replace(c.relname, '"', '""') || '"' `+
+		"FROM (SELECT ("+expression+")::pg_catalog.regclass AS v OFFSET 0) AS d JOIN pg_catalog.pg_class AS c ON c.oid = d.v JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace")
+	if err != nil || len(rows) == 0 {
+		return "", err
+	}
+	return rows[0][0], nil
+}
+
+// askOn runs a query of the proxy's own on a shard, with the settings of the session.
+func (s *sequences) askOn(ctx context.Context, shard topology.ShardID, sql string) ([][]string, error) {
+	if err := s.answers.receiveAll(); err != nil {
+		return nil, err
+	}
+	l, err := s.backends.lane(ctx, shard)
+	if err != nil {
+		return nil, err
+	}
+	rows, err := s.answers.run(l, sql)
+	if server, ok := err.(*serverError); ok {
+		server.Position = 0
+		err = (*wire.Error)(server)
+	}
+	return rows, err
+}
+
+// forget forgets what was drawn, as DISCARD SEQUENCES does.
+func (s *sequences) forget() { s.sequenceValues, s.locked = sequenceValues{}, nil }
+
+// note notes the value of currval for a sequence.
+func (s *sequences) note(sequence string, number int64) {
+	if s.current == nil {
+		s.current = make(map[string]int64)
+	}
+	if s.schemas == nil {
+		s.schemas = make(map[string]*topology.Schema)
+	}
+	s.current[sequence], s.schemas[sequence] = number, s.currentSchema()
+}
+
+// isDropped reports whether a sequence was dropped since the session has drawn from it.
+func (s *sequences) isDropped(sequence string) bool {
+	return s.currentSchema().HasDropped(s.schemas[sequence], sequence)
+}
+
+func errReadOnly(command string) error {
+	return wire.Errorf(wire.CodeReadOnlyTransaction, "cannot execute %s in a read-only transaction", command)
+}
+
+// bareName gives the name of a sequence without its schema, quoted, as in messages of PostgreSQL.
+func bareName(sequence string) string {
+	if _, name, ok := strings.Cut(sequence, `"."`); ok {
+		return `"` + name
+	}
+	return `"` + sequence + `"`
+}
+
+// askFirstShard runs a query that gives bigints on the shard that has the sequences. It uses another connection than the
+// session's transaction. So the numbers are on disk before anything that depends on them, and stay taken if the
+// transaction is rolled back. A transaction that has changed the schema uses its own connection: it may have created
+// the sequence, and commits on that shard in any case. calls is the function by which the query changes the sequence, "" for none.
+func (s *sequences) askFirstShard(ctx context.Context, calls string, identity bool, sql string) (numbers []int64, err error) {
+	var rows [][]string
+	switch {
+	case calls != "" && s.control.isReadOnly():
+		return nil, errReadOnly(calls + "()")
+	case s.tx.Open && s.tx.everywhere && !s.tx.keysOnly:
+		rows, err = s.askInTransaction(ctx, sql)
+	case calls == "" || identity:
+		rows, err = s.askOutsideTransaction(ctx, identity, sql)
+	default:
+		rows, err = s.askOutsideTransaction(ctx, false, s.parameters.impersonation()+sql)
+	}
+	if err != nil {
+		return nil, err
+	}
+	for _, row := range rows {
+		n, err := strconv.ParseInt(row[0], 10, 64)
+		if err != nil {
+			return nil, err
+		}
+		numbers = append(numbers, n)
+	}
+	if len(numbers) == 0 {
+		return nil, errors.New("a sequence gave no number")
+	}
+	return numbers, nil
+}
+
+// askInTransaction runs a query for sequences on the transaction's own backend.
+func (s *sequences) askInTransaction(ctx context.Context, sql string) ([][]string, error) {
+	if err := s.answers.receiveAll(); err != nil {
+		return nil, err
+	}
+	l, err := s.backends.lane(ctx, firstShard)
+	if err != nil {
+		return nil, err
+	}
+	l.rows = nil
+	l.writes(router.Keys{})
+	l.query(sql, queryHidden)
+	err = s.answers.receive(l)
+	rows := l.rows
+	l.rows = nil
+	if server, ok := err.(*serverError); ok {
+		err = (*wire.Error)(server)
+	}
+	return rows, err
+}
+
+// askOutsideTransaction runs a query for sequences on another connection than the transaction's. For an identity column that is
+// one of the service user, since PostgreSQL asks for no privilege on the sequence there: INSERT into the table is
+// enough.
+func (s *sequences) askOutsideTransaction(ctx context.Context, identity bool, sql string) ([][]string, error) {
+	user := s.user
+	if identity {
+		user = s.cluster.Live().Service
+	}
+	pool := func() *backend.Pool {
+		return s.cluster.Service.Pool(user.ServerUser, &s.routes.Snap.Shards[firstShard])
+	}
+	s.inUse.resetWaiter()
+	c, err := pool().Acquire(ctx, &s.presence.waiter)
+	if c, err = s.cluster.Pools.Outlast(ctx, &s.presence.waiter, c, err, pool); err != nil {
+		return nil, s.backends.missingError(pool(), err)
+	}
+	defer c.Pool().Release(c)
+	rows, err := c.Rows(ctx, sql)
+	var refused *wire.Error
+	if err != nil && !errors.As(err, &refused) {
+		return nil, &laneError{shard: s.shardName(firstShard), err: err, undone: true}
+	}
+	if refused != nil {
+		s.rewordDenied(refused)
+	}
+	return rows, err
+}

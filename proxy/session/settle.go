@@ -1,0 +1,70 @@
+package session
+
+import (
+	"context"
+
+	"shardproxy/wire"
+)
+
+// settler settles what shards have reported a statement: entries of global indexes, keys, deferred statements of triggers, numbers from sequences.
+type settler struct {
+	sender
+	sequences         *sequences
+	deferredStatement func(context.Context, []byte) error // several.runDeferredText: a statement of its own in this one, and the only way back up
+}
+
+// atomically runs f, which gives a command tag, in the open transaction or else in a new one. The new one ends here in
+// the simple protocol, and at the next Sync in the extended protocol.
+func (s *settler) atomically(ctx context.Context, statement func() (string, error)) (string, error) {
+	f := func() (string, error) {
+		s.stmt.deferred, s.stmt.once, s.stmt.met = nil, nil, rowConflicts{} // of an earlier attempt
+		if len(s.stmt.conflicts) > 0 || s.stmt.reserves || s.meetsCopies() {
+			s.client.Hold = holdMax
+			defer func() { s.client.Hold = 0 }()
+		}
+		given := s.client.Given()
+		tag, err := s.sparingCopies(statement)
+		if s.stmt.reports {
+			err = s.settle(ctx, err, given, func(*wire.Error) {})
+		}
+		if err == nil {
+			err = s.ownError(s.residue.agree())
+		}
+		return tag, err
+	}
+	if s.tx.Open {
+		return s.marked(f)
+	}
+	if err := s.control.beginImplicit(); err != nil {
+		return "", err
+	}
+	tag, err := "", s.enterAll()
+	if err == nil {
+		tag, err = s.marked(f)
+	}
+	switch {
+	case s.mayRepeat(err) && !isUndone(err):
+		if e := s.control.rollback(); e != nil {
+			return "", e
+		}
+		return "", err
+	case s.extended:
+		return tag, err
+	case err != nil:
+		if err = s.planner.reportError(err); err != nil {
+			return "", err
+		}
+		if err = s.control.rollback(); err != nil {
+			return "", err
+		}
+		return "", errSent
+	}
+	if err := s.fireDeferred(ctx); err != nil {
+		_ = s.control.rollback()
+		return "", err
+	}
+	return tag, s.control.commit(ctx)
+}
+
+// holdMax is how much of the answer to an INSERT … ON CONFLICT, or to a statement that may meet copies of rows, the proxy holds back, in bytes: with more, the statement cannot run again.
+const holdMax = 1 << 20

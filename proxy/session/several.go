@@ -1,0 +1,109 @@
+package session
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"shardproxy/proxy/execute"
+	"shardproxy/router"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// several runs statements on one shard or on several.
+type several struct {
+	settler
+	merges int // how many statements were merged: each one's portals get a new name
+}
+
+// run runs a statement that needs more than passing the client's messages to one shard. bound is nil in the simple protocol.
+func (s *several) run(ctx context.Context, t *router.Template, shards []topology.ShardID, sql string, bound *boundPortal) error {
+	return s.statementOf(t, shards, sql, bound).run(ctx, &execute.Sink{Describes: !s.extended && t.State.Cursor == ""})
+}
+
+// runPortal is Run for a portal, which may stay open. Then at says where it is.
+func (s *several) runPortal(ctx context.Context, at *portal, portal execute.Portal) error {
+	st := s.statementOf(at.prep.template, at.bound.shards, at.prep.sql, at.bound)
+	st.portal = at
+	return st.run(ctx, &execute.Sink{Portal: &portal})
+}
+
+func (s *several) statementOf(t *router.Template, shards []topology.ShardID, sql string, bound *boundPortal) *statement {
+	st := &statement{several: s, Statement: &execute.Statement{Template: t, SQL: sql, Shards: slices.Clone(shards)}}
+	if bound != nil {
+		st.Prepared, st.Bind = bound.statement, &bound.message
+	}
+	return st
+}
+
+// run plans and runs a statement of the client, and completes its answer.
+func (s *statement) run(ctx context.Context, out *execute.Sink) error {
+	t := s.Template
+	switch {
+	case len(s.Shards) == 1 && out.Copy == nil && (s.stmt.recalled || s.reserves(t, s.Shards[0]) || s.stmt.reports && s.planner.fitsOneShard(t, s.Shards)):
+		f := s.AsWritten(s.Shards[0])
+		if f.Heads = out.Describes; s.stmt.recalled {
+			return s.runRecalled(ctx, t, f)
+		}
+		return s.reporting(ctx, t, f)
+	case t.Utility.Explain.Timed > 0:
+		return s.explainTimed(ctx)
+	case t.Utility.Explain.Plans != 0:
+		return s.explainShards(ctx)
+	}
+	if err := s.plan(s.Statement, router.Use{Pieces: out.Portal != nil && out.Portal.Limit != 0, Copied: out.Copy != nil}); err != nil {
+		return err
+	}
+	asWritten := s.Plan == router.Run{}
+	if !asWritten {
+		s.SQL = strings.Clone(s.SQL) // it may be a part of the client's buffer
+	}
+	s.begin(asWritten)
+	return s.complete(execute.Run(ctx, s, s.Statement, out))
+}
+
+// begin tells the session of a statement over several shards.
+func (s *statement) begin(asWritten bool) {
+	t := s.Template
+	s.stmt.unanswered, s.stmt.tables = s.client.Given(), t.Tables
+	s.stmt.alike, s.stmt.cascades = len(t.Routing.Reads) > 0 || t.Kind == router.All && asWritten, t.Kind == router.All && t.Traits.Write
+}
+
+// complete ends the answer to a statement, unless it has failed or has no tag.
+func (s *sender) complete(tag string, err error) error {
+	if err == nil && tag != "" {
+		s.sendTag(tag)
+	}
+	return err
+}
+
+// runFragments is Run for a statement whose plan is router.Run, with fragments of the caller's.
+func (s *several) runFragments(ctx context.Context, t *router.Template, fragments []execute.Fragment) error {
+	st, b := s.statementOf(t, shardsOf(fragments), "", nil), execute.BatchOf(t, fragments)
+	st.begin(true)
+	return s.complete(st.Transact(ctx, execute.Needs{Template: t, Shards: st.Shards, Writes: b.Writes}, func() (string, error) {
+		return st.Send(ctx, b, &execute.Sink{})
+	}))
+}
+
+// runNested plans and runs a statement within the client's write, by the same operators as if the client had sent it. The result is its command tag.
+func (s *several) runNested(ctx context.Context, q execute.Nested, out *execute.Sink) (string, error) {
+	st, err := s.nest(ctx, q)
+	if err != nil {
+		return "", err
+	}
+	st.inWrite = true
+	return execute.Run(ctx, st, st.Statement, out)
+}
+
+// fragments returns what each shard is sent for DDL or COPY. bound is nil in the simple protocol.
+func (s *several) fragments(t *router.Template, shards []topology.ShardID, sql string, bound *boundPortal) ([]execute.Fragment, error) {
+	return s.statementOf(t, shards, sql, bound).Statement.Fragments(s.State())
+}
+
+// errUnbound is the error for a statement that needs a session bound to one shard.
+func errUnbound(t *router.Template) *wire.Error {
+	return wire.Errorf(wire.CodeFeatureNotSupported, "%s", t.Refusal.Unbound).
+		WithHint("Bind the session to one shard first: SET shardproxy.key = '…' or SET shardproxy.shard = '…'.")
+}

@@ -1,0 +1,88 @@
+package session
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"shardproxy/proxy/backend"
+	"shardproxy/router"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// StartupSettings gives the run-time parameters of a startup message: those that it names, and those in "options". The
+// proxy's own parameter shardproxy.read is returned separately.
+func StartupSettings(params map[string]string) (settings *backend.Settings, read topology.ReadMode, err error) {
+	settings = backend.NoSettings
+	words := splitOptions(params["options"])
+	for i := 0; i < len(words); i++ {
+		var assignment string
+		switch w := words[i]; {
+		case w == "-c" && i+1 < len(words):
+			i++
+			assignment = words[i]
+		case strings.HasPrefix(w, "-c"):
+			assignment = w[2:]
+		case strings.HasPrefix(w, "--"):
+			assignment = w[2:]
+		default:
+			return nil, read, wire.Fatalf(wire.CodeInvalidParameterValue, "invalid command-line argument for server process: %s", w).
+				WithHint("Only -c name=value and --name=value can be given.")
+		}
+		name, value, ok := strings.Cut(assignment, "=")
+		if !ok {
+			return nil, read, wire.Fatalf(wire.CodeSyntaxError, "-c %s requires a value", assignment)
+		}
+		settings = settings.With(strings.ToLower(strings.ReplaceAll(name, "-", "_")), value)
+	}
+	for _, name := range slices.Sorted(maps.Keys(params)) { // these override the same names in "options"
+		switch name {
+		case "user", "database", "replication", "options":
+			continue
+		}
+		settings = settings.With(strings.ToLower(name), params[name])
+	}
+	if mode, ok := settings.Get(readSetting); ok {
+		settings = settings.Without(readSetting)
+		if read, err = topology.ParseReadMode(mode); err != nil {
+			return nil, read, wire.Fatalf(wire.CodeInvalidParameterValue, "invalid value for parameter \"%s\": %v", readSetting, err)
+		}
+	}
+	for _, e := range settings.All() {
+		if strings.HasPrefix(e.Name, "shardproxy.") {
+			return nil, read, wire.Fatalf(wire.CodeInsufficientPrivilege, "permission denied to set parameter \"%s\"", e.Name).
+				WithHint("SET shardproxy.key and SET shardproxy.shard bind the session to a shard.")
+		}
+		if refused := router.SkipsTriggers(e.Name, e.Value); refused != nil {
+			return nil, read, wire.Fatalf(refused.Code, "%s", refused.Message).WithHint("%s", refused.Hint)
+		}
+	}
+	return settings, read, nil
+}
+
+// splitOptions splits "options" into words as PostgreSQL does: at white space, where a backslash makes the next byte
+// part of a word.
+func splitOptions(s string) []string {
+	var words []string
+	var word []byte
+	in := false
+	for i := 0; i < len(s); i++ {
+		switch c := s[i]; {
+		case c == '\\' && i+1 < len(s):
+			i++
+			word, in = append(word, s[i]), true
+		case c == ' ' || c == '\t' || c == '\n' || c == '\r':
+			if in {
+				words = append(words, string(word))
+				word, in = word[:0], false
+			}
+		default:
+			word, in = append(word, c), true
+		}
+	}
+	if in {
+		words = append(words, string(word))
+	}
+	return words
+}

@@ -1,0 +1,60 @@
+package session
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"shardproxy/proxy/cluster"
+	"shardproxy/wire"
+)
+
+// EnforceTimeouts ends the sessions that were idle for too long, and cancels the statements that take too long.
+func (s *Registry) EnforceTimeouts(ctx context.Context, live *cluster.Live, now time.Time) {
+	late := s.overdue(live, now)
+	ctx, stop := context.WithTimeout(ctx, farewellTime)
+	defer stop()
+	var wg sync.WaitGroup
+	turn := make(chan struct{}, fanOut)
+	for _, c := range late {
+		turn <- struct{}{}
+		wg.Go(func() {
+			if c.presence.canceledFor(&c.presence.overdue) && c.presence.state() == active {
+				c.inUse.cancel(ctx)
+			}
+			<-turn
+		})
+	}
+	wg.Wait()
+}
+
+// overdue wakes the clients that have said nothing for too long, and gives the sessions whose statements take too long.
+func (s *Registry) overdue(live *cluster.Live, now time.Time) (late []*clientSession) {
+	paused := s.cluster.Pools.AnyPaused()
+	tooLong := func(r *resting) bool {
+		most := live.TimeoutsOf(r.user.Name).IdleClient
+		return most > 0 && now.Sub(r.since) >= most
+	}
+	s.eachOf(tooLong, func(c *clientSession) {
+		since, most := c.presence.steadyFor(now), live.TimeoutsOf(c.user.Name)
+		state := c.presence.seen.state()
+		over := func(most time.Duration) bool { return most > 0 && since >= most }
+		switch {
+		case c.presence.seen.phase&roused != 0:
+		case state == active && paused: // it may wait for the end of that
+			c.presence.seen.since = now
+		case state == active && over(most.Query):
+			c.presence.overdue.Store(c.presence.seen.round + 1)
+			c.presence.seen.since = now // once more if that does not help
+			s.cluster.Stats.Refused(cluster.LimitQuery)
+			late = append(late, c)
+		case state == inTransaction && over(most.IdleTransaction):
+			s.cluster.Stats.Refused(cluster.LimitIdleTransaction)
+			c.presence.rouse(c.presence.seen.phase, wire.Fatalf(wire.CodeIdleInTransaction, "terminating connection due to idle-in-transaction timeout"))
+		case state == idle && over(most.IdleClient):
+			s.cluster.Stats.Refused(cluster.LimitIdleClient)
+			c.presence.rouse(c.presence.seen.phase, wire.Fatalf(wire.CodeIdleSession, "terminating connection due to idle-session timeout"))
+		}
+	})
+	return late
+}

@@ -1,0 +1,114 @@
+package session
+
+import (
+	"context"
+
+	"shardproxy/proxy/execute"
+	"shardproxy/router"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// This file implements execute.Conflicts.
+
+// Try implements execute.Conflicts.
+func (s *statement) Try(ctx context.Context, write func() (string, error)) (tag string, taken bool, err error) {
+	hold, unanswered := s.client.Hold, s.stmt.unanswered
+	s.client.Hold, s.stmt.tries, s.stmt.unanswered = holdMax, true, s.client.Given() // the rows of an outer statement stay
+	defer func() { s.client.Hold, s.stmt.tries, s.stmt.unanswered = hold, false, unanswered }()
+	tag, err = s.savepointed(false, func() (string, error) {
+		tag, err := write()
+		return tag, s.settle(ctx, err, s.stmt.unanswered, func(*wire.Error) {})
+	})
+	if taken = !s.stmt.tries && isUndone(err); taken {
+		s.stmt.deferred, s.stmt.once, s.stmt.met = nil, nil, rowConflicts{}
+	} else {
+		s.stmt.reports = s.Nested // the outer statement may write more
+	}
+	return tag, taken, err
+}
+
+// Settle implements execute.Conflicts.
+func (s *statement) Settle(ctx context.Context, write func() error) error {
+	s.stmt.args.Keys, s.stmt.reports = router.Keys{More: true}, true
+	err := write()
+	if err == nil {
+		err = s.syncLanes()
+	}
+	if err == nil {
+		err = s.settle(ctx, nil, s.stmt.unanswered, func(*wire.Error) {})
+		s.stmt.reports = true
+	}
+	return err
+}
+
+// PlaceRows implements execute.Conflicts.
+func (s *settler) PlaceRows(ctx context.Context, rows int, alone func(row int) (execute.Fragment, error)) ([]topology.ShardID, error) {
+	if err := s.settle(ctx, nil, s.stmt.unanswered, func(*wire.Error) {}); err != nil { // what the statement has changed so far must stay
+		return nil, err
+	}
+	placed, refusals := make([]topology.ShardID, rows), s.stmt.refusals
+	s.stmt.args.Keys = router.Keys{More: true}
+	_, err := s.savepointed(true, func() (_ string, err error) {
+		for row := 0; row < rows && err == nil; row++ {
+			s.stmt.entries, s.stmt.refusals = router.Entries{ByRow: true}, refusalCount{taken: s.stmt.refusals.taken}
+			placed[row], err = s.placeRow(ctx, func() (execute.Fragment, error) { return alone(row) })
+		}
+		return "", err
+	})
+	refusals.taken = s.stmt.refusals.taken
+	s.stmt.entries, s.stmt.refusals, s.stmt.reports = router.Entries{ByRow: true, Met: map[topology.KeyHash][]router.Entry{}}, refusals, true
+	if err != nil {
+		return nil, err
+	}
+	return placed, nil
+}
+
+// placeRow inserts one row, again and again until it is on the right shard.
+func (s *settler) placeRow(ctx context.Context, alone func() (execute.Fragment, error)) (topology.ShardID, error) {
+	for {
+		p, err := alone()
+		if err == nil {
+			_, err = s.savepointed(false, func() (string, error) { return "", s.tryRow(ctx, p) })
+		}
+		if !looksUp(err) && !isUndone(err) {
+			return p.Shard, err
+		}
+		if again, err := s.planner.retry(ctx, err); !again {
+			return 0, err
+		}
+	}
+}
+
+// tryRow runs the statement of one row, and writes its entries.
+func (s *settler) tryRow(ctx context.Context, p execute.Fragment) error {
+	s.stmt.reports = true
+	defer func() { s.stmt.deferred, s.stmt.once, s.stmt.met, s.stmt.depth = nil, nil, rowConflicts{}, 0 }()
+	return s.settle(ctx, s.runHidden(ctx, p), s.stmt.unanswered, func(*wire.Error) {})
+}
+
+// rehearse runs parts only to see whether they fail, and takes back what they have done.
+func (s *sender) rehearse(ctx context.Context, parts []execute.Fragment) error {
+	if len(parts) == 0 {
+		return nil
+	}
+	_, err := s.savepointed(true, func() (_ string, err error) {
+		for i := 0; i < len(parts) && err == nil; i++ {
+			err = s.runHidden(ctx, parts[i])
+		}
+		return "", err
+	})
+	if isUndone(err) { // the statement itself will meet the same, and then run again
+		return nil
+	}
+	return err
+}
+
+// runHidden runs a write on one shard. The client gets no rows.
+func (s *sender) runHidden(ctx context.Context, p execute.Fragment) error {
+	l, err := s.dispatch(ctx, p, true, false, false)
+	if err == nil {
+		_, err = s.gather([]*lane{l})
+	}
+	return s.endOwn(ctx, err)
+}

@@ -1,0 +1,329 @@
+package session
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/execute"
+	"shardproxy/proxy/rowbuf"
+	"shardproxy/router"
+	"shardproxy/shard/globalindex"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// Some values must be unique over all shards (package globalindex). A statement that may change them runs in a
+// transaction, also on one shard: the shard reports which entries of global indexes have changed, and the proxy writes these
+// on their own shards before the client hears of success.
+
+// reporting runs a statement on one shard as it is, and then settles its entries. Before that it reserves numbers for the shard if a function needs some.
+func (s *several) reporting(ctx context.Context, t *router.Template, p execute.Fragment) error {
+	s.stmt.unanswered = s.client.Given()
+	if err := s.planner.claim(ctx, p.Shard); err != nil {
+		return err
+	}
+	s.stmt.reserves = s.reserves(t, p.Shard)
+	if s.mayTrustKeys(t) {
+		if done, err := s.trusting(ctx, t, p); done {
+			return err
+		}
+	}
+	tag, err := s.atomically(ctx, func() (string, error) {
+		l, err := s.backends.lane(ctx, p.Shard)
+		if err != nil {
+			return "", err
+		}
+		s.backends.askIdentity(l, t)
+		return s.withNumbersReserved(ctx, l, t, []execute.Fragment{p}, true)
+	})
+	if err != nil {
+		return err
+	}
+	s.sendTag(tag)
+	return nil
+}
+
+// settle writes the entries of the rows that the current statement has changed. failed is the error of the statement: then
+// its transaction is rolled back, or returns to a savepoint, and what was reported is gone. The
+// client gets no rows of a statement that fails here: given is client.Given before them. reword changes the error of a value
+// that is taken.
+func (s *settler) settle(ctx context.Context, failed error, given int64, reword func(*wire.Error)) error {
+	s.stmt.reports, s.tx.reported = false, true
+	if failed != nil {
+		for _, l := range s.lanes {
+			l.reports = false
+		}
+		return failed
+	}
+	var reported []globalindex.EntryChange
+	var waiting []deferredStatement
+	owner, assumed, denied := s.stmt.owner, s.stmt.assumed, s.stmt.denied
+	defer func() { s.stmt.owner, s.stmt.assumed, s.stmt.denied = owner, assumed, denied }()
+	var err error
+	for more := true; more && err == nil; {
+		reported, err = s.reported(reported)
+		if more = s.isReporting(); err == nil && !more {
+			err = s.passCopies()
+		}
+		if err == nil && len(reported) > 0 && (!more || len(reported) >= gatherMax) {
+			if !more { // cascades may follow
+				s.stmt.nextCascade()
+			}
+			err = s.settleReported(ctx, reported, reword)
+			reported, more = reported[:0], more || s.isReporting()
+		}
+		waiting, s.stmt.deferred = append(s.stmt.deferred, waiting...), nil
+		if err == nil && !more && len(waiting) > 0 {
+			err = s.runDeferred(ctx, waiting[0])
+			waiting, more = waiting[1:], true
+		}
+	}
+	if err == nil && s.stmt.owner != owner {
+		err = s.resumeRole(owner)
+	}
+	if err == nil && s.stmt.brought {
+		err = s.checkKeys()
+	}
+	if err != nil {
+		for _, l := range s.lanes {
+			l.reports = false
+			l.doubtRole()
+		}
+		if err != errSent { // else the client has the error by now
+			s.client.TakeBack(given)
+		}
+		return s.endOwn(ctx, err)
+	}
+	return nil
+}
+
+// isReporting reports whether a shard has more to report.
+func (s *settler) isReporting() bool {
+	return slices.ContainsFunc(s.lanes, func(l *lane) bool { return l.reports })
+}
+
+// settleReported brings the tables of keys and the entries up to date with what was reported.
+func (s *settler) settleReported(ctx context.Context, reported []globalindex.EntryChange, reword func(*wire.Error)) error {
+	reported, err := s.compareGiven(ctx, reported)
+	if err == nil {
+		reported, err = s.settleKeys(ctx, reported)
+	}
+	if err == nil {
+		err = s.awaitPlaces(ctx, reported)
+	}
+	if err == nil {
+		err = s.writeEntries(ctx, reported, reword)
+	}
+	return err
+}
+
+// gatherMax is how many entries are gathered before they are written. They should be all of a statement: a value that one row gives up may be reported
+// of after the row that gets it.
+const gatherMax = 100_000
+
+// awaitPlaces waits until no entry is about to move to another shard. If the transaction must keep its map, the statement
+// runs again by the next one, or the client has to run the transaction again.
+func (s *settler) awaitPlaces(ctx context.Context, reported []globalindex.EntryChange) error {
+	held := func(e globalindex.EntryChange) bool { return s.routes.Snap.Held(e.Hash()) }
+	for !s.ignoresHold && slices.ContainsFunc(reported, held) {
+		if again, err := s.planner.retry(ctx, router.Held); !again {
+			s.client.TakeBack(s.stmt.unanswered) // the client gets an error, or the rows of the next attempt
+			return err
+		}
+	}
+	return nil
+}
+
+// entryChanges are changes of entries on one shard, by the names of their tables.
+type entryChanges map[string]*entryChange
+
+type entryChange struct {
+	gone, came rowbuf.Buffer
+	keys       router.Keys
+}
+
+// sortEntries gives the changes by the shard that has the entries.
+func (s *settler) sortEntries(reported []globalindex.EntryChange) map[topology.ShardID]entryChanges {
+	changes := make(map[topology.ShardID]entryChanges)
+	for _, e := range remaining(reported) {
+		shard := s.routes.Snap.Owner(e.Hash())
+		if changes[shard] == nil {
+			changes[shard] = make(entryChanges)
+		}
+		c := changes[shard][e.Entries]
+		if c == nil {
+			c = new(entryChange)
+			changes[shard][e.Entries] = c
+		}
+		if c.keys.Note(e.Hash()); e.Gone {
+			c.gone.AppendText(e.Entry)
+			s.cluster.LookUpCache.Forget(e.Entries, e.Place)
+		} else {
+			c.came.AppendText(e.Entry)
+		}
+	}
+	return changes
+}
+
+// remaining leaves out entries that came and went in the same statement, as when a trigger changes a new row.
+func remaining(reported []globalindex.EntryChange) []globalindex.EntryChange {
+	if !slices.ContainsFunc(reported, func(e globalindex.EntryChange) bool { return e.Gone }) {
+		return reported
+	}
+	count := make(map[string]int)
+	name := func(e *globalindex.EntryChange) string { return e.Entries + "\x00" + string(e.Entry) }
+	for i := range reported {
+		if reported[i].Gone {
+			count[name(&reported[i])]--
+		} else {
+			count[name(&reported[i])]++
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(reported), func(e globalindex.EntryChange) bool {
+		n := count[name(&e)]
+		switch {
+		case n == 0 || n < 0 != e.Gone:
+			return true
+		case n < 0:
+			count[name(&e)]++
+		default:
+			count[name(&e)]-- // DEFERRABLE values of one shard key may be equal for a time: then each row has its entry
+		}
+		return false
+	})
+}
+
+// reported asks the lanes what the statement has changed, and adds it to a list. It gets a part of it if there is much: then lane.reports stays.
+func (s *settler) reported(list []globalindex.EntryChange) ([]globalindex.EntryChange, error) {
+	var lanes []*lane
+	var rows []rowbuf.Buffer
+	bounds := s.quota.collectBounds()
+	for _, l := range s.lanes {
+		if l.reports {
+			l.reports = false
+			lanes, rows = append(lanes, l), append(rows, rowbuf.Buffer{Bounds: &bounds, Gives: "entries of unique values"})
+		}
+	}
+	reported := &backend.Statement{SQL: globalindex.Reported(s.parameters.foreign)} // without a name: see answers.call
+	var check *backend.Statement
+	if s.currentSchema().HasKeys() {
+		check = s.cluster.Schema.Statement(globalindex.CheckKeys(false))
+	}
+	for i, l := range lanes {
+		s.answers.sendParse(l, reported, parseHidden)
+		l.buffers = append(l.buffers[:0], &rows[i])
+		l.runOwn(reported.Name, bindNothing, executeCollect)
+		if check != nil {
+			s.answers.sendParse(l, check, parseHidden)
+			l.runOwn(check.Name, bindNothing, executeHidden)
+		}
+		if err := s.pushOwn(l); err != nil {
+			return nil, err
+		}
+	}
+	for i, l := range lanes {
+		err := s.answers.receive(l)
+		if err == nil {
+			l.reports = string(rowbuf.Element(&rows[i].Columns[1])[4:]) == "t"
+			before := len(list)
+			if list, err = globalindex.ReadReport(list, rowbuf.Element(&rows[i].Columns[0])[4:], s.parameters.foreign); err == nil {
+				list = s.takeDeferred(list, before, l)
+			}
+		}
+		if err != nil {
+			return nil, s.ownError(err)
+		}
+	}
+	return list, nil
+}
+
+// entriesAtOnce is how many entries are written on one shard after another. With more, the shards work at the same time: that is
+// quicker, and who writes so many rows seldom meets another one who writes the same.
+const entriesAtOnce = 1000
+
+// writeEntries changes the entries, on one shard after another in the order of the map: so two statements with the same
+// values wait for each other, and not in a circle.
+func (s *settler) writeEntries(ctx context.Context, reported []globalindex.EntryChange, reword func(*wire.Error)) error {
+	changes := s.sortEntries(reported)
+	caller := s.answers.caller()
+	var busy []*lane
+	for _, shard := range slices.Sorted(maps.Keys(changes)) {
+		l, err := s.backends.lane(ctx, shard)
+		if err != nil {
+			return err
+		}
+		for _, name := range slices.Sorted(maps.Keys(changes[shard])) {
+			c := changes[shard][name]
+			l.writesEntries(c.keys)
+			if caller.Secret != nil && c.came.Rows > 0 { // after an error it is too late to ask
+				bind, err := (&wire.Bind{}).With(nil, nil, [][]byte{[]byte(name)}, plainResult)
+				if err != nil {
+					return err
+				}
+				s.answers.ask(l, s.cluster.Schema.Statement(globalindex.HidesKey), bind)
+			}
+			if err := s.answers.call(l, caller.Change(name, c.gone.Arrays(1)[0], c.came.Arrays(1)[0])); err != nil {
+				return err
+			}
+		}
+		if !s.extended {
+			l.sync()
+		}
+		if busy = append(busy, l); len(reported) > entriesAtOnce {
+			if err := s.answers.push(l); err != nil {
+				return err
+			}
+			continue
+		}
+		if err := s.entriesWritten(busy, reported, reword); err != nil {
+			return err
+		}
+		busy = busy[:0]
+	}
+	return s.entriesWritten(busy, reported, reword)
+}
+
+// entriesWritten waits for the answers to writeEntries.
+func (s *settler) entriesWritten(lanes []*lane, reported []globalindex.EntryChange, reword func(*wire.Error)) error {
+	for _, l := range lanes {
+		err := s.answers.receive(l)
+		for _, row := range l.rows {
+			switch {
+			case len(row) > 1: // of globalindex.HidesKey
+				if !slices.Contains(s.tx.hiddenKeys, row[1]) {
+					s.tx.hiddenKeys = append(s.tx.hiddenKeys, row[1])
+				}
+			case row[0] != "" && !slices.Contains(l.late, row[0]):
+				l.late = append(l.late, row[0])
+			}
+		}
+		if e, ok := err.(*serverError); ok && e.Code == wire.CodeUniqueViolation && e.Schema == topology.IndexSchema {
+			return s.taken(e.Table, reported, (*wire.Error)(e), reword)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// taken gives the error of a value that another row has: that of the row's own table. If ON CONFLICT is for that value, the
+// statement runs again, on the shard of the other row.
+func (s *settler) taken(entries string, reported []globalindex.EntryChange, e *wire.Error, reword func(*wire.Error)) error {
+	if met, looked := s.met(entries, reported, e.Detail); met != nil {
+		byRow := s.stmt.entries.ByRow || s.stmt.entries.Met != nil // Met has not helped: rows with one shard key may need different shards
+		s.stmt.entries, s.stmt.looked = router.Entries{Met: met, ByRow: byRow}, true
+		if again := s.missed(); again != nil {
+			return again
+		}
+		if looked || byRow {
+			return router.Unmet()
+		}
+	}
+	if s.rewordEntry(e) {
+		reword(e)
+	}
+	return e
+}
