@@ -8,7 +8,10 @@ type Level int
 
 // KnownLevel is the feature level of this program. To lock older proxies out of something new, raise it by one, and use the new thing only
 // where Schema.Levels allows it.
-const KnownLevel Level = 1
+const KnownLevel = LevelFlat
+
+// LevelFlat is the level from which everyday statements reach a bounded number of shards: ids have entries, and no table of keys is the same on all shards.
+const LevelFlat Level = 2
 
 // Levels is what a shard says of its feature level. An upgrade raises Needed first, and Installed at its end.
 type Levels struct {
