@@ -30,11 +30,11 @@ func draws(table *topology.Table) bool {
 	return table.KeyDefault != "" || slices.ContainsFunc(table.Columns, func(c topology.Column) bool { return c.Sequence })
 }
 
-// drawDefault notes the number for column i of a new row. The statement is planned again with the numbers in its text. Where a given value would be compared with
+// drawDefault notes the number for column i of a new row. The statement is planned again with the numbers in its text. Where a given value would be looked for on
 // other shards, the number stands in a COALESCE of its own, by which isDrawn knows it.
 func (a *numbering) drawDefault(table *topology.Table, i int, e drawEdit) {
 	d, _ := drawOf(table, i)
-	if len(a.schema.Compared(table, table.Columns[i].Name)) > 0 {
+	if a.schema.Draws(table, table.Columns[i].Name) {
 		e.before, e.after = e.before+"COALESCE(CAST(", " AS bigint))"
 	}
 	a.draw(d, e)

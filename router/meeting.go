@@ -38,6 +38,7 @@ func (a *insertReader) meet(c *pg.OnConflictClause) {
 		return
 	}
 	uniques, ok := a.conflicting(a.table, c)
+	uniques = slices.DeleteFunc(uniques, a.leavesOut)
 	if a.viewDepth > 0 && len(uniques) > 0 { // the rest of the function needs the shard of the new row
 		a.refuse(&Error{
 			Code: codeNotSupported, Message: "ON CONFLICT in a function would not find a row of another shard",
@@ -47,6 +48,7 @@ func (a *insertReader) meet(c *pg.OnConflictClause) {
 	for _, u := range uniques {
 		a.t.Effects.Conflicts = append(a.t.Effects.Conflicts, Finder{a.schema.Entries(u.Table, u.Unique), u.Table})
 	}
+	uniques = slices.DeleteFunc(uniques, a.allDraw) // a new number seldom meets a row: the statement then runs again
 	if !ok || len(uniques) == 0 || a.insert == nil || a.reader.env.Asks || len(a.cells) != len(a.insert) {
 		return
 	}
@@ -54,6 +56,9 @@ func (a *insertReader) meet(c *pg.OnConflictClause) {
 	for i, own := range a.insert {
 		meetings[i].own = own
 		for _, u := range uniques {
+			if a.drawsID(u, a.cells[i]) {
+				continue
+			}
 			l, known := a.newValues(u.Unique, a.cells[i])
 			if !known {
 				return
@@ -67,6 +72,38 @@ func (a *insertReader) meet(c *pg.OnConflictClause) {
 	for i := range a.insert {
 		a.insert[i] = keySource{origin: fromMeeting, keyType: a.table.KeyType, index: int32(i), null: a.insert[i].null}
 	}
+}
+
+// leavesOut reports whether an index of ids is left out of Effects.Conflicts. A random uuid meets no row. A function cannot go on elsewhere, so it gets an
+// error if its id meets a row of another shard: see topology.Drawn.Arbiter.
+func (a *insertReader) leavesOut(u topology.PartIndex) bool {
+	d, ok := u.Table.DrawnBy(u.Unique)
+	switch {
+	case !ok:
+		return false
+	case a.allDraw(u) && a.table.Columns[a.table.ColumnIndex(d.Column)].Random && !a.table.Triggers:
+		return true
+	case a.viewDepth > 0:
+		d.Arbiter = true
+		a.t.Effects.addGiven(d)
+		return true
+	}
+	return false
+}
+
+// allDraw reports whether u is an index of ids, and all rows of VALUES take their id from its default.
+func (a *insertReader) allDraw(u topology.PartIndex) bool {
+	return len(a.cells) > 0 && !slices.ContainsFunc(a.cells, func(row []*pg.Node) bool { return !a.drawsID(u, row) })
+}
+
+// drawsID is allDraw for one row.
+func (a *insertReader) drawsID(u topology.PartIndex, row []*pg.Node) bool {
+	d, ok := u.Table.DrawnBy(u.Unique)
+	if !ok || a.table.ColumnIndex(d.Column) < 0 {
+		return false
+	}
+	at := slices.Index(a.columns, a.table.ColumnIndex(d.Column))
+	return at < 0 || at < len(row) && (row[at].GetSetToDefault() != nil || isDrawn(row[at]))
 }
 
 // conflicting gives the global indexes of a table, or of its partitions, in which ON CONFLICT looks for a row. It returns false if the values there are not

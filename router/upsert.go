@@ -46,7 +46,8 @@ func (a *insertReader) seek(c *pg.OnConflictClause) {
 	if a.t.Routing.takesKey && a.movesAhead(c) {
 		s.key = slices.Index(a.columns, a.table.Key)
 	}
-	if uniques, _ := a.conflicting(a.table, c); s.key >= 0 && a.t.Routing.Meets() && len(uniques) == 1 {
+	uniques, _ := a.conflicting(a.table, c)
+	if uniques = slices.DeleteFunc(uniques, a.allDraw); s.key >= 0 && a.t.Routing.Meets() && len(uniques) == 1 {
 		s.columns = uniques[0].Unique.Columns
 	}
 	for _, name := range s.columns {

@@ -7,8 +7,9 @@ import (
 	"strings"
 )
 
-// Drawn is a unique index without the shard key that needs no entries, because the default of its column never makes a value twice: it is a number of one
-// sequence, or a random uuid. Only a value that a statement gives has to be compared with the rows of other shards. A trigger tells such values.
+// Drawn is a unique index without the shard key that can do without entries, because the default of its column never makes a value twice: it is a number of
+// one sequence, or a random uuid. Below LevelFlat it has none, nor in a table that SparesIDEntries. While it lacks entries, each value that a statement gives
+// is compared with the rows of all other shards. A trigger reports such values.
 type Drawn struct {
 	Table  *Table
 	Unique *Unique
@@ -20,6 +21,14 @@ type Drawn struct {
 // WatchPrefix begins the name of that trigger.
 const WatchPrefix = "shardproxy_given_"
 
+// SpareTrigger is the name of a trigger that never fires. It stores ALTER TABLE … SET (shardproxy.id_entries = off).
+const SpareTrigger = WatchPrefix + "only"
+
+// SparesIDEntries reports whether t, or the partitioned table above it, has chosen to have no entries for its Drawn indexes.
+func (t *Table) SparesIDEntries() bool {
+	return slices.Contains(t.Watches, SpareTrigger) || t.Whole != nil && t.Whole.SparesIDEntries()
+}
+
 // Watch returns the name of the trigger. It depends on the columns, so a trigger from before a change of these is not used.
 func (d Drawn) Watch() string {
 	h := fnv.New32a()
@@ -30,13 +39,26 @@ func (d Drawn) Watch() string {
 // Drawn returns such indexes of t.
 func (t *Table) Drawn() (list []Drawn) {
 	for i := range t.Uniques {
-		if u := &t.Uniques[i]; t.lacksKey(u) {
-			if c := t.drawnColumn(u); c != nil {
-				list = append(list, Drawn{Table: t, Unique: u, Column: c.Name})
-			}
+		if d, ok := t.DrawnBy(&t.Uniques[i]); ok {
+			list = append(list, d)
 		}
 	}
 	return list
+}
+
+// DrawnBy returns u, an index of t, as a Drawn. ok is false if it is none.
+func (t *Table) DrawnBy(u *Unique) (d Drawn, ok bool) {
+	if c := t.drawnColumn(u); c != nil && t.lacksKey(u) {
+		return Drawn{Table: t, Unique: u, Column: c.Name}, true
+	}
+	return Drawn{}, false
+}
+
+// Draws reports whether a column is that of a Drawn index of t or of one of its parts.
+func (s *Schema) Draws(t *Table, column string) bool {
+	return slices.ContainsFunc(s.WithParts(t), func(part *Table) bool {
+		return slices.ContainsFunc(part.Drawn(), func(d Drawn) bool { return d.Column == column })
+	})
 }
 
 // Compared returns the indexes of t and its parts in which a value that a statement gives to a column has to be compared with the rows of other shards.

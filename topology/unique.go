@@ -141,10 +141,14 @@ func (s *Schema) Reports(t *Table, event TriggerEvents, columns []string) bool {
 	})
 }
 
-// Keeps reports whether u, an index of t, is to have entries: it needs them, or it has them from the time before its uuids got a default.
+// Keeps reports whether u, an index of t, is to have entries. A Drawn index gets them once older proxies are locked out: these would remove them. Before
+// that, it only keeps those from the time before its uuids got a default.
 func (s *Schema) Keeps(t *Table, u *Unique) bool {
+	if !t.lacksKey(u) {
+		return false
+	}
 	c := t.drawnColumn(u)
-	return t.lacksKey(u) && (c == nil || c.Type == oidUUID && s.Entries(t, u) != nil)
+	return c == nil || !t.SparesIDEntries() && (s.Levels.Needed >= LevelFlat || c.Type == oidUUID && s.Entries(t, u) != nil)
 }
 
 // Holds reports whether u, an index of t, holds over all shards.

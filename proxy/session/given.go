@@ -14,6 +14,9 @@ import (
 // compareGiven asks the other shards for the values that the statement has given in indexes without entries (topology.Drawn). It returns the rest of what was reported.
 func (s *settler) compareGiven(ctx context.Context, reported []globalindex.EntryChange) ([]globalindex.EntryChange, error) {
 	for _, d := range s.stmt.gives {
+		if s.currentSchema().Entries(d.Table, d.Unique) != nil { // see unreachedID
+			continue
+		}
 		if err := s.askHolders(ctx, d, reported); err != nil {
 			return nil, err
 		}
@@ -64,8 +67,7 @@ func (s *settler) askHolders(ctx context.Context, d topology.Drawn, reported []g
 			}
 			e.Schema, e.Table, e.Constraint = d.Table.Schema, d.Table.Name, d.Unique.Name
 			if taken = e; d.Arbiter {
-				taken = wire.Errorf(wire.CodeFeatureNotSupported, "ON CONFLICT does not reach the row of another shard that has this value of \"%s\"", d.Unique.Name).
-					WithHint("Send INSERT … VALUES by itself, or drop the default of column \"%s\" so that it gets a global index.", d.Column)
+				taken = errUnreached(d)
 			}
 		}
 	}
@@ -76,4 +78,19 @@ func (s *settler) askHolders(ctx context.Context, d topology.Drawn, reported []g
 		}
 	}
 	return taken
+}
+
+// unreachedID returns the error for an entry that is taken, if an ON CONFLICT should have met its row but can only run on one shard. Else it returns nil.
+func (s *settler) unreachedID(entries string) *wire.Error {
+	for _, d := range s.stmt.gives {
+		if d.Arbiter && topology.EntriesName(d.Table.Schema, d.Unique.Name).Name == entries {
+			return errUnreached(d)
+		}
+	}
+	return nil
+}
+
+func errUnreached(d topology.Drawn) *wire.Error {
+	return wire.Errorf(wire.CodeFeatureNotSupported, "ON CONFLICT does not reach the row of another shard that has this value of \"%s\"", d.Unique.Name).
+		WithHint("Send INSERT … VALUES by itself.")
 }

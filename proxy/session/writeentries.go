@@ -322,6 +322,9 @@ func (s *settler) taken(entries string, reported []globalindex.EntryChange, e *w
 			return router.Unmet()
 		}
 	}
+	if unreached := s.unreachedID(entries); unreached != nil {
+		return unreached
+	}
 	if s.rewordEntry(e) {
 		reword(e)
 	}

@@ -21,6 +21,8 @@ type Builder struct {
 	Map     func() *topology.Snapshot                                                        // in force
 	OnShard func(ctx context.Context, shard string, f func(query inspect.Query) error) error // runs f on the primary of a shard, by its name
 	Changed func(context.Context)                                                            // has all proxies read the schema again, soon
+
+	Progress func(string) // is told what the Builder is doing; may be nil
 }
 
 // Result is the outcome for one unique index.
@@ -60,6 +62,13 @@ func (b *Builder) Build(ctx context.Context, wanted func(Index) bool) (results [
 		return err
 	})
 	return results, err
+}
+
+// progress passes a line to Progress.
+func (b *Builder) progress(format string, args ...any) {
+	if b.Progress != nil {
+		b.Progress(fmt.Sprintf(format, args...))
+	}
 }
 
 // alone runs f while no other Builder of the cluster works. It asks again and again: a session that waits for a lock would hold
@@ -135,6 +144,7 @@ func (b *Builder) build(ctx context.Context, wanted func(Index) bool) ([]Result,
 	}
 	for i := range results {
 		if r := &results[i]; r.Err == nil {
+			b.progress("%s, index %s (%d of %d): writing entries", r.Table, r.Unique.Name, i+1, len(results))
 			r.Err = b.fill(ctx, r)
 		}
 	}

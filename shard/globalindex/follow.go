@@ -16,7 +16,7 @@ func (b *Builder) Follow(ctx context.Context, wanted func(Index) bool) (results 
 	if err != nil {
 		return nil, err
 	}
-	drawn := slices.DeleteFunc(Drawn(schema), func(x Index) bool { return !wanted(x) })
+	drawn := slices.DeleteFunc(Drawn(schema), func(x Index) bool { return !wanted(x) || schema.Keeps(x.Table, x.Unique) })
 	if len(drawn) == 0 && len(Leftover(schema)) == 0 && !slices.ContainsFunc(Lacking(schema), wanted) {
 		return nil, nil
 	}

@@ -10,8 +10,8 @@ import (
 	"shardproxy/topology"
 )
 
-// An index of topology.Drawn has no entries. Its rows are compared once, when it is made. After that a trigger reports the values that statements give, and the
-// proxy asks the other shards for them.
+// An index of topology.Drawn may have no entries. Then its rows are compared once, when it is made. After that a trigger reports the values that statements give,
+// and the proxy asks the other shards for them. The table keeps that trigger while it has entries, so it can lose them at any time.
 
 //go:embed given.sql
 var givenSQL string
@@ -24,7 +24,7 @@ func GivenName(d topology.Drawn) string {
 	return GivenPrefix + d.Watch() + d.Table.Schema + "." + d.Table.Name
 }
 
-// Drawn gives the indexes of a schema that need no entries, and have none.
+// Drawn gives the indexes of a schema that can do without entries, and have none or not all yet.
 func Drawn(schema *topology.Schema) (list []Index) {
 	for _, t := range schema.Tables {
 		for _, d := range t.Drawn() {
@@ -41,6 +41,9 @@ func Drawn(schema *topology.Schema) (list []Index) {
 func Watches(t *topology.Table) (names []string) {
 	for _, d := range t.Drawn() {
 		names = append(names, d.Watch())
+	}
+	if slices.Contains(t.Watches, topology.SpareTrigger) {
+		names = append(names, topology.SpareTrigger)
 	}
 	slices.Sort(names)
 	return slices.Compact(names)

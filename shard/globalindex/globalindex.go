@@ -89,11 +89,13 @@ func New(before *topology.Schema, list []Index) []Index {
 		for _, was := range before.Tables {
 			for i := range was.Uniques {
 				u := &was.Uniques[i]
-				if u.OID == x.Unique.OID && was.Whole != nil && x.Table.Whole == nil && !was.Spans(u) {
+				if u.OID == x.Unique.OID && was.Whole != nil && x.Table.Whole == nil && !was.Spans(u) && before.Entries(was, u) == nil {
 					return true // a detached partition: to write its entries would hold up all who use the whole table
 				}
-				anew := was.TableName == x.Table.TableName && u.Name == x.Unique.Name && was.Spans(u) // as by a change of a column's type
-				if was.Spans(u) && u.OID == x.Unique.OID || anew {                                    // those of a reference table needed none
+				_, drawn := was.DrawnBy(u)
+				needed := was.Spans(u) || drawn && !x.Table.Spans(x.Unique)           // those of a reference table needed none, and an id may have lost its default
+				anew := was.TableName == x.Table.TableName && u.Name == x.Unique.Name // as by a change of a column's type
+				if needed && (u.OID == x.Unique.OID || anew) {
 					return before.Entries(was, u) == nil
 				}
 			}
