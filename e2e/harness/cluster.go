@@ -83,12 +83,12 @@ func StartCluster(ctx context.Context, o Options) (*Cluster, error) {
 	if !o.Sync {
 		args = append(args, "--ephemeral")
 	}
-	p, err := launch(dir, o.Binary, append(args, o.Args...)...)
+	p, err := launch(dir, nil, o.Binary, append(args, o.Args...)...)
 	if err != nil {
 		return nil, err
 	}
 	c := &Cluster{Dir: data, process: p}
-	err = c.await(ctx, func() bool {
+	err = c.await(ctx, startPatience, func() bool {
 		text, err := os.ReadFile(filepath.Join(data, "dev.json"))
 		return err == nil && json.Unmarshal(text, &c.Dev) == nil && len(c.Proxies) > 0 && listens(listen)
 	})

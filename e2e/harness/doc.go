@@ -4,6 +4,8 @@
 //	Build ─► binary ─► StartCluster ─► Cluster (DSN, every shard's DSN and pid) ─► Stop
 //	                   StartPlain   ─► Plain   (DSN)                            ─► Stop
 //
+// LogStatements of either gives a StatementLog, which tells what the servers have executed.
+//
 // SHARDPROXY_E2E_DSN replaces the cluster by any server with a fresh database, so that the tests
 // themselves can be proven against PostgreSQL. SHARDPROXY_E2E_BIN names a binary that is built already.
 package harness

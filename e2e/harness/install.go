@@ -28,10 +28,22 @@ func Need(t *testing.T, programs ...string) {
 	}
 }
 
-// Environment gives a folder in the user's cache in which install was run once. spec names what is
-// installed: another spec is another folder. Test processes take turns.
+// Environment is Install for a test.
 func Environment(t *testing.T, name, spec string, install func(dir string)) string {
 	t.Helper()
+	dir, err := Install(name, spec, func(dir string) error {
+		install(dir)
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+// Install gives a folder in the user's cache in which install was run once. spec names what is
+// installed: another spec is another folder. Processes take turns.
+func Install(name, spec string, install func(dir string) error) (string, error) {
 	cache, err := os.UserCacheDir()
 	if err != nil {
 		cache = os.TempDir()
@@ -39,25 +51,24 @@ func Environment(t *testing.T, name, spec string, install func(dir string)) stri
 	sum := sha256.Sum256([]byte(spec))
 	dir := filepath.Join(cache, "shardproxy-e2e", fmt.Sprintf("%s-%x", name, sum[:6]))
 	if err := os.MkdirAll(dir, 0o755); err != nil {
-		t.Fatal(err)
+		return "", err
 	}
 	lock, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR, 0o644)
 	if err != nil {
-		t.Fatal(err)
+		return "", err
 	}
 	defer lock.Close() // which unlocks it
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
-		t.Fatal(err)
+		return "", err
 	}
 	done := filepath.Join(dir, "installed")
 	if _, err := os.Stat(done); err == nil {
-		return dir
+		return dir, nil
 	}
-	install(dir)
-	if err := os.WriteFile(done, []byte(spec), 0o644); err != nil {
-		t.Fatal(err)
+	if err := install(dir); err != nil {
+		return "", fmt.Errorf("install %s: %w", name, err)
 	}
-	return dir
+	return dir, os.WriteFile(done, []byte(spec), 0o644)
 }
 
 // Command runs a program and fails the test with its output.
@@ -68,10 +79,15 @@ func Command(t *testing.T, patience time.Duration, dir string, env []string, pro
 	}
 }
 
-// Output runs a program and gives what it prints. The error has what it prints to standard error.
+// Output is Run for a test.
 func Output(t *testing.T, patience time.Duration, dir string, env []string, program string, args ...string) (string, error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	return Run(t.Context(), patience, dir, env, program, args...)
+}
+
+// Run runs a program and gives what it prints. The error has what it prints to standard error.
+func Run(ctx context.Context, patience time.Duration, dir string, env []string, program string, args ...string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Dir = dir

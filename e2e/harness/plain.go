@@ -12,6 +12,8 @@ import (
 	"shardproxy/internal/postgres"
 )
 
+const plainLog = "plain.log"
+
 // Plain is one PostgreSQL server with the user and the database that the dev cluster has: app.
 type Plain struct {
 	dir    string
@@ -30,7 +32,7 @@ func StartPlain(ctx context.Context) (*Plain, error) {
 	}
 	server, err := postgres.New(postgres.Config{
 		Binaries: binaries, Name: "plain",
-		Dir: filepath.Join(dir, "plain"), Log: filepath.Join(dir, "plain.log"), Ephemeral: true,
+		Dir: filepath.Join(dir, "plain"), Log: filepath.Join(dir, plainLog), Ephemeral: true,
 	})
 	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))

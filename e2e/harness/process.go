@@ -18,14 +18,16 @@ import (
 )
 
 const (
-	startPatience = 90 * time.Second // several initdb and CREATE DATABASE on a busy machine
-	stopPatience  = 60 * time.Second
-	poll          = 10 * time.Millisecond // of files and ports, which tell nobody of a change
-	logShown      = 16 << 10              // bytes of a log's end in an error
+	startPatience       = 90 * time.Second // several initdb and CREATE DATABASE on a busy machine
+	applicationPatience = 10 * time.Minute // migrations on many shards
+	stopPatience        = 60 * time.Second
+	poll                = 10 * time.Millisecond // of files and ports, which tell nobody of a change
+	logShown            = 16 << 10              // bytes of a log's end in an error
 )
 
-// process is one running shardproxy with a folder of its own.
+// process is one running program with a folder of its own.
 type process struct {
+	name  string
 	dir   string
 	log   string
 	pid   int
@@ -34,14 +36,16 @@ type process struct {
 }
 
 // launch starts binary, which ends with this process.
-func launch(dir, binary string, args ...string) (*process, error) {
-	p := &process{dir: dir, log: filepath.Join(dir, "shardproxy.log"), ended: make(chan struct{})}
+func launch(dir string, env []string, binary string, args ...string) (*process, error) {
+	name := filepath.Base(binary)
+	p := &process{name: name, dir: dir, log: filepath.Join(dir, name+".log"), ended: make(chan struct{})}
 	log, err := os.Create(p.log)
 	if err != nil {
 		return nil, err
 	}
 	defer log.Close()
 	cmd := exec.Command(binary, args...)
+	cmd.Env = append(os.Environ(), env...)
 	cmd.Stdout, cmd.Stderr = log, log
 	err = child.Start(cmd, syscall.SIGTERM, func(err error) {
 		p.err = err
@@ -54,15 +58,15 @@ func launch(dir, binary string, args ...string) (*process, error) {
 }
 
 // await polls ready until it holds.
-func (p *process) await(ctx context.Context, ready func() bool) error {
-	ctx, cancel := context.WithTimeout(ctx, timelimit.Of(startPatience))
+func (p *process) await(ctx context.Context, patience time.Duration, ready func() bool) error {
+	ctx, cancel := context.WithTimeout(ctx, timelimit.Of(patience))
 	defer cancel()
 	for !ready() {
 		select {
 		case <-p.ended:
-			return fmt.Errorf("shardproxy ended: %w\n%s", p.err, p.Log())
+			return fmt.Errorf("%s ended: %w\n%s", p.name, p.err, p.Log())
 		case <-ctx.Done():
-			return fmt.Errorf("start of shardproxy: %w\n%s", ctx.Err(), p.Log())
+			return fmt.Errorf("start of %s: %w\n%s", p.name, ctx.Err(), p.Log())
 		case <-time.After(poll):
 		}
 	}

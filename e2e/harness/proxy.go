@@ -29,7 +29,7 @@ func (c *Cluster) StartAgain(ctx context.Context, binary string, i int) (*Proxy,
 	if i > 0 {
 		name = fmt.Sprintf("shardproxy-%d.toml", i+1)
 	}
-	process, err := launch(dir, binary, "serve", "--config", filepath.Join(c.Dir, name))
+	process, err := launch(dir, nil, binary, "serve", "--config", filepath.Join(c.Dir, name))
 	if err != nil {
 		return nil, err
 	}
@@ -38,7 +38,7 @@ func (c *Cluster) StartAgain(ctx context.Context, binary string, i int) (*Proxy,
 	if err != nil {
 		return nil, err
 	}
-	if err := p.await(ctx, func() bool { return listens(address.Host) }); err != nil {
+	if err := p.await(ctx, startPatience, func() bool { return listens(address.Host) }); err != nil {
 		return nil, errors.Join(err, p.Stop())
 	}
 	return p, nil
@@ -108,12 +108,12 @@ func serve(ctx context.Context, dir, binary, config string, addresses ...string)
 	if err := os.WriteFile(file, []byte(config), 0o600); err != nil {
 		return nil, err
 	}
-	process, err := launch(dir, binary, "serve", "--config", file)
+	process, err := launch(dir, nil, binary, "serve", "--config", file)
 	if err != nil {
 		return nil, err
 	}
 	p := &Proxy{process: process, DSN: "postgres://app:app@" + addresses[0] + "/app?sslmode=disable"}
-	if err := p.await(ctx, func() bool { return !slices.ContainsFunc(addresses, func(a string) bool { return !listens(a) }) }); err != nil {
+	if err := p.await(ctx, startPatience, func() bool { return !slices.ContainsFunc(addresses, func(a string) bool { return !listens(a) }) }); err != nil {
 		return nil, errors.Join(err, p.Stop())
 	}
 	return p, nil
