@@ -1,0 +1,152 @@
+// Command gain measures how much capacity more shards give to whole applications, and writes a table and a plot for docs/reference/figures.md:
+//
+//	go run ./bench/gain -docs docs/reference
+//
+// The gain is the number of statements that one PostgreSQL executes for an application's everyday requests, divided by the number on the busiest shard.
+//
+//	users ─► the same seeded requests ─► application ─► one PostgreSQL  ─► log ─┬─► gain
+//	                                  └► application ─► proxy ─► shards ─► logs ┘
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"shardproxy/e2e/flat"
+	"shardproxy/e2e/harness"
+	"shardproxy/internal/plot"
+)
+
+const (
+	gainBegin  = "<!-- written by bench/gain: begin -->"
+	flatBegin  = "<!-- written by bench/gain -flat: begin -->"
+	figuresEnd = "<!-- end -->"
+)
+
+type options struct {
+	docs         string
+	applications []application
+	shards       []int
+	users        int // for each shard
+	requests     int // of each user
+	top          int
+	flat         bool
+}
+
+func main() {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	defer stop()
+	if err := run(ctx, os.Stdout, os.Args[1:]); err != nil && !errors.Is(err, flag.ErrHelp) {
+		fmt.Fprintln(os.Stderr, "gain:", err)
+		os.Exit(1)
+	}
+}
+
+func parseOptions(args []string) (o options, err error) {
+	flags := flag.NewFlagSet("gain", flag.ContinueOnError)
+	flags.StringVar(&o.docs, "docs", "", "folder of figures.md and gain.svg, which are written; the table is always printed")
+	names := flags.String("apps", "music,miniflux,social", "applications to run")
+	sizes := flags.String("shards", "4,16,64", "sizes of the cluster")
+	flags.IntVar(&o.users, "users", 8, "users for each shard")
+	flags.IntVar(&o.requests, "requests", 8, "requests of each user")
+	flags.IntVar(&o.top, "top", 0, "print so many statements that the busiest shard executes most often; with -flat, so many statements of each case")
+	flags.BoolVar(&o.flat, "flat", false, "in place of applications, count the shards and statements of single everyday statements")
+	if err := flags.Parse(args); err != nil {
+		return o, err
+	}
+	if o.users < 1 || o.requests < 1 || o.top < 0 {
+		return o, fmt.Errorf("-users %d, -requests %d, -top %d: positive numbers are needed", o.users, o.requests, o.top)
+	}
+	for field := range strings.SplitSeq(*sizes, ",") {
+		n, err := strconv.Atoi(field)
+		if err != nil || n < 2 {
+			return o, fmt.Errorf("-shards %s: numbers above 1 are needed", *sizes)
+		}
+		o.shards = append(o.shards, n)
+	}
+	slices.Sort(o.shards)
+	known := []application{{"music", installMusic}, {"Miniflux", installMiniflux}, {"social", installSocial}}
+	for name := range strings.SplitSeq(*names, ",") {
+		i := slices.IndexFunc(known, func(a application) bool { return strings.EqualFold(a.name, name) })
+		if i < 0 {
+			return o, fmt.Errorf("-apps: %q is none of music, miniflux and social", name)
+		}
+		o.applications = append(o.applications, known[i])
+	}
+	return o, nil
+}
+
+func run(ctx context.Context, out io.Writer, args []string) error {
+	o, err := parseOptions(args)
+	if err != nil {
+		return err
+	}
+	dir, err := harness.TempDir()
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	binary, err := harness.Build(ctx, dir)
+	if err != nil {
+		return err
+	}
+	if o.flat {
+		return runFlat(ctx, out, o, binary)
+	}
+	var all []result
+	for _, a := range o.applications {
+		start, err := a.install(ctx, filepath.Join(dir, a.name))
+		if err != nil {
+			return err
+		}
+		for _, shards := range o.shards {
+			begin := time.Now()
+			r := result{application: a.name, shards: shards, users: o.users * shards, requests: o.users * shards * o.requests}
+			if err := r.measure(ctx, binary, start); err != nil {
+				return fmt.Errorf("%s for %d shards: %w", a.name, shards, err)
+			}
+			fmt.Fprintf(os.Stderr, "%s on %d shards: gain %.1f, measured in %v\n", a.name, shards, r.gain(), time.Since(begin).Round(time.Second))
+			printTop(out, r, o.top)
+			all = append(all, r)
+		}
+	}
+	figures := gainTable(all)
+	if o.docs != "" {
+		if err := os.WriteFile(filepath.Join(o.docs, "gain.svg"), []byte(draw(all, o.shards).SVG()), 0o644); err != nil {
+			return err
+		}
+		figures += "\n![The gain of each application over the number of shards](gain.svg)\n"
+	}
+	return publish(out, o.docs, gainBegin, figures)
+}
+
+func runFlat(ctx context.Context, out io.Writer, o options, binary string) error {
+	var all [][]flat.Cost
+	for _, shards := range o.shards {
+		costs, err := flat.Measure(ctx, binary, shards)
+		if err != nil {
+			return fmt.Errorf("%d shards: %w", shards, err)
+		}
+		printExecuted(out, costs, o.top)
+		all = append(all, costs)
+	}
+	return publish(out, o.docs, flatBegin, flatTable(all, o.shards))
+}
+
+// publish prints a table. If docs is set, it also writes the table into the page there, behind the line begin.
+func publish(out io.Writer, docs, begin, table string) error {
+	if _, err := io.WriteString(out, table); err != nil || docs == "" {
+		return err
+	}
+	return plot.Replace(filepath.Join(docs, "figures.md"), begin, figuresEnd, table)
+}

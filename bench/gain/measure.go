@@ -1,0 +1,97 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"shardproxy/e2e/harness"
+)
+
+// result is one application on one size of cluster.
+type result struct {
+	application             string
+	shards, users, requests int
+	plain                   load
+	cluster                 []load // by shard
+}
+
+// load is what one shard has executed.
+type load struct {
+	statements int
+	byText     map[string]int
+}
+
+// database is one PostgreSQL or a cluster.
+type database interface {
+	DSN() string
+	LogStatements(ctx context.Context) (*harness.StatementLog, error)
+	Stop() error
+}
+
+func (r *result) busiest() load {
+	return slices.MaxFunc(r.cluster, func(a, b load) int { return a.statements - b.statements })
+}
+
+func (r *result) gain() float64 { return float64(r.plain.statements) / float64(r.busiest().statements) }
+
+// total returns the statements of all shards.
+func (r *result) total() (statements int) {
+	for _, l := range r.cluster {
+		statements += l.statements
+	}
+	return statements
+}
+
+// measure runs the application on a new PostgreSQL and on a new cluster, which has no rule for its tables.
+func (r *result) measure(ctx context.Context, binary string, start startFunc) error {
+	plain, err := harness.StartPlain(ctx)
+	if err != nil {
+		return err
+	}
+	loads, err := r.count(ctx, plain, 1, start)
+	if err := errors.Join(err, plain.Stop()); err != nil {
+		return fmt.Errorf("on one PostgreSQL: %w", err)
+	}
+	r.plain = loads[0]
+	cluster, err := harness.StartCluster(ctx, harness.Options{Binary: binary, Shards: r.shards})
+	if err != nil {
+		return err
+	}
+	r.cluster, err = r.count(ctx, cluster, r.shards, start)
+	return errors.Join(err, cluster.Stop())
+}
+
+// count sets the application up, and returns what each shard executes while the users make their everyday requests.
+func (r *result) count(ctx context.Context, db database, shards int, start startFunc) (loads []load, err error) {
+	w, err := start(ctx, db.DSN(), r.users)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, w.stop()) }()
+	users := newUsers(r.users)
+	for _, s := range w.setUp() {
+		if err := s.run(ctx, users); err != nil {
+			return nil, fmt.Errorf("set up: %w", err)
+		}
+	}
+	log, err := db.LogStatements(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := everyday(w.mix(), r.requests/r.users).run(ctx, users); err != nil {
+		return nil, err
+	}
+	loads = make([]load, shards)
+	for i := range loads {
+		loads[i].byText = map[string]int{}
+	}
+	return loads, log.Read(func(s harness.Statement) {
+		// PREPARE TRANSACTION and COMMIT PREPARED are commands of their own, and count.
+		if !slices.Contains([]string{"BEGIN", "START", "COMMIT", "SET"}, s.Command()) {
+			loads[s.Shard].statements++
+			loads[s.Shard].byText[s.Text]++
+		}
+	})
+}
