@@ -7,22 +7,21 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/http/cookiejar"
 )
 
 // object is a JSON object.
 type object = map[string]any
 
-// client is one user's connection to the JSON API of an application. It keeps cookies.
+// client is one user's connection to the JSON API of an application. It keeps the cookie of its session.
 type client struct {
-	http  http.Client
-	base  string
-	token string // for the header X-Auth-Token
+	http   http.Client
+	base   string
+	token  string // for the header X-Auth-Token
+	cookie *http.Cookie
 }
 
-func newClient(base, token string) (*client, error) {
-	jar, err := cookiejar.New(nil)
-	return &client{http: http.Client{Jar: jar, Transport: &http.Transport{}}, base: base, token: token}, err
+func newClient(base, token string) *client {
+	return &client{http: http.Client{Transport: &http.Transport{}}, base: base, token: token}
 }
 
 // get requests a page, and ignores its content.
@@ -48,11 +47,17 @@ func (c *client) call(ctx context.Context, method, path string, body object, ans
 	if c.token != "" {
 		request.Header.Set("X-Auth-Token", c.token)
 	}
+	if c.cookie != nil {
+		request.AddCookie(c.cookie)
+	}
 	response, err := c.http.Do(request)
 	if err != nil {
 		return err
 	}
 	defer response.Body.Close()
+	if cookies := response.Cookies(); len(cookies) > 0 {
+		c.cookie = cookies[0]
+	}
 	data, err = io.ReadAll(response.Body)
 	switch {
 	case err != nil:

@@ -86,16 +86,14 @@ func (m *miniflux) mix() []request {
 }
 
 // signUp writes the rows of a new user with an API key. Miniflux itself would hash passwords for longer than all the rest takes.
-func (m *miniflux) signUp(ctx context.Context, u user) (err error) {
+func (m *miniflux) signUp(ctx context.Context, u user) error {
 	token := fmt.Sprintf("%016x", u.Uint64())
-	if m.readers[u.index].client, err = newClient(m.server.URL, token); err != nil {
-		return err
-	}
+	m.readers[u.index].client = newClient(m.server.URL, token)
 	var id int
 	if err := m.conn.QueryRow(ctx, "INSERT INTO users (username, password) VALUES ($1, '') RETURNING id", u.email()).Scan(&id); err != nil {
 		return err
 	}
-	_, err = m.conn.Exec(ctx, fmt.Sprintf(`INSERT INTO categories (user_id, title) VALUES (%d, 'All'); INSERT INTO integrations (user_id) VALUES (%[1]d);
+	_, err := m.conn.Exec(ctx, fmt.Sprintf(`INSERT INTO categories (user_id, title) VALUES (%d, 'All'); INSERT INTO integrations (user_id) VALUES (%[1]d);
 		INSERT INTO api_keys (user_id, token, description) VALUES (%[1]d, '%[2]s', 'phone')`, id, token))
 	return err
 }

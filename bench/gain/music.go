@@ -92,13 +92,11 @@ func (m *music) mix() []request {
 	}
 }
 
-func (m *music) signUp(ctx context.Context, u user) (err error) {
+func (m *music) signUp(ctx context.Context, u user) error {
 	a := &m.artists[u.index]
-	if a.client, err = newClient(m.server.URL, ""); err != nil {
-		return err
-	}
+	a.client = newClient(m.server.URL, "")
 	var created struct{ ID int }
-	err = a.call(ctx, http.MethodPost, "/signup", object{"email": u.email(), "password": "secret", "displayName": fmt.Sprint("Artist ", u.index)}, &created)
+	err := a.call(ctx, http.MethodPost, "/signup", object{"email": u.email(), "password": "secret", "displayName": fmt.Sprint("Artist ", u.index)}, &created)
 	a.id = created.ID
 	return err
 }
