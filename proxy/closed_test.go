@@ -116,7 +116,7 @@ func TestOursIsClosed(t *testing.T) {
 			k.ask(i, "ALTER DEFAULT PRIVILEGES FOR ROLE boss REVOKE TRIGGER ON TABLES FROM stranger; SELECT 1")
 		}
 	})
-	k.buildUniques()
+	k.upgrade(nil)
 	k.installStreams()
 	boss := k.connectAs("boss")
 	boss.does(fewRolesTables)
@@ -183,7 +183,7 @@ func (k *kit) wantClosed() {
 		rights := k.ask(shard, `SELECT concat_ws(' ', r.rolname, p, c.oid::regclass) FROM pg_roles r, pg_class c, unnest('{SELECT,INSERT,UPDATE,DELETE,TRUNCATE,REFERENCES,TRIGGER}'::text[]) p
 			WHERE r.rolname IN ('`+strings.Join(fewRoles[2:], "', '")+`') AND c.relnamespace IN `+ourSchemas+` AND c.relkind <> 'i'
 			AND CASE WHEN p IN ('DELETE', 'TRUNCATE', 'TRIGGER') THEN has_table_privilege(r.oid, c.oid, p) ELSE has_any_column_privilege(r.oid, c.oid, p) END
-			AND NOT (p = 'SELECT' AND (c.relname IN ('fence', 'role_key') OR c.relkind = 'v' AND c.relnamespace = 'shardproxy_catalog'::regnamespace) OR p = 'INSERT' AND c.relname ~ '/change$')
+			AND NOT (p = 'SELECT' AND (c.relname IN ('fence', 'fence_state', 'role_key') OR c.relkind = 'v' AND c.relnamespace = 'shardproxy_catalog'::regnamespace) OR p = 'INSERT' AND c.relname ~ '/change$')
 			UNION ALL SELECT concat_ws(' ', r.rolname, 'CREATE', n.nspname) FROM pg_roles r, pg_namespace n
 			WHERE r.rolname IN ('`+strings.Join(fewRoles[2:], "', '")+`') AND n.oid IN `+ourSchemas+` AND has_schema_privilege(r.oid, n.oid, 'CREATE')`)
 		if len(rights) > 0 {
@@ -248,15 +248,7 @@ func (k *kit) wantFewRightsWork(base int) {
 	lodger.want("DELETE FROM users", "C:DELETE 4 Z:I")
 	k.connectAs("adder", "client_encoding", "LATIN1").want(fmt.Sprintf("INSERT INTO users VALUES (%d, '\xe4%[1]d'); INSERT INTO likes VALUES (1, %d)", base+9, 5+base/100), "C:INSERT 0 1 C:INSERT 0 1 Z:I")
 	boss.want("SELECT count(*) FROM likes WHERE project_id < 0", "T D:0 C:SELECT 1 Z:I")
-	found, err := k.srv.Uniques().Check(k.t.Context())
-	for _, d := range found {
-		if d.Err != nil || d.Differs() {
-			k.t.Errorf("index %s: %v, %v", d.Unique.Name, &d, d.Err)
-		}
-	}
-	if err != nil {
-		k.t.Error(err)
-	}
+	k.wantEntriesRight()
 }
 
 // wantKeysHidden: an error shows its key only to a role that may read it.

@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"bytes"
+	"encoding/binary"
 	"io"
 	"net"
 	"slices"
@@ -24,7 +25,8 @@ type middleman struct {
 	stalled chan struct{} // not nil: nothing passes until it is closed
 	delay   time.Duration // of every chunk from the shard
 
-	asked atomic.Int64 // how often the proxy has written to the shard, but for looks
+	asked      atomic.Int64 // how often the proxy has written to the shard, but for looks
+	statements atomic.Int64 // how many Query and Execute messages these writes had: the lines of log_statement
 }
 
 type link struct{ near, far net.Conn }
@@ -133,6 +135,7 @@ func (m *middleman) up(l *link) {
 		look := bytes.Contains(buf[:n], []byte("pg_is_in_recovery")) // which comes when it likes
 		if !look {
 			m.asked.Add(1)
+			m.statements.Add(statementsIn(buf[:n]))
 		}
 		m.pause()
 		var r *midRule
@@ -168,6 +171,16 @@ func (m *middleman) up(l *link) {
 			return
 		}
 	}
+}
+
+// statementsIn counts Query and Execute in a write that begins with a message.
+func statementsIn(p []byte) (n int64) {
+	for ; len(p) >= 5; p = p[min(1+int(binary.BigEndian.Uint32(p[1:])), len(p)):] {
+		if p[0] == 'Q' || p[0] == 'E' {
+			n++
+		}
+	}
+	return n
 }
 
 // down carries what the shard says.

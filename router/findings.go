@@ -106,6 +106,7 @@ func (a *findings) diverge(why string) {
 // first notes a function that must run on the first shard: sessions meet there.
 func (a *findings) first(name string) {
 	a.t.Traits.First, a.t.Traits.Write = true, true
+	a.t.Effects.Notifies = a.t.Effects.Notifies || name == "NOTIFY" || name == "pg_notify"
 	a.firstBy = "function " + name
 	a.diverge("function " + name + " runs on the first shard only")
 }

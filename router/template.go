@@ -131,6 +131,7 @@ type Effects struct {
 	Reports      bool             // its shards may report entries of global indexes, keys or deferred statements: see topology.Schema.Reports
 	Refers       bool             // its rows may refer to rows of other shards: see topology.Schema.Refers
 	Opaque       bool             // it runs code that may do either, or that may end the transaction
+	Notifies     bool             // it calls pg_notify, or a function with NOTIFY
 	Gives        []topology.Drawn // it gives values that a default would make unique: other shards are asked for them
 	Conflicts    []Finder         // INSERT … ON CONFLICT: the global indexes in which a new row may conflict with another one
 	Numbers      []string         // sequences, as regclass reads them, that it draws from on the first shard; "": it may be any

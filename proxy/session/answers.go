@@ -139,6 +139,14 @@ func (s *answers) ask(l *lane, st *backend.Statement, bind []byte) {
 	l.runOwn(st.Name, bind, executeHidden)
 }
 
+// askBehind sends a query of the proxy's own while the lane may owe the answer to a statement of the client. r says what its row is for.
+func (s *answers) askBehind(l *lane, st *backend.Statement, bind []byte, r reply) {
+	latest := l.latest // an error is still about that statement: see distrust
+	s.sendParse(l, st, parseHidden)
+	l.runOwn(st.Name, bind, r)
+	l.latest = latest
+}
+
 // askDescription sends Parse and Describe. After receive, lane.params and lane.described have the answer.
 func (s *answers) askDescription(l *lane, st *backend.Statement, r reply) {
 	l.params, l.described = nil, nil

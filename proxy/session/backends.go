@@ -152,11 +152,7 @@ func (s *backends) enter(l *lane) error {
 
 // joinTransaction begins the session's transaction on a lane.
 func (s *backends) joinTransaction(l *lane) error {
-	l.joined, l.joinedAt, l.stamped, l.role = l.conn.Settings, s.tx.Sequence, l.conn.Epoch, ""
-	l.begun, l.joinedIn, l.identity = true, l.usedIn, transaction.Identity{}
-	if s.tx.schema == nil {
-		s.tx.schema = s.cluster.Snapshot().Schema
-	}
+	s.noteJoined(l)
 	sql, plain := s.tx.Prelude(s.shardName(l.shard))
 	if plain {
 		l.execute(sql)
@@ -164,6 +160,15 @@ func (s *backends) joinTransaction(l *lane) error {
 	}
 	l.query(sql, queryHidden)
 	return s.answers.receive(l)
+}
+
+// noteJoined notes that a lane's next statement begins the session's transaction.
+func (s *backends) noteJoined(l *lane) {
+	l.joined, l.joinedAt, l.stamped, l.role = l.conn.Settings, s.tx.Sequence, l.conn.Epoch, ""
+	l.begun, l.joinedIn, l.branch = true, l.usedIn, branch{}
+	if s.tx.schema == nil {
+		s.tx.schema = s.cluster.Snapshot().Schema
+	}
 }
 
 // applySettings gives a lane's backend the settings of the session.

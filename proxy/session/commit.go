@@ -14,22 +14,20 @@ func (s *control) commit(ctx context.Context) error {
 	if err == nil {
 		err = s.checkEntries()
 	}
+	var writers []*lane
+	if err == nil {
+		writers, err = s.findWriters()
+	}
 	if err != nil {
 		_ = s.rollback()
 		return err
 	}
-	writers := 0
+	if len(writers) > 1 {
+		return s.commitTwoPhase(ctx, writers)
+	}
 	var writer *lane
-	for _, l := range s.lanes {
-		if l.begun && l.wrote {
-			writers++
-			writer = l
-		}
-	}
-	if writers > 1 {
-		return s.commitTwoPhase(ctx)
-	}
-	if writer != nil {
+	if len(writers) == 1 { // it commits first: the locks on the other shards last until its rows are visible
+		writer = writers[0]
 		if err := s.commitLane(ctx, writer, ""); err != nil {
 			_ = s.rollback()
 			return err
@@ -40,6 +38,7 @@ func (s *control) commit(ctx context.Context) error {
 			l.query("COMMIT", queryHidden)
 		}
 	}
+	s.answers.pushAll(s.lanes)
 	var failed error
 	for _, l := range slices.Clone(s.lanes) {
 		worked := l.worked
@@ -139,7 +138,7 @@ func (s *control) leaveBlock(l *lane) {
 	if l.joined != nil {
 		l.conn.Settings = l.joined
 	}
-	l.begun, l.reports, l.late, l.joined, l.identity = false, false, nil, nil, transaction.Identity{}
+	l.begun, l.reports, l.late, l.joined, l.branch = false, false, nil, nil, branch{}
 	if !l.pinned && !l.ranCode { // a rollback does not free an advisory lock of the session
 		s.inUse.drop(l)
 	}
@@ -156,7 +155,7 @@ func (s *control) afterEnd(committed bool) {
 		}
 		s.replicas.noteSeen(l)
 		l.unread = l.ranCode
-		l.begun, l.reports, l.late, l.joined, l.identity = false, false, nil, nil, transaction.Identity{}
+		l.begun, l.reports, l.late, l.joined, l.branch = false, false, nil, nil, branch{}
 	}
 	for name := range s.tx.held {
 		if s.tx.declared[name] >= 0 && !committed {

@@ -18,19 +18,27 @@ func (s *backends) listenFor(l *lane) {
 		l.execute("SAVEPOINT " + conflictSavepoint)
 	}
 	if s.stmt.reports && !l.reports {
-		l.execute("SET LOCAL shardproxy.telling = '1'")
-		if len(s.stmt.gives) > 0 {
-			l.execute(globalindex.Giving(s.stmt.gives))
-		}
-		if s.meetsCopies() {
-			names := make([]string, len(s.stmt.conflicts))
-			for i, f := range s.stmt.conflicts {
-				names[i] = f.Entries.Name
-			}
-			l.execute(globalindex.Meet(names, s.stmt.refusals.taken))
+		for _, sql := range s.listenSQL() {
+			l.execute(sql)
 		}
 		l.reports = true
 	}
+}
+
+// listenSQL returns the statements of listenFor.
+func (s *backends) listenSQL() []string {
+	list := []string{"SET LOCAL shardproxy.telling = '1'"}
+	if len(s.stmt.gives) > 0 {
+		list = append(list, globalindex.Giving(s.stmt.gives))
+	}
+	if s.meetsCopies() {
+		names := make([]string, len(s.stmt.conflicts))
+		for i, f := range s.stmt.conflicts {
+			names[i] = f.Entries.Name
+		}
+		list = append(list, globalindex.Meet(names, s.stmt.refusals.taken))
+	}
+	return list
 }
 
 // checkEntries checks the entries of DEFERRABLE constraints before the transaction commits. It waits here for others who write the same values, as

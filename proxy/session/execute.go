@@ -183,9 +183,7 @@ func (s *pipeline) execute(ctx context.Context, body []byte) error {
 	if t.Traits.Write && !s.backends.isConnected(l) {
 		return s.answers.lose(l, errClosedIdle)
 	}
-	if l.begun {
-		s.backends.askIdentity(l, t)
-	}
+	identifies := l.begun && s.backends.wantIdentity(l, t)
 	if t.Traits.Write {
 		if err := s.answers.awaitDescriptions(l, true); err != nil {
 			return err
@@ -197,6 +195,9 @@ func (s *pipeline) execute(ctx context.Context, body []byte) error {
 	s.several.beforeNumbers(l, t)
 	l.send(func(dst []byte) []byte { return wire.AppendExecute(dst, name, limit) })
 	l.awaitOf(at.prep, executeReply)
+	if identifies {
+		s.answers.askIdentity(l)
+	}
 	if leavesState(t) {
 		if err := s.answers.receive(l); err != nil {
 			return err

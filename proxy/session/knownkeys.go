@@ -47,7 +47,7 @@ func (s *settler) trusting(ctx context.Context, t *router.Template, p execute.Fr
 	}
 	s.tx.trusted++
 	s.tx.reported, s.stmt.unanswered = true, s.client.Given()
-	s.backends.askIdentity(l, t)
+	s.backends.wantIdentity(l, t)
 	l.writes(s.stmt.args.Keys)
 	l.execute("SAVEPOINT " + keysSavepoint)
 	s.queue(l, p, true, true)

@@ -8,7 +8,6 @@ import (
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/cluster"
 	"shardproxy/proxy/rowbuf"
-	"shardproxy/proxy/transaction"
 	"shardproxy/router"
 	"shardproxy/topology"
 	"shardproxy/wire"
@@ -28,6 +27,7 @@ const (
 	executeTag       reply = 'e' // rows for the client, but its tag in lane.tag: one of several shards
 	executeHidden    reply = 'x'
 	executeIdentity  reply = 'i' // its row becomes lane.identity
+	executeReport    reply = 'g' // its row becomes lane.report
 	executeCollect   reply = 'u' // rows for the first of lane.buffers
 	executeMerged    reply = 'm' // rows for lane.front
 	describeCompared reply = 'h' // like describeReply, for the proxy: see compare
@@ -40,6 +40,7 @@ const (
 	queryRows        reply = 'r' // like queryReply, but only the rows: not the first of several shards
 	queryTag         reply = 't' // like queryReply, but only the tag: the rows of the first shard stand for all
 	queryHidden      reply = 'q' // a simple Query of the proxy's own: rows go to lane.rows
+	queryBegin       reply = 'a' // like queryHidden, for a BEGIN that the next statement does not wait for: see beginAlone
 	syncReply        reply = 'S' // ReadyForQuery
 
 	// Messages without a body that the proxy sends after the lane's answers. The value is the message's type.
@@ -51,7 +52,7 @@ const (
 
 // endsReady reports whether ReadyForQuery ends the answer, also after an error.
 func (r reply) endsReady() bool {
-	return r == queryReply || r == queryRows || r == queryTag || r == queryHidden || r == syncReply
+	return r == queryReply || r == queryRows || r == queryTag || r == queryHidden || r == queryBegin || r == syncReply
 }
 
 // errorMax bounds the size of errors, notices and tags, which are decoded.
@@ -100,12 +101,13 @@ type lane struct {
 	silent  bool         // the client gets no ParameterStatus of this backend
 	copied  *copyNotices // takes the notices at the end of COPY FROM over several shards
 
-	identity transaction.Identity // of the transaction, if the backend was asked for it
-	stamped  topology.Epoch       // epoch by which the backend's transaction writes; 0: not known
-	joined   *backend.Settings    // settings of the backend when the transaction began on it
-	role     string               // the role that the transaction has taken for a deferred statement: see backends.assumeRole
-	joinedAt int                  // Transaction.Sequence at that time
-	expect   []reply              // the answers that are owed, oldest first, from next on
+	branch
+
+	stamped  topology.Epoch    // epoch by which the backend's transaction writes; 0: not known
+	joined   *backend.Settings // settings of the backend when the transaction began on it
+	role     string            // the role that the transaction has taken for a deferred statement: see backends.assumeRole
+	joinedAt int               // Transaction.Sequence at that time
+	expect   []reply           // the answers that are owed, oldest first, from next on
 	next     int
 	drawn    []drawnAnswer        // those of expect whose statements have another text than the client's
 	parsing  []*backend.Statement // statements whose ParseComplete is owed, oldest first
@@ -115,6 +117,7 @@ type lane struct {
 	closing  []string             // names of statements whose CloseComplete is owed, oldest first
 	undrain  int                  // bytes sent since the answers were last read
 	tag      string               // the last command tag that the client was not sent
+	report   []string             // the answer to askReport
 	rows     [][]string           // rows of the proxy's own statements; the caller empties it
 	keepTag  bool                 // queryReply: the tag goes to lane.tag, not to the client
 	restore  func(*wire.Error)    // see execute.Fragment.Restore
@@ -165,7 +168,10 @@ func (l *lane) discarded() {
 func (l *lane) pending() bool { return l.next < len(l.expect) }
 
 // await notes that the backend owes a further answer.
-func (l *lane) await(r reply) { l.expect = append(l.expect, r) }
+func (l *lane) await(r reply) {
+	l.expect = append(l.expect, r)
+	l.probed = l.probed && (r == syncReply || r == closePortal)
+}
 
 func (l *lane) pop() {
 	l.next++
@@ -244,7 +250,7 @@ func (l *lane) writes(keys router.Keys) {
 func (l *lane) writesEntries(keys router.Keys) {
 	aside := l.aside || !l.wrote
 	l.writes(keys)
-	l.aside = aside
+	l.aside, l.changed = aside, true
 }
 
 // parse sends Parse. Before that it closes the statement that Hold names: the one used least recently where the backend has too many, or an outdated one of

@@ -28,6 +28,11 @@ func (s *answers) takeError(l *lane, m []byte, want reply) error {
 	if e.Severity == "FATAL" || e.Severity == "PANIC" {
 		return s.lose(l, e)
 	}
+	if want == queryBegin { // the client's statement may have run without a transaction
+		l.begun = false
+		return s.lose(l, e)
+	}
+	l.probed = false
 	if e.Schema == fence.Schema && e.Constraint == fence.ConstraintEpoch {
 		if stale := s.noteFenced(l); stale != nil {
 			return stale
@@ -131,7 +136,7 @@ func (s *answers) passError(l *lane, e *wire.Error, m []byte, want reply) error 
 	if e.Code == wire.CodeInsufficientPrivilege && (want == executeHidden || want == queryHidden) && s.cluster.Schema.Secret() == nil {
 		s.cluster.Schema.Changed() // the shards may have a secret by now
 	}
-	if want == queryHidden || want == queryTag || want == executeHidden || want == parseProbe {
+	if want == queryHidden || want == queryTag || want == executeHidden || want == executeReport || want == parseProbe {
 		return (*serverError)(e)
 	}
 	if s.stmt.muted {

@@ -11,21 +11,47 @@ import (
 	"shardproxy/wire"
 )
 
-// Before the first write of a transaction the proxy asks for its id. If the answer to COMMIT is lost, the proxy can then ask the shard
+// Behind the first write of a transaction the proxy asks for its id. If the answer to COMMIT is lost, the proxy can then ask the shard
 // whether the transaction is committed (docs/decisions/0012-a-lost-commit-is-looked-up.md).
 
-// askIdentity asks for the identity of the transaction that has begun on l, before its first write there. The question takes a
-// snapshot, just as the write does. Statements that take none, such as LOCK and LISTEN, must not run after one, so
-// nothing is asked before them.
-func (s *backends) askIdentity(l *lane, t *router.Template) {
-	if l.node != nil || l.wrote || !t.Traits.Write || t.Traits.Block || t.State.Pin || t.Kind != router.Keyed && t.Kind != router.Insert {
-		return
+// wantIdentity must be called before a statement in a transaction on l. If that is the first write, and may be the only one, the commit will need the
+// identity. The result says that the caller should send askIdentity behind the statement. Otherwise findWriters asks, which costs a round trip.
+func (s *backends) wantIdentity(l *lane, t *router.Template) bool {
+	if l.node != nil || l.wrote || !writesRows(t) {
+		return false
 	}
-	if slices.ContainsFunc(s.lanes, func(other *lane) bool { return other.begun && other.wrote }) { // two phases: the record of the decision will tell
-		return
+	l.wantsIdentity = true
+	// With a second writer, the record of the decision will tell.
+	return takesQuestion(t) && !slices.ContainsFunc(s.lanes, func(other *lane) bool { return other.begun && other.wrote })
+}
+
+// writesRows reports whether a statement is a write that finds its shard by keys.
+func writesRows(t *router.Template) bool {
+	return t.Traits.Write && !t.Traits.Private && !t.Traits.Block && !t.State.Pin && (t.Kind == router.Keyed || t.Kind == router.Insert)
+}
+
+// takesQuestion reports whether the proxy may send a question right behind a statement. COPY would take the question for data, and a text that the router
+// has not understood may be a COPY.
+func takesQuestion(t *router.Template) bool { return t.Utility.Copy == nil && len(t.Tables) > 0 }
+
+// askIdentity asks for the identity of the transaction on l. It leaves the transaction without an id if that has written nothing.
+func (s *answers) askIdentity(l *lane) {
+	synced := l.synced
+	s.askBehind(l, transaction.IdentityQuery, bindNothing, executeIdentity)
+	if l.probed = true; synced {
+		l.sync()
 	}
-	s.answers.sendParse(l, transaction.IdentityQuery, parseHidden)
-	l.runOwn(transaction.IdentityQuery.Name, bindNothing, executeIdentity)
+}
+
+// queryAndIdentify is query for a write, with askIdentity behind it.
+func (s *sender) queryAndIdentify(l *lane, sql string) error {
+	l.writes(s.stmt.args.Keys)
+	s.stmt.unanswered = s.client.Given()
+	l.query(sql, queryReply)
+	if err := s.answers.receiveAhead(l, func() { s.answers.askIdentity(l) }); err != nil {
+		return s.abandon([]*lane{l}, err)
+	}
+	return s.answers.receive(l)
 }
 
 // lookUpEvery is the time between two questions for the outcome of a transaction.

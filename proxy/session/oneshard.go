@@ -20,7 +20,7 @@ func (s *several) runOn(ctx context.Context, shard topology.ShardID, sql string,
 }
 
 // runPlanOn runs a planned statement on one shard, as runOn does. It also notes what its template asks for: the transaction's
-// id before a write, and the numbers that it draws from sequences.
+// id behind a write, and the numbers that it draws from sequences.
 func (s *several) runPlanOn(ctx context.Context, shard topology.ShardID, t *router.Template, sql string) error {
 	if s.stmt.reports {
 		return s.reporting(ctx, t, execute.Fragment{Shard: shard, SQL: sql})
@@ -29,11 +29,12 @@ func (s *several) runPlanOn(ctx context.Context, shard topology.ShardID, t *rout
 	if err != nil {
 		return err
 	}
-	if l.begun {
-		s.backends.askIdentity(l, t)
-	}
+	identifies := l.begun && s.backends.wantIdentity(l, t)
 	if len(t.Effects.Numbers) > 0 {
 		s.beforeNumbers(l, t)
+	}
+	if identifies {
+		return s.queryAndIdentify(l, sql)
 	}
 	return s.query(l, sql, t.Traits.Write && !t.Traits.Private)
 }

@@ -77,7 +77,7 @@ func (s *control) look(l *lane, queries []string) ([][][]string, error) {
 	l.sync() // after an error the server skips everything up to Sync
 	l.query("ROLLBACK TO "+savepoint+"; RELEASE "+savepoint, queryHidden)
 	var results [][][]string
-	err := s.answers.receiveEach(l, func(r reply) {
+	err := s.answers.receiveEach(l, 0, func(r reply) {
 		if r == executeHidden {
 			results = append(results, l.rows)
 		}

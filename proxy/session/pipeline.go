@@ -151,7 +151,12 @@ func (s *pipeline) sendOwedParse(ctx context.Context) error {
 		s.answers.local(localParse)
 		return nil
 	}
-	l, err := s.joinThere(ctx, s.shardForParse(p), false)
+	return s.sendParseTo(ctx, p, s.shardForParse(p))
+}
+
+// sendParseTo sends the Parse that is owed for p to a shard.
+func (s *pipeline) sendParseTo(ctx context.Context, p *prepared, shard topology.ShardID) error {
+	l, err := s.joinThere(ctx, shard, false)
 	if err != nil {
 		return err
 	}

@@ -14,11 +14,11 @@ import (
 
 // receive reads all answers that the lane owes. It returns errSent if the client has been given an ErrorResponse. The server has then
 // ignored all messages up to the next Sync.
-func (s *answers) receive(l *lane) error { return s.receiveEach(l, nil) }
+func (s *answers) receive(l *lane) error { return s.receiveEach(l, 0, nil) }
 
 // receiveTag is Receive for a lane that may owe answers behind that to the client's statement. It returns the command tag of that statement.
 func (s *answers) receiveTag(l *lane) (tag string, err error) {
-	err = s.receiveEach(l, func(r reply) {
+	err = s.receiveEach(l, 0, func(r reply) {
 		if r == queryReply || r == executeTag {
 			tag = l.tag
 		}
@@ -26,8 +26,16 @@ func (s *answers) receiveTag(l *lane) (tag string, err error) {
 	return tag, err
 }
 
-// receiveEach is receive. It calls ended, if that is not nil, at the end of each answer.
-func (s *answers) receiveEach(l *lane, ended func(reply)) error {
+// receiveAhead is receive for the client's statement, with a question of the proxy behind it in the same write. ask adds the question. Its answer is left to
+// the next receive; after an error the caller must abandon the lane.
+func (s *answers) receiveAhead(l *lane, ask func()) error {
+	before := len(l.expect)
+	ask()
+	return s.receiveEach(l, len(l.expect)-before, nil)
+}
+
+// receiveEach is receive, but leaves the last answers unread. It calls ended, if that is not nil, at the end of each answer.
+func (s *answers) receiveEach(l *lane, unread int, ended func(reply)) error {
 	if !l.pending() {
 		return nil
 	}
@@ -36,7 +44,7 @@ func (s *answers) receiveEach(l *lane, ended func(reply)) error {
 	}
 	l.undrain = 0
 	var failed error
-	for l.pending() {
+	for len(l.expect)-l.next > unread {
 		want := l.expect[l.next]
 		err := s.answer(l)
 		if err == nil {
@@ -76,12 +84,14 @@ func (s *answers) answer(l *lane) error {
 		stop = stopsQuery
 		if l.keepTag {
 			stop = stopsRows
+		} else if l.awaitsChange() {
+			stop = stopsTag
 		}
 	case queryRows:
 		stop = stopsRows
 	case queryTag:
 		dst, stop = nil, stopsRows
-	case queryHidden, executeHidden, executeCollect, executeIdentity:
+	case queryHidden, queryBegin, executeHidden, executeCollect, executeIdentity, executeReport:
 		dst, stop = nil, stopsQuiet
 	case executeReply:
 		s.stmt.unanswered = s.client.Given()
@@ -125,7 +135,7 @@ func (s *answers) answer(l *lane) error {
 		}
 		switch typ {
 		case 'Z':
-			l.conn.Status, l.void = m[5], false
+			l.conn.Status, l.void, l.failed = m[5], false, l.failed && !l.synced
 			l.pop()
 			return failed
 		case 'E':
@@ -139,9 +149,12 @@ func (s *answers) answer(l *lane) error {
 				continue // its ReadyForQuery follows
 			}
 			l.dropToSync()
+			for range slices.Index(l.expect[l.next:], syncReply) { // the server ignores a simple Query before the Sync, too
+				l.pop()
+			}
 			if l.pending() && l.expect[l.next] != syncReply {
 				// The server ignores a simple Query behind a failed BEGIN, too. A Sync brings the ReadyForQuery that it would have given.
-				for i := l.next; i < len(l.expect) && l.expect[i] != syncReply && l.expect[i].endsReady(); i++ {
+				for i := l.next; i < len(l.expect) && l.expect[i].endsReady(); i++ {
 					l.conn.SetAppended(wire.AppendEmpty(l.conn.Append(), 'S'))
 				}
 				if err := l.conn.Flush(); err != nil {
@@ -199,11 +212,7 @@ func (s *answers) answer(l *lane) error {
 				if err != nil {
 					return s.lose(l, err)
 				}
-				if want == executeIdentity {
-					l.identity = transaction.IdentityOf(row)
-				} else {
-					l.rows = append(l.rows, row)
-				}
+				l.takeRow(want, row)
 				continue
 			}
 			if s.takeMessage(l, want, typ, m) {
@@ -214,6 +223,18 @@ func (s *answers) answer(l *lane) error {
 				return nil
 			}
 		}
+	}
+}
+
+// takeRow keeps a row that answers a statement of the proxy's own.
+func (l *lane) takeRow(want reply, row []string) {
+	switch want {
+	case executeIdentity:
+		l.identity = transaction.IdentityOf(row)
+	case executeReport:
+		l.report = row
+	default:
+		l.rows = append(l.rows, row)
 	}
 }
 
@@ -233,6 +254,7 @@ var (
 	stops      = wire.TypesOf("123TntCIsEZSGWNA")
 	stopsQuiet = wire.TypesOf("123TntCIsEZSGWDAN") // statements of the proxy's own: their rows too
 	stopsQuery = wire.TypesOf("EZSGWNA")           // a simple Query for the client
+	stopsTag   = wire.TypesOf("CEZSGWNA")          // the same, if the proxy reads its tag: see branch.changed
 	stopsRows  = wire.TypesOf("TCIEZSGWNA")        // one of several shards that answer together
 )
 
@@ -380,7 +402,11 @@ func (s *answers) takeMessage(l *lane, want reply, typ byte, m []byte) (ends boo
 		pass(want == describeReply || want == queryReply || want == describeRows && typ == 'T')
 		return want == describeReply || want == describeRows || want == describeCompared
 	case 'C', 'I', 's':
-		if typ == 'C' && (want != executeReply) {
+		if typ == 'C' && l.awaitsChange() {
+			l.changed = showsChange(m[5:])
+		}
+		passes := want == executeReply || want == queryReply && !l.keepTag
+		if typ == 'C' && !passes && want != executeIdentity && want != executeReport {
 			if tag, err := wire.QueryText(m[5:]); err == nil {
 				l.tag = string(append([]byte(nil), tag...))
 			}
@@ -391,8 +417,8 @@ func (s *answers) takeMessage(l *lane, want reply, typ byte, m []byte) (ends boo
 		if want == executeMerged {
 			l.front.reading, l.front.more = false, typ == 's'
 		}
-		pass(want == executeReply)
-		return want == executeReply || want == executeMerged || want == executeTag || want == executeHidden || want == executeCollect || want == executeIdentity
+		pass(passes)
+		return want == executeReply || want == executeMerged || want == executeTag || want == executeHidden || want == executeCollect || want == executeIdentity || want == executeReport
 	}
 	return false
 }

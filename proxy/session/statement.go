@@ -32,6 +32,7 @@ type statementState struct {
 	marks      int              // each shard sets so many savepoints before it works for the statement: see conflictrows.go
 	tries      bool             // if another shard has a value that it gives, it returns to its savepoints: see upsert.go
 	sole       bool             // it is the only statement of its transaction, so that it can be run again
+	last       bool             // and that transaction commits right behind it: see commitsAtOnce
 	refusals   refusalCount     // how often it had to be planned again
 	unanswered int64            // client.Given when it was sent to its shards: the client has no part of the answer while Given is the same
 	muted      bool             // the client has been told that the statement failed, and gets no more answers to it
@@ -42,7 +43,7 @@ type statementState struct {
 
 	deferred []deferredStatement // what triggers have left for the proxy to do
 	once     *firings            // what triggers FOR EACH STATEMENT have done; nil: nothing yet
-	tables   []*topology.Table   // the tables that it uses, if it runs on several shards
+	tables   []*topology.Table   // the tables that it uses, if it runs on several shards or reports
 	depth    int                 // how many deferred statements have led to what triggers report now
 
 	reserves bool               // its shard is given numbers of sequences: see reservenumbers.go

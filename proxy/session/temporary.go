@@ -90,7 +90,7 @@ func (s *temporary) readViews(l *lane, found *topology.Temporaries) error {
 		l.sync()
 	}
 	results := 0
-	err := s.answers.receiveEach(l, func(r reply) {
+	err := s.answers.receiveEach(l, 0, func(r reply) {
 		if r != executeHidden {
 			return
 		}

@@ -32,6 +32,9 @@ type transactionState struct {
 	defers     bool                        // SET CONSTRAINTS … DEFERRED has run
 	untold     error                       // an error between two statements that failed the transaction: the next statement reports it
 
+	gid, decider string         // the name of its commit in two phases, and the shard that is expected to decide: see conversation.gidFor
+	recordedBy   topology.Epoch // the map by which a shard has recorded the decision ahead
+
 	tableHold *cluster.TableHold // others wait for a table to which it gives another place; nil: there is none
 
 	schema        *topology.Schema   // in force when the first backend joined; nil: none has
@@ -52,7 +55,7 @@ func (t *transactionState) begin(sql string, settings *backend.Settings) {
 func (t *transactionState) end() {
 	t.End()
 	t.before, t.everywhere, t.planned, t.untold, t.read = nil, false, false, nil, topology.ReadMode{}
-	t.hiddenKeys = nil
+	t.hiddenKeys, t.gid = nil, ""
 	t.onlyReads, t.wanted, t.defers, t.reported, t.trusted, t.schema = false, nil, false, false, 0, nil
 	for name := range t.cursors {
 		if !t.held[name] {

@@ -28,20 +28,19 @@ func (l *lane) turn() int {
 	return 2
 }
 
-// commitTwoPhase commits on all backends that have written, or on none.
-func (s *control) commitTwoPhase(ctx context.Context) error {
+// commitTwoPhase commits on all writers, or on none. The other backends commit behind them.
+func (s *control) commitTwoPhase(ctx context.Context, writers []*lane) error {
 	if err := s.residue.beforeRoleReset(); err != nil {
 		_ = s.rollback()
 		return err
 	}
-	var writers, readers []*lane
+	var readers []*lane
+	var lockers []string
 	for _, l := range s.lanes {
-		switch {
-		case !l.begun:
-		case l.wrote:
-			writers = append(writers, l)
-		default:
-			readers = append(readers, l)
+		if l.begun && !slices.Contains(writers, l) {
+			if readers = append(readers, l); l.wrote {
+				lockers = append(lockers, s.shardName(l.shard))
+			}
 		}
 	}
 	slices.SortStableFunc(writers, func(a, b *lane) int { return a.turn() - b.turn() })
@@ -55,10 +54,11 @@ func (s *control) commitTwoPhase(ctx context.Context) error {
 		return err
 	}
 	commit := transaction.TwoPhase{
-		GID: transaction.NewGID(s.cluster.Config.Cluster, s.shardName(first.shard)), Decider: s.committing(first),
+		Decider: s.committing(first), Lockers: lockers,
 		BeforePrepare: func() error { return s.asLoginUser(others) }, Log: s.cluster.Config.Log, Secret: s.cluster.Schema.Secret(),
 		Streamed: s.cluster.Snapshot().Schema.Streamed, Epoch: s.routes.Snap.Epoch, Notifies: first.shard == 0 && s.held.notifies,
 	}
+	s.useAdvance(&commit, first, others)
 	defer func() {
 		if slices.Contains(s.lanes, first) {
 			commit.Release()
@@ -80,15 +80,35 @@ func (s *control) commitTwoPhase(ctx context.Context) error {
 		s.afterEnd(false)
 		return err
 	}
+	if len(lockers) > 0 { // their locks last until all parts are visible
+		commit.Finish()
+	}
 	for _, l := range readers {
 		l.start("COMMIT")
 	}
-	commit.Finish()
+	if len(lockers) == 0 {
+		commit.Finish()
+	}
 	for _, l := range readers {
 		_ = s.answers.receive(l)
 	}
 	s.afterEnd(true)
 	return nil
+}
+
+// useAdvance names a commit, and notes what statements for entries have done for it ahead.
+func (s *control) useAdvance(commit *transaction.TwoPhase, first *lane, others []*lane) {
+	gid := s.gidFor(first)
+	commit.Recorded = first.recordOf == gid
+	if commit.Recorded && slices.ContainsFunc(others, func(l *lane) bool { return l.namedIn != gid }) { // that record stays, and decides about no part
+		commit.Recorded, s.tx.gid = false, ""
+	}
+	commit.GID, commit.Held = s.gidFor(first), make(map[string]transaction.Groups)
+	for _, l := range others {
+		if l.heldFor == commit.GID {
+			commit.Held[s.shardName(l.shard)] = l.held
+		}
+	}
 }
 
 // checkDeferred runs the deferred constraints and triggers before any part is prepared. A check may wait for the lock of a client, and this client for a

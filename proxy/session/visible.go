@@ -50,7 +50,7 @@ func (s *conversation) beginStatement(t *router.Template) {
 		}
 	}
 	h.snapshot = t.TakesSnapshot()
-	h.notifies = h.notifies || t.Kind == router.Notify || t.Traits.First || t.Traits.Single || t.Effects.Opaque
+	h.notifies = h.notifies || t.Kind == router.Notify || t.Effects.Notifies || t.Traits.Single || t.Effects.Opaque
 }
 
 func (h *heldLocks) noteAwaited(shard topology.ShardID) {

@@ -5,9 +5,9 @@ import (
 	"maps"
 	"slices"
 
-	"shardproxy/proxy/backend"
 	"shardproxy/proxy/execute"
 	"shardproxy/proxy/rowbuf"
+	"shardproxy/proxy/transaction"
 	"shardproxy/router"
 	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
@@ -24,9 +24,16 @@ func (s *several) reporting(ctx context.Context, t *router.Template, p execute.F
 	if err := s.planner.claim(ctx, p.Shard); err != nil {
 		return err
 	}
-	s.stmt.reserves = s.reserves(t, p.Shard)
+	s.stmt.reserves, s.stmt.tables = s.reserves(t, p.Shard), t.Tables
 	if s.mayTrustKeys(t) {
 		if done, err := s.trusting(ctx, t, p); done {
+			return err
+		}
+	}
+	atOnce := s.reportsAtOnce(t)
+	if s.stmt.last = atOnce && s.commitsAtOnce(); s.stmt.last {
+		defer func() { s.stmt.last = false }()
+		if err := s.beginAlone(ctx, p.Shard); err != nil {
 			return err
 		}
 	}
@@ -35,7 +42,9 @@ func (s *several) reporting(ctx context.Context, t *router.Template, p execute.F
 		if err != nil {
 			return "", err
 		}
-		s.backends.askIdentity(l, t)
+		if s.backends.wantIdentity(l, t); atOnce && l.reports {
+			return s.runAndAskReport(l, p)
+		}
 		return s.withNumbersReserved(ctx, l, t, []execute.Fragment{p}, true)
 	})
 	if err != nil {
@@ -142,12 +151,20 @@ type entryChanges map[string]*entryChange
 type entryChange struct {
 	gone, came rowbuf.Buffer
 	keys       router.Keys
+	unexamined bool // no shard has said whether errors may show the values that have come
+	recorded   bool // the record of the decision names one of the places
 }
 
 // sortEntries gives the changes by the shard that has the entries.
 func (s *settler) sortEntries(reported []globalindex.EntryChange) map[topology.ShardID]entryChanges {
 	changes := make(map[topology.ShardID]entryChanges)
 	for _, e := range remaining(reported) {
+		if e.Gone {
+			s.cluster.LookUpCache.Forget(e.Entries, e.Place)
+		}
+		if e.Written {
+			continue
+		}
 		shard := s.routes.Snap.Owner(e.Hash())
 		if changes[shard] == nil {
 			changes[shard] = make(entryChanges)
@@ -159,10 +176,11 @@ func (s *settler) sortEntries(reported []globalindex.EntryChange) map[topology.S
 		}
 		if c.keys.Note(e.Hash()); e.Gone {
 			c.gone.AppendText(e.Entry)
-			s.cluster.LookUpCache.Forget(e.Entries, e.Place)
 		} else {
 			c.came.AppendText(e.Entry)
+			c.unexamined = c.unexamined || !e.Examined
 		}
+		c.recorded = c.recorded || e.Recorded
 	}
 	return changes
 }
@@ -195,50 +213,6 @@ func remaining(reported []globalindex.EntryChange) []globalindex.EntryChange {
 	})
 }
 
-// reported asks the lanes what the statement has changed, and adds it to a list. It gets a part of it if there is much: then lane.reports stays.
-func (s *settler) reported(list []globalindex.EntryChange) ([]globalindex.EntryChange, error) {
-	var lanes []*lane
-	var rows []rowbuf.Buffer
-	bounds := s.quota.collectBounds()
-	for _, l := range s.lanes {
-		if l.reports {
-			l.reports = false
-			lanes, rows = append(lanes, l), append(rows, rowbuf.Buffer{Bounds: &bounds, Gives: "entries of unique values"})
-		}
-	}
-	reported := &backend.Statement{SQL: globalindex.Reported(s.parameters.foreign)} // without a name: see answers.call
-	var check *backend.Statement
-	if s.currentSchema().HasKeys() {
-		check = s.cluster.Schema.Statement(globalindex.CheckKeys(false))
-	}
-	for i, l := range lanes {
-		s.answers.sendParse(l, reported, parseHidden)
-		l.buffers = append(l.buffers[:0], &rows[i])
-		l.runOwn(reported.Name, bindNothing, executeCollect)
-		if check != nil {
-			s.answers.sendParse(l, check, parseHidden)
-			l.runOwn(check.Name, bindNothing, executeHidden)
-		}
-		if err := s.pushOwn(l); err != nil {
-			return nil, err
-		}
-	}
-	for i, l := range lanes {
-		err := s.answers.receive(l)
-		if err == nil {
-			l.reports = string(rowbuf.Element(&rows[i].Columns[1])[4:]) == "t"
-			before := len(list)
-			if list, err = globalindex.ReadReport(list, rowbuf.Element(&rows[i].Columns[0])[4:], s.parameters.foreign); err == nil {
-				list = s.takeDeferred(list, before, l)
-			}
-		}
-		if err != nil {
-			return nil, s.ownError(err)
-		}
-	}
-	return list, nil
-}
-
 // entriesAtOnce is how many entries are written on one shard after another. With more, the shards work at the same time: that is
 // quicker, and who writes so many rows seldom meets another one who writes the same.
 const entriesAtOnce = 1000
@@ -247,28 +221,19 @@ const entriesAtOnce = 1000
 // values wait for each other, and not in a circle.
 func (s *settler) writeEntries(ctx context.Context, reported []globalindex.EntryChange, reword func(*wire.Error)) error {
 	changes := s.sortEntries(reported)
-	caller := s.answers.caller()
+	members := s.membersWith(changes)
+	defer func(snapshot bool) { s.held.snapshot = snapshot }(s.held.snapshot)
+	s.held.snapshot = false // changeEntries itself waits for prepared parts, where that matters
 	var busy []*lane
 	for _, shard := range slices.Sorted(maps.Keys(changes)) {
 		l, err := s.backends.lane(ctx, shard)
+		if err == nil {
+			err = s.changeEntries(l, changes[shard], members.Beside(s.shardName(shard)))
+		}
 		if err != nil {
 			return err
 		}
-		for _, name := range slices.Sorted(maps.Keys(changes[shard])) {
-			c := changes[shard][name]
-			l.writesEntries(c.keys)
-			if caller.Secret != nil && c.came.Rows > 0 { // after an error it is too late to ask
-				bind, err := (&wire.Bind{}).With(nil, nil, [][]byte{[]byte(name)}, plainResult)
-				if err != nil {
-					return err
-				}
-				s.answers.ask(l, s.cluster.Schema.Statement(globalindex.HidesKey), bind)
-			}
-			if err := s.answers.call(l, caller.Change(name, c.gone.Arrays(1)[0], c.came.Arrays(1)[0])); err != nil {
-				return err
-			}
-		}
-		if !s.extended {
+		if !s.extended || s.stmt.last {
 			l.sync()
 		}
 		if busy = append(busy, l); len(reported) > entriesAtOnce {
@@ -285,19 +250,91 @@ func (s *settler) writeEntries(ctx context.Context, reported []globalindex.Entry
 	return s.entriesWritten(busy, reported, reword)
 }
 
+// membersWith returns the shards on which the transaction may have locks once these changes are made.
+func (s *settler) membersWith(changes map[topology.ShardID]entryChanges) (members transaction.Members) {
+	for shard := range changes {
+		members.Add(s.shardName(shard))
+	}
+	for _, l := range s.lanes {
+		if l.begun && l.wrote && changes[l.shard] == nil {
+			members.Add(s.shardName(l.shard))
+		}
+	}
+	return members
+}
+
+// changeEntries sends a lane one call for all its changes. others are the groups of the transaction's other shards.
+func (s *settler) changeEntries(l *lane, changes entryChanges, others transaction.Groups) error {
+	caller := s.answers.caller()
+	var list []globalindex.Change
+	removes, locking := false, l.locking
+	for _, name := range slices.Sorted(maps.Keys(changes)) {
+		c := changes[name]
+		l.writesEntries(c.keys)
+		if caller.Secret != nil && c.unexamined { // after an error it is too late to ask
+			bind, err := (&wire.Bind{}).With(nil, nil, [][]byte{[]byte(name)}, plainResult)
+			if err != nil {
+				return err
+			}
+			s.answers.ask(l, s.cluster.Schema.Statement(globalindex.HidesKey), bind)
+		}
+		if c.recorded && s.tx.recordedBy == s.routes.Snap.Epoch {
+			l.namedIn = s.tx.gid
+		}
+		removes, locking = removes || c.gone.Rows > 0, locking || !s.hasDrawnValues(name)
+		list = append(list, globalindex.Change{Entries: name, Gone: c.gone.Arrays(1)[0], Came: c.came.Arrays(1)[0]})
+	}
+	l.locking = locking || removes // a new id is no lock that protects anything: the next statement need not wait for prepared parts
+	var before []string
+	// The last writer of a row may be committed there, while its entry is only prepared: DELETE would miss that entry. INSERT waits in the unique index.
+	if awaited := others | s.held.on; removes && awaited != 0 {
+		before = append(before, transaction.AwaitPartsCondition(awaited))
+	}
+	if hold := s.holdAhead(l, others); hold != "" {
+		before = append(before, hold)
+	}
+	return s.answers.call(l, caller.Change(list, before...))
+}
+
+// hasDrawnValues reports whether entries are those of an index of the statement's tables whose values come from a default: see topology.Drawn.
+func (s *settler) hasDrawnValues(entries string) bool {
+	return slices.ContainsFunc(s.stmt.tables, func(t *topology.Table) bool {
+		return slices.ContainsFunc(t.Drawn(), func(d topology.Drawn) bool { return topology.EntriesName(t.Schema, d.Unique.Name).Name == entries })
+	})
+}
+
+// holdAhead returns the condition by which a lane takes the locks of its prepared part now, and not by a statement of the commit. It is "" if the lane has
+// them, is likely to decide, or could lose them by a return to a savepoint.
+func (s *settler) holdAhead(l *lane, others transaction.Groups) string {
+	var decider *lane
+	for _, other := range s.lanes {
+		if other.begun && other.wrote && (decider == nil || other.turn() < decider.turn()) {
+			decider = other
+		}
+	}
+	if decider == l || s.stmt.marks > 0 || s.tx.Has(func(e transaction.Logged) bool { return e.Savepoint != "" }) {
+		return ""
+	}
+	if gid := s.gidFor(decider); l.heldFor != gid {
+		l.heldFor, l.held = gid, 0
+	}
+	lacking := others &^ l.held
+	if l.held |= lacking; lacking == 0 {
+		return ""
+	}
+	return transaction.HoldPartCondition(l.heldFor, s.shardName(l.shard), lacking)
+}
+
 // entriesWritten waits for the answers to writeEntries.
 func (s *settler) entriesWritten(lanes []*lane, reported []globalindex.EntryChange, reword func(*wire.Error)) error {
 	for _, l := range lanes {
 		err := s.answers.receive(l)
-		for _, row := range l.rows {
-			switch {
-			case len(row) > 1: // of globalindex.HidesKey
-				if !slices.Contains(s.tx.hiddenKeys, row[1]) {
-					s.tx.hiddenKeys = append(s.tx.hiddenKeys, row[1])
-				}
-			case row[0] != "" && !slices.Contains(l.late, row[0]):
-				l.late = append(l.late, row[0])
-			}
+		hidden := l.rows // of globalindex.HidesKey
+		if last := len(hidden) - 1; err == nil && last >= 0 {
+			hidden, l.late = hidden[:last], withNames(l.late, hidden[last]...)
+		}
+		for _, row := range hidden {
+			s.tx.hiddenKeys = withNames(s.tx.hiddenKeys, row...)
 		}
 		if e, ok := err.(*serverError); ok && e.Code == wire.CodeUniqueViolation && e.Schema == topology.IndexSchema {
 			return s.taken(e.Table, reported, (*wire.Error)(e), reword)
@@ -307,6 +344,16 @@ func (s *settler) entriesWritten(lanes []*lane, reported []globalindex.EntryChan
 		}
 	}
 	return nil
+}
+
+// withNames adds those names to a list that it lacks, and that are not empty.
+func withNames(list []string, names ...string) []string {
+	for _, name := range names {
+		if name != "" && !slices.Contains(list, name) {
+			list = append(list, name)
+		}
+	}
+	return list
 }
 
 // taken gives the error of a value that another row has: that of the row's own table. If ON CONFLICT is for that value, the

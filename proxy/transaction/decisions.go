@@ -5,11 +5,9 @@ import (
 	"crypto/rand"
 	"encoding/hex"
 	"errors"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
-	"time"
 
 	"shardproxy/internal/timelimit"
 	"shardproxy/proxy/backend"
@@ -26,9 +24,7 @@ const (
 
 	decisionsInstalled = "SELECT pg_catalog.to_regclass('shardproxy.commits') IS NOT NULL"
 
-	installTries = 5           // bounds how often Install tries against others that make the table too
-	forgetAfter  = time.Minute // decisions older than this are deleted, once none of their participants is prepared
-	forgetMost   = 1000        // at a time
+	installTries = 5 // bounds how often Install tries against others that make the table too
 )
 
 // NewGID names a distributed transaction: cluster, first shard, random.
@@ -41,6 +37,31 @@ func NewGID(cluster, first string) string {
 // GIDOn is the name under which a shard prepares its part of the transaction gid. Shards may be databases of one server, which takes each name only
 // once.
 func GIDOn(gid, shard string) string { return gid + ":" + shard }
+
+// placePrefix begins a participant that a record names by the place of an entry: see ParticipantByPlace.
+const placePrefix = "#"
+
+// ParticipantByPlace returns the text that stands before a place in a record. A shard that records a decision by itself does not know the names of the
+// others. So it names the places of the entries that they get by the map of this epoch.
+func ParticipantByPlace(epoch topology.Epoch) string {
+	return placePrefix + strconv.FormatUint(uint64(epoch), 10) + ":"
+}
+
+// participantIn returns the name of the shard that may still have a participant's part. A key range only moves after the parts on its shard have ended,
+// so that is the owner of the place in any later map. If snap cannot tell, the result is no shard of it.
+func participantIn(snap *topology.Snapshot, participant string) string {
+	rest, byPlace := strings.CutPrefix(participant, placePrefix)
+	if _, named := snap.ShardByName(participant); named || !byPlace {
+		return participant
+	}
+	since, number, _ := strings.Cut(rest, ":")
+	epoch, badEpoch := strconv.ParseUint(since, 10, 64)
+	place, badPlace := strconv.ParseInt(number, 10, 64)
+	if badEpoch != nil || badPlace != nil || snap.Epoch < topology.Epoch(epoch) {
+		return participant
+	}
+	return snap.Shards[snap.Owner(topology.HashInt(place))].Name
+}
 
 // splitGID splits the name under which a shard has prepared its part of a transaction: see GIDOn. It returns the name of the whole transaction, and its
 // first shard, which has the decision. ok is false if no proxy of this cluster has made the name.
@@ -125,64 +146,4 @@ func (d *Decisions) Outcome(ctx context.Context, first *topology.Shard, gid stri
 		return err
 	})
 	return committed, err
-}
-
-// forget deletes old decisions of a shard whose participants have all committed. Tombstones stay: a proxy that hangs may still want to commit. The
-// decisions of a participant that does not answer stay too.
-func (d *Decisions) forget(ctx context.Context, snap *topology.Snapshot, first *topology.Shard) error {
-	for {
-		if gone, err := d.forgetSome(ctx, snap, first); err != nil || gone < forgetMost/2 {
-			return err
-		}
-	}
-}
-
-// forgetSome is forget for at most forgetMost decisions. It tells how many are gone.
-func (d *Decisions) forgetSome(ctx context.Context, snap *topology.Snapshot, first *topology.Shard) (int, error) {
-	waiting := make(map[string][]string) // participant → gids
-	var all []string
-	err := d.service.On(ctx, first, func(c *backend.Conn) error {
-		if there, err := hasTable(ctx, c); !there {
-			return err
-		}
-		rows, err := c.Rows(ctx, "SELECT gid, pg_catalog.unnest(participants) FROM (SELECT gid, participants FROM shardproxy.commits WHERE NOT aborted"+
-			" AND at < pg_catalog.now() - "+backend.Literal(forgetAfter.String())+"::interval LIMIT "+strconv.Itoa(forgetMost)+") old")
-		for _, row := range rows {
-			waiting[row[1]] = append(waiting[row[1]], row[0])
-			all = append(all, row[0])
-		}
-		return err
-	})
-	if err != nil || len(all) == 0 {
-		return 0, err
-	}
-	keep := make(map[string]bool)
-	for name, gids := range waiting {
-		var prepared [][]string
-		err := errors.New("the shard is not in the map")
-		if shard, there := snap.ShardByName(name); there {
-			err = d.service.On(ctx, &snap.Shards[shard], func(c *backend.Conn) (err error) {
-				prepared, err = c.Rows(ctx, "SELECT gid FROM pg_catalog.pg_prepared_xacts WHERE database = pg_catalog.current_database()")
-				return err
-			})
-		}
-		for _, gid := range gids {
-			if err != nil || slices.ContainsFunc(prepared, func(row []string) bool { return row[0] == GIDOn(gid, name) }) {
-				keep[gid] = true
-			}
-		}
-	}
-	var gone []string
-	for _, gid := range slices.Compact(all) {
-		if !keep[gid] {
-			gone = append(gone, backend.Literal(gid))
-		}
-	}
-	if len(gone) == 0 {
-		return 0, nil
-	}
-	return len(gone), d.service.On(ctx, first, func(c *backend.Conn) error {
-		_, err := c.Rows(ctx, "DELETE FROM shardproxy.commits WHERE gid IN ("+strings.Join(gone, ",")+")")
-		return err
-	})
 }

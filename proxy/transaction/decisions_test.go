@@ -2,12 +2,14 @@ package transaction
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
 
 	"shardproxy/internal/postgres"
 	"shardproxy/shard/fence"
+	"shardproxy/topology"
 	"shardproxy/wire"
 )
 
@@ -90,6 +92,14 @@ func TestForget(t *testing.T) {
 		('new', now(), false, '{s2}'), ('over', now() - interval '1 hour', false, '{s2}'), ('waits', now() - interval '1 hour', false, '{s2}'),
 		('tombstone', now() - interval '1 hour', true, '{}'), ('unknown', now() - interval '1 hour', false, '{s2,s9}')`)
 	c.Query(0, "INSERT INTO shardproxy.commits (gid, at, participants) SELECT i, now() - interval '1 hour', '{s2}' FROM generate_series(1, 2500) i")
+	place := int64(0)
+	for c.Map.Owner(topology.HashInt(place)) != 1 {
+		place++
+	}
+	c.prepare(1, "waits by place:s2")
+	for gid, epoch := range map[string]topology.Epoch{"over by place": c.Map.Epoch, "waits by place": c.Map.Epoch, "of a later map": c.Map.Epoch + 1} {
+		c.Query(0, fmt.Sprintf("INSERT INTO shardproxy.commits (gid, at, participants) VALUES ('%s', now() - interval '1 hour', '{%s%d}')", gid, ParticipantByPlace(epoch), place))
+	}
 	if err := c.decisions.forget(t.Context(), c.Map, &c.Map.Shards[0]); err != nil {
 		t.Fatal(err)
 	}
@@ -97,7 +107,7 @@ func TestForget(t *testing.T) {
 	for _, row := range c.Query(0, "SELECT gid FROM shardproxy.commits ORDER BY gid") {
 		left = append(left, row[0])
 	}
-	if got, want := strings.Join(left, " "), "new tombstone unknown waits"; got != want {
+	if got, want := strings.Join(left, " "), "new of a later map tombstone unknown waits waits by place"; got != want {
 		t.Errorf("left: %s, want %s", got, want)
 	}
 }

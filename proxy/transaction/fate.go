@@ -6,35 +6,30 @@ import (
 	"fmt"
 
 	"shardproxy/proxy/backend"
+	"shardproxy/shard/fence"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
 
-// A session asks for the id of a transaction before its first write, so that the shard can be asked what became of the transaction where the answer
+// A session asks for the id of a transaction behind its first write, so that the shard can be asked what became of the transaction where the answer
 // to COMMIT is lost (docs/decisions/0012-a-lost-commit-is-looked-up.md).
 
 // Identity is that of a transaction that writes on a shard.
 type Identity struct {
-	XID string // "" where it is not known
+	XID string // "" where it is not known, or the transaction has written nothing
 	// History of the server. It is another one after a crash, where PostgreSQL gives ids again that had not reached the disk, and on a replica that
 	// was promoted.
 	History string
 }
 
-// historySQL gives the history: when statistics were last set to zero, as a crash does and a clean restart does not, and the timeline.
-// Amazon Aurora has no timeline, and without logical decoding refuses the question.
-const historySQL = `pg_catalog.to_char(pg_catalog.timezone('UTC', pg_catalog.pg_stat_get_bgwriter_stat_reset_time()), 'YYYYMMDDHH24MISSUS'),
-	CASE WHEN pg_catalog.current_setting('wal_level') OPERATOR(pg_catalog.=) 'logical' OR pg_catalog.to_regproc('pg_catalog.aurora_version') IS NULL
-	THEN pg_catalog.substr(pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn()), 1, 8) ELSE '' END`
-
 // IdentityQuery gives the row of which IdentityOf makes an Identity.
 var IdentityQuery = &backend.Statement{
-	Name: backend.StatementPrefix + "identity", SQL: "SELECT pg_catalog.pg_current_xact_id(), " + historySQL,
+	Name: backend.StatementPrefix + "identity", SQL: "SELECT pg_catalog.pg_current_xact_id_if_assigned(), " + fence.HistorySQL,
 }
 
 // IdentityOf reads the row that IdentityQuery has given.
 func IdentityOf(row []string) Identity {
-	return Identity{XID: row[0], History: row[1] + " " + row[2]}
+	return Identity{XID: row[0], History: row[1]}
 }
 
 // Fate is what became of a transaction.
@@ -75,7 +70,7 @@ func (d *Decisions) FateOf(ctx context.Context, snap *topology.Snapshot, shard s
 
 // question about the transaction. A replica refuses it: the commit may still be on its way there.
 func (tx Identity) question() string {
-	return "SELECT " + historySQL + ", coalesce(pg_catalog.pg_xact_status(" + backend.Literal(tx.XID) + "), '')"
+	return "SELECT " + fence.HistorySQL + ", coalesce(pg_catalog.pg_xact_status(" + backend.Literal(tx.XID) + "), '')"
 }
 
 // judge reads the answer to question.
@@ -86,11 +81,11 @@ func (tx Identity) judge(rows [][]string, err error) (Fate, error) {
 		return Aborted, nil // "is in the future": a crash has lost all that the transaction wrote
 	case err != nil:
 		return Open, err
-	case len(rows) != 1 || len(rows[0]) != 3:
-		return Open, errors.New("the answer is not a row of three")
+	case len(rows) != 1 || len(rows[0]) != 2:
+		return Open, errors.New("the answer is not a row of two")
 	}
-	ours := tx.History == rows[0][0]+" "+rows[0][1]
-	switch status := rows[0][2]; {
+	ours := tx.History == rows[0][0]
+	switch status := rows[0][1]; {
 	case status == "committed" && ours:
 		return Committed, nil
 	case status == "aborted", status == "in progress" && !ours: // the id is another transaction's by now

@@ -21,11 +21,9 @@ func TestFateAfterCrash(t *testing.T) {
 	pg.Exec(t, "postgres", "CREATE TABLE t (v int); CHECKPOINT")
 	connect := func() *pgx.Conn { return pg.Connect(t, "postgres") }
 	identityOf := func(conn *pgx.Conn) (tx Identity) {
-		var a, b string
-		if err := conn.QueryRow(t.Context(), strings.Replace(IdentityQuery.SQL, "pg_current_xact_id()", "pg_current_xact_id()::text", 1)).Scan(&tx.XID, &a, &b); err != nil {
+		if err := conn.QueryRow(t.Context(), strings.Replace(IdentityQuery.SQL, "_assigned()", "_assigned()::text", 1)).Scan(&tx.XID, &tx.History); err != nil {
 			t.Fatal(err)
 		}
-		tx.History = a + " " + b
 		return tx
 	}
 	begin := func(conn *pgx.Conn) Identity {

@@ -122,7 +122,7 @@ func (p *picture) foresee(of *Prepared) {
 	d, decided := p.decisions[gid]
 	of.Participants = append(of.Participants, first)
 	for _, name := range d.participants {
-		if name != "" {
+		if name = participantIn(p.snap, name); name != "" && !slices.Contains(of.Participants, name) {
 			of.Participants = append(of.Participants, name)
 		}
 	}

@@ -16,6 +16,8 @@ const (
 	recoverAfter = 10 * time.Second // a prepared transaction of this age has lost its proxy
 	recoverEvery = 5 * time.Second
 	recoverMost  = 64 // shards looked at in one round, in turn: each may cost a connection
+
+	forgetTime = 3 * backend.ServiceTime // for the old decisions of one round: the next look for prepared transactions waits
 )
 
 // RecoveryConfig has what a Recovery needs.
@@ -59,6 +61,7 @@ func (r *Recovery) recover(ctx context.Context) {
 		snap := r.Snapshot()
 		shards := r.used(snap)
 		r.seen.keep(shards)
+		var answering []*topology.Shard
 		for range min(len(shards), recoverMost) {
 			if ctx.Err() != nil {
 				return
@@ -67,13 +70,18 @@ func (r *Recovery) recover(ctx context.Context) {
 			next++
 			limited, cancel := context.WithTimeout(ctx, backend.ServiceTime)
 			err := r.Recover(limited, snap, shard)
-			if err == nil {
-				err = r.Decisions.forget(limited, snap, shard)
-			}
 			cancel()
-			if err != nil && ctx.Err() == nil {
+			if err == nil {
+				answering = append(answering, shard)
+			} else if ctx.Err() == nil {
 				r.Log.Debug("recovery of prepared transactions", "shard", shard.Name, "error", err)
 			}
+		}
+		limited, cancel := context.WithTimeout(ctx, forgetTime)
+		err := r.Decisions.forget(limited, snap, answering...)
+		cancel()
+		if err != nil && ctx.Err() == nil {
+			r.Log.Debug("deleting old decisions", "error", err)
 		}
 	}
 }

@@ -52,6 +52,13 @@ type TwoPhase struct {
 	Entries []Lane // have written nothing but entries
 	Secret  fence.Secret
 
+	// Lockers are shards on which the transaction has written nothing, but may have locks. The caller commits there after Finish.
+	Lockers []string
+
+	// Earlier statements may have done some of the work.
+	Recorded bool              // the Decider has inserted the decision record
+	Held     map[string]Groups // by shard: the groups for which its part has run HoldPartCondition
+
 	// Streamed gives each part a mark, by which a stream of changes puts the parts together again. Epoch is that of a map with all their shards.
 	Streamed bool
 	Epoch    topology.Epoch
@@ -115,7 +122,13 @@ func (t *TwoPhase) record(others []Lane) error {
 	if t.Notifies {
 		hold = holdSenderSQL
 	}
-	t.Decider.Send(hold + t.markSQL(mark.Decides, shards...) + t.Secret.DecisionSQL(t.GID, shards))
+	sql := hold + t.markSQL(mark.Decides, shards...)
+	if !t.Recorded {
+		sql += t.Secret.DecisionSQL(t.GID, shards)
+	}
+	if sql != "" {
+		t.Decider.Send(sql)
+	}
 	return nil
 }
 
@@ -137,13 +150,20 @@ func (t *TwoPhase) prepare(lanes []Lane) (prepared []Lane, err error) {
 	if err := t.BeforePrepare(); err != nil {
 		return nil, err
 	}
-	all, shared := GroupOf(t.Decider.Shard()), Groups(0) // shared: the groups with more than one shard of the transaction
+	var members Members
+	members.Add(t.Decider.Shard())
 	for _, l := range lanes {
-		g := GroupOf(l.Shard())
-		all, shared = all|g, shared|all&g
+		members.Add(l.Shard())
+	}
+	for _, shard := range t.Lockers {
+		members.Add(shard)
 	}
 	for _, l := range lanes {
-		l.Send(holdPartSQL(t.nameOn(l), all&^GroupOf(l.Shard())|shared) + t.markSQL(mark.Part, t.Decider.Shard()) + "PREPARE TRANSACTION " + t.nameOn(l))
+		hold := ""
+		if lacking := members.Beside(l.Shard()) &^ t.Held[l.Shard()]; lacking != 0 {
+			hold = "SELECT WHERE NOT " + HoldPartCondition(t.GID, l.Shard(), lacking) + "; "
+		}
+		l.Send(hold + t.markSQL(mark.Part, t.Decider.Shard()) + "PREPARE TRANSACTION " + t.nameOn(l))
 	}
 	for _, l := range lanes {
 		a := l.Receive()

@@ -29,13 +29,29 @@ func GroupOf(shard string) Groups {
 }
 
 // Array returns the numbers of the groups as the text of a PostgreSQL array.
-func (g Groups) Array() string {
+func (g Groups) Array() string { return "{" + strings.Join(g.numbers(), ",") + "}" }
+
+func (g Groups) numbers() []string {
 	numbers := make([]string, 0, bits.OnesCount32(uint32(g)))
 	for ; g != 0; g &= g - 1 {
 		numbers = append(numbers, strconv.Itoa(bits.TrailingZeros32(uint32(g))))
 	}
-	return "{" + strings.Join(numbers, ",") + "}"
+	return numbers
 }
+
+// Members are the shards on which a transaction may have locks.
+type Members struct {
+	all, shared Groups // shared: the groups with more than one member
+}
+
+// Add adds a shard that is no member yet.
+func (m *Members) Add(shard string) {
+	g := GroupOf(shard)
+	m.all, m.shared = m.all|g, m.shared|m.all&g
+}
+
+// Beside returns the groups of all members but one.
+func (m *Members) Beside(shard string) Groups { return m.all&^GroupOf(shard) | m.shared }
 
 // AwaitParts waits until the parts have ended that are prepared on the shard now, and whose transaction also wrote on a shard of the groups in $1 (see
 // Groups.Array). It returns no row, keeps no lock, and holds up no later part: the key of each lock has the name of one part in it.
@@ -45,10 +61,20 @@ var AwaitParts = &backend.Statement{
 		passLockSQL("pg_catalog.hashtextextended(p.gid, g)"),
 }
 
-// holdPartSQL takes the locks for which AwaitParts waits. name is the SQL literal of the part's name. PREPARE TRANSACTION hands the locks to the prepared part.
-func holdPartSQL(name string, others Groups) string {
-	return "SELECT FROM pg_catalog.unnest('" + others.Array() + "'::pg_catalog.int4[]) g WHERE pg_catalog.pg_advisory_xact_lock(pg_catalog.hashtextextended(" +
-		name + ", g)) IS NULL; "
+// AwaitPartsCondition is AwaitParts as a condition, which is always true.
+func AwaitPartsCondition(groups Groups) string {
+	return "NOT EXISTS (" + strings.Replace(AwaitParts.SQL, "$1", "'"+groups.Array()+"'", 1) + ")"
+}
+
+// HoldPartCondition takes the locks for which AwaitParts waits, for the part of the transaction gid on a shard. It is always true. PREPARE TRANSACTION hands
+// the locks to the prepared part.
+func HoldPartCondition(gid, shard string, others Groups) string {
+	name := backend.Literal(GIDOn(gid, shard))
+	var locks []string
+	for _, n := range others.numbers() {
+		locks = append(locks, "pg_catalog.pg_advisory_xact_lock(pg_catalog.hashtextextended("+name+", "+n+"))")
+	}
+	return "pg_catalog.concat(" + strings.Join(locks, ", ") + ") IS NOT NULL"
 }
 
 // senderKey is the key of the lock of a backend that sends notifications. A notification has the process id of that backend.

@@ -3,6 +3,8 @@ package globalindex
 import (
 	"encoding/binary"
 	"encoding/hex"
+	"strconv"
+	"strings"
 
 	"shardproxy/shard/fence"
 	"shardproxy/topology"
@@ -20,13 +22,29 @@ type Call struct {
 	Params [][]byte
 }
 
-// Change changes entries. gone and came are arrays of text in binary format, with entries as ReadReport gives them. The call gives the name of their table if its
-// constraint is DEFERRABLE: Defer is for that.
-func (c Caller) Change(entries string, gone, came []byte) Call {
-	if c.Secret == nil {
-		return Call{"SELECT " + Function(entries) + "(" + c.twoLists() + ")", [][]byte{gone, came}}
+// Change is a change of one table of entries. Gone and Came are arrays of text in binary format, with entries as ReadReport gives them.
+type Change struct {
+	Entries    string
+	Gone, Came []byte
+}
+
+// Change changes entries, table by table. For each table the call gives its name if its constraint is DEFERRABLE: Defer is for that. The shard first
+// evaluates the conditions in before, which must be true.
+func (c Caller) Change(changes []Change, before ...string) Call {
+	var call Call
+	calls := make([]string, len(changes))
+	for i, change := range changes {
+		parameter := func(n int) string { return "$" + strconv.Itoa(len(call.Params)+n) }
+		arguments, params := readEntries(parameter(1), c.Foreign)+", "+readEntries(parameter(2), c.Foreign), [][]byte{change.Gone, change.Came}
+		if c.Secret != nil {
+			arguments, params = arguments+", "+parameter(3)+"::pg_catalog.bytea", c.provenChange(change.Entries, change.Gone, change.Came)
+		}
+		calls[i], call.Params = Function(change.Entries)+"("+arguments+")", append(call.Params, params...)
 	}
-	return Call{"SELECT " + Function(entries) + "(" + c.twoLists() + ", $3::pg_catalog.bytea)", c.provenChange(entries, gone, came)}
+	if call.SQL = "SELECT " + strings.Join(calls, ", "); len(before) > 0 {
+		call.SQL += " WHERE " + strings.Join(before, " AND ")
+	}
+	return call
 }
 
 // ChangeKeys changes a table of keys. The arrays are as for Change. If gone is empty, the keys of came are new; if came is empty, those of gone are removed; else each of gone

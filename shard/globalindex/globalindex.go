@@ -28,6 +28,9 @@ var rightsSQL string
 const equalitySQL = `CREATE OR REPLACE FUNCTION shardproxy_index.other_equality(i pg_catalog.pg_index, a pg_catalog.pg_attribute) RETURNS boolean
 	LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$ SELECT ` + inspect.OtherEqualitySQL + ` $$`
 
+// historySQL gives report_changes the history of the server, as the proxies ask for it.
+const historySQL = `CREATE OR REPLACE FUNCTION shardproxy_index.server_history() RETURNS text LANGUAGE sql AS $$ SELECT ` + fence.HistorySQL + ` $$`
+
 //go:embed introspect.sql
 var introspectSQL string
 
@@ -40,7 +43,7 @@ const installLock = "SELECT pg_catalog.pg_advisory_xact_lock(8314042154131417448
 // Install gives a shard what it needs before it can have a global index. From then on, new unique indexes hold over all
 // shards. The role needs CREATE on the database.
 func Install(ctx context.Context, query inspect.Query) error {
-	functions := strings.Join([]string{fence.SecretSQL, installSQL, equalitySQL, reportSQL, givenSQL, referencesSQL, childFenceSQL, rightsSQL}, ";\n")
+	functions := strings.Join([]string{fence.SecretSQL, installSQL, equalitySQL, historySQL, reportSQL, givenSQL, referencesSQL, childFenceSQL, rightsSQL}, ";\n")
 	for _, sql := range []string{functions, introspectSQL} {
 		if err := briefly(ctx, query, installLock+"; "+sql); err != nil { // new views wait for the sessions that read the old ones
 			return fmt.Errorf("install global indexes: %w", err)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,6 +21,61 @@ func Reported(foreign bool) string {
 	return "SELECT told, more FROM shardproxy_index.told()"
 }
 
+// ReportRequest says what a shard is to do beside its report. For a long report it only checks the keys.
+type ReportRequest struct {
+	ChecksKeys bool // it runs CheckKeys(false)
+	WritesOwn  bool // it may change the entries itself, if all of them belong on this shard
+
+	// If an entry belongs on another shard, the shard records the decision of the commit GID; "": it does not. It names each participant by
+	// Participant and the place of an entry.
+	GID, Participant string
+}
+
+// Report is like Reported, for shards of topology.LevelFlat. ParseReport reads its row.
+func (c Caller) Report(r ReportRequest) Call {
+	columns := "*"
+	if c.Foreign {
+		columns = "pg_catalog.encode(pg_catalog.convert_to(told, pg_catalog.getdatabaseencoding()), 'hex'), more, hides, done, xid, history"
+	}
+	var proof []byte
+	if r.GID != "" {
+		proof = c.Secret.Prove("decide ahead", []byte(r.GID), nil)
+	}
+	return Call{
+		fmt.Sprintf("SELECT %s FROM shardproxy_index.report_changes(%t, %t, $1::pg_catalog.text, $2::pg_catalog.text, $3::pg_catalog.bytea)", columns, r.ChecksKeys, r.WritesOwn),
+		[][]byte{[]byte(r.GID), []byte(r.Participant), proof},
+	}
+}
+
+// Report is the answer to Reported or Caller.Report.
+type Report struct {
+	Changes []EntryChange
+	More    bool // another part follows
+	Hides   bool // errors must not show the values of the entries that have come
+	Late    bool // the shard has written entries of a DEFERRABLE constraint: see Defer
+	Decided bool // it has recorded the decision
+
+	XID, History string // of the transaction; "" if it has no id. Only Caller.Report gives them
+}
+
+// ParseReport reads the row of Reported or Caller.Report.
+func ParseReport(row []string, foreign bool) (r Report, err error) {
+	if len(row) != 2 && len(row) != 6 {
+		return r, errReport
+	}
+	r.More = row[1] == "t"
+	if r.Changes, err = ReadReport(nil, []byte(row[0]), foreign); err != nil || len(row) == 2 {
+		return r, err
+	}
+	hides, done := row[2], row[3]
+	r.Hides, r.Late, r.Decided, r.XID, r.History = hides == "t", done == "written late", done == "decided", row[4], row[5]
+	for i := range r.Changes {
+		e := &r.Changes[i]
+		e.Examined, e.Written, e.Recorded = hides != "", strings.HasPrefix(done, "written"), r.Decided
+	}
+	return r, nil
+}
+
 // EntryChange is an entry that has come or is gone.
 type EntryChange struct {
 	Entries string // name of their table
@@ -27,6 +83,10 @@ type EntryChange struct {
 	Gone    bool
 	From    topology.ShardID // the shard that has reported it
 	Entry   []byte           // its text: the place, the shard key of the row, and the values
+
+	Examined bool // Report.Hides has answered HidesKey for its table
+	Written  bool // the shard From has made the change itself
+	Recorded bool // the record of the decision names its place
 }
 
 // Hash decides on the shard that has the entry.
