@@ -27,6 +27,10 @@ var rightsCases = []rightsCase{
 		SELECT sum(budget) FROM projects
 		SELECT u.secret FROM users u JOIN projects p ON p.title = u.name
 		SELECT u.* FROM users u JOIN projects p ON p.title = u.name
+		SELECT x.name FROM projects p, LATERAL (SELECT * FROM users u WHERE u.name = p.title) x
+		SELECT title FROM projects p WHERE EXISTS (SELECT * FROM users u WHERE u.name = p.title)
+		SELECT p.name FROM users u LEFT JOIN projects p ON p.budget = u.id WHERE u.id = 99
+		SELECT p.budget FROM users u LEFT JOIN projects p ON p.id = u.id WHERE u.id = 99
 		REFUSED SELECT count(*) FROM (users u JOIN projects p ON p.title = u.name) AS j`},
 	{"views", `AS app
 		CREATE TABLE users (id bigint PRIMARY KEY, name text)

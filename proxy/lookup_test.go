@@ -102,6 +102,10 @@ func TestJoinPassesValuesOn(t *testing.T) {
 		"writers w, notes n WHERE w.name = n.author AND n.user_id = $1",
 		"writers w WHERE email IN (SELECT author FROM notes WHERE user_id = $1)",
 		"writers w WHERE email = (SELECT author FROM notes WHERE user_id = $1)",
+		"writers w WHERE EXISTS (SELECT * FROM notes n WHERE n.author = w.email AND n.user_id = $1)",
+		"notes n LEFT JOIN LATERAL (SELECT x.user_id FROM (SELECT * FROM writers x WHERE x.email = n.author LIMIT 1) x) w ON true WHERE n.user_id = $1",
+		"(SELECT * FROM notes WHERE user_id = $1 LIMIT 5) n JOIN (SELECT name, max(user_id) AS user_id FROM writers GROUP BY name) w ON w.name = n.author",
+		"(SELECT (SELECT user_id FROM writers WHERE email = author) AS user_id FROM notes WHERE user_id = $1) w",
 	} {
 		sql := "SELECT w.user_id FROM " + from
 		for range 2 { // the second time the types are known
@@ -112,6 +116,31 @@ func TestJoinPassesValuesOn(t *testing.T) {
 	const want = "rows with the values of part 1, found by global index writers_email_key"
 	if got := c.query("EXPLAIN (SHARDPROXY) SELECT 1 FROM notes n JOIN writers w ON w.email = n.author WHERE n.user_id = 3"); !strings.Contains(got, want) {
 		t.Errorf("EXPLAIN = %s, want %s", got, want)
+	}
+}
+
+// TestRelatedRowsNeedOnlyTheirShards loads related rows under limits that refuse a statement on further shards, and the gathering of a large column.
+func TestRelatedRowsNeedOnlyTheirShards(t *testing.T) {
+	k := newIndexedKit(t)
+	c, payee, artist := k.connect(), itoa(k.keyOn(1, 0)), itoa(k.keyOn(2, 0))
+	c.does("CREATE TABLE songs (id int PRIMARY KEY, user_id bigint NOT NULL, title text, lyrics text)")
+	c.does("CREATE TABLE payouts (user_id bigint NOT NULL, id int, song_id int)")
+	c.does("INSERT INTO songs VALUES (7, " + artist + ", 'seven', repeat('la', 100000))")
+	c.does("INSERT INTO payouts VALUES (" + payee + ", 1, 7), (" + payee + ", 2, NULL), (" + payee + ", 3, 8)")
+	for _, test := range []struct {
+		name, rest, want string
+		shards           int
+	}{
+		{"a song of another shard", "AND p.id = 1", "seven", 2},
+		{"no value", "AND p.id = 2", "none", 1},
+		{"a value without a song", "AND p.id = 3", "none", 1},
+		{"a song behind the limit", "ORDER BY p.id DESC LIMIT 1", "none", 1},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			limited := k.beside(func(c *cluster.Config) { c.Scatters.Shards, c.FinishBytes = test.shards, 100_000 }).connect()
+			limited.want("SELECT coalesce(x.title, 'none') FROM payouts p LEFT JOIN LATERAL (SELECT * FROM songs s WHERE s.id = p.song_id LIMIT 1) x ON true"+
+				" WHERE p.user_id = "+payee+" "+test.rest, "T D:"+test.want+" C:SELECT 1 Z:I")
+		})
 	}
 }
 

@@ -327,8 +327,8 @@ func (a *analysis) fillTemplate() {
 	a.judgeReplica()
 }
 
-// view reads a view as the query that it is.
-func (a *reader) view(table *topology.Table) rowset {
+// view reads a view as the query that it is. v names it in the statement, and may be nil.
+func (a *reader) view(v *pg.RangeVar, table *topology.Table) rowset {
 	a.mention(table)
 	rows := rowset{open: true}
 	tree, err := pg.Parse(table.Definition)
@@ -339,7 +339,7 @@ func (a *reader) view(table *topology.Table) rowset {
 	path, before := a.path, len(a.sharded)
 	a.path = nil
 	a.viewDepth++
-	rows = a.query(tree.Stmts[0].Stmt, nil, nil, &level{})
+	rows = a.query(a.readings.definition(v, tree.Stmts[0].Stmt), nil, nil, &level{})
 	a.viewDepth--
 	a.path = path
 	if table.Stored && len(a.sharded) > before {

@@ -86,7 +86,7 @@ func (a *definer) refresh(s *pg.RefreshMatViewStmt) {
 	if table == nil || table.Kind != topology.View {
 		return
 	}
-	a.view(table)
+	a.view(nil, table)
 	if a.diverges != "" {
 		a.refuse(&Error{Code: codeNotSupported, Message: "the copies of materialized view " + quoteName(table.Name) + " would come to differ", Detail: upper(a.diverges) + "."})
 	}

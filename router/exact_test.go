@@ -28,6 +28,7 @@ type cluster struct {
 	owned    int                          // texts that Owned has changed
 	finished int                          // statements that were run by a Gather
 	merged   int                          // of them also by a Merge
+	narrowed int                          // scans that were read by a Narrowing
 	foreign  map[*topology.Table][]string // rows that count elsewhere: nothing may change them
 }
 

@@ -86,6 +86,9 @@ func pullsOf(f *Gather) string {
 	for _, in := range f.Scans {
 		list = append(list, in.pull)
 	}
+	for _, n := range f.Narrowings {
+		list = append(list, fmt.Sprint(n.Form.pull, " ", n.Values))
+	}
 	return strings.Join(list, "\n")
 }
 
@@ -114,21 +117,45 @@ func (c *cluster) finish(ctx context.Context, f *Gather, sql string, pieces []Pi
 	}
 	columns := make([][]Column, len(f.Scans))
 	given := subsetOf(values, f.Params)
+	arrays := make([][64][]*string, len(f.Scans))
 	for i, in := range f.Scans {
 		if columns[i], err = inputColumns(ctx, first, in, values); err != nil {
 			return nil, nil, in.pull, err
 		}
-		arrays, text, err := c.pulled(ctx, in, sql, pieces, values)
-		if err != nil {
-			return nil, nil, text, err
+		if f.NarrowingOf(i, &Args{}) != nil {
+			continue
 		}
+		if arrays[i], final, err = c.pulled(ctx, in, sql, pieces, values); err != nil {
+			return nil, nil, final, err
+		}
+	}
+	for _, n := range f.Narrowings {
+		c.narrowed++
+		if arrays[n.Scan], final, err = c.pulled(ctx, n.Form, sql, pieces, append(slices.Clone(values), valuesOf(arrays, n.Values))); err != nil {
+			return nil, nil, final, err
+		}
+	}
+	for i := range f.Scans {
 		for k := range columns[i] {
-			given = append(given, arrays[k])
+			given = append(given, arrays[i][k])
 		}
 	}
 	final = f.Fill(columns, nil)
 	described, rows, err = answerOf(ctx, first, final, given[1:])
 	return rows, described, final, err
+}
+
+// valuesOf gives the values of some columns as the text of an array.
+func valuesOf(arrays [][64][]*string, columns []ColumnRef) string {
+	var list []string
+	for _, c := range columns {
+		for _, v := range arrays[c.Scan][c.Number] {
+			if v != nil {
+				list = append(list, `"`+strings.NewReplacer(`"`, `\"`, `\`, `\\`).Replace(*v)+`"`)
+			}
+		}
+	}
+	return "{" + strings.Join(list, ",") + "}"
 }
 
 func inputTypes(ctx context.Context, conn *pgx.Conn, f *Gather, values []any) ([][]uint32, error) {

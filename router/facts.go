@@ -53,7 +53,7 @@ func (a *conditionReader) read(n *pg.Node) {
 			return
 		}
 	case *pg.Node_SubLink:
-		if a.inQuery(v.SubLink) {
+		if a.inQuery(v.SubLink) || a.exists(v.SubLink) {
 			return
 		}
 	}

@@ -29,7 +29,9 @@ func (s sides) has(item int) bool {
 func (a *reader) from(n *pg.Node, sc *scope) *item {
 	switch v := n.GetNode().(type) {
 	case *pg.Node_RangeVar:
-		return a.tableItem(v.RangeVar, sc)
+		it := a.tableItem(v.RangeVar, sc)
+		a.readings.note(v.RangeVar, it.rowset, nil)
+		return it
 	case *pg.Node_JoinExpr:
 		return a.join(v.JoinExpr, sc)
 	case *pg.Node_RangeSubselect:
@@ -154,7 +156,7 @@ func (a *reader) tableItem(v *pg.RangeVar, sc *scope) *item {
 		a.diverge("relation " + quoteName(v.Relname) + " is another one on each shard")
 		return named(rowset{open: true}, v.Alias, v.Relname)
 	case table.Kind == topology.View:
-		it := named(a.view(table), v.Alias, v.Relname)
+		it := named(a.view(v, table), v.Alias, v.Relname)
 		a.noteSpot(it, v)
 		return it
 	case table.Sequence && !table.IsTemporary(): // all numbers are those of the first shard

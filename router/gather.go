@@ -20,16 +20,18 @@ import (
 type gatherer struct {
 	a        *placer
 	f        *Gather
-	wholes   map[string]bool // names that stand for a whole row, as a value or by name.*: all columns of such a table are gathered
-	byText   map[string]int  // the input that has a text
-	links    []link          // between the inputs: see narrow
-	averages bool            // averages of groups may be put together
-	apart    bool            // the final step runs where the temporary or single tables are not: their rows are gathered, too
-	spreads  bool            // with apart: no others are gathered
-	columns  [][]Column      // with spreads: of each input, as far as the plan depends on them
-	why      string          // why there is no such Gather, "" as long as there is one
-	averaged bool            // some are
-	rights   bool            // the client would read a view with its own rights, not with those of the owner
+	wholes   map[string]bool         // names that stand for a whole row, as a value or by name.*: all columns of such a table are gathered
+	byText   map[string]int          // the input that has a text
+	readings *readings               // of the statement's tree; nil: no scan is narrowed
+	uses     []scanUse               // of the scans: see narrow
+	pruned   map[*pg.RangeVar]string // the names of the tables of which * stands for fewer columns now
+	averages bool                    // averages of groups may be put together
+	apart    bool                    // the final step runs where the temporary or single tables are not: their rows are gathered, too
+	spreads  bool                    // with apart: no others are gathered
+	columns  [][]Column              // with spreads: of each input, as far as the plan depends on them
+	why      string                  // why there is no such Gather, "" as long as there is one
+	averaged bool                    // some are
+	rights   bool                    // the client would read a view with its own rights, not with those of the owner
 }
 
 // gather makes a Gather that gathers the parts of the statement. It returns false where that cannot be done.
@@ -55,7 +57,7 @@ func (a *placer) gather() bool {
 }
 
 func newGatherer(a *placer) *gatherer {
-	return &gatherer{a: a, f: &Gather{sql: a.sql}, wholes: map[string]bool{}, byText: map[string]int{}}
+	return &gatherer{a: a, f: &Gather{sql: a.sql}, wholes: map[string]bool{}, byText: map[string]int{}, pruned: map[*pg.RangeVar]string{}}
 }
 
 // gatherParts makes the Gather. With averages the shards may give partial averages of groups.
@@ -63,10 +65,15 @@ func (a *placer) gatherParts(averages bool) *gatherer {
 	g := newGatherer(a)
 	g.averages = averages
 	top := proto.Clone(a.top).(*pg.SelectStmt)
-	g.mention(top.ProtoReflect())
+	g.shorten(top.ProtoReflect())
 	if !g.readable(top.ProtoReflect()) {
 		g.refuse("its rows depend on where they are stored")
 	}
+	if g.why == "" && !a.t.Traits.Temporary {
+		g.pruneStars(top)
+		g.readings = a.readAgain(top)
+	}
+	g.noteWholes(top.ProtoReflect())
 	g.f.tree = g.query(top, nil, false)
 	if len(g.f.sources) == 0 {
 		g.refuse("its parts were not found")
@@ -124,11 +131,21 @@ func (g *gatherer) refuse(why string) {
 	}
 }
 
-// mention notes the names in s that may stand for whole rows. First it shortens the names of columns to table.column.
+// mention calls shorten and noteWholes.
 func (g *gatherer) mention(s protoreflect.Message) {
+	g.shorten(s)
+	g.noteWholes(s)
+}
+
+// shorten writes the names of columns as table.column.
+func (g *gatherer) shorten(s protoreflect.Message) {
 	if !g.a.distinctNames(s) {
 		g.refuse("its tables of one name in several schemas need aliases")
 	}
+}
+
+// noteWholes notes the names in s that may stand for whole rows.
+func (g *gatherer) noteWholes(s protoreflect.Message) {
 	sqltree.WalkMessage(s, func(n *pg.Node) {
 		if fields := n.GetColumnRef().GetFields(); len(fields) == 1 || len(fields) == 2 && fields[1].GetAStar() != nil {
 			g.wholes[fields[0].GetString_().GetSval()] = true
@@ -143,6 +160,7 @@ func (g *gatherer) query(s *pg.SelectStmt, env *cteEnv, operand bool) *pg.Select
 	}
 	if !readsCTE(s, env) && g.a.settledEverywhere(&pg.Node{Node: &pg.Node_SelectStmt{SelectStmt: s}}, false) {
 		if part := g.part(s, operand); part != nil {
+			g.noteUses(s, g.readings.all(s))
 			return part
 		}
 	}

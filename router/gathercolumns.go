@@ -22,11 +22,7 @@ func (u usedColumns) has(table, column string) bool {
 
 // usedIn returns the columns that a statement or query uses.
 func (g *gatherer) usedIn(s protoreflect.Message, env *cteEnv) usedColumns {
-	sqltree.WalkMessage(s, func(n *pg.Node) {
-		if c := n.GetCommonTableExpr(); c != nil {
-			env = &cteEnv{parent: env, cte: &cte{expr: c}}
-		}
-	})
+	env = withAllCTEs(s, env)
 	inner := map[*pg.ColumnRef]bool{}
 	sqltree.WalkMessage(s, func(n *pg.Node) {
 		if sub := n.GetSubLink().GetSubselect().GetSelectStmt(); sub != nil {
@@ -47,6 +43,16 @@ func (g *gatherer) usedIn(s protoreflect.Message, env *cteEnv) usedColumns {
 		}
 	})
 	return used
+}
+
+// withAllCTEs returns env with all queries of WITH in s, wherever they can be seen.
+func withAllCTEs(s protoreflect.Message, env *cteEnv) *cteEnv {
+	sqltree.WalkMessage(s, func(n *pg.Node) {
+		if c := n.GetCommonTableExpr(); c != nil {
+			env = &cteEnv{parent: env, cte: &cte{expr: c}}
+		}
+	})
+	return env
 }
 
 // noteOwnColumns adds to own those names in the select list and WHERE of a sub-query that are columns of its own tables.

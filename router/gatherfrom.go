@@ -15,10 +15,11 @@ type gatherFrom struct {
 	*gatherer
 	env     *cteEnv
 	members []member
-	tables  []*gatheredTable // those so far whose names are not hidden by the alias of a join
-	used    usedColumns      // other columns are not gathered: the client may have no right to read them
-	unsure  bool             // a join hides which columns are used
-	every   bool             // all columns of each are used
+	of      *pg.SelectStmt // whose FROM it is; nil in a write
+	driving *pg.RangeVar   // see drivingTable
+	used    usedColumns    // other columns are not gathered: the client may have no right to read them
+	unsure  bool           // a join hides which columns are used
+	every   bool           // all columns of each are used
 }
 
 // member is a name in FROM that can stand before a column.
@@ -30,7 +31,7 @@ type member struct {
 
 // from replaces the sharded tables in the FROM list of s by their gathered rows.
 func (g *gatherer) from(s *pg.SelectStmt, env *cteEnv) {
-	f := &gatherFrom{gatherer: g, env: env, used: g.usedIn(s.ProtoReflect(), env)}
+	f := &gatherFrom{gatherer: g, env: env, of: s, driving: g.drivingTable(s), used: g.usedIn(s.ProtoReflect(), env)}
 	for _, n := range s.FromClause {
 		f.know(n)
 	}
@@ -41,7 +42,6 @@ func (g *gatherer) from(s *pg.SelectStmt, env *cteEnv) {
 	for i, n := range s.FromClause {
 		s.FromClause[i] = f.item(n, where)
 	}
-	f.link(where, f.tables)
 }
 
 // know notes the names that a member of FROM brings.
@@ -62,7 +62,8 @@ func (f *gatherFrom) know(n *pg.Node) {
 			return
 		}
 	case *pg.Node_RangeSubselect:
-		alias = v.RangeSubselect.Alias
+		_, columns, known := f.columnNames(n, f.env)
+		alias, m.columns, m.open = v.RangeSubselect.Alias, columns, !known
 	case *pg.Node_RangeFunction:
 		alias = v.RangeFunction.Alias
 	}
@@ -96,6 +97,17 @@ func conjuncts(n *pg.Node) (list []*pg.Node) {
 	return list
 }
 
+// conjunction joins conditions by AND. It returns nil for none.
+func conjunction(list []*pg.Node) *pg.Node {
+	switch len(list) {
+	case 0:
+		return nil
+	case 1:
+		return list[0]
+	}
+	return pg.MakeBoolExprNode(pg.BoolExprType_AND_EXPR, list, 0)
+}
+
 // item gives what stands in the final step for a member of FROM. conditions must be true for a row to matter, so rows that break one need not
 // be gathered.
 func (f *gatherFrom) item(n *pg.Node, conditions []*pg.Node) *pg.Node {
@@ -124,15 +136,14 @@ func (f *gatherFrom) item(n *pg.Node, conditions []*pg.Node) *pg.Node {
 		default:
 			l, r = nil, nil
 		}
-		before := len(f.tables)
 		j.Larg, j.Rarg = f.item(j.Larg, l), f.item(j.Rarg, r)
-		if f.link(on, f.tables[before:]); j.Alias != nil {
-			f.tables = f.tables[:before]
+		if j.Quals != nil {
+			sqltree.Transform(j.Quals.ProtoReflect(), f.within)
 		}
-		j.Quals = transformed(j.Quals, f.within)
 		return n
 	}
-	return transformed(n, f.within)
+	sqltree.Transform(n.ProtoReflect(), f.within) // in place: readings know the nodes
+	return n
 }
 
 func (f *gatherFrom) within(n *pg.Node) (*pg.Node, bool) { return f.nested(n, f.env) }
@@ -148,8 +159,10 @@ func (f *gatherFrom) relation(v *pg.RangeVar, table *topology.Table, conditions 
 	s.FromClause = []*pg.Node{{Node: &pg.Node_RangeVar{RangeVar: v}}}
 	columns := tableColumns(table, v.Alias)
 	f.f.Exceeds = f.f.Exceeds || f.unsure
-	for _, c := range columns {
+	var gathered []int
+	for i, c := range columns {
 		if f.every || f.unsure || f.used.has(name, c) || f.wholes[name] {
+			gathered = append(gathered, i)
 			s.TargetList = append(s.TargetList, pg.MakeResTargetNodeWithVal(exprOf("%s.%s", identifier(name), identifier(c)), 0))
 		}
 	}
@@ -162,20 +175,22 @@ func (f *gatherFrom) relation(v *pg.RangeVar, table *topology.Table, conditions 
 			own = append(own, proto.Clone(c).(*pg.Node))
 		}
 	}
-	switch len(own) {
-	case 0:
-	case 1:
-		s.WhereClause = own[0]
-	default:
-		s.WhereClause = pg.MakeBoolExprNode(pg.BoolExprType_AND_EXPR, own, 0)
-	}
+	s.WhereClause = conjunction(own)
 	alias := &pg.Alias{Aliasname: name}
-	rows := f.part(s, false)
-	if rows != nil && table.Kind == topology.Sharded {
-		f.tables = append(f.tables, &gatheredTable{name, table, columns, s, len(f.f.sources) - 1, conditions})
+	var rows *pg.SelectStmt
+	if v == f.driving && len(own) == len(conditions) && f.limit(s, name, columns) {
+		if rows = f.part(s, false); rows == nil {
+			s.SortClause, s.LimitCount, s.LimitOption = nil, nil, pg.LimitOption_LIMIT_OPTION_DEFAULT
+		}
+	}
+	if rows == nil {
+		rows = f.part(s, false)
+	}
+	if rows != nil {
+		f.noteUses(s, projected(f.readings.all(v), gathered))
 	}
 	if rows == nil && table.Kind == topology.View {
-		rows = f.view(table)
+		rows = f.view(v, table)
 		for _, c := range columns {
 			alias.Colnames = append(alias.Colnames, pg.MakeStrNode(c))
 		}
@@ -188,13 +203,26 @@ func (f *gatherFrom) relation(v *pg.RangeVar, table *topology.Table, conditions 
 	return &pg.Node{Node: &pg.Node_RangeSubselect{RangeSubselect: sub}}
 }
 
+// projected returns the readings of a table with some of their columns.
+func projected(list []reading, columns []int) []reading {
+	result := make([]reading, len(list))
+	for i, r := range list {
+		for _, k := range columns {
+			if k < len(r.columns) {
+				result[i].columns = append(result[i].columns, r.columns[k])
+			}
+		}
+	}
+	return result
+}
+
 // view is the query of a view, nil where it cannot be read.
-func (f *gatherFrom) view(table *topology.Table) *pg.SelectStmt {
+func (f *gatherFrom) view(v *pg.RangeVar, table *topology.Table) *pg.SelectStmt {
 	tree, err := pg.Parse(table.Definition)
 	if err != nil || len(tree.Stmts) != 1 || table.Stored {
 		return nil
 	}
-	s := tree.Stmts[0].Stmt.GetSelectStmt()
+	s := f.readings.definition(v, tree.Stmts[0].Stmt).GetSelectStmt()
 	if s == nil || !f.readable(s.ProtoReflect()) {
 		return nil
 	}

@@ -12,12 +12,16 @@ import (
 
 // In posts p JOIN users u ON u.email = p.author WHERE p.user_id = 3, no condition limits users alone. But the final step has no other posts than the
 // gathered ones. So these are read first, and users is read with email = ANY (their authors), which finds its shards by key or by global index.
+//
+// The links come from node.follows. Each says that the result stays the same without the rows whose value the other column lacks, whatever rows the
+// tables have. So one scan after another can be narrowed by the rows that have been gathered before.
 
-// Narrowing is a form of an input that only gives the rows with some values in one column.
+// Narrowing is a form of a scan that only gives the rows with some values in one column.
 type Narrowing struct {
-	Scan   int         // the number of the input
+	Scan   int         // the number of the scan
 	Form   *Scan       // its last parameter is the array of the values, which the statement does not have
-	Values []ColumnRef // where the values are: in inputs that are not narrowed, or that come earlier in Gather.Narrowings
+	Values []ColumnRef // where the values are: in scans that are not narrowed, or that come earlier in Gather.Narrowings
+	Broad  bool        // the values go back to a scan without keys, so they may be a large part of a table
 }
 
 // NarrowingOf returns the Narrowing of a scan, nil if it has none. In some client encodings a byte of a character looks like a backslash, so the array of
@@ -33,149 +37,202 @@ func (f *Gather) NarrowingOf(scan int, args *Args) *Narrowing {
 // ColumnRef is a column of a scan. Both numbers count from 0.
 type ColumnRef struct{ Scan, Number int }
 
-// gatheredTable is a table in FROM whose rows are a source of the final step.
-type gatheredTable struct {
-	name       string
-	table      *topology.Table
-	columns    []string       // the names that the statement has for them
-	query      *pg.SelectStmt // of its input
-	source     int
-	conditions []*pg.Node // see gatherFrom.item
-}
-
-// link says that the rows of a table only matter if a column has one of the values of an input's column.
-type link struct {
-	*gatheredTable
-	column int
-	values ColumnRef
-}
-
 // arrayTypes are the types of arrays that equal values of a type have the same text in.
 var arrayTypes = map[topology.KeyType]string{topology.KeyInt: "int8", topology.KeyText: "text", topology.KeyUUID: "uuid"}
 
-// keyType is the type by which a column is compared, KeyNone if its values cannot be passed on.
-func (t *gatheredTable) keyType(column int) topology.KeyType {
-	c := &t.table.Columns[column]
-	if k := topology.KeyTypeOf(c.Type); !c.Fuzzy && arrayTypes[k] != "" {
-		return k
-	}
-	return topology.KeyNone
+// scanUse is one place at which the statement reads the rows of a scan.
+type scanUse struct {
+	reading                // has the columns of query
+	scan    int            // its number
+	query   *pg.SelectStmt // of the scan
 }
 
-// link notes the links that the conditions of one clause make between the tables that the clause sees.
-func (f *gatherFrom) link(conditions []*pg.Node, seen []*gatheredTable) {
-	if f.f.Writes || f.a.t.Traits.Temporary {
-		return
+// noteUses notes the uses of the scan that was added last. An unread scan gets a use without columns, so it is not narrowed.
+func (g *gatherer) noteUses(query *pg.SelectStmt, list []reading) {
+	if len(list) == 0 {
+		list = []reading{{}}
 	}
-	for _, c := range conditions {
-		if e := c.GetAExpr(); e.GetKind() == pg.A_Expr_Kind_AEXPR_OP && f.a.operator(e.Name) == "=" {
-			f.linkEqual(c, e.Lexpr, e.Rexpr, seen)
-			f.linkEqual(c, e.Rexpr, e.Lexpr, seen)
-		}
-		if s := c.GetSubLink(); s.GetSubLinkType() == pg.SubLinkType_ANY_SUBLINK && !f.a.ownOperator("=") && (len(s.OperName) == 0 || f.a.operator(s.OperName) == "=") {
-			f.linkQuery(c, s.Testexpr, s, seen)
-		}
+	for _, r := range list {
+		g.uses = append(g.uses, scanUse{r, g.f.sources[len(g.f.sources)-1], query})
 	}
 }
 
-// linkEqual notes the link of condition c, which says column = value.
-func (f *gatherFrom) linkEqual(c, column, value *pg.Node, seen []*gatheredTable) {
-	if s := value.GetSubLink(); s.GetSubLinkType() == pg.SubLinkType_EXPR_SUBLINK {
-		f.linkQuery(c, column, s, seen)
-	}
-	to, i := f.columnOf(column, seen)
-	from, k := f.columnOf(value, seen)
-	if to == nil || from == nil || !slices.Contains(to.conditions, c) || to.keyType(i) != from.keyType(k) {
-		return
-	}
-	at := slices.IndexFunc(from.query.TargetList, func(n *pg.Node) bool { return targetName(n.GetResTarget().Val) == from.columns[k] })
-	if at >= 0 {
-		f.links = append(f.links, link{to, i, ColumnRef{f.f.sources[from.source], at}})
-	}
+// narrower chooses the Narrowings of a Gather.
+type narrower struct {
+	*gatherer
+	columns map[*node]scanColumn
+	forms   map[ColumnRef]*Scan // see form
+	known   []bool              // of each scan: its rows are there before those of the scan that is narrowed next
+	broad   []bool              // of each scan: see Narrowing.Broad
 }
 
-// linkQuery notes the link of condition c, which says that a column has a value of a sub-query. It adds the input that the sub-query gets later anyway.
-func (f *gatherFrom) linkQuery(c, column *pg.Node, sub *pg.SubLink, seen []*gatheredTable) {
-	to, i := f.columnOf(column, seen)
-	s := sub.Subselect.GetSelectStmt()
-	if to == nil || !slices.Contains(to.conditions, c) || !f.sharded(s) || readsCTE(s, f.env) || !f.a.settledEverywhere(sub.Subselect, false) {
-		return
-	}
-	p := f.read(s)
-	if p == nil || p.t.Kind != Keyed || p.result.open || len(p.result.columns) != 1 {
-		return
-	}
-	if n := p.result.columns[0].node; n == nil || n.relation == nil || n.keyType != to.keyType(i) || f.part(proto.Clone(s).(*pg.SelectStmt), false) == nil {
-		return
-	}
-	from := f.f.sources[len(f.f.sources)-1]
-	if gives := f.f.Scans[from].Gives; gives == GivesRows || gives == givesWhole {
-		f.links = append(f.links, link{to, i, ColumnRef{from, 0}})
-	}
+// scanColumn is a column of a scanUse.
+type scanColumn struct {
+	readColumn
+	at ColumnRef
 }
 
-// columnOf finds the column that n is certain to name, if its values can be passed on.
-func (f *gatherFrom) columnOf(n *pg.Node, seen []*gatheredTable) (*gatheredTable, int) {
-	fields := sqltree.Names(n.GetColumnRef().GetFields())
-	for _, t := range seen {
-		if len(fields) == 1 && f.having(fields[0]) == 1 || len(fields) == 2 && fields[0] == t.name && f.named(t.name) == 1 {
-			if i := slices.Index(t.columns, sqltree.Last(fields)); i >= 0 && t.keyType(i) != topology.KeyNone {
-				return t, i
-			}
-		}
-	}
-	return nil, 0
-}
-
-// narrow fills Gather.Narrowings: with the inputs that would need all shards, and have links to inputs that do not.
+// narrow fills Gather.Narrowings. It begins with the scans that have keys. Where these lead no further, it goes on with a scan of all shards that has
+// a condition or a limit.
 func (g *gatherer) narrow() {
-	few := make([]bool, len(g.f.Scans))
-	for i, in := range g.f.Scans {
-		few[i] = in.t.Kind == Keyed
+	if g.readings == nil || g.a.ownOperator("=") {
+		return
 	}
-	for found := true; found; {
-		found = false
-		for _, l := range g.links {
-			i := g.f.sources[l.source]
-			if few[i] || g.f.Scans[i].t.Kind != Scatter {
-				continue
-			}
-			if values := g.valuesFor(i, l.column, few); values != nil {
-				if form := g.narrowed(l); form != nil {
-					g.f.Narrowings = append(g.f.Narrowings, Narrowing{i, form, values})
-					few[i], found = true, true
-				}
+	count := len(g.f.Scans)
+	w := &narrower{gatherer: g, columns: map[*node]scanColumn{}, forms: map[ColumnRef]*Scan{}, known: make([]bool, count), broad: make([]bool, count)}
+	for _, use := range g.uses {
+		kind := g.f.Scans[use.scan].t.Kind
+		w.known[use.scan], w.broad[use.scan] = kind != Scatter, kind != Keyed
+		for i, c := range use.columns {
+			if c.node != nil {
+				w.columns[c.node] = scanColumn{c, ColumnRef{use.scan, i}}
 			}
 		}
 	}
-}
-
-// valuesFor gives the values to which a column of an input is limited. Several sources may share the input: each needs a link, or the result is nil.
-func (g *gatherer) valuesFor(input, column int, few []bool) (values []ColumnRef) {
-	for source, i := range g.f.sources {
-		if i != input {
+	for {
+		if n := w.best(); n != nil {
+			g.f.Narrowings = append(g.f.Narrowings, *n)
+			w.known[n.Scan], w.broad[n.Scan] = true, n.Broad
 			continue
 		}
-		at := slices.IndexFunc(g.links, func(l link) bool { return l.source == source && l.column == column && few[l.values.Scan] })
-		if at < 0 {
+		scan := w.selective()
+		if scan < 0 {
+			return
+		}
+		w.known[scan], w.broad[scan] = true, true
+	}
+}
+
+// selective returns a further scan that may give few rows by itself, -1 if there is none.
+func (w *narrower) selective() int {
+	found := -1
+	for _, use := range w.uses {
+		switch {
+		case w.known[use.scan]:
+		case use.query.LimitCount != nil:
+			return use.scan
+		case use.query.WhereClause != nil && found < 0:
+			found = use.scan
+		}
+	}
+	return found
+}
+
+// best returns the Narrowing that needs the fewest shards among those that are possible now, nil if there is none.
+func (w *narrower) best() (best *Narrowing) {
+	for _, use := range w.uses {
+		for i := 0; i < len(use.columns) && !w.known[use.scan]; i++ {
+			values := w.valuesFor(ColumnRef{use.scan, i})
+			if values == nil {
+				continue
+			}
+			if form := w.form(use, i); form != nil && (best == nil || form.effort() < best.Form.effort()) {
+				best = &Narrowing{use.scan, form, values, slices.ContainsFunc(values, func(c ColumnRef) bool { return w.broad[c.Scan] })}
+			}
+		}
+	}
+	return best
+}
+
+// effort ranks the ways in which a scan finds its shards: by keys, by global indexes, not at all.
+func (in *Scan) effort() int {
+	switch {
+	case in.t.Kind != Keyed:
+		return 2
+	case len(in.t.Routing.Indexes()) > 0:
+		return 1
+	}
+	return 0
+}
+
+// valuesFor returns the columns to whose values a column is limited. Each use of the scan needs a link, or the result is nil.
+func (w *narrower) valuesFor(column ColumnRef) (values []ColumnRef) {
+	for _, use := range w.uses {
+		if use.scan != column.Scan {
+			continue
+		}
+		if column.Number >= len(use.columns) {
 			return nil
 		}
-		values = append(values, g.links[at].values)
+		c := use.columns[column.Number]
+		from, found := w.source(c)
+		if !found || !c.filters || arrayTypes[c.node.keyType] == "" {
+			return nil
+		}
+		if !slices.Contains(values, from) {
+			values = append(values, from)
+		}
 	}
 	return values
 }
 
-// narrowed gives the input of a link's table with the condition on the link's column, nil if there is none.
-func (g *gatherer) narrowed(l link) *Scan {
-	s := proto.Clone(l.query).(*pg.SelectStmt)
-	among := exprOf("%s.%s = ANY ($%d::pg_catalog.%s[])", identifier(l.name), identifier(l.columns[l.column]), g.a.t.Params+1, arrayTypes[l.keyType(l.column)])
-	if own := conjuncts(s.WhereClause); len(own) > 0 {
-		among = pg.MakeBoolExprNode(pg.BoolExprType_AND_EXPR, append(own, among), 0)
+// source finds the nearest column of a known scan that c follows. It does not follow the conditions inside a scan, as they speak of other rows than
+// those that the scan gives.
+func (w *narrower) source(c readColumn) (from ColumnRef, found bool) {
+	seen := map[*node]bool{c.node: true}
+	for next := slices.Clone(c.outer()); len(next) > 0; next = next[1:] {
+		n := next[0]
+		if seen[n] {
+			continue
+		}
+		seen[n] = true
+		of, gathered := w.columns[n]
+		if !gathered {
+			next = append(next, n.follows...)
+			continue
+		}
+		if gives := w.f.Scans[of.at.Scan].Gives; w.known[of.at.Scan] && (gives == GivesRows || gives == givesWhole) { // other scans have other columns than their queries
+			return of.at, true
+		}
+		next = append(next, of.outer()...)
 	}
-	s.WhereClause = among
-	apart := newGatherer(g.a)
-	if apart.part(s, false) == nil {
+	return ColumnRef{}, false
+}
+
+// form returns the scan of a use with the condition on a column, nil if there is none.
+func (w *narrower) form(use scanUse, column int) *Scan {
+	at := ColumnRef{use.scan, column}
+	form, made := w.forms[at]
+	if !made {
+		form = w.makeForm(use, column)
+		w.forms[at] = form
+	}
+	return form
+}
+
+func (w *narrower) makeForm(use scanUse, column int) *Scan {
+	s := use.query
+	var e *pg.Node
+	if use.scope == nil { // of a table: see gatherFrom.relation
+		e = s.TargetList[column].GetResTarget().Val
+	} else {
+		e = use.expression(s, column)
+	}
+	if e == nil || s.LimitCount != nil {
+		return nil
+	}
+	among := exprOf("NULL = ANY ($%d::pg_catalog.%s[])", w.a.t.Params+1, arrayTypes[use.columns[column].node.keyType])
+	among.GetAExpr().Lexpr = e
+	defer addCondition(s, among)()
+	apart := newGatherer(w.a)
+	apart.averages, apart.pruned = w.averages, w.pruned
+	if apart.part(s, false) == nil || !sameColumns(apart.f.Scans[0], w.f.Scans[use.scan]) {
 		return nil
 	}
 	return apart.f.Scans[0]
+}
+
+// addCondition adds a condition to the WHERE of s, until undo is called.
+func addCondition(s *pg.SelectStmt, c *pg.Node) (undo func()) {
+	before := s.WhereClause
+	s.WhereClause = conjunction(append(conjuncts(before), c))
+	return func() { s.WhereClause = before }
+}
+
+// sameColumns reports whether the final step can take the rows of one scan for those of the other.
+func sameColumns(x, y *Scan) bool {
+	targets := func(in *Scan) proto.Message {
+		return sqltree.Unlocated(&pg.List{Items: selectOf(in.pull).TargetList})
+	}
+	return x.Gives == y.Gives && x.hidden == y.hidden && proto.Equal(targets(x), targets(y))
 }

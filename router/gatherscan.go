@@ -81,7 +81,9 @@ func (g *gatherer) part(s *pg.SelectStmt, operand bool) *pg.SelectStmt {
 
 // read analyses a query as a statement of its own. It returns nil where the query is none.
 func (g *gatherer) read(s *pg.SelectStmt) *analysis {
+	undo := g.demandPrivileges(s)
 	sql, ok := deparse(s)
+	undo()
 	if !ok {
 		return nil
 	}

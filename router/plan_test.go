@@ -211,6 +211,9 @@ func describe(snap *topology.Snapshot, t *Template, args *Args) string {
 			}
 			note(name, in.pull, true)
 		}
+		for _, n := range f.Narrowings {
+			note(fmt.Sprintf("part %d, %s", n.Scan+1, &n), n.Form.pull, true)
+		}
 		note("final", f.finalText(), true)
 		if f.spread != nil {
 			for _, in := range f.spread.Scans {

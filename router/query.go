@@ -35,6 +35,7 @@ type reader struct {
 	// constantTargets is the select list of a statement that gives one row, whatever there is.
 	constantTargets []*pg.Node
 	part            *part            // the statement is a part of one that is gathered, nil if it is not
+	readings        *readings        // nil unless a gatherer wants them
 	itself          bool             // the statement is a write, not one that holds another, such as EXPLAIN
 	oneRow          bool             // the statement is the INSERT of one row of a Repartition
 	copying         bool             // new rows of a reference table are made by the first shard, with its defaults
@@ -111,6 +112,7 @@ func (a *reader) selectStmt(s *pg.SelectStmt, outer *scope, env *cteEnv, lv *lev
 			rows.columns[i].nulled = rows.columns[i].nulled || groupingSets(s)
 		}
 	}
+	a.readings.note(s, rows, sc)
 	return rows
 }
 

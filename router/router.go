@@ -179,10 +179,11 @@ type ParamSource interface {
 // Args is what differs between two executions of one Template.
 type Args struct {
 	SQL         string
-	Literals    []Literal   // of SQL, as Scratch has them
-	Params      ParamSource // nil in the simple protocol
-	IgnoresHold bool        // keys that are held are routed to their owner all the same
-	Foreign     bool        // the client's encoding is not the server's: a text key beyond ASCII is refused
+	Literals    []Literal        // of SQL, as Scratch has them
+	Params      ParamSource      // nil in the simple protocol
+	IgnoresHold bool             // keys that are held are routed to their owner all the same
+	Foreign     bool             // the client's encoding is not the server's: a text key beyond ASCII is refused
+	AnyShard    topology.ShardID // answers if the keys lead to no shard
 
 	Keys        Keys         // Route adds what it finds
 	Entries     *Entries     // nil: no entries can be looked up
@@ -280,7 +281,7 @@ func (t *Template) route(snap *topology.Snapshot, a *Args, dst []topology.ShardI
 	}
 	switch n := len(dst) - from; {
 	case n == 0: // no key, or none that the server would take: any shard knows the answer
-		dst = append(dst, 0)
+		dst = append(dst, a.AnyShard)
 	case n == 1:
 	case !t.Routing.Combine:
 		return dst[:from], t.Refusal.Reason

@@ -272,9 +272,11 @@ func (g *gathering) scan(ctx context.Context, only bool) error {
 	if !slices.ContainsFunc(fragments, func(f Fragment) bool { return f.Shard == g.first }) { // it answers meanwhile what is queued for it
 		fragments = append(fragments, Fragment{Shard: g.first})
 	}
-	slices.SortStableFunc(fragments, func(a, b Fragment) int { return int(a.Shard - b.Shard) })
+	slices.SortStableFunc(fragments, byShard)
 	return g.shards.Collect(ctx, fragments)
 }
+
+func byShard(a, b Fragment) int { return int(a.Shard - b.Shard) }
 
 // formatsOf returns the result formats for these columns, as in Bind.
 func formatsOf(columns []router.Column) []byte {

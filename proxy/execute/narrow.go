@@ -3,6 +3,7 @@ package execute
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"shardproxy/proxy/rowbuf"
 	"shardproxy/router"
@@ -12,44 +13,75 @@ import (
 // narrowingMax bounds the bytes of the values by which a scan is narrowed: each of its shards is sent all of them. With more, the whole scan is read.
 const narrowingMax = 1 << 20
 
-// scanNarrowed collects the rows of the narrowed scans, one scan after another. The rows of all others are there.
+// broadValuesMax bounds the values of a Narrowing that is Broad. A shard without an index on the column may compare each row with each value.
+const broadValuesMax = 1_000
+
+// lookUpsPerShardMax bounds the values that are looked up in a global index. With more, nearly all shards have entries, so the look-up spares none.
+const lookUpsPerShardMax = 16
+
+// scanNarrowed collects the rows of the narrowed scans. The rows of all others are there. Scans that do not need each other's values run together.
 func (g *gathering) scanNarrowed(ctx context.Context) error {
 	if g.shards.State().ForeignEncoding { // see router.Gather.NarrowingOf
 		return nil
 	}
-	for _, n := range g.op.Narrowings {
-		scan, values := n.Form, g.valuesOf(n.Values)
-		if values == nil {
-			continue
+	for left := g.op.Narrowings; len(left) > 0; {
+		unread := func(c router.ColumnRef) bool {
+			return slices.ContainsFunc(left, func(n router.Narrowing) bool { return n.Scan == c.Scan })
 		}
-		if len(values) > narrowingMax {
-			scan, values = g.op.Scans[n.Scan], nil
-		}
-		shards, err := g.locateNarrowed(ctx, n, values)
-		if err != nil {
-			return err
-		}
-		fragments := make([]Fragment, len(shards))
-		for i, shard := range shards {
-			if fragments[i], err = g.scanFragment(scan, shard, values, formatsOf(g.columns[n.Scan])); err != nil {
+		var later []router.Narrowing
+		var fragments []Fragment
+		for _, n := range left {
+			if slices.ContainsFunc(n.Values, unread) {
+				later = append(later, n)
+				continue
+			}
+			more, err := g.narrowedFragments(ctx, n)
+			if err != nil {
 				return err
 			}
-			fragments[i].Into = &g.sources[n.Scan]
+			fragments = append(fragments, more...)
 		}
+		slices.SortStableFunc(fragments, byShard)
 		if err := g.shards.Collect(ctx, fragments); err != nil {
 			return err
 		}
+		left = later
 	}
 	return nil
 }
 
+// narrowedFragments returns the fragments of a narrowed scan. Without values it needs no further shard: the shard of the final step checks the privileges,
+// as PostgreSQL does for a table of which it reads no row.
+func (g *gathering) narrowedFragments(ctx context.Context, n router.Narrowing) (fragments []Fragment, err error) {
+	scan, shards := n.Form, []topology.ShardID{g.first}
+	values, count := g.valuesOf(n.Values)
+	if len(values) > narrowingMax || n.Broad && count > broadValuesMax {
+		scan, values = g.op.Scans[n.Scan], nil
+	}
+	if count > 0 {
+		if shards, err = g.locateNarrowed(ctx, n, values, count); err != nil {
+			return nil, err
+		}
+	}
+	for _, shard := range shards {
+		f, err := g.scanFragment(scan, shard, values, formatsOf(g.columns[n.Scan]))
+		if err != nil {
+			return nil, err
+		}
+		f.Into = &g.sources[n.Scan]
+		fragments = append(fragments, f)
+	}
+	return fragments, nil
+}
+
 // locateNarrowed returns the shards that have rows with the values. The statement cannot be planned anew by now, so in doubt these are all shards of the scan.
-func (g *gathering) locateNarrowed(ctx context.Context, n router.Narrowing, values []byte) ([]topology.ShardID, error) {
+func (g *gathering) locateNarrowed(ctx context.Context, n router.Narrowing, values []byte, count int) ([]topology.ShardID, error) {
 	state, args := g.shards.State(), g.routeArgs(g.client())
 	shards, _ := g.op.Scans[n.Scan].Shards(state.Snap, args, nil)
 	if values == nil {
 		return shards, nil
 	}
+	args.AnyShard = g.first
 	args.Params = narrowedParams{g.client(), n.Form.Params[len(n.Form.Params)-1], values}
 	find := func() error {
 		few, refused := n.Form.Shards(state.Snap, args, nil)
@@ -59,7 +91,8 @@ func (g *gathering) locateNarrowed(ctx context.Context, n router.Narrowing, valu
 		shards = few
 		return nil
 	}
-	if state.OnReplicas { // entries are read on primaries, which would take the place of the replicas in use
+	// Entries are read on primaries, which would take the place of the replicas in use.
+	if state.OnReplicas || count > lookUpsPerShardMax*len(shards) {
 		args.Entries = nil
 		_ = find()
 		return shards, nil
@@ -94,8 +127,8 @@ func (p narrowedParams) ParamType(i int) uint32 {
 	return p.ParamSource.ParamType(i)
 }
 
-// valuesOf returns the distinct values of some columns as the text of an array, nil if there is none but NULL.
-func (g *gathering) valuesOf(columns []router.ColumnRef) (array []byte) {
+// valuesOf returns the distinct values of some columns as the text of an array, and their number. It leaves out NULL.
+func (g *gathering) valuesOf(columns []router.ColumnRef) (array []byte, count int) {
 	seen := map[string]bool{}
 	separator := byte('{')
 	for _, c := range columns {
@@ -120,7 +153,7 @@ func (g *gathering) valuesOf(columns []router.ColumnRef) (array []byte) {
 		}
 	}
 	if array == nil {
-		return nil
+		return []byte("{}"), 0
 	}
-	return append(array, '}')
+	return append(array, '}'), len(seen)
 }
