@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"shardproxy/operate/upgrade"
 	"shardproxy/shard/globalindex"
@@ -14,13 +13,10 @@ import (
 
 // Uniques makes unique indexes hold over all shards: see globalindex.Builder. To build them is the last step of an upgrade: see upgrade.Upgrader.
 type Uniques interface {
-	Upgrade(ctx context.Context, force bool) ([]globalindex.Result, error)
+	Upgrade(ctx context.Context, force bool, progress func(string)) ([]globalindex.Result, error)
 	Check(ctx context.Context) ([]globalindex.Difference, error)
 	Mend(ctx context.Context) ([]globalindex.Result, error)
 }
-
-// uniqueTimeout ends the work on unique indexes. It can be continued.
-const uniqueTimeout = 24 * time.Hour
 
 // uniques returns the verbs for unique indexes and upgrades. The answer has one row per index that is not held by its shards alone, or
 // one per value that several rows have.
@@ -36,7 +32,7 @@ func uniques() []verb {
 		},
 		{
 			name: "UNIQUE MEND", help: "compare the global indexes with the rows, and mend what differs",
-			role: RoleAdmin, fields: fields(uniqueColumns), alone: true, read: readUnique(func(ctx context.Context, u Uniques) ([][]any, error) {
+			role: RoleAdmin, fields: fields(uniqueColumns), alone: true, read: readUnique(func(ctx context.Context, u Uniques, _ func(string)) ([][]any, error) {
 				return resultRows(u.Mend(ctx))
 			}),
 		},
@@ -53,11 +49,13 @@ func uniques() []verb {
 
 const uniqueColumns = "table index rows# status problem hint"
 
-// uniqueWork does the work of a verb, and returns its rows.
-type uniqueWork func(context.Context, Uniques) ([][]any, error)
+// uniqueWork does the work of a verb, and returns its rows. It has no time limit, as it grows with the data.
+type uniqueWork func(ctx context.Context, u Uniques, progress func(string)) ([][]any, error)
 
 func upgradeWork(force bool) uniqueWork {
-	return func(ctx context.Context, u Uniques) ([][]any, error) { return resultRows(u.Upgrade(ctx, force)) }
+	return func(ctx context.Context, u Uniques, progress func(string)) ([][]any, error) {
+		return resultRows(u.Upgrade(ctx, force, progress))
+	}
 }
 
 // readUnique reads a verb without arguments.
@@ -72,9 +70,7 @@ func (s *session) uniques(ctx context.Context, work uniqueWork) (rows [][]any, _
 		return nil, wire.Errorf(wire.CodeFeatureNotSupported, "this proxy has nothing to do with unique indexes")
 	}
 	err := s.patiently(ctx, func(ctx context.Context) (err error) {
-		limited, cancel := context.WithTimeout(ctx, uniqueTimeout)
-		defer cancel()
-		rows, err = work(limited, s.console.cfg.Uniques)
+		rows, err = work(ctx, s.console.cfg.Uniques, s.notify)
 		return err
 	})
 	var older *upgrade.OlderProxiesError
@@ -91,7 +87,7 @@ func (s *session) uniques(ctx context.Context, work uniqueWork) (rows [][]any, _
 	return rows, nil
 }
 
-func checkUniques(ctx context.Context, u Uniques) (rows [][]any, err error) {
+func checkUniques(ctx context.Context, u Uniques, _ func(string)) (rows [][]any, err error) {
 	found, err := u.Check(ctx)
 	for i := range found {
 		d := &found[i]

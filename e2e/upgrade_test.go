@@ -64,21 +64,32 @@ func TestUpgrade(t *testing.T) {
 	})
 	want(0, "feature level 0 upgrade due", "status")
 	want(0, "an upgrade is due", "doctor")
+	s.must(t, "CREATE TABLE posts (id serial PRIMARY KEY, user_id int NOT NULL); INSERT INTO posts (user_id) SELECT generate_series(1, 10)")
 	const named = "older proxies still run: a proxy that uses the catalog as "
 	want(1, named, "upgrade")
 	want(1, named, "unique", "build")
 	wantLockedOut(c.Shards[1].Primary().DSN, false)
 
 	// By force the older proxy is locked out, also of a shard that is added later.
-	want(0, "The cluster has the feature level of this proxy.", "upgrade", "--force")
+	want(0, "public.posts: 10 rows, done", "upgrade", "--force")
 	want(0, "upgrade not due", "status")
-	want(0, "", "upgrade")
+	want(0, "The cluster has the feature level of this proxy.", "upgrade")
+	s.must(t, "CREATE TABLE events (id serial PRIMARY KEY, user_id int NOT NULL); ALTER TABLE events SET (shardproxy.id_entries = off)")
 	want(0, "", "shard", "add", "s3", "--dsn", c.Spares[0].DSN)
 	for _, dsn := range []string{c.Shards[0].Primary().DSN, c.Shards[1].Primary().DSN, c.Spares[0].DSN} {
 		wantLockedOut(dsn, true)
 	}
 	want(0, "the shards have the level of this proxy", "doctor")
 	s.must(t, "INSERT INTO notes SELECT generate_series(11, 20)")
+	want(0, "", "table", "place", "events", "--reference")
+	want(0, "", "table", "place", "events", "--key", "user_id")
+	want(0, "", "table", "place", "posts", "--reference")
+	want(0, "", "table", "place", "posts", "--key", "user_id")
+	rows, err := rowsAt(t.Context(), c.Spares[0].DSN, "SELECT to_regclass('shardproxy_index.posts_pkey') IS NOT NULL, to_regclass('shardproxy_index.events_pkey') IS NOT NULL")
+	if err != nil || rows[0][0] != "t" || rows[0][1] != "f" {
+		t.Errorf("on the new shard, posts and events have entries: %v, %v; want only posts", rows, err)
+	}
+	want(0, "", "unique", "check")
 
 	// A later version raises the level of one shard: proxies of today stop serving.
 	later := topology.Levels{Needed: topology.KnownLevel + 1, Installed: topology.KnownLevel}

@@ -1,8 +1,13 @@
 package proxy
 
 import (
+	"context"
 	"fmt"
+	"regexp"
+	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"shardproxy/operate/upgrade"
@@ -21,8 +26,7 @@ func newUpgradedKit(t *testing.T) *kit {
 func (k *kit) upgrade(progress func(string)) []globalindex.Result {
 	k.t.Helper()
 	u := upgrade.Upgrader{Builder: k.srv.Uniques()}
-	u.Progress = progress
-	results, err := u.Upgrade(k.t.Context(), true)
+	results, err := u.Upgrade(k.t.Context(), true, progress)
 	if err != nil {
 		k.t.Fatalf("Upgrade = %v, want no error", err)
 	}
@@ -110,4 +114,147 @@ func TestIDsLeadToTheirShard(t *testing.T) {
 	}
 	c.want("DELETE FROM posts WHERE id = 7", "C:DELETE 1 Z:I")
 	c.does("INSERT INTO posts (user_id, id) VALUES (1, 7)")
+}
+
+// hasIDEntries reports whether all shards have the complete entries for the primary key of a table.
+func (k *kit) hasIDEntries(table string) bool {
+	n := 0
+	for shard := range kitShards {
+		n += k.count(shard, "SELECT 1 FROM pg_class WHERE oid = to_regclass('shardproxy_index."+table+"_pkey') AND obj_description(oid) LIKE 'CREATE%'")
+	}
+	return n == kitShards
+}
+
+func TestDoingWithoutIDEntries(t *testing.T) {
+	k := newUpgradedKit(t)
+	c := k.connect()
+	const off, on = "ALTER TABLE events SET (shardproxy.id_entries = off)", "ALTER TABLE events SET (shardproxy.id_entries = on)"
+	want := func(after string, entries bool) {
+		t.Helper()
+		c.does(after)
+		if got := k.hasIDEntries("events"); got != entries {
+			t.Fatalf("after %s the ids have entries: %v, want %v", after, got, entries)
+		}
+		for shard := range kitShards {
+			c.fails(fmt.Sprintf("INSERT INTO events VALUES (1, %d)", k.keyOn(shard, 0)), "23505")
+		}
+		c.wantPipe("1 2 D:1 C:SELECT 1 Z:I", join(run("SELECT id FROM events WHERE id = $1", "1"))...)
+	}
+	c.does("CREATE TABLE events (id serial PRIMARY KEY, user_id bigint NOT NULL)")
+	want("INSERT INTO events (user_id) SELECT generate_series(1, 20)", true)
+	want("BEGIN; "+off+"; ROLLBACK", true)
+	want(off, false)
+	c.does("BEGIN")
+	c.does("INSERT INTO events (user_id) VALUES (1), (1), (1), (1), (1)")
+	if n := k.shardsLocking("events"); n != 1 {
+		t.Errorf("an INSERT without entries has reached %d shards, want 1", n)
+	}
+	c.does("COMMIT")
+	k.upgrade(nil)
+	want("ALTER TABLE events ADD note text, ALTER id TYPE bigint", false)
+	want("ALTER TABLE events SET (shardproxy.reference); ALTER TABLE events SET (shardproxy.key = user_id)", false)
+	k.connectAs("plain").fails(on, "42501")
+	want(on, true)
+	k.connectAs("plain").fails(off, "42501")
+	c.fails("ALTER TABLE events SET (shardproxy.id_entries = never)", "22023")
+	c.wantPipe("1 2 C:ALTER TABLE Z:I", join(run(off))...)
+	want("BEGIN; "+on+"; COMMIT", true)
+	want(off, false)
+	c.wantPipe("1 2 C:ALTER TABLE Z:I", join(run("ALTER TABLE events RESET (shardproxy.id_entries)"))...)
+	want("SELECT 1", true)
+
+	want(off, false)
+	want("CREATE TABLE marks (user_id bigint, event bigint REFERENCES events)", true)
+	c.fails(off, "0A000")
+}
+
+func TestIDEntriesOfPartitions(t *testing.T) {
+	k := newUpgradedKit(t)
+	c := k.connect()
+	c.does("CREATE TABLE log (id serial, day int, user_id bigint NOT NULL, PRIMARY KEY (id, day)) PARTITION BY LIST (day)")
+	c.does("CREATE TABLE log1 PARTITION OF log FOR VALUES IN (1)")
+	c.does("INSERT INTO log (day, user_id) SELECT 1, generate_series(1, 9)")
+	for _, entries := range []bool{true, false, true} {
+		c.does(fmt.Sprintf("ALTER TABLE log SET (shardproxy.id_entries = %v)", entries))
+		c.does("CREATE TABLE log2 PARTITION OF log FOR VALUES IN (2)")
+		if old, fresh := k.hasIDEntries("log1"), k.hasIDEntries("log2"); old != entries || fresh != entries {
+			t.Errorf("an old partition has entries: %v, a new one: %v; want %v", old, fresh, entries)
+		}
+		for shard := range kitShards {
+			insert := fmt.Sprintf("INSERT INTO log VALUES (1, 1, %d)", k.keyOn(shard, 0))
+			c.fails(insert, "23505")
+			c.want(insert+" ON CONFLICT DO NOTHING", "C:INSERT 0 0 Z:I")
+			c.want(insert+" ON CONFLICT (id, day) DO UPDATE SET user_id = excluded.user_id", "C:INSERT 0 1 Z:I")
+		}
+		c.does("DROP TABLE log2")
+	}
+}
+
+// TestUpgradeGivesIDsEntries upgrades from level 0 while a client writes, and interrupts the first attempt.
+func TestUpgradeGivesIDsEntries(t *testing.T) {
+	k := newIndexedKit(t)
+	c := k.connect()
+	c.does("CREATE TABLE posts (id serial PRIMARY KEY, user_id bigint NOT NULL)")
+	c.does("INSERT INTO posts (user_id) SELECT generate_series(1, 3000)")
+	c.does("CREATE TABLE twice (id serial PRIMARY KEY, user_id bigint NOT NULL)")
+	for shard := range 2 {
+		k.ask(shard, fmt.Sprintf("SET session_replication_role = replica; INSERT INTO twice VALUES (1, %d); SELECT 1", k.keyOn(shard, 0)))
+	}
+	taken := func(table string) {
+		t.Helper()
+		for shard := range kitShards {
+			c.fails(fmt.Sprintf("INSERT INTO %s VALUES (1, %d)", table, k.keyOn(shard, 0)), "23505")
+		}
+	}
+
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	u := upgrade.Upgrader{Builder: k.srv.Uniques()}
+	if _, err := u.Upgrade(ctx, true, func(line string) {
+		if strings.Contains(line, "rows so far") {
+			interrupt()
+		}
+	}); err == nil || k.hasIDEntries("posts") {
+		t.Fatalf("the interrupted upgrade gives %v, want an error and incomplete entries", err)
+	}
+	taken("posts")
+
+	var writing sync.WaitGroup
+	var done atomic.Bool
+	writer := k.connect()
+	writing.Go(func() {
+		for i := 2; i < 1000 && !done.Load(); i++ {
+			for _, sql := range []string{
+				fmt.Sprintf("INSERT INTO posts (user_id) VALUES (%d)", i), fmt.Sprintf("INSERT INTO posts VALUES (-%d, %[1]d)", i),
+				fmt.Sprintf("UPDATE posts SET user_id = %d WHERE id = %d", 7*i, i), fmt.Sprintf("DELETE FROM posts WHERE id = %d", 1000+i),
+			} {
+				if got := writer.query(sql); !strings.HasSuffix(got, " 1 Z:I") {
+					t.Errorf("during the upgrade %s gives %s, want one row", sql, got)
+					return
+				}
+			}
+		}
+	})
+	var lines []string
+	results := k.upgrade(func(line string) { lines = append(lines, line) })
+	done.Store(true)
+	writing.Wait()
+
+	if len(results) != 2 || !results[0].Built || len(results[1].Problems) != 1 || !k.hasIDEntries("posts") {
+		t.Fatalf("Upgrade = %+v, want posts built, and one duplicate in twice", results)
+	}
+	if !slices.ContainsFunc(lines, regexp.MustCompile(`^public.posts: \d+ rows so far`).MatchString) {
+		t.Errorf("the progress is %q, want the rows of posts", lines)
+	}
+	found, err := k.srv.Uniques().Check(t.Context())
+	if err != nil || len(found) != 1 || found[0].Differs() {
+		t.Errorf("Check = %+v, %v; want posts to agree with its entries", found, err)
+	}
+	taken("posts")
+	taken("twice")
+	c.want("SELECT id FROM twice WHERE id = 1", "T D:1 D:1 C:SELECT 2 Z:I")
+	c.want(fmt.Sprintf("DELETE FROM twice WHERE user_id = %d", k.keyOn(0, 0)), "C:DELETE 1 Z:I")
+	if results := k.upgrade(nil); len(results) != 1 || !results[0].Built {
+		t.Errorf("without the duplicate Upgrade = %+v, want twice built", results)
+	}
 }

@@ -46,9 +46,10 @@ func (a *insertReader) seek(c *pg.OnConflictClause) {
 	if a.t.Routing.takesKey && a.movesAhead(c) {
 		s.key = slices.Index(a.columns, a.table.Key)
 	}
-	uniques, _ := a.conflicting(a.table, c)
-	if uniques = slices.DeleteFunc(uniques, a.allDraw); s.key >= 0 && a.t.Routing.Meets() && len(uniques) == 1 {
-		s.columns = uniques[0].Unique.Columns
+	if uniques, _ := a.conflicting(a.table, c); s.key >= 0 && len(uniques) > 0 {
+		if _, ids := uniques[0].Table.DrawnBy(uniques[0].Unique); ids || a.t.Routing.Meets() && len(uniques) == 1 {
+			s.columns = uniques[0].Unique.Columns
+		}
 	}
 	for _, name := range s.columns {
 		s.cells = append(s.cells, slices.Index(a.columns, a.table.ColumnIndex(name)))

@@ -21,19 +21,16 @@ type Drawn struct {
 // WatchPrefix begins the name of that trigger.
 const WatchPrefix = "shardproxy_given_"
 
-// SpareTrigger is the name of a trigger that never fires. It stores ALTER TABLE … SET (shardproxy.id_entries = off).
-const SpareTrigger = WatchPrefix + "only"
-
-// SparesIDEntries reports whether t, or the partitioned table above it, has chosen to have no entries for its Drawn indexes.
-func (t *Table) SparesIDEntries() bool {
-	return slices.Contains(t.Watches, SpareTrigger) || t.Whole != nil && t.Whole.SparesIDEntries()
-}
-
 // Watch returns the name of the trigger. It depends on the columns, so a trigger from before a change of these is not used.
 func (d Drawn) Watch() string {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(d.Column + "\x00" + strings.Join(d.Unique.Columns, "\x00")))
 	return fmt.Sprintf("%s%08x", WatchPrefix, h.Sum32())
+}
+
+// HasEntriesIn reports whether a table of IndexSchema is the one for the entries of d.
+func (d Drawn) HasEntriesIn(name string) bool {
+	return EntriesName(d.Table.Schema, d.Unique.Name).Name == name
 }
 
 // Drawn returns such indexes of t.

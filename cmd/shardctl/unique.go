@@ -3,13 +3,14 @@ package main
 import (
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/spf13/cobra"
 )
 
-// uniqueTimeout is how long shardctl waits. The console ends the work sooner.
-const uniqueTimeout = 25 * time.Hour
+// uniqueTimeout is no limit: the work grows with the data.
+const uniqueTimeout = time.Duration(math.MaxInt64)
 
 func (o *options) uniqueCommand() *cobra.Command {
 	build := &cobra.Command{

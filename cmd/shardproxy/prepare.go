@@ -138,7 +138,7 @@ func (s *service) install(ctx context.Context) error {
 		return err
 	}
 	return s.withProgress(ctx, "building the global indexes", func() error {
-		results, err := u.Upgrade(ctx, false)
+		results, err := u.Upgrade(ctx, false, func(step string) { s.log.Info("building the global indexes", "step", step) })
 		for _, r := range results {
 			if r.Err != nil {
 				err = cmp.Or(err, fmt.Errorf("index %s: %w", r.Unique.Name, r.Err))

@@ -87,6 +87,10 @@ func (x *examination) judgeUnique(ctx context.Context, reference *shardVisit) {
 			continue
 		}
 		at := slices.IndexFunc(t.Uniques, func(known topology.Unique) bool { return known.Name == u.name })
+		if at >= 0 && x.snap.Schema.LacksIDEntries(t, &t.Uniques[at]) {
+			x.notes.add(checkTables, Warning, t.String(), fmt.Sprintf("the ids in %s have no global index yet: statements by id ask all shards", u.name),
+				"shardctl upgrade builds it, or names the ids that are there twice.")
+		}
 		if at >= 0 && x.snap.Schema.Holds(t, &t.Uniques[at]) || t.Whole != nil && (at < 0 || t.Whole.HasUnique(t.Uniques[at].Columns)) {
 			continue // one finding for all partitions is enough
 		}

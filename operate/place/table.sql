@@ -26,6 +26,8 @@ WITH t AS (
 		FROM t, sequences s WHERE s.identity
 	UNION ALL SELECT CASE WHEN k.convalidated THEN 'early' ELSE 'late' END, 2, format('ALTER TABLE %s ADD CONSTRAINT %I %s', t.name, k.conname, pg_get_constraintdef(k.oid))
 		FROM t JOIN pg_constraint k ON k.conrelid = t.oid AND k.contype IN ('c', 'p', 'u', 'x')
+	UNION ALL SELECT 'early', 1, format('ALTER TABLE %s SET (shardproxy.id_entries = off)', t.name) -- ONLY: the proxy then shows its own triggers too
+		FROM t JOIN ONLY pg_trigger g ON g.tgrelid = t.oid AND g.tgname = 'shardproxy_given_only'
 	UNION ALL SELECT 'early', 2, pg_get_indexdef(i.indexrelid, 0, true) FROM indexes i WHERE i.of IS NULL
 	UNION ALL SELECT 'early', 3, format('ALTER INDEX %s SET (%s)', i.name, array_to_string(i.reloptions, ', ')) FROM indexes i WHERE i.of IS NOT NULL AND i.reloptions IS NOT NULL
 	UNION ALL SELECT 'early', 3, format('ALTER TABLE %s CLUSTER ON %s', t.name, i.name) FROM t, indexes i WHERE i.indisclustered

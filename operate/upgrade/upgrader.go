@@ -26,8 +26,10 @@ type Upgrader struct {
 }
 
 // Upgrade locks older proxies out, and then gives the shards all that this program installs. Without force, the error is an *OlderProxiesError while such
-// proxies run, and nothing has changed.
-func (u *Upgrader) Upgrade(ctx context.Context, force bool) ([]globalindex.Result, error) {
+// proxies run, and nothing has changed. progress becomes the Builder's Progress for this call.
+func (u *Upgrader) Upgrade(ctx context.Context, force bool, progress func(string)) ([]globalindex.Result, error) {
+	builder := *u.Builder
+	builder.Progress = progress
 	lowest, err := u.lowestLevels(ctx)
 	if err != nil {
 		return nil, err
@@ -38,7 +40,7 @@ func (u *Upgrader) Upgrade(ctx context.Context, force bool) ([]globalindex.Resul
 		}
 	}
 	if !lowest.UpgradeDue() {
-		return u.Build(ctx, globalindex.Every)
+		return builder.Build(ctx, globalindex.Every)
 	}
 	if err := u.raise(ctx, topology.Levels{Needed: topology.KnownLevel}); err != nil {
 		return nil, err
@@ -46,7 +48,7 @@ func (u *Upgrader) Upgrade(ctx context.Context, force bool) ([]globalindex.Resul
 	if err := sleep.For(ctx, u.LeaseTime); err != nil { // also if no older proxy was found: one may be cut off from gossip and catalog
 		return nil, err
 	}
-	results, err := u.Build(ctx, globalindex.Every)
+	results, err := builder.Build(ctx, globalindex.Every)
 	if err != nil {
 		return nil, err
 	}

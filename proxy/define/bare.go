@@ -212,7 +212,7 @@ func (s *change) followBare(ctx context.Context, failed error) error {
 		return isNew
 	}
 	if failed == nil {
-		failed = s.buildBare(ctx, func(x globalindex.Index) bool {
+		failed = s.buildBare(ctx, nil, func(x globalindex.Index) bool {
 			if t.DDL.Index != "" && t.DDL.Index != x.Unique.Name || len(t.Tables) > 0 && x.Table.TableName != t.Tables[0].TableName {
 				return false
 			}
@@ -237,11 +237,11 @@ func isDuplicate(err error) bool {
 	return errors.As(err, &e) && e.Code == wire.CodeUniqueViolation
 }
 
-// buildBare writes the entries of the wanted indexes. A value that several rows have is an error.
-func (s *change) buildBare(ctx context.Context, wanted func(globalindex.Index) bool) error {
+// buildBare runs some statements on all shards, and then writes the entries of the wanted indexes. A value that several rows have is an error.
+func (s *change) buildBare(ctx context.Context, first []string, wanted func(globalindex.Index) bool) error {
 	ctx, end := s.UntilCanceled(ctx)
 	defer end()
-	results, err := s.State().Cluster.Uniques().Follow(ctx, wanted)
+	results, err := s.State().Cluster.Uniques().Follow(ctx, wanted, first...)
 	failed := err != nil || slices.ContainsFunc(results, func(r globalindex.Result) bool { return r.Err != nil })
 	if failed && context.Cause(ctx) == backend.ErrCanceled {
 		return backend.ErrCanceled

@@ -306,6 +306,9 @@ func (s *change) becomeChild(ctx context.Context, name topology.TableName, colum
 
 // followPlacement makes what the shards need for the new placement of a table, and calls rows when its foreign keys and those to it hold wherever the rows are.
 func (s *change) followPlacement(ctx context.Context, name topology.TableName, rows func() error) error {
+	if err := s.keepReferredIDs(ctx); err != nil {
+		return err
+	}
 	made, err := s.followIndexes(ctx)
 	if err != nil {
 		return err

@@ -73,6 +73,8 @@ func (s *change) run(ctx context.Context) (err error) {
 		}
 	}
 	switch {
+	case d.FillsIDs != nil && !s.State().InTransaction:
+		return s.fillIDs(ctx, d.FillsIDs)
 	case d.Extends != nil:
 		return s.addColumns(ctx, d.Extends)
 	case d.Computed != nil:

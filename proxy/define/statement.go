@@ -143,6 +143,9 @@ func (s *change) followDefinition(ctx context.Context) error {
 		if err := s.colocateNew(ctx); err != nil {
 			return err
 		}
+		if err := s.keepReferredIDs(ctx); err != nil {
+			return err
+		}
 	}
 	made, err := s.followIndexes(ctx)
 	if err != nil {

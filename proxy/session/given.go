@@ -1,11 +1,13 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
 
 	"shardproxy/proxy/rowbuf"
+	"shardproxy/router"
 	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
 	"shardproxy/wire"
@@ -71,19 +73,33 @@ func (s *settler) askHolders(ctx context.Context, d topology.Drawn, reported []g
 			}
 		}
 	}
-	if taken != nil && s.stmt.tries {
-		if again := s.missed(); again != nil {
-			s.stmt.tries = false
-			return again
-		}
+	if taken != nil {
+		return cmp.Or(s.endTry(), taken)
 	}
-	return taken
+	return nil
+}
+
+// endTry returns the error that takes back the statement of Try, so that the rows which it meets are sought. It returns nil outside of Try.
+func (s *settler) endTry() error {
+	if !s.stmt.tries {
+		return nil
+	}
+	again := s.missed()
+	s.stmt.tries = again == nil
+	return again
+}
+
+// meetsByID reports whether ON CONFLICT looks for rows by the ids in a table of entries.
+func (s *settler) meetsByID(entries string) bool {
+	return slices.ContainsFunc(s.stmt.conflicts, func(f router.Finder) bool {
+		return slices.ContainsFunc(f.Of.Drawn(), func(d topology.Drawn) bool { return d.HasEntriesIn(entries) })
+	})
 }
 
 // unreachedID returns the error for an entry that is taken, if an ON CONFLICT should have met its row but can only run on one shard. Else it returns nil.
 func (s *settler) unreachedID(entries string) *wire.Error {
 	for _, d := range s.stmt.gives {
-		if d.Arbiter && topology.EntriesName(d.Table.Schema, d.Unique.Name).Name == entries {
+		if d.Arbiter && d.HasEntriesIn(entries) {
 			return errUnreached(d)
 		}
 	}

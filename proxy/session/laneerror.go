@@ -46,6 +46,10 @@ func (s *answers) takeError(l *lane, m []byte, want reply) error {
 	if s.rerun.recalled && s.wantsParent(e) { // the round runs again, and looks up the shard
 		s.rerun.code, s.client.Corked = e.Code, true
 	}
+	if untold && s.mayEnd {
+		e.Hint = "A procedure that commits cannot do that. Leave COMMIT to the client. If only ids are concerned, ALTER TABLE … SET (shardproxy.id_entries = off) helps too."
+		m = e.Append(nil)
+	}
 	if untold && !s.mustReport && !s.mayEnd { // the round runs again
 		s.mustReport, s.rerun.code, s.client.Corked = true, e.Code, true
 		s.cluster.Schema.Changed() // perhaps the index is newer than our schema

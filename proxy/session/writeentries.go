@@ -359,6 +359,11 @@ func withNames(list []string, names ...string) []string {
 // taken gives the error of a value that another row has: that of the row's own table. If ON CONFLICT is for that value, the
 // statement runs again, on the shard of the other row.
 func (s *settler) taken(entries string, reported []globalindex.EntryChange, e *wire.Error, reword func(*wire.Error)) error {
+	if s.meetsByID(entries) {
+		if again := s.endTry(); again != nil {
+			return again
+		}
+	}
 	if met, looked := s.met(entries, reported, e.Detail); met != nil {
 		byRow := s.stmt.entries.ByRow || s.stmt.entries.Met != nil // Met has not helped: rows with one shard key may need different shards
 		s.stmt.entries, s.stmt.looked = router.Entries{Met: met, ByRow: byRow}, true

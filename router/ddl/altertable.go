@@ -13,7 +13,7 @@ import (
 // alterTable reads ALTER TABLE: it must not touch the shard key.
 func (p *Planner) alterTable(s *pg.AlterTableStmt) {
 	table := p.changed(s.Relation)
-	if table == nil {
+	if table == nil || p.setIDEntries(s, table) {
 		return
 	}
 	if o := placeOption(s); o != nil {

@@ -26,6 +26,7 @@ type Change struct {
 	Extends   *Extension         // new columns of a reference table
 	Renumbers *NewNumbers        // new columns with sequences in a sharded table
 	Times     *TimeDefaults      // defaults that would differ between shards
+	FillsIDs  *topology.Table    // SET (shardproxy.id_entries = on): After lets this table have entries for its ids, which are still to be written
 
 	// Foreign keys that may refer to rows of other shards.
 	NotValid  bool            // the new ones need not hold for the rows that are there

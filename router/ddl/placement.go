@@ -54,7 +54,7 @@ func (p *Planner) setPlacement(s *pg.AlterTableStmt, table *topology.Table, o *p
 	case !known || column == "" && o.Arg != nil:
 		p.analysis.Refuse(&sqltext.Error{
 			Code: "22023", Message: "unrecognized parameter \"" + OwnSchema + "." + o.Defname + "\"",
-			Hint: "There are shardproxy.key = column, shardproxy.parent = column, shardproxy.reference, and shardproxy.single.",
+			Hint: "There are shardproxy.key = column, shardproxy.parent = column, shardproxy.reference, shardproxy.single, and shardproxy.id_entries = off.",
 		})
 		return
 	}

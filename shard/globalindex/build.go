@@ -36,7 +36,8 @@ type Result struct {
 	Problems []string // what keeps it from being unique over all shards
 	Err      error    // why it could not be made
 
-	duplicate string // the entry of the first problem
+	duplicate string    // the entry of the first problem
+	told      time.Time // when Builder.Progress was last told of its rows
 }
 
 const (
@@ -46,6 +47,8 @@ const (
 	lockPause  = 100 * time.Millisecond
 	fillRows   = 2000 // that are locked at the same time
 	problemMax = 100  // of one index
+
+	progressEvery = 5 * time.Second
 )
 
 // Every says yes to all indexes, for Build.
@@ -144,8 +147,10 @@ func (b *Builder) build(ctx context.Context, wanted func(Index) bool) ([]Result,
 	}
 	for i := range results {
 		if r := &results[i]; r.Err == nil {
-			b.progress("%s, index %s (%d of %d): writing entries", r.Table, r.Unique.Name, i+1, len(results))
-			r.Err = b.fill(ctx, r)
+			b.progress("%s: index %s gets its entries (%d of %d)", r.Table, r.Unique.Name, i+1, len(results))
+			if r.Err = b.fill(ctx, r); r.Err == nil {
+				r.Err = b.leaveDuplicateIDs(ctx, r)
+			}
 		}
 	}
 	b.Changed(ctx)
@@ -155,13 +160,27 @@ func (b *Builder) build(ctx context.Context, wanted func(Index) bool) ([]Result,
 // removeLeftovers removes the tables of entries that no index has.
 func (b *Builder) removeLeftovers(ctx context.Context, schema *topology.Schema) error {
 	for _, name := range Leftover(schema) {
-		for _, sql := range []string{Disarm(name), Remove(name)} {
-			if err := b.everywhere(ctx, sql); err != nil {
-				return err
-			}
+		if err := b.remove(ctx, name); err != nil {
+			return err
 		}
 	}
 	return nil
+}
+
+// remove removes a table of entries while clients work.
+func (b *Builder) remove(ctx context.Context, entries string) error {
+	if err := b.everywhere(ctx, Disarm(entries)); err != nil {
+		return err
+	}
+	return b.everywhere(ctx, Remove(entries))
+}
+
+// leaveDuplicateIDs removes the entries of a topology.Drawn index in which fill has found duplicates. Nobody could use them, and each write would pay for them.
+func (b *Builder) leaveDuplicateIDs(ctx context.Context, r *Result) error {
+	if _, drawn := r.Table.DrawnBy(r.Unique); !drawn || r.Built {
+		return nil
+	}
+	return b.remove(ctx, r.Entries())
 }
 
 // renewOutdated gives tables in a family the triggers of today, if they have those of an earlier version: these missed rows of partitions, and took the rows of
@@ -302,7 +321,9 @@ func (b *Builder) fill(ctx context.Context, r *Result) error {
 		if b.Map().SameOwners(before) {
 			break
 		}
+		b.progress("%s: key ranges have moved, so its rows are read again", r.Table)
 	}
+	b.progress("%s: %d rows, done", r.Table, r.Rows)
 	if len(r.Problems) > 0 {
 		return nil
 	}
@@ -313,7 +334,14 @@ func (b *Builder) fill(ctx context.Context, r *Result) error {
 // fillFrom writes the entries of the rows of one shard. It reads those of one snapshot, and looks for their rows again by the index: a client may
 // have changed a value meanwhile, and has reported that. Some rows at a time are locked FOR SHARE, so that nobody changes a value whose entry is on its way.
 func (b *Builder) fillFrom(ctx context.Context, r *Result, shard string) error {
-	return b.eachEntry(ctx, shard, r.entriesOfRows(), func(entries []string) error { return b.fillThese(ctx, r, shard, entries) })
+	return b.eachEntry(ctx, shard, r.entriesOfRows(), func(entries []string) error {
+		err := b.fillThese(ctx, r, shard, entries)
+		if err == nil && time.Since(r.told) >= progressEvery {
+			b.progress("%s: %d rows so far, now on shard %s", r.Table, r.Rows, shard)
+			r.told = time.Now()
+		}
+		return err
+	})
 }
 
 // entriesCursor is the cursor that eachEntry reads.

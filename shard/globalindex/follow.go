@@ -10,8 +10,13 @@ import (
 )
 
 // Follow is Build for a cluster that has global indexes, after a change of one index. It also compares the rows in wanted indexes that need no entries. If there is
-// nothing to do, it does not wait for other Builders.
-func (b *Builder) Follow(ctx context.Context, wanted func(Index) bool) (results []Result, err error) {
+// nothing to do, it does not wait for other Builders. first are statements that make that change on each shard, with brief locks.
+func (b *Builder) Follow(ctx context.Context, wanted func(Index) bool, first ...string) (results []Result, err error) {
+	for _, sql := range first {
+		if err := b.everywhere(ctx, sql); err != nil {
+			return nil, err
+		}
+	}
 	schema, err := b.schema(ctx)
 	if err != nil {
 		return nil, err

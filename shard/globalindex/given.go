@@ -96,12 +96,13 @@ func Holder(schema *topology.Schema, d topology.Drawn, foreign bool) string {
 
 // unwatched gives the SQL for the triggers that the wanted indexes of a schema lack.
 func unwatched(schema *topology.Schema, wanted func(Index) bool) (list []string) {
-	for _, x := range Drawn(schema) {
-		if sql := Watch(x.Table); sql != "" && wanted(x) {
+	for _, t := range schema.Tables {
+		if sql := Watch(t); sql != "" && slices.ContainsFunc(t.Drawn(), func(d topology.Drawn) bool { return wanted(indexOf(schema, t, d.Unique)) }) {
 			list = append(list, sql)
 		}
 	}
-	return slices.Compact(list)
+	slices.Sort(list)
+	return list
 }
 
 // compare looks for rows with equal values in an index that needs no entries. It writes entries for that, and removes them again.

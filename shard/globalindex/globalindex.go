@@ -96,6 +96,7 @@ func New(before *topology.Schema, list []Index) []Index {
 					return true // a detached partition: to write its entries would hold up all who use the whole table
 				}
 				_, drawn := was.DrawnBy(u)
+				drawn = drawn && !was.SparesIDEntries()
 				needed := was.Spans(u) || drawn && !x.Table.Spans(x.Unique)           // those of a reference table needed none, and an id may have lost its default
 				anew := was.TableName == x.Table.TableName && u.Name == x.Unique.Name // as by a change of a column's type
 				if needed && (u.OID == x.Unique.OID || anew) {

@@ -95,6 +95,7 @@ func (d *Database) newPlan(rules topology.KeyRules, c Choice) *Plan {
 func (p *Plan) place() {
 	described := p.db.described
 	described.Relations = p.relations
+	described.Levels = topology.Levels{Needed: topology.KnownLevel, Installed: topology.KnownLevel} // as the cluster will have
 	p.Schema = topology.NewSchema(described, p.rules)
 }
 
