@@ -135,6 +135,10 @@ func workMetrics() []metric {
 			func(p *picture, emit func(float64, ...string)) { emit(float64(p.Failovers)) }),
 		counter("failover_reruns_total", "Rounds of clients that were run again because a server was lost.", nil,
 			func(p *picture, emit func(float64, ...string)) { emit(float64(p.Reruns)) }),
+		counter("sequence_requests_total", "How often sessions have asked the first shard for numbers of a sequence.", nil,
+			func(p *picture, emit func(float64, ...string)) { emit(float64(p.NumberRequests)) }),
+		counter("sequence_statements_total", "Statements on the first shard that these requests have shared.", nil,
+			func(p *picture, emit func(float64, ...string)) { emit(float64(p.NumberStatements)) }),
 		gauge("scatters", "Statements over several shards that run, or wait for their turn.", []string{"state"},
 			func(p *picture, emit func(float64, ...string)) {
 				emit(float64(p.scatters.Running), "running")

@@ -35,6 +35,7 @@ func (a *definer) definition(n *pg.Node) {
 	if a.definesTemporary(n) || a.definesUnshared(n) {
 		return
 	}
+	t.DDL.ResetsSequences = resetsSequences(n)
 	switch v := n.GetNode().(type) {
 	case *pg.Node_CreateTableAsStmt:
 		a.createAs(v.CreateTableAsStmt)
@@ -174,4 +175,13 @@ func (a *definer) Default(expression *pg.Node) (varies, draws bool) {
 	return varies, sqltree.Contains(expression, func(n *pg.Node) bool {
 		return sequenceFunctions[sqltree.Last(sqltree.Names(n.GetFuncCall().GetFuncname()))]
 	})
+}
+
+// resetsSequences reports whether a statement may drop, restart, alter or rename a sequence, also by CASCADE.
+func resetsSequences(n *pg.Node) bool {
+	switch n.GetNode().(type) {
+	case *pg.Node_DropStmt, *pg.Node_DropOwnedStmt, *pg.Node_AlterSeqStmt, *pg.Node_AlterTableStmt, *pg.Node_AlterObjectSchemaStmt:
+		return true
+	}
+	return n.GetTruncateStmt().GetRestartSeqs() || n.GetRenameStmt().GetRelation() != nil
 }

@@ -192,6 +192,7 @@ func (a *numbering) setsByRows(f *pg.FuncCall) bool {
 // have a part in it, so all shards must have one.
 func (a *placer) placeSetting() {
 	a.primary("it sets a sequence")
+	a.t.Effects.Sets = true
 	everywhere := func(in *Scan) bool { return in.t == nil || in.t.Kind == Scatter }
 	switch f := a.t.across.gather; {
 	case a.t.Kind == Any:

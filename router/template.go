@@ -134,9 +134,13 @@ type Effects struct {
 	Notifies     bool             // it calls pg_notify, or a function with NOTIFY
 	Gives        []topology.Drawn // it gives values that a default would make unique: other shards are asked for them
 	Conflicts    []Finder         // INSERT … ON CONFLICT: the global indexes in which a new row may conflict with another one
+	Sets         bool             // its final step calls setval
 	Numbers      []string         // sequences, as regclass reads them, that it draws from on the first shard; "": it may be any
 	Reservations []*Reservation   // sequences from which a function draws on a shard that does not have them
 }
+
+// UsesSequences reports whether a shard calls nextval or setval for the statement, and not the proxy.
+func (e *Effects) UsesSequences() bool { return len(e.Numbers) > 0 || e.Sets }
 
 // SessionState is what a statement leaves on its backend, where the session has to follow it.
 type SessionState struct {

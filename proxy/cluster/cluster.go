@@ -43,6 +43,7 @@ func New(cfg Config) (*Cluster, error) {
 	s.Level = newLevelGuard(cfg.Log)
 	s.Schema = newSchemaKeeper(s.Service, s.Pools, s.InForce, s.Level, cfg.Log)
 	s.Stats.started = time.Now()
+	s.Numbers = newNumbers(s)
 	s.Decisions = transaction.NewDecisions(s.Service)
 	s.Recovery = transaction.NewRecovery(transaction.RecoveryConfig{
 		Cluster: cfg.Cluster, Decisions: s.Decisions, Service: s.Service, Watch: s.Watch, Sessions: s.Pools, Snapshot: s.Snapshot,

@@ -36,6 +36,7 @@ type Cluster struct {
 	Origins  *Origins
 	Envs     Envs
 
+	Numbers   *Numbers
 	Decisions *transaction.Decisions
 	Recovery  *transaction.Recovery
 

@@ -28,9 +28,12 @@ type Stats struct {
 	Sent     atomic.Int64
 	ByKind   [kinds]atomic.Int64
 	Rerun    atomic.Int64 // rounds that were run again because a server was lost
-	Reads    [readWays]atomic.Int64
-	Held     atomic.Int64 // statements that waited because their keys were held
-	Latency  Histogram    // from the client's message to ReadyForQuery
+
+	NumberRequests   atomic.Int64 // how often sessions have asked Numbers
+	NumberStatements atomic.Int64 // the statements by which Numbers has drawn for them
+	Reads            [readWays]atomic.Int64
+	Held             atomic.Int64 // statements that waited because their keys were held
+	Latency          Histogram    // from the client's message to ReadyForQuery
 
 	Transactions atomic.Int64 // rounds that left no transaction open
 
@@ -81,13 +84,15 @@ type Counters struct {
 	ByKind       map[string]int64 // statements, by the plan's kind
 	Failovers    int64            // shards that were found to have another primary
 	Reruns       int64            // rounds that were run again because a server was lost
-	Away         int              // shards without a primary that answers
-	Awaiting     int              // sessions that wait for one
-	Reads        map[string]int64 // that replicas may answer, on one shard each, by who did: "replica", or why it was the primary
-	Errors       map[string]int64 // by SQLSTATE
-	Latency      []int64          // rounds by class: see Histogram
-	LatencySum   time.Duration
-	Waited       time.Duration // of sessions for backends
+
+	NumberRequests, NumberStatements int64            // see Stats
+	Away                             int              // shards without a primary that answers
+	Awaiting                         int              // sessions that wait for one
+	Reads                            map[string]int64 // that replicas may answer, on one shard each, by who did: "replica", or why it was the primary
+	Errors                           map[string]int64 // by SQLSTATE
+	Latency                          []int64          // rounds by class: see Histogram
+	LatencySum                       time.Duration
+	Waited                           time.Duration // of sessions for backends
 }
 
 // Counters gives the counters.
@@ -100,6 +105,7 @@ func (s *Cluster) Counters() Counters {
 		Latency: t.Latency.Counts(), LatencySum: time.Duration(t.Latency.Nanos.Load()),
 	}
 	c.Failovers, c.Reruns = s.Watch.Failovers(), t.Rerun.Load()
+	c.NumberRequests, c.NumberStatements = t.NumberRequests.Load(), t.NumberStatements.Load()
 	c.Away, c.Awaiting = s.Pools.Awaited()
 	for k := 1; k < kinds; k++ {
 		c.ByKind[router.Kind(k).String()] = t.ByKind[k].Load()

@@ -92,7 +92,7 @@ func (in *copyIn) drawValues(ctx context.Context, d *router.Drawing) ([]string, 
 	s := in.s
 	if !in.drawing.stmt.Computes() {
 		everywhere := s.tx.everywhere
-		s.tx.everywhere = false // makes askFirstShard use another connection
+		s.tx.everywhere = false // see sequences.drawsInTransaction
 		defer func() { s.tx.everywhere = everywhere }()
 		return s.sequences.draw(ctx, d)
 	}

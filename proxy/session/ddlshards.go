@@ -18,7 +18,7 @@ func (d *DDL) Transact(ctx context.Context, shards []topology.ShardID, asWritten
 	if err := s.claimAll(ctx, d.t, shards, true); err != nil {
 		return err
 	}
-	return s.complete(s.atomically(ctx, func() (string, error) {
+	run := func() (string, error) {
 		tag, err := steps()
 		switch {
 		case asWritten:
@@ -27,7 +27,11 @@ func (d *DDL) Transact(ctx context.Context, shards []topology.ShardID, asWritten
 			return "", s.giveUp(ctx, err, false)
 		}
 		return tag, s.syncLanes()
-	}))
+	}
+	if d.t.DDL.ResetsSequences {
+		return s.complete(s.atomically(ctx, func() (string, error) { return s.sequences.outwaitBlocks(ctx, run) }))
+	}
+	return s.complete(s.atomically(ctx, run))
 }
 
 // EnterAll brings all shards of Transact into the transaction before they have run anything.

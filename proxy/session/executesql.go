@@ -102,7 +102,7 @@ func (s *runner) executePrepared(ctx context.Context, t *router.Template, p *pre
 	if !s.planner.fitsOneShard(inner, shards) {
 		if plain := inner.Routing.Combine || inner.Kind == router.All; !plain || inner.DDL != nil || inner.Kind == router.Insert || inner.Root(len(shards), &s.stmt.entries) != (router.Run{}) {
 			shards = slices.Clone(shards)
-			if err := s.executeBound(ctx, inner, p, t, shards); err != nil || len(inner.Effects.Numbers) == 0 && !inner.Traits.Schema {
+			if err := s.executeBound(ctx, inner, p, t, shards); err != nil || !inner.Effects.UsesSequences() && !inner.Traits.Schema {
 				return err
 			}
 			return s.afterwards(ctx, inner, shards)
@@ -123,7 +123,7 @@ func (s *runner) executePrepared(ctx context.Context, t *router.Template, p *pre
 	} else {
 		err = s.several.runFragments(ctx, inner, parts)
 	}
-	if err != nil || !inner.State.Pin && !inner.State.CallsSetConfig() && len(inner.Effects.Numbers) == 0 {
+	if err != nil || !inner.State.Pin && !inner.State.CallsSetConfig() && !inner.Effects.UsesSequences() {
 		return err
 	}
 	return s.afterwards(ctx, inner, shards)

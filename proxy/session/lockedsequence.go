@@ -81,6 +81,7 @@ func (q *lockedSequence) take(n int) ([]int64, error) {
 func (s *sequences) setLocked(ctx context.Context) error {
 	defer s.stmt.deny(errLockedRights)()
 	for _, q := range s.locked {
+		delete(s.blocks, q.name)
 		if _, err := s.askInTransaction(ctx, fmt.Sprintf("SELECT pg_catalog.setval(%s, %d, %t)", backend.Literal(q.name), q.last, q.called)); err != nil {
 			return err
 		}
@@ -99,7 +100,7 @@ func (s *sequences) takeNumbers(ctx context.Context, of router.Draw, n int) ([]i
 	list := s.rerun.drawnBefore[of.Sequence]
 	if len(list) < n {
 		var err error
-		if list, err = s.askFirstShard(ctx, "nextval", of.Identity, fmt.Sprintf("SELECT pg_catalog.nextval(%s) FROM pg_catalog.generate_series(1, %d)", backend.Literal(of.Sequence), n)); err != nil {
+		if list, err = s.nextNumbers(ctx, of, n); err != nil {
 			return nil, err
 		}
 	} else {

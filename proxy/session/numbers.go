@@ -40,6 +40,7 @@ func (s *settler) learnNumbers(t *router.Template) error {
 	list := make([]string, len(names))
 	for i, name := range names {
 		list[i] = backend.Literal(name)
+		delete(s.sequences.blocks, name) // the statement may have drawn later numbers, or called setval
 	}
 	// Only a block of DO can go on after the error that a sequence was not used. DO gives no rows, so a setting carries the result.
 	const setting = "'shardproxy.numbers'"

@@ -199,7 +199,7 @@ func (s *runner) refuse(t *router.Template) error {
 
 // leavesState reports whether a statement changes something that the session must keep track of: a cursor, a setting, a sequence, the schema.
 func leavesState(t *router.Template) bool {
-	return t.State.Changes() || t.Traits.Schema || len(t.Effects.Numbers) > 0
+	return t.State.Changes() || t.Traits.Schema || t.Effects.UsesSequences()
 }
 
 // afterwards keeps track of what a statement has changed: see leavesState.
@@ -213,6 +213,9 @@ func (s *runner) afterwards(ctx context.Context, t *router.Template, shards []to
 		if err := s.temporary.learn(shards[0], t); err != nil {
 			return err
 		}
+	}
+	if t.Effects.Sets {
+		s.sequences.blocks = nil
 	}
 	if t.State.TemporaryNumbers {
 		s.sequences.last = lastOfTemporary

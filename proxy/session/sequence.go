@@ -35,6 +35,7 @@ type sequences struct {
 type sequenceValues struct {
 	current map[string]int64            // the value of currval, by sequence
 	schemas map[string]*topology.Schema // the schema in which each of these sequences was drawn from
+	blocks  map[string]*numberBlock     // by sequence
 	last    string                      // the sequence whose number lastval gives, "" for none, or lastOfTemporary
 }
 
@@ -167,6 +168,7 @@ func (s *sequences) draw(ctx context.Context, d *router.Drawing) (values []strin
 			if err != nil {
 				return nil, err
 			}
+			delete(s.blocks, one.Sequence)
 			if number = list[0]; one.Called {
 				s.note(one.Sequence, number)
 			}
@@ -280,36 +282,42 @@ func bareName(sequence string) string {
 	return `"` + sequence + `"`
 }
 
-// askFirstShard runs a query that gives bigints on the shard that has the sequences. It uses another connection than the
-// session's transaction. So the numbers are on disk before anything that depends on them, and stay taken if the
-// transaction is rolled back. A transaction that has changed the schema uses its own connection: it may have created
-// the sequence, and commits on that shard in any case. calls is the function by which the query changes the sequence, "" for none.
-func (s *sequences) askFirstShard(ctx context.Context, calls string, identity bool, sql string) (numbers []int64, err error) {
-	var rows [][]string
-	switch {
-	case calls != "" && s.control.isReadOnly():
-		return nil, errReadOnly(calls + "()")
-	case s.tx.Open && s.tx.everywhere && !s.tx.keysOnly:
-		rows, err = s.askInTransaction(ctx, sql)
-	case calls == "" || identity:
-		rows, err = s.askOutsideTransaction(ctx, identity, sql)
-	default:
-		rows, err = s.askOutsideTransaction(ctx, false, s.parameters.impersonation()+sql)
-	}
+// askFirstShard is queryFirstShard for a query that gives at least one bigint.
+func (s *sequences) askFirstShard(ctx context.Context, calls string, identity bool, sql string) ([]int64, error) {
+	rows, err := s.queryFirstShard(ctx, calls, identity, sql)
 	if err != nil {
 		return nil, err
 	}
-	for _, row := range rows {
-		n, err := strconv.ParseInt(row[0], 10, 64)
-		if err != nil {
-			return nil, err
-		}
-		numbers = append(numbers, n)
-	}
-	if len(numbers) == 0 {
+	if len(rows) == 0 {
 		return nil, errors.New("a sequence gave no number")
 	}
-	return numbers, nil
+	return parseNumbers(rows)
+}
+
+// parseNumbers reads rows of one bigint.
+func parseNumbers(rows [][]string) (numbers []int64, err error) {
+	numbers = make([]int64, len(rows))
+	for i := 0; i < len(rows) && err == nil; i++ {
+		numbers[i], err = strconv.ParseInt(rows[i][0], 10, 64)
+	}
+	return numbers, err
+}
+
+// queryFirstShard runs a query on the shard that has the sequences. It uses another connection than the session's transaction, except as
+// drawsInTransaction says. So the numbers are on disk before anything that depends on them, and stay taken if the
+// transaction is rolled back. calls is the function by which the query changes the sequence, "" for none.
+func (s *sequences) queryFirstShard(ctx context.Context, calls string, identity bool, sql string) ([][]string, error) {
+	switch {
+	case calls != "" && s.control.isReadOnly():
+		return nil, errReadOnly(calls + "()")
+	case s.drawsInTransaction():
+		return s.askInTransaction(ctx, sql)
+	}
+	as := s.drawer(identity)
+	if calls != "" {
+		sql = as.Preamble + sql
+	}
+	return s.askOutsideTransaction(ctx, as.User, sql)
 }
 
 // askInTransaction runs a query for sequences on the transaction's own backend.
@@ -333,16 +341,10 @@ func (s *sequences) askInTransaction(ctx context.Context, sql string) ([][]strin
 	return rows, err
 }
 
-// askOutsideTransaction runs a query for sequences on another connection than the transaction's. For an identity column that is
-// one of the service user, since PostgreSQL asks for no privilege on the sequence there: INSERT into the table is
-// enough.
-func (s *sequences) askOutsideTransaction(ctx context.Context, identity bool, sql string) ([][]string, error) {
-	user := s.user
-	if identity {
-		user = s.cluster.Live().Service
-	}
+// askOutsideTransaction runs a query for sequences on a connection of user that is not the transaction's.
+func (s *sequences) askOutsideTransaction(ctx context.Context, user, sql string) ([][]string, error) {
 	pool := func() *backend.Pool {
-		return s.cluster.Service.Pool(user.ServerUser, &s.routes.Snap.Shards[firstShard])
+		return s.cluster.Service.Pool(user, &s.routes.Snap.Shards[firstShard])
 	}
 	s.inUse.resetWaiter()
 	c, err := pool().Acquire(ctx, &s.presence.waiter)

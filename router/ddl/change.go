@@ -28,6 +28,8 @@ type Change struct {
 	Times     *TimeDefaults      // defaults that would differ between shards
 	FillsIDs  *topology.Table    // SET (shardproxy.id_entries = on): After lets this table have entries for its ids, which are still to be written
 
+	ResetsSequences bool // it may drop, restart, alter or rename sequences
+
 	// Foreign keys that may refer to rows of other shards.
 	NotValid  bool            // the new ones need not hold for the rows that are there
 	Lifts     *topology.Table // the new ones belong to this partitioned table; Instead adds them to one partition: see lift

@@ -1,0 +1,67 @@
+package cluster
+
+import (
+	"time"
+
+	"shardproxy/topology"
+)
+
+// BlockLeaseTime is for how long sessions use their blocks of a sequence after the first shard has confirmed its version. A statement that ends
+// a version waits as long while it holds the sequence's lock. So no proxy has a lease for the old version when that transaction commits.
+const BlockLeaseTime = 250 * time.Millisecond
+
+// leasesMax bounds the leases, as roles and sequences come and go.
+const leasesMax = 10_000
+
+// blockLease says that a role may draw from a sequence with CACHE, and which version the sequence has.
+type blockLease struct {
+	version string // see Drawn
+	schema  uint64 // it ends with this Schema.Version, as a name or a privilege may have changed
+	until   time.Time
+}
+
+// newLease returns the terms for the answer to a statement that leaves now. Below topology.LevelFlat a lease ends at once, because older proxies do not wait for it.
+func (n *Numbers) newLease(now time.Time) blockLease {
+	schema := n.inForce.Load().Schema
+	if schema.Levels.Installed < topology.LevelFlat {
+		return blockLease{}
+	}
+	return blockLease{schema: schema.Version, until: now.Add(BlockLeaseTime)}
+}
+
+func (n *Numbers) noteLease(of sequenceAs, d *Drawn, lease blockLease) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if d.cache == 1 {
+		delete(n.leases, of)
+		return
+	}
+	if len(n.leases) >= leasesMax {
+		clear(n.leases)
+	}
+	lease.version = d.Version
+	n.leases[of] = lease
+}
+
+// hasCache reports whether a sequence had CACHE in the last answer.
+func (n *Numbers) hasCache(of sequenceAs) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	_, has := n.leases[of]
+	return has
+}
+
+// Leased reports whether a role may use a block of this version without asking the first shard.
+func (n *Numbers) Leased(as Drawer, sequence, version string) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	lease := n.leases[sequenceAs{as, sequence}]
+	return lease.version == version && lease.schema == n.inForce.Load().Schema.Version && time.Now().Before(lease.until)
+}
+
+// EndLeases makes sessions ask the first shard before they use their blocks again.
+func (n *Numbers) EndLeases() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	clear(n.leases)
+}
