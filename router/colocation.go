@@ -1,10 +1,6 @@
 package router
 
-import (
-	"github.com/maypok86/otter/v2"
-
-	"shardproxy/topology"
-)
+import "shardproxy/topology"
 
 // The rows of some tables are co-located with those of another one (topology.Colocation): a track is where its project is. So a condition on tracks.project_id leads to
 // one shard, by the global index of projects.id. And where the two are joined by these columns, the rows that belong together are on one shard.
@@ -96,38 +92,15 @@ func (f *Finder) Owner(snap *topology.Snapshot, a *Args, key topology.KeyHash) (
 	return found[0], nil
 }
 
-// LookUpCache remembers the shard keys of rows with which new ones are co-located. It may be outdated: then a foreign key refuses the new row, as the other
-// one is not there. That proves nothing while the shard has copies of rows, or while keys are held: a shard without the triggers of globalindex.FenceChildren
-// would take the new row after the mover has read its last changes. Then LookUpCache is not used.
-type LookUpCache struct {
-	keys *otter.Cache[cachedRow, topology.KeyHash]
-}
-
-type cachedRow struct {
-	entries string
-	place   int64
-}
-
-// NewLookUpCache makes a LookUpCache for so many rows.
-func NewLookUpCache(most int) *LookUpCache {
-	return &LookUpCache{otter.Must(&otter.Options[cachedRow, topology.KeyHash]{MaximumSize: most})}
-}
-
-// Note remembers the shard key of the row that has an entry.
-func (h *LookUpCache) Note(e Entry, key topology.KeyHash) {
-	h.keys.Set(cachedRow{e.Entries.Name, e.Place}, key)
-}
-
-// Forget says that the shard key may be another one.
-func (h *LookUpCache) Forget(entries string, place int64) {
-	h.keys.Invalidate(cachedRow{entries, place})
-}
-
 // routeByParent adds the shard of the row with which others are co-located to dst[from:], by the hash of the value by which they refer to it. If there is no such row, it
 // adds none: then there are none that refer to it, and any shard refuses new ones.
+//
+// An INSERT takes the shard from the LookUpCache. If that is outdated, a foreign key refuses the new row, as the other one is not there. That proves nothing
+// while the shard has copies of rows, or while keys are held: a shard without the triggers of globalindex.FenceChildren would take the new row after the mover
+// has read its last changes.
 func (t *Template) routeByParent(snap *topology.Snapshot, a *Args, home *Finder, hash topology.KeyHash, dst []topology.ShardID, from int) ([]topology.ShardID, *Error) {
 	if t.Kind == Insert && a.LookUpCache != nil && a.Entries.Met == nil && !snap.AnyHeld() && !t.mayReadParent() {
-		if key, ok := a.LookUpCache.keys.GetIfPresent(cachedRow{home.Entries.Name, hash.Signed()}); ok && len(snap.Foreign(snap.Owner(key))) == 0 {
+		if key, ok := a.LookUpCache.find(Entry{*home, hash.Signed()}); ok && len(snap.Foreign(snap.Owner(key))) == 0 {
 			a.Keys.Note(key)
 			return addShard(dst, from, snap.Owner(key)), nil
 		}

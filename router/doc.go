@@ -22,6 +22,7 @@
 //	routine, plpgsql, body     what functions, procedures and DO blocks of users do
 //	insert, dml, draw…         writes, and the numbers that they take from sequences
 //	place, anchor, owned       the proof; a text that leaves out rows which count on another shard
+//	try…                       how one shard runs a statement first, and checks that it has all rows
 //	plan…                      the operators, their texts, and how EXPLAIN prints them
 //	gather…, final…, merge     Gather and Merge; partialaggregate, broadcast
 //	steps, repartition…, replicate, relocate, seek   the operators of writes

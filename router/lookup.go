@@ -42,7 +42,12 @@ type Entries struct {
 	Unhashed []Values                      // a shard has to hash them first
 	Hashes   map[string][]topology.KeyHash // what it has answered, by Values.Key
 
-	loose bool // a value has no entry, or may have several rows: a copy with that value can be on a shard that the entries lead to
+	// Joined are shards whose rows the transaction sees by an older snapshot than their entries. They are asked beside those to which the entries lead.
+	Joined []topology.ShardID
+
+	read  bool             // entries have led to the statement's shards
+	from  topology.ShardID // the shard of the last of them
+	loose bool             // a value has no entry, or may have several rows: a copy with that value can be on a shard that the entries lead to
 
 	Finds   bool // the entries are wanted to find rows that are there, which a plan with Env.Asks finds without them
 	Unclear bool // a value cannot be hashed here: the statement has to be planned with Env.Asks
@@ -202,6 +207,7 @@ func (f *Finder) owners(snap *topology.Snapshot, a *Args, place int64, dst []top
 		a.Entries.Wanted = append(a.Entries.Wanted, e)
 		return dst, LookUp
 	}
+	a.Entries.read, a.Entries.from = true, snap.Owner(topology.HashInt(place))
 	a.Entries.loose = a.Entries.loose || len(keys) == 0 || f.Entries.RepeatsEntries()
 	for _, key := range keys {
 		if snap.Held(key) && !a.IgnoresHold {
@@ -209,6 +215,26 @@ func (f *Finder) owners(snap *topology.Snapshot, a *Args, place int64, dst []top
 		}
 		a.Keys.Note(key)
 		dst = addShard(dst, from, snap.Owner(key))
+	}
+	return dst, nil
+}
+
+// widen adds to dst[from:], to which entries have led, the shards that a statement needs beside those. The error is LookUp if its plan is not for several.
+func (t *Template) widen(snap *topology.Snapshot, e *Entries, dst []topology.ShardID, from int) ([]topology.ShardID, *Error) {
+	for _, shard := range e.Joined {
+		dst = addShard(dst, from, shard)
+	}
+	meets, old := len(t.Routing.meetings) > 0, len(e.Joined) > 0
+	switch {
+	case meets:
+	case (e.loose || old) && len(snap.Moving()) > 0:
+		dst = avoidCopies(snap, dst, from)
+	case len(dst) == from: // any shard knows the answer, and this one has just been asked
+		dst = append(dst, e.from)
+	}
+	if old && (meets || len(dst) > from+1 && !t.Routing.Combine) {
+		e.Finds, e.Unclear = true, true
+		return dst, LookUp
 	}
 	return dst, nil
 }

@@ -17,7 +17,7 @@ import (
 // Facts only know columns with the types of shard keys, and constants. An index may have other types, expressions and a condition. For these the
 // conditions of the statement are compared with the index as trees, and a shard hashes the values that the proxy cannot hash.
 
-// noteCondition keeps a part of the clause that is about one table with unique indexes, and removes rows of that table. The columns of the kept
+// noteCondition keeps a part of the clause that is about one sharded table, and removes rows of that table. The columns of the kept
 // copy have no table before their names.
 func (a *conditionReader) noteCondition(n *pg.Node) {
 	if a.viewDepth > 0 {
@@ -59,7 +59,7 @@ func (a *conditionReader) filteredTable(column *pg.Node) *relation {
 		}
 		found = r
 	}
-	if found == nil || !found.isTable() || found.open || !found.table.Kind.ByKey() || len(found.table.Uniques) == 0 {
+	if found == nil || !found.isTable() || found.open || !found.table.Kind.ByKey() {
 		return nil
 	}
 	if c.output = found.columns[found.table.Key]; c.nulled || !c.removable(a.filtered) {

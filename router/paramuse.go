@@ -1,6 +1,8 @@
 package router
 
 import (
+	"slices"
+
 	pg "github.com/pganalyze/pg_query_go/v6"
 
 	"shardproxy/topology"
@@ -71,7 +73,11 @@ func (a *constantReader) markMixed(t *Template) {
 		}
 		uses[i] = use
 	}
-	for _, set := range t.Routing.sources() {
+	sets := t.Routing.sources()
+	if try := t.across.try; try != nil {
+		sets = slices.Concat(try.keys, try.values)
+	}
+	for _, set := range sets {
 		for j := range set {
 			s := &set[j]
 			s.mixed = mixed[s.index] && (s.origin == fromParam || s.origin == fromArrayParam)

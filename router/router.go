@@ -265,7 +265,7 @@ func (t *Template) route(snap *topology.Snapshot, a *Args, dst []topology.ShardI
 		return dst, t.Routing.noRepartition
 	} else {
 		if a.Entries != nil {
-			a.Entries.loose = false
+			a.Entries.loose, a.Entries.read = false, false
 		}
 		for _, set := range t.Routing.keys {
 			if dst, err = t.routeSet(snap, a, set, dst, from); err != nil {
@@ -275,8 +275,10 @@ func (t *Template) route(snap *topology.Snapshot, a *Args, dst []topology.ShardI
 				return dst, err
 			}
 		}
-		if a.Entries != nil && a.Entries.loose && len(snap.Moving()) > 0 && len(t.Routing.meetings) == 0 {
-			dst = avoidCopies(snap, dst, from)
+		if a.Entries != nil && (a.Entries.read || a.Entries.loose) {
+			if dst, err = t.widen(snap, a.Entries, dst, from); err != nil {
+				return dst, err
+			}
 		}
 	}
 	switch n := len(dst) - from; {

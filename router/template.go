@@ -171,6 +171,7 @@ type across struct {
 	replicated  *topology.Table        // All: the reference table that a Replicate writes
 	steps       *Steps                 // Keyed with Combine, Scatter: its WITH writes
 	repartition *Repartition           // Keyed with Combine, Scatter, All: an INSERT whose rows are read elsewhere
+	try         *Try                   // Keyed, Scatter
 	seeking     *seeking               // Insert: see Seek
 }
 

@@ -123,8 +123,8 @@ func (s *Cluster) SchemaChanged() {
 	s.Schema.Changed()
 }
 
-// lookUpCacheMax is for how many rows the proxy remembers the shard keys, as others live with them: some 10 MB.
-const lookUpCacheMax = 50_000
+// lookUpCacheMax is for how many unique values the proxy remembers the shard keys of their rows: at most 16 MB.
+const lookUpCacheMax = 1 << 20
 
 // AwaitStart waits for the server to be able to serve.
 func (s *Cluster) AwaitStart(ctx context.Context) bool {

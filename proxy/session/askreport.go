@@ -39,7 +39,7 @@ func (s *settler) commitsAtOnce() bool {
 		return false
 	}
 	next := s.client.Unread()
-	return !s.extended || len(next) > 0 && next[0] == 'S'
+	return !s.extended || s.stmt.try.runs || len(next) > 0 && next[0] == 'S' // a try is only sole if Sync follows its Execute
 }
 
 // beginAlone begins the transaction of a statement with statementState.last, and listens for its changes, by one message that nobody waits for. Should a cancel

@@ -23,6 +23,9 @@ func (s *pipeline) bind(ctx context.Context, body []byte) error {
 	if s.bindMessage, err = wire.ParseBind(body); err != nil {
 		return wire.AsProtocol(err)
 	}
+	if done, err := s.tryBind(ctx, len(asked)); done {
+		return err
+	}
 	p, shards, err := s.target(ctx)
 	if err != nil {
 		return err
@@ -37,15 +40,8 @@ func (s *pipeline) bind(ctx context.Context, body []byte) error {
 	if b.Portal == "" && s.names.portal.kind == onShard && (!alone || isOurs(p.template) || shards[0] != s.names.portal.shard) {
 		s.closeUnnamed()
 	}
-	if s.routes.Replicated {
-		s.reads.asked = -1
-		if b.Portal == "" && pipelineOfOne(s.client.Unread()) {
-			s.reads.asked = s.client.Taken() - int64(5+len(asked))
-		}
-		s.runner.chooseReadMode(p.template)
-		if b.Portal == "" && s.names.portal.kind == onShard {
-			s.names.portal = portal{} // the new Bind replaces it, and it would keep the session on that shard's node
-		}
+	if s.chooseReadMode(p.template, len(asked)); s.routes.Replicated && b.Portal == "" && s.names.portal.kind == onShard {
+		s.names.portal = portal{} // the new Bind replaces it, and it would keep the session on that shard's node
 	}
 	if isOurs(p.template) {
 		err = s.sendOwedParse(ctx)
@@ -103,6 +99,18 @@ func (s *pipeline) bind(ctx context.Context, body []byte) error {
 	return nil
 }
 
+// chooseReadMode decides whether the statement of s.bindMessage may read from replicas. length is that of the client's Bind, without its head.
+func (s *pipeline) chooseReadMode(t *router.Template, length int) {
+	if !s.routes.Replicated {
+		return
+	}
+	s.reads.asked = -1
+	if s.bindMessage.Portal == "" && pipelineOfOne(s.client.Unread()) {
+		s.reads.asked = s.client.Taken() - int64(5+length)
+	}
+	s.runner.chooseReadMode(t)
+}
+
 // goesAsItIs reports whether the client's messages for a statement can be passed to one shard.
 func (s *pipeline) goesAsItIs(t *router.Template, shards []topology.ShardID) bool {
 	return s.planner.fitsOneShard(t, shards) && !s.reports(t) && !s.stmt.recalled
@@ -119,26 +127,26 @@ func (s *pipeline) closeUnnamed() {
 	}
 }
 
-// target finds the statement that s.bindMessage names, and the shards on which it runs with these parameters.
-func (s *pipeline) target(ctx context.Context) (*prepared, []topology.ShardID, error) {
+// statementToBind finds the statement that s.bindMessage names, and plans it by the newest map.
+func (s *pipeline) statementToBind(ctx context.Context) (*prepared, error) {
 	b := &s.bindMessage
 	s.stmt.recalled = false
 	p, err := s.names.lookup(b.Statement)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	s.planner.traceBind(p)
 	if s.names.owed != nil && s.names.owed != p {
 		if err := s.sendOwedParse(ctx); err != nil {
-			return nil, nil, err
+			return nil, err
 		}
 	}
 	t, err := s.runner.currentTemplate(ctx, p)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	if s.tx.Failed && !ends(t) {
-		return nil, nil, errAborted()
+		return nil, errAborted()
 	}
 	s.names.noteUse(p)
 	s.stmt.filled = p.filled
@@ -147,6 +155,16 @@ func (s *pipeline) target(ctx context.Context) (*prepared, []topology.ShardID, e
 	if p.described != nil {
 		b.Types = p.described
 	}
+	return p, nil
+}
+
+// target finds the statement that s.bindMessage names, and the shards on which it runs with these parameters.
+func (s *pipeline) target(ctx context.Context) (*prepared, []topology.ShardID, error) {
+	p, err := s.statementToBind(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	b, t := &s.bindMessage, p.template
 	if isOurs(t) {
 		return p, nil, nil
 	}

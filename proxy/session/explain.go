@@ -39,9 +39,14 @@ const (
 )
 
 // Verdict says how a statement would be run (Plan), why it does not run on one shard (Why), and how it could (Hint).
-type Verdict struct{ Plan, Why, Hint string }
+type Verdict struct {
+	Plan, Why, Hint string
+	Tried           bool // one shard runs it first, and usually has all rows: see router.Try
+}
 
-func refusedFor(e *wire.Error) Verdict { return Verdict{planRefused, e.Message, e.Hint} }
+func refusedFor(e *wire.Error) Verdict {
+	return Verdict{Plan: planRefused, Why: e.Message, Hint: e.Hint}
+}
 
 // judge gives the verdict on a statement that has just been planned, and its shards as far as they are known without
 // parameters.
@@ -54,7 +59,7 @@ func (s *explainer) judge(t *router.Template, sql string) (Verdict, []topology.S
 	case t.Refusal.Unbound != "" && s.parameters.bound == unbound:
 		return refusedFor(errUnbound(t)), nil
 	case len(t.Refusal.Unknown) > 0:
-		return Verdict{planRefused, "not known: " + strings.Join(t.Refusal.Unknown, ", "), "Create it through a proxy, or look at the search_path."}, nil
+		return Verdict{Plan: planRefused, Why: "not known: " + strings.Join(t.Refusal.Unknown, ", "), Hint: "Create it through a proxy, or look at the search_path."}, nil
 	case t.Kind == router.Script:
 		return Verdict{Plan: planEvery}, s.planner.everyShard()
 	case t.Kind == router.Copy:
@@ -75,9 +80,9 @@ func (s *explainer) judge(t *router.Template, sql string) (Verdict, []topology.S
 	case err != nil && !open:
 		return refusedFor(s.planner.errorFor(err)), nil
 	case v.Plan == router.PlanRepartition:
-		return Verdict{v.Plan, "its rows may belong to other shards than those on which they are read", "Take the shard key from a table of the query that has it."}, shards
+		return Verdict{Plan: v.Plan, Why: "its rows may belong to other shards than those on which they are read", Hint: "Take the shard key from a table of the query that has it."}, shards
 	case v.Plan == router.PlanSteps:
-		return Verdict{v.Plan, "its WITH writes rows of several shards", "Add a condition on the shard key to each part."}, shards
+		return Verdict{Plan: v.Plan, Why: "its WITH writes rows of several shards", Hint: "Add a condition on the shard key to each part."}, shards
 	case all:
 		v.Plan = planEvery
 		return v, shards
@@ -147,6 +152,9 @@ func (s *explainer) explanation(t *router.Template, sql string) []string {
 	case len(t.Refusal.Unknown) > 0:
 		lines = append(lines, "Shards: known once the schema has been read again", "Unknown: "+strings.Join(t.Refusal.Unknown, ", "))
 	default:
+		if try := t.Try(); try != nil {
+			lines = append(lines, try.Explain(sql, s.planner.scratch.Literals)...)
+		}
 		lines = append(lines, s.placeLines(t, sql, given)...)
 	}
 	lines = append(lines, "Writes: "+map[bool]string{false: "no", true: "yes"}[t.Traits.Write])

@@ -51,11 +51,12 @@ func (j *Judge) Verdict(sql string) (Verdict, *router.Template) {
 	}
 	t, sql = s.withNumbers(t, sql)
 	v, _ := s.judge(t, sql)
+	v.Tried = !v.Refuses() && t.Try().Likely()
 	return v, t
 }
 
 // OnOne reports whether one shard answers the statement.
-func (v Verdict) OnOne() bool { return v.Plan == planOne || v.Plan == planAny }
+func (v Verdict) OnOne() bool { return v.Plan == planOne || v.Plan == planAny || v.Tried }
 
 // Refuses reports whether the statement is refused.
 func (v Verdict) Refuses() bool { return v.Plan == planRefused }

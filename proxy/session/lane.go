@@ -66,6 +66,7 @@ type lane struct {
 	known        *time.Time    // when the map in force came, at the time that the replica was chosen
 	begun        bool          // the backend is in a transaction block, opened by the proxy or the client
 	worked       bool          // the backend has done more for the client than describe statements
+	claimed      bool          // a statement of the client has led here, not only entries or numbers
 	wrote        bool          // may have written in this transaction: set for all that is not certain to be read-only
 	locking      bool          // may have taken locks since the last beginStatement
 	current      bool          // the replica has all that was committed before the current statement arrived: see catchUp

@@ -43,8 +43,10 @@ func (s *planner) lookUp(ctx context.Context) (certain bool, err error) {
 			return true, err
 		}
 	}
-	// A transaction with one snapshot for each shard takes them at different times. So its entries may be older or newer than its rows.
-	latest := e.Finds && !s.parameters.env.Asks && (s.tx.Open || len(s.lanes) > 0)
+	mayAsk := e.Finds && !s.parameters.env.Asks && (s.tx.Open || len(s.lanes) > 0)
+	if e.Finds {
+		e.Joined = s.snapshotShards()
+	}
 	unhashed, needed := e.Unhashed, e.Needed
 	certain = !e.Unclear && len(e.Wanted)+len(unhashed) > 0
 	if e.Known == nil {
@@ -54,19 +56,19 @@ func (s *planner) lookUp(ctx context.Context) (certain bool, err error) {
 	if certain && len(unhashed) > 0 {
 		certain, err = s.hashValues(ctx, unhashed)
 	} else if certain {
-		certain, err = s.find(ctx, wanted, latest)
+		certain, err = s.find(ctx, wanted)
 	}
 	if err != nil {
 		return false, err
 	}
 	for _, w := range wanted {
-		if keys := e.Known[w]; certain && needed && len(keys) == 1 {
-			s.cluster.LookUpCache.Note(w, keys[0])
-		} else if needed && keys != nil {
+		if keys := e.Known[w]; certain && len(keys) == 1 && !w.Entries.RepeatsEntries() {
+			s.cluster.LookUpCache.Note(w.Entries.Name, w.Place, keys[0])
+		} else if keys != nil {
 			s.cluster.LookUpCache.Forget(w.Entries.Name, w.Place)
 		}
 	}
-	if !certain && needed && !latest {
+	if !certain && needed && !mayAsk {
 		return false, wire.Errorf(wire.CodeSerializationFailure, "a transaction that may have written the row to which this one refers is still being committed").
 			WithHint("Run the transaction again.")
 	}
@@ -144,9 +146,8 @@ func (s *planner) onPrimary(ctx context.Context, shard topology.ShardID, ask fun
 	return err
 }
 
-// find reads entries, and notes the shard keys of their rows. It returns false if it cannot be certain that all are there. With
-// latest, it also does so in a transaction above READ COMMITTED.
-func (s *planner) find(ctx context.Context, wanted []router.Entry, latest bool) (certain bool, err error) {
+// find reads entries, and notes the shard keys of their rows. It returns false if it cannot be certain that all are there.
+func (s *planner) find(ctx context.Context, wanted []router.Entry) (certain bool, err error) {
 	owner := func(e router.Entry) topology.ShardID { return s.stmt.snap.Owner(topology.HashInt(e.Place)) }
 	slices.SortFunc(wanted, func(a, b router.Entry) int {
 		return cmp.Or(cmp.Compare(owner(a), owner(b)), strings.Compare(a.Entries.Name, b.Entries.Name), cmp.Compare(a.Place, b.Place))
@@ -159,13 +160,13 @@ func (s *planner) find(ctx context.Context, wanted []router.Entry, latest bool) 
 			n++
 		}
 		err = s.onPrimary(ctx, owner(left[0]), func(l *lane, receive func() error) (err error) {
-			certain, err = s.readEntries(l, receive, left[:n], latest)
+			certain, err = s.readEntries(l, receive, left[:n])
 			return err
 		})
 		if e, ok := err.(*serverError); ok && (e.Code == wire.CodeUndefinedTable || e.Code == wire.CodeUndefinedFunction) && !s.tx.Open { // the index has just been dropped
 			return false, nil
 		}
-		left, latest = left[n:], false
+		left = left[n:]
 	}
 	if err != nil || !certain {
 		return false, err
@@ -196,7 +197,7 @@ func (s *planner) findParents(ctx context.Context, found []router.Entry) (certai
 		}
 	}
 	if len(next) > 0 {
-		if certain, err = s.find(ctx, next, false); err != nil || !certain {
+		if certain, err = s.find(ctx, next); err != nil || !certain {
 			return certain, err
 		}
 	}
@@ -224,14 +225,12 @@ func (s *planner) lookedUp(ctx context.Context, place func() error) error {
 	}
 }
 
-var isolationLevel = &backend.Statement{Name: backend.StatementPrefix + "isolation", SQL: "SELECT pg_catalog.current_setting('transaction_isolation')"}
-
 // unsettled gives a row of one column if entries may be prepared, but not committed.
 var unsettled = &backend.Statement{SQL: globalindex.Unsettled}
 
 // readEntries reads entries of one table from their shard. It returns false if some are missing that may only not be
-// committed yet: the proxy that wrote them has died between the two phases of a commit. latest is as for find.
-func (s *planner) readEntries(l *lane, receive func() error, wanted []router.Entry, latest bool) (certain bool, err error) {
+// committed yet: the proxy that wrote them has died between the two phases of a commit.
+func (s *planner) readEntries(l *lane, receive func() error, wanted []router.Entry) (certain bool, err error) {
 	entries, places := wanted[0].Entries, make([]string, len(wanted))
 	for i, e := range wanted {
 		places[i] = strconv.FormatInt(e.Place, 10)
@@ -243,10 +242,7 @@ func (s *planner) readEntries(l *lane, receive func() error, wanted []router.Ent
 	known := s.stmt.entries.Known
 	// If an entry is missing, or a further row may have the value, the shard is first asked for prepared transactions. In the other order, a commit between the
 	// two questions would hide its entry from both.
-	for doubts := entries.RepeatsEntries(); ; doubts, latest = true, false {
-		if latest {
-			s.answers.ask(l, isolationLevel, bindNothing)
-		}
+	for doubts := entries.RepeatsEntries(); ; doubts = true {
 		if doubts {
 			s.answers.ask(l, unsettled, bindNothing)
 		}
@@ -257,12 +253,6 @@ func (s *planner) readEntries(l *lane, receive func() error, wanted []router.Ent
 			return false, err
 		}
 		found := l.rows
-		if latest {
-			if !strings.HasPrefix(found[0][0], "read ") { // committed, or uncommitted, which is the same
-				return false, nil
-			}
-			found = found[1:]
-		}
 		if certain = len(found) == 0 || len(found[0]) > 1; !certain {
 			found = found[1:]
 		}

@@ -25,9 +25,9 @@ func (s *backends) wantIdentity(l *lane, t *router.Template) bool {
 	return takesQuestion(t) && !slices.ContainsFunc(s.lanes, func(other *lane) bool { return other.begun && other.wrote })
 }
 
-// writesRows reports whether a statement is a write that finds its shard by keys.
+// writesRows reports whether a statement is a write that finds its shard by keys, or tries one.
 func writesRows(t *router.Template) bool {
-	return t.Traits.Write && !t.Traits.Private && !t.Traits.Block && !t.State.Pin && (t.Kind == router.Keyed || t.Kind == router.Insert)
+	return t.Traits.Write && !t.Traits.Private && !t.Traits.Block && !t.State.Pin && (t.Kind == router.Keyed || t.Kind == router.Insert || t.Try() != nil)
 }
 
 // takesQuestion reports whether the proxy may send a question right behind a statement. COPY would take the question for data, and a text that the router

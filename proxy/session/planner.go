@@ -192,9 +192,11 @@ func (s *planner) claim(ctx context.Context, shards ...topology.ShardID) error {
 		}
 	}
 	for _, shard := range shards {
-		if _, err := s.backends.acquire(ctx, shard); err != nil {
+		l, err := s.backends.acquire(ctx, shard)
+		if err != nil {
 			return err
 		}
+		l.claimed = true
 	}
 	ours, latest := s.routes.Snap.Epoch, s.cluster.Snapshot()
 	if latest.Epoch != ours && s.tx.planned { // a shard may be joining: until the statement has its locks on the first shard, the join does not wait for it

@@ -174,6 +174,7 @@ func (s *answers) answer(l *lane) error {
 			switch {
 			case typ == 'A':
 				s.keepNotification(l, m)
+			case s.stmt.try.take(m):
 			case bytes.Contains(m, crashNotice): // the connection ends next, and the client gets an error if that concerns it
 			case l.copied != nil:
 				if !s.repeatsNotice(l, m) {

@@ -155,6 +155,7 @@ type refusalCount struct {
 	noCopy bool // and the last time there was none
 
 	taken   []int64 // places of values that rows of other shards have, though the statement has met copies of these rows: see settler.passCopies
+	tried   bool    // it has missed on the shards that it could try: see trial
 	doubted bool    // it has run again as it may have met something that was just being written
 }
 

@@ -138,6 +138,11 @@ func (s *runner) run(ctx context.Context, t *router.Template, sql string) error 
 // runOnShards runs a statement on its shards, and then notes what it has left there.
 func (s *runner) runOnShards(ctx context.Context, t *router.Template, sql string) error {
 	s.warn(t)
+	if s.mayTry(t) {
+		if done, err := s.tryText(ctx, t, sql); done {
+			return err
+		}
+	}
 	shards, err := s.planner.destination(t, sql)
 	if s.stmt.recalled = false; looksUp(err) && s.planner.recall(t) {
 		shards, err = s.stmt.shards, nil

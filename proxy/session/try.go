@@ -1,0 +1,219 @@
+package session
+
+import (
+	"bytes"
+	"context"
+	"slices"
+	"strings"
+
+	"shardproxy/proxy/transaction"
+	"shardproxy/router"
+	"shardproxy/topology"
+)
+
+// A statement with a router.Try first runs on one shard, in the way of any statement for one shard. After a miss the client's answer is taken back, and the
+// statement goes on as if nothing had happened. These shards are tried, until one has the rows:
+//
+//	the shard of its key, and no other
+//	the shard where the proxy has seen the row, or else the only shard that the transaction has used
+//	the shard that a look-up gives, unless the plan would run there anyway
+//	above READ COMMITTED, the transaction's shards: see snapshotShards
+
+// trial is the tries of one statement.
+type trial struct {
+	*runner
+	template *router.Template
+	run      func(topology.ShardID) (hit bool, err error) // tries a shard that has been claimed
+	missed   []topology.ShardID
+}
+
+// tryState is what the session knows of the try that runs.
+type tryState struct {
+	runs  bool
+	holds bool // an answer without rows is no miss
+}
+
+// tryHold is how much of a try's answer is held back, in bytes. That of a miss has no rows, so this is enough for the widest RowDescription.
+const tryHold = 256 << 10
+
+// mayTry reports whether the current statement may begin with a try.
+func (s *runner) mayTry(t *router.Template) bool {
+	return t.Try() != nil && !s.stmt.refusals.tried && s.rerun.times == 0 && !s.tx.Failed && s.client.Keep == nil && s.client.Most == 0 &&
+		len(s.stmt.snap.Shards) > 1 && !s.stmt.snap.AnyHeld() && s.stmt.snap.Schema.Held == nil && !s.planner.seesReplaced(t)
+}
+
+// tryFirst tries the shards for a statement whose arguments have been set. done says that the client has its answer, or gets the error.
+func (s *trial) tryFirst(ctx context.Context) (done bool, err error) {
+	try := s.template.Try()
+	s.stmt.args.Keys.Reset()
+	switch shard, lead := s.template.Shard(s.stmt.snap, &s.stmt.args, s.cluster.LookUpCache); lead {
+	case router.NoTry:
+		return false, nil
+	case router.NoLead:
+		if shard, ok := s.onlyShard(); ok {
+			done, err = s.tryBy(ctx, &try.Guessed, shard)
+		}
+	default:
+		done, err = s.tryBy(ctx, &try.Found, shard)
+	}
+	if !done && try.LooksUp() && (!try.Direct || try.Single && len(s.planner.snapshotShards()) > 0) {
+		done, err = s.tryOwner(ctx)
+	}
+	s.stmt.refusals.tried = !done
+	return done, err
+}
+
+// tryOwner looks the shard up, and tries it.
+func (s *trial) tryOwner(ctx context.Context) (done bool, err error) {
+	try, entries := s.template.Try(), &s.stmt.entries
+	s.stmt.args.Keys.Reset()
+	owners, refused := try.Owners(s.stmt.snap, &s.stmt.args)
+	if refused == router.LookUp {
+		if certain, err := s.planner.lookUp(ctx); err != nil {
+			return true, err
+		} else if !certain { // the statement gets a plan without look-ups
+			return true, s.undone()
+		}
+		owners, refused = try.Owners(s.stmt.snap, &s.stmt.args)
+	}
+	switch {
+	case refused != nil, !try.Single && len(owners) != 1:
+		return false, nil
+	case !try.Single:
+		return s.tryBy(ctx, &try.Found, owners[0])
+	}
+	for _, shard := range append(owners, entries.Joined...) {
+		if done, err = s.tryOn(ctx, shard); done {
+			return true, err
+		}
+	}
+	entries.Joined = slices.DeleteFunc(entries.Joined, func(shard topology.ShardID) bool { return slices.Contains(s.missed, shard) })
+	return false, nil
+}
+
+// tryBy is tryOn, unless such tries usually miss.
+func (s *trial) tryBy(ctx context.Context, odds *router.Odds, shard topology.ShardID) (done bool, err error) {
+	if slices.Contains(s.missed, shard) || !odds.Draw() {
+		return false, nil
+	}
+	if done, err = s.tryOn(ctx, shard); err == nil && (done || slices.Contains(s.missed, shard)) {
+		odds.Note(done)
+	}
+	return done, err
+}
+
+// tryOn tries one shard, unless it has missed before or may have copies of rows.
+func (s *trial) tryOn(ctx context.Context, shard topology.ShardID) (done bool, err error) {
+	if slices.Contains(s.missed, shard) || s.hasCopies(shard) {
+		return false, nil
+	}
+	had := slices.ContainsFunc(s.lanes, func(l *lane) bool { return l.shard == shard })
+	if err := s.planner.claim(ctx, shard); err != nil {
+		return true, err
+	}
+	if !s.hasCopies(shard) { // the wait for a backend may have been long
+		reports := s.stmt.reports
+		s.stmt.args.Keys.More = true
+		s.expectReports(s.template)
+		if hit, err := s.run(shard); hit || err != nil {
+			s.noteHeat(s.template, 1)
+			return true, err
+		}
+		s.missed, s.stmt.reports = append(s.missed, shard), reports
+	}
+	if i := slices.IndexFunc(s.lanes, func(l *lane) bool { return l.shard == shard }); i >= 0 {
+		if l := s.lanes[i]; !had && !s.tx.Open && !l.pinned && l.synced && !l.pending() {
+			s.inUse.drop(l)
+		}
+	}
+	return false, nil
+}
+
+// onlyShard returns the shard on which the open transaction has run its statements, if that is one shard.
+func (s *conversation) onlyShard() (shard topology.ShardID, ok bool) {
+	for _, l := range s.lanes {
+		if l.begun && l.claimed {
+			if ok {
+				return 0, false
+			}
+			shard, ok = l.shard, s.stmt.snap.Shards[l.shard].State != topology.ShardJoining
+		}
+	}
+	return shard, ok
+}
+
+// snapshotShards returns the shards on which the transaction reads by a snapshot from before the current statement. Entries on other shards may be newer than
+// that snapshot, so a look-up may not lead to a row that the transaction has seen.
+func (s *planner) snapshotShards() (shards []topology.ShardID) {
+	if len(s.lanes) == 0 || !s.mayKeepSnapshot() {
+		return nil
+	}
+	for _, l := range s.lanes {
+		if (l.begun || !l.synced) && s.stmt.snap.Shards[l.shard].State != topology.ShardJoining {
+			shards = append(shards, l.shard)
+		}
+	}
+	return shards
+}
+
+// mayKeepSnapshot reports whether the transaction may be above READ COMMITTED. It asks no shard.
+func (s *planner) mayKeepSnapshot() bool {
+	above := func(sql string) bool {
+		sql = strings.ToLower(sql)
+		return strings.Contains(sql, "repeatable") || strings.Contains(sql, "serializable") || strings.Contains(sql, "transaction_isolation")
+	}
+	const setting = "default_transaction_isolation"
+	if !s.tx.Open {
+		return above(s.parameters.valueIn(s.parameters.settings, setting))
+	}
+	return above(s.parameters.valueIn(s.tx.before, setting)) || s.tx.Has(func(e transaction.Logged) bool { return above(e.SQL) })
+}
+
+// judged calls run, which gives the client the whole answer of a try. After a miss the answer is taken back.
+func (s *runner) judged(t *router.Template, run func() error) (hit bool, err error) {
+	given, hold := s.client.Given(), s.client.Hold
+	s.stmt.try, s.client.Hold = tryState{runs: true, holds: !t.Try().Unconfirmed}, max(hold, tryHold)
+	err = run()
+	s.stmt.try.runs, s.client.Hold = false, hold
+	if err != nil || s.stmt.try.holds || s.client.BytesWritten > given {
+		return true, err
+	}
+	var kept []byte
+	eachMessage(s.client.Append()[given-s.client.BytesWritten:], func(m []byte) {
+		if m[0] == '1' || m[0] == 'S' { // the session counts ParseComplete and ParameterStatus as sent
+			kept = append(kept, m...)
+		}
+		hit = hit || m[0] == 'D' || m[0] == 'C' && !bytes.HasSuffix(m, []byte(" 0\x00"))
+	})
+	if !hit {
+		s.client.TakeBack(given)
+		s.client.SetAppended(append(s.client.Append(), kept...))
+	}
+	return hit, nil
+}
+
+var holdsNotice, failsNotice = []byte("\x00C" + router.CodeHolds + "\x00"), []byte("\x00C" + router.CodeFails + "\x00")
+
+// take reports whether the notice m tells the outcome of the try's condition, and notes that.
+func (t *tryState) take(m []byte) bool {
+	holds := t.runs && bytes.Contains(m, holdsNotice)
+	if !holds && (!t.runs || !bytes.Contains(m, failsNotice)) {
+		return false
+	}
+	t.holds = holds
+	return true
+}
+
+// tryText tries a statement of the simple protocol.
+func (s *runner) tryText(ctx context.Context, t *router.Template, sql string) (done bool, err error) {
+	literals, filled := s.planner.scratch.Literals, s.stmt.filled
+	s.planner.setArgs(sql, literals, nil)
+	return (&trial{runner: s, template: t, run: func(shard topology.ShardID) (bool, error) {
+		text, inserted := t.Try().Text(sql, literals)
+		if len(inserted) > 0 {
+			s.stmt.filled = filledText{sql: sql, inserted: inserted, before: filled.orNil()}
+		}
+		defer func() { s.stmt.filled = filled }()
+		return s.judged(t, func() error { return s.several.runPlanOn(ctx, shard, t, text) })
+	}}).tryFirst(ctx)
+}

@@ -1,0 +1,261 @@
+package session
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"slices"
+
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/execute"
+	"shardproxy/router"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// In the extended protocol a try runs at Bind, if the portal's Execute has arrived with it. After a hit the messages up to that Execute have their answers, and
+// are skipped. After a miss they are handled as ever.
+
+// execution is the messages that follow a Bind and run its portal.
+type execution struct {
+	describes bool
+	limit     uint32
+	syncs     bool // Sync follows
+}
+
+// executionOf reads what the client has sent after a Bind of portal. ok is false unless that begins with the portal's Execute, or its Describe and Execute.
+func executionOf(rest []byte, portal string) (e execution, ok bool) {
+	for len(rest) >= 5 {
+		size := 1 + int(binary.BigEndian.Uint32(rest[1:]))
+		if size < 5 || size > len(rest) {
+			break
+		}
+		typ, body := rest[0], rest[5:size]
+		rest = rest[size:]
+		switch {
+		case typ == 'D' && !e.describes && string(body) == "P"+portal+"\x00":
+			e.describes = true
+		case typ == 'E' && len(body) == len(portal)+5 && string(body[:len(portal)+1]) == portal+"\x00":
+			e.limit, e.syncs = binary.BigEndian.Uint32(body[len(portal)+1:]), len(rest) > 0 && rest[0] == 'S'
+			return e, true
+		default:
+			return e, false
+		}
+	}
+	return e, false
+}
+
+// boundTrial is the tries of the statement that pipeline.bindMessage names.
+type boundTrial struct {
+	*pipeline
+	execution
+	prep *prepared
+}
+
+// tryBind tries the statement of s.bindMessage. length is as for chooseReadMode. done says that the client has the answers to Bind and Execute, or gets the error.
+func (s *pipeline) tryBind(ctx context.Context, length int) (done bool, err error) {
+	b := &s.bindMessage
+	if p, err := s.names.lookup(b.Statement); err != nil || p.template.Try() == nil || s.rounds.repeat.runs {
+		return false, nil
+	}
+	e, ok := executionOf(s.client.Unread(), b.Portal)
+	if _, taken := s.tx.cursors[b.Portal]; !ok || taken || s.names.portals[b.Portal] != nil {
+		return false, nil
+	}
+	p, err := s.statementToBind(ctx)
+	if err != nil {
+		return true, err
+	}
+	t := p.template
+	if !s.runner.mayTry(t) || e.limit != 0 && t.Traits.Returns && s.reports(t) {
+		return false, nil
+	}
+	s.beginStatement(t)
+	if s.chooseReadMode(t, length); s.reads.now.From != topology.ReadUnset {
+		s.leavePortal(unbound) // it would keep the session on its node
+	}
+	s.planner.setArgs(p.sql, p.literals, b)
+	bound := &boundTrial{s, e, p}
+	return (&trial{runner: s.runner, template: t, run: func(shard topology.ShardID) (bool, error) { return bound.run(ctx, shard) }}).tryFirst(ctx)
+}
+
+// run tries one shard.
+func (s *boundTrial) run(ctx context.Context, shard topology.ShardID) (hit bool, err error) {
+	p, t, repeat := s.prep, s.prep.template, &s.rounds.repeat
+	if s.stmt.reports {
+		s.leavePortal(unbound)
+	} else {
+		s.leavePortal(shard)
+	}
+	sole := !s.tx.Open && repeat.binds == 0 && s.syncs
+	if p.statement.Name != "" || s.stmt.reports { // the shard has to describe the client's own text
+		err = s.sendOwedParse(ctx)
+	}
+	if err == nil && slices.ContainsFunc(s.lanes, (*lane).owesClient) {
+		err = s.answers.receiveAll()
+	}
+	if err != nil {
+		return true, err
+	}
+	text, inserted := t.Try().Text(p.sql, p.literals)
+	f := execute.Fragment{Shard: shard, SQL: text, Prepared: s.statementFor(text), Bind: s.bindMessage.Rest, Heads: s.describes}
+	if len(inserted) > 0 {
+		f.Restore = (&filledText{sql: p.sql, inserted: inserted}).restore
+	}
+	s.residue.executes(t, p.sql)
+	s.stmt.sole = sole
+	given, parses, reports := s.client.Given(), s.names.owed == p, s.stmt.reports
+	hit, err = s.runner.judged(t, func() error {
+		if reports {
+			return s.runReporting(ctx, f)
+		}
+		return s.runPortal(ctx, f, sole)
+	})
+	switch {
+	case err != nil:
+		err = s.failed(err, given, parses && s.names.owed == nil, reports)
+	case hit:
+		err = s.answered(shard, reports)
+	case sole && s.tx.Open: // the transaction was only for the entries of this try
+		err = s.control.rollback()
+	case !reports:
+		s.missedOn(shard)
+	}
+	s.stmt.sole = false
+	return hit, err
+}
+
+// leavePortal forgets the unnamed portal if the Bind replaces it. It also closes the portal, unless that is on the shard that gets the Bind.
+func (s *pipeline) leavePortal(next topology.ShardID) {
+	if at := &s.names.portal; s.bindMessage.Portal == "" {
+		if at.kind == onShard && at.shard != next {
+			s.closeUnnamed()
+		}
+		_, _ = s.newPortal("")
+	}
+}
+
+// failed returns the error of a try. After some errors the Bind is handled again (planner.retry): then the answers since given are taken back, or the error
+// becomes the client's if the statement may have had an effect. parsed says that ParseComplete is among these answers.
+func (s *boundTrial) failed(err error, given int64, parsed, reports bool) error {
+	stale, _ := err.(*staleError)
+	if _, refused := err.(*router.Error); stale == nil && !refused {
+		return err
+	}
+	repeats := s.mayRepeat(err)
+	if unsent := stale != nil && (stale.early || !reports); !repeats && !unsent || !s.client.TakeBack(given) {
+		return s.planner.errorFor(err)
+	}
+	if parsed {
+		s.client.SetAppended(wire.AppendEmpty(s.client.Append(), '1'))
+	}
+	if repeats {
+		return cmp.Or(s.control.abortUnsynced(), err)
+	}
+	return err
+}
+
+// missedOn closes the portal of a miss, unless its transaction has ended. The unnamed portal is closed when the next one is bound.
+func (s *boundTrial) missedOn(shard topology.ShardID) {
+	for _, l := range s.lanes {
+		switch name := s.bindMessage.Portal; {
+		case l.shard != shard || !l.begun && l.synced:
+		case name == "":
+			s.names.portal = portal{kind: onShard, prep: s.prep, shard: shard}
+		default:
+			l.send(func(dst []byte) []byte { return wire.AppendClose(dst, 'P', name) })
+			l.await(closePortal)
+		}
+	}
+}
+
+// owesClient reports whether the backend owes more than the answers to Close.
+func (l *lane) owesClient() bool {
+	return slices.ContainsFunc(l.expect[l.next:], func(r reply) bool { return r != closePortal })
+}
+
+// statementFor returns the statement that shards get for the text of a try. Its columns must be those that the client was told.
+func (s *boundTrial) statementFor(text string) *backend.Statement {
+	own := s.prep.statement
+	if text == own.SQL {
+		return own
+	}
+	if told := own.Description(); told != nil && own.Interned() {
+		st := s.cluster.Statements.Intern(text, own.Types, own.Generation(), own.Reading())
+		if is := st.Describe(told); is == told || s.cluster.OwnTypes.SameDescription(s.routes.Snap, is, told) {
+			return st
+		}
+	}
+	return own.As(text)
+}
+
+// runPortal runs the client's portal on the shard. With sole, the pipeline has no other statement.
+func (s *boundTrial) runPortal(ctx context.Context, f execute.Fragment, sole bool) error {
+	t, name := s.prep.template, s.bindMessage.Portal
+	l, err := s.join(ctx, f.Shard, t.Traits.Write)
+	if err != nil {
+		return err
+	}
+	if t.Traits.Write && !s.backends.isConnected(l) {
+		return s.answers.lose(l, errClosedIdle)
+	}
+	identifies := l.begun && s.backends.wantIdentity(l, t)
+	l.restore = f.Restore
+	defer func() { l.restore = nil }()
+	if s.answers.sendParse(l, f.Prepared, parseHidden); s.names.takeParseReply(s.prep) == parseReply {
+		l.await(localParse)
+	}
+	if err := s.answers.awaitDescriptions(l, l.wrote || t.Traits.Write); err != nil {
+		return err
+	}
+	if t.Traits.Write {
+		l.writes(s.stmt.args.Keys)
+	}
+	l.send(func(dst []byte) []byte { return wire.AppendBind(dst, name, f.Prepared.Name, f.Bind) })
+	l.awaitOf(s.prep, bindReply)
+	if s.describes {
+		l.send(func(dst []byte) []byte { return wire.AppendDescribe(dst, 'P', name) })
+		l.await(describeReply)
+	}
+	l.send(func(dst []byte) []byte { return wire.AppendExecute(dst, name, s.limit) })
+	l.awaitOf(s.prep, executeReply)
+	if identifies {
+		s.answers.askIdentity(l)
+	}
+	if s.syncs && (l.begun || sole) { // this saves a round trip, and after a miss it commits nothing
+		l.sync()
+	}
+	return s.answers.receive(l)
+}
+
+// runReporting runs a statement whose shard reports entries or keys.
+func (s *boundTrial) runReporting(ctx context.Context, f execute.Fragment) error {
+	s.answers.local(localBind)
+	if s.describes && !s.prep.template.Traits.Returns {
+		s.answers.local(localNoData)
+	}
+	return s.several.reporting(ctx, s.prep.template, f)
+}
+
+// answered notes the portal of a hit, and skips the messages that have their answers.
+func (s *boundTrial) answered(shard topology.ShardID, reported bool) error {
+	at, err := s.newPortal(s.bindMessage.Portal)
+	if err != nil {
+		return err
+	}
+	s.names.binding = s.names.binding[:0]
+	at.kind, at.prep, at.shard, at.keys = onShard, s.prep, shard, s.stmt.args.Keys.Clone()
+	if reported { // it has run to its end, in a portal of the proxy's own
+		at.kind, at.left = onShards, &leftover{}
+		at.bound = &boundPortal{statement: s.prep.statement, shards: []topology.ShardID{shard}, epoch: s.routes.Snap.Epoch, message: wire.Bind{Rest: slices.Clone(s.bindMessage.Rest)}}
+	}
+	s.rounds.repeat.binds++
+	s.rounds.repeat.executes++
+	s.cluster.Stats.ByKind[s.prep.template.Kind].Add(1)
+	if s.describes {
+		if err := s.skipMessage(); err != nil {
+			return err
+		}
+	}
+	return s.skipMessage()
+}
