@@ -119,23 +119,38 @@ func (a *placer) findByIndex(reach []map[*node]bool) {
 		if a.env.Asks {
 			return
 		}
-		if len(r.table.Parts) > 0 { // their rows are also in r, and have no entries in its indexes
-			continue
-		}
 		if slices.ContainsFunc(a.sharded, func(o *relation) bool { return reach[i][o.place()] && o.place().among != nil }) {
 			continue
 		}
-		for u := range r.table.Uniques {
-			l := a.lookupBy(r, &r.table.Uniques[u])
-			if l == nil {
-				continue
-			}
-			s := keySource{origin: fromEntry, keyType: r.table.KeyType, index: int32(len(a.t.Routing.lookups)), several: l.many() || r.table.Uniques[u].Late || r.table.Uniques[u].Repeats()}
+		if l, repeats := a.bestLookup(r); l != nil {
+			s := keySource{origin: fromEntry, keyType: r.table.KeyType, index: int32(len(a.t.Routing.lookups)), several: l.many() || repeats}
 			a.t.Routing.lookups = append(a.t.Routing.lookups, *l)
 			r.place().among = append(r.place().among, keySet{s})
-			break
 		}
 	}
+}
+
+// bestLookup gives the lookup of a table's rows by a global index, or else by the counterparts of a foreign key. repeats says that a value may have several rows.
+func (a *placer) bestLookup(r *relation) (l *lookup, repeats bool) {
+	for i := 0; i < len(r.table.Uniques) && len(r.table.Parts) == 0; i++ { // the rows of parts are also in r, and have no entries in its indexes
+		u := &r.table.Uniques[i]
+		if l := a.lookupBy(r, u); l != nil {
+			return l, u.Late || u.Repeats()
+		}
+	}
+	for i := range r.table.ForeignKeys {
+		f := &r.table.ForeignKeys[i]
+		column := r.columns[r.table.ColumnIndex(f.Columns[0])].node
+		if column == nil {
+			continue
+		}
+		if values := constantsOf(reached(column)); values != nil {
+			if here := a.schema.FindsChildren(r.table, f); here != nil {
+				return &lookup{Finder: Finder{Entries: here, Of: r.table}, values: []keySet{values}}, true
+			}
+		}
+	}
+	return nil, false
 }
 
 // lookupBy gives the lookup of a table's rows by an index. It is nil if their values there are not known, or if the index may lack some of the rows.

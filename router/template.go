@@ -52,7 +52,7 @@ func (k Kind) String() string {
 }
 
 // Template is what is known of a statement before the values of its literals and parameters are. All sessions share it. Nothing in it changes
-// but its Pace and the descriptions that are kept with it.
+// but its Pace, Strays and the descriptions that are kept with it.
 type Template struct {
 	Kind    Kind
 	Traits  Traits
@@ -63,10 +63,11 @@ type Template struct {
 	Effects Effects
 	State   SessionState
 	Utility Utility
-	DDL     *ddl.Change // nil unless the statement defines or maintains objects
-	Notices []string    // to be sent to the client before the statement's own answer
-	Shape   string      // the statement without its literals: see sqltext.Shape
-	Pace    Pace        // how long it usually takes
+	DDL     *ddl.Change  // nil unless the statement defines or maintains objects
+	Notices []string     // to be sent to the client before the statement's own answer
+	Shape   string       // the statement without its literals: see sqltext.Shape
+	Pace    Pace         // how long it usually takes
+	Strays  atomic.Int32 // above 0 if its rows have lately referred to other shards: see Effects.Refers
 
 	across across
 	cached cached

@@ -6,7 +6,7 @@ import (
 )
 
 // Each shard checks a foreign key by itself, so the shard must have the rows that its rows refer to. If these may be on other shards, the foreign
-// key leads to a table of keys instead. That is a reference table: it has the keys of all rows of the parent to which some row refers. A second,
+// key leads to a table of keys instead. It has the keys of the rows of the parent to which some row refers: see Referrer. Before LevelFlat, it is a reference table. A second,
 // sharded table says which of these rows are on this shard. See package globalindex.
 
 // HereSuffix, behind the name of a table of keys, makes the name of the second table, which is sharded like the parent.
@@ -29,6 +29,9 @@ type ForeignKey struct {
 	Cascades   bool // ON DELETE CASCADE
 	Resets     bool // ON DELETE SET NULL or SET DEFAULT
 	Colocation bool // each row is on the shard of the row that it refers to: see Table.Colocation
+	Unchecked  bool // NOT VALID: some rows may have no parent
+
+	Triggers []string // those of its table whose names begin with ReferrerPrefix
 }
 
 // ParentOf returns the table that a foreign key refers to, nil if it is not known.
@@ -64,13 +67,14 @@ func Apart(t, parent *Table, from, to []string) bool {
 
 // HoldsKeys reports whether t is a table of keys.
 func (t *Table) HoldsKeys() bool {
-	return t.Schema == IndexSchema && t.Kind.Replicated() && !strings.HasSuffix(t.Name, RowsSuffix)
+	return t.Kind == Local || t.Schema == IndexSchema && t.Kind.Replicated() && !strings.HasSuffix(t.Name, RowsSuffix)
 }
 
 // Refers reports whether an INSERT into t, or an UPDATE of these columns, may refer to a row whose key is not in its table of keys yet.
 func (s *Schema) Refers(t *Table, event TriggerEvents, columns []string) bool {
+	rekeys := slices.Contains(columns, t.KeyColumn()) // the row needs another counterpart
 	refers := func(f ForeignKey) bool {
-		return s.LeadsToKeys(&f) && (event == OnInsert || slices.ContainsFunc(f.Columns, func(c string) bool { return slices.Contains(columns, c) }))
+		return s.LeadsToKeys(&f) && (event == OnInsert || rekeys && len(f.Triggers) > 0 || slices.ContainsFunc(f.Columns, func(c string) bool { return slices.Contains(columns, c) }))
 	}
 	moves := event == OnUpdate && t.Partitioned // a row may get into a partition that has a foreign key of its own
 	return event != OnDelete && (slices.ContainsFunc(s.WithWholes(t), func(t *Table) bool { return slices.ContainsFunc(t.ForeignKeys, refers) }) ||

@@ -24,6 +24,9 @@ func MarkOf(key string) string {
 
 // place is KeyRules.Place for an existing table, whose mark goes before the rules.
 func (t *Table) place(rules KeyRules) (kind TableKind, key int, keyType KeyType, err error) {
+	if t.Schema == IndexSchema && t.Entries == LocalKeysMark {
+		return Local, -1, KeyNone, nil
+	}
 	if column, ok := strings.CutPrefix(t.Mark, markKey); ok {
 		return placeBy(t.TableName, t.Columns, column)
 	}

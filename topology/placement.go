@@ -10,17 +10,19 @@ const (
 	Other                          // a sequence or foreign table, whose content differs between the shards
 	Temporary                      // it belongs to one session, and is on one of its backends
 	Single                         // all rows are on the first shard
+	Local                          // a table of keys: each shard has the rows that it needs, see Referrer
 )
 
 // Storage says which shards store a row.
 type Storage uint8
 
 const (
-	NotStored Storage = iota // the relation has no rows that the proxy places
-	OnOwner                  // the shard that owns the row's key hash
-	OnEvery                  // every shard
-	OnFirst                  // the first shard
-	InSession                // the backend that has the session's temporary objects
+	NotStored   Storage = iota // the relation has no rows that the proxy places
+	OnOwner                    // the shard that owns the row's key hash
+	OnEvery                    // every shard
+	OnFirst                    // the first shard
+	InSession                  // the backend that has the session's temporary objects
+	WhereNeeded                // each shard writes rows for itself, and none are copied or moved
 )
 
 var tableKinds = [...]struct {
@@ -31,15 +33,16 @@ var tableKinds = [...]struct {
 	Sharded:   {"sharded", OnOwner},
 	Reference: {"reference", OnEvery},
 	Single:    {"single", OnFirst},
+	Local:     {"local", WhereNeeded},
 	Temporary: {"temporary", InSession},
 	View:      {"view", NotStored},
 	Other:     {"other", NotStored},
 }
 
-// PlacedKinds returns the kinds of tables whose rows are on the shards for all sessions.
+// PlacedKinds returns the kinds of users' tables whose rows are on the shards for all sessions.
 func PlacedKinds() (list []TableKind) {
 	for k := range TableKind(len(tableKinds)) {
-		if k.placed() {
+		if k.placed() && k != Local {
 			list = append(list, k)
 		}
 	}
@@ -60,7 +63,9 @@ func (k TableKind) Replicated() bool { return k.Storage() == OnEvery }
 // OnFirstShard reports whether the first shard alone has rows.
 func (k TableKind) OnFirstShard() bool { return k.Storage() == OnFirst }
 
-func (k TableKind) placed() bool { return k.ByKey() || k.Replicated() || k.OnFirstShard() }
+func (k TableKind) placed() bool {
+	return k.ByKey() || k.Replicated() || k.OnFirstShard() || k == Local
+}
 
 // Placed reports whether t is a table whose rows are on the shards for all sessions.
 func (t *Table) Placed() bool { return t.Kind.placed() }

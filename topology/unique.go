@@ -56,8 +56,10 @@ func (u *Unique) Repeats() bool { return u.Row != nil }
 // IsOn reports whether u is a unique index of these columns.
 func (u *Unique) IsOn(columns []string) bool { return !u.Repeats() && slices.Equal(u.Columns, columns) }
 
-// RepeatsEntries reports whether t has the entries of an index that is not unique.
-func (t *Table) RepeatsEntries() bool { return strings.HasPrefix(t.Entries, "CREATE INDEX ") }
+// RepeatsEntries reports whether t has the entries of an index that is not unique, or counterparts.
+func (t *Table) RepeatsEntries() bool {
+	return strings.HasPrefix(t.Entries, "CREATE INDEX ") || t.HasCounterparts()
+}
 
 // IndexKey is a column or an expression of an index.
 type IndexKey struct {

@@ -27,7 +27,10 @@ func (a *Adoption) bindReferences(ctx context.Context) error {
 			return fmt.Errorf("foreign key %s of %v: %w", r.Key.Name, r.Table.TableName, err)
 		}
 	}
-	return a.step("All tables have the fences of their places", "fence", "install")
+	if err := a.step("All tables have the fences of their places", "fence", "install"); err != nil {
+		return err
+	}
+	return a.step("Each shard keeps only the keys that its rows refer to", "unique", "build")
 }
 
 func (a *Adoption) bind(ctx context.Context, schema *topology.Schema, r *globalindex.Reference) error {

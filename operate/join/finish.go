@@ -164,7 +164,7 @@ func (a *addition) confirmed(ctx context.Context, epoch topology.Epoch) {
 
 // raise raises the fence of the other shard to the epoch of the map in which the new shard is joining.
 func (a *addition) raise(ctx context.Context, epoch topology.Epoch) error {
-	tables := slices.DeleteFunc(fence.Tables(a.schema), func(t fence.Table) bool { return t.Key != "" })
+	tables := slices.DeleteFunc(fence.Tables(a.schema), func(t fence.Table) bool { return t.Key != "" || a.schema.Tables[t.TableName].Kind == topology.Local })
 	for {
 		err := fence.Raise(ctx, a.old.query, epoch, tables)
 		if !errors.Is(err, fence.ErrBusy) || ctx.Err() != nil {

@@ -1,6 +1,7 @@
 package define
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -27,8 +28,11 @@ func (s *change) followReferences(ctx context.Context) ([]globalindex.Reference,
 		statements = append(statements, globalindex.DropKeys(keys))
 	}
 	references := globalindex.Unbound(own)
-	for _, r := range references {
-		statements = append(statements, r.MakeKeys())
+	for i := range references {
+		if own.Levels.Installed >= topology.LevelFlat {
+			references[i].Tag = globalindex.NewTag()
+		}
+		statements = append(statements, references[i].MakeKeys())
 	}
 	if len(statements) == 0 {
 		return nil, nil
@@ -39,19 +43,24 @@ func (s *change) followReferences(ctx context.Context) ([]globalindex.Reference,
 // bindReferences has foreign keys lead to their tables of keys, which get the keys to which rows refer already.
 func (s *change) bindReferences(ctx context.Context, references []globalindex.Reference) error {
 	if len(references) == 0 {
-		return nil
+		return s.followReferrers(ctx, nil)
 	}
 	var want, bind []string
+	tags := make(map[constraint]topology.Tag)
 	for _, r := range references {
 		if whole := s.applied.Lifts; whole != nil && slices.Contains(whole.Parts, r.Table.TableName) {
 			r.Whole = whole
 		}
 		want, bind = append(want, r.Want()), append(bind, r.Bind(s.applied.NotValid))
+		tags[constraint{cmp.Or(r.Whole, r.Table).TableName, r.Key.Name}] = r.Tag
 	}
 	if err := s.Settle(ctx, strings.Join(want, ";"), func(*wire.Error) {}); err != nil {
 		return err
 	}
-	return s.KeysError(s.ChangeSchema(ctx, strings.Join(bind, ";")))
+	if err := s.ChangeSchema(ctx, strings.Join(bind, ";")); err != nil {
+		return s.KeysError(err)
+	}
+	return s.followReferrers(ctx, tags)
 }
 
 // bringValidated looks for the keys to which rows refer that were there before a foreign key, which was made with NOT VALID: their rows may have come since.
@@ -66,6 +75,9 @@ func (s *change) bringValidated(ctx context.Context, list []ddl.Validated) error
 	want := make([]string, len(list))
 	for i, v := range list {
 		want[i] = globalindex.WantAgain(v.Table, v.Key, v.Keys, v.Rows)
+		if r, ok := s.planned().ReferrerOf(v.Table, v.Key); ok {
+			want[i] = globalindex.WantCounterparts(&r, v.Rows)
+		}
 	}
 	return s.Settle(ctx, strings.Join(want, ";"), func(*wire.Error) {})
 }

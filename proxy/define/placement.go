@@ -249,8 +249,10 @@ func (s *change) becomeReference(ctx context.Context, t *topology.Table, rows fu
 	if err := s.ReadSchema(ctx); err != nil {
 		return err
 	}
-	_, err := s.followReferences(ctx) // its keys are not needed any more
-	return err
+	if _, err := s.followReferences(ctx); err != nil { // its keys are not needed any more
+		return err
+	}
+	return s.followReferrers(ctx, nil)
 }
 
 // becomeSharded makes a reference table a sharded one: each shard keeps the rows that it owns.

@@ -18,9 +18,10 @@ type change struct {
 	shards []topology.ShardID
 	sql    string
 
-	applied    *ddl.Change // what the shards have run of t.DDL: nothing during the steps before the client's text
-	computes   bool        // the steps make what a materialized view is to read, and the view is not there yet
-	schemaRead bool        // the changed schema has been read
+	applied    *ddl.Change      // what the shards have run of t.DDL: nothing during the steps before the client's text
+	computes   bool             // the steps make what a materialized view is to read, and the view is not there yet
+	schemaRead bool             // the changed schema has been read
+	referred   *topology.Schema // as followReferrers has left it; nil: it has not run
 }
 
 // Run is a session.Define.

@@ -20,6 +20,11 @@ func (d *DDL) Transact(ctx context.Context, shards []topology.ShardID, asWritten
 	}
 	run := func() (string, error) {
 		tag, err := steps()
+		for i := 0; i < len(d.parentless) && err == nil; i++ {
+			w := d.parentless[i]
+			w.Known, w.old = true, true
+			_, err = s.orphanError(&w)
+		}
 		switch {
 		case asWritten:
 			return tag, err
@@ -95,7 +100,10 @@ func (d *DDL) Settle(ctx context.Context, sql string, reword func(*wire.Error)) 
 			s.backends.listenFor(l)
 		}
 	}
-	return s.settle(ctx, s.onBegun(sql), s.client.Given(), reword)
+	before := len(s.tx.wanted)
+	err := s.settle(ctx, s.onBegun(sql), s.client.Given(), reword)
+	d.parentless = append(d.parentless, s.tx.wanted[before:]...)
+	return err
 }
 
 // KeysError changes an error about tables of keys into one about the tables for which they stand.

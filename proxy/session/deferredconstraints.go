@@ -11,7 +11,7 @@ import (
 
 // beforeCommit does what the transaction has deferred, as far as other shards have to know of it.
 func (s *settler) beforeCommit(ctx context.Context) error {
-	if err := s.bringLate(ctx); err != nil {
+	if err := s.bringLate(ctx, true); err != nil {
 		return err
 	}
 	return s.fireDeferred(ctx)

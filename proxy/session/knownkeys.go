@@ -8,7 +8,7 @@ import (
 	"shardproxy/router"
 )
 
-// Most rows refer to keys that the tables of keys have already, and most parents are still on the shard that the proxy remembers (planner.recall). So within
+// Most rows refer to parents on their own shard, and most parents are still on the shard that the proxy remembers (planner.recall). So within
 // a transaction, a statement for one shard first runs as it is, behind a savepoint and in one round trip. Only if a foreign key refuses a row, the shard returns to
 // the savepoint. Then the statement reports its keys, or looks up its shard.
 
@@ -16,7 +16,7 @@ const keysSavepoint = "shardproxy_keys"
 
 // mayTrustKeys reports whether a statement that would report its keys can first run without that.
 func (s *settler) mayTrustKeys(t *router.Template) bool {
-	return t.Effects.Refers && s.mayTrust(t) && !s.isReporting()
+	return t.Effects.Refers && t.Strays.Load() <= 0 && s.mayTrust(t) && !s.isReporting()
 }
 
 // runRecalled runs a statement with statementState.recalled. If its shard was the wrong one, the statement is planned again.
@@ -73,4 +73,19 @@ func (s *settler) trusting(ctx context.Context, t *router.Template, p execute.Fr
 	l.query("ROLLBACK TO SAVEPOINT "+keysSavepoint+"; RELEASE SAVEPOINT "+keysSavepoint, queryHidden)
 	err = s.answers.receive(l)
 	return err != nil, err
+}
+
+// straysFor is how often a statement reports its keys at once, after its rows have referred to another shard: a first attempt that fails costs about so many reports.
+const straysFor = 4
+
+// noteStrays notes whether the statement that has reported its keys had to.
+func (s *settler) noteStrays() {
+	switch n := s.stmt.strays; {
+	case n == nil:
+	case s.stmt.brought:
+		n.Store(straysFor)
+	case n.Load() > 0:
+		n.Add(-1)
+	}
+	s.stmt.strays = nil
 }

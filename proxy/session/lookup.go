@@ -156,6 +156,13 @@ func (s *planner) find(ctx context.Context, wanted []router.Entry) (certain bool
 	certain = true
 	for left := wanted; len(left) > 0 && certain && err == nil; {
 		n := 1
+		if left[0].Entries.HasCounterparts() {
+			of := left[0].Finder
+			other := func(e router.Entry) bool { return e.Finder != of }
+			certain, err = s.findChildren(ctx, slices.DeleteFunc(slices.Clone(left), other))
+			left = slices.DeleteFunc(slices.Clone(left), func(e router.Entry) bool { return !other(e) })
+			continue
+		}
 		for n < len(left) && left[n].Entries == left[0].Entries && owner(left[n]) == owner(left[0]) {
 			n++
 		}

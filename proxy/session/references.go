@@ -1,10 +1,11 @@
 package session
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"shardproxy/proxy/rowbuf"
 	"shardproxy/router"
@@ -13,138 +14,135 @@ import (
 	"shardproxy/wire"
 )
 
-// A foreign key that may lead to rows of other shards leads to a table of keys, which is the same on all shards (package globalindex). If a row refers
-// to a key that the table lacks, the proxy looks for the row that has it, and adds the key everywhere. If a row is gone, so is its key: PostgreSQL then
-// does on each shard what the foreign keys say.
+// A foreign key that may lead to rows of other shards leads to a table of keys (topology.Referrer). If a row refers to a parent on another shard, the proxy locks that parent,
+// adds its counterpart, and gives the row's shard the key. If a parent is gone, so is its key on the shards of its children: PostgreSQL then does there what the foreign keys say.
 
-// restoreKeys changes an error about tables of keys, or about SQL of the proxy's own that uses them, into one about the tables for which they stand. dropped is the only table of a DROP TABLE, or "".
-func (s *settler) restoreKeys(e *wire.Error, dropped string) {
-	e.Where, e.Position = "", 0
-	e.Detail = strings.ReplaceAll(e.Detail, topology.IndexSchema+".", "")
-	if dropped != "" {
-		e.Message = strings.Replace(e.Message, "cannot drop desired object(s) because other objects depend on them", "cannot drop table "+dropped+" because other objects depend on it", 1)
-	}
-	schema := s.cluster.Snapshot().Schema // the map of the statement may be from before the parent got its name
-	if s.tx.own != nil {
-		schema = s.tx.own.Schema
-	}
-	for keys, parent := range schema.KeyParents() {
-		if strings.HasPrefix(e.Message, "update or delete on table \""+keys+"\"") {
-			here := schema.Tables[topology.TableName{Schema: topology.IndexSchema, Name: keys + topology.HereSuffix}]
-			e.Detail = withParentColumns(e.Detail, &here.ForeignKeys[0])
-		}
-		if keys != parent.Name {
-			for _, text := range []*string{&e.Message, &e.Detail} {
-				*text = strings.ReplaceAll(*text, "table \""+keys+"\"", "table \""+parent.Name+"\"")
-				*text = strings.ReplaceAll(*text, "references \""+keys+"\"", "references \""+parent.Name+"\"")
-			}
-		}
-	}
+// wantedKey is a key whose parent has to be found.
+type wantedKey struct {
+	globalindex.Counterpart
+	keys  string           // name of its table of keys
+	from  topology.ShardID // where the child is; unbound: the counterpart tells
+	old bool // the child is older than its foreign key
+	moved bool             // the parent has left its shard, and its counterpart with it
 }
 
-// withParentColumns changes the detail "Key (id)=(…) is still referenced …" of a table of keys, whose columns keep their names if those of the parent get others.
-// f leads from the keys to the parent.
-func withParentColumns(detail string, f *topology.ForeignKey) string {
-	list, rest, _ := strings.Cut(detail, ")=(")
-	list, ok := strings.CutPrefix(list, "Key (")
-	if !ok {
-		return detail
-	}
-	columns := strings.Split(list, ", ")
-	for i, c := range columns {
-		if at := slices.Index(f.Columns, c); at >= 0 {
-			columns[i] = f.To[at]
-		}
-	}
-	return "Key (" + strings.Join(columns, ", ") + ")=(" + rest
+// keyChange is what has happened to parents with children: they are gone, or have the keys in now.
+type keyChange struct {
+	was, now rowbuf.Buffer
+	children []globalindex.Counterpart
+	has map[string]bool // the keys in was
 }
 
-// ownError gives the error of a statement of the proxy's own for tables of keys.
-func (s *settler) ownError(err error) error {
-	if e, ok := err.(*serverError); ok {
-		s.restoreKeys((*wire.Error)(e), "")
-	}
-	return err
-}
-
-// keyEvents are what the shards have reported of one table of keys. The same key may be reported by several shards.
+// keyEvents are what the shards have reported of one table of keys.
 type keyEvents struct {
-	wanted         []globalindex.EntryChange
-	gone, was, now rowbuf.Buffer
+	wanted        []wantedKey
+	gone, changed keyChange
+	late          bool // a row may get the same key until the end of the transaction
 }
 
-// settleKeys brings the tables of keys up to date with what a statement has done. It returns what was reported of other things.
-func (s *settler) settleKeys(ctx context.Context, reported []globalindex.EntryChange) ([]globalindex.EntryChange, error) {
-	events := make(map[string]*keyEvents)
-	late := make(map[string]bool) // tables of keys for which a row may get the same key until the end of the transaction
+// sortKeyEvents takes what is about keys out of the reports, by the names of their tables. A key may be reported for each counterpart, and by several shards.
+func (s *settler) sortKeyEvents(reported []globalindex.EntryChange) (events map[string]*keyEvents, rest []globalindex.EntryChange) {
+	events = make(map[string]*keyEvents)
 	seen := make(map[string]bool)
-	reported = slices.DeleteFunc(reported, func(e globalindex.EntryChange) bool {
-		event, keys := globalindex.CutKeyEvent(e.Entries)
+	first := func(id string) bool {
+		defer func() { seen[id] = true }()
+		return !seen[id]
+	}
+	var was globalindex.Counterpart
+	return events, slices.DeleteFunc(reported, func(e globalindex.EntryChange) bool {
+		event, keys, c := globalindex.ReadKeyEvent(&e, s.parameters.foreign)
 		if event == "" {
 			return false
 		}
 		of := events[keys]
 		if of == nil {
-			of = new(keyEvents)
-			events[keys], late[keys] = of, s.tx.defers || s.currentSchema().Awaited(keys)
+			of = &keyEvents{late: s.tx.defers || s.currentSchema().Awaited(keys)}
+			of.gone.has, of.changed.has = make(map[string]bool), make(map[string]bool)
+			events[keys] = of
 		}
-		id := e.Entries + string(e.Entry)
-		wanted := globalindex.EntryChange{Entries: string(globalindex.KeyWanted) + keys, Entry: e.Entry}
+		change := &of.gone
 		switch {
+		case event == globalindex.KeyWanted, event == globalindex.KeyGone && s.stmt.moves:
+			w := wantedKey{Counterpart: c, keys: keys, from: e.From, moved: event == globalindex.KeyGone}
+			if first(fmt.Sprint(e.From, e.Entries, string(e.Entry))) {
+				of.wanted = append(of.wanted, w)
+			}
+			return true
 		case event == globalindex.KeyWas:
-			of.was.AppendText(e.Entry)
-			if late[keys] {
-				s.tx.wanted = append(s.tx.wanted, wanted)
-			}
+			was = c
+			return true
 		case event == globalindex.KeyNow:
-			of.now.AppendText(e.Entry)
-		case seen[id]:
-		case event == globalindex.KeyWanted, s.stmt.moves: // its row is on another shard now
-			wanted.Gone = event == globalindex.KeyGone
-			of.wanted = append(of.wanted, wanted)
-		default:
-			of.gone.AppendText(e.Entry)
-			if late[keys] {
-				s.tx.wanted = append(s.tx.wanted, wanted)
+			if change = &of.changed; first(e.Entries + string(was.Key) + string(c.Key)) {
+				change.was.AppendText(was.Key)
+				change.now.AppendText(c.Key)
 			}
+			c = was
+		case first(e.Entries + string(c.Key)):
+			change.was.AppendText(c.Key)
 		}
-		seen[id] = true
+		change.has[string(c.Key)] = true
+		if change.children = append(change.children, c); of.late {
+			s.tx.wanted = append(s.tx.wanted, wantedKey{Counterpart: c, keys: keys, from: unbound})
+		}
 		return true
 	})
+}
+
+// settleKeys brings the tables of keys up to date with what a statement has done.
+func (s *settler) settleKeys(ctx context.Context, events map[string]*keyEvents) error {
 	for len(events) > 0 && !s.ignoresHold && s.routes.Snap.AnyHeld() { // a shard may not own the row that we look for, and the next one not yet
+		before := s.routes.Snap
 		if again, err := s.planner.retry(ctx, router.Held); !again {
-			return nil, err
+			return err
+		}
+		for _, of := range events {
+			for i, w := range of.wanted {
+				if w.from != unbound { // it has written, so it is in the new map
+					of.wanted[i].from, _ = s.routes.Snap.ShardByName(before.Shards[w.from].Name)
+				}
+			}
 		}
 	}
 	for _, keys := range slices.Sorted(maps.Keys(events)) {
 		of := events[keys]
-		if len(of.wanted) > 0 {
-			if err := s.bringKeys(ctx, keys, of.wanted); err != nil {
-				return nil, err
+		for i, w := range of.wanted { // a child that the same statement has written has no counterpart yet, but must follow its parent
+			for _, change := range []*keyChange{&of.gone, &of.changed} {
+				if change.has[string(w.Key)] {
+					change.children, of.wanted[i].Known = append(change.children, w.Counterpart), false
+				}
 			}
 		}
-		for _, change := range [][2]*rowbuf.Buffer{{&of.gone, new(rowbuf.Buffer)}, {&of.was, &of.now}} {
-			if change[0].Rows == 0 {
+		if len(of.wanted) > 0 {
+			if err := s.bringKeys(ctx, keys, of.wanted); err != nil {
+				return err
+			}
+		}
+		for _, change := range []*keyChange{&of.gone, &of.changed} {
+			if change.was.Rows == 0 {
 				continue
 			}
-			if t := s.currentSchema().Carried(keys); t != nil && change[1].Rows > 0 {
-				return nil, wire.Errorf(wire.CodeFeatureNotSupported, "ON UPDATE CASCADE would change the shard key \"%s\".\"%s\" of rows", t.Name, t.KeyColumn()).
+			if t := s.currentSchema().Carried(keys); t != nil && change.now.Rows > 0 {
+				return wire.Errorf(wire.CodeFeatureNotSupported, "ON UPDATE CASCADE would change the shard key \"%s\".\"%s\" of rows", t.Name, t.KeyColumn()).
 					WithHint("Insert a row with the new key, have the others refer to it by UPDATE, and delete the old one.")
 			}
-			s.stmt.reports = true // rows that are deleted with them may have entries, and others may refer to them
-			err := s.changeKeys(ctx, keys, change[0], change[1])
-			s.stmt.reports = false
+			shards, err := s.childShards(ctx, keys, change.children)
 			if err != nil {
-				return nil, err
+				return err
+			}
+			s.stmt.reports = true // rows that are deleted with them may have entries, and others may refer to them
+			err = s.changeKeys(ctx, keys, shards, &change.was, &change.now)
+			if s.stmt.reports = false; err != nil {
+				return err
 			}
 		}
 	}
-	return reported, nil
+	return nil
 }
 
 // checkKeys has the foreign keys checked that have waited for their keys.
 func (s *settler) checkKeys() error {
-	s.stmt.brought = false
+	orphan := s.stmt.orphan
+	s.stmt.brought, s.stmt.orphan = false, nil
 	s.stmt.reports = true // all keys were looked for: a violation is final, and the round must not run again
 	defer func() { s.stmt.reports = false }()
 	check := s.cluster.Schema.Statement(globalindex.CheckKeys(true))
@@ -158,7 +156,7 @@ func (s *settler) checkKeys() error {
 			lanes = append(lanes, l)
 		}
 	}
-	return s.keysAnswered(lanes, false)
+	return cmp.Or(s.keysAnswered(lanes, false), orphan)
 }
 
 // keysAnswered waits for the answers to a statement for tables of keys, also after an error: each shard may give the same one. removes says that keys
@@ -191,14 +189,23 @@ func (s *settler) keyShards(ctx context.Context) ([]topology.ShardID, error) {
 }
 
 // bringLate looks again for keys that no row had when they were wanted. A foreign key that is checked at the end of the transaction, or by
-// SET CONSTRAINTS, may find them then.
-func (s *settler) bringLate(ctx context.Context) error {
+// SET CONSTRAINTS, may find them then. With ends, the transaction is about to commit.
+func (s *settler) bringLate(ctx context.Context, ends bool) error {
 	if len(s.tx.wanted) == 0 || s.tx.Failed {
 		return nil
 	}
-	wanted := s.tx.wanted
+	wanted, events := s.tx.wanted, make(map[string]*keyEvents)
+	for _, w := range wanted {
+		if table, _ := s.currentSchema().KeyTables(w.keys); table != nil { // else the transaction has dropped it
+			events[w.keys] = cmp.Or(events[w.keys], new(keyEvents))
+			events[w.keys].wanted = append(events[w.keys].wanted, w)
+		}
+	}
 	s.tx.wanted = nil
-	_, err := s.settleKeys(ctx, wanted)
+	err := s.settleKeys(ctx, events)
+	for i := 0; i < len(s.tx.wanted) && err == nil && ends; i++ {
+		_, err = s.orphanError(&s.tx.wanted[i])
+	}
 	s.tx.wanted = wanted // a rollback to a savepoint may take away what was found
 	if err != nil {
 		return s.endOwn(ctx, err)
@@ -217,62 +224,61 @@ func (s *settler) endImplicit(ctx context.Context) error {
 	return s.control.endImplicit(ctx)
 }
 
-// bringKeys looks on all shards for the rows that have some keys, and adds those that are found to the table of keys. It asks one shard after the other: so
-// two statements that want the same keys wait for each other, and not in a circle.
-func (s *settler) bringKeys(ctx context.Context, keys string, wanted []globalindex.EntryChange) error {
+// bringKeys finds the parents with some keys, and gives the shards of their children these keys.
+func (s *settler) bringKeys(ctx context.Context, keys string, wanted []wantedKey) error {
 	s.stmt.brought = true
-	shards, err := s.keyShards(ctx)
+	found, err := s.lockParents(ctx, keys, wanted)
 	if err != nil {
 		return err
 	}
-	var list, found rowbuf.Buffer
-	for _, e := range wanted {
-		list.AppendText(e.Entry)
+	table, _ := s.currentSchema().KeyTables(keys)
+	everywhere := table == nil || table.Kind.Replicated() || slices.ContainsFunc(s.currentSchema().Referrers(keys), func(r topology.Referrer) bool {
+		return r.Table.Kind.Replicated() && slices.ContainsFunc(wanted, func(w wantedKey) bool { return w.Tag == r.Tag && !w.moved }) // all shards get its rows
+	})
+	lists := make(map[topology.ShardID]*rowbuf.Buffer)
+	var unplaced []globalindex.Counterpart
+	for _, w := range wanted {
+		switch {
+		case !found[string(w.Key)] && w.moved:
+			return wire.Errorf(wire.CodeFeatureNotSupported, "a row to which others refer cannot change its shard and its key in one statement").
+				WithHint("Change the key first, and the shard key then.")
+		case !found[string(w.Key)]:
+			if late, err := s.orphanError(&w); !late {
+				s.stmt.orphan, w.Known = cmp.Or(s.stmt.orphan, err), false
+			}
+			w.from = unbound
+			s.tx.wanted = append(s.tx.wanted, w)
+		case !w.moved: // else the shards of its children have the key
+			if everywhere {
+				w.from, w.Tag = unbound, 0
+			}
+			if w.from == unbound {
+				unplaced = append(unplaced, w.Counterpart)
+			}
+			lists[w.from] = cmp.Or(lists[w.from], new(rowbuf.Buffer))
+			lists[w.from].AppendText(w.Key)
+		}
 	}
-	find := s.answers.caller().FindKeys(keys, list.Arrays(1)[0])
-	known := make(map[string]bool)
-	for _, shard := range shards {
-		l, err := s.backends.lane(ctx, shard)
+	for _, shard := range slices.Sorted(maps.Keys(lists)) {
+		shards := []topology.ShardID{shard}
+		if shard == unbound {
+			shards, err = s.childShards(ctx, keys, unplaced)
+		}
+		if err == nil {
+			err = s.changeKeys(ctx, keys, shards, new(rowbuf.Buffer), lists[shard])
+		}
 		if err != nil {
 			return err
 		}
-		l.writes(router.Keys{})
-		if err := s.answers.call(l, find); err != nil {
-			return err
-		}
-		if err := s.pushOwn(l); err != nil {
-			return err
-		}
-		if err := s.answers.receive(l); err != nil {
-			return s.ownError(err)
-		}
-		for _, row := range l.rows {
-			found.AppendText([]byte(row[0]))
-			known[row[0]] = true
-		}
 	}
-	for _, e := range wanted {
-		switch {
-		case known[string(e.Entry)]:
-		case e.Gone:
-			return wire.Errorf(wire.CodeFeatureNotSupported, "a row to which others refer cannot change its shard and its key in one statement").
-				WithHint("Change the key first, and the shard key then.")
-		default:
-			s.tx.wanted = append(s.tx.wanted, e)
-		}
-	}
-	if found.Rows == 0 {
-		return nil
-	}
-	return s.changeKeys(ctx, keys, new(rowbuf.Buffer), &found)
+	return nil
 }
 
-// changeKeys changes a table of keys on all shards: see globalindex.Caller.ChangeKeys. It waits for the first shard before it asks the others, so that
+// changeKeys changes a table of keys on some shards: see globalindex.Caller.ChangeKeys. It waits for the first shard before it asks the others, so that
 // transactions with the same keys wait for each other there.
-func (s *settler) changeKeys(ctx context.Context, keys string, gone, came *rowbuf.Buffer) error {
-	shards, err := s.keyShards(ctx)
-	if err != nil {
-		return err
+func (s *settler) changeKeys(ctx context.Context, keys string, shards []topology.ShardID, gone, came *rowbuf.Buffer) error {
+	if len(shards) == 0 {
+		return nil
 	}
 	removes := gone.Rows > 0
 	caller, was, now := s.answers.caller(), gone.Arrays(1)[0], came.Arrays(1)[0]

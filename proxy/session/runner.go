@@ -87,7 +87,7 @@ func (s *runner) run(ctx context.Context, t *router.Template, sql string) error 
 		if t.Utility.Set.Name != "constraints" {
 			return s.set(ctx, t, sql)
 		}
-		if err := s.several.bringLate(ctx); err != nil {
+		if err := s.several.bringLate(ctx, false); err != nil {
 			return err
 		}
 		given := s.client.Given()

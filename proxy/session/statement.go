@@ -1,6 +1,8 @@
 package session
 
 import (
+	"sync/atomic"
+
 	"shardproxy/router"
 	"shardproxy/topology"
 	"shardproxy/wire"
@@ -26,6 +28,8 @@ type statementState struct {
 	sparing    bool             // sparingCopies has turned its setting on
 	trusts     bool             // it runs behind a savepoint without reporting the keys that it refers to: see settler.trusting
 	recalled   bool             // its shard is a remembered one, and it needs that savepoint: see planner.recall
+	strays     *atomic.Int32    // router.Template.Strays, if its rows may refer to other shards
+	orphan error // a row has no parent, though its foreign key may find the key: see orphanError
 	brought    bool             // keys were brought for which foreign keys wait: see checkKeys
 	conflicts  []router.Finder  // with ON CONFLICT: the global indexes in which its rows may meet others
 	gives      []topology.Drawn // the indexes without entries for which it gives values

@@ -5,7 +5,6 @@ import (
 	"shardproxy/proxy/cluster"
 	"shardproxy/proxy/transaction"
 	"shardproxy/router"
-	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 )
@@ -26,7 +25,7 @@ type transactionState struct {
 	read       topology.ReadMode           // mode of SET LOCAL shardproxy.read
 	onlyReads  bool                        // it is READ ONLY, and its isolation level is one that replicas have
 	reported   bool                        // a statement has reported what it has changed: so may the triggers that it has deferred
-	wanted     []globalindex.EntryChange   // keys to which rows refer, and that no row had yet: see bringLate
+	wanted     []wantedKey                 // keys to which rows refer, and that no row had yet: see bringLate
 	hiddenKeys []string                    // tables of entries that it has written, and whose values its errors must not show
 	trusted    int                         // how many statements have run with statementState.trusts; trustedMax: no further one may
 	defers     bool                        // SET CONSTRAINTS … DEFERRED has run

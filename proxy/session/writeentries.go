@@ -92,6 +92,7 @@ func (s *settler) settle(ctx context.Context, failed error, given int64, reword 
 	if err == nil && s.stmt.owner != owner {
 		err = s.resumeRole(owner)
 	}
+	s.noteStrays()
 	if err == nil && s.stmt.brought {
 		err = s.checkKeys()
 	}
@@ -117,7 +118,9 @@ func (s *settler) isReporting() bool {
 func (s *settler) settleReported(ctx context.Context, reported []globalindex.EntryChange, reword func(*wire.Error)) error {
 	reported, err := s.compareGiven(ctx, reported)
 	if err == nil {
-		reported, err = s.settleKeys(ctx, reported)
+		var events map[string]*keyEvents
+		events, reported = s.sortKeyEvents(reported)
+		err = s.settleKeys(ctx, events)
 	}
 	if err == nil {
 		err = s.awaitPlaces(ctx, reported)

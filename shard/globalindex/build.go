@@ -61,8 +61,10 @@ func (b *Builder) Build(ctx context.Context, wanted func(Index) bool) (results [
 		if err := b.install(ctx); err != nil {
 			return err
 		}
-		results, err = b.build(ctx, wanted)
-		return err
+		if results, err = b.build(ctx, wanted); err != nil {
+			return err
+		}
+		return b.countChildren(ctx)
 	})
 	return results, err
 }

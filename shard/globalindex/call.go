@@ -67,11 +67,21 @@ func (c Caller) FindKeys(keys string, wanted []byte) Call {
 	if c.Secret != nil {
 		arguments, params = arguments+", $2::pg_catalog.bytea", append(params, c.Secret.Prove("find "+keys, c.joined(wanted), nil))
 	}
-	key := "k"
+	return Call{"SELECT " + c.keyText() + " FROM " + Function(keys+topology.HereSuffix) + "(" + arguments + ") AS f(k)", params}
+}
+
+// AddCounterparts is FindKeys for a table of keys with counterparts. children has Counterpart.Children for each key.
+func (c Caller) AddCounterparts(keys string, wanted, children []byte) Call {
+	here := keys + topology.HereSuffix
+	return Call{"SELECT " + c.keyText() + " FROM " + Function(here) + "(" + c.twoLists() + ", $3::pg_catalog.bytea) AS f(k)", c.provenChange(here, wanted, children)}
+}
+
+// keyText is the SQL of a key k in the form of ReadReport.
+func (c Caller) keyText() string {
 	if c.Foreign {
-		key = "pg_catalog.encode(pg_catalog.convert_to(k, pg_catalog.getdatabaseencoding()), 'hex')"
+		return "pg_catalog.encode(pg_catalog.convert_to(k, pg_catalog.getdatabaseencoding()), 'hex')"
 	}
-	return Call{"SELECT " + key + " FROM " + Function(keys+topology.HereSuffix) + "(" + arguments + ") AS f(k)", params}
+	return "k"
 }
 
 // Find gives the entries in some places: the place of each, the shard key of its row, and whether that is NULL. places is a number, or an array of numbers, as text.

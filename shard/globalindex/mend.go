@@ -43,6 +43,11 @@ func (b *Builder) mend(ctx context.Context) (results []Result, err error) {
 		}
 		results = append(results, r)
 	}
+	for keys := range schema.KeyParents() {
+		if err := b.addCounterparts(ctx, keys); err != nil {
+			return results, fmt.Errorf("foreign keys to %s: %w", keys, err)
+		}
+	}
 	return results, nil
 }
 

@@ -19,6 +19,7 @@ type Reference struct {
 	Table, Parent *topology.Table
 	Key           *topology.ForeignKey
 	Whole         *topology.Table // the partitioned table for which Table only stands in (ddl.Change.Lifts), or nil
+	Tag           topology.Tag    // of its counterparts; 0: a new table of keys is to be the same on all shards
 
 	schema *topology.Schema
 }
@@ -42,7 +43,11 @@ func compareReferences(a, b Reference) int {
 
 // keys is the SQL of the name of its table of keys, which is made if there is none.
 func (r *Reference) keys() string {
-	return "shardproxy_index.keys_of(" + r.name() + ", " + ownedKeys(r.schema, r.Parent) + ")"
+	local := ""
+	if r.Tag != 0 {
+		local = ", true"
+	}
+	return "shardproxy_index.keys_of(" + r.name() + ", " + ownedKeys(r.schema, r.Parent) + local + ")"
 }
 
 // ownedKeys is the SQL of a table's shard key, the condition that a shard owns a row p of the table, and the same for a row p that has its shard key in
@@ -110,8 +115,11 @@ func FreeKey(schema *topology.Schema, t *topology.Table) (list []string) {
 	return list
 }
 
-func (r *Reference) name() string {
-	return topology.Literal(r.Table.TableName.SQL()) + "::pg_catalog.regclass, " + topology.Literal(r.Key.Name) + "::pg_catalog.name"
+func (r *Reference) name() string { return constraintOf(r.Table, r.Key) }
+
+// constraintOf gives the two arguments by which functions of the shards take a foreign key.
+func constraintOf(t *topology.Table, f *topology.ForeignKey) string {
+	return topology.Literal(t.SQL()) + "::pg_catalog.regclass, " + topology.Literal(f.Name) + "::pg_catalog.name"
 }
 
 // MakeKeys is the SQL that makes its table of keys.
@@ -128,6 +136,9 @@ func (r *Reference) whole() string {
 
 // Want is the SQL that reports the keys to which the rows refer that are there.
 func (r *Reference) Want() string {
+	if r.Tag != 0 {
+		return "SELECT shardproxy_index.want_counterparts(" + referencesOf(&topology.Referrer{Table: r.Table, Key: r.Key, Tag: r.Tag}, r.keys(), r.Whole) + ")"
+	}
 	return fmt.Sprintf("SELECT shardproxy_index.want_keys(%s, %s%s)", r.name(), r.keys(), r.whole())
 }
 

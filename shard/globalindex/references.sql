@@ -1,11 +1,11 @@
 -- What each shard has for foreign keys that lead to rows of other shards. It can run again at any time.
 --
--- Such a foreign key leads to a table of keys, which is the same on all shards: shardproxy_index.projects has the keys of those projects to which any
--- row refers. "projects/here" has those of them whose project is on this shard. The view "projects/change" is for change_keys.
+-- Such a foreign key leads to a table of keys: shardproxy_index.projects has the keys of those projects to which rows refer, before feature level 2 on all
+-- shards alike (else see counterparts.sql). "projects/here" has those of them whose project is on this shard. The view "projects/change" is for change_keys.
 
 -- keys_of gives the name of the table of keys for a foreign key, and makes it if there is none. key is the shard key of the parent, owned the condition
--- that the shard owns its row p, and owned_key the same for a row p that has its shard key in shardproxy_key.
-CREATE OR REPLACE FUNCTION shardproxy_index.keys_of(child regclass, name name, key text, owned text, owned_key text) RETURNS text
+-- that the shard owns its row p, and owned_key the same for a row p that has its shard key in shardproxy_key. With local, a new table of keys has counterparts.
+CREATE OR REPLACE FUNCTION shardproxy_index.keys_of(child regclass, name name, key text, owned text, owned_key text, local boolean) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $keys_of$
 DECLARE
 	c pg_constraint := (SELECT x FROM pg_constraint x WHERE x.conrelid = child AND x.conname = name AND x.contype = 'f');
@@ -16,6 +16,7 @@ DECLARE
 	keytype text;
 	keys text;
 	here text;
+	index text;
 BEGIN
 	SELECT array_agg(a.attname ORDER BY u.at), string_agg(format('%I', a.attname), ', ' ORDER BY u.at),
 	       string_agg(format('%I %s%s', a.attname, CASE WHEN a.atttypid IN ('int2'::regtype, 'int4'::regtype) THEN 'bigint' ELSE format_type(a.atttypid, -1) END, ' COLLATE ' || nullif(a.attcollation, 0)::regcollation), ', ' ORDER BY u.at)
@@ -47,11 +48,21 @@ BEGIN
 	EXECUTE format('CREATE %6$s TABLE shardproxy_index.%1$I (%2$s, shardproxy_key %3$s, PRIMARY KEY (%4$s), FOREIGN KEY (%4$s) REFERENCES %5$s (%4$s) ON DELETE CASCADE ON UPDATE CASCADE)',
 		here, typed, keytype, columns, parent, (SELECT CASE relpersistence WHEN 'u' THEN 'UNLOGGED' END FROM pg_class WHERE oid = parent));
 	EXECUTE format('ALTER TABLE shardproxy_index.%I REPLICA IDENTITY FULL', here);
+	IF local THEN
+		FOREACH index IN ARRAY ARRAY(SELECT shardproxy_index.widen_keys(keys, '')) LOOP
+			EXECUTE index;
+		END LOOP;
+		PERFORM shardproxy_index.count_children(keys, 'counterparts');
+		EXECUTE format('COMMENT ON TABLE shardproxy_index.%I IS ''the keys to which rows of this shard refer''', keys);
+	END IF;
 	PERFORM shardproxy_index.drop_functions(ARRAY[keys, here]); -- of a table that was dropped
 	PERFORM shardproxy_index.find_keys(keys, key, owned, owned_key);
 	PERFORM shardproxy_index.revoke_create();
 	RETURN keys;
 END $keys_of$;
+
+CREATE OR REPLACE FUNCTION shardproxy_index.keys_of(child regclass, name name, key text, owned text, owned_key text) RETURNS text LANGUAGE sql
+AS 'SELECT shardproxy_index.keys_of(child, name, key, owned, owned_key, false)';
 
 -- find_keys makes the functions, the triggers and the view of a table of keys; again if a table or a shard key has another name. For the arguments see keys_of.
 CREATE OR REPLACE FUNCTION shardproxy_index.find_keys(keys text, key text, owned text, owned_key text) RETURNS void
@@ -100,6 +111,9 @@ END $b$, name, same, columns, renewed));
 	PERFORM shardproxy_index.define(name || '(text[], text[], bytea, boolean) RETURNS void' || definer, format($b$
 BEGIN
 	PERFORM shardproxy.demand_proof($3, %2$L, array_to_string($1, '', '?'), array_to_string($2, '', '?'));
+	IF $1 <> '{}' AND $2 <> '{}' THEN
+		PERFORM shardproxy_index.free_keys(%1$L, ARRAY(SELECT unnest($2) EXCEPT SELECT unnest($1)));
+	END IF;
 	IF $4 THEN
 		PERFORM %1$s('{}'::text[], $1);
 	ELSE
@@ -137,6 +151,9 @@ END $b$, here, 'find ' || keys));
 	EXECUTE format('CREATE OR REPLACE TRIGGER shardproxy_delete AFTER DELETE ON %s REFERENCING OLD TABLE AS gone FOR EACH STATEMENT EXECUTE FUNCTION shardproxy_index.tell_lost_keys()', here);
 	EXECUTE format('CREATE OR REPLACE TRIGGER shardproxy_update AFTER UPDATE ON %s FOR EACH ROW WHEN (record_image_ne(ROW(%s), ROW(%s))) EXECUTE FUNCTION shardproxy_index.tell_lost_keys()', here, was, now);
 	EXECUTE format('CREATE OR REPLACE TRIGGER shardproxy_truncate AFTER TRUNCATE ON %s FOR EACH STATEMENT EXECUTE FUNCTION shardproxy_index.truncate_keys()', here);
+	IF obj_description(here::regclass, 'pg_class') IS NOT NULL THEN
+		PERFORM shardproxy_index.counterpart_functions(keys, key, owned);
+	END IF;
 	PERFORM shardproxy_index.own_keys(keys, c.confrelid::regclass);
 END $find_keys$;
 
@@ -209,6 +226,7 @@ END $$;
 CREATE OR REPLACE FUNCTION shardproxy_index.tell_lost_keys() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	keys text := left(TG_TABLE_NAME, -5);
+	counted boolean := obj_description(TG_RELID, 'pg_class') IS NOT NULL; -- the rows are counterparts
 	key text; -- of a row r, as text
 	was text;
 	now text;
@@ -217,8 +235,11 @@ BEGIN
 	IF current_setting('shardproxy.move', true) NOT IN ('', 'keys') OR TG_TABLE_SCHEMA <> 'shardproxy_index' OR right(TG_TABLE_NAME, 5) <> '/here' THEN
 		RETURN NULL;
 	END IF;
-	SELECT format('ROW(%s)::text', string_agg(format('r.%I', attname), ', ' ORDER BY attnum)) INTO key
+	SELECT format('ROW(%s%s)::text', CASE WHEN counted THEN 'r.shardproxy_tag, r.shardproxy_child, false, ' END, string_agg(format('r.%I', attname), ', ' ORDER BY attnum)) INTO key
 	FROM pg_attribute WHERE attrelid = format('shardproxy_index.%I', keys)::regclass AND attnum > 0 AND NOT attisdropped;
+	IF counted THEN
+		keys := TG_TABLE_NAME;
+	END IF;
 	IF TG_OP = 'DELETE' THEN
 		EXECUTE format('SELECT array_agg(%s) FROM gone r', key) INTO list;
 		PERFORM shardproxy_index.tell(concat('shardproxy:gone:', keys), true, list);
@@ -311,13 +332,14 @@ BEGIN
 	RETURN NULL;
 END $$;
 
--- tell_wanted_keys tells which keys these foreign keys miss.
+-- tell_wanted_keys tells which keys these foreign keys miss, unless they have the trigger of arm_referrer, whose argument is their table of keys.
 CREATE OR REPLACE FUNCTION shardproxy_index.tell_wanted_keys() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	c pg_constraint;
 	missing text[];
 BEGIN
 	FOR c IN SELECT * FROM shardproxy_index.references_of(TG_RELID) LOOP
+		CONTINUE WHEN EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = c.conrelid AND starts_with(t.tgname, '!shardproxy_refer_') AND t.tgargs = convert_to((SELECT relname FROM pg_class WHERE oid = c.confrelid), getdatabaseencoding()) || decode('00', 'hex'));
 		EXECUTE shardproxy_index.missing_sql(c, c.confrelid::regclass, 'came') INTO missing;
 		IF missing IS NOT NULL THEN
 			PERFORM shardproxy_index.tell(concat('shardproxy:want:', (SELECT relname FROM pg_class WHERE oid = c.confrelid)), false, missing);

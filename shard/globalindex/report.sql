@@ -62,6 +62,9 @@ BEGIN
 		IF starts_with(concat(role, told), known || '(') IS NOT TRUE THEN
 			head := substring(left(told, 1000) FROM '^(.' || quoted || ')[(]');
 			ours := regexp_replace(substr(head, 2), '^"shardproxy:(want|gone|was|now|copy|none):', '"');
+			IF starts_with(head, '+"shardproxy:want:') THEN -- who may want a key may want its counterpart
+				ours := regexp_replace(ours, '/here"$', '"');
+			END IF;
 			EXIT WHEN head IS NULL;
 			IF NOT (starts_with(ours, '"shardproxy:') AND ours = substr(head, 2) OR pg_has_role(role, current_user, 'USAGE')) THEN
 				PERFORM FROM pg_class c WHERE c.oid = to_regclass('shardproxy_index.' || ours) AND CASE WHEN pg_has_role(role, c.relowner, 'USAGE') THEN true

@@ -14,9 +14,10 @@ BEGIN
 	RETURN QUERY SELECT 'TABLE', c.oid::regclass::text, c.relowner,
 		coalesce(c.relacl, acldefault('r', c.relowner)) || ARRAY(SELECT unnest(a.attacl) FROM pg_attribute a WHERE a.attrelid = c.oid), CASE WHEN c.relname ~ '/change$' AND c.relkind = 'v' THEN 'INSERT' END
 	FROM pg_class c WHERE c.relname = ANY (names::name[]) AND c.relnamespace = 'shardproxy_index'::regnamespace AND c.relkind <> 'i';
-	RETURN QUERY SELECT 'FUNCTION', p.oid::regprocedure::text, p.proowner, coalesce(p.proacl, acldefault('f', p.proowner)), CASE WHEN a.types ~ 'bytea|boolean' THEN 'EXECUTE' END
+	RETURN QUERY SELECT 'FUNCTION', p.oid::regprocedure::text, p.proowner, coalesce(p.proacl, acldefault('f', p.proowner)), CASE WHEN a.types ~ 'bytea|boolean|integer[[]' THEN 'EXECUTE' END
 	FROM pg_proc p, oidvectortypes(p.proargtypes) AS a(types) WHERE p.proname = ANY (names::name[]) AND p.pronamespace = 'shardproxy_index'::regnamespace
-	AND a.types IN ('', 'text[]', 'text[], text[]', 'refcursor', 'boolean', 'text, bytea', 'text[], bytea', 'text[], text[], bytea', 'text[], text[], bytea, boolean');
+	AND a.types IN ('', 'text[]', 'text[], text[]', 'refcursor', 'boolean', 'text, bytea', 'text[], bytea', 'text[], text[], bytea', 'text[], text[], bytea, boolean',
+			'text', 'text, boolean', 'text, integer, bigint', 'text, integer[]');
 END $$;
 
 -- set_rights gives these objects their rights. Once the secret is required, it takes away all others, also those of ALTER DEFAULT PRIVILEGES. The service user reads
@@ -127,7 +128,7 @@ DO $$ DECLARE command text; BEGIN
 	FOR command IN SELECT pg_catalog.format('GRANT EXECUTE ON FUNCTION %s TO PUBLIC', p.oid::pg_catalog.regprocedure) FROM pg_catalog.pg_proc p
 		WHERE p.pronamespace = 'shardproxy_index'::pg_catalog.regnamespace AND pg_catalog.pg_get_userbyid(p.proowner) = current_user
 		AND NOT pg_catalog.has_function_privilege('public', p.oid, 'EXECUTE')
-		AND NOT EXISTS (SELECT FROM pg_catalog.pg_class c WHERE c.relnamespace = p.pronamespace AND c.relname = p.proname)
+		AND NOT EXISTS (SELECT FROM pg_catalog.pg_class c WHERE c.relnamespace = p.pronamespace AND c.relname = p.proname) AND p.proname !~ '^!'
 	LOOP
 		EXECUTE command;
 	END LOOP;

@@ -195,6 +195,7 @@ const foreignKeysSQL = `CASE WHEN ` + indexedSQL + ` AND c.relkind IN ('r', 'p')
 			SELECT json_agg(json_build_object('Name', k.conname, 'Parent', k.confrelid::bigint, 'Deferrable', k.condeferrable, 'Late', k.condeferred,
 				'Cascades', k.confdeltype = 'c', 'Resets', k.confdeltype IN ('n', 'd'), 'Colocation', coalesce(obj_description(k.oid, 'pg_constraint') = '` + topology.ColocationMark + `', false),
 				'Marked', k.condeferrable AND coalesce(obj_description(k.oid, 'pg_constraint') = '` + topology.DeferrableMark + `', false),
+				'Unchecked', NOT k.convalidated, 'Triggers', (SELECT json_agg(t.tgname ORDER BY t.tgname) FROM pg_trigger t WHERE t.tgrelid = c.oid AND t.tgparentid = 0 AND t.tgname ~ '^` + topology.ReferrerPrefix + `'),
 				'Numbers', k.confkey, 'Columns', (SELECT json_agg(a.attname ORDER BY u.at) FROM unnest(k.conkey) WITH ORDINALITY u(num, at) JOIN pg_attribute a ON a.attrelid = k.conrelid AND a.attnum = u.num),
 				'To', (SELECT json_agg(a.attname ORDER BY u.at) FROM unnest(k.confkey) WITH ORDINALITY u(num, at) JOIN pg_attribute a ON a.attrelid = k.confrelid AND a.attnum = u.num)) ORDER BY k.conname)
 			FROM pg_constraint k WHERE k.conrelid = c.oid AND k.contype = 'f' AND k.conparentid = 0) END`
@@ -207,7 +208,7 @@ const actionsSQL = `(SELECT json_agg(json_build_object('Parent', k.confrelid::bi
 // watchesSQL, because they change no entries.
 const firedSQL = `(SELECT coalesce(bit_or(t.tgtype & 28 << CASE WHEN p.pronamespace = to_regnamespace('` + topology.IndexSchema + `') THEN 8 ELSE 0 END), 0)
 			FROM pg_trigger t JOIN pg_proc p ON p.oid = t.tgfoid
-			WHERE t.tgrelid = c.oid AND NOT t.tgisinternal AND t.tgenabled <> 'D' AND t.tgname <> '!shardproxy_copy' AND t.tgname !~ '^(` + topology.WatchPrefix + `|` + topology.ChildFencePrefix + `)'
+			WHERE t.tgrelid = c.oid AND NOT t.tgisinternal AND t.tgenabled <> 'D' AND t.tgname <> '!shardproxy_copy' AND t.tgname !~ '^(` + topology.WatchPrefix + `|` + topology.ChildFencePrefix + `|` + topology.ReferrerPrefix + `)'
 			AND p.pronamespace IN (to_regnamespace('shardproxy'), to_regnamespace('` + topology.PlaceSchema + `')) IS NOT TRUE)`
 
 // watchesSQL returns the triggers of table c as JSON that tell given values: see topology.Drawn.

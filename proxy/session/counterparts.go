@@ -1,0 +1,257 @@
+package session
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"shardproxy/proxy/rowbuf"
+	"shardproxy/router"
+	"shardproxy/router/shardkey"
+	"shardproxy/shard/globalindex"
+	"shardproxy/topology"
+)
+
+// This file finds the shards of parents and of children, by keys and counterparts: see topology.Referrer.
+
+// locate returns the key hashes that a Locator gives for some hashes of keys. The result is nil if entries may be missing.
+func (s *planner) locate(ctx context.Context, l *topology.Locator, hashes []topology.KeyHash) ([][]topology.KeyHash, error) {
+	entry := func(i int, hash topology.KeyHash) router.Entry {
+		return router.Entry{Finder: router.Finder{Entries: l.Entries[i], Of: l.Of[i]}, Place: hash.Signed()}
+	}
+	var wanted []router.Entry
+	for i := range l.Entries {
+		for _, hash := range hashes {
+			wanted = append(wanted, entry(i, hash))
+		}
+	}
+	known, outer := make(map[router.Entry][]topology.KeyHash), s.stmt.entries.Known
+	if len(wanted) > 0 {
+		s.stmt.entries.Known = known
+		certain, err := s.find(ctx, wanted)
+		if s.stmt.entries.Known = outer; !certain {
+			return nil, err
+		}
+	}
+	found := make([][]topology.KeyHash, len(hashes))
+	for n, hash := range hashes {
+		for i := range l.Entries {
+			found[n] = append(found[n], known[entry(i, hash)]...)
+		}
+		if len(l.Entries) == 0 {
+			found[n] = hashes[n : n+1]
+		}
+	}
+	return found, nil
+}
+
+// locateParents is locate for keys that shards have reported. The result is also nil if the proxy cannot hash them.
+func (s *settler) locateParents(ctx context.Context, keys string, wanted []wantedKey) ([][]topology.KeyHash, error) {
+	schema := s.currentSchema()
+	l := schema.ParentLocator(keys)
+	if l == nil {
+		return nil, nil
+	}
+	table, _ := schema.KeyTables(keys)
+	hashes := make([]topology.KeyHash, len(wanted))
+	for i := range wanted {
+		values, place := wanted[i].Values(len(table.Columns), s.parameters.foreign), int64(0)
+		for k, column := range l.Columns {
+			hash, state := shardkey.HashParam(l.Types[k], []byte(values[column]), false, 0, shardkey.Use{})
+			if state != shardkey.OK {
+				return nil, nil
+			}
+			place = 31*place + hash.Signed() // as hash_record_extended
+		}
+		hashes[i] = topology.FromSigned(place)
+	}
+	return s.planner.locate(ctx, l, hashes)
+}
+
+// childShards returns the shards on which the children of some counterparts may be, in the order of the map.
+func (s *settler) childShards(ctx context.Context, keys string, list []globalindex.Counterpart) ([]topology.ShardID, error) {
+	schema := s.currentSchema()
+	tables := make(map[topology.Tag]*topology.Table)
+	for _, r := range schema.Counted(keys) {
+		tables[r.Tag] = r.Table
+	}
+	hashes := make(map[*topology.Table][]topology.KeyHash)
+	for _, c := range list {
+		t := tables[c.Tag]
+		// The entries of one snapshot may lack that a row of a child table has changed its shard.
+		if t == nil || t.Kind.Replicated() || t.Colocation != nil && (schema.Finder(t) == nil || !s.backends.readsCommitted(s.firstBegun())) {
+			return s.keyShards(ctx)
+		}
+		hashes[t] = append(hashes[t], topology.FromSigned(c.Child))
+	}
+	var shards []topology.ShardID
+	for t, list := range hashes {
+		if !t.Kind.ByKey() {
+			shards = append(shards, firstShard)
+			continue
+		}
+		l := new(topology.Locator)
+		if t.Colocation != nil {
+			l.Entries, l.Of = []*topology.Table{schema.Finder(t)}, []*topology.Table{schema.Tables[t.Colocation.Table]}
+		}
+		found, err := s.planner.locate(ctx, l, list)
+		if err != nil {
+			return nil, err
+		} else if found == nil {
+			return s.keyShards(ctx)
+		}
+		for _, hash := range slices.Concat(found...) {
+			shards = append(shards, s.routes.Snap.Owner(hash))
+		}
+	}
+	slices.Sort(shards)
+	return slices.Compact(shards), nil
+}
+
+// findChildren is find for the entries of one Finder whose table has counterparts: it asks the shards of the parents for the shard keys of their children.
+func (s *planner) findChildren(ctx context.Context, wanted []router.Entry) (certain bool, err error) {
+	schema, finder, known := s.stmt.snap.Schema, wanted[0].Finder, s.stmt.entries.Known
+	keys := strings.TrimSuffix(finder.Entries.Name, topology.HereSuffix)
+	l, referrers := schema.ParentLocator(keys), schema.Counted(keys)
+	if len(s.tx.wanted) > 0 || l == nil || referrers == nil { // rows of the transaction may still lack their parents
+		return false, nil
+	}
+	joined := s.firstBegun()
+	hashes := make([]topology.KeyHash, len(wanted))
+	for i, e := range wanted {
+		hashes[i], known[e] = topology.FromSigned(e.Place), []topology.KeyHash{}
+	}
+	parents, err := s.locate(ctx, l, hashes)
+	if parents == nil {
+		return false, err
+	}
+	places := make(map[topology.ShardID][]string)
+	for i, list := range parents {
+		for _, hash := range list {
+			shard := s.stmt.snap.Owner(hash)
+			places[shard] = append(places[shard], strconv.FormatInt(wanted[i].Place, 10))
+		}
+	}
+	certain = true
+	for _, shard := range slices.Sorted(maps.Keys(places)) {
+		err := s.onPrimary(ctx, shard, func(l *lane, receive func() error) error {
+			if err := s.answers.call(l, s.answers.caller().Find(finder.Entries.Name, []byte("{"+strings.Join(places[shard], ",")+"}"))); err != nil {
+				return err
+			}
+			if err := receive(); err != nil {
+				return err
+			}
+			for _, row := range l.rows {
+				ours, other := false, false
+				for _, r := range referrers {
+					if int64(r.Tag) == parseInt(row[1]) {
+						ours, other = ours || r.Table.TableName == finder.Of.TableName, true
+					}
+				}
+				if certain = certain && other; ours {
+					e := router.Entry{Finder: finder, Place: parseInt(row[0])}
+					known[e] = append(known[e], topology.FromSigned(parseInt(row[2])))
+				}
+			}
+			return nil
+		})
+		if err != nil || !certain {
+			return false, err
+		}
+	}
+	// A parent may have been deleted since the transaction took an earlier snapshot, which still has its children.
+	lacks := slices.ContainsFunc(wanted, func(e router.Entry) bool { return len(known[e]) == 0 })
+	return !lacks || joined == nil || s.backends.readsCommitted(joined), s.tx.takeUntold()
+}
+
+// lockParents locks the parents with some keys, adds their counterparts, and returns the keys that it has found. It asks the shard to which the entry of a parent leads.
+// A parent without an entry can only be new in this transaction. All shards are asked if the parent is not where its entry says, or if entries cannot tell.
+func (s *settler) lockParents(ctx context.Context, keys string, wanted []wantedKey) (found map[string]bool, err error) {
+	var writers, all []topology.ShardID
+	for _, l := range s.lanes {
+		if l.begun && l.wrote {
+			writers = append(writers, l.shard)
+		}
+	}
+	for i := range s.routes.Snap.Shards {
+		if s.routes.Snap.Shards[i].State != topology.ShardJoining {
+			all = append(all, topology.ShardID(i))
+		}
+	}
+	located, err := s.locateParents(ctx, keys, wanted)
+	if err != nil {
+		return nil, err
+	}
+	byKey := located != nil && len(s.currentSchema().ParentLocator(keys).Entries) == 0
+	found = make(map[string]bool)
+	for _, again := range []bool{false, true} {
+		asks := make(map[topology.ShardID][]wantedKey)
+		for i, w := range wanted {
+			var shards []topology.ShardID
+			switch {
+			case found[string(w.Key)]:
+			case located == nil && !again:
+				shards = all
+			case located == nil, byKey && again:
+			case w.moved || len(located[i]) == 0:
+				if !again {
+					shards = writers
+				}
+			case again:
+				shards = all
+			default:
+				shards = []topology.ShardID{s.routes.Snap.Owner(located[i][0])}
+			}
+			for _, shard := range shards {
+				asks[shard] = append(asks[shard], w)
+			}
+		}
+		for _, shard := range slices.Sorted(maps.Keys(asks)) { // one after the other: so two statements that want the same keys wait for each other, and not in a circle
+			if err := s.lockOn(ctx, shard, keys, asks[shard], found); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return found, nil
+}
+
+// lockOn does so on one shard, for the keys that are not found yet.
+func (s *settler) lockOn(ctx context.Context, shard topology.ShardID, keys string, wanted []wantedKey, found map[string]bool) error {
+	var list, children rowbuf.Buffer
+	tagged := false
+	for _, w := range wanted {
+		if !found[string(w.Key)] {
+			list.AppendText(w.Key)
+			children.AppendText(w.Children(s.parameters.foreign))
+			tagged = tagged || w.Tag != 0
+		}
+	}
+	if list.Rows == 0 {
+		return nil
+	}
+	l, err := s.backends.lane(ctx, shard)
+	if err != nil {
+		return err
+	}
+	array := list.Arrays(1)[0]
+	call := s.answers.caller().FindKeys(keys, array)
+	if tagged {
+		call = s.answers.caller().AddCounterparts(keys, array, children.Arrays(1)[0])
+	}
+	l.writes(router.Keys{})
+	if err := s.answers.call(l, call); err != nil {
+		return err
+	}
+	if err := s.pushOwn(l); err != nil {
+		return err
+	}
+	if err := s.answers.receive(l); err != nil {
+		return s.ownError(err)
+	}
+	for _, row := range l.rows {
+		found[row[0]] = true
+	}
+	return nil
+}

@@ -1,0 +1,116 @@
+package globalindex
+
+import (
+	"cmp"
+	_ "embed"
+	"encoding/hex"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"strings"
+
+	"shardproxy/topology"
+)
+
+//go:embed counterparts.sql
+var counterpartsSQL string
+
+// Counterpart is a key that a shard has reported, with where the rows are that refer to it: see topology.Referrer. Without counterparts, only Key is set.
+type Counterpart struct {
+	Key   []byte // as a row of its table of keys, in the form of ReadReport
+	Tag   topology.Tag
+	Child int64 // the hash of the children's shard key
+	Known bool  // the child's shard may have had the key: then the foreign key there proves nothing
+}
+
+// ReadKeyEvent reads a report about a key. event is "" if the report is about something else. foreign is as for ReadReport.
+func ReadKeyEvent(e *EntryChange, foreign bool) (event KeyEvent, keys string, c Counterpart) {
+	event, keys = CutKeyEvent(e.Entries)
+	keys, counted := strings.CutSuffix(keys, topology.HereSuffix)
+	if c.Key = e.Entry; !counted {
+		return event, keys, c
+	}
+	if c = readCounterpart(decoded(e.Entry, foreign)); foreign {
+		c.Key = hex.AppendEncode(nil, c.Key)
+	}
+	return event, keys, c
+}
+
+// readCounterpart reads a text such as (7,-81,f,5), whose key begins behind the third comma.
+func readCounterpart(text string) Counterpart {
+	tag, text, _ := strings.Cut(text[1:], ",")
+	child, text, _ := strings.Cut(text, ",")
+	known, key, _ := strings.Cut(text, ",")
+	return Counterpart{Key: []byte("(" + key), Tag: topology.Tag(parseCount(tag)), Child: parseCount(child), Known: known == "t"}
+}
+
+func decoded(entry []byte, foreign bool) string {
+	if foreign {
+		entry, _ = hex.AppendDecode(nil, entry) // ReadReport has written the digits
+	}
+	return string(entry)
+}
+
+// Values returns the values of the key.
+func (c *Counterpart) Values(columns int, foreign bool) []string {
+	values, _ := EntryValues("(,,"+decoded(c.Key, foreign)[1:], columns)
+	return values
+}
+
+// Children returns the tag and the hash as Caller.AddCounterparts takes them.
+func (c *Counterpart) Children(foreign bool) []byte {
+	text := fmt.Appendf(nil, "%d,%d", c.Tag, c.Child)
+	if foreign {
+		return hex.AppendEncode(nil, text)
+	}
+	return text
+}
+
+// NewTag returns a tag for a foreign key.
+func NewTag() topology.Tag { return topology.Tag(1 + rand.Int32N(math.MaxInt32)) }
+
+// WithTrigger returns r with a new trigger for a tag. ArmReferrer makes it.
+func WithTrigger(r topology.Referrer, tag topology.Tag) topology.Referrer {
+	return r.NewTrigger(tag, rand.Uint32())
+}
+
+// ArmReferrer is the SQL that makes the trigger of a foreign key, or its function anew.
+func ArmReferrer(r *topology.Referrer) string {
+	key := "NULL"
+	if r.Table.Hashed() {
+		key = topology.Literal(r.Table.KeyColumn())
+	}
+	return fmt.Sprintf("SELECT shardproxy_index.arm_referrer(%s, %s, %s, %d, %s, %s)", constraintOf(r.Table, r.Key), topology.Literal(r.Keys), topology.Literal(r.Trigger), r.Tag, key, childHash(r.Table))
+}
+
+// DisarmReferrers is the SQL that drops all such triggers of a table but some, and the functions of triggers that are gone. t may be nil.
+func DisarmReferrers(t *topology.Table, kept []string) string {
+	table := "NULL"
+	if t != nil {
+		table = topology.Literal(t.SQL())
+	}
+	return "SELECT shardproxy_index.disarm_referrers(" + table + "::pg_catalog.regclass, " + array(kept) + ")"
+}
+
+// WantCounterparts is the SQL that reports what the rows of a table refer to by a foreign key: those of r.Table, or of a table that is to become its partition.
+func WantCounterparts(r *topology.Referrer, rows *topology.Table) string {
+	return "SELECT shardproxy_index.want_counterparts(" + referencesOf(r, topology.Literal(r.Keys), rows) + ")"
+}
+
+// referencesOf gives the arguments of references_sql. keys is SQL.
+func referencesOf(r *topology.Referrer, keys string, rows *topology.Table) string {
+	return fmt.Sprintf("%s, %s, %s::pg_catalog.regclass, %d, %s", constraintOf(r.Table, r.Key), keys, topology.Literal(cmp.Or(rows, r.Table).SQL()), r.Tag, childHash(r.Table))
+}
+
+// childHash is a literal with the SQL for Counterpart.Child of a row NEW. For a child table it is the hash of the value that leads to its parent.
+func childHash(t *topology.Table) string {
+	if !t.Hashed() {
+		return "'0::bigint'"
+	}
+	return topology.Literal(t.KeyType.RowSQL("NEW."+topology.Identifier(t.KeyColumn()), true))
+}
+
+// ForgetCounterparts is the SQL that deletes the counterparts with a tag.
+func ForgetCounterparts(keys string, tag topology.Tag) string {
+	return fmt.Sprintf("SELECT shardproxy_index.forget_counterparts(%s, '{%d}')", topology.Literal(keys), tag)
+}

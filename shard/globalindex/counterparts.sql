@@ -1,0 +1,266 @@
+-- What each shard has for foreign keys from feature level 2 on. It can run again at any time.
+--
+-- A table of keys then has only the keys to which rows of its own shard refer. "posts/here" has the counterparts: a row beside each post for each foreign key
+-- (shardproxy_tag) and each shard key of rows that refer to the post (shardproxy_child, its hash). See topology/referrer.go.
+
+-- counterpart_hash gives the SQL by which counterparts are found without their values. It is NULL unless the key is one column of a type that proxies hash.
+CREATE OR REPLACE FUNCTION shardproxy_index.counterpart_hash(keys text) RETURNS text LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+	SELECT format(max(CASE WHEN a.atttypid = 'int8'::regtype THEN 'hashint8extended(%I, 8816678312871386365)' WHEN a.atttypid = 'uuid'::regtype THEN 'uuid_hash_extended(%I, 8816678312871386365)'
+		WHEN a.atttypid IN ('text'::regtype, 'varchar'::regtype) THEN 'hashtextextended(%I::text COLLATE "C", 8816678312871386365)' END), max(a.attname::text))
+	FROM pg_attribute a WHERE a.attrelid = format('shardproxy_index.%I', keys)::regclass AND a.attnum > 0 AND NOT a.attisdropped HAVING count(*) = 1
+$$;
+
+-- widen_keys adds the columns of counterparts, and gives the statements that make their indexes. how is '' or 'CONCURRENTLY'.
+CREATE OR REPLACE FUNCTION shardproxy_index.widen_keys(keys text, how text) RETURNS SETOF text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $$
+DECLARE
+	here text := format('shardproxy_index.%I', keys || '/here');
+	failed regclass;
+BEGIN
+	IF obj_description(here::regclass, 'pg_class') IS NOT NULL THEN
+		RETURN;
+	END IF;
+	EXECUTE format('ALTER TABLE %s ADD IF NOT EXISTS shardproxy_tag int NOT NULL DEFAULT 0, ADD IF NOT EXISTS shardproxy_child bigint NOT NULL DEFAULT 0', here);
+	FOR failed IN SELECT indexrelid FROM pg_index WHERE indrelid = here::regclass AND NOT indisvalid LOOP
+		EXECUTE format('DROP INDEX %s', failed);
+	END LOOP;
+	RETURN QUERY SELECT format('CREATE UNIQUE INDEX %s IF NOT EXISTS %I ON %s (%s, shardproxy_tag, shardproxy_child)', how, keys || '/here/key', here, string_agg(quote_ident(attname), ', ' ORDER BY attnum))
+		FROM pg_attribute WHERE attrelid = format('shardproxy_index.%I', keys)::regclass AND attnum > 0 AND NOT attisdropped;
+	RETURN QUERY SELECT format('CREATE INDEX %s IF NOT EXISTS %I ON %s (%s)', how, keys || '/here/hash', here, h) FROM shardproxy_index.counterpart_hash(keys) h WHERE h IS NOT NULL;
+END $$;
+
+-- count_children follows these statements: from then on a parent may have several counterparts. mark is the comment of their table. find_keys has to follow.
+CREATE OR REPLACE FUNCTION shardproxy_index.count_children(keys text, mark text) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $$
+DECLARE
+	here regclass := format('shardproxy_index.%I', keys || '/here');
+BEGIN
+	IF obj_description(here, 'pg_class') IS NULL THEN
+		EXECUTE format('ALTER TABLE %s DROP CONSTRAINT %I, ADD PRIMARY KEY USING INDEX %I', here, (SELECT conname FROM pg_constraint WHERE conrelid = here AND contype = 'p'), keys || '/here/key');
+	END IF;
+	EXECUTE format('COMMENT ON TABLE %s IS %L', here, mark);
+END $$;
+
+-- counterpart_functions is the part of find_keys for a table of keys with counterparts. owned is the condition that the shard owns row p of the parent, and key its shard key.
+CREATE OR REPLACE FUNCTION shardproxy_index.counterpart_functions(keys text, key text, owned text) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $make$
+DECLARE
+	definer CONSTANT text := ' SECURITY DEFINER SET search_path = pg_catalog, pg_temp';
+	name text := format('shardproxy_index.%I', keys);
+	here text := format('shardproxy_index.%I', keys || '/here');
+	c pg_constraint := (SELECT x FROM pg_constraint x WHERE x.conrelid = here::regclass AND x.contype = 'f' AND x.conparentid = 0);
+	hash text := shardproxy_index.counterpart_hash(keys);
+	same text;   -- the condition that k is the key of p, a row of our tables
+	parent text; -- the same for a row of the parent
+	head text;   -- the statement that adds a counterpart, before the name of the parent
+	tail text;   -- and behind it
+BEGIN
+	SELECT string_agg(format('k.%1$I OPERATOR(%2$s.%3$s) p.%1$I', a.attname, o.oprnamespace::regnamespace, o.oprname), ' AND '),
+	       string_agg(format('k.%I OPERATOR(%s.%s) p.%I', a.attname, o.oprnamespace::regnamespace, o.oprname, b.attname), ' AND ')
+	INTO same, parent FROM unnest(c.conkey, c.confkey, c.conppeqop) u(num, to_num, equals) JOIN pg_operator o ON o.oid = u.equals
+	JOIN pg_attribute a ON a.attrelid = c.conrelid AND a.attnum = u.num JOIN pg_attribute b ON b.attrelid = c.confrelid AND b.attnum = u.to_num;
+	head := format('WITH k AS MATERIALIZED (SELECT ($1::%s).*), locked AS (SELECT p.%I AS shardproxy_key FROM k, %s ', name, key, (SELECT CASE relkind WHEN 'r' THEN 'ONLY' END FROM pg_class WHERE oid = c.confrelid));
+	tail := format(' p WHERE %2$s AND %3$s FOR KEY SHARE OF p), added AS (INSERT INTO %1$s SELECT k.*, l.shardproxy_key, $2, $3 FROM k, locked l
+		WHERE NOT EXISTS (SELECT FROM %1$s p WHERE %4$s AND p.shardproxy_tag = $2 AND p.shardproxy_child = $3) ON CONFLICT DO NOTHING) SELECT EXISTS (SELECT FROM locked)', here, parent, owned, same);
+
+	-- This one locks the parent with a key until the transaction ends, and adds a counterpart. It is false if the shard owns no such parent.
+	PERFORM shardproxy_index.define(here || '(text, integer, bigint) RETURNS boolean SET row_security = off' || definer, format($b$
+#variable_conflict use_column
+DECLARE
+	shardproxy_parent regclass := (SELECT x.confrelid FROM pg_constraint x WHERE x.conrelid = %1$L::regclass AND x.contype = 'f' AND x.conparentid = 0);
+	shardproxy_found boolean;
+BEGIN
+	IF shardproxy_parent = to_regclass(%2$L) THEN
+		%3$s%2$s%4$s INTO shardproxy_found;
+	ELSE -- the parent, or its schema, has another name by now
+		EXECUTE %3$L || shardproxy_parent::text || %4$L INTO shardproxy_found USING $1, $2, $3;
+	END IF;
+	RETURN shardproxy_found;
+END $b$, here, c.confrelid::regclass, head, tail));
+
+	-- The same for a list of keys, and one of tags with hashes such as '7,-81'. It gives the keys that it has found.
+	PERFORM shardproxy_index.define(here || '(text[], text[]) RETURNS SETOF text' || definer, format($b$
+BEGIN
+	RETURN QUERY SELECT u.k FROM unnest($1, $2) u(k, c) WHERE %s(u.k, split_part(u.c, ',', 1)::int, split_part(u.c, ',', 2)::bigint);
+END $b$, here));
+	PERFORM shardproxy_index.define(here || '(text[], text[], bytea) RETURNS SETOF text' || definer, format($b$
+BEGIN
+	PERFORM shardproxy.demand_proof($3, %2$L, array_to_string($1, '', '?'), array_to_string($2, '', '?'));
+	RETURN QUERY SELECT * FROM %1$s($1, $2);
+END $b$, here, 'change ' || keys || '/here'));
+
+	-- This one gives the shard a key. The lock keeps an upgrade from removing it as unused.
+	PERFORM shardproxy_index.define(name || '(text) RETURNS void' || definer, format($b$
+#variable_conflict use_column
+DECLARE
+	k %1$s := $1::%1$s;
+BEGIN
+	PERFORM FROM %1$s p WHERE %2$s FOR KEY SHARE;
+	IF NOT FOUND THEN
+		INSERT INTO %1$s SELECT k.* ON CONFLICT DO NOTHING;
+	END IF;
+END $b$, name, same));
+	-- The same for any owner of a table, while rows are copied to the shard.
+	PERFORM shardproxy_index.define(name || '(text, boolean) RETURNS void' || definer, format($b$
+BEGIN
+	IF current_setting('session_replication_role') = 'replica' THEN
+		PERFORM %s($1);
+	END IF;
+END $b$, name));
+
+	-- This one reports whether all children of a parent are on this shard that have the first of some tags. The other tags are those of other foreign keys. It is false
+	-- for a role that may not see all parents.
+	PERFORM shardproxy_index.define(here || '(text, integer[]) RETURNS boolean STABLE' || definer, format($b$
+#variable_conflict use_column
+DECLARE
+	k %1$s := $1::%1$s;
+BEGIN
+	RETURN NOT EXISTS (SELECT FROM %2$s p WHERE %3$s AND p.shardproxy_tag <> ALL ($2[2:]) AND NOT (p.shardproxy_tag = $2[1] AND shardproxy.owns(p.shardproxy_child)))
+		AND EXISTS (SELECT FROM pg_constraint x JOIN pg_class r ON r.oid = x.confrelid WHERE x.conrelid = %2$L::regclass AND x.contype = 'f' AND x.conparentid = 0
+			AND NOT r.relrowsecurity AND has_table_privilege(coalesce(nullif(current_setting('role'), 'none'), session_user), r.oid, 'SELECT'));
+END $b$, name, here, same));
+
+	-- This one gives the counterparts of the keys with some hashes. The tag 0 says that others may be missing: they are too many, or a transaction waits for its recovery.
+	IF hash IS NOT NULL THEN
+		PERFORM shardproxy_index.define(here || '(text, bytea) RETURNS TABLE (shardproxy_of bigint, shardproxy_by int, shardproxy_to bigint) STABLE' || definer, format($b$
+#variable_conflict use_column
+BEGIN
+	PERFORM shardproxy.demand_proof($2, %3$L, $1, '');
+	RETURN QUERY SELECT 0::bigint, 0, 0::bigint FROM pg_prepared_xacts x WHERE x.database = current_database() AND x.prepared < clock_timestamp() - interval '100 ms' LIMIT 1;
+	RETURN QUERY SELECT %2$s, CASE WHEN row_number() OVER () <= 10000 THEN p.shardproxy_tag ELSE 0 END, p.shardproxy_child FROM %1$s p
+		WHERE %2$s = ANY ((SELECT concat('{', btrim($1, '{}'), '}')::int8[])::int8[]) LIMIT 10001;
+END $b$, here, hash, 'find ' || keys || '/here'));
+	END IF;
+END $make$;
+
+-- key_columns lists the columns of a foreign key as those of a row r, in the order of its table of keys. The foreign key may still lead to the parent.
+CREATE OR REPLACE FUNCTION shardproxy_index.key_columns(child regclass, name name, keys text, r text) RETURNS text LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+	SELECT string_agg(format('%s.%I', r, a.attname), ', ' ORDER BY k.attnum) FROM pg_constraint c CROSS JOIN unnest(c.conkey, c.confkey) u(num, to_num)
+	JOIN pg_attribute a ON a.attrelid = c.conrelid AND a.attnum = u.num JOIN pg_attribute p ON p.attrelid = c.confrelid AND p.attnum = u.to_num
+	JOIN pg_attribute k ON k.attrelid = format('shardproxy_index.%I', keys)::regclass AND k.attname = p.attname WHERE c.conrelid = child AND c.conname = key_columns.name AND c.contype = 'f'
+$$;
+
+-- references_sql is a query for what the rows of a table refer to by a foreign key of child, as its trigger would report it. hash is SQL for the shardproxy_child of a row NEW.
+CREATE OR REPLACE FUNCTION shardproxy_index.references_sql(child regclass, name name, keys text, rows regclass, tag int, hash text) RETURNS text LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+	SELECT format('SELECT DISTINCT ROW(%s, %s, false, %3$s)::text FROM %4$s %5$s new WHERE num_nulls(%3$s) = 0', tag, hash, shardproxy_index.key_columns(child, name, keys, 'new'),
+		(SELECT CASE relkind WHEN 'r' THEN 'ONLY' END FROM pg_class WHERE oid = rows), rows)
+$$;
+
+-- want_counterparts is want_keys for a table of keys with counterparts.
+CREATE OR REPLACE FUNCTION shardproxy_index.want_counterparts(child regclass, name name, keys text, rows regclass, tag int, hash text) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+	list text[];
+BEGIN
+	IF obj_description(format('shardproxy_index.%I', keys || '/here')::regclass, 'pg_class') IS NULL THEN -- it is from before the upgrade
+		PERFORM shardproxy_index.want_keys(child, name, keys, rows);
+		RETURN;
+	ELSIF rows <> child THEN -- the client's statement has not locked it
+		EXECUTE format('LOCK TABLE %s IN SHARE ROW EXCLUSIVE MODE', rows);
+	END IF;
+	EXECUTE format('SELECT nullif(ARRAY(%s), ''{}'')', shardproxy_index.references_sql(child, name, keys, rows, tag, hash)) INTO list;
+	PERFORM shardproxy_index.tell(concat('shardproxy:want:', keys, '/here'), false, list);
+END $$;
+
+-- arm_referrer gives a foreign key the trigger that sees to the counterparts of its rows. key is the shard key of child, or NULL. The trigger fires before the foreign key is checked.
+-- It also fires for rows that are copied to the shard, which needs their keys then.
+CREATE OR REPLACE FUNCTION shardproxy_index.arm_referrer(child regclass, name name, keys text, trigger text, tag int, key text, hash text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $arm$
+DECLARE
+	function text := format('shardproxy_index.%I', trigger);
+	table_of_keys text := format('shardproxy_index.%I', keys);
+	columns text := shardproxy_index.key_columns(child, name, keys, 'NEW');
+	same text := (SELECT string_agg(format('p.%1$I OPERATOR(%2$s.%3$s) (shardproxy_value::%4$s).%1$I', a.attname, o.oprnamespace::regnamespace, o.oprname, table_of_keys), ' AND ')
+		FROM pg_constraint c CROSS JOIN unnest(c.confkey, c.conppeqop) u(num, equals) JOIN pg_attribute a ON a.attrelid = c.confrelid AND a.attnum = u.num JOIN pg_operator o ON o.oid = u.equals
+		WHERE c.conrelid = child AND c.conname = arm_referrer.name AND c.contype = 'f');
+BEGIN
+	PERFORM shardproxy_index.grant_create(r.relowner::regrole) FROM pg_class r WHERE r.oid = child;
+	PERFORM shardproxy_index.define(function || '() RETURNS trigger SECURITY DEFINER SET search_path = pg_catalog, pg_temp', format($b$
+DECLARE
+	shardproxy_value text;
+	shardproxy_ours boolean; -- the table's owner may use the table of keys; NULL: that is gone, with the foreign key
+	shardproxy_known boolean := true;
+BEGIN
+	IF num_nulls(%1$s) > 0 OR TG_OP = 'UPDATE' AND record_image_eq(ROW(%2$s), ROW(%3$s)) THEN
+		RETURN NULL;
+	END IF;
+	shardproxy_value := ROW(%1$s)::text;
+	shardproxy_ours := has_function_privilege(to_regprocedure(%4$L || '(text)'), 'EXECUTE');
+	IF shardproxy_ours IS NULL THEN
+		RETURN NULL;
+	ELSIF current_setting('session_replication_role') = 'replica' OR current_setting('shardproxy.move', true) NOT IN ('', 'keys') AND coalesce(current_setting('shardproxy.telling', true), '') = '' THEN
+		IF shardproxy_ours THEN
+			PERFORM %4$s(shardproxy_value);
+		ELSE
+			PERFORM %4$s(shardproxy_value, true);
+		END IF;
+		RETURN NULL;
+	ELSIF shardproxy_ours THEN
+		IF %5$s(shardproxy_value, %6$s, %7$s) THEN
+			PERFORM %4$s(shardproxy_value);
+			RETURN NULL;
+		END IF;
+		shardproxy_known := EXISTS (SELECT FROM %4$s p WHERE %8$s);
+	END IF;
+	PERFORM shardproxy_index.tell(%9$L, false, ARRAY[ROW(%6$s, %7$s, shardproxy_known, %1$s)::text]), set_config('shardproxy.wanting', '1', true);
+	RETURN NULL;
+END $b$, columns, concat(columns, ', NEW.' || quote_ident(key)), concat(shardproxy_index.key_columns(child, name, keys, 'OLD'), ', OLD.' || quote_ident(key)),
+		table_of_keys, format('shardproxy_index.%I', keys || '/here'), tag, hash, same, 'shardproxy:want:' || keys || '/here'));
+	PERFORM shardproxy_index.hand_over(ARRAY[trigger], child);
+	IF NOT EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = child AND t.tgname = trigger) THEN
+		EXECUTE format('CREATE TRIGGER %I AFTER INSERT OR UPDATE ON %s FOR EACH ROW EXECUTE FUNCTION %s(%L)', trigger, child, function, keys);
+		FOR child IN SELECT t.tgrelid FROM pg_trigger t WHERE t.tgfoid = (function || '()')::regprocedure LOOP
+			EXECUTE format('ALTER TABLE ONLY %s ENABLE ALWAYS TRIGGER %I', child, trigger);
+		END LOOP;
+	END IF;
+	PERFORM shardproxy_index.revoke_create();
+END $arm$;
+
+-- disarm_referrers drops the triggers of arm_referrer from a table, but those in kept, and the functions that no trigger has any more. It leaves what the role may not drop.
+CREATE OR REPLACE FUNCTION shardproxy_index.disarm_referrers(child regclass, kept text[]) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $$
+BEGIN
+	PERFORM shardproxy_index.drop_functions(ARRAY(SELECT p.proname::text FROM pg_proc p
+		WHERE p.proname >= '!shardproxy_refer_' AND p.proname < '!shardproxy_refer`' AND p.pronamespace = 'shardproxy_index'::regnamespace AND pg_has_role(p.proowner, 'USAGE') AND p.proname <> ALL (kept)
+		AND NOT EXISTS (SELECT FROM pg_depend d JOIN pg_trigger t ON t.oid = d.objid WHERE d.refclassid = 'pg_proc'::regclass AND d.refobjid = p.oid AND d.classid = 'pg_trigger'::regclass
+			AND t.tgparentid = 0 AND t.tgrelid IS DISTINCT FROM child)));
+END $$;
+
+-- forget_counterparts deletes the counterparts with some tags, as no foreign key has these any more. If the role may not, they only make statements reach more shards.
+CREATE OR REPLACE FUNCTION shardproxy_index.forget_counterparts(keys text, tags int[]) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+	here regclass := to_regclass(format('shardproxy_index.%I', keys || '/here'));
+	move text := coalesce(current_setting('shardproxy.move', true), '');
+BEGIN
+	IF has_table_privilege(here::oid, 'DELETE') THEN
+		PERFORM set_config('shardproxy.move', 'copy', true);
+		EXECUTE format('DELETE FROM %s WHERE shardproxy_tag = ANY ($1)', here) USING tags;
+		PERFORM set_config('shardproxy.move', move, true);
+	END IF;
+END $$;
+
+-- unused_sql gives the condition that no row of the shard refers to a key k.
+CREATE OR REPLACE FUNCTION shardproxy_index.unused_sql(keys regclass) RETURNS text LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+	SELECT coalesce(string_agg(format('NOT EXISTS (SELECT FROM %s r WHERE %s)', c.conrelid::regclass,
+		(SELECT string_agg(format('k.%I OPERATOR(%s.%s) r.%I', p.attname, o.oprnamespace::regnamespace, o.oprname, a.attname), ' AND ') FROM unnest(c.conkey, c.confkey, c.conpfeqop) u(num, to_num, equals)
+		JOIN pg_attribute a ON a.attrelid = c.conrelid AND a.attnum = u.num JOIN pg_attribute p ON p.attrelid = keys AND p.attnum = u.to_num JOIN pg_operator o ON o.oid = u.equals)), ' AND '), 'true')
+	FROM pg_constraint c WHERE c.confrelid = keys AND c.contype = 'f' AND c.conparentid = 0
+$$;
+
+-- free_keys removes the unused ones among some keys, which other keys are about to become.
+CREATE OR REPLACE FUNCTION shardproxy_index.free_keys(keys regclass, list text[]) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET row_security = off AS $$
+DECLARE
+	places tid[];
+BEGIN
+	EXECUTE format('SELECT array_agg(k.ctid) FROM %1$s k NATURAL JOIN unnest($1::%1$s[]) n', keys) INTO places USING list;
+	IF places IS NOT NULL THEN
+		EXECUTE format('DELETE FROM %s k WHERE k.ctid = ANY ($1) AND %s', keys, shardproxy_index.unused_sql(keys)) USING places;
+	END IF;
+END $$;
+
+-- prune_keys deletes some of the keys to which no row of the shard refers, and reports whether there were any. session_replication_role must be replica. It looks twice:
+-- a row may come to refer to a key until that is locked.
+CREATE OR REPLACE FUNCTION shardproxy_index.prune_keys(keys regclass) RETURNS boolean LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET row_security = off AS $$
+DECLARE
+	unused text := shardproxy_index.unused_sql(keys);
+	places tid[];
+BEGIN
+	EXECUTE format('SELECT ARRAY(SELECT k.ctid FROM %s k WHERE %s LIMIT 100000 FOR UPDATE OF k SKIP LOCKED)', keys, unused) INTO places;
+	EXECUTE format('DELETE FROM %s k WHERE k.ctid = ANY ($1) AND %s', keys, unused) USING places;
+	RETURN places <> '{}';
+END $$
