@@ -71,6 +71,18 @@ func TestRestingKeepsState(t *testing.T) {
 	}
 }
 
+// TestRestingBeforeNumbers: the first message after a rest is the Bind of a statement that needs a number.
+func TestRestingBeforeNumbers(t *testing.T) {
+	k := newKit(t)
+	c := k.connect()
+	c.does("CREATE TABLE numbered (user_id int, id int GENERATED ALWAYS AS IDENTITY (CACHE 5))")
+	c.wantPipe("1 Z:I", parse("add", "INSERT INTO numbered VALUES (1) RETURNING id"), syncM)
+	for _, id := range []string{"1", "2"} {
+		k.resting(1)
+		c.wantPipe("2 D:"+id+" C:INSERT 0 1 Z:I", bind("", "add"), executeM("", 0), syncM)
+	}
+}
+
 // TestRestingUnderTLS: the wait for the client is ended inside of a read of TLS, which must go on afterwards.
 func TestRestingUnderTLS(t *testing.T) {
 	public, private, _ := ed25519.GenerateKey(nil)

@@ -72,6 +72,7 @@ func (s *pipeline) bindDrawn(ctx context.Context, d *drawnParams, body []byte) (
 	if b.Count() != d.params {
 		return nil, wire.Errorf(wire.CodeProtocolViolation, "bind message supplies %d parameters, but prepared statement \"%s\" requires %d", b.Count(), b.Statement, d.params)
 	}
+	s.stmt.snap = s.planner.adoptLatestMap() // a session that has rested has none
 	values, err := s.sequences.draw(ctx, d.Drawing)
 	if err != nil {
 		return nil, err
