@@ -50,7 +50,15 @@ FROM (
 // impatient makes the rest of a statement fail with 55P03 where it would wait for a lock.
 const impatient = "pg_catalog.set_config('lock_timeout', '1', true)"
 
-var drawStatement = &backend.Statement{Name: backend.StatementPrefix + "nextval", SQL: drawSQL}
+var (
+	drawStatement = &backend.Statement{Name: backend.StatementPrefix + "nextvals", SQL: drawSQL}
+
+	// drawOneStatement is for a client that works alone: it takes half the time of drawSQL. It draws nothing from a sequence with CACHE.
+	drawOneStatement = &backend.Statement{
+		Name: backend.StatementPrefix + "nextval",
+		SQL:  "SELECT " + impatient + ", pg_catalog.nextval($1::pg_catalog.regclass) WHERE (pg_catalog.pg_sequence_parameters($1::pg_catalog.regclass)).cache_size = 1",
+	}
+)
 
 // DrawSQL returns the query by which a session asks for count numbers itself. It gives no row if the sequence is missing, or if the role lacks USAGE.
 func DrawSQL(sequence string, count int) string {
@@ -100,11 +108,25 @@ func (n *Numbers) draw(ctx context.Context, as Drawer, batch []*NumberRequest) e
 	})
 }
 
-// drawOne is for the request of a client that works alone: its query takes half the time of drawSQL. It draws nothing from a sequence with CACHE.
-func (n *Numbers) drawOne(ctx context.Context, c *backend.Conn, r *NumberRequest) error {
+// execute runs a prepared statement in one Query with the role's preamble.
+func (n *Numbers) execute(ctx context.Context, c *backend.Conn, as Drawer, st *backend.Statement, arguments string) ([][]string, error) {
+	if !c.Has(st) {
+		if _, err := c.Rows(ctx, "PREPARE "+st.Name+" AS "+st.SQL); err != nil {
+			return nil, err
+		}
+		if evicted := c.Hold(st); evicted != "" {
+			if _, err := c.Rows(ctx, "DEALLOCATE "+evicted); err != nil {
+				return nil, err
+			}
+		}
+	}
 	n.stats.NumberStatements.Add(1)
-	name := backend.Literal(r.of.sequence)
-	rows, err := c.Rows(ctx, r.of.Preamble+"SELECT "+impatient+", pg_catalog.nextval("+name+") FROM pg_catalog.pg_sequence_parameters("+name+"::pg_catalog.regclass) WHERE cache_size = 1")
+	return c.Rows(ctx, as.Preamble+"EXECUTE "+st.Name+"("+arguments+")")
+}
+
+// drawOne runs drawOneStatement for a request.
+func (n *Numbers) drawOne(ctx context.Context, c *backend.Conn, r *NumberRequest) error {
+	rows, err := n.execute(ctx, c, r.of.Drawer, drawOneStatement, backend.Literal(r.of.sequence))
 	if err != nil || len(rows) == 0 {
 		return err
 	}
@@ -117,12 +139,6 @@ func (n *Numbers) drawOne(ctx context.Context, c *backend.Conn, r *NumberRequest
 
 // drawAll runs drawSQL for a batch.
 func (n *Numbers) drawAll(ctx context.Context, c *backend.Conn, as Drawer, batch []*NumberRequest) error {
-	if !c.Has(drawStatement) {
-		if _, err := c.Rows(ctx, "PREPARE "+drawStatement.Name+" AS "+drawStatement.SQL); err != nil {
-			return err
-		}
-		c.Hold(drawStatement) // it evicts nothing: the connections of the Service hold no other statement
-	}
 	groups := groupRequests(batch)
 	var names, counts, times []string
 	for _, group := range groups {
@@ -130,9 +146,8 @@ func (n *Numbers) drawAll(ctx context.Context, c *backend.Conn, as Drawer, batch
 		counts, times = append(counts, strconv.Itoa(group[0].count)), append(times, strconv.Itoa(len(group)))
 	}
 	lease := n.newLease(time.Now())
-	n.stats.NumberStatements.Add(1)
-	rows, err := c.Rows(ctx, fmt.Sprintf("%sEXECUTE %s(ARRAY[%s], '{%s}', '{%s}', true)",
-		as.Preamble, drawStatement.Name, strings.Join(names, ", "), strings.Join(counts, ","), strings.Join(times, ",")))
+	rows, err := n.execute(ctx, c, as, drawStatement,
+		fmt.Sprintf("ARRAY[%s], '{%s}', '{%s}', true", strings.Join(names, ", "), strings.Join(counts, ","), strings.Join(times, ",")))
 	if err != nil {
 		return err
 	}

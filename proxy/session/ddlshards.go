@@ -2,6 +2,7 @@ package session
 
 import (
 	"context"
+	"slices"
 
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/execute"
@@ -33,7 +34,7 @@ func (d *DDL) Transact(ctx context.Context, shards []topology.ShardID, asWritten
 		}
 		return tag, s.syncLanes()
 	}
-	if d.t.DDL.ResetsSequences {
+	if d.t.DDL.ResetsSequences && slices.Contains(shards, firstShard) {
 		return s.complete(s.atomically(ctx, func() (string, error) { return s.sequences.outwaitBlocks(ctx, run) }))
 	}
 	return s.complete(s.atomically(ctx, run))
