@@ -39,7 +39,7 @@ func (s *answers) takeError(l *lane, m []byte, want reply) error {
 		}
 	}
 	untold := e.Schema == topology.IndexSchema && e.Constraint == globalindex.ConstraintUnreported
-	if s.stmt.trusts && (untold || e.Code == wire.CodeForeignKeyViolation && (s.stmt.recalled || s.wantsKey(e))) {
+	if s.stmt.trusts && (untold || e.Code == wire.CodeForeignKeyViolation) {
 		s.client.TakeBack(s.stmt.unanswered)
 		return errKeyMissed
 	}

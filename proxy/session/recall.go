@@ -1,8 +1,10 @@
 package session
 
 import (
+	"context"
 	"slices"
 
+	"shardproxy/proxy/execute"
 	"shardproxy/router"
 	"shardproxy/topology"
 )
@@ -61,3 +63,61 @@ func (s *conversation) mayTrust(t *router.Template) bool {
 
 // undone gives the error by which a statement is planned again that has had no effect.
 func (s *conversation) undone() error { return &staleError{ours: s.routes.Snap.Epoch, undone: true} }
+
+const keysSavepoint = "shardproxy_keys"
+
+// runRecalled runs a statement with statementState.recalled. If its shard was the wrong one, the statement is planned again.
+func (s *several) runRecalled(ctx context.Context, t *router.Template, p execute.Fragment) error {
+	s.stmt.unanswered = s.client.Given()
+	if err := s.planner.claim(ctx, p.Shard); err != nil {
+		return err
+	}
+	if s.mayTrust(t) { // much may have happened since Bind
+		if done, err := s.trusting(ctx, t, p); done {
+			return err
+		}
+	}
+	s.tx.trusted = trustedMax
+	return s.undone()
+}
+
+// trusting runs a statement behind the savepoint. If it is not done then, it has had no effect.
+func (s *settler) trusting(ctx context.Context, t *router.Template, p execute.Fragment) (done bool, err error) {
+	s.stmt.reports = false
+	l, err := s.backends.lane(ctx, p.Shard)
+	if err == nil && slices.Contains(l.expect[l.next:], executeReply) { // an error of an earlier statement of the pipeline must not pass for one of this
+		err = s.answers.receive(l)
+	}
+	if err != nil || !l.begun {
+		s.stmt.reports = true
+		return err != nil, err
+	}
+	s.tx.trusted++
+	s.tx.reported, s.stmt.unanswered = true, s.client.Given()
+	s.backends.wantIdentity(l, t)
+	l.writes(s.stmt.args.Keys)
+	l.execute("SAVEPOINT " + keysSavepoint)
+	s.queue(l, p, true, true)
+	if p.Bind != nil {
+		l.execute("RELEASE SAVEPOINT " + keysSavepoint)
+	} else {
+		l.query("RELEASE SAVEPOINT "+keysSavepoint, queryHidden)
+	}
+	s.stmt.trusts = true
+	tag, err := s.answers.receiveTag(l)
+	s.stmt.trusts, l.keepTag, l.restore = false, false, nil
+	switch {
+	case err == nil:
+		s.sendTag(tag)
+		return true, nil
+	case err != errKeyMissed:
+		return true, s.abandon([]*lane{l}, err)
+	}
+	s.tx.trusted, s.stmt.reports, s.stmt.muted = trustedMax, true, true
+	l.sync()
+	_ = s.answers.receive(l) // a lost connection fails again below
+	s.stmt.muted, l.stamped = false, 0
+	l.query("ROLLBACK TO SAVEPOINT "+keysSavepoint+"; RELEASE SAVEPOINT "+keysSavepoint, queryHidden)
+	err = s.answers.receive(l)
+	return err != nil, err
+}

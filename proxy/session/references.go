@@ -22,7 +22,7 @@ type wantedKey struct {
 	globalindex.Counterpart
 	keys  string           // name of its table of keys
 	from  topology.ShardID // where the child is; unbound: the counterpart tells
-	old bool // the child is older than its foreign key
+	old   bool             // the child is older than its foreign key
 	moved bool             // the parent has left its shard, and its counterpart with it
 }
 
@@ -30,7 +30,7 @@ type wantedKey struct {
 type keyChange struct {
 	was, now rowbuf.Buffer
 	children []globalindex.Counterpart
-	has map[string]bool // the keys in was
+	has      map[string]bool // the keys in was
 }
 
 // keyEvents are what the shards have reported of one table of keys.
@@ -311,4 +311,19 @@ func (s *settler) pushOwn(l *lane) error {
 		l.sync()
 	}
 	return s.answers.push(l)
+}
+
+// straysFor is how often a statement reports its keys at once, after its rows have referred to another shard: a first attempt that fails costs about so many reports.
+const straysFor = 4
+
+// noteStrays notes whether the statement that has reported its keys had to.
+func (s *settler) noteStrays() {
+	switch n := s.stmt.strays; {
+	case n == nil:
+	case s.stmt.brought:
+		n.Store(straysFor)
+	case n.Load() > 0:
+		n.Add(-1)
+	}
+	s.stmt.strays = nil
 }

@@ -27,8 +27,6 @@ import (
 //	a new row of ON CONFLICT has met such a copy         the same, or where the row is       copiesMax           settler.passCopies
 //	a new row of ON CONFLICT was on a wrong shard        the same, at last row by row           RefusalsMax         settler.placeRows
 //	the same, by an id that no global index has          the same, from a savepoint             once                execute.upsert
-//	in a transaction, a new row refers to a key that     the statement, from a savepoint; it    once                settler.trusting
-//	its shard does not know yet                          then reports its keys
 //	in a transaction, the parent of a new row is not on  the statement, from a savepoint, or    once                planner.recall
 //	the shard that the proxy remembers                   all messages of the round
 //	a replica                                            its messages, for the primary          once                rounds.retryOnPrimary

@@ -26,10 +26,10 @@ type statementState struct {
 	moves      bool             // it moves rows to other shards
 	cascades   bool             // it writes a reference table, and foreign keys may change other rows with it: see sparingCopies
 	sparing    bool             // sparingCopies has turned its setting on
-	trusts     bool             // it runs behind a savepoint without reporting the keys that it refers to: see settler.trusting
+	trusts     bool             // it runs behind a savepoint, on a shard that the proxy remembers: see settler.trusting
 	recalled   bool             // its shard is a remembered one, and it needs that savepoint: see planner.recall
 	strays     *atomic.Int32    // router.Template.Strays, if its rows may refer to other shards
-	orphan error // a row has no parent, though its foreign key may find the key: see orphanError
+	orphan     error            // a row has no parent, though its foreign key may find the key: see orphanError
 	brought    bool             // keys were brought for which foreign keys wait: see checkKeys
 	conflicts  []router.Finder  // with ON CONFLICT: the global indexes in which its rows may meet others
 	gives      []topology.Drawn // the indexes without entries for which it gives values

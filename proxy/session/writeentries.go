@@ -25,11 +25,6 @@ func (s *several) reporting(ctx context.Context, t *router.Template, p execute.F
 		return err
 	}
 	s.stmt.reserves, s.stmt.tables = s.reserves(t, p.Shard), t.Tables
-	if s.mayTrustKeys(t) {
-		if done, err := s.trusting(ctx, t, p); done {
-			return err
-		}
-	}
 	atOnce := s.reportsAtOnce(t)
 	if s.stmt.last = atOnce && s.commitsAtOnce(); s.stmt.last {
 		defer func() { s.stmt.last = false }()
