@@ -18,6 +18,8 @@ type Try struct {
 	Direct bool
 	// Single says that they are those of one row. So after a miss the shard has no row that matters.
 	Single bool
+	// Children says that the shard knows by its counterparts that no other has rows. Its snapshot may lack those that the transaction has seen elsewhere.
+	Children bool
 	// Unconfirmed says that an answer without rows is a miss, unless the shard has sent the notice CodeHolds. Otherwise only CodeFails makes a miss.
 	Unconfirmed bool
 
@@ -125,7 +127,7 @@ func (t *Try) Owners(snap *topology.Snapshot, a *Args) ([]topology.ShardID, *Err
 
 // Likely reports whether one value leads to the shard, so that the statement usually needs no other shard for its rows.
 func (t *Try) Likely() bool {
-	return t != nil && (len(t.keys) == 1 && !t.keys[0].many() || t.finder != nil && !t.finder.many())
+	return t != nil && !t.Children && (len(t.keys) == 1 && !t.keys[0].many() || t.finder != nil && !t.finder.many())
 }
 
 // Explain returns the lines of EXPLAIN (SHARDPROXY) for the text whose literals these are.

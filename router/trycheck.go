@@ -11,6 +11,7 @@ import (
 
 	"shardproxy/router/sqltext"
 	"shardproxy/router/sqltree"
+	"shardproxy/topology"
 )
 
 // The SQL of the checks of a Try. It has a literalMark for each literal of the statement.
@@ -82,6 +83,33 @@ func (a *tryPlanner) check(r *relation, columns []int, sets []keySet, finder *Fi
 	}
 	a.try.values = append(a.try.values, slices.DeleteFunc(slices.Clone(sets), func(s keySet) bool { return s == nil })...)
 	a.checks, a.joins, a.many = append(a.checks, check), a.joins || source != nil, a.many || list != nil && source == nil
+	return true
+}
+
+// checkChildren adds the check of byParent. set has the constants of the foreign key's column, or is nil if that follows another table.
+func (a *tryPlanner) checkChildren(r *relation, f *topology.ForeignKey, column int, set keySet) bool {
+	var keys string
+	if set != nil {
+		keys = a.array(set)
+	} else if of, i := a.source(r, column); of != nil {
+		keys = "ARRAY(SELECT DISTINCT " + a.column(of, i) + a.rowsOf(of) + ")"
+	}
+	check := a.schema.ChildrenHereSQL(r.table, f, keys)
+	if keys == "" || check == "" {
+		return false
+	}
+	a.checks, a.try.Children = append(a.checks, check), true
+	if set == nil {
+		return true
+	}
+	a.try.values = append(a.try.values, set)
+	switch l := a.schema.ParentLocator(a.schema.ParentOf(f).Name); {
+	case a.try.finder != nil || len(a.try.keys) > 0:
+	case len(l.Entries) == 0:
+		a.addKeys(set)
+	case len(l.Entries) == 1:
+		a.try.finder = &lookup{Finder: Finder{l.Entries[0], l.Of[0]}, values: []keySet{set}}
+	}
 	return true
 }
 

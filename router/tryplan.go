@@ -13,6 +13,7 @@ import (
 //
 //	by a shard key     a constant gives the key, or the table follows one that is proven    no check
 //	by a unique value  constants give it, or a column of a table that is proven             check: the shard has a row for each such value
+//	by a foreign key   the same                                                             check: it has each parent, with all its children
 //
 // The checks are queries of their own over the tables, made of the facts alone (facts.go). So it does not matter where in the statement a table stands.
 type tryPlanner struct {
@@ -43,9 +44,9 @@ func (a *placer) planTry(n *pg.Node) {
 		return
 	}
 	try := p.try
-	try.Direct = len(try.keys) == 0 && len(p.checks) == 1
+	try.Direct = len(try.keys) == 0 && len(p.checks) == 1 && !try.Children
 	try.Single, try.Unconfirmed = try.Direct && !p.many, true
-	if len(p.checks) > 1 || p.many || p.joins || !p.givesOwnRows(n) {
+	if len(p.checks) > 1 || try.Children || p.many || p.joins || !p.givesOwnRows(n) {
 		if try.text = p.write(allOf(p.checks)); try.text == nil {
 			return
 		}
@@ -172,11 +173,12 @@ func (a *tryPlanner) prove() bool {
 // checkOne adds the check that proves one of some tables, and returns that table, or nil. Constants come first: their checks cost least, and they may lead to the
 // shard. A statement that locks rows gets no other checks: after a wait for a lock, a row may have other values than in the snapshot.
 func (a *tryPlanner) checkOne(tables []*relation) *relation {
-	for _, joins := range []bool{false, !a.locks} {
-		for _, by := range []func(*relation, bool) bool{a.byUnique, a.byKey} {
-			for _, r := range tables {
-				if a.readable(r) && by(r, joins) {
-					return r
+	type way = func(r *relation, joins bool) bool
+	for _, ways := range [][]way{{a.byUnique, a.byKey}, {a.byParent}} {
+		for _, joins := range []bool{false, !a.locks} {
+			for _, by := range ways {
+				if i := slices.IndexFunc(tables, func(r *relation) bool { return a.readable(r) && by(r, joins) }); i >= 0 {
+					return tables[i]
 				}
 			}
 		}
@@ -243,6 +245,18 @@ func (a *tryPlanner) byKey(r *relation, joins bool) bool {
 	columns := []int{r.table.Key}
 	sets, ok := a.valuesOf(r, columns, joins)
 	return ok && a.check(r, columns, sets, a.finder(r.table))
+}
+
+// byParent adds the check that the shard has the parent for each value of a foreign key of r, and all children of these parents.
+func (a *tryPlanner) byParent(r *relation, joins bool) bool {
+	for i := range r.table.ForeignKeys {
+		f := &r.table.ForeignKeys[i]
+		column := r.table.ColumnIndex(f.Columns[0])
+		if sets, ok := a.valuesOf(r, []int{column}, joins); ok && a.checkChildren(r, f, column, sets[0]) {
+			return true
+		}
+	}
+	return false
 }
 
 // valuesOf returns the constants to which each of some columns is limited. With joins a column may have none, as it may follow a table.

@@ -126,26 +126,26 @@ func (s *Schema) FindsChildren(t *Table, f *ForeignKey) *Table {
 	return here
 }
 
-// ChildrenHereSQL returns the condition that all rows of child are on this shard that refer by f to the parent with some values. The shard must own that parent.
-// values are SQL, in the order of f.Columns. The result is "" if a shard cannot tell.
-func (s *Schema) ChildrenHereSQL(child *Table, f *ForeignKey, values []string) string {
-	r, ok := s.ReferrerOf(child, f)
-	all := s.Counted(r.Keys)
-	if !ok || all == nil || f.Unchecked || f.Late || f.Marked || !child.Hashed() || child.Colocation != nil || len(child.Parts) > 0 && !child.Partitioned {
+// ChildrenHereSQL returns the condition that this shard has the parents with some keys, and all rows of child that refer to them by f. keys is the SQL of an
+// array. The result is "" if a shard cannot tell.
+func (s *Schema) ChildrenHereSQL(child *Table, f *ForeignKey, keys string) string {
+	here := s.FindsChildren(child, f)
+	if here == nil || f.Late || f.Marked || child.Colocation != nil {
 		return ""
 	}
+	r, _ := s.ReferrerOf(child, f)
 	tags := []string{fmt.Sprint(r.Tag)}
-	for _, other := range all {
+	for _, other := range s.Counted(r.Keys) {
 		if other.Tag != r.Tag {
 			tags = append(tags, fmt.Sprint(other.Tag))
 		}
 	}
-	keys, here := s.KeyTables(r.Keys)
-	ordered := make([]string, len(values))
-	for i, name := range f.To {
-		ordered[keys.ColumnIndex(name)] = values[i]
+	keyType, _ := here.Columns[0].keyType() // FindsChildren has checked it
+	keys = "(" + keys + ")::" + keyType.Type() + "[]"
+	if keyType == KeyText {
+		keys += ` COLLATE pg_catalog."default"`
 	}
-	return fmt.Sprintf("%s(ROW(%s)::pg_catalog.text, '{%s}'::pg_catalog.int4[])", here.SQL(), strings.Join(ordered, ", "), strings.Join(tags, ","))
+	return fmt.Sprintf("%s(%s, '{%s}'::pg_catalog.int4[])", here.SQL(), keys, strings.Join(tags, ","))
 }
 
 // Locator says how the shard of a parent follows from its key in a table of keys.

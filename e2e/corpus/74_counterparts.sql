@@ -209,3 +209,91 @@ DROP TABLE cp_articles CASCADE
 INSERT INTO cp_views VALUES (1, 1, 77)
 
 DROP TABLE cp_users, cp_likes, cp_marks, cp_follows, cp_nodes, cp_featured, cp_albums, cp_photos, cp_old, cp_views
+
+--- A partition is detached once nothing refers to it.
+
+CREATE TABLE cp_events (id int, user_id int NOT NULL, day int, PRIMARY KEY (id, day)) PARTITION BY RANGE (day)
+
+CREATE TABLE cp_events_1 PARTITION OF cp_events FOR VALUES FROM (1) TO (2)
+
+CREATE TABLE cp_events_2 PARTITION OF cp_events FOR VALUES FROM (2) TO (3)
+
+CREATE TABLE cp_flags (user_id int NOT NULL, event_id int, day int, FOREIGN KEY (event_id, day) REFERENCES cp_events ON DELETE CASCADE)
+
+INSERT INTO cp_events SELECT g, g, 1 + g % 2 FROM generate_series(1, 16) g
+
+INSERT INTO cp_flags SELECT 1, g, 1 + g % 2 FROM generate_series(1, 16) g
+
+DELETE FROM cp_flags WHERE day = 1 AND event_id > 2
+
+BEGIN
+
+SAVEPOINT s
+
+DELETE FROM cp_flags WHERE day = 1
+
+ALTER TABLE cp_events DETACH PARTITION cp_events_1
+
+ROLLBACK TO s
+
+COMMIT
+
+DELETE FROM cp_events WHERE id = 2
+
+ALTER TABLE cp_events DETACH PARTITION cp_events_1
+
+INSERT INTO cp_flags VALUES (1, 4, 1)
+
+DROP TABLE cp_events_1
+
+DELETE FROM cp_events WHERE id < 9
+
+SELECT * FROM cp_flags
+
+DROP TABLE cp_flags, cp_events
+
+--- A parent is logged or unlogged with its children.
+
+CREATE TABLE cp_drafts (user_id int, id int PRIMARY KEY, up int REFERENCES cp_drafts, name text COLLATE "C" UNIQUE)
+
+CREATE TABLE cp_notes (user_id int, draft int REFERENCES cp_drafts ON DELETE CASCADE, name varchar(3) REFERENCES cp_drafts (name) ON DELETE CASCADE)
+
+INSERT INTO cp_drafts SELECT g, g, NULL, 'n' || g FROM generate_series(1, 8) g
+
+INSERT INTO cp_notes SELECT least(g, 6), g, 'n' || g FROM generate_series(1, 8) g
+
+ALTER TABLE cp_drafts SET UNLOGGED
+
+ALTER TABLE cp_notes SET UNLOGGED
+
+ALTER TABLE cp_drafts SET UNLOGGED
+
+ALTER TABLE cp_notes SET LOGGED
+
+ALTER TABLE cp_drafts SET LOGGED
+
+ALTER TABLE cp_notes SET LOGGED
+
+--- Children beside their parents are found by one shard.
+
+SELECT * FROM cp_notes WHERE draft = 2
+
+SELECT * FROM cp_notes WHERE draft IN (1, 8, 99, NULL)
+
+SELECT count(*) FROM cp_notes WHERE draft = ANY ('{6,7,8}')
+
+SELECT * FROM cp_notes WHERE name IN ('n3', 'longer than any')
+
+SELECT * FROM cp_notes WHERE name = 'n3'
+
+SELECT d.id, n.user_id FROM cp_drafts d LEFT JOIN cp_notes n ON n.draft = d.id WHERE d.user_id = 3
+
+SELECT d.id, n.user_id FROM cp_drafts d LEFT JOIN cp_notes n ON n.name = d.name WHERE d.id = 8
+
+ALTER TABLE cp_drafts RENAME TO cp_sketches
+
+UPDATE cp_notes SET name = NULL WHERE draft = 4 RETURNING *
+
+DELETE FROM cp_notes WHERE draft = 8 RETURNING *
+
+DROP TABLE cp_notes, cp_sketches

@@ -104,7 +104,8 @@ func (s *trial) tryBy(ctx context.Context, odds *router.Odds, shard topology.Sha
 
 // tryOn tries one shard, unless it has missed before or may have copies of rows.
 func (s *trial) tryOn(ctx context.Context, shard topology.ShardID) (done bool, err error) {
-	if slices.Contains(s.missed, shard) || s.hasCopies(shard) {
+	other := func(id topology.ShardID) bool { return id != shard }
+	if slices.Contains(s.missed, shard) || s.hasCopies(shard) || s.template.Try().Children && slices.ContainsFunc(s.planner.snapshotShards(), other) {
 		return false, nil
 	}
 	had := slices.ContainsFunc(s.lanes, func(l *lane) bool { return l.shard == shard })

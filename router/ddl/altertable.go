@@ -181,7 +181,10 @@ func (p *Planner) alterCommand(table *topology.Table, d *definition, c *pg.Alter
 		}
 		if part, _ := p.analysis.Table(c.Def.GetPartitionCmd().GetName()); part != nil {
 			p.leave(part)
+			p.releaseKeys(table, part)
 		}
+	case pg.AlterTableType_AT_SetLogged, pg.AlterTableType_AT_SetUnLogged:
+		p.logKeys(table, c.Subtype == pg.AlterTableType_AT_SetLogged)
 	case pg.AlterTableType_AT_DropInherit:
 		p.leave(table)
 	case pg.AlterTableType_AT_DisableTrigAll, pg.AlterTableType_AT_DisableTrigUser:

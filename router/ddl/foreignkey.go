@@ -220,6 +220,32 @@ func (p *Planner) attach(table, part *topology.Table) {
 	}
 }
 
+// releaseKeys removes the keys of a partition before it is detached from table. They outlast the rows that referred to them, and would be in the way.
+func (p *Planner) releaseKeys(table, part *topology.Table) {
+	if p.result.Scope == Bare || p.schema.Levels.Installed < topology.LevelFlat || !slices.Contains(table.Parts, part.TableName) {
+		return
+	}
+	for _, whole := range p.schema.WithWholes(table) {
+		for _, keys := range p.schema.KeysOf(whole) {
+			if !strings.HasSuffix(keys.Name, topology.HereSuffix) {
+				p.Change.Before = append(p.Change.Before, "SELECT "+topology.IndexSchema+".release_partition("+topology.Literal(keys.Name)+", "+topology.Literal(part.SQL())+"::pg_catalog.regclass)")
+			}
+		}
+	}
+}
+
+// logKeys has the tables of keys become logged or unlogged with their parent. A logged table cannot refer to an unlogged one, which decides the order.
+func (p *Planner) logKeys(parent *topology.Table, logged bool) {
+	how := map[bool]string{true: " SET LOGGED", false: " SET UNLOGGED"}[logged]
+	for _, name := range p.schema.KeysOf(parent) {
+		list := &p.Change.Before
+		if strings.HasSuffix(name.Name, topology.HereSuffix) == logged {
+			list = &p.Change.After
+		}
+		*list = append(*list, "ALTER TABLE "+name.SQL()+how)
+	}
+}
+
 // inherit refuses INHERIT for a table that has a foreign key over shards: an UPDATE of its parent would not fire the triggers that report missing keys.
 func (p *Planner) inherit(child *topology.Table) {
 	for i := range child.ForeignKeys {

@@ -47,16 +47,18 @@ DECLARE
 	here text := format('shardproxy_index.%I', keys || '/here');
 	c pg_constraint := (SELECT x FROM pg_constraint x WHERE x.conrelid = here::regclass AND x.contype = 'f' AND x.conparentid = 0);
 	hash text := shardproxy_index.counterpart_hash(keys);
+	column_name name := (SELECT attname FROM pg_attribute WHERE attrelid = c.conrelid AND attnum = c.conkey[1]);
+	only_ text := (SELECT CASE relkind WHEN 'r' THEN 'ONLY' END FROM pg_class WHERE oid = c.confrelid);
 	same text;   -- the condition that k is the key of p, a row of our tables
 	parent text; -- the same for a row of the parent
-	head text;   -- the statement that adds a counterpart, before the name of the parent
+	head text;   -- a statement, before the name of the parent
 	tail text;   -- and behind it
 BEGIN
 	SELECT string_agg(format('k.%1$I OPERATOR(%2$s.%3$s) p.%1$I', a.attname, o.oprnamespace::regnamespace, o.oprname), ' AND '),
 	       string_agg(format('k.%I OPERATOR(%s.%s) p.%I', a.attname, o.oprnamespace::regnamespace, o.oprname, b.attname), ' AND ')
 	INTO same, parent FROM unnest(c.conkey, c.confkey, c.conppeqop) u(num, to_num, equals) JOIN pg_operator o ON o.oid = u.equals
 	JOIN pg_attribute a ON a.attrelid = c.conrelid AND a.attnum = u.num JOIN pg_attribute b ON b.attrelid = c.confrelid AND b.attnum = u.to_num;
-	head := format('WITH k AS MATERIALIZED (SELECT ($1::%s).*), locked AS (SELECT p.%I AS shardproxy_key FROM k, %s ', name, key, (SELECT CASE relkind WHEN 'r' THEN 'ONLY' END FROM pg_class WHERE oid = c.confrelid));
+	head := format('WITH k AS MATERIALIZED (SELECT ($1::%s).*), locked AS (SELECT p.%I AS shardproxy_key FROM k, %s ', name, key, only_);
 	tail := format(' p WHERE %2$s AND %3$s FOR KEY SHARE OF p), added AS (INSERT INTO %1$s SELECT k.*, l.shardproxy_key, $2, $3 FROM k, locked l
 		WHERE NOT EXISTS (SELECT FROM %1$s p WHERE %4$s AND p.shardproxy_tag = $2 AND p.shardproxy_child = $3) ON CONFLICT DO NOTHING) SELECT EXISTS (SELECT FROM locked)', here, parent, owned, same);
 
@@ -105,21 +107,33 @@ BEGIN
 	END IF;
 END $b$, name));
 
-	-- This one reports whether all children of a parent are on this shard that have the first of some tags. The other tags are those of other foreign keys. It is false
-	-- for a role that may not see all parents.
-	PERFORM shardproxy_index.define(here || '(text, integer[]) RETURNS boolean STABLE' || definer, format($b$
+	IF hash IS NULL THEN
+		RETURN;
+	END IF;
+
+	-- This one reports whether the shard has the parents with some keys, and all their children with the first of some tags. The other tags are those of other foreign keys.
+	-- It is false for a role that may not see all parents, and while a transaction waits for its recovery.
+	head := format('SELECT NOT EXISTS (SELECT FROM unnest($1) k(%I) WHERE num_nulls(k.%1$I) = 0 AND NOT EXISTS (SELECT FROM %s ', column_name, only_);
+	tail := format(' p WHERE %s AND %s))', parent, owned);
+	PERFORM shardproxy_index.define(format('%s(%s[], integer[]) RETURNS boolean STABLE', here, CASE WHEN hash ^@ 'hashint' THEN 'bigint' WHEN hash ^@ 'uuid' THEN 'uuid' ELSE 'text' END) || definer, format($b$
 #variable_conflict use_column
 DECLARE
-	k %1$s := $1::%1$s;
+	shardproxy_parent regclass := (SELECT r.oid FROM pg_constraint x JOIN pg_class r ON r.oid = x.confrelid WHERE x.conrelid = %1$L::regclass AND x.contype = 'f' AND x.conparentid = 0
+		AND NOT r.relrowsecurity AND has_table_privilege(coalesce(nullif(current_setting('role'), 'none'), session_user), r.oid, 'SELECT'));
+	shardproxy_found boolean;
 BEGIN
-	RETURN NOT EXISTS (SELECT FROM %2$s p WHERE %3$s AND p.shardproxy_tag <> ALL ($2[2:]) AND NOT (p.shardproxy_tag = $2[1] AND shardproxy.owns(p.shardproxy_child)))
-		AND EXISTS (SELECT FROM pg_constraint x JOIN pg_class r ON r.oid = x.confrelid WHERE x.conrelid = %2$L::regclass AND x.contype = 'f' AND x.conparentid = 0
-			AND NOT r.relrowsecurity AND has_table_privilege(coalesce(nullif(current_setting('role'), 'none'), session_user), r.oid, 'SELECT'));
-END $b$, name, here, same));
+	IF shardproxy_parent IS NULL OR EXISTS (SELECT FROM pg_prepared_xacts x WHERE x.database = current_database() AND x.prepared < clock_timestamp() - interval '100 ms') THEN
+		RETURN false;
+	ELSIF shardproxy_parent = to_regclass(%2$L) THEN
+		%3$s%2$s%4$s INTO shardproxy_found;
+	ELSE
+		EXECUTE %3$L || shardproxy_parent::text || %4$L INTO shardproxy_found USING $1;
+	END IF;
+	RETURN shardproxy_found AND NOT EXISTS (SELECT FROM %1$s p WHERE p.%5$I = ANY ($1) AND p.shardproxy_tag <> ALL ($2[2:]) AND NOT (p.shardproxy_tag = $2[1] AND shardproxy.owns(p.shardproxy_child)));
+END $b$, here, c.confrelid::regclass, head, tail, column_name));
 
 	-- This one gives the counterparts of the keys with some hashes. The tag 0 says that others may be missing: they are too many, or a transaction waits for its recovery.
-	IF hash IS NOT NULL THEN
-		PERFORM shardproxy_index.define(here || '(text, bytea) RETURNS TABLE (shardproxy_of bigint, shardproxy_by int, shardproxy_to bigint) STABLE' || definer, format($b$
+	PERFORM shardproxy_index.define(here || '(text, bytea) RETURNS TABLE (shardproxy_of bigint, shardproxy_by int, shardproxy_to bigint) STABLE' || definer, format($b$
 #variable_conflict use_column
 BEGIN
 	PERFORM shardproxy.demand_proof($2, %3$L, $1, '');
@@ -127,7 +141,6 @@ BEGIN
 	RETURN QUERY SELECT %2$s, CASE WHEN row_number() OVER () <= 10000 THEN p.shardproxy_tag ELSE 0 END, p.shardproxy_child FROM %1$s p
 		WHERE %2$s = ANY ((SELECT concat('{', btrim($1, '{}'), '}')::int8[])::int8[]) LIMIT 10001;
 END $b$, here, hash, 'find ' || keys || '/here'));
-	END IF;
 END $make$;
 
 -- key_columns lists the columns of a foreign key as those of a row r, in the order of its table of keys. The foreign key may still lead to the parent.
@@ -234,12 +247,12 @@ BEGIN
 	END IF;
 END $$;
 
--- unused_sql gives the condition that no row of the shard refers to a key k.
-CREATE OR REPLACE FUNCTION shardproxy_index.unused_sql(keys regclass) RETURNS text LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+-- unused_sql gives the condition that no row of the shard refers to a key k: by one foreign key, or by any.
+CREATE OR REPLACE FUNCTION shardproxy_index.unused_sql(keys regclass, one oid DEFAULT NULL) RETURNS text LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
 	SELECT coalesce(string_agg(format('NOT EXISTS (SELECT FROM %s r WHERE %s)', c.conrelid::regclass,
 		(SELECT string_agg(format('k.%I OPERATOR(%s.%s) r.%I', p.attname, o.oprnamespace::regnamespace, o.oprname, a.attname), ' AND ') FROM unnest(c.conkey, c.confkey, c.conpfeqop) u(num, to_num, equals)
 		JOIN pg_attribute a ON a.attrelid = c.conrelid AND a.attnum = u.num JOIN pg_attribute p ON p.attrelid = keys AND p.attnum = u.to_num JOIN pg_operator o ON o.oid = u.equals)), ' AND '), 'true')
-	FROM pg_constraint c WHERE c.confrelid = keys AND c.contype = 'f' AND c.conparentid = 0
+	FROM pg_constraint c WHERE c.confrelid = keys AND c.contype = 'f' AND c.conparentid = 0 AND c.oid = coalesce(one, c.oid)
 $$;
 
 -- free_keys removes the unused ones among some keys, which other keys are about to become.
@@ -263,4 +276,37 @@ BEGIN
 	EXECUTE format('SELECT ARRAY(SELECT k.ctid FROM %s k WHERE %s LIMIT 100000 FOR UPDATE OF k SKIP LOCKED)', keys, unused) INTO places;
 	EXECUTE format('DELETE FROM %s k WHERE k.ctid = ANY ($1) AND %s', keys, unused) USING places;
 	RETURN places <> '{}';
+END $$;
+
+-- release_partition removes the keys and counterparts of a partition that is about to be detached. The keys of a partitioned table have the columns of its bounds.
+CREATE OR REPLACE FUNCTION shardproxy_index.release_partition(keys text, part regclass) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET row_security = off AS $$
+DECLARE
+	name regclass := format('shardproxy_index.%I', keys);
+	here regclass := format('shardproxy_index.%I', keys || '/here');
+	move text := coalesce(current_setting('shardproxy.move', true), '');
+	inside text; -- the condition that key k belongs to the partition
+	used boolean;
+	c record;
+BEGIN
+	SELECT format('EXISTS (SELECT FROM (SELECT %s) p WHERE %s)', string_agg(format('k.%I::%s AS %I', a.attname, format_type(b.atttypid, b.atttypmod), b.attname), ', '),
+		coalesce(pg_get_partition_constraintdef(part), 'true'))
+	INTO inside FROM pg_constraint f CROSS JOIN unnest(f.conkey, f.confkey) u(num, to_num) JOIN pg_attribute a ON a.attrelid = here AND a.attnum = u.num
+	JOIN pg_attribute b ON b.attrelid = f.confrelid AND b.attnum = u.to_num WHERE f.conrelid = here AND f.contype = 'f' AND f.conparentid = 0;
+	EXECUTE format('LOCK TABLE %s, %s IN EXCLUSIVE MODE', here, name);
+	PERFORM set_config('shardproxy.move', 'copy', true);
+	EXECUTE format('DELETE FROM %s k WHERE %s', here, inside);
+	EXECUTE format('SELECT EXISTS (SELECT FROM %s k WHERE %s)', name, inside) INTO used;
+	IF used THEN
+		FOR c IN SELECT f.oid, f.conname, r.relname, n.nspname FROM pg_constraint f JOIN pg_class r ON r.oid = f.conrelid JOIN pg_namespace n ON n.oid = r.relnamespace
+			WHERE f.confrelid = name AND f.contype = 'f' AND f.conparentid = 0 ORDER BY f.oid
+		LOOP
+			EXECUTE format('SELECT EXISTS (SELECT FROM %s k WHERE %s AND NOT (%s))', name, inside, shardproxy_index.unused_sql(name, c.oid)) INTO used;
+			IF used THEN
+				RAISE foreign_key_violation USING SCHEMA = c.nspname, TABLE = c.relname, CONSTRAINT = c.conname,
+					MESSAGE = format('removing partition "%s" violates foreign key constraint "%s"', (SELECT relname FROM pg_class WHERE oid = part), c.conname);
+			END IF;
+		END LOOP;
+		EXECUTE format('DELETE FROM %s k WHERE %s', name, inside);
+	END IF;
+	PERFORM set_config('shardproxy.move', move, true);
 END $$

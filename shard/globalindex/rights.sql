@@ -17,7 +17,7 @@ BEGIN
 	RETURN QUERY SELECT 'FUNCTION', p.oid::regprocedure::text, p.proowner, coalesce(p.proacl, acldefault('f', p.proowner)), CASE WHEN a.types ~ 'bytea|boolean|integer[[]' THEN 'EXECUTE' END
 	FROM pg_proc p, oidvectortypes(p.proargtypes) AS a(types) WHERE p.proname = ANY (names::name[]) AND p.pronamespace = 'shardproxy_index'::regnamespace
 	AND a.types IN ('', 'text[]', 'text[], text[]', 'refcursor', 'boolean', 'text, bytea', 'text[], bytea', 'text[], text[], bytea', 'text[], text[], bytea, boolean',
-			'text', 'text, boolean', 'text, integer, bigint', 'text, integer[]');
+			'text', 'text, boolean', 'text, integer, bigint', 'text[], integer[]', 'bigint[], integer[]', 'uuid[], integer[]');
 END $$;
 
 -- set_rights gives these objects their rights. Once the secret is required, it takes away all others, also those of ALTER DEFAULT PRIVILEGES. The service user reads
