@@ -36,8 +36,9 @@ type families struct {
 type topic struct {
 	name, user, key int64
 	is              presence
-	touched         bool // its client has tried to change its key, or to delete it
-	reported        bool // somebody has tried to report it
+	touched         bool    // its client has tried to change its key, or to delete it
+	votes           []int64 // that are certain to be there as long as the topic
+	reported        bool    // somebody has tried to report it
 }
 
 // referring is a vote, a report or a reply.
@@ -58,7 +59,7 @@ type familyClient struct {
 func (b *book) openFamilies(t *testing.T) *families {
 	t.Helper()
 	s := connect(t, b.dsns[0])
-	s.must(t, "CREATE TABLE topics (user_id bigint NOT NULL, id bigint PRIMARY KEY, name bigint NOT NULL UNIQUE)")
+	s.must(t, "CREATE TABLE topics (user_id bigint NOT NULL, id bigserial PRIMARY KEY, name bigint NOT NULL UNIQUE)")
 	s.must(t, "CREATE TABLE votes (user_id bigint, id bigint, topic bigint NOT NULL REFERENCES topics ON DELETE CASCADE ON UPDATE CASCADE, PRIMARY KEY (user_id, id))")
 	s.must(t, "CREATE TABLE reports (user_id bigint, id bigint, topic bigint NOT NULL REFERENCES topics ON DELETE RESTRICT ON UPDATE CASCADE, PRIMARY KEY (user_id, id))")
 	s.must(t, "CREATE TABLE replies (id bigint, name bigint NOT NULL REFERENCES topics (name) ON DELETE CASCADE, PRIMARY KEY (name, id))")
@@ -90,7 +91,7 @@ func (f *families) number() int64 {
 // write does one thing, by itself or in a transaction.
 func (c *familyClient) write(ctx context.Context) {
 	user := 1 + c.random.Int64N(bookAccounts)
-	switch dice := c.random.IntN(10); {
+	switch dice := c.random.IntN(13); {
 	case len(c.own) == 0 || dice < 2 && len(c.own) < familyTopicsMax:
 		c.makeTopic(ctx, user)
 	case dice < 4:
@@ -101,12 +102,14 @@ func (c *familyClient) write(ctx context.Context) {
 		c.refer(ctx, "reports", user)
 	case dice < 9:
 		c.removeTopic(ctx, c.random.IntN(len(c.own)))
-	default:
+	case dice < 10:
 		c.changeKey(ctx, c.random.IntN(len(c.own)))
+	default:
+		c.find(ctx, c.own[c.random.IntN(len(c.own))])
 	}
 }
 
-// change runs a statement that changes one row. refused says that a foreign key has refused it.
+// change runs a statement that changes or gives one row. refused says that a foreign key has refused it.
 func (c *familyClient) change(ctx context.Context, what, sql string, args ...int64) (o outcome, refused bool) {
 	begin := [...]string{"", "", "BEGIN", "BEGIN ISOLATION LEVEL REPEATABLE READ"}[c.random.IntN(4)]
 	what += " (" + begin + ")"
@@ -201,6 +204,32 @@ func (c *familyClient) refer(ctx context.Context, table string, user int64) {
 		c.wrong("%s, through proxy %s: topic %d is there, but a row of %s that refers to it is refused", c.name, c.proxies[c.proxy].name, at.name, table)
 	}
 	c.of.rows[id] = &referring{at, became(o, absent, present)}
+	if table == "votes" && o == done {
+		at.votes = append(at.votes, id)
+	}
+}
+
+// findings find a topic by its key $1, or also its vote $2. None has a shard key.
+var findings = []string{
+	"SELECT name FROM topics WHERE id = $1",
+	"UPDATE topics SET name = name WHERE id IN ($1, -1)",
+	"SELECT user_id FROM votes WHERE topic = $1 AND id = $2",
+	"UPDATE votes SET id = id WHERE topic = $1 AND id = $2",
+	"SELECT v.user_id FROM topics t JOIN votes v ON v.topic = t.id WHERE t.id = $1 AND v.id = $2",
+}
+
+// find looks for a topic of the client, or for one of its votes. Nobody else removes either.
+func (c *familyClient) find(ctx context.Context, at *topic) {
+	sql := findings[c.random.IntN(len(findings))]
+	c.of.mu.Lock()
+	args := []int64{at.key}
+	if strings.Contains(sql, "$2") && len(at.votes) > 0 {
+		args = append(args, at.votes[c.random.IntN(len(at.votes))])
+	} else if strings.Contains(sql, "$2") {
+		sql = findings[0]
+	}
+	c.of.mu.Unlock()
+	c.change(ctx, fmt.Sprintf("%s, with %v", sql, args), sql, args...)
 }
 
 // touch takes a topic of the client for a change, of which others may know before the client does.

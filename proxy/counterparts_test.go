@@ -1,0 +1,109 @@
+package proxy
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// keysOn returns what the shards have in the table of keys of posts.
+func (k *kit) keysOn() (list []string) {
+	for shard := range kitShards {
+		list = append(list, strings.Join(k.ask(shard, "SELECT id FROM shardproxy_index.posts ORDER BY 1"), ","))
+	}
+	return list
+}
+
+// withLikes makes post n+1 for a user of shard n, and likes: each user likes the own post, and the user of shard 1 also post 1.
+func (k *kit) withLikes(c *client) {
+	c.does("CREATE TABLE posts (id int PRIMARY KEY, user_id bigint NOT NULL)")
+	c.does("CREATE TABLE likes (user_id bigint NOT NULL, post_id int NOT NULL REFERENCES posts ON DELETE CASCADE)")
+	for shard := range kitShards {
+		c.does(fmt.Sprintf("INSERT INTO posts VALUES (%d, %d)", shard+1, k.keyOn(shard, 0)))
+		c.does(fmt.Sprintf("INSERT INTO likes VALUES (%d, %d)", k.keyOn(shard, 0), shard+1))
+	}
+	c.does(fmt.Sprintf("INSERT INTO likes VALUES (%d, 1)", k.keyOn(1, 0)))
+}
+
+// wantLocalKeys checks the state after withLikes.
+func (k *kit) wantLocalKeys(c *client) {
+	k.t.Helper()
+	if got, want := k.keysOn(), []string{"1", "1,2", "3"}; !slices.Equal(got, want) {
+		k.t.Errorf("the shards have the keys %q, want %q", got, want)
+	}
+	for _, test := range []struct {
+		sql, want string
+		shards    int
+	}{
+		{"SELECT count(*) FROM likes WHERE post_id = 3", "1", 1},
+		{"SELECT count(*) FROM likes WHERE post_id = 1", "2", 2},
+		{"SELECT count(*) FROM posts p JOIN likes l ON l.post_id = p.id WHERE p.id = 2", "1", 1},
+		{fmt.Sprintf("INSERT INTO likes VALUES (%d, 3)", k.keyOn(2, 1)), "INSERT 0 1", 1},
+		{fmt.Sprintf("INSERT INTO likes VALUES (%d, 3)", k.keyOn(0, 0)), "INSERT 0 1", 1},
+		{"DELETE FROM posts WHERE id = 1", "DELETE 1", 2},
+	} {
+		c.does("BEGIN")
+		got := c.query(test.sql)
+		if n := k.shardsLocking("likes"); !strings.Contains(got, test.want) || n != test.shards {
+			k.t.Errorf("%s gives %s, and has used the likes of %d shards, want %s and %d", test.sql, got, n, test.want, test.shards)
+		}
+		c.does("ROLLBACK")
+	}
+}
+
+func TestShardsHaveOnlyTheKeysThatTheyNeed(t *testing.T) {
+	k := newUpgradedKit(t)
+	c := k.connect()
+	k.withLikes(c)
+	k.wantLocalKeys(c)
+
+	own := fmt.Sprintf("INSERT INTO likes VALUES (%d, 2)", k.keyOn(1, 1))
+	if statements, _ := k.leastCost(func(int) { c.does(own) }); statements > 1 {
+		t.Errorf("a like of a post on its own shard is %d statements, want 1", statements)
+	}
+	if statements, _ := k.leastCost(func(int) { c.does("SELECT * FROM likes WHERE post_id IN (2, 2)") }); statements > 1 {
+		t.Errorf("the likes beside their post are read by %d statements, want 1", statements)
+	}
+}
+
+func TestUpgradeMakesKeysLocal(t *testing.T) {
+	k := newIndexedKit(t)
+	c := k.connect()
+	k.withLikes(c)
+	if got, want := k.keysOn(), []string{"1,2,3", "1,2,3", "1,2,3"}; !slices.Equal(got, want) {
+		t.Fatalf("before the upgrade the shards have the keys %q, want %q", got, want)
+	}
+
+	var progress []string
+	k.upgrade(func(line string) { progress = append(progress, line) })
+
+	if want := "foreign key likes_post_id_fkey: 4 references so far"; !strings.Contains(strings.Join(progress, "\n"), want) {
+		t.Errorf("the upgrade has said %q, want %q", progress, want)
+	}
+	k.wantLocalKeys(k.connect())
+}
+
+// TestKeyThatOutlivedItsParent: a move leaves keys on its source, which the DELETE of their parent does not reach.
+func TestKeyThatOutlivedItsParent(t *testing.T) {
+	k := newUpgradedKit(t)
+	c := k.connect()
+	k.withLikes(c)
+	k.ask(0, "SET session_replication_role = replica; INSERT INTO shardproxy_index.posts VALUES (3); RESET session_replication_role")
+	c.does("DELETE FROM posts WHERE id = 3")
+
+	like := fmt.Sprintf("INSERT INTO likes VALUES (%d, 3)", k.keyOn(0, 0))
+	for _, sql := range []string{like, "BEGIN; " + like} {
+		if got := c.query(sql); !strings.Contains(got, "23503") {
+			t.Errorf("%s gives %s, want 23503", sql, got)
+		}
+		c.query("ROLLBACK")
+	}
+
+	c.does(fmt.Sprintf("INSERT INTO posts VALUES (3, %d)", k.keyOn(1, 0)))
+	c.does(like)
+	c.does("DELETE FROM posts WHERE id = 3")
+	if n := k.count(0, "SELECT 1 FROM likes WHERE post_id = 3"); n != 0 {
+		t.Errorf("%d likes have outlived their post, want none", n)
+	}
+}
