@@ -76,7 +76,7 @@ func (s *change) define(ctx context.Context, run onAll, sql string) (string, err
 	}
 	tag, err := run(ctx, s.shards, sql, read)
 	if err == nil {
-		err = s.OnShards(d.After...)
+		err = s.KeysError(s.OnShards(d.After...))
 	}
 	switch {
 	case err != nil || read != nil:

@@ -25,6 +25,9 @@ func (s *settler) restoreKeys(e *wire.Error, dropped string) {
 			here := schema.Tables[topology.TableName{Schema: topology.IndexSchema, Name: keys + topology.HereSuffix}]
 			e.Detail = withParentColumns(e.Detail, &here.ForeignKeys[0])
 		}
+		if e.Schema == topology.IndexSchema && e.Table == keys {
+			e.Schema, e.Table = parent.Schema, parent.Name
+		}
 		if keys != parent.Name {
 			for _, text := range []*string{&e.Message, &e.Detail} {
 				*text = strings.ReplaceAll(*text, "table \""+keys+"\"", "table \""+parent.Name+"\"")
