@@ -73,7 +73,7 @@ func TestEntriesAreCheap(t *testing.T) {
 	c := k.connect()
 	c.does("CREATE TABLE seats (user_id bigint NOT NULL, seat int UNIQUE)")
 	c.does("CREATE TABLE posts (id serial PRIMARY KEY, user_id bigint NOT NULL)")
-	c.does("CREATE TABLE likes (user_id bigint NOT NULL, post_id int REFERENCES posts)")
+	c.does("CREATE TABLE likes (user_id bigint NOT NULL, post_id int REFERENCES posts)") // so that each report checks keys
 	const insert = "INSERT INTO seats VALUES ($1, $2)"
 	user := itoa(k.keyOn(1, 0))
 	literal := func(seat string) string { return "INSERT INTO seats VALUES (" + user + ", " + seat + ")" }

@@ -14,7 +14,7 @@ type branch struct {
 	identity      transaction.Identity // if the shard was asked for it
 	wantsIdentity bool                 // a commit in one phase needs it: see wantIdentity
 	probed        bool                 // the shard was sent nothing since that question
-	changed       bool                 // the shard has changed rows or tables, as a command tag has shown
+	changed       bool                 // the shard counts as a writer without that question, as after the tag UPDATE 1
 
 	// Statements for entries do a part of the commit in two phases ahead. These are names of that commit: see conversation.gidFor.
 	recordOf string             // the shard has the record of its decision

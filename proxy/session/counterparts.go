@@ -251,7 +251,7 @@ func (s *settler) lockOn(ctx context.Context, shard topology.ShardID, keys strin
 		return s.ownError(err)
 	}
 	for _, row := range l.rows {
-		found[row[0]] = true
+		found[row[0]], l.changed = true, true // the lock has given the transaction an id
 	}
 	return nil
 }

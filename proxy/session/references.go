@@ -290,6 +290,7 @@ func (s *settler) changeKeys(ctx context.Context, keys string, shards []topology
 				return err
 			}
 			l.writes(router.Keys{})
+			l.changed = true // most likely: the commit need not ask
 			if err := s.answers.call(l, caller.ChangeKeys(keys, was, now, s.hasCopies(shard))); err != nil {
 				return err
 			}

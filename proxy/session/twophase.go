@@ -118,7 +118,9 @@ func (s *control) checkDeferred(writers []*lane) error {
 		return nil
 	}
 	for _, l := range writers {
-		l.start(fireDeferred)
+		if !l.aside { // checkEntries has seen to entries
+			l.start(fireDeferred)
+		}
 	}
 	var failed error
 	for _, l := range writers {

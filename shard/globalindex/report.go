@@ -26,8 +26,8 @@ type ReportRequest struct {
 	ChecksKeys bool // it runs CheckKeys(false)
 	WritesOwn  bool // it may change the entries itself, if all of them belong on this shard
 
-	// If an entry belongs on another shard, the shard records the decision of the commit GID; "": it does not. It names each participant by
-	// Participant and the place of an entry.
+	// If the report has only entries, and one belongs on another shard, the shard records the decision of the commit GID; "": it does not. It names
+	// each participant by Participant and the place of an entry.
 	GID, Participant string
 }
 

@@ -138,6 +138,7 @@ DECLARE
 	hidden boolean := false;
 	shown boolean := false;
 	place bigint;
+	events boolean := false; -- something else than entries was told: further shards may take part
 	away boolean := false; -- an entry belongs on another shard
 	list text[];
 	participants text[];
@@ -155,6 +156,7 @@ BEGIN
 			IF NOT starts_with(token, '(') THEN
 				heads := heads + 1;
 				entries := CASE WHEN NOT starts_with(substr(token, 3), 'shardproxy:') THEN replace(left(substr(token, 3), -1), '""', '"') END;
+				events := events OR entries IS NULL;
 				IF entries IS NOT NULL AND starts_with(token, '+') THEN
 					hides := shardproxy_index.hides_key(entries);
 					hidden := hidden OR hides;
@@ -168,7 +170,7 @@ BEGIN
 			END IF;
 		END LOOP;
 		hides := CASE WHEN NOT (hidden AND shown) THEN hidden END;
-		IF away AND gid <> '' THEN
+		IF away AND NOT events AND gid <> '' THEN
 			PERFORM shardproxy.decide_ahead(gid, participants, proof);
 			done := 'decided';
 		ELSIF writes_own AND NOT away AND NOT hidden AND heads = 1 AND entries IS NOT NULL THEN -- all of them come, or all are gone: their order does not matter
