@@ -113,6 +113,7 @@ func (s *session) change(ctx context.Context, c topology.Change) ([][]any, *wire
 			s.write(warning(codeWarning, "the rows that "+t.String()+" has already stay where they are, and are looked for elsewhere now").
 				WithHint("If there are any, take them out and put them in again through the proxy.").AppendNotice(nil))
 			s.refence(ctx, t)
+			s.reindex(ctx, before.Schema, t)
 		}
 	}
 	return [][]any{{int64(snap.Epoch), c.String()}}, nil
@@ -153,6 +154,17 @@ func (s *session) refence(ctx context.Context, t *topology.Table) {
 			s.write(warning(codeWarning, "the fence of shard "+r.Shard+" still goes by the rule of before: "+r.Err.Error()).
 				WithHint("Run FENCE INSTALL before the table is written.").AppendNotice(nil))
 		}
+	}
+}
+
+// reindex makes the global indexes of a table anew after its rule has changed: entries have the shard key, and a reference table must have none.
+func (s *session) reindex(ctx context.Context, before *topology.Schema, t *topology.Table) {
+	if !t.Fenced || !before.ConstraintsSpanShards() || s.console.cfg.Uniques == nil {
+		return
+	}
+	if err := s.console.cfg.Uniques.Remake(ctx, before, t); err != nil {
+		s.write(warning(codeWarning, "the global indexes of "+t.String()+" do not follow its new rule yet: "+err.Error()).
+			WithHint("Run UNIQUE BUILD before the table is written.").AppendNotice(nil))
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 // Uniques makes unique indexes hold over all shards: see globalindex.Builder. To build them is the last step of an upgrade: see upgrade.Upgrader.
 type Uniques interface {
 	Upgrade(ctx context.Context, force bool, progress func(string)) ([]globalindex.Result, error)
+	Remake(ctx context.Context, before *topology.Schema, t *topology.Table) error
 	Check(ctx context.Context) ([]globalindex.Difference, error)
 	Mend(ctx context.Context) ([]globalindex.Result, error)
 }

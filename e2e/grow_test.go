@@ -154,6 +154,10 @@ func growRule(t *testing.T, c *harness.Cluster, ctl *controller, through *sessio
 			t.Errorf("shard %s has %d of 3 rows", shard.Name, n)
 		}
 	}
+	through.must(t, "CREATE TABLE visits (id serial PRIMARY KEY, user_id int, site text)")
+	ctl.ok("table", "add", "visits.site")
+	through.must(t, "INSERT INTO visits (user_id, site) SELECT 1, 'site ' || generate_series(1, 9)")
+	ctl.ok("unique", "check")
 	ctl.ok("fence", "check")
 }
 

@@ -1,6 +1,7 @@
 package globalindex
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -38,6 +39,27 @@ func (b *Builder) Follow(ctx context.Context, wanted func(Index) bool, first ...
 		return nil
 	})
 	return results, err
+}
+
+// Remake removes the entries that t has in an earlier schema, and makes those that it needs now. It is for a table that has got another rule.
+func (b *Builder) Remake(ctx context.Context, before *topology.Schema, t *topology.Table) error {
+	concerns := func(x Index) bool {
+		return x.Table.TableName == t.TableName || slices.Contains(t.Parts, x.Table.TableName)
+	}
+	for _, x := range All(before) {
+		if !concerns(x) {
+			continue
+		}
+		if err := b.remove(ctx, x.Entries()); err != nil {
+			return err
+		}
+	}
+	defer b.Changed(ctx)
+	results, err := b.Follow(ctx, concerns)
+	for i := range results {
+		err = cmp.Or(err, results[i].Err)
+	}
+	return err
 }
 
 // Duplicated gives PostgreSQL's detail for the first value that several rows have.
