@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -60,6 +61,26 @@ func TestDifferential(t *testing.T) {
 		expected["refused"], 100*float64(expected["refused"])/float64(max(total, 1)), expected["either"])
 	if total < statementsMin {
 		t.Errorf("the corpus has %d statements, at least %d are wanted", total, statementsMin)
+	}
+}
+
+// TestDifferentialWithoutIDEntries runs the files about given ids with tables that do without entries for their ids.
+func TestDifferentialWithoutIDEntries(t *testing.T) {
+	needCluster(t)
+	creates := regexp.MustCompile(`^CREATE TABLE (\w+) \(.*(serial|gen_random_uuid)`)
+	for i, name := range []string{"68_unique_given", "71_upsert_given"} {
+		t.Run(name, func(t *testing.T) {
+			v := variants[i]
+			d := &differ{t: t, plain: connect(t, plainDSN), proxy: connect(t, proxyDSN), run: v.run}
+			for _, e := range readCorpus(t, "corpus/"+name+".sql") {
+				if v.only(e) && !d.compare(e) {
+					return
+				}
+				if m := creates.FindStringSubmatch(e.sql); m != nil {
+					d.proxy.must(t, "ALTER TABLE "+m[1]+" SET (shardproxy.id_entries = off)")
+				}
+			}
+		})
 	}
 }
 

@@ -38,6 +38,8 @@ func TestUpgrade(t *testing.T) {
 	}
 	s := connect(t, c.DSN())
 	s.must(t, "CREATE TABLE notes (user_id int PRIMARY KEY); INSERT INTO notes SELECT generate_series(1, 10)")
+	s.must(t, "CREATE TABLE posts (id serial PRIMARY KEY, user_id int NOT NULL); INSERT INTO posts (user_id) SELECT generate_series(1, 10)")
+	s.must(t, "ALTER TABLE posts SET (shardproxy.id_entries = off)")
 
 	// A new cluster has the newest level.
 	want(0, "upgrade not due", "status")
@@ -46,6 +48,7 @@ func TestUpgrade(t *testing.T) {
 	// A cluster of level 0 with an older proxy stays as it is.
 	for _, shard := range c.Shards {
 		onShardAsSuper(t, shard, "DROP FUNCTION shardproxy.refuse_old_proxy CASCADE; ALTER TABLE shardproxy.fence_state RENAME TO fence")
+		onShardAsSuper(t, shard, "DROP TRIGGER "+topology.SpareTrigger+" ON posts") // its ids lack entries, as at that level
 	}
 	older, err := pgconn.ParseConfig(c.Catalog)
 	if err != nil {
@@ -64,7 +67,6 @@ func TestUpgrade(t *testing.T) {
 	})
 	want(0, "feature level 0 upgrade due", "status")
 	want(0, "an upgrade is due", "doctor")
-	s.must(t, "CREATE TABLE posts (id serial PRIMARY KEY, user_id int NOT NULL); INSERT INTO posts (user_id) SELECT generate_series(1, 10)")
 	const named = "older proxies still run: a proxy that uses the catalog as "
 	want(1, named, "upgrade")
 	want(1, named, "unique", "build")

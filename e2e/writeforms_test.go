@@ -60,6 +60,10 @@ var tableKinds = []tableKind{
 		read:   "SELECT * FROM likes",
 	},
 	{name: "temporary", key: "user_id", arbiter: "user_id, n", ddl: "CREATE TEMPORARY TABLE target (user_id int NOT NULL DEFAULT 7, COLUMNS, PRIMARY KEY (user_id, n))"},
+	{
+		name: "no id entries", key: "user_id", arbiter: "n", ddl: "CREATE TABLE target (user_id int NOT NULL DEFAULT 7, COLUMNS, PRIMARY KEY (n))",
+		proxy: "ALTER TABLE target SET (shardproxy.id_entries = off)",
+	},
 }
 
 // writeForm is one form of write. $1 is writeArgument. Before it, target has the rows (i, i, 0, 't' || i) for i from 1 to 12.

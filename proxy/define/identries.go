@@ -35,7 +35,7 @@ func (s *change) keepReferredIDs(ctx context.Context) error {
 		if !slices.Contains(t.Watches, topology.SpareTrigger) || !slices.ContainsFunc(own.WithPartitions(t), own.RefersToIDs) {
 			continue
 		}
-		s.Notice("the ids of \"" + t.Name + "\" get their global index again, as a foreign key refers to them")
+		s.Notice("table \"" + t.Name + "\" has shardproxy.id_entries = on again, as a foreign key refers to its ids")
 		statements = append(statements, own.UnspareIDEntries(t)...)
 	}
 	if len(statements) == 0 {
