@@ -6,13 +6,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"shardproxy/proxy/cluster"
-	"shardproxy/shard/fence"
+	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
-	"shardproxy/topology/inspect"
 )
 
 // tryKit has pins and boards on the shards, and the same rows in one plain database. Board and pin n belong to user n/10 of users, who is on that shard:
@@ -29,19 +27,11 @@ type tryKit struct {
 
 func newTryKit(t *testing.T) *tryKit {
 	t.Helper()
-	old := newIndexedKit(t)
-	for _, db := range shardDatabases() {
-		c, err := pgconn.Connect(t.Context(), old.pg.DSN(db))
-		if err == nil {
-			err = fence.RaiseLevels(t.Context(), inspect.Over(c), topology.Levels{Needed: topology.KnownLevel, Installed: topology.KnownLevel})
-			_ = c.Close(t.Context())
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
+	k := &tryKit{kit: newLeasingKit(t)}
+	if _, err := k.srv.Uniques().Build(t.Context(), globalindex.Every); err != nil { // it gives the shards their secret
+		t.Fatal(err)
 	}
-	k := &tryKit{kit: old.beside(func(*cluster.Config) {})}
-	k.mid, k.users = old.mid, strings.NewReplacer("U0", itoa(k.keyOn(0, 0)), "U1", itoa(k.keyOn(1, 0)), "U2", itoa(k.keyOn(2, 0)))
+	k.users = strings.NewReplacer("U0", itoa(k.keyOn(0, 0)), "U1", itoa(k.keyOn(1, 0)), "U2", itoa(k.keyOn(2, 0)))
 	k.c, k.plain = k.connect(), k.directTo("postgres")
 	k.plain.does("CREATE SCHEMA tries; SET search_path = tries")
 	t.Cleanup(func() { k.plain.does("DROP SCHEMA tries CASCADE") })
@@ -225,6 +215,20 @@ func TestTryOfChangedRow(t *testing.T) {
 	}
 }
 
+// TestTryUnderFewRights: the condition reads only columns and rows that the statement may read.
+func TestTryUnderFewRights(t *testing.T) {
+	k := newTryKit(t)
+	k.c.does("GRANT SELECT (user_id, board) ON pins TO plain")
+	k.c.does("GRANT SELECT (id, name) ON boards TO plain")
+	c, sql := k.connectAs("plain"), k.users.Replace("SELECT b.name FROM pins p JOIN boards b ON b.id = p.board WHERE p.user_id = U0 ORDER BY 1")
+	if n := k.reached(func() { c.want(sql, "T D:b1 D:b2 C:SELECT 2 Z:I") }); n != 1 {
+		t.Errorf("the join reached %d shards, want 1", n)
+	}
+	k.c.does("CREATE POLICY first ON boards USING (id <> 2)")
+	k.c.does("ALTER TABLE boards ENABLE ROW LEVEL SECURITY")
+	c.want(sql, "T D:b1 C:SELECT 1 Z:I")
+}
+
 // TestLookUpAboveReadCommitted finds rows with a proxy that remembers none, under a limit that refuses a statement on all shards.
 func TestLookUpAboveReadCommitted(t *testing.T) {
 	k := newTryKit(t)
@@ -247,5 +251,54 @@ func TestLookUpAboveReadCommitted(t *testing.T) {
 		c.want("SELECT count(*) FROM pins WHERE id IN (60, 61)", "T D:1 C:SELECT 1 Z:T")
 		c.want("SELECT count(*) FROM pins WHERE id = 61", "T D:0 C:SELECT 1 Z:T")
 		c.does("ROLLBACK")
+	}
+}
+
+// TestTryOfSeveralIDs looks up one of the ids, with a proxy that remembers none.
+func TestTryOfSeveralIDs(t *testing.T) {
+	k := newTryKit(t)
+	for _, c := range []*client{k.c, k.plain} {
+		c.does(k.users.Replace("INSERT INTO pins SELECT i, U2 FROM generate_series(100, 130) i"))
+	}
+	var ids []string
+	for i := range int64(31) {
+		ids = append(ids, itoa(100+i))
+	}
+	sql := "SELECT count(*) FROM pins WHERE id = ANY ('{" + strings.Join(ids, ",") + "}')"
+	if n := k.reached(func() { k.c.want(sql, "T D:31 C:SELECT 1 Z:I") }); n != 1 {
+		t.Errorf("the proxy that has written the rows reached %d shards, want 1", n)
+	}
+	k.kit = k.beside(func(*cluster.Config) {})
+	k.c = k.connect()
+	if n := k.reached(func() { k.c.want(sql, "T D:31 C:SELECT 1 Z:I") }); n > 2 {
+		t.Errorf("another proxy reached %d shards, want at most 2", n)
+	}
+	for _, list := range []string{"{1,2,NULL}", "{1,12}", "{99,1}", "{}"} {
+		k.same("", "SELECT id FROM pins WHERE id = ANY ($1) ORDER BY 1", list)
+	}
+}
+
+// TestTryOfChildren joins parents with the rows that refer to them. Only pin 11 has a like of another user.
+func TestTryOfChildren(t *testing.T) {
+	k := newTryKit(t)
+	for _, sql := range []string{
+		"CREATE TABLE likes (user_id bigint NOT NULL, pin int REFERENCES pins, n int)",
+		"INSERT INTO likes VALUES (U0, 1, 1), (U0, 2, 2)", "INSERT INTO likes VALUES (U1, 11, 3)", "INSERT INTO likes VALUES (U2, 11, 4)",
+	} {
+		k.c.does(k.users.Replace(sql))
+		k.plain.does(k.users.Replace(sql))
+	}
+	for sql, values := range map[string][]string{
+		"SELECT p.id, l.n FROM pins p LEFT JOIN likes l ON l.pin = p.id WHERE p.user_id = $1 ORDER BY 1, 2": {"U0", "U1"},
+		"UPDATE likes SET n = likes.n FROM pins WHERE pin = pins.id AND pins.user_id = $1":                  {"U0", "U1"},
+		"SELECT id, (SELECT sum(n) FROM likes WHERE pin = pins.id) FROM pins WHERE id = $1":                 {"1", "11"},
+		"SELECT n FROM likes WHERE pin = ANY ($1) ORDER BY 1":                                               {"{1,2,3}", "{1,11}", "{11}", "{1,99}"},
+		"SELECT count(*) FROM likes WHERE pin = $1":                                                         {"1", "11"},
+	} {
+		for i, value := range values {
+			if n := k.same("", sql, value); i == 0 && n != 1 {
+				t.Errorf("%s with %s has reached %d shards, want 1", sql, value, n)
+			}
+		}
 	}
 }

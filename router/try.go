@@ -76,17 +76,15 @@ func (t *Template) Shard(snap *topology.Snapshot, a *Args, cache *LookUpCache) (
 	if len(try.keys) == 0 {
 		lead = ByHistory
 		for _, e := range try.entries(a) {
-			key, ok := cache.find(e)
-			if !ok {
-				return 0, NoLead
+			if key, ok := cache.find(e); ok {
+				note(key)
 			}
-			note(key)
 		}
 	}
 	switch {
 	case len(shards) == 1:
 		return shards[0], lead
-	case len(try.keys) == 0 && try.finder == nil:
+	case len(try.keys)+len(shards) == 0:
 		return 0, NoLead
 	}
 	return 0, NoTry
@@ -115,12 +113,15 @@ func (t *Try) entries(a *Args) (list []Entry) {
 	return list
 }
 
-// LooksUp reports whether a global index leads to the shard.
-func (t *Try) LooksUp() bool { return t.finder != nil }
+// LooksUp reports whether a look-up should lead to a try. It does where the plan would do more than that look-up, or has old snapshots to ask (Entries.Joined).
+func (t *Try) LooksUp(a *Args, oldSnapshots bool) bool {
+	values := len(t.entries(a))
+	return values > 1 || values == 1 && (!t.Direct || oldSnapshots)
+}
 
-// Owners returns the shards to which that index leads. The error is LookUp until the entries are known.
+// Owners returns the shards to which the first value leads: rows that a client asks for together are usually together. The error is LookUp until its entry is known.
 func (t *Try) Owners(snap *topology.Snapshot, a *Args) ([]topology.ShardID, *Error) {
-	shards, err := t.finder.route(snap, a, nil, 0)
+	shards, err := t.finder.owners(snap, a, t.entries(a)[0].Place, nil, 0)
 	a.Entries.Finds = err == LookUp
 	return shards, err
 }

@@ -6,6 +6,7 @@ import (
 
 	"shardproxy/proxy/execute"
 	"shardproxy/router"
+	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
 )
 
@@ -120,4 +121,23 @@ func (s *settler) trusting(ctx context.Context, t *router.Template, p execute.Fr
 	l.query("ROLLBACK TO SAVEPOINT "+keysSavepoint+"; RELEASE SAVEPOINT "+keysSavepoint, queryHidden)
 	err = s.answers.receive(l)
 	return err != nil, err
+}
+
+// rememberedMax is the most entries of one statement that the proxy remembers. A bulk load would displace the rows that clients use.
+const rememberedMax = 1000
+
+// remember notes the shard key of the row for which the current statement has made an entry. A wrong key only costs a miss.
+func (s *conversation) remember(e *globalindex.EntryChange) {
+	if keys := s.stmt.args.Keys.List; len(keys) == 1 {
+		s.cluster.LookUpCache.Note(e.Entries, e.Place, keys[0])
+		return
+	}
+	entries := s.stmt.snap.Schema.Tables[topology.TableName{Schema: topology.IndexSchema, Name: e.Entries}]
+	if entries == nil || entries.Entries == "" || slices.ContainsFunc(s.stmt.tables, func(t *topology.Table) bool { return t.Colocation != nil && s.stmt.snap.Schema.HasIndexes(t) }) {
+		return // the entry of a co-located row has only the id of its parent
+	}
+	key, null := e.Key()
+	if hash, err := rowKey(entries, key, null); err == nil {
+		s.cluster.LookUpCache.Note(e.Entries, e.Place, hash)
+	}
 }

@@ -56,7 +56,7 @@ func (s *trial) tryFirst(ctx context.Context) (done bool, err error) {
 	default:
 		done, err = s.tryBy(ctx, &try.Found, shard)
 	}
-	if !done && try.LooksUp() && (!try.Direct || try.Single && len(s.planner.snapshotShards()) > 0) {
+	if !done && try.LooksUp(&s.stmt.args, len(s.planner.snapshotShards()) > 0) {
 		done, err = s.tryOwner(ctx)
 	}
 	s.stmt.refusals.tried = !done

@@ -159,8 +159,8 @@ func (s *settler) sortEntries(reported []globalindex.EntryChange) map[topology.S
 	for _, e := range remaining(reported) {
 		if e.Gone {
 			s.cluster.LookUpCache.Forget(e.Entries, e.Place)
-		} else if keys := s.stmt.args.Keys.List; len(keys) == 1 { // most likely that of the row
-			s.cluster.LookUpCache.Note(e.Entries, e.Place, keys[0])
+		} else if len(reported) <= rememberedMax {
+			s.remember(&e)
 		}
 		if e.Written {
 			continue
