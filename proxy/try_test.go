@@ -215,6 +215,15 @@ func TestTryOfChangedRow(t *testing.T) {
 	}
 }
 
+// TestTryFiresTriggerOnce: a DELETE that a trigger turns into an UPDATE counts no row, and is no miss.
+func TestTryFiresTriggerOnce(t *testing.T) {
+	k := newTryKit(t)
+	k.c.does("CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN UPDATE pins SET n = n + 1 WHERE user_id = OLD.user_id AND id = OLD.id; RETURN NULL; END'")
+	k.c.does("CREATE TRIGGER keep BEFORE DELETE ON pins FOR EACH ROW EXECUTE FUNCTION keep()")
+	k.c.want("DELETE FROM pins WHERE id = 1", "C:DELETE 0 Z:I")
+	k.c.want("SELECT n FROM pins WHERE id = 1", "T D:1 C:SELECT 1 Z:I")
+}
+
 // TestTryUnderFewRights: the condition reads only columns and rows that the statement may read.
 func TestTryUnderFewRights(t *testing.T) {
 	k := newTryKit(t)
