@@ -1,5 +1,5 @@
 // Package flat counts the shards that everyday statements reach, and the statements that these shards execute for them. Neither count may grow with
-// the cluster. `go run ./bench/gain -flat` prints the counts for any number of shards.
+// the cluster. TestFlatCost checks the bounds, and `go run ./bench/gain -flat` prints the counts for any number of shards.
 //
 //	one proxy writes rows ─► the other, which has never seen them, runs a Case ─► the servers' logs ─► Cost
 package flat
