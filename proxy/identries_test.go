@@ -258,3 +258,34 @@ func TestUpgradeGivesIDsEntries(t *testing.T) {
 		t.Errorf("without the duplicate Upgrade = %+v, want twice built", results)
 	}
 }
+
+// TestProcedureThatCommitsKeepsWorking: such a procedure cannot write entries, so its tables do without those for ids.
+func TestProcedureThatCommitsKeepsWorking(t *testing.T) {
+	k := newIndexedKit(t)
+	c := k.connect()
+	table := func(name string) {
+		c.does("CREATE TABLE " + name + " (id serial PRIMARY KEY, user_id bigint NOT NULL)")
+	}
+	procedure := func(name string) {
+		c.does(fmt.Sprintf("CREATE PROCEDURE renew_%[1]s(u bigint) LANGUAGE plpgsql AS $$ BEGIN DELETE FROM %[1]s WHERE user_id = u; COMMIT; DELETE FROM public.%[1]s WHERE user_id = u; END $$", name))
+	}
+	table("older")
+	procedure("older")
+	k.upgrade(nil)
+	table("newer")
+	procedure("newer")
+	procedure("later")
+	table("later")
+	table("other")
+
+	for _, name := range []string{"older", "newer", "later"} {
+		c.does(fmt.Sprintf("INSERT INTO %s (user_id) VALUES (%d)", name, k.keyOn(1, 0)))
+		c.does(fmt.Sprintf("CALL renew_%s(%d)", name, k.keyOn(1, 0)))
+		if n := k.count(1, "SELECT 1 FROM "+name); n != 0 {
+			t.Errorf("%s has %d rows after the call, want none", name, n)
+		}
+	}
+	if got := k.ask(0, "SELECT relname FROM pg_class WHERE relnamespace = 'shardproxy_index'::regnamespace AND relname ~ '^(older|newer|later|other)_pkey$' AND relkind = 'r'"); len(got) != 1 || got[0] != "other_pkey" {
+		t.Errorf("the tables of entries are %v, want other_pkey alone", got)
+	}
+}
