@@ -107,3 +107,36 @@ func TestKeyThatOutlivedItsParent(t *testing.T) {
 		t.Errorf("%d likes have outlived their post, want none", n)
 	}
 }
+
+// TestEverydayWritesNeedNoFurtherStatements counts what the shards get beside the client's own statements.
+func TestEverydayWritesNeedNoFurtherStatements(t *testing.T) {
+	k := newUpgradedKit(t)
+	c := k.connect()
+	c.does("CREATE TABLE songs (id int PRIMARY KEY, user_id bigint NOT NULL, code text, gone bool, mail text, plays int)")
+	c.does("CREATE UNIQUE INDEX ON songs (code) WHERE NOT gone")
+	c.does("CREATE UNIQUE INDEX ON songs (lower(mail))")
+	c.does("CREATE TABLE hearings (song int NOT NULL REFERENCES songs ON DELETE CASCADE)")
+	c.does(fmt.Sprintf("INSERT INTO songs VALUES (1, %d, 'a', true, 'a'), (2, %d, 'a', false, 'b')", k.keyOn(0, 0), k.keyOn(1, 0)))
+	const update = "UPDATE songs SET plays = 1 WHERE id = 1"
+	block := func(statements ...string) int64 {
+		n, _ := k.leastCost(func(int) {
+			for _, sql := range slices.Concat([]string{"BEGIN"}, statements, []string{"COMMIT"}) {
+				c.does(sql)
+			}
+		})
+		return n
+	}
+
+	if n, _ := k.leastCost(func(int) { c.does(update) }); n != 1 {
+		t.Errorf("an UPDATE of a column that no index reads is %d statements, want 1", n)
+	}
+	if n := block(update, "INSERT INTO hearings VALUES (1)") - block(update); n != 1 {
+		t.Errorf("an INSERT under the row that the transaction has just written is %d statements, want 1", n)
+	}
+	for _, set := range []string{"gone = false", "mail = 'B'"} {
+		if got := c.query("BEGIN; UPDATE songs SET " + set + " WHERE id = 1"); !strings.Contains(got, "23505") {
+			t.Errorf("SET %s gives %s, want 23505", set, got)
+		}
+		c.query("ROLLBACK")
+	}
+}

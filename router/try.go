@@ -113,6 +113,14 @@ func (t *Try) entries(a *Args) (list []Entry) {
 	return list
 }
 
+// Row returns the entry of the one row that a hit has found. ok is false if the try is not for such a row.
+func (t *Try) Row(a *Args) (e Entry, ok bool) {
+	if list := t.entries(a); t.Single && len(list) == 1 {
+		return list[0], true
+	}
+	return e, false
+}
+
 // LooksUp reports whether a look-up should lead to a try. It does where the plan would do more than that look-up, or has old snapshots to ask (Entries.Joined).
 func (t *Try) LooksUp(a *Args, oldSnapshots bool) bool {
 	values := len(t.entries(a))

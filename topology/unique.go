@@ -164,14 +164,25 @@ func (s *Schema) Holds(t *Table, u *Unique) bool {
 func (s *Schema) tellsItself(t *Table, event TriggerEvents, sets func(column string) bool) bool {
 	for i := range t.Uniques {
 		u := &t.Uniques[i]
-		if s.FillingEntries(t, u) != nil && (event != OnUpdate || u.Partial || sets(t.KeyColumn()) || slices.ContainsFunc(slices.Concat(u.Columns, u.Row), func(c string) bool {
-			at := columnIndex(t.Columns, c)
-			return at < 0 || t.Columns[at].Generated || sets(c)
-		})) {
+		changes := func(c Column) bool { return (c.Generated || sets(c.Name)) && u.mayRead(c.Name) }
+		if s.FillingEntries(t, u) != nil && (event != OnUpdate || sets(t.KeyColumn()) || slices.ContainsFunc(t.Columns, changes)) {
 			return true
 		}
 	}
 	return false
+}
+
+// mayRead reports whether the entries of u may depend on a column. An expression does if its text has the name, or a whole row.
+func (u *Unique) mayRead(column string) bool {
+	names := func(sql string) bool {
+		return strings.Contains(sql, strings.ReplaceAll(column, `"`, `""`)) || strings.Contains(sql, ".*")
+	}
+	for i, name := range u.Columns {
+		if name == column || name == "" && (i >= len(u.Keys) || names(u.Keys[i].SQL)) {
+			return true
+		}
+	}
+	return slices.Contains(u.Row, column) || u.Partial && (u.Where == "" || names(u.Where))
 }
 
 // WithParts returns t and its Parts.

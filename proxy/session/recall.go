@@ -13,8 +13,15 @@ import (
 // The proxy remembers the shards of rows with which new ones are co-located (router.LookUpCache). On a wrong shard the foreign key refuses the new row, and that fails the
 // shard's transaction. So within a transaction the memory is used only where the proxy can take the failure back:
 //
+//	the transaction has just written the parent      there is no failure: the parent is locked            lockedRow
 //	the shard joins the transaction in this round    the round runs again, which costs nothing before     rounds.restart
 //	else                                             the statement runs behind a savepoint                settler.trusting
+
+// lockedRow is a row that a try has written, by its entry.
+type lockedRow struct {
+	entry router.Entry
+	shard topology.ShardID
+}
 
 // recall is for a statement that has to look up its shard (looksUp). It reports whether the statement can use a remembered shard instead, which is then in
 // statementState.shards. If the statement needs a savepoint for that, Recall sets statementState.recalled.
@@ -28,7 +35,8 @@ func (s *planner) recall(t *router.Template) bool {
 	if err != nil || !s.fitsOneShard(t, shards) {
 		return false
 	}
-	switch {
+	switch other := func(e router.Entry) bool { return s.tx.locked != lockedRow{e, shards[0]} }; {
+	case len(s.stmt.entries.Wanted) > 0 && !slices.ContainsFunc(s.stmt.entries.Wanted, other):
 	case s.mayRestartWith(shards[0]):
 		s.rerun.recalled = true
 	case s.mayTrust(t):

@@ -28,6 +28,7 @@ type transactionState struct {
 	wanted     []wantedKey                 // keys to which rows refer, and that no row had yet: see bringLate
 	hiddenKeys []string                    // tables of entries that it has written, and whose values its errors must not show
 	trusted    int                         // how many statements have run with statementState.trusts; trustedMax: no further one may
+	locked     lockedRow                   // the row that it has just written by a unique value: only INSERTs have followed
 	defers     bool                        // SET CONSTRAINTS … DEFERRED has run
 	untold     error                       // an error between two statements that failed the transaction: the next statement reports it
 
@@ -45,6 +46,7 @@ type transactionState struct {
 // begin opens the transaction. sql is its BEGIN, as it is sent to the backends that join.
 func (t *transactionState) begin(sql string, settings *backend.Settings) {
 	t.Block.Begin(sql)
+	t.locked = lockedRow{}
 	t.before, t.isolation, t.everywhere, t.planned, t.untold, t.read, t.onlyReads = settings, "", false, false, nil, topology.ReadMode{}, false
 	if t.changes != nil { // those of an earlier transaction of the round are in no schema yet
 		t.changes = inspect.Everything

@@ -118,6 +118,11 @@ func (s *trial) tryOn(ctx context.Context, shard topology.ShardID) (done bool, e
 		s.expectReports(s.template)
 		if hit, err := s.run(shard); hit || err != nil {
 			s.noteHeat(s.template, 1)
+			if s.tx.Open && s.template.Traits.Write {
+				if row, ok := s.template.Try().Row(&s.stmt.args); ok {
+					s.tx.locked = lockedRow{row, shard}
+				}
+			}
 			return true, err
 		}
 		s.missed, s.stmt.reports = append(s.missed, shard), reports

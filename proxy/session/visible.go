@@ -23,6 +23,9 @@ type heldLocks struct {
 
 // beginStatement must be called before a statement of the client or of a trigger takes its lanes.
 func (s *conversation) beginStatement(t *router.Template) {
+	if t.Kind != router.Insert {
+		s.tx.locked = lockedRow{}
+	}
 	h := &s.held
 	var fresh transaction.Groups
 	var locker *lane
