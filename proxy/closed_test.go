@@ -191,7 +191,7 @@ func (k *kit) wantClosed() {
 		}
 	}
 	// Each function with the rights of its owner refuses a call with made-up arguments, or is known to do no harm.
-	harmless := `p.proname IN ('told', 'grant_create', 'revoke_create', 'lend_keys') OR oidvectortypes(p.proargtypes) = 'boolean'
+	harmless := `p.proname IN ('told', 'grant_create', 'revoke_create', 'lend_keys') OR oidvectortypes(p.proargtypes) IN ('boolean', 'bigint[], integer[]')
 		OR p.proname IN ('follow_key', 'tell_lost_keys', 'tell_wanted_keys')`
 	calls := k.ask(0, `SELECT CASE WHEN p.prorettype = 'trigger'::regtype THEN format('CREATE TEMP TABLE bait (id int); CREATE TRIGGER bait AFTER TRUNCATE ON bait EXECUTE FUNCTION %s', p.oid::regprocedure)
 			ELSE format('SELECT %s.%I(%s)', p.pronamespace::regnamespace, p.proname, (SELECT string_agg(format('%L::%s', CASE t WHEN 'text[]'::regtype THEN v.list WHEN 'bytea'::regtype THEN v.list ELSE '1' END, t::regtype), ', ')
@@ -210,6 +210,11 @@ func (k *kit) wantClosed() {
 			if _, err := query(k.t.Context(), "SET shardproxy.epoch = 99; "+call); err == nil || !strings.Contains(err.Error(), "42501") {
 				k.t.Errorf("%s runs %s: %v, want 42501", role, call, err)
 			}
+		}
+		// Without any parent to look for, this is true for a role that may read them.
+		const children = `SELECT shardproxy_index."projects/here"('{}'::bigint[], '{1}'::int[])`
+		if rows, err := query(k.t.Context(), children); err == nil && rows[0][0] != "f" {
+			k.t.Errorf("%s learns of parents that it may not read", role)
 		}
 	}
 }

@@ -133,6 +133,14 @@ func TestEverydayWritesNeedNoFurtherStatements(t *testing.T) {
 	if n := block(update, "INSERT INTO hearings VALUES (1)") - block(update); n != 1 {
 		t.Errorf("an INSERT under the row that the transaction has just written is %d statements, want 1", n)
 	}
+	c.does("CREATE TABLE takes (user_id bigint NOT NULL, song int NOT NULL REFERENCES songs, name text, UNIQUE (song, name))")
+	c.does(fmt.Sprintf("INSERT INTO takes VALUES (%d, 1, 'elsewhere')", k.keyOn(2, 0)))
+	for _, sql := range []string{"SELECT * FROM hearings WHERE song = '2'", "SELECT * FROM takes WHERE song = 2 AND name = 'none'"} {
+		if n, _ := k.leastCost(func(int) { c.does(sql) }); n != 1 {
+			t.Errorf("%s, which has no row, is %d statements, want 1", sql, n)
+		}
+	}
+	c.want("SELECT song FROM takes WHERE song = 1 AND name = 'elsewhere'", "T D:1 C:SELECT 1 Z:I")
 	for _, set := range []string{"gone = false", "mail = 'B'"} {
 		if got := c.query("BEGIN; UPDATE songs SET " + set + " WHERE id = 1"); !strings.Contains(got, "23505") {
 			t.Errorf("SET %s gives %s, want 23505", set, got)

@@ -26,6 +26,7 @@ type tryPlanner struct {
 	bounded []*relation          // the tables with bounds, in the order in which they got them
 	checks  []string
 	joins   bool // a check takes its values from a table
+	absent  bool // a check also holds where the table has no such row
 	many    bool // a check looks for several constants
 }
 
@@ -46,7 +47,7 @@ func (a *placer) planTry(n *pg.Node) {
 	try := p.try
 	try.Direct = len(try.keys) == 0 && len(p.checks) == 1 && !try.Children
 	try.Single, try.Unconfirmed = try.Direct && !p.many, true
-	if len(p.checks) > 1 || try.Children || p.many || p.joins || !p.givesOwnRows(n) {
+	if len(p.checks) > 1 || try.Children || p.absent || p.many || p.joins || !p.givesOwnRows(n) {
 		if try.text = p.write(allOf(p.checks)); try.text == nil {
 			return
 		}
@@ -237,8 +238,36 @@ func (a *tryPlanner) byUnique(r *relation, joins bool) bool {
 		}
 		columns := columnIndexes(r.table, u.Columns)
 		sets, ok := a.valuesOf(r, columns, joins)
-		return ok && a.check(r, columns, sets, finder)
+		before := a.try.finder
+		if !ok || !a.check(r, columns, sets, finder) {
+			return false
+		}
+		if len(columns) > 1 {
+			a.orByParent(r, columns, before)
+		}
+		return true
 	})
+}
+
+// orByParent lets the last check, which is for the unique columns of r, also hold by byParent for one of these. A value that no row has is then no miss.
+// The parent leads to the shard, unless the finder from before that check does.
+func (a *tryPlanner) orByParent(r *relation, columns []int, before *lookup) {
+	own, last := a.try.finder, len(a.checks)-1
+	a.try.finder = before
+	for i := range r.table.ForeignKeys {
+		f := &r.table.ForeignKeys[i]
+		column := r.table.ColumnIndex(f.Columns[0])
+		if !slices.Contains(columns, column) {
+			continue
+		}
+		if set := a.limits(r.columns[column].node); set != nil && a.checkChildren(r, f, column, set) {
+			a.checks = append(a.checks[:last], "("+a.checks[last]+" OR "+a.checks[last+1]+")")
+			break
+		}
+	}
+	if a.try.finder == nil && len(a.try.keys) == 0 {
+		a.try.finder = own
+	}
 }
 
 // byKey is byUnique for the shard key: all rows of a key are where one of them is.

@@ -16,18 +16,21 @@ import (
 
 // This file finds the shards of parents and of children, by keys and counterparts: see topology.Referrer.
 
-// locate returns the key hashes that a Locator gives for some hashes of keys. The result is nil if entries may be missing.
-func (s *planner) locate(ctx context.Context, l *topology.Locator, hashes []topology.KeyHash) ([][]topology.KeyHash, error) {
+// locate returns the key hashes that a Locator gives for some hashes of keys. It does not ask for the entries in read. The result is nil if entries may be missing.
+func (s *planner) locate(ctx context.Context, l *topology.Locator, hashes []topology.KeyHash, read map[router.Entry][]topology.KeyHash) ([][]topology.KeyHash, error) {
 	entry := func(i int, hash topology.KeyHash) router.Entry {
 		return router.Entry{Finder: router.Finder{Entries: l.Entries[i], Of: l.Of[i]}, Place: hash.Signed()}
 	}
 	var wanted []router.Entry
+	known, outer := make(map[router.Entry][]topology.KeyHash), s.stmt.entries.Known
 	for i := range l.Entries {
 		for _, hash := range hashes {
-			wanted = append(wanted, entry(i, hash))
+			e := entry(i, hash)
+			if known[e] = read[e]; known[e] == nil {
+				wanted = append(wanted, e)
+			}
 		}
 	}
-	known, outer := make(map[router.Entry][]topology.KeyHash), s.stmt.entries.Known
 	if len(wanted) > 0 {
 		s.stmt.entries.Known = known
 		certain, err := s.find(ctx, wanted)
@@ -67,7 +70,7 @@ func (s *settler) locateParents(ctx context.Context, keys string, wanted []wante
 		}
 		hashes[i] = topology.FromSigned(place)
 	}
-	return s.planner.locate(ctx, l, hashes)
+	return s.planner.locate(ctx, l, hashes, nil)
 }
 
 // childShards returns the shards on which the children of some counterparts may be, in the order of the map.
@@ -96,7 +99,7 @@ func (s *settler) childShards(ctx context.Context, keys string, list []globalind
 		if t.Colocation != nil {
 			l.Entries, l.Of = []*topology.Table{schema.Finder(t)}, []*topology.Table{schema.Tables[t.Colocation.Table]}
 		}
-		found, err := s.planner.locate(ctx, l, list)
+		found, err := s.planner.locate(ctx, l, list, nil)
 		if err != nil {
 			return nil, err
 		} else if found == nil {
@@ -123,7 +126,7 @@ func (s *planner) findChildren(ctx context.Context, wanted []router.Entry) (cert
 	for i, e := range wanted {
 		hashes[i], known[e] = topology.FromSigned(e.Place), []topology.KeyHash{}
 	}
-	parents, err := s.locate(ctx, l, hashes)
+	parents, err := s.locate(ctx, l, hashes, known)
 	if parents == nil {
 		return false, err
 	}

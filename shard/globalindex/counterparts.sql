@@ -102,9 +102,10 @@ END $b$, name, same));
 	-- The same for any owner of a table, while rows are copied to the shard.
 	PERFORM shardproxy_index.define(name || '(text, boolean) RETURNS void' || definer, format($b$
 BEGIN
-	IF current_setting('session_replication_role') = 'replica' THEN
-		PERFORM %s($1);
+	IF current_setting('session_replication_role') <> 'replica' THEN
+		RAISE insufficient_privilege USING MESSAGE = 'permission denied: only rows that are copied to a shard bring their keys';
 	END IF;
+	PERFORM %s($1);
 END $b$, name));
 
 	IF hash IS NULL THEN
@@ -200,7 +201,7 @@ BEGIN
 	ELSIF current_setting('session_replication_role') = 'replica' OR current_setting('shardproxy.move', true) NOT IN ('', 'keys') AND coalesce(current_setting('shardproxy.telling', true), '') = '' THEN
 		IF shardproxy_ours THEN
 			PERFORM %4$s(shardproxy_value);
-		ELSE
+		ELSIF current_setting('session_replication_role') = 'replica' THEN
 			PERFORM %4$s(shardproxy_value, true);
 		END IF;
 		RETURN NULL;
