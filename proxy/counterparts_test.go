@@ -59,6 +59,9 @@ func TestShardsHaveOnlyTheKeysThatTheyNeed(t *testing.T) {
 	k.wantLocalKeys(c)
 
 	own := fmt.Sprintf("INSERT INTO likes VALUES (%d, 2)", k.keyOn(1, 1))
+	for range 4 { // until the proxy has forgotten that such a statement has referred to another shard
+		c.does(own)
+	}
 	if statements, _ := k.leastCost(func(int) { c.does(own) }); statements > 1 {
 		t.Errorf("a like of a post on its own shard is %d statements, want 1", statements)
 	}

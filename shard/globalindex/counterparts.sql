@@ -196,7 +196,7 @@ BEGIN
 	END IF;
 	shardproxy_value := ROW(%1$s)::text;
 	shardproxy_ours := has_function_privilege(to_regprocedure(%4$L || '(text)'), 'EXECUTE');
-	IF shardproxy_ours IS NULL THEN
+	IF shardproxy_ours IS NULL OR to_regclass(%4$L) IS NULL THEN
 		RETURN NULL;
 	ELSIF current_setting('session_replication_role') = 'replica' OR current_setting('shardproxy.move', true) NOT IN ('', 'keys') AND coalesce(current_setting('shardproxy.telling', true), '') = '' THEN
 		IF shardproxy_ours THEN
