@@ -109,12 +109,10 @@ func (s *Settings) Difference(want *Settings) string {
 			reset(e.Name)
 		}
 	}
-	for _, e := range want.list {
-		if old, ok := have.Get(e.Name); (ok && old == e.Value) || slices.Contains(identity, e.Name) {
-			continue
-		}
-		set(&sql, e)
-	}
+	set(&sql, slices.DeleteFunc(slices.Clone(want.list), func(e Setting) bool {
+		old, ok := have.Get(e.Name)
+		return ok && old == e.Value || slices.Contains(identity, e.Name)
+	})...)
 	if changed {
 		for _, name := range identity {
 			if v, ok := want.Get(name); ok {
@@ -128,8 +126,15 @@ func (s *Settings) Difference(want *Settings) string {
 // Reset returns the SQL that gives a backend the settings want, whichever settings it has.
 func Reset(want *Settings) string { return (*Settings)(nil).Difference(want) }
 
-func set(sql *strings.Builder, e Setting) {
-	sql.WriteString("SELECT pg_catalog.set_config(" + Literal(e.Name) + "," + Literal(e.Value) + ",false);")
+// set adds statements that set parameters in this order. One statement sets many, but fewer than a row can have columns.
+func set(sql *strings.Builder, list ...Setting) {
+	for some := range slices.Chunk(list, 100) {
+		calls := make([]string, len(some))
+		for i, e := range some {
+			calls[i] = "pg_catalog.set_config(" + Literal(e.Name) + "," + Literal(e.Value) + ",false)"
+		}
+		sql.WriteString("SELECT " + strings.Join(calls, ",") + ";")
+	}
 }
 
 // Origin is what connections begin with because of ALTER ROLE … SET and ALTER DATABASE … SET. Connections that begin
