@@ -86,6 +86,39 @@ func TestLookUpBesideLateCommit(t *testing.T) {
 	k.atRest()
 }
 
+// TestLookUpOfRowThatWasSeen: a client has seen a row whose entry is only prepared, and asks for it by its id at once.
+func TestLookUpOfRowThatWasSeen(t *testing.T) {
+	k := newIndexedKit(t)
+	writer, reader := k.connect(), k.connect()
+	id := int64(1)
+	for k.srv.Snapshot().Owner(topology.HashInt(topology.HashInt(id).Signed())) != 1 { // its entry is on the second shard
+		id++
+	}
+	writer.does("CREATE TABLE tickets (id bigint PRIMARY KEY, user_id bigint NOT NULL)")
+	reader.does("SELECT id FROM tickets WHERE id = 0")
+	writer.does("BEGIN; INSERT INTO tickets VALUES (" + itoa(id) + ", " + itoa(k.keyOn(2, 0)) + ")")
+	finish := k.halfCommitted(writer, 1)
+	reader.want("SELECT id FROM tickets WHERE id = "+itoa(id), "T D:"+itoa(id)+" C:SELECT 1 Z:I")
+	finish()
+	k.atRest()
+}
+
+// TestEntryNewerThanTheSnapshot deletes a row whose entry the transaction does not see. The entry would stay for ever.
+func TestEntryNewerThanTheSnapshot(t *testing.T) {
+	k := newIndexedKit(t)
+	writer, c := k.connect(), k.connect()
+	id := int64(1)
+	for k.srv.Snapshot().Owner(topology.HashInt(topology.HashInt(id).Signed())) != 1 {
+		id++
+	}
+	writer.does("CREATE TABLE tickets (id bigint PRIMARY KEY, user_id bigint NOT NULL)")
+	c.does("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT FROM tickets WHERE user_id = " + itoa(k.keyOn(1, 0)))
+	writer.does("INSERT INTO tickets VALUES (" + itoa(id) + ", " + itoa(k.keyOn(2, 0)) + ")")
+	c.want("DELETE FROM tickets WHERE user_id = "+itoa(k.keyOn(2, 0)), "E:40001 Z:E")
+	c.does("ROLLBACK")
+	k.wantEntriesRight()
+}
+
 // TestJoinPassesValuesOn joins to a table that has more rows than a statement may gather.
 func TestJoinPassesValuesOn(t *testing.T) {
 	k := newIndexedKit(t).beside(func(c *cluster.Config) { c.FinishRows = 10 })

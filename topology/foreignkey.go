@@ -113,6 +113,15 @@ func (s *Schema) KeyParents() map[string]*Table {
 	return parents
 }
 
+// KeysAbove is KeysOf for t and the partitioned tables above it.
+func (s *Schema) KeysAbove(t *Table) []TableName {
+	names := s.KeysOf(t)
+	if t.Whole != nil {
+		names = append(names, s.KeysAbove(t.Whole)...)
+	}
+	return names
+}
+
 // KeysOf returns the names of the tables that have keys of t's rows: the tables of keys, and the second table of each.
 func (s *Schema) KeysOf(t *Table) (names []TableName) {
 	for keys, parent := range s.KeyParents() {
@@ -190,7 +199,7 @@ func (s *Schema) Referring(tables []*Table) []*Table {
 		add(t)
 	}
 	for i := 0; i < len(list); i++ {
-		for _, name := range s.KeysOf(list[i]) {
+		for _, name := range s.KeysAbove(list[i]) {
 			add(s.Tables[name])
 		}
 		for _, t := range s.Tables {

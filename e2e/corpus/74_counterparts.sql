@@ -297,3 +297,53 @@ UPDATE cp_notes SET name = NULL WHERE draft = 4 RETURNING *
 DELETE FROM cp_notes WHERE draft = 8 RETURNING *
 
 DROP TABLE cp_notes, cp_sketches
+
+--- Parents and children change their shards in one statement.
+
+CREATE TABLE cp_tree (id int PRIMARY KEY, user_id int, up int REFERENCES cp_tree ON DELETE CASCADE)
+
+INSERT INTO cp_tree SELECT g, g, nullif((g - 1) / 2, 0) FROM generate_series(1, 24) g
+
+UPDATE cp_tree SET user_id = user_id + 10
+
+SELECT * FROM cp_tree WHERE up = 1
+
+SELECT * FROM cp_tree WHERE up IN (2, 3, 4, 5, 6)
+
+DELETE FROM cp_tree WHERE id < 3
+
+SELECT * FROM cp_tree
+
+CREATE TABLE cp_sets (id int PRIMARY KEY, user_id int NOT NULL)
+
+CREATE TABLE cp_takes (id int PRIMARY KEY, set_id int NOT NULL REFERENCES cp_sets ON DELETE CASCADE, source int REFERENCES cp_takes ON DELETE SET NULL)
+
+INSERT INTO cp_sets SELECT g, g FROM generate_series(1, 4) g
+
+INSERT INTO cp_takes SELECT g, (g + 1) / 2, nullif(g - 1, 0) FROM generate_series(1, 8) g
+
+UPDATE cp_sets SET user_id = user_id + 5
+
+DELETE FROM cp_takes WHERE id IN (1, 4, 5)
+
+SELECT * FROM cp_takes
+
+DROP TABLE cp_tree, cp_takes, cp_sets
+
+--- TRUNCATE of a partition empties the tables that refer to it, also on shards without keys.
+
+CREATE TABLE cp_days (id int, user_id int NOT NULL, day int, PRIMARY KEY (id, day)) PARTITION BY LIST (day)
+
+CREATE TABLE cp_days_1 PARTITION OF cp_days FOR VALUES IN (1)
+
+CREATE TABLE cp_stars (user_id int NOT NULL, id int, day int, FOREIGN KEY (id, day) REFERENCES cp_days)
+
+INSERT INTO cp_days VALUES (1, 1, 1)
+
+INSERT INTO cp_stars SELECT g, CASE g WHEN 1 THEN 1 END, 1 FROM generate_series(1, 12) g
+
+TRUNCATE cp_days_1 CASCADE
+
+SELECT * FROM cp_stars
+
+DROP TABLE cp_stars, cp_days

@@ -66,7 +66,11 @@ func (s *statement) carry(ctx context.Context, m execute.Move, children []global
 		if err != nil {
 			return 0, wire.AsProtocol(err)
 		}
-		s.answers.ask(to, s.cluster.Schema.Statement(globalindex.InsertText(g.Table)), came)
+		insert := globalindex.InsertText(g.Table)
+		if g.Table.HasCounterparts() { // children that have come along have added theirs
+			insert += " ON CONFLICT DO NOTHING"
+		}
+		s.answers.ask(to, s.cluster.Schema.Statement(insert), came)
 		if err := s.answers.receive(to); err != nil {
 			return 0, err
 		}

@@ -97,6 +97,8 @@ func (s *settler) childShards(ctx context.Context, keys string, list []globalind
 		}
 		l := new(topology.Locator)
 		if t.Colocation != nil {
+			s.noteLocks() // the statement may have waited for a transaction that has moved these children, and whose entries are not committed yet
+			s.held.snapshot = true
 			l.Entries, l.Of = []*topology.Table{schema.Finder(t)}, []*topology.Table{schema.Tables[t.Colocation.Table]}
 		}
 		found, err := s.planner.locate(ctx, l, list, nil)
@@ -188,6 +190,10 @@ func (s *settler) lockParents(ctx context.Context, keys string, wanted []wantedK
 		return nil, err
 	}
 	byKey := located != nil && len(s.currentSchema().ParentLocator(keys).Entries) == 0
+	moved := make(map[string]bool) // all counterparts of a parent must go to the same shards, as found tells only of keys
+	for _, w := range wanted {
+		moved[string(w.Key)] = moved[string(w.Key)] || w.moved
+	}
 	found = make(map[string]bool)
 	for _, again := range []bool{false, true} {
 		asks := make(map[topology.ShardID][]wantedKey)
@@ -198,7 +204,7 @@ func (s *settler) lockParents(ctx context.Context, keys string, wanted []wantedK
 			case located == nil && !again:
 				shards = all
 			case located == nil, byKey && again:
-			case w.moved || len(located[i]) == 0:
+			case moved[string(w.Key)] || len(located[i]) == 0:
 				if !again {
 					shards = writers
 				}

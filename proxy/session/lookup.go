@@ -233,7 +233,7 @@ func (s *planner) lookedUp(ctx context.Context, place func() error) error {
 }
 
 // unsettled gives a row of one column if entries may be prepared, but not committed.
-var unsettled = &backend.Statement{SQL: globalindex.Unsettled}
+var unsettled = &backend.Statement{SQL: globalindex.StillUnsettled}
 
 // readEntries reads entries of one table from their shard. It returns false if some are missing that may only not be
 // committed yet: the proxy that wrote them has died between the two phases of a commit.

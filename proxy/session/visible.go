@@ -26,6 +26,14 @@ func (s *conversation) beginStatement(t *router.Template) {
 	if t.Kind != router.Insert {
 		s.tx.locked = lockedRow{}
 	}
+	s.noteLocks()
+	h := &s.held
+	h.snapshot = t.TakesSnapshot()
+	h.notifies = h.notifies || t.Kind == router.Notify || t.Effects.Notifies || t.Traits.Single || t.Effects.Opaque
+}
+
+// noteLocks notes where the session may have taken locks since it was last called.
+func (s *conversation) noteLocks() {
 	h := &s.held
 	var fresh transaction.Groups
 	var locker *lane
@@ -52,8 +60,6 @@ func (s *conversation) beginStatement(t *router.Template) {
 			h.noteAwaited(locker.shard)
 		}
 	}
-	h.snapshot = t.TakesSnapshot()
-	h.notifies = h.notifies || t.Kind == router.Notify || t.Effects.Notifies || t.Traits.Single || t.Effects.Opaque
 }
 
 func (h *heldLocks) noteAwaited(shard topology.ShardID) {

@@ -57,7 +57,7 @@ func (p *Planner) Truncate(s *pg.TruncateStmt) []*topology.Table {
 	}
 	named := len(s.Relations)
 	for _, table := range tables {
-		for _, keys := range p.schema.KeysOf(table) {
+		for _, keys := range p.schema.KeysAbove(table) {
 			v := &pg.RangeVar{Schemaname: keys.Schema, Relname: keys.Name, Inh: true, Relpersistence: "p"}
 			s.Relations = append(s.Relations, &pg.Node{Node: &pg.Node_RangeVar{RangeVar: v}})
 		}

@@ -225,11 +225,9 @@ func (p *Planner) releaseKeys(table, part *topology.Table) {
 	if p.result.Scope == Bare || p.schema.Levels.Installed < topology.LevelFlat || !slices.Contains(table.Parts, part.TableName) {
 		return
 	}
-	for _, whole := range p.schema.WithWholes(table) {
-		for _, keys := range p.schema.KeysOf(whole) {
-			if !strings.HasSuffix(keys.Name, topology.HereSuffix) {
-				p.Change.Before = append(p.Change.Before, "SELECT "+topology.IndexSchema+".release_partition("+topology.Literal(keys.Name)+", "+topology.Literal(part.SQL())+"::pg_catalog.regclass)")
-			}
+	for _, keys := range p.schema.KeysAbove(table) {
+		if !strings.HasSuffix(keys.Name, topology.HereSuffix) {
+			p.Change.Before = append(p.Change.Before, "SELECT "+topology.IndexSchema+".release_partition("+topology.Literal(keys.Name)+", "+topology.Literal(part.SQL())+"::pg_catalog.regclass)")
 		}
 	}
 }

@@ -289,6 +289,14 @@ func Taken(entries string, place int64) string {
 	return fmt.Sprintf("SELECT 1 FROM %s WHERE %s = '%d'::pg_catalog.int8 LIMIT 1", Function(entries), topology.EntryPlace, place)
 }
 
+// StillUnsettled is Unsettled, but first waits some 100 ms for the end of the younger transactions that are prepared now. Clients may have seen their rows already.
+const StillUnsettled = `WITH RECURSIVE waiting(gids, old, n) AS (
+	SELECT pg_catalog.array_agg(gid), pg_catalog.bool_or(prepared OPERATOR(pg_catalog.<) (pg_catalog.clock_timestamp() OPERATOR(pg_catalog.-) '100 ms'::pg_catalog.interval)), 0
+	FROM pg_catalog.pg_prepared_xacts WHERE database OPERATOR(pg_catalog.=) pg_catalog.current_database()
+	UNION ALL SELECT (SELECT pg_catalog.array_agg(gid) FROM (SELECT (pg_catalog.pg_prepared_xact()).gid) x WHERE gid OPERATOR(pg_catalog.=) ANY (gids)), n OPERATOR(pg_catalog.=) 50, n OPERATOR(pg_catalog.+) 1
+	FROM waiting WHERE CASE WHEN gids IS NOT NULL AND NOT old THEN pg_catalog.pg_sleep(0.001) IS NOT NULL END
+) SELECT n FROM waiting WHERE gids IS NOT NULL AND old`
+
 // Unsettled gives a row if the shard has a prepared transaction that should have been committed by now. Its entries are not
 // seen yet, though other shards may have committed their rows.
 const Unsettled = "SELECT gid FROM pg_catalog.pg_prepared_xacts WHERE database OPERATOR(pg_catalog.=) pg_catalog.current_database()" +

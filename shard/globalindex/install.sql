@@ -152,6 +152,8 @@ END $b$, (SELECT c.conname FROM pg_constraint c WHERE c.conrelid = name::regclas
 	END IF;
 
 	PERFORM shardproxy_index.define(name || '(text[], text[]) RETURNS text' || definer, format($b$
+DECLARE
+	shardproxy_removed bigint;
 BEGIN
 	IF $1 IS NULL THEN
 		TRUNCATE %1$s;
@@ -163,6 +165,10 @@ BEGIN
 			LATERAL (SELECT shardproxy_entry.ctid AS at, row_number() OVER (ORDER BY shardproxy_entry.ctid) AS n FROM %1$s shardproxy_entry
 				WHERE shardproxy_entry.shardproxy_place = (gone.entry).shardproxy_place AND shardproxy_entry *= gone.entry) e
 			WHERE e.n = gone.n);
+		GET DIAGNOSTICS shardproxy_removed = ROW_COUNT;
+		IF shardproxy_removed < cardinality($1) AND current_setting('transaction_isolation') !~ '^read' AND obj_description(%1$L::regclass, 'pg_class') !~ '^being filled' THEN
+			RAISE serialization_failure USING MESSAGE = 'could not serialize access: the entry of a row is newer than the snapshot of its shard', HINT = 'Run the transaction again.';
+		END IF;
 	END IF;
 	INSERT INTO %1$s SELECT (c.entry).* FROM (SELECT u::%1$s AS entry FROM unnest($2) u OFFSET 0) c ORDER BY (c.entry).shardproxy_place; -- OFFSET: read each once
 	RETURN %2$L;

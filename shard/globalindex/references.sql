@@ -264,6 +264,12 @@ BEGIN
 	EXECUTE format('SELECT EXISTS (SELECT FROM shardproxy_index.%I)', keys) INTO filled;
 	IF filled THEN
 		EXECUTE format('TRUNCATE shardproxy_index.%I CASCADE', keys);
+	ELSIF obj_description(TG_RELID, 'pg_class') IS NOT NULL THEN -- other shards may have keys, and all must empty the same tables
+		BEGIN
+			EXECUTE format('TRUNCATE shardproxy_index.%I CASCADE', keys);
+		EXCEPTION WHEN object_in_use THEN -- the statement itself has done so
+			NULL;
+		END;
 	END IF;
 	RETURN NULL;
 END $$;
