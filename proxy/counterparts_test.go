@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"shardproxy/topology"
 )
 
 // keysOn returns what the shards have in the table of keys of posts.
@@ -149,5 +151,37 @@ func TestEverydayWritesNeedNoFurtherStatements(t *testing.T) {
 			t.Errorf("SET %s gives %s, want 23505", set, got)
 		}
 		c.query("ROLLBACK")
+	}
+}
+
+// TestFindingsBesideCopies finds rows by ids and foreign keys while the second shard has copies of the first one's rows.
+func TestFindingsBesideCopies(t *testing.T) {
+	k := newUpgradedKit(t)
+	c := k.connect()
+	k.withLikes(c)
+	k.srv.Publish(k.apply(topology.SetMoving{Moving: topology.Moving{ID: 1, Source: "s1", Target: "s2", Ranges: k.srv.Snapshot().Ranges()[0:1]}}))
+	c.does(fmt.Sprintf("INSERT INTO likes VALUES (%d, 3), (%d, 2)", k.keyOn(0, 0), k.keyOn(0, 0)))
+	k.ask(1, fmt.Sprintf("SET session_replication_role = replica; SET shardproxy.move = 'copy'; INSERT INTO posts VALUES (1, %d); INSERT INTO likes SELECT %[1]d, generate_series(1, 3); SELECT 1", k.keyOn(0, 0)))
+	const rr = "BEGIN ISOLATION LEVEL REPEATABLE READ; "
+	for _, begin := range []string{"BEGIN", rr + "SELECT count(*) FROM posts", rr + "SELECT FROM posts WHERE user_id = " + itoa(k.keyOn(1, 0))} {
+		for sql, rows := range map[string]int{
+			"SELECT 1 FROM posts WHERE id = $1":                                                                                 1,
+			"SELECT count(*) FROM posts WHERE id = $1":                                                                          1,
+			"SELECT (SELECT count(*) FROM posts WHERE id = $1) FROM likes WHERE post_id = $1":                                   2,
+			"SELECT 1 FROM likes WHERE post_id = $1":                                                                            2,
+			"UPDATE likes SET post_id = post_id WHERE post_id = $1 RETURNING 1":                                                 2,
+			"SELECT 1 FROM posts p JOIN likes l ON l.post_id = p.id WHERE p.id = $1":                                            2,
+			"SELECT 1 FROM posts p JOIN likes l ON l.post_id = p.id WHERE p.id = $1 AND l.user_id + 0 = " + itoa(k.keyOn(0, 0)): 1,
+		} {
+			for protocol, send := range tryProtocols {
+				for _, post := range []string{"1", "2", "3"} {
+					c.does(begin)
+					if got := send(c, "n", sql, post); strings.Count(got, "D:1 ") != rows {
+						t.Errorf("%s; %s with %s, %s, gives %s, want %d rows", begin, sql, post, protocol, got, rows)
+					}
+					c.does("ROLLBACK; DEALLOCATE ALL")
+				}
+			}
+		}
 	}
 }

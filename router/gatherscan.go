@@ -73,7 +73,7 @@ func (g *gatherer) part(s *pg.SelectStmt, operand bool) *pg.SelectStmt {
 	if f == nil {
 		return nil
 	}
-	if in := f.Scans[0]; one { // whose rows do not count elsewhere
+	if in := f.Scans[0]; one && (!t.Routing.Combine || len(t.Routing.Indexes()) == 0) { // whose rows do not count elsewhere. A look-up may add shards: see Template.widen
 		in.hashes, in.owned, in.moving = nil, "", nil
 	}
 	return g.add(f, p)

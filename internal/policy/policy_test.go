@@ -177,7 +177,7 @@ var clocks = []string{"internal/timelimit", "internal/sleep"}
 var testPolicy = []string{
 	"admin/page", "proxy/backend/backendtest", "internal/pgtest", "internal/postgres", "internal/config", "internal/plot", "wire", "topology", "shard/fence",
 	"topology/topologytest", "topology/catalog", "topology/gossip", "topology/keeper", "topology/inspect",
-	"proxy/tracing", "proxy/tracing/tracingtest", "wire/pgoutput", "changes/slots",
+	"proxy/tracing", "proxy/tracing/tracingtest", "wire/pgoutput", "changes/slots", "operate/upgrade",
 	"pgx", "pgconn", "pgproto3", "libpq", "cmp", "goleak", "rapid", "errgroup",
 }
 
