@@ -169,7 +169,7 @@ func TestRelatedRowsNeedOnlyTheirShards(t *testing.T) {
 		{"a value without a song", "AND p.id = 3", "none", 1},
 		{"a song behind the limit", "ORDER BY p.id DESC LIMIT 1", "none", 1},
 	} {
-		t.Run(test.name, func(t *testing.T) {
+		t.Run(test.name, func(*testing.T) {
 			limited := k.beside(func(c *cluster.Config) { c.Scatters.Shards, c.FinishBytes = test.shards, 100_000 }).connect()
 			limited.want("SELECT coalesce(x.title, 'none') FROM payouts p LEFT JOIN LATERAL (SELECT * FROM songs s WHERE s.id = p.song_id LIMIT 1) x ON true"+
 				" WHERE p.user_id = "+payee+" "+test.rest, "T D:"+test.want+" C:SELECT 1 Z:I")

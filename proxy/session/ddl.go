@@ -22,7 +22,7 @@ type DDL struct {
 	t          *router.Template
 	bound      *boundPortal // nil in the simple protocol
 	paramTypes []byte       // of the client's parameters, 4 bytes each, once a shard has described the statement
-	parentless []wantedKey // what Settle has found rows to refer to in vain
+	parentless []wantedKey  // what Settle has found rows to refer to in vain
 }
 
 // runDDL runs a statement whose Template has DDL. bound is the client's Bind message, nil in the simple protocol.
