@@ -62,10 +62,10 @@ func (r *running) alive() bool {
 	}
 }
 
-// wait gives what the program has printed once it has ended.
+// wait gives what the program has printed once it has ended. It may have seconds of work to do.
 func (r *running) wait(t *testing.T) (string, error) {
 	t.Helper()
-	waitFor(t, r.cmd.Path+" ends", func() bool { return !r.alive() })
+	waitAtMost(t, 10*patience, r.cmd.Path+" ends", func() bool { return !r.alive() })
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.out.String(), r.err

@@ -117,7 +117,12 @@ func (p *process) waitLogged(t *testing.T, expression string) string {
 // waitFor polls what tells nobody of a change.
 func waitFor(t *testing.T, what string, holds func() bool) {
 	t.Helper()
-	for end := time.Now().Add(patience); !holds(); {
+	waitAtMost(t, patience, what, holds)
+}
+
+func waitAtMost(t *testing.T, limit time.Duration, what string, holds func() bool) {
+	t.Helper()
+	for end := time.Now().Add(limit); !holds(); {
 		if time.Now().After(end) {
 			t.Fatalf("this does not come: %s", what)
 		}
