@@ -115,7 +115,8 @@ func run(ctx context.Context, out io.Writer, args []string) error {
 			if err := r.measure(ctx, binary, start); err != nil {
 				return fmt.Errorf("%s for %d shards: %w", a.name, shards, err)
 			}
-			fmt.Fprintf(os.Stderr, "%s on %d shards: gain %.1f, measured in %v\n", a.name, shards, r.gain(), time.Since(begin).Round(time.Second))
+			fmt.Fprintf(os.Stderr, "%s on %d shards: gain %.1f (%d statements on one PostgreSQL, %d on all shards, %d on the busiest), measured in %v\n",
+				a.name, shards, r.gain(), r.plain.statements, r.total(), r.busiest().statements, time.Since(begin).Round(time.Second))
 			printTop(out, r, o.top)
 			all = append(all, r)
 		}

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"time"
 )
 
 // Dev is dev.json: what `shardproxy dev` says of the cluster it started.
@@ -88,7 +89,7 @@ func StartCluster(ctx context.Context, o Options) (*Cluster, error) {
 		return nil, err
 	}
 	c := &Cluster{Dir: data, process: p}
-	err = c.await(ctx, startPatience, func() bool {
+	err = c.await(ctx, startPatience+time.Duration(o.Shards)*shardPatience, func() bool {
 		text, err := os.ReadFile(filepath.Join(data, "dev.json"))
 		return err == nil && json.Unmarshal(text, &c.Dev) == nil && len(c.Proxies) > 0 && listens(listen)
 	})

@@ -19,6 +19,7 @@ import (
 
 const (
 	startPatience       = 90 * time.Second // several initdb and CREATE DATABASE on a busy machine
+	shardPatience       = 5 * time.Second  // more for each shard of a new cluster, which gets its fences
 	applicationPatience = 10 * time.Minute // migrations on many shards
 	stopPatience        = 60 * time.Second
 	poll                = 10 * time.Millisecond // of files and ports, which tell nobody of a change
