@@ -21,7 +21,8 @@ type client struct {
 }
 
 func newClient(base, token string) *client {
-	return &client{http: http.Client{Transport: &http.Transport{}}, base: base, token: token}
+	// Node.js closes an idle connection after five seconds, and a POST that meets that moment is not repeated.
+	return &client{http: http.Client{Transport: &http.Transport{DisableKeepAlives: true}}, base: base, token: token}
 }
 
 // get requests a page, and ignores its content.
