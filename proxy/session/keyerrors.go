@@ -81,7 +81,7 @@ func (s *settler) orphanError(w *wantedKey) (late bool, _ error) {
 		e := wire.Errorf(wire.CodeForeignKeyViolation, "insert or update on table \"%s\" violates foreign key constraint \"%s\"", r.Table.Name, r.Key.Name)
 		e.Schema, e.Table, e.Constraint = r.Table.Schema, r.Table.Name, r.Key.Name
 		e.Detail = fmt.Sprintf("Key (%s)=(%s) is not present in table \"%s\".", strings.Join(r.Key.Columns, ", "), strings.Join(ordered, ", "), schema.KeyParent(r.Key).Name)
-		if r.Table.Policies { // PostgreSQL hides the values then
+		if r.Table.Policies && !w.old { // PostgreSQL hides the values then, but not from the owner who alters the table
 			e.Detail = fmt.Sprintf("Key is not present in table \"%s\".", schema.KeyParent(r.Key).Name)
 		}
 		return r.Key.Late || r.Key.Marked && s.tx.defers, e
