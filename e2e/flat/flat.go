@@ -100,7 +100,8 @@ func (m *measurement) run(ctx context.Context, c Case) (Cost, error) {
 	cost := Cost{Case: c}
 	reached := map[int]bool{}
 	err := m.log.Read(func(s harness.Statement) {
-		background := s.Service && !strings.Contains(s.Text, "nextval")
+		background := s.Service && !strings.Contains(s.Text, "nextval") ||
+			strings.Contains(s.Text, "shardproxy.fence") // any session may renew the proxy's lease on a shard, once in some seconds
 		if !background && s.Command() != "SET" {
 			reached[s.Shard] = true
 			cost.Executed = append(cost.Executed, s)
