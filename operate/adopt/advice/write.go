@@ -118,7 +118,7 @@ func (p *Plan) costs() (list []string) {
 		list = append(list, fmt.Sprintf("%s: a new value of %s is also written to a global index, mostly on another shard", Short(x.Table.TableName), x.Unique.Name))
 	}
 	for _, r := range globalindex.Unbound(p.Schema) {
-		list = append(list, fmt.Sprintf("%s: %s leads to other shards; the first row that refers to a row of %s is a write on every shard",
+		list = append(list, fmt.Sprintf("%s: %s leads to other shards; a row that refers to a row of %s there is also written to that shard",
 			Short(r.Table.TableName), strings.Join(r.Key.Columns, ", "), Short(r.Parent.TableName)))
 	}
 	var copied []string
