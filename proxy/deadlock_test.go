@@ -140,3 +140,46 @@ func TestDeadlockInAQueue(t *testing.T) {
 		t.Errorf("went on: %s, want C:UPDATE 1 Z:T", got)
 	}
 }
+
+// TestDeadlockOnOneServerIsPostgreSQLs leaves a circle on one server alone, although its sessions work with several shards.
+func TestDeadlockOnOneServerIsPostgreSQLs(t *testing.T) {
+	k := newKit(t)
+	change := func(shard, nth int) string {
+		return "UPDATE t SET v = 'x' WHERE user_id = " + itoa(k.keyOn(shard, nth))
+	}
+	clients := []*client{k.connect(), k.connect()}
+	for i, c := range clients {
+		c.want("INSERT INTO t VALUES ("+itoa(k.keyOn(0, i))+", ''), ("+itoa(k.keyOn(1, i))+", '')", "C:INSERT 0 2 Z:I")
+		c.want("BEGIN; SET LOCAL deadlock_timeout = '1h'; "+change(0, i)+"; "+change(1, i), "C:BEGIN C:SET C:UPDATE 1 C:UPDATE 1 Z:T")
+	}
+	clients[0].want("SET LOCAL lock_timeout = '3s'", "C:SET Z:T")
+	for i, c := range clients {
+		c.send(&pgproto3.Query{String: change(0, 1-i)})
+	}
+	for i, want := range []string{"E:55P03 Z:E", "C:UPDATE 1 Z:T"} {
+		if got := clients[i].answer("Z"); got != want {
+			t.Errorf("client %d: %s, want %s", i, got, want)
+		}
+		clients[i].want("ROLLBACK", "C:ROLLBACK Z:I")
+	}
+	k.atRest()
+}
+
+// TestSchemaReadGivesWay holds that no migration fails because a proxy reads the schema meanwhile.
+func TestSchemaReadGivesWay(t *testing.T) {
+	k := newKit(t)
+	c := k.connect()
+	c.want("CREATE TABLE a (user_id bigint); CREATE VIEW v AS TABLE a; CREATE TABLE b (user_id bigint, n int DEFAULT 1 CHECK (n > 0))", "C:CREATE TABLE C:CREATE VIEW C:CREATE TABLE Z:I")
+	c.want("BEGIN; LOCK b", "C:BEGIN C:LOCK TABLE Z:T")
+	read := make(chan error, 1)
+	go func() { read <- k.srv.Schema.Reload(t.Context()) }()
+	watcher := k.connect()
+	for watcher.query("SELECT FROM pg_locks WHERE NOT granted AND relation = 'b'::regclass AND database = (SELECT oid FROM pg_database WHERE datname = current_database())") == "T C:SELECT 0 Z:I" {
+		watcher.query("SELECT pg_sleep(0.01)")
+	}
+	watcher.query("SELECT pg_sleep(1.1)") // PostgreSQL looks once for the deadlock of a wait: the client's would be the one to find it
+	c.want("LOCK a; COMMIT", "C:LOCK TABLE C:COMMIT Z:I")
+	if err := <-read; err != nil {
+		t.Errorf("Reload() = %v, want no error", err)
+	}
+}

@@ -196,15 +196,10 @@ func (k *SchemaKeeper) read(ctx context.Context, c *backend.Conn, snap *topology
 
 // load reads the schema on c: all of it where changes is nil.
 func (k *SchemaKeeper) load(ctx context.Context, c *backend.Conn, snap *topology.Snapshot, changes *inspect.Changes) (*topology.Schema, error) {
-	const begin = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; " + inspect.ReadSettings
-	if _, err := c.Rows(ctx, begin); err != nil {
-		return nil, err
-	}
 	query := func(_ context.Context, sql string) ([][]string, error) { return c.Rows(ctx, sql) }
-	schema, err := inspect.UpdateSchema(ctx, query, k.current.Load().Schema, snap.Rules, changes)
-	if _, e := c.Rows(ctx, "COMMIT"); err == nil {
-		err = e
-	}
+	schema, err := inspect.Alone(ctx, query, func() (*topology.Schema, error) {
+		return inspect.UpdateSchema(ctx, query, k.current.Load().Schema, snap.Rules, changes)
+	})
 	if err != nil {
 		return nil, fmt.Errorf("read the schema: %w", err)
 	}

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"time"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/proxy/backend"
 	"shardproxy/topology"
 	"shardproxy/topology/gossip"
@@ -21,7 +22,8 @@ import (
 //
 // So Deadlocks looks at a session that works with several shards and has had no answer for a while. Which processes keep the session waiting, what
 // else do the sessions of those processes work with, and which processes keep those waiting? If that leads back to the session, twice, one session of
-// the circle must give way: the one with the highest number, which all proxies find by themselves.
+// the circle must give way: the one with the highest number, which all proxies find by themselves. A circle that one server sees whole is left to that
+// server: it may end by a lock_timeout, or by another order of those who wait.
 
 const (
 	// deadlockEvery is how long a session has waited, at least, before it is looked at; a deadlock ends after twice to thrice that.
@@ -66,14 +68,10 @@ func NewDeadlocks(cfg DeadlocksConfig) *Deadlocks { return &Deadlocks{cfg} }
 
 // Run looks for sessions of this proxy that are in deadlocks, until ctx ends.
 func (d *Deadlocks) Run(ctx context.Context) error {
-	tick := time.NewTicker(deadlockEvery)
-	defer tick.Stop()
-	var waiting, found map[uint32]uint64 // sessions at the last tick: those that waited, and those that were the last of a circle
+	var waiting, found map[uint32]uint64 // sessions at the last look: those that waited, and those that were the last of a circle
 	for d.cfg.Sessions.Await(ctx) {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
+		if err := sleep.For(ctx, deadlockEvery); err != nil {
+			return err
 		}
 		was := waiting
 		waiting = d.cfg.Sessions.AtSeveral()
@@ -121,10 +119,11 @@ func (d *Deadlocks) waits() *waits {
 // isLast reports whether a session is in a deadlock over several servers, and has the highest number of the sessions in it that work with several.
 func (w *waits) isLast(ctx context.Context, session uint32) bool {
 	start := w.cfg.Sessions.Tie(session)
-	from := map[gossip.Process]uint32{} // the highest number on the way
+	from := map[gossip.Process]uint32{}          // the highest number on the way
+	plain := map[gossip.Process]gossip.Process{} // the process of the session that waits for one by locks alone, so that the server sees it
 	level := start.Processes
 	for _, p := range level {
-		from[p] = start.Session
+		from[p], plain[p] = start.Session, p
 	}
 	for range deadlockHops {
 		var next []gossip.Process
@@ -132,13 +131,13 @@ func (w *waits) isLast(ctx context.Context, session uint32) bool {
 			for _, pid := range w.blockers(ctx, p) {
 				by := gossip.Process{Address: p.Address, PID: pid}
 				if slices.Contains(start.Processes, by) {
-					if from[p] == start.Session {
+					if from[p] == start.Session && plain[p] != by {
 						return true
 					}
 					continue
 				}
 				if _, seen := from[by]; !seen {
-					from[by] = from[p]
+					from[by], plain[by] = from[p], plain[p]
 					next = append(next, by)
 				}
 			}

@@ -272,11 +272,7 @@ func (b *Builder) lackTrigger(ctx context.Context, schema *topology.Schema, want
 func (b *Builder) schema(ctx context.Context) (schema *topology.Schema, err error) {
 	snap := b.Map()
 	err = b.OnShard(ctx, snap.Shards[0].Name, func(query inspect.Query) error {
-		if _, err := query(ctx, "BEGIN; "+inspect.ReadSettings); err != nil {
-			return err
-		}
-		schema, err = inspect.LoadSchema(ctx, query, snap.Rules)
-		_, _ = query(ctx, "ROLLBACK")
+		schema, err = inspect.LoadSchemaAlone(ctx, query, snap.Rules)
 		return err
 	})
 	return schema, err

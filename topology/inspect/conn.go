@@ -1,21 +1,33 @@
 package inspect
 
 import (
+	"cmp"
 	"context"
-	"fmt"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"shardproxy/internal/sqlstate"
 	"shardproxy/topology"
 )
 
-// LoadSchemaAlone is LoadSchema for a session that is not in a transaction. It reads in a transaction of its own, from one snapshot of the system catalogs.
+// LoadSchemaAlone is LoadSchema for a session that is not in a transaction.
 func LoadSchemaAlone(ctx context.Context, query Query, rules topology.KeyRules) (*topology.Schema, error) {
-	defer func() { _, _ = query(ctx, "ROLLBACK") }()
-	if _, err := query(ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; "+ReadSettings); err != nil {
-		return nil, fmt.Errorf("loading the schema: %w", err)
+	return Alone(ctx, query, func() (*topology.Schema, error) { return LoadSchema(ctx, query, rules) })
+}
+
+// Alone calls load in a transaction of its own, which has one snapshot of the system catalogs.
+//
+// To read a view locks its tables until the transaction ends, and to read a table's defaults waits for its lock. So load may be in a deadlock with a
+// client that changes the schema. It gives way before deadlock_timeout, a second by default, would end the client's transaction, and begins again until ctx ends.
+func Alone(ctx context.Context, query Query, load func() (*topology.Schema, error)) (schema *topology.Schema, err error) {
+	for {
+		if _, err = query(ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET LOCAL lock_timeout = '500ms'; "+ReadSettings); err == nil {
+			schema, err = load()
+		}
+		if _, ended := query(ctx, "ROLLBACK"); ended != nil || !sqlstate.Is(err, "55P03", "40P01") {
+			return schema, cmp.Or(err, ended)
+		}
 	}
-	return LoadSchema(ctx, query, rules)
 }
 
 // Over returns a Query that runs on conn. It uses the simple protocol, which returns values as text.
