@@ -63,7 +63,7 @@ var relationKinds = []objectKind{
 		from: "FROM rels t WHERE t.relkind IN ('v', 'm')",
 		aspects: []aspect{
 			{sql: "t.relkind", values: map[string]string{"v": "a view", "m": "a materialized view"}},
-			{sql: "md5(pg_get_viewdef(t.oid))", word: "query", opaque: true},
+			{sql: "CASE WHEN NOT t.ours THEN md5(pg_get_viewdef(t.oid)) END", word: "query", opaque: true},
 			{sql: "(SELECT string_agg(o, ', ' ORDER BY o) FROM unnest(t.reloptions) o)", word: "options"},
 			ownerOf("t.relowner"),
 		},
@@ -142,7 +142,7 @@ var tableKinds = []objectKind{
 		kind: "rule", name: "quote_ident(r.rulename) || ' of ' || t.name", part: "t.name",
 		from: "FROM rels t JOIN pg_rewrite r ON r.ev_class = t.oid WHERE r.rulename <> '_RETURN'",
 		aspects: []aspect{
-			{sql: "pg_get_ruledef(r.oid)"}, {sql: "r.ev_enabled", values: enabledWords},
+			{sql: "CASE WHEN NOT t.ours THEN pg_get_ruledef(r.oid) END"}, {sql: "r.ev_enabled", values: enabledWords},
 		},
 	},
 	{

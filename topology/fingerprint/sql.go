@@ -123,7 +123,7 @@ const foundSQL = `WITH spaces AS MATERIALIZED (
 	AND c.relkind IN ('r', 'p') AND (c.relispartition OR c.oid NOT IN (SELECT oid FROM fenced))
 ), rels AS MATERIALIZED (
 	SELECT c.oid, c.relkind, c.relpersistence, c.relam, c.relowner, c.relacl, c.relreplident, c.relrowsecurity, c.relforcerowsecurity,
-	       c.relispartition, c.relpartbound, c.reloptions, c.reloftype, n.name || '.' || quote_ident(c.relname) AS name,
+	       c.relispartition, c.relpartbound, c.reloptions, c.reloftype, (` + inspect.OwnView + `) IS TRUE AS ours, n.name || '.' || quote_ident(c.relname) AS name,
 	       CASE c.relkind WHEN 'S' THEN 'sequence ' WHEN 'v' THEN 'view ' WHEN 'm' THEN 'view ' ELSE 'table ' END
 	       || n.name || '.' || quote_ident(c.relname) AS label
 	FROM pg_class c JOIN spaces n ON n.oid = c.relnamespace

@@ -20,15 +20,23 @@ func LoadSchemaAlone(ctx context.Context, query Query, rules topology.KeyRules) 
 // To read a view locks its tables until the transaction ends, and to read a table's defaults waits for its lock. So load may be in a deadlock with a
 // client that changes the schema. It gives way before deadlock_timeout, a second by default, would end the client's transaction, and begins again until ctx ends.
 func Alone(ctx context.Context, query Query, load func() (*topology.Schema, error)) (schema *topology.Schema, err error) {
-	for {
+	for dropped := 0; ; {
 		if _, err = query(ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET LOCAL lock_timeout = '500ms'; "+ReadSettings); err == nil {
 			schema, err = load()
 		}
-		if _, ended := query(ctx, "ROLLBACK"); ended != nil || !sqlstate.Is(err, "55P03", "40P01") {
+		again := sqlstate.Is(err, "55P03", "40P01")
+		if sqlstate.Is(err, "XX000") { // "could not open relation": the snapshot has a table that is dropped by now
+			dropped++
+			again = dropped < droppedMax
+		}
+		if _, ended := query(ctx, "ROLLBACK"); ended != nil || !again {
 			return schema, cmp.Or(err, ended)
 		}
 	}
 }
+
+// droppedMax is how often a read may meet a dropped table. The error has no SQLSTATE of its own, so it may have another cause.
+const droppedMax = 4
 
 // Over returns a Query that runs on conn. It uses the simple protocol, which returns values as text.
 func Over(conn *pgconn.PgConn) Query {

@@ -246,12 +246,16 @@ const sessionChecksSQL = `CASE WHEN c.relchecks > 0 THEN (SELECT json_agg(e.test
 // sequenceName is SQL for the name of sequence s in schema sn, in the form that regclass reads.
 const sequenceName = `'"' || replace(sn.nspname, '"', '""') || '"."' || replace(s.relname, '"', '""') || '"'`
 
+// OwnView is the condition that view c belongs to a table of keys. Its definition is never read: that would lock the view until the transaction ends, and so
+// be in the way of each migration that changes the table.
+const OwnView = "c.relnamespace = to_regnamespace('" + topology.IndexSchema + "') AND c.relname LIKE '%" + topology.ChangeSuffix + "'"
+
 // tablesSQL returns the query for tables, views and sequences. It leaves out tables with the name of a system catalog,
 // because without a schema that name means the catalog.
 func tablesSQL(some bool) string {
 	return `
 		SELECT c.oid, n.nspname, c.relname, c.relkind,
-		       CASE WHEN c.relkind IN ('v', 'm') THEN pg_get_viewdef(c.oid) END,
+		       CASE WHEN c.relkind IN ('v', 'm') THEN CASE WHEN ` + OwnView + ` THEN 'SELECT' ELSE pg_get_viewdef(c.oid) END END,
 		       EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND NOT t.tgisinternal
 		               AND NOT EXISTS (SELECT FROM pg_proc p WHERE p.oid = t.tgfoid AND ` + ownTrigger + `))
 		       OR EXISTS (SELECT FROM pg_rewrite r WHERE r.ev_class = c.oid AND r.rulename <> '_RETURN'),
