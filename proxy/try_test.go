@@ -311,3 +311,17 @@ func TestTryOfChildren(t *testing.T) {
 		}
 	}
 }
+
+// TestRoundRunsAgainAfterAMiss holds that a write whose try has missed can still run again, here with a newer schema.
+func TestRoundRunsAgainAfterAMiss(t *testing.T) {
+	k := newUpgradedKit(t)
+	c, other := k.connect(), k.beside(func(*cluster.Config) {}).connect()
+	moveTo := func(shard int) string {
+		return "UPDATE projects SET user_id = " + itoa(k.keyOn(shard, 0)) + " WHERE id = 1"
+	}
+	c.does("CREATE TABLE projects (id serial PRIMARY KEY, user_id int NOT NULL, team int)")
+	c.does("INSERT INTO projects VALUES (1, " + itoa(k.keyOn(0, 0)) + ")")
+	other.does("CREATE TABLE tracks (project int NOT NULL REFERENCES projects ON DELETE CASCADE)")
+	other.does(moveTo(1))
+	c.want(moveTo(2), "C:UPDATE 1 Z:I")
+}

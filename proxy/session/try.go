@@ -177,7 +177,7 @@ func (s *planner) mayKeepSnapshot() bool {
 
 // judged calls run, which gives the client the whole answer of a try. After a miss the answer is taken back.
 func (s *runner) judged(t *router.Template, run func() error) (hit bool, err error) {
-	given, hold := s.client.Given(), s.client.Hold
+	given, hold, barred := s.client.Given(), s.client.Hold, s.rerun.barred
 	s.stmt.try, s.client.Hold = tryState{runs: true, holds: !t.Try().Unconfirmed}, max(hold, tryHold)
 	err = run()
 	s.stmt.try.runs, s.client.Hold = false, hold
@@ -187,11 +187,12 @@ func (s *runner) judged(t *router.Template, run func() error) (hit bool, err err
 	var kept []byte
 	eachMessage(s.client.Append()[given-s.client.BytesWritten:], func(m []byte) {
 		if m[0] == '1' || m[0] == 'S' { // the session counts ParseComplete and ParameterStatus as sent
-			kept = append(kept, m...)
+			kept, barred = append(kept, m...), barred || m[0] == 'S'
 		}
 		hit = hit || m[0] == 'D' || m[0] == 'C' && !bytes.HasSuffix(m, []byte(" 0\x00"))
 	})
 	if !hit {
+		s.rerun.barred = barred // a miss may have committed, but nothing
 		s.client.TakeBack(given)
 		s.client.SetAppended(append(s.client.Append(), kept...))
 	}
