@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/jackc/pgx/v5/pgproto3"
+
 	"shardproxy/topology"
 )
 
@@ -183,5 +185,20 @@ func TestFindingsBesideCopies(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// TestValidateBesideDeletes checks a foreign key while a parent goes with its child on another shard. VALIDATE still sees the child, and then misses the parent.
+func TestValidateBesideDeletes(t *testing.T) {
+	k := newUpgradedKit(t)
+	c, deleter := k.connect(), k.connect()
+	k.withLikes(c)
+	c.does("ALTER TABLE likes DROP CONSTRAINT likes_post_id_fkey, ADD CONSTRAINT liked FOREIGN KEY (post_id) REFERENCES posts ON DELETE CASCADE NOT VALID")
+	deleter.does("BEGIN; DELETE FROM posts WHERE id = 1")
+	c.send(&pgproto3.Query{String: "ALTER TABLE likes VALIDATE CONSTRAINT liked"})
+	waitFor(t, "the parent is waited for", func() bool { return k.count(0, "SELECT 1 FROM pg_locks WHERE NOT granted") > 0 })
+	deleter.does("COMMIT")
+	if got, want := c.answer("Z"), "C:ALTER TABLE Z:I"; got != want {
+		t.Errorf("VALIDATE = %s, want %s", got, want)
 	}
 }

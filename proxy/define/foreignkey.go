@@ -79,7 +79,7 @@ func (s *change) bringValidated(ctx context.Context, list []ddl.Validated) error
 			want[i] = globalindex.WantCounterparts(&r, v.Rows)
 		}
 	}
-	return s.Settle(ctx, strings.Join(want, ";"), func(*wire.Error) {})
+	return s.SettleBesideWrites(ctx, strings.Join(want, ";"))
 }
 
 // armPartitions gives new partitions the triggers for foreign keys to tables of keys.

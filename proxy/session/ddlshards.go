@@ -107,6 +107,24 @@ func (d *DDL) Settle(ctx context.Context, sql string, reword func(*wire.Error)) 
 	return err
 }
 
+// SettleBesideWrites is Settle for rows that clients may change meanwhile. A parent that was not found may just have been deleted with its children, so only
+// those count as missing that a second pass misses, too.
+func (d *DDL) SettleBesideWrites(ctx context.Context, sql string) error {
+	before := len(d.parentless)
+	if err := d.Settle(ctx, sql, func(*wire.Error) {}); err != nil || len(d.parentless) == before {
+		return err
+	}
+	missed := make(map[[2]string]bool)
+	for _, w := range d.parentless[before:] {
+		missed[[2]string{w.keys, string(w.Key)}] = true
+	}
+	d.parentless = d.parentless[:before]
+	err := d.Settle(ctx, sql, func(*wire.Error) {})
+	again := slices.DeleteFunc(d.parentless[before:], func(w wantedKey) bool { return !missed[[2]string{w.keys, string(w.Key)}] })
+	d.parentless = d.parentless[:before+len(again)]
+	return err
+}
+
 // KeysError changes an error about tables of keys into one about the tables for which they stand.
 func (d *DDL) KeysError(err error) error { return d.s.several.ownError(err) }
 
