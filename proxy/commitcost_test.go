@@ -229,3 +229,23 @@ func TestLocksWithoutChangesLast(t *testing.T) {
 	}
 	k.atRest()
 }
+
+// TestIdentityIsAskedOnce leaves out the question for the transaction's id behind a write that is always followed by a report.
+func TestIdentityIsAskedOnce(t *testing.T) {
+	k := newUpgradedKit(t)
+	c, user := k.connect(), itoa(k.keyOn(1, 0))
+	c.does("CREATE TABLE notes (id serial PRIMARY KEY, user_id bigint NOT NULL, n int)")
+	c.does("INSERT INTO notes (user_id) VALUES (" + user + ")")
+	both := func(int) {
+		for _, sql := range []string{"BEGIN", "UPDATE notes SET n = 1 WHERE user_id = " + user, "DELETE FROM notes WHERE n = 0 AND user_id = " + user, "COMMIT"} {
+			c.does(sql)
+		}
+	}
+	first, _ := k.leastCost(both)
+	for run := range 16 {
+		both(run)
+	}
+	if later, _ := k.leastCost(both); later != first-1 {
+		t.Errorf("the transaction takes %d statements at first and %d later, want one less", first, later)
+	}
+}

@@ -52,7 +52,7 @@ func (k Kind) String() string {
 }
 
 // Template is what is known of a statement before the values of its literals and parameters are. All sessions share it. Nothing in it changes
-// but its Pace, Strays and the descriptions that are kept with it.
+// but its Pace, Strays, Identifies and the descriptions that are kept with it.
 type Template struct {
 	Kind    Kind
 	Traits  Traits
@@ -68,6 +68,9 @@ type Template struct {
 	Shape   string       // the statement without its literals: see sqltext.Shape
 	Pace    Pace         // how long it usually takes
 	Strays  atomic.Int32 // above 0 if its rows have lately referred to other shards: see Effects.Refers
+
+	// Identifies says whether it pays to ask for the transaction's id behind this write. It misses if a later report gives the id anyway.
+	Identifies Odds
 
 	across across
 	cached cached

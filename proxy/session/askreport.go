@@ -152,6 +152,7 @@ func (s *settler) noteReport(l *lane, r *globalindex.Report) {
 	l.reports = r.More
 	if r.XID != "" {
 		l.identity = transaction.Identity{XID: r.XID, History: r.History}
+		l.noteIdentity(false)
 	}
 	if r.Decided {
 		l.recordOf = s.tx.gid

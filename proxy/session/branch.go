@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"shardproxy/proxy/transaction"
+	"shardproxy/router"
 )
 
 // branch is what the proxy knows of a transaction on one shard. A shard that was sent a write may have found nothing to change. It then has no transaction
@@ -13,6 +14,7 @@ import (
 type branch struct {
 	identity      transaction.Identity // if the shard was asked for it
 	wantsIdentity bool                 // a commit in one phase needs it: see wantIdentity
+	identifies    *router.Odds         // of the first write, until noteIdentity
 	probed        bool                 // the shard was sent nothing since that question
 	changed       bool                 // the shard counts as a writer without that question, as after the tag UPDATE 1
 
@@ -52,6 +54,7 @@ func (s *control) findWriters() ([]*lane, error) {
 		if err := s.answers.receive(l); err != nil {
 			return nil, err
 		}
+		l.noteIdentity(true)
 		if writers = append(writers, l); s.mustTakePart(l) {
 			known++
 		}

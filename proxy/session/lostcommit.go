@@ -20,9 +20,17 @@ func (s *backends) wantIdentity(l *lane, t *router.Template) bool {
 	if l.node != nil || l.wrote || !writesRows(t) {
 		return false
 	}
-	l.wantsIdentity = true
+	l.wantsIdentity, l.identifies = true, &t.Identifies
 	// With a second writer, the record of the decision will tell.
-	return takesQuestion(t) && !slices.ContainsFunc(s.lanes, func(other *lane) bool { return other.begun && other.wrote })
+	return takesQuestion(t) && !slices.ContainsFunc(s.lanes, func(other *lane) bool { return other.begun && other.wrote }) && t.Identifies.Draw()
+}
+
+// noteIdentity notes for the first write of the transaction whether the commit needs the answer to its question.
+func (b *branch) noteIdentity(needed bool) {
+	if b.identifies != nil {
+		b.identifies.Note(needed)
+		b.identifies = nil
+	}
 }
 
 // writesRows reports whether a statement is a write that finds its shard by keys, or tries one.
