@@ -116,11 +116,16 @@ func (s *core) askSettings(ctx context.Context, settings *backend.Settings) (*cl
 	for _, e := range settings.All() {
 		names = append(names, e.Name)
 	}
-	for _, name := range names {
-		value, err := s.answers.show(l, name)
-		if err != nil {
-			return nil, err
-		}
+	columns := make([]string, len(names))
+	for i, name := range names {
+		columns[i] = "pg_catalog.current_setting(" + topology.Literal(name) + ")"
+	}
+	rows, err := s.answers.run(l, "SELECT "+strings.Join(columns, ", "))
+	if err != nil {
+		return nil, err
+	}
+	for i, name := range names {
+		value := rows[0][i]
 		if _, ok := reports[name]; ok {
 			reports[name] = value
 		}

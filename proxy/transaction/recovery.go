@@ -3,6 +3,7 @@ package transaction
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"strconv"
 	"sync"
 	"time"
@@ -17,7 +18,8 @@ const (
 	recoverEvery = 5 * time.Second
 	recoverMost  = 64 // shards looked at in one round, in turn: each may cost a connection
 
-	forgetTime = 3 * backend.ServiceTime // for the old decisions of one round: the next look for prepared transactions waits
+	forgetEvery = 30 * time.Second        // for each shard: it takes three statements there, and nothing waits for it
+	forgetTime  = 3 * backend.ServiceTime // for the old decisions of one round: the next look for prepared transactions waits
 )
 
 // RecoveryConfig has what a Recovery needs.
@@ -56,12 +58,13 @@ func (r *Recovery) Run(ctx context.Context) error {
 
 // recover looks at the shards that this proxy has worked with, in turn.
 func (r *Recovery) recover(ctx context.Context) {
-	next := 0
+	next, forgotten := 0, make(map[string]time.Time) // by shard
 	for range sleep.Ticks(ctx, recoverEvery) {
 		snap := r.Snapshot()
 		shards := r.used(snap)
 		r.seen.keep(shards)
-		var answering []*topology.Shard
+		maps.DeleteFunc(forgotten, func(_ string, at time.Time) bool { return time.Since(at) > forgetEvery })
+		var due []*topology.Shard
 		for range min(len(shards), recoverMost) {
 			if ctx.Err() != nil {
 				return
@@ -71,14 +74,14 @@ func (r *Recovery) recover(ctx context.Context) {
 			limited, cancel := context.WithTimeout(ctx, backend.ServiceTime)
 			err := r.Recover(limited, snap, shard)
 			cancel()
-			if err == nil {
-				answering = append(answering, shard)
-			} else if ctx.Err() == nil {
+			if err == nil && forgotten[shard.Name].IsZero() {
+				due, forgotten[shard.Name] = append(due, shard), time.Now()
+			} else if err != nil && ctx.Err() == nil {
 				r.Log.Debug("recovery of prepared transactions", "shard", shard.Name, "error", err)
 			}
 		}
 		limited, cancel := context.WithTimeout(ctx, forgetTime)
-		err := r.Decisions.forget(limited, snap, answering...)
+		err := r.Decisions.forget(limited, snap, due...)
 		cancel()
 		if err != nil && ctx.Err() == nil {
 			r.Log.Debug("deleting old decisions", "error", err)
