@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"golang.org/x/sync/errgroup"
 
 	"shardproxy/e2e/harness"
@@ -63,7 +65,9 @@ func TestPlacesOnline(t *testing.T) {
 	}
 	over.Store(true)
 	if err := clients.Wait(); err != nil {
-		t.Error(err)
+		server := new(pgconn.PgError)
+		errors.As(err, &server)
+		t.Error(err, server.Detail, server.Where)
 	}
 	if diff := cmp.Diff(before, dump()); diff != "" {
 		t.Errorf("the schema (-before +after)\n%s", diff)

@@ -325,3 +325,47 @@ func TestRoundRunsAgainAfterAMiss(t *testing.T) {
 	other.does(moveTo(1))
 	c.want(moveTo(2), "C:UPDATE 1 Z:I")
 }
+
+// TestStatementsFindTheShardsOfTheirValues has statements whose shards follow from arrays, from other rows, or from the arms of an OR. All rows of user 0
+// are on its shard, so for that user no other shard may read a table.
+func TestStatementsFindTheShardsOfTheirValues(t *testing.T) {
+	k := newTryKit(t)
+	const (
+		mine  = "SELECT p.id FROM pins p JOIN boards b ON b.id = p.board WHERE p.user_id = $1 AND b.name <> '' ORDER BY 1 LIMIT 5"
+		board = "SELECT board FROM pins WHERE user_id = $1 ORDER BY 1 LIMIT 5"
+	)
+	scansElsewhere := func() (answers string) {
+		for shard := 2; shard <= kitShards; shard++ {
+			answers += k.c.query(fmt.Sprintf("/* shardproxy: shard=s%d */ SELECT sum(seq_scan + coalesce(idx_scan, 0)) FROM pg_stat_xact_user_tables WHERE schemaname = 'public'", shard))
+		}
+		return answers
+	}
+	for _, sql := range []string{
+		"UPDATE pins SET n = n + 1 WHERE id IN (" + mine + ")",
+		"DELETE FROM pins WHERE id IN (" + mine + ")",
+		"DELETE FROM pins USING (" + mine + ") x WHERE x.id = pins.id",
+		"DELETE FROM labels WHERE EXISTS (SELECT FROM (" + board + ") x WHERE x.board = labels.board)",
+		"UPDATE pins SET n = (SELECT count(*) FROM boards b WHERE b.id = pins.id) WHERE id IN (1, 2) AND $1::int8 IS NOT NULL",
+		"WITH gone AS (DELETE FROM pins WHERE user_id = $1 RETURNING board) UPDATE boards SET shelf = 0 WHERE id IN (SELECT board FROM gone)",
+		"WITH new AS (INSERT INTO pins VALUES (70, $1, 2) RETURNING *) SELECT new.id, b.name FROM new JOIN boards b ON b.id = new.board",
+		"UPDATE pins SET n = x.n FROM unnest('{1, NULL, 2}'::int[], ARRAY[$1]::int8[]) x(id, n) WHERE pins.id = x.id",
+		"SELECT id FROM pins WHERE user_id IN (SELECT unnest(ARRAY[$1]::int8[])) ORDER BY 1",
+		"SELECT id FROM boards WHERE name = 'b2' OR id = 1 OR user_id = $1 ORDER BY 1",
+		"UPDATE pins SET n = 5 WHERE id = 2 OR user_id = $1 AND board > 1",
+		"SELECT id FROM boards WHERE id IN (" + board + ") OR user_id = $1 ORDER BY 1",
+	} {
+		for _, user := range []string{"U0", "U1", "U2"} {
+			k.same("BEGIN", sql, user)
+		}
+		k.same("BEGIN ISOLATION LEVEL REPEATABLE READ", sql, "U1")
+		k.c.does("BEGIN")
+		before := scansElsewhere()
+		k.c.does(k.users.Replace(strings.ReplaceAll(sql, "$1", "U0")))
+		if after := scansElsewhere(); after != before {
+			t.Errorf("%s: the scans on other shards are %s, want %s as before", sql, after, before)
+		}
+		k.c.does("ROLLBACK")
+	}
+	c := k.beside(func(c *cluster.Config) { c.Scatters.Shards = 2 }).connect()
+	c.want("WITH gone AS (DELETE FROM pins WHERE n < 0 RETURNING board) SELECT count(*) FROM gone", "E:42501 Z:I")
+}

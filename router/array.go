@@ -10,10 +10,13 @@ var elementOIDs = map[uint32]uint32{1005: shardkey.OIDInt2, 1007: shardkey.OIDIn
 
 // routeArray adds the owners of all elements of an array. An array that PostgreSQL would refuse adds none.
 func routeArray(snap *topology.Snapshot, a *Args, s *keySource, dst []topology.ShardID, from int) ([]topology.ShardID, *Error) {
-	held := false
+	held, parents := false, 0
 	var failed *Error
 	state := s.elements(a, func(hash topology.KeyHash) {
 		if s.home != nil {
+			if parents++; parents > placesMax {
+				return
+			}
 			var err *Error
 			if dst, err = s.home.owners(snap, a, hash.Signed(), dst, from); err != nil && (failed == nil || err != LookUp) {
 				failed = err
@@ -26,6 +29,12 @@ func routeArray(snap *topology.Snapshot, a *Args, s *keySource, dst []topology.S
 	})
 	if state != shardkey.OK {
 		return dst, s.unread(a, state)
+	}
+	if parents > placesMax {
+		if a.Entries != nil {
+			a.Entries.Unclear = true
+		}
+		return dst, LookUp
 	}
 	if held && !a.IgnoresHold {
 		return dst, Held

@@ -43,6 +43,7 @@ func (a *reader) target(v *pg.RangeVar) (it *item, table *topology.Table, ok boo
 	if table.Kind.Replicated() {
 		a.copies = append(a.copies, table)
 	}
+	a.readings.note(v, it.rowset, nil)
 	a.noteSpot(it, v)
 	for _, r := range it.drives {
 		if r.spot != nil {

@@ -97,6 +97,10 @@ func (g *relationGenerator) filter(outer related, depth int) string {
 	if depth > 0 && g.chance(30) {
 		keyed += " AND " + g.summary(t, depth-1) + " > 1"
 	}
+	if n := g.number(outer); g.chance(25) {
+		other := g.pick(n+" = 2", n+" IS NULL", g.number(outer)+" IN (1, 3)", n+" IN (SELECT user_id FROM events WHERE user_id = 5)", n+" IN (SELECT unnest('{4, NULL}'::int[]))")
+		return "(" + n + " IN (SELECT " + g.number(t) + " FROM " + from + " WHERE true" + keyed + ") OR " + other + ")"
+	}
 	if g.chance(50) {
 		return g.pick("", "", "NOT ") + "EXISTS (SELECT " + g.pick("*", "*", "1", "count(*)") + " FROM " + from + " WHERE " + g.link(t, outer) + keyed + ")"
 	}
@@ -140,6 +144,9 @@ func (g *relationGenerator) statement() string {
 	switch {
 	case g.chance(15):
 		from, where = "(SELECT * FROM "+from+where+g.pick("", t.order()+" LIMIT 3")+") "+t.name, " WHERE true"
+	case g.chance(15):
+		x := g.pick("unnest('{1, 3, NULL, 3}'::int[]) x(k)", "unnest('{2}'::int8[], ARRAY[5, 1]::int[]) x(k, j)", "(SELECT unnest(ARRAY[2, 5]::int2[]) AS k) x")
+		from, where = from+g.pick(" JOIN ", " JOIN ", " LEFT JOIN ", " RIGHT JOIN ")+x+" ON x.k = "+g.number(t), " WHERE true"
 	case g.chance(10): // one scan is read in two places
 		with, from = "WITH c AS (SELECT * FROM "+from+") ", "c "+t.name+" LEFT JOIN c d ON d."+t.numbers[0]+" = "+g.number(t)
 	}

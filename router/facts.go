@@ -1,6 +1,8 @@
 package router
 
 import (
+	"slices"
+
 	pg "github.com/pganalyze/pg_query_go/v6"
 
 	"shardproxy/router/shardkey"
@@ -42,6 +44,7 @@ func (a *conditionReader) read(n *pg.Node) {
 			for node, set := range a.alternatives(v.BoolExpr.Args) {
 				node.among = append(node.among, set)
 			}
+			a.noteArms(v.BoolExpr.Args)
 		}
 	case *pg.Node_NullTest:
 		for node, set := range a.nullFacts(v.NullTest) {
@@ -176,6 +179,34 @@ func (a *conditionReader) inQuery(s *pg.SubLink) bool {
 	return true
 }
 
+// exists takes the facts of EXISTS (SELECT … WHERE inner = outer): the outer column has a value of the inner one. It returns false for any other
+// condition, of which it has read nothing.
+func (a *conditionReader) exists(s *pg.SubLink) bool {
+	query := s.Subselect.GetSelectStmt()
+	if s.SubLinkType != pg.SubLinkType_EXISTS_SUBLINK || query == nil {
+		return false
+	}
+	a.subquery(s, a.scope)
+	inner := a.selected
+	if inner.level.aggregate || query.HavingClause != nil || len(query.GroupClause) > 0 { // it may give a row although WHERE leaves none
+		return true
+	}
+	for _, n := range conjuncts(query.WhereClause) {
+		e := n.GetAExpr()
+		if e.GetKind() != pg.A_Expr_Kind_AEXPR_OP || a.operator(e.Name) != "=" {
+			continue
+		}
+		for _, pair := range [][2]*pg.Node{{e.Lexpr, e.Rexpr}, {e.Rexpr, e.Lexpr}} {
+			own, _ := inner.resolve(pair[0])
+			other, resolved := inner.resolve(pair[1])
+			if c, _ := a.scope.resolve(pair[1]); own.local && resolved && !other.local && c.removable(a.filtered) {
+				c.node.follow(rowset{columns: []output{own.output}})
+			}
+		}
+	}
+	return true
+}
+
 // alternatives gives the facts that hold whichever arm of an OR is true: for each key that every arm limits to constants, the constants of all
 // arms.
 func (a *conditionReader) alternatives(arms []*pg.Node) map[*node]keySet {
@@ -195,6 +226,19 @@ func (a *conditionReader) alternatives(arms []*pg.Node) map[*node]keySet {
 		}
 	}
 	return facts
+}
+
+// noteArms keeps the facts of each arm of an OR, for the tables of which the first one speaks. The arms may limit different columns: see placer.findByArms.
+func (a *conditionReader) noteArms(arms []*pg.Node) {
+	facts := make([]map[*node]keySet, len(arms))
+	for i, arm := range arms {
+		facts[i] = a.constantFacts(arm)
+	}
+	for _, r := range a.sharded {
+		if slices.ContainsFunc(r.columns, func(c output) bool { return facts[0][c.node] != nil }) {
+			r.ors = append(r.ors, facts)
+		}
+	}
 }
 
 // constantFacts gives the keys that a condition limits to constants. It does not read the expressions of the condition; read does.

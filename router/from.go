@@ -76,12 +76,12 @@ func (a *reader) functionItem(f *pg.RangeFunction, sc *scope) *item {
 	for _, n := range f.Functions {
 		a.expression(n, inner)
 	}
-	columns, known := functionColumns(f)
+	columns, known := a.functionColumns(f)
 	return named(rowset{columns: columns, open: !known}, f.Alias, "")
 }
 
 // functionColumns gives the columns of functions in FROM, where the text tells them: a list of definitions, or what generate_series and unnest give.
-func functionColumns(f *pg.RangeFunction) (columns []output, known bool) {
+func (a *reader) functionColumns(f *pg.RangeFunction) (columns []output, known bool) {
 	for _, n := range f.Coldeflist {
 		columns = append(columns, output{name: n.GetColumnDef().GetColname()})
 	}
@@ -95,8 +95,8 @@ func functionColumns(f *pg.RangeFunction) (columns []output, known bool) {
 		case name == "generate_series":
 			columns = append(columns, output{name: name})
 		case name == "unnest" && !slices.ContainsFunc(call.Args, func(arg *pg.Node) bool { return !scalars(arg) }):
-			for range call.Args { // each is a function of its own
-				columns = append(columns, output{name: name})
+			for _, array := range call.Args { // each is a function of its own, and the shorter ones end with NULLs
+				columns = append(columns, output{name: name, node: a.elementsNode(array), nulled: true})
 			}
 		default:
 			return nil, false
@@ -109,6 +109,19 @@ func functionColumns(f *pg.RangeFunction) (columns []output, known bool) {
 		columns = append(columns, output{name: "ordinality"})
 	}
 	return columns, true
+}
+
+// elementsNode makes a column of the elements of a constant array that is cast to its type, as unnest gives them. It is nil for any other array.
+func (a *reader) elementsNode(array *pg.Node) *node {
+	name, _ := typeName(array.GetTypeCast().GetTypeName())
+	t := keyTypeNamed(name)
+	if t == topology.KeyNone || len(a.schema.Functions["unnest"].Routines) > 0 {
+		return nil
+	}
+	if set, ok := a.constants(array, t); ok && a.inCondition(set) {
+		return &node{keyType: t, elements: true, among: []keySet{set}}
+	}
+	return nil
 }
 
 // scalars reports whether the text shows n to be an array of values, not of rows, whose columns unnest would give.

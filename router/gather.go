@@ -71,7 +71,7 @@ func (a *placer) gatherParts(averages bool) *gatherer {
 	}
 	if g.why == "" && !a.t.Traits.Temporary {
 		g.pruneStars(top)
-		g.readings = a.readAgain(top)
+		g.readings = a.readAgain(&pg.Node{Node: &pg.Node_SelectStmt{SelectStmt: top}})
 	}
 	g.noteWholes(top.ProtoReflect())
 	g.f.tree = g.query(top, nil, false)
@@ -81,7 +81,7 @@ func (a *placer) gatherParts(averages bool) *gatherer {
 	if g.why != "" {
 		return g
 	}
-	g.narrow()
+	g.narrow(nil)
 	g.write(&pg.Node{Node: &pg.Node_SelectStmt{SelectStmt: g.f.tree}})
 	return g
 }

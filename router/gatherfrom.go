@@ -188,6 +188,7 @@ func (f *gatherFrom) relation(v *pg.RangeVar, table *topology.Table, conditions 
 	}
 	if rows != nil {
 		f.noteUses(s, projected(f.readings.all(v), gathered))
+		f.uses[len(f.uses)-1].either = f.eithers(conditions, name, columns, gathered)
 	}
 	if rows == nil && table.Kind == topology.View {
 		rows = f.view(v, table)

@@ -21,6 +21,7 @@ type Narrowing struct {
 	Scan   int         // the number of the scan
 	Form   *Scan       // its last parameter is the array of the values, which the statement does not have
 	Values []ColumnRef // where the values are: in scans that are not narrowed, or that come earlier in Gather.Narrowings
+	Beside bool        // Form also gives rows without these values: see either
 	Broad  bool        // the values go back to a scan without keys, so they may be a large part of a table
 }
 
@@ -42,9 +43,10 @@ var arrayTypes = map[topology.KeyType]string{topology.KeyInt: "int8", topology.K
 
 // scanUse is one place at which the statement reads the rows of a scan.
 type scanUse struct {
-	reading                // has the columns of query
-	scan    int            // its number
-	query   *pg.SelectStmt // of the scan
+	reading                 // has the columns of query
+	scan    int             // its number
+	query   *pg.SelectStmt  // of the scan
+	either  map[int]*either // by the numbers of its columns
 }
 
 // noteUses notes the uses of the scan that was added last. An unread scan gets a use without columns, so it is not narrowed.
@@ -53,7 +55,7 @@ func (g *gatherer) noteUses(query *pg.SelectStmt, list []reading) {
 		list = []reading{{}}
 	}
 	for _, r := range list {
-		g.uses = append(g.uses, scanUse{r, g.f.sources[len(g.f.sources)-1], query})
+		g.uses = append(g.uses, scanUse{r, g.f.sources[len(g.f.sources)-1], query, nil})
 	}
 }
 
@@ -73,14 +75,17 @@ type scanColumn struct {
 }
 
 // narrow fills Gather.Narrowings. It begins with the scans that have keys. Where these lead no further, it goes on with a scan of all shards that has
-// a condition or a limit.
-func (g *gatherer) narrow() {
+// a condition or a limit. target is the table that the statement writes, or nil.
+func (g *gatherer) narrow(target *pg.RangeVar) {
 	if g.readings == nil || g.a.ownOperator("=") {
 		return
 	}
 	count := len(g.f.Scans)
 	w := &narrower{gatherer: g, columns: map[*node]scanColumn{}, forms: map[ColumnRef]*Scan{}, known: make([]bool, count), broad: make([]bool, count)}
 	for _, use := range g.uses {
+		if written := g.readings.all(target); len(written) == 1 && g.f.Scans[use.scan].t.Kind == Scatter {
+			w.followTarget(use, written[0].columns)
+		}
 		kind := g.f.Scans[use.scan].t.Kind
 		w.known[use.scan], w.broad[use.scan] = kind != Scatter, kind != Keyed
 		for i, c := range use.columns {
@@ -122,12 +127,12 @@ func (w *narrower) selective() int {
 func (w *narrower) best() (best *Narrowing) {
 	for _, use := range w.uses {
 		for i := 0; i < len(use.columns) && !w.known[use.scan]; i++ {
-			values := w.valuesFor(ColumnRef{use.scan, i})
+			values, beside := w.valuesFor(ColumnRef{use.scan, i})
 			if values == nil {
 				continue
 			}
-			if form := w.form(use, i); form != nil && (best == nil || form.effort() < best.Form.effort()) {
-				best = &Narrowing{use.scan, form, values, slices.ContainsFunc(values, func(c ColumnRef) bool { return w.broad[c.Scan] })}
+			if form := w.form(use, i, beside); form != nil && (best == nil || form.effort() < best.Form.effort()) {
+				best = &Narrowing{use.scan, form, values, len(beside) > 0, slices.ContainsFunc(values, func(c ColumnRef) bool { return w.broad[c.Scan] })}
 			}
 		}
 	}
@@ -145,25 +150,36 @@ func (in *Scan) effort() int {
 	return 0
 }
 
-// valuesFor returns the columns to whose values a column is limited. Each use of the scan needs a link, or the result is nil.
-func (w *narrower) valuesFor(column ColumnRef) (values []ColumnRef) {
+// valuesFor returns the columns to whose values a column is limited, but for the rows that meet a condition of beside. Each use of the scan needs a link, or
+// the result is nil.
+func (w *narrower) valuesFor(column ColumnRef) (values []ColumnRef, beside []*pg.Node) {
 	for _, use := range w.uses {
 		if use.scan != column.Scan {
 			continue
 		}
 		if column.Number >= len(use.columns) {
-			return nil
+			return nil, nil
 		}
 		c := use.columns[column.Number]
-		from, found := w.source(c)
-		if !found || !c.filters || arrayTypes[c.node.keyType] == "" {
-			return nil
+		if !c.filters || arrayTypes[c.node.keyType] == "" {
+			return nil, nil
 		}
-		if !slices.Contains(values, from) {
-			values = append(values, from)
+		links := []readColumn{c}
+		if _, found := w.source(c); !found && use.either[column.Number] != nil {
+			e := use.either[column.Number]
+			links, beside = w.linksOf(e, c), append(beside, e.others...)
+		}
+		for _, link := range links {
+			from, found := w.source(link)
+			if !found {
+				return nil, nil
+			}
+			if !slices.Contains(values, from) {
+				values = append(values, from)
+			}
 		}
 	}
-	return values
+	return values, beside
 }
 
 // source finds the nearest column of a known scan that c follows. It does not follow the conditions inside a scan, as they speak of other rows than
@@ -189,18 +205,30 @@ func (w *narrower) source(c readColumn) (from ColumnRef, found bool) {
 	return ColumnRef{}, false
 }
 
-// form returns the scan of a use with the condition on a column, nil if there is none.
-func (w *narrower) form(use scanUse, column int) *Scan {
+// form returns the scan of a use with the condition that a column has one of the values, nil if there is none. The scan also gives the rows that meet a
+// condition of beside.
+func (w *narrower) form(use scanUse, column int, beside []*pg.Node) *Scan {
+	among := func(e *pg.Node) *pg.Node {
+		c := exprOf("NULL = ANY ($%d::pg_catalog.%s[])", w.a.t.Params+1, arrayTypes[use.columns[column].node.keyType])
+		if c.GetAExpr().Lexpr = e; len(beside) > 0 {
+			return pg.MakeBoolExprNode(pg.BoolExprType_OR_EXPR, append([]*pg.Node{c}, beside...), 0)
+		}
+		return c
+	}
+	if len(beside) > 0 {
+		return w.makeForm(use, column, among)
+	}
 	at := ColumnRef{use.scan, column}
 	form, made := w.forms[at]
 	if !made {
-		form = w.makeForm(use, column)
+		form = w.makeForm(use, column, among)
 		w.forms[at] = form
 	}
 	return form
 }
 
-func (w *narrower) makeForm(use scanUse, column int) *Scan {
+// makeForm returns the scan of a use with one more condition, which it gets for the expression of a column. It is nil if there is no such scan.
+func (w *narrower) makeForm(use scanUse, column int, condition func(*pg.Node) *pg.Node) *Scan {
 	s := use.query
 	var e *pg.Node
 	if use.scope == nil { // of a table: see gatherFrom.relation
@@ -211,9 +239,7 @@ func (w *narrower) makeForm(use scanUse, column int) *Scan {
 	if e == nil || s.LimitCount != nil {
 		return nil
 	}
-	among := exprOf("NULL = ANY ($%d::pg_catalog.%s[])", w.a.t.Params+1, arrayTypes[use.columns[column].node.keyType])
-	among.GetAExpr().Lexpr = e
-	defer addCondition(s, among)()
+	defer addCondition(s, condition(e))()
 	apart := newGatherer(w.a)
 	apart.averages, apart.pruned = w.averages, w.pruned
 	if apart.part(s, false) == nil || !sameColumns(apart.f.Scans[0], w.f.Scans[use.scan]) {

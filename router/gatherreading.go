@@ -37,10 +37,9 @@ func (c readColumn) outer() []*node {
 }
 
 // readAgain reads a copy of the statement's tree.
-func (a *placer) readAgain(top *pg.SelectStmt) *readings {
+func (a *placer) readAgain(n *pg.Node) *readings {
 	b := newAnalysis(nil, a.env, a.sql, a.lits)
-	n := &pg.Node{Node: &pg.Node_SelectStmt{SelectStmt: top}}
-	b.schema, b.top, b.callers = a.schema, top, []*pg.Node{n}
+	b.schema, b.top, b.callers = a.schema, n.GetSelectStmt(), []*pg.Node{n}
 	b.readings = &readings{of: map[proto.Message][]reading{}, views: map[*pg.RangeVar]*pg.Node{}}
 	b.query(n, nil, nil, &level{top: true})
 	return b.readings
@@ -94,35 +93,6 @@ func (r reading) expression(s *pg.SelectStmt, column int) *pg.Node {
 		}
 	}
 	return nil
-}
-
-// exists takes the facts of EXISTS (SELECT … WHERE inner = outer) for readings: the outer column has a value of the inner one. It returns false for any other
-// condition, of which it has read nothing.
-func (a *conditionReader) exists(s *pg.SubLink) bool {
-	query := s.Subselect.GetSelectStmt()
-	if a.readings == nil || s.SubLinkType != pg.SubLinkType_EXISTS_SUBLINK || query == nil {
-		return false
-	}
-	a.subquery(s, a.scope)
-	read := a.readings.all(query)
-	inner := read[len(read)-1].scope
-	if inner.level.aggregate || query.HavingClause != nil || len(query.GroupClause) > 0 { // it may give a row although WHERE leaves none
-		return true
-	}
-	for _, n := range conjuncts(query.WhereClause) {
-		e := n.GetAExpr()
-		if e.GetKind() != pg.A_Expr_Kind_AEXPR_OP || a.operator(e.Name) != "=" {
-			continue
-		}
-		for _, pair := range [][2]*pg.Node{{e.Lexpr, e.Rexpr}, {e.Rexpr, e.Lexpr}} {
-			own, _ := inner.resolve(pair[0])
-			other, resolved := inner.resolve(pair[1])
-			if c, _ := a.scope.resolve(pair[1]); own.local && resolved && !other.local && c.removable(a.filtered) {
-				c.node.follow(rowset{columns: []output{own.output}})
-			}
-		}
-	}
-	return true
 }
 
 // givesSets reports whether a node is the call of a function that may give no row or several.

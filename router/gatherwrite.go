@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"shardproxy/router/sqltree"
+	"shardproxy/topology"
 )
 
 // makeGatherFirst makes the Gather for an UPDATE or DELETE that needs rows of other shards than those that it changes. These rows are broadcast.
@@ -23,13 +24,13 @@ func (a *placer) makeGatherFirst(n *pg.Node) bool {
 	var target *pg.RangeVar
 	var with *pg.WithClause
 	var from, returning []*pg.Node
-	var where **pg.Node
+	var where *pg.Node
 	switch v := n.GetNode().(type) {
 	case *pg.Node_UpdateStmt:
-		with, target, from, where = v.UpdateStmt.WithClause, v.UpdateStmt.Relation, v.UpdateStmt.FromClause, &v.UpdateStmt.WhereClause
+		with, target, from, where = v.UpdateStmt.WithClause, v.UpdateStmt.Relation, v.UpdateStmt.FromClause, v.UpdateStmt.WhereClause
 		returning = v.UpdateStmt.ReturningList
 	case *pg.Node_DeleteStmt:
-		with, target, from, where = v.DeleteStmt.WithClause, v.DeleteStmt.Relation, v.DeleteStmt.UsingClause, &v.DeleteStmt.WhereClause
+		with, target, from, where = v.DeleteStmt.WithClause, v.DeleteStmt.Relation, v.DeleteStmt.UsingClause, v.DeleteStmt.WhereClause
 		returning = v.DeleteStmt.ReturningList
 	default:
 		return false
@@ -39,11 +40,14 @@ func (a *placer) makeGatherFirst(n *pg.Node) bool {
 	}
 	table, _ := a.table(target)
 	g.apart = !table.IsTemporary() && (table == nil || !table.Kind.OnFirstShard())
+	if !a.locks && !t.Traits.Temporary && !t.Traits.Single { // a narrowed scan would lock fewer rows
+		g.readings = a.readAgain(n)
+	}
 	f := &gatherFrom{gatherer: g, every: slices.ContainsFunc(returning, isBareStar), used: g.usedIn(n.ProtoReflect(), nil), env: g.with(with, nil)}
 	for _, item := range slices.Concat([]*pg.Node{{Node: &pg.Node_RangeVar{RangeVar: target}}}, from) {
 		f.know(item)
 	}
-	conditions := conjuncts(*where)
+	conditions := conjuncts(where)
 	for i := range from {
 		from[i] = f.item(from[i], conditions)
 	}
@@ -56,11 +60,57 @@ func (a *placer) makeGatherFirst(n *pg.Node) bool {
 	if g.why != "" || len(g.f.sources) == 0 || g.picking() > 1 {
 		return false
 	}
+	g.narrow(target)
 	if !g.write(n) {
 		return false
 	}
 	t.across.gather = g.f
 	return true
+}
+
+// followTarget gives a scan the constants of the written table's column that it follows, as in
+//
+//	UPDATE posts SET likes = (SELECT count(*) FROM likes WHERE post_id = posts.id) WHERE id = $1
+//
+// The values of that column cannot be gathered first: the write has a later snapshot, and may find further rows.
+func (w *narrower) followTarget(use scanUse, target []readColumn) {
+	if slices.ContainsFunc(w.uses, func(other scanUse) bool { return other.scan == use.scan && !slices.Equal(other.columns, use.columns) }) {
+		return
+	}
+	for i, c := range use.columns {
+		at := slices.IndexFunc(target, func(t readColumn) bool { return c.filters && t.node != nil && slices.Contains(c.outer(), t.node) })
+		if at < 0 {
+			continue
+		}
+		for _, condition := range target[at].node.relation.conditions {
+			e := condition.GetAExpr()
+			if e == nil || bareName(e.Lexpr) != target[at].name || !w.a.equalsConstants(e, c.node.keyType) {
+				continue
+			}
+			form := w.makeForm(use, i, func(column *pg.Node) *pg.Node {
+				same := proto.Clone(condition).(*pg.Node)
+				same.GetAExpr().Lexpr = column
+				return same
+			})
+			if form != nil {
+				w.f.Scans[use.scan] = form
+				return
+			}
+		}
+	}
+}
+
+// equalsConstants reports whether e compares its left side with one constant, a list or an array, by =.
+func (a *reader) equalsConstants(e *pg.A_Expr, t topology.KeyType) (ok bool) {
+	switch e.Kind {
+	case pg.A_Expr_Kind_AEXPR_OP:
+		_, ok = a.constant(e.Rexpr, t)
+	case pg.A_Expr_Kind_AEXPR_OP_ANY:
+		_, ok = a.constants(e.Rexpr, t)
+	case pg.A_Expr_Kind_AEXPR_IN:
+		_, ok = a.constantList(e.Rexpr.GetList().GetItems(), t)
+	}
+	return ok && a.operator(e.Name) == "="
 }
 
 // picking counts the inputs that lock more rows than the result may need.

@@ -69,7 +69,7 @@ func (a *reader) stored(table *topology.Table, s keySource) keySource {
 func (a *reader) storedFrom(table *topology.Table, key *node, from output) bool {
 	n, to := from.node, shardkey.Into(&table.Columns[table.Key])
 	switch {
-	case n == nil || n.keyType != table.KeyType, from.nulled && shardkey.NullRuleOf(table, a.schema.PlacesNull()) == shardkey.NullPlaced:
+	case n == nil || n.keyType != table.KeyType || n.elements, from.nulled && shardkey.NullRuleOf(table, a.schema.PlacesNull()) == shardkey.NullPlaced:
 		return false
 	case n.relation == nil: // constants
 		for _, set := range n.among {
@@ -239,7 +239,7 @@ func (a *constantReader) constants(n *pg.Node, t topology.KeyType) (keySet, bool
 		if !ok || s.origin == fromNull {
 			return keySet{s}, ok
 		}
-		if a.lits[s.index].Kind == sqltext.Integer {
+		if s.origin != fromLiteral || a.lits[s.index].Kind == sqltext.Integer { // that of a view is not in the statement's text
 			return nil, false
 		}
 		s.origin = fromArrayLiteral

@@ -82,7 +82,7 @@ type lookup struct {
 	late   bool               // the constraint is deferrable: a shard takes a copy beside a row with the same values
 }
 
-// placesMax bounds the combinations of values that are looked up in an index of several columns. With more, all shards are asked.
+// placesMax bounds the values, or their combinations, that are looked up in one index. With more, all shards are asked.
 const placesMax = 10_000
 
 // many reports whether l may find several rows.
@@ -122,19 +122,48 @@ func (a *placer) findByIndex(reach []map[*node]bool) {
 		if slices.ContainsFunc(a.sharded, func(o *relation) bool { return reach[i][o.place()] && o.place().among != nil }) {
 			continue
 		}
-		if l, repeats := a.bestLookup(r); l != nil {
-			s := keySource{origin: fromEntry, keyType: r.table.KeyType, index: int32(len(a.t.Routing.lookups)), several: l.many() || repeats}
-			a.t.Routing.lookups = append(a.t.Routing.lookups, *l)
-			r.place().among = append(r.place().among, keySet{s})
+		set := a.lookUp(r, nil)
+		for k := 0; k < len(r.ors) && set == nil; k++ {
+			set = a.findByArms(r, r.ors[k])
+		}
+		if set != nil {
+			r.place().among = append(r.place().among, set)
 		}
 	}
 }
 
+// lookUp adds the best lookup of a table's rows to the routing, and returns the keys that it finds; nil if there is none. arm has further constants, or is nil.
+func (a *placer) lookUp(r *relation, arm map[*node]keySet) keySet {
+	l, repeats := a.bestLookup(r, arm)
+	if l == nil {
+		return nil
+	}
+	a.t.Routing.lookups = append(a.t.Routing.lookups, *l)
+	return keySet{{origin: fromEntry, keyType: r.table.KeyType, index: int32(len(a.t.Routing.lookups) - 1), several: l.many() || repeats}}
+}
+
+// findByArms returns the shard keys of the rows that meet an OR such as name = $1 OR email = $1. It is nil unless each arm has the shard key or a lookup.
+func (a *placer) findByArms(r *relation, arms []map[*node]keySet) keySet {
+	before := len(a.t.Routing.lookups)
+	var found, given keySet
+	for _, arm := range arms {
+		if keys := arm[r.place()]; keys != nil {
+			given = append(given, keys...)
+		} else if keys := a.lookUp(r, arm); keys != nil {
+			found = append(found, keys...)
+		} else {
+			a.t.Routing.lookups = a.t.Routing.lookups[:before]
+			return nil
+		}
+	}
+	return append(found, given...) // the first one says that the set has more than constants
+}
+
 // bestLookup gives the lookup of a table's rows by a global index, or else by the counterparts of a foreign key. repeats says that a value may have several rows.
-func (a *placer) bestLookup(r *relation) (l *lookup, repeats bool) {
+func (a *placer) bestLookup(r *relation, arm map[*node]keySet) (l *lookup, repeats bool) {
 	for i := 0; i < len(r.table.Uniques) && len(r.table.Parts) == 0; i++ { // the rows of parts are also in r, and have no entries in its indexes
 		u := &r.table.Uniques[i]
-		if l := a.lookupBy(r, u); l != nil {
+		if l := a.lookupBy(r, u, arm); l != nil {
 			return l, u.Late || u.Repeats()
 		}
 	}
@@ -144,7 +173,7 @@ func (a *placer) bestLookup(r *relation) (l *lookup, repeats bool) {
 		if column == nil {
 			continue
 		}
-		if values := constantsOf(reached(column)); values != nil {
+		if values := valuesIn(arm, column); values != nil {
 			if here := a.schema.FindsChildren(r.table, f); here != nil {
 				return &lookup{Finder: Finder{Entries: here, Of: r.table}, values: []keySet{values}}, true
 			}
@@ -154,14 +183,14 @@ func (a *placer) bestLookup(r *relation) (l *lookup, repeats bool) {
 }
 
 // lookupBy gives the lookup of a table's rows by an index. It is nil if their values there are not known, or if the index may lack some of the rows.
-func (a *placer) lookupBy(r *relation, u *topology.Unique) *lookup {
+func (a *placer) lookupBy(r *relation, u *topology.Unique, arm map[*node]keySet) *lookup {
 	l := &lookup{Finder: Finder{a.schema.Entries(r.table, u), r.table}, values: make([]keySet, len(u.Columns)), hashed: map[int]*hashQuery{}, late: u.Late}
 	if l.Entries == nil {
 		return nil
 	}
 	for k, name := range u.Columns {
 		if i := r.table.ColumnIndex(name); i >= 0 && r.columns[i].node != nil {
-			l.values[k] = constantsOf(reached(r.columns[i].node))
+			l.values[k] = valuesIn(arm, r.columns[i].node)
 		}
 		if l.values[k] == nil {
 			l.values[k], l.hashed[k] = a.comparedValues(r, u, k, l.Entries)
@@ -174,6 +203,14 @@ func (a *placer) lookupBy(r *relation, u *topology.Unique) *lookup {
 		return nil
 	}
 	return l
+}
+
+// valuesIn gives the values of a column in an arm of an OR, or else those to which it is limited anyway.
+func valuesIn(arm map[*node]keySet, column *node) keySet {
+	if set := arm[column]; set != nil {
+		return set
+	}
+	return constantsOf(reached(column))
 }
 
 // constantsOf gives the smallest set of values to which one of some nodes is limited, nil if there is none. The values that a lookup finds, or
@@ -283,7 +320,7 @@ func (l *lookup) places(a *Args) (places []int64, ok bool) {
 		} else {
 			ok = set.hashes(a, func(h topology.KeyHash) { hashes = append(hashes, h) })
 		}
-		if !ok || k > 0 && len(places)*len(hashes) > placesMax {
+		if !ok || len(places)*len(hashes) > placesMax {
 			return nil, false
 		}
 		longer := make([]int64, 0, len(places)*len(hashes))

@@ -166,7 +166,9 @@ func (g *Gather) explain(e *Explanation) {
 	case !g.Apart():
 		g.Scans[0].explain(e, e.Shards, "Merge: "+e.name(e.Shards[0])+" does the last step over "+g.Scans[0].Gives+", which the others give it")
 		e.limited = e.Shards
-	case g.Writes || g.Scans[0].OnAnyShard():
+	case g.Writes:
+		e.add("Merge: the shards of its rows run the statement over what is gathered for its parts")
+	case g.Scans[0].OnAnyShard():
 		e.add("Merge: every shard runs the statement over what is gathered for its parts")
 	default:
 		e.add("Merge: one shard runs the statement over what is gathered for its parts")

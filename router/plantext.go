@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+
+	"shardproxy/topology"
 )
 
 // Text is SQL that the proxy has written for a statement. Its parameters are some of the statement's, and behind them arrays: one for each column of each source.
@@ -105,16 +107,18 @@ func sourceMarks(number int, columns []Column, hidden int, array func(column int
 			comma(&list, i).WriteString(rowsAlias + "." + name + " AS " + identifier(c.Name))
 		}
 		value := "v" + strconv.Itoa(i)
-		comma(&source, i).WriteString("u." + value + "::" + c.Type)
-		if c.Collation != "" {
+		elements, cast := "pg_catalog.text", "::"+c.Type
+		switch {
+		case c.Raw:
+			elements = "pg_catalog.bytea"
+		case arrayTypes[topology.KeyTypeOf(c.OID)] != "" && (c.Collation == "" || c.Collation == `"default"`): // a plan for the text may find its shards by these values
+			elements, cast = c.Type, ""
+		}
+		if comma(&source, i).WriteString("u." + value + cast); c.Collation != "" && cast != "" {
 			source.WriteString(" COLLATE " + c.Collation)
 		}
 		source.WriteString(" AS " + name)
-		elements := "text"
-		if c.Raw {
-			elements = "bytea"
-		}
-		comma(&from, i).WriteString("pg_catalog.unnest(" + array(i) + "::pg_catalog." + elements + "[])")
+		comma(&from, i).WriteString("pg_catalog.unnest(" + array(i) + "::" + elements + "[])")
 		comma(&values, i).WriteString(value)
 		marks = append(marks, fmt.Sprintf(typeMark, number, i+1), c.Type, fmt.Sprintf(averageMark, number, i+1), averageDivisor[c.OID])
 	}

@@ -31,6 +31,7 @@ type reader struct {
 	lockedCopies bool              // a row lock on a reference table
 	lockedQuery  bool              // a row lock on what a sub-query in FROM reads
 	last         *lastStep         // of top, where it is no set operation
+	selected     *scope            // of the SELECT that was read last
 	union        *lastStep         // of top, where it is one
 	// constantTargets is the select list of a statement that gives one row, whatever there is.
 	constantTargets []*pg.Node
@@ -112,6 +113,7 @@ func (a *reader) selectStmt(s *pg.SelectStmt, outer *scope, env *cteEnv, lv *lev
 			rows.columns[i].nulled = rows.columns[i].nulled || groupingSets(s)
 		}
 	}
+	a.selected = sc
 	a.readings.note(s, rows, sc)
 	return rows
 }
@@ -125,9 +127,19 @@ func (a *reader) oneOf(s *pg.SelectStmt, sc *scope) bool {
 	return v != nil && (v.Schemaname != "" || sc.ctes.find(v.Relname) == nil) && a.fixedTable(v, conjuncts(s.WhereClause), true)
 }
 
-// overGathered reports whether a SELECT reads rows that the proxy has gathered, which each shard is sent in the same order.
+// overGathered reports whether a SELECT takes its rows from those that the proxy has gathered, which each shard is sent in the same order. A join of such
+// rows has the same plan on each shard, too, unless a table or a function has a say in it.
 func overGathered(s *pg.SelectStmt) bool {
-	return len(s.FromClause) == 1 && s.FromClause[0].GetRangeSubselect().GetAlias().GetAliasname() == rowsAlias
+	gathered := func(n *pg.Node) bool { return n.GetRangeSubselect().GetAlias().GetAliasname() == rowsAlias }
+	if len(s.FromClause) == 1 && gathered(s.FromClause[0]) {
+		return true
+	}
+	some, others := false, false
+	sqltree.Transform(s.ProtoReflect(), func(n *pg.Node) (*pg.Node, bool) {
+		some, others = some || gathered(n), others || n.GetRangeVar() != nil || n.GetFuncCall() != nil
+		return n, gathered(n)
+	})
+	return some && !others
 }
 
 // picksForKey reports whether a sub-query compares a column with the shard key of a table around it. All rows of that key are on one shard, so it does not
@@ -208,6 +220,8 @@ func (a *reader) targets(list []*pg.Node, sc *scope, rows *rowset) {
 			out.node, out.filters, out.nulled = ref.node, ref.filters && ref.local, ref.nulled
 		} else if c := a.constantNode(t.GetVal()); c != nil {
 			out.node = c
+		} else if call := t.GetVal().GetFuncCall(); builtinOperator(call.GetFuncname()) == "unnest" && len(call.Args) == 1 {
+			out.node, out.nulled = a.elementsNode(call.Args[0]), true
 		}
 		if out.name == "" {
 			out.name = targetName(t.GetVal())

@@ -16,6 +16,7 @@ type node struct {
 	relation *relation // nil: a constant that the statement uses like a table
 	keyType  topology.KeyType
 	use      shardkey.Use // how its column takes a value
+	elements bool         // of a constant: those of an array, of which routing leaves NULLs out
 	// follows: the rows of this relation that matter have here the value that the other node has
 	// in a row that matters.
 	follows []*node
@@ -47,6 +48,8 @@ type relation struct {
 	home    *node  // of a table that is co-located with another one: see place
 
 	conditions []*pg.Node // on its own columns alone, which all its rows that matter meet: see noteCondition
+
+	ors [][]map[*node]keySet // for each OR that all its rows that matter meet: the constants of each arm
 }
 
 // arm is an operand of a UNION ALL.

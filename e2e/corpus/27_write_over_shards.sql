@@ -34,6 +34,12 @@ UPDATE wo_a SET x = x WHERE user_id = $1 AND x > (SELECT min(y) FROM wo_b WHERE 
 
 SELECT * FROM wo_a ORDER BY user_id
 
+-- expect: refused
+DELETE FROM wo_a WHERE user_id IN (SELECT user_id FROM wo_a ORDER BY random() LIMIT 1)
+
+-- expect: refused
+DELETE FROM wo_a WHERE user_id IN (SELECT a.user_id FROM wo_a a JOIN wo_b b ON b.y = a.x ORDER BY random() LIMIT 1)
+
 DELETE FROM wo_a WHERE user_id IN (SELECT user_id FROM wo_a ORDER BY x DESC NULLS LAST LIMIT 2) RETURNING user_id, x
 
 DELETE FROM wo_a USING wo_b WHERE wo_a.x = wo_b.y AND wo_b.at = '2020-01-01' RETURNING wo_a.user_id, wo_b.t
@@ -67,9 +73,6 @@ DELETE FROM wo_a WHERE x IN (SELECT y FROM wo_b UNION SELECT x FROM wo_ref)
 DELETE FROM wo_b WHERE NOT EXISTS (SELECT 1 FROM wo_a WHERE wo_a.x = wo_b.y) RETURNING user_id
 
 SELECT * FROM wo_a ORDER BY user_id
-
--- expect: refused
-DELETE FROM wo_a WHERE user_id IN (SELECT user_id FROM wo_a ORDER BY random() LIMIT 1)
 
 --- Reference tables too.
 
@@ -186,3 +189,72 @@ SELECT * FROM wo_a
 SELECT * FROM wo_b
 
 DROP TABLE wo_a, wo_b, wo_ref
+
+--- The values of arrays, of sub-queries and of the arms of an OR lead to the shards.
+
+DROP TABLE IF EXISTS wo_likes, wo_tags, wo_posts CASCADE
+
+CREATE TABLE wo_posts (id serial PRIMARY KEY, user_id int, slug text UNIQUE, code uuid UNIQUE, likes int NOT NULL DEFAULT 0)
+
+CREATE TABLE wo_likes (user_id int NOT NULL, post_id int NOT NULL REFERENCES wo_posts ON DELETE CASCADE)
+
+CREATE TABLE wo_tags (post_id int NOT NULL REFERENCES wo_posts ON DELETE CASCADE, tag text)
+
+INSERT INTO wo_posts (user_id, slug, code) SELECT nullif(i % 7, 0), 'p"' || i, md5(i::text)::uuid FROM generate_series(1, 20) i
+
+INSERT INTO wo_likes SELECT i % 5, 1 + i % 11 FROM generate_series(1, 40) i
+
+INSERT INTO wo_tags SELECT 1 + i % 20, 't' || i FROM generate_series(1, 30) i
+
+-- params: 3
+UPDATE wo_posts SET likes = (SELECT count(*) FROM wo_likes WHERE post_id = wo_posts.id) WHERE id = $1 RETURNING likes
+
+UPDATE wo_posts p SET likes = (SELECT count(*) FROM wo_likes WHERE post_id = p.id) + (SELECT count(*) FROM wo_likes) WHERE id IN (1, 2, 99) RETURNING id, likes
+
+WITH l AS (SELECT * FROM wo_likes) UPDATE wo_posts p SET likes = (SELECT count(*) FROM l WHERE post_id = p.id) + (SELECT count(*) FROM l) WHERE id = 4 RETURNING likes
+
+UPDATE wo_posts p SET likes = (SELECT count(*) FROM wo_likes WHERE post_id = p.id) WHERE id = 5 OR likes = 0 RETURNING id, likes
+
+-- params: {1,7,NULL,99} | {10,20,30}
+UPDATE wo_posts p SET likes = coalesce(x.n, -1) FROM unnest($1::int[], $2::int[]) x(id, n) WHERE p.id = x.id RETURNING p.id, likes
+
+-- params: {2,3,14}
+SELECT id FROM wo_posts WHERE user_id IN (SELECT unnest($1::bigint[])) OR id = 7
+
+-- params: {2,99}
+SELECT x.id, p.slug, t.tag FROM unnest($1::int[]) WITH ORDINALITY x(id, n) LEFT JOIN wo_posts p ON p.id = x.id LEFT JOIN wo_tags t ON t.post_id = x.id
+
+SELECT id FROM wo_posts WHERE id NOT IN (SELECT unnest('{1,2,3}'::int[]))
+
+SELECT id FROM wo_posts WHERE id = ANY (SELECT generate_series(1, 12000)) AND slug IN (SELECT unnest(ARRAY['p"1', 'p"2']::text[]))
+
+INSERT INTO wo_posts (user_id, slug) SELECT * FROM unnest('{1,NULL}'::int[], '{a,b,c}'::text[]) RETURNING user_id, slug
+
+-- params: p"3 | 4
+SELECT id FROM wo_posts WHERE slug = $1 OR id = $2 OR user_id IS NULL
+
+SELECT count(*) FROM wo_likes WHERE user_id = 1 OR post_id = 2
+
+SELECT tag FROM wo_tags WHERE post_id = 1 OR tag = 't5'
+
+UPDATE wo_posts SET likes = likes + 1 WHERE slug = 'none' OR code = md5('9')::uuid OR user_id = 3 RETURNING id
+
+UPDATE wo_posts SET likes = 0 WHERE code IN (SELECT p.code FROM wo_posts p JOIN wo_likes l ON l.post_id = p.id WHERE l.user_id = 2 ORDER BY p.id LIMIT 3) RETURNING id
+
+UPDATE wo_posts SET likes = 1 WHERE slug IN (SELECT p.slug FROM wo_posts p JOIN wo_likes l ON l.post_id = p.id WHERE l.user_id = 3) RETURNING id
+
+DELETE FROM wo_likes l WHERE EXISTS (SELECT FROM wo_posts p WHERE p.id = l.post_id AND p.user_id = 1) RETURNING *
+
+DELETE FROM wo_tags t WHERE NOT EXISTS (SELECT FROM wo_likes l WHERE l.post_id = t.post_id AND l.user_id = 4) RETURNING tag
+
+DELETE FROM wo_likes USING wo_posts p WHERE p.id = post_id AND p.user_id = 99
+
+WITH new AS (INSERT INTO wo_likes VALUES (9, 3), (8, 4) RETURNING *) SELECT new.*, p.slug FROM new JOIN wo_posts p ON p.id = post_id
+
+WITH gone AS (DELETE FROM wo_likes WHERE user_id = 9 RETURNING post_id) UPDATE wo_posts SET likes = likes - 1 WHERE id IN (TABLE gone) RETURNING id, likes
+
+CREATE VIEW wo_some AS SELECT id FROM wo_posts WHERE slug = ANY ('{a,b}'::text[])
+
+SELECT count(*) FROM wo_some WHERE id <> 0 AND 'c' <> ''
+
+DROP TABLE wo_likes, wo_tags, wo_posts CASCADE

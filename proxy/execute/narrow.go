@@ -58,7 +58,7 @@ func (g *gathering) narrowedFragments(ctx context.Context, n router.Narrowing) (
 	if len(values) > narrowingMax || n.Broad && count > broadValuesMax {
 		scan, values = g.op.Scans[n.Scan], nil
 	}
-	if count > 0 {
+	if count > 0 || n.Beside {
 		if shards, err = g.locateNarrowed(ctx, n, values, count); err != nil {
 			return nil, err
 		}

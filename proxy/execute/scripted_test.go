@@ -187,7 +187,7 @@ func (s *scripted) arraysOf(f *Fragment) (text string, rows int) {
 }
 
 // arrayRows matches the sub-query by which a text reads the arrays of a source.
-var arrayRows = regexp.MustCompile(`\(SELECT u\.v0::.*? AS u\(v0[, v0-9]*\)\)`)
+var arrayRows = regexp.MustCompile(`\(SELECT u\.v0.*? AS u\(v0[, v0-9]*\)\)`)
 
 // run notes a fragment, gives its rows to add, and returns its command tag.
 func (s *scripted) run(f *Fragment, add func(body []byte) error) (string, error) {

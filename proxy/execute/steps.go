@@ -5,12 +5,18 @@ import (
 
 	"shardproxy/proxy/rowbuf"
 	"shardproxy/router"
+	"shardproxy/topology"
 	"shardproxy/wire"
 )
 
 // steps runs a router.Steps.
 func (x *executor) steps(ctx context.Context, op *router.Steps, out *Sink) (string, error) {
-	return x.transact(ctx, x.writeAll(), func() (tag string, err error) {
+	needs := x.writeAll()
+	if x.Template.Kind == router.Scatter { // each step finds its own shards
+		needs.Shards, needs.Later = []topology.ShardID{x.shards.AnyShard()}, x.Shards
+		needs.Shards[0] = x.firstOf(needs.Shards)
+	}
+	return x.transact(ctx, needs, func() (tag string, err error) {
 		if err := x.describeWrite(ctx, out); err != nil {
 			return "", err
 		}

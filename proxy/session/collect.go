@@ -84,7 +84,7 @@ func (s *statement) admitFurther(ctx context.Context, shards []topology.ShardID)
 		_, known := slices.BinarySearch(s.admitted, shard)
 		return !known
 	}
-	if s.inWrite || s.writes || !slices.ContainsFunc(shards, isNew) {
+	if (s.inWrite || s.writes) && !s.limited || !slices.ContainsFunc(shards, isNew) {
 		return nil
 	}
 	s.admitted = slices.Compact(slices.Sorted(slices.Values(slices.Concat(s.admitted, shards))))

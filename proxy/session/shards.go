@@ -23,6 +23,7 @@ type statement struct {
 	literals []router.Literal // of a nested statement
 
 	inWrite bool // an outer statement has taken the shards and opened the transaction
+	limited bool // with inWrite: the user's limits hold for it, as they were not checked for the outer one
 	query   bool // see execute.Nested
 	writes  bool
 
@@ -72,6 +73,8 @@ func (s *statement) Nest(ctx context.Context, q execute.Nested) (*execute.Statem
 		return nil, nil, err
 	}
 	inner.inWrite, inner.portal = s.inWrite || s.writes, s.portal
+	_, isStep := s.Plan.(*router.Steps)
+	inner.limited = s.limited || isStep && !s.Nested
 	return inner.Statement, inner, nil
 }
 
@@ -145,9 +148,20 @@ func (s *statement) Transact(ctx context.Context, needs execute.Needs, steps fun
 		}
 		s.planner.setArgs(s.SQL, s.literals, s.Bind)
 	}
+	if s.limited {
+		if err := s.admit(ctx, needs.Template, needs.Shards, true); err != nil {
+			return "", err
+		}
+		s.admitted = needs.Shards
+	}
 	if s.inWrite {
 		if err := s.takeFinal(ctx, needs); err != nil {
 			return "", err
+		}
+		for i := 0; i < len(needs.Shards) && needs.Writes; i++ { // a notice of a trigger is only known to repeat if the write has all its lanes
+			if _, err := s.backends.lane(ctx, needs.Shards[i]); err != nil {
+				return "", err
+			}
 		}
 		return s.withinWrite(ctx, steps)
 	}
