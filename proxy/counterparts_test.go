@@ -188,13 +188,24 @@ func TestFindingsBesideCopies(t *testing.T) {
 	}
 }
 
-// TestValidateBesideDeletes checks a foreign key while a parent goes with its child on another shard. VALIDATE still sees the child, and then misses the parent.
+// TestValidateBesideDeletes checks a foreign key while parents go with their children on other shards. VALIDATE does not wait for post 1. Post 9 has come after
+// its first like, which so lacks a counterpart: VALIDATE still sees that like, waits for the post, and then misses it.
 func TestValidateBesideDeletes(t *testing.T) {
 	k := newUpgradedKit(t)
 	c, deleter := k.connect(), k.connect()
 	k.withLikes(c)
-	c.does("ALTER TABLE likes DROP CONSTRAINT likes_post_id_fkey, ADD CONSTRAINT liked FOREIGN KEY (post_id) REFERENCES posts ON DELETE CASCADE NOT VALID")
+	const add = "ALTER TABLE likes ADD CONSTRAINT liked FOREIGN KEY (post_id) REFERENCES posts ON DELETE CASCADE NOT VALID"
+	c.does("ALTER TABLE likes DROP CONSTRAINT likes_post_id_fkey")
+	c.does(add)
 	deleter.does("BEGIN; DELETE FROM posts WHERE id = 1")
+	c.want("SET lock_timeout = '10s'; ALTER TABLE likes VALIDATE CONSTRAINT liked; RESET lock_timeout", "C:SET C:ALTER TABLE C:RESET Z:I")
+	deleter.does("COMMIT")
+
+	c.does("ALTER TABLE likes DROP CONSTRAINT liked")
+	c.does(fmt.Sprintf("INSERT INTO likes VALUES (%d, 9)", k.keyOn(1, 0)))
+	c.does(add)
+	c.does(fmt.Sprintf("INSERT INTO posts VALUES (9, %d)", k.keyOn(0, 0)))
+	deleter.does("BEGIN; DELETE FROM posts WHERE id = 9; DELETE FROM likes WHERE user_id = " + itoa(k.keyOn(1, 0)))
 	c.send(&pgproto3.Query{String: "ALTER TABLE likes VALIDATE CONSTRAINT liked"})
 	waitFor(t, "the parent is waited for", func() bool { return k.count(0, "SELECT 1 FROM pg_locks WHERE NOT granted") > 0 })
 	deleter.does("COMMIT")

@@ -79,6 +79,9 @@ func (s *change) bringValidated(ctx context.Context, list []ddl.Validated) error
 			want[i] = globalindex.WantCounterparts(&r, v.Rows)
 		}
 	}
+	if slices.ContainsFunc(list, func(v ddl.Validated) bool { return v.Rows != nil }) { // these are locked
+		return s.Settle(ctx, strings.Join(want, ";"), func(*wire.Error) {})
+	}
 	return s.SettleBesideWrites(ctx, strings.Join(want, ";"))
 }
 

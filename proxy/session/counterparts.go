@@ -232,6 +232,7 @@ func (s *settler) lockOn(ctx context.Context, shard topology.ShardID, keys strin
 	tagged := false
 	for _, w := range wanted {
 		if !found[string(w.Key)] {
+			w.Old = s.stmt.validates
 			list.AppendText(w.Key)
 			children.AppendText(w.Children(s.parameters.foreign))
 			tagged = tagged || w.Tag != 0

@@ -21,6 +21,7 @@ type Counterpart struct {
 	Tag   topology.Tag
 	Child int64 // the hash of the children's shard key
 	Known bool  // the child's shard may have had the key: then the foreign key there proves nothing
+	Old   bool  // the children are committed, and the foreign key holds for them already
 }
 
 // ReadKeyEvent reads a report about a key. event is "" if the report is about something else. foreign is as for ReadReport.
@@ -60,6 +61,9 @@ func (c *Counterpart) Values(columns int, foreign bool) []string {
 // Children returns the tag and the hash as Caller.AddCounterparts takes them.
 func (c *Counterpart) Children(foreign bool) []byte {
 	text := fmt.Appendf(nil, "%d,%d", c.Tag, c.Child)
+	if c.Old {
+		text = append(text, ",old"...)
+	}
 	if foreign {
 		return hex.AppendEncode(nil, text)
 	}

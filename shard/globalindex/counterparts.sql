@@ -77,11 +77,14 @@ BEGIN
 	RETURN shardproxy_found;
 END $b$, here, c.confrelid::regclass, head, tail));
 
-	-- The same for a list of keys, and one of tags with hashes such as '7,-81'. It gives the keys that it has found.
+	-- The same for a list of keys, and one of tags with hashes such as '7,-81'. It gives the keys that it has found. Committed children ('7,-81,old') need no
+	-- lock if they have their counterpart: a DELETE of the parent finds them.
 	PERFORM shardproxy_index.define(here || '(text[], text[]) RETURNS SETOF text' || definer, format($b$
 BEGIN
-	RETURN QUERY SELECT u.k FROM unnest($1, $2) u(k, c) WHERE %s(u.k, split_part(u.c, ',', 1)::int, split_part(u.c, ',', 2)::bigint);
-END $b$, here));
+	RETURN QUERY SELECT u.key FROM unnest($1, $2) u(key, children), CAST(split_part(u.children, ',', 1) AS int) t(tag), CAST(split_part(u.children, ',', 2) AS bigint) c(child)
+		WHERE CASE WHEN u.children LIKE '%%,old' AND EXISTS (SELECT FROM CAST(u.key AS %2$s) k, %1$s p WHERE %3$s AND p.shardproxy_tag = t.tag AND p.shardproxy_child = c.child)
+			THEN true ELSE %1$s(u.key, t.tag, c.child) END;
+END $b$, here, name, same));
 	PERFORM shardproxy_index.define(here || '(text[], text[], bytea) RETURNS SETOF text' || definer, format($b$
 BEGIN
 	PERFORM shardproxy.demand_proof($3, %2$L, array_to_string($1, '', '?'), array_to_string($2, '', '?'));
