@@ -21,7 +21,7 @@ func (k *kit) keysOn() (list []string) {
 
 // withLikes makes post n+1 for a user of shard n, and likes: each user likes the own post, and the user of shard 1 also post 1.
 func (k *kit) withLikes(c *client) {
-	c.does("CREATE TABLE posts (id int PRIMARY KEY, user_id bigint NOT NULL)")
+	c.does("CREATE TABLE posts (id serial PRIMARY KEY, user_id bigint NOT NULL)") // below level 2, its table of keys takes the name of its entries
 	c.does("CREATE TABLE likes (user_id bigint NOT NULL, post_id int NOT NULL REFERENCES posts ON DELETE CASCADE)")
 	for shard := range kitShards {
 		c.does(fmt.Sprintf("INSERT INTO posts VALUES (%d, %d)", shard+1, k.keyOn(shard, 0)))

@@ -314,6 +314,8 @@ END $$;
 CREATE OR REPLACE FUNCTION shardproxy_index.remove(entries text) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $$
 BEGIN
 	PERFORM shardproxy_index.drop_functions(ARRAY[entries]);
-	EXECUTE format('DROP TABLE IF EXISTS shardproxy_index.%I', entries);
+	IF (SELECT relkind FROM pg_class WHERE oid = to_regclass(format('shardproxy_index.%I', entries))) <> 'i' THEN -- else it is the index of a table of keys: see make
+		EXECUTE format('DROP TABLE shardproxy_index.%I', entries);
+	END IF;
 	PERFORM shardproxy_index.revoke_create();
 END $$
