@@ -110,8 +110,27 @@ func (a *reader) updateStmt(s *pg.UpdateStmt, outer *scope, env *cteEnv, lv *lev
 	}
 	a.condition(s.WhereClause, sc, all)
 	a.assignments(s.TargetList, sc, ok, table, it, lv.top)
+	if ok && len(s.ReturningList) > 0 {
+		sc = sc.within(append([]*item{updated(it, s.TargetList)}, sc.items[1:]...)...)
+	}
 	a.returning(s.ReturningList, sc, &rows)
 	return rows
+}
+
+// updated gives the target of an UPDATE as RETURNING sees it: the facts of WHERE do not hold for a column that may have got another value. The shard key
+// keeps them, as a row only stays on its shard with a key of that shard. Triggers are trusted to keep the key to which child tables refer.
+func updated(target *item, set []*pg.Node) *item {
+	r := *target.relations[0]
+	r.columns = slices.Clone(r.columns)
+	for i, c := range r.table.Columns {
+		assigned := slices.ContainsFunc(set, func(n *pg.Node) bool { return n.GetResTarget().GetName() == c.Name })
+		if i != r.table.Key && (assigned || c.Generated || r.table.Triggers && !slices.Contains(r.table.ReferredByChildren, c.Name)) {
+			r.columns[i] = output{name: r.columns[i].name}
+		}
+	}
+	rows := target.rowset
+	rows.columns = r.columns
+	return &item{rowset: rows, relations: []*relation{&r}}
 }
 
 func (a *reader) deleteStmt(s *pg.DeleteStmt, outer *scope, env *cteEnv, lv *level) rowset {

@@ -115,13 +115,17 @@ func (a *reader) functionColumns(f *pg.RangeFunction) (columns []output, known b
 func (a *reader) elementsNode(array *pg.Node) *node {
 	name, _ := typeName(array.GetTypeCast().GetTypeName())
 	t := keyTypeNamed(name)
-	if t == topology.KeyNone || len(a.schema.Functions["unnest"].Routines) > 0 {
+	if t == topology.KeyNone || a.env.Blind || len(a.schema.Functions["unnest"].Routines) > 0 {
 		return nil
 	}
-	if set, ok := a.constants(array, t); ok && a.inCondition(set) {
-		return &node{keyType: t, elements: true, among: []keySet{set}}
+	set, ok := a.constants(array, t)
+	if !ok {
+		return nil
 	}
-	return nil
+	for i := range set {
+		set[i].optional = true
+	}
+	return &node{keyType: t, among: []keySet{set}}
 }
 
 // scalars reports whether the text shows n to be an array of values, not of rows, whose columns unnest would give.

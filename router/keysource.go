@@ -43,6 +43,7 @@ type keySource struct {
 	mixed    bool // of a parameter: other places of the statement may give it another type
 	listed   bool // of a parameter: it is in a list, whose other values may take its type
 	compared bool // of a parameter: it stands in a condition, which a plan with Env.Blind does without
+	optional bool // it is an element of unnest: a plan with Env.Blind does without it, whatever it is
 	wide     bool // of a hash: its key is a text beyond ASCII
 	several  bool // of a lookup: it is one of several values
 	null     shardkey.NullRule
@@ -69,7 +70,8 @@ func (a *reader) stored(table *topology.Table, s keySource) keySource {
 func (a *reader) storedFrom(table *topology.Table, key *node, from output) bool {
 	n, to := from.node, shardkey.Into(&table.Columns[table.Key])
 	switch {
-	case n == nil || n.keyType != table.KeyType || n.elements, from.nulled && shardkey.NullRuleOf(table, a.schema.PlacesNull()) == shardkey.NullPlaced:
+	case n == nil || n.keyType != table.KeyType || n.relation == nil && n.among[0][0].optional, // routing leaves out the NULLs of an array
+		from.nulled && shardkey.NullRuleOf(table, a.schema.PlacesNull()) == shardkey.NullPlaced:
 		return false
 	case n.relation == nil: // constants
 		for _, set := range n.among {
@@ -164,8 +166,12 @@ func (a *reader) inCondition(set keySet) bool {
 	return true
 }
 
-// unread is the error for a value that is Unknown or Foreign. If it is a parameter in a condition, all shards can be asked instead.
+// unread is the error for a value that is Unknown or Foreign. If it is optional, or a parameter in a condition, all shards can be asked instead.
 func (s *keySource) unread(a *Args, state shardkey.State) *Error {
+	if s.optional && a.Entries != nil {
+		a.Entries.Unread = true
+		return LookUp
+	}
 	if s.compared && state == shardkey.Unknown && a.Entries != nil && a.Params != nil {
 		if _, _, _, ok := a.Params.Param(int(s.index)); ok {
 			a.Entries.Unread = true

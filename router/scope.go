@@ -16,7 +16,6 @@ type node struct {
 	relation *relation // nil: a constant that the statement uses like a table
 	keyType  topology.KeyType
 	use      shardkey.Use // how its column takes a value
-	elements bool         // of a constant: those of an array, of which routing leaves NULLs out
 	// follows: the rows of this relation that matter have here the value that the other node has
 	// in a row that matters.
 	follows []*node

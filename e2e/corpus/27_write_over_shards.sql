@@ -253,6 +253,23 @@ WITH new AS (INSERT INTO wo_likes VALUES (9, 3), (8, 4) RETURNING *) SELECT new.
 
 WITH gone AS (DELETE FROM wo_likes WHERE user_id = 9 RETURNING post_id) UPDATE wo_posts SET likes = likes - 1 WHERE id IN (TABLE gone) RETURNING id, likes
 
+UPDATE wo_posts SET likes = 2 WHERE user_id = 1 AND likes = 1 RETURNING id, (SELECT count(*) FROM wo_likes l WHERE l.post_id = wo_posts.likes)
+
+UPDATE wo_posts SET likes = 3 FROM unnest('{2}'::int[]) x(n) WHERE likes = x.n RETURNING id, (SELECT count(*) FROM wo_likes l WHERE l.user_id = wo_posts.likes)
+
+SELECT id FROM wo_posts WHERE user_id IN (SELECT unnest('{{1,2},{3,4}}'::int[]))
+
+-- params: [0:1]={1,2}
+SELECT count(*) FROM wo_posts JOIN unnest($1::int[]) x(user_id) USING (user_id)
+
+WITH n AS (INSERT INTO wo_tags VALUES (1) RETURNING post_id), ids AS (SELECT post_id + generate_series(0, 10500) AS id FROM n)
+INSERT INTO wo_likes SELECT 77, p.id FROM ids JOIN wo_posts p USING (id)
+
+WITH n AS (INSERT INTO wo_tags VALUES (1) RETURNING post_id), ids AS (SELECT post_id + generate_series(0, 10500) AS id FROM n)
+SELECT count(*) FROM (SELECT p.likes FROM ids JOIN wo_posts p USING (id)) p JOIN wo_likes l ON l.user_id = p.likes
+
+INSERT INTO wo_likes SELECT 78, id FROM wo_posts WHERE user_id IN (SELECT unnest('{{1,2},{3,4}}'::int[]))
+
 CREATE VIEW wo_some AS SELECT id FROM wo_posts WHERE slug = ANY ('{a,b}'::text[])
 
 SELECT count(*) FROM wo_some WHERE id <> 0 AND 'c' <> ''

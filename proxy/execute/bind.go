@@ -85,13 +85,35 @@ func (x *executor) nest(ctx context.Context, sub *router.Subplan, arrays [][]byt
 	return x.shards.Nest(ctx, q)
 }
 
-// runNested runs a subplan by the same operators as if the client had sent it.
+// runNested runs a subplan by the same operators as if the client had sent it. A Gather finds the shards of its scans before it sends anything. If it
+// cannot, it is planned anew: without look-ups, or without values that the proxy cannot hash.
 func (x *executor) runNested(ctx context.Context, sub *router.Subplan, arrays [][]byte, formats []byte, out *Sink) (string, error) {
-	st, shards, err := x.nest(ctx, sub, arrays, formats)
-	if err != nil {
-		return "", err
+	for plans := 1; ; plans++ {
+		st, shards, err := x.nest(ctx, sub, arrays, formats)
+		if err != nil {
+			return "", err
+		}
+		tag, err := Run(ctx, shards, st, out)
+		if err != error(router.LookUp) || plans == plansMax || !gathers(st.Plan) {
+			return tag, err
+		}
+		if _, err := shards.LookUp(ctx); err != nil {
+			return "", err
+		}
+		sub = new(*sub)
+		sub.Planned = nil
 	}
-	return Run(ctx, shards, st, out)
+}
+
+// plansMax counts the plans of a subplan: the first, and one for each of the two reasons.
+const plansMax = 3
+
+func gathers(op router.Op) bool {
+	switch op.(type) {
+	case *router.Gather, *router.Merge:
+		return true
+	}
+	return false
 }
 
 // NewNested binds a statement to the parameters of outer with the numbers in params, and to arrays behind them.

@@ -13,8 +13,8 @@ import (
 func (x *executor) steps(ctx context.Context, op *router.Steps, out *Sink) (string, error) {
 	needs := x.writeAll()
 	if x.Template.Kind == router.Scatter { // each step finds its own shards
-		needs.Shards, needs.Later = []topology.ShardID{x.shards.AnyShard()}, x.Shards
-		needs.Shards[0] = x.firstOf(needs.Shards)
+		first := x.firstOf([]topology.ShardID{x.shards.AnyShard()})
+		needs.Shards, needs.Later = []topology.ShardID{first}, x.Shards
 	}
 	return x.transact(ctx, needs, func() (tag string, err error) {
 		if err := x.describeWrite(ctx, out); err != nil {

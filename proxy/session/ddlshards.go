@@ -107,8 +107,8 @@ func (d *DDL) Settle(ctx context.Context, sql string, reword func(*wire.Error)) 
 	return err
 }
 
-// SettleBesideWrites is Settle for rows that clients may change meanwhile. As in PostgreSQL, it locks no parent that is known to have them. A parent that was not found may just have been deleted with its children, so only
-// those count as missing that a second pass misses, too.
+// SettleBesideWrites is Settle for rows that clients may change meanwhile. As in PostgreSQL, it locks no parent that is known to have them. A parent that was
+// not found may just have been deleted with its children, so only those count as missing that a second pass misses, too.
 func (d *DDL) SettleBesideWrites(ctx context.Context, sql string) error {
 	d.s.stmt.validates = true
 	defer func() { d.s.stmt.validates = false }()

@@ -101,8 +101,10 @@ func (s *several) nest(ctx context.Context, q execute.Nested) (*statement, error
 		if !looksUp(err) {
 			return nil, err
 		}
-		if _, err := s.planner.lookUp(ctx); err != nil {
+		if certain, err := s.planner.lookUp(ctx); err != nil {
 			return nil, err
+		} else if !certain { // it needs a plan without these values
+			q.Planned = nil
 		}
 	}
 }
