@@ -213,3 +213,22 @@ func TestValidateBesideDeletes(t *testing.T) {
 		t.Errorf("VALIDATE = %s, want %s", got, want)
 	}
 }
+
+// TestParentOfAnotherShardLeavesSchemaAlone: the first attempt of such an INSERT fails, which must not make the proxy read the schema and drop its plans.
+func TestParentOfAnotherShardLeavesSchemaAlone(t *testing.T) {
+	k := newUpgradedKit(t)
+	c := k.connect()
+	k.withLikes(c)
+	reload := func() uint64 {
+		if err := k.srv.Schema.Reload(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		return k.srv.Schema.Wholes.Load()
+	}
+	before, reruns := reload(), k.srv.Stats.Rerun.Load()
+	c.does(fmt.Sprintf("INSERT INTO likes VALUES (%d, 2)", k.keyOn(0, 0)))
+	c.wantPipe("1 2 C:INSERT 0 1 Z:I", join(run("INSERT INTO likes (post_id, user_id) VALUES (3, $1)", itoa(k.keyOn(0, 0))))...)
+	if reads, again := reload()-before-1, k.srv.Stats.Rerun.Load()-reruns; reads != 0 || again != 2 {
+		t.Errorf("the schema was read %d times for %d second attempts, want 0 for 2", reads, again)
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"io"
+	"slices"
 	"strings"
 
 	"shardproxy/proxy/backend"
@@ -52,7 +53,10 @@ func (s *answers) takeError(l *lane, m []byte, want reply) error {
 	}
 	if untold && !s.mustReport && !s.mayEnd { // the round runs again
 		s.mustReport, s.rerun.code, s.client.Corked = true, e.Code, true
-		s.cluster.Schema.Changed() // perhaps the index is newer than our schema
+		raised := func(r topology.Referrer) bool { return r.Tag != 0 && strings.Contains(e.Where, r.Trigger) }
+		if !slices.ContainsFunc(s.currentSchema().Referrers(""), raised) { // else a row only refers to another shard
+			s.cluster.Schema.Changed() // perhaps the index is newer than our schema
+		}
 	}
 	if e.Code == wire.CodeForeignKeyViolation && !s.stmt.reports && !s.mustReport && !s.mayEnd && s.wantsKey(e) { // perhaps a key was not wanted before
 		s.mustReport, s.rerun.code, s.client.Corked = true, e.Code, true
