@@ -15,7 +15,7 @@ import (
 
 	"shardproxy/admin/form"
 	"shardproxy/operate/adopt"
-	"shardproxy/operate/adopt/advice"
+	"shardproxy/operate/advice"
 	"shardproxy/topology"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/spf13/cobra"
 
-	"shardproxy/operate/adopt/advice"
+	"shardproxy/operate/advice"
 	"shardproxy/router"
 	"shardproxy/topology"
 )

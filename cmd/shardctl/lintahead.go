@@ -5,7 +5,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"shardproxy/operate/adopt/advice"
+	"shardproxy/operate/advice"
 	"shardproxy/topology/inspect"
 )
 

@@ -102,8 +102,10 @@ const policy = `
 	topology/inspect topology/fingerprint                               < operate/join
 	changes/consumers changes/publication                               < operate/join
 	changes/slots                                                       < operate/join
+	topology topology/inspect shard/globalindex                         < operate/advice
+	router proxy/session operate/place                                  < operate/advice
 	topology topology/inspect topology/catalog                          < operate/adopt
-	shard/globalindex proxy/session pgconn                              < operate/adopt
+	shard/globalindex operate/advice pgconn                             < operate/adopt
 
 	topology topology/inspect shard/fence shard/globalindex             < operate/upgrade
 	topology/catalog topology/gossip                                    < operate/upgrade
@@ -154,7 +156,7 @@ const policy = `
 	cobra errgroup unix proxy/tracing                                   < cmd/shardproxy
 	topology internal/config cobra pgconn                               < cmd/shardctl
 	topology/catalog operate/place                                      < cmd/shardctl
-	operate/adopt topology/inspect                                      < cmd/shardctl
+	operate/adopt operate/advice topology/inspect                       < cmd/shardctl
 	internal/textfile internal/version                                  < cmd/shardctl
 	admin admin/form router progressbar                                 < cmd/shardctl
 

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strconv"
 
-	"shardproxy/operate/adopt/advice"
+	"shardproxy/operate/advice"
 	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"

@@ -14,7 +14,7 @@ import (
 	"strconv"
 	"strings"
 
-	"shardproxy/operate/adopt/advice"
+	"shardproxy/operate/advice"
 )
 
 // catalogName returns the name of the catalog's database on the server of From, for a user who names no catalog.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"shardproxy/operate/adopt/advice"
+	"shardproxy/operate/advice"
 	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"

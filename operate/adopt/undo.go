@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"shardproxy/operate/adopt/advice"
+	"shardproxy/operate/advice"
 	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
