@@ -14,6 +14,7 @@ import (
 // Uniques makes unique indexes hold over all shards: see globalindex.Builder. To build them is the last step of an upgrade: see upgrade.Upgrader.
 type Uniques interface {
 	Upgrade(ctx context.Context, force bool, progress func(string)) ([]globalindex.Result, error)
+	PlaceByOwners(ctx context.Context, on bool) error
 	Remake(ctx context.Context, before *topology.Schema, t *topology.Table) error
 	Check(ctx context.Context) ([]globalindex.Difference, error)
 	Mend(ctx context.Context) ([]globalindex.Result, error)
@@ -45,6 +46,20 @@ func uniques() []verb {
 			name: "UPGRADE", help: "bring the shards to the feature level of this proxy, unless older proxies run",
 			role: RoleAdmin, fields: fields(uniqueColumns), alone: true, read: readUnique(upgradeWork(false)),
 		},
+		{
+			name: "OWNERS ON", help: "place new tables by their owners, as their foreign keys and names suggest; existing tables stay",
+			role: RoleAdmin, alone: true, read: readUnique(placeByOwners(true)),
+		},
+		{
+			name: "OWNERS OFF", help: "place new tables by the rules alone; existing tables stay",
+			role: RoleAdmin, alone: true, read: readUnique(placeByOwners(false)),
+		},
+	}
+}
+
+func placeByOwners(on bool) uniqueWork {
+	return func(ctx context.Context, u Uniques, _ func(string)) ([][]any, error) {
+		return nil, u.PlaceByOwners(ctx, on)
 	}
 }
 
@@ -79,6 +94,8 @@ func (s *session) uniques(ctx context.Context, work uniqueWork) (rows [][]any, _
 	switch {
 	case errors.As(err, &older):
 		return nil, wire.Errorf(wire.CodeObjectNotInPrerequisite, "%v", err).WithHint("Restart them with the new version, or stop them. shardctl upgrade --force locks them out.")
+	case errors.Is(err, upgrade.ErrUpgradeDue):
+		return nil, wire.Errorf(wire.CodeObjectNotInPrerequisite, "%v", err).WithHint("Run shardctl upgrade first.")
 	case errors.As(err, &tooOld):
 		return nil, wire.Errorf(wire.CodeObjectNotInPrerequisite, "%v", tooOld).WithHint("Ask a newer proxy.")
 	case err != nil:

@@ -156,8 +156,8 @@ func verbs() []verb {
 			"epoch# cluster checksum", (*Console).showEpoch,
 		),
 		show(
-			"SHOW LEVEL", "the feature level that the cluster needs, that of this proxy, and whether UPGRADE is due",
-			"cluster_level# proxy_level# upgrade", (*Console).showLevel,
+			"SHOW LEVEL", "the feature level that the cluster needs, that of this proxy, whether UPGRADE is due, and whether tables are placed by owners",
+			"cluster_level# proxy_level# upgrade owners", (*Console).showLevel,
 		),
 		show(
 			"SHOW RULES", "what places the tables; the first rule that fits decides, in this order",

@@ -75,24 +75,12 @@ func (s *Schema) Undecided(t *Table) bool {
 
 // Children returns the tables whose rows are co-located with those of t, also by way of others. Each comes after the table with which it is co-located.
 func (s *Schema) Children(t *Table) []*Table {
-	return s.below(t, func(other *Table, f *ForeignKey) bool { return other.Settled && f.Colocation })
-}
-
-// WouldFollow returns the reference tables whose rows might be co-located with those of t if t were sharded, in the order of Children.
-func (s *Schema) WouldFollow(t *Table) []*Table {
-	return s.below(t, func(other *Table, f *ForeignKey) bool {
-		return f.Cascades && len(f.Columns) == 1 && !other.InFamily() && other.Schema != IndexSchema && s.Undecided(other)
-	})
-}
-
-// below returns the tables from which foreign keys of some kind lead to t, the nearest first.
-func (s *Schema) below(t *Table, counts func(*Table, *ForeignKey) bool) []*Table {
 	list := []*Table{t}
 	for i := 0; i < len(list); i++ {
 		from := len(list)
 		for _, other := range s.Tables {
-			leads := func(f ForeignKey) bool { return s.ParentOf(&f) == list[i] && counts(other, &f) }
-			if slices.ContainsFunc(other.ForeignKeys, leads) && !slices.Contains(list, other) {
+			leads := func(f ForeignKey) bool { return f.Colocation && s.ParentOf(&f) == list[i] }
+			if other.Settled && slices.ContainsFunc(other.ForeignKeys, leads) && !slices.Contains(list, other) {
 				list = append(list, other)
 			}
 		}
@@ -132,11 +120,14 @@ func (s *Schema) ColocationKey(t *Table, column string) *ForeignKey {
 	reference.Kind = Reference
 	for i := range t.ForeignKeys {
 		f := &t.ForeignKeys[i]
+		if !slices.Equal(f.Columns, []string{column}) {
+			continue
+		}
 		asked := *f
 		if parent := s.ParentOf(f); parent != nil && parent.HoldsKeys() { // a foreign key to a table of keys is always DEFERRABLE
-			asked.Deferrable = f.Late
+			asked.Deferrable = f.Late || f.Marked
 		}
-		if parent := s.KeyParent(f); slices.Equal(f.Columns, []string{column}) && parent != t && s.couldLive(&reference, parent, &asked) {
+		if parent := s.KeyParent(f); parent != t && s.couldLive(&reference, parent, &asked) {
 			return f
 		}
 	}

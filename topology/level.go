@@ -1,6 +1,9 @@
 package topology
 
-import "fmt"
+import (
+	"fmt"
+	"strings"
+)
 
 // Level is a feature level. It counts the changes to what shardproxy keeps on the shards with which an older proxy would answer wrongly.
 // Level 0 is that of the proxies that know no levels. docs/reference/versions.md lists the others.
@@ -8,15 +11,19 @@ type Level int
 
 // KnownLevel is the feature level of this program. To lock older proxies out of something new, raise it by one, and use the new thing only
 // where Schema.Levels allows it.
-const KnownLevel = LevelFlat
+const KnownLevel = LevelOwners
 
 // LevelFlat is the level from which everyday statements reach a bounded number of shards: ids have entries, and no table of keys is the same on all shards.
 const LevelFlat Level = 2
+
+// LevelOwners is the level from which Levels.ByOwners may be set: older proxies cannot read a ChosenMark.
+const LevelOwners Level = 3
 
 // Levels is what a shard says of its feature level. An upgrade raises Needed first, and Installed at its end.
 type Levels struct {
 	Needed    Level // proxies of a lower level must not serve
 	Installed Level // of the functions, tables and rights that shardproxy has on the shard
+	ByOwners  bool  // new tables are placed by their owners: see Chooser. It is set for a new cluster, and no upgrade sets it
 }
 
 // LevelsSQL is the expression for the text that ParseLevels reads. The text is a comment, so that one query works on shards of all levels.
@@ -25,17 +32,26 @@ const LevelsSQL = `pg_catalog.obj_description(pg_catalog.to_regclass('shardproxy
 // levelsFormat must never change: proxies of all levels read it. A later level may append to it.
 const levelsFormat = "shardproxy: needs feature level %d, has %d"
 
+const byOwnersSuffix = "; places tables by their owners"
+
 // ParseLevels reads a result of Mark. Any other text means level 0.
 func ParseLevels(mark string) Levels {
 	var l Levels
 	if _, err := fmt.Sscanf(mark, levelsFormat, &l.Needed, &l.Installed); err != nil {
 		return Levels{}
 	}
+	l.ByOwners = strings.Contains(mark, byOwnersSuffix)
 	return l
 }
 
 // Mark returns the text that a shard stores.
-func (l Levels) Mark() string { return fmt.Sprintf(levelsFormat, l.Needed, l.Installed) }
+func (l Levels) Mark() string {
+	mark := fmt.Sprintf(levelsFormat, l.Needed, l.Installed)
+	if l.ByOwners {
+		mark += byOwnersSuffix
+	}
+	return mark
+}
 
 // UpgradeDue reports whether shardctl upgrade of this program has work to do on the shard.
 func (l Levels) UpgradeDue() bool { return l.Installed < KnownLevel }

@@ -11,6 +11,7 @@ import (
 
 const (
 	markKey       = "shardproxy: its shard key is "
+	markChosen    = "shardproxy: the schema suggests its shard key, "
 	markReference = "shardproxy: every shard has its rows"
 )
 
@@ -22,13 +23,26 @@ func MarkOf(key string) string {
 	return markKey + key
 }
 
+// ChosenMark is MarkOf for a placement that a Chooser has found. It may be replaced by a better one, so a reference table has no such mark.
+func ChosenMark(key string) string {
+	if key == "" {
+		return ""
+	}
+	return markChosen + key
+}
+
+// Chosen reports whether a Chooser has found the shard key of t, and no user has confirmed it.
+func (t *Table) Chosen() bool { return strings.HasPrefix(t.Mark, markChosen) }
+
 // place is KeyRules.Place for an existing table, whose mark goes before the rules.
 func (t *Table) place(rules KeyRules) (kind TableKind, key int, keyType KeyType, err error) {
 	if t.Schema == IndexSchema && t.Entries == LocalKeysMark {
 		return Local, -1, KeyNone, nil
 	}
-	if column, ok := strings.CutPrefix(t.Mark, markKey); ok {
-		return placeBy(t.TableName, t.Columns, column)
+	for _, prefix := range []string{markKey, markChosen} {
+		if column, ok := strings.CutPrefix(t.Mark, prefix); ok {
+			return placeBy(t.TableName, t.Columns, column)
+		}
 	}
 	if t.Mark == markReference {
 		return Reference, -1, KeyNone, nil
@@ -54,7 +68,7 @@ func (s *Schema) Fallback(name TableName, columns []Column, reset []string) (key
 
 // MayChoose reports whether the proxy may choose a place for a table, and say it by a mark. It may not if a rule names the table, or if all tables need one.
 func (s *Schema) MayChoose(name TableName) bool {
-	return s.FencesTables() && !s.Rules.RefuseUnlisted && !s.Rules.names(name)
+	return s.FencesTables() && !s.Rules.RefuseUnlisted && !s.Rules.Names(name)
 }
 
 // lacksKey reports whether t has the mark of a reference table only because its shard key by the rules cannot be one.

@@ -40,8 +40,8 @@ func (r *KeyRules) SingleSchema(schema string) bool {
 	return r.Explicit[TableName{schema, EveryTable}] == SingleKey || slices.Contains(queueSchemas, schema)
 }
 
-// names reports whether a rule names the table itself.
-func (r *KeyRules) names(t TableName) bool {
+// Names reports whether a rule names the table itself.
+func (r *KeyRules) Names(t TableName) bool {
 	rule := r.Unhold(t)
 	return rule.Column != "" || rule.Reference
 }
@@ -49,7 +49,7 @@ func (r *KeyRules) names(t TableName) bool {
 // BecomesSingle reports whether a new table that no rule names gets the mark of a single table. The tables of a well-known queue do, unless that queue
 // has tables at another place already: its statements use them together.
 func (s *Schema) BecomesSingle(name TableName, columns []Column) bool {
-	if !s.FencesTables() || s.Rules.names(name) {
+	if !s.FencesTables() || s.Rules.Names(name) {
 		return false
 	}
 	if s.Rules.Explicit[TableName{name.Schema, EveryTable}] == SingleKey {
@@ -114,7 +114,7 @@ func (s *Schema) Unshared() (names []TableName) {
 // placeUnshared places a table without parents that a function of a schema for single tables has made, and reports whether r is one. Any table that was
 // made through a proxy has a fence.
 func (p *placer) placeUnshared(r *Relation) bool {
-	if !p.fenced || r.Fenced || !p.rules.SingleSchema(r.Schema) || p.rules.names(r.TableName) {
+	if !p.fenced || r.Fenced || !p.rules.SingleSchema(r.Schema) || p.rules.Names(r.TableName) {
 		return false
 	}
 	r.Kind, r.Key, r.Unshared = Single, -1, true

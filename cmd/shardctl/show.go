@@ -76,6 +76,7 @@ func (o *options) statusCommand() *cobra.Command {
 			if level, err := o.query(cmd, "SHOW LEVEL"); err == nil {
 				r.add("feature_level", level.value(0, "cluster_level"), true)
 				r.add("upgrade", level.value(0, "upgrade"), false)
+				r.add("owners", level.value(0, "owners"), false)
 			} else if !errors.As(err, new(refusal)) { // proxies of level 0 do not know the command
 				return err
 			}

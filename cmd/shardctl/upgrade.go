@@ -39,3 +39,24 @@ Exit status: 0 done; 1 not done, or standard error counts the unique indexes tha
 	cmd.Flags().BoolVar(&force, "force", false, "go on although older proxies run: their clients get errors from then on")
 	return cmd
 }
+
+func (o *options) ownersCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "owners on|off", Short: "Place new tables by their owners, or by the rules alone", Args: between(1, 1), ValidArgs: []string{"on", "off"},
+		Long: `With "on", a new table that no rule places is sharded by the user, tenant or parent row that its foreign keys and column names point to.
+With "off", it is a reference table, or a child table. A new cluster starts with "on", an upgraded one with "off". Existing tables stay where they are.`,
+		Example: "  shardctl table owners on",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if args[0] != "on" && args[0] != "off" {
+				return usageError{cmd.CommandPath(), fmt.Errorf("%q is neither on nor off", args[0])}
+			}
+			if _, err := o.queryWithin(cmd, "OWNERS "+args[0], uniqueTimeout); err != nil {
+				return err
+			}
+			if !o.json {
+				fmt.Fprintf(cmd.OutOrStdout(), "Placement by owners is %s for new tables.\n", args[0])
+			}
+			return nil
+		},
+	}
+}

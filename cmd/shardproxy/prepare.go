@@ -48,7 +48,7 @@ func (s *service) prepareNew(ctx context.Context) error {
 			s.log.Warn("the cluster is in use, so it gets neither fences nor global indexes by itself: run shardctl fence install, then shardctl upgrade", "because", use)
 			return nil
 		}
-		return s.install(ctx)
+		return s.install(ctx, true)
 	})
 }
 
@@ -65,11 +65,12 @@ func serveDev(ctx context.Context, file string, ready func()) error {
 // prepareDev is prepareNew for a dev cluster. It also upgrades a folder of an older version, and adapts the fences to new rules.
 func (s *service) prepareDev(ctx context.Context) error {
 	if !s.server.Snapshot().Schema.Prepared() || s.server.Snapshot().Schema.UpgradeDue() {
-		return s.untilPrepared(ctx, func() error { return s.install(ctx) })
+		isNew := fences{s}.isNew(ctx, s.server.Snapshot())
+		return s.untilPrepared(ctx, func() error { return s.install(ctx, isNew) })
 	}
 	limited, cancel := context.WithTimeout(ctx, timelimit.Of(devMendTime))
 	defer cancel()
-	if err := s.install(limited); err != nil && ctx.Err() == nil {
+	if err := s.install(limited, false); err != nil && ctx.Err() == nil {
 		s.log.Warn("the fences and global indexes could not be checked; shardctl doctor says more", "error", err)
 	}
 	return nil
@@ -120,8 +121,9 @@ func (s *service) earlierUse(ctx context.Context) (string, error) {
 }
 
 // install does what shardctl fence install and shardctl upgrade do. It goes on where an earlier call has failed, and several proxies may run it at once.
-func (s *service) install(ctx context.Context) error {
+func (s *service) install(ctx context.Context, isNew bool) error {
 	f, u := fences{s}, s.upgrader()
+	u.New = isNew
 	if f.isNew(ctx, s.server.Snapshot()) {
 		u.LeaseTime = 0 // no proxy can have a lease yet
 	}

@@ -128,7 +128,7 @@ func (r *restoration) setFence(ctx context.Context) error {
 		return err
 	}
 	// The backup may be from before an upgrade. Older proxies must stay away, and the doctor tells that the upgrade is due again.
-	needed := topology.Levels{Needed: r.schema.Levels.Needed}
+	needed := topology.Levels{Needed: r.schema.Levels.Needed, ByOwners: r.schema.Levels.ByOwners}
 	if err := unlessBusy(ctx, func() error { return fence.RaiseLevels(ctx, r.new.query, needed) }); err != nil {
 		return err
 	}

@@ -23,6 +23,7 @@ type Upgrader struct {
 	*globalindex.Builder
 	Proxies   Proxies
 	LeaseTime time.Duration // for which an older proxy may go on serving: topology.LeaseTime
+	New bool // the cluster has never served, so no application expects the placements of earlier versions: it gets topology.Levels.ByOwners
 }
 
 // Upgrade locks older proxies out, and then gives the shards all that this program installs. Without force, the error is an *OlderProxiesError while such
@@ -52,23 +53,40 @@ func (u *Upgrader) Upgrade(ctx context.Context, force bool, progress func(string
 	if err != nil {
 		return nil, err
 	}
-	return results, u.raise(ctx, newest)
+	return results, u.raise(ctx, newest(u.New))
 }
 
-var newest = topology.Levels{Needed: topology.KnownLevel, Installed: topology.KnownLevel}
+func newest(byOwners bool) topology.Levels {
+	return topology.Levels{Needed: topology.KnownLevel, Installed: topology.KnownLevel, ByOwners: byOwners}
+}
 
-// StartAtNewest gives the newest level to a cluster that has just got its first fences, and so has nothing to upgrade. While older proxies run, the error is
+// StartAtNewest gives the newest level to a cluster that has just got its first fences, and so has nothing to upgrade. It will place tables by their owners. While older proxies run, the error is
 // an *OlderProxiesError, and the cluster stays at level 0.
 func (u *Upgrader) StartAtNewest(ctx context.Context) error {
 	if err := u.Proxies.RefuseOlder(ctx); err != nil {
 		return err
 	}
-	return u.raise(ctx, newest)
+	return u.raise(ctx, newest(true))
+}
+
+// ErrUpgradeDue says that the shards do not have the feature level for what was asked.
+var ErrUpgradeDue = errors.New("the cluster does not have the newest feature level")
+
+// PlaceByOwners sets topology.Levels.ByOwners on all shards. No existing table changes its placement by that.
+func (u *Upgrader) PlaceByOwners(ctx context.Context, on bool) error {
+	lowest, err := u.lowestLevels(ctx)
+	if err != nil {
+		return err
+	}
+	if on && lowest.Installed < topology.LevelOwners {
+		return ErrUpgradeDue
+	}
+	return u.change(ctx, func(query inspect.Query) error { return fence.SetByOwners(ctx, query, on) })
 }
 
 // lowestLevels returns the lowest levels of all shards. They differ after an interrupted upgrade, or the restore of an older backup.
 func (u *Upgrader) lowestLevels(ctx context.Context) (topology.Levels, error) {
-	lowest := newest
+	lowest := newest(false)
 	err := u.OnEach(ctx, func(query inspect.Query) error {
 		l, err := fence.ReadLevels(ctx, query)
 		lowest = topology.Levels{Needed: min(lowest.Needed, l.Needed), Installed: min(lowest.Installed, l.Installed)}
@@ -77,12 +95,17 @@ func (u *Upgrader) lowestLevels(ctx context.Context) (topology.Levels, error) {
 	return lowest, err
 }
 
-// raise raises the levels of all shards, and tells the proxies.
+// raise raises the levels of all shards.
 func (u *Upgrader) raise(ctx context.Context, to topology.Levels) error {
+	return u.change(ctx, func(query inspect.Query) error { return fence.RaiseLevels(ctx, query, to) })
+}
+
+// change changes the levels of all shards, and tells the proxies.
+func (u *Upgrader) change(ctx context.Context, onShard func(inspect.Query) error) error {
 	defer u.Changed(ctx)
 	return u.OnEach(ctx, func(query inspect.Query) error {
 		for end := time.Now().Add(busyTime); ; {
-			err := fence.RaiseLevels(ctx, query, to)
+			err := onShard(query)
 			if !errors.Is(err, fence.ErrBusy) || time.Now().After(end) || sleep.For(ctx, busyPause) != nil {
 				return err
 			}

@@ -2,88 +2,57 @@ package define
 
 import (
 	"context"
+	"slices"
 
 	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
 
-// colocateNew makes new tables child tables of the tables to which they refer (topology.Colocation), if they may be. A table that has rows already stays a
-// reference table. A new child table may in turn be the parent of others.
-func (s *change) colocateNew(ctx context.Context) error {
-	stay := make(map[string]bool)
-	var moved []topology.TableName
-	for {
-		settled := false
-		for _, r := range globalindex.Parentless(s.own()) {
-			if stay[r.Table.String()] {
-				continue
-			}
-			rows, err := s.QueryFirst(r.MaySettle())
-			if err != nil {
-				return err
-			}
-			if rows[0][0] != "t" {
-				stay[r.Table.String()] = true
-				continue
-			}
-			if err := s.OnShards(r.Settle(s.applied.NotValid)); err != nil {
-				return err
-			}
-			settled, moved = true, append(moved, r.Table.TableName)
-		}
-		if !settled {
-			return s.fencePlaced(moved)
-		}
-		if err := s.ChangeSchema(ctx, ""); err != nil {
-			return err
-		}
-	}
-}
-
-// restoresRows reports whether the session restores a dump, and a reference table has got its rows already. Every dump of pg_dump begins with these two
-// settings. It is false while tables cannot get another placement.
-func (s *change) restoresRows(ctx context.Context, t *topology.Table) (bool, error) {
+// restoresDump reports whether the session restores a dump. Every dump of pg_dump begins with these two settings.
+func (s *change) restoresDump(ctx context.Context) (bool, error) {
 	rows, err := s.Query(ctx, 0, "SELECT NOT (pg_catalog.current_setting('check_function_bodies')::boolean OR pg_catalog.current_setting('row_security')::boolean)")
-	if err != nil || rows[0][0] != "t" {
-		return false, err
-	}
-	if filled, err := s.hasRows(ctx, 0, t); !filled {
-		return false, err
-	}
-	if s.State().Hold == nil && s.State().Cluster.Snapshot().Rules.Holds() || s.State().Cluster.MovesNot(ctx, t.TableName) != nil {
-		s.Notice("\"" + t.Name + "\" stays a reference table, as other rows are on their way; see shardctl table place")
-		return false, nil
-	}
-	return true, nil
+	return err == nil && rows[0][0] == "t", err
 }
 
-// colocateRestored adds a foreign key of a dump, which comes after the rows. The tables then get the placements that they would have got without rows.
-func (s *change) colocateRestored(ctx context.Context) error {
-	if err := s.holdAll(ctx, s.t.DDL.Colocates); err != nil {
-		return err
-	}
+// placeRestored adds a foreign key of a dump, which comes after the rows. The tables then get the placements that they would have got without rows.
+func (s *change) placeRestored(ctx context.Context) error {
 	return s.Transact(ctx, s.shards, false, func() (string, error) {
-		if err := s.EnterAll(); err != nil {
+		tag, err := s.apply(ctx)
+		if err != nil {
 			return "", err
 		}
-		for _, table := range s.t.DDL.Colocates {
-			if err := s.lockTable(table.TableName, "ACCESS EXCLUSIVE"); err != nil {
+		tried := make(map[topology.TableName]bool)
+		for {
+			list := slices.DeleteFunc(s.wishes(s.before), func(w wish) bool { return tried[w.table.TableName] })
+			if len(list) == 0 {
+				return tag, nil
+			}
+			tried[list[0].table.TableName] = true
+			if err := s.placeFilled(ctx, list[0]); err != nil {
 				return "", err
 			}
 		}
-		tag, err := s.apply(ctx)
-		for _, was := range s.t.DDL.Colocates {
-			if err != nil {
-				break
-			}
-			own := s.own()
-			if table := own.Tables[was.TableName]; own.Undecided(table) && own.ColocationColumn(table) != "" {
-				err = s.place(ctx, table.TableName, topology.Placement{Parent: own.ColocationColumn(table)}, false)
-			}
-		}
-		return tag, err
 	})
+}
+
+// placeFilled grants the wish of a restored table, if it can get another placement now.
+func (s *change) placeFilled(ctx context.Context, w wish) error {
+	t, state := w.table, s.State()
+	if rows, err := s.QueryFirst(mayPlaceSQL(t, true)); err != nil || rows[0][0] != "t" || t.InParts() || t.InFamily() || len(s.own().Children(t)) > 0 {
+		return err
+	}
+	if state.Hold == nil && state.Cluster.Snapshot().Rules.Holds() || state.Cluster.MovesNot(ctx, t.TableName) != nil {
+		s.Notice("\"" + t.Name + "\" stays a " + t.Kind.String() + " table, as other rows are on their way; see shardctl table place")
+		return nil
+	}
+	if err := s.beginHold(ctx, t.TableName, topology.HoldAll); err != nil {
+		return err
+	}
+	if err := s.lockTable(t.TableName, "ACCESS EXCLUSIVE"); err != nil {
+		return err
+	}
+	return s.placeAs(ctx, t.TableName, w.to, s.own().SuggestedMark(t, w.to))
 }
 
 // holdLeaving has other sessions wait for a child table that loses its parent, if it has rows.

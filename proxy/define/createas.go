@@ -50,7 +50,9 @@ func (s *change) createEmpty(ctx context.Context, name topology.TableName, sql s
 	if refused != nil {
 		return refused
 	}
-	if notice != "" && s.planned().Tables[name].Mark == "" { // placeUnsure has told of a table with a mark
+	if t := s.planned().Tables[name]; t != nil && t.Chosen() {
+		s.Notice(ddl.ChoiceNotice(s.planned(), t))
+	} else if notice != "" && t.Mark == "" { // placeUnsure has told of a table with a mark
 		s.Notice(notice)
 	}
 	return nil

@@ -25,18 +25,14 @@ func (s *change) changePlacement(ctx context.Context) error {
 		if s.State().Hold != nil { // another table may have taken its name
 			s.notePlacement(p)
 		}
-		s.Complete("ALTER TABLE")
-		return nil
+		return s.confirmPlacement(ctx, p.Table)
 	}
 	alone := standsAlone(s.planned(), p.Table) && !p.Runs
 	hold := topology.HoldAll
 	if alone { // then clients read it while its rows are copied
 		hold = topology.HoldWrites
 	}
-	if err := s.beginHold(ctx, p.Table.TableName, hold); err != nil {
-		return err
-	}
-	if err := s.holdAll(ctx, p.Children); err != nil {
+	if err := s.holdUnlessEmpty(ctx, p, hold); err != nil {
 		return err
 	}
 	return s.Transact(ctx, s.shards, false, func() (string, error) {
@@ -63,13 +59,13 @@ func (s *change) changePlacement(ctx context.Context) error {
 // wayBack returns the statement that gives a table the placement again that it has in t.
 func wayBack(t *topology.Table) string { return t.Placement().AlterTable(t.SQL()) }
 
-// notePlacement has the map get a rule for the new placement, once the transaction has committed.
+// notePlacement has a rule that names the table follow its new placement, once the transaction has committed. It adds no rule, which would outlive the table.
 func (s *change) notePlacement(p *ddl.PlacementChange) {
 	rule := topology.SetTable{Table: p.Table.TableName, Column: p.Then}
 	if !p.Runs {
 		rule.Column, rule.Reference = p.To.Key, p.To.Kind().Replicated()
 	}
-	if rule.Table.Schema != topology.PlaceSchema { // such a table is soon gone
+	if s.planned().Rules.Names(rule.Table) {
 		s.NotePlacement(rule)
 	}
 }

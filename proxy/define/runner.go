@@ -18,6 +18,7 @@ type change struct {
 	shards []topology.ShardID
 	sql    string
 
+	before     *topology.Schema // as the statement has found it
 	applied    *ddl.Change      // what the shards have run of t.DDL: nothing during the steps before the client's text
 	computes   bool             // the steps make what a materialized view is to read, and the view is not there yet
 	schemaRead bool             // the changed schema has been read
@@ -27,6 +28,7 @@ type change struct {
 // Run is a session.Define.
 func Run(ctx context.Context, on *session.DDL, t *router.Template, shards []topology.ShardID, sql string) (read bool, err error) {
 	c := &change{DDL: on, t: t, shards: shards, sql: sql, applied: new(ddl.Change)}
+	c.before = c.planned()
 	err = c.run(ctx)
 	return c.schemaRead, err
 }
@@ -66,11 +68,16 @@ func (s *change) run(ctx context.Context) (err error) {
 	if d.Placement != nil {
 		return s.changePlacement(ctx)
 	}
-	if d.Colocates != nil {
-		if restores, err := s.restoresRows(ctx, d.Colocates[0]); err != nil {
+	if d.RevealsOwner {
+		if restores, err := s.restoresDump(ctx); err != nil {
 			return err
 		} else if restores {
-			return s.colocateRestored(ctx)
+			return s.placeRestored(ctx)
+		}
+	}
+	if d.Renamed != nil {
+		if to, mark, ok := s.inherited(d.Renamed, d.Renames); ok {
+			return s.renameAndPlace(ctx, to, mark)
 		}
 	}
 	switch {

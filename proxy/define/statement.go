@@ -98,6 +98,10 @@ func (s *change) define(ctx context.Context, run onAll, sql string) (string, err
 		s.schemaRead = true
 		err = s.followDefinition(ctx)
 	}
+	if err == nil && d.Lifts != nil && s.own().Levels.ByOwners { // only now the partitioned table has its foreign key
+		s.applied = new(ddl.Change)
+		err = s.followDefinition(ctx)
+	}
 	return tag, err
 }
 
@@ -116,7 +120,7 @@ func (s *change) placeUnsure(ctx context.Context, name topology.TableName) error
 	if err := s.mark(ctx, &ddl.TableMark{Table: name, Text: topology.MarkOf(key)}); err != nil {
 		return err
 	}
-	if schema = s.own(); key != "" || schema.ColocationColumn(schema.Tables[name]) == "" {
+	if schema = s.own(); key != "" || schema.Chooser().Choose(schema.Tables[name]).Kind().Replicated() {
 		s.Notice(ddl.FallbackNotice(name.Name, t.KeyColumn(), ddl.UnfitValues, key))
 	}
 	return nil
@@ -140,9 +144,13 @@ func (s *change) followDefinition(ctx context.Context) error {
 		if err := s.releaseChildren(ctx, s.planned()); err != nil {
 			return err
 		}
-		if err := s.colocateNew(ctx); err != nil {
-			return err
-		}
+	}
+	placed, err := s.chooseEmpty(ctx)
+	if err != nil {
+		return err
+	}
+	s.tellCreated()
+	if links = links || placed; links {
 		if err := s.keepReferredIDs(ctx); err != nil {
 			return err
 		}

@@ -23,7 +23,8 @@ func (p *Planner) alterTable(s *pg.AlterTableStmt) {
 	d := &definition{name: table.TableName, kind: table.Kind, key: table.KeyColumn(), primary: table.Primary, columns: slices.Clone(table.Columns), parts: table.InParts()}
 	d.inherits = table.Parent != (topology.TableName{}) && table.Whole == nil
 	p.placeByKeys(s, table, d)
-	defers := p.Change.Placement == nil && p.deferParent(s, table, d)
+	p.reviseForExclusion(s, table, d)
+	p.deferParent(s, table, d)
 	plain := false // something in it was made simpler
 	for _, n := range s.Cmds {
 		plain = p.withoutCast(table, n.GetAlterTableCmd()) || plain
@@ -43,7 +44,7 @@ func (p *Planner) alterTable(s *pg.AlterTableStmt) {
 		return c.Subtype == pg.AlterTableType_AT_DropColumn && c.Name == d.key
 	}
 	switch {
-	case p.Change.Placement != nil && d.reset != nil, defers: // placeByKeys or deferParent has decided
+	case p.Change.Placement != nil && !p.Change.Placement.Returns: // a new constraint or parent has decided
 	case table.Kind.ByKey() && slices.ContainsFunc(s.Cmds, dropsKey) && slices.ContainsFunc(d.columns, kept): // the new column has other values
 		p.keyAltered(table)
 	case p.Change.Placement != nil && slices.ContainsFunc(s.Cmds, beyondColumn):
@@ -165,16 +166,19 @@ func (p *Planner) alterCommand(table *topology.Table, d *definition, c *pg.Alter
 			v = c.Def.GetRangeVar()
 		}
 		other, _ := p.analysis.Table(v)
-		if other != nil && (other.Kind != table.Kind || other.KeyColumn() != table.KeyColumn()) {
+		part, whole := other, table
+		if c.Subtype == pg.AlterTableType_AT_AddInherit {
+			part, whole = table, other
+		}
+		if other != nil && (other.Kind != table.Kind || other.KeyColumn() != table.KeyColumn()) && !p.reviseForFamily(part, whole) {
 			p.analysis.Refuse(&sqltext.Error{Code: codeNotSupported, Message: quoteName(table.Name) + " and " + quoteName(other.Name) + " are not sharded alike"})
 		}
 		if c.Subtype == pg.AlterTableType_AT_AddInherit {
-			other = table
 			p.inherit(table)
 		} else if other != nil {
 			p.attach(table, other)
 		}
-		p.join(other)
+		p.join(part)
 	case pg.AlterTableType_AT_DetachPartition:
 		if c.Def.GetPartitionCmd().GetConcurrent() {
 			p.result.Scope = Bare

@@ -10,14 +10,15 @@ type Change struct {
 	After   []string // SQL for all shards behind the statement: it restores objects of the proxy that the statement changes too
 
 	// The placement of rows.
-	Create       *CreateTable      // the new table
-	Mark         *TableMark        // the rows stay where they are, and the rules for shard keys say otherwise, or do so no more
-	Placement    *PlacementChange  // the rows get another placement
-	Colocates    []*topology.Table // a reference table that may become a child table by its new foreign key, and the tables that may then follow it
-	LeavesParent *topology.Table   // a child table that loses the foreign key to its parent
+	Create       *CreateTable     // the new table
+	Mark         *TableMark       // the rows stay where they are, and the rules for shard keys say otherwise, or do so no more
+	Placement    *PlacementChange // the rows get another placement
+	RevealsOwner bool             // it only adds a foreign key, by which tables may get other placements: see topology.Chooser
+	LeavesParent *topology.Table  // a child table that loses the foreign key to its parent
 
 	// Tables and their columns.
 	Renames   topology.TableName // RENAME, SET SCHEMA: the name that the table has then, also if a column of it is renamed
+	Renamed   *topology.Table    // with Renames: the table as it was, if the statement changes its own name
 	Reshapes  *topology.Table    // the statement drops columns of this table, changes their types, or changes its owner
 	Retypes   bool               // and among these is the shard key, whose values keep their hash
 	Rewrites  bool               // it computes new values for a column that is there
@@ -56,7 +57,7 @@ func (c *Change) Rewritten() bool {
 
 // Unconditional reports whether the proxy would change a table even if the statement itself did not run, as in a branch of a DO block.
 func (c *Change) Unconditional() bool {
-	return c.Instead != "" || c.Placement != nil || c.Extends != nil || c.Renumbers != nil || c.Mark != nil || c.Colocates != nil
+	return c.Instead != "" || c.Placement != nil || c.Extends != nil || c.Renumbers != nil || c.Mark != nil
 }
 
 // TableMark is a new mark of a table (see topology.MarkOf), "" if it needs none any more.
@@ -87,5 +88,6 @@ type CreateTable struct {
 	Key     int    // index into Columns, -1 for a reference table
 	Notice  string // says where its rows will live, "" where the rules name the table
 	Unsure  bool   // the type of its shard key is known when the table is there: see Placed
+	Open    bool   // the schema may suggest another placement once the table is there: see topology.Chooser
 	New     bool   // the statement fails if the table is there already
 }

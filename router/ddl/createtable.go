@@ -59,8 +59,7 @@ func (p *Planner) createTable(s *pg.CreateStmt) {
 	case parent == nil && p.schema.BecomesSingle(d.name, d.columns):
 		d.kind = topology.Single
 		p.Change.Create = &CreateTable{Name: d.name, Columns: d.columns, Kind: d.kind, Key: -1, Notice: isSingle(d.name.Name)}
-	case parent == nil && like != nil && like.Mark != "" && like.Kind.ByKey() && !like.Settled:
-		p.placeAt(d, like.KeyColumn()) // it may become a partition of that table
+	case parent == nil && like != nil && p.placeLike(d, like):
 	case parent == nil && p.choosePlacement(d, constraints):
 	case !p.placeNew(d, parent):
 		return
@@ -78,6 +77,40 @@ func (p *Planner) createTable(s *pg.CreateStmt) {
 			p.Change.Create.Notice = storedWith(d.name.Name, c.Pktable.Relname)
 		}
 	}
+	if create := p.Change.Create; p.schema.Levels.ByOwners && parent == nil && p.schema.MayChoose(d.name) && p.schema.Tables[d.name] == nil {
+		create.Open = p.Change.Mark == nil || d.kind.Replicated()
+		if create.Open {
+			create.Notice = ""
+		}
+	}
+}
+
+// placeLike gives a new table the shard key of the table whose columns it copies, and reports whether the rules would not. It may replace that table, or become its partition.
+func (p *Planner) placeLike(d *definition, like *topology.Table) bool {
+	if !like.Kind.ByKey() || like.Settled || like.Problem != "" {
+		return false
+	}
+	if like.Mark == "" {
+		kind, key, _, _ := p.schema.Rules.Place(d.name, d.columns)
+		if !p.schema.Levels.ByOwners || !p.schema.MayChoose(d.name) || kind.ByKey() && key >= 0 && d.columns[key].Name == like.KeyColumn() {
+			return false
+		}
+	}
+	p.placeAt(d, like.KeyColumn())
+	return true
+}
+
+// ChoiceNotice tells where the rows of a table are that the proxy has placed.
+func ChoiceNotice(schema *topology.Schema, t *topology.Table) string {
+	switch {
+	case t.Settled:
+		return storedWith(t.Name, schema.ParentOf(&t.ForeignKeys[slices.IndexFunc(t.ForeignKeys, func(f topology.ForeignKey) bool { return f.Colocation })]).Name)
+	case t.Kind.OnFirstShard():
+		return isSingle(t.Name)
+	case t.Kind.Replicated():
+		return isReference(t.Name)
+	}
+	return "table " + quoteName(t.Name) + " is sharded by " + quoteName(t.KeyColumn()) + ": each shard has a part of its rows"
 }
 
 // mayBeChild reports whether a foreign key makes a new table a child table: see topology.Schema.MayColocate.

@@ -78,6 +78,11 @@ func (p *Planner) dropKey(table *topology.Table, d *definition) {
 	change := &PlacementChange{Table: table, Runs: true}
 	if kind.ByKey() && err == nil {
 		change.To.Key = d.columns[key].Name
+	} else if p.schema.Levels.ByOwners && p.schema.Open(table) && err == nil {
+		key := p.schema.Chooser().ChooseInstead(table)
+		if slices.ContainsFunc(d.columns, func(c topology.Column) bool { return c.Name == key }) {
+			change.To.Key, p.Change.Mark = key, &TableMark{d.name, topology.ChosenMark(key)}
+		}
 	}
 	if err != nil || change.To.Key != "" && table.ColumnIndex(change.To.Key) < 0 {
 		p.keyAltered(table)
@@ -139,10 +144,9 @@ func (p *Planner) placeByKeys(s *pg.AlterTableStmt, table *topology.Table, d *de
 		}
 	}
 	first := s.Cmds[0].GetAlterTableCmd()
-	if k := first.Def.GetConstraint(); len(s.Cmds) == 1 && first.Subtype == pg.AlterTableType_AT_AddConstraint && k.GetContype() == pg.ConstrType_CONSTR_FOREIGN && !k.SkipValidation &&
-		!table.InFamily() && p.schema.Undecided(table) && p.mayBeChild(d, k) {
-		p.Change.Colocates = append([]*topology.Table{table}, p.schema.WouldFollow(table)...)
-	}
+	k := first.Def.GetConstraint()
+	p.Change.RevealsOwner = len(s.Cmds) == 1 && first.Subtype == pg.AlterTableType_AT_AddConstraint && k.GetContype() == pg.ConstrType_CONSTR_FOREIGN && !k.SkipValidation &&
+		p.schema.Open(table) && (p.schema.Levels.ByOwners || p.mayBeChild(d, k))
 	if !plain || !table.Kind.ByKey() || !slices.Contains(d.reset, d.key) || !p.schema.MayChoose(d.name) {
 		return
 	}
@@ -153,6 +157,13 @@ func (p *Planner) placeByKeys(s *pg.AlterTableStmt, table *topology.Table, d *de
 		}
 	}
 	change.To.Key, _ = p.schema.Fallback(d.name, d.columns, d.reset)
+	mark := topology.MarkOf(change.To.Key)
+	if change.To.Key == "" && p.schema.Levels.ByOwners && p.schema.Open(table) {
+		if key := p.schema.Chooser().ChooseInstead(table); !slices.Contains(d.reset, key) {
+			change.To.Key = key
+		}
+		mark = p.schema.SuggestedMark(table, change.To)
+	}
 	notice := FallbackNotice(table.Name, d.key, "a foreign key resets it", change.To.Key)
 	if home := p.schema.ColocationColumn(table); change.To.Key == "" && home != "" && len(s.Cmds) == 1 && !slices.Contains(d.reset, home) {
 		if parent := p.schema.KeyParent(p.schema.ColocationKey(table, home)); !slices.Contains(p.schema.Children(table), parent) {
@@ -160,8 +171,10 @@ func (p *Planner) placeByKeys(s *pg.AlterTableStmt, table *topology.Table, d *de
 		}
 	}
 	d.place(change.To.Key)
-	p.Change.Mark = &TableMark{d.name, topology.MarkOf(change.To.Key)}
-	p.warn(notice)
+	p.Change.Mark = &TableMark{d.name, mark}
+	if !table.Chosen() {
+		p.warn(notice)
+	}
 	p.changePlacement(change)
 }
 
@@ -170,11 +183,11 @@ func storedWith(table, parent string) string {
 }
 
 // deferParent makes a child table a reference table if the foreign key to its parent becomes DEFERRABLE, or is replaced by one that is: a row that comes
-// before its parent row would have no shard. It reports whether that is so.
-func (p *Planner) deferParent(s *pg.AlterTableStmt, table *topology.Table, d *definition) bool {
+// before its parent row would have no shard.
+func (p *Planner) deferParent(s *pg.AlterTableStmt, table *topology.Table, d *definition) {
 	at := slices.IndexFunc(table.ForeignKeys, func(f topology.ForeignKey) bool { return f.Colocation })
-	if !table.Settled || at < 0 {
-		return false
+	if !table.Settled || at < 0 || p.Change.Placement != nil {
+		return
 	}
 	home := &table.ForeignKeys[at]
 	var alters, drops, adds, other bool
@@ -193,7 +206,7 @@ func (p *Planner) deferParent(s *pg.AlterTableStmt, table *topology.Table, d *de
 	}
 	switch {
 	case !alters && (!drops || !adds):
-		return false
+		return
 	case other:
 		p.refuse("the rows of "+quoteName(table.Name)+" would get another place while more than its constraints change",
 			"Make the foreign key DEFERRABLE by a statement of its own.")
@@ -201,7 +214,6 @@ func (p *Planner) deferParent(s *pg.AlterTableStmt, table *topology.Table, d *de
 	d.place("")
 	p.warn("rows cannot be stored with others by a DEFERRABLE foreign key, so table " + quoteName(table.Name) + " is a reference table now: every shard has all of its rows")
 	p.changePlacement(&PlacementChange{Table: table, Runs: true})
-	return true
 }
 
 // samePlacement has the rows of a table stay where they are when d is changed of it. Where the rules for shard keys would then place them elsewhere, the table gets a
@@ -216,9 +228,11 @@ func (p *Planner) keepPlacement(table *topology.Table, d *definition) {
 	mark := topology.MarkOf(d.key)
 	if d.kind.OnFirstShard() { // it keeps its mark: see markSingle
 		mark = topology.SingleMark
+	} else if table.Chosen() {
+		mark = topology.ChosenMark(d.key)
 	}
 	kind, key, _, err := p.schema.Rules.Place(d.name, d.columns)
-	if err == nil && kind == d.kind && (!kind.OnFirstShard() || table.Mark == "") && (key < 0 || d.columns[key].Name == d.key) {
+	if err == nil && kind == d.kind && (kind.ByKey() || table.Mark == "") && (key < 0 || d.columns[key].Name == d.key) {
 		mark = ""
 	}
 	if mark == table.Mark {

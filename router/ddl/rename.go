@@ -18,7 +18,7 @@ func (p *Planner) rename(s *pg.RenameStmt) {
 	d := &definition{name: table.TableName, kind: table.Kind, key: table.KeyColumn(), columns: slices.Clone(table.Columns)}
 	switch s.RenameType {
 	case pg.ObjectType_OBJECT_TABLE:
-		d.name.Name = s.Newname
+		d.name.Name, p.Change.Renamed = s.Newname, table
 	case pg.ObjectType_OBJECT_COLUMN:
 		if s.Subname == d.key {
 			d.key = s.Newname
@@ -51,6 +51,6 @@ func (p *Planner) moveToSchema(s *pg.AlterObjectSchemaStmt) {
 		return
 	}
 	d := &definition{name: topology.TableName{Schema: s.Newschema, Name: table.Name}, kind: table.Kind, key: table.KeyColumn(), columns: table.Columns}
-	p.Change.Renames = d.name
+	p.Change.Renames, p.Change.Renamed = d.name, table
 	p.samePlacement(table, d)
 }

@@ -33,9 +33,23 @@ func ReadLevels(ctx context.Context, query inspect.Query) (topology.Levels, erro
 	return h.levels, err
 }
 
-// RaiseLevels raises the feature levels of a shard. It never lowers one. Older proxies stop using the shard within topology.LeaseTime. After ErrBusy, the
-// caller should try again.
+// RaiseLevels raises the feature levels of a shard. It never lowers one, and never clears ByOwners. Older proxies stop using the shard within
+// topology.LeaseTime. After ErrBusy, the caller should try again.
 func RaiseLevels(ctx context.Context, query inspect.Query, to topology.Levels) error {
+	return changeLevels(ctx, query, func(l topology.Levels) topology.Levels {
+		return topology.Levels{Needed: max(to.Needed, l.Needed), Installed: max(to.Installed, l.Installed), ByOwners: to.ByOwners || l.ByOwners}
+	})
+}
+
+// SetByOwners sets topology.Levels.ByOwners on a shard that has topology.LevelOwners.
+func SetByOwners(ctx context.Context, query inspect.Query, on bool) error {
+	return changeLevels(ctx, query, func(l topology.Levels) topology.Levels {
+		l.ByOwners = on
+		return l
+	})
+}
+
+func changeLevels(ctx context.Context, query inspect.Query, changed func(topology.Levels) topology.Levels) error {
 	return change(ctx, query, func(tx *transaction) error {
 		h := &found{}
 		if err := h.readState(ctx, tx); err != nil {
@@ -44,7 +58,7 @@ func RaiseLevels(ctx context.Context, query inspect.Query, to topology.Levels) e
 		if !h.installed() {
 			return ErrNotInstalled
 		}
-		next := topology.Levels{Needed: max(to.Needed, h.levels.Needed), Installed: max(to.Installed, h.levels.Installed)}
+		next := changed(h.levels)
 		if next == h.levels {
 			return nil
 		}

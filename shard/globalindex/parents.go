@@ -10,47 +10,20 @@ import (
 	"shardproxy/topology"
 )
 
-// Parentless gives the foreign keys of a schema by which the rows of a reference table could be co-located with those to which they refer (topology.Colocation): at most one of
-// each table, the first by name.
-func Parentless(schema *topology.Schema) (list []Reference) {
-	for _, t := range schema.Tables {
-		for i := range t.ForeignKeys {
-			f := &t.ForeignKeys[i]
-			if parent := schema.ParentOf(f); schema.MayColocate(t, parent, f) {
-				list = append(list, Reference{Table: t, Parent: parent, Key: f, schema: schema})
-				break
-			}
-		}
-	}
-	slices.SortFunc(list, compareReferences)
-	return list
-}
-
 // parentMax is up to which size, in bytes, a table gets the index within a transaction by which others are co-located with it.
 const parentMax = 256 << 20
 
-// MaySettle is the SQL that tells whether the rows of its table may be co-located with those to which they refer from now on: there are none yet, and these can be found
-// soon.
-func (r *Reference) MaySettle() string {
-	sql := "SELECT NOT EXISTS (SELECT FROM " + r.Table.SQL() + ")"
-	if r.Key.To[0] != r.Parent.KeyColumn() && !r.found() {
-		sql += fmt.Sprintf(" AND pg_catalog.pg_table_size(%s) OPERATOR(pg_catalog.<) %d", topology.Literal(r.Parent.SQL()), parentMax)
+// FindsParentsSoon is the query whether the rows to which f refers can be found by a global index soon. It is "" if they can now, or need none.
+func FindsParentsSoon(schema *topology.Schema, f *topology.ForeignKey) string {
+	parent := schema.KeyParent(f)
+	indexed := func(u topology.Unique) bool { return u.IsOn(f.To) && schema.Entries(parent, &u) != nil }
+	if f.To[0] == parent.KeyColumn() || slices.ContainsFunc(parent.Uniques, indexed) {
+		return ""
 	}
-	return sql
+	return fmt.Sprintf("SELECT pg_catalog.pg_table_size(%s) OPERATOR(pg_catalog.<) %d", topology.Literal(parent.SQL()), parentMax)
 }
 
-// found reports whether there is a global index of the column to which it refers.
-func (r *Reference) found() bool {
-	return slices.ContainsFunc(r.Parent.Uniques, func(u topology.Unique) bool {
-		return u.IsOn(r.Key.To) && r.schema.Entries(r.Parent, &u) != nil
-	})
-}
-
-// Settle is the SQL by which the rows of its table are co-located with those to which they refer from now on. The table has none yet. loose says that the foreign key
-// was made with NOT VALID.
-func (r *Reference) Settle(loose bool) string { return Settle(r.Table, r.Key, loose) }
-
-// Settle is the same for rows that are there, and live so already.
+// Settle is the SQL by which the rows of t count as co-located with those to which they refer by f. loose says that the foreign key is to stay NOT VALID.
 func Settle(t *topology.Table, f *topology.ForeignKey, loose bool) string {
 	name := topology.Identifier(f.Name)
 	sql := "COMMENT ON CONSTRAINT " + name + " ON " + t.SQL() + " IS " + topology.Literal(topology.ColocationMark)

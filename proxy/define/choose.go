@@ -1,0 +1,293 @@
+package define
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"shardproxy/router/ddl"
+	"shardproxy/shard/fence"
+	"shardproxy/shard/globalindex"
+	"shardproxy/topology"
+)
+
+// A migration reveals the owner of a table step by step: the table, a column, a foreign key, the table to which a column refers. So after each statement, the
+// tables that are still empty get the placement that the schema now suggests (topology.Chooser). A table with rows stays where it is.
+
+// wish is a placement that the schema suggests for a table, and that the table does not have.
+type wish struct {
+	table *topology.Table
+	to    topology.Placement
+}
+
+// chooseRounds bounds how often one statement lets tables follow each other. No real schema has a longer chain of parents.
+const chooseRounds = 32
+
+// wishes returns the wishes that have come up since the schema before, in the order of the names.
+func (s *change) wishes(before *topology.Schema) (list []wish) {
+	own := s.own()
+	tables, attracts := s.changedPart().Now.Tables, false
+	for name, t := range tables {
+		was := before.Tables[name]
+		attracts = attracts || name.Schema != topology.IndexSchema && t.Kind.ByKey() && (was == nil || !was.Kind.ByKey())
+	}
+	if attracts { // any table may refer to it
+		tables = own.Tables
+	} else {
+		tables = withParents(own, tables)
+	}
+	now, then := own.Chooser(), before.Chooser()
+	for name, t := range tables {
+		if !own.Open(t) {
+			continue
+		}
+		to := now.Choose(t)
+		if to == t.Placement() {
+			continue
+		}
+		was := before.Tables[name]
+		if was != nil && was.Placement() == t.Placement() && (len(t.ForeignKeys) < len(was.ForeignKeys) || before.Open(was) && then.Choose(was) == to) {
+			continue
+		}
+		list = append(list, wish{t, to})
+	}
+	slices.SortFunc(list, func(a, b wish) int { return a.table.Compare(b.table.TableName) })
+	return list
+}
+
+// withParents returns some tables, and the tables to which their foreign keys lead.
+func withParents(schema *topology.Schema, tables map[topology.TableName]*topology.Table) map[topology.TableName]*topology.Table {
+	all := maps.Clone(tables)
+	for _, t := range tables {
+		for i := range t.ForeignKeys {
+			if parent := schema.ParentOf(&t.ForeignKeys[i]); parent != nil {
+				all[parent.TableName] = parent
+			}
+		}
+	}
+	return all
+}
+
+// chooseEmpty gives empty tables the placements that the statement suggests, and reports whether there was one. Their global indexes and keys are left to the caller.
+func (s *change) chooseEmpty(ctx context.Context) (placed bool, err error) {
+	var unchecked []globalindex.Reference // the planner has had these added as NOT VALID, because they seemed to lead to other shards
+	stay := make(map[topology.TableName]bool)
+	for range chooseRounds {
+		list := slices.DeleteFunc(s.wishes(s.before), func(w wish) bool { return stay[w.table.TableName] })
+		if len(list) == 0 {
+			break
+		}
+		if !placed && !s.applied.NotValid {
+			unchecked = slices.DeleteFunc(globalindex.Unbound(s.own()), func(r globalindex.Reference) bool { return !r.Key.Unchecked })
+		}
+		if at := slices.IndexFunc(list, func(w wish) bool { return w.table.Kind.ByKey() }); at >= 0 { // the others may depend on it
+			list = list[at : at+1]
+		}
+		var granted []wish
+		for _, w := range list {
+			may, err := s.mayGrant(ctx, &w)
+			if err != nil {
+				return false, err
+			}
+			if stay[w.table.TableName] = !may; may {
+				granted = append(granted, w)
+			}
+		}
+		if err := s.grant(ctx, granted); err != nil {
+			return false, err
+		}
+		placed = placed || len(granted) > 0
+	}
+	if !placed {
+		return false, nil
+	}
+	return true, s.validateLocal(ctx, unchecked)
+}
+
+// mayGrant reports whether a table is empty, stays so until the transaction ends, and can get its placement. It may reduce the wish for a parent to one for a shard key.
+func (s *change) mayGrant(ctx context.Context, w *wish) (bool, error) {
+	own, t := s.own(), w.table
+	committed := s.State().Cluster.Snapshot().Schema.Tables[t.TableName] != nil
+	if t.Kind.ByKey() && (t.InParts() || len(own.Children(t)) > 0 || committed && s.State().Cluster.MovesNot(ctx, t.TableName) != nil) {
+		return false, nil
+	}
+	if w.to.Parent != "" {
+		f := own.ColocationKey(t, w.to.Parent)
+		if !own.Levels.ByOwners && own.LeadsToKeys(f) { // the rules alone make a child table only of a new foreign key
+			return false, nil
+		}
+		if sql := globalindex.FindsParentsSoon(own, f); sql != "" {
+			rows, err := s.QueryFirst(sql)
+			if err != nil {
+				return false, err
+			}
+			if rows[0][0] != "t" {
+				if w.to = (topology.Placement{Key: w.to.Parent}); !own.Levels.ByOwners || w.to == t.Placement() {
+					return false, nil
+				}
+			}
+		}
+	}
+	rows, err := s.QueryFirst(mayPlaceSQL(t, own.Levels.ByOwners))
+	if err != nil || rows[0][0] != "t" {
+		return false, err
+	}
+	if create := s.applied.Create; create != nil && create.New && create.Name == t.TableName {
+		return true, nil
+	}
+	oldSnapshot := !s.ReadsCommitted()
+	if empty, err := s.isEmpty(ctx, t, oldSnapshot); !empty || !committed {
+		return empty, err
+	}
+	if err := s.OnShards("LOCK TABLE " + t.SQL() + " IN SHARE ROW EXCLUSIVE MODE"); err != nil {
+		return false, err
+	}
+	return s.isEmpty(ctx, t, oldSnapshot)
+}
+
+// mayPlaceSQL is the query whether the role owns a table. If strict, the table must also have no exclusion constraint, which would hold on each shard only.
+func mayPlaceSQL(t *topology.Table, strict bool) string {
+	sql := "SELECT pg_catalog.pg_has_role(c.relowner, 'USAGE')"
+	if strict {
+		sql += " AND NOT EXISTS (SELECT FROM pg_catalog.pg_index i WHERE i.indrelid OPERATOR(pg_catalog.=) c.oid AND i.indisexclusion)"
+	}
+	return sql + " FROM pg_catalog.pg_class c WHERE c.oid OPERATOR(pg_catalog.=) " + topology.Literal(t.SQL()) + "::pg_catalog.regclass"
+}
+
+// isEmpty reports whether a table surely has no rows. Where a policy or an old snapshot could hide some, it must never have had any.
+func (s *change) isEmpty(ctx context.Context, t *topology.Table, oldSnapshot bool) (bool, error) {
+	sql := "SELECT NOT EXISTS (SELECT FROM " + t.SQL() + ")"
+	if t.Policies || oldSnapshot {
+		sql = "SELECT true"
+		for _, part := range s.current().WithParts(t) {
+			sql += " AND pg_catalog.pg_relation_size(" + topology.Literal(part.SQL()) + ") OPERATOR(pg_catalog.=) 0"
+		}
+	}
+	shards := s.shards
+	if t.Kind.Replicated() {
+		shards = shards[:1]
+	}
+	for _, shard := range shards {
+		if rows, err := s.Query(ctx, shard, sql); err != nil || rows[0][0] != "t" {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
+// grant gives empty tables their placements. Reference tables only need a mark, or a comment on a new foreign key, and get these together.
+func (s *change) grant(ctx context.Context, list []wish) error {
+	var statements []string
+	var marked []topology.TableName
+	var others []wish
+	for _, w := range list {
+		t, f := w.table, s.own().ColocationKey(w.table, w.to.Parent)
+		switch {
+		case t.Kind.ByKey() || f != nil && s.own().LeadsToKeys(f):
+			others = append(others, w)
+			continue
+		case f != nil:
+			statements = append(statements, globalindex.Settle(t, f, s.applied.NotValid))
+		default:
+			statements = append(statements, fence.Mark(t.TableName, s.own().SuggestedMark(t, w.to)))
+		}
+		marked = append(marked, t.TableName)
+	}
+	if len(marked) > 0 {
+		if err := s.OnShards(statements...); err != nil {
+			return err
+		}
+		if err := s.ChangeSchema(ctx, ""); err != nil {
+			return err
+		}
+		if err := s.fencePlaced(marked); err != nil {
+			return err
+		}
+	}
+	for _, w := range others {
+		if err := s.placeAs(ctx, w.table.TableName, w.to, s.own().SuggestedMark(w.table, w.to)); err != nil {
+			return err
+		}
+	}
+	for _, w := range list {
+		s.tellChoice(w.table.TableName)
+	}
+	return nil
+}
+
+// placeAs is place for a placement that no user has ordered. The table then has this mark.
+func (s *change) placeAs(ctx context.Context, name topology.TableName, to topology.Placement, mark string) error {
+	if err := s.place(ctx, name, to, false); err != nil || s.own().Tables[name].Mark == mark {
+		return err
+	}
+	return s.mark(ctx, &ddl.TableMark{Table: name, Text: mark})
+}
+
+// tellChoice tells the client of a table's new placement. For a new table that is left to tellCreated.
+func (s *change) tellChoice(name topology.TableName) {
+	if create := s.applied.Create; s.own().Levels.ByOwners && (create == nil || create.Name != name) {
+		s.Notice(ddl.ChoiceNotice(s.own(), s.own().Tables[name]))
+	}
+}
+
+// tellCreated tells the client of the placement of a new table, where the planner could not know it.
+func (s *change) tellCreated() {
+	create := s.applied.Create
+	if create == nil || !create.Open {
+		return
+	}
+	if t := s.own().Tables[create.Name]; t != nil && (t.Chosen() || t.Settled || t.Kind.Replicated()) {
+		s.Notice(ddl.ChoiceNotice(s.own(), t))
+	}
+}
+
+// validateLocal validates those of some foreign keys that stay on one shard after all.
+func (s *change) validateLocal(ctx context.Context, list []globalindex.Reference) error {
+	own := s.own()
+	var statements []string
+	for _, r := range list {
+		t := own.Tables[r.Table.TableName]
+		for i := range t.ForeignKeys {
+			if f := &t.ForeignKeys[i]; f.Name == r.Key.Name && f.Unchecked && !own.Strays(t, f) && !own.LeadsToKeys(f) {
+				statements = append(statements, "ALTER TABLE "+t.SQL()+" VALIDATE CONSTRAINT "+topology.Identifier(f.Name))
+			}
+		}
+	}
+	if len(statements) == 0 {
+		return nil
+	}
+	if err := s.OnShards(statements...); err != nil {
+		return err
+	}
+	return s.ChangeSchema(ctx, "")
+}
+
+// confirmPlacement answers a user who orders the placement that a table has. From then on, the schema suggests no other.
+func (s *change) confirmPlacement(ctx context.Context, t *topology.Table) error {
+	if t.Mark == topology.MarkOf(t.KeyColumn()) || !s.planned().Open(t) || t.Kind.ByKey() && !t.Chosen() {
+		s.Complete("ALTER TABLE")
+		return nil
+	}
+	return s.Transact(ctx, s.shards, false, func() (string, error) {
+		if err := s.EnterAll(); err != nil {
+			return "", err
+		}
+		s.schemaRead = true
+		return "ALTER TABLE", s.mark(ctx, &ddl.TableMark{Table: t.TableName, Text: topology.MarkOf(t.KeyColumn())})
+	})
+}
+
+// holdUnlessEmpty has others wait for a table and its children. A migration that revises the proxy's own choice for an empty table needs no hold, as the choice had none.
+func (s *change) holdUnlessEmpty(ctx context.Context, p *ddl.PlacementChange, hold topology.TableHold) error {
+	if p.Runs && s.planned().Levels.ByOwners && s.planned().Open(p.Table) {
+		if empty, err := s.isEmpty(ctx, p.Table, false); err != nil { // asPlanned refuses an old snapshot
+			return err
+		} else if empty {
+			return s.State().Cluster.MovesNot(ctx, p.Table.TableName)
+		}
+	}
+	if err := s.beginHold(ctx, p.Table.TableName, hold); err != nil {
+		return err
+	}
+	return s.holdAll(ctx, p.Children)
+}
