@@ -47,6 +47,7 @@ func scrapeAll(t *testing.T) map[string]labelSet {
 	AddStreams(registry, func() []consumers.Summary {
 		return []consumers.Summary{{Consumer: "warehouse", Behind: 5, Retained: 7, Overfull: "s1", Gone: []string{"s2", "s3"}}}
 	})
+	AddGain(registry, measured{f})
 	AddMoves(registry, func() []coordinator.Status { return []coordinator.Status{{}} })
 	url, _ := httpServer(t, HTTPConfig{Metrics: registry})
 	_, text := get(t, url+"/metrics")
@@ -54,6 +55,7 @@ func scrapeAll(t *testing.T) map[string]labelSet {
 		`shardproxy_build_info{version="1.2.3"} 1`, `shardproxy_catalog_up 0`, `shardproxy_trace_spans_total{result="dropped"} 3`,
 		`shardproxy_stream_behind_bytes{consumer="warehouse"} 5`, `shardproxy_stream_retained_bytes{consumer="warehouse"} 7`,
 		`shardproxy_stream_lost_shards{consumer="warehouse"} 2`, `shardproxy_stream_alarm{consumer="warehouse",reason="lost",shard="s2"} 1`,
+		`shardproxy_gain{of="cluster"} 1.5`, `shardproxy_table_alarm{reason="large",table="public.countries"} 1`,
 		`shardproxy_certificate_expiry_timestamp_seconds{setting="server_tls.root_cert"} 1.7726112e+09`,
 	} {
 		if !strings.Contains(text, "\n"+want+"\n") {

@@ -63,6 +63,7 @@ type Config struct {
 	Schemas                func(ctx context.Context, shards ...string) ([]doctor.SchemaDifference, error) // see doctor.Doctor.CompareSchemas; nil: there is none
 	Consumers              *consumers.Cluster                                                             // reaches the replication slots of the consumers of changes; nil: the console has no access to the shards
 	Heat                   *heat.Heat                                                                     // what the sessions have sampled; nil: nothing
+	Gain                   Gain                                                                           // measures the gain and the tables; nil: nothing does
 	Log                    *slog.Logger
 }
 

@@ -2,9 +2,11 @@ package admin
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 
 	"shardproxy/proxy/backend"
+	"shardproxy/topology"
 )
 
 // detailMost bounds the nodes, the pools and the shards that have metrics of their own, each with about ten series. A
@@ -18,8 +20,8 @@ const workMost = 256
 type leftOut struct{ nodes, pools, shards, work int }
 
 // shorten drops what exceeds detailMost. Of the nodes it keeps those with a trouble, of the pools those with the
-// longest total wait. With too many shards, it drops the number of ranges of each. Of the shards
-// with work it keeps the first workMost.
+// longest total wait. With too many shards, it drops the ranges and statements of each. Of the shards
+// with work it keeps the first workMost. Of too many written tables it keeps the reference tables.
 func (p *picture) shorten() {
 	if n := len(p.nodes); n > detailMost {
 		p.nodes = slices.DeleteFunc(slices.Clone(p.nodes), func(n backend.NodeInfo) bool { return n.Trouble == backend.Fine })
@@ -33,6 +35,13 @@ func (p *picture) shorten() {
 	}
 	if n := len(p.shards); n > workMost {
 		p.shards, p.leftOut.work = p.shards[:workMost], n-workMost
+	}
+	if len(p.Writes) > detailMost {
+		p.Writes = maps.Clone(p.Writes)
+		maps.DeleteFunc(p.Writes, func(name topology.TableName, _ int64) bool {
+			t := p.snapshot.Schema.Tables[name]
+			return t == nil || !t.Kind.Replicated()
+		})
 	}
 	if n := len(p.snapshot.Shards); n > detailMost {
 		p.leftOut.shards = n

@@ -149,6 +149,7 @@ func newFixed(t testing.TB) *fixed {
 	return &fixed{
 		shards: []*cluster.ShardStats{s1},
 		counters: cluster.Counters{
+			Work:    cluster.Work{Statements: 9, Executed: map[string]int64{"s1": 6, "s2": 5}, Writes: map[topology.TableName]int64{name("countries"): 2}},
 			Started: morning, Clients: 12, Panics: 1, Rounds: 13, Transactions: 11, Received: 1000, Sent: 2000,
 			ByKind: map[string]int64{"keyed": 9, "scatter": 4}, Errors: map[string]int64{"0A000": 3, "23505": 2},
 			Latency: latency, LatencySum: 2600 * time.Microsecond, Waited: 3 * time.Second,

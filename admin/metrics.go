@@ -45,7 +45,7 @@ func NewCollector(src Source, whole bool) *Collector {
 	return &Collector{
 		src:     src,
 		whole:   whole,
-		metrics: slices.Concat(workMetrics(), poolMetrics(), topologyMetrics(), nodeMetrics(), driftMetrics(), shardMetrics(), healthMetrics()),
+		metrics: slices.Concat(workMetrics(), poolMetrics(), topologyMetrics(), nodeMetrics(), driftMetrics(), shardMetrics(), gainMetrics(), healthMetrics()),
 		rounds: prometheus.NewDesc("shardproxy_round_duration_seconds",
 			"From a client's message to ReadyForQuery.", nil, nil),
 		byShard: prometheus.NewDesc("shardproxy_shard_round_duration_seconds",

@@ -133,6 +133,22 @@ groups:
           summary: "A move needs an operator ({{ $labels.reason }})"
           description: "Look at shardctl moves. See docs/reference/metrics.md."
 
+      - alert: ShardproxyReferenceTableWritten
+        expr: max by (job, table) (shardproxy_table_alarm{reason="written"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Reference table {{ $labels.table }} is written often, each time on every shard"
+          description: "More shards do not help these writes. shardctl advise finds a placement for the table. See docs/operate/monitor.md."
+
+      - alert: ShardproxyReferenceTableLarge
+        expr: max by (job, table) (shardproxy_table_alarm{reason="large"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Reference table {{ $labels.table }} is large, and every shard has all of it"
+          description: "shardctl advise finds a placement for the table. See docs/operate/monitor.md."
+
       - alert: ShardproxyStreamRetainsLog
         expr: max by (job, consumer) (shardproxy_stream_alarm{reason="retained"}) > 0
         for: 5m

@@ -41,6 +41,9 @@ func (a *copyReader) copyStmt(s *pg.CopyStmt) {
 	if s.WhereClause != nil {
 		a.expression(s.WhereClause, &scope{level: &level{top: true}})
 	}
+	if s.IsFrom && c.Table != nil {
+		a.noteWritten(c.Table)
+	}
 	if s.IsFrom && c.Table != nil && c.Table.Kind.Replicated() {
 		a.copies = append(a.copies, c.Table)
 		a.placeCopies(nil)

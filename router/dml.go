@@ -40,6 +40,7 @@ func (a *reader) target(v *pg.RangeVar) (it *item, table *topology.Table, ok boo
 	if it, ok = a.base(table, v.Alias); !ok {
 		return it, nil, false
 	}
+	a.noteWritten(table)
 	if table.Kind.Replicated() {
 		a.copies = append(a.copies, table)
 	}

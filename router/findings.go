@@ -137,6 +137,13 @@ func (a *findings) mention(table *topology.Table) {
 	a.t.Tables = append(a.t.Tables, table)
 }
 
+// noteWritten adds a table to Template.Written.
+func (a *findings) noteWritten(table *topology.Table) {
+	if table.Placed() && !slices.Contains(a.t.Written, table) {
+		a.t.Written = append(a.t.Written, table)
+	}
+}
+
 // unknown notes a relation that the schema does not hold.
 func (a *findings) unknown(v *pg.RangeVar) {
 	name := v.Relname

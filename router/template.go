@@ -58,6 +58,7 @@ type Template struct {
 	Traits  Traits
 	Params  int // highest $n
 	Tables  []*topology.Table
+	Written []*topology.Table // of Tables: the targets of its INSERT, UPDATE, DELETE, MERGE or COPY
 	Routing Routing
 	Refusal Refusal
 	Effects Effects

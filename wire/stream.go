@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 
 	"shardproxy/wire/loop"
 )
@@ -68,6 +69,9 @@ type Stream struct {
 	werr error
 
 	BytesRead, BytesWritten int64
+
+	// Completed, if set, counts the statements that the peer, a server, has ended with or without an error. BEGIN, COMMIT and SET are left out.
+	Completed *atomic.Int64
 
 	// Corked keeps Forward from flushing this stream before it waits for more input, so that TakeBack can still
 	// remove what was written.
@@ -264,6 +268,7 @@ func (s *Stream) Next(limit int) ([]byte, error) {
 	}
 	m := s.buf[s.r : s.r+headSize+body]
 	s.r += headSize + body
+	s.count(m)
 	return m, nil
 }
 
@@ -347,6 +352,13 @@ func (s *Stream) Forward(dst *Stream, stop *Types) (byte, error) {
 			n := int(int32(binary.BigEndian.Uint32(s.buf[s.r+1:])))
 			if n < 4 {
 				return 0, fmt.Errorf("%w: type %q, length %d", ErrMalformed, typ, n)
+			}
+			if s.Completed != nil && endsStatement(typ) {
+				head := min(n+1, tagBytes)
+				if s.w-s.r < head {
+					break
+				}
+				s.count(s.buf[s.r : s.r+head])
 			}
 			s.rest = n + 1
 		}

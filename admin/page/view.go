@@ -86,11 +86,12 @@ func newView(ask func(command string) Table, user, filter string) *view {
 	for i, r := range shards.records() {
 		v.shards[r.text("shard")] = i
 	}
-	v.Tiles = tiles(ask("SHOW STATS").first(), ask("SHOW LISTS").by("list"), nodes)
+	tables := ask("SHOW TABLE STATS")
+	v.Tiles = append(gainTiles(ask("SHOW GAIN").first(), tables), tiles(ask("SHOW STATS").first(), ask("SHOW LISTS").by("list"), nodes)...)
 	v.Ring = v.newRing(ask("SHOW RANGES"), hotKeys, epoch.text("epoch"))
 	v.Shards = v.shardSection(shards, ask("SHOW HOT SHARDS").by("shard"))
 	v.Sections = []section{
-		v.moveSection(ask("SHOW MOVES")), v.keySection(hotKeys), v.rangeSection(ask("SHOW HOT RANGES")),
+		v.tableSection(tables), v.moveSection(ask("SHOW MOVES")), v.keySection(hotKeys), v.rangeSection(ask("SHOW HOT RANGES")),
 		v.scatterSection(ask("SHOW SCATTERS")), v.slowSection(ask("SHOW SLOW")), v.nodeSection(nodes), v.poolSection(ask("SHOW POOLS")),
 	}
 	return v

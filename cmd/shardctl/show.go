@@ -1,9 +1,6 @@
 package main
 
 import (
-	"errors"
-	"strconv"
-
 	"github.com/spf13/cobra"
 
 	"shardproxy/admin/form"
@@ -17,6 +14,7 @@ func (o *options) showCommands() (list []*cobra.Command) {
 		{"nodes", "PostgreSQL servers, what they were found to be, and the connections of this proxy to them", "SHOW NODES"},
 		{"ranges", "Key ranges and their shards; an end of - is the end of the ring", "SHOW RANGES"},
 		{"tables", "Tables, their shard keys, and why rows cannot be placed", "SHOW TABLES"},
+		{"gain", "Statements of clients, divided by those on the busiest shard; of all proxies, in the last minute", "SHOW GAIN"},
 		{"peers", "The other proxies, as this one knows them", "SHOW PEERS"},
 		{"pools", "Connections of this proxy to the nodes, by pool", "SHOW POOLS"},
 		{"epoch", "Number and checksum of the topology that this proxy goes by", "SHOW EPOCH"},
@@ -62,59 +60,6 @@ func (p *printer) printRecord(cmd *cobra.Command, r *record) error {
 		return r.json(cmd.OutOrStdout())
 	}
 	return r.text(cmd.OutOrStdout())
-}
-
-func (o *options) statusCommand() *cobra.Command {
-	return &cobra.Command{
-		Use: "status", Short: "The cluster at a glance", Args: between(0, 0), ValidArgsFunction: cobra.NoFileCompletions,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			tables, err := o.queryAll(cmd, "SHOW VERSION; SHOW EPOCH; SHOW LISTS; SHOW TABLES; SHOW PEERS", commandTimeout)
-			if err != nil {
-				return err
-			}
-			r := status(&tables[0], &tables[1], &tables[2], &tables[3], &tables[4])
-			if level, err := o.query(cmd, "SHOW LEVEL"); err == nil {
-				r.add("feature_level", level.value(0, "cluster_level"), true)
-				r.add("upgrade", level.value(0, "upgrade"), false)
-				r.add("owners", level.value(0, "owners"), false)
-			} else if !errors.As(err, new(refusal)) { // proxies of level 0 do not know the command
-				return err
-			}
-			return o.printRecord(cmd, r)
-		},
-	}
-}
-
-// status combines the answers to five commands of the console.
-func status(version, epoch, lists, tables, peers *table) *record {
-	r := &record{}
-	r.add("version", version.value(0, "version"), false)
-	for _, column := range []string{"cluster", "epoch", "checksum"} {
-		r.add(column, epoch.value(0, column), column == "epoch")
-	}
-	counts := map[string]string{}
-	for i := range lists.rows {
-		counts[lists.value(i, "list")] = lists.value(i, "items")
-	}
-	for _, list := range []string{"shards", "nodes", "ranges", "tables"} {
-		r.add(list, counts[list], true)
-	}
-	r.add("tables_with_problems", count(tables, func(row int) bool { return tables.value(row, "problem") != "" }), true)
-	r.add("clients", counts["used_clients"], true)
-	r.add("peers", strconv.Itoa(len(peers.rows)), true)
-	r.add("peers_alive", count(peers, func(row int) bool { return peers.value(row, "status") == "alive" }), true)
-	r.add("peers_at_this_epoch", count(peers, func(row int) bool { return peers.value(row, "epoch") == epoch.value(0, "epoch") }), true)
-	return r
-}
-
-func count(t *table, is func(row int) bool) string {
-	n := 0
-	for i := range t.rows {
-		if is(i) {
-			n++
-		}
-	}
-	return strconv.Itoa(n)
 }
 
 func (o *options) locateCommand() *cobra.Command {

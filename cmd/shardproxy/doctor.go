@@ -12,7 +12,7 @@ import (
 func (s *service) newDoctor() (*doctor.Doctor, error) {
 	cfg := doctor.Config{
 		Cluster: s.config.Cluster.Name, Snapshot: s.server.Snapshot, OnNode: s.server.OnNode, Connections: s.server.MayOpen, KeptOut: s.server.KeptOut,
-		Entries: s.server.Uniques().Check, StreamLimits: s.streamLimits,
+		Entries: s.server.Uniques().Check, StreamLimits: s.streamLimits, Gain: s.gain.Report,
 	}
 	if s.gossip != nil {
 		cfg.Peers = s.gossip.Peers

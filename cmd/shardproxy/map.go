@@ -81,7 +81,7 @@ func (s *service) newGossip(keeper *keeper.Keeper) (*gossip.Group, error) {
 	gossip, err := gossip.New(gossip.Config{
 		Cluster: s.config.Cluster.Name, Node: name, Version: version.Text(),
 		BindAddr: ip.String(), BindPort: address.Port, Advertise: g.Advertise,
-		Seeds: g.Seeds, Keys: keys, Timing: gossip.LAN, OnCancel: s.cancelForPeer, OnTies: s.tiesForPeer,
+		Seeds: g.Seeds, Keys: keys, Timing: gossip.LAN, OnCancel: s.cancelForPeer, OnTies: s.tiesForPeer, OnGather: s.figuresForPeer,
 		OnHealth: func(it topology.HealthItem) { s.server.Hear(it) }, // gossip only runs when there is a server
 		Log:      s.log,
 	}, keeper)

@@ -23,6 +23,7 @@ import (
 	"shardproxy/cmd/shardproxy/giveback"
 	"shardproxy/internal/config"
 	"shardproxy/internal/version"
+	"shardproxy/operate/gain"
 	"shardproxy/operate/join"
 	"shardproxy/proxy"
 	"shardproxy/proxy/cluster"
@@ -118,6 +119,7 @@ type service struct {
 	server    *proxy.Server
 	console   *admin.Console
 	streams   *consumers.Watcher
+	gain      *gain.Monitor
 	listeners []net.Listener // for clients
 	web       net.Listener   // for metrics and health; may be nil
 
@@ -199,6 +201,8 @@ func newService(ctx context.Context, file string, prepare prepareFunc) (*service
 	if s.gossip != nil {
 		console.Peers, console.Gossip = s.gossip.Peers, s.gossip
 	}
+	s.gain = s.newGainMonitor()
+	console.Gain = s.gain
 	d, err := s.newDoctor()
 	if err != nil {
 		return nil, err
@@ -287,6 +291,7 @@ func (s *service) runBeside(ctx context.Context, g *errgroup.Group, hangup <-cha
 	until(ctx, g, s.server.Sweep)
 	until(ctx, g, s.server.Run)
 	until(ctx, g, s.console.Run)
+	until(ctx, g, s.gain.Run)
 	if t := s.server.Config.Tracer; t != nil {
 		until(ctx, g, t.Run)
 	}
@@ -314,6 +319,7 @@ func (s *service) serveClients(ctx context.Context, g *errgroup.Group) {
 	if s.web != nil {
 		metrics := admin.NewRegistry(s.server)
 		admin.AddVersion(metrics, version.Text())
+		admin.AddGain(metrics, s.gain)
 		admin.AddStreams(metrics, s.streams.Summaries)
 		if t := s.server.Config.Tracer; t != nil {
 			admin.AddTraces(metrics, t.Counts)

@@ -10,15 +10,8 @@ import (
 
 // newStreamWatcher returns the watcher of the consumers of changes. With gossip, the proxies choose one of them to watch.
 func (s *service) newStreamWatcher() *consumers.Watcher {
-	onPrimary := func(ctx context.Context, shard *topology.Shard, f func(inspect.Query) error) error {
-		node := shard.Nodes[0]
-		if s.keeper == nil { // no failover changes the map of a file
-			node = s.server.Watch.Shard(shard).View().Primary.Node
-		}
-		return s.server.OnNode(ctx, node, f)
-	}
 	return &consumers.Watcher{
-		Cluster: &consumers.Cluster{Map: s.server.Snapshot, OnPrimary: onPrimary},
+		Cluster: &consumers.Cluster{Map: s.server.Snapshot, OnPrimary: s.onPrimary},
 		Limits:  s.streamLimits,
 		Mine:    func() bool { return s.gossip == nil || s.gossip.Mine("streams of changes") },
 		Log:     s.log,
@@ -28,4 +21,13 @@ func (s *service) newStreamWatcher() *consumers.Watcher {
 func (s *service) streamLimits() consumers.Limits {
 	c := &s.process.config.Load().Streams
 	return consumers.Limits{Alarm: int64(c.RetainedAlarm), Max: int64(c.RetainedMax)}
+}
+
+// onPrimary runs f on a new connection to the primary of a shard.
+func (s *service) onPrimary(ctx context.Context, shard *topology.Shard, f func(inspect.Query) error) error {
+	node := shard.Nodes[0]
+	if s.keeper == nil { // no failover changes the map of a file
+		node = s.server.Watch.Shard(shard).View().Primary.Node
+	}
+	return s.server.OnNode(ctx, node, f)
 }

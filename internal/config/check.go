@@ -55,6 +55,7 @@ func (c *Config) Check() []Problem {
 		}
 	}
 	k.moves(&c.Moves)
+	k.placement(&c.Placement)
 	k.streams(&c.Streams)
 	k.serverTLS(&c.ServerTLS)
 	k.cluster(&c.Cluster)
@@ -389,6 +390,11 @@ const bytesMost = 1 << 50
 func (k *checker) moves(m *Moves) {
 	k.between("moves.copy_bytes_per_second", m.CopyBytesPerSecond, 0, bytesMost)
 	k.between("moves.replica_lag_bytes", m.ReplicaLagBytes, 0, bytesMost)
+}
+
+func (k *checker) placement(p *Placement) {
+	k.between("placement.reference_writes_alarm", p.ReferenceWritesAlarm, 0, bytesMost)
+	k.between("placement.reference_bytes_alarm", p.ReferenceBytesAlarm, 0, bytesMost)
 }
 
 func (k *checker) streams(s *Streams) {

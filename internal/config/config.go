@@ -19,6 +19,7 @@ type Config struct {
 	Limits    Limits    `toml:"limits"`
 	Reads     Reads     `toml:"reads"`
 	Moves     Moves     `toml:"moves"`
+	Placement Placement `toml:"placement"`
 	Streams   Streams   `toml:"streams"`
 	ServerTLS ServerTLS `toml:"server_tls"`
 	Cluster   Cluster   `toml:"cluster"`
@@ -163,6 +164,12 @@ type Reads struct {
 type Moves struct {
 	CopyBytesPerSecond int `toml:"copy_bytes_per_second"`
 	ReplicaLagBytes    int `toml:"replica_lag_bytes"`
+}
+
+// Placement says when a table needs another placement, and whether the coordinator changes it.
+type Placement struct {
+	ReferenceWritesAlarm int `toml:"reference_writes_alarm"`
+	ReferenceBytesAlarm  int `toml:"reference_bytes_alarm"`
 }
 
 // Streams bounds the log that a shard keeps for a consumer of changes, in bytes.

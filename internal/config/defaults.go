@@ -71,6 +71,10 @@ func Default() *Config {
 			Named:     []string{"users.id"},
 			Unlisted:  "reference",
 		},
+		Placement: Placement{
+			ReferenceWritesAlarm: 300,       // one a second
+			ReferenceBytesAlarm:  256 << 20, // shard add compares all reference tables while their writers wait
+		},
 		Gossip: Gossip{Seeds: []string{}, Keys: []Secret{}},
 		Traces: Traces{Headers: []Secret{}, OneIn: 1000, ServiceName: "shardproxy"},
 		Log:    Log{Level: "info", Format: "text"},

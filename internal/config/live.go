@@ -91,6 +91,8 @@ const keys = `
 	reads.weights               live
 	moves.copy_bytes_per_second live
 	moves.replica_lag_bytes     live
+	placement.reference_writes_alarm live
+	placement.reference_bytes_alarm live
 	streams.retained_alarm      live
 	streams.retained_max        live
 	catalog.dsn                 restart

@@ -110,6 +110,13 @@ const policy = `
 	topology topology/inspect shard/fence shard/globalindex             < operate/upgrade
 	topology/catalog topology/gossip                                    < operate/upgrade
 
+	topology topology/inspect                                           < operate/gain
+	operate/gain                                                        < operate/doctor
+	operate/gain                                                        < admin
+	operate/gain topology                                               < admin/page
+	operate/gain                                                        < cmd/shardproxy
+	operate/gain                                                        < cmd/shardctl
+
 	topology shard/fence rebalance/mover errgroup                       < operate/doctor
 	topology/catalog topology/gossip shard/globalindex                  < operate/doctor
 	topology/inspect topology/fingerprint                               < operate/doctor

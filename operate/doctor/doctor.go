@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"shardproxy/changes/consumers"
+	"shardproxy/operate/gain"
 	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
 	"shardproxy/topology/gossip"
@@ -43,6 +44,8 @@ type Config struct {
 	KeptOut func(shard string) error
 	// StreamLimits returns the limits on the log that consumers of changes retain; nil: none.
 	StreamLimits func() consumers.Limits
+	// Gain returns the gain and the alarms of tables; nil: they are not looked at.
+	Gain func(context.Context) gain.Report
 	// Entries compares the global indexes with the rows; nil: they are not looked at.
 	Entries    func(context.Context) ([]globalindex.Difference, error)
 	Catalog    *Catalog      // nil: the map is in the configuration file
@@ -110,6 +113,7 @@ func (d *Doctor) Examine(ctx context.Context, care Care) ([]Finding, error) {
 	x.lookAtFences(ctx, shards)
 	x.judgeLevels(shards)
 	x.judgeTables(ctx, shards)
+	x.judgeGain(ctx)
 	x.judgeCommits(shards)
 	x.judgeMoves(ctx, shards, care == Clean)
 	x.judgePublications(shards)

@@ -29,6 +29,7 @@ const (
 	checkFences    = "fences"
 	checkLevel     = "feature level"
 	checkTables    = "tables"
+	checkGain      = "gain"
 	checkCommits   = "commits"
 	checkMoves     = "moves"
 	checkStreams   = "streams"
@@ -38,8 +39,8 @@ const (
 )
 
 var checks = []string{
-	checkCatalog, checkPeers, checkPrimaries, checkReplicas, checkSettings, checkSchema, checkFences, checkLevel, checkTables, checkCommits,
-	checkMoves, checkStreams, checkReference, checkPlacement, checkEntries,
+	checkCatalog, checkPeers, checkPrimaries, checkReplicas, checkSettings, checkSchema, checkFences, checkLevel, checkTables, checkGain,
+	checkCommits, checkMoves, checkStreams, checkReference, checkPlacement, checkEntries,
 }
 
 // Finding is a result of a check.

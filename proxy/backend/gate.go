@@ -34,6 +34,8 @@ type gate struct {
 	shard  string
 	closed atomic.Bool // the gate is not open, or the primary is away; lets readers avoid the lock
 
+	completed atomic.Int64 // statements on the connections that have passed: see wire.Stream.Completed
+
 	mu      sync.Mutex // guards the fields below
 	states  [2]gateState
 	away    string    // address of the shard's primary while it does not answer, see Pools.Away; "" otherwise
@@ -163,6 +165,15 @@ type gates struct {
 // Awaited counts the shards whose primary is away, and the sessions that wait for a primary.
 func (s *Pools) Awaited() (shards, sessions int) {
 	return int(s.gates.missing.Load()), int(s.gates.awaiting.Load())
+}
+
+// AddCompleted adds to byShard how many statements each shard has executed on connections of these pools.
+func (s *Pools) AddCompleted(byShard map[string]int64) {
+	s.gates.mu.Lock()
+	defer s.gates.mu.Unlock()
+	for shard, g := range s.gates.byShard {
+		byShard[shard] += g.completed.Load()
+	}
 }
 
 // HeldBack reports whether new work for a shard has to wait, because an operator has paused it or because its primary

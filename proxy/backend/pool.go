@@ -146,7 +146,7 @@ func (p *Pool) Acquire(ctx context.Context, w *Waiter) (*Conn, error) {
 		}
 		c, err := p.acquire(ctx, w)
 		if err == nil {
-			c.gate = g
+			c.gate, c.Completed = g, &g.completed
 			c.Lend(w.Task)
 			return c, nil
 		}

@@ -36,6 +36,8 @@ type Stats struct {
 	Latency          Histogram    // from the client's message to ReadyForQuery
 
 	Transactions atomic.Int64 // rounds that left no transaction open
+	Statements   atomic.Int64 // see Work
+	Writes       TableWrites
 
 	mu      sync.Mutex // guards the fields below
 	errors  map[string]int64
@@ -74,6 +76,7 @@ func (t *Stats) Limits() map[Limit]int64 {
 
 // Counters is a copy of a Server's counters.
 type Counters struct {
+	Work
 	Started      time.Time
 	Clients      int64            // logged in since the start
 	Panics       int64            //
@@ -99,7 +102,7 @@ type Counters struct {
 func (s *Cluster) Counters() Counters {
 	t := &s.Stats
 	c := Counters{
-		Started: t.started, Clients: t.Clients.Load(), Panics: t.Panics.Load(), Rounds: t.Queries.Load(),
+		Work: s.Work(), Started: t.started, Clients: t.Clients.Load(), Panics: t.Panics.Load(), Rounds: t.Queries.Load(),
 		Transactions: t.Transactions.Load(), Received: t.Received.Load(), Sent: t.Sent.Load(),
 		ByKind: make(map[string]int64, kinds), Reads: make(map[string]int64, readWays), Errors: make(map[string]int64),
 		Latency: t.Latency.Counts(), LatencySum: time.Duration(t.Latency.Nanos.Load()),

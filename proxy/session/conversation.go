@@ -43,6 +43,7 @@ type conversation struct {
 	rerun       rerun // how to run the current round again after the loss of a backend
 	stmt        statementState
 	ran         heat.Round // the statements of the current round
+	statements  int64      // how many of them count for cluster.Work
 
 	// orphaned: name of a shard whose pinned backend was lost with state that cannot be restored, else "": the session must end
 	orphaned string
@@ -56,6 +57,15 @@ func (s *conversation) beginRound(extended bool) {
 	}
 	s.asked, s.extended = time.Now(), extended
 	s.requested.Store(s.asked.UnixNano())
+}
+
+// countStatement counts a statement of the client that is about to run.
+func (s *conversation) countStatement(t *router.Template) {
+	s.cluster.Stats.ByKind[t.Kind].Add(1)
+	s.cluster.Stats.Writes.Add(t.Written)
+	if verb := t.Utility.Tx.Verb; t.Kind != router.Set && (t.Kind != router.Tx || verb != router.Begin && verb != router.Commit) {
+		s.statements++
+	}
 }
 
 // noteHeat counts a statement that has just been routed to its shards, for the figures of hot keys and slow statements.

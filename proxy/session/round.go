@@ -65,6 +65,7 @@ func (s *rounds) restart() bool {
 	*r = rerun{round: r.round, names: r.names[:0], portals: r.portals[:0], times: r.times + 1, lacked: r.lacked, drawnBefore: r.drawn}
 	r.mark(s.core)
 	s.ran.Reset()
+	s.statements = 0
 	s.cluster.Stats.Rerun.Add(1)
 	return true
 }
@@ -199,6 +200,8 @@ func (s *rounds) end(ctx context.Context) {
 	s.client.Corked = false
 	s.round.Add(1)
 	t.Queries.Add(1)
+	t.Statements.Add(s.statements)
+	s.statements = 0
 	if !s.asked.IsZero() {
 		took := now.Sub(s.asked)
 		t.Latency.Observe(took)

@@ -91,6 +91,7 @@ func isManyCommands(err error) bool {
 func (s *runner) together(sql string, spans []router.Span) (shard topology.ShardID, write, ok bool) {
 	shard = unbound
 	s.stmt.args.Keys.Reset()
+	templates := make([]*router.Template, 0, 8)
 	for _, span := range spans {
 		text := sql[span.Start:span.End]
 		t, err := s.planner.planOnly(text)
@@ -116,7 +117,11 @@ func (s *runner) together(sql string, spans []router.Span) (shard topology.Shard
 			return 0, false, false
 		}
 		write = write || t.Traits.Write
+		templates = append(templates, t)
+	}
+	for _, t := range templates {
 		s.ran.Add(t, 1)
+		s.countStatement(t)
 	}
 	if shard == unbound {
 		shard = s.backends.anyShard()

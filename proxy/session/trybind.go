@@ -251,7 +251,7 @@ func (s *boundTrial) answered(shard topology.ShardID, reported bool) error {
 	}
 	s.rounds.repeat.binds++
 	s.rounds.repeat.executes++
-	s.cluster.Stats.ByKind[s.prep.template.Kind].Add(1)
+	s.countStatement(s.prep.template)
 	if s.describes {
 		if err := s.skipMessage(); err != nil {
 			return err

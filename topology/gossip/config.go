@@ -72,6 +72,7 @@ type Config struct {
 	Log       *slog.Logger
 	OnHealth  func(topology.HealthItem)                            // called for each health item from a peer; must be quick and must not call the Group; may be nil
 	OnTies    func(asked []Process) []Tie                          // returns the sessions of this proxy that use some of these processes: see Ties; may be nil
+	OnGather  func(topic string) []byte                            // returns the figures of this proxy, nil for an unknown topic: see Gather; may be nil
 	OnCancel  func(ctx context.Context, pid uint32, secret string) // cancels the statement of a client of this proxy: see ForwardCancel; may be nil
 
 	network func() (network, error) // for tests: replaces UDP and TCP; nil: it does not

@@ -16,6 +16,7 @@ const (
 	requestCancel                 // process id and secret of a client's cancel key
 	requestKeys                   // what to do with the ring: see keysOp
 	requestTies                   // server processes
+	requestGather                 // a topic
 )
 
 // Responses start with one of these.
@@ -147,6 +148,8 @@ func (g *Group) answer(r *messageReader, w io.Writer) error {
 		return g.serveKeys(rec, r, w)
 	case requestTies:
 		return g.serveTies(r, w)
+	case requestGather:
+		return g.serveGather(r, w)
 	}
 	return errFormat
 }

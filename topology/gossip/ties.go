@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"io"
-	"sync"
 	"time"
 )
 
@@ -28,7 +27,6 @@ type Tie struct {
 
 const (
 	tiesMax     = 32                     // the most processes in a question, sessions in an answer, and processes of a session
-	tiesPeers   = 16                     // how many peers are asked at the same time
 	tiesTime    = 500 * time.Millisecond // after this time a peer is left out; the next look for deadlocks asks it again
 	processName = 255                    // longest address, in bytes
 	processMax  = 1 + processName + 4
@@ -39,31 +37,18 @@ const (
 func (g *Group) Ties(ctx context.Context, of []Process) (ties []Tie) {
 	ctx, cancel := context.WithTimeout(ctx, tiesTime)
 	defer cancel()
-	var mu sync.Mutex
-	var wg sync.WaitGroup
-	turn := make(chan struct{}, tiesPeers)
-	for _, name := range g.peers.memberNames() {
-		turn <- struct{}{}
-		wg.Go(func() {
-			defer func() { <-turn }()
-			rec := g.peers.record()
-			body := appendProcesses(rec.append([]byte{requestTies}), of)
-			_, data, err := g.exchange(ctx, name, body, tiesAnswer)
-			if err != nil {
-				g.limited.warn("gossip: a peer does not tell what its sessions wait for", "peer", name, "error", err)
-				return
+	g.askAll(ctx, requestTies, appendProcesses(nil, of), tiesAnswer, func(peer string, data []byte, err error) {
+		if err != nil {
+			g.limited.warn("gossip: a peer does not tell what its sessions wait for", "peer", peer, "error", err)
+			return
+		}
+		r := &messageReader{b: data}
+		for range r.uint16() {
+			if t := (Tie{Session: r.uint32(), Processes: r.processes()}); !r.bad {
+				ties = append(ties, t)
 			}
-			r := &messageReader{b: data}
-			mu.Lock()
-			defer mu.Unlock()
-			for range r.uint16() {
-				if t := (Tie{Session: r.uint32(), Processes: r.processes()}); !r.bad {
-					ties = append(ties, t)
-				}
-			}
-		})
-	}
-	wg.Wait()
+		}
+	})
 	return ties
 }
 
