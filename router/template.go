@@ -2,6 +2,7 @@ package router
 
 import (
 	"slices"
+	"strings"
 	"sync/atomic"
 
 	"shardproxy/router/ddl"
@@ -205,4 +206,14 @@ func (t *Template) HeldBy(held map[topology.TableName]topology.TableHold) bool {
 		hold := held[table.TableName]
 		return hold == topology.HoldAll || hold != 0 && (t.Traits.Write || t.Effects.Opaque)
 	})
+}
+
+// hintAtChoice tells the client of a refused statement if the proxy has sharded one of its tables unasked: the statement may run on reference tables.
+func (t *Template) hintAtChoice() {
+	at := slices.IndexFunc(t.Tables, (*topology.Table).Chosen)
+	if reason := t.Refusal.Reason; at >= 0 && reason != nil && reason.Code == codeNotSupported && t.DDL == nil {
+		hinted := *reason
+		hinted.Hint = strings.TrimSpace(reason.Hint + "\nThe proxy has chosen to shard " + quoteName(t.Tables[at].Name) + ". To undo that: " + topology.Placement{}.AlterTable(t.Tables[at].SQL()))
+		t.Refusal.Reason = &hinted
+	}
 }

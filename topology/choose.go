@@ -183,6 +183,9 @@ func (c *Chooser) linkOf(t *Table, column Column) link {
 	default:
 		claim = toActor
 	}
+	if claim == toParent && column.NotNull && followsKey(t, target) {
+		claim = toActor
+	}
 	cascades := f != nil && f.Cascades
 	named := owned && strings.Contains("_"+singular(t.Name), "_"+lastWord(singular(target.Name))) || slices.Equal(t.Primary, []string{column.Name})
 	early := t.ColumnIndex(column.Name) < ownersAmong && claim != toActor
@@ -196,6 +199,13 @@ func (c *Chooser) linkOf(t *Table, column Column) link {
 		l.child = (!together || !t.Kind.ByKey()) && !slices.Contains(c.schema.Children(t), parent)
 	}
 	return l
+}
+
+// followsKey reports whether t repeats the shard key of its parent, as hits (visit_id, site_id) does. That column then keeps the rows of both together.
+func followsKey(t, parent *Table) bool {
+	key := parent.KeyColumn()
+	at := t.ColumnIndex(key)
+	return at >= 0 && t.Columns[at].NotNull && !slices.Contains(parent.Primary, key) && stem(key) != "" && !slices.Contains(roleWords, lastWord(stem(key)))
 }
 
 // rank orders links: first a column that is never NULL, then by the claim, and then a link after which the table is named, as task_comments is.

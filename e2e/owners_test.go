@@ -1,0 +1,158 @@
+package e2e
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+
+	"shardproxy/e2e/harness"
+	"shardproxy/internal/pgtest"
+)
+
+// ownedTables is a schema without user_id. The name of the column "lead" says nothing, so only its foreign key reveals the owner.
+var ownedTables = []struct{ name, columns, key string }{
+	{"app_user", "email text UNIQUE", "id"},
+	{"projects", "lead int NOT NULL, code text UNIQUE", "lead"},
+	{"tasks", "title text, done bool, assignee_id int, project_id int NOT NULL", "project_id"},
+	{"remarks", "author_id int NOT NULL, task_id int NOT NULL", "task_id"},
+}
+
+// ownedMigration creates ownedTables in a random order, and then their foreign keys, each with a random action.
+func ownedMigration(r *rand.Rand) (statements []string) {
+	for _, i := range r.Perm(len(ownedTables)) {
+		statements = append(statements, fmt.Sprintf("CREATE TABLE %s (id serial PRIMARY KEY, %s)", ownedTables[i].name, ownedTables[i].columns))
+	}
+	keys := [][3]string{{"projects", "lead", "app_user"}, {"tasks", "assignee_id", "app_user"}, {"tasks", "project_id", "projects"}, {"remarks", "author_id", "app_user"}, {"remarks", "task_id", "tasks"}}
+	for _, i := range r.Perm(len(keys)) {
+		actions := []string{"", "ON DELETE CASCADE", "ON DELETE RESTRICT", "DEFERRABLE INITIALLY DEFERRED", "ON DELETE CASCADE DEFERRABLE"}
+		if keys[i][1] == "assignee_id" {
+			actions = append(actions, "ON DELETE SET NULL", "ON DELETE SET NULL")
+		}
+		statements = append(statements, fmt.Sprintf("ALTER TABLE %s ADD FOREIGN KEY (%s) REFERENCES %s %s", keys[i][0], keys[i][1], keys[i][2], actions[r.IntN(len(actions))]))
+	}
+	if r.IntN(2) == 0 {
+		return slices.Concat([]string{"BEGIN"}, statements, []string{"COMMIT"})
+	}
+	return statements
+}
+
+const ownedWork = `SELECT conname, convalidated, condeferrable, pg_get_constraintdef(oid) FROM pg_constraint WHERE connamespace = 'owned'::regnamespace AND contype = 'f' ORDER BY 1
+	INSERT INTO app_user (email) SELECT 'u' || g FROM generate_series(1, 9) g
+	INSERT INTO projects (lead, code) SELECT 1 + g % 7, 'p' || g FROM generate_series(1, 12) g
+	INSERT INTO tasks (assignee_id, project_id) SELECT nullif(g % 9, 0), 1 + g % 11 FROM generate_series(1, 30) g
+	INSERT INTO remarks (author_id, task_id) SELECT 1 + g % 8, 1 + g % 29 FROM generate_series(1, 60) g
+	INSERT INTO remarks (id, author_id, task_id) VALUES (7, 1, 20)
+	INSERT INTO remarks (author_id, task_id) VALUES (1, 99)
+	INSERT INTO projects (lead, code) VALUES (2, 'p7')
+	SELECT p.code, count(*) FROM remarks r JOIN tasks t ON t.id = r.task_id JOIN projects p ON p.id = t.project_id WHERE p.lead = 3 GROUP BY 1
+	UPDATE tasks SET project_id = 5, done = true WHERE id = 2
+	SELECT * FROM tasks WHERE project_id = 5
+	SELECT * FROM remarks WHERE task_id = 2
+	ALTER TABLE remarks DROP COLUMN task_id
+	SELECT * FROM remarks WHERE author_id = 2
+	DELETE FROM projects WHERE id = 4
+	DELETE FROM app_user WHERE id = 9
+	SELECT * FROM tasks
+	SELECT * FROM remarks`
+
+// TestOwners runs generated migrations. In whichever order they reveal the owners, the tables get the same shard keys, and behave as on one PostgreSQL.
+func TestOwners(t *testing.T) {
+	needCluster(t)
+	cases := 24
+	if testing.Short() {
+		cases = 3
+	}
+	for i := range cases {
+		t.Run(fmt.Sprint(i), func(t *testing.T) {
+			d := inSchema(t, "owned")
+			migration := ownedMigration(rand.New(rand.NewPCG(pgtest.Seed(t), uint64(i))))
+			t.Log(strings.Join(migration, ";\n"))
+			d.compareEach(migration...)
+			for _, table := range ownedTables {
+				wantTable(t, d.proxy, table.name, "sharded owned."+table.name+" by "+table.key)
+			}
+			d.compareEach(strings.Split(ownedWork, "\n")...)
+		})
+	}
+}
+
+// TestChoiceGivesWay has a migration go on in ways that the first choice of a placement did not foresee.
+func TestChoiceGivesWay(t *testing.T) {
+	needCluster(t)
+	d := inSchema(t, "revised")
+	d.compareEach(`CREATE TABLE "User" (id int PRIMARY KEY)`, `INSERT INTO "User" SELECT generate_series(1, 8)`)
+	for _, test := range []struct{ table, want, sql string }{
+		{"posts", "sharded revised.posts by id", `CREATE TABLE posts (id int PRIMARY KEY, "authorId" int); ALTER TABLE posts ADD FOREIGN KEY ("authorId") REFERENCES "User" ON DELETE SET NULL`},
+		{"notes", "sharded revised.notes by user_id", "CREATE TABLE notes (owner_id int NOT NULL); ALTER TABLE notes ADD user_id int"},
+		{"kept", "sharded revised.kept by boss", "CREATE TABLE kept (owner_id int NOT NULL); INSERT INTO kept VALUES (1), (2); ALTER TABLE kept RENAME owner_id TO boss; ALTER TABLE kept ADD user_id int"},
+		{"filled", "reference revised.filled", `CREATE TABLE filled (boss int NOT NULL); INSERT INTO filled VALUES (1); ALTER TABLE filled ADD FOREIGN KEY (boss) REFERENCES "User"`},
+		{"hidden", "reference revised.hidden", `CREATE TABLE hidden (boss int NOT NULL); INSERT INTO hidden VALUES (1); ALTER TABLE hidden ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;` +
+			` ALTER TABLE hidden ADD FOREIGN KEY (boss) REFERENCES "User"; ALTER TABLE hidden DISABLE ROW LEVEL SECURITY`},
+		{"rooms", "reference revised.rooms", "CREATE TABLE rooms (owner_id int NOT NULL, during int4range); ALTER TABLE rooms ADD EXCLUDE USING gist (during WITH &&);" +
+			" INSERT INTO rooms VALUES (1, '[1,3)'); INSERT INTO rooms VALUES (2, '[2,4)'); INSERT INTO rooms VALUES (3, '[2,4)')"},
+		{"logs", "sharded revised.logs by who", `CREATE TABLE logs (n int, who int NOT NULL) PARTITION BY LIST (n); CREATE TABLE logs1 PARTITION OF logs FOR VALUES IN (1);` +
+			` ALTER TABLE logs ADD FOREIGN KEY (who) REFERENCES "User"; CREATE TABLE logs2 (n int, who int NOT NULL); INSERT INTO logs2 SELECT 2, generate_series(1, 8);` +
+			" ALTER TABLE logs ATTACH PARTITION logs2 FOR VALUES IN (2); INSERT INTO logs SELECT 1, generate_series(1, 8); INSERT INTO logs VALUES (1, 9)"},
+		{"users", "sharded revised.users by id", "CREATE TABLE staged (id int PRIMARY KEY); INSERT INTO staged SELECT generate_series(1, 8); ALTER TABLE staged RENAME TO users"},
+		{"kept", "sharded revised.kept by boss", "CREATE TABLE next (boss int NOT NULL); INSERT INTO next SELECT generate_series(1, 8); BEGIN; DROP TABLE kept; ALTER TABLE next RENAME TO kept; COMMIT"},
+	} {
+		d.compareEach(append(strings.Split(test.sql, ";"), "SELECT * FROM "+test.table)...)
+		wantTable(t, d.proxy, test.table, test.want)
+	}
+	for _, sql := range []string{"CREATE TABLE jots (user_id int)", "ALTER TABLE jots SET (shardproxy.reference)", "DROP TABLE jots", "CREATE TABLE jots (user_id int)",
+		"CREATE TABLE shared (boss int NOT NULL)", "ALTER TABLE shared SET (shardproxy.reference)", `ALTER TABLE shared ADD FOREIGN KEY (boss) REFERENCES "User"`,
+	} {
+		d.proxy.must(t, sql)
+	}
+	wantTable(t, d.proxy, "jots", "sharded revised.jots by user_id")
+	wantTable(t, d.proxy, "shared", "reference revised.shared")
+}
+
+// TestOwnersSwitch places the same table with and without the setting. Neither switch changes an existing table.
+func TestOwnersSwitch(t *testing.T) {
+	needCluster(t)
+	c := clusterFor(t, harness.Options{Binary: proxyBin, Shards: 2, Args: []string{"--servers", "1"}})
+	admin, s := connect(t, c.Proxies[0].Admin), connect(t, c.DSN())
+	for i, state := range []string{"off", "on"} {
+		admin.must(t, "OWNERS "+state)
+		waitFor(t, "the proxy knows the setting", func() bool {
+			return strings.Contains(strings.Join(admin.must(t, "SHOW LEVEL").lines, " "), `"`+state+`"`)
+		})
+		s.mustf(t, "CREATE TABLE t%d (tenant_id int NOT NULL)", i)
+	}
+	s.must(t, "ALTER TABLE t0 ADD n int")
+	wantTable(t, s, "t0", "reference public.t0")
+	wantTable(t, s, "t1", "sharded public.t1 by tenant_id")
+}
+
+// inSchema returns a differ whose sessions work in a new schema, which ends with the test.
+func inSchema(t *testing.T, schema string) *differ {
+	d := &differ{t: t, plain: connect(t, plainDSN), proxy: connect(t, proxyDSN), run: (*session).simple}
+	for _, s := range []*session{d.plain, d.proxy} {
+		s.mustf(t, "CREATE SCHEMA %s", schema)
+		s.mustf(t, "SET search_path = %s", schema)
+		t.Cleanup(func() {
+			s.must(t, "ROLLBACK")
+			s.mustf(t, "DROP SCHEMA %s CASCADE", schema)
+		})
+	}
+	return d
+}
+
+func (d *differ) compareEach(statements ...string) {
+	for _, sql := range statements {
+		if !d.compare(&entry{sql: strings.TrimSpace(sql), expect: "equal"}) {
+			d.t.FailNow()
+		}
+	}
+}
+
+// wantTable checks how EXPLAIN (SHARDPROXY) describes a table.
+func wantTable(t *testing.T, s *session, table, want string) {
+	t.Helper()
+	if got := strings.Join(s.must(t, "EXPLAIN (SHARDPROXY) SELECT FROM "+table).lines, "\n"); !strings.Contains(got, "Tables: "+want) {
+		t.Errorf("the plan for %s:\n%s\nwant Tables: %s", table, got, want)
+	}
+}
