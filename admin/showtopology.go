@@ -122,7 +122,7 @@ func (c *Console) showEpoch() [][]any {
 
 func (c *Console) showLevel() [][]any {
 	schema := c.src.Snapshot().Schema
-	return [][]any{{int64(schema.Levels.Needed), int64(topology.KnownLevel), upgradeState(schema), map[bool]string{true: "on", false: "off"}[schema.Levels.ByOwners]}}
+	return [][]any{{int64(schema.Levels.Needed), int64(topology.KnownLevel), upgradeState(schema), onOrOff(schema.Levels.ByOwners)}}
 }
 
 // upgradeState says how the feature level of the cluster compares with that of this proxy.
@@ -188,4 +188,11 @@ func (c *Console) showPeers() [][]any {
 		rows = append(rows, row)
 	}
 	return rows
+}
+
+func onOrOff(on bool) string {
+	if on {
+		return "on"
+	}
+	return "off"
 }

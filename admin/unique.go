@@ -48,18 +48,18 @@ func uniques() []verb {
 		},
 		{
 			name: "OWNERS ON", help: "place new tables by their owners, as their foreign keys and names suggest; existing tables stay",
-			role: RoleAdmin, alone: true, read: readUnique(placeByOwners(true)),
+			role: RoleAdmin, fields: fields("owners"), alone: true, read: readUnique(placeByOwners(true)),
 		},
 		{
 			name: "OWNERS OFF", help: "place new tables by the rules alone; existing tables stay",
-			role: RoleAdmin, alone: true, read: readUnique(placeByOwners(false)),
+			role: RoleAdmin, fields: fields("owners"), alone: true, read: readUnique(placeByOwners(false)),
 		},
 	}
 }
 
 func placeByOwners(on bool) uniqueWork {
 	return func(ctx context.Context, u Uniques, _ func(string)) ([][]any, error) {
-		return nil, u.PlaceByOwners(ctx, on)
+		return [][]any{{onOrOff(on)}}, u.PlaceByOwners(ctx, on)
 	}
 }
 

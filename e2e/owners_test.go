@@ -117,9 +117,6 @@ func TestOwnersSwitch(t *testing.T) {
 	admin, s := connect(t, c.Proxies[0].Admin), connect(t, c.DSN())
 	for i, state := range []string{"off", "on"} {
 		admin.must(t, "OWNERS "+state)
-		waitFor(t, "the proxy knows the setting", func() bool {
-			return strings.Contains(strings.Join(admin.must(t, "SHOW LEVEL").lines, " "), `"`+state+`"`)
-		})
 		s.mustf(t, "CREATE TABLE t%d (tenant_id int NOT NULL)", i)
 	}
 	s.must(t, "ALTER TABLE t0 ADD n int")

@@ -50,13 +50,11 @@ With "off", it is a reference table, or a child table. A new cluster starts with
 			if args[0] != "on" && args[0] != "off" {
 				return usageError{cmd.CommandPath(), fmt.Errorf("%q is neither on nor off", args[0])}
 			}
-			if _, err := o.queryWithin(cmd, "OWNERS "+args[0], uniqueTimeout); err != nil {
+			t, err := o.queryWithin(cmd, "OWNERS "+args[0], uniqueTimeout)
+			if err != nil {
 				return err
 			}
-			if !o.json {
-				fmt.Fprintf(cmd.OutOrStdout(), "Placement by owners is %s for new tables.\n", args[0])
-			}
-			return nil
+			return o.printRecord(cmd, &record{*t})
 		},
 	}
 }

@@ -17,7 +17,7 @@ func (s *change) apply(ctx context.Context) (string, error) {
 	if err := s.clearWay(); err != nil {
 		return "", err
 	}
-	if s.applied.Placement == nil { // else the tables of keys have just been made anew
+	if p := s.applied.Placement; p == nil || p.Table == s.applied.Joins { // else the tables of keys have just been made anew
 		if err := s.bringValidated(ctx, s.applied.Validates); err != nil {
 			return "", err
 		}
