@@ -99,3 +99,6 @@ func (r *result) count(ctx context.Context, db database, shards int, start start
 		}
 	})
 }
+
+// errSkipped says that an application cannot be installed here. The others are measured all the same.
+var errSkipped = errors.New("skipped")
