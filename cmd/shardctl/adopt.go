@@ -9,6 +9,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/spf13/cobra"
@@ -24,7 +25,6 @@ type adoptFlags struct {
 	adopt.Config
 	choiceFlags
 	to        []string
-	shards    int
 	file      string
 	yes, undo bool
 }
@@ -35,8 +35,9 @@ func (o *options) adoptCommand() *cobra.Command {
 		Use: "adopt DSN [--to SERVER]... [--yes | --undo]", Short: "From one running PostgreSQL to several shards, and back",
 		Long: `DSN is the database of the application, with the role that owns its tables. Each SERVER is host[:port][/database] of a further shard.
 
-Without --yes nothing is changed, and no proxy is needed. The command says where the rows of each table would be and why, how much of
-pg_stat_statements one shard would answer, what would be refused or slow, what other places would bring, and what the servers lack.
+Without --yes nothing is changed, and no proxy is needed. The command says where the rows of each table would be and why, the gain
+that the statements of pg_stat_statements would have, what would be refused or bound the gain, and what the servers lack. The schema
+suggests the places, and the statements improve them as in shardctl advise.
 
 With --yes it takes the steps, while clients work. It stops where you must act: run SQL as a superuser, start the proxy, point the
 application at it, restart PostgreSQL. Repeat the same command then, or after an interruption: it goes on with what is missing.
@@ -54,7 +55,7 @@ Exit status: 0 done; 1 not done, or the next step is yours.`,
 	f.StringSliceVar(&a.to, "to", nil, "server of a further shard")
 	f.BoolVar(&a.yes, "yes", false, "take the steps")
 	f.BoolVar(&a.undo, "undo", false, "go back to one plain server")
-	f.IntVar(&a.shards, "shards", 0, "number of shards for the advice (default one more than --to, or 3)")
+	f.IntVar(&a.Shards, "shards", 0, "number of shards for the advice (default one more than --to, or 3)")
 	f.StringVar(&a.file, "file", "", "log or SQL for the advice, in place of pg_stat_statements")
 	f.StringVar(&a.ProxyFile, "config", "/etc/shardproxy/shardproxy.toml", "where the configuration of the proxy is written")
 	f.StringVar(&a.Listen, "listen", "127.0.0.1:6432", "address of the proxy in that configuration")
@@ -71,6 +72,7 @@ func (o *options) adopt(cmd *cobra.Command, a *adoptFlags, dsn string) error {
 	}
 	o.dsn = cmp.Or(o.dsn, a.ProxyDSN()) // not $SHARDCTL_DSN, which may be that of another cluster
 	a.Shardctl, a.Actor, a.Out = ownCommands{o, cmd}, actor(), cmd.OutOrStdout()
+	a.Statements = sync.OnceValues(func() ([]advice.Statement, error) { return a.statements(cmd, dsn) })
 	ctx := cmd.Context()
 	adoption, err := adopt.Open(ctx, a.Config)
 	if err != nil {
@@ -83,20 +85,23 @@ func (o *options) adopt(cmd *cobra.Command, a *adoptFlags, dsn string) error {
 	case a.yes:
 		return adoption.Run(ctx)
 	}
+	if err := adoption.Advise(ctx); err != nil {
+		return err
+	}
+	fmt.Fprintln(a.Out, "\nNothing was changed. To begin, name each new server by --to, and add --yes.")
+	return nil
+}
+
+// statements reads the statements of the application.
+func (a *adoptFlags) statements(cmd *cobra.Command, dsn string) (_ []advice.Statement, err error) {
 	w := &workload{forms: map[string]*usage{}}
 	if a.file != "" {
 		err = w.readFile(cmd.InOrStdin(), a.file)
-	} else if err = w.readServer(ctx, dsn); errors.Is(err, errNoStatements) {
+	} else if err = w.readServer(cmd.Context(), dsn); errors.Is(err, errNoStatements) {
 		fmt.Fprintf(a.Out, "Only schema and sizes count here, because %v.\n\n", err)
 		err = nil
 	}
-	if err == nil {
-		err = adoption.Advise(ctx, w.statements(), a.shards)
-	}
-	if err == nil {
-		fmt.Fprintln(a.Out, "\nNothing was changed. To begin, name each new server by --to, and add --yes.")
-	}
-	return err
+	return w.statements(), err
 }
 
 // read fills Config from the flags.
@@ -119,8 +124,8 @@ func (a *adoptFlags) read(dsn string) (err error) {
 		port, _ := strconv.Atoi(cmp.Or(u.Port(), "5432")) // Parse has checked it
 		a.To = append(a.To, topology.Node{Host: u.Hostname(), Port: port, Database: cmp.Or(strings.TrimPrefix(u.Path, "/"), a.From.Database)})
 	}
-	a.shards = cmp.Or(a.shards, 1+cmp.Or(len(a.To), 2))
-	if err := checkShards(a.shards); err != nil {
+	a.Shards = cmp.Or(a.Shards, 1+cmp.Or(len(a.To), 2))
+	if err := checkShards(a.Shards); err != nil {
 		return err
 	}
 	a.Choice, err = a.choice()
@@ -142,7 +147,7 @@ type choiceFlags struct {
 
 func (c *choiceFlags) add(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVar(&c.owner, "owner", "", "the table to whose rows the others belong (default users, or the one to which most tables refer)")
+	f.StringVar(&c.owner, "owner", "", "the table to whose rows the others belong (default: the schema decides)")
 	f.StringArrayVar(&c.key, "key", nil, "TABLE.COLUMN: shard this table by this column")
 	f.StringArrayVar(&c.parent, "parent", nil, "TABLE.COLUMN: its rows live with those to which the column refers")
 	f.StringArrayVar(&c.reference, "reference", nil, "TABLE: a full copy on every shard")

@@ -45,6 +45,8 @@ type workload struct {
 	order []*usage
 	calls int64
 	time  float64
+
+	advice *advice.Advice // that has led to the places by which the statements were judged; nil for a cluster
 }
 
 func (w *workload) add(sql string, calls int64, ms float64) error {
@@ -78,8 +80,8 @@ func (o *options) lintCommand() *cobra.Command {
 		Long: `Plans each statement as the proxy would, and says how it would be run (docs/applications/statements.md), how much of all calls and of all time it is, why it
 is not for one shard, and what would help. Nothing is run.
 
-With --shards no proxy is needed: the tables are those of --from, at the places that adopt would give them on so many shards. Without
-it, the proxy plans by the tables and shards that its cluster has.
+With --shards no proxy is needed: the tables are those of --from, at the places that adopt would give them on so many shards, and the
+output ends with the gain. Without it, the proxy plans by the tables and shards that its cluster has; shardctl advise gives the gain there.
 
 The statements are those of pg_stat_statements on the shards, read through the proxy, with --from those of another server, such as the
 one PostgreSQL that the application uses today; or those of a file: a log of PostgreSQL (stderr or csvlog, with log_statement or
@@ -274,5 +276,9 @@ func (w *workload) text(out io.Writer) error {
 			fmt.Fprintf(tabs, "%s\t%d\t%s\t%s\t%s\n", plan, calls[plan], oneLineOf(share(float64(calls[plan]), float64(w.calls))), oneLineOf(share(time[plan], w.time)), plural(count[plan], "statement"))
 		}
 	}
-	return tabs.Flush()
+	if err := tabs.Flush(); err != nil || w.advice == nil || w.advice.Statements == 0 {
+		return err
+	}
+	w.advice.Refused = nil // they stand above
+	return w.advice.Write(out, "by the schema")
 }

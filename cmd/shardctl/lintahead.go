@@ -26,6 +26,9 @@ func (w *workload) judgeAhead(ctx context.Context, dsn string, shards int, choic
 			return err
 		}
 		plan, err := db.Propose(choice)
+		if err == nil {
+			plan, w.advice, err = plan.Improve(ctx, w.statements(), shards)
+		}
 		if err != nil {
 			return err
 		}

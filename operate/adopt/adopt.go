@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -25,6 +26,9 @@ type Config struct {
 	To      []topology.Node // the databases that become further shards
 	Choice  advice.Choice
 	Catalog string // DSN; "": a database beside From, see catalogName
+
+	Statements func() ([]advice.Statement, error) // of the application; it may be called twice
+	Shards     int                                // for the advice
 
 	ProxyFile    string // the configuration that the proxy reads
 	Listen       string // host:port of the proxy
@@ -114,31 +118,49 @@ func sameAs(n topology.Node) func(topology.Node) bool {
 	return func(other topology.Node) bool { return other.String() == n.String() }
 }
 
-// Plan returns the places that the tables have or will get. Until the database has a fence, the choice can change them.
-func (a *Adoption) Plan(ctx context.Context) (*advice.Plan, error) {
+// plan returns the places that the tables have or will get. Until the database has a fence, the choice can change them. The load decides only before there is a
+// catalog, so that each repetition of the command has the same plan. advised is nil after that.
+func (a *Adoption) plan(ctx context.Context) (plan *advice.Plan, advised *advice.Advice, err error) {
 	snap, err := a.cluster(ctx)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	db, err := advice.Read(ctx, a.query)
 	switch {
 	case err != nil:
-		return nil, err
-	case !db.Fenced:
-		return db.Propose(a.Choice)
-	case snap == nil:
-		return nil, errors.New("the database is a shard already: name the catalog of its cluster by --catalog")
+	case db.Fenced && snap == nil:
+		err = errors.New("the database is a shard already: name the catalog of its cluster by --catalog")
+	case db.Fenced:
+		plan, err = db.Continue(snap.Rules, a.Choice, len(snap.Shards) == 1)
+	case snap != nil:
+		plan, err = db.Resume(snap.Rules, a.Choice)
+	default:
+		if plan, err = db.Propose(a.Choice); err != nil {
+			return nil, nil, err
+		}
+		statements, err := a.Statements()
+		if err != nil {
+			return nil, nil, err
+		}
+		return plan.Improve(ctx, statements, a.Shards)
 	}
-	return db.Continue(snap.Rules, a.Choice, len(snap.Shards) == 1)
+	return plan, nil, err
 }
 
-// Advise writes what a cluster of some shards would mean for the application, and what the servers lack for it. It changes nothing.
-func (a *Adoption) Advise(ctx context.Context, statements []advice.Statement, shards int) error {
-	plan, err := a.Plan(ctx)
+// Advise writes what a cluster would mean for the application, and what the servers lack for it. It changes nothing.
+func (a *Adoption) Advise(ctx context.Context) error {
+	statements, err := a.Statements()
 	if err != nil {
 		return err
 	}
-	if err := plan.Write(a.Out, statements, shards); err != nil {
+	plan, advised, err := a.plan(ctx)
+	if err == nil && advised == nil {
+		advised, err = plan.Advise(ctx, advice.Request{Statements: statements, Shards: a.Shards, CallsLeast: math.MaxInt64})
+	}
+	if err != nil {
+		return err
+	}
+	if err := plan.Write(a.Out, statements, advised); err != nil {
 		return err
 	}
 	needs, err := a.needs(ctx)
@@ -153,7 +175,7 @@ func (a *Adoption) Advise(ctx context.Context, statements []advice.Statement, sh
 
 // Run takes the steps that are missing.
 func (a *Adoption) Run(ctx context.Context) error {
-	plan, err := a.Plan(ctx)
+	plan, advised, err := a.plan(ctx)
 	if err != nil {
 		return err
 	}
@@ -169,6 +191,12 @@ func (a *Adoption) Run(ctx context.Context) error {
 	snap, err := a.cluster(ctx)
 	if err != nil {
 		return err
+	}
+	if advised != nil && len(advised.Steps) > 0 {
+		a.say("The load gives some tables another place than the schema suggests")
+		if err := advised.Write(a.Out, "by the schema"); err != nil {
+			return err
+		}
 	}
 	if snap == nil || len(snap.Shards) == 1 {
 		err = a.prepareFirst(ctx, snap, plan, needs)
@@ -205,7 +233,10 @@ func (a *Adoption) prepareFirst(ctx context.Context, snap *topology.Snapshot, pl
 	if err := a.placeChildren(ctx, plan.Children); err != nil {
 		return err
 	}
-	return a.bindReferences(ctx)
+	if err := a.bindReferences(ctx); err != nil {
+		return err
+	}
+	return a.step("New tables are placed by their owners", "table", "owners", "on")
 }
 
 // storeRules creates the cluster in the catalog, or gives it the rules of another choice.

@@ -1,7 +1,15 @@
-// Package advice says where the tables of a plain PostgreSQL database would be on several shards, and how its statements would run there. It only reads.
+// Package advice finds the placements with which an application gains most from its shards. It only reads.
 //
-//	Read ──► Database ──Plan(Choice)──► Plan ──Judge(statements)──► Outcome
-//	                                      └──Write──► the advice, with alternatives
+//	Read ─────────► Database ──Propose──► Plan ──Advise(statements)──► Advice: steps, gains, bounds
+//	ReadCluster ──►          ──Current──►      └─Judge(statements)───► the verdict on each statement
 //
-// A Plan has the schema that the proxies would see in the end, and the proxy's own router judges the statements by it.
+// A Plan has a placement for each table: the present one, or the one that the schema suggests. Advise begins there:
+//
+//	model, options   the tables, the columns that statements compare and join, and the placements that each table could have
+//	sample           how the values of these columns are distributed, and whether rows that refer to each other have one shard key
+//	installed        the schema that proxies would see, by which the proxy's own router plans the statements
+//	cost, load       the statements that shards execute for a plan, and the share of the busiest shard
+//	search, advice   the best options for all tables together, and the order of the steps
+//
+// See docs/decisions/0060-the-load-advises-placements.md.
 package advice

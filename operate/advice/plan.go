@@ -2,12 +2,11 @@ package advice
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
-	"math"
 	"slices"
 
-	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
 )
 
@@ -52,27 +51,43 @@ type Child struct {
 	Key           topology.ForeignKey
 }
 
-// Propose finds a place for each table that the choice leaves open. The same schema always gets the same places, whatever its sizes are.
-func (d *Database) Propose(c Choice) (*Plan, error) {
+// Current returns the placements that the tables of a cluster have.
+func (d *Database) Current() *Plan { return d.newPlan(topology.KeyRules{}, Choice{}) }
+
+// Propose places each table that the choice leaves open as CREATE TABLE would in a new cluster. The same schema always gets the same places, whatever its sizes are.
+func (d *Database) Propose(c Choice) (*Plan, error) { return d.propose(c, topology.KeyRules{}) }
+
+// Resume is Propose for a database whose rules are stored, but not in force yet. The tables that these rules name keep their places, unless the choice differs.
+func (d *Database) Resume(rules topology.KeyRules, c Choice) (*Plan, error) {
+	if owner := d.newPlan(rules, c).Schema.Tables[c.Owner]; owner != nil && !slices.Equal(owner.Primary, []string{owner.KeyColumn()}) {
+		return d.Propose(c)
+	}
+	return d.propose(c, rules)
+}
+
+func (d *Database) propose(c Choice, earlier topology.KeyRules) (*Plan, error) {
 	p := d.newPlan(topology.DefaultKeyRules(), c)
-	owner, err := p.owner()
-	if err != nil {
+	if err := p.followOwner(); err != nil {
 		return nil, err
 	}
-	if owner != nil && owner.Name != "users" { // user_id is a column like any other then
-		p.rules.Columns, p.rules.Named = nil, nil
-		if column := commonColumn(p.Schema, owner); column != "" && column != "id" {
-			p.rules.Columns = []string{column}
-		}
-		p.place()
-		owner = p.Schema.Tables[owner.TableName]
-	}
+	empty := &topology.Schema{Mode: topology.ModeFences, Rules: p.rules}
 	for _, t := range p.Tables() {
-		p.propose(t, owner)
+		switch place, chosen := c.Places[t.TableName]; {
+		case chosen:
+			p.setRule(t.TableName, place.Key, "you have chosen it")
+		case p.rules.Names(t.TableName), t.Mark != "", t.Settled:
+		case earlier.Names(t.TableName):
+			p.setRule(t.TableName, earlier.Explicit[t.TableName], "an earlier run has chosen it")
+		case empty.BecomesSingle(t.TableName, t.Columns):
+			p.setRule(t.TableName, topology.SingleKey, "it belongs to a job queue")
+		case t.Kind.ByKey():
+		case d.excluding[t.TableName]:
+			p.setRule(t.TableName, "", "its exclusion constraint would hold on each shard only")
+		case len(t.ForeignKeys) == 0 && topology.SessionKey(t.TableName, t.Columns) != "":
+			p.setRule(t.TableName, topology.SessionKey(t.TableName, t.Columns), "it is a store of web sessions")
+		}
 	}
-	for name, place := range c.Places {
-		p.setRule(name, place.Key, "you have chosen it")
-	}
+	p.followSchema()
 	return p, p.finish(true)
 }
 
@@ -80,6 +95,31 @@ func (d *Database) Propose(c Choice) (*Plan, error) {
 func (d *Database) Continue(rules topology.KeyRules, c Choice, settle bool) (*Plan, error) {
 	p := d.newPlan(rules, c)
 	return p, p.finish(settle)
+}
+
+// callsLeast is how many calls it takes before Improve overrules the schema.
+const callsLeast = 1000
+
+// Improve returns the plan with the changes that the load advises for a database which is not sharded yet, and that advice. With few calls, the advice has no steps.
+func (p *Plan) Improve(ctx context.Context, statements []Statement, shards int) (*Plan, *Advice, error) {
+	a, err := p.Advise(ctx, Request{Statements: statements, Shards: shards, RulesOnly: true, CallsLeast: callsLeast})
+	if err != nil || len(a.Steps) == 0 {
+		return p, a, err
+	}
+	next := p.db.newPlan(p.rules, p.choice)
+	maps.Copy(next.why, p.why)
+	for _, s := range a.Steps {
+		next.setRule(s.Table, s.To.Key, "the load is spread best so")
+	}
+	next.place()
+	for _, s := range a.Placements { // a table that stays must not follow a parent that becomes sharded
+		t := next.Schema.Tables[s.Table]
+		cascades := func(f topology.ForeignKey) bool { return f.Cascades }
+		if s.IDs == 0 && s.To.Kind().Replicated() && next.Schema.Undecided(t) && slices.ContainsFunc(t.ForeignKeys, cascades) {
+			next.setRule(s.Table, "", "")
+		}
+	}
+	return next, a, next.finish(true)
 }
 
 func (d *Database) newPlan(rules topology.KeyRules, c Choice) *Plan {
@@ -92,12 +132,7 @@ func (d *Database) newPlan(rules topology.KeyRules, c Choice) *Plan {
 }
 
 // place computes Schema anew.
-func (p *Plan) place() {
-	described := p.db.described
-	described.Relations = p.relations
-	described.Levels = topology.Levels{Needed: topology.KnownLevel, Installed: topology.KnownLevel} // as the cluster will have
-	p.Schema = topology.NewSchema(described, p.rules)
-}
+func (p *Plan) place() { p.Schema = p.db.schemaOf(p.relations, p.rules) }
 
 // Tables returns the tables of the application by name, without partitions and child tables.
 func (p *Plan) Tables() (list []*topology.Table) {
@@ -121,77 +156,32 @@ func (p *Plan) setRule(name topology.TableName, key, why string) {
 	}
 }
 
-// owner returns the table of the choice, else users, else the first of owners. It is nil if there is none.
-func (p *Plan) owner() (*topology.Table, error) {
-	if name := p.choice.Owner; name != (topology.TableName{}) {
-		if t := p.Schema.Tables[name]; t != nil && len(t.Primary) == 1 && fitsAsKey(t, t.Primary[0]) {
-			return t, nil
-		}
-		return nil, fmt.Errorf("%s cannot own rows: it must be a table with a primary key of one integer, numeric, text or uuid column", Short(name))
+// followOwner shards the owner of the choice by its primary key, and each table that refers to it by that column.
+func (p *Plan) followOwner() error {
+	name := p.choice.Owner
+	if name == (topology.TableName{}) {
+		return nil
 	}
-	list, byRules := p.owners(), false
-	if at := slices.IndexFunc(list, func(t *topology.Table) bool { return t.Name == "users" }); at >= 0 {
-		return list[at], nil
+	owner := p.Schema.Tables[name]
+	if owner == nil || len(owner.Primary) != 1 || !hashable(owner, owner.Primary[0]) {
+		return fmt.Errorf("%s cannot own rows: it must be a table with a primary key of one integer, numeric, text or uuid column", Short(name))
 	}
-	for _, t := range p.Tables() {
-		byRules = byRules || t.Kind.ByKey()
+	if owner.Name != "users" { // user_id is a column like any other then
+		p.rules.Columns, p.rules.Named = nil, nil
 	}
-	if byRules || len(list) == 0 {
-		return nil, nil
-	}
-	return list[0], nil
-}
-
-// owners returns the tables to which the rows of others could belong, those with the most such tables first.
-func (p *Plan) owners() (list []*topology.Table) {
-	count := map[*topology.Table]int{}
+	p.setRule(name, owner.Primary[0], "other tables belong to it")
 	for _, t := range p.Tables() {
 		for i := range t.ForeignKeys {
-			if parent := p.Schema.ParentOf(&t.ForeignKeys[i]); parent != nil && ownerColumn(p.Schema, t, parent) == t.ForeignKeys[i].Columns[0] {
-				count[parent]++
+			f := &t.ForeignKeys[i]
+			column := f.Columns[0]
+			fits := hashable(t, column) && columnOf(t, column).NotNull && !slices.Contains(resetColumns(t), column)
+			if t != owner && p.Schema.ParentOf(f) == owner && slices.Equal(f.To, owner.Primary) && fits && (f.Cascades || !p.rules.Names(t.TableName)) {
+				p.setRule(t.TableName, column, "each row refers to a row of "+Short(name))
 			}
 		}
 	}
-	return slices.SortedFunc(maps.Keys(count), func(a, b *topology.Table) int {
-		return cmp.Or(cmp.Compare(count[b], count[a]), cmp.Compare(a.String(), b.String()))
-	})
-}
-
-// ownerColumn returns the column by which each row of t refers to the primary key of owner, "" if there is none. ON DELETE CASCADE goes first.
-func ownerColumn(s *topology.Schema, t, owner *topology.Table) (column string) {
-	for i := range t.ForeignKeys {
-		f := &t.ForeignKeys[i]
-		if t == owner || s.ParentOf(f) != owner || len(f.Columns) != 1 || !slices.Equal(f.To, owner.Primary) || !fitsAsKey(t, f.Columns[0]) || !columnOf(t, f.Columns[0]).NotNull {
-			continue
-		}
-		if f.Cascades {
-			return f.Columns[0]
-		}
-		column = cmp.Or(column, f.Columns[0])
-	}
-	return column
-}
-
-// commonColumn returns the name by which most tables refer to owner.
-func commonColumn(s *topology.Schema, owner *topology.Table) (name string) {
-	count := map[string]int{}
-	for _, t := range s.Tables {
-		count[ownerColumn(s, t, owner)]++
-	}
-	delete(count, "")
-	for _, column := range slices.Sorted(maps.Keys(count)) {
-		if count[column] > count[name] {
-			name = column
-		}
-	}
-	return name
-}
-
-func columnOf(t *topology.Table, name string) topology.Column {
-	if at := t.ColumnIndex(name); at >= 0 {
-		return t.Columns[at]
-	}
-	return topology.Column{}
+	p.place()
+	return nil
 }
 
 // resetColumns returns the columns that foreign keys set to NULL or to their default.
@@ -204,42 +194,95 @@ func resetColumns(t *topology.Table) (columns []string) {
 	return columns
 }
 
-func fitsAsKey(t *topology.Table, column string) bool {
-	_, _, _, err := topology.KeyRules{Explicit: map[topology.TableName]string{t.TableName: column}}.Place(t.TableName, t.Columns)
-	return err == nil && !slices.Contains(resetColumns(t), column)
-}
-
-// propose gives a table the rule that it needs. It decides as CREATE TABLE does, and also shards a table by its foreign key to the owner.
-func (p *Plan) propose(t, owner *topology.Table) {
-	empty := &topology.Schema{Mode: topology.ModeFences, Rules: p.rules}
-	fallback, unfit := empty.Fallback(t.TableName, t.Columns, resetColumns(t))
-	switch {
-	case t.Mark != "" || t.Settled:
-	case empty.BecomesSingle(t.TableName, t.Columns):
-		p.setRule(t.TableName, topology.SingleKey, "it belongs to a job queue")
-	case t == owner:
-		if p.why[t.TableName] = "other tables belong to it"; t.KeyColumn() != t.Primary[0] {
-			p.rules.Explicit[t.TableName] = t.Primary[0]
+// followSchema adds a rule for each shard key that a topology.Chooser suggests. Child tables need no rule: settle finds them again.
+func (p *Plan) followSchema() {
+	const rounds = 64 // no schema has a longer chain of parents
+	written := p.relations
+	p.relations = clone(written)
+	for range rounds {
+		p.place()
+		wishes, chooser := map[*topology.Table]topology.Placement{}, p.Schema.Chooser()
+		for _, t := range p.Tables() {
+			if p.Schema.Open(t) {
+				if to := p.choose(chooser, t); to != t.Placement() {
+					wishes[t] = to
+				}
+			}
 		}
-	case t.Kind.ByKey() && !unfit:
-	case fallback == "" && owner != nil && ownerColumn(p.Schema, t, owner) != "":
-		p.setRule(t.TableName, ownerColumn(p.Schema, t, owner), "each row refers to a row of "+Short(owner.TableName))
-	case unfit:
-		p.setRule(t.TableName, fallback, "a foreign key resets the column that the rules name, or its type cannot be a shard key")
-	case len(t.ForeignKeys) == 0 && topology.SessionKey(t.TableName, t.Columns) != "":
-		p.setRule(t.TableName, topology.SessionKey(t.TableName, t.Columns), "it is a store of web sessions")
+		if len(wishes) == 0 {
+			break
+		}
+		for _, t := range p.ready(wishes) {
+			if to := wishes[t]; to.Parent != "" {
+				p.Schema.ColocationKey(t, to.Parent).Colocation = true // the table shares its foreign keys with its relation
+			} else {
+				p.relations[p.db.oids[t.TableName]].Mark = p.Schema.SuggestedMark(t, to)
+			}
+		}
 	}
+	for _, t := range p.Tables() {
+		switch {
+		case t.Mark == written[p.db.oids[t.TableName]].Mark:
+		case t.Kind.Replicated():
+			p.setRule(t.TableName, "", "a foreign key resets the column that the rules name, or its type cannot be a shard key")
+		case t.Settled:
+		case slices.Equal(t.Primary, []string{t.KeyColumn()}):
+			p.setRule(t.TableName, t.KeyColumn(), "that column identifies its rows")
+		default:
+			p.setRule(t.TableName, t.KeyColumn(), "that column says to what a row belongs")
+		}
+		if t.Settled && p.unfit(t) {
+			p.setRule(t.TableName, "", "")
+		}
+	}
+	p.relations = written
 }
 
-// finish co-locates tables with others, adds the global indexes, and checks that all tables of the choice have their place.
+// choose is Chooser.Choose for a table with rows, of which some may lack their parent.
+func (p *Plan) choose(chooser *topology.Chooser, t *topology.Table) topology.Placement {
+	to := chooser.Choose(t)
+	if f := p.Schema.ColocationKey(t, to.Parent); f != nil && p.db.unvalidated[foreignKey{t.TableName, f.Name}] {
+		return topology.Placement{Key: to.Parent}
+	}
+	return to
+}
+
+// ready returns the tables with a wish that need not wait for the wish of a table above them. In a circle of foreign keys, the first by name goes ahead.
+func (p *Plan) ready(wishes map[*topology.Table]topology.Placement) []*topology.Table {
+	all := slices.SortedFunc(maps.Keys(wishes), func(a, b *topology.Table) int { return a.Compare(b.TableName) })
+	list := slices.DeleteFunc(slices.Clone(all), func(t *topology.Table) bool {
+		above := []*topology.Table{t}
+		for i := 0; i < len(above) && wishes[t].Parent != ""; i++ {
+			for k := range above[i].ForeignKeys {
+				parent := p.Schema.ParentOf(&above[i].ForeignKeys[k])
+				if _, waits := wishes[parent]; waits && parent != t {
+					return true
+				}
+				if parent != nil && !parent.Kind.ByKey() && !slices.Contains(above, parent) {
+					above = append(above, parent)
+				}
+			}
+		}
+		return false
+	})
+	if len(list) == 0 {
+		return all[:min(len(all), 1)]
+	}
+	return list
+}
+
+// unfit reports whether the column that the general rules name cannot be the shard key of t.
+func (p *Plan) unfit(t *topology.Table) bool {
+	general := &topology.Schema{Mode: topology.ModeFences, Rules: topology.KeyRules{Columns: p.rules.Columns, Named: p.rules.Named}}
+	_, unfit := general.Fallback(t.TableName, t.Columns, resetColumns(t))
+	return unfit
+}
+
+// finish co-locates tables with others, and checks that all tables of the choice have their place.
 func (p *Plan) finish(settle bool) error {
 	for p.place(); settle && p.settle(); {
 		p.place()
 	}
-	for i, x := range globalindex.All(p.Schema) {
-		p.relations[math.MaxUint32-uint32(i)] = entriesOf(x) // no OID of the application is that high
-	}
-	p.place()
 	for name, place := range p.choice.Places {
 		switch t := p.Schema.Tables[name]; {
 		case t == nil || !t.Placed():
@@ -260,12 +303,17 @@ func (p *Plan) finish(settle bool) error {
 
 // settle co-locates those reference tables with others whose parent is sharded by now. It reports whether there was one.
 func (p *Plan) settle() bool {
-	var children []Child
+	wishes, chooser := map[*topology.Table]topology.Placement{}, p.Schema.Chooser()
 	for _, t := range p.Tables() {
-		if f := p.colocationKey(t); f != nil && !p.db.unvalidated[foreignKey{t.TableName, f.Name}] {
-			children = append(children, Child{t.TableName, p.Schema.ParentOf(f).TableName, *f})
-			f.Colocation = true // the table shares its foreign keys with its relation
+		if f := p.colocationKey(chooser, t); f != nil && !p.db.unvalidated[foreignKey{t.TableName, f.Name}] {
+			wishes[t] = topology.Placement{Parent: f.Columns[0]}
 		}
+	}
+	var children []Child
+	for _, t := range p.ready(wishes) {
+		f := p.Schema.ColocationKey(t, wishes[t].Parent)
+		children = append(children, Child{t.TableName, p.Schema.ParentOf(f).TableName, *f})
+		f.Colocation = true // the table shares its foreign keys with its relation
 	}
 	if len(children) > 0 {
 		p.Children = append(p.Children, children)
@@ -274,32 +322,17 @@ func (p *Plan) settle() bool {
 }
 
 // colocationKey returns the foreign key by which a table is to be co-located with others, nil if there is none.
-func (p *Plan) colocationKey(t *topology.Table) *topology.ForeignKey {
+func (p *Plan) colocationKey(chooser *topology.Chooser, t *topology.Table) *topology.ForeignKey {
 	if !t.Kind.Replicated() || t.InFamily() {
 		return nil
 	}
 	if place, chosen := p.choice.Places[t.TableName]; chosen {
 		return p.Schema.ColocationKey(t, place.Parent)
 	}
-	general := &topology.Schema{Mode: topology.ModeFences, Rules: topology.KeyRules{Columns: p.rules.Columns, Named: p.rules.Named}}
-	if _, unfit := general.Fallback(t.TableName, t.Columns, resetColumns(t)); !unfit && !p.Schema.Undecided(t) {
+	if !p.unfit(t) && !p.Schema.Undecided(t) {
 		return nil
 	}
-	return p.Schema.ColocationKey(t, p.Schema.ColocationColumn(t))
-}
-
-// entriesOf describes the table of entries that a global index will have, as far as the router looks at it.
-func entriesOf(x globalindex.Index) *topology.Relation {
-	const oidInt8 = 20
-	key := x.Table.Columns[x.Table.Key]
-	key.Name = topology.EntryKey
-	columns := []topology.Column{{Name: topology.EntryPlace, Type: oidInt8}, key}
-	for _, name := range x.Unique.Columns {
-		columns = append(columns, columnOf(x.Table, name))
-	}
-	return &topology.Relation{Table: topology.Table{
-		TableName: topology.EntriesName(x.Table.Schema, x.Unique.Name), Key: -1, Columns: columns, Entries: x.Unique.Definition, Fenced: true,
-	}}
+	return p.Schema.ColocationKey(t, chooser.Choose(t).Parent)
 }
 
 // Obstacles returns what must be changed before rows can move.

@@ -13,14 +13,14 @@ import (
 )
 
 const (
-	statementsWeighed  = 500 // those with the most calls count for the shares
-	statementsReported = 5   // of those that are slow; as many again of those that are refused
+	boundsReported     = 8
+	statementsReported = 5   // of those that are refused
 	statementWidth     = 130 // in characters
 )
 
-// Write writes the advice for people: the place of each table, how the statements would run on some shards, what will be slow, and the alternatives.
-// Without statements, schema and sizes decide alone.
-func (p *Plan) Write(out io.Writer, statements []Statement, shards int) error {
+// Write writes the plan for people: the place of each table, how the statements would run, the gain, and what bounds it. a is the advice that has led to the plan.
+func (p *Plan) Write(out io.Writer, statements []Statement, a *Advice) error {
+	shards := a.Shards
 	judged, err := p.Judge(statements, shards)
 	if err != nil {
 		return err
@@ -31,22 +31,90 @@ func (p *Plan) Write(out io.Writer, statements []Statement, shards int) error {
 	fmt.Fprintln(w, "TABLE\tSIZE\tITS ROWS ARE\tBECAUSE")
 	for _, t := range p.Tables() {
 		place, why := p.explain(t)
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", Short(t.TableName), size(p.db.size(t)), place, why)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", Short(t.TableName), sizeText(p.db.size(t)), place, why)
 	}
-	o := p.outcome(judged)
-	fmt.Fprintf(w, "\nWith %d shards, each has about %s of today's %s.\n", shards, size(o.Bytes-o.Spread+o.Spread/int64(shards)), size(o.Bytes))
-	if o.Calls > 0 {
+	var bytes, spread, calls, onOne, lookUp, refused int64
+	for _, t := range p.Tables() {
+		if bytes += p.db.size(t); t.Kind.ByKey() {
+			spread += p.db.size(t)
+		}
+	}
+	fmt.Fprintf(w, "\nWith %d shards, each has about %s of today's %s.\n", shards, sizeText(bytes-spread+spread/int64(shards)), sizeText(bytes))
+	for _, j := range judged {
+		switch calls += j.Calls; {
+		case j.Refuses():
+			refused += j.Calls
+		case j.OnOne() && j.looksUp:
+			onOne, lookUp = onOne+j.Calls, lookUp+j.Calls
+		case j.OnOne():
+			onOne += j.Calls
+		}
+	}
+	if calls > 0 {
 		fmt.Fprintf(w, "One shard answers %s of the %d calls that use tables; %s first ask a global index for that shard. %s need several shards, %s are refused.\n",
-			percent(o.OnOne, o.Calls), o.Calls, percent(o.LookUp, o.Calls), percent(o.Calls-o.OnOne-o.Refused, o.Calls), percent(o.Refused, o.Calls))
+			percent(onOne, calls), calls, percent(lookUp, calls), percent(calls-onOne-refused, calls), percent(refused, calls))
+		a.writeSteps(w, "by the schema")
 	}
-	writeStatements(w, "Refused", judged, o.Calls, Judged.Refuses)
-	writeStatements(w, "Slow, because several shards work for them", judged, o.Calls, func(j Judged) bool { return !j.OnOne() && !j.Refuses() })
+	if calls > 0 && a.Calls < callsLeast {
+		fmt.Fprintf(w, "The load changes no placement, because it has fewer than %d calls.\n", callsLeast)
+	}
+	writeRefused(w, judged, calls)
+	a.writeBounds(w)
 	WriteList(w, "Materialized views that are refused until you drop and create them through a proxy", p.staleViews(shards))
 	WriteList(w, "Writes that will cost more", p.costs())
-	if !p.db.Fenced {
-		p.writeAlternatives(w, judged[:min(len(judged), statementsWeighed)], shards)
+	return w.Flush()
+}
+
+// Write writes the advice for people: the gain after each step, and the statements that bound it. start names the placements before the steps.
+func (a *Advice) Write(out io.Writer, start string) error {
+	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	a.writeSteps(w, start)
+	a.writeBounds(w)
+	if len(a.Refused) > 0 {
+		fmt.Fprintln(w, "\nRefused, with the steps or without:")
+	}
+	for _, b := range a.Refused[:min(len(a.Refused), statementsReported)] {
+		fmt.Fprintf(w, "  %s\t%s\n  \t  %s\n", percent(b.Calls, a.Calls), shorten(b.SQL), b.Why)
 	}
 	return w.Flush()
+}
+
+func (a *Advice) writeSteps(w io.Writer, start string) {
+	fmt.Fprintf(w, "\nSTEP\tTABLE\tSIZE\tCHANGE\tGAIN ON %d\tON %d SHARDS\n", a.Shards, a.Target)
+	fmt.Fprintf(w, "-\t(%s)\t\t\t%.1f\t%.1f\n", start, a.Now.OnShards, a.Now.OnTarget)
+	var passing []string
+	for i, s := range a.Steps {
+		fmt.Fprintf(w, "%d\t%s\t%s\t%s\t%.1f\t%.1f\n", i+1, Short(s.Table), sizeText(s.Bytes), s.Change(), s.OnShards, s.OnTarget)
+		for _, sql := range s.Refuses {
+			passing = append(passing, fmt.Sprintf("after step %d: %s", i+1, shorten(sql)))
+		}
+	}
+	if a.Grown.OnTarget > 1.1*a.After().OnTarget {
+		fmt.Fprintf(w, "\nSome tables have few shard keys so far, which do not spread evenly. With more rows, the gain rises to %.1f and %.1f.\n", a.Grown.OnShards, a.Grown.OnTarget)
+	}
+	WriteList(w, "Refused between two steps", passing)
+}
+
+func (a *Advice) writeBounds(w io.Writer) {
+	if len(a.Bounds) == 0 {
+		return
+	}
+	fmt.Fprintf(w, "\nThese statements then bound the gain on %d shards:\n  BUSIEST SHARD\tCALLS\tSTATEMENTS A CALL\tIT\tSTATEMENT\n", a.Target)
+	for _, b := range a.Bounds[:min(len(a.Bounds), boundsReported)] {
+		fmt.Fprintf(w, "  %.1f%%\t%s\t%.1f\t%s\t%s\n", 100*b.Share, percent(b.Calls, a.Calls), b.PerCall, b.Why, shorten(b.SQL))
+	}
+}
+
+// Change describes the step without its table: "key repo_id".
+func (s *Step) Change() string { return strings.TrimPrefix(s.String(), s.Table.String()+": ") }
+
+// shorten puts a statement on one line. It keeps the end, which has the conditions.
+func shorten(text string) string {
+	sql := []rune(strings.Join(strings.Fields(text), " "))
+	if len(sql) > statementWidth {
+		sql = slices.Concat(sql[:statementWidth/3], []rune(" … "), sql[len(sql)-statementWidth*2/3:])
+	}
+	return string(sql)
 }
 
 // explain returns the place of a table in words, and the reason for it.
@@ -66,18 +134,14 @@ func (p *Plan) explain(t *topology.Table) (place, why string) {
 	return "on every shard", cmp.Or(why, "no column says to whom a row belongs")
 }
 
-func writeStatements(w io.Writer, title string, judged []Judged, calls int64, wanted func(Judged) bool) {
-	judged = slices.DeleteFunc(slices.Clone(judged), func(j Judged) bool { return !wanted(j) })
+func writeRefused(w io.Writer, judged []Judged, calls int64) {
+	judged = slices.DeleteFunc(slices.Clone(judged), func(j Judged) bool { return !j.Refuses() })
 	if len(judged) == 0 {
 		return
 	}
-	fmt.Fprintf(w, "\n%s:\n", title)
+	fmt.Fprintln(w, "\nRefused:")
 	for _, j := range judged[:min(len(judged), statementsReported)] {
-		sql := []rune(strings.Join(strings.Fields(j.SQL), " "))
-		if len(sql) > statementWidth { // the end has the conditions
-			sql = slices.Concat(sql[:statementWidth/3], []rune(" … "), sql[len(sql)-statementWidth*2/3:])
-		}
-		fmt.Fprintf(w, "  %s\t%s\t%s\n", percent(j.Calls, calls), j.Plan, string(sql))
+		fmt.Fprintf(w, "  %s\t%s\t%s\n", percent(j.Calls, calls), j.Plan, shorten(j.SQL))
 		if j.Why != "" {
 			fmt.Fprintf(w, "  \t\t  %s. %s\n", j.Why, j.Hint)
 		}
@@ -133,17 +197,6 @@ func (p *Plan) costs() (list []string) {
 	return list
 }
 
-func (p *Plan) writeAlternatives(w io.Writer, judged []Judged, shards int) {
-	list := p.alternatives(judged, shards)
-	if len(list) == 0 {
-		return
-	}
-	fmt.Fprintln(w, "\nALTERNATIVE\tCALLS ON ONE SHARD\tREFUSED\tBYTES SHARDED\tFOREIGN KEYS OVER SHARDS")
-	for _, a := range append([]alternative{{"(as above)", p.outcome(judged)}}, list...) {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\n", a.flag, percent(a.OnOne, a.Calls), percent(a.Refused, a.Calls), percent(a.Spread, a.Bytes), a.Crossing)
-	}
-}
-
 func percent(part, whole int64) string {
 	if whole == 0 {
 		return "-"
@@ -151,7 +204,7 @@ func percent(part, whole int64) string {
 	return fmt.Sprintf("%.1f%%", 100*float64(part)/float64(whole))
 }
 
-func size(bytes int64) string {
+func sizeText(bytes int64) string {
 	for _, unit := range []string{"kB", "MB"} {
 		if bytes /= 1024; bytes < 10_000 {
 			return fmt.Sprint(bytes, " ", unit)

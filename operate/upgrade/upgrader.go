@@ -23,7 +23,7 @@ type Upgrader struct {
 	*globalindex.Builder
 	Proxies   Proxies
 	LeaseTime time.Duration // for which an older proxy may go on serving: topology.LeaseTime
-	New bool // the cluster has never served, so no application expects the placements of earlier versions: it gets topology.Levels.ByOwners
+	New       bool          // the cluster has never served, so no application expects the placements of earlier versions: it gets topology.Levels.ByOwners
 }
 
 // Upgrade locks older proxies out, and then gives the shards all that this program installs. Without force, the error is an *OlderProxiesError while such
