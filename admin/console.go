@@ -64,6 +64,7 @@ type Config struct {
 	Consumers              *consumers.Cluster                                                             // reaches the replication slots of the consumers of changes; nil: the console has no access to the shards
 	Heat                   *heat.Heat                                                                     // what the sessions have sampled; nil: nothing
 	Gain                   Gain                                                                           // measures the gain and the tables; nil: nothing does
+	Gather                 heat.Gather                                                                    // asks the other proxies for their statements; nil: there is no gossip
 	Log                    *slog.Logger
 }
 

@@ -53,7 +53,7 @@ func (k Kind) String() string {
 }
 
 // Template is what is known of a statement before the values of its literals and parameters are. All sessions share it. Nothing in it changes
-// but its Pace, Strays, Identifies and the descriptions that are kept with it.
+// but its Pace, Strays, Tally, Identifies and the descriptions that are kept with it.
 type Template struct {
 	Kind    Kind
 	Traits  Traits
@@ -71,11 +71,19 @@ type Template struct {
 	Pace    Pace         // how long it usually takes
 	Strays  atomic.Int32 // above 0 if its rows have lately referred to other shards: see Effects.Refers
 
+	Tally atomic.Pointer[Tally] // counts its calls; nil before the first one
+
 	// Identifies says whether it pays to ask for the transaction's id behind this write. It misses if a later report gives the id anyway.
 	Identifies Odds
 
 	across across
 	cached cached
+}
+
+// Tally counts the calls of the Templates of one text. It outlives them, as they are made anew for each schema.
+type Tally struct {
+	Calls   atomic.Int64
+	Dropped atomic.Bool // nobody reads it any more
 }
 
 // Traits are the properties that every statement has.

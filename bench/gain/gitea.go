@@ -125,7 +125,9 @@ func (g *gitea) setUp() []step {
 
 func (g *gitea) mix() []request {
 	own := func(method, path string) action {
-		return func(ctx context.Context, u user) error { return g.developers[u.index].call(ctx, method, path, nil, nil) }
+		return func(ctx context.Context, u user) error {
+			return g.developers[u.index].call(ctx, method, path, nil, nil)
+		}
 	}
 	ofRepository := func(path string) action {
 		return func(ctx context.Context, u user) error { return g.developers[u.index].get(ctx, g.repository(u)+path) }
@@ -256,4 +258,6 @@ func (g *gitea) issue(u user) string {
 
 func giteaName(index int) string { return fmt.Sprint("user", index) }
 
-func repositoryPath(owner, n int) string { return fmt.Sprintf("/repos/%s/project%d", giteaName(owner), n) }
+func repositoryPath(owner, n int) string {
+	return fmt.Sprintf("/repos/%s/project%d", giteaName(owner), n)
+}

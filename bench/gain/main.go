@@ -28,9 +28,10 @@ import (
 )
 
 const (
-	gainBegin  = "<!-- written by bench/gain: begin -->"
-	flatBegin  = "<!-- written by bench/gain -flat: begin -->"
-	figuresEnd = "<!-- end -->"
+	gainBegin   = "<!-- written by bench/gain: begin -->"
+	flatBegin   = "<!-- written by bench/gain -flat: begin -->"
+	adviceBegin = "<!-- written by bench/gain -advise: begin -->"
+	figuresEnd  = "<!-- end -->"
 )
 
 type options struct {
@@ -40,7 +41,7 @@ type options struct {
 	users        int // for each shard
 	requests     int // of each user
 	top          int
-	flat         bool
+	flat, advise bool
 }
 
 func main() {
@@ -61,6 +62,7 @@ func parseOptions(args []string) (o options, err error) {
 	flags.IntVar(&o.requests, "requests", 8, "requests of each user")
 	flags.IntVar(&o.top, "top", 0, "print so many statements that the busiest shard executes most often; with -flat, so many statements of each case")
 	flags.BoolVar(&o.flat, "flat", false, "in place of applications, count the shards and statements of single everyday statements")
+	flags.BoolVar(&o.advise, "advise", false, "count again after shardctl advise --apply, and print the predicted gains beside the measured ones")
 	if err := flags.Parse(args); err != nil {
 		return o, err
 	}
@@ -103,23 +105,12 @@ func run(ctx context.Context, out io.Writer, args []string) error {
 	if o.flat {
 		return runFlat(ctx, out, o, binary)
 	}
-	var all []result
-	for _, a := range o.applications {
-		start, err := a.install(ctx, filepath.Join(dir, a.name))
-		if err != nil {
-			return err
-		}
-		for _, shards := range o.shards {
-			begin := time.Now()
-			r := result{application: a.name, shards: shards, users: o.users * shards, requests: o.users * shards * o.requests}
-			if err := r.measure(ctx, binary, start); err != nil {
-				return fmt.Errorf("%s for %d shards: %w", a.name, shards, err)
-			}
-			fmt.Fprintf(os.Stderr, "%s on %d shards: gain %.1f (%d statements on one PostgreSQL, %d on all shards, %d on the busiest), measured in %v\n",
-				a.name, shards, r.gain(), r.plain.statements, r.total(), r.busiest().statements, time.Since(begin).Round(time.Second))
-			printTop(out, r, o.top)
-			all = append(all, r)
-		}
+	all, err := measureAll(ctx, out, o, dir, binary)
+	if err != nil {
+		return err
+	}
+	if o.advise {
+		return publish(out, o.docs, adviceBegin, adviceTable(all))
 	}
 	figures := gainTable(all)
 	if o.docs != "" {
@@ -129,6 +120,43 @@ func run(ctx context.Context, out io.Writer, args []string) error {
 		figures += "\n![The gain of each application over the number of shards](gain.svg)\n"
 	}
 	return publish(out, o.docs, gainBegin, figures)
+}
+
+// measureAll measures each application that can be installed, on each size of cluster.
+func measureAll(ctx context.Context, out io.Writer, o options, dir, binary string) (all []result, err error) {
+	var advises *adviser
+	if o.advise {
+		if advises, err = buildAdviser(ctx, dir, out, o.top > 0); err != nil {
+			return nil, err
+		}
+	}
+	for _, a := range o.applications {
+		start, err := a.install(ctx, filepath.Join(dir, a.name))
+		if errors.Is(err, errSkipped) {
+			fmt.Fprintln(os.Stderr, "gain:", err)
+			continue
+		} else if err != nil {
+			return nil, err
+		}
+		for _, shards := range o.shards {
+			begin := time.Now()
+			r := result{application: a.name, shards: shards, users: o.users * shards, requests: o.users * shards * o.requests}
+			if err := r.measure(ctx, binary, start, advises); err != nil {
+				return nil, fmt.Errorf("%s for %d shards: %w", a.name, shards, err)
+			}
+			tell := func(when string, one *round) {
+				title := fmt.Sprintf("%s on %d shards%s", a.name, shards, when)
+				fmt.Fprintf(os.Stderr, "%s: gain %.1f (%d statements on one PostgreSQL, %d on all shards, %d on the busiest), measured in %v\n",
+					title, one.gain(), one.plain.statements, one.total(), one.busiest().statements, time.Since(begin).Round(time.Second))
+				printTop(out, title, one, r.requests, o.top)
+			}
+			if tell("", &r.before); r.after != nil {
+				tell(" after the advice", r.after)
+			}
+			all = append(all, r)
+		}
+	}
+	return all, nil
 }
 
 func runFlat(ctx context.Context, out io.Writer, o options, binary string) error {

@@ -14,8 +14,16 @@ import (
 type result struct {
 	application             string
 	shards, users, requests int
-	plain                   load
-	cluster                 []load // by shard
+	before                  round
+	after                   *round // after the advice; nil if it was not asked for
+	steps                   int    // of the advice
+}
+
+// round is one count of everyday requests.
+type round struct {
+	plain     load
+	cluster   []load  // by shard
+	predicted float64 // the gain by shardctl advise; 0 if it was not asked
 }
 
 // load is what one shard has executed.
@@ -31,72 +39,97 @@ type database interface {
 	Stop() error
 }
 
-func (r *result) busiest() load {
+func (r *round) busiest() load {
 	return slices.MaxFunc(r.cluster, func(a, b load) int { return a.statements - b.statements })
 }
 
-func (r *result) gain() float64 { return float64(r.plain.statements) / float64(r.busiest().statements) }
+func (r *round) gain() float64 { return float64(r.plain.statements) / float64(r.busiest().statements) }
 
 // total returns the statements of all shards.
-func (r *result) total() (statements int) {
+func (r *round) total() (statements int) {
 	for _, l := range r.cluster {
 		statements += l.statements
 	}
 	return statements
 }
 
-// measure runs the application on a new PostgreSQL and on a new cluster, which has no rule for its tables.
-func (r *result) measure(ctx context.Context, binary string, start startFunc) error {
+// measure runs the application on a new PostgreSQL and on a new cluster, which has no rule for its tables. With an adviser, the users then make as many
+// requests again, and the cluster follows the advice in between.
+func (r *result) measure(ctx context.Context, binary string, start startFunc, adviser *adviser) error {
+	rounds := []*round{&r.before}
+	if adviser != nil {
+		r.after = new(round)
+		rounds = append(rounds, r.after)
+	}
 	plain, err := harness.StartPlain(ctx)
 	if err != nil {
 		return err
 	}
-	loads, err := r.count(ctx, plain, 1, start)
+	err = r.run(ctx, plain, 1, start, func(count countFunc) error {
+		for _, round := range rounds {
+			loads, err := count()
+			if err != nil {
+				return err
+			}
+			round.plain = loads[0]
+		}
+		return nil
+	})
 	if err := errors.Join(err, plain.Stop()); err != nil {
 		return fmt.Errorf("on one PostgreSQL: %w", err)
 	}
-	r.plain = loads[0]
 	cluster, err := harness.StartCluster(ctx, harness.Options{Binary: binary, Shards: r.shards})
 	if err != nil {
 		return err
 	}
-	r.cluster, err = r.count(ctx, cluster, r.shards, start)
+	err = r.run(ctx, cluster, r.shards, start, func(count countFunc) (err error) {
+		if adviser != nil {
+			return adviser.countAround(ctx, cluster.DSN(), r, count)
+		}
+		r.before.cluster, err = count()
+		return err
+	})
 	if slow := cluster.Stop(); slow != nil { // the counts are right all the same, and may have taken minutes
 		fmt.Fprintln(os.Stderr, "gain:", slow)
 	}
 	return err
 }
 
-// count sets the application up, and returns what each shard executes while the users make their everyday requests.
-func (r *result) count(ctx context.Context, db database, shards int, start startFunc) (loads []load, err error) {
+// countFunc returns what each shard executes while the users make their everyday requests.
+type countFunc func() ([]load, error)
+
+// run sets the application up, and calls use while it runs.
+func (r *result) run(ctx context.Context, db database, shards int, start startFunc, use func(countFunc) error) (err error) {
 	w, err := start(ctx, db.DSN(), r.users)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer func() { err = errors.Join(err, w.stop()) }()
 	users := newUsers(r.users)
 	for _, s := range w.setUp() {
 		if err := s.run(ctx, users); err != nil {
-			return nil, fmt.Errorf("set up: %w", err)
+			return fmt.Errorf("set up: %w", err)
 		}
 	}
-	log, err := db.LogStatements(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if err := everyday(w.mix(), r.requests/r.users).run(ctx, users); err != nil {
-		return nil, err
-	}
-	loads = make([]load, shards)
-	for i := range loads {
-		loads[i].byText = map[string]int{}
-	}
-	return loads, log.Read(func(s harness.Statement) {
-		// PREPARE TRANSACTION and COMMIT PREPARED are commands of their own, and count.
-		if !slices.Contains([]string{"BEGIN", "START", "COMMIT", "SET"}, s.Command()) {
-			loads[s.Shard].statements++
-			loads[s.Shard].byText[s.Text]++
+	return use(func() ([]load, error) {
+		log, err := db.LogStatements(ctx)
+		if err != nil {
+			return nil, err
 		}
+		if err := everyday(w.mix(), r.requests/r.users).run(ctx, users); err != nil {
+			return nil, err
+		}
+		loads := make([]load, shards)
+		for i := range loads {
+			loads[i].byText = map[string]int{}
+		}
+		return loads, log.Read(func(s harness.Statement) {
+			// PREPARE TRANSACTION and COMMIT PREPARED are commands of their own, and count.
+			if !slices.Contains([]string{"BEGIN", "START", "COMMIT", "SET"}, s.Command()) {
+				loads[s.Shard].statements++
+				loads[s.Shard].byText[s.Text]++
+			}
+		})
 	})
 }
 

@@ -18,7 +18,17 @@ func gainTable(all []result) string {
 	b.WriteString("| application | shards | users | requests | statements: one PostgreSQL | all shards | the busiest shard | gain |\n|---|---|---|---|---|---|---|---|\n")
 	for _, r := range all {
 		fmt.Fprintf(&b, "| %s | %d | %d | %d | %d | %d | %d | **%.1f** |\n",
-			r.application, r.shards, r.users, r.requests, r.plain.statements, r.total(), r.busiest().statements, r.gain())
+			r.application, r.shards, r.users, r.requests, r.before.plain.statements, r.before.total(), r.before.busiest().statements, r.before.gain())
+	}
+	return b.String()
+}
+
+// adviceTable has the measured gains beside the predicted ones.
+func adviceTable(all []result) string {
+	var b strings.Builder
+	b.WriteString("| application | shards | gain before | predicted | steps | gain after the advice | predicted |\n|---|---|---|---|---|---|---|\n")
+	for _, r := range all {
+		fmt.Fprintf(&b, "| %s | %d | %.1f | %.1f | %d | **%.1f** | %.1f |\n", r.application, r.shards, r.before.gain(), r.before.predicted, r.steps, r.after.gain(), r.after.predicted)
 	}
 	return b.String()
 }
@@ -36,7 +46,7 @@ func draw(all []result, sizes []int) plot.Plot {
 	for results := range slices.Chunk(all, len(sizes)) {
 		line := plot.Line{Name: results[0].application}
 		for _, r := range results {
-			line.Points = append(line.Points, plot.Point{X: float64(r.shards), Y: r.gain()})
+			line.Points = append(line.Points, plot.Point{X: float64(r.shards), Y: r.before.gain()})
 		}
 		p.Lines = append(p.Lines, line)
 	}
@@ -45,11 +55,11 @@ func draw(all []result, sizes []int) plot.Plot {
 }
 
 // printTop prints the statements that the busiest shard has executed most often.
-func printTop(out io.Writer, r result, top int) {
+func printTop(out io.Writer, title string, r *round, requests, top int) {
 	if top == 0 {
 		return
 	}
-	fmt.Fprintf(out, "%s on %d shards. Statements of each shard:", r.application, r.shards)
+	fmt.Fprintf(out, "%s. Statements of each shard:", title)
 	for _, l := range r.cluster {
 		fmt.Fprint(out, " ", l.statements)
 	}
@@ -61,7 +71,7 @@ func printTop(out io.Writer, r result, top int) {
 		for _, l := range r.cluster {
 			everywhere += l.byText[text]
 		}
-		fmt.Fprintf(out, "| %d | %.3f | %d | %d | %s |\n", calls[text], float64(calls[text])/float64(r.requests), everywhere, r.plain.byText[text], shorten(text))
+		fmt.Fprintf(out, "| %d | %.3f | %d | %d | %s |\n", calls[text], float64(calls[text])/float64(requests), everywhere, r.plain.byText[text], shorten(text))
 	}
 	fmt.Fprintln(out)
 }

@@ -99,7 +99,7 @@ Exit status: 0 done, 1 not done (standard error says why, in one line), 2 the co
 		return nil
 	})
 	f.BoolVar(&o.json, "json", false, "print JSON: a list of objects")
-	root.AddCommand(o.statusCommand(), o.locateCommand(), o.doctorCommand(), o.schemaCommand(), o.lintCommand(), o.adoptCommand())
+	root.AddCommand(o.statusCommand(), o.locateCommand(), o.doctorCommand(), o.schemaCommand(), o.lintCommand(), o.adviseCommand(), o.adoptCommand())
 	root.AddCommand(o.showCommands()...)
 	root.AddCommand(o.operateCommands()...)
 	root.AddCommand(o.shardCommand(), o.nodeCommand(), o.tableCommand())

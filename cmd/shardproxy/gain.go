@@ -38,5 +38,5 @@ func (s *service) figuresForPeer(topic string) []byte {
 	if topic == gain.Topic {
 		return s.gain.Answer()
 	}
-	return nil
+	return s.server.Heat.Shapes.Answer(topic)
 }

@@ -199,7 +199,7 @@ func newService(ctx context.Context, file string, prepare prepareFunc) (*service
 		console.Mover = mover{s.keeper.Catalog(), s.coordinator, s.server}
 	}
 	if s.gossip != nil {
-		console.Peers, console.Gossip = s.gossip.Peers, s.gossip
+		console.Peers, console.Gossip, console.Gather = s.gossip.Peers, s.gossip, s.gossip.Gather
 	}
 	s.gain = s.newGainMonitor()
 	console.Gain = s.gain

@@ -85,16 +85,18 @@ func (p *Plan) Advise(ctx context.Context, r Request) (*Advice, error) {
 	}
 	start := make(layout, len(m.tables))
 	for _, s := range m.shapes {
-		a.Calls, a.Statements = a.Calls+s.Calls, a.Statements+1
+		if !s.Weightless {
+			a.Calls, a.Statements = a.Calls+s.Calls, a.Statements+1
+		}
 		if s.refused = m.footprint(s, start).Refusal != nil; s.refused && s.Served {
 			m.keep(s) // it depends on values or literals that are not known here
 		}
 	}
 	best := m.stateOf(start)
-	if len(m.shapes) > 0 {
+	if a.Statements > 0 {
 		a.Now = best.gain()
 	}
-	for found := len(m.shapes) == 0 || a.Calls < r.CallsLeast; !found; found = m.confirm(best.layout) {
+	for found := a.Statements == 0 || a.Calls < r.CallsLeast; !found; found = m.confirm(best.layout) {
 		if best = m.search(ctx); ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
@@ -202,7 +204,7 @@ func (st *state) describe(a *Advice) {
 			a.Placements = append(a.Placements, idStep(t, o.spares))
 		}
 	}
-	if len(st.shapes) == 0 {
+	if a.Statements == 0 {
 		return
 	}
 	st.exactScore()
@@ -215,7 +217,7 @@ func (st *state) describe(a *Advice) {
 	for _, s := range st.shapes {
 		f, l := st.footprint(s, st.layout), new(st.costs[s.index].loads[1])
 		l.uneven = l.lasting
-		b := Bound{Statement: s.Statement, Share: l.busiest(z), PerCall: l.total(z) / s.weight, Why: why(s, f, l, z)}
+		b := Bound{Statement: s.Statement, Share: l.busiest(z), PerCall: l.total(z) / max(s.weight, 1), Why: why(s, f, l, z)}
 		switch all += b.Share; {
 		case f.Refusal != nil && !s.Served:
 			a.Refused = append(a.Refused, b)

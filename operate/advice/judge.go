@@ -14,7 +14,8 @@ type Statement struct {
 	First string // as it came the first time; may be ""
 	Calls int64
 
-	Served bool // a proxy has run it with the present placements
+	Served     bool // a proxy has run it with the present placements
+	Weightless bool // it must not become refused, but is no part of the load
 }
 
 // Judged is a statement with the way in which it would run.

@@ -167,6 +167,9 @@ func (m *model) addForeignKeys(t *table) {
 }
 
 func (m *model) addShape(s *shape) {
+	if s.Weightless {
+		s.weight = 0
+	}
 	s.index, m.shapes, m.calls = len(m.shapes), append(m.shapes, s), m.calls+s.weight
 	for _, name := range s.Tables {
 		if t := m.named[name]; t != nil {

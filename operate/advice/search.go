@@ -123,7 +123,7 @@ func (st *state) exactScore() float64 {
 func (st *state) leastScore() float64 {
 	score := st.sum.refusals
 	for i, z := range st.sizes {
-		score += math.Log(st.sum.loads[i].price(z))
+		score += math.Log(max(st.sum.loads[i].price(z), tolerance))
 	}
 	for _, t := range st.tables {
 		if st.layout[t.index] == 0 {

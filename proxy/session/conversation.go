@@ -59,8 +59,11 @@ func (s *conversation) beginRound(extended bool) {
 	s.requested.Store(s.asked.UnixNano())
 }
 
-// countStatement counts a statement of the client that is about to run.
-func (s *conversation) countStatement(t *router.Template) {
+// countStatement counts a statement of the client that is about to run. sql is the client's text.
+func (s *core) countStatement(t *router.Template, sql string) {
+	if s.parameters.bound == unbound {
+		s.cluster.Heat.Shapes.Note(t, sql, s.parameters.env.StdStrings)
+	}
 	s.cluster.Stats.ByKind[t.Kind].Add(1)
 	s.cluster.Stats.Writes.Add(t.Written)
 	if verb := t.Utility.Tx.Verb; t.Kind != router.Set && (t.Kind != router.Tx || verb != router.Begin && verb != router.Commit) {

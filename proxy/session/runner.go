@@ -47,7 +47,7 @@ func (s *runner) planAndRun(ctx context.Context, sql string) error {
 		return err
 	}
 	s.expectReports(t)
-	s.countStatement(t)
+	s.countStatement(t, s.stmt.filled.clientText(sql))
 	if s.tx.Failed && !ends(t) {
 		if len(s.lanes) == 1 && s.lanes[0].conn.Status == 'E' {
 			return s.several.runOn(ctx, s.lanes[0].shard, sql, false)

@@ -119,9 +119,9 @@ func (s *runner) together(sql string, spans []router.Span) (shard topology.Shard
 		write = write || t.Traits.Write
 		templates = append(templates, t)
 	}
-	for _, t := range templates {
+	for i, t := range templates {
 		s.ran.Add(t, 1)
-		s.countStatement(t)
+		s.countStatement(t, sql[spans[i].Start:spans[i].End])
 	}
 	if shard == unbound {
 		shard = s.backends.anyShard()

@@ -251,7 +251,7 @@ func (s *boundTrial) answered(shard topology.ShardID, reported bool) error {
 	}
 	s.rounds.repeat.binds++
 	s.rounds.repeat.executes++
-	s.countStatement(s.prep.template)
+	s.countStatement(s.prep.template, s.prep.filled.clientText(s.prep.sql))
 	if s.describes {
 		if err := s.skipMessage(); err != nil {
 			return err

@@ -2,8 +2,9 @@
 //
 //	statement with keys ── 1 in 32 ──► Keys        the last samples ──Picture──► hot keys, ranges and shards
 //	statement ──► Round ── by time ──► Statements  sums by shape    ──List─────► scatters, slow statements
+//	statement ──────────── all ──────► Shapes      calls by text    ──OfAll────► the advice on placements
 //
-// A statement that is not sampled draws two random numbers: it takes no lock and writes no shared memory. A sample
+// A statement that is not sampled draws two random numbers and adds to one counter: it takes no lock. A sample
 // takes a lock, and allocates only until the tables have their size. The zero value of each type is ready for use.
 package heat
 
@@ -14,4 +15,5 @@ const Every = 32
 type Heat struct {
 	Keys       Keys
 	Statements Statements
+	Shapes     Shapes
 }
