@@ -79,7 +79,7 @@ func TestAdopt(t *testing.T) {
 	}
 	early.must(t, "SELECT id FROM projects ORDER BY id LIMIT 1 FOR UPDATE NOWAIT")
 	run(0, args, `projects .* sharded by owner_id`, `plays .* with tracks, by track_id`, `plans .* on every shard`, `One shard answers 6\d\.\d% of`,
-		`(?s)Refused:.*FOR UPDATE NOWAIT.*Slow.*FROM likes WHERE track_id`, `--parent likes.track_id +9\d\.\d%`, `Nothing was changed`,
+		`by the schema\) +\d\.\d +\d\.\d`, `(?s)Refused:.*FOR UPDATE NOWAIT.*bound the gain.*FROM likes WHERE track_id`, `Nothing was changed`,
 		`ALTER ROLE "app" REPLICATION`, `for max_prepared_transactions and wal_level`)
 	run(1, []string{"lint", "--from", direct, "--shards", "3"}, `\nscattered +30 .*FROM likes`, `\none shard +30 .*FROM users WHERE email`)
 	if diff := cmp.Diff(dump, dumpSchema(t, old)); diff != "" {

@@ -22,7 +22,7 @@ func TestGain(t *testing.T) {
 		t.Fatal(err)
 	}
 	var out strings.Builder
-	for _, args := range []string{"-users 4 -requests 25 -top 3", "-flat"} {
+	for _, args := range []string{"-apps music,miniflux,social -users 4 -requests 25 -top 3", "-flat"} {
 		if err := run(t.Context(), &out, append(strings.Fields(args), "-shards", "2", "-docs", dir)); err != nil {
 			t.Fatal(err)
 		}
@@ -44,7 +44,7 @@ func TestGain(t *testing.T) {
 }
 
 func TestMixesAddUp(t *testing.T) {
-	for _, w := range []workload{&music{}, &miniflux{}, &social{}} {
+	for _, w := range []workload{&music{}, &miniflux{}, &social{}, &gitea{}} {
 		sum := 0
 		for _, r := range w.mix() {
 			sum += r.percent
@@ -64,7 +64,7 @@ func TestFailedRequestEndsTheRun(t *testing.T) {
 }
 
 func TestBadFlags(t *testing.T) {
-	for _, args := range []string{"-shards 4,x", "-shards 1", "-apps gitea", "-users 0", "-requests 0", "-top -1"} {
+	for _, args := range []string{"-shards 4,x", "-shards 1", "-apps nothing", "-users 0", "-requests 0", "-top -1"} {
 		if err := run(t.Context(), io.Discard, strings.Fields(args)); err == nil {
 			t.Errorf("%s was accepted", args)
 		}

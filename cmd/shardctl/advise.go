@@ -14,6 +14,7 @@ import (
 
 	"shardproxy/internal/config"
 	"shardproxy/operate/advice"
+	"shardproxy/operate/place"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 )
@@ -205,4 +206,16 @@ func savePlacements(file string, steps []topology.PlacementStep) error {
 		return err
 	}
 	return os.WriteFile(file, text, 0o644)
+}
+
+// applySteps makes the steps while clients work.
+func (o *options) applySteps(cmd *cobra.Command, steps []place.Step) (err error) {
+	how := place.Options{
+		Cluster:  func() (*place.Cluster, error) { return o.clusterOfPlaces(cmd) },
+		Progress: func(text string) { fmt.Fprintln(cmd.ErrOrStderr(), text) },
+	}
+	if how.Proxy, _, err = o.database(cmd); err == nil {
+		_, err = place.Apply(cmd.Context(), how, steps)
+	}
+	return err
 }

@@ -24,9 +24,9 @@ const (
 	arrayValues    = 4       // elements of an array parameter
 	rowsMax        = 50      // that an everyday statement reads
 	listTogether   = 0.5     // the chance that rows which are read by a list of ids have one shard key
-	uniqueChanges  = 0.25    // the chance that an UPDATE changes a unique value or foreign key that it sets; ORMs set all columns
 	furtherRowKeys = 0.25    // the chance that a further row of an INSERT has a shard key of its own
 	cachedRows     = 1 << 19 // of one table, whose shards a proxy remembers
+	tolerated      = 0.25    // by which the busiest shard may exceed the mean; a rebalancing evens that out
 	youngRows      = 1000    // a table with fewer rows says little of the keys that it will have
 )
 
@@ -82,7 +82,7 @@ func (e *estimate) onKeys(t *table, statements float64) {
 			uneven = max(uneven, excess)
 		}
 		if !o.key.young() {
-			lasting = max(lasting, excess)
+			lasting = max(lasting, excess-tolerated/e.shards)
 		}
 		if o.parent == nil {
 			break
@@ -216,7 +216,8 @@ func (e *estimate) forgotten(t *table) float64 {
 	if t == nil || t.rows == 0 {
 		return 1
 	}
-	return max(t.rows*(1-math.Exp(-t.calls/t.rows))/max(t.calls, 1), 1-cachedRows/t.rows)
+	calls := max(t.calls, e.weight, 1)
+	return max(t.rows*(1-math.Exp(-calls/t.rows))/calls, 1-cachedRows/t.rows)
 }
 
 // lookUp adds reads of the entries of t, and of the tables with which t is co-located. With absent, an empty table costs the reads that find nothing.
@@ -310,7 +311,7 @@ func (e *estimate) write(t *table, w *router.Write, shards float64) {
 			return 1
 		}
 		if slices.ContainsFunc(columns, func(c string) bool { return slices.Contains(w.Set, c) }) {
-			return uniqueChanges
+			return 1 / float64(len(w.Set)*len(w.Set)) // ORMs set all columns, also those that stay as they are
 		}
 		return 0
 	}

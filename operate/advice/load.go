@@ -41,7 +41,7 @@ type load struct {
 	numbers float64 // also on the first shard: queries for numbers of sequences
 
 	uneven  float64 // of spread: how many more than its share the busiest shard gets, because the keys are few
-	lasting float64 // the part of uneven that will not pass when young tables grow
+	lasting float64 // the part of uneven that will not pass when young tables grow, or key ranges move
 }
 
 func (l *load) add(other load, times float64) {

@@ -90,7 +90,7 @@ func (a *Advice) writeSteps(w io.Writer, start string) {
 		}
 	}
 	if a.Grown.OnTarget > 1.1*a.After().OnTarget {
-		fmt.Fprintf(w, "\nSome tables have few shard keys so far, which do not spread evenly. With more rows, the gain rises to %.1f and %.1f.\n", a.Grown.OnShards, a.Grown.OnTarget)
+		fmt.Fprintf(w, "\nSome tables have few shard keys so far, which do not spread evenly. With more of them, the gain rises to %.1f and %.1f.\n", a.Grown.OnShards, a.Grown.OnTarget)
 	}
 	WriteList(w, "Refused between two steps", passing)
 }
