@@ -4,11 +4,12 @@
 -- (shardproxy_tag) and each shard key of rows that refer to the post (shardproxy_child, its hash). See topology/referrer.go.
 
 -- counterpart_hash gives the SQL by which counterparts are found without their values. It is NULL unless the key is one column of a type that proxies hash.
-CREATE OR REPLACE FUNCTION shardproxy_index.counterpart_hash(keys text) RETURNS text LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-	SELECT format(max(CASE WHEN a.atttypid = 'int8'::regtype THEN 'hashint8extended(%I, 8816678312871386365)' WHEN a.atttypid = 'uuid'::regtype THEN 'uuid_hash_extended(%I, 8816678312871386365)'
+CREATE OR REPLACE FUNCTION shardproxy_index.counterpart_hash(keys text) RETURNS text LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+	RETURN (SELECT format(max(CASE WHEN a.atttypid = 'int8'::regtype THEN 'hashint8extended(%I, 8816678312871386365)' WHEN a.atttypid = 'uuid'::regtype THEN 'uuid_hash_extended(%I, 8816678312871386365)'
 		WHEN a.atttypid IN ('text'::regtype, 'varchar'::regtype) THEN 'hashtextextended(%I::text COLLATE "C", 8816678312871386365)' END), max(a.attname::text))
-	FROM pg_attribute a WHERE a.attrelid = format('shardproxy_index.%I', keys)::regclass AND a.attnum > 0 AND NOT a.attisdropped HAVING count(*) = 1
-$$;
+	FROM pg_attribute a WHERE a.attrelid = format('shardproxy_index.%I', keys)::regclass AND a.attnum > 0 AND NOT a.attisdropped HAVING count(*) = 1);
+END $$;
 
 -- widen_keys adds the columns of counterparts, and gives the statements that make their indexes. how is '' or 'CONCURRENTLY'.
 CREATE OR REPLACE FUNCTION shardproxy_index.widen_keys(keys text, how text) RETURNS SETOF text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $$
@@ -148,20 +149,22 @@ END $b$, here, hash, 'find ' || keys || '/here'));
 END $make$;
 
 -- key_columns lists the columns of a foreign key as those of a row r, in the order of its table of keys. The foreign key may still lead to the parent.
-CREATE OR REPLACE FUNCTION shardproxy_index.key_columns(child regclass, name name, keys text, r text) RETURNS text LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-	SELECT string_agg(format('%s.%I', r, a.attname), ', ' ORDER BY k.attnum) FROM pg_constraint c CROSS JOIN unnest(c.conkey, c.confkey) u(num, to_num)
+CREATE OR REPLACE FUNCTION shardproxy_index.key_columns(child regclass, name name, keys text, r text) RETURNS text LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+	RETURN (SELECT string_agg(format('%s.%I', r, a.attname), ', ' ORDER BY k.attnum) FROM pg_constraint c CROSS JOIN unnest(c.conkey, c.confkey) u(num, to_num)
 	JOIN pg_attribute a ON a.attrelid = c.conrelid AND a.attnum = u.num JOIN pg_attribute p ON p.attrelid = c.confrelid AND p.attnum = u.to_num
-	JOIN pg_attribute k ON k.attrelid = format('shardproxy_index.%I', keys)::regclass AND k.attname = p.attname WHERE c.conrelid = child AND c.conname = key_columns.name AND c.contype = 'f'
-$$;
+	JOIN pg_attribute k ON k.attrelid = format('shardproxy_index.%I', keys)::regclass AND k.attname = p.attname WHERE c.conrelid = child AND c.conname = key_columns.name AND c.contype = 'f');
+END $$;
 
 -- references_sql is a query for what the rows of a table refer to by a foreign key of child, as its trigger would report it. hash is SQL for the shardproxy_child of a row NEW.
-CREATE OR REPLACE FUNCTION shardproxy_index.references_sql(child regclass, name name, keys text, rows regclass, tag int, hash text) RETURNS text LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-	SELECT format('SELECT DISTINCT ROW(%s, %s, false, %3$s)::text FROM %4$s %5$s new WHERE num_nulls(%3$s) = 0', tag, hash, shardproxy_index.key_columns(child, name, keys, 'new'),
-		(SELECT CASE relkind WHEN 'r' THEN 'ONLY' END FROM pg_class WHERE oid = rows), rows)
-$$;
+CREATE OR REPLACE FUNCTION shardproxy_index.references_sql(child regclass, name name, keys text, rows regclass, tag int, hash text) RETURNS text LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+	RETURN (SELECT format('SELECT DISTINCT ROW(%s, %s, false, %3$s)::text FROM %4$s %5$s new WHERE num_nulls(%3$s) = 0', tag, hash, shardproxy_index.key_columns(child, name, keys, 'new'),
+		(SELECT CASE relkind WHEN 'r' THEN 'ONLY' END FROM pg_class WHERE oid = rows), rows));
+END $$;
 
 -- want_counterparts is want_keys for a table of keys with counterparts.
-CREATE OR REPLACE FUNCTION shardproxy_index.want_counterparts(child regclass, name name, keys text, rows regclass, tag int, hash text) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION shardproxy_index.want_counterparts(child regclass, name name, keys text, rows regclass, tag int, hash text) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
 	list text[];
 BEGIN
@@ -178,7 +181,7 @@ END $$;
 -- arm_referrer gives a foreign key the trigger that sees to the counterparts of its rows. key is the shard key of child, or NULL. The trigger fires before the foreign key is checked.
 -- It also fires for rows that are copied to the shard, which needs their keys then.
 CREATE OR REPLACE FUNCTION shardproxy_index.arm_referrer(child regclass, name name, keys text, trigger text, tag int, key text, hash text) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $arm$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning SET plan_cache_mode = force_generic_plan AS $arm$
 DECLARE
 	function text := format('shardproxy_index.%I', trigger);
 	table_of_keys text := format('shardproxy_index.%I', keys);
@@ -230,7 +233,7 @@ END $b$, columns, concat(columns, ', NEW.' || quote_ident(key)), concat(shardpro
 END $arm$;
 
 -- disarm_referrers drops the triggers of arm_referrer from a table, but those in kept, and the functions that no trigger has any more. It leaves what the role may not drop.
-CREATE OR REPLACE FUNCTION shardproxy_index.disarm_referrers(child regclass, kept text[]) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $$
+CREATE OR REPLACE FUNCTION shardproxy_index.disarm_referrers(child regclass, kept text[]) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning SET plan_cache_mode = force_generic_plan AS $$
 BEGIN
 	PERFORM shardproxy_index.drop_functions(ARRAY(SELECT p.proname::text FROM pg_proc p
 		WHERE p.proname >= '!shardproxy_refer_' AND p.proname < '!shardproxy_refer`' AND p.pronamespace = 'shardproxy_index'::regnamespace AND pg_has_role(p.proowner, 'USAGE') AND p.proname <> ALL (kept)

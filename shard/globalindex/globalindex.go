@@ -29,7 +29,7 @@ var rightsSQL string
 
 // equalitySQL gives make the condition by which the proxies read the schema.
 const equalitySQL = `CREATE OR REPLACE FUNCTION shardproxy_index.other_equality(i pg_catalog.pg_index, a pg_catalog.pg_attribute) RETURNS boolean
-	LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$ SELECT ` + inspect.OtherEqualitySQL + ` $$`
+	LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN RETURN ` + inspect.OtherEqualitySQL + `; END $$`
 
 // historySQL gives report_changes the history of the server, as the proxies ask for it.
 const historySQL = `CREATE OR REPLACE FUNCTION shardproxy_index.server_history() RETURNS text LANGUAGE sql AS $$ SELECT ` + fence.HistorySQL + ` $$`

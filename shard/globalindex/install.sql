@@ -1,4 +1,8 @@
 -- What each shard has for global indexes, before there is one. It can run again at any time.
+--
+-- A migration calls these functions for each index and foreign key, and their queries of the catalogs take much longer to plan than to run. So they are in
+-- PL/pgSQL, which keeps plans, and those that the proxy calls have force_generic_plan, which also holds for what they call. A kept plan must use indexes, because the
+-- catalogs grow: enable_seqscan is off in functions that read no rows of users.
 
 CREATE SCHEMA IF NOT EXISTS shardproxy_index;
 GRANT USAGE ON SCHEMA shardproxy_index TO PUBLIC;
@@ -15,17 +19,18 @@ BEGIN
 END $$;
 
 -- row_of gives the numbers of the columns by which entries of an index that is not unique tell their rows apart: the shard key and the primary key. For a unique index it gives NULL.
-CREATE OR REPLACE FUNCTION shardproxy_index.row_of(index regclass, key text) RETURNS int2[] LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-	SELECT array_agg(a.attnum ORDER BY a.attnum) FROM pg_index i JOIN pg_constraint k ON k.conrelid = i.indrelid AND k.contype = 'p'
-	JOIN pg_attribute a ON a.attrelid = i.indrelid AND (a.attnum = ANY (k.conkey) OR a.attname = key) WHERE i.indexrelid = index AND NOT i.indisunique
-$$;
+CREATE OR REPLACE FUNCTION shardproxy_index.row_of(index regclass, key text) RETURNS int2[] LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+	RETURN (SELECT array_agg(a.attnum ORDER BY a.attnum) FROM pg_index i JOIN pg_constraint k ON k.conrelid = i.indrelid AND k.contype = 'p'
+	JOIN pg_attribute a ON a.attrelid = i.indrelid AND (a.attnum = ANY (k.conkey) OR a.attname = key) WHERE i.indexrelid = index AND NOT i.indisunique);
+END $$;
 
 -- make makes a table for the entries of a unique index, and functions of its name. If the table is there, it only makes the functions anew: they have the names
 -- of tables and columns, which may have changed. One is called by triggers; one changes entries, and
 -- gives their table if its constraint is DEFERRABLE; one tells the entries of rows that are there: of all that the shard owns (NULL), or those of a list, whose rows it locks; one opens a cursor for the
 -- entries of all rows; one is for defer. Two more are for a proxy with its proof: they change and find entries. key is the shard key, owned the condition that the shard owns a row.
 CREATE OR REPLACE FUNCTION shardproxy_index.make(index regclass, entries text, definition text, key text, owned text)
-RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning SET standard_conforming_strings = on AS $make$
+RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning SET standard_conforming_strings = on SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off AS $make$
 DECLARE
 	i pg_index := (SELECT x FROM pg_index x WHERE x.indexrelid = index);
 	source regclass := i.indrelid;
@@ -54,7 +59,7 @@ DECLARE
 	rest text := coalesce(' WHERE ' || pg_get_expr(i.indpred, i.indrelid), ' WHERE true');
 	distinct_nulls boolean := to_jsonb(i) ->> 'indnullsnotdistinct' IS DISTINCT FROM 'true';
 	late text := (SELECT CASE WHEN c.condeferred THEN 'DEFERRABLE INITIALLY DEFERRED' ELSE 'DEFERRABLE' END FROM pg_constraint c
-		WHERE c.conindid = index AND c.contype IN ('p', 'u') AND c.condeferrable);
+		WHERE c.conrelid = source AND c.conindid = index AND c.contype IN ('p', 'u') AND c.condeferrable);
 	row text;
 	which text; -- of an index that is not unique: the text that names a row
 	new_row text; -- NEW before the row is written, when it still lacks its generated columns
@@ -74,21 +79,21 @@ BEGIN
 	           concat(v.expression, b.type, '::' || q.text_type, ' COLLATE ' || nullif(a.attcollation, 0)::regcollation), q.equals, format('(shardproxy_given).%I%s', v.def, coalesce('::' || q.text_type, b.type))), ' AND '),
 	       max(CASE WHEN y.worded THEN ' SET datestyle = ISO SET intervalstyle = postgres SET extra_float_digits = 3' ELSE '' END)
 	INTO columns, called, classed, given, hashed, same, settings
-	FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid LEFT JOIN pg_type e ON e.oid = t.typelem AND t.typlen = -1,
-	     LATERAL (SELECT concat(t.typoutput, ' ', e.typoutput), greatest(t.oid, e.oid) >= 16384) AS o(put, own),
-	     LATERAL (SELECT o.put !~ '[[:<:]](enum_|reg[a-z]+|cash_)out[[:>:]]' AND NOT (o.own AND o.put ~ '[[:<:]](record|range|multirange)_out[[:>:]]'),
-	              t.typcategory <> 'S' AND o.put !~ '^(int[248]out|numeric_out|uuid_out|boolout|enum_out) $') AS y(alike, worded),
-	     LATERAL (SELECT pg_get_indexdef(index, a.attnum, false)) AS d(expression),
-	     LATERAL (SELECT d.expression, coalesce((SELECT c.attname::text FROM pg_attribute c WHERE c.attrelid = source AND c.attnum = i.indkey[a.attnum - 1] AND c.attnum > 0), pg_get_indexdef(index, a.attnum, true))) AS v(expression, def),
+	FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid LEFT JOIN pg_type e ON e.oid = t.typelem AND t.typlen = -1, -- OFFSET: compute each once
+	     LATERAL (SELECT concat(t.typoutput, ' ', e.typoutput), greatest(t.oid, e.oid) >= 16384 OFFSET 0) AS o(put, own),
+	     LATERAL (SELECT plain OR o.put !~ '[[:<:]](enum_|reg[a-z]+|cash_)out[[:>:]]' AND NOT (o.own AND o.put ~ '[[:<:]](record|range|multirange)_out[[:>:]]'),
+	              t.typcategory <> 'S' AND o.put !~ '^(int[248]out|numeric_out|uuid_out|boolout|enum_out) $' OFFSET 0) AS y(alike, worded),
+	     LATERAL (SELECT pg_get_indexdef(index, a.attnum, false) OFFSET 0) AS d(expression),
+	     LATERAL (SELECT d.expression, coalesce((SELECT c.attname::text FROM pg_attribute c WHERE c.attrelid = source AND c.attnum = i.indkey[a.attnum - 1] AND c.attnum > 0), pg_get_indexdef(index, a.attnum, true)) OFFSET 0) AS v(expression, def),
 	     -- If the index has another equality than the type, the entries have the type of text whose equality that is. Else they have the operator class, and no hash fits it.
 	     LATERAL (SELECT format('OPERATOR(%s.%s)', o.oprnamespace::regnamespace, o.oprname), CASE WHEN x.other AND x.of_text THEN format_type(c.opcintype, -1) END,
 	                     CASE WHEN x.other AND NOT x.of_text THEN format('%s.%I', c.opcnamespace::regnamespace, c.opcname) END
 	              FROM pg_opclass c JOIN pg_amop m ON m.amopfamily = c.opcfamily
 	              AND m.amoplefttype = c.opcintype AND m.amoprighttype = c.opcintype AND m.amopstrategy = 3 JOIN pg_operator o ON o.oid = m.amopopr,
-	              LATERAL (SELECT shardproxy_index.other_equality(i, a), o.oprcode IN ('texteq'::regproc, 'bpchareq'::regproc)) AS x(other, of_text)
-	              WHERE c.oid = i.indclass[a.attnum - 1]) AS q(equals, text_type, class),
+	              LATERAL (SELECT shardproxy_index.other_equality(i, a), o.oprcode IN ('texteq'::regproc, 'bpchareq'::regproc) OFFSET 0) AS x(other, of_text)
+	              WHERE c.oid = i.indclass[a.attnum - 1] OFFSET 0) AS q(equals, text_type, class),
 	     LATERAL (WITH RECURSIVE d(type) AS (SELECT t.typbasetype UNION ALL SELECT u.typbasetype FROM d JOIN pg_type u ON u.oid = d.type WHERE u.typtype = 'd')
-	              SELECT '::' || format_type((SELECT d.type FROM d JOIN pg_type u ON u.oid = d.type AND u.typtype <> 'd'), NULL)) AS b(type) -- of a domain
+	              SELECT '::' || format_type((SELECT d.type FROM d JOIN pg_type u ON u.oid = d.type AND u.typtype <> 'd'), NULL) OFFSET 0) AS b(type) -- of a domain
 	WHERE a.attrelid = index AND a.attnum BETWEEN 1 AND i.indnkeyatts;
 	IF distinct_nulls THEN -- a row with a NULL is like no other, and has no entry
 		rest := rest || format(' AND num_nulls(%s) = 0', given);
@@ -258,12 +263,13 @@ END $make$;
 
 -- arm makes the triggers that tell changes of entries. All who write must know of the index by then.
 CREATE OR REPLACE FUNCTION shardproxy_index.arm(index regclass, entries text, key text)
-RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $arm$
+RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off AS $arm$
 DECLARE
 	i pg_index := (SELECT x FROM pg_index x WHERE x.indexrelid = index);
 	source regclass := i.indrelid;
 	name text := format('shardproxy_index.%I', entries);
 	trigger text := 'shardproxy_' || left(md5(entries), 8);
+	of_row int2[] := CASE WHEN NOT i.indisunique THEN shardproxy_index.row_of(index, key) END;
 	was text; -- the columns that decide about an entry, of OLD
 	now text; -- and of NEW
 	-- A statement on a partitioned table fires no triggers FOR EACH STATEMENT of its partitions, and those of a table with children get the rows of these, too.
@@ -273,7 +279,7 @@ BEGIN
 	EXECUTE format('CREATE OR REPLACE TRIGGER %s_delete AFTER DELETE ON %s %s EXECUTE FUNCTION %s()', trigger, source, CASE WHEN part THEN 'FOR EACH ROW' ELSE 'REFERENCING OLD TABLE AS gone FOR EACH STATEMENT' END, name);
 	EXECUTE format('CREATE OR REPLACE TRIGGER %s_truncate AFTER TRUNCATE ON %s FOR EACH STATEMENT EXECUTE FUNCTION %s()', trigger, source, name);
 	SELECT string_agg(format('OLD.%I', a.attname), ', '), string_agg(format('NEW.%I', a.attname), ', ') INTO was, now FROM pg_attribute a
-	WHERE a.attrelid = source AND a.attnum > 0 AND NOT a.attisdropped AND (a.attname = key OR a.attnum = ANY (i.indkey) OR a.attnum = ANY (shardproxy_index.row_of(index, key))
+	WHERE a.attrelid = source AND a.attnum > 0 AND NOT a.attisdropped AND (a.attname = key OR a.attnum = ANY (i.indkey) OR a.attnum = ANY (of_row)
 		OR EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = index AND d.refclassid = 'pg_class'::regclass AND d.refobjid = source AND d.refobjsubid = a.attnum));
 	EXECUTE format('CREATE OR REPLACE TRIGGER %s_update AFTER UPDATE ON %s FOR EACH ROW WHEN (record_image_ne(ROW(%s), ROW(%s))) EXECUTE FUNCTION %s()',
 		trigger, source, was, now, name);
@@ -311,7 +317,7 @@ BEGIN
 END $$;
 
 -- remove removes what make has made.
-CREATE OR REPLACE FUNCTION shardproxy_index.remove(entries text) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $$
+CREATE OR REPLACE FUNCTION shardproxy_index.remove(entries text) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning SET plan_cache_mode = force_generic_plan AS $$
 BEGIN
 	PERFORM shardproxy_index.drop_functions(ARRAY[entries]);
 	IF (SELECT relkind FROM pg_class WHERE oid = to_regclass(format('shardproxy_index.%I', entries))) <> 'i' THEN -- else it is the index of a table of keys: see make

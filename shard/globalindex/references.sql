@@ -6,7 +6,7 @@
 -- keys_of gives the name of the table of keys for a foreign key, and makes it if there is none. key is the shard key of the parent, owned the condition
 -- that the shard owns its row p, and owned_key the same for a row p that has its shard key in shardproxy_key. With local, a new table of keys has counterparts.
 CREATE OR REPLACE FUNCTION shardproxy_index.keys_of(child regclass, name name, key text, owned text, owned_key text, local boolean) RETURNS text
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $keys_of$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning SET plan_cache_mode = force_generic_plan AS $keys_of$
 DECLARE
 	c pg_constraint := (SELECT x FROM pg_constraint x WHERE x.conrelid = child AND x.conname = name AND x.contype = 'f');
 	parent regclass := c.confrelid;
@@ -66,7 +66,7 @@ AS 'SELECT shardproxy_index.keys_of(child, name, key, owned, owned_key, false)';
 
 -- find_keys makes the functions, the triggers and the view of a table of keys; again if a table or a shard key has another name. For the arguments see keys_of.
 CREATE OR REPLACE FUNCTION shardproxy_index.find_keys(keys text, key text, owned text, owned_key text) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $find_keys$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning SET plan_cache_mode = force_generic_plan AS $find_keys$
 DECLARE
 	definer CONSTANT text := ' SECURITY DEFINER SET search_path = pg_catalog, pg_temp';
 	name text := format('shardproxy_index.%I', keys);
@@ -158,7 +158,7 @@ END $b$, here, 'find ' || keys));
 END $find_keys$;
 
 -- own_keys gives a table of keys the owner of its parent.
-CREATE OR REPLACE FUNCTION shardproxy_index.own_keys(keys text, parent regclass) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION shardproxy_index.own_keys(keys text, parent regclass) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $$
 BEGIN
 	PERFORM shardproxy_index.hand_over(ARRAY[keys, keys || '/here', keys || '/change'], parent);
 END $$;
@@ -417,7 +417,7 @@ END $$;
 -- bind_key has a foreign key lead to its table of keys. loose says that it was made with NOT VALID. From then on it belongs to whole: that is child, or the partitioned
 -- table for which child has only stood in (router.Template.Lifts).
 CREATE OR REPLACE FUNCTION shardproxy_index.bind_key(child regclass, name name, keys text, loose boolean, whole regclass) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
 	c pg_constraint := (SELECT x FROM pg_constraint x WHERE x.conrelid = child AND x.conname = name);
 	definition text := regexp_replace(pg_get_constraintdef(c.oid), ' NOT VALID$', '');
@@ -515,7 +515,7 @@ BEGIN
 END $$;
 
 -- drop_keys removes a table of keys, and the foreign keys that still lead to it if its parent is gone. Else these are new, by a transaction that has just ended.
-CREATE OR REPLACE FUNCTION shardproxy_index.drop_keys(keys text) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $$
+CREATE OR REPLACE FUNCTION shardproxy_index.drop_keys(keys text) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
 	here text := concat(keys, '/here');
 	parent regclass := (SELECT confrelid FROM pg_constraint WHERE conrelid = to_regclass(format('shardproxy_index.%I', here)) AND contype = 'f' AND conparentid = 0);

@@ -9,7 +9,7 @@ END $$;
 -- objects_of lists the tables, views and functions that have some names. public is the right that every role has: such an object demands a proof, or only sets the
 -- mode of a constraint for the transaction of its caller.
 CREATE OR REPLACE FUNCTION shardproxy_index.objects_of(names text[]) RETURNS TABLE (kind text, object text, owner oid, rights aclitem[], public text)
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 BEGIN
 	RETURN QUERY SELECT 'TABLE', c.oid::regclass::text, c.relowner,
 		coalesce(c.relacl, acldefault('r', c.relowner)) || ARRAY(SELECT unnest(a.attacl) FROM pg_attribute a WHERE a.attrelid = c.oid), CASE WHEN c.relname ~ '/change$' AND c.relkind = 'v' THEN 'INSERT' END
@@ -26,22 +26,19 @@ CREATE OR REPLACE FUNCTION shardproxy_index.set_rights(names text[]) RETURNS voi
 DECLARE
 	service oid := (SELECT nspowner FROM pg_namespace WHERE nspname = 'shardproxy_index');
 	required boolean := (SELECT k.required FROM shardproxy.role_key k);
-	o record;
-	holder oid;
-	privilege text;
-	others text;
+	command text;
 BEGIN
-	FOR o IN SELECT * FROM shardproxy_index.objects_of(names) LOOP
-		holder := CASE WHEN o.public IS NULL THEN service ELSE 0 END;
-		privilege := coalesce(o.public, CASE o.kind WHEN 'TABLE' THEN 'SELECT' END);
-		SELECT string_agg(DISTINCT CASE g.grantee WHEN 0 THEN 'PUBLIC' ELSE g.grantee::regrole::text END, ', ') INTO others FROM aclexplode(o.rights) g
-		WHERE required AND g.grantee <> o.owner AND (g.grantee, g.privilege_type) IS DISTINCT FROM (holder, privilege);
-		IF others IS NOT NULL THEN
-			EXECUTE format('REVOKE ALL ON %s %s FROM %s CASCADE', o.kind, o.object, others);
-		END IF;
-		IF privilege IS NOT NULL AND holder <> o.owner AND (others IS NOT NULL OR NOT o.rights @> makeaclitem(holder, o.owner, privilege, false)) THEN
-			EXECUTE format('GRANT %s ON %s %s TO %s', privilege, o.kind, o.object, CASE holder WHEN 0 THEN 'PUBLIC' ELSE holder::regrole::text END);
-		END IF;
+	FOR command IN WITH objects AS MATERIALIZED (
+			SELECT o.*, w.holder, w.privilege, (SELECT string_agg(DISTINCT CASE g.grantee WHEN 0 THEN 'PUBLIC' ELSE g.grantee::regrole::text END, ', ') FROM aclexplode(o.rights) g
+				WHERE required AND g.grantee <> o.owner AND (g.grantee, g.privilege_type) IS DISTINCT FROM (w.holder, w.privilege)) AS others
+			FROM shardproxy_index.objects_of(names) o, LATERAL (SELECT CASE WHEN o.public IS NULL THEN service ELSE 0 END, coalesce(o.public, CASE o.kind WHEN 'TABLE' THEN 'SELECT' END)) w(holder, privilege))
+		SELECT c.sql FROM (
+			SELECT 1, format('REVOKE ALL ON %s %s FROM %s CASCADE', kind, string_agg(object, ', '), others) FROM objects WHERE others IS NOT NULL GROUP BY kind, others
+			UNION ALL SELECT 2, format('GRANT %s ON %s %s TO %s', privilege, kind, object, CASE holder WHEN 0 THEN 'PUBLIC' ELSE holder::regrole::text END) FROM objects
+			WHERE CASE WHEN privilege IS NOT NULL AND holder <> owner THEN others IS NOT NULL OR NOT rights @> makeaclitem(holder, owner, privilege, false) END
+		) c(step, sql) ORDER BY c.step
+	LOOP
+		EXECUTE command;
 	END LOOP;
 END $$;
 
