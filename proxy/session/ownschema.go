@@ -23,7 +23,9 @@ func (s *control) readOwn(ctx context.Context, known *topology.Schema, ours bool
 	if l == nil {
 		return nil
 	}
-	batch := func(_ context.Context, queries ...string) ([][][]string, error) { return s.look(l, queries) }
+	batch := func(_ context.Context, settings string, queries ...string) ([][][]string, error) {
+		return s.look(l, settings, queries...)
+	}
 	schema, changes, err := inspect.ReadChanges(ctx, batch, known, s.stmt.snap.Rules, s.tx.changes, ours)
 	if err != nil {
 		return err
@@ -63,10 +65,10 @@ func (s *control) recordFormer(first *lane, tables []*topology.Table) error {
 	return err
 }
 
-// look runs queries of the catalogs on a lane within the transaction, which they leave as it was. All of them are sent at once.
-func (s *control) look(l *lane, queries []string) ([][][]string, error) {
+// look runs queries of the catalogs on a lane within the transaction, which they leave as it was. All of them are sent at once. For settings see inspect.Batch.
+func (s *control) look(l *lane, settings string, queries ...string) ([][][]string, error) {
 	const savepoint = "shardproxy_schema"
-	settings := inspect.ReadSettings
+	settings = strings.TrimPrefix(settings+"; "+inspect.ReadSettings, "; ")
 	if !strings.HasPrefix(l.conn.Params["server_version"], "14") {
 		settings += "; " + inspect.FlushCounts
 	}

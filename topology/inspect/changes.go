@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"context"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -15,6 +16,8 @@ type Changes struct {
 	beyond bool     // something else has changed, so that the whole schema must be read again
 	frozen bool     // the transaction does not see commits of others since it began
 	counts string   // the server's count of changes of functions, types and similar objects
+
+	read *reading // what the next ReadChanges of the transaction need not read again; nil: nothing
 }
 
 // Everything stands for unknown changes.
@@ -30,12 +33,12 @@ func (c *Changes) Any() bool { return c.All() || len(c.tables) > 0 }
 const originSQL = `extract(epoch FROM pg_postmaster_start_time()) || ' ' || current_setting('port') || ' ' ||
 		(SELECT oid FROM pg_database WHERE datname = current_database())`
 
-// Batch runs several queries in one round trip, and returns the rows of each: see Query.
-type Batch func(ctx context.Context, sql ...string) ([][][]string, error)
+// Batch runs several queries in one round trip, and returns the rows of each: see Query. It first runs settings, which are statements SET LOCAL, or "".
+type Batch func(ctx context.Context, settings string, sql ...string) ([][][]string, error)
 
 // query runs a single query.
 func (b Batch) query(ctx context.Context, sql string) ([][]string, error) {
-	results, err := b(ctx, sql)
+	results, err := b(ctx, "", sql)
 	if err != nil {
 		return nil, err
 	}
@@ -44,23 +47,23 @@ func (b Batch) query(ctx context.Context, sql string) ([][]string, error) {
 
 // inBatches returns a Batch that runs one query after the other through query.
 func inBatches(query Query) Batch {
-	return func(ctx context.Context, sql ...string) ([][][]string, error) {
-		results := make([][][]string, len(sql))
-		for i, one := range sql {
-			var err error
-			if results[i], err = query(ctx, one); err != nil {
-				return nil, err
-			}
+	return func(ctx context.Context, settings string, sql ...string) (results [][][]string, err error) {
+		if settings != "" {
+			_, err = query(ctx, settings)
 		}
-		return results, nil
+		results = make([][][]string, len(sql))
+		for i := 0; i < len(sql) && err == nil; i++ {
+			results[i], err = query(ctx, sql[i])
+		}
+		return results, err
 	}
 }
 
 // relationsSetting is a setting with the OIDs of the relations that must be read again. The queries that read them use it.
 const relationsSetting = "shardproxy.relations"
 
-// changedSQL finds out what the open transaction has changed in the schema. takeChanges reads its row. Its time depends on the number of changes, not on the size
-// of the schema.
+// changedSQL finds out what the open transaction has changed in the schema, since its last reading if that still holds. Its time depends on the number of changes,
+// not on the size of the schema.
 //
 // To find changed relations, it looks at locks. A statement that changes a relation holds a lock on it until the end of the transaction, and that lock is stronger than
 // those for reading and writing rows. If a savepoint is rolled back, its locks are released. A relation or column may get another name. Then the definitions of views
@@ -69,56 +72,36 @@ const relationsSetting = "shardproxy.relations"
 // To find other changes, such as those of functions, it looks at how many rows of the system catalogs the session has changed: see FlushCounts. For functions,
 // operators and event triggers, each change counts. For other objects, such as types, only updates count: no table that is already known can use a new object.
 const changedSQL = `
+		WITH locks AS MATERIALIZED (SELECT locktype, relation, transactionid, classid, mode FROM pg_locks WHERE pid = pg_backend_pid()),
+		` + stampedSQL + `
 		SELECT ` + stateSQL + `, current_setting('transaction_isolation') <> 'read committed',
 		       (SELECT CASE WHEN current_setting('track_counts')::bool THEN sum(pg_stat_get_xact_tuples_updated(c) + CASE WHEN c IN ('pg_proc'::regclass, 'pg_operator'::regclass, 'pg_event_trigger'::regclass)
 				THEN pg_stat_get_xact_tuples_inserted(c) + pg_stat_get_xact_tuples_deleted(c) ELSE 0 END) + ` + domainChecksSQL + ` END
 			FROM unnest('{pg_proc,pg_operator,pg_event_trigger,pg_type,pg_enum,pg_collation,pg_namespace,pg_ts_config,pg_ts_dict}'::regclass[]) c),
-		       set_config('` + relationsSetting + `', '{' || array_to_string(ARRAY(
+		       held.xids, held.kept, ARRAY(SELECT stamp FROM stamped), set_config('` + relationsSetting + `', ARRAY(
 				SELECT DISTINCT o.oid
-				FROM (SELECT DISTINCT relation FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'relation' AND relation >= 16384
-				      AND mode NOT IN ('AccessShareLock', 'RowShareLock', 'RowExclusiveLock')) l,
+				FROM (SELECT relation FROM stamped WHERE NOT held.kept OR stamp <> ALL ((SELECT current_setting('` + stampsSetting + `')::int8[])::int8[])) l,
 				unnest(l.relation || ARRAY(SELECT r.ev_class FROM pg_depend d JOIN pg_rewrite r ON r.oid = d.objid
 				             WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = l.relation AND d.classid = 'pg_rewrite'::regclass)
 				       || ARRAY(SELECT a.adrelid FROM pg_depend d JOIN pg_attrdef a ON a.oid = d.objid
-				             WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = l.relation AND d.classid = 'pg_attrdef'::regclass)
+				             WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = l.relation AND d.classid = 'pg_attrdef'::regclass AND d.deptype = 'n')
 				       || ARRAY(SELECT p.polrelid FROM pg_depend d JOIN pg_policy p ON p.oid = d.objid
 				             WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = l.relation AND d.classid = 'pg_policy'::regclass)
 				       || ARRAY(SELECT d.refobjid FROM pg_depend d
-				             WHERE d.classid = 'pg_class'::regclass AND d.objid = l.relation AND d.refclassid = 'pg_class'::regclass AND d.deptype = 'i')) o(oid)), ',') || '}', true)`
+				             WHERE d.classid = 'pg_class'::regclass AND d.objid = l.relation AND d.refclassid = 'pg_class'::regclass AND d.deptype = 'i')) o(oid))::text, true)
+		FROM held`
 
 // domainChecksSQL counts new and dropped constraints where they may be CHECKs of domains that call functions of users, since ALTER DOMAIN need not lock the tables.
 // That is so if there is such a CHECK, or if a constraint was dropped without a lock on a table.
 const domainChecksSQL = `CASE WHEN EXISTS (SELECT FROM pg_constraint k JOIN pg_depend d ON d.classid = 'pg_constraint'::regclass AND d.objid = k.oid
 					WHERE k.contypid >= 16384 AND d.refclassid = 'pg_proc'::regclass)
 				OR pg_stat_get_xact_tuples_deleted('pg_constraint'::regclass) > 0 AND (SELECT bool_or(classid = 'pg_constraint'::regclass) AND bool_and(relation IS NULL)
-					FROM pg_locks WHERE pid = pg_backend_pid() AND mode = 'AccessExclusiveLock')
+					FROM locks WHERE mode = 'AccessExclusiveLock')
 				THEN pg_stat_get_xact_tuples_inserted('pg_constraint'::regclass) + pg_stat_get_xact_tuples_deleted('pg_constraint'::regclass) ELSE 0 END`
 
 // FlushCounts is SQL that makes the server reset these counts at once. Otherwise it does so only once a second, and the counts of one transaction are still there in the
 // next one. PostgreSQL 14 does not have this function. There, if one change follows another one at once, the whole schema is read.
 const FlushCounts = "SELECT pg_catalog.pg_stat_force_next_flush()"
-
-// again returns SQL with the same result columns as changedSQL, for changes that are known already.
-func (c *Changes) again() string {
-	list := make([]string, len(c.tables))
-	for i, oid := range c.tables {
-		list[i] = strconv.FormatUint(uint64(oid), 10)
-	}
-	return "SELECT " + stateSQL + ", " + strconv.FormatBool(c.frozen) + ", 0, set_config('" + relationsSetting +
-		"', '{" + strings.Join(list, ",") + "}', true)"
-}
-
-// takeChanges reads the row of changedSQL.
-func takeChanges(rows [][]string, d *topology.Description) (*Changes, error) {
-	f, err := takeState(rows, 3, d)
-	if err != nil {
-		return nil, err
-	}
-	c := &Changes{origin: d.Origin, frozen: f.bool(), counts: f.text()}
-	f.row[0] = strings.Trim(f.row[0], "{}")
-	c.tables = f.oids()
-	return c, f.err
-}
 
 // ReadChanges returns the schema as an open transaction sees it, and what the transaction has changed. batch runs in that transaction. s is the schema
 // from before the changes, and ReadChanges only reads again what has changed since. If it cannot find that out, it reads everything, as LoadSchema does.
@@ -126,12 +109,91 @@ func takeChanges(rows [][]string, d *topology.Description) (*Changes, error) {
 // last is the Changes that the last call in the same transaction has returned, nil if there was none. ours says that since then only the proxy's own statements have
 // run. These may make functions, but such functions do not belong to a topology.Schema.
 func ReadChanges(ctx context.Context, batch Batch, s *topology.Schema, rules topology.KeyRules, last *Changes, ours bool) (*topology.Schema, *Changes, error) {
-	return update(ctx, batch, changedSQL, s, rules, func(c *Changes) {
-		if last == nil {
-			last = &Changes{counts: "0"}
+	if last == nil {
+		last = &Changes{counts: "0"}
+	}
+	before := last.read
+	if before != nil && before.inForce != s.Version { // commits of others may have changed what was read
+		before = nil
+	}
+	now, c, err := readChanged(ctx, batch, before)
+	if err == nil && c.read.kept && before.renames(now.Relations) {
+		now, c, err = readChanged(ctx, batch, nil)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	r := c.read
+	unknown := c.counts == "" || c.counts != last.counts && !ours
+	c.beyond, r.inForce, r.base = last.beyond || unknown, s.Version, s
+	if r.kept {
+		now.Relations = before.with(c.tables, now.Relations)
+		c.tables = slices.Compact(slices.Sorted(slices.Values(append(c.tables, last.tables...))))
+		if last.beyond {
+			r.base = before.base
 		}
-		c.beyond = last.beyond || c.counts == "" || c.counts != last.counts && !ours
-	})
+	}
+	if unknown || last.beyond && !r.kept || !fits(r.base, now, rules) {
+		whole, err := LoadSchema(ctx, batch.query, rules)
+		if c.beyond && s.Origin != "" {
+			c.tables, r.base = nil, whole
+		} else {
+			c.read = nil
+		}
+		return whole, c, err
+	}
+	r.relations = now.Relations
+	next := r.base.Changed(*now, c.tables)
+	if c.frozen {
+		next = next.Frozen()
+	}
+	return next, c, nil
+}
+
+// readChanged runs changedSQL, and reads the relations that it names.
+func readChanged(ctx context.Context, batch Batch, before *reading) (*topology.Description, *Changes, error) {
+	results, err := batch(ctx, before.settings(), changedSQL, tablesSQL(true), columnsSQL(true))
+	if err != nil {
+		return nil, nil, err
+	}
+	now := new(topology.Description)
+	f, err := takeState(results[0], 6, now)
+	if err != nil {
+		return nil, nil, err
+	}
+	c := &Changes{origin: now.Origin, frozen: f.bool(), counts: f.text(), read: &reading{xids: f.text(), kept: f.bool(), stamps: f.text()}}
+	f.row[0] = strings.Trim(f.row[0], "{}")
+	if c.tables = f.oids(); f.err != nil {
+		return nil, nil, f.err
+	}
+	now.Relations, err = takeRelations(ctx, batch, c.tables, results[1], results[2])
+	return now, c, err
+}
+
+// takeRelations reads the rows of tablesSQL and columnsSQL for some OIDs. It asks for triggers only if there are any.
+func takeRelations(ctx context.Context, batch Batch, oids []uint32, tables, columns [][]string) (map[uint32]*topology.Relation, error) {
+	var l loader
+	if err := l.takeTables(tables); err != nil {
+		return nil, err
+	}
+	if err := l.takeColumns(columns); err != nil {
+		return nil, err
+	}
+	for _, t := range l.tables {
+		if t.Triggers {
+			results, err := batch(ctx, setRelations(oids), triggersSQL(true))
+			if err != nil {
+				return nil, err
+			}
+			return l.tables, l.takeTriggers(results[0])
+		}
+	}
+	return l.tables, nil
+}
+
+// fits reports whether some relations of now can take the place of those in s.
+func fits(s *topology.Schema, now *topology.Description, rules topology.KeyRules) bool {
+	return s.Origin != "" && now.Origin == s.Origin && now.Mode == s.Mode && rules.Same(s.Rules)
 }
 
 // UpdateSchema returns what LoadSchema would, but reads only what a transaction has changed since s was read. If changes do not say what that is, it
@@ -140,37 +202,35 @@ func UpdateSchema(ctx context.Context, query Query, s *topology.Schema, rules to
 	if changes.All() || changes.origin != s.Origin {
 		return LoadSchema(ctx, query, rules)
 	}
-	next, _, err := update(ctx, inBatches(query), changes.again(), s, rules, func(*Changes) {})
-	return next, err
-}
-
-// update reads the relations again that the query changed names. That is changedSQL, or a query with the same result columns. judge sets Changes.beyond.
-func update(ctx context.Context, batch Batch, changed string, s *topology.Schema, rules topology.KeyRules, judge func(*Changes)) (*topology.Schema, *Changes, error) {
-	results, err := batch(ctx, changed, tablesSQL(true), columnsSQL(true), triggersSQL(true))
+	batch := inBatches(query)
+	results, err := batch(ctx, setRelations(changes.tables), "SELECT "+stateSQL, tablesSQL(true), columnsSQL(true))
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	var now topology.Description
-	changes, err := takeChanges(results[0], &now)
-	if err != nil {
-		return nil, nil, err
+	if _, err := takeState(results[0], 0, &now); err != nil {
+		return nil, err
 	}
-	if judge(changes); changes.All() || now.Origin != s.Origin || s.Origin == "" || now.Mode != s.Mode || !rules.Same(s.Rules) {
-		whole, err := LoadSchema(ctx, batch.query, rules)
-		return whole, changes, err
+	if !fits(s, &now, rules) {
+		return LoadSchema(ctx, query, rules)
 	}
-	l := loader{query: batch.query}
-	for i, take := range []func([][]string) error{l.takeTables, l.takeColumns, l.takeTriggers} {
-		if err := take(results[i+1]); err != nil {
-			return nil, nil, err
-		}
+	if now.Relations, err = takeRelations(ctx, batch, changes.tables, results[1], results[2]); err != nil {
+		return nil, err
 	}
-	now.Relations = l.tables
 	next := s.Changed(now, changes.tables)
 	if changes.frozen {
 		next = next.Frozen()
 	}
-	return next, changes, nil
+	return next, nil
+}
+
+// setRelations returns the SQL that sets relationsSetting.
+func setRelations(oids []uint32) string {
+	list := make([]string, len(oids))
+	for i, oid := range oids {
+		list[i] = strconv.FormatUint(uint64(oid), 10)
+	}
+	return "SET LOCAL " + relationsSetting + " = '{" + strings.Join(list, ",") + "}'"
 }
 
 // among returns the condition that a column has one of the OIDs in relationsSetting, "" unless some is true. The setting is in a sub-query, because the server runs that

@@ -3,6 +3,7 @@ package inspect
 import (
 	"maps"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 
@@ -147,7 +148,7 @@ func newChanging(t *testing.T, seed uint64) *changing {
 
 func (c *changing) begin() {
 	c.t.Helper()
-	c.client = c.server.Connect(c.t, c.name)
+	c.client, c.changes = c.server.Connect(c.t, c.name), nil
 	c.must("SET SESSION AUTHORIZATION " + c.name)
 	c.must("BEGIN")
 }
@@ -184,7 +185,7 @@ func (c *changing) look(behind string) {
 	c.t.Helper()
 	c.must("SAVEPOINT look; " + ReadSettings)
 	query := Over(c.client.PgConn())
-	updated, changes, err := ReadChanges(c.t.Context(), inBatches(query), c.known, topology.DefaultKeyRules(), nil, false)
+	updated, changes, err := ReadChanges(c.t.Context(), inBatches(query), c.known, topology.DefaultKeyRules(), c.changes, false)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -259,4 +260,46 @@ func TestUpdateSchema(t *testing.T) {
 	}
 	c.random.Shuffle(len(statements), func(i, j int) { statements[i], statements[j] = statements[j], statements[i] })
 	c.run(statements[:25], true)
+}
+
+// TestReadChangesInOneTransaction checks that a long transaction reads only the tables that have changed since its last look, and misses none.
+func TestReadChangesInOneTransaction(t *testing.T) {
+	c := newChanging(t, 1)
+	c.server.Exec(t, c.name, "CREATE SCHEMA shardproxy_index")
+	c.known = c.committed(nil)
+	c.begin()
+	for _, step := range []struct{ sql, read string }{
+		{"CREATE TABLE a (id int PRIMARY KEY, n int)", "a"},
+		{"CREATE TABLE b (id serial, a int, n int)", "b b_id_seq"},
+		{"CREATE TABLE c (n int CHECK (n > 0))", "c"},
+		{"SELECT 1", ""},
+		{"ALTER TABLE b ADD CONSTRAINT k FOREIGN KEY (a) REFERENCES a", "a b"},
+		{"COMMENT ON CONSTRAINT k ON b IS '" + topology.ColocationMark + "'", "b"},
+		{"ALTER TABLE b ALTER CONSTRAINT k DEFERRABLE INITIALLY DEFERRED", "a b"},
+		{"CREATE UNIQUE INDEX u ON c (n)", "c"},
+		{"ALTER INDEX u RENAME TO v", "c"},
+		{"DROP INDEX v", "c"},
+		{"ALTER SEQUENCE b_id_seq CYCLE", "b b_id_seq"},
+		{"ALTER TABLE a RENAME id TO code", "a b b_id_seq c"},
+		{"SAVEPOINT s; ALTER TABLE c ALTER n SET DEFAULT 1", "c"},
+		{"ROLLBACK TO s", "a b b_id_seq c"},
+		{"CREATE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT 1'", ""}, // everything is read
+		{"ALTER TABLE c ENABLE ROW LEVEL SECURITY", "c"},
+		{"CREATE POLICY p ON c USING (n > f())", "c"},
+		{"ROLLBACK TO s", ""}, // likewise
+		{"DROP TABLE b", "a"},
+	} {
+		last := c.changes
+		c.must(step.sql)
+		c.look(step.sql)
+		var read []string
+		for oid, r := range c.changes.read.relations {
+			if last == nil || last.read.relations[oid] != r {
+				read = append(read, r.Name)
+			}
+		}
+		if slices.Sort(read); strings.Join(read, " ") != step.read {
+			t.Errorf("after %s, ReadChanges read %q, want %q", step.sql, read, step.read)
+		}
+	}
 }
