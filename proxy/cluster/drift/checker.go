@@ -22,6 +22,7 @@ const (
 	pause          = 100 * time.Millisecond // between two shards: each look is a connection, and some 0.1 ms a table on the shard
 	lookAgainAfter = 5 * time.Minute        // between two looks at a shard: what is made behind our back is no matter of seconds
 	settled        = 10 * time.Second       // after a change of the schema through a proxy
+	burstMax       = time.Minute            // how long further changes put the look off
 	confirmAfter   = 20 * time.Second       // before a second look: longer than a commit that lost its proxy waits for recovery
 	lookTime       = 10 * time.Second       // for one look
 	poll           = 5 * time.Second        // for a change of the schema, or of the map

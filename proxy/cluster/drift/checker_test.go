@@ -56,13 +56,13 @@ func TestSchedule(t *testing.T) {
 	run(time.Minute, 3)
 	run(5*time.Minute+12*time.Second, 4) // one more shard
 	d.change(now)
-	d.change(now.Add(5 * time.Second)) // the first of a burst counts
+	d.change(now.Add(5 * time.Second)) // the last of a burst counts
 	run(6*time.Minute, 4)
 	want := []string{
 		"10s lap 0", "10.1s 1", "10.2s 2",
 		"32s again s1", "33s again s2",
 		"5m10s lap 3", "5m10.1s 0", "5m10.2s 1", "5m10.3s 2", // a lap goes on where the last one ended
-		"5m22s lap 3", "5m22.1s 0", "5m22.2s 1", "5m22.3s 2",
+		"5m27s lap 3", "5m27.1s 0", "5m27.2s 1", "5m27.3s 2",
 	}
 	for i, line := range got { // what is polled for may be late by that
 		at, rest, _ := strings.Cut(line, " ")
@@ -75,6 +75,11 @@ func TestSchedule(t *testing.T) {
 	}
 	if len(got) != len(want) {
 		t.Errorf("%d looks, want %d: %q", len(got), len(want), got)
+	}
+	d.change(now)
+	d.change(now.Add(burstMax + time.Second))
+	if !d.changed.Equal(now) {
+		t.Errorf("a change after %v has put the lap off", burstMax)
 	}
 	// In the middle of a lap, the shards that it has passed are looked at again.
 	d.change(now)

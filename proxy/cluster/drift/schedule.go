@@ -13,7 +13,8 @@ type schedule struct {
 	cursor  int // of the shard to look at next
 	left    int // of this lap
 	lap     time.Time
-	changed time.Time // when the schema was changed since this lap began; zero: it was not
+	changed time.Time // when the schema was last changed since this lap began; zero: it was not
+	first   time.Time // the first of these changes
 	second  []secondLook
 }
 
@@ -51,9 +52,12 @@ func (d *schedule) next(now time.Time, shards int) (shard int, again string, new
 	return 0, "", false, wait
 }
 
-// change notes that the schema was changed.
+// change notes that the schema was changed. A lap waits for the end of a migration, as it would have to be repeated, but not longer than burstMax.
 func (d *schedule) change(now time.Time) {
 	if d.changed.IsZero() {
+		d.first = now
+	}
+	if now.Sub(d.first) <= burstMax {
 		d.changed = now
 	}
 }
