@@ -2,6 +2,8 @@ package define
 
 import (
 	"context"
+	"reflect"
+	"slices"
 	"strings"
 
 	"shardproxy/router/ddl"
@@ -88,5 +90,12 @@ func (s *change) guardCopies() error {
 	own := s.own()
 	changed := s.changedPart().Now.Tables
 	concerns := func(name topology.TableName) bool { return changed[name] != nil }
-	return s.OnShards(append(globalindex.SpareCopies(own, concerns), globalindex.FenceChildren(own, concerns)...)...)
+	guards := func(schema *topology.Schema, concerns func(topology.TableName) bool) []string {
+		return append(globalindex.SpareCopies(schema, concerns), globalindex.FenceChildren(schema, concerns)...)
+	}
+	done := guards(s.before, func(name topology.TableName) bool { // an earlier statement of the transaction has changed these
+		was := s.before.Tables[name]
+		return concerns(name) && reflect.DeepEqual(was, changed[name]) && !own.HasDropped(s.before, was.SQL())
+	})
+	return s.OnShards(slices.DeleteFunc(guards(own, concerns), func(sql string) bool { return slices.Contains(done, sql) })...)
 }

@@ -17,7 +17,7 @@ import (
 func (s *change) followReferences(ctx context.Context) ([]globalindex.Reference, error) {
 	own := s.own()
 	var statements []string
-	if t := s.applied.Reshapes; t != nil {
+	if t := s.applied.Reshapes; t != nil && s.applied.Owner {
 		for keys, parent := range own.KeyParents() {
 			if parent.TableName == t.TableName {
 				statements = append(statements, globalindex.OwnKeys(keys, parent))
@@ -134,7 +134,7 @@ func (s *change) refuseObstacles() error {
 	if !s.own().HasKeys() {
 		return nil
 	}
-	rows, err := s.QueryFirst(globalindex.Obstacle)
+	rows, err := s.ReadCatalogs(globalindex.Obstacle)
 	if err != nil || len(rows) == 0 {
 		return err
 	}

@@ -31,6 +31,9 @@ func (s *change) followIndexes(ctx context.Context) ([]globalindex.Index, error)
 	for _, x := range globalindex.All(part.Now) {
 		was, name := s.planned().Tables[x.Table.TableName], x.Table.TableName
 		reshaped := s.applied.Reshapes != nil && (name == s.applied.Reshapes.TableName || slices.Contains(s.applied.Reshapes.Parts, name))
+		reshaped = reshaped && (was == nil || !slices.ContainsFunc(was.Uniques, func(u topology.Unique) bool {
+			return u.OID == x.Unique.OID && !s.reshapesIndex(was, &u)
+		}))
 		joins := was != nil && !was.InFamily() && x.Table.InFamily() // its new triggers also work outside of a family: the role that detaches it may not own it
 		switch {
 		case !reshaped && !joins || own.FillingEntries(x.Table, x.Unique) == nil:
@@ -55,6 +58,19 @@ func (s *change) followIndexes(ctx context.Context) ([]globalindex.Index, error)
 		statements = append(statements, sql)
 	}
 	return made, s.ChangeSchema(ctx, strings.Join(statements, ";"))
+}
+
+// reshapesIndex reports whether the triggers and functions of a global index may depend on what the statement changes of its table (ddl.Change.Reshapes). t and u
+// are from before the statement.
+func (s *change) reshapesIndex(t *topology.Table, u *topology.Unique) bool {
+	d := s.applied
+	if d.Owner || d.Retypes || u.Partial || slices.Contains(u.Columns, "") || slices.ContainsFunc(t.Columns, func(c topology.Column) bool { return c.Generated }) {
+		return true
+	}
+	_, definition, _ := strings.Cut(u.Definition, " USING ") // it also has included columns, and those of Unique.Row
+	return slices.ContainsFunc(d.Columns, func(name string) bool {
+		return name == t.KeyColumn() || strings.Contains(definition, strings.ReplaceAll(name, `"`, `""`))
+	})
 }
 
 // keepEntries has the entries follow an index that has got another name, or whose table has: to write them anew would keep clients waiting. It returns the

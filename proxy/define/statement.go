@@ -39,20 +39,20 @@ func (s *change) clearWay() error {
 	for _, t := range d.Unfences {
 		statements = append(statements, fence.Unplace(t.TableName))
 	}
-	free := func(t *topology.Table, sql func(entries string) string) {
+	free := func(t *topology.Table, all bool, sql func(entries string) string) {
 		for i := range t.Uniques {
-			if e := schema.FillingEntries(t, &t.Uniques[i]); e != nil {
+			if e := schema.FillingEntries(t, &t.Uniques[i]); e != nil && (all || s.reshapesIndex(t, &t.Uniques[i])) {
 				statements = append(statements, sql(e.Name))
 			}
 		}
 	}
 	if d.Reshapes != nil {
 		for _, part := range schema.WithParts(d.Reshapes) {
-			free(part, globalindex.Unwatch)
+			free(part, false, globalindex.Unwatch)
 		}
 	}
 	if d.Joins != nil { // PostgreSQL before 14.19, 15.14, 16.10 and 17.6 takes no table whose triggers have transition tables
-		free(d.Joins, globalindex.Disarm)
+		free(d.Joins, true, globalindex.Disarm)
 		statements = append(statements, globalindex.DisarmKeys(d.Joins))
 	}
 	if len(statements) == 0 {

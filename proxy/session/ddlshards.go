@@ -67,6 +67,15 @@ func (d *DDL) QueryFirst(sql string) ([][]string, error) {
 	return d.s.answers.run(d.s.firstBegun(), sql)
 }
 
+// ReadCatalogs is QueryFirst for a query of the system catalogs that is sent often: the backend keeps its plan.
+func (d *DDL) ReadCatalogs(sql string) ([][]string, error) {
+	results, err := d.s.control.look(d.s.firstBegun(), "", sql)
+	if err != nil {
+		return nil, err
+	}
+	return results[0], nil
+}
+
 // OnShards runs statements on the shards, at the same time and in one round trip.
 func (d *DDL) OnShards(statements ...string) error { return d.s.several.onBegun(statements...) }
 

@@ -55,9 +55,10 @@ func (m *Members) Beside(shard string) Groups { return m.all&^GroupOf(shard) | m
 
 // AwaitParts waits until the parts have ended that are prepared on the shard now, and whose transaction also wrote on a shard of the groups in $1 (see
 // Groups.Array). It returns no row, keeps no lock, and holds up no later part: the key of each lock has the name of one part in it.
+// The sub-query hides how long the array is: else PostgreSQL would plan the statement anew each time.
 var AwaitParts = &backend.Statement{
 	Name: backend.StatementPrefix + "await_parts",
-	SQL: "SELECT FROM pg_catalog.pg_prepared_xact() p, pg_catalog.unnest($1::pg_catalog.int4[]) g WHERE " +
+	SQL: "SELECT FROM pg_catalog.pg_prepared_xact() p, pg_catalog.unnest((SELECT $1::pg_catalog.int4[])) g WHERE " +
 		passLockSQL("pg_catalog.hashtextextended(p.gid, g)"),
 }
 

@@ -114,6 +114,11 @@ func (p *Planner) shardExtended(table *topology.Table, d *definition) {
 	}
 }
 
+// reshape notes that the statement drops a column, or changes its type or its expression.
+func (p *Planner) reshape(table *topology.Table, column string) {
+	p.Change.Reshapes, p.Change.Columns = table, append(p.Change.Columns, column)
+}
+
 func (p *Planner) alterCommand(table *topology.Table, d *definition, c *pg.AlterTableCmd) {
 	isKey := c.Name != "" && c.Name == d.key
 	switch c.Subtype {
@@ -130,16 +135,17 @@ func (p *Planner) alterCommand(table *topology.Table, d *definition, c *pg.Alter
 		}
 		p.newDefault(table, def)
 	case pg.AlterTableType_AT_DropColumn:
-		p.Change.Reshapes = table
+		p.reshape(table, c.Name)
 		d.columns = slices.DeleteFunc(d.columns, func(column topology.Column) bool { return column.Name == c.Name })
 	case pg.AlterTableType_AT_AlterColumnType:
-		p.Change.Reshapes = table
+		p.reshape(table, c.Name)
 		p.Change.Rewrites = p.Change.Rewrites || c.Def.GetColumnDef().GetRawDefault() != nil
 		p.retype(table, c)
 	case pg.AlterTableType_AT_DropExpression:
-		p.Change.Reshapes = table
+		p.reshape(table, c.Name)
 	case pg.AlterTableType_AT_SetExpression:
-		p.Change.Reshapes, p.Change.Rewrites = table, true
+		p.reshape(table, c.Name)
+		p.Change.Rewrites = true
 		if isKey {
 			p.keyAltered(table)
 		}
@@ -153,7 +159,7 @@ func (p *Planner) alterCommand(table *topology.Table, d *definition, c *pg.Alter
 			}
 		}
 	case pg.AlterTableType_AT_ChangeOwner: // its entries get the same owner
-		p.Change.Reshapes = table
+		p.Change.Reshapes, p.Change.Owner = table, true
 	case pg.AlterTableType_AT_DropNotNull:
 		if isKey && !p.schema.PlacesNull() {
 			p.keyAltered(table)

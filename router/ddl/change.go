@@ -20,7 +20,9 @@ type Change struct {
 	Renames   topology.TableName // RENAME, SET SCHEMA: the name that the table has then, also if a column of it is renamed
 	Renamed   *topology.Table    // with Renames: the table as it was, if the statement changes its own name
 	Reshapes  *topology.Table    // the statement drops columns of this table, changes their types, or changes its owner
-	Retypes   bool               // and among these is the shard key, whose values keep their hash
+	Columns   []string           // these columns
+	Owner     bool               // it changes the owner
+	Retypes   bool               // among the columns is the shard key, whose values keep their hash
 	Rewrites  bool               // it computes new values for a column that is there
 	Unfences  []*topology.Table  // tables whose fence triggers would be in the way
 	Joins     *topology.Table    // it becomes a partition or inherits, and was in no family
