@@ -12,10 +12,9 @@ import (
 	"path/filepath"
 	"strings"
 
+	"shardproxy/e2e/apps"
 	"shardproxy/e2e/harness"
 )
-
-const giteaPackage = "gitea=1.25.5"
 
 // giteaSettings keep Gitea offline, and make passwords cheap. Its queues work within the request, so that the count has all their statements.
 const giteaSettings = `RUN_USER = %[1]s
@@ -70,16 +69,13 @@ type developer struct {
 }
 
 func installGitea(ctx context.Context, _ string) (startFunc, error) {
-	dir, err := harness.Install("gitea", giteaPackage, func(dir string) error {
-		if _, err := exec.LookPath("micromamba"); err != nil {
-			return fmt.Errorf("%w: it comes from conda-forge, and micromamba is not in PATH", errSkipped)
-		}
-		_, err := harness.Run(ctx, harness.InstallPatience, dir, nil, "micromamba", "create", "-y", "-q", "-p", filepath.Join(dir, "env"), "-c", "conda-forge", giteaPackage)
-		return err
-	})
+	bin, err := apps.InstallGitea(ctx)
+	if errors.Is(err, exec.ErrNotFound) {
+		err = fmt.Errorf("%w: it comes from conda-forge, and micromamba is not in PATH", errSkipped)
+	}
 	return func(ctx context.Context, dsn string, users int) (workload, error) {
 		g := &gitea{developers: make([]developer, users)}
-		if err := g.start(ctx, filepath.Join(dir, "env", "bin"), dsn); err != nil {
+		if err := g.start(ctx, bin, dsn); err != nil {
 			return nil, errors.Join(err, g.stop())
 		}
 		return g, nil

@@ -1,6 +1,7 @@
-// Command schema measures how long schema changes take, and what constraints cost, through shardproxy, and on one plain PostgreSQL.
+// Command schema measures how long schema changes take, and what migrations of applications and constraints cost, through shardproxy, and on one plain PostgreSQL.
 //
 //	go run ./bench/schema -docs docs/reference
+//	go run ./bench/schema -migrations miniflux,django,gitea -docs docs/reference
 //	go run ./bench/schema -constraints -shards 64 -rounds 3000 -docs docs/reference
 //
 // It starts both with the defaults of `shardproxy dev --ephemeral --replicas 0`, or takes a cluster that runs: -dev .dev/dev.json.
@@ -32,9 +33,9 @@ const (
 
 // options are the flags.
 type options struct {
-	docs, dev, sizes       string
-	shards, rounds, copied int
-	constraints            bool
+	docs, dev, binary, sizes, migrations string
+	shards, rounds, runs, copied         int
+	constraints                          bool
 }
 
 func main() {
@@ -46,6 +47,9 @@ func main() {
 	flag.StringVar(&o.sizes, "tables", "0,5000", "how many further tables the schema has")
 	flag.BoolVar(&o.constraints, "constraints", false, "measure reads and writes with unique values and foreign keys, not schema changes")
 	flag.IntVar(&o.copied, "copy", 1_000_000, "with -constraints: rows of a COPY; the other tables have a tenth")
+	flag.StringVar(&o.migrations, "migrations", "", "measure the CPU time of the migrations of these applications, each on a new cluster: miniflux, django, gitea")
+	flag.IntVar(&o.runs, "runs", 3, "with -migrations: runs of each application")
+	flag.StringVar(&o.binary, "binary", "", "the program shardproxy; without it, it is built")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
@@ -58,6 +62,9 @@ func main() {
 func run(ctx context.Context, out io.Writer, o options) (err error) {
 	if o.shards < 2 {
 		return fmt.Errorf("-shards %d: two are needed", o.shards)
+	}
+	if o.migrations != "" {
+		return runMigrations(ctx, out, o)
 	}
 	var counts []int
 	for field := range strings.SplitSeq(o.sizes, ",") {
@@ -83,7 +90,7 @@ func run(ctx context.Context, out io.Writer, o options) (err error) {
 		}
 	} else {
 		var c *harness.Cluster
-		if c, err = harness.StartCluster(ctx, harness.Options{Shards: o.shards}); err != nil {
+		if c, err = harness.StartCluster(ctx, harness.Options{Binary: o.binary, Shards: o.shards}); err != nil {
 			return err
 		}
 		defer func() { err = errors.Join(err, c.Stop()) }()
@@ -109,9 +116,29 @@ func run(ctx context.Context, out io.Writer, o options) (err error) {
 	if err != nil {
 		return err
 	}
-	if o.docs == "" {
+	return publish(out, o.docs, begin, text)
+}
+
+func runMigrations(ctx context.Context, out io.Writer, o options) error {
+	if o.dev != "" || o.constraints || o.runs < 1 {
+		return errors.New("-migrations needs at least one run, and takes neither -dev nor -constraints")
+	}
+	list, err := migrationsNamed(o.migrations)
+	if err != nil {
+		return err
+	}
+	table, err := measureMigrations(ctx, list, o)
+	if err != nil {
+		return err
+	}
+	return publish(out, o.docs, migrationsBegin, table)
+}
+
+// publish writes text into figures.md in the folder docs, behind the line begin. Without a folder, it prints the text.
+func publish(out io.Writer, docs, begin, text string) error {
+	if docs == "" {
 		_, err := io.WriteString(out, text)
 		return err
 	}
-	return plot.Replace(filepath.Join(o.docs, "figures.md"), begin, figuresEnd, text)
+	return plot.Replace(filepath.Join(docs, "figures.md"), begin, figuresEnd, text)
 }

@@ -2,12 +2,8 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -42,7 +38,7 @@ func measure(ctx context.Context, cluster harness.Dev, conns []*pgconn.PgConn, c
 				}
 			}
 		}
-		before, err := spent(cluster)
+		before, err := spentBy(cluster)
 		if err != nil {
 			return "", err
 		}
@@ -58,7 +54,7 @@ func measure(ctx context.Context, cluster harness.Dev, conns []*pgconn.PgConn, c
 				}
 			}
 		}
-		after, err := spent(cluster)
+		after, err := spentBy(cluster)
 		if err != nil {
 			return "", err
 		}
@@ -66,11 +62,8 @@ func measure(ctx context.Context, cluster harness.Dev, conns []*pgconn.PgConn, c
 			fmt.Fprintf(&elapsed, "| %d | `%s` | %.1f | %.1f | %.1f |\n", count, kinds[kind].name, ms(median(t[0])), ms(median(t[1])), ms(slices.Min(t[1])))
 		}
 		each := func(d time.Duration) float64 { return ms(d) / float64(rounds*len(kinds)) }
-		var others time.Duration
-		for i := 2; i < len(after); i++ {
-			others += after[i] - before[i]
-		}
-		fmt.Fprintf(&cpu, "| %d | %.1f ms | %.1f ms | %.1f ms |\n", count, each(after[0]-before[0]), each(after[1]-before[1]), each(others)/float64(max(len(after)-2, 1)))
+		used := after.since(before)
+		fmt.Fprintf(&cpu, "| %d | %.1f ms | %.1f ms | %.1f ms |\n", count, each(used.proxy), each(used.shards[0]), each(used.eachOther()))
 	}
 	return elapsed.String() + "\nCPU time of each statement:\n\n" + cpu.String(), nil
 }
@@ -86,45 +79,4 @@ func ms(d time.Duration) float64 { return float64(d) / float64(time.Millisecond)
 
 func median(list []time.Duration) time.Duration {
 	return slices.Sorted(slices.Values(list))[len(list)/2]
-}
-
-// spent gives the CPU time that the proxy has used, and then the server of each shard with its backends.
-func spent(cluster harness.Dev) ([]time.Duration, error) {
-	of := map[int]int{cluster.Proxies[0].PID: 0}
-	for i, shard := range cluster.Shards {
-		of[shard.Primary().PID] = i + 1
-	}
-	sum := make([]time.Duration, len(cluster.Shards)+1)
-	processes, err := filepath.Glob("/proc/[0-9]*/stat")
-	if err != nil {
-		return nil, err
-	}
-	for _, file := range processes {
-		text, err := os.ReadFile(file)
-		if errors.Is(err, os.ErrNotExist) || len(text) == 0 { // it has ended
-			continue
-		}
-		pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(file)))
-		fields := strings.Fields(string(text[strings.LastIndexByte(string(text), ')')+1:])) // from the third one of proc(5)
-		parent, _ := strconv.Atoi(fields[1])
-		i, ok := of[pid]
-		if !ok && parent != cluster.Proxies[0].PID {
-			i, ok = of[parent]
-		}
-		if !ok {
-			continue
-		}
-		times := fields[11:15] // also those of backends that have ended
-		if i == 0 {
-			times = times[:2]
-		}
-		for _, ticks := range times {
-			n, err := strconv.ParseInt(ticks, 10, 64)
-			if err != nil {
-				return nil, err
-			}
-			sum[i] += time.Duration(n) * time.Second / 100
-		}
-	}
-	return sum, nil
 }

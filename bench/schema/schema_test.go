@@ -1,10 +1,14 @@
 package main
 
 import (
+	"context"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"shardproxy/internal/postgres"
 )
@@ -32,5 +36,24 @@ func TestSchema(t *testing.T) {
 		if !strings.Contains(string(text), want) {
 			t.Errorf("%q is missing in:\n%s", want, text)
 		}
+	}
+}
+
+// TestMigrations measures a small migration, which needs no application.
+func TestMigrations(t *testing.T) {
+	if _, err := postgres.Find(); err != nil {
+		t.Skip(err)
+	}
+	small := migration{"small", func(context.Context) (string, error) { return "", nil }, func(ctx context.Context, _, dsn string) error {
+		conn, err := pgconn.Connect(ctx, dsn)
+		if err != nil {
+			return err
+		}
+		t.Cleanup(func() { conn.Close(context.WithoutCancel(ctx)) })
+		return exec(ctx, conn, "CREATE TABLE users (id bigserial PRIMARY KEY, email text UNIQUE)")
+	}}
+	table, err := measureMigrations(t.Context(), []migration{small}, options{shards: 2, runs: 1})
+	if row := regexp.MustCompile(`\| small( \| \d+){6} = [\d.]+ × \| [\d.]+ × \|`); err != nil || !row.MatchString(table) {
+		t.Errorf("measureMigrations = %q, %v; want a row like %s", table, err, row)
 	}
 }

@@ -69,6 +69,9 @@ func (p *Plain) DSN() string {
 	return postgres.DSN("app", "app", p.server.Host(), p.server.Port(), "app")
 }
 
+// PID returns that of the postmaster.
+func (p *Plain) PID() int { return p.server.PID() }
+
 // Stop ends the server and removes its data.
 func (p *Plain) Stop() error {
 	return errors.Join(p.server.StopImmediately(), os.RemoveAll(p.dir))
