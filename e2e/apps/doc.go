@@ -4,5 +4,5 @@
 //	TestX ─► harness.Environment (installs X, once) ─► compare ─► plain PostgreSQL
 //	                                                           └► proxy ─► shards
 //
-// A test is skipped only where the language of its application is not installed. bench/gain also runs music and Miniflux, so their set-up is exported.
+// A test is skipped only where the language of its application is not installed. The set-up of the applications that bench/gain runs is exported.
 package apps
