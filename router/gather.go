@@ -24,6 +24,7 @@ type gatherer struct {
 	byText   map[string]int          // the input that has a text
 	readings *readings               // of the statement's tree; nil: no scan is narrowed
 	uses     []scanUse               // of the scans: see narrow
+	lock     []*pg.Node              // the locking clause of a table's scan: see gatherLocked
 	pruned   map[*pg.RangeVar]string // the names of the tables of which * stands for fewer columns now
 	averages bool                    // averages of groups may be put together
 	apart    bool                    // the final step runs where the temporary or single tables are not: their rows are gathered, too

@@ -175,7 +175,7 @@ func (f *gatherFrom) relation(v *pg.RangeVar, table *topology.Table, conditions 
 			own = append(own, proto.Clone(c).(*pg.Node))
 		}
 	}
-	s.WhereClause = conjunction(own)
+	s.WhereClause, s.LockingClause = conjunction(own), f.lock
 	alias := &pg.Alias{Aliasname: name}
 	var rows *pg.SelectStmt
 	if v == f.driving && len(own) == len(conditions) && f.limit(s, name, columns) {

@@ -45,7 +45,7 @@ func (p *part) column(c *pg.ColumnRef, sc *scope) {
 // part gives the query that stands in the final step for a query which shards can answer by themselves, nil where they cannot.
 func (g *gatherer) part(s *pg.SelectStmt, operand bool) *pg.SelectStmt {
 	p := g.read(s)
-	if p == nil || p.part.outer || p.last == nil || p.locks && (!g.f.Writes || operand || len(s.LockingClause) == 0) {
+	if p == nil || p.part.outer || p.last == nil || g.lock != nil && p.t.Kind != Keyed || p.locks && (!g.f.Writes && g.lock == nil || operand || len(s.LockingClause) == 0) {
 		return nil
 	}
 	t := p.t

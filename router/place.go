@@ -22,6 +22,7 @@ type placer struct {
 // some constants, or is equal, directly or by way of other columns, to a key that is. Where there is no constant, all tables must follow one
 // of them by their shard keys; then each shard does its part of the statement.
 func (a *placer) place(rows rowset, n *pg.Node) {
+	locksOnFirst := false
 	switch {
 	case a.numbers != nil && a.top != nil && !a.t.Traits.Single:
 		a.placeNumbers()
@@ -36,6 +37,8 @@ func (a *placer) place(rows rowset, n *pg.Node) {
 		a.t.Kind = Any
 	case a.t.Traits.Temporary:
 		a.placeWithTemporary()
+	case a.gatherLocked():
+		locksOnFirst = true
 	default:
 		a.placeSharded(rows)
 	}
@@ -60,7 +63,7 @@ func (a *placer) place(rows rowset, n *pg.Node) {
 	}
 	switch {
 	case !a.lockedCopies || a.t.Kind == All:
-	case a.t.Kind == Any:
+	case a.t.Kind == Any || locksOnFirst:
 		a.t.Traits.First = true // so that two who lock one row meet
 	default:
 		a.refuse(&Error{

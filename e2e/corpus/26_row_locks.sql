@@ -72,4 +72,23 @@ SELECT * FROM lk_jobs ORDER BY id
 
 UPDATE lk_jobs SET state = 'taken' WHERE id = (SELECT id FROM lk_jobs WHERE state = 'new' ORDER BY id LIMIT 1 FOR UPDATE)
 
+INSERT INTO lk_jobs (user_id, id) VALUES (11, 1), (12, 2), (13, 1), (13, 3)
+
+INSERT INTO lk_kinds VALUES (2, 'b')
+
+BEGIN
+
+SELECT k.* FROM lk_kinds k JOIN lk_jobs j ON j.id = k.id WHERE j.user_id = 13 ORDER BY k.t FOR UPDATE
+
+UPDATE lk_kinds SET t = 'c' WHERE id = 1
+
+SELECT * FROM lk_kinds k, lk_jobs j WHERE j.id = k.id AND j.user_id IN (11, 12, 13) ORDER BY user_id FOR UPDATE
+
+COMMIT
+
+-- params: 12
+SELECT * FROM lk_kinds JOIN lk_jobs USING (id) WHERE user_id = $1 FOR NO KEY UPDATE OF lk_kinds
+
+SELECT count(*) FROM lk_kinds JOIN lk_jobs USING (id) WHERE user_id = 11 FOR UPDATE
+
 DROP TABLE lk_jobs, lk_kinds
