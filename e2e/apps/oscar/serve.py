@@ -56,7 +56,7 @@ settings.configure(
         "CONN_MAX_AGE": None,
         "ATOMIC_REQUESTS": True,
     }},
-    LOGGING={"version": 1, "handlers": {"log": {"class": "logging.StreamHandler"}}, "root": {"handlers": ["log"], "level": "ERROR"}},
+    LOGGING={"version": 1, "disable_existing_loggers": False, "root": {"level": "ERROR"}},  # waitress adds a handler
 )
 django.setup()
 

@@ -45,7 +45,7 @@ settings.configure(
         "PASSWORD": unquote(database.password or ""),
         "CONN_MAX_AGE": None,
     }},
-    LOGGING={"version": 1, "handlers": {"log": {"class": "logging.StreamHandler"}}, "root": {"handlers": ["log"], "level": "ERROR"}},
+    LOGGING={"version": 1, "disable_existing_loggers": False, "root": {"level": "ERROR"}},  # waitress adds a handler
 )
 django.setup()
 
