@@ -52,6 +52,8 @@ func (c *Chooser) Choose(t *Table) Placement {
 	switch {
 	case best.column == "" && c.resetByOwner(t):
 		return Placement{Key: ownKey(t, fit)}
+	case best.column == "" && countingKey(t, fit) != "":
+		return Placement{Key: countingKey(t, fit)}
 	case best.column == "" && t.Chosen() && columnIndex(fit, t.KeyColumn()) >= 0 && !c.refersToShared(t, t.KeyColumn()):
 		return t.Placement()
 	case best.child:
