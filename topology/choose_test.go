@@ -28,6 +28,9 @@ func describe(text string) map[uint32]*Relation {
 			if c.Name == "id" || option == "primary" {
 				r.Primary = append(r.Primary, c.Name)
 			}
+			if option == "unique" {
+				r.Uniques = append(r.Uniques, Unique{Name: c.Name, Columns: []string{c.Name}})
+			}
 			if refers {
 				r.ForeignKeys = append(r.ForeignKeys, ForeignKey{
 					Name: c.Name, Parent: oids[parent], Columns: []string{c.Name}, To: []string{"id"},
@@ -82,7 +85,7 @@ func TestChoose(t *testing.T) {
 		{"a child table needs CASCADE", `boards: id user_id!; cards: id board_id!>boards; pins: id board_id!>boards+cascade`, "user_id,board_id,^board_id"},
 		{"names without foreign keys", `user: id; repository: id owner_id; issue: id repo_id poster_id; issue_label: id label_id issue_id; label: id repo_id; Post: id authorId!`,
 			"id,owner_id,repo_id,issue_id,repo_id,authorId"},
-		{"a name of another type", `user: id; logs: id owner_id!:text`, "id,"},
+		{"a name of another type", `user: id; notes: id owner_id!:text`, "id,"},
 		{"a table goes before a role", `user: id; authors: id; books: id author_id!`, "id,,"},
 		{"the owner goes before a parent", `accounts: id; statuses: id account_id!; favourites: id status_id! account_id!`, "id,account_id,account_id"},
 		{"the key of the parent keeps both together", `sites: id user_id!; visits: id site_id!; hits: id visit_id! site_id!`, "user_id,site_id,site_id"},
@@ -91,6 +94,9 @@ func TestChoose(t *testing.T) {
 		{"lists own nothing", `countries: id; a: id country_id!>countries; b: id country_id!>countries; c: id country_id!>countries`, ",,,"},
 		{"the table to which most refer", `members: id; shops: id; a: id m!>members s!>shops; b: id m!>members; c: id m!>members`, "id,,m,m,m"},
 		{"two suffice for people", `members: id email:text; a: id m!>members; b: id m!>members`, "id,m,m"},
+		{"logs and counters", `products: id; audit_logs: id; analytics_record: id product_id!>products+unique; price_history: id product_id!>products; catalog: id; log_levels: id`,
+			",id,product_id,id,,"},
+		{"the history of migrations", `flyway_schema_history: id; __EFMigrationsHistory: id`, ","},
 		{"not beside users", `users: id; items: id; a: id i!>items; b: id i!>items; c: id i!>items`, "id,,,,"},
 		{"tenants", `organizations: id; a: id organization_id!; b: id a_id!>a tenant_id!; c: id organization_id! user_id!; d: id organization_id! user_id`,
 			"id,organization_id,tenant_id,user_id,organization_id"},
