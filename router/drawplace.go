@@ -164,16 +164,19 @@ var endsTarget = wordSet("from where group having window union intersect except 
 // placeNumbers makes the first shard call the sequence functions of a SELECT, as its sequences are the ones that count. With reference tables
 // the whole statement runs there, with sharded tables its final step does.
 func (a *placer) placeNumbers() {
-	t := a.t
+	t, refusal := a.t, a.numberedBy
+	if refusal == nil { // the call stands where no expression is read, such as in the modifier of a type
+		refusal = &Error{Code: codeNotSupported, Message: "a sequence function is not supported here", Hint: "Take the numbers by a SELECT of its own."}
+	}
 	switch {
 	case len(a.copies) > 0, a.setsEach && len(a.sharded) > 0: // the last row would decide
-		a.refuse(a.numberedBy)
+		a.refuse(refusal)
 	case len(a.sharded) == 0:
 		t.Kind = Any
 	case a.gather():
 		t.Kind, t.Routing.keys, t.Routing.Combine = Scatter, nil, true
 	default:
-		a.refuse(a.numberedBy)
+		a.refuse(refusal)
 	}
 	t.Traits.First, t.Traits.Write = true, true
 	a.primary("it draws from a sequence")
