@@ -80,7 +80,7 @@ const changedSQL = `
 			FROM unnest('{pg_proc,pg_operator,pg_event_trigger,pg_type,pg_enum,pg_collation,pg_namespace,pg_ts_config,pg_ts_dict}'::regclass[]) c),
 		       held.xids, held.kept, ARRAY(SELECT stamp FROM stamped), set_config('` + relationsSetting + `', ARRAY(
 				SELECT DISTINCT o.oid
-				FROM (SELECT relation FROM stamped WHERE NOT held.kept OR stamp <> ALL ((SELECT current_setting('` + stampsSetting + `')::int8[])::int8[])) l,
+				FROM (SELECT relation FROM stamped WHERE NOT held.kept OR stamp NOT IN (SELECT unnest(current_setting('` + stampsSetting + `')::int8[]))) l,
 				unnest(l.relation || ARRAY(SELECT r.ev_class FROM pg_depend d JOIN pg_rewrite r ON r.oid = d.objid
 				             WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = l.relation AND d.classid = 'pg_rewrite'::regclass)
 				       || ARRAY(SELECT a.adrelid FROM pg_depend d JOIN pg_attrdef a ON a.oid = d.objid
