@@ -40,14 +40,26 @@ func (p *placer) settle(r *Relation) bool {
 		if !parent.Kind.ByKey() || parent.Problem != "" {
 			return false
 		}
-		r.Kind, r.Key = Sharded, columnIndex(r.Columns, f.Columns[0])
-		r.KeyType, r.Settled = KeyTypeOf(r.Columns[r.Key].Type), true
-		if r.Colocation = parent.Colocation; f.To[0] != parent.KeyColumn() {
-			r.Colocation = &Colocation{parent.TableName, f.To[0]}
-		}
+		r.LiveWith(&parent.Table, f)
 		return true
 	}
 	return false
+}
+
+// LiveWith makes t a child table of parent, to which it refers by f.
+func (t *Table) LiveWith(parent *Table, f *ForeignKey) {
+	t.Kind, t.Key = Sharded, columnIndex(t.Columns, f.Columns[0])
+	t.KeyType, t.Settled = KeyTypeOf(t.Columns[t.Key].Type), true
+	if t.Colocation = parent.Colocation; f.To[0] != parent.KeyColumn() {
+		t.Colocation = &Colocation{parent.TableName, f.To[0]}
+	}
+}
+
+// CouldLiveWith reports whether t could be a child table of parent by f, a foreign key of this one column, whatever the placement of t is.
+func (s *Schema) CouldLiveWith(t *Table, column string, parent *Table, f *ForeignKey) bool {
+	reference := *t
+	reference.Kind = Reference
+	return slices.Equal(f.Columns, []string{column}) && s.couldLive(&reference, parent, f)
 }
 
 // host sets Table.ReferredByChildren of the tables with whose rows others are co-located.

@@ -142,14 +142,26 @@ func (s *Schema) SamePlace(earlier *Schema, name TableName) bool {
 }
 
 // held returns the tables for which statements wait. These are the tables with a hold, and for writes also each table that a foreign key connects with one of them.
+// A partitioned table and its partitions are held together.
 func (s *Schema) held() map[TableName]TableHold {
 	if !s.Rules.Holds() {
 		return nil
 	}
 	held, parents := make(map[TableName]TableHold), s.KeyParents()
-	note := func(t *Table, hold TableHold) { held[t.TableName] = max(held[t.TableName], hold) }
-	for name, t := range s.Tables {
-		hold, _ := holdOf(s.Rules.Explicit[name])
+	note := func(t *Table, hold TableHold) {
+		for _, t := range append(s.WithWholes(t), s.WithParts(t)[1:]...) {
+			held[t.TableName] = max(held[t.TableName], hold)
+		}
+	}
+	holdOn := func(t *Table) (hold TableHold) {
+		for ; t != nil; t = t.Whole {
+			own, _ := holdOf(s.Rules.Explicit[t.TableName])
+			hold = max(hold, own)
+		}
+		return hold
+	}
+	for _, t := range s.Tables {
+		hold := holdOn(t)
 		if hold != 0 {
 			note(t, hold)
 		}
@@ -164,7 +176,7 @@ func (s *Schema) held() map[TableName]TableHold {
 			if hold != 0 {
 				note(parent, HoldWrites)
 			}
-			if above, _ := holdOf(s.Rules.Explicit[parent.TableName]); above != 0 {
+			if holdOn(parent) != 0 {
 				note(t, HoldWrites)
 			}
 		}

@@ -122,8 +122,7 @@ func (p *placer) place(r *Relation) {
 			r.refuse(fmt.Sprintf("table %v inherits from %v and %v, which are placed differently", r.TableName, r.Parent, parent.TableName))
 		}
 	}
-	column, listed := p.rules.Explicit[r.TableName]
-	if listed && column != r.ruleKey() || p.rules.Reference[r.TableName] && !r.Kind.Replicated() {
+	if rule := p.rules.Unhold(r.TableName); rule.Column != "" && rule.Column != r.ruleKey() || rule.Reference && !r.Kind.Replicated() {
 		r.refuse(fmt.Sprintf("the rules place table %v elsewhere than %v, of which it is a part", r.TableName, r.Parent))
 	}
 }

@@ -59,8 +59,8 @@ func (s *change) alignNumbers(ctx context.Context) error {
 		}
 		return strings.Join(sql, ";")
 	})
-	if err != nil || awake == "" {
+	if err != nil {
 		return err
 	}
-	return s.OnShards(awake)
+	return s.OnShards(awake...)
 }

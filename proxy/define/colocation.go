@@ -86,7 +86,14 @@ func (s *change) releaseChildren(ctx context.Context, before *topology.Schema) e
 		if err := s.unplace(t); err != nil {
 			return err
 		}
+		hide, err := s.showAllRows([]*topology.Table{t})
+		if err != nil {
+			return err
+		}
 		if err := s.broadcastReleased(ctx, t); err != nil {
+			return err
+		}
+		if err := s.OnShards(hide...); err != nil {
 			return err
 		}
 		if free := globalindex.Free(s.own(), t); len(free) > 0 && t.Kind.Replicated() {

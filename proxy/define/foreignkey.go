@@ -29,6 +29,7 @@ func (s *change) followReferences(ctx context.Context) ([]globalindex.Reference,
 	}
 	references := globalindex.Unbound(own)
 	for i := range references {
+		references[i].Loose = s.applied.NotValid
 		if own.Levels.Installed >= topology.LevelFlat {
 			references[i].Tag = globalindex.NewTag()
 		}
@@ -51,7 +52,7 @@ func (s *change) bindReferences(ctx context.Context, references []globalindex.Re
 		if whole := s.applied.Lifts; whole != nil && slices.Contains(whole.Parts, r.Table.TableName) {
 			r.Whole = whole
 		}
-		want, bind = append(want, r.Want()), append(bind, r.Bind(s.applied.NotValid))
+		want, bind = append(want, r.Want()), append(bind, r.Bind(r.Loose))
 		tags[constraint{cmp.Or(r.Whole, r.Table).TableName, r.Key.Name}] = r.Tag
 	}
 	if err := s.Settle(ctx, strings.Join(want, ";"), func(*wire.Error) {}); err != nil {

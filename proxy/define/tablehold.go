@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"shardproxy/topology"
@@ -20,19 +19,19 @@ func (s *change) holdTables(ctx context.Context) error {
 	if err := s.beginHold(ctx, tables[0].TableName, topology.HoldAll); err != nil {
 		return err
 	}
-	names := make([]string, len(tables))
-	for i, table := range tables {
+	var used []*topology.Table
+	for _, table := range tables {
 		if err := s.HoldTable(ctx, table.TableName, topology.HoldAll); err != nil {
 			return err
 		}
-		names[i] = table.SQL()
+		used = append(used, s.planned().WithParts(table)...)
 	}
 	s.PlanAnew()
 	return s.Transact(ctx, s.shards, false, func() (string, error) {
 		if err := s.EnterAll(); err != nil {
 			return "", err
 		}
-		if err := s.OnShards(drained(names)); err != nil {
+		if err := s.OnShards(drained(used)); err != nil {
 			return "", err
 		}
 		for _, table := range tables {
@@ -46,11 +45,7 @@ func (s *change) holdTables(ctx context.Context) error {
 
 // drained is the SQL that waits until no other transaction uses some tables, except for VACUUM. It asks for no lock: a transaction that has one of the tables may
 // still need another.
-func drained(tables []string) string {
-	regclasses := make([]string, len(tables))
-	for i, t := range tables {
-		regclasses[i] = topology.Literal(t) + "::pg_catalog.regclass"
-	}
+func drained(tables []*topology.Table) string {
 	return "DO " + topology.Literal(fmt.Sprintf(`DECLARE
 		busy record;
 	BEGIN
@@ -63,7 +58,7 @@ func drained(tables []string) string {
 			END IF;
 			PERFORM pg_catalog.pg_sleep(0.005);
 		END LOOP;
-	END`, strings.Join(regclasses, ", "), drainTime.Milliseconds()))
+	END`, regclasses(tables), drainTime.Milliseconds()))
 }
 
 // beginHold has others wait for a table that is to get another placement, if the user may change it.

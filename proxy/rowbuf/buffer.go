@@ -185,6 +185,15 @@ func (p *Buffer) Arrays(columns int) [][]byte {
 	return list
 }
 
+// Bind returns the body of a Bind message after the names. Its one parameter is the first of Arrays, and it asks for results as text.
+func (p *Buffer) Bind() ([]byte, error) {
+	bind, err := (&wire.Bind{}).With(nil, nil, p.Arrays(1), []byte{0, 0})
+	if err != nil {
+		return nil, wire.AsProtocol(err)
+	}
+	return bind, nil
+}
+
 // Literals is Arrays for SQL literals, which do not depend on standard_conforming_strings.
 func (p *Buffer) Literals(columns int) []string {
 	escape := strings.NewReplacer(`"`, `\\"`, `\`, `\\\\`, `'`, `''`)

@@ -89,10 +89,35 @@ func (d *DDL) OnEach(sql func(topology.ShardID) string) error {
 	return d.s.answers.receiveAll()
 }
 
-// OnOthers runs a statement on the shards but one. bind is the body of its Bind message after the names.
-func (d *DDL) OnOthers(but topology.ShardID, st *backend.Statement, bind []byte) error {
+// QueryAll is Query for all shards at the same time. The result has the rows of each.
+func (d *DDL) QueryAll(sql string) (answers [][][]string, err error) {
+	st := &backend.Statement{SQL: sql}
 	for _, l := range d.s.lanes {
-		if l.begun && l.shard != but {
+		if l.begun {
+			d.s.answers.ask(l, st, bindNothing)
+			_ = l.conn.Flush()
+		}
+	}
+	if err := d.s.answers.receiveAll(); err != nil {
+		return nil, err
+	}
+	for _, l := range d.s.lanes {
+		if l.begun {
+			answers = append(answers, l.rows)
+		}
+	}
+	return answers, nil
+}
+
+// Locate returns the shard keys of the rows whose values in a global index have some hashes. The result is nil if entries may be missing.
+func (d *DDL) Locate(ctx context.Context, l *topology.Locator, hashes []topology.KeyHash) ([][]topology.KeyHash, error) {
+	return d.s.planner.locate(ctx, l, hashes, nil)
+}
+
+// OnSome runs a statement on some of the shards. binds has the body of its Bind message after the names, for each of these.
+func (d *DDL) OnSome(st *backend.Statement, binds map[topology.ShardID][]byte) error {
+	for _, l := range d.s.lanes {
+		if bind := binds[l.shard]; l.begun && bind != nil {
 			d.s.answers.ask(l, st, bind)
 			_ = l.conn.Flush()
 		}
@@ -223,14 +248,16 @@ func (d *DDL) Describe(ctx context.Context, shard topology.ShardID, sql string) 
 
 // Pull runs a query whose one column has rows as text, and adds them to rows. The result is the body of a Bind message that has them as an array.
 func (d *DDL) Pull(ctx context.Context, shard topology.ShardID, query string, rows *rowbuf.Buffer) (bind []byte, err error) {
-	f := execute.Fragment{Shard: shard, Prepared: &backend.Statement{SQL: query}, Bind: bindNothing, Restore: execute.NoPosition, Into: rows}
-	if err := d.Executor().Collect(ctx, []execute.Fragment{f}); err != nil {
+	if err := d.Collect(ctx, shard, query, rows); err != nil {
 		return nil, err
 	}
-	if bind, err = (&wire.Bind{}).With(nil, nil, rows.Arrays(1), plainResult); err != nil {
-		return nil, wire.AsProtocol(err)
-	}
-	return bind, nil
+	return rows.Bind()
+}
+
+// Collect runs a query on one shard, and adds its rows to rows.
+func (d *DDL) Collect(ctx context.Context, shard topology.ShardID, query string, rows *rowbuf.Buffer) error {
+	f := execute.Fragment{Shard: shard, Prepared: &backend.Statement{SQL: query}, Bind: bindNothing, Restore: execute.NoPosition, Into: rows}
+	return d.Executor().Collect(ctx, []execute.Fragment{f})
 }
 
 // CheckRoundTrips returns an error if, with the session's settings, a value that is written as text may be read as another one.

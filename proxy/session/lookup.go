@@ -183,15 +183,15 @@ func (s *planner) find(ctx context.Context, wanted []router.Entry) (certain bool
 
 // findParents is for entries of tables that are co-located with others: what they have as shard keys of their rows leads to the rows with which these are co-located.
 func (s *planner) findParents(ctx context.Context, found []router.Entry) (certain bool, err error) {
-	known := s.stmt.entries.Known
+	known, schema := s.stmt.entries.Known, s.currentSchema() // the statement may have given the parents another placement
 	var next []router.Entry
 	homes := make(map[router.Entry][]router.Entry)
 	for _, e := range found {
-		entries := s.stmt.snap.Schema.Finder(e.Of)
+		entries := schema.Finder(e.Of)
 		if entries == nil {
 			continue
 		}
-		host := router.Finder{Entries: entries, Of: s.stmt.snap.Schema.Tables[e.Of.Colocation.Table]}
+		host := router.Finder{Entries: entries, Of: schema.Tables[e.Of.Colocation.Table]}
 		homes[e] = []router.Entry{}
 		for _, key := range known[e] {
 			if key == topology.NullKey { // it refers to none

@@ -34,11 +34,16 @@ func (p *Planner) commentOnKey(s *pg.CommentStmt) {
 	case stays == topology.ColocationMark, stays == topology.DeferrableMark:
 		stays = ""
 	}
-	p.Change.After = append(p.Change.After, "DO "+topology.Literal(`DECLARE command text; BEGIN
-		FOR command IN SELECT pg_catalog.format('COMMENT ON TRIGGER %I ON %s IS %L', t.tgname, t.tgrelid::pg_catalog.regclass, `+topology.Literal(s.Comment)+`)
+	p.Change.After = append(p.Change.After, KeyComment(table, f.Name, s.Comment), "COMMENT ON CONSTRAINT "+topology.Identifier(f.Name)+" ON "+table.SQL()+" IS "+topology.Literal(stays))
+}
+
+// KeyComment returns the SQL that stores the comment of a user on a foreign key.
+func KeyComment(table *topology.Table, name, comment string) string {
+	return "DO " + topology.Literal(`DECLARE command text; BEGIN
+		FOR command IN SELECT pg_catalog.format('COMMENT ON TRIGGER %I ON %s IS %L', t.tgname, t.tgrelid::pg_catalog.regclass, `+topology.Literal(comment)+`)
 			FROM pg_catalog.pg_constraint c JOIN pg_catalog.pg_trigger t ON t.tgconstraint = c.oid AND t.tgrelid = c.conrelid
-			WHERE c.conrelid = `+topology.Literal(table.SQL())+`::pg_catalog.regclass AND c.conname = `+topology.Literal(f.Name)+` ORDER BY t.oid LIMIT 1 LOOP
+			WHERE c.conrelid = `+topology.Literal(table.SQL())+`::pg_catalog.regclass AND c.conname = `+topology.Literal(name)+` ORDER BY t.oid LIMIT 1 LOOP
 			EXECUTE command;
 		END LOOP;
-	END`), "COMMENT ON CONSTRAINT "+topology.Identifier(f.Name)+" ON "+table.SQL()+" IS "+topology.Literal(stays))
+	END`)
 }

@@ -50,7 +50,9 @@ func (p *Planner) setPlacement(s *pg.AlterTableStmt, table *topology.Table, o *p
 		p.refuse("the place of rows cannot be changed together with something else", "Write a statement for each.")
 		return
 	case o.Defname == "hold" && o.Arg == nil:
-		change.Holds = p.schema.WithNeighbours(append([]*topology.Table{table}, p.schema.Children(table)...))
+		change.Holds = slices.DeleteFunc(p.schema.WithNeighbours(append(p.schema.WithParts(table), p.schema.Children(table)...)), func(t *topology.Table) bool {
+			return slices.Contains(table.Parts, t.TableName)
+		})
 	case !known || column == "" && o.Arg != nil:
 		p.analysis.Refuse(&sqltext.Error{
 			Code: "22023", Message: "unrecognized parameter \"" + OwnSchema + "." + o.Defname + "\"",
@@ -102,6 +104,9 @@ func (p *Planner) changePlacement(change *PlacementChange) {
 		_, _, _, err = topology.KeyRules{Explicit: map[topology.TableName]string{t.TableName: change.To.Key}}.Place(t.TableName, t.Columns)
 	}
 	change.Children = p.schema.Children(t)
+	resets := func(t *topology.Table) bool {
+		return slices.ContainsFunc(t.ForeignKeys, func(f topology.ForeignKey) bool { return f.Resets && slices.Contains(f.Columns, change.To.Key) })
+	}
 	switch {
 	case !t.Placed() || t.Schema == topology.IndexSchema:
 		refuse("it is no table of rows", "")
@@ -111,9 +116,15 @@ func (p *Planner) changePlacement(change *PlacementChange) {
 		refuse(t.Problem, "")
 	case err != nil:
 		refuse(err.Error(), "Choose another column.")
-	case t.InParts() || t.InFamily():
-		refuse("it has partitions or child tables, or is one", "Create a new table and copy the rows.")
-	case slices.ContainsFunc(t.ForeignKeys, func(f topology.ForeignKey) bool { return f.Resets && slices.Contains(f.Columns, change.To.Key) }):
+	case t.Whole != nil:
+		refuse("it is a partition", "Give "+quoteName(t.Whole.Name)+" that place.")
+	case t.InFamily() && !t.Partitioned:
+		refuse("it inherits, or other tables inherit from it", "Create a new table and copy the rows.")
+	case slices.ContainsFunc(p.schema.WithParts(t), func(t *topology.Table) bool { return !t.Fenced }):
+		refuse("only the first shard has some of its partitions", "Create a new table and copy the rows.")
+	case change.To.Parent != "" && t.Partitioned:
+		refuse("a partitioned table cannot be a child table", "Give it a shard key.")
+	case slices.ContainsFunc(p.schema.WithParts(t), resets):
 		refuse("a foreign key would change the shard key "+quoteName(change.To.Key)+" of a row", "Drop that foreign key, or make it anew with ON DELETE CASCADE.")
 	case p.tiedToSingle(change) != nil:
 		refuse("a foreign key would lead from other shards to a single table", "Give "+quoteName(p.tiedToSingle(change).Name)+" that place first.")

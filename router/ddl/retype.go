@@ -30,8 +30,8 @@ func placesRows(table *topology.Table, column string) bool {
 	return table.Kind.ByKey() && (column == table.KeyColumn() || slices.Contains(table.ReferredByChildren, column))
 }
 
-// retypeKey reads a new type of a column that places rows. If its values may get other hashes, the table and its child tables are reference tables while
-// the statement runs.
+// retypeKey reads a new type of a column that places rows. If its values may get other hashes, the rows of the table and of its child tables are placed
+// anew behind the statement.
 func (p *Planner) retypeKey(table *topology.Table, column string, def *pg.ColumnDef) {
 	oid, isKey := TypeOID(def.TypeName), column == table.KeyColumn()
 	switch {

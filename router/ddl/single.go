@@ -1,6 +1,10 @@
 package ddl
 
-import "shardproxy/topology"
+import (
+	"slices"
+
+	"shardproxy/topology"
+)
 
 // markSingle gives a new single table its mark, and also any other table in a schema for single tables. Without a mark it would have no fence when the
 // schema is read next, and count as topology.Table.Unshared.
@@ -24,17 +28,20 @@ func (p *Planner) referToSingle(d *definition, parent *topology.Table) {
 
 // tiedToSingle gives a table that must get the new place first, since only single tables may refer to single tables. It gives nil if there is none.
 func (p *Planner) tiedToSingle(change *PlacementChange) *topology.Table {
+	parts := p.schema.WithParts(change.Table)
 	if change.To.Kind().OnFirstShard() {
-		for _, other := range p.schema.Referring([]*topology.Table{change.Table})[1:] {
+		for _, other := range p.schema.Referring(parts)[len(parts):] {
 			if !other.Kind.OnFirstShard() && other.Schema != topology.IndexSchema {
 				return other
 			}
 		}
 		return nil
 	}
-	for i := range change.Table.ForeignKeys {
-		if parent := p.schema.ParentOf(&change.Table.ForeignKeys[i]); parent != nil && parent != change.Table && parent.Kind.OnFirstShard() {
-			return parent
+	for _, t := range parts {
+		for i := range t.ForeignKeys {
+			if parent := p.schema.ParentOf(&t.ForeignKeys[i]); parent != nil && !slices.Contains(parts, parent) && parent.Kind.OnFirstShard() {
+				return parent
+			}
 		}
 	}
 	return nil

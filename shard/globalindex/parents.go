@@ -59,9 +59,55 @@ func Unsettle(t *topology.Table, f *topology.ForeignKey) string {
 	return "COMMENT ON CONSTRAINT " + topology.Identifier(f.Name) + " ON " + t.SQL() + " IS NULL"
 }
 
-// RowsAsText is the query for all rows of a table as text.
-func RowsAsText(t *topology.Table) string {
-	return "SELECT ROW(t.*)::pg_catalog.text FROM ONLY " + t.SQL() + " AS t"
+// LeavingRows is the query for those rows of a table that other shards have to get, as t places them: the text of each row, and for a sharded table the hash of
+// its key. first is the name of the first shard.
+func LeavingRows(schema *topology.Schema, t *topology.Table, first string) string {
+	sql, only := "SELECT ROW(t.*)::pg_catalog.text", "ONLY "
+	if t.Kind.ByKey() {
+		sql += ", " + t.KeyType.RowSQL("t."+topology.Identifier(t.KeyColumn()), true)
+	}
+	if t.Partitioned {
+		only = ""
+	}
+	if sql += " FROM " + only + t.SQL() + " AS t"; t.Kind.Replicated() {
+		return sql
+	}
+	return sql + " WHERE " + unowned(schema, t, first)
+}
+
+// unowned is the condition that the shard does not own a row t of a sharded or single table.
+func unowned(schema *topology.Schema, t *topology.Table, first string) string {
+	if t.Kind.OnFirstShard() {
+		return "(SELECT shard FROM shardproxy.fence) <> " + topology.Literal(first)
+	}
+	key := "t." + topology.Identifier(t.KeyColumn())
+	if t.Colocation != nil {
+		return "NOT coalesce((SELECT shardproxy.owns(h) FROM (SELECT " + schema.ParentKeySQL(t, key) + " AS h OFFSET 0) AS shardproxy_hash WHERE h IS NOT NULL), false)"
+	}
+	return "NOT shardproxy.owns(" + schema.HashSQL(t, key) + ")"
+}
+
+// InsertArriving is InsertText for rows of LeavingRows. A shard leaves out the rows of a child table whose parents it does not have.
+func InsertArriving(schema *topology.Schema, t *topology.Table) string {
+	if t.Colocation == nil {
+		return InsertText(t)
+	}
+	return InsertText(t) + " WHERE NOT " + unowned(schema, t, "")
+}
+
+// Forget gives the SQL that removes the entries of a table's global indexes, and its tables of keys, to which no foreign key may lead any more.
+func Forget(schema *topology.Schema, t *topology.Table) (list []string) {
+	for i := range t.Uniques {
+		if e := schema.FillingEntries(t, &t.Uniques[i]); e != nil {
+			list = append(list, Remove(e.Name))
+		}
+	}
+	for _, keys := range schema.KeysOf(t) {
+		if !strings.HasSuffix(keys.Name, topology.HereSuffix) {
+			list = append(list, DropKeys(keys.Name))
+		}
+	}
+	return list
 }
 
 // InsertText is the statement that inserts such rows. Its parameter is an array of them.
@@ -78,24 +124,11 @@ func InsertText(t *topology.Table) string {
 		" AS r FROM pg_catalog.unnest($1::pg_catalog.text[]) AS u(v) OFFSET 0) AS q) AS t"
 }
 
-// KeepOwned is the SQL by which a shard deletes those rows of a table that it does not own. They count on another shard, so nothing else has to know.
-func KeepOwned(schema *topology.Schema, t *topology.Table) string {
-	key := t.SQL() + "." + topology.Identifier(t.KeyColumn())
-	foreign := "NOT shardproxy.owns(" + schema.HashSQL(t, key) + ")"
-	if t.Colocation != nil {
-		foreign += " OR " + schema.ParentKeySQL(t, key) + " IS NULL"
-	}
-	return mark.Hide.Before(schema) + "SET LOCAL " + fence.MoveSetting + " = 'copy'; DELETE FROM " + t.SQL() + " WHERE " + foreign + "; " +
-		mark.Show.Before(schema) + "SET LOCAL " + fence.MoveSetting + " = ''"
-}
+// KeepOwned is the SQL by which a shard deletes those rows of a sharded table that it does not own. They count on another shard, so nothing else has to know.
+func KeepOwned(schema *topology.Schema, t *topology.Table) string { return DeleteLeft(schema, t, "") }
 
-// FreeUnchecked is the query for the SQL that has a foreign key lead to a table itself which has led to its keys. Some rows need not hold to it yet. There is none if
-// the foreign key is DEFERRABLE.
-func FreeUnchecked(schema *topology.Schema, t *topology.Table, f *topology.ForeignKey) string {
-	return fmt.Sprintf(`SELECT pg_catalog.format('ALTER TABLE %%s DROP CONSTRAINT %%I, ADD CONSTRAINT %%2$I %%s NOT VALID', c.conrelid::pg_catalog.regclass, c.conname,
-		pg_catalog.replace(pg_catalog.regexp_replace(pg_catalog.pg_get_constraintdef(c.oid), '( DEFERRABLE)?( INITIALLY DEFERRED)?( NOT VALID)?( NOT ENFORCED)?$', ''),
-		pg_catalog.format(') REFERENCES %%s(', c.confrelid::pg_catalog.regclass), pg_catalog.format(') REFERENCES %%s(', %s::pg_catalog.regclass)))
-		FROM pg_catalog.pg_constraint c WHERE c.conrelid = %s::pg_catalog.regclass AND c.conname = %s AND NOT c.condeferred
-		AND pg_catalog.obj_description(c.oid, 'pg_constraint') IS DISTINCT FROM 'DEFERRABLE'`,
-		topology.Literal(schema.KeyParent(f).SQL()), topology.Literal(t.SQL()), topology.Literal(f.Name))
+// DeleteLeft is KeepOwned for a table that may be a single table. first is the name of the first shard.
+func DeleteLeft(schema *topology.Schema, t *topology.Table, first string) string {
+	return mark.Hide.Before(schema) + "SET LOCAL " + fence.MoveSetting + " = 'copy'; DELETE FROM " + t.SQL() + " AS t WHERE " + unowned(schema, t, first) + "; " +
+		mark.Show.Before(schema) + "SET LOCAL " + fence.MoveSetting + " = ''"
 }

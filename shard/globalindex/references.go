@@ -20,6 +20,7 @@ type Reference struct {
 	Key           *topology.ForeignKey
 	Whole         *topology.Table // the partitioned table for which Table only stands in (ddl.Change.Lifts), or nil
 	Tag           topology.Tag    // of its counterparts; 0: a new table of keys is to be the same on all shards
+	Loose         bool            // it was made with NOT VALID
 
 	schema *topology.Schema
 }
