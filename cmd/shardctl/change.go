@@ -86,7 +86,7 @@ public.`,
 		},
 	}
 	list := o.showCommand("list", "The rules that place tables; the first that fits decides", "SHOW RULES")
-	return group("table", "Where the rows of tables are", add, remove, list, o.tableStatsCommand(), o.placeCommand(), o.ownersCommand())
+	return group("table", "Where the rows of tables are", add, remove, list, o.tableStatsCommand(), o.placeCommand(), o.applyCommand(), o.exportTablesCommand(), o.ownersCommand())
 }
 
 func addTable(arg string, reference, single bool) (form.Command, error) {

@@ -95,6 +95,9 @@ func (o *options) clusterOfPlaces(cmd *cobra.Command) (*place.Cluster, error) {
 	}
 	slices.Sort(c.Shards)
 	for i := range tables.rows {
+		if tables.value(i, "problem") != "" {
+			continue
+		}
 		c.Keys[name(tables, i, "")] = tables.value(i, "key_column")
 		if tables.value(i, "kind") == topology.Single.String() {
 			c.Keys[name(tables, i, "")] = topology.SingleKey

@@ -164,7 +164,7 @@ const policy = `
 	topology internal/config cobra pgconn                               < cmd/shardctl
 	topology/catalog operate/place                                      < cmd/shardctl
 	operate/adopt operate/advice topology/inspect                       < cmd/shardctl
-	internal/textfile internal/version                                  < cmd/shardctl
+	internal/textfile internal/version internal/durable                 < cmd/shardctl
 	admin admin/form router progressbar                                 < cmd/shardctl
 
 	internal/postgres internal/config topology                          < bench

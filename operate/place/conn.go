@@ -15,7 +15,9 @@ import (
 // settings make values pass as text without loss, and have this session give way before PostgreSQL looks for a deadlock, whose victim could be a client.
 const settings = `SET shardproxy.read = 'primary'; SET client_encoding = 'UTF8'; SET datestyle = 'ISO'; SET intervalstyle = 'postgres'; SET extra_float_digits = 3;
 	SET standard_conforming_strings = on; SET row_security = off; SET default_transaction_isolation = 'read committed'; SET client_min_messages = warning;
-	SET jit = off; SET statement_timeout = 0; SET idle_in_transaction_session_timeout = 0; SET lock_timeout = '200ms'`
+	SET jit = off; SET statement_timeout = 0; SET idle_in_transaction_session_timeout = 0; SET lock_timeout = '` + lockTime + `'`
+
+const lockTime = "200ms"
 
 // How long a step is tried again while the locks of clients block it. The exchange may have to wait for the end of a dump.
 const (

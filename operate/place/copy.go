@@ -8,8 +8,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"shardproxy/topology"
 )
 
 const (
@@ -24,11 +22,14 @@ const (
 // pair is an old table and the new one. Each row of the new one is as in the old one, or its key is in a log or in changed.
 type pair struct {
 	*table
-	name    topology.TableName
+	parts   []*table    // its partitions, and in turn theirs, each behind its partitioned table
 	home    *foreignKey // by which the rows of the new table are co-located with others; nil: they do not
 	log     string      // the name of the table, and of the function that writes it; each shard has rows of its own there
 	changed map[string]bool
 }
+
+// tables returns the old table and its partitions.
+func (p *pair) tables() []*table { return append([]*table{p.table}, p.parts...) }
 
 // row is a row of an old table.
 type row struct {
@@ -49,25 +50,6 @@ func rowOf(values [][]byte) row {
 	return row{string(values[0]), strings.Join(fields, "\t") + "\n"}
 }
 
-// inBatches calls take with the rows of a query, some at a time.
-func (c conn) inBatches(ctx context.Context, sql string, take func([]row) error) error {
-	var rows []row
-	size := 0
-	err := c.each(ctx, sql, func(values [][]byte) error {
-		rows = append(rows, rowOf(values))
-		if size += len(rows[len(rows)-1].line); len(rows) < batchRows && size < batchBytes {
-			return nil
-		}
-		full := rows
-		rows, size = nil, 0
-		return take(full)
-	})
-	if err != nil || len(rows) == 0 {
-		return err
-	}
-	return take(rows)
-}
-
 func (c conn) copyIn(ctx context.Context, target string, rows []row) error {
 	var data strings.Builder
 	for _, r := range rows {
@@ -77,16 +59,11 @@ func (c conn) copyIn(ctx context.Context, target string, rows []row) error {
 	return err
 }
 
-// query is the SQL for the rows of the old table, as rowOf takes them.
-func (p *pair) query() string {
-	return "SELECT " + keyOf("", p.Key) + ", " + names("", p.Columns) + " FROM " + p.name.SQL()
-}
-
 // copyAll gives a new table the rows of the old one.
 func (r *run) copyAll(ctx context.Context, reader conn, p *pair) error {
 	copied, noted := 0, time.Now()
 	note := func() { r.Progress(fmt.Sprintf("%d rows of %s are copied", copied, p.name)) }
-	err := reader.inBatches(ctx, p.query(), func(rows []row) error {
+	err := r.readAll(ctx, reader, p, func(rows []row) error {
 		if time.Since(noted) > noteTime {
 			noted = time.Now()
 			note()
@@ -179,11 +156,7 @@ func (r *run) copyChanged(ctx context.Context) error {
 	}
 	for _, p := range r.pairs {
 		for keys := range slices.Chunk(slices.Sorted(maps.Keys(p.changed)), batchKeys) {
-			var rows []row
-			err := r.conn.each(ctx, p.query()+" WHERE "+among("", p.Key, keys), func(values [][]byte) error {
-				rows = append(rows, rowOf(values))
-				return nil
-			})
+			rows, err := r.readOld(ctx, p, p.Columns, " FROM "+p.name.SQL()+" t WHERE "+among("t.", p.Key, keys), p)
 			if err != nil {
 				return err
 			}
@@ -204,13 +177,13 @@ func (r *run) noteChildren(ctx context.Context, parent *pair, keys []string) err
 		if p.home == nil || p.home.Parent != parent.name {
 			continue
 		}
-		rows, err := r.conn.rows(ctx, "SELECT "+keyOf("g.", p.Key)+" FROM "+parent.name.SQL()+" h JOIN "+p.name.SQL()+" g ON "+names("g.", p.home.Columns)+" = "+names("h.", p.home.To)+
-			" WHERE "+among("h.", parent.Key, keys))
+		rows, err := r.readOld(ctx, p, p.Key, " FROM "+parent.name.SQL()+" h JOIN "+p.name.SQL()+" t ON "+names("t.", p.home.Columns)+" = "+names("h.", p.home.To)+
+			" WHERE "+among("h.", parent.Key, keys), p, parent)
 		if err != nil {
 			return err
 		}
 		for _, row := range rows {
-			p.changed[row[0]] = true
+			p.changed[row.key] = true
 		}
 	}
 	return nil

@@ -6,4 +6,6 @@
 //	exchange  one transaction: hold the tables, catch up a last time, drop the old tables, give their names to the new ones
 //
 // Until the last step commits, the old tables are the only ones that count, and Abort removes all the rest.
+//
+// Change is one such change. Apply makes a list of steps in an order that works, and changes small tables by ALTER TABLE instead.
 package place

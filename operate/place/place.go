@@ -59,7 +59,7 @@ func (c *Cluster) placement(table topology.TableName) topology.Placement {
 }
 
 // Statement is the ALTER TABLE that makes the same change in one transaction, while clients wait.
-func (c *Change) Statement() string { return c.To.AlterTable(c.Table.SQL()) }
+func (c *Change) Statement() string { return Step{Table: c.Table, To: c.To}.Statement() }
 
 // flag is the flag of shardctl table place for a placement.
 func flag(p topology.Placement) string {
@@ -102,7 +102,7 @@ func (c *Change) Run(ctx context.Context) error {
 	err = r.copyAndExchange(ctx)
 	if err == nil {
 		defer session.close(ctx)
-		return r.validate(ctx)
+		return session.cleanUp(ctx)
 	}
 	session.close(ctx)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*patience)
@@ -116,7 +116,7 @@ func (c *Change) Run(ctx context.Context) error {
 	return err
 }
 
-// Abort removes the new tables, logs and triggers of an interrupted change.
+// Abort removes the new tables, logs and triggers of an interrupted change. If the change had replaced the tables already, Abort checks their foreign keys.
 func Abort(ctx context.Context, proxy *pgconn.Config) error {
 	c, err := begin(ctx, proxy)
 	if err == nil {
@@ -125,7 +125,7 @@ func Abort(ctx context.Context, proxy *pgconn.Config) error {
 	return err
 }
 
-// begin opens the only session that changes places, and removes the tables, logs and triggers of an earlier one.
+// begin opens the only session that changes places, and cleans up after an earlier one.
 func begin(ctx context.Context, proxy *pgconn.Config) (conn, error) {
 	c, err := connect(ctx, proxy)
 	if err != nil {
@@ -133,10 +133,10 @@ func begin(ctx context.Context, proxy *pgconn.Config) (conn, error) {
 	}
 	err = c.exec(ctx, "BEGIN; SET LOCAL lock_timeout = '5s'; SELECT pg_catalog.pg_advisory_lock(pg_catalog.hashtextextended('"+topology.PlaceSchema+"', 0)); COMMIT")
 	if contended(err) {
-		err = errors.New("another shardctl table place is running")
+		err = errors.New("another shardctl table place or apply is running")
 	}
 	if err == nil {
-		err = patiently(ctx, patience, func() error { return c.exec(ctx, "DROP SCHEMA IF EXISTS "+topology.PlaceSchema+" CASCADE") })
+		err = c.cleanUp(ctx)
 	}
 	if err != nil {
 		c.close(ctx)
@@ -166,12 +166,6 @@ func (r *run) copyAndExchange(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	if err := r.catchUp(ctx); err != nil {
-		return err
-	}
-	if err := r.bringKeys(ctx, reader); err != nil {
-		return err
-	}
 	return patiently(ctx, exchangePatience, func() error {
 		if err := r.catchUp(ctx); err != nil {
 			return err
@@ -196,16 +190,18 @@ func (r *run) servers(ctx context.Context, cluster *Cluster) (started []string, 
 func (r *run) read(ctx context.Context, cluster *Cluster) (pairs []*pair, err error) {
 	for i, g := range cluster.withChildren(r.Table) {
 		name := g.Table
-		t, err := readTable(ctx, r.conn, name)
-		switch {
-		case err != nil:
+		tables, err := r.readParts(ctx, name)
+		if err != nil {
 			return nil, err
-		case t.Keeps != "":
-			return nil, &Unfit{name.String() + ": " + t.Keeps}
-		case name.Schema != r.Table.Schema || i > 0 && t.Owner != pairs[0].Owner:
-			return nil, &Unfit{name.String() + " lives with it, and has another schema or owner"}
 		}
-		p := &pair{table: t, name: name, log: own("log " + strconv.Itoa(i+1)), changed: make(map[string]bool)}
+		t := tables[0]
+		p := &pair{table: t, parts: tables[1:], log: own("log " + strconv.Itoa(i+1)), changed: make(map[string]bool)}
+		pairs = append(pairs, p)
+		for _, t := range tables {
+			if t.name.Schema != r.Table.Schema || t.Owner != pairs[0].Owner {
+				return nil, &Unfit{t.name.String() + " lives with it, and has another schema or owner"}
+			}
+		}
 		at := slices.IndexFunc(t.ForeignKeys, func(f foreignKey) bool {
 			if i == 0 {
 				return f.Child == name && slices.Equal(f.Columns, []string{r.To.Parent}) && strings.Contains(f.Definition, " ON DELETE CASCADE")
@@ -218,22 +214,43 @@ func (r *run) read(ctx context.Context, cluster *Cluster) (pairs []*pair, err er
 		case i == 0 && r.To.Parent != "":
 			return nil, &Unfit{"column " + r.To.Parent + " is no foreign key with ON DELETE CASCADE"}
 		}
-		pairs = append(pairs, p)
 	}
 	return pairs, r.conn.exec(ctx, "SET search_path = "+topology.PlaceSchema+", "+topology.Identifier(r.Table.Schema))
 }
 
-// pairOf returns the pair of a table, nil if the table stays as it is.
-func (r *run) pairOf(name topology.TableName) *pair {
-	if i := slices.IndexFunc(r.pairs, func(p *pair) bool { return p.name == name }); i >= 0 {
-		return r.pairs[i]
+// readParts reads a table, and behind it its partitions and theirs.
+func (r *run) readParts(ctx context.Context, name topology.TableName) (tables []*table, err error) {
+	for left := []topology.TableName{name}; len(left) > 0; left = left[1:] {
+		t, err := readTable(ctx, r.conn, left[0])
+		switch {
+		case err != nil:
+			return nil, err
+		case t.Keeps != "":
+			return nil, &Unfit{t.name.String() + ": " + t.Keeps}
+		case t.name == name && t.Bound != "":
+			return nil, &Unfit{name.String() + ": it is a partition"}
+		}
+		tables, left = append(tables, t), append(left, t.Partitions...)
 	}
-	return nil
+	return tables, nil
+}
+
+// tables returns all old tables, with their partitions.
+func (r *run) tables() (list []*table) {
+	for _, p := range r.pairs {
+		list = append(list, p.tables()...)
+	}
+	return list
+}
+
+// replaces reports whether a new table takes the place of a table.
+func (r *run) replaces(name topology.TableName) bool {
+	return slices.ContainsFunc(r.tables(), func(t *table) bool { return t.name == name })
 }
 
 // latest gives the SQL name of a table, or of the new one if there is one.
 func (r *run) latest(name topology.TableName) string {
-	if r.pairOf(name) != nil {
+	if r.replaces(name) {
 		return own(name.Name)
 	}
 	return name.SQL()
@@ -242,9 +259,11 @@ func (r *run) latest(name topology.TableName) string {
 // foreignKeys gives the foreign keys from and to the tables that the new ones do not have while they get their rows: a row there must not keep a client from anything.
 func (r *run) foreignKeys() (list []*foreignKey) {
 	for _, p := range r.pairs {
-		for i := range p.ForeignKeys {
-			if f := &p.ForeignKeys[i]; f != p.home && (f.Child == p.name || r.pairOf(f.Child) == nil) {
-				list = append(list, f)
+		for _, t := range p.tables() {
+			for i := range t.ForeignKeys {
+				if f := &t.ForeignKeys[i]; f != p.home && (f.Child == t.name || !r.replaces(f.Child)) {
+					list = append(list, f)
+				}
 			}
 		}
 	}

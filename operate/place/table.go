@@ -17,13 +17,22 @@ var tableSQL string
 // table is all that there is to say about a table, as table.sql reads it. In its SQL, the tables of its schema have plain names: the search path
 // decides whether the old or the new ones are meant.
 type table struct {
+	name    topology.TableName
 	Name    string
 	Owner   string
 	Shape   string   // its columns; only to be compared
 	Columns []string // without the generated ones
 	Key     []string // the primary key
-	Hides   bool     // it has row level security
 	Keeps   string   // why another table cannot take its place; "": it can
+
+	Hides  bool // it has row level security
+	Forces bool // and that holds for its owner too
+	Hidden bool // so it holds for this session
+
+	PartitionBy string // "": it is not partitioned
+	Partitions  []topology.TableName
+	Bound       string // of a partition: FOR VALUES …
+	Attached    string // changes when a partition is detached and attached again; only to be compared
 
 	Early  []string // indexes, constraints and options, before the copy
 	Grants []string
@@ -40,6 +49,23 @@ type foreignKey struct {
 	Valid            bool
 	Child, Parent    topology.TableName
 	Columns, To      []string
+
+	Partitioned               bool // its child is
+	ChildHidden, ParentHidden bool // that table forces row level security on this session
+}
+
+// checkedAtOnce reports whether the exchange has to check f. PostgreSQL before 18 takes no NOT VALID for a partitioned table, and a later check would not see the
+// rows that a policy hides.
+func (f *foreignKey) checkedAtOnce() bool {
+	return f.Valid && (f.Partitioned || f.ChildHidden || f.ParentHidden)
+}
+
+// force returns the statement that has row level security hold for the owner of a table, or no more. table is SQL.
+func force(table string, on bool) string {
+	if on {
+		return "ALTER TABLE " + table + " FORCE ROW LEVEL SECURITY"
+	}
+	return "ALTER TABLE " + table + " NO FORCE ROW LEVEL SECURITY"
 }
 
 // add is the part of ALTER TABLE that makes f.
@@ -56,7 +82,7 @@ func readTable(ctx context.Context, c conn, name topology.TableName) (*table, er
 	if err != nil {
 		return nil, err
 	}
-	t := new(table)
+	t := &table{name: name}
 	if err := json.Unmarshal([]byte(rows[0][0]), t); err != nil {
 		return nil, fmt.Errorf("read table %s: %w", name, err)
 	}

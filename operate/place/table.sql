@@ -12,7 +12,7 @@ WITH t AS (
 	LEFT JOIN pg_constraint k ON k.conrelid = t.oid AND k.conindid = x.oid AND k.contype IN ('p', 'u', 'x')
 ), triggers AS (
 	SELECT g.*, quote_ident(g.tgname) AS name FROM t JOIN pg_trigger g ON g.tgrelid = t.oid JOIN pg_proc p ON p.oid = g.tgfoid
-	WHERE NOT g.tgisinternal AND p.pronamespace::regnamespace::text <> 'shardproxy_place'
+	WHERE (NOT g.tgisinternal OR g.tgparentid <> 0 AND p.pronamespace <> 'pg_catalog'::regnamespace) AND p.pronamespace::regnamespace::text <> 'shardproxy_place'
 ), views AS (
 	SELECT DISTINCT v.oid, v.relkind, v.relpersistence, v.reloptions FROM t JOIN pg_depend d ON d.refclassid = 'pg_class'::regclass AND d.refobjid = t.oid AND d.classid = 'pg_rewrite'::regclass
 	JOIN pg_rewrite r ON r.oid = d.objid JOIN pg_class v ON v.oid = r.ev_class
@@ -25,7 +25,7 @@ WITH t AS (
 		CASE s.attidentity WHEN 'a' THEN 'ALWAYS' ELSE 'BY DEFAULT' END, s.name, s.seqstart, s.seqincrement, s.seqmin, s.seqmax, s.seqcache, CASE WHEN s.seqcycle THEN 'CYCLE' END)
 		FROM t, sequences s WHERE s.identity
 	UNION ALL SELECT CASE WHEN k.convalidated THEN 'early' ELSE 'late' END, 2, format('ALTER TABLE %s ADD CONSTRAINT %I %s', t.name, k.conname, pg_get_constraintdef(k.oid))
-		FROM t JOIN pg_constraint k ON k.conrelid = t.oid AND k.contype IN ('c', 'p', 'u', 'x')
+		FROM t JOIN pg_constraint k ON k.conrelid = t.oid AND k.contype IN ('c', 'p', 'u', 'x') AND (k.convalidated OR k.conislocal)
 	UNION ALL SELECT 'early', 1, format('ALTER TABLE %s SET (shardproxy.id_entries = off)', t.name) -- ONLY: the proxy then shows its own triggers too
 		FROM t JOIN ONLY pg_trigger g ON g.tgrelid = t.oid AND g.tgname = 'shardproxy_given_only'
 	UNION ALL SELECT 'early', 2, pg_get_indexdef(i.indexrelid, 0, true) FROM indexes i WHERE i.of IS NULL
@@ -51,8 +51,8 @@ WITH t AS (
 		CASE g.grantee WHEN 0 THEN 'PUBLIC' ELSE g.grantee::regrole::text END, CASE WHEN g.is_grantable THEN ' WITH GRANT OPTION' END)
 		FROM rights r, aclexplode(r.acl) g GROUP BY r.object, g.grantee, g.is_grantable
 
-	UNION ALL SELECT 'late', 3, pg_get_triggerdef(g.oid, true) FROM triggers g
-	UNION ALL SELECT 'late', 4, format('ALTER TABLE %s %s TRIGGER %s', t.name, CASE g.tgenabled WHEN 'D' THEN 'DISABLE' WHEN 'A' THEN 'ENABLE ALWAYS' ELSE 'ENABLE REPLICA' END, g.name)
+	UNION ALL SELECT 'late', 3, pg_get_triggerdef(g.oid, true) FROM triggers g WHERE g.tgparentid = 0
+	UNION ALL SELECT 'late', 4, format('ALTER TABLE ONLY %s %s TRIGGER %s', t.name, CASE g.tgenabled WHEN 'D' THEN 'DISABLE' WHEN 'A' THEN 'ENABLE ALWAYS' WHEN 'R' THEN 'ENABLE REPLICA' ELSE 'ENABLE' END, g.name)
 		FROM t, triggers g WHERE g.tgenabled <> 'O'
 	UNION ALL SELECT 'late', 5, format('CREATE POLICY %I ON %s AS %s FOR %s TO %s%s%s', p.policyname, t.name, p.permissive, p.cmd,
 		(SELECT string_agg(quote_ident(r), ', ') FROM unnest(p.roles) r), ' USING (' || p.qual || ')', ' WITH CHECK (' || p.with_check || ')')
@@ -68,10 +68,9 @@ WITH t AS (
 ), sql AS (
 	SELECT json_object_agg(phase, list) AS of FROM (SELECT phase, json_agg(sql ORDER BY step, sql) AS list FROM steps GROUP BY phase) s
 ), reasons(why) AS (
-	SELECT 'it has no primary key' WHERE NOT EXISTS (SELECT FROM indexes i WHERE i.indisprimary)
-	UNION ALL SELECT 'it is no plain table' FROM t WHERE t.relkind <> 'r' OR t.relpersistence <> 'p' OR t.reloftype <> 0 OR t.reltablespace <> 0
-		OR t.relam <> (SELECT oid FROM pg_am WHERE amname = 'heap') OR EXISTS (SELECT FROM pg_inherits WHERE t.oid IN (inhrelid, inhparent))
-	UNION ALL SELECT 'it forces row level security' FROM t WHERE t.relforcerowsecurity
+	SELECT 'it has no primary key' FROM t WHERE NOT t.relispartition AND NOT EXISTS (SELECT FROM indexes i WHERE i.indisprimary)
+	UNION ALL SELECT 'it is no plain table' FROM t WHERE t.relkind NOT IN ('r', 'p') OR t.relpersistence <> 'p' OR t.reloftype <> 0 OR t.reltablespace <> 0
+		OR t.relam NOT IN (0, (SELECT oid FROM pg_am WHERE amname = 'heap')) OR t.relkind = 'r' AND NOT t.relispartition AND EXISTS (SELECT FROM pg_inherits WHERE t.oid IN (inhrelid, inhparent))
 	UNION ALL SELECT format('index %s is invalid, or has a tablespace', i.name) FROM indexes i WHERE NOT i.indisvalid OR i.reltablespace <> 0
 	UNION ALL SELECT format('%s uses it', v.oid::regclass) FROM views v WHERE v.relkind <> 'v' OR v.relpersistence <> 'p'
 	UNION ALL SELECT format('it is in publication %I', p.pubname) FROM t JOIN pg_namespace n ON n.oid = t.relnamespace
@@ -87,14 +86,20 @@ WITH t AS (
 			d.classid IN ('pg_class'::regclass, 'pg_constraint'::regclass, 'pg_attrdef'::regclass, 'pg_trigger'::regclass, 'pg_rewrite'::regclass)
 			OR d.classid = 'pg_policy'::regclass AND d.objid IN (SELECT p.oid FROM pg_policy p WHERE p.polrelid = t.oid))
 )
-SELECT json_build_object('Name', t.relname, 'Owner', t.relowner::regrole::text, 'Hides', t.relrowsecurity, 'Keeps', (SELECT min(why) FROM reasons),
+SELECT json_build_object('Name', t.relname, 'Owner', t.relowner::regrole::text, 'Keeps', (SELECT min(why) FROM reasons),
+	'Hides', t.relrowsecurity, 'Forces', t.relforcerowsecurity, 'Hidden', row_security_active(t.oid),
+	'PartitionBy', CASE t.relkind WHEN 'p' THEN pg_get_partkeydef(t.oid) END, 'Bound', pg_get_expr(t.relpartbound, t.oid),
+	'Partitions', (SELECT json_agg(json_build_object('Schema', n.nspname, 'Name', c.relname) ORDER BY n.nspname, c.relname)
+		FROM pg_inherits i JOIN pg_class c ON c.oid = i.inhrelid JOIN pg_namespace n ON n.oid = c.relnamespace WHERE i.inhparent = t.oid),
+	'Attached', (SELECT string_agg(i.xmin::text, ' ' ORDER BY i.inhrelid) FROM pg_inherits i WHERE i.inhparent = t.oid),
 	'Shape', (SELECT string_agg(concat_ws(' ', a.name, format_type(a.atttypid, a.atttypmod), a.attcollation::regcollation, a.attnotnull, a.attgenerated, a.attstorage, a.attcompression,
 		pg_get_expr(d.adbin, d.adrelid), col_description(a.attrelid, a.attnum)), ', ' ORDER BY a.attnum) FROM columns a LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum),
 	'Columns', (SELECT json_agg(a.attname ORDER BY a.attnum) FROM columns a WHERE a.attgenerated = ''),
 	'Key', (SELECT json_agg(a.attname ORDER BY u.at) FROM pg_constraint k, unnest(k.conkey) WITH ORDINALITY u(num, at) JOIN columns a ON a.attnum = u.num WHERE k.conrelid = t.oid AND k.contype = 'p'),
 	'Early', sql.of -> 'early', 'Grants', sql.of -> 'grant', 'Late', sql.of -> 'late', 'Leave', sql.of -> 'leave', 'Arrive', sql.of -> 'arrive',
 	'ForeignKeys', (SELECT json_agg(json_build_object('Name', k.conname, 'Definition', regexp_replace(pg_get_constraintdef(k.oid), ' NOT VALID$', ''), 'Valid', k.convalidated,
-			'Comment', quote_literal(obj_description(k.oid, 'pg_constraint')),
+			'Comment', quote_literal(obj_description(k.oid, 'pg_constraint')), 'Partitioned', c.relkind = 'p',
+			'ChildHidden', c.relforcerowsecurity AND row_security_active(c.oid), 'ParentHidden', p.relforcerowsecurity AND row_security_active(p.oid),
 			'Child', json_build_object('Schema', cn.nspname, 'Name', c.relname), 'Parent', json_build_object('Schema', pn.nspname, 'Name', p.relname),
 			'Columns', (SELECT json_agg(a.attname ORDER BY u.at) FROM unnest(k.conkey) WITH ORDINALITY u(num, at) JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = u.num),
 			'To', (SELECT json_agg(a.attname ORDER BY u.at) FROM unnest(k.confkey) WITH ORDINALITY u(num, at) JOIN pg_attribute a ON a.attrelid = p.oid AND a.attnum = u.num))

@@ -213,8 +213,8 @@ func enableOurs(tables []*topology.Table) string {
 	return "DO " + topology.Literal(`DECLARE command text; BEGIN
 		FOR command IN SELECT pg_catalog.format('ALTER TABLE %s ENABLE %s TRIGGER %I', t.tgrelid::pg_catalog.regclass, CASE WHEN always THEN 'ALWAYS' END, t.tgname)
 			FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_proc p ON p.oid = t.tgfoid JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace,
-				pg_catalog.starts_with(t.tgname, '`+topology.ReferrerPrefix+`') always
-			WHERE t.tgrelid = ANY (ARRAY[`+strings.Join(names, ", ")+`]::pg_catalog.regclass[]) AND (t.tgenabled = 'D' OR always AND t.tgenabled <> 'A') AND n.nspname IN ('`+OwnSchema+`', '`+topology.IndexSchema+`') LOOP
+				LATERAL (SELECT pg_catalog.starts_with(t.tgname, '`+topology.ReferrerPrefix+`') OR n.nspname = '`+topology.PlaceSchema+`') a(always)
+			WHERE t.tgrelid = ANY (ARRAY[`+strings.Join(names, ", ")+`]::pg_catalog.regclass[]) AND (t.tgenabled = 'D' OR always AND t.tgenabled <> 'A') AND n.nspname IN ('`+OwnSchema+`', '`+topology.IndexSchema+`', '`+topology.PlaceSchema+`') LOOP
 			EXECUTE command;
 		END LOOP;
 	END`)

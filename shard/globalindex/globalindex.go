@@ -138,7 +138,7 @@ func Kept(before, now *topology.Schema, list []Index) (statements []string, kept
 			u := &was.Uniques[at]
 			e := before.Entries(was, u)
 			_, rest, _ := strings.Cut(u.Definition, " USING ")
-			if e == nil || now.Tables[e.TableName] == nil || was.KeyColumn() != x.Table.KeyColumn() || was.InFamily() || !strings.HasSuffix(x.Unique.Definition, " USING "+rest) {
+			if e == nil || now.Tables[e.TableName] == nil || was.KeyColumn() != x.Table.KeyColumn() || was.InFamily() && was.Whole == nil || !strings.HasSuffix(x.Unique.Definition, " USING "+rest) {
 				continue
 			}
 			if name := topology.EntriesName(x.Table.Schema, x.Unique.Name); name != e.TableName {
