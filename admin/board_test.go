@@ -48,6 +48,7 @@ func scrapeAll(t *testing.T) map[string]labelSet {
 		return []consumers.Summary{{Consumer: "warehouse", Behind: 5, Retained: 7, Overfull: "s1", Gone: []string{"s2", "s3"}}}
 	})
 	AddGain(registry, measured{f})
+	AddAutoPlacement(registry, func() (int64, int64) { return 1, 2 })
 	AddMoves(registry, func() []coordinator.Status { return []coordinator.Status{{}} })
 	url, _ := httpServer(t, HTTPConfig{Metrics: registry})
 	_, text := get(t, url+"/metrics")

@@ -18,6 +18,7 @@ import (
 	"shardproxy/proxy"
 	"shardproxy/proxy/cluster/heat"
 	"shardproxy/topology"
+	"shardproxy/topology/catalog"
 	"shardproxy/topology/gossip"
 	"shardproxy/wire"
 )
@@ -65,6 +66,7 @@ type Config struct {
 	Heat                   *heat.Heat                                                                     // what the sessions have sampled; nil: nothing
 	Gain                   Gain                                                                           // measures the gain and the tables; nil: nothing does
 	Gather                 heat.Gather                                                                    // asks the other proxies for their statements; nil: there is no gossip
+	AutoPlacements         func(ctx context.Context) ([]catalog.AutoPlacement, error)                     // reads the journal of package autoplace; nil: there is no catalog
 	Log                    *slog.Logger
 }
 

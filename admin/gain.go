@@ -28,6 +28,7 @@ func gainVerbs() []verb {
 			"SHOW TABLE STATS", "tables with placement, size, and the statements that wrote them in the last five minutes; alarms first",
 			"schema name kind key_column parent bytes# writes# alarm hint", (*Console).showTableStats,
 		),
+		autoPlaceVerb(),
 	}
 }
 

@@ -149,6 +149,13 @@ groups:
           summary: "Reference table {{ $labels.table }} is large, and every shard has all of it"
           description: "shardctl advise finds a placement for the table. See docs/operate/monitor.md."
 
+      - alert: ShardproxyAutoPlacementFails
+        expr: sum by (job) (increase(shardproxy_auto_placement_errors_total[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The coordinator could not apply the advice on placements"
+          description: "shardctl table auto says why. See docs/reference/diagnostics.md."
+
       - alert: ShardproxyStreamRetainsLog
         expr: max by (job, consumer) (shardproxy_stream_alarm{reason="retained"}) > 0
         for: 5m

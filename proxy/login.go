@@ -44,16 +44,25 @@ func (s *Server) admit(ctx context.Context, conn *wire.ClientConn) bool {
 		conn.Finish(backend.Farewell)
 		return false
 	}
-	if err := s.sessions.Start(ctx, conn, accepted, user); err != nil {
-		var e *wire.Error
-		if !errors.As(err, &e) {
-			e = wire.Errorf(wire.CodeCannotConnectNow, "%v", err)
-		}
-		e.Severity, e.SeverityText = wire.SeverityFatal, ""
-		log.Info("login failed", "error", s.refuse(accepted.Conn, e))
+	if err := s.startSession(ctx, conn, accepted, user); err != nil {
+		log.Info("login failed", "error", err)
 		return false
 	}
 	return true
+}
+
+// startSession gives an authenticated client its session, or tells it why not.
+func (s *Server) startSession(ctx context.Context, conn *wire.ClientConn, accepted *wire.Accepted, user *cluster.User) error {
+	err := s.sessions.Start(ctx, conn, accepted, user)
+	if err == nil {
+		return nil
+	}
+	var e *wire.Error
+	if !errors.As(err, &e) {
+		e = wire.Errorf(wire.CodeCannotConnectNow, "%v", err)
+	}
+	e.Severity, e.SeverityText = wire.SeverityFatal, ""
+	return s.refuse(accepted.Conn, e)
 }
 
 // isConsole says whether a client wants the console.

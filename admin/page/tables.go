@@ -9,7 +9,7 @@ import (
 )
 
 func placementCommands() []command {
-	return []command{shardctl("List all tables", "table", "stats")}
+	return []command{shardctl("Find placements that raise the gain", "advise"), shardctl("List all tables", "table", "stats")}
 }
 
 // gainTiles returns the tile of the gain, and one of the tables with an alarm if there are any.

@@ -48,6 +48,7 @@ func (s *service) newCoordinator() (*coordinator.Coordinator, error) {
 			return coordinator.CopyLimits{BytesPerSecond: int64(m.CopyBytesPerSecond), ReplicaLagBytes: int64(m.ReplicaLagBytes)}
 		},
 		KeptOut: s.server.KeptOut,
+		Lead:    s.placer.Lead,
 		Log:     s.log,
 	}), nil
 }

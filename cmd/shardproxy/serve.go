@@ -23,6 +23,7 @@ import (
 	"shardproxy/cmd/shardproxy/giveback"
 	"shardproxy/internal/config"
 	"shardproxy/internal/version"
+	"shardproxy/operate/autoplace"
 	"shardproxy/operate/gain"
 	"shardproxy/operate/join"
 	"shardproxy/proxy"
@@ -125,6 +126,7 @@ type service struct {
 
 	keeper      *keeper.Keeper           // nil: the map is in the configuration file
 	coordinator *coordinator.Coordinator // of moves; nil if keeper is nil
+	placer      *autoplace.Placer        // nil if keeper is nil
 	joiner      *join.Joiner             // of shards; nil if keeper is nil
 	gossip      *gossip.Group            // nil: there is no gossip
 
@@ -187,9 +189,13 @@ func newService(ctx context.Context, file string, prepare prepareFunc) (*service
 	console := admin.Config{
 		Version: version.Text(), AdminUsers: c.Admin.Users, StatsUsers: c.Admin.StatsUsers, Control: s.server, Process: p, Log: s.log,
 	}
+	s.gain = s.newGainMonitor()
+	console.Gain = s.gain
 	console.RestorePoints.Make = s.server.Recovery.RestorePoint
 	if s.keeper != nil {
 		console.Operator, console.RestorePoints.Catalog = s.keeper, s.keeper.Catalog().Ask
+		s.placer = s.newPlacer()
+		console.AutoPlacements = s.keeper.Catalog().AutoPlacements
 		if s.coordinator, err = s.newCoordinator(); err != nil {
 			return nil, err
 		}
@@ -201,8 +207,6 @@ func newService(ctx context.Context, file string, prepare prepareFunc) (*service
 	if s.gossip != nil {
 		console.Peers, console.Gossip, console.Gather = s.gossip.Peers, s.gossip, s.gossip.Gather
 	}
-	s.gain = s.newGainMonitor()
-	console.Gain = s.gain
 	d, err := s.newDoctor()
 	if err != nil {
 		return nil, err
@@ -332,6 +336,7 @@ func (s *service) serveClients(ctx context.Context, g *errgroup.Group) {
 		}
 		if s.coordinator != nil {
 			admin.AddMoves(metrics, s.coordinator.Own)
+			admin.AddAutoPlacement(metrics, s.placer.Counts)
 		}
 		h := admin.NewHTTP(admin.HTTPConfig{
 			Pprof: s.config.Admin.Pprof, Metrics: metrics, Details: admin.NewDetails(s.server), NotReady: s.server.Ready, Notes: s.notes, Log: s.log,

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"shardproxy/topology"
 )
@@ -395,6 +396,11 @@ func (k *checker) moves(m *Moves) {
 func (k *checker) placement(p *Placement) {
 	k.between("placement.reference_writes_alarm", p.ReferenceWritesAlarm, 0, bytesMost)
 	k.between("placement.reference_bytes_alarm", p.ReferenceBytesAlarm, 0, bytesMost)
+	if k.optional("placement.auto_every", p.AutoEvery); p.AutoEvery.Duration >= 0 && p.AutoEvery.Duration < time.Second {
+		k.addf("placement.auto_every", "must be at least a second")
+	}
+	k.between("placement.auto_statements", p.AutoStatements, 1, bytesMost)
+	k.between("placement.auto_bytes_max", p.AutoBytesMax, 0, bytesMost)
 }
 
 func (k *checker) streams(s *Streams) {

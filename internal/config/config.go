@@ -168,8 +168,12 @@ type Moves struct {
 
 // Placement says when a table needs another placement, and whether the coordinator changes it.
 type Placement struct {
-	ReferenceWritesAlarm int `toml:"reference_writes_alarm"`
-	ReferenceBytesAlarm  int `toml:"reference_bytes_alarm"`
+	ReferenceWritesAlarm int      `toml:"reference_writes_alarm"`
+	ReferenceBytesAlarm  int      `toml:"reference_bytes_alarm"`
+	Auto                 bool     `toml:"auto"`
+	AutoEvery            Duration `toml:"auto_every"`
+	AutoStatements       int      `toml:"auto_statements"`
+	AutoBytesMax         int      `toml:"auto_bytes_max"`
 }
 
 // Streams bounds the log that a shard keeps for a consumer of changes, in bytes.

@@ -74,6 +74,9 @@ func Default() *Config {
 		Placement: Placement{
 			ReferenceWritesAlarm: 300,       // one a second
 			ReferenceBytesAlarm:  256 << 20, // shard add compares all reference tables while their writers wait
+			AutoEvery:            Duration{10 * time.Minute},
+			AutoStatements:       10_000,
+			AutoBytesMax:         10 << 30, // the copy needs as much disk again, and some minutes
 		},
 		Gossip: Gossip{Seeds: []string{}, Keys: []Secret{}},
 		Traces: Traces{Headers: []Secret{}, OneIn: 1000, ServiceName: "shardproxy"},

@@ -93,6 +93,10 @@ const keys = `
 	moves.replica_lag_bytes     live
 	placement.reference_writes_alarm live
 	placement.reference_bytes_alarm live
+	placement.auto              live
+	placement.auto_every        live
+	placement.auto_statements   live
+	placement.auto_bytes_max    live
 	streams.retained_alarm      live
 	streams.retained_max        live
 	catalog.dsn                 restart

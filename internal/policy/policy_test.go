@@ -111,6 +111,9 @@ const policy = `
 	topology/catalog topology/gossip                                    < operate/upgrade
 
 	topology topology/inspect                                           < operate/gain
+	operate/advice operate/gain operate/place admin/form pgconn         < operate/autoplace
+	topology topology/catalog topology/inspect                          < operate/autoplace
+	operate/autoplace operate/advice proxy/cluster/heat pgconn          < cmd/shardproxy
 	operate/gain                                                        < operate/doctor
 	operate/gain                                                        < admin
 	operate/gain topology                                               < admin/page

@@ -17,6 +17,8 @@ type Request struct {
 	Target     int   // the number of shards to which it may grow; 0: growth times Shards
 	RulesOnly  bool  // advise only what rules of the map can say: no new child table, and no switch of id entries
 	CallsLeast int64 // with fewer calls, the advice has no steps
+
+	Stays func(topology.TableName) bool // reports whether a table must stay as it is; may be nil
 }
 
 // growth is the default of Request.Target. A placement should outlast the present size of the cluster.

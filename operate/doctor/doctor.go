@@ -11,6 +11,7 @@ import (
 	"shardproxy/operate/gain"
 	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
+	"shardproxy/topology/catalog"
 	"shardproxy/topology/gossip"
 	"shardproxy/topology/inspect"
 )
@@ -59,6 +60,8 @@ type Catalog struct {
 	Trouble func() string // returns why the map may be out of date, "" if nothing is known to be wrong
 	// Moves returns the moves under way.
 	Moves func(ctx context.Context) ([]topology.MoveRecord, error)
+	// AutoPlacements returns the journal of the placements that coordinators change by themselves; nil: it is not looked at.
+	AutoPlacements func(ctx context.Context) ([]catalog.AutoPlacement, error)
 }
 
 // Doctor examines a cluster.
@@ -114,6 +117,7 @@ func (d *Doctor) Examine(ctx context.Context, care Care) ([]Finding, error) {
 	x.judgeLevels(shards)
 	x.judgeTables(ctx, shards)
 	x.judgeGain(ctx)
+	x.judgeAutoPlacements(ctx)
 	x.judgeCommits(shards)
 	x.judgeMoves(ctx, shards, care == Clean)
 	x.judgePublications(shards)

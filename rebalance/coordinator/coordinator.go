@@ -43,7 +43,9 @@ type Config struct {
 	Limits func() CopyLimits
 	// KeptOut returns an error for a shard that proxies do not use, because it was restored from an older backup. A nil function means that there is none.
 	KeptOut func(shard string) error
-	Log     *slog.Logger
+	// Lead does other work that only the holder of the lease may do, until ctx ends. It may be nil.
+	Lead func(ctx context.Context, lease catalog.Lease)
+	Log  *slog.Logger
 }
 
 // CopyLimits keep a copy from taking too much of the shards; 0 is no limit.
@@ -100,6 +102,12 @@ func (c *Coordinator) lead(ctx context.Context, lease catalog.Lease, asked time.
 	g.Go(func() error {
 		if err := c.upToDate(leading); err != nil {
 			return err
+		}
+		if c.cfg.Lead != nil {
+			g.Go(func() error {
+				c.cfg.Lead(leading, lease)
+				return nil
+			})
 		}
 		return c.follow(leading, lease, g)
 	})
