@@ -95,17 +95,32 @@ func TestChoiceGivesWay(t *testing.T) {
 		{"logs", "sharded revised.logs by who", `CREATE TABLE logs (n int, who int NOT NULL) PARTITION BY LIST (n); CREATE TABLE logs1 PARTITION OF logs FOR VALUES IN (1);` +
 			` ALTER TABLE logs ADD FOREIGN KEY (who) REFERENCES "User"; CREATE TABLE logs2 (n int, who int NOT NULL); INSERT INTO logs2 SELECT 2, generate_series(1, 8);` +
 			" ALTER TABLE logs ATTACH PARTITION logs2 FOR VALUES IN (2); INSERT INTO logs SELECT 1, generate_series(1, 8); INSERT INTO logs VALUES (1, 9)"},
+		{"ids", "sharded revised.ids by tenant_id", "CREATE TABLE ids (tenant_id int NOT NULL PRIMARY KEY);" +
+			" ALTER TABLE ids DROP CONSTRAINT ids_pkey, ALTER tenant_id TYPE text, ADD PRIMARY KEY (tenant_id); INSERT INTO ids VALUES ('a'), ('b'), ('c');"+
+			" ALTER TABLE ids ADD n int"},
+		{"ids", "reference revised.ids", "ALTER TABLE ids DROP tenant_id, ADD tenant_id int DEFAULT 1"},
+		{"modified", "sharded revised.modified by id", `BEGIN ISOLATION LEVEL REPEATABLE READ; CREATE TABLE modified (id int PRIMARY KEY, author_id int);` +
+			` ALTER TABLE modified ALTER author_id TYPE bigint, ADD FOREIGN KEY (author_id) REFERENCES "User" ON DELETE SET NULL; SHOW row_security; COMMIT`},
+		{"summed", "reference revised.summed", `CREATE TABLE summed (boss int NOT NULL); CREATE MATERIALIZED VIEW sums AS SELECT sum(boss) FROM summed WITH NO DATA;` +
+			` ALTER TABLE summed ADD FOREIGN KEY (boss) REFERENCES "User"; INSERT INTO summed VALUES (1), (2), (3); REFRESH MATERIALIZED VIEW sums; SELECT * FROM sums`},
+		{"loose", "sharded revised.loose by boss", `CREATE TABLE loose (id int PRIMARY KEY, boss int NOT NULL); CREATE TABLE tight (a int, b int, c int, x int REFERENCES loose);` +
+			` ALTER TABLE loose ADD FOREIGN KEY (boss) REFERENCES "User" NOT VALID; SELECT conname, convalidated FROM pg_constraint WHERE conname ~ '^(loose|tight)_.*fkey'`},
 		{"users", "sharded revised.users by id", "CREATE TABLE staged (id int PRIMARY KEY); INSERT INTO staged SELECT generate_series(1, 8); ALTER TABLE staged RENAME TO users"},
 		{"kept", "sharded revised.kept by boss", "CREATE TABLE next (boss int NOT NULL); INSERT INTO next SELECT generate_series(1, 8); BEGIN; DROP TABLE kept; ALTER TABLE next RENAME TO kept; COMMIT"},
 	} {
 		d.compareEach(append(strings.Split(test.sql, ";"), "SELECT * FROM "+test.table)...)
 		wantTable(t, d.proxy, test.table, test.want)
 	}
-	for _, sql := range []string{"CREATE TABLE jots (user_id int)", "ALTER TABLE jots SET (shardproxy.reference)", "DROP TABLE jots", "CREATE TABLE jots (user_id int)",
+	const again = `DO $$ BEGIN ALTER TABLE notes ADD CONSTRAINT again FOREIGN KEY (owner_id) REFERENCES posts; EXCEPTION WHEN duplicate_object THEN NULL; END $$`
+	d.compareEach(again, again, "INSERT INTO notes VALUES (1, 1)")
+	for _, sql := range []string{
+		"CREATE TABLE ordered (org_id int NOT NULL, user_id int)", "ALTER TABLE ordered SET (shardproxy.key = user_id)", "ALTER TABLE ordered ADD n int",
+		"CREATE TABLE jots (user_id int)", "ALTER TABLE jots SET (shardproxy.reference)", "DROP TABLE jots", "CREATE TABLE jots (user_id int)",
 		"CREATE TABLE shared (boss int NOT NULL)", "ALTER TABLE shared SET (shardproxy.reference)", `ALTER TABLE shared ADD FOREIGN KEY (boss) REFERENCES "User"`,
 	} {
 		d.proxy.must(t, sql)
 	}
+	wantTable(t, d.proxy, "ordered", "sharded revised.ordered by user_id")
 	wantTable(t, d.proxy, "jots", "sharded revised.jots by user_id")
 	wantTable(t, d.proxy, "shared", "reference revised.shared")
 }

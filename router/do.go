@@ -54,7 +54,7 @@ func (a *definer) do(s *pg.DoStmt) {
 		a.t.Kind, a.t.DDL, a.t.Traits.Schema, a.t.Utility.Script = Script, nil, false, steps
 		return
 	}
-	if commits(r.steps) || !a.onEachShard(queries) {
+	if commits(r.steps) || !a.onEachShard(r.text, queries) {
 		a.refuse(&Error{
 			Code: codeNotSupported, Message: "this DO block with DDL cannot be run on several shards",
 			Hint: "Without variables, loops, EXCEPTION and COMMIT a block may have any DDL. Else it may change one table, and read only the system catalogs: divide it.",
@@ -100,7 +100,7 @@ func isWrite(n *pg.Node) bool {
 
 // onEachShard reads the queries of a block that every shard runs as a whole. All shards have the same schema, so it does the same on each. The result is
 // false if it might not, or if the proxy would have work to do between its statements.
-func (a *definer) onEachShard(queries []*pg.Node) bool {
+func (a *definer) onEachShard(body string, queries []*pg.Node) bool {
 	var ofTable *pg.Node
 	schema := false
 	for _, n := range queries {
@@ -125,7 +125,29 @@ func (a *definer) onEachShard(queries []*pg.Node) bool {
 	}
 	t := a.t
 	t.Traits.Schema = t.Traits.Schema || schema
-	return len(queries) == 1 || !t.DDL.Unconditional() && !t.Traits.Temporary
+	own := *t.DDL
+	if changed, ok := replaceAlterTable(body, own.Instead); ok { // the conditions and handlers of the block still count
+		t.DDL.Instead, own.Instead = doOf(changed), ""
+	}
+	return len(queries) == 1 || !own.Unconditional() && !t.Traits.Temporary
+}
+
+// replaceAlterTable puts a statement in the place of the ALTER TABLE in the body of a block. ok is false if there is none, or if the statement is "".
+func replaceAlterTable(body, statement string) (changed string, ok bool) {
+	scanned, err := pg.Scan(body)
+	if err != nil || statement == "" {
+		return "", false
+	}
+	tokens := scanned.Tokens
+	for i := 1; i < len(tokens); i++ {
+		if tokens[i-1].Token != pg.Token_ALTER || tokens[i].Token != pg.Token_TABLE {
+			continue
+		}
+		if end := slices.IndexFunc(tokens[i:], func(t *pg.ScanToken) bool { return t.Token == pg.Token_ASCII_59 }); end >= 0 { // the semicolon
+			return body[:tokens[i-1].Start] + statement + body[tokens[i+end].Start:], true
+		}
+	}
+	return "", false
 }
 
 // commits reports whether steps have COMMIT or ROLLBACK.

@@ -56,6 +56,8 @@ func (c *Chooser) Choose(t *Table) Placement {
 		return Placement{Key: countingKey(t, fit)}
 	case best.column == "" && t.Chosen() && columnIndex(fit, t.KeyColumn()) >= 0 && !c.refersToShared(t, t.KeyColumn()):
 		return t.Placement()
+	case best.optional && ownKey(t, fit) != "":
+		return Placement{Key: ownKey(t, fit)}
 	case best.child:
 		return Placement{Parent: best.column}
 	}
@@ -65,7 +67,7 @@ func (c *Chooser) Choose(t *Table) Placement {
 // ChooseInstead returns the shard key for a Chosen table whose present one is dropped, or reset by a new foreign key. It is "" for a reference table.
 func (c *Chooser) ChooseInstead(t *Table) string {
 	fit := slices.DeleteFunc(fitColumns(t), func(column Column) bool { return column.Name == t.KeyColumn() })
-	if best := c.bestLink(t, fit); best.column != "" {
+	if best := c.bestLink(t, fit); best.column != "" && !best.optional {
 		return best.column
 	}
 	return ownKey(t, fit)
@@ -142,6 +144,8 @@ type link struct {
 	column string
 	rank   int  // see rank
 	child  bool // the rows can be stored with those to which they refer, which the column's own hash would not achieve
+	// optional says that the column names somebody who may come and go, such as an assignee. As a shard key it would move rows, and put all without one on one shard.
+	optional bool
 }
 
 // bestLink returns the link of the highest rank. Among equals it is the present shard key, else the first. Its column is "" if t has no link.
@@ -194,7 +198,7 @@ func (c *Chooser) linkOf(t *Table, column Column) link {
 	if byUser := owned && isUsers(target) && !onlyAudits(column.Name); !column.NotNull && !cascades && !named && !early && !byUser {
 		return link{} // such as products.image_id: the image belongs to the product
 	}
-	l := link{column: column.Name, rank: rank(column.NotNull, claim, named)}
+	l := link{column: column.Name, rank: rank(column.NotNull, claim, named), optional: claim == toActor && !column.NotNull && !cascades && !named && !createdBy(name)}
 	if key := c.schema.ColocationKey(t, column.Name); key != nil {
 		parent := c.schema.KeyParent(key)
 		together := key.To[0] == parent.KeyColumn() && parent.Colocation == nil
@@ -279,15 +283,15 @@ func (c *Chooser) index() *nameIndex {
 }
 
 // Inherited returns the placement that a table gets with a new name: that of the table which has had the name in earlier, else the one that the rules or the
-// name itself suggest. ok is false if t, which has its new name already, should stay where it is.
-func (s *Schema) Inherited(t *Table, earlier *Schema) (p Placement, mark string, ok bool) {
+// name itself suggest. ok is false if t, which has the new name in place of old, should stay where it is.
+func (s *Schema) Inherited(t *Table, old TableName, earlier *Schema) (p Placement, mark string, ok bool) {
 	fit := fitColumns(t)
 	was := earlier.Tables[t.TableName]
 	kind, key, _, err := s.Rules.Place(t.TableName, fit)
 	switch {
 	case was != nil && was.Placed() && was.Problem == "" && !s.Undecided(was):
 		p, mark = was.Placement(), was.Mark
-	case err != nil:
+	case err != nil, earlier.Rules.Names(old) && !s.Rules.Names(t.TableName):
 		return p, "", false
 	case kind.ByKey() && (!t.Kind.ByKey() || s.Rules.Names(t.TableName)):
 		p.Key = fit[key].Name

@@ -78,7 +78,8 @@ func TestChoose(t *testing.T) {
 	for _, test := range []struct{ name, schema, want string }{
 		{"names of users", `user: id; User: id; accounts: id; auth_user: id email:text group_id; shop_customuser: id`, "id,id,id,id,id"},
 		{"a link table is no table of users", `teams: id; team_users: id team_id!`, ","},
-		{"an owner of any name and action", `user: id; a: id boss!>user; b: id boss!>user+deferred; c: id boss!>user+cascade; d: id x y z boss>user`, "id,boss,boss,^boss,boss"},
+		{"an owner of any name and action", `user: id; a: id boss!>user; b: id boss!>user+deferred; c: id boss!>user+cascade; d: id x y z boss>user+cascade`, "id,boss,boss,^boss,boss"},
+{"an assignee comes and goes", `user: id; tickets: id assignee_id>user; posts: id author_id>user`, "id,id,author_id"},
 		{"SET NULL leaves the own key", `user: id; posts: id author_id>user+null`, "id,id"},
 		{"Django", `auth_user: id; p: id lead_id!>auth_user+deferred; t: id a b assignee_id>auth_user+deferred p_id!>p+deferred; c: id author_id!>auth_user+deferred t_id!>t+deferred`,
 			"id,lead_id,p_id,t_id"},

@@ -368,3 +368,13 @@ func (s *Schema) Same(t *Schema) bool {
 func nextSchemaVersion() uint64 { return schemaVersions.Add(1) }
 
 var schemaVersions atomic.Uint64
+
+// Knows reports whether s has t, a table of a later schema, perhaps under another name. It is true if the OIDs of the two schemas cannot be compared.
+func (s *Schema) Knows(later *Schema, t *Table) bool {
+	for oid, r := range later.relations {
+		if r.TableName == t.TableName {
+			return s.relations[oid] != nil || s.Origin != later.Origin
+		}
+	}
+	return true
+}

@@ -20,7 +20,10 @@ func (f fences) Install(ctx context.Context) []fence.Result {
 	isNew := f.isNew(ctx, f.server.Snapshot())
 	results := f.installAll(ctx)
 	if isNew && !slices.ContainsFunc(results, func(r fence.Result) bool { return r.Err != nil }) {
-		if err := f.upgrader().StartAtNewest(ctx); err != nil {
+		u := f.upgrader()
+		use, err := f.earlierUse(ctx)
+		u.New = err == nil && use == "" || len(f.server.Snapshot().Shards) == 1 // one shard with rows is a database that is being adopted
+		if err := u.StartAtNewest(ctx); err != nil {
 			f.log.Warn("the cluster does not have the newest feature level; shardctl upgrade raises it", "error", err)
 		}
 	}

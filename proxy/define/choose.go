@@ -2,6 +2,7 @@ package define
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -77,8 +78,8 @@ func (s *change) chooseEmpty(ctx context.Context) (placed bool, err error) {
 		if len(list) == 0 {
 			break
 		}
-		if !placed && !s.applied.NotValid {
-			unchecked = slices.DeleteFunc(globalindex.Unbound(s.own()), func(r globalindex.Reference) bool { return !r.Key.Unchecked })
+		if !placed {
+			unchecked = slices.DeleteFunc(globalindex.Unbound(s.own()), func(r globalindex.Reference) bool { return !r.Key.Unchecked || s.staysLoose(r.Table, r.Key) })
 		}
 		if at := slices.IndexFunc(list, func(w wish) bool { return w.table.Kind.ByKey() }); at >= 0 { // the others may depend on it
 			list = list[at : at+1]
@@ -104,11 +105,24 @@ func (s *change) chooseEmpty(ctx context.Context) (placed bool, err error) {
 	return true, s.validateLocal(ctx, unchecked)
 }
 
+// committed reports whether other transactions know a table.
+func (s *change) committed(t *topology.Table) bool {
+	return s.State().Cluster.Snapshot().Schema.Knows(s.current(), t)
+}
+
+// staysLoose reports whether a foreign key is NOT VALID by the will of a user. The planner also has those added so that seem to lead to other shards.
+func (s *change) staysLoose(t *topology.Table, f *topology.ForeignKey) bool {
+	return f.Unchecked && (s.applied.NotValid || wasUnchecked(s.before.Tables[t.TableName], f.Name))
+}
+
 // mayGrant reports whether a table is empty, stays so until the transaction ends, and can get its placement. It may reduce the wish for a parent to one for a shard key.
 func (s *change) mayGrant(ctx context.Context, w *wish) (bool, error) {
 	own, t := s.own(), w.table
-	committed := s.State().Cluster.Snapshot().Schema.Tables[t.TableName] != nil
-	if t.Kind.ByKey() && (t.InParts() || len(own.Children(t)) > 0 || committed && s.State().Cluster.MovesNot(ctx, t.TableName) != nil) {
+	committed := s.committed(t)
+	if committed && w.to.Kind().Replicated() { // no fence would refuse a stale INSERT into one copy
+		return false, nil
+	}
+	if t.Kind.ByKey() && (len(own.Children(t)) > 0 || committed && s.State().Cluster.MovesNot(ctx, t.TableName) != nil) {
 		return false, nil
 	}
 	if w.to.Parent != "" {
@@ -128,12 +142,11 @@ func (s *change) mayGrant(ctx context.Context, w *wish) (bool, error) {
 			}
 		}
 	}
-	rows, err := s.QueryFirst(mayPlaceSQL(t, own.Levels.ByOwners))
-	if err != nil || rows[0][0] != "t" {
-		return false, err
-	}
-	if create := s.applied.Create; create != nil && create.New && create.Name == t.TableName {
+	if create := s.applied.Create; create != nil && create.New && create.Name == t.TableName && !create.Excludes {
 		return true, nil
+	}
+	if may, err := s.mayPlace(t); !may {
+		return false, err
 	}
 	oldSnapshot := !s.ReadsCommitted()
 	if empty, err := s.isEmpty(ctx, t, oldSnapshot); !empty || !committed {
@@ -145,13 +158,21 @@ func (s *change) mayGrant(ctx context.Context, w *wish) (bool, error) {
 	return s.isEmpty(ctx, t, oldSnapshot)
 }
 
-// mayPlaceSQL is the query whether the role owns a table. If strict, the table must also have no exclusion constraint, which would hold on each shard only.
-func mayPlaceSQL(t *topology.Table, strict bool) string {
-	sql := "SELECT pg_catalog.pg_has_role(c.relowner, 'USAGE')"
-	if strict {
-		sql += " AND NOT EXISTS (SELECT FROM pg_catalog.pg_index i WHERE i.indrelid OPERATOR(pg_catalog.=) c.oid AND i.indisexclusion)"
-	}
-	return sql + " FROM pg_catalog.pg_class c WHERE c.oid OPERATOR(pg_catalog.=) " + topology.Literal(t.SQL()) + "::pg_catalog.regclass"
+// mayPlaceSQL asks whether the role owns a table, and whether nothing needs all of its rows on each shard: an exclusion constraint, a materialized view or the policy
+// of another table, also by way of views.
+const mayPlaceSQL = `WITH RECURSIVE readers(id) AS (
+		SELECT %[1]s::pg_catalog.regclass::pg_catalog.oid
+		UNION SELECT r.ev_class FROM readers, pg_catalog.pg_depend d, pg_catalog.pg_rewrite r
+		WHERE d.refclassid = 'pg_catalog.pg_class'::pg_catalog.regclass AND d.refobjid = id AND d.classid = 'pg_catalog.pg_rewrite'::pg_catalog.regclass AND r.oid = d.objid)
+	SELECT pg_catalog.pg_has_role(t.relowner, 'USAGE'), NOT EXISTS (SELECT FROM pg_catalog.pg_index WHERE indrelid = t.oid AND indisexclusion)
+		AND NOT EXISTS (SELECT FROM readers WHERE (SELECT relkind FROM pg_catalog.pg_class WHERE oid = id) = 'm' OR EXISTS (SELECT FROM pg_catalog.pg_depend d, pg_catalog.pg_policy p
+			WHERE d.refclassid = 'pg_catalog.pg_class'::pg_catalog.regclass AND d.refobjid = id AND d.classid = 'pg_catalog.pg_policy'::pg_catalog.regclass AND p.oid = d.objid AND p.polrelid <> t.oid))
+	FROM pg_catalog.pg_class t WHERE t.oid = %[1]s::pg_catalog.regclass`
+
+// mayPlace reports whether the proxy may give a table another placement unasked: see mayPlaceSQL.
+func (s *change) mayPlace(t *topology.Table) (bool, error) {
+	rows, err := s.QueryFirst(fmt.Sprintf(mayPlaceSQL, topology.Literal(t.SQL())))
+	return err == nil && rows[0][0] == "t" && rows[0][1] == "t", err
 }
 
 // isEmpty reports whether a table surely has no rows. Where a policy or an old snapshot could hide some, it must never have had any.
@@ -187,7 +208,7 @@ func (s *change) grant(ctx context.Context, list []wish) error {
 			others = append(others, w)
 			continue
 		case f != nil:
-			statements = append(statements, globalindex.Settle(t, f, s.applied.NotValid))
+			statements = append(statements, globalindex.Settle(t, f, s.staysLoose(t, f)))
 		default:
 			statements = append(statements, fence.Mark(t.TableName, s.own().SuggestedMark(t, w.to)))
 		}
@@ -264,7 +285,7 @@ func (s *change) validateLocal(ctx context.Context, list []globalindex.Reference
 
 // confirmPlacement answers a user who orders the placement that a table has. From then on, the schema suggests no other.
 func (s *change) confirmPlacement(ctx context.Context, t *topology.Table) error {
-	if t.Mark == topology.MarkOf(t.KeyColumn()) || !s.planned().Open(t) || t.Kind.ByKey() && !t.Chosen() {
+	if t.Mark == topology.MarkOf(t.KeyColumn()) || !s.planned().Open(t) {
 		s.Complete("ALTER TABLE")
 		return nil
 	}
@@ -277,10 +298,14 @@ func (s *change) confirmPlacement(ctx context.Context, t *topology.Table) error 
 	})
 }
 
-// holdUnlessEmpty has others wait for a table and its children. A migration that revises the proxy's own choice for an empty table needs no hold, as the choice had none.
+// holdUnlessEmpty has others wait for a table and its children. A migration that revises the proxy's own choice needs no hold for a table that others do not
+// know. Nor does it for an empty table that stays sharded, as the fence refuses what a stale plan would write.
 func (s *change) holdUnlessEmpty(ctx context.Context, p *ddl.PlacementChange, hold topology.TableHold) error {
-	if p.Runs && s.planned().Levels.ByOwners && s.planned().Open(p.Table) {
-		if empty, err := s.isEmpty(ctx, p.Table, false); err != nil { // asPlanned refuses an old snapshot
+	if s.revisesUnknown(p) {
+		return nil
+	}
+	if p.Runs && s.planned().Levels.ByOwners && s.planned().Open(p.Table) && p.To.Kind().ByKey() {
+		if empty, err := s.isEmpty(ctx, p.Table, false); err != nil { // lockPlaced refuses an old snapshot
 			return err
 		} else if empty {
 			return s.State().Cluster.MovesNot(ctx, p.Table.TableName)
@@ -290,4 +315,9 @@ func (s *change) holdUnlessEmpty(ctx context.Context, p *ddl.PlacementChange, ho
 		return err
 	}
 	return s.holdAll(ctx, p.Children)
+}
+
+// revisesUnknown reports whether a statement revises the proxy's choice for tables that its own transaction has created.
+func (s *change) revisesUnknown(p *ddl.PlacementChange) bool {
+	return p.Runs && s.planned().Levels.ByOwners && s.planned().Open(p.Table) && !s.committed(p.Table) && !slices.ContainsFunc(p.Children, s.committed)
 }

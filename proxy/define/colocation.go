@@ -39,7 +39,7 @@ func (s *change) placeRestored(ctx context.Context) error {
 // placeFilled grants the wish of a restored table, if it can get another placement now.
 func (s *change) placeFilled(ctx context.Context, w wish) error {
 	t, state := w.table, s.State()
-	if rows, err := s.QueryFirst(mayPlaceSQL(t, true)); err != nil || rows[0][0] != "t" || t.InParts() || t.InFamily() || len(s.own().Children(t)) > 0 {
+	if may, err := s.mayPlace(t); !may || len(s.own().Children(t)) > 0 {
 		return err
 	}
 	if state.Hold == nil && state.Cluster.Snapshot().Rules.Holds() || state.Cluster.MovesNot(ctx, t.TableName) != nil {

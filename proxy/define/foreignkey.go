@@ -29,7 +29,7 @@ func (s *change) followReferences(ctx context.Context) ([]globalindex.Reference,
 	}
 	references := globalindex.Unbound(own)
 	for i := range references {
-		references[i].Loose = s.applied.NotValid
+		references[i].Loose = s.staysLoose(references[i].Table, references[i].Key)
 		if own.Levels.Installed >= topology.LevelFlat {
 			references[i].Tag = globalindex.NewTag()
 		}

@@ -98,6 +98,9 @@ func (s *change) lockPlaced(ctx context.Context, p *ddl.PlacementChange, alone b
 	if err := s.EnterAll(); err != nil {
 		return err
 	}
+	if s.revisesUnknown(p) {
+		return nil
+	}
 	mode := "ACCESS EXCLUSIVE"
 	if alone {
 		mode = "EXCLUSIVE"

@@ -16,7 +16,7 @@ func (s *change) inherited(t *topology.Table, name topology.TableName) (to topol
 	}
 	renamed := *t
 	renamed.TableName = name
-	return schema.Inherited(&renamed, s.State().Cluster.Snapshot().Schema)
+	return schema.Inherited(&renamed, t.TableName, s.State().Cluster.Snapshot().Schema)
 }
 
 // renameAndPlace runs a statement that renames a table, and then gives the table the placement of that name. No proxy has to hold its statements: one that was
@@ -33,7 +33,11 @@ func (s *change) renameAndPlace(ctx context.Context, to topology.Placement, mark
 		if t == nil || t.Placement() == to {
 			return tag, nil
 		}
-		if why := s.keepsPlacement(ctx, t, to); why != "" {
+		free, err := s.mayPlace(t)
+		if err != nil {
+			return "", err
+		}
+		if why := s.keepsPlacement(ctx, t, to, free); why != "" {
 			s.Notice("the rows of \"" + name.Name + "\" stay where they are, as " + why + "; to change that: " + to.AlterTable(t.SQL()))
 			return tag, nil
 		}
@@ -45,10 +49,12 @@ func (s *change) renameAndPlace(ctx context.Context, to topology.Placement, mark
 	})
 }
 
-// keepsPlacement says why a table that has just been renamed cannot get another placement, "" if it can.
-func (s *change) keepsPlacement(ctx context.Context, t *topology.Table, to topology.Placement) string {
+// keepsPlacement says why a table that has just been renamed cannot get another placement, "" if it can. free is the result of mayPlace.
+func (s *change) keepsPlacement(ctx context.Context, t *topology.Table, to topology.Placement, free bool) string {
 	own := s.own()
 	switch {
+	case !free:
+		return "an exclusion constraint, a materialized view or a policy needs all of them"
 	case t.Policies:
 		return "the table has row level security"
 	case len(own.Children(t)) > 0:

@@ -20,13 +20,14 @@ func (p *Planner) alterTable(s *pg.AlterTableStmt) {
 		p.setPlacement(s, table, o)
 		return
 	}
+	table = p.withdrawChoice(s, table)
 	d := &definition{name: table.TableName, kind: table.Kind, key: table.KeyColumn(), primary: table.Primary, columns: slices.Clone(table.Columns), parts: table.InParts()}
 	d.inherits = table.Parent != (topology.TableName{}) && table.Whole == nil
 	p.placeByKeys(s, table, d)
-	p.reviseForExclusion(s, table, d)
 	p.deferParent(s, table, d)
 	plain := false // something in it was made simpler
 	for _, n := range s.Cmds {
+		p.Change.NotValid = p.Change.NotValid || n.GetAlterTableCmd().Def.GetConstraint().GetSkipValidation() // checkLater knows better
 		plain = p.withoutCast(table, n.GetAlterTableCmd()) || plain
 		p.alterCommand(table, d, n.GetAlterTableCmd())
 		p.analysis.PerRow("an expression of table "+quoteName(table.Name), s.Relation, computed(n.GetAlterTableCmd())...)
@@ -105,7 +106,7 @@ func (p *Planner) leaveParent(s *pg.AlterTableStmt, table *topology.Table) {
 
 // shardExtended notes that new columns make a reference table a sharded one.
 func (p *Planner) shardExtended(table *topology.Table, d *definition) {
-	if !table.Kind.Replicated() || p.Change.Extends.Shards || table.InParts() || table.Mark != "" {
+	if p.Change.Extends == nil || p.Change.Extends.Shards || table.InParts() || table.Mark != "" {
 		return
 	}
 	kind, key, _, err := p.schema.Rules.Place(d.name, d.columns)
@@ -125,7 +126,7 @@ func (p *Planner) alterCommand(table *topology.Table, d *definition, c *pg.Alter
 	case pg.AlterTableType_AT_AddColumn:
 		def := c.Def.GetColumnDef()
 		d.columns = append(d.columns, newColumn(def))
-		if table.Kind.Replicated() && p.Change.Extends == nil {
+		if table.Kind.Replicated() && p.Change.Extends == nil && p.Change.Placement == nil {
 			p.Change.Extends = &Extension{Table: table}
 		}
 		p.shardExtended(table, d)

@@ -91,5 +91,6 @@ type CreateTable struct {
 	Notice  string // says where its rows will live, "" where the rules name the table
 	Unsure  bool   // the type of its shard key is known when the table is there: see Placed
 	Open    bool   // the schema may suggest another placement once the table is there: see topology.Chooser
+	Excludes bool // it may have an exclusion constraint
 	New     bool   // the statement fails if the table is there already
 }

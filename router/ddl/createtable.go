@@ -66,6 +66,7 @@ func (p *Planner) createTable(s *pg.CreateStmt) {
 	}
 	p.markSingle(d, parent)
 	p.Change.Create.New = !s.IfNotExists
+	p.Change.Create.Excludes = like != nil // LIKE may copy one
 	for _, n := range s.TableElts {
 		if c := n.GetColumnDef(); c != nil {
 			p.timeDefaults(d.name, c)
@@ -73,6 +74,7 @@ func (p *Planner) createTable(s *pg.CreateStmt) {
 	}
 	for _, c := range constraints {
 		p.constraint(d, c)
+		p.Change.Create.Excludes = p.Change.Create.Excludes || c.Contype == pg.ConstrType_CONSTR_EXCLUSION
 		if c.Contype == pg.ConstrType_CONSTR_FOREIGN && p.mayBeChild(d, c) {
 			p.Change.Create.Notice = storedWith(d.name.Name, c.Pktable.Relname)
 		}

@@ -243,7 +243,8 @@ func (p *Planner) keepPlacement(table *topology.Table, d *definition) {
 		mark = topology.ChosenMark(d.key)
 	}
 	kind, key, _, err := p.schema.Rules.Place(d.name, d.columns)
-	if err == nil && kind == d.kind && (kind.ByKey() || table.Mark == "") && (key < 0 || d.columns[key].Name == d.key) {
+	ordered := p.schema.Levels.ByOwners && mark == table.Mark && d.name == table.TableName && !table.Chosen() // without its mark, the schema could suggest another placement
+	if err == nil && !ordered && kind == d.kind && (kind.ByKey() || table.Mark == "") && (key < 0 || d.columns[key].Name == d.key) {
 		mark = ""
 	}
 	if mark == table.Mark {

@@ -11,27 +11,58 @@ import (
 
 // The proxy has chosen a shard key (topology.Chooser) before it knew the whole migration. A later statement must not fail, or mean less, because of that choice.
 
-// reviseForExclusion makes a table a reference table if it gets an exclusion constraint that its chosen shard key would limit to each shard.
-func (p *Planner) reviseForExclusion(s *pg.AlterTableStmt, table *topology.Table, d *definition) {
-	comparesKey := func(n *pg.Node) bool {
-		pair := n.GetList().GetItems()
-		return pair[0].GetIndexElem().GetName() == d.key && sqltree.Last(sqltree.Names(pair[1].GetList().GetItems())) == "="
+// withdrawChoice makes a table a reference table again if ALTER TABLE does not fit the shard key that the proxy has chosen, and does not just drop or reset that
+// key. It returns the table as the statement then finds it. If it is empty, it gets a new choice afterwards.
+func (p *Planner) withdrawChoice(s *pg.AlterTableStmt, table *topology.Table) *topology.Table {
+	if !table.Chosen() {
+		return table
 	}
-	spans := func(n *pg.Node) bool {
-		k := n.GetAlterTableCmd().Def.GetConstraint()
-		return k.GetContype() == pg.ConstrType_CONSTR_EXCLUSION && !slices.ContainsFunc(k.Exclusions, comparesKey)
+	key := table.KeyColumn()
+	var drops, adds, retypes, resets, excludes, computes bool
+	for _, n := range s.Cmds {
+		c := n.GetAlterTableCmd()
+		k, column := c.Def.GetConstraint(), c.Def.GetColumnDef()
+		switch c.Subtype {
+		case pg.AlterTableType_AT_DropColumn:
+			drops, computes = drops || c.Name == key, true
+		case pg.AlterTableType_AT_AddColumn:
+			adds, computes = adds || column.Colname == key, true
+		case pg.AlterTableType_AT_AlterColumnType:
+			unfit := TypeOID(column.TypeName) != 0 && topology.KeyTypeOf(TypeOID(column.TypeName)) == topology.KeyNone
+			retypes = retypes || c.Name == key && (unfit || slices.ContainsFunc(s.Cmds, beyondColumn) && !hashesAlike(table, key, column.TypeName))
+			computes = true
+		case pg.AlterTableType_AT_AddConstraint:
+			resets = resets || slices.Contains(resetBy(k), key)
+			excludes = excludes || k.Contype == pg.ConstrType_CONSTR_EXCLUSION && !comparesEqual(k, key)
+		case pg.AlterTableType_AT_DropConstraint, pg.AlterTableType_AT_DropNotNull:
+		default:
+			computes = true
+		}
 	}
-	if !table.Chosen() || table.InParts() || p.Change.Placement != nil || !slices.ContainsFunc(s.Cmds, spans) {
-		return
+	if misfit := drops && adds || retypes || resets && computes || excludes; !misfit {
+		return table
 	}
-	d.place("")
-	p.warn("an exclusion constraint needs all rows, so table " + quoteName(table.Name) + " is a reference table now: every shard has all of its rows")
+	p.warn("the statement does not fit the shard key " + quoteName(key) + " that the proxy has chosen, so table " + quoteName(table.Name) + " is a reference table now, unless it is empty and has another owner")
 	p.changePlacement(&PlacementChange{Table: table, Runs: true})
+	if kind, _, _, _ := p.schema.Rules.Place(table.TableName, table.Columns); kind.Replicated() {
+		p.Change.Mark = &TableMark{table.TableName, ""}
+	}
+	reference := *table
+	reference.Kind, reference.Key, reference.KeyType, reference.ReferredByChildren, reference.Mark = topology.Reference, -1, topology.KeyNone, nil, topology.MarkOf("")
+	return &reference
+}
+
+// comparesEqual reports whether an exclusion constraint compares a column by "=".
+func comparesEqual(k *pg.Constraint, column string) bool {
+	return slices.ContainsFunc(k.Exclusions, func(n *pg.Node) bool {
+		pair := n.GetList().GetItems()
+		return pair[0].GetIndexElem().GetName() == column && sqltree.Last(sqltree.Names(pair[1].GetList().GetItems())) == "="
+	})
 }
 
 // reviseForFamily gives a table the placement of the table whose partition or inheritance child it becomes, unless a user has placed it. It reports whether it does.
 func (p *Planner) reviseForFamily(part, whole *topology.Table) bool {
-	if !p.schema.Levels.ByOwners || !p.schema.Open(part) || part.InParts() || whole.Settled || p.Change.Placement != nil {
+	if !p.schema.Levels.ByOwners || !p.schema.Open(part) || whole.Settled || p.Change.Placement != nil {
 		return false
 	}
 	p.changePlacement(&PlacementChange{Table: part, To: whole.Placement(), Runs: true})

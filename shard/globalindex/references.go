@@ -186,7 +186,7 @@ const Obstacle = `SELECT pg_catalog.format('foreign key "%s" may refer to rows o
 	FROM pg_catalog.pg_constraint f JOIN pg_catalog.pg_class k ON k.oid = f.confrelid JOIN pg_catalog.pg_constraint x ON x.conname = f.conname AND x.connamespace = f.connamespace
 	WHERE f.contype = 'f' AND k.relnamespace = 'shardproxy_index'::pg_catalog.regnamespace AND x.contype <> 'f' AND NOT x.condeferrable AND pg_catalog.age(x.xmin) <= 0
 	UNION ALL SELECT pg_catalog.format('rows of other shards may refer to table "%s", which forces row level security on its owner', p.relname),
-		'Use NO FORCE ROW LEVEL SECURITY, give the table an owner with BYPASSRLS, or make the shard keys of both tables a part of the foreign key.'
+		'Use NO FORCE ROW LEVEL SECURITY, give the table an owner with BYPASSRLS, make the shard keys of both tables a part of the foreign key, or make the table a reference table.'
 	FROM pg_catalog.pg_constraint f JOIN pg_catalog.pg_class p ON p.oid = f.confrelid JOIN pg_catalog.pg_roles o ON o.oid = p.relowner
 	WHERE f.contype = 'f' AND f.conparentid = 0 AND f.connamespace = 'shardproxy_index'::pg_catalog.regnamespace AND p.relrowsecurity AND p.relforcerowsecurity
 	AND NOT o.rolsuper AND NOT o.rolbypassrls AND (pg_catalog.age(p.xmin) <= 0 OR pg_catalog.age(f.xmin) <= 0) LIMIT 1`
