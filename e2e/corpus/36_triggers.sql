@@ -1,6 +1,6 @@
 --- Triggers that set columns of the new row, on reference tables and on sharded ones.
 
-DROP TABLE IF EXISTS tg_ref, tg_key, tg_log CASCADE
+DROP TABLE IF EXISTS tg_ref, tg_key, tg_diary CASCADE
 
 DROP FUNCTION IF EXISTS tg_touch, tg_keep, tg_note
 
@@ -8,13 +8,13 @@ CREATE TABLE tg_ref (id serial PRIMARY KEY, name text, n int DEFAULT 0, at times
 
 CREATE TABLE tg_key (user_id int PRIMARY KEY, name text, at timestamptz)
 
-CREATE TABLE tg_log (id int, what text)
+CREATE TABLE tg_diary (id int, what text)
 
 CREATE FUNCTION tg_touch() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN IF TG_OP = 'UPDATE' THEN NEW.n := coalesce(OLD.n, 0) + 1; END IF; NEW.at = clock_timestamp(); NEW.name := upper(NEW.name); RETURN NEW; END $$
 
 CREATE FUNCTION tg_keep() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN IF NEW.name = 'no' THEN RETURN NULL; END IF; NEW.at := now(); RETURN NEW; END $$
 
-CREATE FUNCTION tg_note() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO tg_log VALUES (NEW.id, TG_OP); RETURN NEW; END $$
+CREATE FUNCTION tg_note() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO tg_diary VALUES (NEW.id, TG_OP); RETURN NEW; END $$
 
 CREATE TRIGGER touch BEFORE INSERT OR UPDATE ON tg_ref FOR EACH ROW EXECUTE FUNCTION tg_touch()
 
@@ -54,7 +54,7 @@ CREATE TRIGGER note AFTER INSERT ON tg_ref FOR EACH ROW EXECUTE FUNCTION tg_note
 
 INSERT INTO tg_ref (id, name) VALUES (100, 'logged')
 
-SELECT * FROM tg_log
+SELECT * FROM tg_diary
 
 UPDATE tg_ref SET name = 'z' WHERE id = 1 RETURNING name, n
 
@@ -117,6 +117,6 @@ DROP TABLE tg_noted
 
 DROP SCHEMA tg_own CASCADE
 
-DROP TABLE tg_ref, tg_key, tg_log, tg_top, tg_mid, tg_low
+DROP TABLE tg_ref, tg_key, tg_diary, tg_top, tg_mid, tg_low
 
 DROP FUNCTION tg_touch, tg_keep, tg_note

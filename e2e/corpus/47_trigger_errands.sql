@@ -1,6 +1,6 @@
 --- Triggers whose functions write reference tables, or rows of other shard keys.
 
-DROP TABLE IF EXISTS te_post, te_like, te_log, te_stat, te_note, te_kept, te_ref, te_node CASCADE
+DROP TABLE IF EXISTS te_post, te_like, te_diary, te_stat, te_note, te_kept, te_ref, te_node CASCADE
 
 DROP FUNCTION IF EXISTS te_liked, te_logged, te_counted, te_keep, te_built, te_once, te_refs, te_up, te_read CASCADE
 
@@ -8,7 +8,7 @@ CREATE TABLE te_post (id serial PRIMARY KEY, user_id int NOT NULL, title text, l
 
 CREATE TABLE te_like (user_id int NOT NULL, post_id int NOT NULL, PRIMARY KEY (user_id, post_id))
 
-CREATE TABLE te_log (id bigserial PRIMARY KEY, what text, who int, data jsonb, at timestamptz DEFAULT now())
+CREATE TABLE te_diary (id bigserial PRIMARY KEY, what text, who int, data jsonb, at timestamptz DEFAULT now())
 
 CREATE TABLE te_stat (name text PRIMARY KEY, n bigint NOT NULL DEFAULT 0)
 
@@ -36,7 +36,7 @@ CREATE TRIGGER liked AFTER INSERT OR DELETE ON te_like FOR EACH ROW EXECUTE FUNC
 -- A log in a reference table, whose ids come from a sequence
 CREATE FUNCTION te_logged() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
-	INSERT INTO te_log (what, who, data) VALUES (TG_TABLE_NAME || ' ' || TG_OP, coalesce(NEW.user_id, OLD.user_id), to_jsonb(coalesce(NEW, OLD)));
+	INSERT INTO te_diary (what, who, data) VALUES (TG_TABLE_NAME || ' ' || TG_OP, coalesce(NEW.user_id, OLD.user_id), to_jsonb(coalesce(NEW, OLD)));
 	RETURN NULL;
 END $$
 
@@ -66,9 +66,9 @@ SELECT id, likes FROM te_post ORDER BY id
 
 SELECT * FROM te_stat
 
-SELECT what, who, data, count(*) FROM te_log GROUP BY 1, 2, 3 ORDER BY 1, 2, 3::text
+SELECT what, who, data, count(*) FROM te_diary GROUP BY 1, 2, 3 ORDER BY 1, 2, 3::text
 
-SELECT count(*), count(DISTINCT id), min(id) FROM te_log
+SELECT count(*), count(DISTINCT id), min(id) FROM te_diary
 
 BEGIN
 
@@ -95,14 +95,14 @@ SELECT user_id, id, title, what FROM te_kept
 -- SQL that is put together at run time
 CREATE FUNCTION te_built() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN EXECUTE format('INSERT INTO %I (what, data) VALUES ($1, $2)', TG_ARGV[0]) USING TG_TABLE_NAME || ':' || TG_OP, to_jsonb(NEW); RETURN NULL; END $$
 
-CREATE TRIGGER built AFTER INSERT ON te_note FOR EACH ROW EXECUTE FUNCTION te_built('te_log')
+CREATE TRIGGER built AFTER INSERT ON te_note FOR EACH ROW EXECUTE FUNCTION te_built('te_diary')
 
 INSERT INTO te_note VALUES (1, 7, 1, 'it''s "so" \ (a), b'), (2, 8, 2, NULL)
 
-SELECT what, data FROM te_log WHERE what ~ ':' ORDER BY data->>'id'
+SELECT what, data FROM te_diary WHERE what ~ ':' ORDER BY data->>'id'
 
 -- Once for a statement, on however many shards it runs
-CREATE FUNCTION te_once() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO te_log (what) VALUES (TG_NAME || TG_LEVEL); RETURN NULL; END $$
+CREATE FUNCTION te_once() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO te_diary (what) VALUES (TG_NAME || TG_LEVEL); RETURN NULL; END $$
 
 CREATE TRIGGER once AFTER UPDATE ON te_note FOR EACH STATEMENT EXECUTE FUNCTION te_once()
 
@@ -110,7 +110,7 @@ UPDATE te_note SET note = 'x'
 
 UPDATE te_note SET note = 'x' WHERE user_id = -5
 
-SELECT what FROM te_log WHERE what ~ 'once'
+SELECT what FROM te_diary WHERE what ~ 'once'
 
 -- Triggers of a reference table
 CREATE TABLE te_ref (id int PRIMARY KEY, v text)
@@ -118,7 +118,7 @@ CREATE TABLE te_ref (id int PRIMARY KEY, v text)
 CREATE FUNCTION te_refs() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
 	NEW.v := upper(NEW.v);
-	INSERT INTO te_log (what, data) VALUES ('ref', to_jsonb(NEW));
+	INSERT INTO te_diary (what, data) VALUES ('ref', to_jsonb(NEW));
 	UPDATE te_post SET likes = likes + 100 WHERE id = NEW.id;
 	RETURN NEW;
 END $$
@@ -131,7 +131,7 @@ UPDATE te_ref SET v = 'c' WHERE id = 2
 
 SELECT r.id, v, likes FROM te_ref r JOIN te_post p ON p.id = r.id ORDER BY 1
 
-SELECT data FROM te_log WHERE what = 'ref' ORDER BY data::text
+SELECT data FROM te_diary WHERE what = 'ref' ORDER BY data::text
 
 -- A foreign key fires the trigger of another table, which has not fired before
 CREATE FUNCTION te_read() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN UPDATE te_stat SET n = n + 1000; RETURN NULL; END $$
@@ -177,7 +177,7 @@ DECLARE r record := coalesce(NEW, OLD);
 BEGIN
 	INSERT INTO te_purse VALUES (r.purse, r.purse + 1) ON CONFLICT (id) DO NOTHING;
 	UPDATE te_purse SET n = n + r.sum WHERE id = r.purse;
-	INSERT INTO te_log (what, data) VALUES ('paid', to_jsonb(r)), ('relation', to_jsonb(TG_RELID::regclass::text)), ('row', row_to_json(NEW.*));
+	INSERT INTO te_diary (what, data) VALUES ('paid', to_jsonb(r)), ('relation', to_jsonb(TG_RELID::regclass::text)), ('row', row_to_json(NEW.*));
 	RETURN r;
 END $$
 
@@ -185,13 +185,13 @@ CREATE TRIGGER paid AFTER INSERT ON te_pay FOR EACH ROW EXECUTE FUNCTION te_paid
 
 CREATE TRIGGER once AFTER UPDATE ON te_purse FOR EACH STATEMENT EXECUTE FUNCTION te_once()
 
-DELETE FROM te_log
+DELETE FROM te_diary
 
 INSERT INTO te_pay VALUES (1, 1, 10), (2, 1, 20), (3, 2, 5)
 
 SELECT * FROM te_purse ORDER BY id
 
-SELECT what, data, count(*) FROM te_log GROUP BY 1, 2 ORDER BY 1, 2::text
+SELECT what, data, count(*) FROM te_diary GROUP BY 1, 2 ORDER BY 1, 2::text
 
 -- The rows of a statement
 CREATE FUNCTION te_rows() RETURNS trigger LANGUAGE plpgsql AS $$
@@ -243,6 +243,6 @@ INSERT INTO te_one (user_id) SELECT g FROM generate_series(1, 5) g
 
 SELECT n FROM te_stat
 
-DROP TABLE te_post, te_like, te_log, te_stat, te_note, te_kept, te_ref, te_node, te_one
+DROP TABLE te_post, te_like, te_diary, te_stat, te_note, te_kept, te_ref, te_node, te_one
 
 DROP FUNCTION te_liked, te_logged, te_counted, te_keep, te_built, te_once, te_refs, te_up, te_read, te_o

@@ -1,10 +1,10 @@
 --- A partitioned table with triggers of its own, beside those that its partitions have from it.
 
-DROP TABLE IF EXISTS pt_events, pt_log CASCADE
+DROP TABLE IF EXISTS pt_events, pt_diary CASCADE
 
-CREATE TABLE pt_log (id int PRIMARY KEY, n int NOT NULL, at timestamptz)
+CREATE TABLE pt_diary (id int PRIMARY KEY, n int NOT NULL, at timestamptz)
 
-INSERT INTO pt_log VALUES (1, 0), (2, 0)
+INSERT INTO pt_diary VALUES (1, 0), (2, 0)
 
 CREATE TABLE pt_events (user_id bigint, id int, day date, changed int DEFAULT 0) PARTITION BY RANGE (day)
 
@@ -16,7 +16,7 @@ CREATE FUNCTION pt_changed() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.ch
 
 CREATE TRIGGER changed BEFORE UPDATE ON pt_events FOR EACH ROW EXECUTE FUNCTION pt_changed()
 
-CREATE FUNCTION pt_count() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN UPDATE pt_log SET n = n + 1 WHERE id = 1; RETURN NULL; END $$
+CREATE FUNCTION pt_count() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN UPDATE pt_diary SET n = n + 1 WHERE id = 1; RETURN NULL; END $$
 
 CREATE TRIGGER counted AFTER INSERT ON pt_events FOR EACH STATEMENT EXECUTE FUNCTION pt_count()
 
@@ -26,7 +26,7 @@ INSERT INTO pt_events (user_id, id, day) VALUES (2, 2, '2026-02-05'), (3, 3, '20
 
 INSERT INTO pt_events (user_id, id, day) SELECT g, g, '2026-02-07' FROM generate_series(5, 9) g
 
-SELECT * FROM pt_log
+SELECT * FROM pt_diary
 
 UPDATE pt_events SET id = id + 100 WHERE day < '2026-02-01'
 
@@ -37,7 +37,7 @@ CREATE TRIGGER emptied AFTER TRUNCATE ON pt_events FOR EACH STATEMENT EXECUTE FU
 -- expect: refused
 TRUNCATE pt_events
 
-DROP TABLE pt_events, pt_log
+DROP TABLE pt_events, pt_diary
 
 DROP FUNCTION pt_changed, pt_count
 
