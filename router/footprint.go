@@ -80,7 +80,9 @@ type Write struct {
 
 // UsageOf analyses a statement. It finds only the columns of sharded tables. ok is false unless the statement reads or writes rows of known tables, or of none.
 func UsageOf(schema *topology.Schema, env *Env, sql string) (u Usage, ok bool) {
-	a, n := analyseRows(schema, env, sql)
+	bound := *env
+	bound.Bound = true // so the statement is read, but not placed, which takes much longer
+	a, n := analyseRows(schema, &bound, sql)
 	if a == nil || a.t.DDL != nil || len(a.t.Refusal.Unknown) > 0 {
 		return u, false
 	}
@@ -101,6 +103,9 @@ func UsageOf(schema *topology.Schema, env *Env, sql string) (u Usage, ok bool) {
 				u.note(own, c.node, r, columns)
 			}
 		}
+	}
+	if !a.t.Traits.Write {
+		return u, true
 	}
 	sqltree.Walk(n, func(n *pg.Node) {
 		target, set := writes(n)

@@ -86,11 +86,13 @@ func (p *Plan) Advise(ctx context.Context, r Request) (*Advice, error) {
 		return nil, err
 	}
 	start := make(layout, len(m.tables))
-	for _, s := range m.shapes {
+	for i, f := range m.replanAll(start) {
+		s := m.shapes[i]
+		s.footprints[s.class(start)] = f
 		if !s.Weightless {
 			a.Calls, a.Statements = a.Calls+s.Calls, a.Statements+1
 		}
-		if s.refused = m.footprint(s, start).Refusal != nil; s.refused && s.Served {
+		if s.refused = f.Refusal != nil; s.refused && s.Served {
 			m.keep(s) // it depends on values or literals that are not known here
 		}
 	}
@@ -120,8 +122,8 @@ func (m *model) keep(s *shape) {
 // confirm plans all statements with the whole schema of a layout. If a statement turns out to be refused, confirm takes options away, and returns false.
 func (m *model) confirm(l layout) bool {
 	var refused []*shape
-	for _, s := range m.shapes {
-		if !s.refused && m.replan(s, l).Refusal != nil {
+	for i, f := range m.replanAll(l) {
+		if s := m.shapes[i]; !s.refused && f.Refusal != nil {
 			refused = append(refused, s)
 		}
 	}
@@ -134,7 +136,6 @@ func (m *model) confirm(l layout) bool {
 		}
 		m.keep(s)
 	}
-	m.schema = nil
 	return len(refused) == 0
 }
 
