@@ -84,7 +84,7 @@ func TestAdvise(t *testing.T) {
 		{"a table that nobody writes", forge, map[string]int64{"SELECT * FROM colours ORDER BY code": 1000}, "colours: reference"},
 		{"ids that nobody reads", forge, map[string]int64{"INSERT INTO notes (user_id) VALUES ($1)": 1000, "SELECT * FROM notes WHERE user_id = $1": 1000}, "notes: id_entries = off"},
 		{"ids that are read", forge, map[string]int64{
-			"INSERT INTO notes (user_id) VALUES ($1)": 100, "SELECT * FROM notes WHERE user_id = $1": 1000, "SELECT * FROM notes WHERE id = $1": 100,
+			"INSERT INTO notes (user_id) VALUES ($1)": 1000, "SELECT * FROM notes WHERE user_id = $1": 1000, "SELECT * FROM notes WHERE id = $1": 1,
 		}, ""},
 		{"tables that only pay together", forge, map[string]int64{
 			"SELECT * FROM notes n JOIN marks m ON m.box = n.box JOIN boxes b ON b.id = n.box WHERE b.id = $1": 1000,
@@ -125,7 +125,7 @@ func TestCosts(t *testing.T) {
 		"INSERT INTO pins VALUES ($1, $2)":        1,
 		"INSERT INTO likes VALUES ($1, $2)":       12,
 		"SELECT * FROM likes WHERE post_id = $1":  4,
-		"SELECT count(*) FROM posts":              257,
+		"SELECT count(*) FROM posts":              258,
 		"INSERT INTO plans VALUES ($1)":           3 * 256,
 	} {
 		m := newModel(p, []Statement{{SQL: sql}}, [2]int{256, 256})

@@ -16,6 +16,7 @@ const (
 	remoteParent   = 10 // for a row whose parent is on another shard: its counterpart, its key, their checks, and the commit
 	remoteChildren = 6  // on a further shard with children of a deleted row
 	absentEntry    = 2  // a look-up that finds nothing asks for prepared transactions, and looks again
+	finalStep      = 2  // the step itself, and a question for the settings with which values are written as text
 	relocation     = 4  // an UPDATE of the shard key first reads and locks its rows
 )
 
@@ -256,8 +257,8 @@ func (e *estimate) accesses(f *router.Footprint, chance float64) (shards float64
 		}
 	}
 	if f.Final && (len(f.Accesses) > 1 || shards > 1) { // the shard with the lowest number runs it
-		e.load.spread += chance * (1 - gathered/e.shards)
-		e.load.first += chance * gathered / e.shards
+		e.load.spread += finalStep * chance * (1 - gathered/e.shards)
+		e.load.first += finalStep * chance * gathered / e.shards
 	}
 	return 1 + (shards-1)*chance
 }

@@ -34,6 +34,7 @@ type table struct {
 	columns         map[string]*column // those that statements or foreign keys use, and that can be hashed
 	refers, from    []link             // the foreign keys that lead from it, and to it
 	sample          sample
+	readByID        bool // a statement compares its id, and no other of its columns
 
 	options []option // the first one is the start
 	shapes  []*shape // the statements whose cost may depend on its option
@@ -191,8 +192,11 @@ func (m *model) addShape(s *shape) {
 		}
 		return c
 	}
-	for _, c := range s.Compared {
-		use(c)
+	for _, name := range s.Compared {
+		beside := func(other router.TableColumn) bool { return other.Table == name.Table && other != name }
+		if c := use(name); c != nil && drawn(c.Table, c.name) && !slices.ContainsFunc(s.Compared, beside) {
+			c.readByID = true
+		}
 	}
 	for _, join := range s.Joins {
 		if l := (link{use(join[0]), use(join[1])}); l.from != nil && l.to != nil {

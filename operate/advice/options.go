@@ -64,10 +64,11 @@ func (m *model) placements(t *table, sharded *topology.Schema, rulesOnly bool) [
 	return list
 }
 
-// maySpare reports whether a table has a choice about the entries of its ids. A foreign key needs the entries of the ids to which it refers.
+// maySpare reports whether a table has a choice about the entries of its ids. A foreign key needs the entries of the ids to which it refers. So does a
+// statement that has nothing else to find its rows by: it would ask all shards, however seldom it runs.
 func (m *model) maySpare(t *table, place topology.Placement) bool {
 	referred := slices.ContainsFunc(t.from, func(l link) bool { return drawn(t.Table, l.to.name) })
-	return !referred && len(m.indexes(t, place, true)) < len(m.indexes(t, place, false))
+	return !referred && (!t.readByID || t.SparesIDEntries()) && len(m.indexes(t, place, true)) < len(m.indexes(t, place, false))
 }
 
 func (m *model) addOption(t *table, place topology.Placement, spares bool) {
