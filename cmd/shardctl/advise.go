@@ -1,13 +1,16 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"strconv"
+	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/spf13/cobra"
@@ -98,7 +101,7 @@ func (o *options) advise(cmd *cobra.Command, a *adviseFlags) error {
 	if err != nil || !a.apply || len(advised.Steps) == 0 {
 		return err
 	}
-	return o.applySteps(cmd, advised.Changes())
+	return o.applySteps(cmd, advised.Changes(), a.save)
 }
 
 // statementsFor reads the statements from the source that the flags name. Beside another source, those of the proxies only must not become refused.
@@ -208,14 +211,18 @@ func savePlacements(file string, steps []topology.PlacementStep) error {
 	return os.WriteFile(file, text, 0o644)
 }
 
-// applySteps makes the steps while clients work.
-func (o *options) applySteps(cmd *cobra.Command, steps []place.Step) (err error) {
-	how := place.Options{
-		Cluster:  func() (*place.Cluster, error) { return o.clusterOfPlaces(cmd) },
-		Progress: func(text string) { fmt.Fprintln(cmd.ErrOrStderr(), text) },
+// applySteps makes the steps as table apply does. The way back is saved beside the file of --save, or in the current folder.
+func (o *options) applySteps(cmd *cobra.Command, steps []place.Step, saved string) error {
+	how, err := o.placeOptions(cmd)
+	if err != nil {
+		return err
 	}
-	if how.Proxy, _, err = o.database(cmd); err == nil {
-		_, err = place.Apply(cmd.Context(), how, steps)
+	way, err := findWayBack(cmp.Or(strings.TrimSuffix(saved, filepath.Ext(saved)), "advice")+".back.toml", steps)
+	if err != nil {
+		return err
 	}
-	return err
+	if o.json { // standard output has the advice, and nothing else
+		cmd.SetOut(cmd.ErrOrStderr())
+	}
+	return o.apply(cmd, how, steps, way)
 }
