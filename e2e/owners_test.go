@@ -96,7 +96,7 @@ func TestChoiceGivesWay(t *testing.T) {
 			` ALTER TABLE logs ADD FOREIGN KEY (who) REFERENCES "User"; CREATE TABLE logs2 (n int, who int NOT NULL); INSERT INTO logs2 SELECT 2, generate_series(1, 8);` +
 			" ALTER TABLE logs ATTACH PARTITION logs2 FOR VALUES IN (2); INSERT INTO logs SELECT 1, generate_series(1, 8); INSERT INTO logs VALUES (1, 9)"},
 		{"ids", "sharded revised.ids by tenant_id", "CREATE TABLE ids (tenant_id int NOT NULL PRIMARY KEY);" +
-			" ALTER TABLE ids DROP CONSTRAINT ids_pkey, ALTER tenant_id TYPE text, ADD PRIMARY KEY (tenant_id); INSERT INTO ids VALUES ('a'), ('b'), ('c');"+
+			" ALTER TABLE ids DROP CONSTRAINT ids_pkey, ALTER tenant_id TYPE text, ADD PRIMARY KEY (tenant_id); INSERT INTO ids VALUES ('a'), ('b'), ('c');" +
 			" ALTER TABLE ids ADD n int"},
 		{"ids", "reference revised.ids", "ALTER TABLE ids DROP tenant_id, ADD tenant_id int DEFAULT 1"},
 		{"modified", "sharded revised.modified by id", `BEGIN ISOLATION LEVEL REPEATABLE READ; CREATE TABLE modified (id int PRIMARY KEY, author_id int);` +

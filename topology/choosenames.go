@@ -65,7 +65,9 @@ func stem(column string) string {
 func isTenant(stem string) bool { return slices.Contains(tenantWords, stem) }
 
 // createdBy reports whether the stem of a column names the user who has made a row. That user stays the same.
-func createdBy(stem string) bool { return slices.Contains([]string{"author", "creator", "poster", "sender"}, stem) }
+func createdBy(stem string) bool {
+	return slices.Contains([]string{"author", "creator", "poster", "sender"}, stem)
+}
 
 // onlyAudits reports whether a column has a name such as updated_by or last_editor_id.
 func onlyAudits(column string) bool {

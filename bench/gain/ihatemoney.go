@@ -104,6 +104,6 @@ func (m *iHateMoney) deleteBill(ctx context.Context, u user) error {
 func (b *budget) newBill(u user) object {
 	return object{
 		"date": "2026-02-01", "what": pick(u, []string{"Groceries", "Rent", "Tickets"}), "amount": fmt.Sprint(1 + u.IntN(90)), "bill_type": "Expense",
-		"payer": pick(u, b.persons[:]), "payed_for": b.persons[u.IntN(2):],
+		"payer": pick(u, b.persons[:]), "payed_for": b.persons[u.IntN(2):], //nolint:misspell // the name in its API
 	}
 }

@@ -78,8 +78,13 @@ func parseOptions(args []string) (o options, err error) {
 	}
 	slices.Sort(o.shards)
 	known := []application{
-		{"music", installMusic}, {"Miniflux", installMiniflux}, {"social", installSocial}, {"Gitea", installGitea},
-		{"Oscar", installOscar}, {"django-todo", installTodo}, {"IHateMoney", installIHateMoney},
+		{"music", installMusic},
+		{"Miniflux", installMiniflux},
+		{"social", installSocial},
+		{"Gitea", installGitea},
+		{"Oscar", installOscar},
+		{"django-todo", installTodo},
+		{"IHateMoney", installIHateMoney},
 	}
 	for name := range strings.SplitSeq(*names, ",") {
 		i := slices.IndexFunc(known, func(a application) bool { return strings.EqualFold(a.name, name) })

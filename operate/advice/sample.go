@@ -2,7 +2,6 @@ package advice
 
 import (
 	"context"
-	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -177,7 +176,8 @@ func (m *model) readStatistics(ctx context.Context) {
 		if distinct < 0 {
 			distinct *= -t.rows / shards
 		}
-		collisions := squares + null*null + math.Pow(1-share-null, 2)/max(distinct-common, 1)
+		rest := 1 - share - null
+		collisions := squares + null*null + rest*rest/max(distinct-common, 1)
 		t.columns[row[2]].values = values{distinct: distinct * shards, collisions: collisions / shards, top: max(top, null) / shards, null: null / shards}
 	}
 }
