@@ -105,11 +105,23 @@ func TestChoiceGivesWay(t *testing.T) {
 			` ALTER TABLE summed ADD FOREIGN KEY (boss) REFERENCES "User"; INSERT INTO summed VALUES (1), (2), (3); REFRESH MATERIALIZED VIEW sums; SELECT * FROM sums`},
 		{"loose", "sharded revised.loose by boss", `CREATE TABLE loose (id int PRIMARY KEY, boss int NOT NULL); CREATE TABLE tight (a int, b int, c int, x int REFERENCES loose);` +
 			` ALTER TABLE loose ADD FOREIGN KEY (boss) REFERENCES "User" NOT VALID; SELECT conname, convalidated FROM pg_constraint WHERE conname ~ '^(loose|tight)_.*fkey'`},
-		{"users", "sharded revised.users by id", "CREATE TABLE staged (id int PRIMARY KEY); INSERT INTO staged SELECT generate_series(1, 8); ALTER TABLE staged RENAME TO users"},
+		{"tight", "reference revised.tight", "INSERT INTO tight (a) VALUES (5); ALTER TABLE tight ADD CONSTRAINT k FOREIGN KEY (a) REFERENCES loose NOT VALID;" +
+			" ALTER TABLE tight DROP CONSTRAINT k, ADD CONSTRAINT k FOREIGN KEY (a) REFERENCES loose"},
+		{"both_", "reference revised.both_", "CREATE TABLE both_ (owner_id int NOT NULL); INSERT INTO both_ VALUES (1), (2), (3);" +
+			" ALTER TABLE both_ DROP owner_id, ADD owner_id text, ADD user_id int NOT NULL DEFAULT 1"},
+		{"users", "sharded revised.users by id", "CREATE TABLE staged (id int PRIMARY KEY); INSERT INTO staged SELECT generate_series(1, 8);" +
+			" ALTER TABLE staged ADD FOREIGN KEY (id) REFERENCES loose NOT VALID; ALTER TABLE staged RENAME TO users"},
 		{"kept", "sharded revised.kept by boss", "CREATE TABLE next (boss int NOT NULL); INSERT INTO next SELECT generate_series(1, 8); BEGIN; DROP TABLE kept; ALTER TABLE next RENAME TO kept; COMMIT"},
 	} {
 		d.compareEach(append(strings.Split(test.sql, ";"), "SELECT * FROM "+test.table)...)
 		wantTable(t, d.proxy, test.table, test.want)
+	}
+	d.compareEach("CREATE TABLE drawn (owner_id int NOT NULL)", "INSERT INTO drawn VALUES (1), (2), (3)", "ALTER TABLE drawn DROP owner_id, ADD owner_id uuid DEFAULT gen_random_uuid()")
+	const values = "SELECT string_agg(owner_id::text, ',' ORDER BY owner_id) FROM revised.drawn"
+	for _, shard := range cluster.Shards[1:] {
+		if got, want := onShard(t, shard, values)[0][0], onShard(t, cluster.Shards[0], values)[0][0]; got != want {
+			t.Errorf("shard %s has %s in drawn, the first one has %s", shard.Name, got, want)
+		}
 	}
 	const again = `DO $$ BEGIN ALTER TABLE notes ADD CONSTRAINT again FOREIGN KEY (owner_id) REFERENCES posts; EXCEPTION WHEN duplicate_object THEN NULL; END $$`
 	d.compareEach(again, again, "INSERT INTO notes VALUES (1, 1)")

@@ -112,7 +112,7 @@ func (s *change) committed(t *topology.Table) bool {
 
 // staysLoose reports whether a foreign key is NOT VALID by the will of a user. The planner also has those added so that seem to lead to other shards.
 func (s *change) staysLoose(t *topology.Table, f *topology.ForeignKey) bool {
-	return f.Unchecked && (s.applied.NotValid || wasUnchecked(s.before.Tables[t.TableName], f.Name))
+	return f.Unchecked && (s.applied.NotValid || s.wasUnchecked(t, f.Name))
 }
 
 // mayGrant reports whether a table is empty, stays so until the transaction ends, and can get its placement. It may reduce the wish for a parent to one for a shard key.

@@ -48,7 +48,11 @@ func (s *change) changePlacement(ctx context.Context) error {
 			return "ALTER TABLE", nil
 		}
 		s.PlanAnew() // the statement finds the rows at their new placements
-		return s.apply(ctx)
+		tag, err := s.apply(ctx)
+		if e := s.t.DDL.Extends; err == nil && e != nil {
+			err = s.alignColumns(ctx, e, s.own().Tables[e.Table.TableName])
+		}
+		return tag, err
 	})
 }
 

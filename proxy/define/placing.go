@@ -67,7 +67,7 @@ func (s *change) beginPlacing(name topology.TableName, to topology.Placement, al
 	used := slices.Concat(schema.WithParts(tables[0]), tables[1:])
 	p = &placing{change: s, links: linksOf(schema, used)}
 	for _, l := range p.links {
-		if l.loose && !wasUnchecked(s.before.Tables[l.table.TableName], l.key.Name) { // the statement has just added it, and may have left the check for later
+		if l.loose && !s.wasUnchecked(l.table, l.key.Name) { // the statement has just added it, and may have left the check for later
 			l.loose = s.applied.NotValid
 		}
 		used = append(used, l.table, l.parent)
@@ -99,9 +99,14 @@ func (s *change) beginPlacing(name topology.TableName, to topology.Placement, al
 	return p, nil
 }
 
-// wasUnchecked reports whether t, which may be nil, has a foreign key of this name that is NOT VALID.
-func wasUnchecked(t *topology.Table, name string) bool {
-	return t != nil && slices.ContainsFunc(t.ForeignKeys, func(f topology.ForeignKey) bool { return f.Name == name && f.Unchecked })
+// wasUnchecked reports whether a foreign key was there before the statement, and was NOT VALID.
+func (s *change) wasUnchecked(t *topology.Table, name string) bool {
+	was := s.before.Tables[t.TableName]
+	if s.applied.Renamed != nil && t.TableName == s.applied.Renames {
+		was = s.applied.Renamed
+	}
+	return was != nil && !slices.Contains(s.applied.Drops, name) &&
+		slices.ContainsFunc(was.ForeignKeys, func(f topology.ForeignKey) bool { return f.Name == name && f.Unchecked })
 }
 
 // member returns the table of the placing that is t, or of which t is a partition. It returns nil for other tables.

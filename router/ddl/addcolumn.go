@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 
+	pg "github.com/pganalyze/pg_query_go/v6"
+
 	"shardproxy/router/sqltext"
 	"shardproxy/topology"
 )
@@ -24,6 +26,20 @@ type Alignment struct {
 	SetAll string // takes one row in an array of text, and gives its values to all rows
 	Part   string // makes numbers negative, so that a unique one can pass from one row to another; "" without such columns
 	SetAny string // takes all rows in such an array, and gives each row its own values; "" where PostgreSQL lets nobody set them
+}
+
+// forgetDropped takes the columns that the statement drops out of Table: a new column may have such a name.
+func (e *Extension) forgetDropped(s *pg.AlterTableStmt) {
+	rest := *e.Table
+	rest.Columns = slices.DeleteFunc(slices.Clone(rest.Columns), func(column topology.Column) bool {
+		return slices.ContainsFunc(s.Cmds, func(n *pg.Node) bool {
+			c := n.GetAlterTableCmd()
+			return c.Subtype == pg.AlterTableType_AT_DropColumn && c.Name == column.Name
+		})
+	})
+	if len(rest.Columns) < len(e.Table.Columns) {
+		e.Table = &rest
+	}
 }
 
 // Rows gives SQL that reports whether the table has rows.

@@ -20,6 +20,7 @@ func (p *Planner) alterTable(s *pg.AlterTableStmt) {
 		p.setPlacement(s, table, o)
 		return
 	}
+	chosen := table
 	table = p.withdrawChoice(s, table)
 	d := &definition{name: table.TableName, kind: table.Kind, key: table.KeyColumn(), primary: table.Primary, columns: slices.Clone(table.Columns), parts: table.InParts()}
 	d.inherits = table.Parent != (topology.TableName{}) && table.Whole == nil
@@ -38,6 +39,12 @@ func (p *Planner) alterTable(s *pg.AlterTableStmt) {
 		p.Change.Instead = p.deparse(&pg.Node{Node: &pg.Node_AlterTableStmt{AlterTableStmt: s}})
 	}
 	p.leaveParent(s, table)
+	if kind, _, _, _ := p.schema.Rules.Place(d.name, d.columns); table != chosen && kind.Replicated() { // without a mark, it may get a new choice
+		p.Change.Mark = &TableMark{d.name, ""}
+	}
+	if e := p.Change.Extends; e != nil {
+		e.forgetDropped(s)
+	}
 	p.Change.Retypes = p.Change.Retypes && p.Change.Placement == nil // the change of the placement makes all triggers anew
 	kept := func(c topology.Column) bool { return c.Name == d.key }
 	dropsKey := func(n *pg.Node) bool {
@@ -126,7 +133,7 @@ func (p *Planner) alterCommand(table *topology.Table, d *definition, c *pg.Alter
 	case pg.AlterTableType_AT_AddColumn:
 		def := c.Def.GetColumnDef()
 		d.columns = append(d.columns, newColumn(def))
-		if table.Kind.Replicated() && p.Change.Extends == nil && p.Change.Placement == nil {
+		if table.Kind.Replicated() && p.Change.Extends == nil {
 			p.Change.Extends = &Extension{Table: table}
 		}
 		p.shardExtended(table, d)
@@ -165,6 +172,8 @@ func (p *Planner) alterCommand(table *topology.Table, d *definition, c *pg.Alter
 		if isKey && !p.schema.PlacesNull() {
 			p.keyAltered(table)
 		}
+	case pg.AlterTableType_AT_DropConstraint:
+		p.Change.Drops = append(p.Change.Drops, c.Name)
 	case pg.AlterTableType_AT_AddConstraint:
 		p.constraint(d, c.Def.GetConstraint())
 	case pg.AlterTableType_AT_AttachPartition, pg.AlterTableType_AT_AddInherit:

@@ -36,6 +36,7 @@ type Change struct {
 	// Foreign keys that may refer to rows of other shards.
 	NotValid  bool            // the new ones need not hold for the rows that are there
 	Lifts     *topology.Table // the new ones belong to this partitioned table; Instead adds them to one partition: see lift
+	Drops     []string        // the names of the constraints that it drops; a new one may have such a name
 	Validates []Validated     // existing ones whose rows are to be checked
 
 	// Statements with a query.

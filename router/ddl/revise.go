@@ -44,9 +44,6 @@ func (p *Planner) withdrawChoice(s *pg.AlterTableStmt, table *topology.Table) *t
 	}
 	p.warn("the statement does not fit the shard key " + quoteName(key) + " that the proxy has chosen, so table " + quoteName(table.Name) + " is a reference table now, unless it is empty and has another owner")
 	p.changePlacement(&PlacementChange{Table: table, Runs: true})
-	if kind, _, _, _ := p.schema.Rules.Place(table.TableName, table.Columns); kind.Replicated() {
-		p.Change.Mark = &TableMark{table.TableName, ""}
-	}
 	reference := *table
 	reference.Kind, reference.Key, reference.KeyType, reference.ReferredByChildren, reference.Mark = topology.Reference, -1, topology.KeyNone, nil, topology.MarkOf("")
 	return &reference
