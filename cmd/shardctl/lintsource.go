@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"shardproxy/internal/textfile"
+	"shardproxy/operate/advice"
 	"shardproxy/router"
 	"shardproxy/router/sqltext"
 )
@@ -77,7 +78,7 @@ func (w *workload) readStatements(ctx context.Context, conn *pgconn.PgConn, hint
 	}
 	for _, row := range results[0].Rows {
 		sql := string(row[0])
-		if hint != "" && strings.Contains(sql, "shardproxy") || strings.Contains(sql, "FROM pg_stat_statements s WHERE dbid") { // ours
+		if hint != "" && strings.Contains(sql, "shardproxy") || strings.Contains(sql, advice.SampleAlias) || strings.Contains(sql, "FROM pg_stat_statements s WHERE dbid") { // ours
 			continue
 		}
 		calls, _ := strconv.ParseInt(string(row[1]), 10, 64)

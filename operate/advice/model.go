@@ -106,7 +106,7 @@ func newModel(p *Plan, statements []Statement, sizes [2]int) *model {
 	var shapes []*shape
 	for _, s := range statements {
 		text := WithSequence(s.SQL, sequence)
-		if usage, ok := router.UsageOf(sharded, m.env, text); ok && !strings.Contains(text, ownName) {
+		if usage, ok := router.UsageOf(sharded, m.env, text); ok && !strings.Contains(text, ownName) && !strings.Contains(text, SampleAlias) {
 			shapes = append(shapes, &shape{Statement: s, Usage: usage, text: text, weight: max(float64(s.Calls), 1), footprints: map[uint64]*router.Footprint{}})
 		}
 	}

@@ -238,10 +238,15 @@ func (p *Plan) followSchema() {
 	p.relations = written
 }
 
-// choose is Chooser.Choose for a table with rows, of which some may lack their parent.
+// choose is Chooser.Choose for a table with rows, of which some may lack their parent. A column that refers to the parent's shard key becomes a shard key
+// itself: the rows have the same shards, and a rule needs no further step.
 func (p *Plan) choose(chooser *topology.Chooser, t *topology.Table) topology.Placement {
 	to := chooser.Choose(t)
-	if f := p.Schema.ColocationKey(t, to.Parent); f != nil && p.db.unvalidated[foreignKey{t.TableName, f.Name}] {
+	f := p.Schema.ColocationKey(t, to.Parent)
+	if f == nil {
+		return to
+	}
+	if parent := p.Schema.KeyParent(f); p.db.unvalidated[foreignKey{t.TableName, f.Name}] || f.To[0] == parent.KeyColumn() && parent.Colocation == nil {
 		return topology.Placement{Key: to.Parent}
 	}
 	return to

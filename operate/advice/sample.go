@@ -15,6 +15,9 @@ const (
 	sampleBytes = 200  // of a text
 )
 
+// SampleAlias tells the queries for samples from those of the application. It lacks the prefix ownName, with which a proxy would refuse their LIMIT.
+const SampleAlias = `"shardproxy sample"`
+
 // sample has some rows of a table, with the columns that the model uses. NULL is "".
 type sample struct {
 	columns []string
@@ -81,7 +84,7 @@ func (t *table) selectSample() string {
 	for _, name := range t.sample.columns {
 		list = append(list, "pg_catalog.left("+topology.Identifier(name)+"::pg_catalog.text, "+strconv.Itoa(sampleBytes)+")")
 	}
-	return "SELECT " + strings.Join(list, ", ") + " FROM " + t.SQL() + " AS " + ownName + "sample"
+	return "SELECT " + strings.Join(list, ", ") + " FROM " + t.SQL() + " AS " + SampleAlias
 }
 
 func (s *sample) add(rows [][]string) {
