@@ -24,9 +24,9 @@ type wish struct {
 // chooseRounds bounds how often one statement lets tables follow each other. No real schema has a longer chain of parents.
 const chooseRounds = 32
 
-// wishes returns the wishes that have come up since the schema before, in the order of the names.
-func (s *change) wishes(before *topology.Schema) (list []wish) {
-	own := s.own()
+// wishes returns the wishes that have come up by the statement, in the order of the tables' names.
+func (s *change) wishes() (list []wish) {
+	before, own := s.before, s.own()
 	tables, attracts := s.changedPart().Now.Tables, false
 	for name, t := range tables {
 		was := before.Tables[name]
@@ -74,7 +74,7 @@ func (s *change) chooseEmpty(ctx context.Context) (placed bool, err error) {
 	var unchecked []globalindex.Reference // the planner has had these added as NOT VALID, because they seemed to lead to other shards
 	stay := make(map[topology.TableName]bool)
 	for range chooseRounds {
-		list := slices.DeleteFunc(s.wishes(s.before), func(w wish) bool { return stay[w.table.TableName] })
+		list := slices.DeleteFunc(s.wishes(), func(w wish) bool { return stay[w.table.TableName] })
 		if len(list) == 0 {
 			break
 		}
@@ -110,7 +110,7 @@ func (s *change) committed(t *topology.Table) bool {
 	return s.State().Cluster.Snapshot().Schema.Knows(s.current(), t)
 }
 
-// staysLoose reports whether a foreign key is NOT VALID by the will of a user. The planner also has those added so that seem to lead to other shards.
+// staysLoose reports whether a foreign key is NOT VALID by the will of a user. The planner also adds a foreign key as NOT VALID if the key seems to lead to other shards.
 func (s *change) staysLoose(t *topology.Table, f *topology.ForeignKey) bool {
 	return f.Unchecked && (s.applied.NotValid || s.wasUnchecked(t, f.Name))
 }
@@ -244,7 +244,7 @@ func (s *change) placeAs(ctx context.Context, name topology.TableName, to topolo
 	return s.mark(ctx, &ddl.TableMark{Table: name, Text: mark})
 }
 
-// tellChoice tells the client of a table's new placement. For a new table that is left to tellCreated.
+// tellChoice tells the client of a table's new placement. For a new table, tellCreated sends the notice.
 func (s *change) tellChoice(name topology.TableName) {
 	if create := s.applied.Create; s.own().Levels.ByOwners && (create == nil || create.Name != name) {
 		s.Notice(ddl.ChoiceNotice(s.own(), s.own().Tables[name]))
@@ -262,7 +262,7 @@ func (s *change) tellCreated() {
 	}
 }
 
-// validateLocal validates those of some foreign keys that stay on one shard after all.
+// validateLocal validates each foreign key of list that stays on one shard after all.
 func (s *change) validateLocal(ctx context.Context, list []globalindex.Reference) error {
 	own := s.own()
 	var statements []string
@@ -299,12 +299,12 @@ func (s *change) confirmPlacement(ctx context.Context, t *topology.Table) error 
 }
 
 // holdUnlessEmpty has others wait for a table and its children. A migration that revises the proxy's own choice needs no hold for a table that others do not
-// know. Nor does it for an empty table that stays sharded, as the fence refuses what a stale plan would write.
+// know. An empty table that stays sharded needs none either, as the fence refuses the rows of a stale plan.
 func (s *change) holdUnlessEmpty(ctx context.Context, p *ddl.PlacementChange, hold topology.TableHold) error {
 	if s.revisesUnknown(p) {
 		return nil
 	}
-	if p.Runs && s.planned().Levels.ByOwners && s.planned().Open(p.Table) && p.To.Kind().ByKey() {
+	if s.revises(p) && p.To.Kind().ByKey() {
 		if empty, err := s.isEmpty(ctx, p.Table, false); err != nil { // lockPlaced refuses an old snapshot
 			return err
 		} else if empty {
@@ -317,7 +317,12 @@ func (s *change) holdUnlessEmpty(ctx context.Context, p *ddl.PlacementChange, ho
 	return s.holdAll(ctx, p.Children)
 }
 
+// revises reports whether a statement of a migration changes a placement that no user has ordered.
+func (s *change) revises(p *ddl.PlacementChange) bool {
+	return p.Runs && s.planned().Levels.ByOwners && s.planned().Open(p.Table)
+}
+
 // revisesUnknown reports whether a statement revises the proxy's choice for tables that its own transaction has created.
 func (s *change) revisesUnknown(p *ddl.PlacementChange) bool {
-	return p.Runs && s.planned().Levels.ByOwners && s.planned().Open(p.Table) && !s.committed(p.Table) && !slices.ContainsFunc(p.Children, s.committed)
+	return s.revises(p) && !s.committed(p.Table) && !slices.ContainsFunc(p.Children, s.committed)
 }

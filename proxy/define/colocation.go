@@ -24,7 +24,7 @@ func (s *change) placeRestored(ctx context.Context) error {
 		}
 		tried := make(map[topology.TableName]bool)
 		for {
-			list := slices.DeleteFunc(s.wishes(s.before), func(w wish) bool { return tried[w.table.TableName] })
+			list := slices.DeleteFunc(s.wishes(), func(w wish) bool { return tried[w.table.TableName] })
 			if len(list) == 0 {
 				return tag, nil
 			}
