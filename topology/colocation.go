@@ -128,8 +128,6 @@ func (s *Schema) couldLive(t, parent *Table, f *ForeignKey) bool {
 
 // ColocationKey returns the foreign key of this one column, if the rows of t can be co-located with others by it, else nil.
 func (s *Schema) ColocationKey(t *Table, column string) *ForeignKey {
-	reference := *t
-	reference.Kind = Reference
 	for i := range t.ForeignKeys {
 		f := &t.ForeignKeys[i]
 		if !slices.Equal(f.Columns, []string{column}) {
@@ -139,7 +137,7 @@ func (s *Schema) ColocationKey(t *Table, column string) *ForeignKey {
 		if parent := s.ParentOf(f); parent != nil && parent.HoldsKeys() { // a foreign key to a table of keys is always DEFERRABLE
 			asked.Deferrable = f.Late || f.Marked
 		}
-		if parent := s.KeyParent(f); parent != t && s.couldLive(&reference, parent, &asked) {
+		if parent := s.KeyParent(f); parent != t && s.CouldLiveWith(t, column, parent, &asked) {
 			return f
 		}
 	}
