@@ -59,7 +59,7 @@ func (s *settler) atomically(ctx context.Context, statement func() (string, erro
 		}
 		return "", errSent
 	}
-	if err := s.fireDeferred(ctx); err != nil {
+	if err := s.beforeCommit(ctx); err != nil {
 		_ = s.control.rollback()
 		return "", err
 	}
