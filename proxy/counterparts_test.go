@@ -100,7 +100,9 @@ func TestKeyThatOutlivedItsParent(t *testing.T) {
 	c.does("DELETE FROM posts WHERE id = 3")
 
 	like := fmt.Sprintf("INSERT INTO likes VALUES (%d, 3)", k.keyOn(0, 0))
-	for _, sql := range []string{like, "BEGIN; " + like} {
+	c.does("CREATE TABLE views (user_id bigint, post_id int REFERENCES posts INITIALLY DEFERRED)")
+	view := strings.Replace(like, "likes", "views", 1)
+	for _, sql := range []string{like, "BEGIN; " + like, view, "SELECT 1; " + view, "BEGIN; " + view + "; COMMIT"} {
 		if got := c.query(sql); !strings.Contains(got, "23503") {
 			t.Errorf("%s gives %s, want 23503", sql, got)
 		}
@@ -112,6 +114,33 @@ func TestKeyThatOutlivedItsParent(t *testing.T) {
 	c.does("DELETE FROM posts WHERE id = 3")
 	if n := k.count(0, "SELECT 1 FROM likes WHERE post_id = 3"); n != 0 {
 		t.Errorf("%d likes have outlived their post, want none", n)
+	}
+}
+
+// TestKeyThatArrivesWithACopy: while a new row looks for its parent in vain, the mover brings the parent's key with an outdated copy of another row.
+func TestKeyThatArrivesWithACopy(t *testing.T) {
+	k := newUpgradedKit(t)
+	c, other := k.connect(), k.connect()
+	k.withLikes(c)
+	c.does("CREATE TABLE views (user_id bigint NOT NULL, post_id int REFERENCES posts ON DELETE CASCADE INITIALLY DEFERRED)")
+	k.srv.Publish(k.apply(topology.SetMoving{Moving: topology.Moving{ID: 1, Source: "s2", Target: "s1", Ranges: k.srv.Snapshot().Ranges()[1:2]}}))
+	for i, table := range []string{"likes", "views"} {
+		post := 10 + i
+		c.does(fmt.Sprintf("INSERT INTO posts VALUES (%d, %d)", post, k.keyOn(2, 0)))
+		other.does("BEGIN")
+		other.does(fmt.Sprintf("SELECT FROM posts WHERE user_id = %d FOR UPDATE", k.keyOn(2, 0)))
+		c.send(&pgproto3.Query{String: fmt.Sprintf("INSERT INTO %s VALUES (%d, %d)", table, k.keyOn(0, 0), post)})
+		waitFor(t, "the new row waits for its parent", func() bool {
+			return k.count(2, "SELECT 1 FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'") == 1
+		})
+
+		k.ask(0, fmt.Sprintf("SET session_replication_role = replica; INSERT INTO likes VALUES (%d, %d); RESET session_replication_role", k.keyOn(1, 0), post))
+		other.does(fmt.Sprintf("DELETE FROM posts WHERE user_id = %d AND id = %d", k.keyOn(2, 0), post))
+		other.does("COMMIT")
+
+		if got := c.answer("Z"); !strings.Contains(got, "E:23503") {
+			t.Errorf("the row of %s without a parent gets %s, want 23503", table, got)
+		}
 	}
 }
 
