@@ -173,15 +173,20 @@ func (p *Plan) followOwner() error {
 	for _, t := range p.Tables() {
 		for i := range t.ForeignKeys {
 			f := &t.ForeignKeys[i]
-			column := f.Columns[0]
-			fits := hashable(t, column) && columnOf(t, column).NotNull && !slices.Contains(resetColumns(t), column)
-			if t != owner && p.Schema.ParentOf(f) == owner && slices.Equal(f.To, owner.Primary) && fits && (f.Cascades || !p.rules.Names(t.TableName)) {
-				p.setRule(t.TableName, column, "each row refers to a row of "+Short(name))
+			if p.couldOwn(owner, t, f) && (f.Cascades || !p.rules.Names(t.TableName)) {
+				p.setRule(t.TableName, f.Columns[0], "each row refers to a row of "+Short(name))
 			}
 		}
 	}
 	p.place()
 	return nil
+}
+
+// couldOwn reports whether each row of t refers to the primary key of owner by f, whose column could be a shard key.
+func (p *Plan) couldOwn(owner, t *topology.Table, f *topology.ForeignKey) bool {
+	column := f.Columns[0]
+	fits := len(f.Columns) == 1 && hashable(t, column) && columnOf(t, column).NotNull && !slices.Contains(resetColumns(t), column)
+	return fits && owner != nil && t != owner && p.Schema.ParentOf(f) == owner && slices.Equal(f.To, owner.Primary)
 }
 
 // resetColumns returns the columns that foreign keys set to NULL or to their default.

@@ -74,7 +74,7 @@ func TestPropose(t *testing.T) {
 	if err := p.Write(&out, nil, &Advice{Shards: 4}); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"through a proxy:\n  \"public\".\"totals\"", "edits: account_id leads to other shards"} {
+	for _, want := range []string{"through a proxy:\n  \"public\".\"totals\"", "edits: account_id leads to other shards", "\nALTERNATIVE  ", "\n--owner "} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("the advice without statements lacks %q:\n%s", want, &out)
 		}

@@ -18,7 +18,7 @@ const (
 	statementWidth     = 130 // in characters
 )
 
-// Write writes the plan for people: the place of each table, how the statements would run, the gain, and what bounds it. a is the advice that has led to the plan.
+// Write writes the plan for people: the place of each table, how the statements would run, the gain, what bounds it, and the alternatives. a is the advice that has led to the plan.
 func (p *Plan) Write(out io.Writer, statements []Statement, a *Advice) error {
 	shards := a.Shards
 	judged, err := p.Judge(statements, shards)
@@ -33,35 +33,23 @@ func (p *Plan) Write(out io.Writer, statements []Statement, a *Advice) error {
 		place, why := p.explain(t)
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", Short(t.TableName), sizeText(p.db.size(t)), place, why)
 	}
-	var bytes, spread, calls, onOne, lookUp, refused int64
-	for _, t := range p.Tables() {
-		if bytes += p.db.size(t); t.Kind.ByKey() {
-			spread += p.db.size(t)
-		}
-	}
-	fmt.Fprintf(w, "\nWith %d shards, each has about %s of today's %s.\n", shards, sizeText(bytes-spread+spread/int64(shards)), sizeText(bytes))
-	for _, j := range judged {
-		switch calls += j.Calls; {
-		case j.Refuses():
-			refused += j.Calls
-		case j.OnOne() && j.looksUp:
-			onOne, lookUp = onOne+j.Calls, lookUp+j.Calls
-		case j.OnOne():
-			onOne += j.Calls
-		}
-	}
-	if calls > 0 {
+	o := p.outcomeOf(judged)
+	fmt.Fprintf(w, "\nWith %d shards, each has about %s of today's %s.\n", shards, sizeText(o.bytes-o.spread+o.spread/int64(shards)), sizeText(o.bytes))
+	if o.calls > 0 {
 		fmt.Fprintf(w, "One shard answers %s of the %d calls that use tables; %s first ask a global index for that shard. %s need several shards, %s are refused.\n",
-			percent(onOne, calls), calls, percent(lookUp, calls), percent(calls-onOne-refused, calls), percent(refused, calls))
+			percent(o.onOne, o.calls), o.calls, percent(o.lookUp, o.calls), percent(o.calls-o.onOne-o.refused, o.calls), percent(o.refused, o.calls))
 		a.writeSteps(w, "by the schema")
 	}
-	if calls > 0 && a.Calls < callsLeast {
+	if o.calls > 0 && a.Calls < callsLeast {
 		fmt.Fprintf(w, "The load changes no placement, because it has fewer than %d calls.\n", callsLeast)
 	}
-	writeRefused(w, judged, calls)
+	writeRefused(w, judged, o.calls)
 	a.writeBounds(w)
 	WriteList(w, "Materialized views that are refused until you drop and create them through a proxy", p.staleViews(shards))
 	WriteList(w, "Writes that will cost more", p.costs())
+	if !p.db.Fenced {
+		p.writeAlternatives(w, judged, shards)
+	}
 	return w.Flush()
 }
 
