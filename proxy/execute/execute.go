@@ -2,6 +2,7 @@ package execute
 
 import (
 	"context"
+	"slices"
 
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/rowbuf"
@@ -26,6 +27,7 @@ type executor struct {
 	*Statement
 	shards Shards
 
+	atHome  bool              // first may be the shard of Shards.AnyShard
 	first   topology.ShardID  // describes the statement and its subplans
 	params  []byte            // types of the statement's parameters, 4 bytes each
 	answer  []byte            // RowDescription or NoData of the statement, the whole message
@@ -80,6 +82,8 @@ func (x *executor) firstOf(shards []topology.ShardID) topology.ShardID {
 		return x.shards.AnyShard()
 	case x.Template.Traits.Single:
 		return 0
+	case x.atHome && slices.Contains(shards, x.shards.AnyShard()):
+		return x.shards.AnyShard()
 	}
 	return shards[0]
 }

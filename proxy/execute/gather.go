@@ -32,6 +32,7 @@ func (x *executor) gather(ctx context.Context, op *router.Gather, merge *router.
 	if err := x.locate(ctx, g.locateScans); err != nil {
 		return "", err
 	}
+	x.atHome = g.endsAnywhere(out)
 	return x.transact(ctx, g.needs, func() (string, error) {
 		if merge != nil && out.Rows == nil && out.Copy == nil && x.Template.State.Cursor == "" && len(g.needs.Shards) <= x.shards.State().ShardsAtOnce {
 			if merged, err := g.merge(ctx, merge, out); merged || err != nil {
@@ -47,6 +48,14 @@ func (x *executor) gather(ctx context.Context, op *router.Gather, merge *router.
 		}
 		return tag, err
 	})
+}
+
+// endsAnywhere reports whether any of the shards can run the final step. Else the lowest one does, and works most. A kept description has no OID
+// that differs between shards. A statement that takes its backends in waves must hold the lowest first, or two of them could wait for each other's.
+func (g *gathering) endsAnywhere(out *Sink) bool {
+	t := g.Template
+	reads := !t.Traits.Write && !t.Traits.First && !g.op.Writes && !g.Nested && t.State.Cursor == "" && out.Copy == nil
+	return reads && len(g.needs.Shards) <= g.shards.State().ShardsAtOnce && g.op.Kept.Described(g.original().Types) != nil
 }
 
 // locateScans sets on and needs.
