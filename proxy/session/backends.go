@@ -9,8 +9,6 @@ import (
 
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/cluster"
-	"shardproxy/proxy/transaction"
-	"shardproxy/router"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
@@ -139,6 +137,9 @@ func (s *backends) enter(l *lane) error {
 	if err := s.stamp(l); err != nil {
 		return err
 	}
+	if err := s.settleAtHome(l); err != nil {
+		return err
+	}
 	if s.tx.Open && !l.begun && l.synced {
 		if err := s.joinTransaction(l); err != nil {
 			return err
@@ -235,64 +236,6 @@ func (s *backends) stamp(l *lane) error {
 		l.stamped = epoch
 	}
 	return nil
-}
-
-// anyShard returns the shard for a statement that every shard can answer: one on which the session has a backend already, or else
-// the session's home.
-func (s *backends) anyShard() topology.ShardID {
-	if s.parameters.bound != unbound {
-		return s.parameters.bound
-	}
-	if l := s.holder(); l != nil {
-		return l.shard
-	}
-	// The snapshots of shards differ in their copies of a reference table. A stream of changes continues that of the first shard.
-	if s.tx.Has(func(e transaction.Logged) bool { return e.Snapshots != nil }) {
-		return 0
-	}
-	if len(s.lanes) > 0 {
-		return s.lanes[0].shard
-	}
-	if n := len(s.routes.Snap.Shards); int(s.preferred) >= n {
-		s.preferred %= topology.ShardID(n)
-	}
-	return s.nextUsable(s.preferred)
-}
-
-// firstOf returns the first of the shards that a statement runs on, which describes the statement. With temporary tables only the backend that has them
-// can do that, and with single tables the first shard.
-func (s *backends) firstOf(t *router.Template, shards []topology.ShardID) topology.ShardID {
-	if t.Traits.Temporary || t.Traits.Single {
-		return s.anyShardFor(t)
-	}
-	return shards[0]
-}
-
-// anyShardFor is AnyShard for a shard that is to describe a statement. Some single tables exist on the first shard only.
-func (s *backends) anyShardFor(t *router.Template) topology.ShardID {
-	if t.Traits.Single && !t.Traits.Temporary && s.parameters.bound == unbound {
-		return firstShard
-	}
-	return s.anyShard()
-}
-
-// nextUsable returns shard, or the next one if an operator has paused shard or its primary is away. It is for statements that any shard can
-// answer.
-func (s *backends) nextUsable(shard topology.ShardID) topology.ShardID {
-	shards := s.routes.Snap.Shards
-	n := topology.ShardID(len(shards))
-	for shards[shard].State == topology.ShardJoining { // this ends: shards that own keys are not joining
-		shard = (shard + 1) % n
-	}
-	if !s.cluster.Pools.HeldBack(s.shardName(shard)) || s.cluster.Pools.Paused("") {
-		return shard
-	}
-	for i := range n {
-		if other := (shard + i) % n; !s.cluster.Pools.HeldBack(s.shardName(other)) && shards[other].State != topology.ShardJoining {
-			return other
-		}
-	}
-	return shard
 }
 
 // isConnected reports whether the server still holds the lane's connection. It looks only before a write outside of a transaction: if such a write gets

@@ -14,8 +14,8 @@ type identity struct {
 	user        *cluster.User
 	key         wire.CancelKey
 	started     time.Time
-	application string           // application_name of the startup message
-	preferred   topology.ShardID // the shard for statements that any shard can answer
+	application string // application_name of the startup message
+	home        home
 	pooling     cluster.PoolMode
 	tls         bool
 	offersTLS   bool

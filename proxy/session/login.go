@@ -41,7 +41,7 @@ func (s *Registry) Start(ctx context.Context, socket *wire.ClientConn, accepted 
 	}
 	s.cluster.Stats.Clients.Add(1)
 	c.routes = s.cluster.RoutesFor(user)
-	c.preferred = topology.ShardID(c.id % uint64(len(c.routes.Snap.Shards)))
+	c.home.shard = topology.ShardID(c.id % uint64(len(c.routes.Snap.Shards)))
 	c.parameters.defaults = s.cluster.Origins.Of(ctx, s.cluster.Snapshot(), user.ServerUser, s.cluster.Defaults.Load())
 	c.parameters.apply(backend.NoSettings)
 	if err := c.logIn(ctx, base); err != nil {

@@ -139,6 +139,7 @@ func (s *planner) destination(t *router.Template, sql string) ([]topology.ShardI
 		if t.Traits.First {
 			return append(s.stmt.shards[:0], 0), nil
 		}
+		s.backends.moveHome(t)
 	}
 	return append(s.stmt.shards[:0], s.backends.anyShard()), nil
 }

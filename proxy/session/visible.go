@@ -76,18 +76,24 @@ func (s *backends) awaitParts(l *lane) error {
 	if h.on == 0 || !h.snapshot || l.node != nil || s.tx.Failed || h.awaited[l.shard] == h.taken {
 		return nil
 	}
-	synced, groups := l.synced, h.on.Array()
-	bind := binary.BigEndian.AppendUint32([]byte{0, 0, 0, 1}, uint32(len(groups))) // one parameter, as text
-	s.answers.sendParse(l, transaction.AwaitParts, parseHidden)
-	l.runOwn(transaction.AwaitParts.Name, append(append(bind, groups...), 0, 0), executeHidden)
-	if synced && !l.begun { // without a transaction block the statement would run even if the wait failed
-		l.sync()
-		if err := s.answers.receive(l); err != nil {
-			return err
-		}
+	if err := s.waitForParts(l, h.on); err != nil {
+		return err
 	}
 	h.noteAwaited(l.shard)
 	return nil
+}
+
+// waitForParts has a lane wait for the prepared parts of transactions that also wrote on a shard of some groups.
+func (s *backends) waitForParts(l *lane, on transaction.Groups) error {
+	synced, groups := l.synced, on.Array()
+	bind := binary.BigEndian.AppendUint32([]byte{0, 0, 0, 1}, uint32(len(groups))) // one parameter, as text
+	s.answers.sendParse(l, transaction.AwaitParts, parseHidden)
+	l.runOwn(transaction.AwaitParts.Name, append(append(bind, groups...), 0, 0), executeHidden)
+	if !synced || l.begun {
+		return nil
+	}
+	l.sync() // without a transaction block the statement would run even if the wait failed
+	return s.answers.receive(l)
 }
 
 // passNotifications sends the client the notifications that have arrived, once the transactions of their senders are visible on all shards. While the
