@@ -67,13 +67,18 @@ func withOf(n *pg.Node) **pg.WithClause {
 	return new(*pg.WithClause)
 }
 
-// planSteps gives a statement Steps that would be refused without them, or could run on one shard only, as its WITH writes.
+// planSteps gives a statement Steps that would be refused without them, or could run on one shard only, as a query of its WITH must run once.
 func (a *placer) planSteps(n *pg.Node) {
+	n = a.hoistVolatile(n)
 	t, with := a.t, *withOf(n)
-	writes := func(n *pg.Node) bool { return n.GetCommonTableExpr().GetCtequery().GetSelectStmt() == nil }
+	once := func(c *pg.Node) bool {
+		return c.GetCommonTableExpr().GetCtequery().GetSelectStmt() == nil || joinedOf(n) != nil && a.isVolatile(c)
+	}
+	// A Gather would leave the volatile function to each shard of the write. That is right only for a table that one shard writes first or alone.
+	gathers := joinedOf(n) != nil && t.across.gather != nil && len(a.copies) == 0 && !t.Traits.Temporary && !t.Traits.Single && a.isVolatile(n)
 	switch {
-	case !slices.ContainsFunc(with.GetCtes(), writes), a.env.Bound, a.part != nil, a.oneRow, a.ends, t.across.repartition != nil, len(t.Refusal.Unknown) > 0, a.parseOnly, t.State.CallsSetConfig(), t.State.Pin, !a.rewritable(),
-		a.refusal == nil && (t.Kind != Keyed || t.Routing.Combine), a.awaitsNumbers():
+	case !slices.ContainsFunc(with.GetCtes(), once), a.env.Bound, a.part != nil, a.oneRow, a.ends, t.across.repartition != nil, len(t.Refusal.Unknown) > 0, a.parseOnly, t.State.CallsSetConfig(), t.State.Pin, !a.rewritable(),
+		a.refusal == nil && (t.Kind != Keyed || t.Routing.Combine) && !gathers, a.awaitsNumbers():
 		return
 	}
 	b := &stepper{placer: a, with: with, plain: map[string]bool{}, number: map[string]int{}, made: Steps{sql: a.sql}, wrote: map[*topology.Table]bool{}}
@@ -82,7 +87,7 @@ func (a *placer) planSteps(n *pg.Node) {
 		a.cacheable = a.cacheable && len(a.lits) == 0 // another text may have a plan
 		if a.refusal != nil {
 			a.refusal, a.drawRefusal, t.Refusal.Reason = b.why, nil, b.why
-		} else {
+		} else if !gathers {
 			t.Refusal.Reason = b.why
 		}
 		return
@@ -92,6 +97,52 @@ func (a *placer) planSteps(n *pg.Node) {
 	}
 	a.refusal, a.drawRefusal, a.numbers = nil, nil, nil
 	t.across.steps, t.Refusal.Reason, t.Routing.Combine, t.Traits.First, t.across.anchor, t.across.gather, t.across.replicated = &b.made, nil, true, false, nil, nil, nil
+}
+
+// joinedOf returns the FROM of an UPDATE or the USING of a DELETE, nil for another statement.
+func joinedOf(n *pg.Node) []*pg.Node {
+	if update := n.GetUpdateStmt(); update != nil {
+		return update.FromClause
+	}
+	return n.GetDeleteStmt().GetUsingClause()
+}
+
+// isVolatile reports whether n calls a function such as random, which changes nothing and gives another value each time.
+func (a *placer) isVolatile(n *pg.Node) bool {
+	return sqltree.Contains(n, func(n *pg.Node) bool {
+		name := sqltree.Last(sqltree.Names(n.GetFuncCall().GetFuncname()))
+		return a.schema.Functions[name].Volatility == topology.Volatile && (harmless[name] || harmlessExtension[name])
+	})
+}
+
+// hoistVolatile returns a write in which each volatile sub-query that it joins is a query of the WITH. Migrations give groups of rows an id so:
+//
+//	UPDATE events SET visit = v.id FROM (SELECT session, gen_random_uuid() AS id FROM events GROUP BY session) v WHERE …
+func (a *placer) hoistVolatile(n *pg.Node) *pg.Node {
+	hoisted := func(item *pg.Node) bool {
+		return item.GetRangeSubselect().GetAlias() != nil && !item.GetRangeSubselect().Lateral && a.isVolatile(item)
+	}
+	if !slices.ContainsFunc(joinedOf(n), hoisted) {
+		return n
+	}
+	n = proto.Clone(n).(*pg.Node)
+	with := cmp.Or(*withOf(n), new(pg.WithClause))
+	for _, item := range joinedOf(n) {
+		if sub := item.GetRangeSubselect(); hoisted(item) {
+			item.Node = &pg.Node_RangeVar{RangeVar: &pg.RangeVar{Relname: addQuery(with, sub.Subquery), Inh: true, Relpersistence: "p", Alias: sub.Alias}}
+		}
+	}
+	*withOf(n) = with
+	return n
+}
+
+// addQuery adds a query to a WITH, and returns its name.
+func addQuery(with *pg.WithClause, query *pg.Node) string {
+	name := "shardproxy_before" + strconv.Itoa(len(with.Ctes))
+	with.Ctes = append(with.Ctes, &pg.Node{Node: &pg.Node_CommonTableExpr{CommonTableExpr: &pg.CommonTableExpr{
+		Ctename: name, Ctequery: query, Ctematerialized: pg.CTEMaterialize_CTEMaterializeDefault,
+	}}})
+	return name
 }
 
 func (b *stepper) refuse(why, hint string) {
@@ -163,12 +214,8 @@ func (b *stepper) hoist(side *pg.SelectStmt) {
 	if !written || untyped || b.waits(query) {
 		return
 	}
-	name := "shardproxy_before" + strconv.Itoa(len(b.with.Ctes))
-	b.with.Ctes = append(b.with.Ctes, &pg.Node{Node: &pg.Node_CommonTableExpr{CommonTableExpr: &pg.CommonTableExpr{
-		Ctename: name, Ctequery: query, Ctematerialized: pg.CTEMaterialize_CTEMaterializeDefault,
-	}}})
 	proto.Reset(side)
-	proto.Merge(side, selectOf("SELECT * FROM "+name))
+	proto.Merge(side, selectOf("SELECT * FROM "+addQuery(b.with, query)))
 }
 
 // uses gives the names of the WITH that stand in n.

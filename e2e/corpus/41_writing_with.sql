@@ -1,6 +1,6 @@
 --- WITH queries that write rows of several shards.
 
-DROP TABLE IF EXISTS ww_todo, ww_done, ww_people, ww_profile, ww_kind, ww_job CASCADE
+DROP TABLE IF EXISTS ww_todo, ww_done, ww_people, ww_profile, ww_kind, ww_job, ww_hits CASCADE
 
 CREATE TABLE ww_todo (id int PRIMARY KEY, user_id int, task text, done bool NOT NULL DEFAULT false)
 
@@ -90,6 +90,32 @@ WITH p AS (INSERT INTO ww_people (email) SELECT 'e' || i FROM generate_series(1,
 WITH p AS (INSERT INTO ww_people (email) VALUES ('z@x'), ('a@x') RETURNING id) SELECT * FROM p
 
 SELECT id, email FROM ww_people WHERE email < 'e' ORDER BY id
+
+--- A volatile query that a write joins runs once, so that rows of several shards get the same value
+
+CREATE TABLE ww_hits (user_id int, page int, visit uuid)
+
+INSERT INTO ww_hits SELECT i % 7, i % 3 FROM generate_series(1, 42) i
+
+UPDATE ww_hits h SET visit = v.id FROM (SELECT DISTINCT p.page, gen_random_uuid() AS id FROM (SELECT DISTINCT page FROM ww_hits) p) v WHERE h.page = v.page
+
+SELECT page, count(visit), count(DISTINCT visit) FROM ww_hits GROUP BY page ORDER BY page
+
+WITH v AS (SELECT user_id % 2 AS half, gen_random_uuid() AS id FROM ww_hits GROUP BY 1) UPDATE ww_hits h SET visit = v.id FROM v WHERE h.user_id % 2 = v.half
+
+SELECT count(DISTINCT visit), count(DISTINCT (visit, user_id % 2)::text) FROM ww_hits
+
+UPDATE ww_hits SET visit = v.id FROM (SELECT gen_random_uuid()) v(id) WHERE page = 0
+
+SELECT count(DISTINCT visit) FROM ww_hits WHERE page = 0
+
+UPDATE ww_hits h SET visit = v.id FROM (SELECT page, gen_random_uuid() AS id FROM ww_hits GROUP BY page) v WHERE h.page = v.page AND h.user_id = 3 RETURNING h.user_id
+
+DELETE FROM ww_hits h USING (SELECT page, random() AS r FROM ww_hits WHERE page > 0 GROUP BY page) v WHERE h.page = v.page AND v.r < 2
+
+SELECT count(*) FROM ww_hits
+
+DROP TABLE ww_hits
 
 --- In a transaction, and taken back
 
