@@ -129,7 +129,8 @@ func (d *DDL) OnSome(st *backend.Statement, binds map[topology.ShardID][]byte) e
 // value that is taken.
 func (d *DDL) Settle(ctx context.Context, sql string, reword func(*wire.Error)) error {
 	s := d.s.several
-	s.stmt.reports = true
+	s.stmt.reports, s.stmt.recounts = true, true
+	defer func() { s.stmt.recounts = false }()
 	for _, l := range s.lanes {
 		if l.begun {
 			s.backends.listenFor(l)

@@ -64,8 +64,8 @@ func (s *settler) sortKeyEvents(reported []globalindex.EntryChange) (events map[
 		switch {
 		case event == globalindex.KeyWanted, event == globalindex.KeyGone && s.stmt.moves:
 			w := wantedKey{Counterpart: c, keys: keys, from: e.From, moved: event == globalindex.KeyGone}
-			// The key may reach the shard before the foreign key is checked there, as with the copy of another row. Who defers the check may still delete the row.
-			w.Known = w.Known || !of.late || s.hasCopies(e.From)
+			// The mover may bring the key with the copy of another row, before the foreign key is checked.
+			w.Known = w.Known || !s.stmt.recounts && s.hasCopies(e.From)
 			if first(fmt.Sprint(e.From, e.Entries, string(e.Entry))) {
 				of.wanted = append(of.wanted, w)
 			}
