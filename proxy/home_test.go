@@ -2,7 +2,10 @@ package proxy
 
 import (
 	"fmt"
+	"slices"
 	"testing"
+
+	"github.com/jackc/pgx/v5/pgproto3"
 )
 
 // TestFinalStepsAreSpread: each session has the final step of a known query run on its own home.
@@ -10,18 +13,55 @@ func TestFinalStepsAreSpread(t *testing.T) {
 	k := filled(t, 2)
 	const sql = "SELECT pg_catalog.pg_backend_pid() FROM t HAVING count(*) > 0"
 	k.connect().does(sql)
-	used := make(map[int]bool)
+	used := make(map[string]bool)
 	for range kitShards {
-		pid := k.connect().value(sql)
-		for shard := range kitShards {
-			if k.count(shard, "SELECT 1 FROM pg_stat_activity WHERE datname = current_database() AND pid = "+pid) == 1 {
-				used[shard] = true
-			}
-		}
+		used[k.shardOfBackend(k.connect().value(sql))] = true
 	}
 	if len(used) != kitShards {
 		t.Errorf("the final steps of %d sessions ran on the shards %v, want all", kitShards, used)
 	}
+}
+
+// TestNewHomeShowsNoLess: a write of a reference table is committed on the old home, and only prepared on the new one.
+func TestNewHomeShowsNoLess(t *testing.T) {
+	k := newKit(t)
+	writer, reader := k.connect(), k.connect()
+	writer.does("CREATE TABLE colours (name text)")
+	shardOfNext := func() string {
+		reader.does("BEGIN")
+		defer reader.does("COMMIT")
+		return k.shardOfBackend(reader.value("SELECT pg_catalog.pg_backend_pid() FROM colours HAVING count(*) = 0"))
+	}
+	const served = 9 // transactions of one home: the one that arrives, and eight more
+	for i, last := 0, []string{}; !slices.Equal(last, append([]string{"0"}, slices.Repeat([]string{"1"}, served)...)); i++ {
+		if i > 2*served*kitShards {
+			t.Fatalf("the last transactions ran on the shards %v, want one on shard 0 and then all of shard 1", last)
+		}
+		last = append(last[max(0, len(last)-served):], shardOfNext())
+	}
+	writer.does("BEGIN")
+	writer.does("INSERT INTO colours VALUES ('red')")
+	finish := k.halfCommitted(writer, 2)
+
+	reader.does("BEGIN ISOLATION LEVEL REPEATABLE READ")
+	reader.send(&pgproto3.Query{String: "SELECT name FROM colours"})
+	k.awaitAdvisoryWait()
+	finish()
+
+	if got, want := reader.answer("Z"), "T D:red C:SELECT 1 Z:T"; got != want {
+		t.Errorf("on its new home the session gets %s, want %s", got, want)
+	}
+}
+
+// shardOfBackend returns the number of the shard on which a process runs.
+func (k *kit) shardOfBackend(pid string) string {
+	for shard := range kitShards {
+		if k.count(shard, "SELECT 1 FROM pg_stat_activity WHERE datname = current_database() AND pid = "+pid) == 1 {
+			return fmt.Sprint(shard)
+		}
+	}
+	k.t.Fatalf("no shard has process %s", pid)
+	return ""
 }
 
 // TestHomeMoves: transactions that begin with a reference table use all shards in turn.
