@@ -53,6 +53,23 @@ func TestNewHomeShowsNoLess(t *testing.T) {
 	}
 }
 
+// TestHomeStaysWithItsOIDs: drivers look up the OIDs of types once, and decode the columns of later answers by them.
+func TestHomeStaysWithItsOIDs(t *testing.T) {
+	k := newIndexedKit(t)
+	k.connect().does("CREATE TYPE mood AS ENUM ('glad'); CREATE TABLE moods (m mood); INSERT INTO moods VALUES ('glad')")
+	for _, sql := range []string{"SELECT oid FROM pg_type WHERE typname = 'mood'", "SELECT enumtypid FROM pg_enum", "SELECT 'mood'::regtype::oid", "SELECT to_regtype('mood')::oid"} {
+		c := k.connect()
+		want := c.value(sql)
+		for range 10 {
+			c.does("BEGIN")
+			if got := c.value("SELECT pg_typeof(m)::oid FROM moods"); got != want {
+				t.Errorf("%s has given %s, and then the type has OID %s", sql, want, got)
+			}
+			c.does("COMMIT")
+		}
+	}
+}
+
 // shardOfBackend returns the number of the shard on which a process runs.
 func (k *kit) shardOfBackend(pid string) string {
 	for shard := range kitShards {

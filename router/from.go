@@ -168,6 +168,7 @@ func (a *reader) tableItem(v *pg.RangeVar, sc *scope) *item {
 			a.unknown(v)
 		}
 		a.preparedView(v)
+		a.t.Traits.OIDs = true
 		a.primary("relation " + quoteName(v.Relname) + " tells of its server")
 		a.alone("relation " + quoteName(v.Relname) + " is another one on each shard")
 		a.diverge("relation " + quoteName(v.Relname) + " is another one on each shard")

@@ -74,6 +74,7 @@ func (a *callReader) read() {
 		return
 	}
 	a.ofServer(name, fn)
+	a.t.Traits.OIDs = a.t.Traits.OIDs || strings.HasPrefix(name, "to_reg")
 	switch {
 	case fn.Volatility == topology.Immutable:
 	case !fn.Builtin && !harmlessExtension[name]:
@@ -224,6 +225,7 @@ func (a *reader) cast(c *pg.TypeCast) {
 	case "date", "time", "timetz", "timestamp", "timestamptz":
 		a.timed = true
 	case "regclass", "regproc", "regprocedure", "regtype", "regoper", "regoperator", "regrole", "regnamespace":
+		a.t.Traits.OIDs = true
 		a.diverge("the OID of an object differs between shards")
 	}
 }

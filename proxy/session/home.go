@@ -12,6 +12,7 @@ import (
 type home struct {
 	shard        topology.ShardID
 	transactions uint8              // that have begun there: see moveHome
+	stays        bool               // the session may know OIDs of that shard, such as those of types
 	left         transaction.Groups // the homes before this one, until settleAtHome
 }
 
@@ -77,10 +78,13 @@ func (s *backends) nextUsable(shard topology.ShardID) topology.ShardID {
 const homeTransactions = 8
 
 // moveHome is called for a statement that any shard can answer. A transaction that begins with a reference table reads all such tables on one shard,
-// and a pool of a few connections would keep as few shards busy. So the home moves on. It stays for a session that reads from replicas, because a replica
-// of another shard may lack what the session has seen.
+// and a pool of a few connections would keep as few shards busy. So the home moves on.
 func (s *backends) moveHome(t *router.Template) {
-	if !s.tx.Open || len(s.lanes) > 0 || len(t.Tables) == 0 || s.routes.Replicated && s.replicas.readMode().From > topology.ReadPrimary {
+	s.home.stays = s.home.stays || t.Traits.OIDs
+	if s.home.stays || !s.tx.Open || len(s.lanes) > 0 || len(t.Tables) == 0 {
+		return
+	}
+	if s.routes.Replicated && (s.tx.onlyReads || s.replicas.readMode().From == topology.ReadSession) { // a replica of another shard may lack what the session has seen
 		return
 	}
 	if s.home.transactions++; s.home.transactions > homeTransactions {

@@ -9,6 +9,7 @@ import (
 
 // introspect plans a statement that reads the system catalogs. It also gives the text for the shards, which reads their views instead.
 func (s *planner) introspect(ctx context.Context, looks *router.Introspection, sql string) (*router.Template, string, error) {
+	s.home.stays = true
 	text, inserted := looks.Fill(sql)
 	s.stmt.filled = filledText{sql: strings.Clone(sql), inserted: inserted}
 	t, err := s.template(ctx, text)
