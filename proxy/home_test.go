@@ -8,29 +8,42 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-// TestFinalStepsAreSpread: each session has the final step of a known query run on its own home.
+// TestFinalStepsAreSpread: each session has the final step of a known query run on its own home, unless the query depends on the server.
 func TestFinalStepsAreSpread(t *testing.T) {
 	k := filled(t, 2)
-	const sql = "SELECT pg_catalog.pg_backend_pid() FROM t HAVING count(*) > 0"
-	k.connect().does(sql)
-	used := make(map[string]bool)
-	for range kitShards {
-		used[k.shardOfBackend(k.connect().value(sql))] = true
+	k.withColours()
+	for sql, want := range map[string]int{
+		"SELECT (SELECT name FROM colours) FROM t HAVING count(*) = count(v)":         kitShards,
+		"SELECT (SELECT name FROM colours) FROM t HAVING count(*) < pg_backend_pid()": 1,
+	} {
+		k.connect().does(sql)
+		used := make(map[string]bool)
+		for range kitShards {
+			used[k.connect().value(sql)] = true
+		}
+		if len(used) != want {
+			t.Errorf("%s: the final steps of %d sessions ran on the shards %v, want %d", sql, kitShards, used, want)
+		}
 	}
-	if len(used) != kitShards {
-		t.Errorf("the final steps of %d sessions ran on the shards %v, want all", kitShards, used)
+}
+
+// withColours makes a reference table whose copies differ: each has the number of its shard.
+func (k *kit) withColours() {
+	k.connect().does("CREATE TABLE colours (name text)")
+	for shard := range kitShards {
+		k.ask(shard, fmt.Sprintf("SET session_replication_role = replica; INSERT INTO colours VALUES ('%d'); RESET session_replication_role", shard))
 	}
 }
 
 // TestNewHomeShowsNoLess: a write of a reference table is committed on the old home, and only prepared on the new one.
 func TestNewHomeShowsNoLess(t *testing.T) {
 	k := newKit(t)
+	k.withColours()
 	writer, reader := k.connect(), k.connect()
-	writer.does("CREATE TABLE colours (name text)")
 	shardOfNext := func() string {
 		reader.does("BEGIN")
 		defer reader.does("COMMIT")
-		return k.shardOfBackend(reader.value("SELECT pg_catalog.pg_backend_pid() FROM colours HAVING count(*) = 0"))
+		return reader.value("SELECT name FROM colours")
 	}
 	const served = 9 // transactions of one home: the one that arrives, and eight more
 	for i, last := 0, []string{}; !slices.Equal(last, append([]string{"0"}, slices.Repeat([]string{"1"}, served)...)); i++ {
@@ -44,7 +57,7 @@ func TestNewHomeShowsNoLess(t *testing.T) {
 	finish := k.halfCommitted(writer, 2)
 
 	reader.does("BEGIN ISOLATION LEVEL REPEATABLE READ")
-	reader.send(&pgproto3.Query{String: "SELECT name FROM colours"})
+	reader.send(&pgproto3.Query{String: "SELECT name FROM colours WHERE name = 'red'"})
 	k.awaitAdvisoryWait()
 	finish()
 
@@ -70,25 +83,11 @@ func TestHomeStaysWithItsOIDs(t *testing.T) {
 	}
 }
 
-// shardOfBackend returns the number of the shard on which a process runs.
-func (k *kit) shardOfBackend(pid string) string {
-	for shard := range kitShards {
-		if k.count(shard, "SELECT 1 FROM pg_stat_activity WHERE datname = current_database() AND pid = "+pid) == 1 {
-			return fmt.Sprint(shard)
-		}
-	}
-	k.t.Fatalf("no shard has process %s", pid)
-	return ""
-}
-
 // TestHomeMoves: transactions that begin with a reference table use all shards in turn.
 func TestHomeMoves(t *testing.T) {
 	k := newKit(t)
+	k.withColours()
 	c := k.connect()
-	c.does("CREATE TABLE colours (name text)")
-	for shard := range kitShards {
-		k.ask(shard, fmt.Sprintf("SET session_replication_role = replica; INSERT INTO colours VALUES ('%d'); RESET session_replication_role", shard))
-	}
 	seen := make(map[string]int)
 	for range 9 * kitShards {
 		c.does("BEGIN")

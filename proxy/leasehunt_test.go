@@ -187,8 +187,9 @@ func (k *kit) waits() int { return k.srv.sessions.Count().Waiting }
 func TestGatherMeetsFence(t *testing.T) {
 	k := newKit(t)
 	k.fences(k.srv.Snapshot())
-	c, count := k.connect(), &pgproto3.Query{String: "SELECT count(*) FROM t"}
-	c.want(count.String, "T D:0 C:SELECT 1 Z:I")
+	c := k.connect()
+	c.want("SELECT count(*) FROM t", "T D:0 C:SELECT 1 Z:I")
+	count := &pgproto3.Query{String: "SELECT count(*) FROM t HAVING pg_backend_pid() > 0"} // its final step stays on the first shard
 
 	blocker := k.directTo(shardDatabases()[2])
 	blocker.want("BEGIN; LOCK t", "C:BEGIN C:LOCK TABLE Z:T")

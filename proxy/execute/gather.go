@@ -50,11 +50,11 @@ func (x *executor) gather(ctx context.Context, op *router.Gather, merge *router.
 	})
 }
 
-// endsAnywhere reports whether any of the shards can run the final step. Else the lowest one does, and works most. A kept description has no OID
-// that differs between shards. A statement that takes its backends in waves must hold the lowest first, or two of them could wait for each other's.
+// endsAnywhere reports whether any of the shards can run the final step. Else the lowest one does, and works most. What a replica could answer depends on
+// no server, as setval does on the first shard. A kept description has no OID that differs between shards. A statement that takes its backends in waves must
+// hold the lowest first, or two of them could wait for each other's.
 func (g *gathering) endsAnywhere(out *Sink) bool {
-	t := g.Template
-	reads := !t.Traits.Write && !t.Traits.First && !g.op.Writes && !g.Nested && t.State.Cursor == "" && out.Copy == nil
+	reads := g.Template.Traits.Replica && !g.Nested && g.Template.State.Cursor == "" && out.Copy == nil
 	return reads && len(g.needs.Shards) <= g.shards.State().ShardsAtOnce && g.op.Kept.Described(g.original().Types) != nil
 }
 
