@@ -55,6 +55,7 @@ SELECT nextval('cache_down'), nextval('cache_rows_id_seq')
 SELECT nextval('cache_down'), nextval('cache_down'), nextval('cache_down')
 
 -- protocol: simple
+-- compare: error
 SELECT nextval('cache_down')
 
 CREATE SEQUENCE cache_round MAXVALUE 5 CYCLE CACHE 3
@@ -74,6 +75,7 @@ SELECT setval('cache_large', 9223372036854775805)
 SELECT nextval('cache_large'), nextval('cache_large')
 
 -- protocol: simple
+-- compare: error
 SELECT nextval('cache_large')
 
 --- A read-only transaction gets no number, although the session has a block.
@@ -81,6 +83,7 @@ SELECT nextval('cache_large')
 BEGIN READ ONLY
 
 -- protocol: simple
+-- compare: error
 SELECT nextval('cache_round')
 
 ROLLBACK
