@@ -138,10 +138,13 @@ func (a *callReader) volatile() {
 	if !a.scope.level.top && !a.scope.level.called {
 		a.alone("function " + name + " in a sub-query or in FROM is to be evaluated once, not on each shard")
 	}
-	if !harmless[name] && !harmlessExtension[name] {
+	if !changesNothing(name) {
 		a.t.Traits.Write = true
 	}
 }
+
+// changesNothing reports whether a volatile function of PostgreSQL or of an extension only gives a value.
+func changesNothing(name string) bool { return harmless[name] || harmlessExtension[name] }
 
 // aggregate notes an aggregate of this query level. One whose arguments are only columns of an
 // enclosing query belongs to that one.

@@ -237,7 +237,7 @@ func (r *reach) function(name string, called bool) {
 			r.routine(one.Definition)
 		}
 	}
-	ofExtension := fn.Others && !fn.Builtin && !fn.Aggregate && fn.Volatility == topology.Volatile && !harmless[name] && !harmlessExtension[name]
+	ofExtension := fn.Others && !fn.Builtin && !fn.Aggregate && fn.Volatility == topology.Volatile && !changesNothing(name)
 	r.unread = r.unread || called && (ofExtension || fn.Builtin && runsQuery(name))
 }
 

@@ -111,7 +111,7 @@ func joinedOf(n *pg.Node) []*pg.Node {
 func (a *placer) isVolatile(n *pg.Node) bool {
 	return sqltree.Contains(n, func(n *pg.Node) bool {
 		name := sqltree.Last(sqltree.Names(n.GetFuncCall().GetFuncname()))
-		return a.schema.Functions[name].Volatility == topology.Volatile && (harmless[name] || harmlessExtension[name])
+		return a.schema.Functions[name].Volatility == topology.Volatile && changesNothing(name)
 	})
 }
 
