@@ -66,8 +66,12 @@ func (p *Plan) alternatives(judged []Judged, shards int) (list []alternative) {
 		if err != nil || !slices.ContainsFunc(other.Tables(), func(t *topology.Table) bool { return t.Placement() != p.Schema.Tables[t.TableName].Placement() }) {
 			return
 		}
-		if judged, err := other.Judge(statements, shards); err == nil && wanted(other.outcomeOf(judged)) {
-			list = append(list, alternative{flag, other.outcomeOf(judged)})
+		judged, err := other.Judge(statements, shards)
+		if err != nil {
+			return
+		}
+		if o := other.outcomeOf(judged); wanted(o) {
+			list = append(list, alternative{flag, o})
 		}
 	}
 	owners := p.owners()
