@@ -92,7 +92,7 @@ type Traits struct {
 	Returns   bool // it gives rows (SELECT, RETURNING, SHOW, FETCH …)
 	Schema    bool // it changes what topology.Schema holds
 	First     bool // Any: it must run on the first shard (advisory locks, pg_notify). With a final step: that step must
-	OIDs      bool // its answer may have OIDs, which differ between shards
+	OIDs      bool // the answer may have OIDs, which differ between shards
 	Temporary bool // it uses temporary objects: it runs on the session's backend that has them, or its final step does
 	Single    bool // it uses single tables: it runs on the first shard, or the steps do that use them
 	Private   bool // it changes temporary objects only: no other session can notice, nor when it is committed

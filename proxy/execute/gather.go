@@ -50,9 +50,11 @@ func (x *executor) gather(ctx context.Context, op *router.Gather, merge *router.
 	})
 }
 
-// endsAnywhere reports whether any of the shards can run the final step. Else the lowest one does, and works most. What a replica could answer depends on
-// no server, as setval does on the first shard. A kept description has no OID that differs between shards. A statement that takes its backends in waves must
-// hold the lowest first, or two of them could wait for each other's.
+// endsAnywhere reports whether any of the shards can run the final step, which otherwise falls to the lowest shard. Three things must hold:
+//
+//   - a replica could answer the statement, so no call needs a certain server, as setval needs the first shard;
+//   - the statement takes all backends at once. In waves, the lowest must be held first, or two statements could wait for each other;
+//   - the plan keeps a description, which has no OID that differs between shards.
 func (g *gathering) endsAnywhere(out *Sink) bool {
 	reads := g.Template.Traits.Replica && !g.Nested && g.Template.State.Cursor == "" && out.Copy == nil
 	return reads && len(g.needs.Shards) <= g.shards.State().ShardsAtOnce && g.op.Kept.Described(g.original().Types) != nil

@@ -6,12 +6,10 @@ import (
 	"shardproxy/topology"
 )
 
-// Some statements can run on any shard, such as those that read only reference tables. Each session has a home for them.
-
-// home is where a session runs them.
+// home is where a session runs the statements that any shard can answer, such as reads of reference tables.
 type home struct {
 	shard        topology.ShardID
-	transactions uint8              // that have begun there: see moveHome
+	transactions uint8              // counts the transactions that have begun on shard: see moveHome
 	stays        bool               // the session may know OIDs of that shard, such as those of types
 	left         transaction.Groups // the homes before this one, until settleAtHome
 }
@@ -94,7 +92,7 @@ func (s *backends) moveHome(t *router.Template) {
 }
 
 // settleAtHome has the first lane on a new home wait for the prepared parts of transactions that the session may have seen committed on the old one.
-// That happens before BEGIN, which may take a snapshot.
+// The wait comes before BEGIN, which may take a snapshot.
 func (s *backends) settleAtHome(l *lane) error {
 	if s.home.left == 0 || l.shard != s.home.shard || l.begun || !l.synced || l.node != nil {
 		return nil

@@ -31,7 +31,7 @@ type statementState struct {
 	strays     *atomic.Int32    // router.Template.Strays, if its rows may refer to other shards
 	orphan     error            // a row has no parent, though its foreign key may find the key: see orphanError
 	brought    bool             // keys were brought for which foreign keys wait: see checkKeys
-	recounts   bool             // it reports rows that were there before it: see DDL.Settle
+	recounts   bool             // the reported rows are older than the statement: see DDL.Settle
 	validates  bool             // the rows that it reports are committed, and have their foreign key: see DDL.SettleBesideWrites
 	conflicts  []router.Finder  // with ON CONFLICT: the global indexes in which its rows may meet others
 	gives      []topology.Drawn // the indexes without entries for which it gives values
