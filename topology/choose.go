@@ -50,7 +50,7 @@ func (c *Chooser) Choose(t *Table) Placement {
 	}
 	best := c.bestLink(t, fit)
 	switch {
-	case best.column == "" && c.resetByOwner(t):
+	case best.column == "" && (c.resetByOwner(t) || c.hasMembers(t)):
 		return Placement{Key: ownKey(t, fit)}
 	case best.column == "" && countingKey(t, fit) != "":
 		return Placement{Key: countingKey(t, fit)}
@@ -96,7 +96,7 @@ func ownKey(t *Table, fit []Column) string {
 // tenantBefore returns a column that names a tenant, if the schema says that the tenant owns the rows of t. Otherwise it returns key, which names a user.
 func (c *Chooser) tenantBefore(t *Table, fit []Column, key string) string {
 	for _, column := range fit {
-		if !column.NotNull || !isTenant(stem(column.Name)) {
+		if name := stem(column.Name); !column.NotNull || !isTenant(name) && (name != "account" || fit[columnIndex(fit, key)].NotNull) {
 			continue
 		}
 		users := c.index().users[t.Schema]
@@ -139,6 +139,38 @@ func (c *Chooser) isRoot(t *Table) bool {
 	return counts[t.TableName] >= least
 }
 
+// hasMembers reports whether a table such as site_memberships joins the rows of t to users. Such rows have owners, although no column names one.
+func (c *Chooser) hasMembers(t *Table) bool {
+	x := c.index()
+	if x.shared == nil {
+		x.shared = make(map[TableName]bool)
+		for _, members := range x.tables {
+			if slices.Contains(memberWords, lastWord(singular(members.Name))) && !isUsers(members) {
+				c.noteShared(members)
+			}
+		}
+	}
+	return x.shared[t.TableName] && (!isList(t) || singular(t.Name) == "site") // the sites of Django have no members
+}
+
+// noteShared notes the first table besides that of users to which a table of members refers.
+func (c *Chooser) noteShared(members *Table) {
+	var shared *Table
+	ofUsers := false
+	for _, column := range members.Columns {
+		switch target, exact := c.target(members, column, foreignKeyOf(c.schema, members, column.Name)); {
+		case target == nil:
+		case isUsers(target):
+			ofUsers = true
+		case exact && shared == nil:
+			shared = target
+		}
+	}
+	if ofUsers && shared != nil {
+		c.index().shared[shared.TableName] = true
+	}
+}
+
 // link is a column by which the rows of a table belong to something.
 type link struct {
 	column string
@@ -161,9 +193,10 @@ func (c *Chooser) bestLink(t *Table, fit []Column) (best link) {
 
 // What a column refers to, from the weakest claim on a row to the strongest.
 const (
-	toActor  = iota + 1 // a user who wrote or was assigned something, or a row in a special role, such as last_post_id
-	toParent            // the row to which this one belongs, such as task_id
-	toOwner             // the user who owns it
+	toAnything = iota + 1 // a row of one of several tables: see isPolymorphic
+	toActor               // a user who wrote or was assigned something, or a row in a special role, such as last_post_id
+	toParent              // the row to which this one belongs, such as task_id
+	toOwner               // the user who owns it
 	toTenant
 )
 
@@ -180,9 +213,13 @@ func (c *Chooser) linkOf(t *Table, column Column) link {
 	switch {
 	case column.NotNull && isTenant(name):
 		claim = toTenant
+	case !owned && target != nil && target.TableName != t.TableName && slices.Contains(containerWords, lastWord(name)) && hasContent(t):
+		return link{column: column.Name, rank: rank(column.NotNull, toParent, false)}
+	case !owned && f == nil && isPolymorphic(t, column.Name):
+		return link{column: column.Name, rank: rank(false, toAnything, false)}
 	case !owned:
 		return link{}
-	case isUsers(target) && (name == "owner" || name == lastWord(singular(target.Name)) || name == "user"):
+	case isUsers(target) && (lastWord(name) == "owner" || name == lastWord(singular(target.Name)) || name == "user"):
 		claim = toOwner
 	case !isUsers(target) && exact:
 		claim = toParent
@@ -205,6 +242,11 @@ func (c *Chooser) linkOf(t *Table, column Column) link {
 		l.child = (!together || !t.Kind.ByKey()) && !slices.Contains(c.schema.Children(t), parent)
 	}
 	return l
+}
+
+// hasContent reports whether t does more than link other tables.
+func hasContent(t *Table) bool {
+	return slices.ContainsFunc(t.Columns, func(c Column) bool { return c.Name != "id" && stem(c.Name) == "" })
 }
 
 // followsKey reports whether t repeats the shard key of its parent, as hits (visit_id, site_id) does. That column then keeps the rows of both together.

@@ -109,6 +109,12 @@ func TestChoose(t *testing.T) {
 			"tenants", `organizations: id; a: id organization_id!; b: id a_id!>a tenant_id!; c: id organization_id! user_id!; d: id organization_id! user_id`,
 			"id,organization_id,tenant_id,user_id,organization_id",
 		},
+		{"an account goes before an optional user", `users: id; accounts: id; a: id account_id! user_id; b: id account_id! user_id!`, "id,id,account_id,user_id"},
+		{"members share a site", `users: id; sites: id; site_memberships: id site_id! user_id!; goals: id site_id!`, "id,id,user_id,site_id"},
+		{"roles and groups are not shared things", `users: id; roles: id; role_users: id role_id! user_id!; groups: id; user_groups: id user_id! group_id!`, "id,,user_id,,user_id"},
+		{"a list holds its tasks", `users: id; lists: id; tasks: id title:text x created_by_id>users list_id>lists; tags: id; list_tags: id list_id! tag_id!`, "id,,list_id,,"},
+		{"a polymorphic reference", `users: id; taggings: id taggable_type:text taggable_id; notes: id item_type:text item_id! author_id`, "id,taggable_id,author_id"},
+		{"a kind of owner", `users: id; applications: id owner_id; tokens: id application_id resource_owner_id`, "id,owner_id,resource_owner_id"},
 		{"users of one tenant", `users: id tenant_id!; notes: id user_id! tenant_id!`, "id,tenant_id"},
 		{"a tenant in the primary key", `users: id tenant_id!+primary; notes: id user_id! org_id!+primary`, "tenant_id,org_id"},
 	} {

@@ -17,6 +17,10 @@ var (
 	listWords = []string{
 		"type", "kind", "status", "state", "category", "tag", "role", "permission", "plan", "level", "unit", "country", "region", "currency", "language", "locale", "site",
 	}
+	// containerWords name things that hold rows of several users, and by which those rows are read.
+	containerWords = []string{"list", "project", "board", "channel", "room", "thread", "conversation", "folder", "repository", "team"}
+	// memberWords end the names of tables that say which users share something, as site_memberships does.
+	memberWords   = []string{"membership", "member", "ownership", "user", "participant", "collaborator"}
 	peopleWords   = []string{"email", "password", "username", "login"}
 	abbreviations = map[string]string{"repo": "repository", "org": "organization", "app": "application"}
 )
@@ -79,6 +83,12 @@ func isList(t *Table) bool {
 	return slices.ContainsFunc(listWords, func(word string) bool { return strings.HasSuffix(singular(t.Name), word) })
 }
 
+// isPolymorphic reports whether a column refers to rows of several tables, as record_id does beside record_type.
+func isPolymorphic(t *Table, column string) bool {
+	name := stem(column)
+	return name != "" && slices.ContainsFunc(t.Columns, func(c Column) bool { return snake(c.Name) == name+"_type" })
+}
+
 func describesPeople(t *Table) bool {
 	return slices.ContainsFunc(t.Columns, func(c Column) bool {
 		return slices.ContainsFunc(peopleWords, func(word string) bool { return strings.Contains(strings.ToLower(c.Name), word) })
@@ -111,6 +121,7 @@ type nameIndex struct {
 	tables map[TableName]*Table // by the singular of the name
 	users  map[string]*Table    // the table of users in each schema
 	counts map[TableName]int    // see referrers
+	shared map[TableName]bool   // see Chooser.hasMembers
 }
 
 func newNameIndex(s *Schema) *nameIndex {
