@@ -8,7 +8,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-// TestFinalStepsAreSpread: each session has the final step of a known query run on its own home, unless the query depends on the server.
+// TestFinalStepsAreSpread: the final step of a known query runs on one shard after another, unless the query depends on the server.
 func TestFinalStepsAreSpread(t *testing.T) {
 	k := filled(t, 2)
 	k.withColours()
@@ -16,13 +16,14 @@ func TestFinalStepsAreSpread(t *testing.T) {
 		"SELECT (SELECT name FROM colours) FROM t HAVING count(*) = count(v)":         kitShards,
 		"SELECT (SELECT name FROM colours) FROM t HAVING count(*) < pg_backend_pid()": 1,
 	} {
-		k.connect().does(sql)
+		c := k.connect()
+		c.does(sql)
 		used := make(map[string]bool)
 		for range kitShards {
-			used[k.connect().value(sql)] = true
+			used[c.value(sql)] = true
 		}
 		if len(used) != want {
-			t.Errorf("%s: the final steps of %d sessions ran on the shards %v, want %d", sql, kitShards, used, want)
+			t.Errorf("%s: the final steps of %d runs ran on the shards %v, want %d", sql, kitShards, used, want)
 		}
 	}
 }

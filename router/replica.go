@@ -8,6 +8,12 @@ import "shardproxy/topology"
 // noTable is for SELECT 1 and its like, by which drivers find out whether a server can be used, and so what kind it is.
 const noTable = "it reads no table"
 
+// heldCursor is for DECLARE … WITH HOLD, if its query could run on a replica.
+const heldCursor = "a cursor WITH HOLD stays open"
+
+// AnyPrimary reports whether the statement only reads tables, and asks for nothing that is of one server.
+func (t *Traits) AnyPrimary() bool { return t.Replica || t.Primary == heldCursor }
+
 // ReplicaGoesOn reports whether a transaction that reads from a replica may run the statement there.
 func (t *Traits) ReplicaGoesOn() bool { return t.Replica || t.Primary == noTable }
 

@@ -246,7 +246,7 @@ func (a *analysis) declare(s *pg.DeclareCursorStmt) {
 		a.refuse(&Error{Code: codeNotSupported, Message: "a function that takes numbers from a sequence cannot be called by a cursor: it would run later", Hint: "Call it in a SELECT of its own."})
 	}
 	if a.t.Traits.Block = !a.t.State.WithHold; a.t.State.WithHold {
-		a.primary("a cursor WITH HOLD stays open")
+		a.primary(heldCursor)
 	}
 	if a.cursorGathers(s.Query) {
 		return

@@ -139,12 +139,19 @@ func (x *executor) askSettings(ctx context.Context) (*rowbuf.Buffer, error) {
 	return settings, x.shards.Queue(ctx, Fragment{Shard: x.first, Prepared: RoundTripSettings, Bind: noParams, Into: settings})
 }
 
+// plainTypes have a text that reads back as the same value with all settings: bool, bytea, exact numbers, texts, uuid and JSON.
+var plainTypes = []uint32{16, 17, 20, 21, 23, 25, 26, 1042, 1043, 1700, 2950, 114, 3802}
+
+// plainOutput reports whether the types are known, and all are plainTypes.
+func plainOutput(types []uint32) bool { return allOf(types, plainTypes) }
+
+func allOf(types, set []uint32) bool {
+	return len(types) > 0 && !slices.ContainsFunc(types, func(oid uint32) bool { return !slices.Contains(set, oid) })
+}
+
 // datedOutput are the types whose text reads back as the same value with every datestyle. For a time with a time zone
 // that is true with ISO only: other styles write the zone's abbreviation, which may stand for several zones.
-var datedOutput = []uint32{
-	16, 17, 20, 21, 23, 25, 26, 700, 701, 1042, 1043, 1700, 2950, // bool, bytea, numbers, texts, uuid
-	114, 3802, 1082, 1083, 1114, // json, jsonb, date, time, timestamp
-}
+var datedOutput = append([]uint32{700, 701, 1082, 1083, 1114}, plainTypes...) // floats, date, time, timestamp
 
 // exactStyles are the values of datestyle besides ISO by which a date reads back as the same date. German writes the day first, whatever order is set for reading,
 // and YMD reads no other style's output.
@@ -157,10 +164,12 @@ func checkRoundTrips(settings *rowbuf.Buffer, types []uint32) error {
 // CheckRoundTrips returns an error if a value of one of the types may read back from its text as another value. settings is the answer to
 // RoundTripSettings. Without types, any type may occur.
 func CheckRoundTrips(settings [][]string, types []uint32) error {
+	if plainOutput(types) {
+		return nil
+	}
 	if len(settings) == 1 {
 		style, digits := settings[0][0], settings[0][1]
-		dated := len(types) > 0 && !slices.ContainsFunc(types, func(oid uint32) bool { return !slices.Contains(datedOutput, oid) })
-		if (strings.HasPrefix(style, "ISO") || dated && slices.Contains(exactStyles, style)) && !strings.HasPrefix(digits, "-") && digits != "0" {
+		if (strings.HasPrefix(style, "ISO") || allOf(types, datedOutput) && slices.Contains(exactStyles, style)) && !strings.HasPrefix(digits, "-") && digits != "0" {
 			return nil
 		}
 	}

@@ -27,7 +27,7 @@ type executor struct {
 	*Statement
 	shards Shards
 
-	atHome  bool              // first may be the shard of Shards.AnyShard
+	ends    ending            // which shard is first
 	first   topology.ShardID  // describes the statement and its subplans
 	params  []byte            // types of the statement's parameters, 4 bytes each
 	answer  []byte            // RowDescription or NoData of the statement, the whole message
@@ -35,6 +35,15 @@ type executor struct {
 	sources []rowbuf.Buffer   // rows of each subplan
 	bounds  rowbuf.Bounds     // of all sources together
 }
+
+// ending says which of a statement's shards describes it, and runs its final step.
+type ending uint8
+
+const (
+	onLowest   ending = iota
+	atHome            // the shard of Shards.AnyShard, if it is among them
+	inRotation        // another one each time, so that a pool of a few connections uses all shards
+)
 
 // Run runs a statement, and returns its command tag. The tag is "" if the client has got the end of the answer already.
 func Run(ctx context.Context, shards Shards, st *Statement, out *Sink) (string, error) {
@@ -82,7 +91,9 @@ func (x *executor) firstOf(shards []topology.ShardID) topology.ShardID {
 		return x.shards.AnyShard()
 	case x.Template.Traits.Single:
 		return 0
-	case x.atHome && slices.Contains(shards, x.shards.AnyShard()):
+	case x.ends == inRotation:
+		return shards[x.shards.State().Turn%uint(len(shards))]
+	case x.ends == atHome && slices.Contains(shards, x.shards.AnyShard()):
 		return x.shards.AnyShard()
 	}
 	return shards[0]

@@ -32,7 +32,7 @@ func (x *executor) gather(ctx context.Context, op *router.Gather, merge *router.
 	if err := x.locate(ctx, g.locateScans); err != nil {
 		return "", err
 	}
-	x.atHome = g.endsAnywhere(out)
+	x.ends = g.chooseEnd(out)
 	return x.transact(ctx, g.needs, func() (string, error) {
 		if merge != nil && out.Rows == nil && out.Copy == nil && x.Template.State.Cursor == "" && len(g.needs.Shards) <= x.shards.State().ShardsAtOnce {
 			if merged, err := g.merge(ctx, merge, out); merged || err != nil {
@@ -50,14 +50,21 @@ func (x *executor) gather(ctx context.Context, op *router.Gather, merge *router.
 	})
 }
 
-// endsAnywhere reports whether any of the shards can run the final step, which otherwise falls to the lowest shard. Three things must hold:
+// chooseEnd says which of the shards runs the final step. It is the lowest shard:
 //
-//   - a replica could answer the statement, so no call needs a certain server, as setval needs the first shard;
-//   - the statement takes all backends at once. In waves, the lowest must be held first, or two statements could wait for each other;
-//   - the plan keeps a description, which has no OID that differs between shards.
-func (g *gathering) endsAnywhere(out *Sink) bool {
-	reads := g.Template.Traits.Replica && !g.Nested && g.Template.State.Cursor == "" && out.Copy == nil
-	return reads && len(g.needs.Shards) <= g.shards.State().ShardsAtOnce && g.op.Kept.Described(g.original().Types) != nil
+//   - if a call needs a certain server, as setval needs the first shard;
+//   - if the statement takes its backends in waves. The lowest must then be held first, or two statements could wait for each other;
+//   - if that shard has described the statement to the client, perhaps with OIDs that differ between shards.
+func (g *gathering) chooseEnd(out *Sink) ending {
+	switch {
+	case !g.Template.Traits.AnyPrimary() || g.Nested || out.Copy != nil || len(g.needs.Shards) > g.shards.State().ShardsAtOnce:
+		return onLowest
+	case g.op.Kept.Described(g.original().Types) != nil: // it has no such OIDs
+		return inRotation
+	case g.Prepared == nil:
+		return atHome
+	}
+	return onLowest
 }
 
 // locateScans sets on and needs.
@@ -96,13 +103,18 @@ func (g *gathering) locateScans() error {
 
 // run collects the rows of the scans, and runs the text over them.
 func (g *gathering) run(ctx context.Context, out *Sink) (string, error) {
-	settings, err := g.askSettings(ctx)
-	if err != nil {
-		return "", err
-	}
 	kept, err := g.describeOrReuse(ctx, &g.op.Kept, out)
 	if err != nil {
 		return "", err
+	}
+	if kept != nil {
+		g.columns = kept.Columns
+	}
+	settings := rowbuf.Small()
+	if !plainOutput(g.types()) {
+		if settings, err = g.askSettings(ctx); err != nil {
+			return "", err
+		}
 	}
 	if g.op.Exceeds {
 		undo, err := g.exceedPrivileges(ctx, errGatheredRights)
@@ -112,7 +124,7 @@ func (g *gathering) run(ctx context.Context, out *Sink) (string, error) {
 		defer undo()
 	}
 	if kept != nil {
-		g.columns, err = kept.Columns, g.use(kept.Gather)
+		err = g.use(kept.Gather)
 	} else if err = g.describeScans(ctx); err == nil {
 		err = checkRoundTrips(settings, g.types())
 	}

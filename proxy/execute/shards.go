@@ -79,7 +79,8 @@ type State struct {
 	InTransaction   bool
 	OnReplicas      bool
 
-	ShardsAtOnce int // that may work for one read
+	Turn         uint // differs between sessions and between statements
+	ShardsAtOnce int  // that may work for one read
 	Bounds       rowbuf.Bounds
 }
 
