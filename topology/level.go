@@ -11,13 +11,16 @@ type Level int
 
 // KnownLevel is the feature level of this program. To lock older proxies out of something new, raise it by one, and use the new thing only
 // where Schema.Levels allows it.
-const KnownLevel = LevelOwners
+const KnownLevel = LevelCuts
 
 // LevelFlat is the level from which everyday statements reach a bounded number of shards: ids have entries, and no table of keys is the same on all shards.
 const LevelFlat Level = 2
 
 // LevelOwners is the level from which Levels.ByOwners may be set: older proxies cannot read a ChosenMark.
 const LevelOwners Level = 3
+
+// LevelCuts is the level from which transactions over several shards are counted on each of them, so that a read can find out whether it sees them whole.
+const LevelCuts Level = 4
 
 // Levels is what a shard says of its feature level. An upgrade raises Needed first, and Installed at its end.
 type Levels struct {
