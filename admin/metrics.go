@@ -127,6 +127,8 @@ func workMetrics() []metric {
 			func(p *picture, emit func(float64, ...string)) { each(p.ByKind, emit) }),
 		counter("replica_reads_total", "Statements that replicas may answer, for each shard: by who did, or why the primary had to.", []string{"by"},
 			func(p *picture, emit func(float64, ...string)) { each(p.Reads, emit) }),
+		counter("cuts_total", "Attempts at snapshots of several shards that agree, by outcome.", []string{"outcome"},
+			func(p *picture, emit func(float64, ...string)) { each(p.Cuts, emit) }),
 		gauge("failover_waiting", "Sessions that wait for the primary of a shard.", nil,
 			func(p *picture, emit func(float64, ...string)) { emit(float64(p.Awaiting)) }),
 		gauge("failover_shards", "Shards that have no primary which answers.", nil,

@@ -183,7 +183,7 @@ func (k *kit) wantClosed() {
 		rights := k.ask(shard, `SELECT concat_ws(' ', r.rolname, p, c.oid::regclass) FROM pg_roles r, pg_class c, unnest('{SELECT,INSERT,UPDATE,DELETE,TRUNCATE,REFERENCES,TRIGGER}'::text[]) p
 			WHERE r.rolname IN ('`+strings.Join(fewRoles[2:], "', '")+`') AND c.relnamespace IN `+ourSchemas+` AND c.relkind <> 'i'
 			AND CASE WHEN p IN ('DELETE', 'TRUNCATE', 'TRIGGER') THEN has_table_privilege(r.oid, c.oid, p) ELSE has_any_column_privilege(r.oid, c.oid, p) END
-			AND NOT (p = 'SELECT' AND (c.relname IN ('fence', 'fence_state', 'role_key') OR c.relkind = 'v' AND c.relnamespace = 'shardproxy_catalog'::regnamespace) OR p = 'INSERT' AND c.relname ~ '/change$')
+			AND NOT (p = 'SELECT' AND (c.relname IN ('fence', 'fence_state', 'role_key', 'crossings') OR c.relkind = 'v' AND c.relnamespace = 'shardproxy_catalog'::regnamespace) OR p = 'INSERT' AND c.relname ~ '/change$')
 			UNION ALL SELECT concat_ws(' ', r.rolname, 'CREATE', n.nspname) FROM pg_roles r, pg_namespace n
 			WHERE r.rolname IN ('`+strings.Join(fewRoles[2:], "', '")+`') AND n.oid IN `+ourSchemas+` AND has_schema_privilege(r.oid, n.oid, 'CREATE')`)
 		if len(rights) > 0 {

@@ -70,6 +70,7 @@ type Template struct {
 	Shape   string       // the statement without its literals: see sqltext.Shape
 	Pace    Pace         // how long it usually takes
 	Strays  atomic.Int32 // above 0 if its rows have lately referred to other shards: see Effects.Refers
+	Widens  atomic.Int32 // so many transactions that begin with it take their snapshots on all shards at once
 
 	Tally atomic.Pointer[Tally] // counts its calls; nil before the first one
 

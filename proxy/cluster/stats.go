@@ -32,6 +32,7 @@ type Stats struct {
 	NumberRequests   atomic.Int64 // how often sessions have asked Numbers
 	NumberStatements atomic.Int64 // the statements by which Numbers has drawn for them
 	Reads            [readWays]atomic.Int64
+	Cuts             [CutOutcomes]atomic.Int64
 	Held             atomic.Int64 // statements that waited because their keys were held
 	Latency          Histogram    // from the client's message to ReadyForQuery
 
@@ -92,6 +93,7 @@ type Counters struct {
 	Away                             int              // shards without a primary that answers
 	Awaiting                         int              // sessions that wait for one
 	Reads                            map[string]int64 // that replicas may answer, on one shard each, by who did: "replica", or why it was the primary
+	Cuts                             map[string]int64 // by CutOutcome
 	Errors                           map[string]int64 // by SQLSTATE
 	Latency                          []int64          // rounds by class: see Histogram
 	LatencySum                       time.Duration
@@ -105,6 +107,7 @@ func (s *Cluster) Counters() Counters {
 		Work: s.Work(), Started: t.started, Clients: t.Clients.Load(), Panics: t.Panics.Load(), Rounds: t.Queries.Load(),
 		Transactions: t.Transactions.Load(), Received: t.Received.Load(), Sent: t.Sent.Load(),
 		ByKind: make(map[string]int64, kinds), Reads: make(map[string]int64, readWays), Errors: make(map[string]int64),
+		Cuts:    make(map[string]int64, CutOutcomes),
 		Latency: t.Latency.Counts(), LatencySum: time.Duration(t.Latency.Nanos.Load()),
 	}
 	c.Failovers, c.Reruns = s.Watch.Failovers(), t.Rerun.Load()
@@ -115,6 +118,9 @@ func (s *Cluster) Counters() Counters {
 	}
 	for i, name := range readNames {
 		c.Reads[name] = t.Reads[i].Load()
+	}
+	for o := range CutOutcomes {
+		c.Cuts[o.String()] = t.Cuts[o].Load()
 	}
 	t.mu.Lock()
 	maps.Copy(c.Errors, t.errors)

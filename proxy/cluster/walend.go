@@ -3,10 +3,12 @@ package cluster
 import (
 	"context"
 	"errors"
+	"strconv"
 	"sync"
 	"time"
 
 	"shardproxy/proxy/backend"
+	"shardproxy/shard/fence"
 	"shardproxy/topology/inspect"
 	"shardproxy/wire"
 )
@@ -26,13 +28,16 @@ type WALEndRequest struct {
 	Done  chan struct{}
 	End   inspect.WALEnd
 	Known bool
+	Calm  int64 // the count of crossings before that, if none was being committed and somebody has asked; else 0
+
+	counts bool // guarded by WALEnd.mu
 }
 
 // walEndAgain is how long a server that has no WAL positions, such as Aurora, is not asked again.
 const walEndAgain = time.Minute
 
-// Ask asks the primary of a pool. It gives nil if the server is known to have no WAL positions.
-func (e *WALEnd) Ask(pool *backend.Pool) *WALEndRequest {
+// Ask asks the primary of a pool, with counts also for WALEndRequest.Calm. It gives nil if the server is known to have no WAL positions.
+func (e *WALEnd) Ask(pool *backend.Pool, counts bool) *WALEndRequest {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if !e.refused.IsZero() && time.Since(e.refused) < walEndAgain {
@@ -42,6 +47,7 @@ func (e *WALEnd) Ask(pool *backend.Pool) *WALEndRequest {
 		e.next = &WALEndRequest{Done: make(chan struct{})}
 		go e.send(e.next, pool)
 	}
+	e.next.counts = e.next.counts || counts
 	return e.next
 }
 
@@ -61,6 +67,11 @@ func (e *WALEnd) send(q *WALEndRequest, pool *backend.Pool) {
 	defer pool.Release(be)
 	ctx, cancel := context.WithTimeout(ctx, RenewTime)
 	defer cancel()
+	if q.counts {
+		if rows, err := be.Rows(ctx, fence.ReadCalm); err == nil && len(rows) == 1 {
+			q.Calm, _ = strconv.ParseInt(rows[0][0], 10, 64)
+		}
+	}
 	q.End, err = inspect.AskWALEnd(ctx, func(ctx context.Context, sql string) ([][]string, error) { return be.Rows(ctx, sql) })
 	q.Known = err == nil
 	var refused *wire.Error

@@ -70,6 +70,19 @@ func (s *answers) syncAll(lanes []*lane) (failed error) {
 	return failed
 }
 
+// exchange sends the output of lanes at the same time, and reads all that they owe. The client gets only the first error, which is returned.
+func (s *answers) exchange(lanes []*lane) (failed error) {
+	s.pushAll(lanes)
+	muted := s.stmt.muted
+	for _, l := range lanes {
+		if err := s.receive(l); err != nil && failed == nil {
+			failed, s.stmt.muted = err, true
+		}
+	}
+	s.stmt.muted = muted
+	return failed
+}
+
 // receiveAll reads all answers that the session's lanes owe. At most one lane owes an answer that the client sees.
 func (s *answers) receiveAll() error {
 	var failed error

@@ -35,7 +35,7 @@ func (s *backends) lane(ctx context.Context, shard topology.ShardID) (*lane, err
 	if err := s.enter(l); err != nil {
 		return l, err
 	}
-	s.tx.planned = false
+	s.tx.planned, l.read = false, l.read || s.held.snapshot && !s.reads.goesOn
 	return l, nil
 }
 
@@ -125,19 +125,12 @@ func (s *backends) missingError(at *backend.Pool, err error) error {
 // statement must not run if this fails. Only a plain BEGIN is not waited for: if it fails, the server ignores all messages
 // behind it.
 func (s *backends) enter(l *lane) error {
-	l.usedIn = s.round.Load()
 	if s.expected.Residue != nil {
 		l.ranCode, l.unread = true, l.unread || s.expected.running
 	}
 	l.worked = l.worked || !s.reads.goesOn
 	l.shown = l.shown || l.node == nil && !s.reads.blind && !s.reads.goesOn
-	if err := s.applySettings(l); err != nil {
-		return err
-	}
-	if err := s.stamp(l); err != nil {
-		return err
-	}
-	if err := s.settleAtHome(l); err != nil {
+	if err := s.ready(l); err != nil {
 		return err
 	}
 	if s.tx.Open && !l.begun && l.synced {
@@ -149,6 +142,18 @@ func (s *backends) enter(l *lane) error {
 		s.listenFor(l)
 	}
 	return s.awaitParts(l)
+}
+
+// ready is the part of enter that comes before BEGIN.
+func (s *backends) ready(l *lane) error {
+	l.usedIn = s.round.Load()
+	if err := s.applySettings(l); err != nil {
+		return err
+	}
+	if err := s.stamp(l); err != nil {
+		return err
+	}
+	return s.settleAtHome(l)
 }
 
 // joinTransaction begins the session's transaction on a lane.
@@ -204,6 +209,9 @@ func (s *backends) applySettings(l *lane) error {
 func (s *backends) stamp(l *lane) error {
 	if l.node != nil {
 		return nil // a replica cannot write, and its primary was asked when the replica was chosen
+	}
+	if l.agrees && s.tx.snapshots.frozen {
+		return nil
 	}
 	pool := l.conn.Pool()
 	lease := pool.Lease()

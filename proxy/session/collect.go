@@ -59,6 +59,9 @@ func (s *statement) Collect(ctx context.Context, fragments []execute.Fragment) e
 	if err := s.admitFurther(ctx, shards); err != nil {
 		return err
 	}
+	if err := s.planner.agree(ctx, shards); err != nil {
+		return err
+	}
 	for wave := range slices.Chunk(shards, s.quota.readsAtOnce()) {
 		held, n := len(s.lanes), 0
 		for n < len(fragments) && slices.Contains(wave, fragments[n].Shard) {
@@ -92,6 +95,9 @@ func (s *statement) admitFurther(ctx context.Context, shards []topology.ShardID)
 }
 
 func (s *statement) collectWave(ctx context.Context, fragments []execute.Fragment) (err error) {
+	if s.needsCut(fragments) {
+		return s.collectCut(ctx, fragments)
+	}
 	var lanes []*lane
 	var lasts []*execute.Fragment // of each lane
 	var l *lane

@@ -14,6 +14,9 @@ func (s *control) commit(ctx context.Context) error {
 	if err == nil {
 		err = s.checkEntries()
 	}
+	if err == nil {
+		err = s.useTickets()
+	}
 	var writers []*lane
 	if err == nil {
 		writers, err = s.findWriters()

@@ -319,32 +319,6 @@ func (s *control) beginsReading(sql string, onlyReads bool) bool {
 	return (onlyReads || usually == "on" && !strings.Contains(sql, "write")) && !strings.Contains(sql, "serializable")
 }
 
-// isReadOnly reports whether the current transaction is read-only, by the modes that it was given and the session's default.
-func (s *control) isReadOnly() bool {
-	const mode = "transaction_read_only"
-	if !s.tx.Open {
-		return isOn(s.parameters.valueIn(s.parameters.settings, "default_"+mode))
-	}
-	readOnly := isOn(s.parameters.valueIn(s.tx.before, "default_"+mode))
-	for _, e := range s.tx.Modes(true) {
-		if e.Sets.Name == mode {
-			readOnly = isOn(e.Sets.Value)
-		}
-		lx := sqltext.Lexer{SQL: e.SQL, StdStrings: true}
-		for reads := false; lx.Next() != sqltext.TokEnd; reads = strings.EqualFold(e.SQL[lx.Start:lx.Pos], "read") {
-			if word := e.SQL[lx.Start:lx.Pos]; reads && (strings.EqualFold(word, "only") || strings.EqualFold(word, "write")) {
-				readOnly = strings.EqualFold(word, "only")
-			}
-		}
-	}
-	return readOnly
-}
-
-// isOn reads a valid value of a boolean parameter.
-func isOn(value string) bool {
-	return strings.EqualFold(value, "on") || value != "" && strings.ContainsRune("tTyY1", rune(value[0]))
-}
-
 // noteReadOnly notes whether the transaction may read from replicas after SET TRANSACTION, or after SET LOCAL of the
 // same parameters. Within a savepoint the answer is no, because a rollback could undo READ ONLY.
 // With the snapshot of another transaction it is no, too: replicas do not have it.

@@ -12,6 +12,14 @@ import (
 
 // copyOut runs COPY TO STDOUT on several shards, one after another. The client gets their data as that of one COPY.
 func (s *copier) copyOut(ctx context.Context, c *router.CopyStmt, parts []execute.Fragment) error {
+	if !s.tx.Open && len(parts) > 1 && len(parts) <= s.quota.readsAtOnce() && !s.control.hasUnsynced() && s.parameters.takesCuts() {
+		return s.copyOutAsCut(ctx, c, parts)
+	}
+	if s.planner.mustAgree() {
+		if err := s.planner.claim(ctx, shardsOf(parts)...); err != nil {
+			return err
+		}
+	}
 	held := len(s.lanes)
 	var sum tagSum
 	for i, p := range parts {
@@ -37,6 +45,19 @@ func (s *copier) copyOut(ctx context.Context, c *router.CopyStmt, parts []execut
 	s.client.SetAppended(wire.AppendEmpty(s.client.Append(), 'c'))
 	s.sendTag(sum.String())
 	return nil
+}
+
+// copyOutAsCut is copyOut outside of a transaction. COPY takes no snapshot before it runs, so a transaction of the proxy's own does.
+func (s *copier) copyOutAsCut(ctx context.Context, c *router.CopyStmt, parts []execute.Fragment) error {
+	s.tx.begin("BEGIN ISOLATION LEVEL REPEATABLE READ", s.parameters.settings)
+	s.tx.Implicit = true
+	if err := s.copyOut(ctx, c, parts); err != nil {
+		if _, gone := err.(*clientError); !gone {
+			_ = s.control.rollback()
+		}
+		return err
+	}
+	return s.control.commit(ctx)
 }
 
 var (

@@ -104,6 +104,9 @@ func (s *planner) heldKeys() error {
 // checkEpochs calls checkEpoch for all shards of a statement whose lease is recent. The other shards are asked when the statement
 // takes a backend on them.
 func (s *conversation) checkEpochs(shards []topology.ShardID) error {
+	if n := &s.tx.snapshots; n.frozen && n.begun {
+		return nil
+	}
 	now := time.Now()
 	for _, shard := range shards {
 		to := s.routes.To[shard].Load()

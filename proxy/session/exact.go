@@ -54,7 +54,7 @@ func (s *backends) catchUp(ctx context.Context, shards []topology.ShardID) error
 			to = s.routeTo(shard)
 		}
 		if len(to.Replicas) > 0 && to.View.Primary.Up() && !s.cluster.Pools.HeldBack(to.Shard.Name) {
-			asked[i] = to.Written.End.Ask(to.Pool)
+			asked[i] = to.Written.End.Ask(to.Pool, (len(shards) > 1 || len(s.lanes) > 0) && s.parameters.takesCuts())
 		}
 	}
 	var waiting []*lane
@@ -79,6 +79,7 @@ func (s *backends) catchUp(ctx context.Context, shards []topology.ShardID) error
 		if err := s.applySettings(l); err != nil { // before the query: the last session's timeouts would apply to it
 			return err
 		}
+		l.calm = asked[i].Calm
 		l.query(untilReplayed(end, patience), queryHidden)
 		if err := s.answers.push(l); err != nil {
 			return err

@@ -1,6 +1,8 @@
 package session
 
 import (
+	"slices"
+
 	"shardproxy/proxy/transaction"
 	"shardproxy/router"
 	"shardproxy/topology"
@@ -27,8 +29,8 @@ func (s *backends) anyShard() topology.ShardID {
 	if s.tx.Has(func(e transaction.Logged) bool { return e.Snapshots != nil }) {
 		return 0
 	}
-	if len(s.lanes) > 0 {
-		return s.lanes[0].shard
+	if len(s.lanes) > 0 { // one whose snapshot the transaction uses already
+		return s.lanes[max(0, slices.IndexFunc(s.lanes, func(l *lane) bool { return l.agrees }))].shard
 	}
 	if n := len(s.routes.Snap.Shards); int(s.home.shard) >= n {
 		s.home.shard %= topology.ShardID(n)

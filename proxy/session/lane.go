@@ -1,6 +1,7 @@
 package session
 
 import (
+	"encoding/binary"
 	"slices"
 	"strings"
 	"time"
@@ -86,6 +87,8 @@ type lane struct {
 	headed       bool          // COPY: the backend has been sent the header of the data
 	reports      bool          // the backend keeps what the current statement changes in global indexes: see listenFor
 	reportedRole string        // the role of the next deferred statement that the backend reports: see router.DeferredRole
+	door         int           // the key of the door that the backend holds closed, 0 for none: see cut
+	calm         int64         // of a replica: the count of crossings on its primary, when that was calm before catchUp; else 0
 	marked       int           // how many savepoints of statementState.marks the backend has set
 	late         []string      // tables of entries that the transaction has written here, of DEFERRABLE constraints: see checkEntries
 	share        share
@@ -307,20 +310,32 @@ func (l *lane) runOwn(statement string, bind []byte, r reply) { l.runHeaded(stat
 
 // runHeaded is runOwn. headed says that the client gets the RowDescription, too.
 func (l *lane) runHeaded(statement string, bind []byte, r reply, headed bool) {
-	l.send(func(dst []byte) []byte {
-		dst = wire.AppendBind(dst, ownPortal, statement, bind)
-		if headed {
-			dst = wire.AppendDescribe(dst, 'P', ownPortal)
-		}
-		dst = wire.AppendExecute(dst, ownPortal, 0)
-		return wire.AppendClose(dst, 'P', ownPortal)
-	})
+	l.send(func(dst []byte) []byte { return wire.AppendBind(dst, ownPortal, statement, bind) })
 	l.await(bindHidden)
+	l.executeOwn(ownPortal, r, headed)
+}
+
+// executeOwn runs a portal of the proxy's own to its end, and closes it.
+func (l *lane) executeOwn(portal string, r reply, headed bool) {
 	if headed {
+		l.send(func(dst []byte) []byte { return wire.AppendDescribe(dst, 'P', portal) })
 		l.await(describeRows)
 	}
+	l.send(func(dst []byte) []byte { return wire.AppendExecute(dst, portal, 0) })
 	l.await(r)
+	l.closeOwn(portal)
+}
+
+func (l *lane) closeOwn(portal string) {
+	l.send(func(dst []byte) []byte { return wire.AppendClose(dst, 'P', portal) })
 	l.await(closePortal)
+}
+
+// lastRow takes the row of the proxy's last question, and drops those of earlier ones.
+func (l *lane) lastRow() []string {
+	row := l.rows[len(l.rows)-1]
+	l.rows = nil
+	return row
 }
 
 // execute sends a statement of the proxy's own within a pipeline of the client, without a Sync.
@@ -335,3 +350,12 @@ const ownPortal = backend.StatementPrefix + "portal"
 
 // bindNothing is the body of a Bind after the names: no parameters, and a result in text.
 var bindNothing = []byte{0, 0, 0, 0, 0, 0}
+
+// bindTexts returns the body of a Bind after the names, with parameters and result in text.
+func bindTexts(params ...string) []byte {
+	bind := binary.BigEndian.AppendUint16([]byte{0, 0}, uint16(len(params)))
+	for _, p := range params {
+		bind = append(binary.BigEndian.AppendUint32(bind, uint32(len(p))), p...)
+	}
+	return append(bind, 0, 0)
+}

@@ -64,8 +64,8 @@ func (s *inUse) drop(l *lane) {
 		s.replicas.noteReturned(l)
 	}
 	be, share, shard, stats := l.conn, l.share, l.shard, l.stats
-	if l.pending() || !l.synced {
-		be.Broken = true // the next session must not get a backend that is at work or owes answers
+	if l.pending() || !l.synced || l.door != 0 {
+		be.Broken = true // the next session must not get a backend that is at work, owes answers, or has a lock of ours
 	}
 	if l.unreset {
 		be.Settings = nil

@@ -134,6 +134,7 @@ func (s *planner) onPrimary(ctx context.Context, shard topology.ShardID, ask fun
 	if err != nil {
 		return err
 	}
+	l.read = true
 	err = ask(l, func() error {
 		if !had || !s.extended {
 			l.sync()

@@ -23,21 +23,26 @@ func (s *statement) Merge(ctx context.Context, m execute.Merging, out *execute.S
 		limit = out.Portal.Limit
 	}
 	batch, lanes := g.batch(limit, len(m.Fragments)), make([]*lane, 0, len(m.Fragments))
-	for _, f := range m.Fragments {
-		l, err := s.lane(ctx, f.Shard)
-		if err != nil {
-			return err
+	queries, err := s.queriesOf(ctx, m.Fragments, g.portal, parseProbe)
+	if err != nil {
+		return err
+	}
+	cut := s.needsCut(m.Fragments)
+	if cut {
+		if err := s.bindAsCut(ctx, queries); err != nil {
+			return restored(err, queries[0].Restore)
 		}
-		prepared := s.prepared(&f)
-		lanes, l.restore = append(lanes, l), f.Restore
-		s.answers.sendParse(l, prepared, parseProbe)
-		l.send(func(dst []byte) []byte { return wire.AppendBind(dst, g.portal, prepared.Name, f.Bind) })
-		l.await(bindHidden)
+	}
+	for _, q := range queries {
+		l := q.l
+		if lanes = append(lanes, l); !cut {
+			s.bindQuery(q)
+		}
 		front := &front{l: l, bounds: m.Bounds, keys: make([][]byte, len(m.Op.Keys))}
 		g.fronts = append(g.fronts, front)
 		if s.askRows(g, front, batch); s.Template.LocksInTurn() {
 			if err := s.answers.receive(l); err != nil {
-				return restored(err, f.Restore)
+				return restored(err, q.Restore)
 			}
 		}
 	}

@@ -42,7 +42,7 @@ func (b *numberBlock) take(n int) []int64 {
 
 // nextNumbers gives what n calls of nextval would: first the rest of the session's block, then new numbers.
 func (s *sequences) nextNumbers(ctx context.Context, of router.Draw, n int) (list []int64, err error) {
-	if s.control.isReadOnly() {
+	if s.parameters.modes().readOnly {
 		return nil, errReadOnly("nextval()")
 	}
 	if b := s.blocks[of.Sequence]; b != nil && b.left > 0 {

@@ -26,6 +26,8 @@ type parameters struct {
 	env      *router.Env       // what the router needs to know of the settings
 	foreign  bool              // client_encoding is not the server's encoding: the proxy cannot hash text keys beyond ASCII
 
+	ownSnapshots bool // snapshotSetting lets each shard take its snapshot by itself
+
 	temporaries *topology.Temporaries // the session's temporary objects, nil for none: see temporary
 
 	bound   topology.ShardID // the shard that SET shardproxy.key or shardproxy.shard has bound the session to; else unbound
@@ -56,6 +58,7 @@ func (s *parameters) apply(settings *backend.Settings) {
 	server, client := s.defaults.Params["server_encoding"], s.encodingOf(seen)
 	s.foreign = client != server && client != "SQL_ASCII" && server != "SQL_ASCII"
 	s.messages = strings.ToLower(s.valueIn(seen, "client_min_messages"))
+	s.ownSnapshots = s.valueIn(seen, snapshotSetting) == "shard"
 	s.env = s.cluster.Envs.Of(s.defaults, seen, s.user.Name, s.bound != unbound)
 	if s.temporaries != nil {
 		s.env = s.cluster.Envs.Holding(s.env, s.temporaries)
@@ -166,7 +169,7 @@ func (s *parameters) loginValue(name string) (value string, ok bool) {
 }
 
 // watched are the parameters by which the proxy itself reads a statement, and sends notices.
-var watched = []string{"client_min_messages", "search_path", "standard_conforming_strings", "client_encoding", "role", "session_authorization"}
+var watched = []string{"client_min_messages", "search_path", "standard_conforming_strings", "client_encoding", "role", "session_authorization", snapshotSetting}
 
 // setLocal notes the value that SET LOCAL has given a watched parameter.
 func (s *parameters) setLocal(name, value string) {
@@ -195,12 +198,6 @@ func (s *parameters) impersonation() (sql string) {
 		sql += "SET LOCAL role = " + backend.Literal(s.stmt.owner) + ";"
 	}
 	return sql
-}
-
-// serializable reports whether the session has asked for the isolation level serializable, which replicas do not have.
-func (s *parameters) serializable() bool {
-	level, ok := s.settings.Get("default_transaction_isolation")
-	return ok && level == "serializable"
 }
 
 // valueIn gives the value of a parameter by settings, or else the one that the session began with.

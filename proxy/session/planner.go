@@ -192,12 +192,19 @@ func (s *planner) claim(ctx context.Context, shards ...topology.ShardID) error {
 			return err
 		}
 	}
-	for _, shard := range shards {
+	taken := shards
+	if s.mustAgree() {
+		var err error
+		if taken, err = s.firstShards(shards); err != nil {
+			return err
+		}
+	}
+	for _, shard := range taken {
 		l, err := s.backends.acquire(ctx, shard)
 		if err != nil {
 			return err
 		}
-		l.claimed = true
+		l.claimed = l.claimed || len(taken) == len(shards) || slices.Contains(shards, shard)
 	}
 	ours, latest := s.routes.Snap.Epoch, s.cluster.Snapshot()
 	if latest.Epoch != ours && s.tx.planned { // a shard may be joining: until the statement has its locks on the first shard, the join does not wait for it
@@ -208,7 +215,10 @@ func (s *planner) claim(ctx context.Context, shards ...topology.ShardID) error {
 	if latest.Epoch != ours && s.canFollow(latest) {
 		return &staleError{shard: s.shardName(shards[0]), ours: ours, early: true}
 	}
-	return s.tx.takeUntold()
+	if err := s.tx.takeUntold(); err != nil {
+		return err
+	}
+	return s.agree(ctx, taken)
 }
 
 // claimLane claims one shard and returns its lane, ready for the statement. claim takes the backend, and lane finds it.

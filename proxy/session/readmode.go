@@ -30,7 +30,11 @@ func (s *runner) chooseReadMode(t *router.Template) {
 	if mode.From == topology.ReadUnset {
 		mode = s.replicas.readMode()
 	}
-	if mode.From <= topology.ReadPrimary || s.parameters.serializable() {
+	level := s.parameters.modes().isolation
+	if mode.From <= topology.ReadPrimary || level == serializable {
+		return
+	}
+	if mode.From == topology.ReadExact && s.tx.Open && level > readCommitted && s.parameters.takesCuts() { // only primaries can say whether snapshots agree
 		return
 	}
 	if mode.From == topology.ReadExact {

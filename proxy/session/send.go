@@ -116,7 +116,7 @@ func (s *sender) queue(l *lane, p execute.Fragment, first, rows bool) {
 
 // readInWaves reads from all shards, at most readsAtOnce of them at a time. The client gets the rows of one shard after
 // those of another.
-func (s *sender) readInWaves(ctx context.Context, parts []execute.Fragment) (string, error) {
+func (s *statement) readInWaves(ctx context.Context, parts []execute.Fragment) (string, error) {
 	var sum tagSum
 	for first := true; len(parts) > 0; first = false {
 		n := min(s.quota.readsAtOnce(), len(parts))
@@ -124,7 +124,13 @@ func (s *sender) readInWaves(ctx context.Context, parts []execute.Fragment) (str
 		if err := s.backends.catchUp(ctx, shardsOf(parts[:n])); err != nil {
 			return "", err
 		}
-		tag, err := s.scatter(ctx, parts[:n], false, first)
+		var tag string
+		var err error
+		if s.needsCut(parts[:n]) {
+			tag, err = s.scatterCut(ctx, parts[:n], first)
+		} else {
+			tag, err = s.scatter(ctx, parts[:n], false, first)
+		}
 		if err != nil {
 			return "", err
 		}

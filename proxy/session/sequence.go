@@ -81,7 +81,7 @@ func parameterType(d router.Draw) uint32 {
 // draw gives the values that d asks for: numbers from sequences, the results of currval, lastval and setval, and
 // defaults of shard keys.
 func (s *sequences) draw(ctx context.Context, d *router.Drawing) (values []string, err error) {
-	if d.Command != "" && s.control.isReadOnly() {
+	if d.Command != "" && s.parameters.modes().readOnly {
 		return nil, errReadOnly(d.Command)
 	}
 	sets, count := false, make(map[string]int)
@@ -308,7 +308,7 @@ func parseNumbers(rows [][]string) (numbers []int64, err error) {
 // transaction is rolled back. calls is the function by which the query changes the sequence, "" for none.
 func (s *sequences) queryFirstShard(ctx context.Context, calls string, identity bool, sql string) ([][]string, error) {
 	switch {
-	case calls != "" && s.control.isReadOnly():
+	case calls != "" && s.parameters.modes().readOnly:
 		return nil, errReadOnly(calls + "()")
 	case s.drawsInTransaction():
 		return s.askInTransaction(ctx, sql)

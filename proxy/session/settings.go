@@ -24,8 +24,12 @@ func (s *runner) set(ctx context.Context, t *router.Template, sql string) error 
 	if s.tx.Failed {
 		return errAborted()
 	}
-	if strings.HasPrefix(t.Utility.Set.Name, "shardproxy.") {
-		return s.setOwn(ctx, &t.Utility.Set)
+	if set := &t.Utility.Set; set.Name == snapshotSetting { // shards keep it as any custom setting
+		if e := checkSnapshotSetting(set.Value); e != nil && set.Verb != router.SetDefault {
+			return e
+		}
+	} else if strings.HasPrefix(set.Name, "shardproxy.") {
+		return s.setOwn(ctx, set)
 	}
 	if t.Utility.Set.Name == "transaction snapshot" && s.tx.Open && s.parameters.bound == unbound {
 		return s.importSnapshot(ctx, t.Utility.Set.Value)
@@ -85,6 +89,9 @@ func (s *runner) followSet(set router.SetStmt) error {
 	names := []string{set.Name}
 	if set.Verb == router.SetCharacteristic {
 		names = []string{"default_transaction_isolation", "default_transaction_read_only", "default_transaction_deferrable"}
+	}
+	if s.tx.Open && names[0] == "default_transaction_isolation" {
+		s.tx.FixIsolation(s.parameters.modes().isolation.String())
 	}
 	want := s.parameters.settings
 	if set.Name == "session_authorization" {
@@ -265,7 +272,7 @@ func (s *runner) setOwn(ctx context.Context, set *router.SetStmt) error {
 	switch {
 	case set.Name != "shardproxy.key" && set.Name != "shardproxy.shard":
 		return wire.Errorf(wire.CodeUndefinedObject, "unrecognized configuration parameter \"%s\"", set.Name).
-			WithHint("There are shardproxy.key, shardproxy.shard, shardproxy.read and shardproxy.token.")
+			WithHint("There are shardproxy.key, shardproxy.shard, shardproxy.read, shardproxy.snapshot and shardproxy.token.")
 	case set.Local:
 		return wire.Errorf(wire.CodeFeatureNotSupported, "SET LOCAL of %s is not supported", set.Name).WithHint("Use SET and RESET.")
 	case set.Verb == router.SetDefault:
@@ -314,6 +321,10 @@ func (s *runner) showOwn(name string) error {
 		}
 	case name == readSetting:
 		value = s.replicas.readMode().String()
+	case name == snapshotSetting:
+		if value = "exact"; s.parameters.ownSnapshots {
+			value = "shard"
+		}
 	case name == tokenSetting:
 		value = s.replicas.token()
 	case name != "shardproxy.key" && name != "shardproxy.shard":

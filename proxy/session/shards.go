@@ -157,6 +157,9 @@ func (s *statement) Transact(ctx context.Context, needs execute.Needs, steps fun
 		s.admitted = needs.Shards
 	}
 	if s.inWrite {
+		if err := s.planner.agree(ctx, needs.Shards); err != nil {
+			return "", err
+		}
 		if err := s.takeFinal(ctx, needs); err != nil {
 			return "", err
 		}
@@ -175,6 +178,9 @@ func (s *statement) Transact(ctx context.Context, needs execute.Needs, steps fun
 	}
 	s.admitted = needs.Shards
 	run := func() (string, error) {
+		if err := s.planner.agree(ctx, needs.Shards); err != nil { // a write may just have opened its transaction
+			return "", err
+		}
 		if err := s.takeFinal(ctx, needs); err != nil { // nothing has been sent, so even a transaction can plan the statement anew
 			return "", err
 		}

@@ -50,7 +50,11 @@ func StartupSettings(params map[string]string) (settings *backend.Settings, read
 		}
 	}
 	for _, e := range settings.All() {
-		if strings.HasPrefix(e.Name, "shardproxy.") {
+		if e.Name == snapshotSetting {
+			if invalid := checkSnapshotSetting(e.Value); invalid != nil {
+				return nil, read, wire.Fatalf(invalid.Code, "%s", invalid.Message).WithHint("%s", invalid.Hint)
+			}
+		} else if strings.HasPrefix(e.Name, "shardproxy.") {
 			return nil, read, wire.Fatalf(wire.CodeInsufficientPrivilege, "permission denied to set parameter \"%s\"", e.Name).
 				WithHint("SET shardproxy.key and SET shardproxy.shard bind the session to a shard.")
 		}

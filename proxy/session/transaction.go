@@ -35,6 +35,8 @@ type transactionState struct {
 	gid, decider string         // the name of its commit in two phases, and the shard that is expected to decide: see conversation.gidFor
 	recordedBy   topology.Epoch // the map by which a shard has recorded the decision ahead
 
+	snapshots snapshots
+
 	tableHold *cluster.TableHold // others wait for a table to which it gives another place; nil: there is none
 
 	schema        *topology.Schema   // in force when the first backend joined; nil: none has
@@ -46,7 +48,7 @@ type transactionState struct {
 // begin opens the transaction. sql is its BEGIN, as it is sent to the backends that join.
 func (t *transactionState) begin(sql string, settings *backend.Settings) {
 	t.Block.Begin(sql)
-	t.locked = lockedRow{}
+	t.locked, t.snapshots = lockedRow{}, snapshots{}
 	t.before, t.isolation, t.everywhere, t.planned, t.untold, t.read, t.onlyReads = settings, "", false, false, nil, topology.ReadMode{}, false
 	if t.changes != nil { // those of an earlier transaction of the round are in no schema yet
 		t.changes = inspect.Everything
@@ -56,7 +58,7 @@ func (t *transactionState) begin(sql string, settings *backend.Settings) {
 func (t *transactionState) end() {
 	t.End()
 	t.before, t.everywhere, t.planned, t.untold, t.read = nil, false, false, nil, topology.ReadMode{}
-	t.hiddenKeys, t.gid = nil, ""
+	t.hiddenKeys, t.gid, t.snapshots = nil, "", snapshots{}
 	t.onlyReads, t.wanted, t.defers, t.reported, t.trusted, t.schema = false, nil, false, false, 0, nil
 	for name := range t.cursors {
 		if !t.held[name] {

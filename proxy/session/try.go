@@ -4,9 +4,7 @@ import (
 	"bytes"
 	"context"
 	"slices"
-	"strings"
 
-	"shardproxy/proxy/transaction"
 	"shardproxy/router"
 	"shardproxy/topology"
 )
@@ -151,7 +149,7 @@ func (s *conversation) onlyShard() (shard topology.ShardID, ok bool) {
 // snapshotShards returns the shards on which the transaction reads by a snapshot from before the current statement. Entries on other shards may be newer than
 // that snapshot, so a look-up may not lead to a row that the transaction has seen.
 func (s *planner) snapshotShards() (shards []topology.ShardID) {
-	if len(s.lanes) == 0 || !s.mayKeepSnapshot() {
+	if len(s.lanes) == 0 || s.parameters.modes().isolation == readCommitted {
 		return nil
 	}
 	for _, l := range s.lanes {
@@ -160,19 +158,6 @@ func (s *planner) snapshotShards() (shards []topology.ShardID) {
 		}
 	}
 	return shards
-}
-
-// mayKeepSnapshot reports whether the transaction may be above READ COMMITTED. It asks no shard.
-func (s *planner) mayKeepSnapshot() bool {
-	above := func(sql string) bool {
-		sql = strings.ToLower(sql)
-		return strings.Contains(sql, "repeatable") || strings.Contains(sql, "serializable") || strings.Contains(sql, "transaction_isolation")
-	}
-	const setting = "default_transaction_isolation"
-	if !s.tx.Open {
-		return above(s.parameters.valueIn(s.parameters.settings, setting))
-	}
-	return above(s.parameters.valueIn(s.tx.before, setting)) || s.tx.Has(func(e transaction.Logged) bool { return above(e.SQL) })
 }
 
 // judged calls run, which gives the client the whole answer of a try. After a miss the answer is taken back.

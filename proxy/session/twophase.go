@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"shardproxy/proxy/transaction"
+	"shardproxy/topology"
 	"shardproxy/wire"
 )
 
@@ -58,6 +59,8 @@ func (s *control) commitTwoPhase(ctx context.Context, writers []*lane) error {
 		BeforePrepare: func() error { return s.asLoginUser(others) }, Log: s.cluster.Config.Log, Secret: s.cluster.Schema.Secret(),
 		Streamed: s.cluster.Snapshot().Schema.Streamed, Epoch: s.routes.Snap.Epoch, Notifies: first.shard == 0 && s.held.notifies,
 	}
+	commit.Counted = commit.Secret != nil && s.cluster.Snapshot().Schema.Levels.Installed >= topology.LevelCuts
+	commit.Defines = s.tx.schemaChanged
 	s.useAdvance(&commit, first, others)
 	defer func() {
 		if slices.Contains(s.lanes, first) {

@@ -14,11 +14,12 @@ import (
 //
 // A transaction that stays on one shard never waits, nor does one that only reads.
 type heldLocks struct {
-	on       transaction.Groups          // the shards with locks; 0: none
-	taken    uint32                      // number of statements that may have taken locks
-	awaited  map[topology.ShardID]uint32 // taken, when the session last waited on a shard
-	snapshot bool                        // the current statement takes a snapshot. The wait takes one too, so it must not run before LOCK, SET or LISTEN
-	notifies bool                        // a statement of the transaction may have sent a notification
+	on        transaction.Groups          // the shards with locks; 0: none
+	taken     uint32                      // number of statements that may have taken locks
+	awaited   map[topology.ShardID]uint32 // taken, when the session last waited on a shard
+	snapshot  bool                        // the current statement takes a snapshot. The wait takes one too, so it must not run before LOCK, SET or LISTEN
+	statement *router.Template            // the current one
+	notifies  bool                        // a statement of the transaction may have sent a notification
 }
 
 // beginStatement must be called before a statement of the client or of a trigger takes its lanes.
@@ -28,7 +29,7 @@ func (s *conversation) beginStatement(t *router.Template) {
 	}
 	s.noteLocks()
 	h := &s.held
-	h.snapshot = t.TakesSnapshot()
+	h.statement, h.snapshot = t, t.TakesSnapshot() || t.Kind == router.Export
 	h.notifies = h.notifies || t.Kind == router.Notify || t.Effects.Notifies || t.Traits.Single || t.Effects.Opaque
 }
 
@@ -85,10 +86,9 @@ func (s *backends) awaitParts(l *lane) error {
 
 // waitForParts has a lane wait for the prepared parts of transactions that also wrote on a shard of some groups.
 func (s *backends) waitForParts(l *lane, on transaction.Groups) error {
-	synced, groups := l.synced, on.Array()
-	bind := binary.BigEndian.AppendUint32([]byte{0, 0, 0, 1}, uint32(len(groups))) // one parameter, as text
+	synced := l.synced
 	s.answers.sendParse(l, transaction.AwaitParts, parseHidden)
-	l.runOwn(transaction.AwaitParts.Name, append(append(bind, groups...), 0, 0), executeHidden)
+	l.runOwn(transaction.AwaitParts.Name, bindTexts(on.Array()), executeHidden)
 	if !synced || l.begun {
 		return nil
 	}

@@ -52,6 +52,9 @@ func (b *Block) Begin(sql string) {
 	*b = Block{Open: true, Placed: b.Placed, log: append(b.log[:0], Logged{SQL: sql})}
 }
 
+// FixIsolation has shards that join later begin at an isolation level, whatever their default is by then.
+func (b *Block) FixIsolation(level string) { b.log[0].SQL += "\nISOLATION LEVEL " + level }
+
 // End closes the block.
 func (b *Block) End() { *b = Block{Placed: b.Placed, Sequence: b.Sequence, log: b.log[:0]} }
 

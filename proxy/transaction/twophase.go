@@ -1,9 +1,11 @@
 package transaction
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
+	"math/bits"
 	"slices"
 	"strings"
 
@@ -66,6 +68,9 @@ type TwoPhase struct {
 	// Notifies says that the Decider may have sent notifications. Listeners then keep them back until Release.
 	Notifies bool
 
+	// Counted has each shard with rows count the transaction, if there are several: see fence.CrossingsSQL. Defines says that it changes the schema.
+	Counted, Defines bool
+
 	BeforePrepare func() error // is called when Rows and Entries owe no answers
 	Log           *slog.Logger
 }
@@ -74,12 +79,20 @@ type TwoPhase struct {
 // prepared, and the caller must roll back the lanes. Release comes last in both cases. After Unknown, Recovery ends what is prepared.
 func (t *TwoPhase) Decide(ctx context.Context) (Fate, error) {
 	others := slices.Concat(t.Rows, t.Entries)
-	if err := t.record(others); err != nil {
+	t.Counted = t.Counted && len(t.Rows) > 0
+	err := t.record(others)
+	if err == nil && t.Counted { // a reader waits for prepared parts, so none may exist while the Decider waits for a reader
+		err = t.awaitRecord()
+	}
+	if err != nil {
 		return Aborted, err
 	}
 	prepared, err := t.prepare(others)
 	if err == nil {
-		err = t.commitDecider(ctx)
+		err = t.awaitRecord()
+	}
+	if err == nil {
+		err = t.Decider.Commit(ctx, t.GID)
 	}
 	var unknown *wire.Error
 	switch {
@@ -123,13 +136,60 @@ func (t *TwoPhase) record(others []Lane) error {
 		hold = holdSenderSQL
 	}
 	sql := hold + t.markSQL(mark.Decides, shards...)
+	var calls []string
 	if !t.Recorded {
-		sql += t.Secret.DecisionSQL(t.GID, shards)
+		calls = append(calls, t.Secret.DecisionSQL(t.GID, shards))
+	} else if t.Counted {
+		calls = append(calls, "SELECT 0")
 	}
+	if t.Counted {
+		passed, err := t.passDoors()
+		if err != nil {
+			return err
+		}
+		if !passed {
+			calls = append(calls, fence.PassDoor)
+		}
+		calls = append(calls, t.countOn(t.Decider))
+	}
+	sql += strings.Join(calls, ", ")
 	if sql != "" {
 		t.Decider.Send(sql)
 	}
 	return nil
+}
+
+// passDoors waits at the doors of all shards with rows, if they are more than two: a reader may use two of them, and not the Decider. Changes of the schema are too rare
+// to keep a reader from its cut.
+func (t *TwoPhase) passDoors() (passed bool, err error) {
+	if len(t.Rows) < 2 || t.Defines {
+		return false, nil
+	}
+	lanes := append([]Lane{t.Decider}, t.Rows...)
+	for _, l := range t.Rows {
+		if err := l.Receive().Err; err != nil {
+			return false, err
+		}
+	}
+	for _, l := range lanes {
+		l.Send("SELECT " + fence.PassDoor)
+	}
+	for _, l := range lanes {
+		err = cmp.Or(err, l.Receive().Err)
+	}
+	return true, err
+}
+
+// countOn returns the condition that counts the transaction on one of its shards with rows.
+func (t *TwoPhase) countOn(l Lane) string {
+	if len(t.Rows) > 1 {
+		return fence.CountCrossing(fence.ManyGroups)
+	}
+	other := t.Decider
+	if l == other {
+		other = t.Rows[0]
+	}
+	return fence.CountCrossing(bits.TrailingZeros32(uint32(GroupOf(other.Shard()))))
 }
 
 // markSQL returns what stands before the last statement of a part.
@@ -158,10 +218,17 @@ func (t *TwoPhase) prepare(lanes []Lane) (prepared []Lane, err error) {
 	for _, shard := range t.Lockers {
 		members.Add(shard)
 	}
-	for _, l := range lanes {
-		hold := ""
+	for i, l := range lanes {
+		var conditions []string
 		if lacking := members.Beside(l.Shard()) &^ t.Held[l.Shard()]; lacking != 0 {
-			hold = "SELECT WHERE NOT " + HoldPartCondition(t.GID, l.Shard(), lacking) + "; "
+			conditions = append(conditions, HoldPartCondition(t.GID, l.Shard(), lacking))
+		}
+		if t.Counted && i < len(t.Rows) {
+			conditions = append(conditions, t.countOn(l))
+		}
+		hold := ""
+		if conditions != nil {
+			hold = "SELECT WHERE NOT " + strings.Join(conditions, " OR NOT ") + "; "
 		}
 		l.Send(hold + t.markSQL(mark.Part, t.Decider.Shard()) + "PREPARE TRANSACTION " + t.nameOn(l))
 	}
@@ -190,16 +257,13 @@ func ErrRolledBack(shard string) error {
 	return wire.Errorf(wire.CodeFailedTransaction, "shard %s rolled the transaction back", shard)
 }
 
-// commitDecider commits on the Decider once it has the decision record.
-func (t *TwoPhase) commitDecider(ctx context.Context) error {
+// awaitRecord returns when the Decider has the decision record.
+func (t *TwoPhase) awaitRecord() error {
 	a := t.Decider.Receive()
-	switch {
-	case a.Refusal != nil && a.Refusal.Code == wire.CodeUniqueViolation: // Recovery has left a tombstone
+	if a.Refusal != nil && a.Refusal.Code == wire.CodeUniqueViolation { // Recovery has left a tombstone
 		return wire.Errorf(wire.CodeSerializationFailure, "the transaction took too long to commit and was rolled back").WithHint("Try again.")
-	case a.Err != nil:
-		return a.Err
 	}
-	return t.Decider.Commit(ctx, t.GID)
+	return a.Err
 }
 
 // end commits or rolls back prepared parts, all at the same time. A part for which that fails is left over.

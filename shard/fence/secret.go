@@ -67,19 +67,19 @@ DO $$ DECLARE command text; BEGIN
 		FROM pg_catalog.pg_class c, pg_catalog.aclexplode(c.relacl) g
 		WHERE c.relnamespace = 'shardproxy'::pg_catalog.regnamespace AND pg_catalog.pg_has_role(c.relowner, 'USAGE')
 		AND g.grantee <> c.relowner AND pg_catalog.pg_get_userbyid(g.grantee) <> current_user
-		AND (g.privilege_type <> 'SELECT' OR g.grantee = 0 AND c.relname !~ '^(fence|role_key)')
+		AND (g.privilege_type <> 'SELECT' OR g.grantee = 0 AND c.relname !~ '^(fence|role_key|crossings)')
 	LOOP
 		EXECUTE command;
 	END LOOP;
 END $$`
 
-// CopySecret gives a new shard, which has its fence, the secret of another one, if that has any.
+// CopySecret gives a new shard, which has its fence, the secret of another one, if that has any, and the functions of schema shardproxy.
 func CopySecret(ctx context.Context, from, to inspect.Query) error {
 	secret, required, err := ReadSecret(ctx, from)
 	if err != nil || secret == nil {
 		return err
 	}
-	if _, err := to(ctx, SecretSQL); err != nil {
+	if _, err := to(ctx, SecretSQL+";\n"+CrossingsSQL); err != nil {
 		return err
 	}
 	if err := secret.Store(ctx, to); err != nil || !required {

@@ -1,0 +1,34 @@
+package cluster
+
+import "sync/atomic"
+
+// Calm remembers how many crossings a shard had counted when none was being committed: see proxy/session/cut.go.
+type Calm struct {
+	count atomic.Int64 // negative until a second look has found the same count
+}
+
+// Note remembers a count. 0 says that it has changed.
+func (c *Calm) Note(count int64) {
+	if was := c.count.Load(); was == count || was == -count {
+		c.count.Store(count)
+	} else {
+		c.count.Store(-count)
+	}
+}
+
+// Trusted returns the count if the shard is likely to have it still, else 0.
+func (c *Calm) Trusted() int64 { return max(0, c.count.Load()) }
+
+// CutOutcome is what Stats.Cuts counts.
+type CutOutcome int
+
+// The outcomes of attempts at a cut.
+const (
+	CutQuiet    CutOutcome = iota // an attempt by the counts that the proxy remembers
+	CutHeld                       // an attempt that has held crossings back
+	CutRepeated                   // an attempt has failed
+	CutMissed                     // a transaction got 40001, as its snapshots did not agree
+	CutOutcomes
+)
+
+func (o CutOutcome) String() string { return [...]string{"quiet", "held", "repeated", "missed"}[o] }

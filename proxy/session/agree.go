@@ -1,0 +1,243 @@
+package session
+
+import (
+	"context"
+	"slices"
+
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/cluster"
+	"shardproxy/proxy/transaction"
+	"shardproxy/router"
+	"shardproxy/shard/fence"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// Above READ COMMITTED a transaction keeps one snapshot on each shard. These must agree: each crossing is in all of them, or in none.
+//
+//	the first statement, on one shard     nothing to do
+//	the first statement, on several       takes a cut
+//	a READ ONLY transaction               takes a cut on all shards at its first statement
+//	a later statement, on a new shard     asks the shards whether a crossing lies between the snapshots: then 40001
+
+// snapshots is what a transaction knows of its snapshots.
+type snapshots struct {
+	first  *router.Template // its first statement that takes a snapshot; nil: none yet
+	level  isolation        // from then on. It is readCommitted if the session does without cuts, or has imported its snapshots
+	begun  bool             // some lanes have agreed
+	joined bool             // the snapshots were taken at different moments
+	frozen bool             // it is READ ONLY, and has a cut of all shards, which no later map changes
+	kept   bool             // the shards take no new snapshot for a statement, whatever level says
+}
+
+// wideAfterFailure is how many transactions take a cut of all shards, after one with the same first statement got 40001 for the lack of it.
+const wideAfterFailure = 64
+
+var missesCrossing = &backend.Statement{Name: backend.StatementPrefix + "misses_crossing", SQL: fence.MissesCrossing}
+
+// mustAgree reports whether the current statement's shards need snapshots that agree.
+func (s *planner) mustAgree() bool {
+	n := &s.tx.snapshots
+	if !s.tx.Open || s.tx.Failed || !s.held.snapshot {
+		return false
+	}
+	if n.first == nil {
+		n.first, n.level = s.held.statement, s.parameters.modes().isolation
+		if n.kept = n.level > readCommitted; n.kept && (!s.parameters.takesCuts() || s.tx.Has(func(e transaction.Logged) bool { return e.Snapshots != nil })) {
+			n.level = readCommitted
+		}
+	}
+	return n.level > readCommitted
+}
+
+// firstShards returns the shards on which the transaction's first statement takes its snapshots. It ends the transaction on lanes that have only been
+// told of it, as their snapshots would be too old for a cut.
+func (s *planner) firstShards(shards []topology.ShardID) ([]topology.ShardID, error) {
+	n := &s.tx.snapshots
+	if n.begun || slices.ContainsFunc(s.lanes, func(l *lane) bool { return l.begun && (l.wrote || l.keeps != 0) }) {
+		return shards, nil
+	}
+	if readOnly := s.parameters.modes().readOnly; readOnly || n.first.Widens.Load() > 0 && n.first.Widens.Add(-1) >= 0 {
+		if all := s.availableShards(); all != nil {
+			shards, n.frozen = all, readOnly && !s.routes.Snap.AnyHeld()
+		}
+	}
+	if len(shards) == 1 {
+		return shards, nil
+	}
+	for _, l := range s.lanes {
+		if l.sync(); l.begun {
+			l.query("ROLLBACK", queryHidden)
+		}
+	}
+	if err := s.answers.exchange(slices.Clone(s.lanes)); err != nil {
+		return nil, err
+	}
+	for _, l := range slices.Clone(s.lanes) {
+		if l.begun {
+			s.control.leaveBlock(l) // and backends are taken in the order of the map, so that no two sessions wait for each other's
+		}
+	}
+	return shards, nil
+}
+
+// availableShards returns all shards that own keys, or nil if the transaction cannot have a backend on each of them now.
+func (s *planner) availableShards() (all []topology.ShardID) {
+	for i, shard := range s.routes.Snap.Shards {
+		if s.cluster.Pools.HeldBack(shard.Name) {
+			return nil
+		}
+		if shard.State != topology.ShardJoining {
+			all = append(all, topology.ShardID(i))
+		}
+	}
+	if s.backends.quota.checkBudget(all) != nil {
+		return nil
+	}
+	return all
+}
+
+// agree gives the transaction snapshots on these shards that agree with each other, and with those that it has.
+func (s *planner) agree(ctx context.Context, shards []topology.ShardID) error {
+	if !s.mustAgree() {
+		return nil
+	}
+	var fresh []*lane
+	for _, shard := range shards {
+		l, err := s.backends.acquire(ctx, shard)
+		if err != nil {
+			return err
+		}
+		if !l.agrees && !slices.Contains(fresh, l) {
+			fresh = append(fresh, l)
+		}
+	}
+	n := &s.tx.snapshots
+	var err error
+	switch {
+	case len(fresh) == 0:
+		return nil
+	case !n.begun && len(fresh) == 1:
+		err = s.backends.enter(fresh[0])
+	case !n.begun && !slices.ContainsFunc(fresh, func(l *lane) bool { return l.begun || !l.synced }):
+		err = s.beginAsCut(ctx, fresh)
+	default:
+		err = s.compareSnapshots(fresh)
+	}
+	if err != nil {
+		n.frozen = false
+		return err
+	}
+	for _, l := range fresh {
+		l.agrees = true
+	}
+	n.begun = true
+	return nil
+}
+
+// beginAsCut begins the transaction on lanes.
+func (s *planner) beginAsCut(ctx context.Context, lanes []*lane) error {
+	for _, l := range lanes {
+		if err := s.backends.ready(l); err != nil {
+			return err
+		}
+	}
+	return s.backends.takeCut(ctx, lanes, func(i int) { // the question for the count takes the snapshot
+		l := lanes[i]
+		s.backends.noteJoined(l)
+		prelude, _ := s.tx.Prelude(s.shardName(l.shard))
+		l.query(prelude, queryHidden)
+	}, func(i int) {
+		l := lanes[i]
+		l.sync()
+		l.query("ROLLBACK", queryHidden)
+		l.begun = false
+	})
+}
+
+// compareSnapshots has fresh lanes take their snapshots. It returns 40001 if a crossing may be in the snapshot of one shard and not in that of another.
+// A shard can only tell once the other snapshot has been taken.
+func (s *planner) compareSnapshots(fresh []*lane) error {
+	s.tx.snapshots.joined = true
+	earlier := slices.DeleteFunc(slices.Clone(s.lanes), func(l *lane) bool { return !l.agrees })
+	for _, l := range fresh {
+		if err := s.backends.enter(l); err != nil {
+			return err
+		}
+	}
+	misses, err := s.missCrossings(fresh, earlier)
+	if len(fresh) > 1 {
+		earlier = append(earlier, fresh...)
+	}
+	if !misses && err == nil {
+		misses, err = s.missCrossings(earlier, fresh)
+	}
+	if !misses || err != nil {
+		return err
+	}
+	if shards := len(s.routes.Snap.Shards); shards <= s.backends.quota.readsAtOnce() || 2*len(fresh) > shards {
+		s.tx.snapshots.first.Widens.Store(wideAfterFailure)
+	}
+	s.cluster.Stats.Cuts[cluster.CutMissed].Add(1)
+	return wire.Errorf(wire.CodeSerializationFailure, "could not serialize access: a transaction over several shards has committed since the snapshot was taken").
+		WithHint("Run the transaction again.")
+}
+
+// missCrossings reports whether the snapshot of a lane may lack a crossing with one of the others.
+func (s *planner) missCrossings(lanes, others []*lane) (misses bool, err error) {
+	var groups transaction.Groups
+	for _, l := range others {
+		groups |= transaction.GroupOf(s.shardName(l.shard))
+	}
+	for _, l := range lanes {
+		synced := l.synced || !s.extended
+		if s.answers.askBehind(l, missesCrossing, bindTexts(groups.Array()), executeHidden); synced {
+			l.sync()
+		}
+	}
+	if err := s.answers.exchange(lanes); err != nil {
+		return false, err
+	}
+	for _, l := range lanes {
+		misses = l.lastRow()[0] == "t" || misses
+	}
+	return misses, nil
+}
+
+// useTickets comes before the commit of a serializable transaction. On several shards it updates the ticket of each, in the order of the map. Any two such
+// transactions then conflict on a shard that both use, so a cycle over shards shows on one of them, where PostgreSQL finds it. A transaction that has only
+// read from a cut just reads the tickets.
+func (s *control) useTickets() error {
+	if s.tx.snapshots.level != serializable {
+		return nil
+	}
+	lanes := slices.DeleteFunc(slices.Clone(s.lanes), func(l *lane) bool { return !l.begun || !l.read && !l.wrote })
+	if len(lanes) < 2 {
+		return nil
+	}
+	wrote := slices.ContainsFunc(lanes, func(l *lane) bool { return l.wrote })
+	if s.parameters.modes().readOnly || !wrote && !s.tx.snapshots.joined {
+		for _, l := range lanes {
+			l.query(fence.ReadTicket, queryHidden)
+		}
+		return ticketError(s.answers.exchange(lanes))
+	}
+	slices.SortFunc(lanes, func(a, b *lane) int { return int(a.shard - b.shard) })
+	for _, l := range lanes {
+		l.query(fence.TakeTicket, queryHidden)
+		l.wrote, l.changed, l.aside = true, true, l.aside && l.wrote
+		if err := s.answers.receive(l); err != nil {
+			return ticketError(err)
+		}
+	}
+	return nil
+}
+
+// ticketError removes the names of our objects from a shard's error about its ticket.
+func ticketError(err error) error {
+	if e, ok := err.(*serverError); ok && e.Code == wire.CodeSerializationFailure {
+		e.Message, e.Where = "could not serialize access due to read/write dependencies among transactions", ""
+		e.Hint = "The transaction might succeed if retried."
+	}
+	return err
+}

@@ -1,0 +1,231 @@
+package session
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"time"
+
+	"shardproxy/internal/timelimit"
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/cluster"
+	"shardproxy/shard/fence"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// A cut is a set of snapshots on several shards in which each crossing, a transaction with rows on several shards, is whole or missing. Each shard counts the
+// crossings that begin to commit. The snapshots are a cut if no shard has counted one since a calm moment before the first snapshot:
+//
+//	                 a shard has been quiet: the proxy remembers its count
+//	each shard       close the door, wait until it is calm ──► take the snapshot, read the count, open the door ──► equal on all?
+//	                 ▲                                                                                                │ no
+//	                 └────────────────────────────────────────────────────────────────────────────────────────────────┘
+//
+// The counts alone make the cut exact. The door only keeps new crossings back, so that an attempt succeeds. See docs/decisions/0061-reads-take-a-cut.md.
+
+const snapshotSetting = "shardproxy.snapshot"
+
+// cutPatience outlasts the recovery of a crossing whose proxy has died or hangs.
+const cutPatience = 30 * time.Second
+
+var (
+	readCrossings        = &backend.Statement{Name: backend.StatementPrefix + "crossings", SQL: fence.ReadCrossings}
+	readCrossingsAndOpen = &backend.Statement{Name: backend.StatementPrefix + "open_door", SQL: fence.ReadCrossingsAndOpen}
+	awaitCalm            = &backend.Statement{Name: backend.StatementPrefix + "await_calm", SQL: fence.AwaitCalm}
+)
+
+// takesCuts reports whether the current statement has to see crossings whole. A read mode that allows old rows does without.
+func (s *parameters) takesCuts() bool {
+	return !s.ownSnapshots && s.bound == unbound && s.cluster.Snapshot().Schema.Levels.Installed >= topology.LevelCuts &&
+		(s.reads.now.From == topology.ReadUnset || s.reads.now.From == topology.ReadExact)
+}
+
+// checkSnapshotSetting returns an error for a value that snapshotSetting cannot have.
+func checkSnapshotSetting(value string) *wire.Error {
+	if value == "exact" || value == "shard" {
+		return nil
+	}
+	return wire.Errorf(wire.CodeInvalidParameterValue, "invalid value for parameter \"%s\": \"%s\"", snapshotSetting, value).WithHint("Available values: exact, shard.")
+}
+
+// cut is the taking of one cut.
+type cut struct {
+	*backends
+	on        []*lane
+	calm      []int64 // of each lane: the count at a calm moment; 0: not known
+	outside   []bool  // of each lane: it is in no transaction, and must get a new one for each attempt
+	pin, undo func(i int)
+}
+
+// takeCut has lanes take snapshots that are a cut. pin adds what takes a lane's snapshot to its output, and undo what ends that snapshot.
+func (s *backends) takeCut(ctx context.Context, lanes []*lane, pin, undo func(i int)) error {
+	c := cut{backends: s, on: lanes, calm: make([]int64, len(lanes)), outside: make([]bool, len(lanes)), pin: pin, undo: undo}
+	for i, l := range lanes {
+		if c.calm[i], c.outside[i] = l.calm, l.synced && !l.begun; l.node == nil {
+			c.calm[i] = c.remembered(i).Trusted()
+		} else if l.calm == 0 {
+			return errNoCutOnReplica
+		}
+	}
+	deadline := time.Now().Add(timelimit.Of(cutPatience))
+	for again := false; ; again = true {
+		busy, err := c.awaitCalm(again)
+		if err != nil {
+			return err
+		}
+		if busy == nil {
+			if whole, err := c.attempt(ctx); whole || err != nil {
+				return err
+			}
+		} else if err := c.standBack(busy); err != nil {
+			return err
+		}
+		if time.Now().After(deadline) {
+			return wire.Errorf(wire.CodeCannotConnectNow, "a transaction over several shards is being committed, and does not end").
+				WithHint("Try again; shardctl doctor names such transactions. SET %s = shard reads without waiting, but may show a part of one.", snapshotSetting)
+		}
+		s.cluster.Stats.Cuts[cluster.CutRepeated].Add(1)
+		for i, l := range lanes {
+			if l.node == nil {
+				c.calm[i] = 0
+			}
+		}
+	}
+}
+
+// errNoCutOnReplica has the statement run on the primaries. A replica does not know of the crossings that it has yet to replay.
+var errNoCutOnReplica = &replicaError{wire.Errorf(wire.CodeSerializationFailure, "the replicas may show a part of a transaction over several shards").WithHint("Try again.")}
+
+// remembered returns what the proxy remembers of a lane's shard.
+func (c *cut) remembered(i int) *cluster.Calm { return &c.replicas.writtenOn(c.on[i].shard).Calm }
+
+// awaitCalm sets the counts that are not known. It returns a lane whose shard has not become calm in time, or nil. A crossing that had passed its door may reach
+// another shard only after that was calm. So the shards are asked twice if crossings are about.
+func (c *cut) awaitCalm(twice bool) (busy *lane, err error) {
+	var asked []int
+	for i := range c.on {
+		if c.calm[i] == 0 {
+			asked = append(asked, i)
+		}
+	}
+	if asked == nil {
+		c.cluster.Stats.Cuts[cluster.CutQuiet].Add(1)
+		return nil, nil
+	}
+	c.cluster.Stats.Cuts[cluster.CutHeld].Add(1)
+	for round := 0; busy == nil && (round == 0 || round == 1 && twice); round++ {
+		for _, i := range asked {
+			c.ask(i, awaitCalm, "t", strconv.Itoa(max(0, c.on[i].door)))
+			c.on[i].door = doorUnknown
+			c.endOutside(i)
+		}
+		if err := c.answers.exchange(c.on); err != nil {
+			return nil, err
+		}
+		for _, i := range asked {
+			l := c.on[i]
+			row := l.lastRow()
+			c.calm[i], l.door, twice = int64(parseUint(row[0])), int(parseUint(row[1])), twice || row[2] == "t"
+			if c.calm[i] == 0 {
+				busy = l
+			}
+		}
+	}
+	for _, i := range asked {
+		c.remembered(i).Note(c.calm[i])
+	}
+	return busy, nil
+}
+
+// doorUnknown is lane.door while the shard has not answered which door it has closed.
+const doorUnknown = -1
+
+// attempt takes the snapshots, and reports whether they are a cut. Otherwise it ends them.
+func (c *cut) attempt(ctx context.Context) (whole bool, err error) {
+	for i, l := range c.on {
+		if c.pin(i); l.node == nil {
+			c.askCount(i)
+		}
+	}
+	if err := c.answers.exchange(c.on); err != nil {
+		return false, err
+	}
+	whole = true
+	for i, l := range c.on {
+		if l.node != nil {
+			continue
+		}
+		if l.door = 0; int64(parseUint(l.lastRow()[0])) != c.calm[i] {
+			whole = false
+			c.remembered(i).Note(0)
+		}
+	}
+	if whole {
+		return true, c.confirmOnPrimaries(ctx)
+	}
+	for i := range c.on {
+		c.undo(i)
+		c.endOutside(i)
+	}
+	return false, nil
+}
+
+// confirmOnPrimaries reads the counts for the lanes of replicas. catchUp has found their primaries calm before it asked for the end of the WAL.
+func (c *cut) confirmOnPrimaries(ctx context.Context) error {
+	if !slices.ContainsFunc(c.on, func(l *lane) bool { return l.node != nil }) {
+		return nil
+	}
+	asked := make([]*cluster.WALEndRequest, len(c.on))
+	for i, l := range c.on {
+		if to := c.routeTo(l.shard); l.node != nil {
+			asked[i] = to.Written.End.Ask(to.Pool, true)
+		}
+	}
+	for i, l := range c.on {
+		if end, err := c.replicas.awaitWALEnd(ctx, asked[i]); err != nil {
+			return err
+		} else if l.node != nil && (end == nil || asked[i].Calm != c.calm[i]) {
+			return errNoCutOnReplica
+		}
+	}
+	return nil
+}
+
+// standBack opens the doors, and waits for a shard whose crossing is in doubt. Other crossings go on meanwhile.
+func (c *cut) standBack(busy *lane) error {
+	for i, l := range c.on {
+		if l.door != 0 {
+			c.askCount(i)
+		}
+		if l == busy {
+			c.ask(i, awaitCalm, "f", "0")
+		}
+		c.endOutside(i)
+	}
+	if err := c.answers.exchange(c.on); err != nil {
+		return err
+	}
+	for _, l := range c.on {
+		l.door, l.rows = 0, nil
+	}
+	return nil
+}
+
+func (c *cut) askCount(i int) {
+	if door := c.on[i].door; door != 0 {
+		c.ask(i, readCrossingsAndOpen, strconv.Itoa(door))
+	} else {
+		c.ask(i, readCrossings)
+	}
+}
+
+func (c *cut) ask(i int, st *backend.Statement, params ...string) {
+	c.answers.askBehind(c.on[i], st, bindTexts(params...), executeHidden)
+}
+
+func (c *cut) endOutside(i int) {
+	if c.outside[i] {
+		c.on[i].sync()
+	}
+}

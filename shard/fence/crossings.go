@@ -1,0 +1,39 @@
+package fence
+
+import (
+	_ "embed" // for CrossingsSQL
+	"strconv"
+)
+
+// CrossingsSQL gives a shard with a fence what topology.LevelCuts needs. The texts below call its functions.
+//
+//go:embed crossings.sql
+var CrossingsSQL string
+
+const (
+	// PassDoor is an expression that waits for the readers which take a cut.
+	PassDoor = "shardproxy.pass_door()"
+
+	// ReadCrossings asks how many crossings the shard has counted.
+	ReadCrossings = "SELECT last_value FROM shardproxy.crossings"
+	// ReadCrossingsAndOpen also opens the door $1.
+	ReadCrossingsAndOpen = "SELECT last_value, pg_catalog.pg_advisory_unlock_shared(1936750713, $1::pg_catalog.int4) FROM shardproxy.crossings"
+	// AwaitCalm gives the count of crossings once all have ended, the closed door, and whether it had to wait. $1: close the door; $2: the door that is closed, or 0.
+	AwaitCalm = "SELECT count, door, waited FROM shardproxy.await_calm($1::pg_catalog.bool, $2::pg_catalog.int4)"
+	// ReadCalm gives the count of crossings, and no row if one of them has not ended.
+	ReadCalm = "SELECT n FROM (SELECT last_value OPERATOR(pg_catalog.+) 0 FROM shardproxy.crossings OFFSET 0) AS read_first(n)" +
+		" WHERE CASE WHEN pg_catalog.pg_try_advisory_lock(1936750713, 0) THEN pg_catalog.pg_advisory_unlock(1936750713, 0) END"
+
+	// MissesCrossing asks whether the transaction's snapshot may lack a crossing with a shard of the groups $1.
+	MissesCrossing = "SELECT shardproxy.misses_crossing($1::pg_catalog.int4[])"
+
+	// TakeTicket and ReadTicket put a serializable transaction in one order with all others over several shards.
+	TakeTicket = "SELECT shardproxy.use_ticket(true)"
+	ReadTicket = "SELECT shardproxy.use_ticket(false)"
+)
+
+// ManyGroups stands for the other shards of a crossing, if they are of several groups.
+const ManyGroups = 32
+
+// CountCrossing returns a condition, which is always true, that counts the transaction as a crossing with the shards of a group.
+func CountCrossing(group int) string { return "shardproxy.count_crossing(" + strconv.Itoa(group) + ")" }
