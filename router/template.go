@@ -3,6 +3,7 @@ package router
 import (
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"shardproxy/router/ddl"
@@ -71,6 +72,9 @@ type Template struct {
 	Pace    Pace         // how long it usually takes
 	Strays  atomic.Int32 // above 0 if its rows have lately referred to other shards: see Effects.Refers
 	Widens  atomic.Int32 // so many transactions that begin with it take their snapshots on all shards at once
+
+	// Collations has those of the columns of its subplans, as a shard has named them: []string by the shape of the question.
+	Collations sync.Map
 
 	Tally atomic.Pointer[Tally] // counts its calls; nil before the first one
 

@@ -10,6 +10,7 @@ import (
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/rowbuf"
 	"shardproxy/router"
+	"shardproxy/router/sqltext"
 	"shardproxy/wire"
 )
 
@@ -85,11 +86,21 @@ func (x *executor) collate(ctx context.Context, query Fragment, width int, colum
 		return nil
 	}
 	query.Prepared = &backend.Statement{SQL: router.Collations(query.Prepared.SQL, width, collated), Types: query.Prepared.Types}
-	rows, err := x.ask(ctx, query)
-	for k := 0; k < len(collated) && len(rows) == 1; k++ {
-		columns[collated[k]].Collation = rows[0][k]
+	key := sqltext.WholeShape(query.Prepared.SQL, true) + string(query.Prepared.Types) // no literal changes a collation
+	names, known := x.Template.Collations.Load(key)
+	if !known || x.shards.State().ForeignEncoding {
+		rows, err := x.ask(ctx, query)
+		if len(rows) != 1 || err != nil {
+			return err
+		}
+		if names = rows[0]; !x.Template.Traits.Temporary && !x.shards.State().ForeignEncoding {
+			x.Template.Collations.Store(key, names)
+		}
 	}
-	return err
+	for k, name := range names.([]string) {
+		columns[collated[k]].Collation = name
+	}
+	return nil
 }
 
 // notCombinable converts a shard's error about a text that the proxy has made. Class 42 (syntax, names, types) means that the plan does not work,
@@ -142,8 +153,13 @@ func (x *executor) askSettings(ctx context.Context) (*rowbuf.Buffer, error) {
 // plainTypes have a text that reads back as the same value with all settings: bool, bytea, exact numbers, texts, uuid and JSON.
 var plainTypes = []uint32{16, 17, 20, 21, 23, 25, 26, 1042, 1043, 1700, 2950, 114, 3802}
 
-// plainOutput reports whether the types are known, and all are plainTypes.
-func plainOutput(types []uint32) bool { return allOf(types, plainTypes) }
+// isoTypes are those whose text does so with datestyle ISO.
+var isoTypes = append([]uint32{1082, 1083, 1114, 1184}, plainTypes...) // date, time, timestamp, timestamptz
+
+// readsBack reports whether the texts of some types read back as the same values, whatever the settings are that the session does not know.
+func readsBack(types []uint32, isoDates bool) bool {
+	return allOf(types, plainTypes) || isoDates && allOf(types, isoTypes)
+}
 
 func allOf(types, set []uint32) bool {
 	return len(types) > 0 && !slices.ContainsFunc(types, func(oid uint32) bool { return !slices.Contains(set, oid) })
@@ -164,12 +180,10 @@ func checkRoundTrips(settings *rowbuf.Buffer, types []uint32) error {
 // CheckRoundTrips returns an error if a value of one of the types may read back from its text as another value. settings is the answer to
 // RoundTripSettings. Without types, any type may occur.
 func CheckRoundTrips(settings [][]string, types []uint32) error {
-	if plainOutput(types) {
-		return nil
-	}
 	if len(settings) == 1 {
 		style, digits := settings[0][0], settings[0][1]
-		if (strings.HasPrefix(style, "ISO") || allOf(types, datedOutput) && slices.Contains(exactStyles, style)) && !strings.HasPrefix(digits, "-") && digits != "0" {
+		iso, allDigits := strings.HasPrefix(style, "ISO"), !strings.HasPrefix(digits, "-") && digits != "0"
+		if readsBack(types, iso) || allDigits && (iso || allOf(types, datedOutput) && slices.Contains(exactStyles, style)) {
 			return nil
 		}
 	}

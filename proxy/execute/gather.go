@@ -107,15 +107,6 @@ func (g *gathering) run(ctx context.Context, out *Sink) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if kept != nil {
-		g.columns = kept.Columns
-	}
-	settings := rowbuf.Small()
-	if !plainOutput(g.types()) {
-		if settings, err = g.askSettings(ctx); err != nil {
-			return "", err
-		}
-	}
 	if g.op.Exceeds {
 		undo, err := g.exceedPrivileges(ctx, errGatheredRights)
 		if err != nil {
@@ -124,9 +115,13 @@ func (g *gathering) run(ctx context.Context, out *Sink) (string, error) {
 		defer undo()
 	}
 	if kept != nil {
-		err = g.use(kept.Gather)
-	} else if err = g.describeScans(ctx); err == nil {
-		err = checkRoundTrips(settings, g.types())
+		g.columns, err = kept.Columns, g.use(kept.Gather)
+	} else {
+		err = g.describeScans(ctx)
+	}
+	var settings *rowbuf.Buffer
+	if err == nil && !readsBack(g.types(), g.shards.State().ISODates) {
+		settings, err = g.askSettings(ctx)
 	}
 	if err == nil {
 		err = g.shards.Answer(out, nil)
@@ -134,7 +129,7 @@ func (g *gathering) run(ctx context.Context, out *Sink) (string, error) {
 	if err == nil {
 		err = g.explained(g.scanAll(ctx, out))
 	}
-	if err == nil {
+	if err == nil && settings != nil {
 		err = checkRoundTrips(settings, g.types())
 	}
 	switch {

@@ -78,6 +78,7 @@ type State struct {
 	IgnoresEntries  bool // see router.Env.Asks
 	InTransaction   bool
 	OnReplicas      bool
+	ISODates        bool // datestyle is known to be ISO
 
 	Turn         uint // differs between sessions and between statements
 	ShardsAtOnce int  // that may work for one read

@@ -208,6 +208,14 @@ func (s *parameters) valueIn(settings *backend.Settings, name string) string {
 	return s.defaults.Origin.Values[name]
 }
 
+// isoDates reports whether datestyle is certainly ISO. Shards report a change only at the end of a round, and code may have made one.
+func (s *parameters) isoDates() bool {
+	told, _ := s.told("DateStyle")
+	_, local := s.tx.LocalValue("datestyle")
+	return strings.HasPrefix(told, "ISO") && strings.HasPrefix(s.valueIn(s.settings, "datestyle"), "ISO") && !local &&
+		!slices.ContainsFunc(s.lanes, func(l *lane) bool { return l.ranCode })
+}
+
 func (s *parameters) searchPathIn(settings *backend.Settings) string {
 	return s.valueIn(settings, "search_path")
 }
