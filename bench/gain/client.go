@@ -14,10 +14,11 @@ type object = map[string]any
 
 // client is one user's connection to the JSON API of an application. It keeps the cookie of its session.
 type client struct {
-	http   http.Client
-	base   string
-	token  string // for the header X-Auth-Token
-	cookie *http.Cookie
+	http          http.Client
+	base          string
+	token         string // for the header X-Auth-Token
+	authorization string // for the header of that name
+	cookie        *http.Cookie
 }
 
 func newClient(base, token string) *client {
@@ -47,6 +48,9 @@ func (c *client) call(ctx context.Context, method, path string, body object, ans
 	request.Header.Set("Accept-Encoding", "identity")
 	if c.token != "" {
 		request.Header.Set("X-Auth-Token", c.token)
+	}
+	if c.authorization != "" {
+		request.Header.Set("Authorization", c.authorization)
 	}
 	if c.cookie != nil {
 		request.AddCookie(c.cookie)

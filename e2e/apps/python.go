@@ -10,7 +10,7 @@ import (
 	"shardproxy/e2e/harness"
 )
 
-//go:embed oscar/*.py oscar/*.txt todo/*.py todo/*.txt todo/*.html ihatemoney/*.py ihatemoney/*.txt
+//go:embed oscar/*.py oscar/*.txt todo/*.py todo/*.txt todo/*.html ihatemoney/*.py ihatemoney/*.txt wger/*.py wger/*.txt
 var pythonFiles embed.FS
 
 // Python is an installed web application from PyPI. Its folder in this package has requirements.txt, and serve.py, which migrates and then listens.
