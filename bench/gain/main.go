@@ -85,6 +85,7 @@ func parseOptions(args []string) (o options, err error) {
 		{"Oscar", installOscar},
 		{"django-todo", installTodo},
 		{"IHateMoney", installIHateMoney},
+		{"wger", installWger},
 	}
 	for name := range strings.SplitSeq(*names, ",") {
 		i := slices.IndexFunc(known, func(a application) bool { return strings.EqualFold(a.name, name) })
