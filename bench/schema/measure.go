@@ -9,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"shardproxy/bench/usage"
 	"shardproxy/e2e/harness"
 )
 
@@ -38,7 +39,7 @@ func measure(ctx context.Context, cluster harness.Dev, conns []*pgconn.PgConn, c
 				}
 			}
 		}
-		before, err := spentBy(cluster)
+		before, err := usage.SpentBy(cluster)
 		if err != nil {
 			return "", err
 		}
@@ -54,7 +55,7 @@ func measure(ctx context.Context, cluster harness.Dev, conns []*pgconn.PgConn, c
 				}
 			}
 		}
-		after, err := spentBy(cluster)
+		after, err := usage.SpentBy(cluster)
 		if err != nil {
 			return "", err
 		}
@@ -62,8 +63,8 @@ func measure(ctx context.Context, cluster harness.Dev, conns []*pgconn.PgConn, c
 			fmt.Fprintf(&elapsed, "| %d | `%s` | %.1f | %.1f | %.1f |\n", count, kinds[kind].name, ms(median(t[0])), ms(median(t[1])), ms(slices.Min(t[1])))
 		}
 		each := func(d time.Duration) float64 { return ms(d) / float64(rounds*len(kinds)) }
-		used := after.since(before)
-		fmt.Fprintf(&cpu, "| %d | %.1f ms | %.1f ms | %.1f ms |\n", count, each(used.proxy), each(used.shards[0]), each(used.eachOther()))
+		used := after.Since(before)
+		fmt.Fprintf(&cpu, "| %d | %.1f ms | %.1f ms | %.1f ms |\n", count, each(used.Proxy), each(used.Shards[0]), each(used.EachOther()))
 	}
 	return elapsed.String() + "\nCPU time of each statement:\n\n" + cpu.String(), nil
 }

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"shardproxy/bench/usage"
 	"shardproxy/e2e/apps"
 	"shardproxy/e2e/harness"
 )
@@ -94,10 +95,10 @@ func migrationsNamed(names string) (list []migration, err error) {
 // migrationCost is the CPU time of one run of a migration.
 type migrationCost struct {
 	plain   time.Duration
-	cluster spent
+	cluster usage.Spent
 }
 
-func (c migrationCost) ratio() float64 { return float64(c.cluster.total()) / float64(c.plain) }
+func (c migrationCost) ratio() float64 { return float64(c.cluster.Total()) / float64(c.plain) }
 
 // measureMigrations returns the table of the figures. A row has the run with the median ratio.
 func measureMigrations(ctx context.Context, list []migration, o options) (string, error) {
@@ -130,8 +131,8 @@ func measureMigrations(ctx context.Context, list []migration, o options) (string
 		}
 		slices.SortFunc(costs, func(a, b migrationCost) int { return cmp.Compare(a.ratio(), b.ratio()) })
 		c := costs[len(costs)/2]
-		table += fmt.Sprintf("| %s | %.0f | %.0f | %.0f | %.0f | %.0f | %.0f = %.1f × | %.1f × |\n", m.name, ms(c.plain), ms(c.cluster.proxy), ms(c.cluster.catalog),
-			ms(c.cluster.shards[0]), ms(c.cluster.eachOther()), ms(c.cluster.total()), c.ratio(), c.ratio()/float64(o.shards))
+		table += fmt.Sprintf("| %s | %.0f | %.0f | %.0f | %.0f | %.0f | %.0f = %.1f × | %.1f × |\n", m.name, ms(c.plain), ms(c.cluster.Proxy), ms(c.cluster.Catalog),
+			ms(c.cluster.Shards[0]), ms(c.cluster.EachOther()), ms(c.cluster.Total()), c.ratio(), c.ratio()/float64(o.shards))
 	}
 	return table, nil
 }
@@ -143,41 +144,41 @@ func costOnPlain(ctx context.Context, migrate func(dsn string) error) (used time
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, plain.Stop()) }()
-	all, err := readProcesses()
+	all, err := usage.ReadProcesses()
 	if err != nil {
 		return 0, err
 	}
-	before := all.server(plain.PID())
+	before := all.Server(plain.PID())
 	if err := migrate(plain.DSN()); err != nil {
 		return 0, err
 	}
 	// The backends of the application are ending. One that ends between the two steps of a look would not count at all, so the larger look is right.
 	for range 2 {
-		if all, err = readProcesses(); err != nil {
+		if all, err = usage.ReadProcesses(); err != nil {
 			return 0, err
 		}
-		used = max(used, all.server(plain.PID())-before)
+		used = max(used, all.Server(plain.PID())-before)
 	}
 	return used, nil
 }
 
 // costOnCluster migrates a new cluster, which has no rule for the tables.
-func costOnCluster(ctx context.Context, migrate func(dsn string) error, o options) (used spent, err error) {
+func costOnCluster(ctx context.Context, migrate func(dsn string) error, o options) (used usage.Spent, err error) {
 	c, err := harness.StartCluster(ctx, harness.Options{Binary: o.binary, Shards: o.shards})
 	if err != nil {
 		return used, err
 	}
 	defer func() { err = errors.Join(err, c.Stop()) }()
-	before, err := spentBy(c.Dev)
+	before, err := usage.SpentBy(c.Dev)
 	if err != nil {
 		return used, err
 	}
 	if err := migrate(c.DSN()); err != nil {
 		return used, err
 	}
-	after, err := spentBy(c.Dev)
+	after, err := usage.SpentBy(c.Dev)
 	if err != nil {
 		return used, err
 	}
-	return after.since(before), nil
+	return after.Since(before), nil
 }
