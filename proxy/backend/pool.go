@@ -312,7 +312,7 @@ func (c *Conn) worn() bool {
 	return c.pool.schema.Load()-c.schema > wearsOut+int64(c.Key.PID%32)
 }
 
-// SchemaChanged notes a change of the schema.
+// SchemaChanged notes a change of the schema that may have made triggers.
 func (s *Pools) SchemaChanged() { s.schema.Add(1) }
 
 func (p *Pool) release(c *Conn, g *gate) {

@@ -240,7 +240,7 @@ func (k *SchemaKeeper) Reload(ctx context.Context) error {
 // Follow puts the schema in force that a transaction has made, which is committed now. own is the snapshot that the transaction worked with, and changes
 // is what it has read for that; nil: it has read nothing.
 func (k *SchemaKeeper) Follow(ctx context.Context, own *topology.Snapshot, changes *inspect.Changes) error {
-	if changes.Any() {
+	if changes.MakesTriggers() {
 		k.pools.SchemaChanged()
 	}
 	if own == nil || changes.All() {

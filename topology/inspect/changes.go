@@ -16,6 +16,7 @@ type Changes struct {
 	beyond bool     // something else has changed, so that the whole schema must be read again
 	frozen bool     // the transaction does not see commits of others since it began
 	counts string   // the server's count of changes of functions, types and similar objects
+	makes  bool     // the transaction has made triggers, or tables, which get some
 
 	read *reading // what the next ReadChanges of the transaction need not read again; nil: nothing
 }
@@ -26,8 +27,8 @@ var Everything = &Changes{beyond: true}
 // All reports whether the whole schema must be read again, because it is not known what has changed, or because more than tables and views has.
 func (c *Changes) All() bool { return c == nil || c.beyond }
 
-// Any reports whether anything has changed, or may have.
-func (c *Changes) Any() bool { return c.All() || len(c.tables) > 0 }
+// MakesTriggers reports whether the transaction may have made triggers, also those of foreign keys and of the fence.
+func (c *Changes) MakesTriggers() bool { return c.All() || c.makes }
 
 // originSQL returns a text that identifies the database to which OIDs belong. After a failover or a restart it is another text, because commits may be lost then.
 const originSQL = `extract(epoch FROM pg_postmaster_start_time()) || ' ' || current_setting('port') || ' ' ||
@@ -78,15 +79,15 @@ const changedSQL = `
 		       (SELECT CASE WHEN current_setting('track_counts')::bool THEN sum(pg_stat_get_xact_tuples_updated(c) + CASE WHEN c IN ('pg_proc'::regclass, 'pg_operator'::regclass, 'pg_event_trigger'::regclass)
 				THEN pg_stat_get_xact_tuples_inserted(c) + pg_stat_get_xact_tuples_deleted(c) ELSE 0 END) + ` + domainChecksSQL + ` END
 			FROM unnest('{pg_proc,pg_operator,pg_event_trigger,pg_type,pg_enum,pg_collation,pg_namespace,pg_ts_config,pg_ts_dict}'::regclass[]) c),
+		       pg_stat_get_xact_tuples_inserted('pg_trigger'::regclass) + pg_stat_get_xact_tuples_inserted('pg_type'::regclass) > 0,
 		       held.xids, held.kept, ARRAY(SELECT stamp FROM stamped), set_config('` + relationsSetting + `', ARRAY(
 				SELECT DISTINCT o.oid
 				FROM (SELECT relation FROM stamped WHERE NOT held.kept OR stamp NOT IN (SELECT unnest(current_setting('` + stampsSetting + `')::int8[]))) l,
-				unnest(l.relation || ARRAY(SELECT r.ev_class FROM pg_depend d JOIN pg_rewrite r ON r.oid = d.objid
-				             WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = l.relation AND d.classid = 'pg_rewrite'::regclass)
-				       || ARRAY(SELECT a.adrelid FROM pg_depend d JOIN pg_attrdef a ON a.oid = d.objid
-				             WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = l.relation AND d.classid = 'pg_attrdef'::regclass AND d.deptype = 'n')
-				       || ARRAY(SELECT p.polrelid FROM pg_depend d JOIN pg_policy p ON p.oid = d.objid
-				             WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = l.relation AND d.classid = 'pg_policy'::regclass)
+				unnest(l.relation || array_remove(ARRAY(SELECT CASE
+				                 WHEN d.classid = 'pg_rewrite'::regclass THEN (SELECT r.ev_class FROM pg_rewrite r WHERE r.oid = d.objid)
+				                 WHEN d.classid = 'pg_attrdef'::regclass AND d.deptype = 'n' THEN (SELECT a.adrelid FROM pg_attrdef a WHERE a.oid = d.objid)
+				                 WHEN d.classid = 'pg_policy'::regclass THEN (SELECT p.polrelid FROM pg_policy p WHERE p.oid = d.objid) END
+				             FROM pg_depend d WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = l.relation), NULL)
 				       || ARRAY(SELECT d.refobjid FROM pg_depend d
 				             WHERE d.classid = 'pg_class'::regclass AND d.objid = l.relation AND d.refclassid = 'pg_class'::regclass AND d.deptype = 'i')) o(oid))::text, true)
 		FROM held`
@@ -157,11 +158,11 @@ func readChanged(ctx context.Context, batch Batch, before *reading) (*topology.D
 		return nil, nil, err
 	}
 	now := new(topology.Description)
-	f, err := takeState(results[0], 6, now)
+	f, err := takeState(results[0], 7, now)
 	if err != nil {
 		return nil, nil, err
 	}
-	c := &Changes{origin: now.Origin, frozen: f.bool(), counts: f.text(), read: &reading{xids: f.text(), kept: f.bool(), stamps: f.text()}}
+	c := &Changes{origin: now.Origin, frozen: f.bool(), counts: f.text(), makes: f.bool(), read: &reading{xids: f.text(), kept: f.bool(), stamps: f.text()}}
 	f.row[0] = strings.Trim(f.row[0], "{}")
 	if c.tables = f.oids(); f.err != nil {
 		return nil, nil, f.err
@@ -170,7 +171,7 @@ func readChanged(ctx context.Context, batch Batch, before *reading) (*topology.D
 	return now, c, err
 }
 
-// takeRelations reads the rows of tablesSQL and columnsSQL for some OIDs. It asks for triggers only if there are any.
+// takeRelations reads the rows of tablesSQL and columnsSQL for some OIDs. It asks for triggers and expressions only if there may be any.
 func takeRelations(ctx context.Context, batch Batch, oids []uint32, tables, columns [][]string) (map[uint32]*topology.Relation, error) {
 	var l loader
 	if err := l.takeTables(tables); err != nil {
@@ -179,16 +180,25 @@ func takeRelations(ctx context.Context, batch Batch, oids []uint32, tables, colu
 	if err := l.takeColumns(columns); err != nil {
 		return nil, err
 	}
+	var queries []string
+	var takers []func([][]string) error
+	if l.expressions {
+		queries, takers = append(queries, expressionsSQL(true)), append(takers, l.takeExpressions)
+	}
 	for _, t := range l.tables {
 		if t.Triggers {
-			results, err := batch(ctx, setRelations(oids), triggersSQL(true))
-			if err != nil {
-				return nil, err
-			}
-			return l.tables, l.takeTriggers(results[0])
+			queries, takers = append(queries, triggersSQL(true)), append(takers, l.takeTriggers)
+			break
 		}
 	}
-	return l.tables, nil
+	if len(queries) == 0 {
+		return l.tables, nil
+	}
+	results, err := batch(ctx, setRelations(oids), queries...)
+	for i := 0; i < len(takers) && err == nil; i++ {
+		err = takers[i](results[i])
+	}
+	return l.tables, err
 }
 
 // fits reports whether some relations of now can take the place of those in s.

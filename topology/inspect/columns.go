@@ -15,7 +15,10 @@ const sequenceName = `'"' || replace(sn.nspname, '"', '""') || '"."' || replace(
 // counts as volatile. 'z' stands for a volatile default that takes a number from a sequence. A generated column has
 // no default. A regular expression would take milliseconds for one tree, so the query splits it at the braces.
 //
-// No literal has a backslash, because its meaning would depend on standard_conforming_strings.
+// Only the expression of a generated column names other columns. For a default, pg_get_expr gets no table: it would make the names of all columns unique
+// in each call, which takes 12 ms for a table of 120 columns with defaults.
+//
+// Collation 100 is the database's, which is always deterministic. No literal has a backslash, because its meaning would depend on standard_conforming_strings.
 func columnsSQL(some bool) string {
 	return `
 		SELECT a.attrelid, a.attname, coalesce(types.base, a.atttypid),
@@ -38,7 +41,7 @@ func columnsSQL(some bool) string {
 				FROM (SELECT split_part(part, ' ', 1), CASE WHEN part ^@ ANY ('{"funcid ","opno "}') THEN split_part(part, ' ', 2)::oid END
 					FROM string_to_table(replace(replace(replace(e.tree, chr(92) || '{', ''), ' :funcid ', ' {funcid '), ' :opno ', ' {opno '), '{') part WHERE part <> '' OFFSET 0) m(kind, called)) END,
 		       CASE WHEN a.attidentity <> '' OR e.written LIKE 'nextval(''%''::regclass)' AND e.written NOT LIKE '%::regclass)%::regclass)' THEN numbers.name END, a.attidentity <> '', a.attidentity = 'a',
-		       a.attgenerated <> '', coalesce(NOT l.collisdeterministic, false), coalesce(e.written, pg_get_expr(t.typdefaultbin, 0)),
+		       a.attgenerated <> '', CASE WHEN a.attcollation IN (0, 100) THEN false ELSE (SELECT NOT l.collisdeterministic FROM pg_collation l WHERE l.oid = a.attcollation) IS TRUE END, coalesce(e.written, pg_get_expr(t.typdefaultbin, 0)),
 		       array_position((p.indkey::int2[])[0:p.indnkeyatts - 1], a.attnum) - 1, a.attnum, numbers.cycles IS TRUE
 		FROM pg_class c
 		JOIN pg_namespace n ON n.oid = c.relnamespace
@@ -54,16 +57,15 @@ func columnsSQL(some bool) string {
 			SELECT max(d.base) FILTER (WHERE b.typtype <> 'd') AS base, bool_or(d.notnull) AS notnull, max(d.modifier) AS modifier
 			FROM domains d JOIN pg_type b ON b.oid = d.base
 		) types ON t.typtype = 'd'
-		LEFT JOIN pg_collation l ON l.oid = a.attcollation
 		LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
-		CROSS JOIN LATERAL (SELECT CASE WHEN a.attgenerated = '' THEN coalesce(d.adbin, t.typdefaultbin)::text END, pg_get_expr(d.adbin, d.adrelid) OFFSET 0) e(tree, written)
+		CROSS JOIN LATERAL (SELECT CASE WHEN a.attgenerated = '' THEN coalesce(d.adbin, t.typdefaultbin)::text END, pg_get_expr(d.adbin, CASE a.attgenerated WHEN '' THEN 0 ELSE d.adrelid END) OFFSET 0) e(tree, written)
 		CROSS JOIN LATERAL (
 			SELECT max(` + sequenceName + `), bool_or(q.seqcycle)
 			FROM (SELECT x.objid FROM pg_depend x WHERE a.attidentity <> ''
 				AND x.refclassid = 'pg_class'::regclass AND x.refobjid = a.attrelid AND x.refobjsubid = a.attnum AND x.classid = 'pg_class'::regclass AND x.deptype = 'i'
 				UNION ALL SELECT x.refobjid FROM pg_depend x WHERE x.classid = 'pg_attrdef'::regclass AND x.objid = d.oid AND x.refclassid = 'pg_class'::regclass OFFSET 0) x(oid)
 			JOIN pg_sequence q ON q.seqrelid = x.oid JOIN pg_class s ON s.oid = q.seqrelid JOIN pg_namespace sn ON sn.oid = s.relnamespace
-			WHERE a.attidentity <> '' OR d.oid IS NOT NULL) numbers(name, cycles)
+			WHERE a.attidentity <> '' OR d.oid IS NOT NULL AND NOT e.tree ^@ '{CONST ') numbers(name, cycles)
 		WHERE a.attnum > 0 AND NOT a.attisdropped AND c.relkind IN ('r', 'p', 'v', 'm', 'f') AND ` + UserNamespace + among("c.oid", some) + `
 		ORDER BY a.attrelid, a.attnum`
 }

@@ -70,6 +70,11 @@ func describe(ctx context.Context, query Query) (*topology.Description, error) {
 	if err := l.read(ctx, triggersSQL(false), l.takeTriggers); err != nil {
 		return nil, err
 	}
+	if l.expressions {
+		if err := l.read(ctx, expressionsSQL(false), l.takeExpressions); err != nil {
+			return nil, err
+		}
+	}
 	if err := l.readState(ctx, &d); err != nil {
 		return nil, err
 	}
@@ -146,6 +151,8 @@ func takeState(rows [][]string, further int, d *topology.Description) (fields, e
 type loader struct {
 	query  Query
 	tables map[uint32]*topology.Relation
+
+	expressions bool // one of the tables hasExpressions
 }
 
 // UserNamespace is the condition that n, a row of pg_namespace, is a schema of users: neither one of PostgreSQL nor one of shardproxy. Names that begin with
@@ -154,9 +161,17 @@ const UserNamespace = `n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_sc
 
 // readFunctions reads the functions by name. It describes all functions with one name together, whatever their schemas and arguments are, because a name without a
 // schema may mean any of them. It also reads the definitions of users' functions, from which the router learns what they do.
+//
+// Nearly all names belong to PostgreSQL alone. The first part of the query reads these, without the aggregates that are slow to start for each name.
 func (l *loader) readFunctions(ctx context.Context) (map[string]topology.Function, error) {
+	const (
+		initial = `p.oid < 16384 AND p.pronamespace = 'pg_catalog'::regnamespace`
+		counts  = `p.pronamespace <> ALL (ARRAY(SELECT oid FROM pg_namespace WHERE nspname IN ('` + topology.CatalogSchema + `', '` + topology.IndexSchema + `')))`
+	)
 	const query = `
-		SELECT p.proname, max(p.provolatile::text), bool_and(p.pronamespace = 'pg_catalog'::regnamespace),
+		SELECT p.proname, max(p.provolatile::text), true, bool_or(p.prokind = 'a'), bool_or(p.proretset), NULL, true, false, NULL
+		FROM pg_proc p WHERE ` + counts + ` GROUP BY p.proname HAVING bool_and(` + initial + `)
+		UNION ALL SELECT p.proname, max(p.provolatile::text), bool_and(p.pronamespace = 'pg_catalog'::regnamespace),
 		       bool_or(p.prokind = 'a'), bool_or(p.proretset),
 		       json_agg(json_build_object('Schema', n.nspname, 'Definition', pg_get_functiondef(p.oid),
 				'Event', p.oid IN (SELECT e.evtfoid FROM pg_event_trigger e WHERE e.evtenabled IN ('O', 'A'))) ORDER BY n.nspname, p.oid) FILTER (WHERE own.made),
@@ -171,7 +186,7 @@ func (l *loader) readFunctions(ctx context.Context) (map[string]topology.Functio
 		FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace
 		LEFT JOIN LATERAL (SELECT p.prokind IN ('f', 'p') AND NOT EXISTS (
 			SELECT FROM pg_depend d WHERE d.classid = 'pg_proc'::regclass AND d.objid = p.oid AND d.deptype = 'e') AS made) own ON ` + UserNamespace + `
-		WHERE n.nspname NOT IN ('` + topology.CatalogSchema + `', '` + topology.IndexSchema + `') GROUP BY p.proname`
+		WHERE ` + counts + ` AND p.proname = ANY (ARRAY(SELECT p.proname FROM pg_proc p WHERE ` + counts + ` AND NOT (` + initial + `))) GROUP BY p.proname`
 	rows, err := l.query(ctx, query)
 	if err != nil {
 		return nil, err

@@ -2,7 +2,6 @@ package inspect
 
 import (
 	"fmt"
-	"regexp"
 
 	"shardproxy/topology"
 )
@@ -43,9 +42,10 @@ const OtherEqualitySQL = `coalesce((SELECT CASE WHEN oc.opcintype = 'text'::regt
 const keptEqualitySQL = `(` + OtherEqualitySQL + ` AND to_regprocedure('` + topology.IndexSchema + `.other_equality(pg_index, pg_attribute)') IS NOT NULL)`
 
 // findsRows is the condition that index x of table c is to have entries though it is not unique. Functions of an earlier version, which lack row_of, would take it for unique.
-const findsRows = `right(x.relname, length('` + topology.LookUpSuffix + `')) = '` + topology.LookUpSuffix + `' AND x.relam = (SELECT oid FROM pg_am WHERE amname = 'btree')
+// 403 is the fixed OID of B-trees.
+const findsRows = `right(x.relname, length('` + topology.LookUpSuffix + `')) = '` + topology.LookUpSuffix + `' AND x.relam = 403
 	AND NOT i.indisexclusion AND c.relkind = 'r' AND NOT c.relispartition AND EXISTS (SELECT FROM pg_constraint k WHERE k.conrelid = c.oid AND k.contype = 'p' AND NOT k.condeferrable)
-	AND EXISTS (SELECT FROM pg_proc p WHERE p.proname = 'row_of' AND p.pronamespace = to_regnamespace('` + topology.IndexSchema + `'))`
+	AND to_regprocedure('` + topology.IndexSchema + `.row_of(regclass, text)') IS NOT NULL`
 
 // foreignKeysSQL returns the foreign keys of table c as JSON, if foreign keys must hold over all shards: see topology.ForeignKey. g is triggerFactsSQL.
 const foreignKeysSQL = `CASE WHEN ` + indexedSQL + ` AND c.relkind IN ('r', 'p') THEN (
@@ -81,35 +81,6 @@ const triggerFactsSQL = `LATERAL (
 			       json_agg(t.tgname ORDER BY t.tgname) FILTER (WHERE t.tgparentid = 0 AND t.tgname ^@ '` + topology.ReferrerPrefix + `'), bool_or(t.tginitdeferred) IS TRUE
 			FROM pg_trigger t JOIN pg_proc p ON p.oid = t.tgfoid WHERE t.tgrelid = c.oid) g(of_users, fence, fired, watches, referrers, late)`
 
-// checksSQL gives the CHECKs that call functions of users, of table c and of the domains in its columns: see topology.Table. The column takes the place of
-// a domain's VALUE. If the domain is inside an array or a row, a subscript stands for some part of the column.
-const checksSQL = `(SELECT json_agg(k.test ORDER BY k.test) FROM (
-			SELECT k.oid, pg_get_expr(k.conbin, k.conrelid) FROM pg_constraint k WHERE c.relchecks > 0 AND k.conrelid = c.oid AND k.contype = 'c'
-			UNION ALL (WITH RECURSIVE held(type, value) AS (
-				SELECT a.atttypid, quote_ident(a.attname) FROM pg_attribute a WHERE c.relkind IN ('r', 'p') AND a.attrelid = c.oid AND a.atttypid >= 16384
-				UNION SELECT i.type, h.value || CASE WHEN y.typtype = 'd' THEN '' ELSE '[1]' END FROM held h JOIN pg_type y ON y.oid = h.type,
-					unnest(ARRAY[y.typbasetype, y.typelem] || ARRAY(SELECT a.atttypid FROM pg_attribute a WHERE a.attrelid = y.typrelid)) i(type) WHERE i.type >= 16384)
-				SELECT k.oid, regexp_replace(pg_get_expr(k.conbin, 0), '[[:<:]]VALUE[[:>:]]', h.value, 'g') FROM held h JOIN pg_constraint k ON k.contypid = h.type AND k.contype = 'c')
-			) k(oid, test) WHERE EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_constraint'::regclass AND d.objid = k.oid AND d.refclassid = 'pg_proc'::regclass))`
-
-// filtersSQL gives the conditions of those policies of table c that call functions of users: see topology.Table.
-const filtersSQL = `CASE WHEN c.relrowsecurity THEN (SELECT json_agg(e.test ORDER BY e.test)
-			FROM pg_policy p, unnest(ARRAY[pg_get_expr(p.polqual, p.polrelid), pg_get_expr(p.polwithcheck, p.polrelid)]) e(test) WHERE p.polrelid = c.oid AND e.test IS NOT NULL
-			AND EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_policy'::regclass AND d.objid = p.oid AND d.refclassid = 'pg_proc'::regclass)) END`
-
-// conditionsSQL gives the conditions of all policies of table c.
-const conditionsSQL = `CASE WHEN c.relrowsecurity THEN (SELECT json_agg(e.test ORDER BY e.test)
-			FROM pg_policy p, unnest(ARRAY[pg_get_expr(p.polqual, p.polrelid), pg_get_expr(p.polwithcheck, p.polrelid)]) e(test) WHERE p.polrelid = c.oid AND e.test IS NOT NULL) END`
-
-// ofSession is a pattern for stored expressions that read or change the session: see topology.Table.OfSession.
-const ofSession = `set_config|current_setting|advisory_lock|_privilege|pg_has_role|USER|CURRENT_ROLE`
-
-var readsSession = regexp.MustCompile(ofSession)
-
-// sessionChecksSQL gives the CHECKs of table c that match ofSession.
-const sessionChecksSQL = `CASE WHEN c.relchecks > 0 THEN (SELECT json_agg(e.test ORDER BY e.test) FROM pg_constraint k, pg_get_expr(k.conbin, k.conrelid) e(test)
-			WHERE k.conrelid = c.oid AND k.contype = 'c' AND e.test ~ '` + ofSession + `') END`
-
 // OwnView is the condition that view c belongs to a table of keys. Its definition is never read: that would lock the view until the transaction ends, and so
 // be in the way of each migration that changes the table.
 const OwnView = "c.relnamespace = to_regnamespace('" + topology.IndexSchema + "') AND c.relname LIKE '%" + topology.ChangeSuffix + "'"
@@ -126,9 +97,7 @@ func tablesSQL(some bool) string {
 		       c.relpersistence = 'u',
 		       array_to_string(ARRAY(SELECT i.inhparent FROM pg_inherits i WHERE i.inhrelid = c.oid ORDER BY i.inhseqno), ','),
 		       CASE WHEN n.nspname = '` + topology.IndexSchema + `' THEN (SELECT m.description FROM pg_description m WHERE m.objoid = c.oid AND m.classoid = 'pg_class'::regclass AND m.objsubid = 0) END, ` + uniquesSQL + `, ` + foreignKeysSQL + `, ` + actionsSQL + `,
-		       CASE WHEN c.relkind = 'p' THEN (SELECT json_agg(a.attname) FROM pg_partitioned_table d JOIN pg_attribute a ON a.attrelid = d.partrelid AND a.attnum = ANY (d.partattrs)
-		               WHERE d.partrelid = c.oid) END, ` + checksSQL + `, ` + filtersSQL + `, g.watches,
-		       ` + conditionsSQL + `, ` + sessionChecksSQL + `, g.fired, g.late
+		       g.watches, g.fired, g.late, ` + hasExpressions + `
 		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace CROSS JOIN ` + triggerFactsSQL + `
 		WHERE c.relkind IN ('r', 'p', 'v', 'm', 'S', 'f') AND ` + UserNamespace + `
 		AND NOT (c.relname ~ '^pg_' AND EXISTS (SELECT FROM pg_class s WHERE s.relname = c.relname AND s.relnamespace = 'pg_catalog'::regnamespace))` + among("c.oid", some)
@@ -137,7 +106,7 @@ func tablesSQL(some bool) string {
 func (l *loader) takeTables(rows [][]string) error {
 	l.tables = make(map[uint32]*topology.Relation, len(rows))
 	for _, row := range rows {
-		f, err := newFields(row, 23)
+		f, err := newFields(row, 19)
 		if err != nil {
 			return err
 		}
@@ -151,10 +120,11 @@ func (l *loader) takeTables(rows [][]string) error {
 		t.Policies, t.Invoker = f.bool(), f.bool()
 		t.Unlogged, t.Parents = f.bool(), f.oids()
 		t.Entries = f.text()
-		f.json(&t.Uniques, &t.ForeignKeys, &t.Actions, &t.Divided, &t.Checks, &t.Filters, &t.Watches, &t.Conditions, &t.OfSession)
+		f.json(&t.Uniques, &t.ForeignKeys, &t.Actions, &t.Watches)
 		fired := f.number()
 		t.Fired, t.Reported = topology.TriggerEvents(fired), topology.TriggerEvents(fired>>8)
 		t.Postpones = f.bool()
+		l.expressions = f.bool() || l.expressions
 		if f.err != nil {
 			return f.err
 		}
