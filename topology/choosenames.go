@@ -27,6 +27,9 @@ var (
 
 // snake returns a name in lower case, with an underscore between its words: "ownerId" becomes "owner_id".
 func snake(name string) string {
+	if strings.ToLower(name) == name { // it copies nothing then
+		return name
+	}
 	var b strings.Builder
 	last := '_'
 	for _, r := range name {

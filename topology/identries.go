@@ -59,11 +59,10 @@ var (
 	addsOrRemoves   = regexp.MustCompile(`(?i)\b(?:insert\s+into|delete\s+from|merge\s+into|truncate(?:\s+table)?)\s+(?:only\s+)?(?:(?:"[^"]+"|[\pL\d_]+)\.)?(?:"([^"]+)"|([\pL\d_]+))`)
 )
 
-// WrittenBetweenCommits returns the tables with Drawn indexes whose rows a procedure that commits seems to add or remove. It could not write their entries, as
-// the proxy takes no part in its transactions. Tables whose entries a foreign key needs are left out.
-func (s *Schema) WrittenBetweenCommits() (list []*Table) {
+// writtenByCommitters returns the names of the tables whose rows a procedure that commits seems to add or remove.
+func writtenByCommitters(functions map[string]Function) map[string]bool {
 	names := make(map[string]bool)
-	for _, f := range s.Functions {
+	for _, f := range functions {
 		for _, r := range f.Routines {
 			if !endsTransaction.MatchString(r.Definition) {
 				continue
@@ -73,12 +72,18 @@ func (s *Schema) WrittenBetweenCommits() (list []*Table) {
 			}
 		}
 	}
-	if len(names) == 0 {
+	return names
+}
+
+// WrittenBetweenCommits returns the tables with Drawn indexes whose rows a procedure that commits seems to add or remove. It could not write their entries, as
+// the proxy takes no part in its transactions. Tables whose entries a foreign key needs are left out.
+func (s *Schema) WrittenBetweenCommits() (list []*Table) {
+	if len(s.byCommitters) == 0 {
 		return nil
 	}
 	draws := func(t *Table) bool { return len(t.Drawn()) > 0 }
 	for name, t := range s.Tables {
-		if names[name.Name] && slices.ContainsFunc(s.WithPartitions(t), draws) && !slices.ContainsFunc(s.WithPartitions(t), s.RefersToIDs) {
+		if s.byCommitters[name.Name] && slices.ContainsFunc(s.WithPartitions(t), draws) && !slices.ContainsFunc(s.WithPartitions(t), s.RefersToIDs) {
 			list = append(list, t)
 		}
 	}

@@ -227,6 +227,8 @@ type Schema struct {
 	special   map[TableName]uint32 // the OIDs of the tables that Special returns
 	base      uint64               // Version of the schema from which this one differs only by the changes of one transaction; 0: there is none
 	touched   []TableName          // names of the tables that may differ from those of base; a name may be there twice
+
+	byCommitters map[string]bool // see writtenByCommitters
 }
 
 // Description is a schema as a database describes it, with the OIDs of that database.
@@ -254,6 +256,7 @@ func NewSchema(d Description, rules KeyRules) *Schema {
 		}
 	}
 	slices.Sort(s.Implicit)
+	s.byCommitters = writtenByCommitters(d.Functions)
 	s.act()
 	s.Held = s.held()
 	return s
@@ -354,6 +357,17 @@ func (s *Schema) WithFences(names []TableName) *Schema {
 			delete(next.special, name)
 		}
 	}
+	return &next
+}
+
+// WithMark returns s after a table that LacksFence has got its fence, and a mark.
+func (s *Schema) WithMark(name TableName, mark string) *Schema {
+	next, oid := *s, s.special[name]
+	r := *s.relations[oid]
+	r.Fenced, r.Mark = true, mark
+	next.Version, next.touched = nextSchemaVersion(), nil
+	next.replace(map[uint32]*Relation{oid: &r}, []uint32{oid})
+	next.touched = append(next.touched, s.touched...)
 	return &next
 }
 

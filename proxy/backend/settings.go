@@ -170,5 +170,5 @@ func (o *Origin) Onto(other *Origin, settings *Settings) *Settings {
 
 // Literal writes s as a string literal that reads the same under every setting of standard_conforming_strings.
 func Literal(s string) string {
-	return "E'" + strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(s) + "'"
+	return "E'" + strings.ReplaceAll(strings.ReplaceAll(s, `\`, `\\`), `'`, `\'`) + "'"
 }

@@ -36,8 +36,8 @@ func (p *Planner) EventTriggers(n *pg.Node) {
 	if removes || !IsDefinition(n) || n.GetTruncateStmt() != nil || p.Change.Roles || p.Change.Database != "" {
 		return
 	}
-	for name, fn := range p.schema.Functions {
-		if slices.ContainsFunc(fn.Routines, func(r topology.Routine) bool { return r.Event }) && p.writesRows(name, map[string]bool{}) {
+	for _, name := range p.schema.Implicit {
+		if slices.ContainsFunc(p.schema.Functions[name].Routines, func(r topology.Routine) bool { return r.Event }) && p.writesRows(name, map[string]bool{}) {
 			refuse(name, "Drop the event trigger, or run ALTER EVENT TRIGGER … DISABLE.")
 		}
 	}
