@@ -137,6 +137,22 @@ func TestChoiceGivesWay(t *testing.T) {
 	wantTable(t, d.proxy, "shared", "reference revised.shared")
 }
 
+// TestCreateIfNotExists checks that a new table gets its placement and its entries, and that an existing one keeps its rows where they are.
+func TestCreateIfNotExists(t *testing.T) {
+	needCluster(t)
+	d := inSchema(t, "again")
+	const notes = "CREATE TABLE IF NOT EXISTS notes (id serial PRIMARY KEY, owner_id int NOT NULL, code int UNIQUE)"
+	const filled = "CREATE TABLE IF NOT EXISTS filled (owner_id int NOT NULL, code int UNIQUE)"
+	d.compareEach(filled, "INSERT INTO filled SELECT g, g FROM generate_series(1, 8) g", "CREATE TABLE users (id int PRIMARY KEY)",
+		notes, "INSERT INTO notes (owner_id, code) SELECT g, g FROM generate_series(1, 8) g", notes, filled, "BEGIN", "LOCK TABLE filled", filled, "COMMIT")
+	wantTable(t, d.proxy, "notes", "sharded again.notes by owner_id")
+	wantTable(t, d.proxy, "filled", "reference again.filled")
+	for code := range 4 {
+		d.compareEach(fmt.Sprintf("INSERT INTO notes (owner_id, code) VALUES (9, %d)", code), fmt.Sprintf("SELECT * FROM notes WHERE id = %d", code))
+	}
+	d.compareEach("SELECT * FROM filled")
+}
+
 // TestOwnersSwitch places the same table with and without the setting. Neither switch changes an existing table.
 func TestOwnersSwitch(t *testing.T) {
 	needCluster(t)

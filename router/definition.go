@@ -180,8 +180,13 @@ func (a *definer) Default(expression *pg.Node) (varies, draws bool) {
 // resetsSequences reports whether a statement may drop, restart, alter or rename a sequence, also by CASCADE.
 func resetsSequences(n *pg.Node) bool {
 	switch n.GetNode().(type) {
-	case *pg.Node_DropStmt, *pg.Node_DropOwnedStmt, *pg.Node_AlterSeqStmt, *pg.Node_AlterTableStmt, *pg.Node_AlterObjectSchemaStmt:
+	case *pg.Node_DropStmt, *pg.Node_DropOwnedStmt, *pg.Node_AlterSeqStmt, *pg.Node_AlterObjectSchemaStmt:
 		return true
+	case *pg.Node_AlterTableStmt:
+		return slices.ContainsFunc(n.GetAlterTableStmt().Cmds, func(c *pg.Node) bool {
+			kind := c.GetAlterTableCmd().Subtype
+			return kind != pg.AlterTableType_AT_AddColumn && kind != pg.AlterTableType_AT_AddConstraint
+		})
 	}
 	return n.GetTruncateStmt().GetRestartSeqs() || n.GetRenameStmt().GetRelation() != nil
 }

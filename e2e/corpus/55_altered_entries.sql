@@ -40,6 +40,30 @@ INSERT INTO ae_users VALUES (10, 'a10@x', 'n3')
 
 INSERT INTO ae_users VALUES (10, 'a10@x', 'n5')
 
+--- An index with an expression or a condition does not depend on other columns
+
+CREATE TABLE ae_rows (user_id bigint, name text, spare int, gone int)
+
+CREATE UNIQUE INDEX ae_rows_name ON ae_rows (lower(name)) WHERE name <> ''
+
+INSERT INTO ae_rows SELECT g, 'N' || g, g, g FROM generate_series(1, 8) g
+
+UPDATE ae_rows SET name = name || 'x'
+
+ALTER TABLE ae_rows DROP gone, ALTER spare TYPE text USING 's' || spare
+
+UPDATE ae_rows SET name = 'n9' WHERE user_id = 2
+
+INSERT INTO ae_rows VALUES (1, 'N9')
+
+INSERT INTO ae_rows VALUES (3, 'N9')
+
+INSERT INTO ae_rows VALUES (1, 'n2x')
+
+SELECT * FROM ae_rows
+
+DROP TABLE ae_rows
+
 --- Within a transaction
 
 BEGIN

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"shardproxy/router/ddl"
 	"shardproxy/shard/fence"
@@ -142,7 +143,7 @@ func (s *change) mayGrant(ctx context.Context, w *wish) (bool, error) {
 			}
 		}
 	}
-	if create := s.applied.Create; create != nil && create.New && create.Name == t.TableName && !create.Excludes {
+	if create := s.applied.Create; create != nil && s.created == t.TableName && !create.Excludes {
 		return true, nil
 	}
 	if may, err := s.mayPlace(t); !may {
@@ -209,16 +210,18 @@ func (s *change) grant(ctx context.Context, list []wish) error {
 			continue
 		case f != nil:
 			statements = append(statements, globalindex.Settle(t, f, s.staysLoose(t, f)))
+		case s.created == t.TableName && t.LacksFence():
+			if err := s.markCreated(t.TableName, s.own().SuggestedMark(t, w.to)); err != nil {
+				return err
+			}
+			continue
 		default:
 			statements = append(statements, fence.Mark(t.TableName, s.own().SuggestedMark(t, w.to)))
 		}
 		marked = append(marked, t.TableName)
 	}
 	if len(marked) > 0 {
-		if err := s.OnShards(statements...); err != nil {
-			return err
-		}
-		if err := s.ChangeSchema(ctx, ""); err != nil {
+		if err := s.ChangeSchema(ctx, strings.Join(statements, ";")); err != nil {
 			return err
 		}
 		if err := s.fencePlaced(marked); err != nil {

@@ -23,13 +23,19 @@ func (s *change) mark(ctx context.Context, m *ddl.TableMark) error {
 	return s.fencePlaced([]topology.TableName{m.Table})
 }
 
+// markCreated gives a table that the statement has created its mark and its fence. Unlike mark, it takes one round trip, and does not read the schema.
+func (s *change) markCreated(name topology.TableName, mark string) error {
+	s.NoteSchema(s.own().WithMark(name, mark))
+	return s.OnShards(fence.Marked(fence.TableOf(s.own(), s.own().Tables[name]), mark))
+}
+
 // fenceNew puts the fence on the tables that have none.
 func (s *change) fenceNew() error {
 	sql, tables := unfenced(s.own())
 	if len(tables) == 0 {
 		return nil
 	}
-	s.NoteFenced(tables)
+	s.NoteSchema(s.own().WithFences(tables))
 	return s.OnShards(sql)
 }
 

@@ -52,11 +52,16 @@ func (s *change) bindReferences(ctx context.Context, references []globalindex.Re
 		if whole := s.applied.Lifts; whole != nil && slices.Contains(whole.Parts, r.Table.TableName) {
 			r.Whole = whole
 		}
-		want, bind = append(want, r.Want()), append(bind, r.Bind(r.Loose))
+		if r.Table.TableName != s.created || r.Whole != nil {
+			want = append(want, r.Want())
+		}
+		bind = append(bind, r.Bind(r.Loose))
 		tags[constraint{cmp.Or(r.Whole, r.Table).TableName, r.Key.Name}] = r.Tag
 	}
-	if err := s.Settle(ctx, strings.Join(want, ";"), func(*wire.Error) {}); err != nil {
-		return err
+	if len(want) > 0 {
+		if err := s.Settle(ctx, strings.Join(want, ";"), func(*wire.Error) {}); err != nil {
+			return err
+		}
 	}
 	if err := s.ChangeSchema(ctx, strings.Join(bind, ";")); err != nil {
 		return s.KeysError(err)

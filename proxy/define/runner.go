@@ -23,12 +23,15 @@ type change struct {
 	computes   bool             // the steps make what a materialized view is to read, and the view is not there yet
 	schemaRead bool             // the changed schema has been read
 	referred   *topology.Schema // as followReferrers has left it; nil: it has not run
+
+	alone   bool               // the statement is its whole transaction
+	created topology.TableName // the table that the statement has surely created, and that so has no rows
 }
 
 // Run is a session.Define.
 func Run(ctx context.Context, on *session.DDL, t *router.Template, shards []topology.ShardID, sql string) (read bool, err error) {
 	c := &change{DDL: on, t: t, shards: shards, sql: sql, applied: new(ddl.Change)}
-	c.before = c.planned()
+	c.before, c.alone = c.planned(), !on.State().InTransaction
 	err = c.run(ctx)
 	return c.schemaRead, err
 }

@@ -85,6 +85,9 @@ func (s *change) define(ctx context.Context, run onAll, sql string) (string, err
 	default:
 		err = s.ReadSchema(ctx)
 	}
+	if err == nil && d.Create != nil && s.hasCreated(d.Create) {
+		s.created = d.Create.Name
+	}
 	if err == nil && d.Create != nil && d.Create.Unsure {
 		err = s.placeUnsure(ctx, d.Create.Name)
 	}
@@ -103,6 +106,13 @@ func (s *change) define(ctx context.Context, run onAll, sql string) (string, err
 		err = s.followDefinition(ctx)
 	}
 	return tag, err
+}
+
+// hasCreated reports whether CREATE TABLE has surely made its table. With IF NOT EXISTS it does not lock a table that is there, and a reading of changes finds only
+// locked tables. An earlier statement of the transaction may have locked it, though.
+func (s *change) hasCreated(create *ddl.CreateTable) bool {
+	own := s.own()
+	return create.New || s.alone && own != nil && own.Follows(s.before) && s.before.Tables[create.Name] == nil && own.Tables[create.Name] != nil
 }
 
 // placeUnsure is for a new table of whose shard key only the shards knew the type. If the column cannot be a shard key, the table gets another placement, or is refused.
@@ -190,6 +200,9 @@ func (s *change) followDefinition(ctx context.Context) error {
 	}
 	if err := s.armPartitions(); err != nil {
 		return err
+	}
+	if s.applied.AddsPlainColumns && !placed && len(references) == 0 { // no constraint is new
+		return nil
 	}
 	if err := s.refuseObstacles(); err != nil || !links {
 		return err

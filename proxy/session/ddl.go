@@ -89,10 +89,8 @@ func (d *DDL) ChangeFunctions(ctx context.Context, blocks []string) error {
 	return d.s.control.changeOwn(ctx, blocks)
 }
 
-// NoteFenced says that tables get their fences, so that the schema need not be read for that.
-func (d *DDL) NoteFenced(tables []topology.TableName) {
-	d.s.tx.own = d.s.tx.own.WithSchema(d.s.tx.own.Schema.WithFences(tables))
-}
+// NoteSchema takes the schema that follows from statements of the proxy's own, so that it need not be read. Only relations that the last reading has found may differ.
+func (d *DDL) NoteSchema(own *topology.Schema) { d.s.tx.own = d.s.tx.own.WithSchema(own) }
 
 // NoteTemporary says that the statement has made temporary objects on a shard.
 func (d *DDL) NoteTemporary(shard topology.ShardID) error { return d.s.temporary.learn(shard, d.t) }

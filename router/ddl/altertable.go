@@ -69,6 +69,16 @@ func (p *Planner) alterTable(s *pg.AlterTableStmt) {
 	if p.Change.Placement != nil && p.Change.Renumbers != nil {
 		p.refuse("the rows of "+quoteName(table.Name)+" would get new numbers and another place at the same time", "Use a statement for each.")
 	}
+	p.Change.AddsPlainColumns = p.Change.Placement == nil && p.Change.Extends == nil && !slices.ContainsFunc(s.Cmds, beyondPlainColumn)
+}
+
+// beyondPlainColumn reports whether a command of ALTER TABLE does more than to add a column with a default and NOT NULL.
+func beyondPlainColumn(n *pg.Node) bool {
+	c := n.GetAlterTableCmd()
+	return c.Subtype != pg.AlterTableType_AT_AddColumn || slices.ContainsFunc(c.Def.GetColumnDef().GetConstraints(), func(n *pg.Node) bool {
+		k := n.GetConstraint()
+		return k.GetConname() != "" || !slices.Contains([]pg.ConstrType{pg.ConstrType_CONSTR_DEFAULT, pg.ConstrType_CONSTR_NULL, pg.ConstrType_CONSTR_NOTNULL}, k.GetContype())
+	})
 }
 
 // beyondColumn reports whether a command of ALTER TABLE does more than to change the type, the default or NOT NULL of a column.

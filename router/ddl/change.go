@@ -31,7 +31,8 @@ type Change struct {
 	Times     *TimeDefaults      // defaults that would differ between shards
 	FillsIDs  *topology.Table    // SET (shardproxy.id_entries = on): After lets this table have entries for its ids, which are still to be written
 
-	ResetsSequences bool // it may drop, restart, alter or rename sequences
+	ResetsSequences  bool // it may drop, restart, alter or rename sequences
+	AddsPlainColumns bool // it only adds columns, with no more than a default and NOT NULL, and the rows stay where they are
 
 	// Foreign keys that may refer to rows of other shards.
 	NotValid  bool            // the new ones need not hold for the rows that are there

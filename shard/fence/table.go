@@ -18,19 +18,23 @@ type Table struct {
 	Partitioned, Partition bool
 }
 
+// TableOf describes a table of a schema. The table must be Fenceable.
+func TableOf(schema *topology.Schema, t *topology.Table) Table {
+	parent := schema.Tables[t.Parent]
+	return Table{
+		TableName: t.TableName, Key: t.KeyColumn(), KeyType: t.KeyType, Colocated: t.Colocation != nil,
+		Partitioned: t.Partitioned, Partition: parent != nil && parent.Partitioned,
+	}
+}
+
 // Tables returns the sharded, reference and single tables of a schema, sorted by name, with partitions and inheritance
 // children. It omits tables whose rows cannot be placed, because they cannot have a fence.
 func Tables(schema *topology.Schema) []Table {
 	var list []Table
 	for _, t := range schema.Tables {
-		if !t.Fenceable() {
-			continue
+		if t.Fenceable() {
+			list = append(list, TableOf(schema, t))
 		}
-		parent := schema.Tables[t.Parent]
-		list = append(list, Table{
-			TableName: t.TableName, Key: t.KeyColumn(), KeyType: t.KeyType, Colocated: t.Colocation != nil,
-			Partitioned: t.Partitioned, Partition: parent != nil && parent.Partitioned,
-		})
 	}
 	slices.SortFunc(list, func(a, b Table) int { return a.TableName.Compare(b.TableName) })
 	return list

@@ -58,12 +58,15 @@ func Unplace(t topology.TableName) string {
 
 // Mark returns the SQL that gives a table a mark (topology.MarkOf), or takes it away if that is "". The mark is a comment on a trigger, which is made if the table is
 // new.
-func Mark(t topology.TableName, mark string) string {
+func Mark(t topology.TableName, mark string) string { return Marked(Table{TableName: t}, mark) }
+
+// Marked returns the SQL of Triggers and of Mark in one.
+func Marked(t Table, mark string) string {
 	text := "NULL"
 	if mark != "" {
 		text = topology.Literal(mark)
 	}
-	return strings.Join(Triggers(Table{TableName: t}), "; ") + "; COMMENT ON TRIGGER " + epochTrigger + " ON " + t.SQL() + " IS " + text
+	return strings.Join(Triggers(t), "; ") + "; COMMENT ON TRIGGER " + epochTrigger + " ON " + t.SQL() + " IS " + text
 }
 
 // triggersOf returns the triggers that t itself must have, without those that PostgreSQL copies to partitions.

@@ -262,6 +262,39 @@ func TestUpdateSchema(t *testing.T) {
 	c.run(statements[:25], true)
 }
 
+func TestMakesTriggers(t *testing.T) {
+	c := newChanging(t, 1)
+	for _, step := range []struct {
+		sql  string
+		want bool
+	}{
+		{"CREATE TABLE a (id int PRIMARY KEY)", true},
+		{"ALTER TABLE a ADD up int DEFAULT 1", false},
+		{"ALTER TABLE a ADD FOREIGN KEY (up) REFERENCES a", true},
+	} {
+		c.begin()
+		c.must(step.sql)
+		c.look(step.sql)
+		c.must("COMMIT")
+		c.known = c.committed(c.changes)
+		if got := c.changes.MakesTriggers(); got != step.want {
+			t.Errorf("after %s, MakesTriggers() = %t, want %t", step.sql, got, step.want)
+		}
+	}
+}
+
+// TestWithMark checks that Schema.WithMark gives the schema that the server then reports.
+func TestWithMark(t *testing.T) {
+	c := newChanging(t, 1)
+	c.begin()
+	c.must(`CREATE SCHEMA shardproxy; CREATE TABLE shardproxy.fence (); CREATE TABLE a (boss int NOT NULL); CREATE TABLE unfenced ();
+		CREATE FUNCTION shardproxy.refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'; COMMIT`)
+	mark := topology.ChosenMark("boss")
+	noted := c.committed(nil).WithMark(topology.TableName{Schema: "public", Name: "a"}, mark)
+	c.must("CREATE TRIGGER shardproxy_epoch BEFORE INSERT ON a EXECUTE FUNCTION shardproxy.refuse(); COMMENT ON TRIGGER shardproxy_epoch ON a IS " + topology.Literal(mark))
+	c.same(c.committed(nil), noted, "WithMark")
+}
+
 // TestReadChangesInOneTransaction checks that a long transaction reads only the tables that have changed since its last look, and misses none.
 func TestReadChangesInOneTransaction(t *testing.T) {
 	c := newChanging(t, 1)
