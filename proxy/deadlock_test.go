@@ -169,7 +169,7 @@ func TestDeadlockOnOneServerIsPostgreSQLs(t *testing.T) {
 func TestSchemaReadGivesWay(t *testing.T) {
 	k := newKit(t)
 	c := k.connect()
-	c.want("CREATE TABLE a (user_id bigint); CREATE VIEW v AS TABLE a; CREATE TABLE b (user_id bigint, n int DEFAULT 1)", "C:CREATE TABLE C:CREATE VIEW C:CREATE TABLE Z:I")
+	c.want("CREATE TABLE a (user_id bigint); CREATE VIEW v AS TABLE a; CREATE TABLE b (user_id bigint, n int GENERATED ALWAYS AS (1) STORED)", "C:CREATE TABLE C:CREATE VIEW C:CREATE TABLE Z:I")
 	c.want("BEGIN; LOCK b", "C:BEGIN C:LOCK TABLE Z:T")
 	read := make(chan error, 1)
 	go func() { read <- k.srv.Schema.Reload(t.Context()) }()
