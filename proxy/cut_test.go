@@ -225,3 +225,36 @@ func TestRepeatableReadJoinsShards(t *testing.T) {
 	finish()
 	long.does("COMMIT")
 }
+
+// TestCutFails: an error between closing and opening the doors leaves no lock, and costs no connection.
+func TestCutFails(t *testing.T) {
+	b := newBank(t)
+	c := b.connect()
+	c.does(b.add(0, -1) + "; " + b.add(1, 1))
+	backends := func() []string {
+		return b.ask(0, "SELECT pid FROM pg_stat_activity WHERE query ~ 'await_calm|crossings' AND pid <> pg_backend_pid() ORDER BY 1")
+	}
+	c.wantPipe("1 2 E:22P02 Z:I", join(run("SELECT n FROM accounts WHERE n = $1", "x"))...)
+	if locks, open := b.ask(0, "SELECT objid FROM pg_locks WHERE locktype = 'advisory'"), backends(); len(locks) > 0 || len(open) < kitShards {
+		t.Errorf("the locks %v and the backends %v are left, want no lock and a backend on each shard", locks, open)
+	}
+}
+
+// TestLatePortal: a portal over all shards runs long after its Bind.
+func TestLatePortal(t *testing.T) {
+	b := newBank(t)
+	c := b.connect()
+	c.does("BEGIN ISOLATION LEVEL REPEATABLE READ; " + b.read(0))
+	c.wantPipe("1 2 Z:T", parse("", "SELECT n FROM accounts"), bind("p", ""), syncM)
+	c.does("SAVEPOINT s")
+	b.connect().does(b.add(0, -1) + "; " + b.add(1, 1))
+	c.wantPipe("E:40001 Z:E", executeM("p", 0), syncM)
+}
+
+// TestHeldCursorBesideTickets: PostgreSQL cannot prepare the branch of such a cursor.
+func TestHeldCursorBesideTickets(t *testing.T) {
+	b := newBank(t)
+	c := b.connect()
+	c.does("BEGIN ISOLATION LEVEL SERIALIZABLE; " + b.read(0) + "; DECLARE c CURSOR WITH HOLD FOR " + b.read(1) + "; COMMIT")
+	c.want("FETCH ALL c", "T D:0 C:FETCH 1 Z:I")
+}

@@ -57,6 +57,8 @@ func (x *executor) gather(ctx context.Context, op *router.Gather, merge *router.
 //   - if that shard has described the statement to the client, perhaps with OIDs that differ between shards.
 func (g *gathering) chooseEnd(out *Sink) ending {
 	switch {
+	case g.Template.State.WithHold && g.shards.State().InTransaction: // its shard cannot be prepared, and the first one is not
+		return onLowest
 	case !g.Template.Traits.AnyPrimary() || g.Nested || out.Copy != nil || len(g.needs.Shards) > g.shards.State().ShardsAtOnce:
 		return onLowest
 	case g.op.Kept.Described(g.original().Types) != nil: // it has no such OIDs

@@ -199,7 +199,7 @@ func (s *planner) missCrossings(lanes, others []*lane) (misses bool, err error) 
 		return false, err
 	}
 	for _, l := range lanes {
-		misses = l.lastRow()[0] == "t" || misses
+		misses = !slices.Equal(l.lastRow(), []string{"f"}) || misses
 	}
 	return misses, nil
 }
@@ -216,7 +216,8 @@ func (s *control) useTickets() error {
 		return nil
 	}
 	wrote := slices.ContainsFunc(lanes, func(l *lane) bool { return l.wrote })
-	if s.parameters.modes().readOnly || !wrote && !s.tx.snapshots.joined {
+	changed := slices.ContainsFunc(lanes, func(l *lane) bool { return l.changed })
+	if s.parameters.modes().readOnly && !changed || !wrote && !s.tx.snapshots.joined {
 		for _, l := range lanes {
 			l.query(fence.ReadTicket, queryHidden)
 		}

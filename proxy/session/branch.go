@@ -18,8 +18,9 @@ type branch struct {
 	probed        bool                 // the shard was sent nothing since that question
 	changed       bool                 // the shard counts as a writer without that question, as after the tag UPDATE 1
 
-	agrees bool // its snapshot agrees with those of the other such lanes: see planner.agree
-	read   bool // it has read rows or entries
+	agrees  bool // its snapshot agrees with those of the other such lanes: see planner.agree
+	decides bool // PostgreSQL cannot prepare it, as it has declared a cursor WITH HOLD
+	read    bool // it has read rows or entries
 
 	// Statements for entries do a part of the commit in two phases ahead. These are names of that commit: see conversation.gidFor.
 	recordOf string             // the shard has the record of its decision

@@ -62,6 +62,7 @@ type cut struct {
 func (s *backends) takeCut(ctx context.Context, lanes []*lane, pin, undo func(i int)) error {
 	c := cut{backends: s, on: lanes, calm: make([]int64, len(lanes)), outside: make([]bool, len(lanes)), pin: pin, undo: undo}
 	for i, l := range lanes {
+		l.rows = nil
 		if c.calm[i], c.outside[i] = l.calm, l.synced && !l.begun; l.node == nil {
 			c.calm[i] = c.remembered(i).Trusted()
 		} else if l.calm == 0 {
@@ -116,20 +117,20 @@ func (c *cut) awaitCalm(twice bool) (busy *lane, err error) {
 	c.cluster.Stats.Cuts[cluster.CutHeld].Add(1)
 	for round := 0; busy == nil && (round == 0 || round == 1 && twice); round++ {
 		for _, i := range asked {
-			c.ask(i, awaitCalm, "t", strconv.Itoa(max(0, c.on[i].door)))
-			c.on[i].door = doorUnknown
+			c.ask(i, awaitCalm, "t", strconv.Itoa(c.on[i].door))
 			c.endOutside(i)
 		}
-		if err := c.answers.exchange(c.on); err != nil {
-			return nil, err
-		}
-		for _, i := range asked {
-			l := c.on[i]
-			row := l.lastRow()
-			c.calm[i], l.door, twice = int64(parseUint(row[0])), int(parseUint(row[1])), twice || row[2] == "t"
-			if c.calm[i] == 0 {
-				busy = l
+		rows, err := c.exchange()
+		for i, row := range rows {
+			if row != nil {
+				c.calm[i], c.on[i].door, twice = int64(parseUint(row[0])), int(parseUint(row[1])), twice || row[2] == "t"
 			}
+			if c.calm[i] == 0 {
+				busy = c.on[i]
+			}
+		}
+		if err != nil {
+			return nil, err
 		}
 	}
 	for _, i := range asked {
@@ -138,8 +139,15 @@ func (c *cut) awaitCalm(twice bool) (busy *lane, err error) {
 	return busy, nil
 }
 
-// doorUnknown is lane.door while the shard has not answered which door it has closed.
-const doorUnknown = -1
+// exchange returns the row of each lane's last question, nil where none has come.
+func (c *cut) exchange() ([][]string, error) {
+	err := c.answers.exchange(c.on)
+	rows := make([][]string, len(c.on))
+	for i, l := range c.on {
+		rows[i] = l.lastRow()
+	}
+	return rows, err
+}
 
 // attempt takes the snapshots, and reports whether they are a cut. Otherwise it ends them.
 func (c *cut) attempt(ctx context.Context) (whole bool, err error) {
@@ -148,18 +156,19 @@ func (c *cut) attempt(ctx context.Context) (whole bool, err error) {
 			c.askCount(i)
 		}
 	}
-	if err := c.answers.exchange(c.on); err != nil {
-		return false, err
-	}
+	rows, err := c.exchange()
 	whole = true
-	for i, l := range c.on {
-		if l.node != nil {
+	for i, row := range rows {
+		if row == nil { // of a replica, or after an error
 			continue
 		}
-		if l.door = 0; int64(parseUint(l.lastRow()[0])) != c.calm[i] {
+		if c.on[i].door = 0; int64(parseUint(row[0])) != c.calm[i] {
 			whole = false
 			c.remembered(i).Note(0)
 		}
+	}
+	if err != nil {
+		return false, err
 	}
 	if whole {
 		return true, c.confirmOnPrimaries(ctx)
@@ -203,13 +212,25 @@ func (c *cut) standBack(busy *lane) error {
 		}
 		c.endOutside(i)
 	}
-	if err := c.answers.exchange(c.on); err != nil {
-		return err
+	rows, err := c.exchange()
+	for i, row := range rows {
+		if row != nil {
+			c.on[i].door = 0
+		}
 	}
-	for _, l := range c.on {
-		l.door, l.rows = 0, nil
+	return err
+}
+
+// openDoors opens the doors that an error has left closed. No transaction is open.
+func (s *control) openDoors() {
+	for _, l := range slices.Clone(s.lanes) {
+		if l.door != 0 && l.synced && !l.pending() {
+			s.answers.ask(l, readCrossingsAndOpen, bindTexts(strconv.Itoa(l.door)))
+			if l.sync(); s.answers.receive(l) == nil {
+				l.door = 0
+			}
+		}
 	}
-	return nil
 }
 
 func (c *cut) askCount(i int) {

@@ -71,9 +71,9 @@ func (s *statement) bindAsCut(ctx context.Context, queries []boundQuery) error {
 		}
 		byLane[len(byLane)-1] = append(byLane[len(byLane)-1], q)
 	}
-	if !s.tx.Open && len(s.names.portals) == 0 && s.parameters.modes().isolation > readCommitted {
+	if !s.tx.Open && s.parameters.modes().isolation > readCommitted {
 		for _, l := range lanes {
-			if !l.wrote { // its Parse has taken the snapshot for all messages up to Sync
+			if !l.wrote && !s.names.hasPortalOn(l.shard) { // its Parse has taken the snapshot for all messages up to Sync
 				l.sync()
 			}
 		}

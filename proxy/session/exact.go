@@ -42,6 +42,10 @@ func (s *backends) catchUp(ctx context.Context, shards []topology.ShardID) error
 	if s.reads.now.From != topology.ReadExact {
 		return nil
 	}
+	cuts := s.parameters.takesCuts()
+	if cuts && len(shards) > 1 && s.reads.from < 0 { // if the replicas had no cut, the statement could not run again
+		return nil
+	}
 	asked := make([]*cluster.WALEndRequest, len(shards)) // all at the same time
 	for i, shard := range shards {
 		if slices.ContainsFunc(s.lanes, func(l *lane) bool {
@@ -54,7 +58,7 @@ func (s *backends) catchUp(ctx context.Context, shards []topology.ShardID) error
 			to = s.routeTo(shard)
 		}
 		if len(to.Replicas) > 0 && to.View.Primary.Up() && !s.cluster.Pools.HeldBack(to.Shard.Name) {
-			asked[i] = to.Written.End.Ask(to.Pool, (len(shards) > 1 || len(s.lanes) > 0) && s.parameters.takesCuts())
+			asked[i] = to.Written.End.Ask(to.Pool, cuts)
 		}
 	}
 	var waiting []*lane

@@ -171,6 +171,7 @@ func (s *pipeline) execute(ctx context.Context, body []byte) error {
 	case ours:
 		return s.executeOurs(ctx, at.prep)
 	case onShards:
+		s.held.statement, s.held.snapshot = t, t.TakesSnapshot() // other statements may have run since its Bind
 		if err := s.answers.receiveAll(); err != nil {
 			return err
 		}

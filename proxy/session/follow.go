@@ -114,7 +114,8 @@ func (s *backends) locks(l *lane) bool {
 // locksSQL gives a row if the transaction has a lock that conflicts with the fence's. It names its operators in full,
 // so that no search_path can change its meaning.
 const locksSQL = "SELECT mode FROM pg_catalog.pg_locks WHERE pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid()" +
-	" AND locktype OPERATOR(pg_catalog.=) 'relation' AND mode OPERATOR(pg_catalog.<>) 'AccessShareLock' LIMIT 1"
+	" AND locktype OPERATOR(pg_catalog.=) 'relation' AND mode OPERATOR(pg_catalog.<>) 'AccessShareLock' AND NOT EXISTS (SELECT FROM pg_catalog.pg_class c" +
+	" WHERE c.oid OPERATOR(pg_catalog.=) relation AND c.relkind OPERATOR(pg_catalog.=) 'S') LIMIT 1"
 
 // adoptMap changes the session to the newest map. It is false if the session must keep its map. The numbers of shards
 // belong to one map, so everything that refers to a shard is found again by the shard's name.

@@ -331,8 +331,11 @@ func (l *lane) closeOwn(portal string) {
 	l.await(closePortal)
 }
 
-// lastRow takes the row of the proxy's last question, and drops those of earlier ones.
+// lastRow takes the row of the proxy's last question, nil if none has come. It drops those of earlier ones.
 func (l *lane) lastRow() []string {
+	if len(l.rows) == 0 {
+		return nil
+	}
 	row := l.rows[len(l.rows)-1]
 	l.rows = nil
 	return row

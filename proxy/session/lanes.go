@@ -149,6 +149,9 @@ func (s *control) releaseLanes() {
 		s.rollbackElsewhere()
 		return
 	}
+	if slices.ContainsFunc(s.lanes, func(l *lane) bool { return l.door != 0 }) {
+		s.openDoors()
+	}
 	s.residue.settle()
 	s.temporary.settle()
 	s.quota.paced, s.quota.beyond = false, false

@@ -243,3 +243,13 @@ type leftover struct {
 
 // emptyStatement is the plan of a text without a statement.
 var emptyStatement = &router.Template{Kind: router.Any}
+
+// hasPortalOn reports whether a named portal of the client exists on a shard.
+func (s *names) hasPortalOn(shard topology.ShardID) bool {
+	for _, at := range s.portals {
+		if at.kind == onShard && at.shard == shard || at.merging != nil {
+			return true
+		}
+	}
+	return false
+}

@@ -19,7 +19,7 @@ const lastTurn = 3
 // tables, NOTIFY (which runs on the first shard) or some of what keeps a session on its backend. Entries come last.
 func (l *lane) turn() int {
 	switch {
-	case l.temporary:
+	case l.temporary, l.decides:
 		return 0
 	case l.aside && l.keeps == 0:
 		return lastTurn

@@ -68,6 +68,7 @@ END $$;
 CREATE OR REPLACE FUNCTION shardproxy.await_calm(closes boolean, INOUT door int, OUT count bigint, OUT waited boolean) LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	deadline timestamptz := clock_timestamp() + CASE WHEN closes THEN interval '150ms' ELSE interval '2s' END;
+	given int := door;
 BEGIN
 	waited := false;
 	LOOP
@@ -86,6 +87,9 @@ BEGIN
 		END IF;
 		PERFORM pg_sleep(CASE WHEN closes THEN 0.001 ELSE 0.005 END);
 	END LOOP;
+EXCEPTION WHEN query_canceled THEN
+	PERFORM pg_advisory_unlock_shared(1936750713, door) WHERE door <> given;
+	RAISE;
 END $$;
 
 -- misses_crossing reports whether the snapshot of the transaction may lack a crossing with a shard of these groups, which a snapshot there has.
@@ -95,13 +99,9 @@ DECLARE
 	last xid8 := '0';
 	n int;
 BEGIN
-	BEGIN -- the exception frees the locks on the sequences, which would look like those of a write
-		FOREACH n IN ARRAY groups || 32 LOOP
-			last := greatest(last, shardproxy.last_crossed(('shardproxy.crossed_' || n)::regclass));
-		END LOOP;
-		RAISE SQLSTATE 'SP001';
-	EXCEPTION WHEN SQLSTATE 'SP001' THEN
-	END;
+	FOREACH n IN ARRAY groups || 32 LOOP
+		last := greatest(last, shardproxy.last_crossed(('shardproxy.crossed_' || n)::regclass));
+	END LOOP;
 	IF last < pg_snapshot_xmin(snapshot) OR last >= pg_snapshot_xmax(snapshot) THEN
 		RETURN last >= pg_snapshot_xmax(snapshot);
 	END IF;
