@@ -142,11 +142,12 @@ type Table struct {
 	Colocation         *Colocation // the rows are co-located with those of another table, found by the value of the column Key; nil: the hash of the key decides
 	ReferredByChildren []string    // columns by which rows of other tables are co-located with those of this one
 	Uniques            []Unique    // its unique indexes
-	Watches            []string    // its triggers that tell given values, sorted: see Drawn
-	Checks             []string    // SQL of the CHECKs that call functions of users: its own, and those of the domains in its columns
-	Filters            []string    // SQL of the conditions of its policies that call functions of users, if row security is on
-	Conditions         []string    // SQL of the conditions of all its policies, if row security is on
-	OfSession          []string    // SQL of its defaults and CHECKs that read or change the session by built-in functions: its role, settings or locks
+	Exclusions         []Exclusion
+	Watches            []string // its triggers that tell given values, sorted: see Drawn
+	Checks             []string // SQL of the CHECKs that call functions of users: its own, and those of the domains in its columns
+	Filters            []string // SQL of the conditions of its policies that call functions of users, if row security is on
+	Conditions         []string // SQL of the conditions of all its policies, if row security is on
+	OfSession          []string // SQL of its defaults and CHECKs that read or change the session by built-in functions: its role, settings or locks
 	ForeignKeys        []ForeignKey
 	Entries            string // of a table of entries: the Unique.Definition of its index
 	Problem            string // why its rows cannot be placed; then Kind is Sharded and KeyType is KeyNone. "": there is no problem

@@ -58,6 +58,10 @@ INSERT INTO new_stay VALUES (1, '[1,2]', '[2024-01-01,2024-01-05)', true)
 
 INSERT INTO new_stay VALUES (1, '[1,2]', '[2024-01-03,2024-01-06)', true)
 
+INSERT INTO new_stay VALUES (2, '[1,2]', '[2024-01-03,2024-01-06)', true)
+
+INSERT INTO new_stay VALUES (4, '[1,2]', '[2024-01-03,2024-01-06)', true)
+
 INSERT INTO new_night VALUES (1, 99)
 
 --- Old and new rows

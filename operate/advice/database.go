@@ -25,7 +25,6 @@ type Database struct {
 
 	bytes, rows map[topology.TableName]int64  // of each table on one shard; the bytes with its indexes
 	unmovable   map[topology.TableName]string // why a move cannot take the rows of a table along, and what helps
-	excluding   map[topology.TableName]bool   // it has an exclusion constraint
 	unvalidated map[foreignKey]bool           // NOT VALID
 }
 
@@ -40,7 +39,7 @@ const (
 		WHEN c.relpersistence = 'u' THEN format('it is unlogged: ALTER TABLE %s SET LOGGED', c.oid::regclass)
 		WHEN c.relreplident <> 'f' AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indimmediate AND (i.indisreplident OR i.indisprimary AND c.relreplident = 'd'))
 		THEN format('it has no primary key: add one, or ALTER TABLE %s REPLICA IDENTITY FULL', c.oid::regclass) END,
-		greatest(c.reltuples, pg_stat_get_live_tuples(c.oid))::int8, EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisexclusion)
+		greatest(c.reltuples, pg_stat_get_live_tuples(c.oid))::int8
 		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.relkind = 'r' AND ` + inspect.UserNamespace
 	unvalidatedSQL = `SELECT n.nspname, c.relname, k.conname FROM pg_constraint k JOIN pg_class c ON c.oid = k.conrelid JOIN pg_namespace n ON n.oid = c.relnamespace
 		WHERE k.contype = 'f' AND NOT k.convalidated`
@@ -76,7 +75,7 @@ func ReadCluster(ctx context.Context, described topology.Description, shards []s
 
 // readTables leaves a transaction open, in which the schema can be read.
 func (d *Database) readTables(ctx context.Context) error {
-	d.bytes, d.rows, d.excluding = map[topology.TableName]int64{}, map[topology.TableName]int64{}, map[topology.TableName]bool{}
+	d.bytes, d.rows = map[topology.TableName]int64{}, map[topology.TableName]int64{}
 	d.unmovable, d.unvalidated = map[topology.TableName]string{}, map[foreignKey]bool{}
 	for _, part := range []struct {
 		sql  string
@@ -88,7 +87,7 @@ func (d *Database) readTables(ctx context.Context) error {
 		{d.onShard + tablesSQL, func(row []string) {
 			name := tableOf(row)
 			d.bytes[name], d.rows[name] = int64(number(row[2])), int64(max(number(row[4]), 0)) // NULL if the table was just dropped
-			d.unmovable[name], d.excluding[name] = row[3], row[5] == "t"
+			d.unmovable[name] = row[3]
 		}},
 		{d.onShard + unvalidatedSQL, func(row []string) { d.unvalidated[foreignKey{tableOf(row), row[2]}] = true }},
 	} {

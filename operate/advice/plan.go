@@ -81,7 +81,7 @@ func (d *Database) propose(c Choice, earlier topology.KeyRules) (*Plan, error) {
 		case empty.BecomesSingle(t.TableName, t.Columns):
 			p.setRule(t.TableName, topology.SingleKey, "it belongs to a job queue")
 		case t.Kind.ByKey():
-		case d.excluding[t.TableName]:
+		case len(t.Exclusions) > 0:
 			p.setRule(t.TableName, "", "its exclusion constraint would hold on each shard only")
 		case len(t.ForeignKeys) == 0 && topology.SessionKey(t.TableName, t.Columns) != "":
 			p.setRule(t.TableName, topology.SessionKey(t.TableName, t.Columns), "it is a store of web sessions")

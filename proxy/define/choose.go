@@ -31,7 +31,7 @@ func (s *change) wishes() (list []wish) {
 	tables, attracts := s.changedPart().Now.Tables, false
 	for name, t := range tables {
 		was := before.Tables[name]
-		attracts = attracts || name.Schema != topology.IndexSchema && t.Kind.ByKey() && (was == nil || !was.Kind.ByKey())
+		attracts = attracts || name.Schema != topology.IndexSchema && (was == nil || t.Kind.ByKey() && !was.Kind.ByKey())
 	}
 	if attracts { // any table may refer to it
 		tables = own.Tables
@@ -44,7 +44,7 @@ func (s *change) wishes() (list []wish) {
 			continue
 		}
 		to := now.Choose(t)
-		if to == t.Placement() {
+		if to == t.Placement() || t.LooseExclusion(to) != nil {
 			continue
 		}
 		was := before.Tables[name]
@@ -143,7 +143,7 @@ func (s *change) mayGrant(ctx context.Context, w *wish) (bool, error) {
 			}
 		}
 	}
-	if create := s.applied.Create; create != nil && s.created == t.TableName && !create.Excludes {
+	if s.created == t.TableName {
 		return true, nil
 	}
 	if may, err := s.mayPlace(t); !may {
@@ -159,14 +159,14 @@ func (s *change) mayGrant(ctx context.Context, w *wish) (bool, error) {
 	return s.isEmpty(ctx, t, oldSnapshot)
 }
 
-// mayPlaceSQL asks whether the role owns a table, and whether nothing needs all of its rows on each shard: an exclusion constraint, a materialized view or the policy
+// mayPlaceSQL asks whether the role owns a table, and whether nothing needs all of its rows on each shard: a materialized view or the policy
 // of another table, also by way of views.
 const mayPlaceSQL = `WITH RECURSIVE readers(id) AS (
 		SELECT %[1]s::pg_catalog.regclass::pg_catalog.oid
 		UNION SELECT r.ev_class FROM readers, pg_catalog.pg_depend d, pg_catalog.pg_rewrite r
 		WHERE d.refclassid = 'pg_catalog.pg_class'::pg_catalog.regclass AND d.refobjid = id AND d.classid = 'pg_catalog.pg_rewrite'::pg_catalog.regclass AND r.oid = d.objid)
-	SELECT pg_catalog.pg_has_role(t.relowner, 'USAGE'), NOT EXISTS (SELECT FROM pg_catalog.pg_index WHERE indrelid = t.oid AND indisexclusion)
-		AND NOT EXISTS (SELECT FROM readers WHERE (SELECT relkind FROM pg_catalog.pg_class WHERE oid = id) = 'm' OR EXISTS (SELECT FROM pg_catalog.pg_depend d, pg_catalog.pg_policy p
+	SELECT pg_catalog.pg_has_role(t.relowner, 'USAGE'),
+		NOT EXISTS (SELECT FROM readers WHERE (SELECT relkind FROM pg_catalog.pg_class WHERE oid = id) = 'm' OR EXISTS (SELECT FROM pg_catalog.pg_depend d, pg_catalog.pg_policy p
 			WHERE d.refclassid = 'pg_catalog.pg_class'::pg_catalog.regclass AND d.refobjid = id AND d.classid = 'pg_catalog.pg_policy'::pg_catalog.regclass AND p.oid = d.objid AND p.polrelid <> t.oid))
 	FROM pg_catalog.pg_class t WHERE t.oid = %[1]s::pg_catalog.regclass`
 
@@ -257,7 +257,7 @@ func (s *change) tellChoice(name topology.TableName) {
 // tellCreated tells the client of the placement of a new table, where the planner could not know it.
 func (s *change) tellCreated() {
 	create := s.applied.Create
-	if create == nil || !create.Open {
+	if create == nil || !create.Open || s.toldCreated {
 		return
 	}
 	if t := s.own().Tables[create.Name]; t != nil && (t.Chosen() || t.Settled || t.Kind.Replicated()) {

@@ -24,6 +24,9 @@ func (s *change) changePlacement(ctx context.Context) error {
 		}
 		return s.confirmPlacement(ctx, p.Table)
 	}
+	if err := errLooseExclusion(p.Table, p.To); err != nil && !p.Runs {
+		return err
+	}
 	alone := standsAlone(s.planned(), p.Table) && !p.Runs
 	hold := topology.HoldAll
 	if alone { // then clients read it while its rows are copied

@@ -54,7 +54,9 @@ func (s *change) keepsPlacement(ctx context.Context, t *topology.Table, to topol
 	own := s.own()
 	switch {
 	case !free:
-		return "an exclusion constraint, a materialized view or a policy needs all of them"
+		return "a materialized view or a policy needs all of them"
+	case t.LooseExclusion(to) != nil:
+		return "an exclusion constraint needs them there"
 	case t.Policies:
 		return "the table has row level security"
 	case len(own.Children(t)) > 0:

@@ -24,8 +24,9 @@ type change struct {
 	schemaRead bool             // the changed schema has been read
 	referred   *topology.Schema // as followReferrers has left it; nil: it has not run
 
-	alone   bool               // the statement is its whole transaction
-	created topology.TableName // the table that the statement has surely created, and that so has no rows
+	toldCreated bool               // the client knows the placement of the new table
+	alone       bool               // the statement is its whole transaction
+	created     topology.TableName // the table that the statement has surely created, and that so has no rows
 }
 
 // Run is a session.Define.

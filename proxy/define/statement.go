@@ -155,6 +155,9 @@ func (s *change) followDefinition(ctx context.Context) error {
 			return err
 		}
 	}
+	if err := s.followExclusions(ctx); err != nil {
+		return err
+	}
 	placed, err := s.chooseEmpty(ctx)
 	if err != nil {
 		return err

@@ -127,7 +127,8 @@ func (p *Planner) shardExtended(table *topology.Table, d *definition) {
 		return
 	}
 	kind, key, _, err := p.schema.Rules.Place(d.name, d.columns)
-	if p.Change.Extends.Shards = err == nil && kind.ByKey() && !slices.Contains(d.reset, d.columns[key].Name); p.Change.Extends.Shards {
+	fits := err == nil && kind.ByKey() && !slices.Contains(d.reset, d.columns[key].Name) && table.LooseExclusion(topology.Placement{Key: d.columns[key].Name}) == nil
+	if p.Change.Extends.Shards = fits; fits {
 		d.kind, d.key = kind, d.columns[key].Name
 	}
 }

@@ -86,13 +86,12 @@ type NewNumbers struct {
 
 // CreateTable is the table that CREATE TABLE makes.
 type CreateTable struct {
-	Name     topology.TableName
-	Columns  []topology.Column
-	Kind     topology.TableKind
-	Key      int    // index into Columns, -1 for a reference table
-	Notice   string // says where its rows will live, "" where the rules name the table
-	Unsure   bool   // the type of its shard key is known when the table is there: see Placed
-	Open     bool   // the schema may suggest another placement once the table is there: see topology.Chooser
-	Excludes bool   // it may have an exclusion constraint
-	New      bool   // the statement fails if the table is there already
+	Name    topology.TableName
+	Columns []topology.Column
+	Kind    topology.TableKind
+	Key     int    // index into Columns, -1 for a reference table
+	Notice  string // says where its rows will live, "" where the rules name the table
+	Unsure  bool   // the type of its shard key is known when the table is there: see Placed
+	Open    bool   // the schema may suggest another placement once the table is there: see topology.Chooser
+	New     bool   // the statement fails if the table is there already
 }

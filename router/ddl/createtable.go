@@ -66,7 +66,6 @@ func (p *Planner) createTable(s *pg.CreateStmt) {
 	}
 	p.markSingle(d, parent)
 	p.Change.Create.New = !s.IfNotExists
-	p.Change.Create.Excludes = like != nil // LIKE may copy one
 	for _, n := range s.TableElts {
 		if c := n.GetColumnDef(); c != nil {
 			p.timeDefaults(d.name, c)
@@ -74,7 +73,6 @@ func (p *Planner) createTable(s *pg.CreateStmt) {
 	}
 	for _, c := range constraints {
 		p.constraint(d, c)
-		p.Change.Create.Excludes = p.Change.Create.Excludes || c.Contype == pg.ConstrType_CONSTR_EXCLUSION
 		if c.Contype == pg.ConstrType_CONSTR_FOREIGN && p.mayBeChild(d, c) {
 			p.Change.Create.Notice = storedWith(d.name.Name, c.Pktable.Relname)
 		}
@@ -312,7 +310,7 @@ func (p *Planner) constraint(d *definition, c *pg.Constraint) {
 			p.uniqueness(d, sqltree.Names(c.Keys))
 		}
 	case pg.ConstrType_CONSTR_EXCLUSION:
-		if d.kind.ByKey() {
+		if d.kind.ByKey() && !p.schema.FencesTables() { // else the table gets a placement with which it holds
 			p.warn("the exclusion constraint on " + quoteName(d.name.Name) + " is checked on each shard by itself")
 		}
 	case pg.ConstrType_CONSTR_FOREIGN:

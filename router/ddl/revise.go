@@ -5,7 +5,6 @@ import (
 
 	pg "github.com/pganalyze/pg_query_go/v6"
 
-	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -18,7 +17,7 @@ func (p *Planner) withdrawChoice(s *pg.AlterTableStmt, table *topology.Table) *t
 		return table
 	}
 	key := table.KeyColumn()
-	var drops, adds, retypes, resets, excludes, computes bool
+	var drops, adds, retypes, resets, computes bool
 	for _, n := range s.Cmds {
 		c := n.GetAlterTableCmd()
 		k, column := c.Def.GetConstraint(), c.Def.GetColumnDef()
@@ -33,13 +32,12 @@ func (p *Planner) withdrawChoice(s *pg.AlterTableStmt, table *topology.Table) *t
 			computes = true
 		case pg.AlterTableType_AT_AddConstraint:
 			resets = resets || slices.Contains(resetBy(k), key)
-			excludes = excludes || k.Contype == pg.ConstrType_CONSTR_EXCLUSION && !comparesEqual(k, key)
 		case pg.AlterTableType_AT_DropConstraint, pg.AlterTableType_AT_DropNotNull:
 		default:
 			computes = true
 		}
 	}
-	if misfit := drops && adds || retypes || resets && computes || excludes; !misfit {
+	if misfit := drops && adds || retypes || resets && computes; !misfit {
 		return table
 	}
 	p.warn("the statement does not fit the shard key " + quoteName(key) + " that the proxy has chosen, so table " + quoteName(table.Name) + " is a reference table now, unless it is empty and has another owner")
@@ -47,14 +45,6 @@ func (p *Planner) withdrawChoice(s *pg.AlterTableStmt, table *topology.Table) *t
 	reference := *table
 	reference.Kind, reference.Key, reference.KeyType, reference.ReferredByChildren, reference.Mark = topology.Reference, -1, topology.KeyNone, nil, topology.MarkOf("")
 	return &reference
-}
-
-// comparesEqual reports whether an exclusion constraint compares a column by "=".
-func comparesEqual(k *pg.Constraint, column string) bool {
-	return slices.ContainsFunc(k.Exclusions, func(n *pg.Node) bool {
-		pair := n.GetList().GetItems()
-		return pair[0].GetIndexElem().GetName() == column && sqltree.Last(sqltree.Names(pair[1].GetList().GetItems())) == "="
-	})
 }
 
 // reviseForFamily gives a table the placement of the table whose partition or inheritance child it becomes, unless a user has placed it. It reports whether it does.

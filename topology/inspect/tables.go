@@ -62,6 +62,12 @@ const foreignKeysSQL = `CASE WHEN ` + indexedSQL + ` AND c.relkind IN ('r', 'p')
 const actionsSQL = `(SELECT json_agg(json_build_object('Parent', k.confrelid::bigint, 'To', k.confkey, 'Delete', k.confdeltype, 'Update', k.confupdtype) ORDER BY k.oid)
 			FROM pg_constraint k WHERE k.conrelid = c.oid AND k.contype = 'f' AND (k.confdeltype IN ('c', 'n', 'd') OR k.confupdtype IN ('c', 'n', 'd')))`
 
+// exclusionsSQL returns the exclusion constraints of table c as JSON: see topology.Exclusion. Another collation may find other values equal.
+const exclusionsSQL = `(SELECT json_agg(json_build_object('Name', k.conname, 'OID', k.oid::bigint, 'Equal', ARRAY(
+				SELECT a.attname FROM generate_subscripts(k.conexclop, 1) s, pg_attribute a WHERE a.attrelid = c.oid AND a.attnum = k.conkey[s]
+				AND starts_with(k.conexclop[s]::regoperator::text, '=(') AND a.attcollation = (SELECT i.indcollation[s - 1] FROM pg_index i WHERE i.indexrelid = k.conindid))) ORDER BY k.conname)
+			FROM pg_constraint k WHERE k.conrelid = c.oid AND k.conexclop IS NOT NULL)`
+
 // triggerFactsSQL is a sub-query g with one row, for which the triggers of table c are read once:
 //
 //   - of_users: it has triggers of users;
@@ -97,7 +103,7 @@ func tablesSQL(some bool) string {
 		       c.relpersistence = 'u',
 		       array_to_string(ARRAY(SELECT i.inhparent FROM pg_inherits i WHERE i.inhrelid = c.oid ORDER BY i.inhseqno), ','),
 		       CASE WHEN n.nspname = '` + topology.IndexSchema + `' THEN (SELECT m.description FROM pg_description m WHERE m.objoid = c.oid AND m.classoid = 'pg_class'::regclass AND m.objsubid = 0) END, ` + uniquesSQL + `, ` + foreignKeysSQL + `, ` + actionsSQL + `,
-		       g.watches, g.fired, g.late, ` + hasExpressions + `
+		       g.watches, ` + exclusionsSQL + `, g.fired, g.late, ` + hasExpressions + `
 		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace CROSS JOIN ` + triggerFactsSQL + `
 		WHERE c.relkind IN ('r', 'p', 'v', 'm', 'S', 'f') AND ` + UserNamespace + `
 		AND NOT (c.relname ~ '^pg_' AND EXISTS (SELECT FROM pg_class s WHERE s.relname = c.relname AND s.relnamespace = 'pg_catalog'::regnamespace))` + among("c.oid", some)
@@ -106,7 +112,7 @@ func tablesSQL(some bool) string {
 func (l *loader) takeTables(rows [][]string) error {
 	l.tables = make(map[uint32]*topology.Relation, len(rows))
 	for _, row := range rows {
-		f, err := newFields(row, 19)
+		f, err := newFields(row, 20)
 		if err != nil {
 			return err
 		}
@@ -120,7 +126,7 @@ func (l *loader) takeTables(rows [][]string) error {
 		t.Policies, t.Invoker = f.bool(), f.bool()
 		t.Unlogged, t.Parents = f.bool(), f.oids()
 		t.Entries = f.text()
-		f.json(&t.Uniques, &t.ForeignKeys, &t.Actions, &t.Watches)
+		f.json(&t.Uniques, &t.ForeignKeys, &t.Actions, &t.Watches, &t.Exclusions)
 		fired := f.number()
 		t.Fired, t.Reported = topology.TriggerEvents(fired), topology.TriggerEvents(fired>>8)
 		t.Postpones = f.bool()
