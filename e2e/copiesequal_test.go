@@ -51,8 +51,9 @@ func checkQuoteCopies(t *testing.T, c *harness.Cluster, name string) {
 func TestCopiesStayEqualUnderSnapshots(t *testing.T) {
 	c := needCluster(t)
 	s, other := quoteTables(t), connect(t, proxyDSN)
-	for _, early := range []int{0, 2} {
-		key := keyOn(t, c, early, 0)
+	for i, snapshot := range []string{"shard", "shard", "exact"} {
+		key := keyOn(t, c, min(2*i, 2), 0)
+		s.must(t, "SET shardproxy.snapshot = "+snapshot)
 		for _, w := range quoteWrites {
 			if w.name == "merge" && pgtest.Major(t) < 15 {
 				continue
@@ -61,7 +62,10 @@ func TestCopiesStayEqualUnderSnapshots(t *testing.T) {
 			s.mustf(t, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT FROM ce_shoppers WHERE user_id = %d", key)
 			other.must(t, "UPDATE ce_prices SET cents = 200")
 			line, failed := s.simple(&entry{sql: w.sql}).failed()
-			if w.replayed && failed || !w.replayed && !strings.Contains(line, " 40001 ") {
+			switch refused := strings.Contains(line, " 40001 "); {
+			case failed && !refused:
+				t.Errorf("%s: error %q, want none or 40001", w.name, line)
+			case snapshot == "shard" && refused == w.replayed:
 				t.Errorf("%s: error %q, want none for a replayed write, else 40001", w.name, line)
 			}
 			s.must(t, "COMMIT")
