@@ -258,3 +258,23 @@ func TestHeldCursorBesideTickets(t *testing.T) {
 	c.does("BEGIN ISOLATION LEVEL SERIALIZABLE; " + b.read(0) + "; DECLARE c CURSOR WITH HOLD FOR " + b.read(1) + "; COMMIT")
 	c.want("FETCH ALL c", "T D:0 C:FETCH 1 Z:I")
 }
+
+// TestRowsOfFailedCutsAreDropped: a short query runs before its cut is confirmed. A crossing then makes the remembered counts wrong.
+func TestRowsOfFailedCutsAreDropped(t *testing.T) {
+	b := newBank(t)
+	writer, reader := b.connect(), b.connect()
+	for name, messages := range b.readers() {
+		var want string
+		for i := range 6 {
+			if i == 5 {
+				writer.does(b.add(0, 0) + "; " + b.add(1, 0))
+			}
+			reader.send(messages...)
+			if got := reader.answerToEnd(); i > 0 && got != want {
+				t.Errorf("%s = %s, want %s", name, got, want)
+			} else {
+				want = got
+			}
+		}
+	}
+}

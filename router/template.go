@@ -71,6 +71,7 @@ type Template struct {
 	Shape   string       // the statement without its literals: see sqltext.Shape
 	Pace    Pace         // how long it usually takes
 	Strays  atomic.Int32 // above 0 if its rows have lately referred to other shards: see Effects.Refers
+	Brief   atomic.Bool  // its last read over several shards took little time
 	Widens  atomic.Int32 // so many transactions that begin with it take their snapshots on all shards at once
 
 	// Collations has those of the columns of its subplans, as a shard has named them: []string by the shape of the question.

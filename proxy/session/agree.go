@@ -142,17 +142,19 @@ func (s *planner) beginAsCut(ctx context.Context, lanes []*lane) error {
 			return err
 		}
 	}
-	return s.backends.takeCut(ctx, lanes, func(i int) { // the question for the count takes the snapshot
+	pin := func(i int) { // the question for the count takes the snapshot
 		l := lanes[i]
 		s.backends.noteJoined(l)
 		prelude, _ := s.tx.Prelude(s.shardName(l.shard))
 		l.query(prelude, queryHidden)
-	}, func(i int) {
+	}
+	undo := func(i int) {
 		l := lanes[i]
 		l.sync()
 		l.query("ROLLBACK", queryHidden)
 		l.begun = false
-	})
+	}
+	return s.backends.takeCut(ctx, lanes, snapshotting{pin: pin, undo: undo})
 }
 
 // compareSnapshots has fresh lanes take their snapshots. It returns 40001 if a crossing may be in the snapshot of one shard and not in that of another.

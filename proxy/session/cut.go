@@ -49,19 +49,32 @@ func checkSnapshotSetting(value string) *wire.Error {
 	return wire.Errorf(wire.CodeInvalidParameterValue, "invalid value for parameter \"%s\": \"%s\"", snapshotSetting, value).WithHint("Available values: exact, shard.")
 }
 
+// snapshotting says how lanes take their snapshots. Each function adds messages to the output of the lane with that index.
+type snapshotting struct {
+	pin  func(i int) // takes the snapshot
+	undo func(i int) // ends it
+	run  func(i int) // reads from it, and ends it; may be nil
+
+	// brief says that run takes little time. It then leaves with the first attempt, which saves a round trip, and its rows are dropped if that fails.
+	brief bool
+}
+
 // cut is the taking of one cut.
 type cut struct {
 	*backends
-	on        []*lane
-	calm      []int64 // of each lane: the count at a calm moment; 0: not known
-	outside   []bool  // of each lane: it is in no transaction, and must get a new one for each attempt
-	pin, undo func(i int)
+	snapshotting
+	on      []*lane
+	calm    []int64 // of each lane: the count at a calm moment; 0: not known
+	outside []bool  // of each lane: it is in no transaction, and must get a new one for each attempt
+	ahead   []int   // of each lane: how many answers it owes for run
 }
 
-// takeCut has lanes take snapshots that are a cut. pin adds what takes a lane's snapshot to its output, and undo what ends that snapshot.
-func (s *backends) takeCut(ctx context.Context, lanes []*lane, pin, undo func(i int)) error {
-	c := cut{backends: s, on: lanes, calm: make([]int64, len(lanes)), outside: make([]bool, len(lanes)), pin: pin, undo: undo}
+// takeCut has lanes take snapshots that are a cut. Afterwards they owe the answers for how.run.
+func (s *backends) takeCut(ctx context.Context, lanes []*lane, how snapshotting) error {
+	n := len(lanes)
+	c := cut{backends: s, snapshotting: how, on: lanes, calm: make([]int64, n), outside: make([]bool, n), ahead: make([]int, n)}
 	for i, l := range lanes {
+		c.brief = c.brief && l.node == nil
 		l.rows = nil
 		if c.calm[i], c.outside[i] = l.calm, l.synced && !l.begun; l.node == nil {
 			c.calm[i] = c.remembered(i).Trusted()
@@ -139,14 +152,39 @@ func (c *cut) awaitCalm(twice bool) (busy *lane, err error) {
 	return busy, nil
 }
 
-// exchange returns the row of each lane's last question, nil where none has come.
-func (c *cut) exchange() ([][]string, error) {
-	err := c.answers.exchange(c.on)
-	rows := make([][]string, len(c.on))
-	for i, l := range c.on {
-		rows[i] = l.lastRow()
+// exchange returns the row of each lane's last question, nil where none has come. It leaves the answers for run unread, unless there is an error.
+func (c *cut) exchange() (rows [][]string, err error) {
+	c.answers.pushAll(c.on)
+	for i := 0; i < len(c.on) && err == nil; i++ {
+		err = c.answers.receiveEach(c.on[i], c.ahead[i], nil)
+	}
+	if err != nil {
+		muted := c.stmt.muted
+		c.stmt.muted = true
+		_ = c.dropRows()
+		c.stmt.muted = muted
+	}
+	for _, l := range c.on {
+		rows = append(rows, l.lastRow())
 	}
 	return rows, err
+}
+
+// dropRows reads the answers for run. The client gets only an error.
+func (c *cut) dropRows() error {
+	for _, l := range c.on {
+		l.buffers = nil
+		for i := l.next; i < len(l.expect); i++ {
+			switch l.expect[i] {
+			case executeTag:
+				l.expect[i] = executeCollect
+			case describeRows:
+				l.expect[i] = describeCompared
+			}
+		}
+	}
+	clear(c.ahead)
+	return c.answers.exchange(c.on)
 }
 
 // attempt takes the snapshots, and reports whether they are a cut. Otherwise it ends them.
@@ -154,6 +192,11 @@ func (c *cut) attempt(ctx context.Context) (whole bool, err error) {
 	for i, l := range c.on {
 		if c.pin(i); l.node == nil {
 			c.askCount(i)
+		}
+		if c.brief {
+			owed := len(l.expect)
+			c.run(i)
+			c.ahead[i] = len(l.expect) - owed
 		}
 	}
 	rows, err := c.exchange()
@@ -167,17 +210,24 @@ func (c *cut) attempt(ctx context.Context) (whole bool, err error) {
 			c.remembered(i).Note(0)
 		}
 	}
-	if err != nil {
-		return false, err
+	if err == nil && whole {
+		err = c.confirmOnPrimaries(ctx)
 	}
-	if whole {
-		return true, c.confirmOnPrimaries(ctx)
+	for i := 0; i < len(c.on) && err == nil; i++ {
+		switch {
+		case !whole && c.brief:
+			c.endOutside(i)
+		case !whole:
+			c.undo(i)
+			c.endOutside(i)
+		case !c.brief && c.run != nil:
+			c.run(i)
+		}
 	}
-	for i := range c.on {
-		c.undo(i)
-		c.endOutside(i)
+	if err == nil && !whole && c.brief {
+		c.brief, err = false, c.dropRows()
 	}
-	return false, nil
+	return whole, err
 }
 
 // confirmOnPrimaries reads the counts for the lanes of replicas. catchUp has found their primaries calm before it asked for the end of the WAL.

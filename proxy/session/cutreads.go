@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strconv"
+	"time"
 
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/execute"
@@ -61,8 +62,18 @@ func (s *statement) queriesOf(ctx context.Context, fragments []execute.Fragment,
 // cutPortal begins the names of the portals that a statement binds as a cut, and runs to their end.
 const cutPortal = ownPortal + "_cut"
 
-// bindAsCut binds queries so that their snapshots are a cut.
-func (s *statement) bindAsCut(ctx context.Context, queries []boundQuery) error {
+// briefMost is how long the queries of a statement may take if it is to risk running them in vain: see snapshotting.brief.
+const briefMost = 5 * time.Millisecond
+
+// noteBrief notes how long the queries of a cut have taken.
+func (s *statement) noteBrief(began time.Time) {
+	if brief := time.Since(began) < briefMost; s.Template.Brief.Load() != brief {
+		s.Template.Brief.Store(brief)
+	}
+}
+
+// bindAsCut binds queries so that their snapshots are a cut. run, if not nil, executes the queries of one lane.
+func (s *statement) bindAsCut(ctx context.Context, queries []boundQuery, run func([]boundQuery)) error {
 	var lanes []*lane
 	var byLane [][]boundQuery
 	for i, q := range queries {
@@ -78,15 +89,22 @@ func (s *statement) bindAsCut(ctx context.Context, queries []boundQuery) error {
 			}
 		}
 	}
-	return s.backends.takeCut(ctx, lanes, func(i int) {
-		for _, q := range byLane[i] {
-			s.bindQuery(q)
-		}
-	}, func(i int) {
-		for _, q := range byLane[i] {
-			q.l.closeOwn(q.portal)
-		}
-	})
+	how := snapshotting{
+		pin: func(i int) {
+			for _, q := range byLane[i] {
+				s.bindQuery(q)
+			}
+		},
+		undo: func(i int) {
+			for _, q := range byLane[i] {
+				q.l.closeOwn(q.portal)
+			}
+		},
+	}
+	if run != nil {
+		how.run, how.brief = func(i int) { run(byLane[i]) }, s.Template.Brief.Load()
+	}
+	return s.backends.takeCut(ctx, lanes, how)
 }
 
 func (s *statement) bindQuery(q boundQuery) {
@@ -98,21 +116,24 @@ func (s *statement) bindQuery(q boundQuery) {
 
 // scatterCut is scatter for a read that needs a cut.
 func (s *statement) scatterCut(ctx context.Context, fragments []execute.Fragment, first bool) (string, error) {
+	defer s.noteBrief(time.Now())
 	heads := first && (fragments[0].Bind == nil || fragments[0].Heads)
 	queries, err := s.queriesOf(ctx, fragments, cutPortal, parseHidden)
-	if err == nil {
-		err = s.bindAsCut(ctx, queries)
+	if err != nil {
+		return "", err
 	}
+	err = s.bindAsCut(ctx, queries, func(only []boundQuery) {
+		l := only[0].l
+		if l.executeOwn(only[0].portal, executeTag, heads && l == queries[0].l); !s.extended {
+			l.sync()
+		}
+	})
 	if err != nil {
 		return "", err
 	}
 	lanes := make([]*lane, len(queries))
 	for i, q := range queries {
 		lanes[i] = q.l
-		q.l.executeOwn(q.portal, executeTag, heads && i == 0)
-		if !s.extended {
-			q.l.sync()
-		}
 	}
 	s.answers.pushAll(lanes)
 	return s.gather(lanes)
@@ -120,24 +141,26 @@ func (s *statement) scatterCut(ctx context.Context, fragments []execute.Fragment
 
 // collectCut is collectWave for a read that needs a cut.
 func (s *statement) collectCut(ctx context.Context, fragments []execute.Fragment) error {
+	defer s.noteBrief(time.Now())
 	queries, err := s.queriesOf(ctx, fragments, cutPortal, parseProbe)
 	if err != nil {
 		return err
 	}
-	if err := s.bindAsCut(ctx, queries); err != nil {
+	err = s.bindAsCut(ctx, queries, func(own []boundQuery) {
+		last := own[len(own)-1]
+		for _, q := range own {
+			answer := executeHidden
+			if q.Into != nil {
+				answer, q.l.buffers = executeCollect, append(q.l.buffers, q.Into)
+			}
+			q.l.executeOwn(q.portal, answer, false)
+		}
+		if last.Effect == execute.ReadsLast && !s.extended && !s.tx.Open {
+			last.l.sync()
+		}
+	})
+	if err != nil {
 		return restored(err, queries[0].Restore)
-	}
-	for _, q := range queries {
-		answer := executeHidden
-		if q.Into != nil {
-			answer, q.l.buffers = executeCollect, append(q.l.buffers, q.Into)
-		}
-		q.l.executeOwn(q.portal, answer, false)
-	}
-	for _, q := range queries {
-		if q.Effect == execute.ReadsLast && !s.extended && !s.tx.Open {
-			q.l.sync()
-		}
 	}
 	s.answers.pushAll(s.lanes)
 	for _, q := range queries {

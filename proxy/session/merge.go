@@ -29,7 +29,7 @@ func (s *statement) Merge(ctx context.Context, m execute.Merging, out *execute.S
 	}
 	cut := s.needsCut(m.Fragments)
 	if cut {
-		if err := s.bindAsCut(ctx, queries); err != nil {
+		if err := s.bindAsCut(ctx, queries, nil); err != nil {
 			return restored(err, queries[0].Restore)
 		}
 	}
