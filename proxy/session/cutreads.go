@@ -24,7 +24,7 @@ type boundQuery struct {
 
 // needsCut reports whether the fragments of a read must be bound as a cut. Those of one shard must be neighbours.
 func (s *statement) needsCut(fragments []execute.Fragment) bool {
-	if !s.parameters.takesCuts() || s.tx.snapshots.kept || s.Template.LocksInTurn() {
+	if !s.parameters.takesCuts() || s.tx.snapshots.kept || s.Template.Traits.Write {
 		return false
 	}
 	reads := slices.DeleteFunc(slices.Clone(fragments), func(f execute.Fragment) bool { return f.Prepared == nil && f.SQL == "" })
