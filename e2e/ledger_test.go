@@ -51,7 +51,8 @@ type ledgerTest struct {
 // TestLedger lets writers write through all proxies while key ranges are split, moved, reversed and merged without end, and while
 // proxies and shards are killed and cut off. At the end all is there that was acknowledged, once, on its owner; clients were told
 // nothing that the manual does not tell them to try again; who counted rows that nobody changes was never told a wrong number; and no row is
-// there without the one to which it refers by a foreign key. Consumers of the streams of changes come to the same rows.
+// there without the one to which it refers by a foreign key. Consumers of the streams of changes come to the same rows. The histories of clients
+// who append to lists have no anomaly that their isolation level forbids.
 //
 // make soak lets it go on for longer.
 func TestLedger(t *testing.T) {
@@ -61,8 +62,12 @@ func TestLedger(t *testing.T) {
 	b := l.openBook(t)
 	f := b.openFamilies(t)
 	followers := l.follow(t)
-	m := l.startMoves(t)
+	histories := b.openLists(t)
 	b.progress(t, "all write and read before anything is disturbed")
+	for _, h := range histories {
+		h.disturbed.Store(true)
+	}
+	m := l.startMoves(t)
 	l.disturb(t, l.duration(t))
 	l.awaitHealth(t)
 	m.end(t)
@@ -73,6 +78,9 @@ func TestLedger(t *testing.T) {
 	}
 	l.end(t, b)
 	f.check(t)
+	for _, h := range histories {
+		h.check(t)
+	}
 	m.report(t)
 }
 

@@ -56,9 +56,14 @@ type counter struct{ acknowledged, maybe int64 }
 
 func (c counter) fits(n int64) bool { return c.acknowledged <= n && n <= c.acknowledged+c.maybe }
 
+func newBook(l *ledgerTest) *book {
+	return &book{ledgerTest: l, done: make(map[string]int), errors: make(map[string]int), first: make(map[string]string)}
+}
+
 func (l *ledgerTest) openBook(t *testing.T) *book {
 	t.Helper()
-	b := &book{ledgerTest: l, clients: bookWriters + len(l.dsns), done: make(map[string]int), errors: make(map[string]int), first: make(map[string]string)}
+	b := newBook(l)
+	b.clients = bookWriters + len(l.dsns)
 	ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))
 	b.cancel = cancel
 	for i := range bookWriters {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/url"
 	"strings"
 	"time"
 
@@ -40,6 +41,7 @@ type bookClient struct {
 	*book
 	name     string
 	proxy    int
+	options  string // of its sessions, as in PGOPTIONS
 	conn     *pgconn.PgConn
 	life     int64   // of the proxy, when the client connected
 	extended bool    // the protocol to use
@@ -69,7 +71,11 @@ func (c *bookClient) connect(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, clientPatience)
 	defer cancel()
 	c.life = c.lives[c.proxy].Load()
-	conn, err := pgconn.Connect(ctx, c.dsns[c.proxy])
+	dsn := c.dsns[c.proxy]
+	if c.options != "" {
+		dsn += "&options=" + strings.ReplaceAll(url.QueryEscape(c.options), "+", "%20")
+	}
+	conn, err := pgconn.Connect(ctx, dsn)
 	if err != nil {
 		c.conn = nil
 		c.outcome("connect", err)
