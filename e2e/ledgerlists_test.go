@@ -230,7 +230,7 @@ func (c *listClient) end(ctx context.Context, kind, sql string) {
 		c.did(c.name)
 	case deciding && o == unknown:
 		c.tx.Outcome, result = history.Unknown, "unknown"
-	case code == "40001" && c.of.level == history.RepeatableRead && kind == readOnlyKind:
+	case code == "40001" && (c.of.level == history.ReadCommitted || c.of.level == history.RepeatableRead && kind == readOnlyKind):
 		result = c.err.Error()
 		if !c.of.disturbed.Load() {
 			c.wrong("%v: %s without a move or a fault: %v", &c.tx, kind, c.err)

@@ -152,6 +152,15 @@ func TestLongReadsUnderWrites(t *testing.T) {
 	for range 20 {
 		read()
 	}
+	later := connect(t, c.DSN())
+	for range 10 { // a later statement of a transaction cannot begin again on the primaries
+		later.must(t, "BEGIN READ ONLY")
+		later.must(t, "SELECT balance FROM shop.wallets WHERE user_id = 1")
+		if got := firstColumn(later.must(t, sql)); got != "0" {
+			t.Errorf("in a READ ONLY transaction, %s = %s, want a total of 0", sql, got)
+		}
+		later.must(t, "COMMIT")
+	}
 	s.stop()
 	t.Logf("under %d transfers, replicas were asked %d times, and primaries stood in %d times", s.commits[0].Load()+s.commits[1].Load(), counted("replica"), counted("failed"))
 	waitFor(t, "replicas answer on all shards", func() bool {
