@@ -98,6 +98,18 @@ func TestHistoriesShowAnomalies(t *testing.T) {
 			one.end(ctx, "appends", "COMMIT")
 			two.end(ctx, "appends", "COMMIT")
 		}},
+		{"a single statement closes a cycle", history.Serializable, history.Cycle, func(one, two *listClient) {
+			one.begin(ctx, "BEGIN")
+			one.readOne(ctx, b)
+			one.append(ctx, a)
+			two.begin(ctx, "")
+			two.append(ctx, b)
+			two.end(ctx, "an append by itself", "")
+			two.begin(ctx, "")
+			two.read(ctx, 2, "SELECT user_id, numbers FROM %s WHERE user_id IN ($1, $2)", a, b)
+			two.end(ctx, "a read by itself", "")
+			one.end(ctx, "appends", "COMMIT")
+		}},
 	} {
 		for _, snapshot := range []string{"shard", "exact"} {
 			t.Run(test.name+"/"+snapshot, func(t *testing.T) {

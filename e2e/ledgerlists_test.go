@@ -93,9 +93,6 @@ func (c *listClient) transact(ctx context.Context) {
 	begin := [...]string{"BEGIN", "BEGIN ISOLATION LEVEL " + c.of.level.String()}[c.random.IntN(2)]
 	switch dice := c.random.IntN(10); dice {
 	case 0:
-		if c.of.level == history.Serializable {
-			return
-		}
 		c.begin(ctx, "")
 		c.readSeveral(ctx)
 		c.end(ctx, "a read by itself", "")
