@@ -101,6 +101,7 @@ func analyse(snap *topology.Snapshot, env *Env, sql string, lits []Literal) (*Te
 			return script, false, nil
 		}
 		a.planTry(tree.Stmts[0].Stmt)
+		a.planFollowing(tree.Stmts[0].Stmt)
 		a.t.hintAtChoice()
 	default:
 		a.reject(&Error{Code: codeSyntax, Message: "cannot insert multiple commands into a prepared statement"})
@@ -285,7 +286,7 @@ func constantRow(s *pg.SelectStmt) bool {
 // fillTemplate turns the findings into the Template's kind, and fills what depends on the whole statement.
 func (a *analysis) fillTemplate() {
 	t := a.t
-	t.Traits.Write = t.Traits.Write || a.locks
+	t.Traits.Write, t.Following.Waits = t.Traits.Write || a.locks, t.Following.Waits || a.locks
 	t.Routing.skips = a.locks && a.top != nil && len(a.top.LockingClause) > 0 && skipsLocked(a.top)
 	t.Routing.strays = t.Routing.strays || t.Traits.Write && slices.ContainsFunc(t.Tables, func(table *topology.Table) bool { return table.Triggers })
 	switch {

@@ -63,6 +63,7 @@ func (a *reader) tells(table *topology.Table, event topology.TriggerEvents, set 
 	for i, n := range set {
 		columns[i] = n.GetResTarget().GetName()
 	}
+	a.t.Following.Waits = a.t.Following.Waits || event != topology.OnInsert
 	a.triggering().fire(table, event, columns...)
 	a.triggering().fireBehind(table, event == topology.OnDelete, columns)
 	if event != topology.OnDelete {

@@ -77,6 +77,8 @@ type Template struct {
 	// Collations has those of the columns of its subplans, as a shard has named them: []string by the shape of the question.
 	Collations sync.Map
 
+	Following Following
+
 	Tally atomic.Pointer[Tally] // counts its calls; nil before the first one
 
 	// Identifies says whether it pays to ask for the transaction's id behind this write. It misses if a later report gives the id anyway.

@@ -120,10 +120,11 @@ func (t *Try) Row(a *Args) (e Entry, ok bool) {
 	return e, false
 }
 
-// LooksUp reports whether a look-up should lead to a try. It does where the plan would do more than that look-up, or has old snapshots to ask (Entries.Joined).
-func (t *Try) LooksUp(a *Args, oldSnapshots bool) bool {
+// LooksUp reports whether a look-up should lead to a try. It does where the plan would do more than that look-up. planAsks says that the plan has old
+// snapshots to ask (Entries.Joined), or must ask whether the row has left.
+func (t *Try) LooksUp(a *Args, planAsks bool) bool {
 	values := len(t.entries(a))
-	return values > 1 || values == 1 && (!t.Direct || oldSnapshots)
+	return values > 1 || values == 1 && (!t.Direct || planAsks)
 }
 
 // Owners returns the shards to which the first value leads: rows that a client asks for together are usually together. The error is LookUp until its entry is known.

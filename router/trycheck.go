@@ -83,6 +83,9 @@ func (a *tryPlanner) check(r *relation, columns []int, sets []keySet, finder *Fi
 	if list != nil {
 		check = "NOT EXISTS (SELECT FROM (SELECT DISTINCT " + strings.Join(list, ", ") + from + ") AS " + valuesAlias + " WHERE " + allOf(given) + " AND NOT " + check + ")"
 	}
+	if list == nil {
+		a.byOneValue = append(a.byOneValue, r)
+	}
 	if finder != nil && source == nil && a.try.finder == nil && len(a.try.keys) == 0 {
 		a.try.finder = &lookup{Finder: *finder, values: sets}
 	}

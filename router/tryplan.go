@@ -28,6 +28,8 @@ type tryPlanner struct {
 	joins   bool // a check takes its values from a table
 	absent  bool // a check also holds where the table has no such row
 	many    bool // a check looks for several constants
+
+	byOneValue []*relation // the tables that a check finds by one unique value, or by one parent
 }
 
 // tryWrite is an UPDATE or DELETE in the statement.
@@ -54,6 +56,7 @@ func (a *placer) planTry(n *pg.Node) {
 		try.Unconfirmed = len(p.writes) > 0
 	}
 	a.t.across.try = try
+	p.noteFollowing(n)
 	a.markMixed(a.t)
 }
 

@@ -21,6 +21,7 @@ type Cluster struct {
 	Schema      *SchemaKeeper // reads the schema that belongs to the map
 	Router      *router.Router
 	LookUpCache *router.LookUpCache // the shards on which look-ups have found rows
+	Relocations Relocations
 	drift       *drift.Checker
 
 	Dialer     *Dialer

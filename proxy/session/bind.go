@@ -88,7 +88,9 @@ func (s *pipeline) bind(ctx context.Context, body []byte) error {
 	}
 	at.kind, at.keys = onShards, s.stmt.args.Keys.Clone()
 	at.bound = &boundPortal{statement: p.statement, shards: slices.Clone(shards), epoch: s.routes.Snap.Epoch, recalled: s.stmt.recalled}
-	s.stmt.recalled = false
+	if s.stmt.recalled = false; s.planner.rowCheckFor(p.template, shards) != checkNever {
+		at.bound.known, at.bound.followed = s.stmt.entries.Known, s.stmt.refusals.followed
+	}
 	if at.bound.message, err = wire.ParseBind(bytes.Clone(body)); err != nil {
 		return wire.AsProtocol(err)
 	}
@@ -113,7 +115,16 @@ func (s *pipeline) chooseReadMode(t *router.Template, length int) {
 
 // goesAsItIs reports whether the client's messages for a statement can be passed to one shard.
 func (s *pipeline) goesAsItIs(t *router.Template, shards []topology.ShardID) bool {
-	return s.planner.fitsOneShard(t, shards) && !s.reports(t) && !s.stmt.recalled
+	return s.planner.fitsOneShard(t, shards) && !s.reports(t) && !s.stmt.recalled && !s.checksRows(t, shards)
+}
+
+// checksRows reports whether the statement of s.bindMessage gets a rowCheck on its one shard. A read gets none if the client may want its rows in pieces.
+func (s *pipeline) checksRows(t *router.Template, shards []topology.ShardID) bool {
+	if s.planner.rowCheckFor(t, shards) == checkNever {
+		return false
+	}
+	next, arrived := executionOf(s.client.Unread(), s.bindMessage.Portal)
+	return t.Following.Waits || next.limit == 0 && (arrived || s.bindMessage.Portal == "")
 }
 
 // closeUnnamed closes the unnamed portal on its shard, if the next one will not replace it there. An open portal would

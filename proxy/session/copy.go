@@ -84,7 +84,7 @@ func (s *copier) run(ctx context.Context, t *router.Template, sql string) error 
 		}
 	}
 	defer func() { s.sequences.locked = nil }()
-	tag, err := s.several.atomically(ctx, func() (string, error) {
+	tag, err := s.several.atomically(ctx, nil, func() (string, error) {
 		tag, err := in.run(ctx, c)
 		if err == nil {
 			err = s.sequences.setLocked(ctx)

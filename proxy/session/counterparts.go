@@ -174,6 +174,15 @@ func (s *planner) findChildren(ctx context.Context, wanted []router.Entry) (cert
 // lockParents locks the parents with some keys, adds their counterparts, and returns the keys that it has found. It asks the shard to which the entry of a parent leads.
 // A parent without an entry can only be new in this transaction. All shards are asked if the parent is not where its entry says, or if entries cannot tell.
 func (s *settler) lockParents(ctx context.Context, keys string, wanted []wantedKey) (found map[string]bool, err error) {
+	found = make(map[string]bool)
+	for again := true; again && err == nil; {
+		again, err = s.lockLocated(ctx, keys, wanted, found)
+	}
+	return found, err
+}
+
+// lockLocated is one attempt of lockParents. It reports whether a parent may have changed its shard meanwhile.
+func (s *settler) lockLocated(ctx context.Context, keys string, wanted []wantedKey, found map[string]bool) (left bool, err error) {
 	var writers, all []topology.ShardID
 	for _, l := range s.lanes {
 		if l.begun && l.wrote {
@@ -187,14 +196,13 @@ func (s *settler) lockParents(ctx context.Context, keys string, wanted []wantedK
 	}
 	located, err := s.locateParents(ctx, keys, wanted)
 	if err != nil {
-		return nil, err
+		return false, err
 	}
 	byKey := located != nil && len(s.currentSchema().ParentLocator(keys).Entries) == 0
 	moved := make(map[string]bool) // all counterparts of a parent must go to the same shards, as found tells only of keys
 	for _, w := range wanted {
 		moved[string(w.Key)] = moved[string(w.Key)] || w.moved
 	}
-	found = make(map[string]bool)
 	for _, again := range []bool{false, true} {
 		asks := make(map[topology.ShardID][]wantedKey)
 		for i, w := range wanted {
@@ -219,11 +227,23 @@ func (s *settler) lockParents(ctx context.Context, keys string, wanted []wantedK
 		}
 		for _, shard := range slices.Sorted(maps.Keys(asks)) { // one after the other: so two statements that want the same keys wait for each other, and not in a circle
 			if err := s.lockOn(ctx, shard, keys, asks[shard], found); err != nil {
-				return nil, err
+				return false, err
 			}
 		}
+		if again || byKey {
+			continue
+		}
+		var inVain []topology.ShardID
+		for shard, asked := range asks {
+			if slices.ContainsFunc(asked, func(w wantedKey) bool { return !found[string(w.Key)] }) {
+				inVain = append(inVain, shard)
+			}
+		}
+		if left, err = s.parentsMayHaveLeft(ctx, keys, inVain); left || err != nil {
+			return left, err
+		}
 	}
-	return found, nil
+	return false, nil
 }
 
 // lockOn does so on one shard, for the keys that are not found yet.

@@ -35,9 +35,9 @@ func (d *DDL) Transact(ctx context.Context, shards []topology.ShardID, asWritten
 		return tag, s.syncLanes()
 	}
 	if d.t.DDL.ResetsSequences && slices.Contains(shards, firstShard) {
-		return s.complete(s.atomically(ctx, func() (string, error) { return s.sequences.outwaitBlocks(ctx, run) }))
+		return s.complete(s.atomically(ctx, nil, func() (string, error) { return s.sequences.outwaitBlocks(ctx, run) }))
 	}
-	return s.complete(s.atomically(ctx, run))
+	return s.complete(s.atomically(ctx, nil, run))
 }
 
 // EnterAll brings all shards of Transact into the transaction before they have run anything.

@@ -84,6 +84,8 @@ type staleError struct {
 
 	freed  bool // a copy was removed that was in the way: see answers.clearWay
 	undone bool // the shards have returned to a savepoint, so that the transaction goes on: see conflictrows.go
+
+	relocated bool // the statement may have missed rows that have changed their shard: see followrows.go
 }
 
 func (e *staleError) Error() string {

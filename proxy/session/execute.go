@@ -217,6 +217,9 @@ func (s *pipeline) executeOnShards(ctx context.Context, at *portal, name string,
 	if at.left != nil {
 		return s.giveLeft(at.left, name, limit)
 	}
+	if at.bound.known != nil { // another Bind may stand between
+		s.stmt.entries.Known, s.stmt.refusals.followed = at.bound.known, at.bound.followed
+	}
 	defer func() { s.stmt.looked, s.stmt.recalled = false, false }() // what was looked up may be wrong for the next statement
 	for bound := *at; ; *at = bound {                                // a rollback clears the portal, so each run gets a copy
 		err := s.reroute(ctx, at)
@@ -247,15 +250,20 @@ func (s *pipeline) executePortal(ctx context.Context, at *portal, name string, l
 	if !t.Traits.Returns {
 		limit = 0
 	}
-	if limit != 0 && !s.givesPieces(at) {
+	checked := s.planner.rowCheckFor(t, at.bound.shards) != checkNever // then it may run again, so it must leave no portal on a shard
+	if limit != 0 && (checked && t.Following.Waits || !s.givesPieces(at)) {
 		return s.executeWhole(ctx, at, name, limit)
 	}
-	err := s.executeSeveral(ctx, at, &execute.Portal{Name: strings.Clone(name), Limit: limit})
+	portal := &execute.Portal{Name: strings.Clone(name), Limit: limit}
+	if checked && limit == 0 {
+		portal = nil
+	}
+	err := s.executeSeveral(ctx, at, portal)
 	switch {
 	case err != nil, at.kind == onShard, at.merging != nil:
-	case t.Traits.Write:
+	case t.Traits.Write && (portal != nil || len(t.Written) > 0):
 		at.left = &leftover{}
-	case t.Routing.Combine && t.Traits.Returns:
+	case (t.Routing.Combine || portal == nil) && t.Traits.Returns:
 		at.left = &leftover{tag: "SELECT 0"}
 	}
 	return err
@@ -269,7 +277,7 @@ func (s *pipeline) executeSeveral(ctx context.Context, at *portal, portal *execu
 	if portal != nil && t.DDL == nil {
 		err = s.several.runPortal(ctx, at, *portal)
 	} else {
-		err = s.runner.runSeveral(ctx, t, bound.shards, at.prep.sql, bound)
+		err = s.runner.checkedAfter(ctx, t, bound.shards, func() error { return s.runner.runSeveral(ctx, t, bound.shards, at.prep.sql, bound) })
 	}
 	if err != nil {
 		return err

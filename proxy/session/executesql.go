@@ -116,13 +116,15 @@ func (s *runner) executePrepared(ctx context.Context, t *router.Template, p *pre
 	if err != nil {
 		return err
 	}
-	if len(shards) == 1 && s.reserves(inner, shards[0]) {
-		err = s.several.reporting(ctx, inner, parts[0])
-	} else if len(shards) == 1 {
-		err = s.several.runPlanOn(ctx, shards[0], inner, parts[0].SQL)
-	} else {
-		err = s.several.runFragments(ctx, inner, parts)
-	}
+	err = s.checkedAfter(ctx, inner, shards, func() error {
+		switch {
+		case len(shards) > 1:
+			return s.several.runFragments(ctx, inner, parts)
+		case s.reserves(inner, shards[0]):
+			return s.several.reporting(ctx, inner, parts[0])
+		}
+		return s.several.runPlanOn(ctx, shards[0], inner, parts[0].SQL)
+	})
 	if err != nil || !inner.State.Pin && !inner.State.CallsSetConfig() && !inner.Effects.UsesSequences() {
 		return err
 	}
@@ -168,7 +170,7 @@ func (s *runner) executeBound(ctx context.Context, t *router.Template, p *prepar
 	}
 	bound.shards = shards
 	s.planner.setArgs(p.sql, p.literals, &bound.message)
-	return s.several.endOwn(ctx, s.runSeveral(ctx, t, shards, p.sql, bound))
+	return s.checkedAfter(ctx, t, shards, func() error { return s.several.endOwn(ctx, s.runSeveral(ctx, t, shards, p.sql, bound)) })
 }
 
 // settleArguments has a shard evaluate the arguments of an EXECUTE, and gives the EXECUTE with their values: they may be shard keys.

@@ -48,7 +48,7 @@ func (s *statement) explainShards(ctx context.Context) error {
 	}
 	var err error
 	if t.Traits.Write {
-		_, err = s.atomically(ctx, run)
+		_, err = s.atomically(ctx, nil, run)
 	} else {
 		_, err = run()
 	}

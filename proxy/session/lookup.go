@@ -135,6 +135,11 @@ func (s *planner) onPrimary(ctx context.Context, shard topology.ShardID, ask fun
 		return err
 	}
 	l.read = true
+	if unsettled := s.stmt.refusals.followed.unsettled; unsettled != 0 {
+		if err := s.backends.waitForParts(l, unsettled); err != nil {
+			return err
+		}
+	}
 	err = ask(l, func() error {
 		if !had || !s.extended {
 			l.sync()

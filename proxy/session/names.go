@@ -224,6 +224,10 @@ type boundPortal struct {
 	shards    []topology.ShardID
 	epoch     topology.Epoch // epoch of the map that shards belongs to
 	recalled  bool           // see statementState.recalled
+
+	// What Bind has learned for a statement with a rowCheck.
+	known    map[router.Entry][]topology.KeyHash
+	followed followed
 }
 
 // within changes a shard's error about the statement into one about the text of PREPARE, which begins with head.

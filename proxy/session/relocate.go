@@ -43,8 +43,8 @@ func (s *statement) Carry(ctx context.Context, table *topology.Table, moves []ex
 	if !cascades {
 		tables = globalindex.Children(s.stmt.snap.Schema, table)
 	}
-	if len(tables) == 0 {
-		return nil
+	if err := s.recordRelocation(ctx, table, moves); err != nil || len(tables) == 0 {
+		return err
 	}
 	bounds := s.quota.collectBounds()
 	err := s.onBegun("SET LOCAL " + fence.MoveSetting + " = 'copy'")

@@ -160,6 +160,8 @@ type refusalCount struct {
 	taken   []int64 // places of values that rows of other shards have, though the statement has met copies of these rows: see settler.passCopies
 	tried   bool    // it has missed on the shards that it could try: see trial
 	doubted bool    // it has run again as it may have met something that was just being written
+
+	followed followed
 }
 
 func (r *refusalCount) add(by topology.Epoch) {

@@ -29,6 +29,8 @@ import (
 //	the same, by an id that no global index has          the same, from a savepoint             once                execute.upsert
 //	in a transaction, the parent of a new row is not on  the statement, from a savepoint, or    once                planner.recall
 //	the shard that the proxy remembers                   all messages of the round
+//	rows may have changed their shard meanwhile          the statement, if it has changed       followsMax          followrows.go
+//	                                                     nothing or can be undone
 //	a replica                                            its messages, for the primary          once                rounds.retryOnPrimary
 //	a write has changed a global index unexpectedly, as  all messages of the round; their     once                rounds.restart
 //	by a function                                        writes now report their changes
@@ -73,6 +75,9 @@ func (s *planner) retry(ctx context.Context, err error) (bool, error) {
 	}
 	if stale == nil {
 		return s.awaitHold(ctx, err)
+	}
+	if stale.relocated {
+		return true, nil
 	}
 	if stale.freed {
 		s.stmt.refusals.copies++

@@ -164,9 +164,9 @@ func (s *runner) runOnShards(ctx context.Context, t *router.Template, sql string
 	case s.stmt.recalled:
 		err = s.several.runRecalled(ctx, t, execute.Fragment{Shard: shards[0], SQL: sql})
 	case s.planner.fitsOneShard(t, shards):
-		err = s.several.runPlanOn(ctx, shards[0], t, sql)
+		err = s.checkedAfter(ctx, t, shards, func() error { return s.several.runPlanOn(ctx, shards[0], t, sql) })
 	default:
-		err = s.runSeveral(ctx, t, shards, sql, nil)
+		err = s.checkedAfter(ctx, t, shards, func() error { return s.runSeveral(ctx, t, shards, sql, nil) })
 	}
 	if err != nil || after == nil {
 		return err

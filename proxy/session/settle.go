@@ -14,8 +14,8 @@ type settler struct {
 }
 
 // atomically runs f, which gives a command tag, in the open transaction or else in a new one. The new one ends here in
-// the simple protocol, and at the next Sync in the extended protocol.
-func (s *settler) atomically(ctx context.Context, statement func() (string, error)) (string, error) {
+// the simple protocol, and at the next Sync in the extended protocol. watch may be nil.
+func (s *settler) atomically(ctx context.Context, watch *rowWatch, statement func() (string, error)) (string, error) {
 	f := func() (string, error) {
 		s.stmt.deferred, s.stmt.once, s.stmt.met = nil, nil, rowConflicts{} // of an earlier attempt
 		if len(s.stmt.conflicts) > 0 || s.stmt.reserves || s.meetsCopies() {
@@ -32,6 +32,7 @@ func (s *settler) atomically(ctx context.Context, statement func() (string, erro
 		}
 		return tag, err
 	}
+	f, s.stmt.restarts = s.checkedAround(ctx, watch, f), s.stmt.sole && !s.tx.Open
 	if s.tx.Open {
 		return s.marked(f)
 	}

@@ -41,7 +41,7 @@ func (s *several) statementOf(t *router.Template, shards []topology.ShardID, sql
 func (s *statement) run(ctx context.Context, out *execute.Sink) error {
 	t := s.Template
 	switch {
-	case len(s.Shards) == 1 && out.Copy == nil && (s.stmt.recalled || s.reserves(t, s.Shards[0]) || s.stmt.reports && s.planner.fitsOneShard(t, s.Shards)):
+	case len(s.Shards) == 1 && out.Copy == nil && (s.stmt.recalled || s.reserves(t, s.Shards[0]) || (s.stmt.reports || s.planner.watchesOne(t, false)) && s.planner.fitsOneShard(t, s.Shards)):
 		f := s.AsWritten(s.Shards[0])
 		if f.Heads = out.Describes; s.stmt.recalled {
 			return s.runRecalled(ctx, t, f)
@@ -81,6 +81,7 @@ func (s *sender) complete(tag string, err error) error {
 // runFragments is Run for a statement whose plan is router.Run, with fragments of the caller's.
 func (s *several) runFragments(ctx context.Context, t *router.Template, fragments []execute.Fragment) error {
 	st, b := s.statementOf(t, shardsOf(fragments), "", nil), execute.BatchOf(t, fragments)
+	st.Plan = router.Run{}
 	st.begin(true)
 	return s.complete(st.Transact(ctx, execute.Needs{Template: t, Shards: st.Shards, Writes: b.Writes}, func() (string, error) {
 		return st.Send(ctx, b, &execute.Sink{})
@@ -89,12 +90,20 @@ func (s *several) runFragments(ctx context.Context, t *router.Template, fragment
 
 // runNested plans and runs a statement within the client's write, by the same operators as if the client had sent it. The result is its command tag.
 func (s *several) runNested(ctx context.Context, q execute.Nested, out *execute.Sink) (string, error) {
-	st, err := s.nest(ctx, q)
-	if err != nil {
-		return "", err
+	for {
+		st, err := s.nest(ctx, q)
+		if err != nil {
+			return "", err
+		}
+		st.inWrite, st.checked = true, true
+		tag, err := execute.Run(ctx, st, st.Statement, out)
+		if err != nil {
+			return "", err
+		}
+		if again, err := st.ranInVain(ctx, tag); !again {
+			return tag, err
+		}
 	}
-	st.inWrite = true
-	return execute.Run(ctx, st, st.Statement, out)
 }
 
 // fragments returns what each shard is sent for DDL or COPY. bound is nil in the simple protocol.

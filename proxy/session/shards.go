@@ -26,6 +26,7 @@ type statement struct {
 	limited bool // with inWrite: the user's limits hold for it, as they were not checked for the outer one
 	query   bool // see execute.Nested
 	writes  bool
+	checked bool // a nested statement whose caller sees to checkAfter
 
 	admitted []topology.ShardID // the shards for which the user's limits were checked
 	final    *lane              // see execute.Needs
@@ -143,7 +144,7 @@ func (s *several) shardsOfNested(q *router.Planned, params *wire.Bind) ([]topolo
 
 // Transact implements execute.Shards.
 func (s *statement) Transact(ctx context.Context, needs execute.Needs, steps func() (string, error)) (string, error) {
-	s.writes = needs.Writes
+	s.writes, steps = needs.Writes, s.enteringGates(ctx, needs.Shards, steps)
 	if s.Nested {
 		if err := s.temporary.reached(s.Template, s.Shards); err != nil {
 			return "", err
@@ -156,6 +157,7 @@ func (s *statement) Transact(ctx context.Context, needs execute.Needs, steps fun
 		}
 		s.admitted = needs.Shards
 	}
+	watch := s.watchOf(needs.Shards)
 	if s.inWrite {
 		if err := s.planner.agree(ctx, needs.Shards); err != nil {
 			return "", err
@@ -168,12 +170,12 @@ func (s *statement) Transact(ctx context.Context, needs execute.Needs, steps fun
 				return "", err
 			}
 		}
-		return s.withinWrite(ctx, steps)
+		return s.withinWrite(ctx, s.checkedAround(ctx, watch, steps))
 	}
 	if err := s.checkEpochs(needs.Later); err != nil {
 		return "", err
 	}
-	if err := s.claimAll(ctx, needs.Template, needs.Shards, needs.Writes || s.tx.Open); err != nil {
+	if err := s.claimAll(ctx, needs.Template, needs.Shards, needs.Writes || watch != nil || s.tx.Open); err != nil {
 		return "", err
 	}
 	s.admitted = needs.Shards
@@ -190,8 +192,8 @@ func (s *statement) Transact(ctx context.Context, needs execute.Needs, steps fun
 		}
 		return tag, s.syncLanes()
 	}
-	if needs.Writes {
-		return s.atomically(ctx, run)
+	if needs.Writes || watch != nil {
+		return s.atomically(ctx, watch, run)
 	}
 	return run()
 }

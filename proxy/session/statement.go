@@ -40,6 +40,7 @@ type statementState struct {
 	tries      bool             // if another shard has a value that it gives, it returns to its savepoints: see upsert.go
 	sole       bool             // it is the only statement of its transaction, so that it can be run again
 	last       bool             // and that transaction commits right behind it: see commitsAtOnce
+	restarts   bool             // the proxy has begun that transaction, and rolls it back if the statement must run again
 	refusals   refusalCount     // how often it had to be planned again
 	unanswered int64            // client.Given when it was sent to its shards: the client has no part of the answer while Given is the same
 	muted      bool             // the client has been told that the statement failed, and gets no more answers to it

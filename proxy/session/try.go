@@ -54,7 +54,7 @@ func (s *trial) tryFirst(ctx context.Context) (done bool, err error) {
 	default:
 		done, err = s.tryBy(ctx, &try.Found, shard)
 	}
-	if !done && try.LooksUp(&s.stmt.args, len(s.planner.snapshotShards()) > 0) {
+	if !done && try.LooksUp(&s.stmt.args, len(s.planner.snapshotShards()) > 0 || s.planner.rowCheckOf(s.template, 1, true) != checkNever) {
 		done, err = s.tryOwner(ctx)
 	}
 	s.stmt.refusals.tried = !done
@@ -161,13 +161,19 @@ func (s *planner) snapshotShards() (shards []topology.ShardID) {
 }
 
 // judged calls run, which gives the client the whole answer of a try. After a miss the answer is taken back.
-func (s *runner) judged(t *router.Template, run func() error) (hit bool, err error) {
+func (s *runner) judged(ctx context.Context, t *router.Template, shard topology.ShardID, run func() error) (hit bool, err error) {
 	given, hold, barred := s.client.Given(), s.client.Hold, s.rerun.barred
 	s.stmt.try, s.client.Hold = tryState{runs: true, holds: !t.Try().Unconfirmed}, max(hold, tryHold)
 	err = run()
 	s.stmt.try.runs, s.client.Hold = false, hold
-	if err != nil || s.stmt.try.holds || s.client.BytesWritten > given {
+	if err != nil || s.client.BytesWritten > given {
 		return true, err
+	}
+	if s.stmt.try.holds {
+		var inVain bool
+		if inVain, err = s.triedInVain(ctx, t, shard, given); !inVain && err == nil {
+			return true, nil
+		}
 	}
 	var kept []byte
 	eachMessage(s.client.Append()[given-s.client.BytesWritten:], func(m []byte) {
@@ -181,7 +187,7 @@ func (s *runner) judged(t *router.Template, run func() error) (hit bool, err err
 		s.client.TakeBack(given)
 		s.client.SetAppended(append(s.client.Append(), kept...))
 	}
-	return hit, nil
+	return hit, err
 }
 
 var holdsNotice, failsNotice = []byte("\x00C" + router.CodeHolds + "\x00"), []byte("\x00C" + router.CodeFails + "\x00")
@@ -206,6 +212,6 @@ func (s *runner) tryText(ctx context.Context, t *router.Template, sql string) (d
 			s.stmt.filled = filledText{sql: sql, inserted: inserted, before: filled.orNil()}
 		}
 		defer func() { s.stmt.filled = filled }()
-		return s.judged(t, func() error { return s.several.runPlanOn(ctx, shard, t, text) })
+		return s.judged(ctx, t, shard, func() error { return s.several.runPlanOn(ctx, shard, t, text) })
 	}}).tryFirst(ctx)
 }

@@ -67,7 +67,7 @@ func (s *pipeline) tryBind(ctx context.Context, length int) (done bool, err erro
 		return true, err
 	}
 	t := p.template
-	if !s.runner.mayTry(t) || e.limit != 0 && t.Traits.Returns && s.reports(t) {
+	if !s.runner.mayTry(t) || e.limit != 0 && t.Traits.Returns && (s.reports(t) || s.planner.watchesOne(t, true)) {
 		return false, nil
 	}
 	s.beginStatement(t)
@@ -82,13 +82,14 @@ func (s *pipeline) tryBind(ctx context.Context, length int) (done bool, err erro
 // run tries one shard.
 func (s *boundTrial) run(ctx context.Context, shard topology.ShardID) (hit bool, err error) {
 	p, t, repeat := s.prep, s.prep.template, &s.rounds.repeat
-	if s.stmt.reports {
+	reports := s.stmt.reports || s.planner.watchesOne(t, true)
+	if reports {
 		s.leavePortal(unbound)
 	} else {
 		s.leavePortal(shard)
 	}
 	sole := !s.tx.Open && repeat.binds == 0 && s.syncs
-	if p.statement.Name != "" || s.stmt.reports { // the shard has to describe the client's own text
+	if p.statement.Name != "" || reports { // the shard has to describe the client's own text
 		err = s.sendOwedParse(ctx)
 	}
 	if err == nil && slices.ContainsFunc(s.lanes, (*lane).owesClient) {
@@ -104,8 +105,8 @@ func (s *boundTrial) run(ctx context.Context, shard topology.ShardID) (hit bool,
 	}
 	s.residue.executes(t, p.sql)
 	s.stmt.sole = sole
-	given, parses, reports := s.client.Given(), s.names.owed == p, s.stmt.reports
-	hit, err = s.runner.judged(t, func() error {
+	given, parses := s.client.Given(), s.names.owed == p
+	hit, err = s.runner.judged(ctx, t, shard, func() error {
 		if reports {
 			return s.runReporting(ctx, f)
 		}
@@ -228,7 +229,7 @@ func (s *boundTrial) runPortal(ctx context.Context, f execute.Fragment, sole boo
 	return s.answers.receive(l)
 }
 
-// runReporting runs a statement whose shard reports entries or keys.
+// runReporting runs a statement that needs a transaction: its shard reports entries or keys, or is asked for relocations.
 func (s *boundTrial) runReporting(ctx context.Context, f execute.Fragment) error {
 	s.answers.local(localBind)
 	if s.describes && !s.prep.template.Traits.Returns {

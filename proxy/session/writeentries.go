@@ -32,7 +32,11 @@ func (s *several) reporting(ctx context.Context, t *router.Template, p execute.F
 			return err
 		}
 	}
-	tag, err := s.atomically(ctx, func() (string, error) {
+	var watch *rowWatch
+	if s.planner.watchesOne(t, s.stmt.try.runs) {
+		watch = &rowWatch{template: t, shards: []topology.ShardID{p.Shard}}
+	}
+	tag, err := s.atomically(ctx, watch, func() (string, error) {
 		l, err := s.backends.lane(ctx, p.Shard)
 		if err != nil {
 			return "", err

@@ -79,7 +79,7 @@ func CopySecret(ctx context.Context, from, to inspect.Query) error {
 	if err != nil || secret == nil {
 		return err
 	}
-	if _, err := to(ctx, SecretSQL+";\n"+CrossingsSQL); err != nil {
+	if _, err := to(ctx, SecretSQL+";\n"+CrossingsSQL+";\n"+RelocationsSQL); err != nil {
 		return err
 	}
 	if err := secret.Store(ctx, to); err != nil || !required {

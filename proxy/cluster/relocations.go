@@ -1,0 +1,47 @@
+package cluster
+
+import (
+	"sync"
+	"time"
+
+	"shardproxy/shard/fence"
+)
+
+// settledAfter is how long after its commit on one shard a relocation counts as committed on all. Recovery needs ten seconds for the parts of a dead proxy.
+const settledAfter = time.Minute
+
+// Relocations remembers what shards have answered to fence.RelocationState. The zero value is ready for use.
+type Relocations struct {
+	mu     sync.Mutex
+	states memo[relocationState] // by tags and shard
+	recent memo[time.Time]       // by tags: when a shard last had a new state
+}
+
+type relocationState struct {
+	text  string
+	since time.Time
+}
+
+// Note notes the state of some tables on a shard. It reports whether all relocations there had ended on all shards at the time began.
+func (r *Relocations) Note(shard string, tags fence.Tags, state string, began time.Time) (settled bool) {
+	if state == "" {
+		return true
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	key := string(tags) + shard
+	known := r.states.of[key]
+	if known.text != state {
+		known = relocationState{state, time.Now()}
+		r.states.put(key, known, len(state))
+		r.recent.put(string(tags), known.since, 0)
+	}
+	return began.Sub(known.since) > settledAfter
+}
+
+// Recent reports whether the proxy has lately heard of a relocation in some tables.
+func (r *Relocations) Recent(tags fence.Tags) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return time.Since(r.recent.of[string(tags)]) < settledAfter
+}
