@@ -54,7 +54,7 @@ func (s *planner) mustAgree() bool {
 // told of it, as their snapshots would be too old for a cut.
 func (s *planner) firstShards(shards []topology.ShardID) ([]topology.ShardID, error) {
 	n := &s.tx.snapshots
-	if n.begun || slices.ContainsFunc(s.lanes, func(l *lane) bool { return l.begun && (l.wrote || l.keeps != 0) }) {
+	if n.begun || slices.ContainsFunc(s.lanes, func(l *lane) bool { return l.begun && (l.wrote || l.keeps != 0 || s.names.hasPortalOn(l.shard)) }) {
 		return shards, nil
 	}
 	if readOnly := s.parameters.modes().readOnly; readOnly || n.first.Widens.Load() > 0 && n.first.Widens.Add(-1) >= 0 {
@@ -130,6 +130,9 @@ func (s *planner) agree(ctx context.Context, shards []topology.ShardID) error {
 	}
 	for _, l := range fresh {
 		l.agrees = true
+	}
+	if !n.begun { // the session may know OIDs of its home
+		fresh[max(0, slices.IndexFunc(fresh, func(l *lane) bool { return l.shard == s.home.shard }))].anchors = true
 	}
 	n.begun = true
 	return nil

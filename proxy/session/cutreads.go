@@ -82,13 +82,6 @@ func (s *statement) bindAsCut(ctx context.Context, queries []boundQuery, run fun
 		}
 		byLane[len(byLane)-1] = append(byLane[len(byLane)-1], q)
 	}
-	if !s.tx.Open && s.parameters.modes().isolation > readCommitted {
-		for _, l := range lanes {
-			if !l.wrote && !s.names.hasPortalOn(l.shard) { // its Parse has taken the snapshot for all messages up to Sync
-				l.sync()
-			}
-		}
-	}
 	how := snapshotting{
 		pin: func(i int) {
 			for _, q := range byLane[i] {

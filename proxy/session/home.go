@@ -30,7 +30,7 @@ func (s *backends) anyShard() topology.ShardID {
 		return 0
 	}
 	if len(s.lanes) > 0 { // one whose snapshot the transaction uses already
-		return s.lanes[max(0, slices.IndexFunc(s.lanes, func(l *lane) bool { return l.agrees }))].shard
+		return s.lanes[max(0, slices.IndexFunc(s.lanes, func(l *lane) bool { return l.anchors }))].shard
 	}
 	if n := len(s.routes.Snap.Shards); int(s.home.shard) >= n {
 		s.home.shard %= topology.ShardID(n)

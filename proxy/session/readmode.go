@@ -34,7 +34,7 @@ func (s *runner) chooseReadMode(t *router.Template) {
 	if mode.From <= topology.ReadPrimary || level == serializable {
 		return
 	}
-	if mode.From == topology.ReadExact && s.tx.Open && level > readCommitted && s.parameters.takesCuts() { // only primaries can say whether snapshots agree
+	if mode.From == topology.ReadExact && level > readCommitted && s.parameters.takesCuts() { // only primaries can say whether snapshots agree
 		return
 	}
 	if mode.From == topology.ReadExact {

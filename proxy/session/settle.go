@@ -43,6 +43,11 @@ func (s *settler) atomically(ctx context.Context, watch *rowWatch, statement fun
 	if err == nil {
 		tag, err = s.marked(f)
 	}
+	return s.endStatementBlock(ctx, tag, err)
+}
+
+// endStatementBlock ends the transaction that the proxy has opened for one statement, which has given a command tag or an error.
+func (s *settler) endStatementBlock(ctx context.Context, tag string, err error) (string, error) {
 	switch {
 	case s.mayRepeat(err) && !isUndone(err):
 		if e := s.control.rollback(); e != nil {

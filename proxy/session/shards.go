@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"math"
@@ -144,6 +145,16 @@ func (s *several) shardsOfNested(q *router.Planned, params *wire.Bind) ([]topolo
 
 // Transact implements execute.Shards.
 func (s *statement) Transact(ctx context.Context, needs execute.Needs, steps func() (string, error)) (string, error) {
+	if s.readsInOwnBlock(needs) {
+		if err := s.control.beginImplicit(); err != nil {
+			return "", err
+		}
+		tag, err := s.Transact(ctx, needs, steps)
+		if stale, ok := err.(*staleError); ok && stale.early && !s.extended { // the statement is planned again
+			return "", cmp.Or(s.control.rollback(), err)
+		}
+		return s.endStatementBlock(ctx, tag, err)
+	}
 	s.writes, steps = needs.Writes, s.enteringGates(ctx, needs.Shards, steps)
 	if s.Nested {
 		if err := s.temporary.reached(s.Template, s.Shards); err != nil {
@@ -196,6 +207,12 @@ func (s *statement) Transact(ctx context.Context, needs execute.Needs, steps fun
 		return s.atomically(ctx, watch, run)
 	}
 	return run()
+}
+
+// readsInOwnBlock reports whether a read over several shards needs a transaction, because the session's default is above READ COMMITTED.
+func (s *statement) readsInOwnBlock(needs execute.Needs) bool {
+	return !s.tx.Open && !needs.Writes && !s.Nested && len(needs.Shards)+len(needs.Later) > 1 && s.parameters.modes().isolation > readCommitted &&
+		s.parameters.takesCuts() && s.quota.checkBudget(needs.Shards) == nil
 }
 
 // withinWrite runs the steps of a statement that is nested in a write.
