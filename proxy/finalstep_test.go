@@ -187,12 +187,13 @@ func TestFinishSettings(t *testing.T) {
 	c := k.connect()
 	for _, set := range []string{"extra_float_digits = 0", "extra_float_digits = -3"} {
 		c.want("SET "+set, "C:SET Z:I")
-		c.want("SELECT count(*) FROM t", "E:0A000 Z:I")
+		c.want("SELECT count(*) FROM t", "T D:3 C:SELECT 1 Z:I")
+		c.want("SELECT max(user_id::float8) FROM t", "T E:0A000 Z:I")
 		c.want("RESET ALL", "C:RESET Z:I")
 	}
 	c.want("SET datestyle = 'German'", "C:SET Z:I")
 	c.want("SELECT max('01.02.2024'::date) FROM t", "T D:01.02.2024 C:SELECT 1 Z:I")
-	c.want("SELECT max('2024-02-01'::timestamptz) FROM t", "E:0A000 Z:I")
+	c.want("SELECT max('2024-02-01'::timestamptz) FROM t", "T E:0A000 Z:I")
 	c.want("SET datestyle = 'ISO, DMY'", "C:SET Z:I")
 	c.want("SELECT max('2024-02-01 00:00:00+00'::timestamptz) = '2024-02-01 00:00:00+00' FROM t", "T D:t C:SELECT 1 Z:I")
 	k.atRest()
