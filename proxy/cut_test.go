@@ -99,7 +99,7 @@ func TestReadersWaitForHalves(t *testing.T) {
 	b := newBank(t)
 	writer, reader := b.connectAs("plain"), b.connectAs("plain")
 	for name, messages := range b.readers() {
-		for range 3 { // the proxy comes to trust the counts
+		for range 5 { // the proxy comes to trust the counts
 			reader.does("SELECT n FROM accounts")
 		}
 		writer.does("BEGIN; " + b.add(0, -5) + "; " + b.add(2, 5))

@@ -17,7 +17,7 @@ import (
 // A cut is a set of snapshots on several shards in which each crossing, a transaction with rows on several shards, is whole or missing. Each shard counts the
 // crossings that begin to commit. The snapshots are a cut if no shard has counted one since a calm moment before the first snapshot:
 //
-//	                 a shard has been quiet: the proxy remembers its count
+//	                 all shards have been quiet: the proxy remembers their counts
 //	each shard       close the door, wait until it is calm ──► take the snapshot, read the count, open the door ──► equal on all?
 //	                 ▲                                                                                                │ no
 //	                 └────────────────────────────────────────────────────────────────────────────────────────────────┘
@@ -82,6 +82,9 @@ func (s *backends) takeCut(ctx context.Context, lanes []*lane, how snapshotting)
 			return errNoCutOnReplica
 		}
 	}
+	if slices.Contains(c.calm, 0) { // crossings are about, and may reach any shard
+		c.forgetCounts()
+	}
 	deadline := time.Now().Add(timelimit.Of(cutPatience))
 	for again := false; ; again = true {
 		busy, err := c.awaitCalm(again)
@@ -100,10 +103,15 @@ func (s *backends) takeCut(ctx context.Context, lanes []*lane, how snapshotting)
 				WithHint("Try again; shardctl doctor names such transactions. SET %s = shard reads without waiting, but may show a part of one.", snapshotSetting)
 		}
 		s.cluster.Stats.Cuts[cluster.CutRepeated].Add(1)
-		for i, l := range lanes {
-			if l.node == nil {
-				c.calm[i] = 0
-			}
+		c.forgetCounts()
+	}
+}
+
+// forgetCounts has the next attempt ask all primaries.
+func (c *cut) forgetCounts() {
+	for i, l := range c.on {
+		if l.node == nil {
+			c.calm[i] = 0
 		}
 	}
 }
