@@ -78,6 +78,31 @@ func TestOwners(t *testing.T) {
 	}
 }
 
+// TestChainOfChildren adds the foreign keys from the last child up, as tools do that order them by name. All rows of a user still get one shard.
+func TestChainOfChildren(t *testing.T) {
+	needCluster(t)
+	d := inSchema(t, "chain")
+	d.compareEach(
+		"CREATE TABLE albums (id int PRIMARY KEY, user_id int NOT NULL)",
+		"CREATE TABLE songs (id int PRIMARY KEY, album_id int NOT NULL)",
+		"CREATE TABLE plays (id int PRIMARY KEY, song_id int NOT NULL)",
+		"ALTER TABLE plays ADD FOREIGN KEY (song_id) REFERENCES songs ON DELETE CASCADE",
+		"ALTER TABLE songs ADD FOREIGN KEY (album_id) REFERENCES albums ON DELETE CASCADE",
+		"INSERT INTO albums SELECT g, 1 FROM generate_series(1, 9) g",
+		"INSERT INTO songs SELECT g, g FROM generate_series(1, 9) g",
+		"INSERT INTO plays SELECT g, g FROM generate_series(1, 9) g",
+		"INSERT INTO plays VALUES (10, 10)",
+		"DELETE FROM albums WHERE id = 2",
+		"SELECT * FROM plays",
+	)
+	for _, shard := range cluster.Shards {
+		counts := onShard(t, shard, "SELECT (SELECT count(*) FROM chain.albums), (SELECT count(*) FROM chain.songs), (SELECT count(*) FROM chain.plays)")[0]
+		if counts[0] != counts[1] || counts[0] != counts[2] {
+			t.Errorf("shard %s has %v albums, songs and plays, want as many of each", shard.Name, counts)
+		}
+	}
+}
+
 // TestChoiceGivesWay has a migration go on in ways that the first choice of a placement did not foresee.
 func TestChoiceGivesWay(t *testing.T) {
 	needCluster(t)

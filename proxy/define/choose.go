@@ -123,8 +123,16 @@ func (s *change) mayGrant(ctx context.Context, w *wish) (bool, error) {
 	if committed && w.to.Kind().Replicated() { // no fence would refuse a stale INSERT into one copy
 		return false, nil
 	}
-	if t.Kind.ByKey() && (len(own.Children(t)) > 0 || committed && s.State().Cluster.MovesNot(ctx, t.TableName) != nil) {
+	if t.Kind.ByKey() && committed && s.State().Cluster.MovesNot(ctx, t.TableName) != nil {
 		return false, nil
+	}
+	for _, child := range own.Children(t) { // they are empty if it is, and follow it to its parent
+		if w.to.Parent == "" {
+			return false, nil
+		}
+		if may, err := s.mayPlace(child); !may {
+			return false, err
+		}
 	}
 	if w.to.Parent != "" {
 		f := own.ColocationKey(t, w.to.Parent)
