@@ -145,7 +145,7 @@ func (c *Chooser) hasMembers(t *Table) bool {
 	if x.shared == nil {
 		x.shared = make(map[TableName]bool)
 		for _, members := range x.tables {
-			if slices.Contains(memberWords, lastWord(singular(members.Name))) && !isUsers(members) {
+			if slices.Contains(memberWords, lastWord(singular(members.Name))) {
 				c.noteShared(members)
 			}
 		}

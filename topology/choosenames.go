@@ -19,8 +19,8 @@ var (
 	}
 	// containerWords name things that hold rows of several users, and by which those rows are read.
 	containerWords = []string{"list", "project", "board", "channel", "room", "thread", "conversation", "folder", "repository", "team"}
-	// memberWords end the names of tables that say which users share something, as site_memberships does.
-	memberWords   = []string{"membership", "member", "ownership", "user", "participant", "collaborator"}
+	// memberWords end the names of tables that say which users share something, as site_memberships does. A name such as partner_users says too little.
+	memberWords   = []string{"membership", "member", "ownership", "participant", "collaborator"}
 	peopleWords   = []string{"email", "password", "username", "login"}
 	abbreviations = map[string]string{"repo": "repository", "org": "organization", "app": "application"}
 )
