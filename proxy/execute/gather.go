@@ -57,7 +57,7 @@ func (x *executor) gather(ctx context.Context, op *router.Gather, merge *router.
 //   - if that shard has described the statement to the client, perhaps with OIDs that differ between shards.
 func (g *gathering) chooseEnd(out *Sink) ending {
 	switch {
-	case g.Template.State.WithHold && g.shards.State().InTransaction: // its shard cannot be prepared, and the first one is not
+	case g.Template.State.WithHold && g.shards.State().InTransaction: // the shard of the cursor cannot be prepared, and the first shard never is
 		return onLowest
 	case !g.Template.Traits.AnyPrimary() || g.Nested || out.Copy != nil || len(g.needs.Shards) > g.shards.State().ShardsAtOnce:
 		return onLowest
@@ -122,7 +122,7 @@ func (g *gathering) run(ctx context.Context, out *Sink) (string, error) {
 		err = g.describeScans(ctx)
 	}
 	var settings *rowbuf.Buffer
-	if err == nil && !readsBack(g.types(), g.shards.State().ISODates) {
+	if err == nil && !readsBack(g.types(), g.shards.ISODates()) {
 		settings, err = g.askSettings(ctx)
 	}
 	if err == nil {

@@ -101,6 +101,7 @@ func (s *scripted) State() State {
 }
 
 func (*scripted) AnyShard() topology.ShardID           { return 0 }
+func (*scripted) ISODates() bool                       { return false }
 func (*scripted) Expects([]byte) bool                  { return true }
 func (*scripted) Deny(*wire.Error) func()              { return func() {} }
 func (*scripted) LookUp(context.Context) (bool, error) { return false, nil }

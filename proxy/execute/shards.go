@@ -28,6 +28,8 @@ type Shards interface {
 	Expects(answer []byte) bool
 	// Columns names the types of a result. collated has the numbers of the columns with a collation.
 	Columns(ctx context.Context, shard topology.ShardID, fields []wire.Field) (columns []router.Column, collated []int, err error)
+	// ISODates reports whether datestyle is known to be ISO.
+	ISODates() bool
 	// Deny replaces the error 42501 by refusal until undo is called.
 	Deny(refusal *wire.Error) (undo func())
 	// Number adds a column to rows for each draw from a sequence.
@@ -78,7 +80,6 @@ type State struct {
 	IgnoresEntries  bool // see router.Env.Asks
 	InTransaction   bool
 	OnReplicas      bool
-	ISODates        bool // datestyle is known to be ISO
 
 	Turn         uint // differs between sessions and between statements
 	ShardsAtOnce int  // that may work for one read

@@ -49,7 +49,7 @@ func (s *sender) State() execute.State {
 	return execute.State{
 		Snap: s.stmt.snap, Latest: s.cluster.Snapshot(), Args: &s.stmt.args, Entries: &s.stmt.entries,
 		ForeignEncoding: s.parameters.foreign, IgnoresHold: s.ignoresHold, IgnoresEntries: s.parameters.env.Asks,
-		ISODates: s.parameters.isoDates(), InTransaction: s.tx.Open, OnReplicas: s.reads.now.From != topology.ReadUnset,
+		InTransaction: s.tx.Open, OnReplicas: s.reads.now.From != topology.ReadUnset,
 		ShardsAtOnce: s.quota.readsAtOnce(), Bounds: s.quota.collectBounds(), Turn: uint(s.home.shard) + uint(s.round.Load()),
 	}
 }
@@ -59,6 +59,9 @@ func (s *statement) AnyShard() topology.ShardID { return s.backends.anyShard() }
 
 // LookUp implements execute.Shards.
 func (s *statement) LookUp(ctx context.Context) (bool, error) { return s.planner.lookUp(ctx) }
+
+// ISODates implements execute.Shards.
+func (s *statement) ISODates() bool { return s.parameters.isoDates() }
 
 // Deny implements execute.Shards.
 func (s *statement) Deny(refusal *wire.Error) func() { return s.stmt.deny(refusal) }
