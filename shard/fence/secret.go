@@ -24,6 +24,9 @@ type Secret []byte
 //go:embed secret.sql
 var SecretSQL string
 
+// FunctionsSQL gives a shard with a fence all functions of schema shardproxy that proxies call, with their tables.
+func FunctionsSQL() string { return SecretSQL + ";\n" + CrossingsSQL + ";\n" + RelocationsSQL }
+
 // HasSecret is the condition that SecretSQL has run on a shard.
 const HasSecret = "pg_catalog.to_regclass('shardproxy.secret') IS NOT NULL"
 
@@ -79,7 +82,7 @@ func CopySecret(ctx context.Context, from, to inspect.Query) error {
 	if err != nil || secret == nil {
 		return err
 	}
-	if _, err := to(ctx, SecretSQL+";\n"+CrossingsSQL+";\n"+RelocationsSQL); err != nil {
+	if _, err := to(ctx, FunctionsSQL()); err != nil {
 		return err
 	}
 	if err := secret.Store(ctx, to); err != nil || !required {
