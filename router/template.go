@@ -74,7 +74,7 @@ type Template struct {
 	Brief   atomic.Bool  // its last read over several shards took little time
 	Widens  atomic.Int32 // so many transactions that begin with it take their snapshots on all shards at once
 
-	// Collations has those of the columns of its subplans, as a shard has named them: []string by the shape of the question.
+	// Collations has the collations of the columns of subplans, as a shard has named them: []string by the shape of the question.
 	Collations sync.Map
 
 	Following Following

@@ -153,7 +153,7 @@ func (x *executor) askSettings(ctx context.Context) (*rowbuf.Buffer, error) {
 // plainTypes have a text that reads back as the same value with all settings: bool, bytea, exact numbers, texts, uuid and JSON.
 var plainTypes = []uint32{16, 17, 20, 21, 23, 25, 26, 1042, 1043, 1700, 2950, 114, 3802}
 
-// isoTypes are those whose text does so with datestyle ISO.
+// isoTypes have a text that reads back as the same value with datestyle ISO.
 var isoTypes = append([]uint32{1082, 1083, 1114, 1184}, plainTypes...) // date, time, timestamp, timestamptz
 
 // readsBack reports whether the texts of some types read back as the same values, whatever the settings are that the session does not know.

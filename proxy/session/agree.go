@@ -35,7 +35,7 @@ const wideAfterFailure = 64
 
 var missesCrossing = &backend.Statement{Name: backend.StatementPrefix + "misses_crossing", SQL: fence.MissesCrossing}
 
-// mustAgree reports whether the current statement's shards need snapshots that agree.
+// mustAgree reports whether the current statement's shards need snapshots that agree. The first call with a snapshot fixes the transaction's level.
 func (s *planner) mustAgree() bool {
 	n := &s.tx.snapshots
 	if !s.tx.Open || s.tx.Failed || !s.held.snapshot {

@@ -19,7 +19,7 @@ type branch struct {
 	changed       bool                 // the shard counts as a writer without that question, as after the tag UPDATE 1
 
 	agrees  bool // its snapshot agrees with those of the other such lanes: see planner.agree
-	anchors bool // it is the one of them that runs what any shard can answer
+	anchors bool // among the lanes that agree, this one runs the statements that any shard can answer
 	decides bool // PostgreSQL cannot prepare it, as it has declared a cursor WITH HOLD
 	read    bool // it has read rows or entries
 

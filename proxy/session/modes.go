@@ -36,7 +36,7 @@ type modes struct {
 	readOnly  bool
 }
 
-// modes returns those of the current transaction, by the statements that have set them and the session's defaults. It asks no shard.
+// modes returns the modes of the current transaction, by the statements that have set them and the session's defaults. It asks no shard.
 func (s *parameters) modes() modes {
 	settings := s.settings
 	if s.tx.Open {
