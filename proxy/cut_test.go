@@ -67,7 +67,7 @@ func (b *bank) readers() map[string][]pgproto3.FrontendMessage {
 	}
 	for name, sql := range map[string]string{
 		"rows": "SELECT n FROM accounts", "sum": "SELECT sum(n) FROM accounts", "merge": "SELECT n FROM accounts ORDER BY user_id",
-		"two subplans": "SELECT (SELECT sum(n) FROM accounts WHERE n > 0) * 0 + (SELECT sum(n) FROM accounts)",
+		"two subplans": "SELECT (SELECT count(*) FROM accounts WHERE n > 0) * 0 + (SELECT sum(n) FROM accounts)",
 	} {
 		add(name, sql)
 		add(name+" in a transaction", "BEGIN", sql, "COMMIT")
