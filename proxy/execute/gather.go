@@ -127,11 +127,36 @@ func (g *gathering) run(ctx context.Context, out *Sink) (string, error) {
 	if err == nil {
 		err = g.shards.Answer(out, nil)
 	}
-	if err == nil {
-		err = g.explained(g.scanAll(ctx, out))
+	if err != nil {
+		return "", err
 	}
-	if err == nil && settings != nil {
-		err = checkRoundTrips(settings, g.types())
+	return g.scanAndFinish(ctx, settings, out)
+}
+
+// scanAndFinish runs the scans, and then the text. settings, if not nil, gets the answer to RoundTripSettings with the first rows.
+func (g *gathering) scanAndFinish(ctx context.Context, settings *rowbuf.Buffer, out *Sink) (tag string, err error) {
+	bounds := g.bounds
+	scan := func() error {
+		g.bounds = bounds
+		if err := g.explained(g.scanAll(ctx, out)); err != nil || settings == nil {
+			return err
+		}
+		return checkRoundTrips(settings, g.types())
+	}
+	switch whole := g.Template.State.Cursor == "" && (out.Portal == nil || out.Portal.Limit == 0); {
+	case g.op.ReadsTables && whole && !g.op.Broadcast:
+		out.Portal = nil // it would end with the snapshot
+		err = g.shards.InOneSnapshot(ctx, func() (err error) {
+			if err = scan(); err == nil {
+				tag, err = g.finalStep(ctx, out)
+			}
+			return err
+		})
+		return tag, err
+	case len(g.needs.Later) > 0:
+		err = g.shards.InOneSnapshot(ctx, scan)
+	default:
+		err = scan()
 	}
 	switch {
 	case err != nil:

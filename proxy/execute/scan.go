@@ -151,4 +151,3 @@ func formatsOf(columns []router.Column) []byte {
 	}
 	return formats
 }
-
