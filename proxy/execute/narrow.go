@@ -29,23 +29,20 @@ func (g *gathering) scanNarrowed(ctx context.Context) error {
 			return slices.ContainsFunc(left, func(n router.Narrowing) bool { return n.Scan == c.Scan })
 		}
 		var later []router.Narrowing
-		var scans []shardScan
+		var fragments []Fragment
 		for _, n := range left {
 			if slices.ContainsFunc(n.Values, unread) {
 				later = append(later, n)
 				continue
 			}
-			more, err := g.narrowedScans(ctx, n)
+			more, err := g.narrowedFragments(ctx, n)
 			if err != nil {
 				return err
 			}
-			scans = append(scans, more...)
+			fragments = append(fragments, more...)
 		}
-		fragments, err := g.fragmentsOfScans(scans)
-		if err == nil {
-			err = g.shards.Collect(ctx, fragments)
-		}
-		if err != nil {
+		slices.SortStableFunc(fragments, byShard)
+		if err := g.shards.Collect(ctx, fragments); err != nil {
 			return err
 		}
 		left = later
@@ -53,9 +50,9 @@ func (g *gathering) scanNarrowed(ctx context.Context) error {
 	return nil
 }
 
-// narrowedScans returns a narrowed scan for each of its shards. Without values it needs no further shard: the shard of the final step checks the privileges,
+// narrowedFragments returns the fragments of a narrowed scan. Without values it needs no further shard: the shard of the final step checks the privileges,
 // as PostgreSQL does for a table of which it reads no row.
-func (g *gathering) narrowedScans(ctx context.Context, n router.Narrowing) (scans []shardScan, err error) {
+func (g *gathering) narrowedFragments(ctx context.Context, n router.Narrowing) (fragments []Fragment, err error) {
 	scan, shards := n.Form, []topology.ShardID{g.first}
 	values, count := g.valuesOf(n.Values)
 	if len(values) > narrowingMax || n.Broad && count > broadValuesMax {
@@ -67,9 +64,14 @@ func (g *gathering) narrowedScans(ctx context.Context, n router.Narrowing) (scan
 		}
 	}
 	for _, shard := range shards {
-		scans = append(scans, shardScan{Scan: scan, shard: shard, source: n.Scan, values: values})
+		f, err := g.scanFragment(scan, shard, values, formatsOf(g.columns[n.Scan]))
+		if err != nil {
+			return nil, err
+		}
+		f.Into = &g.sources[n.Scan]
+		fragments = append(fragments, f)
 	}
-	return scans, nil
+	return fragments, nil
 }
 
 // locateNarrowed returns the shards that have rows with the values. The statement cannot be planned anew by now, so in doubt these are all shards of the scan.

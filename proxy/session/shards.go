@@ -202,10 +202,7 @@ func (s *statement) Transact(ctx context.Context, needs execute.Needs, steps fun
 		}
 		tag, err := steps()
 		if err != nil {
-			if err = s.giveUp(ctx, err, s.merging != nil); s.tx.snapshots.own {
-				return s.endStatementBlock(ctx, "", err)
-			}
-			return "", err
+			return "", s.giveUp(ctx, err, s.merging != nil)
 		}
 		return tag, s.syncLanes()
 	}
