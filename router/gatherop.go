@@ -11,6 +11,7 @@ import (
 
 	pg "github.com/pganalyze/pg_query_go/v6"
 
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -28,6 +29,8 @@ type Gather struct {
 	Broadcast  bool        // Text is a Subplan in place of a final step: each of its shards gets all rows
 	Writes     bool        // with Broadcast: Text is an UPDATE or DELETE
 	Exceeds    bool        // its texts may need other privileges than the statement: they read the tables below a view, or further columns
+
+	ReadsTables bool // Text reads reference tables, beside the rows of the scans
 	Kept
 
 	sql     string         // the statement's text
@@ -42,13 +45,27 @@ type Gather struct {
 
 // setText sets Text, once Scans and sources are complete.
 func (f *Gather) setText(sql string, params []int) {
-	f.Text = Text{SQL: sql, Params: params}
+	f.Text, f.ReadsTables = Text{SQL: sql, Params: params}, namesTables(f.tree)
 	for i := range f.Scans {
 		f.Sources = append(f.Sources, i)
 	}
 	for number, i := range f.sources {
 		f.reads = append(f.reads, sourceRef{number, i, f.Scans[i].hidden})
 	}
+}
+
+// namesTables reports whether a final step names a relation that is neither a source nor a query of WITH.
+func namesTables(final *pg.SelectStmt) bool {
+	var names []string
+	queries := map[string]bool{}
+	sqltree.WalkMessage(final.ProtoReflect(), func(n *pg.Node) {
+		if c := n.GetCommonTableExpr(); c != nil {
+			queries[c.Ctename] = true
+		} else if v := n.GetRangeVar(); v != nil && !strings.HasPrefix(v.Relname, ownPrefix) {
+			names = append(names, v.Relname)
+		}
+	})
+	return slices.ContainsFunc(names, func(name string) bool { return !queries[name] })
 }
 
 // setMerge adds the form without a final step. m may be nil.

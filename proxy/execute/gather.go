@@ -2,7 +2,6 @@ package execute
 
 import (
 	"context"
-	"encoding/binary"
 	"slices"
 
 	"shardproxy/proxy/rowbuf"
@@ -128,11 +127,36 @@ func (g *gathering) run(ctx context.Context, out *Sink) (string, error) {
 	if err == nil {
 		err = g.shards.Answer(out, nil)
 	}
-	if err == nil {
-		err = g.explained(g.scanAll(ctx, out))
+	if err != nil {
+		return "", err
 	}
-	if err == nil && settings != nil {
-		err = checkRoundTrips(settings, g.types())
+	return g.scanAndFinish(ctx, settings, out)
+}
+
+// scanAndFinish runs the scans, and then the text. settings, if not nil, gets the answer to RoundTripSettings with the first rows.
+func (g *gathering) scanAndFinish(ctx context.Context, settings *rowbuf.Buffer, out *Sink) (tag string, err error) {
+	bounds := g.bounds
+	scan := func() error {
+		g.bounds = bounds
+		if err := g.explained(g.scanAll(ctx, out)); err != nil || settings == nil {
+			return err
+		}
+		return checkRoundTrips(settings, g.types())
+	}
+	switch whole := g.Template.State.Cursor == "" && (out.Portal == nil || out.Portal.Limit == 0); {
+	case g.op.ReadsTables && whole && !g.op.Broadcast:
+		out.Portal = nil // it would end with the snapshot
+		err = g.shards.InOneSnapshot(ctx, func() (err error) {
+			if err = scan(); err == nil {
+				tag, err = g.finalStep(ctx, out)
+			}
+			return err
+		})
+		return tag, err
+	case len(g.needs.Later) > 0:
+		err = g.shards.InOneSnapshot(ctx, scan)
+	default:
+		err = scan()
 	}
 	switch {
 	case err != nil:
@@ -201,7 +225,7 @@ func (g *gathering) describeScans(ctx context.Context) error {
 	queries, fields, types := make([]Fragment, count), make([][]wire.Field, count), make([][]uint32, count)
 	for i, scan := range g.op.Scans {
 		var err error
-		if queries[i], err = g.scanFragment(scan, g.first, nil, asText); err != nil {
+		if queries[i], err = g.scanFragment(scan, g.first, asText); err != nil {
 			return err
 		}
 		if fields[i], err = g.fieldsOf(ctx, queries[i].Prepared); err != nil {
@@ -225,90 +249,6 @@ func (g *gathering) describeScans(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-// scanFragment binds a scan for a shard. values, if not nil, is the last parameter of a narrowed scan.
-func (g *gathering) scanFragment(scan *router.Scan, shard topology.ShardID, values, formats []byte) (Fragment, error) {
-	text, same, refused := scan.Text(shard, g.shards.State().copiesOn(shard))
-	if refused != nil {
-		return Fragment{}, refused
-	}
-	var more [][]byte
-	if values != nil {
-		text.Params, more = text.Params[:len(text.Params)-1], [][]byte{values}
-	}
-	bind, err := g.client().WithTexts(nil, text.Params, more, formats)
-	if err != nil {
-		return Fragment{}, wire.AsProtocol(err)
-	}
-	return Fragment{Shard: shard, Prepared: g.prepare(&text, 0), Bind: bind, Reused: same, Restore: NoPosition}, nil
-}
-
-// scanAll fills sources.
-func (g *gathering) scanAll(ctx context.Context, out *Sink) error {
-	g.sources = make([]rowbuf.Buffer, len(g.op.Scans))
-	for i, scan := range g.op.Scans {
-		g.sources[i] = rowbuf.Buffer{Gives: scan.Gives, Bounds: &g.bounds}
-	}
-	picked, _ := g.op.Pick()
-	g.markRaw(out.Copy == nil && picked < 0)
-	if picked >= 0 && g.shards.State().InTransaction {
-		return g.scanPicked(ctx)
-	}
-	only := len(g.op.Scans) == 1 && !g.op.Broadcast && !g.Template.Traits.Write && !g.Nested
-	if err := g.scan(ctx, only); err != nil {
-		return err
-	}
-	return g.scanNarrowed(ctx)
-}
-
-// markRaw says whether columns of bytea travel in binary format, which is half as long as text.
-func (g *gathering) markRaw(raw bool) {
-	g.columns = slices.Clone(g.columns) // the plan may keep them, and other sessions use it
-	for i := range g.columns {
-		g.columns[i] = slices.Clone(g.columns[i])
-		for k := range g.columns[i] {
-			g.columns[i][k].Raw = raw && g.columns[i][k].OID == wire.OIDBytea
-		}
-	}
-}
-
-// scan collects the rows of all scans that are not narrowed. only says that the statement has nothing else to do on other shards than the first.
-func (g *gathering) scan(ctx context.Context, only bool) error {
-	fragments := make([]Fragment, 0, len(g.needs.Shards))
-	for i, scan := range g.op.Scans {
-		formats := formatsOf(g.columns[i])
-		for _, shard := range g.on[i] {
-			f, err := g.scanFragment(scan, shard, nil, formats)
-			if err != nil {
-				return err
-			}
-			if f.Into = &g.sources[i]; only && shard != g.first {
-				f.Effect = ReadsLast
-			}
-			fragments = append(fragments, f)
-		}
-	}
-	if !slices.ContainsFunc(fragments, func(f Fragment) bool { return f.Shard == g.first }) { // it answers meanwhile what is queued for it
-		fragments = append(fragments, Fragment{Shard: g.first})
-	}
-	slices.SortStableFunc(fragments, byShard)
-	return g.shards.Collect(ctx, fragments)
-}
-
-func byShard(a, b Fragment) int { return int(a.Shard - b.Shard) }
-
-// formatsOf returns the result formats for these columns, as in Bind.
-func formatsOf(columns []router.Column) []byte {
-	formats := binary.BigEndian.AppendUint16(nil, uint16(len(columns)))
-	for _, c := range columns {
-		if c.Raw {
-			formats = append(formats, 0, 1)
-		} else {
-			formats = append(formats, 0, 0)
-		}
-	}
-	return formats
 }
 
 // takeArrays turns the collected rows into arrays, and frees their memory.

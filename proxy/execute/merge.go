@@ -38,7 +38,7 @@ func (g *gathering) merge(ctx context.Context, op *router.Merge, out *Sink) (mer
 	formats = appendFormats(append(formats, slices.Repeat([]byte{0, 1}, len(op.Keys))...), given, columns) // the sort keys are binary
 	m.Fragments = make([]Fragment, len(g.needs.Shards))
 	for i, shard := range g.needs.Shards {
-		if m.Fragments[i], err = g.scanFragment(op.From, shard, nil, formats); err != nil {
+		if m.Fragments[i], err = g.scanFragment(op.From, shard, formats); err != nil {
 			return false, err
 		}
 	}
@@ -82,7 +82,7 @@ var databaseCollation = &backend.Statement{
 
 // sortKeys returns the types and collations of the sort keys, which are the first columns of the scan.
 func (g *gathering) sortKeys(ctx context.Context, op *router.Merge) ([]router.Column, error) {
-	query, err := g.scanFragment(op.From, g.first, nil, asText)
+	query, err := g.scanFragment(op.From, g.first, asText)
 	if err != nil {
 		return nil, err
 	}

@@ -29,20 +29,23 @@ func (g *gathering) scanNarrowed(ctx context.Context) error {
 			return slices.ContainsFunc(left, func(n router.Narrowing) bool { return n.Scan == c.Scan })
 		}
 		var later []router.Narrowing
-		var fragments []Fragment
+		var scans []shardScan
 		for _, n := range left {
 			if slices.ContainsFunc(n.Values, unread) {
 				later = append(later, n)
 				continue
 			}
-			more, err := g.narrowedFragments(ctx, n)
+			more, err := g.narrowedScans(ctx, n)
 			if err != nil {
 				return err
 			}
-			fragments = append(fragments, more...)
+			scans = append(scans, more...)
 		}
-		slices.SortStableFunc(fragments, byShard)
-		if err := g.shards.Collect(ctx, fragments); err != nil {
+		fragments, err := g.fragmentsOfScans(scans)
+		if err == nil {
+			err = g.shards.Collect(ctx, fragments)
+		}
+		if err != nil {
 			return err
 		}
 		left = later
@@ -50,9 +53,9 @@ func (g *gathering) scanNarrowed(ctx context.Context) error {
 	return nil
 }
 
-// narrowedFragments returns the fragments of a narrowed scan. Without values it needs no further shard: the shard of the final step checks the privileges,
+// narrowedScans returns a narrowed scan for each of its shards. Without values it needs no further shard: the shard of the final step checks the privileges,
 // as PostgreSQL does for a table of which it reads no row.
-func (g *gathering) narrowedFragments(ctx context.Context, n router.Narrowing) (fragments []Fragment, err error) {
+func (g *gathering) narrowedScans(ctx context.Context, n router.Narrowing) (scans []shardScan, err error) {
 	scan, shards := n.Form, []topology.ShardID{g.first}
 	values, count := g.valuesOf(n.Values)
 	if len(values) > narrowingMax || n.Broad && count > broadValuesMax {
@@ -64,14 +67,9 @@ func (g *gathering) narrowedFragments(ctx context.Context, n router.Narrowing) (
 		}
 	}
 	for _, shard := range shards {
-		f, err := g.scanFragment(scan, shard, values, formatsOf(g.columns[n.Scan]))
-		if err != nil {
-			return nil, err
-		}
-		f.Into = &g.sources[n.Scan]
-		fragments = append(fragments, f)
+		scans = append(scans, shardScan{Scan: scan, shard: shard, source: n.Scan, values: values})
 	}
-	return fragments, nil
+	return scans, nil
 }
 
 // locateNarrowed returns the shards that have rows with the values. The statement cannot be planned anew by now, so in doubt these are all shards of the scan.

@@ -74,7 +74,7 @@ func (g *gathering) scanPicked(ctx context.Context) error {
 
 // lockAgain has a shard give its first rows of a scan once more.
 func (g *gathering) lockAgain(ctx context.Context, i int, shard topology.ShardID, rows int) error {
-	f, err := g.scanFragment(g.op.Scans[i], shard, nil, asText)
+	f, err := g.scanFragment(g.op.Scans[i], shard, asText)
 	if err != nil {
 		return err
 	}

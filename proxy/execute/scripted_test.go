@@ -121,6 +121,12 @@ func (s *scripted) Transact(_ context.Context, needs Needs, steps func() (string
 	return steps()
 }
 
+func (s *scripted) InOneSnapshot(_ context.Context, read func() error) error {
+	s.note("begin one snapshot")
+	defer s.note("end the snapshot")
+	return read()
+}
+
 // shardError is an error of a shard that the client has not got.
 type shardError struct{ e *wire.Error }
 

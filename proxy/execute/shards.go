@@ -21,6 +21,8 @@ type Shards interface {
 	Nest(ctx context.Context, q Nested) (*Statement, Shards, error)
 	// Transact takes the shards, and calls steps. The methods below may only be called by steps. A write is atomic.
 	Transact(ctx context.Context, needs Needs, steps func() (tag string, err error)) (string, error)
+	// InOneSnapshot calls read, whose fragments then see the same transactions if the session can arrange that. It may call read again, unless that has called Send.
+	InOneSnapshot(ctx context.Context, read func() error) error
 
 	// Describe returns the types of a text's parameters, and its RowDescription or NoData. The client gets the errors in its own text directly.
 	Describe(ctx context.Context, shard topology.ShardID, text *backend.Statement, clients bool) (params, answer []byte, err error)

@@ -8,6 +8,7 @@ import (
 	"iter"
 	"math"
 	"slices"
+	"strconv"
 	"strings"
 
 	"shardproxy/router"
@@ -23,6 +24,19 @@ type Buffer struct {
 
 	// Spill, if set, takes the rows that have come so far before the next one would exceed Bounds. Then they are dropped, and Bounds counts from zero.
 	Spill func() error
+
+	arms []Arm // see Union
+}
+
+// Arm is a Buffer that takes some rows of a router.Union, with its number of columns.
+type Arm struct {
+	*Buffer
+	Width int
+}
+
+// Union returns a Buffer for the rows of a router.Union. It keeps none: Add passes each to its arm.
+func Union(arms []Arm) *Buffer {
+	return &Buffer{Gives: arms[0].Gives, Bounds: arms[0].Bounds, arms: arms}
 }
 
 // Small returns a Buffer for the answer to a question of the proxy. Such rows do not count against the limits of a statement.
@@ -57,11 +71,43 @@ func (b *Bounds) Exceeded(gives string) error {
 
 // Add adds the row of a DataRow message without its head. The first row above a limit gives an error, further rows are dropped.
 func (p *Buffer) Add(body []byte) error {
-	b := p.Bounds
+	switch {
+	case len(body) < 2:
+		return wire.ErrMalformed
+	case p.arms != nil:
+		return p.addToArm(body[2:])
+	}
+	return p.add(int(binary.BigEndian.Uint16(body)), body[2:])
+}
+
+// addToArm takes the elements of a row of a router.Union.
+func (p *Buffer) addToArm(row []byte) error {
+	const null = 4 // bytes of an element without a value
+	if len(row) < null || int(binary.BigEndian.Uint32(row)) > len(row)-null {
+		return wire.ErrMalformed
+	}
+	number, err := strconv.Atoi(string(Element(&row)[4:]))
+	from, to := 0, len(row)
+	for i, arm := range p.arms {
+		if i < number {
+			from += null * arm.Width
+		} else if i > number {
+			to -= null * arm.Width
+		}
+	}
+	if err != nil || number < 0 || number >= len(p.arms) || from > to {
+		return wire.ErrMalformed
+	}
+	return p.arms[number].add(p.arms[number].Width, row[from:to])
+}
+
+// add adds a row of n elements.
+func (p *Buffer) add(n int, body []byte) error {
+	b, size := p.Bounds, 2+len(body) // as in the message
 	if b.Full {
 		return nil
 	}
-	if p.Spill != nil && p.Rows > 0 && (b.Bytes+len(body) > b.BytesMax || b.rows >= b.RowsMax) {
+	if p.Spill != nil && p.Rows > 0 && (b.Bytes+size > b.BytesMax || b.rows >= b.RowsMax) {
 		if err := p.Spill(); err != nil {
 			b.Full = true
 			return err
@@ -70,16 +116,11 @@ func (p *Buffer) Add(body []byte) error {
 	}
 	p.Rows++
 	b.rows++
-	if b.Bytes += len(body); b.Bytes > b.BytesMax || b.rows > b.RowsMax {
+	if b.Bytes += size; b.Bytes > b.BytesMax || b.rows > b.RowsMax {
 		b.Full = true
 		p.Columns = nil
 		return b.Exceeded(p.Gives)
 	}
-	if len(body) < 2 {
-		return wire.ErrMalformed
-	}
-	n := int(binary.BigEndian.Uint16(body))
-	body = body[2:]
 	if p.Columns == nil {
 		p.Columns = make([][]byte, n)
 	}

@@ -28,6 +28,7 @@ type snapshots struct {
 	joined bool             // the snapshots were taken at different moments
 	frozen bool             // it is READ ONLY, and has a cut of all shards, which no later map changes
 	kept   bool             // the shards take no new snapshot for a statement, whatever level says
+	own    bool             // the proxy has begun the transaction for the steps of one statement: see InOneSnapshot
 }
 
 // wideAfterFailure is how many transactions take a cut of all shards, after one with the same first statement got 40001 for the lack of it.
@@ -104,6 +105,9 @@ func (s *planner) agree(ctx context.Context, shards []topology.ShardID) error {
 	}
 	var fresh []*lane
 	for _, shard := range shards {
+		if s.tx.snapshots.own && len(s.lanes) >= s.backends.quota.readsAtOnce() && !slices.ContainsFunc(s.lanes, func(l *lane) bool { return l.shard == shard }) {
+			return errTooManyShards
+		}
 		l, err := s.backends.acquire(ctx, shard)
 		if err != nil {
 			return err
@@ -149,6 +153,9 @@ func (s *planner) beginAsCut(ctx context.Context, lanes []*lane) error {
 		l := lanes[i]
 		s.backends.noteJoined(l)
 		prelude, _ := s.tx.Prelude(s.shardName(l.shard))
+		if l.node != nil { // a replica is not asked for it
+			prelude += ";SELECT WHERE false"
+		}
 		l.query(prelude, queryHidden)
 	}
 	undo := func(i int) {
@@ -164,36 +171,69 @@ func (s *planner) beginAsCut(ctx context.Context, lanes []*lane) error {
 // A shard can only tell once the other snapshot has been taken.
 func (s *planner) compareSnapshots(fresh []*lane) error {
 	s.tx.snapshots.joined = true
-	earlier := slices.DeleteFunc(slices.Clone(s.lanes), func(l *lane) bool { return !l.agrees })
+	earlier := s.agreeing()
+	if s.tx.snapshots.own && slices.ContainsFunc(s.lanes, func(l *lane) bool { return l.node != nil }) {
+		return errNoCutOnReplica
+	}
 	for _, l := range fresh {
 		if err := s.backends.enter(l); err != nil {
 			return err
 		}
 	}
-	misses, err := s.missCrossings(fresh, earlier)
+	misses, err := s.missCrossings(fresh, s.groupsOf(earlier))
 	if len(fresh) > 1 {
 		earlier = append(earlier, fresh...)
 	}
 	if !misses && err == nil {
-		misses, err = s.missCrossings(earlier, fresh)
+		misses, err = s.missCrossings(earlier, s.groupsOf(fresh))
 	}
 	if !misses || err != nil {
 		return err
 	}
-	if shards := len(s.routes.Snap.Shards); shards <= s.backends.quota.readsAtOnce() || 2*len(fresh) > shards {
-		s.tx.snapshots.first.Widens.Store(wideAfterFailure)
-	}
-	s.cluster.Stats.Cuts[cluster.CutMissed].Add(1)
-	return wire.Errorf(wire.CodeSerializationFailure, "could not serialize access: a transaction over several shards has committed since the snapshot was taken").
-		WithHint("Run the transaction again.")
+	return s.noteMissed(2*len(fresh) > len(s.routes.Snap.Shards))
 }
 
-// missCrossings reports whether the snapshot of a lane may lack a crossing with one of the others.
-func (s *planner) missCrossings(lanes, others []*lane) (misses bool, err error) {
-	var groups transaction.Groups
-	for _, l := range others {
+// confirmEntries is for entries that may lack a row: a crossing may have deleted that row since the transaction took its snapshots. The row's shard is not known,
+// so a crossing with any shard counts.
+func (s *planner) confirmEntries() error {
+	lanes := s.agreeing()
+	if len(lanes) == 0 || len(lanes) == len(s.routes.Snap.Shards) { // the statement asks these shards anyway
+		return nil
+	}
+	if misses, err := s.missCrossings(lanes, ^transaction.Groups(0)); !misses || err != nil {
+		return err
+	}
+	return s.noteMissed(false)
+}
+
+var errMissedCrossing error = wire.Errorf(wire.CodeSerializationFailure, "could not serialize access: a transaction over several shards has committed since the snapshot was taken").
+	WithHint("Run the transaction again.")
+
+// noteMissed returns errMissedCrossing, and has the next such transactions take a cut of all shards if that is cheap. wide says that this one has needed most shards.
+func (s *planner) noteMissed(wide bool) error {
+	if n := &s.tx.snapshots; !n.own {
+		s.cluster.Stats.Cuts[cluster.CutMissed].Add(1)
+		if wide || len(s.routes.Snap.Shards) <= s.backends.quota.readsAtOnce() {
+			n.first.Widens.Store(wideAfterFailure)
+		}
+	}
+	return errMissedCrossing
+}
+
+// agreeing returns the lanes whose snapshots agree.
+func (s *conversation) agreeing() []*lane {
+	return slices.DeleteFunc(slices.Clone(s.lanes), func(l *lane) bool { return !l.agrees })
+}
+
+func (s *conversation) groupsOf(lanes []*lane) (groups transaction.Groups) {
+	for _, l := range lanes {
 		groups |= transaction.GroupOf(s.shardName(l.shard))
 	}
+	return groups
+}
+
+// missCrossings reports whether the snapshot of a lane may lack a crossing with a shard of some groups.
+func (s *planner) missCrossings(lanes []*lane, groups transaction.Groups) (misses bool, err error) {
 	for _, l := range lanes {
 		synced := l.synced || !s.extended
 		if s.answers.askBehind(l, missesCrossing, bindTexts(groups.Array()), executeHidden); synced {

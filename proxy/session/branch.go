@@ -30,6 +30,11 @@ type branch struct {
 	held     transaction.Groups // for these groups
 }
 
+// leave notes that the transaction has ended on the lane.
+func (l *lane) leave() {
+	l.begun, l.reports, l.late, l.joined, l.branch = false, false, nil, nil, branch{}
+}
+
 // awaitsChange reports whether a command tag could tell something new.
 func (l *lane) awaitsChange() bool { return l.begun && l.wrote && !l.changed }
 

@@ -141,7 +141,7 @@ func (s *control) leaveBlock(l *lane) {
 	if l.joined != nil {
 		l.conn.Settings = l.joined
 	}
-	l.begun, l.reports, l.late, l.joined, l.branch = false, false, nil, nil, branch{}
+	l.leave()
 	if !l.pinned && !l.ranCode { // a rollback does not free an advisory lock of the session
 		s.inUse.drop(l)
 	}
@@ -158,7 +158,7 @@ func (s *control) afterEnd(committed bool) {
 		}
 		s.replicas.noteSeen(l)
 		l.unread = l.ranCode
-		l.begun, l.reports, l.late, l.joined, l.branch = false, false, nil, nil, branch{}
+		l.leave()
 	}
 	for name := range s.tx.held {
 		if s.tx.declared[name] >= 0 && !committed {

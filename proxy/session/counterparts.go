@@ -166,9 +166,9 @@ func (s *planner) findChildren(ctx context.Context, wanted []router.Entry) (cert
 			return false, err
 		}
 	}
-	// A parent may have been deleted since the transaction took an earlier snapshot, which still has its children.
+	// A parent may have been deleted since the transaction took an earlier snapshot, which still has its children. Where snapshots agree, confirmEntries sees to that.
 	lacks := slices.ContainsFunc(wanted, func(e router.Entry) bool { return len(known[e]) == 0 })
-	return !lacks || joined == nil || s.backends.readsCommitted(joined), s.tx.takeUntold()
+	return !lacks || joined == nil || s.tx.snapshots.begun || s.backends.readsCommitted(joined), s.tx.takeUntold()
 }
 
 // lockParents locks the parents with some keys, adds their counterparts, and returns the keys that it has found. It asks the shard to which the entry of a parent leads.

@@ -47,7 +47,7 @@ func (s *planner) lookUp(ctx context.Context) (certain bool, err error) {
 	if e.Finds {
 		e.Joined = s.snapshotShards()
 	}
-	unhashed, needed := e.Unhashed, e.Needed
+	unhashed, needed, finds := e.Unhashed, e.Needed, e.Finds
 	certain = !e.Unclear && len(e.Wanted)+len(unhashed) > 0
 	if e.Known == nil {
 		e.Known = make(map[router.Entry][]topology.KeyHash)
@@ -57,6 +57,10 @@ func (s *planner) lookUp(ctx context.Context) (certain bool, err error) {
 		certain, err = s.hashValues(ctx, unhashed)
 	} else if certain {
 		certain, err = s.find(ctx, wanted)
+		mayLack := func(w router.Entry) bool { return len(e.Known[w]) == 0 || w.Entries.RepeatsEntries() }
+		if certain && err == nil && finds && s.tx.snapshots.begun && slices.ContainsFunc(wanted, mayLack) {
+			err = s.confirmEntries()
+		}
 	}
 	if err != nil {
 		return false, err
@@ -130,6 +134,10 @@ func (s *planner) hashValues(ctx context.Context, list []router.Values) (fit boo
 // onPrimary calls ask with the lane of a shard, and releases a backend that only ask has needed. receive waits for the answers to what ask has sent.
 func (s *planner) onPrimary(ctx context.Context, shard topology.ShardID, ask func(l *lane, receive func() error) error) error {
 	had := slices.ContainsFunc(s.lanes, func(l *lane) bool { return l.shard == shard && l.node == nil })
+	if !had && s.tx.snapshots.own { // that block is only for shards with rows
+		s.tx.Open = false
+		defer func() { s.tx.Open = true }()
+	}
 	l, err := s.backends.lane(ctx, shard)
 	if err != nil {
 		return err
@@ -172,10 +180,15 @@ func (s *planner) find(ctx context.Context, wanted []router.Entry) (certain bool
 		for n < len(left) && left[n].Entries == left[0].Entries && owner(left[n]) == owner(left[0]) {
 			n++
 		}
+		// Entries make no crossing. So a shard that has joined since may refer to a row whose entry an earlier snapshot lacks.
+		earlier := s.tx.snapshots.joined && slices.ContainsFunc(s.lanes, func(l *lane) bool { return l.shard == owner(left[0]) && l.begun })
 		err = s.onPrimary(ctx, owner(left[0]), func(l *lane, receive func() error) (err error) {
 			certain, err = s.readEntries(l, receive, left[:n])
 			return err
 		})
+		if earlier && slices.ContainsFunc(left[:n], func(e router.Entry) bool { return len(s.stmt.entries.Known[e]) == 0 }) {
+			certain = false
+		}
 		if e, ok := err.(*serverError); ok && (e.Code == wire.CodeUndefinedTable || e.Code == wire.CodeUndefinedFunction) && !s.tx.Open { // the index has just been dropped
 			return false, nil
 		}

@@ -202,7 +202,10 @@ func (s *statement) Transact(ctx context.Context, needs execute.Needs, steps fun
 		}
 		tag, err := steps()
 		if err != nil {
-			return "", s.giveUp(ctx, err, s.merging != nil)
+			if err = s.giveUp(ctx, err, s.merging != nil); s.tx.snapshots.own {
+				return s.endStatementBlock(ctx, "", err)
+			}
+			return "", err
 		}
 		return tag, s.syncLanes()
 	}
