@@ -196,6 +196,8 @@ type across struct {
 	repartition *Repartition           // Keyed with Combine, Scatter, All: an INSERT whose rows are read elsewhere
 	try         *Try                   // Keyed, Scatter
 	seeking     *seeking               // Insert: see Seek
+	lockedWrite *lockedWrite           // Keyed with Combine, Scatter: see LockFirst
+	query       bool                   // see IsQuery
 }
 
 // TakesSnapshot reports whether the statement reads or writes rows. PostgreSQL allows SET TRANSACTION only before such a statement, and LOCK must come before it to be of use.

@@ -79,9 +79,8 @@ func (x *executor) lockRows(ctx context.Context, op *router.Relocate) ([]Fragmen
 	for i := 0; i < len(found) && err == nil; i++ {
 		shard, text := found[i].Shard, op.Reading(found[i].SQL, keyDefault)
 		found[i], err = x.fragment(shard, &text, nil, asText)
-		if found[i].Into = (&rowbuf.Buffer{Bounds: &x.bounds}); err == nil && shard != x.first {
-			// Parse takes the table lock of an UPDATE. To take it only after the lock of a read could be a deadlock with DDL.
-			err = x.shards.Queue(ctx, Fragment{Shard: shard, Prepared: &backend.Statement{SQL: x.SQL, Types: wire.Portable(x.params)}})
+		if found[i].Into, found[i].Effect = (&rowbuf.Buffer{Bounds: &x.bounds}), Locks; err == nil {
+			err = x.lockTable(ctx, shard)
 		}
 	}
 	if err != nil {

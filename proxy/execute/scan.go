@@ -33,7 +33,7 @@ func (g *gathering) bindScan(shard topology.ShardID, text *router.Text, values [
 	if err != nil {
 		return Fragment{}, wire.AsProtocol(err)
 	}
-	return Fragment{Shard: shard, Prepared: g.prepare(text, 0), Bind: bind, Reused: reused, Restore: NoPosition}, nil
+	return Fragment{Shard: shard, Prepared: g.prepare(text, 0), Bind: bind, Reused: reused, Restore: NoPosition, Effect: readingEffect(g.Template)}, nil
 }
 
 // fragmentsOfScans returns one fragment for each shard of some scans, in the order of the map. In READ COMMITTED two fragments would have two snapshots.

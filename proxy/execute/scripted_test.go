@@ -88,7 +88,7 @@ func (s *scripted) plan(sql string, bind *wire.Bind) (*Statement, error) {
 
 func (s *scripted) State() State {
 	state := State{
-		Snap: s.snap, Args: &s.args, Entries: &s.entries, InTransaction: s.is("in a transaction"), ShardsAtOnce: 64,
+		Snap: s.snap, Args: &s.args, Entries: &s.entries, InTransaction: s.is("in a transaction"), ShardsAtOnce: 64, BindsCuts: s.is("binds cuts"),
 		Bounds: rowbuf.Bounds{RowsMax: 4, BytesMax: 1000},
 	}
 	if s.is("no limits") {

@@ -82,6 +82,7 @@ type State struct {
 	IgnoresEntries  bool // see router.Env.Asks
 	InTransaction   bool
 	OnReplicas      bool
+	BindsCuts       bool // the queries of one Collect or Send see the same transactions, and no later ones do
 
 	Turn         uint // differs between sessions and between statements
 	ShardsAtOnce int  // that may work for one read
@@ -130,8 +131,9 @@ type Fragment struct {
 	Trial []Fragment // runs before all fragments, and is rolled back: see router.Template.Joined
 
 	// For Queue and Collect:
-	Into   *rowbuf.Buffer // nil: its rows are dropped
-	Tag    *string        // receives the command tag of a shard's last fragment; may be nil
+	Into *rowbuf.Buffer // nil: its rows are dropped
+	Tag  *string        // receives the command tag of a shard's last fragment; may be nil
+
 	Effect Effect
 }
 
@@ -141,6 +143,7 @@ type Effect uint8
 const (
 	Reads     Effect = iota
 	ReadsLast        // and its shard gets nothing further in this statement
+	Locks            // it is a query that may lock rows, or that belongs to a write
 	Writes
 	WritesFirst // and the client gets the notices of its triggers
 	RollsBack   // to a savepoint

@@ -42,6 +42,9 @@ func (x *executor) sendWritten(ctx context.Context, fragments []Fragment, out *S
 			return "", err
 		}
 	}
+	if fragments, err = x.lockFirst(ctx, fragments); err != nil {
+		return "", err
+	}
 	fragments[0].Heads, out.Describes = out.Describes, false
 	b := BatchOf(x.Template, fragments)
 	b.Guessed = guessed
@@ -61,7 +64,18 @@ func BatchOf(t *router.Template, fragments []Fragment) Batch {
 	case t.Kind == router.Insert && t.Routing.InTurn(), t.LocksInTurn():
 		b.Order = InTurn
 	}
+	for i := 0; i < len(fragments) && t.IsQuery(); i++ {
+		fragments[i].Effect = readingEffect(t)
+	}
 	return b
+}
+
+// readingEffect returns the Effect of a query that is a part of a statement.
+func readingEffect(t *router.Template) Effect {
+	if t.Traits.Write {
+		return Locks
+	}
+	return Reads
 }
 
 // Fragments returns what each shard runs of the statement as it is written. For INSERT that is a text with the shard's own rows.
@@ -106,14 +120,24 @@ func (f *Fragment) LeaveOutCopies(t *router.Template, state State) error {
 	if refused != nil {
 		return refused
 	}
+	f.rewrite(o)
+	return nil
+}
+
+// rewrite replaces the text of a fragment.
+func (f *Fragment) rewrite(o router.Owned) {
 	if !o.Changed() {
-		return nil
+		return
 	}
-	f.SQL, f.Restore = o.SQL, func(e *wire.Error) { e.Position = o.Position(e.Position) }
+	before := f.Restore
+	f.SQL, f.Restore = o.SQL, func(e *wire.Error) {
+		if e.Position = o.Position(e.Position); before != nil {
+			before(e)
+		}
+	}
 	if f.Prepared != nil {
 		f.Prepared = f.Prepared.As(o.SQL)
 	}
-	return nil
 }
 
 func (st *Statement) insertFragments(state State) ([]Fragment, error) {

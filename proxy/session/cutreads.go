@@ -3,7 +3,6 @@ package session
 import (
 	"context"
 	"slices"
-	"strconv"
 	"time"
 
 	"shardproxy/proxy/backend"
@@ -22,19 +21,23 @@ type boundQuery struct {
 	parse     reply
 }
 
-// needsCut reports whether the fragments of a read must be bound as a cut. Those of one shard must be neighbours.
+// bindsCuts reports whether each query takes its own snapshots, and these have to be a cut.
+func (s *sender) bindsCuts() bool { return s.parameters.takesCuts() && !s.tx.snapshots.kept }
+
+// needsCut reports whether fragments are queries that must be bound as a cut. A shard gets at most one such query.
 func (s *statement) needsCut(fragments []execute.Fragment) bool {
-	if !s.parameters.takesCuts() || s.tx.snapshots.kept || s.Template.Traits.Write {
+	if !s.bindsCuts() || s.Template.SkipsLocked() { // PostgreSQL promises no consistent view with SKIP LOCKED
 		return false
 	}
 	reads := slices.DeleteFunc(slices.Clone(fragments), func(f execute.Fragment) bool { return f.Prepared == nil && f.SQL == "" })
 	return len(reads) > 1 && reads[0].Shard != reads[len(reads)-1].Shard && !slices.ContainsFunc(reads, func(f execute.Fragment) bool {
-		return f.Effect > execute.ReadsLast || f.Bind == nil && (f.Prepared != nil || s.Template.Params > 0)
+		query := f.Effect == execute.Locks || f.Effect <= execute.ReadsLast && !s.Template.Traits.Write
+		return !query || f.Bind == nil && (f.Prepared != nil || s.Template.Params > 0)
 	})
 }
 
-// queriesOf takes the lanes for fragments. prefix begins the names of the portals.
-func (s *statement) queriesOf(ctx context.Context, fragments []execute.Fragment, prefix string, parse reply) ([]boundQuery, error) {
+// queriesOf takes the lanes for fragments, of which each shard has one.
+func (s *statement) queriesOf(ctx context.Context, fragments []execute.Fragment, portal string, parse reply) ([]boundQuery, error) {
 	queries := make([]boundQuery, 0, len(fragments))
 	for i := range fragments {
 		f := &fragments[i]
@@ -42,7 +45,7 @@ func (s *statement) queriesOf(ctx context.Context, fragments []execute.Fragment,
 		if err != nil {
 			return nil, err
 		}
-		q := boundQuery{Fragment: f, l: l, portal: prefix, parse: parse}
+		q := boundQuery{Fragment: f, l: l, portal: portal, parse: parse}
 		switch {
 		case f.Prepared != nil:
 			q.statement = s.prepared(f)
@@ -51,15 +54,12 @@ func (s *statement) queriesOf(ctx context.Context, fragments []execute.Fragment,
 		default:
 			continue
 		}
-		if n := len(queries); n > 0 && queries[n-1].l == l {
-			q.portal += "_" + strconv.Itoa(n)
-		}
 		queries = append(queries, q)
 	}
 	return queries, nil
 }
 
-// cutPortal begins the names of the portals that a statement binds as a cut, and runs to their end.
+// cutPortal is the portal that a statement binds as a cut, and runs to its end.
 const cutPortal = ownPortal + "_cut"
 
 // briefMost is how long the queries of a statement may take if it is to risk running them in vain: see snapshotting.brief.
@@ -72,30 +72,18 @@ func (s *statement) noteBrief(began time.Time) {
 	}
 }
 
-// bindAsCut binds queries so that their snapshots are a cut. run, if not nil, executes the queries of one lane.
-func (s *statement) bindAsCut(ctx context.Context, queries []boundQuery, run func([]boundQuery)) error {
-	var lanes []*lane
-	var byLane [][]boundQuery
+// bindAsCut binds queries so that their snapshots are a cut. run, if not nil, executes a query.
+func (s *statement) bindAsCut(ctx context.Context, queries []boundQuery, run func(boundQuery)) error {
+	lanes := make([]*lane, len(queries))
 	for i, q := range queries {
-		if i == 0 || q.l != queries[i-1].l {
-			lanes, byLane = append(lanes, q.l), append(byLane, nil)
-		}
-		byLane[len(byLane)-1] = append(byLane[len(byLane)-1], q)
+		lanes[i] = q.l
 	}
 	how := snapshotting{
-		pin: func(i int) {
-			for _, q := range byLane[i] {
-				s.bindQuery(q)
-			}
-		},
-		undo: func(i int) {
-			for _, q := range byLane[i] {
-				q.l.closeOwn(q.portal)
-			}
-		},
+		pin:  func(i int) { s.bindQuery(queries[i]) },
+		undo: func(i int) { lanes[i].closeOwn(queries[i].portal) },
 	}
 	if run != nil {
-		how.run, how.brief = func(i int) { run(byLane[i]) }, s.Template.Brief.Load()
+		how.run, how.brief = func(i int) { run(queries[i]) }, s.Template.Brief.Load() && !s.Template.Traits.Write
 	}
 	return s.backends.takeCut(ctx, lanes, how)
 }
@@ -107,59 +95,77 @@ func (s *statement) bindQuery(q boundQuery) {
 	q.l.await(bindHidden)
 }
 
-// scatterCut is scatter for a read that needs a cut.
-func (s *statement) scatterCut(ctx context.Context, fragments []execute.Fragment, first bool) (string, error) {
+// runAsCut binds queries as a cut. run adds the messages that execute a query, and receive waits for its answer. Queries that may wait for
+// locks of rows run in turn.
+func (s *statement) runAsCut(ctx context.Context, queries []boundQuery, run func(boundQuery), receive func(i int) error) error {
 	defer s.noteBrief(time.Now())
+	inTurn, atOnce := s.Template.LocksInTurn(), run
+	if inTurn {
+		atOnce = nil
+	}
+	if err := s.bindAsCut(ctx, queries, atOnce); err != nil {
+		return restored(err, queries[0].Restore)
+	}
+	s.answers.pushAll(s.lanes)
+	for i, q := range queries {
+		if inTurn {
+			run(q)
+		}
+		if err := receive(i); err != nil {
+			for i++; i < len(queries) && inTurn; i++ { // the transaction may go on
+				queries[i].l.closeOwn(queries[i].portal)
+			}
+			return err
+		}
+	}
+	return nil
+}
+
+// scatterCut is scatter or inTurn for a query that needs a cut.
+func (s *statement) scatterCut(ctx context.Context, fragments []execute.Fragment, first bool) (string, error) {
 	heads := first && (fragments[0].Bind == nil || fragments[0].Heads)
 	queries, err := s.queriesOf(ctx, fragments, cutPortal, parseHidden)
 	if err != nil {
 		return "", err
 	}
-	err = s.bindAsCut(ctx, queries, func(only []boundQuery) {
-		l := only[0].l
-		if l.executeOwn(only[0].portal, executeTag, heads && l == queries[0].l); !s.extended {
-			l.sync()
+	var sum tagSum
+	err = s.runAsCut(ctx, queries, func(q boundQuery) {
+		if s.Template.Traits.Write {
+			q.l.writes(s.stmt.args.Keys)
 		}
+		if q.l.executeOwn(q.portal, executeTag, heads && q.l == queries[0].l); !s.extended {
+			q.l.sync()
+		}
+	}, func(i int) error {
+		l := queries[i].l
+		err := s.answers.receive(l)
+		l.restore = nil
+		sum.add(l.tag)
+		return err
 	})
 	if err != nil {
-		return "", err
+		return "", s.abandon(slices.Clone(s.lanes), err)
 	}
-	lanes := make([]*lane, len(queries))
-	for i, q := range queries {
-		lanes[i] = q.l
-	}
-	s.answers.pushAll(lanes)
-	return s.gather(lanes)
+	return sum.String(), nil
 }
 
-// collectCut is collectWave for a read that needs a cut.
+// collectCut is collectWave for queries that need a cut.
 func (s *statement) collectCut(ctx context.Context, fragments []execute.Fragment) error {
-	defer s.noteBrief(time.Now())
 	queries, err := s.queriesOf(ctx, fragments, cutPortal, parseProbe)
 	if err != nil {
 		return err
 	}
-	err = s.bindAsCut(ctx, queries, func(own []boundQuery) {
-		last := own[len(own)-1]
-		for _, q := range own {
-			answer := executeHidden
-			if q.Into != nil {
-				answer, q.l.buffers = executeCollect, append(q.l.buffers, q.Into)
-			}
-			q.l.executeOwn(q.portal, answer, false)
+	err = s.runAsCut(ctx, queries, func(q boundQuery) {
+		answer := executeHidden
+		if q.Into != nil {
+			answer, q.l.buffers = executeCollect, append(q.l.buffers, q.Into)
 		}
-		if last.Effect == execute.ReadsLast && !s.extended && !s.tx.Open {
-			last.l.sync()
+		if q.l.executeOwn(q.portal, answer, false); q.Effect == execute.ReadsLast && !s.extended && !s.tx.Open {
+			q.l.sync()
 		}
-	})
+	}, func(i int) error { return s.receiveOwn(queries[i].l, queries[i].Fragment) })
 	if err != nil {
-		return restored(err, queries[0].Restore)
-	}
-	s.answers.pushAll(s.lanes)
-	for _, q := range queries {
-		if err := s.receiveOwn(q.l, q.Fragment); err != nil {
-			return err
-		}
+		return err
 	}
 	return s.answers.receiveAll()
 }

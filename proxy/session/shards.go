@@ -49,7 +49,7 @@ func (s *sender) State() execute.State {
 	return execute.State{
 		Snap: s.stmt.snap, Latest: s.cluster.Snapshot(), Args: &s.stmt.args, Entries: &s.stmt.entries,
 		ForeignEncoding: s.parameters.foreign, IgnoresHold: s.ignoresHold, IgnoresEntries: s.parameters.env.Asks,
-		InTransaction: s.tx.Open, OnReplicas: s.reads.now.From != topology.ReadUnset,
+		InTransaction: s.tx.Open, OnReplicas: s.reads.now.From != topology.ReadUnset, BindsCuts: s.bindsCuts(),
 		ShardsAtOnce: s.quota.readsAtOnce(), Bounds: s.quota.collectBounds(), Turn: uint(s.home.shard) + uint(s.round.Load()),
 	}
 }

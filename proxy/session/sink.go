@@ -34,6 +34,9 @@ func (s *statement) Send(ctx context.Context, b execute.Batch, out *execute.Sink
 		case execute.InWaves:
 			return s.readInWaves(ctx, b.Fragments)
 		case execute.InTurn:
+			if s.needsCut(b.Fragments) {
+				return s.scatterCut(ctx, b.Fragments, true)
+			}
 			return s.inTurn(ctx, b.Fragments)
 		case execute.ErrorsFirst:
 			return s.errorsFirst(ctx, b.Fragments, b.Writes, out.TakeHead())
