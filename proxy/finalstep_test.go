@@ -245,3 +245,20 @@ func TestFinishBytea(t *testing.T) {
 	c.want("SELECT count(DISTINCT "+value+") FROM t", "T D:1 C:SELECT 1 Z:I")
 	k.atRest()
 }
+
+// TestShardsComputeWhatKeysDecide: these queries read more rows than may be collected.
+func TestShardsComputeWhatKeysDecide(t *testing.T) {
+	k := filled(t, 20, func(c *cluster.Config) { c.FinishRows = 5 * kitShards })
+	c := k.connect()
+	c.fails("SELECT count(DISTINCT user_id + 1) FROM t", "53200")
+	for sql, want := range map[string]string{
+		"SELECT count(DISTINCT user_id) FROM t GROUP BY v ORDER BY v LIMIT 1":                           "12",
+		"SELECT sum(n) FROM (SELECT count(*) AS n FROM t GROUP BY v, user_id) x":                        "60",
+		"SELECT count(*) FROM (SELECT DISTINCT user_id FROM t) x":                                       "60",
+		"SELECT max(n) FROM (SELECT row_number() OVER (PARTITION BY user_id ORDER BY v) AS n FROM t) x": "1",
+		"SELECT rank() OVER w FROM t WINDOW w AS (PARTITION BY user_id) ORDER BY v::char(2) LIMIT 1":    "1",
+		"SELECT sum(count(*)) OVER (ORDER BY v) FROM t GROUP BY v ORDER BY 1 DESC LIMIT 1":              "60",
+	} {
+		c.want(sql, "T D:"+want+" C:SELECT 1 Z:I")
+	}
+}

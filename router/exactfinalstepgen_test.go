@@ -122,7 +122,7 @@ func TestRandomFinishesAreExact(t *testing.T) {
 type finishGenerator struct{ generator }
 
 func (g *finishGenerator) statement() string {
-	switch g.rng.IntN(14) {
+	switch g.rng.IntN(17) {
 	case 0, 1, 2:
 		return g.rows()
 	case 3:
@@ -131,6 +131,8 @@ func (g *finishGenerator) statement() string {
 		return g.union()
 	case 6, 7:
 		return g.parts()
+	case 8, 9, 10:
+		return g.byKey()
 	}
 	return g.groups()
 }
@@ -223,7 +225,7 @@ func (g *finishGenerator) aggregate() string {
 		"count(*)", "count("+g.column()+")", "count("+g.scalar()+")", "sum("+g.pick("s", "i", "n", "m", "d", "iv", "f.user_id", "g * 2", "CASE WHEN b THEN i END")+")",
 		"avg("+g.pick("s", "i", "n", "m", "d", "r", "iv", "f.user_id", "i + 0.5")+")", "min("+g.pick("s", "n", "c", "u", "v", "p", "d", "ts", "dt", "iv", "a", "lower(u)")+")",
 		"max("+g.pick("i", "m", "c", "u", "v", "p", "r", "ts", "dt", "iv", "a", "u || 'x'")+")", "bool_and(b)", "bool_or(g > 1)", "every(b)", "bit_and(i)", "bit_or(s)", "bit_xor(i)", "bit_or(x)",
-		"count(DISTINCT "+g.scalar()+")", "sum(DISTINCT "+g.pick("i", "m", "s")+")", "avg(DISTINCT i)", "max(DISTINCT u)",
+		g.pick("count", "sum", "avg")+"(DISTINCT f.user_id)", "count(DISTINCT f.user_id)", "count(DISTINCT "+g.scalar()+")", "sum(DISTINCT "+g.pick("i", "m", "s")+")", "avg(DISTINCT i)", "max(DISTINCT u)",
 		"stddev("+g.pick("i", "n", "m")+")", "variance(i)", "var_pop(m)", "stddev_samp(s)", "string_agg(u, ',' ORDER BY u, id, f.user_id)", "array_agg(i ORDER BY f.user_id, id)",
 		"percentile_cont(0.5) WITHIN GROUP (ORDER BY i)", "percentile_disc(0.25) WITHIN GROUP (ORDER BY u)", "mode() WITHIN GROUP (ORDER BY b)",
 		"jsonb_agg(j ORDER BY f.user_id, id)", "regr_count(i, s)", "rank(2) WITHIN GROUP (ORDER BY g)", "count(DISTINCT (g, b))")
@@ -324,11 +326,35 @@ func (g *finishGenerator) limit() string {
 }
 
 func (g *finishGenerator) window() string {
-	over := g.pick("", "PARTITION BY g", "PARTITION BY lower(u), b") + " ORDER BY " + g.scalar() + ", f.user_id, f.id"
+	over := g.pick("", "PARTITION BY g", "PARTITION BY lower(u), b", "PARTITION BY b, user_id") + " ORDER BY " + g.scalar() + ", f.user_id, f.id"
 	call := g.pick("row_number()", "rank()", "sum(i)", "lag(u)", "first_value(n)", "count(*)", "ntile(3)")
 	targets := g.pick("f.user_id, id", "f.*", "*")
 	if g.chance(30) {
 		return "SELECT " + targets + ", " + call + " OVER w, max(c) OVER (PARTITION BY g) FROM facts f WINDOW w AS (" + over + ") ORDER BY f.user_id, f.id" + g.limit()
 	}
 	return "SELECT " + targets + ", " + call + " OVER (" + over + ") AS o FROM facts f WHERE b OR g > 0 ORDER BY f.user_id, f.id" + g.limit()
+}
+
+// byKey has groups, windows or DISTINCT, which keep the shard keys apart or only seem to.
+func (g *finishGenerator) byKey() string {
+	key := func() string {
+		return g.pick("f.user_id", "f.user_id", "f.user_id", "e.user_id", "f.user_id % 2", "f.g", "coalesce(e.user_id, 0)")
+	}
+	k, other := key(), key()
+	from := " FROM " + g.pick("facts f LEFT JOIN tasks e ON e.user_id = f.user_id", "facts f JOIN tasks e ON e.user_id = f.user_id", "tasks e LEFT JOIN facts f ON e.user_id = f.user_id",
+		"facts f, LATERAL (SELECT f.user_id WHERE f.b) e", "facts f LEFT JOIN LATERAL (SELECT f.user_id WHERE f.b) e ON true")
+	inner := "SELECT " + g.pick(
+		k+" AS k, count(*) AS n"+from+" GROUP BY "+g.pick("1", "k", "k, f.b", "ROLLUP (k)", "f.b, "+other+", 1", "k, CUBE (f.b)")+g.pick("", " HAVING count(*) > 1"),
+		"DISTINCT "+k+" AS k, f.s AS n"+from,
+		other+" AS k, sum(f.s) OVER (PARTITION BY "+k+") + count(*) OVER ("+g.pick("PARTITION BY "+k, "PARTITION BY "+other, "")+") AS n"+from,
+		k+" AS k, rank() OVER "+g.pick("w", "v", "(w ORDER BY f.i)", "o")+" AS n"+from+" WINDOW w AS (PARTITION BY "+k+"), v AS (w ORDER BY f.s), o AS (ORDER BY f.s)",
+		k+" AS k, "+g.pick("rank()", "sum(count(*))", "count(*)", "max(avg(f.i))")+" OVER w AS n"+from+" GROUP BY 1, f.b WINDOW w AS ("+g.pick("", "PARTITION BY f.b", "PARTITION BY "+k)+" ORDER BY sum(f.s))",
+	)
+	return g.pick(
+		inner+g.order(2),
+		"SELECT n, count(*), count(DISTINCT k) FROM ("+inner+") x GROUP BY 1"+g.order(3),
+		"SELECT k, n FROM ("+inner+") x WHERE "+g.pick("n > 1", "k = 3", "k IN (1, 2, 3)")+g.order(2),
+		"WITH x AS ("+inner+") SELECT n, count(w.id) FROM "+g.pick("x LEFT JOIN users w", "x JOIN users w", "users w LEFT JOIN x")+" ON w.id = k GROUP BY n"+g.order(2),
+		"SELECT k, sum(n) FROM ("+inner+" UNION ALL SELECT user_id, 1 FROM tasks) x GROUP BY k"+g.order(2),
+	)
 }

@@ -20,7 +20,7 @@ type lastStep struct {
 	why    string
 
 	guarded []*relation // tables of drives whose places in the text are known: one, or one for each arm of a UNION ALL
-	whole   bool        // GROUP BY has a shard key: no group has rows of two shards
+	roots   []*relation // tables of drives that all others follow
 }
 
 // finalStepper writes the two texts of a Gather: the fragment, for every shard, and the final step.
@@ -47,7 +47,7 @@ func (a *placer) planFinalStep(rows rowset, reach []map[*node]bool) rowset {
 		}
 		return rows
 	}
-	a.last.whole = a.groupsWhole(reach)
+	a.last.roots = slices.DeleteFunc(slices.Clone(a.last.drives), func(r *relation) bool { return !drivesAll(r, reach) })
 	var why string
 	if a.t.across.gather, why = a.makeFinalStep(); a.t.across.gather == nil {
 		rows.why = why
@@ -68,7 +68,7 @@ func (a *placer) findDriver(reach []map[*node]bool) *relation {
 // makeFinalStep makes the Gather of the statement, or says why there is none.
 func (a *placer) makeFinalStep() (f *Gather, why string) {
 	s := a.last.s
-	visits := a.visits + " finds the rows that it reads on their own shard only"
+	grouped := isGrouped(s, a.last.scope.level)
 	switch {
 	case a.t.Traits.Write || a.t.Traits.First || a.t.State.CallsSetConfig() || a.t.State.Pin:
 		return nil, "it does more than to read"
@@ -78,19 +78,18 @@ func (a *placer) makeFinalStep() (f *Gather, why string) {
 		return nil, "LIMIT and OFFSET with a sub-query"
 	case a.locks && (len(s.LockingClause) == 0 || s.LimitOffset != nil || s.LimitCount != nil && failsLocked(s) && !a.locksOne(s)):
 		return nil, "rows that are not in the result would be locked"
-	case a.last.scope.level.window && a.visits != "":
-		return nil, visits
-	case a.last.scope.level.window:
-		return a.newFinalStepper().raw()
-	case a.last.scope.level.aggregate || s.HavingClause != nil || len(s.GroupClause) > 0:
-		if a.last.whole {
+	case grouped || a.last.scope.level.windows != nil:
+		if slices.ContainsFunc(a.last.roots, func(r *relation) bool { return a.groupsWhole(r, s, a.last.scope) }) {
 			if f, _ = a.newFinalStepper().rows(); f != nil {
 				f.setMerge(a.newFinalStepper().merge())
 				return f, ""
 			}
 		}
 		if a.visits != "" {
-			return nil, visits
+			return nil, a.visits + " finds the rows that it reads on their own shard only"
+		}
+		if !grouped {
+			return a.newFinalStepper().raw()
 		}
 		if f, _ = a.newFinalStepper().groups(); f == nil {
 			return a.newFinalStepper().raw()
@@ -229,25 +228,6 @@ func (b *finalStepper) guard(s *pg.SelectStmt, at *spot, number int) {
 	}
 }
 
-// groupsWhole reports whether all rows of a group are on one shard: GROUP BY has the shard key that all tables follow.
-func (a *placer) groupsWhole(reach []map[*node]bool) bool {
-	b := a.newFinalStepper()
-	for _, n := range a.last.s.GroupClause {
-		if i := ordinal(n); i > 0 && i <= len(b.s.TargetList) && !slices.ContainsFunc(b.s.TargetList[:i], isStar) {
-			n = b.s.TargetList[i-1].GetResTarget().Val
-		} else if t := b.groupedTarget(n); t != nil {
-			n = t
-		}
-		ref, ok := b.sc.resolve(n)
-		if ok && ref.local && slices.ContainsFunc(a.last.drives, func(r *relation) bool {
-			return r.arms == nil && drivesAll(r, reach) && ref.node == r.key() && (r.table.Columns[r.table.Key].NotNull || a.schema.PlacesNull())
-		}) {
-			return true
-		}
-	}
-	return false
-}
-
 // rows makes the Gather of a statement each of whose result rows comes from one shard. The shards give these rows, and the final step sorts,
 // limits or compares them.
 func (b *finalStepper) rows() (*Gather, string) {
@@ -255,7 +235,7 @@ func (b *finalStepper) rows() (*Gather, string) {
 	pull := proto.Clone(b.s).(*pg.SelectStmt)
 	final := b.last()
 	final.TargetList = selectOf(fmt.Sprintf("SELECT "+targetsMark, b.source)).TargetList
-	final.GroupClause, final.HavingClause, final.GroupDistinct = nil, nil, false
+	final.GroupClause, final.HavingClause, final.WindowClause, final.GroupDistinct = nil, nil, nil, false
 	plain := len(b.s.DistinctClause) > 0 && !distinctOn(b.s)
 	if plain {
 		for i := range b.s.TargetList {

@@ -28,7 +28,7 @@ func (a *callReader) read() {
 	parts := sqltree.Names(a.f.Funcname)
 	f, name, sc := a.f, a.name, a.scope
 	if f.Over != nil {
-		sc.level.window = true
+		sc.level.windows = append(sc.level.windows, f.Over)
 	}
 	if len(parts) > 1 && parts[len(parts)-2] == ddl.OwnSchema {
 		a.diverge("function " + name + " is the proxy's own")
@@ -170,7 +170,9 @@ func (s *scope) inOrder(args []*pg.Node) bool {
 
 // jsonAggregate reads JSON_OBJECTAGG or JSON_ARRAYAGG, which are aggregates with a syntax of their own.
 func (a *reader) jsonAggregate(n *pg.Node, c *pg.JsonAggConstructor, sc *scope) {
-	if sc.level.window = sc.level.window || c.Over != nil; c.Over == nil {
+	if c.Over != nil {
+		sc.level.windows = append(sc.level.windows, c.Over)
+	} else {
 		sc.aggregate([]*pg.Node{n})
 	}
 	a.diverge("a JSON aggregate may see the rows in another order on each shard")

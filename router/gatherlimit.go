@@ -18,7 +18,7 @@ func (g *gatherer) drivingTable(s *pg.SelectStmt) *pg.RangeVar {
 		s.LimitOffset != nil && len(s.SortClause) == 0 { // the join could bring the rows of each page into another order
 		return nil
 	}
-	if lv := read[0].scope.level; lv.aggregate || lv.window || s.HavingClause != nil || len(s.GroupClause)+len(s.DistinctClause) > 0 {
+	if lv := read[0].scope.level; isGrouped(s, lv) || lv.windows != nil || len(s.DistinctClause) > 0 {
 		return nil
 	}
 	varies := func(n *pg.Node) bool {

@@ -10,9 +10,9 @@ import (
 )
 
 // groups makes the Gather of a statement with aggregates. Each shard gives one row for each group, with partial aggregates. For a DISTINCT
-// aggregate the shards also group by its argument.
+// aggregate the shards also group by its argument, unless that is the shard key. Windows are computed over the combined groups.
 func (b *finalStepper) groups() (*Gather, string) {
-	g := &grouper{finalStepper: b, in: &Scan{Gives: GivesGroups}, by: map[string]int{}}
+	g := &grouper{finalStepper: b, in: &Scan{Gives: GivesGroups}, by: map[string]int{}, ofKeys: b.countsKeys()}
 	final := b.last()
 	for i, n := range final.GroupClause {
 		if g.sets = g.sets || n.GetGroupingSet() != nil; n.GetGroupingSet() != nil {
@@ -24,6 +24,9 @@ func (b *finalStepper) groups() (*Gather, string) {
 	each := func(n *pg.Node) *pg.Node { return transformed(n, g.combined) }
 	b.targets(final, each)
 	final.HavingClause = each(final.HavingClause)
+	for i, n := range final.WindowClause {
+		final.WindowClause[i] = each(n)
+	}
 	b.orders(final, false, each)
 	if len(final.GroupClause) == 0 && final.HavingClause == nil && !g.combines {
 		b.refuse("an aggregate in a sub-query may be one of the query around it")
@@ -50,6 +53,7 @@ type grouper struct {
 	grouped []int          // the columns by which the fragment is grouped
 	loose   []int          // columns that are one in a group, as PostgreSQL knows by a primary key
 	sets    bool
+	ofKeys  bool // see countsKeys
 
 	combines bool // it has an aggregate outside of sub-queries
 }
@@ -106,7 +110,7 @@ func (g *grouper) combined(n *pg.Node) (*pg.Node, bool) {
 		if i, ok := g.by[g.key(n)]; ok {
 			return collectedColumn(i), true
 		}
-		if g.a.isAggregate(v.FuncCall) {
+		if v.FuncCall.Over == nil && g.a.isAggregate(v.FuncCall) {
 			return g.aggregate(n), true
 		}
 		return n, false
@@ -144,7 +148,7 @@ func (g *grouper) aggregate(n *pg.Node) *pg.Node {
 		g.refuse("aggregate " + name + " needs all rows")
 		return n
 	}
-	if f.AggDistinct {
+	if f.AggDistinct && !g.ofKeys {
 		return g.distinct(n, name)
 	}
 	switch name {

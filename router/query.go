@@ -101,13 +101,15 @@ func (a *reader) selectStmt(s *pg.SelectStmt, outer *scope, env *cteEnv, lv *lev
 			a.alone("LIMIT and DISTINCT ON may pick other rows of a reference table on each shard")
 		}
 	}
-	if lv.window {
+	if lv.windows != nil {
 		a.diverge("a window function may see the rows in another order on each shard")
 	}
 	if why := shape(s, lv, limited); why != "" {
-		rows.drives, rows.why = nil, why
+		if rows.drives = a.drivingGroups(s, sc, rows); len(rows.drives) == 0 {
+			rows.drives, rows.why = nil, why
+		}
 	}
-	if limited || lv.window || distinctOn(s) || groupingSets(s) || len(s.LockingClause) > 0 {
+	if limited || lv.windows != nil || distinctOn(s) || groupingSets(s) || len(s.LockingClause) > 0 {
 		for i := range rows.columns {
 			rows.columns[i].filters = false
 			rows.columns[i].nulled = rows.columns[i].nulled || groupingSets(s)
@@ -162,7 +164,7 @@ func shape(s *pg.SelectStmt, lv *level, limited bool) string {
 		return "an aggregate needs the rows of all shards together"
 	case len(s.GroupClause) > 0:
 		return "GROUP BY needs the rows of all shards together"
-	case lv.window:
+	case lv.windows != nil:
 		return "a window function needs the rows of all shards together"
 	case len(s.DistinctClause) > 0:
 		return "DISTINCT needs the rows of all shards together"

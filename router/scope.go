@@ -111,7 +111,7 @@ type level struct {
 	called    bool // it is in the body of a function that is called for each of the statement's own rows
 	ordered   bool // its rows come in the same order on every shard
 	aggregate bool
-	window    bool
+	windows   []*pg.WindowDef // of its calls with OVER
 }
 
 // within gives a scope of the same query level that sees only items.

@@ -228,6 +228,12 @@ SELECT grp FROM fin UNION ALL SELECT grp FROM fin_kind ORDER BY 1
 
 SELECT count(*) FROM (SELECT DISTINCT grp FROM fin) s
 
+SELECT user_id, id, sum(price) OVER (PARTITION BY user_id ORDER BY id DESC) FROM fin_item ORDER BY 3, 1, 2
+
+SELECT items, count(*), avg(total) FROM (SELECT count(*) AS items, sum(price) AS total FROM fin_item GROUP BY user_id) per_user GROUP BY 1 ORDER BY 1
+
+SELECT id, count(DISTINCT user_id) FILTER (WHERE price > 1), sum(count(*)) OVER (ORDER BY id) FROM fin_item GROUP BY id ORDER BY id
+
 SELECT count(*) FROM fin HAVING count(*) > (SELECT count(*) FROM fin_kind)
 
 SELECT grp FROM fin GROUP BY grp HAVING grp IN (SELECT grp FROM fin_kind)
