@@ -32,7 +32,7 @@ func (c *client) get(ctx context.Context, path string) error {
 }
 
 // call sends body and decodes the response into answer; both may be nil. A status that is no success is an error.
-func (c *client) call(ctx context.Context, method, path string, body object, answer any) error {
+func (c *client) call(ctx context.Context, method, path string, body, answer any) error {
 	var data []byte
 	if body != nil {
 		var err error

@@ -86,6 +86,7 @@ func parseOptions(args []string) (o options, err error) {
 		{"django-todo", installTodo},
 		{"IHateMoney", installIHateMoney},
 		{"wger", installWger},
+		{"Atuin", installAtuin},
 	}
 	for name := range strings.SplitSeq(*names, ",") {
 		i := slices.IndexFunc(known, func(a application) bool { return strings.EqualFold(a.name, name) })
