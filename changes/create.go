@@ -23,6 +23,7 @@ var tableSync = regexp.MustCompile(`^pg_\d+_sync_(\d+_\d+)$`)
 type made struct {
 	at       wal.LSN // 0: the shard has made no replication slot
 	snapshot string
+	cut      *slots.Snapshot // the first copy reads from this snapshot, and not from that of the replication slot; may be nil
 }
 
 // slotOn returns the name that a client's replication slot has on a shard.

@@ -38,10 +38,11 @@ func (s *session) createMerged(ctx context.Context, c *command) (_ made, err err
 		return made{}, err
 	}
 	results := make([]made, len(s.links))
-	err = each(s.links, func(i int) (err error) {
-		results[i], err = s.createOn(s.links[i], c)
-		return err
-	})
+	if s.needsCut(c, before) {
+		err = s.createAtCut(ctx, c, results)
+	} else {
+		err = s.createOnAll(c, results)
+	}
 	if err == nil {
 		err = s.checkOwners(c, before)
 	}
@@ -50,6 +51,9 @@ func (s *session) createMerged(ctx context.Context, c *command) (_ made, err err
 	}
 	if err == nil && !s.hasEachShard(s.cluster.Snapshot()) { // a shard that has joined meanwhile has no replication slot
 		err = errMapChanged(c)
+	}
+	if err != nil {
+		err = errors.Join(err, s.endExport())
 	}
 	// After 42710 the row belongs to another session, which makes the same stream.
 	if err != nil && s.undoCreate(c, results) && !errors.As(err, new(*linkError)) && clientError(err).Code != wire.CodeDuplicateObject {
@@ -65,6 +69,14 @@ func (s *session) createMerged(ctx context.Context, c *command) (_ made, err err
 		}
 	}
 	return made{at: stream.Confirmed, snapshot: strings.Join(snapshots, ",")}, err
+}
+
+// createOnAll makes a replication slot on each link. It fills results, also after an error.
+func (s *session) createOnAll(c *command, results []made) error {
+	return each(s.links, func(i int) (err error) {
+		results[i], err = s.createOn(s.links[i], c)
+		return err
+	})
 }
 
 // checkUnused returns an error if a shard has a replication slot of the consumer.
@@ -88,7 +100,7 @@ func (s *session) store(ctx context.Context, stream *slots.Stream, results []mad
 	}
 	for i, l := range s.links {
 		start := stream.Starts[l.shard.Name]
-		start.LSN, start.Early, start.Settled = results[i].at, early[i], settled[i]
+		start.LSN, start.Early, start.Settled, start.Snapshot = results[i].at, early[i], settled[i], results[i].cut
 		if stream.Follows == "" {
 			start.WAL = l.shard.Name
 			stream.Restart.WALs[start.WAL] = start.LSN
@@ -169,7 +181,7 @@ func (s *session) awaitLeader(ctx context.Context, stream *slots.Stream) error {
 		}
 		if !slices.ContainsFunc(s.links, func(l *link) bool {
 			start := stream.Starts[l.shard.Name]
-			return leader.Restart.WALs[start.WAL] < start.LSN
+			return leader.Restart.WALs[start.WAL] < start.CopyEnd()
 		}) {
 			return nil
 		}

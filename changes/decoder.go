@@ -23,6 +23,7 @@ type decoder struct {
 	open    *transaction
 	serial  uint64 // counts the transactions
 	hidden  bool   // the rows of open do not count at this point
+	copied  bool   // the consumer's first copy has open, so only its marks count
 	done    []*transaction
 	reached wal.LSN
 }
@@ -42,6 +43,7 @@ func (d *decoder) take(ctx context.Context, at wal.LSN, data []byte) error {
 	switch m := m.(type) {
 	case pgoutput.Begin:
 		d.open, d.hidden = &transaction{source: d.source, begin: at, commit: m.CommitLSN, time: binary.BigEndian.Uint64(data[9:]), xid: m.XID}, false
+		d.copied = d.source.start.Snapshot.Sees(m.XID, m.CommitLSN)
 		d.serial++
 		d.tables.checkRules()
 		return nil
@@ -86,7 +88,7 @@ func (d *decoder) row(ctx context.Context, at wal.LSN, data []byte) error {
 
 // counted returns a table, or nil if its change at a position does not count.
 func (d *decoder) counted(ctx context.Context, oid uint32, at wal.LSN) (*relation, error) {
-	if d.hidden {
+	if d.hidden || d.copied {
 		return nil, nil
 	}
 	return d.tables.counted(ctx, oid, at)
@@ -124,7 +126,7 @@ func (d *decoder) message(ctx context.Context, m pgoutput.Message, at wal.LSN, d
 			return err
 		}
 		return d.commit(at)
-	case !own && d.messages && !d.hidden:
+	case !own && d.messages && !d.hidden && !d.copied:
 		t.last = at
 		return t.add(record{kind: 'M', lsn: at, body: data[1:]}, &d.spiller)
 	case prefix == mark.MovePrefix:

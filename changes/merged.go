@@ -129,11 +129,10 @@ func (m *merger) openSource(ctx, working context.Context, l *link) error {
 			WithHint("Copy that shard again: connect to the database %s@%s, drop replication slot \"%s\" if it is there, and make it with a snapshot. Then this stream goes on.",
 				m.Database, l.shard.Name, m.slotOn(l, m.stream.Name))
 	}
-	s, err := m.open(working, l, from)
+	s, err := m.open(working, l, start, from)
 	if err != nil {
 		return err
 	}
-	s.start = start
 	m.add(s)
 	return nil
 }

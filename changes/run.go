@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"shardproxy/changes/slots"
 	"shardproxy/internal/sleep"
 	"shardproxy/proxy/backend"
 	"shardproxy/topology"
@@ -91,13 +92,13 @@ func slotSQL(slot string) string {
 }
 
 // open starts the stream of a shard. working ends what its goroutines ask of the shards.
-func (r *run) open(working context.Context, l *link, from wal.LSN) (*source, error) {
+func (r *run) open(working context.Context, l *link, start slots.Start, from wal.LSN) (*source, error) {
 	client, err := l.start(replication.StartSQL(r.slotOn(l, r.command.slot), from, r.command.options))
 	if err != nil {
 		return nil, err
 	}
 	s := &source{
-		link: l, client: client, budget: max(budgetLeast, budgetAll/int64(len(r.links))), reached: from,
+		link: l, client: client, start: start, budget: max(budgetLeast, budgetAll/int64(len(r.links))), reached: from,
 		room: make(chan struct{}, 1), ending: make(chan struct{}),
 	}
 	d := &decoder{source: s, tables: newTables(r.cluster, l, r.Shard == ""), messages: isOn(r.command.options["messages"])}

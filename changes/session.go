@@ -27,6 +27,7 @@ type session struct {
 	links   []*link // to the named shard; or to all, the first shard first
 
 	temporary []string // the streams over all shards that end with the session
+	exporting bool     // the links are in transactions that only keep an exported cut. The client does not know of them
 }
 
 // open connects to the shards.
@@ -107,7 +108,7 @@ func (s *session) run(ctx context.Context, key wire.CancelKey) error {
 	}
 	s.out.SetAppended(append(binary.BigEndian.AppendUint32(wire.AppendHead(out, 'K', 8), key.PID), key.Secret...))
 	for {
-		s.out.Write(wire.AppendReadyForQuery(nil, s.links[0].status))
+		s.out.Write(wire.AppendReadyForQuery(nil, s.status()))
 		if err := s.out.Flush(); err != nil {
 			return err
 		}
@@ -126,6 +127,14 @@ func (s *session) run(ctx context.Context, key wire.CancelKey) error {
 			return err
 		}
 	}
+}
+
+// status returns the transaction status for the client.
+func (s *session) status() byte {
+	if s.exporting {
+		return 'I'
+	}
+	return s.links[0].status
 }
 
 func (s *session) nextQuery() (string, error) {
@@ -151,6 +160,9 @@ func (s *session) nextQuery() (string, error) {
 
 // execute answers one Query. The session goes on after a *wire.Error, and ends with any other error.
 func (s *session) execute(ctx context.Context, sql string) error {
+	if err := s.endExport(); err != nil {
+		return err
+	}
 	c, err := parseCommand(sql)
 	switch {
 	case err != nil:

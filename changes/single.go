@@ -31,7 +31,7 @@ func (r *run) single(ctx, working context.Context) error {
 			WithHint("If shard %s has lost it, by a failover or by a limit on its log, make it again and copy the shard again.", r.Shard)
 	}
 	from := max(confirmed, r.command.from)
-	s, err := r.open(working, l, from)
+	s, err := r.open(working, l, slots.Start{}, from)
 	if err != nil {
 		return err
 	}

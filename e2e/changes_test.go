@@ -44,6 +44,7 @@ func TestChanges(t *testing.T) {
 	t.Run("as from one server", c.asFromOneServer)
 	t.Run("positions", c.positions)
 	t.Run("snapshots", c.snapshots)
+	t.Run("the first copy is a cut", c.firstCopyIsCut)
 	t.Run("refusals", c.refusals)
 	t.Run("a lost slot", c.lostSlot)
 	t.Run("pg_recvlogical", c.recvlogical)

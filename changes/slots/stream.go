@@ -29,6 +29,18 @@ type Start struct {
 	// lies before its replication slot. Both are 0 if that is not known.
 	Early   wal.LSN `json:"early,omitempty"`
 	Settled wal.LSN `json:"settled,omitempty"`
+
+	// Snapshot is that of the consumer's first copy, if it was taken after LSN. The stream leaves out the transactions that it sees.
+	// Proxies below topology.LevelCuts would ignore it.
+	Snapshot *Snapshot `json:"snapshot,omitempty"`
+}
+
+// CopyEnd returns the position before which all transactions of the first copy have committed.
+func (s Start) CopyEnd() wal.LSN {
+	if s.Snapshot != nil {
+		return s.Snapshot.Until
+	}
+	return s.LSN
 }
 
 // Cut is a position of a stream, with the position that each WAL has there. A WAL that is missing has position 0.
