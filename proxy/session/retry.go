@@ -111,7 +111,6 @@ func (s *planner) awaitHold(ctx context.Context, held error) (bool, error) {
 	if s.mustKeepMap() || s.locksWhereHeld() {
 		return false, held
 	}
-	s.cluster.Stats.Held.Add(1)
 	epoch, most := s.routes.Snap.Epoch, topology.HoldTime
 	begun, _ := s.underWay()
 	waitsForTable := s.stmt.snap.Schema.Held != nil
@@ -133,7 +132,6 @@ func (s *planner) awaitHold(ctx context.Context, held error) (bool, error) {
 // awaitJoin waits until no shard of the session's map is joining. A transaction may go on afterwards, as its map has the new
 // shard.
 func (s *planner) awaitJoin(ctx context.Context) (bool, error) {
-	s.cluster.Stats.Held.Add(1)
 	over := func(*topology.Snapshot) bool {
 		_, err := s.allShards()
 		return err != errJoining
@@ -148,10 +146,13 @@ func (s *planner) awaitJoin(ctx context.Context) (bool, error) {
 }
 
 // awaitMap waits until the proxy's map satisfies will, at most for the time most. If epoch is not 0, it asks the source of maps for
-// that epoch again and again. It returns an error only if the client cancels.
+// that epoch again and again. With 0 the statement counts as held. It returns an error only if the client cancels.
 func (s *planner) awaitMap(ctx context.Context, most time.Duration, will func(*topology.Snapshot) bool, epoch topology.Epoch) error {
 	canceled := s.presence.beginWait()
 	defer s.presence.endWait()
+	if epoch == 0 {
+		s.cluster.Stats.Held.Add(1)
+	}
 	ctx, cancel := context.WithTimeout(ctx, most)
 	defer cancel()
 	remind := time.NewTicker(catchUpAgain)
