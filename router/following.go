@@ -21,12 +21,16 @@ type Following struct {
 // planFollowing completes Template.Following for the statement n.
 func (a *placer) planFollowing(n *pg.Node) {
 	t := a.t
-	plain := n.GetSelectStmt() != nil && len(t.Written) == 0
+	t.across.query = n.GetSelectStmt() != nil && len(t.Written) == 0
+	plain := t.across.query
 	if u, d := n.GetUpdateStmt(), n.GetDeleteStmt(); u != nil || d != nil {
 		plain = u.GetWithClause() == nil && d.GetWithClause() == nil && len(t.Written) == 1 && !t.Written[0].Triggers
 	}
 	t.Following.Repeats = plain && !t.Effects.Opaque && !t.Effects.Notifies && !t.Effects.Sets && !t.Traits.First && !t.Traits.Temporary && !t.State.Changes()
 }
+
+// IsQuery reports whether the statement is a SELECT without a write in its WITH. Such a statement may lock rows.
+func (t *Template) IsQuery() bool { return t.across.query }
 
 // noteFollowing notes what the proof of a Try shows about the rows of the statement n.
 func (a *tryPlanner) noteFollowing(n *pg.Node) {

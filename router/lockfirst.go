@@ -31,17 +31,16 @@ const (
 	lockedAt = "(SELECT pg_catalog.current_setting('shardproxy.locked_at')::pg_catalog.tid[])::pg_catalog.tid[]"
 )
 
-// lockedWrite is what the analysis knows of a statement that has a LockFirst.
+// lockedWrite holds the findings from which Template.LockFirst writes its texts.
 type lockedWrite struct {
-	name    string // by which it calls its table, quoted
+	name    string // of the written table, or its alias; quoted
 	deletes bool
 	again   bool // the write needs the condition too: for a join, or to pass over partitions
 }
 
-// planLockFirst notes whether the statement n is a query, or else whether it has a LockFirst.
+// planLockFirst notes whether the statement n has a LockFirst.
 func (a *placer) planLockFirst(n *pg.Node) {
 	t, u, d := a.t, n.GetUpdateStmt(), n.GetDeleteStmt()
-	t.across.query = n.GetSelectStmt() != nil && len(t.Written) == 0
 	target, with, from, where := u.GetRelation(), u.GetWithClause(), u.GetFromClause(), u.GetWhereClause()
 	if d != nil {
 		target, with, from, where = d.Relation, d.WithClause, d.UsingClause, d.WhereClause
@@ -71,12 +70,6 @@ func (a *placer) cannotRepeat(n *pg.Node) bool {
 		return a.schema.Functions[sqltree.Last(sqltree.Names(n.GetFuncCall().GetFuncname()))].Volatility == topology.Volatile
 	})
 }
-
-// IsQuery reports whether the statement is a SELECT without a write in its WITH. It may lock rows.
-func (t *Template) IsQuery() bool { return t.across.query }
-
-// SkipsLocked reports whether the statement passes over rows that others have locked.
-func (t *Template) SkipsLocked() bool { return t.Routing.skips }
 
 // LocksFirst reports whether the statement has a LockFirst.
 func (t *Template) LocksFirst() bool { return t.across.lockedWrite != nil }

@@ -53,6 +53,9 @@ func (t *Template) LocksInTurn() bool {
 	return t.Traits.Write && (t.Kind == Keyed || t.Kind == Scatter && !t.Routing.skips) || t.Routing.upserts
 }
 
+// SkipsLocked reports whether the statement passes over rows that others have locked.
+func (t *Template) SkipsLocked() bool { return t.Routing.skips }
+
 // Split cuts an Insert whose rows belong to several shards (see Route) into one statement for each shard, in ascending order of shards. Each
 // has the text outside of the rows. A statement that runs InTurn has one piece for each run of neighbouring rows on the same shard.
 func (t *Template) Split(snap *topology.Snapshot, a *Args) ([]Piece, *Error) {

@@ -17,7 +17,10 @@ var mayLockFirst = &backend.Statement{Name: backend.StatementPrefix + "may_lock"
 // lockFirst locks the rows of an UPDATE or DELETE in one cut, and returns the fragments that write them: see router.LockFirst. It returns the
 // given fragments if the statement must run as it is written.
 func (x *executor) lockFirst(ctx context.Context, fragments []Fragment) ([]Fragment, error) {
-	if state := x.shards.State(); len(fragments) < 2 || len(fragments) > state.ShardsAtOnce || !x.Template.LocksFirst() || !state.BindsCuts {
+	if len(fragments) < 2 || !x.Template.LocksFirst() {
+		return fragments, nil
+	}
+	if state := x.shards.State(); len(fragments) > state.ShardsAtOnce || !state.BindsCuts {
 		return fragments, nil
 	}
 	x.first = fragments[0].Shard
@@ -76,7 +79,7 @@ func (x *executor) describeLockedWrite(ctx context.Context) (may bool, err error
 	return slices.ContainsFunc(rights.Into.Strings(), func(row []string) bool { return row[0] == "t" }), nil
 }
 
-// lockTable has a shard parse the write, which takes its table lock. To take it only after the lock of a read could be a deadlock with DDL.
+// lockTable has a shard parse the write, which takes the table lock. Taking that lock only after the lock of a read could be a deadlock with DDL.
 // The first shard has described the statement, and so has the lock.
 func (x *executor) lockTable(ctx context.Context, shard topology.ShardID) error {
 	if shard == x.first {

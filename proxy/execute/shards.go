@@ -143,7 +143,7 @@ type Effect uint8
 const (
 	Reads     Effect = iota
 	ReadsLast        // and its shard gets nothing further in this statement
-	Locks            // it is a query that may lock rows, or that belongs to a write
+	Locks            // a query that may lock rows, or that belongs to a write
 	Writes
 	WritesFirst // and the client gets the notices of its triggers
 	RollsBack   // to a savepoint

@@ -95,7 +95,7 @@ func (s *presence) steadyFor(now time.Time) time.Duration {
 
 // beginWait gives a channel that Cancel closes. It is valid until endWait.
 func (s *presence) beginWait() <-chan struct{} {
-	defer s.waiter.Task.StepAside() // it may yield the processor, and a cancel meanwhile must find the channel
+	defer s.waiter.Task.StepAside() // StepAside may yield the processor, and a cancel meanwhile must find the channel
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.wake = make(chan struct{})

@@ -96,7 +96,7 @@ func (s *planner) retry(ctx context.Context, err error) (bool, error) {
 		return true, nil
 	}
 	reached := func(snap *topology.Snapshot) bool { return s.cluster.InForce.StampOf(snap) >= stale.fence }
-	if err := s.awaitMap(ctx, catchUpTime, reached, stale.fence); err != nil {
+	if err := s.awaitMap(ctx, catchUpTime, reached, stale.fence, false); err != nil {
 		return false, err
 	}
 	if !reached(s.adoptLatestMap()) {
@@ -118,7 +118,7 @@ func (s *planner) awaitHold(ctx context.Context, held error) (bool, error) {
 		most = topology.TableHoldTime
 	}
 	next := func(snap *topology.Snapshot) bool { return snap.Epoch > epoch }
-	if err := s.awaitMap(ctx, most-s.cluster.InForce.Age(), next, 0); err != nil {
+	if err := s.awaitMap(ctx, most-s.cluster.InForce.Age(), next, 0, true); err != nil {
 		return false, err
 	}
 	s.ignoresHold = !next(s.adoptLatestMap())
@@ -136,7 +136,7 @@ func (s *planner) awaitJoin(ctx context.Context) (bool, error) {
 		_, err := s.allShards()
 		return err != errJoining
 	}
-	if err := s.awaitMap(ctx, joinPatience, over, 0); err != nil {
+	if err := s.awaitMap(ctx, joinPatience, over, 0, true); err != nil {
 		return false, err
 	}
 	if !over(nil) {
@@ -146,11 +146,11 @@ func (s *planner) awaitJoin(ctx context.Context) (bool, error) {
 }
 
 // awaitMap waits until the proxy's map satisfies will, at most for the time most. If epoch is not 0, it asks the source of maps for
-// that epoch again and again. With 0 the statement counts as held. It returns an error only if the client cancels.
-func (s *planner) awaitMap(ctx context.Context, most time.Duration, will func(*topology.Snapshot) bool, epoch topology.Epoch) error {
+// that epoch again and again. held counts the wait in Stats.Held. It returns an error only if the client cancels.
+func (s *planner) awaitMap(ctx context.Context, most time.Duration, will func(*topology.Snapshot) bool, epoch topology.Epoch, held bool) error {
 	canceled := s.presence.beginWait()
 	defer s.presence.endWait()
-	if epoch == 0 {
+	if held {
 		s.cluster.Stats.Held.Add(1)
 	}
 	ctx, cancel := context.WithTimeout(ctx, most)

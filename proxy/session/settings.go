@@ -417,7 +417,7 @@ func (s *runner) setToken(ctx context.Context, set *router.SetStmt) error {
 		return wire.Errorf(wire.CodeActiveTransaction, "%s cannot be set within a transaction", tokenSetting)
 	}
 	reached := func(snap *topology.Snapshot) bool { return uint64(snap.Epoch) >= epoch }
-	if err := s.planner.awaitMap(ctx, catchUpTime, reached, topology.Epoch(max(epoch, 1))); err != nil {
+	if err := s.planner.awaitMap(ctx, catchUpTime, reached, topology.Epoch(epoch), false); err != nil {
 		return err
 	}
 	if !reached(s.planner.adoptLatestMap()) {
