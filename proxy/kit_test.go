@@ -120,7 +120,7 @@ func kitConfig(t *testing.T, super string, shards []topology.Shard) cluster.Conf
 			},
 			ServerTLS: noTLS, ConnectTimeout: 5 * time.Second,
 			Pools:        backend.Limits{Max: 10, Total: 100, Wait: time.Minute, CheckAfter: time.Hour, Statements: 100, Failover: time.Minute, Awaiting: 100},
-			MessageBytes: 16 << 20, QueryBytes: 1 << 20, PreparedStatements: 100, FinishBytes: 1 << 20, FinishRows: 10_000,
+			MessageBytes: 16 << 20, QueryBytes: 1 << 20, PreparedStatements: 100, FinishBytes: 1 << 20, FinishRows: 10_000, FinishMemory: 4 << 20,
 		},
 	}
 }

@@ -1,10 +1,161 @@
 package router
 
 import (
+	"cmp"
+	"slices"
+	"strings"
+	"sync"
+
 	"google.golang.org/protobuf/proto"
 
 	pg "github.com/pganalyze/pg_query_go/v6"
+
+	"shardproxy/router/shardkey"
+	"shardproxy/router/sqltree"
+	"shardproxy/topology"
 )
+
+// In FROM hits h JOIN pages p ON p.id = h.page, hits may be too large to be gathered. So another form of the Gather keeps hits on its shards, with the tables that
+// follow its shard key, and gathers only pages. Its Text is planned as a statement by itself, in which the gathered rows are like a reference table.
+//
+//	scans ──► rows ──► to all shards (broadcast), or each to the shard of one column (repartition) ──► Text, as a nested statement
+//
+// Which form is cheapest depends on the sizes of the tables. Package execute decides that, by the estimates of a shard.
+
+// keptTriesMax bounds the tables for which such a form is planned.
+const keptTriesMax = 8
+
+// offerBroadcasts sets Gather.Broadcasts. Few statements need these forms, so the text is analysed again for them.
+func (a *placer) offerBroadcasts(f *Gather) {
+	if a.t.Traits.Temporary || a.t.Traits.Single || !slices.ContainsFunc(f.Scans, (*Scan).Scatters) || strings.Contains(a.sql, ownPrefix) {
+		return
+	}
+	origin := newAnalysis(nil, new(*a.env), a.sql, nil)
+	origin.schema = a.schema
+	f.Broadcasts = sync.OnceValue(func() (forms []*Gather) {
+		b, n := origin.inner(origin.sql)
+		if b == nil || n.GetSelectStmt() == nil || b.isVolatile(n) {
+			return nil
+		}
+		b.statement(n)
+		tries, kept := 0, map[int32]bool{} // by their locations
+		sqltree.Walk(n, func(n *pg.Node) {
+			v := n.GetRangeVar()
+			if table, _ := b.table(v); table == nil || !table.Kind.ByKey() || kept[v.Location] || tries == keptTriesMax {
+				return
+			}
+			tries++
+			if g := b.gatherExactly(v); g.why == "" {
+				forms = append(forms, g.f)
+				for v := range g.kept {
+					kept[v.Location] = true
+				}
+			}
+		})
+		return forms
+	})
+	if f.raw != nil {
+		f.raw.Broadcasts = f.Broadcasts
+	}
+}
+
+// keep sets gatherer.kept: the table in top that stands for root, and those that follow its shard key. It returns the node of that key.
+func (g *gatherer) keep(top *pg.SelectStmt, root *pg.RangeVar) (key *node) {
+	if root == nil {
+		return nil
+	}
+	g.spreads, g.kept = true, map[*pg.RangeVar]bool{}
+	keys := map[*pg.RangeVar]*node{}
+	sqltree.WalkMessage(top.ProtoReflect(), func(n *pg.Node) {
+		v := n.GetRangeVar()
+		table, _ := g.a.table(v)
+		if read := g.readings.all(v); table != nil && table.Kind.ByKey() && len(read) == 1 && table.Key < len(read[0].columns) {
+			own := read[0].columns[table.Key].node
+			if own == nil || own.relation == nil || own.relation.table != table { // a query of WITH has that name
+				return
+			}
+			if keys[v] = own; v.Location == root.Location {
+				key = own
+			}
+		}
+	})
+	for v, own := range keys {
+		if reached(own)[key] {
+			_, pruned := g.pruned[v]
+			g.kept[v], g.f.Exceeds = true, g.f.Exceeds || pruned // which checks the privileges for *
+		}
+	}
+	if key == nil {
+		g.refuse("its table cannot be kept")
+	}
+	return key
+}
+
+// hasKept reports whether a query reads a table that is not gathered.
+func (g *gatherer) hasKept(s *pg.SelectStmt) bool {
+	return g.kept != nil && sqltree.Contains(&pg.Node{Node: &pg.Node_SelectStmt{SelectStmt: s}}, func(n *pg.Node) bool { return g.kept[n.GetRangeVar()] })
+}
+
+// broadcastTo completes a form that keeps the tables which follow a shard key.
+func (g *gatherer) broadcastTo(key *node) {
+	g.f.Keeps, g.f.replans = true, true
+	text := g.f.Text
+	for i := range g.f.Scans {
+		text = text.InTable(i, topology.TemporarySchema+"."+topology.RowsTablePrefix)
+	}
+	if !g.runsOnShards(&text) {
+		g.refuse("its kept tables would be gathered")
+	}
+	for i, in := range g.f.Scans {
+		in.By = g.partitionedBy(i, key)
+	}
+}
+
+// By says that a row of a scan matters only on the shard which owns the value of one column as a shard key.
+type By struct {
+	Column int
+	Type   topology.KeyType
+}
+
+// Owner returns the shard for the text of a value. ok is false if the proxy cannot hash it.
+func (by *By) Owner(snap *topology.Snapshot, value []byte) (_ topology.ShardID, ok bool) {
+	hash, state := shardkey.HashInput(by.Type, value, shardkey.Use{})
+	return snap.Owner(hash), state == shardkey.OK
+}
+
+// partitionedBy returns the column of a scan that follows a shard key wherever the scan is used, nil if there is none.
+func (g *gatherer) partitionedBy(scan int, key *node) *By {
+	if in := g.f.Scans[scan]; in.Gives != GivesRows && in.Gives != givesWhole || key.relation.table.Colocation != nil || arrayTypes[key.keyType] == "" || g.a.ownOperator("=") {
+		return nil
+	}
+	outer := map[*node][]*node{} // the conditions inside a scan speak of other rows than those that it gives
+	for _, use := range g.uses {
+		for _, c := range use.columns {
+			outer[c.node] = c.outer()
+		}
+	}
+	follows := func(c readColumn) bool {
+		seen := map[*node]bool{}
+		for next := slices.Clone(c.outer()); len(next) > 0 && c.filters; next = next[1:] {
+			if n := next[0]; !seen[n] {
+				more, gathered := outer[n]
+				if seen[n] = true; !gathered {
+					more = n.follows
+				}
+				next = append(next, more...)
+			}
+		}
+		return seen[key]
+	}
+	for column := range g.columns[scan] {
+		if !slices.ContainsFunc(g.uses, func(use scanUse) bool {
+			return use.scan == scan && (column >= len(use.columns) || !follows(use.columns[column]))
+		}) {
+			return &By{column, key.keyType}
+		}
+	}
+	return nil
+}
 
 // spread makes the Gather of a SELECT by which the rows of its temporary tables are read first, and sent to the shards of its other tables. Its Text is
 // then a statement that has to be planned by itself. That is much less than to gather those other tables, as temporary ones mostly name a few rows of
@@ -21,28 +172,36 @@ func (a *placer) spread() *Gather {
 	if g.why != "" || len(g.f.sources) == 0 {
 		return nil
 	}
-	if !g.write(&pg.Node{Node: &pg.Node_SelectStmt{SelectStmt: g.f.tree}}) {
-		return nil
-	}
-	b, n := a.inner(g.f.Fill(g.columns, nil))
-	if b == nil {
-		return nil
-	}
-	b.statement(n)
-	if t := b.t; t.Kind != Scatter && t.Kind != Keyed || !t.Routing.Combine && t.Refusal.Reason != nil && t.Kind == Scatter || t.gathersApart() || t.Traits.Write || t.Refusal.Draws != nil {
+	if !g.write(&pg.Node{Node: &pg.Node_SelectStmt{SelectStmt: g.f.tree}}) || !g.runsOnShards(&g.f.Text) {
 		return nil
 	}
 	return g.f
 }
 
-// columnsOf gives the columns of an input as far as the plan of a statement depends on them. ok is false where they are not known.
-func columnsOf(rows rowset) (columns []Column, ok bool) {
+// runsOnShards reports whether each shard can do its part of a text whose sources are broadcast.
+func (g *gatherer) runsOnShards(text *Text) bool {
+	b, n := g.a.inner(text.Fill(g.columns, nil))
+	if b == nil {
+		return false
+	}
+	b.statement(n)
+	t := b.t
+	return (t.Kind == Keyed || t.Kind == Scatter && (t.Routing.Combine || t.Refusal.Reason == nil)) && (t.Routing.Combine || !g.f.Keeps) &&
+		!t.gathersApart() && !t.Traits.Write && t.Refusal.Draws == nil
+}
+
+// columnsOf gives the columns of a scan as far as the plan of a statement depends on them. rows are those of its query. ok is false where they are not known.
+func (in *Scan) columnsOf(rows rowset) (columns []Column, ok bool) {
+	number := Column{OID: 20, Type: "pg_catalog.int8"} // it fits all aggregates
+	if in.Gives != GivesRows && in.Gives != givesWhole {
+		return slices.Repeat([]Column{number}, len(selectOf(in.pull).TargetList)), true
+	}
 	for _, c := range rows.columns {
-		of := Column{Name: c.name, Type: "pg_catalog.text"}
+		of := Column{Name: cmp.Or(c.name, "?column?"), Type: "pg_catalog.text"}
 		if c.node != nil {
 			of.Type = c.node.keyType.Type()
 		}
 		columns = append(columns, of)
 	}
-	return columns, !rows.open && len(columns) > 0
+	return append(columns, slices.Repeat([]Column{number}, in.hidden)...), !rows.open && len(columns) > 0
 }

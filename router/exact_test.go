@@ -25,11 +25,13 @@ type cluster struct {
 	whole  *pgx.Conn
 	shards []*pgx.Conn
 
-	owned    int                          // texts that Owned has changed
-	finished int                          // statements that were run by a Gather
-	merged   int                          // of them also by a Merge
-	narrowed int                          // scans that were read by a Narrowing
-	foreign  map[*topology.Table][]string // rows that count elsewhere: nothing may change them
+	owned         int                          // texts that Owned has changed
+	finished      int                          // statements that were run by a Gather
+	merged        int                          // of them also by a Merge
+	narrowed      int                          // scans that were read by a Narrowing
+	broadcast     int                          // forms of Gather.Broadcasts that were run
+	repartitioned int                          // their scans with a By
+	foreign       map[*topology.Table][]string // rows that count elsewhere: nothing may change them
 }
 
 func newCluster(t *testing.T) *cluster {
@@ -217,16 +219,7 @@ func (c *cluster) check(t *testing.T, sql string, params testParams) bool {
 		return false // or it takes a proxy: e2e/corpus has them
 	}
 	ctx := context.Background()
-	begin := func(conn *pgx.Conn) { mustExec(t, conn, "BEGIN") }
-	begin(c.whole)
-	for _, conn := range c.shards {
-		begin(conn)
-	}
-	defer func() {
-		for _, conn := range append([]*pgx.Conn{c.whole}, c.shards...) {
-			mustExec(t, conn, "ROLLBACK")
-		}
-	}()
+	defer c.begin(t)()
 	if len(pieces) > 1 && tpl.Kind != Insert && !tpl.hasFinalStep() {
 		for i := range pieces {
 			o, refused := tpl.Owned(pieces[i].SQL, c.snap.Foreign(pieces[i].Shard))
@@ -274,6 +267,21 @@ func (c *cluster) check(t *testing.T, sql string, params testParams) bool {
 		}
 	}
 	return true
+}
+
+// begin opens a transaction on all databases, or a savepoint within one.
+func (c *cluster) begin(t *testing.T) (rollback func()) {
+	onAll := func(sql string) {
+		for _, conn := range append([]*pgx.Conn{c.whole}, c.shards...) {
+			mustExec(t, conn, sql)
+		}
+	}
+	if c.whole.PgConn().TxStatus() == 'I' {
+		onAll("BEGIN")
+		return func() { onAll("ROLLBACK") }
+	}
+	onAll("SAVEPOINT s")
+	return func() { onAll("ROLLBACK TO s; RELEASE s") }
 }
 
 func (c *cluster) pieces(t *testing.T, tpl *Template, args *Args) (pieces []Piece, ok bool) {

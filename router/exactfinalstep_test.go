@@ -57,7 +57,9 @@ func (c *cluster) checkFinish(t *testing.T, tpl *Template, sql string, pieces []
 	if !slices.Equal(got, want) {
 		t.Errorf("%s\n%s\n%s\ngave %d rows, want %d\n got: %.500q\nwant: %.500q", sql, pullsOf(f), final, len(got), len(want), got, want)
 	}
-	c.finished++
+	if c.finished++; values == nil {
+		c.checkBroadcasts(t, f, sql, pieces, want)
+	}
 	return true
 }
 
@@ -115,26 +117,11 @@ func (c *cluster) finish(ctx context.Context, f *Gather, sql string, pieces []Pi
 			return nil, nil, "", errUnfit
 		}
 	}
-	columns := make([][]Column, len(f.Scans))
+	columns, arrays, final, err := c.scanAll(ctx, f, sql, pieces, values)
+	if err != nil {
+		return nil, nil, final, err
+	}
 	given := subsetOf(values, f.Params)
-	arrays := make([][64][]*string, len(f.Scans))
-	for i, in := range f.Scans {
-		if columns[i], err = inputColumns(ctx, first, in, values); err != nil {
-			return nil, nil, in.pull, err
-		}
-		if f.NarrowingOf(i, &Args{}) != nil {
-			continue
-		}
-		if arrays[i], final, err = c.pulled(ctx, in, sql, pieces, values); err != nil {
-			return nil, nil, final, err
-		}
-	}
-	for _, n := range f.Narrowings {
-		c.narrowed++
-		if arrays[n.Scan], final, err = c.pulled(ctx, n.Form, sql, pieces, append(slices.Clone(values), valuesOf(arrays, n.Values))); err != nil {
-			return nil, nil, final, err
-		}
-	}
 	for i := range f.Scans {
 		for k := range columns[i] {
 			given = append(given, arrays[i][k])
@@ -143,6 +130,30 @@ func (c *cluster) finish(ctx context.Context, f *Gather, sql string, pieces []Pi
 	final = f.Fill(columns, nil)
 	described, rows, err = answerOf(ctx, first, final, given[1:])
 	return rows, described, final, err
+}
+
+// scanAll gives the columns and the rows of all scans. text is that of a scan which fails.
+func (c *cluster) scanAll(ctx context.Context, f *Gather, sql string, pieces []Piece, values []any) (columns [][]Column, arrays [][64][]*string, text string, err error) {
+	columns = make([][]Column, len(f.Scans))
+	arrays = make([][64][]*string, len(f.Scans))
+	for i, in := range f.Scans {
+		if columns[i], err = inputColumns(ctx, c.shards[pieces[0].Shard], in, values); err != nil {
+			return nil, nil, in.pull, err
+		}
+		if f.NarrowingOf(i, &Args{}) != nil {
+			continue
+		}
+		if arrays[i], text, err = c.pulled(ctx, in, sql, pieces, values); err != nil {
+			return nil, nil, text, err
+		}
+	}
+	for _, n := range f.Narrowings {
+		c.narrowed++
+		if arrays[n.Scan], text, err = c.pulled(ctx, n.Form, sql, pieces, append(slices.Clone(values), valuesOf(arrays, n.Values))); err != nil {
+			return nil, nil, text, err
+		}
+	}
+	return columns, arrays, "", nil
 }
 
 // valuesOf gives the values of some columns as the text of an array.

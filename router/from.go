@@ -163,6 +163,9 @@ func (a *reader) tableItem(v *pg.RangeVar, sc *scope) *item {
 		a.usesTemporary(table.Name)
 	}
 	switch {
+	case table == nil && isSourceTable(v):
+		a.primary("it reads a temporary table")
+		return named(rowset{open: true}, v.Alias, v.Relname)
 	case table == nil:
 		if !known {
 			a.unknown(v)

@@ -28,7 +28,8 @@ type gatherer struct {
 	pruned   map[*pg.RangeVar]string // the names of the tables of which * stands for fewer columns now
 	averages bool                    // averages of groups may be put together
 	apart    bool                    // the final step runs where the temporary or single tables are not: their rows are gathered, too
-	spreads  bool                    // with apart: no others are gathered
+	spreads  bool                    // the gathered rows are broadcast. With apart: no others are gathered
+	kept     map[*pg.RangeVar]bool   // with spreads: sharded tables that are not gathered
 	columns  [][]Column              // with spreads: of each input, as far as the plan depends on them
 	why      string                  // why there is no such Gather, "" as long as there is one
 	averaged bool                    // some are
@@ -40,12 +41,7 @@ func (a *placer) gather() bool {
 	if a.top == nil || a.part != nil || a.refusal != nil || len(a.t.Refusal.Unknown) > 0 || a.t.Traits.Write || a.locks || a.t.Traits.First || a.t.State.CallsSetConfig() || a.t.State.Pin || a.visits != "" || !a.rewritable() {
 		return false
 	}
-	g := a.gatherParts(true)
-	if g.why == "" && g.averaged {
-		if raw := a.gatherParts(false); raw.why == "" {
-			g.f.raw = raw.f
-		}
-	}
+	g := a.gatherExactly(nil)
 	if g.why != "" {
 		if g.rights {
 			a.ungathered = g.why
@@ -54,15 +50,27 @@ func (a *placer) gather() bool {
 		return false
 	}
 	a.t.across.gather = g.f
+	a.offerBroadcasts(g.f)
 	return true
+}
+
+// gatherExactly is gatherParts, with a form for the types whose averages cannot be combined.
+func (a *placer) gatherExactly(kept *pg.RangeVar) *gatherer {
+	g := a.gatherParts(true, kept)
+	if g.why == "" && g.averaged {
+		if raw := a.gatherParts(false, kept); raw.why == "" {
+			g.f.raw = raw.f
+		}
+	}
+	return g
 }
 
 func newGatherer(a *placer) *gatherer {
 	return &gatherer{a: a, f: &Gather{sql: a.sql}, wholes: map[string]bool{}, byText: map[string]int{}, pruned: map[*pg.RangeVar]string{}}
 }
 
-// gatherParts makes the Gather. With averages the shards may give partial averages of groups.
-func (a *placer) gatherParts(averages bool) *gatherer {
+// gatherParts makes the Gather. With averages the shards may give partial averages of groups. kept is nil, or a table of the statement that stays on its shards.
+func (a *placer) gatherParts(averages bool, kept *pg.RangeVar) *gatherer {
 	g := newGatherer(a)
 	g.averages = averages
 	top := proto.Clone(a.top).(*pg.SelectStmt)
@@ -75,6 +83,7 @@ func (a *placer) gatherParts(averages bool) *gatherer {
 		g.readings = a.readAgain(&pg.Node{Node: &pg.Node_SelectStmt{SelectStmt: top}})
 	}
 	g.noteWholes(top.ProtoReflect())
+	key := g.keep(top, kept)
 	g.f.tree = g.query(top, nil, false)
 	if len(g.f.sources) == 0 {
 		g.refuse("its parts were not found")
@@ -83,7 +92,9 @@ func (a *placer) gatherParts(averages bool) *gatherer {
 		return g
 	}
 	g.narrow(nil)
-	g.write(&pg.Node{Node: &pg.Node_SelectStmt{SelectStmt: g.f.tree}})
+	if g.write(&pg.Node{Node: &pg.Node_SelectStmt{SelectStmt: g.f.tree}}) && kept != nil {
+		g.broadcastTo(key)
+	}
 	return g
 }
 
@@ -159,7 +170,7 @@ func (g *gatherer) query(s *pg.SelectStmt, env *cteEnv, operand bool) *pg.Select
 	if g.why != "" || !g.sharded(s) && !g.picksCopies(s) {
 		return s
 	}
-	if !readsCTE(s, env) && g.a.settledEverywhere(&pg.Node{Node: &pg.Node_SelectStmt{SelectStmt: s}}, false) {
+	if !readsCTE(s, env) && !g.hasKept(s) && g.a.settledEverywhere(&pg.Node{Node: &pg.Node_SelectStmt{SelectStmt: s}}, false) {
 		if part := g.part(s, operand); part != nil {
 			g.noteUses(s, g.readings.all(s))
 			return part
@@ -236,7 +247,7 @@ func (g *gatherer) sharded(s *pg.SelectStmt) bool {
 	sqltree.WalkMessage(s.ProtoReflect(), func(n *pg.Node) {
 		if v := n.GetRangeVar(); v != nil {
 			table, _ := g.a.table(v) // a CTE of its own name is none: then there is a part too many
-			found = found || table != nil && g.gathers(table)
+			found = found || table != nil && g.gathers(table) && !g.kept[v]
 		}
 	})
 	return found
@@ -264,7 +275,7 @@ func (g *gatherer) gathers(table *topology.Table) bool {
 	switch {
 	case table.Kind == topology.Temporary, table.Kind.OnFirstShard():
 		return g.apart
-	case g.spreads:
+	case g.spreads && g.apart:
 		return table.IsTemporary()
 	}
 	return table.Kind.ByKey() || table.Kind == topology.View && !table.Stored
@@ -295,7 +306,7 @@ func (g *gatherer) add(f *Gather, p *analysis) *pg.SelectStmt {
 		g.f.Scans = append(g.f.Scans, in)
 		g.byText[key] = i
 		if g.spreads {
-			columns, ok := columnsOf(p.result)
+			columns, ok := in.columnsOf(p.result)
 			if g.columns = append(g.columns, columns); !ok {
 				g.refuse("the columns of a part are not known")
 			}

@@ -114,7 +114,7 @@ func (f *gatherFrom) item(n *pg.Node, conditions []*pg.Node) *pg.Node {
 	switch v := n.GetNode().(type) {
 	case *pg.Node_RangeVar:
 		switch table := f.table(v.RangeVar, f.env); {
-		case table == nil || !f.gathers(table):
+		case table == nil || !f.gathers(table) || f.kept[v.RangeVar]:
 			return n
 		default:
 			return f.relation(v.RangeVar, table, conditions)

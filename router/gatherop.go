@@ -28,6 +28,7 @@ type Gather struct {
 	Narrowings []Narrowing // the scans that are read after the others, in this order
 	Broadcast  bool        // Text is a Subplan in place of a final step: each of its shards gets all rows
 	Writes     bool        // with Broadcast: Text is an UPDATE or DELETE
+	Keeps      bool        // with Broadcast: it is one of Broadcasts
 	Exceeds    bool        // its texts may need other privileges than the statement: they read the tables below a view, or further columns
 
 	ReadsTables bool // Text reads reference tables, beside the rows of the scans
@@ -41,6 +42,9 @@ type Gather struct {
 	merge  *Merge  // spares the final step
 	spread *Gather // broadcasts the rows of temporary tables, and gathers no others: see placer.spread
 	raw    *Gather // has no averages of parts
+
+	// Broadcasts returns the forms that leave some sharded tables on their shards, and send the other rows there. It plans them at its first call. It may be nil.
+	Broadcasts func() []*Gather
 }
 
 // setText sets Text, once Scans and sources are complete.
@@ -52,6 +56,30 @@ func (f *Gather) setText(sql string, params []int) {
 	for number, i := range f.sources {
 		f.reads = append(f.reads, sourceRef{number, i, f.Scans[i].hidden})
 	}
+	if f.Apart() && f.tree != nil {
+		f.noteRepeated()
+	}
+}
+
+// noteRepeated sets Scan.Repeated. A sub-query that shards can answer as a whole has its source directly in FROM, and is not correlated.
+func (f *Gather) noteRepeated() {
+	sqltree.WalkMessage(f.tree.ProtoReflect(), func(n *pg.Node) {
+		query := n.GetSubLink().GetSubselect()
+		if n.GetRangeSubselect().GetLateral() {
+			query = n.GetRangeSubselect().Subquery
+		}
+		if from := query.GetSelectStmt().GetFromClause(); len(from) == 1 && strings.HasPrefix(from[0].GetRangeVar().GetRelname(), ownPrefix) {
+			return
+		}
+		sqltree.Walk(query, func(n *pg.Node) {
+			v := n.GetRangeVar()
+			for number := 0; number < len(f.sources) && v != nil; number++ {
+				if v.Relname == fmt.Sprintf(sourceMark, number) || !strings.HasPrefix(v.Relname, ownPrefix) && f.tree.WithClause != nil { // a query of WITH may have any source
+					f.Scans[f.sources[number]].Repeated = true
+				}
+			}
+		})
+	})
 }
 
 // namesTables reports whether a final step names a relation that is neither a source nor a query of WITH.
@@ -115,6 +143,9 @@ type Scan struct {
 	Gives  string // in words
 	Params []int  // the number (0-based) that each parameter of the fragment has in the statement
 	Waits  bool   // with LIMIT: the shards wait for rows that others have locked
+
+	Repeated bool // the Text of its Gather may read its rows again for each row of another query
+	By       *By  // with Gather.Keeps: each row matters on one shard only; nil: on all
 
 	pull     string
 	owned    string   // the same, with ownedMarks in the places of conditions on the rows that count
@@ -219,6 +250,9 @@ func (in *Scan) Text(shard topology.ShardID, foreign []topology.KeyRange) (text 
 	}
 	return Text{SQL: sql, Params: in.Params}, len(foreign) == 0 && in.pick == "", refused
 }
+
+// Scatters reports whether a scan that is a part by itself has no keys.
+func (in *Scan) Scatters() bool { return in.t != nil && in.t.Kind == Scatter }
 
 // OnAnyShard reports whether one backend has all rows: those of the session's temporary tables, or of reference tables.
 func (in *Scan) OnAnyShard() bool { return in.t != nil && in.t.Kind == Any && !in.t.Traits.Single }

@@ -2,8 +2,12 @@ package router
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"strconv"
 	"strings"
+
+	pg "github.com/pganalyze/pg_query_go/v6"
 
 	"shardproxy/topology"
 )
@@ -15,7 +19,8 @@ type Text struct {
 	Sources []int  // the scans or subplans whose rows it reads, in the order of their arrays
 
 	reads   []sourceRef
-	replans bool // it may need marks of its own when it is planned
+	tables  map[int]string // of the sources that are not among Sources: see InTable
+	replans bool           // it may need marks of its own when it is planned
 }
 
 // sourceRef is one place in a Text that reads the rows of a source.
@@ -58,20 +63,42 @@ func (t *Text) Fill(columns [][]Column, array func(i int) string) string {
 		array = func(i int) string { return "$" + strconv.Itoa(len(t.Params)+i+1) }
 	}
 	var marks []string
-	first := 0
-	for _, source := range t.Sources {
-		for _, ref := range t.reads {
-			if ref.source == source {
-				marks = append(marks, sourceMarks(ref.number, columns[source], ref.hidden, func(k int) string { return array(first + k) })...)
-			}
+	for _, ref := range t.reads {
+		first := 0
+		for i := 0; i < len(t.Sources) && t.Sources[i] != ref.source; i++ {
+			first += len(columns[t.Sources[i]])
 		}
-		first += len(columns[source])
+		marks = append(marks, sourceMarks(ref, columns[ref.source], t.tables[ref.source], func(k int) string { return array(first + k) })...)
 	}
 	sql := strings.NewReplacer(marks...).Replace(t.SQL)
 	if t.replans {
 		return strings.ReplaceAll(sql, ownPrefix, "staged_")
 	}
 	return sql
+}
+
+// InTable returns the text that reads a source from a temporary table in place of arrays. See CreateTable.
+func (t Text) InTable(source int, name string) Text {
+	tables := map[int]string{source: name}
+	maps.Copy(tables, t.tables)
+	t.tables, t.Sources = tables, slices.DeleteFunc(slices.Clone(t.Sources), func(s int) bool { return s == source })
+	return t
+}
+
+// CreateTable returns the SQL that creates the table for a source. Its columns are v0, v1 and so on.
+func CreateTable(name string, columns []Column) string {
+	var list strings.Builder
+	for i, c := range columns {
+		if comma(&list, i).WriteString("v" + strconv.Itoa(i) + " " + c.Type); c.Collation != "" {
+			list.WriteString(" COLLATE " + c.Collation)
+		}
+	}
+	return "CREATE TEMPORARY TABLE " + name + " (" + list.String() + ") ON COMMIT DROP"
+}
+
+// isSourceTable reports whether v names a table of CreateTable.
+func isSourceTable(v *pg.RangeVar) bool {
+	return v.Schemaname == topology.TemporarySchema && strings.HasPrefix(v.Relname, topology.RowsTablePrefix)
 }
 
 // RowsOf returns the query that gives the rows of a source.
@@ -95,10 +122,10 @@ func (t *Text) plain(name string, numbered bool) string {
 	return strings.NewReplacer(marks...).Replace(t.SQL)
 }
 
-// sourceMarks gives the marks of a source, each followed by the text that replaces it. array writes the array of a column.
-func sourceMarks(number int, columns []Column, hidden int, array func(column int) string) (marks []string) {
+// sourceMarks gives the marks of a source, each followed by the text that replaces it. Without a table, array writes the array of a column.
+func sourceMarks(ref sourceRef, columns []Column, table string, array func(column int) string) (marks []string) {
 	var source, list, from, values strings.Builder
-	shown := len(columns) - hidden
+	number, shown := ref.number, len(columns)-ref.hidden
 	for i, c := range columns {
 		name := fmt.Sprintf(columnMark, i+1)
 		if i >= shown {
@@ -109,6 +136,8 @@ func sourceMarks(number int, columns []Column, hidden int, array func(column int
 		value := "v" + strconv.Itoa(i)
 		elements, cast := "pg_catalog.text", "::"+c.Type
 		switch {
+		case table != "":
+			cast = ""
 		case c.Raw:
 			elements = "pg_catalog.bytea"
 		case arrayTypes[topology.KeyTypeOf(c.OID)] != "" && (c.Collation == "" || c.Collation == `"default"`): // a plan for the text may find its shards by these values
@@ -118,12 +147,17 @@ func sourceMarks(number int, columns []Column, hidden int, array func(column int
 			source.WriteString(" COLLATE " + c.Collation)
 		}
 		source.WriteString(" AS " + name)
-		comma(&from, i).WriteString("pg_catalog.unnest(" + array(i) + "::" + elements + "[])")
+		if table == "" {
+			comma(&from, i).WriteString("pg_catalog.unnest(" + array(i) + "::" + elements + "[])")
+		}
 		comma(&values, i).WriteString(value)
 		marks = append(marks, fmt.Sprintf(typeMark, number, i+1), c.Type, fmt.Sprintf(averageMark, number, i+1), averageDivisor[c.OID])
 	}
+	if table == "" {
+		table = "ROWS FROM (" + from.String() + ")"
+	}
 	return append(marks, fmt.Sprintf(targetsMark, number), list.String(), fmt.Sprintf(sourceMark, number),
-		"(SELECT "+source.String()+" FROM ROWS FROM ("+from.String()+") AS u("+values.String()+"))")
+		"(SELECT "+source.String()+" FROM "+table+" AS u("+values.String()+"))")
 }
 
 // Collations gives a query for the collations of some columns of pull, which is a fragment with so many columns. The answer is one row

@@ -29,6 +29,7 @@ type Repartition struct {
 	From  *Subplan
 	Draws []Draw // the numbers that each row takes from sequences
 	Each  bool   // RETURNING gives a row for each that is inserted
+	Paged bool   // several statements, each for some of the rows, have the same effect as one
 
 	row   *Planned // INSERT … VALUES of one row, or the MERGE of one: its parameters are those of the statement, and behind them the row's columns
 	given int      // how many parameters the statement has
@@ -279,8 +280,18 @@ func (a *repartitioner) feedRow(f *Repartition, one *pg.InsertStmt, width int) *
 	}
 	c := one.OnConflictClause
 	f.Each = !a.triggering().suppresses(b.t.Tables[0]) && (c == nil || c.Action == pg.OnConflictAction_ONCONFLICT_UPDATE && c.WhereClause == nil)
-	f.row = &Planned{Template: b.t, SQL: b.sql, Literals: b.lits}
+	f.row, f.Paged = &Planned{Template: b.t, SQL: b.sql, Literals: b.lits}, a.insertsInPages(one, b.t)
 	return f.write(n.GetInsertStmt())
+}
+
+// insertsInPages reports whether nothing in an INSERT depends on where the statement ends. AFTER triggers and foreign keys see all its rows, and ON CONFLICT refuses to
+// update a row twice.
+func (a *repartitioner) insertsInPages(s *pg.InsertStmt, t *Template) bool {
+	table := t.Tables[0]
+	fired, known := table.Fired(topology.OnInsert)
+	return known && !slices.ContainsFunc(fired, func(trigger topology.Trigger) bool { return !trigger.Rows }) &&
+		!slices.ContainsFunc(table.ForeignKeys, func(f topology.ForeignKey) bool { return a.schema.ParentOf(&f) == table }) &&
+		s.ReturningList == nil && s.OnConflictClause.GetAction() != pg.OnConflictAction_ONCONFLICT_UPDATE && len(t.Effects.Conflicts) == 0
 }
 
 // write turns the INSERT of one row into that of many.

@@ -74,6 +74,9 @@ type Template struct {
 	Brief   atomic.Bool  // its last read over several shards took little time
 	Widens  atomic.Int32 // so many transactions that begin with it take their snapshots on all shards at once
 
+	// Collected is above 0 if its Gather has run without a broadcast: the weight of the rows, the last time.
+	Collected atomic.Int64
+
 	// Collations has the collations of the columns of subplans, as a shard has named them: []string by the shape of the question.
 	Collations sync.Map
 

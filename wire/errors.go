@@ -41,6 +41,7 @@ const (
 	CodeDuplicateStatement        = "42P05"
 	CodeUndefinedObject           = "42704"
 	CodeDuplicateObject           = "42710"
+	CodeDiskFull                  = "53100"
 	CodeOutOfMemory               = "53200"
 	CodeTooManyConnections        = "53300"
 	CodeIdleInTransaction         = "25P03"

@@ -352,8 +352,11 @@ func (k *checker) limits(l *Limits) {
 	k.between("limits.parser_tokens", l.ParserTokens, 100, 2500)
 	k.between("limits.plan_cache_entries", l.PlanCacheEntries, 1, maxCount)
 	k.between("limits.prepared_statements", l.PreparedStatements, 1, maxCount)
-	k.between("limits.finish_bytes", l.FinishBytes, 64<<10, finishBytesMax)
-	k.between("limits.finish_rows", l.FinishRows, 1, finishRowsMax)
+	if l.FinishBytes != 0 {
+		k.between("limits.finish_bytes", l.FinishBytes, 64<<10, finishBytesMax)
+	}
+	k.between("limits.finish_rows", l.FinishRows, 0, finishRowsMax)
+	k.between("limits.finish_memory", l.FinishMemory, 1, 64<<20)
 	k.between("limits.max_shards", l.MaxShards, 0, maxCount)
 	k.between("limits.max_scatters", l.MaxScatters, 0, maxCount)
 	k.between("limits.scatters_waiting", l.ScattersWaiting, 0, maxCount)
@@ -374,8 +377,8 @@ func (k *checker) limits(l *Limits) {
 const (
 	maxRate        = 1_000_000 // transactions per second; more than a proxy can do
 	slowBytesMax   = 1 << 40
-	finishBytesMax = 512 << 20 // a message of PostgreSQL has at most 1 GB
-	finishRowsMax  = 100_000_000
+	finishBytesMax = 1 << 50
+	finishRowsMax  = 1 << 50
 )
 
 // readMode checks a value of shardproxy.read.

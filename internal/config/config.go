@@ -137,6 +137,7 @@ type Limits struct {
 	PreparedStatements     int      `toml:"prepared_statements"`
 	FinishBytes            int      `toml:"finish_bytes"`
 	FinishRows             int      `toml:"finish_rows"`
+	FinishMemory           int      `toml:"finish_memory"`
 	MaxShards              int      `toml:"max_shards"`
 	MaxScatters            int      `toml:"max_scatters"`
 	ScattersWaiting        int      `toml:"scatters_waiting"`

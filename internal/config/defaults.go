@@ -47,8 +47,7 @@ func Default() *Config {
 			ParserTokens:       2000, // the parser recurses in C, and a chain of about 25,000 tokens overruns its stack
 			PlanCacheEntries:   10_000,
 			PreparedStatements: 1000,
-			FinishBytes:        64 << 20, // for a moment the proxy holds about three times as much
-			FinishRows:         1_000_000,
+			FinishMemory:       4 << 20,
 			ScattersWaiting:    100,
 			ScatterTimeout:     Duration{10 * time.Second},
 			KeyedTables:        []string{},

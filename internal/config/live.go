@@ -56,6 +56,7 @@ const keys = `
 	limits.prepared_statements  live
 	limits.finish_bytes         live
 	limits.finish_rows          live
+	limits.finish_memory        live
 	limits.max_shards           live
 	limits.max_scatters         live
 	limits.scatters_waiting     live

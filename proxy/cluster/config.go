@@ -113,8 +113,9 @@ type Live struct {
 	MessageBytes       int // longest message of a client
 	QueryBytes         int // longest text of a statement
 	PreparedStatements int // of one session
-	FinishBytes        int // how many bytes of rows a statement may collect from several shards
-	FinishRows         int // how many rows it may collect
+	FinishBytes        int // how many bytes of rows a statement may collect from several shards; 0: no limit
+	FinishRows         int // how many rows it may collect; 0: no limit
+	FinishMemory       int // how many bytes of one subplan's rows it keeps in memory
 	Scatters           ScatterLimits
 	UserTransactions   int // transactions of one user at the same time on one shard; 0: no limit
 	KeyTransactions    int // transactions of one shard key at the same time; 0: no limit

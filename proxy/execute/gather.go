@@ -3,6 +3,7 @@ package execute
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"shardproxy/proxy/rowbuf"
 	"shardproxy/router"
@@ -19,7 +20,9 @@ type gathering struct {
 	op      *router.Gather       // the form that fits the types: see router.Gather.Fit
 	on      [][]topology.ShardID // the shards of each scan; none for a narrowed scan
 	needs   Needs
-	reusing bool // an earlier execution has kept the description, so no shard is asked
+	storing []topology.ShardID // where the text runs, if sources may be in tables
+	weighs  bool               // a form with a broadcast may replace it: see weigh
+	reusing bool               // an earlier execution has kept the description, so no shard is asked
 }
 
 // gather runs a router.Gather, or merge if that is not nil and the proxy can merge the rows.
@@ -38,15 +41,21 @@ func (x *executor) gather(ctx context.Context, op *router.Gather, merge *router.
 				return "", err
 			}
 		}
-		tag, err := g.run(ctx, out)
-		switch {
-		case err != nil && g.reusing:
-			op.Keep(nil)
-		case err == nil && !g.reusing:
-			g.keep(&op.Kept, &router.Described{Gather: g.op, Columns: x.columns}, g.types())
-		}
-		return tag, err
+		return g.runAndKeep(ctx, out)
 	})
+}
+
+// runAndKeep is run, and keeps the description for later executions.
+func (g *gathering) runAndKeep(ctx context.Context, out *Sink) (string, error) {
+	op := g.op
+	tag, err := g.run(ctx, out)
+	switch {
+	case err != nil && g.reusing:
+		op.Keep(nil)
+	case err == nil && !g.reusing:
+		g.keep(&op.Kept, &router.Described{Gather: g.op, Columns: g.columns}, g.types())
+	}
+	return tag, err
 }
 
 // chooseEnd says which of the shards runs the final step. It is the lowest shard:
@@ -135,7 +144,11 @@ func (g *gathering) run(ctx context.Context, out *Sink) (string, error) {
 
 // scanAndFinish runs the scans, and then the text. settings, if not nil, gets the answer to RoundTripSettings with the first rows.
 func (g *gathering) scanAndFinish(ctx context.Context, settings *rowbuf.Buffer, out *Sink) (tag string, err error) {
-	bounds := g.bounds
+	if picked, _ := g.op.Pick(); picked < 0 && (!g.op.Broadcast || g.op.Keeps) {
+		g.bounds.Spool = g.shards.Spool()
+		defer g.bounds.Spool.Close()
+	}
+	bounds, whole := g.bounds, g.Template.State.Cursor == "" && (out.Portal == nil || out.Portal.Limit == 0)
 	scan := func() error {
 		g.bounds = bounds
 		if err := g.explained(g.scanAll(ctx, out)); err != nil || settings == nil {
@@ -143,12 +156,20 @@ func (g *gathering) scanAndFinish(ctx context.Context, settings *rowbuf.Buffer, 
 		}
 		return checkRoundTrips(settings, g.types())
 	}
-	switch whole := g.Template.State.Cursor == "" && (out.Portal == nil || out.Portal.Limit == 0); {
-	case g.op.ReadsTables && whole && !g.op.Broadcast:
+	switch g.weighs = whole && out.Copy == nil && g.mayWeigh(); {
+	case g.weighs, g.op.ReadsTables && whole && !g.op.Broadcast:
 		out.Portal = nil // it would end with the snapshot
 		err = g.shards.InOneSnapshot(ctx, func() (err error) {
-			if err = scan(); err == nil {
-				tag, err = g.finalStep(ctx, out)
+			err = scan()
+			if form, ok := err.(lighterForm); ok {
+				if tag, err = g.runInstead(ctx, form, out); err != errNotLighter {
+					return err
+				}
+				g.weighs = false
+				err = scan()
+			}
+			if err == nil {
+				tag, err = g.finish(ctx, whole, out)
 			}
 			return err
 		})
@@ -158,13 +179,10 @@ func (g *gathering) scanAndFinish(ctx context.Context, settings *rowbuf.Buffer, 
 	default:
 		err = scan()
 	}
-	switch {
-	case err != nil:
+	if err != nil {
 		return "", err
-	case g.op.Broadcast:
-		return g.runNested(ctx, &router.Subplan{Text: g.op.Text, Writes: g.op.Writes}, g.takeArrays(), g.formats(), out)
 	}
-	return g.finalStep(ctx, out)
+	return g.finish(ctx, whole, out)
 }
 
 // describeOrReuse is describe, unless an earlier execution has kept a description that holds. It returns that description.
@@ -251,16 +269,9 @@ func (g *gathering) describeScans(ctx context.Context) error {
 	return nil
 }
 
-// takeArrays turns the collected rows into arrays, and frees their memory.
-func (g *gathering) takeArrays() [][]byte {
-	arrays := g.arrays(&g.op.Text)
-	clear(g.sources)
-	return arrays
-}
-
-// finalStep runs the text on the first shard, over the rows of all shards.
-func (g *gathering) finalStep(ctx context.Context, out *Sink) (string, error) {
-	if !g.reusing {
+// finish runs the text over the rows of the scans. whole says that it gives all its rows at once.
+func (g *gathering) finish(ctx context.Context, whole bool, out *Sink) (tag string, err error) {
+	if !g.reusing && (!g.op.Broadcast || g.op.Keeps) {
 		fields, err := g.fieldsOf(ctx, g.prepare(&g.op.Text, 0))
 		if err != nil {
 			return "", err
@@ -269,14 +280,42 @@ func (g *gathering) finalStep(ctx context.Context, out *Sink) (string, error) {
 			return "", router.NotCombinable("the last step would give it columns of other types")
 		}
 	}
-	if out.Copy != nil {
-		return g.copyOut(ctx, &g.op.Text, out)
-	}
-	f, err := g.fragment(g.first, &g.op.Text, g.takeArrays(), g.formats())
+	text, err := g.store(ctx)
 	if err != nil {
 		return "", err
 	}
-	if f.Reused = g.Template.State.Cursor == ""; !f.Reused {
+	drops := g.tables != nil && whole && g.shards.State().InTransaction // else they vanish with the transaction
+	if drops {
+		out.Portal = nil // it would keep the tables in use
+	}
+	if g.op.Broadcast {
+		tag, err = g.runNested(ctx, &router.Subplan{Text: text, Writes: g.op.Writes}, g.takeArrays(&text), g.formats(), out)
+	} else {
+		tag, err = g.finalStep(ctx, &text, out)
+	}
+	if err == nil && drops {
+		err = g.onStoring(ctx, Fragment{SQL: "DROP TABLE " + strings.Join(g.tables, ", ")})
+	}
+	return tag, err
+}
+
+// takeArrays turns the collected rows into arrays, and frees their memory.
+func (g *gathering) takeArrays(text *router.Text) [][]byte {
+	arrays := g.arrays(text)
+	clear(g.sources)
+	return arrays
+}
+
+// finalStep runs a text on the first shard, over the rows of all shards.
+func (g *gathering) finalStep(ctx context.Context, text *router.Text, out *Sink) (string, error) {
+	if out.Copy != nil {
+		return g.copyOut(ctx, text, out)
+	}
+	f, err := g.fragment(g.first, text, g.takeArrays(text), g.formats())
+	if err != nil {
+		return "", err
+	}
+	if f.Reused = g.Template.State.Cursor == "" && g.tables == nil; g.Template.State.Cursor != "" {
 		f.Prepared.SQL = g.SQL[:g.Template.Utility.Prepare.Body.Start] + " " + f.Prepared.SQL
 	}
 	return g.shards.Send(ctx, Batch{Fragments: []Fragment{f}, Order: Final}, out)

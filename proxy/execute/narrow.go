@@ -41,6 +41,9 @@ func (g *gathering) scanNarrowed(ctx context.Context) error {
 			}
 			scans = append(scans, more...)
 		}
+		if err := g.weigh(ctx, scans); err != nil {
+			return err
+		}
 		fragments, err := g.fragmentsOfScans(scans)
 		if err == nil {
 			err = g.shards.Collect(ctx, fragments)
@@ -57,7 +60,10 @@ func (g *gathering) scanNarrowed(ctx context.Context) error {
 // as PostgreSQL does for a table of which it reads no row.
 func (g *gathering) narrowedScans(ctx context.Context, n router.Narrowing) (scans []shardScan, err error) {
 	scan, shards := n.Form, []topology.ShardID{g.first}
-	values, count := g.valuesOf(n.Values)
+	values, count, err := g.valuesOf(n.Values)
+	if err != nil {
+		return nil, err
+	}
 	if len(values) > narrowingMax || n.Broad && count > broadValuesMax {
 		scan, values = g.op.Scans[n.Scan], nil
 	}
@@ -126,32 +132,39 @@ func (p narrowedParams) ParamType(i int) uint32 {
 }
 
 // valuesOf returns the distinct values of some columns as the text of an array, and their number. It leaves out NULL.
-func (g *gathering) valuesOf(columns []router.ColumnRef) (array []byte, count int) {
+func (g *gathering) valuesOf(columns []router.ColumnRef) (array []byte, count int, err error) {
 	seen := map[string]bool{}
 	separator := byte('{')
 	for _, c := range columns {
-		rows := &g.sources[c.Scan]
-		if rows.Rows == 0 {
-			continue
-		}
-		for left := rows.Columns[c.Number]; len(left) > 0 && len(array) <= narrowingMax; {
-			e := rowbuf.Element(&left)
-			if rowbuf.IsNull(e) || seen[string(e)] {
-				continue
+		for rows, err := range g.sources[c.Scan].Pages() {
+			if err != nil {
+				return nil, 0, err
 			}
-			seen[string(e)] = true
-			array, separator = append(array, separator, '"'), ','
-			for _, b := range e[4:] {
-				if b == '"' || b == '\\' {
-					array = append(array, '\\')
+			if rows.Rows == 0 || len(array) > narrowingMax {
+				break
+			}
+			for left := rows.Columns[c.Number]; len(left) > 0 && len(array) <= narrowingMax; {
+				if e := rowbuf.Element(&left); !rowbuf.IsNull(e) && !seen[string(e)] {
+					seen[string(e)] = true
+					array, separator = appendQuoted(append(array, separator), e[4:]), ','
 				}
-				array = append(array, b)
 			}
-			array = append(array, '"')
 		}
 	}
 	if array == nil {
-		return []byte("{}"), 0
+		return []byte("{}"), 0, nil
 	}
-	return append(array, '}'), len(seen)
+	return append(array, '}'), len(seen), nil
+}
+
+// appendQuoted appends an element to the text of an array.
+func appendQuoted(array, value []byte) []byte {
+	array = append(array, '"')
+	for _, b := range value {
+		if b == '"' || b == '\\' {
+			array = append(array, '\\')
+		}
+		array = append(array, b)
+	}
+	return append(array, '"')
 }

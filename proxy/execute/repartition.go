@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"shardproxy/proxy/backend"
@@ -38,30 +39,50 @@ func (x *executor) repartition(ctx context.Context, op *router.Repartition, out 
 		return "", err
 	}
 	r := &repartitioning{executor: x, op: op}
-	return x.transact(ctx, Needs{Template: query.Template, Shards: query.Shards, Writes: true}, func() (string, error) {
-		if err := r.read(ctx, out); err != nil {
+	spool := x.shards.Spool()
+	defer spool.Close()
+	return x.transact(ctx, Needs{Template: query.Template, Shards: query.Shards, Writes: true}, func() (tag string, err error) {
+		if err := r.describeWrite(ctx, out); err != nil {
 			return "", err
 		}
-		partitions, err := r.partition(ctx)
-		if err != nil {
+		bounds := x.bounds
+		if op.Paged {
+			bounds.Spool = spool
+		}
+		r.sources, r.columns = make([]rowbuf.Buffer, 1), make([][]router.Column, 1)
+		if _, err := r.collectSubplan(ctx, 0, op.From, asText, &bounds); err != nil {
 			return "", err
 		}
-		return r.write(ctx, partitions, out)
+		rows, columns, written := r.sources[0], r.columns[0], int64(0)
+		for page, err := range rows.Pages() {
+			if err == nil {
+				r.sources[0], r.columns[0], r.bounds = *page, columns, x.shards.State().Bounds
+				tag, err = r.writePage(ctx, out)
+			}
+			if err != nil || !rows.Spooled() {
+				return tag, err
+			}
+			_, count, _ := wire.SplitTag(tag)
+			written += count
+		}
+		return "INSERT 0 " + strconv.FormatInt(written, 10), nil
 	})
 }
 
-// read runs the query, and adds the numbers that its rows take from sequences.
-func (r *repartitioning) read(ctx context.Context, out *Sink) error {
-	if err := r.describeWrite(ctx, out); err != nil {
-		return err
+// writePage writes the rows of the source, with the numbers that they take from sequences.
+func (r *repartitioning) writePage(ctx context.Context, out *Sink) (string, error) {
+	if len(r.op.Draws) > 0 {
+		numbers, err := r.shards.Number(ctx, r.first, r.op.Draws, &r.sources[0])
+		if err != nil {
+			return "", err
+		}
+		r.columns[0] = slices.Concat(r.columns[0], numbers)
 	}
-	r.sources, r.columns = make([]rowbuf.Buffer, 1), make([][]router.Column, 1)
-	if _, err := r.collectSubplan(ctx, 0, r.op.From, asText); err != nil || len(r.op.Draws) == 0 {
-		return err
+	partitions, err := r.partition(ctx)
+	if err != nil {
+		return "", err
 	}
-	numbers, err := r.shards.Number(ctx, r.first, r.op.Draws, &r.sources[0])
-	r.columns[0] = append(r.columns[0], numbers...)
-	return err
+	return r.write(ctx, partitions, out)
 }
 
 // partition gives each row to the shard that owns its key. For a reference table every shard gets all rows. If the query has no rows, its first shard

@@ -86,7 +86,12 @@ func (g *gathering) fragmentOfShard(scans []shardScan) (Fragment, error) {
 }
 
 // scanAll fills sources.
-func (g *gathering) scanAll(ctx context.Context, out *Sink) error {
+func (g *gathering) scanAll(ctx context.Context, out *Sink) (err error) {
+	defer func() {
+		if _, replaced := err.(lighterForm); g.op.Broadcasts != nil && !replaced {
+			g.Template.Collected.Store(int64(g.collected()) + 1)
+		}
+	}()
 	g.sources = make([]rowbuf.Buffer, len(g.op.Scans))
 	for i, scan := range g.op.Scans {
 		g.sources[i] = rowbuf.Buffer{Gives: scan.Gives, Bounds: &g.bounds}
@@ -121,6 +126,9 @@ func (g *gathering) scan(ctx context.Context, only bool) error {
 		for _, shard := range g.on[i] {
 			scans = append(scans, shardScan{Scan: scan, shard: shard, source: i})
 		}
+	}
+	if err := g.weigh(ctx, scans); err != nil {
+		return err
 	}
 	fragments, err := g.fragmentsOfScans(scans)
 	if err != nil {

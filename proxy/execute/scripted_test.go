@@ -89,10 +89,13 @@ func (s *scripted) plan(sql string, bind *wire.Bind) (*Statement, error) {
 func (s *scripted) State() State {
 	state := State{
 		Snap: s.snap, Args: &s.args, Entries: &s.entries, InTransaction: s.is("in a transaction"), ShardsAtOnce: 64, BindsCuts: s.is("binds cuts"),
-		Bounds: rowbuf.Bounds{RowsMax: 4, BytesMax: 1000},
+		Memory: 1000, Bounds: rowbuf.Bounds{RowsMax: 4, BytesMax: 1000, RowsSpooled: 4, BytesSpooled: 1000},
 	}
 	if s.is("no limits") {
-		state.Bounds.RowsMax = math.MaxInt
+		state.Bounds.RowsMax, state.Bounds.RowsSpooled = math.MaxInt, math.MaxInt
+	}
+	if s.is("little memory") {
+		state.Memory, state.Bounds.RowsSpooled = 20, math.MaxInt
 	}
 	if s.is("one shard at once") {
 		state.ShardsAtOnce = 1
@@ -100,11 +103,21 @@ func (s *scripted) State() State {
 	return state
 }
 
-func (*scripted) AnyShard() topology.ShardID           { return 0 }
-func (*scripted) ISODates() bool                       { return false }
-func (*scripted) Expects([]byte) bool                  { return true }
-func (*scripted) Deny(*wire.Error) func()              { return func() {} }
-func (*scripted) LookUp(context.Context) (bool, error) { return false, nil }
+func (s *scripted) Spool() *rowbuf.Spool {
+	return &rowbuf.Spool{PageBytes: s.State().Memory, Blocks: func() {}}
+}
+
+func (*scripted) AllowTables(context.Context, []topology.ShardID, *wire.Error) (string, error) {
+	return topology.RowsTablePrefix + "x_", nil
+}
+
+func (*scripted) SharesSnapshot() bool                                { return false }
+func (*scripted) TableShard(wanted topology.ShardID) topology.ShardID { return wanted }
+func (*scripted) AnyShard() topology.ShardID                          { return 0 }
+func (*scripted) ISODates() bool                                      { return false }
+func (*scripted) Expects([]byte) bool                                 { return true }
+func (*scripted) Deny(*wire.Error) func()                             { return func() {} }
+func (*scripted) LookUp(context.Context) (bool, error)                { return false, nil }
 
 func (s *scripted) Nest(_ context.Context, q Nested) (*Statement, Shards, error) {
 	inner := &scripted{script: s.script, indent: s.indent + "    "}
@@ -210,6 +223,8 @@ func (s *scripted) run(f *Fragment, add func(body []byte) error) (string, error)
 	case f.Prepared != nil && f.Bind == nil:
 		s.note("  %s: parse the statement", shard)
 		return "", nil
+	case f.Data != nil:
+		s.note("  %s: %s %q", shard, sql, f.Data)
 	case sql != "":
 		s.note("  %s: %s%s", shard, arrayRows.ReplaceAllString(sql, "(…)"), params)
 	}

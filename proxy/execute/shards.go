@@ -23,6 +23,8 @@ type Shards interface {
 	Transact(ctx context.Context, needs Needs, steps func() (tag string, err error)) (string, error)
 	// InOneSnapshot calls read, whose fragments then see the same transactions if the session can arrange that. It may call read again, unless that has called Send.
 	InOneSnapshot(ctx context.Context, read func() error) error
+	// SharesSnapshot reports whether a read loses nothing by taking two steps within InOneSnapshot in place of one.
+	SharesSnapshot() bool
 
 	// Describe returns the types of a text's parameters, and its RowDescription or NoData. The client gets the errors in its own text directly.
 	Describe(ctx context.Context, shard topology.ShardID, text *backend.Statement, clients bool) (params, answer []byte, err error)
@@ -48,8 +50,19 @@ type Shards interface {
 	// Answer gives a sink the RowDescription, if it still lacks that, and rows. rows may be nil.
 	Answer(out *Sink, rows *rowbuf.Buffer) error
 
+	Storage
 	Conflicts
 	Moves
+}
+
+// Storage has what rows need that are too many for memory.
+type Storage interface {
+	// Spool returns a new Spool, which the caller must close.
+	Spool() *rowbuf.Spool
+	// TableShard returns the shard that may get a temporary table in place of the wanted one. Mostly these are the same.
+	TableShard(wanted topology.ShardID) topology.ShardID
+	// AllowTables returns how the names of new temporary tables on these shards must begin. If there can be none, it returns "" and otherwise, which may be nil.
+	AllowTables(ctx context.Context, shards []topology.ShardID, otherwise *wire.Error) (prefix string, err error)
 }
 
 // Conflicts has what INSERT … ON CONFLICT needs, whose rows must find rows of other shards.
@@ -86,6 +99,7 @@ type State struct {
 
 	Turn         uint // differs between sessions and between statements
 	ShardsAtOnce int  // that may work for one read
+	Memory       int  // how many bytes of a source are few
 	Bounds       rowbuf.Bounds
 }
 
@@ -127,10 +141,12 @@ type Fragment struct {
 	Restore func(*wire.Error)
 
 	// For Send:
-	Rows  []int      // INSERT: the numbers of the statement's rows that the shard gets, from 0
-	Trial []Fragment // runs before all fragments, and is rolled back: see router.Template.Joined
+	Stored bool       // SQL reads tables of collected rows, so no Sync may come before it
+	Rows   []int      // INSERT: the numbers of the statement's rows that the shard gets, from 0
+	Trial  []Fragment // runs before all fragments, and is rolled back: see router.Template.Joined
 
 	// For Queue and Collect:
+	Data []byte         // of COPY … FROM STDIN
 	Into *rowbuf.Buffer // nil: its rows are dropped
 	Tag  *string        // receives the command tag of a shard's last fragment; may be nil
 
@@ -147,6 +163,7 @@ const (
 	Writes
 	WritesFirst // and the client gets the notices of its triggers
 	RollsBack   // to a savepoint
+	Stores      // it fills or drops a table of collected rows
 )
 
 // Batch is the fragments of one statement.

@@ -27,7 +27,11 @@ func (x *executor) steps(ctx context.Context, op *router.Steps, out *Sink) (stri
 			if i == last {
 				formats = x.formats()
 			}
-			if tag, err = x.collectSubplan(ctx, i, step, formats); err != nil {
+			bounds := &x.bounds
+			if !step.Writes { // a query has the limits that it has by itself
+				bounds = new(x.shards.State().Bounds)
+			}
+			if tag, err = x.collectSubplan(ctx, i, step, formats, bounds); err != nil {
 				return "", err
 			}
 		}
@@ -54,7 +58,7 @@ func (x *executor) copySource(ctx context.Context, source int, out *Sink) (strin
 }
 
 // collectSubplan runs a subplan, whose rows become source i.
-func (x *executor) collectSubplan(ctx context.Context, i int, sub *router.Subplan, formats []byte) (string, error) {
+func (x *executor) collectSubplan(ctx context.Context, i int, sub *router.Subplan, formats []byte, bounds *rowbuf.Bounds) (string, error) {
 	if sub.Shape != nil {
 		shape, err := x.fragment(x.first, sub.Shape, x.arrays(sub.Shape), asText)
 		if err != nil {
@@ -68,9 +72,6 @@ func (x *executor) collectSubplan(ctx context.Context, i int, sub *router.Subpla
 			return "", notCombinable(err)
 		}
 	}
-	x.sources[i] = rowbuf.Buffer{Gives: sub.Gives, Bounds: &x.bounds}
-	if !sub.Writes { // a query has the limits that it has by itself
-		x.sources[i].Bounds = new(x.shards.State().Bounds)
-	}
+	x.sources[i] = rowbuf.Buffer{Gives: sub.Gives, Bounds: bounds}
 	return x.runNested(ctx, sub, x.arrays(&sub.Text), formats, &Sink{Rows: &x.sources[i]})
 }

@@ -1,10 +1,14 @@
 // Package rowbuf holds rows that travel from shards through the proxy to other shards, within limits.
 //
 //	DataRow ──Add──► Buffer, column by column ──Arrays──► one parameter of Bind for each column
+//	                    │                 ▲
+//	                    └──► Spool ──Pages┘  ──AppendCSV──► the data of COPY
 package rowbuf
 
 import (
+	"bytes"
 	"encoding/binary"
+	"encoding/hex"
 	"iter"
 	"math"
 	"slices"
@@ -25,7 +29,9 @@ type Buffer struct {
 	// Spill, if set, takes the rows that have come so far before the next one would exceed Bounds. Then they are dropped, and Bounds counts from zero.
 	Spill func() error
 
-	arms []Arm // see Union
+	arms  []Arm  // see Union
+	pages []page // the first rows, if Columns lacks them: see Bounds.Spool
+	held  int    // bytes that Add has put into Columns
 }
 
 // Arm is a Buffer that takes some rows of a router.Union, with its number of columns.
@@ -49,14 +55,29 @@ type Bounds struct {
 	rows, RowsMax   int
 	Bytes, BytesMax int
 	Full            bool // a limit was exceeded: further rows are dropped
+
+	// Spool, if set, takes the rows that a Buffer should not keep in memory. Then these limits apply in place of the others.
+	Spool                     *Spool
+	RowsSpooled, BytesSpooled int
+}
+
+// FitMemory reports whether all rows may be in memory at the same time.
+func (b *Bounds) FitMemory() bool { return b.rows <= b.RowsMax && b.Bytes <= b.BytesMax }
+
+func (b *Bounds) limits() (rows, bytes int) {
+	if b.Spool != nil {
+		return b.RowsSpooled, b.BytesSpooled
+	}
+	return b.RowsMax, b.BytesMax
 }
 
 // Exceeded returns the error for the limit that was exceeded, with advice to need less. gives says what the rows are.
-func (b *Bounds) Exceeded(gives string) error {
-	e := wire.Errorf(wire.CodeOutOfMemory, "this statement needs more than %d rows of the shards at one place", b.RowsMax).
+func (b *Bounds) Exceeded(gives string) *wire.Error {
+	rows, bytes := b.limits()
+	e := wire.Errorf(wire.CodeOutOfMemory, "this statement needs more than %d rows of the shards at one place", rows).
 		WithHint("Add a condition on the rows, or raise limits.finish_rows.")
-	if b.Bytes > b.BytesMax {
-		e = wire.Errorf(wire.CodeOutOfMemory, "this statement needs more than %d bytes of the shards at one place", b.BytesMax).
+	if b.Bytes > bytes || b.rows <= rows {
+		e = wire.Errorf(wire.CodeOutOfMemory, "this statement needs more than %d bytes of the shards at one place", bytes).
 			WithHint("Add a condition on the rows, or raise limits.finish_bytes.")
 	}
 	e.Detail = "These are " + gives + "."
@@ -116,7 +137,8 @@ func (p *Buffer) add(n int, body []byte) error {
 	}
 	p.Rows++
 	b.rows++
-	if b.Bytes += size; b.Bytes > b.BytesMax || b.rows > b.RowsMax {
+	b.Bytes += size
+	if rows, bytes := b.limits(); b.Bytes > bytes || b.rows > rows {
 		b.Full = true
 		p.Columns = nil
 		return b.Exceeded(p.Gives)
@@ -138,6 +160,9 @@ func (p *Buffer) add(n int, body []byte) error {
 		}
 		p.Columns[i] = append(p.Columns[i], body[:size]...)
 		body = body[size:]
+	}
+	if p.held += size; b.Spool != nil && p.held > b.Spool.PageBytes {
+		return p.writePage()
 	}
 	return nil
 }
@@ -255,6 +280,27 @@ func (p *Buffer) Literals(columns int) []string {
 		list[i] = text.String() + "}'"
 	}
 	return list
+}
+
+// AppendCSV appends a row as COPY reads it in format CSV. That needs no backslash, which is a part of some characters in some client encodings.
+func AppendCSV(dst []byte, row [][]byte, columns []router.Column) []byte {
+	for i, e := range row {
+		if i > 0 {
+			dst = append(dst, ',')
+		}
+		switch value := e[4:]; {
+		case IsNull(e):
+		case columns[i].Raw:
+			dst = hex.AppendEncode(append(dst, `\x`...), value)
+		default:
+			dst = append(dst, '"')
+			for at := bytes.IndexByte(value, '"'); at >= 0; at = bytes.IndexByte(value, '"') {
+				dst, value = append(append(dst, value[:at+1]...), '"'), value[at+1:]
+			}
+			dst = append(append(dst, value...), '"')
+		}
+	}
+	return append(dst, '\n')
 }
 
 // Element removes the first element from a column, and returns it.

@@ -171,7 +171,7 @@ func (s *backends) joinTransaction(l *lane) error {
 // noteJoined notes that a lane's next statement begins the session's transaction.
 func (s *backends) noteJoined(l *lane) {
 	l.joined, l.joinedAt, l.stamped, l.role = l.conn.Settings, s.tx.Sequence, l.conn.Epoch, ""
-	l.begun, l.joinedIn, l.branch = true, l.usedIn, branch{}
+	l.begun, l.joinedIn, l.branch = true, l.usedIn, branch{decides: l.decides}
 	if s.tx.schema == nil {
 		s.tx.schema = s.cluster.Snapshot().Schema
 	}

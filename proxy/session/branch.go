@@ -20,7 +20,7 @@ type branch struct {
 
 	agrees  bool // its snapshot agrees with those of the other such lanes: see planner.agree
 	anchors bool // among the lanes that agree, this one runs the statements that any shard can answer
-	decides bool // PostgreSQL cannot prepare it, as it has declared a cursor WITH HOLD
+	decides bool // PostgreSQL cannot prepare it, as it has declared a cursor WITH HOLD, or has a table of collected rows
 	read    bool // it has read rows or entries
 
 	// Statements for entries do a part of the commit in two phases ahead. These are names of that commit: see conversation.gidFor.

@@ -37,6 +37,8 @@ func (s *statement) queueOwn(l *lane, f *execute.Fragment) {
 	s.answers.sendParse(l, prepared, parseProbe)
 	switch {
 	case f.Bind == nil:
+	case f.Data != nil:
+		l.copyIn(prepared.Name, f.Data)
 	case f.Into == nil:
 		l.runOwn(prepared.Name, f.Bind, executeHidden)
 	default:
@@ -63,6 +65,9 @@ func (s *statement) Collect(ctx context.Context, fragments []execute.Fragment) e
 		return err
 	}
 	for wave := range slices.Chunk(shards, s.quota.readsAtOnce()) {
+		if err := s.canceled(); err != nil {
+			return err
+		}
 		held, n := len(s.lanes), 0
 		for n < len(fragments) && slices.Contains(wave, fragments[n].Shard) {
 			n++
@@ -77,6 +82,14 @@ func (s *statement) Collect(ctx context.Context, fragments []execute.Fragment) e
 			return err
 		}
 		fragments = fragments[n:]
+	}
+	return nil
+}
+
+// canceled returns an error if a cancel has arrived since the statement began.
+func (s *statement) canceled() error {
+	if s.presence.cancels.Load() != s.cancels {
+		return backend.ErrCanceled
 	}
 	return nil
 }

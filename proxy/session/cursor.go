@@ -89,7 +89,7 @@ func (s *control) noteCursor(t *router.Template, shard topology.ShardID, head []
 		s.tx.declared[t.State.Cursor] = -1
 	}
 	s.lanes[i].keep(keepsCursors)
-	s.lanes[i].decides = s.tx.Open
+	s.lanes[i].decides = s.lanes[i].decides || s.tx.Open
 }
 
 // forgetCursor forgets a cursor that is closed, and unpins its backend if no other cursor needs it.

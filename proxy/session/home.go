@@ -25,6 +25,9 @@ func (s *backends) anyShard() topology.ShardID {
 	if l := s.holder(); l != nil {
 		return l.shard
 	}
+	if i := slices.IndexFunc(s.lanes, func(l *lane) bool { return l.decides }); i >= 0 { // no other backend may get a temporary table
+		return s.lanes[i].shard
+	}
 	// The snapshots of shards differ in their copies of a reference table. A stream of changes continues that of the first shard.
 	if s.tx.Has(func(e transaction.Logged) bool { return e.Snapshots != nil }) {
 		return 0

@@ -315,6 +315,18 @@ func (l *lane) runHeaded(statement string, bind []byte, r reply, headed bool) {
 	l.executeOwn(ownPortal, r, headed)
 }
 
+// copyIn runs a prepared COPY … FROM STDIN with all its data. A server that refuses the statement ignores the data.
+func (l *lane) copyIn(statement string, data []byte) {
+	l.send(func(dst []byte) []byte {
+		return wire.AppendHead(wire.AppendExecute(wire.AppendBind(dst, ownPortal, statement, bindNothing), ownPortal, 0), 'd', len(data))
+	})
+	l.conn.Write(data)
+	l.send(func(dst []byte) []byte { return wire.AppendEmpty(dst, 'c') })
+	l.await(bindHidden)
+	l.await(executeHidden)
+	l.closeOwn(ownPortal)
+}
+
 // executeOwn runs a portal of the proxy's own to its end, and closes it.
 func (l *lane) executeOwn(portal string, r reply, headed bool) {
 	if headed {

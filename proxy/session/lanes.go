@@ -81,6 +81,7 @@ func (s *inUse) drop(l *lane) {
 
 // cancel cancels what the session's backends run, and what the session waits for. It is called from other goroutines.
 func (s *inUse) cancel(ctx context.Context) {
+	s.presence.cancels.Add(1)
 	s.presence.mu.Lock()
 	var busy []*backend.Conn
 	for _, l := range s.lanes {

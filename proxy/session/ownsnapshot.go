@@ -49,6 +49,11 @@ func (s *statement) InOneSnapshot(ctx context.Context, read func() error) error 
 	return read()
 }
 
+// SharesSnapshot implements execute.Shards.
+func (s *statement) SharesSnapshot() bool {
+	return s.mayOwnSnapshot() || s.tx.snapshots.own || !s.bindsCuts() || len(s.admitted) > s.quota.readsAtOnce()
+}
+
 // mayOwnSnapshot reports whether the statement is a read in READ COMMITTED that no other statement has preceded in its transaction.
 func (s *statement) mayOwnSnapshot() bool {
 	return s.stmt.sole && !s.tx.Open && !s.Nested && !s.Template.Traits.Write && s.parameters.takesCuts() && len(s.admitted) <= s.quota.readsAtOnce()

@@ -28,6 +28,7 @@ type presence struct {
 	keeps   atomic.Uint32  // for which state (kept) the session keeps backends, since the end of its last transaction
 	victim  atomic.Uint64  // 1 + the round that was cancelled to end a deadlock, 0 for none
 	overdue atomic.Uint64  // the same for a statement that has reached its time limit
+	cancels atomic.Uint32  // counts the cancels. A backend ignores one that arrives between two steps of a statement
 	ending  *wire.Error    // why rouse has ended the session; guarded by mu
 	cut     atomic.Bool    // interrupt has been called; changed under mu
 	seen    sight          // what steadyFor saw last; guarded by the mu of cluster.sessions

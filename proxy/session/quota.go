@@ -3,6 +3,7 @@ package session
 import (
 	"cmp"
 	"context"
+	"math"
 	"slices"
 	"strings"
 
@@ -130,8 +131,19 @@ func (s *quota) readsAtOnce() int {
 func (s *quota) collectBounds() rowbuf.Bounds {
 	live := s.cluster.Live()
 	own := s.limitsOf(live)
-	return rowbuf.Bounds{BytesMax: cmp.Or(own.FinishBytes, live.FinishBytes), RowsMax: cmp.Or(own.FinishRows, live.FinishRows)}
+	bytes, rows := cmp.Or(own.FinishBytes, live.FinishBytes), cmp.Or(own.FinishRows, live.FinishRows)
+	return rowbuf.Bounds{
+		BytesMax: min(cmp.Or(bytes, bytesInMemory), bytesInMessage), RowsMax: cmp.Or(rows, rowsInMemory),
+		BytesSpooled: cmp.Or(bytes, math.MaxInt), RowsSpooled: cmp.Or(rows, math.MaxInt),
+	}
 }
+
+// These limit rows that must be in memory at the same time, unless an operator sets other limits.
+const (
+	bytesInMemory  = 64 << 20 // for a moment the proxy holds about three times as much
+	rowsInMemory   = 1_000_000
+	bytesInMessage = 512 << 20 // a message of PostgreSQL has at most 1 GB
+)
 
 // endScatter ends the session's turn for statements over several shards, if it has one.
 func (s *quota) endScatter() {

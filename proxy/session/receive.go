@@ -186,6 +186,9 @@ func (s *answers) answer(l *lane) error {
 				s.passNotice(l, m)
 			}
 		case 'G':
+			if want == executeHidden { // see copyIn
+				continue
+			}
 			l.pushed = false // during COPY a server ignores Flush
 			if err := s.pumpCopy(l, m, want); err != nil {
 				return err

@@ -30,7 +30,7 @@ func (s *several) runPortal(ctx context.Context, at *portal, portal execute.Port
 }
 
 func (s *several) statementOf(t *router.Template, shards []topology.ShardID, sql string, bound *boundPortal) *statement {
-	st := &statement{several: s, Statement: &execute.Statement{Template: t, SQL: sql, Shards: slices.Clone(shards)}}
+	st := &statement{several: s, cancels: s.presence.cancels.Load(), Statement: &execute.Statement{Template: t, SQL: sql, Shards: slices.Clone(shards)}}
 	if bound != nil {
 		st.Prepared, st.Bind = bound.statement, &bound.message
 	}

@@ -29,6 +29,7 @@ type statement struct {
 	writes  bool
 	checked bool // a nested statement whose caller sees to checkAfter
 
+	cancels  uint32             // presence.cancels when it began
 	admitted []topology.ShardID // the shards for which the user's limits were checked
 	final    *lane              // see execute.Needs
 	numbered bool               // beforeNumbers was called
@@ -50,7 +51,7 @@ func (s *sender) State() execute.State {
 		Snap: s.stmt.snap, Latest: s.cluster.Snapshot(), Args: &s.stmt.args, Entries: &s.stmt.entries,
 		ForeignEncoding: s.parameters.foreign, IgnoresHold: s.ignoresHold, IgnoresEntries: s.parameters.env.Asks,
 		InTransaction: s.tx.Open, OnReplicas: s.reads.now.From != topology.ReadUnset, BindsCuts: s.bindsCuts(),
-		ShardsAtOnce: s.quota.readsAtOnce(), Bounds: s.quota.collectBounds(), Turn: uint(s.home.shard) + uint(s.round.Load()),
+		Memory: s.cluster.Live().FinishMemory, ShardsAtOnce: s.quota.readsAtOnce(), Bounds: s.quota.collectBounds(), Turn: uint(s.home.shard) + uint(s.round.Load()),
 	}
 }
 
@@ -77,7 +78,7 @@ func (s *statement) Nest(ctx context.Context, q execute.Nested) (*execute.Statem
 	if err != nil {
 		return nil, nil, err
 	}
-	inner.inWrite, inner.portal = s.inWrite || s.writes, s.portal
+	inner.inWrite, inner.portal, inner.cancels = s.inWrite || s.writes, s.portal, s.cancels
 	_, isStep := s.Plan.(*router.Steps)
 	inner.limited = s.limited || isStep && !s.Nested
 	return inner.Statement, inner, nil
@@ -101,7 +102,7 @@ func (s *several) nest(ctx context.Context, q execute.Nested) (*statement, error
 			if !s.planner.fitsOneShard(st.Template, shards) && (!q.Query || len(shards) > 1) {
 				err = s.plan(st, router.Use{})
 			}
-			return &statement{several: s, Statement: st, literals: planned.Literals, query: q.Query && len(st.Template.Effects.Reservations) == 0}, err
+			return &statement{several: s, Statement: st, cancels: s.presence.cancels.Load(), literals: planned.Literals, query: q.Query && len(st.Template.Effects.Reservations) == 0}, err
 		}
 		if !looksUp(err) {
 			return nil, err

@@ -13,6 +13,9 @@ import (
 
 // Send implements execute.Shards.
 func (s *statement) Send(ctx context.Context, b execute.Batch, out *execute.Sink) (string, error) {
+	if err := s.canceled(); err != nil {
+		return "", err
+	}
 	switch {
 	case out.Rows != nil && s.query:
 		return s.collectQuery(ctx, b, out.Rows)
@@ -79,8 +82,7 @@ func (s *sender) divert(into *rowbuf.Buffer, send func() (string, error)) (strin
 	tag, err := send()
 	s.client.Keep = outer
 	if len(pending) > 0 && full == nil { // one row was too long
-		into.Bounds.Bytes = into.Bounds.BytesMax + 1
-		full = into.Bounds.Exceeded(into.Gives)
+		full = (&rowbuf.Bounds{BytesMax: into.Bounds.BytesMax}).Exceeded(into.Gives)
 	}
 	return tag, cmp.Or(err, full)
 }
@@ -117,7 +119,9 @@ func (s *statement) sendFinal(ctx context.Context, f execute.Fragment, out *exec
 	}
 	switch {
 	case out.Copy != nil:
+		l.synced = l.synced || f.Stored
 		l.query(f.SQL, queryTag)
+		l.synced = !f.Stored
 		if err = s.copyFrom(l, out.Copy.Stmt, true, true); err == nil {
 			err = restored(s.answers.receive(l), execute.NoPosition)
 		}

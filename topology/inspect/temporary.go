@@ -29,6 +29,7 @@ const TemporariesSQL = `
 	LEFT JOIN pg_catalog.pg_class c ON c.oid = d.objid AND d.classid = 'pg_catalog.pg_class'::pg_catalog.regclass
 	LEFT JOIN pg_catalog.pg_proc p ON p.oid = d.objid AND d.classid = 'pg_catalog.pg_proc'::pg_catalog.regclass
 	WHERE d.refclassid = 'pg_catalog.pg_namespace'::pg_catalog.regclass AND d.refobjid = pg_catalog.pg_my_temp_schema()
+		AND pg_catalog.starts_with(c.relname, '` + topology.RowsTablePrefix + `') IS NOT TRUE
 	ORDER BY 2, 4`
 
 // TemporaryViewsSQL has statements for one transaction. The second one returns the names and definitions of a session's temporary views. In the definitions,

@@ -1,0 +1,80 @@
+package session
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/rowbuf"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// Many collected rows reach a shard in a temporary table. PostgreSQL cannot prepare a transaction that has used one. So in a transaction that may still write,
+// only the shard that decides the commit gets such tables.
+
+var mayCreateTables = &backend.Statement{
+	Name: backend.StatementPrefix + "may_create",
+	SQL: "SELECT pg_catalog.current_setting('transaction_read_only') = 'off'" +
+		" AND pg_catalog.has_database_privilege(pg_catalog.current_database(), 'TEMPORARY')",
+}
+
+// Spool implements execute.Shards.
+func (s *statement) Spool() *rowbuf.Spool {
+	return &rowbuf.Spool{PageBytes: s.cluster.Live().FinishMemory, Blocks: s.presence.waiter.Task.StepAside}
+}
+
+// neverPrepares reports whether the statement's transaction ends without a write.
+func (s *statement) neverPrepares() bool {
+	return s.tx.snapshots.own || s.stmt.sole && !s.writes && !s.inWrite && !s.Template.Traits.Write && (!s.extended || s.endsRound())
+}
+
+// TableShard implements execute.Shards.
+func (s *statement) TableShard(wanted topology.ShardID) topology.ShardID {
+	if s.neverPrepares() {
+		return wanted
+	}
+	if i := slices.IndexFunc(s.lanes, func(l *lane) bool { return l.temporary || l.decides }); i >= 0 {
+		return s.lanes[i].shard
+	}
+	return firstShard // NOTIFY runs there, which cannot be prepared either
+}
+
+// AllowTables implements execute.Shards.
+func (s *statement) AllowTables(ctx context.Context, shards []topology.ShardID, otherwise *wire.Error) (prefix string, err error) {
+	if len(shards) > s.quota.readsAtOnce() || slices.ContainsFunc(shards, func(shard topology.ShardID) bool { return s.TableShard(shard) != shard }) {
+		return "", errorOrNil(otherwise)
+	}
+	if err := s.planner.agree(ctx, shards); err != nil {
+		return "", err
+	}
+	lanes := make([]*lane, len(shards))
+	for i, shard := range shards {
+		if lanes[i], err = s.finalLane(ctx, shard); err != nil {
+			return "", err
+		}
+		if lanes[i].node != nil && otherwise != nil {
+			return "", &replicaError{otherwise}
+		} else if lanes[i].node != nil {
+			return "", nil
+		}
+	}
+	s.answers.ask(lanes[0], mayCreateTables, bindNothing)
+	if err := s.answers.receive(lanes[0]); err != nil {
+		return "", err
+	}
+	if !slices.Equal(lanes[0].lastRow(), []string{"t"}) {
+		return "", errorOrNil(otherwise)
+	}
+	lanes[0].decides = lanes[0].decides || !s.neverPrepares()
+	return topology.RowsTablePrefix + strconv.FormatUint(rand.Uint64(), 36) + "_", nil //nolint:gosec // it only has to differ from the names of the transaction
+}
+
+func errorOrNil(e *wire.Error) error {
+	if e == nil {
+		return nil
+	}
+	return e
+}
