@@ -1,6 +1,7 @@
 package harness
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -55,6 +56,7 @@ type Options struct {
 	Shards int
 	Args   []string // further arguments of `shardproxy dev`
 	Sync   bool     // the servers sync to disk, as in production
+	Keep   string   // a folder for the data that outlasts the cluster, so that another start finds the data again; it implies Sync
 }
 
 // Cluster is a running dev cluster.
@@ -79,9 +81,10 @@ func StartCluster(ctx context.Context, o Options) (*Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	data := filepath.Join(dir, "dev")
+	data := cmp.Or(o.Keep, filepath.Join(dir, "dev"))
+	_ = os.Remove(filepath.Join(data, "dev.json")) // a killed cluster has left it, or it does not exist
 	args := []string{"dev", "--dir", data, "--shards", strconv.Itoa(o.Shards), "--replicas", "0", "--listen", listen, "--http", http}
-	if !o.Sync {
+	if !o.Sync && o.Keep == "" {
 		args = append(args, "--ephemeral")
 	}
 	p, err := launch(dir, nil, o.Binary, append(args, o.Args...)...)

@@ -1,6 +1,7 @@
 package harness
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,11 +18,15 @@ const plainLog = "plain.log"
 // Plain is one PostgreSQL server with the user and the database that the dev cluster has: app.
 type Plain struct {
 	dir    string
+	kept   bool
 	server *postgres.Server
 }
 
 // StartPlain makes and starts a server that ends with this process.
-func StartPlain(ctx context.Context) (*Plain, error) {
+func StartPlain(ctx context.Context) (*Plain, error) { return StartPlainIn(ctx, "") }
+
+// StartPlainIn is StartPlain with a folder like Options.Keep. A server in such a folder outlasts a killed process, until the next start there.
+func StartPlainIn(ctx context.Context, keep string) (*Plain, error) {
 	binaries, err := postgres.Find()
 	if err != nil {
 		return nil, err
@@ -32,12 +37,12 @@ func StartPlain(ctx context.Context) (*Plain, error) {
 	}
 	server, err := postgres.New(postgres.Config{
 		Binaries: binaries, Name: "plain",
-		Dir: filepath.Join(dir, "plain"), Log: filepath.Join(dir, plainLog), Ephemeral: true,
+		Dir: cmp.Or(keep, filepath.Join(dir, "plain")), Log: filepath.Join(dir, plainLog), Ephemeral: keep == "",
 	})
 	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
-	p := &Plain{dir: dir, server: server}
+	p := &Plain{dir: dir, kept: keep != "", server: server}
 	if err := p.init(ctx); err != nil {
 		return nil, errors.Join(err, p.Stop())
 	}
@@ -45,6 +50,9 @@ func StartPlain(ctx context.Context) (*Plain, error) {
 }
 
 func (p *Plain) init(ctx context.Context) error {
+	if p.server.Initialized() {
+		return p.server.Start(ctx)
+	}
 	if err := p.server.Init(ctx); err != nil {
 		return err
 	}
@@ -72,7 +80,10 @@ func (p *Plain) DSN() string {
 // PID returns that of the postmaster.
 func (p *Plain) PID() int { return p.server.PID() }
 
-// Stop ends the server and removes its data.
+// Stop ends the server and removes its data, unless they are kept.
 func (p *Plain) Stop() error {
+	if p.kept {
+		return errors.Join(p.server.Stop(), os.RemoveAll(p.dir))
+	}
 	return errors.Join(p.server.StopImmediately(), os.RemoveAll(p.dir))
 }
