@@ -129,11 +129,12 @@ func worst(figures []figure) string {
 	return fmt.Sprintf("%.1f (%s)", f.value, f.query)
 }
 
+// markdown fills short rows with dashes.
 func markdown(head []string, rows [][]string) string {
 	var b strings.Builder
 	b.WriteString("| " + strings.Join(head, " | ") + " |\n" + strings.Repeat("|---", len(head)) + "|\n")
 	for _, cells := range rows {
-		b.WriteString("| " + strings.Join(cells, " | ") + " |\n")
+		b.WriteString("| " + strings.Join(cells, " | ") + " |" + strings.Repeat(" – |", len(head)-len(cells)) + "\n")
 	}
 	return b.String()
 }
