@@ -13,7 +13,7 @@ import (
 	"shardproxy/e2e/harness"
 )
 
-// TestEvents compares all answers at the smallest scale. A second run on the kept servers then reports queries that time out.
+// TestEvents compares all answers at the smallest scale. A second run reports queries that time out.
 func TestEvents(t *testing.T) {
 	dir, err := harness.TempDir()
 	if err != nil {
@@ -36,12 +36,30 @@ func TestEvents(t *testing.T) {
 		{"-queries funnel,trade -timeout 1ns", "| events | 0.001 | 2 | 0 of 2 |", errAnswers},
 	} {
 		var out strings.Builder
-		args := append(strings.Fields("-workloads events -scale 0.001 -shards 2 -rounds 1 "+c.args), "-binary", binary, "-docs", dir, "-keep", dir)
+		args := append(strings.Fields("-workloads events -scale 0.001 -shards 2 -rounds 1 "+c.args), "-binary", binary, "-docs", dir)
 		if err := run(t.Context(), &out, args); !errors.Is(err, c.err) {
 			t.Fatalf("run(%q) = %v, want %v\n%s", c.args, err, c.err, &out)
 		}
 		if text := harness.ReadFile(t, page); !strings.Contains(text, c.row) {
 			t.Errorf("after run(%q) the page lacks %q:\n%s", c.args, c.row, text)
+		}
+	}
+}
+
+func TestKeptServerIsLoadedOnce(t *testing.T) {
+	dir, err := harness.TempDir()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer os.RemoveAll(dir)
+	for _, schema := range []string{"CREATE TABLE t AS SELECT 'first'", "DROP TABLE t"} {
+		plain, err := openPlain(t.Context(), options{keep: dir}, dataSet{schema: []string{schema}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, err := plain.ask(t.Context(), "TABLE t")
+		if err := errors.Join(err, plain.shutDown(t.Context())); err != nil || len(got.rows) != 1 {
+			t.Fatalf("with the schema %q, t has %v (%v), want one row", schema, got.rows, err)
 		}
 	}
 }
