@@ -1,6 +1,8 @@
 package router
 
 import (
+	"fmt"
+	"slices"
 	"strings"
 
 	pg "github.com/pganalyze/pg_query_go/v6"
@@ -94,23 +96,64 @@ func (t *Template) inSteps() bool {
 		t.Traits.Write && t.hasFinalStep() && len(t.Effects.Numbers) == 0
 }
 
-// explainTimed reads EXPLAIN ANALYZE of a statement that runs in steps (ExplainStmt.Timed). It returns false for all other forms of EXPLAIN.
+// explainTimed reads EXPLAIN ANALYZE of a statement that runs in steps, or has a final step (ExplainStmt.Timed). It returns false for all other forms of EXPLAIN.
 func (a *analysis) explainTimed(s *pg.ExplainStmt) bool {
 	analyze, ours, format := explainOptions(s)
-	if !analyze || ours || format == 0 {
+	if !analyze || ours || format == 0 || slices.ContainsFunc(s.Options, lacksBoolean) {
 		return false
 	}
 	inner := a.byItself(s)
-	if inner == nil || !inner.t.inSteps() && (inner.t.Refusal.Draws == nil || s.Query.GetInsertStmt() == nil) {
+	switch {
+	case inner == nil:
+		return false
+	case inner.t.inSteps(), inner.t.hasFinalStep() && !inner.t.Traits.Write:
+	case inner.t.Refusal.Draws == nil || s.Query.GetInsertStmt() == nil:
 		return false
 	}
 	*a = *inner
 	t := a.t
 	t.Utility.Explain.Plans, t.Utility.Explain.Timed, t.Traits.Returns = format, explained(a.sql), true
+	t.Utility.Explain.setOptions(s.Options)
 	if t.hasFinalStep() {
 		t.across.gather = nil
 	}
 	return true
+}
+
+// lacksBoolean reports whether PostgreSQL would refuse the value of an option that is on or off. No shard sees the options of ExplainStmt.Timed.
+func lacksBoolean(option *pg.Node) bool {
+	d := option.GetDefElem()
+	if name := strings.ToLower(d.GetDefname()); d.GetArg() == nil || name == "format" || name == "serialize" {
+		return false
+	}
+	if n := d.Arg.GetInteger(); n != nil {
+		return n.Ival != 0 && n.Ival != 1
+	}
+	return !slices.Contains([]string{"true", "false", "on", "off"}, strings.ToLower(d.Arg.GetString_().GetSval()))
+}
+
+func (e *ExplainStmt) setOptions(options []*pg.Node) {
+	for _, n := range options {
+		switch d := n.GetDefElem(); strings.ToLower(d.GetDefname()) {
+		case "timing":
+			e.NoTiming = !sqltree.OptionOn(d)
+		case "summary":
+			e.NoSummary = !sqltree.OptionOn(d)
+		case "costs":
+			e.NoCosts = !sqltree.OptionOn(d)
+		case "verbose":
+			e.Verbose = sqltree.OptionOn(d)
+		}
+	}
+}
+
+// OfScans returns what stands in front of a scan to get a shard's plan for it. The scan does not run again.
+func (e *ExplainStmt) OfScans() string {
+	format := "TEXT"
+	if e.Plans == PlanJSON {
+		format = "JSON"
+	}
+	return fmt.Sprintf("EXPLAIN (FORMAT %s, COSTS %t, VERBOSE %t) ", format, !e.NoCosts, e.Verbose)
 }
 
 // explained gives the offset in the text of an EXPLAIN with options at which these end.

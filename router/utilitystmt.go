@@ -25,6 +25,8 @@ type ExplainStmt struct {
 	Plans PlanFormat // each shard gives a plan of its own; 0: only one shard may run it
 	Timed int        // ANALYZE: where the statement begins in the text, if the proxy has to run it for several shards
 	Text  string     // EXPLAIN (SHARDPROXY): the explained statement
+
+	NoTiming, NoSummary, NoCosts, Verbose bool // options, with Timed
 }
 
 // TxVerb is a transaction control statement.

@@ -132,6 +132,7 @@ func NewNested(prepared *backend.Statement, outer *wire.Bind, params []int, arra
 
 // ask runs a fragment with few rows, and returns them as texts. NULL is "".
 func (x *executor) ask(ctx context.Context, f Fragment) ([][]string, error) {
+	defer x.step(unlisted)()
 	f.Into = rowbuf.Small()
 	if err := x.shards.Collect(ctx, []Fragment{f}); err != nil {
 		return nil, err

@@ -20,6 +20,7 @@ type Statement struct {
 	Prepared *backend.Statement // nil in the simple protocol
 	Bind     *wire.Bind         // nil in the simple protocol
 	Nested   bool               // the client does not have SQL, so errors lose their position
+	Trace    *Trace             // nil without EXPLAIN ANALYZE
 }
 
 // executor holds the state of one Statement while it runs.
@@ -47,6 +48,9 @@ const (
 
 // Run runs a statement, and returns its command tag. The tag is "" if the client has got the end of the answer already.
 func Run(ctx context.Context, shards Shards, st *Statement, out *Sink) (string, error) {
+	if needsTracing(shards, st) {
+		return runTraced(ctx, shards, st, out)
+	}
 	x := &executor{Statement: st, shards: shards}
 	switch op := st.Plan.(type) {
 	case router.Run:

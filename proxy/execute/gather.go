@@ -162,6 +162,7 @@ func (g *gathering) scanAndFinish(ctx context.Context, settings *rowbuf.Buffer, 
 	case err != nil:
 		return "", err
 	case g.op.Broadcast:
+		defer g.step("Broadcast")()
 		return g.runNested(ctx, &router.Subplan{Text: g.op.Text, Writes: g.op.Writes}, g.takeArrays(), g.formats(), out)
 	}
 	return g.finalStep(ctx, out)

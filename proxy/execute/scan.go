@@ -39,6 +39,7 @@ func (g *gathering) bindScan(shard topology.ShardID, text *router.Text, values [
 // fragmentsOfScans returns one fragment for each shard of some scans, in the order of the map. In READ COMMITTED two fragments would have two snapshots.
 func (g *gathering) fragmentsOfScans(scans []shardScan) (fragments []Fragment, err error) {
 	slices.SortStableFunc(scans, func(a, b shardScan) int { return int(a.shard - b.shard) })
+	g.traceScans(scans)
 	var last []shardScan // of the last fragment
 	for len(scans) > 0 {
 		n, shard := 1, scans[0].shard

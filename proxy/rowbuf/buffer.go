@@ -21,6 +21,7 @@ type Buffer struct {
 	Rows    int
 	Gives   string  // what the rows are, for error messages
 	Bounds  *Bounds // only Add needs them
+	Added   Count   // all that Add has taken, also before a Spill
 
 	// Spill, if set, takes the rows that have come so far before the next one would exceed Bounds. Then they are dropped, and Bounds counts from zero.
 	Spill func() error
@@ -116,6 +117,7 @@ func (p *Buffer) add(n int, body []byte) error {
 	}
 	p.Rows++
 	b.rows++
+	p.Added.Note(size)
 	if b.Bytes += size; b.Bytes > b.BytesMax || b.rows > b.RowsMax {
 		b.Full = true
 		p.Columns = nil

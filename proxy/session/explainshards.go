@@ -117,18 +117,53 @@ func (s *several) explainOn(ctx context.Context, p execute.Fragment, write bool)
 func appendPlans(plans []shardPlan) []string {
 	lines := []string{"Append"}
 	for _, p := range plans {
-		for i, line := range p.lines {
-			switch {
-			case i == 0:
-				lines = append(lines, "  ->  "+line, "        Shard: "+p.shard)
-			case strings.HasPrefix(line, " "):
-				lines = append(lines, "      "+line)
-			default:
-				lines = append(lines, "        "+line)
-			}
+		lines = appendBelow(lines, p.text())
+	}
+	return lines
+}
+
+// appendBelow adds the lines of a node to those of its parent.
+func appendBelow(parent, node []string) []string {
+	prefix := "  ->  "
+	for _, line := range node {
+		parent, prefix = append(parent, prefix+line), "      "
+	}
+	return parent
+}
+
+// text returns a plan in text format as one node, which names its shard.
+func (p shardPlan) text() (lines []string) {
+	for i, line := range p.lines {
+		switch {
+		case i == 0:
+			lines = append(lines, line, "  Shard: "+p.shard)
+		case strings.HasPrefix(line, " "):
+			lines = append(lines, line)
+		default:
+			lines = append(lines, "  "+line)
 		}
 	}
 	return lines
+}
+
+// jsonPlan is an element of the answer to EXPLAIN (FORMAT JSON).
+type jsonPlan struct {
+	Plan      json.RawMessage
+	Planning  float64 `json:"Planning Time"`
+	Execution float64 `json:"Execution Time"`
+}
+
+// json reads a plan in JSON format, and adds its shard to the top node.
+func (p shardPlan) json() (plans []jsonPlan, err error) {
+	if err := json.Unmarshal([]byte(strings.Join(p.lines, "\n")), &plans); err != nil {
+		return nil, err
+	}
+	shard, err := json.Marshal(p.shard)
+	for i := range plans {
+		fields, _ := bytes.CutPrefix(bytes.TrimSpace(plans[i].Plan), []byte("{"))
+		plans[i].Plan = slices.Concat([]byte(`{"Shard": `), shard, []byte(", "), fields)
+	}
+	return plans, err
 }
 
 // appendPlansJSON puts plans in JSON format below one Append node. Each plan is an array of one object.
@@ -144,21 +179,12 @@ func appendPlansJSON(plans []shardPlan) ([]string, error) {
 	}
 	all := explained{Plan: node{Type: "Append"}}
 	for _, p := range plans {
-		var one []struct {
-			Plan      json.RawMessage
-			Planning  float64 `json:"Planning Time"`
-			Execution float64 `json:"Execution Time"`
-		}
-		if err := json.Unmarshal([]byte(strings.Join(p.lines, "\n")), &one); err != nil {
+		one, err := p.json()
+		if err != nil {
 			return nil, err
 		}
 		for _, o := range one {
-			shard, err := json.Marshal(p.shard)
-			if err != nil {
-				return nil, err
-			}
-			fields, _ := bytes.CutPrefix(bytes.TrimSpace(o.Plan), []byte("{"))
-			all.Plan.Plans = append(all.Plan.Plans, slices.Concat([]byte(`{"Shard": `), shard, []byte(", "), fields))
+			all.Plan.Plans = append(all.Plan.Plans, o.Plan)
 			all.Planning += o.Planning
 			all.Execution += o.Execution
 		}

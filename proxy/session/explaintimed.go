@@ -3,8 +3,6 @@ package session
 import (
 	"context"
 	"encoding/binary"
-	"encoding/json"
-	"fmt"
 	"math"
 	"strings"
 	"time"
@@ -12,12 +10,13 @@ import (
 
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/execute"
+	"shardproxy/proxy/rowbuf"
 	"shardproxy/router"
 	"shardproxy/wire"
 )
 
 // explainTimed answers EXPLAIN ANALYZE of a statement that no shard can run as it is written (router.ExplainStmt.Timed). The statement runs as if the client had
-// sent it alone. The plan has one node with its rows and its time, and the lines of EXPLAIN (SHARDPROXY).
+// sent it alone. The plan has a node with the lines of EXPLAIN (SHARDPROXY), and below it the steps that have run.
 func (s *statement) explainTimed(ctx context.Context) error {
 	outer, sql := s.Template, s.SQL
 	sql = strings.Repeat(" ", utf8.RuneCountInString(sql[:outer.Utility.Explain.Timed])) + sql[outer.Utility.Explain.Timed:] // errors keep their positions
@@ -31,42 +30,39 @@ func (s *statement) explainTimed(ctx context.Context) error {
 		inner.Prepared, inner.Bind, params = &backend.Statement{SQL: sql, Types: s.Prepared.Types}, s.Bind, s.Bind
 	}
 	s.planner.setArgs(sql, s.planner.scratch.Literals, params)
+	options := outer.Utility.Explain
+	trace := &execute.Trace{Explain: options.OfScans()}
+	inner.Trace = trace
 	begun := time.Now()
-	tag, err := s.withoutRows(func() error { return inner.run(ctx, &execute.Sink{}) })
+	tag, err := s.withoutRows(&trace.Answered, func() error { return inner.run(ctx, &execute.Sink{}) })
 	if err != nil {
 		return err
 	}
-	ms := float64(time.Since(begun).Microseconds()) / 1000
-	_, rows, _ := wire.SplitTag(tag)
+	root := &trace.Root
+	root.Name, root.Loops, root.Time, root.Bytes = "Shardproxy", 1, time.Since(begun)-trace.Explaining, trace.Answered.Bytes
+	_, root.Rows, _ = wire.SplitTag(tag)
 
 	sql = strings.TrimSpace(sql)
 	if t, err = s.planner.planOnly(sql); err != nil {
 		return err
 	}
-	steps := (&explainer{s.core}).explanation(t, sql)
-	if outer.Utility.Explain.Plans == router.PlanJSON {
-		node := map[string]any{"Node Type": "Shardproxy", "Actual Total Time": ms, "Actual Rows": rows, "Actual Loops": 1, "Steps": steps}
-		text, err := json.MarshalIndent([]map[string]any{{"Plan": node, "Execution Time": ms}}, "", "  ")
-		if err == nil {
-			s.sendPlan(outer.Utility.Explain.Plans, []string{string(text)})
-		}
-		return err
+	lines, err := explainTree{options, s.shardName}.lines(root, (&explainer{s.core}).explanation(t, sql))
+	if err != nil {
+		return wire.Errorf(wire.CodeInternalError, "the plan of a shard cannot be read: %v", err)
 	}
-	lines := []string{fmt.Sprintf("Shardproxy  (actual time=%.3f..%.3f rows=%d loops=1)", ms, ms, rows)}
-	for _, step := range steps {
-		lines = append(lines, "  "+step)
-	}
-	s.sendPlan(outer.Utility.Explain.Plans, append(lines, fmt.Sprintf("Execution Time: %.3f ms", ms)))
+	s.sendPlan(options.Plans, lines)
 	return nil
 }
 
-// withoutRows runs a statement of whose answer the client gets only notices and errors. It returns the command tag.
-func (s *sender) withoutRows(run func() error) (tag string, err error) {
+// withoutRows runs a statement of whose answer the client gets only notices and errors. It counts the rows, and returns the command tag.
+func (s *sender) withoutRows(rows *rowbuf.Count, run func() error) (tag string, err error) {
 	given, most := s.client.Given(), s.client.Most
 	var pending []byte // the first part of a message
 	s.client.Most, s.client.Keep = math.MaxInt, func(p []byte) {
 		pending = eachMessage(append(pending, p...), func(m []byte) {
-			if m[0] != 'D' { // there may be any number of rows
+			if m[0] == 'D' { // there may be any number of rows
+				rows.Note(len(m) - 5)
+			} else {
 				s.client.SetAppended(append(s.client.Append(), m...))
 			}
 		})
