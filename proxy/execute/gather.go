@@ -288,12 +288,8 @@ func (g *gathering) finish(ctx context.Context, whole bool, out *Sink) (tag stri
 	if drops {
 		out.Portal = nil // it would keep the tables in use
 	}
-	if g.op.Broadcast {
-		tag, err = g.runNested(ctx, &router.Subplan{Text: text, Writes: g.op.Writes}, g.takeArrays(&text), g.formats(), out)
-	} else {
-		tag, err = g.finalStep(ctx, &text, out)
-	}
-	if err == nil && drops {
+	if tag, err = g.finalStep(ctx, &text, out); err == nil && drops {
+		defer g.step(unlisted)()
 		err = g.onStoring(ctx, Fragment{SQL: "DROP TABLE " + strings.Join(g.tables, ", ")})
 	}
 	return tag, err
@@ -306,8 +302,12 @@ func (g *gathering) takeArrays(text *router.Text) [][]byte {
 	return arrays
 }
 
-// finalStep runs a text on the first shard, over the rows of all shards.
+// finalStep runs a text over the rows of all shards: on the first shard, or as a nested statement.
 func (g *gathering) finalStep(ctx context.Context, text *router.Text, out *Sink) (string, error) {
+	if g.op.Broadcast {
+		defer g.step("Broadcast")()
+		return g.runNested(ctx, &router.Subplan{Text: *text, Writes: g.op.Writes}, g.takeArrays(text), g.formats(), out)
+	}
 	if out.Copy != nil {
 		return g.copyOut(ctx, text, out)
 	}

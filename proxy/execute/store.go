@@ -96,6 +96,13 @@ func (g *gathering) onStoring(ctx context.Context, f Fragment) error {
 // fill creates the table of a source, and copies the rows into it. A shard gets all rows, or those that it owns by router.By.
 func (g *gathering) fill(ctx context.Context, table string, source int) error {
 	columns, by, state := g.columns[source], g.op.Scans[source].By, g.shards.State()
+	name := "Load Part "
+	if state.ForeignEncoding { // keys are hashed in the server's encoding
+		by = nil
+	} else if by != nil {
+		name = "Repartition Part "
+	}
+	defer g.step(name + strconv.Itoa(source+1))()
 	if err := g.onStoring(ctx, Fragment{SQL: router.CreateTable(table, columns)}); err != nil {
 		return err
 	}
@@ -108,7 +115,7 @@ func (g *gathering) fill(ctx context.Context, table string, source int) error {
 		copyIn.Data = copyIn.Data[:0]
 		for row := range page.All() {
 			data := &copyIn.Data
-			if by != nil && !state.ForeignEncoding {
+			if by != nil {
 				if shard, ok := by.Owner(state.Snap, row[by.Column][4:]); ok {
 					data = &owned[shard]
 				}
@@ -134,6 +141,7 @@ func (g *gathering) fill(ctx context.Context, table string, source int) error {
 
 // analyse gives the tables statistics, and an index where the text would read all rows again for each row of another query.
 func (g *gathering) analyse(ctx context.Context, text *router.Text) error {
+	defer g.step("Analyze")()
 	if err := g.onStoring(ctx, Fragment{SQL: "ANALYZE " + strings.Join(g.tables, ", ")}); err != nil {
 		return err
 	}

@@ -25,6 +25,7 @@ type Buffer struct {
 	Rows    int
 	Gives   string  // what the rows are, for error messages
 	Bounds  *Bounds // only Add needs them
+	Added   Count   // all that Add has taken, also before a Spill
 
 	// Spill, if set, takes the rows that have come so far before the next one would exceed Bounds. Then they are dropped, and Bounds counts from zero.
 	Spill func() error
@@ -137,6 +138,7 @@ func (p *Buffer) add(n int, body []byte) error {
 	}
 	p.Rows++
 	b.rows++
+	p.Added.Note(size)
 	b.Bytes += size
 	if rows, bytes := b.limits(); b.Bytes > bytes || b.rows > rows {
 		b.Full = true
