@@ -87,6 +87,10 @@ func fact(column string, i int, rng *rand.Rand) string {
 	return fmt.Sprint(rng.IntN(9) - 3)
 }
 
+// rootsRoundedOnce has thousands of roots with fewer digits than sqrt gives. Some of them differ if they are rounded twice.
+const rootsRoundedOnce = `SELECT k, stddev(i * k + s), stddev(i * 7919 * k + s), stddev_pop(i::int8 * k * k * k + g)
+	FROM facts, generate_series(1, 1500) k WHERE user_id < 4 GROUP BY k`
+
 // TestRandomFinishesAreExact compares random statements whose final step is one shard's with what a database with all rows
 // gives: rows, their order and types. While rows are on two shards, too.
 func TestRandomFinishesAreExact(t *testing.T) {
@@ -96,7 +100,7 @@ func TestRandomFinishesAreExact(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newClusterOf(t, finishSnapshot(t, of()))
-			for _, sql := range []string{"SELECT avg(r), count(r) FROM facts", "SELECT g, avg(r) FROM facts GROUP BY g ORDER BY g"} {
+			for _, sql := range []string{"SELECT avg(r), count(r) FROM facts", "SELECT g, avg(r) FROM facts GROUP BY g ORDER BY g", rootsRoundedOnce} {
 				c.check(t, sql, nil)
 			}
 			g := &finishGenerator{generator{rng: rand.New(rand.NewPCG(*exactSeed, 3))}}
@@ -226,7 +230,8 @@ func (g *finishGenerator) aggregate() string {
 		"avg("+g.pick("s", "i", "n", "m", "d", "r", "iv", "f.user_id", "i + 0.5")+")", "min("+g.pick("s", "n", "c", "u", "v", "p", "d", "ts", "dt", "iv", "a", "lower(u)")+")",
 		"max("+g.pick("i", "m", "c", "u", "v", "p", "r", "ts", "dt", "iv", "a", "u || 'x'")+")", "bool_and(b)", "bool_or(g > 1)", "every(b)", "bit_and(i)", "bit_or(s)", "bit_xor(i)", "bit_or(x)",
 		g.pick("count", "sum", "avg")+"(DISTINCT f.user_id)", "count(DISTINCT f.user_id)", "count(DISTINCT "+g.scalar()+")", "sum(DISTINCT "+g.pick("i", "m", "s")+")", "avg(DISTINCT i)", "max(DISTINCT u)",
-		"stddev("+g.pick("i", "n", "m")+")", "variance(i)", "var_pop(m)", "stddev_samp(s)", "string_agg(u, ',' ORDER BY u, id, f.user_id)", "array_agg(i ORDER BY f.user_id, id)",
+		g.variance(), g.variance(), g.variance(), "var_pop(DISTINCT "+g.pick("i", "m", "f.user_id")+")",
+		"string_agg(u, ',' ORDER BY u, id, f.user_id)", "array_agg(i ORDER BY f.user_id, id)",
 		"percentile_cont(0.5) WITHIN GROUP (ORDER BY i)", "percentile_disc(0.25) WITHIN GROUP (ORDER BY u)", "mode() WITHIN GROUP (ORDER BY b)",
 		"jsonb_agg(j ORDER BY f.user_id, id)", "regr_count(i, s)", "rank(2) WITHIN GROUP (ORDER BY g)", "count(DISTINCT (g, b))")
 	if g.chance(20) && !strings.Contains(sql, "facts") {
@@ -239,6 +244,12 @@ func (g *finishGenerator) aggregate() string {
 		return "(" + sql + ") IS NULL"
 	}
 	return sql
+}
+
+// variance is over numbers of many sizes and scales.
+func (g *finishGenerator) variance() string {
+	return g.pick("stddev", "stddev_samp", "stddev_pop", "variance", "var_samp", "var_pop") + "(" + g.pick("i", "s", "n", "m", "nullif(n, 'NaN')", "i * 700000000::bigint * s",
+		"(i * 6000)::int2", "m / 7", "i * 1e-30", "g * 123457", "CASE WHEN i = 5 THEN 'Infinity' ELSE m END", "d * 0", "r * 0::real", "2.50") + ")"
 }
 
 func (g *finishGenerator) groups() string {

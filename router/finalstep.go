@@ -95,7 +95,10 @@ func (a *placer) makeFinalStep() (f *Gather, why string) {
 			return a.newFinalStepper().raw()
 		}
 		if len(f.Scans[0].averages) > 0 {
-			f.raw, _ = a.newFinalStepper().raw()
+			f.raw, why = a.newFinalStepper().raw()
+		}
+		if f.raw == nil && slices.ContainsFunc(f.Scans[0].averages, func(s summed) bool { return s.variance }) {
+			return nil, why // a variance of floats would be refused, although a gather of the parts can give it
 		}
 		return f, ""
 	}

@@ -121,7 +121,7 @@ type Scan struct {
 	hashes   []string // SQL of a row's key hash at each of them
 	moving   *Error   // set where the text has no place for such a condition: why
 	hidden   int      // how many columns of the fragment, the last, are only there for the order
-	averages []int    // the columns that are sums of an avg
+	averages []summed // the columns that are sums of an avg or a variance
 
 	// Of an input whose rows are locked, and of which no more than the result may stay so: see Gather.Pick.
 	pick       string
@@ -265,8 +265,8 @@ func (t *Template) Keyless() []*topology.Table {
 // Fit gives the form of the Gather that is exact for input columns of these types: f itself, or one without averages of parts, or nil.
 func (f *Gather) Fit(columns [][]uint32) *Gather {
 	for i, in := range f.Scans {
-		for _, k := range in.averages {
-			if k < len(columns[i]) && averageDivisor[columns[i][k]] == "" {
+		for _, sum := range in.averages {
+			if sum.column < len(columns[i]) && !sum.fits(columns[i][sum.column]) {
 				return f.raw
 			}
 		}

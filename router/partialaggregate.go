@@ -148,8 +148,12 @@ func (g *grouper) aggregate(n *pg.Node) *pg.Node {
 		g.refuse("aggregate " + name + " needs all rows")
 		return n
 	}
-	if f.AggDistinct && !g.ofKeys {
+	kind, isVariance := variances[name]
+	switch {
+	case f.AggDistinct && (!g.ofKeys || isVariance):
 		return g.distinct(n, name)
+	case isVariance:
+		return g.variance(n, kind)
 	}
 	switch name {
 	case "count":
@@ -159,7 +163,7 @@ func (g *grouper) aggregate(n *pg.Node) *pg.Node {
 		return replaced(exprOf("pg_catalog.sum($1)::"+typeMark, g.source, i+1), collectedColumn(i))
 	case "avg":
 		sum, count := g.add(renamed(n, "sum")), g.add(renamed(n, "count"))
-		g.in.averages = append(g.in.averages, sum)
+		g.in.averages = append(g.in.averages, summed{column: sum})
 		return replaced(exprOf("pg_catalog.sum($1) OPERATOR(pg_catalog./) pg_catalog.sum($2)::"+averageMark, g.source, sum+1), collectedColumn(sum), collectedColumn(count))
 	case "min", "max", "bool_and", "bool_or", "every", "bit_and", "bit_or", "bit_xor":
 		return replaced(exprOf("pg_catalog.%s($1)", name), g.column(n))
@@ -175,22 +179,39 @@ func renamed(n *pg.Node, name string) *pg.Node {
 	return n
 }
 
-// distinct is a DISTINCT aggregate over a column by which the fragment is grouped.
+// distinct is a DISTINCT aggregate over a column by which the fragment is grouped. That column is NULL where FILTER rejects a row.
 func (g *grouper) distinct(n *pg.Node, name string) *pg.Node {
 	f := n.GetFuncCall()
-	switch name {
-	case "count", "sum", "avg", "min", "max":
-	default:
+	_, isVariance := variances[name]
+	if !isVariance && !slices.Contains([]string{"count", "sum", "avg", "min", "max"}, name) || len(f.Args) != 1 ||
+		f.Args[0].GetRowExpr() != nil || g.record(bareName(f.Args[0])) || !hasColumn(f.Args[0]) || !g.a.settledEverywhere(n, false) {
 		g.refuse("aggregate " + name + " needs all rows")
 		return n
 	}
-	if len(f.Args) != 1 || f.AggFilter != nil || f.Args[0].GetRowExpr() != nil || !g.a.settledEverywhere(f.Args[0], false) {
-		g.refuse("aggregate " + name + " needs all rows")
-		return n
+	value := f.Args[0]
+	if f.AggFilter != nil {
+		value = replaced(exprOf("CASE WHEN $1 THEN $2 END"), f.AggFilter, value)
 	}
-	i := g.add(f.Args[0])
+	i := g.add(value)
 	g.grouped = append(g.grouped, i)
 	n = proto.Clone(n).(*pg.Node)
-	n.GetFuncCall().Args = []*pg.Node{collectedColumn(i)}
+	n.GetFuncCall().Args, n.GetFuncCall().AggFilter = []*pg.Node{collectedColumn(i)}, nil
 	return n
+}
+
+func hasColumn(n *pg.Node) bool {
+	return sqltree.Contains(n, func(n *pg.Node) bool { return n.GetColumnRef() != nil })
+}
+
+// summed is a column of partial sums. Only its type tells whether the final step is exact: see Gather.Fit.
+type summed struct {
+	column   int
+	variance bool // of a variance, not of an avg
+}
+
+func (s summed) fits(oid uint32) bool {
+	if s.variance {
+		return isExactType(oid)
+	}
+	return averageDivisor[oid] != ""
 }
