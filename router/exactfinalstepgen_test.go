@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -19,7 +20,7 @@ const factsTable = `CREATE TABLE facts (user_id bigint NOT NULL, id int NOT NULL
 	u text COLLATE "und-x-icu", v varchar(20) COLLATE "und-x-icu", p char(6), d float8, r real, ts timestamptz, dt date, a int[], j jsonb, b bool, iv interval, x bit(3),
 	PRIMARY KEY (user_id, id))`
 
-const oidFact = 1 // of columns whose type is of no matter to the router
+const oidFact = 1 // of columns whose type the router does not know
 
 // finishSnapshot is a snapshot with facts, and with all functions of PostgreSQL.
 func finishSnapshot(t *testing.T, snap *topology.Snapshot) *topology.Snapshot {
@@ -87,9 +88,31 @@ func fact(column string, i int, rng *rand.Rand) string {
 	return fmt.Sprint(rng.IntN(9) - 3)
 }
 
-// rootsRoundedOnce has thousands of roots with fewer digits than sqrt gives. Some of them differ if they are rounded twice.
-const rootsRoundedOnce = `SELECT k, stddev(i * k + s), stddev(i * 7919 * k + s), stddev_pop(i::int8 * k * k * k + g)
-	FROM facts, generate_series(1, 1500) k WHERE user_id < 4 GROUP BY k`
+// finishCases are statements that chance would not find.
+var finishCases = []string{
+	"SELECT avg(r), count(r) FROM facts",
+	"SELECT g, avg(r) FROM facts GROUP BY g ORDER BY g",
+	"SELECT stddev(d * 0), sum((SELECT 1)) FROM facts",
+	// Some of these roots differ if they are rounded twice.
+	"SELECT k, stddev(i * 7919 * k + s), stddev_pop(i::int8 * k * k * k + g) FROM facts, generate_series(1, 1500) k WHERE user_id < 4 GROUP BY k",
+	// Equal values that are not the same.
+	"SELECT count(DISTINCT x), mode() WITHIN GROUP (ORDER BY x) > 0, sum(scale(x)) FROM (SELECT round(1, id % 3) AS x FROM facts) f",
+	// A type without equality.
+	"SELECT mode() WITHIN GROUP (ORDER BY s), max(x::text) FROM (SELECT s, j::json AS x FROM facts) f",
+	// Divisions by zero that are never reached.
+	"SELECT array_agg(DISTINCT 6 / i) FILTER (WHERE i <> 0), count(DISTINCT 6 / s) FILTER (WHERE s <> 0) FROM facts",
+	"SELECT count(DISTINCT 6 / s) FILTER (WHERE s <> 0) FROM facts",
+	"SELECT mode() WITHIN GROUP (ORDER BY CASE WHEN i <> 0 THEN 6 / i END) FROM facts",
+	"SELECT g, mode() WITHIN GROUP (ORDER BY 6 / (i - i + f.s)) FROM (SELECT s AS g, s, i FROM facts) f GROUP BY g HAVING g <> 0",
+	"SELECT g, mode() WITHIN GROUP (ORDER BY 6 / s) FROM (SELECT s AS g, s FROM facts) f GROUP BY g ORDER BY g LIMIT 1",
+	"SELECT * FROM (SELECT g, mode() WITHIN GROUP (ORDER BY 6 / s) FROM (SELECT s AS g, s FROM facts) f GROUP BY g) x WHERE g <> 0",
+	"SELECT rank() OVER (ORDER BY 6 / i), count(*) OVER () FROM facts LIMIT 0",
+	// Expressions that must still match those of GROUP BY.
+	"SELECT length(u), mode() WITHIN GROUP (ORDER BY length(u)) FROM facts GROUP BY u",
+	"SELECT length(u) + 1, mode() WITHIN GROUP (ORDER BY length(u) + 1) FROM facts GROUP BY length(u)",
+	"SELECT length(u) + 1 AS k, mode() WITHIN GROUP (ORDER BY length(u)) FROM facts GROUP BY k",
+	"SELECT i + s, mode() WITHIN GROUP (ORDER BY i + s) FROM facts GROUP BY user_id, id",
+}
 
 // TestRandomFinishesAreExact compares random statements whose final step is one shard's with what a database with all rows
 // gives: rows, their order and types. While rows are on two shards, too.
@@ -100,8 +123,15 @@ func TestRandomFinishesAreExact(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newClusterOf(t, finishSnapshot(t, of()))
-			for _, sql := range []string{"SELECT avg(r), count(r) FROM facts", "SELECT g, avg(r) FROM facts GROUP BY g ORDER BY g", rootsRoundedOnce} {
-				c.check(t, sql, nil)
+			known := map[string]uint32{"s": 21, "n": 1700, "u": 25, "d": 701, "dt": 1082, "b": 16} // set only now: the rows are made by oidFact
+			columns := c.snap.Schema.Tables[topology.TableName{Schema: "public", Name: "facts"}].Columns
+			for i := range columns {
+				columns[i].Type = cmp.Or(known[columns[i].Name], columns[i].Type)
+			}
+			for _, sql := range finishCases {
+				if !c.check(t, sql, nil) {
+					t.Errorf("%s is refused, want an answer", sql)
+				}
 			}
 			g := &finishGenerator{generator{rng: rand.New(rand.NewPCG(*exactSeed, 3))}}
 			for i := range *exactCount {
@@ -126,7 +156,7 @@ func TestRandomFinishesAreExact(t *testing.T) {
 type finishGenerator struct{ generator }
 
 func (g *finishGenerator) statement() string {
-	switch g.rng.IntN(17) {
+	switch g.rng.IntN(21) {
 	case 0, 1, 2:
 		return g.rows()
 	case 3:
@@ -137,6 +167,10 @@ func (g *finishGenerator) statement() string {
 		return g.parts()
 	case 8, 9, 10:
 		return g.byKey()
+	case 11, 12:
+		return g.ranked()
+	case 13, 14:
+		return g.values()
 	}
 	return g.groups()
 }
@@ -344,6 +378,39 @@ func (g *finishGenerator) window() string {
 		return "SELECT " + targets + ", " + call + " OVER w, max(c) OVER (PARTITION BY g) FROM facts f WINDOW w AS (" + over + ") ORDER BY f.user_id, f.id" + g.limit()
 	}
 	return "SELECT " + targets + ", " + call + " OVER (" + over + ") AS o FROM facts f WHERE b OR g > 0 ORDER BY f.user_id, f.id" + g.limit()
+}
+
+// ranked has windows and the first rows of an order that is theirs, or nearly.
+func (g *finishGenerator) ranked() string {
+	value := g.pick(g.scalar(), "point(i, s) <-> '(1,2)'", "length(u) + g")
+	by := value + g.pick("", " ASC", " DESC", " NULLS FIRST")
+	call := g.pick("rank()", "rank()", "dense_rank()", "dense_rank()", "percent_rank()", "count(*)") + " OVER " +
+		g.pick("w", "(w)", "(ORDER BY "+by+")", "(ORDER BY "+by+", g)", "(PARTITION BY b ORDER BY "+by+")", "()")
+	if g.chance(15) {
+		call = "row_number() OVER (ORDER BY " + by + ", f.user_id, f.id)"
+	}
+	sql := "SELECT f.user_id, f.id, " + call + " AS o, " + g.pick(value, "u") + " AS e FROM facts f" + g.pick("", " WHERE b") + " WINDOW w AS (ORDER BY " + by + ") ORDER BY " +
+		g.pick(by, by, by, by+", g", "o", "3 DESC", "e", value+" DESC")
+	if g.chance(15) {
+		return "SELECT count(*), sum(id), max(o) FROM (" + sql + " FETCH FIRST 3 ROWS WITH TIES) x"
+	}
+	return sql + ", 1, f.id" + g.pick(" LIMIT 4", g.limit())
+}
+
+// values has aggregates that need all values of few columns.
+func (g *finishGenerator) values() string {
+	aggregate := func() string {
+		return g.pick("percentile_cont(0.3) WITHIN GROUP (ORDER BY "+g.pick("s", "i", "d", "m", "iv", "i - s", "length(u)")+")",
+			"percentile_disc(ARRAY[0.1, 0.9]) WITHIN GROUP (ORDER BY "+g.pick("s", "n", "u DESC", "c", "dt", "j->>'k'")+")",
+			"mode() WITHIN GROUP (ORDER BY "+g.scalar()+")", "cume_dist(1) WITHIN GROUP (ORDER BY s)", "array_agg(DISTINCT "+g.pick("u", "g", "i * 2")+")") +
+			g.pick("", "", "", " FILTER (WHERE b)", " FILTER (WHERE g > 0)")
+	}
+	list := aggregate() + ", " + g.pick(aggregate(), "count(*)", "sum(s)", "avg(n)", "stddev(s)")
+	if g.chance(40) {
+		return "SELECT " + list + " FROM " + g.from()
+	}
+	by := g.scalar()
+	return "SELECT " + by + " AS k, " + list + " FROM " + g.from() + " GROUP BY " + g.pick("1", "k", by, "ROLLUP ("+by+")") + g.pick("", "", " HAVING count(*) > 2") + g.order(3)
 }
 
 // byKey has groups, windows or DISTINCT, which keep the shard keys apart or only seem to.

@@ -329,50 +329,6 @@ func replaced(n *pg.Node, nodes ...*pg.Node) *pg.Node {
 	})
 }
 
-// raw makes a Gather that is right for any statement: the shards give the columns that it uses of the rows in FROM and WHERE, and the last
-// step does all the rest.
-func (b *finalStepper) raw() (*Gather, string) {
-	f := &Scan{Gives: "columns of the rows that are read"}
-	final := b.last()
-	final.TargetList = nil
-	for _, t := range b.s.TargetList {
-		final.TargetList = append(final.TargetList, b.expanded(t)...)
-	}
-	each := func(n *pg.Node) *pg.Node { return transformed(n, b.rawColumn) }
-	b.targets(final, each)
-	final.GroupClause = append(final.GroupClause, b.a.dependents(b.s, b.sc.ctes, true)...)
-	for i, n := range final.GroupClause {
-		final.GroupClause[i] = b.groupItem(n, each)
-	}
-	final.HavingClause = each(final.HavingClause)
-	for i, n := range final.WindowClause {
-		final.WindowClause[i] = each(n)
-	}
-	b.orders(final, false, each)
-	if len(b.collected) == 0 {
-		b.add(exprOf("true"))
-	}
-	return b.texts(f, b.pull(), final)
-}
-
-func (b *finalStepper) rawColumn(n *pg.Node) (*pg.Node, bool) {
-	switch {
-	case n.GetSubLink() != nil:
-		b.refuse("a sub-query beside an aggregate or a window function")
-		return n, true
-	case n.GetColumnRef() != nil:
-		fields := n.GetColumnRef().Fields
-		if fields[len(fields)-1].GetAStar() != nil {
-			b.refuse("* in an expression")
-		}
-		if b.record(bareName(n)) {
-			b.refuse("a row of a sub-query in an expression")
-		}
-		return b.column(n), true
-	}
-	return n, false
-}
-
 // record reports whether name may stand for a whole row that has no type of its own, so that its text cannot be read again.
 func (b *finalStepper) record(name string) bool {
 	if _, _, found := b.sc.unqualified(name); found == one {

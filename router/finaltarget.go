@@ -1,6 +1,8 @@
 package router
 
 import (
+	"cmp"
+
 	pg "github.com/pganalyze/pg_query_go/v6"
 	"google.golang.org/protobuf/proto"
 
@@ -91,6 +93,28 @@ func (b *finalStepper) orders(s *pg.SelectStmt, listed bool, each func(*pg.Node)
 	}
 }
 
+// sortedBy returns the expression for which a member of ORDER BY stands, nil if that is not certain.
+func (b *finalStepper) sortedBy(n *pg.Node) *pg.Node {
+	i, name := ordinal(n), bareName(n)
+	if i == 0 && name == "" {
+		return n
+	}
+	targets := b.expandedTargets()
+	if i > 0 && i <= len(targets) {
+		return targets[i-1].GetResTarget().Val
+	}
+	for _, target := range targets {
+		t := target.GetResTarget()
+		switch as := cmp.Or(t.Name, targetName(t.Val)); {
+		case i != 0 || as == "":
+			return nil
+		case as == name:
+			return t.Val
+		}
+	}
+	return n
+}
+
 // output reports whether name is that of a column of the result, and which target it is, -1 where * stands before it.
 func (b *finalStepper) output(name string) (target int, shown bool) {
 	unsure, star := false, false
@@ -124,6 +148,14 @@ func (b *finalStepper) output(name string) (target int, shown bool) {
 		b.refuse("it is not clear whether " + quoteName(name) + " in ORDER BY is a column of the result")
 	}
 	return 0, false
+}
+
+// expandedTargets returns the targets with columns in the place of *.
+func (b *finalStepper) expandedTargets() (list []*pg.Node) {
+	for _, t := range b.s.TargetList {
+		list = append(list, b.expanded(t)...)
+	}
+	return list
 }
 
 // expanded gives the target itself, or the columns that * stands for.

@@ -184,7 +184,7 @@ func (g *grouper) distinct(n *pg.Node, name string) *pg.Node {
 	f := n.GetFuncCall()
 	_, isVariance := variances[name]
 	if !isVariance && !slices.Contains([]string{"count", "sum", "avg", "min", "max"}, name) || len(f.Args) != 1 ||
-		f.Args[0].GetRowExpr() != nil || g.record(bareName(f.Args[0])) || !hasColumn(f.Args[0]) || !g.a.settledEverywhere(n, false) {
+		f.Args[0].GetRowExpr() != nil || g.record(bareName(f.Args[0])) || isVariance && !hasColumn(f.Args[0]) || !g.a.settledEverywhere(n, false) {
 		g.refuse("aggregate " + name + " needs all rows")
 		return n
 	}

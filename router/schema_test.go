@@ -88,7 +88,7 @@ func testSchema() *topology.Schema {
 	builtin.SetOf = true
 	function(builtin, "unnest", "jsonb_array_elements")
 	builtin.SetOf, builtin.Aggregate = false, true
-	function(builtin, "count", "sum", "avg", "min", "max", "array_agg", "string_agg", "bool_and", "percentile_cont")
+	function(builtin, "count", "sum", "avg", "min", "max", "array_agg", "string_agg", "bool_and", "percentile_cont", "var_pop")
 	function(topology.Function{Builtin: true, Volatility: topology.Stable}, "now", "to_char", "date_trunc", "current_setting", "statement_timestamp", "pg_get_viewdef", "age", "format", "version", "txid_current_if_assigned")
 	function(topology.Function{Builtin: true, Volatility: topology.Volatile}, "random", "gen_random_uuid", "clock_timestamp", "pg_sleep", "nextval", "currval", "setval", "lastval",
 		"set_config", "pg_advisory_lock", "pg_advisory_unlock", "pg_advisory_xact_lock", "pg_try_advisory_lock", "pg_notify", "txid_current", "pg_terminate_backend", "pg_reload_conf",

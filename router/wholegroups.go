@@ -24,7 +24,7 @@ func (a *reader) showsKey(r *relation, c output) bool {
 func (a *reader) groupsWhole(r *relation, s *pg.SelectStmt, sc *scope) bool {
 	isKey := func(n *pg.Node) bool { return a.keepsApart(r, n, sc) }
 	for _, w := range sc.level.windows {
-		if !slices.ContainsFunc(partitionOf(w, s), isKey) {
+		if !slices.ContainsFunc(windowOf(w, s).PartitionClause, isKey) {
 			return false
 		}
 	}
@@ -43,15 +43,19 @@ func isGrouped(s *pg.SelectStmt, lv *level) bool {
 	return lv.aggregate || s.HavingClause != nil || len(s.GroupClause) > 0
 }
 
-// partitionOf returns the PARTITION BY of a window of s. A window can take it from one that is defined before it.
-func partitionOf(w *pg.WindowDef, s *pg.SelectStmt) []*pg.Node {
+// windowOf returns the PARTITION BY and ORDER BY of a window of s. A window can take them from one that is defined before it.
+func windowOf(w *pg.WindowDef, s *pg.SelectStmt) *pg.WindowDef {
+	whole := &pg.WindowDef{PartitionClause: w.PartitionClause, OrderClause: w.OrderClause}
 	base := w.Name + w.Refname // OVER name, or OVER (name …)
 	for _, n := range slices.Backward(s.WindowClause) {
-		if n.GetWindowDef().Name == base {
-			w, base = n.GetWindowDef(), n.GetWindowDef().Refname
+		if w := n.GetWindowDef(); w.Name == base {
+			whole.PartitionClause, base = w.PartitionClause, w.Refname
+			if len(whole.OrderClause) == 0 {
+				whole.OrderClause = w.OrderClause
+			}
 		}
 	}
-	return w.PartitionClause
+	return whole
 }
 
 // drivingGroups returns the tables of rows.drives that drive a sub-query although it has groups, windows or DISTINCT. A view may hide the shard key, without which
