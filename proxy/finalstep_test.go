@@ -246,6 +246,21 @@ func TestFinishBytea(t *testing.T) {
 	k.atRest()
 }
 
+// TestShardsSummarize: these queries read more rows than may be collected.
+func TestShardsSummarize(t *testing.T) {
+	k := filled(t, 20, func(c *cluster.Config) { c.FinishRows = 5 * kitShards })
+	c := k.connect()
+	for sql, want := range map[string]string{
+		"SELECT stddev_pop(length(v)) FROM t":                                  "0",
+		"SELECT count(DISTINCT v) FILTER (WHERE user_id IS NOT NULL) FROM t":   "5",
+		"SELECT rank('b') WITHIN GROUP (ORDER BY v) FROM t":                    "13",
+		"SELECT rank() OVER (ORDER BY user_id) AS r FROM t ORDER BY r LIMIT 1": "1",
+	} {
+		c.want(sql, "T D:"+want+" C:SELECT 1 Z:I")
+	}
+	k.atRest()
+}
+
 // TestShardsComputeWhatKeysDecide: these queries read more rows than may be collected.
 func TestShardsComputeWhatKeysDecide(t *testing.T) {
 	k := filled(t, 20, func(c *cluster.Config) { c.FinishRows = 5 * kitShards })
