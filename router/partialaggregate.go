@@ -162,6 +162,9 @@ func (g *grouper) aggregate(n *pg.Node) *pg.Node {
 		i := g.add(n)
 		return replaced(exprOf("pg_catalog.sum($1)::"+typeMark, g.source, i+1), collectedColumn(i))
 	case "avg":
+		if g.a.isVolatile(n) {
+			g.refuse("its sum and its count would be of different values")
+		}
 		sum, count := g.add(renamed(n, "sum")), g.add(renamed(n, "count"))
 		g.in.averages = append(g.in.averages, summed{column: sum})
 		return replaced(exprOf("pg_catalog.sum($1) OPERATOR(pg_catalog./) pg_catalog.sum($2)::"+averageMark, g.source, sum+1), collectedColumn(sum), collectedColumn(count))

@@ -160,6 +160,8 @@ SELECT user_id, sum(s) OVER w, lag(name) OVER w, first_value(code) OVER (PARTITI
 
 SELECT *, count(*) OVER () FROM fin_item ORDER BY user_id, id LIMIT 4
 
+SELECT user_id, rank() OVER (ORDER BY n DESC NULLS LAST) FROM fin ORDER BY n DESC NULLS LAST, user_id LIMIT 5
+
 SELECT grp, count(*), rank() OVER (ORDER BY count(*) DESC, grp) FROM fin GROUP BY grp ORDER BY 3
 
 SELECT count(*) FROM fin; SELECT grp FROM fin GROUP BY grp ORDER BY grp LIMIT 1; SELECT 1
