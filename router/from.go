@@ -191,6 +191,7 @@ func (a *reader) tableItem(v *pg.RangeVar, sc *scope) *item {
 		a.copiesRead = append(a.copiesRead, table)
 	}
 	it, _ := a.base(table, v.Alias)
+	a.noteNamed(it.relations[0])
 	a.noteSpot(it, v)
 	return it
 }

@@ -19,12 +19,14 @@ type either struct {
 	others  []*pg.Node // the arms that are about the table alone
 }
 
-// eithers finds such conditions on a member of FROM. The result is by the places of the columns in gathered, which has their numbers in columns.
-func (f *gatherFrom) eithers(conditions []*pg.Node, name string, columns []string, gathered []int) map[int]*either {
+// eithers finds such conditions on the tables of a scan. The result is by the places in columns, which are those of the scan.
+func (f *gatherFrom) eithers(tables []*fromTable, columns []fromColumn) map[int]*either {
 	found := map[int]*either{}
-	for _, c := range conditions {
-		if column, e := f.either(c, name, columns); e != nil {
-			found[slices.Index(gathered, slices.Index(columns, column))] = e
+	for _, t := range tables {
+		for _, c := range t.conditions {
+			if column, e := f.either(c, t.name, t.columns); e != nil {
+				found[slices.Index(columns, fromColumn{t, slices.Index(t.columns, column)})] = e
+			}
 		}
 	}
 	return found

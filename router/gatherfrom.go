@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	pg "github.com/pganalyze/pg_query_go/v6"
-	"google.golang.org/protobuf/proto"
 
 	"shardproxy/router/sqltree"
 	"shardproxy/topology"
@@ -20,6 +19,8 @@ type gatherFrom struct {
 	used    usedColumns    // other columns are not gathered: the client may have no right to read them
 	unsure  bool           // a join hides which columns are used
 	every   bool           // all columns of each are used
+
+	reduced map[*pg.RangeVar]*pg.Node // what stands for the tables of reduced scans
 }
 
 // member is a name in FROM that can stand before a column.
@@ -31,7 +32,7 @@ type member struct {
 
 // from replaces the sharded tables in the FROM list of s by their gathered rows.
 func (g *gatherer) from(s *pg.SelectStmt, env *cteEnv) {
-	f := &gatherFrom{gatherer: g, env: env, of: s, driving: g.drivingTable(s), used: g.usedIn(s.ProtoReflect(), env)}
+	f := &gatherFrom{gatherer: g, env: env, of: s, driving: g.drivingTable(s), used: g.usedIn(s.ProtoReflect(), env), reduced: map[*pg.RangeVar]*pg.Node{}}
 	for _, n := range s.FromClause {
 		f.know(n)
 	}
@@ -39,6 +40,7 @@ func (g *gatherer) from(s *pg.SelectStmt, env *cteEnv) {
 		f.every = f.every || isBareStar(n)
 	}
 	where := conjuncts(s.WhereClause)
+	f.joinColocated(where)
 	for i, n := range s.FromClause {
 		s.FromClause[i] = f.item(n, where)
 	}
@@ -113,12 +115,10 @@ func conjunction(list []*pg.Node) *pg.Node {
 func (f *gatherFrom) item(n *pg.Node, conditions []*pg.Node) *pg.Node {
 	switch v := n.GetNode().(type) {
 	case *pg.Node_RangeVar:
-		switch table := f.table(v.RangeVar, f.env); {
-		case table == nil || !f.gathers(table):
-			return n
-		default:
-			return f.relation(v.RangeVar, table, conditions)
+		if table := f.gathered(v.RangeVar); table != nil {
+			return f.relation(newFromTable(v.RangeVar, table, conditions))
 		}
+		return n
 	case *pg.Node_JoinExpr:
 		j := v.JoinExpr
 		l, r := conditions, conditions
@@ -148,37 +148,37 @@ func (f *gatherFrom) item(n *pg.Node, conditions []*pg.Node) *pg.Node {
 
 func (f *gatherFrom) within(n *pg.Node) (*pg.Node, bool) { return f.nested(n, f.env) }
 
+// gathered returns the table or view that v names, nil unless the final step needs its rows from a scan.
+func (f *gatherFrom) gathered(v *pg.RangeVar) *topology.Table {
+	if table := f.table(v, f.env); table != nil && f.gathers(table) {
+		return table
+	}
+	return nil
+}
+
 // relation gathers the rows of a sharded table, or of a view.
-func (f *gatherFrom) relation(v *pg.RangeVar, table *topology.Table, conditions []*pg.Node) *pg.Node {
-	name := v.Relname
-	if v.Alias != nil {
-		name = v.Alias.Aliasname
+func (f *gatherFrom) relation(t *fromTable) *pg.Node {
+	v, table, tables := t.v, t.table, []*fromTable{t}
+	own := f.conditionsOn(tables)
+	limited := v == f.driving && len(own) == len(t.conditions)
+	if f.reduced[v] == nil && !limited && f.reducible(t) {
+		f.reduce(tables)
 	}
-	s := selectOf("SELECT")
-	s.TargetList = nil
-	s.FromClause = []*pg.Node{{Node: &pg.Node_RangeVar{RangeVar: v}}}
-	columns := tableColumns(table, v.Alias)
+	if n := f.reduced[v]; n != nil {
+		return n
+	}
 	f.f.Exceeds = f.f.Exceeds || f.unsure
-	var gathered []int
-	for i, c := range columns {
-		if f.every || f.unsure || f.used.has(name, c) || f.wholes[name] {
-			gathered = append(gathered, i)
-			s.TargetList = append(s.TargetList, pg.MakeResTargetNodeWithVal(exprOf("%s.%s", identifier(name), identifier(c)), 0))
+	var columns []fromColumn
+	for i, c := range t.columns {
+		if f.every || f.unsure || f.used.has(t.name, c) || f.wholes[t.name] {
+			columns = append(columns, fromColumn{t, i})
 		}
 	}
-	if len(s.TargetList) == 0 { // only the number of rows matters
-		s.TargetList = []*pg.Node{pg.MakeResTargetNodeWithVal(exprOf("true"), 0)}
-	}
-	var own []*pg.Node
-	for _, c := range conditions {
-		if f.alone(c, name, columns) {
-			own = append(own, proto.Clone(c).(*pg.Node))
-		}
-	}
-	s.WhereClause, s.LockingClause = conjunction(own), f.lock
-	alias := &pg.Alias{Aliasname: name}
+	s := scanOf(tables, own)
+	s.TargetList, s.LockingClause = targetsOf(columns, nil), f.lock
+	alias := &pg.Alias{Aliasname: t.name}
 	var rows *pg.SelectStmt
-	if v == f.driving && len(own) == len(conditions) && f.limit(s, name, columns) {
+	if limited && f.limit(s, t.name, t.columns) {
 		if rows = f.part(s, false); rows == nil {
 			s.SortClause, s.LimitCount, s.LimitOption = nil, nil, pg.LimitOption_LIMIT_OPTION_DEFAULT
 		}
@@ -187,12 +187,11 @@ func (f *gatherFrom) relation(v *pg.RangeVar, table *topology.Table, conditions 
 		rows = f.part(s, false)
 	}
 	if rows != nil {
-		f.noteUses(s, projected(f.readings.all(v), gathered))
-		f.uses[len(f.uses)-1].either = f.eithers(conditions, name, columns, gathered)
+		f.noteColumns(s, tables, columns)
 	}
 	if rows == nil && table.Kind == topology.View {
 		rows = f.view(v, table)
-		for _, c := range columns {
+		for _, c := range t.columns {
 			alias.Colnames = append(alias.Colnames, pg.MakeStrNode(c))
 		}
 	}
@@ -204,17 +203,18 @@ func (f *gatherFrom) relation(v *pg.RangeVar, table *topology.Table, conditions 
 	return &pg.Node{Node: &pg.Node_RangeSubselect{RangeSubselect: sub}}
 }
 
-// projected returns the readings of a table with some of their columns.
-func projected(list []reading, columns []int) []reading {
-	result := make([]reading, len(list))
-	for i, r := range list {
-		for _, k := range columns {
-			if k < len(r.columns) {
-				result[i].columns = append(result[i].columns, r.columns[k])
+// noteColumns notes the uses of the scan of tables that was added last. Its first columns are columns.
+func (f *gatherFrom) noteColumns(s *pg.SelectStmt, tables []*fromTable, columns []fromColumn) {
+	list := make([]reading, len(f.readings.all(tables[0].v)))
+	for i := range list {
+		for _, c := range columns {
+			if read := f.readings.all(c.of.v)[i].columns; c.number < len(read) {
+				list[i].columns = append(list[i].columns, read[c.number])
 			}
 		}
 	}
-	return result
+	f.noteUses(s, list)
+	f.uses[len(f.uses)-1].either = f.eithers(tables, columns)
 }
 
 // view is the query of a view, nil where it cannot be read.

@@ -64,6 +64,7 @@ type narrower struct {
 	*gatherer
 	columns map[*node]scanColumn
 	forms   map[ColumnRef]*Scan // see form
+	added   map[*Scan]*pg.Node  // the condition that each form has more than its scan
 	known   []bool              // of each scan: its rows are there before those of the scan that is narrowed next
 	broad   []bool              // of each scan: see Narrowing.Broad
 }
@@ -81,7 +82,7 @@ func (g *gatherer) narrow(target *pg.RangeVar) {
 		return
 	}
 	count := len(g.f.Scans)
-	w := &narrower{gatherer: g, columns: map[*node]scanColumn{}, forms: map[ColumnRef]*Scan{}, known: make([]bool, count), broad: make([]bool, count)}
+	w := &narrower{gatherer: g, columns: map[*node]scanColumn{}, forms: map[ColumnRef]*Scan{}, added: map[*Scan]*pg.Node{}, known: make([]bool, count), broad: make([]bool, count)}
 	for _, use := range g.uses {
 		if written := g.readings.all(target); len(written) == 1 && g.f.Scans[use.scan].t.Kind == Scatter {
 			w.followTarget(use, written[0].columns)
@@ -102,9 +103,12 @@ func (g *gatherer) narrow(target *pg.RangeVar) {
 		}
 		scan := w.selective()
 		if scan < 0 {
-			return
+			break
 		}
 		w.known[scan], w.broad[scan] = true, true
+	}
+	if !g.f.Writes { // a write has a later snapshot, in which a reference table may have other rows
+		w.semiJoin()
 	}
 }
 
@@ -116,11 +120,16 @@ func (w *narrower) selective() int {
 		case w.known[use.scan]:
 		case use.query.LimitCount != nil:
 			return use.scan
-		case use.query.WhereClause != nil && found < 0:
+		case use.restricts() && found < 0:
 			found = use.scan
 		}
 	}
 	return found
+}
+
+// restricts reports whether a scan has a condition, beside those that join co-located tables.
+func (use scanUse) restricts() bool {
+	return use.query.WhereClause != nil && (use.scope != nil || len(conjuncts(use.query.WhereClause)) >= len(use.query.FromClause))
 }
 
 // best returns the Narrowing that needs the fewest shards among those that are possible now, nil if there is none.
@@ -197,7 +206,7 @@ func (w *narrower) source(c readColumn) (from ColumnRef, found bool) {
 			next = append(next, n.follows...)
 			continue
 		}
-		if gives := w.f.Scans[of.at.Scan].Gives; w.known[of.at.Scan] && (gives == GivesRows || gives == givesWhole) { // other scans have other columns than their queries
+		if gives := w.f.Scans[of.at.Scan].Gives; w.known[of.at.Scan] && (gives == GivesRows || gives == givesWhole || gives == givesPartials) { // other scans have other columns than their queries
 			return of.at, true
 		}
 		next = append(next, of.outer()...)
@@ -229,29 +238,47 @@ func (w *narrower) form(use scanUse, column int, beside []*pg.Node) *Scan {
 
 // makeForm returns the scan of a use with one more condition, which it gets for the expression of a column. It is nil if there is no such scan.
 func (w *narrower) makeForm(use scanUse, column int, condition func(*pg.Node) *pg.Node) *Scan {
-	s := use.query
-	var e *pg.Node
-	if use.scope == nil { // of a table: see gatherFrom.relation
-		e = s.TargetList[column].GetResTarget().Val
-	} else {
-		e = use.expression(s, column)
-	}
-	if e == nil || s.LimitCount != nil {
+	e := use.columnAt(column)
+	if e == nil {
 		return nil
 	}
-	defer addCondition(s, condition(e))()
+	return w.formWith(use, condition(e))
+}
+
+// columnAt returns the expression by which the WHERE of the scan can name one of its columns, nil if there is none.
+func (use scanUse) columnAt(column int) *pg.Node {
+	if use.scope == nil { // of tables: see gatherFrom.noteColumns
+		return use.query.TargetList[column].GetResTarget().Val
+	}
+	return use.expression(use.query, column)
+}
+
+// formWith returns the scan of a use with one more condition, nil if there is no such scan.
+func (w *narrower) formWith(use scanUse, condition *pg.Node) *Scan {
+	s, scan := use.query, w.f.Scans[use.scan]
+	if s.LimitCount != nil {
+		return nil
+	}
+	defer addCondition(s, condition)()
 	apart := newGatherer(w.a)
 	apart.averages, apart.pruned = w.averages, w.pruned
-	if apart.part(s, false) == nil || !sameColumns(apart.f.Scans[0], w.f.Scans[use.scan]) {
+	if scan.Gives == givesPartials {
+		apart.partials(s)
+	} else {
+		apart.part(s, false)
+	}
+	if len(apart.f.Scans) == 0 || !sameColumns(apart.f.Scans[0], scan) {
 		return nil
 	}
-	return apart.f.Scans[0]
+	form := apart.f.Scans[0]
+	form.averages, w.added[form] = scan.averages, condition
+	return form
 }
 
 // addCondition adds a condition to the WHERE of s, until undo is called.
 func addCondition(s *pg.SelectStmt, c *pg.Node) (undo func()) {
 	before := s.WhereClause
-	s.WhereClause = conjunction(append(conjuncts(before), c))
+	s.WhereClause = conjunction(append(conjuncts(before), conjuncts(c)...))
 	return func() { s.WhereClause = before }
 }
 

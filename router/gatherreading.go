@@ -14,6 +14,9 @@ import (
 type readings struct {
 	of    map[proto.Message][]reading // by *pg.SelectStmt or *pg.RangeVar. A query in WITH is read once for each reference
 	views map[*pg.RangeVar]*pg.Node   // the definitions that were read
+
+	named  map[*relation]bool      // the tables that the statement names itself: the client may have no right to read those below a view
+	tested map[*pg.SelectStmt]bool // the queries of EXISTS, IN, ANY and ALL to which duplicates mean nothing
 }
 
 // reading is the result of one query or table.
@@ -40,9 +43,30 @@ func (c readColumn) outer() []*node {
 func (a *placer) readAgain(n *pg.Node) *readings {
 	b := newAnalysis(nil, a.env, a.sql, a.lits)
 	b.schema, b.top, b.callers = a.schema, n.GetSelectStmt(), []*pg.Node{n}
-	b.readings = &readings{of: map[proto.Message][]reading{}, views: map[*pg.RangeVar]*pg.Node{}}
+	b.readings = &readings{of: map[proto.Message][]reading{}, views: map[*pg.RangeVar]*pg.Node{}, named: map[*relation]bool{}, tested: map[*pg.SelectStmt]bool{}}
 	b.query(n, nil, nil, &level{top: true})
+	sqltree.Walk(n, func(n *pg.Node) {
+		if link := n.GetSubLink(); link != nil {
+			b.readings.noteTested(link)
+		}
+	})
 	return b.readings
+}
+
+// noteNamed notes a table that has just been read.
+func (a *reader) noteNamed(r *relation) {
+	if a.readings != nil && a.viewDepth == 0 && a.bodies == 0 {
+		a.readings.named[r] = true
+	}
+}
+
+func (r *readings) noteTested(link *pg.SubLink) {
+	switch s := link.Subselect.GetSelectStmt(); link.SubLinkType {
+	case pg.SubLinkType_EXISTS_SUBLINK:
+		r.tested[s] = s.GetLimitOffset() == nil
+	case pg.SubLinkType_ANY_SUBLINK, pg.SubLinkType_ALL_SUBLINK:
+		r.tested[s] = s.GetLimitOffset() == nil && s.GetLimitCount() == nil
+	}
 }
 
 // note keeps the result of a query or table that has just been read.

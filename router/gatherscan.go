@@ -42,17 +42,34 @@ func (p *part) column(c *pg.ColumnRef, sc *scope) {
 	p.outer = true
 }
 
+// answered returns the analysis of a query which shards can answer by themselves, nil where they cannot. one says that a single shard does.
+func (g *gatherer) answered(s *pg.SelectStmt, operand bool) (p *analysis, one bool) {
+	p = g.read(s)
+	if p == nil || p.part.outer || p.last == nil || g.lock != nil && p.t.Kind != Keyed || p.locks && (!g.f.Writes && g.lock == nil || operand || len(s.LockingClause) == 0) {
+		return nil, false
+	}
+	t := p.t
+	one = t.Kind == Keyed && len(t.Routing.keys) == 1 && !t.Routing.keys[0].many() || t.Kind == Any && t.Traits.Single ||
+		t.Kind == Any && !t.Traits.First && (g.apart && t.Traits.Temporary || g.f.Writes)
+	if !one && (t.Kind != Scatter && t.Kind != Keyed || !t.Routing.Combine) {
+		return nil, false
+	}
+	return p, one
+}
+
 // part gives the query that stands in the final step for a query which shards can answer by themselves, nil where they cannot.
 func (g *gatherer) part(s *pg.SelectStmt, operand bool) *pg.SelectStmt {
-	p := g.read(s)
-	if p == nil || p.part.outer || p.last == nil || g.lock != nil && p.t.Kind != Keyed || p.locks && (!g.f.Writes && g.lock == nil || operand || len(s.LockingClause) == 0) {
+	p, one := g.answered(s, operand)
+	if p == nil {
 		return nil
 	}
 	t := p.t
-	one := t.Kind == Keyed && len(t.Routing.keys) == 1 && !t.Routing.keys[0].many() || t.Kind == Any && t.Traits.Single ||
-		t.Kind == Any && !t.Traits.First && (g.apart && t.Traits.Temporary || g.f.Writes)
-	if !one && (t.Kind != Scatter && t.Kind != Keyed || !t.Routing.Combine) {
-		return nil
+	if t.Kind == Scatter && t.across.gather == nil && g.repeatsValues(s) {
+		s.DistinctClause = selectOf("SELECT DISTINCT 1").DistinctClause
+		if rows := g.partials(s); rows != nil {
+			return rows
+		}
+		s.DistinctClause = nil
 	}
 	var f *Gather
 	switch {
@@ -62,7 +79,7 @@ func (g *gatherer) part(s *pg.SelectStmt, operand bool) *pg.SelectStmt {
 		}
 		f, _ = p.newFinalStepper().raw()
 	case one:
-		f, _ = p.newFinalStepper().whole()
+		f, _ = p.newFinalStepper().whole(givesWhole)
 	case t.across.gather == nil:
 		f, _ = p.newFinalStepper().rows()
 	case len(t.across.gather.Scans[0].averages) > 0 && !g.averages:
@@ -70,10 +87,25 @@ func (g *gatherer) part(s *pg.SelectStmt, operand bool) *pg.SelectStmt {
 	default:
 		f = t.across.gather
 	}
+	return g.addPart(f, p, one)
+}
+
+// partials is part for a query with groups that the final step does not combine: it gets the rows as each shard gives them.
+func (g *gatherer) partials(s *pg.SelectStmt) *pg.SelectStmt {
+	p, one := g.answered(s, false)
+	if p == nil {
+		return nil
+	}
+	f, _ := p.newFinalStepper().whole(givesPartials)
+	return g.addPart(f, p, one)
+}
+
+// addPart adds the scan of f, which may be nil. p and one are the results of answered.
+func (g *gatherer) addPart(f *Gather, p *analysis, one bool) *pg.SelectStmt {
 	if f == nil {
 		return nil
 	}
-	if in := f.Scans[0]; one && (!t.Routing.Combine || len(t.Routing.Indexes()) == 0) { // whose rows do not count elsewhere. A look-up may add shards: see Template.widen
+	if in, t := f.Scans[0], p.t; one && (!t.Routing.Combine || len(t.Routing.Indexes()) == 0) { // whose rows do not count elsewhere. A look-up may add shards: see Template.widen
 		in.hashes, in.owned, in.moving = nil, "", nil
 	}
 	return g.add(f, p)
@@ -114,8 +146,8 @@ func typedOutside(s *pg.SelectStmt) bool {
 	return false
 }
 
-// whole makes the Gather of a query that runs on one shard, which gives the complete result.
-func (b *finalStepper) whole() (*Gather, string) {
+// whole makes the Gather of a query that each of its shards runs as it stands.
+func (b *finalStepper) whole(gives string) (*Gather, string) {
 	final := selectOf(fmt.Sprintf("SELECT "+targetsMark+" FROM "+sourceMark+" AS "+rowsAlias, b.source, b.source))
-	return b.texts(&Scan{Gives: givesWhole}, proto.Clone(b.s).(*pg.SelectStmt), final)
+	return b.texts(&Scan{Gives: gives}, proto.Clone(b.s).(*pg.SelectStmt), final)
 }

@@ -42,7 +42,7 @@ func (a *conditionReader) noteCondition(n *pg.Node) {
 	}))
 }
 
-// filteredTable gives the sharded table of a column, if the clause sees that table's own rows and removes some of them.
+// filteredTable gives the sharded table of a column, if the clause sees that table's own rows and removes some of them. For a gatherer, other tables count, too.
 func (a *conditionReader) filteredTable(column *pg.Node) *relation {
 	c, ok := a.scope.resolve(column)
 	if !ok || !c.local {
@@ -59,10 +59,16 @@ func (a *conditionReader) filteredTable(column *pg.Node) *relation {
 		}
 		found = r
 	}
-	if found == nil || !found.isTable() || found.open || !found.table.Kind.ByKey() {
+	if found == nil || !found.isTable() || found.open {
 		return nil
 	}
-	if c.output = found.columns[found.table.Key]; c.nulled || !c.removable(a.filtered) {
+	shown := found.table.Key // a column that has a node
+	if !found.table.Kind.ByKey() {
+		if shown = slices.IndexFunc(found.columns, func(c output) bool { return c.node != nil }); shown < 0 || a.readings == nil {
+			return nil
+		}
+	}
+	if c.output = found.columns[shown]; c.nulled || !c.removable(a.filtered) {
 		return nil
 	}
 	return c.node.relation

@@ -337,8 +337,25 @@ func targetName(n *pg.Node) string {
 		return noName
 	case *pg.Node_CoalesceExpr:
 		return "coalesce"
+	case *pg.Node_CaseExpr, *pg.Node_CollateClause:
+		if part := namingPart(n); part.GetFuncCall() != nil || part.GetColumnRef() != nil {
+			return targetName(part)
+		}
 	}
 	return ""
+}
+
+// namingPart returns the part of a target after which PostgreSQL names it.
+func namingPart(n *pg.Node) *pg.Node {
+	switch v := n.GetNode().(type) {
+	case *pg.Node_TypeCast:
+		return namingPart(v.TypeCast.Arg)
+	case *pg.Node_CollateClause:
+		return namingPart(v.CollateClause.Arg)
+	case *pg.Node_CaseExpr:
+		return namingPart(v.CaseExpr.Defresult)
+	}
+	return n
 }
 
 const noName = "?column?"
