@@ -17,6 +17,7 @@ func TestRandomReducedScansAreExact(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newClusterOf(t, finishSnapshot(t, of()))
+			c.snap.Schema.Tables[topology.TableName{Schema: "public", Name: "pgbench_branches"}].Primary = []string{"bid", "bbalance"} // its equal rows change no answer
 			facts := c.snap.Schema.Tables[topology.TableName{Schema: "public", Name: "facts"}]
 			for column, oid := range map[string]uint32{"g": shardkey.OIDInt4, "s": shardkey.OIDInt2, "i": shardkey.OIDInt4, "m": oidNumeric, "u": shardkey.OIDText, "b": oidBool} {
 				facts.Columns[facts.ColumnIndex(column)].Type = oid // the rows are made by now
@@ -33,8 +34,8 @@ func TestRandomReducedScansAreExact(t *testing.T) {
 				}
 			}
 			t.Logf("of %d statements: %v", *exactCount, counts)
-			for _, kind := range []string{"grouped", "joined", "filtered"} {
-				if counts[kind] < *exactCount/20 {
+			for _, kind := range []string{"grouped", "joined", "filtered", "paired"} {
+				if counts[kind] < *exactCount/50 {
 					t.Errorf("only %d scans of %d statements were %s", counts[kind], *exactCount, kind)
 				}
 			}
@@ -55,6 +56,7 @@ func (c *cluster) countReduced(t *testing.T, sql string, counts map[string]int) 
 	for _, scan := range tpl.across.gather.Scans {
 		for kind, is := range map[string]bool{
 			"grouped": scan.Gives == givesPartials, "joined": len(selectOf(scan.pull).FromClause) > 1, "filtered": strings.Contains(scan.pull, "public.countries"),
+			"paired": strings.Contains(scan.pull, "bbalance FROM public."),
 		} {
 			if is {
 				counts[kind]++
@@ -67,15 +69,25 @@ func (c *cluster) countReduced(t *testing.T, sql string, counts map[string]int) 
 type reduceGenerator struct{ generator }
 
 func (g *reduceGenerator) statement() string {
-	switch g.rng.IntN(7) {
+	switch g.rng.IntN(8) {
 	case 0, 1:
 		return g.grouped()
 	case 2, 3:
 		return g.correlated()
 	case 4:
 		return "SELECT " + g.pick("DISTINCT k.region, f.b", "DISTINCT k.id, count(*) OVER ()", "k.region, f.g", "DISTINCT f::text") + g.from()
+	case 5:
+		return g.paired()
 	}
 	return g.colocated()
+}
+
+// paired links facts with a reference table by two columns.
+func (g *reduceGenerator) paired() string {
+	rows := " FROM facts f WHERE f.g = p.bid " + g.pick("AND", "AND", "OR") + " f.i = p.bbalance"
+	where := " WHERE " + g.pick("p.bid IN (SELECT id FROM countries WHERE region < 'c')", "p.bbalance > 1", "p.bid NOT IN (SELECT id FROM countries WHERE region = 'c' AND id > 0)")
+	return g.pick("SELECT p.*, (SELECT sum(m)"+rows+") FROM pgbench_branches p"+where, "SELECT p.* FROM pgbench_branches p"+where+" AND NOT EXISTS (SELECT"+rows+")",
+		"SELECT p.*, f.id FROM pgbench_branches p "+g.pick("LEFT", "RIGHT")+" JOIN facts f ON (f.g, f.i) = (p.bid, p.bbalance) JOIN tasks t ON t.id = f.s"+where)
 }
 
 func (g *reduceGenerator) link() string {

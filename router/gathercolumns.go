@@ -55,7 +55,7 @@ func withAllCTEs(s protoreflect.Message, env *cteEnv) *cteEnv {
 	return env
 }
 
-// noteOwnColumns adds to own those names in the select list and WHERE of a sub-query that are columns of its own tables.
+// noteOwnColumns adds to own those names in the select list, WHERE, GROUP BY and HAVING of a sub-query that are columns of its own tables.
 func (g *gatherer) noteOwnColumns(sub *pg.SelectStmt, env *cteEnv, own map[*pg.ColumnRef]bool) {
 	var columns []string
 	for _, n := range sub.FromClause {
@@ -65,7 +65,7 @@ func (g *gatherer) noteOwnColumns(sub *pg.SelectStmt, env *cteEnv, own map[*pg.C
 			}
 		}
 	}
-	for _, clause := range slices.Concat(sub.TargetList, conjuncts(sub.WhereClause)) {
+	for _, clause := range slices.Concat(sub.TargetList, conjuncts(sub.WhereClause), sub.GroupClause, conjuncts(sub.HavingClause)) {
 		sqltree.Walk(clause, func(n *pg.Node) {
 			if ref := n.GetColumnRef(); len(ref.GetFields()) == 1 && slices.Contains(columns, sqltree.Last(sqltree.Names(ref.Fields))) {
 				own[ref] = true

@@ -159,7 +159,7 @@ func (g *gatherer) repeatsValues(s *pg.SelectStmt) bool {
 		return false
 	}
 	return !slices.ContainsFunc(read[0].columns, func(c readColumn) bool {
-		return c.node == nil || arrayTypes[c.node.keyType] == "" || len(s.FromClause) == 1 && s.FromClause[0].GetRangeVar() != nil && c.node.isPrimaryKey()
+		return c.node == nil || arrayTypes[c.node.keyType] == "" || len(s.FromClause) == 1 && s.FromClause[0].GetRangeVar() != nil && isPrimaryKey(c.node)
 	})
 }
 

@@ -129,7 +129,10 @@ func (w *narrower) selective() int {
 
 // restricts reports whether a scan has a condition, beside those that join co-located tables.
 func (use scanUse) restricts() bool {
-	return use.query.WhereClause != nil && (use.scope != nil || len(conjuncts(use.query.WhereClause)) >= len(use.query.FromClause))
+	if use.scope == nil {
+		return len(conjuncts(use.query.WhereClause)) >= len(use.query.FromClause)
+	}
+	return use.query.WhereClause != nil || use.query.HavingClause != nil
 }
 
 // best returns the Narrowing that needs the fewest shards among those that are possible now, nil if there is none.

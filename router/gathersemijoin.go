@@ -2,6 +2,7 @@ package router
 
 import (
 	"slices"
+	"strings"
 
 	pg "github.com/pganalyze/pg_query_go/v6"
 	"google.golang.org/protobuf/proto"
@@ -42,13 +43,7 @@ func (w *narrower) filterOf(scan int) (last scanUse, filter *pg.Node) {
 		if use.scan != scan {
 			continue
 		}
-		var all []*pg.Node
-		for i, c := range use.columns {
-			if e := use.columnAt(i); c.filters && e != nil {
-				all = append(all, w.partners(e, c.node, c.outer(), map[*node]bool{})...)
-			}
-		}
-		arm := conjunction(all)
+		arm := conjunction(w.filters(use))
 		if arm == nil {
 			return use, nil
 		}
@@ -62,51 +57,80 @@ func (w *narrower) filterOf(scan int) (last scanUse, filter *pg.Node) {
 	return last, conjunction(arms)
 }
 
-// partners returns conditions on e, the expression of a column that follows some nodes. There is one for each reference table with a restriction among these
-// nodes and those that they follow.
-func (w *narrower) partners(e *pg.Node, column *node, follows []*node, seen map[*node]bool) (conditions []*pg.Node) {
-	if seen[column] || arrayTypes[column.keyType] == "" {
-		return nil
-	}
-	seen[column] = true
-	for next := slices.Clone(follows); len(next) > 0; next = next[1:] {
-		n := next[0]
-		if seen[n] {
+// filters returns conditions that the rows meet which matter to one use of a scan.
+func (w *narrower) filters(use scanUse) (conditions []*pg.Node) {
+	var values []*pg.Node
+	var key []*node // the columns of one table, each of which is all that one of values follows
+	var rest []*pg.Node
+	for i, c := range use.columns {
+		e := use.columnAt(i)
+		if !c.filters || e == nil || arrayTypes[c.node.keyType] == "" {
 			continue
 		}
-		seen[n], next = true, append(next, n.follows...)
-		if values := w.restricted(n, seen); values != nil {
-			in := exprOf("NULL IN (SELECT)")
-			in.GetSubLink().Testexpr, in.GetSubLink().Subselect = e, &pg.Node{Node: &pg.Node_SelectStmt{SelectStmt: values}}
-			conditions = append(conditions, in)
+		found := w.partners(e, c.outer(), map[*node]bool{c.node: true})
+		if conditions = append(conditions, found...); len(c.outer()) == 1 && (key == nil || key[0].relation == c.outer()[0].relation) {
+			values, key = append(values, e), append(key, c.outer()[0])
+		} else {
+			rest = append(rest, found...)
+		}
+	}
+	if len(key) > 1 && isPrimaryKey(key...) { // an index then finds the rows by all these columns
+		if query := w.restricted(key, map[*node]bool{}); query != nil {
+			row := exprOf("(NULL, NULL)")
+			row.GetRowExpr().Args = values
+			return append(rest, isIn(row, query))
 		}
 	}
 	return conditions
 }
 
-// restricted returns the query for the values that n has in the rows that matter. It is nil unless n is a column of a reference table with a restriction.
-// Further tables restrict it only if n is its primary key: the shards would otherwise all read a table of links, which is often large.
-func (w *narrower) restricted(n *node, seen map[*node]bool) *pg.SelectStmt {
-	r := n.relation
+// partners returns conditions on an expression that follows some nodes. There is one for each reference table with a restriction among these nodes and those
+// that they follow.
+func (w *narrower) partners(e *pg.Node, follows []*node, seen map[*node]bool) (conditions []*pg.Node) {
+	for next := slices.Clone(follows); len(next) > 0; next = next[1:] {
+		if n := next[0]; !seen[n] {
+			seen[n], next = true, append(next, n.follows...)
+			if query := w.restricted([]*node{n}, seen); query != nil {
+				conditions = append(conditions, isIn(e, query))
+			}
+		}
+	}
+	return conditions
+}
+
+// restricted returns the query for the values that some columns of one table have in the rows that matter. It is nil unless that is a reference table with a
+// restriction. Further tables restrict it only for its primary key: the shards would otherwise all read a table of links, which is often large.
+func (w *narrower) restricted(columns []*node, seen map[*node]bool) *pg.SelectStmt {
+	r := columns[0].relation
 	if !w.readings.named[r] || !r.isTable() || !r.table.Kind.Replicated() || r.table.Policies {
 		return nil
 	}
 	where := slices.DeleteFunc(slices.Clone(r.conditions), func(c *pg.Node) bool { return !w.a.settledEverywhere(c, false) })
 	for _, c := range r.columns {
-		if c.node != nil && n.isPrimaryKey() {
-			where = append(where, w.partners(exprOf("%s", identifier(c.name)), c.node, c.node.follows, seen)...)
+		if c.node != nil && arrayTypes[c.node.keyType] != "" && !seen[c.node] && isPrimaryKey(columns...) {
+			seen[c.node] = true
+			where = append(where, w.partners(exprOf("%s", identifier(c.name)), c.node.follows, seen)...)
 		}
 	}
 	if len(where) == 0 {
 		return nil
 	}
-	value := identifier(n.column())
-	if n.keyType == topology.KeyText { // the column may have another collation than that of the scan
-		value += ` COLLATE "default"`
+	list := make([]string, len(columns))
+	for i, n := range columns {
+		if list[i] = identifier(n.column()); n.keyType == topology.KeyText { // it may have another collation than the column of the scan
+			list[i] += ` COLLATE "default"`
+		}
 	}
-	s := selectOf("SELECT " + value + " FROM " + identifier(r.table.Schema) + "." + identifier(r.table.Name))
+	s := selectOf("SELECT " + strings.Join(list, ", ") + " FROM " + identifier(r.table.Schema) + "." + identifier(r.table.Name))
 	s.WhereClause = conjunction(where)
 	return s
+}
+
+// isIn returns the condition e IN (query).
+func isIn(e *pg.Node, query *pg.SelectStmt) *pg.Node {
+	in := exprOf("NULL IN (SELECT)")
+	in.GetSubLink().Testexpr, in.GetSubLink().Subselect = e, &pg.Node{Node: &pg.Node_SelectStmt{SelectStmt: query}}
+	return in
 }
 
 // column returns the name that n has in its table, "" if it is no column of a table.
@@ -120,7 +144,11 @@ func (n *node) column() string {
 	return ""
 }
 
-func (n *node) isPrimaryKey() bool {
-	name := n.column()
-	return name != "" && slices.Equal(n.relation.table.Primary, []string{name})
+// isPrimaryKey reports whether some columns of one relation are the primary key of a table.
+func isPrimaryKey(columns ...*node) bool {
+	var names []string
+	for _, n := range columns {
+		names = append(names, n.column())
+	}
+	return names[0] != "" && slices.Equal(slices.Sorted(slices.Values(names)), slices.Sorted(slices.Values(columns[0].relation.table.Primary)))
 }
