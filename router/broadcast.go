@@ -125,7 +125,7 @@ func (by *By) Owner(snap *topology.Snapshot, value []byte) (_ topology.ShardID, 
 
 // partitionedBy returns the column of a scan that follows a shard key wherever the scan is used, nil if there is none.
 func (g *gatherer) partitionedBy(scan int, key *node) *By {
-	if in := g.f.Scans[scan]; in.Gives != GivesRows && in.Gives != givesWhole || key.relation.table.Colocation != nil || arrayTypes[key.keyType] == "" || g.a.ownOperator("=") {
+	if !g.f.Scans[scan].hasQueryColumns() || key.relation.table.Colocation != nil || arrayTypes[key.keyType] == "" || g.a.ownOperator("=") {
 		return nil
 	}
 	outer := map[*node][]*node{} // the conditions inside a scan speak of other rows than those that it gives
@@ -192,12 +192,12 @@ func (g *gatherer) runsOnShards(text *Text) bool {
 
 // columnsOf gives the columns of a scan as far as the plan of a statement depends on them. rows are those of its query. ok is false where they are not known.
 func (in *Scan) columnsOf(rows rowset) (columns []Column, ok bool) {
-	number := Column{OID: 20, Type: "pg_catalog.int8"} // it fits all aggregates
+	number := Column{Name: noName, OID: 20, Type: "pg_catalog.int8"} // it fits all aggregates
 	if in.Gives != GivesRows && in.Gives != givesWhole {
 		return slices.Repeat([]Column{number}, len(selectOf(in.pull).TargetList)), true
 	}
 	for _, c := range rows.columns {
-		of := Column{Name: cmp.Or(c.name, "?column?"), Type: "pg_catalog.text"}
+		of := Column{Name: cmp.Or(c.name, noName), Type: "pg_catalog.text"}
 		if c.node != nil {
 			of.Type = c.node.keyType.Type()
 		}

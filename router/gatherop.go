@@ -173,6 +173,11 @@ const (
 
 const givesWhole = "rows of one shard"
 
+// hasQueryColumns reports whether a scan's first columns are those of its query.
+func (in *Scan) hasQueryColumns() bool {
+	return in.Gives == GivesRows || in.Gives == givesWhole || in.Gives == givesPartials
+}
+
 // hasFinalStep reports whether a Gather reads the rows of the statement, if it needs several shards.
 func (t *Template) hasFinalStep() bool { return t.across.gather != nil && !t.across.gather.Writes }
 
