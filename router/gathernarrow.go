@@ -1,7 +1,9 @@
 package router
 
 import (
+	"regexp"
 	"slices"
+	"strconv"
 
 	pg "github.com/pganalyze/pg_query_go/v6"
 	"google.golang.org/protobuf/proto"
@@ -33,6 +35,18 @@ func (f *Gather) NarrowingOf(scan int, args *Args) *Narrowing {
 		return nil
 	}
 	return &f.Narrowings[i]
+}
+
+// Joining returns Form with a join to the values, nil if there is no such text. For = ANY, a shard without an index may compare each row with each value.
+func (n *Narrowing) Joining() *Scan {
+	among := regexp.MustCompile(`= ANY\((\$` + strconv.Itoa(len(n.Form.Params)) + `::[\w.]+\[\])\)`)
+	if len(among.FindAllString(n.Form.pull, 2)) != 1 { // a literal may look the same
+		return nil
+	}
+	const join = "IN (SELECT pg_catalog.unnest($1))"
+	form := *n.Form
+	form.pull, form.owned = among.ReplaceAllString(form.pull, join), among.ReplaceAllString(form.owned, join)
+	return &form
 }
 
 // ColumnRef is a column of a scan. Both numbers count from 0.

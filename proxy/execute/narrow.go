@@ -13,8 +13,11 @@ import (
 // narrowingMax bounds the bytes of the values by which a scan is narrowed: each of its shards is sent all of them. With more, the whole scan is read.
 const narrowingMax = 1 << 20
 
-// broadValuesMax bounds the values of a Narrowing that is Broad. A shard without an index on the column may compare each row with each value.
-const broadValuesMax = 1_000
+// listedValuesMax bounds the values that a scan takes as a list. It is joined with more: see router.Narrowing.Joining.
+const listedValuesMax = 1_000
+
+// broadBytesMax bounds the bytes that all shards together get of more values than that, if the Narrowing is Broad.
+const broadBytesMax = 16 << 20
 
 // lookUpsPerShardMax bounds the values that are looked up in a global index. With more, nearly all shards have entries, so the look-up spares none.
 const lookUpsPerShardMax = 16
@@ -64,7 +67,11 @@ func (g *gathering) narrowedScans(ctx context.Context, n router.Narrowing) (scan
 	if err != nil {
 		return nil, err
 	}
-	if len(values) > narrowingMax || n.Broad && count > broadValuesMax {
+	many := count > listedValuesMax
+	if many {
+		scan = n.Joining()
+	}
+	if scan == nil || len(values) > narrowingMax || many && n.Broad && len(values)*len(g.shards.State().Snap.Shards) > broadBytesMax {
 		scan, values = g.op.Scans[n.Scan], nil
 	}
 	if count > 0 || n.Beside {
