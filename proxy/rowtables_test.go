@@ -37,7 +37,7 @@ var largeQueries = []string{
 	"SELECT md5(string_agg(concat(note, raw, note IS NULL, raw IS NULL), '|' ORDER BY note, raw)) FROM hits",
 	"SELECT note, ms FROM hits ORDER BY note DESC, ms OFFSET 1490",
 	"SELECT count(*), sum(h.ms) FROM hits h JOIN hits o ON o.ms = h.page AND o.note < h.note",
-	"SELECT count(*), avg(ms) FROM hits WHERE ms > (SELECT avg(ms) FROM hits)",
+	"SELECT sum(ms * user_id), avg(ms) FROM hits WHERE ms > (SELECT avg(ms) FROM hits)",
 	"SELECT p.topic, count(*) FROM hits h JOIN pages p ON p.id = h.page WHERE p.topic < 3 GROUP BY 1 ORDER BY 1",
 	"SELECT h.user_id, h.ms FROM hits h LEFT JOIN hits o ON o.page = h.user_id AND o.ms = h.ms WHERE o.note IS NULL ORDER BY 2, 1 LIMIT 3",
 	"SELECT r.id, (SELECT string_agg(ms::text, '' ORDER BY ms) FROM hits WHERE page = r.id AND note = 'B,c') FROM r ORDER BY 1",
@@ -89,8 +89,9 @@ func TestLargeSidesStayOnTheirShards(t *testing.T) {
 	k, plain := newEvents(t)
 	k.relimit(func(l *cluster.Live) { l.FinishMemory, l.FinishRows, l.FinishBytes = 2000, 400, 0 })
 	c := k.connect()
+	const aboveAverage = "SELECT sum(ms * user_id) FROM hits WHERE ms > (SELECT avg(ms) FROM hits)"
 	for _, sql := range []string{
-		largeQueries[3],
+		aboveAverage,
 		"SELECT sum(h.ms * p.topic) FROM hits h JOIN pages p ON p.id = h.page",
 		"SELECT user_id, ms FROM hits ORDER BY point(ms, user_id) <-> (SELECT point(id, topic) FROM pages WHERE user_id = 7 AND id = 7), 1, 2 LIMIT 3",
 		"SELECT sum(a.ms * b.ms * p.id) FROM hits a JOIN hits b USING (user_id) JOIN pages p ON p.topic = a.user_id",
@@ -99,10 +100,26 @@ func TestLargeSidesStayOnTheirShards(t *testing.T) {
 		c.wantPipe(plain.roundTrip(join(run(sql))...), join(run(sql))...)
 	}
 	c.does("BEGIN") // two steps would have two snapshots
-	c.fails(largeQueries[3], "53200")
+	c.fails(aboveAverage, "53200")
 	c.does("ROLLBACK; BEGIN ISOLATION LEVEL REPEATABLE READ")
-	c.does(largeQueries[3])
+	c.does(aboveAverage)
 	c.does("COMMIT")
+	k.atRest()
+}
+
+// TestRepartition reads from EXPLAIN ANALYZE which sides of a join have changed their shards.
+func TestRepartition(t *testing.T) {
+	k, plain := newEvents(t)
+	c := k.connect()
+	for sql, sides := range map[string]int{
+		"SELECT count(*), max(h.note || o.note) FROM hits h JOIN hits o ON o.page = h.user_id AND o.ms % 9 = h.ms":                   1,
+		"SELECT count(*), max(h.note || o.note) FROM hits h LEFT JOIN hits o ON o.ms = h.page AND o.note < h.note AND o.raw > h.raw": 2,
+	} {
+		c.want(sql, plain.query(sql))
+		if plan := c.analyze(sql).String(); strings.Count(plan, "Repartition Part") != sides {
+			t.Errorf("%s repartitions other than %d sides: %s", sql, sides, plan)
+		}
+	}
 	k.atRest()
 }
 

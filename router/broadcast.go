@@ -10,7 +10,6 @@ import (
 
 	pg "github.com/pganalyze/pg_query_go/v6"
 
-	"shardproxy/router/shardkey"
 	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
@@ -52,6 +51,9 @@ func (a *placer) offerBroadcasts(f *Gather) {
 				}
 			}
 		})
+		if g := b.gatherExactly(&pg.RangeVar{}); g.why == "" {
+			forms = append(forms, g.f)
+		}
 		return forms
 	})
 	if f.raw != nil {
@@ -59,12 +61,15 @@ func (a *placer) offerBroadcasts(f *Gather) {
 	}
 }
 
-// keep sets gatherer.kept: the table in top that stands for root, and those that follow its shard key. It returns the node of that key.
+// keep sets gatherer.kept: the table in top that stands for root, and those that follow its shard key. It returns the node of that key. A root without a name keeps none.
 func (g *gatherer) keep(top *pg.SelectStmt, root *pg.RangeVar) (key *node) {
 	if root == nil {
 		return nil
 	}
 	g.spreads, g.kept = true, map[*pg.RangeVar]bool{}
+	if root.Relname == "" {
+		return nil
+	}
 	keys := map[*pg.RangeVar]*node{}
 	sqltree.WalkMessage(top.ProtoReflect(), func(n *pg.Node) {
 		v := n.GetRangeVar()
@@ -96,65 +101,24 @@ func (g *gatherer) hasKept(s *pg.SelectStmt) bool {
 	return g.kept != nil && sqltree.Contains(&pg.Node{Node: &pg.Node_SelectStmt{SelectStmt: s}}, func(n *pg.Node) bool { return g.kept[n.GetRangeVar()] })
 }
 
-// broadcastTo completes a form that keeps the tables which follow a shard key.
+// broadcastTo completes a form that keeps the tables which follow a shard key. key is nil if it keeps none.
 func (g *gatherer) broadcastTo(key *node) {
 	g.f.Keeps, g.f.replans = true, true
+	if key != nil && key.relation.table.Colocation == nil {
+		g.partitionBy(key)
+	}
+	if key == nil && !g.shardSource() || key != nil && !g.runsFromTables() {
+		g.refuse("one shard would get all rows")
+	}
+}
+
+// runsFromTables is runsOnShards for the text of the Gather, with all sources in tables.
+func (g *gatherer) runsFromTables() bool {
 	text := g.f.Text
 	for i := range g.f.Scans {
-		text = text.InTable(i, topology.TemporarySchema+"."+topology.RowsTablePrefix)
+		text = text.InTable(i, g.f.TableName(topology.RowsTablePrefix, i))
 	}
-	if !g.runsOnShards(&text) {
-		g.refuse("its kept tables would be gathered")
-	}
-	for i, in := range g.f.Scans {
-		in.By = g.partitionedBy(i, key)
-	}
-}
-
-// By says that a row of a scan matters only on the shard which owns the value of one column as a shard key.
-type By struct {
-	Column int
-	Type   topology.KeyType
-}
-
-// Owner returns the shard for the text of a value. ok is false if the proxy cannot hash it.
-func (by *By) Owner(snap *topology.Snapshot, value []byte) (_ topology.ShardID, ok bool) {
-	hash, state := shardkey.HashInput(by.Type, value, shardkey.Use{})
-	return snap.Owner(hash), state == shardkey.OK
-}
-
-// partitionedBy returns the column of a scan that follows a shard key wherever the scan is used, nil if there is none.
-func (g *gatherer) partitionedBy(scan int, key *node) *By {
-	if !g.f.Scans[scan].hasQueryColumns() || key.relation.table.Colocation != nil || arrayTypes[key.keyType] == "" || g.a.ownOperator("=") {
-		return nil
-	}
-	outer := map[*node][]*node{} // the conditions inside a scan speak of other rows than those that it gives
-	for _, use := range g.uses {
-		for _, c := range use.columns {
-			outer[c.node] = c.outer()
-		}
-	}
-	follows := func(c readColumn) bool {
-		seen := map[*node]bool{}
-		for next := slices.Clone(c.outer()); len(next) > 0 && c.filters; next = next[1:] {
-			if n := next[0]; !seen[n] {
-				more, gathered := outer[n]
-				if seen[n] = true; !gathered {
-					more = n.follows
-				}
-				next = append(next, more...)
-			}
-		}
-		return seen[key]
-	}
-	for column := range g.columns[scan] {
-		if !slices.ContainsFunc(g.uses, func(use scanUse) bool {
-			return use.scan == scan && (column >= len(use.columns) || !follows(use.columns[column]))
-		}) {
-			return &By{column, key.keyType}
-		}
-	}
-	return nil
+	return g.runsOnShards(&text)
 }
 
 // spread makes the Gather of a SELECT by which the rows of its temporary tables are read first, and sent to the shards of its other tables. Its Text is

@@ -25,13 +25,14 @@ type cluster struct {
 	whole  *pgx.Conn
 	shards []*pgx.Conn
 
-	owned         int                          // texts that Owned has changed
-	finished      int                          // statements that were run by a Gather
-	merged        int                          // of them also by a Merge
-	narrowed      int                          // scans that were read by a Narrowing
-	broadcast     int                          // forms of Gather.Broadcasts that were run
-	repartitioned int                          // their scans with a By
-	foreign       map[*topology.Table][]string // rows that count elsewhere: nothing may change them
+	owned          int                          // texts that Owned has changed
+	finished       int                          // statements that were run by a Gather
+	merged         int                          // of them also by a Merge
+	narrowed       int                          // scans that were read by a Narrowing
+	broadcast      int                          // forms of Gather.Broadcasts that were run
+	repartitioned  int                          // their scans with a By
+	shardedSources int                          // those forms with NeedsTables
+	foreign        map[*topology.Table][]string // rows that count elsewhere: nothing may change them
 }
 
 func newCluster(t *testing.T) *cluster {

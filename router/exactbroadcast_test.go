@@ -2,7 +2,6 @@ package router
 
 import (
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 
@@ -47,8 +46,11 @@ func (c *cluster) distribute(t *testing.T, f *Gather, sql string, pieces []Piece
 		return ""
 	}
 	text := f.Text
+	if f.NeedsTables() {
+		c.shardedSources++
+	}
 	for i, in := range f.Scans {
-		table := "pg_temp." + topology.RowsTablePrefix + strconv.Itoa(i)
+		table := f.TableName(topology.RowsTablePrefix, i)
 		text = text.InTable(i, table)
 		if in.By != nil {
 			c.repartitioned++
@@ -56,8 +58,12 @@ func (c *cluster) distribute(t *testing.T, f *Gather, sql string, pieces []Piece
 		for shard, conn := range append(slices.Clone(c.shards), c.whole) {
 			insert := CreateTable(table, columns[i])
 			for row := range arrays[i][0] {
-				if by := in.By; by != nil && conn != c.whole && arrays[i][by.Column][row] != nil {
-					if owner, _ := by.Owner(c.snap, []byte(*arrays[i][by.Column][row])); int(owner) != shard {
+				if by := in.By; by != nil && conn != c.whole {
+					var value []byte
+					if v := arrays[i][by.Column][row]; v != nil {
+						value = append([]byte{}, *v...)
+					}
+					if owner, _ := by.Owner(c.snap, value); int(owner) != shard {
 						continue
 					}
 				}

@@ -29,7 +29,7 @@ func TestRandomQueriesAreExact(t *testing.T) {
 			t.Fatalf("statement %d of seed %d", i, *exactSeed)
 		}
 	}
-	t.Logf("%d of %d statements ran; %d broadcasts, %d repartitioned scans", ran, *exactCount, c.broadcast, c.repartitioned)
+	t.Logf("%d of %d statements ran; %d broadcasts, %d repartitioned scans, %d sharded sources", ran, *exactCount, c.broadcast, c.repartitioned, c.shardedSources)
 	if c.broadcast < *exactCount/50 || c.repartitioned == 0 {
 		t.Errorf("only %d broadcasts and %d repartitioned scans in %d statements", c.broadcast, c.repartitioned, *exactCount)
 	}

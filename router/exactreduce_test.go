@@ -33,8 +33,9 @@ func TestRandomReducedScansAreExact(t *testing.T) {
 					c.countReduced(t, sql, counts)
 				}
 			}
+			counts["repartitioned"], counts["sharded"] = c.repartitioned, c.shardedSources
 			t.Logf("of %d statements: %v", *exactCount, counts)
-			for _, kind := range []string{"grouped", "joined", "filtered", "paired"} {
+			for _, kind := range []string{"repartitioned", "sharded", "grouped", "joined", "filtered", "paired"} {
 				if counts[kind] < *exactCount/50 {
 					t.Errorf("only %d scans of %d statements were %s", counts[kind], *exactCount, kind)
 				}

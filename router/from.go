@@ -164,8 +164,7 @@ func (a *reader) tableItem(v *pg.RangeVar, sc *scope) *item {
 	}
 	switch {
 	case table == nil && isSourceTable(v):
-		a.primary("it reads a temporary table")
-		return named(rowset{open: true}, v.Alias, v.Relname)
+		return a.sourceItem(v)
 	case table == nil:
 		if !known {
 			a.unknown(v)

@@ -69,7 +69,7 @@ func newGatherer(a *placer) *gatherer {
 	return &gatherer{a: a, f: &Gather{sql: a.sql}, wholes: map[string]bool{}, byText: map[string]int{}, pruned: map[*pg.RangeVar]string{}}
 }
 
-// gatherParts makes the Gather. With averages the shards may give partial averages of groups. kept is nil, or a table of the statement that stays on its shards.
+// gatherParts makes the Gather. With averages the shards may give partial averages of groups. kept is nil, or it asks for one of Gather.Broadcasts: see keep.
 func (a *placer) gatherParts(averages bool, kept *pg.RangeVar) *gatherer {
 	g := newGatherer(a)
 	g.averages = averages

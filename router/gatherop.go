@@ -256,6 +256,11 @@ func (in *Scan) Text(shard topology.ShardID, foreign []topology.KeyRange) (text 
 	return Text{SQL: sql, Params: in.Params}, len(foreign) == 0 && in.pick == "", refused
 }
 
+// NeedsTables reports whether a form of Broadcasts only works with its sources in tables.
+func (f *Gather) NeedsTables() bool {
+	return slices.ContainsFunc(f.Scans, func(in *Scan) bool { return in.By != nil && in.By.Shards })
+}
+
 // Scatters reports whether a scan that is a part by itself has no keys.
 func (in *Scan) Scatters() bool { return in.t != nil && in.t.Kind == Scatter }
 

@@ -5,8 +5,9 @@ import "strings"
 // TemporarySchema is the schema of temporary objects, as a statement calls it. In the system catalogs it has a number: pg_temp_3.
 const TemporarySchema = "pg_temp"
 
-// RowsTablePrefix begins the names of the temporary tables that hold rows which the proxy has collected.
-const RowsTablePrefix = "collected_rows_"
+// RowsTablePrefix begins the names of the temporary tables that hold rows which the proxy has collected. With an underscore behind
+// "shardproxy", a text that reads one would count as marked by the planner.
+const RowsTablePrefix = "shardproxyrows_"
 
 // Temporaries describes the temporary objects of one session. It never changes.
 type Temporaries struct {

@@ -41,7 +41,7 @@ func (g *gathering) store(ctx context.Context) (router.Text, error) {
 			err = g.sources[i].Unspool()
 			continue
 		}
-		name := topology.TemporarySchema + "." + prefix + strconv.Itoa(i+1)
+		name := g.op.TableName(prefix, i)
 		text, g.tables = text.InTable(i, name), append(g.tables, name)
 		err = g.fill(ctx, name, i)
 	}
@@ -54,7 +54,7 @@ func (g *gathering) store(ctx context.Context) (router.Text, error) {
 // isLarge reports whether a source should be in a table.
 func (g *gathering) isLarge(source int) bool {
 	rows, scan := &g.sources[source], g.op.Scans[source]
-	return rows.Spooled() || g.op.Apart() && (rows.Rows >= joinedRowsMin || scan.Repeated && rows.Rows >= repeatedRowsMin) ||
+	return rows.Spooled() || g.op.NeedsTables() || g.op.Apart() && (rows.Rows >= joinedRowsMin || scan.Repeated && rows.Rows >= repeatedRowsMin) ||
 		g.op.Broadcast && g.bounds.Bytes*len(g.storing) > g.shards.State().Memory
 }
 
@@ -62,7 +62,7 @@ func (g *gathering) isLarge(source int) bool {
 func (g *gathering) allowTables(ctx context.Context) (prefix string, err error) {
 	if g.op.Broadcast {
 		prefix, err = g.shards.AllowTables(ctx, g.storing, nil)
-		if err == nil && prefix == "" && (!g.bounds.FitMemory() || g.bounds.Bytes*min(len(g.storing), g.shards.State().ShardsAtOnce) > g.bounds.BytesMax) {
+		if err == nil && prefix == "" && (g.op.NeedsTables() || !g.bounds.FitMemory() || g.bounds.Bytes*min(len(g.storing), g.shards.State().ShardsAtOnce) > g.bounds.BytesMax) {
 			err = errNotLighter
 		}
 		return prefix, err
@@ -116,21 +116,23 @@ func (g *gathering) fill(ctx context.Context, table string, source int) error {
 		for row := range page.All() {
 			data := &copyIn.Data
 			if by != nil {
-				if shard, ok := by.Owner(state.Snap, row[by.Column][4:]); ok {
-					data = &owned[shard]
+				shard, ok := by.Owner(state.Snap, rowbuf.Value(row[by.Column]))
+				if !ok {
+					return wire.Errorf(wire.CodeInternalError, "a value that a shard has written cannot be hashed")
 				}
+				data = &owned[shard]
 			}
 			*data = rowbuf.AppendCSV(*data, row, columns)
 		}
 		var fragments []Fragment
 		for _, shard := range g.storing {
-			for _, data := range [][]byte{copyIn.Data, owned[shard]} {
-				if f := copyIn; len(data) > 0 {
-					f.Shard, f.Data = shard, data
-					fragments = append(fragments, f)
-				}
+			f := copyIn
+			if f.Shard = shard; by != nil {
+				f.Data, owned[shard] = owned[shard], owned[shard][:0]
 			}
-			owned[shard] = owned[shard][:0]
+			if len(f.Data) > 0 {
+				fragments = append(fragments, f)
+			}
 		}
 		if err := g.shards.Collect(ctx, fragments); err != nil {
 			return err
@@ -173,7 +175,7 @@ func (g *gathering) analyse(ctx context.Context, text *router.Text) error {
 
 // These match parts of a plan. In the Filter of a scan, only the columns of other tables have a table's name in front.
 var (
-	tableScan   = regexp.MustCompile(`Seq Scan on (` + topology.RowsTablePrefix + `\w+_(\d+))`)
+	tableScan   = regexp.MustCompile(`Seq Scan on (` + topology.RowsTablePrefix + `[a-z0-9]+_(\d+)\w*)`)
 	ownColumn   = regexp.MustCompile(`[ (]v(\d+)\b`)
 	outerColumn = regexp.MustCompile(`[a-z_"]\w*\.[a-z_"]`)
 )

@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 
 	"shardproxy/router"
 	"shardproxy/topology"
@@ -19,6 +20,7 @@ const (
 	rowWeight   = 32
 	wideWeight  = 1000      // of a value that may be stored apart from its row: the estimate of its width is then that of a pointer
 	lightWeight = 256 << 10 // of one shard's rows: to collect them costs about as much as to plan a broadcast
+	sharedFrom  = 4         // times State.Memory: below that weight, tables on all shards cost more than they save
 )
 
 // lighterForm ends the scans of a Gather, which is to run in another form.
@@ -66,6 +68,9 @@ func (g *gathering) weigh(ctx context.Context, scans []shardScan) error {
 		samples[len(samples)-1].times++
 	}
 	least, err := g.estimate(ctx, samples)
+	if err == nil && least > g.light() {
+		least, err = g.withinTables(ctx, least)
+	}
 	if least = max(least+g.collected(), float64(g.Template.Collected.Load())); err != nil || least <= g.light() {
 		return err
 	}
@@ -78,6 +83,11 @@ func (g *gathering) weigh(ctx context.Context, scans []shardScan) error {
 		weight, err := g.estimate(ctx, samples)
 		if err != nil {
 			return err
+		}
+		if form.NeedsTables() { // it moves as many rows, but all shards share the work
+			if weight *= 0.9; weight < float64(sharedFrom*g.shards.State().Memory) {
+				continue
+			}
 		}
 		if weight < least {
 			best, least = form, weight
@@ -99,6 +109,11 @@ type sample struct {
 // samplesOf returns the scans of a form with a broadcast. Half of the cost of a row is to send it on, and that half counts for each shard that gets the row.
 func (g *gathering) samplesOf(form *router.Gather) (samples []sample, ok bool) {
 	state, args := g.shards.State(), g.routeArgs(g.client())
+	other := func(shard topology.ShardID) bool { return g.shards.TableShard(shard) != shard }
+	repartitions := !state.ForeignEncoding && len(g.needs.Shards) <= state.ShardsAtOnce && !state.OnReplicas && !slices.ContainsFunc(g.needs.Shards, other)
+	if form.NeedsTables() && !repartitions {
+		return nil, false
+	}
 	for i, scan := range form.Scans {
 		shards, refused := scan.Shards(state.Snap, args, nil)
 		if refused != nil {
@@ -109,7 +124,7 @@ func (g *gathering) samplesOf(form *router.Gather) (samples []sample, ok bool) {
 			continue
 		}
 		s := sample{shardScan: shardScan{Scan: scan}, times: float64(len(shards))}
-		if scan.By == nil {
+		if scan.By == nil || !repartitions {
 			s.times *= float64(1+len(state.Snap.Shards)) / 2
 		}
 		samples = append(samples, s)
@@ -144,6 +159,29 @@ func (g *gathering) estimate(ctx context.Context, samples []sample) (weight floa
 	}
 	return weight, nil
 }
+
+// withinTables lowers a weight to what the tables of the statement can hold. PostgreSQL expects ten full pages in a table without statistics, which a small one may never get.
+func (g *gathering) withinTables(ctx context.Context, weight float64) (float64, error) {
+	var names []string
+	for _, table := range g.Template.Tables {
+		if table.Kind.ByKey() {
+			names = append(names, "("+topology.Literal(table.Schema)+", "+topology.Literal(table.Name)+")")
+		}
+	}
+	if names == nil {
+		return weight, nil
+	}
+	rows, err := g.askText(ctx, g.first, &router.Text{SQL: tableSizes + strings.Join(names, ", ") + ")"}, false)
+	if err != nil || len(rows) == 0 {
+		return weight, err
+	}
+	size, _ := strconv.ParseFloat(rows[0][0], 64)
+	return min(weight, 2*size*float64(len(g.needs.Shards))), nil
+}
+
+const tableSizes = `SELECT pg_catalog.sum(pg_catalog.pg_table_size(COALESCE(p.relid, c.oid)))
+	FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace LEFT JOIN LATERAL pg_catalog.pg_partition_tree(c.oid) p ON true
+	WHERE (n.nspname, c.relname) IN (`
 
 // countWide counts the columns of JSON, bytea and types of extensions, such as vectors.
 func countWide(columns []router.Column) (n int) {

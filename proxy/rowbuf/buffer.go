@@ -313,5 +313,13 @@ func Element(column *[]byte) []byte {
 	return e
 }
 
+// Value returns the value of an element, nil for NULL.
+func Value(element []byte) []byte {
+	if IsNull(element) {
+		return nil
+	}
+	return element[4:]
+}
+
 // IsNull reports whether an element is NULL.
 func IsNull(element []byte) bool { return element[0] == 0xff }
