@@ -89,12 +89,12 @@ func TestDifferentialWithLittleMemory(t *testing.T) {
 	console := connect(t, needCluster(t).Proxies[0].Admin)
 	console.must(t, "SET limits.finish_memory = 1")
 	defer console.must(t, "SET limits.finish_memory = 4194304")
-	for i, name := range []string{"21_finish", "22_gather", "22_relations", "26_prepare_cursor_many", "57_inner_aggregates"} {
+	for i, name := range []string{"21_finish", "22_gather", "22_relations", "26_prepare_cursor_many", "32_orm", "57_inner_aggregates"} {
 		t.Run(name, func(t *testing.T) {
 			v := variants[i%len(variants)]
 			d := &differ{t: t, plain: connect(t, plainDSN), proxy: connect(t, proxyDSN), run: v.run}
 			for _, e := range readCorpus(t, "corpus/"+name+".sql") {
-				if v.only(e) && !d.compare(e) {
+				if v.only(e) && e.expect != "refused" && !d.compare(e) { // a broadcast may answer what is otherwise refused
 					return
 				}
 			}

@@ -40,6 +40,7 @@ var largeQueries = []string{
 	"SELECT sum(ms * user_id), avg(ms) FROM hits WHERE ms > (SELECT avg(ms) FROM hits)",
 	"SELECT p.topic, count(*) FROM hits h JOIN pages p ON p.id = h.page WHERE p.topic < 3 GROUP BY 1 ORDER BY 1",
 	"SELECT h.user_id, h.ms FROM hits h LEFT JOIN hits o ON o.page = h.user_id AND o.ms = h.ms WHERE o.note IS NULL ORDER BY 2, 1 LIMIT 3",
+	"SELECT (h.ms, p.topic), h.note FROM hits h JOIN pages p ON p.id = h.page ORDER BY h.note, 1 LIMIT 2",
 	"SELECT r.id, (SELECT string_agg(ms::text, '' ORDER BY ms) FROM hits WHERE page = r.id AND note = 'B,c') FROM r ORDER BY 1",
 }
 

@@ -150,8 +150,24 @@ func (g *gatherer) runsOnShards(text *Text) bool {
 	}
 	b.statement(n)
 	t := b.t
-	return (t.Kind == Keyed || t.Kind == Scatter && (t.Routing.Combine || t.Refusal.Reason == nil)) && (t.Routing.Combine || !g.f.Keeps) &&
+	return (t.Kind == Keyed || t.Kind == Scatter && (t.Routing.Combine || t.Refusal.Reason == nil)) && (!g.f.Keeps || t.Routing.Combine && !b.mayBeRefused()) &&
 		!t.gathersApart() && !t.Traits.Write && t.Refusal.Draws == nil
+}
+
+// mayBeRefused reports whether a statement's final step may fail for its types: the text of a row cannot be read again, and JSON cannot be grouped. The form without a broadcast
+// computes such values in its final step.
+func (a *placer) mayBeRefused() bool {
+	if a.last == nil || a.t.across.gather == nil {
+		return false
+	}
+	b := a.newFinalStepper()
+	isRow := func(n *pg.Node) bool {
+		return n.GetRowExpr() != nil || n.GetColumnRef() != nil && b.record(bareName(n))
+	}
+	return sqltree.Contains(b.results(), isRow) || slices.ContainsFunc(a.dependents(b.s, b.sc.ctes, true), func(n *pg.Node) bool {
+		c, _ := b.sc.resolve(n)
+		return c.node == nil
+	})
 }
 
 // columnsOf gives the columns of a scan as far as the plan of a statement depends on them. rows are those of its query. ok is false where they are not known.

@@ -33,11 +33,16 @@ var errNotLighter = errors.New("the rows cannot be broadcast")
 
 // mayWeigh reports whether a broadcast is possible, and may pay. A broadcast is a second step, on all shards.
 func (g *gathering) mayWeigh() bool {
-	if g.op.Broadcasts == nil || g.Nested || !g.Template.Traits.AnyPrimary() {
+	last := float64(g.Template.Collected.Load())
+	if g.op.Broadcasts == nil || g.Nested || !g.Template.Traits.AnyPrimary() || last > 0 && last <= g.light() {
 		return false
 	}
-	last := float64(g.Template.Collected.Load())
-	return (last == 0 || last > g.light()) && len(g.needs.Shards) == len(g.shards.State().Snap.Shards) && g.shards.SharesSnapshot()
+	const oidRecord, oidRecordArray = 2249, 2287
+	types := g.answerTypes()
+	if slices.Contains(types, oidRecord) || slices.Contains(types, oidRecordArray) || slices.Contains(g.formats()[2:], 1) && !sameEverywhere(nil, types) {
+		return false // only one shard can give such values: see merge
+	}
+	return len(g.needs.Shards) == len(g.shards.State().Snap.Shards) && g.shards.SharesSnapshot()
 }
 
 // light returns the weight up to which rows are simply collected.
