@@ -35,7 +35,6 @@ type executor struct {
 	columns [][]router.Column // of each subplan
 	sources []rowbuf.Buffer   // rows of each subplan
 	bounds  rowbuf.Bounds     // of all sources together
-	tables  []string          // the temporary tables that hold sources
 }
 
 // ending says which of a statement's shards describes it, and runs its final step.

@@ -20,6 +20,7 @@ type gathering struct {
 	op      *router.Gather       // the form that fits the types: see router.Gather.Fit
 	on      [][]topology.ShardID // the shards of each scan; none for a narrowed scan
 	needs   Needs
+	tables  []string           // the temporary tables that hold sources
 	storing []topology.ShardID // where the text runs, if sources may be in tables
 	weighs  bool               // a form with a broadcast may replace it: see weigh
 	reusing bool               // an earlier execution has kept the description, so no shard is asked

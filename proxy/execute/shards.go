@@ -141,9 +141,8 @@ type Fragment struct {
 	Restore func(*wire.Error)
 
 	// For Send:
-	Stored bool       // SQL reads tables of collected rows, so no Sync may come before it
-	Rows   []int      // INSERT: the numbers of the statement's rows that the shard gets, from 0
-	Trial  []Fragment // runs before all fragments, and is rolled back: see router.Template.Joined
+	Rows  []int      // INSERT: the numbers of the statement's rows that the shard gets, from 0
+	Trial []Fragment // runs before all fragments, and is rolled back: see router.Template.Joined
 
 	// For Queue and Collect:
 	Data []byte         // of COPY … FROM STDIN

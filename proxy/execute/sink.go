@@ -62,6 +62,6 @@ func (x *executor) copyOut(ctx context.Context, text *router.Text, out *Sink) (s
 		arrays = append(arrays, x.sources[i].Literals(len(x.columns[i]))...)
 	}
 	query := text.Fill(x.columns, func(i int) string { return arrays[i] })
-	f := Fragment{Shard: x.first, Stored: x.tables != nil, SQL: "COPY (SELECT * FROM (" + query + ") AS q(" + strings.Join(names, ", ") + ")" + out.Copy.Tail}
+	f := Fragment{Shard: x.first, SQL: "COPY (SELECT * FROM (" + query + ") AS q(" + strings.Join(names, ", ") + ")" + out.Copy.Tail}
 	return x.shards.Send(ctx, Batch{Fragments: []Fragment{f}, Order: Final}, out)
 }

@@ -145,10 +145,10 @@ type copier struct {
 
 // reachCopy sends the COPY that a lane has got last, and reads the answers before that to the COPY.
 func (s *answers) reachCopy(l *lane) error {
-	if err := l.conn.Flush(); err != nil {
-		return s.lose(l, err)
+	if err := s.push(l); err != nil {
+		return err
 	}
-	for l.pending() && l.expect[l.next] != queryTag {
+	for l.pending() && l.expect[l.next] != queryTag && l.expect[l.next] != executeTag {
 		if err := s.answer(l); err != nil {
 			return err
 		}

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"strconv"
 
+	"shardproxy/proxy/backend"
 	"shardproxy/proxy/execute"
 	"shardproxy/proxy/rowbuf"
 	"shardproxy/wire"
@@ -119,12 +120,14 @@ func (s *statement) sendFinal(ctx context.Context, f execute.Fragment, out *exec
 	}
 	switch {
 	case out.Copy != nil:
-		l.synced = l.synced || f.Stored
-		l.query(f.SQL, queryTag)
-		l.synced = !f.Stored
+		l.restore = execute.NoPosition
+		l.parse(&backend.Statement{SQL: f.SQL}, nil, parseHidden) // a simple Query would need a Sync first, which may drop the tables of collected rows
+		l.runOwn("", bindNothing, executeTag)
+		l.conn.Unnamed = 0
 		if err = s.copyFrom(l, out.Copy.Stmt, true, true); err == nil {
-			err = restored(s.answers.receive(l), execute.NoPosition)
+			err = s.answers.receive(l)
 		}
+		l.restore = nil
 		if tag = l.tag; err == nil {
 			s.client.SetAppended(wire.AppendEmpty(s.client.Append(), 'c'))
 		}
