@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"shardproxy/proxy/cluster"
 )
@@ -190,6 +191,19 @@ func TestCancelWhileRowsAreCopied(t *testing.T) {
 	if n := k.leftOver(); n > 0 {
 		t.Errorf("%d temporary tables are left", n)
 	}
+	k.atRest()
+}
+
+// TestTimeoutWhileRowsAreCopied: no statement on a shard takes as long as the time-out.
+func TestTimeoutWhileRowsAreCopied(t *testing.T) {
+	k, _ := newEvents(t)
+	c := k.connect()
+	c.does("SET statement_timeout = '500ms'")
+	k.mid[0].slow(100 * time.Millisecond) // for each of some dozen pages
+	c.does("BEGIN")
+	c.fails(largeQueries[0], "57014")
+	k.mid[0].slow(0)
+	c.does("ROLLBACK")
 	k.atRest()
 }
 

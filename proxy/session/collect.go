@@ -3,11 +3,13 @@ package session
 import (
 	"context"
 	"slices"
+	"time"
 
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/execute"
 	"shardproxy/router"
 	"shardproxy/topology"
+	"shardproxy/wire"
 )
 
 // Queue implements execute.Shards.
@@ -86,10 +88,13 @@ func (s *statement) Collect(ctx context.Context, fragments []execute.Fragment) e
 	return nil
 }
 
-// canceled returns an error if a cancel has arrived since the statement began.
+// canceled returns an error if a cancel has arrived since the statement began, or if its time is over.
 func (s *statement) canceled() error {
 	if s.presence.cancels.Load() != s.cancels {
 		return backend.ErrCanceled
+	}
+	if s.timeout > 0 && time.Since(s.collects) > s.timeout {
+		return wire.Errorf(wire.CodeQueryCanceled, "canceling statement due to statement timeout")
 	}
 	return nil
 }

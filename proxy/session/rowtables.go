@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strconv"
+	"time"
 
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/rowbuf"
@@ -15,14 +16,17 @@ import (
 // Many collected rows reach a shard in a temporary table. PostgreSQL cannot prepare a transaction that has used one. So in a transaction that may still write,
 // only the shard that decides the commit gets such tables.
 
+// mayCreateTables also asks for statement_timeout, in seconds. A shard applies it to each COPY, and so never to all of them.
 var mayCreateTables = &backend.Statement{
 	Name: backend.StatementPrefix + "may_create",
 	SQL: "SELECT pg_catalog.current_setting('transaction_read_only') = 'off'" +
-		" AND pg_catalog.has_database_privilege(pg_catalog.current_database(), 'TEMPORARY')",
+		" AND pg_catalog.has_database_privilege(pg_catalog.current_database(), 'TEMPORARY')," +
+		" pg_catalog.date_part('epoch', pg_catalog.current_setting('statement_timeout')::pg_catalog.interval)",
 }
 
 // Spool implements execute.Shards.
 func (s *statement) Spool() *rowbuf.Spool {
+	s.collects = time.Now()
 	return &rowbuf.Spool{PageBytes: s.cluster.Live().FinishMemory, Blocks: s.presence.waiter.Task.StepAside}
 }
 
@@ -65,9 +69,12 @@ func (s *statement) AllowTables(ctx context.Context, shards []topology.ShardID, 
 	if err := s.answers.receive(lanes[0]); err != nil {
 		return "", err
 	}
-	if !slices.Equal(lanes[0].lastRow(), []string{"t"}) {
+	row := lanes[0].lastRow()
+	if len(row) != 2 || row[0] != "t" {
 		return "", errorOrNil(otherwise)
 	}
+	seconds, _ := strconv.ParseFloat(row[1], 64)
+	s.timeout = time.Duration(seconds * float64(time.Second))
 	lanes[0].decides = lanes[0].decides || !s.neverPrepares()
 	return topology.RowsTablePrefix + strconv.FormatUint(rand.Uint64(), 36) + "_", nil //nolint:gosec // it only has to differ from the names of the transaction
 }

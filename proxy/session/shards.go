@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"math"
 	"slices"
+	"time"
 
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/execute"
@@ -33,6 +34,8 @@ type statement struct {
 	admitted []topology.ShardID // the shards for which the user's limits were checked
 	final    *lane              // see execute.Needs
 	numbered bool               // beforeNumbers was called
+	collects time.Time          // when it began to collect rows
+	timeout  time.Duration      // statement_timeout, once it has tables of collected rows; 0: none
 	merging  *merging           // set if the proxy merges the rows
 	moving   moving
 
