@@ -42,6 +42,7 @@ var largeQueries = []string{
 	"SELECT p.topic, count(*) FROM hits h JOIN pages p ON p.id = h.page WHERE p.topic < 3 GROUP BY 1 ORDER BY 1",
 	"SELECT h.user_id, h.ms FROM hits h LEFT JOIN hits o ON o.page = h.user_id AND o.ms = h.ms WHERE o.note IS NULL ORDER BY 2, 1 LIMIT 3",
 	"SELECT (h.ms, p.topic), h.note FROM hits h JOIN pages p ON p.id = h.page ORDER BY h.note, 1 LIMIT 2",
+	"SELECT h.ms, h.user_id FROM hits h JOIN pages p ON p.id = h.page ORDER BY (p.topic, h.ms, h.user_id) LIMIT 3",
 	"SELECT r.id, (SELECT string_agg(ms::text, '' ORDER BY ms) FROM hits WHERE page = r.id AND note = 'B,c') FROM r ORDER BY 1",
 }
 
@@ -94,6 +95,7 @@ func TestLargeSidesStayOnTheirShards(t *testing.T) {
 	const aboveAverage = "SELECT sum(ms * user_id) FROM hits WHERE ms > (SELECT avg(ms) FROM hits)"
 	for _, sql := range []string{
 		aboveAverage,
+		"SELECT p.code, sum(h.ms * h.user_id * p.id) FROM hits h JOIN (SELECT id, topic::char(2) AS code FROM pages) p ON p.id = h.page GROUP BY 1 ORDER BY 1",
 		"SELECT sum(h.ms * p.topic) FROM hits h JOIN pages p ON p.id = h.page",
 		"SELECT user_id, ms FROM hits ORDER BY point(ms, user_id) <-> (SELECT point(id, topic) FROM pages WHERE user_id = 7 AND id = 7), 1, 2 LIMIT 3",
 		"SELECT sum(a.ms * b.ms * p.id) FROM hits a JOIN hits b USING (user_id) JOIN pages p ON p.topic = a.user_id",
@@ -144,6 +146,23 @@ func TestLargeSourcesWithoutTables(t *testing.T) {
 	k.atRest()
 }
 
+// TestTablesLeaveNoTrace: a role needs no right on a type to read it, and a later session can still set temp_buffers.
+func TestTablesLeaveNoTrace(t *testing.T) {
+	k, _ := newEvents(t)
+	c := k.connect()
+	for _, sql := range []string{
+		"CREATE TYPE mood AS ENUM ('sad', 'glad')", "ALTER TABLE hits ADD mood mood DEFAULT 'sad'", "UPDATE hits SET mood = 'glad' WHERE ms = 3",
+		"REVOKE USAGE ON TYPE mood FROM PUBLIC", "GRANT SELECT ON hits TO plain",
+	} {
+		c.does(sql)
+	}
+	k.connectAs("plain").want("SELECT (array_agg(mood ORDER BY mood DESC))[1] FROM hits", "T D:glad C:SELECT 1 Z:I")
+	c.does(largeQueries[0])
+	c.does("SET temp_buffers = '32MB'")
+	c.want("SELECT count(*) FROM hits", "T D:1500 C:SELECT 1 Z:I")
+	k.atRest()
+}
+
 // TestInsertOfManyRows writes the rows of a query page by page, and atomically.
 func TestInsertOfManyRows(t *testing.T) {
 	k, plain := newEvents(t)
@@ -159,6 +178,11 @@ func TestInsertOfManyRows(t *testing.T) {
 		"INSERT INTO tree SELECT i, 1, i % 900 + 1 FROM (SELECT row_number() OVER () AS i FROM hits LIMIT 900) x",
 		"INSERT INTO t SELECT ms, 'v' FROM hits ORDER BY ms LIMIT 900 ON CONFLICT (user_id) DO UPDATE SET v = 'w'",
 		"INSERT INTO t SELECT ms, 'v' FROM hits ON CONFLICT DO NOTHING",
+		"CREATE TABLE firsts (user_id bigint NOT NULL, had int)",
+		"CREATE FUNCTION had() RETURNS trigger LANGUAGE plpgsql STABLE AS 'BEGIN new.had := (SELECT count(*) FROM firsts WHERE user_id = new.user_id); RETURN new; END'",
+		"CREATE TRIGGER had BEFORE INSERT ON firsts FOR EACH ROW EXECUTE FUNCTION had()",
+		"INSERT INTO firsts SELECT ms FROM hits WHERE ms IS NOT NULL",
+		"SELECT max(had) FROM firsts",
 		"SELECT count(DISTINCT id), sum(user_id), count(note) FROM visits",
 		"SELECT count(*), sum(user_id), count(DISTINCT raw) FROM turned WHERE user_id = 5",
 		"SELECT count(*), sum(rank) FROM ranked",

@@ -154,18 +154,11 @@ func (g *gatherer) runsOnShards(text *Text) bool {
 		!t.gathersApart() && !t.Traits.Write && t.Refusal.Draws == nil
 }
 
-// mayBeRefused reports whether a statement's final step may fail for its types: the text of a row cannot be read again, and JSON cannot be grouped. The form without a broadcast
-// computes such values in its final step.
+// mayBeRefused reports whether a statement's final step groups by a column that depends on a primary key, and that may have no equality, as JSON. A shard's error would end the
+// transaction, so the form without a broadcast could not take over.
 func (a *placer) mayBeRefused() bool {
-	if a.last == nil || a.t.across.gather == nil {
-		return false
-	}
-	b := a.newFinalStepper()
-	isRow := func(n *pg.Node) bool {
-		return n.GetRowExpr() != nil || n.GetColumnRef() != nil && b.record(bareName(n))
-	}
-	return sqltree.Contains(b.results(), isRow) || slices.ContainsFunc(a.dependents(b.s, b.sc.ctes, true), func(n *pg.Node) bool {
-		c, _ := b.sc.resolve(n)
+	return a.last != nil && a.t.across.gather != nil && slices.ContainsFunc(a.dependents(a.last.s, a.last.scope.ctes, true), func(n *pg.Node) bool {
+		c, _ := a.last.scope.resolve(n)
 		return c.node == nil
 	})
 }

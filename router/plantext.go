@@ -70,6 +70,9 @@ func (t *Text) Fill(columns [][]Column, array func(i int) string) string {
 		}
 		marks = append(marks, sourceMarks(ref, columns[ref.source], t.tables[ref.source], func(k int) string { return array(first + k) })...)
 	}
+	for i := 1; i < len(marks) && t.replans; i += 2 {
+		marks[i] = strings.ReplaceAll(marks[i], "pg_catalog.bpchar", "bpchar") // it would be written anew as char, which is char(1)
+	}
 	sql := strings.NewReplacer(marks...).Replace(t.SQL)
 	if t.replans {
 		return strings.ReplaceAll(sql, ownPrefix, "staged_")
@@ -89,11 +92,20 @@ func (t Text) InTable(source int, name string) Text {
 func CreateTable(name string, columns []Column) string {
 	var list strings.Builder
 	for i, c := range columns {
+		if c.storedAsText() {
+			c = Column{Type: "pg_catalog.text"}
+		}
 		if comma(&list, i).WriteString("v" + strconv.Itoa(i) + " " + c.Type); c.Collation != "" {
 			list.WriteString(" COLLATE " + c.Collation)
 		}
 	}
 	return "CREATE TEMPORARY TABLE " + name + " (" + list.String() + ") ON COMMIT DROP"
+}
+
+// storedAsText reports whether a column has a type that does not come with PostgreSQL. A role may read such a type without the right to create a table with it.
+func (c *Column) storedAsText() bool {
+	const oidFirstOwn = 16384
+	return c.OID >= oidFirstOwn
 }
 
 // isSourceTable reports whether v names a table of CreateTable.
@@ -136,7 +148,7 @@ func sourceMarks(ref sourceRef, columns []Column, table string, array func(colum
 		value := "v" + strconv.Itoa(i)
 		elements, cast := "pg_catalog.text", "::"+c.Type
 		switch {
-		case table != "":
+		case table != "" && !c.storedAsText():
 			cast = ""
 		case c.Raw:
 			elements = "pg_catalog.bytea"

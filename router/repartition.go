@@ -284,13 +284,21 @@ func (a *repartitioner) feedRow(f *Repartition, one *pg.InsertStmt, width int) *
 	return f.write(n.GetInsertStmt())
 }
 
-// insertsInPages reports whether nothing in an INSERT depends on where the statement ends. AFTER triggers and foreign keys see all its rows, and ON CONFLICT refuses to
-// update a row twice.
+// insertsInPages reports whether nothing in an INSERT depends on where the statement ends. Triggers, policies and functions could read the rows of earlier pages, a foreign key
+// could miss those of later ones, and ON CONFLICT refuses to update a row twice.
 func (a *repartitioner) insertsInPages(s *pg.InsertStmt, t *Template) bool {
-	table := t.Tables[0]
-	fired, known := table.Fired(topology.OnInsert)
-	return known && !slices.ContainsFunc(fired, func(trigger topology.Trigger) bool { return !trigger.Rows }) &&
-		!slices.ContainsFunc(table.ForeignKeys, func(f topology.ForeignKey) bool { return a.schema.ParentOf(&f) == table }) &&
+	whole := t.Tables[0]
+	for whole.Whole != nil {
+		whole = whole.Whole
+	}
+	parts := a.schema.WithParts(whole)
+	seesRows := func(table *topology.Table) bool {
+		fired, known := table.Fired(topology.OnInsert)
+		return !known || len(fired) > 0 || table.Policies || len(table.Checks) > 0 ||
+			slices.ContainsFunc(table.Columns, func(c topology.Column) bool { return c.Calls != "" }) ||
+			slices.ContainsFunc(table.ForeignKeys, func(f topology.ForeignKey) bool { return slices.Contains(parts, a.schema.ParentOf(&f)) })
+	}
+	return !slices.ContainsFunc(parts, seesRows) &&
 		s.ReturningList == nil && s.OnConflictClause.GetAction() != pg.OnConflictAction_ONCONFLICT_UPDATE && len(t.Effects.Conflicts) == 0
 }
 

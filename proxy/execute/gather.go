@@ -307,7 +307,11 @@ func (g *gathering) takeArrays(text *router.Text) [][]byte {
 func (g *gathering) finalStep(ctx context.Context, text *router.Text, out *Sink) (string, error) {
 	if g.op.Broadcast {
 		defer g.step("Broadcast")()
-		return g.runNested(ctx, &router.Subplan{Text: *text, Writes: g.op.Writes}, g.takeArrays(text), g.formats(), out)
+		tag, err := g.runNested(ctx, &router.Subplan{Text: *text, Writes: g.op.Writes}, g.takeArrays(text), g.formats(), out)
+		if g.op.Keeps && IsRefusal(err) { // for its types, before the first row
+			err = errNotLighter
+		}
+		return tag, err
 	}
 	if out.Copy != nil {
 		return g.copyOut(ctx, text, out)

@@ -16,10 +16,10 @@ import (
 
 // A few rows reach a shard as arrays. Many are copied into a temporary table, which needs no memory, and has statistics and an index.
 
-// A table costs about as much as 3,000 rows. From these numbers of rows on, it pays for a source that is joined, and for one that is read again and again.
+// A table costs about as much as 5,000 rows. From these numbers of rows on, it pays for a source that is joined, and for one that is read again and again.
 const (
 	joinedRowsMin   = 10_000
-	repeatedRowsMin = 500
+	repeatedRowsMin = 1_000
 )
 
 // store returns the Gather's text, after it has copied the large sources into tables. All other sources are then in memory.

@@ -28,8 +28,19 @@ type lighterForm struct{ *router.Gather }
 
 func (lighterForm) Error() string { return "another form of the plan is cheaper" }
 
-// errNotLighter ends a form with a broadcast whose rows are too many for that.
+// errNotLighter ends a form with a broadcast whose rows are too many for that, or whose text is refused.
 var errNotLighter = errors.New("the rows cannot be broadcast")
+
+// IsRefusal reports whether err is the proxy's own 0A000.
+func IsRefusal(err error) bool {
+	switch e := err.(type) {
+	case *router.Error:
+		return e.Code == wire.CodeFeatureNotSupported && e != router.LookUp
+	case *wire.Error:
+		return e.Code == wire.CodeFeatureNotSupported
+	}
+	return false
+}
 
 // mayWeigh reports whether a broadcast is possible, and may pay. A broadcast is a second step, on all shards.
 func (g *gathering) mayWeigh() bool {
@@ -37,10 +48,8 @@ func (g *gathering) mayWeigh() bool {
 	if g.op.Broadcasts == nil || g.Nested || !g.Template.Traits.AnyPrimary() || last > 0 && last <= g.light() {
 		return false
 	}
-	const oidRecord, oidRecordArray = 2249, 2287
-	types := g.answerTypes()
-	if slices.Contains(types, oidRecord) || slices.Contains(types, oidRecordArray) || slices.Contains(g.formats()[2:], 1) && !sameEverywhere(nil, types) {
-		return false // only one shard can give such values: see merge
+	if slices.Contains(g.formats()[2:], 1) && !sameEverywhere(nil, g.answerTypes()) {
+		return false // in binary format an array or a row contains OIDs of types, which differ between shards
 	}
 	return len(g.needs.Shards) == len(g.shards.State().Snap.Shards) && g.shards.SharesSnapshot()
 }

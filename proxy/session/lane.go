@@ -83,6 +83,7 @@ type lane struct {
 	ranCode      bool          // code may have left state on the backend: see Residue
 	unread       bool          // and the backend was not asked for that state since
 	unreset      bool          // the backend may have settings that Conn.Settings lacks: the next session must reset all
+	tables       int           // how many statements have stored collected rows on the backend: see AllowTables
 	listen       bool          // the client LISTENs on this backend
 	headed       bool          // COPY: the backend has been sent the header of the data
 	reports      bool          // the backend keeps what the current statement changes in global indexes: see listenFor

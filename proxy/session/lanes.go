@@ -67,6 +67,9 @@ func (s *inUse) drop(l *lane) {
 	if l.pending() || !l.synced || l.door != 0 {
 		be.Broken = true // the next session must not get a backend that is at work, owes answers, or has a lock of ours
 	}
+	if l.tables > 0 {
+		be.Broken = true // after a temporary table, no session could set temp_buffers there. And the backend would keep these buffers
+	}
 	if l.unreset {
 		be.Settings = nil
 	}

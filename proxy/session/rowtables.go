@@ -24,6 +24,9 @@ var mayCreateTables = &backend.Statement{
 		" pg_catalog.date_part('epoch', pg_catalog.current_setting('statement_timeout')::pg_catalog.interval)",
 }
 
+// optionalTablesMax bounds the statements of a transaction that get tables although their rows fit into memory. A table holds a dozen locks until the commit, also if it is dropped.
+const optionalTablesMax = 32
+
 // Spool implements execute.Shards.
 func (s *statement) Spool() *rowbuf.Spool {
 	s.collects = time.Now()
@@ -65,6 +68,9 @@ func (s *statement) AllowTables(ctx context.Context, shards []topology.ShardID, 
 			return "", nil
 		}
 	}
+	if otherwise == nil && s.tx.Open && !s.tx.snapshots.own && lanes[0].tables >= optionalTablesMax {
+		return "", nil
+	}
 	s.answers.ask(lanes[0], mayCreateTables, bindNothing)
 	if err := s.answers.receive(lanes[0]); err != nil {
 		return "", err
@@ -75,6 +81,9 @@ func (s *statement) AllowTables(ctx context.Context, shards []topology.ShardID, 
 	}
 	seconds, _ := strconv.ParseFloat(row[1], 64)
 	s.timeout = time.Duration(seconds * float64(time.Second))
+	for _, l := range lanes {
+		l.tables++
+	}
 	lanes[0].decides = lanes[0].decides || !s.neverPrepares()
 	return topology.RowsTablePrefix + strconv.FormatUint(rand.Uint64(), 36) + "_", nil //nolint:gosec // it only has to differ from the names of the transaction
 }

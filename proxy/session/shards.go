@@ -205,6 +205,9 @@ func (s *statement) Transact(ctx context.Context, needs execute.Needs, steps fun
 			return "", err
 		}
 		tag, err := steps()
+		if s.Nested && execute.IsRefusal(err) && !slices.ContainsFunc(s.lanes, func(l *lane) bool { return l.failed }) {
+			return "", err // the outer statement may have another plan
+		}
 		if err != nil {
 			if err = s.giveUp(ctx, err, s.merging != nil); s.tx.snapshots.own {
 				return s.endStatementBlock(ctx, "", err)
