@@ -53,7 +53,7 @@ func TestRestingKeepsAll(t *testing.T) {
 	dropped := strings.Fields(`cluster client lanes tx held expected visits trace asked extended ignoresHold mustReport reportsKeys mayEnd rerun stmt ran statements orphaned killed
 		reads.now reads.failed reads.asked reads.from reads.doubted reads.goesOn reads.owed reads.doubt reads.blind reads.common reads.timed reads.usual reads.end
 		names.binding names.doubted names.portals names.portal names.owed
-		presence.mu presence.wake presence.phase presence.keeps presence.victim presence.overdue presence.ending presence.cut presence.waiter
+		presence.mu presence.wake presence.phase presence.keeps presence.victim presence.overdue presence.cancels presence.ending presence.cut presence.waiter
 		quota.scatters quota.paced quota.beyond quota.limitedBy quota.limits inUse.spare answers.notifications answers.senders
 		temporary.oids temporary.passing temporary.changed temporary.before temporary.unsure planner.keyNumber planner.scratch planner.spans
 		several.deferredStatement sequences.locked sequences.attempt sequences.computed several.merges runner.schemaRead runner.define rounds.repeat pipeline.bindMessage pipeline.skip registry conn mayRest`)
