@@ -29,10 +29,11 @@ func (a *placer) offerBroadcasts(f *Gather) {
 	if a.t.Traits.Temporary || a.t.Traits.Single || !slices.ContainsFunc(f.Scans, (*Scan).Scatters) || strings.Contains(a.sql, ownPrefix) {
 		return
 	}
-	origin := newAnalysis(nil, new(*a.env), a.sql, nil)
-	origin.schema = a.schema
+	env, schema, sql := *a.env, a.schema, a.sql // the plan must not keep the analysis
 	f.Broadcasts = sync.OnceValue(func() (forms []*Gather) {
-		b, n := origin.inner(origin.sql)
+		origin := newAnalysis(nil, &env, sql, nil)
+		origin.schema = schema
+		b, n := origin.inner(sql)
 		if b == nil || n.GetSelectStmt() == nil || b.isVolatile(n) {
 			return nil
 		}

@@ -55,38 +55,14 @@ type ColumnRef struct{ Scan, Number int }
 // arrayTypes are the types of arrays that equal values of a type have the same text in.
 var arrayTypes = map[topology.KeyType]string{topology.KeyInt: "int8", topology.KeyText: "text", topology.KeyUUID: "uuid"}
 
-// scanUse is one place at which the statement reads the rows of a scan.
-type scanUse struct {
-	reading                 // has the columns of query
-	scan    int             // its number
-	query   *pg.SelectStmt  // of the scan
-	either  map[int]*either // by the numbers of its columns
-}
-
-// noteUses notes the uses of the scan that was added last. An unread scan gets a use without columns, so it is not narrowed.
-func (g *gatherer) noteUses(query *pg.SelectStmt, list []reading) {
-	if len(list) == 0 {
-		list = []reading{{}}
-	}
-	for _, r := range list {
-		g.uses = append(g.uses, scanUse{r, g.f.sources[len(g.f.sources)-1], query, nil})
-	}
-}
-
 // narrower chooses the Narrowings of a Gather.
 type narrower struct {
 	*gatherer
-	columns map[*node]scanColumn
+	columns scanColumns
 	forms   map[ColumnRef]*Scan // see form
 	added   map[*Scan]*pg.Node  // the condition that each form has more than its scan
 	known   []bool              // of each scan: its rows are there before those of the scan that is narrowed next
 	broad   []bool              // of each scan: see Narrowing.Broad
-}
-
-// scanColumn is a column of a scanUse.
-type scanColumn struct {
-	readColumn
-	at ColumnRef
 }
 
 // narrow fills Gather.Narrowings. It begins with the scans that have keys. Where these lead no further, it goes on with a scan of all shards that has
@@ -96,18 +72,13 @@ func (g *gatherer) narrow(target *pg.RangeVar) {
 		return
 	}
 	count := len(g.f.Scans)
-	w := &narrower{gatherer: g, columns: map[*node]scanColumn{}, forms: map[ColumnRef]*Scan{}, added: map[*Scan]*pg.Node{}, known: make([]bool, count), broad: make([]bool, count)}
+	w := &narrower{gatherer: g, columns: g.scanColumns(), forms: map[ColumnRef]*Scan{}, added: map[*Scan]*pg.Node{}, known: make([]bool, count), broad: make([]bool, count)}
 	for _, use := range g.uses {
 		if written := g.readings.all(target); len(written) == 1 && g.f.Scans[use.scan].t.Kind == Scatter {
 			w.followTarget(use, written[0].columns)
 		}
 		kind := g.f.Scans[use.scan].t.Kind
 		w.known[use.scan], w.broad[use.scan] = kind != Scatter, kind != Keyed
-		for i, c := range use.columns {
-			if c.node != nil {
-				w.columns[c.node] = scanColumn{c, ColumnRef{use.scan, i}}
-			}
-		}
 	}
 	for {
 		if n := w.best(); n != nil {
@@ -208,25 +179,12 @@ func (w *narrower) valuesFor(column ColumnRef) (values []ColumnRef, beside []*pg
 	return values, beside
 }
 
-// source finds the nearest column of a known scan that c follows. It does not follow the conditions inside a scan, as they speak of other rows than
-// those that the scan gives.
+// source finds the nearest column of a known scan that c follows.
 func (w *narrower) source(c readColumn) (from ColumnRef, found bool) {
-	seen := map[*node]bool{c.node: true}
-	for next := slices.Clone(c.outer()); len(next) > 0; next = next[1:] {
-		n := next[0]
-		if seen[n] {
-			continue
-		}
-		seen[n] = true
-		of, gathered := w.columns[n]
-		if !gathered {
-			next = append(next, n.follows...)
-			continue
-		}
-		if w.known[of.at.Scan] && w.f.Scans[of.at.Scan].hasQueryColumns() {
+	for n := range w.columns.followed(c) {
+		if of, gathered := w.columns[n]; gathered && w.known[of.at.Scan] && w.f.Scans[of.at.Scan].hasQueryColumns() {
 			return of.at, true
 		}
-		next = append(next, of.outer()...)
 	}
 	return ColumnRef{}, false
 }

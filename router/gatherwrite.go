@@ -74,7 +74,7 @@ func (a *placer) makeGatherFirst(n *pg.Node) bool {
 //
 // The values of that column cannot be gathered first: the write has a later snapshot, and may find further rows.
 func (w *narrower) followTarget(use scanUse, target []readColumn) {
-	if slices.ContainsFunc(w.uses, func(other scanUse) bool { return other.scan == use.scan && !slices.Equal(other.columns, use.columns) }) {
+	if w.hasOtherUse(use) {
 		return
 	}
 	for i, c := range use.columns {

@@ -12,7 +12,7 @@ import (
 	"shardproxy/topology"
 )
 
-// A row that is joined with a shard key matters on one shard only, so it is repartitioned in place of a broadcast. If no side of a join has its shard key there, one
+// A row that is joined with a shard key matters on one shard only, so the row is repartitioned in place of a broadcast. If no side is joined by its shard key, one
 // source becomes a sharded table itself, and the others follow its key.
 
 // By says that a row of a scan matters only on the shard which owns the value of one column as a shard key.
@@ -36,25 +36,8 @@ func (g *gatherer) partitionedBy(scan int, key *node) *By {
 	if !g.f.Scans[scan].hasQueryColumns() || arrayTypes[key.keyType] == "" || g.a.ownOperator("=") {
 		return nil
 	}
-	outer := map[*node][]*node{} // the conditions inside a scan speak of other rows than those that it gives
-	for _, use := range g.uses {
-		for _, c := range use.columns {
-			outer[c.node] = c.outer()
-		}
-	}
-	follows := func(c readColumn) bool {
-		seen := map[*node]bool{}
-		for next := slices.Clone(c.outer()); len(next) > 0 && c.filters; next = next[1:] {
-			if n := next[0]; !seen[n] {
-				more, gathered := outer[n]
-				if seen[n] = true; !gathered {
-					more = n.follows
-				}
-				next = append(next, more...)
-			}
-		}
-		return seen[key]
-	}
+	columns := g.scanColumns()
+	follows := func(c readColumn) bool { return c.filters && slices.Contains(slices.Collect(columns.followed(c)), key) }
 	for column := range g.columns[scan] {
 		if !slices.ContainsFunc(g.uses, func(use scanUse) bool {
 			return use.scan == scan && (column >= len(use.columns) || !follows(use.columns[column]))
@@ -69,7 +52,7 @@ func (g *gatherer) partitionedBy(scan int, key *node) *By {
 func (g *gatherer) shardSource() bool {
 	for _, use := range g.uses {
 		root := g.f.Scans[use.scan]
-		if !root.Scatters() || !root.hasQueryColumns() || slices.ContainsFunc(g.uses, func(other scanUse) bool { return other.scan == use.scan && !slices.Equal(other.columns, use.columns) }) {
+		if !root.Scatters() || !root.hasQueryColumns() || g.hasOtherUse(use) {
 			continue
 		}
 		for column, c := range use.columns {

@@ -21,7 +21,7 @@ type gathering struct {
 	on      [][]topology.ShardID // the shards of each scan; none for a narrowed scan
 	needs   Needs
 	tables  []string           // the temporary tables that hold sources
-	storing []topology.ShardID // where the text runs, if sources may be in tables
+	storing []topology.ShardID // the shards that get these tables: all for a broadcast, else the shard of the final step
 	weighs  bool               // a form with a broadcast may replace it: see weigh
 	reusing bool               // an earlier execution has kept the description, so no shard is asked
 }
@@ -238,6 +238,11 @@ func (g *gathering) answerTypes() []uint32 {
 	return wire.TypesOfFields(fields)
 }
 
+// mayAnswerWithOIDs reports whether all rows must come from one shard. In binary format an array or a row contains OIDs of types, which differ between shards.
+func (g *gathering) mayAnswerWithOIDs() bool {
+	return slices.Contains(g.formats()[2:], 1) && !sameEverywhere(nil, g.answerTypes())
+}
+
 // describeScans sets columns. If their types need another form of the operator, that one replaces it.
 func (g *gathering) describeScans(ctx context.Context) error {
 	count := len(g.op.Scans)
@@ -320,7 +325,8 @@ func (g *gathering) finalStep(ctx context.Context, text *router.Text, out *Sink)
 	if err != nil {
 		return "", err
 	}
-	if f.Reused = g.Template.State.Cursor == "" && g.tables == nil; g.Template.State.Cursor != "" {
+	f.Reused = g.Template.State.Cursor == "" && g.tables == nil
+	if g.Template.State.Cursor != "" {
 		f.Prepared.SQL = g.SQL[:g.Template.Utility.Prepare.Body.Start] + " " + f.Prepared.SQL
 	}
 	return g.shards.Send(ctx, Batch{Fragments: []Fragment{f}, Order: Final}, out)

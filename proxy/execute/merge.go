@@ -60,8 +60,8 @@ func (g *gathering) orderOf(ctx context.Context, op *router.Merge, out *Sink) (r
 	switch {
 	case order == nil:
 		op.Unfit.Store(true)
-	case slices.Contains(g.formats()[2:], 1) && !sameEverywhere(nil, g.answerTypes()):
-		return nil, nil // in binary format an array or a row contains OIDs of types, which differ between shards
+	case g.mayAnswerWithOIDs():
+		return nil, nil
 	case g.shards.State().ForeignEncoding && slices.ContainsFunc(keys, func(k router.Column) bool { return router.Collated(k.OID) }):
 		return nil, nil // the text arrives in the client's encoding, but is ordered by the server's
 	default:

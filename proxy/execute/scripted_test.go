@@ -107,7 +107,7 @@ func (s *scripted) Spool() *rowbuf.Spool {
 	return &rowbuf.Spool{PageBytes: s.State().Memory, Blocks: func() {}}
 }
 
-func (*scripted) AllowTables(context.Context, []topology.ShardID, *wire.Error) (string, error) {
+func (*scripted) AllowTables(context.Context, []topology.ShardID, error) (string, error) {
 	return topology.RowsTablePrefix + "x_", nil
 }
 

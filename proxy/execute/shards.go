@@ -55,14 +55,14 @@ type Shards interface {
 	Moves
 }
 
-// Storage has what rows need that are too many for memory.
+// Storage has the files and tables for rows that do not fit into memory.
 type Storage interface {
 	// Spool returns a new Spool, which the caller must close.
 	Spool() *rowbuf.Spool
 	// TableShard returns the shard that may get a temporary table in place of the wanted one. Mostly these are the same.
 	TableShard(wanted topology.ShardID) topology.ShardID
 	// AllowTables returns how the names of new temporary tables on these shards must begin. If there can be none, it returns "" and otherwise, which may be nil.
-	AllowTables(ctx context.Context, shards []topology.ShardID, otherwise *wire.Error) (prefix string, err error)
+	AllowTables(ctx context.Context, shards []topology.ShardID, otherwise error) (prefix string, err error)
 }
 
 // Conflicts has what INSERT … ON CONFLICT needs, whose rows must find rows of other shards.

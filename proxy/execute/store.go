@@ -16,7 +16,7 @@ import (
 
 // A few rows reach a shard as arrays. Many are copied into a temporary table, which needs no memory, and has statistics and an index.
 
-// A table costs about as much as 5,000 rows. From these numbers of rows on, it pays for a source that is joined, and for one that is read again and again.
+// A table costs about as much as 5,000 rows. From these numbers of rows on, a table pays for a source that is joined, and for one that is read again and again.
 const (
 	joinedRowsMin   = 10_000
 	repeatedRowsMin = 1_000
@@ -27,9 +27,6 @@ func (g *gathering) store(ctx context.Context) (router.Text, error) {
 	text := g.op.Text
 	if g.bounds.Spool == nil {
 		return text, nil
-	}
-	if g.storing = []topology.ShardID{g.first}; g.op.Broadcast {
-		g.storing = g.everyShard()
 	}
 	var prefix string
 	var err error
@@ -67,13 +64,15 @@ func (g *gathering) allowTables(ctx context.Context) (prefix string, err error) 
 		}
 		return prefix, err
 	}
-	var otherwise *wire.Error
+	var otherwise error
 	if !g.bounds.FitMemory() {
 		inMemory := g.bounds
 		inMemory.Spool = nil
-		otherwise = inMemory.Exceeded("too many for memory, and no temporary table can hold them")
-		otherwise.Hint = "Run it in a transaction that is not READ ONLY, by a role with the privilege TEMPORARY. " + otherwise.Hint
+		e := inMemory.Exceeded("too many for memory, and no temporary table can hold them")
+		e.Hint = "Run it in a transaction that is not READ ONLY, by a role with the privilege TEMPORARY. " + e.Hint
+		otherwise = e
 	}
+	g.storing = []topology.ShardID{g.first}
 	if t := g.Template.Traits; t.AnyPrimary() && !t.Single && (g.Prepared == nil || sameEverywhere(g.params, g.answerTypes())) {
 		g.storing[0] = g.shards.TableShard(g.first)
 	}

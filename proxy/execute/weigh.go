@@ -48,10 +48,7 @@ func (g *gathering) mayWeigh() bool {
 	if g.op.Broadcasts == nil || g.Nested || !g.Template.Traits.AnyPrimary() || last > 0 && last <= g.light() {
 		return false
 	}
-	if slices.Contains(g.formats()[2:], 1) && !sameEverywhere(nil, g.answerTypes()) {
-		return false // in binary format an array or a row contains OIDs of types, which differ between shards
-	}
-	return len(g.needs.Shards) == len(g.shards.State().Snap.Shards) && g.shards.SharesSnapshot()
+	return !g.mayAnswerWithOIDs() && len(g.needs.Shards) == len(g.shards.State().Snap.Shards) && g.shards.SharesSnapshot()
 }
 
 // light returns the weight up to which rows are simply collected.
@@ -209,19 +206,10 @@ func countWide(columns []router.Column) (n int) {
 
 // runInstead runs another form of the Gather, on the same shards.
 func (g *gathering) runInstead(ctx context.Context, form lighterForm, out *Sink) (string, error) {
-	other := &gathering{executor: new(*g.executor), op: form.Gather}
+	other := &gathering{executor: new(*g.executor), op: form.Gather, storing: g.needs.Shards}
 	other.bounds = g.shards.State().Bounds
 	if err := other.locate(ctx, other.locateScans); err != nil {
 		return "", err
 	}
 	return other.runAndKeep(ctx, out)
-}
-
-// everyShard returns all shards of the map.
-func (g *gathering) everyShard() []topology.ShardID {
-	shards := make([]topology.ShardID, len(g.shards.State().Snap.Shards))
-	for i := range shards {
-		shards[i] = topology.ShardID(i)
-	}
-	return shards
 }

@@ -77,7 +77,7 @@ func (b *Bounds) Exceeded(gives string) *wire.Error {
 	rows, bytes := b.limits()
 	e := wire.Errorf(wire.CodeOutOfMemory, "this statement needs more than %d rows of the shards at one place", rows).
 		WithHint("Add a condition on the rows, or raise limits.finish_rows.")
-	if b.Bytes > bytes || b.rows <= rows {
+	if b.Bytes > bytes {
 		e = wire.Errorf(wire.CodeOutOfMemory, "this statement needs more than %d bytes of the shards at one place", bytes).
 			WithHint("Add a condition on the rows, or raise limits.finish_bytes.")
 	}

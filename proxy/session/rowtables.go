@@ -10,7 +10,6 @@ import (
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/rowbuf"
 	"shardproxy/topology"
-	"shardproxy/wire"
 )
 
 // Many collected rows reach a shard in a temporary table. PostgreSQL cannot prepare a transaction that has used one. So in a transaction that may still write,
@@ -50,9 +49,9 @@ func (s *statement) TableShard(wanted topology.ShardID) topology.ShardID {
 }
 
 // AllowTables implements execute.Shards.
-func (s *statement) AllowTables(ctx context.Context, shards []topology.ShardID, otherwise *wire.Error) (prefix string, err error) {
+func (s *statement) AllowTables(ctx context.Context, shards []topology.ShardID, otherwise error) (prefix string, err error) {
 	if len(shards) > s.quota.readsAtOnce() || slices.ContainsFunc(shards, func(shard topology.ShardID) bool { return s.TableShard(shard) != shard }) {
-		return "", errorOrNil(otherwise)
+		return "", otherwise
 	}
 	if err := s.planner.agree(ctx, shards); err != nil {
 		return "", err
@@ -77,7 +76,7 @@ func (s *statement) AllowTables(ctx context.Context, shards []topology.ShardID, 
 	}
 	row := lanes[0].lastRow()
 	if len(row) != 2 || row[0] != "t" {
-		return "", errorOrNil(otherwise)
+		return "", otherwise
 	}
 	seconds, _ := strconv.ParseFloat(row[1], 64)
 	s.timeout = time.Duration(seconds * float64(time.Second))
@@ -86,11 +85,4 @@ func (s *statement) AllowTables(ctx context.Context, shards []topology.ShardID, 
 	}
 	lanes[0].decides = lanes[0].decides || !s.neverPrepares()
 	return topology.RowsTablePrefix + strconv.FormatUint(rand.Uint64(), 36) + "_", nil //nolint:gosec // it only has to differ from the names of the transaction
-}
-
-func errorOrNil(e *wire.Error) error {
-	if e == nil {
-		return nil
-	}
-	return e
 }

@@ -83,7 +83,8 @@ func (s *sender) divert(into *rowbuf.Buffer, send func() (string, error)) (strin
 	tag, err := send()
 	s.client.Keep = outer
 	if len(pending) > 0 && full == nil { // one row was too long
-		full = (&rowbuf.Bounds{BytesMax: into.Bounds.BytesMax}).Exceeded(into.Gives)
+		most := into.Bounds.BytesMax // a Spool does not raise the limit for one row
+		full = (&rowbuf.Bounds{Bytes: most + 1, BytesMax: most}).Exceeded(into.Gives)
 	}
 	return tag, cmp.Or(err, full)
 }
