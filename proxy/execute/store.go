@@ -70,6 +70,9 @@ func (g *gathering) allowTables(ctx context.Context) (prefix string, err error) 
 		inMemory.Spool = nil
 		e := inMemory.Exceeded("too many for memory, and no temporary table can hold them")
 		e.Hint = "Run it in a transaction that is not READ ONLY, by a role with the privilege TEMPORARY. " + e.Hint
+		if g.op.Broadcasts != nil && !g.shards.SharesSnapshot() {
+			e.Hint += " In REPEATABLE READ, a large table may stay on its shards."
+		}
 		otherwise = e
 	}
 	g.storing = []topology.ShardID{g.first}
