@@ -259,6 +259,11 @@ func (b *bodyReader) run(steps []step) {
 
 func (b *bodyReader) forget(variables []string) {
 	for _, name := range variables {
+		if row, field, ok := strings.Cut(name, fieldMark); ok {
+			b.record[row] = slices.DeleteFunc(slices.Clone(b.record[row]), func(c output) bool { return c.name == field })
+			delete(b.scalar, row)
+			continue
+		}
 		delete(b.scalar, name)
 		delete(b.record, name)
 	}
@@ -270,7 +275,7 @@ func (b *bodyReader) set(variables []string, rows rowset) {
 		rows.columns[i].filters, rows.columns[i].nulled = false, rows.columns[i].nulled || !rows.sure
 	}
 	for i, name := range variables {
-		if slices.Contains(b.r.blurred, name) {
+		if slices.Contains(b.r.blurred, name) || strings.Contains(name, fieldMark) { // the type of a field may change a value
 			continue
 		}
 		if len(variables) == 1 {

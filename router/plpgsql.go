@@ -23,9 +23,11 @@ type plBody struct {
 	unseen  string
 }
 
+const qualifiedName = `(?:[\w$]+|"(?:[^"]|"")+")(?:\s*\.\s*(?:[\w$]+|"(?:[^"]|"")+"))?`
+
 var (
 	// rowTypes are types of variables that the parser does not know to be rows.
-	rowTypes = regexp.MustCompile(`(?i)(?:[\w$]+|"(?:[^"]|"")+")(?:\s*\.\s*(?:[\w$]+|"(?:[^"]|"")+"))?\s*%\s*ROWTYPE\b`)
+	rowTypes = regexp.MustCompile(`(?i)` + qualifiedName + `\s*%\s*ROWTYPE\b`)
 
 	// recordDefault is the declaration of a record with a value.
 	recordValue   = regexp.MustCompile(`(?i)\brecord\s*(?::=|=|DEFAULT\b)[^;]*;`)
@@ -53,7 +55,7 @@ func (r *routine) plpgsql(definition, body string) {
 		r.unseen = "a name in it may stand for a variable in place of a column"
 		return
 	}
-	text, err := pg.ParsePlPgSqlToJSON(definition)
+	text, err := parseWithRows(definition)
 	var tree []map[string]map[string]any
 	if err != nil || json.Unmarshal([]byte(text), &tree) != nil || len(tree) != 1 {
 		r.unseen = "its body cannot be read"
@@ -78,6 +80,35 @@ func (r *routine) plpgsql(definition, body string) {
 			r.blurred = append(r.blurred, name)
 		}
 		r.variables = append(r.variables, name)
+	}
+}
+
+// unknownField is the parser's error for an assignment to a field of a variable that it does not know to be a row.
+var unknownField = regexp.MustCompile(`^"([\w$]+)\.[^"]+" is not a known variable`)
+
+// parseWithRows parses a definition. The parser has no catalog, so each variable of a composite type at which it stops is declared a record.
+func parseWithRows(definition string) (string, error) {
+	for {
+		text, err := pg.ParsePlPgSqlToJSON(definition)
+		if err == nil {
+			return text, nil
+		}
+		field := unknownField.FindStringSubmatch(err.Error())
+		if field == nil {
+			return "", err
+		}
+		name := `"?` + regexp.QuoteMeta(field[1]) + `"?\s+(` + qualifiedName + `)\s*`
+		declared := regexp.MustCompile(`(?i)(?:\bDECLARE\s|[;\n])\s*`+name+`;|\A[^\n]*?[( ]`+name+`[,)]`).FindAllStringSubmatchIndex(definition, -1)
+		before := definition
+		for _, m := range declared { // a variable, or a parameter in the first line
+			if start, end := max(m[2], m[4]), max(m[3], m[5]); definition[start:end] != "record" {
+				definition = definition[:start] + "record" + definition[end:]
+				break
+			}
+		}
+		if definition == before {
+			return "", err
+		}
 	}
 }
 
@@ -263,7 +294,10 @@ func assignment(text string) (target, value string) {
 	return text, "NULL"
 }
 
-// name gives the variable with a number, which is missing for 0. A field has the name of its record.
+// fieldMark is a character that no name has.
+const fieldMark = "\x00"
+
+// name gives the variable with a number, which is missing for 0. A field has the name of its record and fieldMark in front.
 func (b *plBody) name(number any) string {
 	i, _ := number.(float64)
 	if int(i) >= len(b.datums) {
@@ -271,7 +305,8 @@ func (b *plBody) name(number any) string {
 	}
 	for kind, fields := range plNode(b.datums[int(i)]) {
 		if kind == "PLpgSQL_recfield" {
-			return b.name(fields["recparentno"])
+			field, _ := fields["fieldname"].(string)
+			return b.name(fields["recparentno"]) + fieldMark + field
 		}
 		name, _ := fields["refname"].(string)
 		return name
