@@ -62,8 +62,10 @@ func (s *sender) savepointed(trial bool, f func() (string, error)) (string, erro
 
 // met gives the places of all new rows in the global indexes that ON CONFLICT is for, by the rows' shard keys. detail is that of the error of
 // an entry that is taken. The result is nil if that entry is not one of those. looked says that it was free when it was looked up.
+// An entry of another index counts in the first attempt, if a place has not been looked up: the row with that entry may be the one that ON CONFLICT meets.
 func (s *settler) met(entries string, reported []globalindex.EntryChange, detail string) (met map[topology.KeyHash][]router.Entry, looked bool) {
-	if !slices.ContainsFunc(s.stmt.conflicts, func(f router.Finder) bool { return f.Entries.Name == entries }) {
+	other := !slices.ContainsFunc(s.stmt.conflicts, func(f router.Finder) bool { return f.Entries.Name == entries })
+	if other && (len(s.stmt.conflicts) == 0 || s.stmt.entries.Met != nil || s.stmt.entries.ByRow) {
 		return nil, false
 	}
 	if s.parameters.foreign {
@@ -95,9 +97,8 @@ func (s *settler) met(entries string, reported []globalindex.EntryChange, detail
 		if err != nil {
 			return nil, false
 		}
-		if e.Entries == entries && e.Place == place {
-			found = true
-			_, looked = s.stmt.entries.Known[of]
+		if _, known := s.stmt.entries.Known[of]; other && !known || e.Entries == entries && e.Place == place {
+			found, looked = true, known
 		}
 		met = meet(met, hash, of)
 	}
