@@ -64,6 +64,15 @@ var tableKinds = []tableKind{
 		name: "no id entries", key: "user_id", arbiter: "n", ddl: "CREATE TABLE target (user_id int NOT NULL DEFAULT 7, COLUMNS, PRIMARY KEY (n))",
 		proxy: "ALTER TABLE target SET (shardproxy.id_entries = off)",
 	},
+	{name: "view", key: "k", arbiter: "tag", ddl: viewOver("user_id")},
+	{name: "reference view", key: "k", arbiter: "n", copied: true, ddl: viewOver("kind")},
+}
+
+// viewOver makes target a view. Its table has the columns in another order, and the names v and n for other ones.
+func viewOver(key string) string {
+	return strings.ReplaceAll(`CREATE SEQUENCE target_n_seq;
+		CREATE TABLE stored (label text UNIQUE, v int PRIMARY KEY DEFAULT nextval('target_n_seq'), token uuid, n int NOT NULL DEFAULT 0, OWNER int NOT NULL DEFAULT 7);
+		CREATE VIEW target (k, n, v, tag, token) AS SELECT OWNER, v, n, label, token FROM stored WHERE n >= 0 WITH CHECK OPTION`, "OWNER", key)
 }
 
 // writeForm is one form of write. $1 is writeArgument. Before it, target has the rows (i, i, 0, 't' || i) for i from 1 to 12.

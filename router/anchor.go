@@ -91,7 +91,8 @@ func (a *placer) anchorAt(s *spot, table *topology.Table) *anchor {
 	found := &anchor{std: a.env.StdStrings}
 	if s.target {
 		if s.v.Alias == nil { // FROM may have a table of the same name from another schema
-			key = identifier(table.Schema) + "." + key
+			named, _ := a.table(s.v)
+			key = identifier(named.Schema) + "." + key
 		}
 		if s.merges {
 			t.joined(found)

@@ -75,7 +75,7 @@ func (a *reader) body(r *routine, args []*pg.Node, sc *scope, only bool) {
 	if !a.count() {
 		return
 	}
-	b := &bodyReader{reader: a, r: r, level: &level{called: sc.level.top || sc.level.called, ordered: true}, scalar: map[string]output{}, record: map[string][]output{}}
+	b := a.newBodyReader(r, sc)
 	for i, p := range r.params {
 		name := "$" + columnNumber(i)[len("column"):]
 		b.names = append(b.names, name, p.Name)
@@ -91,11 +91,20 @@ func (a *reader) body(r *routine, args []*pg.Node, sc *scope, only bool) {
 			}
 		}
 	}
-	before := len(a.sharded)
+	b.visit()
+}
+
+func (a *reader) newBodyReader(r *routine, sc *scope) *bodyReader {
+	return &bodyReader{reader: a, r: r, level: &level{called: sc.level.top || sc.level.called, ordered: true}, scalar: map[string]output{}, record: map[string][]output{}}
+}
+
+// visit reads the body, and notes its sharded tables as those of the routine.
+func (b *bodyReader) visit() {
+	before := len(b.sharded)
 	b.read()
-	for _, table := range a.sharded[before:] {
-		if a.visits = r.name; table.within == "" {
-			table.within = r.name
+	for _, table := range b.sharded[before:] {
+		if b.visits = b.r.name; table.within == "" {
+			table.within = b.r.name
 		}
 	}
 }

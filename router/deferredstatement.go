@@ -196,7 +196,7 @@ func Changed(before, now *topology.Schema, env *Env) []string {
 	a := newAnalysis(nil, env, "", nil)
 	a.schema = now
 	for name, table := range now.Special() {
-		if len(table.Fires) == 0 {
+		if len(table.Fires) == 0 || table.Kind == topology.View {
 			continue
 		}
 		old := before.Tables[name]

@@ -8,52 +8,6 @@ import (
 	"shardproxy/topology"
 )
 
-// target reads the table that a statement writes. ok is false where the proxy does not place the table's rows; then nothing more has to be
-// proven for it.
-func (a *reader) target(v *pg.RangeVar) (it *item, table *topology.Table, ok bool) {
-	a.t.Traits.Write = true
-	a.count()
-	table, known := a.table(v)
-	if table.IsTemporary() {
-		a.usesTemporary(table.Name)
-	}
-	switch {
-	case table == nil:
-		if !known {
-			a.unknown(v)
-			a.parseOnly = true
-		}
-		return named(rowset{open: true}, v.Alias, v.Relname), nil, false
-	case table.Kind == topology.View:
-		a.mention(table)
-		a.refuse(&Error{
-			Code: codeNotSupported, Message: "writing through view " + quoteName(table.Name) + " is not supported",
-			Hint: "Write the table below it.",
-		})
-		return named(rowset{open: true}, v.Alias, v.Relname), nil, false
-	case table.Kind == topology.Other:
-		if !table.IsTemporary() { // else PostgreSQL reports the error
-			a.elsewhere(table)
-		}
-		return named(rowset{open: true}, v.Alias, v.Relname), nil, false
-	}
-	if it, ok = a.base(table, v.Alias); !ok {
-		return it, nil, false
-	}
-	a.noteWritten(table)
-	if table.Kind.Replicated() {
-		a.copies = append(a.copies, table)
-	}
-	a.readings.note(v, it.rowset, nil)
-	a.noteSpot(it, v)
-	for _, r := range it.drives {
-		if r.spot != nil {
-			r.spot.target = true
-		}
-	}
-	return it, table, true
-}
-
 // tells notes what a write of table may change beside its rows: entries of global indexes, and what triggers do. set are the columns of an UPDATE.
 func (a *reader) tells(table *topology.Table, event topology.TriggerEvents, set []*pg.Node) {
 	if table == nil {
@@ -102,49 +56,33 @@ func (e *Effects) addGiven(d topology.Drawn) {
 func (a *reader) updateStmt(s *pg.UpdateStmt, outer *scope, env *cteEnv, lv *level) rowset {
 	env = a.with(s.WithClause, outer, env)
 	sc := &scope{parent: outer, level: lv, ctes: env}
-	it, table, ok := a.target(s.Relation)
-	sc.items = []*item{it}
-	a.tells(table, topology.OnUpdate, s.TargetList)
-	rows := rowset{drives: it.drives}
+	w := a.target(s.Relation, topology.OnUpdate)
+	set := w.through.targets(s.TargetList)
+	sc.items = []*item{w.item}
+	a.tells(w.table, topology.OnUpdate, set)
+	rows := rowset{drives: w.drives}
 	a.fromList(s.FromClause, sc, &rows)
 	if len(s.FromClause) > 0 {
 		a.diverge("UPDATE … FROM may take another of several matching rows on each shard")
 	}
 	a.condition(s.WhereClause, sc, all)
-	a.assignments(s.TargetList, sc, ok, table, it, lv.top)
-	if ok && len(s.ReturningList) > 0 {
-		sc = sc.within(append([]*item{updated(it, s.TargetList)}, sc.items[1:]...)...)
-	}
-	a.returning(s.ReturningList, sc, &rows)
+	a.assignments(set, sc, w, lv.top)
+	a.insteadOfChange(w, topology.OnUpdate, set, sc)
+	a.returning(s.ReturningList, w.returned(set, sc), &rows)
 	return rows
-}
-
-// updated gives the target of an UPDATE as RETURNING sees it: the facts of WHERE do not hold for a column that may have got another value. The shard key
-// keeps them, as a row only stays on its shard with a key of that shard. Triggers are trusted to keep the key to which child tables refer.
-func updated(target *item, set []*pg.Node) *item {
-	r := *target.relations[0]
-	r.columns = slices.Clone(r.columns)
-	for i, c := range r.table.Columns {
-		assigned := slices.ContainsFunc(set, func(n *pg.Node) bool { return n.GetResTarget().GetName() == c.Name })
-		if i != r.table.Key && (assigned || c.Generated || r.table.Triggers && !slices.Contains(r.table.ReferredByChildren, c.Name)) {
-			r.columns[i] = output{name: r.columns[i].name}
-		}
-	}
-	rows := target.rowset
-	rows.columns = r.columns
-	return &item{rowset: rows, relations: []*relation{&r}}
 }
 
 func (a *reader) deleteStmt(s *pg.DeleteStmt, outer *scope, env *cteEnv, lv *level) rowset {
 	env = a.with(s.WithClause, outer, env)
 	sc := &scope{parent: outer, level: lv, ctes: env}
-	it, table, _ := a.target(s.Relation)
-	sc.items = []*item{it}
-	a.tells(table, topology.OnDelete, nil)
-	rows := rowset{drives: it.drives}
+	w := a.target(s.Relation, topology.OnDelete)
+	sc.items = []*item{w.item}
+	a.tells(w.table, topology.OnDelete, nil)
+	rows := rowset{drives: w.drives}
 	a.fromList(s.UsingClause, sc, &rows)
 	a.condition(s.WhereClause, sc, all)
-	a.returning(s.ReturningList, sc, &rows)
+	a.insteadOfChange(w, topology.OnDelete, nil, sc)
+	a.returning(s.ReturningList, w.returned(nil, sc), &rows)
 	return rows
 }
 
@@ -161,11 +99,15 @@ func (a *reader) returning(list []*pg.Node, sc *scope, rows *rowset) {
 
 // assignments reads a SET list. It refuses another value for the shard key unless moves is true, which says that the statement can move rows
 // to other shards.
-func (a *reader) assignments(list []*pg.Node, sc *scope, placed bool, table *topology.Table, target *item, moves bool) {
+func (a *reader) assignments(list []*pg.Node, sc *scope, w *writeTarget, moves bool) {
+	table := w.table
+	if w.through != nil && slices.ContainsFunc(list, hasDefault) {
+		a.viewDefaults(w.through, nil)
+	}
 	for _, n := range list {
 		t := n.GetResTarget()
 		a.expression(n, sc)
-		if !placed {
+		if table == nil {
 			continue
 		}
 		i := table.ColumnIndex(t.Name)
@@ -183,8 +125,8 @@ func (a *reader) assignments(list []*pg.Node, sc *scope, placed bool, table *top
 		switch {
 		case !table.Kind.ByKey() || i != table.Key || i < 0:
 		case moves:
-			a.setsKey(table, assigned(t), sc, target.relations[0].key())
-		case !a.sameKey(t.Val, sc, target.relations[0].key()):
+			a.setsKey(table, assigned(t), sc, w.row.key())
+		case !a.sameKey(t.Val, sc, w.row.key()) && (!a.writesView || a.bodies == 0 || !a.writesKey(table, t.Val, sc)):
 			a.refuse(changedKey(table))
 		}
 	}
@@ -273,7 +215,8 @@ func (a *reader) defaulted(table *topology.Table, i int) {
 func (a *reader) mergeStmt(s *pg.MergeStmt, outer *scope, env *cteEnv, lv *level) rowset {
 	env = a.with(s.WithClause, outer, env)
 	sc := &scope{parent: outer, level: lv, ctes: env}
-	it, table, ok := a.target(s.Relation)
+	target := a.target(s.Relation, 0)
+	it, table, ok := target.item, target.table, target.table != nil
 	for _, r := range it.drives {
 		if r.spot != nil {
 			r.spot.merges = true
@@ -305,7 +248,7 @@ func (a *reader) mergeStmt(s *pg.MergeStmt, outer *scope, env *cteEnv, lv *level
 			a.tells(table, topology.OnDelete, nil)
 		case pg.CmdType_CMD_UPDATE:
 			a.tells(table, topology.OnUpdate, w.TargetList)
-			a.assignments(w.TargetList, sc, ok, table, it, false)
+			a.assignments(w.TargetList, sc, target, false)
 		case pg.CmdType_CMD_INSERT:
 			a.tells(table, topology.OnInsert, nil)
 			a.expressions(w.Values, sc)
@@ -335,22 +278,27 @@ func (a *reader) mergeInsert(w *pg.MergeWhenClause, sc *scope, table *topology.T
 		return
 	}
 	for i, c := range columns {
-		if c != table.Key || i >= len(w.Values) {
-			continue
-		}
-		if s, ok := a.constant(w.Values[i], table.KeyType); ok {
-			a.written = append(a.written, a.viaParent(table, keySet{a.stored(table, s)}))
-			return
-		}
-		written := &relation{name: table.Name, table: table, columns: make([]output, len(table.Columns))}
-		key := &node{relation: written, keyType: table.KeyType}
-		written.columns[table.Key].node = key
-		if ref, ok := sc.resolve(w.Values[i]); ok && a.storedFrom(table, key, ref.output) {
-			a.sharded = append(a.sharded, written)
+		if c == table.Key && i < len(w.Values) && a.writesKey(table, w.Values[i], sc) {
 			return
 		}
 	}
 	a.refuse(noKey(table, columns))
+}
+
+// writesKey demands that a row with the shard key v belongs to the shard on which the statement runs. It returns false if nothing is known of v.
+func (a *reader) writesKey(table *topology.Table, v *pg.Node, sc *scope) bool {
+	if s, ok := a.constant(v, table.KeyType); ok {
+		a.written = append(a.written, a.viaParent(table, keySet{a.stored(table, s)}))
+		return true
+	}
+	written := &relation{name: table.Name, table: table, columns: make([]output, len(table.Columns))}
+	key := &node{relation: written, keyType: table.KeyType}
+	written.columns[table.Key].node = key
+	ref, ok := sc.resolve(v)
+	if ok = ok && a.storedFrom(table, key, ref.output); ok {
+		a.sharded = append(a.sharded, written)
+	}
+	return ok
 }
 
 // locking reads FOR UPDATE, FOR SHARE and the other row locks.

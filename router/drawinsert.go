@@ -46,7 +46,8 @@ func isDrawn(cell *pg.Node) bool {
 }
 
 // drawAll turns DEFAULT VALUES into VALUES with drawn numbers. It returns false where that cannot be done.
-func (a *numbering) drawAll(s *pg.InsertStmt, table *topology.Table) bool {
+func (a *numbering) drawAll(s *pg.InsertStmt, w *writeTarget) bool {
+	table := w.table
 	var names []string
 	var list []int
 	always := false
@@ -57,7 +58,7 @@ func (a *numbering) drawAll(s *pg.InsertStmt, table *topology.Table) bool {
 			return false
 		}
 		if ok {
-			names, list, always = append(names, identifier(c.Name)), append(list, i), always || c.Always
+			names, list, always = append(names, identifier(w.through.nameOf(table, i))), append(list, i), always || c.Always
 		}
 	}
 	if len(list) == 0 {
@@ -87,8 +88,8 @@ func (a *numbering) drawAll(s *pg.InsertStmt, table *topology.Table) bool {
 
 // drawDefaults draws the numbers for columns that the new rows do not give. The INSERT gets these columns and their numbers; a number also
 // replaces the word DEFAULT.
-func (a *numbering) drawDefaults(s *pg.InsertStmt, table *topology.Table, columns []int) {
-	rows := s.SelectStmt.GetSelectStmt().GetValuesLists()
+func (a *numbering) drawDefaults(s *pg.InsertStmt, w *writeTarget, columns []int) {
+	table, rows := w.table, s.SelectStmt.GetSelectStmt().GetValuesLists()
 	args := &Args{SQL: a.sql, Literals: a.lits}
 	spans := readInsert(args, int(s.Relation.Location)).rows
 	if len(spans) != len(rows) || s.Override != pg.OverridingKind_OVERRIDING_NOT_SET {
@@ -125,7 +126,7 @@ func (a *numbering) drawDefaults(s *pg.InsertStmt, table *topology.Table, column
 		a.undrawn = true
 		return
 	}
-	a.drawHead(s, table, columns, added, always, spans[0].Start)
+	a.drawHead(s, w, columns, added, always, spans[0].Start)
 	for i, row := range rows {
 		a.drawRow(row.GetList().GetItems(), table, columns, added, spans[i], len(rows) == 1)
 	}
@@ -157,8 +158,8 @@ func (a *numbering) drawRow(cells []*pg.Node, table *topology.Table, columns, ad
 }
 
 // drawHead adds columns to the list of INSERT, which is made where there is none.
-func (a *numbering) drawHead(s *pg.InsertStmt, table *topology.Table, columns, added []int, always bool, rows int) {
-	name := func(i int) string { return identifier(table.Columns[i].Name) }
+func (a *numbering) drawHead(s *pg.InsertStmt, w *writeTarget, columns, added []int, always bool, rows int) {
+	name := func(i int) string { return identifier(w.through.nameOf(w.table, i)) }
 	values, closing := 0, 0 // where VALUES begins, with parentheses around it, and where the list of columns ends
 	opens := false
 	lx := sqltext.Lexer{SQL: a.sql[:rows], StdStrings: a.env.StdStrings, Pos: int(s.Relation.Location)}

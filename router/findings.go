@@ -30,6 +30,7 @@ type findings struct {
 	unknownTable string
 	parseOnly    bool // the server is certain to report an error: let it
 	cacheable    bool
+	writesView   bool // the target of a write is a view, whose rows have no ctid
 	ends         bool // a procedure in it may commit
 	bodies       int  // in how many bodies of functions the node stands that is read
 }

@@ -24,7 +24,7 @@ func (a *placer) planFollowing(n *pg.Node) {
 	t.across.query = n.GetSelectStmt() != nil && len(t.Written) == 0
 	plain := t.across.query
 	if u, d := n.GetUpdateStmt(), n.GetDeleteStmt(); u != nil || d != nil {
-		plain = u.GetWithClause() == nil && d.GetWithClause() == nil && len(t.Written) == 1 && !t.Written[0].Triggers
+		plain = u.GetWithClause() == nil && d.GetWithClause() == nil && len(t.Written) == 1 && !t.Written[0].Triggers && (!a.writesView || a.visits == "")
 	}
 	t.Following.Repeats = plain && !t.Effects.Opaque && !t.Effects.Notifies && !t.Effects.Sets && !t.Traits.First && !t.Traits.Temporary && !t.State.Changes()
 }

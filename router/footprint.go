@@ -115,9 +115,9 @@ func UsageOf(schema *topology.Schema, env *Env, sql string) (u Usage, ok bool) {
 		if target == nil {
 			return
 		}
-		if table, _ := a.table(target); table != nil {
+		if table, view := a.writtenTable(target, fires(n)); table != nil && table.Kind != topology.View {
 			w := Write{Table: table.TableName, Events: fires(n), Rows: len(n.GetInsertStmt().GetSelectStmt().GetSelectStmt().GetValuesLists())}
-			for _, column := range set {
+			for _, column := range view.targets(set) {
 				w.Set = append(w.Set, column.GetResTarget().GetName())
 			}
 			u.Writes = append(u.Writes, w)

@@ -38,7 +38,7 @@ func (a *placer) makeGatherFirst(n *pg.Node) bool {
 	if !g.readable(n.ProtoReflect()) {
 		return false
 	}
-	table, _ := a.table(target)
+	table, _ := a.writtenTable(target, fires(n))
 	g.apart = !table.IsTemporary() && (table == nil || !table.Kind.OnFirstShard())
 	if !a.locks && !t.Traits.Temporary && !t.Traits.Single { // a narrowed scan would lock fewer rows
 		g.readings = a.readAgain(n)

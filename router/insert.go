@@ -6,6 +6,7 @@ import (
 	pg "github.com/pganalyze/pg_query_go/v6"
 
 	"shardproxy/router/shardkey"
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
@@ -17,7 +18,7 @@ type insertReader struct {
 	env    *cteEnv // what its query sees
 	level  *level
 	table  *topology.Table // nil where the proxy does not place its rows
-	target *item
+	target *writeTarget
 
 	columns []int        // of VALUES: the column of the table that each value goes to
 	cells   [][]*pg.Node // the rows of VALUES
@@ -27,12 +28,14 @@ type insertReader struct {
 // to be a key of the shard where the statement runs.
 func (a *reader) insertStmt(s *pg.InsertStmt, outer *scope, env *cteEnv, lv *level) rowset {
 	env = a.with(s.WithClause, outer, env)
-	it, table, ok := a.target(s.Relation)
+	w := a.target(s.Relation, topology.OnInsert)
+	it, table, ok := w.item, w.table, w.table != nil
+	a.hiddenDraws(w.through)
 	it.open = it.open || !ok
 	a.tells(table, topology.OnInsert, nil)
 	a.t.State.TemporaryNumbers = a.t.State.TemporaryNumbers || table != nil && table.Numbered
 	sc := &scope{items: []*item{it}, parent: outer, level: lv, ctes: env}
-	r := &insertReader{reader: a, s: s, outer: outer, env: env, level: lv, table: table, target: it}
+	r := &insertReader{reader: a, s: s, outer: outer, env: env, level: lv, table: table, target: w}
 	var rows rowset
 	a.selectRow(s.SelectStmt.GetSelectStmt())
 	switch source := s.SelectStmt.GetSelectStmt(); {
@@ -45,6 +48,7 @@ func (a *reader) insertStmt(s *pg.InsertStmt, outer *scope, env *cteEnv, lv *lev
 	default:
 		rows = r.query()
 	}
+	r.instead(rows)
 	r.onConflict(sc)
 	rows.columns, rows.open = nil, false
 	a.returning(s.ReturningList, sc, &rows)
@@ -59,8 +63,8 @@ func (a *reader) insertStmt(s *pg.InsertStmt, outer *scope, env *cteEnv, lv *lev
 
 // defaultValues reads INSERT … DEFAULT VALUES.
 func (a *insertReader) defaultValues() {
-	a.insertColumns(a.table, nil, 0, a.s.Override)
-	a.undrawn = a.undrawn || a.viewDepth > 0 || !a.level.top && !a.level.once || !a.drawAll(a.s, a.table)
+	a.listed(0)
+	a.undrawn = a.undrawn || a.viewDepth > 0 || !a.level.top && !a.level.once || !a.drawAll(a.s, a.target)
 	a.keys(make([]keySource, 0, 1), 1)
 }
 
@@ -89,6 +93,20 @@ func (a *findings) selectRow(s *pg.SelectStmt) {
 // plainValues reports whether a source of rows is VALUES and nothing around it.
 func plainValues(s *pg.SelectStmt) bool {
 	return len(s.ValuesLists) > 0 && s.WithClause == nil && len(s.SortClause) == 0 && s.LimitCount == nil && s.LimitOffset == nil && len(s.LockingClause) == 0
+}
+
+// listed is insertColumns for the statement's own list, which may have the names of a view.
+func (a *insertReader) listed(width int) []int {
+	u := a.target.through
+	list := u.inserted(a.s.Cols, width)
+	var given []int
+	if u != nil && !hasDefault(a.s.SelectStmt) {
+		for _, n := range list {
+			given = append(given, a.table.ColumnIndex(n.GetResTarget().GetName()))
+		}
+	}
+	a.viewDefaults(u, given)
+	return a.insertColumns(a.table, list, width, a.s.Override)
 }
 
 // insertColumns gives the index of the column that each value goes to, and notes the defaults of
@@ -157,11 +175,11 @@ func (a *insertReader) values(source *pg.SelectStmt) {
 	sc := &scope{parent: a.outer, level: a.level, ctes: a.env}
 	var columns []int
 	if a.table != nil {
-		columns = a.insertColumns(a.table, a.s.Cols, len(source.ValuesLists[0].GetList().GetItems()), a.s.Override)
+		columns = a.listed(len(source.ValuesLists[0].GetList().GetItems()))
 	}
 	a.undrawn = a.undrawn || a.givesSet(source.ValuesLists) // each of its rows has a number of its own
 	if a.table != nil && (a.level.top || a.level.once) && a.viewDepth == 0 && draws(a.table) && !a.parseOnly {
-		a.drawDefaults(a.s, a.table, columns)
+		a.drawDefaults(a.s, a.target, columns)
 	}
 	keys := make([]keySource, 0, len(source.ValuesLists))
 	a.columns = columns
@@ -220,7 +238,7 @@ func (a *insertReader) keys(rows keySet, count int) {
 	if len(rows) != count {
 		return // refused
 	}
-	key := a.target.relations[0].key()
+	key := a.target.row.key()
 	key.among = append(key.among, rows)
 	if a.level.top {
 		a.insert = a.viaParent(table, rows)
@@ -251,7 +269,7 @@ func (a *insertReader) key(n *pg.Node, sc *scope, only bool) (keySource, bool) {
 		if len(rows.columns) == 1 {
 			rows.columns[0].nulled = true // there may be no row
 		}
-		if len(rows.columns) != 1 || rows.open || !a.storedFrom(table, a.target.relations[0].key(), rows.columns[0]) {
+		if len(rows.columns) != 1 || rows.open || !a.storedFrom(table, a.target.row.key(), rows.columns[0]) {
 			a.refuse(computedKey(table))
 		}
 		return keySource{}, false
@@ -263,7 +281,7 @@ func (a *insertReader) key(n *pg.Node, sc *scope, only bool) (keySource, bool) {
 	switch {
 	case ok:
 		return a.stored(table, s), true
-	case known && only && a.storedFrom(table, a.target.relations[0].key(), ref.output):
+	case known && only && a.storedFrom(table, a.target.row.key(), ref.output):
 	case a.drawCall(n.GetFuncCall(), table), !only && a.level.top && a.viewDepth == 0 && a.drawCast(a.s, n, table):
 		a.refuseDraw(computedKey(table))
 	default:
@@ -283,11 +301,11 @@ func (a *insertReader) query() rowset {
 	if rows.open {
 		width = max(len(s.Cols), 0)
 		if width == 0 {
-			width = len(table.Columns)
+			width = len(a.target.columns)
 		}
 	}
 	a.copying = table.Kind.Replicated() && a.level.top && a.itself && !a.oneRow
-	columns := a.insertColumns(table, s.Cols, width, s.Override)
+	columns := a.listed(width)
 	a.copying = false
 	if s.OnConflictClause != nil && s.OnConflictClause.Action == pg.OnConflictAction_ONCONFLICT_NOTHING {
 		a.diverge("ON CONFLICT DO NOTHING may keep another of several rows on each shard")
@@ -299,7 +317,7 @@ func (a *insertReader) query() rowset {
 		a.gives(table, c)
 	}
 	for i, c := range columns {
-		if c == table.Key && !rows.open && i < len(rows.columns) && a.storedFrom(table, a.target.relations[0].key(), rows.columns[i]) {
+		if c == table.Key && !rows.open && i < len(rows.columns) && a.storedFrom(table, a.target.row.key(), rows.columns[i]) {
 			return rows
 		}
 	}
@@ -322,7 +340,7 @@ func (a *insertReader) selectsParameter(at, width int) bool {
 		return false
 	}
 	a.mark(n, a.table.KeyType, false)
-	key := a.target.relations[0].key()
+	key := a.target.row.key()
 	key.among = append(key.among, keySet{a.stored(a.table, source)})
 	return true
 }
@@ -332,7 +350,7 @@ func (a *insertReader) onConflict(sc *scope) {
 	if len(a.s.ReturningList) > 0 && a.table != nil && a.triggering().suppresses(a.table) {
 		a.shuffled = "RETURNING of several shards may lack the rows that a trigger suppressed"
 	}
-	c := a.s.OnConflictClause
+	c := a.target.through.conflict(a.s.OnConflictClause)
 	if c == nil {
 		return
 	}
@@ -366,18 +384,16 @@ func (a *insertReader) conflictUpdate(c *pg.OnConflictClause, sc *scope) {
 	a.tells(table, topology.OnUpdate, c.TargetList)
 	a.t.Routing.strays = a.t.Routing.strays || table == nil || table.Kind.ByKey() && !conflictsBy(c, table.KeyColumn())
 	excluded := &relation{name: "excluded", aliased: true, open: table == nil}
-	inner := sc.within(a.target, &item{relations: []*relation{excluded}})
+	inner := sc.within(a.target.item, &item{relations: []*relation{excluded}})
 	list := c.TargetList
 	if table != nil {
-		for _, column := range table.Columns {
-			excluded.columns = append(excluded.columns, output{name: column.Name})
-		}
+		excluded.columns = a.target.blind().columns
 		list = nil
 		for _, n := range c.TargetList {
 			if t := n.GetResTarget(); table.Kind.ByKey() && t.Name == table.KeyColumn() {
-				ref, ok := inner.resolve(t.Val)
-				a.t.Routing.takesKey = a.t.Routing.takesKey || excludedKey(t, table)
-				if !excludedKey(t, table) && !(ok && ref.node == a.target.relations[0].key()) {
+				ref, ok := inner.resolve(assigned(t))
+				a.t.Routing.takesKey = a.t.Routing.takesKey || a.excludedKey(t)
+				if !a.excludedKey(t) && !(ok && ref.node == a.target.row.key()) {
 					a.refuse(changedKey(table))
 				}
 				a.expression(t.Val, inner)
@@ -386,13 +402,18 @@ func (a *insertReader) conflictUpdate(c *pg.OnConflictClause, sc *scope) {
 			list = append(list, n)
 		}
 	}
-	a.assignments(list, inner, table != nil, table, a.target, false)
+	a.assignments(list, inner, a.target, false)
 	a.expression(c.WhereClause, inner)
 }
 
 // excludedKey reports whether a SET of ON CONFLICT is key = EXCLUDED.key: the row that is there is on the shard of that key, and stays.
-func excludedKey(t *pg.ResTarget, table *topology.Table) bool {
-	return columnName(t.GetVal()) == "excluded."+table.KeyColumn()
+func (a *insertReader) excludedKey(t *pg.ResTarget) bool {
+	key, several := a.target.through.nameOf(a.table, a.table.Key), t.Val.GetMultiAssignRef()
+	if row := several.GetSource().GetRowExpr().GetArgs(); slices.ContainsFunc(row, isRowStar) { // ROW(excluded.*)
+		of := sqltree.Names(row[0].GetColumnRef().GetFields())
+		return len(row) == 1 && len(of) == 2 && of[0] == "excluded" && slices.IndexFunc(a.target.columns, func(c output) bool { return c.name == key }) == int(several.Colno)-1
+	}
+	return columnName(assigned(t)) == "excluded."+key
 }
 
 // conflictsBy reports whether ON CONFLICT meets only rows with the same value of a column.
@@ -407,7 +428,10 @@ func (a *placer) blindConflict(s *pg.InsertStmt) {
 	if len(by) == 0 || a.t.Routing.Meets() {
 		return
 	}
-	table, _ := a.table(s.Relation)
+	table, u := a.writtenTable(s.Relation, topology.OnInsert)
+	if u != nil {
+		s = &pg.InsertStmt{Cols: u.inserted(s.Cols, len(u.columns)), SelectStmt: s.SelectStmt, OnConflictClause: u.conflict(s.OnConflictClause)}
+	}
 	if table == nil || !table.Kind.ByKey() || table.Key < 0 || !table.Columns[table.Key].Sequence && table.KeyDefault == "" {
 		return
 	}

@@ -45,7 +45,7 @@ func (a *placer) planLockFirst(n *pg.Node) {
 	if d != nil {
 		target, with, from, where = d.Relation, d.WithClause, d.UsingClause, d.WhereClause
 	}
-	if target == nil || !t.Routing.Combine || len(t.Written) != 1 || !t.Written[0].Kind.ByKey() || t.Following.Together || a.locks || a.cursor != "" ||
+	if target == nil || a.writesView || !t.Routing.Combine || len(t.Written) != 1 || !t.Written[0].Kind.ByKey() || t.Following.Together || a.locks || a.cursor != "" ||
 		with.GetRecursive() || !a.rewritable() {
 		return
 	}

@@ -121,8 +121,12 @@ func (a *placer) placeCopies(n *pg.Node) {
 		return
 	}
 	a.movingTimes()
+	write := n
+	if a.writesView { // its names and its command may be others than those for the table
+		write = nil
+	}
 	for _, t := range a.copies {
-		if a.acts(n, t) {
+		if a.acts(write, t) {
 			a.refuse(&Error{
 				Code:    codeNotSupported,
 				Message: "the copies of the tables that refer to reference table " + quoteName(t.Name) + " would come to differ",
@@ -131,7 +135,7 @@ func (a *placer) placeCopies(n *pg.Node) {
 			})
 			return
 		}
-		if list, known := t.Fired(fires(n)); len(list) > 0 || !known {
+		if list, known := t.Fired(fires(write)); len(list) > 0 || !known {
 			a.diverge("table " + quoteName(t.Name) + " has triggers, which may do something else on each shard")
 		}
 	}

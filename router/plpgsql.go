@@ -17,10 +17,11 @@ import (
 
 // plBody reads such a tree.
 type plBody struct {
-	datums  []any
-	names   map[string]int // how many variables have a name
-	trigger bool           // it is that of a trigger
-	unseen  string
+	datums []any
+	names  map[string]int // how many variables have a name
+	defers bool           // it is that of a table's trigger, whose statements the proxy can run
+	event  string         // see readTrigger
+	unseen string
 }
 
 const qualifiedName = `(?:[\w$]+|"(?:[^"]|"")+")(?:\s*\.\s*(?:[\w$]+|"(?:[^"]|"")+"))?`
@@ -65,7 +66,7 @@ func (r *routine) plpgsql(definition, body string) {
 		return
 	}
 	f := tree[0]["PLpgSQL_function"]
-	b := &plBody{names: map[string]int{}, trigger: r.trigger}
+	b := &plBody{names: map[string]int{}, defers: r.trigger && r.event == "", event: r.event}
 	b.datums, _ = f["datums"].([]any)
 	for _, d := range b.datums {
 		for _, fields := range plNode(d) {
@@ -170,6 +171,10 @@ func (b *plBody) step(n any) step {
 	s := step{}
 	for kind, fields := range plNode(n) {
 		switch kind {
+		case "PLpgSQL_stmt_if":
+			if b.event != "" {
+				b.dropOtherEvents(fields)
+			}
 		case "PLpgSQL_stmt_commit", "PLpgSQL_stmt_rollback":
 			s.ends = true
 		case "PLpgSQL_stmt_loop", "PLpgSQL_stmt_while", "PLpgSQL_stmt_fori", "PLpgSQL_stmt_fors", "PLpgSQL_stmt_forc", "PLpgSQL_stmt_foreach_a":
@@ -249,7 +254,7 @@ func (b *plBody) expression(e map[string]any, dynamic bool, s *step) {
 	}
 	targets := oneStatement(text).GetSelectStmt().GetTargetList()
 	if len(targets) != 1 || targets[0].GetResTarget().GetVal().GetAConst().GetSval() == nil {
-		if s.built = b.trigger; s.built {
+		if s.built = b.defers; s.built {
 			b.take(text, s)
 		} else {
 			b.refuse("it builds the SQL that it runs (EXECUTE)")

@@ -194,7 +194,10 @@ func (r *reach) use(table *topology.Table, writes bool) {
 	if !writes {
 		return
 	}
-	r.unread = r.unread || table.Kind == topology.View && !table.Stored || table.IsTemporary() && table.Triggers
+	if table.Kind == topology.View && !table.Stored {
+		r.follow(lex(table.Definition, false), true)
+	}
+	r.unread = r.unread || table.IsTemporary() && (table.Triggers || table.Kind == topology.View)
 	r.cascades = r.cascades || len(r.schema.Acting[table.TableName]) > 0
 	for _, text := range slices.Concat(table.Checks, table.OfSession) {
 		r.body(text)

@@ -116,7 +116,7 @@ func (a *placer) placeRelocation(s *pg.UpdateStmt) {
 
 // movable reports whether an INSERT on another shard can do to a row what the UPDATE s does.
 func (a *placer) movable(s *pg.UpdateStmt, r *relocation) bool {
-	if !a.itself || len(s.FromClause) > 0 || s.WithClause != nil || len(a.t.Refusal.Unknown) > 0 || !a.rewritable() {
+	if !a.itself || a.writesView || len(s.FromClause) > 0 || s.WithClause != nil || len(a.t.Refusal.Unknown) > 0 || !a.rewritable() {
 		return false
 	}
 	for _, n := range s.TargetList {

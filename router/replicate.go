@@ -29,13 +29,18 @@ func (a *placer) replay(n *pg.Node) (hint string) {
 	if target == nil {
 		return give
 	}
-	table, _ := a.table(target)
+	table, view := a.writtenTable(target, fires(n))
 	if !a.itself || a.oneRow || len(a.copies) != 1 || table != a.copies[0] || a.t.Traits.First || a.t.State.Pin || a.t.State.CallsSetConfig() || len(a.t.Refusal.Unknown) > 0 ||
 		!a.env.StdStrings || a.newer || strings.Contains(strings.ToLower(a.sql), arrayMark) {
 		return give
 	}
 	if hint = a.triggering().copiable(table, fires(n)); hint != "" {
 		return hint
+	}
+	if view != nil {
+		if table = a.asTable(view); table == nil || !keepsPrimary(view.table, view.targets(set)) {
+			return "Write the table below the view, or give the values in the statement."
+		}
 	}
 	switch {
 	case n.GetInsertStmt() != nil && len(set) == 0, keepsPrimary(table, set):

@@ -33,7 +33,7 @@ func (a *insertReader) reserved() *node {
 	if a.table == nil || !a.table.Kind.ByKey() {
 		return nil
 	}
-	key := a.target.relations[0].key()
+	key := a.target.row.key()
 	if len(key.among) == 1 && len(key.among[0]) == 1 && key.among[0][0].origin == fromReservation {
 		return key
 	}

@@ -18,6 +18,7 @@ type routine struct {
 	params    []*pg.FunctionParameter
 	immutable bool
 	trigger   bool     // it is the function of triggers
+	event     string   // see readTrigger
 	variables []string // names of its variables
 	path      []string // its own search path
 	paths     bool     // it has one
@@ -53,12 +54,16 @@ func each(steps []step, visit func(*pg.Node)) {
 }
 
 // readRoutine reads a CREATE FUNCTION or CREATE PROCEDURE as PostgreSQL writes it.
-func readRoutine(definition string) *routine {
+func readRoutine(definition string) *routine { return readTrigger(definition, "") }
+
+// readTrigger is readRoutine for a function that replaces the write of a view. event is the value of TG_OP.
+func readTrigger(definition, event string) *routine {
 	s := oneStatement(definition).GetCreateFunctionStmt()
 	if s == nil {
 		return &routine{unseen: "its definition cannot be read"}
 	}
 	r := &routine{text: definition, name: "function " + quoteName(sqltree.Last(sqltree.Names(s.Funcname))), trigger: sqltree.Last(sqltree.Names(s.ReturnType.GetNames())) == "trigger"}
+	r.event = event
 	if name := sqltree.Names(s.Funcname); len(name) > 1 {
 		r.schema = name[0]
 	}

@@ -352,7 +352,7 @@ func (b *stepper) follows(n *pg.Node) {
 	if target == nil {
 		return
 	}
-	table, _ := b.table(target)
+	table, _ := b.writtenTable(target, fires(n))
 	if table == nil {
 		return
 	}

@@ -74,7 +74,7 @@ func (b *triggerReader) steps(steps []step) {
 		p := b.next()
 		var rows rowset
 		for j, n := range s.queries {
-			rows = b.query(b.spread(n), s.hidden && j == 0)
+			rows = b.query(spreadRows(n, b.of, b.trigger.Passed), s.hidden && j == 0)
 		}
 		b.judge(p, s)
 		b.outer.deferred, b.outer.t.Effects.Reports = append(b.outer.deferred, p.deferred...), b.outer.t.Effects.Reports || p.t.Effects.Reports
@@ -131,7 +131,7 @@ func (b *triggerReader) writtenBy(p *placer, n *pg.Node) []*topology.Table {
 	if m := n.GetMergeStmt(); m != nil {
 		target = m.Relation
 	}
-	if target == nil {
+	if target == nil || p.writesView {
 		return p.t.Tables
 	}
 	table, _ := b.table(target)
@@ -185,8 +185,8 @@ func (b *triggerReader) stays(p *placer) bool {
 	})
 }
 
-// spread writes NEW.* and OLD.* as columns, and the trigger's table in the place of the names that it has for the rows of a statement.
-func (b *triggerReader) spread(n *pg.Node) *pg.Node {
+// spreadRows writes NEW.* and OLD.* as columns, and the trigger's table in the place of the names that it has for the rows of a statement.
+func spreadRows(n *pg.Node, table *topology.Table, passed []string) *pg.Node {
 	columns := func(list []*pg.Node, target bool) []*pg.Node {
 		var wide []*pg.Node
 		for _, n := range list {
@@ -199,7 +199,7 @@ func (b *triggerReader) spread(n *pg.Node) *pg.Node {
 				wide = append(wide, n)
 				continue
 			}
-			for _, c := range b.of.Columns {
+			for _, c := range table.Columns {
 				one := pg.MakeColumnRefNode([]*pg.Node{pg.MakeStrNode(of[0]), pg.MakeStrNode(c.Name)}, -1)
 				if target {
 					one = pg.MakeResTargetNodeWithVal(one, -1)
@@ -211,11 +211,11 @@ func (b *triggerReader) spread(n *pg.Node) *pg.Node {
 	}
 	n = transformed(n, func(n *pg.Node) (*pg.Node, bool) { return n, false })
 	sqltree.Walk(n, func(n *pg.Node) {
-		if v := n.GetRangeVar(); v != nil && v.Schemaname == "" && slices.Contains(b.trigger.Passed, v.Relname) {
+		if v := n.GetRangeVar(); v != nil && v.Schemaname == "" && slices.Contains(passed, v.Relname) {
 			if v.Alias == nil {
 				v.Alias = &pg.Alias{Aliasname: v.Relname}
 			}
-			v.Schemaname, v.Relname = b.of.Schema, b.of.Name
+			v.Schemaname, v.Relname = table.Schema, table.Name
 		}
 		if s := n.GetSelectStmt(); s != nil {
 			s.TargetList = columns(s.TargetList, true)

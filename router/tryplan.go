@@ -104,7 +104,7 @@ func (a *tryPlanner) addWrite(n *pg.Node, nested bool) bool {
 		return false
 	}
 	at := slices.IndexFunc(a.sharded, func(r *relation) bool { return r.spot != nil && r.spot.v == w.target })
-	if at < 0 {
+	if at < 0 || a.writesView {
 		return false
 	}
 	w.relation = a.sharded[at]

@@ -34,7 +34,7 @@ func (t *Template) seeks() bool {
 
 // seek prepares a Seek, if ON CONFLICT is by given values that a default would make unique, or if it may move a row that a global index finds.
 func (a *insertReader) seek(c *pg.OnConflictClause) {
-	if a.table == nil || a.insert == nil || !a.itself || !a.level.top || a.oneRow || a.s.WithClause != nil || len(a.cells) == 0 || !a.rewritable() {
+	if a.table == nil || a.writesView || a.insert == nil || !a.itself || !a.level.top || a.oneRow || a.s.WithClause != nil || len(a.cells) == 0 || !a.rewritable() {
 		return
 	}
 	s := &seeking{table: a.table, key: -1}

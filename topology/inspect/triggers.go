@@ -45,7 +45,7 @@ func (l *loader) takeTriggers(rows [][]string) error {
 		if f.err != nil || err != nil {
 			return f.err
 		}
-		if table != nil && table.Kind != topology.View {
+		if table != nil {
 			table.Fires = append(table.Fires, trigger)
 		}
 	}
