@@ -165,11 +165,6 @@ func analyseHinted(snap *topology.Snapshot, env *Env, sql string, lits []Literal
 		case Reject: // not even a shard by itself could do it
 			return a.t, false, nil
 		}
-		for _, set := range a.t.State.SetConfig {
-			if set.Local && set.Name == "" && !env.Bound {
-				return &Template{Kind: Reject, Refusal: Refusal{Reason: unclearConfig()}}, false, nil
-			}
-		}
 		keep = a.cacheable
 		t.Traits, t.Params, t.Tables, t.State, t.Utility.Copy = a.t.Traits, a.t.Params, a.t.Tables, a.t.State, a.t.Utility.Copy
 		t.Traits.First, t.Traits.Private = false, false // the comment chooses the shard
@@ -340,12 +335,9 @@ func (a *reader) view(v *pg.RangeVar, table *topology.Table) rowset {
 		a.refuse(&Error{Code: codeNotSupported, Message: "the definition of view " + quoteName(table.Name) + " cannot be analysed", Hint: hintComment})
 		return rows
 	}
-	path, before := a.path, len(a.sharded)
-	a.path = nil
-	a.viewDepth++
+	before, leave := len(a.sharded), a.enterDefinition(!table.Invoker)
 	rows = a.query(a.readings.definition(v, tree.Stmts[0].Stmt), nil, nil, &level{})
-	a.viewDepth--
-	a.path = path
+	leave()
 	if table.Stored && len(a.sharded) > before {
 		a.refuse(&Error{
 			Code:    codeNotSupported,
@@ -359,6 +351,14 @@ func (a *reader) view(v *pg.RangeVar, table *topology.Table) rowset {
 		rows.columns[i].name = table.Columns[i].Name
 	}
 	return rows
+}
+
+// enterDefinition prepares for SQL that the schema holds, in which all names have their schema. asOwner says that it runs with the rights of its owner.
+func (a *reader) enterDefinition(asOwner bool) (leave func()) {
+	path, was := a.path, a.asOwner
+	a.path, a.asOwner = nil, was || asOwner
+	a.viewDepth++
+	return func() { a.path, a.asOwner, a.viewDepth = path, was, a.viewDepth-1 }
 }
 
 // quoteName is a name as it stands in PostgreSQL's messages.

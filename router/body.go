@@ -209,14 +209,16 @@ func (b *bodyReader) read() {
 	}
 	path, callPath, part, cursor, parseOnly, refused := a.path, a.callPath, a.part, a.cursor, a.parseOnly, a.refusal
 	a.enter(r)
-	a.part = nil
+	defer func(takes, asOwner bool) { a.takesSettings, a.asOwner = takes, asOwner }(a.takesSettings, a.asOwner)
+	a.part, a.takesSettings, a.asOwner = nil, a.takesSettings && !r.sets, a.asOwner || r.definer
 	a.viewDepth++
 	a.bodies++
 	again := false
 	a.calling[r.text] = &again
 	b.declarations()
 	b.run(r.steps)
-	if again { // with any arguments
+	if again { // with any arguments, and from functions with other settings or rights
+		a.takesSettings = false
 		b.scalar, b.record = map[string]output{}, map[string][]output{}
 		b.run(r.steps)
 	}

@@ -106,6 +106,8 @@ func (a *conditionReader) equal(l, r *pg.Node) {
 		a.equalTo(rc.node, l)
 		return
 	}
+	a.equalAsText(l, r)
+	a.equalAsText(r, l)
 	a.expression(l, a.scope)
 	a.expression(r, a.scope)
 }

@@ -192,7 +192,10 @@ func (a *reader) tableItem(v *pg.RangeVar, sc *scope) *item {
 	if table.Kind.Replicated() && !slices.Contains(a.copiesRead, table) {
 		a.copiesRead = append(a.copiesRead, table)
 	}
-	it, _ := a.base(table, v.Alias)
+	it, ok := a.base(table, v.Alias)
+	if ok {
+		a.limitByPolicies(it.relations[0], 'r')
+	}
 	a.noteNamed(it.relations[0])
 	a.noteSpot(it, v)
 	return it

@@ -250,11 +250,25 @@ func (a *insertReader) noValue() (keySource, bool) {
 	if a.drawsKey(a.table) {
 		return a.reservedKey(a.table), true
 	}
+	if s, ok := a.keyFromSettings(); ok {
+		return a.stored(a.table, s), true
+	}
 	rule := shardkey.ByDefault(a.table, a.schema.PlacesNull())
 	if rule == shardkey.NullRefused {
 		a.refuseDraw(missingKey(a.table))
 	}
 	return keySource{origin: fromNull, keyType: a.table.KeyType, null: rule}, rule != shardkey.NullRefused
+}
+
+// keyFromSettings is noValue for a row whose default or trigger takes the key from settings.
+func (a *insertReader) keyFromSettings() (keySource, bool) {
+	if a.table.Columns[a.table.Key].Default == 0 {
+		return a.triggerKey(a.table)
+	}
+	if !a.takesSettings || a.bodies == 0 { // the value is put into the text
+		return keySource{}, false
+	}
+	return a.storedKey(indexExpression(a.table.KeyDefault), a.table.KeyType)
 }
 
 // key reads the value that a new row has as its shard key. Where the row is the only one,

@@ -18,6 +18,10 @@ type constantReader struct {
 	*statementText
 	*catalog
 	params map[*pg.ParamRef]paramUse
+
+	takesSettings bool            // an expression of settings counts as a constant: see bySettings
+	asOwner       bool            // the node is in a view or function that runs with its owner's rights
+	settings      []*settingQuery // see keyBy
 }
 
 // keyOrigin says where the value of a shard key is found when a statement runs.
@@ -33,6 +37,7 @@ const (
 	fromEntry                             // the keys that Routing.lookups[index] finds
 	fromMeeting                           // the key of the row that Routing.meetings[index] finds, or else its own
 	fromReservation                       // the only number that a function takes from Effects.Reservations[index]
+	fromSetting                           // the value that a shard gives for keySource.setting
 )
 
 // keySource is one value, or one array of values, that a shard key is compared with or set to.
@@ -50,6 +55,7 @@ type keySource struct {
 	index    int32
 	use      shardkey.Use
 	hash     topology.KeyHash
+	setting  *settingQuery
 	home     *Finder // finds the row whose place this one has: see topology.Colocation
 }
 
@@ -124,6 +130,11 @@ func (a *constantReader) literalAt(location int32) (index int32, negative, ok bo
 // constant reads n as one constant for a key of type t: a literal or parameter, as it stands or cast to a type with the same equality.
 // PostgreSQL must find the constant equal to a key just when the proxy does.
 func (a *constantReader) constant(n *pg.Node, t topology.KeyType) (keySource, bool) {
+	if a.takesSettings && n.GetAConst() == nil {
+		if s, ok := a.settingKey(n, t); ok {
+			return s, true
+		}
+	}
 	switch v := n.GetNode().(type) {
 	case *pg.Node_AConst:
 		return a.literal(v.AConst, t)

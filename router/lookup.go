@@ -42,6 +42,9 @@ type Entries struct {
 	Unhashed []Values                      // a shard has to hash them first
 	Hashes   map[string][]topology.KeyHash // what it has answered, by Values.Key
 
+	Unset    []string              // queries for keys from settings, which a shard has to run first
+	Settings map[string][][]string // their rows
+
 	// Joined are shards whose rows the transaction sees by an older snapshot than their entries. They are asked beside those to which the entries lead.
 	Joined []topology.ShardID
 
@@ -57,7 +60,7 @@ type Entries struct {
 // Take gives what is wanted, and makes e ready for the next attempt.
 func (e *Entries) Take() []Entry {
 	wanted := e.Wanted
-	e.Wanted, e.Unhashed, e.Finds, e.Unclear, e.Needed, e.new = nil, nil, false, false, false, nil
+	e.Wanted, e.Unhashed, e.Unset, e.Finds, e.Unclear, e.Needed, e.new = nil, nil, nil, false, false, false, nil
 	return wanted
 }
 

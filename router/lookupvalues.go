@@ -228,6 +228,18 @@ type hashQuery struct {
 
 const literalMark = ownPrefix + "l%d_"
 
+// withLiterals replaces the literalMarks in a text by these literals of the statement.
+func withLiterals(sql string, literals []int32, a *Args) string {
+	if len(literals) == 0 {
+		return sql
+	}
+	var marks []string
+	for _, i := range literals {
+		marks = append(marks, fmt.Sprintf(literalMark, i), a.SQL[a.Literals[i].Start:a.Literals[i].End])
+	}
+	return strings.NewReplacer(marks...).Replace(sql)
+}
+
 // newHashQuery makes the query for some values. null is SQL for a NULL of the type and collation that the index has.
 func (a *placer) newHashQuery(null string, values []*pg.Node, array bool) *hashQuery {
 	q := &hashQuery{many: array || len(values) > 1}
@@ -280,11 +292,7 @@ func (q *hashQuery) hashes(a *Args) ([]topology.KeyHash, bool) {
 	if a.Foreign || a.Params == nil && len(q.params) > 0 {
 		return nil, false
 	}
-	var marks []string
-	for _, i := range q.literals {
-		marks = append(marks, fmt.Sprintf(literalMark, i), a.SQL[a.Literals[i].Start:a.Literals[i].End])
-	}
-	v := Values{SQL: strings.NewReplacer(marks...).Replace(q.sql)}
+	v := Values{SQL: withLiterals(q.sql, q.literals, a)}
 	for _, i := range q.params {
 		value, binary, null, ok := a.Params.Param(i)
 		if !ok {

@@ -300,6 +300,8 @@ func (a *constantReader) constantNode(n *pg.Node) *node {
 	if cast := n.GetTypeCast(); cast != nil {
 		name, _ := typeName(cast.TypeName)
 		t = keyTypeNamed(name)
+	} else if f := n.GetFuncCall(); f != nil && a.takesSettings {
+		t = a.settingType(f)
 	} else if c := n.GetAConst(); c == nil || c.GetSval() == nil {
 		t = topology.KeyInt
 	}

@@ -55,14 +55,15 @@ type residueReader struct {
 	custom           []string // what may be names of custom settings, in the strings of the code
 	locks, unlocks   bool     // advisory locks of the session, in stored code
 	listens, defines bool
+	reads            bool // current_setting
 }
 
 // noteResidue sets t.Residue, or refuses a statement whose code would lock or listen where other sessions do not meet it. chosen says that the client has
-// chosen the shard.
-func noteResidue(t *Template, schema *topology.Schema, env *Env, sql string, chosen bool) {
+// chosen the shard. The result says whether the statement or its code calls current_setting.
+func noteResidue(t *Template, schema *topology.Schema, env *Env, sql string, chosen bool) (readsSettings bool) {
 	switch t.Kind {
 	case Tx, Set, Show, Discard, Prepare, Deallocate, Cursor, Close, Listen, Notify, Export, Script, Explain:
-		return
+		return false
 	}
 	var found residueReader
 	r := newReach(schema, env, found.read)
@@ -73,17 +74,20 @@ func noteResidue(t *Template, schema *topology.Schema, env *Env, sql string, cho
 			Code: codeNotSupported, Message: "a trigger, default or policy would keep an advisory lock or LISTEN on the shard of its row, where other sessions do not meet it",
 			Hint: "Use pg_advisory_xact_lock there, or lock and listen in a statement of its own.",
 		}}}
-		return
+		return false
 	}
 	r.unnamed(t.Traits.Schema)
-	for _, set := range t.State.SetConfig {
-		found.Unnamed = found.Unnamed || set.Name == ""
-	}
 	if r.unread || t.Traits.Schema && found.defines {
 		found.Unnamed, found.Objects = true, true
 	}
+	found.Lasting = found.Lasting || found.Unnamed
+	for _, set := range t.State.SetConfig {
+		if set.Name == "" {
+			found.Unnamed, found.Lasting = true, found.Lasting || !set.Local
+		}
+	}
 	if found.Unnamed {
-		found.Lasting, found.Settings = true, slices.Concat(found.Settings, found.custom, customReads(schema))
+		found.Settings = slices.Concat(found.Settings, found.custom, customReads(schema))
 	}
 	slices.Sort(found.Settings)
 	found.Settings = slices.DeleteFunc(slices.Compact(found.Settings), func(name string) bool { // the session follows these calls one by one
@@ -95,6 +99,7 @@ func noteResidue(t *Template, schema *topology.Schema, env *Env, sql string, cho
 	if residue := found.Residue; residue.Sets() || residue.Objects {
 		t.State.Residue = &residue
 	}
+	return found.reads
 }
 
 func (f *residueReader) read(c *lexed) {
@@ -102,6 +107,8 @@ func (f *residueReader) read(c *lexed) {
 		switch word := c.word(i); {
 		case t.kind.Literal():
 			f.custom = append(f.custom, CustomNames(t.text)...)
+		case t.text == "current_setting":
+			f.reads = true
 		case t.text == "set_config" && !c.top:
 			f.setConfig(c, i+2)
 		case strings.HasPrefix(t.text, "pg_advisory_lock"), strings.HasPrefix(t.text, "pg_try_advisory_lock"):

@@ -118,7 +118,11 @@ func (r *Router) Template(snap *topology.Snapshot, env *Env, sql string, sc *Scr
 		return nil, err
 	}
 	if snap != nil && snap.Schema != nil {
-		noteResidue(t, snap.Schema, env, text, env.Bound || t.Routing.strays && sqltext.FindHint(text, true).Present)
+		if reads := noteResidue(t, snap.Schema, env, text, env.Bound || t.Routing.strays && sqltext.FindHint(text, true).Present); reads {
+			var same bool
+			t, same = bySettings(t, snap, env, text, literals)
+			keep = keep && same
+		}
 	}
 	t.Shape = sqltext.Shape(sql, env.StdStrings, t.Params)
 	if cacheable && keep {
@@ -368,6 +372,10 @@ func (t *Template) routeSet(snap *topology.Snapshot, a *Args, set keySet, dst []
 		case state == shardkey.OK:
 			a.Keys.Note(hash)
 			dst = addShard(dst, from, snap.Owner(hash))
+		case state == shardkey.Unknown && s.origin == fromSetting && a.Entries != nil && len(a.Entries.Unset) > 0:
+			unknown = LookUp
+		case state == shardkey.Unknown && s.origin == fromSetting && t.Refusal.Reason != nil:
+			return dst, t.Refusal.Reason
 		case state == shardkey.Unknown, state == shardkey.Foreign:
 			return dst, s.unread(a, state)
 		case state == shardkey.IsNull && s.null == shardkey.NullRefused:
@@ -380,6 +388,8 @@ func (t *Template) routeSet(snap *topology.Snapshot, a *Args, set keySet, dst []
 // hash1 is the hash of a single value.
 func (s *keySource) hash1(a *Args) (topology.KeyHash, shardkey.State) {
 	switch s.origin {
+	case fromSetting:
+		return s.hashSetting(a)
 	case fromHash:
 		if a.Foreign && s.wide {
 			return 0, shardkey.Foreign

@@ -16,7 +16,10 @@ type routine struct {
 	schema    string
 	name      string // as messages call it
 	params    []*pg.FunctionParameter
+	returns   *pg.TypeName
 	immutable bool
+	definer   bool     // SECURITY DEFINER
+	sets      bool     // it has a SET for another setting than the search path
 	trigger   bool     // it is the function of triggers
 	event     string   // see readTrigger
 	variables []string // names of its variables
@@ -63,7 +66,7 @@ func readTrigger(definition, event string) *routine {
 		return &routine{unseen: "its definition cannot be read"}
 	}
 	r := &routine{text: definition, name: "function " + quoteName(sqltree.Last(sqltree.Names(s.Funcname))), trigger: sqltree.Last(sqltree.Names(s.ReturnType.GetNames())) == "trigger"}
-	r.event = event
+	r.event, r.returns = event, s.ReturnType
 	if name := sqltree.Names(s.Funcname); len(name) > 1 {
 		r.schema = name[0]
 	}
@@ -90,9 +93,13 @@ func readTrigger(definition, event string) *routine {
 			body = sqltree.Names(d.Arg.GetList().GetItems())[0]
 		case "volatility":
 			r.immutable = d.Arg.GetString_().GetSval() == "immutable"
+		case "security":
+			r.definer = d.Arg.GetBoolean().GetBoolval()
 		case "set":
 			if set := d.Arg.GetVariableSetStmt(); settingName(set.GetName()) == "search_path" {
 				r.path, r.paths = settingValues(set.Args), true
+			} else {
+				r.sets = true
 			}
 		}
 	}

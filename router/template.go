@@ -120,6 +120,9 @@ type Routing struct {
 	Several *Error      // with Combine: why it may need several shards, and what would leave one
 	Reads   []TableRead // All: only the rows of these tables could make the statement differ between shards
 
+	// BySettings, if not nil, may route a Scatter to one shard, which then runs the statement as it is written: see bySettings.
+	BySettings *Template
+
 	// Keyed: the first set holds the keys of the rows that matter; if there are more sets, all keys of
 	// all of them must be on one and the same shard.
 	keys    []keySet

@@ -160,10 +160,7 @@ func (a *reader) viewTarget(v *pg.RangeVar, view *topology.Table, event topology
 
 // updatableTarget reads the query of an updatable view over the written table.
 func (a *reader) updatableTarget(v *pg.RangeVar, u *updatableView, event topology.TriggerEvents) *writeTarget {
-	path := a.path
-	a.path = nil
-	a.viewDepth++
-	defer func() { a.path, a.viewDepth = path, a.viewDepth-1 }()
+	defer a.enterDefinition(!u.view.Invoker)()
 	w := a.target(u.from(), event)
 	if w.table == nil {
 		return unplacedTarget(v)

@@ -51,6 +51,12 @@ func (a *reader) target(v *pg.RangeVar, event topology.TriggerEvents) *writeTarg
 		}
 		w.table, w.row = table, w.relations[0]
 		a.noteWritten(table)
+		switch event {
+		case topology.OnUpdate:
+			a.limitByPolicies(w.row, 'w')
+		case topology.OnDelete:
+			a.limitByPolicies(w.row, 'd')
+		}
 		if table.Kind.Replicated() {
 			a.copies = append(a.copies, table)
 		}

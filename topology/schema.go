@@ -147,11 +147,15 @@ type Table struct {
 	Checks             []string // SQL of the CHECKs that call functions of users: its own, and those of the domains in its columns
 	Filters            []string // SQL of the conditions of its policies that call functions of users, if row security is on
 	Conditions         []string // SQL of the conditions of all its policies, if row security is on
+	Using              []Policy // its policies with USING, if row security is on
 	OfSession          []string // SQL of its defaults and CHECKs that read or change the session by built-in functions: its role, settings or locks
 	ForeignKeys        []ForeignKey
 	Entries            string // of a table of entries: the Unique.Definition of its index
 	Problem            string // why its rows cannot be placed; then Kind is Sharded and KeyType is KeyNone. "": there is no problem
 }
+
+// Policy is a policy of row level security, with the SQL of its USING.
+type Policy struct{ Name, Condition string }
 
 // ColumnIndex returns the position of a column in Columns, -1 if the table has none of this name.
 func (t *Table) ColumnIndex(name string) int { return columnIndex(t.Columns, name) }

@@ -182,7 +182,10 @@ func (s *pipeline) target(ctx context.Context) (*prepared, []topology.ShardID, e
 	if t.Refusal.Unbound != "" && s.parameters.bound == unbound {
 		return nil, nil, errUnbound(t)
 	}
-	shards, err := s.planner.destinationOf(p, b, &b.Absent)
+	shards, err := s.planner.bySettings(t, p.sql, p.literals, b)
+	if shards == nil && err == nil {
+		shards, err = s.planner.destinationOf(p, b, &b.Absent)
+	}
 	if err == nil {
 		err = s.temporary.reached(t, shards)
 	}

@@ -141,6 +141,7 @@ func (s *several) runDeferredText(ctx context.Context, reported []byte) error {
 		return wire.Errorf(wire.CodeFeatureNotSupported, "a trigger can run only SELECT, INSERT, UPDATE, DELETE, MERGE and NOTIFY on other shards")
 	}
 	s.beginStatement(t)
+	clear(s.stmt.entries.Settings) // the statement may have another role, and so other policies
 	s.cluster.Stats.Writes.Add(t.Written)
 	if t.Refusal.Draws != nil {
 		if sql, _, err = s.sequences.fill(ctx, t.Refusal.Draws, sql); err != nil {

@@ -190,6 +190,8 @@ func (s *explainer) placeLines(t *router.Template, sql string, given int) []stri
 			line += "; a row that meets none goes to the shard of its key"
 		}
 		return []string{line}
+	case err != nil && t.Routing.ReadsSettings():
+		return []string{"Shards: depends on a setting"}
 	case err != nil && len(params) > 0:
 		return []string{"Shards: depends on " + parameterList(params)}
 	case looksUp(err), err != nil && len(t.Routing.KeyParams()) > 0:
@@ -202,6 +204,9 @@ func (s *explainer) placeLines(t *router.Template, sql string, given int) []stri
 		return []string{"Shards: any one"}
 	}
 	lines := []string{"Shards: " + s.stmt.snap.NamesOf(shards)}
+	if t.Routing.BySettings != nil {
+		lines = append(lines, "Settings: one shard runs it as written, if the session's settings and policies leave one shard key")
+	}
 	all := t.Kind == router.All || t.Kind == router.AllBare
 	switch {
 	case t.Kind == router.Syntax && t.Refusal.Reason != nil:

@@ -13,6 +13,7 @@ type home struct {
 	shard        topology.ShardID
 	transactions uint8              // counts the transactions that have begun on shard: see moveHome
 	stays        bool               // the session may know OIDs of that shard, such as those of types
+	user         topology.ShardID   // 1 + the shard to which settings have last led a statement
 	left         transaction.Groups // the homes before this one, until settleAtHome
 }
 

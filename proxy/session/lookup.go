@@ -37,6 +37,10 @@ func (s *planner) lookUp(ctx context.Context) (certain bool, err error) {
 	reads := s.reads.now
 	s.reads.now = topology.ReadMode{}
 	defer func() { s.reads.now = reads }()
+	if len(e.Unset) > 0 {
+		e.Lacking = nil // the next attempt lists them again
+		return true, s.askSettings(ctx)
+	}
 	if len(e.Lacking) > 0 {
 		err := s.findNumbers(ctx)
 		if s.stmt.looked = true; err != nil || len(e.Wanted)+len(e.Unhashed) == 0 && !e.Unclear {

@@ -143,7 +143,10 @@ func (s *runner) runOnShards(ctx context.Context, t *router.Template, sql string
 			return err
 		}
 	}
-	shards, err := s.planner.destination(t, sql)
+	shards, err := s.planner.bySettings(t, sql, s.planner.scratch.Literals, nil)
+	if shards == nil && err == nil {
+		shards, err = s.planner.destination(t, sql)
+	}
 	if s.stmt.recalled = false; looksUp(err) && s.planner.recall(t) {
 		shards, err = s.stmt.shards, nil
 	}

@@ -28,6 +28,10 @@ const filtersSQL = `CASE WHEN c.relrowsecurity THEN (SELECT json_agg(e.test ORDE
 const conditionsSQL = `CASE WHEN c.relrowsecurity THEN (SELECT json_agg(e.test ORDER BY e.test)
 			FROM pg_policy p, unnest(ARRAY[pg_get_expr(p.polqual, p.polrelid), pg_get_expr(p.polwithcheck, p.polrelid)]) e(test) WHERE p.polrelid = c.oid AND e.test IS NOT NULL) END`
 
+// usingSQL gives the policies of table c: see topology.Policy.
+const usingSQL = `CASE WHEN c.relrowsecurity THEN (SELECT json_agg(json_build_object('Name', p.polname, 'Condition', pg_get_expr(p.polqual, p.polrelid)) ORDER BY p.polname)
+			FROM pg_policy p WHERE p.polrelid = c.oid AND p.polqual IS NOT NULL) END`
+
 // ofSession is a pattern for stored expressions that read or change the session: see topology.Table.OfSession.
 const ofSession = `set_config|current_setting|advisory_lock|_privilege|pg_has_role|USER|CURRENT_ROLE`
 
@@ -41,19 +45,19 @@ const sessionChecksSQL = `CASE WHEN c.relchecks > 0 THEN (SELECT json_agg(e.test
 func expressionsSQL(some bool) string {
 	return `
 		SELECT c.oid, CASE WHEN c.relkind = 'p' THEN (SELECT json_agg(a.attname) FROM pg_partitioned_table d JOIN pg_attribute a ON a.attrelid = d.partrelid AND a.attnum = ANY (d.partattrs)
-		               WHERE d.partrelid = c.oid) END, ` + checksSQL + `, ` + filtersSQL + `, ` + conditionsSQL + `, ` + sessionChecksSQL + `
+		               WHERE d.partrelid = c.oid) END, ` + checksSQL + `, ` + filtersSQL + `, ` + conditionsSQL + `, ` + sessionChecksSQL + `, ` + usingSQL + `
 		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE ` + hasExpressions + ` AND ` + UserNamespace + among("c.oid", some)
 }
 
 func (l *loader) takeExpressions(rows [][]string) error {
 	for _, row := range rows {
-		f, err := newFields(row, 6)
+		f, err := newFields(row, 7)
 		if err != nil {
 			return err
 		}
 		if t := l.tables[f.oid()]; t != nil {
 			var ofChecks []string
-			f.json(&t.Divided, &t.Checks, &t.Filters, &t.Conditions, &ofChecks)
+			f.json(&t.Divided, &t.Checks, &t.Filters, &t.Conditions, &ofChecks, &t.Using)
 			t.OfSession = append(ofChecks, t.OfSession...)
 		}
 		if f.err != nil {
