@@ -126,7 +126,10 @@ func (a *reader) assignments(list []*pg.Node, sc *scope, w *writeTarget, moves b
 		case !table.Kind.ByKey() || i != table.Key || i < 0:
 		case moves:
 			a.setsKey(table, assigned(t), sc, w.row.key())
-		case !a.sameKey(t.Val, sc, w.row.key()) && (!a.writesView || a.bodies == 0 || !a.writesKey(table, t.Val, sc)):
+		case a.sameKey(t.Val, sc, w.row.key()):
+		case a.merging != nil && a.bodies == 0 && t.Val.GetColumnRef() != nil && a.writesKey(table, t.Val, sc):
+			a.t.Routing.takesKey = true
+		case !a.writesView || a.bodies == 0 || !a.writesKey(table, t.Val, sc): // an INSTEAD OF trigger often sets all columns
 			a.refuse(changedKey(table))
 		}
 	}
@@ -282,7 +285,11 @@ func (a *reader) mergeInsert(w *pg.MergeWhenClause, sc *scope, table *topology.T
 			return
 		}
 	}
-	a.refuse(noKey(table, columns))
+	refused := noKey(table, columns)
+	if refused.Code != codeNotSupported && a.schema.PlacesNull() {
+		refused = &Error{Code: codeNotSupported, Message: "MERGE cannot insert a row without its shard key " + quoteName(table.KeyColumn()), Hint: "Give the key, or use INSERT."}
+	}
+	a.refuse(refused)
 }
 
 // writesKey demands that a row with the shard key v belongs to the shard on which the statement runs. It returns false if nothing is known of v.

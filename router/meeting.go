@@ -263,7 +263,7 @@ func (m *meeting) shardFor(t *Template, snap *topology.Snapshot, a *Args, met to
 
 func errMovesMet() *Error {
 	return &Error{
-		Code: codeNotSupported, Message: "ON CONFLICT would move the row that is there to another shard",
+		Code: codeNotSupported, Message: "ON CONFLICT or MERGE would move the row that is there to another shard",
 		Hint: "Leave the shard key out of SET, or UPDATE the row.",
 	}
 }

@@ -56,7 +56,10 @@ func (a *repartitioner) mergeUnique(f *Repartition, s *pg.MergeStmt) *Error {
 	}
 	given := func(column string) *pg.Node {
 		at := slices.IndexFunc(action.GetTargetList(), func(n *pg.Node) bool { return n.GetResTarget().Name == column })
-		if at < 0 || at >= len(action.Values) {
+		if len(action.GetTargetList()) == 0 {
+			at = m.table.ColumnIndex(column)
+		}
+		if at < 0 || at >= len(action.GetValues()) {
 			return nil
 		}
 		return action.Values[at]
@@ -105,6 +108,7 @@ func (a *repartitioner) mergeUnique(f *Repartition, s *pg.MergeStmt) *Error {
 	if b.statement(n); b.t.Kind != Insert || !b.t.Routing.Meets() {
 		return refused
 	}
+	b.t.Routing.takesKey = f.row.Template.Routing.takesKey
 	f.row = &Planned{Template: b.t, SQL: b.sql, Literals: b.lits}
 	return nil
 }

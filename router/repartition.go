@@ -96,7 +96,7 @@ func (a *repartitioner) planRepartition(s *pg.InsertStmt) {
 	if s == nil || !a.mayRepartition() {
 		return
 	}
-	source := sourceOf(s)
+	source := a.sourceOf(s)
 	if source == nil || a.awaitsNumbers() {
 		return
 	}
@@ -134,17 +134,18 @@ func (a *repartitioner) runByRepartition(f *Repartition) {
 	}
 }
 
-// sourceOf gives the query of an INSERT as a statement by itself, with the WITH of the INSERT. A single row of VALUES becomes a query too. It
+// sourceOf gives the query of an INSERT as a statement by itself, with the WITH of the INSERT. VALUES becomes a query too. It
 // gives nil where there is no such query.
-func sourceOf(s *pg.InsertStmt) *pg.SelectStmt {
+func (a *repartitioner) sourceOf(s *pg.InsertStmt) *pg.SelectStmt {
 	source := proto.Clone(s.SelectStmt.GetSelectStmt()).(*pg.SelectStmt)
 	if s.SelectStmt.GetSelectStmt() == nil {
 		return nil
 	}
-	if plainValues(source) {
-		if len(source.ValuesLists) > 1 {
+	if plainValues(source) && len(source.ValuesLists) > 1 {
+		if source = a.typedValues(s, source); source == nil {
 			return nil
 		}
+	} else if plainValues(source) {
 		row := selectOf("SELECT")
 		for _, cell := range source.ValuesLists[0].GetList().GetItems() {
 			if cell.GetSetToDefault() != nil {
@@ -162,6 +163,42 @@ func sourceOf(s *pg.InsertStmt) *pg.SelectStmt {
 		return nil
 	}
 	return source
+}
+
+// typedValues returns a query for several rows of VALUES, nil if there is none. INSERT converts each value by itself, but a query would find one type for all values of a column.
+func (a *repartitioner) typedValues(s *pg.InsertStmt, values *pg.SelectStmt) *pg.SelectStmt {
+	table, _ := a.table(s.Relation)
+	if table == nil {
+		return nil
+	}
+	for _, row := range values.ValuesLists {
+		for i, cell := range row.GetList().GetItems() {
+			at := i
+			if i < len(s.Cols) {
+				at = table.ColumnIndex(s.Cols[i].GetResTarget().GetName())
+			}
+			if at < 0 || at >= len(table.Columns) || hasDefault(cell) || isRowStar(cell) || i < len(s.Cols) && s.Cols[i].GetResTarget().Indirection != nil {
+				return nil
+			}
+			row.GetList().Items[i] = withTypeOf(table, at, cell)
+		}
+	}
+	query := selectOf("SELECT * FROM (SELECT) AS v")
+	query.FromClause[0].GetRangeSubselect().Subquery.Node = &pg.Node_SelectStmt{SelectStmt: values}
+	return query
+}
+
+// withTypeOf converts a value to the type of a column. It leaves the length to the INSERT, as a cast would cut the value.
+func withTypeOf(table *topology.Table, column int, value *pg.Node) *pg.Node {
+	c := &table.Columns[column]
+	if name := topology.BuiltinName(c.Type); name != "" && name != "bit" { // bit means bit(1)
+		cast := exprOf("NULL::%s", identifier(name))
+		cast.GetTypeCast().Arg = value
+		return cast
+	}
+	either := exprOf("COALESCE((NULL::%s).%s, NULL)", table.SQL(), identifier(c.Name))
+	either.GetCoalesceExpr().Args[1] = value
+	return either
 }
 
 // makeRepartition makes the Repartition of an INSERT that takes its rows from source, or says why there is none.

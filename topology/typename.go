@@ -26,12 +26,20 @@ func (k KeyType) Type() string {
 	}[k]
 }
 
+// BuiltinName is the inverse of BuiltinType. It returns "" for other types.
+func BuiltinName(oid uint32) string {
+	for name, t := range builtinTypes {
+		if t.oid == oid {
+			return name
+		}
+	}
+	return ""
+}
+
 // TypeName names a type for people.
 func TypeName(oid uint32) string {
-	for _, t := range builtinTypes {
-		if t.oid == oid {
-			return t.sql
-		}
+	if t, ok := builtinTypes[BuiltinName(oid)]; ok {
+		return t.sql
 	}
 	return "with OID " + strconv.FormatUint(uint64(oid), 10)
 }
