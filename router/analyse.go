@@ -100,6 +100,7 @@ func analyse(snap *topology.Snapshot, env *Env, sql string, lits []Literal) (*Te
 		if script := inSteps(snap, tree.Stmts[0].Stmt.GetDoStmt(), a.t, &Args{SQL: sql, Literals: lits}); script != nil {
 			return script, false, nil
 		}
+		a.drawTotals(tree.Stmts[0].Stmt)
 		a.planTry(tree.Stmts[0].Stmt)
 		a.planFollowing(tree.Stmts[0].Stmt)
 		a.planLockFirst(tree.Stmts[0].Stmt)

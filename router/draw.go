@@ -41,13 +41,14 @@ const (
 	DrawPrepared                 // the prepared statements of the session, as JSON
 	DrawRow                      // the row that an INSERT gives, as a text; NULL if a unique value was taken
 	DrawCaught                   // the detail of that error of the DrawRow before it, or NULL
+	DrawTotals                   // the sums of sizes or statistics over all shards, as JSON
 )
 
 // Draw is one value that must be known before the statement is planned: a number that it takes from a sequence or sets there, or the default
 // of a shard key.
 type Draw struct {
 	Verb     DrawVerb
-	Sequence string // as regclass reads it; DrawDefault, DrawComputed: SQL of the default; DrawRow: the INSERT
+	Sequence string // as regclass reads it; DrawDefault, DrawComputed: SQL of the default; DrawRow: the INSERT; DrawTotals: a totalsQuery
 	Named    string // SQL that gives the sequence where Sequence is "", such as pg_get_serial_sequence('t', 'id')
 	Type     uint32 // DrawDefault, DrawComputed: OID of the column's type
 	Identity bool   // of an identity column: asks for no privilege

@@ -19,19 +19,23 @@ func (a *reader) preparedView(v *pg.RangeVar) {
 	if v.Relname != preparedStatements || a.viewDepth > 0 || slices.ContainsFunc(a.drawing.edits, func(e drawEdit) bool { return e.start == start }) {
 		return
 	}
-	lx := sqltext.Lexer{SQL: a.sql, StdStrings: a.env.StdStrings, Pos: start}
+	edit := a.nameEdit(v)
+	edit.before, edit.after = "pg_catalog.json_populate_recordset(NULL::pg_catalog."+preparedStatements+", ", "::pg_catalog.json)"+edit.after
+	a.draw(Draw{Verb: DrawPrepared}, edit)
+	a.refuseDraw(&Error{Code: codeNotSupported, Message: preparedStatements + " has the statements of several sessions", Hint: "Read it in a statement of its own."})
+}
+
+// nameEdit begins the edit that replaces the name of a system catalog in FROM. The name stays as an alias.
+func (a *reader) nameEdit(v *pg.RangeVar) drawEdit {
+	lx := sqltext.Lexer{SQL: a.sql, StdStrings: a.env.StdStrings, Pos: int(v.Location)}
 	lx.Next()
 	if v.Schemaname != "" {
 		lx.Next() // the point
 		lx.Next()
 	}
-	edit := drawEdit{
-		start: start, end: lx.Pos,
-		before: "pg_catalog.json_populate_recordset(NULL::pg_catalog." + preparedStatements + ", ", after: "::pg_catalog.json)",
-	}
+	edit := drawEdit{start: int(v.Location), end: lx.Pos}
 	if v.Alias == nil {
-		edit.after += " AS " + preparedStatements
+		edit.after = " AS " + v.Relname
 	}
-	a.draw(Draw{Verb: DrawPrepared}, edit)
-	a.refuseDraw(&Error{Code: codeNotSupported, Message: preparedStatements + " has the statements of several sessions", Hint: "Read it in a statement of its own."})
+	return edit
 }

@@ -106,12 +106,8 @@ func (s *sequences) draw(ctx context.Context, d *router.Drawing) (values []strin
 		}
 		current, known := s.current[one.Sequence]
 		switch one.Verb {
-		case router.DrawDefault, router.DrawComputed:
-			of := s.defaultOf
-			if one.Verb == router.DrawComputed {
-				of = s.computed
-			}
-			v, err := of(ctx, one.Sequence)
+		case router.DrawDefault, router.DrawComputed, router.DrawPrepared, router.DrawTotals:
+			v, err := s.textOf(ctx, one)
 			if err != nil {
 				return nil, err
 			}
@@ -126,13 +122,6 @@ func (s *sequences) draw(ctx context.Context, d *router.Drawing) (values []strin
 			} else {
 				values = append(values, caught)
 			}
-			continue
-		case router.DrawPrepared:
-			v, err := s.preparedStatements(ctx)
-			if err != nil {
-				return nil, err
-			}
-			values = append(values, v)
 			continue
 		case router.DrawNext:
 			list := ahead[one.Sequence]
@@ -176,6 +165,19 @@ func (s *sequences) draw(ctx context.Context, d *router.Drawing) (values []strin
 		values = append(values, strconv.FormatInt(number, 10))
 	}
 	return values, nil
+}
+
+// textOf is draw for one value that is no number of a sequence.
+func (s *sequences) textOf(ctx context.Context, d router.Draw) (string, error) {
+	switch d.Verb {
+	case router.DrawComputed:
+		return s.computed(ctx, d.Sequence)
+	case router.DrawPrepared:
+		return s.preparedStatements(ctx)
+	case router.DrawTotals:
+		return s.planner.totals(ctx, d.Sequence)
+	}
+	return s.defaultOf(ctx, d.Sequence)
 }
 
 // lastOfTemporary asks for the number that was taken last from a temporary sequence.
