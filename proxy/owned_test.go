@@ -182,3 +182,19 @@ func TestOwnedExplained(t *testing.T) {
 		t.Errorf("nothing is left out here: %s", got)
 	}
 }
+
+// TestOwnedThroughViews: a write through a view leaves the copies alone.
+func TestOwnedThroughViews(t *testing.T) {
+	k, _, moves := twice(t)
+	c := k.connect()
+	c.does("CREATE SCHEMA other; CREATE VIEW other.shown AS SELECT v AS user_id, user_id AS owner FROM t; CREATE VIEW hidden AS SELECT v FROM t")
+	c.does(`CREATE FUNCTION hide() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN UPDATE t SET v = v || '?' WHERE user_id = OLD.owner; RETURN OLD; END $$;
+		CREATE TRIGGER hide INSTEAD OF DELETE ON other.shown FOR EACH ROW EXECUTE FUNCTION hide()`)
+	moves()
+	c.want("UPDATE other.shown SET user_id = user_id || '!'", "C:UPDATE 3 Z:I")
+	c.want("DELETE FROM other.shown s", "C:DELETE 3 Z:I")
+	c.fails("DELETE FROM hidden", "0A000")
+	k.rowsAre(0, "new!?", "old")
+	k.rowsAre(1, "new!?", "old")
+	k.atRest()
+}

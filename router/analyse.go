@@ -166,6 +166,11 @@ func analyseHinted(snap *topology.Snapshot, env *Env, sql string, lits []Literal
 		case Reject: // not even a shard by itself could do it
 			return a.t, false, nil
 		}
+		for _, set := range a.t.State.SetConfig {
+			if set.Local && set.Name == "" && !env.Bound {
+				return &Template{Kind: Reject, Refusal: Refusal{Reason: unclearConfig()}}, false, nil
+			}
+		}
 		keep = a.cacheable
 		t.Traits, t.Params, t.Tables, t.State, t.Utility.Copy = a.t.Traits, a.t.Params, a.t.Tables, a.t.State, a.t.Utility.Copy
 		t.Traits.First, t.Traits.Private = false, false // the comment chooses the shard

@@ -21,7 +21,7 @@ type bodyReader struct {
 	level  *level
 	scalar map[string]output   // variables of which something is known
 	record map[string][]output // those that are rows
-	names  []string            // all parameters
+	names  []string            // of each parameter: $n, and its own name
 }
 
 // call reads a call of a routine of users by what its body does. It returns false if no definition tells that.
@@ -203,7 +203,8 @@ func (a *catalog) queries(r *routine, visit func(*pg.Node)) {
 // read reads the body. What it says of places in the text is not about the text of the statement.
 func (b *bodyReader) read() {
 	a, r := b.reader, b.r
-	if again, active := a.calling[r.text]; active { // it is read once more for all such calls
+	called := r.text + r.event                      // each event has its own steps
+	if again, active := a.calling[called]; active { // it is read once more for all such calls
 		*again = true
 		return
 	}
@@ -214,7 +215,7 @@ func (b *bodyReader) read() {
 	a.viewDepth++
 	a.bodies++
 	again := false
-	a.calling[r.text] = &again
+	a.calling[called] = &again
 	b.declarations()
 	b.run(r.steps)
 	if again { // with any arguments, and from functions with other settings or rights
@@ -222,7 +223,7 @@ func (b *bodyReader) read() {
 		b.scalar, b.record = map[string]output{}, map[string][]output{}
 		b.run(r.steps)
 	}
-	delete(a.calling, r.text)
+	delete(a.calling, called)
 	a.viewDepth--
 	a.bodies--
 	a.path, a.callPath, a.part, a.cursor, a.parseOnly = path, callPath, part, cursor, parseOnly
@@ -270,13 +271,18 @@ func (b *bodyReader) run(steps []step) {
 
 func (b *bodyReader) forget(variables []string) {
 	for _, name := range variables {
-		if row, field, ok := strings.Cut(name, fieldMark); ok {
-			b.record[row] = slices.DeleteFunc(slices.Clone(b.record[row]), func(c output) bool { return c.name == field })
-			delete(b.scalar, row)
-			continue
+		name, field, _ := strings.Cut(name, fieldMark)
+		names := []string{name}
+		if i := slices.Index(b.names, name); i >= 0 && name != "" {
+			names = b.names[i-i%2:][:2]
 		}
-		delete(b.scalar, name)
-		delete(b.record, name)
+		for _, name := range names {
+			if delete(b.scalar, name); field == "" {
+				delete(b.record, name)
+			} else {
+				b.record[name] = slices.DeleteFunc(slices.Clone(b.record[name]), func(c output) bool { return c.name == field })
+			}
+		}
 	}
 }
 

@@ -283,7 +283,7 @@ func (a *callReader) special() bool {
 func (a *callReader) setConfig() {
 	f := a.f
 	a.cacheable = false
-	name, _ := textOf(arg(f, 0))
+	name, named := textOf(arg(f, 0))
 	value, valued := textOf(arg(f, 1))
 	local, told := booleanOf(arg(f, 2))
 	set := SetStmt{Verb: SetValue, Name: settingName(name), Value: value, Local: local, Unread: !valued || !a.always()}
@@ -298,14 +298,16 @@ func (a *callReader) setConfig() {
 	}
 	if !told {
 		a.reject(unclearConfig())
+	} else if of := arg(f, 0); local && !named && of.GetParamRef() == nil && of.GetTypeCast().GetArg().GetParamRef() == nil { // the session asks for custom settings by name
+		a.refuse(unclearConfig())
 	}
 	a.t.State.SetConfig = append(a.t.State.SetConfig, set)
 }
 
 func unclearConfig() *Error {
 	return &Error{
-		Code: codeNotSupported, Message: "it is not known before it runs whether set_config changes its setting only in the transaction",
-		Hint: "Give is_local as a literal, or use SET LOCAL.",
+		Code: codeNotSupported, Message: "it is not known before it runs which setting set_config changes in the transaction",
+		Hint: "Give the setting's name as a literal or parameter and is_local as a literal, or use SET LOCAL.",
 	}
 }
 

@@ -1,11 +1,13 @@
 package router
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 
 	pg "github.com/pganalyze/pg_query_go/v6"
+	"google.golang.org/protobuf/proto"
 
 	"shardproxy/router/sqltext"
 	"shardproxy/router/sqltree"
@@ -39,8 +41,12 @@ func (a *analysis) drawTotals(n *pg.Node) {
 	if a.t.Kind != Any || n.GetSelectStmt() == nil || a.t.DDL != nil || a.env.Bound || !a.env.StdStrings || strings.Contains(a.sql, totalAlias) {
 		return
 	}
+	var grouped []*pg.Node
 	estimates, system, ctes := false, false, map[string]bool{}
 	sqltree.Walk(n, func(n *pg.Node) {
+		if s := n.GetSelectStmt(); s.GetGroupClause() != nil {
+			grouped = slices.Concat(grouped, s.GroupClause, s.TargetList)
+		}
 		fields := sqltree.Names(n.GetColumnRef().GetFields())
 		name := sqltree.Last(fields)
 		estimates, system = estimates || name == "reltuples" || name == "relpages", system || systemColumns[name] || len(fields) > 2
@@ -59,6 +65,12 @@ func (a *analysis) drawTotals(n *pg.Node) {
 		case indexFigures[name]:
 			a.drawFigures(v, "indexrelid", "pg_catalog.to_jsonb(x)")
 		case sizeFunctions[builtinOperator(n.GetFuncCall().GetFuncname())]:
+			if slices.ContainsFunc(n.GetFuncCall().Args, func(arg *pg.Node) bool { return a.needsOwnLevel(arg, grouped) }) {
+				a.refuse(&Error{
+					Code: codeNotSupported, Message: "the size on all shards cannot be found for a set, a window function or a grouped expression",
+					Hint: "Compute the relation in a sub-query in FROM.",
+				})
+			}
 			a.drawSize(n.GetFuncCall())
 		}
 	})
@@ -66,6 +78,16 @@ func (a *analysis) drawTotals(n *pg.Node) {
 		a.refuseDraw(&Error{Code: codeNotSupported, Message: "sizes and statistics of all shards cannot be read here", Hint: "Read them in a statement of its own."})
 		a.attachDrawing()
 	}
+}
+
+// needsOwnLevel reports whether an expression would mean something else in a sub-query. grouped has the GROUP BY and the targets of queries with groups.
+func (a *analysis) needsOwnLevel(e *pg.Node, grouped []*pg.Node) bool {
+	return a.givesSet([]*pg.Node{e}) || sqltree.Contains(e, func(n *pg.Node) bool {
+		computed := n.GetTypeCast() != nil || n.GetFuncCall() != nil || n.GetAExpr() != nil
+		return n.GetFuncCall().GetOver() != nil || computed && slices.ContainsFunc(grouped, func(g *pg.Node) bool {
+			return proto.Equal(sqltree.Unlocated(n), sqltree.Unlocated(cmp.Or(g.GetResTarget().GetVal(), g)))
+		})
+	})
 }
 
 // drawOnce is draw for totals. Equal expressions must stay equal for GROUP BY and DISTINCT, so they share their parameter.

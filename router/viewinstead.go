@@ -128,7 +128,11 @@ func (a *reader) fireInstead(view *topology.Table, event topology.TriggerEvents,
 			row[i].filters = false
 		}
 	}
-	for _, t := range insteadOf(view, event) {
+	triggers := insteadOf(view, event)
+	if len(triggers) > 1 { // each gets the row that another one has returned
+		after = nil
+	}
+	for _, t := range triggers {
 		fn := a.schema.Routine(t.Function)
 		if fn == nil || !t.Each || fn.Sending != "" {
 			a.refuse(&Error{
@@ -150,7 +154,6 @@ func (a *reader) fireInstead(view *topology.Table, event topology.TriggerEvents,
 		for _, r := range a.sharded[known:] {
 			a.followOld(r, before)
 		}
-		after = nil // the next trigger gets the row that this one returns
 	}
 }
 

@@ -12,6 +12,7 @@ var builtinTypes = map[string]struct {
 	"bool": {16, "boolean"}, "bytea": {17, "bytea"}, "name": {19, "name"}, "json": {114, "json"}, "jsonb": {3802, "jsonb"},
 	"float4": {700, "real"}, "float8": {701, "double precision"}, "numeric": {1700, "numeric"}, "money": {790, "money"},
 	"bpchar": {1042, "char(n)"}, "date": {1082, "date"}, "timestamp": {1114, "timestamp"}, "timestamptz": {1184, "timestamptz"},
+	"time": {1083, "time"}, "timetz": {1266, "timetz"},
 	"inet": {869, "inet"}, "cidr": {650, "cidr"}, "macaddr": {829, "macaddr"}, "oid": {26, "oid"}, "bit": {1560, "bit"}, "varbit": {1562, "varbit"},
 }
 

@@ -26,6 +26,11 @@ CREATE FUNCTION rv_friend(u int) RETURNS text LANGUAGE plpgsql AS $$ DECLARE r r
 -- expect: refused
 SELECT rv_friend(1)
 
+CREATE FUNCTION rv_next(u int) RETURNS text LANGUAGE plpgsql AS $$ BEGIN u := u + 1; RETURN (SELECT name FROM rv_people WHERE user_id = $1); END $$
+
+-- expect: refused
+SELECT rv_next(1)
+
 CREATE TABLE rv_trail (user_id int, was jsonb)
 
 CREATE FUNCTION rv_keep() RETURNS trigger LANGUAGE plpgsql AS $$ DECLARE e rv_trail; BEGIN
@@ -40,6 +45,6 @@ SELECT * FROM rv_people LEFT JOIN rv_trail USING (user_id)
 
 DROP TABLE rv_people, rv_trail
 
-DROP FUNCTION rv_shout, rv_turn, rv_friend, rv_keep
+DROP FUNCTION rv_shout, rv_turn, rv_friend, rv_next, rv_keep
 
 DROP TYPE rv_pair

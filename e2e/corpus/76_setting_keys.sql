@@ -74,6 +74,9 @@ SELECT * FROM sk_todos WHERE user_id::text = current_setting('sk.sub')
 -- compare: error
 SELECT * FROM sk_todos WHERE user_id = sk_uid()
 
+-- expect: refused
+SELECT set_config('sk.' || key, value, true) FROM json_each_text('{"lang": "de"}')
+
 RESET ALL
 
 SELECT * FROM sk_todos

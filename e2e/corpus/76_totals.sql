@@ -25,6 +25,12 @@ SELECT DISTINCT pg_table_size(oid) / 1000000 FROM pg_class WHERE relname = 'tt_e
 
 SELECT pg_indexes_size('tt_missing')
 
+-- expect: refused
+SELECT pg_relation_size(unnest(ARRAY['tt_events', 'tt_index']))
+
+-- expect: refused
+SELECT relid::regclass, pg_table_size(relid::regclass) FROM pg_stat_user_tables WHERE relname = 'tt_events' GROUP BY 1
+
 BEGIN ISOLATION LEVEL REPEATABLE READ
 
 SELECT sum(pg_relation_size(relid))::int / 1000000, count(*) FROM pg_stat_user_tables WHERE pg_stat_user_tables.relname IN ('tt_events', 'tt Kinds')

@@ -113,6 +113,13 @@ INSERT INTO vw_joined (id, user_id) VALUES (401, 1), (402, 2), (403, 6)
 -- expect: refused
 UPDATE vw_joined SET user_id = 2
 
+CREATE FUNCTION vw_zigzag() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.user_id := NEW.user_id + 1; RETURN NEW; END $$
+
+CREATE TRIGGER earlier INSTEAD OF INSERT OR UPDATE OR DELETE ON vw_joined FOR EACH ROW EXECUTE FUNCTION vw_zigzag()
+
+-- expect: refused
+INSERT INTO vw_joined (id, user_id) VALUES (500, 1)
+
 SELECT * FROM vw_posts FULL JOIN vw_people USING (user_id)
 
 SELECT * FROM vw_posts WHERE id = 200
@@ -121,9 +128,10 @@ CREATE TABLE vw_plans (id int PRIMARY KEY, gone boolean)
 
 CREATE VIEW vw_offers AS SELECT * FROM vw_plans WHERE gone IS NULL
 
-CREATE FUNCTION vw_hide() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN UPDATE vw_plans SET gone = true WHERE id = OLD.id; RETURN OLD; END $$
+CREATE FUNCTION vw_hide() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+  IF TG_OP = 'DELETE' THEN UPDATE vw_offers SET gone = true WHERE id = OLD.id; ELSE UPDATE vw_plans SET gone = NEW.gone WHERE id = OLD.id; END IF; RETURN OLD; END $$
 
-CREATE TRIGGER instead INSTEAD OF DELETE ON vw_offers FOR EACH ROW EXECUTE FUNCTION vw_hide()
+CREATE TRIGGER instead INSTEAD OF UPDATE OR DELETE ON vw_offers FOR EACH ROW EXECUTE FUNCTION vw_hide()
 
 INSERT INTO vw_offers VALUES (1), (2)
 
@@ -135,4 +143,4 @@ DROP VIEW vw_first, vw_live, vw_active, vw_far, vw_titles, vw_counts, vw_joined,
 
 DROP TABLE vw_posts, vw_people, vw_plans
 
-DROP FUNCTION vw_write, vw_hide
+DROP FUNCTION vw_write, vw_hide, vw_zigzag
