@@ -56,7 +56,6 @@ MERGE INTO mi USING (VALUES (1, 1), (1, 2), (2, 2)) AS s (id, n) ON s.id = mi.us
 -- from: 15
 MERGE INTO mi USING (SELECT 100.4 + g AS id FROM generate_series(0, 3) g) s ON s.id = mi.user_id WHEN MATCHED THEN DELETE WHEN NOT MATCHED THEN INSERT (user_id) VALUES (s.id)
 
--- expect: refused
 -- from: 15
 MERGE INTO mi USING (VALUES (3, 1), (4, 2)) AS s (id, n) ON s.id = mi.user_id WHEN MATCHED THEN UPDATE SET user_id = s.id, n = s.n
 

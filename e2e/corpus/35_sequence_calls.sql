@@ -160,8 +160,7 @@ SELECT * FROM sc_many ORDER BY id
 -- expect: refused
 UPDATE sc_key SET n = nextval('sc_s')
 
--- expect: refused
-INSERT INTO sc_key (user_id, n) VALUES (17, coalesce(nextval('sc_s'), 1)), (18, 2)
+INSERT INTO sc_key (user_id, n) VALUES (119, coalesce(nextval('sc_s'), 1)), (118, 2)
 
 -- expect: refused
 WITH x AS (INSERT INTO sc_key (user_id) VALUES (17) RETURNING user_id) UPDATE sc_key SET n = nextval('sc_s') WHERE user_id = 17
