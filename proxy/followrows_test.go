@@ -1,7 +1,6 @@
 package proxy
 
 import (
-	"math"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -117,12 +116,6 @@ func TestRowsAreFollowed(t *testing.T) {
 // costs counts the statements that shards get for rows that stay where they are.
 func (k *albumKit) costs() {
 	c := k.connect()
-	sent := func() (n int64) {
-		for _, m := range k.mid {
-			n += m.statements.Load()
-		}
-		return n
-	}
 	for _, test := range []struct {
 		sql  string
 		want int64
@@ -137,13 +130,7 @@ func (k *albumKit) costs() {
 		{"UPDATE spins SET n = 1 WHERE song_id = 2", 2},
 		{"UPDATE albums SET n = 1 WHERE id IN (1, 2)", 5},
 	} {
-		fewest := int64(math.MaxInt64) // the first run looks entries up, and leases are renewed at any time
-		for range 4 {
-			before := sent()
-			k.do(c, test.sql)
-			fewest = min(fewest, sent()-before)
-		}
-		if fewest > test.want {
+		if fewest, _ := k.leastCost(func(int) { k.do(c, test.sql) }); fewest > test.want {
 			k.t.Errorf("%s has cost %d statements, want at most %d", test.sql, fewest, test.want)
 		}
 	}

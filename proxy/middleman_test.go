@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"io"
 	"net"
+	"regexp"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -25,7 +26,7 @@ type middleman struct {
 	stalled chan struct{} // not nil: nothing passes until it is closed
 	delay   time.Duration // of every chunk from the shard
 
-	asked      atomic.Int64 // how often the proxy has written to the shard, but for looks
+	asked      atomic.Int64 // how often the proxy has written to the shard, but for looks and recovery
 	statements atomic.Int64 // how many Query and Execute messages these writes had: the lines of log_statement
 }
 
@@ -123,6 +124,9 @@ func (m *middleman) pause() time.Duration {
 	return delay
 }
 
+// recoveryRound matches the statements of a round of recovery. They follow each other, so on a slow machine one falls into each run of leastCost.
+var recoveryRound = regexp.MustCompile(`SELECT gid\b|to_regclass\('shardproxy.commits'\)|DELETE FROM shardproxy.commits`)
+
 // up carries what the proxy says.
 func (m *middleman) up(l *link) {
 	defer m.gone(l)
@@ -133,7 +137,7 @@ func (m *middleman) up(l *link) {
 			return
 		}
 		look := bytes.Contains(buf[:n], []byte("pg_is_in_recovery")) // which comes when it likes
-		if !look {
+		if !look && !recoveryRound.Match(buf[:min(n, 200)]) {
 			m.asked.Add(1)
 			m.statements.Add(statementsIn(buf[:n]))
 		}
