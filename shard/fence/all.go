@@ -119,7 +119,7 @@ func onAll(ctx context.Context, snap *topology.Snapshot, onShard OnShard, f func
 func onOne(ctx context.Context, onShard OnShard, shard topology.ShardID, st *State, f func(context.Context, inspect.Query, *State, *Result) error) Result {
 	ctx, cancel := context.WithTimeout(ctx, timelimit.Of(shardTime))
 	defer cancel()
-	until := time.Now().Add(busyTime)
+	until := time.Now().Add(timelimit.Of(busyTime))
 	for pause := busyFirst; ; pause = min(2*pause, busyMost) {
 		r := Result{Shard: st.Shard}
 		err := ctx.Err()
