@@ -97,9 +97,6 @@ func analyse(snap *topology.Snapshot, env *Env, sql string, lits []Literal) (*Te
 		return &Template{Kind: Any}, false, nil
 	case 1:
 		a.statement(tree.Stmts[0].Stmt)
-		if script := inSteps(snap, tree.Stmts[0].Stmt.GetDoStmt(), a.t, &Args{SQL: sql, Literals: lits}); script != nil {
-			return script, false, nil
-		}
 		a.drawTotals(tree.Stmts[0].Stmt)
 		a.planTry(tree.Stmts[0].Stmt)
 		a.planFollowing(tree.Stmts[0].Stmt)
@@ -204,9 +201,6 @@ func (a *analysis) statement(n *pg.Node) {
 		}
 		if !a.env.Bound && exportsSnapshot(v.SelectStmt) {
 			a.t.Kind = Export
-			break
-		}
-		if a.drawAttempt(v.SelectStmt) {
 			break
 		}
 		a.top = v.SelectStmt

@@ -52,6 +52,7 @@ func (a *reader) call(f *pg.FuncCall, fn topology.Function, sc *scope) bool {
 
 // body reads the body of a routine. args are its arguments, which stand in sc.
 func (a *reader) body(r *routine, args []*pg.Node, sc *scope, only bool) {
+	a.t.Routing.calls = true
 	var defaults []step // they are computed for the call, whatever the body does
 	computes := func(n *pg.Node) bool { return n.GetFuncCall() != nil || n.GetSqlvalueFunction() != nil }
 	for i, p := range r.params {

@@ -10,6 +10,7 @@ import (
 
 	pg "github.com/pganalyze/pg_query_go/v6"
 
+	"shardproxy/router/script"
 	"shardproxy/router/sqltext"
 	"shardproxy/router/sqltree"
 	"shardproxy/topology"
@@ -30,20 +31,16 @@ type said struct {
 }
 
 func saidBy(kind string, fields map[string]any) *said {
-	query := func(n any) string {
-		text, _ := plNode(n)["PLpgSQL_expr"]["query"].(string)
-		return text
-	}
 	switch kind {
 	case "PLpgSQL_stmt_execsql":
-		return &said{query: query(fields["sqlstmt"])}
+		return &said{query: plText(fields["sqlstmt"])}
 	case "PLpgSQL_stmt_perform":
-		return &said{verb: "PERFORM", query: query(fields["expr"])}
+		return &said{verb: "PERFORM", query: plText(fields["expr"])}
 	case "PLpgSQL_stmt_dynexecute":
-		s := &said{verb: "EXECUTE", query: query(fields["dynquery"])}
+		s := &said{verb: "EXECUTE", query: plText(fields["dynquery"])}
 		params, _ := fields["params"].([]any)
 		for _, n := range params {
-			s.using = append(s.using, query(n))
+			s.using = append(s.using, plText(n))
 		}
 		return s
 	}
@@ -377,9 +374,9 @@ func (b *triggerReader) placeName(v *pg.RangeVar) []valueEdit {
 
 // DeferredText gives the SQL of a deferred statement. A shard reports it as the text of a row: the statement, and the values of its parameters as SQL.
 func DeferredText(reported []byte) string {
-	values := rowValues(reported)
-	if len(values) == 1 {
-		return values[0]
+	values := script.RowFields(string(reported), "")
+	if len(values) < 2 {
+		return strings.Join(values, "")
 	}
 	var sql strings.Builder
 	at := 0
@@ -391,24 +388,4 @@ func DeferredText(reported []byte) string {
 		}
 	}
 	return sql.String() + lx.SQL[at:]
-}
-
-// rowValues reads the text of a row.
-func rowValues(text []byte) (values []string) {
-	var value []byte
-	quoted := false
-	for i := 1; i < len(text)-1; i++ {
-		switch c := text[i]; {
-		case c == '\\' || c == '"' && quoted && text[i+1] == '"':
-			i++
-			value = append(value, text[i])
-		case c == '"':
-			quoted = !quoted
-		case c == ',' && !quoted:
-			values, value = append(values, string(value)), nil
-		default:
-			value = append(value, c)
-		}
-	}
-	return append(values, string(value))
 }

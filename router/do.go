@@ -7,7 +7,7 @@ import (
 	pg "github.com/pganalyze/pg_query_go/v6"
 
 	"shardproxy/router/ddl"
-	"shardproxy/router/sqltext"
+	"shardproxy/router/script"
 	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
@@ -33,15 +33,10 @@ func readBlock(s *pg.DoStmt) *routine {
 }
 
 // doOf gives the DO with a body.
-func doOf(body string) string { return "DO " + stringConstant(body) }
+func doOf(body string) string { return "DO " + topology.Literal(body) }
 
-// stringConstant writes a text as a constant that does not depend on standard_conforming_strings.
-func stringConstant(text string) string {
-	return "E'" + strings.NewReplacer(`\`, `\\`, "'", "''").Replace(text) + "'"
-}
-
-// do reads DO. A block without DDL is placed like the call of a function. The proxy runs a block with DDL itself, statement by statement (Script).
-// If it cannot, as the block has variables or handlers, each shard runs the whole block.
+// do reads DO. A block without DDL is placed like the call of a function. Each shard runs a whole block with DDL if it has variables or handlers, and does the
+// same everywhere. Any other block is refused here, so that the proxy runs it: see scripted.
 func (a *definer) do(s *pg.DoStmt) {
 	a.cacheable = false // it depends on the text within
 	r := readBlock(s)
@@ -50,42 +45,14 @@ func (a *definer) do(s *pg.DoStmt) {
 		a.runs(func(sc *scope) { a.body(r, nil, sc, true) })
 		return
 	}
-	if steps, ok := scriptOf(r, queries); ok {
-		a.t.Kind, a.t.DDL, a.t.Traits.Schema, a.t.Utility.Script = Script, nil, false, steps
-		return
-	}
-	if commits(r.steps) || !a.onEachShard(r.text, queries) {
+	a.t.Routing.calls = true
+	steps, err := script.Read(&pg.Node{Node: &pg.Node_DoStmt{DoStmt: s}})
+	if err == nil && steps.Plain || commits(r.steps) || !a.onEachShard(r.text, queries) {
 		a.refuse(&Error{
 			Code: codeNotSupported, Message: "this DO block with DDL cannot be run on several shards",
-			Hint: "Without variables, loops, EXCEPTION and COMMIT a block may have any DDL. Else it may change one table, and read only the system catalogs: divide it.",
+			Hint: "Send its statements by themselves.",
 		})
 	}
-}
-
-// inSteps returns the Template that runs a DO block as a Script, if the block writes and its Template whole is of no use. Else it is nil.
-func inSteps(snap *topology.Snapshot, s *pg.DoStmt, whole *Template, args *Args) *Template {
-	if s == nil || len(whole.Refusal.Unknown)+len(whole.Refusal.Triggers) > 0 {
-		return nil
-	}
-	several := whole.Kind == Reject && whole.Refusal.Draws == nil
-	if whole.Kind == Keyed && !whole.Routing.oneKey() && snap != nil { // a block has no parameters, so its keys are known now
-		args.IgnoresHold, args.Entries = true, &Entries{}
-		_, refused := whole.Route(snap, args, nil)
-		several = refused != nil
-	}
-	if !several {
-		return nil
-	}
-	r := readBlock(s)
-	queries := r.queries()
-	if r.unseen != "" || !slices.ContainsFunc(queries, isWrite) { // PERFORM and RAISE are steps as blocks of their own, which would come here again
-		return nil
-	}
-	steps, ok := scriptOf(r, queries)
-	if !ok {
-		return nil
-	}
-	return &Template{Kind: Script, Traits: Traits{Write: true}, Utility: Utility{Script: steps}}
 }
 
 // queries returns all statements and expressions of a routine.
@@ -155,18 +122,7 @@ func commits(steps []step) bool {
 	return slices.ContainsFunc(steps, func(s step) bool { return s.ends || slices.ContainsFunc(s.lists, commits) })
 }
 
-// oneStatement parses a text from within a DO, nil if it is not one statement. The guard has seen the whole body as one literal, so it reads
-// the text here.
-func oneStatement(sql string) *pg.Node {
-	if sqltext.Guard(sql, true, sqltext.MaxTokensCeiling) != nil {
-		return nil
-	}
-	tree, err := pg.Parse(sql)
-	if err != nil || len(tree.Stmts) != 1 {
-		return nil
-	}
-	return tree.Stmts[0].Stmt
-}
+func oneStatement(sql string) *pg.Node { return sqltree.One(sql) }
 
 // readsCatalog reports whether a statement is a query that reads nothing but the catalog.
 func (a *catalog) readsCatalog(query *pg.Node) bool {

@@ -39,8 +39,6 @@ const (
 	DrawDefault                  // the default of a shard key
 	DrawComputed                 // a default that takes a number from a sequence in an expression or a function
 	DrawPrepared                 // the prepared statements of the session, as JSON
-	DrawRow                      // the row that an INSERT gives, as a text; NULL if a unique value was taken
-	DrawCaught                   // the detail of that error of the DrawRow before it, or NULL
 	DrawTotals                   // the sums of sizes or statistics over all shards, as JSON
 )
 
@@ -48,7 +46,7 @@ const (
 // of a shard key.
 type Draw struct {
 	Verb     DrawVerb
-	Sequence string // as regclass reads it; DrawDefault, DrawComputed: SQL of the default; DrawRow: the INSERT; DrawTotals: a totalsQuery
+	Sequence string // as regclass reads it; DrawDefault, DrawComputed: SQL of the default; DrawTotals: a totalsQuery
 	Named    string // SQL that gives the sequence where Sequence is "", such as pg_get_serial_sequence('t', 'id')
 	Type     uint32 // DrawDefault, DrawComputed: OID of the column's type
 	Identity bool   // of an identity column: asks for no privilege

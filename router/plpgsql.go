@@ -139,6 +139,12 @@ func plNode(n any) map[string]map[string]any {
 	return nodes
 }
 
+// plText gives the text of an expression or query.
+func plText(n any) string {
+	text, _ := plNode(n)["PLpgSQL_expr"]["query"].(string)
+	return text
+}
+
 // declared gives the steps that set variables where they are declared.
 func (b *plBody) declared() (steps []step) {
 	for _, d := range b.datums {

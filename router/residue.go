@@ -62,7 +62,7 @@ type residueReader struct {
 // chosen the shard. The result says whether the statement or its code calls current_setting.
 func noteResidue(t *Template, schema *topology.Schema, env *Env, sql string, chosen bool) (readsSettings bool) {
 	switch t.Kind {
-	case Tx, Set, Show, Discard, Prepare, Deallocate, Cursor, Close, Listen, Notify, Export, Script, Explain:
+	case Tx, Set, Show, Discard, Prepare, Deallocate, Cursor, Close, Listen, Notify, Export, Explain:
 		return false
 	}
 	var found residueReader

@@ -124,6 +124,9 @@ func (r *Router) Template(snap *topology.Snapshot, env *Env, sql string, sc *Scr
 			keep = keep && same
 		}
 	}
+	if t.Routing.calls {
+		t = scripted(t, snap, env, text)
+	}
 	t.Shape = sqltext.Shape(sql, env.StdStrings, t.Params)
 	if cacheable && keep {
 		r.cache.put(sc.Key, t, text, schemaVersion(snap))

@@ -149,12 +149,7 @@ func (r *routine) atomic(body *pg.Node) {
 	}
 }
 
-// selecting makes a query of an expression.
-func selecting(value *pg.Node) *pg.Node {
-	s := selectOf("SELECT")
-	s.TargetList = []*pg.Node{pg.MakeResTargetNodeWithVal(value, 0)}
-	return &pg.Node{Node: &pg.Node_SelectStmt{SelectStmt: s}}
-}
+func selecting(value *pg.Node) *pg.Node { return sqltree.Selecting(value) }
 
 // bind gives the argument of each parameter, nil for its default. ok is false where a call with these arguments is not one of the routine.
 func (r *routine) bind(args []*pg.Node) (bound []*pg.Node, ok bool) {

@@ -35,7 +35,7 @@ const (
 	Listen                     // LISTEN, UNLISTEN: Utility.Name ("" for UNLISTEN *)
 	Notify                     // NOTIFY: runs on the first shard, where LISTEN listens
 	Export                     // SELECT pg_export_snapshot(): every shard exports its own, and the client gets one name for all
-	Script                     // DO with DDL, or with writes of several shards: the proxy runs Utility.Script one by one
+	Script                     // it calls a routine that no shard can run alone: the proxy runs the statements of CallIn one by one
 	Explain                    // EXPLAIN (SHARDPROXY) …: answered by the proxy for Utility.Explain
 )
 
@@ -122,6 +122,9 @@ type Routing struct {
 
 	// BySettings, if not nil, may route a Scatter to one shard, which then runs the statement as it is written: see bySettings.
 	BySettings *Template
+
+	OrScript bool // Keyed: it is a Script if Route refuses it
+	calls    bool // it calls a routine of users
 
 	// Keyed: the first set holds the keys of the rows that matter; if there are more sets, all keys of
 	// all of them must be on one and the same shard.

@@ -14,7 +14,6 @@ type Utility struct {
 	Constraints ConstraintsStmt
 	Prepare     PrepareStmt
 	Copy        *CopyStmt
-	Script      []ScriptStep
 	Explain     ExplainStmt
 
 	arguments []*pg.Node // of EXECUTE

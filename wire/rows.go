@@ -88,7 +88,10 @@ func Relabel(m, head []byte) []byte {
 }
 
 // DataRow returns copies of the values in the body of a DataRow in text format. NULL becomes "".
-func DataRow(body []byte) ([]string, error) {
+func DataRow(body []byte) ([]string, error) { return DataRowWith(body, "") }
+
+// DataRowWith is DataRow with a text for NULL.
+func DataRowWith(body []byte, null string) ([]string, error) {
 	if len(body) < 2 {
 		return nil, fmt.Errorf("%w: DataRow without a count", ErrMalformed)
 	}
@@ -101,6 +104,7 @@ func DataRow(body []byte) ([]string, error) {
 		n := int(int32(binary.BigEndian.Uint32(body)))
 		body = body[4:]
 		if n < 0 {
+			row[i] = null
 			continue
 		}
 		if n > len(body) {

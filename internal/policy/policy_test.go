@@ -72,7 +72,8 @@ const policy = `
 	topology/inspect topology/gossip proxy/tracing                      < proxy/cluster
 	wire router                                                         < proxy/rowbuf
 	wire topology router proxy/backend proxy/rowbuf                     < proxy/execute
-	proxy/execute proxy/rowbuf                                          < proxy/session
+	wire topology router                                                < proxy/interpret
+	proxy/execute proxy/interpret proxy/rowbuf                          < proxy/session
 	wire topology router proxy/backend shard/globalindex shard/fence    < proxy/session
 	proxy/cluster proxy/cluster/heat proxy/transaction                  < proxy/session
 	shard/mark changes/slots                                            < proxy/session

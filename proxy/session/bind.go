@@ -87,7 +87,7 @@ func (s *pipeline) bind(ctx context.Context, body []byte) error {
 		return nil
 	}
 	at.kind, at.keys = onShards, s.stmt.args.Keys.Clone()
-	at.bound = &boundPortal{statement: p.statement, shards: slices.Clone(shards), epoch: s.routes.Snap.Epoch, recalled: s.stmt.recalled}
+	at.bound = &boundPortal{statement: p.statement, shards: slices.Clone(shards), epoch: s.routes.Snap.Epoch, recalled: s.stmt.recalled, scripted: s.stmt.scripted}
 	if s.stmt.recalled = false; s.planner.rowCheckFor(p.template, shards) != checkNever {
 		at.bound.known, at.bound.followed = s.stmt.entries.Known, s.stmt.refusals.followed
 	}
@@ -107,7 +107,7 @@ func (s *pipeline) chooseReadMode(t *router.Template, length int) {
 		return
 	}
 	s.reads.asked = -1
-	if s.bindMessage.Portal == "" && pipelineOfOne(s.client.Unread()) {
+	if s.bindMessage.Portal == "" && !s.stmt.scripted && pipelineOfOne(s.client.Unread()) {
 		s.reads.asked = s.client.Taken() - int64(5+length)
 	}
 	s.runner.chooseReadMode(t)
@@ -115,7 +115,7 @@ func (s *pipeline) chooseReadMode(t *router.Template, length int) {
 
 // goesAsItIs reports whether the client's messages for a statement can be passed to one shard.
 func (s *pipeline) goesAsItIs(t *router.Template, shards []topology.ShardID) bool {
-	return s.planner.fitsOneShard(t, shards) && !s.reports(t) && !s.stmt.recalled && !s.checksRows(t, shards)
+	return !s.stmt.scripted && s.planner.fitsOneShard(t, shards) && !s.reports(t) && !s.stmt.recalled && !s.checksRows(t, shards)
 }
 
 // checksRows reports whether the statement of s.bindMessage gets a rowCheck on its one shard. A read gets none if the client may want its rows in pieces.
@@ -141,7 +141,7 @@ func (s *pipeline) closeUnnamed() {
 // statementToBind finds the statement that s.bindMessage names, and plans it by the newest map.
 func (s *pipeline) statementToBind(ctx context.Context) (*prepared, error) {
 	b := &s.bindMessage
-	s.stmt.recalled = false
+	s.stmt.recalled, s.stmt.scripted = false, false
 	p, err := s.names.lookup(b.Statement)
 	if err != nil {
 		return nil, err
@@ -185,6 +185,9 @@ func (s *pipeline) target(ctx context.Context) (*prepared, []topology.ShardID, e
 	shards, err := s.planner.bySettings(t, p.sql, p.literals, b)
 	if shards == nil && err == nil {
 		shards, err = s.planner.destinationOf(p, b, &b.Absent)
+	}
+	if s.stmt.scripted = runsScript(t, err); s.stmt.scripted { // that shard only describes it
+		return p, append(s.stmt.shards[:0], s.backends.anyShardFor(t)), nil
 	}
 	if err == nil {
 		err = s.temporary.reached(t, shards)
@@ -300,6 +303,9 @@ func (s *pipeline) reroute(ctx context.Context, at *portal) error {
 		return err
 	}
 	shards, err := s.planner.destinationOf(at.prep, &at.bound.message, &at.bound.message.Absent)
+	if at.bound.scripted = runsScript(at.prep.template, err); at.bound.scripted {
+		shards, err = []topology.ShardID{s.backends.anyShardFor(at.prep.template)}, nil
+	}
 	if again, err := s.planner.retry(ctx, err); again {
 		return s.reroute(ctx, at)
 	} else if err != nil {

@@ -137,6 +137,8 @@ func (s *several) runDeferredText(ctx context.Context, reported []byte) error {
 		return err
 	case s.stmt.owner != "" && !s.stmt.assumed && router.DependsOnRole(s.currentSchema(), s.parameters.env, sql):
 		return errNotOwner(s.stmt.owner, "that work may depend on the role")
+	case t.Kind == router.Script:
+		return t.Refusal.Reason
 	case t.Traits.Schema || t.Kind == router.AllBare || t.Kind >= router.Copy && t.Kind != router.Notify:
 		return wire.Errorf(wire.CodeFeatureNotSupported, "a trigger can run only SELECT, INSERT, UPDATE, DELETE, MERGE and NOTIFY on other shards")
 	}

@@ -250,8 +250,8 @@ func (s *pipeline) executePortal(ctx context.Context, at *portal, name string, l
 	if !t.Traits.Returns {
 		limit = 0
 	}
-	checked := s.planner.rowCheckFor(t, at.bound.shards) != checkNever // then it may run again, so it must leave no portal on a shard
-	if limit != 0 && (checked && t.Following.Waits || !s.givesPieces(at)) {
+	checked := at.bound.scripted || s.planner.rowCheckFor(t, at.bound.shards) != checkNever // then it may run again, so it must leave no portal on a shard
+	if limit != 0 && (at.bound.scripted || checked && t.Following.Waits || !s.givesPieces(at)) {
 		return s.executeWhole(ctx, at, name, limit)
 	}
 	portal := &execute.Portal{Name: strings.Clone(name), Limit: limit}
@@ -261,7 +261,7 @@ func (s *pipeline) executePortal(ctx context.Context, at *portal, name string, l
 	err := s.executeSeveral(ctx, at, portal)
 	switch {
 	case err != nil, at.kind == onShard, at.merging != nil:
-	case t.Traits.Write && (portal != nil || len(t.Written) > 0):
+	case t.Traits.Write && (portal != nil || len(t.Written) > 0 || !t.Traits.Returns):
 		at.left = &leftover{}
 	case (t.Routing.Combine || portal == nil) && t.Traits.Returns:
 		at.left = &leftover{tag: "SELECT 0"}
@@ -272,6 +272,9 @@ func (s *pipeline) executePortal(ctx context.Context, at *portal, name string, l
 // executeSeveral runs a portal on several shards. If portal is nil, it runs to its end.
 func (s *pipeline) executeSeveral(ctx context.Context, at *portal, portal *execute.Portal) (err error) {
 	t, bound := at.prep.template, at.bound
+	if bound.scripted {
+		return s.runner.runScript(ctx, at.prep.sql, bound)
+	}
 	s.runner.warn(t)
 	s.planner.setArgs(at.prep.sql, at.prep.literals, &bound.message)
 	if portal != nil && t.DDL == nil {

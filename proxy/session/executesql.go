@@ -91,6 +91,13 @@ func (s *runner) executePrepared(ctx context.Context, t *router.Template, p *pre
 			shards, err = s.destinationOfExecute(p, &t.Utility.Prepare)
 		}
 	}
+	if runsScript(inner, err) {
+		bound, err := s.boundArguments(ctx, s.backends.anyShardFor(inner), p, t)
+		if err != nil {
+			return err
+		}
+		return s.runScript(ctx, p.sql, bound)
+	}
 	if err == nil {
 		err = s.temporary.reached(inner, shards)
 	}

@@ -60,12 +60,13 @@ func (s *explainer) judge(t *router.Template, sql string) (Verdict, []topology.S
 		return refusedFor(errUnbound(t)), nil
 	case len(t.Refusal.Unknown) > 0:
 		return Verdict{Plan: planRefused, Why: "not known: " + strings.Join(t.Refusal.Unknown, ", "), Hint: "Create it through a proxy, or look at the search_path."}, nil
-	case t.Kind == router.Script:
-		return Verdict{Plan: planEvery}, s.planner.everyShard()
 	case t.Kind == router.Copy:
 		return s.judgeCopy(t), s.planner.everyShard()
 	default:
 		shards, err = s.planner.destination(t, sql)
+	}
+	if runsScript(t, err) {
+		return Verdict{Plan: planEvery, Why: "the proxy runs the statements of its routine one by one, each on its own shards"}, s.planner.everyShard()
 	}
 	all := t.Kind == router.All || t.Kind == router.AllBare
 	open := looksUp(err) || err != nil && len(t.Routing.KeyParams()) > 0 // the shards are known when it runs

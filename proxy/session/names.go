@@ -223,6 +223,7 @@ type boundPortal struct {
 	statement *backend.Statement
 	shards    []topology.ShardID
 	epoch     topology.Epoch // epoch of the map that shards belongs to
+	scripted  bool           // see statementState.scripted
 	recalled  bool           // see statementState.recalled
 
 	// What Bind has learned for a statement with a rowCheck.

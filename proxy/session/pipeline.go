@@ -253,7 +253,7 @@ func (s *pipeline) undo() error {
 // isOurs reports whether the proxy itself runs the statement, without passing the client's messages to a shard.
 func isOurs(t *router.Template) bool {
 	switch t.Kind {
-	case router.Any, router.Keyed, router.Insert, router.Scatter, router.All, router.Notify, router.Cursor:
+	case router.Any, router.Keyed, router.Insert, router.Scatter, router.All, router.Notify, router.Cursor, router.Script:
 		return false
 	case router.Show:
 		return showsOwn(t.Utility.Set.Name)

@@ -133,6 +133,8 @@ func (s *planner) destination(t *router.Template, sql string) ([]topology.ShardI
 		if shard, ok := s.names.shardOfCursor(t.Utility.Name); ok {
 			return append(s.stmt.shards[:0], shard), nil
 		}
+	case router.Script: // for those who cannot run its routine
+		return nil, t.Refusal.Reason
 	case router.Notify:
 		return append(s.stmt.shards[:0], 0), nil
 	case router.Any:

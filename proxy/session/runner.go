@@ -18,6 +18,7 @@ type runner struct {
 	copier    copier
 	define    Define
 
+	routines   int  // how many routines that the proxy runs have called each other
 	schemaRead bool // the last statement with DDL has read the changed schema: see schemaChanged
 }
 
@@ -123,7 +124,7 @@ func (s *runner) run(ctx context.Context, t *router.Template, sql string) error 
 	case router.Export:
 		return s.exportSnapshot(ctx)
 	case router.Script:
-		return s.runScript(ctx, t.Utility.Script)
+		return s.runScript(ctx, sql, nil)
 	case router.Explain:
 		return (&explainer{s.core}).run(t)
 	case router.Syntax:
@@ -146,6 +147,9 @@ func (s *runner) runOnShards(ctx context.Context, t *router.Template, sql string
 	shards, err := s.planner.bySettings(t, sql, s.planner.scratch.Literals, nil)
 	if shards == nil && err == nil {
 		shards, err = s.planner.destination(t, sql)
+	}
+	if runsScript(t, err) {
+		return s.runScript(ctx, sql, nil)
 	}
 	if s.stmt.recalled = false; looksUp(err) && s.planner.recall(t) {
 		shards, err = s.stmt.shards, nil

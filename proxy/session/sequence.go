@@ -26,8 +26,7 @@ type sequences struct {
 
 	locked map[string]*lockedSequence // sequences that a COPY of this transaction cannot draw from
 
-	// These two are methods of the runner, and the only way back up: each runs a further statement within the client's.
-	attempt  func(context.Context, string) (row, caught string, err error)
+	// computed is a method of the runner, and the only way back up: it runs a further statement within the client's.
 	computed func(context.Context, string) (value string, err error)
 }
 
@@ -92,7 +91,6 @@ func (s *sequences) draw(ctx context.Context, d *router.Drawing) (values []strin
 		}
 	}
 	ahead := make(map[string][]int64)
-	var row, caught string // of the last DrawRow
 	for _, one := range d.Draws {
 		var number int64
 		if one.Named != "" {
@@ -112,16 +110,6 @@ func (s *sequences) draw(ctx context.Context, d *router.Drawing) (values []strin
 				return nil, err
 			}
 			values = append(values, v)
-			continue
-		case router.DrawRow, router.DrawCaught:
-			if one.Verb == router.DrawRow {
-				if row, caught, err = s.attempt(ctx, one.Sequence); err != nil {
-					return nil, err
-				}
-				values = append(values, row)
-			} else {
-				values = append(values, caught)
-			}
 			continue
 		case router.DrawNext:
 			list := ahead[one.Sequence]

@@ -130,7 +130,7 @@ func (s *several) plan(st *execute.Statement, use router.Use) error {
 
 func (s *several) shardsOfNested(q *router.Planned, params *wire.Bind) ([]topology.ShardID, error) {
 	switch t := q.Template; {
-	case t.Refusal.Reason != nil && (t.Kind == router.Reject || t.Kind == router.Syntax):
+	case t.Refusal.Reason != nil && (t.Kind == router.Reject || t.Kind == router.Syntax || t.Kind == router.Script):
 		return nil, t.Refusal.Reason
 	case t.Kind == router.Keyed, t.Kind == router.Insert:
 		args := router.Args{SQL: q.SQL, Literals: q.Literals, Params: params, Foreign: s.parameters.foreign, IgnoresHold: s.ignoresHold, Entries: &s.stmt.entries}

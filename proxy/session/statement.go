@@ -21,6 +21,7 @@ type statementState struct {
 	// positions behind the first from characters are too high by shift.
 	renamed struct{ From, Shift int }
 
+	scripted   bool             // the proxy runs its routine: see runsScript
 	reports    bool             // it may change entries of global indexes, which settle then writes
 	alike      bool             // it does the same on every shard, as a write of a reference table does
 	moves      bool             // it moves rows to other shards

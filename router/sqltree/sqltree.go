@@ -7,6 +7,8 @@ import (
 	pg "github.com/pganalyze/pg_query_go/v6"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"shardproxy/router/sqltext"
 )
 
 // Parse parses a statement that the proxy has written.
@@ -16,6 +18,25 @@ func Parse(sql string) *pg.Node {
 		panic(sql + ": " + err.Error())
 	}
 	return tree.Stmts[0].Stmt
+}
+
+// One parses a text from within a body or the schema, nil if it is not one statement. The guard has at most seen it as a literal, so it reads the text here.
+func One(sql string) *pg.Node {
+	if sqltext.Guard(sql, true, sqltext.MaxTokensCeiling) != nil {
+		return nil
+	}
+	tree, err := pg.Parse(sql)
+	if err != nil || len(tree.Stmts) != 1 {
+		return nil
+	}
+	return tree.Stmts[0].Stmt
+}
+
+// Selecting makes a query of an expression.
+func Selecting(value *pg.Node) *pg.Node {
+	n := Parse("SELECT")
+	n.GetSelectStmt().TargetList = []*pg.Node{pg.MakeResTargetNodeWithVal(value, 0)}
+	return n
 }
 
 // Deparse gives the text of a statement. ok is false where PostgreSQL would not read that text as the same statement.

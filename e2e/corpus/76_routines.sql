@@ -1,0 +1,180 @@
+--- Routines that no shard can run alone: the proxy runs their statements one by one.
+
+CREATE TYPE ro_mood AS ENUM ('calm', 'wild')
+
+CREATE TABLE ro_notes (id int PRIMARY KEY, user_id int NOT NULL, body varchar(12), mood ro_mood, tags text[], n numeric(6, 1) DEFAULT 0 CHECK (n >= 0))
+
+INSERT INTO ro_notes SELECT g, g, 'n' || g, 'calm', ARRAY['a "b"', NULL, '\'], 10 FROM generate_series(1, 8) g
+
+CREATE FUNCTION ro_best(most int DEFAULT 3) RETURNS SETOF ro_notes LANGUAGE sql STABLE STRICT AS $$ SELECT * FROM ro_notes ORDER BY body LIMIT most $$
+
+SELECT * FROM ro_best(2)
+
+SELECT to_json(b), pg_typeof(b)::text FROM ro_best(most => 1) b
+
+SELECT ro_best()
+
+-- params: 2 | \N | it's
+SELECT *, $2::int, $3::text FROM ro_best($1)
+
+SELECT count(*) FROM ro_best(NULL)
+
+SELECT (SELECT json_agg(x ORDER BY x) FROM ro_best(2) AS b (x)) AS ids
+
+CREATE FUNCTION ro_count(id int) RETURNS int LANGUAGE sql AS $$ SELECT count(*) FROM ro_notes WHERE id > ro_count.id AND id <> $1 + 2 $$
+
+SELECT ro_count(2) + 1, 'x' AS other
+
+SELECT * FROM ro_count(ro_count(5))
+
+WITH c AS (SELECT r FROM ro_count(0) r) SELECT * FROM c
+
+CREATE FUNCTION ro_tags() RETURNS SETOF text[] LANGUAGE sql AS 'SELECT tags FROM ro_notes ORDER BY id LIMIT 2'
+
+-- from: 14
+CREATE OR REPLACE FUNCTION ro_tags() RETURNS SETOF text[] LANGUAGE sql BEGIN ATOMIC SELECT tags FROM ro_notes ORDER BY id LIMIT 2; END
+
+SELECT ro_tags() AS t
+
+CREATE FUNCTION ro_sweep() RETURNS void LANGUAGE sql AS $$ UPDATE ro_notes SET body = '' WHERE n > 50; DELETE FROM ro_notes WHERE body = '' $$
+
+SELECT ro_sweep(), 1
+
+CREATE FUNCTION ro_give(a int, b int, amount numeric, OUT rest numeric, OUT mood ro_mood) LANGUAGE plpgsql AS $$ BEGIN
+  UPDATE ro_notes t SET n = n + amount, mood = 'wild' WHERE user_id = b RETURNING t.mood INTO mood;
+  IF NOT FOUND THEN RAISE 'user % is unknown', b USING ERRCODE = 'no_data_found', HINT = 'not ' || a; END IF;
+  UPDATE ro_notes SET n = n - amount WHERE user_id = a RETURNING n INTO STRICT rest;
+  PERFORM pg_notify('ro', a::text); END $$
+
+SELECT * FROM ro_give(1, 2, 1.25)
+
+SELECT ro_give(3, 4, 1)
+
+SELECT to_json(ro_give(5, 6, 1))
+
+SELECT ro_give(1, 99, 1)
+
+SELECT ro_give(99, 1, 1)
+
+SELECT ro_give(1, 2, 100)
+
+PREPARE ro_prepared (int) AS SELECT * FROM ro_give($1, $1 + 1, 2)
+
+-- protocol: simple
+EXECUTE ro_prepared (7)
+
+DEALLOCATE ro_prepared
+
+CREATE FUNCTION ro_swap(a int, b int) RETURNS void LANGUAGE plpgsql AS $$ DECLARE x ro_notes; y ro_notes%ROWTYPE; BEGIN
+  SELECT * INTO x FROM ro_notes WHERE user_id = a FOR UPDATE; SELECT * FROM ro_notes WHERE user_id = b INTO y;
+  UPDATE ro_notes SET body = y.body WHERE user_id = a; UPDATE ro_notes SET (body, tags) = (x.body, x.tags) WHERE user_id = b; END $$
+
+SELECT ro_swap(1, 2)
+
+-- params: 2 | 7
+SELECT ro_swap($1, $2)
+
+SELECT ro_swap(3, 6) IS NULL
+
+SELECT * FROM ro_notes ORDER BY id
+
+CREATE FUNCTION ro_walk(int) RETURNS TABLE (step int, said text) LANGUAGE plpgsql SET timezone = 'Asia/Tokyo' SET search_path FROM CURRENT AS $$
+<<outermost>> DECLARE top ALIAS FOR $1; r record; copy ro_notes; short ro_notes.body%TYPE := 'x'; i CONSTANT int NOT NULL := 2.6; t text; BEGIN
+  <<rows>> FOR r IN SELECT id, tags, mood FROM ro_notes ORDER BY id LOOP
+    CONTINUE WHEN r.id = 2; -- a comment; with a semicolon
+    FOR i IN REVERSE 5..1 BY 2 LOOP
+      EXIT rows WHEN r.id > top; CONTINUE rows WHEN i < outermost.i;
+      step := i; said := to_json(r); RETURN NEXT;
+    END LOOP;
+  END LOOP rows;
+  said := r; RETURN NEXT;
+  FOREACH t IN ARRAY r.tags LOOP said := concat(t, found); RETURN NEXT; END LOOP;
+  WHILE step < 5 LOOP step = step + 1; CASE step WHEN 1, 4 THEN said := 'four'; ELSE said := timestamptz '2020-01-01 UTC'; END CASE; RETURN NEXT; END LOOP;
+  copy.id := '20'; copy.user_id := 20; copy.n := 1.26; INSERT INTO ro_notes VALUES (copy.*); DELETE FROM ro_notes WHERE id = copy.id RETURNING * INTO copy;
+  GET DIAGNOSTICS step = ROW_COUNT; said := copy; RETURN NEXT;
+  BEGIN short := repeat('x', 13); EXCEPTION WHEN division_by_zero THEN NULL; WHEN data_exception THEN said := SQLSTATE || short; RETURN NEXT; END;
+  RETURN QUERY SELECT count(*)::int AS step, mood::text FROM ro_notes GROUP BY mood ORDER BY step, 2;
+  RETURN QUERY EXECUTE 'SELECT id, $2 FROM ro_notes WHERE id < $1 ORDER BY 1' USING top, 'it''s'::text;
+  ASSERT found, 'rows'; END $$
+
+BEGIN
+
+SELECT * FROM ro_walk(3)
+
+SELECT current_setting('timezone') = 'Asia/Tokyo'
+
+COMMIT
+
+SELECT ro_walk(2)
+
+SELECT * FROM ro_walk(0)
+
+CREATE FUNCTION ro_add(id int, user_id int) RETURNS text LANGUAGE plpgsql AS $$ DECLARE name text; BEGIN
+  UPDATE ro_notes SET n = n + 1;
+  BEGIN UPDATE ro_notes SET n = n + 100; INSERT INTO ro_notes (id, user_id) VALUES (id, user_id); RETURN 'new';
+  EXCEPTION WHEN unique_violation THEN GET STACKED DIAGNOSTICS name = CONSTRAINT_NAME; IF id = 2 THEN RAISE; END IF; END;
+  IF id = 3 THEN DELETE FROM ro_notes WHERE id = 3; ELSIF id = 1 THEN RETURN name; END IF; END $$
+
+SELECT ro_add(1, 1)
+
+SELECT ro_add(2, 2)
+
+SELECT ro_add(3, 3)
+
+SELECT ro_add(4, 4)
+
+SELECT ro_add(9, NULL)
+
+SELECT ro_add(9, 9)
+
+CREATE PROCEDURE ro_backfill(INOUT done int, fails bool) LANGUAGE plpgsql AS $$ BEGIN
+  FOR k IN 0..2 LOOP UPDATE ro_notes SET body = 'k' || k || fails WHERE id % 3 = k; done := done + 1;
+    IF k = 1 THEN ROLLBACK; ELSIF k = 2 AND fails THEN RAISE division_by_zero; ELSE COMMIT; END IF; END LOOP; END $$
+
+CALL ro_backfill(1, false)
+
+CALL ro_backfill(1, true)
+
+BEGIN
+
+CALL ro_backfill(1, false)
+
+ROLLBACK
+
+SELECT * FROM ro_notes ORDER BY id
+
+CREATE TABLE ro_hits (user_id int NOT NULL, day date NOT NULL) PARTITION BY RANGE (day)
+
+CREATE FUNCTION ro_day(d date) RETURNS void LANGUAGE plpgsql AS $$ BEGIN
+  EXECUTE format('CREATE TABLE %I PARTITION OF ro_hits FOR VALUES FROM (%L) TO (%L)', 'ro_hits_' || to_char(d, 'DD'), d, d + 1); END $$
+
+DO $$ DECLARE t name; BEGIN PERFORM ro_day('2026-01-01');
+  FOR t IN SELECT relname FROM pg_class WHERE oid = 'ro_hits'::regclass LOOP EXECUTE format('ALTER TABLE %I ADD n int; INSERT INTO %1$I SELECT id, ''2026-01-01'' FROM ro_notes', t); END LOOP;
+  RAISE NOTICE '% rows', (SELECT count(*) FROM ro_hits); END $$
+
+SELECT count(*), count(n) FROM ro_hits_01
+
+--- The statement would have to read its table in the snapshot from before the call.
+-- expect: refused
+SELECT ro_sweep(), count(*) FROM ro_notes
+
+-- expect: refused
+SELECT ro_count(1) FROM generate_series(1, 2)
+
+CREATE FUNCTION ro_twice() RETURNS bigint LANGUAGE plpgsql STABLE AS $$ DECLARE a bigint := count(*) FROM ro_notes; BEGIN
+  RETURN a + (SELECT count(*) FROM ro_hits); EXCEPTION WHEN OTHERS THEN RETURN 0; END $$
+
+-- expect: refused
+SELECT ro_twice() AS read_committed
+
+BEGIN ISOLATION LEVEL REPEATABLE READ
+
+SELECT ro_twice()
+
+COMMIT
+
+DROP ROUTINE ro_best, ro_count, ro_tags, ro_sweep, ro_give, ro_swap, ro_walk, ro_add, ro_backfill, ro_day, ro_twice
+
+DROP TABLE ro_notes, ro_hits
+
+DROP TYPE ro_mood
