@@ -282,6 +282,7 @@ func constantRow(s *pg.SelectStmt) bool {
 // fillTemplate turns the findings into the Template's kind, and fills what depends on the whole statement.
 func (a *analysis) fillTemplate() {
 	t := a.t
+	a.refuseOldPolicyValues()
 	t.Traits.Write, t.Following.Waits = t.Traits.Write || a.locks, t.Following.Waits || a.locks
 	t.Routing.skips = a.locks && a.top != nil && len(a.top.LockingClause) > 0 && skipsLocked(a.top)
 	t.Routing.strays = t.Routing.strays || t.Traits.Write && slices.ContainsFunc(t.Tables, func(table *topology.Table) bool { return table.Triggers })

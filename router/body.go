@@ -213,6 +213,7 @@ func (b *bodyReader) read() {
 	a.enter(r)
 	defer func(takes, asOwner bool) { a.takesSettings, a.asOwner = takes, asOwner }(a.takesSettings, a.asOwner)
 	a.part, a.takesSettings, a.asOwner = nil, a.takesSettings && !r.sets, a.asOwner || r.definer
+	a.ownSettings = a.ownSettings || r.sets
 	a.viewDepth++
 	a.bodies++
 	again := false

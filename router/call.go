@@ -28,7 +28,7 @@ func scripted(t *Template, snap *topology.Snapshot, env *Env, sql string) *Templ
 	f := newCallFinder(snap, env, sql)
 	call, err := f.find()
 	switch {
-	case err == errNoCall:
+	case err == errNoCall, err != nil && strings.HasSuffix(reason.Message, err.Error()):
 	case err != nil:
 		explained := *reason
 		explained.Detail = strings.TrimSpace(reason.Detail + " The proxy cannot run its statements one by one: " + err.Error() + ".")

@@ -49,15 +49,18 @@ func (a rowWork) filter(table *topology.Table) {
 	if table == a.computing {
 		return
 	}
+	if len(table.Conditions) > 0 && !a.asOwner && !a.env.Bound {
+		a.notePolicyValues(table, map[string]bool{})
+	}
 	for _, c := range table.Filters {
 		a.compute(table, "a policy", a.uncast(table, c), "", hintAlone)
 	}
 }
 
 // uncast takes the casts out of a stored expression that leave the value of a column as it is. PostgreSQL adds them to a varchar or a domain, and they would
-// hide that shard keys are equal.
+// hide that shard keys are equal. It also takes out what no shard computes.
 func (a *catalog) uncast(table *topology.Table, expression string) string {
-	n, columns := oneStatement("SELECT "+expression), slices.Clone(table.Columns)
+	n, columns := withoutPolicyValues(oneStatement("SELECT "+expression), nil), slices.Clone(table.Columns)
 	sqltree.Walk(n, func(n *pg.Node) {
 		if v := n.GetRangeVar(); v != nil {
 			if read, _ := a.table(v); read != nil {

@@ -31,6 +31,8 @@ type findings struct {
 	parseOnly    bool // the server is certain to report an error: let it
 	cacheable    bool
 	writesView   bool // the target of a write is a view, whose rows have no ctid
+	valuesInBody bool // a routine in it needs Effects.PolicyValues
+	ownSettings  bool // a routine in it has a SET clause
 	ends         bool // a procedure in it may commit
 	bodies       int  // in how many bodies of functions the node stands that is read
 }

@@ -214,10 +214,8 @@ DO $$ BEGIN RAISE WARNING SQLSTATE '01000'; RAISE division_by_zero; END $$
 
 DO $$ BEGIN RAISE NOTICE '%', nosuchcolumn; END $$
 
--- expect: refused
 DO $$ BEGIN RAISE NOTICE '%', (SELECT count(*) FROM err); END $$
 
--- expect: refused
 DO $$ BEGIN RAISE NOTICE '%', 1 USING detail = (SELECT count(*)::text FROM err); END $$
 
 DO $$ BEGIN RAISE NOTICE 'x'; DELETE FROM err WHERE false; END $$

@@ -154,12 +154,10 @@ INSERT INTO orm_mooded VALUES (1), (2), (3), (4) RETURNING *
 
 INSERT INTO orm_mooded VALUES (-1)
 
--- expect: refused
 DO $$ BEGIN DELETE FROM orm_mooded; EXCEPTION WHEN duplicate_object THEN null; END $$
 
 DO $$ BEGIN IF EXISTS (SELECT FROM orm_mooded WHERE user_id = 1) THEN ALTER TABLE orm_mooded ADD y int; END IF; END $$
 
--- expect: refused
 DO $$ BEGIN ALTER TABLE orm_mooded ADD x int; DELETE FROM orm_mooded; EXCEPTION WHEN duplicate_object THEN null; END $$
 
 DROP TABLE orm_mooded

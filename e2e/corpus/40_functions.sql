@@ -57,7 +57,6 @@ SELECT fn_play(1), fn_play(2)
 
 SELECT * FROM fn_ref ORDER BY id
 
--- expect: refused
 SELECT fn_all()
 
 -- expect: refused
@@ -188,7 +187,6 @@ SELECT title FROM fn_post WHERE user_id = 5 AND n = 1
 
 CREATE FUNCTION fn_dynamic(t text) RETURNS bigint LANGUAGE plpgsql AS $$ DECLARE n bigint; BEGIN EXECUTE format('SELECT count(*) FROM %I', t) INTO n; RETURN n; END $$
 
--- expect: refused
 SELECT fn_dynamic('fn_ref')
 
 CREATE FUNCTION fn_literal(u int) RETURNS bigint LANGUAGE plpgsql AS $$ DECLARE n bigint; BEGIN EXECUTE 'SELECT count(*) FROM fn_ref WHERE id >= $1' INTO n USING u; RETURN n; END $$
@@ -199,12 +197,10 @@ SELECT fn_literal(1)
 
 CREATE FUNCTION fn_changed(u int) RETURNS bigint LANGUAGE plpgsql AS $$ BEGIN u := u + 1; RETURN (SELECT count(*) FROM fn_post WHERE user_id = u); END $$
 
--- expect: refused
 SELECT fn_changed(3)
 
 CREATE FUNCTION fn_perhaps(u int) RETURNS bigint LANGUAGE plpgsql AS $$ DECLARE v int := u; BEGIN IF v > 2 THEN v := 1; END IF; RETURN (SELECT count(*) FROM fn_post WHERE user_id = v); END $$
 
--- expect: refused
 SELECT fn_perhaps(3)
 
 CREATE FUNCTION fn_same(u int) RETURNS bigint LANGUAGE plpgsql AS $$ DECLARE v int := u; w int; BEGIN w := v; RETURN (SELECT count(*) FROM fn_post WHERE user_id = w); END $$
@@ -267,7 +263,6 @@ DO $$ BEGIN UPDATE fn_user SET posts = 0; END $$
 
 DO $$ BEGIN INSERT INTO fn_ref VALUES (9, floor(random())::text); END $$
 
--- expect: refused
 DO $$ DECLARE n int := 10; BEGIN INSERT INTO fn_ref VALUES (n, random()::text); END $$
 
 DROP FUNCTION fn_posts, fn_count, fn_plus, fn_name(int), fn_name(text), fn_play, fn_all, fn_both, fn_factorial, fn_many, fn_add, fn_loop, fn_try, fn_dynamic, fn_literal, fn_changed, fn_perhaps, fn_same

@@ -109,12 +109,10 @@ SELECT sign_up('t' || generate_series(1, 2), 't')
 
 CREATE FUNCTION add_many(n int) RETURNS void LANGUAGE plpgsql AS $$ BEGIN FOR i IN 1..n LOOP INSERT INTO users (name) VALUES ('many'); END LOOP; END $$
 
--- expect: refused
 SELECT add_many(2)
 
 CREATE FUNCTION add_pair() RETURNS void LANGUAGE sql AS $$ INSERT INTO users (name) VALUES ('pair'), ('pair') $$
 
--- expect: refused
 SELECT add_pair()
 
 DROP FUNCTION add_pair, add_many, add_two, add_user, sign_up

@@ -26,11 +26,13 @@ SET app.uid = '3'
 
 SELECT count(*) FROM po_docs
 
--- expect: refused
 CREATE POLICY org ON po_docs USING (org IN (SELECT org FROM po_members m WHERE m.user_id = current_setting('app.uid')::int))
 
--- expect: refused
-ALTER POLICY own ON po_docs USING (org IN (SELECT org FROM po_members m WHERE m.user_id = current_setting('app.uid')::int))
+SELECT count(*) FROM po_docs
+
+SELECT qual FROM pg_policies WHERE policyname = 'org' AND tablename = 'po_docs'
+
+DROP POLICY org ON po_docs
 
 --- A function may stand in place of the sub-query.
 

@@ -30,7 +30,6 @@ SELECT id, user_id, title FROM sf_posts ORDER BY id
 
 CREATE FUNCTION sf_kind(t text, i int DEFAULT 3, a timestamptz DEFAULT now()) RETURNS void LANGUAGE sql AS 'INSERT INTO sf_kinds (id, name) VALUES (i, t || a)'
 
--- expect: refused
 SELECT sf_kind('x')
 
 CREATE FUNCTION sf_next(i bigint DEFAULT nextval('sf_posts_id_seq')) RETURNS bigint LANGUAGE sql IMMUTABLE AS 'SELECT i'
@@ -281,10 +280,8 @@ CREATE VIEW sf_view AS SELECT user_id, sf_all() AS n FROM sf_users
 
 CREATE VIEW sf_open AS SELECT user_id, sf_kinds_of('one') AS n, sf_kind_of('two') AS kind FROM sf_users
 
--- expect: refused
 SELECT sf_all_too()
 
--- expect: refused
 SELECT sf_declared()
 
 -- expect: refused

@@ -96,13 +96,10 @@ END $$
 
 SELECT * FROM do70_jobs ORDER BY user_id
 
--- expect: refused
 DO $$ BEGIN ALTER TABLE do70_jobs ADD a int; ALTER TABLE do70_jobs ADD x int; EXCEPTION WHEN duplicate_column THEN NULL; END $$
 
--- expect: refused
 DO $$ DECLARE b bool := random() > 2; BEGIN IF b THEN ALTER TABLE do70_jobs ADD a int; END IF; END $$
 
--- expect: refused
 DO $$ BEGIN DELETE FROM do70_jobs WHERE false; IF FOUND THEN ALTER TABLE do70_jobs ADD a int; END IF; END $$
 
 --- EXPLAIN ANALYZE does not run another query than the real one.

@@ -12,6 +12,7 @@ SELECT * FROM ro_best(2)
 
 SELECT to_json(b), pg_typeof(b)::text FROM ro_best(most => 1) b
 
+-- protocol: simple
 SELECT ro_best()
 
 -- params: 2 | \N | it's
@@ -48,7 +49,7 @@ CREATE FUNCTION ro_give(a int, b int, amount numeric, OUT rest numeric, OUT mood
 
 SELECT * FROM ro_give(1, 2, 1.25)
 
-SELECT ro_give(3, 4, 1)
+SELECT ro_give(3, 4, 1)::text
 
 SELECT to_json(ro_give(5, 6, 1))
 

@@ -23,12 +23,10 @@ SELECT rv_turn((1, 2))::text
 CREATE FUNCTION rv_friend(u int) RETURNS text LANGUAGE plpgsql AS $$ DECLARE r rv_people; BEGIN
   SELECT * INTO r FROM rv_people WHERE user_id = u; r.user_id := r.friend; RETURN (SELECT name FROM rv_people WHERE user_id = r.user_id); END $$
 
--- expect: refused
 SELECT rv_friend(1)
 
 CREATE FUNCTION rv_next(u int) RETURNS text LANGUAGE plpgsql AS $$ BEGIN u := u + 1; RETURN (SELECT name FROM rv_people WHERE user_id = $1); END $$
 
--- expect: refused
 SELECT rv_next(1)
 
 CREATE TABLE rv_trail (user_id int, was jsonb)

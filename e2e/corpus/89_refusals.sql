@@ -76,7 +76,6 @@ MERGE INTO rf_likes l USING (VALUES (1), (2)) v(u) ON l.user_id = v.u WHEN NOT M
 
 CREATE OR REPLACE FUNCTION rf_tag(u bigint, n text) RETURNS void LANGUAGE sql AS $$ INSERT INTO rf_tags VALUES (u, n) ON CONFLICT (name) DO NOTHING $$
 
--- expect: refused
 SELECT rf_tag(1, 'a')
 
 --- Sequences.
@@ -131,7 +130,6 @@ MERGE INTO river_job j USING rf_posts p ON j.id = p.id WHEN MATCHED THEN DELETE
 
 CREATE OR REPLACE FUNCTION rf_both(u bigint) RETURNS void LANGUAGE sql AS $$ DELETE FROM rf_posts WHERE user_id = u; DELETE FROM river_job $$
 
--- expect: refused
 SELECT rf_both(1)
 
 --- What belongs to one server.

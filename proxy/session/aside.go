@@ -33,6 +33,9 @@ func (s *runner) computed(ctx context.Context, expression string) (value string,
 	return a.rows[0][0], nil
 }
 
+// depthMax is how many routines or policies may run statements aside, within each other. PostgreSQL stops where its stack is full.
+const depthMax = 100
+
 // aside runs statements of the proxy's own within the client's statement and its transaction. The client gets nothing of their answers.
 func (s *runner) aside(run func() error) error {
 	if err := s.answers.receiveAll(); err != nil { // of earlier statements of a pipeline
@@ -47,7 +50,10 @@ func (s *runner) aside(run func() error) error {
 	s.stmt.args.Keys, s.stmt.shards = router.Keys{}, nil
 	s.tx.Implicit, s.extended, s.client.Corked, s.client.Most, s.client.Dropped = false, false, true, s.client.Unsent()+interpret.BytesMax, false
 	given := s.client.Given()
+	scratch, values := s.planner.scratch, s.tx.policyValues
+	s.planner.scratch, s.depth = router.Scratch{}, s.depth+1
 	defer func() {
+		s.planner.scratch, s.tx.policyValues, s.depth = scratch, values, s.depth-1
 		s.client.TakeBack(given)
 		s.tx.Implicit, s.extended, s.client.Corked, s.client.Most, s.client.Dropped, s.stmt = implicit, extended, corked, most, dropped, outer
 	}()
@@ -96,7 +102,7 @@ func (s *runner) answerOf(run func() error) (a asideAnswer, err error) {
 			a.tag = string(m[5 : len(m)-1])
 		case m[0] == 'E':
 			failed, err = wire.DecodeError(m[5:])
-		case m[0] == 'N', m[0] == 'S', m[0] == 'A':
+		case m[0] == 'N', m[0] == 'A':
 			s.client.SetAppended(append(s.client.Append(), m...))
 		}
 	})

@@ -159,6 +159,9 @@ func (s *pipeline) statementToBind(ctx context.Context) (*prepared, error) {
 	if s.tx.Failed && !ends(t) {
 		return nil, errAborted()
 	}
+	if err := s.runner.computePolicyValues(ctx, t); err != nil {
+		return nil, err
+	}
 	s.names.noteUse(p)
 	s.stmt.filled = p.filled
 	s.residue.binds(t, b)
@@ -322,7 +325,7 @@ func (s *pipeline) newPortal(name string) (*portal, error) {
 		if s.names.portal.merging != nil {
 			s.several.leaveMerge(s.names.portal.merging)
 		}
-		s.names.portal = portal{}
+		s.names.portal = portal{policyValues: s.tx.policyValues}
 		return &s.names.portal, nil
 	}
 	if _, taken := s.tx.cursors[name]; taken || s.names.portals[name] != nil {
@@ -331,7 +334,7 @@ func (s *pipeline) newPortal(name string) (*portal, error) {
 	if s.names.portals == nil {
 		s.names.portals = make(map[string]*portal)
 	}
-	at := &portal{sequence: s.tx.Sequence}
+	at := &portal{sequence: s.tx.Sequence, policyValues: s.tx.policyValues}
 	name = strings.Clone(name)
 	s.names.portals[name] = at
 	s.names.binding = append(s.names.binding, name)

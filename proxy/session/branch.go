@@ -18,6 +18,8 @@ type branch struct {
 	probed        bool                 // the shard was sent nothing since that question
 	changed       bool                 // the shard counts as a writer without that question, as after the tag UPDATE 1
 
+	policyValues *policyValues // those that the shard has
+
 	agrees  bool // its snapshot agrees with those of the other such lanes: see planner.agree
 	anchors bool // among the lanes that agree, this one runs the statements that any shard can answer
 	decides bool // PostgreSQL cannot prepare it, as it has declared a cursor WITH HOLD, or has a table of collected rows

@@ -42,6 +42,7 @@ type conversation struct {
 	reads       reads
 	rerun       rerun // how to run the current round again after the loss of a backend
 	stmt        statementState
+	depth       int        // how many statements run aside, within each other
 	ran         heat.Round // the statements of the current round
 	statements  int64      // how many of them count for cluster.Work
 

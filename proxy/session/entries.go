@@ -14,6 +14,7 @@ import (
 // savepoint of conflictrows.go.
 func (s *backends) listenFor(l *lane) {
 	s.assumeRole(l)
+	s.givePolicyValues(l)
 	for ; l.marked < s.stmt.marks; l.marked++ {
 		l.execute("SAVEPOINT " + conflictSavepoint)
 	}

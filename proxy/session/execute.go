@@ -165,7 +165,7 @@ func (s *pipeline) execute(ctx context.Context, body []byte) error {
 	}
 	s.residue.executes(t, at.prep.sql)
 	s.countStatement(t, at.prep.filled.clientText(at.prep.sql))
-	s.stmt.filled = at.prep.filled // another Bind may stand between
+	s.stmt.filled, s.tx.policyValues = at.prep.filled, at.policyValues // another Bind may stand between
 	s.rounds.repeat.noteExecute(s, at, body)
 	switch at.kind {
 	case ours:

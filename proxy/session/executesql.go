@@ -80,6 +80,9 @@ func (s *runner) executePrepared(ctx context.Context, t *router.Template, p *pre
 	if isOurs(inner) {
 		return s.run(ctx, inner, p.sql)
 	}
+	if err := s.computePolicyValues(ctx, inner); err != nil {
+		return err
+	}
 	s.residue.executes(inner, p.sql+" "+sql)
 	s.expectReports(inner)
 	if s.routes.Replicated {

@@ -180,6 +180,8 @@ func (s *names) drawnOf(bind []byte) *drawnParams {
 
 // portal is a prepared statement with its parameters.
 type portal struct {
+	policyValues *policyValues // as Bind has computed them
+
 	kind  portalKind
 	prep  *prepared
 	shard topology.ShardID // onShard: where it exists

@@ -117,6 +117,9 @@ func (s *parameters) told(name string) (string, bool) {
 
 // tell reports the value of a parameter to the client, unless the client knows that value.
 func (s *parameters) tell(name, value string) {
+	if s.depth > 0 { // a routine may set it back: see runScript
+		return
+	}
 	if known, _ := s.told(name); known == value || s.reported == nil { // nil: the login is not complete
 		return
 	}

@@ -151,6 +151,8 @@ func (s *conversation) mayRepeat(err error) bool {
 // refusalCount counts how often a statement had to run again by one map. A new map sets the count back: while maps follow each other quickly, each
 // may be outdated before the statement has backends on all its shards.
 type refusalCount struct {
+	valued bool // the transaction has its policyValues
+
 	by    topology.Epoch // the map
 	times int
 

@@ -16,9 +16,6 @@ import (
 	"shardproxy/wire"
 )
 
-// routinesMax is how many routines that the proxy runs may call each other. PostgreSQL stops where its stack is full.
-const routinesMax = 100
-
 // routine is the interpret.Session for one call that the proxy runs itself.
 type routine struct {
 	*runner
@@ -37,17 +34,17 @@ func runsScript(t *router.Template, err error) bool {
 
 // runScript runs the routine of a statement: its statements one by one in one transaction, each as if the client had sent it. bound is nil in the simple protocol.
 func (s *runner) runScript(ctx context.Context, sql string, bound *boundPortal) error {
-	if s.routines++; s.routines > routinesMax {
-		s.routines--
-		return wire.Errorf(wire.CodeStatementTooComplex, "stack depth limit exceeded").WithHint("At most %d routines that need several shards may call each other.", routinesMax)
+	if s.depth >= depthMax {
+		return wire.Errorf(wire.CodeStatementTooComplex, "stack depth limit exceeded").WithHint("At most %d routines that need several shards may call each other.", depthMax)
 	}
-	defer func() { s.routines-- }()
 	alone := !s.tx.Open && !s.extended // a pipeline ends its transaction at Sync
 	r := &routine{runner: s, ctx: ctx, cancels: s.presence.cancels.Load(), began: time.Now(), mayEnd: !s.tx.Open}
 	s.reads.now, s.reads.asked = topology.ReadMode{}, -1
 	tag, err := r.call(strings.Clone(sql), bound)
 	if e := new(wire.Error); errors.As(err, &e) {
 		err = e
+	} else if err == nil {
+		s.parameters.announce()
 	}
 	if alone && err == nil {
 		err = s.several.endImplicit(ctx)

@@ -18,7 +18,6 @@ type runner struct {
 	copier    copier
 	define    Define
 
-	routines   int  // how many routines that the proxy runs have called each other
 	schemaRead bool // the last statement with DDL has read the changed schema: see schemaChanged
 }
 
@@ -69,6 +68,9 @@ func (s *runner) planAndRun(ctx context.Context, sql string) error {
 func (s *runner) run(ctx context.Context, t *router.Template, sql string) error {
 	if t.Refusal.Unbound != "" && s.parameters.bound == unbound {
 		return errUnbound(t)
+	}
+	if err := s.computePolicyValues(ctx, t); err != nil {
+		return err
 	}
 	s.beginStatement(t)
 	s.residue.executes(t, sql)

@@ -35,7 +35,8 @@ type transactionState struct {
 	gid, decider string         // the name of its commit in two phases, and the shard that is expected to decide: see conversation.gidFor
 	recordedBy   topology.Epoch // the map by which a shard has recorded the decision ahead
 
-	snapshots snapshots
+	snapshots    snapshots
+	policyValues *policyValues // of the current statement, or nil
 
 	tableHold *cluster.TableHold // others wait for a table to which it gives another place; nil: there is none
 
@@ -58,7 +59,7 @@ func (t *transactionState) begin(sql string, settings *backend.Settings) {
 func (t *transactionState) end() {
 	t.End()
 	t.before, t.everywhere, t.planned, t.untold, t.read = nil, false, false, nil, topology.ReadMode{}
-	t.hiddenKeys, t.gid, t.snapshots = nil, "", snapshots{}
+	t.hiddenKeys, t.gid, t.snapshots, t.policyValues = nil, "", snapshots{}, nil
 	t.onlyReads, t.wanted, t.defers, t.reported, t.trusted, t.schema = false, nil, false, false, 0, nil
 	for name := range t.cursors {
 		if !t.held[name] {

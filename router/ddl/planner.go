@@ -38,6 +38,8 @@ type Analysis interface {
 	Default(*pg.Node) (varies, draws bool)
 	// PerRow refuses expressions that are computed for each row of a table and need rows of other shards. what names them for the client.
 	PerRow(what string, table *pg.RangeVar, expressions ...*pg.Node)
+	// Policy is PerRow for the conditions of a policy. It may change them instead, so that they get values from other shards, and reports whether it has.
+	Policy(table *pg.RangeVar, conditions ...*pg.Node) bool
 }
 
 // Scope says where a statement runs.
@@ -104,13 +106,19 @@ func (p *Planner) Plan(n *pg.Node) Result {
 	case *pg.Node_RuleStmt:
 		p.refuse("rules are not supported: they would rewrite statements behind the proxy's back", "Use a trigger or a view.")
 	case *pg.Node_CreatePolicyStmt:
-		p.analysis.PerRow("the policy", v.CreatePolicyStmt.Table, v.CreatePolicyStmt.Qual, v.CreatePolicyStmt.WithCheck)
+		p.policy(n, v.CreatePolicyStmt.Table, v.CreatePolicyStmt.Qual, v.CreatePolicyStmt.WithCheck)
 	case *pg.Node_AlterPolicyStmt:
-		p.analysis.PerRow("the policy", v.AlterPolicyStmt.Table, v.AlterPolicyStmt.Qual, v.AlterPolicyStmt.WithCheck)
+		p.policy(n, v.AlterPolicyStmt.Table, v.AlterPolicyStmt.Qual, v.AlterPolicyStmt.WithCheck)
 	default:
 		p.otherDefinition(n)
 	}
 	return p.result
+}
+
+func (p *Planner) policy(n *pg.Node, table *pg.RangeVar, conditions ...*pg.Node) {
+	if p.analysis.Policy(table, conditions...) {
+		p.Change.Instead = p.deparse(n)
+	}
 }
 
 // refuse refuses the statement as not supported.

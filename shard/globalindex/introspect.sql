@@ -144,8 +144,12 @@ BEGIN
 				SELECT pg_catalog.pg_get_viewdef(shardproxy_catalog."pg_class/query"(%s)%s); END', found.args, found.view, found.rest);
 		END LOOP;
 
+		-- a policy with values from other shards ends in its condition as it was written (router.PolicyValue)
+		CREATE FUNCTION shardproxy_catalog.pg_get_expr(tree pg_node_tree, relation oid, pretty boolean DEFAULT false) RETURNS text LANGUAGE sql STABLE STRICT PARALLEL SAFE
+			RETURN regexp_replace(pg_catalog.pg_get_expr(tree, relation, pretty), $r$^.*'shardproxy:written'::text IS NULL(?:\), (.*)\)|, (.*))\)$$r$, '\1\2');
+
 		-- These views are made from their own definitions, in which the names then mean our views.
-		FOR found IN SELECT c.relname AS name, c.oid FROM pg_class c WHERE c.oid = 'pg_matviews'::regclass OR c.relnamespace = 'information_schema'::regnamespace AND c.relname IN
+		FOR found IN SELECT c.relname AS name, c.oid FROM pg_class c WHERE c.oid IN ('pg_matviews'::regclass, 'pg_policies'::regclass) OR c.relnamespace = 'information_schema'::regnamespace AND c.relname IN
 			('constraint_column_usage', 'constraint_table_usage', 'key_column_usage', 'referential_constraints', 'routines', 'table_constraints', 'triggered_update_columns', 'triggers')
 		LOOP
 			query := regexp_replace(pg_get_viewdef(found.oid), '''(pg_\w+)''::regclass', '''pg_catalog.\1''::regclass', 'g');
@@ -156,7 +160,7 @@ BEGIN
 
 		-- Of the others, those that list what is in schemas leave ours out, and those that name the database rename it.
 		FOR found IN SELECT c.oid::regclass AS source, c.relname AS name,
-				(array_agg(a.attname ORDER BY u.at) FILTER (WHERE u.at IS NOT NULL AND c.relname !~ '^pg_(stat|publication|policies)'))[1] AS schema, bool_or(n.renames) AS renames,
+				(array_agg(a.attname ORDER BY u.at) FILTER (WHERE u.at IS NOT NULL AND c.relname !~ '^pg_(stat|publication)'))[1] AS schema, bool_or(n.renames) AS renames,
 				string_agg(format(CASE WHEN n.renames THEN renamed || '::%2$s AS %1$I' ELSE 'c.%1$I' END, a.attname, a.atttypid::regtype), ', ' ORDER BY a.attnum) AS columns
 			FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid
 			LEFT JOIN unnest('{schemaname,schema_name,table_schema,view_schema,sequence_schema,specific_schema,udt_schema,object_schema}'::name[]) WITH ORDINALITY u(name, at) ON u.name = a.attname
