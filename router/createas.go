@@ -38,6 +38,9 @@ func (a *definer) createAs(s *pg.CreateTableAsStmt) {
 	switch {
 	case s.Objtype == pg.ObjectType_OBJECT_MATVIEW:
 		a.createView(s)
+	case t.Traits.Temporary && !t.State.CallsSetConfig() && !a.env.Bound:
+		a.fill(s)
+		a.planner.BorrowAs(s)
 	case into.SkipData: // WITH NO DATA: an empty table has no place yet that could be wrong
 	case !t.State.CallsSetConfig() && !a.env.Bound:
 		a.fill(s)

@@ -69,7 +69,8 @@ func (a *definer) definition(n *pg.Node) {
 	default:
 		r := a.planner.Plan(n)
 		t.Kind, t.Traits.Schema, t.Notices, t.Refusal.Unknown = kindOfScope[r.Scope], r.Schema, append(t.Notices, r.Warnings...), append(t.Refusal.Unknown, r.Unknown...)
-		a.cacheable = a.cacheable && n.GetCommentStmt() == nil // the plan may hold the text of the comment
+		t.Traits.Temporary = t.Traits.Temporary || t.DDL.Borrowed != nil
+		a.cacheable = a.cacheable && n.GetCommentStmt() == nil && t.DDL.Borrowed == nil // the plan may hold literals of the text
 	}
 }
 

@@ -14,25 +14,21 @@ import (
 // createFilled runs CREATE TABLE AS and SELECT INTO in one transaction. Every shard creates the table without rows. Then the schema says how the table is
 // sharded, and the rows are inserted like those of any INSERT.
 func (s *change) createFilled(ctx context.Context, f *ddl.Filling) error {
-	if s.t.Traits.Temporary && len(s.shards) > 1 {
-		return wire.Errorf(wire.CodeFeatureNotSupported, "CREATE TABLE AS cannot use temporary tables, as only one shard has them").
-			WithHint("Create the table, then fill it with INSERT … SELECT.")
-	}
 	return s.Transact(ctx, s.shards, false, func() (string, error) {
 		name, there, err := s.describeFilling(ctx, f.Table)
 		switch {
 		case err != nil:
 		case there && f.IfNotExists: // PostgreSQL only gives a notice
-			return s.RunInstead(ctx, s.shards, s.sql, nil)
-		case !s.t.Traits.Temporary:
+			return s.RunInstead(ctx, []topology.ShardID{s.describingShard()}, s.sql, nil)
+		case s.t.Traits.Schema:
 			err = s.createEmpty(ctx, name, f.Create)
 		default:
 			if _, err = s.RunInstead(ctx, s.shards, f.Create, nil); err == nil {
 				err = s.NoteTemporary(s.shards[0])
 			}
 		}
-		if err != nil {
-			return "", err
+		if err != nil || f.Insert == "" {
+			return "CREATE TABLE AS", err
 		}
 		tag, err := s.RunNested(ctx, f.Insert)
 		_, rows, _ := wire.SplitTag(tag)
@@ -88,7 +84,7 @@ func (s *change) compute(ctx context.Context, steps ddl.Computed) error {
 // describeFilling has a shard parse the statement as the client wrote it. It returns the full name of the new table, and whether a relation of that name
 // exists.
 func (s *change) describeFilling(ctx context.Context, name topology.TableName) (full topology.TableName, there bool, err error) {
-	if err := s.Describe(ctx, s.shards[0], s.sql); err != nil {
+	if err := s.Describe(ctx, s.describingShard(), s.sql); err != nil {
 		return name, false, err
 	}
 	rows, err := s.Query(ctx, s.shards[0], fmt.Sprintf(newRelation, backend.Literal(name.Schema), backend.Literal(name.Name)))

@@ -70,6 +70,13 @@ type onAll func(context.Context, []topology.ShardID, string, func(context.Contex
 // define runs a statement that may change the schema. It puts the fence on the new tables, on every shard and in the same transaction, so that no table is
 // ever without one. The client's role does this, as it owns the tables.
 func (s *change) define(ctx context.Context, run onAll, sql string) (string, error) {
+	if b := s.t.DDL.Borrowed; b != nil {
+		listed, err := s.borrow(ctx, b)
+		if err != nil {
+			return "", err
+		}
+		run, sql = s.RunInstead, listed
+	}
 	d, read := s.applied, s.ReadSchema
 	if d.Mark != nil || len(d.After) > 0 {
 		read = nil

@@ -41,8 +41,9 @@ type Change struct {
 	Validates []Validated     // existing ones whose rows are to be checked
 
 	// Statements with a query.
-	Computed Computed // CREATE and REFRESH MATERIALIZED VIEW: their steps, where the rows have to be collected
-	Filling  *Filling // CREATE TABLE AS, SELECT INTO
+	Computed Computed  // CREATE and REFRESH MATERIALIZED VIEW: their steps, where the rows have to be collected
+	Filling  *Filling  // CREATE TABLE AS, SELECT INTO
+	Borrowed *Borrowed // these and LIKE, with temporary objects
 
 	// Statements outside of a transaction.
 	GlobalIndexes bool   // it makes or drops indexes that need entries on other shards
@@ -56,7 +57,7 @@ type Change struct {
 
 // Rewritten reports whether the shards get other texts than the client's. c may be nil.
 func (c *Change) Rewritten() bool {
-	return c != nil && (c.Instead != "" || c.Computed != nil || c.Filling != nil)
+	return c != nil && (c.Instead != "" || c.Computed != nil || c.Filling != nil || c.Borrowed != nil)
 }
 
 // Unconditional reports whether the proxy would change a table even if the statement itself did not run, as in a branch of a DO block.

@@ -14,8 +14,8 @@ import (
 type Filling struct {
 	Table       topology.TableName // as the statement has it: without a schema, perhaps
 	Create      string
-	Insert      string
-	IfNotExists bool // Create fails all the same
+	Insert      string // "": WITH NO DATA
+	IfNotExists bool   // Create fails all the same
 }
 
 // Placed gives what the client is to be told of the placement of the new table, "" for nothing, or why it cannot have one.
@@ -55,6 +55,9 @@ func (p *Planner) Fill(s *pg.CreateTableAsStmt) {
 	if !made || !filled || !unhidden {
 		p.refuse("the text of this statement cannot be written anew", "Create the table, then fill it with INSERT … SELECT.")
 		return
+	}
+	if s.Into.SkipData {
+		f.Insert = ""
 	}
 	p.Change.Filling = f
 }

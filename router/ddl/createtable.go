@@ -25,6 +25,7 @@ type definition struct {
 
 func (p *Planner) createTable(s *pg.CreateStmt) {
 	d := &definition{name: p.analysis.NewName(s.Relation)}
+	p.borrowLike(s)
 	if s.IfNotExists && p.schema.Tables[d.name] != nil {
 		return // nothing will be made
 	}
