@@ -38,7 +38,9 @@ func (a *reader) expression(n *pg.Node, sc *scope) {
 		a.expressions(v.List.Items, sc)
 	case *pg.Node_AExpr:
 		a.unseenOperator(v.AExpr.Name)
-		a.compared(v.AExpr, sc)
+		if a.compared(v.AExpr, sc); a.comparesCtids(v.AExpr, sc) {
+			return
+		}
 		if a.part != nil || a.relocation != nil || !asksWhetherNew(v.AExpr) { // a row that may move is locked first, which xmax tells
 			a.expression(v.AExpr.Lexpr, sc)
 		}
@@ -46,6 +48,9 @@ func (a *reader) expression(n *pg.Node, sc *scope) {
 	case *pg.Node_BoolExpr:
 		a.expressions(v.BoolExpr.Args, sc)
 	case *pg.Node_TypeCast:
+		if isChecked(n) || namesTable(n) && v.TypeCast.Arg.GetTypeCast() != nil {
+			return
+		}
 		a.expression(v.TypeCast.Arg, sc)
 		a.cast(v.TypeCast)
 	case *pg.Node_ResTarget:
@@ -96,25 +101,31 @@ func (a *reader) computedField(row *pg.ColumnRef, field *pg.Node, sc *scope) {
 	}
 }
 
-// showsPlace reports whether a target of the statement only shows where its row is on its server, or which transaction has written it. So does tableoid as
-// the text of the table's name: its OID is another one on each shard.
+// showsPlace reports whether a target of the statement only shows where its row is on its server, or which transaction has written it.
 func (a *reader) showsPlace(n *pg.Node, sc *scope) bool {
-	if !sc.level.top || a.top == nil || a.part != nil || a.top.Larg != nil || len(a.top.DistinctClause) > 0 || len(a.top.GroupClause) > 0 {
+	if !sc.level.top || a.top == nil || a.part != nil || a.top.Larg != nil {
 		return false
 	}
-	var casts []string
+	column, casts := castsOf(n)
+	if column == "tableoid" {
+		return namesTable(n)
+	}
+	return systemColumns[column] && len(a.top.DistinctClause)+len(a.top.GroupClause) == 0 && (len(casts) == 0 || slices.Equal(casts, []string{"text"}))
+}
+
+// namesTable reports whether n is tableoid::regclass, or the text of that. The OID is another one on each shard, but the name is the same.
+func namesTable(n *pg.Node) bool {
+	column, casts := castsOf(n)
+	return column == "tableoid" && (slices.Equal(casts, []string{"regclass"}) || slices.Equal(casts, []string{"text", "regclass"}))
+}
+
+// castsOf returns the types to which n is cast, the last one first, and the name of the column below the casts, if there is one.
+func castsOf(n *pg.Node) (column string, casts []string) {
 	for c := n.GetTypeCast(); c != nil; c = n.GetTypeCast() {
 		name, _ := typeName(c.TypeName)
 		n, casts = c.Arg, append(casts, name)
 	}
-	fields := sqltree.Names(n.GetColumnRef().GetFields())
-	if len(fields) == 0 || !systemColumns[fields[len(fields)-1]] {
-		return false
-	}
-	if fields[len(fields)-1] == "tableoid" {
-		return slices.Equal(casts, []string{"text", "regclass"})
-	}
-	return len(casts) == 0 || slices.Equal(casts, []string{"text"})
+	return sqltree.Last(sqltree.Names(n.GetColumnRef().GetFields())), casts
 }
 
 // systemColumn notes ctid and the other system columns: their values mean something on the row's own server only.

@@ -82,6 +82,8 @@ func (b *finalStepper) rawColumn(n *pg.Node) (*pg.Node, bool) {
 	case n.GetSubLink() != nil:
 		b.refuse("a sub-query beside an aggregate or a window function")
 		return n, true
+	case namesTable(n) && n.GetTypeCast().Arg.GetColumnRef() != nil: // the name travels, not the OID
+		return b.column(n), true
 	case n.GetColumnRef() != nil:
 		fields := n.GetColumnRef().Fields
 		if fields[len(fields)-1].GetAStar() != nil {

@@ -120,7 +120,7 @@ func (g *gatherer) readable(s protoreflect.Message) bool {
 			ctes[c.Ctename] = true
 		}
 	})
-	sqltree.WalkMessage(s, func(n *pg.Node) {
+	sqltree.Transform(s, func(n *pg.Node) (*pg.Node, bool) {
 		switch v := n.GetNode().(type) {
 		case *pg.Node_LockingClause:
 			ok = ok && g.f.Writes // then it is one of a part, see query
@@ -133,6 +133,7 @@ func (g *gatherer) readable(s protoreflect.Message) bool {
 			table, _ := g.a.table(v.RangeVar)
 			ok = ok && (table != nil || v.RangeVar.Schemaname == "" && ctes[v.RangeVar.Relname])
 		}
+		return n, g.f.Writes && isChecked(n)
 	})
 	return ok
 }

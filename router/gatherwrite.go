@@ -35,7 +35,7 @@ func (a *placer) makeGatherFirst(n *pg.Node) bool {
 	default:
 		return false
 	}
-	if !g.readable(n.ProtoReflect()) {
+	if g.pickByVersion(n, target, where); !g.readable(n.ProtoReflect()) {
 		return false
 	}
 	table, _ := a.writtenTable(target, fires(n))
@@ -57,7 +57,7 @@ func (a *placer) makeGatherFirst(n *pg.Node) bool {
 		}
 		return f.within(n)
 	})
-	if g.why != "" || len(g.f.sources) == 0 || g.picking() > 1 {
+	if g.why != "" || len(g.f.sources) == 0 || g.picking() > 1 || versionsIn(n) > 1 { // only the written table is left to have system columns
 		return false
 	}
 	g.narrow(target)

@@ -23,7 +23,7 @@ type reader struct {
 	insert       keySet            // keys of the rows of a top-level INSERT … VALUES
 	nullKey      *Error            // what a row without its shard key is refused with
 	setting      bool              // its final step sets a sequence
-	rowLocks     string            // the function that takes an advisory lock for each row
+	rowLocks     string            // the function that takes an advisory lock, or notifies, for each row
 	rowPins      bool              // one of them holds its locks past the transaction
 	cursor       string            // of WHERE CURRENT OF
 	timed        bool              // a text is cast to a time
@@ -192,7 +192,11 @@ func (a *reader) plainSelect(s *pg.SelectStmt, outer *scope, env *cteEnv, lv *le
 	a.condition(s.WhereClause, sc, all)
 	a.targets(s.TargetList, sc, &rows)
 	a.expressions(s.DistinctClause, sc)
-	a.expressions(s.GroupClause, sc)
+	for _, n := range s.GroupClause {
+		if !a.showsPlace(n, sc) {
+			a.expression(n, sc)
+		}
+	}
 	a.expression(s.HavingClause, sc)
 	a.expressions(s.WindowClause, sc)
 	return rows, sc
@@ -285,6 +289,9 @@ func (a *reader) star(n *pg.Node, sc *scope, rows *rowset) bool {
 				return true
 			}
 		}
+	}
+	if a.part != nil {
+		a.part.column(c.ColumnRef, sc)
 	}
 	rows.open = true // of an enclosing query
 	return true

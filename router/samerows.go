@@ -1,6 +1,8 @@
 package router
 
 import (
+	"cmp"
+
 	pg "github.com/pganalyze/pg_query_go/v6"
 
 	"shardproxy/router/sqltree"
@@ -19,8 +21,11 @@ func (a *conditionReader) sameRows(s *pg.SubLink) bool {
 	if !isCtid(x) || !isCtid(y) {
 		return false
 	}
-	table := a.rowOf(x)
-	if table == nil || table != a.tableIn(query.FromClause, y) {
+	table, v := a.rowOf(x, a.scope.items), itemOf(query.FromClause, y).GetRangeVar()
+	if table == nil || v == nil {
+		return false
+	}
+	if other, _ := a.table(v); other != table {
 		return false
 	}
 	for _, c := range []*pg.ColumnRef{x, y} {
@@ -30,11 +35,14 @@ func (a *conditionReader) sameRows(s *pg.SubLink) bool {
 	}
 	rows := a.subquery(s, a.scope)
 	key, ok := a.scope.resolve(s.Testexpr)
-	if !ok || !key.removable(a.filtered) || rows.open || rows.columns[0].node == nil || !rows.columns[0].filters {
+	if !ok || !key.removable(a.filtered) || rows.open || rows.columns[0].node == nil {
 		a.ownMeaning("ctid")
 		return true
 	}
-	key.node.follow(rows)
+	if key.node.follow(rows); !rows.columns[0].filters {
+		a.ownMeaning("ctid")
+		return true
+	}
 	rows.columns[0].node.follows = append(rows.columns[0].node.follows, key.node)
 	return true
 }
@@ -44,9 +52,24 @@ func isCtid(c *pg.ColumnRef) bool {
 	return len(fields) > 0 && len(fields) < 3 && fields[len(fields)-1] == "ctid"
 }
 
-// rowOf gives the sharded table whose row a ctid of this query names, nil if it is not certain, or if the table's rows may be in several tables of a shard.
-func (a *conditionReader) rowOf(c *pg.ColumnRef) (table *topology.Table) {
-	for _, it := range a.scope.items {
+// comparesCtids reports whether e compares the ctids of two rows of one sharded table, as statements do that remove duplicates. Such a statement is never
+// gathered. So it runs only if other conditions prove that both rows are on one shard.
+func (a *catalog) comparesCtids(e *pg.A_Expr, sc *scope) bool {
+	x, y := e.Lexpr.GetColumnRef(), e.Rexpr.GetColumnRef()
+	if !isCtid(x) || !isCtid(y) {
+		return false
+	}
+	var items []*item
+	for ; sc != nil; sc = sc.parent {
+		items = append(items, sc.items...)
+	}
+	table := a.rowOf(x, items)
+	return table != nil && table == a.rowOf(y, items)
+}
+
+// rowOf gives the table among items whose row a ctid names. It gives nil unless that is certain, and the table hasOneHeap.
+func (a *catalog) rowOf(c *pg.ColumnRef, items []*item) (table *topology.Table) {
+	for _, it := range items {
 		for _, r := range it.relations {
 			if len(c.Fields) == 2 && !r.called("", c.Fields[0].GetString_().GetSval()) {
 				continue
@@ -57,31 +80,31 @@ func (a *conditionReader) rowOf(c *pg.ColumnRef) (table *topology.Table) {
 			table = r.table
 		}
 	}
-	if table == nil || !table.Kind.ByKey() || table.Problem != "" || table.Partitioned || table.Parent != (topology.TableName{}) || a.hasChildren(table) {
+	if !a.hasOneHeap(table) {
 		return nil
 	}
 	return table
 }
 
-// tableIn gives the table in FROM whose row a ctid names, nil if it is not certain.
-func (a *conditionReader) tableIn(from []*pg.Node, c *pg.ColumnRef) (table *topology.Table) {
-	found := 0
+// hasOneHeap reports whether a table is sharded, and a ctid names at most one of its rows on each shard.
+func (a *catalog) hasOneHeap(table *topology.Table) bool {
+	return table != nil && table.Kind.ByKey() && table.Problem == "" && !table.Partitioned && !a.hasChildren(table)
+}
+
+// itemOf gives the member of FROM to which a column belongs, nil if its name does not tell.
+func itemOf(from []*pg.Node, c *pg.ColumnRef) (item *pg.Node) {
+	found, fields := 0, c.GetFields()
 	var look func(n *pg.Node)
 	look = func(n *pg.Node) {
-		if join := n.GetJoinExpr(); join != nil {
+		if join := n.GetJoinExpr(); join != nil && join.Alias == nil {
 			look(join.Larg)
 			look(join.Rarg)
 			return
 		}
 		v := n.GetRangeVar()
-		name := v.GetRelname()
-		if alias := v.GetAlias(); alias != nil {
-			name = alias.Aliasname
-		}
-		if len(c.Fields) == 1 || v != nil && name == c.Fields[0].GetString_().GetSval() {
-			if found++; v != nil {
-				table, _ = a.table(v)
-			}
+		name := cmp.Or(v.GetAlias().GetAliasname(), v.GetRelname(), n.GetRangeSubselect().GetAlias().GetAliasname())
+		if len(fields) == 1 || len(fields) == 2 && name == fields[0].GetString_().GetSval() {
+			found, item = found+1, n
 		}
 	}
 	for _, n := range from {
@@ -90,5 +113,5 @@ func (a *conditionReader) tableIn(from []*pg.Node, c *pg.ColumnRef) (table *topo
 	if found != 1 {
 		return nil
 	}
-	return table
+	return item
 }

@@ -153,7 +153,7 @@ SELECT ctid, xmin, user_id FROM util
 
 SELECT tableoid::regclass::text, user_id FROM util
 
--- expect: refused
+-- protocol: simple
 SELECT tableoid::regclass, user_id FROM util
 
 -- expect: refused

@@ -45,7 +45,6 @@ UPDATE rg_posts SET votes = votes + 1 WHERE ctid IN (SELECT ctid FROM rg_posts W
 
 SELECT * FROM rg_posts ORDER BY id
 
--- expect: refused
 UPDATE rg_posts SET votes = 0 WHERE ctid IN (SELECT ctid FROM rg_posts ORDER BY id LIMIT 2)
 
 UPDATE rg_posts SET votes = 0 WHERE user_id = 3 AND ctid IN (SELECT ctid FROM rg_posts WHERE user_id = 3 ORDER BY id LIMIT 2)
