@@ -173,24 +173,22 @@ func (a *copyReader) copyTemporary(s *pg.CopyStmt, c *CopyStmt, table *topology.
 	return true
 }
 
-// copyDraws finds the columns for which the rows of COPY … FROM need numbers of sequences.
+// copyDraws finds the columns for which the rows of COPY … FROM need numbers of sequences, or the default of the shard key.
 func (a *copyReader) copyDraws(s *pg.CopyStmt, c *CopyStmt, columns []int) {
 	for i := range c.Table.Columns {
-		switch column := &c.Table.Columns[i]; {
-		case !column.Sequence || slices.Contains(columns, i):
-		case column.Computes != "" && topology.KeyTypeOf(column.Type) == topology.KeyInt: // the data must not have a fraction
-			c.Draws = append(c.Draws, Draw{Verb: DrawComputed, Sequence: "CAST((" + column.Computes + ") AS pg_catalog.int8)"})
-			c.Drawn = append(c.Drawn, i)
-		case column.Computes != "" && (topology.KeyTypeOf(column.Type) == topology.KeyText || !isBinary(s)):
-			c.Draws = append(c.Draws, Draw{Verb: DrawComputed, Sequence: column.Computes})
-			c.Drawn = append(c.Drawn, i)
-		case column.Draws == "":
+		column := &c.Table.Columns[i]
+		d, draws := drawOf(c.Table, i)
+		switch of := topology.KeyTypeOf(column.Type); {
+		case !draws && !column.Sequence || slices.Contains(columns, i):
+			continue
+		case draws && d.Verb == DrawNext:
+		case draws && of == topology.KeyInt: // the data must not have a fraction
+			d.Sequence = "CAST((" + d.Sequence + ") AS pg_catalog.int8)"
+		case !draws || isBinary(s) && of != topology.KeyText && of != topology.KeyUUID:
 			c.Draws, c.Drawn = nil, nil
 			return
-		default:
-			c.Draws = append(c.Draws, Draw{Sequence: column.Draws, Identity: column.Identity})
-			c.Drawn = append(c.Drawn, i)
 		}
+		c.Draws, c.Drawn = append(c.Draws, d), append(c.Drawn, i)
 	}
 	if len(c.Draws) == 0 || a.refusal != a.drawRefusal {
 		return

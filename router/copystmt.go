@@ -22,9 +22,9 @@ type CopyStmt struct {
 	list  int    // where the list of columns begins
 }
 
-// Computes reports whether the rows need defaults that compute with numbers of sequences.
+// Computes reports whether the rows need defaults that a shard has to compute.
 func (c *CopyStmt) Computes() bool {
-	return slices.ContainsFunc(c.Draws, func(d Draw) bool { return d.Verb == DrawComputed })
+	return slices.ContainsFunc(c.Draws, func(d Draw) bool { return d.Verb != DrawNext && d.Sequence != RandomUUID })
 }
 
 // Filled is the text of a COPY of which the shards are given the numbers of sequences too.

@@ -127,7 +127,7 @@ func (a *reader) assignments(list []*pg.Node, sc *scope, w *writeTarget, moves b
 		case moves:
 			a.setsKey(table, assigned(t), sc, w.row.key())
 		case a.sameKey(t.Val, sc, w.row.key()):
-		case a.merging != nil && a.bodies == 0 && t.Val.GetColumnRef() != nil && a.writesKey(table, t.Val, sc):
+		case a.merging != nil && a.bodies == 0 && (a.oneRow || t.Val.GetColumnRef() != nil) && a.writesKey(table, t.Val, sc):
 			a.t.Routing.takesKey = true
 		case !a.writesView || a.bodies == 0 || !a.writesKey(table, t.Val, sc): // an INSTEAD OF trigger often sets all columns
 			a.refuse(changedKey(table))
@@ -191,6 +191,9 @@ func (a *reader) defaulted(table *topology.Table, i int) {
 	switch {
 	case table.Kind.OnFirstShard() && c.Sequence && !a.oneRow:
 		a.drawn = append(a.drawn, c.Draws)
+	case a.bodies == 0 && a.disturbs(c.Computes):
+		a.undrawn = true
+		a.refuse(errCurrentDefault)
 	case a.copying && c.Sequence:
 		a.numbers = append(a.numbers, c.Draws)
 		a.diverge("column " + quoteName(c.Name) + " draws from a sequence")

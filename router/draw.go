@@ -54,6 +54,9 @@ type Draw struct {
 	Called   bool   // DrawSet: the next number is the one behind Value
 }
 
+// RandomUUID is the only default that the proxy computes itself.
+const RandomUUID = "gen_random_uuid()"
+
 // Drawing lists the numbers that a statement takes from sequences, each exactly once, and their places in its text. The statement is a Reject
 // until the numbers stand in its text.
 type Drawing struct {
@@ -105,7 +108,8 @@ func (a *numbering) attachDrawing() {
 	if len(a.drawing.edits) == 0 || a.refusal == nil || a.refusal != a.drawRefusal || a.undrawn || a.t.Kind != Reject {
 		return
 	}
-	if len(a.t.Effects.Reservations) > 0 && slices.ContainsFunc(a.drawing.Draws, func(d Draw) bool { return d.Verb == DrawCurrent || d.Verb == DrawLast }) {
+	reads := func(d Draw) bool { return d.Verb == DrawCurrent || d.Verb == DrawLast || readsNumber(d.Sequence) }
+	if len(a.t.Effects.Reservations) > 0 && slices.ContainsFunc(a.drawing.Draws, reads) {
 		return // a function of the statement may draw before
 	}
 	slices.SortStableFunc(a.drawing.edits, func(x, y drawEdit) int { return x.start - y.start })

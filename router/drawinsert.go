@@ -25,6 +25,29 @@ func drawOf(table *topology.Table, i int) (d Draw, ok bool) {
 	return Draw{}, false
 }
 
+// disturbs reports whether the statement's own calls may change what a default reads by currval or lastval. The proxy does not make them row by row with the defaults.
+func (a *numbering) disturbs(computed string) bool {
+	if !readsNumber(computed) {
+		return false
+	}
+	for f := range a.calls {
+		if name := builtinOperator(f.Funcname); name == "nextval" || name == "setval" {
+			return true
+		}
+	}
+	return false
+}
+
+// readsNumber reports whether a default uses a number that it does not draw itself.
+func readsNumber(computed string) bool {
+	return !strings.Contains(computed, "nextval(") && (strings.Contains(computed, "currval(") || strings.Contains(computed, "lastval("))
+}
+
+var errCurrentDefault = &Error{
+	Code: codeNotSupported, Message: "a default with currval() or lastval() is not supported beside nextval() or setval()",
+	Hint: "Leave nextval() to the default of its column, or give both values in the statement.",
+}
+
 // draws reports whether a new row of table may need a number of a sequence, or a default for its shard key.
 func draws(table *topology.Table) bool {
 	return table.KeyDefault != "" || slices.ContainsFunc(table.Columns, func(c topology.Column) bool { return c.Sequence })

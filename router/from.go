@@ -80,7 +80,7 @@ func (a *reader) functionItem(f *pg.RangeFunction, sc *scope) *item {
 	return named(rowset{columns: columns, open: !known}, f.Alias, "")
 }
 
-// functionColumns gives the columns of functions in FROM, where the text tells them: a list of definitions, or what generate_series and unnest give.
+// functionColumns gives the columns of functions in FROM, where the text tells them: a list of definitions, or what generate_series, unnest and jsonElements give.
 func (a *reader) functionColumns(f *pg.RangeFunction) (columns []output, known bool) {
 	for _, n := range f.Coldeflist {
 		columns = append(columns, output{name: n.GetColumnDef().GetColname()})
@@ -94,6 +94,8 @@ func (a *reader) functionColumns(f *pg.RangeFunction) (columns []output, known b
 		switch {
 		case name == "generate_series":
 			columns = append(columns, output{name: name})
+		case jsonElements[name]:
+			columns = append(columns, output{name: "value"})
 		case name == "unnest" && !slices.ContainsFunc(call.Args, func(arg *pg.Node) bool { return !scalars(arg) }):
 			for _, array := range call.Args { // each is a function of its own, and the shorter ones end with NULLs
 				columns = append(columns, output{name: name, node: a.elementsNode(array), nulled: true})
@@ -102,7 +104,7 @@ func (a *reader) functionColumns(f *pg.RangeFunction) (columns []output, known b
 			return nil, false
 		}
 	}
-	if len(columns) == 1 && f.Alias != nil {
+	if len(columns) == 1 && f.Alias != nil && columns[0].name != "value" { // an OUT parameter keeps its name
 		columns[0].name = f.Alias.Aliasname
 	}
 	if f.Ordinality {
@@ -110,6 +112,8 @@ func (a *reader) functionColumns(f *pg.RangeFunction) (columns []output, known b
 	}
 	return columns, true
 }
+
+var jsonElements = wordSet("json_array_elements jsonb_array_elements json_array_elements_text jsonb_array_elements_text")
 
 // elementsNode makes a column of the elements of a constant array that is cast to its type, as unnest gives them. It is nil for any other array.
 func (a *reader) elementsNode(array *pg.Node) *node {

@@ -248,15 +248,13 @@ func (a *callReader) special() bool {
 		a.setting = true
 	case sequenceFunctions[name]:
 		a.sequenceCall(f, name)
+	case name == "pg_notify" && a.bodies > 0:
+		a.first(name)
 	case name == "pg_notify":
-		a.first(name)
-	case (strings.HasPrefix(name, "pg_advisory_") || strings.HasPrefix(name, "pg_try_advisory_")) && a.top != nil && a.part == nil && len(a.sharded) > 0 && !a.env.Bound:
-		a.rowLocks = name
-		a.rowPins = a.rowPins || !strings.Contains(name, "_xact_")
-		a.alone("function " + name + " runs on the first shard")
+		a.onFirstShard(false)
+		a.t.Effects.Notifies = true
 	case strings.HasPrefix(name, "pg_advisory_") || strings.HasPrefix(name, "pg_try_advisory_"):
-		a.first(name)
-		a.t.State.Pin = a.t.State.Pin || !strings.Contains(name, "_xact_")
+		a.onFirstShard(!strings.Contains(name, "_xact_"))
 	case name == "setseed":
 		a.t.State.Pin, a.t.Traits.Write = true, true
 	case administrative[name] || strings.HasPrefix(name, "pg_wal_replay_") || strings.HasPrefix(name, "pg_stat_reset"):
@@ -277,6 +275,17 @@ func (a *callReader) special() bool {
 		return false
 	}
 	return true
+}
+
+// onFirstShard reads a call by which sessions meet. A query of sharded tables makes it in its final step. pins says that the effect outlasts the transaction.
+func (a *callReader) onFirstShard(pins bool) {
+	if a.top == nil || a.part != nil || len(a.sharded) == 0 || a.env.Bound {
+		a.first(a.name)
+		a.t.State.Pin = a.t.State.Pin || pins
+		return
+	}
+	a.rowLocks, a.rowPins = a.name, a.rowPins || pins
+	a.alone("function " + a.name + " runs on the first shard")
 }
 
 // setConfig reads set_config(name, value, local) as the SET that it is.

@@ -87,8 +87,11 @@ func (a *placer) placeReservations() {
 	}
 }
 
-// placeRowLocks makes the first shard take the advisory locks, over the rows that are gathered there: all sessions meet on it.
+// placeRowLocks makes the first shard take the advisory locks or notify, over the rows that are gathered there: all sessions meet on it.
 func (a *placer) placeRowLocks() {
+	if a.t.Kind == Keyed && a.t.gathersApart() { // the scans keep the keys
+		a.t.Kind, a.t.Routing.keys = Scatter, nil
+	}
 	if a.t.Kind != Scatter || a.t.across.gather == nil {
 		a.refuse(&Error{
 			Code: codeNotSupported, Message: "function " + a.rowLocks + " runs on the first shard, the rest of the statement does not",
@@ -184,7 +187,7 @@ func (a *placer) placeSharded(rows rowset) {
 	}
 	a.findByIndex(reach)
 	free := a.groups(reach)
-	several := free != nil || len(a.t.Routing.keys) != 1 || a.t.Routing.keys[0].many()
+	several := free != nil || len(a.t.Routing.keys) != 1 || a.t.Routing.keys[0].many() || a.rowLocks != ""
 	if several {
 		rows = a.planFinalStep(rows, reach)
 	}
@@ -425,6 +428,9 @@ func (a *placer) advice() string {
 	r := a.sharded[0]
 	if r.within != "" {
 		return "Give " + r.within + " an argument with the shard key, and a condition such as " + keyOf(r) + " = … on it. Or send its query by itself."
+	}
+	if a.itself && strings.HasPrefix(a.single, "column ctid ") {
+		return "Use the primary key, or ctid IN (SELECT ctid FROM the same table …). Compare two ctids only in a join by " + keyOf(r) + "."
 	}
 	if a.locks && a.top != nil && a.top.LimitCount != nil && failsLocked(a.top) {
 		return "Leave NOWAIT out, or add a condition on the primary key, or on the shard key, such as " + keyOf(r) + " = …"

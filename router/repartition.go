@@ -300,7 +300,9 @@ func (a *repartitioner) feedRow(f *Repartition, one *pg.InsertStmt, width int) *
 	b.oneRow = true
 	b.statement(n)
 	if d := b.t.Refusal.Draws; d != nil {
-		f.Draws = d.Draws
+		if f.Draws = d.Draws; slices.ContainsFunc(f.Draws, func(d Draw) bool { return a.disturbs(d.Sequence) }) {
+			return errCurrentDefault
+		}
 		if numbers := f.From.Planned.Template.Effects.Numbers; slices.ContainsFunc(f.Draws, func(d Draw) bool { return slices.Contains(numbers, d.Sequence) }) {
 			return noRepartition("its query draws from the sequence of a column too", hintByRow)
 		}

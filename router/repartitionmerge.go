@@ -11,17 +11,16 @@ import (
 	"shardproxy/topology"
 )
 
-// merging is a MERGE into a sharded table by its shard key: each row of the source can only meet rows of one shard. For a reference table all shards get all
-// rows.
+// merging is a MERGE whose source can be repartitioned. For a reference table all shards get all rows.
 type merging struct {
 	table   *topology.Table
 	source  string // the name by which its columns are qualified
 	columns []output
-	by      int            // the one that is compared with the shard key; -1: the table has none
+	by      int            // the one that is compared with the shard key; -1: none is
 	unique  map[string]int // in place of by: those that are compared with the columns of a global index, by the names of these
 }
 
-// mergingBy gives the merging of a MERGE, nil where it does not compare the shard key, or only columns, with columns of the source. The items of sc are the
+// mergingBy gives the merging of a MERGE, nil where the columns of its source are not known. The items of sc are the
 // target and the source.
 func mergingBy(s *pg.MergeStmt, sc *scope, table *topology.Table) *merging {
 	source := sc.items[1]
@@ -47,10 +46,7 @@ func mergingBy(s *pg.MergeStmt, sc *scope, table *topology.Table) *merging {
 			}
 		}
 	}
-	if unique := comparedColumns(s, sc); unique != nil {
-		return &merging{table: table, source: source.relations[0].name, columns: source.columns, by: -1, unique: unique}
-	}
-	return nil
+	return &merging{table: table, source: source.relations[0].name, columns: source.columns, by: -1, unique: comparedColumns(s, sc)}
 }
 
 // planMergeRepartition gives a MERGE a Repartition where it would be refused without one: the rows of its source go to the shards that own their keys.
@@ -82,17 +78,19 @@ func (a *repartitioner) makeMergeRepartition(s *pg.MergeStmt) (*Repartition, *Er
 	if a.merging.number(f, s); len(f.Draws) > 0 && a.merging.whole(s) {
 		return nil, noRepartition("it uses the whole row of its source beside numbers from sequences", "Name the columns of the source.")
 	}
+	if slices.ContainsFunc(f.Draws, func(d Draw) bool { return a.disturbs(d.Sequence) }) {
+		return nil, errCurrentDefault
+	}
 	source := selectOf("SELECT * FROM t")
 	source.FromClause = []*pg.Node{proto.Clone(s.SourceRelation).(*pg.Node)}
 	if _, _, refused := a.feedQuery(f, source, 0); refused != nil {
 		return nil, refused
 	}
-	one := a.mergeOne
-	if a.merging.unique != nil {
-		one = a.mergeUnique
-	}
-	if refused := one(f, s); refused != nil {
-		return nil, refused
+	switch m := a.merging; {
+	case (m.by >= 0 || m.table.Kind.Replicated()) && a.mergeOne(f, s) == nil:
+	case m.unique != nil && a.mergeUnique(f, s) == nil:
+	case !a.mergeLocated(f, s, source):
+		return nil, noRepartition("more than its key decides what is done with it", hintByRow)
 	}
 	s = a.merging.from(s, selectOf(fmt.Sprintf("SELECT "+targetsMark+" FROM "+sourceMark+" AS "+rowsAlias, 0, 0)))
 	f.Params = renumber(s)

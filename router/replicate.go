@@ -25,6 +25,9 @@ type Replicate struct {
 // client.
 func (a *placer) replay(n *pg.Node) (hint string) {
 	const give = "Give the values in the statement."
+	if n.GetMergeStmt() != nil {
+		return "Use INSERT … ON CONFLICT, UPDATE or DELETE in place of MERGE."
+	}
 	target, set := writes(n)
 	if target == nil {
 		return give

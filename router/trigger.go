@@ -65,8 +65,20 @@ func fires(n *pg.Node) topology.TriggerEvents {
 		return topology.OnUpdate
 	case *pg.Node_DeleteStmt:
 		return topology.OnDelete
+	case *pg.Node_MergeStmt:
+		var events topology.TriggerEvents
+		for _, w := range v.MergeStmt.MergeWhenClauses {
+			events |= eventOfAction[w.GetMergeWhenClause().CommandType]
+		}
+		if v.MergeStmt.WithClause == nil { // which may write, too
+			return events
+		}
 	}
 	return topology.OnInsert | topology.OnUpdate | topology.OnDelete
+}
+
+var eventOfAction = map[pg.CmdType]topology.TriggerEvents{
+	pg.CmdType_CMD_INSERT: topology.OnInsert, pg.CmdType_CMD_UPDATE: topology.OnUpdate, pg.CmdType_CMD_DELETE: topology.OnDelete,
 }
 
 // acts reports whether statement n, which writes a table, changes rows of other tables through foreign keys and so fires their triggers.

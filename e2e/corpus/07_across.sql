@@ -86,7 +86,6 @@ INSERT INTO acr VALUES (77, 1, 1, 'x') ON CONFLICT (user_id) DO UPDATE SET user_
 
 INSERT INTO acr VALUES (77, (SELECT count(*) FROM acr), 1, 'x')
 
--- expect: refused
 -- from: 15
 MERGE INTO acr a USING acr_other o ON o.v = a.v WHEN MATCHED THEN DELETE
 

@@ -63,7 +63,6 @@ MERGE INTO mi USING (VALUES (3, 1), (4, 2)) AS s (id, n) ON s.id = mi.user_id WH
 -- from: 15
 MERGE INTO mi USING (VALUES (3, 1), (4, 2)) AS s (id, n) ON s.id = mi.user_id WHEN MATCHED THEN UPDATE SET user_id = s.n + 1000
 
--- expect: refused
 -- from: 15
 MERGE INTO mi USING mi_new s ON mi.user_id = s.user_id WHEN NOT MATCHED THEN INSERT (user_id) VALUES (s.user_id + 100)
 
@@ -71,7 +70,6 @@ MERGE INTO mi USING mi_new s ON mi.user_id = s.user_id WHEN NOT MATCHED THEN INS
 -- from: 15
 MERGE INTO mi u USING mi_kind s ON u.user_id = s.n AND s.ctid IS NOT NULL WHEN MATCHED THEN DO NOTHING WHEN NOT MATCHED THEN INSERT (user_id) VALUES (s.n)
 
--- expect: refused
 -- from: 15
 MERGE INTO mi u USING mi_new s ON u.n = s.n WHEN MATCHED THEN DELETE
 

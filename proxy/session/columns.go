@@ -27,7 +27,9 @@ func (s *answers) typedColumns(l *lane, fields []wire.Field) (columns []router.C
 	for i, f := range fields {
 		of := types[f.Type]
 		if of.pseudo || of.name == "" {
-			return nil, nil, router.NotCombinable("a column of type " + of.name + " cannot be read again from its text")
+			refused := router.NotCombinable("a column of type " + of.name + " cannot be read again from its text")
+			refused.Hint = "Cast the value to text or to a named type, or add a condition on the shard key."
+			return nil, nil, refused
 		}
 		columns[i] = router.Column{Name: f.Name, OID: f.Type, Type: of.name}
 		if of.collated {

@@ -184,7 +184,7 @@ func (s *sequences) lastOfTemporary() (int64, error) {
 // defaultOf gives the value of a default expression. It uses no row, but may depend on the session's settings, so a
 // shard evaluates it. Only a random uuid is made here.
 func (s *sequences) defaultOf(ctx context.Context, expression string) (string, error) {
-	if expression == "gen_random_uuid()" {
+	if expression == router.RandomUUID {
 		var id [16]byte
 		_, _ = rand.Read(id[:]) // never fails
 		id[6], id[8] = id[6]&0x0f|0x40, id[8]&0x3f|0x80

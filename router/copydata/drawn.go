@@ -2,6 +2,7 @@ package copydata
 
 import (
 	"encoding/binary"
+	"encoding/hex"
 	"fmt"
 	"strconv"
 	"strings"
@@ -32,6 +33,8 @@ func (c *Layout) AppendDrawn(dst, row []byte, numbers []string) (to []byte, hash
 			dst = append(dst, 0xff, 0xff, 0xff, 0xff)
 		case topology.KeyTypeOf(of) == topology.KeyText:
 			dst = append(binary.BigEndian.AppendUint32(dst, uint32(len(number))), number...)
+		case topology.KeyTypeOf(of) == topology.KeyUUID:
+			dst, _ = hex.AppendDecode(append(dst, 0, 0, 0, 16), []byte(strings.ReplaceAll(number, "-", "")))
 		case of == shardkey.OIDInt2 && int64(int16(n)) == n:
 			dst = binary.BigEndian.AppendUint16(append(dst, 0, 0, 0, 2), uint16(n))
 		case of == shardkey.OIDInt4 && int64(int32(n)) == n:

@@ -28,7 +28,7 @@ func columnsSQL(some bool) string {
 		       WHEN strpos(e.tree, (SELECT ':funcid ' || 'nextval'::regproc::oid || ' ')) > 0 THEN 'z' WHEN e.tree IS NOT NULL THEN (
 				SELECT max(CASE
 					WHEN m.kind IN ('funcid', 'opno') THEN coalesce((
-						SELECT CASE WHEN ` + drawing("p") + ` OR p.oid >= 16384 AND EXISTS (
+						SELECT CASE WHEN p.oid < 16384 AND p.proname IN ('currval', 'lastval') OR ` + drawing("p") + ` OR p.oid >= 16384 AND EXISTS (
 							SELECT FROM pg_proc q WHERE q.oid >= 16384 AND strpos(CASE WHEN p.prokind IN ('f', 'p') THEN pg_get_functiondef(p.oid) END, q.proname) > 0 AND ` + drawing("q") + `) THEN 'z' ELSE p.provolatile::text END FROM pg_proc p
 						WHERE p.oid = CASE m.kind WHEN 'funcid' THEN m.called ELSE (SELECT o.oprcode FROM pg_operator o WHERE o.oid = m.called) END), 'v')
 					WHEN m.kind IN ('CONST', 'FUNCEXPR', 'OPEXPR', 'DISTINCTEXPR', 'NULLIFEXPR', 'SCALARARRAYOPEXPR', 'BOOLEXPR',
