@@ -44,7 +44,7 @@ func TestGain(t *testing.T) {
 }
 
 func TestMixesAddUp(t *testing.T) {
-	for _, w := range []workload{&music{}, &miniflux{}, &social{}, &gitea{}, &oscar{}, &wger{}, &todo{}, &iHateMoney{}, &atuin{}} {
+	for _, w := range []workload{&music{}, &miniflux{}, &social{}, &gitea{}, &oscar{}, &wger{}, &todo{}, &iHateMoney{}, &atuin{}, &postGraphile{}} {
 		sum := 0
 		for _, r := range w.mix() {
 			sum += r.percent

@@ -56,7 +56,7 @@ func main() {
 func parseOptions(args []string) (o options, err error) {
 	flags := flag.NewFlagSet("gain", flag.ContinueOnError)
 	flags.StringVar(&o.docs, "docs", "", "folder of figures.md and gain.svg, which are written; the table is always printed")
-	names := flags.String("apps", "music,miniflux,social,gitea,oscar,django-todo", "applications to run")
+	names := flags.String("apps", "music,miniflux,social,gitea,oscar,django-todo,postgraphile", "applications to run")
 	sizes := flags.String("shards", "4,16,64", "sizes of the cluster")
 	flags.IntVar(&o.users, "users", 8, "users for each shard")
 	flags.IntVar(&o.requests, "requests", 8, "requests of each user")
@@ -84,6 +84,7 @@ func parseOptions(args []string) (o options, err error) {
 		{"Gitea", installGitea},
 		{"Oscar", installOscar},
 		{"django-todo", installTodo},
+		{"PostGraphile", installPostGraphile},
 		{"IHateMoney", installIHateMoney},
 		{"wger", installWger},
 		{"Atuin", installAtuin},
