@@ -26,7 +26,7 @@ func (k *kit) indexes() string {
 	return strings.Join(all, " ")
 }
 
-// TestIndexConcurrently lets CREATE INDEX CONCURRENTLY fail on one shard. Sent again, it goes on where it has failed, and only there.
+// TestIndexConcurrently lets CREATE INDEX CONCURRENTLY fail on one shard. The index is then invalid on all. Sent again, it keeps the indexes that are valid.
 func TestIndexConcurrently(t *testing.T) {
 	k := filled(t, 3)
 	c := k.connect()
@@ -40,24 +40,24 @@ func TestIndexConcurrently(t *testing.T) {
 	c.want("UPDATE t SET v = '' WHERE user_id = "+empty, "C:UPDATE 1 Z:I")
 	const create = `CREATE INDEX CONCURRENTLY "Part" ON t ((1 / length(v))) WHERE v <> 'none'`
 	c.wantDetail(create, "22012", "Failed on: s2. Done on: s1, s3.")
-	indexes("Part Part! Part")
-	before := k.ask(0, `SELECT '"Part"'::regclass::oid`)[0]
+	indexes("Part! Part! Part!")
 	c.wantDetail(create, "22012", "Failed on: s2. Done on: s1, s3.") // there is no second one, such as "Part1"
 	c.want(`CREATE INDEX CONCURRENTLY "Part" ON t ((1 / length(v)))`, "E:42P07 Z:I")
 	c.want(`CREATE UNIQUE INDEX CONCURRENTLY IF NOT EXISTS "Part" ON public.t (user_id, v)`, "E:42P07 Z:I")
-	indexes("Part Part! Part")
+	indexes("Part! Part! Part!")
 
 	c.want("UPDATE t SET v = 'x' WHERE user_id = "+empty, "C:UPDATE 1 Z:I")
 	c.want(create, "C:CREATE INDEX Z:I")
 	indexes("Part Part Part")
-	if after := k.ask(0, `SELECT '"Part"'::regclass::oid`)[0]; after != before {
-		t.Error("an index that was valid has been built again")
-	}
+	before := k.ask(0, `SELECT '"Part"'::regclass::oid`)[0]
 	c.want(create, "E:42P07 Z:I") // as PostgreSQL
 	c.want(strings.Replace(create, "CONCURRENTLY", "CONCURRENTLY IF NOT EXISTS", 1), "N:42P07 C:CREATE INDEX Z:I")
 
 	k.ask(1, `DROP INDEX "Part"; SELECT 1`)
 	c.want(strings.Replace(create, " ON t ", " ON public.t ", 1), "C:CREATE INDEX Z:I")
+	if after := k.ask(0, `SELECT '"Part"'::regclass::oid`)[0]; after != before {
+		t.Error("an index that was valid has been built again")
+	}
 	k.ask(0, `DROP INDEX "Part"; SELECT 1`)
 	c.want(`DROP INDEX CONCURRENTLY public."Part"`, "C:DROP INDEX Z:I")
 	indexes("  ")

@@ -51,6 +51,7 @@ func (s *change) bare(ctx context.Context) error {
 		}
 	}
 	if r.first != nil {
+		r.invalidate(ctx)
 		return s.followBare(ctx, r.report())
 	}
 	if err := s.followBare(ctx, nil); err != nil {
@@ -68,6 +69,7 @@ type bareRun struct {
 	done, failed, left []topology.ShardID // the shards where it has succeeded, has failed, or was not tried
 	first              *wire.Error        // the first error of a shard
 	tag                string
+	invalid            []topology.TableName // the index, if a failed CREATE has left it invalid on a shard
 }
 
 // everywhere reports whether all shards have done CREATE or DROP INDEX CONCURRENTLY before. It is false if a shard does
@@ -88,6 +90,7 @@ func (r *bareRun) everywhere(ctx context.Context, shards []topology.ShardID) (bo
 
 // foundIndex is an index as a shard has it.
 type foundIndex struct {
+	schema           string
 	name, definition string // SQL
 	valid, atWork    bool   // atWork: a session is building the index
 }
@@ -100,12 +103,13 @@ func (r *bareRun) find(ctx context.Context, shard topology.ShardID) (*foundIndex
 			" AND x.relnamespace = (SELECT t.relnamespace FROM pg_catalog.pg_class t WHERE t.oid = pg_catalog.to_regclass(" + backend.Literal(r.index.Table) + "))"
 	}
 	rows, err := r.s.Query(ctx, shard, "SELECT i.indexrelid::pg_catalog.regclass, pg_catalog.pg_get_indexdef(i.indexrelid), i.indisvalid,"+
-		" EXISTS (SELECT FROM pg_catalog.pg_stat_progress_create_index p WHERE p.index_relid = i.indexrelid)"+
+		" EXISTS (SELECT FROM pg_catalog.pg_stat_progress_create_index p WHERE p.index_relid = i.indexrelid),"+
+		" (SELECT n.nspname FROM pg_catalog.pg_namespace n WHERE n.oid = x.relnamespace)"+
 		" FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class x ON x.oid = i.indexrelid WHERE "+which)
 	if err != nil || len(rows) == 0 {
 		return nil, err
 	}
-	return &foundIndex{name: rows[0][0], definition: definition(rows[0][1]), valid: rows[0][2] == "t", atWork: rows[0][3] == "t"}, nil
+	return &foundIndex{schema: rows[0][4], name: rows[0][0], definition: definition(rows[0][1]), valid: rows[0][2] == "t", atWork: rows[0][3] == "t"}, nil
 }
 
 // on runs the statement on one shard, unless the shard has done it before.
@@ -119,8 +123,25 @@ func (r *bareRun) on(ctx context.Context, shard topology.ShardID) error {
 	tag, err := r.s.Alone(ctx, shard, r.s.sql)
 	if err == nil {
 		r.tag = tag
+	} else if r.index != nil && r.index.Verb == ddl.CreateIndex && errors.As(err, new(interface{ Reported() *wire.Error })) { // the shard still answers
+		if found, _ := r.find(ctx, shard); found != nil && !found.valid && !found.atWork {
+			r.invalid = []topology.TableName{{Schema: found.schema, Name: r.index.Name}}
+		}
 	}
 	return err
+}
+
+// invalidate makes an index invalid on all shards if its build has failed on one. Migration tools decide by indisvalid, and any shard may answer them.
+func (r *bareRun) invalidate(ctx context.Context) {
+	if r.invalid == nil || len(r.done) == 0 {
+		return
+	}
+	r.s.Release()
+	ctx, end := r.s.UntilCanceled(ctx)
+	defer end()
+	if r.s.State().Cluster.Uniques().Invalidate(ctx, r.invalid) != nil {
+		r.invalid = nil // the error of the statement then says that the shards differ
+	}
 }
 
 // resume removes what an earlier, failed run of the same statement has left on a shard. done means that the earlier run
@@ -186,6 +207,9 @@ func (r *bareRun) report() error {
 	e.Detail = strings.TrimSpace(fmt.Sprintf("%s\nFailed on: %s. Done on: %s.", e.Detail, r.s.State().Map.NamesOf(r.failed), r.s.State().Map.NamesOf(r.done)))
 	if len(r.left) > 0 {
 		e.Detail += " Not tried on: " + r.s.State().Map.NamesOf(r.left) + "."
+	}
+	if r.invalid != nil {
+		return e.WithHint("The index is invalid. Remove the cause and send the statement again, or drop the index.")
 	}
 	e.Hint = "The shards differ now. Remove the cause and send the statement again"
 	if r.index != nil && r.index.Verb != ddl.Reindex {
