@@ -37,3 +37,32 @@ func TestEventTriggers(t *testing.T) {
 	c.want("ROLLBACK; DROP EVENT TRIGGER e", "C:ROLLBACK C:DROP EVENT TRIGGER Z:I")
 	c.want("SELECT count(*) FROM r", "T D:0 C:SELECT 1 Z:I")
 }
+
+// TestEventTriggerNotifies: an API server hears once of each change of the schema.
+func TestEventTriggerNotifies(t *testing.T) {
+	k := newKit(t)
+	c, listener := k.connect(), k.connect()
+	c.want(`CREATE FUNCTION tell() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN
+IF tg_tag <> 'CREATE SCHEMA' THEN NOTIFY api, 'reload'; END IF; END $$`, "C:CREATE FUNCTION Z:I")
+	c.want("CREATE EVENT TRIGGER e ON ddl_command_end EXECUTE FUNCTION tell()", "C:CREATE EVENT TRIGGER Z:I")
+	listener.want("LISTEN api", "C:LISTEN Z:I")
+	c.want("CREATE TABLE watched (user_id int PRIMARY KEY)", "C:CREATE TABLE Z:I")
+	c.want("NOTIFY api, 'end'", "C:NOTIFY Z:I")
+	if got := listener.answer("A") + " " + listener.answer("A"); got != "A:reload A:end" {
+		t.Errorf("notifications: %s, want A:reload A:end", got)
+	}
+	for range kitShards {
+		k.connect().want("SELECT evtenabled FROM pg_event_trigger", "T D:O C:SELECT 1 Z:I")
+	}
+
+	k.ask(1, "ALTER EVENT TRIGGER e ENABLE; SELECT 1")
+	c.want("DROP TABLE watched", "E:0A000 Z:I")
+	c.want("ALTER EVENT TRIGGER e ENABLE", "C:ALTER EVENT TRIGGER Z:I")
+	c.want("DROP TABLE watched", "C:DROP TABLE Z:I")
+
+	// The other shards would lack the privilege.
+	c.want(`CREATE FUNCTION share() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN GRANT SELECT ON r TO PUBLIC; NOTIFY api; END'`, "C:CREATE FUNCTION Z:I")
+	c.want("CREATE EVENT TRIGGER f ON ddl_command_end WHEN TAG IN ('COMMENT') EXECUTE FUNCTION share()", "C:CREATE EVENT TRIGGER Z:I")
+	c.want("COMMENT ON TABLE r IS 'x'", "E:0A000 Z:I")
+	c.want("DROP EVENT TRIGGER e, f", "C:DROP EVENT TRIGGER Z:I")
+}

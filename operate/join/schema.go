@@ -53,6 +53,9 @@ func (a *addition) makeSchema(ctx context.Context) error {
 			return err
 		}
 	}
+	if _, err := a.new.query(ctx, topology.DisableNotifyingSQL); err != nil {
+		return failed("event triggers that notify cannot be disabled on the new shard", err)
+	}
 	a.note("it has the schema of shard %s", a.old.name)
 	if err := fence.Install(ctx, a.new.query, owns, fence.Tables(a.schema)); err != nil {
 		return failed("the new shard cannot be fenced", err)

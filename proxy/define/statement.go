@@ -85,6 +85,14 @@ func (s *change) define(ctx context.Context, run onAll, sql string) (string, err
 	if err == nil {
 		err = s.KeysError(s.OnShards(d.After...))
 	}
+	if err == nil && d.EventTrigger {
+		err = s.OnEach(func(shard topology.ShardID) string {
+			if shard == 0 {
+				return ""
+			}
+			return topology.DisableNotifyingSQL
+		})
+	}
 	switch {
 	case err != nil || read != nil:
 	case d.Mark != nil:

@@ -61,6 +61,9 @@ func (s *control) commitTwoPhase(ctx context.Context, writers []*lane) error {
 	}
 	commit.Counted = commit.Secret != nil && s.cluster.Snapshot().Schema.Levels.Installed >= topology.LevelCuts
 	commit.Defines = s.tx.schemaChanged
+	if commit.Defines && first.shard == firstShard && len(s.currentSchema().EventFunctions()) > 0 {
+		commit.Notifies = true
+	}
 	s.useAdvance(&commit, first, others)
 	defer func() {
 		if slices.Contains(s.lanes, first) {

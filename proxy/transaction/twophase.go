@@ -242,6 +242,9 @@ func (t *TwoPhase) prepare(lanes []Lane) (prepared []Lane, err error) {
 			a.Err = ErrRolledBack(l.Shard())
 		case a.Refusal != nil && a.Refusal.Code == wire.CodeObjectNotInPrerequisite:
 			a.Refusal.Hint = "A transaction over several shards needs max_prepared_transactions above 0 on each of them."
+		case a.Refusal != nil && t.Defines && a.Refusal.Code == wire.CodeFeatureNotSupported && strings.Contains(a.Refusal.Message, "NOTIFY"):
+			a.Refusal.Hint = "An event trigger may notify on the first shard only. If its function does nothing else, send ALTER EVENT TRIGGER … ENABLE through the proxy, " +
+				"or disable it on the other shards."
 		case a.Lost: // the transaction may be prepared there, and keeps its locks until it is ended
 			l.LeaveOver("ROLLBACK PREPARED " + t.nameOn(l))
 		}

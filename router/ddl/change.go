@@ -31,6 +31,7 @@ type Change struct {
 	Times     *TimeDefaults      // defaults that would differ between shards
 	FillsIDs  *topology.Table    // SET (shardproxy.id_entries = on): After lets this table have entries for its ids, which are still to be written
 
+	EventTrigger     bool // it may enable an event trigger
 	ResetsSequences  bool // it may drop, restart, alter or rename sequences
 	AddsPlainColumns bool // it only adds columns, with no more than a default and NOT NULL, and the rows stay where they are
 

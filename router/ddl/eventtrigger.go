@@ -26,6 +26,7 @@ func (p *Planner) EventTriggers(n *pg.Node) {
 	refuse := func(function, hint string) {
 		p.refuse("event trigger function "+quoteName(function)+" writes rows, and would run on every shard", hint)
 	}
+	p.Change.EventTrigger = n.GetCreateEventTrigStmt() != nil || n.GetAlterEventTrigStmt() != nil
 	if s := n.GetCreateEventTrigStmt(); s != nil {
 		if name := sqltree.Last(sqltree.Names(s.Funcname)); p.writesRows(name, map[string]bool{}) {
 			refuse(name, "To record DDL, set log_statement = 'ddl' on the first shard, or let the migration tool write its own table.")
@@ -36,8 +37,8 @@ func (p *Planner) EventTriggers(n *pg.Node) {
 	if removes || !IsDefinition(n) || n.GetTruncateStmt() != nil || p.Change.Roles || p.Change.Database != "" {
 		return
 	}
-	for _, name := range p.schema.Implicit {
-		if slices.ContainsFunc(p.schema.Functions[name].Routines, func(r topology.Routine) bool { return r.Event }) && p.writesRows(name, map[string]bool{}) {
+	for _, name := range p.schema.EventFunctions() {
+		if p.writesRows(name, map[string]bool{}) {
 			refuse(name, "Drop the event trigger, or run ALTER EVENT TRIGGER … DISABLE.")
 		}
 	}

@@ -1,5 +1,7 @@
 package fingerprint
 
+import "shardproxy/topology"
+
 // codeKinds are functions, and what is made of them; and types.
 var codeKinds = []objectKind{
 	{
@@ -97,7 +99,7 @@ var codeKinds = []objectKind{
 		aspects: []aspect{
 			{sql: "e.evtevent", word: "event"},
 			{sql: "e.evtfoid::regprocedure", word: "function"},
-			{sql: "e.evtenabled", values: enabledWords},
+			{sql: "CASE WHEN " + topology.OnlyNotifiesSQL + " THEN 'O' ELSE e.evtenabled END", values: enabledWords},
 			{sql: "(SELECT string_agg(g, ', ' ORDER BY g) FROM unnest(e.evttags) g)", word: "tags"},
 			ownerOf("e.evtowner"),
 		},
