@@ -132,6 +132,15 @@ BEGIN
 			SELECT replace(pg_get_functiondef(c.oid), c.prosrc, %s) FROM pg_proc c WHERE c.oid = func;
 		END$v$, written);
 
+		-- without the condition that a trigger of a reference table gets (topology.CopyingSetting)
+		CREATE FUNCTION shardproxy_catalog.pg_get_triggerdef(trigger oid, pretty boolean DEFAULT false) RETURNS text LANGUAGE sql STABLE STRICT PARALLEL SAFE BEGIN ATOMIC
+			SELECT regexp_replace(regexp_replace(pg_get_triggerdef(t.oid, pretty), ' WHEN [(]+' || guard || '[)]+ EXECUTE ', ' EXECUTE '),
+				' WHEN [(]' || CASE WHEN NOT pretty THEN '[(][(]' || guard || '[)] AND (.*)[)]'
+					WHEN starts_with(split_part(t.tgqual::text, '{', 8), 'BOOLEXPR :boolop or') THEN guard || ' AND [(](.*)[)]' -- the node after those of the guard
+					ELSE guard || ' AND (.*)' END || '[)] EXECUTE ', ' WHEN (\1) EXECUTE ')
+			FROM pg_trigger t, CAST($g$"?current_setting"?[(]'shardproxy[.]copying'::"?text"?, true[)] IS DISTINCT FROM 'on'::"?text"?$g$ AS text) guard WHERE t.oid = trigger;
+		END;
+
 		-- the query that a materialized view was made with, where it reads a table of ours that has the rows of all shards (router.Computed)
 		CREATE FUNCTION shardproxy_catalog."pg_class/query"(view oid) RETURNS oid LANGUAGE sql STABLE STRICT PARALLEL SAFE BEGIN ATOMIC
 			SELECT coalesce((SELECT q.oid FROM pg_class m JOIN pg_rewrite r ON r.ev_class = m.oid JOIN pg_depend d ON d.classid = 'pg_rewrite'::regclass AND d.objid = r.oid
