@@ -124,13 +124,30 @@ func parseCommand(sql string) (*command, error) {
 	case len(w) > 0 || c.options == nil:
 		return nil, wire.Errorf(wire.CodeSyntaxError, "syntax error in %s", c.verb)
 	case c.verb == identifySystem:
-	case !slotName.MatchString(c.slot):
-		return nil, wire.Errorf("42602", "replication slot name \"%s\" is not valid", c.slot).
-			WithHint("Replication slot names may only contain lower case letters, numbers, and the underscore character.")
-	case strings.HasPrefix(c.slot, "shardproxy_"):
-		return nil, wire.Errorf("42939", "replication slot name \"%s\" is reserved", c.slot).WithHint("Names that begin with shardproxy_ belong to moves.")
+		return c, nil
+	}
+	if err := checkSlotName(c.slot); err != nil {
+		return nil, err
 	}
 	return c, nil
+}
+
+func checkSlotName(name string) error {
+	switch {
+	case !slotName.MatchString(name):
+		return wire.Errorf("42602", "replication slot name \"%s\" is not valid", name).
+			WithHint("Replication slot names may only contain lower case letters, numbers, and the underscore character.")
+	case strings.HasPrefix(name, "shardproxy_"):
+		return wire.Errorf("42939", "replication slot name \"%s\" is reserved", name).WithHint("Names that begin with shardproxy_ belong to moves.")
+	}
+	return nil
+}
+
+func checkPlugin(plugin string) error {
+	if plugin != "pgoutput" {
+		return wire.Errorf(wire.CodeFeatureNotSupported, "output plugin \"%s\" is not supported", plugin).WithHint("Use pgoutput.")
+	}
+	return nil
 }
 
 func errPhysical() error {
@@ -143,8 +160,8 @@ func (c *command) parseCreate(w *words) error {
 	if !w.take("LOGICAL") {
 		return errPhysical()
 	}
-	if plugin := w.name(); plugin != "pgoutput" {
-		return wire.Errorf(wire.CodeFeatureNotSupported, "output plugin \"%s\" is not supported", plugin).WithHint("Use pgoutput.")
+	if err := checkPlugin(w.name()); err != nil {
+		return err
 	}
 	c.options = w.options()
 	c.snapshot = cmp.Or(replication.Snapshot(c.options["snapshot"]), replication.ExportSnapshot)

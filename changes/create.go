@@ -34,21 +34,25 @@ func (s *session) slotOn(l *link, slot string) string {
 	return (&slots.Stream{Name: slot}).Slot(l.shard.Name, l.first)
 }
 
-// create answers CREATE_REPLICATION_SLOT.
-func (s *session) create(ctx context.Context, c *command) error {
+// create makes the replication slots for CREATE_REPLICATION_SLOT.
+func (s *session) create(ctx context.Context, c *command) (made, error) {
 	for _, l := range s.links {
 		if name := s.slotOn(l, c.slot); len(name) > slots.NameMax {
-			return wire.Errorf("42622", "replication slot name \"%s\" is too long", name).WithHint("The limit is %d characters.", slots.NameMax)
+			return made{}, wire.Errorf("42622", "replication slot name \"%s\" is too long", name).WithHint("The limit is %d characters.", slots.NameMax)
 		}
 	}
 	if err := install(ctx, s.cluster); err != nil {
-		return clientError(err)
+		return made{}, clientError(err)
 	}
 	create := s.createMerged
 	if s.Shard != "" {
 		create = s.createSingle
 	}
-	result, err := create(ctx, c)
+	return create(ctx, c)
+}
+
+func (s *session) answerCreate(ctx context.Context, c *command) error {
+	result, err := s.create(ctx, c)
 	if errors.As(err, new(*linkError)) {
 		return err
 	} else if err != nil {

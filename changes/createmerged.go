@@ -109,6 +109,11 @@ func (s *session) store(ctx context.Context, stream *slots.Stream, results []mad
 		stream.Starts[l.shard.Name] = start
 	}
 	if stream.Follows == "" {
+		others, err := s.server.leaders(ctx)
+		if err != nil {
+			return err
+		}
+		stream.Restart.At += retiredBytes(others, s.cluster.Snapshot()) // so that one current position holds for all streams
 		stream.Confirmed = stream.Restart.At
 		return slots.Create(ctx, askFirst(s.cluster), stream)
 	}

@@ -27,8 +27,8 @@ func notOwn(column string) string {
 func (s *session) confine(ctx context.Context, sql string) router.Confined {
 	reloaded := false
 	c, err := router.Confine(sql, func(name topology.TableName, rows string) (router.Confinement, error) {
-		if found, ok := s.confineCatalog(name, rows); ok {
-			return found, nil
+		if found, ok, err := s.confineCatalog(ctx, name, rows); ok {
+			return found, err
 		}
 		schema := s.cluster.Snapshot().Schema
 		t, err := find(schema, name)
@@ -43,6 +43,10 @@ func (s *session) confine(ctx context.Context, sql string) router.Confined {
 		}
 		return s.confineTable(schema, t, rows)
 	})
+	if c.Shared = c.Shared && s.Shard == ""; err == nil && c.Shared && (c.Control || s.links[0].status != 'I') {
+		err = wire.Errorf(wire.CodeFeatureNotSupported, "a replication connection cannot run this statement in a transaction, or beside SET").
+			WithHint("Send it by itself, or use an ordinary connection.")
+	}
 	if err == nil && s.Shard == "" && c.Spread && !c.Scan {
 		err = wire.Errorf(wire.CodeFeatureNotSupported, "over all shards, a replication connection can only list the rows of a table").
 			WithHint("Use COPY or SELECT of one table, without functions, order or limit. Or use an ordinary connection.")
@@ -62,9 +66,9 @@ func (s *session) confine(ctx context.Context, sql string) router.Confined {
 }
 
 // confineCatalog returns false for a table that does not belong to PostgreSQL.
-func (s *session) confineCatalog(name topology.TableName, rows string) (c router.Confinement, ok bool) {
+func (s *session) confineCatalog(ctx context.Context, name topology.TableName, rows string) (c router.Confinement, ok bool, err error) {
 	if name.Schema != "pg_catalog" && (name.Schema != "" || !strings.HasPrefix(name.Name, "pg_")) {
-		return c, name.Schema == "information_schema"
+		return c, name.Schema == "information_schema", nil
 	}
 	switch name.Name {
 	case "pg_namespace":
@@ -72,10 +76,15 @@ func (s *session) confineCatalog(name topology.TableName, rows string) (c router
 	case "pg_publication_tables":
 		c.Where = notOwn(rows + ".schemaname")
 	case "pg_replication_slots": // consumers look for the name of the database by which they have connected
+		positions := "{}"
+		if s.Shard == "" {
+			positions, err = s.server.Positions(ctx, false)
+		}
 		c.Instead = "SELECT r.* FROM pg_catalog.pg_replication_slots s, pg_catalog.jsonb_populate_record(s, pg_catalog.jsonb_build_object('database', " +
-			topology.Literal(s.Database) + ")) r WHERE s.database = pg_catalog.current_database()"
+			topology.Literal(s.Database) + ") || COALESCE(" + topology.Literal(positions) + "::pg_catalog.jsonb -> 'slots' -> s.slot_name::pg_catalog.text, '{}'))" +
+			" r WHERE s.database = pg_catalog.current_database()"
 	}
-	return c, true
+	return c, true, err
 }
 
 // find returns the table of a name, nil if there is none. The proxy does not follow the search_path of such a session.
@@ -116,6 +125,9 @@ func (s *session) confineTable(schema *topology.Schema, t *topology.Table, rows 
 // runSQL answers SQL on a replication connection. Without a named shard, the first shard answers, unless all are needed.
 func (s *session) runSQL(ctx context.Context, sql string) error {
 	c := s.confine(ctx, sql)
+	if c.Shared {
+		return s.whileThere(ctx, func(ctx context.Context) error { return s.runOrdinary(ctx, sql) })
+	}
 	if c.Spread && len(s.links) > 1 {
 		return s.scan(c)
 	}

@@ -23,6 +23,8 @@ import (
 // Server serves the consumers of one proxy.
 type Server struct {
 	Cluster *cluster.Cluster
+	// Dial connects to this proxy, as a client that needs no password. A nil user is the service user.
+	Dial func(context.Context, *cluster.User) (net.Conn, error)
 
 	sessions sync.Map // *link by the wire.CancelKey that the client has
 }
@@ -41,7 +43,7 @@ type Login struct {
 
 // Serve runs a session until the client leaves or ctx ends. The client has been told the error that it returns. The caller closes conn.
 func (v *Server) Serve(ctx context.Context, conn net.Conn, login Login) error {
-	s := &session{Login: login, cluster: v.Cluster, in: wire.NewStream(conn), out: wire.NewStream(conn)}
+	s := &session{Login: login, server: v, cluster: v.Cluster, in: wire.NewStream(conn), out: wire.NewStream(conn)}
 	defer s.close(ctx)
 	defer context.AfterFunc(ctx, func() {
 		_ = conn.SetReadDeadline(time.Unix(1, 0))

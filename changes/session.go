@@ -22,6 +22,7 @@ import (
 // session is the life of one client. in and out are the two directions of its connection, which have a goroutine each during a stream.
 type session struct {
 	Login
+	server  *Server
 	cluster *cluster.Cluster
 	in, out *wire.Stream
 	links   []*link // to the named shard; or to all, the first shard first
@@ -178,9 +179,9 @@ func (s *session) execute(ctx context.Context, sql string) error {
 	case identifySystem:
 		return s.identify()
 	case createSlot:
-		return s.whileThere(ctx, func(ctx context.Context) error { return s.create(ctx, c) })
+		return s.whileThere(ctx, func(ctx context.Context) error { return s.answerCreate(ctx, c) })
 	case dropSlot:
-		return s.whileThere(ctx, func(ctx context.Context) error { return s.drop(ctx, c) })
+		return s.whileThere(ctx, func(ctx context.Context) error { return s.answerDrop(ctx, c) })
 	case alterSlot:
 		return s.alter(c)
 	}
@@ -201,14 +202,19 @@ func (s *session) whileThere(ctx context.Context, command func(context.Context) 
 			}
 		}
 		cancel()
-		late, stop := context.WithTimeout(context.WithoutCancel(ctx), backend.Farewell)
-		defer stop()
-		_ = each(s.links, func(i int) error {
-			_ = s.links[i].Conn.Close()
-			return s.cluster.Dialer.Cancel(late, s.links[i].node, s.links[i].Key)
-		})
+		for _, l := range s.links {
+			_ = l.Conn.Close()
+		}
+		s.cancelLinks(ctx)
 	})
 	return command(ctx)
+}
+
+// cancelLinks cancels what the shards run, also after the end of ctx.
+func (s *session) cancelLinks(ctx context.Context) {
+	ctx, stop := context.WithTimeout(context.WithoutCancel(ctx), backend.Farewell)
+	defer stop()
+	_ = each(s.links, func(i int) error { return s.cluster.Dialer.Cancel(ctx, s.links[i].node, s.links[i].Key) })
 }
 
 // identify answers IDENTIFY_SYSTEM. The position of all shards is the sum of theirs.

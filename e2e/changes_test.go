@@ -43,6 +43,8 @@ func TestChanges(t *testing.T) {
 	}})
 	t.Run("as from one server", c.asFromOneServer)
 	t.Run("positions", c.positions)
+	t.Run("slot functions", c.slotFunctions)
+	t.Run("current position", c.currentPosition)
 	t.Run("snapshots", c.snapshots)
 	t.Run("the first copy is a cut", c.firstCopyIsCut)
 	t.Run("refusals", c.refusals)
@@ -147,6 +149,10 @@ func (c *changesTest) asFromOneServer(t *testing.T) {
 		"UPDATE users SET n = 1 WHERE id < 6",
 		"/* shardproxy: shard=s2 */ SELECT pg_logical_emit_message(true, 'outbox', 'within')",
 		"/* shardproxy: shard=s2 */ SELECT pg_logical_emit_message(false, 'outbox', 'outside')",
+		"SELECT pg_logical_emit_message(false, 'beat', 'alone')",
+		"BEGIN; UPDATE users SET n = 3 WHERE id = 1; SELECT pg_logical_emit_message(true, 'outbox', '1'); COMMIT",
+		"BEGIN; SELECT pg_logical_emit_message(true, 'outbox', 'all'); UPDATE users SET n = 4; COMMIT",
+		"BEGIN; SELECT pg_logical_emit_message(true, 'outbox', 'never'); ROLLBACK",
 		"proxy:ALTER TABLE users SET (shardproxy.reference)",
 		"UPDATE users SET n = 2",
 		"proxy:ALTER TABLE users SET (shardproxy.key = id)",
@@ -323,6 +329,11 @@ func (c *changesTest) refusals(t *testing.T) {
 		{all, "DROP_REPLICATION_SLOT x", "42704"},
 		{all, "SELECT count(*) FROM rows", "0A000"},
 		{all, "SELECT * FROM rows LIMIT 1", "0A000"},
+		{all, "SELECT pg_drop_replication_slot('busy')", "55006"},
+		{all, "SELECT pg_drop_replication_slot('busy'), 1", "0A000"},
+		{all, "SELECT pg_create_logical_replication_slot('x', 'pgoutput', true)", "0A000"},
+		{all, "SELECT pg_create_logical_replication_slot('x', 'test_decoding')", "0A000"},
+		{all, "BEGIN; CREATE PUBLICATION x; COMMIT", "0A000"},
 		{all, "DELETE FROM rows", "25006"},
 		{single, "START_REPLICATION SLOT x" + options, "42704"},
 		{single, "DELETE FROM rows", "25006"},

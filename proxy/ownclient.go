@@ -13,14 +13,17 @@ import (
 
 // Dial returns a connection on which this process is a client of its own proxy, as the service user and without a password. It is for work that needs
 // statements over all shards. No other process can reach the connection.
-func (s *Server) Dial(ctx context.Context) (net.Conn, error) {
+func (s *Server) Dial(ctx context.Context) (net.Conn, error) { return s.dialAs(ctx, nil) }
+
+// dialAs is Dial for a user who has authenticated. nil is the service user.
+func (s *Server) dialAs(ctx context.Context, user *cluster.User) (net.Conn, error) {
 	ours, theirs, err := socketPair()
 	if err != nil {
 		return nil, err
 	}
 	conn := wire.NewClientConn(ours, &s.backlogs)
 	go func() { // ends when the caller has sent its first packet, or closes the connection
-		if !s.admitOwn(context.WithoutCancel(ctx), conn) {
+		if !s.admitOwn(context.WithoutCancel(ctx), conn, user) {
 			_ = conn.Close()
 		}
 	}()
@@ -28,7 +31,7 @@ func (s *Server) Dial(ctx context.Context) (net.Conn, error) {
 }
 
 // admitOwn is admit for a connection of Dial.
-func (s *Server) admitOwn(ctx context.Context, conn *wire.ClientConn) bool {
+func (s *Server) admitOwn(ctx context.Context, conn *wire.ClientConn, user *cluster.User) bool {
 	accepted, err := wire.Accept(ctx, conn, &wire.AcceptConfig{})
 	if err != nil {
 		return false
@@ -44,8 +47,11 @@ func (s *Server) admitOwn(ctx context.Context, conn *wire.ClientConn) bool {
 	if _, err := conn.Write([]byte{'R', 0, 0, 0, 8, 0, 0, 0, 0}); err != nil { // AuthenticationOk
 		return false
 	}
-	service := s.Live().Service
-	return s.startSession(ctx, conn, accepted, &cluster.User{Name: service.ServerUser, ServerUser: service.ServerUser, ServerPassword: service.ServerPassword}) == nil
+	if user == nil {
+		service := s.Live().Service
+		user = &cluster.User{Name: service.ServerUser, ServerUser: service.ServerUser, ServerPassword: service.ServerPassword}
+	}
+	return s.startSession(ctx, conn, accepted, user) == nil
 }
 
 // socketPair returns the two ends of a connection that has no address.

@@ -66,7 +66,8 @@ func NewServer(cfg cluster.Config) (*Server, error) {
 	if s.Cluster, err = cluster.New(cfg); err != nil {
 		return nil, err
 	}
-	s.changes.Cluster, s.sessions = s.Cluster, session.NewRegistry(s.Cluster, define.Run)
+	s.changes.Cluster, s.changes.Dial = s.Cluster, s.dialAs
+	s.sessions = session.NewRegistry(s.Cluster, define.Run, &s.changes)
 	s.Reload(&cfg.Live)
 	s.consoles, s.closeConsoles = context.WithCancel(context.Background())
 	s.deadlocks = transaction.NewDeadlocks(transaction.DeadlocksConfig{

@@ -27,6 +27,7 @@ type Confined struct {
 	Control bool // SQL begins or ends a transaction, or changes a setting
 	Spread  bool // SQL reads a table that is Spread
 	Scan    bool // SQL only lists rows of one table. So the answers of several shards can be joined end to end
+	Shared  bool // SQL changes a publication, or calls a function for consumers of changes: the first shard cannot answer for all
 	Binary  bool // SQL is COPY … TO in binary format
 }
 
@@ -43,6 +44,7 @@ func Confine(sql string, of func(table topology.TableName, rows string) (Confine
 	}
 	c := confiner{of: of, result: Confined{SQL: sql}}
 	for _, raw := range tree.Stmts {
+		c.result.Shared = c.result.Shared || sqltree.Contains(raw.Stmt, concernsAllShards)
 		c.statement(raw.Stmt)
 	}
 	c.result.Scan = c.result.Scan && len(tree.Stmts) == 1

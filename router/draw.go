@@ -32,26 +32,29 @@ type numbering struct {
 type DrawVerb uint8
 
 const (
-	DrawNext     DrawVerb = iota // nextval, and the default of a column
-	DrawCurrent                  // currval
-	DrawLast                     // lastval
-	DrawSet                      // setval
-	DrawDefault                  // the default of a shard key
-	DrawComputed                 // a default that takes a number from a sequence in an expression or a function
-	DrawPrepared                 // the prepared statements of the session, as JSON
-	DrawTotals                   // the sums of sizes or statistics over all shards, as JSON
+	DrawNext       DrawVerb = iota // nextval, and the default of a column
+	DrawCurrent                    // currval
+	DrawLast                       // lastval
+	DrawSet                        // setval
+	DrawDefault                    // the default of a shard key
+	DrawComputed                   // a default that takes a number from a sequence in an expression or a function
+	DrawPrepared                   // the prepared statements of the session, as JSON
+	DrawTotals                     // the sums of sizes or statistics over all shards, as JSON
+	DrawPositions                  // the positions of the merged streams, as JSON
+	DrawCreateSlot                 // the results of pg_create_logical_replication_slot, as JSON
+	DrawDropSlot                   // the same for pg_drop_replication_slot
 )
 
 // Draw is one value that must be known before the statement is planned: a number that it takes from a sequence or sets there, or the default
 // of a shard key.
 type Draw struct {
 	Verb     DrawVerb
-	Sequence string // as regclass reads it; DrawDefault, DrawComputed: SQL of the default; DrawTotals: a totalsQuery
+	Sequence string // as regclass reads it; DrawDefault, DrawComputed: SQL of the default; DrawTotals: a totalsQuery; for slots: a query of the arguments
 	Named    string // SQL that gives the sequence where Sequence is "", such as pg_get_serial_sequence('t', 'id')
 	Type     uint32 // DrawDefault, DrawComputed: OID of the column's type
 	Identity bool   // of an identity column: asks for no privilege
 	Value    string // DrawSet
-	Called   bool   // DrawSet: the next number is the one behind Value
+	Called   bool   // DrawSet: the next number is the one behind Value; DrawPositions: the current position is wanted too
 }
 
 // RandomUUID is the only default that the proxy computes itself.

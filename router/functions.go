@@ -248,7 +248,13 @@ func (a *callReader) special() bool {
 		a.setting = true
 	case sequenceFunctions[name]:
 		a.sequenceCall(f, name)
-	case name == "pg_notify" && a.bodies > 0:
+	case slotParameters[name] != nil:
+		a.t.Traits.Write = true
+		a.refuse(&Error{
+			Code: codeNotSupported, Message: "function " + name + " acts on all shards, and cannot be called here",
+			Hint: "Call it as the only column of a SELECT that reads no sharded table, or as SELECT … FROM " + name + "(…).",
+		})
+	case name == "pg_notify" && a.bodies > 0, name == emitMessage:
 		a.first(name)
 	case name == "pg_notify":
 		a.onFirstShard(false)
@@ -433,7 +439,7 @@ var (
 	administrative = wordSet(`pg_cancel_backend pg_terminate_backend pg_reload_conf pg_rotate_logfile pg_rotate_logfile_old
 		pg_promote pg_switch_wal pg_create_restore_point pg_backup_start pg_backup_stop pg_start_backup pg_stop_backup
 		pg_export_snapshot pg_log_backend_memory_contexts pg_log_standby_snapshot pg_import_system_collations
-		pg_create_physical_replication_slot pg_create_logical_replication_slot pg_drop_replication_slot
+		pg_create_physical_replication_slot
 		pg_copy_physical_replication_slot pg_copy_logical_replication_slot pg_replication_slot_advance pg_sync_replication_slots
 		pg_stat_force_next_flush pg_stat_clear_snapshot pg_extension_config_dump pg_nextoid pg_stop_making_pinned_objects`)
 

@@ -36,12 +36,14 @@ func nameOfRelation(oid string) string {
 	return "(pg_catalog.pg_identify_object(1259, " + oid + ", 0)).identity"
 }
 
-// drawTotals has a query that reads sizes or statistics wait for their totals.
+// drawTotals has a query that reads sizes or statistics wait for their totals, and one about replication slots for its answers.
 func (a *analysis) drawTotals(n *pg.Node) {
+	a.drawSlotCall(n)
 	if a.t.Kind != Any || n.GetSelectStmt() == nil || a.t.DDL != nil || a.env.Bound || !a.env.StdStrings || strings.Contains(a.sql, totalAlias) {
 		return
 	}
 	var grouped []*pg.Node
+	current, ofServer := false, false
 	estimates, system, ctes := false, false, map[string]bool{}
 	sqltree.Walk(n, func(n *pg.Node) {
 		if s := n.GetSelectStmt(); s.GetGroupClause() != nil {
@@ -50,6 +52,7 @@ func (a *analysis) drawTotals(n *pg.Node) {
 		fields := sqltree.Names(n.GetColumnRef().GetFields())
 		name := sqltree.Last(fields)
 		estimates, system = estimates || name == "reltuples" || name == "relpages", system || systemColumns[name] || len(fields) > 2
+		current, ofServer = current || callsForPosition(n), ofServer || usesServerPositions(n)
 		ctes[n.GetCommonTableExpr().GetCtename()] = true
 	})
 	sqltree.Walk(n, func(n *pg.Node) {
@@ -60,11 +63,15 @@ func (a *analysis) drawTotals(n *pg.Node) {
 		switch name := v.GetRelname(); {
 		case name == "pg_class" && estimates && (v.Schemaname == topology.CatalogSchema || a.top.GroupClause == nil):
 			a.drawFigures(v, "oid", "pg_catalog.json_build_object('reltuples', x.reltuples, 'relpages', x.relpages)")
+		case name == slotsView && !ofServer:
+			a.drawSlots(v, current)
+		case callsForPosition(n) && !ofServer && !system:
+			a.drawPosition(n.GetFuncCall())
 		case tableFigures[name]:
 			a.drawFigures(v, "relid", "pg_catalog.to_jsonb(x)")
 		case indexFigures[name]:
 			a.drawFigures(v, "indexrelid", "pg_catalog.to_jsonb(x)")
-		case sizeFunctions[builtinOperator(n.GetFuncCall().GetFuncname())]:
+		case sizeFunctions[calledBuiltin(n)]:
 			if slices.ContainsFunc(n.GetFuncCall().Args, func(arg *pg.Node) bool { return a.needsOwnLevel(arg, grouped) }) {
 				a.refuse(&Error{
 					Code: codeNotSupported, Message: "the size on all shards cannot be found for a set, a window function or a grouped expression",
@@ -91,8 +98,7 @@ func (a *analysis) needsOwnLevel(e *pg.Node, grouped []*pg.Node) bool {
 }
 
 // drawOnce is draw for totals. Equal expressions must stay equal for GROUP BY and DISTINCT, so they share their parameter.
-func (a *analysis) drawOnce(query string, e drawEdit) {
-	d := Draw{Verb: DrawTotals, Sequence: query}
+func (a *analysis) drawOnce(d Draw, e drawEdit) {
 	if e.draw = slices.Index(a.drawing.Draws, d); e.draw < 0 {
 		a.draw(d, e)
 	} else {
@@ -102,9 +108,15 @@ func (a *analysis) drawOnce(query string, e drawEdit) {
 
 // drawFigures replaces a catalog in FROM by a query that has the totals. oid is the catalog's column for the relation.
 func (a *analysis) drawFigures(v *pg.RangeVar, oid, figures string) {
+	query := fmt.Sprintf(totalsQuery, nameOfRelation("x."+oid), figures, "pg_catalog."+v.Relname, oid)
+	a.drawColumns(v, Draw{Verb: DrawTotals, Sequence: query}, "", "::pg_catalog.jsonb) -> "+nameOfRelation("x."+oid))
+}
+
+// drawColumns gives some columns of a catalog in FROM other values. For its row x, these are the JSON object "(SELECT " + before + the drawn value + after.
+func (a *analysis) drawColumns(v *pg.RangeVar, d Draw, before, after string) {
 	e := a.nameEdit(v)
-	e.before = "(SELECT " + totalAlias + ".* FROM " + a.sql[e.start:e.end] + " AS x, pg_catalog.jsonb_populate_record(x, (SELECT "
-	e.after = "::pg_catalog.jsonb) -> " + nameOfRelation("x."+oid) + ") AS " + totalAlias + ")" + e.after
+	e.before = "(SELECT " + totalAlias + ".* FROM " + a.sql[e.start:e.end] + " AS x, pg_catalog.jsonb_populate_record(x, (SELECT " + before
+	e.after = after + ") AS " + totalAlias + ")" + e.after
 	last := tokensOf(a.sql)
 	for t := *last; t.Start < e.start; t.advance() {
 		*last = t
@@ -112,7 +124,7 @@ func (a *analysis) drawFigures(v *pg.RangeVar, oid, figures string) {
 	if last.is("table") {
 		e.start, e.before = last.Start, "SELECT * FROM "+e.before
 	}
-	a.drawOnce(fmt.Sprintf(totalsQuery, nameOfRelation("x."+oid), figures, "pg_catalog."+v.Relname, oid), e)
+	a.drawOnce(d, e)
 }
 
 // drawSize replaces the call of a function for the size of a relation.
@@ -134,7 +146,7 @@ func (a *analysis) drawSize(f *pg.FuncCall) {
 	}
 	end := a.endOf(int(f.Location))
 	first := a.cellAt(Span{Start: open.Start, End: end}, open.Start)
-	a.drawOnce(query, drawEdit{
+	a.drawOnce(Draw{Verb: DrawTotals, Sequence: query}, drawEdit{
 		start: int(f.Location), end: first.Start, before: "CAST((SELECT COALESCE(((SELECT ",
 		after: "::pg_catalog.jsonb) -> " + nameOfRelation(totalAlias) + " ->> 'size')::pg_catalog.int8, " + size(totalAlias) + ") AS " + name + " FROM (SELECT CAST(",
 	})

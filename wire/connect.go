@@ -49,7 +49,7 @@ func Connect(ctx context.Context, cfg *ConnectConfig) (*ServerConn, error) {
 	defer cancel()
 	var server *ServerConn
 	err := cfg.attempt(ctx, func(conn net.Conn) (err error) {
-		server, err = logIn(conn, cfg)
+		server, err = LogIn(conn, cfg)
 		return err
 	}, func(conn net.Conn) { server.Conn = conn })
 	if err != nil {
@@ -195,8 +195,8 @@ func (cfg *ConnectConfig) startTLS(raw net.Conn) (net.Conn, error) {
 	return secure, nil
 }
 
-// logIn sends the StartupMessage, authenticates, and reads up to ReadyForQuery.
-func logIn(conn net.Conn, cfg *ConnectConfig) (*ServerConn, error) {
+// LogIn sends the StartupMessage, authenticates, and reads up to ReadyForQuery.
+func LogIn(conn net.Conn, cfg *ConnectConfig) (*ServerConn, error) {
 	params := map[string]string{"user": cfg.User}
 	if cfg.Database != "" {
 		params["database"] = cfg.Database

@@ -48,7 +48,7 @@ func (s *runner) withNumbers(ctx context.Context, run func() error) error {
 // prepareDrawn changes a Parse message whose statement draws numbers: the numbers become parameters behind the client's
 // own. before says how the text has been made of the client's.
 func prepareDrawn(m *wire.Parse, t *router.Template, before *filledText) (*drawnParams, filledText, error) {
-	d := &drawnParams{Drawing: t.Refusal.Draws, params: max(t.Params, len(m.Types)/4)}
+	d := &drawnParams{Drawing: t.Refusal.Draws, params: max(t.Params, len(m.Types)/4), types: bytes.Clone(m.Types)}
 	if d.params+len(t.Refusal.Draws.Draws) > 1<<16-1 {
 		return nil, filledText{}, wire.Errorf(wire.CodeProgramLimitExceeded, "the statement has too many parameters with those that its sequences need")
 	}
@@ -73,7 +73,7 @@ func (s *pipeline) bindDrawn(ctx context.Context, d *drawnParams, body []byte) (
 		return nil, wire.Errorf(wire.CodeProtocolViolation, "bind message supplies %d parameters, but prepared statement \"%s\" requires %d", b.Count(), b.Statement, d.params)
 	}
 	s.stmt.snap = s.planner.adoptLatestMap() // a session that has rested has none
-	values, err := s.sequences.draw(ctx, d.Drawing)
+	values, err := s.sequences.drawWith(ctx, d.Drawing, clientParams{d.types, &b})
 	if err != nil {
 		return nil, err
 	}

@@ -58,7 +58,8 @@ func (f *filledText) restore(e *wire.Error) {
 // drawnParams belongs to a prepared statement that draws numbers: they are parameters which the proxy adds.
 type drawnParams struct {
 	*router.Drawing
-	params int // how many parameters the client has
+	params int    // how many parameters the client has
+	types  []byte // that the client has declared for these
 }
 
 // describe removes the proxy's own parameters from the ParameterDescription message m.

@@ -26,6 +26,7 @@ const (
 type Registry struct {
 	cluster *cluster.Cluster
 	define  Define
+	streams Streams
 	running sync.WaitGroup
 	hasty   atomic.Bool // the proxy drains, and has no time left to wait for clients to be quiet
 
@@ -43,9 +44,9 @@ type Registry struct {
 }
 
 // NewRegistry returns a Registry without sessions.
-func NewRegistry(shared *cluster.Cluster, define Define) *Registry {
+func NewRegistry(shared *cluster.Cluster, define Define, streams Streams) *Registry {
 	return &Registry{
-		cluster: shared, define: define, tag: shared.Config.Peers.Tag,
+		cluster: shared, define: define, streams: streams, tag: shared.Config.Peers.Tag,
 		byPID: make(map[uint32]*clientSession), resting: make(map[uint32]*connection), byUser: make(map[string]int), peopled: make(chan struct{}),
 	}
 }

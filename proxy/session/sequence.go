@@ -26,6 +26,8 @@ type sequences struct {
 
 	locked map[string]*lockedSequence // sequences that a COPY of this transaction cannot draw from
 
+	streams Streams
+
 	// computed is a method of the runner, and the only way back up: it runs a further statement within the client's.
 	computed func(context.Context, string) (value string, err error)
 }
@@ -79,7 +81,12 @@ func parameterType(d router.Draw) uint32 {
 
 // draw gives the values that d asks for: numbers from sequences, the results of currval, lastval and setval, and
 // defaults of shard keys.
-func (s *sequences) draw(ctx context.Context, d *router.Drawing) (values []string, err error) {
+func (s *sequences) draw(ctx context.Context, d *router.Drawing) ([]string, error) {
+	return s.drawWith(ctx, d, clientParams{})
+}
+
+// drawWith is draw for a statement with parameters.
+func (s *sequences) drawWith(ctx context.Context, d *router.Drawing, params clientParams) (values []string, err error) {
 	if d.Command != "" && s.parameters.modes().readOnly {
 		return nil, errReadOnly(d.Command)
 	}
@@ -104,8 +111,8 @@ func (s *sequences) draw(ctx context.Context, d *router.Drawing) (values []strin
 		}
 		current, known := s.current[one.Sequence]
 		switch one.Verb {
-		case router.DrawDefault, router.DrawComputed, router.DrawPrepared, router.DrawTotals:
-			v, err := s.textOf(ctx, one)
+		case router.DrawDefault, router.DrawComputed, router.DrawPrepared, router.DrawTotals, router.DrawPositions, router.DrawCreateSlot, router.DrawDropSlot:
+			v, err := s.textOf(ctx, one, params)
 			if err != nil {
 				return nil, err
 			}
@@ -156,7 +163,7 @@ func (s *sequences) draw(ctx context.Context, d *router.Drawing) (values []strin
 }
 
 // textOf is draw for one value that is no number of a sequence.
-func (s *sequences) textOf(ctx context.Context, d router.Draw) (string, error) {
+func (s *sequences) textOf(ctx context.Context, d router.Draw, params clientParams) (string, error) {
 	switch d.Verb {
 	case router.DrawComputed:
 		return s.computed(ctx, d.Sequence)
@@ -164,6 +171,10 @@ func (s *sequences) textOf(ctx context.Context, d router.Draw) (string, error) {
 		return s.preparedStatements(ctx)
 	case router.DrawTotals:
 		return s.planner.totals(ctx, d.Sequence)
+	case router.DrawPositions:
+		return s.positions(ctx, d.Called)
+	case router.DrawCreateSlot, router.DrawDropSlot:
+		return s.changeSlots(ctx, d, params)
 	}
 	return s.defaultOf(ctx, d.Sequence)
 }

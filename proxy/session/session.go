@@ -229,7 +229,7 @@ func (s *Registry) blankSession() *clientSession {
 	core := &c.core
 	core.assemble(s.cluster)
 	c.rounds.core = core
-	c.sequences = sequences{core: core, computed: c.runner.computed}
+	c.sequences = sequences{core: core, streams: s.streams, computed: c.runner.computed}
 	c.several.core, c.several.sequences, c.several.deferredStatement = core, &c.sequences, c.several.runDeferredText
 	c.planner.keyNumber = c.sequences.keyNumber
 	c.runner = runner{core: core, several: &c.several, sequences: &c.sequences, copier: copier{core, &c.several, &c.sequences}, define: s.define}
