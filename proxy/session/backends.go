@@ -188,7 +188,8 @@ func (s *backends) applySettings(l *lane) error {
 		return nil
 	}
 	want := s.parameters.forBackend(l.conn, s.parameters.settings)
-	if l.conn.Settings == want || !l.synced {
+	inBlock := l.begun && !s.tx.Failed && l.conn.Settings != nil // there a Query does not commit the work of a pipeline
+	if l.conn.Settings == want || !l.synced && !inBlock {
 		return nil
 	}
 	if sql := l.conn.Settings.Difference(want); sql != "" {
