@@ -74,15 +74,19 @@ func TestPoliciesByMembership(t *testing.T) {
 	same("SET ROLE plain; PREPARE counted AS SELECT count(*) FROM teams")
 	same("EXECUTE counted; DELETE FROM members; EXECUTE counted; ROLLBACK")
 	same("BEGIN; DECLARE listed CURSOR FOR SELECT team FROM teams ORDER BY 1; FETCH ALL listed; COPY tasks (user_id) TO STDOUT; COMMIT")
+	same("BEGIN; DECLARE late CURSOR FOR SELECT team FROM teams ORDER BY 1; DELETE FROM members; SELECT count(*) FROM teams; FETCH ALL late; ROLLBACK")
+	c.fails("SELECT set_config('app.me', '2', true), (SELECT count(*) FROM teams)", "0A000")
 	c.fails("/* shardproxy: key=1 */ SELECT * FROM teams", "0A000")
 
 	// The values of an earlier transaction prove nothing.
-	old := c.value("SELECT current_setting('shardproxy.policy_values') FROM teams LIMIT 1")
+	old := c.value("SELECT left(v, 64), substr(v, 66) FROM (SELECT current_setting('shardproxy.policy_values') v FROM teams LIMIT 1) t")
+	old = old[:64] + " " + old[65:]
 	shard := k.direct()
 	shard.does("SET ROLE plain; SET shardproxy.policy_values = '" + old + "'")
 	shard.fails("SELECT * FROM teams", "42501")
 
 	same("RESET ROLE")
+	same("BEGIN; CREATE POLICY open ON teams USING (true); SET LOCAL app.me = nobody; SET ROLE plain; SELECT count(*) FROM teams; ROLLBACK")
 	c.fails("CREATE POLICY every ON tasks USING (team IN (SELECT club FROM members WHERE user_id > tasks.id))", "0A000")
 	same("ALTER POLICY own ON members USING (club IN (SELECT club FROM members WHERE user_id = me())); SET ROLE plain; SELECT FROM members")
 }

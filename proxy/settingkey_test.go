@@ -78,7 +78,7 @@ func TestPolicyKeysDependOnTheRole(t *testing.T) {
 	k, c, plain := newTodos(t)
 	same := func(sql string) { t.Helper(); c.want(sql, plain.query(sql)) }
 	same("CREATE POLICY mine ON todos USING (user_id = other.me())")
-	c.fails("SELECT visible()", "0A000")
+	same("SELECT visible()")
 
 	request := join(run("BEGIN"), run("SELECT set_config($1, $2, true)", "role", "plain"), run("UPDATE all_todos SET n = n + 1"), run("COMMIT"), run("SHOW role"))
 	c.wantPipe(plain.roundTrip(request...), request...)
@@ -90,8 +90,8 @@ func TestPolicyKeysDependOnTheRole(t *testing.T) {
 		same("SELECT visible()")
 		c.wantPipe(plain.roundTrip(join(run("SELECT sum(n) FROM todos"))...), join(run("SELECT sum(n) FROM todos"))...)
 	}
-	c.fails("SELECT total()", "0A000")
-	c.fails("SELECT of_seven()", "0A000")
+	same("SELECT total()")
+	same("SELECT of_seven()")
 
 	const further = "CREATE POLICY further ON todos USING (shared)"
 	plain.does("RESET ROLE; " + further + "; SET ROLE plain")
@@ -99,5 +99,19 @@ func TestPolicyKeysDependOnTheRole(t *testing.T) {
 		k.ask(shard, further)
 	}
 	same("SELECT sum(n) FROM todos")
+	k.atRest()
+}
+
+// TestSettingsReachShardsInUse changes a setting in a pipeline that has already used all shards.
+func TestSettingsReachShardsInUse(t *testing.T) {
+	k, c, plain := newTodos(t)
+	read := run("SELECT DISTINCT current_setting('app.me') FROM todos")
+	for _, change := range []string{"SELECT set_config('app.me', '2', false)", "SELECT set_config('app.me', '2', true)", "SET app.me = 2", "RESET app.me", "RESET ALL"} {
+		for _, first := range []string{"SELECT 1", "BEGIN"} {
+			request := join(run("SET app.me = 1"), run(first), read, run(change), read)
+			c.wantPipe(plain.roundTrip(request...), request...)
+			c.want("COMMIT; SHOW app.me", plain.query("COMMIT; SHOW app.me"))
+		}
+	}
 	k.atRest()
 }

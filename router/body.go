@@ -57,7 +57,7 @@ func (a *reader) body(r *routine, args []*pg.Node, sc *scope, only bool) {
 	computes := func(n *pg.Node) bool { return n.GetFuncCall() != nil || n.GetSqlvalueFunction() != nil }
 	for i, p := range r.params {
 		if (i >= len(args) || args[i] == nil) && sqltree.Contains(p.Defexpr, computes) {
-			defaults = append(defaults, step{queries: []*pg.Node{selecting(p.Defexpr)}, hidden: true})
+			defaults = append(defaults, step{queries: []*pg.Node{sqltree.Selecting(p.Defexpr)}, hidden: true})
 		}
 	}
 	if r.immutable && !a.readsTables(r, map[string]bool{}) { // as it says
@@ -213,6 +213,8 @@ func (b *bodyReader) read() {
 	a.enter(r)
 	defer func(takes, asOwner bool) { a.takesSettings, a.asOwner = takes, asOwner }(a.takesSettings, a.asOwner)
 	a.part, a.takesSettings, a.asOwner = nil, a.takesSettings && !r.sets, a.asOwner || r.definer
+	defer func(was bool) { a.inTrigger = was }(a.inTrigger)
+	a.inTrigger = a.inTrigger || r.event != ""
 	a.ownSettings = a.ownSettings || r.sets
 	a.viewDepth++
 	a.bodies++

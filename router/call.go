@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"strings"
@@ -94,10 +95,11 @@ func (a *callFinder) find() (*script.Call, error) {
 		return nil, err
 	}
 	call.Before, call.After = a.sql[:f.Location], a.sql[a.endOf(int(f.Location)):]
-	fits := !call.Routine.SetOf
+	statement, fits := n, !call.Routine.SetOf
 	sqltree.Walk(n, func(n *pg.Node) {
 		if from := n.GetRangeFunction(); slices.ContainsFunc(from.GetFunctions(), func(n *pg.Node) bool { return n.GetList().Items[0].GetFuncCall() == f }) {
-			call.InFrom, call.Alias, fits = true, from.Alias.GetAliasname(), !from.Ordinality && !from.IsRowsfrom
+			call.InFrom, call.Alias = true, from.Alias.GetAliasname()
+			fits = !from.Ordinality && !from.IsRowsfrom && !readsWholeScalar(statement, call, sqltree.Names(from.Alias.GetColnames()))
 		} else if t := n.GetResTarget(); t.GetVal().GetFuncCall() == f && t.Location == f.Location {
 			call.Alias, fits = t.Name, true
 		}
@@ -108,10 +110,37 @@ func (a *callFinder) find() (*script.Call, error) {
 			return n.GetColumnRef() != nil || n.GetRangeVar() != nil || n.GetFuncCall() != nil && !a.settledEverywhere(n, false)
 		})
 	}
-	if !fits || !call.Routine.ReadOnly && !a.callsOnce(n, f) || !alone && slices.ContainsFunc(f.Args, depends) {
+	if !fits || a.actsBeside(n, f) || !call.Routine.ReadOnly && !a.callsOnce(n, f) || !alone && slices.ContainsFunc(f.Args, depends) {
 		return nil, errNoCall
 	}
 	return call, nil
+}
+
+// readsWholeScalar reports whether a query uses the name of a function in FROM for its one column, which has another name. The sub-query that replaces the call would give a row.
+func readsWholeScalar(query *pg.Node, call *script.Call, columns []string) bool {
+	for _, p := range call.Routine.Params {
+		if p.Out && p.Name != "" {
+			columns = append(columns, p.Name)
+		}
+	}
+	name := cmp.Or(call.Alias, call.Routine.Name)
+	return call.Routine.Returns != script.Record && len(columns) > 0 && columns[0] != name &&
+		sqltree.Contains(query, func(n *pg.Node) bool {
+			return slices.Equal(sqltree.Names(n.GetColumnRef().GetFields()), []string{name})
+		})
+}
+
+// actsBeside reports whether PostgreSQL may make a volatile call before f, other than for an argument. The proxy calls f first.
+func (a *callFinder) actsBeside(query *pg.Node, f *pg.FuncCall) bool {
+	isCall := func(n *pg.Node) bool { return n.GetFuncCall() == f }
+	found := false
+	sqltree.Transform(query.ProtoReflect(), func(n *pg.Node) (*pg.Node, bool) {
+		if other := n.GetFuncCall(); other != nil && !sqltree.Contains(n, isCall) {
+			found = found || a.schema.Functions[sqltree.Last(sqltree.Names(other.Funcname))].Volatility == topology.Volatile
+		}
+		return n, isCall(n)
+	})
+	return found
 }
 
 // onlyCall returns the call of a routine by which a query uses tables, nil if it uses any in another way. These would have to be read in the snapshot
@@ -195,9 +224,13 @@ func (a *callFinder) callsOnce(n *pg.Node, f *pg.FuncCall) bool {
 	case *pg.Node_FuncCall:
 		if parts = v.FuncCall.Args; v.FuncCall == f {
 			return true
+		} else if v.FuncCall.AggFilter != nil {
+			return false
 		}
-	case *pg.Node_BoolExpr:
-		parts = v.BoolExpr.Args[:1]
+	case *pg.Node_BoolExpr: // a constant makes PostgreSQL drop the other side of AND and OR
+		if v.BoolExpr.Boolop == pg.BoolExprType_NOT_EXPR {
+			parts = v.BoolExpr.Args
+		}
 	case *pg.Node_CoalesceExpr:
 		parts = v.CoalesceExpr.Args[:1]
 	case *pg.Node_AExpr:
@@ -207,7 +240,10 @@ func (a *callFinder) callsOnce(n *pg.Node, f *pg.FuncCall) bool {
 	case *pg.Node_ResTarget, *pg.Node_TypeCast, *pg.Node_NullTest, *pg.Node_RangeSubselect:
 		parts = []*pg.Node{n.GetResTarget().GetVal(), n.GetTypeCast().GetArg(), n.GetNullTest().GetArg(), n.GetRangeSubselect().GetSubquery()}
 	}
-	return slices.ContainsFunc(parts, func(part *pg.Node) bool { return a.callsOnce(part, f) })
+	null := func(part *pg.Node) bool {
+		return part.GetAConst().GetIsnull() || part.GetTypeCast().GetArg().GetAConst().GetIsnull()
+	} // a strict function of it is never called
+	return !slices.ContainsFunc(parts, null) && slices.ContainsFunc(parts, func(part *pg.Node) bool { return a.callsOnce(part, f) })
 }
 
 // givesSetBeside reports whether another call than f may give a query several rows.
@@ -228,6 +264,10 @@ func (a *callFinder) read(f *pg.FuncCall) (*script.Call, error) {
 		return nil, errNoCall
 	case len(list) > 1:
 		return nil, errors.New("several routines with its name take so many arguments")
+	case slices.ContainsFunc(f.Args, func(arg *pg.Node) bool {
+		return sqltree.Contains(arg, func(n *pg.Node) bool { return n.GetCollateClause() != nil })
+	}):
+		return nil, errors.New("an argument has a collation")
 	case a.foreign && !shardkey.IsASCII(list[0].text):
 		return nil, errors.New("the client's encoding may lack characters of its body")
 	}

@@ -51,6 +51,8 @@ func (a rowWork) filter(table *topology.Table) {
 	}
 	if len(table.Conditions) > 0 && !a.asOwner && !a.env.Bound {
 		a.notePolicyValues(table, map[string]bool{})
+	} else if a.asOwner && a.bodies > 0 && !a.inTrigger { // the owner may be the caller, and would then get the statement's values
+		a.valuesInBody = a.valuesInBody || slices.ContainsFunc(table.Conditions, func(c string) bool { return strings.Contains(c, writtenMark) })
 	}
 	for _, c := range table.Filters {
 		a.compute(table, "a policy", a.uncast(table, c), "", hintAlone)
@@ -60,7 +62,7 @@ func (a rowWork) filter(table *topology.Table) {
 // uncast takes the casts out of a stored expression that leave the value of a column as it is. PostgreSQL adds them to a varchar or a domain, and they would
 // hide that shard keys are equal. It also takes out what no shard computes.
 func (a *catalog) uncast(table *topology.Table, expression string) string {
-	n, columns := withoutPolicyValues(oneStatement("SELECT "+expression), nil), slices.Clone(table.Columns)
+	n, columns := withoutPolicyValues(sqltree.One("SELECT "+expression), nil), slices.Clone(table.Columns)
 	sqltree.Walk(n, func(n *pg.Node) {
 		if v := n.GetRangeVar(); v != nil {
 			if read, _ := a.table(v); read != nil {
@@ -100,7 +102,7 @@ func (a rowWork) staysWith(table *topology.Table, expression, unique string) boo
 	if b.t.Traits.Single {
 		return table.Kind.OnFirstShard() && len(b.copies)+len(b.sharded) == 0
 	}
-	if unique != "" && len(b.copies) == 0 && a.onlyLooksFor(table, unique, oneStatement("SELECT "+expression), map[string]bool{}) {
+	if unique != "" && len(b.copies) == 0 && a.onlyLooksFor(table, unique, sqltree.One("SELECT "+expression), map[string]bool{}) {
 		return true
 	}
 	t, own := b.t, 0

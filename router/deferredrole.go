@@ -44,7 +44,7 @@ func DependsOnRole(schema *topology.Schema, env *Env, sql string) bool {
 		}
 	})
 	var target *topology.Table // of a plain INSERT: policies can only deny it
-	if n := oneStatement(sql); n.GetInsertStmt() != nil && n.GetInsertStmt().OnConflictClause == nil {
+	if n := sqltree.One(sql); n.GetInsertStmt() != nil && n.GetInsertStmt().OnConflictClause == nil {
 		v := n.GetInsertStmt().Relation
 		if target, _ = r.table(v); sqltree.Contains(n, func(n *pg.Node) bool { return n.GetRangeVar().GetRelname() == v.Relname }) {
 			target = nil

@@ -290,7 +290,7 @@ func typed(value string) string {
 
 // filled gives an expression for the text of a statement with the values of the variables in it.
 func (b *triggerReader) filled(sql string) (expression string, ok bool) {
-	n := oneStatement(sql)
+	n := sqltree.One(sql)
 	if n == nil || strings.Contains(b.r.text, "use_column") {
 		return "", false
 	}

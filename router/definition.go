@@ -83,7 +83,7 @@ func (a *definer) PerRow(what string, table *pg.RangeVar, expressions ...*pg.Nod
 		if n == nil {
 			continue
 		}
-		sql, ok := sqltree.Deparse(selecting(n))
+		sql, ok := sqltree.Deparse(sqltree.Selecting(n))
 		if of, _ := a.table(table); of != nil && ok && !a.rowWork().staysWith(of, strings.TrimPrefix(sql, "SELECT "), "") {
 			a.refuse(alone(what, hintAlone))
 		}

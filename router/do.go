@@ -122,8 +122,6 @@ func commits(steps []step) bool {
 	return slices.ContainsFunc(steps, func(s step) bool { return s.ends || slices.ContainsFunc(s.lists, commits) })
 }
 
-func oneStatement(sql string) *pg.Node { return sqltree.One(sql) }
-
 // readsCatalog reports whether a statement is a query that reads nothing but the catalog.
 func (a *catalog) readsCatalog(query *pg.Node) bool {
 	return query.GetSelectStmt() != nil && !sqltree.Contains(query, func(n *pg.Node) bool {

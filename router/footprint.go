@@ -170,6 +170,8 @@ func FootprintOf(schema *topology.Schema, env *Env, sql string) *Footprint {
 	t := a.t
 	several := len(t.Routing.keys) > 1 || slices.ContainsFunc(t.Routing.keys, keySet.many) || len(t.Routing.rows) > 1
 	switch {
+	case t.Kind == Reject && t.Routing.calls && scripted(t, &topology.Snapshot{Schema: schema}, env, sql).Kind == Script:
+		f.Accesses = []Access{{Reach: ReachEvery}} // at worst: its statements are planned while it runs
 	case t.Kind == Reject, t.Kind == Syntax, several && !t.Routing.Combine && t.Refusal.Reason != nil:
 		f.Refusal = t.Refusal.Reason
 	case t.Refusal.Unbound != "":

@@ -244,7 +244,7 @@ func (a *catalog) underPolicies(n *pg.Node) bool {
 			return false
 		}
 		table, _ := a.table(n.GetRangeVar())
-		return table != nil && (table.Policies || table.Kind == topology.View && a.underPolicies(oneStatement(table.Definition)))
+		return table != nil && (table.Policies || table.Kind == topology.View && a.underPolicies(sqltree.One(table.Definition)))
 	})
 }
 

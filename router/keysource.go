@@ -20,6 +20,7 @@ type constantReader struct {
 	params map[*pg.ParamRef]paramUse
 
 	takesSettings bool            // an expression of settings counts as a constant: see bySettings
+	inTrigger     bool            // the node is in the function of a trigger, or in one that it calls
 	asOwner       bool            // the node is in a view or function that runs with its owner's rights
 	settings      []*settingQuery // see keyBy
 }

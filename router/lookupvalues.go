@@ -86,7 +86,7 @@ func (a *placer) repeats(r *relation, where string) bool {
 }
 
 func indexExpression(sql string) *pg.Node {
-	if list := oneStatement("SELECT " + sql).GetSelectStmt().GetTargetList(); len(list) == 1 {
+	if list := sqltree.One("SELECT " + sql).GetSelectStmt().GetTargetList(); len(list) == 1 {
 		return list[0].GetResTarget().GetVal()
 	}
 	return nil

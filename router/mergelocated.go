@@ -96,7 +96,7 @@ func (l *locating) query(source *pg.SelectStmt) *pg.SelectStmt {
 func (l *locating) join(source string) string {
 	table, columns := l.merging.table, ""
 	g := newGatherer(l.placer)
-	on := selecting(l.s.JoinCondition).ProtoReflect()
+	on := sqltree.Selecting(l.s.JoinCondition).ProtoReflect()
 	g.noteWholes(on)
 	l.failed = l.failed || g.wholes[l.target]
 	used := g.usedIn(on, nil)
@@ -188,7 +188,7 @@ func (l *locating) asKey(value *pg.Node) string {
 
 // text returns the SQL of an expression that both the query and the MERGE evaluate. They must get the same value.
 func (l *locating) text(n *pg.Node) string {
-	sql, ok := sqltree.Deparse(selecting(n))
+	sql, ok := sqltree.Deparse(sqltree.Selecting(n))
 	l.failed = l.failed || !ok || !l.settledEverywhere(n, false)
 	return "(" + strings.TrimPrefix(sql, "SELECT ") + ")"
 }

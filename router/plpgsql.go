@@ -10,6 +10,7 @@ import (
 	pg "github.com/pganalyze/pg_query_go/v6"
 
 	"shardproxy/router/sqltext"
+	"shardproxy/router/sqltree"
 )
 
 // The parser gives the body of a function in PL/pgSQL as JSON: see plpgsqlToJSON in libpg_query. Each node is an object with one member, whose name is the
@@ -258,7 +259,7 @@ func (b *plBody) expression(e map[string]any, dynamic bool, s *step) {
 		b.take(text, s)
 		return
 	}
-	targets := oneStatement(text).GetSelectStmt().GetTargetList()
+	targets := sqltree.One(text).GetSelectStmt().GetTargetList()
 	if len(targets) != 1 || targets[0].GetResTarget().GetVal().GetAConst().GetSval() == nil {
 		if s.built = b.defers; s.built {
 			b.take(text, s)
@@ -272,7 +273,7 @@ func (b *plBody) expression(e map[string]any, dynamic bool, s *step) {
 }
 
 func (b *plBody) take(sql string, s *step) {
-	n := oneStatement(sql)
+	n := sqltree.One(sql)
 	if n == nil {
 		b.refuse("a statement in it cannot be read")
 		return

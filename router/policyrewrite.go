@@ -2,8 +2,10 @@ package router
 
 import (
 	"cmp"
-	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
 	"slices"
+	"strconv"
 	"strings"
 
 	pg "github.com/pganalyze/pg_query_go/v6"
@@ -53,7 +55,7 @@ type policyWriter struct {
 }
 
 func (w *policyWriter) stays(n *pg.Node) bool {
-	sql, ok := sqltree.Deparse(selecting(n))
+	sql, ok := sqltree.Deparse(sqltree.Selecting(n))
 	return !ok || w.staysWith(w.of, strings.TrimPrefix(sql, "SELECT "), "")
 }
 
@@ -64,11 +66,11 @@ func (w *policyWriter) part(n *pg.Node) (*pg.Node, bool) {
 		return n, false
 	case w.stays(n):
 	case w.isValue(n):
-		return around("(SELECT $1)", policyValueOf(n)), true
+		return around("(SELECT $1)", w.policyValueOf(n)), true
 	case link == nil:
 		return n, false
 	case link.Testexpr != nil && link.Testexpr.GetRowExpr() == nil && w.isValue(link.Subselect):
-		link.Subselect = listOf(link.Subselect)
+		link.Subselect = w.listOf(link.Subselect)
 	case link.SubLinkType == pg.SubLinkType_EXISTS_SUBLINK:
 		return cmp.Or(w.existsAsList(proto.Clone(link.Subselect).(*pg.Node)), n), true
 	}
@@ -77,15 +79,17 @@ func (w *policyWriter) part(n *pg.Node) (*pg.Node, bool) {
 
 // policyValueOf returns the call that replaces an expression. The expression stays in it, but is not computed: so PostgreSQL gives the value its type, and follows
 // the names in it.
-func policyValueOf(n *pg.Node) *pg.Node {
-	return around(topology.IndexSchema+"."+policyValueFunction+"('"+rand.Text()+"', (SELECT $1 WHERE false))", n)
+func (w *policyWriter) policyValueOf(n *pg.Node) *pg.Node {
+	sql, _ := sqltree.Deparse(sqltree.Selecting(n))
+	name := sha256.Sum256([]byte(strings.Join(append([]string{sql, w.sql, strconv.FormatUint(w.schema.Version, 10)}, w.env.SearchPath...), "\x00")))
+	return around(topology.IndexSchema+"."+policyValueFunction+"('"+hex.EncodeToString(name[:12])+"', (SELECT $1 WHERE false))", n)
 }
 
 // listOf returns the query that replaces one with one column.
-func listOf(query *pg.Node) *pg.Node {
+func (w *policyWriter) listOf(query *pg.Node) *pg.Node {
 	array := around("ARRAY(SELECT)")
 	array.GetSubLink().Subselect = query
-	return selecting(around("pg_catalog.unnest($1)", policyValueOf(array)))
+	return sqltree.Selecting(around("pg_catalog.unnest($1)", w.policyValueOf(array)))
 }
 
 // existsAsList writes EXISTS (SELECT … WHERE inner = column AND rest) as column IN (SELECT inner … WHERE rest). It returns nil if the query has another form.
@@ -105,11 +109,11 @@ func (w *policyWriter) existsAsList(query *pg.Node) *pg.Node {
 			if _, certain := w.ofRow(sides[0], query); !certain {
 				continue
 			}
-			if n.Node, s.TargetList = exprOf("true").Node, selecting(sides[1]).GetSelectStmt().TargetList; !w.isValue(query) {
+			if n.Node, s.TargetList = exprOf("true").Node, sqltree.Selecting(sides[1]).GetSelectStmt().TargetList; !w.isValue(query) {
 				return nil
 			}
 			among := around("$1 IN (SELECT)", sides[0])
-			among.GetSubLink().Subselect = listOf(query)
+			among.GetSubLink().Subselect = w.listOf(query)
 			return around("COALESCE($1, false)", among)
 		}
 	}
@@ -122,7 +126,7 @@ func (w *policyWriter) isValue(n *pg.Node) (asks bool) {
 		return false
 	}
 	if n.GetSelectStmt() == nil {
-		n = selecting(n)
+		n = sqltree.Selecting(n)
 	}
 	sql, _ := sqltree.Deparse(n)
 	newReach(w.schema, w.env, func(c *lexed) {

@@ -26,7 +26,7 @@ const (
 )
 
 // AppliedPolicies returns the query for the policies of PolicyValues that apply to the current role. Each row has the role, as in PolicyValue.SQL, and a text
-// with the names of the policy's values.
+// with the names of the policy's values. Beside USING (true), PostgreSQL computes no other permissive policy.
 func (t *Template) AppliedPolicies() string {
 	var tables []string
 	for _, v := range t.Effects.PolicyValues {
@@ -35,7 +35,9 @@ func (t *Template) AppliedPolicies() string {
 	}
 	return "SELECT " + fmt.Sprintf(asHex, "current_user") + `, pg_catalog.concat(pg_catalog.pg_get_expr(p.polqual, c.oid), pg_catalog.pg_get_expr(p.polwithcheck, c.oid))
 		FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace JOIN pg_catalog.pg_policy p ON p.polrelid = c.oid
-		WHERE (` + strings.Join(slices.Compact(tables), " OR ") + ") AND pg_catalog.row_security_active(p.polrelid) AND " + policyOfRole
+		WHERE (` + strings.Join(slices.Compact(tables), " OR ") + ") AND pg_catalog.row_security_active(p.polrelid) AND " + policyOfRole + ` AND NOT (p.polpermissive AND EXISTS (
+		SELECT FROM pg_catalog.pg_policy p WHERE p.polrelid = c.oid AND p.polpermissive AND p.polcmd = '*' AND pg_catalog.pg_get_expr(p.polqual, c.oid) = 'true'
+			AND COALESCE(pg_catalog.pg_get_expr(p.polwithcheck, c.oid), 'true') = 'true' AND ` + policyOfRole + "))"
 }
 
 // withoutPolicyValues takes the parts out of a stored condition that no shard computes. found, if not nil, gets the name and the expression of each value.
@@ -77,14 +79,14 @@ func (a *reader) notePolicyValues(table *topology.Table, seen map[string]bool) {
 	for _, text := range table.Conditions {
 		if !seen[text] {
 			seen[text] = true
-			sqltree.Walk(withoutPolicyValues(oneStatement("SELECT "+text), func(name string, value *pg.Node) { a.notePolicyValue(table, name, value) }), follow)
+			sqltree.Walk(withoutPolicyValues(sqltree.One("SELECT "+text), func(name string, value *pg.Node) { a.notePolicyValue(table, name, value) }), follow)
 		}
 	}
 }
 
 func (a *reader) notePolicyValue(table *topology.Table, name string, value *pg.Node) {
 	a.valuesInBody = a.valuesInBody || a.bodies > 0
-	if sql, ok := sqltree.Deparse(selecting(around(fmt.Sprintf(asHex, "$1"), value))); ok && !a.mayBeShadowed(value) {
+	if sql, ok := sqltree.Deparse(sqltree.Selecting(around(fmt.Sprintf(asHex, "$1"), value))); ok && !a.mayBeShadowed(value) {
 		a.t.Effects.PolicyValues = append(a.t.Effects.PolicyValues, PolicyValue{table, name, sql})
 	}
 }
@@ -101,10 +103,10 @@ func (a *reader) mayBeShadowed(n *pg.Node) bool {
 
 // refuseOldPolicyValues refuses a statement whose routines may change a PolicyValue before they use it. The proxy may then run their statements one by one.
 func (a *findings) refuseOldPolicyValues() {
-	if a.valuesInBody && (len(a.t.Written) > 0 || a.t.State.CallsSetConfig() || a.ownSettings) {
+	if len(a.t.Effects.PolicyValues) > 0 && (a.t.State.CallsSetConfig() || a.valuesInBody && (len(a.t.Written) > 0 || a.ownSettings)) {
 		a.refuse(&Error{
-			Code: codeNotSupported, Message: "a routine uses a table whose policy needs rows of other shards, while rows or settings change",
-			Hint: "Call the routine in a statement of its own.",
+			Code: codeNotSupported, Message: "a policy needs rows of other shards, while this statement changes rows or settings",
+			Hint: "Call the routine, or set_config, in a statement of its own.",
 		})
 	}
 }

@@ -61,7 +61,7 @@ func readRoutine(definition string) *routine { return readTrigger(definition, ""
 
 // readTrigger is readRoutine for a function that replaces the write of a view. event is the value of TG_OP.
 func readTrigger(definition, event string) *routine {
-	s := oneStatement(definition).GetCreateFunctionStmt()
+	s := sqltree.One(definition).GetCreateFunctionStmt()
 	if s == nil {
 		return &routine{unseen: "its definition cannot be read"}
 	}
@@ -143,13 +143,11 @@ func (r *routine) atomic(body *pg.Node) {
 			r.atomic(n)
 		}
 	case *pg.Node_ReturnStmt:
-		r.steps = append(r.steps, step{queries: []*pg.Node{selecting(v.ReturnStmt.Returnval)}})
+		r.steps = append(r.steps, step{queries: []*pg.Node{sqltree.Selecting(v.ReturnStmt.Returnval)}})
 	default:
 		r.steps = append(r.steps, step{queries: []*pg.Node{body}})
 	}
 }
-
-func selecting(value *pg.Node) *pg.Node { return sqltree.Selecting(value) }
 
 // bind gives the argument of each parameter, nil for its default. ok is false where a call with these arguments is not one of the routine.
 func (r *routine) bind(args []*pg.Node) (bound []*pg.Node, ok bool) {

@@ -34,7 +34,7 @@ func (a *constantReader) settingExpression(n *pg.Node) *settingQuery {
 	if n = w.write(proto.Clone(n).(*pg.Node)); w.varies || !w.reads {
 		return nil
 	}
-	sql, ok := sqltree.Deparse(selecting(n))
+	sql, ok := sqltree.Deparse(sqltree.Selecting(n))
 	if !ok {
 		return nil
 	}

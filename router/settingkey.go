@@ -34,7 +34,7 @@ func bySettings(t *Template, snap *topology.Snapshot, env *Env, sql string, lits
 	if hint := sqltext.FindHint(sql, true); t.Kind != Scatter && !refused || hint.Present && hint.Read.From == topology.ReadUnset || t.State.Residue != nil {
 		return t, true
 	}
-	n := oneStatement(sql)
+	n := sqltree.One(sql)
 	if n.GetSelectStmt() == nil && !isWrite(n) && n.GetCallStmt() == nil {
 		return t, true
 	}

@@ -45,8 +45,8 @@ func (b *triggerReader) read() {
 	for i := range b.r.values {
 		b.forget(b.r.values[i].sets)
 	}
-	if when := oneStatement(b.trigger.When).GetCreateTrigStmt().GetWhenClause(); when != nil {
-		b.steps([]step{{queries: []*pg.Node{selecting(when)}}})
+	if when := sqltree.One(b.trigger.When).GetCreateTrigStmt().GetWhenClause(); when != nil {
+		b.steps([]step{{queries: []*pg.Node{sqltree.Selecting(when)}}})
 	}
 	b.steps(b.r.values)
 	b.steps(b.r.steps)

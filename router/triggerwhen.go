@@ -19,7 +19,7 @@ func passesOver(table *topology.Table, t *topology.Trigger, set []string) bool {
 	written := func(name string) bool {
 		return slices.Contains(set, name) || !slices.ContainsFunc(table.Columns, func(c topology.Column) bool { return c.Name == name && !c.Generated })
 	}
-	s := oneStatement(t.Narrowed).GetCreateTrigStmt()
+	s := sqltree.One(t.Narrowed).GetCreateTrigStmt()
 	if of := sqltree.Names(s.GetColumns()); len(of) > 0 && !slices.ContainsFunc(of, written) {
 		return true
 	}

@@ -105,7 +105,7 @@ func (t *Template) Seek(sql string) (*Seek, *Error) {
 	for i, row := range tree.Stmts[0].Stmt.GetInsertStmt().GetSelectStmt().GetSelectStmt().GetValuesLists() {
 		readable := true
 		cell := func(at int) string {
-			text, ok := deparse(selecting(row.GetList().Items[at]).GetSelectStmt())
+			text, ok := deparse(sqltree.Selecting(row.GetList().Items[at]).GetSelectStmt())
 			readable = readable && ok
 			return "(" + strings.TrimPrefix(text, "SELECT ") + ")"
 		}

@@ -28,7 +28,7 @@ func (a *catalog) updatable(view *topology.Table, events topology.TriggerEvents,
 	if view == nil || view.Kind != topology.View || view.Stored || view.IsTemporary() || depth == maxViews || insteadOf(view, events) != nil {
 		return nil
 	}
-	u := &updatableView{view: view, query: oneStatement(view.Definition).GetSelectStmt()}
+	u := &updatableView{view: view, query: sqltree.One(view.Definition).GetSelectStmt()}
 	if len(u.query.GetFromClause()) != 1 || u.query.WithClause != nil || len(u.query.TargetList) != len(view.Columns) {
 		return nil
 	}

@@ -13,10 +13,10 @@ import (
 // postGraphile is the task tracker in e2e/apps/postgraphile. Two users share a team. Their lists name neither user nor team: the policies do.
 type postGraphile struct {
 	server    *harness.Application
-	teammates []teammate
+	colleagues []colleague
 }
 
-type teammate struct {
+type colleague struct {
 	*client
 	team, project, task int // ids
 }
@@ -26,7 +26,7 @@ func installPostGraphile(ctx context.Context, dir string) (startFunc, error) {
 		server, err := harness.StartApplication(ctx, func(_, port string) []string {
 			return []string{"DATABASE_URL=" + dsn, "PORT=" + port}
 		}, "node", filepath.Join(dir, "server.cjs"))
-		return &postGraphile{server: server, teammates: make([]teammate, users)}, err
+		return &postGraphile{server: server, colleagues: make([]colleague, users)}, err
 	}, apps.InstallPostGraphile(ctx, dir)
 }
 
@@ -38,11 +38,11 @@ func (p *postGraphile) setUp() []step {
 
 func (p *postGraphile) mix() []request {
 	page := func(query string) action {
-		return func(ctx context.Context, u user) error { return p.teammates[u.index].ask(ctx, query, nil) }
+		return func(ctx context.Context, u user) error { return p.colleagues[u.index].ask(ctx, query, nil) }
 	}
 	ofTask := func(format string) action {
 		return func(ctx context.Context, u user) error {
-			m := &p.teammates[u.index]
+			m := &p.colleagues[u.index]
 			return m.ask(ctx, fmt.Sprintf(format, m.team, m.task), nil)
 		}
 	}
@@ -61,14 +61,14 @@ func (p *postGraphile) mix() []request {
 }
 
 func (p *postGraphile) signUp(ctx context.Context, u user) error {
-	m := &p.teammates[u.index]
+	m := &p.colleagues[u.index]
 	m.client = newClient(p.server.URL, "")
 	var id int
 	if err := m.create(ctx, &id, `createUser(input: {user: {email: %q, name: "User"}}) { row: user { id } }`, u.email()); err != nil {
 		return err
 	}
 	if u.index%2 == 1 {
-		m.team = p.teammates[u.index-1].team
+		m.team = p.colleagues[u.index-1].team
 	} else if err := m.create(ctx, &m.team, `createTeam(input: {team: {name: "Team"}}) { row: team { id } }`); err != nil {
 		return err
 	}
@@ -80,16 +80,16 @@ func (p *postGraphile) signUp(ctx context.Context, u user) error {
 }
 
 func (p *postGraphile) addTask(ctx context.Context, u user) error {
-	m := &p.teammates[u.index]
+	m := &p.colleagues[u.index]
 	return m.create(ctx, &m.task, `createTask(input: {task: {projectId: %d, title: %q}}) { row: task { id } }`, m.project, pick(u, []string{"Plan", "Build", "Ship"}))
 }
 
 func (p *postGraphile) addNote(ctx context.Context, u user) error {
-	return p.teammates[u.index].create(ctx, new(int), `createNote(input: {note: {body: "Call back"}}) { row: note { id } }`)
+	return p.colleagues[u.index].create(ctx, new(int), `createNote(input: {note: {body: "Call back"}}) { row: note { id } }`)
 }
 
 // create runs a mutation, and stores the id of its field "row".
-func (m *teammate) create(ctx context.Context, id *int, format string, args ...any) error {
+func (m *colleague) create(ctx context.Context, id *int, format string, args ...any) error {
 	var data struct {
 		Made struct{ Row struct{ ID int } }
 	}
@@ -99,7 +99,7 @@ func (m *teammate) create(ctx context.Context, id *int, format string, args ...a
 }
 
 // ask decodes the result of a GraphQL request into data, which may be nil. GraphQL reports errors with the status 200.
-func (m *teammate) ask(ctx context.Context, query string, data any) error {
+func (m *colleague) ask(ctx context.Context, query string, data any) error {
 	answer := struct{ Data, Errors any }{Data: data}
 	err := m.call(ctx, http.MethodPost, "/graphql", object{"query": query}, &answer)
 	if err == nil && answer.Errors != nil {

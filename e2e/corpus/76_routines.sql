@@ -179,3 +179,36 @@ DROP ROUTINE ro_best, ro_count, ro_tags, ro_sweep, ro_give, ro_swap, ro_walk, ro
 DROP TABLE ro_notes, ro_hits
 
 DROP TYPE ro_mood
+
+CREATE TABLE ro_odd (user_id int, s text COLLATE "POSIX")
+
+INSERT INTO ro_odd VALUES (1, 'a'), (2, 'B')
+
+CREATE FUNCTION ro_out(OUT n bigint) LANGUAGE sql AS 'SELECT count(*) FROM ro_odd'
+
+SELECT n FROM ro_out() x
+
+-- expect: refused
+SELECT x FROM ro_out() x
+
+-- expect: refused
+SELECT ro_out() + NULL
+
+-- expect: refused
+SELECT set_config('ro.a', '1', true), ro_out()
+
+DO $$ BEGIN DELETE FROM ro_odd; COMMIT; RAISE NOTICE '% %', 1; END $$
+
+DO $$ DECLARE n int; BEGIN DELETE FROM ro_odd; n := '1.5'::jsonb; END $$
+
+-- expect: refused
+DO $$ DECLARE r record; BEGIN FOR r IN SELECT s FROM ro_odd LOOP PERFORM r.s < 'B'; END LOOP; END $$
+
+-- expect: refused
+DO $$ DECLARE f float8; BEGIN SET LOCAL extra_float_digits = -10; f := pi(); PERFORM FROM ro_odd; END $$
+
+CREATE PROCEDURE ro_reset() LANGUAGE plpgsql SECURITY DEFINER AS $$ BEGIN DELETE FROM ro_odd; RESET ROLE; END $$
+
+CALL ro_reset()
+
+SELECT count(*) FROM ro_odd

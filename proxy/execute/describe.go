@@ -150,14 +150,14 @@ func (x *executor) askSettings(ctx context.Context) (*rowbuf.Buffer, error) {
 	return settings, x.shards.Queue(ctx, Fragment{Shard: x.first, Prepared: RoundTripSettings, Bind: noParams, Into: settings})
 }
 
-// plainTypes have a text that reads back as the same value with all settings: bool, bytea, exact numbers, texts, uuid and JSON.
-var plainTypes = []uint32{16, 17, 20, 21, 23, 25, 26, 1042, 1043, 1700, 2950, 114, 3802}
+// plainTypes have a text that reads back as the same value with all settings: bool, bytea, exact numbers, texts, uuid, JSON and void.
+var plainTypes = []uint32{16, 17, 19, 20, 21, 23, 25, 26, 1042, 1043, 1700, 2950, 114, 3802, 2278}
 
 // isoTypes have a text that reads back as the same value with datestyle ISO.
 var isoTypes = append([]uint32{1082, 1083, 1114, 1184}, plainTypes...) // date, time, timestamp, timestamptz
 
-// readsBack reports whether the texts of some types read back as the same values, whatever the settings are that the session does not know.
-func readsBack(types []uint32, isoDates bool) bool {
+// ReadsBack reports whether the texts of some types read back as the same values, whatever the settings are that the session does not know.
+func ReadsBack(types []uint32, isoDates bool) bool {
 	return allOf(types, plainTypes) || isoDates && allOf(types, isoTypes)
 }
 
@@ -183,7 +183,7 @@ func CheckRoundTrips(settings [][]string, types []uint32) error {
 	if len(settings) == 1 {
 		style, digits := settings[0][0], settings[0][1]
 		iso, allDigits := strings.HasPrefix(style, "ISO"), !strings.HasPrefix(digits, "-") && digits != "0"
-		if readsBack(types, iso) || allDigits && (iso || allOf(types, datedOutput) && slices.Contains(exactStyles, style)) {
+		if ReadsBack(types, iso) || allDigits && (iso || allOf(types, datedOutput) && slices.Contains(exactStyles, style)) {
 			return nil
 		}
 	}

@@ -131,7 +131,7 @@ func (g *gathering) run(ctx context.Context, out *Sink) (string, error) {
 		err = g.describeScans(ctx)
 	}
 	var settings *rowbuf.Buffer
-	if err == nil && !readsBack(g.types(), g.shards.ISODates()) {
+	if err == nil && !ReadsBack(g.types(), g.shards.ISODates()) {
 		settings, err = g.askSettings(ctx)
 	}
 	if err == nil {

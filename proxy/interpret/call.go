@@ -71,19 +71,15 @@ type call struct {
 	types     map[string]typeInfo
 	typeNames map[string]string
 	columns   map[*script.Query][]int // see columnsIn
+	facts     map[string]bool         // see exists
+	sources   map[string]bool         // the relations and types from which variables may have their collations
 }
 
 // Run runs the routine of a statement. It returns the query that gives the statement's rows, "" if the statement has none.
 func Run(s Session, of *script.Call) (string, error) {
 	c := &call{Session: s, Routine: of.Routine, title: of.Routine.Name, types: map[string]typeInfo{}, typeNames: map[string]string{}, columns: map[*script.Query][]int{}}
-	settings, err := c.authorize()
-	if err != nil {
-		return "", err
-	}
-	in, null, err := c.bind(of.Arguments)
-	if err == nil && !(null && c.Strict) {
-		err = c.with(settings, func() error { return c.body(in) })
-	}
+	c.facts, c.sources = map[string]bool{}, map[string]bool{}
+	err := c.run(of.Arguments)
 	if e := new(wire.Error); errors.As(err, &e) {
 		e.Position = 0
 	}
@@ -93,14 +89,38 @@ func Run(s Session, of *script.Call) (string, error) {
 	return c.answer(of), nil
 }
 
+func (c *call) run(arguments string) error {
+	settings, err := c.authorize()
+	if err != nil {
+		return err
+	}
+	in, null, err := c.bind(arguments)
+	if err != nil || null && c.Strict {
+		return err
+	}
+	return c.with(settings, func() error { return c.body(in) })
+}
+
+// exists reports whether a query of the catalog has a row.
+func (c *call) exists(query string) (bool, error) {
+	if _, known := c.facts[query]; !known {
+		rows, err := c.Ask(query)
+		if err != nil {
+			return false, err
+		}
+		c.facts[query] = len(rows) > 0
+	}
+	return c.facts[query], nil
+}
+
 const rightsQuery = `SELECT p.oid::pg_catalog.regprocedure, pg_catalog.has_function_privilege(p.oid, 'EXECUTE'), NULLIF(pg_catalog.pg_get_userbyid(p.proowner), current_user),
 	pg_catalog.pg_has_role(session_user, p.proowner, CASE WHEN pg_catalog.current_setting('server_version_num')::pg_catalog.int4 < 160000 THEN 'MEMBER' ELSE 'SET' END)
 	FROM pg_catalog.pg_proc p WHERE p.oid = %s::pg_catalog.regprocedure`
 
 // authorize checks that the role may call the routine, and returns the settings under which the body runs.
 func (c *call) authorize() ([]script.Setting, error) {
-	if c.Signature == "" { // PostgreSQL checks the privilege for the language
-		_, err := c.Ask("DO 'BEGIN END'")
+	if c.Signature == "" { // PostgreSQL checks the privilege for the language, and the syntax
+		_, err := c.Ask("DO " + topology.Literal(c.Unreached))
 		return nil, err
 	}
 	rows, err := c.Ask(fmt.Sprintf(rightsQuery, topology.Literal(c.Signature)))

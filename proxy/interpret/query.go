@@ -3,6 +3,7 @@ package interpret
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -131,10 +132,17 @@ func (c *call) query(q *script.Query, in *scope, rows int) (*Result, error) {
 	switch {
 	case q.Controls:
 		return nil, refusal("COPY or a statement about the transaction", "Send that statement by itself.")
+	case c.Definer && (q.Sets == "role" || q.Sets == "session_authorization"):
+		return nil, wire.Errorf(wire.CodeInsufficientPrivilege, `cannot set parameter "%s" within security-definer function`, q.Sets)
+	case slices.ContainsFunc(c.Settings, func(s script.Setting) bool { return strings.EqualFold(s.Name, q.Sets) }):
+		return nil, refusal("SET of a parameter that has a SET clause", "Leave one of them out.")
 	case c.ReadOnly && q.Command != "SELECT":
 		return nil, wire.Errorf(wire.CodeFeatureNotSupported, "%s is not allowed in a non-volatile function", cmp.Or(q.Command, "this statement"))
 	}
 	kept, err := c.columnsIn(q, in)
+	if err == nil {
+		err = c.checkCollations(q, in)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -156,12 +164,39 @@ func (c *call) query(q *script.Query, in *scope, rows int) (*Result, error) {
 	}
 	if q.Command == "" { // it may have changed the schema, or the search path
 		clear(c.types)
+		clear(c.facts)
 		clear(c.columns)
 	}
 	for i := range r.Columns {
 		r.Columns[i].Type = c.typeName(r.Columns[i].Type)
 	}
 	return r, c.noteSnapshot(r)
+}
+
+const collatedQuery = `SELECT 1 FROM pg_catalog.pg_type r JOIN pg_catalog.pg_attribute a ON a.attrelid = r.typrelid JOIN pg_catalog.pg_type t ON t.oid = a.atttypid
+	WHERE a.attcollation <> t.typcollation AND r.oid >= 16384 AND r.oid = pg_catalog.to_regtype(%s)`
+
+// checkCollations refuses a statement that may need the collation which a field or a %TYPE has from its column. A value keeps only its type.
+func (c *call) checkCollations(q *script.Query, in *scope) error {
+	inherits := func(ref script.Ref) bool {
+		v, rest := in.find(ref.Names)
+		if v == nil || v.Like == nil && len(rest) == 0 {
+			return false
+		}
+		read, _ := c.read(v, rest) // fill reports the error
+		return strings.Contains(read.of, "text") || strings.Contains(read.of, "char")
+	}
+	if q.Collates && slices.ContainsFunc(q.Refs, inherits) {
+		for name := range c.sources {
+			if found, err := c.exists(fmt.Sprintf(collatedQuery, topology.Literal(name))); found || err != nil {
+				return cmp.Or(err, refusal("the order or case of a text from a table with a COLLATE clause", "Copy it into a variable of type text, and write COLLATE behind that."))
+			}
+		}
+	}
+	for _, r := range q.Relations {
+		c.sources[strings.TrimPrefix(topology.Identifier(r.Schema)+".", `"".`)+topology.Identifier(r.Name)] = true
+	}
+	return nil
 }
 
 // noteSnapshot refuses the second snapshot of a STABLE function. In PostgreSQL all its queries have the snapshot of the call.

@@ -110,7 +110,7 @@ func (c *call) typeOf(name string) (typeInfo, error) {
 			t.fields = append(t.fields, Column{row[1], c.typeName(row[2])})
 		}
 	}
-	c.types[name] = t
+	c.types[name], c.sources[name] = t, true
 	return t, nil
 }
 
@@ -176,6 +176,11 @@ func (c *call) convertRows(rows [][]string, from, to []Column) error {
 			return err
 		}
 		converted := "CAST(v AS " + to[i].Type + ")"
+		if explicit, err := c.castIsExplicit(from[i].Type, to[i].Type); err != nil {
+			return err
+		} else if explicit { // an assignment goes by the text
+			converted = "CAST(CASE WHEN v IS NOT NULL THEN pg_catalog.concat(v) END AS " + to[i].Type + ")"
+		}
 		if t.cuts {
 			converted = "(SELECT w FROM pg_catalog.jsonb_to_record(pg_catalog.jsonb_build_object('w', CAST(v AS pg_catalog.text))) AS r(w " + to[i].Type + "))"
 		}
@@ -188,6 +193,13 @@ func (c *call) convertRows(rows [][]string, from, to []Column) error {
 		}
 	}
 	return nil
+}
+
+func (c *call) castIsExplicit(from, to string) (bool, error) {
+	if from == script.Text || to == script.Text {
+		return false, nil
+	}
+	return c.exists("SELECT 1 FROM pg_catalog.pg_cast WHERE castcontext = 'e' AND castsource = " + topology.Literal(from) + "::pg_catalog.regtype AND casttarget = " + topology.Literal(to) + "::pg_catalog.regtype")
 }
 
 // refusal is the error for what PostgreSQL runs, and this package does not.

@@ -113,7 +113,7 @@ func (s *names) portalOf(name string) (*portal, error) {
 	if name == "" {
 		at = &s.portal
 	} else if shard, ok := s.tx.cursors[name]; ok && at == nil { // DECLAREd by SQL
-		return &portal{kind: onShard, shard: shard, prep: &prepared{template: emptyStatement}}, nil
+		return &portal{kind: onShard, shard: shard, prep: &prepared{template: emptyStatement}, policyValues: s.tx.cursorValues[name]}, nil
 	}
 	if at == nil || at.kind == noPortal {
 		return nil, wire.Errorf(wire.CodeInvalidCursorName, "portal \"%s\" does not exist", name)

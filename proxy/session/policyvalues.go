@@ -18,7 +18,13 @@ type policyValues []byte
 
 // computePolicyValues computes the values that the policies of a statement need. Each shard gets them in the transaction, so the statement then has one.
 func (s *runner) computePolicyValues(ctx context.Context, t *router.Template) error {
-	if s.stmt.refusals.valued || t.Kind == router.Cursor { // a cursor may not have begun to run
+	if s.stmt.refusals.valued {
+		return nil
+	}
+	if t.Kind == router.Cursor { // its query may not have begun to run
+		if s.tx.policyValues = s.tx.cursorValues[t.Utility.Name]; s.names.portals[t.Utility.Name] != nil {
+			s.tx.policyValues = s.names.portals[t.Utility.Name].policyValues
+		}
 		return nil
 	}
 	if s.tx.policyValues = nil; len(t.Effects.PolicyValues) == 0 || !t.TakesSnapshot() {
@@ -46,6 +52,10 @@ func (s *runner) computePolicyValues(ctx context.Context, t *router.Template) er
 	}
 	if s.stmt.refusals.valued = true; len(values) == 0 {
 		return nil
+	}
+	if t.State.WithHold && !s.tx.Implicit { // COMMIT would run its query with the values of a later statement
+		return wire.Errorf(wire.CodeFeatureNotSupported, "a cursor WITH HOLD in a transaction block cannot read a table whose policy needs rows of other shards").
+			WithHint("Declare it outside of the block, or without HOLD.")
 	}
 	text, err := json.Marshal(values)
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"shardproxy/proxy/backend"
+	"shardproxy/proxy/execute"
 	"shardproxy/proxy/interpret"
 	"shardproxy/router"
 	"shardproxy/topology"
@@ -24,6 +25,7 @@ type routine struct {
 	began   time.Time
 	timeout time.Duration // statement_timeout, which a shard only applies to each statement of the routine
 	mayEnd  bool
+	styles  [][]string // the answer to execute.RoundTripSettings; nil: to be asked for
 }
 
 // runsScript reports whether the proxy runs the routine of a statement itself. err is the result of routing it.
@@ -61,11 +63,11 @@ func (s *runner) runScript(ctx context.Context, sql string, bound *boundPortal) 
 
 // call runs the routine, and sends the client the rows of the statement.
 func (r *routine) call(sql string, bound *boundPortal) (tag string, err error) {
-	rows, err := r.Ask("SELECT (EXTRACT(epoch FROM pg_catalog.current_setting('statement_timeout')::pg_catalog.interval) * 1000)::pg_catalog.int8")
+	rows, err := r.Ask(execute.RoundTripSettings.SQL + ", (EXTRACT(epoch FROM pg_catalog.current_setting('statement_timeout')::pg_catalog.interval) * 1000)::pg_catalog.int8")
 	if err != nil {
 		return "", err
 	}
-	r.timeout = time.Duration(parseUint(rows[0][0])) * time.Millisecond
+	r.styles, r.timeout = rows, time.Duration(parseUint(rows[0][2]))*time.Millisecond
 	if bound == nil {
 		err = r.Parse(sql)
 	} else {
@@ -102,6 +104,9 @@ func (r *routine) withParameters(sql string, bound *boundPortal) (string, error)
 		for i := range len(oids) / 4 {
 			fields = append(fields, wire.Field{Type: binary.BigEndian.Uint32(oids[4*i:])})
 			list = append(list, "$"+strconv.Itoa(i+1)+", pg_catalog.num_nulls($"+strconv.Itoa(i+1)+")")
+		}
+		if err := r.checkRoundTrips(fields); err != nil {
+			return err
 		}
 		if types, err = r.columns(l, fields); err != nil {
 			return err
@@ -192,6 +197,12 @@ func (r *routine) Run(sql string, typed bool) (*interpret.Result, error) {
 	if err != nil {
 		return nil, err
 	}
+	if a.tag == "SET" || a.tag == "RESET" || strings.Contains(sql, "set_config") {
+		r.styles = nil
+	}
+	if err := r.checkRoundTrips(a.fields); err != nil {
+		return nil, err
+	}
 	if _, result.Count, _ = wire.SplitTag(a.tag); a.fields == nil {
 		return result, nil
 	}
@@ -213,6 +224,20 @@ func (r *routine) Run(sql string, typed bool) (*interpret.Result, error) {
 		result.Columns = append(result.Columns, interpret.Column{Name: a.fields[i].Name, Type: known.(typeInfo).name})
 	}
 	return result, nil
+}
+
+// checkRoundTrips refuses values that would change while a variable keeps them as text.
+func (r *routine) checkRoundTrips(fields []wire.Field) (err error) {
+	types := wire.TypesOfFields(fields)
+	if len(types) == 0 || execute.ReadsBack(types, false) {
+		return nil
+	}
+	if r.styles == nil {
+		if r.styles, err = r.Ask(execute.RoundTripSettings.SQL); err != nil {
+			return err
+		}
+	}
+	return execute.CheckRoundTrips(r.styles, types)
 }
 
 func (r *routine) template(sql string) (*router.Template, error) {
@@ -274,6 +299,9 @@ func (r *routine) MayHaveColumn(relation topology.TableName, name string) bool {
 
 // End implements interpret.Session.
 func (r *routine) End(commit bool) error {
+	if r.depth > 0 {
+		return wire.Errorf(wire.CodeFeatureNotSupported, "a procedure that needs several shards cannot end the transaction within another routine").WithHint("CALL it by itself.")
+	}
 	if !r.mayEnd {
 		return interpret.ErrCannotEnd()
 	}

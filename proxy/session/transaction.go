@@ -36,7 +36,8 @@ type transactionState struct {
 	recordedBy   topology.Epoch // the map by which a shard has recorded the decision ahead
 
 	snapshots    snapshots
-	policyValues *policyValues // of the current statement, or nil
+	policyValues *policyValues            // of the current statement, or nil
+	cursorValues map[string]*policyValues // those of the DECLARE of each cursor
 
 	tableHold *cluster.TableHold // others wait for a table to which it gives another place; nil: there is none
 
@@ -74,9 +75,10 @@ func (t *transactionState) end() {
 func (t *transactionState) declare(name string, shard topology.ShardID, head []byte) {
 	if t.cursors == nil {
 		t.cursors, t.heads, t.declared = make(map[string]topology.ShardID), make(map[string][]byte), make(map[string]int)
+		t.cursorValues = make(map[string]*policyValues)
 	}
 	if _, known := t.cursors[name]; !known {
-		t.cursors[name], t.heads[name], t.declared[name] = shard, head, t.Sequence
+		t.cursors[name], t.heads[name], t.declared[name], t.cursorValues[name] = shard, head, t.Sequence, t.policyValues
 	}
 }
 
@@ -85,6 +87,7 @@ func (t *transactionState) forget(cursor string) {
 	delete(t.cursors, cursor)
 	delete(t.held, cursor)
 	delete(t.heads, cursor)
+	delete(t.cursorValues, cursor)
 	delete(t.declared, cursor)
 }
 

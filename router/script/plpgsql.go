@@ -17,7 +17,9 @@ func (p *parser) body() {
 			p.routine.Conflicts = value
 		}
 	}
+	start := p.peek(0).start
 	s := p.statement()
+	p.routine.Unreached = p.text[:start] + "BEGIN RETURN; " + p.text[start:p.peek(0).start] + "\n; END"
 	if p.take(";"); s.Verb != Block || len(p.tokens) > 0 {
 		p.unexpected()
 	}

@@ -20,6 +20,8 @@ type Query struct {
 	Unlimited bool   // it is a SELECT to whose end a LIMIT can be added
 	Bare      bool   // it only selects Refs[0]
 	Controls  bool   // it ends or changes the transaction, or is a COPY
+	Sets      string // the parameter of a SET or RESET
+	Collates  bool   // it may order texts, or fold their case
 
 	Relations []topology.TableName // as they are written
 	Opaque    bool                 // a function in FROM gives columns whose names are not known
@@ -51,6 +53,7 @@ func ReadQuery(sql string) *Query {
 		return nil
 	}
 	q := &Query{SQL: sql, names: map[string]int{}, Controls: n.GetTransactionStmt() != nil || n.GetCopyStmt() != nil}
+	q.Sets = n.GetVariableSetStmt().GetName()
 	switch v := n.Node.(type) {
 	case *pg.Node_SelectStmt:
 		q.Command, q.Unlimited = "SELECT", v.SelectStmt.LimitCount == nil && v.SelectStmt.LimitOffset == nil
@@ -73,10 +76,13 @@ func ReadQuery(sql string) *Query {
 // MayName reports whether the text itself may give a column or a relation this name.
 func (q *Query) MayName(name string) bool { return q.from && q.names[name] > 0 }
 
+var collating = strings.Fields("< > <= >= ~ ~* !~ !~* between ilike similar order min max least greatest upper lower initcap collation")
+
 func (q *Query) findRefs(root *pg.Node) {
 	tokens := scan(q.SQL)
 	for _, t := range tokens {
 		q.names[t.name()]++
+		q.Collates = q.Collates || slices.Contains(collating, t.word()) || strings.HasPrefix(t.word(), "regexp_")
 	}
 	headings, expands, sorted := map[*pg.Node]Heading{}, map[*pg.Node]bool{}, map[*pg.Node]bool{}
 	sqltree.Walk(root, func(n *pg.Node) {

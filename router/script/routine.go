@@ -28,7 +28,8 @@ type Routine struct {
 	InSQL     bool
 	Conflicts string // what a name of both a column and a variable means: "error", "use_column" or "use_variable"
 	Body      []*Stmt
-	Plain     bool // it has no variables, loops, handlers or COMMIT
+	Unreached string // PL/pgSQL: a body that has this one behind a RETURN, so that a shard only compiles it
+	Plain     bool   // it has no variables, loops, handlers or COMMIT
 }
 
 // Param is a parameter of a Routine.

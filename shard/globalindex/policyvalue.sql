@@ -10,6 +10,11 @@ BEGIN
 		RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = 'a policy needs rows of other shards, which cannot be read in this place',
 			HINT = 'Use the table in a statement of the client that names no shard. Let a trigger, view or SECURITY DEFINER function use it as a role that bypasses the policy.';
 	END IF;
+	IF pg_typeof(sample)::text ~ '^(date|time|ts)' AND current_setting('datestyle') !~ '^ISO'
+		OR pg_typeof(sample)::text ~ '^(real|double)' AND current_setting('extra_float_digits')::int < 1 THEN
+		RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = 'a policy gets a value from other shards as text, which is not exact with these settings',
+			HINT = 'SET datestyle = ISO and extra_float_digits = 1.';
+	END IF;
 	PERFORM shardproxy.demand_proof(decode(split_part(given, ' ', 1), 'hex'), 'policy values', split_part(given, ' ', 2), '');
 	RETURN convert_from(decode(known ->> name, 'hex'), 'UTF8');
 END $$
