@@ -48,7 +48,7 @@ FUZZTIME ?= 20s
 SOAK     ?= 5m
 BENCH    ?=
 
-.PHONY: build install package package-test setup quick quick-e2e quick-packages test full end-to-end race race-proxy unit slowest versions soak fuzz bench bench-gain bench-analytics bench-across bench-replicas bench-moves bench-changes bench-go lint fmt demo clean
+.PHONY: build install package package-test setup quick quick-e2e quick-packages test full end-to-end race race-proxy unit slowest versions soak fuzz bench bench-gain bench-analytics bench-oltp bench-across bench-replicas bench-moves bench-changes bench-go lint fmt demo clean
 
 build:
 	$(GO) build -ldflags "-X shardproxy/internal/version.commit=$$(scripts/commit.sh)" -o bin/ ./cmd/...
@@ -140,6 +140,11 @@ bench-gain: setup
 # TPC-H and queries over events, on one PostgreSQL and on 4 shards: writes the table in docs/reference/figures.md; BENCH holds further flags.
 bench-analytics: setup
 	$(GO) run ./bench/analytics -docs docs/reference $(BENCH)
+
+# TPC-C, sysbench and bulk loads, on one PostgreSQL and on 4 shards: writes the table in docs/reference/figures.md; BENCH holds further flags.
+bench-oltp:
+	scripts/setup.sh sysbench
+	$(GO) run ./bench/oltp -docs docs/reference $(BENCH)
 
 # Statements over several shards, two-phase commits and TPC-B: writes the tables in docs/reference/figures.md; BENCH holds further flags.
 bench-across: setup build

@@ -12,7 +12,7 @@ import (
 
 // postGraphile is the task tracker in e2e/apps/postgraphile. Two users share a team. Their lists name neither user nor team: the policies do.
 type postGraphile struct {
-	server    *harness.Application
+	server     *harness.Application
 	colleagues []colleague
 }
 

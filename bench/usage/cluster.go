@@ -69,11 +69,30 @@ type Processes map[int]process
 
 type process struct {
 	parent int
+	own    time.Duration
 	ended  time.Duration // the CPU time of its children that have ended
 }
 
-// ReadProcesses lists the processes of the machine.
+// ReadProcesses lists the processes of the machine. The time of a process that ends meanwhile would be missing, or count twice. So it reads again until no
+// parent has got the time of a child, but gives up on a machine where that never stops.
 func ReadProcesses() (Processes, error) {
+	const attempts = 20
+	all, err := readProcesses()
+	for i, changed := 0, true; changed && err == nil && i < attempts; i++ {
+		var again Processes
+		again, err = readProcesses()
+		changed = false
+		for pid, p := range all {
+			changed = changed || again[pid].ended != p.ended
+		}
+		if changed {
+			all = again
+		}
+	}
+	return all, err
+}
+
+func readProcesses() (Processes, error) {
 	files, err := filepath.Glob("/proc/[0-9]*/stat")
 	all := make(Processes, len(files))
 	for _, file := range files {
@@ -83,7 +102,9 @@ func ReadProcesses() (Processes, error) {
 			continue // it has ended
 		}
 		number := func(text string) int { n, _ := strconv.Atoi(text); return n }
-		all[number(filepath.Base(filepath.Dir(file)))] = process{number(fields[1]), time.Duration(number(fields[13])+number(fields[14])) * time.Second / 100}
+		pid := number(filepath.Base(filepath.Dir(file)))
+		own, _ := CPU(pid) // 0 if it has just ended
+		all[pid] = process{number(fields[1]), own, time.Duration(number(fields[13])+number(fields[14])) * time.Second / 100}
 	}
 	return all, err
 }
@@ -93,8 +114,7 @@ func (all Processes) Server(postmaster int) time.Duration {
 	sum := all[postmaster].ended
 	for pid, p := range all {
 		if pid == postmaster || p.parent == postmaster {
-			d, _ := CPU(pid) // 0 if it has just ended
-			sum += d
+			sum += p.own
 		}
 	}
 	return sum
