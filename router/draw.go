@@ -25,6 +25,7 @@ type numbering struct {
 	numberedBy *Error                      // what refuses a statement that the first shard cannot run
 	asked      bool                        // the statement is a query of a Repartition
 	drawing    Drawing
+	defaults   int  // how many draws are defaults of columns, which depend on no literal
 	undrawn    bool // drawing lacks something
 }
 
@@ -66,6 +67,9 @@ type Drawing struct {
 	Draws   []Draw // in the order in which PostgreSQL would take them
 	Command string // INSERT, UPDATE, DELETE or MERGE, if the statement is one and writes a permanent table
 	edits   []drawEdit
+
+	// byTokens says that the edits hold for all texts of the Template. A place is then twice the number of a token, and one more for its end.
+	byTokens bool
 }
 
 // drawEdit replaces sql[start:end] by before, the number of a draw, and after.
@@ -81,8 +85,13 @@ type Insertion struct{ At, Grown int }
 // Fill gives the text with the numbers in it. number writes each of them.
 func (d *Drawing) Fill(sql string, number func(draw int) string) (text string, inserted []Insertion) {
 	var b strings.Builder
-	from := 0
+	b.Grow(len(sql) + 16*len(d.edits))
+	from, lx := 0, tokensOf(sql)
 	for _, e := range d.edits {
+		if d.byTokens {
+			e.start = lx.position(e.start)
+			e.end = lx.position(e.end)
+		}
 		b.WriteString(sql[from:e.start])
 		n := b.Len()
 		b.WriteString(e.before)
@@ -116,13 +125,58 @@ func (a *numbering) attachDrawing() {
 		return // a function of the statement may draw before
 	}
 	slices.SortStableFunc(a.drawing.edits, func(x, y drawEdit) int { return x.start - y.start })
-	a.t.Refusal.Draws = &a.drawing
 	lx := sqltext.Lexer{SQL: a.sql, StdStrings: true}
 	lx.Next()
 	if word := strings.ToUpper(a.sql[lx.Start:lx.Pos]); slices.Contains([]string{"INSERT", "UPDATE", "DELETE", "MERGE"}, word) && !a.t.Traits.Temporary {
 		a.drawing.Command = word
 	}
-	a.cacheable = false // the places are those of this text
+	d := a.drawing
+	if a.t.Refusal.Draws = &d; a.defaults == len(d.Draws) && a.defaults > 0 && a.env.StdStrings && !a.newer {
+		d.countTokens(a.sql)
+	}
+	a.cacheable = a.cacheable && d.byTokens
+}
+
+// countTokens sets byTokens, if each edit begins and ends at a token.
+func (d *Drawing) countTokens(sql string) {
+	lx, fits := tokensOf(sql), true
+	place := func(at int, end bool) int {
+		for lx.kind != sqltext.TokEnd && (lx.Pos < at || lx.Pos == at && !end) {
+			lx.advance()
+		}
+		if lx.Pos == at && end {
+			return 2*int(lx.number) + 1
+		}
+		fits = fits && lx.Start == at
+		return 2 * int(lx.number)
+	}
+	last := -1 // the end of the last token that is replaced
+	edits := mapped(d.edits, func(e drawEdit) drawEdit {
+		start := place(e.start, e.start == last && !strings.HasPrefix(sql[last:], ")"))
+		replaces := e.end > e.start
+		if replaces {
+			last = e.end
+		}
+		e.start, e.end = start, start
+		if replaces {
+			e.end = place(last, true)
+		}
+		return e
+	})
+	if fits {
+		d.edits, d.byTokens = edits, true
+	}
+}
+
+// position advances to a place of Drawing.byTokens, and returns its byte.
+func (t *tokens) position(place int) int {
+	for int(t.number) < place/2 {
+		t.advance()
+	}
+	if place%2 == 1 {
+		return t.Pos
+	}
+	return t.Start
 }
 
 // awaitsNumbers reports whether the statement is refused only until it is planned again, with numbers of sequences in its text.

@@ -60,6 +60,7 @@ func (a *numbering) drawDefault(table *topology.Table, i int, e drawEdit) {
 	if a.schema.Draws(table, table.Columns[i].Name) {
 		e.before, e.after = e.before+"COALESCE(CAST(", " AS bigint))"
 	}
+	a.defaults++
 	a.draw(d, e)
 }
 

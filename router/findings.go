@@ -195,3 +195,8 @@ func (a *findings) later(what string) {
 		a.reject(&Error{Code: codeNotSupported, Message: "set_config in " + what + " is not supported", Hint: "Call it in a statement of its own."})
 	}
 }
+
+// lacksPlan notes that the statement has no plan for several shards. A text with other literals may have one, which matters unless one key leads to one shard.
+func (a *findings) lacksPlan() {
+	a.cacheable = a.cacheable && (len(a.lits) == 0 || a.refusal == nil && a.t.Kind == Keyed && a.t.Routing.oneKey())
+}

@@ -38,6 +38,9 @@ type Gather struct {
 	tree    *pg.SelectStmt // of Text
 	sources []int          // the scan that each source of tree reads
 
+	frame  atomic.Pointer[frame] // of sql, once withCondition has looked
+	origin *Gather               // the Gather from which withCondition has made this one, or nil
+
 	// Other forms, or nil:
 	merge  *Merge  // spares the final step
 	spread *Gather // broadcasts the rows of temporary tables, and gathers no others: see placer.spread
@@ -117,24 +120,32 @@ type Described struct {
 	Params   []byte // those that they have
 	Answer   []byte // RowDescription of the statement, the whole message
 
-	Gather  *Gather    // the form that fits the types: see Fit
+	Gather  *Gather    // the form that fits the types: see Fit and Form
 	Columns [][]Column // of its scans
 	Order   Order      // of a Merge
 }
 
 // Kept keeps a description with a plan, which is lost when the schema changes.
-type Kept struct{ described atomic.Pointer[Described] }
+type Kept struct {
+	described atomic.Pointer[Described]
+	shared    *Kept // keeps it instead, if not nil
+}
 
 // Described gives the description that was kept for a client that declares its parameters so, nil if there is none.
 func (k *Kept) Described(declared []byte) *Described {
-	if d := k.described.Load(); d != nil && bytes.Equal(d.Declared, declared) {
+	if d := cmp.Or(k.shared, k).described.Load(); d != nil && bytes.Equal(d.Declared, declared) {
 		return d
 	}
 	return nil
 }
 
 // Keep replaces the description that is kept. nil removes it.
-func (k *Kept) Keep(d *Described) { k.described.Store(d) }
+func (k *Kept) Keep(d *Described) {
+	if d != nil && d.Gather != nil {
+		d.Gather = cmp.Or(d.Gather.origin, d.Gather)
+	}
+	cmp.Or(k.shared, k).described.Store(d)
+}
 
 // Scan is what the shards give to the final step of a Gather. It is one of three: groups with partial aggregates, where PostgreSQL's own
 // functions can combine these exactly; rows of the result, where the statement has no aggregates; or the columns that the statement uses of
@@ -148,6 +159,7 @@ type Scan struct {
 	By       *By  // with Gather.Keeps: each row matters on one shard only; nil: on all
 
 	pull     string
+	before   string   // the statement up to its condition, if pull has that as the client wrote it
 	owned    string   // the same, with ownedMarks in the places of conditions on the rows that count
 	hashes   []string // SQL of a row's key hash at each of them
 	moving   *Error   // set where the text has no place for such a condition: why
@@ -213,6 +225,11 @@ func (p *planning) gatherOfText() (*Gather, *Error) {
 	known := cmp.Or(p.t.across.gather, p.t.across.pieces.Load())
 	if known != nil && known.sql == p.sql {
 		return known, nil
+	}
+	if known != nil && known.origin == nil {
+		if own := known.withCondition(p.sql, -1); own != nil {
+			return own, nil
+		}
 	}
 	own, err := p.anew(needless)
 	switch {

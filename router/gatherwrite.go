@@ -127,11 +127,11 @@ func (g *gatherer) picking() (n int) {
 // are gathered first. before is the refusal that the statement had before it was placed.
 func (a *placer) planGatherFirst(n *pg.Node, before *Error) {
 	t := a.t
-	if a.env.Bound || before != nil || a.refusal == nil && (t.Kind != Keyed || t.Routing.Combine) {
+	if n.GetUpdateStmt() == nil && n.GetDeleteStmt() == nil || a.env.Bound || before != nil || a.refusal == nil && (t.Kind != Keyed || t.Routing.Combine) {
 		return
 	}
 	if !a.makeGatherFirst(n) {
-		a.cacheable = a.cacheable && len(a.lits) == 0 // the text of another may be no time
+		a.lacksPlan()
 		return
 	}
 	switch {

@@ -177,6 +177,7 @@ type pieceWriter struct {
 	found     []paramSpan // all parameters of sql, in order
 	text      strings.Builder
 	params    []int // the number (0-based) that each parameter of text has in sql
+	highest   int   // of params
 	stretches []stretch
 }
 
@@ -188,9 +189,12 @@ func (w *pieceWriter) copy(start, end int) {
 		if p.Start >= end {
 			break
 		}
-		at := slices.Index(w.params, p.number)
+		at := -1
+		if p.number <= w.highest {
+			at = slices.Index(w.params, p.number)
+		}
 		if at < 0 {
-			at = len(w.params)
+			at, w.highest = len(w.params), max(w.highest, p.number)
 			w.params = append(w.params, p.number)
 		}
 		w.text.WriteString(w.sql[start:p.Start])

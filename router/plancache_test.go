@@ -28,7 +28,7 @@ func TestCacheIsBoundedByBytes(t *testing.T) {
 		pieces bool
 	}{
 		"keyed":            {sql: "SELECT name AS c%d FROM users WHERE id = 1", plans: 400},
-		"many keys":        {sql: "SELECT name AS c%d FROM users WHERE id IN (0" + strings.Repeat(",1", 500) + ")", plans: 60},
+		"many keys":        {sql: "SELECT name AS c%d FROM users WHERE id = 0" + strings.Repeat(" OR id = 1", 300), plans: 60},
 		"a long literal":   {sql: "SELECT name AS c%d FROM users WHERE name = '" + long + "' ORDER BY id", plans: 80},
 		"a tree":           {sql: "SELECT count(*) AS c%d FROM users WHERE true" + terms, plans: 25},
 		"a tree, later on": {sql: "SELECT name AS c%d FROM users WHERE true" + terms, plans: 25, pieces: true},

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"shardproxy/router/shardkey"
 	"shardproxy/router/sqltext"
@@ -63,6 +64,7 @@ type Env struct {
 //
 //	text ──normalise──► key ──► plan cache ──hit──► Template
 //	                              │ miss                ▲
+//	                              ├─► long list ► stretch
 //	                            guard ──► analyse ──────┘
 type Router struct {
 	config  Config
@@ -102,20 +104,64 @@ func (r *Router) Template(snap *topology.Snapshot, env *Env, sql string, sc *Scr
 		if t, ok := r.cache.get(sc.Key); ok {
 			return t, nil
 		}
+		if t, ok := r.cache.get(sc.KeyWithLiterals(sql)); ok {
+			return t, nil
+		}
 	}
+	if t := r.bySample(snap, env, sql, sc); t != nil {
+		return t, nil
+	}
+	sql = strings.Clone(sql)
+	t, keep, err := r.plan(snap, env, sql, sc)
+	switch {
+	case err != nil || !cacheable:
+	case keep:
+		r.cache.put(sc.Key, t, sql, schemaVersion(snap))
+	case t.runsAsRows():
+		r.cache.put(sc.KeyWithLiterals(sql), t, sql, schemaVersion(snap))
+	}
+	return t, err
+}
+
+// bySample returns the Template of a statement with a long list, or nil: see stretcher.
+func (r *Router) bySample(snap *topology.Snapshot, env *Env, sql string, whole *Scratch) *Template {
+	if !env.StdStrings || whole.Hint.Present {
+		return nil
+	}
+	list := sqltext.FindList(sql, whole.Literals)
+	if list == nil || !utf8.ValidString(sql) {
+		return nil
+	}
+	var sc Scratch
+	short := list.Shortened(sql)
+	if !sqltext.Normalise(&sc, short, true, env.ID, schemaVersion(snap)) {
+		return nil
+	}
+	key := append(sc.Key, 0) // a short list has other Habits
+	sample, ok := r.cache.get(key)
+	if !ok {
+		if sample, ok, _ = r.plan(snap, env, short, &sc); !ok { // the whole statement gets the error
+			return nil
+		}
+		r.cache.put(key, sample, short, schemaVersion(snap))
+	}
+	return stretched(sample, list, sql)
+}
+
+// plan makes a Template, which may hold parts of sql. keep says that it holds for all texts of sc.Key.
+func (r *Router) plan(snap *topology.Snapshot, env *Env, sql string, sc *Scratch) (t *Template, keep bool, err error) {
 	if err := sqltext.Guard(sql, env.StdStrings, r.config.MaxTokens); err != nil {
-		return nil, err
+		return nil, false, err
 	}
-	text, literals := strings.Clone(sql), sc.Literals
+	text, literals := sql, sc.Literals
 	if sc.Slashed {
 		var refused *Template
 		if text, literals, refused = standardStrings(text, literals); refused != nil {
-			return refused, nil
+			return refused, false, nil
 		}
 	}
-	t, keep, err := r.analyse(snap, env, text, literals)
-	if err != nil {
-		return nil, err
+	if t, keep, err = r.analyse(snap, env, text, literals); err != nil {
+		return nil, false, err
 	}
 	if snap != nil && snap.Schema != nil {
 		if reads := noteResidue(t, snap.Schema, env, text, env.Bound || t.Routing.strays && sqltext.FindHint(text, true).Present); reads {
@@ -128,10 +174,7 @@ func (r *Router) Template(snap *topology.Snapshot, env *Env, sql string, sc *Scr
 		t = scripted(t, snap, env, text)
 	}
 	t.Shape = sqltext.Shape(sql, env.StdStrings, t.Params)
-	if cacheable && keep {
-		r.cache.put(sc.Key, t, text, schemaVersion(snap))
-	}
-	return t, nil
+	return t, keep, nil
 }
 
 func schemaVersion(snap *topology.Snapshot) uint64 {

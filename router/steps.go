@@ -84,7 +84,7 @@ func (a *placer) planSteps(n *pg.Node) {
 	b := &stepper{placer: a, with: with, plain: map[string]bool{}, number: map[string]int{}, made: Steps{sql: a.sql}, wrote: map[*topology.Table]bool{}}
 	b.make(n)
 	if b.why != nil {
-		a.cacheable = a.cacheable && len(a.lits) == 0 // another text may have a plan
+		a.lacksPlan()
 		if a.refusal != nil {
 			a.refusal, a.drawRefusal, t.Refusal.Reason = b.why, nil, b.why
 		} else if !gathers {

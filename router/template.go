@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"sync"
@@ -54,7 +55,7 @@ func (k Kind) String() string {
 }
 
 // Template is what is known of a statement before the values of its literals and parameters are. All sessions share it. Nothing in it changes
-// but its Pace, Strays, Tally, Identifies and the descriptions that are kept with it.
+// but its Habits, its Tally and the descriptions that are kept with it.
 type Template struct {
 	Kind    Kind
 	Traits  Traits
@@ -66,13 +67,26 @@ type Template struct {
 	Effects Effects
 	State   SessionState
 	Utility Utility
-	DDL     *ddl.Change  // nil unless the statement defines or maintains objects
-	Notices []string     // to be sent to the client before the statement's own answer
-	Shape   string       // the statement without its literals: see sqltext.Shape
-	Pace    Pace         // how long it usually takes
-	Strays  atomic.Int32 // above 0 if its rows have lately referred to other shards: see Effects.Refers
-	Brief   atomic.Bool  // its last read over several shards took little time
-	Widens  atomic.Int32 // so many transactions that begin with it take their snapshots on all shards at once
+	DDL     *ddl.Change // nil unless the statement defines or maintains objects
+	Notices []string    // to be sent to the client before the statement's own answer
+	Shape   string      // the statement without its literals: see sqltext.Shape
+
+	Following Following
+
+	Tally atomic.Pointer[Tally] // counts its calls; nil before the first one
+
+	habits Habits
+	sample *Template // from which it is stretched, or nil
+	across across
+	cached cached
+}
+
+// Habits are what sessions learn of a statement by running it.
+type Habits struct {
+	Pace   Pace         // how long it usually takes
+	Strays atomic.Int32 // above 0 if its rows have lately referred to other shards: see Effects.Refers
+	Brief  atomic.Bool  // its last read over several shards took little time
+	Widens atomic.Int32 // so many transactions that begin with it take their snapshots on all shards at once
 
 	// Collected is above 0 if its Gather has run without a broadcast: the weight of the rows, the last time.
 	Collected atomic.Int64
@@ -80,15 +94,16 @@ type Template struct {
 	// Collations has the collations of the columns of subplans, as a shard has named them: []string by the shape of the question.
 	Collations sync.Map
 
-	Following Following
-
-	Tally atomic.Pointer[Tally] // counts its calls; nil before the first one
-
 	// Identifies says whether it pays to ask for the transaction's id behind this write. It misses if a later report gives the id anyway.
 	Identifies Odds
+}
 
-	across across
-	cached cached
+// Habits returns the statement's habits, which hold for all lengths of a long list.
+func (t *Template) Habits() *Habits { return &cmp.Or(t.sample, t).habits }
+
+// runsAsRows reports whether the statement reads or writes rows, and its plan depends only on its text and on the schema as it is.
+func (t *Template) runsAsRows() bool {
+	return (t.TakesSnapshot() || t.Refusal.Draws != nil) && t.DDL == nil && len(t.Refusal.Unknown)+len(t.Refusal.Triggers) == 0
 }
 
 // Tally counts the calls of the Templates of one text. It outlives them, as they are made anew for each schema.

@@ -22,8 +22,8 @@ type Try struct {
 	// Unconfirmed says that an answer without rows is a miss, unless the shard has sent the notice CodeHolds. Otherwise only CodeFails makes a miss.
 	Unconfirmed bool
 
-	Found   Odds // on the shard of a key, or of an entry
-	Guessed Odds // on the shard that the transaction has used
+	Found   *Odds // on the shard of a key, or of an entry
+	Guessed *Odds // on the shard that the transaction has used
 
 	keys   []keySet // shard keys, which must all belong to the shard
 	values []keySet // the constants that the condition looks for

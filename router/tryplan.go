@@ -42,7 +42,7 @@ type tryWrite struct {
 
 // planTry gives the statement n its Try, if one shard can check that it has all rows.
 func (a *placer) planTry(n *pg.Node) {
-	p := &tryPlanner{placer: a, try: &Try{}, here: map[*relation]bool{}, bounds: map[*relation]string{}}
+	p := &tryPlanner{placer: a, try: &Try{Found: new(Odds), Guessed: new(Odds)}, here: map[*relation]bool{}, bounds: map[*relation]string{}}
 	if !p.mayTry() || !p.findWrites(n) || !p.prove() || len(p.checks) == 0 {
 		return
 	}

@@ -87,14 +87,14 @@ func (x *executor) collate(ctx context.Context, query Fragment, width int, colum
 	}
 	query.Prepared = &backend.Statement{SQL: router.Collations(query.Prepared.SQL, width, collated), Types: query.Prepared.Types}
 	key := sqltext.WholeShape(query.Prepared.SQL, true) + string(query.Prepared.Types) // no literal changes a collation
-	names, known := x.Template.Collations.Load(key)
+	names, known := x.Template.Habits().Collations.Load(key)
 	if !known || x.shards.State().ForeignEncoding {
 		rows, err := x.ask(ctx, query)
 		if len(rows) != 1 || err != nil {
 			return err
 		}
 		if names = rows[0]; !x.Template.Traits.Temporary && !x.shards.State().ForeignEncoding {
-			x.Template.Collations.Store(key, names)
+			x.Template.Habits().Collations.Store(key, names)
 		}
 	}
 	for k, name := range names.([]string) {

@@ -126,7 +126,7 @@ func (g *gathering) run(ctx context.Context, out *Sink) (string, error) {
 		defer undo()
 	}
 	if kept != nil {
-		g.columns, err = kept.Columns, g.use(kept.Gather)
+		g.columns, err = kept.Columns, g.use(g.op.Form(kept))
 	} else {
 		err = g.describeScans(ctx)
 	}

@@ -25,7 +25,9 @@ func (g *gathering) scanFragment(scan *router.Scan, shard topology.ShardID, form
 	if refused != nil {
 		return Fragment{}, refused
 	}
-	return g.bindScan(shard, &text, nil, formats, same)
+	f, err := g.bindScan(shard, &text, nil, formats, same)
+	f.Restore = func(e *wire.Error) { e.Position = scan.Position(text.SQL, e.Position) }
+	return f, err
 }
 
 func (g *gathering) bindScan(shard topology.ShardID, text *router.Text, values [][]byte, formats []byte, reused bool) (Fragment, error) {
@@ -90,7 +92,7 @@ func (g *gathering) fragmentOfShard(scans []shardScan) (Fragment, error) {
 func (g *gathering) scanAll(ctx context.Context, out *Sink) (err error) {
 	defer func() {
 		if _, replaced := err.(lighterForm); g.op.Broadcasts != nil && !replaced {
-			g.Template.Collected.Store(int64(g.collected()) + 1)
+			g.Template.Habits().Collected.Store(int64(g.collected()) + 1)
 		}
 	}()
 	g.sources = make([]rowbuf.Buffer, len(g.op.Scans))

@@ -44,7 +44,7 @@ func IsRefusal(err error) bool {
 
 // mayWeigh reports whether a broadcast is possible, and may pay. A broadcast is a second step, on all shards.
 func (g *gathering) mayWeigh() bool {
-	last := float64(g.Template.Collected.Load())
+	last := float64(g.Template.Habits().Collected.Load())
 	if g.op.Broadcasts == nil || g.Nested || !g.Template.Traits.AnyPrimary() || last > 0 && last <= g.light() {
 		return false
 	}
@@ -82,7 +82,7 @@ func (g *gathering) weigh(ctx context.Context, scans []shardScan) error {
 	if err == nil && least > g.light() {
 		least, err = g.withinTables(ctx, least)
 	}
-	if least = max(least+g.collected(), float64(g.Template.Collected.Load())); err != nil || least <= g.light() {
+	if least = max(least+g.collected(), float64(g.Template.Habits().Collected.Load())); err != nil || least <= g.light() {
 		return err
 	}
 	var best *router.Gather

@@ -58,7 +58,7 @@ func (s *planner) firstShards(shards []topology.ShardID) ([]topology.ShardID, er
 	if n.begun || slices.ContainsFunc(s.lanes, func(l *lane) bool { return l.begun && (l.wrote || l.keeps != 0 || s.names.hasPortalOn(l.shard)) }) {
 		return shards, nil
 	}
-	if readOnly := s.parameters.modes().readOnly; readOnly || n.first.Widens.Load() > 0 && n.first.Widens.Add(-1) >= 0 {
+	if readOnly := s.parameters.modes().readOnly; readOnly || n.first.Habits().Widens.Load() > 0 && n.first.Habits().Widens.Add(-1) >= 0 {
 		if all := s.availableShards(); all != nil {
 			shards, n.frozen = all, readOnly && !s.routes.Snap.AnyHeld()
 		}
@@ -214,7 +214,7 @@ func (s *planner) noteMissed(wide bool) error {
 	if n := &s.tx.snapshots; !n.own {
 		s.cluster.Stats.Cuts[cluster.CutMissed].Add(1)
 		if wide || len(s.routes.Snap.Shards) <= s.backends.quota.readsAtOnce() {
-			n.first.Widens.Store(wideAfterFailure)
+			n.first.Habits().Widens.Store(wideAfterFailure)
 		}
 	}
 	return errMissedCrossing

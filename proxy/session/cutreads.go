@@ -67,8 +67,8 @@ const briefMost = 5 * time.Millisecond
 
 // noteBrief notes how long the queries of a cut have taken.
 func (s *statement) noteBrief(began time.Time) {
-	if brief := time.Since(began) < briefMost; s.Template.Brief.Load() != brief {
-		s.Template.Brief.Store(brief)
+	if brief := time.Since(began) < briefMost; s.Template.Habits().Brief.Load() != brief {
+		s.Template.Habits().Brief.Store(brief)
 	}
 }
 
@@ -83,7 +83,7 @@ func (s *statement) bindAsCut(ctx context.Context, queries []boundQuery, run fun
 		undo: func(i int) { lanes[i].closeOwn(queries[i].portal) },
 	}
 	if run != nil {
-		how.run, how.brief = func(i int) { run(queries[i]) }, s.Template.Brief.Load() && !s.Template.Traits.Write
+		how.run, how.brief = func(i int) { run(queries[i]) }, s.Template.Habits().Brief.Load() && !s.Template.Traits.Write
 	}
 	return s.backends.takeCut(ctx, lanes, how)
 }

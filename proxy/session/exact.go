@@ -31,7 +31,7 @@ const (
 func (s *replicas) notePace(took time.Duration) {
 	t := s.reads.timed
 	if s.reads.timed = nil; !s.presence.waiter.Waited(s.asked) {
-		t.Pace.Took(int64(took), int64(exactLeast/2))
+		t.Habits().Pace.Took(int64(took), int64(exactLeast/2))
 	}
 }
 

@@ -20,9 +20,9 @@ func (s *backends) wantIdentity(l *lane, t *router.Template) bool {
 	if l.node != nil || l.wrote || !writesRows(t) {
 		return false
 	}
-	l.wantsIdentity, l.identifies = true, &t.Identifies
+	l.wantsIdentity, l.identifies = true, &t.Habits().Identifies
 	// With a second writer, the record of the decision will tell.
-	return takesQuestion(t) && !slices.ContainsFunc(s.lanes, func(other *lane) bool { return other.begun && other.wrote }) && t.Identifies.Draw()
+	return takesQuestion(t) && !slices.ContainsFunc(s.lanes, func(other *lane) bool { return other.begun && other.wrote }) && t.Habits().Identifies.Draw()
 }
 
 // noteIdentity notes for the first write of the transaction whether the commit needs the answer to its question.

@@ -41,7 +41,7 @@ func (s *runner) chooseReadMode(t *router.Template) {
 		if r.asked < 0 || t.State.Cursor != "" || !t.Traits.Replica { // later statements would have to stay on the same replica
 			return
 		}
-		r.timed, r.usual = t, time.Duration(t.Pace.Usual())
+		r.timed, r.usual = t, time.Duration(t.Habits().Pace.Usual())
 		if r.usual < exactLeast {
 			return
 		}

@@ -96,7 +96,7 @@ func (s *conversation) schemaOutdated(t *topology.Table) error {
 // reports is true if a statement has to report which entries of global indexes it changes.
 func (s *conversation) reports(t *router.Template) bool {
 	if t.Effects.Refers && !s.reportsKeys { // PostgreSQL may miss a key at the first attempt: then the round has to run again, and numbers that a shard draws are lost
-		s.reportsKeys = t.Strays.Load() > 0 || s.tx.Open || len(t.Effects.Numbers) > 0 || t.Kind == router.Copy || s.extended && !s.endsRound() || !s.mayRestart()
+		s.reportsKeys = t.Habits().Strays.Load() > 0 || s.tx.Open || len(t.Effects.Numbers) > 0 || t.Kind == router.Copy || s.extended && !s.endsRound() || !s.mayRestart()
 	}
 	if t.Effects.Opaque && s.tx.Open { // it may defer foreign keys, and the proxy would not know
 		s.tx.trusted = trustedMax
@@ -108,7 +108,7 @@ func (s *conversation) reports(t *router.Template) bool {
 func (s *conversation) expectReports(t *router.Template) {
 	s.stmt.reports, s.stmt.conflicts, s.stmt.gives = s.reports(t), t.Effects.Conflicts, t.Effects.Gives
 	if s.stmt.strays = nil; t.Effects.Refers {
-		s.stmt.strays = &t.Strays
+		s.stmt.strays = &t.Habits().Strays
 	}
 }
 

@@ -29,7 +29,7 @@ type statementState struct {
 	sparing    bool             // sparingCopies has turned its setting on
 	trusts     bool             // it runs behind a savepoint, on a shard that the proxy remembers: see settler.trusting
 	recalled   bool             // its shard is a remembered one, and it needs that savepoint: see planner.recall
-	strays     *atomic.Int32    // router.Template.Strays, if its rows may refer to other shards
+	strays     *atomic.Int32    // router.Template.Habits().Strays, if its rows may refer to other shards
 	orphan     error            // a row has no parent, though its foreign key may find the key: see orphanError
 	brought    bool             // keys were brought for which foreign keys wait: see checkKeys
 	recounts   bool             // the reported rows are older than the statement: see DDL.Settle

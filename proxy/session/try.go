@@ -49,10 +49,10 @@ func (s *trial) tryFirst(ctx context.Context) (done bool, err error) {
 		return false, nil
 	case router.NoLead:
 		if shard, ok := s.onlyShard(); ok {
-			done, err = s.tryBy(ctx, &try.Guessed, shard)
+			done, err = s.tryBy(ctx, try.Guessed, shard)
 		}
 	default:
-		done, err = s.tryBy(ctx, &try.Found, shard)
+		done, err = s.tryBy(ctx, try.Found, shard)
 	}
 	if !done && try.LooksUp(&s.stmt.args, len(s.planner.snapshotShards()) > 0 || s.planner.rowCheckOf(s.template, 1, true) != checkNever) {
 		done, err = s.tryOwner(ctx)
@@ -78,7 +78,7 @@ func (s *trial) tryOwner(ctx context.Context) (done bool, err error) {
 	case refused != nil, !try.Single && len(owners) != 1:
 		return false, nil
 	case !try.Single:
-		return s.tryBy(ctx, &try.Found, owners[0])
+		return s.tryBy(ctx, try.Found, owners[0])
 	}
 	for _, shard := range append(owners, entries.Joined...) {
 		if done, err = s.tryOn(ctx, shard); done {

@@ -7,6 +7,7 @@ import "encoding/binary"
 const (
 	maxKeyBytes    = 16 << 10
 	maxKeyLiterals = 1024
+	maxTextBytes   = 256 << 10 // with the literals, which a plan may keep
 )
 
 // What stands in a key beside the statement's own bytes. None of them can come from the text:
@@ -37,13 +38,16 @@ type Scratch struct {
 // Kept, in the same env and schema, which are numbers that stand for their content. (Comments, blanks, and the case of keywords and unquoted
 // ASCII identifiers may differ too.)
 func Normalise(sc *Scratch, sql string, stdStrings bool, env, schema uint64) bool {
-	if cap(sc.Literals) > 4*maxKeyLiterals {
+	if cap(sc.Literals) > max(4*maxKeyLiterals, len(sql)) {
 		sc.Literals = nil // do not keep what one huge INSERT needed
+	}
+	if cap(sc.Key) > 4*max(maxKeyBytes, len(sql)) {
+		sc.Key = nil
 	}
 	sc.Literals, sc.Hint, sc.Slashed = sc.Literals[:0], Hint{}, false
 	n := normaliser{Lexer: Lexer{SQL: sql, StdStrings: stdStrings}, keptDepth: -1}
 	cached := false
-	if len(sql) <= maxKeyBytes {
+	if len(sql) <= maxTextBytes {
 		n.key = sc.room(len(sql))
 		binary.LittleEndian.PutUint64(n.key, env)
 		binary.LittleEndian.PutUint64(n.key[8:], schema)
@@ -62,8 +66,11 @@ func Normalise(sc *Scratch, sql string, stdStrings bool, env, schema uint64) boo
 		}
 	}
 	sc.Key = sc.Key[:n.size]
-	return cached
+	return cached && n.size <= keyHead+maxKeyBytes
 }
+
+// KeyWithLiterals returns the key for a plan that holds for this very text only. It is valid as long as Key.
+func (sc *Scratch) KeyWithLiterals(sql string) []byte { return append(append(sc.Key, 0), sql...) }
 
 // keyHead is the length of what stands before the statement in a key: the numbers of its env and schema.
 const keyHead = 16
