@@ -23,8 +23,15 @@ func NewClientConn(conn net.Conn, bounds *Backlogs) *ClientConn {
 
 // Write implements net.Conn. It may return the error of an earlier write.
 func (c *ClientConn) Write(p []byte) (int, error) {
+	if c.collect(p) {
+		return len(p), nil
+	}
+	return c.write(p, c.plain)
+}
+
+func (c *ClientConn) write(p []byte, byOwner bool) (int, error) {
 	if c.slow == nil {
-		left, err := c.send(p)
+		left, err := c.send(p, byOwner)
 		if err != nil || len(left) == 0 {
 			return len(p) - len(left), err
 		}
@@ -45,7 +52,7 @@ func (c *ClientConn) Write(p []byte) (int, error) {
 		return 0, err
 	}
 	c.slow = nil
-	return c.Write(p)
+	return c.write(p, byOwner)
 }
 
 // slowAfter is how long a client may take to accept one write before it counts as slow. A client that reads its
@@ -53,8 +60,8 @@ func (c *ClientConn) Write(p []byte) (int, error) {
 const slowAfter = 100 * time.Millisecond
 
 // send writes p for as long as the client does not count as slow, and returns the rest of p.
-func (c *ClientConn) send(p []byte) (left []byte, err error) {
-	sent, err := c.writeSome(p)
+func (c *ClientConn) send(p []byte, byOwner bool) (left []byte, err error) {
+	sent, err := c.writeSome(p, byOwner)
 	if p = p[sent:]; err != nil || len(p) == 0 {
 		return p, err
 	}

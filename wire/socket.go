@@ -3,6 +3,7 @@ package wire
 import (
 	"crypto/tls"
 	"net"
+	"sync"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -15,16 +16,27 @@ type socket struct {
 	net.Conn
 	polled *loop.Conn // Conn, if a loop has taken it over
 	plain  bool       // and no TLS lies above it
+
+	mu      sync.Mutex // guards records: TLS also writes in Close, which any goroutine may call
+	records *[]byte    // if not nil, it takes what TLS writes: see send
 }
 
 func (s *socket) lowest() *socket { return s }
 
 // Write implements net.Conn.
 func (s *socket) Write(p []byte) (int, error) {
+	if s.collect(p) {
+		return len(p), nil
+	}
+	return s.write(p, s.plain)
+}
+
+// write is Write. byOwner says that the code which owns the connection calls it.
+func (s *socket) write(p []byte, byOwner bool) (int, error) {
 	if s.polled == nil {
 		return s.Conn.Write(p)
 	}
-	sent, err := s.writeSome(p)
+	sent, err := s.writeSome(p, byOwner)
 	if err != nil || sent == len(p) {
 		return sent, err
 	}
@@ -33,11 +45,11 @@ func (s *socket) Write(p []byte) (int, error) {
 }
 
 // writeSome writes what the socket accepts without waiting.
-func (s *socket) writeSome(p []byte) (sent int, _ error) {
+func (s *socket) writeSome(p []byte, byOwner bool) (sent int, _ error) {
 	switch {
-	case s.plain:
+	case byOwner:
 		return s.polled.Send(p)
-	case s.polled != nil: // TLS also writes in Close, which any goroutine may call
+	case s.polled != nil:
 		return s.polled.WriteSome(p)
 	}
 	_ = control(s.Conn, func(fd uintptr) { sent, _ = syscall.Write(int(fd), p) }) // the write of the rest finds the error

@@ -497,7 +497,7 @@ func (s *Stream) Flush() error {
 }
 
 func (s *Stream) send(p []byte) {
-	n, err := s.conn.Write(p)
+	n, err := send(s.conn, p)
 	s.BytesWritten += int64(n)
 	if err != nil && s.werr == nil {
 		s.werr = err

@@ -106,6 +106,11 @@ func run(ctx context.Context, opts *options) (err error) {
 // environment as soon as there is a server to stop.
 func prepare(ctx context.Context, opts *options, dir string) (*environment, error) {
 	e := &environment{dir: dir, poolSize: opts.pool, relay: filepath.Join(dir, "relay"), shardproxy: opts.shardproxy}
+	if opts.tls {
+		if err := e.makeCertificate(ctx); err != nil {
+			return nil, err
+		}
+	}
 	e.clientsMax = slices.Max(slices.Concat(opts.clients, opts.idle)) + 100
 	if err := opts.findPrograms(ctx, e); err != nil {
 		return nil, err

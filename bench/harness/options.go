@@ -24,6 +24,7 @@ type options struct {
 	patience   time.Duration
 	scale      int
 	pool       int
+	tls        bool
 	port       int   // of PostgreSQL; 0: a free one
 	idle       []int // ascending
 	large      int   // MB
@@ -56,6 +57,7 @@ func parseOptions(args []string) (*options, error) {
 	rounds := flags.Int("rounds", 3, "runs of each cell; the median counts")
 	patience := flags.Duration("quiet", 5*time.Second, "how long to wait before a run for other processes to leave the machine idle")
 	scale := flags.Int("scale", 10, "pgbench's scale: 100,000 accounts each")
+	tls := flags.Bool("tls", false, "pgbench reaches PgBouncer and shardproxy over TLS; needs openssl")
 	pool := flags.Int("pool", 20, "backends of each pool")
 	idle := flags.String("idle", "2000,10000", "numbers of idle clients; empty: none")
 	large := flags.Int("large", 500, "megabytes of the large result; 0: none")
@@ -70,7 +72,7 @@ func parseOptions(args []string) (*options, error) {
 	o := &options{
 		modes:  list(*modes),
 		window: time.Duration(*seconds * float64(time.Second)),
-		rounds: *rounds, patience: *patience, scale: *scale, pool: *pool, port: *port, large: *large, shardproxy: *binary, out: *out, docs: *docs, replicas: *replicas,
+		rounds: *rounds, patience: *patience, scale: *scale, pool: *pool, tls: *tls, port: *port, large: *large, shardproxy: *binary, out: *out, docs: *docs, replicas: *replicas,
 	}
 	for _, name := range list(*targets) {
 		i := slices.Index(names, name)

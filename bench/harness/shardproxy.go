@@ -21,6 +21,8 @@ func shardproxyConfig(e *environment, n, port int) string {
 	fmt.Fprintf(&b, `[listen]
 addresses = ["127.0.0.1:%d"]
 max_clients = %d
+tls_cert = %q
+tls_key = %q
 [admin]
 http = ""
 [[auth.rules]]
@@ -38,7 +40,7 @@ explicit = ["pgbench_accounts.aid", "pgbench_branches.bid", "pgbench_tellers.tid
 sslmode = "disable"
 [log]
 level = "warn"
-`, port, e.clientsMax, postgres.Superuser, e.poolSize, wholeDatabase)
+`, port, e.clientsMax, e.certificate, e.certificate, postgres.Superuser, e.poolSize, wholeDatabase)
 	for i := range n {
 		database := wholeDatabase
 		if n > 1 {

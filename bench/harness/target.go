@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strconv"
@@ -65,17 +66,27 @@ var kinds = []kind{
 
 // environment is what all targets share.
 type environment struct {
-	server     *postgres.Server
-	serverUser *syscall.Credential // nil where the servers run as ourselves
-	dir        string
-	poolSize   int // backends of a pool, equal for all that pool
-	clientsMax int
-	pgbouncer  string // programs
-	relay      string
-	shardproxy string
+	server      *postgres.Server
+	serverUser  *syscall.Credential // nil where the servers run as ourselves
+	dir         string
+	poolSize    int // backends of a pool, equal for all that pool
+	clientsMax  int
+	certificate string // a file with the key too; "" without TLS
+	pgbouncer   string // programs
+	relay       string
+	shardproxy  string
 
 	pgbouncerPrepares bool // it keeps prepared statements in transaction pooling
 	starts            int
+}
+
+func (e *environment) makeCertificate(ctx context.Context) error {
+	pem, err := exec.CommandContext(ctx, "openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=localhost", "-keyout", "-").Output()
+	if err != nil {
+		return fmt.Errorf("make a certificate: %w", err)
+	}
+	e.certificate, err = writeConfig(e.dir, "tls.pem", string(pem))
+	return err
 }
 
 // canRun tells whether a target can take a load in the mode at all.
@@ -161,6 +172,9 @@ log_connections = 0
 log_disconnections = 0
 stats_period = 3600
 `, wholeDatabase, e.server.Host(), e.server.Port(), port, users, e.poolSize, e.clientsMax)
+	if e.certificate != "" {
+		config += fmt.Sprintf("client_tls_sslmode = allow\nclient_tls_cert_file = %s\nclient_tls_key_file = %[1]s\n", e.certificate)
+	}
 	if e.pgbouncerPrepares {
 		config += "max_prepared_statements = 200\n"
 	}
