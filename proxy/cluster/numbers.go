@@ -9,6 +9,7 @@ import (
 
 	"shardproxy/proxy/backend"
 	"shardproxy/wire"
+	"shardproxy/wire/loop"
 )
 
 // Numbers draws numbers from the sequences of the first shard, with one statement for all sessions that wait. Each role has a line with at most one
@@ -53,6 +54,7 @@ type NumberRequest struct {
 
 	of    sequenceAs
 	count int
+	task  *loop.Task
 	line  *numberLine // nil once it is done or withdrawn
 }
 
@@ -92,8 +94,9 @@ func newNumbers(s *Cluster) *Numbers {
 }
 
 // Ask asks for count numbers, at most SharedNumbersMax. With 0 it only asks for Drawn.Version. A caller that stops waiting must call Withdraw.
-func (n *Numbers) Ask(as Drawer, sequence string, count int) *NumberRequest {
-	r := &NumberRequest{Done: make(chan struct{}), of: sequenceAs{as, sequence}, count: count}
+// task, if not nil, is woken when the request is done.
+func (n *Numbers) Ask(as Drawer, sequence string, count int, task *loop.Task) *NumberRequest {
+	r := &NumberRequest{Done: make(chan struct{}), of: sequenceAs{as, sequence}, count: count, task: task}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.enqueue(r)
@@ -130,6 +133,7 @@ func (r *NumberRequest) finish(err error) {
 	if r.leave() {
 		r.Err = err
 		close(r.Done)
+		r.task.Wake()
 	}
 }
 

@@ -131,9 +131,12 @@ func (s *pipeline) checksRows(t *router.Template, shards []topology.ShardID) boo
 // keep its table from being altered.
 func (s *pipeline) closeUnnamed() {
 	for _, l := range s.lanes {
-		if l.shard == s.names.portal.shard && (l.begun || !l.synced) {
-			l.send(func(dst []byte) []byte { return wire.AppendClose(dst, 'P', "") })
-			l.await(closePortal)
+		switch {
+		case l.shard != s.names.portal.shard:
+		case !l.synced:
+			l.closeOwn("")
+		case l.begun:
+			l.strayPortal = true
 		}
 	}
 }

@@ -121,6 +121,11 @@ func (s *statement) runAsCut(ctx context.Context, queries []boundQuery, run func
 	return nil
 }
 
+// syncsAhead reports whether a Sync may leave with a query, and so needs no round trip later. Within the client's transaction block it ends nothing.
+func (s *statement) syncsAhead(l *lane) bool {
+	return l.begun && !s.tx.Implicit && !s.tx.snapshots.own && (!s.extended || s.endsRound())
+}
+
 // scatterCut is scatter or inTurn for a query that needs a cut.
 func (s *statement) scatterCut(ctx context.Context, fragments []execute.Fragment, first bool) (string, error) {
 	heads := first && (fragments[0].Bind == nil || fragments[0].Heads)
@@ -133,7 +138,7 @@ func (s *statement) scatterCut(ctx context.Context, fragments []execute.Fragment
 		if s.Template.Traits.Write {
 			q.l.writes(s.stmt.args.Keys)
 		}
-		if q.l.executeOwn(q.portal, executeTag, heads && q.l == queries[0].l); !s.extended {
+		if q.l.executeOwn(q.portal, executeTag, heads && q.l == queries[0].l); !s.extended || s.syncsAhead(q.l) {
 			q.l.sync()
 		}
 	}, func(i int) error {
@@ -160,7 +165,7 @@ func (s *statement) collectCut(ctx context.Context, fragments []execute.Fragment
 		if q.Into != nil {
 			answer, q.l.buffers = executeCollect, append(q.l.buffers, q.Into)
 		}
-		if q.l.executeOwn(q.portal, answer, false); q.Effect == execute.ReadsLast && !s.extended && !s.tx.Open {
+		if q.l.executeOwn(q.portal, answer, false); q.Effect == execute.ReadsLast && !s.extended && !s.tx.Open || s.syncsAhead(q.l) {
 			q.l.sync()
 		}
 	}, func(i int) error { return s.receiveOwn(queries[i].l, queries[i].Fragment) })

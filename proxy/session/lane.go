@@ -212,6 +212,10 @@ func (l *lane) filled() *filledText {
 
 // send appends the messages that build makes to the backend's output.
 func (l *lane) send(build func(dst []byte) []byte) {
+	if l.strayPortal {
+		l.strayPortal = false
+		l.closeOwn("")
+	}
 	n := l.conn.Unsent()
 	l.conn.SetAppended(build(l.conn.Append()))
 	l.undrain += l.conn.Unsent() - n
@@ -227,7 +231,7 @@ func (l *lane) query(sql string, r reply) {
 	l.conn.SetAppended(wire.AppendQuery(l.conn.Append(), sql))
 	l.await(r)
 	l.conn.Unnamed = 0
-	l.synced = true
+	l.synced, l.strayPortal = true, false
 }
 
 // start sends a simple Query of the proxy's own at once, so that several shards work at the same time. answers.receive reports a failure.

@@ -92,9 +92,14 @@ func (s *sequences) drawNumbers(ctx context.Context, of router.Draw, n int) (*cl
 
 // drawShared waits for the statement that the proxy's sessions share. The result is nil if that had no answer for this session.
 func (s *sequences) drawShared(ctx context.Context, of router.Draw, n int) (*cluster.Drawn, error) {
-	canceled := s.presence.beginWait()
+	canceled := s.presence.beginParking()
 	defer s.presence.endWait()
-	r := s.cluster.Numbers.Ask(s.drawer(of.Identity), of.Sequence, n)
+	task := s.presence.waiter.Task
+	r := s.cluster.Numbers.Ask(s.drawer(of.Identity), of.Sequence, n, task)
+	defer context.AfterFunc(ctx, task.Wake)()
+	for task != nil && !isClosed(r.Done) && !isClosed(canceled) && ctx.Err() == nil {
+		task.Park()
+	}
 	select {
 	case <-r.Done:
 		var refused *wire.Error
@@ -109,6 +114,15 @@ func (s *sequences) drawShared(ctx context.Context, of router.Draw, n int) (*clu
 	case <-ctx.Done():
 		s.cluster.Numbers.Withdraw(r)
 		return nil, &noBackendError{ctx.Err()}
+	}
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
 	}
 }
 

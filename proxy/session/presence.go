@@ -97,6 +97,11 @@ func (s *presence) steadyFor(now time.Time) time.Duration {
 // beginWait gives a channel that Cancel closes. It is valid until endWait.
 func (s *presence) beginWait() <-chan struct{} {
 	defer s.waiter.Task.StepAside() // StepAside may yield the processor, and a cancel meanwhile must find the channel
+	return s.beginParking()
+}
+
+// beginParking is beginWait for a session that parks its task, so that the loop needs no other runner.
+func (s *presence) beginParking() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.wake = make(chan struct{})
@@ -114,6 +119,7 @@ func (s *presence) endWait() {
 func (s *presence) cancelWait() {
 	if s.wake != nil {
 		close(s.wake)
+		s.waiter.Task.Wake()
 		s.wake = nil
 	}
 }

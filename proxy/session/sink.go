@@ -140,7 +140,9 @@ func (s *statement) sendFinal(ctx context.Context, f execute.Fragment, out *exec
 			return wire.AppendExecute(wire.AppendBind(dst, out.Portal.Name, prepared.Name, f.Bind), out.Portal.Name, out.Portal.Limit)
 		})
 		l.await(bindHidden)
-		l.await(executeReply)
+		if l.await(executeReply); s.syncsAhead(l) {
+			l.sync()
+		}
 		err = s.answers.receive(l)
 		if l.restore = nil; err == nil {
 			s.portal.kind, s.portal.shard, s.portal.head = onShard, l.shard, out.Answer
