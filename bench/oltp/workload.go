@@ -70,6 +70,12 @@ func drive(ctx context.Context, program, prefix, dsn string, args ...string) (st
 	return out, err
 }
 
+func psql(ctx context.Context, dsn, script string) error {
+	cmd := exec.CommandContext(ctx, "psql", "-Xq", "-v", "ON_ERROR_STOP=1", "-o", os.DevNull, dsn)
+	cmd.Stdin, cmd.Stderr = strings.NewReader(script), os.Stderr
+	return cmd.Run()
+}
+
 func tpcc() workload {
 	command := func(ctx context.Context, o options, dsn string, args ...string) error {
 		dir, err := harness.Install("go-tpc", goTPC, func(dir string) error {
@@ -94,7 +100,12 @@ func tpcc() workload {
 		load: func(ctx context.Context, o options, dsn string) error {
 			return command(ctx, o, dsn, "prepare", "--no-check")
 		},
-		check: func(ctx context.Context, o options, dsn string) error { return command(ctx, o, dsn, "check") },
+		check: func(ctx context.Context, o options, dsn string) error {
+			if err := psql(ctx, dsn, "CREATE INDEX ON history (h_c_w_id, h_c_d_id, h_c_id); ANALYZE history"); err != nil { // the check reads each customer's payments
+				return err
+			}
+			return command(ctx, o, dsn, "check")
+		},
 		run: func(ctx context.Context, o options, dsn string, units int) (int, error) {
 			units -= units % o.clients
 			return units, command(ctx, o, dsn, "run", "--count="+strconv.Itoa(units))
@@ -122,11 +133,6 @@ INSERT INTO bulk SELECT generate_series(1, 500000, 10);`
 
 // bulk is a workload whose script psql sends.
 func bulk(name, unit string, units int, write func(script *strings.Builder, units int)) workload {
-	psql := func(ctx context.Context, dsn, script string) error {
-		cmd := exec.CommandContext(ctx, "psql", "-Xq", "-v", "ON_ERROR_STOP=1", "-o", os.DevNull, dsn)
-		cmd.Stdin, cmd.Stderr = strings.NewReader(script), os.Stderr
-		return cmd.Run()
-	}
 	return workload{
 		name: name, unit: unit, units: units, tables: []table{{"bulk", "user_id"}},
 		load: func(ctx context.Context, _ options, dsn string) error { return psql(ctx, dsn, createBulk) },
