@@ -33,9 +33,9 @@ func TestLintSources(t *testing.T) {
 		{"one statement of several lines", "SELECT 1\nFROM t", "SELECT $1\nFROM t (1, 0)"},
 		{"nothing", "", ""},
 	} {
-		for _, mark := range []string{"", "\ufeff"} { // a byte-order mark makes no difference
+		for end, mark := range map[string]string{"\n": "", "\r\n": "\ufeff", "\r": ""} { // line ends and a byte-order mark make no difference
 			w := &workload{forms: map[string]*usage{}}
-			if err := w.readFile(strings.NewReader(mark+test.text), "-"); err != nil {
+			if err := w.readFile(strings.NewReader(mark+strings.ReplaceAll(test.text, "\n", end)), "-"); err != nil {
 				t.Errorf("%s: readFile = %v, want nil", test.name, err)
 			}
 			var got []string

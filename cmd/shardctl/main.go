@@ -105,10 +105,14 @@ Exit status: 0 done, 1 not done (standard error says why, in one line), 2 the co
 	root.AddCommand(o.shardCommand(), o.nodeCommand(), o.tableCommand())
 	root.AddCommand(o.scheduleCommands()...)
 	root.AddCommand(o.movesCommand(), o.verifyCommand(), o.restorePointCommand())
-	root.AddCommand(o.topOrders()...)
+	for _, cmd := range o.topOrders() {
+		cmd.Hidden = true // the help of moves has them
+		root.AddCommand(cmd)
+	}
 	root.AddCommand(o.fenceCommand(), o.uniqueCommand(), o.upgradeCommand(), o.streamsCommand())
 	root.AddCommand(o.gossipCommand())
 	root.AddCommand(o.initCommand(), o.importCommand(), exportCommand())
+	groupCommands(root)
 	return root
 }
 

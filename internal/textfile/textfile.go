@@ -16,13 +16,33 @@ import (
 // errNULs is the error for a text with bytes of value 0, which none of our text files may have.
 var errNULs = errors.New("holds NUL bytes, as UTF-16 without a byte-order mark does: save it as UTF-8")
 
-// NewReader returns a reader that converts r to UTF-8 without a byte-order mark. A text without such a mark is not
-// changed.
+// NewReader returns a reader that converts r to UTF-8 without a byte-order mark, and all line ends to \n.
 func NewReader(r io.Reader) io.Reader {
-	return transform.NewReader(r, unicode.BOMOverride(transform.Nop))
+	return transform.NewReader(r, transform.Chain(unicode.BOMOverride(transform.Nop), new(lineEnds)))
 }
 
-// Read reads all of r as NewReader does, and turns all line ends into \n.
+// lineEnds is the transform.Transformer that turns \r\n and \r into \n.
+type lineEnds struct{ last byte }
+
+func (e *lineEnds) Reset() { e.last = 0 }
+
+func (e *lineEnds) Transform(dst, src []byte, _ bool) (written, read int, err error) {
+	for i, c := range src {
+		if written == len(dst) {
+			return written, i, transform.ErrShortDst
+		}
+		if dst[written] = c; c == '\r' {
+			dst[written] = '\n'
+		}
+		if c != '\n' || e.last != '\r' {
+			written++
+		}
+		e.last = c
+	}
+	return written, len(src), nil
+}
+
+// Read reads all of r as NewReader does.
 func Read(r io.Reader) ([]byte, error) {
 	text, err := io.ReadAll(NewReader(r))
 	if err != nil {
@@ -31,8 +51,7 @@ func Read(r io.Reader) ([]byte, error) {
 	if bytes.IndexByte(text, 0) >= 0 {
 		return nil, errNULs
 	}
-	text = bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n"))
-	return bytes.ReplaceAll(text, []byte("\r"), []byte("\n")), nil
+	return text, nil
 }
 
 // ReadFile reads the file at path as Read does.
