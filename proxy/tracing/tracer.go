@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	collectorpb "go.opentelemetry.io/proto/slim/otlp/collector/trace/v1"
 	commonpb "go.opentelemetry.io/proto/slim/otlp/common/v1"
 	resourcepb "go.opentelemetry.io/proto/slim/otlp/resource/v1"
 	tracepb "go.opentelemetry.io/proto/slim/otlp/trace/v1"
@@ -112,21 +113,20 @@ func (t *Tracer) send(ctx context.Context, batch []*tracepb.Span) {
 	if len(batch) == 0 {
 		return
 	}
-	err := t.post(ctx, batch)
+	sent, err := t.post(ctx, batch)
 	switch {
 	case err != nil && !t.failing:
 		t.cfg.Log.Warn("the collector of traces takes no spans", "error", err)
 	case err == nil && t.failing:
 		t.cfg.Log.Info("the collector of traces takes spans again")
 	}
-	if t.failing = err != nil; t.failing {
-		t.failed.Add(int64(len(batch)))
-	} else {
-		t.sent.Add(int64(len(batch)))
-	}
+	t.failing = err != nil
+	t.sent.Add(sent)
+	t.failed.Add(int64(len(batch)) - sent)
 }
 
-func (t *Tracer) post(ctx context.Context, batch []*tracepb.Span) error {
+// post returns how many spans the collector has accepted.
+func (t *Tracer) post(ctx context.Context, batch []*tracepb.Span) (int64, error) {
 	body, err := proto.Marshal(&tracepb.TracesData{ResourceSpans: []*tracepb.ResourceSpans{{ // the same bytes as an ExportTraceServiceRequest
 		Resource: &resourcepb.Resource{Attributes: []*commonpb.KeyValue{
 			text("service.name", t.cfg.Service), text("service.instance.id", t.cfg.Instance), text("service.version", t.cfg.Version),
@@ -134,26 +134,28 @@ func (t *Tracer) post(ctx context.Context, batch []*tracepb.Span) error {
 		ScopeSpans: []*tracepb.ScopeSpans{{Scope: &commonpb.InstrumentationScope{Name: "shardproxy"}, Spans: batch}},
 	}}})
 	if err != nil {
-		return err
+		return 0, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, sendTime)
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, t.cfg.Endpoint, bytes.NewReader(body))
 	if err != nil {
-		return err
+		return 0, err
 	}
 	maps.Copy(request.Header, t.cfg.Header)
 	request.Header.Set("Content-Type", "application/x-protobuf")
 	response, err := t.client.Do(request)
 	if failed, ok := errors.AsType[*url.Error](err); ok {
-		return failed.Err // without the URL, which may have a token
+		return 0, failed.Err // without the URL, which may have a token
 	} else if err != nil {
-		return err
+		return 0, err
 	}
 	defer response.Body.Close()
-	_, _ = io.CopyN(io.Discard, response.Body, responseMax) // so that the connection can be used again
+	body, _ = io.ReadAll(io.LimitReader(response.Body, responseMax))
 	if response.StatusCode/100 != 2 {
-		return fmt.Errorf("it answers %s", response.Status)
+		return 0, fmt.Errorf("it answers %s", response.Status)
 	}
-	return nil
+	var answer collectorpb.ExportTraceServiceResponse
+	_ = proto.Unmarshal(body, &answer) // an answer that cannot be read rejects nothing
+	return max(int64(len(batch))-max(answer.GetPartialSuccess().GetRejectedSpans(), 0), 0), nil
 }

@@ -75,3 +75,16 @@ func TestRedirectIsNotFollowed(t *testing.T) {
 		t.Errorf("Counts() = %d sent and %d failed, want 0 and 1", sent, failed)
 	}
 }
+
+func TestRejectedSpansFail(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = io.WriteString(w, "\x0a\x02\x08\x01") // partial_success { rejected_spans: 1 }
+	}))
+	defer server.Close()
+	tracer, stop := start(t, server.URL)
+	tracer.Record(&Round{Visits: make([]Visit, 2)})
+	stop()
+	if sent, failed, _ := tracer.Counts(); sent != 2 || failed != 1 {
+		t.Errorf("Counts() = %d sent and %d failed, want 2 and 1", sent, failed)
+	}
+}
