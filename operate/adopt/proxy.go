@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/url"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -130,7 +131,17 @@ database = %[4]s
 
 [catalog]
 dsn = %[5]s
+state_file = %[6]s
 `
+
+// stateFile returns where the proxy keeps its last map: beside the configuration, but the service may not write in /etc.
+func (a *Adoption) stateFile() string {
+	path, err := filepath.Abs(a.ProxyFile)
+	if err != nil || strings.HasPrefix(path, "/etc/") {
+		return "/var/lib/shardproxy/map"
+	}
+	return path + ".map"
+}
 
 // writeProxyFile writes the configuration of the proxy, unless the file names this catalog already. Another file is kept as a copy, and its owner and mode stay.
 func (a *Adoption) writeProxyFile() error {
@@ -146,7 +157,7 @@ func (a *Adoption) writeProxyFile() error {
 		err = nil
 	}
 	if err == nil {
-		text := fmt.Appendf(nil, proxyFile, quoted(a.Listen), quoted(a.From.User), quoted(a.From.Password), quoted(a.From.Database), quoted(a.catalogDSN()))
+		text := fmt.Appendf(nil, proxyFile, quoted(a.Listen), quoted(a.From.User), quoted(a.From.Password), quoted(a.From.Database), quoted(a.catalogDSN()), quoted(a.stateFile()))
 		err = os.WriteFile(a.ProxyFile, text, 0o600)
 	}
 	if err != nil {

@@ -84,6 +84,10 @@ func (a *addition) restore(ctx context.Context) error {
 		text := bytes.Replace(sql.Bytes(), []byte("\nSET transaction_timeout = 0;\n"), []byte("\n"), 1)
 		sql = *bytes.NewBuffer(text)
 	}
+	if catalogGrants.Match(sql.Bytes()) {
+		a.note("shard %s has grants in pg_catalog: repeat them on the new shard, unless the service user is a superuser there", a.old.name)
+		sql = *bytes.NewBuffer(catalogGrants.ReplaceAll(sql.Bytes(), []byte(ifAllowed)))
+	}
 	said.Reset()
 	psql := a.tool(ctx, dir, a.new.node, "psql", "--no-psqlrc", "--quiet", "--single-transaction", "--output="+os.DevNull, "--set=ON_ERROR_STOP=1", "--set=VERBOSITY=verbose")
 	psql.Stdin, psql.Stderr = bytes.NewReader(extensionComment.ReplaceAll(sql.Bytes(), nil)), &said
@@ -92,6 +96,11 @@ func (a *addition) restore(ctx context.Context) error {
 	}
 	return nil
 }
+
+// catalogGrants matches the grants on one of PostgreSQL's own objects in a dump, such as pg_create_restore_point. Only a superuser may repeat them.
+var catalogGrants = regexp.MustCompile(`(?m)^-- Name: .*; Type: ACL; Schema: pg_catalog;.*\n--\n\n((?:GRANT .*;\n)+)`)
+
+const ifAllowed = "DO $$grants$$ BEGIN ${1} EXCEPTION WHEN insufficient_privilege THEN END $$grants$$;\n"
 
 // extensionComment matches the comment on an extension in a dump. CREATE EXTENSION makes the same one, and only the extension's owner may repeat it.
 var extensionComment = regexp.MustCompile(`(?m)^-- Name: EXTENSION .*; Type: COMMENT;.*\n--\n\nCOMMENT ON EXTENSION .* IS '(?:[^']|'')*';$`)
