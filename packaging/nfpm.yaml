@@ -29,8 +29,8 @@ scripts:
 # "shardctl shard add" lets the proxy run pg_dump and psql.
 overrides:
   deb:
-    depends: ["libc6 (>= ${GLIBC})", passwd]
+    depends: ["libc6 (>= ${GLIBC})", passwd, procps]
     recommends: [postgresql-client]
   rpm:
-    depends: ["glibc >= ${GLIBC}", coreutils, /usr/sbin/useradd]
+    depends: ["glibc >= ${GLIBC}", coreutils, /usr/bin/kill, /usr/sbin/useradd]
     recommends: [postgresql]

@@ -85,6 +85,9 @@ spec:
               exec: { command: [sleep, "5"] }
           resources:
             requests: { cpu: 500m, memory: 512Mi }
+            limits: { memory: 2Gi }
+          env:
+            - { name: GOMEMLIMIT, value: 1700MiB } # the proxy collects garbage before it reaches the limit
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
