@@ -1,6 +1,7 @@
 package define
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,7 +15,7 @@ import (
 	"shardproxy/wire"
 )
 
-// bare runs a statement that PostgreSQL refuses in a transaction, on one shard after another. If it fails somewhere,
+// bare runs a statement that PostgreSQL refuses in a transaction, in waves of shards. If it fails somewhere,
 // the error says on which shards. A client may send CREATE or DROP INDEX CONCURRENTLY again: shards that have done it
 // are skipped.
 func (s *change) bare(ctx context.Context) error {
@@ -30,24 +31,15 @@ func (s *change) bare(ctx context.Context) error {
 			return s.Pass(ctx, shards[0], s.sql)
 		}
 	}
-	for i, shard := range shards {
-		err := r.on(ctx, shard)
-		if err == nil {
-			r.done = append(r.done, shard)
-			s.Release()
-			continue
-		}
-		e := s.ErrorFor(err)
-		if e == nil {
+	snap, width := s.State().Map, min(waveMax, s.Executor().State().ShardsAtOnce)
+	if s.t.DDL.Command != "" { // it changes the server, which may have two addresses
+		width = 1
+	}
+	for _, wave := range waves(snap, shards, width) {
+		if r.canceled {
+			r.left = append(r.left, wave...)
+		} else if err := r.runWave(ctx, wave); err != nil {
 			return err
-		}
-		r.failed = append(r.failed, shard)
-		if r.first == nil {
-			r.first = e
-		}
-		if e.Code == wire.CodeQueryCanceled {
-			r.left = shards[i+1:]
-			break
 		}
 	}
 	if r.first != nil {
@@ -69,6 +61,7 @@ type bareRun struct {
 	done, failed, left []topology.ShardID // the shards where it has succeeded, has failed, or was not tried
 	first              *wire.Error        // the first error of a shard
 	tag                string
+	canceled           bool
 	invalid            []topology.TableName // the index, if a failed CREATE has left it invalid on a shard
 }
 
@@ -112,23 +105,47 @@ func (r *bareRun) find(ctx context.Context, shard topology.ShardID) (*foundIndex
 	return &foundIndex{schema: rows[0][4], name: rows[0][0], definition: definition(rows[0][1]), valid: rows[0][2] == "t", atWork: rows[0][3] == "t"}, nil
 }
 
-// on runs the statement on one shard, unless the shard has done it before.
-func (r *bareRun) on(ctx context.Context, shard topology.ShardID) error {
-	if r.index != nil {
-		if done, err := r.resume(ctx, shard); done || err != nil {
-			r.tag = r.index.Verb
+// runWave runs the statement on some shards at the same time, but not on those that have done it before. Its error ends the session's statement at once.
+func (r *bareRun) runWave(ctx context.Context, wave []topology.ShardID) error {
+	defer r.s.Release()
+	var todo []topology.ShardID
+	for _, shard := range wave {
+		if done, err := r.resume(ctx, shard); !done && err == nil {
+			todo = append(todo, shard)
+		} else if err := r.note(shard, r.index.Verb, err); err != nil {
 			return err
 		}
 	}
-	tag, err := r.s.Alone(ctx, shard, r.s.sql)
-	if err == nil {
-		r.tag = tag
-	} else if r.index != nil && r.index.Verb == ddl.CreateIndex && errors.As(err, new(interface{ Reported() *wire.Error })) { // the shard still answers
-		if found, _ := r.find(ctx, shard); found != nil && !found.valid && !found.atWork {
-			r.invalid = []topology.TableName{{Schema: found.schema, Name: r.index.Name}}
+	if r.canceled {
+		r.left = append(r.left, todo...)
+		return nil
+	}
+	tag, errs := r.s.Alone(ctx, r.s.sql, todo...)
+	for i, err := range errs {
+		if r.index != nil && r.index.Verb == ddl.CreateIndex && errors.As(err, new(interface{ Reported() *wire.Error })) { // the shard still answers
+			if found, _ := r.find(ctx, todo[i]); found != nil && !found.valid && !found.atWork {
+				r.invalid = []topology.TableName{{Schema: found.schema, Name: r.index.Name}}
+			}
+		}
+		if err := r.note(todo[i], tag, err); err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
+}
+
+// note notes the outcome on a shard. It returns an error that is not for the client.
+func (r *bareRun) note(shard topology.ShardID, tag string, err error) error {
+	if err == nil {
+		r.done, r.tag = append(r.done, shard), tag
+		return nil
+	}
+	e := r.s.ErrorFor(err)
+	if e == nil {
+		return err
+	}
+	r.failed, r.first, r.canceled = append(r.failed, shard), cmp.Or(r.first, e), r.canceled || e.Code == wire.CodeQueryCanceled
+	return nil
 }
 
 // invalidate makes an index invalid on all shards if its build has failed on one. Migration tools decide by indisvalid, and any shard may answer them.
@@ -147,6 +164,9 @@ func (r *bareRun) invalidate(ctx context.Context) {
 // resume removes what an earlier, failed run of the same statement has left on a shard. done means that the earlier run
 // has succeeded there.
 func (r *bareRun) resume(ctx context.Context, shard topology.ShardID) (done bool, err error) {
+	if r.index == nil {
+		return false, nil
+	}
 	if r.index.Verb == ddl.Reindex {
 		return false, r.dropCopies(ctx, shard)
 	}
@@ -204,6 +224,7 @@ func (r *bareRun) report() error {
 	if len(r.done) == 0 && len(r.left) == 0 {
 		return e
 	}
+	slices.Sort(r.done)
 	e.Detail = strings.TrimSpace(fmt.Sprintf("%s\nFailed on: %s. Done on: %s.", e.Detail, r.s.State().Map.NamesOf(r.failed), r.s.State().Map.NamesOf(r.done)))
 	if len(r.left) > 0 {
 		e.Detail += " Not tried on: " + r.s.State().Map.NamesOf(r.left) + "."

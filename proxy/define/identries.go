@@ -11,7 +11,8 @@ import (
 
 // fillIDs runs ALTER TABLE … SET (shardproxy.id_entries = on) outside of a transaction. Clients write the table meanwhile, as with CREATE INDEX CONCURRENTLY.
 func (s *change) fillIDs(ctx context.Context, t *topology.Table) error {
-	tag, err := s.Alone(ctx, s.shards[0], s.t.DDL.Instead)
+	tag, errs := s.Alone(ctx, s.t.DDL.Instead, s.shards[0])
+	err := errs[0]
 	s.Release()
 	if err != nil {
 		return err

@@ -2,6 +2,7 @@ package session
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"shardproxy/proxy/backend"
@@ -165,15 +166,29 @@ func (d *DDL) SettleBesideWrites(ctx context.Context, sql string) error {
 // KeysError changes an error about tables of keys into one about the tables for which they stand.
 func (d *DDL) KeysError(err error) error { return d.s.several.ownError(err) }
 
-// Alone runs SQL on one shard outside of a transaction, and returns its command tag. The client gets its notices.
-func (d *DDL) Alone(ctx context.Context, shard topology.ShardID, sql string) (string, error) {
-	l, err := d.s.backends.lane(ctx, shard)
-	if err != nil {
-		return "", err
+// Alone runs SQL on some shards at the same time, outside of a transaction. It returns the command tag, and the error of each shard. The client gets their notices.
+func (d *DDL) Alone(ctx context.Context, sql string, shards ...topology.ShardID) (tag string, errs []error) {
+	lanes, errs := make([]*lane, len(shards)), make([]error, len(shards))
+	for i, shard := range shards {
+		if lanes[i], errs[i] = d.s.backends.lane(ctx, shard); errors.Is(errs[i], backend.ErrCanceled) {
+			return "", slices.Repeat(errs[i:i+1], len(shards))
+		}
 	}
-	l.query(sql, queryTag)
-	err = d.s.answers.receive(l)
-	return l.tag, err
+	for i, l := range lanes {
+		if errs[i] == nil {
+			l.query(sql, queryTag)
+			_ = l.conn.Flush() // receive reports a failure
+		}
+	}
+	for i, l := range lanes {
+		if errs[i] != nil {
+			continue
+		}
+		if errs[i] = d.s.answers.receive(l); errs[i] == nil {
+			tag = l.tag
+		}
+	}
+	return tag, errs
 }
 
 // Release gives back the backends that Query and Alone have taken outside of a transaction.
