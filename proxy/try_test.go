@@ -369,3 +369,17 @@ func TestStatementsFindTheShardsOfTheirValues(t *testing.T) {
 	c := k.beside(func(c *cluster.Config) { c.Scatters.Shards = 2 }).connect()
 	c.want("WITH gone AS (DELETE FROM pins WHERE n < 0 RETURNING board) SELECT count(*) FROM gone", "E:42501 Z:I")
 }
+
+// TestKeyChangesInWith: no shard may try such an UPDATE, as its row may belong to another shard afterwards.
+func TestKeyChangesInWith(t *testing.T) {
+	k := newUpgradedKit(t)
+	c := k.connect()
+	c.does("CREATE TABLE boards (id int PRIMARY KEY, user_id int NOT NULL)")
+	c.does("CREATE TABLE pins (board int NOT NULL REFERENCES boards ON DELETE CASCADE)")
+	c.does(fmt.Sprintf("INSERT INTO boards VALUES (1, %d), (2, %d); INSERT INTO pins VALUES (1)", k.keyOn(0, 0), k.keyOn(1, 0)))
+	for _, update := range []string{"pins SET board = 2 WHERE board = 1", fmt.Sprintf("boards SET user_id = %d WHERE id = 1", k.keyOn(2, 0))} {
+		if got := c.value("WITH w AS (UPDATE " + update + " RETURNING 7) SELECT * FROM w"); got != "7" {
+			t.Errorf("UPDATE %s within WITH gives %s, want one row", update, got)
+		}
+	}
+}

@@ -108,6 +108,9 @@ func (a *tryPlanner) addWrite(n *pg.Node, nested bool) bool {
 		return false
 	}
 	w.relation = a.sharded[at]
+	if nested && slices.ContainsFunc(w.set, func(n *pg.Node) bool { return n.GetResTarget().Name == w.relation.table.KeyColumn() }) {
+		return false // the row may have to leave the shard
+	}
 	triggers, known := w.relation.table.Fired(fires(n))
 	a.writes = append(a.writes, w)
 	return known && !slices.ContainsFunc(triggers, func(t topology.Trigger) bool { return !t.Each }) && onlySemiJoins(n, where)
