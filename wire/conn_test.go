@@ -108,7 +108,7 @@ func TestClientConnFull(t *testing.T) {
 func TestClientConnBeforeLoop(t *testing.T) {
 	conn, client := tcpPair(t)
 	c := NewClientConn(conn, new(Backlogs))
-	if sent, err := c.writeSome([]byte("abc")); sent != 3 || err != nil {
+	if sent, err := c.writeSome([]byte("abc"), false); sent != 3 || err != nil {
 		t.Fatalf("writeSome = %d, %v, want 3, nil", sent, err)
 	}
 	_ = c.Close()
