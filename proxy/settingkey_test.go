@@ -102,15 +102,20 @@ func TestPolicyKeysDependOnTheRole(t *testing.T) {
 	k.atRest()
 }
 
-// TestSettingsReachShardsInUse changes a setting in a pipeline that has already used all shards.
+// TestSettingsReachShardsInUse changes a setting twice in a pipeline, which may have used all shards already.
 func TestSettingsReachShardsInUse(t *testing.T) {
 	k, c, plain := newTodos(t)
-	read := run("SELECT DISTINCT current_setting('app.me') FROM todos")
-	for _, change := range []string{"SELECT set_config('app.me', '2', false)", "SELECT set_config('app.me', '2', true)", "SET app.me = 2", "RESET app.me", "RESET ALL"} {
-		for _, first := range []string{"SELECT 1", "BEGIN"} {
-			request := join(run("SET app.me = 1"), run(first), read, run(change), read)
-			c.wantPipe(plain.roundTrip(request...), request...)
-			c.want("COMMIT; SHOW app.me", plain.query("COMMIT; SHOW app.me"))
+	const all = "SELECT current_setting('app.me') FROM todos"
+	changes := []string{"SELECT set_config('app.me', '2', false)", "SELECT set_config('app.me', '3', true)", "SET app.me = 4", "RESET app.me"}
+	for _, first := range changes {
+		for _, second := range changes {
+			for _, before := range [][2]string{{"SELECT", all}, {"BEGIN", all}, {"BEGIN", "SELECT"}} {
+				request := join(run("SET app.me = 1"), run(before[0]), run(before[1]), run(first), run(second), run(all))
+				if got, want := c.roundTrip(request...), plain.roundTrip(request...); got != want {
+					t.Errorf("%q; %s; %s gives %s, want %s", before, first, second, got, want)
+				}
+				c.want("COMMIT; SHOW app.me", plain.query("COMMIT; SHOW app.me"))
+			}
 		}
 	}
 	k.atRest()

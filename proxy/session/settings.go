@@ -164,14 +164,15 @@ func (s *runner) followCalls(calls []router.SetStmt, shard topology.ShardID) err
 		if err != nil {
 			return err
 		}
-		if set.Local {
+		if _, local := s.tx.LocalValue(set.Name); set.Local || local { // see overrideLocal
 			if err := s.tellOthers(l, set.Name, value); err != nil {
 				return err
 			}
 			s.parameters.setLocal(set.Name, value)
 			e := backend.Setting{Name: set.Name, Value: value}
 			s.tx.Note(transaction.Logged{SQL: setLocalSQL(e), Settings: s.parameters.settings, Mode: isMode(set.Name), Sets: e})
-		} else {
+		}
+		if !set.Local {
 			want = want.With(strings.ToLower(set.Name), value)
 		}
 	}
@@ -204,6 +205,9 @@ func (s *runner) tellOthers(done *lane, name, value string) error {
 	for _, l := range slices.Clone(s.lanes) {
 		if l == done || !l.begun {
 			continue
+		}
+		if err := s.backends.applySettings(l); err != nil { // later it would override this value
+			return err
 		}
 		l.query(setLocalSQL(backend.Setting{Name: name, Value: value}), queryHidden)
 		if err := s.answers.receive(l); err != nil {
