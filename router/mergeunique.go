@@ -81,6 +81,9 @@ func (a *repartitioner) mergeUnique(f *Repartition, s *pg.MergeStmt) *Error {
 		element.GetIndexElem().Name = name
 		infer.IndexElems = append(infer.IndexElems, element)
 	}
+	if m.computesKey(s) {
+		return changedKey(m.table)
+	}
 	if err := a.mergeOne(f, m.byKey(f, s, key)); err != nil {
 		return err
 	}
@@ -111,6 +114,16 @@ func (a *repartitioner) mergeUnique(f *Repartition, s *pg.MergeStmt) *Error {
 	b.t.Routing.takesKey = f.row.Template.Routing.takesKey
 	f.row = &Planned{Template: b.t, SQL: b.sql, Literals: b.lits}
 	return nil
+}
+
+// computesKey reports whether an UPDATE of s sets the shard key to anything but a column.
+func (m *merging) computesKey(s *pg.MergeStmt) bool {
+	return slices.ContainsFunc(s.MergeWhenClauses, func(when *pg.Node) bool {
+		return slices.ContainsFunc(when.GetMergeWhenClause().TargetList, func(n *pg.Node) bool {
+			t := n.GetResTarget()
+			return t.Name == m.table.KeyColumn() && t.Val != nil && t.Val.GetColumnRef() == nil
+		})
+	})
 }
 
 // byKey gives s as a MERGE by the shard key, which is the key of its new rows: all else in s must be possible on one shard, as for such a MERGE.
