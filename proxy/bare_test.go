@@ -66,7 +66,7 @@ func TestIndexConcurrently(t *testing.T) {
 	k.atRest()
 }
 
-// TestBareCanceled stops at the shard where the client has enough of it. REINDEX clears away what it has left there.
+// TestBareCanceled: a shard that waits does not hold up the others of its wave. REINDEX clears away what a cancel has left there.
 func TestBareCanceled(t *testing.T) {
 	k := filled(t, 3)
 	blocker, c := k.connect(), k.connect()
@@ -82,15 +82,19 @@ func TestBareCanceled(t *testing.T) {
 		waitFor(t, "it waits for a lock", func() bool {
 			return k.count(1, "SELECT pid FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND datname = current_database()") > 0
 		})
+		waitFor(t, "the other shards are done", func() bool {
+			done := "SELECT pid FROM pg_stat_activity WHERE state = 'idle' AND datname = current_database() AND query = '" + sql + "'"
+			return k.count(0, done) > 0 && k.count(2, done) > 0
+		})
 		k.cancel(c)
 		<-done
 	}
-	canceled("CREATE INDEX CONCURRENTLY tv ON t (v)", "Failed on: s2. Done on: s1. Not tried on: s3.")
+	canceled("CREATE INDEX CONCURRENTLY tv ON t (v)", "Failed on: s2. Done on: s1, s3.")
 	blocker.want("ROLLBACK", "C:ROLLBACK Z:I")
 	c.want("CREATE INDEX CONCURRENTLY tv ON t (v)", "C:CREATE INDEX Z:I")
 	blocker.want("BEGIN", "C:BEGIN Z:T")
 	blocker.want("UPDATE t SET v = v WHERE user_id = "+itoa(k.keyOn(1, 0)), "C:UPDATE 1 Z:T")
-	canceled("REINDEX INDEX CONCURRENTLY tv", "Failed on: s2. Done on: s1. Not tried on: s3.")
+	canceled("REINDEX INDEX CONCURRENTLY tv", "Failed on: s2. Done on: s1, s3.")
 	blocker.want("ROLLBACK", "C:ROLLBACK Z:I")
 	if got := k.indexes(); got != "tv tv,tv_ccnew! tv" {
 		t.Errorf("behind a REINDEX that was canceled: %s, want tv tv,tv_ccnew! tv", got)
