@@ -314,6 +314,7 @@ func (a *analysis) fillTemplate() {
 		t.Effects.Numbers = append(a.numbers, a.drawn...)
 		for _, l := range t.Effects.Reservations {
 			t.Effects.Numbers = append(t.Effects.Numbers, l.Sequence)
+			a.cacheable = a.cacheable && (len(a.lits) == 0 || t.Routing.Combine) // other arguments may need fewer numbers than Reservation.Usual, which leaves a gap
 		}
 	} else {
 		t.Effects.Reservations = nil // it has asked for that shard's own numbers
