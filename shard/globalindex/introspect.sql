@@ -161,7 +161,8 @@ BEGIN
 		FOR found IN SELECT c.relname AS name, c.oid FROM pg_class c WHERE c.oid IN ('pg_matviews'::regclass, 'pg_policies'::regclass) OR c.relnamespace = 'information_schema'::regnamespace AND c.relname IN
 			('constraint_column_usage', 'constraint_table_usage', 'key_column_usage', 'referential_constraints', 'routines', 'table_constraints', 'triggered_update_columns', 'triggers')
 		LOOP
-			query := regexp_replace(pg_get_viewdef(found.oid), '''(pg_\w+)''::regclass', '''pg_catalog.\1''::regclass', 'g');
+			query := replace(pg_get_viewdef(found.oid), 'pg_authid', 'pg_roles'); -- the caller's rights count
+			query := regexp_replace(query, '''(pg_\w+)''::regclass', '''pg_catalog.\1''::regclass', 'g');
 			PERFORM set_config('search_path', 'shardproxy_catalog, pg_catalog', true);
 			EXECUTE format('CREATE VIEW %I AS %s', found.name, query);
 			PERFORM set_config('search_path', 'pg_catalog, pg_temp', true);
