@@ -131,7 +131,13 @@ func (s *pipeline) checksRows(t *router.Template, shards []topology.ShardID) boo
 // keep its table from being altered.
 func (s *pipeline) closeUnnamed() {
 	for _, l := range s.lanes {
-		l.strayPortal = l.strayPortal || l.shard == s.names.portal.shard && (l.begun || !l.synced)
+		switch {
+		case l.shard != s.names.portal.shard:
+		case !l.synced:
+			l.closeOwn("")
+		case l.begun:
+			l.strayPortal = true
+		}
 	}
 }
 

@@ -74,7 +74,6 @@ type lane struct {
 	shown        bool          // the client may have seen rows of this backend: see seen
 	aside        bool          // has written nothing but entries of global indexes in this transaction
 	locks        bool          // at the last look, the transaction held table locks as a write does: see backends.locks
-	strayPortal  bool          // the client has replaced its unnamed portal: Close leaves with the next message
 	synced       bool          // no message was sent since the last Sync or simple Query
 	pushed       bool          // no message was sent since the last Flush
 	failed       bool          // after an error: the server ignores all messages up to Sync
