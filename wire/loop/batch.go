@@ -26,7 +26,10 @@ type Write struct {
 // SendTogether tries to make some writes in one system call, with those of other tasks. It may leave any of them undone, in whole or in part, and reports no
 // error: the caller writes what is left, as usual. Only the task's own code may call it. t may be nil.
 func (t *Task) SendTogether(writes []Write) {
-	if t == nil || t.loop.gathers.Load() != t || len(writes) == 1 && !t.loop.crowded.Load() {
+	if t == nil {
+		return
+	}
+	if r := t.runner.Load(); r == nil || r.gathers.Load() != t || len(writes) == 1 && !r.crowded.Load() {
 		return
 	}
 	noteWrite()
@@ -36,13 +39,13 @@ func (t *Task) SendTogether(writes []Write) {
 }
 
 // gather keeps t parked until the runner has made its writes. It returns false if t does not run on the runner any more.
-func (l *Loop) gather(t *Task) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.current == t {
-		l.writers = append(l.writers, t)
+func (r *runner) gather(t *Task) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.current == t {
+		r.writers = append(r.writers, t)
 	}
-	return l.current == t
+	return r.current == t
 }
 
 // batch makes writes. The zero value is ready.

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"os"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -94,14 +95,11 @@ func roundTrip(t *testing.T, peer net.Conn) {
 	}
 }
 
-// await waits until a condition on the state of a loop holds.
-func await(t *testing.T, l *Loop, what string, holds func() bool) {
+// await waits until a condition holds.
+func await(t *testing.T, what string, holds func() bool) {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(time.Millisecond) {
-		l.mu.Lock()
-		ok := holds()
-		l.mu.Unlock()
-		if ok {
+		if holds() {
 			return
 		}
 	}
@@ -110,7 +108,27 @@ func await(t *testing.T, l *Loop, what string, holds func() bool) {
 
 // TestEcho: all bytes come back in order, and then the end, whatever the tasks do between their reads and writes.
 func TestEcho(t *testing.T) {
-	l := new(Loop)
+	t.Run("with stalls", func(t *testing.T) { echoAll(t, new(Loop), 3*watchEvery) })
+	t.Run("while runners come and go", func(t *testing.T) {
+		l := new(Loop)
+		l.watch.armed.Store(true) // the test takes the place of the watchdog
+		var changes sync.WaitGroup
+		var ended atomic.Bool
+		changes.Go(func() {
+			for i := int32(3); !ended.Load(); i++ {
+				l.watch.helpers.Store(i % 4)
+				l.grow()
+				time.Sleep(watchEvery)
+			}
+		})
+		echoAll(t, l, 0)
+		ended.Store(true)
+		changes.Wait()
+		await(t, "all runners have ended", func() bool { return len(l.running()) == 0 })
+	})
+}
+
+func echoAll(t *testing.T, l *Loop, stall time.Duration) {
 	var all sync.WaitGroup
 	for i := range uint64(2*batchMax + 10) {
 		c, peer := pair(t, l)
@@ -125,7 +143,7 @@ func TestEcho(t *testing.T) {
 				case 0:
 					c.Owner.StepAside()
 				case 1:
-					time.Sleep(3 * watchEvery)
+					time.Sleep(stall)
 				}
 			})
 		})
@@ -157,7 +175,7 @@ func TestEndBehindData(t *testing.T) {
 	c, peer := pair(t, l)
 	_, _ = peer.Write([]byte("last"))
 	_ = peer.Close()
-	await(t, l, "the end has come", c.ending.Load)
+	await(t, "the end has come", c.ending.Load)
 	if got, err := io.ReadAll(c); string(got) != "last" || err != nil {
 		t.Errorf("ReadAll = %q, %v, want \"last\", nil", got, err)
 	}
@@ -184,7 +202,7 @@ func TestInterrupt(t *testing.T) {
 			} else {
 				go func() { result <- wait(c) }()
 			}
-			await(t, l, "the call waits", func() bool { return c.in.waiter.Load() != nil || c.out.waiter.Load() != nil })
+			await(t, "the call waits", func() bool { return c.in.waiter.Load() != nil || c.out.waiter.Load() != nil })
 			if err := test.end(c); err != nil {
 				t.Fatal(err)
 			}
@@ -206,31 +224,36 @@ func TestBlockedTasks(t *testing.T) {
 		blocks, other := pair(t, l)
 		blocked := make(chan struct{})
 		own(blocks, func() error { return echo(blocks, func() { close(blocked); <-release }) })
-		await(t, l, "the task reads", func() bool { return blocks.in.waiter.Load() != nil })
+		await(t, "the task reads", func() bool { return blocks.in.waiter.Load() != nil })
 		_, _ = other.Write([]byte{1})
 		<-blocked
 		roundTrip(t, peer)
 	}
 }
 
-// TestSpreading: the loop spreads for a while after stalls, and after a window in which the runner was hardly free.
-func TestSpreading(t *testing.T) {
+// TestJudge: the loop spreads for a while after stalls, and gets another runner after a window in which those that it has were hardly free.
+func TestJudge(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(4))
 	const long = 1000 * time.Hour // a window in which the CPU time of this test counts for nothing
+	const full = int(long / watchEvery)
 	for name, test := range map[string]struct {
 		stalls, inTask int
-		want           bool
+		spread         bool
+		helpers        int32
 	}{
-		"calm":   {stallsMax - 1, int(long / watchEvery / 2), false},
-		"stalls": {stallsMax, 0, true},
-		"busy":   {0, int(long / watchEvery), true},
+		"calm":     {stallsMax - 1, full / 2, false, 0},
+		"stalls":   {stallsMax, full, true, 0},
+		"one busy": {0, full, false, 1},
+		"two busy": {0, 2 * full, false, 2},
+		"all busy": {0, 4 * full, false, 3},
 	} {
 		now := time.Now()
 		w := watch{began: now.Add(-long), stalls: test.stalls, inTask: test.inTask}
-		if w.judge(now); w.spread != test.want {
-			t.Errorf("%s: spread = %v, want %v", name, w.spread, test.want)
+		if w.judge(now); w.spread.Load() != test.spread || w.helpers.Load() != test.helpers {
+			t.Errorf("%s: spread = %v, helpers = %d, want %v, %d", name, w.spread.Load(), w.helpers.Load(), test.spread, test.helpers)
 		}
-		if w.judge(now.Add(long)); w.spread {
-			t.Errorf("%s: the loop still spreads after a calm window", name)
+		if w.judge(now.Add(long)); w.spread.Load() || w.helpers.Load() != 0 {
+			t.Errorf("%s: one runner does not do all the work after a calm window", name)
 		}
 	}
 }
@@ -255,9 +278,12 @@ func TestSendTogether(t *testing.T) {
 		})
 	})
 	refused := false
-	await(t, l, "writes are made together", func() bool {
+	await(t, "writes are made together", func() bool {
 		_, _ = peer.Write([]byte{1})
-		refused = !l.taking && l.poller.batch.refused
+		r := l.running()[0]
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		refused = !r.taking && r.batch.refused
 		return result.Load() != nil || refused
 	})
 	if refused {
@@ -288,7 +314,7 @@ func TestBodyRunsAgain(t *testing.T) {
 	for range 1000 {
 		roundTrip(t, peer)
 	}
-	await(t, l, "the task has no coroutine", func() bool { return c.Owner.state.Load() == parked && c.Owner.coroutine == nil })
+	await(t, "the task has no coroutine", func() bool { return c.Owner.state.Load() == parked && c.Owner.coroutine == nil })
 	_ = peer.Close()
-	await(t, l, "the task has ended", func() bool { return c.Owner.state.Load() == ended })
+	await(t, "the task has ended", func() bool { return c.Owner.state.Load() == ended })
 }

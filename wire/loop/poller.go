@@ -16,21 +16,9 @@ const (
 	kernelMillis = 10 // how long the runner waits without giving its processor back to Go
 )
 
-// waiting is a way to wait for events.
-type waiting int
-
-const (
-	waitNot waiting = iota
-	// waitInKernel does not tell Go's scheduler. That is cheapest, but only for a moment. The signal by which Go stops its threads ends the wait.
-	waitInKernel
-	waitInGo
-)
-
-// poller is an epoll set of sockets. It belongs to the runner, except for control and interrupt.
+// poller is an epoll set of sockets. Only the first runner may call tellGo and waitInGo.
 type poller struct {
 	sockets int // the set
-	events  [128]unix.EpollEvent
-	batch   batch
 
 	// Go's poller waits for the set by way of a second one, in which it can be switched off: else each event would also wake a thread of Go's.
 	outer   int
@@ -67,7 +55,6 @@ func newPoller() (*poller, error) {
 func (p *poller) close() {
 	_ = p.file.Close()
 	_ = unix.Close(p.sockets)
-	p.batch.close()
 }
 
 func (p *poller) control(op int, fd int32, events uint32) error {
@@ -77,24 +64,21 @@ func (p *poller) control(op int, fd int32, events uint32) error {
 // interrupt ends the current wait soon, or the next one. Any goroutine may call it.
 func (p *poller) interrupt() { _ = p.file.SetReadDeadline(time.Unix(1, 0)) }
 
-// wait returns the next events, which may be none. They are valid until the next call.
-func (p *poller) wait(how waiting) []unix.EpollEvent {
-	if p.watched != (how == waitInGo) {
+// tellGo says whether Go's poller is to learn of events.
+func (p *poller) tellGo(watched bool) {
+	if p.watched != watched {
 		var e unix.EpollEvent
-		if p.watched = how == waitInGo; p.watched {
+		if p.watched = watched; watched {
 			e.Events = unix.EPOLLIN
 		}
 		_ = unix.EpollCtl(p.outer, unix.EPOLL_CTL_MOD, p.sockets, &e) // both exist, and a change needs no memory
 	}
-	switch how {
-	case waitNot:
-		return p.poll(0)
-	case waitInKernel:
-		return p.poll(kernelMillis)
-	}
-	var events []unix.EpollEvent
+}
+
+// waitInGo waits without a thread, until there are events or interrupt is called.
+func (p *poller) waitInGo(room []unix.EpollEvent) (events []unix.EpollEvent) {
 	err := p.raw.Read(func(uintptr) bool {
-		events = p.poll(0)
+		events = p.poll(room, 0)
 		return len(events) > 0
 	})
 	if err != nil {
@@ -103,10 +87,17 @@ func (p *poller) wait(how waiting) []unix.EpollEvent {
 	return events
 }
 
-func (p *poller) poll(millis uintptr) []unix.EpollEvent {
-	n, _, errno := syscall.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(p.sockets), uintptr(unsafe.Pointer(&p.events)), uintptr(len(p.events)), millis, 0, 0)
+// waitAside is poll for kernelMillis, during which Go may give the processor to another thread.
+func (p *poller) waitAside(room []unix.EpollEvent) []unix.EpollEvent {
+	n, _ := unix.EpollWait(p.sockets, room, kernelMillis) // a signal has come
+	return room[:max(n, 0)]
+}
+
+// poll does not tell Go's scheduler. That is cheapest, but only for a moment. The signal by which Go stops its threads ends the wait.
+func (p *poller) poll(room []unix.EpollEvent, millis uintptr) []unix.EpollEvent {
+	n, _, errno := syscall.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(p.sockets), uintptr(unsafe.Pointer(&room[0])), uintptr(len(room)), millis, 0, 0)
 	if errno != 0 { // a signal has come
 		return nil
 	}
-	return p.events[:n]
+	return room[:n]
 }

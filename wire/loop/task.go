@@ -11,6 +11,8 @@ type Task struct {
 	body  func() (again bool)
 	state atomic.Uint32
 
+	runner atomic.Pointer[runner] // the last one that has resumed it; may be nil
+
 	*coroutine // nil while the body does not run: the task has no stack then
 
 	signal chan struct{} // not nil: the Task only stands for an ordinary goroutine that waits for a Conn
@@ -60,8 +62,8 @@ func (t *Task) Wake() {
 
 // StepAside says that the task is about to block on something other than Park or a Conn. Other tasks then need not wait for the watchdog. t may be nil.
 func (t *Task) StepAside() {
-	if t != nil {
-		t.loop.relieve(t)
+	if t != nil && t.runner.Load() != nil {
+		t.runner.Load().relieve(t)
 	}
 }
 
@@ -97,7 +99,7 @@ func (t *Task) resume() {
 		if _, waits := t.next(); !waits {
 			t.coroutine = nil
 		} else if t.writes != nil {
-			if t.loop.gather(t) {
+			if t.runner.Load().gather(t) {
 				return
 			}
 			continue

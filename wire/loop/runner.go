@@ -1,0 +1,176 @@
+package loop
+
+import (
+	"runtime"
+	"sync"
+	"sync/atomic"
+
+	"golang.org/x/sys/unix"
+)
+
+// runner polls the sockets of a Loop, and resumes their tasks on one thread. All runners poll the same set, as a backend serves the sessions of each.
+type runner struct {
+	loop   *Loop
+	poller *poller
+	first  bool
+
+	gathers atomic.Pointer[Task] // current, if the runner can make writes together
+	crowded atomic.Bool          // other tasks are ready beside current, or have writes
+
+	events [128]unix.EpollEvent
+	batch  batch
+
+	mu          sync.Mutex // guards the fields below
+	number      uint64     // of the goroutine that does the work; those of earlier numbers end
+	taking      bool       // it is not waiting for sockets, so it will see what is added to queue
+	queue       []*Task    // from head on: the tasks to be resumed, oldest first
+	head        int
+	current     *Task   // the task that the runner is in, or nil
+	writers     []*Task // are in SendTogether
+	turns, seen uint64  // how many tasks it has taken; how many at the last look of the watchdog
+}
+
+// take queues t, unless the runner waits for sockets or has ended.
+func (r *runner) take(t *Task) (taken bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.taking {
+		r.queue = append(r.queue, t)
+	}
+	return r.taking
+}
+
+// relieve starts another goroutine if the present one is in t. For nil it does so if that is in any task.
+func (r *runner) relieve(t *Task) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.current != nil && (t == nil || r.current == t) {
+		r.replace()
+	}
+}
+
+// replace leaves the present goroutine to its task, and starts another one. The caller holds mu.
+func (r *runner) replace() {
+	r.number++
+	r.current = nil
+	r.gathers.Store(nil)
+	go r.run(r.number)
+}
+
+// run is the goroutine of this number. It ends when it has been replaced, or the loop needs the runner no more.
+func (r *runner) run(number uint64) {
+	l := r.loop
+	r.mu.Lock()
+	for {
+		turns := r.turns
+		if !r.runQueue(number) || r.sendWrites() && !r.runQueue(number) {
+			r.mu.Unlock()
+			return
+		}
+		writes, worked := len(r.writers) > 0, r.turns != turns
+		r.taking = writes // they write again, but other sockets must have their turn
+		r.mu.Unlock()
+		if !writes && l.canSpare(r) && l.dismiss(r) {
+			r.batch.close()
+			return
+		}
+		events := r.poll(!writes, worked)
+		r.mu.Lock()
+		r.taking = true
+		r.dispatch(events)
+	}
+}
+
+// poll returns the next events, which may be none.
+func (r *runner) poll(wait, worked bool) []unix.EpollEvent {
+	w, runners := &r.loop.watch, len(r.loop.running())
+	spare := runners < int(w.processors.Load())
+	inGo := wait && runners == 1 && (!worked || !spare || w.spread.Load())
+	if r.first {
+		r.poller.tellGo(inGo)
+	}
+	switch {
+	case inGo:
+		return r.poller.waitInGo(r.events[:])
+	case !wait:
+		return r.poller.poll(r.events[:], 0)
+	case spare:
+		return r.poller.poll(r.events[:], kernelMillis)
+	}
+	runtime.Gosched() // other goroutines and timers have no processor but those of the runners
+	return r.poller.waitAside(r.events[:])
+}
+
+// runQueue resumes tasks until the queue is empty. It is false if the goroutine has been replaced meanwhile. The caller holds mu.
+func (r *runner) runQueue(number uint64) bool {
+	for r.head < len(r.queue) {
+		t := r.queue[r.head]
+		r.queue[r.head] = nil
+		r.head++
+		r.turns++
+		if r.loop.armWatch(); r.loop.watch.spread.Load() {
+			go t.resume()
+			continue
+		}
+		if t.runner.Load() != r {
+			t.runner.Store(r)
+		}
+		if r.current = t; !r.batch.refused {
+			r.gathers.Store(t)
+			r.crowded.Store(r.head < len(r.queue) || len(r.writers) > 0)
+		}
+		r.mu.Unlock()
+		t.resume()
+		r.mu.Lock()
+		if r.number != number {
+			return false
+		}
+		r.current = nil
+	}
+	r.queue, r.head = r.queue[:0], 0
+	r.gathers.Store(nil)
+	return true
+}
+
+// sendWrites makes the writes that were gathered, and queues their tasks. It is false if there are none. The caller holds mu.
+func (r *runner) sendWrites() bool {
+	writers := r.writers
+	if len(writers) == 0 {
+		return false
+	}
+	r.mu.Unlock() // no task is current, so writers stays as it is
+	r.batch.send(writers)
+	r.mu.Lock()
+	r.queue, r.writers = append(r.queue, writers...), writers[:0]
+	clear(writers)
+	return true
+}
+
+// dispatch marks sockets as ready, and queues the tasks that wait for them. The caller holds mu. An event may be for an earlier socket with the same
+// descriptor: that costs a read which finds nothing.
+func (r *runner) dispatch(events []unix.EpollEvent) {
+	r.loop.mu.RLock()
+	defer r.loop.mu.RUnlock()
+	for _, e := range events {
+		c := r.loop.conns[e.Fd]
+		if c == nil {
+			continue
+		}
+		if e.Events&endEvents != 0 {
+			c.ending.Store(true)
+		}
+		if e.Events&(unix.EPOLLIN|endEvents) != 0 {
+			r.ready(&c.in)
+		}
+		if e.Events&(unix.EPOLLOUT|endEvents) != 0 {
+			r.ready(&c.out)
+		}
+	}
+}
+
+func (r *runner) ready(d *direction) {
+	d.ready.Store(true)
+	if t := d.waiter.Load(); t.rouse() {
+		r.queue = append(r.queue, t)
+	}
+}
