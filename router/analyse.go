@@ -142,7 +142,7 @@ func unread(sql string) *Template {
 	lx.Next()
 	switch strings.ToUpper(sql[lx.Start:lx.Pos]) {
 	case "CREATE", "ALTER", "DROP":
-		t.Kind, t.Traits.Schema, t.Traits.Returns, t.DDL = All, true, false, new(ddl.Change)
+		t.Kind, t.Traits.Schema, t.Traits.Returns, t.DDL = All, true, false, &ddl.Change{Fragile: true}
 	}
 	return t
 }

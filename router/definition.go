@@ -36,6 +36,7 @@ func (a *definer) definition(n *pg.Node) {
 		return
 	}
 	t.DDL.ResetsSequences = resetsSequences(n)
+	a.planner.Judge(n)
 	switch v := n.GetNode().(type) {
 	case *pg.Node_CreateTableAsStmt:
 		a.createAs(v.CreateTableAsStmt)

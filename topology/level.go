@@ -11,7 +11,7 @@ type Level int
 
 // KnownLevel is the feature level of this program. To lock older proxies out of something new, raise it by one, and use the new thing only
 // where Schema.Levels allows it.
-const KnownLevel = LevelPolicies
+const KnownLevel = LevelWaves
 
 // LevelFlat is the level from which everyday statements reach a bounded number of shards: ids have entries, and no table of keys is the same on all shards.
 const LevelFlat Level = 2
@@ -24,6 +24,9 @@ const LevelCuts Level = 4
 
 // LevelPolicies is the level from which a policy may read the caller's rows on other shards.
 const LevelPolicies Level = 5
+
+// LevelWaves is the level from which a shard may lack schema changes of the journal, and must not serve before it has caught up.
+const LevelWaves Level = 6
 
 // Levels is what a shard says of its feature level. An upgrade raises Needed first, and Installed at its end.
 type Levels struct {

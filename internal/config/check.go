@@ -357,6 +357,9 @@ func (k *checker) limits(l *Limits) {
 	}
 	k.between("limits.finish_rows", l.FinishRows, 0, finishRowsMax)
 	k.between("limits.finish_memory", l.FinishMemory, 1, 64<<20)
+	k.between("limits.waves_above", l.WavesAbove, 0, maxCount)
+	k.between("limits.wave_shards", l.WaveShards, 1, maxCount)
+	k.between("limits.wave_shards_per_server", l.WaveShardsPerServer, 1, maxCount)
 	k.between("limits.max_shards", l.MaxShards, 0, maxCount)
 	k.between("limits.max_scatters", l.MaxScatters, 0, maxCount)
 	k.between("limits.scatters_waiting", l.ScattersWaiting, 0, maxCount)

@@ -138,6 +138,9 @@ type Limits struct {
 	FinishBytes            int      `toml:"finish_bytes"`
 	FinishRows             int      `toml:"finish_rows"`
 	FinishMemory           int      `toml:"finish_memory"`
+	WavesAbove             int      `toml:"waves_above"`
+	WaveShards             int      `toml:"wave_shards"`
+	WaveShardsPerServer    int      `toml:"wave_shards_per_server"`
 	MaxShards              int      `toml:"max_shards"`
 	MaxScatters            int      `toml:"max_scatters"`
 	ScattersWaiting        int      `toml:"scatters_waiting"`

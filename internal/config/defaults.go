@@ -42,18 +42,21 @@ func Default() *Config {
 			PreparedStatements: 500,                   // a plan that PostgreSQL keeps takes tens of KB
 		},
 		Limits: Limits{
-			MessageBytes:       MessageMax,
-			QueryBytes:         16 << 20,
-			ParserTokens:       2000, // the parser recurses in C, and a chain of about 25,000 tokens overruns its stack
-			PlanCacheEntries:   10_000,
-			PreparedStatements: 1000,
-			FinishMemory:       4 << 20,
-			ScattersWaiting:    100,
-			ScatterTimeout:     Duration{10 * time.Second},
-			KeyedTables:        []string{},
-			SlowClientBytes:    16 << 20,
-			SlowClientsBytes:   256 << 20,
-			ClientWriteTimeout: Duration{5 * time.Minute},
+			MessageBytes:        MessageMax,
+			QueryBytes:          16 << 20,
+			ParserTokens:        2000, // the parser recurses in C, and a chain of about 25,000 tokens overruns its stack
+			PlanCacheEntries:    10_000,
+			PreparedStatements:  1000,
+			FinishMemory:        4 << 20,
+			WavesAbove:          64,
+			WaveShards:          16,
+			WaveShardsPerServer: 2,
+			ScattersWaiting:     100,
+			ScatterTimeout:      Duration{10 * time.Second},
+			KeyedTables:         []string{},
+			SlowClientBytes:     16 << 20,
+			SlowClientsBytes:    256 << 20,
+			ClientWriteTimeout:  Duration{5 * time.Minute},
 		},
 		Reads:     Reads{Mode: "exact", LagMax: Duration{10 * time.Second}, Near: []string{}, Weights: []string{}},
 		Moves:     Moves{ReplicaLagBytes: 256 << 20}, // some seconds of a replica's work

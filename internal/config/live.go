@@ -57,6 +57,9 @@ const keys = `
 	limits.finish_bytes         live
 	limits.finish_rows          live
 	limits.finish_memory        live
+	limits.waves_above          live
+	limits.wave_shards          live
+	limits.wave_shards_per_server live
 	limits.max_shards           live
 	limits.max_scatters         live
 	limits.scatters_waiting     live

@@ -60,6 +60,13 @@ const policy = `
 	shard/mark                                                          < proxy/transaction
 	topology/inspect topology/gossip                                    < proxy/transaction
 
+	shard/globalindex                                                   < proxy/transaction
+	wire topology proxy/backend proxy/transaction shard/fence           < proxy/replay
+	proxy/replay                                                        < proxy/cluster
+	proxy/replay                                                        < proxy/session
+	proxy/replay                                                        < admin
+	errgroup                                                            < internal/waves
+
 	otel otlp protobuf                                                  < proxy/tracing
 	otlp protobuf                                                       < proxy/tracing/tracingtest
 
@@ -184,7 +191,7 @@ const policy = `
 var vocabulary = []string{"wire/wal", "internal/sqlstate"}
 
 // clocks lists the packages that all may import but the pure ones.
-var clocks = []string{"internal/timelimit", "internal/sleep"}
+var clocks = []string{"internal/timelimit", "internal/sleep", "internal/waves"}
 
 // testPolicy lists what every test may import, in addition to what its package may.
 var testPolicy = []string{

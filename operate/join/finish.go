@@ -131,6 +131,9 @@ func (a *addition) settle(ctx context.Context, joining topology.Epoch, before []
 	if err := a.sameSchema(ctx); err != nil {
 		return err
 	}
+	if err := fence.CopyJournalPosition(ctx, a.old.query, a.new.query); err != nil {
+		return err
+	}
 	return a.settleStreams(ctx)
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
+	"strings"
 	"sync"
 	"time"
 
@@ -65,18 +66,32 @@ func (c *Conn) quiet() bool { return c.Buffered() == 0 && !wire.Spoke(c.Conn()) 
 // that the server refuses gives a *wire.Error. After any other error, and when ctx ends before the answer has come,
 // the connection is Broken.
 func (c *Conn) Rows(ctx context.Context, sql string, args ...string) ([][]string, error) {
-	if len(args) == 0 {
-		c.SetAppended(wire.AppendQuery(c.Append(), sql))
-	} else {
-		out := wire.AppendParse(c.Append(), "", sql, nil)
-		bind := binary.BigEndian.AppendUint16([]byte{0, 0}, uint16(len(args)))
+	var bind []byte
+	if len(args) > 0 {
+		bind = binary.BigEndian.AppendUint16([]byte{0, 0}, uint16(len(args)))
 		for _, a := range args {
 			bind = append(binary.BigEndian.AppendUint32(bind, uint32(len(a))), a...)
 		}
-		out = wire.AppendBind(out, "", "", append(bind, 0, 0))
-		c.SetAppended(wire.AppendEmpty(wire.AppendExecute(out, "", 0), 'S'))
+		bind = append(bind, 0, 0)
 	}
-	return c.rows(ctx)
+	c.appendStatement(sql, nil, bind)
+	return c.rows(ctx, nil)
+}
+
+// Execute is Rows for a statement of which only the command tag matters. bind is the body of Bind after the names, nil for a simple Query.
+func (c *Conn) Execute(ctx context.Context, sql string, types, bind []byte) (tag string, err error) {
+	c.appendStatement(sql, types, bind)
+	_, err = c.rows(ctx, &tag)
+	return tag, err
+}
+
+func (c *Conn) appendStatement(sql string, types, bind []byte) {
+	if bind == nil {
+		c.SetAppended(wire.AppendQuery(c.Append(), sql))
+		return
+	}
+	out := wire.AppendBind(wire.AppendParse(c.Append(), "", sql, types), "", "", bind)
+	c.SetAppended(wire.AppendEmpty(wire.AppendExecute(out, "", 0), 'S'))
 }
 
 // rowsPrepared is Rows for a connection that runs one statement again and again, and no other: the server parses and
@@ -88,13 +103,13 @@ func (c *Conn) rowsPrepared(ctx context.Context, sql string) ([][]string, error)
 	}
 	out = wire.AppendBind(out, "", "again", make([]byte, 6))
 	c.SetAppended(wire.AppendEmpty(wire.AppendExecute(out, "", 0), 'S'))
-	rows, err := c.rows(ctx)
+	rows, err := c.rows(ctx, nil)
 	c.planned = err == nil
 	return rows, err
 }
 
-// rows sends what the stream has appended, and reads the answer up to ReadyForQuery.
-func (c *Conn) rows(ctx context.Context) (rows [][]string, err error) {
+// rows sends what the stream has appended, and reads the answer up to ReadyForQuery. If tag is not nil, it gets the last command tag, and rows are dropped.
+func (c *Conn) rows(ctx context.Context, tag *string) (rows [][]string, err error) {
 	stop := context.AfterFunc(ctx, func() { _ = c.Conn().SetDeadline(time.Unix(1, 0)) })
 	defer func() {
 		if !stop() {
@@ -114,7 +129,14 @@ func (c *Conn) rows(ctx context.Context) (rows [][]string, err error) {
 			return nil, err
 		}
 		switch m[0] {
+		case 'C':
+			if tag != nil {
+				*tag = strings.TrimSuffix(string(m[5:]), "\x00")
+			}
 		case 'D':
+			if tag != nil {
+				continue
+			}
 			row, err := wire.DataRow(m[5:])
 			if err != nil {
 				c.Broken = true

@@ -49,6 +49,7 @@ func New(cfg Config) (*Cluster, error) {
 		Cluster: cfg.Cluster, Decisions: s.Decisions, Service: s.Service, Watch: s.Watch, Sessions: s.Pools, Snapshot: s.Snapshot,
 		Known: d.knows, Committed: s.WroteLate, Log: cfg.Log,
 	})
+	s.Journal = s.newJournal(role)
 	s.drift = drift.NewChecker(drift.Config{Service: s.Service, Watch: s.Watch, Snapshot: s.Snapshot, Mine: cfg.Checks, Log: cfg.Log})
 	return s, nil
 }
@@ -87,6 +88,7 @@ func (s *Cluster) Start(ctx context.Context) error {
 			}
 		}
 		if err == nil {
+			s.readJournal(ctx)
 			s.Defaults.Store(fresh)
 			close(s.learned)
 			return nil
@@ -105,6 +107,7 @@ func (s *Cluster) Maintain(ctx context.Context) {
 	wg.Go(func() { _ = s.Service.Run(ctx) })
 	wg.Go(func() { _ = s.Watch.Run(ctx) })
 	wg.Go(func() { _ = s.Recovery.Run(ctx) })
+	wg.Go(func() { _ = s.Journal.Run(ctx) })
 	wg.Go(func() { s.Schema.run(ctx) })
 	wg.Go(func() { s.NewHoldWatch().run(ctx) })
 	wg.Go(func() {
@@ -120,6 +123,7 @@ func (s *Cluster) Maintain(ctx context.Context) {
 // SchemaChanged reads the schema again, soon: another proxy has changed it.
 func (s *Cluster) SchemaChanged() {
 	s.Pools.SchemaChanged()
+	s.Journal.Changed()
 	s.Schema.Changed()
 }
 

@@ -96,6 +96,7 @@ type Fixed struct {
 // it was passed on.
 type Live struct {
 	Service *User // the role that reads the schema and recovers transactions
+	Waves   WaveLimits
 
 	Accept             wire.AcceptConfig // its Timeout holds for the startup packet, and again for the rest of the login
 	Access             wire.Rules

@@ -23,6 +23,9 @@ func (s *change) addColumns(ctx context.Context, e *ddl.Extension) error {
 		}
 	}
 	return s.Transact(ctx, s.shards, false, func() (string, error) {
+		if err := s.involveIfSharding(ctx, e); err != nil {
+			return "", err
+		}
 		tag, err := s.apply(ctx)
 		if err != nil {
 			return "", err
@@ -36,6 +39,17 @@ func (s *change) addColumns(ctx context.Context, e *ddl.Extension) error {
 		}
 		return tag, err
 	})
+}
+
+// involveIfSharding brings all shards into the transaction if a reference table with rows becomes a sharded one.
+func (s *change) involveIfSharding(ctx context.Context, e *ddl.Extension) error {
+	if !e.Shards || !s.Replays() {
+		return nil
+	}
+	if empty, err := s.isEmpty(ctx, e.Table, false); empty || err != nil {
+		return err
+	}
+	return s.InvolveAll(ctx)
 }
 
 // holdFilled has others wait for a reference table that becomes a sharded one, if it has rows.

@@ -27,6 +27,9 @@ func (s *change) alignNumbers(ctx context.Context) error {
 	if n == nil {
 		return nil
 	}
+	if err := s.involveIfFilled(ctx, n.Table); err != nil {
+		return err
+	}
 	before := make(map[topology.ShardID]int) // how many rows the earlier shards have
 	total := 0
 	for _, shard := range s.Shards() {

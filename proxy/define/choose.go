@@ -186,23 +186,26 @@ func (s *change) mayPlace(t *topology.Table) (bool, error) {
 
 // isEmpty reports whether a table surely has no rows. Where a policy or an old snapshot could hide some, it must never have had any.
 func (s *change) isEmpty(ctx context.Context, t *topology.Table, oldSnapshot bool) (bool, error) {
-	sql := "SELECT NOT EXISTS (SELECT FROM " + t.SQL() + ")"
+	sql := noRows(t)
 	if t.Policies || oldSnapshot {
-		sql = "SELECT true"
+		sql = "true"
 		for _, part := range s.current().WithParts(t) {
 			sql += " AND pg_catalog.pg_relation_size(" + topology.Literal(part.SQL()) + ") OPERATOR(pg_catalog.=) 0"
 		}
 	}
-	shards := s.shards
+	shards := s.Present(s.shards)
 	if t.Kind.Replicated() {
 		shards = shards[:1]
 	}
 	for _, shard := range shards {
-		if rows, err := s.Query(ctx, shard, sql); err != nil || rows[0][0] != "t" {
+		if rows, err := s.Query(ctx, shard, "SELECT "+sql); err != nil || rows[0][0] != "t" {
 			return false, err
 		}
 	}
-	return true, nil
+	if t.Kind.Replicated() || !s.Replays() || !s.committed(t) {
+		return true, nil
+	}
+	return s.HoldsOnAbsent(ctx, sql)
 }
 
 // grant gives empty tables their placements. Reference tables only need a mark, or a comment on a new foreign key, and get these together.

@@ -57,16 +57,10 @@ func (s *change) placeFilled(ctx context.Context, w wish) error {
 
 // holdLeaving has other sessions wait for a child table that loses its parent, if it has rows.
 func (s *change) holdLeaving(ctx context.Context, t *topology.Table) error {
-	for _, shard := range s.shards {
-		filled, err := s.hasRows(ctx, shard, t)
-		if err != nil {
-			return err
-		}
-		if filled {
-			return s.beginHold(ctx, t.TableName, topology.HoldAll)
-		}
+	if empty, err := s.isEmpty(ctx, t, false); empty || err != nil {
+		return err
 	}
-	return nil
+	return s.beginHold(ctx, t.TableName, topology.HoldAll)
 }
 
 // releaseChildren makes reference tables of the child tables whose foreign key to the parent was dropped: each shard gets all rows. before is the schema from
@@ -109,6 +103,9 @@ func (s *change) releaseChildren(ctx context.Context, before *topology.Schema) e
 func (s *change) broadcastReleased(ctx context.Context, t *topology.Table) error {
 	refuse := func(why, hint string) error {
 		return wire.Errorf(wire.CodeFeatureNotSupported, "the rows of \"%s\" would have to be stored elsewhere: %s", t.Name, why).WithHint("%s", hint)
+	}
+	if err := s.involveIfFilled(ctx, t); err != nil {
+		return err
 	}
 	empty := true
 	for _, shard := range s.Shards() {

@@ -47,19 +47,20 @@ func (s *change) bindReferences(ctx context.Context, references []globalindex.Re
 		return s.followReferrers(ctx, nil)
 	}
 	var want, bind []string
+	var wanting []*topology.Table
 	tags := make(map[constraint]topology.Tag)
 	for _, r := range references {
 		if whole := s.applied.Lifts; whole != nil && slices.Contains(whole.Parts, r.Table.TableName) {
 			r.Whole = whole
 		}
 		if r.Table.TableName != s.created || r.Whole != nil {
-			want = append(want, r.Want())
+			want, wanting = append(want, r.Want()), append(wanting, cmp.Or(r.Whole, r.Table))
 		}
 		bind = append(bind, r.Bind(r.Loose))
 		tags[constraint{cmp.Or(r.Whole, r.Table).TableName, r.Key.Name}] = r.Tag
 	}
 	if len(want) > 0 {
-		if err := s.Settle(ctx, strings.Join(want, ";"), func(*wire.Error) {}); err != nil {
+		if err := s.settleRows(ctx, strings.Join(want, ";"), func(*wire.Error) {}, wanting...); err != nil {
 			return err
 		}
 	}
@@ -84,6 +85,9 @@ func (s *change) bringValidated(ctx context.Context, list []ddl.Validated) error
 		if r, ok := s.planned().ReferrerOf(v.Table, v.Key); ok {
 			want[i] = globalindex.WantCounterparts(&r, v.Rows)
 		}
+	}
+	if err := s.InvolveReporting(ctx, strings.Join(want, ";")); err != nil {
+		return err
 	}
 	if slices.ContainsFunc(list, func(v ddl.Validated) bool { return v.Rows != nil }) { // these are locked
 		return s.Settle(ctx, strings.Join(want, ";"), func(*wire.Error) {})

@@ -100,7 +100,7 @@ func (s *change) fillIndexes(ctx context.Context, made []globalindex.Index) erro
 		} else if blank {
 			continue
 		}
-		if err := s.Settle(ctx, x.Tell(nil), duplicated); err != nil {
+		if err := s.settleRows(ctx, x.Tell(nil), duplicated, x.Table); err != nil {
 			return err
 		}
 	}
@@ -111,6 +111,9 @@ func (s *change) fillIndexes(ctx context.Context, made []globalindex.Index) erro
 func (s *change) isBlank(t *topology.Table) (bool, error) {
 	if t.TableName == s.created {
 		return true, nil
+	}
+	if s.Replays() && s.committed(t) { // absent shards would have to be asked twice
+		return false, nil
 	}
 	sizes, err := s.QueryAll("SELECT pg_catalog.pg_relation_size(" + topology.Literal(t.SQL()) + ")")
 	return err == nil && !slices.ContainsFunc(sizes, func(rows [][]string) bool { return rows[0][0] != "0" }), err
@@ -155,7 +158,7 @@ func (s *change) compareRows(ctx context.Context) error {
 		}
 		err := s.OnShards(x.Make(false))
 		if err == nil {
-			err = s.Settle(ctx, x.Tell(nil), duplicated)
+			err = s.settleRows(ctx, x.Tell(nil), duplicated, x.Table)
 		}
 		if err == nil {
 			err = s.OnShards(globalindex.Remove(x.Entries()))

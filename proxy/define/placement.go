@@ -76,7 +76,7 @@ func (s *change) notePlacement(p *ddl.PlacementChange) {
 // retypeKey runs a statement that gives other values to a column which places rows. The rows stay where they are meanwhile, and then go to the shards of
 // their new values.
 func (s *change) retypeKey(ctx context.Context, change *ddl.PlacementChange) (string, error) {
-	p, err := s.beginPlacing(change.Table.TableName, change.Table.Placement(), false)
+	p, err := s.beginPlacing(ctx, change.Table.TableName, change.Table.Placement(), false)
 	if err != nil {
 		return "", err
 	}

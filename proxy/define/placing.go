@@ -36,7 +36,7 @@ type placed struct {
 // place gives a table another placement. Its child tables follow it. alone says that no foreign keys lead from the table or to it, and that clients may still
 // read it: then its rows are moved before these have to wait. An empty table costs about as much as a new one.
 func (s *change) place(ctx context.Context, name topology.TableName, to topology.Placement, alone bool) error {
-	p, err := s.beginPlacing(name, to, alone)
+	p, err := s.beginPlacing(ctx, name, to, alone)
 	if err != nil {
 		return err
 	}
@@ -61,7 +61,7 @@ func (s *change) place(ctx context.Context, name topology.TableName, to topology
 	return p.finish(ctx, "its parent is sharded")
 }
 
-func (s *change) beginPlacing(name topology.TableName, to topology.Placement, alone bool) (p *placing, err error) {
+func (s *change) beginPlacing(ctx context.Context, name topology.TableName, to topology.Placement, alone bool) (p *placing, err error) {
 	schema := s.own()
 	tables := append([]*topology.Table{schema.Tables[name]}, schema.Children(schema.Tables[name])...)
 	used := slices.Concat(schema.WithParts(tables[0]), tables[1:])
@@ -88,6 +88,11 @@ func (s *change) beginPlacing(name topology.TableName, to topology.Placement, al
 	if p.hide, err = s.showAllRows(used); err != nil {
 		return nil, err
 	}
+	for _, t := range tables {
+		if err := s.involveIfFilled(ctx, t); err != nil {
+			return nil, err
+		}
+	}
 	counts, err := s.countRows(tables)
 	if err != nil {
 		return nil, err
@@ -95,8 +100,10 @@ func (s *change) beginPlacing(name topology.TableName, to topology.Placement, al
 	for i, t := range tables {
 		p.tables = append(p.tables, &placed{Table: t, rows: counts[i]})
 	}
-	p.empty = slices.Max(counts) == 0
-	return p, nil
+	if p.empty = slices.Max(counts) == 0; p.empty {
+		return p, nil
+	}
+	return p, s.InvolveAll(ctx)
 }
 
 // wasUnchecked reports whether a foreign key was there before the statement, and was NOT VALID.

@@ -20,6 +20,7 @@ func (s *change) followReferrers(ctx context.Context, counted map[constraint]top
 	}
 	s.referred = own
 	var arm, want []string
+	var wanting []*topology.Table
 	tags := make(map[topology.Tag]bool) // of all foreign keys from now on
 	kept := make(map[topology.TableName][]string)
 	for _, r := range own.Referrers("") {
@@ -31,7 +32,7 @@ func (s *change) followReferrers(ctx context.Context, counted map[constraint]top
 				tag = formerTag(before, &r)
 			}
 			if r = globalindex.WithTrigger(r, cmp.Or(tag, globalindex.NewTag())); tag == 0 {
-				want = append(want, globalindex.WantCounterparts(&r, nil))
+				want, wanting = append(want, globalindex.WantCounterparts(&r, nil)), append(wanting, r.Table)
 			}
 			reshaped = true
 		}
@@ -56,7 +57,7 @@ func (s *change) followReferrers(ctx context.Context, counted map[constraint]top
 		s.referred = s.own()
 	}
 	if len(want) > 0 {
-		if err := s.Settle(ctx, strings.Join(want, ";"), func(*wire.Error) {}); err != nil {
+		if err := s.settleRows(ctx, strings.Join(want, ";"), func(*wire.Error) {}, wanting...); err != nil {
 			return err
 		}
 	}

@@ -88,6 +88,9 @@ func (s *change) countRows(tables []*topology.Table) ([]int64, error) {
 
 // broadcastRows copies each row of a table, which only one shard has, to the other shards on which t has it. The transaction has locked the table.
 func (s *change) broadcastRows(ctx context.Context, t *topology.Table) error {
+	if err := s.InvolveAll(ctx); err != nil {
+		return err
+	}
 	shards, schema := s.Shards(), s.current()
 	if err := s.CheckRoundTrips(); err != nil {
 		return err

@@ -3,6 +3,7 @@ package execute
 import (
 	"context"
 	"encoding/binary"
+	"slices"
 
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/rowbuf"
@@ -104,14 +105,23 @@ func WriteCopies(ctx context.Context, shards Shards, op *router.Replicate, write
 	copying := func(shard topology.ShardID, value string) Fragment {
 		return Fragment{Shard: shard, SQL: "SELECT pg_catalog.set_config('" + topology.CopyingSetting + "', '" + value + "', true)"}
 	}
-	first, tags := write.Shard, make([]string, len(others))
+	first := write.Shard
+	write.Effect = Writes
+	each, after := append(lockOn(first, op), write), []Fragment(nil)
+	if op.Table.Triggers {
+		each, after = slices.Insert(each, 0, copying(first, "on")), []Fragment{copying(first, "off")}
+	}
+	others, err := shards.Repeating(ctx, others, slices.Concat(each, after), int64(count))
+	if err != nil {
+		return err
+	}
+	tags := make([]string, len(others))
 	var fragments []Fragment
 	for i, shard := range others {
-		if op.Table.Triggers {
-			fragments = append(fragments, copying(shard, "on"))
+		for _, f := range each {
+			f.Shard, f.Tag = shard, &tags[i]
+			fragments = append(fragments, f)
 		}
-		write.Shard, write.Tag, write.Effect = shard, &tags[i], Writes
-		fragments = append(append(fragments, lockOn(shard, op)...), write)
 	}
 	if err := shards.Collect(ctx, fragments); err != nil {
 		return err

@@ -58,6 +58,11 @@ func (s *backends) acquire(ctx context.Context, shard topology.ShardID) (*lane, 
 			break
 		}
 	}
+	if len(s.lanes) > 0 {
+		if err := s.quota.checkBudget([]topology.ShardID{shard}); err != nil {
+			return nil, err
+		}
+	}
 	s.inUse.resetWaiter()
 	s.client.FlushTo(s.rerun.given)                                          // the client gets the answers of earlier rounds before the session waits for a backend
 	if s.cluster.Pools.AnyAway() && s.reads.now.From == topology.ReadUnset { // a session that waits for a primary must not hold a share of the shard meanwhile
@@ -153,12 +158,17 @@ func (s *backends) ready(l *lane) error {
 	if err := s.stamp(l); err != nil {
 		return err
 	}
+	if err := s.awaitJournal(l); err != nil {
+		return err
+	}
 	return s.settleAtHome(l)
 }
 
 // joinTransaction begins the session's transaction on a lane.
 func (s *backends) joinTransaction(l *lane) error {
-	s.noteJoined(l)
+	if s.noteJoined(l); s.tx.Replays() {
+		return s.replayOn(l)
+	}
 	sql, plain := s.tx.Prelude(s.shardName(l.shard))
 	if plain {
 		l.execute(sql)

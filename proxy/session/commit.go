@@ -17,16 +17,25 @@ func (s *control) commit(ctx context.Context) error {
 	if err == nil {
 		err = s.useTickets()
 	}
-	var writers []*lane
-	if err == nil {
-		writers, err = s.findWriters()
+	switch {
+	case err != nil:
+		_ = s.rollback()
+		return err
+	case s.tx.Replays():
+		return s.commitInWaves(ctx)
 	}
+	return s.commitLanes(ctx)
+}
+
+// commitLanes is the part of commit behind its checks.
+func (s *control) commitLanes(ctx context.Context) error {
+	writers, err := s.findWriters()
 	if err != nil {
 		_ = s.rollback()
 		return err
 	}
 	if len(writers) > 1 {
-		return s.commitTwoPhase(ctx, writers)
+		return s.commitTwoPhase(ctx, writers, nil)
 	}
 	var writer *lane
 	if len(writers) == 1 { // it commits first: the locks on the other shards last until its rows are visible

@@ -23,13 +23,17 @@ type DDL struct {
 	bound      *boundPortal // nil in the simple protocol
 	paramTypes []byte       // of the client's parameters, 4 bytes each, once a shard has described the statement
 	parentless []wantedKey  // what Settle has found rows to refer to in vain
+
+	replays   bool   // see Replays
+	transacts bool   // and Transact has begun
+	required  []byte // the last condition that HoldsOnAbsent has found true
 }
 
 // runDDL runs a statement whose Template has DDL. bound is the client's Bind message, nil in the simple protocol.
 func (s *runner) runDDL(ctx context.Context, t *router.Template, shards []topology.ShardID, sql string, bound *boundPortal) error {
 	s.stmt.tables, s.stmt.args.Keys, s.stmt.alike = t.Tables, router.Keys{}, false
 	s.stmt.cascades = t.Kind == router.All && !t.Traits.Schema
-	read, err := s.define(ctx, &DDL{s: s, t: t, bound: bound}, t, slices.Clone(shards), strings.Clone(sql))
+	read, err := s.define(ctx, &DDL{s: s, t: t, bound: bound, replays: s.replaysDDL(t, shards)}, t, slices.Clone(shards), strings.Clone(sql))
 	s.schemaRead = read && err == nil
 	return err
 }
@@ -76,6 +80,7 @@ func (d *DDL) ChangeSchema(ctx context.Context, sql string) error {
 	if sql == "" {
 		return s.control.readOwn(ctx, s.cluster.Snapshot().Schema, true)
 	}
+	d.record(sql)
 	s.several.sendBegun(sql)
 	muted := s.stmt.muted
 	s.stmt.muted = true // after an error, what reads the schema fails, too

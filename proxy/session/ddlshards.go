@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/execute"
@@ -17,10 +18,16 @@ import (
 func (d *DDL) Transact(ctx context.Context, shards []topology.ShardID, asWritten bool, steps func() (string, error)) error {
 	s := d.s.several
 	s.stmt.alike, s.stmt.unanswered = asWritten && s.stmt.cascades, s.client.Given()
+	shards = d.Present(shards)
 	if err := s.claimAll(ctx, d.t, shards, true); err != nil {
 		return err
 	}
 	run := func() (string, error) {
+		if d.replays {
+			if err := d.beginReplayed(ctx, shards); err != nil {
+				return "", err
+			}
+		}
 		tag, err := steps()
 		for i := 0; i < len(d.parentless) && err == nil; i++ {
 			w := d.parentless[i]
@@ -45,14 +52,7 @@ func (d *DDL) Transact(ctx context.Context, shards []topology.ShardID, asWritten
 func (d *DDL) EnterAll() error { return d.s.several.enterAll() }
 
 // Shards returns the shards of the transaction.
-func (d *DDL) Shards() (shards []topology.ShardID) {
-	for _, l := range d.s.lanes {
-		if l.begun {
-			shards = append(shards, l.shard)
-		}
-	}
-	return shards
-}
+func (d *DDL) Shards() []topology.ShardID { return d.s.begunShards() }
 
 // Query runs SQL on one shard, and returns its rows.
 func (d *DDL) Query(ctx context.Context, shard topology.ShardID, sql string) ([][]string, error) {
@@ -78,10 +78,14 @@ func (d *DDL) ReadCatalogs(sql string) ([][]string, error) {
 }
 
 // OnShards runs statements on the shards, at the same time and in one round trip.
-func (d *DDL) OnShards(statements ...string) error { return d.s.several.onBegun(statements...) }
+func (d *DDL) OnShards(statements ...string) error {
+	d.record(strings.Join(statements, ";"))
+	return d.s.several.onBegun(statements...)
+}
 
-// OnEach is OnShards with another text for each shard. A shard whose text is "" runs nothing.
+// OnEach is OnShards with another text for each shard. A shard whose text is "" runs nothing. Absent shards get the text for the number -1.
 func (d *DDL) OnEach(sql func(topology.ShardID) string) error {
+	d.record(sql(-1))
 	for _, l := range d.s.lanes {
 		if text := sql(l.shard); l.begun && text != "" {
 			l.start(text)
@@ -138,6 +142,7 @@ func (d *DDL) Settle(ctx context.Context, sql string, reword func(*wire.Error)) 
 		}
 	}
 	before := len(s.tx.wanted)
+	d.record(sql)
 	err := s.settle(ctx, s.onBegun(sql), s.client.Given(), reword)
 	d.parentless = append(d.parentless, s.tx.wanted[before:]...)
 	return err
@@ -215,12 +220,19 @@ func (d *DDL) RunInstead(ctx context.Context, shards []topology.ShardID, sql str
 
 func (d *DDL) onAll(ctx context.Context, shards []topology.ShardID, sql string, bound *boundPortal, meanwhile func(context.Context) error) (string, error) {
 	s := d.s.several
+	replays := d.replays && len(shards) > 1
+	if replays && d.t.Traits.Block {
+		shards, replays = d.Shards(), false
+	}
 	fragments, err := s.fragments(d.t, shards, sql, bound)
 	if err != nil {
 		return "", err
 	}
 	for i := 0; i < len(fragments) && d.t.DDL.Instead != ""; i++ {
 		fragments[i].Restore = func(e *wire.Error) { s.restoreKeys(e, d.t.DDL.Dropped) }
+	}
+	if replays {
+		return s.onPresent(ctx, fragments, nil, meanwhile)
 	}
 	return s.onAll(ctx, fragments, nil, meanwhile)
 }
@@ -289,6 +301,6 @@ func (d *DDL) CheckRoundTrips() error {
 // Executor returns the shards as package execute uses them.
 func (d *DDL) Executor() execute.Shards {
 	st := d.s.several.statementOf(d.t, nil, "", nil)
-	st.inWrite, st.numbered = true, true
+	st.inWrite, st.numbered, st.replays = true, true, d.replays
 	return st
 }

@@ -10,6 +10,7 @@ import (
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/execute"
 	"shardproxy/proxy/rowbuf"
+	"shardproxy/proxy/transaction"
 	"shardproxy/router"
 	"shardproxy/router/shardkey"
 	"shardproxy/shard/globalindex"
@@ -217,6 +218,9 @@ func doAll(blocks []string) string {
 
 // changeOwn does that within the transaction, which has changed the schema.
 func (s *control) changeOwn(ctx context.Context, blocks []string) error {
+	if s.tx.Replays() {
+		s.backends.record(transaction.Run(doAll(blocks)))
+	}
 	for _, l := range s.lanes {
 		if l.begun {
 			l.query(doAll(blocks), queryHidden)

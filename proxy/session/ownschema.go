@@ -35,13 +35,18 @@ func (s *control) readOwn(ctx context.Context, known *topology.Schema, ours bool
 	if !schema.Streamed || l.shard != firstShard {
 		return nil
 	}
-	return s.recordFormer(l, schema.Recast(before))
+	return s.recordFormer(ctx, l, schema.Recast(before))
 }
 
 // recordFormer stores on the first shard what some tables have been until now, for streams of changes that have not come this far.
-func (s *control) recordFormer(first *lane, tables []*topology.Table) error {
+func (s *control) recordFormer(ctx context.Context, first *lane, tables []*topology.Table) error {
 	if len(tables) == 0 {
 		return nil
+	}
+	if s.tx.Replays() {
+		if err := s.backends.join(ctx, s.shardsBeside(s.begunShards())); err != nil {
+			return err
+		}
 	}
 	run := func(l *lane, sql string) ([][]string, error) {
 		if err := s.answers.receive(l); err != nil { // the client's statement may still run there, and the caller needs its tag

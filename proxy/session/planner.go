@@ -256,6 +256,8 @@ func (s *planner) servers(ctx context.Context, shards []topology.ShardID) ([]top
 		}
 		if name := server[0][0]; !seen[name] {
 			seen[name], first = true, append(first, shard)
+		} else if !l.begun && l.synced && !l.pinned {
+			s.inUse.drop(l)
 		}
 	}
 	if s.tx.Open && len(first) < len(shards) { // another shard of the server could not see the role before the transaction is committed

@@ -101,7 +101,7 @@ func keyOf(table *topology.Table) string { return table.Name + "." + table.KeyCo
 // take every backend and then wait in vain, while all other sessions wait for it.
 func (s *quota) checkBudget(shards []topology.ShardID) error {
 	most := s.cluster.Live().Pools.Total
-	if most <= 0 {
+	if most <= 0 || len(s.lanes)+len(shards) <= most {
 		return nil
 	}
 	needs := len(s.lanes)
@@ -116,6 +116,9 @@ func (s *quota) checkBudget(shards []topology.ShardID) error {
 	return wire.Errorf(wire.CodeTooManyConnections, "this needs connections to %d shards at the same time, and the proxy may have %d in all", needs, most).
 		WithHint("Raise pool.max_backends, or work on fewer shards in one transaction.")
 }
+
+// room is how many further backends checkBudget allows.
+func (s *quota) room() int { return cmp.Or(s.cluster.Live().Pools.Total, math.MaxInt) - len(s.lanes) }
 
 // readsAtOnce is how many shards work for one read at the same time. That is a fraction of all backends, so that a few
 // such reads do not block each other by the backends that they hold.

@@ -136,7 +136,7 @@ func (s *statement) readInWaves(ctx context.Context, parts []execute.Fragment) (
 		}
 		sum.add(tag)
 		if parts = parts[n:]; len(parts) > 0 {
-			if err := s.releaseFrom(held); err != nil {
+			if err := s.releaseRead(held); err != nil {
 				return "", err
 			}
 		}
@@ -224,6 +224,9 @@ func (s *sender) onAll(ctx context.Context, parts []execute.Fragment, head []byt
 		return "", err
 	}
 	want, err := s.gather([]*lane{first})
+	if err == nil && len(parts) > 1 {
+		err = s.backends.refreshJournal(ctx)
+	}
 	if err != nil {
 		return "", err
 	}

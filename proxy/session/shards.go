@@ -24,11 +24,13 @@ type statement struct {
 
 	literals []router.Literal // of a nested statement
 
-	inWrite bool // an outer statement has taken the shards and opened the transaction
-	limited bool // with inWrite: the user's limits hold for it, as they were not checked for the outer one
-	query   bool // see execute.Nested
-	writes  bool
-	checked bool // a nested statement whose caller sees to checkAfter
+	inWrite  bool // an outer statement has taken the shards and opened the transaction
+	limited  bool // with inWrite: the user's limits hold for it, as they were not checked for the outer one
+	query    bool // see execute.Nested
+	writes   bool
+	replays  bool // it writes reference tables, and absent shards follow later: see absent.go
+	releases bool // it reads more shards than there are connections, and so takes each out of the transaction again
+	checked  bool // a nested statement whose caller sees to checkAfter
 
 	cancels  uint32             // presence.cancels when it began
 	admitted []topology.ShardID // the shards for which the user's limits were checked
@@ -162,6 +164,10 @@ func (s *statement) Transact(ctx context.Context, needs execute.Needs, steps fun
 		}
 		return s.endStatementBlock(ctx, tag, err)
 	}
+	steps, err := s.leaveOutShards(ctx, &needs, steps)
+	if err != nil {
+		return "", err
+	}
 	s.writes, steps = needs.Writes, s.enteringGates(ctx, needs.Shards, steps)
 	if s.Nested {
 		if err := s.temporary.reached(s.Template, s.Shards); err != nil {
@@ -170,7 +176,7 @@ func (s *statement) Transact(ctx context.Context, needs execute.Needs, steps fun
 		s.planner.setArgs(s.SQL, s.literals, s.Bind)
 	}
 	if s.limited {
-		if err := s.admit(ctx, needs.Template, needs.Shards, true); err != nil {
+		if err := s.admit(ctx, needs.Template, needs.Shards, !s.releases); err != nil {
 			return "", err
 		}
 		s.admitted = needs.Shards
@@ -193,7 +199,7 @@ func (s *statement) Transact(ctx context.Context, needs execute.Needs, steps fun
 	if err := s.checkEpochs(needs.Later); err != nil {
 		return "", err
 	}
-	if err := s.claimAll(ctx, needs.Template, needs.Shards, needs.Writes || watch != nil || s.tx.Open); err != nil {
+	if err := s.claimAll(ctx, needs.Template, needs.Shards, needs.Writes || watch != nil || s.tx.Open && !s.releases); err != nil {
 		return "", err
 	}
 	s.admitted = needs.Shards

@@ -33,6 +33,7 @@ type Block struct {
 // Logged is a statement that every shard of the transaction must run.
 type Logged struct {
 	SQL       string
+	Step      *Step             // in the place of SQL
 	Savepoint string            // name of the savepoint, if the statement is a SAVEPOINT
 	Snapshots map[string]string // of SET TRANSACTION SNAPSHOT: the name of each shard's snapshot, by the shard
 	Mode      bool              // the statement sets the isolation level, or read-only, or deferrable

@@ -34,6 +34,10 @@ const (
 	deadlockTime     = 2 * time.Second
 )
 
+// WavesApplication is the application_name of connections that replay a transaction. These belong to no session, nor do the parts that they have prepared. So a session
+// gives way if it waits for a lock, and keeps such a connection waiting.
+const WavesApplication = "shardproxy: waves"
+
 // Sessions are those of this proxy, by their numbers.
 type Sessions interface {
 	// Await waits until there are sessions. It gives false when ctx ends.
@@ -89,7 +93,7 @@ func (d *Deadlocks) Run(ctx context.Context) error {
 		found = make(map[uint32]uint64)
 		for _, session := range suspects[:min(len(suspects), deadlockSessions)] {
 			round := waiting[session]
-			if !w.isLast(limited, session) {
+			if !w.isLast(limited, session) && !w.holdsUpWaves(limited, session) {
 				continue
 			}
 			found[session] = round
@@ -110,10 +114,15 @@ type waits struct {
 	on   map[string]map[uint32][]uint32 // by server: the processes that keep one waiting
 	ties map[gossip.Process]gossip.Tie
 	errs map[string]error
+
+	inWay map[gossip.Process]bool // the processes that keep WavesApplication waiting
 }
 
 func (d *Deadlocks) waits() *waits {
-	return &waits{Deadlocks: d, snap: d.cfg.Snapshot(), on: map[string]map[uint32][]uint32{}, ties: map[gossip.Process]gossip.Tie{}, errs: map[string]error{}}
+	return &waits{
+		Deadlocks: d, snap: d.cfg.Snapshot(), on: map[string]map[uint32][]uint32{}, ties: map[gossip.Process]gossip.Tie{}, errs: map[string]error{},
+		inWay: map[gossip.Process]bool{},
+	}
 }
 
 // isLast reports whether a session is in a deadlock over several servers, and has the highest number of the sessions in it that work with several.
@@ -136,7 +145,7 @@ func (w *waits) isLast(ctx context.Context, session uint32) bool {
 					}
 					continue
 				}
-				if _, seen := from[by]; !seen {
+				if _, seen := from[by]; !seen && pid != 0 {
 					from[by], plain[by] = from[p], plain[p]
 					next = append(next, by)
 				}
@@ -148,6 +157,16 @@ func (w *waits) isLast(ctx context.Context, session uint32) bool {
 		}
 	}
 	return false
+}
+
+// holdsUpWaves reports whether a session must give way to WavesApplication.
+func (w *waits) holdsUpWaves(ctx context.Context, session uint32) bool {
+	waits, inWay := false, false
+	for _, p := range w.cfg.Sessions.Tie(session).Processes {
+		waits = w.blockers(ctx, p) != nil || waits
+		inWay = inWay || w.inWay[p]
+	}
+	return waits && inWay
 }
 
 // tied adds to processes the others that their sessions use.
@@ -188,7 +207,7 @@ func (w *waits) tied(ctx context.Context, list []gossip.Process, from map[gossip
 	return all
 }
 
-// blockers gives the processes that keep one waiting.
+// blockers gives the processes that keep one waiting; 0 stands for a prepared transaction.
 func (w *waits) blockers(ctx context.Context, p gossip.Process) []uint32 {
 	on, asked := w.on[p.Address]
 	if !asked {
@@ -208,11 +227,15 @@ func (w *waits) read(ctx context.Context, address string, on map[uint32][]uint32
 		return fmt.Errorf("no shard has its primary at %s", address)
 	}
 	return w.cfg.Service.On(ctx, &w.snap.Shards[shard], func(c *backend.Conn) error {
-		rows, err := c.Rows(ctx, "SELECT DISTINCT l.pid, b FROM pg_catalog.pg_locks l, pg_catalog.unnest(pg_catalog.pg_blocking_pids(l.pid)) b WHERE NOT l.granted AND b <> 0")
+		rows, err := c.Rows(ctx, "SELECT DISTINCT l.pid, b, (SELECT application_name FROM pg_catalog.pg_stat_get_activity(l.pid))"+
+			" FROM pg_catalog.pg_locks l, pg_catalog.unnest(pg_catalog.pg_blocking_pids(l.pid)) b WHERE NOT l.granted")
 		for _, row := range rows {
 			pid, _ := strconv.ParseUint(row[0], 10, 32) // PostgreSQL writes numbers
 			by, _ := strconv.ParseUint(row[1], 10, 32)
 			on[uint32(pid)] = append(on[uint32(pid)], uint32(by))
+			if row[2] == WavesApplication {
+				w.inWay[gossip.Process{Address: address, PID: uint32(by)}] = true
+			}
 		}
 		return err
 	})

@@ -129,11 +129,16 @@ func hasTable(ctx context.Context, c *backend.Conn) (bool, error) {
 
 // Outcome reports whether a transaction was committed. Where it was not, it never will be: Outcome leaves a tombstone. first is the shard that decides.
 func (d *Decisions) Outcome(ctx context.Context, first *topology.Shard, gid string) (committed bool, err error) {
+	return d.outcome(ctx, first, gid, "")
+}
+
+// outcome is Outcome, with SQL that runs before the tombstone is inserted.
+func (d *Decisions) outcome(ctx context.Context, first *topology.Shard, gid, before string) (committed bool, err error) {
 	if err := d.Install(ctx, first); err != nil {
 		return false, err
 	}
 	err = d.service.On(ctx, first, func(c *backend.Conn) error {
-		if _, err := c.Rows(ctx, "INSERT INTO shardproxy.commits (gid, aborted) VALUES ("+backend.Literal(gid)+", true) ON CONFLICT DO NOTHING"); err != nil {
+		if _, err := c.Rows(ctx, before+"INSERT INTO shardproxy.commits (gid, aborted) VALUES ("+backend.Literal(gid)+", true) ON CONFLICT DO NOTHING"); err != nil {
 			return err
 		}
 		rows, err := c.Rows(ctx, "SELECT aborted FROM shardproxy.commits WHERE gid = "+backend.Literal(gid))

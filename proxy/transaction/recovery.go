@@ -9,8 +9,10 @@ import (
 	"time"
 
 	"shardproxy/internal/sleep"
+	"shardproxy/internal/sqlstate"
 	"shardproxy/proxy/backend"
 	"shardproxy/topology"
+	"shardproxy/wire"
 )
 
 const (
@@ -133,7 +135,10 @@ func (r *Recovery) Recover(ctx context.Context, snap *topology.Snapshot, shard *
 			r.Log.Error("a prepared transaction names an unknown shard", "gid", prepared)
 			continue
 		}
-		committed, err := r.Decisions.Outcome(ctx, &snap.Shards[first], gid)
+		committed, err := r.Decisions.outcome(ctx, &snap.Shards[first], gid, "SET LOCAL lock_timeout = '50ms'; ")
+		if sqlstate.Is(err, wire.CodeLockNotAvailable) { // its proxy has yet to decide, as while further shards prepare in waves
+			continue
+		}
 		if err != nil {
 			return err
 		}

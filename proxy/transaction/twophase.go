@@ -32,6 +32,14 @@ type Lane interface {
 	LeaveOver(sql string)
 }
 
+// Absent are shards without a Lane, which replay the transaction in waves. A prepared part needs no connection.
+type Absent interface {
+	Shards() []string
+	HaveRows() bool // reports whether the parts write rows, and do not only change the schema
+	Prepare(ctx context.Context, sql func(shard string) string) error
+	End(sql func(shard string) string) // leaves failures over
+}
+
 // Answer is what a shard has answered.
 type Answer struct {
 	Tag     string      // of the statement that Send has sent
@@ -52,6 +60,7 @@ type TwoPhase struct {
 	Decider Lane   // is never prepared
 	Rows    []Lane
 	Entries []Lane // have written nothing but entries
+	Absent  Absent // may be nil
 	Secret  fence.Secret
 
 	// Lockers are shards on which the transaction has written nothing, but may have locks. The caller commits there after Finish.
@@ -79,15 +88,16 @@ type TwoPhase struct {
 // prepared, and the caller must roll back the lanes. Release comes last in both cases. After Unknown, Recovery ends what is prepared.
 func (t *TwoPhase) Decide(ctx context.Context) (Fate, error) {
 	others := slices.Concat(t.Rows, t.Entries)
-	t.Counted = t.Counted && len(t.Rows) > 0
+	t.Counted = t.Counted && (len(t.Rows) > 0 || t.absentRows())
 	err := t.record(others)
-	if err == nil && t.Counted { // a reader waits for prepared parts, so none may exist while the Decider waits for a reader
+	// A reader waits for prepared parts, so none may exist while the Decider waits for a reader. And the record keeps Recovery away from the parts of long waves.
+	if err == nil && (t.Counted || t.Absent != nil) {
 		err = t.awaitRecord()
 	}
 	if err != nil {
 		return Aborted, err
 	}
-	prepared, err := t.prepare(others)
+	prepared, err := t.prepare(ctx, others)
 	if err == nil {
 		err = t.awaitRecord()
 	}
@@ -102,6 +112,7 @@ func (t *TwoPhase) Decide(ctx context.Context) (Fate, error) {
 		return Unknown, err
 	}
 	t.end("ROLLBACK", prepared)
+	t.endAbsent("ROLLBACK")
 	return Aborted, err
 }
 
@@ -109,6 +120,22 @@ func (t *TwoPhase) Decide(ctx context.Context) (Fate, error) {
 func (t *TwoPhase) Finish() {
 	t.end("COMMIT", t.Rows)
 	t.end("COMMIT", t.Entries)
+	t.endAbsent("COMMIT")
+}
+
+func (t *TwoPhase) absentShards() []string {
+	if t.Absent == nil {
+		return nil
+	}
+	return t.Absent.Shards()
+}
+
+func (t *TwoPhase) absentRows() bool { return t.Absent != nil && t.Absent.HaveRows() }
+
+func (t *TwoPhase) endAbsent(verb string) {
+	if t.Absent != nil {
+		t.Absent.End(func(shard string) string { return verb + " PREPARED " + t.nameOn(shard) })
+	}
 }
 
 // Release lets listeners have the notifications of the Decider, which must be outside of a transaction.
@@ -119,8 +146,8 @@ func (t *TwoPhase) Release() {
 	}
 }
 
-// nameOn is the name, as an SQL literal, of the part that a lane prepares.
-func (t *TwoPhase) nameOn(l Lane) string { return backend.Literal(GIDOn(t.GID, l.Shard())) }
+// nameOn is the name, as an SQL literal, of the part that a shard prepares.
+func (t *TwoPhase) nameOn(shard string) string { return backend.Literal(GIDOn(t.GID, shard)) }
 
 // record has the Decider insert the decision record, while the others prepare. Only its COMMIT makes it count.
 func (t *TwoPhase) record(others []Lane) error {
@@ -131,6 +158,7 @@ func (t *TwoPhase) record(others []Lane) error {
 	for i, l := range others {
 		shards[i] = l.Shard()
 	}
+	shards = append(shards, t.absentShards()...)
 	hold := ""
 	if t.Notifies {
 		hold = holdSenderSQL
@@ -150,7 +178,7 @@ func (t *TwoPhase) record(others []Lane) error {
 		if !passed {
 			calls = append(calls, fence.PassDoor)
 		}
-		calls = append(calls, t.countOn(t.Decider))
+		calls = append(calls, t.countOn(t.Decider.Shard()))
 	}
 	sql += strings.Join(calls, ", ")
 	if sql != "" {
@@ -181,12 +209,12 @@ func (t *TwoPhase) passDoors() (passed bool, err error) {
 }
 
 // countOn returns the condition that counts the transaction on one of its shards with rows.
-func (t *TwoPhase) countOn(l Lane) string {
-	if len(t.Rows) > 1 {
+func (t *TwoPhase) countOn(shard string) string {
+	if len(t.Rows) > 1 || t.absentRows() {
 		return fence.CountCrossing(fence.ManyGroups)
 	}
 	other := t.Decider
-	if l == other {
+	if shard == other.Shard() {
 		other = t.Rows[0]
 	}
 	return fence.CountCrossing(bits.TrailingZeros32(uint32(GroupOf(other.Shard()))))
@@ -201,7 +229,7 @@ func (t *TwoPhase) markSQL(kind mark.Kind, shards ...string) string {
 }
 
 // prepare prepares the transaction on all lanes at the same time, and returns the lanes on which that has succeeded.
-func (t *TwoPhase) prepare(lanes []Lane) (prepared []Lane, err error) {
+func (t *TwoPhase) prepare(ctx context.Context, lanes []Lane) (prepared []Lane, err error) {
 	for _, l := range lanes {
 		if err := l.Receive().Err; err != nil {
 			return nil, err
@@ -215,22 +243,17 @@ func (t *TwoPhase) prepare(lanes []Lane) (prepared []Lane, err error) {
 	for _, l := range lanes {
 		members.Add(l.Shard())
 	}
-	for _, shard := range t.Lockers {
+	for _, shard := range append(t.absentShards(), t.Lockers...) {
 		members.Add(shard)
 	}
+	if t.Absent != nil {
+		counted := t.Counted && t.absentRows()
+		if err := t.Absent.Prepare(ctx, func(shard string) string { return t.prepareSQL(shard, &members, counted) }); err != nil {
+			return nil, err
+		}
+	}
 	for i, l := range lanes {
-		var conditions []string
-		if lacking := members.Beside(l.Shard()) &^ t.Held[l.Shard()]; lacking != 0 {
-			conditions = append(conditions, HoldPartCondition(t.GID, l.Shard(), lacking))
-		}
-		if t.Counted && i < len(t.Rows) {
-			conditions = append(conditions, t.countOn(l))
-		}
-		hold := ""
-		if conditions != nil {
-			hold = "SELECT WHERE NOT " + strings.Join(conditions, " OR NOT ") + "; "
-		}
-		l.Send(hold + t.markSQL(mark.Part, t.Decider.Shard()) + "PREPARE TRANSACTION " + t.nameOn(l))
+		l.Send(t.prepareSQL(l.Shard(), &members, t.Counted && i < len(t.Rows)))
 	}
 	for _, l := range lanes {
 		a := l.Receive()
@@ -246,13 +269,29 @@ func (t *TwoPhase) prepare(lanes []Lane) (prepared []Lane, err error) {
 			a.Refusal.Hint = "An event trigger may notify on the first shard only. If its function does nothing else, send ALTER EVENT TRIGGER … ENABLE through the proxy, " +
 				"or disable it on the other shards."
 		case a.Lost: // the transaction may be prepared there, and keeps its locks until it is ended
-			l.LeaveOver("ROLLBACK PREPARED " + t.nameOn(l))
+			l.LeaveOver("ROLLBACK PREPARED " + t.nameOn(l.Shard()))
 		}
 		if err == nil {
 			err = a.Err
 		}
 	}
 	return prepared, err
+}
+
+// prepareSQL returns the SQL that prepares the part of a shard.
+func (t *TwoPhase) prepareSQL(shard string, members *Members, counted bool) string {
+	var conditions []string
+	if lacking := members.Beside(shard) &^ t.Held[shard]; lacking != 0 {
+		conditions = append(conditions, HoldPartCondition(t.GID, shard, lacking))
+	}
+	if counted {
+		conditions = append(conditions, t.countOn(shard))
+	}
+	hold := ""
+	if conditions != nil {
+		hold = "SELECT WHERE NOT " + strings.Join(conditions, " OR NOT ") + "; "
+	}
+	return hold + t.markSQL(mark.Part, t.Decider.Shard()) + "PREPARE TRANSACTION " + t.nameOn(shard)
 }
 
 // ErrRolledBack is the error for a shard that has answered COMMIT or PREPARE TRANSACTION with ROLLBACK.
@@ -271,7 +310,7 @@ func (t *TwoPhase) awaitRecord() error {
 
 // end commits or rolls back prepared parts, all at the same time. A part for which that fails is left over.
 func (t *TwoPhase) end(verb string, lanes []Lane) {
-	sql := func(l Lane) string { return verb + " PREPARED " + t.nameOn(l) }
+	sql := func(l Lane) string { return verb + " PREPARED " + t.nameOn(l.Shard()) }
 	for _, l := range lanes {
 		l.Send(sql(l))
 	}

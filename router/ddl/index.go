@@ -91,11 +91,7 @@ func ReadConcurrently(sql string) *Concurrently {
 		return c
 	case *pg.Node_DropStmt:
 		if s := v.DropStmt; s.Concurrent && len(s.Objects) == 1 {
-			var parts []string
-			for _, name := range sqltree.Names(s.Objects[0].GetList().GetItems()) {
-				parts = append(parts, topology.Identifier(name))
-			}
-			return &Concurrently{Verb: DropIndex, Index: strings.Join(parts, ".")}
+			return &Concurrently{Verb: DropIndex, Index: nameSQL(s.Objects[0])}
 		}
 	case *pg.Node_ReindexStmt:
 		s := v.ReindexStmt
@@ -123,4 +119,13 @@ func relationSQL(v *pg.RangeVar) string {
 		return topology.Identifier(v.GetRelname())
 	}
 	return topology.Identifier(v.Schemaname) + "." + topology.Identifier(v.Relname)
+}
+
+// nameSQL is relationSQL for an object of DROP.
+func nameSQL(object *pg.Node) string {
+	var parts []string
+	for _, name := range sqltree.Names(object.GetList().GetItems()) {
+		parts = append(parts, topology.Identifier(name))
+	}
+	return strings.Join(parts, ".")
 }

@@ -25,7 +25,9 @@ type Secret []byte
 var SecretSQL string
 
 // FunctionsSQL gives a shard with a fence all functions of schema shardproxy that proxies call, with their tables.
-func FunctionsSQL() string { return SecretSQL + ";\n" + CrossingsSQL + ";\n" + RelocationsSQL }
+func FunctionsSQL() string {
+	return SecretSQL + ";\n" + CrossingsSQL + ";\n" + RelocationsSQL + ";\n" + journalSQL
+}
 
 // HasSecret is the condition that SecretSQL has run on a shard.
 const HasSecret = "pg_catalog.to_regclass('shardproxy.secret') IS NOT NULL"

@@ -1,0 +1,62 @@
+package define
+
+import (
+	"context"
+	"slices"
+
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// On a large cluster most shards are absent from the transaction: see session.DDL.Replays. They have no rows of a sharded table that it has created.
+
+// Transact is that of session.DDL. It also keeps the transaction out of the journal, unless clients survive shards with and without the statement.
+func (s *change) Transact(ctx context.Context, shards []topology.ShardID, asWritten bool, steps func() (string, error)) error {
+	return s.DDL.Transact(ctx, shards, asWritten, func() (string, error) {
+		fragile := s.t.DDL.Fragile || slices.ContainsFunc(s.t.DDL.FragileFor, s.committed)
+		tag, err := steps()
+		if err == nil && s.Replays() && (fragile || s.changesLinks()) {
+			s.CommitAtomically()
+		}
+		return tag, err
+	})
+}
+
+// changesLinks reports whether the statement has changed how the rows of a table in use depend on other shards.
+func (s *change) changesLinks() bool {
+	if s.own() == nil {
+		return false
+	}
+	for name, t := range s.changedPart().Now.Tables {
+		was := s.before.Tables[name]
+		if was != nil && name.Schema != topology.IndexSchema && s.committed(t) &&
+			(was.Placement() != t.Placement() || len(was.Uniques) != len(t.Uniques) || len(was.ForeignKeys) != len(t.ForeignKeys) || !slices.Equal(was.Watches, t.Watches)) {
+			return true
+		}
+	}
+	return false
+}
+
+// noRows is the condition that a table is empty.
+func noRows(t *topology.Table) string { return "NOT EXISTS (SELECT FROM " + t.SQL() + ")" }
+
+// involveIfFilled brings all shards into the transaction, unless the absent ones have no rows of a table.
+func (s *change) involveIfFilled(ctx context.Context, t *topology.Table) error {
+	if !s.Replays() || !s.committed(t) {
+		return nil
+	}
+	if empty, err := s.HoldsOnAbsent(ctx, noRows(t)); empty || err != nil {
+		return err
+	}
+	return s.InvolveAll(ctx)
+}
+
+// settleRows is Settle for SQL that reports the rows of some tables.
+func (s *change) settleRows(ctx context.Context, sql string, reword func(*wire.Error), tables ...*topology.Table) error {
+	if s.Replays() && slices.ContainsFunc(tables, func(t *topology.Table) bool { return s.committed(t) || t.Kind.Replicated() }) {
+		if err := s.InvolveReporting(ctx, sql); err != nil {
+			return err
+		}
+	}
+	return s.Settle(ctx, sql, reword)
+}

@@ -1,0 +1,48 @@
+package fence
+
+import (
+	"context"
+	_ "embed" // for journalSQL
+	"encoding/hex"
+	"fmt"
+	"strconv"
+
+	"shardproxy/topology/inspect"
+)
+
+//go:embed journal.sql
+var journalSQL string
+
+const (
+	// HasJournal asks whether a shard has the tables and functions of the journal.
+	HasJournal = "SELECT pg_catalog.to_regclass('shardproxy.journal_rollout') IS NOT NULL"
+	// JournalApplied asks for the number of the last entry that a shard has applied. Any role may.
+	JournalApplied = "SELECT shardproxy.journal_applied()"
+)
+
+// AdvanceJournalSQL returns the statement by which a transaction on a shard notes that it applies an entry. On the first shard it also stores the body.
+func (s Secret) AdvanceJournalSQL(shard string, entry int64, body []byte) string {
+	digits := hex.EncodeToString(body)
+	return fmt.Sprintf("SELECT shardproxy.journal_advance(%d, '%s', %s)", entry, digits, s.ProofSQL("advance journal", fmt.Sprint(entry, " ", shard), digits))
+}
+
+// ReadJournalPosition returns the answer to JournalApplied, 0 for a shard without a journal.
+func ReadJournalPosition(ctx context.Context, query inspect.Query) (int64, error) {
+	rows, err := query(ctx, HasJournal)
+	if err != nil || rows[0][0] != "t" {
+		return 0, err
+	}
+	if rows, err = query(ctx, JournalApplied); err != nil {
+		return 0, err
+	}
+	return strconv.ParseInt(rows[0][0], 10, 64)
+}
+
+// CopyJournalPosition is for a shard that has got the schema and the reference tables of another one by other means than the journal.
+func CopyJournalPosition(ctx context.Context, from, to inspect.Query) error {
+	position, err := ReadJournalPosition(ctx, from)
+	if err == nil && position > 0 {
+		_, err = to(ctx, journalSQL+"; UPDATE shardproxy.journal_position SET applied = "+strconv.FormatInt(position, 10))
+	}
+	return err
+}
