@@ -110,10 +110,10 @@ func control(conn net.Conn, f func(fd uintptr)) error {
 
 // HungUp reports whether the peer has closed the connection, even if bytes that it sent before are still unread. It
 // is safe to call from any goroutine.
-func HungUp(conn net.Conn) bool { return polls(conn, unix.POLLRDHUP) }
+func HungUp(conn net.Conn) bool { return polls(conn, loop.PeerClosed) }
 
 // Spoke reports whether the peer has closed the connection, or has sent bytes that are still in the socket.
-func Spoke(conn net.Conn) bool { return polls(conn, unix.POLLIN|unix.POLLRDHUP) }
+func Spoke(conn net.Conn) bool { return polls(conn, unix.POLLIN|loop.PeerClosed) }
 
 // polls reports whether one of some events holds for a connection, or the connection is broken or closed.
 func polls(conn net.Conn, events int16) (holds bool) {

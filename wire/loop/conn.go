@@ -179,7 +179,7 @@ func (c *Conn) Write(p []byte) (int, error) {
 	c.loop.Relieve()
 	for err == nil && written < len(p) {
 		c.out.ready.Store(false)
-		c.watchFor(readEvents | unix.EPOLLOUT)
+		c.watchFor(readEvents | outEvent)
 		c.await(&c.out, nil)
 		var n int
 		n, err = c.WriteSome(p[written:])

@@ -4,8 +4,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-
-	"golang.org/x/sys/unix"
 )
 
 // Loop waits for sockets and runs the tasks that wait for them. The zero value is ready. It has a goroutine only while it has a Conn.
@@ -31,7 +29,7 @@ func (l *Loop) add(c *Conn) error {
 		l.poller = p
 		l.addRunner()
 	}
-	if err := l.poller.control(unix.EPOLL_CTL_ADD, c.fd, readEvents); err != nil {
+	if err := l.poller.control(opAdd, c.fd, readEvents); err != nil {
 		l.poller.interrupt() // it may have nothing to wait for
 		return err
 	}
@@ -47,7 +45,7 @@ func (l *Loop) add(c *Conn) error {
 func (l *Loop) remove(c *Conn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	_ = l.poller.control(unix.EPOLL_CTL_DEL, c.fd, 0) // a process that is being forked may keep the socket open for a moment
+	_ = l.poller.control(opRemove, c.fd, 0) // a process that is being forked may keep the socket open for a moment
 	l.conns[c.fd] = nil
 	if l.open.Add(-1) == 0 {
 		l.poller.interrupt()
@@ -58,7 +56,7 @@ func (l *Loop) remove(c *Conn) {
 func (l *Loop) modify(c *Conn, events uint32) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.poller.control(unix.EPOLL_CTL_MOD, c.fd, events)
+	return l.poller.control(opModify, c.fd, events)
 }
 
 // schedule has t resumed, if possible by the runner whose processor has its data.

@@ -4,9 +4,9 @@ import (
 	"runtime"
 	"sync"
 	"sync/atomic"
-
-	"golang.org/x/sys/unix"
 )
+
+const kernelMillis = 10 // how long the runner waits without giving its processor back to Go
 
 // runner polls the sockets of a Loop, and resumes their tasks on one thread. All runners poll the same set, as a backend serves the sessions of each.
 type runner struct {
@@ -17,7 +17,7 @@ type runner struct {
 	gathers atomic.Pointer[Task] // current, if the runner can make writes together
 	crowded atomic.Bool          // other tasks are ready beside current, or have writes
 
-	events [128]unix.EpollEvent
+	events [128]event
 	batch  batch
 
 	mu          sync.Mutex // guards the fields below
@@ -82,7 +82,7 @@ func (r *runner) run(number uint64) {
 }
 
 // poll returns the next events, which may be none.
-func (r *runner) poll(wait, worked bool) []unix.EpollEvent {
+func (r *runner) poll(wait, worked bool) []event {
 	w, runners := &r.loop.watch, len(r.loop.running())
 	spare := runners < int(w.processors.Load())
 	inGo := wait && runners == 1 && (!worked || !spare || w.spread.Load())
@@ -148,7 +148,7 @@ func (r *runner) sendWrites() bool {
 
 // dispatch marks sockets as ready, and queues the tasks that wait for them. The caller holds mu. An event may be for an earlier socket with the same
 // descriptor: that costs a read which finds nothing.
-func (r *runner) dispatch(events []unix.EpollEvent) {
+func (r *runner) dispatch(events []event) {
 	r.loop.mu.RLock()
 	defer r.loop.mu.RUnlock()
 	for _, e := range events {
@@ -159,10 +159,10 @@ func (r *runner) dispatch(events []unix.EpollEvent) {
 		if e.Events&endEvents != 0 {
 			c.ending.Store(true)
 		}
-		if e.Events&(unix.EPOLLIN|endEvents) != 0 {
+		if e.Events&(inEvent|endEvents) != 0 {
 			r.ready(&c.in)
 		}
-		if e.Events&(unix.EPOLLOUT|endEvents) != 0 {
+		if e.Events&(outEvent|endEvents) != 0 {
 			r.ready(&c.out)
 		}
 	}

@@ -10,11 +10,15 @@ import (
 )
 
 const (
+	inEvent    = unix.EPOLLIN
+	outEvent   = unix.EPOLLOUT
 	endEvents  = unix.EPOLLRDHUP | unix.EPOLLHUP | unix.EPOLLERR
 	readEvents = unix.EPOLLIN | unix.EPOLLRDHUP | unix.EPOLLET
 
-	kernelMillis = 10 // how long the runner waits without giving its processor back to Go
+	opAdd, opModify, opRemove = unix.EPOLL_CTL_ADD, unix.EPOLL_CTL_MOD, unix.EPOLL_CTL_DEL
 )
+
+type event = unix.EpollEvent
 
 // poller is an epoll set of sockets. Only the first runner may call tellGo and waitInGo.
 type poller struct {
@@ -76,7 +80,7 @@ func (p *poller) tellGo(watched bool) {
 }
 
 // waitInGo waits without a thread, until there are events or interrupt is called.
-func (p *poller) waitInGo(room []unix.EpollEvent) (events []unix.EpollEvent) {
+func (p *poller) waitInGo(room []event) (events []event) {
 	err := p.raw.Read(func(uintptr) bool {
 		events = p.poll(room, 0)
 		return len(events) > 0
@@ -88,13 +92,13 @@ func (p *poller) waitInGo(room []unix.EpollEvent) (events []unix.EpollEvent) {
 }
 
 // waitAside is poll for kernelMillis, during which Go may give the processor to another thread.
-func (p *poller) waitAside(room []unix.EpollEvent) []unix.EpollEvent {
+func (p *poller) waitAside(room []event) []event {
 	n, _ := unix.EpollWait(p.sockets, room, kernelMillis) // a signal has come
 	return room[:max(n, 0)]
 }
 
 // poll does not tell Go's scheduler. That is cheapest, but only for a moment. The signal by which Go stops its threads ends the wait.
-func (p *poller) poll(room []unix.EpollEvent, millis uintptr) []unix.EpollEvent {
+func (p *poller) poll(room []event, millis uintptr) []event {
 	n, _, errno := syscall.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(p.sockets), uintptr(unsafe.Pointer(&room[0])), uintptr(len(room)), millis, 0, 0)
 	if errno != 0 { // a signal has come
 		return nil

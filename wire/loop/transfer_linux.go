@@ -33,6 +33,9 @@ func transfer(call uintptr, fd int32, p []byte, flags uintptr) (int, error) {
 	return int(n), nil
 }
 
+// PeerClosed is the event for Holds that the peer has closed the connection.
+const PeerClosed = unix.POLLRDHUP
+
 // Holds reports whether one of some events of poll(2) holds for a socket now, or the socket is broken.
 func Holds(fd uintptr, events int16) bool {
 	for {
