@@ -9,6 +9,10 @@ import (
 // levels of protobuf messages, of which Go reads 10,000.
 const maxDepth = 500
 
+// runCounted is how many parentheses of a run "((((" count for maxDepth: the first may be that of a call, and the last
+// that of a sub-select. One between them adds at most a row or a field, so it counts only as an operator does.
+const runCounted = 2
+
 // maxTotal bounds the tokens of a statement: the parser takes some 150 bytes for each, on the C
 // side and ours together.
 const maxTotal = 2_000_000
@@ -45,12 +49,15 @@ type bracket struct {
 	lists int     // the deepest segment before this one
 	sets  int     // UNION, INTERSECT, EXCEPT: they hold comma lists
 	whole int     // the deepest statement before this one
+
+	nested int // this bracket and those around it, as maxDepth counts them
 }
 
 type guardian struct {
 	Lexer
 	max    int
 	open   int // what the open levels count, without what is closed in them
+	parens int // how many "(" end the tokens so far
 	levels []bracket
 }
 
@@ -59,6 +66,9 @@ func (g *guardian) run() *Error {
 	for tok := g.Next(); tok != TokEnd; tok = g.Next() {
 		if total++; total > maxTotal {
 			return g.refuse(fmt.Sprintf("It has more than %d tokens.", maxTotal))
+		}
+		if g.parens++; g.SQL[g.Start] != '(' {
+			g.parens = 0
 		}
 		switch tok {
 		case TokPoint:
@@ -69,7 +79,7 @@ func (g *guardian) run() *Error {
 			g.count(1)
 		case TokSelf:
 			g.self(g.SQL[g.Start])
-			if len(g.levels) > maxDepth {
+			if g.top().nested > maxDepth {
 				return g.refuse(fmt.Sprintf("More than %d brackets hold each other.", maxDepth))
 			}
 		case TokWord:
@@ -110,7 +120,10 @@ func (g *guardian) self(c byte) {
 			g.count(1) // a subscript holds what it stands behind
 		}
 		g.open++
-		g.levels = append(g.levels, bracket{})
+		g.levels = append(g.levels, bracket{nested: l.nested})
+		if g.parens <= runCounted {
+			g.top().nested++
+		}
 	case ')', ']':
 		if len(g.levels) > 1 {
 			g.close()

@@ -52,6 +52,9 @@ var deepShapes = []struct {
 	{"INTERSECT TABLE", chain("TABLE a", " INTERSECT TABLE a")},
 	{"parentheses", nest("SELECT ", "(", "1", ")")},
 	{"parentheses with sums", nest("SELECT ", "(1+2+3+", "1", ")")},
+	{"rows to the left", nest("SELECT ", "(", "1", ", 2)")},
+	{"fields to the left", nest("SELECT ", "(", "a", ").b")},
+	{"sub-selects in rows", nest("SELECT ", "json_array((((((((((SELECT ", "1", "), 1), 1), 1), 1), 1), 1), 1), 1))")},
 	{"functions", nest("SELECT ", "f(", "1", ")")},
 	{"functions after commas", nest("SELECT ", "f(1, 2, ", "1", ")")},
 	{"windows", nest("SELECT ", "sum(", "1", ") OVER (PARTITION BY a)")},
@@ -192,6 +195,14 @@ func TestGuardLetsLongListsPass(t *testing.T) {
 	}
 }
 
+func TestGuardLetsRunsOfParenthesesPass(t *testing.T) {
+	for right, want := range map[string]int{")": 2000, " OR b)": 1000} {
+		if got := longestPassing(nest("SELECT ", "( ", "a", right), 2000); got != want {
+			t.Errorf("%d levels of (a%s pass, want %d", got, right, want)
+		}
+	}
+}
+
 func TestGuardCountsAllTokens(t *testing.T) {
 	list := strings.Repeat("1,", maxTotal/2-1)
 	if err := Guard("SELECT "+list+"1", true, 2000); err != nil {
@@ -204,8 +215,8 @@ func TestGuardCountsAllTokens(t *testing.T) {
 
 func TestGuardErrorPosition(t *testing.T) {
 	const before = "SELECT 'ä', "
-	err := Guard(before+strings.Repeat("(", 600), true, 2000)
-	if want := len([]rune(before)) + maxDepth; err == nil || err.Position != want {
+	err := Guard(before+strings.Repeat("f(", 600), true, 2000)
+	if want := len([]rune(before)) + 2*(maxDepth+1); err == nil || err.Position != want {
 		t.Errorf("got %#v, want the position %d in characters", err, want)
 	}
 }
