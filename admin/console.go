@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"shardproxy/admin/page"
 	"shardproxy/changes/consumers"
 	"shardproxy/internal/sleep"
 	"shardproxy/operate/doctor"
@@ -76,7 +77,9 @@ type Console struct {
 	src   Source
 	roles atomic.Pointer[map[string]Role]
 	verbs []verb
-	rates atomic.Pointer[rates] // averages of the last full period; nil before its end
+	rates atomic.Pointer[[]*rates] // averages of the last full periods, the oldest first
+
+	examiner examiner
 
 	mu       sync.Mutex // guards the fields below
 	sessions map[uint32]*session
@@ -86,6 +89,8 @@ type Console struct {
 // NewConsole returns a Console that shows src.
 func NewConsole(cfg Config, src Source) *Console {
 	c := &Console{cfg: cfg, src: src, verbs: verbs(), sessions: make(map[uint32]*session)}
+	c.rates.Store(new([]*rates))
+	c.examiner = examiner{doctor: cfg.Doctor, requests: make(chan struct{}, 1)}
 	c.SetRoles(cfg.AdminUsers, cfg.StatsUsers)
 	c.cfg.MaxSessions = cmp.Or(cfg.MaxSessions, sessionsMax)
 	if c.cfg.Heat == nil {
@@ -109,15 +114,24 @@ func (c *Console) SetRoles(admins, stats []string) {
 func (c *Console) role(user string) Role { return (*c.roles.Load())[user] }
 
 // Run takes a sample each minute for the averages of SHOW STATS, until ctx ends. Without Run, the averages are those
-// since the start of the proxy.
+// since the start of the proxy. Run also runs the doctor when the web page asks for it.
 func (c *Console) Run(ctx context.Context) error {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { c.examiner.run(ctx, c.cfg.Log) })
 	last, at := c.src.Counters(), time.Now()
 	for now := range sleep.Ticks(ctx, statsPeriod) {
 		counters := c.src.Counters()
-		c.rates.Store(ratesOf(last, counters, now.Sub(at)))
+		c.addRates(ratesOf(last, counters, now.Sub(at)))
 		last, at = counters, now
 	}
 	return ctx.Err()
+}
+
+// addRates appends the averages of a period, and drops those that the web page no longer shows.
+func (c *Console) addRates(r *rates) {
+	old := *c.rates.Load()
+	c.rates.Store(new(slices.Concat(old[max(len(old)+1-page.Minutes, 0):], []*rates{r})))
 }
 
 // Serve runs the session of a client that has been authenticated and has got AuthenticationOk. It returns when the

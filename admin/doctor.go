@@ -43,14 +43,13 @@ func readDoctor(care doctor.Care) func(a *arguments) (reply, *wire.Error) {
 
 // examine returns a row for each finding of the doctor.
 func (s *session) examine(ctx context.Context, care doctor.Care) ([][]any, *wire.Error) {
-	examine := s.console.cfg.Doctor
-	if examine == nil {
+	if s.console.cfg.Doctor == nil {
 		return nil, wire.Errorf(wire.CodeFeatureNotSupported, "this proxy has no doctor")
 	}
 	from := time.Now()
-	var found []doctor.Finding
+	var rows [][]any
 	err := s.patiently(ctx, func(ctx context.Context) (err error) {
-		found, err = examine(ctx, care)
+		rows, err = s.console.examiner.examine(ctx, care)
 		return err
 	})
 	switch {
@@ -58,10 +57,6 @@ func (s *session) examine(ctx context.Context, care doctor.Care) ([][]any, *wire
 		return nil, wire.Errorf(wire.CodeLockNotAvailable, "%v", err).WithHint("Somebody else has asked this proxy. Ask again, or another one.")
 	case err != nil:
 		return nil, wire.Errorf(wire.CodeQueryCanceled, "the examination was ended after %v: %v", time.Since(from).Round(time.Second), err)
-	}
-	rows := make([][]any, len(found))
-	for i, f := range found {
-		rows[i] = []any{f.Check, orNull(f.Subject), f.Status.String(), f.Detail, orNull(f.Hint)}
 	}
 	return rows, nil
 }

@@ -71,6 +71,7 @@ func NewHTTP(cfg HTTPConfig) *HTTP {
 	mux.HandleFunc("GET /readyz", h.ready)
 	if cfg.Page != nil {
 		mux.Handle("GET /{$}", cfg.Page)
+		mux.Handle("POST /{$}", cfg.Page)
 		mux.Handle("GET /static/", cfg.Page)
 	}
 	if cfg.Pprof {

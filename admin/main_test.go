@@ -218,7 +218,7 @@ func startConsoleOf(t testing.TB, cfg Config, src Source) *console {
 	}
 	c := &console{Console: NewConsole(cfg, src), address: listener.Addr().String(), stop: stop}
 	from := cluster.Counters{}
-	c.rates.Store(ratesOf(from, c.src.Counters(), 2*time.Second))
+	c.addRates(ratesOf(from, c.src.Counters(), 2*time.Second))
 	done := make(chan struct{})
 	sessions := make(chan struct{}, 1000) // has one element per session that has ended
 	go func() {

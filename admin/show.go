@@ -226,6 +226,7 @@ type rates struct {
 	transactions, rounds, received, sent int64
 	roundTime                            int64 // average time of a round
 	waited                               int64 // by all sessions, per second
+	errors                               int64 // in the whole period
 }
 
 func ratesOf(from, to cluster.Counters, period time.Duration) *rates {
@@ -237,6 +238,9 @@ func ratesOf(from, to cluster.Counters, period time.Duration) *rates {
 		received:     perSecond(to.Received - from.Received),
 		sent:         perSecond(to.Sent - from.Sent),
 		waited:       perSecond((to.Waited - from.Waited).Microseconds()),
+	}
+	for code, n := range to.Errors {
+		r.errors += n - from.Errors[code]
 	}
 	if n := to.Rounds - from.Rounds; n > 0 {
 		r.roundTime = (to.LatencySum - from.LatencySum).Microseconds() / n
@@ -258,8 +262,10 @@ func (c *Console) showTotals() [][]any {
 }
 
 func (c *Console) showAverages() [][]any {
-	r := c.rates.Load()
-	if r == nil {
+	var r *rates
+	if periods := *c.rates.Load(); len(periods) > 0 {
+		r = periods[len(periods)-1]
+	} else {
 		now := c.src.Counters()
 		r = ratesOf(cluster.Counters{}, now, time.Since(now.Started))
 	}

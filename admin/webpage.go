@@ -19,7 +19,7 @@ func (c *Console) Page(reach page.Reach, checkPassword func(context.Context, pag
 		}
 		return nil
 	}
-	return page.New(page.Config{Reach: reach, LogIn: logIn, Ask: c.ask, Log: c.cfg.Log})
+	return page.New(page.Config{Reach: reach, LogIn: logIn, Ask: c.ask, History: c.history, Examination: c.examiner.last, Examine: c.examiner.request, Log: c.cfg.Log})
 }
 
 // ask runs one command that a stats user may use and that returns rows, for a user without a session.
@@ -43,4 +43,15 @@ func (c *Console) ask(ctx context.Context, user, text string) (t page.Table, _ e
 		return t, refused
 	}
 	return t, nil
+}
+
+// history returns the main rates of the last hour.
+func (c *Console) history() []page.Series {
+	list := []page.Series{{Title: "queries a second"}, {Title: "ms a query", Decimals: 2}, {Title: "clients waiting", Decimals: 2}, {Title: "errors a minute"}}
+	for _, r := range *c.rates.Load() {
+		for i, value := range []float64{float64(r.rounds), float64(r.roundTime) / 1e3, float64(r.waited) / 1e6, float64(r.errors)} {
+			list[i].Values = append(list[i].Values, value)
+		}
+	}
+	return list
 }

@@ -6,11 +6,17 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"shardproxy/admin/page"
+	"shardproxy/operate/doctor"
 	"shardproxy/proxy/backend"
+	"shardproxy/proxy/cluster"
+	"shardproxy/topology/gossip"
 	"shardproxy/topology/topologytest"
 )
 
@@ -68,4 +74,62 @@ func TestPageOfManyShards(t *testing.T) {
 	if _, _, words := pageOf(t, c, "root", "?shard=s007777"); !strings.Contains(words, "s007777 active") || strings.Contains(words, "s000000 active") {
 		t.Errorf("the page for one shard lacks it, or lists another one:\n%s", words)
 	}
+}
+
+func wantOnPage(t *testing.T, c *Console, want string) {
+	t.Helper()
+	if _, _, words := pageOf(t, c, "watcher", ""); !strings.Contains(words, want) {
+		t.Errorf("the page lacks %q:\n%s", want, words)
+	}
+}
+
+func TestPageKeepsAnHourOfRates(t *testing.T) {
+	c := NewConsole(testConfig(), newFixed(t))
+	wantOnPage(t, c, "The first figures come")
+	from := cluster.Counters{Errors: map[string]int64{"40001": 4}}
+	for rate := int64(100); rate > 0; rate-- {
+		to := cluster.Counters{Rounds: 60 * rate, LatencySum: 90 * time.Millisecond, Waited: 2 * time.Minute, Errors: map[string]int64{"40001": 6, "23505": 1}}
+		c.addRates(ratesOf(from, to, time.Minute))
+	}
+	wantOnPage(t, c, "1 queries a second peak 60 1.50 ms a query peak 1.50 2.00 clients waiting peak 2.00 3 errors a minute")
+}
+
+func TestPageListsProxiesInTroubleFirst(t *testing.T) {
+	cfg, peers := testConfig(), slices.Repeat([]gossip.Peer{{Name: "well", Map: gossip.MapState{Epoch: 7}}}, 1000)
+	peers[500] = gossip.Peer{Name: "behind", Addr: "b:1", Map: gossip.MapState{Epoch: 6}, Version: "1.2"}
+	peers[900] = gossip.Peer{Name: "gone", Addr: "g:1", Status: gossip.PeerDead}
+	cfg.Peers = func() []gossip.Peer { return peers }
+	c := NewConsole(cfg, newFixed(t))
+	wantOnPage(t, c, "Last heard behind b:1 alive 6 1.2 – gone g:1 dead – – well")
+	wantOnPage(t, c, "The 12 most urgent of 1000")
+}
+
+func TestPageShowsTheDoctorsLastFindings(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cfg, results := testConfig(), make(chan error, 1)
+		cfg.Doctor = func(context.Context, doctor.Care) ([]doctor.Finding, error) { // a run too many is a deadlock
+			return []doctor.Finding{
+				{Check: "catalog", Status: doctor.OK, Detail: "well"},
+				{Check: "peers", Status: doctor.Warning, Detail: "late"},
+				{Check: "schema", Subject: "s2", Status: doctor.Error, Detail: "differs", Hint: "mend it"},
+			}, <-results
+		}
+		c := NewConsole(cfg, newFixed(t))
+		go func() { _ = c.Run(t.Context()) }()
+		results <- nil
+		_, _ = c.examiner.examine(t.Context(), doctor.Deep)
+		wantOnPage(t, c, "has not examined")
+
+		c.examiner.request()
+		c.examiner.request()
+		wantOnPage(t, c, "The doctor is at work.")
+		results <- nil
+		time.Sleep(90 * time.Second)
+		wantOnPage(t, c, "Findings of 1m30s ago. Check Status Finding schema s2 error differs mend it peers warning late A finding")
+
+		results <- context.DeadlineExceeded
+		c.examiner.request()
+		synctest.Wait()
+		wantOnPage(t, c, "1m30s ago. The last run did not finish: context deadline exceeded. Check")
+	})
 }

@@ -36,7 +36,13 @@ type Config struct {
 	LogIn func(ctx context.Context, l Login) error
 	// Ask runs a command of the console that changes nothing.
 	Ask func(ctx context.Context, user, command string) (Table, error)
-	Log *slog.Logger
+	// History returns the rates of the last Minutes.
+	History func() []Series
+	// Examination returns what the doctor found last, and asks no shard.
+	Examination func() Examination
+	// Examine starts the doctor unless it is at work, and does not wait.
+	Examine func()
+	Log     *slog.Logger
 }
 
 // Page serves the page at / and its files under /static/.
@@ -52,6 +58,7 @@ type Page struct {
 func New(cfg Config) *Page {
 	p := &Page{cfg: cfg, template: template.Must(template.ParseFS(files, "page.html")), mux: http.NewServeMux(), views: make(chan struct{}, viewsMax)}
 	p.mux.HandleFunc("GET /{$}", p.show)
+	p.mux.Handle("POST /{$}", http.NewCrossOriginProtection().Handler(http.HandlerFunc(p.examine)))
 	p.mux.Handle("GET /static/{file}", http.FileServerFS(files))
 	return p
 }
@@ -60,7 +67,7 @@ func (p *Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h.Set("Content-Security-Policy", policy)
 	h.Set("X-Content-Type-Options", "nosniff")
-	h.Set("Referrer-Policy", "no-referrer")
+	h.Set("Referrer-Policy", "same-origin") // with no-referrer, a form has no Origin to check
 	h.Set("Cache-Control", "no-store")
 	if refusal := p.cfg.Reach.refusal(r); refusal != "" {
 		http.Error(w, refusal, http.StatusForbidden)
@@ -101,6 +108,6 @@ func (p *Page) render(ctx context.Context, user, filter string) ([]byte, error) 
 		return t
 	}
 	var b bytes.Buffer
-	err := p.template.Execute(&b, newView(ask, user, filter))
+	err := p.template.Execute(&b, newView(ask, p.cfg.History(), p.cfg.Examination(), user, filter))
 	return b.Bytes(), err
 }

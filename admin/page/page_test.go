@@ -28,6 +28,10 @@ func testPage(reach Reach) *Page {
 	var epoch atomic.Int64
 	return New(Config{
 		Reach: reach, Log: slog.New(slog.DiscardHandler),
+		History: func() []Series { return []Series{{Title: "idle", Values: []float64{0, 0}}} },
+		Examination: func() Examination {
+			return Examination{Findings: Table{Columns: []string{"status", "detail"}, Rows: [][]any{{"error", hostile}}}}
+		},
 		LogIn: func(_ context.Context, l Login) error {
 			if l.Password != "right" {
 				return errors.New("wrong password")
@@ -108,6 +112,31 @@ func TestLogin(t *testing.T) {
 	}
 	if got := answer(p, request("right")).Code; got != http.StatusTooManyRequests {
 		t.Errorf("right password without a guess left: status %d, want 429", got)
+	}
+}
+
+func TestOnlyThePageStartsTheDoctor(t *testing.T) {
+	for _, c := range []struct {
+		password, origin string
+		want             int
+	}{
+		{"right", "http://localhost:9932", http.StatusSeeOther},
+		{"wrong", "http://localhost:9932", http.StatusUnauthorized},
+		{"right", "http://localhost:8080", http.StatusForbidden},
+	} {
+		p, r, started := testPage(Loopback), request(c.password), false
+		p.cfg.Examine, r.Method = func() { started = true }, http.MethodPost
+		r.Header.Set("Origin", c.origin)
+		if got := answer(p, r).Code; got != c.want || started != (got == http.StatusSeeOther) {
+			t.Errorf("%s password from %s: status %d, started %v, want %d", c.password, c.origin, got, started, c.want)
+		}
+	}
+}
+
+func TestChartEndsAtTheRightEdge(t *testing.T) {
+	got := charts([]Series{{Title: "rate", Values: []float64{2000, 500}}})[0]
+	if want := (chart{"rate", "500", "2,000", "96.7,0 98.3,0 98.3,75 100.0,75 "}); got != want {
+		t.Errorf("chart = %q, want %q", got, want)
 	}
 }
 

@@ -17,6 +17,7 @@ const rowsMax = 12
 type view struct {
 	User, Filter, Version, Cluster, Time string
 	Tiles                                []tile
+	Charts                               []chart
 	Ring                                 ring
 	Shards                               section // stands beside the ring
 	Sections                             []section
@@ -45,6 +46,7 @@ type tile struct {
 
 type section struct {
 	ID, Title, Note string
+	Button          string   // starts the doctor; "": none
 	Source          string   // the command of the console that has all rows
 	Heads           []string // one that ends in # is that of numbers
 	Rows            []row
@@ -77,7 +79,7 @@ func (s section) Columns() []cell {
 	return list
 }
 
-func newView(ask func(command string) Table, user, filter string) *view {
+func newView(ask func(command string) Table, history []Series, examination Examination, user, filter string) *view {
 	shards, nodes, hotKeys, epoch := ask("SHOW SHARDS"), ask("SHOW NODES"), ask("SHOW HOT KEYS"), ask("SHOW EPOCH").first()
 	v := &view{
 		User: user, Filter: strings.TrimSpace(filter), Version: ask("SHOW VERSION").first().text("version"), Cluster: epoch.text("cluster"),
@@ -88,11 +90,14 @@ func newView(ask func(command string) Table, user, filter string) *view {
 	}
 	tables := ask("SHOW TABLE STATS")
 	v.Tiles = append(gainTiles(ask("SHOW GAIN").first(), tables), tiles(ask("SHOW STATS").first(), ask("SHOW LISTS").by("list"), nodes)...)
+	v.Charts = charts(history)
 	v.Ring = v.newRing(ask("SHOW RANGES"), hotKeys, epoch.text("epoch"))
 	v.Shards = v.shardSection(shards, ask("SHOW HOT SHARDS").by("shard"))
 	v.Sections = []section{
+		v.doctorSection(examination),
 		v.tableSection(tables), v.moveSection(ask("SHOW MOVES")), v.keySection(hotKeys), v.rangeSection(ask("SHOW HOT RANGES")),
 		v.scatterSection(ask("SHOW SCATTERS")), v.slowSection(ask("SHOW SLOW")), v.nodeSection(nodes), v.poolSection(ask("SHOW POOLS")),
+		v.proxySection(ask("SHOW PEERS"), epoch.text("epoch")),
 	}
 	return v
 }
@@ -111,7 +116,7 @@ func (v *view) fill(s section, t Table, urgency func(record) float64, show func(
 		record
 		urgency float64
 	}
-	list := make([]ranked, 0, len(t.Rows))
+	list := make([]ranked, 0, rowsMax+1)
 	for _, r := range t.records() {
 		shard, source := r.text("shard"), r.text("source")
 		if shard+source != "" && !v.matches(shard+source) && !v.matches(r.text("target")) {
@@ -121,12 +126,13 @@ func (v *view) fill(s section, t Table, urgency func(record) float64, show func(
 		if urgency != nil {
 			list[len(list)-1].urgency = urgency(r)
 		}
+		if s.Total++; s.Total > rowsMax { // a short table keeps its order, so that rows do not jump
+			slices.SortStableFunc(list, func(a, b ranked) int { return cmp.Compare(b.urgency, a.urgency) })
+			list = list[:rowsMax]
+		}
 	}
-	if len(list) > rowsMax { // a short table keeps its order, so that rows do not jump
-		slices.SortStableFunc(list, func(a, b ranked) int { return cmp.Compare(b.urgency, a.urgency) })
-	}
-	s.Source, s.Total = t.command, len(list)
-	for i, r := range list[:min(len(list), rowsMax)] {
+	s.Source = t.command
+	for i, r := range list {
 		s.Rows = append(s.Rows, show(r.record))
 		s.Rows[i].ID = s.ID + "-" + strconv.Itoa(i)
 	}

@@ -9,11 +9,12 @@ const isReading = () => document.querySelector(":popover-open") || !getSelection
 // show replaces the figures, and keeps the focus and how far the tables are scrolled.
 function show(fresh) {
   const old = document.querySelector("main"), main = fresh.querySelector("main");
-  const focus = document.activeElement.getAttribute("popovertarget");
+  const focus = document.activeElement.getAttribute("popovertarget"), inForm = old.querySelector("form :focus");
   const scrolled = [...old.querySelectorAll(".scroll")].map((e) => [e.parentElement.id, e.scrollLeft]);
   old.replaceWith(main);
   for (const [id, left] of scrolled) main.querySelector(`#${id} .scroll`)?.scrollTo(left, 0);
   if (focus) main.querySelector(`[popovertarget="${focus}"]`)?.focus({ preventScroll: true });
+  if (inForm) main.querySelector("form button")?.focus({ preventScroll: true });
 }
 
 function tell(text, stale) {
