@@ -39,3 +39,24 @@ func TestHeat(t *testing.T) {
 		t.Errorf("scatters = %+v, want one shape with two calls on all shards, and a reason", scatters)
 	}
 }
+
+// TestHeatHasTheClientsShape sends statements that the proxy rewrites.
+func TestHeatHasTheClientsShape(t *testing.T) {
+	k := newKit(t)
+	c := k.connect()
+	c.want("CREATE TABLE e (user_id bigserial, a int, b int, c int)", "C:CREATE TABLE Z:I")
+	c.query("PREPARE p AS INSERT INTO e (c) VALUES ($1)")
+	for shape, send := range map[string]func(){
+		"INSERT INTO e (a) VALUES ($1)": func() { c.query("INSERT INTO e (a) VALUES (1)") },
+		"INSERT INTO e (b) VALUES ($1)": func() { c.roundTrip(append(run("INSERT INTO e (b) VALUES ($1)", "2"), syncM)...) },
+		"INSERT INTO e (c) VALUES ($1)": func() { c.query("EXECUTE p(3)") },
+		"SELECT count(*) FROM pg_class": func() { c.query("SELECT count(*) FROM pg_class") },
+	} {
+		waitFor(t, "the shape "+shape, func() bool {
+			for range heat.Every {
+				send()
+			}
+			return slices.ContainsFunc(k.srv.Heat.Statements.List(time.Now()), func(s heat.Statement) bool { return s.Shape == shape })
+		})
+	}
+}

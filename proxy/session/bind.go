@@ -32,7 +32,7 @@ func (s *pipeline) bind(ctx context.Context, body []byte) error {
 	}
 	s.beginStatement(p.template)
 	if !isOurs(p.template) {
-		s.noteHeat(p.template, len(shards))
+		s.noteHeat(p.template, &p.filled, len(shards))
 	}
 	b := &s.bindMessage
 	var l *lane
@@ -254,7 +254,7 @@ func (s *pipeline) largeTarget(ctx context.Context) (*prepared, []topology.Shard
 		return p, shards, err
 	}
 	s.beginStatement(p.template)
-	s.noteHeat(p.template, 1)
+	s.noteHeat(p.template, &p.filled, 1)
 	if err = s.planner.claim(ctx, shards[0]); err == nil {
 		_, err = s.join(ctx, shards[0], p.template.Traits.Write)
 	}

@@ -73,8 +73,8 @@ func (s *core) countStatement(t *router.Template, sql string) {
 }
 
 // noteHeat counts a statement that has just been routed to its shards, for the figures of hot keys and slow statements.
-func (s *conversation) noteHeat(t *router.Template, shards int) {
-	s.ran.Add(t, shards)
+func (s *conversation) noteHeat(t *router.Template, filled *filledText, shards int) {
+	s.ran.AddAs(t, filled.clientShape(t), shards)
 	s.cluster.Heat.Keys.Note(t, &s.stmt.args, s.stmt.args.Keys.List)
 }
 

@@ -12,13 +12,13 @@ import (
 )
 
 // runDrawn runs a statement that needs numbers.
-func (s *runner) runDrawn(ctx context.Context, d *router.Drawing, sql string) error {
-	text, inserted, err := s.sequences.fill(ctx, d, sql)
+func (s *runner) runDrawn(ctx context.Context, t *router.Template, sql string) error {
+	text, inserted, err := s.sequences.fill(ctx, t.Refusal.Draws, sql)
 	if err != nil {
 		return err
 	}
 	sql = strings.Clone(sql)
-	filled := filledText{sql: sql, inserted: inserted, before: s.stmt.filled.orNil()}
+	filled := filledText{sql: sql, shape: t.Shape, inserted: inserted, before: s.stmt.filled.orNil()}
 	return s.withNumbers(ctx, func() error {
 		t, err := s.planner.template(ctx, text)
 		if err != nil {
@@ -53,7 +53,7 @@ func prepareDrawn(m *wire.Parse, t *router.Template, before *filledText) (*drawn
 		return nil, filledText{}, wire.Errorf(wire.CodeProgramLimitExceeded, "the statement has too many parameters with those that its sequences need")
 	}
 	text, inserted := t.Refusal.Draws.Fill(m.SQL, func(i int) string { return "$" + strconv.Itoa(d.params+i+1) })
-	filled := filledText{sql: strings.Clone(m.SQL), inserted: inserted, before: before}
+	filled := filledText{sql: strings.Clone(m.SQL), shape: t.Shape, inserted: inserted, before: before}
 	types := append(bytes.Clone(m.Types), make([]byte, 4*d.params-len(m.Types))...)
 	for _, one := range t.Refusal.Draws.Draws {
 		types = binary.BigEndian.AppendUint32(types, parameterType(one))

@@ -108,7 +108,7 @@ func (s *runner) executePrepared(ctx context.Context, t *router.Template, p *pre
 		return err
 	}
 	s.beginStatement(inner)
-	s.noteHeat(inner, len(shards))
+	s.noteHeat(inner, &p.filled, len(shards))
 	if !s.planner.fitsOneShard(inner, shards) {
 		if plain := inner.Routing.Combine || inner.Kind == router.All; !plain || inner.DDL != nil || !inner.Traits.Write && s.parameters.takesCuts() || inner.Kind == router.Insert || inner.Root(len(shards), &s.stmt.entries) != (router.Run{}) {
 			shards = slices.Clone(shards)

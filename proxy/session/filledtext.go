@@ -14,6 +14,7 @@ import (
 // filledText is a client's text into which the proxy has put numbers, parameters, or names of views.
 type filledText struct {
 	sql      string // the text before that
+	shape    string // of sql
 	inserted []router.Insertion
 	before   *filledText // if SQL has been made in the same way: how; else nil
 }
@@ -32,6 +33,15 @@ func (f *filledText) clientText(sql string) string {
 		sql = f.sql
 	}
 	return sql
+}
+
+// clientShape gives the shape of the client's text. t is the template of the filled text.
+func (f *filledText) clientShape(t *router.Template) string {
+	shape := t.Shape
+	for ; f != nil && len(f.inserted) > 0; f = f.before {
+		shape = f.shape
+	}
+	return shape
 }
 
 // restore changes an error's position in the text that was sent to the position in the client's text.

@@ -8,10 +8,10 @@ import (
 )
 
 // introspect plans a statement that reads the system catalogs. It also gives the text for the shards, which reads their views instead.
-func (s *planner) introspect(ctx context.Context, looks *router.Introspection, sql string) (*router.Template, string, error) {
+func (s *planner) introspect(ctx context.Context, t *router.Template, sql string) (*router.Template, string, error) {
 	s.home.stays = true
-	text, inserted := looks.Fill(sql)
-	s.stmt.filled = filledText{sql: strings.Clone(sql), inserted: inserted}
+	text, inserted := t.Refusal.Looks.Fill(sql)
+	s.stmt.filled = filledText{sql: strings.Clone(sql), shape: t.Shape, inserted: inserted}
 	t, err := s.template(ctx, text)
 	return t, text, err
 }

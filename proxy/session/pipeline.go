@@ -61,7 +61,7 @@ func (s *pipeline) parse(ctx context.Context, body []byte) error {
 	}
 	t, err := s.runner.plan(ctx, m.SQL)
 	if err == nil && t.Refusal.Looks != nil {
-		t, m.SQL, err = s.planner.introspect(ctx, t.Refusal.Looks, m.SQL)
+		t, m.SQL, err = s.planner.introspect(ctx, t, m.SQL)
 	}
 	if err != nil {
 		return err

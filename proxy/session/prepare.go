@@ -42,7 +42,7 @@ func (s *runner) currentTemplate(ctx context.Context, p *prepared) (*router.Temp
 	}
 	t, err := s.plan(ctx, p.sql)
 	if err == nil && t.Refusal.Looks != nil { // it was prepared before the shards had the views
-		t, p.sql, err = s.planner.introspect(ctx, t.Refusal.Looks, p.sql)
+		t, p.sql, err = s.planner.introspect(ctx, t, p.sql)
 		p.filled = s.stmt.filled
 		if p.statement.Name == "" {
 			p.statement = &backend.Statement{SQL: p.sql, Types: p.types}

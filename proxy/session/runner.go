@@ -41,7 +41,7 @@ func (s *runner) planAndRun(ctx context.Context, sql string) error {
 	s.stmt.sole = !s.tx.Open
 	t, err := s.planner.template(ctx, sql)
 	if err == nil && t.Refusal.Looks != nil {
-		t, sql, err = s.planner.introspect(ctx, t.Refusal.Looks, sql)
+		t, sql, err = s.planner.introspect(ctx, t, sql)
 	}
 	if err != nil {
 		return err
@@ -55,7 +55,7 @@ func (s *runner) planAndRun(ctx context.Context, sql string) error {
 		return errAborted()
 	}
 	if t.Refusal.Draws != nil {
-		return s.runDrawn(ctx, t.Refusal.Draws, sql)
+		return s.runDrawn(ctx, t, sql)
 	}
 	if s.routes.Replicated {
 		s.chooseReadMode(t)
@@ -162,7 +162,7 @@ func (s *runner) runOnShards(ctx context.Context, t *router.Template, sql string
 	if err != nil {
 		return err
 	}
-	s.noteHeat(t, len(shards))
+	s.noteHeat(t, &s.stmt.filled, len(shards))
 	var after *router.Template
 	if leavesState(t) {
 		after = t

@@ -115,7 +115,7 @@ func (s *trial) tryOn(ctx context.Context, shard topology.ShardID) (done bool, e
 		s.stmt.args.Keys.More = true
 		s.expectReports(s.template)
 		if hit, err := s.run(shard); hit || err != nil {
-			s.noteHeat(s.template, 1)
+			s.noteHeat(s.template, &s.stmt.filled, 1)
 			if s.tx.Open && s.template.Traits.Write {
 				if row, ok := s.template.Try().Row(&s.stmt.args); ok {
 					s.tx.locked = lockedRow{row, shard}
@@ -209,7 +209,7 @@ func (s *runner) tryText(ctx context.Context, t *router.Template, sql string) (d
 	return (&trial{runner: s, template: t, run: func(shard topology.ShardID) (bool, error) {
 		text, inserted := t.Try().Text(sql, literals)
 		if len(inserted) > 0 {
-			s.stmt.filled = filledText{sql: sql, inserted: inserted, before: filled.orNil()}
+			s.stmt.filled = filledText{sql: sql, shape: t.Shape, inserted: inserted, before: filled.orNil()}
 		}
 		defer func() { s.stmt.filled = filled }()
 		return s.judged(ctx, t, shard, func() error { return s.several.runPlanOn(ctx, shard, t, text) })

@@ -26,13 +26,17 @@ type Round struct {
 
 type ran struct {
 	t      *router.Template
+	shape  string
 	shards int
 }
 
 // Add notes a statement that runs on a number of shards.
-func (r *Round) Add(t *router.Template, shards int) {
+func (r *Round) Add(t *router.Template, shards int) { r.AddAs(t, t.Shape, shards) }
+
+// AddAs is Add for a statement that the proxy may have rewritten. shape is that of the client's text.
+func (r *Round) AddAs(t *router.Template, shape string, shards int) {
 	if r.n++; r.n <= roundMax {
-		r.list = append(r.list, ran{t, shards})
+		r.list = append(r.list, ran{t, shape, shards})
 	}
 }
 
@@ -89,7 +93,7 @@ func (s *Statements) add(one ran, scatter bool, now time.Time, took time.Duratio
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.turn(now)
-	key := shape{one.t.Shape, scatter}
+	key := shape{one.shape, scatter}
 	sum := s.now[key]
 	if sum == nil {
 		s.makeRoom()
