@@ -48,7 +48,7 @@ FUZZTIME ?= 20s
 SOAK     ?= 5m
 BENCH    ?=
 
-.PHONY: build install package package-test setup quick quick-e2e quick-packages test full end-to-end race race-proxy unit slowest versions soak fuzz bench bench-gain bench-analytics bench-oltp bench-across bench-replicas bench-moves bench-changes bench-go lint fmt demo clean
+.PHONY: build install package package-test setup quick quick-e2e quick-packages test full end-to-end race race-proxy unit slowest versions soak fuzz bench bench-gain bench-scale bench-analytics bench-oltp bench-across bench-replicas bench-moves bench-changes bench-go lint fmt demo clean
 
 build:
 	$(GO) build -ldflags "-X shardproxy/internal/version.commit=$$(scripts/commit.sh)" -o bin/ ./cmd/...
@@ -136,6 +136,10 @@ bench: setup build
 # Whole applications on one PostgreSQL and on 4, 16 and 64 shards: writes gain.svg and the table in docs/reference/figures.md; BENCH holds further flags.
 bench-gain: setup
 	$(GO) run ./bench/gain -docs docs/reference $(BENCH)
+
+# Migrations and a DBA's commands on 16, 128 and 1,024 shards: writes the table and the plot of docs/scale.md. It needs 15 GB of disk.
+bench-scale: setup
+	$(GO) run ./bench/gain -scale -shards 16,128,1024 -docs docs $(BENCH)
 
 # TPC-H and queries over events, on one PostgreSQL and on 4 shards: writes the table in docs/reference/figures.md; BENCH holds further flags.
 bench-analytics: setup

@@ -15,6 +15,7 @@ import (
 
 	"shardproxy/changes/consumers"
 	"shardproxy/proxy/cluster"
+	"shardproxy/proxy/replay"
 	"shardproxy/rebalance/coordinator"
 	"shardproxy/wire"
 )
@@ -44,6 +45,7 @@ func scrapeAll(t *testing.T) map[string]labelSet {
 	AddCatalog(registry, func() string { return "the catalog does not answer" })
 	AddTraces(registry, func() (int64, int64, int64) { return 1, 2, 3 })
 	AddGossip(registry, &rings{}, f)
+	AddJournal(registry, func() *replay.State { return new(replay.State) })
 	AddStreams(registry, func() []consumers.Summary {
 		return []consumers.Summary{{Consumer: "warehouse", Behind: 5, Retained: 7, Overfull: "s1", Gone: []string{"s2", "s3"}}}
 	})

@@ -18,6 +18,7 @@ import (
 	"shardproxy/operate/doctor"
 	"shardproxy/proxy"
 	"shardproxy/proxy/cluster/heat"
+	"shardproxy/proxy/replay"
 	"shardproxy/topology"
 	"shardproxy/topology/catalog"
 	"shardproxy/topology/gossip"
@@ -63,6 +64,7 @@ type Config struct {
 	HasRows                func(ctx context.Context, t *topology.Table) (bool, error)                     // reports whether a table has rows on any shard; nil: nobody knows
 	Doctor                 func(ctx context.Context, care doctor.Care) ([]doctor.Finding, error)          // see doctor.Doctor; nil: there is none
 	Schemas                func(ctx context.Context, shards ...string) ([]doctor.SchemaDifference, error) // see doctor.Doctor.CompareSchemas; nil: there is none
+	Journal                *replay.Journal                                                                // nil: the console has no access to the shards
 	Consumers              *consumers.Cluster                                                             // reaches the replication slots of the consumers of changes; nil: the console has no access to the shards
 	Heat                   *heat.Heat                                                                     // what the sessions have sampled; nil: nothing
 	Gain                   Gain                                                                           // measures the gain and the tables; nil: nothing does

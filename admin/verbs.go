@@ -181,7 +181,7 @@ func verbs() []verb {
 			role: RoleStats, fields: fields("table column key_type hash# hash_hex start end shard node"), read: readLocate,
 		},
 	}
-	return slices.Concat(list, gainVerbs(), heatVerbs(), adviceVerbs(), doctors(), fences(), uniques(), streams(), restores(), operations(), settings(), changes(), moves(), schedules(), placements(), gossipVerbs())
+	return slices.Concat(list, gainVerbs(), heatVerbs(), adviceVerbs(), doctors(), fences(), uniques(), journalVerbs(), streams(), restores(), operations(), settings(), changes(), moves(), schedules(), placements(), gossipVerbs())
 }
 
 const statsColumns = "database xact_count# query_count# bytes_received# bytes_sent# xact_time# query_time# wait_time#"

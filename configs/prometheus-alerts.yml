@@ -156,6 +156,14 @@ groups:
           summary: "The coordinator could not apply the advice on placements"
           description: "shardctl table auto says why. See docs/reference/diagnostics.md."
 
+      - alert: ShardproxySchemaChangeLacking
+        expr: max by (job) (shardproxy_schema_lacking_shards) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} shards lack a committed schema change"
+          description: "shardctl schema changes says why. See docs/reference/waves.md."
+
       - alert: ShardproxyStreamRetainsLog
         expr: max by (job, consumer) (shardproxy_stream_alarm{reason="retained"}) > 0
         for: 5m

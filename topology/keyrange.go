@@ -22,6 +22,9 @@ const LeaseTime = 5 * time.Second
 // milliseconds. After two seconds the coordinator of the move takes it back.
 const HoldTime = 5 * time.Second
 
+// JoinTime is how long statements for all shards may have to wait for a shard that is being added.
+const JoinTime = 14 * time.Second
+
 // ShardID is an index into Snapshot.Shards. It is only valid for one snapshot.
 type ShardID int32
 

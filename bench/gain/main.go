@@ -42,6 +42,7 @@ type options struct {
 	requests     int // of each user
 	top          int
 	flat, advise bool
+	scale        bool
 }
 
 func main() {
@@ -62,6 +63,7 @@ func parseOptions(args []string) (o options, err error) {
 	flags.IntVar(&o.requests, "requests", 8, "requests of each user")
 	flags.IntVar(&o.top, "top", 0, "print so many statements that the busiest shard executes most often; with -flat, so many statements of each case")
 	flags.BoolVar(&o.flat, "flat", false, "in place of applications, count the shards and statements of single everyday statements")
+	flags.BoolVar(&o.scale, "scale", false, "in place of gains, time migrations and a DBA's commands with few connections; -docs is then the folder of scale.md")
 	flags.BoolVar(&o.advise, "advise", false, "count again after shardctl advise --apply, and print the predicted gains beside the measured ones")
 	if err := flags.Parse(args); err != nil {
 		return o, err
@@ -112,6 +114,9 @@ func run(ctx context.Context, out io.Writer, args []string) error {
 	binary, err := harness.Build(ctx, dir)
 	if err != nil {
 		return err
+	}
+	if o.scale {
+		return runScale(ctx, out, o, dir, binary)
 	}
 	if o.flat {
 		return runFlat(ctx, out, o, binary)

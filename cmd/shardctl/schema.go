@@ -38,5 +38,15 @@ Exit status: 0 they are alike; 1 they differ, or one cannot be read.`,
 			return err
 		},
 	}
-	return group("schema", "Compare the schemas of the shards", diff)
+	changes := o.showCommand("changes", "Schema changes that go in waves, and how many shards lack each", "SCHEMA CHANGES")
+	changes.Long = `Lists the last schema changes that the shards have applied one by one. The state is one of these:
+
+  applying     shards that answer still lack it, and its COMMIT waits
+  catching up  only shards that were away lack it; they do not serve before they have it
+  paused       shardctl schema pause has stopped it
+  done         all shards have it`
+	return group("schema", "Compare the schemas of the shards, and steer their changes", diff, changes,
+		o.showCommand("pause", "Let no further shard apply schema changes, unless a statement needs that", "SCHEMA PAUSE"),
+		o.showCommand("resume", "Let schema changes go on", "SCHEMA RESUME"),
+		o.showCommand("retry", "Ask all shards now which schema changes they lack, and apply these", "SCHEMA RETRY"))
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"shardproxy/internal/config"
+	"shardproxy/internal/waves"
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/cluster"
 	"shardproxy/router"
@@ -67,7 +68,7 @@ func liveConfig(c *config.Config, toClients *wire.ServerTLS) (*cluster.Live, err
 			Shards: c.Limits.MaxShards, Running: c.Limits.MaxScatters, Waiting: c.Limits.ScattersWaiting,
 			Wait: c.Limits.ScatterTimeout.Duration, Keyed: keyed,
 		},
-		Waves:            cluster.WaveLimits{Above: c.Limits.WavesAbove, Shards: c.Limits.WaveShards, PerServer: c.Limits.WaveShardsPerServer},
+		Waves:            cluster.WaveLimits{Above: c.Limits.WavesAbove, Width: waves.Width{Shards: c.Limits.WaveShards, PerServer: c.Limits.WaveShardsPerServer}},
 		UserTransactions: c.Limits.UserTransactions, KeyTransactions: c.Limits.KeyTransactions,
 		Timeouts: cluster.Timeouts{
 			Query: c.Limits.QueryTimeout.Duration, IdleTransaction: c.Limits.IdleTransactionTimeout.Duration, IdleClient: c.Limits.ClientIdleTimeout.Duration,

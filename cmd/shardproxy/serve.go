@@ -191,7 +191,7 @@ func newService(ctx context.Context, file string, prepare prepareFunc) (*service
 	}
 	s.gain = s.newGainMonitor()
 	console.Gain = s.gain
-	console.RestorePoints.Make = s.server.Recovery.RestorePoint
+	console.RestorePoints.Make, console.Journal = s.server.RestorePoint, s.server.Journal
 	if s.keeper != nil {
 		console.Operator, console.RestorePoints.Catalog = s.keeper, s.keeper.Catalog().Ask
 		s.placer = s.newPlacer()
@@ -324,6 +324,7 @@ func (s *service) serveClients(ctx context.Context, g *errgroup.Group) {
 		metrics := admin.NewRegistry(s.server)
 		admin.AddVersion(metrics, version.Text())
 		admin.AddGain(metrics, s.gain)
+		admin.AddJournal(metrics, s.server.Journal.State)
 		admin.AddStreams(metrics, s.streams.Summaries)
 		if t := s.server.Config.Tracer; t != nil {
 			admin.AddTraces(metrics, t.Counts)

@@ -184,7 +184,7 @@ func (l layout) attach(m *member, databases int) error {
 		Dir:       l.folder.path(filepath.FromSlash(m.name)),
 		Log:       l.folder.path("log", strings.ReplaceAll(m.name, "/", "-")+".log"),
 		Port:      l.ports[m.name],
-		Settings:  map[string]string{"max_connections": strconv.Itoa(connectionsMax(databases))},
+		Settings:  map[string]string{"max_connections": strconv.Itoa(connectionsMax(databases)), "max_prepared_transactions": strconv.Itoa(199 + databases)},
 		HBA:       accessRules,
 		Ephemeral: l.ephemeral,
 		Slot:      m.slot,

@@ -21,7 +21,7 @@ const (
 	defaultShards     = 4
 	defaultServersMax = 4 // servers, unless the options say otherwise; more shards share them
 	defaultReplicas   = 1
-	shardsMax         = 1000 // names have three digits, and a database takes 8 MB
+	shardsMax         = 1024 // a database takes 8 MB
 	serversMax        = 64
 	sparesMax         = 16
 	replicasMax       = 4 // a replica takes as much memory and disk as its primary

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Width says how many shards work at the same time: in all, and on one server. Both are at least 1.
+// Width says how many shards work at the same time: in all, and on one server. 0 stands for 1.
 type Width struct{ Shards, PerServer int }
 
 // Each calls f for each item. After an error it cancels the calls that run, begins no further one, and returns that error.
@@ -30,7 +30,7 @@ func Each[T any](ctx context.Context, width Width, items []T, server func(T) str
 		})
 	}
 	err := g.Wait()
-	if ctx.Err() != nil {
+	if err == nil {
 		return context.Cause(ctx)
 	}
 	return err
@@ -78,7 +78,7 @@ func (l *Limiter) Enter(ctx context.Context, width Width, server string) (leave 
 func (l *Limiter) tryEnter(width Width, server string) <-chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.all >= width.Shards || l.on[server] >= width.PerServer {
+	if l.all >= max(width.Shards, 1) || l.on[server] >= max(width.PerServer, 1) {
 		if l.changed == nil {
 			l.changed = make(chan struct{})
 		}

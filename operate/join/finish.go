@@ -17,8 +17,11 @@ import (
 )
 
 const (
-	// finishTime is how long statements for every shard may wait while a shard joins. Proxies would wait for longer.
-	finishTime = 4 * time.Second
+	// finishTime is how long statements for every shard may wait while a shard joins. Large reference tables add finishRounds times what their last
+	// comparison has taken, up to topology.JoinTime.
+	finishTime, finishRounds = 4 * time.Second, 4
+	// watchedMax bounds the connections of politely. A transaction on another shard may get 40001 instead.
+	watchedMax = 32
 	// politeTime is how long the addition waits for transactions that began before it, because their next write may be refused. It is short, because
 	// newer transactions look the same, and those may wait for the addition.
 	politeTime = 300 * time.Millisecond
@@ -59,12 +62,12 @@ func (a *addition) finish(ctx context.Context) (*topology.Snapshot, error) {
 	return nil, failed("shard "+a.shard.Name+" was not added", err)
 }
 
-// watchers opens sessions on all shards, for politely, before clients have to wait. It leaves out shards that do not answer.
+// watchers opens sessions on the shards, for politely, before clients have to wait. It leaves out shards that do not answer.
 func (a *addition) watchers(ctx context.Context) (list []*session) {
-	all := make([]*session, len(a.others))
+	all := make([]*session, min(len(a.others), watchedMax))
 	var g errgroup.Group
 	g.SetLimit(shardsAtATime)
-	for i, shard := range a.others {
+	for i, shard := range a.others[:len(all)] {
 		g.Go(func() (err error) {
 			limited, cancel := context.WithTimeout(ctx, timelimit.Of(connTime))
 			defer cancel()
@@ -85,7 +88,8 @@ func (a *addition) enter(ctx context.Context, watchers []*session, before []stri
 	if err != nil {
 		return nil, nil, err
 	}
-	limited, cancel := context.WithTimeout(ctx, finishTime)
+	patience := min(finishTime+finishRounds*a.round, topology.JoinTime)
+	limited, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	a.confirmed(limited, joining.Epoch)
 	if during, err = a.writers(limited); err == nil {
@@ -97,7 +101,7 @@ func (a *addition) enter(ctx context.Context, watchers []*session, before []stri
 	}
 	if err != nil && limited.Err() != nil && ctx.Err() == nil {
 		err = refuse(notInState, "Repeat the command: it goes on from there. If that does not help, do it when less is written.",
-			"shard %s was not added: the last steps, for which clients waited, took longer than %v: %v", a.shard.Name, finishTime, oneLine(err))
+			"shard %s was not added: the last steps, for which clients waited, took longer than %v: %v", a.shard.Name, patience.Round(time.Second), oneLine(err))
 	}
 	return active, during, err
 }

@@ -45,8 +45,9 @@ type addition struct {
 	others []topology.Shard // the shards in the map that are not joining
 	schema *topology.Schema
 	tables []*table
-	major  int   // of PostgreSQL
-	copied int64 // rows
+	major  int           // of PostgreSQL
+	copied int64         // rows
+	round  time.Duration // that the last copy has taken
 
 	asReplica string // SQL that switches triggers and foreign keys off in the transaction of a copy; "": there are none
 
@@ -170,6 +171,9 @@ func (a *addition) copyAhead(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		if a.round = time.Since(began); a.round > roundTime {
+			a.note("copy %d of the reference tables has taken %v", round+1, a.round.Round(time.Millisecond))
+		}
 		if round == 0 {
 			for _, t := range changed {
 				if _, err := a.new.query(ctx, "ANALYZE "+t.TableName.SQL()); err != nil {
@@ -177,7 +181,7 @@ func (a *addition) copyAhead(ctx context.Context) error {
 				}
 			}
 		}
-		if len(changed) == 0 || round > 0 && time.Since(began) < roundTime {
+		if len(changed) == 0 || round > 0 && a.round < roundTime {
 			break
 		}
 	}

@@ -110,6 +110,9 @@ func (r *restoration) bringBack(ctx context.Context) error {
 			return err
 		}
 	}
+	if err := fence.CopyJournalPosition(ctx, r.old.query, r.new.query); err != nil {
+		return err
+	}
 	return fence.EndRestore(ctx, r.new.query, r.snap.Epoch)
 }
 

@@ -11,7 +11,7 @@ import (
 
 const (
 	watchEvery  = 3 * time.Second
-	abandonedAt = 15 * time.Second // more than finishTime and takeBackTime
+	abandonedAt = topology.JoinTime + time.Second // as in proxies of all versions
 )
 
 // Watch takes a shard out of the map if it stays joining because the proxy that added it was killed. It runs until ctx ends. Every proxy runs it, and the

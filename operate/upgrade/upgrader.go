@@ -3,6 +3,7 @@ package upgrade
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"shardproxy/internal/sleep"
@@ -87,8 +88,11 @@ func (u *Upgrader) PlaceByOwners(ctx context.Context, on bool) error {
 // lowestLevels returns the lowest levels of all shards. They differ after an interrupted upgrade, or the restore of an older backup.
 func (u *Upgrader) lowestLevels(ctx context.Context) (topology.Levels, error) {
 	lowest := newest(false)
+	var mu sync.Mutex
 	err := u.OnEach(ctx, func(query inspect.Query) error {
 		l, err := fence.ReadLevels(ctx, query)
+		mu.Lock()
+		defer mu.Unlock()
 		lowest = topology.Levels{Needed: min(lowest.Needed, l.Needed), Installed: min(lowest.Installed, l.Installed)}
 		return err
 	})

@@ -18,7 +18,7 @@ func (s *Cluster) OnNode(ctx context.Context, node topology.Node, f func(query i
 // Uniques returns the Builder that makes existing unique indexes hold over all shards.
 func (s *Cluster) Uniques() *globalindex.Builder {
 	return &globalindex.Builder{
-		Map: s.Snapshot,
+		Map: s.Snapshot, Width: s.waveWidth(),
 		Changed: func(ctx context.Context) {
 			if err := s.Schema.Reload(ctx); err != nil {
 				s.SchemaChanged()

@@ -7,12 +7,15 @@ import (
 	"shardproxy/internal/waves"
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/replay"
+	"shardproxy/proxy/transaction"
+	"shardproxy/topology"
+	"shardproxy/wire"
 )
 
 // WaveLimits say when and how work for all shards is done in waves.
 type WaveLimits struct {
-	Above             int // schema changes go in waves on a cluster with more shards; 0: only with more shards than connections
-	Shards, PerServer int // see waves.Width
+	Above int // schema changes go in waves on a cluster with more shards; 0: only with more shards than connections
+	waves.Width
 }
 
 // WorksInWaves reports whether the cluster is so large that schema changes go in waves.
@@ -21,9 +24,23 @@ func (s *Cluster) WorksInWaves() bool {
 	return live.Waves.Above > 0 && shards > live.Waves.Above || live.Pools.Total > 0 && shards > live.Pools.Total
 }
 
-func (s *Cluster) waveWidth() waves.Width {
-	w := s.Live().Waves
-	return waves.Width{Shards: max(w.Shards, 1), PerServer: max(w.PerServer, 1)}
+func (s *Cluster) waveWidth() waves.Width { return s.Live().Waves.Width }
+
+// RestorePoint is that of Recovery. On a large cluster it needs one connection to each server.
+func (s *Cluster) RestorePoint(ctx context.Context, snap *topology.Snapshot, req transaction.PointRequest) ([]transaction.Mark, error) {
+	if err := s.Journal.Refresh(ctx); err != nil {
+		return nil, err
+	}
+	before := s.Journal.State().Done
+	req.ByServer = s.WorksInWaves() && s.Journal.Installed()
+	marks, err := s.Recovery.RestorePoint(ctx, snap, req)
+	if err == nil {
+		err = s.Journal.Refresh(ctx)
+	}
+	if err == nil && s.Journal.State().Done != before { // the restored journal might count a change as done that a restored shard lacks
+		err = wire.Errorf(wire.CodeSerializationFailure, "the schema is being changed").WithHint("Repeat the command.")
+	}
+	return marks, err
 }
 
 func (s *Cluster) newJournal(role func() string) *replay.Journal {

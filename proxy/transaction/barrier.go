@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -22,7 +23,8 @@ const (
 
 // barrier keeps commits over several shards waiting, those of all proxies. It locks the table of decisions on each shard.
 type barrier struct {
-	cluster  string
+	*Recovery
+	byServer bool // see PointRequest
 	members  []*member
 	lockWait time.Duration
 }
@@ -39,7 +41,7 @@ func (e *BusyError) Error() string { return e.What }
 func (b *barrier) hold(ctx context.Context, f func(ctx context.Context) error) error {
 	holding, cancel := context.WithTimeout(ctx, barrierMost)
 	defer cancel()
-	err := onEach(b.members, func(m *member) error { return m.lock(holding, b.lockWait) })
+	err := onEach(b.members, func(m *member) error { return b.lock(holding, m) })
 	if err == nil {
 		err = b.settle(holding)
 	}
@@ -70,8 +72,10 @@ func (b *barrier) hold(ctx context.Context, f func(ctx context.Context) error) e
 
 func (b *barrier) end(ctx context.Context, sql string) error {
 	return onEach(b.members, func(m *member) error {
-		_, err := m.query(ctx, sql)
-		return err
+		if _, err := m.query(ctx, sql); err != nil {
+			return err
+		}
+		return m.lower(ctx)
 	})
 }
 
@@ -81,12 +85,17 @@ const lockersSQL = `SELECT l.pid FROM pg_catalog.pg_locks l LEFT JOIN pg_catalog
 	AND l.database = (SELECT oid FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database()) ORDER BY a.xact_start LIMIT 1`
 
 // lock begins the member's transaction. On a shard it waits for the transactions that have written a decision, and keeps others from writing one.
-func (m *member) lock(ctx context.Context, wait time.Duration) error {
+func (b *barrier) lock(ctx context.Context, m *member) error {
+	if m.shard != nil && b.byServer {
+		if err := b.raise(ctx, m); err != nil {
+			return err
+		}
+	}
 	// The commit waits for no replica, because it would keep the lock meanwhile.
 	sql := fmt.Sprintf("BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL synchronous_commit = local;"+
 		" SET LOCAL idle_in_transaction_session_timeout = %[1]d; SET LOCAL statement_timeout = %[1]d; SET LOCAL lock_timeout = %d",
-		barrierMost.Milliseconds(), wait.Milliseconds())
-	if m.shard != nil {
+		barrierMost.Milliseconds(), b.lockWait.Milliseconds())
+	if m.shard != nil && !b.byServer {
 		sql += "; LOCK TABLE shardproxy.commits IN SHARE MODE"
 	}
 	_, err := m.query(ctx, sql)
@@ -100,7 +109,11 @@ func (m *member) lock(ctx context.Context, wait time.Duration) error {
 	case len(rows) == 0:
 		return &BusyError{What: "a commit over several shards has taken too long"}
 	}
-	return &BusyError{What: "pid " + rows[0][0] + " has begun a commit over several shards, and does not end it"}
+	return errDeciding(rows[0][0])
+}
+
+func errDeciding(pid string) error {
+	return &BusyError{What: "pid " + pid + " has begun a commit over several shards, and does not end it"}
 }
 
 // settle waits until the transactions that were decided before the locks are committed on all their shards. Those that are prepared without a
@@ -123,12 +136,14 @@ func (b *barrier) lookForHalves(ctx context.Context) error {
 		if m.shard == nil {
 			return nil
 		}
-		rows, err := m.query(ctx, "SELECT gid FROM pg_prepared_xacts WHERE database = current_database()")
+		rows, err := m.query(ctx, "SELECT gid, database FROM pg_prepared_xacts WHERE gid NOT LIKE '%:barrier!%'")
 		mu.Lock()
 		defer mu.Unlock()
 		for _, row := range rows {
-			if gid, first, ours := splitGID(b.cluster, row[0], m.Shard); ours {
-				asked[first], waiting[gid] = append(asked[first], backend.Literal(gid)), m.shard
+			for _, on := range m.stands {
+				if gid, first, ours := splitGID(b.Cluster, row[0], on.Shard); ours && on.database == row[1] {
+					asked[first], waiting[gid] = append(asked[first], backend.Literal(gid)), on.shard
+				}
 			}
 		}
 		return err
@@ -136,10 +151,11 @@ func (b *barrier) lookForHalves(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return onEach(b.members, func(m *member) error {
-		if m.shard == nil || len(asked[m.Shard]) == 0 {
-			return nil
-		}
+	var deciders []*member
+	for _, m := range b.members {
+		deciders = append(deciders, slices.DeleteFunc(slices.Clone(m.stands), func(on *member) bool { return asked[on.Shard] == nil })...)
+	}
+	return onEach(deciders, func(m *member) error {
 		rows, err := m.query(ctx, "SELECT gid FROM shardproxy.commits WHERE NOT aborted AND gid IN ("+strings.Join(asked[m.Shard], ",")+") LIMIT 1")
 		if err != nil || len(rows) == 0 {
 			return err

@@ -34,6 +34,8 @@ type PointRequest struct {
 	Name string
 	// WholeSeconds gives times without a fraction. Commits over several shards then wait for up to two seconds.
 	WholeSeconds bool
+	// ByServer uses one connection for all shards of a server. It needs topology.LevelWaves: see serverbarrier.go.
+	ByServer bool
 	// Catalog runs f with a connection to the catalog; nil: there is none.
 	Catalog func(ctx context.Context, f func(inspect.Query) error) error
 }
@@ -53,6 +55,10 @@ type member struct {
 	shard   *topology.Shard // nil for the catalog
 	connect func(ctx context.Context, f func(inspect.Query) error) error
 	query   inspect.Query
+	stands  []*member // the shards for which its connection stands: itself, or with ByServer all of its server
+	raised  string    // the name of its server's barrier, as a literal; "": there is none
+
+	role, database, decisions string // of the service user; decisions is "OID of the database/OID of shardproxy.commits"
 
 	server                        string // is the same for the databases of one server
 	positions, mayName, maySwitch bool
@@ -68,14 +74,15 @@ func (m *member) String() string {
 // RestorePoint marks all shards of snap, and the catalog. It returns the marks in the order of the map, that of the catalog last. The caller must see
 // to it that the map does not change meanwhile. After an error, marks that were set are of no use. A *BusyError says that commits were in the way.
 func (r *Recovery) RestorePoint(ctx context.Context, snap *topology.Snapshot, req PointRequest) ([]Mark, error) {
-	members, err := r.members(ctx, snap, req)
+	all, err := r.members(ctx, snap, req)
 	if err != nil {
 		return nil, err
 	}
+	members := connected(all, req.ByServer)
 	err = connectAll(ctx, members, func() error {
 		end := time.Now().Add(pointPatience)
 		for try := 1; ; try++ {
-			b := barrier{cluster: r.Cluster, members: members, lockWait: barrierWait}
+			b := barrier{Recovery: r, byServer: req.ByServer, members: members, lockWait: barrierWait}
 			if try%vacuumEvery == 0 {
 				b.lockWait = vacuumWait
 			}
@@ -92,30 +99,56 @@ func (r *Recovery) RestorePoint(ctx context.Context, snap *topology.Snapshot, re
 			cancel()
 		}
 	})
+	for _, m := range members {
+		if m.raised != "" {
+			r.LeaveOver(m.Shard, "ROLLBACK PREPARED "+m.raised, m.role)
+		}
+		for _, other := range m.stands {
+			other.Name, other.LSN, other.Time = m.Name, m.LSN, m.Time
+		}
+	}
 	if err != nil {
 		return nil, err
 	}
-	marks := make([]Mark, len(members))
-	for i, m := range members {
+	marks := make([]Mark, len(all))
+	for i, m := range all {
 		marks[i] = m.Mark
 	}
 	return marks, nil
 }
 
+// connected returns the members that get a connection, and sets for which shards each stands.
+func connected(all []*member, byServer bool) (list []*member) {
+	firstOn := make(map[string]*member)
+	for _, m := range all {
+		if !byServer || firstOn[m.Node] == nil {
+			firstOn[m.Node], list = m, append(list, m)
+		}
+		if m.shard != nil {
+			firstOn[m.Node].stands = append(firstOn[m.Node].stands, m)
+		}
+	}
+	return list
+}
+
+const decisionsSQL = `SELECT session_user, datname, pg_catalog.concat(oid, '/', 'shardproxy.commits'::pg_catalog.regclass::pg_catalog.oid)
+	FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database()`
+
 // members returns the shards and the catalog. Each shard then has the table of decisions.
 func (r *Recovery) members(ctx context.Context, snap *topology.Snapshot, req PointRequest) (members []*member, err error) {
-	ctx, cancel := context.WithTimeout(ctx, backend.ServiceTime)
-	defer cancel()
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(preparedAtATime)
 	for i := range snap.Shards {
 		m := &member{Mark: Mark{Shard: snap.Shards[i].Name}, shard: &snap.Shards[i]}
 		members = append(members, m)
 		g.Go(func() error {
-			// Only a connection of a pool is refused for a shard that was restored from an older backup.
-			err := r.Service.On(ctx, m.shard, func(*backend.Conn) error { return nil })
+			m.query = func(ctx context.Context, sql string) ([][]string, error) { return r.Decisions.rows(ctx, m.shard, sql) }
+			if err := r.Decisions.Install(ctx, m.shard); err != nil {
+				return m.named(err)
+			}
+			rows, err := m.query(ctx, decisionsSQL) // only a connection of a pool is refused for a shard that was restored from an older backup
 			if err == nil {
-				err = r.Decisions.Install(ctx, m.shard)
+				m.role, m.database, m.decisions = rows[0][0], rows[0][1], rows[0][2]
 			}
 			node := r.Watch.Primary(m.shard)
 			m.Node = node.Address()

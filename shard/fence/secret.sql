@@ -29,11 +29,35 @@ BEGIN
 	END IF;
 END $$;
 
+-- barrier_stands reports whether a restore point keeps the decisions of this server waiting: see proxy/transaction/serverbarrier.go. None does so for long.
+CREATE OR REPLACE FUNCTION shardproxy.barrier_stands() RETURNS boolean LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+	RETURN EXISTS (SELECT FROM pg_prepared_xact() p WHERE p.gid LIKE 'shardproxy:%:barrier!%' AND p.prepared > clock_timestamp() - interval '5s' AND pg_has_role(p.ownerid, current_user, 'MEMBER'));
+END $$;
+
+-- pass_barrier waits for that. Meanwhile it holds an advisory lock ("sbar" in ASCII), which tells the restore point that this decision comes later.
+CREATE OR REPLACE FUNCTION shardproxy.pass_barrier() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+	WHILE shardproxy.barrier_stands() LOOP
+		BEGIN -- the exception frees the lock
+			PERFORM pg_advisory_xact_lock_shared(1935827314, 0);
+			WHILE shardproxy.barrier_stands() LOOP
+				PERFORM pg_sleep(0.005);
+			END LOOP;
+			RAISE SQLSTATE 'SP001';
+		EXCEPTION WHEN SQLSTATE 'SP001' THEN
+			NULL;
+		END;
+	END LOOP;
+END $$;
+REVOKE ALL ON FUNCTION shardproxy.barrier_stands, shardproxy.pass_barrier FROM PUBLIC;
+
 -- decide records the decision of a commit over several shards.
 CREATE OR REPLACE FUNCTION shardproxy.decide(gid text, participants text[], proof bytea) RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
 	PERFORM shardproxy.demand_proof(proof, 'decide', gid, array_to_string(participants, ',', '?'));
 	INSERT INTO shardproxy.commits (gid, participants) VALUES ($1, $2);
+	PERFORM shardproxy.pass_barrier() FROM pg_prepared_xact() p WHERE p.gid LIKE '%:barrier!%';
 END $$;
 
 -- decide_ahead is decide for a proxy that did not know the participants when it made the proof: see shardproxy_index.report_changes.
@@ -41,6 +65,7 @@ CREATE OR REPLACE FUNCTION shardproxy.decide_ahead(gid text, participants text[]
 BEGIN
 	PERFORM shardproxy.demand_proof(proof, 'decide ahead', gid, '');
 	INSERT INTO shardproxy.commits (gid, participants) VALUES ($1, $2);
+	PERFORM shardproxy.pass_barrier() FROM pg_prepared_xact() p WHERE p.gid LIKE '%:barrier!%';
 END $$;
 
 -- record_former adds rows to stream_tables (package changes/slots). They come as JSON in hexadecimal digits, which mean the same in every encoding.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"shardproxy/internal/sleep"
+	"shardproxy/internal/waves"
 	"shardproxy/shard/fence"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
@@ -22,6 +23,7 @@ type Builder struct {
 	OnShard func(ctx context.Context, shard string, f func(query inspect.Query) error) error // runs f on the primary of a shard, by its name
 	Changed func(context.Context)                                                            // has all proxies read the schema again, soon
 
+	Width    waves.Width
 	Progress func(string) // is told what the Builder is doing; may be nil
 }
 
@@ -289,17 +291,6 @@ func (b *Builder) ready(ctx context.Context, query inspect.Query) error {
 	return nil
 }
 
-// OnEach runs f on all shards, on the first one last: the proxies read its schema and its feature level, and must not know of what other shards lack.
-func (b *Builder) OnEach(ctx context.Context, f func(query inspect.Query) error) error {
-	snap := b.Map()
-	for shard := range slices.Backward(snap.Shards) {
-		if err := b.OnShard(ctx, snap.Shards[shard].Name, f); err != nil {
-			return fmt.Errorf("shard %s: %w", snap.Shards[shard].Name, err)
-		}
-	}
-	return nil
-}
-
 // everywhere runs SQL on all shards, with brief locks on tables.
 func (b *Builder) everywhere(ctx context.Context, sql string) error {
 	return b.OnEach(ctx, func(query inspect.Query) error { return briefly(ctx, query, sql) })
@@ -425,25 +416,17 @@ func (b *Builder) fillOnce(ctx context.Context, r *Result, query inspect.Query, 
 		owner := snap.Owner(c.Hash())
 		entries[owner] = append(entries[owner], string(c.Entry))
 	}
-	for owner, list := range entries {
-		err := b.OnShard(ctx, snap.Shards[owner].Name, func(query inspect.Query) error {
-			rows, err := query(ctx, r.add(list, snap.Stamp()))
-			for i, row := range rows {
-				if i == 0 {
-					r.Added += parseCount(row[0])
-					continue
-				}
-				_, _, values := CutEntry(row[0])
-				r.duplicate = cmp.Or(r.duplicate, row[0])
-				r.Problems = append(r.Problems, fmt.Sprintf("(%s)=(%s is in the rows of %s %s and %s", strings.Join(r.names(), ", "), values, r.Table.KeyColumn(), row[1], row[2]))
+	return b.askOwners(ctx, snap, entries, func(list []string) string { return r.add(list, snap.Stamp()) }, func(rows [][]string) {
+		for i, row := range rows {
+			if i == 0 {
+				r.Added += parseCount(row[0])
+				continue
 			}
-			return err
-		})
-		if err != nil {
-			return err
+			_, _, values := CutEntry(row[0])
+			r.duplicate = cmp.Or(r.duplicate, row[0])
+			r.Problems = append(r.Problems, fmt.Sprintf("(%s)=(%s is in the rows of %s %s and %s", strings.Join(r.names(), ", "), values, r.Table.KeyColumn(), row[1], row[2]))
 		}
-	}
-	return nil
+	})
 }
 
 // tell begins a transaction, runs SQL in it that reports entries, and gives them.

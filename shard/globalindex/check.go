@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 
 	"shardproxy/internal/sleep"
 	"shardproxy/topology"
@@ -88,27 +89,25 @@ func (b *Builder) check(ctx context.Context, d *Difference) error {
 func (b *Builder) sums(ctx context.Context, d *Difference) ([]uint64, error) {
 	sums, seed := make([]uint64, checkParts), maphash.MakeSeed()
 	stored := "DECLARE " + entriesCursor + " NO SCROLL CURSOR FOR SELECT shardproxy_entry FROM " + Function(d.Entries()) + " AS shardproxy_entry WHERE " + ownedEntry
-	for _, shard := range b.Map().Shards {
-		err := b.eachEntry(ctx, shard.Name, d.entriesOfRows(), func(entries []string) error {
-			d.Rows += int64(len(entries))
+	snap := b.Map()
+	return sums, b.eachShard(ctx, snap, func(shard topology.ShardID) error {
+		err := b.eachEntry(ctx, snap.Shards[shard].Name, d.entriesOfRows(), func(entries []string) error {
+			atomic.AddInt64(&d.Rows, int64(len(entries)))
 			for _, e := range entries {
-				sums[partOf(e)] += maphash.String(seed, e)
+				atomic.AddUint64(&sums[partOf(e)], maphash.String(seed, e))
 			}
 			return nil
 		})
-		if err == nil {
-			err = b.eachEntry(ctx, shard.Name, stored, func(entries []string) error {
-				for _, e := range entries {
-					sums[partOf(e)] -= maphash.String(seed, e)
-				}
-				return nil
-			})
-		}
 		if err != nil {
-			return nil, fmt.Errorf("shard %s: %w", shard.Name, err)
+			return err
 		}
-	}
-	return sums, nil
+		return b.eachEntry(ctx, snap.Shards[shard].Name, stored, func(entries []string) error {
+			for _, e := range entries {
+				atomic.AddUint64(&sums[partOf(e)], -maphash.String(seed, e))
+			}
+			return nil
+		})
+	})
 }
 
 // placeOf reads the place with which the text of an entry begins.
@@ -152,18 +151,9 @@ func (b *Builder) absent(ctx context.Context, x *Index, entries []string) (absen
 		owner := snap.Owner(topology.HashInt(placeOf(e)))
 		byOwner[owner] = append(byOwner[owner], e)
 	}
-	for owner, list := range byOwner {
-		err := b.OnShard(ctx, snap.Shards[owner].Name, func(query inspect.Query) error {
-			rows, err := query(ctx, fmt.Sprintf(`SELECT t FROM pg_catalog.unnest(%s) t WHERE NOT EXISTS (%s) AND NOT EXISTS (SELECT FROM %[3]s s
-				WHERE s.shardproxy_place OPERATOR(pg_catalog.=) (t::%[3]s).shardproxy_place AND s OPERATOR(pg_catalog.*=) t::%[3]s)`, array(list), Unsettled, table))
-			for _, row := range rows {
-				absent = append(absent, row[0])
-			}
-			return err
-		})
-		if err != nil {
-			return nil, err
-		}
-	}
-	return absent, nil
+	err = b.askOwners(ctx, snap, byOwner, func(list []string) string {
+		return fmt.Sprintf(`SELECT t FROM pg_catalog.unnest(%s) t WHERE NOT EXISTS (%s) AND NOT EXISTS (SELECT FROM %[3]s s
+			WHERE s.shardproxy_place OPERATOR(pg_catalog.=) (t::%[3]s).shardproxy_place AND s OPERATOR(pg_catalog.*=) t::%[3]s)`, array(list), Unsettled, table)
+	}, func(rows [][]string) { absent = append(absent, slices.Concat(rows...)...) })
+	return absent, err
 }

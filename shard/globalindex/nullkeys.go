@@ -23,11 +23,11 @@ func (b *Builder) placeNulls(ctx context.Context) error {
 		return errors.New("key ranges are moving, and rows without a shard key would stay behind; repeat the command when the moves have ended")
 	}
 	home := snap.Owner(topology.NullKey)
-	for id := range snap.Shards {
-		if topology.ShardID(id) == home {
-			continue
+	err = b.eachShard(ctx, snap, func(id topology.ShardID) error {
+		if id == home {
+			return nil
 		}
-		err := b.OnShard(ctx, snap.Shards[id].Name, func(query inspect.Query) error {
+		return b.OnShard(ctx, snap.Shards[id].Name, func(query inspect.Query) error {
 			for _, t := range schema.Tables {
 				if !t.HashedRoot() || t.Columns[t.Key].NotNull {
 					continue
@@ -42,19 +42,15 @@ func (b *Builder) placeNulls(ctx context.Context) error {
 			}
 			return nil
 		})
-		if err != nil {
-			return fmt.Errorf("shard %s: %w", snap.Shards[id].Name, err)
-		}
+	})
+	if err != nil {
+		return err
 	}
-	for id := range snap.Shards {
-		st := fence.StateOf(snap, topology.ShardID(id))
+	return b.eachShard(ctx, snap, func(id topology.ShardID) error {
+		st := fence.StateOf(snap, id)
 		st.PlacesNull = true
-		err := b.OnShard(ctx, st.Shard, func(query inspect.Query) error {
+		return b.OnShard(ctx, st.Shard, func(query inspect.Query) error {
 			return patiently(ctx, func() error { return fence.Install(ctx, query, st, nil) })
 		})
-		if err != nil {
-			return fmt.Errorf("the fence of shard %s: %w", st.Shard, err)
-		}
-	}
-	return nil
+	})
 }

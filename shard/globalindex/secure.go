@@ -3,6 +3,7 @@ package globalindex
 import (
 	"context"
 	"slices"
+	"sync"
 
 	"shardproxy/internal/sleep"
 	"shardproxy/shard/fence"
@@ -54,8 +55,11 @@ func (b *Builder) secure(ctx context.Context) error {
 // findSecret returns the secret of the cluster, or a new one if no shard has any. closed says that all shards require it.
 func (b *Builder) findSecret(ctx context.Context) (secret fence.Secret, closed bool, err error) {
 	closed = true
+	var mu sync.Mutex
 	err = b.OnEach(ctx, func(query inspect.Query) error { // the first shard comes last, and decides
 		has, required, err := fence.ReadSecret(ctx, query)
+		mu.Lock()
+		defer mu.Unlock()
 		closed = closed && required && (secret == nil || slices.Equal(has, secret))
 		if has != nil {
 			secret = has
