@@ -3,7 +3,6 @@ package coordinator
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"slices"
 	"sync"
@@ -19,11 +18,6 @@ import (
 )
 
 const (
-	// leaseTime is how long a lease lasts without renewal. After a crash of the coordinator, the moves stand still for that time.
-	leaseTime  = 6 * time.Second
-	leaseRenew = 2 * time.Second
-	// leaseMargin is how long before the end of its lease a coordinator stops, if it could not renew the lease.
-	leaseMargin = time.Second
 	// lookAgain is the pause between two looks at the journal while moves are under way.
 	lookAgain = 250 * time.Millisecond
 	// lookIdle is that pause while there is nothing to do. The catalog also notifies the coordinator of new moves and orders at once, but a notification may get lost.
@@ -58,7 +52,8 @@ type CopyLimits struct {
 //
 //	Run ── lease ──► lead ── journal, orders ──► runner of each move: Step, and its effects
 type Coordinator struct {
-	cfg Config
+	cfg  Config
+	pace pace
 
 	ended chan struct{} // has an element if a runner has ended since the last look at the journal
 
@@ -78,11 +73,12 @@ func New(cfg Config) *Coordinator {
 // Run takes the lease whenever it is free, and acts on it, until ctx ends.
 func (c *Coordinator) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
-		asked := time.Now()
-		lease, err := c.cfg.Catalog.TakeLease(ctx, c.cfg.Name, leaseTime)
+		asked, lasts := time.Now(), c.pace.leaseTime()
+		lease, err := c.cfg.Catalog.TakeLease(ctx, c.cfg.Name, lasts)
+		c.pace.noteDelay(time.Since(asked))
 		if err == nil {
 			c.cfg.Log.Info("this proxy coordinates moves", "token", lease.Token)
-			err = c.lead(ctx, lease, asked)
+			err = c.lead(ctx, lease, asked.Add(lasts))
 			c.cfg.Log.Info("this proxy no longer coordinates moves", "reason", err)
 		}
 		var held catalog.ErrLeaseHeld
@@ -95,10 +91,14 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// lead carries out moves until the lease cannot be renewed any more. asked is when the lease was requested.
-func (c *Coordinator) lead(ctx context.Context, lease catalog.Lease, asked time.Time) error {
+// lead carries out moves until the lease cannot be renewed any more. Without a renewal, the lease lasts until ends at least.
+func (c *Coordinator) lead(ctx context.Context, lease catalog.Lease, ends time.Time) error {
 	g, leading := errgroup.WithContext(ctx)
-	g.Go(func() error { return c.renew(leading, lease, asked) })
+	g.Go(func() error {
+		return c.pace.keepLease(leading, ends, func(ctx context.Context, lasts time.Duration) error {
+			return c.cfg.Catalog.RenewLease(ctx, lease, lasts, c.progress())
+		})
+	})
 	g.Go(func() error {
 		if err := c.upToDate(leading); err != nil {
 			return err
@@ -141,29 +141,10 @@ func (c *Coordinator) upToDate(ctx context.Context) error {
 	}
 }
 
-// renew renews the lease again and again. If it cannot, it returns an error before the lease ends.
-func (c *Coordinator) renew(ctx context.Context, lease catalog.Lease, asked time.Time) error {
-	for {
-		until := asked.Add(leaseTime - leaseMargin)
-		if err := sleep.For(ctx, min(leaseRenew, time.Until(until))); err != nil {
-			return err
-		}
-		attempt, cancel := context.WithDeadline(ctx, until)
-		now := time.Now()
-		err := c.cfg.Catalog.RenewLease(attempt, lease, leaseTime, c.progress())
-		cancel()
-		switch {
-		case err == nil:
-			asked = now
-		case errors.Is(err, catalog.ErrLeaseLost), !time.Now().Before(until):
-			return fmt.Errorf("the lease could not be renewed: %w", err)
-		}
-	}
-}
-
 // follow looks at the journal again and again. It starts a runner in g for each open move, and passes each order to the runner of its move.
 func (c *Coordinator) follow(ctx context.Context, lease catalog.Lease, g *errgroup.Group) error {
 	for {
+		began := time.Now()
 		idle, err := c.look(ctx, lease, g)
 		if errors.Is(err, catalog.ErrLeaseLost) {
 			return err
@@ -171,7 +152,8 @@ func (c *Coordinator) follow(ctx context.Context, lease catalog.Lease, g *errgro
 		if err != nil {
 			c.cfg.Log.Debug("the journal of moves cannot be read", "error", err)
 		}
-		pause := lookAgain
+		// A long journal or a slow catalog must not keep the connection busy that also renews the lease.
+		pause := min(max(lookAgain, 4*time.Since(began)), lookIdle)
 		if idle {
 			pause = lookIdle
 		}

@@ -57,7 +57,7 @@ func heldBy(ctx context.Context, tx pgx.Tx) error {
 	return held
 }
 
-// RenewLease makes a lease last longer. A lease that has ended can still be renewed, unless another proxy has taken it. progress is a JSON document that
+// RenewLease makes a lease last longer, never shorter. A lease that has ended can still be renewed, unless another proxy has taken it. progress is a JSON document that
 // Progress returns; nil keeps the last one.
 func (c *Catalog) RenewLease(ctx context.Context, l Lease, lasts time.Duration, progress []byte) error {
 	return c.setLease(ctx, "renewing the coordinator's lease", l, lasts, progress)
@@ -82,7 +82,8 @@ func (c *Catalog) EndLease(ctx context.Context, l Lease) error {
 
 func (c *Catalog) setLease(ctx context.Context, what string, l Lease, lasts time.Duration, progress []byte) error {
 	return c.write(ctx, what, func(tx pgx.Tx) error {
-		const set = "UPDATE shardproxy.coordinator SET expires_at = clock_timestamp() + $1, progress = coalesce($3::text::jsonb, progress) WHERE token = $2"
+		const set = `UPDATE shardproxy.coordinator SET progress = coalesce($3::text::jsonb, progress),
+			expires_at = CASE WHEN $1 = interval '0' THEN clock_timestamp() ELSE greatest(expires_at, clock_timestamp() + $1) END WHERE token = $2`
 		var text *string
 		if progress != nil {
 			s := string(progress)
