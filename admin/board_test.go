@@ -49,11 +49,11 @@ func scrapeAll(t *testing.T) map[string]labelSet {
 	})
 	AddGain(registry, measured{f})
 	AddAutoPlacement(registry, func() (int64, int64) { return 1, 2 })
-	AddMoves(registry, func() []coordinator.Status { return []coordinator.Status{{}} })
+	AddMoves(registry, func() []coordinator.Status { return []coordinator.Status{{}} }, func() int64 { return 2 })
 	url, _ := httpServer(t, HTTPConfig{Metrics: registry})
 	_, text := get(t, url+"/metrics")
 	for _, want := range []string{
-		`shardproxy_build_info{version="1.2.3"} 1`, `shardproxy_catalog_up 0`, `shardproxy_trace_spans_total{result="dropped"} 3`,
+		`shardproxy_build_info{version="1.2.3"} 1`, `shardproxy_catalog_up 0`, `shardproxy_moves_stalled 2`, `shardproxy_trace_spans_total{result="dropped"} 3`,
 		`shardproxy_stream_behind_bytes{consumer="warehouse"} 5`, `shardproxy_stream_retained_bytes{consumer="warehouse"} 7`,
 		`shardproxy_stream_lost_shards{consumer="warehouse"} 2`, `shardproxy_stream_alarm{consumer="warehouse",reason="lost",shard="s2"} 1`,
 		`shardproxy_gain{of="cluster"} 1.5`, `shardproxy_table_alarm{reason="large",table="public.countries"} 1`,

@@ -8,8 +8,11 @@ import (
 )
 
 // AddMoves adds the metrics of the moves that this proxy coordinates, which status returns. The metrics of other
-// proxies do not have these moves.
-func AddMoves(r *prometheus.Registry, status func() []coordinator.Status) {
+// proxies do not have these moves. stalled counts the moves of the whole cluster.
+func AddMoves(r *prometheus.Registry, status func() []coordinator.Status, stalled func() int64) {
+	r.MustRegister(prometheus.NewGaugeFunc(
+		prometheus.GaugeOpts{Name: "shardproxy_moves_stalled", Help: "Moves of the cluster that make no progress: see SHOW MOVES."},
+		func() float64 { return float64(stalled()) }))
 	r.MustRegister(&moveCollector{
 		status: status,
 		moves:  prometheus.NewDesc("shardproxy_moves", "Moves of key ranges that this proxy carries out, by state.", []string{"state"}, nil),

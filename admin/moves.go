@@ -44,7 +44,7 @@ const (
 )
 
 const moveColumns = `id# kind source target phase task back paused ranges# share percent# rows# mb mb_per_s lag_bytes# eta pause_ms# attempt#
-	throttle alarm blockers error asked_by created updated`
+	throttle alarm blockers error asked_by created updated stalled`
 
 // moves returns the verbs for moves that are in the journal.
 func moves() []verb {
@@ -139,7 +139,7 @@ func moveRow(m *rebalance.Move, st *coordinator.Status, created, updated time.Ti
 	if st != nil {
 		rows, bytes = max(rows, st.Move.Rows), max(bytes, st.Move.Bytes)
 	}
-	var back, paused, percent, rate, lag, eta, pause, throttle, blockers any
+	var back, paused, percent, rate, lag, eta, pause, throttle, blockers, stalled any
 	if m.Reverse {
 		back = "yes"
 	}
@@ -159,7 +159,7 @@ func moveRow(m *rebalance.Move, st *coordinator.Status, created, updated time.Ti
 		lag = st.Lag
 	}
 	if st != nil {
-		throttle = orNull(st.Throttle)
+		throttle, stalled = orNull(st.Throttle), orNull(st.Stalled)
 	}
 	if st != nil && st.Copying > 0 && !m.Paused {
 		rate = fmt.Sprintf("%.1f", float64(bytes)/megabyte/st.Copying.Seconds())
@@ -171,7 +171,7 @@ func moveRow(m *rebalance.Move, st *coordinator.Status, created, updated time.Ti
 	return []any{
 		int64(m.ID), m.Kind.String(), m.Source, m.Target, m.State.String(), m.Task.String(), back, paused, int64(len(m.Ranges)), shareOf(m.Ranges),
 		percent, rows, fmt.Sprintf("%.1f", float64(bytes)/megabyte), rate, lag, eta, pause, int64(m.Attempt),
-		throttle, orNull(m.Alarm()), blockers, orNull(m.Error), m.Who, timeText(created), timeText(updated),
+		throttle, orNull(m.Alarm()), blockers, orNull(m.Error), m.Who, timeText(created), timeText(updated), stalled,
 	}
 }
 

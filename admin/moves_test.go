@@ -294,11 +294,11 @@ func TestShowMoves(t *testing.T) {
 		t.Fatal(err)
 	}
 	live.Rows, live.Bytes = 100, 50_000_000
-	j.live = []coordinator.Status{{Move: live, Lag: 7, Copied: 10, Chunks: 40, Copying: 20 * time.Second, Throttle: "at most 3.0 MB/s"}}
+	j.live = []coordinator.Status{{Move: live, Lag: 7, Copied: 10, Chunks: 40, Copying: 20 * time.Second, Throttle: "at most 3.0 MB/s", Stalled: "a lock"}}
 	const (
-		first  = "1 move s2 s1 cleaned -   1 25.0000 100 12 3.4    45 1     root 2026-03-04 08:00:00 UTC 2026-03-04 08:01:00 UTC"
-		second = "2 split s1 s2 copying copy   1 37.5000 23 100 50.0 2.5 7 1m0s  1 at most 3.0 MB/s    root 2026-03-04 08:00:00 UTC 2026-03-04 08:01:00 UTC"
-		third  = "3 move s1 s2 streaming blockers yes yes 1 50.0000  0 0.0     1  stuck pid 1; pid 2 no root 2026-03-04 08:00:00 UTC 2026-03-04 08:01:00 UTC"
+		first  = "1 move s2 s1 cleaned -   1 25.0000 100 12 3.4    45 1     root 2026-03-04 08:00:00 UTC 2026-03-04 08:01:00 UTC "
+		second = "2 split s1 s2 copying copy   1 37.5000 23 100 50.0 2.5 7 1m0s  1 at most 3.0 MB/s    root 2026-03-04 08:00:00 UTC 2026-03-04 08:01:00 UTC a lock"
+		third  = "3 move s1 s2 streaming blockers yes yes 1 50.0000  0 0.0     1  stuck pid 1; pid 2 no root 2026-03-04 08:00:00 UTC 2026-03-04 08:01:00 UTC "
 	)
 	if got := run(t, conn, "SHOW MOVES"); got != second+", "+third {
 		t.Errorf("SHOW MOVES =\n     %q\nwant %q", got, second+", "+third)
@@ -329,7 +329,7 @@ func TestShowMoves(t *testing.T) {
 func TestMoveAlarm(t *testing.T) {
 	var live []coordinator.Status
 	registry := prometheus.NewRegistry()
-	AddMoves(registry, func() []coordinator.Status { return live })
+	AddMoves(registry, func() []coordinator.Status { return live }, func() int64 { return 0 })
 	url, _ := httpServer(t, HTTPConfig{Metrics: registry})
 	for _, test := range []struct {
 		move rebalance.Move

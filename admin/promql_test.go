@@ -32,7 +32,7 @@ var (
 	promDuration = regexp.MustCompile(`^\[\d+[smhd]\]$`)
 	// promFunctions has the types of the arguments, and then that of the result.
 	promFunctions = map[string]string{
-		"rate": "range vector", "increase": "range vector", "max_over_time": "range vector", "time": "scalar", "vector": "scalar vector",
+		"rate": "range vector", "increase": "range vector", "avg_over_time": "range vector", "max_over_time": "range vector", "time": "scalar", "vector": "scalar vector",
 		"histogram_quantile": "scalar vector vector", "topk": "scalar vector vector",
 	}
 )

@@ -133,6 +133,14 @@ groups:
           summary: "A move needs an operator ({{ $labels.reason }})"
           description: "Look at shardctl moves. See docs/reference/metrics.md."
 
+      - alert: ShardproxyMoveStalled
+        expr: max by (job) (avg_over_time(shardproxy_moves_stalled[2m])) > 0.5
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A move makes no progress"
+          description: "shardctl moves says why, in the column STALLED."
+
       - alert: ShardproxyReferenceTableWritten
         expr: max by (job, table) (shardproxy_table_alarm{reason="written"}) > 0
         for: 15m

@@ -128,7 +128,9 @@ func (v *view) moveSection(t Table) section {
 		ID: "moves", Title: "Moves", Empty: "No key range is moving.",
 		Heads: []string{"Move", "From", "To", "Phase", "Progress", "Rows#", "MB/s#", "Lag bytes#", "Time left"},
 	}
-	trouble := func(r record) string { return cmp.Or(r.text("alarm"), r.text("error"), r.text("blockers")) }
+	trouble := func(r record) string {
+		return cmp.Or(r.text("stalled"), r.text("alarm"), r.text("error"), r.text("blockers"))
+	}
 	urgency := func(r record) float64 {
 		if trouble(r) != "" {
 			return troubled

@@ -32,6 +32,7 @@ func (o *options) movesCommand() *cobra.Command {
 		Use: "moves", Short: "Key ranges on their way from one shard to another", Args: subcommandNeeded,
 		Long: `Lists the moves under way, with --all those that have ended too. Rows, MB, speed, lag, ETA and blockers are of this moment where the proxy
 that is asked coordinates the moves; any other proxy knows them as of some two seconds ago. PAUSE_MS is how long clients have waited for the cutovers so far.
+STALLED says why a move makes no progress.
 
 Phases: planned, prepared, copying, streaming; hold to flipped are the cutover; released, verified: both shards are compared; soak: the
 source follows the target, so that the move can be reversed, for ten minutes or until it is told to finish; cleaning, cleaned. Ends of
@@ -115,7 +116,7 @@ func moveID(cmd *cobra.Command, typed string) (int64, error) {
 }
 
 // moveColumns lists the columns for people. --json has all columns.
-var moveColumns = []string{"id", "kind", "source", "target", "phase", "back", "percent", "rows", "mb", "mb_per_s", "lag_bytes", "eta", "pause_ms", "paused", "throttle", "alarm", "blockers", "error"}
+var moveColumns = []string{"id", "kind", "source", "target", "phase", "back", "percent", "rows", "mb", "mb_per_s", "lag_bytes", "eta", "pause_ms", "paused", "throttle", "alarm", "blockers", "error", "stalled"}
 
 func (o *options) moves(cmd *cobra.Command, all, watch bool) error {
 	sql := form.Text(&form.ShowMoves{All: all})

@@ -23,7 +23,7 @@ func (s *service) newDoctor() (*doctor.Doctor, error) {
 			return nil, err
 		}
 		cfg.Catalog = &doctor.Catalog{
-			Load: store.Load, Trouble: s.keeper.Trouble, AutoPlacements: store.AutoPlacements,
+			Load: store.Load, Trouble: s.keeper.Trouble, AutoPlacements: store.AutoPlacements, Stalls: s.coordinator.Stalls,
 			Moves: func(ctx context.Context) ([]topology.MoveRecord, error) { return store.LoadMoves(ctx, false) },
 		}
 	}

@@ -335,7 +335,7 @@ func (s *service) serveClients(ctx context.Context, g *errgroup.Group) {
 			admin.AddGossip(metrics, s.gossip, s.server)
 		}
 		if s.coordinator != nil {
-			admin.AddMoves(metrics, s.coordinator.Own)
+			admin.AddMoves(metrics, s.coordinator.Own, s.coordinator.Stalled)
 			admin.AddAutoPlacement(metrics, s.placer.Counts)
 		}
 		h := admin.NewHTTP(admin.HTTPConfig{

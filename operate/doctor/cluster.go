@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 
 	"shardproxy/internal/timelimit"
 	"shardproxy/topology"
@@ -39,6 +41,21 @@ func (x *examination) lookAtCatalog(ctx context.Context) {
 		x.notes.add(checkCatalog, Warning, "", trouble, "It has answered now: the proxy should notice within some seconds.")
 	}
 	x.readMoves(ctx)
+	x.lookAtStalls(ctx)
+}
+
+// lookAtStalls adds a finding for each move that makes no progress.
+func (x *examination) lookAtStalls(ctx context.Context) {
+	if x.Catalog.Stalls == nil || len(x.moves.open) == 0 {
+		return
+	}
+	stalls, err := x.Catalog.Stalls(ctx)
+	if err != nil {
+		x.notes.add(checkMoves, Warning, "", err.Error(), "Repeat this.")
+	}
+	for _, id := range slices.Sorted(maps.Keys(stalls)) {
+		x.notes.add(checkMoves, Warning, fmt.Sprint("move ", id), "stalled: "+stalls[id], "A move goes on by itself once the cause has gone: shardctl moves --watch.")
+	}
 }
 
 // readMoves adds the moves that are under way now to the earlier ones.

@@ -60,6 +60,8 @@ type Catalog struct {
 	Trouble func() string // returns why the map may be out of date, "" if nothing is known to be wrong
 	// Moves returns the moves under way.
 	Moves func(ctx context.Context) ([]topology.MoveRecord, error)
+	// Stalls returns why moves make no progress, by their numbers; nil: unknown.
+	Stalls func(ctx context.Context) (map[int64]string, error)
 	// AutoPlacements returns the journal of the placements that coordinators change by themselves; nil: it is not looked at.
 	AutoPlacements func(ctx context.Context) ([]catalog.AutoPlacement, error)
 }

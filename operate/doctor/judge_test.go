@@ -308,3 +308,21 @@ func TestReport(t *testing.T) {
 		t.Errorf("told() = %v, want one finding with 5 subjects and 7 more", told)
 	}
 }
+
+func TestStalledMoves(t *testing.T) {
+	x, _ := ward(t, 2)
+	x.Catalog = &Catalog{
+		Load:    func(context.Context) (*topology.Snapshot, error) { return x.snap, nil },
+		Trouble: func() string { return "" },
+		Moves: func(context.Context) ([]topology.MoveRecord, error) {
+			return []topology.MoveRecord{{ID: 7}, {ID: 8}}, nil
+		},
+		Stalls: func(context.Context) (map[int64]string, error) {
+			return map[int64]string{7: "a lock", 8: "a lock"}, nil
+		},
+	}
+	x.lookAtCatalog(t.Context())
+	if got, want := x.lines(), "moves warning [move 7, move 8] stalled: a lock"; !strings.HasSuffix(got, want) {
+		t.Errorf("findings = %s, want %s", got, want)
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -52,8 +53,9 @@ type CopyLimits struct {
 //
 //	Run ── lease ──► lead ── journal, orders ──► runner of each move: Step, and its effects
 type Coordinator struct {
-	cfg  Config
-	pace pace
+	cfg     Config
+	pace    pace
+	stalled atomic.Int64 // see Stalled
 
 	ended chan struct{} // has an element if a runner has ended since the last look at the journal
 
@@ -72,6 +74,9 @@ func New(cfg Config) *Coordinator {
 
 // Run takes the lease whenever it is free, and acts on it, until ctx ends.
 func (c *Coordinator) Run(ctx context.Context) error {
+	var counting sync.WaitGroup
+	defer counting.Wait()
+	counting.Go(func() { c.countStalls(ctx) })
 	for ctx.Err() == nil {
 		asked, lasts := time.Now(), c.pace.leaseTime()
 		lease, err := c.cfg.Catalog.TakeLease(ctx, c.cfg.Name, lasts)
@@ -79,6 +84,7 @@ func (c *Coordinator) Run(ctx context.Context) error {
 		if err == nil {
 			c.cfg.Log.Info("this proxy coordinates moves", "token", lease.Token)
 			err = c.lead(ctx, lease, asked.Add(lasts))
+			c.pace.noteLoss()
 			c.cfg.Log.Info("this proxy no longer coordinates moves", "reason", err)
 		}
 		var held catalog.ErrLeaseHeld
@@ -96,7 +102,7 @@ func (c *Coordinator) lead(ctx context.Context, lease catalog.Lease, ends time.T
 	g, leading := errgroup.WithContext(ctx)
 	g.Go(func() error {
 		return c.pace.keepLease(leading, ends, func(ctx context.Context, lasts time.Duration) error {
-			return c.cfg.Catalog.RenewLease(ctx, lease, lasts, c.progress())
+			return c.cfg.Catalog.RenewLease(ctx, lease, lasts, c.progress(lasts))
 		})
 	})
 	g.Go(func() error {

@@ -31,6 +31,27 @@ type pace struct {
 	mu      sync.Mutex    // guards the fields below
 	delay   time.Duration // the longest recent one
 	delayAt time.Time
+	losses  int // of the lease, each within paceMemory of the one before
+	lostAt  time.Time
+}
+
+func (p *pace) noteLoss() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if time.Since(p.lostAt) > paceMemory {
+		p.losses = 0
+	}
+	p.losses, p.lostAt = p.losses+1, time.Now()
+}
+
+// stall returns a reason for Status.Stalled while the lease is lost again and again.
+func (p *pace) stall() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.losses < 2 || time.Since(p.lostAt) > leaseTimeMax {
+		return ""
+	}
+	return fmt.Sprintf("the coordinator has lost its lease %d times in a row: its machine or the catalog is too slow", p.losses)
 }
 
 // noteDelay notes how long a request for the lease took, from the moment when it was due.

@@ -54,31 +54,40 @@ func (w *worker) look(ctx context.Context, m *rebalance.Move, at rebalance.Side)
 func (r *runner) watch(ctx context.Context) {
 	for sleep.For(ctx, watchEvery) == nil {
 		for at := range rebalance.Side(2) {
-			if err := r.worker.glance(ctx, at); err != nil {
-				r.log.Debug("a shard of a move cannot be looked at", "side", at, "error", err)
+			obstacle, err := r.worker.glance(ctx, at)
+			if err != nil {
+				obstacle = "cannot use " + err.Error()
 			}
+			r.obstacles[at].Store(&obstacle)
 		}
 	}
 }
 
-// glance is look by a new connection. An open connection would still lead to the old primary.
-func (w *worker) glance(ctx context.Context, at rebalance.Side) error {
+// glance is look by a new connection. An open connection would still lead to the old primary. glance also returns the result of lockWait. Its errors
+// begin with the shard.
+func (w *worker) glance(ctx context.Context, at rebalance.Side) (string, error) {
 	known := w.status.Load().Move.Primaries[at]
 	snap := w.c.cfg.Keeper.Snapshot()
 	id, ok := snap.ShardByName(w.of.Shard(at))
-	if !ok || known == (rebalance.Primary{}) { // the preflight looks first
-		return nil
+	if !ok {
+		return "", nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, watchTime)
 	defer cancel()
 	s, err := w.newSide(w.of.Shard(at), snap.Shards[id].Nodes[0])
 	if err != nil {
-		return err
+		return "", err
+	}
+	if err := s.open(ctx); err != nil {
+		return "", err
 	}
 	defer s.close()
 	found, err := s.primary(ctx)
-	if err == nil && found != known {
+	if err != nil {
+		return "", err
+	}
+	if found != known && known != (rebalance.Primary{}) { // the preflight looks first
 		w.send(ctx, rebalance.Looked{Side: at, Primary: found})
 	}
-	return err
+	return w.lockWait(ctx, s), nil
 }

@@ -24,15 +24,18 @@ type moveProgress struct {
 	Chunks   int64            `json:"chunks"`
 	Copying  time.Duration    `json:"copying"` // nanoseconds
 	Throttle string           `json:"throttle,omitempty"`
+	Stalled  string           `json:"stalled,omitempty"`
+	Lease    time.Duration    `json:"lease,omitempty"` // the length of the renewal, which gives the age of the report
 }
 
 // progress returns the moveProgress of all moves that this proxy carries out, as JSON.
-func (c *Coordinator) progress() []byte {
+func (c *Coordinator) progress(lease time.Duration) []byte {
 	list := []moveProgress{}
 	for _, st := range c.Own() {
 		list = append(list, moveProgress{
 			ID: st.Move.ID, Rev: st.Move.Rev, Task: st.Move.Task, Error: st.Move.Error, Blockers: st.Move.Blockers, Alarmed: st.Move.Alarmed,
 			Rows: st.Move.Rows, Bytes: st.Move.Bytes, Lag: st.Lag, Copied: st.Copied, Chunks: st.Chunks, Copying: st.Copying, Throttle: st.Throttle,
+			Stalled: st.Stalled, Lease: lease,
 		})
 	}
 	text, _ := json.Marshal(list) // numbers and strings can always be written
@@ -45,19 +48,26 @@ func (c *Coordinator) Status(ctx context.Context) ([]Status, error) {
 	if own := c.Own(); len(own) > 0 {
 		return own, nil
 	}
-	text, err := c.cfg.Catalog.Progress(ctx)
-	if err != nil || text == nil {
+	stored, err := c.cfg.Catalog.Progress(ctx)
+	if err != nil {
 		return nil, err
 	}
 	var told []moveProgress
-	if err := json.Unmarshal(text, &told); err != nil {
+	if err := json.Unmarshal(stored.Report, &told); err != nil && stored.Report != nil {
 		return nil, fmt.Errorf("what the coordinator of moves tells of them: %w", err)
+	}
+	if len(told) == 0 && stored.Open {
+		return c.unattended(ctx, stored)
 	}
 	list := make([]Status, len(told))
 	for i, p := range told {
 		list[i] = Status{
 			Move: rebalance.Move{ID: p.ID, Rev: p.Rev, Task: p.Task, Error: p.Error, Blockers: p.Blockers, Alarmed: p.Alarmed, Rows: p.Rows, Bytes: p.Bytes},
-			Told: true, Lag: p.Lag, Copied: p.Copied, Chunks: p.Chunks, Copying: p.Copying, Throttle: p.Throttle,
+			Told: true, Lag: p.Lag, Copied: p.Copied, Chunks: p.Chunks, Copying: p.Copying, Throttle: p.Throttle, Stalled: p.Stalled,
+		}
+		if age := p.Lease - stored.Left; age > leaseTime {
+			list[i].Stalled = fmt.Sprintf("the coordinator, proxy %s, has been silent for %v; another proxy can take over in %v",
+				stored.Holder, age.Round(time.Second), stored.Left.Round(time.Second))
 		}
 	}
 	return list, nil

@@ -36,14 +36,14 @@ func TestStatusOfAnother(t *testing.T) {
 	reason := "a replica lags"
 	r.worker.lagging.Store(&reason)
 	leader.runners[3] = r
-	if err := c.catalog.RenewLease(t.Context(), lease, leaseTime, leader.progress()); err != nil {
+	if err := c.catalog.RenewLease(t.Context(), lease, time.Hour, leader.progress(leaseTime)); err != nil {
 		t.Fatal(err)
 	}
 	if got := status(leader); len(got) != 1 || got[0].Move.Source != "s1" {
 		t.Errorf("the leader: %+v", got)
 	}
 	got := status(other)
-	want := []Status{{Move: rebalance.Move{ID: 3, Rev: 5, Task: rebalance.TaskCopy, Error: "it waits", Blockers: []string{"pid 1"}, Alarmed: true, Rows: 100, Bytes: 2000}, Told: true, Lag: -1, Copied: 1, Chunks: 4, Throttle: reason}}
+	want := []Status{{Move: rebalance.Move{ID: 3, Rev: 5, Task: rebalance.TaskCopy, Error: "it waits", Blockers: []string{"pid 1"}, Alarmed: true, Rows: 100, Bytes: 2000}, Told: true, Lag: -1, Copied: 1, Chunks: 4, Throttle: reason, Stalled: "waits for pid 1"}}
 	if len(got) == 1 && got[0].Copying > 0 {
 		want[0].Copying = got[0].Copying
 	}

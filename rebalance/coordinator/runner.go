@@ -29,8 +29,10 @@ type runner struct {
 	flow    *flow
 	answers []answer // answers to orders that are not in the catalog yet
 	clock   stopwatch
+	restart string // why the copy last began anew
 
 	streaming atomic.Pointer[mover.Stream]
+	obstacles [2]atomic.Pointer[string] // what watch has last found on each side
 }
 
 // assignment has what the runner, its tasks and its streams share. Its fields are set once.
@@ -89,6 +91,8 @@ type Status struct {
 	Copying time.Duration // since the copy began; 0: none runs
 	// Throttle says what slows the copy down or keeps it waiting, "" if nothing does.
 	Throttle string
+	// Stalled says why the move makes no progress, "" if no reason is known. A pause that an operator has ordered is no stall.
+	Stalled string
 }
 
 // work is one effect that is being carried out.
@@ -186,6 +190,9 @@ func (r *runner) become(ctx context.Context, m rebalance.Move, effects []rebalan
 		r.log.Info("cutover", append([]any{"flips", m.Flips, "reason", m.Error, "pause", m.Pause.Round(10 * time.Microsecond)}, r.clock.parts...)...)
 		r.c.cfg.Catalog.Cool()
 	}
+	if m.Attempt > r.m.Attempt {
+		r.restart = m.Error
+	}
 	r.m = m
 	if m.Stage != stage {
 		r.stopFlow()
@@ -246,6 +253,7 @@ func (r *runner) journal(ctx context.Context) error {
 			return err
 		}
 		r.log.Warn("the journal of moves cannot be written", "error", err)
+		r.status.Store(&Status{Move: r.status.Load().Move, Stalled: "the journal cannot be written: " + err.Error()})
 		if err := sleep.For(ctx, rebalance.RetryPause); err != nil {
 			return err
 		}
@@ -253,7 +261,7 @@ func (r *runner) journal(ctx context.Context) error {
 }
 
 func (r *runner) publish() {
-	r.status.Store(&Status{Move: r.m})
+	r.status.Store(&Status{Move: r.m, Stalled: r.retrying()})
 }
 
 // now returns the present status of the move.
@@ -275,6 +283,7 @@ func (r *runner) now() Status {
 	if stream := r.streaming.Load(); stream != nil {
 		st.Lag = stream.Status().Lag
 	}
+	st.Stalled = r.stall(&st)
 	return st
 }
 

@@ -14,6 +14,9 @@ import (
 	"shardproxy/wire/wal"
 )
 
+// sideApplication is the application_name of a side.
+const sideApplication = "shardproxy move"
+
 // side is one shard of a move, with a connection for its fence. The connection is opened before clients wait.
 type side struct {
 	name   string
@@ -27,7 +30,7 @@ func (a *assignment) newSide(shard string, node topology.Node) (*side, error) {
 	if err != nil {
 		return nil, fmt.Errorf("shard %s: %w", shard, err)
 	}
-	config.RuntimeParams["application_name"] = "shardproxy move"
+	config.RuntimeParams["application_name"] = sideApplication
 	inspect.WithoutTimeouts(&config.Config)
 	return &side{name: shard, config: config}, nil
 }

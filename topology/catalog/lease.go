@@ -63,15 +63,21 @@ func (c *Catalog) RenewLease(ctx context.Context, l Lease, lasts time.Duration, 
 	return c.setLease(ctx, "renewing the coordinator's lease", l, lasts, progress)
 }
 
-// Progress returns what the coordinator has stored by RenewLease. It returns nil if there is no coordinator, or if it has stored nothing.
-func (c *Catalog) Progress(ctx context.Context) ([]byte, error) {
-	return transactFor(ctx, c, readOnly, "reading the progress of moves", func(tx pgx.Tx) (progress []byte, err error) {
-		const query = "SELECT progress::text FROM shardproxy.coordinator WHERE expires_at > clock_timestamp()"
-		err = tx.QueryRow(ctx, query).Scan(&progress)
-		if errors.Is(err, pgx.ErrNoRows) {
-			return nil, nil
-		}
-		return progress, err
+// Progress is what the catalog knows of the coordinator's work.
+type Progress struct {
+	Holder string        // of the last lease
+	Left   time.Duration // of the lease; 0: there is no coordinator
+	Report []byte        // as stored by RenewLease; nil if there is no coordinator, or if it has stored nothing
+	Open   bool          // the journal has moves under way
+}
+
+// Progress returns the present Progress.
+func (c *Catalog) Progress(ctx context.Context) (Progress, error) {
+	return transactFor(ctx, c, readOnly, "reading the progress of moves", func(tx pgx.Tx) (p Progress, err error) {
+		const query = `SELECT holder, greatest(expires_at, now()) - now(), CASE WHEN expires_at > now() THEN progress::text END,
+			EXISTS (SELECT FROM shardproxy.moves WHERE NOT done) FROM shardproxy.coordinator`
+		err = tx.QueryRow(ctx, query).Scan(&p.Holder, &p.Left, &p.Report, &p.Open)
+		return p, err
 	})
 }
 
