@@ -385,3 +385,15 @@ func TestStartable(t *testing.T) {
 		t.Errorf("%v", ids)
 	}
 }
+
+func TestSoakingMovesAreBounded(t *testing.T) {
+	moves := slices.Repeat([]Move{{State: Soak, Token: 1}}, begunMax-1)
+	moves = append(moves, Move{ID: 1, State: Planned, Source: "a", Target: "b"}, Move{ID: 2, State: Planned, Source: "c", Target: "d"})
+	if got := Startable(moves, LimitsDefault); !slices.Equal(got, []MoveID{1}) {
+		t.Errorf("Startable with room for one move = %v, want [1]", got)
+	}
+	moves = append(moves, moves[0], Move{ID: 3, State: Planned, Kind: KindIsolate})
+	if got := Startable(moves, LimitsDefault); !slices.Equal(got, []MoveID{3}) {
+		t.Errorf("Startable without room = %v, want only the hot key, [3]", got)
+	}
+}

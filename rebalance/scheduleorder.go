@@ -14,6 +14,10 @@ type Limits struct {
 // LimitsDefault leaves most of a shard to its clients.
 var LimitsDefault = Limits{PerShard: 2, PerCluster: 8}
 
+// begunMax bounds the moves that work or soak. A move that soaks is no load, but it keeps about four
+// connections and a replication slot.
+const begunMax = 32
+
 // Works reports whether the move is a load for its shards now: it copies, follows, compares or deletes rows. A move
 // that soaks or waits for an operator is not.
 func (s State) Works() bool {
@@ -27,7 +31,7 @@ func (m *Move) Begun() bool { return m.Token != 0 }
 // first, then the order of the requests counts. Cutovers run one by one in any case: see Grant.
 func Startable(moves []Move, l Limits) (ids []MoveID) {
 	busy := map[string]int{}
-	count := 0
+	count, resting := 0, 0
 	take := func(m *Move) {
 		busy[m.Source]++
 		busy[m.Target]++
@@ -43,11 +47,14 @@ func Startable(moves []Move, l Limits) (ids []MoveID) {
 			}
 		case m.State.Works():
 			take(m)
+		case m.State == Soak:
+			resting++
 		}
 	}
 	slices.SortStableFunc(waiting, func(a, b *Move) int { return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.ID, b.ID)) })
 	for _, m := range waiting {
-		if count >= l.PerCluster || busy[m.Source] >= l.PerShard || busy[m.Target] >= l.PerShard {
+		full := count+resting >= begunMax && m.Kind != KindIsolate // a hot key must not wait for the end of a soak
+		if count >= l.PerCluster || full || busy[m.Source] >= l.PerShard || busy[m.Target] >= l.PerShard {
 			continue
 		}
 		take(m)
