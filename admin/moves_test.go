@@ -9,13 +9,17 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"shardproxy/internal/progress"
+	"shardproxy/internal/sleep"
 	"shardproxy/rebalance"
 	"shardproxy/rebalance/coordinator"
 	"shardproxy/rebalance/mover"
+	"shardproxy/rebalance/weigh"
 	"shardproxy/topology"
 	"shardproxy/topology/catalog"
 	"shardproxy/topology/inspect"
@@ -425,4 +429,38 @@ func TestVerify(t *testing.T) {
 	if len(asked) != 5 || !strings.Contains(asked[0], "'{-4611686018427387904,0}'") {
 		t.Errorf("VERIFY sent the queries %q, want 5, the first with the key range", asked)
 	}
+}
+
+// slowShards is a Mover whose shards take five minutes each, and have no rows.
+type slowShards struct{ Mover }
+
+func (slowShards) OnNode(ctx context.Context, _ topology.Node, _ func(inspect.Query) error) error {
+	if _, ok := ctx.Deadline(); !ok {
+		return errors.New("the shard has no deadline")
+	}
+	return sleep.For(ctx, 5*time.Minute)
+}
+
+func TestPassesOverManySlowShards(t *testing.T) {
+	content := topology.Content{Cluster: "c", Epoch: 1, Ranges: topology.EqualRanges(1024)}
+	for i := range content.Ranges {
+		name := fmt.Sprint("s", i)
+		content.Shards = append(content.Shards, topology.Shard{Name: name, Nodes: []topology.Node{{Host: "h", Port: 5432, Database: name}}})
+	}
+	snap, err := topology.New(content)
+	if err != nil {
+		t.Fatal(err)
+	}
+	snap = snap.WithSchema(&topology.Schema{})
+	synctest.Test(t, func(t *testing.T) {
+		var last string
+		ctx := progress.With(t.Context(), func(line string) { last = line })
+		shards, _, _ := where{}.find(snap)
+		if _, err := verify(ctx, slowShards{}, snap, shards, nil); err != nil || last != "verifying shards: 1021 of 1024" {
+			t.Errorf("verify = %v after %q, want success after a line for the last 4 shards", err, last)
+		}
+		if _, err := weigh.Ring(ctx, snap, slowShards{}.OnNode); err != nil || last != "weighing shards: 1017 of 1024" {
+			t.Errorf("Ring = %v after %q, want success after a line for the last 8 shards", err, last)
+		}
+	})
 }

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shardproxy/admin/form"
+	"shardproxy/internal/progress"
 	"shardproxy/internal/timelimit"
 	"shardproxy/rebalance"
 	"shardproxy/topology"
@@ -20,7 +21,7 @@ import (
 )
 
 const (
-	// verifyTimeout bounds VERIFY, which reads whole tables.
+	// verifyTimeout bounds VERIFY on one shard, whose whole tables it reads.
 	verifyTimeout = 6 * time.Hour
 	// verifyParallel is how many shards are read at the same time.
 	verifyParallel = 4
@@ -79,8 +80,6 @@ func (s *session) verify(ctx context.Context, at where) (rows [][]any, refused *
 			WithHint("DOCTOR DEEP counts misplaced rows too.")
 	}
 	err := s.patiently(ctx, func(ctx context.Context) (err error) {
-		ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
-		defer cancel()
 		for range verifyTries {
 			snap := s.console.src.Snapshot()
 			shards, within, unknown := at.find(snap)
@@ -104,14 +103,21 @@ func (s *session) verify(ctx context.Context, at where) (rows [][]any, refused *
 func verify(ctx context.Context, m Mover, snap *topology.Snapshot, shards []topology.ShardID, within []topology.KeyRange) (rows [][]any, err error) {
 	tables := keyed(snap.Schema)
 	found := make([][]counted, len(shards))
+	owned := make([][]topology.KeyRange, len(snap.Shards))
+	for _, r := range snap.Ranges() {
+		owned[r.Shard] = append(owned[r.Shard], r)
+	}
 	g, ctx := errgroup.WithContext(ctx)
+	done := progress.Count(ctx, "verifying shards", len(shards))
 	g.SetLimit(verifyParallel)
 	for i, id := range shards {
 		g.Go(func() error {
-			owned, foreign := rangesOf(snap, id)
+			defer done()
+			ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
+			defer cancel()
 			err := m.OnNode(ctx, snap.Shards[id].Nodes[0], func(query inspect.Query) error {
 				for _, t := range tables {
-					c, err := count(ctx, query, snap.Schema, t, owned, foreign, within)
+					c, err := count(ctx, query, snap.Schema, t, owned[id], snap.Foreign(id), within)
 					if err != nil {
 						return fmt.Errorf("table %v: %w", t, err)
 					}
@@ -163,16 +169,6 @@ func (at where) find(snap *topology.Snapshot) (shards []topology.ShardID, within
 func keyed(schema *topology.Schema) []*topology.Table {
 	tables := slices.SortedFunc(maps.Values(schema.Tables), func(a, b *topology.Table) int { return a.TableName.Compare(b.TableName) })
 	return slices.DeleteFunc(tables, func(t *topology.Table) bool { return !t.HashedRoot() })
-}
-
-// rangesOf returns the ranges that a shard owns, and those that it may have rows of because of a move.
-func rangesOf(snap *topology.Snapshot, id topology.ShardID) (owned, foreign []topology.KeyRange) {
-	for _, r := range snap.Ranges() {
-		if r.Shard == id {
-			owned = append(owned, r)
-		}
-	}
-	return owned, snap.Foreign(id)
 }
 
 // count counts the rows of one table.

@@ -18,8 +18,10 @@ import (
 )
 
 const (
-	// scheduleTimeout bounds a command that weighs shards, or that examines them before a move.
+	// scheduleTimeout bounds the planning, without the weighing of shards, and the examination of one move.
 	scheduleTimeout = 10 * time.Minute
+	// addMoveTime is the time for each move that is added to the journal. A large cluster gets thousands at once.
+	addMoveTime     = 20 * time.Millisecond
 	scheduleColumns = "epoch# change move# kind source target ranges# share"
 )
 
@@ -69,8 +71,6 @@ func readSchedule(value func() form.Command, run func(*session, context.Context,
 		r := requestOf(c)
 		return func(ctx context.Context, s *session) (rows [][]any, err *wire.Error) {
 			failed := s.patiently(ctx, func(ctx context.Context) error {
-				ctx, cancel := context.WithTimeout(ctx, scheduleTimeout)
-				defer cancel()
 				rows, err = run(s, ctx, r)
 				return ctx.Err()
 			})
@@ -103,6 +103,8 @@ func (s *session) planFor(ctx context.Context, r request) (p planned, refused *w
 		}
 		planner.Snapshot = s.console.src.Snapshot() // the map may have changed while the shards were weighed
 	}
+	ctx, cancel := context.WithTimeout(ctx, scheduleTimeout)
+	defer cancel()
 	epoch, err := m.Epoch(ctx)
 	switch {
 	case err != nil:
@@ -207,7 +209,7 @@ func (s *session) addMoves(ctx context.Context, p *planned) (rows [][]any, refus
 			return nil, wire.Errorf(wire.CodeInternalError, "%v", err)
 		}
 	}
-	adding, cancel := context.WithTimeout(ctx, timelimit.Of(journalTimeout))
+	adding, cancel := context.WithTimeout(ctx, timelimit.Of(journalTimeout+time.Duration(len(records))*addMoveTime))
 	defer cancel()
 	err := s.console.cfg.Mover.AddMoves(adding, records)
 	switch {

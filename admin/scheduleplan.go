@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"shardproxy/internal/progress"
 	"shardproxy/rebalance"
 	"shardproxy/rebalance/mover"
 	"shardproxy/wire"
@@ -64,8 +65,12 @@ func (s *session) preflights(ctx context.Context, moves []rebalance.Move) []look
 	found := make([]look, len(moves))
 	var g errgroup.Group
 	g.SetLimit(preflightParallel)
+	done := progress.Count(ctx, "examining moves", min(len(moves), preflightsMax))
 	for i := range moves[:min(len(moves), preflightsMax)] {
 		g.Go(func() error {
+			defer done()
+			ctx, cancel := context.WithTimeout(ctx, scheduleTimeout)
+			defer cancel()
 			found[i].report, found[i].err = s.console.cfg.Mover.Preflight(ctx, moves[i])
 			return nil
 		})

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"shardproxy/internal/progress"
 	"shardproxy/wire"
 )
 
@@ -15,7 +16,7 @@ var (
 )
 
 // patiently runs f, which may take long. The context of f ends when the client cancels or leaves, or when the console
-// closes.
+// closes. The client gets the progress of passes over many shards as notices.
 func (s *session) patiently(ctx context.Context, f func(ctx context.Context) error) error {
 	within, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -32,7 +33,7 @@ func (s *session) patiently(ctx context.Context, f func(ctx context.Context) err
 			}
 		}
 	}()
-	err := f(within)
+	err := f(progress.With(within, s.notify))
 	if cause := context.Cause(within); cause != nil && err != nil {
 		err = cause
 	}

@@ -33,8 +33,9 @@ func (t *table) only(columns []string) *table {
 // where returns the rows whose column has one of these values.
 func (t *table) where(column string, values []string) table {
 	some := table{columns: t.columns, numbers: t.numbers}
+	values = slices.Sorted(slices.Values(values))
 	for i := range t.rows {
-		if slices.Contains(values, t.value(i, column)) {
+		if _, found := slices.BinarySearch(values, t.value(i, column)); found {
 			some.rows = append(some.rows, t.rows[i])
 		}
 	}
@@ -92,31 +93,39 @@ func planText(w io.Writer, t *table) error {
 	return nil
 }
 
-// bar shows the progress of moves on a terminal.
-type bar struct{ *progressbar.ProgressBar }
+// bar shows the progress of moves on a terminal, or as lines in a pipe.
+type bar struct {
+	*progressbar.ProgressBar // nil in a pipe
+	out                      io.Writer
+	line, stall              string // as last written
+}
 
 const barSteps = 100 // in percent
 
 func newBar(w io.Writer) *bar {
 	if !isTerminal(w) {
-		return &bar{}
+		return &bar{out: w}
 	}
-	return &bar{progressbar.NewOptions(barSteps, progressbar.OptionSetWriter(w), progressbar.OptionSetWidth(30),
+	return &bar{out: w, ProgressBar: progressbar.NewOptions(barSteps, progressbar.OptionSetWriter(w), progressbar.OptionSetWidth(30),
 		progressbar.OptionSetPredictTime(false), progressbar.OptionClearOnFinish())}
 }
 
-// show sets the bar to the mean progress of the moves, and describes the first one that is not done.
+// show sets the bar to the mean progress of the moves, and describes the first one that is not done. It writes a line for
+// the first move that is stalled.
 func (b *bar) show(t *table) {
-	if b.ProgressBar == nil || len(t.rows) == 0 {
+	if len(t.rows) == 0 {
 		return
 	}
-	sum, text := 0, ""
+	sum, done, text, stall := 0, 0, "", ""
 	for i := range t.rows {
 		percent, err := strconv.Atoi(t.value(i, "percent"))
 		if err != nil { // the move goes back, or was given up
 			percent = barSteps
 		}
-		sum += percent
+		sum, done = sum+percent, done+percent/barSteps
+		if why := t.value(i, "stalled"); why != "" && stall == "" {
+			stall = fmt.Sprintf("move %s is stalled: %s", t.value(i, "id"), why)
+		}
 		if percent < barSteps && text == "" {
 			text = fmt.Sprintf("move %s %s", t.value(i, "id"), t.value(i, "phase"))
 			if eta := t.value(i, "eta"); eta != "" {
@@ -124,8 +133,26 @@ func (b *bar) show(t *table) {
 			}
 		}
 	}
+	b.writeChanged(&b.stall, stall)
+	if b.ProgressBar == nil {
+		if done < len(t.rows) { // the result follows, which may be a failure
+			b.writeChanged(&b.line, fmt.Sprintf("%d %%, %d of %s", sum/len(t.rows), done, plural(len(t.rows), "move")))
+		}
+		return
+	}
 	b.Describe(text)
 	_ = b.Set(sum / len(t.rows)) // an error means that the terminal has gone
+}
+
+// writeChanged writes a line, unless it is empty or equal to the last one of its kind.
+func (b *bar) writeChanged(last *string, line string) {
+	if line != *last && line != "" {
+		if b.ProgressBar != nil {
+			_ = b.Clear()
+		}
+		fmt.Fprintln(b.out, "shardctl:", line)
+	}
+	*last = line
 }
 
 func (b *bar) close() {

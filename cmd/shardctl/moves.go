@@ -20,7 +20,7 @@ import (
 
 const (
 	watchEvery    = time.Second
-	verifyTimeout = 7 * time.Hour // longer than the console lets the command work; so is planTimeout
+	verifyTimeout = 7 * time.Hour // longer than the console works on one shard; so is planTimeout
 	planTimeout   = 12 * time.Minute
 )
 

@@ -1,10 +1,14 @@
 package main
 
 import (
+	"bytes"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"shardproxy/admin/admintest"
 )
@@ -42,15 +46,16 @@ load       s2: 50.00 % now, 75.00 % afterwards
 	run("abort 1", "move 1: abort followed\n", "", 0)
 	run("abort 1", "", "shardctl: move 1 has ended: it is aborted (SQLSTATE 55000). SHOW MOVES lists those that go on.\n", 1)
 	run("finish 9", "", "shardctl: there is no move 9 (SQLSTATE 42704). SHOW MOVES ALL lists them.\n", 1)
+	const waited = "shardctl: 0 %, 0 of 1 move\nshardctl: 3 %, 0 of 1 move\n"
 	run("split 0x4000000000000000 --into 3 --to s1 --wait", `move 2: split, 1 range, 33.3333 % of the ring, from s2 to s1
 ID  KIND   SOURCE  TARGET  PHASE  BACK  PAUSED  PERCENT  ROWS  MB   MB_PER_S  LAG_BYTES  ETA  PAUSE_MS  THROTTLE  ALARM  BLOCKERS  ERROR  STALLED
 2   split  s2      s1      soak   -     -       100      0     0.0  -         -          -    -         -         -      -         -      -
-`, "", 0)
+`, waited, 0)
 	run("verify --move 2", "id        2\nphase     soak\nverified  yes\ndetail    both shards had the same rows of the ranges\n", "", 0)
 	run("move --table users --key 42 --to s2 --wait --finish", `move 3: move, 1 range, 25.0000 % of the ring, from s1 to s2
 ID  KIND  SOURCE  TARGET  PHASE    BACK  PAUSED  PERCENT  ROWS  MB   MB_PER_S  LAG_BYTES  ETA  PAUSE_MS  THROTTLE  ALARM  BLOCKERS  ERROR  STALLED
 3   move  s1      s2      cleaned  -     -       100      0     0.0  -         -          -    -         -         -      -         -      -
-`, "", 0)
+`, waited, 0)
 	run("merge 0x4000000000000000", "move 4: merge, 1 range, 25.0000 % of the ring, from s1 to s2\n", "", 0)
 	run("isolate --table users --key 42 --to s1", "epoch 8: split at e63218bcfb84b17f; split at e63218bcfb84b180\n", "", 0)
 	run("isolate --table users --key 43 --to s9", "", "shardctl: there is no shard \"s9\" (SQLSTATE 55000). SHOW RANGES and SHOW SHARDS tell what there is.\n", 1)
@@ -62,7 +67,7 @@ ID  KIND  SOURCE  TARGET  PHASE    BACK  PAUSED  PERCENT  ROWS  MB   MB_PER_S  L
 	run("move 0x4000000000000000 --to s1 --wait", `move 6: move, 1 range, 50.0000 % of the ring, from s2 to s1
 ID  KIND  SOURCE  TARGET  PHASE    BACK  PAUSED  PERCENT  ROWS  MB   MB_PER_S  LAG_BYTES  ETA  PAUSE_MS  THROTTLE  ALARM  BLOCKERS  ERROR             STALLED
 6   move  s2      s1      aborted  -     -       -        0     0.0  -         -          -    -         -         -      -         the disk is full  -
-`, "shardctl: move 6 was aborted: the disk is full\n", 1)
+`, "shardctl: 0 %, 0 of 1 move\nshardctl: move 6 was aborted: the disk is full\n", 1)
 }
 
 func TestVerifyCommand(t *testing.T) {
@@ -110,4 +115,29 @@ func TestMovesUsage(t *testing.T) {
 			t.Errorf("%s --help = status %d, want 0, an example and the exit status:\n%s", words, status, out)
 		}
 	}
+}
+
+func TestProgressInAPipe(t *testing.T) {
+	var out strings.Builder
+	b := newBar(&out)
+	for _, row := range []string{"2,20,", "2,20,", "2,20,a lock", "2,20,a lock", "2,60,"} {
+		rows := [][][]byte{bytes.Split([]byte("1,100,"), []byte(",")), bytes.Split([]byte(row), []byte(","))}
+		b.show(&table{columns: []string{"id", "percent", "stalled"}, rows: rows})
+	}
+	if want := "shardctl: 60 %, 1 of 2 moves\nshardctl: move 2 is stalled: a lock\nshardctl: 80 %, 1 of 2 moves\n"; out.String() != want {
+		t.Errorf("progress = %q, want %q", &out, want)
+	}
+}
+
+func TestNoticesRenewTheTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cfg, began := &pgconn.Config{OnNotice: func(*pgconn.PgConn, *pgconn.Notice) {}}, time.Now()
+		ctx, cancel := whileHeard(t.Context(), cfg, time.Minute)
+		defer cancel()
+		time.AfterFunc(50*time.Second, func() { cfg.OnNotice(nil, nil) })
+		<-ctx.Done()
+		if got, want := time.Since(began), 110*time.Second; got != want {
+			t.Errorf("the command was ended after %v, want %v", got, want)
+		}
+	})
 }

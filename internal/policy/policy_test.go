@@ -146,6 +146,7 @@ const policy = `
 	NONE                                                                < internal/child
 	NONE                                                                < internal/timelimit
 	NONE                                                                < internal/sleep
+	NONE                                                                < internal/progress
 	NONE                                                                < internal/sqlstate
 	unix                                                                < internal/postgres
 	internal/postgres pgx goleak                                        < internal/pgtest
@@ -184,7 +185,7 @@ const policy = `
 var vocabulary = []string{"wire/wal", "internal/sqlstate"}
 
 // clocks lists the packages that all may import but the pure ones.
-var clocks = []string{"internal/timelimit", "internal/sleep"}
+var clocks = []string{"internal/timelimit", "internal/sleep", "internal/progress"}
 
 // testPolicy lists what every test may import, in addition to what its package may.
 var testPolicy = []string{

@@ -21,8 +21,8 @@ const (
 	parallel    = 16               // shards at the same time: enough for 100,000 in some minutes, and too few to disturb
 	shardTime   = 10 * time.Second // default of Config.ShardTime
 	catalogTime = 10 * time.Second
-	examineTime = 15 * time.Minute // for an examination: enough for 100,000 shards of which many do not answer
-	deepTime    = 6 * time.Hour    // for an examination that reads whole tables
+	gainTime    = time.Minute
+	deepTime    = 6 * time.Hour // for the whole tables of one shard, and for the global indexes
 )
 
 // ErrBusy says that the doctor is at work on another examination.
@@ -101,12 +101,6 @@ func (d *Doctor) Examine(ctx context.Context, care Care) ([]Finding, error) {
 		return nil, ErrBusy
 	}
 	defer d.busy.Store(false)
-	limit := examineTime
-	if care == Deep {
-		limit = deepTime
-	}
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
 	x := &examination{Config: &d.cfg, snap: d.cfg.Snapshot()}
 	x.lookAtCatalog(ctx)
 	x.lookAtPeers()

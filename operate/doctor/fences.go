@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"shardproxy/internal/progress"
 	"shardproxy/shard/fence"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
@@ -11,11 +12,16 @@ import (
 
 // lookAtFences checks the fences of all shards that answer.
 func (x *examination) lookAtFences(ctx context.Context, shards []shardVisit) {
+	done := progress.Count(ctx, "checking fences", len(shards))
 	onShard := func(ctx context.Context, shard topology.ShardID, f func(query inspect.Query) error) error {
-		if !shards[shard].answers() {
-			return errSilent
+		err := errSilent
+		if shards[shard].answers() {
+			err = x.OnNode(ctx, shards[shard].primary.node, f)
 		}
-		return x.OnNode(ctx, shards[shard].primary.node, f)
+		if !errors.Is(err, fence.ErrBusy) { // a busy shard is asked again
+			done()
+		}
+		return err
 	}
 	x.judgeFences(fence.CheckAll(ctx, x.snap, onShard))
 }

@@ -99,6 +99,7 @@ func (n notes) of(check string) (list []Finding) {
 	}
 	at := make(map[said]int)
 	var subjects [][]string
+	seen := make(map[Finding]bool)
 	for _, f := range n {
 		if f.Check != check {
 			continue
@@ -110,7 +111,8 @@ func (n notes) of(check string) (list []Finding) {
 			at[key] = i
 			list, subjects = append(list, f), append(subjects, nil)
 		}
-		if f.Subject != "" && !slices.Contains(subjects[i], f.Subject) {
+		if f.Subject != "" && !seen[f] {
+			seen[f] = true
 			subjects[i] = append(subjects[i], f.Subject)
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"shardproxy/internal/timelimit"
 	"shardproxy/operate/gain"
 	"shardproxy/topology/catalog"
 )
@@ -13,6 +14,8 @@ func (x *examination) judgeGain(ctx context.Context) {
 	if x.Gain == nil {
 		return
 	}
+	ctx, cancel := context.WithTimeout(ctx, timelimit.Of(gainTime))
+	defer cancel()
 	r := x.Gain(ctx)
 	for _, t := range r.Tables {
 		for _, a := range t.Alarms {

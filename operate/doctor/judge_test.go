@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
+	"shardproxy/internal/progress"
 	"shardproxy/rebalance/mover"
 	"shardproxy/shard/fence"
 	"shardproxy/topology"
@@ -325,4 +327,25 @@ func TestStalledMoves(t *testing.T) {
 	if got, want := x.lines(), "moves warning [move 7, move 8] stalled: a lock"; !strings.HasSuffix(got, want) {
 		t.Errorf("findings = %s, want %s", got, want)
 	}
+}
+
+// TestManySilentShards: each shard has its own time limit, so the examination ends with a finding however many shards hang.
+func TestManySilentShards(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		x, _ := ward(t, 2048)
+		var lines []string
+		d := New(Config{
+			Snapshot: func() *topology.Snapshot { return x.snap.WithSchema(&topology.Schema{}) },
+			OnNode: func(ctx context.Context, _ topology.Node, _ func(inspect.Query) error) error {
+				<-ctx.Done()
+				return ctx.Err()
+			},
+		})
+		if _, err := d.Examine(progress.With(t.Context(), func(line string) { lines = append(lines, line) }), Look); err != nil {
+			t.Errorf("Examine = %v, want findings", err)
+		}
+		if want := "examining shards: 17 of 2048"; len(lines) != 2048/16 || lines[1] != want {
+			t.Errorf("progress = %q, want a line for each 16 shards, such as %q", lines, want)
+		}
+	})
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 
+	"shardproxy/internal/timelimit"
 	"shardproxy/rebalance/mover"
 	"shardproxy/topology/inspect"
 )
@@ -117,6 +118,8 @@ func (x *examination) leftover(ctx context.Context, v *shardVisit, l mover.Lefto
 		return what + ": the catalog cannot be asked whether a move needs it", "Repeat this when the catalog is back."
 	}
 	if clean && !busy {
+		ctx, cancel := context.WithTimeout(ctx, timelimit.Of(x.ShardTime))
+		defer cancel()
 		err := x.OnNode(ctx, v.primary.node, func(query inspect.Query) error {
 			_, err := query(ctx, l.Removal())
 			return err

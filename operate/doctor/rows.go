@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"shardproxy/internal/progress"
 	"shardproxy/topology"
 	"shardproxy/topology/fingerprint"
 	"shardproxy/topology/inspect"
@@ -44,13 +45,15 @@ func (x *examination) lookAtRows(ctx context.Context, shards []shardVisit) {
 	found := make([]rowsOf, len(shards))
 	var g errgroup.Group
 	g.SetLimit(deepParallel)
+	done := progress.Count(ctx, "reading the rows of shards", len(shards))
 	for i := range shards {
-		if v := &shards[i]; v.answers() {
-			g.Go(func() error {
+		g.Go(func() error {
+			defer done()
+			if v := &shards[i]; v.answers() {
 				found[i] = x.readRows(ctx, v, tables, bounds[i])
-				return nil
-			})
-		}
+			}
+			return nil
+		})
 	}
 	_ = g.Wait() // the functions return no error
 	x.judgePlacement(shards, found, tables)
@@ -59,6 +62,8 @@ func (x *examination) lookAtRows(ctx context.Context, shards []shardVisit) {
 
 // readRows reads the tables of one shard over one connection.
 func (x *examination) readRows(ctx context.Context, v *shardVisit, tables []*topology.Table, bounds string) rowsOf {
+	ctx, cancel := context.WithTimeout(ctx, deepTime)
+	defer cancel()
 	r := rowsOf{
 		contents: make(map[topology.TableName]contents), misplaced: make(map[topology.TableName]int64), failed: make(map[topology.TableName]error),
 	}
@@ -201,6 +206,8 @@ func (x *examination) judgeReference(ctx context.Context, shards []shardVisit, f
 // compareContents reads a table on two shards again, at almost the same time, because it may have been written to
 // between the first reads.
 func (x *examination) compareContents(ctx context.Context, reference, other *shardVisit, t *topology.Table) {
+	ctx, cancel := context.WithTimeout(ctx, deepTime)
+	defer cancel()
 	var was, is contents
 	for range deepTries {
 		var g errgroup.Group
@@ -235,6 +242,8 @@ func (x *examination) lookAtEntries(ctx context.Context) {
 	if x.Entries == nil {
 		return
 	}
+	ctx, cancel := context.WithTimeout(ctx, deepTime)
+	defer cancel()
 	found, err := x.Entries(ctx)
 	if err != nil {
 		x.notes.add(checkEntries, Warning, "", fmt.Sprintf("the global indexes could not be read: %v", err), "Repeat this when all shards answer.")

@@ -84,7 +84,7 @@ func (x *examination) differences(ctx context.Context, reference *shardVisit, ot
 		return list
 	}
 	var mu sync.Mutex // guards notes
-	each(len(others), func(i int) {
+	each(ctx, "comparing schemas", len(others), func(i int) {
 		is, err := x.readSchema(ctx, others[i])
 		if err == nil {
 			list[i] = fingerprint.Differences(was, is)

@@ -21,8 +21,6 @@ type SchemaDifference struct {
 // all shards with the first one that answers, with whose schema statements are planned. A change that is under way
 // does not count as a difference.
 func (d *Doctor) CompareSchemas(ctx context.Context, names ...string) ([]SchemaDifference, error) {
-	ctx, cancel := context.WithTimeout(ctx, examineTime)
-	defer cancel()
 	x := &examination{Config: &d.cfg, snap: d.cfg.Snapshot()}
 	shards := make([]shardVisit, 0, len(x.snap.Shards))
 	for i := range x.snap.Shards {
@@ -37,7 +35,7 @@ func (d *Doctor) CompareSchemas(ctx context.Context, names ...string) ([]SchemaD
 		}
 		shards = append(shards, shardVisit{Shard: &x.snap.Shards[id]})
 	}
-	each(len(shards), func(i int) {
+	each(ctx, "reading schemas", len(shards), func(i int) {
 		v := &shards[i]
 		v.primary.node = v.Nodes[0]
 		within, cancel := context.WithTimeout(ctx, x.ShardTime)

@@ -17,7 +17,7 @@ const (
 
 // judgePrimaries checks each primary, and that no two shards are the same database.
 func (x *examination) judgePrimaries(shards []shardVisit) {
-	answer := 0
+	answer, reference := 0, first(shards)
 	identities := make(map[string]string) // identity → shard
 	for i := range shards {
 		v := &shards[i]
@@ -37,7 +37,7 @@ func (x *examination) judgePrimaries(shards []shardVisit) {
 				is(Error, err.Error(), "shardctl shard restore "+v.Name+" tells what it lacks, and brings it back.")
 			}
 		}
-		x.judgeServer(shards, v, is)
+		x.judgeServer(shards, reference, v, is)
 		if other, ok := identities[v.primary.identity]; ok {
 			is(Error, fmt.Sprintf("%s is the same database as that of shard %s", v.primary.node.Address(), other),
 				"Two names lead to one server: give each shard a database of its own, before rows are counted twice.")
@@ -52,7 +52,7 @@ func (x *examination) judgePrimaries(shards []shardVisit) {
 }
 
 // judgeServer checks the version, the settings and the clock of a primary.
-func (x *examination) judgeServer(shards []shardVisit, v *shardVisit, is func(status Status, detail, hint string)) {
+func (x *examination) judgeServer(shards []shardVisit, reference, v *shardVisit, is func(status Status, detail, hint string)) {
 	p := &v.primary
 	if p.version < versionMin {
 		is(Error, "PostgreSQL "+versionText(p.version)+" is too old", "PostgreSQL 14 is the oldest that works.")
@@ -61,8 +61,8 @@ func (x *examination) judgeServer(shards []shardVisit, v *shardVisit, is func(st
 		is(Warning, fmt.Sprintf("PostgreSQL %d is newer than this proxy, which knows %d at most", majorOf(p.version), inspect.NewestMajor),
 			"Upgrade shardproxy. It refuses syntax and options that it does not know, but it is not tested with this version.")
 	}
-	if f := first(shards); majorOf(p.version) != majorOf(f.primary.version) {
-		is(Warning, fmt.Sprintf("PostgreSQL %d here, %d on %s", majorOf(p.version), majorOf(f.primary.version), f.Name), "Bring all shards to one major version: answers may differ in details.")
+	if majorOf(p.version) != majorOf(reference.primary.version) {
+		is(Warning, fmt.Sprintf("PostgreSQL %d here, %d on %s", majorOf(p.version), majorOf(reference.primary.version), reference.Name), "Bring all shards to one major version: answers may differ in details.")
 	}
 	if p.preparedMax == 0 && len(shards) > 1 {
 		is(Error, "max_prepared_transactions is 0: no transaction can write on this shard and another one", "Set it to at least the number of connections that may commit at a time, and restart the server.")

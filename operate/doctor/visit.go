@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"shardproxy/internal/progress"
 	"shardproxy/rebalance/mover"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
@@ -44,7 +45,7 @@ type shardVisit struct {
 // visitAll visits all nodes. The result has the order of the map.
 func (x *examination) visitAll(ctx context.Context) []shardVisit {
 	list := make([]shardVisit, len(x.snap.Shards))
-	each(len(list), func(i int) {
+	each(ctx, "examining shards", len(list), func(i int) {
 		v := &list[i]
 		v.Shard = &x.snap.Shards[i]
 		for _, node := range v.Nodes {
@@ -58,13 +59,15 @@ func (x *examination) visitAll(ctx context.Context) []shardVisit {
 	return list
 }
 
-// each calls f for every number below n, at most parallel of them at the same time.
-func each(n int, f func(i int)) {
+// each calls f for every number below n, at most parallel of them at the same time. doing names the pass in lines of progress.
+func each(ctx context.Context, doing string, n int, f func(i int)) {
+	done := progress.Count(ctx, doing, n)
 	var g errgroup.Group
 	g.SetLimit(parallel)
 	for i := range n {
 		g.Go(func() error {
 			f(i)
+			done()
 			return nil
 		})
 	}

@@ -6,9 +6,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"shardproxy/internal/progress"
 	"shardproxy/rebalance"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
@@ -17,6 +19,8 @@ import (
 const (
 	// weighParallel is how many shards are weighed at the same time.
 	weighParallel = 8
+	// weighTime is the time limit for one shard.
+	weighTime = 10 * time.Minute
 	// weighPages is how many pages of a table are read as a sample: some 8 MB, from anywhere in the table.
 	weighPages = 1000
 	// weighCells is the least number of cells into which the ranges of one shard are cut, so that heavy parts of a range can be told from light ones.
@@ -36,11 +40,16 @@ func Ring(ctx context.Context, snap *topology.Snapshot, ask OnNode) (*rebalance.
 	found := make([][]rebalance.Weight, len(snap.Shards))
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(weighParallel)
+	done := progress.Count(ctx, "weighing shards", len(snap.Shards))
 	for i := range snap.Shards {
 		if len(owned[i]) == 0 {
+			done()
 			continue
 		}
 		g.Go(func() error {
+			defer done()
+			ctx, cancel := context.WithTimeout(ctx, weighTime)
+			defer cancel()
 			s := &scale{schema: snap.Schema, tables: weighed(snap.Schema), cells: cellsOf(owned[i]), foreign: snap.Foreign(topology.ShardID(i))}
 			err := ask(ctx, snap.Shards[i].Nodes[0], func(query inspect.Query) error { return s.weigh(ctx, query) })
 			if err != nil {
