@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"shardproxy/changes/slots"
@@ -16,7 +17,7 @@ import (
 )
 
 const (
-	settleTime = 5 * time.Second // for the commits over several shards that are under way when a stream is made
+	settleTime = 5 * time.Second // on each shard, for the commits over several shards that are under way when a stream is made
 	leaderTime = time.Minute     // for a subscription to reach the snapshot of one of its tables; then it tries again
 	pollEvery  = 20 * time.Millisecond
 )
@@ -129,22 +130,25 @@ func (s *session) settle(ctx context.Context) (early, settled []wal.LSN, err err
 	if err := s.markAll(ctx, mark.Probe, early); err != nil {
 		return nil, nil, err
 	}
-	deadline := time.Now().Add(settleTime)
-	for _, l := range s.links {
-		waiting, err := prepared(ctx, ask(s.cluster, &l.shard))
+	var late atomic.Bool
+	err = each(s.links, func(i int) error {
+		query, deadline := ask(s.cluster, &s.links[i].shard), time.Now().Add(settleTime)
+		waiting, err := prepared(ctx, query)
 		for err == nil && len(waiting) > 0 {
-			if time.Now().After(deadline) {
-				return settled, settled, nil
+			if late.Load() || time.Now().After(deadline) {
+				late.Store(true)
+				break
 			}
 			var still []string
 			if err = sleep.For(ctx, pollEvery); err == nil {
-				still, err = prepared(ctx, ask(s.cluster, &l.shard))
+				still, err = prepared(ctx, query)
 			}
 			waiting = slices.DeleteFunc(waiting, func(gid string) bool { return !slices.Contains(still, gid) })
 		}
-		if err != nil {
-			return nil, nil, err
-		}
+		return err
+	})
+	if err != nil || late.Load() {
+		return settled, settled, err
 	}
 	return early, settled, s.markAll(ctx, mark.Probe, settled)
 }

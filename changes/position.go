@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"slices"
+	"strings"
 
 	"shardproxy/changes/slots"
 	"shardproxy/proxy/backend"
@@ -72,13 +73,13 @@ func (v *Server) sumAtBarrier(ctx context.Context, snap *topology.Snapshot) (sum
 		return 0, err
 	}
 	defer l.close()
-	barrier := "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE;"
+	var marks strings.Builder
 	for _, shard := range snap.Shards {
 		if shard.State != topology.ShardJoining {
-			barrier += "/* shardproxy: shard=" + shard.Name + " */ SELECT " + mark.Mark{Kind: mark.Probe}.Call() + ";"
+			marks.WriteString("/* shardproxy: shard=" + shard.Name + " */ SELECT " + mark.Mark{Kind: mark.Probe}.Call() + ";")
 		}
 	}
-	barrier += "COMMIT;"
+	barrier := "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE;" + marks.String() + "COMMIT;"
 	rows, err := l.rows(barrier + barrier)
 	for i := len(rows) / 2; i < len(rows) && err == nil; i++ {
 		var at wal.LSN

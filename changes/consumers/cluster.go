@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shardproxy/changes/slots"
+	"shardproxy/internal/progress"
 	"shardproxy/internal/sleep"
 	"shardproxy/internal/timelimit"
 	"shardproxy/shard/mark"
@@ -46,8 +47,10 @@ func (c *Cluster) read(ctx context.Context, shards []topology.Shard) []Shard {
 	found := make([]Shard, len(shards))
 	var g errgroup.Group
 	g.SetLimit(parallel)
+	done := progress.Count(ctx, "reading the replication slots of shards", len(shards))
 	for i := range shards {
 		g.Go(func() error {
+			defer done()
 			err := c.on(ctx, &shards[i], func(ctx context.Context, query inspect.Query) error {
 				found[i] = Read(ctx, query, shards[i].Name, i == 0)
 				return nil
@@ -99,7 +102,9 @@ func (c *Cluster) Drop(ctx context.Context, consumer string) error {
 	if i := slices.IndexFunc(own, func(s Slot) bool { return s.State == Reading }); i >= 0 {
 		return wire.Errorf(wire.CodeObjectInUse, "consumer %q is reading replication slot %s of shard %s", consumer, own[i].Name, own[i].Shard).WithHint("Stop the consumer first.")
 	}
+	done := progress.Count(ctx, "dropping replication slots", len(own))
 	for _, slot := range own {
+		done()
 		if slot.State == Missing || slot.State == Unknown {
 			continue
 		}

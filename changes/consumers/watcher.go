@@ -48,7 +48,7 @@ func summarize(list []Slot, limits Limits) (all []Summary) {
 			s.Overfull = slot.Shard
 		}
 		s.Behind, s.Retained = max(s.Behind, slot.Behind), max(s.Retained, slot.Retained)
-		if slot.Gone() && !slices.Contains(s.Gone, slot.Shard) {
+		if slot.Gone() && (len(s.Gone) == 0 || s.Gone[len(s.Gone)-1] != slot.Shard) { // the slots of a shard follow one another
 			s.Gone = append(s.Gone, slot.Shard)
 		}
 	}
