@@ -9,13 +9,17 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"shardproxy/internal/progress"
+	"shardproxy/internal/sleep"
 	"shardproxy/rebalance"
 	"shardproxy/rebalance/coordinator"
 	"shardproxy/rebalance/mover"
+	"shardproxy/rebalance/weigh"
 	"shardproxy/topology"
 	"shardproxy/topology/catalog"
 	"shardproxy/topology/inspect"
@@ -294,11 +298,11 @@ func TestShowMoves(t *testing.T) {
 		t.Fatal(err)
 	}
 	live.Rows, live.Bytes = 100, 50_000_000
-	j.live = []coordinator.Status{{Move: live, Lag: 7, Copied: 10, Chunks: 40, Copying: 20 * time.Second, Throttle: "at most 3.0 MB/s"}}
+	j.live = []coordinator.Status{{Move: live, Lag: 7, Copied: 10, Chunks: 40, Copying: 20 * time.Second, Throttle: "at most 3.0 MB/s", Stalled: "a lock"}}
 	const (
-		first  = "1 move s2 s1 cleaned -   1 25.0000 100 12 3.4    45 1     root 2026-03-04 08:00:00 UTC 2026-03-04 08:01:00 UTC"
-		second = "2 split s1 s2 copying copy   1 37.5000 23 100 50.0 2.5 7 1m0s  1 at most 3.0 MB/s    root 2026-03-04 08:00:00 UTC 2026-03-04 08:01:00 UTC"
-		third  = "3 move s1 s2 streaming blockers yes yes 1 50.0000  0 0.0     1  stuck pid 1; pid 2 no root 2026-03-04 08:00:00 UTC 2026-03-04 08:01:00 UTC"
+		first  = "1 move s2 s1 cleaned -   1 25.0000 100 12 3.4    45 1     root 2026-03-04 08:00:00 UTC 2026-03-04 08:01:00 UTC "
+		second = "2 split s1 s2 copying copy   1 37.5000 23 100 50.0 2.5 7 1m0s  1 at most 3.0 MB/s    root 2026-03-04 08:00:00 UTC 2026-03-04 08:01:00 UTC a lock"
+		third  = "3 move s1 s2 streaming blockers yes yes 1 50.0000  0 0.0     1  stuck pid 1; pid 2 no root 2026-03-04 08:00:00 UTC 2026-03-04 08:01:00 UTC "
 	)
 	if got := run(t, conn, "SHOW MOVES"); got != second+", "+third {
 		t.Errorf("SHOW MOVES =\n     %q\nwant %q", got, second+", "+third)
@@ -329,7 +333,7 @@ func TestShowMoves(t *testing.T) {
 func TestMoveAlarm(t *testing.T) {
 	var live []coordinator.Status
 	registry := prometheus.NewRegistry()
-	AddMoves(registry, func() []coordinator.Status { return live })
+	AddMoves(registry, func() []coordinator.Status { return live }, func() int64 { return 0 })
 	url, _ := httpServer(t, HTTPConfig{Metrics: registry})
 	for _, test := range []struct {
 		move rebalance.Move
@@ -425,4 +429,38 @@ func TestVerify(t *testing.T) {
 	if len(asked) != 5 || !strings.Contains(asked[0], "'{-4611686018427387904,0}'") {
 		t.Errorf("VERIFY sent the queries %q, want 5, the first with the key range", asked)
 	}
+}
+
+// slowShards is a Mover whose shards take five minutes each, and have no rows.
+type slowShards struct{ Mover }
+
+func (slowShards) OnNode(ctx context.Context, _ topology.Node, _ func(inspect.Query) error) error {
+	if _, ok := ctx.Deadline(); !ok {
+		return errors.New("the shard has no deadline")
+	}
+	return sleep.For(ctx, 5*time.Minute)
+}
+
+func TestPassesOverManySlowShards(t *testing.T) {
+	content := topology.Content{Cluster: "c", Epoch: 1, Ranges: topology.EqualRanges(1024)}
+	for i := range content.Ranges {
+		name := fmt.Sprint("s", i)
+		content.Shards = append(content.Shards, topology.Shard{Name: name, Nodes: []topology.Node{{Host: "h", Port: 5432, Database: name}}})
+	}
+	snap, err := topology.New(content)
+	if err != nil {
+		t.Fatal(err)
+	}
+	snap = snap.WithSchema(&topology.Schema{})
+	synctest.Test(t, func(t *testing.T) {
+		var last string
+		ctx := progress.With(t.Context(), func(line string) { last = line })
+		shards, _, _ := where{}.find(snap)
+		if _, err := verify(ctx, slowShards{}, snap, shards, nil); err != nil || last != "verifying shards: 1021 of 1024" {
+			t.Errorf("verify = %v after %q, want success after a line for the last 4 shards", err, last)
+		}
+		if _, err := weigh.Ring(ctx, snap, slowShards{}.OnNode); err != nil || last != "weighing shards: 1017 of 1024" {
+			t.Errorf("Ring = %v after %q, want success after a line for the last 8 shards", err, last)
+		}
+	})
 }

@@ -21,8 +21,8 @@ const (
 	parallel    = 16               // shards at the same time: enough for 100,000 in some minutes, and too few to disturb
 	shardTime   = 10 * time.Second // default of Config.ShardTime
 	catalogTime = 10 * time.Second
-	examineTime = 15 * time.Minute // for an examination: enough for 100,000 shards of which many do not answer
-	deepTime    = 6 * time.Hour    // for an examination that reads whole tables
+	gainTime    = time.Minute
+	deepTime    = 6 * time.Hour // for the whole tables of one shard, and for the global indexes
 )
 
 // ErrBusy says that the doctor is at work on another examination.
@@ -60,6 +60,8 @@ type Catalog struct {
 	Trouble func() string // returns why the map may be out of date, "" if nothing is known to be wrong
 	// Moves returns the moves under way.
 	Moves func(ctx context.Context) ([]topology.MoveRecord, error)
+	// Stalls returns why moves make no progress, by their numbers; nil: unknown.
+	Stalls func(ctx context.Context) (map[int64]string, error)
 	// AutoPlacements returns the journal of the placements that coordinators change by themselves; nil: it is not looked at.
 	AutoPlacements func(ctx context.Context) ([]catalog.AutoPlacement, error)
 }
@@ -99,12 +101,6 @@ func (d *Doctor) Examine(ctx context.Context, care Care) ([]Finding, error) {
 		return nil, ErrBusy
 	}
 	defer d.busy.Store(false)
-	limit := examineTime
-	if care == Deep {
-		limit = deepTime
-	}
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
 	x := &examination{Config: &d.cfg, snap: d.cfg.Snapshot()}
 	x.lookAtCatalog(ctx)
 	x.lookAtPeers()

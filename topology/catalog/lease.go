@@ -57,21 +57,27 @@ func heldBy(ctx context.Context, tx pgx.Tx) error {
 	return held
 }
 
-// RenewLease makes a lease last longer. A lease that has ended can still be renewed, unless another proxy has taken it. progress is a JSON document that
+// RenewLease makes a lease last longer, never shorter. A lease that has ended can still be renewed, unless another proxy has taken it. progress is a JSON document that
 // Progress returns; nil keeps the last one.
 func (c *Catalog) RenewLease(ctx context.Context, l Lease, lasts time.Duration, progress []byte) error {
 	return c.setLease(ctx, "renewing the coordinator's lease", l, lasts, progress)
 }
 
-// Progress returns what the coordinator has stored by RenewLease. It returns nil if there is no coordinator, or if it has stored nothing.
-func (c *Catalog) Progress(ctx context.Context) ([]byte, error) {
-	return transactFor(ctx, c, readOnly, "reading the progress of moves", func(tx pgx.Tx) (progress []byte, err error) {
-		const query = "SELECT progress::text FROM shardproxy.coordinator WHERE expires_at > clock_timestamp()"
-		err = tx.QueryRow(ctx, query).Scan(&progress)
-		if errors.Is(err, pgx.ErrNoRows) {
-			return nil, nil
-		}
-		return progress, err
+// Progress is what the catalog knows of the coordinator's work.
+type Progress struct {
+	Holder string        // of the last lease
+	Left   time.Duration // of the lease; 0: there is no coordinator
+	Report []byte        // as stored by RenewLease; nil if there is no coordinator, or if it has stored nothing
+	Open   bool          // the journal has moves under way
+}
+
+// Progress returns the present Progress.
+func (c *Catalog) Progress(ctx context.Context) (Progress, error) {
+	return transactFor(ctx, c, readOnly, "reading the progress of moves", func(tx pgx.Tx) (p Progress, err error) {
+		const query = `SELECT holder, greatest(expires_at, now()) - now(), CASE WHEN expires_at > now() THEN progress::text END,
+			EXISTS (SELECT FROM shardproxy.moves WHERE NOT done) FROM shardproxy.coordinator`
+		err = tx.QueryRow(ctx, query).Scan(&p.Holder, &p.Left, &p.Report, &p.Open)
+		return p, err
 	})
 }
 
@@ -82,7 +88,8 @@ func (c *Catalog) EndLease(ctx context.Context, l Lease) error {
 
 func (c *Catalog) setLease(ctx context.Context, what string, l Lease, lasts time.Duration, progress []byte) error {
 	return c.write(ctx, what, func(tx pgx.Tx) error {
-		const set = "UPDATE shardproxy.coordinator SET expires_at = clock_timestamp() + $1, progress = coalesce($3::text::jsonb, progress) WHERE token = $2"
+		const set = `UPDATE shardproxy.coordinator SET progress = coalesce($3::text::jsonb, progress),
+			expires_at = CASE WHEN $1 = interval '0' THEN clock_timestamp() ELSE greatest(expires_at, clock_timestamp() + $1) END WHERE token = $2`
 		var text *string
 		if progress != nil {
 			s := string(progress)
