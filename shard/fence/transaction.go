@@ -48,8 +48,8 @@ func inReadTransaction(ctx context.Context, query inspect.Query, f func(tx *tran
 }
 
 // searchPath lets the rest of a transaction call functions without their schema. Trigger definitions are read, and
-// schemas loaded, with the same search_path.
-const searchPath = "SET LOCAL search_path = pg_catalog, pg_temp"
+// schemas loaded, with the same search_path. To compile the queries for a schema would take seconds on each shard.
+const searchPath = "SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL jit = off"
 
 func inTransaction(ctx context.Context, query inspect.Query, begin []string, f func(tx *transaction) error) (err error) {
 	tx := &transaction{query: query}
