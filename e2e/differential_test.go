@@ -102,6 +102,35 @@ func TestDifferentialWithLittleMemory(t *testing.T) {
 	}
 }
 
+// TestDifferentialInWaves runs files with many schema changes, which most shards replay later.
+func TestDifferentialInWaves(t *testing.T) {
+	console := connect(t, needCluster(t).Proxies[0].Admin)
+	console.must(t, "SET limits.waves_above = 1")
+	defer console.must(t, "SET limits.waves_above = 64")
+	pattern := "corpus/*.sql"
+	if testing.Short() {
+		pattern = "corpus/*ddl*.sql"
+	}
+	paths, err := filepath.Glob(pattern)
+	if err != nil || len(paths) == 0 {
+		t.Fatalf("no corpus: %v", err)
+	}
+	for i, path := range paths {
+		t.Run(filepath.Base(path), func(t *testing.T) {
+			v := variants[i%len(variants)]
+			d := &differ{t: t, plain: connect(t, plainDSN), proxy: connect(t, proxyDSN), run: v.run}
+			for _, e := range readCorpus(t, path) {
+				if v.only(e) && !d.compare(e) {
+					return
+				}
+			}
+		})
+	}
+	if rows, err := rowsAt(t.Context(), cluster.Proxies[0].Admin, "SCHEMA CHANGES"); err != nil || len(rows) == 0 {
+		t.Errorf("SCHEMA CHANGES = %v, %v, want some", rows, err)
+	}
+}
+
 // differ runs entries on both servers and compares.
 type differ struct {
 	t            *testing.T

@@ -51,7 +51,9 @@ func TestRestorePoint(t *testing.T) {
 	client.must(t, "CREATE TABLE everywhere (tx bigint PRIMARY KEY)")
 
 	load := startPointLoad(t, c)
-	points := []restorePoint{load.point(ctl, "--whole-seconds"), load.point(ctl)}
+	points := []restorePoint{load.point(ctl, "--whole-seconds")}
+	connect(t, ctl.dsn).must(t, "SET limits.waves_above = 1") // the second one has the barrier of large clusters
+	points = append(points, load.point(ctl))
 	load.end()
 	ctl.ok("split", "s1") // the proxies then have a later epoch than the points
 	for _, s := range servers {

@@ -24,7 +24,7 @@ func (o *options) addShardCommand() *cobra.Command {
 		Use: "add NAME {PRIMARY [REPLICA...] | --dsn DSN}", Short: "Make an empty database a shard, which owns nothing yet",
 		Long: `Makes an empty database a shard: with the schema of the others (by pg_dump, which the proxy runs), the rows of the reference tables,
 the fence, and sequences that go on behind those of all others. Clients go on meanwhile; what they write to reference tables, and
-DDL, waits for the last steps, four seconds at most and mostly some tenths. It owns no keys until ranges are moved to it: shardctl rebalance.
+DDL, waits for the last steps, mostly some tenths of a second and 14 at most. It owns no keys until ranges are moved to it: shardctl rebalance.
 
 What stands on standard error is how far it is. If it fails, the cluster is as it was, and the command may be repeated: it goes on with what
 there is in the database.

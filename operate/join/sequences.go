@@ -9,6 +9,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"shardproxy/internal/progress"
+	"shardproxy/internal/timelimit"
 	"shardproxy/topology"
 )
 
@@ -49,8 +51,12 @@ func (a *addition) setSequences(ctx context.Context) error {
 	positions := make([][][]string, len(a.others))
 	g, limited := errgroup.WithContext(ctx)
 	g.SetLimit(shardsAtATime)
+	done := progress.Count(ctx, "reading the sequences of shards", len(a.others))
 	for i, shard := range a.others {
 		g.Go(func() error {
+			defer done()
+			limited, cancel := context.WithTimeout(limited, timelimit.Of(quietTime))
+			defer cancel()
 			s, err := a.open(limited, shard.Name, shard.Nodes[0])
 			if err != nil {
 				return fmt.Errorf("shard %s: %w", shard.Name, err)

@@ -58,6 +58,9 @@ func (s *Service) Pool(role string, shard *topology.Shard) *Pool {
 	return s.Get(Key{Address: node.Address(), Database: node.Database, User: role}, shard.Name)
 }
 
+// Address returns where the primary of a shard is.
+func (s *Service) Address(shard *topology.Shard) string { return s.watch.Primary(shard).Address() }
+
 // On runs f with a connection to the primary of a shard, as the service role. f must use the ctx of its caller, and
 // must not keep the connection.
 func (s *Service) On(ctx context.Context, shard *topology.Shard, f func(*Conn) error) error {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -20,6 +21,8 @@ const (
 	// lookAlone is the same for a shard with one node. No other node can take its role, and sessions notice by
 	// themselves whether it answers.
 	lookAlone = 30 * time.Second
+	// looksAloneMost is about how many of such shards are looked at in that time, chosen at random. Each look needs a new connection.
+	looksAloneMost = 64
 	// looksMost is how many regular looks begin per second at most. If there are more shards, each is looked at less
 	// often. Looks that sessions ask for do not count. A look costs a busy node about 0.3 ms of one core
 	// (BenchmarkLook).
@@ -247,6 +250,8 @@ func (w *Watch) turn(ctx context.Context, looks *sync.WaitGroup, now time.Time, 
 			pause = min(pause, s.due()-now.Sub(w.began))
 		case !s.away() && !s.checkUse(now):
 			s.sleep()
+		case s.every() == lookAlone && s.View().Primary.Trouble() == Fine && rand.N(len(all)) >= looksAloneMost:
+			s.last.Store(int64(now.Sub(w.began)))
 		case s.ours(now) || s.away():
 			s.start(ctx, looks)
 			left--

@@ -73,7 +73,7 @@ type JournalConfig struct {
 type Journal struct {
 	JournalConfig
 	state   atomic.Pointer[State]
-	reading chan struct{} // has an element while state is read, so that an older one never replaces a newer one
+	reading sync.Mutex    // is held while state is read, so that an older one never replaces a newer one
 	news    chan struct{} // has an element when Run must read it
 	wanted  chan *topology.Shard
 	limiter waves.Limiter
@@ -84,7 +84,7 @@ type Journal struct {
 
 // NewJournal returns a Journal that knows of no entry: call Read and Run.
 func NewJournal(cfg JournalConfig) *Journal {
-	j := &Journal{JournalConfig: cfg, reading: make(chan struct{}, 1), news: make(chan struct{}, 1), wanted: make(chan *topology.Shard), known: make(map[string]*standing)}
+	j := &Journal{JournalConfig: cfg, news: make(chan struct{}, 1), wanted: make(chan *topology.Shard), known: make(map[string]*standing)}
 	j.state.Store(new(State))
 	return j
 }
@@ -116,8 +116,8 @@ func (j *Journal) onFirst(ctx context.Context, f func(context.Context, *backend.
 
 // Read is Refresh on a connection of the service user.
 func (j *Journal) Read(ctx context.Context, c *backend.Conn) error {
-	j.reading <- struct{}{}
-	defer func() { <-j.reading }()
+	j.reading.Lock()
+	defer j.reading.Unlock()
 	rows, err := c.Rows(ctx, "SELECT (SELECT coalesce(pg_catalog.max(number), 0) FROM shardproxy.journal), paused, retries, pg_catalog.encode(progress, 'hex') FROM shardproxy.journal_rollout")
 	if err != nil || len(rows) == 0 {
 		return err

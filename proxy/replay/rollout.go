@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"shardproxy/internal/sleep"
+	"shardproxy/internal/timelimit"
 	"shardproxy/internal/waves"
 	"shardproxy/proxy/backend"
 	"shardproxy/topology"
@@ -128,6 +129,8 @@ func (j *Journal) pass(ctx context.Context) {
 
 // store reads the state, and stores the Progress.
 func (j *Journal) store(ctx context.Context, first *backend.Conn) error {
+	ctx, cancel := context.WithTimeout(ctx, timelimit.Of(idleEvery)) // a primary that hangs may have been replaced
+	defer cancel()
 	if err := j.Read(ctx, first); err != nil {
 		return err
 	}

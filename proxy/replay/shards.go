@@ -31,12 +31,12 @@ type Shards struct {
 }
 
 // silentTime keeps the shards of one server from waiting for it one after the other.
-const silentTime = time.Second
+const silentTime = 3 * time.Second
 
 // ErrAway says that a shard's primary cannot be used now.
 var ErrAway = errors.New("is away")
 
-func (s *Shards) server(shard *topology.Shard) string { return s.Watch.Primary(shard).Address() }
+func (s *Shards) server(shard *topology.Shard) string { return s.Service.Address(shard) }
 
 // on runs f on a new connection. An error names the shard.
 func (s *Shards) on(ctx context.Context, role string, shard *topology.Shard, f func(*backend.Conn) error) error {
@@ -107,5 +107,5 @@ func run(ctx context.Context, c *backend.Conn, shard, before string, steps []*tr
 
 // beginSQL begins the transaction of a replay, by the map of an epoch.
 func beginSQL(epoch topology.Epoch) string {
-	return fmt.Sprintf("BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; SET LOCAL shardproxy.epoch = %d; SET LOCAL idle_in_transaction_session_timeout = '1min'; ", epoch)
+	return fmt.Sprintf("BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; SET LOCAL shardproxy.epoch = %d; SET LOCAL jit = off; SET LOCAL idle_in_transaction_session_timeout = '1min'; ", epoch)
 }

@@ -23,9 +23,9 @@ type oldDecisions map[string][]string
 // forget deletes old decisions of some shards whose participants have all committed. Tombstones stay: a proxy that hangs may still want to commit. The
 // decisions of a participant that does not answer stay too.
 //
-// It reads the decisions of all shards first, and then asks each participant once. So a shard gets the same few statements in a cluster of any size.
+// It reads the decisions of all shards first, and then asks the server of each participant once. So a shard gets the same few statements in a cluster of any size.
 func (d *Decisions) forget(ctx context.Context, snap *topology.Snapshot, shards ...*topology.Shard) (failed error) {
-	silent := make(map[string]bool) // participants that have not answered: each may cost backend.ServiceTime
+	silent := make(map[string]bool) // servers that have not answered: each may cost backend.ServiceTime
 	for len(shards) > 0 && ctx.Err() == nil {
 		old := make([]oldDecisions, len(shards))
 		for i, shard := range shards {
@@ -33,14 +33,18 @@ func (d *Decisions) forget(ctx context.Context, snap *topology.Snapshot, shards 
 			old[i], err = d.oldOn(ctx, snap, shard)
 			failed = errors.Join(failed, err)
 		}
-		prepared := make(map[string][]string) // by participant
+		prepared := make(map[string][]string) // by server
 		mayWait := func(gid, name string) bool {
-			if _, asked := prepared[name]; !asked && !silent[name] {
-				var err error
-				prepared[name], err = d.preparedOn(ctx, snap, name)
-				silent[name] = err != nil
+			id, there := snap.ShardByName(name)
+			if !there {
+				return true
 			}
-			return silent[name] || slices.Contains(prepared[name], GIDOn(gid, name))
+			server := d.service.Address(&snap.Shards[id])
+			if _, asked := prepared[server]; !asked && !silent[server] {
+				rows, err := d.rows(ctx, &snap.Shards[id], "SELECT gid FROM pg_catalog.pg_prepared_xacts")
+				prepared[server], silent[server] = slices.Concat(rows...), err != nil
+			}
+			return silent[server] || slices.Contains(prepared[server], GIDOn(gid, name))
 		}
 		var again []*topology.Shard
 		for i, shard := range shards {
@@ -79,16 +83,6 @@ func (d *Decisions) oldOn(ctx context.Context, snap *topology.Snapshot, shard *t
 		old[row[0]] = append(old[row[0]], participantIn(snap, row[1]))
 	}
 	return old, nil
-}
-
-// preparedOn returns the names of the transactions that are prepared on a shard.
-func (d *Decisions) preparedOn(ctx context.Context, snap *topology.Snapshot, name string) ([]string, error) {
-	shard, there := snap.ShardByName(name)
-	if !there {
-		return nil, errors.New("the shard is not in the map")
-	}
-	rows, err := d.rows(ctx, &snap.Shards[shard], "SELECT gid FROM pg_catalog.pg_prepared_xacts WHERE database = pg_catalog.current_database()")
-	return slices.Concat(rows...), err
 }
 
 // rows runs one statement on a shard, within backend.ServiceTime.

@@ -2,8 +2,11 @@ package transaction
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"maps"
+	"math/rand/v2"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -18,10 +21,11 @@ import (
 const (
 	recoverAfter = 10 * time.Second // a prepared transaction of this age has lost its proxy
 	recoverEvery = 5 * time.Second
-	recoverMost  = 64 // shards looked at in one round, in turn: each may cost a connection
+	recoverMost  = 64 // servers looked at in one round, in turn: each may cost a connection
 
-	forgetEvery = 30 * time.Second        // for each shard: it takes three statements there, and nothing waits for it
-	forgetTime  = 3 * backend.ServiceTime // for the old decisions of one round: the next look for prepared transactions waits
+	forgetEvery  = 30 * time.Second        // for each shard: it takes three statements there, and nothing waits for it
+	forgetShards = 16                      // in one round
+	forgetTime   = 3 * backend.ServiceTime // for the old decisions of one round: the next look for prepared transactions waits
 )
 
 // RecoveryConfig has what a Recovery needs.
@@ -58,29 +62,33 @@ func (r *Recovery) Run(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// recover looks at the shards that this proxy has worked with, in turn.
+// recover looks at the servers that this proxy has worked with, in turn.
 func (r *Recovery) recover(ctx context.Context) {
 	next, forgotten := 0, make(map[string]time.Time) // by shard
 	for range sleep.Ticks(ctx, recoverEvery) {
 		snap := r.Snapshot()
 		shards := r.used(snap)
 		r.seen.keep(shards)
-		maps.DeleteFunc(forgotten, func(_ string, at time.Time) bool { return time.Since(at) > forgetEvery })
+		servers := make(map[string][]*topology.Shard)
+		for _, shard := range shards {
+			address := r.Watch.Primary(shard).Address()
+			servers[address] = append(servers[address], shard)
+		}
+		addresses := slices.Sorted(maps.Keys(servers))
 		var due []*topology.Shard
-		for range min(len(shards), recoverMost) {
-			if ctx.Err() != nil {
-				return
+		for i := 0; i < min(len(addresses), recoverMost) && ctx.Err() == nil; i, next = i+1, next+1 {
+			address := addresses[next%len(addresses)]
+			if err := r.recoverServer(ctx, snap, servers[address]); err == nil {
+				due = append(due, servers[address]...)
+			} else if ctx.Err() == nil {
+				r.Log.Debug("recovery of prepared transactions", "server", address, "error", err)
 			}
-			shard := shards[next%len(shards)]
-			next++
-			limited, cancel := context.WithTimeout(ctx, backend.ServiceTime)
-			err := r.Recover(limited, snap, shard)
-			cancel()
-			if err == nil && forgotten[shard.Name].IsZero() {
-				due, forgotten[shard.Name] = append(due, shard), time.Now()
-			} else if err != nil && ctx.Err() == nil {
-				r.Log.Debug("recovery of prepared transactions", "shard", shard.Name, "error", err)
-			}
+		}
+		due = slices.DeleteFunc(due, func(shard *topology.Shard) bool { return time.Since(forgotten[shard.Name]) < forgetEvery })
+		slices.SortFunc(due, func(a, b *topology.Shard) int { return forgotten[a.Name].Compare(forgotten[b.Name]) })
+		due = due[:min(len(due), forgetShards)]
+		for _, shard := range due {
+			forgotten[shard.Name] = time.Now()
 		}
 		limited, cancel := context.WithTimeout(ctx, forgetTime)
 		err := r.Decisions.forget(limited, snap, due...)
@@ -89,6 +97,27 @@ func (r *Recovery) recover(ctx context.Context) {
 			r.Log.Debug("deleting old decisions", "error", err)
 		}
 	}
+}
+
+// recoverServer is Recover for shards of one server. One of them tells which have prepared transactions at all. It is another one each time, as it may be kept out.
+func (r *Recovery) recoverServer(ctx context.Context, snap *topology.Snapshot, shards []*topology.Shard) (err error) {
+	var rows [][]string
+	if len(shards) > 1 {
+		if rows, err = r.Decisions.rows(ctx, shards[rand.N(len(shards))], "SELECT DISTINCT database FROM pg_catalog.pg_prepared_xacts"); err != nil {
+			return err
+		}
+	}
+	databases := slices.Concat(rows...)
+	for _, shard := range shards {
+		if len(shards) > 1 && !slices.Contains(databases, r.Watch.Primary(shard).Database) {
+			r.seen.note(shard.Name, nil)
+			continue
+		}
+		limited, cancel := context.WithTimeout(ctx, backend.ServiceTime)
+		err = errors.Join(err, r.Recover(limited, snap, shard))
+		cancel()
+	}
+	return err
 }
 
 // used gives the shards in use on which sessions have a pool. Recovery connects to no other.

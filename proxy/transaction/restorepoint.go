@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"shardproxy/internal/progress"
 	"shardproxy/proxy/backend"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
@@ -138,10 +139,12 @@ const decisionsSQL = `SELECT session_user, datname, pg_catalog.concat(oid, '/', 
 func (r *Recovery) members(ctx context.Context, snap *topology.Snapshot, req PointRequest) (members []*member, err error) {
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(preparedAtATime)
+	done := progress.Count(ctx, "asking shards", len(snap.Shards))
 	for i := range snap.Shards {
 		m := &member{Mark: Mark{Shard: snap.Shards[i].Name}, shard: &snap.Shards[i]}
 		members = append(members, m)
 		g.Go(func() error {
+			defer done()
 			m.query = func(ctx context.Context, sql string) ([][]string, error) { return r.Decisions.rows(ctx, m.shard, sql) }
 			if err := r.Decisions.Install(ctx, m.shard); err != nil {
 				return m.named(err)

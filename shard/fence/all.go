@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"shardproxy/internal/progress"
 	"shardproxy/internal/sleep"
 	"shardproxy/internal/timelimit"
 	"shardproxy/topology"
@@ -98,12 +99,13 @@ func (tx *transaction) loadTables(ctx context.Context, rules topology.KeyRules, 
 func onAll(ctx context.Context, snap *topology.Snapshot, onShard OnShard, f func(context.Context, inspect.Query, *State, *Result) error) []Result {
 	states := statesOf(snap)
 	results := make([]Result, len(states))
-	next := make(chan int)
+	next, done := make(chan int), progress.Count(ctx, "fences of shards", len(states))
 	var workers sync.WaitGroup
 	for range min(parallel, len(states)) {
 		workers.Go(func() {
 			for i := range next {
 				results[i] = onOne(ctx, onShard, topology.ShardID(i), &states[i], f)
+				done()
 			}
 		})
 	}

@@ -6,8 +6,8 @@ import (
 	"maps"
 	"slices"
 	"sync"
-	"time"
 
+	"shardproxy/internal/progress"
 	"shardproxy/internal/waves"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
@@ -25,18 +25,12 @@ func (b *Builder) eachShard(ctx context.Context, snap *topology.Snapshot, f func
 	for shard := len(snap.Shards) - 1; shard > 0; shard-- {
 		others = append(others, topology.ShardID(shard))
 	}
-	var mu sync.Mutex // guards done and told
-	done, told := 0, time.Now()
+	done := progress.Count(ctx, "shards in this step", len(snap.Shards))
 	named := func(shard topology.ShardID) error {
 		if err := f(shard); err != nil {
 			return fmt.Errorf("shard %s: %w", snap.Shards[shard].Name, err)
 		}
-		mu.Lock()
-		defer mu.Unlock()
-		if done++; time.Since(told) >= progressEvery {
-			told = time.Now()
-			b.progress("%d of %d shards have done this step", done, len(snap.Shards))
-		}
+		done()
 		return nil
 	}
 	if err := b.inWaves(ctx, snap, others, named); err != nil {
