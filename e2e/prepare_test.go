@@ -140,7 +140,7 @@ func TestNewClusterHasFencesAndGlobalIndexes(t *testing.T) {
 		c.wantInstalled(t, "t t")
 		connect(t, p.DSN).must(t, membersTable)
 		wantUniqueOverShards(t, p.DSN)
-		console(t, p, "feature level 5 upgrade not due owners on", "status")
+		console(t, p, "feature level 6 upgrade not due owners on", "status")
 		for _, command := range []string{"fence check", "fence install", "unique build", "upgrade"} {
 			console(t, p, "", strings.Fields(command)...)
 		}

@@ -57,8 +57,11 @@ func TestWavesWithOneConnection(t *testing.T) {
 	}{
 		{"CREATE TABLE posts (id serial PRIMARY KEY, user_id bigint NOT NULL, slug text); CREATE UNIQUE INDEX ON posts (slug)", "C:CREATE INDEX Z:I", true},
 		{"BEGIN; ALTER TABLE t ADD added int; INSERT INTO r VALUES (1, 'a'); UPDATE r SET v = now(); COMMIT", "C:COMMIT Z:I", true},
-		{"BEGIN; CREATE INDEX ON t (v); SAVEPOINT a; DROP TABLE r; ROLLBACK TO a; COMMIT", "C:COMMIT Z:I", true},
+		{"BEGIN; CREATE INDEX ON t (added); SAVEPOINT a; DROP TABLE r; ROLLBACK TO a; COMMIT", "C:COMMIT Z:I", true},
 		{"CREATE SCHEMA other; SET search_path = other; CREATE TABLE there (n int); RESET search_path", "C:RESET Z:I", true},
+		{"CREATE INDEX ON t (v)", "C:CREATE INDEX Z:I", false},
+		{"CREATE DOMAIN small int CHECK (VALUE < 9); ALTER TABLE t ADD d small", "C:ALTER TABLE Z:I", false},
+		{"UPDATE t SET v = (SELECT min(v) FROM r)", "E:53300 Z:I", false},
 		{"BEGIN; DROP TABLE r; ROLLBACK", "C:ROLLBACK Z:I", false},
 		{"INSERT INTO r VALUES (2, 'b'), (3, random())", "C:INSERT 0 2 Z:I", false},
 		{"ALTER TABLE t ADD CHECK (v <> 'v2')", "E:23514 Z:I", false},
@@ -82,7 +85,10 @@ func TestWavesWithOneConnection(t *testing.T) {
 	k.wantOnShards("SELECT 1 FROM r HAVING string_agg(v, '' ORDER BY id) = '"+k.ask(0, "SELECT string_agg(v, '' ORDER BY id) FROM r")[0]+"'", 1, 1, 1)
 	k.wantOnShards("SELECT 1 FROM pg_constraint WHERE conname = 't_v_check' UNION SELECT n FROM other.there UNION SELECT 1 FROM pg_prepared_xacts", 0, 0, 0)
 
-	wantEnd(t, c.query("BEGIN; SELECT count(*) FROM t; COMMIT"), "D:3 C:SELECT 1 C:COMMIT Z:I")
+	c.does("PREPARE u AS UPDATE t SET b = $1")
+	wantEnd(t, c.query("EXECUTE u(4)"), "C:UPDATE 3 Z:I")
+	k.wantOnShards("SELECT 1 FROM t WHERE b = 4", 1, 1, 1)
+	wantEnd(t, c.query("BEGIN; INSERT INTO r VALUES (4); SELECT count(*) FROM t; COMMIT"), "D:3 C:SELECT 1 C:COMMIT Z:I")
 }
 
 // TestWavesNoticeLateRows adds rows to an absent shard between a statement and its COMMIT.
@@ -91,12 +97,22 @@ func TestWavesNoticeLateRows(t *testing.T) {
 	c.does("CREATE TABLE posts (user_id bigint NOT NULL, v text)")
 	for i, test := range []struct{ sql, table string }{
 		{"CREATE UNIQUE INDEX ON posts (v)", "posts"}, {"ALTER TABLE posts ADD id serial", "posts"}, {"ALTER TABLE posts SET (shardproxy.reference)", "posts"}, {"UPDATE t SET v = 'x'", "t"},
+		{"CREATE TABLE unrelated (); DELETE FROM t", "t"},
 	} {
 		c.does("TRUNCATE posts")
 		c.does("BEGIN; " + test.sql)
 		k.ask(2, fmt.Sprintf("SET session_replication_role = replica; INSERT INTO %s VALUES (%d, 'late'); SELECT 1", test.table, k.keyOn(2, 1+i)))
 		wantEnd(t, c.query("COMMIT"), "E:40001 Z:I")
 	}
+}
+
+// TestWavesKeepOneOrder: the absent shards would drop the table that the first one has not found.
+func TestWavesKeepOneOrder(t *testing.T) {
+	k, c := newWavesKit(t, 100)
+	c.does("BEGIN; ALTER TABLE t ADD added int; DROP TABLE IF EXISTS later")
+	k.connect().does("CREATE TABLE later (name text)")
+	wantEnd(t, c.query("COMMIT"), "E:40001 Z:I")
+	k.wantOnShards("SELECT count(*) FROM later", 1, 1, 1)
 }
 
 func TestWavesLetAShardCatchUp(t *testing.T) {
@@ -140,7 +156,7 @@ func TestWavesQueueNoClient(t *testing.T) {
 func TestWavesRetryAFailedShard(t *testing.T) {
 	k, c := newWavesKit(t, 100)
 	k.ask(1, "CREATE SEQUENCE in_the_way; SELECT 1")
-	answer := c.ask("CREATE INDEX in_the_way ON t (v)")
+	answer := c.ask("CREATE INDEX in_the_way ON t (user_id)")
 	k.awaitTrouble(1, "already exists")
 	k.cancel(c)
 	wantEnd(t, <-answer, "N:01000 C:CREATE INDEX Z:I")

@@ -3,6 +3,7 @@ package define
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"shardproxy/topology"
 	"shardproxy/wire"
@@ -15,11 +16,34 @@ func (s *change) Transact(ctx context.Context, shards []topology.ShardID, asWrit
 	return s.DDL.Transact(ctx, shards, asWritten, func() (string, error) {
 		fragile := s.t.DDL.Fragile || slices.ContainsFunc(s.t.DDL.FragileFor, s.committed)
 		tag, err := steps()
-		if err == nil && s.Replays() && (fragile || s.changesLinks()) {
+		if err != nil || !s.Replays() {
+			return tag, err
+		}
+		checked, err := s.addsDomain()
+		if fragile || checked || s.changesLinks() {
 			s.CommitAtomically()
 		}
 		return tag, err
 	})
+}
+
+// addsDomain reports whether a table in use has got a column whose type is a domain. Its constraints may refuse the value that the rows get.
+func (s *change) addsDomain() (bool, error) {
+	var added []string
+	for _, was := range s.t.Tables {
+		if now := s.current().Tables[was.TableName]; now != nil && s.committed(now) {
+			for _, c := range now.Columns {
+				if was.ColumnIndex(c.Name) < 0 {
+					added = append(added, "("+regclasses([]*topology.Table{now})+", "+topology.Literal(c.Name)+")")
+				}
+			}
+		}
+	}
+	if added == nil {
+		return false, nil
+	}
+	rows, err := s.QueryFirst("SELECT true FROM pg_catalog.pg_attribute a JOIN pg_catalog.pg_type t ON t.oid = a.atttypid WHERE t.typtype = 'd' AND (a.attrelid, a.attname) IN (" + strings.Join(added, ", ") + ")")
+	return len(rows) > 0, err
 }
 
 // changesLinks reports whether the statement has changed how the rows of a table in use depend on other shards.

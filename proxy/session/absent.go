@@ -12,6 +12,7 @@ import (
 	"shardproxy/proxy/execute"
 	"shardproxy/proxy/replay"
 	"shardproxy/proxy/transaction"
+	"shardproxy/shard/fence"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
@@ -79,6 +80,23 @@ func (s *backends) join(ctx context.Context, shards []topology.ShardID) error {
 	err := s.quota.checkBudget(shards)
 	for i := 0; i < len(shards) && err == nil; i++ {
 		_, err = s.lane(ctx, shards[i])
+	}
+	return err
+}
+
+// beginSteps comes before a statement records steps. The first one notes how often the schema has changed so far. A statement that takes its turn at once has
+// other changes wait, and so does not fail for them.
+func (s *backends) beginSteps(ctx context.Context, present []topology.ShardID, takesTurn bool) error {
+	if err := s.join(ctx, present); err != nil || s.tx.Replays() {
+		return err
+	}
+	sql := fence.JournalDefinitions
+	if takesTurn {
+		sql = s.cluster.Schema.Secret().TakeTurnSQL(false)
+	}
+	rows, err := s.answers.run(s.firstBegun(), sql)
+	if err == nil {
+		s.tx.definitions = rows[0][0]
 	}
 	return err
 }

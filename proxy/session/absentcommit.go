@@ -21,9 +21,7 @@ import (
 )
 
 const (
-	// wavesLock ("shardwav" in ASCII) gives the transactions with absent shards one order on all shards.
-	wavesLock = "SELECT pg_catalog.pg_advisory_xact_lock(8316003855880053110)"
-	entryMax  = 16 << 20 // bytes of an entry of the journal, which each proxy reads
+	entryMax = 16 << 20 // bytes of an entry of the journal, which each proxy reads
 
 	catchUpBriefly  = 400 * time.Millisecond // for a statement that can do with the old schema, or a transaction that may be in the way itself
 	catchUpPatience = 30 * time.Second       // for any other
@@ -39,9 +37,6 @@ func (s *control) commitInWaves(ctx context.Context) error {
 		}
 	}
 	absent := s.shardsBeside(s.begunShards())
-	if len(absent) == 0 {
-		return s.commitLanes(ctx)
-	}
 	parts := s.backends.partsOn(absent)
 	entry, err := s.takeTurn(ctx, parts)
 	if err == nil && entry == nil && slices.ContainsFunc(absent, s.hasCopies) { // a move has begun, and the steps do not leave its copies out
@@ -50,6 +45,9 @@ func (s *control) commitInWaves(ctx context.Context) error {
 	if err != nil {
 		_ = s.rollback()
 		return err
+	}
+	if len(absent) == 0 {
+		return s.commitLanes(ctx)
 	}
 	if entry == nil {
 		defer func() { s.stmt.countedLater = parts.Counted.Load() }()
@@ -66,8 +64,12 @@ func (s *control) commitInWaves(ctx context.Context) error {
 
 // takeTurn waits until no other transaction commits in waves. If the absent shards can follow one by one, it adds an entry to the journal, and returns it.
 func (s *control) takeTurn(ctx context.Context, parts *replay.Parts) (*replay.Entry, error) {
-	if _, err := s.answers.run(s.firstBegun(), wavesLock); err != nil {
+	rows, err := s.answers.run(s.firstBegun(), s.cluster.Schema.Secret().TakeTurnSQL(s.definesSchema()))
+	if err != nil {
 		return nil, err
+	}
+	if rows[0][0] != s.tx.definitions { // other shards would run the two transactions in another order than the first one
+		return nil, wire.Errorf(wire.CodeSerializationFailure, "could not serialize access due to a concurrent change of the schema").WithHint("Run the transaction again.")
 	}
 	if err := s.backends.refreshJournal(ctx); err != nil {
 		return nil, err
@@ -96,7 +98,7 @@ func (s *control) takeTurn(ctx context.Context, parts *replay.Parts) (*replay.En
 // entryOf returns the next entry of the journal, or nil if all shards must commit together.
 func (s *control) entryOf(parts *replay.Parts) *replay.Entry {
 	at := slices.IndexFunc(parts.Steps, func(step *transaction.Step) bool { return step.Defines != "" })
-	if at < 0 || s.tx.tableHold != nil || slices.ContainsFunc(parts.Steps, func(step *transaction.Step) bool { return step.Atomic }) {
+	if at < 0 || len(parts.Absent) == 0 || s.tx.tableHold != nil || slices.ContainsFunc(parts.Steps, func(step *transaction.Step) bool { return step.Atomic }) {
 		return nil
 	}
 	e := &replay.Entry{Number: s.cluster.Journal.State().Head + 1, At: time.Now(), Role: parts.Role, Statement: parts.Steps[at].Defines}
@@ -117,7 +119,9 @@ func (s *control) entryOf(parts *replay.Parts) *replay.Entry {
 func (s *control) awaitRollout(ctx context.Context, entry int64) {
 	journal := s.cluster.Journal
 	_ = journal.Refresh(ctx) // Await asks again
-	s.cluster.Schema.Changed()
+	if s.tx.own != nil {     // for other sessions, the end of the round would be too late. It follows again, and reports a failure
+		_ = s.cluster.Schema.Follow(ctx, s.tx.own, s.tx.changes)
+	}
 	if tell := s.cluster.Config.SchemaChanged; tell != nil {
 		tell()
 	}

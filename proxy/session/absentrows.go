@@ -42,11 +42,11 @@ func (s *statement) leaveOutShards(ctx context.Context, needs *execute.Needs, st
 
 // keepLocked comes before a read that gives back its backends. The steps may have locked its tables, so that no row can change unseen. Shards with rows must stay then.
 func (s *statement) keepLocked(ctx context.Context) error {
-	if !s.tx.Replays() {
-		return nil
-	}
 	for _, table := range s.Template.Tables {
-		if table.Kind.ByKey() && s.cluster.Snapshot().Schema.Knows(s.currentSchema(), table) {
+		locks := func(e transaction.Logged) bool {
+			return e.Step != nil && (e.Step.Defines != "" || slices.Contains(e.Step.Writes, table.TableName))
+		}
+		if table.Kind.ByKey() && s.tx.Has(locks) && s.cluster.Snapshot().Schema.Knows(s.currentSchema(), table) {
 			empty := transaction.Require("NOT EXISTS (SELECT FROM " + table.SQL() + ")")
 			if err := s.backends.involve(ctx, empty); err != nil {
 				return err
@@ -65,7 +65,7 @@ func (s *conversation) definesSchema() bool {
 // lockForJournal comes before a write of reference tables. A shard that applies it from the journal must find the rows that the first shard has found, and must
 // have none of its own that object. Otherwise the transaction is atomic.
 func (s *statement) lockForJournal(ctx context.Context) error {
-	if err := s.backends.join(ctx, s.presentShards()); err != nil {
+	if err := s.backends.beginSteps(ctx, s.presentShards(), false); err != nil {
 		return err
 	}
 	t, schema := s.Template, s.currentSchema()

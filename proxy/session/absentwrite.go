@@ -6,6 +6,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strings"
 
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/execute"
@@ -21,7 +22,7 @@ type wideWrite struct {
 	absent []topology.ShardID
 	step   *transaction.Step
 
-	replayable bool // a shard needs nothing of the proxy or the client for it
+	replayable bool // a shard needs nothing of the proxy or the client for it, and reads no reference table, which may have changed by then
 	last       bool // its transaction commits before the client gets the command tag
 
 	stateSQL string            // asks a shard for its relocations: see followrows.go
@@ -33,7 +34,7 @@ func (s *statement) writeInWaves(ctx context.Context, needs *execute.Needs, step
 	t, present, next := s.Template, s.presentShards(), s.client.Unread()
 	w := &wideWrite{
 		statement: s, step: stepOf(s.AsWritten(firstShard)), absent: s.shardsBeside(present), stateSQL: fence.TagsOf(s.stmt.snap.Schema, t.Tables).StateSQL(),
-		replayable: !s.stmt.reports && !t.Traits.Returns && t.State.Residue == nil,
+		replayable: !s.stmt.reports && !t.Traits.Returns && t.State.Residue == nil && !slices.ContainsFunc(t.Tables, func(read *topology.Table) bool { return read.Kind.Replicated() }),
 		last:       s.stmt.sole && !s.tx.Open && !s.Nested && (!s.extended || len(next) > 0 && next[0] == 'S'),
 	}
 	w.step.Rows, w.step.Counts, w.step.Atomic, w.step.Writes = new(int64), true, true, []topology.TableName{t.Written[0].TableName}
@@ -99,7 +100,7 @@ func (w *wideWrite) runOnFew(ctx context.Context, steps func() (string, error)) 
 
 // runAndRecord runs the statement on the present shards. The others must find so many rows at COMMIT as the client was told.
 func (w *wideWrite) runAndRecord(ctx context.Context, steps func() (string, error), rows map[string]int64) (string, error) {
-	if err := w.backends.join(ctx, w.Shards); err != nil {
+	if err := w.backends.beginSteps(ctx, w.Shards, false); err != nil {
 		return "", err
 	}
 	unchanged := func(state string) *transaction.Step {
@@ -114,7 +115,7 @@ func (w *wideWrite) runAndRecord(ctx context.Context, steps func() (string, erro
 		own := *w.step
 		own.Rows, w.step.Instead[shard], rehearsed = &count, &own, rehearsed+count
 	}
-	if w.replayable && (w.last || w.definesSchema()) { // a backfill must also reach the rows that have come since
+	if w.replayable && (w.last || w.backfills()) {
 		w.step.Rows, w.step.Instead = nil, nil
 	}
 	w.backends.record(w.step, settled)
@@ -123,6 +124,14 @@ func (w *wideWrite) runAndRecord(ctx context.Context, steps func() (string, erro
 		return tag, err
 	}
 	return withMoreRows(tag, rehearsed), err
+}
+
+// backfills reports whether the transaction has changed the columns of the table that the statement updates. In PostgreSQL its lock would have kept new rows out,
+// so the statement must also reach those that come until COMMIT.
+func (w *wideWrite) backfills() bool {
+	table := w.Template.Written[0]
+	was := w.cluster.Snapshot().Schema.Tables[table.TableName]
+	return w.definesSchema() && was != nil && !slices.Equal(was.Columns, table.Columns) && strings.HasPrefix(strings.ToLower(w.Template.Shape), "update")
 }
 
 // withMoreRows adds to the count of a command tag.

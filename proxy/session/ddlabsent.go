@@ -93,11 +93,6 @@ func (d *DDL) beginReplayed(ctx context.Context, present []topology.ShardID) err
 	if d.transacts = true; d.t.Traits.Block {
 		return nil
 	}
-	note := &transaction.Step{Defines: d.t.Shape}
-	if !d.t.Traits.Schema && d.t.DDL.Fragile { // such as TRUNCATE
-		note.Writes = []topology.TableName{}
-	}
-	s.backends.record(note)
 	if sql := d.t.DDL.LockPolitely(); sql != "" {
 		for _, shard := range present {
 			if _, err := d.Query(ctx, shard, sql); err != nil {
@@ -105,5 +100,13 @@ func (d *DDL) beginReplayed(ctx context.Context, present []topology.ShardID) err
 			}
 		}
 	}
+	if err := s.backends.beginSteps(ctx, present, s.stmt.restarts && !s.parameters.modes().readOnly); err != nil {
+		return err
+	}
+	note := &transaction.Step{Defines: d.t.Shape}
+	if !d.t.Traits.Schema && d.t.DDL.Fragile { // such as TRUNCATE
+		note.Writes = []topology.TableName{}
+	}
+	s.backends.record(note)
 	return nil
 }

@@ -35,6 +35,8 @@ type transactionState struct {
 	gid, decider string         // the name of its commit in two phases, and the shard that is expected to decide: see conversation.gidFor
 	recordedBy   topology.Epoch // the map by which a shard has recorded the decision ahead
 
+	definitions string // see backends.beginSteps
+
 	snapshots    snapshots
 	policyValues *policyValues            // of the current statement, or nil
 	cursorValues map[string]*policyValues // those of the DECLARE of each cursor

@@ -47,8 +47,9 @@ func (p *Planner) Judge(n *pg.Node) {
 		c.Fragile = c.Fragile || sqltree.Contains(n, func(n *pg.Node) bool { return n.GetPartitionCmd() != nil })
 	case *pg.Node_IndexStmt:
 		s := v.IndexStmt
-		computes := slices.ContainsFunc(s.IndexParams, func(n *pg.Node) bool { return n.GetIndexElem().GetExpr() != nil })
-		unless(!s.Unique && !computes && s.WhereClause == nil, s.Relation)
+		table, _ := p.analysis.Table(s.Relation)
+		mayFail := slices.ContainsFunc(slices.Concat(s.IndexParams, s.IndexIncludingParams), func(n *pg.Node) bool { return !isShort(table, n.GetIndexElem().GetName()) })
+		unless(!s.Unique && !mayFail && s.WhereClause == nil, s.Relation)
 		lock(s.Relation, "SHARE")
 	case *pg.Node_CreateTrigStmt:
 		unless(false, v.CreateTrigStmt.Relation)
@@ -60,9 +61,11 @@ func (p *Planner) Judge(n *pg.Node) {
 				c.locks = append(c.locks, tableLock{nameSQL(object), blocksAll})
 			}
 		}
+	case *pg.Node_AlterSeqStmt:
+		c.Fragile = c.Fragile || slices.ContainsFunc(v.AlterSeqStmt.Options, func(n *pg.Node) bool { return n.GetDefElem().GetDefname() != "owned_by" })
 	case *pg.Node_AlterEnumStmt:
 		c.Fragile = c.Fragile || v.AlterEnumStmt.OldVal != ""
-	case *pg.Node_CreateEnumStmt, *pg.Node_CompositeTypeStmt, *pg.Node_CreateDomainStmt, *pg.Node_CreateSchemaStmt, *pg.Node_CreateSeqStmt, *pg.Node_AlterSeqStmt,
+	case *pg.Node_CreateEnumStmt, *pg.Node_CompositeTypeStmt, *pg.Node_CreateDomainStmt, *pg.Node_CreateSchemaStmt, *pg.Node_CreateSeqStmt,
 		*pg.Node_CommentStmt, *pg.Node_ViewStmt, *pg.Node_CreateFunctionStmt, *pg.Node_DoStmt, *pg.Node_LockStmt:
 	default:
 		c.Fragile = true
@@ -73,6 +76,14 @@ func (p *Planner) Judge(n *pg.Node) {
 		}
 		return false
 	})
+}
+
+// shortTypes are the OIDs of bool, the integers and floats, date, time, the timestamps, interval and uuid.
+var shortTypes = []uint32{16, 20, 21, 23, 700, 701, 1082, 1083, 1114, 1184, 1186, 2950}
+
+// isShort reports whether a table, which may be nil, has a column whose values are never too large for an index.
+func isShort(table *topology.Table, column string) bool {
+	return table != nil && slices.ContainsFunc(table.Columns, func(c topology.Column) bool { return c.Name == column && slices.Contains(shortTypes, c.Type) })
 }
 
 // survivesCommand reports whether no row can make a command of ALTER TABLE fail, and statements that do not name what it drops go on working.

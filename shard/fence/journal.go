@@ -18,7 +18,14 @@ const (
 	HasJournal = "SELECT pg_catalog.to_regclass('shardproxy.journal_rollout') IS NOT NULL"
 	// JournalApplied asks for the number of the last entry that a shard has applied. Any role may.
 	JournalApplied = "SELECT shardproxy.journal_applied()"
+	// JournalDefinitions asks the first shard how many transactions have changed the schema in waves.
+	JournalDefinitions = "SELECT shardproxy.journal_definitions()"
 )
+
+// TakeTurnSQL is JournalDefinitions for a transaction that is about to commit in waves. All others that do so wait until it has ended.
+func (s Secret) TakeTurnSQL(defines bool) string {
+	return fmt.Sprintf("SELECT shardproxy.journal_turn(%t, %s)", defines, s.ProofSQL("take turn", strconv.FormatBool(defines), ""))
+}
 
 // AdvanceJournalSQL returns the statement by which a transaction on a shard notes that it applies an entry. On the first shard it also stores the body.
 func (s Secret) AdvanceJournalSQL(shard string, entry int64, body []byte) string {

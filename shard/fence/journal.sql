@@ -3,8 +3,9 @@
 -- Only the first shard has entries. body is JSON: see replay.Entry.
 CREATE TABLE IF NOT EXISTS shardproxy.journal (number bigint PRIMARY KEY, body bytea NOT NULL);
 
--- applied is the last entry that this shard has.
-CREATE TABLE IF NOT EXISTS shardproxy.journal_position ("only" boolean PRIMARY KEY DEFAULT true CHECK ("only"), applied bigint NOT NULL DEFAULT 0);
+-- applied is the last entry that this shard has. On the first shard, definitions counts all schema changes in waves, also the atomic ones.
+CREATE TABLE IF NOT EXISTS shardproxy.journal_position ("only" boolean PRIMARY KEY DEFAULT true CHECK ("only"), applied bigint NOT NULL DEFAULT 0,
+	definitions bigint NOT NULL DEFAULT 0);
 INSERT INTO shardproxy.journal_position SELECT WHERE NOT EXISTS (SELECT FROM shardproxy.journal_position);
 
 -- Only the row of the first shard counts. progress is JSON: see replay.Progress.
@@ -27,4 +28,14 @@ BEGIN
 	INSERT INTO shardproxy.journal SELECT entry, decode($2, 'hex') WHERE $2 <> '';
 END $$;
 
-GRANT EXECUTE ON FUNCTION shardproxy.journal_applied, shardproxy.journal_advance TO PUBLIC
+CREATE OR REPLACE FUNCTION shardproxy.journal_definitions() RETURNS bigint LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+	SELECT definitions FROM shardproxy.journal_position
+$$;
+
+-- journal_turn waits until no other transaction commits in waves, and returns definitions as these have left it.
+CREATE OR REPLACE FUNCTION shardproxy.journal_turn(defines boolean, proof bytea) RETURNS bigint LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+	SELECT shardproxy.demand_proof(proof, 'take turn', defines::text, '');
+	UPDATE shardproxy.journal_position SET definitions = definitions + defines::int RETURNING definitions - defines::int
+$$;
+
+GRANT EXECUTE ON FUNCTION shardproxy.journal_definitions, shardproxy.journal_turn, shardproxy.journal_applied, shardproxy.journal_advance TO PUBLIC
