@@ -53,7 +53,7 @@ func Startable(moves []Move, l Limits) (ids []MoveID) {
 	}
 	slices.SortStableFunc(waiting, func(a, b *Move) int { return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.ID, b.ID)) })
 	for _, m := range waiting {
-		full := count+resting >= begunMax && m.Kind != KindIsolate // a hot key must not wait for the end of a soak
+		full := count+resting >= max(begunMax, l.PerCluster) && m.Kind != KindIsolate // a hot key must not wait for the end of a soak
 		if count >= l.PerCluster || full || busy[m.Source] >= l.PerShard || busy[m.Target] >= l.PerShard {
 			continue
 		}

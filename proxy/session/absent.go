@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"shardproxy/internal/sqlstate"
+	"shardproxy/internal/timelimit"
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/execute"
 	"shardproxy/proxy/replay"
@@ -228,7 +229,7 @@ func (s *backends) whileWaiting(ctx context.Context, progress func() string, wor
 		}
 		if s.presence.hungUp() {
 			cancel(backend.ErrHungUp)
-		} else if ticks%progressEvery == 0 && s.client.Hold == 0 {
+		} else if ticks%(progressEvery*timelimit.Factor()) == 0 && s.client.Hold == 0 {
 			s.sendNotice(wire.SeverityNotice, "00000", progress())
 			s.client.FlushTo(s.client.Given())
 		}

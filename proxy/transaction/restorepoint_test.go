@@ -17,7 +17,7 @@ func (c *cluster) withBarrier(t *testing.T, f func(b *barrier)) {
 	members, err := c.recovery.members(t.Context(), c.Map, PointRequest{})
 	if err == nil {
 		err = connectAll(t.Context(), members, func() error {
-			f(&barrier{cluster: "kit", members: members, lockWait: barrierWait})
+			f(&barrier{Recovery: c.recovery, members: connected(members, false), lockWait: barrierWait})
 			return nil
 		})
 	}
@@ -77,7 +77,8 @@ func TestBarrierEndsByItself(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1, postgres.Superuser)
 	c.withBarrier(t, func(b *barrier) {
-		if err := b.members[0].lock(t.Context(), time.Minute); err != nil {
+		b.lockWait = time.Minute
+		if err := b.lock(t.Context(), b.members[0]); err != nil {
 			t.Fatal(err)
 		}
 		c.Query(0, decide)

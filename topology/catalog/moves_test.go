@@ -77,8 +77,8 @@ func TestCatalogLease(t *testing.T) {
 	endLease(t, conn)
 	told := func(want string) {
 		t.Helper()
-		if got, err := c.Progress(t.Context()); string(got) != want || err != nil {
-			t.Errorf("progress %q, %v, want %q", got, err, want)
+		if got, err := c.Progress(t.Context()); string(got.Report) != want || err != nil {
+			t.Errorf("progress %q, %v, want %q", got.Report, err, want)
 		}
 	}
 	told("") // there is no coordinator
