@@ -96,7 +96,10 @@ func TestWavesNoticeLateRows(t *testing.T) {
 	k, c := newWavesKit(t, 1)
 	c.does("CREATE TABLE posts (user_id bigint NOT NULL, v text)")
 	for i, test := range []struct{ sql, table string }{
-		{"CREATE UNIQUE INDEX ON posts (v)", "posts"}, {"ALTER TABLE posts ADD id serial", "posts"}, {"ALTER TABLE posts SET (shardproxy.reference)", "posts"}, {"UPDATE t SET v = 'x'", "t"},
+		{"CREATE UNIQUE INDEX ON posts (v)", "posts"},
+		{"ALTER TABLE posts ADD id serial", "posts"},
+		{"ALTER TABLE posts SET (shardproxy.reference)", "posts"},
+		{"UPDATE t SET v = 'x'", "t"},
 		{"CREATE TABLE unrelated (); DELETE FROM t", "t"},
 	} {
 		c.does("TRUNCATE posts")
