@@ -17,7 +17,7 @@ func journalVerbs() []verb {
 	of := func(name, help string, role Role, work func(*replay.Journal, context.Context) error) verb {
 		answer := func(ctx context.Context, s *session) ([][]any, *wire.Error) { return s.schemaChanges(ctx, work) }
 		return verb{
-			name: name, help: help, role: role, fields: fields("change# committed state lacking# trouble statement"),
+			name: name, help: help, role: role, alone: role == RoleAdmin, fields: fields("change# committed state lacking# trouble statement"),
 			read: func(a *arguments) (reply, *wire.Error) { return answer, a.done() },
 		}
 	}

@@ -242,7 +242,8 @@ func TestEveryVerbHasItsRole(t *testing.T) {
 		e, _ := errorAs(err)
 		denied := e != nil && e.Code == wire.CodeInsufficientPrivilege
 		first, _, _ := strings.Cut(v.name, " ")
-		looks := slices.Contains([]string{"SHOW", "LOCATE", "EXPLAIN", "DOCTOR", "PLAN", "VERIFY", "SCHEMA", "DESCRIBE"}, first) && v.name != "DOCTOR CLEAN" || v.name == "FENCE CHECK"
+		looks := slices.Contains([]string{"SHOW", "LOCATE", "EXPLAIN", "DOCTOR", "PLAN", "VERIFY", "DESCRIBE"}, first) && v.name != "DOCTOR CLEAN" ||
+			slices.Contains([]string{"FENCE CHECK", "SCHEMA DIFF", "SCHEMA CHANGES"}, v.name)
 		heavy := v.name == "DOCTOR DEEP" || first == "VERIFY" // these only read, but are a heavy load
 		switch {
 		case denied != (v.role == RoleAdmin):

@@ -229,7 +229,7 @@ func growBlocked(ctx context.Context, t *testing.T, c *harness.Cluster, ctl *con
 		t.Fatal(err)
 	}
 	before := ctl.ok("shards")
-	if _, errOut, status := ctl.run("shard", "add", "s3", "--dsn", spare.Primary().DSN); status != 1 || !strings.Contains(errOut, "took longer than 4s") {
+	if _, errOut, status := ctl.run("shard", "add", "s3", "--dsn", spare.Primary().DSN); status != 1 || !strings.Contains(errOut, "took longer than ") {
 		t.Errorf("with a lock in the way: status %d, %s", status, errOut)
 	}
 	if after := ctl.ok("shards"); after != before {

@@ -28,6 +28,7 @@ func TestCommandsOfThePage(t *testing.T) {
 	w := httptest.NewRecorder()
 	page.New(page.Config{
 		Reach: page.Anywhere, Log: slog.New(slog.DiscardHandler), LogIn: func(context.Context, page.Login) error { return nil },
+		History: func() []page.Series { return nil }, Examination: func() page.Examination { return page.Examination{} },
 		Ask: func(context.Context, string, string) (page.Table, error) { return table, nil },
 	}).ServeHTTP(w, r)
 	lines := regexp.MustCompile(`<code>shardctl ([^<]*)`).FindAllStringSubmatch(w.Body.String(), -1)

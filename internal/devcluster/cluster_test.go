@@ -398,7 +398,7 @@ func TestOptionsAreChecked(t *testing.T) {
 		want    string
 	}{
 		"no folder":             {devcluster.Options{}, "no folder"},
-		"too many shards":       {devcluster.Options{Ephemeral: true, Shards: 1001}, "1 to 1000"},
+		"too many shards":       {devcluster.Options{Ephemeral: true, Shards: 1025}, "1 to 1024"},
 		"more servers":          {devcluster.Options{Ephemeral: true, Shards: 2, Servers: 3}, "would be empty"},
 		"too many replicas":     {devcluster.Options{Ephemeral: true, Replicas: 5}, "at most 4"},
 		"somebody else's files": {devcluster.Options{Dir: busy}, "is not empty"},

@@ -25,7 +25,7 @@ func newCluster(t *testing.T, tables string) *cluster {
 	pg := pgtest.Shared(t)
 	ranges := topology.EqualRanges(2)
 	ranges[1].Shard = 1
-	snap, err := topology.NewSnapshot(1, []topology.Shard{{Name: "s1"}, {Name: "s2"}}, ranges, nil)
+	snap, err := topology.NewSnapshot(1, []topology.Shard{{Name: "s1", Nodes: []topology.Node{{}}}, {Name: "s2", Nodes: []topology.Node{{}}}}, ranges, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
