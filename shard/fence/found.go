@@ -66,10 +66,12 @@ func read(ctx context.Context, tx *transaction) (*found, error) {
 
 // readState returns a *topology.LevelError for a shard that needs a newer program, whose fence this one must not touch.
 func (h *found) readState(ctx context.Context, tx *transaction) error {
+	// to_regclass would find the view of an upgrade that has just committed, which the snapshot does not have.
+	const isFence = "c.relname = 'fence' AND c.relnamespace = to_regnamespace('shardproxy')"
 	rows, err := tx.rows(ctx, 4, `
 		SELECT (SELECT has_schema_privilege('public', n.oid, 'usage') FROM pg_namespace n WHERE n.nspname = 'shardproxy'),
-		       (SELECT has_table_privilege('public', c.oid, 'select') FROM pg_class c WHERE c.oid = to_regclass('shardproxy.fence')),
-		       to_regclass('shardproxy.commits') IS NOT NULL, (SELECT c.relkind = 'v' FROM pg_class c WHERE c.oid = to_regclass('shardproxy.fence'))`)
+		       (SELECT has_table_privilege('public', c.oid, 'select') FROM pg_class c WHERE `+isFence+`),
+		       to_regclass('shardproxy.commits') IS NOT NULL, (SELECT c.relkind = 'v' FROM pg_class c WHERE `+isFence+`)`)
 	if err != nil || len(rows) != 1 {
 		return cmp.Or(err, errors.New("no answer"))
 	}
