@@ -197,7 +197,7 @@ func TestTemplateLimits(t *testing.T) {
 	r := newTestRouter(t, config)
 	for code, sql := range map[string]string{
 		"54000": "SELECT '" + strings.Repeat("x", 1000) + "'",
-		"54001": "SELECT " + strings.Repeat("(", 700) + "1",
+		"54001": "SELECT " + strings.Repeat("[", 700) + "1",
 	} {
 		_, err := r.Template(nil, &Env{StdStrings: true}, sql, &Scratch{})
 		var e *Error

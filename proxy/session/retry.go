@@ -45,9 +45,9 @@ const (
 	rerunsMax        = 5 // in one round: several servers can be lost one after the other
 	rerunsMaxCulprit = 1 // a statement that crashes servers runs no more than twice
 
-	joinPatience = topology.JoinTime + time.Second // longer than package join keeps statements waiting; a shard that joins for longer was left behind by a command that died
-	catchUpTime  = 5 * time.Second                 // longest wait for the map that a shard is fenced for
-	catchUpAgain = 200 * time.Millisecond          // how often the source of maps is asked again meanwhile
+	joinPatience = topology.JoinTime + 2*time.Second // longer than package join keeps statements waiting; a shard that joins for longer was left behind by a command that died
+	catchUpTime  = 5 * time.Second                   // longest wait for the map that a shard is fenced for
+	catchUpAgain = 200 * time.Millisecond            // how often the source of maps is asked again meanwhile
 )
 
 // retry reports whether a statement that ended with err must be planned and run again. It waits for the next map if the statement's
