@@ -299,6 +299,18 @@ func TestSendTogether(t *testing.T) {
 	}
 }
 
+// isParkedWithoutCoroutine takes the task as a runner does, so that no runner resumes it during the look.
+func isParkedWithoutCoroutine(task *Task) bool {
+	if !task.state.CompareAndSwap(parked, running) {
+		return false
+	}
+	none := task.coroutine == nil
+	if task.state.Swap(parked) == woken {
+		task.Wake()
+	}
+	return none
+}
+
 // TestBodyRunsAgain: a task whose body has returned has no coroutine, and runs again for the next data.
 func TestBodyRunsAgain(t *testing.T) {
 	l := new(Loop)
@@ -314,7 +326,7 @@ func TestBodyRunsAgain(t *testing.T) {
 	for range 1000 {
 		roundTrip(t, peer)
 	}
-	await(t, "the task has no coroutine", func() bool { return c.Owner.state.Load() == parked && c.Owner.coroutine == nil })
+	await(t, "the task has no coroutine", func() bool { return isParkedWithoutCoroutine(c.Owner) })
 	_ = peer.Close()
 	await(t, "the task has ended", func() bool { return c.Owner.state.Load() == ended })
 }
