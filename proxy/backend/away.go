@@ -115,8 +115,12 @@ func (s *Pools) busy(address string) bool {
 // CutOff closes all connections to a node, also those in use, and returns how many it closed while they were in use.
 // Another node has taken over, so what this one still commits would be lost.
 func (s *Pools) CutOff(address string) (inUse int) {
+	return s.cutOff(func(p *Pool) bool { return p.key.Address == address })
+}
+
+func (s *Pools) cutOff(meant func(*Pool) bool) (inUse int) {
 	for _, p := range s.All() {
-		if p.key.Address != address {
+		if !meant(p) {
 			continue
 		}
 		p.generation.Add(1)

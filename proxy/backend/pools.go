@@ -196,8 +196,8 @@ type budget struct {
 	queue []*Waiter // oldest first
 }
 
-// take makes room for one connection of p. Or it returns a connection of p that another session has released.
-func (b *budget) take(p *Pool, w *Waiter) (*Conn, error) {
+// tryTake makes room for one connection, if that needs no wait.
+func (b *budget) tryTake() bool {
 	for {
 		b.mu.Lock()
 		if b.room() {
@@ -206,11 +206,20 @@ func (b *budget) take(p *Pool, w *Waiter) (*Conn, error) {
 				b.wakeRun()
 			}
 			b.mu.Unlock()
-			return nil, nil
+			return true
 		}
 		b.mu.Unlock()
-		if b.evict() {
-			continue
+		if !b.evict() {
+			return false
+		}
+	}
+}
+
+// take makes room for one connection of p. Or it returns a connection of p that another session has released.
+func (b *budget) take(p *Pool, w *Waiter) (*Conn, error) {
+	for {
+		if b.tryTake() {
+			return nil, nil
 		}
 		b.mu.Lock()
 		if b.room() {

@@ -115,7 +115,9 @@ func (w *Watch) Shard(of *topology.Shard) *Shard {
 		if !w.inUse(of.Name) { // no proxy has asked the nodes for a long time
 			s.sleep()
 		}
-		s.Look()
+		if !s.alone.Load() || len(w.snap.Shards) <= looksAloneMost { // else a read of all shards would log in twice to each
+			s.Look()
+		}
 	}
 	return s
 }
@@ -154,6 +156,9 @@ func (w *Watch) Follow(snap *topology.Snapshot) {
 	defer w.mu.Unlock()
 	if &snap.Shards[0] == &w.snap.Shards[0] {
 		return
+	}
+	if first := w.snap.Shards[0].Name; first != snap.Shards[0].Name && w.sessions != nil { // a session that listens there would never hear again
+		w.sessions.cutOff(func(p *Pool) bool { return p.Shard() == first })
 	}
 	w.snap = snap
 	for name, s := range w.shards {

@@ -85,7 +85,7 @@ func (d *Dialer) configBy(m *means, key backend.Key) *wire.ConnectConfig {
 	} else if p, ok := d.lookups.Load(key.User); ok {
 		cfg.Password = p.(string)
 	}
-	cfg.SCRAM = &d.reached(key).scram
+	cfg.SCRAM = &d.reached(backend.Key{Address: key.Address, User: key.User}).scram // the databases of a server share their roles
 	return cfg
 }
 
