@@ -51,6 +51,10 @@ func (d *desk) Add(ctx context.Context, shard topology.Shard, who catalog.Actor,
 	return snap, err
 }
 
+func (d *desk) RemoveFirst(ctx context.Context, name string, who catalog.Actor, _ func(string)) (*topology.Snapshot, error) {
+	return d.Apply(ctx, topology.RemoveFirstShard{Name: name, At: d.Snapshot().Epoch}, who)
+}
+
 func (d *desk) Apply(_ context.Context, c topology.Change, who catalog.Actor) (*topology.Snapshot, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -11,9 +11,10 @@ import (
 	"shardproxy/wire"
 )
 
-// Joiner makes a database a shard of the cluster: see join.Joiner. Its refusals are *join.Refusal.
+// Joiner makes a database a shard of the cluster, and removes the first one: see join.Joiner. Its refusals are *join.Refusal.
 type Joiner interface {
 	Add(ctx context.Context, shard topology.Shard, who catalog.Actor, note func(string)) (*topology.Snapshot, error)
+	RemoveFirst(ctx context.Context, name string, who catalog.Actor, note func(string)) (*topology.Snapshot, error)
 }
 
 // readAddShard reads ADD SHARD. The command has no time limit, because copying the reference tables may take long.
@@ -30,16 +31,18 @@ func readAddShard(a *arguments) (reply, *wire.Error) {
 		if s.console.cfg.Joiner == nil {
 			return nil, errFixedTopology()
 		}
-		return s.addShard(ctx, c)
+		return s.changeShards(ctx, c, "added", func(ctx context.Context) (*topology.Snapshot, error) {
+			return s.console.cfg.Joiner.Add(ctx, c.Shard, s.actor(), s.notify)
+		})
 	}, a.done()
 }
 
-// addShard adds a shard, and sends the client a notice for each step.
-func (s *session) addShard(ctx context.Context, c topology.AddShard) ([][]any, *wire.Error) {
+// changeShards runs work of the Joiner that ends in a change of the map. done says what becomes of the shard.
+func (s *session) changeShards(ctx context.Context, c topology.Change, done string, work func(context.Context) (*topology.Snapshot, error)) ([][]any, *wire.Error) {
 	before := s.console.src.Snapshot()
 	var snap *topology.Snapshot
 	err := s.patiently(ctx, func(ctx context.Context) (err error) {
-		snap, err = s.console.cfg.Joiner.Add(ctx, c.Shard, s.actor(), s.notify)
+		snap, err = work(ctx)
 		return err
 	})
 	var refused *join.Refusal
@@ -50,8 +53,8 @@ func (s *session) addShard(ctx context.Context, c topology.AddShard) ([][]any, *
 	case errors.As(err, &refused):
 		return nil, wire.Errorf(refused.Code, "%s", refused.Message).WithHint("%s", refused.Hint)
 	case errors.Is(err, errCanceled), errors.Is(err, errClientGone):
-		return nil, wire.Errorf(wire.CodeQueryCanceled, "the shard was not added: %v", err).
-			WithHint("What was made in its database is used when the command is repeated.")
+		return nil, wire.Errorf(wire.CodeQueryCanceled, "the shard was not %s: %v", done, err).
+			WithHint("Repeat the command: it goes on from what there is.")
 	}
 	return nil, changeError(before, c, err)
 }

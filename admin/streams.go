@@ -81,6 +81,11 @@ func readRemoveShard(a *arguments) (reply, *wire.Error) {
 // removeShard removes a shard once the consumers have all its changes, and drops their replication slots there.
 func (s *session) removeShard(ctx context.Context, c topology.RemoveShard) ([][]any, *wire.Error) {
 	before := s.console.src.Snapshot()
+	if joiner := s.console.cfg.Joiner; joiner != nil && c.Name == before.Shards[0].Name {
+		return s.changeShards(ctx, topology.RemoveFirstShard{Name: c.Name, At: before.Epoch}, "removed", func(ctx context.Context) (*topology.Snapshot, error) {
+			return joiner.RemoveFirst(ctx, c.Name, s.actor(), s.notify)
+		})
+	}
 	id, _ := before.ShardByName(c.Name)
 	if _, err := before.Apply(c); err != nil || !before.Schema.Streamed || s.console.cfg.Operator == nil || before.Shards[id].State == topology.ShardJoining {
 		return s.change(ctx, c)

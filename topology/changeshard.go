@@ -44,12 +44,19 @@ func (d *draft) checkNew(n Node) error {
 	return nil
 }
 
-// apply gives new numbers to the shards after the removed one.
 func (c RemoveShard) apply(d *draft) error {
 	id, err := d.shard(c.Name)
 	if err != nil {
 		return err
 	}
+	if err := d.removeShard(id); err != nil || id != 0 {
+		return err
+	}
+	return errors.New("it is the first shard, which has the sequences of all; only shardctl shard remove hands them over")
+}
+
+// removeShard gives new numbers to the shards after the removed one.
+func (d *draft) removeShard(id ShardID) error {
 	owned := 0
 	for i := range d.ranges {
 		if d.ranges[i].Shard == id {
@@ -59,11 +66,8 @@ func (c RemoveShard) apply(d *draft) error {
 	if owned > 0 {
 		return fmt.Errorf("it owns key ranges (%d of them); move them to other shards first", owned)
 	}
-	if id == 0 {
-		return errors.New("it is the first shard, which has the sequences of all; give it another primary instead")
-	}
 	d.sum -= d.shardSum(&d.Shards[id])
-	at, _ := d.findName(c.Name)
+	at, _ := d.findName(d.Shards[id].Name)
 	d.names = slices.Delete(d.mutableNames(), at, at+1)
 	d.Shards = slices.Delete(d.mutableShards(), int(id), int(id)+1)
 	for i, other := range d.names {

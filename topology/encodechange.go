@@ -20,6 +20,7 @@ const (
 	kindBurnEpoch     = 13
 	kindSetMoving     = 14
 	kindEndMoving     = 15
+	kindRemoveFirst   = 16
 )
 
 func (c AddShard) encode(dst []byte) []byte {
@@ -125,6 +126,8 @@ func (d *decoder) single(kind byte) Change {
 		return c
 	case kindRemoveShard:
 		return RemoveShard{d.text()}
+	case kindRemoveFirst:
+		return RemoveFirstShard{d.text(), Epoch(d.uvarint())}
 	case kindSetShardState:
 		return SetShardState{d.text(), ShardState(d.byte())}
 	case kindAddNode:

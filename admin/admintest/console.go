@@ -85,6 +85,11 @@ func (c *Console) Add(ctx context.Context, shard topology.Shard, who catalog.Act
 	return c.Apply(ctx, topology.AddShard{Shard: shard}, who)
 }
 
+// RemoveFirst removes the first shard from the map, without any work on a database.
+func (c *Console) RemoveFirst(ctx context.Context, name string, who catalog.Actor, _ func(string)) (*topology.Snapshot, error) {
+	return c.Apply(ctx, topology.RemoveFirstShard{Name: name, At: c.Snapshot().Epoch}, who)
+}
+
 // serve accepts every user. The console itself checks who may use it.
 func serve(ctx context.Context, console *admin.Console, conn net.Conn) {
 	defer conn.Close()

@@ -19,9 +19,12 @@ func (o *options) shardCommand() *cobra.Command {
 	undrain := o.changeCommand("undrain NAME", "Take drain back", 1, func(args []string) form.Command {
 		return &form.Undrain{Shard: args[0]}
 	})
-	remove := o.changeCommand("remove NAME", "Remove a shard that owns nothing any more", 1, func(args []string) form.Command {
-		return &form.RemoveShard{Shard: args[0]}
-	})
+	remove := &cobra.Command{
+		Use: "remove NAME", Short: "Remove a shard that owns nothing any more", Args: between(1, 1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return o.change(cmd, &form.RemoveShard{Shard: args[0]}, addShardTime)
+		},
+	}
 	for _, cmd := range []*cobra.Command{undrain, remove} {
 		cmd.ValidArgsFunction = o.completeShard
 	}

@@ -107,6 +107,7 @@ func (s *service) newJoiner() *join.Joiner {
 		Environment: func(n topology.Node) []string { return nodeEnvironment(s.process.config.Load(), n) },
 		Tools:       postgres.ClientPrograms,
 		KeptOut:     s.server.KeptOut,
+		Ahead:       s.server.InForce.BehindFences,
 		Examine:     s.server.Examine,
 		Log:         s.log,
 		Unfit: func(ctx context.Context, n topology.Node) *join.Refusal {

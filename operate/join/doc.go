@@ -13,6 +13,8 @@
 //
 // A shard whose server was restored from an older backup comes back in a similar way, but no client can use it meanwhile: see Restore.
 //
+// The first shard leaves by a handover to the second: see RemoveFirst.
+//
 // If the addition of a shard fails, the cluster is as before. The new database may have a fence, the whole schema and some rows. The next
 // attempt continues from there.
 package join

@@ -27,6 +27,7 @@ type Joiner struct {
 
 	KeptOut func(shard string) error                      // an error where a shard was restored from an older backup, as far as is known
 	Examine func(ctx context.Context, shard string) error // the same after a look at the shard
+	Ahead   func() topology.Epoch                         // the epoch of a fence that sessions have found ahead of the map, or 0
 	Log     *slog.Logger
 }
 
@@ -135,7 +136,8 @@ func (a *addition) prepare(ctx context.Context) error {
 	if a.schema, err = inspect.LoadSchemaAlone(ctx, a.old.query, a.Keeper.Snapshot().Rules); err != nil {
 		return failed("the schema of shard "+a.old.name+" cannot be read", err)
 	}
-	if err := a.pastTriggers(ctx); err != nil {
+	a.tables = tablesOf(a.schema, topology.OnEvery)
+	if err := a.pastTriggers(ctx, a.tables); err != nil {
 		return err
 	}
 	if err := a.makeSchema(ctx); err != nil {
@@ -144,7 +146,6 @@ func (a *addition) prepare(ctx context.Context) error {
 	if err := a.empty(ctx); err != nil {
 		return err
 	}
-	a.tables = tablesOf(a.schema, topology.OnEvery)
 	if err := a.copyAhead(ctx); err != nil {
 		return failed("the rows of the reference tables cannot be copied", err)
 	}

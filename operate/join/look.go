@@ -57,15 +57,14 @@ func (a *addition) fits(ctx context.Context) error {
 	return a.roles(ctx)
 }
 
-// pastTriggers finds out whether the service user may switch off triggers and foreign keys for the copy. If not, it returns an error if any reference table has
+// pastTriggers finds out whether the service user may switch off triggers and foreign keys for the copy. If not, it returns an error if any of the tables has
 // some. The triggers of the fence do not count: they let the copy pass.
-func (a *addition) pastTriggers(ctx context.Context) error {
+func (a *addition) pastTriggers(ctx context.Context, tables []*table) error {
 	_, denied := a.new.query(ctx, "BEGIN; "+fence.ReplicaSQL(true))
 	if _, err := a.new.query(ctx, "ROLLBACK"); err != nil || denied == nil {
 		a.asReplica = fence.ReplicaSQL(true)
 		return err
 	}
-	tables := tablesOf(a.schema, topology.OnEvery)
 	names := make([]string, len(tables))
 	for i, t := range tables {
 		names[i] = topology.Literal(t.TableName.SQL()) + "::regclass"
@@ -77,7 +76,7 @@ func (a *addition) pastTriggers(ctx context.Context) error {
 		return err
 	}
 	return refuse(noPrivilege, "GRANT SET ON PARAMETER session_replication_role TO it. PostgreSQL 14 needs a function for that: docs/reference/requirements.md.",
-		"the service user may not copy rows to shard %s past triggers and foreign keys, which these reference tables have: %s (%v)", a.shard.Name, strings.Join(acting, ", "), denied)
+		"the service user may not copy rows to shard %s past triggers and foreign keys, which these tables have: %s (%v)", a.shard.Name, strings.Join(acting, ", "), denied)
 }
 
 // judge compares the facts of the new shard with those of another shard.

@@ -65,7 +65,7 @@ func (r *restoration) look(ctx context.Context) error {
 	}
 	if r.old == nil {
 		r.asReplica = fence.ReplicaSQL(true)
-	} else if err := r.pastTriggers(ctx); err != nil {
+	} else if err := r.pastTriggers(ctx, tablesOf(r.schema, topology.OnEvery)); err != nil {
 		return err
 	}
 	r.tables, r.sharded = tablesOf(r.schema, topology.OnEvery), tablesOf(r.schema, topology.OnOwner)

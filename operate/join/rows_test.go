@@ -79,7 +79,7 @@ func TestRowsPastTriggers(t *testing.T) {
 			}
 			defer (*s).close()
 		}
-		err := a.pastTriggers(t.Context())
+		err := a.pastTriggers(t.Context(), tablesOf(a.schema, topology.OnEvery))
 		refusal, _ := errors.AsType[*Refusal](err)
 		switch {
 		case (err != nil) != (c.refused != "") || c.refused != "" && (refusal == nil || refusal.Code != noPrivilege || !strings.Contains(refusal.Message, ": "+c.refused+" (")):

@@ -70,31 +70,40 @@ func (a *addition) restore(ctx context.Context) error {
 		return refuse(undefined, fmt.Sprintf("Install postgresql-client of version %d or newer there. Or restore pg_dump --schema-only --exclude-schema=shardproxy of %s by hand, and repeat this.", a.major, a.old.name),
 			"pg_dump and psql cannot be run by the proxy: %v", err)
 	}
-	args := []string{"--schema-only", "--exclude-schema=shardproxy", "--no-publications", "--no-subscriptions", "--no-tablespaces", "--lock-wait-timeout=10s"}
+	args := []string{"--exclude-schema=shardproxy"}
 	for _, name := range a.schema.Unshared() {
 		args = append(args, "--exclude-table="+name.SQL())
 	}
-	dump := a.tool(ctx, dir, a.old.node, "pg_dump", args...)
-	var sql, said bytes.Buffer
-	dump.Stdout, dump.Stderr = &sql, &said
-	if err := dump.Run(); err != nil {
-		return toolFailed("pg_dump of shard "+a.old.name, err, said.String())
+	sql, err := a.dump(ctx, dir, args...)
+	if err != nil {
+		return err
 	}
-	if a.major < 17 { // pg_dump 17 and newer sets a parameter that older servers do not know
-		text := bytes.Replace(sql.Bytes(), []byte("\nSET transaction_timeout = 0;\n"), []byte("\n"), 1)
-		sql = *bytes.NewBuffer(text)
-	}
-	if catalogGrants.Match(sql.Bytes()) {
+	if catalogGrants.Match(sql) {
 		a.note("shard %s has grants in pg_catalog: repeat them on the new shard, unless the service user is a superuser there", a.old.name)
-		sql = *bytes.NewBuffer(catalogGrants.ReplaceAll(sql.Bytes(), []byte(ifAllowed)))
+		sql = catalogGrants.ReplaceAll(sql, []byte(ifAllowed))
 	}
-	said.Reset()
+	var said bytes.Buffer
 	psql := a.tool(ctx, dir, a.new.node, "psql", "--no-psqlrc", "--quiet", "--single-transaction", "--output="+os.DevNull, "--set=ON_ERROR_STOP=1", "--set=VERBOSITY=verbose")
-	psql.Stdin, psql.Stderr = bytes.NewReader(extensionComment.ReplaceAll(sql.Bytes(), nil)), &said
+	psql.Stdin, psql.Stderr = bytes.NewReader(extensionComment.ReplaceAll(sql, nil)), &said
 	if err := psql.Run(); err != nil {
 		return toolFailed("the schema of "+a.old.name+" cannot be made on shard "+a.shard.Name, err, said.String())
 	}
 	return nil
+}
+
+// dump returns a part of the other shard's schema, by the pg_dump in dir.
+func (a *addition) dump(ctx context.Context, dir string, part ...string) ([]byte, error) {
+	cmd := a.tool(ctx, dir, a.old.node, "pg_dump", append(part, "--schema-only", "--no-publications", "--no-subscriptions", "--no-tablespaces", "--lock-wait-timeout=10s")...)
+	var said bytes.Buffer
+	cmd.Stderr = &said
+	sql, err := cmd.Output()
+	if err != nil {
+		return nil, toolFailed("pg_dump of shard "+a.old.name, err, said.String())
+	}
+	if a.major < 17 { // pg_dump 17 and newer sets a parameter that older servers do not know
+		sql = bytes.Replace(sql, []byte("\nSET transaction_timeout = 0;\n"), []byte("\n"), 1)
+	}
+	return sql, nil
 }
 
 // catalogGrants matches the grants on one of PostgreSQL's own objects in a dump, such as pg_create_restore_point. Only a superuser may repeat them.

@@ -9,13 +9,16 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"shardproxy/internal/progress"
 	"shardproxy/internal/timelimit"
 	"shardproxy/topology"
 )
 
 // shardsAtATime is how many shards are asked at the same time.
 const shardsAtATime = 8
+
+// fromSequences ends a query of the sequences of users.
+const fromSequences = ` FROM pg_sequence s JOIN pg_class c ON c.oid = s.seqrelid JOIN pg_namespace n ON n.oid = c.relnamespace
+	WHERE n.nspname <> 'shardproxy' AND c.relpersistence <> 't' ORDER BY 1`
 
 // sequence is a sequence of the schema, with the farthest position that it has on any shard.
 type sequence struct {
@@ -36,10 +39,10 @@ func (s *sequence) pass(last int64, called bool) {
 	}
 }
 
-// setSequences sets the sequences of the new shard behind the position that they have on any other shard. Rows will move here, and they keep the ids that they have.
+// setSequences sets the sequences of the new shard behind the position that they have on other shards. Rows will move here, and they keep the ids that they have.
+// Only sessions that are bound to a shard draw elsewhere than on the first one. So few shards are asked, and only the first must answer.
 func (a *addition) setSequences(ctx context.Context) error {
-	rows, err := a.old.query(ctx, `SELECT quote_ident(n.nspname) || '.' || quote_ident(c.relname), s.seqincrement > 0 FROM pg_sequence s JOIN pg_class c ON c.oid = s.seqrelid
-		JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname <> 'shardproxy' AND c.relpersistence <> 't' ORDER BY 1`)
+	rows, err := a.old.query(ctx, `SELECT quote_ident(n.nspname) || '.' || quote_ident(c.relname), s.seqincrement > 0`+fromSequences)
 	if err != nil || len(rows) == 0 {
 		return err
 	}
@@ -48,16 +51,19 @@ func (a *addition) setSequences(ctx context.Context) error {
 		list[i] = sequence{name: row[0], up: row[1] == "t"}
 		parts[i] = fmt.Sprintf("SELECT %d, last_value, is_called FROM %s", i, row[0])
 	}
-	positions := make([][][]string, len(a.others))
+	asked := a.others[:min(len(a.others), watchedMax)]
+	positions := make([][][]string, len(asked))
 	g, limited := errgroup.WithContext(ctx)
 	g.SetLimit(shardsAtATime)
-	done := progress.Count(ctx, "reading the sequences of shards", len(a.others))
-	for i, shard := range a.others {
+	for i, shard := range asked {
 		g.Go(func() error {
-			defer done()
-			limited, cancel := context.WithTimeout(limited, timelimit.Of(quietTime))
+			limited, cancel := context.WithTimeout(limited, timelimit.Of(connTime))
 			defer cancel()
 			s, err := a.open(limited, shard.Name, shard.Nodes[0])
+			if err != nil && i > 0 {
+				a.Log.Warn("the sequences of a shard cannot be read", "shard", shard.Name, "error", err)
+				return nil
+			}
 			if err != nil {
 				return fmt.Errorf("shard %s: %w", shard.Name, err)
 			}

@@ -73,7 +73,7 @@ func (k *SchemaKeeper) adoptLocked(ctx context.Context) {
 	if held := old.Schema.WithHolds(next.Rules); held != nil { // a read would wait for whoever holds the table
 		with = next.WithSchema(held)
 	}
-	if with.SchemaFits() {
+	if with.SchemaFits() && next.Shards[0].Name == old.Shards[0].Name { // another first shard has other OIDs
 		k.current.adopt(with)
 		k.next = nil
 		return

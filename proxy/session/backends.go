@@ -41,6 +41,9 @@ func (s *backends) lane(ctx context.Context, shard topology.ShardID) (*lane, err
 
 // acquire returns the session's backend on a shard, or takes one from a pool. It sends nothing: see enter.
 func (s *backends) acquire(ctx context.Context, shard topology.ShardID) (*lane, error) {
+	if s.orphaned != "" { // the statement may rely on a lock that is lost
+		return nil, s.orphanError()
+	}
 	if !s.quota.paced {
 		if err := s.quota.awaitRate(ctx); err != nil {
 			return nil, err
@@ -107,6 +110,33 @@ func (s *backends) acquire(ctx context.Context, shard topology.ShardID) (*lane, 
 	s.lanes = append(s.lanes, l)
 	s.presence.mu.Unlock()
 	return l, nil
+}
+
+// warmTime is how long beginWave waits for logins. A server that hangs is left to acquire, which knows of failovers.
+const warmTime = 2 * time.Second
+
+// beginWave comes before a read takes backends on some shards, one after the other. It lets them do at the same time what takes long.
+func (s *backends) beginWave(ctx context.Context, shards []topology.ShardID) error {
+	var cold []*backend.Pool
+	for i := 0; i < len(shards) && len(shards) > len(s.lanes)+1; i++ {
+		if to := s.routeTo(shards[i]); (len(to.Replicas) == 0 || s.reads.now.From == topology.ReadUnset) && to.Pool.Cold() {
+			cold = append(cold, to.Pool)
+		}
+	}
+	if len(cold) > 1 {
+		waits, end := s.presence.untilCanceled(ctx)
+		limited, cancel := context.WithTimeout(waits, warmTime)
+		s.presence.waiter.Task.StepAside()
+		backend.Warm(limited, cold, func(c *backend.Conn) { // after an error, learnOrigin asks again
+			c.Origin, _ = s.cluster.Origins.Read(s.user.ServerUser, func(sql string) ([][]string, error) { return c.Rows(limited, sql) })
+		})
+		err := context.Cause(waits)
+		cancel()
+		if end(); err != nil {
+			return err
+		}
+	}
+	return s.catchUp(ctx, shards)
 }
 
 // missingError returns the error for a pool that gave no backend. A session that holds other backends waits only briefly for a primary that is away. Its
@@ -227,7 +257,11 @@ func (s *backends) stamp(l *lane) error {
 	pool := l.conn.Pool()
 	lease := pool.Lease()
 	outside := !l.begun && l.synced
-	if age := leaseAge(lease, time.Now()); age > topology.LeaseTime || age > topology.LeaseTime/2 && outside && pool.Renew() {
+	most := topology.LeaseTime
+	if s.routes.Snap.MayHandOver(l.shard) {
+		most = topology.HandoverLeaseTime
+	}
+	if age := leaseAge(lease, time.Now()); age > most || age > most/2 && outside && pool.Renew() {
 		var err error
 		if lease, err = s.askFence(l, lease); err != nil {
 			return err

@@ -74,7 +74,7 @@ func (s *statement) Collect(ctx context.Context, fragments []execute.Fragment) e
 		for n < len(fragments) && slices.Contains(wave, fragments[n].Shard) {
 			n++
 		}
-		if err := s.backends.catchUp(ctx, wave); err != nil {
+		if err := s.backends.beginWave(ctx, wave); err != nil {
 			return err
 		}
 		if err := s.collectWave(ctx, fragments[:n]); err != nil {

@@ -149,7 +149,9 @@ func (s *planner) adoptMap() bool {
 		name := old.Shards[l.shard].Name
 		id, ok := now.ShardByName(name)
 		if !ok {
-			s.orphaned = name
+			if l.pinned || l.keeps != 0 {
+				s.orphaned = name
+			}
 			l.conn.Broken = true
 			s.inUse.drop(l)
 			continue

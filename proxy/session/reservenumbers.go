@@ -24,6 +24,17 @@ func (s *settler) reserve(ctx context.Context, l *lane, t *router.Template) erro
 		s.stmt.guessed, s.stmt.reserved = true, nil
 		return nil
 	}
+	if l.shard == firstShard+1 && s.routes.Snap.MayHandOver(firstShard) { // after a handover, setval would turn back the sequence of all
+		first, err := s.backends.lane(ctx, firstShard)
+		if err == nil {
+			_, err = s.answers.run(first, "SELECT")
+		}
+		if err != nil {
+			return err
+		}
+	} else if s.shardName(l.shard) == s.cluster.Snapshot().Shards[firstShard].Name {
+		return &staleError{shard: s.shardName(l.shard), ours: s.stampEpoch()}
+	}
 	for _, of := range t.Effects.Reservations {
 		if !slices.ContainsFunc(s.stmt.reserved, func(reserved *reservedNumbers) bool { return reserved.of.Sequence == of.Sequence }) {
 			s.stmt.reserved = append(s.stmt.reserved, &reservedNumbers{of: of, need: max(int(of.Usual.Load()), 1)})

@@ -96,7 +96,11 @@ func (s *planner) retry(ctx context.Context, err error) (bool, error) {
 		return true, nil
 	}
 	reached := func(snap *topology.Snapshot) bool { return s.cluster.InForce.StampOf(snap) >= stale.fence }
-	if err := s.awaitMap(ctx, catchUpTime, reached, stale.fence, false); err != nil {
+	most := catchUpTime
+	if s.routes.Snap.MayHandOver(firstShard) && stale.shard == s.shardName(firstShard) {
+		most = joinPatience
+	}
+	if err := s.awaitMap(ctx, most, reached, stale.fence, false); err != nil {
 		return false, err
 	}
 	if !reached(s.adoptLatestMap()) {

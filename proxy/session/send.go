@@ -121,7 +121,7 @@ func (s *statement) readInWaves(ctx context.Context, parts []execute.Fragment) (
 	for first := true; len(parts) > 0; first = false {
 		n := min(s.quota.readsAtOnce(), len(parts))
 		held := len(s.lanes)
-		if err := s.backends.catchUp(ctx, shardsOf(parts[:n])); err != nil {
+		if err := s.backends.beginWave(ctx, shardsOf(parts[:n])); err != nil {
 			return "", err
 		}
 		var tag string

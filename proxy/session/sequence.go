@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -8,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"shardproxy/internal/sqlstate"
 	"shardproxy/proxy/backend"
 	"shardproxy/router"
 	"shardproxy/router/copydata"
@@ -318,7 +320,19 @@ func (s *sequences) queryFirstShard(ctx context.Context, calls string, identity 
 	if calls != "" {
 		sql = as.Preamble + sql
 	}
-	return s.askOutsideTransaction(ctx, as.User, sql)
+	for { // the query may have waited for a handover
+		before := s.cluster.Snapshot()
+		handed := func(now *topology.Snapshot) bool {
+			return now.Shards[firstShard].Name != before.Shards[firstShard].Name
+		}
+		rows, err := s.askOutsideTransaction(ctx, &before.Shards[firstShard], as.User, sql)
+		if before.MayHandOver(firstShard) && sqlstate.Is(err, "2200H") { // a handover uses the sequences up
+			err = cmp.Or(s.planner.awaitMap(ctx, catchUpTime, handed, 0, true), err)
+		}
+		if !handed(s.cluster.Snapshot()) {
+			return rows, err
+		}
+	}
 }
 
 // askInTransaction runs a query for sequences on the transaction's own backend.
@@ -343,9 +357,9 @@ func (s *sequences) askInTransaction(ctx context.Context, sql string) ([][]strin
 }
 
 // askOutsideTransaction runs a query for sequences on a connection of user that is not the transaction's.
-func (s *sequences) askOutsideTransaction(ctx context.Context, user, sql string) ([][]string, error) {
+func (s *sequences) askOutsideTransaction(ctx context.Context, first *topology.Shard, user, sql string) ([][]string, error) {
 	pool := func() *backend.Pool {
-		return s.cluster.Service.Pool(user, &s.routes.Snap.Shards[firstShard])
+		return s.cluster.Service.Pool(user, first)
 	}
 	s.inUse.resetWaiter()
 	c, err := pool().Acquire(ctx, &s.presence.waiter)
@@ -356,7 +370,7 @@ func (s *sequences) askOutsideTransaction(ctx context.Context, user, sql string)
 	rows, err := c.Rows(ctx, sql)
 	var refused *wire.Error
 	if err != nil && !errors.As(err, &refused) {
-		return nil, &laneError{shard: s.shardName(firstShard), err: err, undone: true}
+		return nil, &laneError{shard: first.Name, err: err, undone: true}
 	}
 	if refused != nil {
 		s.rewordDenied(refused)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strconv"
 
+	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 )
 
@@ -21,6 +22,15 @@ const (
 	// JournalDefinitions asks the first shard how many transactions have changed the schema in waves.
 	JournalDefinitions = "SELECT shardproxy.journal_definitions()"
 )
+
+// JournalTables returns the tables of the journal, each with its columns as SQL.
+func JournalTables() map[topology.TableName]string {
+	return map[topology.TableName]string{
+		{Schema: Schema, Name: "journal"}:          "number, body",
+		{Schema: Schema, Name: "journal_position"}: "applied, definitions",
+		{Schema: Schema, Name: "journal_rollout"}:  "paused, retries, progress",
+	}
+}
 
 // TakeTurnSQL is JournalDefinitions for a transaction that is about to commit in waves. All others that do so wait until it has ended.
 func (s Secret) TakeTurnSQL(defines bool) string {
