@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/jackc/pgx/v5/pgproto3"
+
 	"shardproxy/proxy/cluster"
 	"shardproxy/proxy/transaction"
 )
@@ -109,6 +111,47 @@ func TestWavesNoticeLateRows(t *testing.T) {
 	}
 }
 
+// TestWavesOverwriteNoLaterChange: in PostgreSQL the second writer would wait, and its value would stay.
+func TestWavesOverwriteNoLaterChange(t *testing.T) {
+	k, c := newWavesKit(t, 2)
+	for _, sql := range []string{"UPDATE t SET v = $1", "DELETE FROM t AS x WHERE x.v <> $1 -- all", "WITH n AS (SELECT $1::text AS v) UPDATE t SET v = n.v FROM n;"} {
+		for _, end := range []string{"E:40001 Z:I", "C:COMMIT Z:I"} {
+			for shard := range kitShards {
+				c.does(fmt.Sprintf("DELETE FROM t WHERE user_id = %d; INSERT INTO t VALUES (%[1]d, 'old')", k.keyOn(shard, 0)))
+			}
+			c.does(fmt.Sprintf("BEGIN; SELECT FROM t WHERE user_id = %d", k.keyOn(0, 0)))
+			wantEnd(t, c.roundTrip(join(run(sql, "first"))...), " 3 Z:T")
+			if end[0] == 'E' {
+				k.ask(2, "SET session_replication_role = replica; UPDATE t SET v = 'second'; SELECT 1")
+			}
+			wantEnd(t, c.query("COMMIT"), end)
+		}
+		k.wantOnShards("SELECT 1 FROM t WHERE v <> 'first'", 0, 0, 0)
+	}
+	k.relimit(func(l *cluster.Live) { l.Pools.Total = 1 })
+	wantEnd(t, c.query("BEGIN; UPDATE t SET v = random(); UPDATE t SET v = 'last'; COMMIT"), "C:UPDATE 3 C:UPDATE 3 C:COMMIT Z:I")
+	wantEnd(t, c.query("BEGIN; DELETE FROM t WHERE random() < 2"), "E:53300 Z:E")
+}
+
+func TestWavesCopyAReferenceTable(t *testing.T) {
+	k, c := newWavesKit(t, 2)
+	c.does("CREATE TABLE tags (id serial PRIMARY KEY, name text, code text DEFAULT 'c' || nextval('tags_id_seq'))")
+	load := func(sql, data, end string) {
+		t.Helper()
+		wantEnd(t, c.roundTrip(&pgproto3.Query{String: sql}, &pgproto3.CopyData{Data: []byte(data)}, &pgproto3.CopyDone{}), end)
+	}
+	load("COPY r FROM STDIN", "", "C:COPY 0 Z:I")
+	load("COPY r FROM STDIN", "1\ta\n1\tb\n", "E:23505 Z:I")
+	load("COPY tags (name) FROM STDIN CSV HEADER", "name\na\nb", "C:COPY 2 Z:I")
+	c.does("BEGIN")
+	load("COPY r FROM STDIN", "1\ta\n2\tb\n", "C:COPY 2 Z:T")
+	c.want(fmt.Sprintf("SELECT count(*) FROM t, r WHERE user_id = %d", k.keyOn(2, 0)), "T D:2 C:SELECT 1 Z:T")
+	c.does("COMMIT")
+	k.wantOnShards("SELECT 1 FROM r", 2, 2, 2)
+	const all = "string_agg(tags::text, '' ORDER BY id)"
+	k.wantOnShards("SELECT 1 FROM tags HAVING "+all+" = '"+k.ask(0, "SELECT "+all+" FROM tags")[0]+"'", 1, 1, 1)
+}
+
 // TestWavesKeepOneOrder: the absent shards would drop the table that the first one has not found.
 func TestWavesKeepOneOrder(t *testing.T) {
 	k, c := newWavesKit(t, 100)
@@ -116,6 +159,10 @@ func TestWavesKeepOneOrder(t *testing.T) {
 	k.connect().does("CREATE TABLE later (name text)")
 	wantEnd(t, c.query("COMMIT"), "E:40001 Z:I")
 	k.wantOnShards("SELECT count(*) FROM later", 1, 1, 1)
+
+	c.does("BEGIN; CREATE TABLE unrelated (); DROP MATERIALIZED VIEW IF EXISTS total")
+	k.connect().does("CREATE MATERIALIZED VIEW total AS SELECT count(*) FROM t") // all shards run it at once
+	wantEnd(t, c.query("COMMIT"), "E:40001 Z:I")
 }
 
 func TestWavesLetAShardCatchUp(t *testing.T) {

@@ -78,18 +78,7 @@ func (t *Template) LocksFirst() bool { return t.across.lockedWrite != nil }
 func (t *Template) LockFirst(sql string) LockFirst {
 	w, c := t.across.lockedWrite, readClauses(sql)
 	of := func(s Span) string { return sql[s.Start:s.End] }
-	rows, strength := "SELECT "+w.name+".tableoid AS o, "+w.name+".ctid AS c FROM "+of(c.target), "NO KEY UPDATE"
-	if c.from != (Span{}) {
-		rows += ", " + of(c.from)
-	}
-	if c.where != (Span{}) {
-		rows += " WHERE " + of(c.where)
-	}
-	if w.deletes {
-		strength = "UPDATE"
-	}
-	lock := "SELECT pg_catalog.count(*), " + keepArray("locked_in", "o") + ", " + keepArray("locked_at", "c") +
-		" FROM (" + sql[:c.verb] + rows + " LIMIT " + strconv.Itoa(LockedMax+1) + " FOR " + strength + " OF " + w.name + ") AS q"
+	lock := "SELECT pg_catalog.count(*), " + keepArray("locked_in", "o") + ", " + keepArray("locked_at", "c") + w.fromLocked(sql, c, "", " LIMIT "+strconv.Itoa(LockedMax+1))
 
 	// IS TRUE keeps the sub-query a hashed one. A condition that is not needed stays for the types of its parameters.
 	locked := "((" + w.name + ".tableoid, " + w.name + ".ctid) IN (SELECT * FROM ROWS FROM (pg_catalog.unnest(" + lockedIn + "), pg_catalog.unnest(" + lockedAt + ")) AS u)) IS TRUE"
@@ -108,6 +97,34 @@ func (t *Template) LockFirst(sql string) LockFirst {
 		SQL: sql[:at.Start] + before + of(at) + after + sql[at.End:], from: sql,
 		edits: [2]edit{{at: at.Start, added: len(before)}, {at: at.End, added: len(after)}},
 	}}
+}
+
+// fromLocked returns a FROM clause that locks the rows of the write. Its columns are o and c, the location of each row, and further ones.
+func (w *lockedWrite) fromLocked(sql string, c writeClauses, further, limit string) string {
+	of := func(s Span) string { return sql[s.Start:s.End] }
+	rows, strength := "SELECT "+w.name+".tableoid AS o, "+w.name+".ctid AS c"+further+" FROM "+of(c.target), "NO KEY UPDATE"
+	if c.from != (Span{}) {
+		rows += ", " + of(c.from)
+	}
+	if c.where != (Span{}) {
+		rows += " WHERE " + of(c.where)
+	}
+	if w.deletes {
+		strength = "UPDATE"
+	}
+	return " FROM (" + sql[:c.verb] + rows + limit + " FOR " + strength + " OF " + w.name + ") AS q"
+}
+
+// FoundVersions is the expression for a checksum of the row versions that the last statement of Template.NotingVersions has found. It leaves out the
+// transaction's own versions, and is "" without others.
+const FoundVersions = "COALESCE(pg_catalog.current_setting('shardproxy.versions', true), '')"
+
+// NotingVersions rewrites a statement that LocksFirst, and has no RETURNING, so that it sets FoundVersions. The parameters and the count of the command tag stay.
+func (t *Template) NotingVersions(sql string) string {
+	w, c := t.across.lockedWrite, readClauses(sql)
+	return "WITH shardproxy_written AS (" + sql[:c.end] + " RETURNING 1) SELECT FROM shardproxy_written WHERE (SELECT pg_catalog.set_config('shardproxy.versions', " +
+		"pg_catalog.concat(pg_catalog.sum(pg_catalog.hashtextextended(pg_catalog.concat(o, c, x), 0)) FILTER (WHERE pg_catalog.age(x) > 0)), true) IS NOT NULL" +
+		w.fromLocked(sql, c, ", "+w.name+".xmin AS x", "") + ")"
 }
 
 // keepArray returns the SQL that stores a column as an array in a setting, and gives no long value.

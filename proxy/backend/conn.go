@@ -79,8 +79,11 @@ func (c *Conn) Rows(ctx context.Context, sql string, args ...string) ([][]string
 }
 
 // Execute is Rows for a statement of which only the command tag matters. bind is the body of Bind after the names, nil for a simple Query.
-func (c *Conn) Execute(ctx context.Context, sql string, types, bind []byte) (tag string, err error) {
-	c.appendStatement(sql, types, bind)
+// data is not nil if that Query is COPY … FROM STDIN.
+func (c *Conn) Execute(ctx context.Context, sql string, types, bind, data []byte) (tag string, err error) {
+	if c.appendStatement(sql, types, bind); data != nil {
+		c.SetAppended(wire.AppendEmpty(wire.AppendCopyData(c.Append(), data), 'c'))
+	}
 	_, err = c.rows(ctx, &tag)
 	return tag, err
 }

@@ -13,6 +13,7 @@ import (
 	"shardproxy/internal/waves"
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/transaction"
+	"shardproxy/router"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
@@ -61,22 +62,31 @@ func (p *Parts) each(ctx context.Context, then func(ctx context.Context, c *back
 
 // Rehearsal says on which shards some further steps fail.
 type Rehearsal struct {
-	Rows map[string]int64 // by the name of such a shard: see transaction.Step.Counts
-	Err  error            // one of their errors, other than transaction.ErrDiffers
+	Rows     map[string]int64  // by the name of such a shard: see transaction.Step.Counts
+	Versions map[string]string // likewise: router.FoundVersions
+	Err      error             // one of their errors, other than transaction.ErrDiffers
 }
 
 // Rehearse runs further steps on each shard, and rolls back. It stops early when these have failed on more than most shards.
 func (p *Parts) Rehearse(ctx context.Context, most int, further ...*transaction.Step) (Rehearsal, error) {
-	r, enough := Rehearsal{Rows: make(map[string]int64)}, errors.New("enough")
+	r, enough := Rehearsal{Rows: make(map[string]int64), Versions: make(map[string]string)}, errors.New("enough")
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	err := p.each(ctx, func(ctx context.Context, c *backend.Conn, shard *topology.Shard) error {
 		counted, failed := run(ctx, c, shard.Name, "", further)
-		if _, err := c.Rows(ctx, "ROLLBACK"); err != nil || failed == nil {
+		end := "ROLLBACK"
+		if counted > 0 && c.Status == 'T' {
+			end = "SELECT " + router.FoundVersions + "; ROLLBACK"
+		}
+		versions, err := c.Rows(ctx, end)
+		if err != nil || failed == nil {
 			return err
 		}
 		p.mu.Lock()
 		defer p.mu.Unlock()
+		if len(versions) > 0 {
+			r.Versions[shard.Name] = versions[0][0]
+		}
 		if r.Rows[shard.Name] = counted; !errors.Is(failed, transaction.ErrDiffers) {
 			r.Err = failed
 		}

@@ -41,10 +41,14 @@ func (s *Shards) server(shard *topology.Shard) string { return s.Service.Address
 // on runs f on a new connection. An error names the shard.
 func (s *Shards) on(ctx context.Context, role string, shard *topology.Shard, f func(*backend.Conn) error) error {
 	node, connected := s.Watch.Primary(shard), false
-	if until, ok := s.silent.Load(node.Address()); ok && time.Now().Before(until.(time.Time)) {
+	until, probes := s.silent.Load(node.Address())
+	probing := time.Now().Add(time.Hour) // one shard tries a silent server again, and the others do not wait for it
+	if probes && (time.Now().Before(until.(time.Time)) || !s.silent.CompareAndSwap(node.Address(), until, probing)) {
 		return fmt.Errorf("shard %s %w: %s does not answer", shard.Name, ErrAway, node.Address())
 	}
+	defer s.silent.CompareAndDelete(node.Address(), probing)
 	err := s.Service.OnNodeAs(ctx, role, node, func(c *backend.Conn) error {
+		s.silent.Delete(node.Address())
 		connected = true
 		return f(c)
 	})
@@ -94,7 +98,7 @@ func run(ctx context.Context, c *backend.Conn, shard, before string, steps []*tr
 				return 0, err
 			}
 		}
-		tag, err := c.Execute(ctx, string(step.SQL), step.Types, step.Bind)
+		tag, err := c.Execute(ctx, string(step.SQL), step.Types, step.Bind, step.Data)
 		if _, rows, _ := wire.SplitTag(tag); step.Counts {
 			counted += rows
 		}

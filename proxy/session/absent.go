@@ -127,11 +127,15 @@ func (s *backends) replayOn(l *lane) error {
 	l.silent = true
 	defer func() { l.silent, l.rows = false, nil }()
 	for _, step := range s.tx.Steps(shard, s.parameters.settings, true) {
-		if step = step.On(shard); step.Bind == nil {
+		if step = step.On(shard); step.Bind == nil && step.Data == nil {
 			l.query(string(step.SQL), queryHidden)
 		} else {
 			s.answers.sendParse(l, &backend.Statement{SQL: string(step.SQL), Types: step.Types}, parseProbe)
-			l.runOwn("", step.Bind, executeHidden)
+			if step.Data != nil {
+				l.copyIn("", step.Data)
+			} else {
+				l.runOwn("", step.Bind, executeHidden)
+			}
 			l.sync()
 		}
 		err := s.answers.receive(l)

@@ -95,6 +95,20 @@ func (s *control) takeTurn(ctx context.Context, parts *replay.Parts) (*replay.En
 	return entry, nil
 }
 
+// countDefinition lets open transactions with steps notice a schema change that all shards have run at once.
+func (s *control) countDefinition() error {
+	defines := s.tx.schemaChanged || s.held.statement != nil && s.held.statement.Traits.Schema
+	if !defines || !s.tx.everywhere || s.tx.Replays() || !s.cluster.WorksInWaves() || !s.cluster.Journal.Installed() {
+		return nil
+	}
+	first := s.firstBegun()
+	if first == nil || first.shard != firstShard || !first.wrote {
+		return nil
+	}
+	_, err := s.answers.run(first, s.cluster.Schema.Secret().TakeTurnSQL(true))
+	return err
+}
+
 // entryOf returns the next entry of the journal, or nil if all shards must commit together.
 func (s *control) entryOf(parts *replay.Parts) *replay.Entry {
 	at := slices.IndexFunc(parts.Steps, func(step *transaction.Step) bool { return step.Defines != "" })
@@ -196,7 +210,7 @@ func (s *backends) entriesFor(state *replay.State, position int64) (needed, want
 		return state.Head, state.Head
 	case t == nil || !state.Changes(position, t.Tables):
 		return state.Required, state.Required
-	case len(s.stmt.shards) > 1 && strings.Contains(strings.ReplaceAll(t.Shape, "(*)", ""), "*"): // all rows must have the same columns
+	case len(s.stmt.shards) > 1 && t.Traits.Star: // all rows must have the same columns
 		return state.Head, state.Head
 	}
 	return state.Required, state.Head

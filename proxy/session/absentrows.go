@@ -3,7 +3,6 @@ package session
 import (
 	"context"
 	"slices"
-	"strings"
 
 	"shardproxy/proxy/execute"
 	"shardproxy/proxy/transaction"
@@ -69,8 +68,7 @@ func (s *statement) lockForJournal(ctx context.Context) error {
 		return err
 	}
 	t, schema := s.Template, s.currentSchema()
-	words := strings.Fields(strings.ToLower(s.SQL))
-	onlyAdds := len(words) > 0 && words[0] == "insert" && !slices.ContainsFunc(words, func(w string) bool { return strings.Contains(w, "conflict") })
+	onlyAdds := t.Traits.Adds
 	note := &transaction.Step{Atomic: len(t.Written) != 1 || t.Effects.Opaque || s.stmt.reports || !onlyAdds && !s.definesSchema(), Writes: []topology.TableName{}}
 	for _, table := range t.Written {
 		note.Writes = append(note.Writes, table.TableName)

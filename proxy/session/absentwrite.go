@@ -6,13 +6,16 @@ import (
 	"maps"
 	"math"
 	"slices"
-	"strings"
 
+	"shardproxy/internal/sqlstate"
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/execute"
+	"shardproxy/proxy/replay"
 	"shardproxy/proxy/transaction"
+	"shardproxy/router"
 	"shardproxy/shard/fence"
 	"shardproxy/topology"
+	"shardproxy/wire"
 )
 
 // wideWrite is an UPDATE or DELETE of a sharded table for more shards than there are connections. A rehearsal finds the shards with such rows. If these are few,
@@ -24,6 +27,8 @@ type wideWrite struct {
 
 	replayable bool // a shard needs nothing of the proxy or the client for it, and reads no reference table, which may have changed by then
 	last       bool // its transaction commits before the client gets the command tag
+
+	versions map[string]string // by shard: router.FoundVersions, if the replay must find the same
 
 	stateSQL string            // asks a shard for its relocations: see followrows.go
 	states   map[string]string // the answers before the statement
@@ -64,7 +69,7 @@ func (w *wideWrite) findRows(ctx context.Context) (joining []topology.ShardID, r
 	}
 	few := w.quota.room() / 2 // entries need backends, too
 	most := few
-	if w.replayable && !w.last {
+	if w.replayable && !w.last && w.backfills() {
 		most = math.MaxInt
 	}
 	r, found, err := w.backends.rehearse(ctx, w.absent, most, rehearsed...)
@@ -73,8 +78,41 @@ func (w *wideWrite) findRows(ctx context.Context) (joining []topology.ShardID, r
 		return found, nil, err
 	case !w.replayable, r.Err != nil:
 		return nil, nil, w.backends.errTooWide(r)
+	case w.last, w.backfills():
+		return nil, r.Rows, nil
 	}
-	return nil, r.Rows, nil
+	rows, err = w.findVersions(ctx)
+	return nil, rows, err
+}
+
+// findVersions counts the rows on all absent shards, and notes their versions. Nothing locks them until COMMIT, which must not overwrite a later change.
+func (w *wideWrite) findVersions(ctx context.Context) (map[string]int64, error) {
+	if !w.Template.LocksFirst() {
+		return nil, w.backends.errTooWide(replay.Rehearsal{})
+	}
+	w.step.SQL = []byte(w.Template.NotingVersions(string(w.step.SQL)))
+	r, _, err := w.backends.rehearse(ctx, w.absent, math.MaxInt, w.step)
+	if err == nil && r.Err != nil {
+		if sqlstate.Is(r.Err, wire.CodeInsufficientPrivilege, wire.CodeFeatureNotSupported) { // the statement itself has passed
+			r.Err = nil
+		}
+		err = w.backends.errTooWide(r)
+	}
+	w.versions = r.Versions
+	return r.Rows, err
+}
+
+// requireValues returns the step that fails unless an expression has a shard's value, or "" on a shard without one.
+func requireValues(expression string, values map[string]string) *transaction.Step {
+	is := func(value string) *transaction.Step {
+		return transaction.Require("(" + expression + ") OPERATOR(pg_catalog.=) " + backend.Literal(value))
+	}
+	step := is("")
+	step.Instead = make(map[string]*transaction.Step)
+	for shard, value := range values {
+		step.Instead[shard] = is(value)
+	}
+	return step
 }
 
 func (w *wideWrite) askStates(ctx context.Context) (states map[string]string, err error) {
@@ -98,19 +136,13 @@ func (w *wideWrite) runOnFew(ctx context.Context, steps func() (string, error)) 
 	return tag, nil
 }
 
-// runAndRecord runs the statement on the present shards. The others must find so many rows at COMMIT as the client was told.
+// runAndRecord runs the statement on the present shards. The others must find the rows at COMMIT that were counted for the client.
 func (w *wideWrite) runAndRecord(ctx context.Context, steps func() (string, error), rows map[string]int64) (string, error) {
 	if err := w.backends.beginSteps(ctx, w.Shards, false); err != nil {
 		return "", err
 	}
-	unchanged := func(state string) *transaction.Step {
-		return transaction.Require("(" + w.stateSQL + ") OPERATOR(pg_catalog.=) " + backend.Literal(state))
-	}
-	settled, rehearsed := unchanged(""), int64(0)
-	settled.Instead, w.step.Instead, w.step.Counts = make(map[string]*transaction.Step), make(map[string]*transaction.Step), w.last
-	for shard, state := range w.states {
-		settled.Instead[shard] = unchanged(state)
-	}
+	var rehearsed int64
+	w.step.Instead, w.step.Counts = make(map[string]*transaction.Step), w.last
 	for shard, count := range rows {
 		own := *w.step
 		own.Rows, w.step.Instead[shard], rehearsed = &count, &own, rehearsed+count
@@ -118,7 +150,12 @@ func (w *wideWrite) runAndRecord(ctx context.Context, steps func() (string, erro
 	if w.replayable && (w.last || w.backfills()) {
 		w.step.Rows, w.step.Instead = nil, nil
 	}
-	w.backends.record(w.step, settled)
+	if w.backends.record(w.step, requireValues(w.stateSQL, w.states)); w.versions != nil {
+		w.backends.record(requireValues(router.FoundVersions, w.versions))
+	}
+	if rows != nil && !w.last && w.backfills() {
+		w.sendNotice(wire.SeverityNotice, "00000", "other shards run this UPDATE at COMMIT, also for rows that have come by then; its count lacks these")
+	}
 	tag, err := steps()
 	if w.stmt.countsLater = w.last; w.last {
 		return tag, err
@@ -131,7 +168,7 @@ func (w *wideWrite) runAndRecord(ctx context.Context, steps func() (string, erro
 func (w *wideWrite) backfills() bool {
 	table := w.Template.Written[0]
 	was := w.cluster.Snapshot().Schema.Tables[table.TableName]
-	return w.definesSchema() && was != nil && !slices.Equal(was.Columns, table.Columns) && strings.HasPrefix(strings.ToLower(w.Template.Shape), "update")
+	return w.definesSchema() && was != nil && !slices.Equal(was.Columns, table.Columns) && w.Template.Traits.Updates
 }
 
 // withMoreRows adds to the count of a command tag.

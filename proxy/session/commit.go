@@ -17,6 +17,9 @@ func (s *control) commit(ctx context.Context) error {
 	if err == nil {
 		err = s.useTickets()
 	}
+	if err == nil {
+		err = s.countDefinition()
+	}
 	switch {
 	case err != nil:
 		_ = s.rollback()

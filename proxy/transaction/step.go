@@ -19,6 +19,7 @@ type Step struct {
 	Bind  []byte `json:"bind,omitempty"`  // the body of Bind after the names; nil: it is a simple Query
 	Rows  *int64 `json:"rows,omitempty"`  // the count that its command tag must have; nil: any
 
+	Data    []byte               `json:"-"` // not nil: it is COPY … FROM STDIN
 	Instead map[string]*Step     `json:"-"` // for some shards, by name
 	Counts  bool                 `json:"-"` // the caller wants the count of its command tag
 	Atomic  bool                 `json:"-"` // a shard's own rows may make it fail, or old statements do not survive it
