@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/url"
 	"os"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -39,6 +40,9 @@ type scaleRun struct {
 	shardctl string
 	conn     *pgx.Conn
 	figures  []figure
+
+	app      workload
+	requests func() error // everyday ones, of all users
 }
 
 func measureScale(ctx context.Context, binary, shardctl string, shards int, start startFunc) (_ []figure, err error) {
@@ -68,10 +72,36 @@ func measureScale(ctx context.Context, binary, shardctl string, shards int, star
 		}
 		return r.operate(ctx)
 	})
+	if r.app != nil {
+		defer func() { err = errors.Join(err, r.app.stop()) }()
+	}
 	_, peak, failed := usage.Memory(r.Proxies[0].PID)
 	r.note("most connections to all servers", "", connections)
 	r.note("most memory of the proxy", "MB", float64(peak)/1e6)
-	return r.figures, errors.Join(err, failed)
+	if err = errors.Join(err, failed); err == nil {
+		err = r.connected(ctx)
+	}
+	return r.figures, err
+}
+
+// connected measures everyday statements again, when the proxy may keep connections to all shards.
+func (r *scaleRun) connected(ctx context.Context) error {
+	reads := r.reads(ctx, scaleReads, scaleReads)
+	return errors.Join(
+		r.console(ctx, fmt.Sprint("SET pool.max_backends = ", scaleBackends+2*len(r.Shards))), reads(), r.requests(),
+		r.costed("with all shards connected: a request", scaleUsers*scaleRequests, r.requests),
+		r.costed("with all shards connected: a read of any user", scaleReads, reads),
+	)
+}
+
+// reads returns a step of so many point reads, of so many users in turn.
+func (r *scaleRun) reads(ctx context.Context, count, users int) func() error {
+	return func() (err error) {
+		for i := 0; i < count && err == nil; i++ {
+			_, err = r.conn.Exec(ctx, "SELECT email FROM users WHERE id = $1", 1+i%users)
+		}
+		return err
+	}
 }
 
 func (r *scaleRun) note(name, unit string, value float64) {
@@ -100,12 +130,12 @@ func (r *scaleRun) costed(name string, count int, step func() error) error {
 }
 
 // application installs the application, and measures its requests, except for the two that read all shards.
-func (r *scaleRun) application(ctx context.Context, start startFunc) (err error) {
+func (r *scaleRun) application(ctx context.Context, start startFunc) error {
 	var w workload
 	if err := r.timed("the application's own migration", func() (err error) { w, err = start(ctx, r.DSN(), scaleUsers); return err }); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, w.stop()) }()
+	r.app = w
 	users := newUsers(scaleUsers)
 	requests := everyday(slices.DeleteFunc(w.mix(), func(r request) bool { return r.name == "search all projects" || r.name == "charts" }), scaleRequests)
 	for _, s := range append(w.setUp(), requests) {
@@ -113,18 +143,11 @@ func (r *scaleRun) application(ctx context.Context, start startFunc) (err error)
 			return fmt.Errorf("set up: %w", err)
 		}
 	}
-	reads := func(count, keys int) func() error {
-		return func() (err error) {
-			for i := 0; i < count && err == nil; i++ {
-				_, err = r.conn.Exec(ctx, "SELECT email FROM users WHERE id = $1", 1+i%keys)
-			}
-			return err
-		}
-	}
+	r.requests = func() error { return requests.run(ctx, users) }
 	return errors.Join(
-		r.costed("a request of the application", scaleUsers*scaleRequests, func() error { return requests.run(ctx, users) }),
-		r.costed("a read of one of 8 users", scaleReads, reads(scaleReads, scaleUsers)),
-		r.costed("a read of any user", scaleReads/20, reads(scaleReads/20, scaleReads)),
+		r.costed("a request of the application", scaleUsers*scaleRequests, r.requests),
+		r.costed("a read of one of 8 users", scaleReads, r.reads(ctx, scaleReads, scaleUsers)),
+		r.costed("a read of any user", scaleReads/20, r.reads(ctx, scaleReads/20, scaleReads)),
 		r.costed("an idle second", 10, func() error { return sleep.For(ctx, 10*time.Second) }),
 	)
 }
@@ -152,9 +175,13 @@ func (r *scaleRun) operate(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// The servers share their cores. A wider wave would be no faster, and would only keep each shard's locks for longer.
+	if err := r.console(ctx, fmt.Sprint("SET limits.wave_shards = ", runtime.NumCPU())); err != nil {
+		return err
+	}
 	longest, err := during(ctx, r.timeWrites, func() error { return r.timed("a migration of 20 statements", sql(migration())) })
 	r.note("the longest UPDATE of a client meanwhile", "ms", longest)
-	return errors.Join(err,
+	return errors.Join(err, r.console(ctx, "SET limits.wave_shards = 16"),
 		r.withoutServer(func() error {
 			return r.timed("ADD COLUMN while a server is away", sql("ALTER TABLE users ADD late int"))
 		}),
