@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -242,7 +243,7 @@ func (x *examination) lookAtEntries(ctx context.Context) {
 	if x.Entries == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, deepTime)
+	ctx, cancel := context.WithTimeout(ctx, deepTime*time.Duration(len(x.snap.Shards))) // some of its steps take one shard after the other
 	defer cancel()
 	found, err := x.Entries(ctx)
 	if err != nil {

@@ -47,8 +47,10 @@ const (
 	lockTime   = "150ms"     // longest wait for the lock on a table: writers wait behind it
 	lockTries  = 100
 	lockPause  = 100 * time.Millisecond
-	fillRows   = 2000 // that are locked at the same time
-	problemMax = 100  // of one index
+	fillRows   = 2000    // that are locked at the same time
+	fillOwners = 16      // shards that get the entries of these rows, each by a login
+	sortedMax  = 500_000 // entries in memory, from which such batches are made
+	problemMax = 100     // of one index
 
 	progressEvery = 5 * time.Second
 )
@@ -347,14 +349,30 @@ func (b *Builder) fill(ctx context.Context, r *Result) error {
 // fillFrom writes the entries of the rows of one shard. It reads those of one snapshot, and looks for their rows again by the index: a client may
 // have changed a value meanwhile, and has reported that. Some rows at a time are locked FOR SHARE, so that nobody changes a value whose entry is on its way.
 func (b *Builder) fillFrom(ctx context.Context, r *Result, shard string) error {
-	return b.eachEntry(ctx, shard, r.entriesOfRows(), func(entries []string) error {
-		err := b.fillThese(ctx, r, shard, entries)
-		if err == nil && time.Since(r.told) >= progressEvery {
-			b.progress("%s: %d rows so far, now on shard %s", r.Table, r.Rows, shard)
-			r.told = time.Now()
+	var read []string
+	write := func() error {
+		for _, batch := range byOwners(b.Map(), read) {
+			if err := b.fillThese(ctx, r, shard, batch); err != nil {
+				return err
+			}
+			if time.Since(r.told) >= progressEvery {
+				b.progress("%s: %d rows so far, now on shard %s", r.Table, r.Rows, shard)
+				r.told = time.Now()
+			}
 		}
-		return err
+		read = nil
+		return nil
+	}
+	err := b.eachEntry(ctx, shard, r.entriesOfRows(), func(entries []string) error {
+		if read = append(read, entries...); len(read) < min(fillRows*len(b.Map().Shards)/fillOwners, sortedMax) {
+			return nil
+		}
+		return write()
 	})
+	if err != nil {
+		return err
+	}
+	return write()
 }
 
 // entriesCursor is the cursor that eachEntry reads.

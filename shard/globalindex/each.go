@@ -39,6 +39,19 @@ func (b *Builder) eachShard(ctx context.Context, snap *topology.Snapshot, f func
 	return named(0)
 }
 
+// byOwners divides entries into batches of at most fillRows, each for at most fillOwners shards.
+func byOwners(snap *topology.Snapshot, entries []string) (batches [][]string) {
+	groups := make([][]string, len(snap.Shards)/fillOwners+1)
+	for _, e := range entries {
+		group := snap.Owner(topology.HashInt(placeOf(e))) / fillOwners
+		groups[group] = append(groups[group], e)
+	}
+	for _, group := range groups {
+		batches = slices.AppendSeq(batches, slices.Chunk(group, fillRows))
+	}
+	return batches
+}
+
 // askOwners runs a query about their entries on some shards, on several at a time. It passes the rows of one shard after the other to take.
 func (b *Builder) askOwners(ctx context.Context, snap *topology.Snapshot, entries map[topology.ShardID][]string, sql func([]string) string, take func([][]string)) error {
 	var mu sync.Mutex
