@@ -42,6 +42,9 @@ func (x *executor) sendWritten(ctx context.Context, fragments []Fragment, out *S
 			return "", err
 		}
 	}
+	if err := x.refuseNow(ctx); err != nil {
+		return "", err
+	}
 	if fragments, err = x.lockFirst(ctx, fragments); err != nil {
 		return "", err
 	}
