@@ -207,6 +207,10 @@ func (w *worker) preflight(ctx context.Context) error {
 			return w.ofFence(rebalance.Side(at), err)
 		}
 	}
+	before, err := w.journalPositions(ctx)
+	if err != nil {
+		return err
+	}
 	report, err := w.there.Preflight(ctx, mover.PreflightOptions{})
 	if err != nil {
 		return err
@@ -216,10 +220,25 @@ func (w *worker) preflight(ctx context.Context) error {
 			w.log.Warn("preflight", "warning", p.String())
 		}
 	}
-	if err := report.Err(); err != nil {
-		return fmt.Errorf("%w: %w", err, errFinal)
+	if report.Err() == nil {
+		return nil
 	}
-	return nil
+	after, err := w.journalPositions(ctx)
+	switch {
+	case err != nil:
+		return err
+	case after != before || after[rebalance.Source] != after[rebalance.Target]:
+		return fmt.Errorf("a schema change has not reached both shards yet (see shardctl schema changes): %w", report.Err())
+	}
+	return fmt.Errorf("%w: %w", report.Err(), errFinal)
+}
+
+// journalPositions returns the last schema change in waves that each side has.
+func (w *worker) journalPositions(ctx context.Context) (positions [2]int64, err error) {
+	for at := 0; at < len(w.sides) && err == nil; at++ {
+		positions[at], err = fence.ReadJournalPosition(ctx, w.sides[at].query)
+	}
+	return positions, err
 }
 
 // patiently repeats f while it returns fence.ErrBusy, for about two seconds. Then it returns the error, so that the move can show what it waits for.
