@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
 
 	"shardproxy/e2e/harness"
 	"shardproxy/internal/sleep"
@@ -25,13 +27,14 @@ const firstShardSchema = `CREATE SCHEMA queue;
 	CREATE TABLE queue.job (name text, n int) PARTITION BY LIST (name);
 	CREATE FUNCTION queue.make(q text) RETURNS void LANGUAGE plpgsql AS
 		$$ BEGIN EXECUTE format('CREATE TABLE queue.%I PARTITION OF queue.job (PRIMARY KEY (n)) FOR VALUES IN (%L)', q, q); END $$;
+	CREATE FUNCTION queue.run(sql text) RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXECUTE sql; END $$;
 	CREATE FUNCTION add_note(u int) RETURNS void LANGUAGE plpgsql AS $$ BEGIN INSERT INTO notes (user_id) VALUES (u); END $$`
 
 // TestRemoveFirstShard removes the first shard while clients use all that only this shard has. The proxy of the first attempt dies.
 func TestRemoveFirstShard(t *testing.T) {
 	needCluster(t)
 	harness.Need(t, "pg_dump")
-	c := clusterFor(t, harness.Options{Binary: proxyBin, Shards: 3, Args: []string{"--servers", "1", "--replicas", "0", "--proxies", "3"}})
+	c := clusterFor(t, harness.Options{Binary: proxyBin, Shards: 3, Args: []string{"--servers", "1", "--replicas", "0", "--proxies", "3", "--spare", "1"}})
 	s, shardctl := connect(t, c.DSN()), buildShardctl(t).path
 	ctl := &controller{t, shardctl, c.Proxies[0].Admin}
 	ctl.ok("table", "add", "--single", "queue.*")
@@ -41,6 +44,8 @@ func TestRemoveFirstShard(t *testing.T) {
 	s.must(t, "ALTER TABLE users ADD before int")
 	s.must(t, `SELECT queue.make('mail'); INSERT INTO queue.job VALUES ('mail', 1); SELECT nextval('down');
 		INSERT INTO users SELECT generate_series(1, 40); INSERT INTO tasks (user_id) SELECT id FROM users`)
+	s.must(t, "CREATE PUBLICATION logs")
+	s.must(t, "SELECT queue.run('CREATE TABLE queue.log (id serial PRIMARY KEY); INSERT INTO queue.log DEFAULT VALUES; ALTER PUBLICATION logs ADD TABLE queue.log')")
 	if _, said, status := ctl.run("shard", "remove", "s1"); status == 0 || !strings.Contains(said, "owns key ranges") {
 		t.Errorf("shard remove before the drain: status %d, %s", status, said)
 	}
@@ -51,6 +56,7 @@ func TestRemoveFirstShard(t *testing.T) {
 	locker, listener := connect(t, c.DSN()), connect(t, c.DSN())
 	locker.must(t, "SELECT pg_advisory_lock(7)")
 	listener.must(t, "LISTEN news")
+	connect(t, c.Shards[2].Primary().DSN).must(t, "BEGIN; PREPARE TRANSACTION 'shardproxy:dev:s1:00:s3'") // only s1 can tell recovery its outcome
 	done := underFirstShardLoad(t, c, func() { ctl.ok("shard", "remove", "s1") })
 	for _, lost := range []*session{locker, listener} {
 		if _, err := lost.rowsOf("SELECT 1"); err == nil {
@@ -62,6 +68,7 @@ func TestRemoveFirstShard(t *testing.T) {
 	for sql, want := range map[string]int64{
 		"SELECT count(DISTINCT id) FROM notes": done[0] + done[1], "SELECT count(*) FROM tasks": 20 + done[2], "SELECT n FROM users WHERE id = 1": done[3],
 		"SELECT count(*) FROM queue.job": 2, "SELECT nextval('down')": -3,
+		"INSERT INTO queue.log DEFAULT VALUES RETURNING id": 2, "SELECT count(*) FROM pg_publication_tables WHERE pubname = 'logs'": 1, "SELECT count(*) FROM pg_prepared_xacts": 0,
 	} {
 		if got := firstColumn(s.must(t, sql)); got != fmt.Sprint(want) {
 			t.Errorf("%s = %s, want %d", sql, got, want)
@@ -73,6 +80,8 @@ func TestRemoveFirstShard(t *testing.T) {
 	if out := ctl.ok("schema", "changes"); !strings.Contains(out, "before") || !strings.Contains(out, "after") {
 		t.Errorf("the journal lacks a change:\n%s", out)
 	}
+	s.must(t, "DROP PUBLICATION logs")
+	growAdd(t, ctl, harness.Shard{Name: "s4", Nodes: c.Spares})
 	ctl.ok("verify")
 	ctl.ok("fence", "check")
 }
@@ -97,7 +106,25 @@ func killDuringHandover(t *testing.T, c *harness.Cluster, last *controller) {
 func underFirstShardLoad(t *testing.T, c *harness.Cluster, work func()) (done []int64) {
 	ctx := t.Context()
 	write := func(sql string) func(*pgx.Conn, int) error {
-		return func(conn *pgx.Conn, i int) error { _, err := conn.Exec(ctx, sql, 1+i%20); return err }
+		return func(conn *pgx.Conn, i int) error {
+			pipeline := conn.PgConn().Frontend() // libpq prepares without Describe
+			pipeline.Send(&pgproto3.Parse{Query: sql})
+			pipeline.Send(&pgproto3.Sync{})
+			err := pipeline.Flush()
+			for ready := err != nil; !ready; {
+				m, lost := pipeline.Receive()
+				if e, refused := m.(*pgproto3.ErrorResponse); refused {
+					err = pgconn.ErrorResponseToPgError(e)
+				}
+				if _, ready = m.(*pgproto3.ReadyForQuery); lost != nil {
+					return lost
+				}
+			}
+			if err == nil {
+				_, err = conn.Exec(ctx, sql, 1+i%20)
+			}
+			return err
+		}
 	}
 	kinds := []func(*pgx.Conn, int) error{
 		write("INSERT INTO notes (user_id) VALUES ($1)"), write("SELECT add_note($1)"), write("INSERT INTO tasks (user_id) VALUES ($1)"),

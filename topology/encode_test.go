@@ -235,6 +235,7 @@ func FuzzDecodeDelta(f *testing.F) {
 	for _, change := range []Change{
 		AddShard{c.Shards[0]},
 		RemoveShard{"x"},
+		RemoveFirstShard{"x", 300},
 		SetShardState{"s1", ShardDraining},
 		AddNode{"s1", c.Shards[1].Nodes[0]},
 		RemoveNode{"s1", c.Shards[0].Nodes[1]},

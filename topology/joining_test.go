@@ -48,3 +48,19 @@ func TestJoining(t *testing.T) {
 		t.Errorf("gone: %v", err)
 	}
 }
+
+func TestRemoveFirstShard(t *testing.T) {
+	shard := func(name string) Shard { return Shard{Name: name, Nodes: []Node{{Host: name, Port: 1, Database: "d"}}} }
+	s, err := New(Content{Cluster: "c", Epoch: 7, Shards: []Shard{shard("a"), shard("b")}, Ranges: []KeyRange{{Shard: 1}}, Rules: DefaultKeyRules()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []Change{RemoveShard{"a"}, RemoveFirstShard{"a", 6}, RemoveFirstShard{"b", 7}} {
+		if _, err := s.Apply(c); err == nil {
+			t.Errorf("Apply(%#v) succeeds, want an error", c)
+		}
+	}
+	if next, err := s.Apply(RemoveFirstShard{"a", 7}); err != nil || next.Shards[next.Owner(0)].Name != "b" || len(next.Shards) != 1 {
+		t.Errorf("Apply = %+v, %v, want a map of shard b", next, err)
+	}
+}

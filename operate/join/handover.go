@@ -7,6 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"shardproxy/changes/consumers"
 	"shardproxy/internal/sleep"
 	"shardproxy/internal/sqlstate"
@@ -46,6 +48,7 @@ func (j *Joiner) RemoveFirst(ctx context.Context, name string, who catalog.Actor
 	began := time.Now()
 	if snap, err = h.finish(ctx); err == nil {
 		h.note("shard %s is now the first one; %d rows were copied, and clients waited for %d ms at most", h.new.name, h.copied, time.Since(began).Milliseconds())
+		h.tidyUp(ctx)
 		return snap, nil
 	}
 	h.close() // a canceled statement has broken a session
@@ -105,7 +108,12 @@ func (h *handover) prepare(ctx context.Context) error {
 		return err
 	}
 	if len(differences) > 0 {
-		return refuse(notInState, "shardctl doctor lists the differences.", "the schema of shard %s is not that of %s: %s", h.new.name, h.old.name, some(differences))
+		return refuse(notInState, "Make them equal in a session with SET shardproxy.shard. shardctl schema diff lists all differences.", "the schema of shard %s is not that of %s: %s", h.new.name, h.old.name, some(differences))
+	}
+	patient, cancel := context.WithTimeout(ctx, timelimit.Of(quietTime))
+	defer cancel()
+	if err := h.awaitDecided(patient); err != nil {
+		return err
 	}
 	snap := h.Keeper.Snapshot()
 	if snap.Shards[0].State != topology.ShardDraining {
@@ -139,6 +147,11 @@ func (h *handover) check(ctx context.Context) error {
 		return refuse(inUse, "End it with shardctl streams drop, and let it begin anew afterwards. Or replace only the server, by a failover.",
 			"the positions of consumer %s depend on shard %s", list[0].Consumer, h.old.name)
 	}
+	for _, t := range h.tables {
+		if _, err := h.old.query(ctx, "SELECT FROM "+t.from+" LIMIT 0"); sqlstate.Is(err, noPrivilege) {
+			return refuse(noPrivilege, "The service user must own it, and needs BYPASSRLS if row level security is forced.", "single table %v cannot be read: %v", t.TableName, err)
+		}
+	}
 	head, err := fence.ReadJournalPosition(ctx, h.old.query)
 	if err != nil {
 		return err
@@ -159,7 +172,7 @@ func (h *handover) finish(ctx context.Context) (*topology.Snapshot, error) {
 	limited, cancel := context.WithTimeout(ctx, topology.JoinTime)
 	defer cancel()
 	err := h.raiseTo(limited, h.base+1)
-	for _, step := range []func(context.Context) error{h.evict, h.readSchema, h.check, h.transfer} {
+	for _, step := range []func(context.Context) error{h.evict, h.awaitDecided, h.readSchema, h.check, h.transfer} {
 		if err == nil {
 			err = step(limited)
 		}
@@ -220,6 +233,33 @@ func (h *handover) evict(ctx context.Context) error {
 		return err
 	}
 	return h.ended(ctx, users)
+}
+
+// awaitDecided waits until the parts have ended that other shards have prepared for the first one. Recovery could not learn their outcome later.
+func (h *handover) awaitDecided(ctx context.Context) error {
+	snap := h.Keeper.Snapshot()
+	sql := "SELECT gid FROM pg_prepared_xacts WHERE starts_with(gid, " + topology.Literal("shardproxy:"+snap.Cluster+":"+h.old.name+":") + ")" // see transaction.NewGID
+	servers := make(map[string]topology.Shard)
+	for _, shard := range snap.Shards {
+		servers[shard.Nodes[0].Address()] = shard
+	}
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(watchedMax)
+	for _, shard := range servers {
+		g.Go(func() error {
+			s, err := h.open(ctx, shard.Name, shard.Nodes[0])
+			if err != nil {
+				return unreachable("shard "+shard.Name, err)
+			}
+			defer s.close()
+			parts, err := s.column(ctx, sql)
+			if len(parts) > 0 && s.gone(ctx, sql, parts) != nil {
+				return refuse(inUse, "shardctl transactions lists it. Repeat the command when it has ended.", "shard %s decides a prepared transaction: %s", h.old.name, parts[0])
+			}
+			return err
+		})
+	}
+	return g.Wait()
 }
 
 // abandonHandover lets clients use the first shard again, unless the map has lost it after all.

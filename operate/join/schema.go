@@ -74,7 +74,12 @@ func (a *addition) restore(ctx context.Context) error {
 	for _, name := range a.schema.Unshared() {
 		args = append(args, "--exclude-table="+name.SQL())
 	}
-	sql, err := a.dump(ctx, dir, args...)
+	theirs, err := a.old.column(ctx, `SELECT format('--exclude-table=%I.%I', n.nspname, c.relname) FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+		WHERE c.relkind = 'S' AND `+a.ofUnsharedSQL())
+	if err != nil {
+		return failed("the sequences cannot be listed", err)
+	}
+	sql, err := a.dump(ctx, dir, append(args, theirs...)...)
 	if err != nil {
 		return err
 	}
@@ -89,6 +94,20 @@ func (a *addition) restore(ctx context.Context) error {
 		return toolFailed("the schema of "+a.old.name+" cannot be made on shard "+a.shard.Name, err, said.String())
 	}
 	return nil
+}
+
+// unsharedSQL is an array of the tables that only the first shard has.
+func (a *addition) unsharedSQL() string {
+	var list []string
+	for _, name := range a.schema.Unshared() {
+		list = append(list, "to_regclass("+topology.Literal(name.SQL())+")")
+	}
+	return "ARRAY[" + strings.Join(list, ", ") + "]::oid[]"
+}
+
+// ofUnsharedSQL is the condition that a relation c belongs to such a table.
+func (a *addition) ofUnsharedSQL() string {
+	return "c.oid IN (SELECT objid FROM pg_depend WHERE classid = 'pg_class'::regclass AND refclassid = classid AND refobjid = ANY (" + a.unsharedSQL() + "))"
 }
 
 // dump returns a part of the other shard's schema, by the pg_dump in dir.

@@ -16,9 +16,9 @@ import (
 // shardsAtATime is how many shards are asked at the same time.
 const shardsAtATime = 8
 
-// fromSequences ends a query of the sequences of users.
+// fromSequences is for a query of the sequences of users.
 const fromSequences = ` FROM pg_sequence s JOIN pg_class c ON c.oid = s.seqrelid JOIN pg_namespace n ON n.oid = c.relnamespace
-	WHERE n.nspname <> 'shardproxy' AND c.relpersistence <> 't' ORDER BY 1`
+	WHERE n.nspname <> 'shardproxy' AND c.relpersistence <> 't'`
 
 // sequence is a sequence of the schema, with the farthest position that it has on any shard.
 type sequence struct {
@@ -42,7 +42,7 @@ func (s *sequence) pass(last int64, called bool) {
 // setSequences sets the sequences of the new shard behind the position that they have on other shards. Rows will move here, and they keep the ids that they have.
 // Only sessions that are bound to a shard draw elsewhere than on the first one. So few shards are asked, and only the first must answer.
 func (a *addition) setSequences(ctx context.Context) error {
-	rows, err := a.old.query(ctx, `SELECT quote_ident(n.nspname) || '.' || quote_ident(c.relname), s.seqincrement > 0`+fromSequences)
+	rows, err := a.old.query(ctx, `SELECT quote_ident(n.nspname) || '.' || quote_ident(c.relname), s.seqincrement > 0`+fromSequences+" AND NOT "+a.ofUnsharedSQL())
 	if err != nil || len(rows) == 0 {
 		return err
 	}

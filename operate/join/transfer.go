@@ -88,8 +88,17 @@ func (h *handover) createUnshared(ctx context.Context) error {
 		return refuse(undefined, fmt.Sprintf("Install postgresql-client of version %d or newer there.", h.major), "pg_dump cannot be run by the proxy: %v", err)
 	}
 	sql, err := h.dump(ctx, dir, args...)
+	if err != nil {
+		return err
+	}
+	// PostgreSQL 14 has neither row filters nor lists of columns.
+	publish, err := h.old.column(ctx, `SELECT format('ALTER PUBLICATION %I ADD TABLE ONLY %I.%I %s %s;', p.pubname, n.nspname, c.relname,
+		(SELECT '(' || string_agg(quote_ident(attname), ', ') || ')' FROM pg_attribute WHERE attrelid = c.oid AND to_jsonb(r) -> 'prattrs' @> to_jsonb(attnum)),
+		(SELECT 'WHERE (' || (to_jsonb(t) ->> 'rowfilter') || ')' FROM pg_publication_tables t WHERE (t.pubname, t.schemaname, t.tablename) = (p.pubname, n.nspname, c.relname)))
+		FROM pg_publication_rel r JOIN pg_publication p ON p.oid = r.prpubid JOIN pg_class c ON c.oid = r.prrelid JOIN pg_namespace n ON n.oid = c.relnamespace
+		WHERE c.oid = ANY (`+h.unsharedSQL()+")")
 	if err == nil {
-		_, err = h.new.query(ctx, string(psqlCommand.ReplaceAll(sql, nil))+"\n; RESET search_path; "+fingerprint.StableTexts)
+		_, err = h.new.query(ctx, string(psqlCommand.ReplaceAll(sql, nil))+"\n; RESET search_path; "+strings.Join(publish, "")+fingerprint.StableTexts)
 	}
 	return err
 }
@@ -107,4 +116,17 @@ func (h *handover) takeSequences(ctx context.Context) (set string, err error) {
 		set += fmt.Sprintf("SELECT setval(%s, %s, '%s');", topology.Literal(row[0]), row[1], row[2])
 	}
 	return set, err
+}
+
+// tidyUp follows a handover. Its failures are only told.
+func (h *handover) tidyUp(ctx context.Context) {
+	for _, t := range h.tables {
+		if _, err := h.new.query(ctx, "ANALYZE "+t.TableName.SQL()); err != nil {
+			h.note("run ANALYZE for the single tables: %v", oneLine(err))
+			break
+		}
+	}
+	if n, _ := h.old.number(ctx, "SELECT count(*) FROM pg_largeobject_metadata"); n > 0 {
+		h.note("%d large objects stay in the database of shard %s", n, h.old.name)
+	}
 }

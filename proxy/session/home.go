@@ -39,6 +39,9 @@ func (s *backends) anyShard() topology.ShardID {
 	if n := len(s.routes.Snap.Shards); int(s.home.shard) >= n {
 		s.home.shard %= topology.ShardID(n)
 	}
+	if !s.home.stays && s.routes.Snap.MayHandOver(s.home.shard) && len(s.routes.Snap.Shards) > 1 {
+		s.home.shard, s.home.left = firstShard+1, s.home.left|transaction.GroupOf(s.shardName(firstShard))
+	}
 	return s.nextUsable(s.home.shard)
 }
 

@@ -151,7 +151,15 @@ func (s *pipeline) sendOwedParse(ctx context.Context) error {
 		s.answers.local(localParse)
 		return nil
 	}
-	return s.sendParseTo(ctx, p, s.shardForParse(p))
+	for {
+		err := s.sendParseTo(ctx, p, s.shardForParse(p))
+		if s.names.owed != p {
+			return err
+		}
+		if again, err := s.planner.retry(ctx, err); !again {
+			return err
+		}
+	}
 }
 
 // sendParseTo sends the Parse that is owed for p to a shard.

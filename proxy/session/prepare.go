@@ -73,7 +73,7 @@ func (s *runner) prepareSQL(ctx context.Context, t *router.Template, sql string)
 		return wire.Errorf(wire.CodeProgramLimitExceeded, "more than %d prepared statements in one session", s.cluster.Live().PreparedStatements)
 	}
 	p := &prepared{made: time.Now().UnixNano(), command: strings.Clone(s.stmt.filled.clientText(sql))}
-	types, err := s.typeOIDs(ctx, t.Utility.Prepare.Types)
+	types, err := s.typeOIDs(ctx, t.Utility.Prepare.Types, sql[t.Utility.Prepare.Body.Start:t.Utility.Prepare.Body.End])
 	if err != nil {
 		return err
 	}
@@ -115,12 +115,16 @@ func (s *runner) prepareSQL(ctx context.Context, t *router.Template, sql string)
 	return nil
 }
 
-// typeOIDs asks a shard for the OIDs of the type names in PREPARE. The result has 4 bytes for each.
-func (s *runner) typeOIDs(ctx context.Context, names []string) ([]byte, error) {
+// typeOIDs asks the shard that will parse body for the OIDs of the type names in PREPARE. The result has 4 bytes for each.
+func (s *runner) typeOIDs(ctx context.Context, names []string, body string) ([]byte, error) {
 	if len(names) == 0 {
 		return nil, nil
 	}
-	l, err := s.backends.lane(ctx, s.backends.anyShard())
+	shard := s.backends.anyShard()
+	if inner, err := s.planner.planOnly(strings.Clone(body)); err == nil { // the caller reports an error
+		shard = s.backends.anyShardFor(inner)
+	}
+	l, err := s.backends.lane(ctx, shard)
 	if err != nil {
 		return nil, err
 	}
