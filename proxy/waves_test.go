@@ -131,6 +131,57 @@ func TestWavesOverwriteNoLaterChange(t *testing.T) {
 	k.relimit(func(l *cluster.Live) { l.Pools.Total = 1 })
 	wantEnd(t, c.query("BEGIN; UPDATE t SET v = random(); UPDATE t SET v = 'last'; COMMIT"), "C:UPDATE 3 C:UPDATE 3 C:COMMIT Z:I")
 	wantEnd(t, c.query("BEGIN; DELETE FROM t WHERE random() < 2"), "E:53300 Z:E")
+	wantEnd(t, c.query("ROLLBACK; BEGIN; UPDATE t SET v = (SELECT max(v) FROM t AS o WHERE o.user_id = t.user_id)"), "E:53300 Z:E")
+}
+
+// TestWavesFireTriggers: shards replay an UPDATE unless its trigger concerns other shards.
+func TestWavesFireTriggers(t *testing.T) {
+	k, c := newWavesKit(t, 100)
+	c.does(`ALTER TABLE t ADD n int, ADD twice int, ADD UNIQUE (v);
+		CREATE FUNCTION touch() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.twice := 2 * NEW.n; IF NEW.n = 3 THEN NEW.v := NEW.v || '!'; END IF; RETURN NEW; END $$;
+		CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO r VALUES (NEW.user_id); RETURN NULL; END $$;
+		CREATE TRIGGER touch BEFORE UPDATE ON t FOR EACH ROW EXECUTE FUNCTION touch()`)
+	k.relimit(func(l *cluster.Live) { l.Pools.Total = 1 })
+	wantEnd(t, c.query("UPDATE t SET n = 1"), "C:UPDATE 3 Z:I")
+	wantEnd(t, c.query("BEGIN; UPDATE t SET n = n + 1; COMMIT"), "C:UPDATE 3 C:COMMIT Z:I")
+	wantEnd(t, c.query("UPDATE t SET n = 3"), "E:53300 Z:I")
+	c.does("CREATE TRIGGER note AFTER UPDATE ON t FOR EACH ROW EXECUTE FUNCTION note()")
+	wantEnd(t, c.query("UPDATE t SET n = 4 WHERE v <> 'v0' || ''"), "E:53300 Z:I")
+	k.wantOnShards("SELECT 1 FROM t WHERE twice = 4", 1, 1, 1)
+}
+
+// TestWavesNoticeALostEntry: the first shard goes back by one entry, as in a failover, and gives its number again.
+func TestWavesNoticeALostEntry(t *testing.T) {
+	k, c := newWavesKit(t, 100)
+	const undo = "ALTER TABLE t DROP lost; UPDATE shardproxy.journal_position SET applied = 0, stamp = 0; DELETE FROM shardproxy.journal; SELECT 1"
+	blocker := k.connect()
+	blocker.does(fmt.Sprintf("BEGIN; SELECT FROM t WHERE user_id = %d", k.keyOn(2, 0)))
+	answer := c.ask("ALTER TABLE t ADD lost int")
+	k.awaitTrouble(1, "oldest transaction")
+	waitFor(t, "one shard lacks the entry", func() bool { return k.srv.Journal.State().Behind[1] == 1 })
+	k.ask(0, undo)
+	wantEnd(t, <-answer, "E:08007 Z:I")
+	answer = c.ask("ALTER TABLE t ADD added int")
+	waitFor(t, "the number is given again", func() bool { return k.srv.Journal.State().Head == 1 })
+	waitFor(t, "no attempt with the lost entry is left", func() bool {
+		return k.count(2, "SELECT 1 FROM pg_stat_activity WHERE state = 'active' AND query LIKE 'ALTER TABLE t ADD added%'") > 0
+	})
+	blocker.does("COMMIT")
+	k.awaitTrouble(1, "has lost")
+	k.ask(1, undo)
+	if err := k.srv.Journal.Retry(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	wantEnd(t, <-answer, "C:ALTER TABLE Z:I")
+	k.wantOnShards(addedColumn, 1, 1, 1)
+}
+
+func TestNowAsAParameter(t *testing.T) {
+	c := newKit(t).connect()
+	c.does("ALTER TABLE r ADD at timestamptz")
+	const insert = "INSERT INTO r VALUES (1, $1, $2)"
+	wantEnd(t, c.roundTrip(join(run(insert, "x", "NOW()"))...), "E:0A000 Z:I")
+	wantEnd(t, c.roundTrip(join(run(insert, "now", "2020-01-01"))...), "C:INSERT 0 1 Z:I")
 }
 
 func TestWavesCopyAReferenceTable(t *testing.T) {
@@ -226,7 +277,7 @@ func TestWavesKeepTheRole(t *testing.T) {
 	c.does("ALTER TABLE mine RENAME TO ours")
 	k.wantOnShards("SELECT 1 FROM pg_tables WHERE tablename = 'ours' AND tableowner = 'lent'", 1, 1, 1)
 	c.fails("ALTER TABLE t ADD added int", "42501")
-	for _, sql := range []string{"SELECT shardproxy.journal_advance(2, '7b7d', '')", "TABLE shardproxy.journal", "UPDATE shardproxy.journal_position SET applied = 9"} {
+	for _, sql := range []string{"SELECT shardproxy.journal_advance(2, 1, '7b7d', '')", "TABLE shardproxy.journal", "UPDATE shardproxy.journal_position SET applied = 9"} {
 		if _, err := k.as("plain", 0)(t.Context(), sql); err == nil || !strings.Contains(err.Error(), "42501") {
 			t.Errorf("%s = %v, want 42501", sql, err)
 		}

@@ -35,6 +35,7 @@ const (
 type lockedWrite struct {
 	name    string // of the written table, or its alias; quoted
 	deletes bool
+	alone   bool // it reads no other rows than it writes
 	again   bool // the write needs the condition too: for a join, or to pass over partitions
 }
 
@@ -49,7 +50,7 @@ func (a *placer) planLockFirst(n *pg.Node) {
 		with.GetRecursive() || !a.rewritable() {
 		return
 	}
-	w := &lockedWrite{name: target.Relname, deletes: d != nil, again: len(from) > 0 || t.Written[0].Partitioned && !sqltree.Contains(where, isSubLink)}
+	w := &lockedWrite{name: target.Relname, deletes: d != nil, alone: len(a.sharded) == 1 && len(t.Tables) == 1, again: len(from) > 0 || t.Written[0].Partitioned && !sqltree.Contains(where, isSubLink)}
 	if target.Alias != nil {
 		w.name = target.Alias.Aliasname
 	}
@@ -119,7 +120,10 @@ func (w *lockedWrite) fromLocked(sql string, c writeClauses, further, limit stri
 // transaction's own versions, and is "" without others.
 const FoundVersions = "COALESCE(pg_catalog.current_setting('shardproxy.versions', true), '')"
 
-// NotingVersions rewrites a statement that LocksFirst, and has no RETURNING, so that it sets FoundVersions. The parameters and the count of the command tag stay.
+// NotesVersions reports whether the statement LocksFirst, and whether the rows that it locks decide alone what it writes.
+func (t *Template) NotesVersions() bool { return t.LocksFirst() && t.across.lockedWrite.alone }
+
+// NotingVersions rewrites a statement that NotesVersions, and has no RETURNING, so that it sets FoundVersions. The parameters and the count of the command tag stay.
 func (t *Template) NotingVersions(sql string) string {
 	w, c := t.across.lockedWrite, readClauses(sql)
 	return "WITH shardproxy_written AS (" + sql[:c.end] + " RETURNING 1) SELECT FROM shardproxy_written WHERE (SELECT pg_catalog.set_config('shardproxy.versions', " +

@@ -71,7 +71,10 @@ func (j *Journal) Position(shard *topology.Shard) (position int64, stuck bool) {
 }
 
 // Note takes a shard's answer to fence.JournalApplied.
-func (j *Journal) Note(shard *topology.Shard, position int64) {
+func (j *Journal) Note(shard *topology.Shard, position, stamp int64) {
+	if j.State().lacks(position, stamp) { // applyOn finds out why
+		return
+	}
 	j.with(shard, func(s *standing) {
 		if s.asked, s.position = true, max(s.position, position); errors.Is(s.trouble, ErrAway) {
 			s.trouble, s.again = nil, time.Time{}
@@ -170,11 +173,15 @@ func (j *Journal) applyOn(ctx context.Context, c *backend.Conn, shard *topology.
 		return err
 	}
 	position := number(rows[0][0])
+	if err := j.checkApplied(ctx, position, number(rows[0][1])); err != nil {
+		j.with(shard, func(s *standing) { s.asked, s.position = true, min(position-1, j.State().Done) })
+		return err
+	}
 	if j.with(shard, func(s *standing) { s.asked, s.position = true, position }); position != e.Number-1 {
 		return nil
 	}
 	// The fence of the first shard has judged the author's map, and an entry writes no rows with shard keys.
-	_, err = c.Rows(ctx, beginSQL(math.MaxInt64)+brieflySQL+"; "+j.Secret().AdvanceJournalSQL(shard.Name, e.Number, nil))
+	_, err = c.Rows(ctx, beginSQL(math.MaxInt64)+brieflySQL+"; "+j.Secret().AdvanceJournalSQL(shard.Name, e.Number, e.Stamp(), nil))
 	if err == nil {
 		_, err = run(ctx, c, shard.Name, brieflySQL, e.Steps)
 	}
@@ -188,9 +195,20 @@ func (j *Journal) applyOn(ctx context.Context, c *backend.Conn, shard *topology.
 	}
 	if err == nil {
 		j.Recovery.Committed(shard.Name)
-		j.Note(shard, e.Number)
+		j.Note(shard, e.Number, e.Stamp())
 	}
 	return err
+}
+
+// checkApplied returns an error if a shard has applied an entry that the journal does not have.
+func (j *Journal) checkApplied(ctx context.Context, entry, stamp int64) error {
+	if !j.State().lacks(entry, stamp) {
+		return nil
+	}
+	if err := j.Refresh(ctx); err != nil || !j.State().lacks(entry, stamp) {
+		return err
+	}
+	return wire.Errorf("XX001", "it has applied a change %d that the first shard has lost: undo that there, and set its position back (docs/reference/waves.md)", entry)
 }
 
 const oldestLockerSQL = `SELECT pid FROM pg_catalog.pg_stat_activity WHERE datname = pg_catalog.current_database() AND pid <> pg_catalog.pg_backend_pid()

@@ -32,6 +32,9 @@ type Entry struct {
 	Steps     []*transaction.Step  `json:"steps"`
 }
 
+// Stamp tells the entry from another one with its number.
+func (e *Entry) Stamp() int64 { return e.At.UnixNano() }
+
 // Progress is what the last rollout has found. The first shard stores it as JSON.
 type Progress struct {
 	Done     int64            `json:"done"`               // all shards have the entries up to this one
@@ -48,6 +51,15 @@ type State struct {
 	Paused  bool
 	Retried int64    // how often an operator has asked for another look at all shards
 	Pending []*Entry // those behind Done
+
+	stamps map[int64]int64 // by number, at least from Done on
+	losses int             // how often the journal was found to have lost entries
+}
+
+// lacks reports whether the journal is known not to have an entry. A stamp of 0 stands for any.
+func (s *State) lacks(entry, stamp int64) bool {
+	known, listed := s.stamps[entry]
+	return entry > s.Head || listed && stamp != 0 && stamp != known
 }
 
 // Changes reports whether an entry behind a position changes one of some tables.
@@ -118,21 +130,28 @@ func (j *Journal) onFirst(ctx context.Context, f func(context.Context, *backend.
 func (j *Journal) Read(ctx context.Context, c *backend.Conn) error {
 	j.reading.Lock()
 	defer j.reading.Unlock()
-	rows, err := c.Rows(ctx, "SELECT (SELECT coalesce(pg_catalog.max(number), 0) FROM shardproxy.journal), paused, retries, pg_catalog.encode(progress, 'hex') FROM shardproxy.journal_rollout")
+	was := j.State()
+	rows, err := c.Rows(ctx, "SELECT (SELECT coalesce(pg_catalog.max(number), 0) FROM shardproxy.journal), paused, retries, pg_catalog.encode(progress, 'hex'), "+
+		fmt.Sprintf("(SELECT coalesce(pg_catalog.json_object_agg(number, stamp), '{}') FROM shardproxy.journal WHERE number >= %d) FROM shardproxy.journal_rollout", was.Done))
 	if err != nil || len(rows) == 0 {
 		return err
 	}
-	was, next := j.State(), &State{Head: number(rows[0][0]), Paused: rows[0][1] == "t", Retried: number(rows[0][2])}
-	if err := decode(rows[0][3], &next.Progress); err != nil {
+	next := &State{losses: was.losses, Head: number(rows[0][0]), Paused: rows[0][1] == "t", Retried: number(rows[0][2])}
+	if err := errors.Join(decode(rows[0][3], &next.Progress), json.Unmarshal([]byte(rows[0][4]), &next.stamps)); err != nil {
 		return err
 	}
-	if next.Pending = was.Pending; next.Head != was.Head || next.Done != was.Done {
+	lost := next.lacks(was.Head, was.stamps[was.Head])
+	if lost {
+		next.losses++
+		j.Log.Error("the first shard has lost schema changes that other shards may have: see shardctl schema diff", "change", was.Head)
+	}
+	if next.Pending = was.Pending; lost || next.Head != was.Head || next.Done != was.Done {
 		if next.Pending, err = readEntries(ctx, c, next.Done, next.Head); err != nil {
 			return err
 		}
 		j.Changed()
 	}
-	if next.Retried != was.Retried {
+	if lost || next.Retried != was.Retried {
 		j.forgetShards()
 	}
 	j.state.Store(next)

@@ -64,6 +64,7 @@ func (p *Parts) each(ctx context.Context, then func(ctx context.Context, c *back
 type Rehearsal struct {
 	Rows     map[string]int64  // by the name of such a shard: see transaction.Step.Counts
 	Versions map[string]string // likewise: router.FoundVersions
+	Reports  bool              // one of them has something to report to the proxy
 	Err      error             // one of their errors, other than transaction.ErrDiffers
 }
 
@@ -74,8 +75,8 @@ func (p *Parts) Rehearse(ctx context.Context, most int, further ...*transaction.
 	defer stop(nil)
 	err := p.each(ctx, func(ctx context.Context, c *backend.Conn, shard *topology.Shard) error {
 		counted, failed := run(ctx, c, shard.Name, "", further)
-		end := "ROLLBACK"
-		if counted > 0 && c.Status == 'T' {
+		end, aborted := "ROLLBACK", c.Status != 'T'
+		if counted > 0 && !aborted {
 			end = "SELECT " + router.FoundVersions + "; ROLLBACK"
 		}
 		versions, err := c.Rows(ctx, end)
@@ -89,6 +90,8 @@ func (p *Parts) Rehearse(ctx context.Context, most int, further ...*transaction.
 		}
 		if r.Rows[shard.Name] = counted; !errors.Is(failed, transaction.ErrDiffers) {
 			r.Err = failed
+		} else if aborted {
+			r.Reports = true
 		}
 		if len(r.Rows) > most {
 			stop(enough)

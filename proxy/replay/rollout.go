@@ -15,6 +15,7 @@ import (
 	"shardproxy/internal/waves"
 	"shardproxy/proxy/backend"
 	"shardproxy/topology"
+	"shardproxy/wire"
 )
 
 const (
@@ -182,12 +183,19 @@ func (s *State) Lacking(entry int64) (shards int, why string) {
 	return shards, why
 }
 
-// Await waits until all shards that answer have an entry.
-func (j *Journal) Await(ctx context.Context, entry int64) error {
-	for j.Changed(); j.State().Required < entry; {
-		if sleep.For(ctx, lookEvery) != nil {
+// ErrLost says that a failover of the first shard has lost an entry.
+var ErrLost error = wire.Errorf(wire.CodeTransactionUnknown, "the first shard has lost this schema change after its commit").WithHint("shardctl schema diff shows the shards that have it.")
+
+// Await waits until all shards that answer have an entry. before is a State from before its commit.
+func (j *Journal) Await(ctx context.Context, e *Entry, before *State) error {
+	for j.Changed(); ; {
+		switch now := j.State(); {
+		case now.losses != before.losses && now.lacks(e.Number, e.Stamp()):
+			return ErrLost
+		case now.Required >= e.Number:
+			return nil
+		case sleep.For(ctx, lookEvery) != nil:
 			return context.Cause(ctx)
 		}
 	}
-	return nil
 }

@@ -58,8 +58,7 @@ func (s *control) commitInWaves(ctx context.Context) error {
 	if err := s.commitLanes(ctx); err != nil {
 		return err
 	}
-	s.awaitRollout(ctx, entry.Number)
-	return nil
+	return s.awaitRollout(ctx, entry)
 }
 
 // takeTurn waits until no other transaction commits in waves. If the absent shards can follow one by one, it adds an entry to the journal, and returns it.
@@ -87,7 +86,7 @@ func (s *control) takeTurn(ctx context.Context, parts *replay.Parts) (*replay.En
 		if err != nil {
 			return nil, err
 		}
-		if _, err := s.answers.run(l, s.cluster.Schema.Secret().AdvanceJournalSQL(s.shardName(shard), entry.Number, body)); err != nil {
+		if _, err := s.answers.run(l, s.cluster.Schema.Secret().AdvanceJournalSQL(s.shardName(shard), entry.Number, entry.Stamp(), body)); err != nil {
 			return nil, err
 		}
 		body = nil
@@ -130,8 +129,9 @@ func (s *control) entryOf(parts *replay.Parts) *replay.Entry {
 }
 
 // awaitRollout waits until all shards that answer have a committed entry. If the client cancels, it gets a warning, as from a wait for a synchronous replica.
-func (s *control) awaitRollout(ctx context.Context, entry int64) {
-	journal := s.cluster.Journal
+func (s *control) awaitRollout(ctx context.Context, e *replay.Entry) error {
+	journal, entry := s.cluster.Journal, e.Number
+	before := journal.State()
 	_ = journal.Refresh(ctx) // Await asks again
 	if s.tx.own != nil {     // for other sessions, the end of the round would be too late. It follows again, and reports a failure
 		_ = s.cluster.Schema.Follow(ctx, s.tx.own, s.tx.changes)
@@ -146,9 +146,14 @@ func (s *control) awaitRollout(ctx context.Context, entry int64) {
 		}
 		return strings.TrimSuffix(fmt.Sprintf("schema change %d is committed, and %d shards still have to apply it: %s", entry, shards, why), ": ")
 	}
-	if err := s.backends.whileWaiting(ctx, progress, func(ctx context.Context) error { return journal.Await(ctx, entry) }); err != nil || journal.State().Done < entry {
+	err := s.backends.whileWaiting(ctx, progress, func(ctx context.Context) error { return journal.Await(ctx, e, before) })
+	if errors.Is(err, replay.ErrLost) {
+		return err
+	}
+	if err != nil || journal.State().Done < entry {
 		s.sendNotice(wire.SeverityWarning, "01000", progress())
 	}
+	return nil
 }
 
 // refreshJournal is for a transaction that has its locks on the first shard. It may have waited for an entry that this proxy has not heard of.
@@ -177,7 +182,7 @@ func (s *backends) awaitJournal(l *lane) error {
 		if err != nil {
 			return err
 		}
-		journal.Note(shard, int64(parseUint(rows[0][0])))
+		journal.Note(shard, parseInt(rows[0][0]), parseInt(rows[0][1]))
 		position, stuck = journal.Position(shard)
 	}
 	if position >= wanted || position >= needed && (l.begun || stuck || state.Paused) {

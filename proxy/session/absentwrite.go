@@ -39,7 +39,7 @@ func (s *statement) writeInWaves(ctx context.Context, needs *execute.Needs, step
 	t, present, next := s.Template, s.presentShards(), s.client.Unread()
 	w := &wideWrite{
 		statement: s, step: stepOf(s.AsWritten(firstShard)), absent: s.shardsBeside(present), stateSQL: fence.TagsOf(s.stmt.snap.Schema, t.Tables).StateSQL(),
-		replayable: !s.stmt.reports && !t.Traits.Returns && t.State.Residue == nil && !slices.ContainsFunc(t.Tables, func(read *topology.Table) bool { return read.Kind.Replicated() }),
+		replayable: (!s.stmt.reports || t.Traits.Updates && !t.Effects.Refers) && !t.Traits.Returns && t.State.Residue == nil && !slices.ContainsFunc(t.Tables, func(read *topology.Table) bool { return read.Kind.Replicated() }),
 		last:       s.stmt.sole && !s.tx.Open && !s.Nested && (!s.extended || len(next) > 0 && next[0] == 'S'),
 	}
 	w.step.Rows, w.step.Counts, w.step.Atomic, w.step.Writes = new(int64), true, true, []topology.TableName{t.Written[0].TableName}
@@ -69,14 +69,14 @@ func (w *wideWrite) findRows(ctx context.Context) (joining []topology.ShardID, r
 	}
 	few := w.quota.room() / 2 // entries need backends, too
 	most := few
-	if w.replayable && !w.last && w.backfills() {
+	if w.replayable && (w.stmt.reports || !w.last && w.backfills()) { // a trigger may report on any shard
 		most = math.MaxInt
 	}
 	r, found, err := w.backends.rehearse(ctx, w.absent, most, rehearsed...)
 	switch {
 	case err != nil, len(found) <= few:
 		return found, nil, err
-	case !w.replayable, r.Err != nil:
+	case !w.replayable, r.Reports, r.Err != nil:
 		return nil, nil, w.backends.errTooWide(r)
 	case w.last, w.backfills():
 		return nil, r.Rows, nil
@@ -87,7 +87,7 @@ func (w *wideWrite) findRows(ctx context.Context) (joining []topology.ShardID, r
 
 // findVersions counts the rows on all absent shards, and notes their versions. Nothing locks them until COMMIT, which must not overwrite a later change.
 func (w *wideWrite) findVersions(ctx context.Context) (map[string]int64, error) {
-	if !w.Template.LocksFirst() {
+	if !w.Template.NotesVersions() {
 		return nil, w.backends.errTooWide(replay.Rehearsal{})
 	}
 	w.step.SQL = []byte(w.Template.NotingVersions(string(w.step.SQL)))

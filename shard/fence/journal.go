@@ -17,8 +17,8 @@ var journalSQL string
 const (
 	// HasJournal asks whether a shard has the tables and functions of the journal.
 	HasJournal = "SELECT pg_catalog.to_regclass('shardproxy.journal_rollout') IS NOT NULL"
-	// JournalApplied asks for the number of the last entry that a shard has applied. Any role may.
-	JournalApplied = "SELECT shardproxy.journal_applied()"
+	// JournalApplied asks for the number and the stamp of the last entry that a shard has applied. Any role may.
+	JournalApplied = "SELECT * FROM shardproxy.journal_applied()"
 	// JournalDefinitions asks the first shard how many transactions have changed the schema in waves.
 	JournalDefinitions = "SELECT shardproxy.journal_definitions()"
 )
@@ -26,8 +26,8 @@ const (
 // JournalTables returns the tables of the journal, each with its columns as SQL.
 func JournalTables() map[topology.TableName]string {
 	return map[topology.TableName]string{
-		{Schema: Schema, Name: "journal"}:          "number, body",
-		{Schema: Schema, Name: "journal_position"}: "applied, definitions",
+		{Schema: Schema, Name: "journal"}:          "number, stamp, body",
+		{Schema: Schema, Name: "journal_position"}: "applied, stamp, definitions",
 		{Schema: Schema, Name: "journal_rollout"}:  "paused, retries, progress",
 	}
 }
@@ -38,12 +38,12 @@ func (s Secret) TakeTurnSQL(defines bool) string {
 }
 
 // AdvanceJournalSQL returns the statement by which a transaction on a shard notes that it applies an entry. On the first shard it also stores the body.
-func (s Secret) AdvanceJournalSQL(shard string, entry int64, body []byte) string {
+func (s Secret) AdvanceJournalSQL(shard string, entry, stamp int64, body []byte) string {
 	digits := hex.EncodeToString(body)
-	return fmt.Sprintf("SELECT shardproxy.journal_advance(%d, '%s', %s)", entry, digits, s.ProofSQL("advance journal", fmt.Sprint(entry, " ", shard), digits))
+	return fmt.Sprintf("SELECT shardproxy.journal_advance(%d, %d, '%s', %s)", entry, stamp, digits, s.ProofSQL("advance journal", fmt.Sprint(entry, " ", stamp, " ", shard), digits))
 }
 
-// ReadJournalPosition returns the answer to JournalApplied, 0 for a shard without a journal.
+// ReadJournalPosition returns the number from JournalApplied, 0 for a shard without a journal.
 func ReadJournalPosition(ctx context.Context, query inspect.Query) (int64, error) {
 	rows, err := query(ctx, HasJournal)
 	if err != nil || rows[0][0] != "t" {
@@ -59,7 +59,7 @@ func ReadJournalPosition(ctx context.Context, query inspect.Query) (int64, error
 func CopyJournalPosition(ctx context.Context, from, to inspect.Query) error {
 	position, err := ReadJournalPosition(ctx, from)
 	if err == nil && position > 0 {
-		_, err = to(ctx, journalSQL+"; UPDATE shardproxy.journal_position SET applied = "+strconv.FormatInt(position, 10))
+		_, err = to(ctx, journalSQL+"; UPDATE shardproxy.journal_position SET stamp = 0, applied = "+strconv.FormatInt(position, 10))
 	}
 	return err
 }
