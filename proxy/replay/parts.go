@@ -13,7 +13,6 @@ import (
 	"shardproxy/internal/waves"
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/transaction"
-	"shardproxy/router"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
@@ -28,6 +27,7 @@ type Parts struct {
 	Role    string
 	Epoch   topology.Epoch
 	Steps   []*transaction.Step
+	Found   string // the expression for the row versions that a step which counts has found
 
 	Done    atomic.Int64 // shards that the current call has finished
 	Counted atomic.Int64 // by Prepare: see transaction.Step.Counts
@@ -63,7 +63,7 @@ func (p *Parts) each(ctx context.Context, then func(ctx context.Context, c *back
 // Rehearsal says on which shards some further steps fail.
 type Rehearsal struct {
 	Rows     map[string]int64  // by the name of such a shard: see transaction.Step.Counts
-	Versions map[string]string // likewise: router.FoundVersions
+	Versions map[string]string // likewise: the value of Parts.Found
 	Reports  bool              // one of them has something to report to the proxy
 	Err      error             // one of their errors, other than transaction.ErrDiffers
 }
@@ -77,7 +77,7 @@ func (p *Parts) Rehearse(ctx context.Context, most int, further ...*transaction.
 		counted, failed := run(ctx, c, shard.Name, "", further)
 		end, aborted := "ROLLBACK", c.Status != 'T'
 		if counted > 0 && !aborted {
-			end = "SELECT " + router.FoundVersions + "; ROLLBACK"
+			end = "SELECT " + p.Found + "; ROLLBACK"
 		}
 		versions, err := c.Rows(ctx, end)
 		if err != nil || failed == nil {

@@ -13,6 +13,7 @@ import (
 	"shardproxy/proxy/execute"
 	"shardproxy/proxy/replay"
 	"shardproxy/proxy/transaction"
+	"shardproxy/router"
 	"shardproxy/shard/fence"
 	"shardproxy/topology"
 	"shardproxy/wire"
@@ -159,7 +160,7 @@ func (s *backends) partsOn(shards []topology.ShardID) *replay.Parts {
 	if origin := s.parameters.defaults.Origin; origin != nil {
 		settings = origin.With(settings)
 	}
-	p := &replay.Parts{Journal: s.cluster.Journal, Role: s.user.ServerUser, Epoch: s.stampEpoch()}
+	p := &replay.Parts{Journal: s.cluster.Journal, Role: s.user.ServerUser, Epoch: s.stampEpoch(), Found: router.FoundVersions}
 	p.Steps = append([]*transaction.Step{transaction.Run(backend.NoSettings.Difference(settings.Without("application_name")))}, s.tx.Steps("", s.parameters.settings, false)...)
 	for _, shard := range shards {
 		p.Absent = append(p.Absent, &s.routes.Snap.Shards[shard])
