@@ -28,8 +28,9 @@ type handover struct {
 	base topology.Epoch // of the last map with the first shard
 }
 
-// evictAfter is how long transactions and advisory locks on the first shard may go on while other clients wait.
-const evictAfter = time.Second
+// evictAfter is how long transactions and advisory locks on the first shard may go on while other clients wait. A statement that still runs has
+// until evictActiveAfter, as its client would not learn its outcome.
+const evictAfter, evictActiveAfter = time.Second, 5 * time.Second
 
 // RemoveFirst removes the first shard, which owns no keys. Results and note are as for Add.
 func (j *Joiner) RemoveFirst(ctx context.Context, name string, who catalog.Actor, note func(string)) (*topology.Snapshot, error) {
@@ -215,10 +216,10 @@ const usersSQL = `SELECT DISTINCT l.pid || CASE l.locktype WHEN 'virtualxid' THE
 func (h *handover) evict(ctx context.Context) error {
 	_ = sleep.For(ctx, 2*topology.HandoverLeaseTime)
 	users, err := h.old.column(ctx, usersSQL)
-	for end := time.Now().Add(evictAfter); err == nil && len(users) > 0; _ = sleep.For(ctx, lookAgain) {
+	for began := time.Now(); err == nil && len(users) > 0; _ = sleep.For(ctx, lookAgain) {
 		left := " FROM (" + usersSQL + ") AS u (id) WHERE id = ANY ('{" + strings.Join(users, ",") + "}') OR id NOT LIKE '% %'"
-		if time.Now().After(end) {
-			left = ", pg_terminate_backend(split_part(id, ' ', 1)::int)" + left
+		if waited := time.Since(began); waited > evictAfter {
+			left = fmt.Sprintf(", (SELECT pg_terminate_backend(pid) FROM pg_stat_get_activity(split_part(id, ' ', 1)::int) WHERE %t OR state IS DISTINCT FROM 'active')", waited > evictActiveAfter) + left
 		}
 		users, err = h.old.column(ctx, "SELECT id"+left)
 	}
