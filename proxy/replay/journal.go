@@ -53,7 +53,6 @@ type State struct {
 	Pending []*Entry // those behind Done
 
 	stamps map[int64]int64 // by number, at least from Done on
-	losses int             // how often the journal was found to have lost entries
 }
 
 // lacks reports whether the journal is known not to have an entry. A stamp of 0 stands for any.
@@ -136,13 +135,12 @@ func (j *Journal) Read(ctx context.Context, c *backend.Conn) error {
 	if err != nil || len(rows) == 0 {
 		return err
 	}
-	next := &State{losses: was.losses, Head: number(rows[0][0]), Paused: rows[0][1] == "t", Retried: number(rows[0][2])}
+	next := &State{Head: number(rows[0][0]), Paused: rows[0][1] == "t", Retried: number(rows[0][2])}
 	if err := errors.Join(decode(rows[0][3], &next.Progress), json.Unmarshal([]byte(rows[0][4]), &next.stamps)); err != nil {
 		return err
 	}
 	lost := next.lacks(was.Head, was.stamps[was.Head])
 	if lost {
-		next.losses++
 		j.Log.Error("the first shard has lost schema changes that other shards may have: see shardctl schema diff", "change", was.Head)
 	}
 	if next.Pending = was.Pending; lost || next.Head != was.Head || next.Done != was.Done {

@@ -61,7 +61,8 @@ func (j *Journal) follow(ctx context.Context) {
 			}
 		}
 		if err = j.Refresh(ctx); err == nil && j.State().due() {
-			err = j.on(ctx, j.Role(), &j.Snapshot().Shards[0], func(c *backend.Conn) error { return j.rollOut(ctx, c) })
+			first := &j.Snapshot().Shards[0]
+			err = j.on(ctx, j.Role(), first, func(c *backend.Conn) error { return j.rollOut(ctx, c, first.Name) })
 		}
 		if err != nil && ctx.Err() == nil {
 			j.Log.Debug("following the journal of schema changes", "error", err)
@@ -69,8 +70,9 @@ func (j *Journal) follow(ctx context.Context) {
 	}
 }
 
-// rollOut passes over the shards again and again until all have all entries, unless another proxy does so. first is a connection to the first shard.
-func (j *Journal) rollOut(ctx context.Context, first *backend.Conn) error {
+// rollOut passes over the shards again and again until all have all entries, unless another proxy does so. first is a connection to the first shard, which has
+// this name. The rollout ends when that shard is removed.
+func (j *Journal) rollOut(ctx context.Context, first *backend.Conn, name string) error {
 	if rows, err := first.Rows(ctx, rolloutLock); err != nil || rows[0][0] != "t" {
 		return err
 	}
@@ -90,7 +92,7 @@ func (j *Journal) rollOut(ctx context.Context, first *backend.Conn) error {
 			}
 		}
 	})
-	for passes := true; ; {
+	for passes := true; j.Snapshot().Shards[0].Name == name; {
 		if err := j.store(ctx, first); err != nil || !j.State().due() {
 			return err
 		}
@@ -106,6 +108,7 @@ func (j *Journal) rollOut(ctx context.Context, first *backend.Conn) error {
 			passes = false
 		}
 	}
+	return nil
 }
 
 // lacking returns the shards that are not known to have all entries. A shard that joins gets its schema by other means.
@@ -186,11 +189,16 @@ func (s *State) Lacking(entry int64) (shards int, why string) {
 // ErrLost says that a failover of the first shard has lost an entry.
 var ErrLost error = wire.Errorf(wire.CodeTransactionUnknown, "the first shard has lost this schema change after its commit").WithHint("shardctl schema diff shows the shards that have it.")
 
-// Await waits until all shards that answer have an entry. before is a State from before its commit.
-func (j *Journal) Await(ctx context.Context, e *Entry, before *State) error {
+// Await waits until all shards that answer have a committed entry.
+func (j *Journal) Await(ctx context.Context, e *Entry) error {
+	for j.Refresh(ctx) != nil { // a State from before the commit lacks the entry, too
+		if sleep.For(ctx, pendingEvery) != nil {
+			return context.Cause(ctx)
+		}
+	}
 	for j.Changed(); ; {
 		switch now := j.State(); {
-		case now.losses != before.losses && now.lacks(e.Number, e.Stamp()):
+		case now.lacks(e.Number, e.Stamp()):
 			return ErrLost
 		case now.Required >= e.Number:
 			return nil

@@ -42,7 +42,8 @@ func (s *Shards) server(shard *topology.Shard) string { return s.Service.Address
 func (s *Shards) on(ctx context.Context, role string, shard *topology.Shard, f func(*backend.Conn) error) error {
 	node, connected := s.Watch.Primary(shard), false
 	until, probes := s.silent.Load(node.Address())
-	probing := time.Now().Add(time.Hour) // one shard tries a silent server again, and the others do not wait for it
+	probing := time.Now().Add(time.Hour)                          // one shard tries a silent server again, and the others do not wait for it
+	probes = probes && time.Since(until.(time.Time)) < silentTime // an older finding says nothing
 	if probes && (time.Now().Before(until.(time.Time)) || !s.silent.CompareAndSwap(node.Address(), until, probing)) {
 		return fmt.Errorf("shard %s %w: %s does not answer", shard.Name, ErrAway, node.Address())
 	}

@@ -131,7 +131,6 @@ func (s *control) entryOf(parts *replay.Parts) *replay.Entry {
 // awaitRollout waits until all shards that answer have a committed entry. If the client cancels, it gets a warning, as from a wait for a synchronous replica.
 func (s *control) awaitRollout(ctx context.Context, e *replay.Entry) error {
 	journal, entry := s.cluster.Journal, e.Number
-	before := journal.State()
 	_ = journal.Refresh(ctx) // Await asks again
 	if s.tx.own != nil {     // for other sessions, the end of the round would be too late. It follows again, and reports a failure
 		_ = s.cluster.Schema.Follow(ctx, s.tx.own, s.tx.changes)
@@ -146,7 +145,7 @@ func (s *control) awaitRollout(ctx context.Context, e *replay.Entry) error {
 		}
 		return strings.TrimSuffix(fmt.Sprintf("schema change %d is committed, and %d shards still have to apply it: %s", entry, shards, why), ": ")
 	}
-	err := s.backends.whileWaiting(ctx, progress, func(ctx context.Context) error { return journal.Await(ctx, e, before) })
+	err := s.backends.whileWaiting(ctx, progress, func(ctx context.Context) error { return journal.Await(ctx, e) })
 	if errors.Is(err, replay.ErrLost) {
 		return err
 	}
