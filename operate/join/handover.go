@@ -116,11 +116,14 @@ func (h *handover) prepare(ctx context.Context) error {
 	if err := h.awaitDecided(patient); err != nil {
 		return err
 	}
-	snap := h.Keeper.Snapshot()
-	if snap.Shards[0].State != topology.ShardDraining {
-		if snap, err = h.apply(ctx, topology.SetShardState{Name: h.old.name, State: topology.ShardDraining}); err != nil {
-			return err
-		}
+	// The catalog must confirm the map. With an old map, a proxy would repeat a finished handover, and overwrite newer rows.
+	var change topology.Change = topology.BurnEpoch{}
+	if h.Keeper.Snapshot().Shards[0].State != topology.ShardDraining {
+		change = topology.SetShardState{Name: h.old.name, State: topology.ShardDraining}
+	}
+	snap, err := h.apply(ctx, change)
+	if err != nil {
+		return err
 	}
 	h.base = snap.Epoch
 	h.note("shard %s is about to take over the sequences and %d single tables", h.new.name, len(h.tables))
