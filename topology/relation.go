@@ -16,6 +16,20 @@ type Relation struct {
 	Actions  []Action          // what its foreign keys change in its rows
 	Fired    TriggerEvents     // events that fire triggers of users
 	Reported TriggerEvents     // events that fire triggers of global indexes
+	Revision string            // a hash of its rows in the system catalogs, which a committed change alters
+}
+
+// Relation returns the relation with an OID of s.Origin, or nil. The caller must not change it.
+func (s *Schema) Relation(oid uint32) *Relation { return s.relations[oid] }
+
+// SharesRelations reports whether s has taken a relation from an earlier schema without reading it again.
+func (s *Schema) SharesRelations(earlier *Schema) bool {
+	for oid, r := range s.relations {
+		if earlier.relations[oid] == r {
+			return true
+		}
+	}
+	return false
 }
 
 // named returns the names of the columns with these numbers.

@@ -140,11 +140,13 @@ func (k *SchemaKeeper) confirm() {
 		k.partly = time.Now() // and again later
 		k.log.Warn("the schema could not be read again after changes", "error", err)
 	case latest.Schema.Version != now.Schema.Version || !latest.WithSchema(whole).SchemaFits():
-	case whole.Same(now.Schema):
-		k.partly = time.Time{}
 	default:
-		k.partly = time.Time{}
-		k.current.adopt(latest.WithSchema(whole))
+		if k.partly = (time.Time{}); whole.SharesRelations(now.Schema) { // some tables were locked
+			k.partly = time.Now()
+		}
+		if !whole.Same(now.Schema) {
+			k.current.adopt(latest.WithSchema(whole))
+		}
 	}
 }
 
@@ -187,7 +189,7 @@ func (k *SchemaKeeper) read(ctx context.Context, c *backend.Conn, snap *topology
 		return err
 	}
 	k.partly = time.Time{}
-	if changes != nil {
+	if changes != nil || schema.SharesRelations(k.current.Load().Schema) {
 		k.partly = time.Now()
 	}
 	k.current.adopt(snap.WithSchema(schema))

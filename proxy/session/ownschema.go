@@ -3,12 +3,14 @@ package session
 import (
 	"cmp"
 	"context"
+	"errors"
 	"strings"
 
 	"shardproxy/changes/slots"
 	"shardproxy/shard/mark"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
+	"shardproxy/wire"
 )
 
 // readOwnSchema reads the schema as the open transaction has changed it. Only this session plans with it.
@@ -23,10 +25,7 @@ func (s *control) readOwn(ctx context.Context, known *topology.Schema, ours bool
 	if l == nil {
 		return nil
 	}
-	batch := func(_ context.Context, settings string, queries ...string) ([][][]string, error) {
-		return s.look(l, settings, queries...)
-	}
-	schema, changes, err := inspect.ReadChanges(ctx, batch, known, s.stmt.snap.Rules, s.tx.changes, ours)
+	schema, changes, err := s.readChanges(ctx, l, known, ours)
 	if err != nil {
 		return err
 	}
@@ -36,6 +35,29 @@ func (s *control) readOwn(ctx context.Context, known *topology.Schema, ours bool
 		return nil
 	}
 	return s.recordFormer(ctx, l, schema.Recast(before))
+}
+
+// impatientReads is how often a read of the schema gives way to a lock and begins again. The next read skips the locked table if it can. The last one waits, so
+// that PostgreSQL finds a deadlock.
+const impatientReads = 5
+
+// readChanges reads the schema on a lane for readOwn.
+func (s *control) readChanges(ctx context.Context, l *lane, known *topology.Schema, ours bool) (*topology.Schema, *inspect.Changes, error) {
+	read := inspect.ReadChanges
+	if known.Origin == "" {
+		read = inspect.ReadWhole
+	}
+	batch := inspect.Batch(func(_ context.Context, settings string, queries ...string) ([][][]string, error) {
+		return s.look(l, settings, queries...)
+	})
+	for range impatientReads {
+		schema, changes, err := read(ctx, batch.With("SET LOCAL lock_timeout = '200ms'"), s.cluster.Snapshot().Schema, s.stmt.snap.Rules, s.tx.changes, ours)
+		var e *serverError
+		if !errors.As(err, &e) || l.conn.Status != 'T' || e.Code != "55P03" && e.Code != wire.CodeInternalError { // XX000: a table was dropped meanwhile
+			return schema, changes, err
+		}
+	}
+	return read(ctx, batch, s.cluster.Snapshot().Schema, s.stmt.snap.Rules, s.tx.changes, ours)
 }
 
 // recordFormer stores on the first shard what some tables have been until now, for streams of changes that have not come this far.

@@ -276,7 +276,7 @@ func (b *Builder) lackTrigger(ctx context.Context, schema *topology.Schema, want
 func (b *Builder) schema(ctx context.Context) (schema *topology.Schema, err error) {
 	snap := b.Map()
 	err = b.OnShard(ctx, snap.Shards[0].Name, func(query inspect.Query) error {
-		schema, err = inspect.LoadSchemaAlone(ctx, query, snap.Rules)
+		schema, err = inspect.Alone(ctx, query, func() (*topology.Schema, error) { return inspect.UpdateSchema(ctx, query, snap.Schema, snap.Rules, nil) })
 		return err
 	})
 	return schema, err

@@ -46,6 +46,13 @@ func (b Batch) query(ctx context.Context, sql string) ([][]string, error) {
 	return results[0], nil
 }
 
+// With returns a Batch that runs further settings first.
+func (b Batch) With(first string) Batch {
+	return func(ctx context.Context, settings string, sql ...string) ([][][]string, error) {
+		return b(ctx, strings.TrimSuffix(first+"; "+settings, "; "), sql...)
+	}
+}
+
 // inBatches returns a Batch that runs one query after the other through query.
 func inBatches(query Query) Batch {
 	return func(ctx context.Context, settings string, sql ...string) (results [][][]string, err error) {
@@ -110,6 +117,16 @@ const FlushCounts = "SELECT pg_catalog.pg_stat_force_next_flush()"
 // last is the Changes that the last call in the same transaction has returned, nil if there was none. ours says that since then only the proxy's own statements have
 // run. These may make functions, but such functions do not belong to a topology.Schema.
 func ReadChanges(ctx context.Context, batch Batch, s *topology.Schema, rules topology.KeyRules, last *Changes, ours bool) (*topology.Schema, *Changes, error) {
+	return readChanges(ctx, batch, s, s, rules, last, ours)
+}
+
+// ReadWhole is ReadChanges for a transaction that needs the commits of others, too: s may lack some.
+func ReadWhole(ctx context.Context, batch Batch, s *topology.Schema, rules topology.KeyRules, last *Changes, ours bool) (*topology.Schema, *Changes, error) {
+	return readChanges(ctx, batch, &topology.Schema{}, s, rules, last, ours)
+}
+
+// readChanges adds the changes to s. known is for reloadSchema.
+func readChanges(ctx context.Context, batch Batch, s, known *topology.Schema, rules topology.KeyRules, last *Changes, ours bool) (*topology.Schema, *Changes, error) {
 	if last == nil {
 		last = &Changes{counts: "0"}
 	}
@@ -135,7 +152,7 @@ func ReadChanges(ctx context.Context, batch Batch, s *topology.Schema, rules top
 		}
 	}
 	if unknown || last.beyond && !r.kept || !fits(r.base, now, rules) {
-		whole, err := LoadSchema(ctx, batch.query, rules)
+		whole, err := reloadSchema(ctx, batch, known, rules)
 		if c.beyond && s.Origin != "" {
 			c.tables, r.base = nil, whole
 		} else {
@@ -194,7 +211,7 @@ func takeRelations(ctx context.Context, batch Batch, oids []uint32, tables, colu
 	if len(queries) == 0 {
 		return l.tables, nil
 	}
-	results, err := batch(ctx, setRelations(oids), queries...)
+	results, err := batch(ctx, setOIDs(relationsSetting, oids), queries...)
 	for i := 0; i < len(takers) && err == nil; i++ {
 		err = takers[i](results[i])
 	}
@@ -209,11 +226,11 @@ func fits(s *topology.Schema, now *topology.Description, rules topology.KeyRules
 // UpdateSchema returns what LoadSchema would, but reads only what a transaction has changed since s was read. If changes do not say what that is, it
 // reads everything.
 func UpdateSchema(ctx context.Context, query Query, s *topology.Schema, rules topology.KeyRules, changes *Changes) (*topology.Schema, error) {
-	if changes.All() || changes.origin != s.Origin {
-		return LoadSchema(ctx, query, rules)
-	}
 	batch := inBatches(query)
-	results, err := batch(ctx, setRelations(changes.tables), "SELECT "+stateSQL, tablesSQL(true), columnsSQL(true))
+	if changes.All() || changes.origin != s.Origin {
+		return reloadSchema(ctx, batch, s, rules)
+	}
+	results, err := batch(ctx, setOIDs(relationsSetting, changes.tables), "SELECT "+stateSQL, tablesSQL(true), columnsSQL(true))
 	if err != nil {
 		return nil, err
 	}
@@ -222,7 +239,7 @@ func UpdateSchema(ctx context.Context, query Query, s *topology.Schema, rules to
 		return nil, err
 	}
 	if !fits(s, &now, rules) {
-		return LoadSchema(ctx, query, rules)
+		return reloadSchema(ctx, batch, s, rules)
 	}
 	if now.Relations, err = takeRelations(ctx, batch, changes.tables, results[1], results[2]); err != nil {
 		return nil, err
@@ -234,20 +251,20 @@ func UpdateSchema(ctx context.Context, query Query, s *topology.Schema, rules to
 	return next, nil
 }
 
-// setRelations returns the SQL that sets relationsSetting.
-func setRelations(oids []uint32) string {
+// setOIDs returns the SQL that gives a setting an array of OIDs.
+func setOIDs(setting string, oids []uint32) string {
 	list := make([]string, len(oids))
 	for i, oid := range oids {
 		list[i] = strconv.FormatUint(uint64(oid), 10)
 	}
-	return "SET LOCAL " + relationsSetting + " = '{" + strings.Join(list, ",") + "}'"
+	return "SET LOCAL " + setting + " = '{" + strings.Join(list, ",") + "}'"
 }
 
-// among returns the condition that a column has one of the OIDs in relationsSetting, "" unless some is true. The setting is in a sub-query, because the server runs that
-// only once, not for each row.
+// among returns the condition that a column has one of the OIDs in relationsSetting, or without some, none of those in skippedSetting. The setting is
+// in a sub-query, because the server runs that only once, not for each row.
 func among(column string, some bool) string {
 	if !some {
-		return ""
+		return " AND " + column + " <> ALL ((SELECT coalesce(nullif(current_setting('" + skippedSetting + "', true), ''), '{}')::oid[])::oid[])"
 	}
 	return " AND " + column + " = ANY ((SELECT current_setting('" + relationsSetting + "')::oid[])::oid[])"
 }

@@ -67,7 +67,7 @@ func script(results ...[][]string) Query {
 
 func TestLoadText(t *testing.T) {
 	s, err := LoadSchema(t.Context(), script(
-		[][]string{{"4294967295", "public", "child", "r", "", "t", "-", "f", "f", "t", "7,8", "", "", "", "", "", "", "0", "f", "f"}, {"7", "public", "users", "r", "", "f", "", "f", "f", "f", "", "", "", "", "", "", "", "0", "f", "f"}},
+		[][]string{{"4294967295", "public", "child", "r", "", "t", "-", "f", "f", "t", "7,8", "", "", "", "", "", "", "0", "f", "f", "1"}, {"7", "public", "users", "r", "", "f", "", "f", "f", "f", "", "", "", "", "", "", "", "0", "f", "f", "1"}},
 		[][]string{
 			{"7", "id", "20", "", "t", "z", "\"public\".\"s\"", "t", "t", "f", "f", "", "1", "1", "f"},
 			{"9", "of a dropped table", "20", "", "f", "", "", "f", "f", "f", "f", "", "", "1", "f"},
@@ -104,16 +104,16 @@ func TestLoadText(t *testing.T) {
 }
 
 func TestLoadFaults(t *testing.T) {
-	table := [][]string{{"7", "public", "users", "r", "", "f", "", "f", "f", "f", "", "", "", "", "", "", "", "0", "f", "f"}}
+	table := [][]string{{"7", "public", "users", "r", "", "f", "", "f", "f", "f", "", "", "", "", "", "", "", "0", "f", "f", "1"}}
 	tests := []struct {
 		want    string
 		results [][][]string
 	}{
-		{"6 values instead of 20", [][][]string{{{"7", "public", "users", "r", "", "f"}}}},
-		{`"x" is not an OID`, [][][]string{{{"x", "public", "users", "r", "", "f", "", "f", "f", "f", "", "", "", "", "", "", "", "0", "f", "f"}}}},
-		{`"4294967296" is not an OID`, [][][]string{{{"7", "public", "users", "r", "", "f", "", "f", "f", "f", "1,4294967296", "", "", "", "", "", "", "0", "f", "f"}}}},
-		{`"true" is not a bool`, [][][]string{{{"7", "public", "users", "r", "", "true", "", "f", "f", "f", "", "", "", "", "", "", "", "0", "f", "f"}}}},
-		{"view public.mine was dropped", [][][]string{{{"7", "public", "mine", "v", "", "f", "", "f", "f", "f", "", "", "", "", "", "", "", "0", "f", "f"}}}},
+		{"6 values instead of 21", [][][]string{{{"7", "public", "users", "r", "", "f"}}}},
+		{`"x" is not an OID`, [][][]string{{{"x", "public", "users", "r", "", "f", "", "f", "f", "f", "", "", "", "", "", "", "", "0", "f", "f", "1"}}}},
+		{`"4294967296" is not an OID`, [][][]string{{{"7", "public", "users", "r", "", "f", "", "f", "f", "f", "1,4294967296", "", "", "", "", "", "", "0", "f", "f", "1"}}}},
+		{`"true" is not a bool`, [][][]string{{{"7", "public", "users", "r", "", "true", "", "f", "f", "f", "", "", "", "", "", "", "", "0", "f", "f", "1"}}}},
+		{"view public.mine was dropped", [][][]string{{{"7", "public", "mine", "v", "", "f", "", "f", "f", "f", "", "", "", "", "", "", "", "0", "f", "f", "1"}}}},
 		{"11 values instead of 15", [][][]string{table, {{"7", "id", "20", "", "t", "", "", "f", "f", "f", "f"}}}},
 		{`"-1" is not an OID`, [][][]string{table, {{"7", "id", "-1", "", "t", "", "", "f", "f", "f", "f", "", "", "1", "f"}}}},
 		{`"-5" is not a number`, [][][]string{table, {{"7", "id", "20", "-5", "t", "", "", "f", "f", "f", "f", "", "", "1", "f"}}}},

@@ -103,7 +103,7 @@ func tablesSQL(some bool) string {
 		       c.relpersistence = 'u',
 		       array_to_string(ARRAY(SELECT i.inhparent FROM pg_inherits i WHERE i.inhrelid = c.oid ORDER BY i.inhseqno), ','),
 		       CASE WHEN n.nspname = '` + topology.IndexSchema + `' THEN (SELECT m.description FROM pg_description m WHERE m.objoid = c.oid AND m.classoid = 'pg_class'::regclass AND m.objsubid = 0) END, ` + uniquesSQL + `, ` + foreignKeysSQL + `, ` + actionsSQL + `,
-		       g.watches, ` + exclusionsSQL + `, g.fired, g.late, ` + hasExpressions + `
+		       g.watches, ` + exclusionsSQL + `, g.fired, g.late, ` + hasExpressions + `, ` + revisionSQL + `
 		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace CROSS JOIN ` + triggerFactsSQL + `
 		WHERE c.relkind IN ('r', 'p', 'v', 'm', 'S', 'f') AND ` + UserNamespace + `
 		AND NOT (c.relname ~ '^pg_' AND EXISTS (SELECT FROM pg_class s WHERE s.relname = c.relname AND s.relnamespace = 'pg_catalog'::regnamespace))` + among("c.oid", some)
@@ -112,17 +112,15 @@ func tablesSQL(some bool) string {
 func (l *loader) takeTables(rows [][]string) error {
 	l.tables = make(map[uint32]*topology.Relation, len(rows))
 	for _, row := range rows {
-		f, err := newFields(row, 20)
+		f, err := newFields(row, 21)
 		if err != nil {
 			return err
 		}
 		oid := f.oid()
 		t := &topology.Relation{Table: topology.Table{TableName: topology.TableName{Schema: f.text(), Name: f.text()}, Key: -1}}
 		kind := f.text()
-		t.Definition, t.Triggers, t.Mark = f.text(), f.bool(), f.text()
-		if t.Fenced = t.Mark != ""; t.Mark == "-" {
-			t.Mark = ""
-		}
+		t.Definition, t.Triggers = f.text(), f.bool()
+		t.Fenced, t.Mark = parseMark(f.text())
 		t.Policies, t.Invoker = f.bool(), f.bool()
 		t.Unlogged, t.Parents = f.bool(), f.oids()
 		t.Entries = f.text()
@@ -131,6 +129,7 @@ func (l *loader) takeTables(rows [][]string) error {
 		t.Fired, t.Reported = topology.TriggerEvents(fired), topology.TriggerEvents(fired>>8)
 		t.Postpones = f.bool()
 		l.expressions = f.bool() || l.expressions
+		t.Revision = f.text()
 		if f.err != nil {
 			return f.err
 		}
@@ -148,4 +147,12 @@ func (l *loader) takeTables(rows [][]string) error {
 		l.tables[oid] = t
 	}
 	return nil
+}
+
+// parseMark reads the comment on the trigger of a fence. The text is "" without the trigger, and "-" without a comment.
+func parseMark(text string) (fenced bool, mark string) {
+	if text == "-" {
+		return true, ""
+	}
+	return text != "", text
 }
