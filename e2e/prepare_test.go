@@ -13,6 +13,7 @@ import (
 
 	"shardproxy/e2e/harness"
 	"shardproxy/internal/pgtest"
+	"shardproxy/topology"
 )
 
 // bareCluster is a catalog and two shards on one server, which no proxy has seen yet.
@@ -116,6 +117,22 @@ func wantUniqueOverShards(t *testing.T, dsn string) {
 	}
 }
 
+// wantWorkOverShards runs statements that call functions of a feature level, if the shards have that level.
+func wantWorkOverShards(t *testing.T, dsn string) {
+	t.Helper()
+	s := connect(t, dsn)
+	s.must(t, "INSERT INTO members SELECT generate_series(1, 10)")
+	s.must(t, "UPDATE members SET email = user_id")
+	for _, level := range []string{"READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"} {
+		s.must(t, "BEGIN ISOLATION LEVEL "+level)
+		if got := firstColumn(s.must(t, "SELECT sum(email::int) FROM members")); got != "55" {
+			t.Errorf("the sum at %s = %s, want 55", level, got)
+		}
+		s.must(t, "SELECT FROM members a JOIN members b USING (email) WHERE a.user_id = 1; COMMIT")
+	}
+	s.must(t, "DELETE FROM members")
+}
+
 func TestNewClusterHasFencesAndGlobalIndexes(t *testing.T) {
 	dev := needCluster(t)
 	pg, ctl := pgtest.Start(t, pgtest.Options{}), buildShardctl(t)
@@ -191,7 +208,21 @@ func TestNewClusterHasFencesAndGlobalIndexes(t *testing.T) {
 		c.wantInstalled(t, "f f")
 		console(t, p, "", "fence", "install")
 		c.wantInstalled(t, "t f")
+		if out, _ := ctl.run(t, p.DSN, "doctor"); !strings.Contains(out, "an upgrade is due") {
+			t.Errorf("the doctor does not say that an upgrade is due:\n%s", out)
+		}
+		wantWorkOverShards(t, p.DSN)
+
+		// The first fences of an earlier version claim a level whose functions the shards lack.
+		claimed := topology.Levels{Needed: topology.LevelWaves, Installed: topology.LevelWaves}
+		for _, db := range c.shards() {
+			pg.Exec(t, db, "COMMENT ON VIEW shardproxy.fence IS "+topology.Literal(claimed.Mark()))
+		}
+		p = c.serve(t, 1)
+		wantWorkOverShards(t, p.DSN)
+		console(t, p, "upgrade due", "status")
 		console(t, p, "built", "unique", "build")
+		console(t, p, "upgrade not due", "status")
 		wantUniqueOverShards(t, p.DSN)
 	})
 

@@ -15,7 +15,7 @@ import (
 // fences manages the fences of all shards of the proxy's present map, for the console.
 type fences struct{ *service }
 
-// Install installs the fences. A cluster that had none gets the newest feature level.
+// Install installs the fences. A cluster that had none needs proxies of this feature level from then on, and its upgrade is due.
 func (f fences) Install(ctx context.Context) []fence.Result {
 	isNew := f.isNew(ctx, f.server.Snapshot())
 	results := f.installAll(ctx)
@@ -23,7 +23,7 @@ func (f fences) Install(ctx context.Context) []fence.Result {
 		u := f.upgrader()
 		use, err := f.earlierUse(ctx)
 		u.New = err == nil && use == "" || len(f.server.Snapshot().Shards) == 1 // one shard with rows is a database that is being adopted
-		if err := u.StartAtNewest(ctx); err != nil {
+		if err := u.Begin(ctx); err != nil {
 			f.log.Warn("the cluster does not have the newest feature level; shardctl upgrade raises it", "error", err)
 		}
 	}

@@ -61,13 +61,13 @@ func newest(byOwners bool) topology.Levels {
 	return topology.Levels{Needed: topology.KnownLevel, Installed: topology.KnownLevel, ByOwners: byOwners}
 }
 
-// StartAtNewest gives the newest level to a cluster that has just got its first fences, and so has nothing to upgrade.
+// Begin locks older proxies out of a cluster that has just got its first fences. Proxies use no feature of a level before Upgrade has installed it.
 // While older proxies run, the error is an *OlderProxiesError, and the cluster stays at level 0.
-func (u *Upgrader) StartAtNewest(ctx context.Context) error {
+func (u *Upgrader) Begin(ctx context.Context) error {
 	if err := u.Proxies.RefuseOlder(ctx); err != nil {
 		return err
 	}
-	return u.raise(ctx, newest(u.New))
+	return u.raise(ctx, topology.Levels{Needed: topology.KnownLevel, ByOwners: u.New})
 }
 
 // ErrUpgradeDue says that the shards do not have the feature level for what was asked.

@@ -144,6 +144,9 @@ func takeState(rows [][]string, further int, d *topology.Description) (fields, e
 	}
 	d.Streamed, d.Origin = f.bool(), f.text()
 	d.Levels = topology.ParseLevels(f.text())
+	if !d.Mode.Has(topology.ModeGlobalIndexes) { // the functions of all levels come with them. The first fence of an earlier version claims a level anyway
+		d.Levels.Installed = 0
+	}
 	return f, f.err
 }
 
