@@ -146,7 +146,7 @@ title "The console: pools, as in PgBouncer"
 run "$console" "SHOW POOLS"
 if command -v curl >/dev/null; then
 	title "Metrics at $metrics/metrics"
-	curl -fsS "$metrics/metrics" | grep '^shardproxy_' | head -n 8 || true
+	curl -fsS "$metrics/metrics" | awk '/^shardproxy_/ && shown++ < 8' # head would close the pipe while curl still writes
 fi
 
 title "Done; stopping everything"
