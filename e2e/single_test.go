@@ -56,9 +56,7 @@ func TestSingleTables(t *testing.T) {
 	}
 	for _, sql := range []string{
 		"/* shardproxy: shard=s2 */ INSERT INTO later VALUES (100)",
-		"SELECT queue.users()",
 		"CREATE TABLE notes (user_id int, task int REFERENCES tasks)",
-		"DO $$ DECLARE n int := 100; BEGIN INSERT INTO later VALUES (n); DELETE FROM users WHERE id = 1; END $$",
 	} {
 		if line, failed := s.simple(&entry{sql: sql}).failed(); !failed || !strings.Contains(line, "0A000") {
 			t.Errorf("%s: %s, want 0A000", sql, line)
@@ -66,6 +64,12 @@ func TestSingleTables(t *testing.T) {
 	}
 	s.must(t, "DO $$ BEGIN INSERT INTO later VALUES (100); INSERT INTO users VALUES (100); END $$")
 	check("behind a block that also writes a sharded table", "later", 41, 0)
+	s.must(t, "DO $$ DECLARE n int := 101; BEGIN INSERT INTO later VALUES (n); DELETE FROM users WHERE id <= 2; END $$")
+	check("behind a block with a variable", "later", 42, 0)
+	check("behind a block with a variable", "tasks", 38, 0)
+	if got := firstColumn(s.must(t, "SELECT queue.users()")); got != "39" {
+		t.Errorf("a function of the queue counts %s users, want 39", got)
+	}
 
 	spare := harness.Shard{Name: "s3", Nodes: c.Spares}
 	growAdd(t, ctl, spare)
