@@ -122,11 +122,15 @@ func (a *copyReader) copyTable(s *pg.CopyStmt, c *CopyStmt) bool {
 			columns = stored(table)
 		} else {
 			columns = a.insertColumns(table, targets, width, pg.OverridingKind_OVERRIDING_NOT_SET)
+			a.copyList(s, c, columns)
 			a.copyDraws(s, c, columns)
 			a.drawn = nil
 		}
-		for _, i := range columns {
+		for at, i := range columns {
 			a.gives(table, i)
+			if table.Kind.Replicated() && i >= 0 && sqltext.MayHoldTime(table.Columns[i].Type) {
+				c.Fixed = append(c.Fixed, copydata.Field{At: at, Column: i})
+			}
 		}
 	} else if columns = stored(table); len(s.Attlist) > 0 {
 		columns = nil
@@ -193,11 +197,17 @@ func (a *copyReader) copyDraws(s *pg.CopyStmt, c *CopyStmt, columns []int) {
 	if len(c.Draws) == 0 || a.refusal != a.drawRefusal {
 		return
 	}
+	a.refusal, a.drawRefusal, a.t.Refusal.Reason, a.t.Kind = nil, nil, nil, Copy
+}
+
+// copyList finds the list of columns of COPY … FROM, and the columns that the list leaves out.
+func (a *copyReader) copyList(s *pg.CopyStmt, c *CopyStmt, columns []int) {
 	lx := sqltext.Lexer{SQL: a.sql, StdStrings: a.env.StdStrings, Pos: int(s.Relation.Location)}
 	for tok := lx.Next(); tok != sqltext.TokEnd && tok != sqltext.TokSelf; tok = lx.Next() { // up to its parenthesis
 	}
-	c.list = lx.Pos
-	a.refusal, a.drawRefusal, a.t.Refusal.Reason, a.t.Kind = nil, nil, nil, Copy
+	if c.list = lx.Pos; c.Table.Kind.ByKey() || c.Table.Kind.OnFirstShard() {
+		c.omitted = slices.DeleteFunc(stored(c.Table), func(i int) bool { return slices.Contains(columns, i) })
+	}
 }
 
 func isBinary(s *pg.CopyStmt) bool {

@@ -20,6 +20,9 @@ type CopyStmt struct {
 
 	Draws []Draw // FROM STDIN: the numbers of sequences for the columns Layout.Drawn
 	list  int    // where the list of columns begins
+
+	omitted    []int  // FROM STDIN: the columns that take their defaults, if the proxy can add values to the rows
+	TimesQuery string // gives a row for each of Layout.Times: the value, and whether it is NULL
 }
 
 // Computes reports whether the rows need defaults that a shard has to compute.

@@ -7,6 +7,7 @@ import (
 	pg "github.com/pganalyze/pg_query_go/v6"
 
 	"shardproxy/router/sqltext"
+	"shardproxy/router/sqltree"
 )
 
 // placer decides where a statement runs that has been read.
@@ -143,7 +144,9 @@ func (a *placer) placeCopies(n *pg.Node) {
 		}
 	}
 	if a.diverges == "" {
-		a.readAlike(n)
+		if a.readAlike(n); a.refusal == nil && n != nil && sqltree.Contains(n, parsesTime) {
+			a.replay(n)
+		}
 		return
 	}
 	if hint := a.replay(n); hint != "" {
@@ -156,15 +159,24 @@ func (a *placer) placeCopies(n *pg.Node) {
 	}
 }
 
+// parsesTime reports whether an expression may read a computed text as a time. That text may be "now".
+func parsesTime(n *pg.Node) bool {
+	if c := n.GetTypeCast(); c != nil {
+		return timeTypeNames[sqltree.Last(sqltree.Names(c.TypeName.Names))] && c.Arg.GetAConst() == nil && c.Arg.GetParamRef() == nil
+	}
+	f := n.GetFuncCall()
+	name := sqltree.Last(sqltree.Names(f.GetFuncname()))
+	return timeTypeNames[name] && len(f.Args) == 1 || strings.HasPrefix(name, "json") && strings.Contains(name, "_record")
+}
+
+var timeTypeNames = wordSet("date time timetz timestamp timestamptz daterange tsrange tstzrange datemultirange tsmultirange tstzmultirange")
+
 // movingTimes notes a divergence where a text such as 'now' stands in the statement and something can read it as a time.
 func (a *placer) movingTimes() {
 	timed := a.timed
 	for _, t := range a.t.Tables {
 		for _, c := range t.Columns {
-			switch c.Type {
-			case 1082, 1083, 1266, 1114, 1184: // date, time, timetz, timestamp, timestamptz
-				timed = true
-			}
+			timed = timed || sqltext.MayHoldTime(c.Type)
 		}
 	}
 	for _, l := range a.lits {

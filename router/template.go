@@ -185,6 +185,7 @@ type Effects struct {
 	Gives        []topology.Drawn // it gives values that a default would make unique: other shards are asked for them
 	Conflicts    []Finder         // INSERT … ON CONFLICT: the global indexes in which a new row may conflict with another one
 	PolicyValues []PolicyValue    // what its shards need for policies
+	Time         *TimeUse         // nil: it does not read the time of its transaction
 	Sets         bool             // its final step calls setval
 	Numbers      []string         // sequences, as regclass reads them, that it draws from on the first shard; "": it may be any
 	Reservations []*Reservation   // sequences from which a function draws on a shard that does not have them

@@ -94,6 +94,8 @@ type Column struct {
 	Random    bool       // its default is a new uuid, such as gen_random_uuid()
 	Cycles    bool       // its sequence begins again after the last number
 	Fuzzy     bool       // its collation is not deterministic: equal texts may have different hashes
+
+	TimeDefault string // SQL of its default, if that reads the time of the transaction and takes no number from a sequence
 }
 
 // keyType says how c is hashed as a shard key, or why it cannot be one.
@@ -149,6 +151,7 @@ type Table struct {
 	Conditions         []string // SQL of the conditions of all its policies, if row security is on
 	Using              []Policy // its policies with USING, if row security is on
 	OfSession          []string // SQL of its defaults and CHECKs that read or change the session by built-in functions: its role, settings or locks
+	KeepsOwnTime       bool     // its writes use the time of their shard: a CHECK reads that time, or a role may insert only some columns
 	ForeignKeys        []ForeignKey
 	Entries            string // of a table of entries: the Unique.Definition of its index
 	Problem            string // why its rows cannot be placed; then Kind is Sharded and KeyType is KeyNone. "": there is no problem
@@ -159,6 +162,11 @@ type Policy struct{ Name, Condition string }
 
 // ColumnIndex returns the position of a column in Columns, -1 if the table has none of this name.
 func (t *Table) ColumnIndex(name string) int { return columnIndex(t.Columns, name) }
+
+// HasTimeDefault reports whether the default of any column reads the time of the transaction.
+func (t *Table) HasTimeDefault() bool {
+	return slices.ContainsFunc(t.Columns, func(c Column) bool { return c.TimeDefault != "" })
+}
 
 // KeyColumn returns the name of the shard key, "" if there is none.
 func (t *Table) KeyColumn() string {

@@ -1,10 +1,8 @@
 package execute
 
 import (
-	"bytes"
 	"context"
 	"encoding/binary"
-	"slices"
 
 	"shardproxy/router"
 	"shardproxy/router/sqltext"
@@ -19,7 +17,7 @@ func (x *executor) refuseNow(ctx context.Context) (err error) {
 	var types []byte
 	for i := range x.Bind.Count() {
 		value, isBinary, _, _ := x.Bind.Param(i)
-		if isBinary || len(value) > 64 || !bytes.Contains(bytes.ToLower(value), []byte("now")) || !sqltext.MovingTime(string(value)) {
+		if isBinary || !sqltext.MovingTime(string(value)) {
 			continue
 		}
 		if types == nil {
@@ -27,7 +25,7 @@ func (x *executor) refuseNow(ctx context.Context) (err error) {
 				return err
 			}
 		}
-		if 4*i < len(types) && slices.Contains([]uint32{1083, 1266, 1114, 1184}, binary.BigEndian.Uint32(types[4*i:])) { // time, timetz, timestamp, timestamptz
+		if 4*i < len(types) && sqltext.MovingValue(binary.BigEndian.Uint32(types[4*i:]), string(value)) {
 			return wire.Errorf(wire.CodeFeatureNotSupported, "parameter $%d stands for the current time, which differs between the copies of a reference table", i+1).
 				WithHint("Write now() into the statement, or pass the time itself.")
 		}

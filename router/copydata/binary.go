@@ -96,7 +96,7 @@ func (b *binaryReader) fits(length int) bool {
 	return true
 }
 
-func (b *binaryReader) key(row []byte) ([]byte, keyFound) {
+func (b *binaryReader) read(row []byte, _ int) ([]byte, keyFound) {
 	if b.end < 0 {
 		return nil, keyNull
 	}

@@ -64,15 +64,15 @@ func (c *csvReader) endMark(data []byte, last bool) (size int, is bool, err erro
 	return c.ends.endMark(data, 2, last, true)
 }
 
-// key follows CopyReadAttributesCSV, and NextCopyFrom in what the FORCE options make of it.
-func (c *csvReader) key(row []byte) ([]byte, keyFound) {
+// read follows CopyReadAttributesCSV, and NextCopyFrom in what the FORCE options make of it.
+func (c *csvReader) read(row []byte, at int) ([]byte, keyFound) {
 	row = row[:c.line]
 	for column := 0; ; column++ {
-		n, quotes := c.field(row, column == c.stmt.Key)
+		n, quotes := c.field(row, column == at)
 		if n < 0 {
 			return nil, keyMissing
 		}
-		if column == c.stmt.Key {
+		if column == at {
 			unquoted := !quotes && string(row[:n]) == c.stmt.Null
 			switch {
 			case unquoted && !c.stmt.ForceNotNull, !unquoted && c.stmt.ForceNull && string(c.value) == c.stmt.Null:

@@ -31,6 +31,8 @@ func (c *Layout) AppendDrawn(dst, row []byte, numbers []string) (to []byte, hash
 		switch of := c.Table.Columns[c.Drawn[i]].Type; {
 		case number == Null:
 			dst = append(dst, 0xff, 0xff, 0xff, 0xff)
+		case i >= len(numbers)-c.Times:
+			dst, _ = hex.AppendDecode(binary.BigEndian.AppendUint32(dst, uint32(len(number)/2)), []byte(number))
 		case topology.KeyTypeOf(of) == topology.KeyText:
 			dst = append(binary.BigEndian.AppendUint32(dst, uint32(len(number))), number...)
 		case topology.KeyTypeOf(of) == topology.KeyUUID:

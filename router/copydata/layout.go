@@ -28,4 +28,10 @@ type Layout struct {
 
 	// Drawn are the table's columns that take numbers from sequences, as the data does not have them: each row gets them before its own columns.
 	Drawn []int
+	Times int // so many of the last Drawn have defaults with the time of the transaction instead. In the binary format their values are hexadecimal
+
+	Fixed []Field // of a reference table: the fields that must not name the current time, as each shard would read its own
 }
+
+// Field is a position in the rows of the data, with its column of the table.
+type Field struct{ At, Column int }

@@ -42,8 +42,8 @@ type rowReader interface {
 	// same bytes and more behind them. last says that no more will come. end says that this was
 	// the end of the data, whatever follows.
 	row(data []byte, last bool) (size, send int, end bool, err error)
-	// key reads the shard key of the row that was just found. It is valid until the next call.
-	key(row []byte) (value []byte, found keyFound)
+	// read reads a field of the row that was just found; in the binary format only the shard key. The value is valid until the next call.
+	read(row []byte, at int) (value []byte, found keyFound)
 }
 
 // keyFound says what a row has where its key should be.
@@ -143,6 +143,9 @@ func (s *Splitter) take(data []byte, last bool, emit func(topology.KeyHash, []by
 		}
 		s.ended = end
 		if send > 0 {
+			if err := s.checkFixed(data[:send]); err != nil {
+				return nil, err
+			}
 			hash, err := s.hash(data[:send])
 			if err != nil {
 				return nil, err
@@ -186,6 +189,24 @@ func (s *Splitter) takeHeader(data []byte, last bool) (size int, err error) {
 	return size, nil
 }
 
+// checkFixed refuses a row that names the current time in one of Layout.Fixed.
+func (s *Splitter) checkFixed(row []byte) error {
+	if s.stmt.Format == Binary {
+		return nil
+	}
+	for _, f := range s.stmt.Fixed {
+		column := &s.stmt.Table.Columns[f.Column]
+		if value, _ := s.format.read(row, f.At); sqltext.MovingValue(column.Type, string(value)) {
+			return &sqltext.Error{
+				Code:    "0A000",
+				Message: fmt.Sprintf("the value %q of column %q stands for the current time, which differs between the copies of a reference table", value, column.Name),
+				Hint:    "Write the time itself into the data, or INSERT the row.",
+			}
+		}
+	}
+	return nil
+}
+
 // hash is the hash of a row's key.
 func (s *Splitter) hash(row []byte) (topology.KeyHash, error) {
 	if s.stmt.Key >= s.stmt.Columns { // it is drawn
@@ -194,7 +215,7 @@ func (s *Splitter) hash(row []byte) (topology.KeyHash, error) {
 	if s.stmt.Key < 0 {
 		return topology.NullKey, nil
 	}
-	value, found := s.format.key(row)
+	value, found := s.format.read(row, s.stmt.Key)
 	switch found {
 	case keyMissing:
 		return 0, nil

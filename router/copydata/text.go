@@ -161,11 +161,11 @@ func (t *textReader) endMark(data []byte, i int, last bool) (size, send int, end
 	return len(data), send, true, nil
 }
 
-func (t *textReader) key(row []byte) ([]byte, keyFound) {
+func (t *textReader) read(row []byte, at int) ([]byte, keyFound) {
 	row = row[:t.line]
 	for column := 0; ; column++ {
 		n := t.fieldEnd(row)
-		if column == t.stmt.Key {
+		if column == at {
 			return t.unescape(row[:n])
 		}
 		if n == len(row) {

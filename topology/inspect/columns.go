@@ -105,6 +105,9 @@ func (l *loader) takeColumns(rows [][]string) error {
 			if c.Sequence && c.Draws == "" {
 				c.Computes = expression
 			}
+			if !c.Sequence && c.Default != 0 && c.Default != topology.Immutable && readsTime.MatchString(expression) {
+				c.TimeDefault = expression
+			}
 			if callsOwn.MatchString(expression) {
 				c.Calls = expression
 			}

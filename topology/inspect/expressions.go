@@ -6,7 +6,11 @@ import "regexp"
 // are in a query of their own.
 
 // hasExpressions is the condition that expressionsSQL may find something for table c.
-const hasExpressions = `(c.relkind = 'p' OR c.relchecks > 0 OR c.relrowsecurity OR c.relkind = 'r' AND EXISTS (SELECT FROM pg_constraint k WHERE k.contypid >= 16384))`
+const hasExpressions = `(c.relkind = 'p' OR c.relchecks > 0 OR c.relrowsecurity OR c.relkind = 'r' AND EXISTS (SELECT FROM pg_constraint k WHERE k.contypid >= 16384)
+	OR ` + insertsColumns + `)`
+
+// insertsColumns is the condition that a role has the privilege INSERT for single columns of table c.
+const insertsColumns = `EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attacl::text LIKE '%=a%' OFFSET 0)`
 
 // checksSQL gives the CHECKs that call functions of users, of table c and of the domains in its columns: see topology.Table. The column takes the place of
 // a domain's VALUE. If the domain is inside an array or a row, a subscript stands for some part of the column.
@@ -41,17 +45,27 @@ var readsSession = regexp.MustCompile(ofSession)
 const sessionChecksSQL = `CASE WHEN c.relchecks > 0 THEN (SELECT json_agg(e.test ORDER BY e.test) FROM pg_constraint k, pg_get_expr(k.conbin, k.conrelid) e(test)
 			WHERE k.conrelid = c.oid AND k.contype = 'c' AND e.test ~ '` + ofSession + `') END`
 
+// ofTime is a pattern for stored expressions that read the time of the transaction.
+const ofTime = `(^|[^._[:alnum:]])(now|transaction_timestamp)[(][)]|CURRENT_DATE|CURRENT_TIME|LOCALTIME`
+
+var readsTime = regexp.MustCompile(ofTime)
+
+// timeCheckSQL tells whether a CHECK of table c matches ofTime.
+const timeCheckSQL = `c.relchecks > 0 AND EXISTS (SELECT FROM pg_constraint k
+			WHERE CASE WHEN k.conrelid = c.oid AND k.contype = 'c' THEN pg_get_expr(k.conbin, k.conrelid) END ~ '` + ofTime + `' AND k.conrelid = c.oid)`
+
 // expressionsSQL returns the query for partition keys, CHECKs and policies.
 func expressionsSQL(some bool) string {
 	return `
 		SELECT c.oid, CASE WHEN c.relkind = 'p' THEN (SELECT json_agg(a.attname) FROM pg_partitioned_table d JOIN pg_attribute a ON a.attrelid = d.partrelid AND a.attnum = ANY (d.partattrs)
-		               WHERE d.partrelid = c.oid) END, ` + checksSQL + `, ` + filtersSQL + `, ` + conditionsSQL + `, ` + sessionChecksSQL + `, ` + usingSQL + `
+		               WHERE d.partrelid = c.oid) END, ` + checksSQL + `, ` + filtersSQL + `, ` + conditionsSQL + `, ` + sessionChecksSQL + `, ` + usingSQL + `,
+		       ` + timeCheckSQL + ` OR ` + insertsColumns + `
 		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE ` + hasExpressions + ` AND ` + UserNamespace + among("c.oid", some)
 }
 
 func (l *loader) takeExpressions(rows [][]string) error {
 	for _, row := range rows {
-		f, err := newFields(row, 7)
+		f, err := newFields(row, 8)
 		if err != nil {
 			return err
 		}
@@ -59,6 +73,7 @@ func (l *loader) takeExpressions(rows [][]string) error {
 			var ofChecks []string
 			f.json(&t.Divided, &t.Checks, &t.Filters, &t.Conditions, &ofChecks, &t.Using)
 			t.OfSession = append(ofChecks, t.OfSession...)
+			t.KeepsOwnTime = f.bool()
 		}
 		if f.err != nil {
 			return f.err

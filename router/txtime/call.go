@@ -1,0 +1,78 @@
+package txtime
+
+import (
+	"strings"
+
+	"shardproxy/router/sqltext"
+)
+
+// call is an expression that gives the time of the transaction.
+type call struct {
+	end      int    // the token behind the call
+	column   string // the name that the call gives a column; "": a cast behind the call gives the name
+	typeName string // with its precision
+}
+
+// keywordTypes has the types of the calls that need no parentheses.
+var keywordTypes = map[string]string{
+	"current_timestamp": "timestamptz", "localtimestamp": "timestamp", "current_date": "date", "current_time": "timetz", "localtime": "time",
+}
+
+// callAt reads the call that begins at token i.
+func (t *tokens) callAt(i int) (c call, ok bool) {
+	if t.is(i, "'now'", "'now()'") {
+		typed := t.is(i+1, "::", "as") && t.is(i+2, "timestamptz", "timestamp", "date", "time", "timetz")
+		return call{i + 1, "", "timestamptz"}, typed && (t.is(i+1, "::") && !t.is(i-1, "timestamp", "timestamptz", "zone") || t.is(i-2, "cast"))
+	}
+	if kind := t.list[i].kind; kind != sqltext.TokWord && kind != sqltext.TokQuoted || t.is(i-1, ".", "as") {
+		return c, false
+	}
+	schema, name, end := t.qualified(i)
+	if name == "now" || name == "transaction_timestamp" {
+		return call{end + 2, name, "timestamptz"}, (schema == "" || schema == "pg_catalog") && t.is(end, "(") && t.is(end+1, ")")
+	}
+	c = call{end, name, keywordTypes[name]}
+	if c.typeName == "" || !t.is(i, name) {
+		return c, false
+	}
+	if t.is(end, "(") && t.is(end+2, ")") {
+		c.end, c.typeName = end+3, c.typeName+"("+t.text(end+1)+")"
+	}
+	return c, true
+}
+
+// Reading says how a text of SQL or PL/pgSQL reads the time of the transaction.
+type Reading struct {
+	Calls    bool     // the text has a call
+	Compared []string // the columns that a WHERE compares with the time itself
+	Stamped  []string // all names in the text, if the text may store the time itself
+}
+
+// Read finds the calls in a text.
+func Read(sql string) (r Reading) {
+	t, where, stores := lex(sql, true), false, false
+	compares := func(i int) bool { return t.is(i, "=", "<", ">", "<=", ">=", "<>", "!=") }
+	for i := range t.list {
+		where = t.is(i, "where") || where && !t.is(i, ";", "set", "insert")
+		c, ok := t.callAt(i)
+		r.Calls = r.Calls || ok
+		switch {
+		case !ok || !strings.HasPrefix(c.typeName, "time") || t.is(c.end, "+", "-"):
+		case !where:
+			stores = true
+		case compares(i - 1):
+			r.Compared = append(r.Compared, t.name(i-2))
+		case t.is(i-2, "distinct") && t.is(i-3, "is"):
+			r.Compared = append(r.Compared, t.name(i-4))
+		case compares(c.end):
+			_, name, _ := t.qualified(c.end + 1)
+			r.Compared = append(r.Compared, name)
+		}
+	}
+	for i := 0; stores && i < len(t.list); i++ {
+		if name := t.name(i); name != "" {
+			r.Stamped = append(r.Stamped, name)
+		}
+	}
+	return r
+}
