@@ -1,8 +1,8 @@
 package router
 
 import (
+	"cmp"
 	"fmt"
-	"reflect"
 	"regexp"
 	"slices"
 	"strconv"
@@ -138,6 +138,20 @@ func (a triggering) fireBehind(table *topology.Table, deleted bool, set []string
 	}
 }
 
+// readFunction reads the function of a trigger for the rows of a table.
+func (a triggering) readFunction(table *topology.Table, t *topology.Trigger, r *routine) *triggerReader {
+	b := &triggerReader{
+		bodyReader: &bodyReader{r: r, level: &level{}, scalar: map[string]output{}, record: map[string][]output{}},
+		outer:      a.reader, of: table, trigger: t,
+	}
+	if r.unseen != "" {
+		b.refuse(r.unseen, "Write it in a simpler way.")
+	} else {
+		b.read()
+	}
+	return b
+}
+
 func (a triggering) fireOne(table *topology.Table, t *topology.Trigger, fn *topology.Routine) {
 	if t.Language != "plpgsql" { // it can only be trusted
 		a.fired[firingOf(table, t)] = false
@@ -147,16 +161,10 @@ func (a triggering) fireOne(table *topology.Table, t *topology.Trigger, fn *topo
 	if table.Kind.OnFirstShard() && r.unseen != "" && a.trusts(r) {
 		return
 	}
-	b := &triggerReader{
-		bodyReader: &bodyReader{r: r, level: &level{}, scalar: map[string]output{}, record: map[string][]output{}},
-		outer:      a.reader, of: table, trigger: t,
-	}
+	b := a.readFunction(table, t, r)
 	_, body, _, _ := topology.CutBody(fn.Definition)
-	if r.unseen != "" {
-		b.refuse(r.unseen, "Write it in a simpler way.")
-	} else {
-		b.read()
-	}
+	order := &a.t.Effects.order
+	order.matters, order.whole = order.matters || b.ordered, order.whole || a.needsWholeInsert(table) || !t.Before && slices.Contains(b.reads, table)
 	for _, t := range b.reads { // also in front of the deferred statement: the function runs for each row, and deferred statements behind all of them
 		if slices.Contains(b.wrote, t) {
 			b.refuse("it uses "+quoteName(t.Name)+", which it also writes on other shards", "Leave one of the two to the client.")
@@ -176,7 +184,7 @@ func (a triggering) fireOne(table *topology.Table, t *topology.Trigger, fn *topo
 		b.refuse("it asks how many rows a statement has changed", "Leave FOUND and GET DIAGNOSTICS out of it.")
 	}
 	a.t.Effects.Reports = a.t.Effects.Reports || len(b.deferred) > 0 || fn.Sending != ""
-	changed := b.sending(fn, body)
+	changed := b.sending(fn)
 	if b.why != nil {
 		if table.Kind.Replicated() && len(b.deferred) > 0 && !b.sharded && !b.builds {
 			b.why.Hint += " Or keep this table and those that the trigger writes on the first shard: run shardctl table add --single before they are made."
@@ -186,27 +194,6 @@ func (a triggering) fireOne(table *topology.Table, t *topology.Trigger, fn *topo
 		a.deferred = append(a.deferred, changed)
 		a.cacheable = false
 	}
-}
-
-// Changed gives Refusal.Triggers for triggers that are new, or whose functions are. Other proxies may not know of them yet: then the function tells them.
-func Changed(before, now *topology.Schema, env *Env) []string {
-	a := newAnalysis(nil, env, "", nil)
-	a.schema = now
-	for name, table := range now.Special() {
-		if len(table.Fires) == 0 || table.Kind == topology.View {
-			continue
-		}
-		old := before.Tables[name]
-		added := old == nil || old != table && !reflect.DeepEqual(old.Fires, table.Fires)
-		for i := range table.Fires {
-			t := &table.Fires[i]
-			was, is := before.Routine(t.Function), now.Routine(t.Function)
-			if is != nil && (added || was == nil || *was != *is) {
-				a.triggering().fire(table, t.Events&^topology.OnTruncate)
-			}
-		}
-	}
-	return a.deferred
 }
 
 // mentions reports whether one of some words stands in a body, outside of texts and comments.
@@ -221,30 +208,41 @@ func mentions(body string, words ...string) bool {
 }
 
 // sending gives the block that changes the function on the shards, "" if they have it so already.
-func (b *triggerReader) sending(fn *topology.Routine, written string) (block string) {
+func (b *triggerReader) sending(fn *topology.Routine) (block string) {
 	_, now, _, _ := topology.CutBody(fn.Sending)
-	run, add := written, false
-	for _, s := range append(b.deferred, b.sentBefore(now)...) {
+	body, adds := b.rewritten(fn, append(b.deferred, b.sentBefore(now)...))
+	if !adds {
+		return ""
+	}
+	return b.replacing(fn, body, "true")
+}
+
+// rewritten returns the body that the shards need to defer some statements, "" if there is none. adds says that they do not defer all of these yet.
+func (b *triggerReader) rewritten(fn *topology.Routine, deferred []*said) (body string, adds bool) {
+	_, written, _, _ := topology.CutBody(fn.Definition)
+	if len(deferred) == 0 {
+		return written, false
+	}
+	run := written
+	for _, s := range deferred {
 		text, ok := b.deferredStatement(s)
 		if !ok || !s.in().MatchString(run) && !strings.Contains(run, text) {
 			b.refuse("a statement in it cannot be written anew", "Write it in a simpler way.")
-			return ""
+			return "", false
 		}
 		text = tellRole + text
-		add = add || !strings.Contains(now, text)
+		adds = adds || !strings.Contains(fn.Sending, text)
 		run = s.in().ReplaceAllLiteralString(run, text+";")
 	}
-	if !add {
-		return ""
-	}
-	head, _, tail, _ := topology.CutBody(fn.Definition)
-	had := written
-	if now != "" {
-		had = now
-	}
-	create := head + topology.WithDeferred(written, run) + tail
-	return fmt.Sprintf("BEGIN IF (SELECT p.prosrc FROM pg_catalog.pg_proc p WHERE p.oid = %s::pg_catalog.regprocedure) OPERATOR(pg_catalog.=) %s THEN EXECUTE %s; END IF; END",
-		topology.Literal(b.trigger.Function.SQL()+"()"), topology.Literal(had), topology.Literal(create))
+	return topology.WithDeferred(written, run), adds
+}
+
+// replacing returns the block that gives a function another body, if it is still as the schema has it, and its row p of pg_proc satisfies a condition.
+func (b *triggerReader) replacing(fn *topology.Routine, body, condition string) string {
+	head, had, tail, _ := topology.CutBody(cmp.Or(fn.Sending, fn.Definition))
+	return fmt.Sprintf("BEGIN IF (SELECT p.prosrc FROM pg_catalog.pg_proc p WHERE p.oid = %s::pg_catalog.regprocedure AND %s)"+
+		" OPERATOR(pg_catalog.=) %s THEN EXECUTE %s; END IF; END",
+		topology.Literal(b.trigger.Function.SQL()+"()"), condition, topology.Literal(had), topology.Literal(head+body+tail))
 }
 
 // sentBefore gives the statements that are deferred statements already, for a trigger of another table.

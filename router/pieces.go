@@ -45,7 +45,7 @@ func (p *Piece) Position(position int) int {
 }
 
 // InTurn reports whether the pieces of an Insert must run one after another, so that their rows come in the right order.
-func (r *Routing) InTurn() bool { return r.inTurn }
+func (t *Template) InTurn() bool { return t.Routing.inTurn || t.Effects.KeepsRowOrder() }
 
 // LocksInTurn reports whether the statement may wait for locks of rows. The proxy then visits its shards in the order of the map,
 // each when the one before has its locks. So two statements that name the same rows cannot wait for each other.
@@ -73,7 +73,7 @@ func (t *Template) Split(snap *topology.Snapshot, a *Args) ([]Piece, *Error) {
 			return nil, err
 		}
 		at, found := slices.BinarySearchFunc(pieces, shard, byShard)
-		if t.Routing.inTurn {
+		if t.InTurn() {
 			at = len(pieces)
 			if found = at > 0 && pieces[at-1].Shard == shard; found {
 				at--
@@ -92,7 +92,7 @@ func (t *Template) Split(snap *topology.Snapshot, a *Args) ([]Piece, *Error) {
 
 // Joined gives one piece for each shard, if pieces that run InTurn could update a row twice: PostgreSQL refuses that only within one statement.
 func (t *Template) Joined(a *Args, pieces []Piece) (joined []Piece) {
-	if !t.Routing.inTurn || !t.Routing.upserts {
+	if !t.InTurn() || !t.Routing.upserts {
 		return nil
 	}
 	for _, p := range pieces {

@@ -189,6 +189,9 @@ type Effects struct {
 	Sets         bool             // its final step calls setval
 	Numbers      []string         // sequences, as regclass reads them, that it draws from on the first shard; "": it may be any
 	Reservations []*Reservation   // sequences from which a function draws on a shard that does not have them
+	Awaited      []AwaitedKey     // foreign keys that are checked after the deferred statements of triggers
+
+	order rowOrder
 }
 
 // UsesSequences reports whether a shard calls nextval or setval for the statement, and not the proxy.

@@ -23,10 +23,34 @@ func (a *definer) createTrigger(s *pg.CreateTrigStmt) {
 	if table == nil || !table.Kind.Replicated() || a.env.Bound || a.newer || s.Timing&(1<<6) != 0 || strings.Contains(a.sql, topology.CopyingSetting) {
 		return
 	}
-	lx := sqltext.Lexer{SQL: a.sql, StdStrings: a.env.StdStrings, Pos: int(s.Relation.Location)}
+	edits := guardEdits(a.sql, int(s.Relation.Location), a.env)
+	for _, e := range edits {
+		a.addEdit(e)
+	}
+	if edits != nil {
+		a.refuseDraw(&Error{
+			Code: codeNotSupported, Message: "a trigger on a reference table needs a condition that the proxy gives it", Hint: "Send CREATE TRIGGER as a statement of its own.",
+		})
+	}
+}
+
+// GuardedTrigger adds that condition to a result of pg_get_triggerdef.
+func GuardedTrigger(sql string, env *Env) string {
+	if strings.Contains(sql, topology.CopyingSetting) {
+		return sql
+	}
+	for _, e := range slices.Backward(guardEdits(sql, max(strings.LastIndex(sql, " FOR EACH "), 0), env)) {
+		sql = sql[:e.start] + e.before + sql[e.start:]
+	}
+	return sql
+}
+
+// guardEdits returns the insertions that add the condition to CREATE TRIGGER. from is a position before its WHEN.
+func guardEdits(sql string, from int, env *Env) []drawEdit {
+	lx := sqltext.Lexer{SQL: sql, StdStrings: env.StdStrings, Pos: from}
 	depth, when, open, closing, execute := 0, -1, -1, -1, -1
 	for tok := lx.Next(); tok != sqltext.TokEnd && execute < 0; tok = lx.Next() {
-		switch word := strings.ToLower(a.sql[lx.Start:lx.Pos]); {
+		switch word := strings.ToLower(sql[lx.Start:lx.Pos]); {
 		case tok == sqltext.TokSelf && word == "(":
 			if depth++; depth == 1 && when >= 0 && open < 0 {
 				open = lx.Pos
@@ -43,14 +67,11 @@ func (a *definer) createTrigger(s *pg.CreateTrigStmt) {
 	}
 	switch {
 	case execute < 0:
-		return
+		return nil
 	case when < 0:
-		a.addEdit(drawEdit{start: execute, end: execute, before: "WHEN (" + notCopying + ") ", draw: -1})
-	default:
-		a.addEdit(drawEdit{start: open, end: open, before: notCopying + " AND (", draw: -1})
-		a.addEdit(drawEdit{start: closing, end: closing, before: ")", draw: -1})
+		return []drawEdit{{start: execute, end: execute, before: "WHEN (" + notCopying + ") ", draw: -1}}
 	}
-	a.refuseDraw(&Error{Code: codeNotSupported, Message: "a trigger on a reference table needs a condition that the proxy gives it", Hint: "Send CREATE TRIGGER as a statement of its own."})
+	return []drawEdit{{start: open, end: open, before: notCopying + " AND (", draw: -1}, {start: closing, end: closing, before: ")", draw: -1}}
 }
 
 // fires gives the trigger events that a statement may cause in the table that it writes.

@@ -23,6 +23,7 @@ type triggerReader struct {
 	reads    []*topology.Table // by what stays
 	builds   bool              // a deferred statement so far is SQL that is put together at run time
 	sharded  bool              // it uses a sharded table
+	ordered  bool              // see rowOrder.matters
 	why      *Error
 }
 
@@ -78,6 +79,8 @@ func (b *triggerReader) steps(steps []step) {
 		}
 		b.judge(p, s)
 		b.outer.deferred, b.outer.t.Effects.Reports = append(b.outer.deferred, p.deferred...), b.outer.t.Effects.Reports || p.t.Effects.Reports
+		b.outer.t.Effects.addAwaited(p.t.Effects.Awaited...)
+		b.ordered = b.ordered || p.t.Effects.order.matters
 		b.forget(s.sets)
 		b.set(s.into, rows)
 		for _, list := range s.lists {
@@ -111,7 +114,10 @@ func (b *triggerReader) judge(p *placer, s *step) {
 		if b.trigger.Before && slices.Contains(p.t.Tables, b.of) {
 			b.refuse("it uses its own table, which is written by the time that other shards are asked", "Make it a trigger AFTER the event.")
 		}
-		b.deferred = append(b.deferred, s.said)
+		if b.trigger.Before && !s.built {
+			b.awaitKeys(p, s.queries[0])
+		}
+		b.deferred, b.ordered = append(b.deferred, s.said), b.ordered || s.built || !b.onlyCounts(s.queries[0])
 		if b.builds = b.builds || s.built; !s.built {
 			b.wrote = append(b.wrote, b.writtenBy(p, s.queries[0])...)
 		}

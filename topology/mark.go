@@ -15,6 +15,9 @@ const (
 	markReference = "shardproxy: every shard has its rows"
 )
 
+// ParentMark is the mark of a child table whose parent a user has chosen. It places no rows: ColocationMark does.
+const ParentMark = "shardproxy: a user has chosen its parent"
+
 // MarkOf returns the mark for a table that is sharded by the column key. If key is "", the mark is that of a reference table.
 func MarkOf(key string) string {
 	if key == "" {

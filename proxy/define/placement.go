@@ -27,7 +27,7 @@ func (s *change) changePlacement(ctx context.Context) error {
 	if err := errLooseExclusion(p.Table, p.To); err != nil && !p.Runs {
 		return err
 	}
-	alone := standsAlone(s.planned(), p.Table) && !p.Runs
+	alone := standsAlone(s.planned(), p.Table) && !p.Runs && !p.Revokes
 	hold := topology.HoldAll
 	if alone { // then clients read it while its rows are copied
 		hold = topology.HoldWrites
@@ -36,27 +36,49 @@ func (s *change) changePlacement(ctx context.Context) error {
 		return err
 	}
 	return s.Transact(ctx, s.shards, false, func() (string, error) {
+		if err := s.EnterAll(); err != nil {
+			return "", err
+		}
+		restore, err := s.QueryFirst(restoreLockSettings)
+		if err != nil {
+			return "", err
+		}
 		if err := s.lockPlaced(ctx, p, alone); err != nil {
 			return "", err
 		}
-		if p.Returns {
-			return s.retypeKey(ctx, p)
-		}
-		if err := s.place(ctx, p.Table.TableName, p.To, alone); err != nil {
+		tag, err := s.placeLocked(ctx, p, alone)
+		if err != nil {
 			return "", err
 		}
-		s.notePlacement(p)
-		if !p.Runs {
-			s.Notice("the rows of \"" + p.Table.Name + "\" are at their new place; the way back: " + wayBack(p.Table))
-			return "ALTER TABLE", nil
+		if err := s.refitTriggers(ctx); err != nil {
+			return "", err
 		}
-		s.PlanAnew() // the statement finds the rows at their new placements
-		tag, err := s.apply(ctx)
-		if e := s.t.DDL.Extends; err == nil && e != nil {
-			err = s.alignColumns(ctx, e, s.own().Tables[e.Table.TableName])
-		}
-		return tag, err
+		return tag, s.OnShards(restore[0][0])
 	})
+}
+
+// placeLocked does the work of changePlacement, and returns the command tag.
+func (s *change) placeLocked(ctx context.Context, p *ddl.PlacementChange, alone bool) (string, error) {
+	switch {
+	case p.Returns:
+		return s.retypeKey(ctx, p)
+	case p.Revokes:
+		return "ALTER TABLE", s.revoke(ctx, p)
+	}
+	if err := s.place(ctx, p.Table.TableName, p.To, alone); err != nil {
+		return "", err
+	}
+	s.notePlacement(p)
+	if !p.Runs {
+		s.Notice("the rows of \"" + p.Table.Name + "\" are at their new place; the way back: " + wayBack(p.Table))
+		return "ALTER TABLE", nil
+	}
+	s.PlanAnew() // the statement finds the rows at their new placements
+	tag, err := s.apply(ctx)
+	if e := s.t.DDL.Extends; err == nil && e != nil {
+		err = s.alignColumns(ctx, e, s.own().Tables[e.Table.TableName])
+	}
+	return tag, err
 }
 
 // wayBack returns the statement that gives a table the placement again that it has in t.
@@ -102,9 +124,6 @@ func (s *change) retypeKey(ctx context.Context, change *ddl.PlacementChange) (st
 
 // lockPlaced locks a table and its children, which must still be as the statement was planned. With alone, clients can still read.
 func (s *change) lockPlaced(ctx context.Context, p *ddl.PlacementChange, alone bool) error {
-	if err := s.EnterAll(); err != nil {
-		return err
-	}
 	if s.revisesUnknown(p) {
 		return nil
 	}
@@ -118,9 +137,8 @@ func (s *change) lockPlaced(ctx context.Context, p *ddl.PlacementChange, alone b
 			return err
 		}
 	}
-	if !s.ReadsCommitted() {
-		return wire.Errorf(wire.CodeFeatureNotSupported, "the rows of \"%s\" cannot get another place in a transaction that does not see the latest rows", p.Table.Name).
-			WithHint("Use BEGIN ISOLATION LEVEL READ COMMITTED.")
+	if err := s.seesAllRows(ctx, p); err != nil {
+		return err
 	}
 	if err := s.ReadSchema(ctx); err != nil {
 		return err
@@ -145,6 +163,20 @@ func (s *change) lockPlaced(ctx context.Context, p *ddl.PlacementChange, alone b
 	return s.excludeReaders(ctx, now.TableName) // to switch these off takes the lock that they would wait for
 }
 
+// seesAllRows returns an error if the transaction's snapshot may lack rows of a locked table. A migration may revise the choice for a table that never had rows.
+func (s *change) seesAllRows(ctx context.Context, p *ddl.PlacementChange) error {
+	if s.ReadsCommitted() {
+		return nil
+	}
+	if s.revises(p) {
+		if empty, err := s.isEmpty(ctx, p.Table, true); empty || err != nil {
+			return err
+		}
+	}
+	return wire.Errorf(wire.CodeFeatureNotSupported, "the rows of \"%s\" cannot get another place in a transaction that does not see the latest rows", p.Table.Name).
+		WithHint("Use BEGIN ISOLATION LEVEL READ COMMITTED.")
+}
+
 // excludeReaders has all statements wait for a table for which only writers have waited so far.
 func (s *change) excludeReaders(ctx context.Context, name topology.TableName) error {
 	if err := s.HoldTable(ctx, name, topology.HoldAll); err != nil {
@@ -166,6 +198,9 @@ func justChanged(t *topology.Table) error {
 // unplace has each shard accept any row of a table again, and forget the foreign key to its parent.
 func (s *change) unplace(t *topology.Table) error {
 	sql := []string{fence.Unplace(t.TableName)}
+	if t.Mark == topology.ParentMark {
+		sql = append(sql, fence.Mark(t.TableName, ""))
+	}
 	for i := range t.ForeignKeys {
 		if f := &t.ForeignKeys[i]; f.Colocation {
 			sql = append(sql, globalindex.Unsettle(t, f))

@@ -245,7 +245,14 @@ func (p *placing) settle(ctx context.Context, m *placed, to topology.Placement) 
 	if home == nil {
 		statements = append(statements, fence.Mark(m.TableName, topology.MarkOf(to.Key)))
 	} else {
-		statements = append(statements, globalindex.Settle(next, home.key, false), fence.Mark(m.TableName, ""))
+		statements = append(statements, globalindex.Settle(next, home.key, false), fence.Mark(m.TableName, p.childMark(m)))
+	}
+	if to.Kind().Replicated() {
+		guards, err := p.guardTriggers(m.Table)
+		if err != nil {
+			return err
+		}
+		statements = append(statements, guards...)
 	}
 	if err := p.ChangeSchema(ctx, strings.Join(statements, ";")); err != nil {
 		return err
@@ -262,6 +269,14 @@ func (p *placing) settle(ctx context.Context, m *placed, to topology.Placement) 
 		return err
 	}
 	return p.bindLinks(ctx, m, unchecked)
+}
+
+// childMark returns the mark for a table that becomes a child table.
+func (p *placing) childMark(m *placed) string {
+	if order := p.t.DDL.Placement; m.Mark == topology.ParentMark || order != nil && !order.Runs && order.Table.TableName == m.TableName {
+		return topology.ParentMark
+	}
+	return ""
 }
 
 // addLinks returns the SQL that makes the dropped foreign keys again whose tables have their rows. unchecked has those that are NOT VALID for now, as their

@@ -222,19 +222,13 @@ func (s *change) followDefinition(ctx context.Context) error {
 	if s.applied.AddsPlainColumns && !placed && len(references) == 0 { // no constraint is new
 		return nil
 	}
+	if err := s.deferAwaitedKeys(ctx); err != nil {
+		return err
+	}
 	if err := s.refuseObstacles(); err != nil || !links {
 		return err
 	}
 	return s.freeNames()
-}
-
-// followTriggers changes the functions of triggers that the statement has made.
-func (s *change) followTriggers(ctx context.Context) error {
-	blocks := router.Changed(s.planned(), s.own(), s.State().Env)
-	if len(blocks) == 0 {
-		return nil
-	}
-	return s.ChangeFunctions(ctx, blocks)
 }
 
 // changedPart gives what the transaction has changed of the schema.

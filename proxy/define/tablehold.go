@@ -106,3 +106,7 @@ func (s *change) lockTable(name topology.TableName, mode string) error {
 
 // lockTableTime is how long a change of the placement waits for a lock on each shard: clients wait behind it.
 const lockTableTime = "10s"
+
+// restoreLockSettings is the query for the SQL that takes back the settings of lockTable.
+const restoreLockSettings = `SELECT pg_catalog.format('SET LOCAL row_security = %L; SET LOCAL lock_timeout = %L',
+	pg_catalog.current_setting('row_security'), pg_catalog.current_setting('lock_timeout'))`

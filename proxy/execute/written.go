@@ -62,9 +62,9 @@ func BatchOf(t *router.Template, fragments []Fragment) Batch {
 		b.Order = Alike
 	case !t.Traits.Write:
 		b.Order = InWaves
-	case t.Kind == router.Insert && t.Traits.Returns && !t.Routing.InTurn():
+	case t.Kind == router.Insert && t.Traits.Returns && !t.InTurn():
 		b.Order = ErrorsFirst
-	case t.Kind == router.Insert && t.Routing.InTurn(), t.LocksInTurn():
+	case t.Kind == router.Insert && t.InTurn(), t.LocksInTurn():
 		b.Order = InTurn
 	}
 	for i := 0; i < len(fragments) && t.IsQuery(); i++ {

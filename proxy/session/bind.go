@@ -195,6 +195,11 @@ func (s *pipeline) target(ctx context.Context) (*prepared, []topology.ShardID, e
 	if s.stmt.scripted = runsScript(t, err); s.stmt.scripted { // that shard only describes it
 		return p, append(s.stmt.shards[:0], s.backends.anyShardFor(t)), nil
 	}
+	if revoked, failed := s.runner.revokeChoice(ctx, t, p.sql, err); failed != nil {
+		return nil, nil, failed
+	} else if revoked {
+		return s.target(ctx)
+	}
 	if err == nil {
 		err = s.temporary.reached(t, shards)
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/hex"
 	"slices"
+	"strconv"
 	"strings"
 
 	"shardproxy/proxy/backend"
@@ -32,7 +33,12 @@ func (s *settler) takeDeferred(list []globalindex.EntryChange, from int, l *lane
 		e.From = l.shard
 		level, ours := strings.CutPrefix(e.Entries, topology.DeferredPrefix)
 		deferredStatement := deferredStatement{reported: e.Entry, depth: s.stmt.depth, owner: s.stmt.owner, ofStatement: level != "ROW"}
-		if ours {
+		if piece, is := strings.CutPrefix(level, pieceLevel); ours && is {
+			s.stmt.firings().piece[l], _ = strconv.Atoi(piece)
+		} else if ours {
+			if s.stmt.once != nil {
+				deferredStatement.piece = s.stmt.once.piece[l]
+			}
 			reported := e.Entry
 			if s.parameters.foreign {
 				reported, _ = hex.AppendDecode(nil, reported) // globalindex.ReadReport has encoded it
@@ -153,6 +159,11 @@ func (s *several) runDeferredText(ctx context.Context, reported []byte) error {
 	}
 	earlier := slices.DeleteFunc(slices.Clone(s.stmt.gives), func(d topology.Drawn) bool { return slices.Contains(t.Effects.Gives, d) })
 	s.stmt.tables, s.stmt.gives = t.Tables, slices.Concat(t.Effects.Gives, earlier)
+	for _, k := range t.Effects.Awaited {
+		if !slices.Contains(s.stmt.awaited, k) {
+			s.stmt.awaited = append(slices.Clip(s.stmt.awaited), k)
+		}
+	}
 	q, err := execute.NewNested(&backend.Statement{SQL: sql}, new(wire.Bind), nil, nil, plainResult)
 	if err != nil {
 		return err
@@ -171,6 +182,7 @@ type deferredStatement struct {
 	owner    string // see statementState.owner
 
 	ofStatement bool // its trigger is FOR EACH STATEMENT
+	piece       int  // the number of the piece of an INSERT that has led to it: see announcePiece
 }
 
 // changeTriggers has all shards change the functions of triggers that a statement fires, and plans the statement again.

@@ -29,6 +29,9 @@ func (s *backends) listenFor(l *lane) {
 // listenSQL returns the statements of listenFor.
 func (s *backends) listenSQL() []string {
 	list := []string{"SET LOCAL shardproxy.telling = '1'"}
+	if sql := s.stmt.setAwaited("DEFERRED"); sql != "" {
+		list = append(list, sql)
+	}
 	if len(s.stmt.gives) > 0 {
 		list = append(list, globalindex.Giving(s.stmt.gives))
 	}

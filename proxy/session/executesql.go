@@ -101,6 +101,11 @@ func (s *runner) executePrepared(ctx context.Context, t *router.Template, p *pre
 		}
 		return s.runScript(ctx, p.sql, bound)
 	}
+	if revoked, failed := s.revokeChoice(ctx, inner, p.sql, err); failed != nil {
+		return failed
+	} else if revoked {
+		return s.executePrepared(ctx, t, p, sql)
+	}
 	if err == nil {
 		err = s.temporary.reached(inner, shards)
 	}

@@ -1,6 +1,8 @@
 package session
 
 import (
+	"context"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -15,6 +17,9 @@ type firings struct {
 	first    *lane                    // the first lane that reported deferred statements in the current step of the cascade
 	told     map[*lane]map[string]int // how often a lane has reported each deferred statement in that step
 	pieces   map[topology.ShardID]int // how many pieces of an INSERT a shard has run
+
+	announced int           // how many pieces announcePiece has numbered
+	piece     map[*lane]int // the last of these in the report of each lane
 
 	notices map[string]int // how often each notice was passed on
 	raised  map[raised]int
@@ -34,7 +39,7 @@ func (t *statementState) firings() *firings {
 	if t.once == nil {
 		t.once = &firings{
 			deferred: map[string]int{}, told: map[*lane]map[string]int{}, pieces: map[topology.ShardID]int{},
-			notices: map[string]int{}, raised: map[raised]int{},
+			notices: map[string]int{}, raised: map[raised]int{}, piece: map[*lane]int{},
 		}
 	}
 	return t.once
@@ -42,6 +47,27 @@ func (t *statementState) firings() *firings {
 
 // notePiece notes that a shard runs one more piece of the statement.
 func (t *statementState) notePiece(shard topology.ShardID) { t.firings().pieces[shard]++ }
+
+// pieceLevel follows topology.DeferredPrefix in the report of announcePiece.
+const pieceLevel = "PIECE "
+
+// announcePiece puts the number of the next piece of an INSERT into a shard's report, in front of the deferred statements of that piece.
+func (s *sender) announcePiece(ctx context.Context, shard topology.ShardID) error {
+	l, err := s.backends.lane(ctx, shard)
+	if err == nil && l.reports {
+		f := s.stmt.firings()
+		f.announced++
+		l.execute(fmt.Sprintf("SELECT shardproxy_index.tell('%s%s%d', false, '{(0)}')", topology.DeferredPrefix, pieceLevel, f.announced))
+	}
+	return err
+}
+
+// takeOrdered removes the deferred statements that the shards have reported, and returns them in the order in which they are to run.
+func (t *statementState) takeOrdered() (list []deferredStatement) {
+	list, t.deferred = t.deferred, nil
+	slices.SortStableFunc(list, func(a, b deferredStatement) int { return a.piece - b.piece })
+	return list
+}
 
 // nextCascade notes that what the shards report from now on comes from the next step of a cascade.
 func (t *statementState) nextCascade() {
@@ -73,12 +99,17 @@ func (t *statementState) addDeferred(l *lane, deferred []deferredStatement) {
 		}
 	}
 	pieces := max(f.pieces[l.shard], 1)
+	afterRows := false
 	for _, e := range deferred {
-		if e.ofStatement {
+		if afterRows = afterRows || !e.ofStatement; e.ofStatement {
 			text := string(e.reported)
 			f.told[l][text]++
 			times := (f.told[l][text] + pieces - 1) / pieces
 			if times <= f.deferred[text] {
+				same := func(d deferredStatement) bool { return d.ofStatement && string(d.reported) == text }
+				if at := slices.IndexFunc(t.deferred, same); afterRows && at >= 0 { // it follows the rows of this shard, too
+					t.deferred = append(slices.Delete(t.deferred, at, at+1), e)
+				}
 				continue
 			}
 			if f.deferred[text] = times; varying > 0 {

@@ -134,7 +134,8 @@ func (s *answers) rewordCascade(e *wire.Error) bool {
 // passError passes a shard's error on. e is the error, m the message in which it came. The proxy gets a *serverError if
 // the error answers something of its own.
 func (s *answers) passError(l *lane, e *wire.Error, m []byte, want reply) error {
-	reworded := s.presence.rewordCancel(e) || s.rewordCascade(e) || want != executeHidden && s.rewordEntry(e) || s.rewordDependents(e) || s.rewordDenied(e)
+	reworded := s.presence.rewordCancel(e) || s.rewordCascade(e) || want != executeHidden && s.rewordEntry(e) || s.rewordDependents(e) || s.rewordDenied(e) ||
+		s.rewordAwaited(e)
 	if want == queryHidden {
 		l.conn.Epoch = 0 // SET shardproxy.epoch may have failed: set it again
 	}

@@ -13,16 +13,17 @@ import (
 // planner plans statements by the newest map, finds their shards, and decides whether a statement must be planned again.
 type planner struct {
 	*conversation
-	names      *names
-	presence   *presence
-	parameters *parameters
-	inUse      *inUse
-	answers    *answers
-	backends   *backends
-	control    *control
-	temporary  *temporary
-	residue    *residue
-	keyNumber  func(context.Context, *router.Reservation) (int64, error) // sequences.keyNumber: the only way back up
+	names        *names
+	presence     *presence
+	parameters   *parameters
+	inUse        *inUse
+	answers      *answers
+	backends     *backends
+	control      *control
+	temporary    *temporary
+	residue      *residue
+	keyNumber    func(context.Context, *router.Reservation) (int64, error)            // sequences.keyNumber: a way back up
+	revokeChoice func(context.Context, *router.Template, string, error) (bool, error) // runner.revokeChoice: the other one
 
 	scratch router.Scratch
 	spans   []router.Span
@@ -55,6 +56,11 @@ func (s *planner) template(ctx context.Context, sql string) (*router.Template, e
 		return t, err
 	case len(t.Refusal.Unknown) > 0:
 		return s.planUnknown(ctx, t, sql)
+	case t.Refused():
+		if revoked, err := s.revokeChoice(ctx, t, sql, t.Refusal.Reason); !revoked {
+			return t, err
+		}
+		return s.template(ctx, sql)
 	case len(t.Refusal.Triggers) > 0:
 		return s.changeTriggers(ctx, t, sql)
 	}

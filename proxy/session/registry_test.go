@@ -55,7 +55,7 @@ func TestRestingKeepsAll(t *testing.T) {
 		names.binding names.doubted names.portals names.portal names.owed
 		presence.mu presence.wake presence.phase presence.keeps presence.victim presence.overdue presence.cancels presence.ending presence.cut presence.waiter
 		quota.scatters quota.paced quota.beyond quota.limitedBy quota.limits inUse.spare answers.notifications answers.senders
-		sequences.streams temporary.oids temporary.passing temporary.changed temporary.before temporary.unsure planner.keyNumber planner.scratch planner.spans
+		sequences.streams temporary.oids temporary.passing temporary.changed temporary.before temporary.unsure planner.keyNumber planner.revokeChoice planner.scratch planner.spans
 		several.deferredStatement sequences.locked sequences.computed several.merges runner.schemaRead runner.define rounds.repeat pipeline.bindMessage pipeline.skip registry conn mayRest`)
 	parts := make(map[reflect.Type]bool)
 	var fields []reflect.StructField

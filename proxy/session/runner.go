@@ -153,6 +153,11 @@ func (s *runner) runOnShards(ctx context.Context, t *router.Template, sql string
 	if runsScript(t, err) {
 		return s.runScript(ctx, sql, nil)
 	}
+	if revoked, failed := s.revokeChoice(ctx, t, sql, err); failed != nil {
+		return failed
+	} else if revoked {
+		return s.planAndRun(ctx, sql)
+	}
 	if s.stmt.recalled = false; looksUp(err) && s.planner.recall(t) {
 		shards, err = s.stmt.shards, nil
 	}

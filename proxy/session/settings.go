@@ -442,6 +442,7 @@ func (s *runner) setToken(ctx context.Context, set *router.SetStmt) error {
 
 // followConstraints is called after SET CONSTRAINTS: foreign keys that lead to tables of keys need to know.
 func (s *runner) followConstraints(ctx context.Context, set *router.ConstraintsStmt) error {
+	s.tx.defers = s.tx.defers || s.tx.Open && set.Deferred
 	if !s.tx.Open || !s.stmt.snap.Schema.HasKeys() {
 		return nil
 	}
@@ -449,7 +450,6 @@ func (s *runner) followConstraints(ctx context.Context, set *router.ConstraintsS
 	if _, err := s.onLanes(ctx, sql); err != nil {
 		return err
 	}
-	s.tx.defers = s.tx.defers || set.Deferred
 	s.tx.Note(transaction.Logged{SQL: sql, Settings: s.parameters.settings})
 	return nil
 }

@@ -65,7 +65,7 @@ func (s *settler) settle(ctx context.Context, failed error, given int64, reword 
 		}
 		return failed
 	}
-	var reported []globalindex.EntryChange
+	var reported, awaited []globalindex.EntryChange
 	var waiting []deferredStatement
 	owner, assumed, denied := s.stmt.owner, s.stmt.assumed, s.stmt.denied
 	defer func() { s.stmt.owner, s.stmt.assumed, s.stmt.denied = owner, assumed, denied }()
@@ -74,6 +74,11 @@ func (s *settler) settle(ctx context.Context, failed error, given int64, reword 
 		reported, err = s.reported(reported)
 		if more = s.isReporting(); err == nil && !more {
 			err = s.passCopies()
+			if waiting = append(s.stmt.takeOrdered(), waiting...); len(waiting) > 0 {
+				reported = s.withoutAwaited(reported, &awaited)
+			} else if awaited != nil {
+				reported, awaited = append(awaited, reported...), nil
+			}
 		}
 		if err == nil && len(reported) > 0 && (!more || len(reported) >= gatherMax) {
 			if !more { // cascades may follow
@@ -82,7 +87,6 @@ func (s *settler) settle(ctx context.Context, failed error, given int64, reword 
 			err = s.settleReported(ctx, reported, reword)
 			reported, more = reported[:0], more || s.isReporting()
 		}
-		waiting, s.stmt.deferred = append(s.stmt.deferred, waiting...), nil
 		if err == nil && !more && len(waiting) > 0 {
 			err = s.runDeferred(ctx, waiting[0])
 			waiting, more = waiting[1:], true
@@ -94,6 +98,9 @@ func (s *settler) settle(ctx context.Context, failed error, given int64, reword 
 	s.noteStrays()
 	if err == nil && s.stmt.brought {
 		err = s.checkKeys()
+	}
+	if err == nil {
+		err = s.checkAwaited()
 	}
 	if err != nil {
 		for _, l := range s.lanes {

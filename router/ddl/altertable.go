@@ -58,8 +58,6 @@ func (p *Planner) alterTable(s *pg.AlterTableStmt) {
 	case p.Change.Placement != nil && slices.ContainsFunc(s.Cmds, beyondColumn):
 		p.refuse("the rows of "+quoteName(table.Name)+" would get another place while it gets or loses a column or constraint",
 			"Change the type of the shard key by a statement of its own.")
-	case table.Settled && !slices.ContainsFunc(d.columns, kept):
-		p.Change.Unfences, p.Change.LeavesParent = append(p.Change.Unfences, table), table // it becomes a reference table
 	case table.Kind.ByKey() && table.Problem == "" && !slices.ContainsFunc(d.columns, kept):
 		p.dropKey(table, d)
 	case p.Change.Placement != nil: // the change of the placement sets its marks

@@ -19,6 +19,7 @@ type PlacementChange struct {
 	Runs     bool              // the statement itself has to run behind that
 	Then     string            // with Runs: the shard key that the table gets behind the statement
 	Returns  bool              // with Runs: behind the statement, the child tables go back to their parents, if the types of the keys still allow it
+	Revokes  bool              // no user has ordered it: the proxy takes back its own choice
 
 	// Holds is for ALTER TABLE … SET (shardproxy.hold), which changes nothing: until the transaction ends, it alone uses these tables. They are the table,
 	// its children, and those that a foreign key connects with them.
@@ -80,7 +81,7 @@ func (p *Planner) dropKey(table *topology.Table, d *definition) {
 	change := &PlacementChange{Table: table, Runs: true}
 	if kind.ByKey() && err == nil {
 		change.To.Key = d.columns[key].Name
-	} else if p.schema.Levels.ByOwners && p.schema.Open(table) && err == nil {
+	} else if p.schema.Levels.ByOwners && (p.schema.Open(table) || table.Settled) && err == nil {
 		key := p.schema.Chooser().ChooseInstead(table)
 		if slices.ContainsFunc(d.columns, func(c topology.Column) bool { return c.Name == key }) {
 			change.To.Key, p.Change.Mark = key, &TableMark{d.name, topology.ChosenMark(key)}

@@ -1,0 +1,99 @@
+package session
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"shardproxy/router"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// revokedBytesMax bounds a table, with its partitions, child tables and referring tables, whose placement the proxy changes within a client's statement.
+// Other clients of these tables wait meanwhile.
+const revokedBytesMax = 32 << 20
+
+// revokeChoice takes back placements that the proxy has chosen, if they are the reason why the router has refused a statement. Nothing of the statement may
+// have been sent. The change is part of the statement's transaction. With revoked, the caller plans the statement again; with neither result, the refusal stands.
+func (s *runner) revokeChoice(ctx context.Context, t *router.Template, sql string, failed error) (revoked bool, err error) {
+	reason, ok := failed.(*router.Error)
+	if !ok || reason.Code != wire.CodeFeatureNotSupported || looksUp(failed) || s.tx.Failed || s.parameters.modes().readOnly {
+		return false, nil
+	}
+	sql = strings.Clone(sql)
+	snap, env := s.stmt.snap, s.parameters.env
+	tables := s.cluster.Router.ToRevoke(snap, env, sql, router.Revocable(snap.Schema, env, t, sql))
+	if tables == nil {
+		return false, nil
+	}
+	s.reads.now, s.reads.asked = topology.ReadMode{}, -1
+	err = s.revokeAll(ctx, snap.Schema, tables)
+	var e *wire.Error
+	if errors.As(err, &e) && slices.Contains([]string{"0A", "23", "42", "55"}, e.Code[:2]) {
+		explained := *reason
+		explained.Detail = strings.TrimSpace(reason.Detail + " The proxy could not take back the placement that it has chosen: " + e.Message + ".")
+		return false, &explained
+	}
+	s.stmt.sole, s.stmt.entries = false, router.Entries{}
+	return err == nil, err
+}
+
+// revokeAll gives tables their placements by the rules, if they are small.
+func (s *runner) revokeAll(ctx context.Context, schema *topology.Schema, tables []*topology.Table) error {
+	for _, table := range tables {
+		a, err := s.answerOf(func() error { return s.runText(ctx, isSmallSQL(schema, table)) })
+		if err != nil {
+			return err
+		}
+		if a.rows[0][0] != "t" {
+			return wire.Errorf(wire.CodeFeatureNotSupported, `"%s" and the tables that refer to it have more than %d MB`, table.Name, revokedBytesMax>>20)
+		}
+	}
+	for _, table := range tables {
+		_, err := s.answerOf(func() error {
+			for s.stmt.next(); ; s.stmt.begin() {
+				if again, err := s.planner.retry(ctx, s.revoke(ctx, table.TableName)); !again {
+					return err
+				}
+			}
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// isSmallSQL returns the query that compares a table with revokedBytesMax.
+func isSmallSQL(schema *topology.Schema, table *topology.Table) string {
+	var sizes []string
+	for _, t := range schema.Referring(schema.WithParts(table)) {
+		if t.Schema != topology.IndexSchema {
+			sizes = append(sizes, "pg_catalog.pg_table_size("+topology.Literal(t.SQL())+")")
+		}
+	}
+	return fmt.Sprintf("SELECT %s <= %d", strings.Join(sizes, " + "), revokedBytesMax)
+}
+
+// revoke runs router.Revocation, unless another session has done so meanwhile.
+func (s *runner) revoke(ctx context.Context, name topology.TableName) error {
+	s.stmt.snap = s.planner.adoptLatestMap()
+	table := s.stmt.snap.Schema.Tables[name]
+	if table == nil || !s.stmt.snap.Schema.Revocable(table) {
+		return nil
+	}
+	if s.tx.tableHold == nil && s.stmt.snap.Schema.Held != nil && !s.ignoresHold { // only one transaction at a time changes placements
+		return router.Held
+	}
+	if err := s.several.bringLate(ctx, false); err != nil { // deferred foreign keys are about to be checked
+		return err
+	}
+	t, sql, err := router.Revocation(s.stmt.snap, s.parameters.env, table)
+	if err != nil {
+		return err
+	}
+	return s.run(ctx, t, sql)
+}
