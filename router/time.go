@@ -17,6 +17,8 @@ type TimeUse struct {
 	// statement keeps the shard's time too, and agrees with the code.
 	Stored bool
 
+	Transaction, Statement bool // which of txtime.Times the text needs
+
 	Tables, Written []topology.TableName // also those of the code that the statement runs
 	Stamped         []TableColumn        // the columns in which the statement may store the time itself
 	Compared        []TableColumn        // the columns that stored code compares with the time itself
@@ -31,10 +33,10 @@ type TimeFiller struct {
 	inserted  []Insertion
 }
 
-// NewTimeFiller returns a TimeFiller. time is the answer to txtime.Query.
-func NewTimeFiller(schema *topology.Schema, env *Env, time string) *TimeFiller {
+// NewTimeFiller returns a TimeFiller.
+func NewTimeFiller(schema *topology.Schema, env *Env, times txtime.Times) *TimeFiller {
 	names := &catalog{schema: schema, temporaries: env.Temporaries, path: env.SearchPath}
-	return &TimeFiller{filler: txtime.Filler{Time: time, StdStrings: env.StdStrings, Table: func(schema, name string) *topology.Table {
+	return &TimeFiller{filler: txtime.Filler{Times: times, StdStrings: env.StdStrings, Table: func(schema, name string) *topology.Table {
 		table, _ := names.table(&pg.RangeVar{Schemaname: schema, Relname: name})
 		return table
 	}}}
@@ -87,10 +89,15 @@ func noteTime(t *Template, schema *topology.Schema, env *Env, sql string) {
 			view, defaults = view || table.Kind == topology.View, defaults || table.HasTimeDefault()
 		}
 	}
-	edits, complete := NewTimeFiller(schema, env, "").filler.Edits(sql)
+	marks := txtime.Times{Transaction: ownPrefix + "transaction", Statement: ownPrefix + "statement"}
+	edits, complete := NewTimeFiller(schema, env, marks).filler.Edits(sql)
+	needs := func(mark string) bool {
+		return slices.ContainsFunc(edits, func(e txtime.Edit) bool { return strings.Contains(e.Text, mark) })
+	}
 	r.Stored = r.Stored || view && defaults && r.inserts || !complete && t.across.repartition == nil // a Repartition names its columns
 	copies := t.Kind == Copy && !r.Stored && t.Utility.Copy.addTimeDefaults()
-	if len(edits) == 0 && complete && !copies && !r.Stored {
+	r.Transaction, r.Statement = needs(marks.Transaction) || !complete || copies || r.Stored, needs(marks.Statement)
+	if !r.Transaction && !r.Statement {
 		return
 	}
 	stamped := txtime.Read(sql).Stamped

@@ -13,6 +13,9 @@ type call struct {
 	typeName string // with its precision
 }
 
+// ofStatement is the one call whose time changes with each statement.
+const ofStatement = "statement_timestamp"
+
 // keywordTypes has the types of the calls that need no parentheses.
 var keywordTypes = map[string]string{
 	"current_timestamp": "timestamptz", "localtimestamp": "timestamp", "current_date": "date", "current_time": "timetz", "localtime": "time",
@@ -28,7 +31,7 @@ func (t *tokens) callAt(i int) (c call, ok bool) {
 		return c, false
 	}
 	schema, name, end := t.qualified(i)
-	if name == "now" || name == "transaction_timestamp" {
+	if name == "now" || name == "transaction_timestamp" || name == ofStatement {
 		return call{end + 2, name, "timestamptz"}, (schema == "" || schema == "pg_catalog") && t.is(end, "(") && t.is(end+1, ")")
 	}
 	c = call{end, name, keywordTypes[name]}
@@ -57,7 +60,7 @@ func Read(sql string) (r Reading) {
 		c, ok := t.callAt(i)
 		r.Calls = r.Calls || ok
 		switch {
-		case !ok || !strings.HasPrefix(c.typeName, "time") || t.is(c.end, "+", "-"):
+		case !ok || c.column == ofStatement || !strings.HasPrefix(c.typeName, "time") || t.is(c.end, "+", "-"):
 		case !where:
 			stores = true
 		case compares(i - 1):

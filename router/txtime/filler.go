@@ -8,12 +8,18 @@ import (
 	"shardproxy/topology"
 )
 
-// Query asks a shard for the time of its transaction, in a form that means the same under all settings.
-const Query = `SELECT pg_catalog.to_char(pg_catalog.timezone('UTC', pg_catalog.now()), 'YYYY-MM-DD HH24:MI:SS.US"+00"')`
+// Query asks a shard for the times of its transaction and its statement, in a form that means the same under all settings.
+const Query = `SELECT pg_catalog.to_char(pg_catalog.timezone('UTC', pg_catalog.now()), ` + format + `),
+	pg_catalog.to_char(pg_catalog.timezone('UTC', pg_catalog.statement_timestamp()), ` + format + `)`
+
+const format = `'YYYY-MM-DD HH24:MI:SS.US"+00"'`
+
+// Times is the answer to Query. The calls for a time that is "" stay as they are.
+type Times struct{ Transaction, Statement string }
 
 // Filler writes one time into statements.
 type Filler struct {
-	Time       string                                    // the answer to Query
+	Times
 	StdStrings bool                                      // standard_conforming_strings
 	Table      func(schema, name string) *topology.Table // returns nil for an unknown table
 }
@@ -123,7 +129,14 @@ func (e *editor) tableAt(i int) (*topology.Table, int) {
 // fillCall replaces a call by the time. The call may give a column its name, which only a sub-query can do in all places. So the select list gets a
 // sub-query, and so do the clauses whose expressions must equal those of the list. Elsewhere a constant lets the shard use its statistics.
 func (e *editor) fillCall(i int, c call, clause string, inFrom bool) {
-	value := "CAST('" + e.Time + "' AS pg_catalog.timestamptz)"
+	time := e.Transaction
+	if c.column == ofStatement {
+		time = e.Statement
+	}
+	if time == "" {
+		return
+	}
+	value := "CAST('" + time + "' AS pg_catalog.timestamptz)"
 	if c.typeName != "timestamptz" {
 		value = "CAST(" + value + " AS pg_catalog." + c.typeName + ")"
 	}

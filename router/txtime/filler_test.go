@@ -30,14 +30,14 @@ var fillings = []struct{ sql, want string }{
 // filled returns a text with its edits, and with @ for the time.
 func filled(sql string) string {
 	table := &topology.Table{Columns: []topology.Column{{Name: "a"}, {Name: "at", TimeDefault: "now()"}}}
-	edits, _ := (&Filler{StdStrings: true, Table: func(_, _ string) *topology.Table { return table }}).Edits(sql)
+	edits, _ := (&Filler{Times: Times{Transaction: "t"}, StdStrings: true, Table: func(_, _ string) *topology.Table { return table }}).Edits(sql)
 	var text strings.Builder
 	from := 0
 	for _, e := range edits {
 		text.WriteString(sql[from:e.Start] + e.Text)
 		from = e.End
 	}
-	return strings.ReplaceAll(text.String()+sql[from:], "CAST('' AS pg_catalog.timestamptz)", "@")
+	return strings.ReplaceAll(text.String()+sql[from:], "CAST('t' AS pg_catalog.timestamptz)", "@")
 }
 
 func TestEdits(t *testing.T) {

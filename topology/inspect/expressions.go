@@ -46,7 +46,7 @@ const sessionChecksSQL = `CASE WHEN c.relchecks > 0 THEN (SELECT json_agg(e.test
 			WHERE k.conrelid = c.oid AND k.contype = 'c' AND e.test ~ '` + ofSession + `') END`
 
 // ofTime is a pattern for stored expressions that read the time of the transaction.
-const ofTime = `(^|[^._[:alnum:]])(now|transaction_timestamp)[(][)]|CURRENT_DATE|CURRENT_TIME|LOCALTIME`
+const ofTime = `(^|[^._[:alnum:]])(now|transaction_timestamp|statement_timestamp)[(][)]|CURRENT_DATE|CURRENT_TIME|LOCALTIME`
 
 var readsTime = regexp.MustCompile(ofTime)
 
