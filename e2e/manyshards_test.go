@@ -76,15 +76,6 @@ func TestManyShards(t *testing.T) {
 		t.Errorf("pools of %v after statements on %v", got, want)
 	}
 
-	// What needs more backends at a time than there may be is refused at once, and nobody else has to wait for it.
-	line, failed := first.simple(&entry{sql: "UPDATE pgbench_accounts SET bid = 2"}).failed()
-	if !failed || !strings.HasPrefix(line, "error ERROR 53300 ") || !strings.Contains(line, "256 shards at the same time") {
-		t.Errorf("an update on all shards: %q", line)
-	}
-	if got := pooledShards(t, console); len(got) != 3 {
-		t.Errorf("pools of %v after a statement that was refused", got)
-	}
-
 	stop := watchBackends(t, servers)
 	fillAccounts(t, p.DSN, keys)
 	step("100,000 accounts by INSERT")
@@ -132,6 +123,16 @@ func TestManyShards(t *testing.T) {
 	if service > manyService+manyLooks+manyEnding {
 		t.Errorf("%d connections for the proxy's own work, more than %d", service, manyService+manyLooks)
 	}
+
+	// A transaction on all shards borrows its backends.
+	first.must(t, "BEGIN")
+	updated := first.must(t, "UPDATE pgbench_accounts SET bid = 2 WHERE aid % 100 = 7")
+	if want := fmt.Sprint("UPDATE ", manyAccounts/100); !strings.Contains(strings.Join(updated.lines, "\n"), want) {
+		t.Errorf("an update on all shards gives %q, want %s", updated.lines, want)
+	}
+	connect(t, p.DSN).must(t, "SELECT abalance FROM pgbench_accounts WHERE aid = 1") // the budget is free meanwhile
+	first.must(t, "ROLLBACK")
+	step("an update on all shards")
 }
 
 // manyDatabases makes the shards: copies of a template on each server.

@@ -1,9 +1,12 @@
 package proxy
 
 import (
+	"encoding/base64"
+	"encoding/hex"
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
@@ -11,7 +14,7 @@ import (
 	"shardproxy/proxy/transaction"
 )
 
-// newWavesKit is a kit whose schema changes go in waves. Table t has a row on each shard.
+// newWavesKit is a kit that counts as a large cluster. Table t has a row on each shard.
 func newWavesKit(t *testing.T, backends int) (*kit, *client) {
 	t.Helper()
 	k := newUpgradedKit(t)
@@ -51,129 +54,155 @@ func (k *kit) awaitTrouble(entry int64, text string) {
 
 const addedColumn = "SELECT 1 FROM pg_attribute WHERE attrelid = 't'::regclass AND attname = 'added'"
 
-func TestWavesWithOneConnection(t *testing.T) {
-	k, c := newWavesKit(t, 1)
-	for _, step := range []struct {
-		sql, end string
-		journal  bool
-	}{
-		{"CREATE TABLE posts (id serial PRIMARY KEY, user_id bigint NOT NULL, slug text); CREATE UNIQUE INDEX ON posts (slug)", "C:CREATE INDEX Z:I", true},
-		{"BEGIN; ALTER TABLE t ADD added int; INSERT INTO r VALUES (1, 'a'); UPDATE r SET v = now(); COMMIT", "C:COMMIT Z:I", true},
-		{"BEGIN; CREATE INDEX ON t (added); SAVEPOINT a; DROP TABLE r; ROLLBACK TO a; COMMIT", "C:COMMIT Z:I", true},
-		{"CREATE SCHEMA other; SET search_path = other; CREATE TABLE there (n int); RESET search_path", "C:RESET Z:I", true},
-		{"CREATE INDEX ON t (v)", "C:CREATE INDEX Z:I", false},
-		{"CREATE DOMAIN small int CHECK (VALUE < 9); ALTER TABLE t ADD d small", "C:ALTER TABLE Z:I", false},
-		{"UPDATE t SET v = (SELECT min(v) FROM r)", "E:53300 Z:I", false},
-		{"BEGIN; DROP TABLE r; ROLLBACK", "C:ROLLBACK Z:I", false},
-		{"INSERT INTO r VALUES (2, 'b'), (3, random())", "C:INSERT 0 2 Z:I", false},
-		{"ALTER TABLE t ADD CHECK (v <> 'v2')", "E:23514 Z:I", false},
-		{"UPDATE t SET added = 1", "C:UPDATE 3 Z:I", false},
-		{"BEGIN; UPDATE t SET added = added + 1; COMMIT", "C:UPDATE 3 C:COMMIT Z:I", false},
-		{"ALTER TABLE t ADD b int; UPDATE t SET b = added; ALTER TABLE t ALTER b SET NOT NULL", "C:UPDATE 3 C:ALTER TABLE Z:I", false},
-		{"UPDATE t SET added = 9 RETURNING v", "E:53300 Z:I", false},
-		{"CREATE UNIQUE INDEX ON t (v)", "E:53300 Z:I", false},
-		{"ALTER TABLE posts ADD code text UNIQUE", "C:ALTER TABLE Z:I", false},
-	} {
-		before := k.srv.Journal.State().Head
-		wantEnd(t, c.query(step.sql), step.end)
-		if got := k.srv.Journal.State().Head > before; got != step.journal {
-			t.Errorf("%s is in the journal: %v, want %v", step.sql, got, step.journal)
-		}
-	}
-	k.relimit(func(l *cluster.Live) { l.Pools.Total = 2 }) // any shard may parse a statement
-	wantEnd(t, c.roundTrip(join(run("UPDATE t SET b = b + $1", "5"))...), "C:UPDATE 3 Z:I")
-	wantEnd(t, c.roundTrip(join(run("DELETE FROM r WHERE id = $1", "2"))...), "C:DELETE 1 Z:I")
-	k.wantOnShards("SELECT 1 FROM t WHERE added = 2 AND b = 7", 1, 1, 1)
-	k.wantOnShards("SELECT 1 FROM r HAVING string_agg(v, '' ORDER BY id) = '"+k.ask(0, "SELECT string_agg(v, '' ORDER BY id) FROM r")[0]+"'", 1, 1, 1)
-	k.wantOnShards("SELECT 1 FROM pg_constraint WHERE conname = 't_v_check' UNION SELECT n FROM other.there UNION SELECT 1 FROM pg_prepared_xacts", 0, 0, 0)
-
-	c.does("PREPARE u AS UPDATE t SET b = $1")
-	wantEnd(t, c.query("EXECUTE u(4)"), "C:UPDATE 3 Z:I")
-	k.wantOnShards("SELECT 1 FROM t WHERE b = 4", 1, 1, 1)
-	wantEnd(t, c.query("BEGIN; INSERT INTO r VALUES (4); SELECT count(*) FROM t; COMMIT"), "D:3 C:SELECT 1 C:COMMIT Z:I")
+// without runs f while a shard is away.
+func (k *kit) without(shard int, f func()) {
+	k.t.Helper()
+	k.away(shard)
+	k.srv.Pools.CloseIdle(fmt.Sprint("s", shard+1))
+	f()
+	k.mid[shard].refuseAll(false)
 }
 
-// TestWavesNoticeLateRows adds rows to an absent shard between a statement and its COMMIT.
-func TestWavesNoticeLateRows(t *testing.T) {
-	k, c := newWavesKit(t, 1)
-	c.does("CREATE TABLE posts (user_id bigint NOT NULL, v text)")
-	for i, test := range []struct{ sql, table string }{
-		{"CREATE UNIQUE INDEX ON posts (v)", "posts"},
-		{"ALTER TABLE posts ADD id serial", "posts"},
-		{"ALTER TABLE posts SET (shardproxy.reference)", "posts"},
-		{"UPDATE t SET v = 'x'", "t"},
-		{"CREATE TABLE unrelated (); DELETE FROM t", "t"},
-	} {
-		c.does("TRUNCATE posts")
-		c.does("BEGIN; " + test.sql)
-		k.ask(2, fmt.Sprintf("SET session_replication_role = replica; INSERT INTO %s VALUES (%d, 'late'); SELECT 1", test.table, k.keyOn(2, 1+i)))
-		wantEnd(t, c.query("COMMIT"), "E:40001 Z:I")
+func (k *kit) pauseJournal(paused bool) {
+	k.t.Helper()
+	if err := k.srv.Journal.Pause(k.t.Context(), paused); err != nil {
+		k.t.Fatal(err)
 	}
 }
 
-// TestWavesOverwriteNoLaterChange: in PostgreSQL the second writer would wait, and its value would stay.
-func TestWavesOverwriteNoLaterChange(t *testing.T) {
-	k, c := newWavesKit(t, 2)
-	for _, sql := range []string{"UPDATE t SET v = $1", "DELETE FROM t AS x WHERE x.v <> $1 -- all", "WITH n AS (SELECT $1::text AS v) UPDATE t SET v = n.v FROM n;"} {
-		for _, end := range []string{"E:40001 Z:I", "C:COMMIT Z:I"} {
-			for shard := range kitShards {
-				c.does(fmt.Sprintf("DELETE FROM t WHERE user_id = %d; INSERT INTO t VALUES (%[1]d, 'old')", k.keyOn(shard, 0)))
-			}
-			c.does(fmt.Sprintf("BEGIN; SELECT FROM t WHERE user_id = %d", k.keyOn(0, 0)))
-			wantEnd(t, c.roundTrip(join(run(sql, "first"))...), " 3 Z:T")
-			if end[0] == 'E' {
-				k.ask(2, "SET session_replication_role = replica; UPDATE t SET v = 'second'; SELECT 1")
-			}
-			wantEnd(t, c.query("COMMIT"), end)
-		}
-		k.wantOnShards("SELECT 1 FROM t WHERE v <> 'first'", 0, 0, 0)
+// retryJournal waits until all shards have all entries.
+func (k *kit) retryJournal() {
+	k.t.Helper()
+	if err := k.srv.Journal.Retry(k.t.Context()); err != nil {
+		k.t.Fatal(err)
 	}
-	k.relimit(func(l *cluster.Live) { l.Pools.Total = 1 })
-	wantEnd(t, c.query("BEGIN; UPDATE t SET v = random(); UPDATE t SET v = 'last'; COMMIT"), "C:UPDATE 3 C:UPDATE 3 C:COMMIT Z:I")
-	wantEnd(t, c.query("BEGIN; DELETE FROM t WHERE random() < 2"), "E:53300 Z:E")
-	wantEnd(t, c.query("ROLLBACK; BEGIN; UPDATE t SET v = (SELECT max(v) FROM t AS o WHERE o.user_id = t.user_id)"), "E:53300 Z:E")
-}
-
-// TestWavesFireTriggers: shards replay an UPDATE unless its trigger concerns other shards.
-func TestWavesFireTriggers(t *testing.T) {
-	k, c := newWavesKit(t, 100)
-	c.does(`ALTER TABLE t ADD n int, ADD twice int, ADD UNIQUE (v);
-		CREATE FUNCTION touch() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.twice := 2 * NEW.n; IF NEW.n = 3 THEN NEW.v := NEW.v || '!'; END IF; RETURN NEW; END $$;
-		CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO r VALUES (NEW.user_id); RETURN NULL; END $$;
-		CREATE TRIGGER touch BEFORE UPDATE ON t FOR EACH ROW EXECUTE FUNCTION touch()`)
-	k.relimit(func(l *cluster.Live) { l.Pools.Total = 1 })
-	wantEnd(t, c.query("UPDATE t SET n = 1"), "C:UPDATE 3 Z:I")
-	wantEnd(t, c.query("BEGIN; UPDATE t SET n = n + 1; COMMIT"), "C:UPDATE 3 C:COMMIT Z:I")
-	wantEnd(t, c.query("UPDATE t SET n = 3"), "E:53300 Z:I")
-	c.does("CREATE TRIGGER note AFTER UPDATE ON t FOR EACH ROW EXECUTE FUNCTION note()")
-	wantEnd(t, c.query("UPDATE t SET n = 4 WHERE v <> 'v0' || ''"), "E:53300 Z:I")
-	k.wantOnShards("SELECT 1 FROM t WHERE twice = 4", 1, 1, 1)
-}
-
-// TestWavesNoticeALostEntry: the first shard goes back by one entry, as in a failover, and gives its number again.
-func TestWavesNoticeALostEntry(t *testing.T) {
-	k, c := newWavesKit(t, 100)
-	const undo = "ALTER TABLE t DROP lost; UPDATE shardproxy.journal_position SET applied = 0, stamp = 0; DELETE FROM shardproxy.journal; SELECT 1"
-	blocker := k.connect()
-	blocker.does(fmt.Sprintf("BEGIN; SELECT FROM t WHERE user_id = %d", k.keyOn(2, 0)))
-	answer := c.ask("ALTER TABLE t ADD lost int")
-	k.awaitTrouble(1, "oldest transaction")
-	waitFor(t, "one shard lacks the entry", func() bool { return k.srv.Journal.State().Behind[1] == 1 })
-	k.ask(0, undo)
-	wantEnd(t, <-answer, "E:08007 Z:I")
-	answer = c.ask("ALTER TABLE t ADD added int")
-	waitFor(t, "the number is given again", func() bool { return k.srv.Journal.State().Head == 1 })
-	waitFor(t, "no attempt with the lost entry is left", func() bool {
-		return k.count(2, "SELECT 1 FROM pg_stat_activity WHERE state = 'active' AND query LIKE 'ALTER TABLE t ADD added%'") > 0
+	waitFor(k.t, "all shards have all entries", func() bool {
+		state := k.srv.Journal.State()
+		return state.Done == state.Head
 	})
-	blocker.does("COMMIT")
+}
+
+// wantOneSchema checks that all shards have the same columns, indexes and triggers.
+func (k *kit) wantOneSchema() {
+	k.t.Helper()
+	const schema = `SELECT concat_ws(' ', table_schema, table_name, column_name, data_type, is_nullable, column_default) FROM information_schema.columns
+		WHERE table_schema IN ('public', 'other') UNION SELECT indexdef FROM pg_indexes WHERE schemaname = 'public'
+		UNION SELECT concat(tgrelid::regclass, ' ', tgname) FROM pg_trigger WHERE NOT tgisinternal AND tgrelid::regclass::text !~ '^shardproxy' ORDER BY 1`
+	want := strings.Join(k.ask(0, schema), "\n")
+	for shard := 1; shard < kitShards; shard++ {
+		if got := strings.Join(k.ask(shard, schema), "\n"); got != want {
+			k.t.Errorf("shard %d has\n%s\nand the first one\n%s", shard, got, want)
+		}
+	}
+}
+
+func TestJournalTakesWhatCommutes(t *testing.T) {
+	k, c := newWavesKit(t, 100)
+	c.does("CREATE TABLE versions (n int); ALTER TABLE versions SET (shardproxy.single); INSERT INTO r VALUES (1)")
+	c.does("CREATE UNIQUE INDEX pair ON t (user_id, v); CREATE DOMAIN small int CHECK (VALUE < 9)")
+	if head := k.srv.Journal.State().Head; head != 0 {
+		t.Errorf("the journal has %d entries while all shards answer, want none", head)
+	}
+	k.relimit(func(l *cluster.Live) { l.Pools.Failover = 0 })
+	k.without(2, func() {
+		for _, sql := range []string{
+			"CREATE TABLE posts (id serial PRIMARY KEY, user_id bigint NOT NULL REFERENCES t, slug text); CREATE UNIQUE INDEX ON posts (slug)",
+			"BEGIN; LOCK versions; ALTER TABLE t ADD added int NOT NULL DEFAULT 7; INSERT INTO versions VALUES (1); COMMIT",
+			"BEGIN; CREATE INDEX kept ON t (added); SAVEPOINT a; ALTER TABLE t ADD undone int; ROLLBACK TO a; COMMIT",
+			"CREATE SCHEMA other; SET search_path = other; CREATE TABLE there (n int); RESET search_path",
+			"ALTER TABLE r ADD n int DEFAULT 1; DROP INDEX kept; ALTER TABLE t ALTER added DROP NOT NULL",
+		} {
+			if got := c.query(sql); strings.Contains(got, "E:") || !strings.Contains(got, "N:01000") {
+				t.Fatalf("%s = %s, want a warning of the shard that lacks it", sql, got)
+			}
+		}
+		for _, sql := range []string{
+			"TRUNCATE posts", "DROP TABLE posts", "ALTER TABLE t DROP added", "ALTER TABLE t ALTER added TYPE bigint", "ALTER TABLE t ALTER added SET DEFAULT 8",
+			"ALTER TABLE t ADD x text NOT NULL DEFAULT current_schema", "ALTER TABLE t ADD x timestamptz DEFAULT now()", "ALTER TABLE t ADD x date DEFAULT 'today'",
+			"ALTER TABLE t ADD x small", "ALTER TABLE t ADD x serial", "ALTER TABLE t ADD CHECK (added < 9) NOT VALID", "ALTER TABLE r ADD user_id bigint DEFAULT 1",
+			"CREATE INDEX ON t (v)", "DROP INDEX pair", "CREATE OR REPLACE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT 1'",
+			"DO $$ BEGIN ALTER TABLE t ADD x int; END $$", "ALTER TABLE t ADD x int; INSERT INTO r VALUES (2)", "ALTER TABLE t ADD x int; UPDATE t SET x = 1",
+		} {
+			if got := c.query(sql); !strings.HasSuffix(got, "E:57P03 Z:I") {
+				t.Errorf("%s = %s, want 57P03", sql, got)
+			}
+		}
+		k.wantOnShards(addedColumn, 1, 1, 0)
+		k.pauseJournal(true)
+	})
+	other := k.beside(func(*cluster.Config) {}) // it knows of the changes only by the first shard
+	other.connect().want(fmt.Sprintf("SELECT added, n FROM t, r WHERE user_id = %d", k.keyOn(2, 0)), "T D:7,1 C:SELECT 1 Z:I")
+	k.wantOneSchema()
+}
+
+// TestJournalGivesOneShape: a proxy that has not heard of an entry reads from a shard that lacks it.
+func TestJournalGivesOneShape(t *testing.T) {
+	k, c := newWavesKit(t, 100)
+	reader := k.beside(func(cfg *cluster.Config) { cfg.Waves.Above = 1 }).connect()
+	for i := range 2 {
+		k.without(2, func() {
+			c.does(fmt.Sprintf("ALTER TABLE t ADD c%d int", i))
+			k.pauseJournal(true)
+		})
+		waitFor(t, "the reader has a new connection", func() bool {
+			return !strings.Contains(reader.query(fmt.Sprintf("SELECT FROM t WHERE user_id = %d", k.keyOn(2, 0))), "E:")
+		})
+		reader.want(fmt.Sprintf("SELECT to_jsonb(t) ? 'c%d' FROM t", i)+[]string{"", " ORDER BY v"}[i], "T D:t D:t D:t C:SELECT 3 Z:I")
+		k.pauseJournal(false)
+	}
+}
+
+// TestJournalNoticesALostEntry: the first shard goes back by one entry, as in a failover, and gives its number again.
+func TestJournalNoticesALostEntry(t *testing.T) {
+	k, c := newWavesKit(t, 100)
+	const undo = "DROP SEQUENCE lost; UPDATE shardproxy.journal_position SET applied = 0, stamp = 0; DELETE FROM shardproxy.journal; SELECT 1"
+	k.without(2, func() {
+		k.pauseJournal(true)
+		answer := c.ask("CREATE SEQUENCE lost")
+		waitFor(t, "the entry is committed", func() bool { return k.srv.Journal.State().Head == 1 && k.prepared() == 0 })
+		k.ask(0, undo)
+		wantEnd(t, <-answer, "E:08007 Z:I")
+		k.pauseJournal(false)
+		k.without(1, func() { c.does("ALTER TABLE t ADD added int") })
+	})
 	k.awaitTrouble(1, "has lost")
 	k.ask(1, undo)
-	if err := k.srv.Journal.Retry(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	wantEnd(t, <-answer, "C:ALTER TABLE Z:I")
+	k.retryJournal()
 	k.wantOnShards(addedColumn, 1, 1, 1)
+}
+
+// TestJournalKeepsOneOrder: the absent shard would drop the index that the others have not found.
+func TestJournalKeepsOneOrder(t *testing.T) {
+	k, c := newWavesKit(t, 100)
+	k.without(2, func() { c.does("BEGIN; ALTER TABLE t ADD added int; DROP INDEX IF EXISTS later") })
+	k.connect().does("CREATE INDEX later ON r (id)")
+	wantEnd(t, c.query("COMMIT"), "E:40001 Z:I")
+	k.wantOneSchema()
+}
+
+func TestJournalRetriesAFailedShard(t *testing.T) {
+	k, c := newWavesKit(t, 100)
+	k.ask(1, "CREATE SEQUENCE in_the_way; SELECT 1")
+	k.without(1, func() { c.does("CREATE INDEX in_the_way ON t (user_id)") })
+	k.awaitTrouble(1, "already exists")
+	c.fails("SELECT count(*) FROM t", "57P03")
+	k.ask(1, "DROP SEQUENCE in_the_way; SELECT 1")
+	k.retryJournal()
+	k.wantOnShards("SELECT 1 FROM pg_indexes WHERE indexname = 'in_the_way'", 1, 1, 1)
+}
+
+// TestJournalOfThePreviousRelease: its entries may drop objects and write rows, and only the first shard has run them.
+func TestJournalOfThePreviousRelease(t *testing.T) {
+	k, _ := newWavesKit(t, 100)
+	const drop, insert = "ALTER TABLE t DROP v", "INSERT INTO r VALUES (1)"
+	at := time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)
+	body := fmt.Sprintf(`{"number":1,"at":%q,"role":%q,"statement":%q,"tables":[],"steps":[{"sql":%q},{"sql":%q,"rows":1}]}`,
+		at.Format(time.RFC3339), k.super, drop, base64.StdEncoding.EncodeToString([]byte(drop)), base64.StdEncoding.EncodeToString([]byte(insert)))
+	k.ask(0, fmt.Sprintf(`SET LOCAL session_replication_role = replica; %s; %s; UPDATE shardproxy.journal_position SET applied = 1, stamp = %d;
+		INSERT INTO shardproxy.journal VALUES (1, %[3]d, '\x%s'); SELECT 1`, drop, insert, at.UnixNano(), hex.EncodeToString([]byte(body))))
+	k.retryJournal()
+	k.wantOnShards("SELECT 1 FROM r", 1, 1, 1)
+	k.wantOneSchema()
 }
 
 func TestNowAsAParameter(t *testing.T) {
@@ -203,38 +232,6 @@ func TestWavesCopyAReferenceTable(t *testing.T) {
 	k.wantOnShards("SELECT 1 FROM tags HAVING "+all+" = '"+k.ask(0, "SELECT "+all+" FROM tags")[0]+"'", 1, 1, 1)
 }
 
-// TestWavesKeepOneOrder: the absent shards would drop the table that the first one has not found.
-func TestWavesKeepOneOrder(t *testing.T) {
-	k, c := newWavesKit(t, 100)
-	c.does("BEGIN; ALTER TABLE t ADD added int; DROP TABLE IF EXISTS later")
-	k.connect().does("CREATE TABLE later (name text)")
-	wantEnd(t, c.query("COMMIT"), "E:40001 Z:I")
-	k.wantOnShards("SELECT count(*) FROM later", 1, 1, 1)
-
-	c.does("BEGIN; CREATE TABLE unrelated (); DROP MATERIALIZED VIEW IF EXISTS total")
-	k.connect().does("CREATE MATERIALIZED VIEW total AS SELECT count(*) FROM t") // all shards run it at once
-	wantEnd(t, c.query("COMMIT"), "E:40001 Z:I")
-}
-
-func TestWavesLetAShardCatchUp(t *testing.T) {
-	k, c := newWavesKit(t, 100)
-	k.away(2)
-	wantEnd(t, c.query("ALTER TABLE t ADD added int DEFAULT 7; INSERT INTO r VALUES (1)"), "Z:I")
-	wantEnd(t, c.query("ALTER TABLE t DROP v"), "N:01000 C:ALTER TABLE Z:I")
-	wantEnd(t, c.query("ALTER TABLE t RENAME added TO other"), "E:57P03 Z:I")
-	k.wantOnShards(addedColumn, 1, 1, 0)
-	if err := k.srv.Journal.Pause(t.Context(), true); err != nil {
-		t.Fatal(err)
-	}
-	k.mid[2].refuseAll(false)
-	other := k.beside(func(*cluster.Config) {}) // it knows of the changes only by the first shard
-	other.connect().want(fmt.Sprintf("SELECT added FROM t, r WHERE user_id = %d", k.keyOn(2, 0)), "T D:7 C:SELECT 1 Z:I")
-	if err := other.srv.Journal.Pause(t.Context(), false); err != nil {
-		t.Fatal(err)
-	}
-	waitFor(t, "all shards have both changes", func() bool { return other.srv.Journal.State().Done == 2 })
-}
-
 // TestWavesQueueNoClient: a client gets its answer although the change waits for a lock that nobody frees before.
 func TestWavesQueueNoClient(t *testing.T) {
 	k, c := newWavesKit(t, 100)
@@ -245,35 +242,19 @@ func TestWavesQueueNoClient(t *testing.T) {
 		waitFor(t, "the change waits", func() bool {
 			return k.count(0, "SELECT 1 FROM pg_locks WHERE NOT granted AND mode = 'AccessExclusiveLock'") > 0
 		})
-		if k.connect().want(write, "C:UPDATE 1 Z:I"); shard > 0 {
-			k.awaitTrouble(2, "oldest transaction")
-		}
+		k.connect().want(write, "C:UPDATE 1 Z:I")
+		k.connect().want("SELECT count(*) FROM t", "T D:3 C:SELECT 1 Z:I")
 		blocker.does(write + "; COMMIT")
 		wantEnd(t, <-answer, "C:ALTER TABLE Z:I")
 	}
 	k.wantOnShards("SELECT 1 FROM t WHERE c0 IS NULL AND c1 IS NULL", 1, 1, 1)
 }
 
-func TestWavesRetryAFailedShard(t *testing.T) {
-	k, c := newWavesKit(t, 100)
-	k.ask(1, "CREATE SEQUENCE in_the_way; SELECT 1")
-	answer := c.ask("CREATE INDEX in_the_way ON t (user_id)")
-	k.awaitTrouble(1, "already exists")
-	k.cancel(c)
-	wantEnd(t, <-answer, "N:01000 C:CREATE INDEX Z:I")
-	c.want("SELECT count(*) FROM t", "T D:3 C:SELECT 1 Z:I")
-	k.ask(1, "DROP SEQUENCE in_the_way; SELECT 1")
-	if err := k.srv.Journal.Retry(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	waitFor(t, "all shards have the change", func() bool { return k.srv.Journal.State().Done == 1 })
-	k.wantOnShards("SELECT 1 FROM pg_indexes WHERE indexname = 'in_the_way'", 1, 1, 1)
-}
-
 func TestWavesKeepTheRole(t *testing.T) {
 	k, _ := newWavesKit(t, 100)
 	c := k.connectAs("plain")
-	c.does("SET ROLE lent; CREATE TABLE mine (user_id bigint)")
+	c.does("SET ROLE lent")
+	k.without(2, func() { c.does("CREATE TABLE mine (user_id bigint)") })
 	c.does("ALTER TABLE mine RENAME TO ours")
 	k.wantOnShards("SELECT 1 FROM pg_tables WHERE tablename = 'ours' AND tableowner = 'lent'", 1, 1, 1)
 	c.fails("ALTER TABLE t ADD added int", "42501")
@@ -282,18 +263,6 @@ func TestWavesKeepTheRole(t *testing.T) {
 			t.Errorf("%s = %v, want 42501", sql, err)
 		}
 	}
-}
-
-// TestWavesEndADeadlock: a client keeps the last shard from preparing, and then waits for a part that is prepared.
-func TestWavesEndADeadlock(t *testing.T) {
-	k, c := newWavesKit(t, 100)
-	other := k.connect()
-	other.does(fmt.Sprintf("BEGIN; SELECT FROM t WHERE user_id = %d", k.keyOn(2, 0)))
-	answer := c.ask("ALTER TABLE t RENAME v TO added")
-	waitFor(t, "a part is prepared", func() bool { return k.prepared() == 1 })
-	other.fails(fmt.Sprintf("SELECT FROM t WHERE user_id = %d", k.keyOn(1, 0)), "40P01")
-	wantEnd(t, <-answer, "C:ALTER TABLE Z:I")
-	k.wantOnShards(addedColumn, 1, 1, 1)
 }
 
 // TestServerBarrier: a decision waits for the barrier that another database of its server has raised, and a restore point leaves none behind.

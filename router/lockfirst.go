@@ -35,7 +35,6 @@ const (
 type lockedWrite struct {
 	name    string // of the written table, or its alias; quoted
 	deletes bool
-	alone   bool // it reads no other rows than it writes
 	again   bool // the write needs the condition too: for a join, or to pass over partitions
 }
 
@@ -50,7 +49,7 @@ func (a *placer) planLockFirst(n *pg.Node) {
 		with.GetRecursive() || !a.rewritable() {
 		return
 	}
-	w := &lockedWrite{name: target.Relname, deletes: d != nil, alone: len(a.sharded) == 1 && len(t.Tables) == 1, again: len(from) > 0 || t.Written[0].Partitioned && !sqltree.Contains(where, isSubLink)}
+	w := &lockedWrite{name: target.Relname, deletes: d != nil, again: len(from) > 0 || t.Written[0].Partitioned && !sqltree.Contains(where, isSubLink)}
 	if target.Alias != nil {
 		w.name = target.Alias.Aliasname
 	}
@@ -79,7 +78,7 @@ func (t *Template) LocksFirst() bool { return t.across.lockedWrite != nil }
 func (t *Template) LockFirst(sql string) LockFirst {
 	w, c := t.across.lockedWrite, readClauses(sql)
 	of := func(s Span) string { return sql[s.Start:s.End] }
-	lock := "SELECT pg_catalog.count(*), " + keepArray("locked_in", "o") + ", " + keepArray("locked_at", "c") + w.fromLocked(sql, c, "", " LIMIT "+strconv.Itoa(LockedMax+1))
+	lock := "SELECT pg_catalog.count(*), " + keepArray("locked_in", "o") + ", " + keepArray("locked_at", "c") + w.fromLocked(sql, c)
 
 	// IS TRUE keeps the sub-query a hashed one. A condition that is not needed stays for the types of its parameters.
 	locked := "((" + w.name + ".tableoid, " + w.name + ".ctid) IN (SELECT * FROM ROWS FROM (pg_catalog.unnest(" + lockedIn + "), pg_catalog.unnest(" + lockedAt + ")) AS u)) IS TRUE"
@@ -100,10 +99,10 @@ func (t *Template) LockFirst(sql string) LockFirst {
 	}}
 }
 
-// fromLocked returns a FROM clause that locks the rows of the write. Its columns are o and c, the location of each row, and further ones.
-func (w *lockedWrite) fromLocked(sql string, c writeClauses, further, limit string) string {
+// fromLocked returns a FROM clause that locks the rows of the write. Its columns are o and c, the location of each row.
+func (w *lockedWrite) fromLocked(sql string, c writeClauses) string {
 	of := func(s Span) string { return sql[s.Start:s.End] }
-	rows, strength := "SELECT "+w.name+".tableoid AS o, "+w.name+".ctid AS c"+further+" FROM "+of(c.target), "NO KEY UPDATE"
+	rows, strength := "SELECT "+w.name+".tableoid AS o, "+w.name+".ctid AS c FROM "+of(c.target), "NO KEY UPDATE"
 	if c.from != (Span{}) {
 		rows += ", " + of(c.from)
 	}
@@ -113,22 +112,7 @@ func (w *lockedWrite) fromLocked(sql string, c writeClauses, further, limit stri
 	if w.deletes {
 		strength = "UPDATE"
 	}
-	return " FROM (" + sql[:c.verb] + rows + limit + " FOR " + strength + " OF " + w.name + ") AS q"
-}
-
-// FoundVersions is the expression for a checksum of the row versions that the last statement of Template.NotingVersions has found. It leaves out the
-// transaction's own versions, and is "" without others.
-const FoundVersions = "COALESCE(pg_catalog.current_setting('shardproxy.versions', true), '')"
-
-// NotesVersions reports whether the statement LocksFirst, and whether the rows that it locks decide alone what it writes.
-func (t *Template) NotesVersions() bool { return t.LocksFirst() && t.across.lockedWrite.alone }
-
-// NotingVersions rewrites a statement that NotesVersions, and has no RETURNING, so that it sets FoundVersions. The parameters and the count of the command tag stay.
-func (t *Template) NotingVersions(sql string) string {
-	w, c := t.across.lockedWrite, readClauses(sql)
-	return "WITH shardproxy_written AS (" + sql[:c.end] + " RETURNING 1) SELECT FROM shardproxy_written WHERE (SELECT pg_catalog.set_config('shardproxy.versions', " +
-		"pg_catalog.concat(pg_catalog.sum(pg_catalog.hashtextextended(pg_catalog.concat(o, c, x), 0)) FILTER (WHERE pg_catalog.age(x) > 0)), true) IS NOT NULL" +
-		w.fromLocked(sql, c, ", "+w.name+".xmin AS x", "") + ")"
+	return " FROM (" + sql[:c.verb] + rows + " LIMIT " + strconv.Itoa(LockedMax+1) + " FOR " + strength + " OF " + w.name + ") AS q"
 }
 
 // keepArray returns the SQL that stores a column as an array in a setting, and gives no long value.

@@ -79,13 +79,6 @@ func ordinal(n *pg.Node) int {
 	return 0
 }
 
-// noteForm sets the traits that need no schema.
-func (t *Traits) noteForm(n *pg.Node) {
-	insert := n.GetInsertStmt()
-	t.Adds, t.Updates = insert != nil && insert.OnConflictClause == nil && insert.WithClause == nil, n.GetUpdateStmt() != nil
-	t.Star = n.GetCopyStmt() != nil && n.GetCopyStmt().Attlist == nil || sqltree.Contains(n, func(n *pg.Node) bool { return n.GetAStar() != nil })
-}
-
 // isStar reports whether a target is * or relation.*.
 func isStar(n *pg.Node) bool {
 	v := n.GetResTarget().GetVal()

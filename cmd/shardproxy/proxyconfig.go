@@ -68,6 +68,7 @@ func liveConfig(c *config.Config, toClients *wire.ServerTLS) (*cluster.Live, err
 			Shards: c.Limits.MaxShards, Running: c.Limits.MaxScatters, Waiting: c.Limits.ScattersWaiting,
 			Wait: c.Limits.ScatterTimeout.Duration, Keyed: keyed,
 		},
+		Wide:             cluster.WideLimits{Transactions: c.Pool.WideTransactions, PerServer: c.Pool.WidePerServer},
 		Waves:            cluster.WaveLimits{Above: c.Limits.WavesAbove, Width: waves.Width{Shards: c.Limits.WaveShards, PerServer: c.Limits.WaveShardsPerServer}},
 		UserTransactions: c.Limits.UserTransactions, KeyTransactions: c.Limits.KeyTransactions,
 		Timeouts: cluster.Timeouts{

@@ -327,6 +327,8 @@ func (r *rolePasswords) add(key, role, password string) {
 func (k *checker) pool(p *Pool) {
 	k.oneOf("pool.mode", p.Mode, "transaction", "session")
 	k.between("pool.max_backends", p.MaxBackends, 1, maxCount)
+	k.between("pool.wide_transactions", p.WideTransactions, 1, maxCount)
+	k.between("pool.wide_per_server", p.WidePerServer, 1, maxCount)
 	if p.MaxBackends > 0 {
 		k.between("pool.size_max", p.SizeMax, 1, p.MaxBackends)
 	}

@@ -115,6 +115,8 @@ func (u *User) RolePassword() Secret {
 type Pool struct {
 	Mode               string   `toml:"mode"`
 	MaxBackends        int      `toml:"max_backends"`
+	WideTransactions   int      `toml:"wide_transactions"`
+	WidePerServer      int      `toml:"wide_per_server"`
 	SizeMin            int      `toml:"size_min"`
 	SizeMax            int      `toml:"size_max"`
 	AcquireTimeout     Duration `toml:"acquire_timeout"`

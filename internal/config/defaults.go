@@ -30,6 +30,8 @@ func Default() *Config {
 		Pool: Pool{
 			Mode:               "transaction",
 			MaxBackends:        1000,
+			WideTransactions:   4,
+			WidePerServer:      512,
 			SizeMin:            0,
 			SizeMax:            20, // PostgreSQL's own max_connections is 100, shared by all users and proxies
 			AcquireTimeout:     Duration{10 * time.Second},

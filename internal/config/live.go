@@ -38,6 +38,8 @@ const keys = `
 	users                       live
 	pool.mode                   live
 	pool.max_backends           live
+	pool.wide_transactions      live
+	pool.wide_per_server        live
 	pool.size_min               live
 	pool.size_max               live
 	pool.acquire_timeout        live

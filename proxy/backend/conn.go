@@ -31,7 +31,8 @@ type Conn struct {
 	born  time.Time
 	since time.Time // when it became idle
 
-	planned bool // the server has the prepared statement of rowsPrepared
+	borrowed bool // see SetBorrowed
+	planned  bool // the server has the prepared statement of rowsPrepared
 
 	generation int64 // generation of the pool at the time of the dial
 	schema     int64 // Pools.schema at that time
@@ -79,11 +80,8 @@ func (c *Conn) Rows(ctx context.Context, sql string, args ...string) ([][]string
 }
 
 // Execute is Rows for a statement of which only the command tag matters. bind is the body of Bind after the names, nil for a simple Query.
-// data is not nil if that Query is COPY … FROM STDIN.
-func (c *Conn) Execute(ctx context.Context, sql string, types, bind, data []byte) (tag string, err error) {
-	if c.appendStatement(sql, types, bind); data != nil {
-		c.SetAppended(wire.AppendEmpty(wire.AppendCopyData(c.Append(), data), 'c'))
-	}
+func (c *Conn) Execute(ctx context.Context, sql string, types, bind []byte) (tag string, err error) {
+	c.appendStatement(sql, types, bind)
 	_, err = c.rows(ctx, &tag)
 	return tag, err
 }

@@ -54,6 +54,11 @@ func (b *budget) setLimit(limit int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.limit.Store(int64(limit))
+	b.grantRoom()
+}
+
+// grantRoom follows a change of the limit or of the counts. The caller holds mu.
+func (b *budget) grantRoom() {
 	b.measure()
 	for len(b.queue) > 0 && b.room() {
 		b.used++

@@ -67,7 +67,7 @@ type Pool struct {
 
 	mu      sync.Mutex // guards the fields below
 	idle    []*Conn    // newest last
-	open    int        // connections that are idle, in use or being dialled
+	open    int        // connections that are idle, in use or being dialled, except for borrowed ones
 	conns   map[*Conn]struct{}
 	waiters []*Waiter // oldest first
 	dials   map[*Waiter]context.CancelCauseFunc
@@ -89,6 +89,8 @@ type Waiter struct {
 	HungUp func() bool // reports whether the session's client has gone; may be nil
 	Brief  bool        // the session holds what other sessions need: it waits for a primary no longer than briefly
 	Wary   bool        // the session has just lost a connection: an idle connection is checked before the session gets it
+
+	Borrows bool // the session gets its connections beyond the limits: see Conn.SetBorrowed
 
 	held bool // a gate has held the session back: afterwards all such sessions come at once, and Limits.Waiting does not apply to them
 
@@ -147,6 +149,7 @@ func (p *Pool) Acquire(ctx context.Context, w *Waiter) (*Conn, error) {
 		c, err := p.acquire(ctx, w)
 		if err == nil {
 			c.gate, c.Completed = g, &g.completed
+			c.SetBorrowed(w.Borrows)
 			c.Lend(w.Task)
 			return c, nil
 		}
@@ -207,6 +210,11 @@ func (p *Pool) acquire(ctx context.Context, w *Waiter) (*Conn, error) {
 		if p.closed {
 			p.mu.Unlock()
 			return nil, errClosed
+		}
+		if w.Borrows {
+			p.open++
+			p.mu.Unlock()
+			return p.dialBorrowed(ctx, w)
 		}
 		if p.open < p.limits.Load().Max {
 			p.open++
@@ -318,9 +326,10 @@ func (s *Pools) SchemaChanged() { s.schema.Add(1) }
 func (p *Pool) release(c *Conn, g *gate) {
 	c.cancelMu.Lock()   // a cancel request that is under way must not hit the statement of the next session
 	c.cancelMu.Unlock() //nolint:staticcheck // taking the lock is the wait
-	limits := p.limits.Load()
+	limits, borrowed := p.limits.Load(), c.borrowed
+	c.SetBorrowed(false)
 	if c.Broken || c.Err() != nil || c.Status != 'I' || c.Buffered() > 0 || c.Unsent() > 0 || c.outdated() || c.worn() ||
-		(limits.Lifetime > 0 && time.Since(c.born) > limits.Lifetime) {
+		borrowed && p.budget.over.Load() || (limits.Lifetime > 0 && time.Since(c.born) > limits.Lifetime) {
 		p.discard(c)
 		return
 	}

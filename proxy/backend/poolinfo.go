@@ -49,7 +49,7 @@ func (p *Pool) Stats() Stats {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s := Stats{
-		Key: p.key, Idle: len(p.idle), Used: p.open - len(p.idle), Waiting: held + len(p.waiters),
+		Key: p.key, Idle: len(p.idle), Used: max(p.open, len(p.conns)) - len(p.idle), Waiting: held + len(p.waiters),
 		Waited: time.Duration(p.waited.Load()),
 	}
 	if n := len(p.waiters); n > 0 && (held == 0 || p.waiters[0].since.Before(since)) {

@@ -188,12 +188,13 @@ type budget struct {
 	stirred chan struct{} // has an element when Pools.Run has work again: the first connection is open, or a session waits
 
 	limit    atomic.Int64 // 0: none; changed under the lock
-	over     atomic.Bool  // more connections are open than the limit allows, because it was lowered; changed under the lock
+	over     atomic.Bool  // more connections are open than the limit allows, because it was lowered or a loan has ended; changed under the lock
 	starving atomic.Int32 // length of queue, readable without the lock
 
-	mu    sync.Mutex // guards the fields below
-	used  int
-	queue []*Waiter // oldest first
+	mu       sync.Mutex // guards the fields below
+	used     int
+	borrowed int       // so many of used do not count for the limit
+	queue    []*Waiter // oldest first
 }
 
 // tryTake makes room for one connection, if that needs no wait.
@@ -244,13 +245,13 @@ func (b *budget) wakeRun() {
 // room reports whether one more connection may be opened. The caller holds mu.
 func (b *budget) room() bool {
 	limit := int(b.limit.Load())
-	return limit <= 0 || b.used < limit
+	return limit <= 0 || b.used-b.borrowed < limit
 }
 
 // measure updates over. The caller holds mu.
 func (b *budget) measure() {
 	limit := int(b.limit.Load())
-	b.over.Store(limit > 0 && b.used > limit)
+	b.over.Store(limit > 0 && b.used-b.borrowed > limit)
 }
 
 // nextFor takes the session that has waited longest off the queue, if it wants a connection of p: it can have the one

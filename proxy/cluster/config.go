@@ -97,6 +97,7 @@ type Fixed struct {
 type Live struct {
 	Service *User // the role that reads the schema and recovers transactions
 	Waves   WaveLimits
+	Wide    WideLimits
 
 	Accept             wire.AcceptConfig // its Timeout holds for the startup packet, and again for the rest of the login
 	Access             wire.Rules

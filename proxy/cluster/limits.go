@@ -12,6 +12,7 @@ const (
 	LimitKey      Limit = "limits.key_transactions"
 	LimitRate     Limit = "users.max_rate"
 	LimitScatters Limit = "limits.max_scatters"
+	LimitWide     Limit = "pool.wide_transactions"
 
 	LimitQuery           Limit = "limits.query_timeout"
 	LimitIdleTransaction Limit = "limits.idle_transaction_timeout"
@@ -20,7 +21,9 @@ const (
 )
 
 // limits has all of them, in the order of SHOW LIMITS.
-var limits = []Limit{LimitWaiting, LimitAcquire, LimitUser, LimitKey, LimitRate, LimitScatters, LimitQuery, LimitIdleTransaction, LimitIdleClient, LimitTaking}
+var limits = []Limit{
+	LimitWaiting, LimitAcquire, LimitUser, LimitKey, LimitRate, LimitScatters, LimitQuery, LimitIdleTransaction, LimitIdleClient, LimitTaking, LimitWide,
+}
 
 // OverLimit gives the error for what a limit does not allow, and counts it.
 func (s *Cluster) OverLimit(by Limit, why string, args ...any) *wire.Error {
@@ -43,6 +46,7 @@ func (s *Cluster) Limits() []LimitInfo {
 		waiting[LimitAcquire] += p.Stats().Waiting
 	}
 	_, waiting[LimitScatters] = s.ScatterTurns.Count()
+	_, waiting[LimitWide] = s.WideTurns.Count()
 	_, waiting[LimitUser] = s.Shares.Users.Count()
 	for i := range s.Shares.Keys {
 		_, n := s.Shares.Keys[i].Count()

@@ -64,7 +64,7 @@ func (s *Cluster) Hear(it topology.HealthItem) { s.Watch.Hear(it) }
 func (s *Cluster) Nodes() []backend.NodeInfo { return s.Watch.Nodes(s.Snapshot()) }
 
 // MayOpen is how many connections this proxy may open to a PostgreSQL server that has so many of the shards. It counts
-// the sessions' connections for each role in the configuration, and those of the proxy's own work.
+// the sessions' connections for each role in the configuration, the borrowed ones, and those of the proxy's own work.
 func (s *Cluster) MayOpen(shards int) int {
 	live := s.Live()
 	roles := make(map[string]bool)
@@ -74,6 +74,9 @@ func (s *Cluster) MayOpen(shards int) int {
 	sessions := len(roles) * live.Pools.Max * shards
 	if live.Pools.Total > 0 {
 		sessions = min(sessions, live.Pools.Total)
+	}
+	if len(s.Snapshot().Shards) > live.NarrowMost() {
+		sessions += s.WideMost(live) * shards
 	}
 	return sessions + backend.ServiceMayOpen(shards)
 }

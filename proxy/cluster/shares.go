@@ -33,6 +33,7 @@ func (s *Cluster) regrant(live *Live) {
 		}
 		return user(name).MaxScatters
 	})
+	s.WideTurns.regrant(func(struct{}) int { return s.WideMost(live) })
 	s.Shares.Users.regrant(func(of UserOn) int { return live.MostOf(user(of.User)) })
 	for i := range s.Shares.Keys {
 		s.Shares.Keys[i].regrant(func(topology.KeyHash) int { return live.KeyTransactions })

@@ -43,6 +43,7 @@ type Cluster struct {
 	Recovery  *transaction.Recovery
 	Journal   *replay.Journal
 
+	WideTurns    Turns[struct{}]
 	ScatterTurns Turns[string] // by user, and AllScatters
 	Shares       Shares
 	Written      Written

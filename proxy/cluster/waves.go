@@ -14,11 +14,11 @@ import (
 
 // WaveLimits say when and how work for all shards is done in waves.
 type WaveLimits struct {
-	Above int // schema changes go in waves on a cluster with more shards; 0: only with more shards than connections
+	Above int // the journal is used on a cluster with more shards; 0: only with more shards than connections
 	waves.Width
 }
 
-// WorksInWaves reports whether the cluster is so large that schema changes go in waves.
+// WorksInWaves reports whether the cluster is so large that schema changes may leave out shards that are away.
 func (s *Cluster) WorksInWaves() bool {
 	live, shards := s.Live(), len(s.Snapshot().Shards)
 	return live.Waves.Above > 0 && shards > live.Waves.Above || live.Pools.Total > 0 && shards > live.Pools.Total

@@ -9,19 +9,18 @@ import (
 	"shardproxy/wire"
 )
 
-// On a large cluster most shards are absent from the transaction: see session.DDL.Replays. They have no rows of a sharded table that it has created.
+// On a large cluster shards may be absent from the transaction: see session.DDL.Replays. They have no rows of a sharded table that it has created.
 
-// Transact is that of session.DDL. It also keeps the transaction out of the journal, unless clients survive shards with and without the statement.
+// Transact is that of session.DDL. It brings the absent shards in if the changed schema shows that the statement does not commute with writes.
 func (s *change) Transact(ctx context.Context, shards []topology.ShardID, asWritten bool, steps func() (string, error)) error {
 	return s.DDL.Transact(ctx, shards, asWritten, func() (string, error) {
-		fragile := s.t.DDL.Fragile || slices.ContainsFunc(s.t.DDL.FragileFor, s.committed)
 		tag, err := steps()
 		if err != nil || !s.Replays() {
 			return tag, err
 		}
 		checked, err := s.addsDomain()
-		if fragile || checked || s.changesLinks() {
-			s.CommitAtomically()
+		if err == nil && (checked || s.changesLinks()) {
+			err = s.InvolveAll(ctx)
 		}
 		return tag, err
 	})
@@ -64,21 +63,18 @@ func (s *change) changesLinks() bool {
 // noRows is the condition that a table is empty.
 func noRows(t *topology.Table) string { return "NOT EXISTS (SELECT FROM " + t.SQL() + ")" }
 
-// involveIfFilled brings all shards into the transaction, unless the absent ones have no rows of a table.
+// involveIfFilled brings all shards into the transaction, if the absent ones may have rows of a table.
 func (s *change) involveIfFilled(ctx context.Context, t *topology.Table) error {
 	if !s.Replays() || !s.committed(t) {
 		return nil
-	}
-	if empty, err := s.HoldsOnAbsent(ctx, noRows(t)); empty || err != nil {
-		return err
 	}
 	return s.InvolveAll(ctx)
 }
 
 // settleRows is Settle for SQL that reports the rows of some tables.
 func (s *change) settleRows(ctx context.Context, sql string, reword func(*wire.Error), tables ...*topology.Table) error {
-	if s.Replays() && slices.ContainsFunc(tables, func(t *topology.Table) bool { return s.committed(t) || t.Kind.Replicated() }) {
-		if err := s.InvolveReporting(ctx, sql); err != nil {
+	if s.Replays() && slices.ContainsFunc(tables, s.committed) {
+		if err := s.InvolveAll(ctx); err != nil {
 			return err
 		}
 	}

@@ -31,7 +31,7 @@ func (s *change) bare(ctx context.Context) error {
 			return s.Pass(ctx, shards[0], s.sql)
 		}
 	}
-	snap, width := s.State().Map, min(waveMax, s.Executor().State().ShardsAtOnce)
+	snap, width := s.State().Map, min(waveMax, s.WaveWidth())
 	if s.t.DDL.Command != "" { // it changes the server, which may have two addresses
 		width = 1
 	}

@@ -193,7 +193,10 @@ func (s *change) isEmpty(ctx context.Context, t *topology.Table, oldSnapshot boo
 			sql += " AND pg_catalog.pg_relation_size(" + topology.Literal(part.SQL()) + ") OPERATOR(pg_catalog.=) 0"
 		}
 	}
-	shards := s.Present(s.shards)
+	shards := s.shards
+	if s.Replays() && !s.committed(t) {
+		shards = s.Present(shards)
+	}
 	if t.Kind.Replicated() {
 		shards = shards[:1]
 	}
@@ -202,10 +205,7 @@ func (s *change) isEmpty(ctx context.Context, t *topology.Table, oldSnapshot boo
 			return false, err
 		}
 	}
-	if t.Kind.Replicated() || !s.Replays() || !s.committed(t) {
-		return true, nil
-	}
-	return s.HoldsOnAbsent(ctx, sql)
+	return true, nil
 }
 
 // grant gives empty tables their placements. Reference tables only need a mark, or a comment on a new foreign key, and get these together.

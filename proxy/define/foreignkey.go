@@ -86,7 +86,7 @@ func (s *change) bringValidated(ctx context.Context, list []ddl.Validated) error
 			want[i] = globalindex.WantCounterparts(&r, v.Rows)
 		}
 	}
-	if err := s.InvolveReporting(ctx, strings.Join(want, ";")); err != nil {
+	if err := s.InvolveAll(ctx); err != nil {
 		return err
 	}
 	if slices.ContainsFunc(list, func(v ddl.Validated) bool { return v.Rows != nil }) { // these are locked

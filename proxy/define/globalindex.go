@@ -112,7 +112,7 @@ func (s *change) isBlank(t *topology.Table) (bool, error) {
 	if t.TableName == s.created {
 		return true, nil
 	}
-	if s.Replays() && s.committed(t) { // absent shards would have to be asked twice
+	if s.Replays() && s.committed(t) { // absent shards may have rows
 		return false, nil
 	}
 	sizes, err := s.QueryAll("SELECT pg_catalog.pg_relation_size(" + topology.Literal(t.SQL()) + ")")

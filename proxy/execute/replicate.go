@@ -107,12 +107,11 @@ func WriteCopies(ctx context.Context, shards Shards, op *router.Replicate, write
 	}
 	first := write.Shard
 	write.Effect = Writes
-	each, after := append(lockOn(first, op), write), []Fragment(nil)
+	each := append(lockOn(first, op), write)
 	if op.Table.Triggers {
-		each, after = slices.Insert(each, 0, copying(first, "on")), []Fragment{copying(first, "off")}
+		each = slices.Insert(each, 0, copying(first, "on"))
 	}
-	others, err := shards.Repeating(ctx, others, slices.Concat(each, after), int64(count))
-	if err != nil {
+	if err := shards.BeforeCopies(ctx); err != nil {
 		return err
 	}
 	tags := make([]string, len(others))

@@ -134,9 +134,7 @@ func (s *scripted) Transact(_ context.Context, needs Needs, steps func() (string
 	return steps()
 }
 
-func (s *scripted) Repeating(_ context.Context, others []topology.ShardID, _ []Fragment, _ int64) ([]topology.ShardID, error) {
-	return others, nil
-}
+func (*scripted) BeforeCopies(context.Context) error { return nil }
 
 func (s *scripted) InOneSnapshot(_ context.Context, read func() error) error {
 	s.note("begin one snapshot")

@@ -21,8 +21,8 @@ type Shards interface {
 	Nest(ctx context.Context, q Nested) (*Statement, Shards, error)
 	// Transact takes the shards, and calls steps. The methods below may only be called by steps. A write is atomic.
 	Transact(ctx context.Context, needs Needs, steps func() (tag string, err error)) (string, error)
-	// Repeating is for fragments by which other shards repeat what the first one has done to so many rows. It returns the shards that must run them now. The rest replay them later.
-	Repeating(ctx context.Context, others []topology.ShardID, fragments []Fragment, rows int64) ([]topology.ShardID, error)
+	// BeforeCopies comes between a write on the first shard and its repetition on the others, which must have all schema changes of the first.
+	BeforeCopies(ctx context.Context) error
 	// InOneSnapshot calls read, whose fragments then see the same transactions if the session can arrange that. It may call read again, unless that has called Send.
 	InOneSnapshot(ctx context.Context, read func() error) error
 	// SharesSnapshot reports whether a read loses nothing by taking two steps within InOneSnapshot in place of one.

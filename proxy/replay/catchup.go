@@ -4,18 +4,22 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"time"
 
 	"shardproxy/internal/sleep"
 	"shardproxy/internal/sqlstate"
 	"shardproxy/proxy/backend"
+	"shardproxy/proxy/transaction"
 	"shardproxy/shard/fence"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
 
 const (
+	// beginSQL has the highest epoch. The fence of the first shard has judged the author's map, and an entry writes no rows with shard keys.
+	beginSQL = "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; SET LOCAL shardproxy.epoch = 9223372036854775807; SET LOCAL jit = off; " +
+		"SET LOCAL idle_in_transaction_session_timeout = '1min'; "
+
 	// brieflySQL runs before each step, as the client's own settings may say otherwise. Clients queue behind a wait for a lock.
 	brieflySQL = "SET LOCAL lock_timeout = '200ms'; SET LOCAL statement_timeout = 0"
 
@@ -180,10 +184,9 @@ func (j *Journal) applyOn(ctx context.Context, c *backend.Conn, shard *topology.
 	if j.with(shard, func(s *standing) { s.asked, s.position = true, position }); position != e.Number-1 {
 		return nil
 	}
-	// The fence of the first shard has judged the author's map, and an entry writes no rows with shard keys.
-	_, err = c.Rows(ctx, beginSQL(math.MaxInt64)+brieflySQL+"; "+j.Secret().AdvanceJournalSQL(shard.Name, e.Number, e.Stamp(), nil))
-	if err == nil {
-		_, err = run(ctx, c, shard.Name, brieflySQL, e.Steps)
+	_, err = c.Rows(ctx, beginSQL+brieflySQL+"; "+j.Secret().AdvanceJournalSQL(shard.Name, e.Number, e.Stamp(), nil))
+	for i := 0; i < len(e.Steps) && err == nil; i++ {
+		err = runStep(ctx, c, e.Steps[i])
 	}
 	if err == nil {
 		_, err = c.Rows(ctx, "SET LOCAL synchronous_commit = on; COMMIT")
@@ -196,6 +199,17 @@ func (j *Journal) applyOn(ctx context.Context, c *backend.Conn, shard *topology.
 	if err == nil {
 		j.Recovery.Committed(shard.Name)
 		j.Note(shard, e.Number, e.Stamp())
+	}
+	return err
+}
+
+func runStep(ctx context.Context, c *backend.Conn, step *transaction.Step) error {
+	if _, err := c.Rows(ctx, brieflySQL); err != nil {
+		return err
+	}
+	tag, err := c.Execute(ctx, string(step.SQL), step.Types, step.Bind)
+	if _, rows, _ := wire.SplitTag(tag); err == nil && step.Rows != nil && rows != *step.Rows {
+		return wire.Errorf(wire.CodeSerializationFailure, "a statement writes %d rows, and has written %d on the first shard", rows, *step.Rows)
 	}
 	return err
 }

@@ -1,7 +1,5 @@
-// Package replay runs the steps of a transaction on the shards that are absent from it, in waves and on connections of its own
-// (docs/decisions/0067-absent-shards-replay-a-transaction.md).
+// Package replay brings schema changes to the shards that were away when these were committed, in waves and on connections of its own
+// (docs/decisions/0067-wide-transactions-borrow-connections.md).
 //
-//	                      ┌─ Rehearse   run, and roll back: which shards must join after all?
-//	transaction.Step ─────┼─ Parts      run and prepare, before the decision: all shards or none
-//	                      └─ Journal    run and commit, behind the decision: each shard when it can
+//	transaction.Step ──► Entry, on the first shard ──► Journal ──► each absent shard, before it serves again
 package replay

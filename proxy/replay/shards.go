@@ -15,10 +15,9 @@ import (
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/transaction"
 	"shardproxy/topology"
-	"shardproxy/wire"
 )
 
-// Shards connects to the primaries. Its connections are outside of the budget for sessions, which may all be waiting for the locks of a prepared part.
+// Shards connects to the primaries. Its connections are outside of the budget for sessions, which may all be waiting for an entry.
 type Shards struct {
 	Service  *backend.Service
 	Sessions *backend.Pools
@@ -68,49 +67,20 @@ func (s *Shards) on(ctx context.Context, role string, shard *topology.Shard, f f
 	return fmt.Errorf("shard %s %w: %s", shard.Name, ErrAway, err.Error())
 }
 
-// Ask runs a query with one value on each shard, outside of any transaction. It returns the values that are not empty, by the name of the shard.
-func (s *Shards) Ask(ctx context.Context, role string, shards []*topology.Shard, sql string) (map[string]string, error) {
+// Away returns the names of the shards that a role cannot use now. It logs in to each shard, as a pool would wait for a new primary.
+func (s *Shards) Away(ctx context.Context, role string, shards []*topology.Shard) (map[string]bool, error) {
 	var mu sync.Mutex
-	values := make(map[string]string)
-	return values, waves.Each(ctx, s.Width(), shards, s.server, func(ctx context.Context, shard *topology.Shard) error {
-		return s.on(ctx, role, shard, func(c *backend.Conn) error {
-			rows, err := c.Rows(ctx, sql)
-			if err == nil && rows[0][0] != "" {
-				mu.Lock()
-				defer mu.Unlock()
-				values[shard.Name] = rows[0][0]
-			}
-			return err
-		})
+	away := make(map[string]bool)
+	return away, waves.Each(ctx, s.Width(), shards, s.server, func(ctx context.Context, shard *topology.Shard) error {
+		logIn := func() error { return s.on(ctx, role, shard, func(*backend.Conn) error { return nil }) }
+		if s.Sessions.Paused(shard.Name) && !s.Sessions.Paused("") || errors.Is(logIn(), ErrAway) {
+			mu.Lock()
+			defer mu.Unlock()
+			away[shard.Name] = true
+		}
+		return context.Cause(ctx)
 	})
 }
 
 // codeReadOnly comes from a node that is no longer the primary.
 const codeReadOnly = "25006"
-
-// run runs steps, and returns the rows of those that count. before, unless it is "", runs before each step.
-func run(ctx context.Context, c *backend.Conn, shard, before string, steps []*transaction.Step) (counted int64, err error) {
-	for _, step := range steps {
-		if step = step.On(shard); len(step.SQL) == 0 {
-			continue
-		}
-		if before != "" {
-			if _, err := c.Rows(ctx, before); err != nil {
-				return 0, err
-			}
-		}
-		tag, err := c.Execute(ctx, string(step.SQL), step.Types, step.Bind, step.Data)
-		if _, rows, _ := wire.SplitTag(tag); step.Counts {
-			counted += rows
-		}
-		if err := step.Check(tag, err); err != nil {
-			return counted, err
-		}
-	}
-	return counted, nil
-}
-
-// beginSQL begins the transaction of a replay, by the map of an epoch.
-func beginSQL(epoch topology.Epoch) string {
-	return fmt.Sprintf("BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; SET LOCAL shardproxy.epoch = %d; SET LOCAL jit = off; SET LOCAL idle_in_transaction_session_timeout = '1min'; ", epoch)
-}

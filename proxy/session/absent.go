@@ -2,37 +2,24 @@ package session
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"slices"
-	"time"
 
-	"shardproxy/internal/sqlstate"
-	"shardproxy/internal/timelimit"
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/execute"
-	"shardproxy/proxy/replay"
 	"shardproxy/proxy/transaction"
-	"shardproxy/router"
 	"shardproxy/shard/fence"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
 
-// On a large cluster, a statement for all shards runs only on those that are present in its transaction, and becomes a transaction.Step for the absent ones
-// (docs/decisions/0067-absent-shards-replay-a-transaction.md). One rule holds throughout: each lane in the transaction has run all steps.
+// On a large cluster, a schema change that commutes with writes leaves out the shards that are away. It becomes a transaction.Step for these absent shards
+// (docs/decisions/0067-wide-transactions-borrow-connections.md). One rule holds throughout: each lane in the transaction has run all steps.
 //
 //	statement ──► the present shards ──► Step ─┬─► a shard that joins later: replayOn
-//	     ▲                                     └─► COMMIT: commitInWaves
-//	     └── involve: a shard that must answer or report joins now
+//	                                           └─► COMMIT: an entry of the journal
 
-// mayReplay reports whether absent shards could do later what the current statement does now. They would lack the proxy's own savepoints, roles and values.
-func (s *backends) mayReplay() bool {
-	return s.parameters.bound == unbound && s.stmt.marks == 0 && !s.stmt.trusts && !s.stmt.assumed && s.tx.policyValues == nil && s.cluster.Journal.Installed()
-}
-
-// presentShards returns the first shard, the shards of the session's lanes, and the shards of moves: a move needs the same schema on both of its shards.
-func (s *conversation) presentShards() []topology.ShardID {
+// requiredShards returns the first shard, the shards of the session's lanes, and the shards of moves: a move needs the same schema on both of its shards.
+func (s *conversation) requiredShards() []topology.ShardID {
 	shards := []topology.ShardID{firstShard}
 	for _, l := range s.lanes {
 		shards = append(shards, l.shard)
@@ -66,6 +53,21 @@ func (s *conversation) shardsBeside(some []topology.ShardID) (others []topology.
 	return others
 }
 
+// awayAmong returns those of some shards that cannot be used now.
+func (s *backends) awayAmong(ctx context.Context, shards []topology.ShardID) ([]topology.ShardID, error) {
+	if len(shards) == 0 {
+		return nil, nil
+	}
+	list := make([]*topology.Shard, len(shards))
+	for i, shard := range shards {
+		list[i] = &s.routes.Snap.Shards[shard]
+	}
+	ctx, end := s.presence.untilCanceled(ctx)
+	defer end()
+	away, err := s.cluster.Journal.Away(ctx, s.user.ServerUser, list)
+	return slices.DeleteFunc(slices.Clone(shards), func(shard topology.ShardID) bool { return !away[s.shardName(shard)] }), err
+}
+
 // begunShards returns the shards on which the transaction has begun, in their order.
 func (s *conversation) begunShards() (shards []topology.ShardID) {
 	for _, l := range s.lanes {
@@ -79,7 +81,7 @@ func (s *conversation) begunShards() (shards []topology.ShardID) {
 
 // join brings shards into the open transaction.
 func (s *backends) join(ctx context.Context, shards []topology.ShardID) error {
-	err := s.quota.checkBudget(shards)
+	err := s.acquireAll(ctx, shards)
 	for i := 0; i < len(shards) && err == nil; i++ {
 		_, err = s.lane(ctx, shards[i])
 	}
@@ -128,22 +130,18 @@ func (s *backends) replayOn(l *lane) error {
 	l.silent = true
 	defer func() { l.silent, l.rows = false, nil }()
 	for _, step := range s.tx.Steps(shard, s.parameters.settings, true) {
-		if step = step.On(shard); step.Bind == nil && step.Data == nil {
+		if step.Bind == nil {
 			l.query(string(step.SQL), queryHidden)
 		} else {
 			s.answers.sendParse(l, &backend.Statement{SQL: string(step.SQL), Types: step.Types}, parseProbe)
-			if step.Data != nil {
-				l.copyIn("", step.Data)
-			} else {
-				l.runOwn("", step.Bind, executeHidden)
-			}
+			l.runOwn("", step.Bind, executeHidden)
 			l.sync()
 		}
 		err := s.answers.receive(l)
 		if e, ok := err.(*serverError); ok {
 			e.Position, err = 0, e.Reported()
 		}
-		if err := step.Check(l.tag, err); err != nil {
+		if err != nil {
 			if s.tx.Doomed = s.tx.Doomed || l.pinned; !l.pinned && slices.Contains(s.lanes, l) {
 				l.conn.Broken = true
 				s.inUse.drop(l)
@@ -152,102 +150,4 @@ func (s *backends) replayOn(l *lane) error {
 		}
 	}
 	return nil
-}
-
-// partsOn returns the transaction as these absent shards would run it.
-func (s *backends) partsOn(shards []topology.ShardID) *replay.Parts {
-	settings := s.parameters.settings
-	if origin := s.parameters.defaults.Origin; origin != nil {
-		settings = origin.With(settings)
-	}
-	p := &replay.Parts{Journal: s.cluster.Journal, Role: s.user.ServerUser, Epoch: s.stampEpoch(), Found: router.FoundVersions}
-	p.Steps = append([]*transaction.Step{transaction.Run(backend.NoSettings.Difference(settings.Without("application_name")))}, s.tx.Steps("", s.parameters.settings, false)...)
-	for _, shard := range shards {
-		p.Absent = append(p.Absent, &s.routes.Snap.Shards[shard])
-	}
-	return p
-}
-
-// rehearse is replay.Parts.Rehearse for some absent shards. It also returns those on which the steps fail.
-func (s *backends) rehearse(ctx context.Context, absent []topology.ShardID, most int, steps ...*transaction.Step) (r replay.Rehearsal, failed []topology.ShardID, err error) {
-	p := s.partsOn(absent)
-	err = s.whileWaiting(ctx, func() string { return fmt.Sprintf("%d of %d shards have been asked", p.Done.Load(), len(absent)) }, func(ctx context.Context) (err error) {
-		r, err = p.Rehearse(ctx, most, steps...)
-		return err
-	})
-	for _, shard := range absent {
-		if _, fails := r.Rows[s.shardName(shard)]; fails {
-			failed = append(failed, shard)
-		}
-	}
-	return r, failed, err
-}
-
-// involve brings the shards into the transaction that could not replay some steps, as they have rows to report or to count.
-func (s *backends) involve(ctx context.Context, steps ...*transaction.Step) error {
-	room := s.quota.room()
-	r, failed, err := s.rehearse(ctx, s.shardsBeside(s.begunShards()), room, steps...)
-	switch {
-	case err != nil:
-		return err
-	case len(failed) > room:
-		return s.errTooWide(r)
-	}
-	return s.join(ctx, failed)
-}
-
-// errTooWide returns the error for a rehearsal that has failed on more shards than can join.
-func (s *backends) errTooWide(r replay.Rehearsal) error {
-	if r.Err != nil && !sqlstate.Is(r.Err, wire.CodeForeignKeyViolation) { // the parent may only be on another shard
-		return wavesError(r.Err)
-	}
-	return wire.Errorf(wire.CodeTooManyConnections, "this concerns rows on more shards than the proxy may have connections, which is %d", s.cluster.Live().Pools.Total).
-		WithHint("Work on fewer rows at a time, in a transaction that does not change the schema. Create a unique index CONCURRENTLY. Or raise pool.max_backends.")
-}
-
-const (
-	keepAliveEvery = 2 * time.Second // servers end a transaction that is idle for long
-	progressEvery  = 5               // after so many of these times the client is told how far the work is
-)
-
-// whileWaiting runs work on absent shards, which the client may cancel. Meanwhile it keeps the transaction alive, and tells the client of the progress.
-func (s *backends) whileWaiting(ctx context.Context, progress func() string, work func(context.Context) error) error {
-	ctx, end := s.presence.untilCanceled(ctx)
-	defer end()
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	done := make(chan error, 1)
-	go func() { done <- work(ctx) }()
-	for ticks := 1; ; ticks++ {
-		s.presence.waiter.Task.StepAside()
-		select {
-		case err := <-done:
-			return wavesError(err)
-		case <-time.After(keepAliveEvery):
-		}
-		for _, l := range slices.Clone(s.lanes) {
-			if l.begun && !l.pending() && l.conn.Status == 'T' {
-				if _, err := s.answers.run(l, "SHOW port"); err != nil {
-					cancel(err)
-				}
-			}
-		}
-		if s.presence.hungUp() {
-			cancel(backend.ErrHungUp)
-		} else if ticks%(progressEvery*timelimit.Factor()) == 0 && s.client.Hold == 0 {
-			s.sendNotice(wire.SeverityNotice, "00000", progress())
-			s.client.FlushTo(s.client.Given())
-		}
-	}
-}
-
-// wavesError returns an error of package replay as the client is to get it. The position is not one in the current statement.
-func wavesError(err error) error {
-	if errors.Is(err, replay.ErrAway) {
-		return wire.Errorf(wire.CodeCannotConnectNow, "%v", err).WithHint("Nothing was changed. This transaction needs all shards: try again later.")
-	}
-	if e, ok := errors.AsType[*wire.Error](err); ok && e.Position != 0 {
-		e.Position = 0
-	}
-	return err
 }

@@ -92,9 +92,6 @@ func (s *planner) availableShards() (all []topology.ShardID) {
 			all = append(all, topology.ShardID(i))
 		}
 	}
-	if s.backends.quota.checkBudget(all) != nil {
-		return nil
-	}
 	return all
 }
 
@@ -105,9 +102,6 @@ func (s *planner) agree(ctx context.Context, shards []topology.ShardID) error {
 	}
 	var fresh []*lane
 	for _, shard := range shards {
-		if s.tx.snapshots.own && len(s.lanes) >= s.backends.quota.readsAtOnce() && !slices.ContainsFunc(s.lanes, func(l *lane) bool { return l.shard == shard }) {
-			return errTooManyShards
-		}
 		l, err := s.backends.acquire(ctx, shard)
 		if err != nil {
 			return err
@@ -213,7 +207,7 @@ var errMissedCrossing error = wire.Errorf(wire.CodeSerializationFailure, "could 
 func (s *planner) noteMissed(wide bool) error {
 	if n := &s.tx.snapshots; !n.own {
 		s.cluster.Stats.Cuts[cluster.CutMissed].Add(1)
-		if wide || len(s.routes.Snap.Shards) <= s.backends.quota.readsAtOnce() {
+		if wide || len(s.routes.Snap.Shards) <= s.backends.quota.waveWidth() {
 			n.first.Habits().Widens.Store(wideAfterFailure)
 		}
 	}

@@ -62,7 +62,7 @@ func (s *backends) acquire(ctx context.Context, shard topology.ShardID) (*lane, 
 		}
 	}
 	if len(s.lanes) > 0 {
-		if err := s.quota.checkBudget([]topology.ShardID{shard}); err != nil {
+		if err := s.quota.widenFor(ctx, shard); err != nil {
 			return nil, err
 		}
 	}
@@ -105,21 +105,34 @@ func (s *backends) acquire(ctx context.Context, shard topology.ShardID) (*lane, 
 	l.shard, l.conn, l.node, l.synced, l.share = shard, be, node, true, share
 	l.taken, l.known, l.stats = s.round.Load(), known, to.Stats
 	l.shown = node != nil && s.reads.now.From == topology.ReadSession
-	l.pinned = s.pooling == cluster.SessionPooling
+	l.pinned = s.pooling == cluster.SessionPooling && !s.presence.waiter.Borrows
 	s.presence.mu.Lock()
 	s.lanes = append(s.lanes, l)
 	s.presence.mu.Unlock()
 	return l, nil
 }
 
-// warmTime is how long beginWave waits for logins. A server that hangs is left to acquire, which knows of failovers.
+// warmTime is how long warm waits for logins. A server that hangs is left to acquire, which knows of failovers.
 const warmTime = 2 * time.Second
 
 // beginWave comes before a read takes backends on some shards, one after the other. It lets them do at the same time what takes long.
 func (s *backends) beginWave(ctx context.Context, shards []topology.ShardID) error {
+	if len(shards) > len(s.lanes)+1 {
+		if err := s.quota.widenFor(ctx, shards...); err != nil {
+			return err
+		}
+		if err := s.warm(ctx, shards[:min(len(shards), s.quota.waveWidth())]); err != nil {
+			return err
+		}
+	}
+	return s.catchUp(ctx, shards)
+}
+
+// warm logs in to those of some shards that have no connection.
+func (s *backends) warm(ctx context.Context, shards []topology.ShardID) error {
 	var cold []*backend.Pool
-	for i := 0; i < len(shards) && len(shards) > len(s.lanes)+1; i++ {
-		if to := s.routeTo(shards[i]); (len(to.Replicas) == 0 || s.reads.now.From == topology.ReadUnset) && to.Pool.Cold() {
+	for _, shard := range shards {
+		if to := s.routeTo(shard); (len(to.Replicas) == 0 || s.reads.now.From == topology.ReadUnset) && to.Pool.Cold() {
 			cold = append(cold, to.Pool)
 		}
 	}
@@ -136,7 +149,7 @@ func (s *backends) beginWave(ctx context.Context, shards []topology.ShardID) err
 			return err
 		}
 	}
-	return s.catchUp(ctx, shards)
+	return nil
 }
 
 // missingError returns the error for a pool that gave no backend. A session that holds other backends waits only briefly for a primary that is away. Its

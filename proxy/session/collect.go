@@ -80,7 +80,7 @@ func (s *statement) Collect(ctx context.Context, fragments []execute.Fragment) e
 		if err := s.collectWave(ctx, fragments[:n]); err != nil {
 			return err
 		}
-		if err := s.releaseRead(held); err != nil {
+		if err := s.releaseFrom(held); err != nil {
 			return err
 		}
 		fragments = fragments[n:]
@@ -109,7 +109,7 @@ func (s *statement) admitFurther(ctx context.Context, shards []topology.ShardID)
 		return nil
 	}
 	s.admitted = slices.Compact(slices.Sorted(slices.Values(slices.Concat(s.admitted, shards))))
-	return s.admit(ctx, s.Template, s.admitted, s.tx.Open && !s.releases)
+	return s.admit(ctx, s.Template, s.admitted, s.tx.Open)
 }
 
 func (s *statement) collectWave(ctx context.Context, fragments []execute.Fragment) (err error) {

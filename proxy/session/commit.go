@@ -18,14 +18,14 @@ func (s *control) commit(ctx context.Context) error {
 		err = s.useTickets()
 	}
 	if err == nil {
-		err = s.countDefinition()
+		err = s.countDefinition(ctx)
 	}
 	switch {
 	case err != nil:
 		_ = s.rollback()
 		return err
 	case s.tx.Replays():
-		return s.commitInWaves(ctx)
+		return s.commitWithAbsent(ctx)
 	}
 	return s.commitLanes(ctx)
 }
@@ -38,7 +38,7 @@ func (s *control) commitLanes(ctx context.Context) error {
 		return err
 	}
 	if len(writers) > 1 {
-		return s.commitTwoPhase(ctx, writers, nil)
+		return s.commitTwoPhase(ctx, writers)
 	}
 	var writer *lane
 	if len(writers) == 1 { // it commits first: the locks on the other shards last until its rows are visible

@@ -21,7 +21,6 @@ type copyIn struct {
 	lanes []*lane            // the backends that run the COPY
 	rows  *copydata.Splitter // finds the rows in the data; nil: all shards get the data as it arrives
 
-	replay  *copyReplay // nil: no shard is absent
 	drawing copyDrawing
 	homes   copyChildren
 	sum     tagSum // of the pieces that have ended
@@ -123,7 +122,6 @@ func (in *copyIn) end() error {
 		}
 	}
 	notices.end()
-	in.record()
 	in.lanes = nil
 	return nil
 }
@@ -172,7 +170,7 @@ func (in *copyIn) run(ctx context.Context, c *router.CopyStmt) (tag string, err 
 
 // openAll starts the COPY on all shards that have the rows of a table which is not sharded. first is as for open.
 func (in *copyIn) openAll(ctx context.Context, c *router.CopyStmt, first bool) error {
-	shards, err := in.targets(ctx, c)
+	shards, err := in.s.copiedTo(c)
 	if err != nil {
 		return err
 	}
@@ -293,7 +291,7 @@ func (in *copyIn) putAll(chunk []byte) error {
 			return err
 		}
 	}
-	return in.replay.keep(chunk)
+	return nil
 }
 
 // finish ends the COPY, and gives the command tag with the number of all rows.

@@ -12,7 +12,7 @@ import (
 
 // copyOut runs COPY TO STDOUT on several shards, one after another. The client gets their data as that of one COPY.
 func (s *copier) copyOut(ctx context.Context, c *router.CopyStmt, parts []execute.Fragment) error {
-	if !s.tx.Open && len(parts) > 1 && len(parts) <= s.quota.readsAtOnce() && !s.control.hasUnsynced() && s.parameters.takesCuts() {
+	if !s.tx.Open && len(parts) > 1 && !s.control.hasUnsynced() && s.parameters.takesCuts() {
 		return s.copyOutAsCut(ctx, c, parts)
 	}
 	if s.planner.mustAgree() {

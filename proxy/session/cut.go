@@ -33,6 +33,7 @@ var (
 	readCrossings        = &backend.Statement{Name: backend.StatementPrefix + "crossings", SQL: fence.ReadCrossings}
 	readCrossingsAndOpen = &backend.Statement{Name: backend.StatementPrefix + "open_door", SQL: fence.ReadCrossingsAndOpen}
 	awaitCalm            = &backend.Statement{Name: backend.StatementPrefix + "await_calm", SQL: fence.AwaitCalm}
+	awaitCalmWithJournal = &backend.Statement{Name: backend.StatementPrefix + "await_calm_journal", SQL: fence.AwaitCalmWithJournal}
 )
 
 // takesCuts reports whether the current statement has to see crossings whole. A read mode that allows old rows does without.
@@ -87,7 +88,10 @@ func (s *backends) takeCut(ctx context.Context, lanes []*lane, how snapshotting)
 	}
 	deadline := time.Now().Add(timelimit.Of(cutPatience))
 	for again := false; ; again = true {
-		busy, err := c.awaitCalm(again)
+		busy, err := c.awaitCalm(ctx, again)
+		for i := 0; i < len(lanes) && err == nil && busy == nil; i++ { // the last attempt may have waited for a schema change that left a shard out
+			err = s.awaitJournal(lanes[i])
+		}
 		if err != nil {
 			return err
 		}
@@ -124,7 +128,7 @@ func (c *cut) remembered(i int) *cluster.Calm { return &c.replicas.writtenOn(c.o
 
 // awaitCalm sets the counts that are not known. It returns a lane whose shard has not become calm in time, or nil. A crossing that had passed its door may reach
 // another shard only after that was calm. So the shards are asked twice if crossings are about.
-func (c *cut) awaitCalm(twice bool) (busy *lane, err error) {
+func (c *cut) awaitCalm(ctx context.Context, twice bool) (busy *lane, err error) {
 	var asked []int
 	for i := range c.on {
 		if c.calm[i] == 0 {
@@ -136,9 +140,13 @@ func (c *cut) awaitCalm(twice bool) (busy *lane, err error) {
 		return nil, nil
 	}
 	c.cluster.Stats.Cuts[cluster.CutHeld].Add(1)
+	question, applied := awaitCalm, int64(0)
+	if c.cluster.WorksInWaves() && c.cluster.Journal.Installed() {
+		question = awaitCalmWithJournal
+	}
 	for round := 0; busy == nil && (round == 0 || round == 1 && twice); round++ {
 		for _, i := range asked {
-			c.ask(i, awaitCalm, "t", strconv.Itoa(c.on[i].door))
+			c.ask(i, question, "t", strconv.Itoa(c.on[i].door))
 			c.endOutside(i)
 		}
 		rows, err := c.exchange()
@@ -146,11 +154,19 @@ func (c *cut) awaitCalm(twice bool) (busy *lane, err error) {
 			if row != nil {
 				c.calm[i], c.on[i].door, twice = int64(parseUint(row[0])), int(parseUint(row[1])), twice || row[2] == "t"
 			}
+			if len(row) > 3 {
+				applied = max(applied, parseInt(row[3]))
+			}
 			if c.calm[i] == 0 {
 				busy = c.on[i]
 			}
 		}
 		if err != nil {
+			return nil, err
+		}
+	}
+	if applied > c.cluster.Journal.State().Head { // before other sessions rely on the counts
+		if err := c.refreshJournal(ctx); err != nil {
 			return nil, err
 		}
 	}

@@ -24,16 +24,21 @@ type DDL struct {
 	paramTypes []byte       // of the client's parameters, 4 bytes each, once a shard has described the statement
 	parentless []wantedKey  // what Settle has found rows to refer to in vain
 
-	replays   bool   // see Replays
-	transacts bool   // and Transact has begun
-	required  []byte // the last condition that HoldsOnAbsent has found true
+	absent []topology.ShardID // see Replays
 }
 
 // runDDL runs a statement whose Template has DDL. bound is the client's Bind message, nil in the simple protocol.
 func (s *runner) runDDL(ctx context.Context, t *router.Template, shards []topology.ShardID, sql string, bound *boundPortal) error {
 	s.stmt.tables, s.stmt.args.Keys, s.stmt.alike = t.Tables, router.Keys{}, false
 	s.stmt.cascades = t.Kind == router.All && !t.Traits.Schema
-	read, err := s.define(ctx, &DDL{s: s, t: t, bound: bound, replays: s.replaysDDL(t, shards)}, t, slices.Clone(shards), strings.Clone(sql))
+	d := &DDL{s: s, t: t, bound: bound}
+	if d.locksFirstShard() {
+		shards = shards[:1]
+	}
+	if err := d.findAbsent(ctx, shards); err != nil {
+		return err
+	}
+	read, err := s.define(ctx, d, t, slices.Clone(shards), strings.Clone(sql))
 	s.schemaRead = read && err == nil
 	return err
 }
@@ -120,6 +125,9 @@ func (d *DDL) ReadsCommitted() bool { return d.s.backends.readsCommitted(d.s.fir
 func (d *DDL) Servers(ctx context.Context, shards []topology.ShardID) ([]topology.ShardID, error) {
 	return d.s.planner.servers(ctx, shards)
 }
+
+// WaveWidth is how many shards may work at the same time for a statement outside of a transaction.
+func (d *DDL) WaveWidth() int { return d.s.quota.waveWidth() }
 
 // Notice sends the client a NOTICE.
 func (d *DDL) Notice(text string) { d.s.sendNotice(wire.SeverityNotice, "00000", text) }

@@ -23,10 +23,8 @@ func (d *DDL) Transact(ctx context.Context, shards []topology.ShardID, asWritten
 		return err
 	}
 	run := func() (string, error) {
-		if d.replays {
-			if err := d.beginReplayed(ctx, shards); err != nil {
-				return "", err
-			}
+		if err := d.begin(ctx, shards); err != nil {
+			return "", err
 		}
 		tag, err := steps()
 		for i := 0; i < len(d.parentless) && err == nil; i++ {
@@ -220,19 +218,15 @@ func (d *DDL) RunInstead(ctx context.Context, shards []topology.ShardID, sql str
 
 func (d *DDL) onAll(ctx context.Context, shards []topology.ShardID, sql string, bound *boundPortal, meanwhile func(context.Context) error) (string, error) {
 	s := d.s.several
-	replays := d.replays && len(shards) > 1
-	if replays && d.t.Traits.Block {
-		shards, replays = d.Shards(), false
-	}
-	fragments, err := s.fragments(d.t, shards, sql, bound)
+	fragments, err := s.fragments(d.t, d.Present(shards), sql, bound)
 	if err != nil {
 		return "", err
 	}
 	for i := 0; i < len(fragments) && d.t.DDL.Instead != ""; i++ {
 		fragments[i].Restore = func(e *wire.Error) { s.restoreKeys(e, d.t.DDL.Dropped) }
 	}
-	if replays {
-		return s.onPresent(ctx, fragments, nil, meanwhile)
+	if d.Replays() && len(shards) > 1 {
+		s.backends.record(stepOf(fragments[0]))
 	}
 	return s.onAll(ctx, fragments, nil, meanwhile)
 }
@@ -301,6 +295,6 @@ func (d *DDL) CheckRoundTrips() error {
 // Executor returns the shards as package execute uses them.
 func (d *DDL) Executor() execute.Shards {
 	st := d.s.several.statementOf(d.t, nil, "", nil)
-	st.inWrite, st.numbered, st.replays = true, true, d.replays
+	st.inWrite, st.numbered = true, true
 	return st
 }

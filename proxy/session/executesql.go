@@ -115,8 +115,7 @@ func (s *runner) executePrepared(ctx context.Context, t *router.Template, p *pre
 	s.beginStatement(inner)
 	s.noteHeat(inner, &p.filled, len(shards))
 	if !s.planner.fitsOneShard(inner, shards) {
-		inWaves := s.tx.Replays() || s.quota.checkBudget(shards) != nil // an absent shard does not have the prepared statement
-		if plain := inner.Routing.Combine || inner.Kind == router.All; !plain || inWaves || inner.DDL != nil || !inner.Traits.Write && s.parameters.takesCuts() || inner.Kind == router.Insert || inner.Root(len(shards), &s.stmt.entries) != (router.Run{}) {
+		if plain := inner.Routing.Combine || inner.Kind == router.All; !plain || inner.DDL != nil || !inner.Traits.Write && s.parameters.takesCuts() || inner.Kind == router.Insert || inner.Root(len(shards), &s.stmt.entries) != (router.Run{}) {
 			shards = slices.Clone(shards)
 			if err := s.executeBound(ctx, inner, p, t, shards); err != nil || !inner.Effects.UsesSequences() && !inner.Traits.Schema {
 				return err

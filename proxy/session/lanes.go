@@ -175,6 +175,7 @@ func (s *control) releaseLanes() {
 			s.inUse.drop(l)
 		}
 	}
+	s.quota.endWide()
 }
 
 // adoptBlock makes the transaction that is open on a backend that of the session.

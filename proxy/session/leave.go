@@ -53,6 +53,7 @@ func (s *clientSession) leaveSafely() {
 // leave gives back all backends of the session. It closes those that are in a transaction or still owe an answer.
 func (s *clientSession) leave() {
 	s.quota.endScatter()
+	defer s.quota.endWide()
 	for len(s.lanes) > 0 {
 		l := s.lanes[0]
 		if l.pending() || l.begun || !l.synced {

@@ -2,7 +2,6 @@ package session
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"slices"
 
@@ -16,33 +15,28 @@ import (
 // ownAttempts bounds the attempts of a statement that cannot take a cut of all shards.
 const ownAttempts = 4
 
-// errTooManyShards ends the block of a statement that needs more shards than may work at once.
-var errTooManyShards = errors.New("one snapshot needs too many backends")
-
 // InOneSnapshot implements execute.Shards.
 func (s *statement) InOneSnapshot(ctx context.Context, read func() error) error {
 	if !s.mayOwnSnapshot() {
 		return read()
 	}
 	shards, entries, env := s.admitted, s.stmt.entries, s.parameters.env
-	for range ownAttempts {
+	for attempt := range ownAttempts {
 		s.stmt.entries.Known = maps.Clone(entries.Known)
 		err := s.beginOwnSnapshot(ctx, shards)
 		if err == nil {
 			err = read()
 		}
-		if err != nil && err != errMissedCrossing && err != errTooManyShards {
+		if err != nil && err != errMissedCrossing {
 			return err // Transact ends the block
 		}
 		shards = s.planner.snapshotShards()
 		s.endOwnSnapshot()
 		if s.stmt.entries, s.parameters.env = entries, env; err == nil {
 			return nil
-		} else if err == errTooManyShards {
-			break
 		}
 		s.cluster.Stats.Cuts[cluster.CutRepeated].Add(1)
-		if all := s.planner.availableShards(); all != nil && len(all) <= s.quota.readsAtOnce() {
+		if all := s.planner.availableShards(); all != nil && (len(all) <= s.quota.waveWidth() || attempt == ownAttempts-2) {
 			shards = all
 		}
 	}
@@ -51,12 +45,12 @@ func (s *statement) InOneSnapshot(ctx context.Context, read func() error) error 
 
 // SharesSnapshot implements execute.Shards.
 func (s *statement) SharesSnapshot() bool {
-	return s.mayOwnSnapshot() || s.tx.snapshots.own || !s.bindsCuts() || len(s.admitted) > s.quota.readsAtOnce()
+	return s.mayOwnSnapshot() || s.tx.snapshots.own || !s.bindsCuts()
 }
 
 // mayOwnSnapshot reports whether the statement is a read in READ COMMITTED that no other statement has preceded in its transaction.
 func (s *statement) mayOwnSnapshot() bool {
-	return s.stmt.sole && !s.tx.Open && !s.Nested && !s.Template.Traits.Write && s.parameters.takesCuts() && len(s.admitted) <= s.quota.readsAtOnce()
+	return s.stmt.sole && !s.tx.Open && !s.Nested && !s.Template.Traits.Write && s.parameters.takesCuts()
 }
 
 // beginOwnSnapshot opens the block, with a cut of some shards.

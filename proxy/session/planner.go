@@ -207,6 +207,11 @@ func (s *planner) claim(ctx context.Context, shards ...topology.ShardID) error {
 			return err
 		}
 	}
+	if len(taken) > 1 {
+		if err := s.backends.acquireAll(ctx, taken); err != nil {
+			return err
+		}
+	}
 	for _, shard := range taken {
 		l, err := s.backends.acquire(ctx, shard)
 		if err != nil {

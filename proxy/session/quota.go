@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"math"
-	"slices"
 	"strings"
 
 	"shardproxy/proxy/cluster"
@@ -97,38 +96,16 @@ func (s *quota) shardLimitError(t *router.Template, shards []topology.ShardID) *
 
 func keyOf(table *topology.Table) string { return table.Name + "." + table.KeyColumn() }
 
-// checkBudget refuses a statement that needs more backends at the same time than the proxy may have in all. It would
-// take every backend and then wait in vain, while all other sessions wait for it.
-func (s *quota) checkBudget(shards []topology.ShardID) error {
-	most := s.cluster.Live().Pools.Total
-	if most <= 0 || len(s.lanes)+len(shards) <= most {
-		return nil
-	}
-	needs := len(s.lanes)
-	for _, shard := range shards {
-		if !slices.ContainsFunc(s.lanes, func(l *lane) bool { return l.shard == shard }) {
-			needs++
-		}
-	}
-	if needs <= most {
-		return nil
-	}
-	return wire.Errorf(wire.CodeTooManyConnections, "this needs connections to %d shards at the same time, and the proxy may have %d in all", needs, most).
-		WithHint("Raise pool.max_backends, or work on fewer shards in one transaction.")
-}
-
-// room is how many further backends checkBudget allows.
-func (s *quota) room() int { return cmp.Or(s.cluster.Live().Pools.Total, math.MaxInt) - len(s.lanes) }
-
-// readsAtOnce is how many shards work for one read at the same time. That is a fraction of all backends, so that a few
-// such reads do not block each other by the backends that they hold.
+// readsAtOnce is how many shards work for one read at the same time. A cut needs all of them.
 func (s *quota) readsAtOnce() int {
-	most := s.cluster.Live().Pools.Total
-	if most <= 0 {
-		return fanOut
+	if s.parameters.takesCuts() {
+		return math.MaxInt32
 	}
-	return max(1, min(fanOut, most/4))
+	return s.waveWidth()
 }
+
+// waveWidth is how many shards work at the same time if a statement can take them a few at a time. Such a statement is not wide.
+func (s *quota) waveWidth() int { return min(fanOut, s.cluster.Live().NarrowMost()) }
 
 // collectBounds gives the limits of the session's user on the rows that a statement collects.
 func (s *quota) collectBounds() rowbuf.Bounds {
@@ -158,5 +135,5 @@ func (s *quota) endScatter() {
 	}
 }
 
-// fanOut bounds how many shards work for one read at the same time.
+// fanOut bounds waveWidth.
 const fanOut = 64

@@ -38,7 +38,7 @@ func (s *sender) admit(ctx context.Context, t *router.Template, shards []topolog
 		return err
 	}
 	if together {
-		return s.quota.checkBudget(shards)
+		return s.quota.widenFor(ctx, shards...)
 	}
 	return nil
 }
@@ -136,7 +136,7 @@ func (s *statement) readInWaves(ctx context.Context, parts []execute.Fragment) (
 		}
 		sum.add(tag)
 		if parts = parts[n:]; len(parts) > 0 {
-			if err := s.releaseRead(held); err != nil {
+			if err := s.releaseFrom(held); err != nil {
 				return "", err
 			}
 		}

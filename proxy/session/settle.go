@@ -54,7 +54,7 @@ func (s *settler) endStatementBlock(ctx context.Context, tag string, err error) 
 			return "", e
 		}
 		return "", err
-	case s.extended && (!s.stmt.countsLater || err != nil):
+	case s.extended:
 		return tag, err
 	case err != nil:
 		if err = s.planner.reportError(err); err != nil {
@@ -69,10 +69,7 @@ func (s *settler) endStatementBlock(ctx context.Context, tag string, err error) 
 		_ = s.control.rollback()
 		return "", err
 	}
-	if err = s.control.commit(ctx); s.stmt.countsLater {
-		tag = withMoreRows(tag, s.stmt.countedLater)
-	}
-	return tag, err
+	return tag, s.control.commit(ctx)
 }
 
 // holdMax is how much of the answer to an INSERT … ON CONFLICT, or to a statement that may meet copies of rows, the proxy holds back, in bytes: with more, the statement cannot run again.

@@ -24,13 +24,11 @@ type statement struct {
 
 	literals []router.Literal // of a nested statement
 
-	inWrite  bool // an outer statement has taken the shards and opened the transaction
-	limited  bool // with inWrite: the user's limits hold for it, as they were not checked for the outer one
-	query    bool // see execute.Nested
-	writes   bool
-	replays  bool // it writes reference tables, and absent shards follow later: see absent.go
-	releases bool // it reads more shards than there are connections, and so takes each out of the transaction again
-	checked  bool // a nested statement whose caller sees to checkAfter
+	inWrite bool // an outer statement has taken the shards and opened the transaction
+	limited bool // with inWrite: the user's limits hold for it, as they were not checked for the outer one
+	query   bool // see execute.Nested
+	writes  bool
+	checked bool // a nested statement whose caller sees to checkAfter
 
 	cancels  uint32             // presence.cancels when it began
 	admitted []topology.ShardID // the shards for which the user's limits were checked
@@ -164,10 +162,6 @@ func (s *statement) Transact(ctx context.Context, needs execute.Needs, steps fun
 		}
 		return s.endStatementBlock(ctx, tag, err)
 	}
-	steps, err := s.leaveOutShards(ctx, &needs, steps)
-	if err != nil {
-		return "", err
-	}
 	s.writes, steps = needs.Writes, s.enteringGates(ctx, needs.Shards, steps)
 	if s.Nested {
 		if err := s.temporary.reached(s.Template, s.Shards); err != nil {
@@ -176,7 +170,7 @@ func (s *statement) Transact(ctx context.Context, needs execute.Needs, steps fun
 		s.planner.setArgs(s.SQL, s.literals, s.Bind)
 	}
 	if s.limited {
-		if err := s.admit(ctx, needs.Template, needs.Shards, !s.releases); err != nil {
+		if err := s.admit(ctx, needs.Template, needs.Shards, true); err != nil {
 			return "", err
 		}
 		s.admitted = needs.Shards
@@ -199,7 +193,7 @@ func (s *statement) Transact(ctx context.Context, needs execute.Needs, steps fun
 	if err := s.checkEpochs(needs.Later); err != nil {
 		return "", err
 	}
-	if err := s.claimAll(ctx, needs.Template, needs.Shards, needs.Writes || watch != nil || s.tx.Open && !s.releases); err != nil {
+	if err := s.claimAll(ctx, needs.Template, needs.Shards, needs.Writes || watch != nil || s.tx.Open); err != nil {
 		return "", err
 	}
 	s.admitted = needs.Shards
@@ -231,7 +225,7 @@ func (s *statement) Transact(ctx context.Context, needs execute.Needs, steps fun
 // readsInOwnBlock reports whether a read over several shards needs a transaction, because the session's default is above READ COMMITTED.
 func (s *statement) readsInOwnBlock(needs execute.Needs) bool {
 	return !s.tx.Open && !needs.Writes && !s.Nested && len(needs.Shards)+len(needs.Later) > 1 && s.parameters.modes().isolation > readCommitted &&
-		s.parameters.takesCuts() && s.quota.checkBudget(needs.Shards) == nil
+		s.parameters.takesCuts()
 }
 
 // withinWrite runs the steps of a statement that is nested in a write.

@@ -28,14 +28,6 @@ func (s *statement) Send(ctx context.Context, b execute.Batch, out *execute.Sink
 		return s.reserving(ctx, s.Template, b.Fragments)
 	}
 	s.stmt.guessed = s.stmt.guessed || b.Guessed
-	if s.replays && b.Order == execute.Alike && len(b.Reads) == 0 {
-		return s.onPresent(ctx, b.Fragments, out.TakeHead(), nil)
-	}
-	if b.Writes {
-		if err := s.quota.checkBudget(shardsOf(b.Fragments)); err != nil {
-			return "", err
-		}
-	}
 	return s.readingAlike(ctx, b.Reads, b.Fragments, func() (string, error) {
 		switch b.Order {
 		case execute.InWaves:

@@ -29,8 +29,8 @@ func (l *lane) turn() int {
 	return 2
 }
 
-// commitTwoPhase commits on all writers, or on none. The other backends commit behind them. absent may be nil.
-func (s *control) commitTwoPhase(ctx context.Context, writers []*lane, absent transaction.Absent) error {
+// commitTwoPhase commits on all writers, or on none. The other backends commit behind them.
+func (s *control) commitTwoPhase(ctx context.Context, writers []*lane) error {
 	if err := s.residue.beforeRoleReset(); err != nil {
 		_ = s.rollback()
 		return err
@@ -55,7 +55,7 @@ func (s *control) commitTwoPhase(ctx context.Context, writers []*lane, absent tr
 		return err
 	}
 	commit := transaction.TwoPhase{
-		Decider: s.committing(first), Lockers: lockers, Absent: absent,
+		Decider: s.committing(first), Lockers: lockers,
 		BeforePrepare: func() error { return s.asLoginUser(others) }, Log: s.cluster.Config.Log, Secret: s.cluster.Schema.Secret(),
 		Streamed: s.cluster.Snapshot().Schema.Streamed, Epoch: s.routes.Snap.Epoch, Notifies: first.shard == 0 && s.held.notifies,
 	}

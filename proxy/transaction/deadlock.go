@@ -34,8 +34,8 @@ const (
 	deadlockTime     = 2 * time.Second
 )
 
-// WavesApplication is the application_name of connections that replay a transaction. These belong to no session, nor do the parts that they have prepared. So a session
-// gives way if it waits for a lock, and keeps such a connection waiting.
+// WavesApplication is the application_name of connections on which a proxy of the previous release replays a transaction. These belong to no session, nor
+// do the parts that they have prepared. So a session gives way if it waits for a lock, and keeps such a connection waiting.
 const WavesApplication = "shardproxy: waves"
 
 // Sessions are those of this proxy, by their numbers.

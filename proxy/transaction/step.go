@@ -1,60 +1,24 @@
 package transaction
 
 import (
-	"cmp"
-	"errors"
 	"slices"
 
 	"shardproxy/proxy/backend"
-	"shardproxy/shard/globalindex"
-	"shardproxy/topology"
-	"shardproxy/wire"
 )
 
-// Step is a statement for all shards that only some of them have run so far. The others replay it when they join the transaction, or when it commits.
+// Step is a part of a schema change that absent shards have not run yet. They replay it when they join the transaction, or from the journal.
 // The journal stores the fields with a JSON name.
 type Step struct {
-	SQL   []byte `json:"sql"`             // in the client's encoding; empty: the Step only has the flags below
+	SQL   []byte `json:"sql"`             // in the client's encoding; empty: the Step only has Defines
 	Types []byte `json:"types,omitempty"` // of the parameters, 4 bytes each
 	Bind  []byte `json:"bind,omitempty"`  // the body of Bind after the names; nil: it is a simple Query
-	Rows  *int64 `json:"rows,omitempty"`  // the count that its command tag must have; nil: any
+	Rows  *int64 `json:"rows,omitempty"`  // the count that its command tag must have. Only entries of the previous release write rows, and have it
 
-	Data    []byte               `json:"-"` // not nil: it is COPY … FROM STDIN
-	Instead map[string]*Step     `json:"-"` // for some shards, by name
-	Counts  bool                 `json:"-"` // the caller wants the count of its command tag
-	Atomic  bool                 `json:"-"` // a shard's own rows may make it fail, or old statements do not survive it
-	Defines string               `json:"-"` // the shape of the client's statement, if that changes the schema
-	Writes  []topology.TableName `json:"-"` // the tables whose rows it writes
+	Defines string `json:"-"` // the shape of the client's statement
 }
 
 // Run returns the Step for a simple Query.
 func Run(sql string) *Step { return &Step{SQL: []byte(sql)} }
-
-// Require returns the Step that fails on a shard where a condition does not hold.
-func Require(condition string) *Step {
-	return &Step{SQL: []byte("SELECT WHERE NOT (" + condition + ")"), Rows: new(int64), Atomic: true}
-}
-
-// ErrDiffers says that a shard's rows are not as they were when the Step was made.
-var ErrDiffers error = wire.Errorf(wire.CodeSerializationFailure, "could not serialize access: rows have changed on a shard that the transaction had not locked yet").
-	WithHint("Run the transaction again. It works on the shards in waves.")
-
-// On returns the Step as a shard runs it.
-func (s *Step) On(shard string) *Step { return cmp.Or(s.Instead[shard], s) }
-
-// Check judges a shard's answer to the Step.
-func (s *Step) Check(tag string, err error) error {
-	if e, ok := errors.AsType[*wire.Error](err); ok && e.Constraint == globalindex.ConstraintUnreported {
-		return ErrDiffers
-	}
-	if err != nil || s.Rows == nil {
-		return err
-	}
-	if _, rows, _ := wire.SplitTag(tag); rows != *s.Rows {
-		return ErrDiffers
-	}
-	return nil
-}
 
 // Replays reports whether the block has a Step.
 func (b *Block) Replays() bool { return b.Has(func(e Logged) bool { return e.Step != nil }) }

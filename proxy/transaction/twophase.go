@@ -32,14 +32,6 @@ type Lane interface {
 	LeaveOver(sql string)
 }
 
-// Absent are shards without a Lane, which replay the transaction in waves. A prepared part needs no connection.
-type Absent interface {
-	Shards() []string
-	HaveRows() bool // reports whether the parts write rows, and do not only change the schema
-	Prepare(ctx context.Context, sql func(shard string) string) error
-	End(sql func(shard string) string) // leaves failures over
-}
-
 // Answer is what a shard has answered.
 type Answer struct {
 	Tag     string      // of the statement that Send has sent
@@ -60,7 +52,6 @@ type TwoPhase struct {
 	Decider Lane   // is never prepared
 	Rows    []Lane
 	Entries []Lane // have written nothing but entries
-	Absent  Absent // may be nil
 	Secret  fence.Secret
 
 	// Lockers are shards on which the transaction has written nothing, but may have locks. The caller commits there after Finish.
@@ -88,16 +79,16 @@ type TwoPhase struct {
 // prepared, and the caller must roll back the lanes. Release comes last in both cases. After Unknown, Recovery ends what is prepared.
 func (t *TwoPhase) Decide(ctx context.Context) (Fate, error) {
 	others := slices.Concat(t.Rows, t.Entries)
-	t.Counted = t.Counted && (len(t.Rows) > 0 || t.absentRows())
+	t.Counted = t.Counted && len(t.Rows) > 0
 	err := t.record(others)
-	// A reader waits for prepared parts, so none may exist while the Decider waits for a reader. And the record keeps Recovery away from the parts of long waves.
-	if err == nil && (t.Counted || t.Absent != nil) {
+	// A reader waits for prepared parts, so none may exist while the Decider waits for a reader.
+	if err == nil && t.Counted {
 		err = t.awaitRecord()
 	}
 	if err != nil {
 		return Aborted, err
 	}
-	prepared, err := t.prepare(ctx, others)
+	prepared, err := t.prepare(others)
 	if err == nil {
 		err = t.awaitRecord()
 	}
@@ -112,7 +103,6 @@ func (t *TwoPhase) Decide(ctx context.Context) (Fate, error) {
 		return Unknown, err
 	}
 	t.end("ROLLBACK", prepared)
-	t.endAbsent("ROLLBACK")
 	return Aborted, err
 }
 
@@ -120,22 +110,6 @@ func (t *TwoPhase) Decide(ctx context.Context) (Fate, error) {
 func (t *TwoPhase) Finish() {
 	t.end("COMMIT", t.Rows)
 	t.end("COMMIT", t.Entries)
-	t.endAbsent("COMMIT")
-}
-
-func (t *TwoPhase) absentShards() []string {
-	if t.Absent == nil {
-		return nil
-	}
-	return t.Absent.Shards()
-}
-
-func (t *TwoPhase) absentRows() bool { return t.Absent != nil && t.Absent.HaveRows() }
-
-func (t *TwoPhase) endAbsent(verb string) {
-	if t.Absent != nil {
-		t.Absent.End(func(shard string) string { return verb + " PREPARED " + t.nameOn(shard) })
-	}
 }
 
 // Release lets listeners have the notifications of the Decider, which must be outside of a transaction.
@@ -158,7 +132,6 @@ func (t *TwoPhase) record(others []Lane) error {
 	for i, l := range others {
 		shards[i] = l.Shard()
 	}
-	shards = append(shards, t.absentShards()...)
 	hold := ""
 	if t.Notifies {
 		hold = holdSenderSQL
@@ -210,7 +183,7 @@ func (t *TwoPhase) passDoors() (passed bool, err error) {
 
 // countOn returns the condition that counts the transaction on one of its shards with rows.
 func (t *TwoPhase) countOn(shard string) string {
-	if len(t.Rows) > 1 || t.absentRows() {
+	if len(t.Rows) > 1 {
 		return fence.CountCrossing(fence.ManyGroups)
 	}
 	other := t.Decider
@@ -229,7 +202,7 @@ func (t *TwoPhase) markSQL(kind mark.Kind, shards ...string) string {
 }
 
 // prepare prepares the transaction on all lanes at the same time, and returns the lanes on which that has succeeded.
-func (t *TwoPhase) prepare(ctx context.Context, lanes []Lane) (prepared []Lane, err error) {
+func (t *TwoPhase) prepare(lanes []Lane) (prepared []Lane, err error) {
 	for _, l := range lanes {
 		if err := l.Receive().Err; err != nil {
 			return nil, err
@@ -243,14 +216,8 @@ func (t *TwoPhase) prepare(ctx context.Context, lanes []Lane) (prepared []Lane, 
 	for _, l := range lanes {
 		members.Add(l.Shard())
 	}
-	for _, shard := range append(t.absentShards(), t.Lockers...) {
+	for _, shard := range t.Lockers {
 		members.Add(shard)
-	}
-	if t.Absent != nil {
-		counted := t.Counted && t.absentRows()
-		if err := t.Absent.Prepare(ctx, func(shard string) string { return t.prepareSQL(shard, &members, counted) }); err != nil {
-			return nil, err
-		}
 	}
 	for i, l := range lanes {
 		l.Send(t.prepareSQL(l.Shard(), &members, t.Counted && i < len(t.Rows)))

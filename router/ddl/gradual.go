@@ -19,12 +19,19 @@ const (
 	blocksAll    = "ACCESS EXCLUSIVE"
 )
 
-// Judge notes whether shards can apply a statement one by one: see Change.Fragile. A DO block has several statements.
+// Commutes reports whether a shard ends with the same schema and rows, whether it runs the statement before or after any write that it accepts. inUse
+// reports whether other transactions can see a table.
+func (c *Change) Commutes(inUse func(*topology.Table) bool) bool {
+	return c.judged && !c.Fragile && !slices.ContainsFunc(c.FragileFor, inUse) && c.Times == nil && (c.Placement == nil || c.Placement.Holds == nil)
+}
+
+// Judge notes what Commutes and TryLocks need to know of a statement.
 func (p *Planner) Judge(n *pg.Node) {
 	c := p.Change
+	c.judged = true
 	lock := func(v *pg.RangeVar, mode string) { c.locks = append(c.locks, tableLock{relationSQL(v), mode}) }
-	unless := func(survives bool, v *pg.RangeVar) {
-		if survives {
+	unless := func(harmless bool, v *pg.RangeVar) {
+		if harmless {
 			return
 		}
 		if table, _ := p.analysis.Table(v); table != nil {
@@ -40,11 +47,13 @@ func (p *Planner) Judge(n *pg.Node) {
 		}
 	case *pg.Node_AlterTableStmt:
 		s := v.AlterTableStmt
-		survives := !slices.ContainsFunc(s.Cmds, func(n *pg.Node) bool { return !survivesCommand(n.GetAlterTableCmd()) })
-		if unless(survives, s.Relation); survives {
+		unless(!slices.ContainsFunc(s.Cmds, func(n *pg.Node) bool { return !commutes(n.GetAlterTableCmd()) }), s.Relation)
+		if slices.ContainsFunc(s.Cmds, func(n *pg.Node) bool { return locksTable(n.GetAlterTableCmd()) }) {
 			lock(s.Relation, blocksAll)
 		}
-		c.Fragile = c.Fragile || sqltree.Contains(n, func(n *pg.Node) bool { return n.GetPartitionCmd() != nil })
+		c.Fragile = c.Fragile || sqltree.Contains(n, func(n *pg.Node) bool { // these change another table, too
+			return n.GetPartitionCmd() != nil || n.GetAlterTableCmd().GetSubtype() == pg.AlterTableType_AT_AddInherit
+		})
 	case *pg.Node_IndexStmt:
 		s := v.IndexStmt
 		table, _ := p.analysis.Table(s.Relation)
@@ -56,6 +65,7 @@ func (p *Planner) Judge(n *pg.Node) {
 	case *pg.Node_CreatePolicyStmt:
 		unless(false, v.CreatePolicyStmt.Table)
 	case *pg.Node_DropStmt:
+		c.Fragile = c.Fragile || v.DropStmt.RemoveType != pg.ObjectType_OBJECT_INDEX // package define notices a unique one
 		for _, object := range v.DropStmt.Objects {
 			if kind := v.DropStmt.RemoveType; kind == pg.ObjectType_OBJECT_TABLE || kind == pg.ObjectType_OBJECT_INDEX {
 				c.locks = append(c.locks, tableLock{nameSQL(object), blocksAll})
@@ -65,8 +75,13 @@ func (p *Planner) Judge(n *pg.Node) {
 		c.Fragile = c.Fragile || slices.ContainsFunc(v.AlterSeqStmt.Options, func(n *pg.Node) bool { return n.GetDefElem().GetDefname() != "owned_by" })
 	case *pg.Node_AlterEnumStmt:
 		c.Fragile = c.Fragile || v.AlterEnumStmt.OldVal != ""
-	case *pg.Node_CreateEnumStmt, *pg.Node_CompositeTypeStmt, *pg.Node_CreateDomainStmt, *pg.Node_CreateSchemaStmt, *pg.Node_CreateSeqStmt,
-		*pg.Node_CommentStmt, *pg.Node_ViewStmt, *pg.Node_CreateFunctionStmt, *pg.Node_DoStmt, *pg.Node_LockStmt:
+	case *pg.Node_ViewStmt:
+		c.Fragile = c.Fragile || v.ViewStmt.Replace
+	case *pg.Node_CreateFunctionStmt:
+		c.Fragile = c.Fragile || v.CreateFunctionStmt.Replace
+	case *pg.Node_CreateSchemaStmt:
+		c.Fragile = c.Fragile || len(v.CreateSchemaStmt.SchemaElts) > 0
+	case *pg.Node_CreateEnumStmt, *pg.Node_CompositeTypeStmt, *pg.Node_CreateDomainStmt, *pg.Node_CreateSeqStmt, *pg.Node_CommentStmt:
 	default:
 		c.Fragile = true
 	}
@@ -86,21 +101,23 @@ func isShort(table *topology.Table, column string) bool {
 	return table != nil && slices.ContainsFunc(table.Columns, func(c topology.Column) bool { return c.Name == column && slices.Contains(shortTypes, c.Type) })
 }
 
-// survivesCommand reports whether no row can make a command of ALTER TABLE fail, and statements that do not name what it drops go on working.
-func survivesCommand(c *pg.AlterTableCmd) bool {
+// locksTable reports whether a command of ALTER TABLE is known to need ACCESS EXCLUSIVE.
+func locksTable(c *pg.AlterTableCmd) bool {
 	switch c.Subtype {
-	case pg.AlterTableType_AT_ColumnDefault, pg.AlterTableType_AT_DropNotNull, pg.AlterTableType_AT_DropColumn, pg.AlterTableType_AT_DropConstraint:
+	case pg.AlterTableType_AT_AddColumn, pg.AlterTableType_AT_DropColumn, pg.AlterTableType_AT_AlterColumnType, pg.AlterTableType_AT_ColumnDefault,
+		pg.AlterTableType_AT_SetNotNull, pg.AlterTableType_AT_DropNotNull, pg.AlterTableType_AT_DropConstraint:
 		return true
-	case pg.AlterTableType_AT_AddConstraint:
-		return c.Def.GetConstraint().GetContype() == pg.ConstrType_CONSTR_CHECK && c.Def.GetConstraint().GetSkipValidation()
-	case pg.AlterTableType_AT_AddColumn:
-		return survivesColumn(c.Def.GetColumnDef())
 	}
-	return false
+	return c.Subtype == pg.AlterTableType_AT_AddConstraint && c.Def.GetConstraint().GetContype() != pg.ConstrType_CONSTR_FOREIGN
 }
 
-// survivesColumn reports whether each row surely gets a valid value for a new column.
-func survivesColumn(column *pg.ColumnDef) bool {
+// commutes is Change.Commutes for a command of ALTER TABLE.
+func commutes(c *pg.AlterTableCmd) bool {
+	return c.Subtype == pg.AlterTableType_AT_DropNotNull || c.Subtype == pg.AlterTableType_AT_AddColumn && getsConstant(c.Def.GetColumnDef())
+}
+
+// getsConstant reports whether each row surely gets the same valid value for a new column, at any time.
+func getsConstant(column *pg.ColumnDef) bool {
 	notNull, filled := false, false
 	for _, n := range column.Constraints {
 		switch k := n.GetConstraint(); k.Contype {
@@ -109,11 +126,10 @@ func survivesColumn(column *pg.ColumnDef) bool {
 			notNull = true
 		case pg.ConstrType_CONSTR_DEFAULT:
 			value := k.RawExpr
-			for value.GetTypeCast() != nil {
+			if value.GetTypeCast() != nil {
 				value = value.GetTypeCast().Arg
 			}
-			now := value.GetSqlvalueFunction() != nil || sqltree.Last(sqltree.Names(value.GetFuncCall().GetFuncname())) == "now"
-			if filled = !value.GetAConst().GetIsnull(); value.GetAConst() == nil && !now {
+			if filled = !value.GetAConst().GetIsnull(); value.GetAConst() == nil {
 				return false
 			}
 		default:
@@ -123,9 +139,12 @@ func survivesColumn(column *pg.ColumnDef) bool {
 	return filled || !notNull
 }
 
-// LockPolitely returns SQL that takes the statement's locks by short attempts, so that clients do not queue behind a long wait. It leaves the locks to the statement
-// if the session has its own lock_timeout, or keeps a client waiting anyway: only then would a deadlock be found. The result is "" if no lock is known.
-func (c *Change) LockPolitely() string {
+// LocksBusy is the result of TryLocks on a shard where a lock was not free.
+const LocksBusy = "busy"
+
+// TryLocks returns SQL that waits briefly for the statement's locks, and gives one value. It leaves the locks to the statement if the session has its own time
+// limit, and also any error. The result is "" if no lock is known.
+func (c *Change) TryLocks() string {
 	if len(c.locks) == 0 {
 		return ""
 	}
@@ -134,20 +153,15 @@ func (c *Change) LockPolitely() string {
 		values[i] = "(pg_catalog.to_regclass(" + topology.Literal(l.relation) + "), '" + l.mode + "')"
 	}
 	return "DO " + topology.Literal(fmt.Sprintf(`BEGIN
-		WHILE pg_catalog.current_setting('lock_timeout') = '0' LOOP
-			BEGIN
-				SET LOCAL lock_timeout = '200ms';
-				EXECUTE (SELECT pg_catalog.string_agg(pg_catalog.format('LOCK TABLE ONLY %%s IN %%s MODE', c.oid::pg_catalog.regclass, v.mode), ';')
-					FROM (VALUES %s) v(name, mode) LEFT JOIN pg_catalog.pg_index i ON i.indexrelid = v.name
-					JOIN pg_catalog.pg_class c ON c.oid = coalesce(i.indrelid, v.name) AND c.relkind IN ('r', 'p'));
-				SET LOCAL lock_timeout = 0;
-				RETURN;
-			EXCEPTION WHEN lock_not_available THEN
-				EXIT WHEN EXISTS (SELECT FROM pg_catalog.pg_locks WHERE NOT granted AND pg_catalog.pg_backend_pid() = ANY (pg_catalog.pg_blocking_pids(pid)));
-				PERFORM pg_catalog.pg_sleep(0.5);
-			WHEN OTHERS THEN
-				RETURN;
-			END;
-		END LOOP;
-	END`, strings.Join(values, ", ")))
+		IF pg_catalog.current_setting('lock_timeout') = '0' AND pg_catalog.current_setting('statement_timeout') = '0' THEN
+			SET LOCAL lock_timeout = '200ms';
+			EXECUTE (SELECT pg_catalog.string_agg(pg_catalog.format('LOCK TABLE ONLY %%s IN %%s MODE', c.oid::pg_catalog.regclass, v.mode), ';')
+				FROM (VALUES %s) v(name, mode) LEFT JOIN pg_catalog.pg_index i ON i.indexrelid = v.name
+				JOIN pg_catalog.pg_class c ON c.oid = coalesce(i.indrelid, v.name) AND c.relkind IN ('r', 'p'));
+			SET LOCAL lock_timeout = 0;
+		END IF;
+	EXCEPTION WHEN lock_not_available THEN
+		SET LOCAL shardproxy.locks = '%s';
+	WHEN OTHERS THEN
+	END`, strings.Join(values, ", "), LocksBusy)) + "; SELECT pg_catalog.current_setting('shardproxy.locks', true)"
 }
