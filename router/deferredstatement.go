@@ -138,6 +138,9 @@ func (a triggering) fireBehind(table *topology.Table, deleted bool, set []string
 	}
 }
 
+// runsQueries finds the calls by which PL/Perl, PL/Tcl, PL/Python and PLV8 run SQL.
+var runsQueries = regexp.MustCompile(`\b(spi_|plpy\.|plv8\.)(exec|query|prepare|cursor)`)
+
 // readFunction reads the function of a trigger for the rows of a table.
 func (a triggering) readFunction(table *topology.Table, t *topology.Trigger, r *routine) *triggerReader {
 	b := &triggerReader{
@@ -154,7 +157,12 @@ func (a triggering) readFunction(table *topology.Table, t *topology.Trigger, r *
 
 func (a triggering) fireOne(table *topology.Table, t *topology.Trigger, fn *topology.Routine) {
 	if t.Language != "plpgsql" { // it can only be trusted
-		a.fired[firingOf(table, t)] = false
+		if a.fired[firingOf(table, t)] = false; runsQueries.MatchString(t.Source) && !table.Kind.OnFirstShard() {
+			a.refuse(&Error{
+				Code: codeNotSupported, Message: "a trigger of table " + quoteName(table.Name) + " runs SQL from " + t.Language + ", which the proxy cannot read",
+				Hint: "Write the trigger in PL/pgSQL, or make single tables of all tables that it uses.",
+			})
+		}
 		return
 	}
 	r := readRoutine(fn.Definition)
@@ -184,6 +192,7 @@ func (a triggering) fireOne(table *topology.Table, t *topology.Trigger, fn *topo
 		b.refuse("it asks how many rows a statement has changed", "Leave FOUND and GET DIAGNOSTICS out of it.")
 	}
 	a.t.Effects.Reports = a.t.Effects.Reports || len(b.deferred) > 0 || fn.Sending != ""
+	a.t.Effects.Catches = a.t.Effects.Catches || len(b.deferred) > 0 && hasHandler(body)
 	changed := b.sending(fn)
 	if b.why != nil {
 		if table.Kind.Replicated() && len(b.deferred) > 0 && !b.sharded && !b.builds {
@@ -194,6 +203,17 @@ func (a triggering) fireOne(table *topology.Table, t *topology.Trigger, fn *topo
 		a.deferred = append(a.deferred, changed)
 		a.cacheable = false
 	}
+}
+
+// hasHandler reports whether a body of PL/pgSQL has EXCEPTION WHEN.
+func hasHandler(body string) bool {
+	c := lex(body, false)
+	for i := range c.tokens {
+		if c.word(i) == "exception" && c.word(i+1) == "when" {
+			return true
+		}
+	}
+	return false
 }
 
 // mentions reports whether one of some words stands in a body, outside of texts and comments.

@@ -190,6 +190,7 @@ type Effects struct {
 	Numbers      []string         // sequences, as regclass reads them, that it draws from on the first shard; "": it may be any
 	Reservations []*Reservation   // sequences from which a function draws on a shard that does not have them
 	Awaited      []AwaitedKey     // foreign keys that are checked after the deferred statements of triggers
+	Catches      bool             // a trigger with deferred statements has an EXCEPTION clause
 
 	order rowOrder
 }

@@ -55,9 +55,17 @@ func (s *change) placeFilled(ctx context.Context, w wish) error {
 	return s.placeAs(ctx, t.TableName, w.to, s.own().SuggestedMark(t, w.to))
 }
 
-// holdLeaving has other sessions wait for a child table that loses its parent, if it has rows.
+// holdLeaving has other sessions wait for a child table that loses its parent, if they know the table.
 func (s *change) holdLeaving(ctx context.Context, t *topology.Table) error {
-	if empty, err := s.isEmpty(ctx, t, false); empty || err != nil {
+	if !s.committed(t) {
+		return nil
+	}
+	return s.HoldTable(ctx, t.TableName, topology.HoldAll)
+}
+
+// holdBeforeLeaving begins that hold before the statement locks a table with rows, so that no write comes to wait on a shard.
+func (s *change) holdBeforeLeaving(ctx context.Context, t *topology.Table) error {
+	if empty, err := s.isEmpty(ctx, t, false); empty || err != nil || !s.committed(t) {
 		return err
 	}
 	return s.beginHold(ctx, t.TableName, topology.HoldAll)
@@ -76,6 +84,12 @@ func (s *change) releaseChildren(ctx context.Context, before *topology.Schema) e
 				return err
 			}
 			continue
+		}
+		if err := s.holdLeaving(ctx, t); err != nil {
+			return err
+		}
+		if err := s.refuseWaitingWrites([]*topology.Table{t}); err != nil {
+			return err
 		}
 		if err := s.unplace(t); err != nil {
 			return err

@@ -137,6 +137,11 @@ func (s *change) lockPlaced(ctx context.Context, p *ddl.PlacementChange, alone b
 			return err
 		}
 	}
+	if !s.alone && p.To.Kind().Replicated() { // an earlier statement may have locked the tables
+		if err := s.refuseWaitingWrites(tables); err != nil {
+			return err
+		}
+	}
 	if err := s.seesAllRows(ctx, p); err != nil {
 		return err
 	}

@@ -25,7 +25,7 @@ func (s *change) revoke(ctx context.Context, p *ddl.PlacementChange) error {
 			return err
 		}
 	}
-	s.Notice(`the statement cannot run with the placement that the proxy has chosen for "` + table.Name + `", which is now: ` +
+	s.Notice(`the statement cannot run with the placement that shardproxy has chosen for "` + table.Name + `", which is now: ` +
 		s.own().Tables[table.TableName].Describe() + "; the way back: " + wayBack(table))
 	return s.OnShards(postpone...)
 }

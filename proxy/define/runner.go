@@ -93,8 +93,8 @@ func (s *change) run(ctx context.Context) (err error) {
 		return s.compute(ctx, d.Computed)
 	case d.Filling != nil:
 		return s.createFilled(ctx, d.Filling)
-	case d.LeavesParent != nil && s.own() == nil:
-		if err := s.holdLeaving(ctx, d.LeavesParent); err != nil {
+	case d.LeavesParent != nil:
+		if err := s.holdBeforeLeaving(ctx, d.LeavesParent); err != nil {
 			return err
 		}
 	}

@@ -91,6 +91,18 @@ func (s *change) holdAll(ctx context.Context, tables []*topology.Table) error {
 	return nil
 }
 
+// refuseWaitingWrites returns an error if a write waits on a shard for held and locked tables that become reference tables. That write was planned before the hold,
+// and would reach only one copy.
+func (s *change) refuseWaitingWrites(tables []*topology.Table) error {
+	answers, err := s.QueryAll(`SELECT l.pid FROM pg_catalog.pg_locks l JOIN pg_catalog.pg_database d ON d.oid = l.database
+		WHERE NOT l.granted AND l.mode = 'RowExclusiveLock' AND d.datname = pg_catalog.current_database() AND l.relation IN (` + regclasses(tables) + `)`)
+	if err != nil || len(slices.Concat(answers...)) == 0 {
+		return err
+	}
+	return wire.Errorf(wire.CodeSerializationFailure, "table \"%s\" cannot become a reference table while a write waits for its lock", tables[0].Name).
+		WithHint("Try again, or run this first: %s", topology.Placement{}.AlterTable(tables[0].SQL()))
+}
+
 // lockTable locks a table on all shards, on the first one first, as all sessions do.
 func (s *change) lockTable(name topology.TableName, mode string) error {
 	sql := "SET LOCAL row_security = off; LOCK TABLE " + name.SQL() + " IN " + mode + " MODE"

@@ -47,7 +47,7 @@ func (s *change) deferAwaitedKeys(ctx context.Context) error {
 		if err := s.ChangeSchema(ctx, k.MakeDeferrable()); err != nil {
 			return err
 		}
-		s.Notice(`foreign key "` + k.Key.Name + `" is DEFERRABLE now, so that its check can wait for what a BEFORE trigger writes on other shards`)
+		s.Notice(`shardproxy has made foreign key "` + k.Key.Name + `" DEFERRABLE, so that its check can wait for the writes of a BEFORE trigger`)
 	}
 	return nil
 }

@@ -36,6 +36,9 @@ func (s *settler) withoutAwaited(reported []globalindex.EntryChange, later *[]gl
 		if awaited {
 			*later = append(*later, e)
 		}
+		if awaited && event != globalindex.KeyWanted { // the counterparts by which children are found have gone with the parent
+			s.parameters.env = s.cluster.Envs.Asking(s.parameters.env)
+		}
 		return awaited
 	})
 }

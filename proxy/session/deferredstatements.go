@@ -243,3 +243,13 @@ func (s *control) changeOwn(ctx context.Context, blocks []string) error {
 	}
 	return s.readOwn(ctx, &topology.Schema{}, false)
 }
+
+// rewordUncaught turns the error of a deferred statement into a refusal, if a handler of its trigger might have caught it. It reports whether it has done so.
+func (s *conversation) rewordUncaught(e *wire.Error) bool {
+	if !s.stmt.catches || s.stmt.depth == 0 || !slices.Contains([]string{"21", "22", "23", "42", "44", "P0"}, e.Code[:2]) {
+		return false
+	}
+	e.Code, e.Message = wire.CodeFeatureNotSupported, "the EXCEPTION clause of a trigger cannot catch an error of other shards: "+e.Message
+	e.Hint = "Avoid the error, for example by ON CONFLICT. Or give the table that the trigger writes the shard key of its row."
+	return true
+}

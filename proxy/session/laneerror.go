@@ -136,6 +136,7 @@ func (s *answers) rewordCascade(e *wire.Error) bool {
 func (s *answers) passError(l *lane, e *wire.Error, m []byte, want reply) error {
 	reworded := s.presence.rewordCancel(e) || s.rewordCascade(e) || want != executeHidden && s.rewordEntry(e) || s.rewordDependents(e) || s.rewordDenied(e) ||
 		s.rewordAwaited(e)
+	reworded = want != executeHidden && s.rewordUncaught(e) || reworded
 	if want == queryHidden {
 		l.conn.Epoch = 0 // SET shardproxy.epoch may have failed: set it again
 	}

@@ -107,7 +107,7 @@ func (s *conversation) reports(t *router.Template) bool {
 // expectReports notes what the shards are to report of the current statement.
 func (s *conversation) expectReports(t *router.Template) {
 	s.stmt.reports, s.stmt.conflicts, s.stmt.gives = s.reports(t), t.Effects.Conflicts, t.Effects.Gives
-	s.stmt.awaited = t.Effects.Awaited
+	s.stmt.awaited, s.stmt.catches = t.Effects.Awaited, t.Effects.Catches
 	if s.stmt.strays = nil; t.Effects.Refers {
 		s.stmt.strays = &t.Habits().Strays
 	}

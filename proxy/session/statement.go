@@ -52,6 +52,7 @@ type statementState struct {
 
 	deferred []deferredStatement // what triggers have left for the proxy to do
 	awaited  []router.AwaitedKey // foreign keys that wait for these
+	catches  bool                // see router.Effects.Catches
 	once     *firings            // what triggers FOR EACH STATEMENT have done; nil: nothing yet
 	tables   []*topology.Table   // the tables that it uses, if it runs on several shards or reports
 	depth    int                 // how many deferred statements have led to what triggers report now

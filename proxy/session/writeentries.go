@@ -92,6 +92,9 @@ func (s *settler) settle(ctx context.Context, failed error, given int64, reword 
 			waiting, more = waiting[1:], true
 		}
 	}
+	if e, ok := err.(*serverError); ok {
+		s.rewordUncaught((*wire.Error)(e))
+	}
 	if err == nil && s.stmt.owner != owner {
 		err = s.resumeRole(owner)
 	}
