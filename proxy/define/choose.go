@@ -299,7 +299,11 @@ func (s *change) validateLocal(ctx context.Context, list []globalindex.Reference
 
 // confirmPlacement answers a user who orders the placement that a table has. From then on, the schema suggests no other.
 func (s *change) confirmPlacement(ctx context.Context, t *topology.Table) error {
-	if t.Mark == topology.MarkOf(t.KeyColumn()) || !s.planned().Open(t) {
+	mark := topology.MarkOf(t.KeyColumn())
+	if t.Settled {
+		mark = topology.ParentMark
+	}
+	if t.Mark == mark || !s.planned().Open(t) && !s.planned().Revocable(t) {
 		s.Complete("ALTER TABLE")
 		return nil
 	}
@@ -308,7 +312,7 @@ func (s *change) confirmPlacement(ctx context.Context, t *topology.Table) error 
 			return "", err
 		}
 		s.schemaRead = true
-		return "ALTER TABLE", s.mark(ctx, &ddl.TableMark{Table: t.TableName, Text: topology.MarkOf(t.KeyColumn())})
+		return "ALTER TABLE", s.mark(ctx, &ddl.TableMark{Table: t.TableName, Text: mark})
 	})
 }
 
@@ -333,7 +337,7 @@ func (s *change) holdUnlessEmpty(ctx context.Context, p *ddl.PlacementChange, ho
 
 // revises reports whether a statement of a migration changes a placement that no user has ordered.
 func (s *change) revises(p *ddl.PlacementChange) bool {
-	return p.Runs && s.planned().Levels.ByOwners && s.planned().Open(p.Table)
+	return p.Revokes || p.Runs && s.planned().Levels.ByOwners && (s.planned().Open(p.Table) || s.planned().Revocable(p.Table))
 }
 
 // revisesUnknown reports whether a statement revises the proxy's choice for tables that its own transaction has created.
