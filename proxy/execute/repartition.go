@@ -222,6 +222,14 @@ func (r *repartitioning) write(ctx context.Context, partitions map[topology.Shar
 	if r.op.Broadcasts() {
 		b.Order = Alike
 	}
+	if r.Template.Effects.KeepsRowOrder() && r.Template.Traits.Adds && len(partitions) > 1 && !r.op.Broadcasts() {
+		fragments, err := r.inRowOrder(partitions)
+		if err != nil {
+			return "", err
+		}
+		b.Fragments, b.Order = fragments, InTurn
+		return r.shards.Send(ctx, b, out)
+	}
 	state := r.shards.State()
 	for _, shard := range slices.Sorted(maps.Keys(partitions)) {
 		if b.Guessed && state.IgnoresEntries {
@@ -242,6 +250,31 @@ func (r *repartitioning) write(ctx context.Context, partitions map[topology.Shar
 		b.Fragments = append(b.Fragments, f)
 	}
 	return r.shards.Send(ctx, b, out)
+}
+
+// inRowOrder returns a fragment for each run of neighbouring rows on one shard, in the order of the query's rows.
+func (r *repartitioning) inRowOrder(partitions map[topology.ShardID]*partition) (fragments []Fragment, err error) {
+	for shard, p := range partitions {
+		left, values := slices.Clone(p.Columns), make([][]byte, len(p.Columns))
+		var run partition
+		for i, number := range p.numbers {
+			for column := range left {
+				values[column] = rowbuf.Element(&left[column])
+			}
+			run.Append(values...)
+			if run.numbers = append(run.numbers, number); i+1 < len(p.numbers) && p.numbers[i+1] == number+1 {
+				continue
+			}
+			f, err := r.fragment(shard, &r.op.Text, run.Arrays(len(r.columns[0])), r.formats())
+			if err != nil {
+				return nil, err
+			}
+			f.Rows, run = run.numbers, partition{}
+			fragments = append(fragments, f)
+		}
+	}
+	slices.SortFunc(fragments, func(a, b Fragment) int { return a.Rows[0] - b.Rows[0] })
+	return fragments, nil
 }
 
 // rowParams are the parameters by which one row finds its shard: those of the statement, and then the columns of the row.

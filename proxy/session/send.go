@@ -273,8 +273,8 @@ func (s *sender) onShard(shard topology.ShardID, err error) error {
 }
 
 // inTurn runs the parts one after another: each shard must have its locks before the next one is asked
-// (router.Template.LocksInTurn), or the order of rows depends on it (router.Routing.InTurn).
-func (s *sender) inTurn(ctx context.Context, parts []execute.Fragment) (string, error) {
+// (router.Template.LocksInTurn), or the order of rows depends on it (router.Template.InTurn). numbered is router.Effects.KeepsRowOrder.
+func (s *sender) inTurn(ctx context.Context, parts []execute.Fragment, numbered bool) (string, error) {
 	var sum tagSum
 	for i := range parts {
 		if err := s.rehearse(ctx, parts[i].Trial); err != nil {
@@ -282,6 +282,11 @@ func (s *sender) inTurn(ctx context.Context, parts []execute.Fragment) (string, 
 		}
 		if parts[i].Rows != nil {
 			s.stmt.notePiece(parts[i].Shard)
+		}
+		if numbered && parts[i].Rows != nil && len(parts) > 1 {
+			if err := s.announcePiece(ctx, parts[i].Shard); err != nil {
+				return "", err
+			}
 		}
 		tag, err := s.scatter(ctx, parts[i:i+1], true, i == 0)
 		if err != nil {

@@ -36,7 +36,8 @@ func (s *statement) Send(ctx context.Context, b execute.Batch, out *execute.Sink
 			if s.needsCut(b.Fragments) {
 				return s.scatterCut(ctx, b.Fragments, true)
 			}
-			return s.inTurn(ctx, b.Fragments)
+			s.client.Write(out.TakeHead())
+			return s.inTurn(ctx, b.Fragments, s.Template.Effects.KeepsRowOrder())
 		case execute.ErrorsFirst:
 			return s.errorsFirst(ctx, b.Fragments, b.Writes, out.TakeHead())
 		case execute.Alike:
