@@ -102,7 +102,7 @@ func TestDifferentialWithLittleMemory(t *testing.T) {
 	}
 }
 
-// TestDifferentialInWaves runs files with many schema changes, which most shards replay later.
+// TestDifferentialInWaves runs files with many schema changes, on a cluster that counts as large.
 func TestDifferentialInWaves(t *testing.T) {
 	console := connect(t, needCluster(t).Proxies[0].Admin)
 	console.must(t, "SET limits.waves_above = 1")

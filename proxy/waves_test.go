@@ -99,7 +99,7 @@ func (k *kit) wantOneSchema() {
 func TestJournalTakesWhatCommutes(t *testing.T) {
 	k, c := newWavesKit(t, 100)
 	c.does("CREATE TABLE versions (n int); ALTER TABLE versions SET (shardproxy.single); INSERT INTO r VALUES (1)")
-	c.does("CREATE UNIQUE INDEX pair ON t (user_id, v); CREATE DOMAIN small int CHECK (VALUE < 9)")
+	c.does("CREATE DOMAIN small int CHECK (VALUE < 9)")
 	if head := k.srv.Journal.State().Head; head != 0 {
 		t.Errorf("the journal has %d entries while all shards answer, want none", head)
 	}
@@ -110,7 +110,7 @@ func TestJournalTakesWhatCommutes(t *testing.T) {
 			"BEGIN; LOCK versions; ALTER TABLE t ADD added int NOT NULL DEFAULT 7; INSERT INTO versions VALUES (1); COMMIT",
 			"BEGIN; CREATE INDEX kept ON t (added); SAVEPOINT a; ALTER TABLE t ADD undone int; ROLLBACK TO a; COMMIT",
 			"CREATE SCHEMA other; SET search_path = other; CREATE TABLE there (n int); RESET search_path",
-			"ALTER TABLE r ADD n int DEFAULT 1; DROP INDEX kept; ALTER TABLE t ALTER added DROP NOT NULL",
+			"ALTER TABLE r ADD n int DEFAULT 1; ALTER TABLE t ALTER added DROP NOT NULL",
 		} {
 			if got := c.query(sql); strings.Contains(got, "E:") || !strings.Contains(got, "N:01000") {
 				t.Fatalf("%s = %s, want a warning of the shard that lacks it", sql, got)
@@ -120,7 +120,7 @@ func TestJournalTakesWhatCommutes(t *testing.T) {
 			"TRUNCATE posts", "DROP TABLE posts", "ALTER TABLE t DROP added", "ALTER TABLE t ALTER added TYPE bigint", "ALTER TABLE t ALTER added SET DEFAULT 8",
 			"ALTER TABLE t ADD x text NOT NULL DEFAULT current_schema", "ALTER TABLE t ADD x timestamptz DEFAULT now()", "ALTER TABLE t ADD x date DEFAULT 'today'",
 			"ALTER TABLE t ADD x small", "ALTER TABLE t ADD x serial", "ALTER TABLE t ADD CHECK (added < 9) NOT VALID", "ALTER TABLE r ADD user_id bigint DEFAULT 1",
-			"CREATE INDEX ON t (v)", "DROP INDEX pair", "CREATE OR REPLACE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT 1'",
+			"CREATE INDEX ON t (v)", "DROP INDEX kept", "CREATE OR REPLACE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT 1'",
 			"DO $$ BEGIN ALTER TABLE t ADD x int; END $$", "ALTER TABLE t ADD x int; INSERT INTO r VALUES (2)", "ALTER TABLE t ADD x int; UPDATE t SET x = 1",
 		} {
 			if got := c.query(sql); !strings.HasSuffix(got, "E:57P03 Z:I") {
@@ -171,11 +171,12 @@ func TestJournalNoticesALostEntry(t *testing.T) {
 	k.wantOnShards(addedColumn, 1, 1, 1)
 }
 
-// TestJournalKeepsOneOrder: the absent shard would drop the index that the others have not found.
+// TestJournalKeepsOneOrder: the absent shard would create the index that the others have skipped.
 func TestJournalKeepsOneOrder(t *testing.T) {
 	k, c := newWavesKit(t, 100)
-	k.without(2, func() { c.does("BEGIN; ALTER TABLE t ADD added int; DROP INDEX IF EXISTS later") })
-	k.connect().does("CREATE INDEX later ON r (id)")
+	c.does("CREATE INDEX taken ON r (id)")
+	k.without(2, func() { c.does("BEGIN; CREATE INDEX IF NOT EXISTS taken ON t (user_id)") })
+	k.connect().does("DROP INDEX taken")
 	wantEnd(t, c.query("COMMIT"), "E:40001 Z:I")
 	k.wantOneSchema()
 }

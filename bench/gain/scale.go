@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/url"
 	"os"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -22,7 +21,7 @@ import (
 )
 
 const (
-	scaleBackends = 120 // pool.max_backends: with the proxy's own connections, that stays below 200
+	scaleBackends = 120 // pool.max_backends
 	scaleUsers    = 8
 	scaleRequests = 150 // of each user
 	scaleReads    = 20_000
@@ -175,13 +174,9 @@ func (r *scaleRun) operate(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// The servers share their cores. A wider wave would be no faster, and would only keep each shard's locks for longer.
-	if err := r.console(ctx, fmt.Sprint("SET limits.wave_shards = ", runtime.NumCPU())); err != nil {
-		return err
-	}
 	longest, err := during(ctx, r.timeWrites, func() error { return r.timed("a migration of 20 statements", sql(migration())) })
 	r.note("the longest UPDATE of a client meanwhile", "ms", longest)
-	return errors.Join(err, r.console(ctx, "SET limits.wave_shards = 16"),
+	return errors.Join(err,
 		r.withoutServer(func() error {
 			return r.timed("ADD COLUMN while a server is away", sql("ALTER TABLE users ADD late int"))
 		}),

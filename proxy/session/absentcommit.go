@@ -100,8 +100,7 @@ func (s *control) takeTurn(ctx context.Context) error {
 
 // countDefinition lets open transactions with steps notice a schema change that all shards have run at once.
 func (s *control) countDefinition(ctx context.Context) error {
-	defines := s.tx.schemaChanged || s.held.statement != nil && s.held.statement.Traits.Schema
-	if !defines || !s.tx.everywhere || s.tx.Replays() || !s.cluster.WorksInWaves() || !s.cluster.Journal.Installed() {
+	if !s.tx.defines || s.tx.Replays() || !s.cluster.WorksInWaves() || !s.cluster.Journal.Installed() {
 		return nil
 	}
 	first := s.firstBegun()

@@ -41,11 +41,12 @@ func (l *lane) leave() {
 // awaitsChange reports whether a command tag could tell something new.
 func (l *lane) awaitsChange() bool { return l.begun && l.wrote && !l.changed }
 
-// showsChange reports whether the body of a CommandComplete is that of a statement which has most likely changed something.
+// showsChange reports whether the body of a CommandComplete is that of a statement which has most likely changed something. COPY has one
+// tag for both directions.
 func showsChange(tag []byte) bool {
 	verb, _, _ := bytes.Cut(tag, []byte(" "))
 	switch string(verb) {
-	case "INSERT", "UPDATE", "DELETE", "MERGE", "COPY", "CREATE", "ALTER", "DROP", "TRUNCATE":
+	case "INSERT", "UPDATE", "DELETE", "MERGE", "CREATE", "ALTER", "DROP", "TRUNCATE":
 		return !bytes.HasSuffix(tag, []byte(" 0\x00"))
 	}
 	return false

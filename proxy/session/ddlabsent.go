@@ -62,6 +62,7 @@ func (d *DDL) Present(shards []topology.ShardID) []topology.ShardID {
 // begin is the first step of Transact.
 func (d *DDL) begin(ctx context.Context, present []topology.ShardID) error {
 	s := d.s
+	s.tx.defines = s.tx.defines || !d.t.Traits.Block && len(present)+len(d.absent) > 1
 	if err := d.lockPolitely(ctx, present); err != nil || !d.Replays() {
 		return err
 	}

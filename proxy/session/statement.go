@@ -57,9 +57,6 @@ type statementState struct {
 	tables   []*topology.Table   // the tables that it uses, if it runs on several shards or reports
 	depth    int                 // how many deferred statements have led to what triggers report now
 
-	countsLater  bool  // its command tag is complete only after the commit in waves
-	countedLater int64 // the rows that this has found
-
 	reserves bool               // its shard is given numbers of sequences: see reservenumbers.go
 	reserved []*reservedNumbers // these
 	guessed  bool               // its shard may be wrong for a new row: a function takes a shard key there (sequences.keyNumber), or a MERGE or ON CONFLICT expects a match there

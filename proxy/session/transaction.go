@@ -35,6 +35,7 @@ type transactionState struct {
 	gid, decider string         // the name of its commit in two phases, and the shard that is expected to decide: see conversation.gidFor
 	recordedBy   topology.Epoch // the map by which a shard has recorded the decision ahead
 
+	defines     bool   // it has run DDL on several shards, if only for objects that plans do not depend on
 	definitions string // see backends.beginSteps
 
 	snapshots    snapshots
@@ -61,6 +62,7 @@ func (t *transactionState) begin(sql string, settings *backend.Settings) {
 
 func (t *transactionState) end() {
 	t.End()
+	t.defines = false
 	t.before, t.everywhere, t.planned, t.untold, t.read = nil, false, false, nil, topology.ReadMode{}
 	t.hiddenKeys, t.gid, t.snapshots, t.policyValues = nil, "", snapshots{}, nil
 	t.onlyReads, t.wanted, t.defers, t.reported, t.trusted, t.schema = false, nil, false, false, 0, nil

@@ -65,7 +65,7 @@ func (p *Planner) Judge(n *pg.Node) {
 	case *pg.Node_CreatePolicyStmt:
 		unless(false, v.CreatePolicyStmt.Table)
 	case *pg.Node_DropStmt:
-		c.Fragile = c.Fragile || v.DropStmt.RemoveType != pg.ObjectType_OBJECT_INDEX // package define notices a unique one
+		c.Fragile = true // an index, too: the shard may have missed its CREATE INDEX CONCURRENTLY
 		for _, object := range v.DropStmt.Objects {
 			if kind := v.DropStmt.RemoveType; kind == pg.ObjectType_OBJECT_TABLE || kind == pg.ObjectType_OBJECT_INDEX {
 				c.locks = append(c.locks, tableLock{nameSQL(object), blocksAll})

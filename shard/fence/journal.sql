@@ -1,4 +1,4 @@
--- The journal of schema changes that shards apply one by one (docs/decisions/0067-absent-shards-replay-a-transaction.md). It can run again at any time.
+-- The journal of schema changes that shards apply one by one (docs/decisions/0067-wide-transactions-borrow-connections.md). It can run again at any time.
 
 -- Only the first shard has entries. body is JSON: see replay.Entry. A failover may lose an entry, and its number is then given again: the stamp tells the two apart.
 CREATE TABLE IF NOT EXISTS shardproxy.journal (number bigint PRIMARY KEY, stamp bigint NOT NULL, body bytea NOT NULL);
