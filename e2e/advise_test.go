@@ -42,6 +42,8 @@ func TestAdvise(t *testing.T) {
 	}
 	run(2, "--shards takes", "--shards", "0")
 	run(0, `(?s)key topic.*placement.back.toml`, "--apply", "--save", file)
+	run(0, `(?s)remarks .*id_entries = off.*Nothing was changed`) // that step needs its own flag
+	run(0, "id_entries = off", "--apply", "--id-entries-off", "--save", filepath.Join(t.TempDir(), "weaker.toml"))
 	run(0, "No change of a placement pays")
 	if rows, err := queryLines(t.Context(), c.Proxies[0].DSN, "SELECT count(*) FROM remarks"); err != nil || fmt.Sprint(rows) != "[120]" {
 		t.Errorf("remarks has %v rows, %v, want 120", rows, err)

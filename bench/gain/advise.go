@@ -65,7 +65,7 @@ func (a *adviser) countAround(ctx context.Context, dsn string, r *result, count 
 }
 
 func (a *adviser) advise(ctx context.Context, dsn, flag string) (string, error) {
-	answer, err := harness.Run(ctx, advicePatience, a.dir, nil, a.shardctl, "advise", flag, "--json", "--dsn", dsn)
+	answer, err := harness.Run(ctx, advicePatience, a.dir, nil, a.shardctl, "advise", flag, "--id-entries-off", "--json", "--dsn", dsn)
 	if err != nil {
 		return "", fmt.Errorf("shardctl advise %s: %w", flag, err)
 	}

@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -30,6 +31,7 @@ type adviseFlags struct {
 	from, file, save string
 	shards           int
 	apply, reset     bool
+	idEntriesOff     bool
 }
 
 func (o *options) adviseCommand() *cobra.Command {
@@ -66,6 +68,7 @@ See docs/operate/advise.md.`,
 	f.StringVar(&a.file, "file", "", "log or SQL with the statements; - for standard input")
 	f.StringVar(&a.save, "save", "", "write the placements of all tables to a file for shardctl table apply")
 	f.BoolVar(&a.apply, "apply", false, "make the steps, while clients work")
+	f.BoolVar(&a.idEntriesOff, "id-entries-off", false, "let --apply set id_entries = off, under which a supplied id can be stored twice")
 	f.BoolVar(&a.reset, "reset", false, "set the counts of the proxies to 0, for example after an import; give no advice")
 	cmd.MarkFlagsMutuallyExclusive("from", "file", "reset")
 	for _, other := range []string{"shards", "save", "apply"} {
@@ -98,10 +101,18 @@ func (o *options) advise(cmd *cobra.Command, a *adviseFlags) error {
 	if err == nil && a.save != "" {
 		err = savePlacements(a.save, advised.Placements)
 	}
-	if err != nil || !a.apply || len(advised.Steps) == 0 {
+	if err != nil {
 		return err
 	}
-	return o.applySteps(cmd, advised.Changes(), a.save)
+	steps := advised.Changes()
+	if weakens := func(s place.Step) bool { return s.IDs == topology.IDEntriesOff }; !a.idEntriesOff && slices.ContainsFunc(steps, weakens) {
+		steps = slices.DeleteFunc(steps, weakens)
+		fmt.Fprintln(cmd.ErrOrStderr(), "shardctl: warning: under id_entries = off a supplied id can be stored twice, so --apply sets it only with --id-entries-off")
+	}
+	if !a.apply || len(steps) == 0 {
+		return nil
+	}
+	return o.applySteps(cmd, steps, a.save)
 }
 
 // statementsFor reads the statements from the source that the flags name. Beside another source, those of the proxies only must not become refused.
