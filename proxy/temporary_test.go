@@ -160,3 +160,32 @@ func TestTemporaryTablePrepared(t *testing.T) {
 	c.wantPipe("2 D:shards C:SELECT 1 Z:I", read("q")...)
 	k.atRest()
 }
+
+// TestTemporaryTableAndNotification commits both on several shards, although PostgreSQL can prepare neither.
+func TestTemporaryTableAndNotification(t *testing.T) {
+	k := newKit(t)
+	listener := k.connect()
+	listener.does("LISTEN progress")
+	listener.does("INSERT INTO t SELECT generate_series(1, 12), ''")
+	const create, update = "CREATE TEMP TABLE todo AS SELECT user_id FROM t", "UPDATE t SET v = v || 'x' FROM todo WHERE todo.user_id = t.user_id"
+	for shard := range kitShards {
+		read := "SELECT FROM t WHERE user_id = " + itoa(k.keyOn(shard, 0))
+		for i, statements := range [][]string{
+			{"BEGIN", read, create, update, "NOTIFY progress", "COMMIT"},
+			{"BEGIN", read, "NOTIFY progress", create, update, "COMMIT"},
+			{create, "BEGIN", read, update, "SELECT pg_notify('progress', '') FROM todo", "COMMIT"},
+		} {
+			c := k.connect()
+			for _, sql := range statements {
+				if got := c.roundTrip(askings[(shard+i)%2].messages(sql)...); strings.Contains(got, "E:") {
+					t.Fatalf("%s in %q = %s (%s), want success", sql, statements, got, c.detail)
+				}
+			}
+			if got := listener.next(); !strings.HasPrefix(got, "A") {
+				t.Errorf("after %q the listener gets %s, want a notification", statements, got)
+			}
+			c.bye()
+		}
+	}
+	listener.want("SELECT DISTINCT length(v) FROM t", "T D:9 C:SELECT 1 Z:I")
+}

@@ -23,6 +23,7 @@ type Cluster struct {
 	Router      *router.Router
 	LookUpCache *router.LookUpCache // the shards on which look-ups have found rows
 	Relocations Relocations
+	Notified    atomic.Bool // a client has used NOTIFY or LISTEN
 	drift       *drift.Checker
 
 	Dialer     *Dialer

@@ -147,6 +147,9 @@ func (s *planner) destination(t *router.Template, sql string) ([]topology.ShardI
 		if t.Traits.First {
 			return append(s.stmt.shards[:0], 0), nil
 		}
+		if t.State.AltersTemporary {
+			return append(s.stmt.shards[:0], s.backends.temporaryShard()), nil
+		}
 		s.backends.moveHome(t)
 	}
 	return append(s.stmt.shards[:0], s.backends.anyShard()), nil

@@ -28,6 +28,21 @@ type temporary struct {
 	unsure  bool                  // what there is must be read again before the next statement
 }
 
+// temporaryShard returns the shard for a statement that may create the session's first temporary object. A transaction can have only one shard that
+// PostgreSQL refuses to prepare, and NOTIFY runs on the first shard. So that shard is preferred. Sessions keep these backends, so an application without
+// notifications leaves half of the pool to others.
+func (s *backends) temporaryShard() topology.ShardID {
+	switch {
+	case slices.ContainsFunc(s.lanes, func(l *lane) bool { return l.temporary || l.decides }):
+	case slices.ContainsFunc(s.lanes, func(l *lane) bool { return l.shard == firstShard }):
+		return firstShard
+	case s.nextUsable(firstShard) != firstShard:
+	case s.cluster.Notified.Load(), 2*s.routeTo(firstShard).Pool.Stats().Used < s.cluster.Live().Pools.Max && !s.routes.Snap.MayHandOver(firstShard):
+		return firstShard
+	}
+	return s.anyShard()
+}
+
 // learn reads which temporary objects there are, after a statement that has changed them. shard is the one that has run it, if there were none before.
 func (s *temporary) learn(shard topology.ShardID, t *router.Template) error {
 	l := s.holder()

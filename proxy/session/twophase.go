@@ -79,6 +79,9 @@ func (s *control) commitTwoPhase(ctx context.Context, writers []*lane) error {
 	}
 	switch fate, err := commit.Decide(ctx); fate {
 	case transaction.Aborted:
+		if e, ok := err.(*serverError); ok && e.Code == wire.CodeFeatureNotSupported && e.Hint == "" && first.turn() == 0 {
+			e.Hint = "Only one shard of a transaction can have notifications, temporary tables or cursors WITH HOLD. Use them in separate transactions."
+		}
 		_ = s.rollback()
 		return err
 	case transaction.Unknown:

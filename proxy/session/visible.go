@@ -31,6 +31,9 @@ func (s *conversation) beginStatement(t *router.Template) {
 	h := &s.held
 	h.statement, h.snapshot = t, t.TakesSnapshot() || t.Kind == router.Export
 	h.notifies = h.notifies || t.Kind == router.Notify || t.Effects.Notifies || t.Traits.Single || t.Effects.Opaque
+	if (t.Kind == router.Notify || t.Kind == router.Listen || t.Effects.Notifies) && !s.cluster.Notified.Load() {
+		s.cluster.Notified.Store(true)
+	}
 }
 
 // noteLocks notes where the session may have taken locks since it was last called.
