@@ -11,7 +11,7 @@ import (
 
 // Following is what a session must know of a statement whose rows may change their shard while it runs: see Relocate.
 type Following struct {
-	Waits    bool // it updates, deletes or locks rows, and PostgreSQL would go on with their newest versions
+	Waits    bool // it updates, deletes or locks rows, and PostgreSQL would go on with their newest versions; or it inserts what it reads
 	Repeats  bool // it has no effect but to lock rows, and to write those that its command tag counts
 	Together bool // the rows that it writes or locks leave a shard all at once, or not at all
 
@@ -22,9 +22,14 @@ type Following struct {
 func (a *placer) planFollowing(n *pg.Node) {
 	t := a.t
 	t.across.query = n.GetSelectStmt() != nil && len(t.Written) == 0
-	plain := t.across.query
+	plain := t.across.query || n.GetCopyStmt().GetQuery().GetSelectStmt() != nil && len(t.Written) == 0
 	if u, d := n.GetUpdateStmt(), n.GetDeleteStmt(); u != nil || d != nil {
 		plain = u.GetWithClause() == nil && d.GetWithClause() == nil && len(t.Written) == 1 && !t.Written[0].Triggers && (!a.writesView || a.visits == "")
+	}
+	if insert := n.GetInsertStmt(); insert != nil && len(a.sharded) > 1 && !t.Following.Waits {
+		keys := t.Routing.keys
+		plain = insert.WithClause == nil && len(t.Written) == 1 && !t.Written[0].Triggers && !a.writesView
+		t.Following.Waits, t.Following.Together = true, t.Kind == Keyed && len(keys) == 1 && !keys[0].many()
 	}
 	t.Following.Repeats = plain && !t.Effects.Opaque && !t.Effects.Notifies && !t.Effects.Sets && !t.Traits.First && !t.Traits.Temporary && !t.State.Changes()
 }
@@ -41,7 +46,7 @@ func (a *tryPlanner) noteFollowing(n *pg.Node) {
 
 // MayMissRows reports whether the statement works on rows that can change their shard. A table with triggers keeps its rows.
 func (t *Template) MayMissRows() bool {
-	return (t.Kind == Keyed || t.Kind == Scatter) && t.DDL == nil && t.State.Cursor == "" && !t.Routing.skips &&
+	return (t.Kind == Keyed || t.Kind == Scatter) && t.DDL == nil && !t.Routing.skips &&
 		slices.ContainsFunc(t.Tables, func(table *topology.Table) bool { return table.Kind.ByKey() && !table.Triggers })
 }
 
@@ -74,3 +79,24 @@ func (e *Entries) LeadToRows() bool {
 	}
 	return false
 }
+
+// Trail is where entries have led one part of a statement.
+type Trail struct {
+	Tables []*topology.Table
+	Shards []topology.ShardID
+
+	rows   int  // to which the entries lead
+	counts bool // see lookup.counts
+}
+
+func (t *Trail) add(table *topology.Table, shard topology.ShardID) {
+	if t.rows++; table.Triggers { // it keeps its rows
+		return
+	}
+	if t.Shards = addShard(t.Shards, 0, shard); !slices.Contains(t.Tables, table) {
+		t.Tables = append(t.Tables, table)
+	}
+}
+
+// MayLack reports whether a part that has given so many rows may lack one that has changed its shard since the look-up.
+func (t *Trail) MayLack(rows int) bool { return len(t.Shards) > 0 && (!t.counts || rows < t.rows) }

@@ -3,6 +3,8 @@ package router
 import (
 	"slices"
 
+	pg "github.com/pganalyze/pg_query_go/v6"
+
 	"shardproxy/router/shardkey"
 	"shardproxy/topology"
 )
@@ -48,6 +50,10 @@ type Entries struct {
 	// Joined are shards whose rows the transaction sees by an older snapshot than their entries. They are asked beside those to which the entries lead.
 	Joined []topology.ShardID
 
+	Widened    bool   // all shards are asked: rows have changed their shard lately, so the snapshots of entries and rows may disagree
+	Everywhere bool   // Joined or Widened covers all shards, so no row can be missed
+	Trail      *Trail // gets the shards to which entries lead; may be nil
+
 	read  bool             // entries have led to the statement's shards
 	from  topology.ShardID // the shard of the last of them
 	loose bool             // a value has no entry, or may have several rows: a copy with that value can be on a shard that the entries lead to
@@ -60,6 +66,9 @@ type Entries struct {
 // Take gives what is wanted, and makes e ready for the next attempt.
 func (e *Entries) Take() []Entry {
 	wanted := e.Wanted
+	if e.Trail != nil {
+		*e.Trail = Trail{}
+	}
 	e.Wanted, e.Unhashed, e.Unset, e.Finds, e.Unclear, e.Needed, e.new = nil, nil, nil, false, false, false, nil
 	return wanted
 }
@@ -83,6 +92,7 @@ type lookup struct {
 	values []keySet           // of each column of the index
 	hashed map[int]*hashQuery // the columns whose values only a shard can hash: their values are nil
 	late   bool               // the constraint is deferrable: a shard takes a copy beside a row with the same values
+	counts bool               // the statement is a query that gives at most one row for each entry
 }
 
 // placesMax bounds the values, or their combinations, that are looked up in one index. With more, all shards are asked.
@@ -126,6 +136,10 @@ func (a *placer) findByIndex(reach []map[*node]bool) {
 			continue
 		}
 		set := a.lookUp(r, nil)
+		if set != nil && a.top != nil && r.spot != nil {
+			l := &a.t.Routing.lookups[set[0].index]
+			l.counts = !l.late && !l.Entries.RepeatsEntries() && a.givesOwnRows(&pg.Node{Node: &pg.Node_SelectStmt{SelectStmt: a.top}})
+		}
 		for k := 0; k < len(r.ors) && set == nil; k++ {
 			set = a.findByArms(r, r.ors[k])
 		}
@@ -240,6 +254,9 @@ func (l *lookup) route(snap *topology.Snapshot, a *Args, dst []topology.ShardID,
 		return dst, LookUp
 	}
 	a.Entries.loose = a.Entries.loose || l.late
+	if a.Entries.Trail != nil {
+		a.Entries.Trail.counts = l.counts
+	}
 	var unknown *Error
 	for _, place := range places {
 		if dst, err = l.owners(snap, a, place, dst, from); err == LookUp {
@@ -269,6 +286,9 @@ func (f *Finder) owners(snap *topology.Snapshot, a *Args, place int64, dst []top
 			return dst, Held
 		}
 		a.Keys.Note(key)
+		if a.Entries.Trail != nil && !a.Entries.Everywhere {
+			a.Entries.Trail.add(f.Of, snap.Owner(key))
+		}
 		dst = addShard(dst, from, snap.Owner(key))
 	}
 	return dst, nil
@@ -279,7 +299,13 @@ func (t *Template) widen(snap *topology.Snapshot, e *Entries, dst []topology.Sha
 	for _, shard := range e.Joined {
 		dst = addShard(dst, from, shard)
 	}
-	meets, old := len(t.Routing.meetings) > 0, len(e.Joined) > 0
+	widened := e.Widened && len(t.Routing.meetings) == 0 // a new row that misses its conflict finds the entry taken
+	for id := 0; widened && id < len(snap.Shards); id++ {
+		if snap.Shards[id].State != topology.ShardJoining {
+			dst = addShard(dst, from, topology.ShardID(id))
+		}
+	}
+	meets, old := len(t.Routing.meetings) > 0, len(e.Joined) > 0 || widened
 	switch {
 	case meets:
 	case (e.loose || old) && len(snap.Moving()) > 0:

@@ -22,8 +22,11 @@ import (
 //
 // In PostgreSQL all parts see the tables as they were before. So no step may read what an earlier one has written.
 type Steps struct {
-	List []*Subplan // the last one is the statement itself
-	sql  string     // the statement's text
+	List         []*Subplan
+	Main         int   // the step that is the statement itself
+	AfterParents []int // the steps that write a child table, and need the entries of the parents that earlier steps have written
+
+	sql string // the statement's text
 }
 
 func (s *Steps) forText(p *planning) (Op, *Error) {
@@ -173,21 +176,24 @@ func (b *stepper) make(n *pg.Node) {
 			}
 		}
 	}
-	for _, late := range []bool{false, true} {
-		for _, n := range b.with.Ctes {
-			c := n.GetCommonTableExpr()
-			query := c.Ctequery.GetSelectStmt()
-			_, done := b.number[c.Ctename]
-			switch {
-			case done || b.plain[c.Ctename] || query != nil && !used[c.Ctename]:
-			case query != nil && !sqltree.Contains(c.Ctequery, func(n *pg.Node) bool { return n.GetRangeVar() != nil }) && b.settledEverywhere(c.Ctequery, false):
-				b.plain[c.Ctename] = true
-			case late || query != nil && !b.waits(c.Ctequery):
-				b.add(c.Ctename, proto.Clone(c.Ctequery).(*pg.Node), used[c.Ctename])
-			}
+	var late []stepQuery
+	for _, n := range b.with.Ctes {
+		c := n.GetCommonTableExpr()
+		switch query := c.Ctequery.GetSelectStmt(); {
+		case query != nil && !used[c.Ctename]:
+		case query != nil && !sqltree.Contains(c.Ctequery, func(n *pg.Node) bool { return n.GetRangeVar() != nil }) && b.settledEverywhere(c.Ctequery, false):
+			b.plain[c.Ctename] = true
+		case query != nil && !b.waits(c.Ctequery):
+			b.add(c.Ctename, proto.Clone(c.Ctequery).(*pg.Node), true)
+		default:
+			late = append(late, stepQuery{c.Ctename, proto.Clone(c.Ctequery).(*pg.Node)})
 		}
 	}
-	b.add("", n, false)
+	for late = append(late, stepQuery{"", n}); len(late) > 0; {
+		i := b.nextStep(late)
+		b.add(late[i].name, late[i].query, used[late[i].name])
+		late = slices.Delete(late, i, i+1)
+	}
 }
 
 // hoist moves a side of a UNION into the WITH, if it reads a table that the WITH writes: there it runs before the write. Clients get or create a row so:
@@ -242,6 +248,9 @@ func (b *stepper) waits(n *pg.Node) bool {
 // add makes a step of a query. gives says that others use its rows.
 func (b *stepper) add(name string, n *pg.Node, gives bool) {
 	s := &Subplan{Writes: n.GetSelectStmt() == nil, Compared: true, Gives: "rows of a query in WITH"}
+	if table := b.targetOf(n); table != nil && table.Colocation != nil && b.wrote[b.schema.Tables[table.Colocation.Table]] {
+		b.made.AfterParents = append(b.made.AfterParents, len(b.made.List))
+	}
 	b.follows(n)
 	if s.Text = b.text(n); gives && (!s.Writes || returningOf(n) != nil) {
 		s.Shape = new(b.text(&pg.Node{Node: &pg.Node_SelectStmt{SelectStmt: shapeOf(n)}}))
@@ -256,6 +265,8 @@ func (b *stepper) add(name string, n *pg.Node, gives bool) {
 	}
 	if name != "" {
 		b.number[name] = len(b.made.List)
+	} else {
+		b.made.Main = len(b.made.List)
 	}
 	b.made.List = append(b.made.List, s)
 }
@@ -345,14 +356,7 @@ func (b *stepper) follows(n *pg.Node) {
 			b.refuse("it needs "+quoteName(t.Name)+" as it was before its WITH writes", hintSteps)
 		}
 	}
-	target, _ := writes(n)
-	if merge := n.GetMergeStmt(); merge != nil {
-		target = merge.Relation
-	}
-	if target == nil {
-		return
-	}
-	table, _ := b.writtenTable(target, fires(n))
+	table := b.targetOf(n)
 	if table == nil {
 		return
 	}

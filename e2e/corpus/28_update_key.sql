@@ -242,3 +242,41 @@ DROP TABLE rk_posts, rk_users, rk_part, rk_ref, rk_text, rk_fk, rk_parent, rk_tr
 DROP FUNCTION rk_touch()
 
 DROP TYPE rk_mood
+
+--- a DEFERRABLE constraint is checked when all rows have moved
+
+CREATE TABLE uk_chairs (id int PRIMARY KEY, user_id int CONSTRAINT uk_one_each UNIQUE DEFERRABLE, rank int UNIQUE DEFERRABLE)
+
+CREATE TABLE uk_legs (chair_id int NOT NULL REFERENCES uk_chairs ON DELETE CASCADE)
+
+INSERT INTO uk_chairs SELECT g, g, g FROM generate_series(1, 12) g
+
+INSERT INTO uk_legs SELECT id FROM uk_chairs
+
+UPDATE uk_chairs SET user_id = user_id + 1
+
+UPDATE uk_chairs SET user_id = 15 - user_id, rank = 13 - rank RETURNING *
+
+UPDATE uk_chairs SET user_id = user_id + 1 WHERE user_id < 13 RETURNING *
+
+BEGIN
+
+UPDATE uk_chairs SET user_id = user_id - 1
+
+INSERT INTO uk_chairs VALUES (20, 5, 20)
+
+ROLLBACK
+
+BEGIN
+
+SET CONSTRAINTS uk_one_each DEFERRED
+
+UPDATE uk_chairs SET user_id = user_id + 1 WHERE user_id < 13
+
+DELETE FROM uk_chairs WHERE id = 1
+
+COMMIT
+
+SELECT * FROM uk_chairs c JOIN uk_legs l ON l.chair_id = c.id ORDER BY id
+
+DROP TABLE uk_legs, uk_chairs

@@ -138,3 +138,70 @@ CREATE TABLE ww_kept AS WITH s AS (DELETE FROM ww_done RETURNING user_id, id) SE
 DROP TABLE ww_todo, ww_done, ww_profile, ww_people, ww_kind
 
 DROP TABLE IF EXISTS ww_kept
+
+--- a parent and its children in one statement
+
+CREATE TABLE ww_buyers (user_id bigint PRIMARY KEY)
+
+CREATE TABLE ww_carts (id bigserial PRIMARY KEY, user_id bigint NOT NULL REFERENCES ww_buyers ON DELETE CASCADE)
+
+CREATE TABLE ww_items (id bigserial PRIMARY KEY, cart_id bigint NOT NULL REFERENCES ww_carts ON DELETE CASCADE)
+
+CREATE TABLE ww_wraps (item_id bigint NOT NULL REFERENCES ww_items ON DELETE CASCADE, n int)
+
+CREATE TABLE ww_gifts (user_id bigint NOT NULL, cart_id bigint NOT NULL REFERENCES ww_carts)
+
+INSERT INTO ww_buyers SELECT generate_series(1, 8)
+
+-- params: 1
+WITH c AS (INSERT INTO ww_carts (user_id) VALUES ($1) RETURNING id) INSERT INTO ww_items (cart_id) SELECT id FROM c RETURNING *
+
+WITH c AS (INSERT INTO ww_carts VALUES (101, 1)) INSERT INTO ww_items VALUES (101, 101)
+
+WITH i AS (INSERT INTO ww_items VALUES (201, 201)) INSERT INTO ww_carts VALUES (201, 1) RETURNING *
+
+WITH c AS (INSERT INTO ww_carts VALUES (301, 1) RETURNING id) UPDATE ww_items SET cart_id = 301 WHERE id = 101
+
+-- params: 2
+WITH c AS (INSERT INTO ww_carts (user_id) VALUES ($1) RETURNING id) INSERT INTO ww_items (cart_id) SELECT id FROM c RETURNING *
+
+WITH c AS (INSERT INTO ww_carts VALUES (102, 2)) INSERT INTO ww_items VALUES (102, 102)
+
+WITH i AS (INSERT INTO ww_items VALUES (202, 202)) INSERT INTO ww_carts VALUES (202, 2) RETURNING *
+
+WITH c AS (INSERT INTO ww_carts VALUES (302, 2) RETURNING id) UPDATE ww_items SET cart_id = 302 WHERE id = 101
+
+-- params: 3
+WITH c AS (INSERT INTO ww_carts (user_id) VALUES ($1) RETURNING id) INSERT INTO ww_items (cart_id) SELECT id FROM c RETURNING *
+
+WITH c AS (INSERT INTO ww_carts VALUES (103, 3)) INSERT INTO ww_items VALUES (103, 103)
+
+WITH i AS (INSERT INTO ww_items VALUES (203, 203)) INSERT INTO ww_carts VALUES (203, 3) RETURNING *
+
+WITH c AS (INSERT INTO ww_carts VALUES (303, 3) RETURNING id) UPDATE ww_items SET cart_id = 303 WHERE id = 101
+
+WITH c AS (INSERT INTO ww_carts (user_id) SELECT user_id FROM ww_buyers ORDER BY 1 RETURNING id), i AS (INSERT INTO ww_items (cart_id) SELECT id FROM c RETURNING id) INSERT INTO ww_wraps SELECT id, g FROM i, generate_series(1, 2) g
+
+BEGIN
+
+WITH c AS (INSERT INTO ww_carts VALUES (401, 1), (402, 2), (403, 3) RETURNING id), g AS (INSERT INTO ww_gifts SELECT 5, id FROM c), i AS (INSERT INTO ww_items SELECT id, id FROM c RETURNING id) SELECT count(*) FROM i
+
+WITH c AS (INSERT INTO ww_carts SELECT 500 + g, g FROM generate_series(11, 18) g) INSERT INTO ww_buyers SELECT generate_series(11, 18)
+
+COMMIT
+
+DO $$ BEGIN FOR u IN 1..4 LOOP WITH c AS (INSERT INTO ww_carts VALUES (600 + u, u) RETURNING id) INSERT INTO ww_items SELECT id, id FROM c; END LOOP; END $$
+
+CREATE FUNCTION ww_buy(u bigint) RETURNS bigint LANGUAGE sql AS 'WITH c AS (INSERT INTO ww_carts VALUES (700 + u, u) RETURNING id) INSERT INTO ww_items SELECT id, id FROM c RETURNING id'
+
+SELECT ww_buy(1)
+
+SELECT ww_buy(2)
+
+WITH c AS (INSERT INTO ww_carts VALUES (801, 1) RETURNING id) INSERT INTO ww_items SELECT id, id + 1 FROM c
+
+SELECT c.id, c.user_id, i.id, (SELECT count(*) FROM ww_wraps w WHERE w.item_id = i.id) FROM ww_carts c LEFT JOIN ww_items i ON i.cart_id = c.id ORDER BY 1, 3
+
+DROP FUNCTION ww_buy
+
+DROP TABLE ww_gifts, ww_wraps, ww_items, ww_carts, ww_buyers

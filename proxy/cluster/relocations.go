@@ -14,7 +14,7 @@ const settledAfter = time.Minute
 type Relocations struct {
 	mu     sync.Mutex
 	states memo[relocationState] // by tags and shard
-	recent memo[time.Time]       // by tags: when a shard last had a new state
+	recent memo[time.Time]       // by tag: when a shard last had a new state
 }
 
 type relocationState struct {
@@ -34,7 +34,9 @@ func (r *Relocations) Note(shard string, tags fence.Tags, state string, began ti
 	if known.text != state {
 		known = relocationState{state, time.Now()}
 		r.states.put(key, known, len(state))
-		r.recent.put(string(tags), known.since, 0)
+		for tag := range tags.Each() {
+			r.recent.put(tag, known.since, 0)
+		}
 	}
 	return began.Sub(known.since) > settledAfter
 }
@@ -43,5 +45,10 @@ func (r *Relocations) Note(shard string, tags fence.Tags, state string, began ti
 func (r *Relocations) Recent(tags fence.Tags) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return time.Since(r.recent.of[string(tags)]) < settledAfter
+	for tag := range tags.Each() {
+		if time.Since(r.recent.of[tag]) < settledAfter {
+			return true
+		}
+	}
+	return false
 }

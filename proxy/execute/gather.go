@@ -24,6 +24,10 @@ type gathering struct {
 	storing []topology.ShardID // the shards that get these tables: all for a broadcast, else the shard of the final step
 	weighs  bool               // a form with a broadcast may replace it: see weigh
 	reusing bool               // an earlier execution has kept the description, so no shard is asked
+
+	trails []router.Trail // of each scan
+	states RelocationStates
+	missed bool // the last scans may have missed a row: see scanFollowing
 }
 
 // gather runs a router.Gather, or merge if that is not nil and the proxy can merge the rows.
@@ -86,9 +90,12 @@ func (g *gathering) locateScans() error {
 	}
 	state, args := g.shards.State(), g.routeArgs(params)
 	g.on, g.needs = make([][]topology.ShardID, len(g.op.Scans)), Needs{Template: g.Template, Writes: g.op.Writes, Final: &g.first}
+	g.trails = make([]router.Trail, len(g.op.Scans))
 	var all []topology.ShardID
 	for i, scan := range g.op.Scans {
+		stop := g.recordTrail(&g.trails[i])
 		shards, refused := scan.Shards(state.Snap, args, g.Shards)
+		stop()
 		switch {
 		case refused != nil:
 			return refused
@@ -151,8 +158,11 @@ func (g *gathering) scanAndFinish(ctx context.Context, settings *rowbuf.Buffer, 
 	}
 	bounds, whole := g.bounds, g.Template.State.Cursor == "" && (out.Portal == nil || out.Portal.Limit == 0)
 	scan := func() error {
-		g.bounds = bounds
-		if err := g.explained(g.scanAll(ctx, out)); err != nil || settings == nil {
+		err := g.scanFollowing(ctx, func() error {
+			g.bounds = bounds
+			return g.explained(g.scanAll(ctx, out))
+		})
+		if err != nil || settings == nil {
 			return err
 		}
 		return checkRoundTrips(settings, g.types())

@@ -92,6 +92,7 @@ func (g *gathering) locateNarrowed(ctx context.Context, n router.Narrowing, valu
 	if values == nil {
 		return shards, nil
 	}
+	defer g.recordTrail(&g.trails[n.Scan])()
 	args.AnyShard = g.first
 	args.Params = narrowedParams{g.client(), n.Form.Params[len(n.Form.Params)-1], values}
 	find := func() error {

@@ -145,6 +145,9 @@ func (x *executor) move(ctx context.Context, op *router.Relocate, moves []Move, 
 	if err == nil {
 		_, err = x.writeRows(ctx, &op.Delete, deletes, 2, nil, nil)
 	}
+	if err == nil && leaves {
+		err = x.shards.FinishMove(ctx, moves)
+	}
 	return inserted + updated, err
 }
 

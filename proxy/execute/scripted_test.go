@@ -368,6 +368,12 @@ func (s *scripted) PrepareMove(context.Context, *topology.Table, []Move) (bool, 
 	return s.is("cascades"), nil
 }
 
+func (*scripted) FinishMove(context.Context, []Move) error { return nil }
+
+func (*scripted) MissedRows(context.Context, []router.Trail, bool, *RelocationStates) (bool, error) {
+	return false, nil
+}
+
 func (s *scripted) Carry(_ context.Context, _ *topology.Table, moves []Move) error {
 	for _, m := range moves {
 		if m.From != m.To {

@@ -77,12 +77,17 @@ type Conflicts interface {
 	Settle(ctx context.Context, write func() error) error
 }
 
-// Moves has what an UPDATE needs whose rows change their shard.
+// Moves has what statements need if rows change their shard.
 type Moves interface {
 	// PrepareMove refuses moves that would not have the effect of the UPDATE. With cascades, the caller must update all rows where they are, and
 	// Carry brings them to their new shards. Otherwise the caller inserts and deletes them, and Carry brings their child rows in between.
 	PrepareMove(ctx context.Context, table *topology.Table, moves []Move) (cascades bool, err error)
 	Carry(ctx context.Context, table *topology.Table, moves []Move) error
+	// FinishMove checks the constraints that PrepareMove has deferred. The old rows are gone by then.
+	FinishMove(ctx context.Context, moves []Move) error
+	// MissedRows reports whether a part of the statement must run again, with new look-ups, as rows may have left the shards of its trails.
+	// wrote says that the part is a write. states belongs to the attempts of that part.
+	MissedRows(ctx context.Context, trails []router.Trail, wrote bool, states *RelocationStates) (bool, error)
 }
 
 // State is what the executor knows of a session at one moment.

@@ -2,6 +2,7 @@ package execute
 
 import (
 	"context"
+	"slices"
 
 	"shardproxy/proxy/rowbuf"
 	"shardproxy/router"
@@ -16,29 +17,35 @@ func (x *executor) steps(ctx context.Context, op *router.Steps, out *Sink) (stri
 		first := x.firstOf([]topology.ShardID{x.shards.AnyShard()})
 		needs.Shards, needs.Later = []topology.ShardID{first}, x.Shards
 	}
-	return x.transact(ctx, needs, func() (tag string, err error) {
+	return x.transact(ctx, needs, func() (_ string, err error) {
 		if err := x.describeWrite(ctx, out); err != nil {
 			return "", err
 		}
-		last := len(op.List) - 1
-		x.sources, x.columns = make([]rowbuf.Buffer, last+1), make([][]router.Column, last+1)
+		x.sources, x.columns = make([]rowbuf.Buffer, len(op.List)), make([][]router.Column, len(op.List))
+		tags := make([]string, len(op.List))
 		for i, step := range op.List {
 			formats := asText
-			if i == last {
+			if i == op.Main {
 				formats = x.formats()
+			}
+			if slices.Contains(op.AfterParents, i) {
+				if err := x.shards.Settle(ctx, func() error { return nil }); err != nil {
+					return "", err
+				}
+				x.shards.State().Entries.Known = nil
 			}
 			bounds := &x.bounds
 			if !step.Writes { // a query has the limits that it has by itself
 				bounds = new(x.shards.State().Bounds)
 			}
-			if tag, err = x.collectSubplan(ctx, i, step, formats, bounds); err != nil {
+			if tags[i], err = x.collectSubplan(ctx, i, step, formats, bounds); err != nil {
 				return "", err
 			}
 		}
 		if out.Copy != nil {
-			return x.copySource(ctx, last, out)
+			return x.copySource(ctx, op.Main, out)
 		}
-		return tag, x.shards.Answer(out, &x.sources[last])
+		return tags[op.Main], x.shards.Answer(out, &x.sources[op.Main])
 	})
 }
 
@@ -72,6 +79,18 @@ func (x *executor) collectSubplan(ctx context.Context, i int, sub *router.Subpla
 			return "", notCombinable(err)
 		}
 	}
-	x.sources[i] = rowbuf.Buffer{Gives: sub.Gives, Bounds: bounds}
-	return x.runNested(ctx, sub, x.arrays(&sub.Text), formats, &Sink{Rows: &x.sources[i]})
+	var states RelocationStates
+	for before := *bounds; ; *bounds = before {
+		var trail router.Trail
+		stop := x.recordTrail(&trail)
+		x.sources[i] = rowbuf.Buffer{Gives: sub.Gives, Bounds: bounds}
+		tag, err := x.runNested(ctx, sub, x.arrays(&sub.Text), formats, &Sink{Rows: &x.sources[i]})
+		if stop(); err != nil || !trail.MayLack(x.sources[i].Rows) {
+			return tag, err
+		}
+		if missed, err := x.shards.MissedRows(ctx, []router.Trail{trail}, sub.Writes, &states); !missed || err != nil {
+			return tag, err
+		}
+		x.shards.State().Entries.Known = nil
+	}
 }

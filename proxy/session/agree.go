@@ -3,6 +3,7 @@ package session
 import (
 	"context"
 	"slices"
+	"time"
 
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/cluster"
@@ -23,6 +24,7 @@ import (
 // snapshots is what a transaction knows of its snapshots.
 type snapshots struct {
 	first  *router.Template // its first statement that takes a snapshot; nil: none yet
+	began  time.Time        // when that statement arrived
 	level  isolation        // from then on. It is readCommitted if the session does without cuts, or has imported its snapshots
 	begun  bool             // some lanes have agreed
 	joined bool             // the snapshots were taken at different moments
@@ -43,7 +45,7 @@ func (s *planner) mustAgree() bool {
 		return false
 	}
 	if n.first == nil {
-		n.first, n.level = s.held.statement, s.parameters.modes().isolation
+		n.first, n.began, n.level = s.held.statement, s.asked, s.parameters.modes().isolation
 		if n.kept = n.level > readCommitted; n.kept && (!s.parameters.takesCuts() || s.tx.Has(func(e transaction.Logged) bool { return e.Snapshots != nil })) {
 			n.level = readCommitted
 		}

@@ -168,7 +168,7 @@ func (s *statement) receiveOwn(l *lane, f *execute.Fragment) error {
 }
 
 // releaseFrom gives back the backends that a read has taken since it had so many, unless a transaction needs them.
-func (s *sender) releaseFrom(held int) error {
+func (s *core) releaseFrom(held int) error {
 	if s.tx.Open || held >= len(s.lanes) {
 		return nil
 	}

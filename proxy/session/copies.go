@@ -2,6 +2,7 @@ package session
 
 import (
 	"context"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"slices"
@@ -217,9 +218,68 @@ func (f *copyFinder) remove(ctx context.Context, c *backend.Conn) error {
 			sql += fmt.Sprintf(", h%d AS (DELETE FROM %s t USING h%d h WHERE t.%s = h.%s RETURNING t.*)",
 				i+1, g.SQL(), step[g.Colocation.Table], topology.Identifier(g.KeyColumn()), topology.Identifier(g.Colocation.Column))
 		}
-		_, err := c.Rows(ctx, sql+" SELECT")
+		_, err := c.Rows(ctx, sql+f.counterpartsSQL()+" SELECT")
 		return err
 	})
+}
+
+// counterpartsSQL continues the WITH of remove. It deletes the counterparts of the value that the row has given up. They would pass for those of the next
+// row with that value, until the mover deletes them.
+func (f *copyFinder) counterpartsSQL() (sql string) {
+	for i, name := range f.schema.KeysOf(f.x.Table) {
+		here := f.schema.Tables[name]
+		if here == nil || len(here.ForeignKeys) == 0 || f.x.Unique.Partial {
+			continue
+		}
+		key := &here.ForeignKeys[0]
+		if !slices.Equal(slices.Sorted(slices.Values(key.To)), f.x.Unique.Targets()) {
+			continue
+		}
+		same := make([]string, len(key.To))
+		for k := range same {
+			same[k] = "t." + topology.Identifier(key.Columns[k]) + " = h." + topology.Identifier(key.To[k])
+		}
+		sql += fmt.Sprintf(", c%d AS (DELETE FROM %s t USING h0 h WHERE %s)", i, here.SQL(), strings.Join(same, " AND "))
+	}
+	return sql
+}
+
+// errCopiedCounterparts is for a parent that arrives on a shard which hasCopiedCounterparts.
+var errCopiedCounterparts = wire.Errorf(wire.CodeSerializationFailure, "could not serialize access: the row's new shard still has an outdated copy of it").
+	WithHint("Key ranges are moving. Run the transaction again.")
+
+// hasCopiedCounterparts reports whether a shard has copies of the counterparts of parents that have left another shard. The shard would add none beside
+// these copies, and the mover is about to delete them.
+func (s *settler) hasCopiedCounterparts(ctx context.Context, shard topology.ShardID, keys string, wanted []wantedKey) (bool, error) {
+	if !s.stmt.moves || !s.hasCopies(shard) {
+		return false, nil
+	}
+	schema := s.cluster.Snapshot().Schema
+	table, here := schema.KeyTables(keys)
+	var list []string
+	for _, w := range wanted {
+		if s.parameters.foreign {
+			w.Key, _ = hex.AppendDecode(nil, w.Key) // globalindex.ReadKeyEvent has encoded it
+		}
+		if w.moved && w.from != shard {
+			list = append(list, topology.Literal(string(w.Key)))
+		}
+	}
+	if list == nil || here == nil {
+		return false, nil
+	}
+	sql := fmt.Sprintf("SELECT 1 FROM %s p NATURAL JOIN unnest(ARRAY[%s]::%s[]) k WHERE NOT shardproxy.owns(%s) LIMIT 1",
+		here.SQL(), strings.Join(list, ", "), table.SQL(), schema.HashSQL(here, "p."+topology.Identifier(here.KeyColumn())))
+	var rows [][]string
+	var f copyFinder
+	f.style, _ = s.parameters.settings.Get("datestyle")
+	err := s.cluster.Service.On(ctx, &s.routes.Snap.Shards[shard], func(c *backend.Conn) error {
+		return f.within(ctx, c, "", func() (err error) {
+			rows, err = c.Rows(ctx, sql)
+			return err
+		})
+	})
+	return len(rows) > 0, err
 }
 
 func (f *copyFinder) table() string { return "ONLY " + f.x.Table.SQL() }

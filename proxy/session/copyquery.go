@@ -13,8 +13,7 @@ import (
 
 // copyQuery runs COPY (query) TO STDOUT, where the query may need several shards. Afterwards statementState.shards has these.
 func (s *copier) copyQuery(ctx context.Context, whole *router.Template, sql string) error {
-	c := whole.Utility.Copy
-	text, tail := c.Query.InPlace(sql), sql[c.Query.End:]
+	text := whole.Utility.Copy.Query.InPlace(sql)
 	t, err := s.planner.template(ctx, text)
 	if err != nil {
 		return err
@@ -35,6 +34,16 @@ func (s *copier) copyQuery(ctx context.Context, whole *router.Template, sql stri
 	}
 	shards, s.stmt.conflicts = slices.Clone(shards), t.Effects.Conflicts
 	defer func() { s.stmt.shards = shards }()
+	if t.Traits.Write {
+		return s.copyQueryOn(ctx, whole, t, shards, sql)
+	}
+	return s.checkedAfter(ctx, t, shards, func() error { return s.copyQueryOn(ctx, whole, t, shards, sql) })
+}
+
+// copyQueryOn is copyQuery once the query has its plan t and its shards.
+func (s *copier) copyQueryOn(ctx context.Context, whole, t *router.Template, shards []topology.ShardID, sql string) error {
+	c := whole.Utility.Copy
+	text, tail := c.Query.InPlace(sql), sql[c.Query.End:]
 	switch {
 	case s.planner.fitsOneShard(t, shards):
 		return s.several.runPlanOn(ctx, shards[0], whole, sql)

@@ -4,8 +4,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"strconv"
-	"strings"
 
 	"shardproxy/proxy/rowbuf"
 	"shardproxy/router"
@@ -115,62 +113,6 @@ func (s *settler) childShards(ctx context.Context, keys string, list []globalind
 	return slices.Compact(shards), nil
 }
 
-// findChildren is find for the entries of one Finder whose table has counterparts: it asks the shards of the parents for the shard keys of their children.
-func (s *planner) findChildren(ctx context.Context, wanted []router.Entry) (certain bool, err error) {
-	schema, finder, known := s.stmt.snap.Schema, wanted[0].Finder, s.stmt.entries.Known
-	keys := strings.TrimSuffix(finder.Entries.Name, topology.HereSuffix)
-	l, referrers := schema.ParentLocator(keys), schema.Counted(keys)
-	if len(s.tx.wanted) > 0 || l == nil || referrers == nil { // rows of the transaction may still lack their parents
-		return false, nil
-	}
-	joined := s.firstBegun()
-	hashes := make([]topology.KeyHash, len(wanted))
-	for i, e := range wanted {
-		hashes[i], known[e] = topology.FromSigned(e.Place), []topology.KeyHash{}
-	}
-	parents, err := s.locate(ctx, l, hashes, known)
-	if parents == nil {
-		return false, err
-	}
-	places := make(map[topology.ShardID][]string)
-	for i, list := range parents {
-		for _, hash := range list {
-			shard := s.stmt.snap.Owner(hash)
-			places[shard] = append(places[shard], strconv.FormatInt(wanted[i].Place, 10))
-		}
-	}
-	certain = true
-	for _, shard := range slices.Sorted(maps.Keys(places)) {
-		err := s.onPrimary(ctx, shard, func(l *lane, receive func() error) error {
-			if err := s.answers.call(l, s.answers.caller().Find(finder.Entries.Name, []byte("{"+strings.Join(places[shard], ",")+"}"))); err != nil {
-				return err
-			}
-			if err := receive(); err != nil {
-				return err
-			}
-			for _, row := range l.rows {
-				ours, other := false, false
-				for _, r := range referrers {
-					if int64(r.Tag) == parseInt(row[1]) {
-						ours, other = ours || r.Table.TableName == finder.Of.TableName, true
-					}
-				}
-				if certain = certain && other; ours {
-					e := router.Entry{Finder: finder, Place: parseInt(row[0])}
-					known[e] = append(known[e], topology.FromSigned(parseInt(row[2])))
-				}
-			}
-			return nil
-		})
-		if err != nil || !certain {
-			return false, err
-		}
-	}
-	// A parent may have been deleted since the transaction took an earlier snapshot, which still has its children. Where snapshots agree, confirmEntries sees to that.
-	lacks := slices.ContainsFunc(wanted, func(e router.Entry) bool { return len(known[e]) == 0 })
-	return !lacks || joined == nil || s.tx.snapshots.begun || s.backends.readsCommitted(joined), s.tx.takeUntold()
-}
-
 // lockParents locks the parents with some keys, adds their counterparts, and returns the keys that it has found. It asks the shard to which the entry of a parent leads.
 // A parent without an entry can only be new in this transaction. All shards are asked if the parent is not where its entry says, or if entries cannot tell.
 func (s *settler) lockParents(ctx context.Context, keys string, wanted []wantedKey) (found map[string]bool, err error) {
@@ -265,6 +207,10 @@ func (s *settler) lockOn(ctx context.Context, shard topology.ShardID, keys strin
 	if err != nil {
 		return err
 	}
+	copied, err := s.hasCopiedCounterparts(ctx, shard, keys, wanted)
+	if err != nil {
+		return err
+	}
 	array := list.Arrays(1)[0]
 	call := s.answers.caller().FindKeys(keys, array)
 	if tagged {
@@ -279,6 +225,9 @@ func (s *settler) lockOn(ctx context.Context, shard topology.ShardID, keys strin
 	}
 	if err := s.answers.receive(l); err != nil {
 		return s.ownError(err)
+	}
+	if copied && len(l.rows) > 0 {
+		return errCopiedCounterparts
 	}
 	for _, row := range l.rows {
 		found[row[0]], l.changed = true, true // the lock has given the transaction an id

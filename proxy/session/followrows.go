@@ -3,10 +3,10 @@ package session
 import (
 	"cmp"
 	"context"
-	"math"
 	"slices"
 	"time"
 
+	"shardproxy/proxy/execute"
 	"shardproxy/proxy/transaction"
 	"shardproxy/router"
 	"shardproxy/shard/fence"
@@ -22,7 +22,7 @@ type rowCheck uint8
 
 const (
 	checkNever  rowCheck = iota // keys lead to its one shard: a row that leaves no longer meets its condition
-	checkAfter                  // if it has missed a row, it has changed none: see runner.checkedAfter
+	checkAfter                  // if it has missed a row, it has changed none: see core.checkedAfter
 	checkAround                 // it may change some rows and miss others: see settler.checkedAround
 )
 
@@ -35,7 +35,7 @@ const (
 // followed is what the earlier attempts of a statement have learned of relocations.
 type followed struct {
 	times     int
-	states    map[string]string  // by shard: its last answer to relocationState
+	states    execute.RelocationStates
 	unsettled transaction.Groups // shards whose relocations may still have prepared entries
 }
 
@@ -43,7 +43,7 @@ type followed struct {
 func (s *planner) rowCheckOf(t *router.Template, shards int, byValues bool) rowCheck {
 	f := t.Following
 	switch {
-	case !byValues && (shards == 1 || !f.Waits), !t.MayMissRows(), !s.followsRows():
+	case !byValues && (shards == 1 || !f.Waits), !t.MayMissRows(), t.State.Cursor != "", !s.followsRows():
 		return checkNever
 	case f.Repeats && (f.Together || !f.Waits):
 		return checkAfter
@@ -55,18 +55,22 @@ func (s *planner) rowCheckOf(t *router.Template, shards int, byValues bool) rowC
 
 // rowCheckFor is rowCheckOf for the shards of the statement's plan.
 func (s *planner) rowCheckFor(t *router.Template, shards []topology.ShardID) rowCheck {
-	return s.rowCheckOf(t, len(shards), s.stmt.entries.LeadToRows())
+	led := s.stmt.entries.LeadToRows()
+	if led && !s.stmt.entries.Everywhere && t.MayMissRows() && (s.tx.Open || t.Following.Repeats && !t.Following.Waits) &&
+		(s.doubtsEntries() || t.State.Cursor != "" && s.followsRows()) {
+		return checkAfter
+	}
+	return s.rowCheckOf(t, len(shards), led)
+}
+
+// doubtsEntries reports whether entries and rows are read by lasting snapshots. A relocation may lie between these, and a further look-up would not show it.
+func (s *planner) doubtsEntries() bool {
+	return s.recordsRelocations() && s.parameters.takesCuts() && s.parameters.modes().isolation > readCommitted
 }
 
 // followsRows reports whether statements ask for relocations. Above READ COMMITTED, PostgreSQL itself refuses to lock a row that has left.
 func (s *planner) followsRows() bool {
 	return s.recordsRelocations() && s.parameters.modes().isolation == readCommitted
-}
-
-// errRelocated is the error of a statement that may have missed a row, and cannot run again.
-func errRelocated() error {
-	return wire.Errorf(wire.CodeSerializationFailure, "could not serialize access: a concurrent update has moved rows to another shard").
-		WithHint("Run the transaction again.")
 }
 
 // noteRepeat counts a further attempt of the statement, and reports whether there may be one.
@@ -78,7 +82,7 @@ func (s *conversation) noteRepeat() bool {
 
 // checkedAfter calls run, which gives the client the whole answer to a statement on some shards. If the statement may have missed a row, the answer is taken
 // back, and the error has it planned again.
-func (s *runner) checkedAfter(ctx context.Context, t *router.Template, shards []topology.ShardID, run func() error) error {
+func (s *core) checkedAfter(ctx context.Context, t *router.Template, shards []topology.ShardID, run func() error) error {
 	if s.planner.rowCheckFor(t, shards) != checkAfter {
 		return run()
 	}
@@ -93,27 +97,69 @@ func (s *runner) checkedAfter(ctx context.Context, t *router.Template, shards []
 		err = s.answers.receiveAll()
 	}
 	count, held := s.countSince(given)
-	if err != nil || count >= enough || !held && t.Following.Waits {
+	if err != nil || count >= enough || !held && t.Following.Waits && s.planner.followsRows() {
 		return err
 	}
-	missed, err := s.several.mayHaveMissed(ctx, t.Tables, shards)
-	slow := s.stmt.refusals.followed.times > 0 && !t.Following.Waits && time.Since(s.asked) > readPatience
-	if missed && (!held || slow) {
-		var same bool
-		same, err = s.planner.entriesHold(ctx)
-		missed = !same
+	repeats := t.Following.Repeats && (count == 0 || len(t.Written) == 0)
+	missed, err := s.mayHaveMissed(ctx, t.Tables, shards)
+	if missed && (!held || !repeats || !t.Following.Waits && s.followsSlowly()) {
+		missed, err = s.planner.entriesChanged(ctx)
 	}
 	if err == nil && !missed {
 		return nil
 	}
-	if !s.client.TakeBack(given) || !s.noteRepeat() {
+	if !s.client.TakeBack(given) || !repeats || !s.noteRepeat() {
 		if refused := s.planner.errorFor(err); refused != nil { // a staleError must not have the statement run again
 			return refused
 		}
-		return cmp.Or(err, errRelocated())
+		return cmp.Or(err, execute.ErrRelocated)
 	}
 	s.rerun.barred, s.stmt.unanswered = barred, given // it may have committed, but nothing
 	return cmp.Or(err, error(&staleError{early: true, relocated: true}))
+}
+
+// followsSlowly reports whether a read has used up readPatience.
+func (s *conversation) followsSlowly() bool {
+	return s.stmt.refusals.followed.times > 0 && time.Since(s.asked) > readPatience
+}
+
+// entriesChanged reports whether entries may lead to other shards than the statement has used.
+func (s *planner) entriesChanged(ctx context.Context) (bool, error) {
+	if !s.followsRows() {
+		return true, nil
+	}
+	same, err := s.entriesHold(ctx)
+	return !same, err
+}
+
+// MissedRows implements execute.Moves.
+func (s *statement) MissedRows(ctx context.Context, trails []router.Trail, wrote bool, states *execute.RelocationStates) (bool, error) {
+	lasting := s.planner.doubtsEntries()
+	if !lasting && (wrote || !s.planner.followsRows()) { // in READ COMMITTED a write has its rowWatch
+		return false, nil
+	}
+	var tables []*topology.Table
+	var shards []topology.ShardID
+	for _, trail := range trails {
+		tables, shards = append(tables, trail.Tables...), append(shards, trail.Shards...)
+	}
+	slices.Sort(shards)
+	missed, err := s.statesChanged(ctx, tables, slices.Compact(shards), states)
+	repeats := !wrote && !s.Template.Effects.Opaque
+	if missed && (!repeats || s.followsSlowly()) {
+		missed, err = s.planner.entriesChanged(ctx)
+	}
+	switch {
+	case !missed || err != nil:
+		return false, err
+	case s.reads.now.From != topology.ReadUnset:
+		return false, errNoCutOnReplica
+	case s.tx.snapshots.own:
+		return true, errMissedCrossing
+	case !repeats || !s.noteRepeat():
+		return false, execute.ErrRelocated
+	}
+	return true, nil
 }
 
 // countSince returns the count of the command tag that the client was given since a position. held is false if a part of that answer is gone.
@@ -134,23 +180,28 @@ func (s *conversation) countSince(given int64) (count int64, held bool) {
 
 // mayHaveMissed asks the shards of a statement that has ended for relocations. The result is false if each has had none lately, or none since it was asked
 // before the statement's look-ups.
-func (s *sender) mayHaveMissed(ctx context.Context, tables []*topology.Table, shards []topology.ShardID) (missed bool, err error) {
-	tags, known := fence.TagsOf(s.currentSchema(), tables), &s.stmt.refusals.followed
+func (s *core) mayHaveMissed(ctx context.Context, tables []*topology.Table, shards []topology.ShardID) (bool, error) {
+	return s.statesChanged(ctx, tables, shards, &s.stmt.refusals.followed.states)
+}
+
+// statesChanged is mayHaveMissed with the earlier answers of the shards, which it replaces.
+func (s *core) statesChanged(ctx context.Context, tables []*topology.Table, shards []topology.ShardID, known *execute.RelocationStates) (bool, error) {
+	tags, lasting := fence.TagsOf(s.currentSchema(), tables), !s.planner.followsRows()
 	var rows [][]string
-	if s.reads.now.From != topology.ReadUnset {
-		rows, err = s.askBesideReplicas(ctx, shards, tags)
+	var err error
+	if lasting || s.reads.now.From != topology.ReadUnset {
+		rows, err = s.askStatesAsService(ctx, shards, tags)
 	} else {
 		rows, err = s.askEach(ctx, shards, s.quota.readsAtOnce(), relocationState, tags)
 	}
-	for i, row := range rows {
-		if name := s.shardName(shards[i]); !s.isSettled(shards[i], tags, row[0]) && known.states[name] != row[0] {
-			if known.states == nil {
-				known.states = make(map[string]string)
-			}
-			missed, known.states[name] = true, row[0]
-		}
+	if lasting {
+		clear(*known)
 	}
-	return missed, err
+	changed := false
+	for i, row := range rows {
+		changed = s.noteState(shards[i], tags, row[0], known) || changed
+	}
+	return changed, err
 }
 
 // triedInVain reports whether a try that has found no row to write or lock counts as a miss, though its condition held.
@@ -161,7 +212,7 @@ func (s *runner) triedInVain(ctx context.Context, t *router.Template, shard topo
 	if count, held := s.countSince(given); count > 0 || !held {
 		return false, nil
 	}
-	missed, err := s.several.mayHaveMissed(ctx, t.Tables, []topology.ShardID{shard})
+	missed, err := s.mayHaveMissed(ctx, t.Tables, []topology.ShardID{shard})
 	if missed { // the entries must be read after that question
 		s.stmt.entries = s.stmt.entries.Again(nil)
 	}
@@ -175,8 +226,8 @@ func (s *statement) ranInVain(ctx context.Context, tag string) (bool, error) {
 		return false, nil
 	}
 	missed, err := s.mayHaveMissed(ctx, t.Tables, s.Shards)
-	if missed && !s.noteRepeat() {
-		return false, errRelocated()
+	if missed && (!t.Following.Repeats || !s.noteRepeat()) {
+		return false, execute.ErrRelocated
 	} else if missed {
 		s.stmt.entries.Known = nil
 	}
@@ -195,149 +246,7 @@ func (s *sender) parentsMayHaveLeft(ctx context.Context, keys string, shards []t
 	slices.Sort(shards)
 	missed, err := s.mayHaveMissed(ctx, []*topology.Table{parent}, slices.Compact(shards))
 	if missed && !s.noteRepeat() {
-		return false, errRelocated()
+		return false, execute.ErrRelocated
 	}
 	return missed, err
-}
-
-// rowWatch is a statement with checkAround.
-type rowWatch struct {
-	template  *router.Template
-	shards    []topology.ShardID
-	nested    bool
-	relocates bool  // it will enter the gates, so it must close none: two such statements would wait for each other
-	enough    int64 // see router.Template.EnoughRows
-}
-
-// watchOf returns the rowWatch of a statement that the executor runs on some shards. It is nil if the statement needs none, or if its subplans have their own.
-func (s *statement) watchOf(shards []topology.ShardID) *rowWatch {
-	switch op := s.Plan.(type) {
-	case router.Run, *router.Relocate, *router.Merge:
-	case *router.Gather:
-		if op.Broadcast {
-			return nil
-		}
-	default:
-		return nil
-	}
-	t := s.Template
-	byValues := s.stmt.entries.LeadToRows() && len(t.Routing.Indexes()) > 0
-	switch check := s.planner.rowCheckOf(t, len(shards), byValues); {
-	case check == checkAround, check == checkAfter && t.Following.Waits && s.Nested && !s.checked:
-		_, relocates := s.Plan.(*router.Relocate)
-		return &rowWatch{template: t, shards: shards, nested: s.Nested, relocates: relocates}
-	}
-	return nil
-}
-
-// watchesOne reports whether a statement for one shard has checkAround. It then needs a transaction.
-func (s *planner) watchesOne(t *router.Template, tried bool) bool {
-	return t.Following.Waits && s.rowCheckOf(t, 1, tried || s.stmt.entries.LeadToRows()) == checkAround
-}
-
-// checkedAround returns run with the questions for relocations before and after it. run is a write in the open transaction, and gives its command tag.
-func (s *settler) checkedAround(ctx context.Context, w *rowWatch, run func() (string, error)) func() (string, error) {
-	if w == nil {
-		return run
-	}
-	return func() (string, error) {
-		if w.enough = math.MaxInt64; !w.nested {
-			w.enough = w.template.EnoughRows(&s.stmt.args)
-			hold := s.client.Hold
-			s.client.Hold = max(hold, holdMax)
-			defer func() { s.client.Hold = hold }()
-		}
-		tags := fence.TagsOf(s.stmt.snap.Schema, w.template.Tables)
-		before, err := s.statesBefore(ctx, w, tags)
-		switch {
-		case err != nil:
-			return "", err
-		case before.closed:
-			return run()
-		}
-		checked := func() (string, error) {
-			tag, err := run()
-			if err == nil {
-				err = s.compareStates(ctx, w, tags, before.states, tag)
-			}
-			return tag, err
-		}
-		if before.lively && !w.nested && !s.stmt.restarts && s.stmt.marks == 0 && len(w.template.Written) > 0 {
-			return s.savepointed(false, checked)
-		}
-		return checked()
-	}
-}
-
-// statesAhead is what the shards have said before a statement with checkAround.
-type statesAhead struct {
-	states []string // of each shard; nil: the shards keep them
-	lively bool     // rows of the tables have changed their shard lately, or are about to
-	closed bool     // no row can leave: see fence.CloseGates
-}
-
-// statesBefore asks the shards of a statement that has not begun. A try needs no answer yet, so the question leaves with it.
-func (s *settler) statesBefore(ctx context.Context, w *rowWatch, tags fence.Tags) (before statesAhead, err error) {
-	tried := s.stmt.try.runs && !w.nested
-	if tried && !s.cluster.Relocations.Recent(tags) {
-		return before, s.queueOnEach(ctx, w.shards, keepRelocationState, tags)
-	}
-	if s.stmt.refusals.followed.times >= gatesAfter && !w.relocates {
-		rows, err := s.askEach(ctx, w.shards, len(w.shards), closeGates, tags)
-		if err != nil {
-			return before, err
-		}
-		before.closed = !slices.ContainsFunc(rows, func(row []string) bool { return row[0] != "t" })
-	}
-	rows, err := s.askEach(ctx, w.shards, len(w.shards), relocationState, tags)
-	settled := true
-	for i, row := range rows {
-		settled = s.isSettled(w.shards[i], tags, row[0]) && settled
-		before.states, before.lively = append(before.states, row[0]), before.lively || !settled || row[1] == "t"
-	}
-	if err != nil || settled || tried || len(w.template.Routing.Indexes()) == 0 {
-		return before, err
-	}
-	if hold, err := s.planner.entriesHold(ctx); hold || err != nil {
-		return before, err
-	}
-	return before, s.followAgain(!w.nested)
-}
-
-// compareStates asks the shards of a statement that has ended with a command tag. It returns an error if rows have left or arrived meanwhile.
-func (s *settler) compareStates(ctx context.Context, w *rowWatch, tags fence.Tags, before []string, tag string) error {
-	t := w.template
-	_, count, _ := wire.SplitTag(tag)
-	if missed := s.stmt.try.runs && !s.stmt.try.holds && count == 0; missed && !w.nested || count >= w.enough {
-		return nil
-	}
-	question := relocationState
-	if before == nil {
-		question = keptRelocationState
-	}
-	rows, err := s.askEach(ctx, w.shards, len(w.shards), question, tags)
-	if err != nil {
-		return s.endOwn(ctx, err)
-	}
-	changed := false
-	for i, row := range rows {
-		if before != nil {
-			row[1] = before[i]
-		}
-		s.isSettled(w.shards[i], tags, row[0])
-		changed = changed || row[0] != row[1]
-	}
-	if !changed {
-		return nil
-	}
-	return s.followAgain(!w.nested && t.Following.Repeats && (count == 0 || len(t.Written) == 0))
-}
-
-// followAgain returns the error by which the client's statement is undone and runs again, or else errRelocated. harmless says that there is nothing to undo.
-func (s *conversation) followAgain(harmless bool) error {
-	again := &staleError{ours: s.routes.Snap.Epoch, relocated: true, undone: !s.stmt.restarts}
-	if (harmless || s.stmt.restarts || s.stmt.marks > 0) && s.noteRepeat() && s.client.TakeBack(s.stmt.unanswered) && s.mayRepeat(again) {
-		return again
-	}
-	return errRelocated()
 }

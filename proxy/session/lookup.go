@@ -50,6 +50,7 @@ func (s *planner) lookUp(ctx context.Context) (certain bool, err error) {
 	mayAsk := e.Finds && !s.parameters.env.Asks && (s.tx.Open || len(s.lanes) > 0)
 	if e.Finds {
 		e.Joined = s.snapshotShards()
+		e.Everywhere = e.Widened || len(e.Joined) == len(s.stmt.snap.Shards)
 	}
 	unhashed, needed, finds := e.Unhashed, e.Needed, e.Finds
 	certain = !e.Unclear && len(e.Wanted)+len(unhashed) > 0
@@ -68,6 +69,9 @@ func (s *planner) lookUp(ctx context.Context) (certain bool, err error) {
 	}
 	if err != nil {
 		return false, err
+	}
+	if !e.Everywhere && !s.tx.snapshots.own && s.doubtsEntries() && s.relocatedLately(wanted) {
+		e.Widened, e.Everywhere = true, true
 	}
 	for _, w := range wanted {
 		if keys := e.Known[w]; certain && len(keys) == 1 && !w.Entries.RepeatsEntries() {

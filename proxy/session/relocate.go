@@ -27,6 +27,9 @@ func (s *statement) PrepareMove(ctx context.Context, table *topology.Table, move
 	}
 	followers, err := s.followers(l, table, moves)
 	s.moving = moving{followers, s.client.Given()}
+	if err == nil {
+		err = s.setMovedConstraints(ctx, moves, "DEFERRED")
+	}
 	switch {
 	case err != nil:
 		return false, err
@@ -126,15 +129,19 @@ func travels(schema *topology.Schema, t *topology.Table, before []globalindex.Ch
 	return !slices.ContainsFunc(schema.WithParts(t), func(t *topology.Table) bool { return slices.ContainsFunc(t.ForeignKeys, stays) })
 }
 
-// passFences has the fences of the shards in moves let rows pass that the shard does not own. A write of no row shows first that the map of the
-// session is not stale. Triggers still report entries and keys.
-func (s *statement) passFences(ctx context.Context, table *topology.Table, moves []execute.Move) error {
-	var shards []topology.ShardID
+// shardsOfMoves returns the old and the new shards of some rows, in the order of the map.
+func shardsOfMoves(moves []execute.Move) (shards []topology.ShardID) {
 	for _, m := range moves {
 		shards = append(shards, m.From, m.To)
 	}
 	slices.Sort(shards)
-	for _, shard := range slices.Compact(shards) {
+	return slices.Compact(shards)
+}
+
+// passFences has the fences of the shards in moves let rows pass that the shard does not own. A write of no row shows first that the map of the
+// session is not stale. Triggers still report entries and keys.
+func (s *statement) passFences(ctx context.Context, table *topology.Table, moves []execute.Move) error {
+	for _, shard := range shardsOfMoves(moves) {
 		l, err := s.backends.lane(ctx, shard)
 		if err != nil {
 			return err

@@ -93,7 +93,7 @@ func (s *sender) queueOnEach(ctx context.Context, shards []topology.ShardID, st 
 }
 
 // askEach runs a statement about some tables on the primaries of some shards, at most atOnce at a time. It returns the first row of each.
-func (s *sender) askEach(ctx context.Context, shards []topology.ShardID, atOnce int, st *backend.Statement, tags fence.Tags) (rows [][]string, err error) {
+func (s *core) askEach(ctx context.Context, shards []topology.ShardID, atOnce int, st *backend.Statement, tags fence.Tags) (rows [][]string, err error) {
 	for wave := range slices.Chunk(shards, atOnce) {
 		held := len(s.lanes)
 		var lanes []*lane
@@ -126,8 +126,8 @@ func (s *sender) askEach(ctx context.Context, shards []topology.ShardID, atOnce 
 	return rows, nil
 }
 
-// askBesideReplicas is askEach with relocationState, by connections of the proxy's own: the session must keep its backends on replicas.
-func (s *sender) askBesideReplicas(ctx context.Context, shards []topology.ShardID, tags fence.Tags) (rows [][]string, err error) {
+// askStatesAsService is askEach with relocationState, by connections of the proxy's own. The session's backends may be on replicas, or have old snapshots.
+func (s *conversation) askStatesAsService(ctx context.Context, shards []topology.ShardID, tags fence.Tags) (rows [][]string, err error) {
 	for _, shard := range shards {
 		err := s.cluster.Service.On(ctx, &s.routes.Snap.Shards[shard], func(c *backend.Conn) error {
 			answer, err := c.Rows(ctx, tags.StateSQL())
@@ -141,9 +141,37 @@ func (s *sender) askBesideReplicas(ctx context.Context, shards []topology.ShardI
 	return rows, nil
 }
 
-// isSettled reports whether all relocations of a shard's state had ended before the round began. Otherwise the statement's further look-ups wait for prepared parts.
+// noteState adds a shard's state to known. It reports whether the state is new there, and is not settled.
+func (s *conversation) noteState(shard topology.ShardID, tags fence.Tags, state string, known *execute.RelocationStates) bool {
+	name := string(tags) + s.shardName(shard)
+	if s.isSettled(shard, tags, state) || (*known)[name] == state {
+		return false
+	}
+	if *known == nil {
+		*known = make(execute.RelocationStates)
+	}
+	(*known)[name] = state
+	return true
+}
+
+// relocatedLately reports whether rows to which some entries lead may have changed their shard since the transaction began.
+func (s *planner) relocatedLately(found []router.Entry) bool {
+	var tables []*topology.Table
+	for _, e := range found {
+		if len(s.stmt.entries.Known[e]) > 0 && !slices.Contains(tables, e.Of) {
+			tables = append(tables, e.Of)
+		}
+	}
+	return tables != nil && (s.stmt.refusals.followed.unsettled != 0 || s.cluster.Relocations.Recent(fence.TagsOf(s.currentSchema(), tables)))
+}
+
+// isSettled reports whether all relocations of a shard's state had ended before the statement's oldest snapshot.
+// Otherwise the statement's further look-ups wait for prepared parts.
 func (s *conversation) isSettled(shard topology.ShardID, tags fence.Tags, state string) bool {
 	began := s.asked
+	if s.tx.snapshots.kept {
+		began = s.tx.snapshots.began
+	}
 	if began.IsZero() {
 		began = time.Now()
 	}

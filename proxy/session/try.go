@@ -54,11 +54,16 @@ func (s *trial) tryFirst(ctx context.Context) (done bool, err error) {
 	default:
 		done, err = s.tryBy(ctx, try.Found, shard)
 	}
-	if !done && try.LooksUp(&s.stmt.args, len(s.planner.snapshotShards()) > 0 || s.planner.rowCheckOf(s.template, 1, true) != checkNever) {
+	if !done && try.LooksUp(&s.stmt.args, s.planAsks()) {
 		done, err = s.tryOwner(ctx)
 	}
 	s.stmt.refusals.tried = !done
 	return done, err
+}
+
+// planAsks reports whether the statement's plan may ask further shards than a look-up gives, or ask for relocations.
+func (s *trial) planAsks() bool {
+	return len(s.planner.snapshotShards()) > 0 || s.planner.doubtsEntries() || s.planner.rowCheckOf(s.template, 1, true) != checkNever
 }
 
 // tryOwner looks the shard up, and tries it.

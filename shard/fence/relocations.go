@@ -3,6 +3,7 @@ package fence
 import (
 	_ "embed" // for RelocationsSQL
 	"hash/fnv"
+	"iter"
 	"slices"
 	"strconv"
 	"strings"
@@ -34,6 +35,9 @@ func TagsOf(schema *topology.Schema, tables []*topology.Table) Tags {
 	slices.Sort(tags) // locks are taken in this order
 	return Tags("{" + strings.Join(slices.Compact(tags), ",") + "}")
 }
+
+// Each yields the tag of each table.
+func (t Tags) Each() iter.Seq[string] { return strings.SplitSeq(strings.Trim(string(t), "{}"), ",") }
 
 // StateSQL is the query for the first column of RelocationState.
 func (t Tags) StateSQL() string { return "SELECT shardproxy.relocation_state('" + string(t) + "')" }
