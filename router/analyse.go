@@ -211,7 +211,8 @@ func (a *analysis) statement(n *pg.Node) {
 		a.rows(n)
 		a.planSteps(n)
 	case *pg.Node_InsertStmt, *pg.Node_UpdateStmt, *pg.Node_DeleteStmt, *pg.Node_MergeStmt:
-		a.itself = true
+		insert := n.GetInsertStmt()
+		a.itself, a.t.Traits.Adds = true, insert != nil && insert.OnConflictClause == nil && insert.WithClause == nil
 		if n.GetMergeStmt() != nil {
 			withSource(n.GetMergeStmt())
 		}
