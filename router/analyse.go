@@ -176,6 +176,7 @@ func analyseHinted(snap *topology.Snapshot, env *Env, sql string, lits []Literal
 		t.Traits.First, t.Traits.Private = false, false // the comment chooses the shard
 		t.Refusal = Refusal{Reason: t.Refusal.Reason, Unbound: a.t.Refusal.Unbound, Unknown: a.t.Refusal.Unknown, Triggers: a.t.Refusal.Triggers}
 		t.Effects = Effects{Reports: a.t.Effects.Reports, Refers: a.t.Effects.Refers, Opaque: a.t.Effects.Opaque, Gives: a.t.Effects.Gives}
+		t.Effects.Awaited, t.Effects.Catches = a.t.Effects.Awaited, a.t.Effects.Catches
 	}
 	t.Routing.strays = true
 	switch {

@@ -21,6 +21,12 @@ type rowOrder struct {
 // KeepsRowOrder reports whether an INSERT runs in such pieces.
 func (e *Effects) KeepsRowOrder() bool { return e.order.matters && !e.order.whole }
 
+// InsertsByKey reports whether the statement is an INSERT into a sharded table.
+func (f *Repartition) InsertsByKey() bool { return f.row != nil && f.row.Template.Kind == Insert }
+
+// Upserts reports whether such an INSERT has ON CONFLICT DO UPDATE.
+func (f *Repartition) Upserts() bool { return f.row.Template.Routing.upserts }
+
 // needsWholeInsert reports whether a table has a trigger FOR EACH STATEMENT, or rows that may refer to later rows of their INSERT.
 func (a *catalog) needsWholeInsert(table *topology.Table) bool {
 	return slices.ContainsFunc(table.Fires, func(t topology.Trigger) bool { return !t.Each && t.Events&(topology.OnInsert|topology.OnUpdate) != 0 }) ||

@@ -30,10 +30,11 @@ type TableHold struct {
 	Rests  *atomic.Bool        // the transaction has failed, but may return to a savepoint: until then the hold is not renewed
 	Placed []topology.SetTable // the rules for the new places of the rows that are committed; of those for one table, the last counts
 
-	mu   sync.Mutex // guards the fields below
-	hold topology.TableHold
-	turn int
-	made time.Time // when the last rule was made that all proxies know
+	mu        sync.Mutex // guards the fields below
+	hold      topology.TableHold
+	turn      int
+	preempted bool
+	made      time.Time // when the last rule was made that all proxies know
 }
 
 // Raise makes the hold of a table at least as strong as hold. From the first call on the hold is renewed, until end is called.
@@ -88,11 +89,22 @@ func (h *TableHold) Renew(ctx context.Context, hold topology.TableHold) error {
 	})
 	switch {
 	case taken:
+		h.preempted = h.turn == 1
 		return errors.New("another transaction gives its rows another place")
 	case err == nil:
 		h.made = at
 	}
 	return err
+}
+
+// Preempted reports whether the hold never began, because another transaction had the table. h may be nil.
+func (h *TableHold) Preempted() bool {
+	if h == nil {
+		return false
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.preempted
 }
 
 // keep renews the hold until ctx ends.

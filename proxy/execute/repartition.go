@@ -222,13 +222,9 @@ func (r *repartitioning) write(ctx context.Context, partitions map[topology.Shar
 	if r.op.Broadcasts() {
 		b.Order = Alike
 	}
-	if r.Template.Effects.KeepsRowOrder() && r.Template.Traits.Adds && len(partitions) > 1 && !r.op.Broadcasts() {
-		fragments, err := r.inRowOrder(partitions)
-		if err != nil {
-			return "", err
-		}
-		b.Fragments, b.Order = fragments, InTurn
-		return r.shards.Send(ctx, b, out)
+	runs, err := r.inRowOrder(partitions)
+	if err != nil {
+		return "", err
 	}
 	state := r.shards.State()
 	for _, shard := range slices.Sorted(maps.Keys(partitions)) {
@@ -249,11 +245,20 @@ func (r *repartitioning) write(ctx context.Context, partitions map[topology.Shar
 		}
 		b.Fragments = append(b.Fragments, f)
 	}
+	if runs != nil {
+		if r.op.Upserts() { // only within one statement does PostgreSQL refuse to update a row twice
+			runs[0].Trial = b.Fragments
+		}
+		b.Fragments, b.Order = runs, InTurn
+	}
 	return r.shards.Send(ctx, b, out)
 }
 
-// inRowOrder returns a fragment for each run of neighbouring rows on one shard, in the order of the query's rows.
+// inRowOrder returns a fragment for each run of neighbouring rows on one shard, in the order of the query's rows. It returns nil if no trigger needs that order.
 func (r *repartitioning) inRowOrder(partitions map[topology.ShardID]*partition) (fragments []Fragment, err error) {
+	if !r.Template.Effects.KeepsRowOrder() || len(partitions) < 2 || !r.op.InsertsByKey() {
+		return nil, nil
+	}
 	for shard, p := range partitions {
 		left, values := slices.Clone(p.Columns), make([][]byte, len(p.Columns))
 		var run partition

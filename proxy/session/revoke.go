@@ -95,5 +95,10 @@ func (s *runner) revoke(ctx context.Context, name topology.TableName) error {
 	if err != nil {
 		return err
 	}
-	return s.run(ctx, t, sql)
+	first := s.tx.tableHold == nil
+	if err = s.run(ctx, t, sql); err != nil && first && s.tx.tableHold.Preempted() {
+		s.endTableHold()
+		return router.Held
+	}
+	return err
 }
