@@ -32,6 +32,12 @@ var rightsCases = []rightsCase{
 		SELECT p.name FROM users u LEFT JOIN projects p ON p.budget = u.id WHERE u.id = 99
 		SELECT p.budget FROM users u LEFT JOIN projects p ON p.id = u.id WHERE u.id = 99
 		REFUSED SELECT count(*) FROM (users u JOIN projects p ON p.title = u.name) AS j`},
+	{"defaults", `AS app
+		CREATE TABLE notes (user_id int, at timestamptz DEFAULT now())
+		GRANT INSERT (user_id) ON notes TO clerk
+		AS clerk
+		INSERT INTO notes (user_id) VALUES (1), (2), (3), (4)
+		INSERT INTO notes VALUES (1, now()), (2, now())`},
 	{"views", `AS app
 		CREATE TABLE users (id bigint PRIMARY KEY, name text)
 		INSERT INTO users SELECT g, 'n' || g FROM generate_series(1, 9) g

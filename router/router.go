@@ -169,6 +169,7 @@ func (r *Router) plan(snap *topology.Snapshot, env *Env, sql string, sc *Scratch
 			t, same = bySettings(t, snap, env, text, literals)
 			keep = keep && same
 		}
+		noteTime(t, snap.Schema, env, text)
 	}
 	if t.Routing.calls {
 		t = scripted(t, snap, env, text)

@@ -171,9 +171,13 @@ func (s *answers) askDescription(l *lane, st *backend.Statement, r reply) {
 // sendParse sends Parse unless the lane's backend has the statement already. r says who gets ParseComplete: the client or the proxy.
 func (s *answers) sendParse(l *lane, st *backend.Statement, r reply) {
 	l.latest = st
+	timed := l.needsTime(st.SQL)
+	if timed {
+		l.conn.Spoil(st)
+	}
 	if st.Name == "" {
 		token := uint64(0)
-		if s.names.unnamed != nil && s.names.unnamed.statement == st {
+		if s.names.unnamed != nil && s.names.unnamed.statement == st && !timed {
 			token = s.names.unnamed.token
 		}
 		if r == parseHidden && token != 0 && l.conn.Unnamed == token {

@@ -106,6 +106,7 @@ func (s *backends) acquire(ctx context.Context, shard topology.ShardID) (*lane, 
 	l.taken, l.known, l.stats = s.round.Load(), known, to.Stats
 	l.shown = node != nil && s.reads.now.From == topology.ReadSession
 	l.pinned = s.pooling == cluster.SessionPooling && !s.presence.waiter.Borrows
+	l.time.statement = &s.stmt.time
 	s.presence.mu.Lock()
 	s.lanes = append(s.lanes, l)
 	s.presence.mu.Unlock()

@@ -20,6 +20,7 @@ type branch struct {
 
 	strayPortal  bool          // the client has replaced its unnamed portal: Close leaves with the next message
 	policyValues *policyValues // those that the shard has
+	givesTime    bool          // its own time is that of the whole transaction: see clock
 
 	agrees  bool // its snapshot agrees with those of the other such lanes: see planner.agree
 	anchors bool // among the lanes that agree, this one runs the statements that any shard can answer

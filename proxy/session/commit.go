@@ -194,7 +194,7 @@ func (s *control) afterEnd(committed bool) {
 	} else if s.tx.Placed != nil {
 		s.tx.tableHold.Placed = append(s.tx.tableHold.Placed, s.tx.Placed...)
 	}
-	s.tx.Placed = nil
+	s.tx.Placed, s.clock, s.stmt.time = nil, clock{}, statementTime{}
 	s.tx.end()
 	s.temporary.end(committed)
 	s.names.forgetPortals()

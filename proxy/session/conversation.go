@@ -24,6 +24,7 @@ type conversation struct {
 	lanes []*lane // the session's backends: those of the current transaction, and pinned ones. Changed only under presence.mu
 	tx    transactionState
 	held  heldLocks
+	clock clock
 
 	expected expected // see Residue
 

@@ -85,6 +85,9 @@ func (s *copier) run(ctx context.Context, t *router.Template, sql string) error 
 	}
 	defer func() { s.sequences.locked = nil }()
 	tag, err := s.several.atomically(ctx, nil, func() (string, error) {
+		if err := in.computeTimes(ctx, t, shards); err != nil {
+			return "", err
+		}
 		tag, err := in.run(ctx, c)
 		if err == nil {
 			err = s.sequences.setLocked(ctx)

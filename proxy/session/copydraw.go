@@ -43,6 +43,9 @@ type copyDrawing struct {
 	heldRows
 	stmt *router.CopyStmt
 	row  []byte // buffer for the row that is sent
+
+	times  []string // the defaults with the time of the transaction, which all rows get
+	values []string // buffer for the numbers and times of a row
 }
 
 func (d *copyDrawing) draws() []router.Draw {
@@ -56,7 +59,7 @@ func (d *copyDrawing) draws() []router.Draw {
 func (in *copyIn) row(ctx context.Context, h topology.KeyHash, row []byte) error {
 	d := &in.drawing
 	if len(d.draws()) == 0 {
-		return in.send(ctx, h, row)
+		return in.sendWith(ctx, h, row, nil)
 	}
 	if d.add(h, row); len(d.data) < drawnBatch || len(d.data) < childrenBatch && d.stmt.Computes() {
 		return nil
@@ -77,13 +80,48 @@ func (in *copyIn) draw(ctx context.Context) error {
 		return err
 	}
 	return d.each(func(i int, key topology.KeyHash, row []byte) error {
-		row, hash, keyed := d.stmt.AppendDrawn(d.row[:0], row, numbers[i*len(draws):(i+1)*len(draws)])
-		if !keyed {
-			hash = key
-		}
-		d.row = row
-		return in.send(ctx, hash, row)
+		return in.sendWith(ctx, key, row, numbers[i*len(draws):(i+1)*len(draws)])
 	})
+}
+
+// sendWith sends a row with its numbers and times.
+func (in *copyIn) sendWith(ctx context.Context, key topology.KeyHash, row []byte, numbers []string) error {
+	d := &in.drawing
+	if d.values = append(append(d.values[:0], numbers...), d.times...); len(d.values) == 0 {
+		return in.send(ctx, key, row)
+	}
+	row, hash, keyed := d.stmt.AppendDrawn(d.row[:0], row, d.values)
+	if !keyed {
+		hash = key
+	}
+	d.row = row
+	return in.send(ctx, hash, row)
+}
+
+// computeTimes has a shard compute the defaults that read the time of the transaction.
+func (in *copyIn) computeTimes(ctx context.Context, t *router.Template, shards []topology.ShardID) error {
+	s, shard := in.s, shards[0]
+	if in.split {
+		shard = s.backends.anyShard()
+	}
+	if err := s.backends.shareTime(ctx, t.Effects.Time, shard, len(shards) > 1); err != nil || t.Utility.Copy.Times == 0 {
+		return err
+	}
+	l, err := s.backends.lane(ctx, shard)
+	if err != nil {
+		return err
+	}
+	rows, err := s.answers.run(l, t.Utility.Copy.TimesQuery)
+	if err != nil {
+		return err
+	}
+	for _, row := range rows[len(rows)-t.Utility.Copy.Times:] {
+		if row[1] == "t" {
+			row[0] = drawnNull
+		}
+		in.drawing.times = append(in.drawing.times, row[0])
+	}
+	return nil
 }
 
 // drawValues draws while the backends of the transaction are busy with the COPY. Plain numbers come by another connection. A default that computes needs the

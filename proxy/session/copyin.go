@@ -142,7 +142,7 @@ func (s *copier) copiedTo(c *router.CopyStmt) ([]topology.ShardID, error) {
 // run runs the COPY within the open transaction, and gives the command tag.
 func (in *copyIn) run(ctx context.Context, c *router.CopyStmt) (tag string, err error) {
 	s := in.s
-	if in.split || len(c.Draws) > 0 {
+	if in.split || len(c.Drawn) > 0 || len(c.Fixed) > 0 && c.Format != copydata.Binary && copydata.SafeEncoding(s.copyEncoding(c)) {
 		in.rows = copydata.NewSplitter(&c.Layout)
 		in.drawing.stmt = c
 		server := s.cluster.Defaults.Load().Params["server_encoding"]
@@ -210,7 +210,7 @@ func (in *copyIn) open(ctx context.Context, shard topology.ShardID, first bool) 
 		return nil, s.answers.lose(l, err)
 	}
 	if first {
-		s.client.Write(withoutFirst(m, len(in.drawing.draws())))
+		s.client.Write(withoutFirst(m, len(in.drawing.draws())+len(in.drawing.times)))
 	}
 	in.lanes = append(in.lanes, l)
 	return l, nil

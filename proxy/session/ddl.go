@@ -38,6 +38,11 @@ func (s *runner) runDDL(ctx context.Context, t *router.Template, shards []topolo
 	if err := d.findAbsent(ctx, shards); err != nil {
 		return err
 	}
+	if use := t.Effects.Time; use != nil {
+		if err := s.planner.claimTime(ctx, use, shards); err != nil {
+			return err
+		}
+	}
 	read, err := s.define(ctx, d, t, slices.Clone(shards), strings.Clone(sql))
 	s.schemaRead = read && err == nil
 	return err

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -113,6 +114,11 @@ func (s *runner) executePrepared(ctx context.Context, t *router.Template, p *pre
 		return err
 	}
 	s.beginStatement(inner)
+	if use := cmp.Or(inner.Effects.Time, t.Effects.Time); use != nil { // the shards prepare the statement before it runs
+		if err := s.planner.claimTime(ctx, use, shards); err != nil {
+			return err
+		}
+	}
 	s.noteHeat(inner, &p.filled, len(shards))
 	if !s.planner.fitsOneShard(inner, shards) {
 		if plain := inner.Routing.Combine || inner.Kind == router.All; !plain || inner.DDL != nil || !inner.Traits.Write && s.parameters.takesCuts() || inner.Kind == router.Insert || inner.Root(len(shards), &s.stmt.entries) != (router.Run{}) {

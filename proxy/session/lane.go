@@ -107,6 +107,7 @@ type lane struct {
 	copied  *copyNotices // takes the notices at the end of COPY FROM over several shards
 
 	branch
+	time laneTime
 
 	stamped  topology.Epoch    // epoch by which the backend's transaction writes; 0: not known
 	joined   *backend.Settings // settings of the backend when the transaction began on it
@@ -212,14 +213,19 @@ func (l *lane) filled() *filledText {
 
 // send appends the messages that build makes to the backend's output.
 func (l *lane) send(build func(dst []byte) []byte) {
-	if l.strayPortal {
-		l.strayPortal = false
-		l.closeOwn("")
-	}
+	l.closeStray()
 	n := l.conn.Unsent()
 	l.conn.SetAppended(build(l.conn.Append()))
 	l.undrain += l.conn.Unsent() - n
 	l.synced, l.pushed = false, false
+}
+
+// closeStray closes the unnamed portal if the client has replaced it on another shard.
+func (l *lane) closeStray() {
+	if l.strayPortal {
+		l.strayPortal = false
+		l.closeOwn("")
+	}
 }
 
 // query appends a simple Query to the backend's output: answers.receive sends it. Outside of a transaction block it sends Sync first, if messages of the extended protocol came before: since PostgreSQL 17
@@ -228,6 +234,7 @@ func (l *lane) query(sql string, r reply) {
 	if !l.begun {
 		l.sync()
 	}
+	sql, _ = l.withTime(sql)
 	l.conn.SetAppended(wire.AppendQuery(l.conn.Append(), sql))
 	l.await(r)
 	l.conn.Unnamed = 0
@@ -272,7 +279,12 @@ func (l *lane) parse(st *backend.Statement, types []byte, r reply) {
 			l.closing = append(l.closing, out)
 		}
 	}
-	l.send(func(dst []byte) []byte { return wire.AppendParse(dst, st.Name, st.SQL, types) })
+	l.closeStray()
+	sql, timed := l.withTime(st.SQL)
+	if timed { // the text holds for this execution only
+		l.conn.Spoil(st)
+	}
+	l.send(func(dst []byte) []byte { return wire.AppendParse(dst, st.Name, sql, types) })
 	l.await(r)
 	l.parsing = append(l.parsing, st)
 }
@@ -300,11 +312,7 @@ func (l *lane) forgetParsing() {
 	l.asked = l.asked[:0]
 	for _, name := range l.closing { // its Close was ignored: the backend still has the statement
 		l.conn.Restore(name)
-	}
-	for _, st := range l.parsing {
-		if slices.Contains(l.closing, st.Name) { // a statement that was to replace itself
-			l.conn.Spoil(st)
-		}
+		l.conn.Spoil(&backend.Statement{Name: name}) // it may have been spoiled before
 	}
 	l.closing = l.closing[:0]
 	l.parsing = slices.Delete(l.parsing, 0, len(l.parsing))

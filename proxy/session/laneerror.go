@@ -34,6 +34,9 @@ func (s *answers) takeError(l *lane, m []byte, want reply) error {
 		return s.lose(l, e)
 	}
 	l.probed = false
+	if l.restoreTime(e) {
+		m = e.Append(nil)
+	}
 	if e.Schema == fence.Schema && e.Constraint == fence.ConstraintEpoch {
 		if stale := s.noteFenced(l); stale != nil {
 			return stale

@@ -158,6 +158,7 @@ func (s *control) releaseLanes() {
 	}
 	s.residue.settle()
 	s.temporary.settle()
+	s.clock = clock{}
 	s.quota.paced, s.quota.beyond = false, false
 	s.stmt.args.Keys.Reset()
 	for i := len(s.lanes) - 1; i >= 0; i-- {

@@ -234,7 +234,10 @@ func (s *planner) claim(ctx context.Context, shards ...topology.ShardID) error {
 	if err := s.tx.takeUntold(); err != nil {
 		return err
 	}
-	return s.agree(ctx, taken)
+	if err := s.agree(ctx, taken); err != nil || len(shards) != 1 {
+		return err
+	}
+	return s.backends.timeOn(ctx, s.held.statement, shards[0])
 }
 
 // claimLane claims one shard and returns its lane, ready for the statement. claim takes the backend, and lane finds it.

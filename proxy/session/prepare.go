@@ -169,7 +169,7 @@ func (s *runner) deallocate(t *router.Template) error {
 
 // ensurePrepared makes sure that a backend has a prepared statement.
 func (s *runner) ensurePrepared(l *lane, st *backend.Statement) error {
-	if l.conn.Has(st) {
+	if l.conn.Has(st) && !l.needsTime(st.SQL) {
 		l.latest = st
 		return nil
 	}
@@ -180,11 +180,10 @@ func (s *runner) ensurePrepared(l *lane, st *backend.Statement) error {
 
 // replacePrepared prepares a statement on a backend in place of an earlier one with the same name.
 func (s *runner) replacePrepared(l *lane, st *backend.Statement) error {
-	l.send(func(dst []byte) []byte {
-		dst = wire.AppendClose(dst, 'S', st.Name)
-		return wire.AppendParse(dst, st.Name, st.SQL, st.Types)
-	})
+	l.send(func(dst []byte) []byte { return wire.AppendClose(dst, 'S', st.Name) })
 	l.await(closePortal)
+	sql, _ := l.withTime(st.SQL)
+	l.send(func(dst []byte) []byte { return wire.AppendParse(dst, st.Name, sql, st.Types) })
 	l.await(parseHidden)
 	l.parsing = append(l.parsing, st)
 	l.sync()

@@ -42,6 +42,9 @@ func (s *statement) run(ctx context.Context, out *execute.Sink) error {
 	t := s.Template
 	switch {
 	case len(s.Shards) == 1 && out.Copy == nil && (s.stmt.recalled || s.reserves(t, s.Shards[0]) || (s.stmt.reports || s.planner.watchesOne(t, false)) && s.planner.fitsOneShard(t, s.Shards)):
+		if err := s.backends.timeOn(ctx, t, s.Shards[0]); err != nil { // other portals may have been bound since this one
+			return err
+		}
 		f := s.AsWritten(s.Shards[0])
 		if f.Heads = out.Describes; s.stmt.recalled {
 			return s.runRecalled(ctx, t, f)

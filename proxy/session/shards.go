@@ -162,7 +162,7 @@ func (s *statement) Transact(ctx context.Context, needs execute.Needs, steps fun
 		}
 		return s.endStatementBlock(ctx, tag, err)
 	}
-	s.writes, steps = needs.Writes, s.enteringGates(ctx, needs.Shards, steps)
+	s.writes, steps = needs.Writes, s.enteringGates(ctx, needs.Shards, s.atOneTime(ctx, needs, steps))
 	if s.Nested {
 		if err := s.temporary.reached(s.Template, s.Shards); err != nil {
 			return "", err

@@ -16,6 +16,7 @@ type statementState struct {
 	entries router.Entries     // what the map cannot tell: see LookUp
 	looked  bool               // it runs again as entries have been looked up for it
 	try     tryState
+	time    statementTime
 	filled  filledText // how its text was made of the client's, if it was
 	// Renamed is for EXECUTE, which shards get with another statement name than the client's. In their errors,
 	// positions behind the first from characters are too high by shift.

@@ -28,6 +28,7 @@ func (s *conversation) beginStatement(t *router.Template) {
 		s.tx.locked = lockedRow{}
 	}
 	s.noteLocks()
+	s.stmt.time = statementTime{}
 	h := &s.held
 	h.statement, h.snapshot = t, t.TakesSnapshot() || t.Kind == router.Export
 	h.notifies = h.notifies || t.Kind == router.Notify || t.Effects.Notifies || t.Traits.Single || t.Effects.Opaque
