@@ -10,6 +10,7 @@ import (
 	"shardproxy/proxy/rowbuf"
 	"shardproxy/router"
 	"shardproxy/topology"
+	"shardproxy/topology/inspect"
 	"shardproxy/wire"
 )
 
@@ -31,6 +32,9 @@ type DDL struct {
 func (s *runner) runDDL(ctx context.Context, t *router.Template, shards []topology.ShardID, sql string, bound *boundPortal) error {
 	s.stmt.tables, s.stmt.args.Keys, s.stmt.alike = t.Tables, router.Keys{}, false
 	s.stmt.cascades = t.Kind == router.All && !t.Traits.Schema
+	if t.DDL.GrantsColumns {
+		s.tx.changes = inspect.Everything
+	}
 	d := &DDL{s: s, t: t, bound: bound}
 	if d.locksFirstShard() {
 		shards = shards[:1]

@@ -32,6 +32,7 @@ type Change struct {
 	FillsIDs  *topology.Table    // SET (shardproxy.id_entries = on): After lets this table have entries for its ids, which are still to be written
 
 	EventTrigger     bool // it may enable an event trigger
+	GrantsColumns    bool // it grants or revokes privileges of columns: no lock shows which tables it has changed
 	ResetsSequences  bool // it may drop, restart, alter or rename sequences
 	AddsPlainColumns bool // it only adds columns, with no more than a default and NOT NULL, and the rows stay where they are
 

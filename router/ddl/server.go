@@ -20,6 +20,9 @@ func (p *Planner) otherDefinition(n *pg.Node) {
 		p.serverWide()
 	case *pg.Node_GrantStmt:
 		p.shared(v.GrantStmt.Objtype, v.GrantStmt.Objects...)
+		for _, privilege := range v.GrantStmt.Privileges {
+			p.Change.GrantsColumns = p.Change.GrantsColumns || len(privilege.GetAccessPriv().GetCols()) > 0
+		}
 	case *pg.Node_CommentStmt:
 		p.shared(v.CommentStmt.Objtype, v.CommentStmt.Object)
 		p.commentOnKey(v.CommentStmt)
