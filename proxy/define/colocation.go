@@ -38,11 +38,11 @@ func (s *change) placeRestored(ctx context.Context) error {
 
 // placeFilled grants the wish of a restored table, if it can get another placement now.
 func (s *change) placeFilled(ctx context.Context, w wish) error {
-	t, state := w.table, s.State()
+	t := w.table
 	if may, err := s.mayPlace(t); !may || len(s.own().Children(t)) > 0 {
 		return err
 	}
-	if state.Hold == nil && state.Cluster.Snapshot().Rules.Holds() || state.Cluster.MovesNot(ctx, t.TableName) != nil {
+	if s.othersMoveRows(ctx, t) {
 		s.Notice("\"" + t.Name + "\" stays a " + t.Kind.String() + " table, as other rows are on their way; see shardctl table place")
 		return nil
 	}
@@ -55,9 +55,15 @@ func (s *change) placeFilled(ctx context.Context, w wish) error {
 	return s.placeAs(ctx, t.TableName, w.to, s.own().SuggestedMark(t, w.to))
 }
 
-// holdLeaving has other sessions wait for a child table that loses its parent, if they know the table.
+// othersMoveRows reports whether key ranges move, or another transaction changes a placement.
+func (s *change) othersMoveRows(ctx context.Context, t *topology.Table) bool {
+	state := s.State()
+	return state.Hold == nil && state.Cluster.Snapshot().Rules.Holds() || state.Cluster.MovesNot(ctx, t.TableName) != nil
+}
+
+// holdLeaving has other sessions wait for a child table that loses its parent, if they know the table. It does without that beside a move or another hold.
 func (s *change) holdLeaving(ctx context.Context, t *topology.Table) error {
-	if !s.committed(t) {
+	if !s.committed(t) || s.othersMoveRows(ctx, t) {
 		return nil
 	}
 	return s.HoldTable(ctx, t.TableName, topology.HoldAll)

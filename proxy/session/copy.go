@@ -77,7 +77,7 @@ func (s *copier) run(ctx context.Context, t *router.Template, sql string) error 
 		return err
 	}
 	sql = string([]byte(sql)) // sql is in the client's buffer, which the data will overwrite
-	in := &copyIn{s: s, sql: c.Filled(sql), split: c.Table.Kind.ByKey()}
+	in := &copyIn{s: s, sql: c.Filled(sql), split: c.Table.Kind.ByKey(), ordered: t.Effects.KeepsRowOrder()}
 	if !c.Computes() { // else the transaction's own backend draws: see drawValues
 		if err := s.sequences.findLocked(ctx, c.Draws); err != nil {
 			return err

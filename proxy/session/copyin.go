@@ -15,11 +15,12 @@ import (
 // copyIn is one COPY … FROM STDIN over several shards. Each row of a sharded table goes to the shard that owns its key.
 // All rows of a reference table go to all shards.
 type copyIn struct {
-	s     *copier
-	sql   string
-	split bool               // the table is sharded
-	lanes []*lane            // the backends that run the COPY
-	rows  *copydata.Splitter // finds the rows in the data; nil: all shards get the data as it arrives
+	s       *copier
+	sql     string
+	split   bool               // the table is sharded
+	ordered bool               // see router.Effects.KeepsRowOrder
+	lanes   []*lane            // the backends that run the COPY
+	rows    *copydata.Splitter // finds the rows in the data; nil: all shards get the data as it arrives
 
 	drawing copyDrawing
 	homes   copyChildren
@@ -48,6 +49,14 @@ func (in *copyIn) sendTo(ctx context.Context, shard topology.ShardID, row []byte
 			l.writes(router.Keys{})
 			in.noteLines(row, l)
 			return in.put(l, row)
+		}
+	}
+	if in.ordered {
+		if err := in.end(); err != nil {
+			return err
+		}
+		if err := in.s.several.announcePiece(ctx, shard); err != nil {
+			return err
 		}
 	}
 	l, err := in.open(ctx, shard, false)
