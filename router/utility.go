@@ -329,8 +329,8 @@ func (a *analysis) execute(s *pg.ExecuteStmt) {
 	t.Utility.arguments = s.Params
 	for _, n := range s.Params {
 		arg := argument(n)
-		if c := n.GetAConst(); c != nil {
-			arg.At = utf8.RuneCountInString(a.sql[:c.Location]) + 1
+		if at := max(n.GetAConst().GetLocation(), n.GetColumnRef().GetLocation(), n.GetFuncCall().GetLocation()); at > 0 {
+			arg.At = utf8.RuneCountInString(a.sql[:at]) + 1
 		}
 		t.Utility.Prepare.Arguments = append(t.Utility.Prepare.Arguments, arg)
 		a.expression(n, &scope{level: &level{top: true}})

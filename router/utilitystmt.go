@@ -96,7 +96,7 @@ type Argument struct {
 	Known bool
 	Null  bool
 	Value string // as PostgreSQL's input function of the parameter's type would read it
-	At    int    // the character, from 1, at which a literal stands in the text; 0 for all else
+	At    int    // the character, from 1, at which a literal, a name or a call stands in the text; 0 for all else
 }
 
 // ArgumentSQL is an argument of EXECUTE as an expression, false where it cannot be written anew.

@@ -134,11 +134,21 @@ func (s *answers) rewordCascade(e *wire.Error) bool {
 	return true
 }
 
+// rewordLostReport explains why a shard cannot report a statement's changes, which it keeps in settings. It is false for all other errors.
+func rewordLostReport(e *wire.Error) bool {
+	if e.Code != wire.CodeInvalidTextRepresentation || !strings.Contains(e.Where, topology.IndexSchema+".told()") {
+		return false
+	}
+	*e = *wire.Errorf(wire.CodeFeatureNotSupported, "RESET ALL within a function is not supported").
+		WithHint("Reset each setting by its name, or send RESET ALL as a statement of its own.")
+	return true
+}
+
 // passError passes a shard's error on. e is the error, m the message in which it came. The proxy gets a *serverError if
 // the error answers something of its own.
 func (s *answers) passError(l *lane, e *wire.Error, m []byte, want reply) error {
 	reworded := s.presence.rewordCancel(e) || s.rewordCascade(e) || want != executeHidden && s.rewordEntry(e) || s.rewordDependents(e) || s.rewordDenied(e) ||
-		s.rewordAwaited(e)
+		rewordLostReport(e) || s.rewordAwaited(e)
 	reworded = want != executeHidden && s.rewordUncaught(e) || reworded
 	if want == queryHidden {
 		l.conn.Epoch = 0 // SET shardproxy.epoch may have failed: set it again
