@@ -177,6 +177,7 @@ func analyseHinted(snap *topology.Snapshot, env *Env, sql string, lits []Literal
 		t.Refusal = Refusal{Reason: t.Refusal.Reason, Unbound: a.t.Refusal.Unbound, Unknown: a.t.Refusal.Unknown, Triggers: a.t.Refusal.Triggers}
 		t.Effects = Effects{Reports: a.t.Effects.Reports, Refers: a.t.Effects.Refers, Opaque: a.t.Effects.Opaque, Gives: a.t.Effects.Gives}
 		t.Effects.Awaited, t.Effects.Catches = a.t.Effects.Awaited, a.t.Effects.Catches
+		t.Effects.Commits, t.Effects.Handled = a.t.Effects.Commits, a.t.Effects.Handled
 	}
 	t.Routing.strays = true
 	switch {
@@ -306,6 +307,10 @@ func (a *analysis) fillTemplate() {
 		explained := *t.Refusal.Reason
 		explained.Detail, t.Refusal.Reason = upper(a.ungathered)+".", &explained
 	}
+	if t.Kind == Reject && a.attribute != "" && a.visits != "" && t.Refusal.Reason.Code == codeNotSupported {
+		hinted := *t.Refusal.Reason
+		hinted.Hint, t.Refusal.Reason = hintAttribute(a.attribute)+" "+hinted.Hint, &hinted
+	}
 	if t.Kind == 0 { // refused, but for the session being bound
 		t.Kind = Any
 	}
@@ -327,7 +332,7 @@ func (a *analysis) fillTemplate() {
 	a.readCatalogOfFirst()
 	a.attachDrawing()
 	if a.ends {
-		a.endsItself()
+		a.planCommits()
 	}
 	a.markMixed(a.t)
 	a.judgeReplica()

@@ -68,7 +68,7 @@ func (a *reader) body(r *routine, args []*pg.Node, sc *scope, only bool) {
 	}
 	r.values = append(defaults, r.values...)
 	if r.unseen != "" {
-		if !a.trusts(r) {
+		if a.ends = a.ends || a.mayCommit(r); !a.trusts(r) {
 			a.unseenCode(r)
 		}
 		return
@@ -78,17 +78,15 @@ func (a *reader) body(r *routine, args []*pg.Node, sc *scope, only bool) {
 	}
 	b := a.newBodyReader(r, sc)
 	for i, p := range r.params {
-		name := "$" + columnNumber(i)[len("column"):]
-		b.names = append(b.names, name, p.Name)
-		if i < len(args) && args[i] != nil {
-			value := a.argument(args[i], p.ArgType, sc, only)
-			b.scalar[name], b.scalar[p.Name] = value, value
-			if row := sc.row(args[i].GetColumnRef()); row != nil {
-				columns := slices.Clone(row.columns)
-				for i := range columns {
-					columns[i].filters = false
-				}
-				b.record[name], b.record[p.Name] = columns, columns
+		names := []string{parameterName(r.numbers[i]), p.Name}
+		b.names = append(b.names, names...)
+		if i >= len(args) || args[i] == nil || p.Mode == pg.FunctionParameterMode_FUNC_PARAM_OUT {
+			continue
+		}
+		value, columns := a.argument(args[i], p.ArgType, sc, only), a.rowArgument(args[i], p.ArgType, sc)
+		for _, name := range slices.DeleteFunc(names, func(name string) bool { return r.declared[name].blurred }) {
+			if b.scalar[name] = value; columns != nil {
+				b.record[name] = columns
 			}
 		}
 	}
@@ -107,23 +105,6 @@ func (b *bodyReader) visit() {
 		if b.visits = b.r.name; table.within == "" {
 			table.within = b.r.name
 		}
-	}
-}
-
-// endsItself plans a statement that may commit. It cannot tell what it changes of unique values, as that takes a transaction around it.
-func (a *findings) endsItself() {
-	a.t.Effects.Reports, a.t.Effects.Refers, a.t.Effects.Opaque, a.t.Effects.Gives = false, false, false, nil
-	if len(a.t.Effects.Reservations) > 0 {
-		a.refuse(&Error{
-			Code: codeNotSupported, Message: "a procedure that commits cannot draw from sequence " + a.t.Effects.Reservations[0].Sequence,
-			Hint: "Leave COMMIT to the client, or give the procedure the number as an argument.",
-		})
-	}
-	if a.t.Kind == All {
-		a.refuse(&Error{
-			Code: codeNotSupported, Message: "a procedure that commits cannot write reference tables, as all shards have to commit together",
-			Hint: "Leave COMMIT to the client.",
-		})
 	}
 }
 
@@ -154,6 +135,19 @@ func (a *reader) argument(n *pg.Node, of *pg.TypeName, sc *scope, only bool) out
 		return output{node: ref.node, nulled: ref.nulled}
 	}
 	return output{}
+}
+
+// rowArgument is argument for a whole row. PostgreSQL converts the row of a sub-query by position.
+func (a *reader) rowArgument(n *pg.Node, of *pg.TypeName, sc *scope) (columns []output) {
+	row := sc.row(n.GetColumnRef())
+	if table := a.rowType(of); row != nil && row.isTable() {
+		for _, c := range row.columns {
+			columns = append(columns, output{name: c.name, node: c.node, nulled: c.nulled})
+		}
+	} else if row != nil && row.table == nil && table != nil {
+		columns = assignedRow(table, rowset{columns: row.columns, open: row.open})
+	}
+	return columns
 }
 
 // routines gives those of fn that a name means.
@@ -220,11 +214,14 @@ func (b *bodyReader) read() {
 	a.bodies++
 	again := false
 	a.calling[called] = &again
+	a.t.Routing.definer = a.t.Routing.definer || r.definer
+	b.findChanges()
 	b.declarations()
 	b.run(r.steps)
 	if again { // with any arguments, and from functions with other settings or rights
 		a.takesSettings = false
 		b.scalar, b.record = map[string]output{}, map[string][]output{}
+		b.declarations()
 		b.run(r.steps)
 	}
 	delete(a.calling, called)
@@ -262,49 +259,14 @@ func (b *bodyReader) run(steps []step) {
 		}
 		b.forget(s.sets)
 		b.set(s.into, rows)
-		for _, list := range s.lists {
-			b.run(list)
+		for j, list := range s.lists {
+			b.protected(s, j, func() { b.run(list) })
 			b.forget(s.sets)
 		}
 		if s.repeats {
 			b.repeated--
 		}
 		b.ends = b.ends || s.ends
-	}
-}
-
-func (b *bodyReader) forget(variables []string) {
-	for _, name := range variables {
-		name, field, _ := strings.Cut(name, fieldMark)
-		names := []string{name}
-		if i := slices.Index(b.names, name); i >= 0 && name != "" {
-			names = b.names[i-i%2:][:2]
-		}
-		for _, name := range names {
-			if delete(b.scalar, name); field == "" {
-				delete(b.record, name)
-			} else {
-				b.record[name] = slices.DeleteFunc(slices.Clone(b.record[name]), func(c output) bool { return c.name == field })
-			}
-		}
-	}
-}
-
-// set notes that variables have the values of a row. Before that they may be NULL.
-func (b *bodyReader) set(variables []string, rows rowset) {
-	for i := range rows.columns {
-		rows.columns[i].filters, rows.columns[i].nulled = false, rows.columns[i].nulled || !rows.sure
-	}
-	for i, name := range variables {
-		if slices.Contains(b.r.blurred, name) || strings.Contains(name, fieldMark) { // the type of a field may change a value
-			continue
-		}
-		if len(variables) == 1 {
-			b.record[name] = rows.columns
-		}
-		if i < len(rows.columns) && !rows.open {
-			b.scalar[name] = rows.columns[i]
-		}
 	}
 }
 
@@ -333,6 +295,8 @@ func (b *bodyReader) query(n *pg.Node, blind bool) rowset {
 	case *pg.Node_CallStmt:
 		b.expression(&pg.Node{Node: &pg.Node_FuncCall{FuncCall: v.CallStmt.Funccall}}, sc)
 		return rowset{}
+	case *pg.Node_DoStmt:
+		b.ends = b.ends || b.r.procedure && b.mayCommit(readBlock(v.DoStmt))
 	case *pg.Node_NotifyStmt:
 		b.first("NOTIFY")
 		return rowset{}
@@ -350,7 +314,7 @@ func (b *bodyReader) query(n *pg.Node, blind bool) rowset {
 
 // parameter is the name of a parameter without one.
 func parameter(p *pg.ParamRef) *pg.Node {
-	return pg.MakeStrNode("$" + columnNumber(int(p.Number) - 1)[len("column"):])
+	return pg.MakeStrNode(parameterName(int(p.Number)))
 }
 
 // scope gives the variables as the columns around a query of the body.

@@ -20,10 +20,17 @@ import (
 // errNoCall says that a statement is more than one call of a routine.
 var errNoCall = errors.New("the statement must call it once, and use no other table")
 
-// scripted returns the Template by which the proxy runs the routine of a refused statement, or else t. A Keyed one gets Routing.OrScript.
+// scripted returns the Template by which the proxy runs the routine of a refused statement, or else t. One that a shard may run gets Routing.OrScript.
 func scripted(t *Template, snap *topology.Snapshot, env *Env, sql string) *Template {
 	reason, hint := t.Refusal.Reason, sqltext.FindHint(sql, true)
-	if reason == nil || reason.Code != codeNotSupported || t.Refusal.Draws != nil || t.Routing.Combine || env.Bound || hint.Present && hint.Read.From == topology.ReadUnset {
+	switch {
+	case t.Refusal.Draws != nil, hint.Present && hint.Read.From == topology.ReadUnset, env.Bound && !t.Effects.Commits:
+		return t
+	case t.Kind != Reject && t.Kind != Syntax && (t.Effects.Commits || t.Routing.handles):
+		_, err := newCallFinder(snap, env, sql).find()
+		t.Routing.OrScript = err == nil
+		return t
+	case reason == nil, reason.Code != codeNotSupported, t.Routing.Combine:
 		return t
 	}
 	f := newCallFinder(snap, env, sql)

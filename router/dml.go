@@ -24,6 +24,9 @@ func (a *reader) tells(table *topology.Table, event topology.TriggerEvents, set 
 		a.rowWork().check(table)
 	}
 	a.t.Effects.Reports = a.t.Effects.Reports || a.schema.Reports(table, event, columns)
+	if a.bodies > 0 {
+		a.writeInBody(table, event, columns)
+	}
 	refers := a.schema.Refers(table, event, columns)
 	a.t.Effects.Refers = a.t.Effects.Refers || refers
 	a.t.Effects.Reports = a.t.Effects.Reports || refers && a.bodies > 0 // a function may catch the error by which the proxy learns that a key is missing
@@ -37,6 +40,9 @@ func (a *reader) gives(table *topology.Table, i int) {
 	drawn := func(l *Reservation) bool { return l.Sequence == table.Columns[i].Draws }
 	if a.bodies > 0 && slices.ContainsFunc(a.t.Effects.Reservations, drawn) { // the function has taken the number from the column's sequence
 		return
+	}
+	if a.catching != 0 && a.schema.Draws(table, table.Columns[i].Name) {
+		a.handles(codeUniqueViolation, table)
 	}
 	for _, d := range a.schema.Compared(table, table.Columns[i].Name) {
 		a.t.Effects.addGiven(d)

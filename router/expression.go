@@ -24,9 +24,7 @@ func (a *reader) expression(n *pg.Node, sc *scope) {
 	switch v := n.GetNode().(type) {
 	case *pg.Node_ColumnRef:
 		a.systemColumn(v.ColumnRef)
-		if fields := v.ColumnRef.Fields; len(fields) == 2 {
-			a.computedField(&pg.ColumnRef{Fields: fields[:1]}, fields[1], sc)
-		}
+		a.columnCall(v.ColumnRef, sc)
 		if a.part != nil {
 			a.part.column(v.ColumnRef, sc)
 		}
@@ -68,7 +66,7 @@ func (a *reader) expression(n *pg.Node, sc *scope) {
 		a.function(v.FuncCall, sc)
 		a.children(v.FuncCall, sc)
 	case *pg.Node_AIndirection: // (p).name
-		a.computedField(v.AIndirection.Arg.GetColumnRef(), v.AIndirection.Indirection[0], sc)
+		a.fieldCalls(v.AIndirection, sc)
 		a.children(n, sc)
 	case *pg.Node_JsonObjectAgg:
 		a.jsonAggregate(n, v.JsonObjectAgg.Constructor, sc)
@@ -87,17 +85,6 @@ func (a *reader) expression(n *pg.Node, sc *scope) {
 		a.expression(v.SortBy.Node, sc)
 	default:
 		a.children(n, sc)
-	}
-}
-
-// computedField reads p.name as the call name(p) if the table of p has no such column.
-func (a *reader) computedField(row *pg.ColumnRef, field *pg.Node, sc *scope) {
-	name := field.GetString_().GetSval()
-	if len(a.schema.Functions[name].Routines) == 0 {
-		return
-	}
-	if r := sc.row(row); r != nil && r.table.ColumnIndex(name) < 0 {
-		a.function(&pg.FuncCall{Funcname: []*pg.Node{field}, Args: []*pg.Node{{Node: &pg.Node_ColumnRef{ColumnRef: row}}}}, sc)
 	}
 }
 

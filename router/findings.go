@@ -35,6 +35,10 @@ type findings struct {
 	ownSettings  bool // a routine in it has a SET clause
 	ends         bool // a procedure in it may commit
 	bodies       int  // in how many bodies of functions the node stands that is read
+
+	catching  catches // of the handlers around the node that is read
+	settles   bool    // a routine or trigger in it leaves entries, keys or deferred statements to the proxy
+	attribute string  // a function of users that it calls as a field
 }
 
 // refuse notes why the statement cannot be run exactly. A session that is bound to one shard

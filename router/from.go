@@ -77,7 +77,11 @@ func (a *reader) functionItem(f *pg.RangeFunction, sc *scope) *item {
 		a.expression(n, inner)
 	}
 	columns, known := a.functionColumns(f)
-	return named(rowset{columns: columns, open: !known}, f.Alias, "")
+	it := named(rowset{columns: columns, open: !known}, f.Alias, "")
+	for _, r := range it.relations {
+		r.scalar = !a.givesRows(f.Functions[0].GetList().GetItems()[0].GetFuncCall())
+	}
+	return it
 }
 
 // functionColumns gives the columns of functions in FROM, where the text tells them: a list of definitions, or what generate_series, unnest and jsonElements give.

@@ -88,10 +88,8 @@ func (a *reader) storedFrom(table *topology.Table, key *node, from output) bool 
 			}
 			key.among = append(key.among, own)
 		}
-	case to.Length > 0 && (n.use.Length == 0 || n.use.Length > to.Length):
-		return false // blanks at its end may be cut
-	case to.Rounds && (!n.use.Rounds || n.use.Scale > to.Scale):
-		return false // it may be rounded
+	case mayAlter(to, n):
+		return false
 	default:
 		key.follows = append(key.follows, n)
 	}

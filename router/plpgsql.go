@@ -53,7 +53,7 @@ func (r *routine) plpgsql(definition, body string) {
 	case recordDefault.MatchString(definition):
 		r.unseen = "it declares a record with a value"
 		return
-	case strings.Contains(body, "use_variable"):
+	case strings.Contains(strings.ToLower(definition), "use_variable"):
 		r.unseen = "a name in it may stand for a variable in place of a column"
 		return
 	}
@@ -77,9 +77,10 @@ func (r *routine) plpgsql(definition, body string) {
 		}
 	}
 	r.values, r.steps, r.unseen = b.declared(), b.steps(f["action"]), b.unseen
+	r.readDeclarations(body)
 	for name, n := range b.names {
-		if n > 1 {
-			r.blurred = append(r.blurred, name)
+		if d, ok := r.declared[name]; ok && (n > 1 || d.aliasOf != nil) { // loops and cursors declare variables too
+			r.declare(name, declaration{})
 		}
 		r.variables = append(r.variables, name)
 	}
@@ -204,9 +205,26 @@ func (b *plBody) step(n any) step {
 			s.into = []string{b.name(fields["varno"])}
 		case "PLpgSQL_stmt_execsql", "PLpgSQL_stmt_fors":
 			b.assigned("", map[string]any{"target": target}, &s.into)
+		case "PLpgSQL_stmt_while": // the condition also sees what the body has changed
+			s.queries, s.lists = nil, [][]step{append([]step{{queries: s.queries}}, slices.Concat(s.lists...)...)}
+		case "PLpgSQL_stmt_block":
+			s.catches = handlersOf(fields["exceptions"])
 		}
 	}
 	return s
+}
+
+// handlersOf reads the conditions of an EXCEPTION clause, which may be nil.
+func handlersOf(clause any) (all catches) {
+	handlers, _ := plNode(clause)["PLpgSQL_exception_block"]["exc_list"].([]any)
+	for _, handler := range handlers {
+		conditions, _ := plNode(handler)["PLpgSQL_exception"]["conditions"].([]any)
+		for _, condition := range conditions {
+			name, _ := plNode(condition)["PLpgSQL_condition"]["condname"].(string)
+			all |= caughtBy(name)
+		}
+	}
+	return all
 }
 
 // expressions takes the queries and lists of statements in the fields of a node, except for those that are in such a list.
@@ -328,11 +346,7 @@ func (b *plBody) name(number any) string {
 
 // assigned adds the variables that a node may change, with all that is in it.
 func (b *plBody) assigned(kind string, fields map[string]any, to *[]string) {
-	add := func(name string) {
-		if !slices.Contains(*to, name) {
-			*to = append(*to, name)
-		}
-	}
+	add := func(name string) { *to = append(*to, name) }
 	switch kind {
 	case "PLpgSQL_stmt_assign", "PLpgSQL_stmt_foreach_a":
 		add(b.name(fields["varno"]))

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -27,8 +28,13 @@ type routine struct {
 	paths     bool     // it has one
 	values    []step   // set variables where they are declared
 	steps     []step
-	blurred   []string // names that several variables have
-	unseen    string   // why its text does not tell what it does, "" if it does
+	unseen    string // why its text does not tell what it does, "" if it does
+
+	procedure    bool // or DO
+	body         string
+	numbers      []int // of each of params: the n of its name $n
+	declared     map[string]declaration
+	declaresLate bool // a declaration may be computed after a step: that of a cursor, or in an inner block
 }
 
 // step is a part of a body: first its queries run, and then perhaps some of the lists of further steps, perhaps several times.
@@ -37,10 +43,11 @@ type step struct {
 	into    []string // the variables that take the columns of the last query, or the one that takes its row
 	sets    []string // all variables that the step may change
 	lists   [][]step
-	ends    bool // COMMIT or ROLLBACK
-	repeats bool // a loop
-	hidden  bool // its query is a text that EXECUTE runs: it does not see the variables
-	built   bool // it runs SQL that is put together at run time
+	ends    bool    // COMMIT or ROLLBACK
+	repeats bool    // a loop
+	hidden  bool    // its query is a text that EXECUTE runs: it does not see the variables
+	built   bool    // it runs SQL that is put together at run time
+	catches catches // of the handlers of a block
 	said    *said
 }
 
@@ -70,19 +77,8 @@ func readTrigger(definition, event string) *routine {
 	if name := sqltree.Names(s.Funcname); len(name) > 1 {
 		r.schema = name[0]
 	}
-	if s.IsProcedure {
+	if r.procedure = s.IsProcedure; r.procedure {
 		r.name = "procedure " + quoteName(sqltree.Last(sqltree.Names(s.Funcname)))
-	}
-	for _, n := range s.Parameters {
-		switch p := n.GetFunctionParameter(); p.Mode {
-		case pg.FunctionParameterMode_FUNC_PARAM_TABLE:
-		case pg.FunctionParameterMode_FUNC_PARAM_OUT:
-			if s.IsProcedure { // CALL gives it a place
-				r.params = append(r.params, p)
-			}
-		default:
-			r.params = append(r.params, p)
-		}
 	}
 	language, body := "sql", ""
 	for _, n := range s.Options {
@@ -103,6 +99,8 @@ func readTrigger(definition, event string) *routine {
 			}
 		}
 	}
+	r.body = body
+	r.readParameters(s, language)
 	switch {
 	case slices.Contains(r.path, "$user"):
 		r.unseen = `its search_path has "$user"`
@@ -117,6 +115,23 @@ func readTrigger(definition, event string) *routine {
 		r.unseen = "it is written in " + language
 	}
 	return r
+}
+
+// readParameters reads the parameters. SQL numbers only those that take a value, and PL/pgSQL numbers all.
+func (r *routine) readParameters(s *pg.CreateFunctionStmt, language string) {
+	count := 0
+	for _, n := range s.Parameters {
+		p, number := n.GetFunctionParameter(), 0
+		out := p.Mode == pg.FunctionParameterMode_FUNC_PARAM_OUT || p.Mode == pg.FunctionParameterMode_FUNC_PARAM_TABLE
+		if !out || language != "sql" {
+			count++
+			number = count
+			r.declare(cmp.Or(p.Name, parameterName(number)), declaration{of: p.ArgType})
+		}
+		if !out || r.procedure { // CALL gives it a place
+			r.params, r.numbers = append(r.params, p), append(r.numbers, number)
+		}
+	}
 }
 
 // sql reads a body in SQL.

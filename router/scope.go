@@ -41,6 +41,7 @@ type relation struct {
 	aliased bool            // name is an alias, so schema.table does not name it
 	columns []output
 	open    bool   // it may have columns that are not listed
+	scalar  bool   // a function in FROM that may give values without fields
 	spot    *spot  // where the statement can say which of its rows count, nil if it cannot
 	within  string // the function in whose body it stands, "" for the statement itself
 	arms    []arm  // of a UNION ALL: each of its rows is one of one of them
@@ -165,7 +166,7 @@ func (s *scope) resolve(n *pg.Node) (reference, bool) {
 	return reference{}, false
 }
 
-// row finds the table whose whole row a reference means, by its name alone or by name.*. It is nil where that is not certain.
+// row finds the relation whose whole row a reference means, by its name alone or by name.*. It is nil where that is not certain.
 func (s *scope) row(c *pg.ColumnRef) *relation {
 	fields := c.GetFields()
 	if len(fields) == 2 && fields[1].GetAStar() != nil {
@@ -180,10 +181,8 @@ func (s *scope) row(c *pg.ColumnRef) *relation {
 				return nil
 			}
 			for _, r := range it.relations {
-				if r.name == name && r.isTable() {
+				if r.name == name {
 					return r
-				} else if r.name == name {
-					return nil
 				}
 			}
 		}

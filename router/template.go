@@ -139,7 +139,9 @@ type Routing struct {
 	// BySettings, if not nil, may route a Scatter to one shard, which then runs the statement as it is written: see bySettings.
 	BySettings *Template
 
-	OrScript bool // Keyed: it is a Script if Route refuses it
+	OrScript bool // the proxy can run its routine, and does so if Route refuses it
+	handles  bool // a handler of its routine is around a write that the proxy checks afterwards
+	definer  bool // it calls a SECURITY DEFINER routine
 	calls    bool // it calls a routine of users
 
 	// Keyed: the first set holds the keys of the rows that matter; if there are more sets, all keys of
@@ -178,7 +180,9 @@ type Refusal struct {
 type Effects struct {
 	Reports      bool             // its shards may report entries of global indexes, keys or deferred statements: see topology.Schema.Reports
 	Refers       bool             // its rows may refer to rows of other shards: see topology.Schema.Refers
-	Opaque       bool             // it runs code that may do either, or that may end the transaction
+	Opaque       bool             // it runs code that may do either
+	Commits      bool             // it is a CALL or DO that may end the transaction, so a shard must run it outside of a block
+	Handled      []Handled        // errors that its handlers would miss on a shard
 	Notifies     bool             // it calls pg_notify, or a function with NOTIFY
 	Gives        []topology.Drawn // it gives values that a default would make unique: other shards are asked for them
 	Conflicts    []Finder         // INSERT … ON CONFLICT: the global indexes in which a new row may conflict with another one

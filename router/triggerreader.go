@@ -43,6 +43,7 @@ func (b *triggerReader) read() {
 		b.row = it.relations[0]
 		b.record["new"], b.record["old"] = b.row.columns, b.row.columns
 	}
+	b.findChanges()
 	for i := range b.r.values {
 		b.forget(b.r.values[i].sets)
 	}
@@ -51,6 +52,9 @@ func (b *triggerReader) read() {
 	}
 	b.steps(b.r.values)
 	b.steps(b.r.steps)
+	if t := b.outer.t; b.outer.catching != 0 && len(b.deferred)+len(t.Effects.Handled) > 0 {
+		t.Routing.handles = true
+	}
 }
 
 // next begins the analysis of a statement.
@@ -60,6 +64,7 @@ func (b *triggerReader) next() *placer {
 	p := newAnalysis(nil, &env, "", nil).placer
 	p.schema, p.callPath, p.viewDepth, p.bodies = b.outer.schema, b.outer.callPath, 1, 1
 	p.fired, p.calling[b.r.text] = b.outer.fired, new(bool)
+	p.catching = b.outer.catching
 	p.enter(b.r)
 	if b.row != nil {
 		p.sharded = append(p.sharded, b.row)
@@ -81,10 +86,12 @@ func (b *triggerReader) steps(steps []step) {
 		b.outer.deferred, b.outer.t.Effects.Reports = append(b.outer.deferred, p.deferred...), b.outer.t.Effects.Reports || p.t.Effects.Reports
 		b.outer.t.Effects.addAwaited(p.t.Effects.Awaited...)
 		b.ordered = b.ordered || p.t.Effects.order.matters
+		b.outer.settles = b.outer.settles || p.settles || len(b.deferred) > 0
+		b.outer.t.Effects.Handled = append(b.outer.t.Effects.Handled, p.t.Effects.Handled...)
 		b.forget(s.sets)
 		b.set(s.into, rows)
-		for _, list := range s.lists {
-			b.steps(list)
+		for j, list := range s.lists {
+			b.outer.protected(s, j, func() { b.steps(list) })
 			b.forget(s.sets)
 		}
 	}

@@ -245,6 +245,12 @@ func (a *analysis) declare(s *pg.DeclareCursorStmt) {
 	if len(a.t.Effects.Reservations) > 0 {
 		a.refuse(&Error{Code: codeNotSupported, Message: "a function that takes numbers from a sequence cannot be called by a cursor: it would run later", Hint: "Call it in a SELECT of its own."})
 	}
+	if a.t.State.WithHold && a.settles {
+		a.reject(&Error{
+			Code: codeNotSupported, Message: "a cursor WITH HOLD cannot change unique values or foreign keys: its function would run during COMMIT",
+			Hint: "Leave WITH HOLD out, or call the function in a SELECT of its own.",
+		})
+	}
 	if a.t.Traits.Block = !a.t.State.WithHold; a.t.State.WithHold {
 		a.primary(heldCursor)
 	}

@@ -131,11 +131,13 @@ func (s *Schema) FillingEntries(t *Table, u *Unique) *Table {
 // Reports reports whether an event on t may change entries of global indexes: those of t, or of other tables that foreign keys or triggers change then.
 // columns are the ones that an UPDATE sets.
 func (s *Schema) Reports(t *Table, event TriggerEvents, columns []string) bool {
+	return t.Triggers && s.HasEntries() || s.ChangesEntries(t, event, columns) // triggers may write any table
+}
+
+// ChangesEntries is Reports without what the triggers of users do.
+func (s *Schema) ChangesEntries(t *Table, event TriggerEvents, columns []string) bool {
 	sets := func(column string) bool { return slices.Contains(columns, column) }
 	if slices.ContainsFunc(s.WithParts(t), func(t *Table) bool { return s.tellsItself(t, event, sets) }) {
-		return true
-	}
-	if t.Triggers && s.HasEntries() { // triggers may write any table
 		return true
 	}
 	return slices.ContainsFunc(s.Reporting[t.TableName], func(column string) bool {

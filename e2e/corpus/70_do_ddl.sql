@@ -81,7 +81,7 @@ END $$ LANGUAGE 'plpgsql'
 
 SELECT *, current_setting('lock_timeout') FROM do70_versions ORDER BY version
 
---- Each shard runs a block with handlers or variables as a whole.
+--- Handlers and variables.
 
 DO $$ BEGIN
  CREATE TYPE do70_mood AS ENUM ('b');

@@ -192,7 +192,7 @@ func (s *pipeline) target(ctx context.Context) (*prepared, []topology.ShardID, e
 	if shards == nil && err == nil {
 		shards, err = s.planner.destinationOf(p, b, &b.Absent)
 	}
-	if s.stmt.scripted = runsScript(t, err); s.stmt.scripted { // that shard only describes it
+	if s.stmt.scripted = s.interprets(t, err); s.stmt.scripted { // that shard only describes it
 		return p, append(s.stmt.shards[:0], s.backends.anyShardFor(t)), nil
 	}
 	if revoked, failed := s.runner.revokeChoice(ctx, t, p.sql, err); failed != nil {
@@ -314,7 +314,7 @@ func (s *pipeline) reroute(ctx context.Context, at *portal) error {
 		return err
 	}
 	shards, err := s.planner.destinationOf(at.prep, &at.bound.message, &at.bound.message.Absent)
-	if at.bound.scripted = runsScript(at.prep.template, err); at.bound.scripted {
+	if at.bound.scripted = s.interprets(at.prep.template, err); at.bound.scripted {
 		shards, err = []topology.ShardID{s.backends.anyShardFor(at.prep.template)}, nil
 	}
 	if again, err := s.planner.retry(ctx, err); again {

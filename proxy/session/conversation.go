@@ -39,7 +39,6 @@ type conversation struct {
 	ignoresHold bool          // a hold has lasted too long: the current statement runs although its keys are held
 	mustReport  bool          // the round runs again, as it changes global indexes which its plan does not know of: see statementState.reports
 	reportsKeys bool          // statements of the round report keys that they refer to: see router.Effects.Refers
-	mayEnd      bool          // the round runs again, as a procedure in it commits: see router.Effects.Opaque
 	reads       reads
 	rerun       rerun // how to run the current round again after the loss of a backend
 	stmt        statementState

@@ -26,6 +26,17 @@ func (s *runner) fetchCursor(ctx context.Context, shard topology.ShardID, t *rou
 	return err
 }
 
+// lazyWrites returns what a FETCH or MOVE may have to report, or nil: the functions in the query of a cursor run when their row is fetched.
+func (s *conversation) lazyWrites(t *router.Template) *router.Effects {
+	if t.Kind != router.Cursor {
+		return nil
+	}
+	if _, declared := s.tx.cursors[t.Utility.Name]; !declared && s.tx.reported { // a function may have opened it
+		return &router.Effects{}
+	}
+	return s.tx.cursorWrites[t.Utility.Name]
+}
+
 // closeCursor runs CLOSE on the shard of the cursor, and CLOSE ALL on every shard of the transaction.
 func (s *runner) closeCursor(ctx context.Context, t *router.Template, sql string) error {
 	if t.Utility.Name == "" {
@@ -77,6 +88,9 @@ func (s *runner) closeCursor(ctx context.Context, t *router.Template, sql string
 // as for transactionState.declare.
 func (s *control) noteCursor(t *router.Template, shard topology.ShardID, head []byte) {
 	s.tx.declare(t.State.Cursor, shard, head)
+	if !t.State.WithHold && (t.Effects.Reports || t.Effects.Opaque && s.currentSchema().ConstraintsSpanShards()) {
+		s.tx.cursorWrites[t.State.Cursor] = &t.Effects
+	}
 	i := slices.IndexFunc(s.lanes, func(l *lane) bool { return l.shard == s.tx.cursors[t.State.Cursor] })
 	if !t.State.WithHold || s.tx.held[t.State.Cursor] || i < 0 {
 		return

@@ -192,6 +192,9 @@ func (s *pipeline) execute(ctx context.Context, body []byte) error {
 		if !t.Traits.Private {
 			l.writes(at.keys)
 		}
+		if !l.begun && mayCommit(at.prep.sql) {
+			s.barRerun()
+		}
 	}
 	s.several.beforeNumbers(l, t)
 	l.send(func(dst []byte) []byte { return wire.AppendExecute(dst, name, limit) })

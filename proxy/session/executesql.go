@@ -95,7 +95,7 @@ func (s *runner) executePrepared(ctx context.Context, t *router.Template, p *pre
 			shards, err = s.destinationOfExecute(p, &t.Utility.Prepare)
 		}
 	}
-	if runsScript(inner, err) {
+	if s.interprets(inner, err) {
 		bound, err := s.boundArguments(ctx, s.backends.anyShardFor(inner), p, t)
 		if err != nil {
 			return err

@@ -50,22 +50,15 @@ func (s *answers) takeError(l *lane, m []byte, want reply) error {
 	if s.rerun.recalled && s.wantsParent(e) { // the round runs again, and looks up the shard
 		s.rerun.code, s.client.Corked = e.Code, true
 	}
-	if untold && s.mayEnd {
-		e.Hint = "A procedure that commits cannot do that. Leave COMMIT to the client. If only ids are concerned, ALTER TABLE … SET (shardproxy.id_entries = off) helps too."
-		m = e.Append(nil)
-	}
-	if untold && !s.mustReport && !s.mayEnd { // the round runs again
+	if untold && !s.mustReport { // the round runs again
 		s.mustReport, s.rerun.code, s.client.Corked = true, e.Code, true
 		raised := func(r topology.Referrer) bool { return r.Tag != 0 && strings.Contains(e.Where, r.Trigger) }
 		if !slices.ContainsFunc(s.currentSchema().Referrers(""), raised) { // else a row only refers to another shard
 			s.cluster.Schema.Changed() // perhaps the index is newer than our schema
 		}
 	}
-	if e.Code == wire.CodeForeignKeyViolation && !s.stmt.reports && !s.mustReport && !s.mayEnd && s.wantsKey(e) { // perhaps a key was not wanted before
+	if e.Code == wire.CodeForeignKeyViolation && !s.stmt.reports && !s.mustReport && s.wantsKey(e) { // perhaps a key was not wanted before
 		s.mustReport, s.rerun.code, s.client.Corked = true, e.Code, true
-	}
-	if e.Code == wire.CodeInvalidTermination && s.tx.Implicit && s.stmt.reports && !s.mayEnd { // so does this
-		s.mayEnd, s.rerun.code, s.client.Corked = true, e.Code, true
 	}
 	if e.Schema == fence.Schema && e.Constraint == fence.ConstraintOwner && (len(s.stmt.conflicts) > 0 || s.stmt.guessed) && !s.stmt.muted {
 		sent := len(s.stmt.entries.Known) > 0 || s.stmt.entries.Met != nil // a new row went to another row, and has not met it

@@ -3,7 +3,6 @@ package session
 import (
 	"context"
 	"errors"
-	"strings"
 
 	"shardproxy/proxy/execute"
 	"shardproxy/router"
@@ -48,8 +47,13 @@ func (s *sender) query(l *lane, sql string, write bool) error {
 		l.writes(s.stmt.args.Keys)
 	}
 	s.stmt.unanswered = s.client.Given()
+	alone := write && !l.begun
+	if alone && mayCommit(sql) {
+		s.barRerun()
+	}
 	l.query(sql, queryReply)
 	err := s.answers.receive(l)
+	s.rerun.barred = s.rerun.barred || alone && err == nil // it has committed
 	if stale, ok := err.(*staleError); ok && mayCommit(sql) {
 		return stale.forClient(true)
 	}
@@ -58,19 +62,3 @@ func (s *sender) query(l *lane, sql string, write bool) error {
 
 // errClosedIdle says that the server closed a connection while it was idle.
 var errClosedIdle = errors.New("the server had closed the connection")
-
-// mayCommit reports whether a statement, CALL or DO, runs code that may commit before it fails. Then the statement must
-// not be run again.
-func mayCommit(sql string) bool {
-	sql = strings.TrimLeft(sql, " \t\r\n\f\v")
-	for _, comment := range [][2]string{{"--", "\n"}, {"/*", "*/"}} {
-		if strings.HasPrefix(sql, comment[0]) {
-			_, rest, _ := strings.Cut(sql, comment[1])
-			return comment[0] == "/*" && strings.Contains(rest, "*/") || mayCommit(rest) // a comment may contain another one: then say yes
-		}
-	}
-	if i := strings.IndexFunc(sql, func(r rune) bool { return r < 'A' || r > 'z' }); i >= 0 {
-		sql = sql[:i]
-	}
-	return strings.EqualFold(sql, "CALL") || strings.EqualFold(sql, "DO")
-}

@@ -10,6 +10,7 @@ import (
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/cluster"
 	"shardproxy/router"
+	"shardproxy/router/sqltext"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
@@ -20,6 +21,7 @@ import (
 //
 //   - outside of a transaction: if no write was sent to the lost server, or only writes in a transaction that was not committed;
 //   - within a transaction: if the round has used no shard that took part in the transaction before;
+//   - never after a commit, or after a shard was sent a CALL or DO outside of a transaction block;
 //   - never if an administrator has ended just this connection.
 //
 // The client's messages are still in the buffer that they were read into, so no copy of them is kept.
@@ -95,22 +97,47 @@ func (s *conversation) schemaOutdated(t *topology.Table) error {
 
 // reports is true if a statement has to report which entries of global indexes it changes.
 func (s *conversation) reports(t *router.Template) bool {
+	if t.Effects.Commits && !s.tx.Open { // a report takes a transaction block
+		return false
+	}
+	if s.lazyWrites(t) != nil {
+		return true
+	}
 	if t.Effects.Refers && !s.reportsKeys { // PostgreSQL may miss a key at the first attempt: then the round has to run again, and numbers that a shard draws are lost
 		s.reportsKeys = t.Habits().Strays.Load() > 0 || s.tx.Open || len(t.Effects.Numbers) > 0 || t.Kind == router.Copy || s.extended && !s.endsRound() || !s.mayRestart()
 	}
 	if t.Effects.Opaque && s.tx.Open { // it may defer foreign keys, and the proxy would not know
 		s.tx.trusted = trustedMax
 	}
-	return t.Effects.Reports || t.Effects.Refers && s.reportsKeys || t.Effects.Opaque && !s.mayEnd && s.currentSchema().ConstraintsSpanShards() || s.mustReport
+	return t.Effects.Reports || t.Effects.Refers && s.reportsKeys || (t.Effects.Opaque || t.Effects.Commits) && s.currentSchema().ConstraintsSpanShards() || s.mustReport
 }
 
 // expectReports notes what the shards are to report of the current statement.
 func (s *conversation) expectReports(t *router.Template) {
 	s.stmt.reports, s.stmt.conflicts, s.stmt.gives = s.reports(t), t.Effects.Conflicts, t.Effects.Gives
 	s.stmt.awaited, s.stmt.catches = t.Effects.Awaited, t.Effects.Catches
+	s.stmt.handled = t.Effects.Handled
+	if lazy := s.lazyWrites(t); lazy != nil {
+		s.stmt.gives, s.stmt.handled = slices.Concat(s.stmt.gives, lazy.Gives), lazy.Handled
+	}
 	if s.stmt.strays = nil; t.Effects.Refers {
 		s.stmt.strays = &t.Habits().Strays
 	}
+}
+
+// barRerun keeps the current statement and its round from running again, as a part of them may be committed.
+func (s *conversation) barRerun() { s.rerun.barred, s.stmt.sole = true, false }
+
+// mayCommit reports whether a statement is a CALL or DO, whose code may commit before it fails. The plan is no proof against that: another proxy may
+// just have replaced the procedure.
+func mayCommit(sql string) bool {
+	lx := sqltext.Lexer{SQL: sql, StdStrings: true}
+	for tok := lx.Next(); tok != sqltext.TokEnd; tok = lx.Next() {
+		if word := sql[lx.Start:lx.Pos]; word != ";" {
+			return strings.EqualFold(word, "call") || strings.EqualFold(word, "do")
+		}
+	}
+	return false
 }
 
 // mayRestart reports whether the round could run again by now: see rounds.restart.

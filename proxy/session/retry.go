@@ -34,8 +34,6 @@ import (
 //	a replica                                            its messages, for the primary          once                rounds.retryOnPrimary
 //	a write has changed a global index unexpectedly, as  all messages of the round; their     once                rounds.restart
 //	by a function                                        writes now report their changes
-//	a procedure commits, which it may not do in a        all messages of the round; their     once                rounds.restart
-//	transaction of the proxy's: it was rolled back       writes then report nothing
 //	rows change their shard, and the schema that says    all messages of the round, once the    rerunsMax           rounds.restart
 //	which others go with them is outdated                schema has been read
 //	the connection to a server was lost, or a prepared   all messages of the round              rerunsMax, or       rounds.restart

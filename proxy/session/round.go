@@ -191,7 +191,7 @@ func (s *rounds) end(ctx context.Context) {
 	if s.answers.hasNotifications() {
 		_ = s.answers.passNotifications() // the loss of the listening backend ends the session when it rests
 	}
-	s.ignoresHold, s.mustReport, s.reportsKeys, s.mayEnd, s.rerun.drawn, s.rerun.drawnBefore = false, false, false, false, nil, nil
+	s.ignoresHold, s.mustReport, s.reportsKeys, s.rerun.drawn, s.rerun.drawnBefore = false, false, false, nil, nil
 	if s.parameters.env.Asks {
 		s.parameters.apply(s.parameters.settings)
 	}

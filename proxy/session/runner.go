@@ -150,7 +150,7 @@ func (s *runner) runOnShards(ctx context.Context, t *router.Template, sql string
 	if shards == nil && err == nil {
 		shards, err = s.planner.destination(t, sql)
 	}
-	if runsScript(t, err) {
+	if s.interprets(t, err) {
 		return s.runScript(ctx, sql, nil)
 	}
 	if revoked, failed := s.revokeChoice(ctx, t, sql, err); failed != nil {
@@ -181,6 +181,9 @@ func (s *runner) runOnShards(ctx context.Context, t *router.Template, sql string
 		err = s.checkedAfter(ctx, t, shards, func() error { return s.several.runPlanOn(ctx, shards[0], t, sql) })
 	default:
 		err = s.checkedAfter(ctx, t, shards, func() error { return s.runSeveral(ctx, t, shards, sql, nil) })
+	}
+	if t.Kind == router.AllBare && err == nil { // each shard has committed it
+		s.barRerun()
 	}
 	if err != nil || after == nil {
 		return err

@@ -37,6 +37,7 @@ type statementState struct {
 	validates  bool             // the rows that it reports are committed, and have their foreign key: see DDL.SettleBesideWrites
 	conflicts  []router.Finder  // with ON CONFLICT: the global indexes in which its rows may meet others
 	gives      []topology.Drawn // the indexes without entries for which it gives values
+	handled    []router.Handled // see missedByHandler
 	met        rowConflicts     // what its new rows have met, while key ranges move
 	marks      int              // each shard sets so many savepoints before it works for the statement: see conflictrows.go
 	tries      bool             // if another shard has a value that it gives, it returns to its savepoints: see upsert.go

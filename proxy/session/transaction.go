@@ -39,8 +39,9 @@ type transactionState struct {
 	definitions string // see backends.beginSteps
 
 	snapshots    snapshots
-	policyValues *policyValues            // of the current statement, or nil
-	cursorValues map[string]*policyValues // those of the DECLARE of each cursor
+	policyValues *policyValues              // of the current statement, or nil
+	cursorWrites map[string]*router.Effects // of the cursors whose functions may have something to report
+	cursorValues map[string]*policyValues   // those of the DECLARE of each cursor
 
 	tableHold *cluster.TableHold // others wait for a table to which it gives another place; nil: there is none
 
@@ -79,7 +80,7 @@ func (t *transactionState) end() {
 func (t *transactionState) declare(name string, shard topology.ShardID, head []byte) {
 	if t.cursors == nil {
 		t.cursors, t.heads, t.declared = make(map[string]topology.ShardID), make(map[string][]byte), make(map[string]int)
-		t.cursorValues = make(map[string]*policyValues)
+		t.cursorValues, t.cursorWrites = make(map[string]*policyValues), make(map[string]*router.Effects)
 	}
 	if _, known := t.cursors[name]; !known {
 		t.cursors[name], t.heads[name], t.declared[name], t.cursorValues[name] = shard, head, t.Sequence, t.policyValues
@@ -92,6 +93,7 @@ func (t *transactionState) forget(cursor string) {
 	delete(t.held, cursor)
 	delete(t.heads, cursor)
 	delete(t.cursorValues, cursor)
+	delete(t.cursorWrites, cursor)
 	delete(t.declared, cursor)
 }
 

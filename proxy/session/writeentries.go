@@ -113,7 +113,7 @@ func (s *settler) settle(ctx context.Context, failed error, given int64, reword 
 		if err != errSent { // else the client has the error by now
 			s.client.TakeBack(given)
 		}
-		return s.endOwn(ctx, err)
+		return s.endOwn(ctx, s.missedByHandler(err))
 	}
 	return nil
 }

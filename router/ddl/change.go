@@ -68,11 +68,6 @@ func (c *Change) Rewritten() bool {
 	return c != nil && (c.Instead != "" || c.Computed != nil || c.Filling != nil || c.Borrowed != nil)
 }
 
-// Unconditional reports whether the proxy would change a table even if the statement itself did not run, as in a branch of a DO block.
-func (c *Change) Unconditional() bool {
-	return c.Instead != "" || c.Placement != nil || c.Extends != nil || c.Renumbers != nil || c.Mark != nil
-}
-
 // TableMark is a new mark of a table (see topology.MarkOf), "" if it needs none any more.
 type TableMark struct {
 	Table topology.TableName // as it is called behind the statement
