@@ -36,8 +36,8 @@ func TestWire(t *testing.T) {
 			lines := strings.Split(script, "\n")
 			name := strings.TrimPrefix(lines[0], "# ")
 			t.Run(fmt.Sprintf("%s/%d %s", filepath.Base(path), i+1, name), func(t *testing.T) {
-				want := converse(t, plainDSN, lines)
-				got := converse(t, proxyDSN, lines)
+				want := connect(t, plainDSN).converse(t, lines)
+				got := connect(t, proxyDSN).converse(t, lines)
 				if diff := cmp.Diff(want, got); diff != "" {
 					t.Errorf("(-plain +proxy)\n%s", diff)
 				}
@@ -47,9 +47,8 @@ func TestWire(t *testing.T) {
 }
 
 // converse plays a conversation and gives what the server said, with what it was answering.
-func converse(t *testing.T, dsn string, lines []string) []string {
+func (s *session) converse(t *testing.T, lines []string) []string {
 	t.Helper()
-	s := connect(t, dsn)
 	var said []string
 	for _, line := range lines {
 		if strings.HasPrefix(line, "#") {

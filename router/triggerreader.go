@@ -53,7 +53,7 @@ func (b *triggerReader) read() {
 	b.steps(b.r.values)
 	b.steps(b.r.steps)
 	if t := b.outer.t; b.outer.catching != 0 && len(b.deferred)+len(t.Effects.Handled) > 0 {
-		t.Routing.handles = true
+		t.Routing.handles, t.Effects.Catches = true, t.Effects.Catches || len(b.deferred) > 0
 	}
 }
 

@@ -87,6 +87,21 @@ func Relabel(m, head []byte) []byte {
 	return out
 }
 
+// WithFormats gives the columns of the RowDescription m the result formats of a Bind, in place. It leaves any other message as it is.
+func WithFormats(m, formats []byte) []byte {
+	fields, err := RowDescription(m[5:])
+	if err != nil || len(formats) != 4 && len(formats) != 2+2*len(fields) {
+		return m
+	}
+	rest, codes := m[7:], formats[2:]
+	for i := range fields {
+		rest = rest[bytes.IndexByte(rest, 0)+1:]
+		copy(rest[16:18], codes[2*i%len(codes):])
+		rest = rest[18:]
+	}
+	return m
+}
+
 // DataRow returns copies of the values in the body of a DataRow in text format. NULL becomes "".
 func DataRow(body []byte) ([]string, error) { return DataRowWith(body, "") }
 

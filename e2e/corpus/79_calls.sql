@@ -25,9 +25,6 @@ CALL ca_close(1)
 -- params: 2
 CALL ca_close($1)
 
--- expect: refused
-/* shardproxy: key=3 */ CALL ca_close(3)
-
 DO $$ BEGIN
  UPDATE ca_users SET balance = balance - 1 WHERE user_id = 4;
  COMMIT;

@@ -115,15 +115,15 @@ func (s *answers) receiveOthers(l *lane) error {
 
 // local sends the client a message without a body, such as CloseComplete, after the answers that a lane still owes.
 func (s *answers) local(r reply) {
-	for _, l := range s.lanes {
-		if l.pending() {
-			l.await(r)
-			return
-		}
+	i := slices.IndexFunc(s.lanes, func(l *lane) bool { return slices.ContainsFunc(l.expect[l.next:], reply.forClient) })
+	if i < 0 { // a message of the proxy's own may fail
+		i = slices.IndexFunc(s.lanes, (*lane).owesClient)
 	}
-	if r == localParse {
-		s.names.parseSucceeded()
+	if i >= 0 {
+		s.lanes[i].await(r)
+		return
 	}
+	s.names.confirm(r)
 	s.client.SetAppended(wire.AppendEmpty(s.client.Append(), byte(r)))
 }
 

@@ -23,6 +23,7 @@ func (s *pipeline) bind(ctx context.Context, body []byte) error {
 	if s.bindMessage, err = wire.ParseBind(body); err != nil {
 		return wire.AsProtocol(err)
 	}
+	s.noteFormats()
 	if done, err := s.tryBind(ctx, len(asked)); done {
 		return err
 	}
@@ -78,7 +79,8 @@ func (s *pipeline) bind(ctx context.Context, body []byte) error {
 		if err := s.answers.awaitDescriptions(l, l.wrote); err != nil {
 			return err
 		}
-		l.send(func(dst []byte) []byte { return wire.AppendBind(dst, b.Portal, p.statement.Name, b.Rest) })
+		name := l.nameNewPortal(b.Portal, s.portalLasts(p))
+		l.send(func(dst []byte) []byte { return wire.AppendBind(dst, name, p.statement.Name, b.Rest) })
 		if s.rounds.repeat.runs {
 			l.await(bindHidden)
 		} else {
@@ -125,20 +127,6 @@ func (s *pipeline) checksRows(t *router.Template, shards []topology.ShardID) boo
 	}
 	next, arrived := executionOf(s.client.Unread(), s.bindMessage.Portal)
 	return t.Following.Waits || next.limit == 0 && (arrived || s.bindMessage.Portal == "")
-}
-
-// closeUnnamed closes the unnamed portal on its shard, if the next one will not replace it there. An open portal would
-// keep its table from being altered.
-func (s *pipeline) closeUnnamed() {
-	for _, l := range s.lanes {
-		switch {
-		case l.shard != s.names.portal.shard:
-		case !l.synced:
-			l.closeOwn("")
-		case l.begun:
-			l.strayPortal = true
-		}
-	}
 }
 
 // statementToBind finds the statement that s.bindMessage names, and plans it by the newest map.
@@ -272,6 +260,7 @@ func (s *pipeline) bindStream(ctx context.Context, p *prepared, shard topology.S
 	names := len(b.Portal) + 1 + len(b.Statement) + 1
 	name := strings.Clone(b.Portal)
 	var at *portal
+	s.leavePortal(shard)
 	l, err := s.join(ctx, shard, p.template.Traits.Write)
 	if err == nil {
 		at, err = s.newPortal(name)
@@ -288,7 +277,7 @@ func (s *pipeline) bindStream(ctx context.Context, p *prepared, shard topology.S
 		}
 		return err
 	}
-	at.kind, at.shard = onShard, shard
+	at.kind, at.shard, name = onShard, shard, l.nameNewPortal(name, true)
 	l.send(func(dst []byte) []byte { return wire.AppendBindHead(dst, name, p.statement.Name, body-names) })
 	l.await(bindReply)
 	s.client.Skip(5 + names)
@@ -330,10 +319,8 @@ func (s *pipeline) reroute(ctx context.Context, at *portal) error {
 // newPortal makes a portal. The unnamed one replaces the last; a name must not be in use.
 func (s *pipeline) newPortal(name string) (*portal, error) {
 	if name == "" {
-		if s.names.portal.merging != nil {
-			s.several.leaveMerge(s.names.portal.merging)
-		}
-		s.names.portal = portal{policyValues: s.tx.policyValues}
+		s.resetUnnamed()
+		s.names.binding = append(s.names.binding, "")
 		return &s.names.portal, nil
 	}
 	if _, taken := s.tx.cursors[name]; taken || s.names.portals[name] != nil {

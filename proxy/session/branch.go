@@ -18,6 +18,7 @@ type branch struct {
 	probed        bool                 // the shard was sent nothing since that question
 	changed       bool                 // the shard counts as a writer without that question, as after the tag UPDATE 1
 
+	unnamed      unnamedPortal
 	strayPortal  bool          // the client has replaced its unnamed portal: Close leaves with the next message
 	policyValues *policyValues // those that the shard has
 	givesTime    bool          // its own time is that of the whole transaction: see clock

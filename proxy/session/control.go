@@ -169,6 +169,7 @@ func (s *control) endBlock(ctx context.Context, t *router.Template) error {
 			}
 		}
 		s.tx.end()
+		s.names.forgetPortals()
 		s.sendTag(verbName(commit))
 		return nil
 	}

@@ -104,8 +104,11 @@ func (s *pipeline) describePortal(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	if s.tx.Failed && !ends(at.prep.template) {
+	if s.tx.Failed && at.prep.template.Traits.Returns {
 		return errAborted()
+	} else if s.tx.Failed {
+		s.answers.local(localNoData)
+		return nil
 	}
 	switch at.kind {
 	case ours:
@@ -137,7 +140,10 @@ func (s *pipeline) describePortal(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	l.send(func(dst []byte) []byte { return wire.AppendDescribe(dst, 'P', name) })
+	if name == "" && l.unnamed == portalLost {
+		return s.describeLost(l, at)
+	}
+	l.send(func(dst []byte) []byte { return wire.AppendDescribe(dst, 'P', l.portalName(name)) })
 	l.await(describeReply)
 	if at.head != nil {
 		return s.relabelled(l, at.head)
@@ -169,6 +175,13 @@ func (s *pipeline) execute(ctx context.Context, body []byte) error {
 	s.rounds.repeat.noteExecute(s, at, body)
 	switch at.kind {
 	case ours:
+		if err := s.answers.receiveAll(); err != nil {
+			return err
+		}
+		if at.left != nil {
+			return s.giveLeft(at.left, name, limit)
+		}
+		at.left = endedPortal(at.prep)
 		return s.executeOurs(ctx, at.prep)
 	case onShards:
 		s.held.statement, s.held.snapshot = t, t.TakesSnapshot() // other statements may have run since its Bind
@@ -180,6 +193,12 @@ func (s *pipeline) execute(ctx context.Context, body []byte) error {
 	l, err := s.joinThere(ctx, at.shard, t.Traits.Write)
 	if err != nil {
 		return err
+	}
+	if name == "" && l.unnamed == portalLost {
+		if err := s.answers.receive(l); err != nil {
+			return err
+		}
+		return s.giveLeft(endedPortal(at.prep), name, limit)
 	}
 	if t.Traits.Write && !s.backends.isConnected(l) {
 		return s.answers.lose(l, errClosedIdle)
@@ -197,7 +216,7 @@ func (s *pipeline) execute(ctx context.Context, body []byte) error {
 		}
 	}
 	s.several.beforeNumbers(l, t)
-	l.send(func(dst []byte) []byte { return wire.AppendExecute(dst, name, limit) })
+	l.send(func(dst []byte) []byte { return wire.AppendExecute(dst, l.portalName(name), limit) })
 	l.awaitOf(at.prep, executeReply)
 	if identifies {
 		s.answers.askIdentity(l)
@@ -261,13 +280,10 @@ func (s *pipeline) executePortal(ctx context.Context, at *portal, name string, l
 	if checked && limit == 0 {
 		portal = nil
 	}
+	p := at.prep // a routine that commits clears the portal
 	err := s.executeSeveral(ctx, at, portal)
-	switch {
-	case err != nil, at.kind == onShard, at.merging != nil:
-	case t.Traits.Write && (portal != nil || len(t.Written) > 0 || !t.Traits.Returns):
-		at.left = &leftover{}
-	case (t.Routing.Combine || portal == nil) && t.Traits.Returns:
-		at.left = &leftover{tag: "SELECT 0"}
+	if err == nil && at.kind != onShard && at.merging == nil {
+		at.left = endedPortal(p)
 	}
 	return err
 }
@@ -293,16 +309,13 @@ func (s *pipeline) executeSeveral(ctx context.Context, at *portal, portal *execu
 
 // executeOurs runs a statement that the proxy answers itself, within a pipeline.
 func (s *pipeline) executeOurs(ctx context.Context, p *prepared) error {
-	if err := s.answers.receiveAll(); err != nil {
-		return err
-	}
 	t := p.template
 	s.stmt.reports, s.stmt.gives = s.reports(t), t.Effects.Gives
 	if t.Kind == router.Execute {
 		return wire.Errorf(wire.CodeFeatureNotSupported, "EXECUTE is not supported in the extended protocol").
 			WithHint("Bind the prepared statement by its name, or send EXECUTE as a simple query.")
 	}
-	if t.Kind == router.Set && !t.Utility.Set.Local && t.Utility.Set.Verb != router.SetTransaction && !s.tx.Open { // so that an error later in the pipeline undoes the SET
+	if t.Kind == router.Set && !s.tx.Open { // a local setting lasts until Sync, and a later error undoes any other
 		if err := s.control.beginImplicit(); err != nil {
 			return err
 		}
@@ -312,7 +325,28 @@ func (s *pipeline) executeOurs(ctx context.Context, p *prepared) error {
 			return err
 		}
 	}
+	if t.Kind == router.Set && s.tx.Implicit {
+		s.warnOutsideBlock(&t.Utility.Set)
+	}
 	return s.runner.run(ctx, t, p.sql)
+}
+
+// warnOutsideBlock sends the warning for a SET that needs a transaction block. The shards have a block, which the client has not asked for.
+func (s *pipeline) warnOutsideBlock(set *router.SetStmt) {
+	var command string
+	switch {
+	case s.rounds.repeat.executes > 1 && len(s.lanes) > 0 && s.lanes[0].conn.Params["server_version"] >= "18": // there a pipeline is a block after its first statement
+		return
+	case set.Local:
+		command = "SET LOCAL"
+	case set.Verb == router.SetTransaction && set.Name == "constraints":
+		command = "SET CONSTRAINTS"
+	case set.Verb == router.SetTransaction:
+		command = "SET TRANSACTION"
+	default:
+		return
+	}
+	s.sendNotice(wire.SeverityWarning, wire.CodeNoActiveTransaction, command+" can only be used in transaction blocks")
 }
 
 // closeNamed handles Close of a statement or a portal.
@@ -340,7 +374,7 @@ func (s *pipeline) closeNamed(body []byte) error {
 				if err := s.answers.receiveOthers(l); err != nil {
 					return err
 				}
-				l.send(func(dst []byte) []byte { return wire.AppendClose(dst, 'P', name) })
+				l.send(func(dst []byte) []byte { return wire.AppendClose(dst, 'P', l.portalName(name)) })
 				l.await(closeReply)
 				s.names.removePortal(name)
 				return nil

@@ -56,6 +56,15 @@ func (r reply) endsReady() bool {
 	return r == queryReply || r == queryRows || r == queryTag || r == queryHidden || r == queryBegin || r == syncReply
 }
 
+// forClient reports whether the client gets the answer to a message of its pipeline.
+func (r reply) forClient() bool {
+	switch r {
+	case parseReply, bindReply, describeReply, executeReply, closeReply, localParse, localBind, localClose, localNoData:
+		return true
+	}
+	return false
+}
+
 // errorMax bounds the size of errors, notices and tags, which are decoded.
 const errorMax = 1 << 20
 
@@ -224,14 +233,14 @@ func (l *lane) send(build func(dst []byte) []byte) {
 func (l *lane) closeStray() {
 	if l.strayPortal {
 		l.strayPortal = false
-		l.closeOwn("")
+		l.closeOwn(l.portalName(""))
 	}
 }
 
 // query appends a simple Query to the backend's output: answers.receive sends it. Outside of a transaction block it sends Sync first, if messages of the extended protocol came before: since PostgreSQL 17
 // the Query itself no longer ends their transaction.
 func (l *lane) query(sql string, r reply) {
-	if !l.begun {
+	if l.beforeQuery(); !l.begun {
 		l.sync()
 	}
 	sql, _ = l.withTime(sql)

@@ -140,6 +140,9 @@ func rewordLostReport(e *wire.Error) bool {
 // passError passes a shard's error on. e is the error, m the message in which it came. The proxy gets a *serverError if
 // the error answers something of its own.
 func (s *answers) passError(l *lane, e *wire.Error, m []byte, want reply) error {
+	if rewordPortal(e) {
+		m = e.Append(nil)
+	}
 	reworded := s.presence.rewordCancel(e) || s.rewordCascade(e) || want != executeHidden && s.rewordEntry(e) || s.rewordDependents(e) || s.rewordDenied(e) ||
 		rewordLostReport(e) || s.rewordAwaited(e)
 	reworded = want != executeHidden && s.rewordUncaught(e) || reworded

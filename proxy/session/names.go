@@ -17,7 +17,7 @@ type names struct {
 
 	prepared map[string]*prepared // named statements, also those of SQL PREPARE
 	unnamed  *prepared            // the unnamed statement
-	binding  []string             // named portals whose BindComplete the client has not been sent, oldest first
+	binding  []string             // portals whose BindComplete the client has not been sent, oldest first
 	doubted  []doubt              // statements whose ParseComplete the client has not been sent, oldest first
 	portals  map[string]*portal   // named portals
 	portal   portal               // the unnamed portal
@@ -66,10 +66,13 @@ func (s *names) lookup(name string) (*prepared, error) {
 	return p, nil
 }
 
-// parseSucceeded notes that the oldest statement in doubted exists.
-func (s *names) parseSucceeded() {
-	if len(s.doubted) > 0 {
+// confirm notes that the client has been sent a reply. After ParseComplete or BindComplete, the oldest of doubted or binding exists.
+func (s *names) confirm(r reply) {
+	switch {
+	case (r == parseReply || r == localParse) && len(s.doubted) > 0:
 		s.doubted = slices.Delete(s.doubted, 0, 1) // clears the last element, which would keep a closed statement alive
+	case (r == bindReply || r == localBind) && len(s.binding) > 0:
+		s.binding = slices.Delete(s.binding, 0, 1)
 	}
 }
 

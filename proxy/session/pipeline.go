@@ -22,6 +22,7 @@ type pipeline struct {
 	runner    *runner
 
 	bindMessage wire.Bind // the Bind message that is being handled
+	formats     []byte    // the result formats of the unnamed portal, as in its Bind
 	skip        bool      // an error has occurred: all messages up to Sync are dropped
 }
 

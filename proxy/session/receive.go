@@ -74,9 +74,7 @@ func (s *answers) answer(l *lane) error {
 	case localParse, localBind, localClose, localNoData:
 		if !l.void {
 			s.client.SetAppended(wire.AppendEmpty(s.client.Append(), byte(want)))
-			if want == localParse {
-				s.names.parseSucceeded()
-			}
+			s.names.confirm(want)
 		}
 		l.pop()
 		return nil
@@ -363,15 +361,11 @@ func (s *answers) takeMessage(l *lane, want reply, typ byte, m []byte) (ends boo
 			l.parsing = slices.Delete(l.parsing, 0, 1)
 		}
 		pass(want == parseReply)
-		if want == parseReply {
-			s.names.parseSucceeded()
-		}
+		s.names.confirm(want)
 		return want == parseReply || want == parseHidden || want == parseProbe
 	case '2':
 		pass(want == bindReply)
-		if want == bindReply && len(s.names.binding) > 0 { // if this BindComplete was of the unnamed portal, a named one counts as bound a little early, which does no harm
-			s.names.binding = append(s.names.binding[:0], s.names.binding[1:]...)
-		}
+		s.names.confirm(want)
 		return want == bindReply || want == bindHidden
 	case '3':
 		if want == closeHidden && len(l.closing) > 0 {

@@ -56,7 +56,8 @@ func TestRestingKeepsAll(t *testing.T) {
 		presence.mu presence.wake presence.phase presence.keeps presence.victim presence.overdue presence.cancels presence.ending presence.cut presence.waiter
 		quota.scatters quota.paced quota.beyond quota.limitedBy quota.limits inUse.spare answers.notifications answers.senders
 		sequences.streams temporary.oids temporary.passing temporary.changed temporary.before temporary.unsure planner.keyNumber planner.revokeChoice planner.scratch planner.spans
-		several.deferredStatement sequences.locked sequences.computed several.merges runner.schemaRead runner.define rounds.repeat pipeline.bindMessage pipeline.skip registry conn mayRest`)
+		several.deferredStatement sequences.locked sequences.computed several.merges runner.schemaRead runner.define rounds.repeat pipeline.bindMessage
+		pipeline.formats pipeline.skip registry conn mayRest`)
 	parts := make(map[reflect.Type]bool)
 	var fields []reflect.StructField
 	var walk func(of reflect.Type, prefix string)

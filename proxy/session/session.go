@@ -197,7 +197,7 @@ func (s *clientSession) simple(ctx context.Context, body int) error {
 			return s.pipeline.fail(err)
 		}
 	}
-	s.names.portal = portal{}
+	s.pipeline.dropUnnamed()
 	if single(sql) {
 		err = s.runner.runText(ctx, sql)
 	} else {

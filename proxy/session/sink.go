@@ -132,8 +132,9 @@ func (s *statement) sendFinal(ctx context.Context, f execute.Fragment, out *exec
 		prepared := s.prepared(&f)
 		l.restore = f.Restore
 		s.answers.sendParse(l, prepared, parseHidden)
+		name := l.nameNewPortal(out.Portal.Name, out.Portal.Limit != 0)
 		l.send(func(dst []byte) []byte {
-			return wire.AppendExecute(wire.AppendBind(dst, out.Portal.Name, prepared.Name, f.Bind), out.Portal.Name, out.Portal.Limit)
+			return wire.AppendExecute(wire.AppendBind(dst, name, prepared.Name, f.Bind), name, out.Portal.Limit)
 		})
 		l.await(bindHidden)
 		if l.await(executeReply); s.syncsAhead(l) {

@@ -132,7 +132,7 @@ func (s *pipeline) leavePortal(next topology.ShardID) {
 		if at.kind == onShard && at.shard != next {
 			s.closeUnnamed()
 		}
-		_, _ = s.newPortal("")
+		s.resetUnnamed()
 	}
 }
 
@@ -212,6 +212,7 @@ func (s *boundTrial) runPortal(ctx context.Context, f execute.Fragment, sole boo
 	if t.Traits.Write {
 		l.writes(s.stmt.args.Keys)
 	}
+	name = l.nameNewPortal(name, s.portalLasts(s.prep))
 	l.send(func(dst []byte) []byte { return wire.AppendBind(dst, name, f.Prepared.Name, f.Bind) })
 	l.awaitOf(s.prep, bindReply)
 	if s.describes {
@@ -247,7 +248,7 @@ func (s *boundTrial) answered(shard topology.ShardID, reported bool) error {
 	s.names.binding = s.names.binding[:0]
 	at.kind, at.prep, at.shard, at.keys = onShard, s.prep, shard, s.stmt.args.Keys.Clone()
 	if reported { // it has run to its end, in a portal of the proxy's own
-		at.kind, at.left = onShards, &leftover{}
+		at.kind, at.left = onShards, endedPortal(s.prep)
 		at.bound = &boundPortal{statement: s.prep.statement, shards: []topology.ShardID{shard}, epoch: s.routes.Snap.Epoch, message: wire.Bind{Rest: slices.Clone(s.bindMessage.Rest)}}
 	}
 	s.rounds.repeat.binds++
