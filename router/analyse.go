@@ -213,8 +213,7 @@ func (a *analysis) statement(n *pg.Node) {
 		a.rows(n)
 		a.planSteps(n)
 	case *pg.Node_InsertStmt, *pg.Node_UpdateStmt, *pg.Node_DeleteStmt, *pg.Node_MergeStmt:
-		insert := n.GetInsertStmt()
-		a.itself, a.t.Traits.Adds = true, insert != nil && insert.OnConflictClause == nil && insert.WithClause == nil
+		a.itself = true
 		if n.GetMergeStmt() != nil {
 			withSource(n.GetMergeStmt())
 		}

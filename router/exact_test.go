@@ -216,7 +216,7 @@ func (c *cluster) check(t *testing.T, sql string, params testParams) bool {
 		}
 	}
 	pieces, ok := c.pieces(t, tpl, args)
-	if !ok || len(tpl.Refusal.Unknown) > 0 || tpl.across.replicated != nil || tpl.movesRows(len(pieces)) || len(pieces) > 1 && (tpl.across.gather != nil && tpl.across.gather.Writes || tpl.Routing.InTurn() || tpl.across.steps != nil) || tpl.across.repartition != nil && (len(pieces) > 1 || tpl.Kind != Keyed) {
+	if !ok || len(tpl.Refusal.Unknown) > 0 || tpl.across.replicated != nil || tpl.movesRows(len(pieces)) || len(pieces) > 1 && (tpl.across.gather != nil && tpl.across.gather.Writes || tpl.InTurn() || tpl.across.steps != nil) || tpl.across.repartition != nil && (len(pieces) > 1 || tpl.Kind != Keyed) {
 		return false // or it takes a proxy: e2e/corpus has them
 	}
 	ctx := context.Background()

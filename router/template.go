@@ -116,7 +116,6 @@ type Tally struct {
 type Traits struct {
 	Write     bool // it may write: it is not proven to be read-only
 	Returns   bool // it gives rows (SELECT, RETURNING, SHOW, FETCH …)
-	Adds      bool // it is an INSERT that neither looks for conflicts nor has a WITH
 	Schema    bool // it changes what topology.Schema holds
 	First     bool // Any: it must run on the first shard (advisory locks, pg_notify). With a final step: that step must
 	OIDs      bool // the answer may have OIDs, which differ between shards
