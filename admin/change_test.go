@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"shardproxy/operate/join"
+	"shardproxy/proxy/transaction"
 	"shardproxy/topology"
 	"shardproxy/topology/catalog"
 	"shardproxy/wire"
@@ -259,5 +260,22 @@ func TestLocateAgreesWithOwner(t *testing.T) {
 	}
 	if len(seen) != 3 {
 		t.Errorf("the keys are in %d ranges, want all 3", len(seen))
+	}
+}
+
+// deciding is a desk whose shard s3 decides a prepared transaction.
+type deciding struct{ *desk }
+
+func (deciding) PreparedTransactions(context.Context) []transaction.Prepared {
+	return []transaction.Prepared{{Shard: "s2", GID: "g", Participants: []string{"s3", "s2"}}}
+}
+
+func TestDeciderIsNotRemoved(t *testing.T) {
+	cfg, d := testConfig(), newDesk(t)
+	cfg.Operator, cfg.Joiner = d, d
+	conn := connectListening(t, startConsoleOf(t, cfg, deciding{d}), "root")
+	run(t, conn, "ADD SHARD s3 h:1")
+	if got, want := run(t, conn, "REMOVE SHARD s3"), "55006 shard s3 decides a prepared transaction: g"; got != want {
+		t.Errorf("REMOVE SHARD = %s, want %s", got, want)
 	}
 }

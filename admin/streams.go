@@ -87,7 +87,13 @@ func (s *session) removeShard(ctx context.Context, c topology.RemoveShard) ([][]
 		})
 	}
 	id, _ := before.ShardByName(c.Name)
-	if _, err := before.Apply(c); err != nil || !before.Schema.Streamed || s.console.cfg.Operator == nil || before.Shards[id].State == topology.ShardJoining {
+	_, err := before.Apply(c)
+	if err == nil {
+		if refused := s.refuseDecider(ctx, c.Name); refused != nil {
+			return nil, refused
+		}
+	}
+	if err != nil || !before.Schema.Streamed || s.console.cfg.Operator == nil || before.Shards[id].State == topology.ShardJoining {
 		return s.change(ctx, c)
 	}
 	shard := &before.Shards[id]
