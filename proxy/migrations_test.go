@@ -116,3 +116,26 @@ func TestGeneratedMigrations(t *testing.T) {
 		k.wantOneSchema()
 	}
 }
+
+// TestReaderBehindAMigration: the proxy has kept the description of a query, which then waits for a change of its table.
+func TestReaderBehindAMigration(t *testing.T) {
+	k, a := newWavesKit(t, 100)
+	b := k.connect()
+	for _, test := range []struct{ change, query, want string }{
+		{"ADD c int DEFAULT 5", "SELECT * FROM g ORDER BY n LIMIT 1", "D:1,9,5 C:SELECT 1"},
+		{"ALTER n TYPE text", "SELECT user_id FROM g ORDER BY n LIMIT 1", "D:2 C:SELECT 1"},
+		{"ALTER n TYPE text", "SELECT max(n) FROM g", "D:9 C:SELECT 1"},
+	} {
+		for _, query := range []string{test.query, "BEGIN; " + test.query + "; COMMIT"} {
+			a.does("DROP TABLE IF EXISTS g; CREATE TABLE g (user_id bigint, n int); INSERT INTO g VALUES (1, 9), (2, 10), (5, 100)")
+			b.does(query)
+			a.does("BEGIN; ALTER TABLE g " + test.change)
+			answer := b.ask(query)
+			waitFor(t, "the reader waits", k.lockIsAwaited)
+			a.does("COMMIT")
+			if got := <-answer; !strings.Contains(got, "T "+test.want) || strings.Contains(got, "T T") {
+				t.Errorf("%s behind %s = %s, want %s", query, test.change, got, test.want)
+			}
+		}
+	}
+}

@@ -96,3 +96,18 @@ func TestWideQueueHasNoDeadlock(t *testing.T) {
 	other.want("SELECT count(*) FROM t; COMMIT", "T D:3 C:SELECT 1 C:COMMIT Z:I")
 	wantEnd(t, <-answer, "D:first! C:UPDATE 3 Z:I")
 }
+
+// TestWideWhenStarved: all backends belong to transactions that each need one more.
+func TestWideWhenStarved(t *testing.T) {
+	const backends = 8
+	k, _ := newWideKit(t, backends)
+	var clients []*client
+	for range backends {
+		c := k.connect()
+		c.does(fmt.Sprintf("BEGIN; SELECT FROM t WHERE user_id = %d", k.keyOn(0, 0)))
+		clients = append(clients, c)
+	}
+	for _, c := range clients {
+		c.want(fmt.Sprintf("SELECT v FROM t WHERE user_id = %d; COMMIT", k.keyOn(1, 0)), "T D:v1 C:SELECT 1 C:COMMIT Z:I")
+	}
+}

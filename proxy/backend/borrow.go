@@ -1,9 +1,34 @@
 package backend
 
-import "context"
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+)
 
 // A transaction on many shards borrows its connections: while it uses them, they count neither for Limits.Total nor for Limits.Max, and it never waits for room. The
 // caller bounds the number of such transactions. A borrowed connection stays open afterwards if the limits have room for it.
+
+// ErrStarved tells a session to borrow. All connections may be held by sessions that each wait for a further one.
+var ErrStarved = errors.New("the session holds a backend connection, and gets no further one")
+
+// starvedAfter is far longer than most transactions take.
+const starvedAfter = 300 * time.Millisecond
+
+// expelStarved gives ErrStarved to the waiters of queue that should borrow, and returns the rest of the queue.
+func (b *budget) expelStarved(queue []*Waiter, now time.Time) []*Waiter {
+	if b.starving.Load() == 0 {
+		return queue
+	}
+	return slices.DeleteFunc(queue, func(w *Waiter) bool {
+		starved := w.MayBorrow && now.Sub(w.since) > starvedAfter
+		if starved {
+			w.end(grant{err: ErrStarved})
+		}
+		return starved
+	})
+}
 
 // SetBorrowed changes whether a connection in use is borrowed. Release ends the loan, too.
 func (c *Conn) SetBorrowed(borrowed bool) {

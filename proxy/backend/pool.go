@@ -90,7 +90,8 @@ type Waiter struct {
 	Brief  bool        // the session holds what other sessions need: it waits for a primary no longer than briefly
 	Wary   bool        // the session has just lost a connection: an idle connection is checked before the session gets it
 
-	Borrows bool // the session gets its connections beyond the limits: see Conn.SetBorrowed
+	Borrows   bool // the session gets its connections beyond the limits: see Conn.SetBorrowed
+	MayBorrow bool // a long wait for the budget ends with ErrStarved
 
 	held bool // a gate has held the session back: afterwards all such sessions come at once, and Limits.Waiting does not apply to them
 

@@ -126,7 +126,7 @@ func (s *Pools) expel(now time.Time) (waits bool) {
 func (p *Pool) expelWaiters(now time.Time, wait time.Duration) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.waiters = expel(p.waiters, now, wait)
+	p.waiters = expel(p.budget.expelStarved(p.waiters, now), now, wait)
 	return len(p.waiters) > 0
 }
 
@@ -278,7 +278,7 @@ func (b *budget) next() *Waiter {
 func (b *budget) expelWaiters(now time.Time, wait time.Duration) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.queue = expel(b.queue, now, wait)
+	b.queue = expel(b.expelStarved(b.queue, now), now, wait)
 	b.starving.Store(int32(len(b.queue)))
 	return len(b.queue) > 0
 }

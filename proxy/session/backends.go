@@ -92,7 +92,7 @@ func (s *backends) acquire(ctx context.Context, shard topology.ShardID) (*lane, 
 		node, be, err = s.replicas.acquire(ctx, to, shard)
 	}
 	if be == nil && err == nil {
-		be, err = to.Pool.Acquire(ctx, &s.presence.waiter)
+		be, err = s.quota.acquireFrom(ctx, to.Pool)
 		if err != nil || be.Standby || s.routeTo(shard).Pool != to.Pool {
 			be, err = s.cluster.Pools.Outlast(ctx, &s.presence.waiter, be, err, func() *backend.Pool { return s.routeTo(shard).Pool })
 		}

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strconv"
@@ -56,6 +57,9 @@ type snapshotting struct {
 	undo func(i int) // ends it
 	run  func(i int) // reads from it, and ends it; may be nil
 
+	// missed follows an attempt that has failed, and may end the cut with an error. It may be nil.
+	missed func() error
+
 	// brief says that run takes little time. It then leaves with the first attempt, which saves a round trip, and its rows are dropped if that fails.
 	brief bool
 }
@@ -107,7 +111,11 @@ func (s *backends) takeCut(ctx context.Context, lanes []*lane, how snapshotting)
 				WithHint("Try again; shardctl doctor names such transactions. SET %s = shard reads without waiting, but may show a part of one.", snapshotSetting)
 		}
 		s.cluster.Stats.Cuts[cluster.CutRepeated].Add(1)
-		c.forgetCounts()
+		if c.forgetCounts(); busy == nil && c.missed != nil {
+			if err := c.missed(); err != nil {
+				return cmp.Or(s.answers.exchange(lanes), err)
+			}
+		}
 	}
 }
 

@@ -85,11 +85,40 @@ func (s *statement) bindAsCut(ctx context.Context, queries []boundQuery, run fun
 	if run != nil {
 		how.run, how.brief = func(i int) { run(queries[i]) }, s.Template.Habits().Brief.Load() && !s.Template.Traits.Write
 	}
+	if s.reuses {
+		how.missed = s.describeAgain
+		defer func() { s.reuses = false }()
+	}
 	return s.backends.takeCut(ctx, lanes, how)
 }
 
+// describeAgain returns the error by which a read runs again without a kept description, or nil if it cannot. The commit that has spoiled its cut may be
+// that of a schema change, for whose locks it has waited.
+func (s *statement) describeAgain() error {
+	if s.Nested || s.Template.Traits.Write || s.stmt.marks > 0 || s.stmt.refusals.times > 0 || s.client.BytesWritten > s.stmt.unanswered {
+		return nil
+	}
+	s.client.TakeBack(s.stmt.unanswered)
+	return &staleError{ours: s.routes.Snap.Epoch, undone: !s.stmt.sole}
+}
+
+// noteReshaped is for a shard's error about a Bind with a format for each column of a kept description. If a table has other columns by
+// now, the round runs again. If it cannot, the client must run its transaction again.
+func (s *statement) noteReshaped(e *wire.Error) {
+	if e.Code == wire.CodeProtocolViolation && e.Routine == "PortalSetResultFormat" {
+		e.Code, e.Message = wire.CodeSerializationFailure, "could not serialize access due to a concurrent change of the schema"
+		e.Hint, s.rerun.code, s.client.Corked = "Run the transaction again.", e.Code, true
+	}
+}
+
 func (s *statement) bindQuery(q boundQuery) {
-	q.l.restore = q.Restore
+	if q.l.restore = q.Restore; s.reuses {
+		q.l.restore = func(e *wire.Error) {
+			if s.noteReshaped(e); q.Restore != nil {
+				q.Restore(e)
+			}
+		}
+	}
 	s.answers.sendParse(q.l, q.statement, q.parse)
 	q.l.send(func(dst []byte) []byte { return wire.AppendBind(dst, q.portal, q.statement.Name, q.Bind) })
 	q.l.await(bindHidden)

@@ -28,6 +28,7 @@ type statement struct {
 	limited bool // with inWrite: the user's limits hold for it, as they were not checked for the outer one
 	query   bool // see execute.Nested
 	writes  bool
+	reuses  bool // it relies on the description that an earlier execution has kept, and has not locked its tables yet
 	checked bool // a nested statement whose caller sees to checkAfter
 
 	cancels  uint32             // presence.cancels when it began
@@ -72,7 +73,8 @@ func (s *statement) Deny(refusal *wire.Error) func() { return s.stmt.deny(refusa
 
 // Expects implements execute.Shards.
 func (s *statement) Expects(answer []byte) bool {
-	return s.Prepared == nil || s.Template.State.Cursor != "" || s.answers.matchesDescription(s.Prepared, answer)
+	s.reuses = s.Prepared == nil || s.Template.State.Cursor != "" || s.answers.matchesDescription(s.Prepared, answer)
+	return s.reuses
 }
 
 // Nest implements execute.Shards.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"shardproxy/internal/sleep"
+	"shardproxy/proxy/backend"
 	"shardproxy/proxy/cluster"
 	"shardproxy/proxy/transaction"
 	"shardproxy/topology"
@@ -47,6 +48,26 @@ func (s *quota) widenFor(ctx context.Context, shards ...topology.ShardID) error 
 	if needs <= max(most, len(s.lanes)) {
 		return nil
 	}
+	return s.widen(ctx, needs)
+}
+
+// acquireFrom takes a backend from a pool. With few backends for the number of shards, a transaction also becomes wide if it gets no further one.
+func (s *quota) acquireFrom(ctx context.Context, pool *backend.Pool) (*backend.Conn, error) {
+	w := &s.presence.waiter
+	w.MayBorrow = w.Brief && len(s.routes.Snap.Shards) > s.cluster.Live().NarrowMost()
+	c, err := pool.Acquire(ctx, w)
+	if w.MayBorrow = false; err != backend.ErrStarved {
+		return c, err
+	}
+	if err := s.widen(ctx, len(s.lanes)+1); err != nil {
+		return nil, err
+	}
+	return pool.Acquire(ctx, w)
+}
+
+// widen waits for a turn. needs is the number of shards, for the error.
+func (s *quota) widen(ctx context.Context, needs int) error {
+	live := s.cluster.Live()
 	s.client.FlushTo(s.rerun.given) // the answers of earlier rounds
 	limit := cluster.TurnLimit{Most: s.cluster.WideMost(live), Waiting: cmp.Or(live.Pools.Waiting, math.MaxInt), Wait: live.Pools.Wait}
 	err := s.awaitWideTurn(ctx, limit)

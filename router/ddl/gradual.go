@@ -62,6 +62,17 @@ func (p *Planner) Judge(n *pg.Node) {
 		lock(s.Relation, "SHARE")
 	case *pg.Node_CreateTrigStmt:
 		unless(false, v.CreateTrigStmt.Relation)
+		lock(v.CreateTrigStmt.Relation, blocksWrites)
+	case *pg.Node_TruncateStmt:
+		c.Fragile = true
+		for _, table := range v.TruncateStmt.Relations {
+			lock(table.GetRangeVar(), blocksAll)
+		}
+	case *pg.Node_RenameStmt:
+		c.Fragile = true
+		if kind := v.RenameStmt.RenameType; kind == pg.ObjectType_OBJECT_TABLE || kind == pg.ObjectType_OBJECT_COLUMN {
+			lock(v.RenameStmt.Relation, blocksAll)
+		}
 	case *pg.Node_CreatePolicyStmt:
 		unless(false, v.CreatePolicyStmt.Table)
 	case *pg.Node_DropStmt:
