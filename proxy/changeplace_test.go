@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"shardproxy/proxy/cluster"
-	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
 )
 
@@ -14,11 +13,6 @@ import (
 func placing(t *testing.T, change ...func(*cluster.Config)) *kit {
 	t.Helper()
 	k := newKit(t, change...)
-	k.fences(k.srv.Snapshot())
-	k.dropIndexes()
-	if _, err := k.srv.Uniques().Build(t.Context(), globalindex.Every); err != nil {
-		t.Fatal(err)
-	}
 	c := k.connect()
 	c.does("CREATE TABLE orders (user_id int NOT NULL, customer int)")
 	c.does("INSERT INTO orders SELECT i, i % 7 FROM generate_series(1, 100) i")

@@ -245,7 +245,7 @@ func join(lists ...[]pgproto3.FrontendMessage) (all []pgproto3.FrontendMessage) 
 // direct connects to the first shard's database itself, for comparison.
 func (k *kit) direct(params ...string) *client {
 	k.t.Helper()
-	return k.directTo(shardDatabases()[0], params...)
+	return k.directTo(shardDatabases()[0], append(params, "shardproxy.epoch", anyEpoch)...)
 }
 
 // directTo is direct for any database.

@@ -40,8 +40,7 @@ const fewRolesTables = `CREATE TABLE users (id bigint PRIMARY KEY, email text UN
 // newFewRolesKit is a kit with fewRoles and fences, whose shards have run install as the service user.
 func newFewRolesKit(t *testing.T, install string) *kit {
 	t.Helper()
-	k := newKit(t)
-	k.dropIndexes()
+	k := newUnfencedKit(t)
 	if k.count(0, "SELECT 1 FROM pg_roles WHERE rolname = 'keeper'") == 0 {
 		k.pg.Exec(t, "postgres", "CREATE ROLE "+strings.Join(fewRoles, " LOGIN; CREATE ROLE ")+" LOGIN; GRANT boss, guest TO keeper")
 	}

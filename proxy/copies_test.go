@@ -1,50 +1,11 @@
 package proxy
 
 import (
-	"context"
 	"strings"
 	"testing"
 
-	"github.com/jackc/pgx/v5/pgconn"
-
-	"shardproxy/proxy/cluster"
-	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
-	"shardproxy/topology/inspect"
 )
-
-// newIndexedKit is a kit with fences and global indexes.
-func newIndexedKit(t *testing.T) *kit {
-	t.Helper()
-	on := func(k *kit, f func(ctx context.Context, query inspect.Query) error) {
-		for _, db := range shardDatabases() {
-			c, err := pgconn.Connect(t.Context(), k.pg.DSN(db))
-			if err == nil {
-				err = f(t.Context(), inspect.Over(c))
-				_ = c.Close(t.Context())
-			}
-			if err != nil {
-				t.Fatal(err)
-			}
-		}
-	}
-	k := newKit(t)
-	k.fences(k.srv.Snapshot())
-	on(k, globalindex.Install)
-	k.dropIndexes()
-	indexed := k.beside(func(*cluster.Config) {}) // it finds the indexes when it starts
-	indexed.mid = k.mid
-	return indexed
-}
-
-// dropIndexes takes global indexes away when the test ends: other tests use the same databases.
-func (k *kit) dropIndexes() {
-	k.t.Cleanup(func() {
-		for i := range shardDatabases() {
-			k.ask(i, "DROP SCHEMA IF EXISTS shardproxy_index, shardproxy_catalog CASCADE; SELECT 1")
-		}
-	})
-}
 
 // TestCopyInTheWay writes unique values that copies of rows still have, though the rows themselves have given them up.
 func TestCopyInTheWay(t *testing.T) {

@@ -75,7 +75,7 @@ func TestShardsHaveOnlyTheKeysThatTheyNeed(t *testing.T) {
 }
 
 func TestUpgradeMakesKeysLocal(t *testing.T) {
-	k := newIndexedKit(t)
+	k := newLevelZeroKit(t)
 	c := k.connect()
 	k.withLikes(c)
 	if got, want := k.keysOn(), []string{"1,2,3", "1,2,3", "1,2,3"}; !slices.Equal(got, want) {

@@ -3,20 +3,14 @@ package proxy
 import (
 	"fmt"
 	"testing"
-
-	"shardproxy/shard/globalindex"
 )
 
-// TestOnlyGivenIDsAskOtherShards: an id from the default leaves the other shards alone, also if the proxy writes the number into the statement.
+// TestOnlyGivenIDsAskOtherShards: without entries, a drawn id leaves the other shards alone, also if the proxy writes the number into the statement.
 func TestOnlyGivenIDsAskOtherShards(t *testing.T) {
 	k := newKit(t)
-	k.fences(k.srv.Snapshot())
-	if _, err := k.srv.Uniques().Build(t.Context(), globalindex.Every); err != nil {
-		t.Fatal(err)
-	}
-	k.dropIndexes()
 	c := k.connect()
 	c.does("CREATE TABLE drawn (user_id bigint, id serial PRIMARY KEY, token uuid UNIQUE DEFAULT gen_random_uuid())")
+	c.does("ALTER TABLE drawn SET (shardproxy.id_entries = off)")
 	readers := func() int {
 		return k.count(2, "SELECT 1 FROM pg_locks WHERE relation = 'drawn'::regclass AND database = (SELECT oid FROM pg_database WHERE datname = current_database())")
 	}

@@ -14,14 +14,6 @@ import (
 	"shardproxy/shard/globalindex"
 )
 
-// newUpgradedKit is a kit with the newest feature level.
-func newUpgradedKit(t *testing.T) *kit {
-	t.Helper()
-	k := newIndexedKit(t)
-	k.upgrade(nil)
-	return k
-}
-
 // upgrade does what shardctl upgrade does.
 func (k *kit) upgrade(progress func(string)) []globalindex.Result {
 	k.t.Helper()
@@ -192,7 +184,7 @@ func TestIDEntriesOfPartitions(t *testing.T) {
 
 // TestUpgradeGivesIDsEntries upgrades from level 0 while a client writes, and interrupts the first attempt.
 func TestUpgradeGivesIDsEntries(t *testing.T) {
-	k := newIndexedKit(t)
+	k := newLevelZeroKit(t)
 	c := k.connect()
 	c.does("CREATE TABLE posts (id serial PRIMARY KEY, user_id bigint NOT NULL)")
 	c.does("INSERT INTO posts (user_id) SELECT generate_series(1, 3000)")
@@ -261,7 +253,7 @@ func TestUpgradeGivesIDsEntries(t *testing.T) {
 
 // TestProcedureThatCommitsKeepsWorking: such a procedure cannot write entries, so its tables do without those for ids.
 func TestProcedureThatCommitsKeepsWorking(t *testing.T) {
-	k := newIndexedKit(t)
+	k := newLevelZeroKit(t)
 	c := k.connect()
 	table := func(name string) {
 		c.does("CREATE TABLE " + name + " (id serial PRIMARY KEY, user_id bigint NOT NULL)")

@@ -31,17 +31,6 @@ const (
 	patience  = time.Minute // for what should come at once, and does so unless the machine is very busy
 )
 
-// shardDatabases are made once; each kit empties them.
-var shardDatabases = sync.OnceValue(func() []string {
-	names := make([]string, kitShards)
-	for i := range names {
-		names[i] = fmt.Sprintf("shard_%d", i+1)
-	}
-	return names
-})
-
-var madeDatabases bool
-
 // kit is a proxy in this process before three databases of one PostgreSQL, with a middleman before each of them.
 type kit struct {
 	t     *testing.T
@@ -54,33 +43,17 @@ type kit struct {
 	stop  func()
 }
 
-// kitSchema is what every shard holds.
-const kitSchema = `CREATE TABLE t (user_id bigint PRIMARY KEY, v text);
-CREATE TABLE r (id int PRIMARY KEY, v text)`
-
-func newKit(t *testing.T, change ...func(*cluster.Config)) *kit {
+// startKit starts a proxy before the shards on pg.
+func startKit(t *testing.T, pg *pgtest.Server, change ...func(*cluster.Config)) *kit {
 	t.Helper()
-	k := &kit{t: t, pg: pgtest.Shared(t)}
+	k := &kit{t: t, pg: pg}
 	parsed, err := pgconn.ParseConfig(k.pg.DSN("postgres"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	k.super = parsed.User
-	if !madeDatabases {
-		for _, db := range shardDatabases() {
-			k.pg.Exec(t, "postgres", "CREATE DATABASE "+db)
-		}
-		k.pg.Exec(t, "postgres", "CREATE ROLE plain LOGIN; CREATE ROLE lent; GRANT lent TO plain")
-		madeDatabases = true
-	}
 	snapShards := make([]topology.Shard, kitShards)
 	for i, db := range shardDatabases() {
-		k.pg.Exec(t, db, "DROP SCHEMA IF EXISTS shardproxy CASCADE")
-		k.pg.Exec(t, db, "DROP SCHEMA IF EXISTS other CASCADE")
-		k.pg.Exec(t, db, "DROP SCHEMA public CASCADE")
-		k.pg.Exec(t, db, "CREATE SCHEMA public; GRANT ALL ON SCHEMA public TO PUBLIC")
-		k.pg.Exec(t, db, kitSchema)
-		k.pg.Exec(t, db, "GRANT ALL ON ALL TABLES IN SCHEMA public TO PUBLIC")
 		m := newMiddleman(t, fmt.Sprintf("%s:%d", k.pg.Host, k.pg.Port))
 		k.mid = append(k.mid, m)
 		snapShards[i] = topology.Shard{Name: fmt.Sprintf("s%d", i+1), Nodes: []topology.Node{{Host: "127.0.0.1", Port: m.port(), Database: db}}}
@@ -198,12 +171,18 @@ func (k *kit) keyOn(shard, n int) int64 {
 	}
 }
 
+// anyEpoch is above the epoch of every fence, so that a direct connection may write the rows that its shard owns.
+const anyEpoch = "1000000"
+
+// asMover lets the statements behind it write rows that the shard does not own.
+const asMover = "SET session_replication_role = replica; "
+
 // ask gives the first column of a query on the shard itself.
 func (k *kit) ask(shard int, sql string) []string {
 	k.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	c, err := pgconn.Connect(ctx, k.pg.DSN(shardDatabases()[shard]))
+	c, err := pgconn.Connect(ctx, k.pg.DSN(shardDatabases()[shard])+"&shardproxy.epoch="+anyEpoch)
 	if err != nil {
 		k.t.Fatal(err)
 	}

@@ -40,6 +40,7 @@ func TestFenceInCopyOut(t *testing.T) {
 	for i := range kitShards {
 		c.want("INSERT INTO t VALUES ("+itoa(k.keyOn(i, 0))+", 'row')", "C:INSERT 0 1 Z:I")
 	}
+	c.does("SET shardproxy.snapshot = shard") // a cut would find the fence before the first row
 	next := k.apply(k.moveOf(1, 2))
 	k.fence(1, next)
 	k.expire()
@@ -65,13 +66,13 @@ func TestFenceInPipeline(t *testing.T) {
 	next := k.apply(k.moveOf(0, 1))
 	k.fence(0, next)
 	k.expire()
-	c.send(join(read, run("SELECT current_database() FROM r RIGHT JOIN t ON false WHERE user_id = $1", key))...)
+	c.send(join(read, run("SELECT t.v FROM r RIGHT JOIN t ON false WHERE user_id = $1", key))...)
 	waitFor(t, "the proxy has found out", func() bool { return len(k.srv.Ready()) == 1 })
 	k.fence(1, next)
 	k.ask(1, "SET shardproxy.epoch = 2; INSERT INTO t VALUES ("+key+", 'moved')")
 	k.srv.Publish(next)
-	if got := c.answer("Z"); got != "1 2 D:moved C:SELECT 1 1 2 D:shard_2 C:SELECT 1 Z:I" {
-		t.Errorf("second: %s, want 1 2 D:moved C:SELECT 1 1 2 D:shard_2 C:SELECT 1 Z:I", got)
+	if got := c.answer("Z"); got != "1 2 D:moved C:SELECT 1 1 2 D:moved C:SELECT 1 Z:I" {
+		t.Errorf("second: %s, want 1 2 D:moved C:SELECT 1 1 2 D:moved C:SELECT 1 Z:I", got)
 	}
 }
 
@@ -150,7 +151,7 @@ func TestHoldOfALargeBind(t *testing.T) {
 	c := k.connect()
 	c.send(join(run("INSERT INTO t VALUES ($1, $2)", itoa(k.keyOn(0, 0)), strings.Repeat("x", 2*session.StreamAbove)))...)
 	waitFor(t, "it waits", func() bool { return k.srv.Stats.Held.Load() == 1 })
-	k.srv.Publish(k.apply(topology.Batch{k.moveOf(0, 1), topology.EndMoving{ID: 1}}))
+	k.flip()
 	if got := c.answer("Z"); got != "1 2 C:INSERT 0 1 Z:I" {
 		t.Errorf("held: %s, want 1 2 C:INSERT 0 1 Z:I", got)
 	}

@@ -67,12 +67,13 @@ func TestLookUpAsksOneShard(t *testing.T) {
 // TestLookUpBesideLateCommit commits an entry between the read that misses it and the question for prepared transactions.
 func TestLookUpBesideLateCommit(t *testing.T) {
 	k := newIndexedKit(t)
-	writer, reader := k.connect(), k.connect()
+	writer, reader := k.connect(), k.beside(func(*cluster.Config) {}).connect() // the writer's proxy needs no look-up
 	id := int64(1)
 	for k.srv.Snapshot().Owner(topology.HashInt(topology.HashInt(id).Signed())) != 1 { // its entry is on the second shard
 		id++
 	}
 	writer.does("CREATE TABLE tickets (id bigint PRIMARY KEY, user_id bigint NOT NULL)")
+	reader.does("SELECT id FROM tickets WHERE id = 0")
 	writer.does("BEGIN; INSERT INTO tickets VALUES (" + itoa(id) + ", " + itoa(k.keyOn(2, 0)) + ")")
 	finish := k.halfCommitted(writer, 1)
 	question := k.mid[1].on("'100 ms'", holdBack)
@@ -89,7 +90,7 @@ func TestLookUpBesideLateCommit(t *testing.T) {
 // TestLookUpOfRowThatWasSeen: a client has seen a row whose entry is only prepared, and asks for it by its id at once.
 func TestLookUpOfRowThatWasSeen(t *testing.T) {
 	k := newIndexedKit(t)
-	writer, reader := k.connect(), k.connect()
+	writer, reader := k.connect(), k.beside(func(*cluster.Config) {}).connect() // the writer's proxy needs no look-up
 	id := int64(1)
 	for k.srv.Snapshot().Owner(topology.HashInt(topology.HashInt(id).Signed())) != 1 { // its entry is on the second shard
 		id++

@@ -276,12 +276,12 @@ func TestShardDiesInCopy(t *testing.T) {
 	}
 	c.want("SELECT 1", "T D:1 C:SELECT 1 Z:I")
 	k.atRest()
-	// COPY OUT.
+	// COPY OUT runs in a transaction of the proxy, for its cut.
 	c.wantPipe("1 2 C:INSERT 0 1 Z:I", join(run(insertT, k.keyOn(0, 0), strings.Repeat("x", 1000000)))...)
 	k.mid[1].on("COPY t TO", cutBefore)
 	got := c.query("COPY t TO STDOUT")
-	if !strings.HasPrefix(got, "H d:") || !strings.HasSuffix(got, "E:08006 Z:I") {
-		t.Errorf("got %s … %s, want H d:… E:08006 Z:I", got[:min(20, len(got))], got[max(0, len(got)-100):])
+	if !strings.HasPrefix(got, "H d:") || !strings.HasSuffix(got, "E:40001 Z:I") {
+		t.Errorf("got %s … %s, want H d:… E:40001 Z:I", got[:min(20, len(got))], got[max(0, len(got)-100):])
 	}
 	k.atRest()
 }

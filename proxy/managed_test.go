@@ -47,7 +47,7 @@ func TestAurora(t *testing.T) {
 
 // TestServiceUserWithoutCreate commits over two shards where the service user may not make the table of decisions.
 func TestServiceUserWithoutCreate(t *testing.T) {
-	k := newKit(t, func(cfg *cluster.Config) { cfg.Service = cfg.Users["plain"] })
+	k := newUnfencedKit(t, func(cfg *cluster.Config) { cfg.Service = cfg.Users["plain"] })
 	c := k.connect()
 	c.query("BEGIN")
 	for shard := range 2 {

@@ -119,7 +119,7 @@ func TestMergeErrors(t *testing.T) {
 	k := newKit(t)
 	const rows = 50_000
 	for i := range kitShards {
-		k.ask(i, fmt.Sprintf("INSERT INTO t SELECT n * 3 + %d, 'x' FROM generate_series(1, %d) n; SELECT 1", i, rows))
+		k.ask(i, asMover+fmt.Sprintf("INSERT INTO t SELECT n * 3 + %d, 'x' FROM generate_series(1, %d) n; SELECT 1", i, rows))
 	}
 	c := k.connect()
 	const failing = "SELECT 1 / (user_id - 75003) FROM t ORDER BY user_id"

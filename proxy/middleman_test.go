@@ -18,6 +18,7 @@ type middleman struct {
 	target   string
 	listener net.Listener
 	wg       sync.WaitGroup
+	ended    <-chan struct{} // closed when the test ends, also by a failure
 
 	mu      sync.Mutex // guards the fields below
 	links   map[*link]struct{}
@@ -60,7 +61,7 @@ func newMiddleman(t *testing.T, target string) *middleman {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := &middleman{target: target, listener: l, links: make(map[*link]struct{})}
+	m := &middleman{target: target, listener: l, ended: t.Context().Done(), links: make(map[*link]struct{})}
 	m.wg.Go(m.serve)
 	return m
 }
@@ -153,7 +154,10 @@ func (m *middleman) up(l *link) {
 		}
 		if r != nil && r.act == holdBack {
 			close(r.done)
-			<-r.pass
+			select {
+			case <-r.pass:
+			case <-m.ended:
+			}
 			r = nil
 		}
 		if r != nil && r.act == cutBefore {

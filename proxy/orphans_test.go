@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"shardproxy/proxy/cluster"
-	"shardproxy/shard/globalindex"
 )
 
 // family is a kit with posts, and with likes by users of other shards: the foreign key of likes leads to a table of keys.
@@ -36,11 +35,6 @@ const (
 func newFamily(t *testing.T) *family {
 	t.Helper()
 	k := newKit(t, func(c *cluster.Config) { c.Pools.Max = 25 })
-	k.fences(k.srv.Snapshot())
-	if _, err := k.srv.Uniques().Build(t.Context(), globalindex.Every); err != nil {
-		t.Fatal(err)
-	}
-	k.dropIndexes()
 	f := &family{kit: k, looker: k.direct()}
 	c := k.connect()
 	c.does("CREATE TABLE posts (user_id int NOT NULL, id int PRIMARY KEY)")
@@ -206,14 +200,10 @@ func (f *family) check() {
 	}
 	f.t.Logf("%d cases: %v", len(f.cases), outcomes)
 	keys, here := all("SELECT id FROM shardproxy_index.posts"), all(`SELECT id FROM shardproxy_index."posts/here"`)
-	for key, n := range keys {
-		if n != kitShards || here[key] != 1 {
-			f.t.Errorf("%d shards know the key of post %s, and %d say that they have the post", n, key, here[key])
-		}
-	}
-	for key := range here {
-		if keys[key] == 0 {
-			f.t.Errorf("a shard says that post %s is known to all, but none knows it", key)
+	for post := range familyPosts {
+		// The likes of a post are on different shards, so each has a key there, and a counterpart beside the post.
+		if id := fmt.Sprint(post + 1); keys[id] != likes[id] || here[id] != likes[id] {
+			f.t.Errorf("post %s has %d keys and %d counterparts, want %d of each", id, keys[id], here[id], likes[id])
 		}
 	}
 }

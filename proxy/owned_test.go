@@ -18,8 +18,8 @@ func twice(t *testing.T) (k *kit, keys [kitShards]string, moves func()) {
 		keys[i] = itoa(k.keyOn(i, 0))
 		k.ask(i, "INSERT INTO t VALUES ("+keys[i]+", 'new'); SELECT 1")
 	}
-	k.ask(1, "INSERT INTO t VALUES ("+keys[0]+", 'old'); SELECT 1")
-	k.ask(0, "INSERT INTO t VALUES ("+keys[2]+", 'old'); SELECT 1")
+	k.ask(1, asMover+"INSERT INTO t VALUES ("+keys[0]+", 'old'); SELECT 1")
+	k.ask(0, asMover+"INSERT INTO t VALUES ("+keys[2]+", 'old'); SELECT 1")
 	return k, keys, func() {
 		ranges := k.srv.Snapshot().Ranges()
 		for i, m := range []topology.Moving{

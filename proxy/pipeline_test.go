@@ -154,7 +154,8 @@ func TestParseFailsBehindUnnamed(t *testing.T) {
 // TestCommitInAPipeline: what was done before it stays, whatever fails behind it.
 func TestCommitInAPipeline(t *testing.T) {
 	k := newKit(t)
-	c, plain := k.connect(), k.direct()
+	c, plain := k.connect(), k.directTo(k.pg.CreateDatabase(t))
+	plain.does(kitSchema)
 	pipeline := func(a, b int64) []pgproto3.FrontendMessage {
 		return join(run(insertT, a, "x"), run(insertT, b, "y"), run("COMMIT"), run("SELECT 1/0"), run("SELECT 1"))
 	}

@@ -36,10 +36,7 @@ func newReplicated(t *testing.T, delay time.Duration, more ...time.Duration) *re
 		t.Fatal(err)
 	}
 	k.super = parsed.User
-	for _, db := range shardDatabases() {
-		k.pg.Exec(t, "postgres", "CREATE DATABASE "+db)
-		k.pg.Exec(t, db, kitSchema)
-	}
+	prepareShards(t, k.pg)
 	behind := func(delay time.Duration) *pgtest.Server {
 		return k.pg.Replica(t, pgtest.Options{Settings: map[string]string{"recovery_min_apply_delay": fmt.Sprint(delay.Milliseconds())}})
 	}

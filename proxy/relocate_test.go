@@ -95,9 +95,9 @@ func TestUpdateKeyOfLostShard(t *testing.T) {
 func TestUpdateKeyWhileRowsMove(t *testing.T) {
 	k, keys, moves := twice(t)
 	c := k.connect()
-	c.want("CREATE TABLE u (id int PRIMARY KEY, user_id bigint NOT NULL)", "N:01000 C:CREATE TABLE Z:I") // it warns that ids are unique on each shard only
+	c.want("CREATE TABLE u (id int PRIMARY KEY, user_id bigint NOT NULL)", "C:CREATE TABLE Z:I")
 	c.want("INSERT INTO u VALUES (1, "+keys[0]+")", "C:INSERT 0 1 Z:I")
-	k.ask(1, "INSERT INTO u VALUES (1, "+keys[0]+"); SELECT 1")
+	k.ask(1, asMover+"INSERT INTO u VALUES (1, "+keys[0]+"); SELECT 1")
 	moves()
 	c.want("UPDATE t SET v = v || 'er', user_id = user_id WHERE v = 'new'", "C:UPDATE 3 Z:I")
 	c.want("UPDATE t SET user_id = "+itoa(k.keyOn(1, 3))+" WHERE v = 'old'", "C:UPDATE 0 Z:I")
@@ -108,7 +108,7 @@ func TestUpdateKeyWhileRowsMove(t *testing.T) {
 	// The copy is in the way of the row itself, until it is removed.
 	c.want("UPDATE u SET user_id = "+keys[1], "E:40001 Z:I")
 	k.srv.Publish(k.apply(topology.EndMoving{ID: 1}))
-	k.ask(1, "DELETE FROM u; SELECT 1")
+	k.ask(1, asMover+"DELETE FROM u; SELECT 1")
 	c.want("UPDATE u SET user_id = "+keys[1], "C:UPDATE 1 Z:I")
 	k.atRest()
 }

@@ -7,7 +7,7 @@ import (
 
 const residueSchema = `CREATE FUNCTION run(sql text) RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXECUTE sql; END $$;
 CREATE FUNCTION enter() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM set_config('app.org', new.v, false); RETURN new; END $$;
-CREATE FUNCTION enter_set() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN SET app.org = '7'; RETURN NULL; END $$;
+CREATE FUNCTION enter_set() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM set_config('app.org', '7', false); RETURN NULL; END $$;
 CREATE FUNCTION enter_local() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM set_config('app.org', new.v, true); RETURN new; END $$;
 CREATE TABLE by_trigger (user_id bigint, v text); CREATE TRIGGER enter BEFORE INSERT ON by_trigger FOR EACH ROW EXECUTE FUNCTION enter();
 CREATE TABLE by_local (user_id bigint, v text); CREATE TRIGGER enter BEFORE INSERT ON by_local FOR EACH ROW EXECUTE FUNCTION enter_local();
@@ -74,7 +74,7 @@ func TestSettingOfCodeFollowsItsSession(t *testing.T) {
 		{on2 + "SELECT run('SET app.org = 7')", org, "7"},
 		{on2 + "DO $$ BEGIN SET app.org = 7; END $$", org, "7"},
 		{on2 + "SELECT run('SET ROLE lent')", "nullif(current_user, 'plain')", "lent"},
-		{"SET app.org = 7|" + on2 + "SELECT run('RESET ALL')", org, ""},
+		{"SET app.org = 7|" + on2 + "SELECT run('RESET app.org')", org, ""},
 		{"SET ROLE lent|RESET SESSION AUTHORIZATION", "nullif(current_user, 'plain')", ""},
 		{"BEGIN|SET LOCAL ROLE lent|SET SESSION AUTHORIZATION DEFAULT", "nullif(current_user, 'plain')", ""},
 	} {
@@ -98,6 +98,7 @@ func TestSettingOfCodeFollowsItsSession(t *testing.T) {
 	}
 
 	c := k.connectAs("plain")
+	c.fails(on2+"SELECT run('RESET ALL')", "0A000")
 	c.wantPipe("1 2 C:INSERT 0 1 1 2 D:7 C:SELECT 1 Z:I", join(run(keys.Replace("INSERT INTO by_trigger VALUES (K1, '7')")), run(on3+"SELECT "+org))...)
 	c.want(keys.Replace("INSERT INTO by_trigger VALUES (K1, '8'); ")+on3+"SELECT "+org, "C:INSERT 0 1 T D:8 C:SELECT 1 Z:I")
 	c.roundTrip(join(run("SELECT set_config($1, $2, false)", "app.other", "9"))...)

@@ -54,7 +54,7 @@ func TestRestingKeepsState(t *testing.T) {
 		{"RESET timezone", ""},
 		{"SHOW timezone", "Asia/Tokyo"},
 		{"SET shardproxy.key = '" + key + "'", ""},
-		{"SELECT current_database()", "shard_2"},
+		{"SELECT shard FROM shardproxy.fence", "s2"},
 	} {
 		k.resting(1)
 		if step[1] == "" {

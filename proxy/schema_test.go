@@ -30,16 +30,16 @@ func (k *kit) schemaDiffers() string {
 // TestSchemaFollowsChanges holds that the proxy knows each change of the schema once the client has its answer, though it reads only what has changed.
 func TestSchemaFollowsChanges(t *testing.T) {
 	for name, start := range map[string]func(*testing.T) *kit{
-		"without fences": func(t *testing.T) *kit { return newKit(t) },
+		"without fences": func(t *testing.T) *kit { return newUnfencedKit(t) },
 		"with fences": func(t *testing.T) *kit {
-			k := newKit(t)
+			k := newUnfencedKit(t)
 			k.fences(k.srv.Snapshot())
 			if err := k.srv.Schema.Reload(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 			return k
 		},
-		"with global indexes": newIndexedKit,
+		"with global indexes": func(t *testing.T) *kit { return newKit(t) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			k := start(t)

@@ -1,7 +1,6 @@
 package proxy
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"testing"
@@ -9,9 +8,6 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"shardproxy/proxy/cluster"
-	"shardproxy/shard/fence"
-	"shardproxy/topology"
-	"shardproxy/topology/inspect"
 )
 
 // asking sends a query on a new connection, and returns once its request for numbers is in a line.
@@ -125,24 +121,9 @@ func TestNumbersBesideALock(t *testing.T) {
 	wantAnswers(t, waiting, "E:42P01 Z:I")
 }
 
-// newLeasingKit is a kit at the feature level from which blocks have leases.
-func newLeasingKit(t *testing.T) *kit {
-	t.Helper()
-	k := newIndexedKit(t)
-	for shard := range kitShards {
-		k.fenceBy(shard, k.srv.Snapshot(), func(ctx context.Context, query inspect.Query, _ fence.State, _ []fence.Table) error {
-			return fence.RaiseLevels(ctx, query, topology.Levels{Needed: topology.LevelFlat, Installed: topology.LevelFlat})
-		})
-	}
-	if err := k.srv.Schema.Reload(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	return k
-}
-
 // TestBlocksNeedNoRoundTrip: with CACHE, most numbers come from the session's block. Privileges still count.
 func TestBlocksNeedNoRoundTrip(t *testing.T) {
-	k := newLeasingKit(t)
+	k := newKit(t)
 	c := k.connect()
 	c.does("CREATE SEQUENCE s CACHE 100")
 	for i := 1; i <= 300; i++ {
@@ -165,7 +146,7 @@ func TestBlocksNeedNoRoundTrip(t *testing.T) {
 
 // TestBlocksEnd: a block ends with its sequence's version, through a proxy that hears no news of the change.
 func TestBlocksEnd(t *testing.T) {
-	for name, start := range map[string]func(*testing.T) *kit{"leases": newLeasingKit, "older level": func(t *testing.T) *kit { return newKit(t) }} {
+	for name, start := range map[string]func(*testing.T, ...func(*cluster.Config)) *kit{"leases": newKit, "older level": newUnfencedKit} {
 		t.Run(name, func(t *testing.T) {
 			k := start(t)
 			const create = "CREATE TABLE b (user_id int, id int GENERATED ALWAYS AS IDENTITY (CACHE 50))"

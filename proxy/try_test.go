@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -9,7 +10,6 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"shardproxy/proxy/cluster"
-	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
 )
 
@@ -27,10 +27,7 @@ type tryKit struct {
 
 func newTryKit(t *testing.T) *tryKit {
 	t.Helper()
-	k := &tryKit{kit: newLeasingKit(t)}
-	if _, err := k.srv.Uniques().Build(t.Context(), globalindex.Every); err != nil { // it gives the shards their secret
-		t.Fatal(err)
-	}
+	k := &tryKit{kit: newKit(t)}
 	k.users = strings.NewReplacer("U0", itoa(k.keyOn(0, 0)), "U1", itoa(k.keyOn(1, 0)), "U2", itoa(k.keyOn(2, 0)))
 	k.c, k.plain = k.connect(), k.directTo("postgres")
 	k.plain.does("CREATE SCHEMA tries; SET search_path = tries")
@@ -83,6 +80,9 @@ var tryProtocols = map[string]func(c *client, name, sql, value string) string{
 	},
 }
 
+// lockingSeveral matches the statements that return rows, and may lock several. They may have to run again, so they get no try if Execute limits the rows.
+var lockingSeveral = regexp.MustCompile(`WHERE user_id = .* RETURNING|IN .* FOR UPDATE`)
+
 // same runs a statement in all protocols, and compares the answers and the pins with those of the plain database. It returns the most shards that one has
 // reached. With begin, each runs in a transaction that is rolled back.
 func (k *tryKit) same(begin, sql, value string) (most int) {
@@ -96,7 +96,10 @@ func (k *tryKit) same(begin, sql, value string) (most int) {
 			if begin != "" {
 				c.does(begin)
 			}
-			most = max(most, k.reached(func() { answers[i] = send(c, fmt.Sprint("n", k.names), sql, value) }))
+			reached := k.reached(func() { answers[i] = send(c, fmt.Sprint("n", k.names), sql, value) })
+			if protocol != "in pieces" || !lockingSeveral.MatchString(sql) {
+				most = max(most, reached)
+			}
 			if answers[i] += " " + c.query(state); begin != "" {
 				c.does("ROLLBACK")
 			}

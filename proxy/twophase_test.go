@@ -110,8 +110,8 @@ func TestTwoPhaseFailures(t *testing.T) {
 	}{
 		{1, "PREPARE TRANSACTION", cutBefore},
 		{1, "PREPARE TRANSACTION", cutAfter},
-		{0, "shardproxy.commits", cutBefore},
-		{0, "shardproxy.commits", cutAfter},
+		{0, "shardproxy.decide", cutBefore},
+		{0, "shardproxy.decide", cutAfter},
 		{0, "COMMIT", cutBefore},
 		{0, "COMMIT", cutAfter},
 		{2, "COMMIT PREPARED", cutBefore},

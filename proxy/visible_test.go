@@ -55,7 +55,7 @@ func TestNextHolderOfALockSeesTheTransaction(t *testing.T) {
 	askers := map[string]func(lock string) []pgproto3.FrontendMessage{
 		"statements": func(lock string) []pgproto3.FrontendMessage { return simple("BEGIN", lock, read, "COMMIT") },
 		"joined first": func(lock string) []pgproto3.FrontendMessage {
-			return simple("BEGIN", "SELECT 1 FROM t", lock, read, "COMMIT")
+			return simple("BEGIN", read, lock, read, "COMMIT")
 		},
 		"one query":  func(lock string) []pgproto3.FrontendMessage { return simple(lock + "; " + read) },
 		"all shards": func(lock string) []pgproto3.FrontendMessage { return simple(lock + "; SELECT max(v) FROM t") },
@@ -73,7 +73,9 @@ func TestNextHolderOfALockSeesTheTransaction(t *testing.T) {
 		writer.query(locks["write"] + "; " + lock + "; UPDATE t SET v = '" + value + "' WHERE user_id = " + counter)
 		finish := k.halfCommitted(writer, 2)
 		reader.send(append(messages, simple("SELECT 'end'")...)...)
-		k.awaitAdvisoryWait()
+		waitFor(t, name+": the reader waits for the prepared part, or for a cut", func() bool {
+			return k.count(2, "SELECT pid FROM pg_stat_activity WHERE wait_event IN ('advisory', 'PgSleep')") > 0
+		})
 		finish()
 		if got := reader.answer("D:end"); !strings.Contains(got, "D:"+value) || strings.Contains(got, "E:") {
 			t.Errorf("%s: the next holder of the lock got %s, want %s", name, got, value)
@@ -98,7 +100,7 @@ func TestPreparedPartsHoldUpFewClients(t *testing.T) {
 	writer.query("BEGIN; " + insert(0, 0) + "; " + insert(2, 0))
 	finish := k.halfCommitted(writer, 2)
 
-	c.want("SELECT FROM t WHERE false; "+read, "T C:SELECT 0 T D:0 C:SELECT 1 Z:I")
+	c.want("SELECT FROM t WHERE user_id = "+itoa(k.keyOn(1, 9))+"; "+read, "T C:SELECT 0 T D:0 C:SELECT 1 Z:I")
 	c.want(insert(2, 1)+"; "+read, "C:INSERT 0 1 T D:0 C:SELECT 1 Z:I")
 	c.want(insert(1, 1)+"; "+read, "C:INSERT 0 1 T D:0 C:SELECT 1 Z:I")
 
