@@ -112,6 +112,41 @@ func TestRefusedWritesRunAgain(t *testing.T) {
 	}
 }
 
+// TestFenceAfterReturnedRows: a write runs again if one shard has returned its rows, and the fence of another one then refuses the rest.
+func TestFenceAfterReturnedRows(t *testing.T) {
+	var behind atomic.Uint64
+	k := newKit(t, func(c *cluster.Config) { c.Behind = func(e topology.Epoch) { behind.Store(uint64(e)) } })
+	c := k.connect()
+	c.does("CREATE TABLE posts (id int PRIMARY KEY, user_id bigint NOT NULL, n int); CREATE TABLE likes (user_id bigint NOT NULL, post int REFERENCES posts)")
+	near, far := itoa(k.keyOn(0, 0)), itoa(k.keyOn(2, 0))
+	c.does("INSERT INTO posts VALUES (1, " + far + ", 0), (2, " + far + ", 0), (3, " + near + ", 0)")
+	k.srv.Publish(k.apply(topology.SetMoving{Moving: topology.Moving{ID: 1, Source: "s3", Target: "s2", Ranges: k.srv.Snapshot().Ranges()[2:]}}))
+	const update = "UPDATE posts SET n = n + 1 RETURNING n"
+	like := func(post string) string {
+		return "INSERT INTO likes VALUES (" + near + ", " + post + ") RETURNING post"
+	}
+	for _, try := range []struct {
+		messages []pgproto3.FrontendMessage
+		want     string
+	}{
+		{[]pgproto3.FrontendMessage{&pgproto3.Query{String: like("1")}}, "T D:1 C:INSERT 0 1 Z:I"},
+		{join(run(like("2"))), "1 2 D:2 C:INSERT 0 1 Z:I"},
+		{[]pgproto3.FrontendMessage{&pgproto3.Query{String: update}}, "T D:1 D:1 D:1 C:UPDATE 3 Z:I"},
+		{join(run(update)), "1 2 D:2 D:2 D:2 C:UPDATE 3 Z:I"},
+	} {
+		next := k.apply(topology.BurnEpoch{})
+		k.fence(2, next)
+		k.lease(time.Now()) // so that it does not ask for the fence
+		c.send(try.messages...)
+		waitFor(t, "the proxy asks for a later map, to answer "+try.want, func() bool { return behind.Load() == uint64(next.Epoch) })
+		k.srv.Publish(next)
+		if got := c.answer("Z"); got != try.want {
+			t.Errorf("the answer is %s, want %s", got, try.want)
+		}
+	}
+	c.want("SELECT post FROM likes ORDER BY 1", "T D:1 D:2 C:SELECT 2 Z:I")
+}
+
 // TestOutlastsManyMaps: a write runs in the end, however many maps follow each other before it has all its shards.
 func TestOutlastsManyMaps(t *testing.T) {
 	const sql = "INSERT INTO r VALUES (1, 'once')"

@@ -77,6 +77,10 @@ func (s *backends) askFence(l *lane, last *backend.Lease) (*backend.Lease, error
 func (s *answers) noteFenced(l *lane) error {
 	l.conn.Pool().SetLease(nil) // so that the next statement asks the shard
 	l.conn.Epoch = 0
+	// Another shard may have returned its rows already. EXPLAIN, which notes no tables, has not set unanswered.
+	if s.stmt.sole && s.stmt.restarts && len(s.stmt.tables) > 0 {
+		s.client.TakeBack(s.stmt.unanswered)
+	}
 	if stale := (&staleError{shard: s.shardName(l.shard), ours: s.stampEpoch()}); s.mayRepeat(stale) {
 		return stale
 	}
