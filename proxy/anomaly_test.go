@@ -102,7 +102,7 @@ func (x *interleaver) happens(level, steps string) (happened bool, answers []str
 
 // TestAnomalies: at each level, the proxy prevents the anomalies that PostgreSQL prevents, and no others.
 func TestAnomalies(t *testing.T) {
-	k := newUpgradedKit(t)
+	k := newKit(t)
 	k.pg.Exec(t, "postgres", "CREATE DATABASE unsharded")
 	defer k.pg.Exec(t, "postgres", "DROP DATABASE unsharded WITH (FORCE)")
 	k.pg.Exec(t, "unsharded", kitSchema)

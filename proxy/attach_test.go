@@ -4,7 +4,7 @@ import "testing"
 
 // TestAttachPartitioned: a partitioned table can become a partition and leave again. Its rows stay fenced all the while.
 func TestAttachPartitioned(t *testing.T) {
-	k := newIndexedKit(t)
+	k := newKit(t)
 	c := k.connect()
 	c.does("CREATE TABLE events (user_id bigint, year int, month int, UNIQUE (year, month)) PARTITION BY LIST (year)")
 	c.does("CREATE TABLE events_2030 (LIKE events) PARTITION BY LIST (month); CREATE TABLE events_2030_1 PARTITION OF events_2030 FOR VALUES IN (1, 2, 3)")

@@ -69,7 +69,7 @@ func (k *kit) wantEntriesRight() {
 }
 
 func TestEntriesAreCheap(t *testing.T) {
-	k := newUpgradedKit(t)
+	k := newKit(t)
 	c := k.connect()
 	c.does("CREATE TABLE seats (user_id bigint NOT NULL, seat int UNIQUE)")
 	c.does("CREATE TABLE posts (id serial PRIMARY KEY, user_id bigint NOT NULL)")
@@ -111,7 +111,7 @@ func TestEntriesAreCheap(t *testing.T) {
 }
 
 func TestEntriesOnTheOwnShard(t *testing.T) {
-	k := newUpgradedKit(t)
+	k := newKit(t)
 	c := k.connect()
 	c.does("CREATE TABLE seats (user_id bigint NOT NULL, seat int UNIQUE, rank int UNIQUE DEFERRABLE INITIALLY DEFERRED)")
 	here, there, own := itoa(k.keyOn(1, 0)), itoa(k.keyOn(2, 0)), k.valuesOn(1)
@@ -136,7 +136,7 @@ func TestEntriesOnTheOwnShard(t *testing.T) {
 
 // TestDecisionAheadIsRecovered loses a connection at each step behind a decision that the report has recorded.
 func TestDecisionAheadIsRecovered(t *testing.T) {
-	k := newUpgradedKit(t)
+	k := newKit(t)
 	c := k.connect()
 	c.does("CREATE TABLE seats (user_id bigint NOT NULL, seat int UNIQUE)")
 	seats := k.valuesOn(2)
@@ -165,7 +165,7 @@ func TestDecisionAheadIsRecovered(t *testing.T) {
 
 // TestDeleteWaitsForAPreparedEntry deletes a row whose entry is not committed yet.
 func TestDeleteWaitsForAPreparedEntry(t *testing.T) {
-	k := newUpgradedKit(t)
+	k := newKit(t)
 	writer, remover := k.connect(), k.connect()
 	writer.does("CREATE TABLE seats (user_id bigint NOT NULL, seat int UNIQUE)")
 	user := itoa(k.keyOn(1, 0))
@@ -232,7 +232,7 @@ func TestLocksWithoutChangesLast(t *testing.T) {
 
 // TestIdentityIsAskedOnce leaves out the question for the transaction's id behind a write that is always followed by a report.
 func TestIdentityIsAskedOnce(t *testing.T) {
-	k := newUpgradedKit(t)
+	k := newKit(t)
 	c, user := k.connect(), itoa(k.keyOn(1, 0))
 	c.does("CREATE TABLE notes (id serial PRIMARY KEY, user_id bigint NOT NULL, n int)")
 	c.does("INSERT INTO notes (user_id) VALUES (" + user + ")")

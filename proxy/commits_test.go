@@ -7,7 +7,7 @@ import (
 
 // TestCommittedPartNeverRunsAgain: a routine commits, and then fails in a way after which other statements run again. The plan does not foresee that.
 func TestCommittedPartNeverRunsAgain(t *testing.T) {
-	k := newUpgradedKit(t)
+	k := newKit(t)
 	c := k.connect()
 	c.does("CREATE TABLE fees (user_id bigint PRIMARY KEY, charged int, code int UNIQUE); INSERT INTO fees VALUES (1, 0, 0)")
 	const charge, recode = "UPDATE fees SET charged = charged + 1 WHERE user_id = 1", "UPDATE fees SET code = code + 1 WHERE user_id = 1"

@@ -4,7 +4,7 @@ import "testing"
 
 // TestConflictByOldSnapshot has INSERT … ON CONFLICT see the entry of a row that was deleted after its snapshot was taken.
 func TestConflictByOldSnapshot(t *testing.T) {
-	k := newIndexedKit(t)
+	k := newKit(t)
 	c, other := k.connect(), k.connect()
 	c.want("CREATE TABLE badges (user_id bigint, id int UNIQUE)", "C:CREATE TABLE Z:I")
 	was, now, third := itoa(k.keyOn(0, 0)), itoa(k.keyOn(1, 0)), itoa(k.keyOn(2, 0))

@@ -9,7 +9,7 @@ import (
 
 // TestCopyInTheWay writes unique values that copies of rows still have, though the rows themselves have given them up.
 func TestCopyInTheWay(t *testing.T) {
-	k := newIndexedKit(t)
+	k := newKit(t)
 	c := k.connect()
 	c.want("CREATE TABLE seats (user_id bigint, seat int UNIQUE, name text, PRIMARY KEY (user_id, seat))", "C:CREATE TABLE Z:I")
 	from, to, other := itoa(k.keyOn(0, 0)), itoa(k.keyOn(1, 0)), itoa(k.keyOn(1, 1))
@@ -51,7 +51,7 @@ func TestCopyInTheWay(t *testing.T) {
 
 // TestConflictWithCopy has INSERT … ON CONFLICT meet copies of rows: only a row that counts is a conflict.
 func TestConflictWithCopy(t *testing.T) {
-	k := newIndexedKit(t)
+	k := newKit(t)
 	c := k.connect()
 	c.want("CREATE TABLE seats (user_id bigint, seat int UNIQUE, name text, PRIMARY KEY (user_id, seat))", "C:CREATE TABLE Z:I")
 	c.want("CREATE UNIQUE INDEX by_name ON seats (lower(name))", "C:CREATE INDEX Z:I")
@@ -144,7 +144,7 @@ func TestConflictWithCopy(t *testing.T) {
 
 // TestCopyInTheWayTakesItsChildren removes the copy of a row with the copies of the rows that live with it.
 func TestCopyInTheWayTakesItsChildren(t *testing.T) {
-	k := newIndexedKit(t)
+	k := newKit(t)
 	c := k.connect()
 	c.does("CREATE TABLE projects (id int PRIMARY KEY, user_id bigint NOT NULL)")
 	c.does("CREATE TABLE tracks (id int PRIMARY KEY, project int NOT NULL REFERENCES projects ON DELETE CASCADE)")

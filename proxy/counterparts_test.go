@@ -57,7 +57,7 @@ func (k *kit) wantLocalKeys(c *client) {
 }
 
 func TestShardsHaveOnlyTheKeysThatTheyNeed(t *testing.T) {
-	k := newUpgradedKit(t)
+	k := newKit(t)
 	c := k.connect()
 	k.withLikes(c)
 	k.wantLocalKeys(c)
@@ -93,7 +93,7 @@ func TestUpgradeMakesKeysLocal(t *testing.T) {
 
 // TestKeyThatOutlivedItsParent: a move leaves keys on its source, which the DELETE of their parent does not reach.
 func TestKeyThatOutlivedItsParent(t *testing.T) {
-	k := newUpgradedKit(t)
+	k := newKit(t)
 	c := k.connect()
 	k.withLikes(c)
 	k.ask(0, "SET session_replication_role = replica; INSERT INTO shardproxy_index.posts VALUES (3); RESET session_replication_role")
@@ -119,7 +119,7 @@ func TestKeyThatOutlivedItsParent(t *testing.T) {
 
 // TestKeyThatArrivesWithACopy: while a new row looks for its parent in vain, the mover brings the parent's key with an outdated copy of another row.
 func TestKeyThatArrivesWithACopy(t *testing.T) {
-	k := newUpgradedKit(t)
+	k := newKit(t)
 	c, other := k.connect(), k.connect()
 	k.withLikes(c)
 	c.does("CREATE TABLE views (user_id bigint NOT NULL, post_id int REFERENCES posts ON DELETE CASCADE INITIALLY DEFERRED)")
@@ -146,7 +146,7 @@ func TestKeyThatArrivesWithACopy(t *testing.T) {
 
 // TestEverydayWritesNeedNoFurtherStatements counts what the shards get beside the client's own statements.
 func TestEverydayWritesNeedNoFurtherStatements(t *testing.T) {
-	k := newUpgradedKit(t)
+	k := newKit(t)
 	c := k.connect()
 	c.does("CREATE TABLE songs (id int PRIMARY KEY, user_id bigint NOT NULL, code text, gone bool, mail text, plays int)")
 	c.does("CREATE UNIQUE INDEX ON songs (code) WHERE NOT gone")
@@ -187,7 +187,7 @@ func TestEverydayWritesNeedNoFurtherStatements(t *testing.T) {
 
 // TestFindingsBesideCopies finds rows by ids and foreign keys while the second shard has copies of the first one's rows.
 func TestFindingsBesideCopies(t *testing.T) {
-	k := newUpgradedKit(t)
+	k := newKit(t)
 	c := k.connect()
 	k.withLikes(c)
 	k.srv.Publish(k.apply(topology.SetMoving{Moving: topology.Moving{ID: 1, Source: "s1", Target: "s2", Ranges: k.srv.Snapshot().Ranges()[0:1]}}))
@@ -220,7 +220,7 @@ func TestFindingsBesideCopies(t *testing.T) {
 // TestValidateBesideDeletes checks a foreign key while parents go with their children on other shards. VALIDATE does not wait for post 1. Post 9 has come after
 // its first like, which so lacks a counterpart: VALIDATE still sees that like, waits for the post, and then misses it.
 func TestValidateBesideDeletes(t *testing.T) {
-	k := newUpgradedKit(t)
+	k := newKit(t)
 	c, deleter := k.connect(), k.connect()
 	k.withLikes(c)
 	const add = "ALTER TABLE likes ADD CONSTRAINT liked FOREIGN KEY (post_id) REFERENCES posts ON DELETE CASCADE NOT VALID"
@@ -245,7 +245,7 @@ func TestValidateBesideDeletes(t *testing.T) {
 
 // TestParentOfAnotherShardLeavesSchemaAlone: the first attempt of such an INSERT fails, which must not make the proxy read the schema and drop its plans.
 func TestParentOfAnotherShardLeavesSchemaAlone(t *testing.T) {
-	k := newUpgradedKit(t)
+	k := newKit(t)
 	c := k.connect()
 	k.withLikes(c)
 	reload := func() uint64 {

@@ -21,7 +21,7 @@ type bank struct {
 
 func newBank(t *testing.T) *bank {
 	t.Helper()
-	b := &bank{kit: newUpgradedKit(t)}
+	b := &bank{kit: newKit(t)}
 	c := b.connect()
 	c.does("CREATE TABLE accounts (user_id bigint PRIMARY KEY, n bigint); GRANT ALL ON accounts TO plain")
 	for i := range 2 * kitShards {

@@ -4,7 +4,7 @@ import "testing"
 
 // TestDatabaseName shows the name by which the client has connected, though the databases of the shards have others.
 func TestDatabaseName(t *testing.T) {
-	c := newIndexedKit(t).connect()
+	c := newKit(t).connect()
 	for _, sql := range []string{
 		"SELECT current_database()",
 		"SELECT current_catalog",

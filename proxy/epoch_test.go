@@ -117,7 +117,6 @@ func (k *kit) lease(at time.Time) {
 func TestFenceStampsAndFollows(t *testing.T) {
 	var told atomic.Uint64
 	k := newKit(t, func(c *cluster.Config) { c.Behind = func(e topology.Epoch) { told.Store(uint64(e)) } })
-	k.fences(k.srv.Snapshot())
 	key := itoa(k.keyOn(0, 0))
 	c := k.connect()
 	c.want("INSERT INTO t VALUES ("+key+", 'a')", "C:INSERT 0 1 Z:I")
@@ -150,7 +149,6 @@ func TestFenceStampsAndFollows(t *testing.T) {
 // from others as ever, and says that it is behind.
 func TestFenceRefusesReads(t *testing.T) {
 	k := newKit(t)
-	k.fences(k.srv.Snapshot())
 	moved, other := itoa(k.keyOn(0, 0)), itoa(k.keyOn(2, 0))
 	c := k.connect()
 	read := "SELECT v FROM t WHERE user_id = "
@@ -192,7 +190,6 @@ func TestFenceRefusesReads(t *testing.T) {
 // TestFenceOfNewTables holds that a table is fenced by the transaction that makes it, whichever way that comes.
 func TestFenceOfNewTables(t *testing.T) {
 	k := newKit(t)
-	k.fences(k.srv.Snapshot())
 	c := k.connectAs("plain")
 	if err := k.srv.Schema.Reload(t.Context()); err != nil {
 		t.Fatal(err)
@@ -216,7 +213,6 @@ func TestFenceOfNewTables(t *testing.T) {
 // TestHoldWaits keeps work on one range waiting while it moves. All else goes on, stamped for the map to come.
 func TestHoldWaits(t *testing.T) {
 	k := newKit(t)
-	k.fences(k.srv.Snapshot())
 	first := k.srv.Snapshot()
 	held, free := itoa(k.keyOn(0, 0)), itoa(k.keyOn(1, 0))
 	c, other, all := k.connect(), k.connect(), k.connect()

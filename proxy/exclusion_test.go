@@ -7,7 +7,7 @@ import (
 
 // TestExclusionsDecidePlacements has what the corpus cannot compare.
 func TestExclusionsDecidePlacements(t *testing.T) {
-	k := newUpgradedKit(t)
+	k := newKit(t)
 	c := k.connect()
 	sameRoom := func(table string) string {
 		return fmt.Sprintf("INSERT INTO %s VALUES (%d, 7), (%d, 7)", table, k.keyOn(0, 0), k.keyOn(1, 0))

@@ -24,7 +24,6 @@ func (k *kit) moved() {
 func TestTransactionsFollow(t *testing.T) {
 	type step struct{ sql, want string }
 	k := newKit(t)
-	k.fences(k.srv.Snapshot())
 	one, two, three := itoa(k.keyOn(0, 0)), itoa(k.keyOn(1, 0)), itoa(k.keyOn(2, 0))
 	read := func(key string) step { return step{"SELECT v FROM t WHERE user_id = " + key, "T C:SELECT 0 Z:T"} }
 	write := func(key, want string) step { return step{"INSERT INTO t VALUES (" + key + ", 'row')", want} }
@@ -129,7 +128,6 @@ func TestPortalsFollow(t *testing.T) {
 // TestHoldOfATransaction: a transaction waits for a cutover, but for one that waits for the transaction.
 func TestHoldOfATransaction(t *testing.T) {
 	k := newKit(t)
-	k.fences(k.srv.Snapshot())
 	held, to, free := itoa(k.keyOn(0, 0)), itoa(k.keyOn(1, 0)), itoa(k.keyOn(2, 0))
 	first := k.srv.Snapshot()
 	read, wrote, here, once := k.connect(), k.connect(), k.connect(), k.connect()
@@ -176,7 +174,6 @@ func TestHoldOfATransaction(t *testing.T) {
 // what its backend has prepared, too.
 func TestWritersOfTheGainer(t *testing.T) {
 	k := newKit(t)
-	k.fences(k.srv.Snapshot())
 	held, to := itoa(k.keyOn(0, 0)), [2]string{itoa(k.keyOn(1, 0)), itoa(k.keyOn(1, 1))}
 	first := k.srv.Snapshot()
 	k.ask(1, "SET shardproxy.move = 'rows'; INSERT INTO t VALUES ("+held+", ''), ("+to[0]+", ''), ("+to[1]+", ''); RESET shardproxy.move")
@@ -265,7 +262,6 @@ func TestHoldAwaitsWhatRuns(t *testing.T) {
 // TestHoldRunsOut: a cutover that is taken back may last longer than a hold, and its old owner owns nothing until its end.
 func TestHoldRunsOut(t *testing.T) {
 	k := newKit(t)
-	k.fences(k.srv.Snapshot())
 	held, snap := itoa(k.keyOn(0, 0)), k.srv.Snapshot()
 	k.fence(0, k.apply(k.moveOf(0, 1)))
 	moving := topology.Moving{ID: 1, Source: "s1", Target: "s2", Hold: snap.Epoch + 2, Ranges: snap.Ranges()[:1]}
@@ -284,7 +280,6 @@ func TestHoldRunsOut(t *testing.T) {
 // TestIsolationIsAskedAgain: a transaction may get another isolation level after its shard was asked for it.
 func TestIsolationIsAskedAgain(t *testing.T) {
 	k := newKit(t)
-	k.fences(k.srv.Snapshot())
 	key := itoa(k.keyOn(0, 0))
 	c, other := k.connect(), k.connect()
 	c.want("BEGIN", "C:BEGIN Z:T")

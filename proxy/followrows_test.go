@@ -31,7 +31,7 @@ const albumState = "SELECT (SELECT string_agg(a::text, '' ORDER BY id) FROM albu
 
 func newAlbumKit(t *testing.T) *albumKit {
 	t.Helper()
-	k := &albumKit{kit: newUpgradedKit(t)}
+	k := &albumKit{kit: newKit(t)}
 	k.users = strings.NewReplacer("U0", itoa(k.keyOn(0, 0)), "U1", itoa(k.keyOn(1, 0)), "U2", itoa(k.keyOn(2, 0)))
 	k.watcher = k.directTo("postgres")
 	k.watcher.does("CREATE SCHEMA albums")

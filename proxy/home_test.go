@@ -69,7 +69,7 @@ func TestNewHomeShowsNoLess(t *testing.T) {
 
 // TestHomeStaysWithItsOIDs: drivers look up the OIDs of types once, and decode the columns of later answers by them.
 func TestHomeStaysWithItsOIDs(t *testing.T) {
-	k := newIndexedKit(t)
+	k := newKit(t)
 	k.connect().does("CREATE TYPE mood AS ENUM ('glad'); CREATE TABLE moods (m mood); INSERT INTO moods VALUES ('glad')")
 	for _, sql := range []string{"SELECT oid FROM pg_type WHERE typname = 'mood'", "SELECT enumtypid FROM pg_enum", "SELECT 'mood'::regtype::oid", "SELECT to_regtype('mood')::oid"} {
 		c := k.connect()

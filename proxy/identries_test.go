@@ -35,7 +35,7 @@ func (k *kit) shardsLocking(table string) (n int) {
 }
 
 func TestNoIDIsAcceptedTwice(t *testing.T) {
-	k := newUpgradedKit(t)
+	k := newKit(t)
 	a, b := k.connect(), k.connect()
 	a.does("CREATE TABLE voucher (id serial PRIMARY KEY, user_id bigint NOT NULL)")
 	insert := func(id, shard int) string {
@@ -64,7 +64,7 @@ func TestNoIDIsAcceptedTwice(t *testing.T) {
 
 // TestConflictOfADrawnID has the sequence give numbers that rows of another shard have already.
 func TestConflictOfADrawnID(t *testing.T) {
-	k := newUpgradedKit(t)
+	k := newKit(t)
 	c := k.connect()
 	c.does("CREATE TABLE voucher (id serial PRIMARY KEY, user_id bigint NOT NULL, n int)")
 	c.does("CREATE FUNCTION give(i int, u bigint) RETURNS void LANGUAGE sql AS 'INSERT INTO voucher VALUES (i, u) ON CONFLICT DO NOTHING'")
@@ -82,7 +82,7 @@ func TestConflictOfADrawnID(t *testing.T) {
 }
 
 func TestIDsLeadToTheirShard(t *testing.T) {
-	k := newUpgradedKit(t)
+	k := newKit(t)
 	c := k.connect()
 	c.does("CREATE TABLE posts (user_id bigint NOT NULL, n int)")
 	c.does("INSERT INTO posts SELECT generate_series(1, 20)")
@@ -118,7 +118,7 @@ func (k *kit) hasIDEntries(table string) bool {
 }
 
 func TestDoingWithoutIDEntries(t *testing.T) {
-	k := newUpgradedKit(t)
+	k := newKit(t)
 	c := k.connect()
 	const off, on = "ALTER TABLE events SET (shardproxy.id_entries = off)", "ALTER TABLE events SET (shardproxy.id_entries = on)"
 	want := func(after string, entries bool) {
@@ -161,7 +161,7 @@ func TestDoingWithoutIDEntries(t *testing.T) {
 }
 
 func TestIDEntriesOfPartitions(t *testing.T) {
-	k := newUpgradedKit(t)
+	k := newKit(t)
 	c := k.connect()
 	c.does("CREATE TABLE log (id serial, day int, user_id bigint NOT NULL, PRIMARY KEY (id, day)) PARTITION BY LIST (day)")
 	c.does("CREATE TABLE log1 PARTITION OF log FOR VALUES IN (1)")

@@ -52,7 +52,6 @@ func TestJoinUnderOneSnapshot(t *testing.T) {
 	for name, change := range map[string]topology.Change{"join": topology.AddShard{Shard: joining}, "burn": topology.BurnEpoch{}} {
 		t.Run(name, func(*testing.T) {
 			k := newKit(t)
-			k.fences(k.srv.Snapshot())
 			key := itoa(k.keyOn(0, 0))
 			c := k.connect()
 			c.want("BEGIN ISOLATION LEVEL REPEATABLE READ", "C:BEGIN Z:T")
@@ -80,7 +79,6 @@ func (k *kit) raise(shard int, snap *topology.Snapshot) {
 // statement is still to be closed.
 func TestWritersGoOnBehindAJoin(t *testing.T) {
 	k := newKit(t)
-	k.fences(k.srv.Snapshot())
 	key := itoa(k.keyOn(0, 0))
 	portal := func(name string) []pgproto3.FrontendMessage {
 		return []pgproto3.FrontendMessage{parse("", "UPDATE t SET v = v WHERE user_id = $1"), bind(name, "", key), executeM(name, 0), syncM}
@@ -115,7 +113,6 @@ func TestJoinWhileWaitingForBackend(t *testing.T) {
 		for _, protocol := range []string{"simple", "extended"} {
 			t.Run(begin+" "+protocol, func(t *testing.T) {
 				k := newKit(t, func(c *cluster.Config) { c.Pools.Max = 1 })
-				k.fences(k.srv.Snapshot())
 				holder, c := k.connect(), k.connect()
 				holder.want("BEGIN", "C:BEGIN Z:T")
 				holder.want("SELECT v FROM t WHERE user_id = "+itoa(k.keyOn(0, 0)), "T C:SELECT 0 Z:T")

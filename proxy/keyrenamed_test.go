@@ -10,7 +10,6 @@ import (
 // that leave out rows of other shards.
 func TestKeyRenamedBeside(t *testing.T) {
 	k, _, moves := twice(t)
-	k.fences(k.srv.Snapshot())
 	if err := k.srv.Schema.Reload(t.Context()); err != nil {
 		t.Fatal(err)
 	}

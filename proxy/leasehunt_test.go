@@ -35,7 +35,6 @@ func TestFenceDoesNotRepeatProcedures(t *testing.T) {
 // TestFenceInCopyOut: rows that the client has been given are not given again when a later shard is found to be fenced.
 func TestFenceInCopyOut(t *testing.T) {
 	k := newKit(t)
-	k.fences(k.srv.Snapshot())
 	c := k.connect()
 	for i := range kitShards {
 		c.want("INSERT INTO t VALUES ("+itoa(k.keyOn(i, 0))+", 'row')", "C:INSERT 0 1 Z:I")
@@ -55,7 +54,6 @@ func TestFenceInCopyOut(t *testing.T) {
 // TestFenceInPipeline: a pipeline that goes on for long asks again whether its shard still works for its map, and goes over to the next.
 func TestFenceInPipeline(t *testing.T) {
 	k := newKit(t)
-	k.fences(k.srv.Snapshot())
 	key := itoa(k.keyOn(0, 0))
 	c := k.connect()
 	read := run("SELECT v FROM t WHERE user_id = $1", key)
@@ -79,7 +77,6 @@ func TestFenceInPipeline(t *testing.T) {
 // TestLeaseKeepsPortals: that the fence is asked for does not end an unnamed portal.
 func TestLeaseKeepsPortals(t *testing.T) {
 	k := newKit(t)
-	k.fences(k.srv.Snapshot())
 	c := k.connect()
 	c.want("BEGIN", "C:BEGIN Z:T")
 	c.wantPipe("1 2 D:1 s Z:T", &pgproto3.Parse{Query: on1 + "SELECT generate_series(1, 2)"}, &pgproto3.Bind{}, &pgproto3.Execute{MaxRows: 1}, &pgproto3.Sync{})
@@ -163,7 +160,6 @@ func TestHoldOfALargeBind(t *testing.T) {
 // TestFencedScatterInPipeline: a read of all shards that finds one of them fenced waits for the map in a pipeline, too.
 func TestFencedScatterInPipeline(t *testing.T) {
 	k := newKit(t)
-	k.fences(k.srv.Snapshot())
 	c := k.connect()
 	next := k.apply(k.moveOf(0, 1))
 	k.fence(0, next)
@@ -187,7 +183,6 @@ func (k *kit) waits() int { return k.srv.sessions.Count().Waiting }
 // TestGatherMeetsFence: the shard of the final step has a later map. Before the scans, even a transaction waits for that map. After them, it does not matter.
 func TestGatherMeetsFence(t *testing.T) {
 	k := newKit(t)
-	k.fences(k.srv.Snapshot())
 	c := k.connect()
 	c.want("SELECT count(*) FROM t", "T D:0 C:SELECT 1 Z:I")
 	count := &pgproto3.Query{String: "SELECT count(*) FROM t HAVING pg_backend_pid() > 0"} // its final step stays on the first shard

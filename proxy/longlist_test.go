@@ -8,7 +8,7 @@ import (
 
 // TestLongLists: statements that share a plan give PostgreSQL's answers, with global indexes, tries and drawn numbers.
 func TestLongLists(t *testing.T) {
-	k := newUpgradedKit(t)
+	k := newKit(t)
 	c, plain := k.connect(), k.directTo(k.pg.CreateDatabase(t))
 	for _, sql := range []string{"CREATE TABLE boards (id serial PRIMARY KEY, user_id int NOT NULL, n int)", "CREATE TABLE pins (user_id int NOT NULL, board int REFERENCES boards)"} {
 		c.does(sql)

@@ -14,7 +14,7 @@ import (
 
 // TestLookUpInOneSnapshot changes unique values behind a transaction that has already seen the rows.
 func TestLookUpInOneSnapshot(t *testing.T) {
-	k := newIndexedKit(t)
+	k := newKit(t)
 	a, b := k.connect(), k.connect()
 	a.want("CREATE TABLE logins (user_id bigint PRIMARY KEY, email text UNIQUE)", "C:CREATE TABLE Z:I")
 	key := itoa(k.keyOn(0, 0))
@@ -33,7 +33,7 @@ func TestLookUpInOneSnapshot(t *testing.T) {
 
 // TestLookUpAsksOneShard finds rows under a limit that refuses a statement on several shards.
 func TestLookUpAsksOneShard(t *testing.T) {
-	c := newIndexedKit(t).beside(func(c *cluster.Config) { c.Scatters.Shards = 1 }).connect()
+	c := newKit(t).beside(func(c *cluster.Config) { c.Scatters.Shards = 1 }).connect()
 	for _, sql := range []string{
 		"CREATE TABLE members (user_id bigint PRIMARY KEY, email varchar(40), nick text, gone date, born date UNIQUE, token bytea UNIQUE, team int, number int, UNIQUE (team, number))",
 		"CREATE UNIQUE INDEX members_email ON members (lower(email))",
@@ -66,7 +66,7 @@ func TestLookUpAsksOneShard(t *testing.T) {
 
 // TestLookUpBesideLateCommit commits an entry between the read that misses it and the question for prepared transactions.
 func TestLookUpBesideLateCommit(t *testing.T) {
-	k := newIndexedKit(t)
+	k := newKit(t)
 	writer, reader := k.connect(), k.beside(func(*cluster.Config) {}).connect() // the writer's proxy needs no look-up
 	id := int64(1)
 	for k.srv.Snapshot().Owner(topology.HashInt(topology.HashInt(id).Signed())) != 1 { // its entry is on the second shard
@@ -89,7 +89,7 @@ func TestLookUpBesideLateCommit(t *testing.T) {
 
 // TestLookUpOfRowThatWasSeen: a client has seen a row whose entry is only prepared, and asks for it by its id at once.
 func TestLookUpOfRowThatWasSeen(t *testing.T) {
-	k := newIndexedKit(t)
+	k := newKit(t)
 	writer, reader := k.connect(), k.beside(func(*cluster.Config) {}).connect() // the writer's proxy needs no look-up
 	id := int64(1)
 	for k.srv.Snapshot().Owner(topology.HashInt(topology.HashInt(id).Signed())) != 1 { // its entry is on the second shard
@@ -106,7 +106,7 @@ func TestLookUpOfRowThatWasSeen(t *testing.T) {
 
 // TestEntryNewerThanTheSnapshot deletes a row whose entry the transaction does not see. The entry would stay for ever.
 func TestEntryNewerThanTheSnapshot(t *testing.T) {
-	k := newIndexedKit(t)
+	k := newKit(t)
 	writer, c := k.connect(), k.connect()
 	id := int64(1)
 	for k.srv.Snapshot().Owner(topology.HashInt(topology.HashInt(id).Signed())) != 1 {
@@ -122,7 +122,7 @@ func TestEntryNewerThanTheSnapshot(t *testing.T) {
 
 // TestJoinPassesValuesOn joins to a table that has more rows than a statement may gather.
 func TestJoinPassesValuesOn(t *testing.T) {
-	k := newIndexedKit(t).beside(func(c *cluster.Config) { c.FinishRows = 10 })
+	k := newKit(t).beside(func(c *cluster.Config) { c.FinishRows = 10 })
 	c := k.connect()
 	c.want("CREATE TABLE writers (user_id bigint PRIMARY KEY, email text UNIQUE, name text)", "C:CREATE TABLE Z:I")
 	c.want("CREATE TABLE notes (user_id bigint PRIMARY KEY, author text, editor int)", "C:CREATE TABLE Z:I")
@@ -155,7 +155,7 @@ func TestJoinPassesValuesOn(t *testing.T) {
 
 // TestRelatedRowsNeedOnlyTheirShards loads related rows under limits that refuse a statement on further shards, and the gathering of a large column.
 func TestRelatedRowsNeedOnlyTheirShards(t *testing.T) {
-	k := newIndexedKit(t)
+	k := newKit(t)
 	c, payee, artist := k.connect(), itoa(k.keyOn(1, 0)), itoa(k.keyOn(2, 0))
 	c.does("CREATE TABLE songs (id int PRIMARY KEY, user_id bigint NOT NULL, title text, lyrics text)")
 	c.does("CREATE TABLE payouts (user_id bigint NOT NULL, id int, song_id int)")
@@ -180,7 +180,7 @@ func TestRelatedRowsNeedOnlyTheirShards(t *testing.T) {
 
 // TestLookUpOfRepeatedValues finds rows by an index that is not unique, under a limit that refuses a statement on all shards.
 func TestLookUpOfRepeatedValues(t *testing.T) {
-	k := newIndexedKit(t)
+	k := newKit(t)
 	c := k.connect()
 	a, b := itoa(k.keyOn(0, 0)), itoa(k.keyOn(1, 0))
 	c.does("CREATE TABLE orders (user_id bigint, at timestamptz, code text, note text, PRIMARY KEY (user_id, at))")
@@ -217,7 +217,7 @@ func TestLookUpOfRepeatedValues(t *testing.T) {
 
 // TestLookUpAtExecute: the entries that Bind has looked up are gone when Execute comes in a later round. COPY of a write looks up, too.
 func TestLookUpAtExecute(t *testing.T) {
-	k := newIndexedKit(t)
+	k := newKit(t)
 	c, a, b := k.connect(), itoa(k.keyOn(0, 0)), itoa(k.keyOn(2, 0))
 	c.does("CREATE TABLE members (user_id bigint, email text UNIQUE)")
 	c.does("INSERT INTO members VALUES (" + itoa(k.keyOn(1, 0)) + ", 'ann')")

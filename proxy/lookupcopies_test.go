@@ -8,7 +8,7 @@ import (
 
 // TestLookUpLeavesCopiesOut looks for values that only outdated copies of rows still have.
 func TestLookUpLeavesCopiesOut(t *testing.T) {
-	k := newIndexedKit(t)
+	k := newKit(t)
 	c := k.connect()
 	c.does("CREATE TABLE tickets (id int PRIMARY KEY, user_id bigint NOT NULL, code text)")
 	c.does("CREATE INDEX tickets_code_shardproxy ON tickets (code)")
@@ -39,7 +39,7 @@ func TestLookUpLeavesCopiesOut(t *testing.T) {
 
 // TestWriteByIDMeetsCopy holds a write by id up between its look-up and its shard. Meanwhile the row gets a key of another shard, and a move copies it back.
 func TestWriteByIDMeetsCopy(t *testing.T) {
-	k := newIndexedKit(t)
+	k := newKit(t)
 	c := k.connect()
 	c.does("CREATE TABLE tickets (id int PRIMARY KEY, user_id bigint NOT NULL, n int NOT NULL DEFAULT 0)")
 	here, there := itoa(k.keyOn(0, 0)), itoa(k.keyOn(1, 0))

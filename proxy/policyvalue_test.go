@@ -25,7 +25,7 @@ ALTER TABLE teams ENABLE ROW LEVEL SECURITY; ALTER TABLE members ENABLE ROW LEVE
 
 // TestPoliciesByMembership runs each statement under each policy, in both protocols by turns. The answers must be PostgreSQL's.
 func TestPoliciesByMembership(t *testing.T) {
-	k := newUpgradedKit(t)
+	k := newKit(t)
 	c, plain := k.connect(), k.directTo(k.pg.CreateDatabase(t))
 	same := func(sql string) { t.Helper(); c.want(sql, plain.query(sql)) }
 	piped := func(sql string) {

@@ -21,7 +21,7 @@ ANALYZE hits, pages`
 // newEvents returns a kit that keeps few rows in memory, and a client of one database with the same rows.
 func newEvents(t *testing.T) (k *kit, plain *client) {
 	t.Helper()
-	k = newUpgradedKit(t)
+	k = newKit(t)
 	k.relimit(func(l *cluster.Live) { l.FinishMemory, l.FinishRows, l.FinishBytes = 2000, 0, 0 })
 	plain = k.directTo(k.pg.CreateDatabase(t))
 	plain.does(kitSchema)

@@ -22,7 +22,7 @@ ALTER TABLE todos ENABLE ROW LEVEL SECURITY`
 // newTodos returns a client of the proxy, and one of a database with the same rows.
 func newTodos(t *testing.T) (k *kit, c, plain *client) {
 	t.Helper()
-	k = newUpgradedKit(t)
+	k = newKit(t)
 	c, plain = k.connect(), k.directTo(k.pg.CreateDatabase(t))
 	for sql := range strings.SplitSeq(todosSchema, ";\n") {
 		c.does(sql)

@@ -16,7 +16,7 @@ import (
 // newBoard has a post on each shard, with the number of that shard from 1 as its id. A like of the first shard's user refers to each post.
 func newBoard(t *testing.T) *kit {
 	t.Helper()
-	k := newUpgradedKit(t)
+	k := newKit(t)
 	c := k.connect()
 	c.does("CREATE TABLE posts (id int PRIMARY KEY, user_id bigint NOT NULL, n int NOT NULL DEFAULT 0)")
 	c.does("CREATE TABLE likes (user_id bigint NOT NULL, post_id int NOT NULL REFERENCES posts, n int NOT NULL DEFAULT 0); INSERT INTO r VALUES (1, '0')")

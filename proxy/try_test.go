@@ -317,7 +317,7 @@ func TestTryOfChildren(t *testing.T) {
 
 // TestRoundRunsAgainAfterAMiss holds that a write whose try has missed can still run again, here with a newer schema.
 func TestRoundRunsAgainAfterAMiss(t *testing.T) {
-	k := newUpgradedKit(t)
+	k := newKit(t)
 	c, other := k.connect(), k.beside(func(*cluster.Config) {}).connect()
 	moveTo := func(shard int) string {
 		return "UPDATE projects SET user_id = " + itoa(k.keyOn(shard, 0)) + " WHERE id = 1"
@@ -375,7 +375,7 @@ func TestStatementsFindTheShardsOfTheirValues(t *testing.T) {
 
 // TestKeyChangesInWith: no shard may try such an UPDATE, as its row may belong to another shard afterwards.
 func TestKeyChangesInWith(t *testing.T) {
-	k := newUpgradedKit(t)
+	k := newKit(t)
 	c := k.connect()
 	c.does("CREATE TABLE boards (id int PRIMARY KEY, user_id int NOT NULL)")
 	c.does("CREATE TABLE pins (board int NOT NULL REFERENCES boards ON DELETE CASCADE)")

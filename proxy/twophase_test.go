@@ -301,7 +301,7 @@ func TestNotifyInWriteOverShards(t *testing.T) {
 
 // TestRowsCommitBeforeTheirEntries: who gets 23505 for a value must find the row that has it.
 func TestRowsCommitBeforeTheirEntries(t *testing.T) {
-	k := newIndexedKit(t)
+	k := newKit(t)
 	c, other := k.connect(), k.connect()
 	c.want("CREATE TABLE seats (user_id bigint PRIMARY KEY, seat int UNIQUE)", "C:CREATE TABLE Z:I")
 	a, b := itoa(k.keyOn(1, 0)), itoa(k.keyOn(2, 0))

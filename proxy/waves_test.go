@@ -17,7 +17,7 @@ import (
 // newWavesKit is a kit that counts as a large cluster. Table t has a row on each shard.
 func newWavesKit(t *testing.T, backends int) (*kit, *client) {
 	t.Helper()
-	k := newUpgradedKit(t)
+	k := newKit(t)
 	c := k.connect()
 	for shard := range kitShards {
 		c.does(fmt.Sprintf("INSERT INTO t VALUES (%d, 'v%d')", k.keyOn(shard, 0), shard))
