@@ -1,9 +1,7 @@
 package topology
 
 import (
-	"regexp"
 	"slices"
-	"strings"
 )
 
 // A table that nobody reads by id can do without the entries of its Drawn indexes. Its new rows then stay on one shard.
@@ -52,48 +50,6 @@ func (s *Schema) RefersToIDs(t *Table) bool {
 		}
 	}
 	return false
-}
-
-var (
-	endsTransaction = regexp.MustCompile(`(?is)^CREATE OR REPLACE PROCEDURE .*\b(commit|rollback)\b`)
-	addsOrRemoves   = regexp.MustCompile(`(?i)\b(?:insert\s+into|delete\s+from|merge\s+into|truncate(?:\s+table)?)\s+(?:only\s+)?(?:(?:"[^"]+"|[\pL\d_]+)\.)?(?:"([^"]+)"|([\pL\d_]+))`)
-)
-
-// writtenByCommitters returns the names of the tables whose rows a procedure that commits seems to add or remove.
-func writtenByCommitters(functions map[string]Function) map[string]bool {
-	names := make(map[string]bool)
-	for _, f := range functions {
-		for _, r := range f.Routines {
-			if !endsTransaction.MatchString(r.Definition) {
-				continue
-			}
-			for _, m := range addsOrRemoves.FindAllStringSubmatch(r.Definition, -1) {
-				names[m[1]+strings.ToLower(m[2])] = true
-			}
-		}
-	}
-	return names
-}
-
-// WrittenBetweenCommits returns the tables with Drawn indexes whose rows a procedure that commits seems to add or remove. It could not write their entries, as
-// the proxy takes no part in its transactions. Tables whose entries a foreign key needs are left out.
-func (s *Schema) WrittenBetweenCommits() (list []*Table) {
-	if len(s.byCommitters) == 0 {
-		return nil
-	}
-	draws := func(t *Table) bool { return len(t.Drawn()) > 0 }
-	for name, t := range s.Tables {
-		if s.byCommitters[name.Name] && slices.ContainsFunc(s.WithPartitions(t), draws) && !slices.ContainsFunc(s.WithPartitions(t), s.RefersToIDs) {
-			list = append(list, t)
-		}
-	}
-	slices.SortFunc(list, func(a, b *Table) int { return a.Compare(b.TableName) })
-	return list
-}
-
-// SparedForCommits tells a person that t, one of WrittenBetweenCommits, SparesIDEntries from now on.
-func (t *Table) SparedForCommits() string {
-	return "table \"" + t.Name + "\" has shardproxy.id_entries = off, as a procedure that commits writes it"
 }
 
 // LacksIDEntries reports whether u, an index of t, is a Drawn that should have entries and does not have all of them.

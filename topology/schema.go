@@ -241,7 +241,6 @@ type Schema struct {
 	base      uint64               // Version of the schema from which this one differs only by the changes of one transaction; 0: there is none
 	touched   []TableName          // names of the tables that may differ from those of base; a name may be there twice
 
-	byCommitters map[string]bool // see writtenByCommitters
 }
 
 // Description is a schema as a database describes it, with the OIDs of that database.
@@ -269,7 +268,6 @@ func NewSchema(d Description, rules KeyRules) *Schema {
 		}
 	}
 	slices.Sort(s.Implicit)
-	s.byCommitters = writtenByCommitters(d.Functions)
 	s.act()
 	s.Held = s.held()
 	return s

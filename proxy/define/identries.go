@@ -28,34 +28,6 @@ func (s *change) fillIDs(ctx context.Context, t *topology.Table) error {
 	return err
 }
 
-// spareForCommits takes the entries of their ids from tables that a procedure which commits has come to write, if the role owns them. followIndexes has to follow.
-func (s *change) spareForCommits(ctx context.Context) error {
-	own := s.own()
-	tables := own.WrittenBetweenCommits()
-	if len(tables) == 0 || own.Levels.Needed < topology.LevelFlat {
-		return nil
-	}
-	before := s.planned().WrittenBetweenCommits()
-	var statements []string
-	for _, t := range tables {
-		if t.SparesIDEntries() || slices.ContainsFunc(before, func(was *topology.Table) bool { return was.TableName == t.TableName }) {
-			continue
-		}
-		owned, err := s.QueryFirst("SELECT true FROM pg_catalog.pg_class WHERE oid OPERATOR(pg_catalog.=) " + topology.Literal(t.SQL()) + "::pg_catalog.regclass AND pg_catalog.pg_has_role(relowner, 'USAGE')")
-		if err != nil {
-			return err
-		}
-		if len(owned) > 0 {
-			s.Notice(t.SparedForCommits())
-			statements = append(statements, t.SpareIDEntries())
-		}
-	}
-	if len(statements) == 0 {
-		return nil
-	}
-	return s.ChangeSchema(ctx, strings.Join(statements, ";"))
-}
-
 // keepReferredIDs gives tables the entries of their ids back if a foreign key refers to these now. followIndexes has to follow.
 func (s *change) keepReferredIDs(ctx context.Context) error {
 	own := s.own()

@@ -183,9 +183,6 @@ func (s *change) followDefinition(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := s.spareForCommits(ctx); err != nil {
-		return err
-	}
 	made, err := s.followIndexes(ctx)
 	if err != nil {
 		return err

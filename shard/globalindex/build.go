@@ -65,36 +65,12 @@ func (b *Builder) Build(ctx context.Context, wanted func(Index) bool) (results [
 		if err := b.install(ctx); err != nil {
 			return err
 		}
-		if err := b.spareForCommits(ctx); err != nil {
-			return err
-		}
 		if results, err = b.build(ctx, wanted); err != nil {
 			return err
 		}
 		return b.countChildren(ctx)
 	})
 	return results, err
-}
-
-// spareForCommits keeps the upgrade from giving entries to ids that a procedure could not write then.
-func (b *Builder) spareForCommits(ctx context.Context) error {
-	schema, err := b.schema(ctx)
-	if err != nil || schema.Levels.Needed < topology.LevelFlat {
-		return err
-	}
-	for _, t := range schema.WrittenBetweenCommits() {
-		lacks := func(part *topology.Table) bool {
-			return slices.ContainsFunc(part.Drawn(), func(d topology.Drawn) bool { return schema.LacksIDEntries(part, d.Unique) })
-		}
-		if !slices.ContainsFunc(schema.WithPartitions(t), lacks) {
-			continue
-		}
-		b.progress("%s", t.SparedForCommits())
-		if err := b.everywhere(ctx, t.SpareIDEntries()); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // progress passes a line to Progress.
@@ -276,7 +252,9 @@ func (b *Builder) lackTrigger(ctx context.Context, schema *topology.Schema, want
 func (b *Builder) schema(ctx context.Context) (schema *topology.Schema, err error) {
 	snap := b.Map()
 	err = b.OnShard(ctx, snap.Shards[0].Name, func(query inspect.Query) error {
-		schema, err = inspect.Alone(ctx, query, func() (*topology.Schema, error) { return inspect.UpdateSchema(ctx, query, snap.Schema, snap.Rules, nil) })
+		schema, err = inspect.Alone(ctx, query, func() (*topology.Schema, error) {
+			return inspect.UpdateSchema(ctx, query, snap.Schema, snap.Rules, nil)
+		})
 		return err
 	})
 	return schema, err
