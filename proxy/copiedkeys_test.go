@@ -126,8 +126,21 @@ func TestOrphanKeepsItsShard(t *testing.T) {
 	c.does("CREATE TABLE photos (user_id bigint, album_id int)")
 	c.does("INSERT INTO photos VALUES (" + from + ", 1)")
 	c.does("ALTER TABLE photos ADD FOREIGN KEY (album_id) REFERENCES albums NOT VALID")
-	c.want("UPDATE photos SET user_id = "+to, "E:23503 Z:I")
+	c.want("UPDATE photos SET user_id = "+to, "E:0A000 Z:I")
+	c.want("UPDATE photos SET album_id = NULL, user_id = "+to, "C:UPDATE 1 Z:I")
 	k.atRest()
+}
+
+// TestConcurrentDetachOfReferencedPartition: the statement is refused before any shard has detached the partition.
+func TestConcurrentDetachOfReferencedPartition(t *testing.T) {
+	k := newKit(t)
+	c := k.connect()
+	c.does("CREATE TABLE albums (user_id bigint, id int PRIMARY KEY) PARTITION BY RANGE (id)")
+	c.does("CREATE TABLE early PARTITION OF albums FOR VALUES FROM (0) TO (9)")
+	c.does("CREATE TABLE photos (user_id bigint, album_id int REFERENCES albums)")
+	c.does("INSERT INTO albums VALUES (1, 1); INSERT INTO photos VALUES (2, 1); DELETE FROM photos")
+	c.fails("ALTER TABLE albums DETACH PARTITION early CONCURRENTLY", "0A000")
+	c.does("ALTER TABLE albums DETACH PARTITION early")
 }
 
 // TestKeysThatAreUsedAgain drops the last foreign key to a table while another transaction adds one.

@@ -26,6 +26,11 @@ type wantedKey struct {
 	moved bool             // the parent has left its shard, and its counterpart with it
 }
 
+// mayBeOrphan reports whether r is the key's foreign key, and has allowed rows without a parent.
+func (w *wantedKey) mayBeOrphan(r topology.Referrer) bool {
+	return r.Tag == w.Tag && r.Key.Unchecked && !r.Key.Late
+}
+
 // keyChange is what has happened to parents with children: they are gone, or have the keys in now.
 type keyChange struct {
 	was, now rowbuf.Buffer
@@ -244,6 +249,9 @@ func (s *settler) bringKeys(ctx context.Context, keys string, wanted []wantedKey
 		case !found[string(w.Key)] && w.moved:
 			return wire.Errorf(wire.CodeFeatureNotSupported, "a row to which others refer cannot change its shard and its key in one statement").
 				WithHint("Change the key first, and the shard key then.")
+		case !found[string(w.Key)] && s.stmt.moves && slices.ContainsFunc(s.currentSchema().Referrers(keys), w.mayBeOrphan):
+			return wire.Errorf(wire.CodeFeatureNotSupported, "a row that violates a NOT VALID foreign key cannot change its shard").
+				WithHint("Let the row refer to an existing row first, or to none.")
 		case !found[string(w.Key)]:
 			if late, err := s.orphanError(&w); !late {
 				s.stmt.orphan, w.Known = cmp.Or(s.stmt.orphan, err), false

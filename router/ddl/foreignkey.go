@@ -222,7 +222,11 @@ func (p *Planner) attach(table, part *topology.Table) {
 
 // releaseKeys removes the keys of a partition before it is detached from table. They outlast the rows that referred to them, and would be in the way.
 func (p *Planner) releaseKeys(table, part *topology.Table) {
-	if p.result.Scope == Bare || p.schema.Levels.Installed < topology.LevelFlat || !slices.Contains(table.Parts, part.TableName) {
+	if p.schema.Levels.Installed < topology.LevelFlat || !slices.Contains(table.Parts, part.TableName) {
+		return
+	}
+	if p.result.Scope == Bare && len(p.schema.KeysAbove(table)) > 0 { // only the shards without such keys would detach it
+		p.refuse("a foreign key across shards refers to "+quoteName(table.Name)+", so a partition cannot be detached concurrently", "Leave out CONCURRENTLY.")
 		return
 	}
 	for _, keys := range p.schema.KeysAbove(table) {
