@@ -226,3 +226,22 @@ func TestHoldOfRememberedHome(t *testing.T) {
 		t.Errorf("an INSERT during the hold gave %s, want it to wait until it is canceled", got)
 	}
 }
+
+// TestHoldOfANamedShard: a write that names the next owner of held keys waits, because a rollback of the cutover would lose its rows.
+func TestHoldOfANamedShard(t *testing.T) {
+	k := newKit(t)
+	hinted, bound := k.connect(), k.connect()
+	bound.does("SET shardproxy.shard = 's2'")
+	k.held()
+	bound.want("SELECT v FROM t", "T C:SELECT 0 Z:I")
+	hinted.send(&pgproto3.Query{String: on2 + "INSERT INTO t VALUES (" + itoa(k.keyOn(0, 0)) + ", 'hinted')"})
+	bound.send(&pgproto3.Query{String: "INSERT INTO t VALUES (" + itoa(k.keyOn(0, 1)) + ", 'bound')"})
+	waitFor(t, "both wait for the cutover", func() bool { return k.srv.Stats.Held.Load() == 2 })
+	k.flip()
+	for _, c := range []*client{hinted, bound} {
+		if got := c.answer("Z"); got != "C:INSERT 0 1 Z:I" {
+			t.Errorf("INSERT = %s, want one row", got)
+		}
+	}
+	k.atRest()
+}

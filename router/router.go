@@ -296,6 +296,9 @@ func (t *Template) route(snap *topology.Snapshot, a *Args, dst []topology.ShardI
 	if t.Routing.shard != "" {
 		for i := range snap.Shards {
 			if snap.Shards[i].Name == t.Routing.shard {
+				if (t.Traits.Write || t.Effects.Opaque) && !a.IgnoresHold && snap.ReceivesHeld(topology.ShardID(i)) {
+					return dst, Held
+				}
 				return append(dst, topology.ShardID(i)), nil
 			}
 		}

@@ -226,6 +226,16 @@ func (s *Snapshot) Held(h KeyHash) bool {
 // AnyHeld reports whether any key is held. Then a statement for all keys must wait.
 func (s *Snapshot) AnyHeld() bool { return s.movings != nil && len(s.movings.held) > 0 }
 
+// ReceivesHeld reports whether held keys are about to go to a shard. Its fence may take writes for them already, which a rollback of the cutover would lose.
+func (s *Snapshot) ReceivesHeld(shard ShardID) bool {
+	for _, m := range s.Moving() {
+		if name := s.Shards[shard].Name; m.Hold != 0 && (m.Source == name || m.Target == name) && s.Owner(m.Ranges[0].Start) != shard {
+			return true
+		}
+	}
+	return false
+}
+
 // inRanges reports whether one of ranges, which are in order, contains h.
 func inRanges(ranges []KeyRange, h KeyHash) bool {
 	i, _ := RangeAt(ranges, h)

@@ -33,6 +33,9 @@ func (s *copier) run(ctx context.Context, t *router.Template, sql string) error 
 		if err := s.temporary.reached(t, []topology.ShardID{s.parameters.bound}); err != nil {
 			return err
 		}
+		if err := s.parameters.heldBound(t); err != nil {
+			return err
+		}
 		return s.several.runPlanOn(ctx, s.parameters.bound, t, sql)
 	case c.Table != nil && c.Table.Kind == topology.Temporary && len(c.Draws) == 0:
 		if t.State.TemporaryNumbers {

@@ -238,8 +238,11 @@ func (s *parameters) encodingOf(settings *backend.Settings) string {
 	return v
 }
 
-// heldBound gives router.Held if the session is bound to a key that is held.
-func (s *parameters) heldBound() error {
+// heldBound gives router.Held if the session is bound to a key that is held, or if the statement may write such keys on their next owner.
+func (s *parameters) heldBound(t *router.Template) error {
+	if (t.Traits.Write || t.Effects.Opaque) && !s.ignoresHold && s.stmt.snap.ReceivesHeld(s.bound) {
+		return router.Held
+	}
 	if kind, key, _ := strings.Cut(s.boundBy, " "); kind == "key" && s.stmt.snap.AnyHeld() && !s.ignoresHold &&
 		s.stmt.snap.Held(shardkey.OfHint(router.Hint{Key: key})) {
 		return router.Held

@@ -107,7 +107,7 @@ func (s *planner) destination(t *router.Template, sql string) ([]topology.ShardI
 		}
 	}
 	if s.parameters.bound != unbound {
-		return append(s.stmt.shards[:0], s.parameters.bound), s.parameters.heldBound()
+		return append(s.stmt.shards[:0], s.parameters.bound), s.parameters.heldBound(t)
 	}
 	if t.Traits.Block && !s.tx.Open {
 		return append(s.stmt.shards[:0], s.backends.anyShard()), nil // outside of a transaction the statement is an error, which any shard words as PostgreSQL does
