@@ -251,7 +251,7 @@ func TestUpgradeGivesIDsEntries(t *testing.T) {
 	}
 }
 
-// TestProcedureThatCommitsKeepsWorking: such a procedure cannot write entries, so its tables do without those for ids.
+// TestProcedureThatCommitsKeepsWorking: its tables keep the entries of their ids, whether the procedure or the table comes first.
 func TestProcedureThatCommitsKeepsWorking(t *testing.T) {
 	k := newLevelZeroKit(t)
 	c := k.connect()
@@ -268,7 +268,6 @@ func TestProcedureThatCommitsKeepsWorking(t *testing.T) {
 	procedure("newer")
 	procedure("later")
 	table("later")
-	table("other")
 
 	for _, name := range []string{"older", "newer", "later"} {
 		c.does(fmt.Sprintf("INSERT INTO %s (user_id) VALUES (%d)", name, k.keyOn(1, 0)))
@@ -276,8 +275,9 @@ func TestProcedureThatCommitsKeepsWorking(t *testing.T) {
 		if n := k.count(1, "SELECT 1 FROM "+name); n != 0 {
 			t.Errorf("%s has %d rows after the call, want none", name, n)
 		}
-	}
-	if got := k.ask(0, "SELECT relname FROM pg_class WHERE relnamespace = 'shardproxy_index'::regnamespace AND relname ~ '^(older|newer|later|other)_pkey$' AND relkind = 'r'"); len(got) != 1 || got[0] != "other_pkey" {
-		t.Errorf("the tables of entries are %v, want other_pkey alone", got)
+		if !k.hasIDEntries(name) {
+			t.Errorf("the ids of %s have no entries, want some", name)
+		}
+		c.does(fmt.Sprintf("INSERT INTO %s VALUES (1, %d)", name, k.keyOn(2, 0))) // the procedure has removed that entry
 	}
 }
