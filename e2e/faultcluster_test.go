@@ -86,6 +86,7 @@ func newFaultCluster(t *testing.T, replicated ...int) *faultCluster {
 	for _, p := range c.proxies {
 		p.config = c.configure(p, "app", faultName, faultKey, seeds)
 		p.start(t)
+		awaitLogin(t, p.Proxy) // the first proxy prepares the shards
 	}
 	waitFor(t, "the proxies know each other", func() bool {
 		for i := range c.proxies {
@@ -125,7 +126,7 @@ func (c *faultCluster) initCatalog(t *testing.T, database, cluster string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := store.Init(t.Context(), snap, catalog.Actor{User: "test", From: "e2e"}); err != nil {
+	if _, err := store.InitNew(t.Context(), snap, catalog.Actor{User: "test", From: "e2e"}); err != nil {
 		t.Fatal(err)
 	}
 }

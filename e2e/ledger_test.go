@@ -121,8 +121,6 @@ func newLedgerTest(t *testing.T, replicated ...int) *ledgerTest {
 		s.mustf(t, "INSERT INTO users VALUES %s", strings.Join(users, ", "))
 		s.mustf(t, "INSERT INTO projects VALUES %s", strings.Join(projects, ", "))
 	}
-	l.proxies[0].console(t).must(t, "FENCE INSTALL")
-	l.proxies[0].console(t).must(t, "UNIQUE BUILD")
 	s.must(t, "CREATE TABLE seats (user_id bigint, seat bigint UNIQUE, PRIMARY KEY (user_id, seat))")
 	return l
 }

@@ -32,7 +32,6 @@ func TestRestoredShard(t *testing.T) {
 	client.must(t, "CREATE TABLE restored_plans (id int PRIMARY KEY, v int)")
 	client.must(t, "INSERT INTO restored_plans VALUES (1, 0)")
 	client.mustf(t, "INSERT INTO restored SELECT k, 'old' FROM generate_series(1, %d) k", restoredRows)
-	ctl.ok("fence", "install")
 	brief := func() {
 		for _, p := range c.proxies {
 			p.console(t).must(t, "SET pool.failover_timeout = '2s'")

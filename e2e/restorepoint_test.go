@@ -43,8 +43,6 @@ func TestRestorePoint(t *testing.T) {
 			s.Exec(t, "app", "GRANT EXECUTE ON FUNCTION pg_create_restore_point(text), pg_switch_wal() TO app")
 		}
 	}
-	ctl.ok("fence", "install")
-	ctl.ok("unique", "build")
 	client := connect(t, c.proxies[0].DSN)
 	client.must(t, "CREATE TABLE halves (user_id bigint, tx bigint, email text UNIQUE, PRIMARY KEY (user_id, email))")
 	client.must(t, "CREATE TABLE numbered (id bigserial PRIMARY KEY, user_id bigint)")

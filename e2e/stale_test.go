@@ -21,7 +21,6 @@ func testStaleProxy(t *testing.T, c *faultCluster) {
 	moved, other := keyOn(t, h, 0, 0), keyOn(t, h, 2, 0)
 	good, stale := connect(t, c.proxies[0].DSN), connect(t, c.proxies[2].DSN)
 	good.must(t, "CREATE TABLE fault_stale (user_id bigint PRIMARY KEY, v text)")
-	c.proxies[0].console(t).must(t, "FENCE INSTALL")
 	good.mustf(t, "INSERT INTO fault_stale VALUES (%d, 'old'), (%d, 'other')", moved, other)
 	waitFor(t, "the other proxy reads it", func() bool { return lastRow(stale, "SELECT v FROM fault_stale WHERE user_id = %d", moved) == "old" })
 
