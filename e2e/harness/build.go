@@ -35,17 +35,25 @@ func Build(ctx context.Context, dir string) (string, error) {
 	if bin := os.Getenv("SHARDPROXY_E2E_BIN"); bin != "" {
 		return filepath.Abs(bin)
 	}
-	out, err := exec.CommandContext(ctx, "go", "env", "GOMOD").Output()
+	root, err := moduleRoot(ctx)
 	if err != nil {
-		return "", fmt.Errorf("find the module: %w", err)
+		return "", err
 	}
 	bin := filepath.Join(dir, "shardproxy")
 	cmd := exec.CommandContext(ctx, "go", "build", "-o", bin, "./cmd/shardproxy")
-	cmd.Dir = filepath.Dir(strings.TrimSpace(string(out)))
+	cmd.Dir = root
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build shardproxy: %w\n%s", err, bytes.TrimSpace(out))
 	}
 	return bin, nil
+}
+
+func moduleRoot(ctx context.Context) (string, error) {
+	out, err := exec.CommandContext(ctx, "go", "env", "GOMOD").Output()
+	if err != nil {
+		return "", fmt.Errorf("find the module: %w", err)
+	}
+	return filepath.Dir(strings.TrimSpace(string(out))), nil
 }
 
 const tempPrefix = "shardproxy-e2e"
