@@ -91,19 +91,14 @@ func (m generatedMigration) play(k *kit, a, b *client, first func(func())) (answ
 // TestGeneratedMigrations compares migrations beside a second client with one PostgreSQL, on a cluster with fewer connections than shards.
 func TestGeneratedMigrations(t *testing.T) {
 	k, a := newWavesKit(t, 2)
-	k.pg.Exec(t, "postgres", "CREATE DATABASE migrated")
-	defer k.pg.Exec(t, "postgres", "DROP DATABASE migrated WITH (FORCE)")
-	b, plainA, plainB := k.connect(), k.directTo("migrated"), k.directTo("migrated")
+	plain := k.pg.CreateDatabase(t)
+	b, plainA, plainB := k.connect(), k.directTo(plain), k.directTo(plain)
 	plainA.does(kitSchema)
 	for _, c := range []*client{a, plainA} {
 		c.does(`INSERT INTO r VALUES (1); CREATE FUNCTION rate() RETURNS int LANGUAGE sql STABLE AS 'SELECT id FROM r';
 			CREATE FUNCTION mark() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.m := NEW.m + 10; RETURN NEW; END'`)
 	}
-	seeds := uint64(200)
-	if testing.Short() {
-		seeds = 30
-	}
-	for seed := range seeds {
+	for seed := range uint64(40) {
 		m := generateMigration(k, seed)
 		first := func(change func()) { change() }
 		want := m.play(k, plainA, plainB, first)

@@ -110,6 +110,7 @@ func TestJournalTakesWhatCommutes(t *testing.T) {
 			"BEGIN; LOCK versions; ALTER TABLE t ADD added int NOT NULL DEFAULT 7; INSERT INTO versions VALUES (1); COMMIT",
 			"BEGIN; CREATE INDEX kept ON t (added); SAVEPOINT a; ALTER TABLE t ADD undone int; ROLLBACK TO a; COMMIT",
 			"CREATE SCHEMA other; SET search_path = other; CREATE TABLE there (n int); RESET search_path",
+			"DO $$ BEGIN ALTER TABLE t ADD in_block int; END $$",
 			"ALTER TABLE r ADD n int DEFAULT 1; ALTER TABLE t ALTER added DROP NOT NULL",
 		} {
 			if got := c.query(sql); strings.Contains(got, "E:") || !strings.Contains(got, "N:01000") {
@@ -121,7 +122,8 @@ func TestJournalTakesWhatCommutes(t *testing.T) {
 			"ALTER TABLE t ADD x text NOT NULL DEFAULT current_schema", "ALTER TABLE t ADD x timestamptz DEFAULT now()", "ALTER TABLE t ADD x date DEFAULT 'today'",
 			"ALTER TABLE t ADD x small", "ALTER TABLE t ADD x serial", "ALTER TABLE t ADD CHECK (added < 9) NOT VALID", "ALTER TABLE r ADD user_id bigint DEFAULT 1",
 			"CREATE INDEX ON t (v)", "DROP INDEX kept", "CREATE OR REPLACE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT 1'",
-			"DO $$ BEGIN ALTER TABLE t ADD x int; END $$", "ALTER TABLE t ADD x int; INSERT INTO r VALUES (2)", "ALTER TABLE t ADD x int; UPDATE t SET x = 1",
+			"DO $$ BEGIN IF EXISTS (SELECT FROM t) THEN ALTER TABLE t ADD x int; END IF; END $$",
+			"ALTER TABLE t ADD x int; INSERT INTO r VALUES (2)", "ALTER TABLE t ADD x int; UPDATE t SET x = 1",
 		} {
 			if got := c.query(sql); !strings.HasSuffix(got, "E:57P03 Z:I") {
 				t.Errorf("%s = %s, want 57P03", sql, got)

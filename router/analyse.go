@@ -101,9 +101,6 @@ func analyse(snap *topology.Snapshot, env *Env, sql string, lits []Literal) (*Te
 		a.planTry(tree.Stmts[0].Stmt)
 		a.planFollowing(tree.Stmts[0].Stmt)
 		a.planLockFirst(tree.Stmts[0].Stmt)
-		if a.t.DDL != nil && tree.Stmts[0].Stmt.GetDoStmt() != nil { // later, its conditions may have other results
-			a.t.DDL.Fragile = true
-		}
 		a.t.hintAtChoice()
 	default:
 		a.reject(&Error{Code: codeSyntax, Message: "cannot insert multiple commands into a prepared statement"})
