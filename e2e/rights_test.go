@@ -84,6 +84,23 @@ var rightsCases = []rightsCase{
 		REFUSED UPDATE notes SET user_id = user_id + 9
 		REFUSED INSERT INTO stamps VALUES (1, now())
 		SELECT sum(user_id) FROM notes`},
+	{"definer over shards", `AS app
+		CREATE TABLE notes (user_id int)
+		INSERT INTO notes SELECT generate_series(1, 9)
+		CREATE FUNCTION inner_role() RETURNS text LANGUAGE sql AS $$ SELECT current_setting('role') || count(*) FROM notes $$
+		CREATE FUNCTION shard_role() RETURNS text LANGUAGE sql AS $$ SELECT current_setting('role') $$
+		CREATE FUNCTION run(q text, OUT r text) LANGUAGE plpgsql SECURITY DEFINER AS $$ BEGIN EXECUTE q INTO r; r := r || current_setting('role'); END $$
+		AS clerk
+		SELECT run('SELECT current_user'), current_user
+		SELECT run('SELECT inner_role()')
+		SELECT run($$ SELECT run('SELECT inner_role()') $$)
+		SELECT run($$ SELECT count(*) FROM notes WHERE current_setting('ROLE', true) = 'clerk' $$)
+		SELECT run($$ SELECT set_config('role', 'none', true) $$)
+		SELECT run($$ DO 'BEGIN PERFORM count(*) FROM notes; RESET ROLE; END' $$)
+		REFUSED SELECT run('SELECT shard_role()')
+		REFUSED SELECT run('SHOW role')
+		REFUSED SELECT run($$ SELECT current_setting('ro' || 'le') $$)
+		SELECT current_user`},
 	{"definer", `AS app
 		` + definerSchema + `
 		AS clerk

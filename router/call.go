@@ -294,8 +294,8 @@ func (a *callFinder) read(f *pg.FuncCall) (*script.Call, error) {
 			return nil, errNoCall
 		}
 		if params[i].In {
-			values = append(values, "CAST("+strings.TrimPrefix(sql, "SELECT ")+" AS "+params[i].Type+")")
+			values = append(values, strings.TrimPrefix(sql, "SELECT "))
 		}
 	}
-	return &script.Call{Routine: r, Arguments: "SELECT " + strings.Join(values, ", ")}, nil
+	return &script.Call{Routine: r, Arguments: values}, nil
 }

@@ -180,6 +180,105 @@ DROP TABLE ro_notes, ro_hits
 
 DROP TYPE ro_mood
 
+--- PL/pgSQL assigns and converts, and a value stays the same whatever happens to settings and names.
+
+CREATE SCHEMA ro
+
+SET search_path = ro
+
+CREATE DOMAIN code AS varchar(3) NOT NULL
+
+CREATE TYPE pair AS (a int, b text)
+
+CREATE TABLE items (id int PRIMARY KEY, user_id int NOT NULL, c code DEFAULT 'x', p pair DEFAULT (1, 'one'))
+
+INSERT INTO items SELECT g, g FROM generate_series(1, 20) g
+
+CREATE FUNCTION pairs(c code, j json) RETURNS SETOF pair LANGUAGE plpgsql AS $$ DECLARE p pair; BEGIN
+  RETURN NEXT p; p := ROW(1.5, true); RETURN NEXT p; p.a := j -> 'a'; RETURN NEXT p;
+  IF count(*) FROM items WHERE id = 1 THEN RETURN NEXT ((SELECT count(*)::int FROM items), c::text); END IF;
+  IF c = 'bad' THEN RETURN NEXT (1, 'untyped'); ELSIF c = 'dom' THEN RETURN QUERY SELECT id, i.c FROM items i; END IF; END $$
+
+SELECT * FROM pairs('abc', '{"a": 3}')
+
+-- compare: error
+SELECT * FROM pairs('abcd', '{}')
+
+-- compare: error
+SELECT * FROM pairs('bad', '{}')
+
+-- compare: error
+SELECT * FROM pairs('dom', '{}')
+
+DO $$ DECLARE c code; BEGIN PERFORM count(*) FROM items; END $$
+
+DO $$ DECLARE i items; r record; span interval; t regclass; BEGIN
+  SELECT * INTO i FROM items WHERE c = 'no'; SELECT ROW(id, p) AS nested, p, c INTO r FROM items ORDER BY id;
+  SET LOCAL intervalstyle = sql_standard; span := interval '-1 day' - interval '2 hours'; SET LOCAL intervalstyle = postgres;
+  CREATE TABLE early (user_id int); t := 'early'; ALTER TABLE early RENAME TO late; SET LOCAL search_path = pg_catalog;
+  RAISE NOTICE '% % % % % %', i.c IS NULL, r.nested, r.p, pg_typeof(r.c), span, t; END $$
+
+DO $$ DECLARE r record; BEGIN SELECT max(id) INTO r FROM items; INSERT INTO late VALUES (r.*); INSERT INTO late SELECT r.*; END $$
+
+DO $$ DECLARE l late; BEGIN ALTER TABLE late ADD n int; INSERT INTO late VALUES (1, 2) RETURNING * INTO l; RAISE NOTICE '%', l.n; END $$
+
+-- expect: refused
+DO $$ DECLARE l late := (1, 2); BEGIN ALTER TABLE late DROP n; RAISE NOTICE '%', l; END $$
+
+DO $$ DECLARE d record; BEGIN PERFORM count(*) FROM items; SELECT * INTO d FROM pg_attrdef WHERE adrelid = 'items'::regclass ORDER BY adnum; RAISE NOTICE '%', d.adnum; END $$
+
+--- No handler catches a refusal.
+-- expect: refused
+DO $$ DECLARE d record; BEGIN PERFORM count(*) FROM items; SELECT * INTO d FROM pg_attrdef; PERFORM pg_get_expr(d.adbin, d.adrelid); EXCEPTION WHEN OTHERS THEN END $$
+
+DO $$ DECLARE list text[]; n int := 0; BEGIN PERFORM count(*) FROM items;
+  FOR i IN 1..50000 LOOP list[i] := md5(i::text); n := 1 / (40000 - i); END LOOP;
+  EXCEPTION WHEN division_by_zero THEN RAISE NOTICE '% % %', n, cardinality(list), md5(list::text); END $$
+
+CREATE FUNCTION lazy(word text, labels text[], OUT n int) LANGUAGE plpgsql AS $$ DECLARE r record; BEGIN
+  n := CASE WHEN current_user = '' THEN word::int ELSE 7 END;
+  FOR r IN SELECT labels[id], count(*) FROM items GROUP BY labels[id] LOOP n := n + num_nulls(r.labels); END LOOP;
+  FOR r IN SELECT 19 / (20 - g) AS x FROM generate_series(1, 30) g LOOP n := n + r.x; EXIT; END LOOP; END $$
+
+SELECT lazy('abc', '{a}')
+
+-- expect: refused
+DO $$ DECLARE n int; BEGIN FOR n IN SELECT 1 / (20 - id) FROM items LOOP EXIT; END LOOP; END $$
+
+DO $$ DECLARE column1 int; BEGIN PERFORM count(*) FROM items; PERFORM column1 FROM (VALUES (7)) v; END $$
+
+DO $$ DECLARE id int := count(*) FROM items; BEGIN INSERT INTO items VALUES (id, 1) ON CONFLICT (id) DO NOTHING; END $$
+
+DO $$ DECLARE r record; BEGIN FOR r IN SELECT id FROM items LOOP TRUNCATE items; END LOOP; END $$
+
+DO $$ DECLARE r record; BEGIN FOR r IN DELETE FROM items RETURNING id LOOP COMMIT; END LOOP; END $$
+
+DO $$ DECLARE n int; BEGIN SET LOCAL plpgsql.extra_errors = too_many_rows; SELECT id INTO n FROM items; END $$
+
+CREATE TABLE marks (user_id int NOT NULL, item int REFERENCES items DEFERRABLE INITIALLY DEFERRED)
+
+DO $$ BEGIN PERFORM count(*) FROM items; INSERT INTO marks VALUES (1, 999); SET CONSTRAINTS ALL IMMEDIATE;
+  EXCEPTION WHEN foreign_key_violation THEN RAISE NOTICE 'caught'; END $$
+
+CREATE PROCEDURE batch(k int, INOUT done int) LANGUAGE plpgsql AS $$ BEGIN
+  UPDATE items SET c = k WHERE id % 3 = k; done := done + 1; IF k = 1 THEN ROLLBACK; ELSE COMMIT AND CHAIN; END IF; END $$
+
+DO $$ DECLARE n int := 0; began timestamptz := statement_timestamp(); keys CURSOR FOR SELECT DISTINCT id % 3 AS k FROM items ORDER BY 1; BEGIN
+  FOR r IN keys LOOP CALL batch(r.k, done => n); END LOOP;
+  DELETE FROM items; RAISE '% %', n, began = statement_timestamp(); END $$
+
+DO $$ DECLARE n int := 0; BEGIN CALL batch(2, n); EXCEPTION WHEN invalid_transaction_termination THEN RAISE NOTICE 'not here'; END $$
+
+SELECT c, count(*) FROM items GROUP BY c
+
+RESET search_path
+
+SET client_min_messages = warning
+
+DROP SCHEMA ro CASCADE
+
+RESET client_min_messages
+
 CREATE TABLE ro_odd (user_id int, s text COLLATE "POSIX")
 
 INSERT INTO ro_odd VALUES (1, 'a'), (2, 'B')
@@ -201,8 +300,7 @@ DO $$ BEGIN DELETE FROM ro_odd; COMMIT; RAISE NOTICE '% %', 1; END $$
 
 DO $$ DECLARE n int; BEGIN DELETE FROM ro_odd; n := '1.5'::jsonb; END $$
 
--- expect: refused
-DO $$ DECLARE r record; BEGIN FOR r IN SELECT s FROM ro_odd LOOP PERFORM r.s < 'B'; END LOOP; END $$
+DO $$ DECLARE r record; BEGIN FOR r IN SELECT s FROM ro_odd LOOP RAISE NOTICE '% %', pg_collation_for(r.s), (SELECT max(pg_collation_for(r.s)) FROM ro_odd); END LOOP; END $$
 
 -- expect: refused
 DO $$ DECLARE f float8; BEGIN SET LOCAL extra_float_digits = -10; f := pi(); PERFORM FROM ro_odd; END $$

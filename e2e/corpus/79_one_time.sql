@@ -260,3 +260,26 @@ SELECT s.id, count(DISTINCT (s.at, s.span)::text) FROM tt_users, tt_stamps s GRO
 DROP TABLE tt_users, tt_rows, tt_ids, tt_touched, tt_made, tt_stamps CASCADE
 
 DROP FUNCTION tt_touch
+
+--- A routine that the proxy runs has the same time in its variables.
+
+CREATE TABLE tt_swept (user_id int, seen timestamptz)
+
+INSERT INTO tt_swept SELECT generate_series(1, 8)
+
+DO $$ DECLARE stamp timestamptz := now(); BEGIN UPDATE tt_swept SET seen = now(); DELETE FROM tt_swept WHERE seen <> stamp; END $$
+
+BEGIN
+
+SELECT count(*) FROM tt_swept WHERE user_id = 1
+
+UPDATE tt_swept SET seen = now() WHERE user_id = 2
+
+DO $$ DECLARE stamp timestamptz := now(); word timestamptz := 'now'; BEGIN
+  UPDATE tt_swept SET seen = now() WHERE user_id <> 2; DELETE FROM tt_swept WHERE seen <> stamp OR seen <> word; END $$
+
+COMMIT
+
+SELECT count(*) FROM tt_swept
+
+DROP TABLE tt_swept

@@ -7,40 +7,41 @@ import (
 	"strings"
 
 	"shardproxy/router/script"
-	"shardproxy/topology"
 	"shardproxy/wire"
 )
 
 const (
-	codeNullNotAllowed  = "22004"
-	codeUndefinedColumn = "42703"
-	codeUndefinedTable  = "42P01"
+	codeNullNotAllowed   = "22004"
+	codeUndefinedColumn  = "42703"
+	codeUndefinedTable   = "42P01"
+	codeDatatypeMismatch = "42804"
+	codeInvalidCursor    = "42P11"
 )
-
-// uncaught are the classes of errors that the proxy may cause where PostgreSQL has none. A handler must not take them for the routine's own.
-var uncaught = []string{"08", "0A", "40", "53", "54", "57", "XX"}
 
 const savepoint = "SAVEPOINT shardproxy_attempt"
 
 // attempt calls run behind a savepoint. If run fails with an error that a handler may catch, its work is undone, and that error is the first result.
 func (c *call) attempt(run func() error) (caught *wire.Error, err error) {
-	if _, err := c.Run(savepoint, false); err != nil {
-		return nil, err
+	if _, err := c.Run(savepoint); err != nil {
+		return nil, c.own(err)
 	}
 	c.attempts++
+	changes := c.Changes()
 	ended := run()
 	c.attempts--
-	if _, jumps := ended.(jump); ended != nil && ended != errReturn && !jumps {
-		if !errors.As(ended, &caught) || slices.Contains(uncaught, caught.Code[:2]) && caught.Routine != "exec_stmt_raise" {
+	if isFailure(ended) {
+		if !errors.As(ended, &caught) || c.Caused(caught) {
 			return nil, ended
 		}
-		if _, err := c.Run("ROLLBACK TO "+savepoint, false); err != nil {
+		if _, err := c.Run("ROLLBACK TO " + savepoint); err != nil {
 			return nil, ended
 		}
-		ended = nil
+		if ended = nil; c.Changes() != changes { // these are undone
+			c.cache = nil
+		}
 	}
-	if _, err := c.Run("RELEASE "+savepoint, false); err != nil {
-		return nil, err
+	if _, err := c.Run("RELEASE " + savepoint); err != nil {
+		return nil, c.own(err)
 	}
 	return caught, ended
 }
@@ -51,68 +52,64 @@ func (c *call) handling(s *script.Stmt, in *scope) error {
 		return c.list(s.Body, in)
 	}
 	caught, err := c.attempt(func() error { return c.list(s.Body, in) })
-	if caught == nil {
+	cancels := func(b script.Branch) bool { return strings.Contains(strings.ToLower(b.Errors), "query_canceled") }
+	if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.CodeQueryCanceled && slices.ContainsFunc(s.Branches, cancels) {
+		return refusal("a handler for a cancel", "Handle the error 57014 in the client.").WithDetail("%s", e.Message)
+	} else if caught == nil {
 		return err
 	}
-	const chosen = "shardproxy.handler"
 	test := "BEGIN RAISE SQLSTATE '" + caught.Code + "'; EXCEPTION"
 	for i, handler := range slices.Concat(s.Branches, []script.Branch{{Errors: "SQLSTATE '" + caught.Code + "'"}}) {
-		test += " WHEN " + handler.Errors + " THEN SET LOCAL " + chosen + " = " + strconv.Itoa(i) + ";"
+		test += " WHEN " + handler.Errors + " THEN " + export(strconv.Itoa(i))
 	}
-	if _, err := c.Ask("DO " + topology.Literal(test+" END")); err != nil {
-		return err
-	}
-	rows, err := c.Ask("SHOW " + chosen)
+	chosen, err := c.exchange(test + " END")
 	if err != nil {
-		return err
+		return c.own(err)
 	}
-	i, err := strconv.Atoi(rows[0][0])
+	i, err := strconv.Atoi(chosen[0])
 	if err != nil || i >= len(s.Branches) {
 		return located{caught}
 	}
-	in.add("sqlstate", value{text: caught.Code, of: script.Text})
-	in.add("sqlerrm", value{text: caught.Message, of: script.Text})
+	in.add("sqlstate", value{text: caught.Code, of: textType})
+	in.add("sqlerrm", value{text: caught.Message, of: textType})
 	defer func(outer *wire.Error) { c.caught = outer }(c.caught)
 	c.caught = caught
 	return c.list(s.Branches[i].Body, in)
 }
 
+func reraises(s *script.Stmt) bool {
+	return len(s.Words) == 1 && strings.EqualFold(s.Words[0], "raise")
+}
+
 func (c *call) raise(s *script.Stmt, in *scope) error {
-	text := s.Words[0]
-	if strings.EqualFold(text, "raise") && c.caught != nil {
+	if reraises(s) && c.caught != nil {
 		return located{c.caught}
 	}
-	for i, arg := range s.Args {
-		v, err := c.evaluate(arg, in)
-		if err != nil {
-			return err
-		}
-		text += v.sql() + s.Words[i+1]
-	}
-	return c.report(text)
+	return c.report(s.Words, s.Args, in)
 }
 
 func (c *call) assert(s *script.Stmt, in *scope) error {
+	if checks, err := c.setting("plpgsql.check_asserts"); err != nil || slices.Contains([]string{"off", "false", "no", "0"}, checks) {
+		return err
+	}
 	if holds, err := c.holds(s.Query, in); holds || err != nil {
 		return err
 	}
-	if s.Args == nil {
-		return c.report("ASSERT false")
-	}
-	message, err := c.evaluate(s.Args[0], in)
-	if err != nil {
-		return err
-	}
-	return c.report("ASSERT false, " + message.sql())
+	return c.report([]string{"ASSERT false" + strings.Repeat(", ", len(s.Args)), ""}, s.Args, in)
 }
 
-// report has a shard run a RAISE or ASSERT of constants.
-func (c *call) report(statement string) error {
-	_, err := c.Run("DO "+topology.Literal("BEGIN "+statement+"; END"), false)
-	if e, ok := err.(*wire.Error); ok {
-		e.Where = ""
+// report has a shard run a RAISE or ASSERT, with the values of some expressions between its words.
+func (c *call) report(words []string, args []*script.Query, in *scope) error {
+	f := newFragment(nil)
+	for i, arg := range args {
+		v, err := c.evaluate(arg, in, false)
+		if err != nil {
+			return err
+		}
+		f.code += words[i] + f.given(v.printable(textType))
 	}
-	return err
+	f.code += words[len(args)] + ";"
+	return c.compute(f)
 }
 
 func (c *call) diagnose(s *script.Stmt, in *scope) error {
@@ -128,7 +125,11 @@ func (c *call) diagnose(s *script.Stmt, in *scope) error {
 		if !known {
 			return refusal("GET DIAGNOSTICS of "+strings.ToUpper(item)+" in this place", "Leave that item out.")
 		}
-		if err := c.assign(s.Into[i], value{text: text, of: script.Text}, in); err != nil {
+		v := value{text: text, of: textType}
+		if item == "row_count" {
+			v.of = bigintType
+		}
+		if err := c.assign(s.Into[i], v, in); err != nil {
 			return err
 		}
 	}

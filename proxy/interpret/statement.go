@@ -1,9 +1,10 @@
 package interpret
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
-	"strconv"
+	"strings"
 
 	"shardproxy/router/script"
 	"shardproxy/wire"
@@ -16,6 +17,12 @@ var errReturn = errors.New("RETURN")
 type jump struct{ *script.Stmt }
 
 func (j jump) Error() string { return string(j.Verb) }
+
+// isFailure reports whether statements have ended by an error, and not by a RETURN or a jump.
+func isFailure(err error) bool {
+	_, jumps := err.(jump)
+	return err != nil && err != errReturn && !jumps
+}
 
 // located is an error whose context names its statement.
 type located struct{ error }
@@ -36,21 +43,22 @@ func (c *call) list(list []*script.Stmt, in *scope) error {
 }
 
 func (c *call) statement(s *script.Stmt, in *scope) error {
+	c.line = s.Line
+	if f := newFragment(in); c.takesWhole(f, s, nil) {
+		f.code, f.whole = s.Text+";", true
+		return c.compute(f)
+	}
 	switch s.Verb {
 	case script.Block:
 		return c.block(s, in.inner(s.Label))
 	case script.Assign:
-		v, err := c.evaluate(s.Query, in)
-		if err != nil {
-			return err
-		}
-		return c.assign(s.Into[0], v, in)
+		return c.assignment(s, in)
 	case script.If, script.Case:
 		return c.choose(s, in.inner(""))
 	case script.While:
 		return c.repeat(s, in, func(int) (bool, error) { return c.holds(s.Query, in) })
 	case script.ForInteger:
-		return c.forInteger(s, in.inner(s.Label))
+		return c.forInteger(s, in)
 	case script.ForRows:
 		return c.forRows(s, in)
 	case script.ForEach:
@@ -61,7 +69,7 @@ func (c *call) statement(s *script.Stmt, in *scope) error {
 		}
 		return jump{s}
 	case script.Return, script.ReturnNext:
-		return c.returns(s, in)
+		return c.returning(s, in)
 	case script.Raise:
 		return c.raise(s, in)
 	case script.Assert:
@@ -69,20 +77,14 @@ func (c *call) statement(s *script.Stmt, in *scope) error {
 	case script.Diagnose:
 		return c.diagnose(s, in)
 	case script.Commit, script.Rollback:
-		if !c.Procedure || c.Definer || len(c.Settings) > 0 || c.attempts > 0 {
-			return ErrCannotEnd()
-		}
-		return c.End(s.Verb == script.Commit)
+		return c.end(s)
 	}
 	return c.sql(s, in)
 }
 
-// ErrCannotEnd returns PostgreSQL's error for a COMMIT or ROLLBACK where none is allowed.
-func ErrCannotEnd() error { return wire.Errorf("2D000", "invalid transaction termination") }
-
 func (c *call) block(s *script.Stmt, in *scope) error {
-	for _, d := range s.Variables {
-		if err := c.declare(d, in); err != nil {
+	for i := range s.Variables {
+		if err := c.declare(&s.Variables[i], in); err != nil {
 			return err
 		}
 	}
@@ -95,7 +97,7 @@ func (c *call) block(s *script.Stmt, in *scope) error {
 
 func (c *call) choose(s *script.Stmt, in *scope) error {
 	if s.Query != nil {
-		v, err := c.evaluate(s.Query, in)
+		v, err := c.evaluate(s.Query, in, false)
 		if err != nil {
 			return err
 		}
@@ -109,158 +111,125 @@ func (c *call) choose(s *script.Stmt, in *scope) error {
 		}
 	}
 	if s.Verb == script.Case {
-		return wire.Errorf("20000", "case not found").WithHint("CASE statement is missing ELSE part.")
+		return raised("20000", "case not found").WithHint("CASE statement is missing ELSE part.")
 	}
 	return nil
 }
 
-// pauseEvery is the number of turns after which a loop asks a shard, though its body may not. Only then the session notices a cancel, and others get the processor.
-const pauseEvery = 64
-
-// repeat runs the body of a loop while next, which prepares a turn, says that there is one.
-func (c *call) repeat(s *script.Stmt, in *scope, next func(turn int) (bool, error)) error {
-	for turn := 0; ; turn++ {
-		more, err := next(turn)
-		if c.turns++; err == nil && c.turns%pauseEvery == 0 {
-			_, err = c.Ask("SELECT")
-		}
-		if more && err == nil {
-			err = c.list(s.Body, in)
-		}
-		ran := more || turn > 0
-		j, jumps := err.(jump)
-		if jumps && (j.Label == "" || j.Label == s.Label) {
-			more, err = j.Verb == script.Continue, nil
-		}
-		if more && err == nil {
-			continue
-		}
-		if s.Verb != script.While && (err == nil || jumps) {
-			c.setFound(ran)
-		}
-		return err
-	}
-}
-
-func (c *call) setFound(found bool) { c.found.text = strconv.FormatBool(found)[:1] }
-
-func (c *call) forInteger(s *script.Stmt, in *scope) error {
-	bounds := [3]int{2: 1}
-	for i, what := range []string{"lower bound", "upper bound", "BY value"}[:min(len(s.Args), 3)] {
-		text, err := c.evaluateAs(script.Int4, s.Args[i], in)
-		if err != nil {
+// returning runs RETURN and RETURN NEXT.
+func (c *call) returning(s *script.Stmt, in *scope) (err error) {
+	var v value
+	if s.Query != nil {
+		if v, err = c.evaluate(s.Query, in, c.returns.kind == domainKind); err != nil {
 			return err
 		}
-		if bounds[i], err = strconv.Atoi(text); err != nil {
-			return wire.Errorf(codeNullNotAllowed, "%s of FOR loop cannot be null", what)
-		}
 	}
-	from, to, by := bounds[0], bounds[1], bounds[2]
-	if by < 1 {
-		return wire.Errorf(wire.CodeInvalidParameterValue, "BY value of FOR loop must be greater than zero")
-	} else if s.Reverse {
-		by = -by
-	}
-	return c.repeat(s, in, func(turn int) (bool, error) {
-		at := from + turn*by
-		in.add(s.Into[0][0], value{text: strconv.Itoa(at), of: script.Int4})
-		return at == to || at > to == s.Reverse, nil
-	})
-}
-
-func (c *call) forRows(s *script.Stmt, in *scope) error {
-	r, err := c.rowsOf(s, in, allRows)
-	if err == nil && r.Columns == nil {
-		err = wire.Errorf("42P11", "cannot open a statement without rows as cursor")
-	} else if err == nil && len(r.Rows) == 0 {
-		err = c.assignRow(s.Into, r.Columns, nil, in)
-	}
-	if err != nil {
-		return err
-	}
-	return c.repeat(s, in, func(turn int) (bool, error) {
-		if turn == len(r.Rows) {
-			return false, nil
-		}
-		return true, c.assignRow(s.Into, r.Columns, r.Rows[turn], in)
-	})
-}
-
-func (c *call) forEach(s *script.Stmt, in *scope) error {
-	array, err := c.evaluate(s.Query, in)
-	if err != nil {
-		return err
-	} else if array.text == Null {
-		return wire.Errorf(codeNullNotAllowed, "FOREACH expression must not be null")
-	}
-	r, err := c.Run("SELECT pg_catalog.unnest("+array.sql()+")", true)
-	if err != nil {
-		return err
-	}
-	return c.repeat(s, in, func(turn int) (bool, error) {
-		if turn == len(r.Rows) {
-			return false, nil
-		}
-		return true, c.assign(s.Into[0], value{text: r.Rows[turn][0], of: c.typeName(r.Columns[0].Type)}, in)
-	})
-}
-
-// returns runs RETURN and RETURN NEXT.
-func (c *call) returns(s *script.Stmt, in *scope) (err error) {
 	if s.Verb == script.Return {
-		if s.Query != nil {
-			c.value, err = c.evaluate(s.Query, in)
-		}
-		if err != nil {
-			return err
-		}
+		c.value = v
 		return errReturn
-	}
-	if s.Query == nil {
+	} else if s.Query == nil {
 		return c.giveOutputs()
 	}
-	text, err := c.evaluateAs(c.Returns, s.Query, in)
-	if err != nil {
-		return err
+	switch variable, rest := bare(s.Query, in); {
+	case variable == nil || len(rest) > 0:
+		return c.giveValue(v, recordMismatch)
+	case !v.of.isRow() && len(c.returns.fields) > 1:
+		return raised(codeDatatypeMismatch, "wrong result type supplied in RETURN NEXT")
+	case !v.of.isRow() && c.returns.isRow():
+		return refusal("RETURN NEXT of a single value for a row", "Write ROW(…) around it.")
+	case !v.of.isRow():
+		return c.giveValue(v, "")
+	case v.of == anyRecord && v.text == Null:
+		return errUnassigned(variable.name)
+	case v.of == anyRecord:
+		return errShapeless()
 	}
-	return c.give(text)
+	return c.giveRows(&answer{columns: v.of.fields, values: [][]value{v.fields()}}, "wrong record type supplied in RETURN NEXT")
 }
 
 // sql runs a statement of SQL, PERFORM, EXECUTE and RETURN QUERY.
 func (c *call) sql(s *script.Stmt, in *scope) error {
-	one, rows := s.Strict || !s.Dynamic && s.Query.Command != "SELECT", noRows
-	switch {
-	case s.Verb == script.ReturnQuery:
-		rows = allRows
-	case s.Strict:
-		rows = 2
-	case s.Into != nil:
-		rows = 1
-	}
-	r, err := c.rowsOf(s, in, rows)
+	list, using, err := c.queriesOf(s, in)
 	if err != nil {
 		return err
 	}
-	if c.count = r.Count; s.Verb != script.Execute && s.Query.Command != "" {
-		c.setFound(r.Count > 0)
+	returns, calls := s.Verb == script.ReturnQuery, s.Query.Invokes != nil
+	want, surplus := wanted{values: returns || calls || s.Into != nil, exact: returns || needsExact(s.Into, in)}, ""
+	if s.Into != nil && !s.Dynamic {
+		if surplus, err = c.surplusLevel(s); surplus == "" {
+			want.first = 1
+		} else {
+			want.first = 2
+		}
+	} else if returns && len(list) != 1 {
+		return refusal("RETURN QUERY of no or several statements", "Give it one query.")
+	}
+	a := &answer{Result: &Result{}}
+	for i := 0; i < len(list) && err == nil; i++ {
+		a, err = c.query(list[i], using, want)
 	}
 	switch {
-	case s.Verb == script.ReturnQuery:
-		return c.giveRows(r)
-	case s.Into == nil && (s.Verb != script.SQL || r.Columns == nil):
+	case err != nil:
+		return err
+	case calls && a.Fields != nil:
+		return c.takeOutputs(a, in)
+	case calls:
 		return nil
-	case s.Into == nil && s.Query.Command == "":
-		return refusal("CALL with OUT parameters", "Make the procedure a function.")
-	case s.Into == nil:
-		return wire.Errorf(wire.CodeSyntaxError, "query has no destination for result data")
-	case r.Columns == nil:
-		return wire.Errorf(wire.CodeSyntaxError, "INTO used with a command that cannot return data")
-	case s.Strict && len(r.Rows) == 0:
-		return wire.Errorf("P0002", "query returned no rows")
-	case one && len(r.Rows) > 1 && s.Query.Command != "":
-		return wire.Errorf("P0003", "query returned more than one row").WithHint("Make sure the query returns a single row, or use LIMIT 1.")
-	case !s.Dynamic:
-		c.count = min(c.count, 1)
+	case returns && a.Fields == nil:
+		return raised(wire.CodeSyntaxError, "%s query does not return tuples", cmp.Or(a.query.Command, "this"))
+	case returns:
+		if err := c.giveRows(a, queryMismatch); err != nil {
+			return err
+		}
 	}
-	return c.assignRow(s.Into, r.Columns, r.first(), in)
+	if c.count = max(a.Count, int64(len(a.Rows))); want.first > 0 && s.Query.Command == "SELECT" {
+		c.count = min(c.count, int64(want.first))
+	}
+	if returns || !s.Dynamic && s.Query.Command != "" {
+		c.setFound(c.count > 0)
+	}
+	if s.Into != nil {
+		return c.into(s, a, surplus, in)
+	} else if s.Verb != script.SQL || a.Fields == nil {
+		return nil
+	}
+	e := raised(wire.CodeSyntaxError, "query has no destination for result data")
+	if s.Query.Command == "SELECT" {
+		e.Hint = "If you want to discard the results of a SELECT, use PERFORM instead."
+	}
+	return e
+}
+
+// surplusLevel returns the level of the message for a second row of a statement with INTO, or "".
+func (c *call) surplusLevel(s *script.Stmt) (string, error) {
+	if s.Strict || s.Query.Command != "SELECT" && s.Query.Command != "" {
+		return "EXCEPTION", nil
+	}
+	for _, check := range [][2]string{{"plpgsql.extra_errors", "EXCEPTION"}, {"plpgsql.extra_warnings", "WARNING"}} {
+		if list, err := c.setting(check[0]); err != nil || list == "all" || strings.Contains(list, "too_many_rows") {
+			return check[1], err
+		}
+	}
+	return "", nil
+}
+
+// into sets the targets of INTO. surplus is the result of surplusLevel.
+func (c *call) into(s *script.Stmt, a *answer, surplus string, in *scope) (err error) {
+	switch {
+	case a.Fields == nil:
+		return raised(wire.CodeSyntaxError, "INTO used with a command that cannot return data")
+	case s.Strict && len(a.Rows) == 0:
+		return raised("P0002", "query returned no rows")
+	case len(a.Rows) < 2:
+	case s.Strict && s.Dynamic:
+		return raised("P0003", "query returned more than one row")
+	case surplus != "":
+		f := newFragment(nil)
+		f.code = "RAISE " + surplus + " too_many_rows USING MESSAGE = 'query returned more than one row', " +
+			"HINT = 'Make sure the query returns a single row, or use LIMIT 1.';"
+		if err := c.compute(f); err != nil {
+			return err
+		}
+	}
+	return c.assignRow(s.Into, a.columns, a.first(), in)
 }

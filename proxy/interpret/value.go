@@ -2,65 +2,121 @@ package interpret
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 
 	"shardproxy/router/copydata"
 	"shardproxy/router/script"
 	"shardproxy/topology"
-	"shardproxy/wire"
 )
 
 // Null is the text of NULL. No value of PostgreSQL has this character.
 const Null = copydata.Null
 
-// Column is a column of a result, or a field of a row.
-type Column struct{ Name, Type string }
-
-// value is a value as PostgreSQL writes it.
+// value is a value as PostgreSQL reads it.
 type value struct {
-	text   string
-	of     string   // its type
-	fields []Column // of a script.Record
+	text    string
+	of      *dataType
+	spelled *spelling // may be nil for NULL, and for a type without needs
 }
 
-// record makes a value of a row.
-func record(columns []Column, row []string) value { return value{rowText(row), script.Record, columns} }
+func null(of *dataType) value { return value{text: Null, of: of} }
 
-// sql returns an expression for the value.
+func nulls(columns []column) []value { return null(recordOf(columns)).fields() }
+
+// fields returns the fields of a row.
+func (v value) fields() []value {
+	if v.of.fields == nil {
+		return nil
+	}
+	texts, fields := script.RowFields(v.text, Null), make([]value, len(v.of.fields))
+	for i, f := range v.of.fields {
+		if fields[i] = (value{Null, f.of, v.spelled}); i < len(texts) {
+			fields[i].text = texts[i]
+		}
+	}
+	return fields
+}
+
+// rowOf makes a row of values that have one spelling.
+func rowOf(of *dataType, fields []value) value {
+	v, list := value{of: of}, make([]string, len(fields))
+	for i, f := range fields {
+		if list[i] = element(f.text, ""); f.of.needs&^needsProof != 0 {
+			v.spelled = f.spelled
+		}
+	}
+	v.text = "(" + strings.Join(list, ",") + ")"
+	return v
+}
+
+// row is rowOf for any values.
+func (c *call) row(of *dataType, fields []value) (_ value, err error) {
+	for i := 0; i < len(fields) && err == nil; i++ {
+		fields[i], err = c.current(fields[i])
+	}
+	return rowOf(of, fields), err
+}
+
+// sql returns an expression for a current value.
 func (v value) sql() string {
-	switch {
-	case v.text == Null:
-		return "CAST(NULL AS " + v.of + ")"
-	case v.fields != nil:
-		return `(SELECT "whole row" FROM (` + selectOf(v.fields, [][]string{rowFields(v.text, len(v.fields))}) + `) AS "whole row")`
+	switch t := v.of; {
+	case t == untyped:
+		return literal(v.text)
+	case v.text == Null && t.kind == domainKind: // a cast would check the constraints
+		return "(" + cast("NULL", t.name+"[]") + ")[1]"
+	case v.text == Null || t.fields == nil || !t.isRecord() && t.needs&needsProof == 0:
+		return cast(literal(v.text), t.declared)
 	}
-	return "CAST(" + topology.Literal(v.text) + " AS " + v.of + ")"
+	var list, columns []string
+	named := false
+	for i, f := range v.fields() {
+		name, sql := v.of.fields[i].name, f.collated()
+		list, columns, named = append(list, sql), append(columns, sql+" AS "+topology.Identifier(name)), named || name != "f"+strconv.Itoa(i+1)
+	}
+	switch row := "ROW(" + strings.Join(list, ", ") + ")"; {
+	case !v.of.isRecord():
+		return cast(row, v.of.name)
+	case !named:
+		return "COALESCE(" + row + ")" // one value: the grammar has rules of its own for ROW(…) in comparisons and assignments
+	}
+	return `(SELECT "whole row" FROM (SELECT ` + strings.Join(columns, ", ") + `) AS "whole row")`
 }
 
-// selectOf returns a query that gives some rows.
-func selectOf(columns []Column, rows [][]string) string {
-	list := make([]string, len(columns))
-	for i, c := range columns {
-		list[i] = "CAST(pg_catalog.unnest(" + arrayOf(rows, i, script.Text) + ") AS " + c.Type + ") AS " + topology.Identifier(c.Name)
+// collated is sql with the collation. The sub-query makes that an implicit one, as a variable has it.
+func (v value) collated() string {
+	if v.of.collation.name == "" {
+		return v.sql()
 	}
-	return "SELECT " + strings.Join(list, ", ")
+	return "(SELECT " + v.sql() + " COLLATE " + v.of.collation.name + ")"
 }
 
-// arrayOf returns an expression for the array of one column's values.
-func arrayOf(rows [][]string, column int, of string) string {
-	list := make([]string, len(rows))
-	for i, row := range rows {
-		list[i] = element(row[column], "NULL")
+// readable returns a value whose sql can stand in a statement of the routine, where an error would pass for the routine's own.
+func (c *call) readable(v value) (value, error) {
+	v, err := c.current(v)
+	if err == nil && v.of.needs&needsProof != 0 && v.text != Null {
+		_, err = c.ask("SELECT pg_catalog.num_nulls(" + v.sql() + ")")
 	}
-	return value{text: "{" + strings.Join(list, ",") + "}", of: of + "[]"}.sql()
+	return v, err
 }
 
-func rowText(fields []string) string {
-	list := make([]string, len(fields))
-	for i, text := range fields {
-		list[i] = element(text, "")
+func cast(sql, to string) string { return "CAST(" + sql + " AS " + to + ")" }
+
+// literal writes a text on one line.
+func literal(text string) string {
+	if text == Null {
+		return "NULL"
 	}
-	return "(" + strings.Join(list, ",") + ")"
+	return strings.ReplaceAll(topology.Literal(text), "\n", `\n`)
+}
+
+// arrayOf returns an expression for an array with the texts of some values.
+func arrayOf(values []value, of string) string {
+	list := make([]string, len(values))
+	for i, v := range values {
+		list[i] = element(v.text, "NULL")
+	}
+	return cast(literal("{"+strings.Join(list, ",")+"}"), of+"[]")
 }
 
 var elementEscapes = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
@@ -73,136 +129,47 @@ func element(text, null string) string {
 	return `"` + elementEscapes.Replace(text) + `"`
 }
 
-// rowFields reads the text of a row with n fields.
-func rowFields(text string, n int) []string { return padded(script.RowFields(text, Null), n) }
-
-// padded returns a row of n values. As in PL/pgSQL, missing ones are NULL.
-func padded(row []string, n int) []string {
-	return slices.Concat(row, slices.Repeat([]string{Null}, n))[:n]
-}
-
-// typeInfo is what the catalog says of a type.
-type typeInfo struct {
-	fields []Column // of a composite type
-	cuts   bool     // a cast may cut a value that an assignment refuses as too long
-}
-
-const typeQuery = `SELECT t.typcategory IN ('S', 'V') OR e.typcategory IN ('S', 'V'), a.attname, pg_catalog.format_type(a.atttypid, a.atttypmod) FROM pg_catalog.pg_type t
-	LEFT JOIN pg_catalog.pg_type e ON e.oid = t.typelem LEFT JOIN pg_catalog.pg_type b ON b.oid = t.typbasetype
-	LEFT JOIN pg_catalog.pg_attribute a ON a.attrelid IN (t.typrelid, b.typrelid) AND a.attnum > 0 AND NOT a.attisdropped WHERE t.oid = `
-
-// isPlain reports whether a type is one of PostgreSQL's own, and has neither fields nor a modifier.
-func isPlain(name string) bool {
-	return strings.HasPrefix(name, "pg_catalog.") && !strings.HasPrefix(name, "pg_catalog.pg_") && !strings.Contains(name, "(")
-}
-
-func (c *call) typeOf(name string) (typeInfo, error) {
-	t, known := c.types[name]
-	if known || isPlain(name) {
-		return t, nil
-	}
-	rows, err := c.Ask(typeQuery + topology.Literal(name) + "::pg_catalog.regtype ORDER BY a.attnum")
-	if err != nil {
-		return t, err
-	}
-	for _, row := range rows {
-		if t.cuts = row[0] == "t"; row[1] != "" {
-			t.fields = append(t.fields, Column{row[1], c.typeName(row[2])})
-		}
-	}
-	c.types[name], c.sources[name] = t, true
-	return t, nil
-}
-
-func (c *call) typeName(sql string) string {
-	if c.typeNames[sql] == "" {
-		c.typeNames[sql] = script.TypeName(sql)
-	}
-	return c.typeNames[sql]
-}
-
-// expand returns the fields of a row, and none for any other value.
-func (c *call) expand(v value) (columns []Column, row []string, err error) {
-	if columns = v.fields; columns == nil {
-		var t typeInfo
-		t, err = c.typeOf(v.of)
-		columns = t.fields
-	}
-	return columns, rowFields(v.text, len(columns)), err
-}
-
-// convert gives a value a type, as an assignment does.
-func (c *call) convert(v value, to string) (value, error) {
-	if to == script.Record {
-		return v, nil
-	}
-	t, err := c.typeOf(to)
-	if err != nil {
-		return v, err
-	}
-	if t.fields != nil && v.text != Null && v.of != to {
-		columns, row, err := c.expand(v)
-		if err != nil {
-			return v, err
-		} else if columns != nil {
-			rows := [][]string{padded(row, len(t.fields))}
-			err := c.convertRows(rows, columns, t.fields)
-			return value{text: rowText(rows[0]), of: to}, err
-		}
-	}
-	if v.fields != nil { // PostgreSQL writes a row with fewer quotes
-		r, err := c.Run("SELECT "+v.sql(), false)
-		if err != nil {
-			return v, err
-		}
-		v.text = r.Rows[0][0]
-	}
-	if v.of == script.Record || v.text == Null {
-		v.of = script.Text
-	}
-	rows := [][]string{{v.text}}
-	err = c.convertRows(rows, []Column{{Type: v.of}}, []Column{{Type: to}})
-	return value{text: rows[0][0], of: to}, err
+// convert has PL/pgSQL give a value a type.
+func (c *call) convert(v value, to *dataType) (value, error) {
+	rows := [][]value{{v}}
+	err := c.convertRows(rows, []column{{of: to}})
+	return rows[0][0], err
 }
 
 // convertRows is convert for the values of rows, which it replaces.
-func (c *call) convertRows(rows [][]string, from, to []Column) error {
-	for i := range min(len(from), len(to)) {
-		if from[i].Type == to[i].Type || len(rows) == 0 {
+func (c *call) convertRows(rows [][]value, to []column) error {
+	const rowsMax = 50 // of one fragment
+	for batch := range slices.Chunk(rows, rowsMax) {
+		f := newFragment(nil)
+		var places []*value
+		for _, row := range batch {
+			for i := range row {
+				if to[i].of.holds(row[i].of) {
+					row[i].of = to[i].of
+					continue
+				}
+				f.code += f.result(to[i].of) + " := " + f.given(row[i].printable(to[i].of)) + "; "
+				places = append(places, &row[i])
+			}
+		}
+		if places == nil {
 			continue
 		}
-		t, err := c.typeOf(to[i].Type)
-		if err != nil {
+		if err := c.compute(f); err != nil {
 			return err
 		}
-		converted := "CAST(v AS " + to[i].Type + ")"
-		if explicit, err := c.castIsExplicit(from[i].Type, to[i].Type); err != nil {
-			return err
-		} else if explicit { // an assignment goes by the text
-			converted = "CAST(CASE WHEN v IS NOT NULL THEN pg_catalog.concat(v) END AS " + to[i].Type + ")"
-		}
-		if t.cuts {
-			converted = "(SELECT w FROM pg_catalog.jsonb_to_record(pg_catalog.jsonb_build_object('w', CAST(v AS pg_catalog.text))) AS r(w " + to[i].Type + "))"
-		}
-		r, err := c.Run("SELECT "+converted+" FROM (SELECT CAST(pg_catalog.unnest("+arrayOf(rows, i, script.Text)+") AS "+from[i].Type+") AS v) AS given", false)
-		if err != nil {
-			return err
-		}
-		for j, row := range rows {
-			row[i] = r.Rows[j][0]
+		for i, place := range places {
+			*place = f.sets[i].value
 		}
 	}
 	return nil
 }
 
-func (c *call) castIsExplicit(from, to string) (bool, error) {
-	if from == script.Text || to == script.Text {
-		return false, nil
+// printable returns a value of a pseudo-type as text, if only its text counts for a target. No variable can hold such a value.
+func (v value) printable(target *dataType) value {
+	rows := v.of.name == script.Record+"[]" && target.base().kind == arrayKind && target.base().inner.isRow()
+	if v.of.kind == pseudoKind && (rows || v.text == Null || v.of.needs == 0 || target.inner == nil && target.isText()) {
+		v.of = textType
 	}
-	return c.exists("SELECT 1 FROM pg_catalog.pg_cast WHERE castcontext = 'e' AND castsource = " + topology.Literal(from) + "::pg_catalog.regtype AND casttarget = " + topology.Literal(to) + "::pg_catalog.regtype")
-}
-
-// refusal is the error for what PostgreSQL runs, and this package does not.
-func refusal(what, hint string) error {
-	return wire.Errorf(wire.CodeFeatureNotSupported, "%s is not supported in a routine that needs several shards", what).WithHint("%s", hint)
+	return v
 }

@@ -224,7 +224,8 @@ func (s *control) savepoint(ctx context.Context, t *router.Template, sql string)
 	s.rerun.barred = true
 	switch verb {
 	case router.Savepoint:
-		s.tx.Note(transaction.Logged{SQL: "SAVEPOINT " + topology.Identifier(t.Utility.Tx.Name), Savepoint: t.Utility.Tx.Name, Settings: s.parameters.settings})
+		name := t.Utility.Tx.Name
+		s.tx.Note(transaction.Logged{SQL: "SAVEPOINT " + topology.Identifier(name), Savepoint: name, Wanted: len(s.tx.wanted), Settings: s.parameters.settings})
 		s.sendTag("SAVEPOINT")
 	case router.Release:
 		s.tx.Release(t.Utility.Tx.Name)
@@ -233,6 +234,7 @@ func (s *control) savepoint(ctx context.Context, t *router.Template, sql string)
 		local := s.tx.Local
 		mark := s.tx.RollbackTo(t.Utility.Tx.Name)
 		s.forgetBehind(mark.Sequence)
+		s.tx.wanted = s.tx.wanted[:mark.Wanted] // the rows that lacked these parents are gone
 		for _, l := range s.lanes {
 			l.reports = false
 			if l.stamped != l.conn.Epoch { // the rollback may have undone SET LOCAL shardproxy.epoch

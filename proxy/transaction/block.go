@@ -35,6 +35,7 @@ type Logged struct {
 	SQL       string
 	Step      *Step             // in the place of SQL
 	Savepoint string            // name of the savepoint, if the statement is a SAVEPOINT
+	Wanted    int               // of a SAVEPOINT: how many keys of deferred foreign keys lacked their parents then
 	Snapshots map[string]string // of SET TRANSACTION SNAPSHOT: the name of each shard's snapshot, by the shard
 	Mode      bool              // the statement sets the isolation level, or read-only, or deferrable
 	Sets      backend.Setting   // of SET LOCAL: the parameter and its value

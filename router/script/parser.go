@@ -77,6 +77,8 @@ func (p *parser) query(sql string) *Query {
 	q := ReadQuery(sql)
 	if q == nil {
 		p.fail("a statement in it cannot be read")
+	} else if q.Collates {
+		p.routine.Collates = true
 	}
 	return q
 }

@@ -15,6 +15,8 @@ func (p *parser) body() {
 	for p.tokens = scan(p.text); p.take("#"); {
 		if option, value := p.next().word(), p.next().word(); option == "variable_conflict" {
 			p.routine.Conflicts = value
+		} else if option == "print_strict_params" && value == "on" {
+			p.fail("it has the option print_strict_params")
 		}
 	}
 	start := p.peek(0).start
@@ -41,7 +43,7 @@ func (p *parser) list() (list []*Stmt) {
 
 // statement reads a statement without its semicolon.
 func (p *parser) statement() *Stmt {
-	s := &Stmt{Verb: Block}
+	s, start := &Stmt{Verb: Block}, p.peek(0).start
 	if p.take("<<") {
 		s.Label = p.next().name()
 		p.expect(">>")
@@ -49,7 +51,8 @@ func (p *parser) statement() *Stmt {
 	}
 	switch s.Line = p.line(); {
 	case slices.Contains([]string{":=", "=", ".", "["}, p.peek(1).text):
-		s.Verb, s.Into = Assign, [][]string{p.name()}
+		ahead := *p
+		s.Verb, s.Into, s.Target = Assign, [][]string{ahead.name()}, p.expression(":=", "=")
 		p.expect(":=", "=")
 		s.Query = p.expression()
 	case p.at("declare", "begin"):
@@ -84,12 +87,17 @@ func (p *parser) statement() *Stmt {
 		s.Verb = Execute
 		p.rows(s)
 	case p.at("commit", "rollback"):
-		s.Verb, p.routine.Plain = Verb(strings.ToUpper(p.next().text)), false
+		s.Verb = Verb(strings.ToUpper(p.next().text))
+		if p.take("and") {
+			s.Chain = !p.take("no")
+			p.expect("chain")
+		}
 	case p.at("open", "fetch", "move", "close"):
 		p.fail("it uses a cursor")
 	case !p.take("null"):
 		p.sql(s)
 	}
+	s.Text = p.text[start:p.peek(0).start]
 	return s
 }
 
@@ -113,7 +121,6 @@ func (p *parser) block(s *Stmt) {
 			s.Branches = append(s.Branches, Branch{Errors: errors, Body: p.list()})
 		}
 	}
-	p.routine.Plain = p.routine.Plain && len(s.Variables)+len(s.Branches) == 0
 	p.expect("end")
 	p.endLabel(s)
 }
@@ -128,10 +135,16 @@ func (p *parser) declaration() Variable {
 	v := Variable{Name: p.next().name()}
 	if p.take("alias") {
 		p.expect("for")
-		v.AliasFor = p.next().name()
+		v.AliasFor = p.name()
 		return v
 	}
-	if p.at("cursor", "scroll", "no") {
+	if p.take("cursor") {
+		p.expect("for", "is")
+		v.Type, v.Cursor = Text, p.query(p.until())
+		p.checkCursor(v.Name)
+		return v
+	}
+	if p.at("scroll", "no") {
 		p.fail("it uses a cursor")
 	}
 	v.Constant = p.take("constant")
@@ -149,6 +162,15 @@ func (p *parser) declaration() Variable {
 		v.Default = p.expression()
 	}
 	return v
+}
+
+// checkCursor fails if the rest of the body uses a cursor other than by FOR … IN name LOOP.
+func (p *parser) checkCursor(name string) {
+	for i, t := range p.tokens {
+		if t.name() == name && (i == 0 || p.peek(i-1).word() != "in" || p.peek(i+1).word() != "loop") {
+			p.fail("it uses a cursor")
+		}
+	}
 }
 
 // choice reads IF and CASE.
@@ -179,7 +201,7 @@ func (p *parser) choice(s *Stmt) {
 
 func (p *parser) loop(s *Stmt) {
 	defer p.enter("")()
-	switch s.Verb, p.routine.Plain = While, false; {
+	switch s.Verb = While; {
 	case p.take("while"):
 		s.Query = p.expression("loop")
 	case p.take("foreach"):
@@ -190,6 +212,10 @@ func (p *parser) loop(s *Stmt) {
 	case p.take("for"):
 		s.Verb, s.Into = ForRows, p.names()
 		p.expect("in")
+		if p.peek(1).word() == "loop" && !p.at("select") {
+			s.Cursor = p.next().name()
+			break
+		}
 		ahead := *p
 		if ahead.until("..", "loop"); !ahead.at("..") {
 			p.rows(s)

@@ -1,13 +1,13 @@
 package script
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
 	"strings"
 
 	pg "github.com/pganalyze/pg_query_go/v6"
 
-	"shardproxy/router/sqltext"
 	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
@@ -15,13 +15,19 @@ import (
 // Query is a statement of SQL within a routine. An expression is the SELECT that computes it.
 type Query struct {
 	SQL       string
-	Refs      []Ref  // in the order of the text
-	Command   string // INSERT, UPDATE, DELETE, MERGE, SELECT, or "" for any other statement
-	Unlimited bool   // it is a SELECT to whose end a LIMIT can be added
-	Bare      bool   // it only selects Refs[0]
-	Controls  bool   // it ends or changes the transaction, or is a COPY
-	Sets      string // the parameter of a SET or RESET
-	Collates  bool   // it may order texts, or fold their case
+	Refs      []Ref    // in the order of the text
+	Command   string   // INSERT, UPDATE, DELETE, MERGE, SELECT, or "" for any other statement
+	Unlimited bool     // it is a SELECT to whose end a LIMIT can be added
+	Bare      bool     // it only selects Refs[0]
+	Controls  bool     // it ends or changes the transaction, or is a COPY or SELECT INTO a table
+	Sets      string   // the parameter of a SET or RESET
+	Collates  bool     // it may order texts, or fold their case
+	Skips     bool     // it may leave a part of an expression uncomputed
+	Locks     bool     // it has FOR UPDATE or the like
+	Writes    bool     // it is a write, or has one in its WITH
+	Arbiters  []string // the columns of ON CONFLICT
+	Alters    Alteration
+	Invokes   *Invocation
 
 	Relations []topology.TableName // as they are written
 	Opaque    bool                 // a function in FROM gives columns whose names are not known
@@ -33,18 +39,10 @@ type Query struct {
 type Ref struct {
 	Start, End int
 	Names      []string // such as r and id, $1, or r and *
-	Heading    Heading
-	Expands    bool // a star here stands for several values
+	Expands    bool     // a star here stands for several values
+	Heading    string   // the name that it gives a column of the result, or ""
+	ColumnEnd  int      // where the expression of that column ends
 }
-
-// Heading says whether a Ref gives a column of the result its name.
-type Heading uint8
-
-const (
-	NoHeading    Heading = iota
-	WholeColumn          // the Ref is all of that column
-	WithinColumn         // a cast or subscript follows
-)
 
 // ReadQuery reads one statement. It returns nil if the grammar does not know it.
 func ReadQuery(sql string) *Query {
@@ -54,9 +52,11 @@ func ReadQuery(sql string) *Query {
 	}
 	q := &Query{SQL: sql, names: map[string]int{}, Controls: n.GetTransactionStmt() != nil || n.GetCopyStmt() != nil}
 	q.Sets = n.GetVariableSetStmt().GetName()
+	q.Alters, q.Invokes = alterationOf(n), invocationOf(n)
 	switch v := n.Node.(type) {
 	case *pg.Node_SelectStmt:
 		q.Command, q.Unlimited = "SELECT", v.SelectStmt.LimitCount == nil && v.SelectStmt.LimitOffset == nil
+		q.Controls = v.SelectStmt.IntoClause != nil
 	case *pg.Node_InsertStmt:
 		q.Command = "INSERT"
 	case *pg.Node_UpdateStmt:
@@ -73,49 +73,74 @@ func ReadQuery(sql string) *Query {
 	return q
 }
 
-// MayName reports whether the text itself may give a column or a relation this name.
-func (q *Query) MayName(name string) bool { return q.from && q.names[name] > 0 }
+// Expression returns the text of an expression as the routine has it.
+func (q *Query) Expression() string { return strings.TrimPrefix(q.SQL, "SELECT ") }
 
-var collating = strings.Fields("< > <= >= ~ ~* !~ !~* between ilike similar order min max least greatest upper lower initcap collation")
+// MayName reports whether the text itself, or PostgreSQL, may give a column or a relation this name.
+func (q *Query) MayName(name string) bool {
+	return q.from && (q.names[name] > 0 || slices.Contains(unwritten, strings.TrimRight(name, "0123456789")))
+}
+
+var (
+	unwritten = strings.Fields("column ?column? f excluded ctid xmin xmax cmin cmax tableoid int float bool numeric bpchar varchar timestamptz timezone btrim")
+	collating = strings.Fields("< > <= >= ~ ~* !~ !~* between ilike similar order min max least greatest upper lower initcap collation pg_collation_for")
+	skipping  = strings.Fields("case coalesce and or between in")
+	clauses   = strings.Fields(", ; from into where group having window order limit offset fetch for union intersect except on returning with")
+)
+
+// noteUse notes the relations of a node, and what it does to them.
+func (q *Query) noteUse(n *pg.Node) {
+	written := cmp.Or(n.GetInsertStmt().GetRelation(), n.GetUpdateStmt().GetRelation(), n.GetDeleteStmt().GetRelation(), n.GetMergeStmt().GetRelation())
+	if v := cmp.Or(written, n.GetRangeVar()); v != nil {
+		q.Relations = append(q.Relations, topology.TableName{Schema: v.Schemaname, Name: v.Relname})
+	}
+	if name := n.GetIndexElem().GetName(); name != "" {
+		q.Arbiters = append(q.Arbiters, name)
+	}
+	q.Writes, q.Locks, q.Opaque = q.Writes || written != nil, q.Locks || n.GetLockingClause() != nil, q.Opaque || n.GetRangeFunction() != nil
+	q.from = q.from || len(q.Relations) > 0 || n.GetRangeSubselect() != nil || n.GetRangeTableFunc() != nil || n.GetJsonTable() != nil
+}
 
 func (q *Query) findRefs(root *pg.Node) {
 	tokens := scan(q.SQL)
 	for _, t := range tokens {
 		q.names[t.name()]++
 		q.Collates = q.Collates || slices.Contains(collating, t.word()) || strings.HasPrefix(t.word(), "regexp_")
+		q.Skips = q.Skips || slices.Contains(skipping, t.word())
 	}
-	headings, expands, sorted := map[*pg.Node]Heading{}, map[*pg.Node]bool{}, map[*pg.Node]bool{}
+	tokenAt := func(at int) (int, bool) {
+		return slices.BinarySearchFunc(tokens, at, func(t token, at int) int { return t.start - at })
+	}
+	columns, expands, sorted := map[*pg.Node]*pg.ResTarget{}, map[*pg.Node]bool{}, map[*pg.Node]bool{}
 	sqltree.Walk(root, func(n *pg.Node) {
-		for _, v := range []*pg.RangeVar{n.GetRangeVar(), n.GetInsertStmt().GetRelation(), n.GetUpdateStmt().GetRelation(), n.GetDeleteStmt().GetRelation(), n.GetMergeStmt().GetRelation()} {
-			if v != nil {
-				q.Relations = append(q.Relations, topology.TableName{Schema: v.Schemaname, Name: v.Relname})
-			}
-		}
-		q.Opaque = q.Opaque || n.GetRangeFunction() != nil
-		q.from = q.from || len(q.Relations) > 0 || n.GetRangeSubselect() != nil || n.GetRangeTableFunc() != nil || n.GetJsonTable() != nil
+		q.noteUse(n)
 		if t := n.GetResTarget(); t != nil && t.Name == "" {
-			headings[named(t.Val)] = WithinColumn
-			headings[t.Val], expands[t.Val] = WholeColumn, true
+			columns[named(t.Val)], expands[t.Val] = t, true
 		}
 		for _, item := range slices.Concat(n.GetList().GetItems(), n.GetRowExpr().GetArgs()) {
 			expands[item] = true
 		}
 		noteSorted(n.GetSelectStmt(), sorted)
-		ref := Ref{Heading: headings[n], Expands: expands[n]}
+		ref := Ref{Expands: expands[n]}
 		if p := n.GetParamRef(); p != nil {
-			ref.Start, ref.Names, ref.Heading = int(p.Location), []string{"$" + strconv.Itoa(int(p.Number))}, NoHeading
+			ref.Start, ref.Names = int(p.Location), []string{"$" + strconv.Itoa(int(p.Number))}
 		} else if c := n.GetColumnRef(); c != nil && !sorted[n] {
 			if ref.Start, ref.Names = int(c.Location), sqltree.Names(c.Fields); c.Fields[len(c.Fields)-1].GetAStar() != nil {
 				ref.Names[len(c.Fields)-1] = "*"
 			}
 		}
-		first, found := slices.BinarySearchFunc(tokens, ref.Start, func(t token, at int) int { return t.start - at })
+		first, found := tokenAt(ref.Start)
 		if ref.Names == nil || !found || slices.ContainsFunc(q.Refs, func(r Ref) bool { return r.Start == ref.Start }) { // SET (a, b) = … has its value twice
 			return
 		}
 		last := first + 2*(len(ref.Names)-1)
-		if ref.End = tokens[last].end(); ref.Heading == WholeColumn && tokens[first-1].text == "(" {
-			ref.Heading = WithinColumn
+		ref.End = tokens[last].end()
+		if t := columns[n]; t != nil && (n.GetColumnRef() != nil || t.Val == n) {
+			start, _ := tokenAt(int(t.Location))
+			ref.Heading, ref.ColumnEnd = sqltree.Last(ref.Names), columnEnd(tokens[start:])
+			if n.GetParamRef() != nil {
+				ref.Heading = "?column?"
+			}
 		}
 		q.Refs, q.Bare = append(q.Refs, ref), q.Command == "SELECT" && first == 1 && last == len(tokens)-1
 		q.names[ref.Names[0]]--
@@ -123,8 +148,31 @@ func (q *Query) findRefs(root *pg.Node) {
 	slices.SortFunc(q.Refs, func(a, b Ref) int { return a.Start - b.Start })
 }
 
+// columnEnd returns where the first item of a select list ends. It is one that named looks into, so it has no operator outside of brackets.
+func columnEnd(tokens []token) (end int) {
+	depth := 0
+	for i, t := range tokens {
+		switch word := t.word(); {
+		case i > 0 && tokens[i-1].text == ".", word == "with" && i+1 < len(tokens) && tokens[i+1].word() == "time":
+		case word == "(", word == "[", word == "case":
+			depth++
+		case word == ")", word == "]", word == "end":
+			if depth--; depth < 0 {
+				return end
+			}
+		case depth == 0 && slices.Contains(clauses, word):
+			return end
+		}
+		end = t.end()
+	}
+	return end
+}
+
 // named returns the part of an expression from which a column takes its name.
 func named(n *pg.Node) *pg.Node {
+	if slices.ContainsFunc(n.GetAIndirection().GetIndirection(), func(n *pg.Node) bool { return n.GetAIndices() == nil }) {
+		return n
+	}
 	for _, inner := range []*pg.Node{n.GetTypeCast().GetArg(), n.GetAIndirection().GetArg(), n.GetCollateClause().GetArg(), n.GetCaseExpr().GetDefresult()} {
 		if inner != nil {
 			return named(inner)
@@ -151,39 +199,4 @@ func noteSorted(s *pg.SelectStmt, sorted map[*pg.Node]bool) {
 			return t.Name == name[0] || t.Name == "" && sqltree.Last(sqltree.Names(own)) == name[0]
 		}))
 	}
-}
-
-// token is a word, constant or sign of a text.
-type token struct {
-	text  string
-	start int
-}
-
-func (t token) end() int { return t.start + len(t.text) }
-
-// word returns the token as a key word. A quoted name keeps its quotes.
-func (t token) word() string {
-	text := []byte(t.text)
-	for i, c := range text {
-		text[i] = sqltext.Lower(c)
-	}
-	return string(text)
-}
-
-func (t token) name() string {
-	if strings.HasPrefix(t.text, `"`) {
-		return strings.ReplaceAll(t.text[1:len(t.text)-1], `""`, `"`)
-	}
-	return t.word()
-}
-
-// scan returns the tokens of a text without its comments, nil if it has none or is malformed.
-func scan(text string) (tokens []token) {
-	scanned, _ := pg.Scan(text)
-	for _, t := range scanned.GetTokens() {
-		if t.Token != pg.Token_SQL_COMMENT && t.Token != pg.Token_C_COMMENT {
-			tokens = append(tokens, token{text[t.Start:max(t.Start, t.End)], int(t.Start)})
-		}
-	}
-	return tokens
 }

@@ -26,10 +26,10 @@ type Routine struct {
 	Settings  []Setting
 
 	InSQL     bool
-	Conflicts string // what a name of both a column and a variable means: "error", "use_column" or "use_variable"
+	Collates  bool   // as Query.Collates, for any of its queries
+	Conflicts string // what a name of both a column and a variable means: "error", "use_column" or "use_variable"; "": as the session says
 	Body      []*Stmt
 	Unreached string // PL/pgSQL: a body that has this one behind a RETURN, so that a shard only compiles it
-	Plain     bool   // it has no variables, loops, handlers or COMMIT
 }
 
 // Param is a parameter of a Routine.
@@ -53,7 +53,7 @@ const (
 
 // Read reads a CREATE FUNCTION, CREATE PROCEDURE or DO. The error says why the proxy cannot run it.
 func Read(n *pg.Node) (*Routine, error) {
-	r := &Routine{Name: "inline_code_block", Returns: Void, Procedure: true, Conflicts: "error", Plain: true}
+	r := &Routine{Name: "inline_code_block", Returns: Void, Procedure: true}
 	options, s := n.GetDoStmt().GetArgs(), n.GetCreateFunctionStmt()
 	if s != nil {
 		if err := r.readHead(s); err != nil {
@@ -112,7 +112,7 @@ func (r *Routine) readHead(s *pg.CreateFunctionStmt) error {
 		p := Param{Name: from.Name, Type: typeOf(from.ArgType)}
 		p.In = from.Mode != pg.FunctionParameterMode_FUNC_PARAM_OUT && from.Mode != pg.FunctionParameterMode_FUNC_PARAM_TABLE
 		p.Out = !p.In || from.Mode == pg.FunctionParameterMode_FUNC_PARAM_INOUT
-		if from.Mode == pg.FunctionParameterMode_FUNC_PARAM_VARIADIC || len(from.ArgType.Names) == 1 && strings.HasPrefix(p.Type, `"any`) {
+		if from.Mode == pg.FunctionParameterMode_FUNC_PARAM_VARIADIC || len(from.ArgType.Names) == 1 && strings.HasPrefix(p.Type, `"any`) || p.Type == Record {
 			return errors.New("it has a variadic or polymorphic parameter")
 		}
 		if r.Params, outputs = append(r.Params, p), outputs || p.Out; p.In {
@@ -125,7 +125,7 @@ func (r *Routine) readHead(s *pg.CreateFunctionStmt) error {
 	if r.Procedure && outputs {
 		r.Returns = Record
 	}
-	r.Signature = fmt.Sprintf("%s(%s)", quoted(name), strings.Join(inputs, ", "))
+	r.Signature = fmt.Sprintf("%s(%s)", Quoted(name), strings.Join(inputs, ", "))
 	return nil
 }
 
@@ -169,10 +169,11 @@ func typeOf(t *pg.TypeName) string {
 		}
 		return "pg_catalog." + last + array
 	}
-	return quoted(names) + array
+	return Quoted(names) + array
 }
 
-func quoted(names []string) string {
+// Quoted writes a name with its qualifiers.
+func Quoted(names []string) string {
 	parts := make([]string, len(names))
 	for i, name := range names {
 		parts[i] = topology.Identifier(name)
@@ -183,7 +184,7 @@ func quoted(names []string) string {
 // Call is a statement whose only use of tables is one call of a Routine.
 type Call struct {
 	Routine   *Routine
-	Arguments string // a SELECT of the values of the IN parameters
+	Arguments []string // the expressions for the IN parameters
 
 	// The call of a function stands between Before and After.
 	Before, After string

@@ -31,6 +31,7 @@ const (
 type Stmt struct {
 	Verb  Verb
 	Line  int
+	Text  string // as it is written, without its semicolon
 	Label string // of the block or loop; Exit, Continue: of the one that is left
 
 	Query   *Query   // its statement, value or condition; nil if it has none
@@ -38,6 +39,9 @@ type Stmt struct {
 	Args    []*Query // Dynamic: USING. ForInteger: from, to, by. Raise, Assert: the values in the message and options
 	Words   []string // Raise: the text in front of each of Args, and behind the last. Diagnose: the item for each of Into
 	Into    [][]string
+	Target  *Query // Assign: what stands in front of :=
+	Cursor  string // ForRows: the variable that has the query
+	Chain   bool   // Commit, Rollback
 	Strict  bool
 	Reverse bool
 
@@ -57,9 +61,10 @@ type Branch struct {
 type Variable struct {
 	Name, Type        string
 	Like              []string // the variable or column in front of %TYPE
-	AliasFor          string
+	AliasFor          []string
 	Constant, NotNull bool
 	Default           *Query
+	Cursor            *Query
 }
 
 // CaseValue is the variable by which the conditions of a Case read the value of its Query.

@@ -1,0 +1,270 @@
+package session
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/execute"
+	"shardproxy/proxy/interpret"
+	"shardproxy/router"
+	"shardproxy/router/txtime"
+	"shardproxy/shard/fence"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// This file has the methods by which a routine implements interpret.Session.
+
+// step is answerOf, unless the call has been canceled.
+func (r *routine) step(run func() error) (asideAnswer, error) {
+	return r.answerOf(func() error {
+		switch {
+		case r.presence.cancels.Load() != r.cancels, r.ctx.Err() != nil:
+			return backend.ErrCanceled
+		case r.timeout > 0 && time.Since(r.began) > r.timeout:
+			return wire.Errorf(wire.CodeQueryCanceled, "canceling statement due to statement timeout")
+		}
+		return run()
+	})
+}
+
+func (r *routine) template(sql string) (*router.Template, error) {
+	return r.cluster.Router.Template(r.planner.adoptLatestMap(), r.parameters.env, sql, new(router.Scratch))
+}
+
+func (r *routine) Run(sql string) (*interpret.Result, error) {
+	var t *router.Template
+	a, err := r.step(func() (err error) {
+		if t, err = r.template(sql); err != nil {
+			return err
+		}
+		if sql, err = r.withinDefiner(t, sql); err != nil {
+			return err
+		}
+		if t.Effects.Time != nil && t.Effects.Time.Statement && t.DDL == nil {
+			sql, _ = router.NewTimeFiller(r.currentSchema(), r.parameters.env, txtime.Times{Statement: r.called}).Fill(sql)
+		}
+		if changesMeaning(t) {
+			defer func() { *r.changes++ }()
+		}
+		return r.runText(r.ctx, sql)
+	})
+	if err != nil {
+		return nil, err
+	}
+	result := &interpret.Result{Fields: a.fields, Rows: a.rows}
+	if _, result.Count, _ = wire.SplitTag(a.tag); a.fields != nil {
+		result.Snapshot = r.parameters.modes().isolation == readCommitted && (len(t.Tables) > 0 || t.Kind == router.Script)
+		result.Acts = t.Kind != router.Script && (len(t.Written) > 0 || t.State.Pin || t.Effects.Notifies)
+	}
+	return result, nil
+}
+
+// changesMeaning reports whether a statement may change the schema or a setting.
+func changesMeaning(t *router.Template) bool {
+	return t.DDL != nil || t.Traits.Schema || t.Kind == router.Set || t.State.AltersTemporary || t.State.CallsSetConfig() || t.State.Residue != nil ||
+		len(t.Refusal.Unknown) > 0
+}
+
+func (r *routine) Changes() int { return *r.changes }
+
+func (r *routine) RunEnding(sql string) (*interpret.Result, error) {
+	r.calleeMayEnd = r.mayEnd
+	defer func() { r.calleeMayEnd = false }()
+	return r.Run(sql)
+}
+
+func (r *routine) IsLocal(sql string) bool {
+	t, err := r.template(sql)
+	if err != nil || t.Kind != router.Any || len(t.Tables) > 0 || changesMeaning(t) || leavesState(t) || t.Refusal.Unbound != "" ||
+		t.Traits.First || t.Traits.Single || t.Effects.Opaque || t.Effects.Notifies || t.Effects.Time != nil {
+		return false
+	}
+	changed, err := r.withinDefiner(t, sql)
+	return err == nil && changed == sql
+}
+
+// onLane is step for SQL that the planner does not see.
+func (r *routine) onLane(shard func() topology.ShardID, use func(*lane) error) error {
+	_, err := r.step(func() error {
+		if _, err := r.residue.follow(emptyStatement); err != nil {
+			return err
+		}
+		l, err := r.backends.lane(r.ctx, shard())
+		if err != nil {
+			return err
+		}
+		r.stmt.begin()
+		if err = use(l); l.synced || !slices.Contains(r.lanes, l) {
+			return err
+		}
+		l.sync() // after an error the shard would else ignore ROLLBACK TO
+		return cmp.Or(err, r.answers.receive(l))
+	})
+	return err
+}
+
+// AnyShard prefers the shard that gives the transaction its time: a fragment may read the text "now" as a time.
+func (r *routine) AnyShard() topology.ShardID {
+	if source := r.backends.timeSource(); source != nil && r.backends.holder() == nil {
+		return source.shard
+	}
+	return r.backends.anyShard()
+}
+
+func (r *routine) Ask(shard topology.ShardID, sql string) (rows [][]string, err error) {
+	err = r.onLane(func() topology.ShardID { return shard }, func(l *lane) error {
+		rows, err = r.answers.run(l, sql)
+		return err
+	})
+	return rows, err
+}
+
+func (r *routine) Compute(block string) (notices []*wire.Error, err error) {
+	err = r.onLane(r.AnyShard, func(l *lane) error {
+		if strings.Contains(strings.ToLower(block), "'now'") {
+			if err := r.backends.shareTime(r.ctx, &router.TimeUse{Transaction: true}, l.shard, false); err != nil {
+				return err
+			}
+			r.stmt.begin()
+		}
+		given := r.client.Given()
+		l.notices = true
+		_, err := r.answers.run(l, block)
+		l.notices = false
+		eachMessage(r.client.Append()[given-r.client.BytesWritten:], func(m []byte) {
+			if notice, malformed := wire.DecodeError(m[5:]); m[0] == 'N' && malformed == nil {
+				notices = append(notices, notice)
+			}
+		})
+		if err != errSent {
+			r.client.TakeBack(given)
+		}
+		return err
+	})
+	return notices, err
+}
+
+func (r *routine) Notify(notice *wire.Error) {
+	m := notice.Append(nil)
+	m[0] = 'N'
+	r.client.SetAppended(append(r.client.Append(), m...))
+	if r.flushes {
+		r.client.FlushTo(r.client.Given())
+	}
+}
+
+// describe has a shard describe a statement, and then calls use with its lane.
+func (r *routine) describe(st *backend.Statement, use func(*lane) error) error {
+	t, err := r.template(st.SQL)
+	if err != nil {
+		return err
+	}
+	return r.onLane(func() topology.ShardID { return r.backends.anyShardFor(t) }, func(l *lane) error {
+		r.answers.askDescription(l, &backend.Statement{SQL: st.SQL, Types: wire.Portable(typesFor(st, parseHidden))}, parseProbe)
+		if err := r.answers.receive(l); err != nil {
+			return err
+		}
+		return use(l)
+	})
+}
+
+func (r *routine) Describe(sql string) (d interpret.Description, err error) {
+	err = r.describe(&backend.Statement{SQL: sql}, func(l *lane) error {
+		if d.Shard = l.shard; l.described[0] != 'T' {
+			return nil
+		}
+		d.Fields, err = wire.RowDescription(l.described[5:])
+		if err == nil {
+			d.Modifiers = wire.TypeModifiers(l.described[5:], d.Fields)
+		}
+		return err
+	})
+	return d, err
+}
+
+func (r *routine) MayHaveColumn(relation topology.TableName, name string) bool {
+	return router.MayHaveColumn(r.planner.adoptLatestMap(), r.parameters.env, relation, name)
+}
+
+func (r *routine) CheckText(oid uint32, dateStyle, floatDigits string) error {
+	return execute.CheckRoundTrips([][]string{{dateStyle, floatDigits}}, []uint32{oid})
+}
+
+var (
+	// provokedErrors are the SQLSTATEs and classes that a shard may report only because of the way in which the proxy uses it.
+	provokedErrors = strings.Fields("08 22P05 25P02 3B 40 53 54 57 XX")
+	// imitatedErrors are those that the proxy itself reports only where PostgreSQL would.
+	imitatedErrors = strings.Fields("21 22 23 25001 25006 26 2B 34 3F 42")
+)
+
+func (r *routine) Caused(e *wire.Error) bool {
+	among := func(codes []string) bool {
+		return slices.ContainsFunc(codes, func(code string) bool { return strings.HasPrefix(e.Code, code) })
+	}
+	switch {
+	case r.rerun.code != "", e.Schema == fence.Schema, e.Schema == topology.IndexSchema:
+		return true
+	case e.Routine == "", strings.Contains(e.Where, "function "+fence.Schema):
+		return !among(imitatedErrors) || e.Code == wire.CodeInsufficientPrivilege && e.Hint != ""
+	}
+	return e.Routine != interpret.RaiseRoutine && among(provokedErrors)
+}
+
+// definer is what a routine knows of the SECURITY DEFINER routines within which it runs.
+type definer struct {
+	within bool
+	caller string // the parameter role as PostgreSQL would have it; "" while the proxy has not changed it
+}
+
+func (r *routine) AsDefiner(owner, caller string, run func() error) error {
+	defer func(outer definer) { r.definer = outer }(r.definer)
+	if r.definer.within = true; owner == "" {
+		return run()
+	}
+	r.definer.caller = cmp.Or(r.definer.caller, caller)
+	take := func(role string) error {
+		*r.changes++
+		_, err := r.step(func() error { return r.runText(r.ctx, "SET LOCAL ROLE "+topology.Identifier(role)) })
+		return err
+	}
+	if err := take(owner); err != nil {
+		return err
+	}
+	if err := run(); err != nil { // the rollback restores the role
+		return err
+	}
+	return take(caller)
+}
+
+func (r *routine) withinDefiner(t *router.Template, sql string) (string, error) {
+	if !r.definer.within {
+		return sql, nil
+	}
+	sql, refused := router.WithinDefiner(r.planner.adoptLatestMap().Schema, r.parameters.env, sql, r.definer.caller, t.Kind == router.Script)
+	if refused != nil {
+		return "", refused
+	}
+	return sql, nil
+}
+
+func (r *routine) End(commit bool) (err error) {
+	if !r.mayEnd {
+		return interpret.ErrCannotEnd()
+	}
+	*r.changes++
+	r.rerun.barred, r.tx.Implicit = true, r.tx.Open // within another routine, aside has made the transaction look like the client's
+	if commit {
+		err = r.several.endImplicit(r.ctx)
+	} else {
+		err = r.control.rollback()
+	}
+	if r.depth > 0 && !r.tx.Open {
+		err = cmp.Or(err, r.control.beginImplicit())
+		r.tx.Implicit = false
+	}
+	return err
+}
