@@ -33,7 +33,9 @@ func (s *settler) mayHaveDeferred() bool {
 // firing runs set, which is a SET CONSTRAINTS, and settles what the triggers change that fire then.
 func (s *settler) firing(ctx context.Context, set func() error) error {
 	if !s.mayHaveDeferred() {
-		return set()
+		s.stmt.reports = len(s.tx.wanted) > 0 // bringLate has looked for these keys: a violation is final, and the round must not run again
+		defer func() { s.stmt.reports = false }()
+		return s.ownError(set())
 	}
 	given := s.client.Given()
 	s.stmt.entries, s.stmt.met, s.stmt.conflicts, s.stmt.once = router.Entries{}, rowConflicts{}, nil, nil // of the statement before
