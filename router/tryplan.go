@@ -145,7 +145,8 @@ func onlySemiJoins(n, where *pg.Node) bool {
 // givesOwnRows reports whether statement n gives or changes a row only for a row of its one table, and has had no effect if it counts none. A trigger may
 // write other rows in place of its own.
 func (a *placer) givesOwnRows(n *pg.Node) bool {
-	if len(a.sharded) > 1 || n.GetSelectStmt() == nil && a.sharded[0].table.Triggers || sqltree.Contains(n, func(n *pg.Node) bool { return isSubLink(n) || n.GetCommonTableExpr() != nil }) {
+	if len(a.sharded) > 1 || n.GetSelectStmt() == nil && a.sharded[0].table.Triggers ||
+		sqltree.Contains(n, func(n *pg.Node) bool { return isSubLink(n) || n.GetCommonTableExpr() != nil }) {
 		return false
 	}
 	s := a.top

@@ -107,7 +107,7 @@ func (o *options) advise(cmd *cobra.Command, a *adviseFlags) error {
 	steps := advised.Changes()
 	if weakens := func(s place.Step) bool { return s.IDs == topology.IDEntriesOff }; !a.idEntriesOff && slices.ContainsFunc(steps, weakens) {
 		steps = slices.DeleteFunc(steps, weakens)
-		fmt.Fprintln(cmd.ErrOrStderr(), "shardctl: warning: under id_entries = off a supplied id can be stored twice, so --apply sets it only with --id-entries-off")
+		fmt.Fprintln(cmd.ErrOrStderr(), "shardctl: warning: under id_entries = off an id can be stored twice; --apply sets it only with --id-entries-off")
 	}
 	if !a.apply || len(steps) == 0 {
 		return nil

@@ -202,6 +202,9 @@ WITH c AS (INSERT INTO ww_carts VALUES (801, 1) RETURNING id) INSERT INTO ww_ite
 
 SELECT c.id, c.user_id, i.id, (SELECT count(*) FROM ww_wraps w WHERE w.item_id = i.id) FROM ww_carts c LEFT JOIN ww_items i ON i.cart_id = c.id ORDER BY 1, 3
 
+-- expect: refused
+WITH c AS (INSERT INTO ww_carts SELECT 900 + g, g FROM generate_series(21, 28) g RETURNING user_id) INSERT INTO ww_buyers SELECT * FROM c
+
 DROP FUNCTION ww_buy
 
 DROP TABLE ww_gifts, ww_wraps, ww_items, ww_carts, ww_buyers

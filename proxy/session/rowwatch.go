@@ -145,7 +145,8 @@ func (s *settler) compareStates(ctx context.Context, w *rowWatch, tags fence.Tag
 	return s.followAgain(!w.nested && t.Following.Repeats && (count == 0 || len(t.Written) == 0))
 }
 
-// followAgain returns the error by which the client's statement is undone and runs again, or else execute.ErrRelocated. harmless says that there is nothing to undo.
+// followAgain returns the error by which the client's statement is undone and runs again, or else execute.ErrRelocated.
+// harmless says that there is nothing to undo.
 func (s *conversation) followAgain(harmless bool) error {
 	again := &staleError{ours: s.routes.Snap.Epoch, relocated: true, undone: !s.stmt.restarts}
 	if (harmless || s.stmt.restarts || s.stmt.marks > 0) && s.noteRepeat() && s.client.TakeBack(s.stmt.unanswered) && s.mayRepeat(again) {
