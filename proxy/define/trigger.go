@@ -53,8 +53,9 @@ func (s *change) deferAwaitedKeys(ctx context.Context) error {
 }
 
 // guardTriggers returns the SQL that gives the triggers of a new reference table their condition: see router.GuardedTrigger.
+// Those of a partitioned table stay, because to replace one would enable it for all partitions.
 func (s *change) guardTriggers(t *topology.Table) (statements []string, err error) {
-	if !slices.ContainsFunc(t.Fires, func(trigger topology.Trigger) bool { return !trigger.Guarded }) {
+	if t.Partitioned || !slices.ContainsFunc(t.Fires, func(trigger topology.Trigger) bool { return !trigger.Guarded }) {
 		return nil, nil
 	}
 	rows, err := s.QueryFirst(`SELECT pg_catalog.pg_get_triggerdef(t.oid) FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_proc p ON p.oid = t.tgfoid
