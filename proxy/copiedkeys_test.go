@@ -11,7 +11,7 @@ import (
 
 // TestForeignKeysWhileRowsMove deletes rows to which others refer, while a shard has copies of these others that may be older than the rows.
 func TestForeignKeysWhileRowsMove(t *testing.T) {
-	k := newIndexedKit(t)
+	k := newKit(t)
 	c := k.connect()
 	from, to, far := itoa(k.keyOn(0, 0)), itoa(k.keyOn(1, 0)), itoa(k.keyOn(2, 0))
 	for _, sql := range []string{
@@ -55,7 +55,7 @@ func TestForeignKeysWhileRowsMove(t *testing.T) {
 
 // TestCascadeBehindACutover deletes a parent during a hold. The cascade waits for the cutover, after which the copies are on the old owner.
 func TestCascadeBehindACutover(t *testing.T) {
-	k := newIndexedKit(t)
+	k := newKit(t)
 	c := k.connect()
 	from, far := itoa(k.keyOn(0, 0)), itoa(k.keyOn(2, 0))
 	photo := "INSERT INTO photos VALUES (" + from + ", 1)"
@@ -88,7 +88,7 @@ func TestCascadeBehindACutover(t *testing.T) {
 
 // TestReferenceRowsWhileRowsMove changes rows of a reference table to which rows refer of which a shard has copies.
 func TestReferenceRowsWhileRowsMove(t *testing.T) {
-	k := newIndexedKit(t)
+	k := newKit(t)
 	c := k.connect()
 	from, far := itoa(k.keyOn(0, 0)), itoa(k.keyOn(2, 0))
 	rows := "INSERT INTO photos VALUES (" + from + ", 10, 1, NULL), (" + from + ", 11, 2, NULL), (" + from + ", 12, 3, 4)"
@@ -119,7 +119,7 @@ func TestReferenceRowsWhileRowsMove(t *testing.T) {
 
 // TestOrphanKeepsItsShard changes the shard key of a row without a parent, which NOT VALID has let stay.
 func TestOrphanKeepsItsShard(t *testing.T) {
-	k := newIndexedKit(t)
+	k := newKit(t)
 	c := k.connect()
 	from, to := itoa(k.keyOn(0, 0)), itoa(k.keyOn(1, 0))
 	c.does("CREATE TABLE albums (user_id bigint, id int PRIMARY KEY)")
@@ -145,7 +145,7 @@ func TestConcurrentDetachOfReferencedPartition(t *testing.T) {
 
 // TestKeysThatAreUsedAgain drops the last foreign key to a table while another transaction adds one.
 func TestKeysThatAreUsedAgain(t *testing.T) {
-	k := newIndexedKit(t)
+	k := newKit(t)
 	c, other := k.connect(), k.connect()
 	for _, sql := range []string{
 		"CREATE TABLE albums (user_id bigint, id int PRIMARY KEY)",

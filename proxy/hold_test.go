@@ -79,7 +79,6 @@ func (k *kit) flip() {
 // TestHoldOfAPipeline: a statement waits for a cutover also behind others of its pipeline, if the cutover does not wait for those.
 func TestHoldOfAPipeline(t *testing.T) {
 	k := newKit(t)
-	k.fences(k.srv.Snapshot())
 	from, to, free := itoa(k.keyOn(0, 0)), itoa(k.keyOn(1, 0)), itoa(k.keyOn(2, 0))
 	const read, series = "SELECT v FROM t WHERE user_id = $1", "SELECT generate_series(1, 3) FROM r RIGHT JOIN (SELECT) s ON true"
 	k.held()
@@ -126,7 +125,6 @@ func TestHoldOfASchemaChange(t *testing.T) {
 	} {
 		t.Run(tag, func(t *testing.T) {
 			k := newKit(t)
-			k.fences(k.srv.Snapshot())
 			k.held()
 			c := k.connect()
 			c.send(&pgproto3.Query{String: sql})
@@ -145,7 +143,6 @@ func TestScatterIsPlannedAnew(t *testing.T) {
 	for _, sql := range []string{"UPDATE t SET v = 'new'", "SELECT v FROM t", "SELECT count(*) FROM t", "UPDATE r SET v = 'new'"} {
 		t.Run(sql, func(t *testing.T) {
 			k := newKit(t, func(c *cluster.Config) { c.Pools.Max = 1 })
-			k.fences(k.srv.Snapshot())
 			holder, waits := k.connect(), k.connect()
 			holder.want("BEGIN", "C:BEGIN Z:T")
 			holder.want("SELECT v FROM t WHERE user_id = "+itoa(k.keyOn(2, 0)), "T C:SELECT 0 Z:T")
@@ -174,7 +171,6 @@ func TestPortalIsPlannedAnew(t *testing.T) {
 	for _, begin := range []string{"", "BEGIN"} {
 		t.Run(begin, func(t *testing.T) {
 			k := newKit(t, func(c *cluster.Config) { c.Pools.Max = 1 })
-			k.fences(k.srv.Snapshot())
 			holder, waits := k.connect(), k.connect()
 			waits.send(join([]pgproto3.FrontendMessage{parse("insert", "INSERT INTO r VALUES (1, 'once')")})...)
 			if got := waits.answer("Z"); got != "1 Z:I" {
