@@ -42,7 +42,7 @@ func (d *differ) equalOrRefused(e *entry) bool {
 	defer d.resume()
 	got := d.run(d.proxy, e)
 	if line, refused := got.refusal(); refused {
-		d.t.Logf("%v: %s", e, line)
+		d.t.Logf("%v: %s\n%s", e, line, e.sql)
 		d.plain.simple(&entry{sql: "SELECT 1/0"})
 		return false
 	}

@@ -39,14 +39,16 @@ var routineTypes = []struct{ types, values string }{
 
 // routineForms are statements. In them @v is a variable, @e a value or variable, @n a small number, and @s a further statement.
 var routineForms = []string{
-	"@v := @e", "@v := @e", "@v := (SELECT @e FROM things ORDER BY user_id LIMIT 1)", "SELECT @e INTO @v", "SELECT @e, @e INTO @v, k FROM things WHERE user_id = @n",
+	"@v := @e", "@v := @e",
+	"@v := (SELECT @e FROM things ORDER BY user_id LIMIT 1)", "SELECT @e INTO @v", "SELECT @e, @e INTO @v, k FROM things WHERE user_id = @n",
 	"SELECT @e INTO STRICT @v FROM things WHERE user_id <= @n", "SELECT * INTO @v FROM things WHERE user_id = @n", "EXECUTE 'SELECT $1' INTO @v USING @e",
 	"SELECT @v, @e AS x INTO r; r.x := @e; RAISE NOTICE '% %', to_json(r), pg_typeof(r.x)", "p.b := @e", "p.a := @e", "list[@n] := @e",
 	"UPDATE things SET s = @e WHERE user_id = @n RETURNING * INTO r; RAISE NOTICE '% %', r, pg_typeof(r.s)",
 	"PERFORM FROM things WHERE user_id < @n; GET DIAGNOSTICS k = ROW_COUNT", "k := CASE WHEN current_user = '' THEN 1 / (k - k) ELSE @n END",
 	"IF @e IS NULL THEN @s; ELSE @s; END IF", "IF @e THEN @s; END IF", "CASE k WHEN 0, @n THEN @s; END CASE",
 	"FOR i IN 1..@n LOOP k := k + i; @s; EXIT WHEN i = @n; END LOOP", "FOREACH k IN ARRAY ARRAY[@n, @n] LOOP @s; END LOOP",
-	"FOR k IN SELECT user_id FROM things WHERE user_id < @n ORDER BY 1 LOOP @s; END LOOP", "FOR r IN SELECT @e AS x FROM generate_series(1, @n) LOOP @v := r.x; END LOOP",
+	"FOR k IN SELECT user_id FROM things WHERE user_id < @n ORDER BY 1 LOOP @s; END LOOP",
+	"FOR r IN SELECT @e AS x FROM generate_series(1, @n) LOOP @v := r.x; END LOOP",
 	"DECLARE x a%TYPE NOT NULL := @e; BEGIN @v := x; END", "BEGIN @s; RAISE unique_violation; EXCEPTION WHEN integrity_constraint_violation THEN @s; END",
 	"SET LOCAL intervalstyle = sql_standard; @s; SET LOCAL intervalstyle = iso_8601", "SET LOCAL timezone = 'Asia/Kolkata'",
 }
@@ -72,8 +74,8 @@ func randomRoutine(random *rand.Rand, number int) []string {
 		}
 		return pick(family.values)
 	}
-	types := family.types
-	body := fmt.Sprintf("DECLARE a %s; b %s; c %s; k int := 0; r record; p pair; list text[]; BEGIN%s", pick(types), pick(types), pick(types), spreads)
+	body := fmt.Sprintf("DECLARE a %s; b %s; c %s; k int := 0; r record; p pair; list text[]; BEGIN%s",
+		pick(family.types), pick(family.types), pick(family.types), spreads)
 	for range 6 {
 		body += "\nBEGIN " + fill("@s") + "; EXCEPTION WHEN OTHERS THEN RAISE NOTICE '%', SQLSTATE; END; RAISE NOTICE '%', (a, b, c, k, p, list, found);"
 	}
@@ -84,8 +86,9 @@ func randomRoutine(random *rand.Rand, number int) []string {
 	if result != "RETURN @e" {
 		set = "SETOF"
 	}
+	body += "\n" + routineHole.ReplaceAllStringFunc(result, fill)
 	return []string{
-		fmt.Sprintf("CREATE FUNCTION f%d() RETURNS %s %s LANGUAGE plpgsql AS $$ %s\n%s; END $$", number, set, pick(types), body, routineHole.ReplaceAllStringFunc(result, fill)),
+		fmt.Sprintf("CREATE FUNCTION f%d() RETURNS %s %s LANGUAGE plpgsql AS $$ %s; END $$", number, set, pick(family.types), body),
 		fmt.Sprintf("SELECT %s f%d()", pick("; * FROM"), number),
 	}
 }

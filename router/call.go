@@ -263,6 +263,15 @@ func (a *callFinder) givesSetBeside(query *pg.Node, f *pg.FuncCall) (found bool)
 	return found
 }
 
+// hasExplicitCollation reports whether an argument has COLLATE outside of a sub-query.
+func hasExplicitCollation(f *pg.FuncCall) (found bool) {
+	sqltree.Transform(f.ProtoReflect(), func(n *pg.Node) (*pg.Node, bool) {
+		found = found || n.GetCollateClause() != nil
+		return n, isSubLink(n)
+	})
+	return found
+}
+
 // read reads the routine and the arguments of a call.
 func (a *callFinder) read(f *pg.FuncCall) (*script.Call, error) {
 	list := slices.DeleteFunc(a.routinesOf(f), func(r *routine) bool { _, ok := r.bind(f.Args); return !ok })
@@ -271,9 +280,7 @@ func (a *callFinder) read(f *pg.FuncCall) (*script.Call, error) {
 		return nil, errNoCall
 	case len(list) > 1:
 		return nil, errors.New("several routines with its name take so many arguments")
-	case slices.ContainsFunc(f.Args, func(arg *pg.Node) bool {
-		return sqltree.Contains(arg, func(n *pg.Node) bool { return n.GetCollateClause() != nil })
-	}):
+	case hasExplicitCollation(f):
 		return nil, errors.New("an argument has a collation")
 	case a.foreign && !shardkey.IsASCII(list[0].text):
 		return nil, errors.New("the client's encoding may lack characters of its body")

@@ -204,11 +204,8 @@ SELECT * FROM pairs('abc', '{"a": 3}')
 -- compare: error
 SELECT * FROM pairs('abcd', '{}')
 
--- compare: error
-SELECT * FROM pairs('bad', '{}')
-
--- compare: error
-SELECT * FROM pairs('dom', '{}')
+DO $$ DECLARE c text; BEGIN FOREACH c IN ARRAY ARRAY['bad', 'dom'] LOOP
+  BEGIN PERFORM FROM pairs(c, '{}'); EXCEPTION WHEN datatype_mismatch THEN RAISE NOTICE '%', SQLERRM; END; END LOOP; END $$
 
 DO $$ DECLARE c code; BEGIN PERFORM count(*) FROM items; END $$
 
@@ -244,6 +241,20 @@ SELECT lazy('abc', '{a}')
 
 -- expect: refused
 DO $$ DECLARE n int; BEGIN FOR n IN SELECT 1 / (20 - id) FROM items LOOP EXIT; END LOOP; END $$
+
+CREATE FUNCTION below(word text) RETURNS text LANGUAGE sql STABLE AS $$ SELECT max(pg_collation_for(word)) FROM items WHERE c < word $$
+
+CREATE FUNCTION named(n name) RETURNS text[] LANGUAGE plpgsql STABLE AS $$ DECLARE word text := n; BEGIN
+  RETURN ARRAY[upper(below(word))]; END $$
+
+SELECT '"C"' = ANY (named('z'))
+
+DO $$ DECLARE r record; short char(4) := 'a'; BEGIN SELECT 1 AS a, 1 AS b INTO r;
+  RAISE NOTICE '% %', (SELECT count(*) FROM items WHERE (id, user_id) = r), (SELECT short FROM items ORDER BY id LIMIT 1); END $$
+
+DO $$ DECLARE c text; BEGIN PERFORM i.c, count(*) FROM items i GROUP BY c; END $$
+
+DO $$ DECLARE r record; BEGIN FOR r IN SELECT id FROM items LOOP DO 'BEGIN ALTER TABLE items ADD n int; END'; END LOOP; END $$
 
 DO $$ DECLARE column1 int; BEGIN PERFORM count(*) FROM items; PERFORM column1 FROM (VALUES (7)) v; END $$
 

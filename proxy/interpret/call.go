@@ -33,7 +33,6 @@ type call struct {
 	count    int64       // ROW_COUNT
 	caught   *wire.Error // within a handler
 	attempts int         // how many blocks with handlers are open
-	cursors  []*cursor   // of the loops that are open
 	turns    int         // of all loops
 	snapshot bool        // see noteSnapshot
 
@@ -102,8 +101,10 @@ func (c *call) run(arguments []string) error {
 	return c.AsDefiner(owner, caller, body)
 }
 
-const rightsQuery = `SELECT p.oid::pg_catalog.regprocedure, pg_catalog.has_function_privilege(p.oid, 'EXECUTE'), NULLIF(pg_catalog.pg_get_userbyid(p.proowner), current_user),
-	pg_catalog.pg_has_role(session_user, p.proowner, CASE WHEN pg_catalog.current_setting('server_version_num')::pg_catalog.int4 < 160000 THEN 'MEMBER' ELSE 'SET' END),
+const rightsQuery = `SELECT p.oid::pg_catalog.regprocedure, pg_catalog.has_function_privilege(p.oid, 'EXECUTE'),
+	NULLIF(pg_catalog.pg_get_userbyid(p.proowner), current_user),
+	pg_catalog.pg_has_role(session_user, p.proowner,
+		CASE WHEN pg_catalog.current_setting('server_version_num')::pg_catalog.int4 < 160000 THEN 'MEMBER' ELSE 'SET' END),
 	pg_catalog.current_setting('role') FROM pg_catalog.pg_proc p WHERE p.oid = %s::pg_catalog.regprocedure`
 
 // authorize checks that the role may call the routine. It returns the arguments for Session.AsDefiner.
@@ -156,7 +157,7 @@ func (c *call) arguments(list []string) ([]value, error) {
 		return nil, nil
 	}
 	var params []column
-	want := wanted{values: true}
+	want := wanted{values: true, simple: true}
 	list = slices.Clone(list)
 	for i, p := range slices.DeleteFunc(slices.Clone(c.Params), func(p script.Param) bool { return !p.In }) {
 		t, err := c.typeNamed(p.Type)
@@ -217,7 +218,9 @@ func (c *call) bind(given []value) (in *scope, err error) {
 }
 
 func (c *call) body(in *scope) error {
-	if c.InSQL {
+	if err := c.checkStrings(c.Source); err != nil {
+		return err
+	} else if c.InSQL {
 		return c.bodyInSQL(in)
 	}
 	conflicts, err := c.setting("plpgsql.variable_conflict")

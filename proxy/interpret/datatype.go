@@ -157,7 +157,8 @@ func (t *dataType) declaration() string {
 }
 
 // usesQuery describes the rows of u (place, name, type, modifier, collation): see columnOf. It begins behind further columns of its select list.
-const usesQuery = ` u.name, CASE n.oid WHEN pg_catalog.pg_my_temp_schema() THEN 'pg_temp' ELSE n.nspname END, COALESCE(e.typname, t.typname), e.oid IS NOT NULL,
+const usesQuery = ` u.name, CASE n.oid WHEN pg_catalog.pg_my_temp_schema() THEN 'pg_temp' ELSE n.nspname END,
+	COALESCE(e.typname, t.typname), e.oid IS NOT NULL,
 	CASE WHEN u.modifier >= 0 AND t.typtype <> 'd' THEN pg_catalog.format_type(t.oid, u.modifier) END,
 	c.collnamespace::pg_catalog.regnamespace || '.' || pg_catalog.quote_ident(c.collname), c.collisdeterministic
 	FROM %s u (place, name, type, modifier, coll) JOIN pg_catalog.pg_type t ON t.oid = u.type JOIN pg_catalog.pg_namespace n ON n.oid = t.typnamespace
@@ -206,7 +207,8 @@ const (
 	ARRAY(SELECT enumlabel FROM pg_catalog.pg_enum WHERE enumtypid = x.oid ORDER BY oid),` + usesQuery
 	typeParts = `(SELECT * FROM pg_catalog.pg_type WHERE oid = %s::pg_catalog.regtype) x, LATERAL (SELECT 0, x.typname, x.oid, -1, 0::pg_catalog.oid
 	UNION ALL SELECT 1, '', GREATEST(x.typbasetype, x.typelem, (SELECT rngsubtype FROM pg_catalog.pg_range WHERE rngtypid = x.oid)), -1, 0
-	UNION ALL SELECT attnum, attname, atttypid, atttypmod, attcollation FROM pg_catalog.pg_attribute WHERE attrelid = x.typrelid AND attnum > 0 AND NOT attisdropped)`
+	UNION ALL SELECT attnum, attname, atttypid, atttypmod, attcollation FROM pg_catalog.pg_attribute
+	WHERE attrelid = x.typrelid AND attnum > 0 AND NOT attisdropped)`
 )
 
 // typeNamed returns the type with a name that has no modifier. The error is PostgreSQL's.

@@ -13,7 +13,8 @@ import (
 	"shardproxy/wire"
 )
 
-// pauseEvery is the number of turns after which a loop asks a shard, though its body may not. Only then the session notices a cancel, and others get the processor.
+// pauseEvery is the number of turns after which a loop asks a shard, though its body may not.
+// Only then the session notices a cancel, and others get the processor.
 const pauseEvery = 64
 
 // repeat runs the body of a loop while next, which prepares a turn, says that there is one.
@@ -97,6 +98,9 @@ func (c *call) forEach(s *script.Stmt, in *scope) error {
 	})
 }
 
+// Loops has the loops over rows that are open in a routine and in its callers.
+type Loops struct{ open []*cursor }
+
 // cursor is the query of a FOR, with the scope of its variables.
 type cursor struct {
 	query *script.Query
@@ -112,7 +116,7 @@ func newCursor(q *script.Query, in *scope) *cursor {
 func (c *call) open(s *script.Stmt, in *scope) (*cursor, error) {
 	if s.Cursor != "" {
 		v, _ := in.find([]string{s.Cursor})
-		if v == nil || v.cursor == nil || slices.Contains(c.cursors, v.cursor) {
+		if v == nil || v.cursor == nil || slices.Contains(c.Loops().open, v.cursor) {
 			return nil, refusal("this use of a cursor", "Write its query in the FOR.")
 		}
 		v.cursor.held = false
@@ -136,8 +140,8 @@ func (c *call) forRows(s *script.Stmt, in *scope) error {
 		in = in.inner(s.Label)
 		in.add(s.Into[0][0], null(anyRecord))
 	}
-	c.cursors = append(c.cursors, from)
-	defer func() { c.cursors = c.cursors[:len(c.cursors)-1] }()
+	c.Loops().open = append(c.Loops().open, from)
+	defer func() { c.Loops().open = c.Loops().open[:len(c.Loops().open)-1] }()
 	if q := from.query; !c.Procedure && s.Cursor == "" && q.Command == "SELECT" && len(q.Relations) == 0 && c.IsLocal(q.SQL) {
 		return c.forFetched(s, from, in)
 	}
@@ -230,7 +234,7 @@ func (c *call) checkUnused(a script.Alteration) error {
 		return nil
 	}
 	var read, altered []string
-	for _, from := range c.cursors {
+	for _, from := range c.Loops().open {
 		for _, r := range from.query.Relations {
 			if !from.held && !from.query.Writes && from.query.Command == "SELECT" {
 				read = append(read, "pg_catalog.to_regclass("+literal(script.RelationName(r.Schema, r.Name))+")")

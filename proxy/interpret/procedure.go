@@ -17,7 +17,7 @@ func (c *call) checkEnd(verb script.Verb) error {
 		return raised(wire.CodeInvalidTermination, "cannot commit while a subtransaction is active")
 	case c.attempts > 0:
 		return raised(wire.CodeInvalidTermination, "cannot roll back while a subtransaction is active")
-	case slices.ContainsFunc(c.cursors, func(from *cursor) bool { return from.query.Writes || from.query.Command != "SELECT" }):
+	case slices.ContainsFunc(c.Loops().open, func(from *cursor) bool { return from.query.Writes || from.query.Command != "SELECT" }):
 		return raised(wire.CodeObjectNotInPrerequisite, "cannot perform transaction commands inside a cursor loop that is not read-only")
 	}
 	return nil
@@ -40,7 +40,7 @@ func (c *call) end(s *script.Stmt) error {
 	if err != nil {
 		return err
 	}
-	for _, from := range c.cursors {
+	for _, from := range c.Loops().open {
 		from.held = true
 	}
 	if s.Chain {

@@ -17,6 +17,7 @@ type wanted struct {
 	values bool // not only the count
 	first  int  // so many rows; 0: all
 	exact  bool // see describe
+	simple bool // it is an expression without tables, which the context of an error does not quote
 }
 
 // answer is the result of query.
@@ -70,7 +71,7 @@ func (c *call) query(q *script.Query, in *scope, want wanted) (*answer, error) {
 	}
 	a := &answer{query: q}
 	if a.Result, err = run(sql); err != nil {
-		return nil, c.within(q, sql, err)
+		return nil, c.within(q, sql, want, err)
 	}
 	if want.values && a.Fields != nil {
 		if a.columns = knownColumns(a.Fields); a.columns == nil || want.exact {
@@ -87,7 +88,7 @@ func (c *call) query(q *script.Query, in *scope, want wanted) (*answer, error) {
 }
 
 // within gives the error of a statement its context. sql is the text that has run.
-func (c *call) within(q *script.Query, sql string, err error) error {
+func (c *call) within(q *script.Query, sql string, want wanted, err error) error {
 	e, ok := errors.AsType[*wire.Error](err)
 	if !ok {
 		return err
@@ -97,7 +98,7 @@ func (c *call) within(q *script.Query, sql string, err error) error {
 	}
 	if e.Position > 0 && sql == q.SQL {
 		e.InternalPosition, e.InternalQuery = e.Position, sql
-	} else if !c.InSQL {
+	} else if !c.InSQL && !want.simple {
 		addContext(err, `SQL statement "`+q.SQL+`"`)
 	}
 	return err
@@ -139,6 +140,9 @@ func (c *call) queriesOf(s *script.Stmt, in *scope) (list []*script.Query, _ *sc
 	} else if built.text == Null {
 		return nil, nil, raised(codeNullNotAllowed, "query string argument of EXECUTE is null")
 	}
+	if err := c.checkStrings(built.text); err != nil {
+		return nil, nil, err
+	}
 	using := make([]value, len(s.Args))
 	for i, arg := range s.Args {
 		if using[i], err = c.evaluate(arg, in, false); err != nil {
@@ -175,7 +179,7 @@ func (c *call) evaluate(q *script.Query, in *scope, exact bool) (value, error) {
 			return c.evaluateAs(columns[0].of, q, in)
 		}
 	}
-	a, err := c.query(q, in, wanted{values: true, exact: exact})
+	a, err := c.query(q, in, wanted{values: true, exact: exact, simple: len(q.Relations) == 0})
 	switch {
 	case err != nil:
 		return value{}, err

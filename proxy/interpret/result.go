@@ -138,7 +138,11 @@ func (c *call) withResult(of *script.Call) (sql string, err error) {
 	case of.InFrom:
 		sql = c.fromItem(cmp.Or(of.Alias, c.Name)) + alias
 	case !c.SetOf:
-		sql = "(SELECT " + c.rows[0].sql() + " AS " + topology.Identifier(c.Name) + ")"
+		c.rows[0].of = c.withInputCollation(c.returns)
+		sql = "(SELECT " + c.rows[0].collated() + " AS " + topology.Identifier(c.Name) + ")"
+		if c.returns.kind == arrayKind { // else ANY would take it for a query of elements
+			sql = cast(sql, c.returns.name)
+		}
 	case c.returns.isRecord():
 		sql = `pg_catalog.unnest(ARRAY(SELECT "whole row" FROM (` + c.selectOutputs() + `) AS "whole row"))` + alias
 	default:

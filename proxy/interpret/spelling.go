@@ -12,7 +12,7 @@ import (
 var styles = []string{"datestyle", "intervalstyle", "lc_monetary"}
 
 // parameters are those that call.setting knows.
-var parameters = append(strings.Fields(`extra_float_digits array_nulls client_encoding
+var parameters = append(strings.Fields(`extra_float_digits array_nulls client_encoding standard_conforming_strings
 	plpgsql.variable_conflict plpgsql.check_asserts plpgsql.extra_errors plpgsql.extra_warnings`), styles...)
 
 // spelling has what the texts of values depend on. A new one begins when the schema or a setting may have changed.
@@ -57,6 +57,18 @@ func (c *call) setting(name string) (string, error) {
 		return "", err
 	}
 	return strings.ToLower(s.settings[name]), nil
+}
+
+// checkStrings refuses code whose strings a shard may read in another way than package script.
+func (c *call) checkStrings(code string) error {
+	if !strings.Contains(code, `\`) {
+		return nil
+	}
+	standard, err := c.setting("standard_conforming_strings")
+	if standard == "off" {
+		return refusal("a backslash without standard_conforming_strings", "SET standard_conforming_strings = on.")
+	}
+	return err
 }
 
 // ambiguousEncodings may have a backslash as the second byte of a character.

@@ -78,17 +78,20 @@ func (v value) sql() string {
 	case !v.of.isRecord():
 		return cast(row, v.of.name)
 	case !named:
-		return "COALESCE(" + row + ")" // one value: the grammar has rules of its own for ROW(…) in comparisons and assignments
+		return single(row)
 	}
-	return `(SELECT "whole row" FROM (SELECT ` + strings.Join(columns, ", ") + `) AS "whole row")`
+	return single(`(SELECT "whole row" FROM (SELECT ` + strings.Join(columns, ", ") + `) AS "whole row")`)
 }
+
+// single makes one plain value of a row or a sub-query, for which the grammar has rules of its own in comparisons and assignments.
+func single(sql string) string { return "COALESCE(" + sql + ")" }
 
 // collated is sql with the collation. The sub-query makes that an implicit one, as a variable has it.
 func (v value) collated() string {
 	if v.of.collation.name == "" {
 		return v.sql()
 	}
-	return "(SELECT " + v.sql() + " COLLATE " + v.of.collation.name + ")"
+	return single("(SELECT " + v.sql() + " COLLATE " + v.of.collation.name + ")")
 }
 
 // readable returns a value whose sql can stand in a statement of the routine, where an error would pass for the routine's own.

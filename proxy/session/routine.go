@@ -31,17 +31,18 @@ type routine struct {
 	calleeMayEnd bool // and so may the routine of its current statement
 	flushes      bool // its notices can be sent at once: nothing else collects the client's output
 	definer      definer
-	changes      *int // see interpret.Session; shared with the routines that it calls
+	changes      *int             // see interpret.Session; shared with the routines that it calls
+	loops        *interpret.Loops // likewise
 }
 
 // callerKey is the key by which the context of a routine's statements has that routine.
 type callerKey struct{}
 
 func (s *runner) newRoutine(ctx context.Context) *routine {
-	r := &routine{runner: s, cancels: s.presence.cancels.Load(), began: time.Now(), changes: new(int)}
+	r := &routine{runner: s, cancels: s.presence.cancels.Load(), began: time.Now(), changes: new(int), loops: new(interpret.Loops)}
 	r.mayEnd, r.flushes = !s.tx.Open || s.extended && s.tx.Implicit, s.client.Most == 0 && s.client.Keep == nil
 	if caller, ok := ctx.Value(callerKey{}).(*routine); ok {
-		r.began, r.called = caller.began, caller.called
+		r.began, r.called, r.loops = caller.began, caller.called, caller.loops
 		r.mayEnd, r.flushes, r.definer, r.changes = caller.calleeMayEnd, caller.flushes, caller.definer, caller.changes
 	}
 	r.ctx = context.WithValue(ctx, callerKey{}, r)

@@ -71,6 +71,8 @@ func changesMeaning(t *router.Template) bool {
 
 func (r *routine) Changes() int { return *r.changes }
 
+func (r *routine) Loops() *interpret.Loops { return r.loops }
+
 func (r *routine) RunEnding(sql string) (*interpret.Result, error) {
 	r.calleeMayEnd = r.mayEnd
 	defer func() { r.calleeMayEnd = false }()

@@ -40,10 +40,12 @@ func Probe(sql string) string {
 			markUntyped(target.GetResTarget().Val.GetRowExpr())
 		}
 	}
-	if sql, ok = sqltree.Deparse(query); !ok {
+	if probe, ok := sqltree.Deparse(query); ok {
+		return probe
+	} else if ReadQuery(sql).Writes {
 		return ""
 	}
-	return sql
+	return sql + "\n"
 }
 
 // reading returns a SELECT with the columns of a statement, or nil.

@@ -196,7 +196,18 @@ func noteSorted(s *pg.SelectStmt, sorted map[*pg.Node]bool) {
 		sorted[n] = len(name) == 1 && (s.Larg != nil || slices.ContainsFunc(s.TargetList, func(target *pg.Node) bool {
 			t := target.GetResTarget()
 			own := slices.Concat(named(t.Val).GetColumnRef().GetFields(), named(t.Val).GetFuncCall().GetFuncname())
+			if names := sqltree.Names(own); len(names) == 2 && names[1] == name[0] && slices.Contains(s.GroupClause, n) && readsTable(s, names[0]) {
+				return false // GROUP BY prefers the column of the table
+			}
 			return t.Name == name[0] || t.Name == "" && sqltree.Last(sqltree.Names(own)) == name[0]
 		}))
 	}
+}
+
+// readsTable reports whether FROM has a table with a name or alias.
+func readsTable(s *pg.SelectStmt, name string) bool {
+	is := func(n *pg.Node) bool {
+		return cmp.Or(n.GetRangeVar().GetAlias().GetAliasname(), n.GetRangeVar().GetRelname()) == name
+	}
+	return slices.ContainsFunc(s.FromClause, func(n *pg.Node) bool { return sqltree.Contains(n, is) })
 }

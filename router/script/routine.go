@@ -28,6 +28,7 @@ type Routine struct {
 	InSQL     bool
 	Collates  bool   // as Query.Collates, for any of its queries
 	Conflicts string // what a name of both a column and a variable means: "error", "use_column" or "use_variable"; "": as the session says
+	Source    string // of Body
 	Body      []*Stmt
 	Unreached string // PL/pgSQL: a body that has this one behind a RETURN, so that a shard only compiles it
 }
@@ -83,6 +84,7 @@ func Read(n *pg.Node) (*Routine, error) {
 			r.Settings = append(r.Settings, Setting{d.Arg.GetVariableSetStmt().Name, sql})
 		}
 	}
+	r.Source = body
 	p := &parser{routine: r, text: body}
 	switch language {
 	case "plpgsql":
