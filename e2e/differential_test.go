@@ -102,11 +102,13 @@ func TestDifferentialWithLittleMemory(t *testing.T) {
 	}
 }
 
-// TestDifferentialInWaves runs files with many schema changes, on a cluster that counts as large.
+// TestDifferentialInWaves runs files with many schema changes, on a cluster that counts as large, and where each transaction on two shards is wide.
 func TestDifferentialInWaves(t *testing.T) {
 	console := connect(t, needCluster(t).Proxies[0].Admin)
 	console.must(t, "SET limits.waves_above = 1")
 	defer console.must(t, "SET limits.waves_above = 64")
+	console.must(t, "SET pool.size_max = 4; SET pool.max_backends = 4")
+	defer console.must(t, "SET pool.max_backends = 1000; SET pool.size_max = 20")
 	pattern := "corpus/*.sql"
 	if testing.Short() {
 		pattern = "corpus/*ddl*.sql"
@@ -126,8 +128,8 @@ func TestDifferentialInWaves(t *testing.T) {
 			}
 		})
 	}
-	if rows, err := rowsAt(t.Context(), cluster.Proxies[0].Admin, "SCHEMA CHANGES"); err != nil || len(rows) == 0 {
-		t.Errorf("SCHEMA CHANGES = %v, %v, want some", rows, err)
+	if rows, err := rowsAt(t.Context(), cluster.Proxies[0].Admin, "SCHEMA CHANGES"); err != nil || len(rows) > 0 {
+		t.Errorf("SCHEMA CHANGES = %v, %v, want none: no shard was away", rows, err)
 	}
 }
 

@@ -39,9 +39,15 @@ func TestRemoveFirstShard(t *testing.T) {
 	ctl := &controller{t, shardctl, c.Proxies[0].Admin}
 	ctl.ok("table", "add", "--single", "queue.*")
 	ctl.ok("table", "add", "--single", "tasks")
-	connect(t, c.Proxies[0].Admin).must(t, "SET limits.waves_above = 1")
+	console := connect(t, c.Proxies[0].Admin)
+	console.must(t, "SET limits.waves_above = 1")
+	byJournal := func(sql string) {
+		console.must(t, "PAUSE SHARD s3")
+		s.must(t, sql)
+		console.must(t, "RESUME SHARD s3")
+	}
 	s.must(t, firstShardSchema)
-	s.must(t, "ALTER TABLE users ADD before int")
+	byJournal("ALTER TABLE users ADD before int")
 	s.must(t, `SELECT queue.make('mail'); INSERT INTO queue.job VALUES ('mail', 1); SELECT nextval('down');
 		INSERT INTO users SELECT generate_series(1, 40); INSERT INTO tasks (user_id) SELECT id FROM users`)
 	s.must(t, "CREATE PUBLICATION logs")
@@ -63,7 +69,7 @@ func TestRemoveFirstShard(t *testing.T) {
 			t.Error("a session has lost its state on the first shard, and goes on")
 		}
 	}
-	s.must(t, "ALTER TABLE users ADD after int")
+	byJournal("ALTER TABLE users ADD after int")
 	s.must(t, "SELECT queue.make('sms'); INSERT INTO queue.job VALUES ('sms', 1); DELETE FROM users WHERE id > 20")
 	for sql, want := range map[string]int64{
 		"SELECT count(DISTINCT id) FROM notes": done[0] + done[1], "SELECT count(*) FROM tasks": 20 + done[2], "SELECT n FROM users WHERE id = 1": done[3],
