@@ -249,7 +249,7 @@ CREATE FUNCTION named(n name) RETURNS text[] LANGUAGE plpgsql STABLE AS $$ DECLA
 
 SELECT '"C"' = ANY (named('z'))
 
-DO $$ DECLARE r record; short char(4) := 'a'; BEGIN SELECT 1 AS a, 1 AS b INTO r;
+DO $$ DECLARE r record; short char(4) := 'a'; BEGIN SELECT 1 AS a, 1 AS b INTO r; SELECT short INTO STRICT short FROM items WHERE user_id <= 1;
   RAISE NOTICE '% %', (SELECT count(*) FROM items WHERE (id, user_id) = r), (SELECT short FROM items ORDER BY id LIMIT 1); END $$
 
 DO $$ DECLARE c text; BEGIN PERFORM i.c, count(*) FROM items i GROUP BY c; END $$

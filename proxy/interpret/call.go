@@ -244,7 +244,9 @@ func (c *call) body(in *scope) error {
 	case c.Returns == script.Void:
 		return c.give(value{of: voidType})
 	case c.outputs == nil:
-		return raised("2F005", "control reached end of function without RETURN")
+		e := raised("2F005", "control reached end of function without RETURN")
+		e.Where = "PL/pgSQL function " + c.title
+		return e
 	}
 	return c.giveOutputs()
 }

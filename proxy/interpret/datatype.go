@@ -61,11 +61,29 @@ type builtin struct {
 }
 
 var builtins = []builtin{
-	{"bool", 16, 1000, 0}, {"bytea", 17, 1001, 0}, {"char", 18, 1002, 0}, {"name", 19, 1003, 0}, {"int8", 20, 1016, 0}, {"int2", 21, 1005, 0},
-	{"int4", 23, 1007, 0}, {"text", 25, 1009, 0}, {"oid", 26, 1028, 0}, {"json", 114, 199, 0}, {"inet", 869, 1041, 0}, {"bpchar", 1042, 1014, 0},
-	{"varchar", 1043, 1015, 0}, {"numeric", 1700, 1231, 0}, {"uuid", 2950, 2951, 0}, {"jsonb", 3802, 3807, 0},
-	{"float4", 700, 1021, needsStyles}, {"float8", 701, 1022, needsStyles}, {"date", 1082, 1182, needsStyles}, {"time", 1083, 1183, needsStyles},
-	{"timestamp", 1114, 1115, needsStyles}, {"timestamptz", 1184, 1185, needsStyles}, {"interval", 1186, 1187, needsStyles},
+	{"bool", 16, 1000, 0},
+	{"bytea", 17, 1001, 0},
+	{"char", 18, 1002, 0},
+	{"name", 19, 1003, 0},
+	{"int8", 20, 1016, 0},
+	{"int2", 21, 1005, 0},
+	{"int4", 23, 1007, 0},
+	{"text", 25, 1009, 0},
+	{"oid", 26, 1028, 0},
+	{"json", 114, 199, 0},
+	{"inet", 869, 1041, 0},
+	{"bpchar", 1042, 1014, 0},
+	{"varchar", 1043, 1015, 0},
+	{"numeric", 1700, 1231, 0},
+	{"uuid", 2950, 2951, 0},
+	{"jsonb", 3802, 3807, 0},
+	{"float4", 700, 1021, needsStyles},
+	{"float8", 701, 1022, needsStyles},
+	{"date", 1082, 1182, needsStyles},
+	{"time", 1083, 1183, needsStyles},
+	{"timestamp", 1114, 1115, needsStyles},
+	{"timestamptz", 1184, 1185, needsStyles},
+	{"interval", 1186, 1187, needsStyles},
 }
 
 var (

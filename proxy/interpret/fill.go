@@ -114,6 +114,9 @@ func constant(q *script.Query, v value) string {
 	if len(q.Relations) > 0 && q.Command != "" && v.of.declared != v.of.name {
 		v.of = v.of.with(v.of.name, v.of.collation)
 	}
+	if v.of.declared == "pg_catalog.bpchar" { // the parser library would write that name as char, which means char(1)
+		v.of = v.of.with("bpchar", v.of.collation)
+	}
 	if q.Collates || v.of.collation.loose {
 		return "(" + v.collated() + ")"
 	}

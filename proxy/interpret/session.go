@@ -50,7 +50,6 @@ type Result struct {
 	Count    int64
 	Snapshot bool // it has read tables in a snapshot of its own
 	Acts     bool // it may have had an effect for each row
-
 }
 
 // Description has the columns of a statement, with the OIDs of one shard.

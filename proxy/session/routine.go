@@ -98,8 +98,12 @@ func (r *routine) call(sql string, bound *boundPortal) (tag string, err error) {
 	if r.called, r.timeout = cmp.Or(r.called, rows[0][1]), time.Duration(parseUint(rows[0][2]))*time.Millisecond; first {
 		r.called = rows[0][0] // the first statement has the time of its transaction
 	}
+	var head []byte
 	if bound == nil {
-		_, err = r.Describe(sql)
+		err = r.describe(&backend.Statement{SQL: sql}, func(l *lane) error {
+			head = l.described
+			return nil
+		})
 	} else {
 		sql, err = r.withParameters(sql, bound)
 	}
@@ -111,6 +115,9 @@ func (r *routine) call(sql string, bound *boundPortal) (tag string, err error) {
 		return "", refused
 	}
 	answer, err := interpret.Run(r, call)
+	if e, ok := errors.AsType[*wire.Error](err); ok && e.Where != "" && !r.extended && !call.Routine.Procedure && !r.Caused(e) {
+		r.client.Write(head) // PostgreSQL describes the result before the body runs
+	}
 	if err == nil && answer != "" {
 		if answer, err = r.withinDefiner(emptyStatement, answer); err == nil {
 			tag, err = r.sendAnswer(answer, bound)
