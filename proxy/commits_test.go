@@ -26,3 +26,25 @@ func TestCommittedPartNeverRunsAgain(t *testing.T) {
 	c.does("RESET shardproxy.key")
 	c.want("SELECT charged FROM fees WHERE code = 1", "T D:3 C:SELECT 1 Z:I")
 }
+
+// TestCommitOfRoutineInPipeline: the COMMIT also covers what the pipeline has done on another shard.
+func TestCommitOfRoutineInPipeline(t *testing.T) {
+	k := newKit(t)
+	c := k.connect()
+	block := fmt.Sprintf("DO $$ BEGIN INSERT INTO t VALUES (%d, 'x'); COMMIT; RAISE 'stop'; END $$", k.keyOn(1, 0))
+	c.wantPipe("1 2 C:INSERT 0 1 1 2 E:P0001 Z:I", join(run(insertT, k.keyOn(0, 0), "x"), run(block))...)
+	c.want("SELECT count(*) FROM t", "T D:2 C:SELECT 1 Z:I")
+}
+
+// TestRoutineIgnoresOrderOfCopies: a loop numbers the rows of a reference table, which one shard stores in another order.
+func TestRoutineIgnoresOrderOfCopies(t *testing.T) {
+	k := newKit(t)
+	c := k.connect()
+	c.does("INSERT INTO r VALUES (1), (2)")
+	k.ask(1, "SET session_replication_role = replica; UPDATE r SET v = v WHERE id = 1; SELECT 1")
+	c.does("DO $$ DECLARE i int; n int := 0; BEGIN FOR i IN SELECT id FROM r LOOP n := n + 1; UPDATE r SET v = n WHERE id = i; END LOOP; END $$")
+	const numbers = "SELECT string_agg(v, ',' ORDER BY id) FROM r"
+	if got, want := k.ask(1, numbers)[0], k.ask(0, numbers)[0]; got != want {
+		t.Errorf("the second shard has the numbers %s, want %s as the first", got, want)
+	}
+}

@@ -68,7 +68,7 @@ func (a *reader) body(r *routine, args []*pg.Node, sc *scope, only bool) {
 	}
 	r.values = append(defaults, r.values...)
 	if r.unseen != "" {
-		if a.ends = a.ends || a.mayCommit(r); !a.trusts(r) {
+		if a.ends = a.ends || a.mayCommit(r, a.env); !a.trusts(r) {
 			a.unseenCode(r)
 		}
 		return
@@ -215,6 +215,10 @@ func (b *bodyReader) read() {
 	again := false
 	a.calling[called] = &again
 	a.t.Routing.definer = a.t.Routing.definer || r.definer
+	for _, name := range slices.Sorted(maps.Keys(r.declared)) {
+		a.conversion(r.declared[name].of, b.scope())
+	}
+	a.conversion(r.returns, b.scope())
 	b.findChanges()
 	b.declarations()
 	b.run(r.steps)
@@ -254,9 +258,11 @@ func (b *bodyReader) run(steps []step) {
 			b.repeated++
 		}
 		var rows rowset
+		uses := b.uses
 		for _, n := range s.queries {
 			rows = b.query(n, s.hidden)
 		}
+		b.t.Routing.picks = b.t.Routing.picks || len(s.into) > 0 && b.uses > uses
 		b.forget(s.sets)
 		b.set(s.into, rows)
 		for j, list := range s.lists {
@@ -296,7 +302,7 @@ func (b *bodyReader) query(n *pg.Node, blind bool) rowset {
 		b.expression(&pg.Node{Node: &pg.Node_FuncCall{FuncCall: v.CallStmt.Funccall}}, sc)
 		return rowset{}
 	case *pg.Node_DoStmt:
-		b.ends = b.ends || b.r.procedure && b.mayCommit(readBlock(v.DoStmt))
+		b.ends = b.ends || b.r.procedure && b.mayCommit(readBlock(v.DoStmt), b.env)
 	case *pg.Node_NotifyStmt:
 		b.first("NOTIFY")
 		return rowset{}

@@ -26,7 +26,7 @@ func scripted(t *Template, snap *topology.Snapshot, env *Env, sql string) *Templ
 	switch {
 	case t.Refusal.Draws != nil, hint.Present && hint.Read.From == topology.ReadUnset, env.Bound && !t.Effects.Commits:
 		return t
-	case t.Kind != Reject && t.Kind != Syntax && (t.Effects.Commits || t.Routing.handles):
+	case t.Kind != Reject && t.Kind != Syntax && (t.Effects.Commits || t.gainsByScript()):
 		_, err := newCallFinder(snap, env, sql).find()
 		t.Routing.OrScript = err == nil
 		return t
@@ -84,6 +84,9 @@ func newCallFinder(snap *topology.Snapshot, env *Env, sql string) *callFinder {
 
 func (a *callFinder) find() (*script.Call, error) {
 	n := sqltree.One(a.sql)
+	if err := a.checkCommitters(n, map[string]bool{}); err != nil {
+		return nil, err
+	}
 	switch {
 	case n.GetDoStmt() != nil:
 		r, err := script.Read(n)

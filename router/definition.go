@@ -37,6 +37,7 @@ func (a *definer) definition(n *pg.Node) {
 	}
 	t.DDL.ResetsSequences = resetsSequences(n)
 	a.planner.Judge(n)
+	a.checkCast(n.GetCreateCastStmt())
 	switch v := n.GetNode().(type) {
 	case *pg.Node_CreateTableAsStmt:
 		a.createAs(v.CreateTableAsStmt)

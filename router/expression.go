@@ -51,6 +51,7 @@ func (a *reader) expression(n *pg.Node, sc *scope) {
 		}
 		a.expression(v.TypeCast.Arg, sc)
 		a.cast(v.TypeCast)
+		a.conversion(v.TypeCast.TypeName, sc)
 	case *pg.Node_ResTarget:
 		a.expressions(v.ResTarget.Indirection, sc)
 		a.expression(v.ResTarget.Val, sc)

@@ -1,8 +1,11 @@
 package router
 
 import (
+	"cmp"
 	"slices"
 	"strings"
+
+	pg "github.com/pganalyze/pg_query_go/v6"
 
 	"shardproxy/topology"
 )
@@ -50,8 +53,11 @@ func (h Handled) Matches(code, table, message string) bool {
 
 // PrefersScript reports whether the proxy should run the statement's routine although a shard could. The client may lack the right to act for a definer.
 func (t *Template) PrefersScript() bool {
-	return t.Routing.OrScript && t.Routing.handles && !t.Routing.definer
+	return t.Routing.OrScript && t.gainsByScript() && !t.Routing.definer
 }
+
+// gainsByScript reports whether a shard may miss an error that a handler expects, or may take other rows of a reference table than the other shards.
+func (t *Template) gainsByScript() bool { return t.Routing.handles || t.Routing.picks && t.Kind == All }
 
 // protected calls read for list i of a step. The handlers of a block protect its first list.
 func (a *findings) protected(s *step, i int, read func()) {
@@ -138,14 +144,34 @@ func (a *findings) planCommits() {
 }
 
 // mayCommit reports whether a routine whose steps are not known may end its transaction, by the words in its text and in that of the routines that it names.
-func (a *reader) mayCommit(r *routine) (found bool) {
+func (a *catalog) mayCommit(r *routine, env *Env) (found bool) {
 	if !r.procedure {
 		return false
 	}
-	newReach(a.schema, a.env, func(c *lexed) {
+	newReach(a.schema, env, func(c *lexed) {
 		found = found || slices.ContainsFunc(c.tokens, func(t token) bool { return t.isName() && endingWords[t.text] })
 	}).body(r.body)
 	return found
+}
+
+// checkCommitters returns an error unless the proxy can run each procedure that may commit within a CALL or DO. Later, the caller may have committed a part.
+// seen has the routines that were looked at.
+func (a *callFinder) checkCommitters(n *pg.Node, seen map[string]bool) (err error) {
+	call := n.GetCallStmt().GetFunccall()
+	list := a.routinesOf(call)
+	if n.GetDoStmt() != nil {
+		list = append(list, readBlock(n.GetDoStmt()))
+	}
+	for _, r := range list {
+		if err != nil || seen[r.text] || !a.mayCommit(r, a.env) {
+			continue
+		}
+		if seen[r.text] = true; call != nil {
+			_, err = a.read(call)
+		}
+		a.queries(r, func(n *pg.Node) { err = cmp.Or(err, a.checkCommitters(n, seen)) })
+	}
+	return err
 }
 
 var endingWords = wordSet("commit rollback spi_commit spi_rollback")

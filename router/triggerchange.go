@@ -20,7 +20,7 @@ func Changed(before, now *topology.Schema, env *Env) []string {
 		for i := range table.Fires {
 			t := &table.Fires[i]
 			was, is := before.Routine(t.Function), now.Routine(t.Function)
-			if is != nil && (added || was == nil || *was != *is) {
+			if is != nil && (added || was == nil || !reflect.DeepEqual(was, is)) {
 				a.triggering().fire(table, t.Events&^topology.OnTruncate)
 			}
 		}

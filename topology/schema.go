@@ -194,6 +194,8 @@ type Routine struct {
 	Definition string // its CREATE FUNCTION. Types have their schema in front. Names in the body are as the user wrote them, but with their schema in a body of BEGIN ATOMIC
 	Sending    string // of a function with deferred statements: its CREATE FUNCTION as the shards have it, see WithDeferred; "" for any other function
 	Event      bool   // an event trigger runs it that is not disabled
+
+	Domains []string // the names of the domains whose CHECK calls it, and of the domains over these
 }
 
 // Operator describes all operators with the same name together, except for those of PostgreSQL and of extensions.

@@ -43,6 +43,12 @@ CALL ca_close(5)
 
 ROLLBACK
 
+CREATE PROCEDURE ca_charge(u bigint) LANGUAGE plpgsql AS $$ BEGIN UPDATE ca_users SET balance = balance - 3 WHERE user_id = u; COMMIT; END $$
+
+DO $$ BEGIN FOR u IN 6..7 LOOP CALL ca_charge(u); CALL ca_close(u); END LOOP; END $$
+
+DROP PROCEDURE ca_charge
+
 CREATE FUNCTION ca_mail() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.email := NEW.name || NEW.balance; RETURN NEW; END $$
 
 CREATE TRIGGER ca_mail BEFORE UPDATE ON ca_users FOR EACH ROW EXECUTE FUNCTION ca_mail()
@@ -154,7 +160,6 @@ CREATE PROCEDURE ca_next(INOUT u bigint) LANGUAGE plpgsql AS $$ BEGIN u := u + 1
 
 CREATE FUNCTION ca_name(u bigint) RETURNS text LANGUAGE sql AS $$ SELECT name FROM ca_users WHERE user_id = u $$
 
--- expect: either
 DO $$ DECLARE u bigint; v ALIAS FOR u; BEGIN SELECT user_id INTO u FROM ca_users WHERE user_id = 1; CALL ca_next(v); RAISE NOTICE '%', ca_name(u); END $$
 
 DO $$ DECLARE p ca_pair; BEGIN SELECT sponsor, user_id INTO p FROM ca_users WHERE user_id = 1; RAISE NOTICE '%', ca_name(p.user_id); END $$
@@ -234,6 +239,30 @@ SELECT public.ca_users.ca_sponsor FROM ca_users
 
 -- expect: refused
 SELECT ('ca_orders_id_seq'::regclass).nextval
+
+--- A conversion may call a function.
+
+CREATE FUNCTION ca_exists(u bigint) RETURNS bool LANGUAGE sql STABLE AS $$ SELECT EXISTS (SELECT FROM ca_users WHERE user_id = u) $$
+
+CREATE DOMAIN ca_user AS bigint CHECK (ca_exists(VALUE))
+
+CREATE DOMAIN ca_member AS ca_user
+
+-- expect: refused
+SELECT 1::ca_user, 2::ca_user
+
+-- expect: refused
+SELECT sponsor::ca_member FROM ca_users WHERE user_id = 1
+
+-- expect: either
+DO $$ DECLARE a ca_user := 1; b ca_user := 2; BEGIN END $$
+
+-- expect: refused
+CREATE CAST (ca_users AS text) WITH FUNCTION ca_sponsor(ca_users)
+
+DROP DOMAIN ca_member, ca_user
+
+DROP FUNCTION ca_exists
 
 DROP ROUTINE ca_close, ca_mail, ca_order, ca_claim, ca_note, ca_next, ca_name, ca_cut, ca_shadow, ca_alias, ca_while, ca_inner, ca_numbered, ca_certain, ca_total,
  ca_sponsor, ca_count

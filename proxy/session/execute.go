@@ -170,6 +170,7 @@ func (s *pipeline) execute(ctx context.Context, body []byte) error {
 		return err
 	}
 	s.residue.executes(t, at.prep.sql)
+	s.names.overtakePortals(t)
 	s.countStatement(t, at.prep.filled.clientText(at.prep.sql))
 	s.stmt.filled, s.tx.policyValues = at.prep.filled, at.policyValues // another Bind may stand between
 	s.rounds.repeat.noteExecute(s, at, body)
@@ -238,6 +239,10 @@ func (s *pipeline) executeOnShards(ctx context.Context, at *portal, name string,
 	}
 	if at.left != nil {
 		return s.giveLeft(at.left, name, limit)
+	}
+	if at.bound.overtaken {
+		return wire.Errorf(wire.CodeFeatureNotSupported, "a table of portal \"%s\" was written between its Bind and its first Execute", name).
+			WithHint("Fetch a first row before the write, or use DECLARE.")
 	}
 	if at.bound.known != nil { // another Bind may stand between
 		s.stmt.entries.Known, s.stmt.refusals.followed = at.bound.known, at.bound.followed

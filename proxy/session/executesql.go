@@ -85,6 +85,7 @@ func (s *runner) executePrepared(ctx context.Context, t *router.Template, p *pre
 		return err
 	}
 	s.residue.executes(inner, p.sql+" "+sql)
+	s.names.overtakePortals(inner)
 	s.expectReports(inner)
 	if s.routes.Replicated {
 		s.chooseReadMode(inner)

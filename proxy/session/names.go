@@ -134,6 +134,24 @@ func (s *names) shardOfCursor(name string) (topology.ShardID, bool) {
 	return shard, ok
 }
 
+// overtakePortals is called when a statement runs. A query that is bound in the proxy alone takes its snapshot at Execute, where PostgreSQL does at Bind.
+// So it must not run after a write of its tables.
+func (s *names) overtakePortals(t *router.Template) {
+	for _, written := range t.Written {
+		s.portal.overtake(written)
+		for _, at := range s.portals {
+			at.overtake(written)
+		}
+	}
+}
+
+func (p *portal) overtake(written *topology.Table) {
+	same := func(table *topology.Table) bool { return table.TableName == written.TableName }
+	if p.kind == onShards && p.prep.template.IsQuery() && slices.ContainsFunc(p.prep.template.Tables, same) {
+		p.bound.overtaken = true
+	}
+}
+
 // removePortal forgets a portal; "" is the unnamed one.
 func (s *names) removePortal(name string) {
 	if name == "" {
@@ -229,6 +247,7 @@ type boundPortal struct {
 	shards    []topology.ShardID
 	epoch     topology.Epoch // epoch of the map that shards belongs to
 	scripted  bool           // see statementState.scripted
+	overtaken bool           // see overtakePortals
 	recalled  bool           // see statementState.recalled
 
 	// What Bind has learned for a statement with a rowCheck.

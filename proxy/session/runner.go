@@ -74,6 +74,7 @@ func (s *runner) run(ctx context.Context, t *router.Template, sql string) error 
 	}
 	s.beginStatement(t)
 	s.residue.executes(t, sql)
+	s.names.overtakePortals(t)
 	switch t.Kind {
 	case router.Any, router.Keyed, router.Insert, router.Scatter, router.All, router.AllBare, router.Notify, router.Cursor:
 		return s.runOnShards(ctx, t, sql)

@@ -104,6 +104,7 @@ func (s *boundTrial) run(ctx context.Context, shard topology.ShardID) (hit bool,
 		f.Restore = (&filledText{sql: p.sql, inserted: inserted}).restore
 	}
 	s.residue.executes(t, p.sql)
+	s.names.overtakePortals(t)
 	s.stmt.sole = sole
 	given, parses := s.client.Given(), s.names.owed == p
 	hit, err = s.runner.judged(ctx, t, shard, func() error {

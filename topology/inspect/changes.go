@@ -100,12 +100,13 @@ const changedSQL = `
 		FROM held`
 
 // domainChecksSQL counts new and dropped constraints where they may be CHECKs of domains that call functions of users, since ALTER DOMAIN need not lock the tables.
-// That is so if there is such a CHECK, or if a constraint was dropped without a lock on a table.
+// That is so if there is such a CHECK, or if a constraint was dropped without a lock on a table. A new type may be a domain over such a domain.
 const domainChecksSQL = `CASE WHEN EXISTS (SELECT FROM pg_constraint k JOIN pg_depend d ON d.classid = 'pg_constraint'::regclass AND d.objid = k.oid
 					WHERE k.contypid >= 16384 AND d.refclassid = 'pg_proc'::regclass)
 				OR pg_stat_get_xact_tuples_deleted('pg_constraint'::regclass) > 0 AND (SELECT bool_or(classid = 'pg_constraint'::regclass) AND bool_and(relation IS NULL)
 					FROM locks WHERE mode = 'AccessExclusiveLock')
-				THEN pg_stat_get_xact_tuples_inserted('pg_constraint'::regclass) + pg_stat_get_xact_tuples_deleted('pg_constraint'::regclass) ELSE 0 END`
+				THEN pg_stat_get_xact_tuples_inserted('pg_constraint'::regclass) + pg_stat_get_xact_tuples_deleted('pg_constraint'::regclass)
+					+ pg_stat_get_xact_tuples_inserted('pg_type'::regclass) ELSE 0 END`
 
 // FlushCounts is SQL that makes the server reset these counts at once. Otherwise it does so only once a second, and the counts of one transaction are still there in the
 // next one. PostgreSQL 14 does not have this function. There, if one change follows another one at once, the whole schema is read.

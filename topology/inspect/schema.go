@@ -177,6 +177,10 @@ func (l *loader) readFunctions(ctx context.Context) (map[string]topology.Functio
 		UNION ALL SELECT p.proname, max(p.provolatile::text), bool_and(p.pronamespace = 'pg_catalog'::regnamespace),
 		       bool_or(p.prokind = 'a'), bool_or(p.proretset),
 		       json_agg(json_build_object('Schema', n.nspname, 'Definition', pg_get_functiondef(p.oid),
+				'Domains', (WITH RECURSIVE checked(oid) AS (SELECT k.contypid FROM pg_depend d JOIN pg_constraint k ON k.oid = d.objid AND k.contypid <> 0
+						WHERE d.refclassid = 'pg_proc'::regclass AND d.refobjid = p.oid AND d.classid = 'pg_constraint'::regclass
+						UNION SELECT t.oid FROM checked c JOIN pg_type t ON t.typbasetype = c.oid)
+					SELECT json_agg((SELECT t.typname FROM pg_type t WHERE t.oid = c.oid) ORDER BY c.oid) FROM checked c),
 				'Event', p.oid IN (SELECT e.evtfoid FROM pg_event_trigger e WHERE e.evtenabled IN ('O', 'A'))) ORDER BY n.nspname, p.oid) FILTER (WHERE own.made),
 		       bool_or(own.made IS NOT TRUE),
 		       bool_or(CASE WHEN own.made THEN EXISTS (SELECT FROM pg_depend d WHERE d.refclassid = 'pg_proc'::regclass AND d.refobjid = p.oid
