@@ -48,3 +48,29 @@ func TestRoutineIgnoresOrderOfCopies(t *testing.T) {
 		t.Errorf("the second shard has the numbers %s, want %s as the first", got, want)
 	}
 }
+
+// TestRepeatedReadKeepsEarlierWrite: a commit over several shards spoils the next cut, so the read of the pipeline runs again.
+func TestRepeatedReadKeepsEarlierWrite(t *testing.T) {
+	c := newKit(t).connect()
+	c.does("INSERT INTO t SELECT generate_series(1, 8)")
+	read := run("SELECT user_id FROM t ORDER BY user_id LIMIT 1")
+	for range 10 { // the proxy comes to trust the counts of crossings
+		c.wantPipe("1 2 D:1 C:SELECT 1 Z:I", join(read)...)
+	}
+	c.does("UPDATE t SET v = 'old'")
+	c.wantPipe("1 2 C:UPDATE 1 1 2 D:1 C:SELECT 1 Z:I", join(run("UPDATE t SET v = 'new' WHERE user_id = 2"), read)...)
+	c.want("SELECT v FROM t WHERE user_id = 2", "T D:new C:SELECT 1 Z:I")
+}
+
+// TestLostReaderRepeatsNoWrite: Sync commits the write of a pipeline on one shard, while a shard is lost that has only read.
+func TestLostReaderRepeatsNoWrite(t *testing.T) {
+	k := newKit(t)
+	c, key := k.connect(), k.keyOn(0, 0)
+	c.does(fmt.Sprintf("INSERT INTO t VALUES (%d, ''); SET shardproxy.snapshot = shard", key))
+	lost := k.mid[1].on("S\x00\x00\x00\x04", cutBefore)
+	c.roundTrip(join(run("UPDATE t SET v = v || 'x' WHERE user_id = $1", key), run("SELECT v FROM t"))...)
+	if !k.mid[1].disarm(lost) {
+		t.Error("the second shard got no Sync, want one")
+	}
+	c.want("SELECT v FROM t", "T D:x C:SELECT 1 Z:I")
+}

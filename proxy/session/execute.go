@@ -257,7 +257,7 @@ func (s *pipeline) executeOnShards(ctx context.Context, at *portal, name string,
 			err = s.executePortal(ctx, at, name, limit)
 		}
 		if s.mayRepeat(err) {
-			if err := s.control.abortUnsynced(); err != nil {
+			if err := s.undoAttempt(); err != nil {
 				return err
 			}
 		} else if stale, ok := err.(*staleError); !looksUp(err) && (!ok || !stale.early) {
@@ -268,6 +268,14 @@ func (s *pipeline) executeOnShards(ctx context.Context, at *portal, name string,
 		}
 		bound.bound.epoch = 0 // its rows may go to other shards now
 	}
+}
+
+// undoAttempt prepares for a further attempt of the current statement. What earlier statements of the pipeline have done must stay.
+func (s *pipeline) undoAttempt() error {
+	if !s.stmt.sole {
+		return nil
+	}
+	return s.control.abortUnsynced()
 }
 
 // executePortal runs a portal for the first time. After a final step the portal exists on the shard that has run it. If the proxy merges the rows, the

@@ -152,7 +152,7 @@ func (s *boundTrial) failed(err error, given int64, parsed, reports bool) error 
 		s.client.SetAppended(wire.AppendEmpty(s.client.Append(), '1'))
 	}
 	if repeats {
-		return cmp.Or(s.control.abortUnsynced(), err)
+		return cmp.Or(s.undoAttempt(), err)
 	}
 	return err
 }
