@@ -24,7 +24,7 @@ var errNoCall = errors.New("the statement must call it once, and use no other ta
 func scripted(t *Template, snap *topology.Snapshot, env *Env, sql string) *Template {
 	reason, hint := t.Refusal.Reason, sqltext.FindHint(sql, true)
 	switch {
-	case t.Refusal.Draws != nil, hint.Present && hint.Read.From == topology.ReadUnset, env.Bound && !t.Effects.Commits:
+	case t.Refusal.Draws != nil, t.Routing.converts, hint.Present && hint.Read.From == topology.ReadUnset, env.Bound && !t.Effects.Commits:
 		return t
 	case t.Kind != Reject && t.Kind != Syntax && (t.Effects.Commits || t.gainsByScript()):
 		_, err := newCallFinder(snap, env, sql).find()

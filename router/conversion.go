@@ -19,7 +19,9 @@ func (a *reader) conversion(to *pg.TypeName, sc *scope) {
 				continue
 			}
 			if r := readRoutine(one.Definition); a.readsTables(r, map[string]bool{}) {
+				before := len(a.sharded)
 				a.body(r, nil, sc, false)
+				a.t.Routing.converts = a.t.Routing.converts || len(a.sharded) > before
 			}
 		}
 	}

@@ -141,6 +141,7 @@ type Routing struct {
 	OrScript bool // the proxy can run its routine, and does so if Route refuses it
 	handles  bool // a handler of its routine is around a write that the proxy checks afterwards
 	picks    bool // its routine takes rows into variables, so that their order may matter
+	converts bool // the CHECK of a domain reads sharded tables. In a routine that the proxy runs, any shard would compute it
 	definer  bool // it calls a SECURITY DEFINER routine
 	calls    bool // it calls a routine of users
 

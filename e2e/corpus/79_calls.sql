@@ -254,7 +254,7 @@ SELECT 1::ca_user, 2::ca_user
 -- expect: refused
 SELECT sponsor::ca_member FROM ca_users WHERE user_id = 1
 
--- expect: either
+-- expect: refused
 DO $$ DECLARE a ca_user := 1; b ca_user := 2; BEGIN END $$
 
 -- expect: refused
