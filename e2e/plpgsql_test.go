@@ -11,7 +11,6 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"shardproxy/e2e/harness"
-	"shardproxy/router/sqltext"
 )
 
 // spreads is a statement that does nothing, but that no shard can run alone: the proxy interprets a routine that has it.
@@ -72,6 +71,25 @@ var (
 	notOfRoutine = regexp.MustCompile(`(?i)^\s*(create\s+trigger|explain)\b`)
 )
 
+var quoteOrEnd = regexp.MustCompile(`--.*|(?s:/\*.*?\*/)|['";]|\$([a-zA-Z_]\w*)?\$`)
+
+// statementsIn returns the start and end of each statement of a script.
+func statementsIn(text string) (spans [][2]int) {
+	for start, at := 0, 0; ; {
+		found := quoteOrEnd.FindStringIndex(text[at:])
+		if found == nil {
+			return spans
+		}
+		mark := text[at+found[0] : at+found[1]]
+		switch at += found[1]; mark[0] {
+		case ';':
+			spans, start = append(spans, [2]int{start, at - 1}), at
+		case '\'', '"', '$':
+			at += strings.Index(text[at:], mark) + len(mark)
+		}
+	}
+}
+
 // TestPLpgSQLSuite runs PostgreSQL's own tests of PL/pgSQL, with spreads in every function, procedure and DO block.
 // It leaves out triggers, which always run on a shard, and the files about COPY, about a function body within a block, and about the errors of stale plans.
 func TestPLpgSQLSuite(t *testing.T) {
@@ -90,14 +108,14 @@ func TestPLpgSQLSuite(t *testing.T) {
 			d, total, compared := routineDiffer(t), 0, 0
 			text = strings.Repeat("\n", strings.Count(text[:first], "\n")) + psqlCommand.ReplaceAllString(text[first:], "")
 			text = strings.ReplaceAll(text, "CREATE TEMP TABLE test4", "CREATE TABLE test4") // a function in SQL needs its tables on all shards
-			for _, span := range sqltext.Split(text, true, nil) {
-				sql := lineComment.ReplaceAllString(text[span.Start:span.End], "")
+			for _, span := range statementsIn(text) {
+				sql := lineComment.ReplaceAllString(text[span[0]:span[1]], "")
 				if notOfRoutine.MatchString(sql) {
 					continue
 				} else if !notPLpgSQL.MatchString(sql) {
 					sql = routineBegin.ReplaceAllString(sql, "$0"+spreads)
 				}
-				if total++; d.equalOrRefused(&entry{file: name, line: 1 + strings.Count(text[:span.End], "\n"), sql: sql}) {
+				if total++; d.equalOrRefused(&entry{file: name, line: 1 + strings.Count(text[:span[1]], "\n"), sql: sql}) {
 					compared++
 				}
 			}
