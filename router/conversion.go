@@ -27,7 +27,8 @@ func (a *reader) conversion(to *pg.TypeName, sc *scope) {
 	}
 }
 
-// checkCast refuses a cast whose function needs certain shards: the proxy does not know the types of expressions, so it cannot tell where PostgreSQL uses the cast.
+// checkCast refuses a cast whose function needs certain shards: the proxy does not know the types of expressions, so it cannot tell
+// where PostgreSQL uses the cast.
 func (a *definer) checkCast(s *pg.CreateCastStmt) {
 	name := sqltree.Names(s.GetFunc().GetObjname())
 	for _, r := range a.routines(a.schema.Functions[sqltree.Last(name)], name) {

@@ -10,8 +10,8 @@ import (
 	"shardproxy/topology"
 )
 
-// The proxy checks unique values and foreign keys across shards after a statement. For a routine that one shard runs, that is too late for its handlers and for
-// its COMMIT. So the proxy runs such a routine itself: see scripted.
+// The proxy checks unique values and foreign keys across shards after a statement. For a routine that one shard runs, that is too late for its handlers
+// and for its COMMIT. So the proxy runs such a routine itself: see scripted.
 
 // catches says which errors the handlers around a statement may catch.
 type catches uint8

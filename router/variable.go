@@ -13,7 +13,8 @@ import (
 	"shardproxy/topology"
 )
 
-// A variable can choose a shard only while its value is certain: its name means one variable, its type has left the value as it was, and nothing has changed it.
+// A variable can choose a shard only while its value is certain: its name means one variable, its type has left the value as it was,
+// and nothing has changed it.
 
 // declaration is what the text of a routine says of a variable or parameter.
 type declaration struct {
@@ -128,7 +129,8 @@ func (b *bodyReader) addOutputs(steps []step) (changed []string) {
 // outputsOf returns all names in the OUT and INOUT arguments of a call, and those for which they are aliases. f may be nil.
 func (b *bodyReader) outputsOf(f *pg.FuncCall) (names []string) {
 	called := sqltree.Names(f.GetFuncname())
-	for _, r := range slices.Concat(b.routines(b.schema.Functions[sqltree.Last(called)], called), b.routines(b.temporaries.Function(sqltree.Last(called)), called)) {
+	name := sqltree.Last(called)
+	for _, r := range slices.Concat(b.routines(b.schema.Functions[name], called), b.routines(b.temporaries.Function(name), called)) {
 		args, _ := r.bind(f.Args)
 		for i, arg := range args {
 			if mode := r.params[i].Mode; mode == pg.FunctionParameterMode_FUNC_PARAM_OUT || mode == pg.FunctionParameterMode_FUNC_PARAM_INOUT {
