@@ -114,7 +114,3 @@ func TestKitIsANewCluster(t *testing.T) {
 		t.Errorf("the kit has mode %d and levels %+v, want %d and %+v", schema.Mode, schema.Levels, topology.ModeFull, want)
 	}
 }
-
-func newIndexedKit(t *testing.T) *kit { return newKit(t) }
-
-func newUpgradedKit(t *testing.T) *kit { return newKit(t) }
