@@ -48,7 +48,8 @@ func TestWideWithOneConnection(t *testing.T) {
 func TestWideReadTakesACut(t *testing.T) {
 	k, c := newWavesKit(t, 1)
 	c.does(`CREATE FUNCTION gate(v text) RETURNS bool LANGUAGE sql STABLE AS 'SELECT true'; UPDATE t SET v = 'old'`)
-	k.ask(1, `CREATE OR REPLACE FUNCTION gate(v text) RETURNS bool LANGUAGE plpgsql STABLE AS 'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN true; END'; SELECT 1`)
+	k.ask(1, `CREATE OR REPLACE FUNCTION gate(v text) RETURNS bool LANGUAGE plpgsql STABLE
+		AS 'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN true; END'; SELECT 1`)
 	gate := k.directTo(shardDatabases()[1])
 	gate.does("SELECT pg_advisory_lock(1)")
 	answer := k.connect().ask("SELECT v FROM t WHERE gate(v)")

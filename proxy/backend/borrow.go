@@ -7,8 +7,9 @@ import (
 	"time"
 )
 
-// A transaction on many shards borrows its connections: while it uses them, they count neither for Limits.Total nor for Limits.Max, and it never waits for room. The
-// caller bounds the number of such transactions. A borrowed connection stays open afterwards if the limits have room for it.
+// A transaction on many shards borrows its connections: while it uses them, they count neither for Limits.Total nor for Limits.Max,
+// and it never waits for room. The caller bounds the number of such transactions.
+// A borrowed connection stays open afterwards if the limits have room for it.
 
 // ErrStarved tells a session to borrow. All connections may be held by sessions that each wait for a further one.
 var ErrStarved = errors.New("the session holds a backend connection, and gets no further one")

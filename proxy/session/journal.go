@@ -33,7 +33,8 @@ func (s *backends) refreshJournal(ctx context.Context) error {
 	return nil
 }
 
-// awaitJournal has the shard of a lane apply the entries that the current statement needs. A session that is bound to the shard does not wait: it may be mending it.
+// awaitJournal has the shard of a lane apply the entries that the current statement needs. A session that is bound to the shard does not wait:
+// it may be mending it.
 func (s *backends) awaitJournal(l *lane) error {
 	journal := s.cluster.Journal
 	state := journal.State()
