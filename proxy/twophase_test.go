@@ -217,7 +217,7 @@ func TestFailedHasNoMorePart(t *testing.T) {
 			c.wantPipe("1 2 Z:T", parse("", write), bind("p", ""), syncM)
 			c.query(fails)
 			c.wantPipe("E:25P02 Z:E", executeM("p", 0), syncM)
-			c.wantPipe("E:25P02 Z:E", &pgproto3.Describe{ObjectType: 'P', Name: "p"}, syncM)
+			c.wantPipe("n Z:E", &pgproto3.Describe{ObjectType: 'P', Name: "p"}, syncM) // PostgreSQL refuses only to describe rows
 			c.wantPipe("3 Z:E", &pgproto3.Close{ObjectType: 'P', Name: "p"}, syncM)
 			c.want("ROLLBACK", "C:ROLLBACK Z:I")
 		}
