@@ -242,7 +242,6 @@ type Schema struct {
 	special   map[TableName]uint32 // the OIDs of the tables that Special returns
 	base      uint64               // Version of the schema from which this one differs only by the changes of one transaction; 0: there is none
 	touched   []TableName          // names of the tables that may differ from those of base; a name may be there twice
-
 }
 
 // Description is a schema as a database describes it, with the OIDs of that database.
