@@ -125,7 +125,7 @@ func (r *Router) Template(snap *topology.Snapshot, env *Env, sql string, sc *Scr
 
 // bySample returns the Template of a statement with a long list, or nil: see stretcher.
 func (r *Router) bySample(snap *topology.Snapshot, env *Env, sql string, whole *Scratch) *Template {
-	if !env.StdStrings || whole.Hint.Present {
+	if !env.StdStrings || whole.Hint.Present || whole.SaysNow {
 		return nil
 	}
 	list := sqltext.FindList(sql, whole.Literals)

@@ -282,4 +282,18 @@ COMMIT
 
 SELECT count(*) FROM tt_swept
 
+UPDATE tt_swept SET seen = '2020-01-01'
+
+BEGIN
+
+UPDATE tt_swept SET seen = 'now'
+
+INSERT INTO tt_swept VALUES (1, 'now'), (2, 'now()'), (3, timestamptz 'now'), (4, now())
+
+DELETE FROM tt_swept WHERE seen <> 'now'
+
+COMMIT
+
+SELECT count(*), count(DISTINCT seen) FROM tt_swept
+
 DROP TABLE tt_swept

@@ -14,6 +14,11 @@ func MovingTime(s string) bool {
 	return namesTime(s)
 }
 
+// IsNow reports whether a literal, with its quotes, is a name of the transaction's time.
+func IsNow(literal string) bool {
+	return len(literal) == 5 && strings.EqualFold(literal, "'now'") || len(literal) == 7 && strings.EqualFold(literal, "'now()'")
+}
+
 // MovingValue reports whether a type may read a text as a time that moves. Of the types of users, only those with parts count: an enum may have such a label.
 func MovingValue(oid uint32, s string) bool {
 	return MayHoldTime(oid) && (oid < firstUserOID || hasParts(s)) && MovingTime(s)

@@ -23,6 +23,7 @@ const (
 // holds what differs between statements of one Template; it is valid until the next call, and
 // aliases the statement's text.
 type Scratch struct {
+	SaysNow  bool      // a literal IsNow
 	Literals []Literal // all literals of the statement, in order
 	Hint     Hint
 
@@ -66,7 +67,18 @@ func Normalise(sc *Scratch, sql string, stdStrings bool, env, schema uint64) boo
 		}
 	}
 	sc.Key = sc.Key[:n.size]
-	return cached && n.size <= keyHead+maxKeyBytes
+	sc.noteNow(sql)
+	return cached && len(sc.Key) <= keyHead+maxKeyBytes
+}
+
+// noteNow adds to the key which literals are 'now'. A statement with that word may need the time of its transaction, and so another plan.
+func (sc *Scratch) noteNow(sql string) {
+	sc.SaysNow = false
+	for i := range sc.Literals {
+		if l := &sc.Literals[i]; IsNow(sql[l.Start:l.End]) {
+			sc.Key, sc.SaysNow = binary.AppendUvarint(append(sc.Key, 0), uint64(i)), true
+		}
+	}
 }
 
 // KeyWithLiterals returns the key for a plan that holds for this very text only. It is valid as long as Key.

@@ -23,7 +23,10 @@ var keywordTypes = map[string]string{
 
 // callAt reads the call that begins at token i.
 func (t *tokens) callAt(i int) (c call, ok bool) {
-	if t.is(i, "'now'", "'now()'") {
+	if t.isNow(i+1) && t.is(i, "timestamptz", "timestamp", "date", "time", "timetz") {
+		return call{i + 2, t.name(i), t.name(i)}, true
+	}
+	if t.isNow(i) {
 		typed := t.is(i+1, "::", "as") && t.is(i+2, "timestamptz", "timestamp", "date", "time", "timetz")
 		return call{i + 1, "", "timestamptz"}, typed && (t.is(i+1, "::") && !t.is(i-1, "timestamp", "timestamptz", "zone") || t.is(i-2, "cast"))
 	}
@@ -54,7 +57,6 @@ type Reading struct {
 // Read finds the calls in a text.
 func Read(sql string) (r Reading) {
 	t, where, stores := lex(sql, true), false, false
-	compares := func(i int) bool { return t.is(i, "=", "<", ">", "<=", ">=", "<>", "!=") }
 	for i := range t.list {
 		where = t.is(i, "where") || where && !t.is(i, ";", "set", "insert")
 		c, ok := t.callAt(i)
@@ -63,11 +65,11 @@ func Read(sql string) (r Reading) {
 		case !ok || c.column == ofStatement || !strings.HasPrefix(c.typeName, "time") || t.is(c.end, "+", "-"):
 		case !where:
 			stores = true
-		case compares(i - 1):
+		case t.compares(i - 1):
 			r.Compared = append(r.Compared, t.name(i-2))
 		case t.is(i-2, "distinct") && t.is(i-3, "is"):
 			r.Compared = append(r.Compared, t.name(i-4))
-		case compares(c.end):
+		case t.compares(c.end):
 			_, name, _ := t.qualified(c.end + 1)
 			r.Compared = append(r.Compared, name)
 		}

@@ -9,7 +9,7 @@ import (
 
 // newRows writes out the defaults with the time that an INSERT takes. Token i stands behind the table.
 func (e *editor) newRows(table *topology.Table, i int) {
-	if table == nil || !table.HasTimeDefault() {
+	if table == nil {
 		return
 	}
 	head, listed := i, e.is(i, "(") && !e.is(i+1, "select", "with", "table", "(") && !e.is(i+2, "(")
@@ -23,11 +23,19 @@ func (e *editor) newRows(table *topology.Table, i int) {
 	from := e.sourceAt(i)
 	if !listed {
 		if from.width < 0 || from.width > len(table.Columns) {
-			e.incomplete = true
+			e.incomplete = e.incomplete || table.HasTimeDefault()
 			return
 		}
 		for _, c := range table.Columns[:from.width] {
 			given = append(given, c.Name)
+		}
+	}
+	for _, row := range from.rows {
+		cells := e.itemsIn(row)
+		for at, cell := range cells[:min(len(cells), len(given))] {
+			if e.isNow(cell) && !e.compares(cell+1) {
+				e.fillWord(cell, typeIn(table, given[at]))
+			}
 		}
 	}
 	names, values := slices.Clone(given), []string{}

@@ -89,6 +89,8 @@ func (e *editor) walk(i, end int, clause string) {
 			continue
 		}
 		switch {
+		case e.isNow(i):
+			e.comparedWord(i)
 		case e.list[i].last > i:
 			e.walk(i+1, e.list[i].last, clause)
 		case e.list[i].kind != sqltext.TokWord || !e.beginsClause(i):

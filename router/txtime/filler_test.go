@@ -20,6 +20,9 @@ var fillings = []struct{ sql, want string }{
 	{"INSERT INTO t (a) SELECT 1 AS limit ON CONFLICT (a) DO UPDATE SET at = DEFAULT", `INSERT INTO t (a, "at") SELECT 1 AS limit, @ ON CONFLICT (a) DO UPDATE SET at = @`},
 	{"INSERT INTO t (a) TABLE u", `INSERT INTO t (a, "at") SELECT *, @ FROM (TABLE u) AS shardproxy_rows`},
 	{"ALTER TABLE t ADD b date DEFAULT now() NOT NULL", "ALTER TABLE t ADD b date DEFAULT @ NOT NULL, ALTER COLUMN b SET DEFAULT now()"},
+	{"UPDATE t SET a = 'now', at = 'now' WHERE t.at < 'NOW()' OR 'now' > at", "UPDATE t SET a = 'now', at = @ WHERE t.at < @ OR @ > at"},
+	{"INSERT INTO t VALUES ('now', 'now'), (1, timestamptz 'now')", "INSERT INTO t VALUES ('now', @), (1, @)"},
+	{"DELETE FROM t WHERE a || at = 'now' OR 'now' = at::text", ""},
 	{"CREATE TEMP TABLE u AS VALUES (now())", "CREATE TEMP TABLE u AS VALUES (@)"},
 	{"ALTER TABLE t ALTER at SET DEFAULT now(), ADD IF NOT EXISTS at date DEFAULT now(), ADD CHECK (at < now())", ""},
 	{"CREATE TABLE u (at date DEFAULT now())", ""},
@@ -29,7 +32,7 @@ var fillings = []struct{ sql, want string }{
 
 // filled returns a text with its edits, and with @ for the time.
 func filled(sql string) string {
-	table := &topology.Table{Columns: []topology.Column{{Name: "a"}, {Name: "at", TimeDefault: "now()"}}}
+	table := &topology.Table{Columns: []topology.Column{{Name: "a"}, {Name: "at", Type: 1184, TimeDefault: "now()"}}}
 	edits, _ := (&Filler{Times: Times{Transaction: "t"}, StdStrings: true, Table: func(_, _ string) *topology.Table { return table }}).Edits(sql)
 	var text strings.Builder
 	from := 0
