@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -181,5 +182,26 @@ func TestSchemaReadGivesWay(t *testing.T) {
 	c.want("LOCK a; COMMIT", "C:LOCK TABLE C:COMMIT Z:I")
 	if err := <-read; err != nil {
 		t.Errorf("Reload() = %v, want no error", err)
+	}
+}
+
+// TestReadGivesWayToMigration: a read queues behind ALTER TABLE on the first shard, and has locked the table on the others. One server would show no deadlock.
+func TestReadGivesWayToMigration(t *testing.T) {
+	k := newKit(t)
+	blocker, reader, migration := k.connect(), k.connect(), k.connect()
+	waiting := func(n int) func() bool {
+		return func() bool {
+			return k.count(0, "SELECT 1 FROM pg_locks WHERE NOT granted AND relation = 't'::regclass") >= n
+		}
+	}
+	for i, read := range [][]pgproto3.FrontendMessage{{&pgproto3.Query{String: "SELECT v FROM t"}}, join(run("SELECT max(v) FROM t HAVING false"))} {
+		blocker.does(fmt.Sprintf("BEGIN; SELECT FROM t WHERE user_id = %d", k.keyOn(0, 0)))
+		altered := migration.ask(fmt.Sprintf("ALTER TABLE t ADD c%d int", i))
+		waitFor(t, "the migration waits", waiting(1))
+		reader.send(read...)
+		waitFor(t, "the read waits", waiting(2))
+		blocker.does("COMMIT")
+		wantEnd(t, <-altered, "C:ALTER TABLE Z:I")
+		wantEnd(t, reader.answer("Z"), "C:SELECT 0 Z:I")
 	}
 }

@@ -35,6 +35,7 @@ func (s *runner) runDDL(ctx context.Context, t *router.Template, shards []topolo
 	if t.DDL.GrantsColumns {
 		s.tx.changes = inspect.Everything
 	}
+	defer s.presence.defines.Store(s.presence.defines.Swap(true))
 	d := &DDL{s: s, t: t, bound: bound}
 	if d.locksFirstShard() {
 		shards = shards[:1]

@@ -139,6 +139,9 @@ func (s *inUse) interrupt() (busy []*backend.Conn) {
 // other goroutines.
 func (s *inUse) tie() gossip.Tie {
 	t := gossip.Tie{Session: s.key.PID}
+	if !s.presence.defines.Load() {
+		t.Session |= gossip.GivesWayFirst
+	}
 	s.presence.mu.Lock()
 	defer s.presence.mu.Unlock()
 	for _, l := range s.lanes {

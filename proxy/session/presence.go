@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -27,6 +28,7 @@ type presence struct {
 	phase   atomic.Uint64  // what the session does: see become
 	keeps   atomic.Uint32  // for which state (kept) the session keeps backends, since the end of its last transaction
 	victim  atomic.Uint64  // 1 + the round that was cancelled to end a deadlock, 0 for none
+	defines atomic.Bool    // it runs DDL, so another session gives way in a deadlock
 	overdue atomic.Uint64  // the same for a statement that has reached its time limit
 	cancels atomic.Uint32  // counts the cancels. A backend ignores one that arrives between two steps of a statement
 	ending  *wire.Error    // why rouse has ended the session; guarded by mu
@@ -157,6 +159,10 @@ func (s *presence) rewordCancel(e *wire.Error) bool {
 	switch {
 	case e.Code == wire.CodeQueryCanceled && s.canceledFor(&s.victim):
 		s.becomeDeadlock(e)
+		// A read locks its tables on all shards at once, and so may cross a schema change. On one server it would only have waited.
+		if !s.rerun.open && !slices.ContainsFunc(s.lanes, func(l *lane) bool { return l.wrote }) {
+			s.rerun.code, s.client.Corked = e.Code, true
+		}
 	case e.Code == wire.CodeQueryCanceled && s.canceledFor(&s.overdue):
 		e.Message = "canceling statement due to query timeout"
 		e.Hint = "Make it faster, or raise limits.query_timeout or that of the user."

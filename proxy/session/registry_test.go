@@ -53,11 +53,11 @@ func TestRestingKeepsAll(t *testing.T) {
 	dropped := strings.Fields(`cluster client lanes tx held expected visits trace asked extended ignoresHold mustReport reportsKeys rerun stmt depth ran statements orphaned killed
 		reads.now reads.failed reads.asked reads.from reads.doubted reads.goesOn reads.owed reads.doubt reads.blind reads.common reads.timed reads.usual reads.end
 		names.binding names.doubted names.portals names.portal names.owed
-		presence.mu presence.wake presence.phase presence.keeps presence.victim presence.overdue presence.cancels presence.ending presence.cut presence.waiter
+		presence.mu presence.wake presence.phase presence.keeps presence.victim presence.defines presence.overdue presence.cancels presence.ending presence.cut presence.waiter
 		quota.scatters quota.paced quota.beyond quota.limitedBy quota.limits inUse.spare answers.notifications answers.senders
 		sequences.streams temporary.oids temporary.passing temporary.changed temporary.before temporary.unsure planner.keyNumber planner.revokeChoice planner.scratch planner.spans
 		several.deferredStatement sequences.locked sequences.computed several.merges runner.schemaRead runner.define rounds.repeat pipeline.bindMessage
-		pipeline.formats pipeline.skip registry conn mayRest`)
+		clock pipeline.formats pipeline.skip registry conn mayRest`)
 	parts := make(map[reflect.Type]bool)
 	var fields []reflect.StructField
 	var walk func(of reflect.Type, prefix string)

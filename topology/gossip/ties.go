@@ -19,6 +19,9 @@ type Process struct {
 	PID     uint32
 }
 
+// GivesWayFirst is a bit of Tie.Session that no process id has. In a deadlock, the session with the highest number gives way.
+const GivesWayFirst = 1 << 31
+
 // Tie has the server processes that work for one session of a proxy.
 type Tie struct {
 	Session   uint32 // the process id of its cancel key. It is different for each session, unless two proxies have the same tag
