@@ -123,6 +123,7 @@ func (in *copyIn) end() error {
 			return s.several.abandon(in.lanes[i+1:], in.restoreLine(l, err))
 		}
 		delete(in.lines, l)
+		s.stmt.notePiece(l.shard)
 		if in.split || i == 0 {
 			in.sum.add(l.tag)
 		} else if l.tag != in.lanes[0].tag {
