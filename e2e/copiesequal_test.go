@@ -29,7 +29,7 @@ func quoteTables(t *testing.T) *session {
 	s := connect(t, proxyDSN)
 	s.must(t, `CREATE TABLE ce_shoppers (user_id int PRIMARY KEY); CREATE TABLE ce_prices (cents int); CREATE TABLE ce_quotes (id int PRIMARY KEY, cents int);
 		CREATE FUNCTION ce_quote() RETURNS void LANGUAGE plpgsql AS
-			$$ DECLARE c int; BEGIN SELECT cents INTO c FROM ce_prices; INSERT INTO ce_quotes VALUES (2, c); END $$`)
+			$$ DECLARE c int; BEGIN SELECT cents INTO STRICT c FROM ce_prices; INSERT INTO ce_quotes VALUES (2, c); END $$`)
 	t.Cleanup(func() { s.must(t, "ROLLBACK; DROP TABLE ce_shoppers, ce_prices, ce_quotes; DROP FUNCTION ce_quote") })
 	return s
 }

@@ -220,6 +220,7 @@ func (b *bodyReader) read() {
 	}
 	a.conversion(r.returns, b.scope())
 	b.findChanges()
+	defer a.checkAccesses(len(a.accesses), false)
 	b.declarations()
 	b.run(r.steps)
 	if again { // with any arguments, and from functions with other settings or rights
@@ -258,11 +259,12 @@ func (b *bodyReader) run(steps []step) {
 			b.repeated++
 		}
 		var rows rowset
-		uses := b.uses
 		for _, n := range s.queries {
-			rows = b.query(n, s.hidden)
+			if rows = b.query(n, s.hidden); s.ordered {
+				b.takesOrder(n)
+			}
 		}
-		b.t.Routing.picks = b.t.Routing.picks || len(s.into) > 0 && b.uses > uses
+		inner := len(b.accesses)
 		b.forget(s.sets)
 		b.set(s.into, rows)
 		for j, list := range s.lists {
@@ -271,6 +273,7 @@ func (b *bodyReader) run(steps []step) {
 		}
 		if s.repeats {
 			b.repeated--
+			b.checkAccesses(inner, true)
 		}
 		b.ends = b.ends || s.ends
 	}
@@ -294,6 +297,7 @@ func (b *bodyReader) query(n *pg.Node, blind bool) rowset {
 	switch v := n.GetNode().(type) {
 	case *pg.Node_SelectStmt, *pg.Node_InsertStmt, *pg.Node_UpdateStmt, *pg.Node_DeleteStmt, *pg.Node_MergeStmt:
 		if selectInto(n) == nil {
+			b.noteAccess(n)
 			b.callers = append(b.callers, n)
 			defer func() { b.callers = b.callers[:len(b.callers)-1] }()
 			return b.reader.query(n, sc, nil, &level{called: b.level.called})

@@ -26,7 +26,7 @@ func scripted(t *Template, snap *topology.Snapshot, env *Env, sql string) *Templ
 	switch {
 	case t.Refusal.Draws != nil, t.Routing.converts, hint.Present && hint.Read.From == topology.ReadUnset, env.Bound && !t.Effects.Commits:
 		return t
-	case t.Kind != Reject && t.Kind != Syntax && (t.Effects.Commits || t.gainsByScript()):
+	case t.Kind != Reject && t.Kind != Syntax && (t.Effects.Commits || t.Routing.handles):
 		_, err := newCallFinder(snap, env, sql).find()
 		t.Routing.OrScript = err == nil
 		return t

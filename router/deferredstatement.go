@@ -138,8 +138,8 @@ func (a triggering) fireBehind(table *topology.Table, deleted bool, set []string
 	}
 }
 
-// runsQueries finds the calls by which PL/Perl, PL/Tcl, PL/Python and PLV8 run SQL.
-var runsQueries = regexp.MustCompile(`\b(spi_|plpy\.|plv8\.)(exec|query|prepare|cursor)`)
+// runsQueries finds the calls by which PL/Perl, PL/Tcl, PL/Python and PLV8 run SQL, and the triggers in C of contrib/spi that use other relations.
+var runsQueries = regexp.MustCompile(`\b(spi_|plpy\.|plv8\.)(exec|query|prepare|cursor)|^(check_primary_key|check_foreign_key|autoinc)$`)
 
 // readFunction reads the function of a trigger for the rows of a table.
 func (a triggering) readFunction(table *topology.Table, t *topology.Trigger, r *routine) *triggerReader {

@@ -174,5 +174,8 @@ func (a *reader) child(m protoreflect.Message, sc *scope) {
 func (a *reader) subquery(s *pg.SubLink, sc *scope) rowset {
 	a.unseenOperator(s.OperName)
 	a.expression(s.Testexpr, sc)
+	if s.SubLinkType == pg.SubLinkType_ARRAY_SUBLINK {
+		a.takesOrder(s.Subselect)
+	}
 	return a.query(s.Subselect, sc, sc.ctes, &level{})
 }

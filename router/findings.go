@@ -23,6 +23,7 @@ type findings struct {
 	shuffled     string // why the rows that RETURNING gives would not be exact over several shards
 	undivided    bool   // a trigger needs all rows that the statement writes at once
 	diverges     string // why the statement may do something else on each shard
+	unordered    string // the same, because of the order of rows: see takesOrder
 	firstBy      string // what needs the first shard
 	singleBy     string // the first single table, or function of such tables
 	primaryOnly  string // why a replica cannot answer it
@@ -36,9 +37,10 @@ type findings struct {
 	ends         bool // a procedure in it may commit
 	bodies       int  // in how many bodies of functions the node stands that is read
 
-	catching  catches // of the handlers around the node that is read
-	settles   bool    // a routine or trigger in it leaves entries, keys or deferred statements to the proxy
-	attribute string  // a function of users that it calls as a field
+	catching  catches  // of the handlers around the node that is read
+	settles   bool     // a routine or trigger in it leaves entries, keys or deferred statements to the proxy
+	accesses  []access // of its triggers and functions, in their order
+	attribute string   // a function of users that it calls as a field
 }
 
 // refuse notes why the statement cannot be run exactly. A session that is bound to one shard

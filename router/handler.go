@@ -53,11 +53,8 @@ func (h Handled) Matches(code, table, message string) bool {
 
 // PrefersScript reports whether the proxy should run the statement's routine although a shard could. The client may lack the right to act for a definer.
 func (t *Template) PrefersScript() bool {
-	return t.Routing.OrScript && t.gainsByScript() && !t.Routing.definer
+	return t.Routing.OrScript && t.Routing.handles && !t.Routing.definer
 }
-
-// gainsByScript reports whether a shard may miss an error that a handler expects, or may take other rows of a reference table than the other shards.
-func (t *Template) gainsByScript() bool { return t.Routing.handles || t.Routing.picks && t.Kind == All }
 
 // protected calls read for list i of a step. The handlers of a block protect its first list.
 func (a *findings) protected(s *step, i int, read func()) {
@@ -124,6 +121,7 @@ func (a *reader) handles(code string, table *topology.Table) {
 func (a *findings) planCommits() {
 	t := a.t
 	t.Effects.Commits, t.Effects.Reports, t.Effects.Refers, t.Effects.Opaque, t.Effects.Gives = true, false, false, false, nil
+	t.Effects.Builds = false // nothing could be undone
 	var needs string
 	switch {
 	case a.settles:

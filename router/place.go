@@ -125,6 +125,7 @@ func (a *placer) placeCopies(n *pg.Node) {
 		return
 	}
 	a.movingTimes()
+	a.diverge(a.unordered)
 	write := n
 	if a.writesView { // its names and its command may be others than those for the table
 		write = nil

@@ -151,7 +151,7 @@ func plText(n any) string {
 func (b *plBody) declared() (steps []step) {
 	for _, d := range b.datums {
 		for _, fields := range plNode(d) {
-			s := step{}
+			s := step{ordered: fields["cursor_explicit_expr"] != nil}
 			b.expressions(fields, &s)
 			if name, _ := fields["refname"].(string); fields["default_val"] != nil {
 				s.into, s.sets = []string{name}, []string{name}
@@ -196,6 +196,7 @@ func (b *plBody) step(n any) step {
 			s.said = saidBy(kind, fields)
 		}
 		b.expressions(fields, &s)
+		s.ordered = s.repeats || kind == "PLpgSQL_stmt_open" || fields["into"] != nil && fields["strict"] == nil
 		target := fields["target"]
 		if target == nil {
 			target = fields["var"]

@@ -54,6 +54,7 @@ type reader struct {
 // query reads a statement with a result: SELECT, VALUES, set operations, or a data-modifying
 // statement. outer is the scope around it.
 func (a *reader) query(n *pg.Node, outer *scope, env *cteEnv, lv *level) rowset {
+	defer func(from int) { a.checkAccesses(from, len(a.accesses) > from && a.writesRows(n)) }(len(a.accesses))
 	switch v := n.GetNode().(type) {
 	case *pg.Node_SelectStmt:
 		return a.selectStmt(v.SelectStmt, outer, env, lv)

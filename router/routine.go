@@ -19,6 +19,7 @@ type routine struct {
 	params    []*pg.FunctionParameter
 	returns   *pg.TypeName
 	immutable bool
+	stable    bool
 	definer   bool     // SECURITY DEFINER
 	sets      bool     // it has a SET for another setting than the search path
 	trigger   bool     // it is the function of triggers
@@ -44,6 +45,7 @@ type step struct {
 	sets    []string // all variables that the step may change
 	lists   [][]step
 	ends    bool    // COMMIT or ROLLBACK
+	ordered bool    // the order of its queries' rows matters
 	repeats bool    // a loop
 	hidden  bool    // its query is a text that EXECUTE runs: it does not see the variables
 	built   bool    // it runs SQL that is put together at run time
@@ -89,6 +91,7 @@ func readTrigger(definition, event string) *routine {
 			body = sqltree.Names(d.Arg.GetList().GetItems())[0]
 		case "volatility":
 			r.immutable = d.Arg.GetString_().GetSval() == "immutable"
+			r.stable = d.Arg.GetString_().GetSval() == "stable"
 		case "security":
 			r.definer = d.Arg.GetBoolean().GetBoolval()
 		case "set":
@@ -146,7 +149,7 @@ func (r *routine) sql(body string) {
 		return
 	}
 	for _, s := range tree.Stmts {
-		r.steps = append(r.steps, step{queries: []*pg.Node{s.Stmt}})
+		r.steps = append(r.steps, step{queries: []*pg.Node{s.Stmt}, ordered: len(tree.Stmts) == 1 && !r.returns.GetSetof()})
 	}
 }
 

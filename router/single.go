@@ -28,9 +28,17 @@ func (a *reader) trusts(r *routine) bool {
 		return false
 	}
 	a.usesSingle(r.name)
+	a.buildsSQL()
 	a.t.Traits.Write, a.t.Effects.Opaque = true, true
 	a.t.Traits.Schema = a.t.Traits.Schema || definesInText(r.text)
 	return true
+}
+
+// buildsSQL sets Effects.Builds. The check needs a transaction, as a report does.
+func (a *findings) buildsSQL() {
+	if !a.env.Bound {
+		a.t.Effects.Builds, a.t.Effects.Reports = true, true
+	}
 }
 
 // namesSharded reports whether a query that can be read in a routine names a sharded table.

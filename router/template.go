@@ -140,7 +140,6 @@ type Routing struct {
 
 	OrScript bool // the proxy can run its routine, and does so if Route refuses it
 	handles  bool // a handler of its routine is around a write that the proxy checks afterwards
-	picks    bool // its routine takes rows into variables, so that their order may matter
 	converts bool // the CHECK of a domain reads sharded tables. In a routine that the proxy runs, any shard would compute it
 	definer  bool // it calls a SECURITY DEFINER routine
 	calls    bool // it calls a routine of users
@@ -182,6 +181,7 @@ type Effects struct {
 	Reports      bool             // its shards may report entries of global indexes, keys or deferred statements: see topology.Schema.Reports
 	Refers       bool             // its rows may refer to rows of other shards: see topology.Schema.Refers
 	Opaque       bool             // it runs code that may do either
+	Builds       bool             // that code is of single tables, and builds SQL. The session checks which tables it has used
 	Commits      bool             // it is a CALL or DO that may end the transaction, so a shard must run it outside of a block
 	Handled      []Handled        // errors that its handlers would miss on a shard
 	Notifies     bool             // it calls pg_notify, or a function with NOTIFY
@@ -194,6 +194,9 @@ type Effects struct {
 	Reservations []*Reservation   // sequences from which a function draws on a shard that does not have them
 	Awaited      []AwaitedKey     // foreign keys that are checked after the deferred statements of triggers
 	Catches      bool             // a trigger with deferred statements has an EXCEPTION clause
+
+	// Rereads has the tables that its volatile functions read. Each call takes a new snapshot.
+	Rereads []*topology.Table
 
 	order rowOrder
 }

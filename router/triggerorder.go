@@ -34,16 +34,14 @@ func (a *catalog) needsWholeInsert(table *topology.Table) bool {
 }
 
 // onlyCounts reports whether n is an UPDATE that adds constants to columns, on which neither its condition nor a trigger depends. Such statements commute.
-func (b *triggerReader) onlyCounts(n *pg.Node) bool {
+func (a *catalog) onlyCounts(n *pg.Node) bool {
 	s := n.GetUpdateStmt()
 	if s == nil || s.WithClause != nil || len(s.FromClause) > 0 {
 		return false
 	}
-	table, _ := b.table(s.Relation)
+	table, _ := a.table(s.Relation)
 	return table != nil && !table.Triggers && !slices.ContainsFunc(s.TargetList, func(n *pg.Node) bool {
-		isColumn := func(ref *pg.Node) bool {
-			return sqltree.Last(sqltree.Names(ref.GetColumnRef().GetFields())) == n.GetResTarget().Name
-		}
+		isColumn := func(ref *pg.Node) bool { return columnOf(ref) == n.GetResTarget().Name }
 		e := n.GetResTarget().Val.GetAExpr()
 		adds := slices.Contains([]string{"+", "-"}, sqltree.Last(sqltree.Names(e.GetName()))) && e.Rexpr.GetAConst() != nil
 		return !adds || len(e.Lexpr.GetColumnRef().GetFields()) != 1 || !isColumn(e.Lexpr) || s.WhereClause != nil && sqltree.Contains(s.WhereClause, isColumn)

@@ -107,6 +107,10 @@ func (b *triggerReader) judge(p *placer, s *step) {
 	switch stays := b.stays(p); {
 	case stays && (!s.built || b.of.Kind.OnFirstShard() && b.schema.OnlySingle(b.r.schema)):
 		b.reads = append(b.reads, p.t.Tables...)
+		b.passAccesses(p.accesses...)
+		if s.built || p.t.Effects.Builds {
+			b.outer.buildsSQL()
+		}
 		for _, d := range p.t.Effects.Gives {
 			b.outer.t.Effects.addGiven(d)
 		}
@@ -126,7 +130,9 @@ func (b *triggerReader) judge(p *placer, s *step) {
 		}
 		b.deferred, b.ordered = append(b.deferred, s.said), b.ordered || s.built || !b.onlyCounts(s.queries[0])
 		if b.builds = b.builds || s.built; !s.built {
-			b.wrote = append(b.wrote, b.writtenBy(p, s.queries[0])...)
+			write := access{statement: s.queries[0], by: b.r.name, tables: b.writtenBy(p, s.queries[0]), deferred: true, counts: b.onlyCounts(s.queries[0])}
+			b.wrote = append(b.wrote, write.tables...)
+			b.passAccesses(write)
 		}
 	case len(p.copies) > 0 && len(s.into) > 0:
 		b.refuse("it needs the result of a write of reference table "+quoteName(p.copies[0].Name), "Leave RETURNING … INTO out, and put the condition into the next write.")
@@ -137,6 +143,14 @@ func (b *triggerReader) judge(p *placer, s *step) {
 		if p.refusal != nil && b.why.Detail == "" {
 			b.why.Detail = upper(p.refusal.Message) + "."
 		}
+	}
+}
+
+// passAccesses adds accesses to those of the statement that fires the trigger.
+func (b *triggerReader) passAccesses(list ...access) {
+	for _, use := range list {
+		use.phase = phaseOf(b.trigger)
+		b.outer.accesses = append(b.outer.accesses, use)
 	}
 }
 

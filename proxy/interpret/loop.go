@@ -106,6 +106,8 @@ type cursor struct {
 	query *script.Query
 	in    *scope
 	held  bool // the transaction that has opened it has ended
+
+	rereads []string // Result.Rereads, while PL/pgSQL would still compute rows
 }
 
 // newCursor returns the cursor of a declaration, which sees no later variable.
@@ -200,12 +202,30 @@ func (c *call) forCollected(s *script.Stmt, from *cursor, in *scope) error {
 		return raised(codeInvalidCursor, "cannot open %s query as cursor", cmp.Or(from.query.Command, "this"))
 	}
 	rows := a.values
-	err = c.repeat(s, in, func(turn int) (bool, error) { return c.nextRow(s, turn, a.columns, &rows, in) })
-	fetched := len(rows) == 0 || !c.Procedure && s.Cursor == "" && len(a.values) <= fetchFirst
-	if !isFailure(err) && lazy && a.Acts && !fetched && !from.held {
+	fetched := func() bool {
+		return !lazy || len(rows) == 0 || !c.Procedure && s.Cursor == "" && len(a.values) <= fetchFirst
+	}
+	err = c.repeat(s, in, func(turn int) (bool, error) {
+		more, err := c.nextRow(s, turn, a.columns, &rows, in)
+		if from.rereads = nil; !fetched() && from.query.CallsByRow {
+			from.rereads = a.Rereads
+		}
+		return more, err
+	})
+	if !isFailure(err) && a.Acts && !fetched() && !from.held {
 		return refusal("leaving a loop whose query has an effect for each row", hint)
 	}
 	return err
+}
+
+// checkRereads refuses a write that a function in the query of an open loop would see in PostgreSQL.
+func (c *call) checkRereads(written []string) error {
+	for _, from := range c.Loops().open {
+		if !from.held && slices.ContainsFunc(written, func(table string) bool { return slices.Contains(from.rereads, table) }) {
+			return refusal("a loop that writes a table which a volatile function in its query reads", "Declare that function STABLE, or call it in the loop.")
+		}
+	}
+	return nil
 }
 
 // nextRow takes the first of some rows for a turn of a FOR.

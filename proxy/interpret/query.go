@@ -84,7 +84,7 @@ func (c *call) query(q *script.Query, in *scope, want wanted) (*answer, error) {
 			a.values, err = c.valuesOf(a.columns, a.Rows)
 		}
 	}
-	return a, cmp.Or(c.own(err), c.noteSnapshot(a.Result))
+	return a, cmp.Or(c.own(err), c.noteSnapshot(a.Result), c.checkRereads(a.Written))
 }
 
 // within gives the error of a statement its context. sql is the text that has run.

@@ -50,6 +50,8 @@ type Result struct {
 	Count    int64
 	Snapshot bool // it has read tables in a snapshot of its own
 	Acts     bool // it may have had an effect for each row
+
+	Written, Rereads []string // tables that it has written, and that its volatile functions have read
 }
 
 // Description has the columns of a statement, with the OIDs of one shard.

@@ -30,7 +30,7 @@ func (s *settler) hasFullReports() bool {
 // reportsAtOnce reports whether the question for the report can leave with a statement for one shard.
 func (s *settler) reportsAtOnce(t *router.Template) bool {
 	return writesRows(t) && takesQuestion(t) && t.DDL == nil && !t.Traits.Schema && !t.Effects.Opaque && len(t.Effects.Numbers) == 0 && !s.stmt.reserves &&
-		s.hasFullReports()
+		!t.Effects.Builds && s.hasFullReports()
 }
 
 // commitsAtOnce reports whether the current statement is the only one of its transaction, and the client has asked for the commit already.

@@ -2,10 +2,12 @@ package session
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
+	"shardproxy/proxy/backend"
 	"shardproxy/proxy/execute"
 	"shardproxy/router"
 	"shardproxy/topology"
@@ -16,6 +18,7 @@ import (
 //
 //	READ COMMITTED                    the tables are locked against writers
 //	the same, without that privilege  their digests must be equal on all shards, before the write and behind it
+//	the same, without all its rows    the service user computes these digests, as for a SECURITY DEFINER function
 //	a snapshot for the transaction    their digests must be equal on all shards
 
 // readingAlike calls write, which runs a statement on the shards and returns its command tag.
@@ -38,7 +41,7 @@ func (s *settler) readingAlike(ctx context.Context, reads []router.TableRead, fr
 		return "", err
 	}
 	for _, read := range after {
-		if read.Written {
+		if read.Written && !read.hidden {
 			delete(digests, read.Table)
 		}
 	}
@@ -48,8 +51,14 @@ func (s *settler) readingAlike(ctx context.Context, reads []router.TableRead, fr
 	return tag, err
 }
 
+// comparedRead is a table whose digests are compared.
+type comparedRead struct {
+	router.TableRead
+	hidden bool // the role may not read it
+}
+
 // lockReads locks the tables for which that is enough. It returns the others, whose digests are to be compared before the write and after it.
-func (s *settler) lockReads(ctx context.Context, reads []router.TableRead, shards []topology.ShardID) (before, after []router.TableRead, err error) {
+func (s *settler) lockReads(ctx context.Context, reads []router.TableRead, shards []topology.ShardID) (before, after []comparedRead, err error) {
 	ask := "SELECT pg_catalog.current_setting('transaction_isolation') IN ('read committed', 'read uncommitted')"
 	for _, read := range reads {
 		ask += fmt.Sprintf(", "+rightsSQL, topology.Literal(read.Table.Schema), topology.Literal(read.Table.Name))
@@ -67,7 +76,9 @@ func (s *settler) lockReads(ctx context.Context, reads []router.TableRead, shard
 		case committed && strings.Contains(rights, "lock"):
 			locks = append(locks, "LOCK TABLE "+read.Table.SQL()+" IN SHARE MODE")
 		case strings.Contains(rights, "read"):
-			before = append(before, read)
+			before = append(before, comparedRead{TableRead: read})
+		case committed:
+			before = append(before, comparedRead{TableRead: read, hidden: true})
 		}
 	}
 	for _, lock := range locks {
@@ -85,19 +96,22 @@ func (s *settler) lockReads(ctx context.Context, reads []router.TableRead, shard
 
 // rightsSQL tells whether the role may "lock" and "read" a table, which is given by its schema and its name.
 const rightsSQL = `(SELECT pg_catalog.concat(CASE WHEN pg_catalog.has_table_privilege(c.oid, 'UPDATE, DELETE, TRUNCATE') THEN 'lock' END,
-	CASE WHEN pg_catalog.has_table_privilege(c.oid, 'SELECT') THEN 'read' END)
+	CASE WHEN pg_catalog.has_table_privilege(c.oid, 'SELECT') AND NOT pg_catalog.row_security_active(c.oid) THEN 'read' END)
 	FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
 	WHERE n.nspname = %s AND c.relname = %s AND pg_catalog.has_schema_privilege(n.oid, 'USAGE'))`
 
 // compareDigests returns 40001 unless each table has the same digest on all shards, and in known if it is there. It adds the digests to known.
-func (s *settler) compareDigests(ctx context.Context, reads []router.TableRead, shards []topology.ShardID, known map[*topology.Table]string) error {
+func (s *settler) compareDigests(ctx context.Context, reads []comparedRead, shards []topology.ShardID, known map[*topology.Table]string) error {
 	for _, read := range reads {
-		table := read.Table
-		rows, err := s.runOnEach(ctx, shards, "SELECT COALESCE(pg_catalog.sum(pg_catalog.hashtextextended(ROW(t.*)::pg_catalog.text, 0)), 0) FROM "+table.SQL()+" AS t")
+		table, ask := read.Table, s.runOnEach
+		if read.hidden {
+			ask = s.askAsService
+		}
+		rows, err := ask(ctx, shards, "SELECT COALESCE(pg_catalog.sum(pg_catalog.hashtextextended(ROW(t.*)::pg_catalog.text, 0)), 0) FROM "+table.SQL()+" AS t")
 		if err != nil {
 			return err
 		}
-		if known[table] == "" {
+		if known[table] == "" && len(rows) > 0 {
 			known[table] = rows[0][0]
 		}
 		if slices.ContainsFunc(rows, func(row []string) bool { return row[0] != known[table] }) {
@@ -106,6 +120,27 @@ func (s *settler) compareDigests(ctx context.Context, reads []router.TableRead, 
 		}
 	}
 	return nil
+}
+
+// askAsService is runOnEach for a query of the service user, which sees committed rows. It leaves out a shard on which a table is locked exclusively:
+// this transaction may hold that lock.
+func (s *settler) askAsService(ctx context.Context, shards []topology.ShardID, sql string) (rows [][]string, err error) {
+	for _, shard := range shards {
+		err := s.cluster.Service.On(ctx, &s.routes.Snap.Shards[shard], func(c *backend.Conn) error {
+			some, err := c.Rows(ctx, "SET LOCAL lock_timeout = '100ms'; SET LOCAL row_security = off; "+sql)
+			rows = append(rows, some...)
+			return err
+		})
+		switch e, ok := errors.AsType[*wire.Error](err); {
+		case err == nil, ok && e.Code == wire.CodeLockNotAvailable:
+		case ok && e.Code == wire.CodeInsufficientPrivilege:
+			return nil, wire.Errorf(wire.CodeFeatureNotSupported, "the proxy cannot check that all shards read the same rows of a reference table").
+				WithDetail("%s", e.Message).WithHint("Let the service user read that table, or make single tables of the statement's tables.")
+		default:
+			return nil, err
+		}
+	}
+	return rows, nil
 }
 
 // runOnEach runs SQL on some shards at the same time, and returns the rows of all.

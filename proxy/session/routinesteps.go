@@ -55,12 +55,19 @@ func (r *routine) Run(sql string) (*interpret.Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	result := &interpret.Result{Fields: a.fields, Rows: a.rows}
+	result := &interpret.Result{Fields: a.fields, Rows: a.rows, Written: sqlNames(t.Written), Rereads: sqlNames(t.Effects.Rereads)}
 	if _, result.Count, _ = wire.SplitTag(a.tag); a.fields != nil {
 		result.Snapshot = r.parameters.modes().isolation == readCommitted && (len(t.Tables) > 0 || t.Kind == router.Script)
 		result.Acts = t.Kind != router.Script && (len(t.Written) > 0 || t.State.Pin || t.Effects.Notifies)
 	}
 	return result, nil
+}
+
+func sqlNames(tables []*topology.Table) (names []string) {
+	for _, table := range tables {
+		names = append(names, table.SQL())
+	}
+	return names
 }
 
 // changesMeaning reports whether a statement may change the schema or a setting.

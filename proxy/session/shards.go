@@ -164,6 +164,9 @@ func (s *statement) Transact(ctx context.Context, needs execute.Needs, steps fun
 		}
 		return s.endStatementBlock(ctx, tag, err)
 	}
+	if needs.Writes {
+		steps = s.checkingBuilt(ctx, s.Template, steps)
+	}
 	s.writes, steps = needs.Writes, s.enteringGates(ctx, needs.Shards, s.atOneTime(ctx, needs, steps))
 	if s.Nested {
 		if err := s.temporary.reached(s.Template, s.Shards); err != nil {

@@ -36,7 +36,7 @@ func (s *several) reporting(ctx context.Context, t *router.Template, p execute.F
 	if s.planner.watchesOne(t, s.stmt.try.runs) {
 		watch = &rowWatch{template: t, shards: []topology.ShardID{p.Shard}}
 	}
-	tag, err := s.atomically(ctx, watch, func() (string, error) {
+	tag, err := s.atomically(ctx, watch, s.checkingBuilt(ctx, t, func() (string, error) {
 		l, err := s.backends.lane(ctx, p.Shard)
 		if err != nil {
 			return "", err
@@ -45,7 +45,7 @@ func (s *several) reporting(ctx context.Context, t *router.Template, p execute.F
 			return s.runAndAskReport(l, p)
 		}
 		return s.withNumbersReserved(ctx, l, t, []execute.Fragment{p}, true)
-	})
+	}))
 	if err != nil {
 		return err
 	}

@@ -29,10 +29,11 @@ type Query struct {
 	Alters    Alteration
 	Invokes   *Invocation
 
-	Relations []topology.TableName // as they are written
-	Opaque    bool                 // a function in FROM gives columns whose names are not known
-	names     map[string]int       // how often a name stands in the text, other than as the first name of a Ref
-	from      bool                 // there are columns
+	Relations  []topology.TableName // as they are written
+	CallsByRow bool                 // it may call a function for each row, and not only once in FROM
+	Opaque     bool                 // a function in FROM gives columns whose names are not known
+	names      map[string]int       // how often a name stands in the text, other than as the first name of a Ref
+	from       bool                 // there are columns
 }
 
 // Ref is a name or a parameter in a Query, which may be a variable.
@@ -96,6 +97,13 @@ func (q *Query) noteUse(n *pg.Node) {
 	}
 	if name := n.GetIndexElem().GetName(); name != "" {
 		q.Arbiters = append(q.Arbiters, name)
+	}
+	if s := n.GetSelectStmt(); s != nil {
+		calls := func(n *pg.Node) bool {
+			return sqltree.Contains(n, func(n *pg.Node) bool { return n.GetFuncCall() != nil })
+		}
+		once := len(s.FromClause) == 1 && s.FromClause[0].GetRangeFunction() != nil
+		q.CallsByRow = q.CallsByRow || !once || calls(s.WhereClause) || slices.ContainsFunc(s.TargetList, calls)
 	}
 	q.Writes, q.Locks, q.Opaque = q.Writes || written != nil, q.Locks || n.GetLockingClause() != nil, q.Opaque || n.GetRangeFunction() != nil
 	q.from = q.from || len(q.Relations) > 0 || n.GetRangeSubselect() != nil || n.GetRangeTableFunc() != nil || n.GetJsonTable() != nil

@@ -13,17 +13,17 @@ func triggersSQL(some bool) string {
 		       strpos(pg_get_triggerdef(t.oid), '` + topology.CopyingSetting + `') > 0, coalesce(t.tgoldtable, ''), coalesce(t.tgnewtable, ''),
 		       CASE WHEN t.tgqual IS NOT NULL AND EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_trigger'::regclass AND d.objid = t.oid
 				AND d.refclassid = 'pg_proc'::regclass AND d.refobjid <> t.tgfoid) THEN pg_get_triggerdef(t.oid) ELSE '' END,
-		       pn.nspname, p.proname, g.lanname, p.prosrc, CASE WHEN t.tgqual IS NOT NULL OR t.tgattr::text <> '' THEN pg_get_triggerdef(t.oid) ELSE '' END
+		       pn.nspname, p.proname, g.lanname, p.prosrc, CASE WHEN t.tgqual IS NOT NULL OR t.tgattr::text <> '' THEN pg_get_triggerdef(t.oid) ELSE '' END, t.tgname
 		FROM pg_trigger t JOIN pg_proc p ON p.oid = t.tgfoid JOIN pg_namespace pn ON pn.oid = p.pronamespace JOIN pg_language g ON g.oid = p.prolang
 		JOIN pg_class c ON c.oid = t.tgrelid JOIN pg_namespace n ON n.oid = c.relnamespace
 		WHERE NOT t.tgisinternal AND t.tgenabled <> 'D' AND NOT ` + ownTrigger + ` AND ` + UserNamespace + among("t.tgrelid", some) + `
-		UNION ALL SELECT r.ev_class, 31, true, true, true, false, false, false, false, '', '', '', '', '', '', '', '' FROM pg_rewrite r WHERE r.rulename <> '_RETURN'` + among("r.ev_class", some) + `
-		ORDER BY 1, 2, 9, 10, 11, 12, 13, 14, 15, 17`
+		UNION ALL SELECT r.ev_class, 31, true, true, true, false, false, false, false, '', '', '', '', '', '', '', '', r.rulename FROM pg_rewrite r WHERE r.rulename <> '_RETURN'` + among("r.ev_class", some) + `
+		ORDER BY 1, 18, 2` // as they fire
 }
 
 func (l *loader) takeTriggers(rows [][]string) error {
 	for _, row := range rows {
-		f, err := newFields(row, 17)
+		f, err := newFields(row, 18)
 		if err != nil {
 			return err
 		}
