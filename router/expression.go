@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"shardproxy/router/sqltext"
 	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
@@ -28,7 +29,9 @@ func (a *reader) expression(n *pg.Node, sc *scope) {
 		if a.part != nil {
 			a.part.column(v.ColumnRef, sc)
 		}
-	case nil, *pg.Node_AConst, *pg.Node_String_, *pg.Node_SetToDefault:
+	case nil, *pg.Node_String_, *pg.Node_SetToDefault:
+	case *pg.Node_AConst:
+		a.timeInBody = a.timeInBody || a.bodies > 0 && sqltext.MovingTime(v.AConst.GetSval().GetSval())
 	case *pg.Node_ParamRef:
 		a.t.Params = max(a.t.Params, int(v.ParamRef.Number))
 		a.mark(n, topology.KeyNone, false)

@@ -33,6 +33,7 @@ type findings struct {
 	cacheable    bool
 	writesView   bool // the target of a write is a view, whose rows have no ctid
 	valuesInBody bool // a routine in it needs Effects.PolicyValues
+	timeInBody   bool // a routine in it has a text such as 'now'
 	ownSettings  bool // a routine in it has a SET clause
 	ends         bool // a procedure in it may commit
 	bodies       int  // in how many bodies of functions the node stands that is read

@@ -180,13 +180,17 @@ func (a *placer) movingTimes() {
 			timed = timed || sqltext.MayHoldTime(c.Type)
 		}
 	}
+	const why = "a text may stand for the current time, which differs between shards"
+	if timed && a.timeInBody {
+		a.diverge(why)
+	}
 	for _, l := range a.lits {
 		if !timed || l.Kind == sqltext.Integer || l.Kind == sqltext.Decimal {
 			continue
 		}
 		a.cacheable = false // it depends on the value
 		if s, ok := l.Text(a.sql, nil); !ok || sqltext.MovingTime(string(s)) {
-			a.diverge("a text may stand for the current time, which differs between shards")
+			a.diverge(why)
 		}
 	}
 }

@@ -364,6 +364,9 @@ func (b *stepper) follows(n *pg.Node) {
 	if fired, known := table.Fired(events); !known || slices.ContainsFunc(fired, func(t topology.Trigger) bool { return !b.setsRowOnly(&t) }) {
 		b.wroteAny = "triggers"
 	}
+	if b.wrote[table] && slices.ContainsFunc(table.Fires, func(t topology.Trigger) bool { return !t.Each && t.Events&events != 0 }) {
+		b.refuse("it writes "+quoteName(table.Name)+" twice, whose trigger FOR EACH STATEMENT must fire once", hintSteps)
+	}
 	b.wrote[table] = true
 	if events&(topology.OnUpdate|topology.OnDelete) == 0 {
 		return

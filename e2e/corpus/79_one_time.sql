@@ -296,4 +296,23 @@ COMMIT
 
 SELECT count(*), count(DISTINCT seen) FROM tt_swept
 
-DROP TABLE tt_swept
+ALTER TABLE tt_swept ADD born timestamp DEFAULT 'now' NOT NULL
+
+SELECT count(DISTINCT born) FROM tt_swept
+
+CREATE TABLE tt_copied (id int PRIMARY KEY, a timestamptz, b timestamptz, c timestamptz)
+
+DO $$ BEGIN INSERT INTO tt_copied VALUES (1, 'now'); END $$
+
+DO $$ DECLARE word timestamptz := 'now'; BEGIN UPDATE tt_copied SET b = word; END $$
+
+PREPARE tt_word AS UPDATE tt_copied SET c = $1
+
+-- protocol: simple
+EXECUTE tt_word('now')
+
+DEALLOCATE tt_word
+
+SELECT count(DISTINCT a), count(DISTINCT b), count(DISTINCT c) FROM tt_swept, tt_copied
+
+DROP TABLE tt_swept, tt_copied

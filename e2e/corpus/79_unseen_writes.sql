@@ -62,6 +62,13 @@ DO $$ DECLARE r record; BEGIN FOR r IN SELECT uw_current() AS kept FROM uw_posts
 
 SELECT * FROM uw_counts
 
+DROP TRIGGER z ON uw_posts
+
+CREATE OR REPLACE TRIGGER b AFTER INSERT ON uw_posts EXECUTE FUNCTION uw_count()
+
+-- expect: refused
+WITH first AS (INSERT INTO uw_posts VALUES (1), (2)) INSERT INTO uw_posts VALUES (3), (4)
+
 DROP TABLE uw_posts, uw_counts
 
 DROP FUNCTION uw_count, uw_number, uw_limit, uw_current, uw_post

@@ -122,7 +122,9 @@ func (s *runner) executePrepared(ctx context.Context, t *router.Template, p *pre
 	}
 	s.noteHeat(inner, &p.filled, len(shards))
 	if !s.planner.fitsOneShard(inner, shards) {
-		if plain := inner.Routing.Combine || inner.Kind == router.All; !plain || inner.DDL != nil || !inner.Traits.Write && s.parameters.takesCuts() || inner.Kind == router.Insert || inner.Root(len(shards), &s.stmt.entries) != (router.Run{}) {
+		moving := slices.ContainsFunc(t.Utility.Prepare.Arguments, func(a router.Argument) bool { return sqltext.MovingTime(a.Value) })
+		plain := (inner.Routing.Combine || inner.Kind == router.All) && !moving
+		if !plain || inner.DDL != nil || !inner.Traits.Write && s.parameters.takesCuts() || inner.Kind == router.Insert || inner.Root(len(shards), &s.stmt.entries) != (router.Run{}) {
 			shards = slices.Clone(shards)
 			if err := s.executeBound(ctx, inner, p, t, shards); err != nil || !inner.Effects.UsesSequences() && !inner.Traits.Schema {
 				return err

@@ -23,11 +23,11 @@ var keywordTypes = map[string]string{
 
 // callAt reads the call that begins at token i.
 func (t *tokens) callAt(i int) (c call, ok bool) {
-	if t.isNow(i+1) && t.is(i, "timestamptz", "timestamp", "date", "time", "timetz") {
+	if t.isNow(i+1) && t.namesTimeType(i) {
 		return call{i + 2, t.name(i), t.name(i)}, true
 	}
 	if t.isNow(i) {
-		typed := t.is(i+1, "::", "as") && t.is(i+2, "timestamptz", "timestamp", "date", "time", "timetz")
+		typed := t.is(i+1, "::", "as") && t.namesTimeType(i+2)
 		return call{i + 1, "", "timestamptz"}, typed && (t.is(i+1, "::") && !t.is(i-1, "timestamp", "timestamptz", "zone") || t.is(i-2, "cast"))
 	}
 	if kind := t.list[i].kind; kind != sqltext.TokWord && kind != sqltext.TokQuoted || t.is(i-1, ".", "as") {

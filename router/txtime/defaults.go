@@ -190,6 +190,9 @@ func (e *editor) addColumn(table *topology.Table, i, end int) {
 		}
 	}
 	before := len(e.edits)
+	if e.namesTimeType(i + 1) {
+		e.fillWord(from, timestamptz)
+	}
 	if e.walk(from, to, ""); len(e.edits) > before {
 		e.insert(end, ", ALTER COLUMN "+e.text(i)+" SET DEFAULT "+e.sql[e.list[from].Start:e.list[to-1].End])
 	}

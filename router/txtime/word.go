@@ -7,9 +7,15 @@ import (
 
 // PostgreSQL reads the literal 'now' as the time of the transaction if the literal gets a type of time. Without a cast, a column gives that type.
 
-var timeTypes = map[uint32]string{1082: "date", 1083: "time", 1114: "timestamp", 1184: "timestamptz", 1266: "timetz"}
+const timestamptz = 1184
+
+var timeTypes = map[uint32]string{1082: "date", 1083: "time", 1114: "timestamp", timestamptz: "timestamptz", 1266: "timetz"}
 
 func (t *tokens) isNow(i int) bool { return sqltext.IsNow(t.text(i)) }
+
+func (t *tokens) namesTimeType(i int) bool {
+	return t.is(i, "timestamptz", "timestamp", "date", "time", "timetz")
+}
 
 func (t *tokens) compares(i int) bool { return t.is(i, "=", "<", ">", "<=", ">=", "<>", "!=") }
 
