@@ -168,12 +168,12 @@ SET datestyle = 'SQL, DMY'
 SELECT max('01/02/2024'::date + user_id::int), max('01/02/2024 10:00'::timestamp) FROM util
 
 -- expect: refused
-SELECT max('01/02/2024 10:00'::timestamptz) FROM util
+SELECT count(DISTINCT '01/02/2024 10:00'::timestamptz + user_id * interval '1 day') FROM util
 
 SET datestyle = 'German, MDY'
 
 -- expect: refused
-SELECT max('2024-02-01'::date) FROM util
+SELECT count(DISTINCT '2024-02-01'::date + user_id::int) FROM util
 
 RESET datestyle
 

@@ -38,6 +38,7 @@ user_id,n
 -- compare: error
 INSERT INTO to_sent VALUES (7, 8), (8, 8), (9, 8), (1, 1) RETURNING user_id;
 
+-- compare: error
 INSERT INTO to_sent SELECT 8 - g, 1 FROM generate_series(1, 3) g RETURNING user_id;
 
 SELECT trail FROM to_trail;
