@@ -324,6 +324,8 @@ INSERT INTO cp_takes SELECT g, (g + 1) / 2, nullif(g - 1, 0) FROM generate_serie
 
 UPDATE cp_sets SET user_id = user_id + 5
 
+SELECT * FROM cp_takes WHERE source IN (2, 4, 6)
+
 DELETE FROM cp_takes WHERE id IN (1, 4, 5)
 
 SELECT * FROM cp_takes

@@ -40,9 +40,12 @@ func (s *statement) carry(ctx context.Context, m execute.Move, children []global
 			}
 			anew = may[0][0] == "f"
 		}
-		if anew {
+		switch {
+		case anew && g.Table.HasCounterparts(): // the shard reports them when their parents are deleted: see wantedKey.moved
+			continue
+		case anew:
 			g.Read = g.ReadKeys
-		} else {
+		default:
 			deletes = append(deletes, g.Delete)
 		}
 		rows := &rowbuf.Buffer{Bounds: bounds, Gives: "rows of \"" + g.Table.Name + "\", which change their shard"}
