@@ -66,6 +66,7 @@ func (s *change) defineStep(ctx context.Context, sql string) (string, error) {
 // compute makes or refreshes a materialized view over sharded tables, in one transaction over all shards.
 func (s *change) compute(ctx context.Context, steps ddl.Computed) error {
 	return s.Transact(ctx, s.shards, false, func() (tag string, err error) {
+		err = s.Describe(ctx, s.describingShard(), s.sql) // an error then has its position in the client's text
 		for i := 0; i < len(steps) && err == nil; i++ {
 			s.computes = i < len(steps)-1
 			switch step := steps[i]; {
