@@ -16,6 +16,21 @@ func (s *settler) restoreKeys(e *wire.Error, dropped string) {
 	if dropped != "" {
 		e.Message = strings.Replace(e.Message, "cannot drop desired object(s) because other objects depend on them", "cannot drop table "+dropped+" because other objects depend on it", 1)
 	}
+	s.nameKeyParents(e)
+}
+
+// rewordKeys is nameKeyParents for the violation of a foreign key across shards, as COMMIT may give it. It is false for all other errors.
+func (s *conversation) rewordKeys(e *wire.Error) bool {
+	violated := func(r topology.Referrer) bool { return r.Key.Name == e.Constraint && r.Table.Schema == e.Schema }
+	if e.Code != wire.CodeForeignKeyViolation || !slices.ContainsFunc(s.currentSchema().Referrers(""), violated) {
+		return false
+	}
+	s.nameKeyParents(e)
+	return true
+}
+
+// nameKeyParents replaces the names of tables of keys in an error by those of their parents.
+func (s *conversation) nameKeyParents(e *wire.Error) {
 	schema := s.cluster.Snapshot().Schema // the map of the statement may be from before the parent got its name
 	if s.tx.own != nil {
 		schema = s.tx.own.Schema

@@ -144,7 +144,7 @@ func (s *answers) passError(l *lane, e *wire.Error, m []byte, want reply) error 
 		m = e.Append(nil)
 	}
 	reworded := s.presence.rewordCancel(e) || s.rewordCascade(e) || want != executeHidden && s.rewordEntry(e) || s.rewordDependents(e) || s.rewordDenied(e) ||
-		rewordLostReport(e) || s.rewordAwaited(e)
+		rewordLostReport(e) || s.rewordAwaited(e) || want != executeHidden && l.restore == nil && s.rewordKeys(e)
 	reworded = want != executeHidden && s.rewordUncaught(e) || reworded
 	if want == queryHidden {
 		l.conn.Epoch = 0 // SET shardproxy.epoch may have failed: set it again
