@@ -84,5 +84,6 @@ CREATE TABLE ma_mails (user_id int, mail text UNIQUE)
 
 INSERT INTO ma_mails SELECT g, 'm' || g FROM generate_series(1, 8) g
 
+-- from: 15
 -- expect: refused
 MERGE INTO ma_mails m USING (VALUES ('m1'), ('m3'), ('m4'), ('m5')) s (mail) ON m.mail = s.mail WHEN MATCHED THEN UPDATE SET user_id = 2 WHEN NOT MATCHED THEN INSERT VALUES (2, s.mail)

@@ -171,8 +171,9 @@ func (l *loader) readFunctions(ctx context.Context) (map[string]topology.Functio
 		initial = `p.oid < 16384 AND p.pronamespace = 'pg_catalog'::regnamespace`
 		counts  = `p.pronamespace <> ALL (ARRAY(SELECT oid FROM pg_namespace WHERE nspname IN ('` + topology.CatalogSchema + `', '` + topology.IndexSchema + `')))`
 	)
+	// PostgreSQL 14 marks one form of AT TIME ZONE as volatile, which later versions mark as stable.
 	const query = `
-		SELECT p.proname, max(p.provolatile::text), true, bool_or(p.prokind = 'a'), bool_or(p.proretset), NULL, true, false, NULL
+		SELECT p.proname, CASE p.proname WHEN 'timezone' THEN 's' ELSE max(p.provolatile::text) END, true, bool_or(p.prokind = 'a'), bool_or(p.proretset), NULL, true, false, NULL
 		FROM pg_proc p WHERE ` + counts + ` GROUP BY p.proname HAVING bool_and(` + initial + `)
 		UNION ALL SELECT p.proname, max(p.provolatile::text), bool_and(p.pronamespace = 'pg_catalog'::regnamespace),
 		       bool_or(p.prokind = 'a'), bool_or(p.proretset),
