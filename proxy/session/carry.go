@@ -40,12 +40,9 @@ func (s *statement) carry(ctx context.Context, m execute.Move, children []global
 			}
 			anew = may[0][0] == "f"
 		}
-		switch {
-		case anew && g.Table.HasCounterparts(): // the shard reports them when their parents are deleted: see wantedKey.moved
-			continue
-		case anew:
+		if anew {
 			g.Read = g.ReadKeys
-		default:
+		} else {
 			deletes = append(deletes, g.Delete)
 		}
 		rows := &rowbuf.Buffer{Bounds: bounds, Gives: "rows of \"" + g.Table.Name + "\", which change their shard"}
@@ -93,8 +90,15 @@ func (s *statement) mark(l *lane, keys string, rows *rowbuf.Buffer) error {
 	if err := s.answers.call(l, s.answers.caller().FindKeys(keys, rows.Arrays(1)[0])); err != nil {
 		return err
 	}
-	if err := s.answers.receive(l); err != nil || len(l.rows) == want {
+	if err := s.answers.receive(l); err != nil {
 		return err
+	}
+	found := make(map[string]bool) // the shard gives a key once for each of its counterparts
+	for _, row := range l.rows {
+		found[row[0]] = true
+	}
+	if len(found) == want {
+		return nil
 	}
 	refusal := *execute.ErrMovingRights
 	return &refusal
