@@ -72,21 +72,16 @@ type Stream struct {
 
 	// Completed, if set, counts the statements that the peer, a server, has ended with or without an error. BEGIN, COMMIT and SET are left out.
 	Completed *atomic.Int64
+}
 
-	// Corked keeps Forward from flushing this stream before it waits for more input, so that TakeBack can still
-	// remove what was written.
-	Corked bool
-
-	// Hold does the same for Write and Forward, for so many bytes.
-	Hold int
-
-	// Most, if above 0, keeps all output of Write and Forward from the peer, up to so many bytes that wait for Flush. What would go beyond
-	// is dropped, which sets Dropped. The owner then uses TakeBack, as messages may be cut.
-	Most    int
-	Dropped bool
-
-	// Keep, if set, gets what Write and Forward write, in place of the peer. It must not keep the slice.
-	Keep func([]byte)
+// Sink takes the messages that a Stream forwards. A Stream is a Sink.
+type Sink interface {
+	// Write takes bytes that may begin or end within a message. It must not keep the slice.
+	Write(p []byte)
+	// Pause is called before the source waits for input.
+	Pause()
+	// Err returns the first write error, or nil.
+	Err() error
 }
 
 // NewStream returns a stream over conn. The caller still owns conn.
@@ -325,9 +320,9 @@ func unexpectedEOF(err error) error {
 }
 
 // Forward passes messages on to dst, or drops them if dst is nil. It stops before a message whose type is in stop,
-// and returns that type. It passes whole buffers, and flushes dst before it waits for input. A failed write gives a
+// and returns that type. It passes whole buffers, and pauses dst before it waits for input. A failed write gives a
 // *WriteError; the message at which it failed may be half read.
-func (s *Stream) Forward(dst *Stream, stop *Types) (byte, error) {
+func (s *Stream) Forward(dst Sink, stop *Types) (byte, error) {
 	for {
 		start := s.r
 		for {
@@ -366,11 +361,8 @@ func (s *Stream) Forward(dst *Stream, stop *Types) (byte, error) {
 			if s.r > start {
 				dst.Write(s.buf[start:s.r])
 			}
-			if !dst.Corked && dst.Hold == 0 && dst.Most == 0 {
-				_ = dst.Flush()
-			}
-			if dst.werr != nil {
-				return 0, &WriteError{dst.werr}
+			if dst.Pause(); dst.Err() != nil {
+				return 0, &WriteError{dst.Err()}
 			}
 		}
 		if err := s.fill(); err != nil {
@@ -380,15 +372,15 @@ func (s *Stream) Forward(dst *Stream, stop *Types) (byte, error) {
 }
 
 // ForwardBody passes the rest of the message that Skip has begun on to dst.
-func (s *Stream) ForwardBody(dst *Stream) error {
+func (s *Stream) ForwardBody(dst Sink) error {
 	for s.rest > 0 {
 		p, err := s.Chunk()
 		if err != nil {
 			return err
 		}
 		dst.Write(p)
-		if dst.werr != nil {
-			return &WriteError{dst.werr}
+		if dst.Err() != nil {
+			return &WriteError{dst.Err()}
 		}
 	}
 	return nil
@@ -396,15 +388,7 @@ func (s *Stream) ForwardBody(dst *Stream) error {
 
 // Write appends p to the output. Small pieces are sent together at the next Flush.
 func (s *Stream) Write(p []byte) {
-	if s.Keep != nil {
-		s.Keep(p)
-		return
-	}
-	if s.Most > 0 && len(s.out)+len(p) > s.Most {
-		s.Dropped = true
-		return
-	}
-	if len(s.out)+len(p) > max(copyBelow, s.Hold, s.Most) {
+	if len(s.out)+len(p) > copyBelow {
 		if s.Flush() != nil {
 			return
 		}
@@ -415,6 +399,9 @@ func (s *Stream) Write(p []byte) {
 	}
 	s.out = append(s.takeOut(), p...)
 }
+
+// Pause implements Sink: the peer gets the output so far.
+func (s *Stream) Pause() { _ = s.Flush() }
 
 // Taken returns how many bytes of the connection's input have been taken so far.
 func (s *Stream) Taken() int64 { return s.BytesRead - int64(s.Buffered()) }

@@ -80,6 +80,8 @@ const policy = `
 	wire router                                                         < proxy/rowbuf
 	wire topology router proxy/backend proxy/rowbuf                     < proxy/execute
 	wire topology router                                                < proxy/interpret
+	wire                                                                < proxy/output
+	proxy/output                                                        < proxy/session
 	proxy/execute proxy/interpret proxy/rowbuf                          < proxy/session
 	wire topology router proxy/backend shard/globalindex shard/fence    < proxy/session
 	proxy/cluster proxy/cluster/heat proxy/transaction                  < proxy/session

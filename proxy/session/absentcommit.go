@@ -174,9 +174,9 @@ func (s *backends) whileWaiting(ctx context.Context, progress func() string, wor
 		}
 		if s.presence.hungUp() {
 			cancel(backend.ErrHungUp)
-		} else if s.client.Hold == 0 {
+		} else if !s.out.Holding() {
 			s.sendNotice(wire.SeverityNotice, "00000", progress())
-			s.client.FlushTo(s.client.Given())
+			_ = s.out.Flush()
 		}
 	}
 }

@@ -231,7 +231,7 @@ func (s *conversation) groupsOf(lanes []*lane) (groups transaction.Groups) {
 // missCrossings reports whether the snapshot of a lane may lack a crossing with a shard of some groups.
 func (s *planner) missCrossings(lanes []*lane, groups transaction.Groups) (misses bool, err error) {
 	for _, l := range lanes {
-		synced := l.synced || !s.extended
+		synced := l.synced || !s.stmt.extended
 		if s.answers.askBehind(l, missesCrossing, bindTexts(groups.Array()), executeHidden); synced {
 			l.sync()
 		}

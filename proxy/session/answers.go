@@ -124,7 +124,7 @@ func (s *answers) local(r reply) {
 		return
 	}
 	s.names.confirm(r)
-	s.client.SetAppended(wire.AppendEmpty(s.client.Append(), byte(r)))
+	s.out.SetAppended(wire.AppendEmpty(s.out.Append(), byte(r)))
 }
 
 // run runs a statement of the proxy's own on a lane and returns its rows. It uses the extended protocol while the client has a pipeline or a

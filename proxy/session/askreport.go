@@ -39,7 +39,7 @@ func (s *settler) commitsAtOnce() bool {
 		return false
 	}
 	next := s.client.Unread()
-	return !s.extended || s.stmt.try.runs || len(next) > 0 && next[0] == 'S' // a try is only sole if Sync follows its Execute
+	return !s.stmt.extended || s.stmt.try.runs || len(next) > 0 && next[0] == 'S' // a try is only sole if Sync follows its Execute
 }
 
 // beginAlone begins the transaction of a statement with statementState.last, and listens for its changes, by one message that nobody waits for. Should a cancel
@@ -74,7 +74,7 @@ func (s *settler) runAndAskReport(l *lane, p execute.Fragment) (string, error) {
 	s.queue(l, p, true, true)
 	err = s.answers.receiveAhead(l, func() {
 		s.answers.askBehind(l, question, bind, executeReport)
-		if l.probed = true; !s.extended || s.stmt.last {
+		if l.probed = true; !s.stmt.extended || s.stmt.last {
 			l.sync()
 		}
 	})

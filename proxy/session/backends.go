@@ -67,7 +67,7 @@ func (s *backends) acquire(ctx context.Context, shard topology.ShardID) (*lane, 
 		}
 	}
 	s.inUse.resetWaiter()
-	s.client.FlushTo(s.rerun.given)                                          // the client gets the answers of earlier rounds before the session waits for a backend
+	s.out.FlushTo(s.rerun.given)                                             // the client gets the answers of earlier rounds before the session waits for a backend
 	if s.cluster.Pools.AnyAway() && s.reads.now.From == topology.ReadUnset { // a session that waits for a primary must not hold a share of the shard meanwhile
 		for _, at := range []*backend.Pool{s.rerun.lacked, s.routeTo(shard).Pool} {
 			if at == nil {
@@ -106,7 +106,7 @@ func (s *backends) acquire(ctx context.Context, shard topology.ShardID) (*lane, 
 	l.taken, l.known, l.stats = s.round.Load(), known, to.Stats
 	l.shown = node != nil && s.reads.now.From == topology.ReadSession
 	l.pinned = s.pooling == cluster.SessionPooling && !s.presence.waiter.Borrows
-	l.time.statement = &s.stmt.time
+	l.time.session = s.conversation
 	s.presence.mu.Lock()
 	s.lanes = append(s.lanes, l)
 	s.presence.mu.Unlock()

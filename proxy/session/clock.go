@@ -150,9 +150,9 @@ func withKeys[K comparable](set map[K]bool, keys []K) map[K]bool {
 
 // laneTime is the part of a lane that writes the time into statements.
 type laneTime struct {
-	statement *statementTime
-	text      *filledText // the last text that has got the time
-	answer    uint32      // lane.answers while the backend answers that text
+	session *conversation // nil once the lane is dropped
+	text    *filledText   // the last text that has got the time
+	answer  uint32        // lane.answers while the backend answers that text
 }
 
 // withTime returns the text that the lane's backend gets for sql. The answer to the text must be the next one that the lane awaits.
@@ -160,17 +160,17 @@ func (l *lane) withTime(sql string) (text string, changed bool) {
 	if !l.needsTime(sql) {
 		return sql, false
 	}
-	text, inserted := l.time.statement.filler.Fill(sql)
+	text, inserted := l.time.session.stmt.time.filler.Fill(sql)
 	l.time.text, l.time.answer = &filledText{sql: strings.Clone(sql), inserted: inserted}, l.answers+uint32(len(l.expect)-l.next)
 	return text, true
 }
 
 // needsTime reports whether withTime changes a text.
 func (l *lane) needsTime(sql string) bool {
-	if l.time.statement == nil || l.time.statement.filler == nil || l.begun && l.givesTime && l.time.statement.value == "" {
+	if l.time.session == nil || l.time.session.stmt.time.filler == nil || l.begun && l.givesTime && l.time.session.stmt.time.value == "" {
 		return false
 	}
-	_, inserted := l.time.statement.filler.Fill(sql)
+	_, inserted := l.time.session.stmt.time.filler.Fill(sql)
 	return len(inserted) > 0
 }
 

@@ -135,7 +135,7 @@ func (s *statement) collectWave(ctx context.Context, fragments []execute.Fragmen
 		if s.queueOwn(l, f); i+1 < len(fragments) && fragments[i+1].Shard == f.Shard {
 			continue
 		}
-		if f.Effect == execute.ReadsLast && !s.extended && !s.tx.Open { // this saves the shard a round trip
+		if f.Effect == execute.ReadsLast && !s.stmt.extended && !s.tx.Open { // this saves the shard a round trip
 			l.sync()
 		}
 		if !s.Template.LocksInTurn() {

@@ -131,7 +131,7 @@ func (s *control) rollbackElsewhere() {
 	if !slices.ContainsFunc(s.lanes, func(l *lane) bool { return l.begun && l.conn.Status == 'T' }) {
 		return
 	}
-	s.client.FlushTo(s.client.Given()) // the client gets the error now, even if a shard does not answer
+	_ = s.out.Flush() // the client gets the error now, even if a shard does not answer
 	for _, l := range s.lanes {
 		l.sync()
 	}

@@ -28,7 +28,7 @@ const entryPause = 10 * time.Millisecond
 func (s *settler) passCopies() error {
 	met, again := s.stmt.met, &s.stmt.refusals
 	s.stmt.met = rowConflicts{}
-	doubt := len(met.none) > 0 && !again.doubted && s.client.BytesWritten <= s.stmt.unanswered
+	doubt := len(met.none) > 0 && !again.doubted && s.out.Holds(s.stmt.unanswered)
 	if len(met.copies) == 0 && !doubt {
 		return nil
 	}

@@ -49,7 +49,7 @@ func (s *sender) savepointed(trial bool, f func() (string, error)) (string, erro
 			l.stamped = 0
 		default:
 			l.execute("RELEASE SAVEPOINT " + conflictSavepoint)
-			if !s.extended {
+			if !s.stmt.extended {
 				l.sync()
 			}
 		}

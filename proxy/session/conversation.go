@@ -2,11 +2,13 @@ package session
 
 import (
 	"log/slog"
+	"net"
 	"sync/atomic"
 	"time"
 
 	"shardproxy/proxy/cluster"
 	"shardproxy/proxy/cluster/heat"
+	"shardproxy/proxy/output"
 	"shardproxy/router"
 	"shardproxy/topology"
 	"shardproxy/wire"
@@ -18,7 +20,8 @@ type conversation struct {
 	identity
 
 	cluster *cluster.Cluster
-	client  *wire.Stream
+	client  *wire.Stream // only for reading
+	out     output.Output
 	routes  *cluster.Routes
 
 	lanes []*lane // the session's backends: those of the current transaction, and pinned ones. Changed only under presence.mu
@@ -35,20 +38,24 @@ type conversation struct {
 	asked       time.Time     // when the first message of the current round arrived; zero between rounds
 	requested   atomic.Int64  // the same in ns since 1970, for other goroutines: it stays between rounds
 	messages    string        // the setting client_min_messages, in lower case
-	extended    bool          // the current statement arrived by the extended protocol
 	ignoresHold bool          // a hold has lasted too long: the current statement runs although its keys are held
 	mustReport  bool          // the round runs again, as it changes global indexes which its plan does not know of: see statementState.reports
 	reportsKeys bool          // statements of the round report keys that they refer to: see router.Effects.Refers
 	reads       reads
-	rerun       rerun // how to run the current round again after the loss of a backend
-	stmt        statementState
-	depth       int        // how many statements run aside, within each other
-	ran         heat.Round // the statements of the current round
-	statements  int64      // how many of them count for cluster.Work
+	rerun       rerun           // how to run the current round again after the loss of a backend
+	stmt        *statementState // of the innermost statement that runs
+	ran         heat.Round      // the statements of the current round
+	statements  int64           // how many of them count for cluster.Work
 
 	// orphaned: name of a shard whose pinned backend was lost with state that cannot be restored, else "": the session must end
 	orphaned string
 	killed   atomic.Pointer[killing] // set when an operator ends the session: see Server.KillClient
+}
+
+// attach gives the session its client.
+func (s *conversation) attach(conn net.Conn) {
+	s.client = wire.NewStream(conn)
+	s.out = output.To(s.client)
 }
 
 // beginRound notes that the client has sent the first message of a round.
@@ -56,7 +63,7 @@ func (s *conversation) beginRound(extended bool) {
 	if s.asked.IsZero() { // else the round runs again, or a Query ends a pipeline
 		s.visits, s.trace = s.visits[:0], trace{}
 	}
-	s.asked, s.extended = time.Now(), extended
+	s.asked, s.stmt.extended = time.Now(), extended
 	s.requested.Store(s.asked.UnixNano())
 }
 
@@ -134,13 +141,13 @@ func (s *conversation) skipRest() error {
 
 // sendTag sends CommandComplete for a statement whose answer the proxy makes itself.
 func (s *conversation) sendTag(tag string) {
-	s.client.SetAppended(wire.AppendCommandComplete(s.client.Append(), tag))
+	s.out.SetAppended(wire.AppendCommandComplete(s.out.Append(), tag))
 }
 
 // sendError sends the client an ErrorResponse, and counts it.
 func (s *conversation) sendError(e *wire.Error) {
 	s.countError(e.Code)
-	s.client.SetAppended(e.Append(s.client.Append()))
+	s.out.SetAppended(e.Append(s.out.Append()))
 }
 
 // sendNotice sends a NOTICE or WARNING of the proxy's own, if client_min_messages lets it pass.
@@ -149,7 +156,7 @@ func (s *conversation) sendNotice(severity, code, message string) {
 		return
 	}
 	e := &wire.Error{Severity: severity, Code: code, Message: message}
-	s.client.SetAppended(e.AppendNotice(s.client.Append()))
+	s.out.SetAppended(e.AppendNotice(s.out.Append()))
 }
 
 // sendRows answers a statement with rows that the proxy makes itself, all columns as text. In the extended protocol
@@ -159,14 +166,14 @@ func (s *conversation) sendRows(names []string, rows [][]string, tag string) {
 	for i, n := range names {
 		fields[i] = wire.Field{Name: n, Type: wire.OIDText}
 	}
-	out := s.client.Append()
-	if !s.extended {
+	out := s.out.Append()
+	if !s.stmt.extended {
 		out = wire.AppendRowDescription(out, fields)
 	}
 	for _, row := range rows {
 		out = wire.AppendDataRow(out, row...)
 	}
-	s.client.SetAppended(wire.AppendCommandComplete(out, tag))
+	s.out.SetAppended(wire.AppendCommandComplete(out, tag))
 }
 
 // orphanError is the error that ends a session whose state on a shard was lost and cannot be restored: see

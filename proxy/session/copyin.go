@@ -169,7 +169,7 @@ func (in *copyIn) run(ctx context.Context, c *router.CopyStmt) (tag string, err 
 	} else if err := in.openAll(ctx, c, true); err != nil {
 		return "", in.fail(err)
 	}
-	if err := s.client.Flush(); err != nil {
+	if err := s.out.Flush(); err != nil {
 		return "", &clientError{err: err}
 	}
 	if err := in.receive(ctx); err != nil {
@@ -220,7 +220,7 @@ func (in *copyIn) open(ctx context.Context, shard topology.ShardID, first bool) 
 		return nil, s.answers.lose(l, err)
 	}
 	if first {
-		s.client.Write(withoutFirst(m, len(in.drawing.draws())+len(in.drawing.times)))
+		s.out.Write(withoutFirst(m, len(in.drawing.draws())+len(in.drawing.times)))
 	}
 	in.lanes = append(in.lanes, l)
 	return l, nil

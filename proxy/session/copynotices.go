@@ -30,13 +30,13 @@ func (n *copyNotices) take(m []byte) {
 		n.last = e
 	case err == nil && strings.HasPrefix(e.Routine, "CopyFrom"): // LOG_VERBOSITY verbose: dropped, since it names a line of the shard's data, not of the client's
 	default:
-		n.s.client.Write(m)
+		n.s.out.Write(m)
 	}
 }
 
 // end sends the client the notice with the sum, if any shard has skipped rows.
 func (n *copyNotices) end() {
 	if n.last != nil {
-		n.s.client.SetAppended(n.last.AppendNotice(n.s.client.Append()))
+		n.s.out.SetAppended(n.last.AppendNotice(n.s.out.Append()))
 	}
 }

@@ -42,7 +42,7 @@ func (s *copier) copyOut(ctx context.Context, c *router.CopyStmt, parts []execut
 			s.inUse.drop(l)
 		}
 	}
-	s.client.SetAppended(wire.AppendEmpty(s.client.Append(), 'c'))
+	s.out.SetAppended(wire.AppendEmpty(s.out.Append(), 'c'))
 	s.sendTag(sum.String())
 	return nil
 }
@@ -77,7 +77,7 @@ func (s *sender) copyFrom(l *lane, c *router.CopyStmt, first, last bool) error {
 		stop = stopsCopy
 	}
 	for {
-		typ, err := l.conn.Forward(s.client, stop)
+		typ, err := l.conn.Forward(&s.out, stop)
 		if err != nil {
 			return s.answers.streamError(l, err)
 		}
@@ -88,7 +88,7 @@ func (s *sender) copyFrom(l *lane, c *router.CopyStmt, first, last bool) error {
 				return s.answers.lose(l, err)
 			}
 			if first {
-				s.client.Write(m)
+				s.out.Write(m)
 			}
 		case 'd':
 			if err := s.copyRow(l, c, &cut, last); err != nil {
@@ -127,7 +127,7 @@ func (s *sender) copyRow(l *lane, c *router.CopyStmt, cut *bool, last bool) erro
 				return nil
 			}
 		}
-		s.client.SetAppended(append(wire.AppendHead(s.client.Append(), 'd', len(data)), data...))
+		s.out.SetAppended(append(wire.AppendHead(s.out.Append(), 'd', len(data)), data...))
 		return nil
 	}
 	skip := 0
@@ -147,8 +147,8 @@ func (s *sender) copyRow(l *lane, c *router.CopyStmt, cut *bool, last bool) erro
 	if body == skip {
 		return nil
 	}
-	s.client.Write(wire.AppendHead(nil, 'd', body-skip))
-	if err := l.conn.ForwardBody(s.client); err != nil {
+	s.out.Write(wire.AppendHead(nil, 'd', body-skip))
+	if err := l.conn.ForwardBody(&s.out); err != nil {
 		return s.answers.streamError(l, err)
 	}
 	return nil

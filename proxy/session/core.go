@@ -36,7 +36,7 @@ type core struct {
 // assemble gives each part pointers to the parts that it uses.
 func (s *core) assemble(shared *cluster.Cluster) {
 	talk := &s.conversation
-	s.cluster, s.parameters.bound = shared, unbound
+	s.cluster, s.stmt, s.parameters.bound = shared, new(statementState), unbound
 	s.names.conversation = talk
 	s.presence.conversation, s.presence.waiter.HungUp = talk, s.presence.hungUp
 	s.parameters.conversation = talk

@@ -95,10 +95,10 @@ func (s *statement) bindAsCut(ctx context.Context, queries []boundQuery, run fun
 // describeAgain returns the error by which a read runs again without a kept description, or nil if it cannot. The commit that has spoiled its cut may be
 // that of a schema change, for whose locks it has waited.
 func (s *statement) describeAgain() error {
-	if s.Nested || s.Template.Traits.Write || s.stmt.marks > 0 || s.stmt.refusals.times > 0 || s.client.BytesWritten > s.stmt.unanswered {
+	if s.Nested || s.Template.Traits.Write || s.stmt.marks > 0 || s.stmt.refusals.times > 0 || !s.out.Holds(s.stmt.unanswered) {
 		return nil
 	}
-	s.client.TakeBack(s.stmt.unanswered)
+	s.out.TakeBack(s.stmt.unanswered)
 	return &staleError{ours: s.routes.Snap.Epoch, undone: !s.stmt.sole}
 }
 
@@ -107,7 +107,8 @@ func (s *statement) describeAgain() error {
 func (s *statement) noteReshaped(e *wire.Error) {
 	if e.Code == wire.CodeProtocolViolation && e.Routine == "PortalSetResultFormat" {
 		e.Code, e.Message = wire.CodeSerializationFailure, "could not serialize access due to a concurrent change of the schema"
-		e.Hint, s.rerun.code, s.client.Corked = "Run the transaction again.", e.Code, true
+		e.Hint = "Run the transaction again."
+		s.wantRerun(e.Code)
 	}
 }
 
@@ -152,7 +153,7 @@ func (s *statement) runAsCut(ctx context.Context, queries []boundQuery, run func
 
 // syncsAhead reports whether a Sync may leave with a query, and so needs no round trip later. Within the client's transaction block it ends nothing.
 func (s *statement) syncsAhead(l *lane) bool {
-	return l.begun && !s.tx.Implicit && !s.tx.snapshots.own && (!s.extended || s.endsRound())
+	return l.begun && !s.tx.Implicit && !s.tx.snapshots.own && (!s.stmt.extended || s.endsRound())
 }
 
 // scatterCut is scatter or inTurn for a query that needs a cut.
@@ -167,7 +168,7 @@ func (s *statement) scatterCut(ctx context.Context, fragments []execute.Fragment
 		if s.Template.Traits.Write {
 			q.l.writes(s.stmt.args.Keys)
 		}
-		if q.l.executeOwn(q.portal, executeTag, heads && q.l == queries[0].l); !s.extended || s.syncsAhead(q.l) {
+		if q.l.executeOwn(q.portal, executeTag, heads && q.l == queries[0].l); !s.stmt.extended || s.syncsAhead(q.l) {
 			q.l.sync()
 		}
 	}, func(i int) error {
@@ -194,7 +195,7 @@ func (s *statement) collectCut(ctx context.Context, fragments []execute.Fragment
 		if q.Into != nil {
 			answer, q.l.buffers = executeCollect, append(q.l.buffers, q.Into)
 		}
-		if q.l.executeOwn(q.portal, answer, false); q.Effect == execute.ReadsLast && !s.extended && !s.tx.Open || s.syncsAhead(q.l) {
+		if q.l.executeOwn(q.portal, answer, false); q.Effect == execute.ReadsLast && !s.stmt.extended && !s.tx.Open || s.syncsAhead(q.l) {
 			q.l.sync()
 		}
 	}, func(i int) error { return s.receiveOwn(queries[i].l, queries[i].Fragment) })

@@ -145,7 +145,7 @@ func (d *DDL) Notice(text string) { d.s.sendNotice(wire.SeverityNotice, "00000",
 // Progress tells the client at once what is being done.
 func (d *DDL) Progress(text string) error {
 	d.Notice(text)
-	if err := d.s.client.Flush(); err != nil {
+	if err := d.s.out.Flush(); err != nil {
 		return &clientError{err: err}
 	}
 	return nil

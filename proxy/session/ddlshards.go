@@ -17,7 +17,7 @@ import (
 // text and what the schema needs; else they may send any statements.
 func (d *DDL) Transact(ctx context.Context, shards []topology.ShardID, asWritten bool, steps func() (string, error)) error {
 	s := d.s.several
-	s.stmt.alike, s.stmt.unanswered = asWritten && s.stmt.cascades, s.client.Given()
+	s.stmt.alike, s.stmt.unanswered = asWritten && s.stmt.cascades, s.out.Position()
 	shards = d.Present(shards)
 	if err := s.claimAll(ctx, d.t, shards, true); err != nil {
 		return err
@@ -141,7 +141,7 @@ func (d *DDL) Settle(ctx context.Context, sql string, reword func(*wire.Error)) 
 	}
 	before := len(s.tx.wanted)
 	d.record(sql)
-	err := s.settle(ctx, s.onBegun(sql), s.client.Given(), reword)
+	err := s.settle(ctx, s.onBegun(sql), s.out.Position(), reword)
 	d.parentless = append(d.parentless, s.tx.wanted[before:]...)
 	return err
 }

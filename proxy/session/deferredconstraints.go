@@ -37,7 +37,7 @@ func (s *settler) firing(ctx context.Context, set func() error) error {
 		defer func() { s.stmt.reports = false }()
 		return s.ownError(set())
 	}
-	given := s.client.Given()
+	given := s.out.Position()
 	s.stmt.entries, s.stmt.met, s.stmt.conflicts, s.stmt.once = router.Entries{}, rowConflicts{}, nil, nil // of the statement before
 	s.stmt.reports, s.stmt.sole, s.stmt.unanswered = true, false, given
 	return s.settle(ctx, set(), given, func(*wire.Error) {})

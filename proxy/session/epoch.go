@@ -79,7 +79,7 @@ func (s *answers) noteFenced(l *lane) error {
 	l.conn.Epoch = 0
 	// Another shard may have returned its rows already. EXPLAIN, which notes no tables, has not set unanswered.
 	if s.stmt.sole && s.stmt.restarts && len(s.stmt.tables) > 0 {
-		s.client.TakeBack(s.stmt.unanswered)
+		s.out.TakeBack(s.stmt.unanswered)
 	}
 	if stale := (&staleError{shard: s.shardName(l.shard), ours: s.stampEpoch()}); s.mayRepeat(stale) {
 		return stale
@@ -90,7 +90,7 @@ func (s *answers) noteFenced(l *lane) error {
 // missed gives the error by which an INSERT … ON CONFLICT runs again that did not meet the row which it was sent to, or met
 // one that it was not sent to. It is nil if the statement cannot run again.
 func (s *conversation) missed() error {
-	s.client.TakeBack(s.stmt.unanswered)
+	s.out.TakeBack(s.stmt.unanswered)
 	if again := (&staleError{ours: s.routes.Snap.Epoch, undone: s.stmt.marks > 0}); s.mayRepeat(again) {
 		return again
 	}

@@ -56,7 +56,7 @@ func (s *pipeline) describeStatement(ctx context.Context, name string) error {
 		if err := s.answers.receiveAll(); err != nil {
 			return err
 		}
-		s.client.SetAppended(append(s.client.Append(), 't', 0, 0, 0, 6, 0, 0)) // no parameters
+		s.out.SetAppended(append(s.out.Append(), 't', 0, 0, 0, 6, 0, 0)) // no parameters
 		s.describeOurs(p.template)
 		return nil
 	}
@@ -89,11 +89,11 @@ func (s *pipeline) relabelled(l *lane, head []byte) error {
 func (s *pipeline) describeOurs(t *router.Template) {
 	switch t.Kind {
 	case router.Show:
-		s.client.SetAppended(wire.AppendRowDescription(s.client.Append(), []wire.Field{{Name: t.Utility.Set.Name, Type: wire.OIDText}}))
+		s.out.SetAppended(wire.AppendRowDescription(s.out.Append(), []wire.Field{{Name: t.Utility.Set.Name, Type: wire.OIDText}}))
 	case router.Export:
-		s.client.SetAppended(wire.AppendRowDescription(s.client.Append(), []wire.Field{{Name: exportColumn, Type: wire.OIDText}}))
+		s.out.SetAppended(wire.AppendRowDescription(s.out.Append(), []wire.Field{{Name: exportColumn, Type: wire.OIDText}}))
 	case router.Explain:
-		s.client.SetAppended(wire.AppendRowDescription(s.client.Append(), []wire.Field{{Name: explainColumn, Type: wire.OIDText}}))
+		s.out.SetAppended(wire.AppendRowDescription(s.out.Append(), []wire.Field{{Name: explainColumn, Type: wire.OIDText}}))
 	default:
 		s.answers.local(localNoData)
 	}

@@ -154,7 +154,7 @@ func (s *explainer) explanation(t *router.Template, sql string) []string {
 		lines = append(lines, "Shards: known once the schema has been read again", "Unknown: "+strings.Join(t.Refusal.Unknown, ", "))
 	default:
 		if try := t.Try(); try != nil {
-			lines = append(lines, try.Explain(sql, s.planner.scratch.Literals)...)
+			lines = append(lines, try.Explain(sql, s.stmt.scratch.Literals)...)
 		}
 		lines = append(lines, s.placeLines(t, sql, given)...)
 	}
@@ -236,7 +236,7 @@ func (s *explainer) planLines(t *router.Template, shards []topology.ShardID, sql
 	if refused != nil {
 		return router.RefusedLines(refused)
 	}
-	s.planner.setArgs(sql, s.planner.scratch.Literals, nil)
+	s.planner.setArgs(sql, s.stmt.scratch.Literals, nil)
 	lines, limited := router.Explanation{
 		Template: t, Snap: s.stmt.snap, Latest: s.cluster.Snapshot(), Args: &s.stmt.args, Shards: shards, AnyShard: s.backends.anyShard(), ShardsAtOnce: s.quota.readsAtOnce(),
 	}.Explain(op)

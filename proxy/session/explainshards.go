@@ -71,14 +71,14 @@ func (s *several) sendPlan(format router.PlanFormat, lines []string) {
 	if format == router.PlanJSON {
 		column.Type = oidJSON
 	}
-	out := s.client.Append()
-	if !s.extended {
+	out := s.out.Append()
+	if !s.stmt.extended {
 		out = wire.AppendRowDescription(out, []wire.Field{column})
 	}
 	for _, line := range lines {
 		out = wire.AppendDataRow(out, line)
 	}
-	s.client.SetAppended(wire.AppendCommandComplete(out, "EXPLAIN"))
+	s.out.SetAppended(wire.AppendCommandComplete(out, "EXPLAIN"))
 }
 
 // explainOn runs EXPLAIN on one shard, and gives the lines of the plan.

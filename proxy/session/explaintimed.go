@@ -2,7 +2,6 @@ package session
 
 import (
 	"context"
-	"encoding/binary"
 	"math"
 	"strings"
 	"time"
@@ -29,7 +28,7 @@ func (s *statement) explainTimed(ctx context.Context) error {
 	if s.Bind != nil {
 		inner.Prepared, inner.Bind, params = &backend.Statement{SQL: sql, Types: s.Prepared.Types}, s.Bind, s.Bind
 	}
-	s.planner.setArgs(sql, s.planner.scratch.Literals, params)
+	s.planner.setArgs(sql, s.stmt.scratch.Literals, params)
 	options := outer.Utility.Explain
 	trace := &execute.Trace{Explain: options.OfScans()}
 	inner.Trace = trace
@@ -56,45 +55,13 @@ func (s *statement) explainTimed(ctx context.Context) error {
 
 // withoutRows runs a statement of whose answer the client gets only notices and errors. It counts the rows, and returns the command tag.
 func (s *sender) withoutRows(rows *rowbuf.Count, run func() error) (tag string, err error) {
-	given, most := s.client.Given(), s.client.Most
-	var pending []byte // the first part of a message
-	s.client.Most, s.client.Keep = math.MaxInt, func(p []byte) {
-		pending = eachMessage(append(pending, p...), func(m []byte) {
-			if m[0] == 'D' { // there may be any number of rows
-				rows.Note(len(m) - 5)
-			} else {
-				s.client.SetAppended(append(s.client.Append(), m...))
+	answer, _ := s.out.Collect(math.MaxInt, func() {
+		s.out.DivertRows(math.MaxInt, func(row []byte) { rows.Note(len(row)) }, func() {
+			if err = run(); err == nil {
+				err = s.answers.receiveAll()
 			}
 		})
-	}
-	if err = run(); err == nil {
-		err = s.answers.receiveAll()
-	}
-	s.client.Most, s.client.Keep = most, nil
-	var kept []byte
-	eachMessage(s.client.Append()[max(given-s.client.BytesWritten, 0):], func(m []byte) {
-		switch m[0] {
-		case 'C':
-			tag = string(m[5 : len(m)-1])
-		case 'T', 'D':
-		default:
-			kept = append(kept, m...)
-		}
 	})
-	s.client.TakeBack(max(given, s.client.BytesWritten))
-	s.client.SetAppended(append(s.client.Append(), kept...))
-	return tag, err
-}
-
-// eachMessage calls f for each whole message in data, and returns the rest.
-func eachMessage(data []byte, f func([]byte)) []byte {
-	for len(data) >= 5 {
-		size := 1 + int(binary.BigEndian.Uint32(data[1:]))
-		if size > len(data) {
-			break
-		}
-		f(data[:size])
-		data = data[size:]
-	}
-	return data
+	s.out.Add(answer.Without("TDC"))
+	return answer.Tag(), err
 }

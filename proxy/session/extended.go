@@ -8,7 +8,7 @@ import (
 
 // handle handles a message of the extended protocol.
 func (s *pipeline) handle(ctx context.Context, typ byte, body int) error {
-	first := !s.extended || s.asked.IsZero()
+	first := !s.stmt.extended || s.asked.IsZero()
 	if first {
 		s.beginRound(true)
 		s.planner.adoptLatestMap() // once a message has been sent to a shard, as a Close is, the pipeline has to keep its map
@@ -69,7 +69,7 @@ func (s *pipeline) handleMessage(ctx context.Context, typ byte, body []byte) err
 		if err := s.answers.receiveAll(); err != nil {
 			return err
 		}
-		if err := s.client.Flush(); err != nil {
+		if err := s.out.Flush(); err != nil {
 			return &clientError{err: err}
 		}
 		return nil

@@ -131,7 +131,7 @@ func (s *answers) receiveNoticed(l *lane, notices bool) error {
 // passNotice gives the client the NoticeResponse m, unless it repeats a notice of a trigger FOR EACH STATEMENT.
 func (s *answers) passNotice(l *lane, m []byte) {
 	if !s.repeatsNotice(l, m) {
-		s.client.Write(m)
+		s.out.Write(m)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"shardproxy/proxy/execute"
+	"shardproxy/proxy/output"
 	"shardproxy/proxy/transaction"
 	"shardproxy/router"
 	"shardproxy/shard/fence"
@@ -90,10 +91,10 @@ func (s *core) checkedAfter(ctx context.Context, t *router.Template, shards []to
 		s.reads.now = topology.ReadMode{}
 	}
 	shards = slices.Clone(shards)
-	given, hold, barred, enough := s.client.Given(), s.client.Hold, s.rerun.barred, t.EnoughRows(&s.stmt.args)
-	s.client.Hold = max(hold, holdMax)
+	given, barred, enough := s.out.Position(), s.rerun.barred, t.EnoughRows(&s.stmt.args)
+	release := s.out.Hold(holdMax)
 	err := run()
-	if s.client.Hold = hold; err == nil {
+	if release(); err == nil {
 		err = s.answers.receiveAll()
 	}
 	count, held := s.countSince(given)
@@ -108,7 +109,7 @@ func (s *core) checkedAfter(ctx context.Context, t *router.Template, shards []to
 	if err == nil && !missed {
 		return nil
 	}
-	if !s.client.TakeBack(given) || !repeats || !s.noteRepeat() {
+	if !s.out.TakeBack(given) || !repeats || !s.noteRepeat() {
 		if refused := s.planner.errorFor(err); refused != nil { // a staleError must not have the statement run again
 			return refused
 		}
@@ -163,19 +164,13 @@ func (s *statement) MissedRows(ctx context.Context, trails []router.Trail, wrote
 }
 
 // countSince returns the count of the command tag that the client was given since a position. held is false if a part of that answer is gone.
-func (s *conversation) countSince(given int64) (count int64, held bool) {
-	if s.client.BytesWritten > given || s.client.Dropped && s.client.Most > 0 {
-		return 0, false
+func (s *conversation) countSince(given output.Position) (count int64, held bool) {
+	answer, held := s.out.Since(given)
+	if answer.Has('s') { // the portal has given all rows that were asked for
+		return 1, true
 	}
-	eachMessage(s.client.Append()[given-s.client.BytesWritten:], func(m []byte) {
-		switch m[0] {
-		case 'C':
-			_, count, _ = wire.SplitTag(string(m[5 : len(m)-1]))
-		case 's': // the portal has given all rows that were asked for
-			count = 1
-		}
-	})
-	return count, true
+	_, count, _ = wire.SplitTag(answer.Tag())
+	return count, held
 }
 
 // mayHaveMissed asks the shards of a statement that has ended for relocations. The result is false if each has had none lately, or none since it was asked
@@ -205,7 +200,7 @@ func (s *core) statesChanged(ctx context.Context, tables []*topology.Table, shar
 }
 
 // triedInVain reports whether a try that has found no row to write or lock counts as a miss, though its condition held.
-func (s *runner) triedInVain(ctx context.Context, t *router.Template, shard topology.ShardID, given int64) (bool, error) {
+func (s *runner) triedInVain(ctx context.Context, t *router.Template, shard topology.ShardID, given output.Position) (bool, error) {
 	if !t.Following.Waits || s.planner.rowCheckOf(t, 1, true) != checkAfter {
 		return false, nil
 	}

@@ -13,7 +13,7 @@ func (s *sender) errorsFirst(ctx context.Context, fragments []execute.Fragment, 
 	lanes := make([]*lane, 0, len(fragments))
 	total := 0
 	for i, f := range fragments {
-		l, err := s.dispatch(ctx, f, write, i == 0 && !s.extended, true)
+		l, err := s.dispatch(ctx, f, write, i == 0 && !s.stmt.extended, true)
 		if err != nil {
 			return "", s.abandon(lanes, err)
 		}
@@ -43,7 +43,7 @@ func (s *sender) openAnswer(lanes []*lane, head []byte) error {
 			return s.abandon(lanes, err)
 		}
 	}
-	s.client.Write(head)
+	s.out.Write(head)
 	return nil
 }
 
@@ -61,7 +61,7 @@ func (s *sender) nextRow(l *lane) (more bool, err error) {
 			}
 			continue
 		}
-		typ, err := l.conn.Forward(s.client, stopsRow)
+		typ, err := l.conn.Forward(&s.out, stopsRow)
 		switch {
 		case err != nil:
 			return false, s.answers.streamError(l, err)
@@ -97,9 +97,9 @@ func (s *sender) passRow(l *lane) error {
 	if err != nil {
 		return s.answers.lose(l, err)
 	}
-	s.client.Write(head)
+	s.out.Write(head)
 	l.conn.Skip(len(head))
-	if err := l.conn.ForwardBody(s.client); err != nil {
+	if err := l.conn.ForwardBody(&s.out); err != nil {
 		return s.answers.streamError(l, err)
 	}
 	return nil

@@ -10,7 +10,7 @@ import (
 // interprets reports whether the proxy runs the routine of a statement itself. err is the result of routing it.
 func (s *core) interprets(t *router.Template, err error) bool {
 	if t.Effects.Commits && t.Routing.OrScript { // a shard cannot end a transaction that the proxy holds for a pipeline or a calling routine
-		if s.depth > 0 || s.extended && (s.tx.Implicit || !s.tx.Open && s.control.hasUnsynced()) {
+		if s.stmt.nesting > 0 || s.stmt.extended && (s.tx.Implicit || !s.tx.Open && s.control.hasUnsynced()) {
 			return true
 		}
 	}

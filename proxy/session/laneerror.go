@@ -44,21 +44,23 @@ func (s *answers) takeError(l *lane, m []byte, want reply) error {
 	}
 	untold := e.Schema == topology.IndexSchema && e.Constraint == globalindex.ConstraintUnreported
 	if s.stmt.trusts && (untold || e.Code == wire.CodeForeignKeyViolation) {
-		s.client.TakeBack(s.stmt.unanswered)
+		s.out.TakeBack(s.stmt.unanswered)
 		return errKeyMissed
 	}
 	if s.rerun.recalled && s.wantsParent(e) { // the round runs again, and looks up the shard
-		s.rerun.code, s.client.Corked = e.Code, true
+		s.wantRerun(e.Code)
 	}
 	if untold && !s.mustReport { // the round runs again
-		s.mustReport, s.rerun.code, s.client.Corked = true, e.Code, true
+		s.mustReport = true
+		s.wantRerun(e.Code)
 		raised := func(r topology.Referrer) bool { return r.Tag != 0 && strings.Contains(e.Where, r.Trigger) }
 		if !slices.ContainsFunc(s.currentSchema().Referrers(""), raised) { // else a row only refers to another shard
 			s.cluster.Schema.Changed() // perhaps the index is newer than our schema
 		}
 	}
 	if e.Code == wire.CodeForeignKeyViolation && !s.stmt.reports && !s.mustReport && s.wantsKey(e) { // perhaps a key was not wanted before
-		s.mustReport, s.rerun.code, s.client.Corked = true, e.Code, true
+		s.mustReport = true
+		s.wantRerun(e.Code)
 	}
 	if e.Schema == fence.Schema && e.Constraint == fence.ConstraintOwner && (len(s.stmt.conflicts) > 0 || s.stmt.guessed) && !s.stmt.muted {
 		sent := len(s.stmt.entries.Known) > 0 || s.stmt.entries.Met != nil // a new row went to another row, and has not met it
@@ -105,7 +107,7 @@ func (s *answers) takeError(l *lane, m []byte, want reply) error {
 		}
 	}
 	distrusted := s.distrust(l, e, want)
-	if l.node != nil && e.Code != wire.CodeQueryCanceled && s.client.BytesWritten <= s.reads.from {
+	if l.node != nil && e.Code != wire.CodeQueryCanceled && s.out.Holds(s.reads.from) {
 		return &replicaError{err: e}
 	}
 	if distrusted {
@@ -166,7 +168,7 @@ func (s *answers) passError(l *lane, e *wire.Error, m []byte, want reply) error 
 		s.countFault(l, cluster.FaultStatement, e.Code)
 	}
 	if reworded {
-		s.client.SetAppended(e.Append(s.client.Append()))
+		s.out.SetAppended(e.Append(s.out.Append()))
 		return errSent
 	}
 	filled := &s.stmt.filled
@@ -179,25 +181,25 @@ func (s *answers) passError(l *lane, e *wire.Error, m []byte, want reply) error 
 	if l.restore != nil {
 		l.restore(e)
 		filled.restore(e)
-		s.client.SetAppended(e.Append(s.client.Append()))
+		s.out.SetAppended(e.Append(s.out.Append()))
 		return errSent
 	}
 	if len(filled.inserted) > 0 && e.Position > 0 {
 		filled.restore(e)
-		s.client.SetAppended(e.Append(s.client.Append()))
+		s.out.SetAppended(e.Append(s.out.Append()))
 		return errSent
 	}
 	if s.stmt.renamed.Shift != 0 && e.Position > s.stmt.renamed.From {
 		e.Position -= s.stmt.renamed.Shift
-		s.client.SetAppended(e.Append(s.client.Append()))
+		s.out.SetAppended(e.Append(s.out.Append()))
 		return errSent
 	}
 	if strings.Contains(e.Message, backend.StatementPrefix) {
 		e.Message = s.names.clientNames(e.Message)
-		s.client.SetAppended(e.Append(s.client.Append()))
+		s.out.SetAppended(e.Append(s.out.Append()))
 		return errSent
 	}
-	s.client.Write(m)
+	s.out.Write(m)
 	return errSent
 }
 
@@ -229,7 +231,7 @@ func (s *answers) lose(l *lane, err error) error {
 			to.Shard.Suspect(node)
 		}
 	}
-	retreats := l.node != nil && s.client.BytesWritten <= s.reads.from
+	retreats := l.node != nil && s.out.Holds(s.reads.from)
 	if s.tx.Open && l.begun && !retreats {
 		s.tx.Failed, s.tx.Doomed = true, true
 	}

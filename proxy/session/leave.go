@@ -33,9 +33,9 @@ func (s *clientSession) goodbye(err error) error {
 	default:
 		return err
 	}
-	s.client.SetAppended(w.Append(s.client.Append()))
+	s.out.SetAppended(w.Append(s.out.Append()))
 	_ = s.client.Conn().SetWriteDeadline(time.Now().Add(time.Second))
-	_ = s.client.Flush()
+	_ = s.out.Flush()
 	return err
 }
 

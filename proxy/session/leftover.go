@@ -21,40 +21,22 @@ func (s *pipeline) givesPieces(at *portal) bool {
 // with a write.
 func (s *pipeline) executeWhole(ctx context.Context, at *portal, name string, limit uint32) error {
 	bytesMax := s.quota.collectBounds().BytesMax
-	given := s.client.Given()
-	s.client.Most, s.client.Dropped = s.client.Unsent()+bytesMax, false
-	err := s.executeSeveral(ctx, at, nil)
-	if err == nil {
-		err = s.answers.receiveAll()
-	}
-	s.client.Most = 0
-	if s.client.Dropped {
-		s.client.TakeBack(given)
-		if err == nil || err == errSent { // that error may be among what was dropped
-			err = wire.Errorf(wire.CodeOutOfMemory, "this statement gives more than %d bytes of rows, which the client wants in pieces", bytesMax).
-				WithHint("Fetch all rows at once, or raise limits.finish_bytes.")
+	var err error
+	answer, whole := s.out.Collect(bytesMax, func() {
+		if err = s.executeSeveral(ctx, at, nil); err == nil {
+			err = s.answers.receiveAll()
 		}
+	})
+	if !whole && (err == nil || err == errSent) { // that error may be among the dropped messages
+		return wire.Errorf(wire.CodeOutOfMemory, "this statement gives more than %d bytes of rows, which the client wants in pieces", bytesMax).
+			WithHint("Fetch all rows at once, or raise limits.finish_bytes.")
 	}
 	if err != nil {
+		s.out.Add(answer)
 		return err
 	}
-	at.left = &leftover{}
-	out := s.client.Append()
-	answer := out[given-s.client.BytesWritten:]
-	out = out[:len(out)-len(answer)]
-	for len(answer) > 0 {
-		m := answer[:1+binary.BigEndian.Uint32(answer[1:])]
-		answer = answer[len(m):]
-		switch m[0] {
-		case 'D':
-			at.left.rows = append(at.left.rows, m...)
-		case 'C':
-			at.left.tag = string(m[5 : len(m)-1])
-		default: // a notice
-			out = append(out, m...)
-		}
-	}
-	s.client.SetAppended(out)
+	s.out.Add(answer.Without("DC"))
+	at.left = &leftover{rows: answer.Only("D"), tag: answer.Tag()}
 	return s.giveLeft(at.left, name, limit)
 }
 
@@ -67,9 +49,9 @@ func (s *pipeline) giveLeft(left *leftover, name string, limit uint32) error {
 	for ; end < len(left.rows) && (limit == 0 || rows < limit); rows++ {
 		end += 1 + int(binary.BigEndian.Uint32(left.rows[end+1:]))
 	}
-	s.client.Write(left.rows[:end])
+	s.out.Write(left.rows[:end])
 	if left.rows = left.rows[end:]; limit != 0 && rows == limit {
-		s.client.SetAppended(wire.AppendEmpty(s.client.Append(), 's'))
+		s.out.SetAppended(wire.AppendEmpty(s.out.Append(), 's'))
 		return nil
 	}
 	tag := left.tag

@@ -25,7 +25,7 @@ func (s *Registry) Start(ctx context.Context, socket *wire.ClientConn, accepted 
 		return err
 	}
 	c := s.blankSession()
-	c.client = wire.NewStream(conn)
+	c.attach(conn)
 	c.identity = identity{
 		user: user, started: time.Now(), application: strings.Clone(startup.Params["application_name"]), pooling: user.Pooling, tls: startup.TLS, offersTLS: startup.OffersTLS,
 	}
@@ -52,7 +52,7 @@ func (s *Registry) Start(ctx context.Context, socket *wire.ClientConn, accepted 
 		}
 		return err
 	}
-	out := c.client.Append()
+	out := c.out.Append()
 	for _, name := range reportable {
 		if value, ok := c.parameters.told(name); ok {
 			out = wire.AppendParameterStatus(out, name, value)
@@ -61,7 +61,7 @@ func (s *Registry) Start(ctx context.Context, socket *wire.ClientConn, accepted 
 	out = append(out, 'K', 0, 0, 0, byte(8+len(c.key.Secret)))
 	out = append(out, byte(c.key.PID>>24), byte(c.key.PID>>16), byte(c.key.PID>>8), byte(c.key.PID))
 	out = append(out, c.key.Secret...)
-	c.client.SetAppended(wire.AppendReadyForQuery(out, 'I'))
+	c.out.SetAppended(wire.AppendReadyForQuery(out, 'I'))
 	s.start(ctx, c, socket)
 	return nil
 }

@@ -157,7 +157,7 @@ func (s *planner) onPrimary(ctx context.Context, shard topology.ShardID, ask fun
 		}
 	}
 	err = ask(l, func() error {
-		if !had || !s.extended {
+		if !had || !s.stmt.extended {
 			l.sync()
 		}
 		return s.answers.receive(l)

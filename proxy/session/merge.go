@@ -64,7 +64,7 @@ func (s *sender) askRows(g *merging, f *front, rows uint32) {
 	l.await(executeMerged)
 	if rows == 0 {
 		g.close(f)
-		if !s.extended {
+		if !s.stmt.extended {
 			l.sync()
 		}
 	}
@@ -99,7 +99,7 @@ func (s *sender) giveRows(g *merging, limit uint32) error {
 			return err
 		}
 		if limit != 0 && given == uint64(limit) {
-			s.client.SetAppended(wire.AppendEmpty(s.client.Append(), 's'))
+			s.out.SetAppended(wire.AppendEmpty(s.out.Append(), 's'))
 			for _, f := range g.fronts {
 				f.l.restore = nil // the next message on the lane may belong to another statement
 			}
@@ -158,7 +158,7 @@ func (s *sender) endMerge(g *merging) error {
 	lanes := make([]*lane, len(g.fronts))
 	for i, f := range g.fronts {
 		f.done, lanes[i] = true, f.l
-		if g.close(f); !s.extended {
+		if g.close(f); !s.stmt.extended {
 			f.l.sync()
 		}
 	}
@@ -242,16 +242,16 @@ func (s *sender) pass(f *front, wanted bool) error {
 		m[0] = 'D'
 		binary.BigEndian.PutUint32(m[1:], length-uint32(cut))
 		binary.BigEndian.PutUint16(m[5:], columns-uint16(len(f.keys)))
-		s.client.Write(m)
+		s.out.Write(m)
 	}
-	if err := s.client.Err(); err != nil {
+	if err := s.out.Err(); err != nil {
 		return &clientError{err: err}
 	}
 	if !live || !f.l.conn.Partial() {
 		return nil
 	}
 	if wanted {
-		if err := f.l.conn.ForwardBody(s.client); err != nil {
+		if err := f.l.conn.ForwardBody(&s.out); err != nil {
 			return s.answers.streamError(f.l, err)
 		}
 		return nil

@@ -46,7 +46,7 @@ func (s *sender) query(l *lane, sql string, write bool) error {
 	if write {
 		l.writes(s.stmt.args.Keys)
 	}
-	s.stmt.unanswered = s.client.Given()
+	s.stmt.unanswered = s.out.Position()
 	alone := write && !l.begun
 	if alone && mayCommit(sql) {
 		s.barRerun()

@@ -117,7 +117,7 @@ func (s *parameters) told(name string) (string, bool) {
 
 // tell reports the value of a parameter to the client, unless the client knows that value.
 func (s *parameters) tell(name, value string) {
-	if s.depth > 0 { // a routine may set it back: see runScript
+	if s.stmt.nesting > 0 { // a routine may set it back: see runScript
 		return
 	}
 	if known, _ := s.told(name); known == value || s.reported == nil { // nil: the login is not complete
@@ -133,7 +133,7 @@ func (s *parameters) tell(name, value string) {
 	default:
 		s.reported[name] = value
 	}
-	s.client.SetAppended(wire.AppendParameterStatus(s.client.Append(), name, value))
+	s.out.SetAppended(wire.AppendParameterStatus(s.out.Append(), name, value))
 }
 
 // effective gives the value of a parameter: from settings, or else from params.

@@ -95,7 +95,7 @@ func (s *pipeline) parse(ctx context.Context, body []byte) error {
 			WithHint("Close statements that are no longer used, or raise limits.prepared_statements.")
 	}
 	p := &prepared{
-		sql: strings.Clone(m.SQL), types: bytes.Clone(m.Types), template: t, literals: slices.Clone(s.planner.scratch.Literals),
+		sql: strings.Clone(m.SQL), types: bytes.Clone(m.Types), template: t, literals: slices.Clone(s.stmt.scratch.Literals),
 		snap: s.stmt.snap, env: s.parameters.env, drawn: numbers, filled: s.stmt.filled,
 	}
 	if t.Kind == router.Cursor {

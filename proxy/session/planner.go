@@ -25,8 +25,7 @@ type planner struct {
 	keyNumber    func(context.Context, *router.Reservation) (int64, error)            // sequences.keyNumber: a way back up
 	revokeChoice func(context.Context, *router.Template, string, error) (bool, error) // runner.revokeChoice: the other one
 
-	scratch router.Scratch
-	spans   []router.Span
+	spans []router.Span
 }
 
 const unbound topology.ShardID = -1
@@ -69,7 +68,7 @@ func (s *planner) template(ctx context.Context, sql string) (*router.Template, e
 
 // planOnly plans a text by the map of the current statement, and asks no shard.
 func (s *planner) planOnly(sql string) (*router.Template, error) {
-	return s.cluster.Router.Template(s.stmt.snap, s.parameters.env, sql, &s.scratch)
+	return s.cluster.Router.Template(s.stmt.snap, s.parameters.env, sql, &s.stmt.scratch)
 }
 
 // setArgs sets the arguments of the current statement: all that differs between two executions of one template. The keys found so far stay.
@@ -82,7 +81,7 @@ func (s *planner) setArgs(sql string, literals []router.Literal, params router.P
 
 // route sets stmt.shards by the keys in the statement's literals or parameters.
 func (s *planner) route(t *router.Template, sql string, params router.ParamSource) error {
-	s.setArgs(sql, s.scratch.Literals, params)
+	s.setArgs(sql, s.stmt.scratch.Literals, params)
 	var err *router.Error
 	s.stmt.shards, err = t.Route(s.stmt.snap, &s.stmt.args, s.stmt.shards[:0])
 	if err != nil {

@@ -69,10 +69,10 @@ func (s *runner) computePolicyValues(ctx context.Context, t *router.Template) er
 }
 
 func (s *runner) policyValue(ctx context.Context, v router.PolicyValue) (string, error) {
-	if s.depth >= depthMax {
+	if s.stmt.nesting >= depthMax {
 		return "", wire.Errorf("42P17", `infinite recursion detected in policy for relation "%s"`, v.Table.Name)
 	}
-	a, err := s.answerOf(func() error { return s.runText(ctx, v.SQL) })
+	value, err := s.valueOf(ctx, v.SQL)
 	if e, ok := err.(*wire.Error); ok {
 		if e.Code == wire.CodeInsufficientPrivilege && e.Position > 0 { // a stored policy needs no privilege to find its names
 			return "", wire.Errorf(wire.CodeFeatureNotSupported, `a policy of table "%s" needs rows of other shards: %s`, v.Table.Name, e.Message).
@@ -80,10 +80,7 @@ func (s *runner) policyValue(ctx context.Context, v router.PolicyValue) (string,
 		}
 		e.Position = 0
 	}
-	if err != nil {
-		return "", err
-	}
-	return a.rows[0][0], nil
+	return value, err
 }
 
 // givePolicyValues gives a lane in a transaction the values of the current statement, or takes older ones away. A deferred statement has none.

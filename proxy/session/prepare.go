@@ -20,7 +20,7 @@ func (s *runner) plan(ctx context.Context, sql string) (*router.Template, error)
 		switch len(s.planner.spans) {
 		case 0:
 			s.stmt.snap = s.planner.adoptLatestMap()
-			s.planner.scratch.Literals = s.planner.scratch.Literals[:0]
+			s.stmt.scratch.Literals = s.stmt.scratch.Literals[:0]
 			return emptyStatement, nil
 		case 1:
 		default:
@@ -60,7 +60,7 @@ func (s *runner) currentTemplate(ctx context.Context, p *prepared) (*router.Temp
 		p.statement = s.temporary.statement(p.sql, p.types, t)
 	}
 	p.template, p.snap, p.env = t, s.stmt.snap, s.parameters.env
-	p.literals = append(p.literals[:0], s.planner.scratch.Literals...)
+	p.literals = append(p.literals[:0], s.stmt.scratch.Literals...)
 	return t, nil
 }
 
@@ -90,7 +90,7 @@ func (s *runner) prepareSQL(ctx context.Context, t *router.Template, sql string)
 	if inner.Kind == router.Reject && inner.Refusal.Reason != nil {
 		return inner.Refusal.Reason
 	}
-	p.sql, p.types, p.template, p.literals, p.snap, p.env = m.SQL, m.Types, inner, slices.Clone(s.planner.scratch.Literals), s.stmt.snap, s.parameters.env
+	p.sql, p.types, p.template, p.literals, p.snap, p.env = m.SQL, m.Types, inner, slices.Clone(s.stmt.scratch.Literals), s.stmt.snap, s.parameters.env
 	p.statement = s.temporary.statement(p.sql, p.types, inner)
 	l, err := s.backends.lane(ctx, s.backends.anyShardFor(inner))
 	if err != nil {

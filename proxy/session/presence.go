@@ -161,7 +161,7 @@ func (s *presence) rewordCancel(e *wire.Error) bool {
 		s.becomeDeadlock(e)
 		// A read locks its tables on all shards at once, and so may cross a schema change. On one server it would only have waited.
 		if !s.rerun.open && !slices.ContainsFunc(s.lanes, func(l *lane) bool { return l.wrote }) {
-			s.rerun.code, s.client.Corked = e.Code, true
+			s.wantRerun(e.Code)
 		}
 	case e.Code == wire.CodeQueryCanceled && s.canceledFor(&s.overdue):
 		e.Message = "canceling statement due to query timeout"

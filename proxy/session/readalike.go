@@ -35,7 +35,7 @@ func (s *settler) readingAlike(ctx context.Context, reads []router.TableRead, fr
 	if err := s.compareDigests(ctx, before, shards, digests); err != nil {
 		return "", err
 	}
-	given := s.client.Given()
+	given := s.out.Position()
 	tag, err := write()
 	if err != nil {
 		return "", err
@@ -46,7 +46,7 @@ func (s *settler) readingAlike(ctx context.Context, reads []router.TableRead, fr
 		}
 	}
 	if err = s.compareDigests(ctx, after, shards, digests); err != nil && err != errSent {
-		s.client.TakeBack(given)
+		s.out.TakeBack(given)
 	}
 	return tag, err
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"shardproxy/proxy/cluster"
+	"shardproxy/proxy/output"
 	"shardproxy/router"
 	"shardproxy/topology"
 )
@@ -17,7 +18,7 @@ const readSetting = "shardproxy.read"
 // from reads.asked on.
 func (s *runner) chooseReadMode(t *router.Template) {
 	r := &s.reads
-	r.now, r.from, r.goesOn, r.blind = topology.ReadMode{}, -1, t.Kind == router.Cursor || t.Kind == router.Close, t.Blind()
+	r.now, r.from, r.goesOn, r.blind = topology.ReadMode{}, output.Never, t.Kind == router.Cursor || t.Kind == router.Close, t.Blind()
 	r.common = t.Kind == router.Any && s.parameters.bound == unbound
 	if r.failed || s.ignoresHold || s.pooling == cluster.SessionPooling {
 		return
@@ -48,7 +49,8 @@ func (s *runner) chooseReadMode(t *router.Template) {
 	}
 	r.now = mode
 	if r.asked >= 0 && (alone || !slices.ContainsFunc(s.lanes, func(l *lane) bool { return l.begun })) {
-		r.from, s.client.Corked = s.client.Given(), true
+		r.from = s.out.Position()
+		s.out.Cork()
 		r.owed, r.doubt = s.names.owed, append(r.doubt[:0], s.names.doubted...)
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/cluster"
+	"shardproxy/proxy/output"
 	"shardproxy/router"
 	"shardproxy/shard/fence"
 	"shardproxy/topology"
@@ -31,7 +32,7 @@ type reads struct {
 	now     topology.ReadMode // mode of the current statement; ReadUnset: it runs on primaries
 	failed  bool              // a replica could not answer the statement: the primary does
 	asked   int64             // client.Taken in front of the statement's first message; -1: it is one of several statements
-	from    int64             // client.Given in front of the answer; -1: no retry on the primary, the client gets the replica's error
+	from    output.Position   // before the answer; output.Never: no retry on the primary, the client gets the replica's error
 	doubted bool              // the replica's primary is away and has not confirmed the map: see confirmReplicas
 	goesOn  bool              // the statement continues a cursor or portal, so that it stays on its node
 	owed    *prepared         // names.owed, and names.doubted in doubt, from before the statement: restored for a retry on the primary

@@ -53,7 +53,7 @@ func (s *planner) recall(t *router.Template) bool {
 func (s *conversation) mayRestartWith(shard topology.ShardID) bool {
 	round := s.round.Load()
 	earlier := func(l *lane) bool { return l.begun && l.joinedIn != round && (l.shard == shard || l.usedIn == round) }
-	return !slices.ContainsFunc(s.lanes, earlier) && !s.rerun.dead && len(s.tx.cursors) == s.rerun.cursors && s.mayRestart() && (!s.extended || s.endsRound())
+	return !slices.ContainsFunc(s.lanes, earlier) && !s.rerun.dead && len(s.tx.cursors) == s.rerun.cursors && s.mayRestart() && (!s.stmt.extended || s.endsRound())
 }
 
 // mayTrust reports whether a statement can run with statementState.trusts: it has nothing to report but missing keys, notices these before it ends, and can run twice.
@@ -77,7 +77,7 @@ const keysSavepoint = "shardproxy_keys"
 
 // runRecalled runs a statement with statementState.recalled. If its shard was the wrong one, the statement is planned again.
 func (s *several) runRecalled(ctx context.Context, t *router.Template, p execute.Fragment) error {
-	s.stmt.unanswered = s.client.Given()
+	s.stmt.unanswered = s.out.Position()
 	if err := s.planner.claim(ctx, p.Shard); err != nil {
 		return err
 	}
@@ -102,7 +102,7 @@ func (s *settler) trusting(ctx context.Context, t *router.Template, p execute.Fr
 		return err != nil, err
 	}
 	s.tx.trusted++
-	s.tx.reported, s.stmt.unanswered = true, s.client.Given()
+	s.tx.reported, s.stmt.unanswered = true, s.out.Position()
 	s.backends.wantIdentity(l, t)
 	l.writes(s.stmt.args.Keys)
 	l.execute("SAVEPOINT " + keysSavepoint)

@@ -69,11 +69,11 @@ func (s *answers) answer(l *lane) error {
 		defer s.traceVisit(l)
 	}
 	want := l.expect[l.next]
-	dst, stop := s.client, stops
+	dst, stop := wire.Sink(&s.out), stops
 	switch want {
 	case localParse, localBind, localClose, localNoData:
 		if !l.void {
-			s.client.SetAppended(wire.AppendEmpty(s.client.Append(), byte(want)))
+			s.out.SetAppended(wire.AppendEmpty(s.out.Append(), byte(want)))
 			s.names.confirm(want)
 		}
 		l.pop()
@@ -92,7 +92,7 @@ func (s *answers) answer(l *lane) error {
 	case queryHidden, queryBegin, executeHidden, executeCollect, executeIdentity, executeReport:
 		dst, stop = nil, stopsQuiet
 	case executeReply:
-		s.stmt.unanswered = s.client.Given()
+		s.stmt.unanswered = s.out.Position()
 	case executeMerged:
 		if stop = stopsQuiet; l.front.done || s.stmt.muted {
 			l.front.done, dst, stop = true, nil, stops
@@ -103,7 +103,7 @@ func (s *answers) answer(l *lane) error {
 	}
 	var failed error
 	if l.conn.Buffered() == 0 { // the rest of the client's output waits until the shard answers: until it is sent, the round can run again
-		s.client.FlushTo(s.rerun.given) // but the answers of earlier rounds must not wait
+		s.out.FlushTo(s.rerun.given) // but the answers of earlier rounds must not wait
 		if err := l.conn.More(); err != nil {
 			return s.lose(l, err)
 		}
@@ -179,7 +179,7 @@ func (s *answers) answer(l *lane) error {
 					l.copied.take(m)
 				}
 			case want == executeReply && dst != nil: // in a pipeline, Stmt may be of a later statement
-				s.client.Write(m)
+				s.out.Write(m)
 			case l.notices || dst != nil && stop != stopsQuiet:
 				s.passNotice(l, m)
 			}
@@ -266,8 +266,8 @@ func (s *answers) pumpCopy(l *lane, ask []byte, want reply) error {
 	if want != queryReply && want != executeReply {
 		return s.lose(l, errors.New("the server asked for COPY data unexpectedly"))
 	}
-	s.client.Write(ask)
-	if err := s.client.Flush(); err != nil {
+	s.out.Write(ask)
+	if err := s.out.Flush(); err != nil {
 		return &clientError{err}
 	}
 	for {
@@ -352,7 +352,7 @@ func (s *answers) skipHugeRow(l *lane) error {
 func (s *answers) takeMessage(l *lane, want reply, typ byte, m []byte) (ends bool) {
 	pass := func(visible bool) {
 		if visible && !s.stmt.muted && !l.void {
-			s.client.Write(m)
+			s.out.Write(m)
 		}
 	}
 	switch typ {
@@ -450,8 +450,8 @@ func (s *answers) takeDescription(l *lane, m []byte) error {
 	}
 	e := wire.Errorf(wire.CodeFeatureNotSupported, "cached plan must not change result type")
 	e.Routine = changedRoutine
-	l.void = true                                               // the server will answer what it was sent, as it knows of no error
-	if l.node != nil && s.client.BytesWritten <= s.reads.from { // the replica may not have replayed a change of the schema yet
+	l.void = true                                   // the server will answer what it was sent, as it knows of no error
+	if l.node != nil && s.out.Holds(s.reads.from) { // the replica may not have replayed a change of the schema yet
 		return &replicaError{e}
 	}
 	s.supersede(st, e.Code)

@@ -318,7 +318,7 @@ func (s *settler) changeKeys(ctx context.Context, keys string, shards []topology
 
 // pushOwn sends statements of the proxy's own to a shard.
 func (s *settler) pushOwn(l *lane) error {
-	if !s.extended {
+	if !s.stmt.extended {
 		l.sync()
 	}
 	return s.answers.push(l)

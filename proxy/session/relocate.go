@@ -26,7 +26,7 @@ func (s *statement) PrepareMove(ctx context.Context, table *topology.Table, move
 		return false, err
 	}
 	followers, err := s.followers(l, table, moves)
-	s.moving = moving{followers, s.client.Given()}
+	s.moving = moving{followers, s.out.Position()}
 	if err == nil {
 		err = s.setMovedConstraints(ctx, moves, "DEFERRED")
 	}
@@ -68,7 +68,7 @@ func (s *statement) Carry(ctx context.Context, table *topology.Table, moves []ex
 		return s.onBegun("SET LOCAL " + fence.MoveSetting + " = ''")
 	}
 	if err != errSent { // else the client has the error by now
-		s.client.TakeBack(s.moving.given)
+		s.out.TakeBack(s.moving.given)
 	}
 	return err
 }

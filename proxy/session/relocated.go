@@ -100,7 +100,7 @@ func (s *core) askEach(ctx context.Context, shards []topology.ShardID, atOnce in
 		for i := 0; i < len(wave) && err == nil; i++ {
 			var l *lane
 			if l, err = s.backends.lane(ctx, wave[i]); err == nil {
-				ends := l.synced || !s.extended
+				ends := l.synced || !s.stmt.extended
 				if s.answers.ask(l, st, bindTexts(string(tags))); ends {
 					l.sync()
 				}

@@ -19,7 +19,7 @@ import (
 func (s *statement) FinishMove(ctx context.Context, moves []execute.Move) error {
 	err := s.setMovedConstraints(ctx, moves, "IMMEDIATE")
 	if err != nil && err != errSent {
-		s.client.TakeBack(s.moving.given)
+		s.out.TakeBack(s.moving.given)
 	}
 	return err
 }

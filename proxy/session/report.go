@@ -25,7 +25,7 @@ func (s *planner) reportError(err error) error {
 	}
 	if e := s.errorFor(err); e != nil && s.rerun.causes(err) {
 		s.rerun.code = e.Code
-		s.client.SetAppended(e.Append(s.client.Append()))
+		s.out.SetAppended(e.Append(s.out.Append()))
 	} else if e != nil {
 		s.sendError(e)
 	} else if err != errSent {

@@ -9,6 +9,7 @@ import (
 
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/cluster"
+	"shardproxy/proxy/output"
 	"shardproxy/router"
 	"shardproxy/router/sqltext"
 	"shardproxy/topology"
@@ -29,11 +30,11 @@ type rerun struct {
 	// Drawn has the numbers that the round has drawn, by sequence, and drawnBefore those of its last run: they are used first.
 	drawn, drawnBefore map[string][]int64
 
-	round uint64 // 1 + the number of the round that the other fields describe
-	taken int64  // client.Taken before the first message of the round
-	given int64  // client.Given before its first answer
-	open  bool   // a transaction was open when the round began
-	dead  bool   // and that transaction had failed
+	round uint64          // 1 + the number of the round that the other fields describe
+	taken int64           // client.Taken before the first message of the round
+	given output.Position // the position before its first answer
+	open  bool            // a transaction was open when the round began
+	dead  bool            // and that transaction had failed
 
 	unnamed *prepared // names.unnamed when the round began
 	cursors int       // how many cursors the transaction had then
@@ -85,13 +86,20 @@ func (r *rerun) begin(s *core) {
 
 // mark records the state to which the session returns if the round runs again.
 func (r *rerun) mark(s *core) {
-	r.taken, r.given, r.open, r.cursors = s.client.Taken(), s.client.Given(), s.tx.Open, len(s.tx.cursors)
+	r.taken, r.given, r.open, r.cursors = s.client.Taken(), s.out.Position(), s.tx.Open, len(s.tx.cursors)
 	r.dead, r.unnamed = s.tx.Failed, s.names.unnamed
+}
+
+// wantRerun has the round run again when it ends. The client gets the error with this SQLSTATE only if that is not possible.
+func (s *conversation) wantRerun(code string) {
+	s.rerun.code = code
+	s.out.Cork()
 }
 
 // schemaOutdated has the round run again, as a shard has other foreign keys around a table than the proxy knows of. The error is for a round that cannot run again.
 func (s *conversation) schemaOutdated(t *topology.Table) error {
-	s.rerun.code, s.rerun.outdated, s.client.Corked = wire.CodeSerializationFailure, true, true
+	s.rerun.outdated = true
+	s.wantRerun(wire.CodeSerializationFailure)
 	return wire.Errorf(wire.CodeSerializationFailure, "the tables that refer to \"%s\" have just been changed", t.Name).WithHint("Run the transaction again.")
 }
 
@@ -104,7 +112,7 @@ func (s *conversation) reports(t *router.Template) bool {
 		return true
 	}
 	if t.Effects.Refers && !s.reportsKeys { // PostgreSQL may miss a key at the first attempt: then the round has to run again, and numbers that a shard draws are lost
-		s.reportsKeys = t.Habits().Strays.Load() > 0 || s.tx.Open || len(t.Effects.Numbers) > 0 || t.Kind == router.Copy || s.extended && !s.endsRound() || !s.mayRestart()
+		s.reportsKeys = t.Habits().Strays.Load() > 0 || s.tx.Open || len(t.Effects.Numbers) > 0 || t.Kind == router.Copy || s.stmt.extended && !s.endsRound() || !s.mayRestart()
 	}
 	if t.Effects.Opaque && s.tx.Open { // it may defer foreign keys, and the proxy would not know
 		s.tx.trusted = trustedMax
@@ -143,7 +151,7 @@ func mayCommit(sql string) bool {
 // mayRestart reports whether the round could run again by now: see rounds.restart.
 func (s *conversation) mayRestart() bool {
 	r := &s.rerun
-	return !r.barred && s.pooling != cluster.SessionPooling && s.client.BytesWritten <= r.given && s.client.Holds(r.taken) &&
+	return !r.barred && s.pooling != cluster.SessionPooling && s.out.Holds(r.given) && s.client.Holds(r.taken) &&
 		!slices.ContainsFunc(s.lanes, func(l *lane) bool { return l.pinned })
 }
 
@@ -169,11 +177,11 @@ func (s *conversation) endsRound() bool {
 // mayRepeat reports whether the current statement, which failed with err, can run again without the client's noticing.
 func (s *conversation) mayRepeat(err error) bool {
 	if _, replica := err.(*replicaError); replica {
-		return s.client.BytesWritten <= s.reads.from // see rounds.retryOnPrimary
+		return s.out.Holds(s.reads.from) // see rounds.retryOnPrimary
 	}
 	_, stale := err.(*staleError)
 	refused, _ := err.(*router.Error)
-	return (stale || refused == router.Held) && (s.stmt.sole || isUndone(err)) && !s.stmt.refusals.tooMany(s.routes.Snap.Epoch) && s.client.Given() == s.stmt.unanswered
+	return (stale || refused == router.Held) && (s.stmt.sole || isUndone(err)) && !s.stmt.refusals.tooMany(s.routes.Snap.Epoch) && s.out.Position() == s.stmt.unanswered
 }
 
 // refusalCount counts how often a statement had to run again by one map. A new map sets the count back: while maps follow each other quickly, each

@@ -124,7 +124,8 @@ func (s *Registry) wakeLocked(cl *connection) *clientSession {
 	if r := cl.resting; r != nil {
 		c := s.blankSession()
 		c.resume(&r.lastingState, r.since)
-		c.client, c.sequences.sequenceValues = wire.NewStream(r.conn), r.drawn
+		c.attach(r.conn)
+		c.sequences.sequenceValues = r.drawn
 		c.belongTo(cl)
 		c.mayRest.Store(true)
 		cl.awake, cl.resting = c, nil

@@ -44,11 +44,11 @@ func (s *runner) revokeChoice(ctx context.Context, t *router.Template, sql strin
 // revokeAll gives tables their placements by the rules, if they are small.
 func (s *runner) revokeAll(ctx context.Context, schema *topology.Schema, tables []*topology.Table) error {
 	for _, table := range tables {
-		a, err := s.answerOf(func() error { return s.runText(ctx, isSmallSQL(schema, table)) })
+		small, err := s.valueOf(ctx, isSmallSQL(schema, table))
 		if err != nil {
 			return err
 		}
-		if a.rows[0][0] != "t" {
+		if small != "t" {
 			return wire.Errorf(wire.CodeFeatureNotSupported, `"%s" and the tables that refer to it have more than %d MB`, table.Name, revokedBytesMax>>20)
 		}
 	}

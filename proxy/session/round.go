@@ -25,13 +25,13 @@ func (s *rounds) restart() bool {
 	if r.culprit {
 		most = rerunsMaxCulprit
 	}
-	if r.barred || r.dead || r.times >= most || s.orphaned != "" || s.killed.Load() != nil || s.client.BytesWritten > r.given ||
+	if r.barred || r.dead || r.times >= most || s.orphaned != "" || s.killed.Load() != nil || !s.out.Holds(r.given) ||
 		r.open && (!s.tx.Open || len(s.tx.cursors) != r.cursors) || !s.leavesOthers() || s.endedOnPurpose() || !s.client.PutBack(r.taken) {
 		s.countError(r.code)
 		r.code = ""
 		return false
 	}
-	s.client.TakeBack(r.given)
+	s.out.TakeBack(r.given)
 	round := s.round.Load()
 	if r.open {
 		for _, l := range slices.Clone(s.lanes) {
@@ -51,7 +51,7 @@ func (s *rounds) restart() bool {
 		}
 	}
 	s.endReads(time.Now())
-	s.client.Corked = false
+	s.out.Uncork()
 	s.names.unnamed = r.unnamed
 	for _, name := range r.names {
 		delete(s.names.prepared, name)
@@ -94,7 +94,7 @@ func (s *rounds) leavesOthers() bool {
 func (s *rounds) retryOnPrimary(err error) bool {
 	var failed *replicaError
 	r := &s.reads
-	if !errors.As(err, &failed) || s.client.BytesWritten > r.from || !s.client.PutBack(r.asked) {
+	if !errors.As(err, &failed) || !s.out.Holds(r.from) || !s.client.PutBack(r.asked) {
 		return false
 	}
 	s.stmt.muted = true
@@ -108,9 +108,9 @@ func (s *rounds) retryOnPrimary(err error) bool {
 		s.control.leaveBlock(l)
 	}
 	s.stmt.muted = false
-	s.client.TakeBack(r.from)
+	s.out.TakeBack(r.from)
 	r.now, r.failed, r.doubted = topology.ReadMode{}, true, false
-	s.client.Corked = false
+	s.out.Uncork()
 	s.names.owed, s.names.doubted = r.owed, append(s.names.doubted[:0], r.doubt...)
 	s.repeat.reset()
 	s.cluster.Stats.Reads[cluster.ReadFailed].Add(1)
@@ -197,7 +197,7 @@ func (s *rounds) end(ctx context.Context) {
 	}
 	now := time.Now()
 	s.endReads(now)
-	s.client.Corked = false
+	s.out.Uncork()
 	s.round.Add(1)
 	t.Queries.Add(1)
 	t.Statements.Add(s.statements)
@@ -212,7 +212,7 @@ func (s *rounds) end(ctx context.Context) {
 		}
 		s.asked = time.Time{}
 	}
-	s.client.SetAppended(wire.AppendReadyForQuery(s.client.Append(), s.tx.Status()))
+	s.out.SetAppended(wire.AppendReadyForQuery(s.out.Append(), s.tx.Status()))
 }
 
 // endReads ends the reads of a round: later rounds must see at least what this one has seen.

@@ -29,7 +29,6 @@ type routine struct {
 
 	mayEnd       bool // it may end the transaction
 	calleeMayEnd bool // and so may the routine of its current statement
-	flushes      bool // its notices can be sent at once: nothing else collects the client's output
 	definer      definer
 	changes      *int             // see interpret.Session; shared with the routines that it calls
 	loops        *interpret.Loops // likewise
@@ -40,10 +39,10 @@ type callerKey struct{}
 
 func (s *runner) newRoutine(ctx context.Context) *routine {
 	r := &routine{runner: s, cancels: s.presence.cancels.Load(), began: time.Now(), changes: new(int), loops: new(interpret.Loops)}
-	r.mayEnd, r.flushes = !s.tx.Open || s.extended && s.tx.Implicit, s.client.Most == 0 && s.client.Keep == nil
+	r.mayEnd = !s.tx.Open || s.stmt.extended && s.tx.Implicit
 	if caller, ok := ctx.Value(callerKey{}).(*routine); ok {
 		r.began, r.called, r.loops = caller.began, caller.called, caller.loops
-		r.mayEnd, r.flushes, r.definer, r.changes = caller.calleeMayEnd, caller.flushes, caller.definer, caller.changes
+		r.mayEnd, r.definer, r.changes = caller.calleeMayEnd, caller.definer, caller.changes
 	}
 	r.ctx = context.WithValue(ctx, callerKey{}, r)
 	return r
@@ -57,10 +56,10 @@ func runsScript(t *router.Template, err error) bool {
 
 // runScript runs the routine of a statement: its statements one by one in one transaction, each as if the client had sent it. bound is nil in the simple protocol.
 func (s *runner) runScript(ctx context.Context, sql string, bound *boundPortal) error {
-	if s.depth >= depthMax {
+	if s.stmt.nesting >= depthMax {
 		return wire.Errorf(wire.CodeStatementTooComplex, "stack depth limit exceeded").WithHint("At most %d routines that need several shards may call each other.", depthMax)
 	}
-	alone := !s.tx.Open && !s.extended // a pipeline ends its transaction at Sync
+	alone := !s.tx.Open && !s.stmt.extended // a pipeline ends its transaction at Sync
 	r := s.newRoutine(ctx)
 	s.reads.now, s.reads.asked = topology.ReadMode{}, -1
 	tag, err := r.call(strings.Clone(sql), bound)
@@ -115,8 +114,8 @@ func (r *routine) call(sql string, bound *boundPortal) (tag string, err error) {
 		return "", refused
 	}
 	answer, err := interpret.Run(r, call)
-	if e, ok := errors.AsType[*wire.Error](err); ok && e.Where != "" && !r.extended && !call.Routine.Procedure && !r.Caused(e) {
-		r.client.Write(head) // PostgreSQL describes the result before the body runs
+	if e, ok := errors.AsType[*wire.Error](err); ok && e.Where != "" && !r.stmt.extended && !call.Routine.Procedure && !r.Caused(e) {
+		r.out.Write(head) // PostgreSQL describes the result before the body runs
 	}
 	if err == nil && answer != "" {
 		if answer, err = r.withinDefiner(emptyStatement, answer); err == nil {
@@ -163,24 +162,15 @@ func (r *routine) withParameters(sql string, bound *boundPortal) (string, error)
 
 // sendAnswer sends the rows of a query that uses no table, in the formats that the client has asked for.
 func (r *routine) sendAnswer(sql string, bound *boundPortal) (tag string, err error) {
-	var rows []byte
-	extended := r.extended
-	a, err := r.answerOf(func() error {
-		given := r.client.Given()
-		err := r.runAnswer(sql, bound)
-		eachMessage(r.client.Append()[max(given-r.client.BytesWritten, 0):], func(m []byte) {
-			if m[0] == 'D' || m[0] == 'T' && !extended {
-				rows = append(rows, m...)
-			}
-		})
-		return err
-	})
+	answer, err := r.answerOf(func() error { return r.runAnswer(sql, bound) })
 	if e, ok := err.(*wire.Error); ok {
 		e.Position = 0
-	} else if err == nil {
-		r.client.Write(rows)
 	}
-	return a.tag, err
+	if !r.stmt.extended {
+		r.out.Write(answer.Only("T"))
+	}
+	r.out.Write(answer.Only("D"))
+	return answer.Tag(), err
 }
 
 func (r *routine) runAnswer(sql string, bound *boundPortal) error {

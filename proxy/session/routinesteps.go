@@ -9,6 +9,7 @@ import (
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/execute"
 	"shardproxy/proxy/interpret"
+	"shardproxy/proxy/output"
 	"shardproxy/router"
 	"shardproxy/router/txtime"
 	"shardproxy/shard/fence"
@@ -19,7 +20,7 @@ import (
 // This file has the methods by which a routine implements interpret.Session.
 
 // step is answerOf, unless the call has been canceled.
-func (r *routine) step(run func() error) (asideAnswer, error) {
+func (r *routine) step(run func() error) (output.Messages, error) {
 	return r.answerOf(func() error {
 		switch {
 		case r.presence.cancels.Load() != r.cancels, r.ctx.Err() != nil:
@@ -37,7 +38,7 @@ func (r *routine) template(sql string) (*router.Template, error) {
 
 func (r *routine) Run(sql string) (*interpret.Result, error) {
 	var t *router.Template
-	a, err := r.step(func() (err error) {
+	answer, err := r.step(func() (err error) {
 		if t, err = r.template(sql); err != nil {
 			return err
 		}
@@ -55,12 +56,16 @@ func (r *routine) Run(sql string) (*interpret.Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	result := &interpret.Result{Fields: a.fields, Rows: a.rows, Written: sqlNames(t.Written), Rereads: sqlNames(t.Effects.Rereads)}
-	if _, result.Count, _ = wire.SplitTag(a.tag); a.fields != nil {
+	result := &interpret.Result{Written: sqlNames(t.Written), Rereads: sqlNames(t.Effects.Rereads)}
+	if _, result.Count, _ = wire.SplitTag(answer.Tag()); answer.Has('T') {
+		if result.Fields, err = wire.RowDescription(answer.Last('T')); err != nil {
+			return nil, err
+		}
 		result.Snapshot = r.parameters.modes().isolation == readCommitted && (len(t.Tables) > 0 || t.Kind == router.Script)
 		result.Acts = t.Kind != router.Script && (len(t.Written) > 0 || t.State.Pin || t.Effects.Notifies)
 	}
-	return result, nil
+	result.Rows, err = answer.Rows(drawnNull)
+	return result, err
 }
 
 func sqlNames(tables []*topology.Table) (names []string) {
@@ -140,17 +145,22 @@ func (r *routine) Compute(block string) (notices []*wire.Error, err error) {
 			}
 			r.stmt.begin()
 		}
-		given := r.client.Given()
-		l.notices = true
-		_, err := r.answers.run(l, block)
-		l.notices = false
-		eachMessage(r.client.Append()[given-r.client.BytesWritten:], func(m []byte) {
-			if notice, malformed := wire.DecodeError(m[5:]); m[0] == 'N' && malformed == nil {
+		var err error
+		answer, whole := r.out.Collect(interpret.BytesMax, func() {
+			l.notices = true
+			_, err = r.answers.run(l, block)
+			l.notices = false
+		})
+		if !whole {
+			return interpret.ErrTooLarge()
+		}
+		for m := range answer.Only("N").All() {
+			if notice, malformed := wire.DecodeError(m[5:]); malformed == nil {
 				notices = append(notices, notice)
 			}
-		})
-		if err != errSent {
-			r.client.TakeBack(given)
+		}
+		if err == errSent {
+			r.out.Add(answer)
 		}
 		return err
 	})
@@ -160,9 +170,9 @@ func (r *routine) Compute(block string) (notices []*wire.Error, err error) {
 func (r *routine) Notify(notice *wire.Error) {
 	m := notice.Append(nil)
 	m[0] = 'N'
-	r.client.SetAppended(append(r.client.Append(), m...))
-	if r.flushes {
-		r.client.FlushTo(r.client.Given())
+	r.out.Add(m)
+	if !r.out.Holding() {
+		_ = r.out.Flush() // the next write reports a failure
 	}
 }
 
@@ -265,13 +275,13 @@ func (r *routine) End(commit bool) (err error) {
 		return interpret.ErrCannotEnd()
 	}
 	*r.changes++
-	r.rerun.barred, r.tx.Implicit = true, r.tx.Open // within another routine, aside has made the transaction look like the client's
+	r.rerun.barred, r.tx.Implicit = true, r.tx.Open // within another routine, answerOf has made the transaction look like the client's
 	if commit {
 		err = r.several.endImplicit(r.ctx)
 	} else {
 		err = r.control.rollback()
 	}
-	if r.depth > 0 && !r.tx.Open {
+	if r.stmt.nesting > 0 && !r.tx.Open {
 		err = cmp.Or(err, r.control.beginImplicit())
 		r.tx.Implicit = false
 	}

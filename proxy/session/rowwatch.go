@@ -55,9 +55,7 @@ func (s *settler) checkedAround(ctx context.Context, w *rowWatch, run func() (st
 	return func() (string, error) {
 		if w.enough = math.MaxInt64; !w.nested {
 			w.enough = w.template.EnoughRows(&s.stmt.args)
-			hold := s.client.Hold
-			s.client.Hold = max(hold, holdMax)
-			defer func() { s.client.Hold = hold }()
+			defer s.out.Hold(holdMax)()
 		}
 		tags := fence.TagsOf(s.stmt.snap.Schema, w.template.Tables)
 		before, err := s.statesBefore(ctx, w, tags)
@@ -149,7 +147,7 @@ func (s *settler) compareStates(ctx context.Context, w *rowWatch, tags fence.Tag
 // harmless says that there is nothing to undo.
 func (s *conversation) followAgain(harmless bool) error {
 	again := &staleError{ours: s.routes.Snap.Epoch, relocated: true, undone: !s.stmt.restarts}
-	if (harmless || s.stmt.restarts || s.stmt.marks > 0) && s.noteRepeat() && s.client.TakeBack(s.stmt.unanswered) && s.mayRepeat(again) {
+	if (harmless || s.stmt.restarts || s.stmt.marks > 0) && s.noteRepeat() && s.out.TakeBack(s.stmt.unanswered) && s.mayRepeat(again) {
 		return again
 	}
 	return execute.ErrRelocated

@@ -94,11 +94,11 @@ func (s *runner) run(ctx context.Context, t *router.Template, sql string) error 
 		if err := s.several.bringLate(ctx, false); err != nil {
 			return err
 		}
-		given := s.client.Given()
+		given := s.out.Position()
 		err := s.several.firing(ctx, func() error { return s.set(ctx, t, sql) })
 		if err == nil {
 			if err = s.several.ownError(s.followConstraints(ctx, &t.Utility.Constraints)); err != nil {
-				s.client.TakeBack(given)
+				s.out.TakeBack(given)
 			}
 		}
 		return err
@@ -147,7 +147,7 @@ func (s *runner) runOnShards(ctx context.Context, t *router.Template, sql string
 			return err
 		}
 	}
-	shards, err := s.planner.bySettings(t, sql, s.planner.scratch.Literals, nil)
+	shards, err := s.planner.bySettings(t, sql, s.stmt.scratch.Literals, nil)
 	if shards == nil && err == nil {
 		shards, err = s.planner.destination(t, sql)
 	}

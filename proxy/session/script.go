@@ -16,7 +16,7 @@ func (s *runner) runAll(ctx context.Context, sql string) error {
 	s.planner.spans = sqltext.Split(sql, s.parameters.env.StdStrings, s.planner.spans[:0])
 	switch len(s.planner.spans) {
 	case 0:
-		s.client.SetAppended(wire.AppendEmpty(s.client.Append(), 'I'))
+		s.out.SetAppended(wire.AppendEmpty(s.out.Append(), 'I'))
 		return nil
 	case 1:
 		return s.runText(ctx, sql[s.planner.spans[0].Start:s.planner.spans[0].End])

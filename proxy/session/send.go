@@ -216,7 +216,7 @@ func (s *sender) abandon(lanes []*lane, err error) error {
 // shard before it sends the others their part: the locks there put concurrent writers of a reference table in the same
 // order on all shards. While the others work, it calls meanwhile, if that is not nil. head is as for errorsFirst.
 func (s *sender) onAll(ctx context.Context, parts []execute.Fragment, head []byte, meanwhile func(context.Context) error) (string, error) {
-	first, err := s.dispatch(ctx, parts[0], true, !s.extended, true)
+	first, err := s.dispatch(ctx, parts[0], true, !s.stmt.extended, true)
 	if err == nil && head != nil {
 		err = s.openAnswer([]*lane{first}, head)
 	}
@@ -322,7 +322,7 @@ func (t *tagSum) String() string {
 // the client used the extended protocol, its own Sync ends the statement, and endOwn only returns err.
 func (s *sender) endOwn(ctx context.Context, err error) error {
 	switch {
-	case s.extended:
+	case s.stmt.extended:
 		return err
 	case err != nil:
 		return s.giveUp(ctx, err, false)
@@ -334,7 +334,7 @@ func (s *sender) endOwn(ctx context.Context, err error) error {
 // syncLanes sends Sync to the lanes after a statement of the simple protocol, and reads their answers. In the extended protocol it does nothing: the
 // client sends Sync.
 func (s *sender) syncLanes() error {
-	if s.extended {
+	if s.stmt.extended {
 		return nil
 	}
 	var open []*lane

@@ -34,8 +34,8 @@ func (s *clientSession) serve(ctx context.Context) (err error) {
 			for _, l := range s.lanes {
 				l.conn.Broken = true
 			}
-			s.client.SetAppended(wire.Fatalf(wire.CodeInternalError, "internal error in session %d", s.id).Append(s.client.Append()))
-			_ = s.client.Flush()
+			s.out.SetAppended(wire.Fatalf(wire.CodeInternalError, "internal error in session %d", s.id).Append(s.out.Append()))
+			_ = s.out.Flush()
 			err = errors.New("panic")
 		}
 		s.leaveSafely()
@@ -104,7 +104,7 @@ func (s *clientSession) rest() error {
 
 // hand sends the client what was written for it. It waits here for a client that reads slowly, so that the session mostly holds no backend then.
 func (s *clientSession) hand() error {
-	if err := s.client.Flush(); err != nil {
+	if err := s.out.Flush(); err != nil {
 		return &clientError{err: err}
 	}
 	if s.conn.Slow() {

@@ -19,10 +19,9 @@ func (s *settler) atomically(ctx context.Context, watch *rowWatch, statement fun
 	f := func() (string, error) {
 		s.stmt.deferred, s.stmt.once, s.stmt.met = nil, nil, rowConflicts{} // of an earlier attempt
 		if len(s.stmt.conflicts) > 0 || s.stmt.reserves || s.meetsCopies() {
-			s.client.Hold = holdMax
-			defer func() { s.client.Hold = 0 }()
+			defer s.out.Hold(holdMax)()
 		}
-		given := s.client.Given()
+		given := s.out.Position()
 		tag, err := s.sparingCopies(statement)
 		if s.stmt.reports {
 			err = s.settle(ctx, err, given, func(*wire.Error) {})
@@ -54,7 +53,7 @@ func (s *settler) endStatementBlock(ctx context.Context, tag string, err error) 
 			return "", e
 		}
 		return "", err
-	case s.extended:
+	case s.stmt.extended:
 		return tag, err
 	case err != nil:
 		if err = s.planner.reportError(err); err != nil {

@@ -19,7 +19,7 @@ type several struct {
 
 // run runs a statement that needs more than passing the client's messages to one shard. bound is nil in the simple protocol.
 func (s *several) run(ctx context.Context, t *router.Template, shards []topology.ShardID, sql string, bound *boundPortal) error {
-	return s.statementOf(t, shards, sql, bound).run(ctx, &execute.Sink{Describes: !s.extended && t.State.Cursor == ""})
+	return s.statementOf(t, shards, sql, bound).run(ctx, &execute.Sink{Describes: !s.stmt.extended && t.State.Cursor == ""})
 }
 
 // runPortal is Run for a portal, which may stay open. Then at says where it is.
@@ -69,7 +69,7 @@ func (s *statement) run(ctx context.Context, out *execute.Sink) error {
 // begin tells the session of a statement over several shards.
 func (s *statement) begin(asWritten bool) {
 	t := s.Template
-	s.stmt.unanswered, s.stmt.tables = s.client.Given(), t.Tables
+	s.stmt.unanswered, s.stmt.tables = s.out.Position(), t.Tables
 	s.stmt.alike, s.stmt.cascades = len(t.Routing.Reads) > 0 || t.Kind == router.All && asWritten, t.Kind == router.All && t.Traits.Write
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/execute"
+	"shardproxy/proxy/output"
 	"shardproxy/proxy/rowbuf"
 	"shardproxy/router"
 	"shardproxy/shard/globalindex"
@@ -46,7 +47,7 @@ type statement struct {
 // moving is what PrepareMove has found.
 type moving struct {
 	followers []globalindex.Child // nil without a cascade
-	given     int64               // Client.Given before the first row
+	given     output.Position     // the position before the first row
 }
 
 // State implements execute.Shards.
@@ -159,7 +160,7 @@ func (s *statement) Transact(ctx context.Context, needs execute.Needs, steps fun
 			return "", err
 		}
 		tag, err := s.Transact(ctx, needs, steps)
-		if stale, ok := err.(*staleError); ok && stale.early && !s.extended { // the statement is planned again
+		if stale, ok := err.(*staleError); ok && stale.early && !s.stmt.extended { // the statement is planned again
 			return "", cmp.Or(s.control.rollback(), err)
 		}
 		return s.endStatementBlock(ctx, tag, err)

@@ -36,7 +36,7 @@ func (s *statement) Send(ctx context.Context, b execute.Batch, out *execute.Sink
 			if s.needsCut(b.Fragments) {
 				return s.scatterCut(ctx, b.Fragments, true)
 			}
-			s.client.Write(out.TakeHead())
+			s.out.Write(out.TakeHead())
 			return s.inTurn(ctx, b.Fragments, s.Template.Effects.KeepsRowOrder())
 		case execute.ErrorsFirst:
 			return s.errorsFirst(ctx, b.Fragments, b.Writes, out.TakeHead())
@@ -59,27 +59,15 @@ func (s *statement) collectQuery(ctx context.Context, b execute.Batch, into *row
 }
 
 // divert calls send, and takes the rows that it gives the client. The client still gets notices and errors.
-func (s *sender) divert(into *rowbuf.Buffer, send func() (string, error)) (string, error) {
-	var pending []byte // the first part of a message
+func (s *sender) divert(into *rowbuf.Buffer, send func() (string, error)) (tag string, err error) {
 	var full error
-	outer := s.client.Keep
-	s.client.Keep = func(p []byte) {
-		if len(pending) > into.Bounds.BytesMax {
-			return
+	take := func(row []byte) {
+		if full == nil {
+			full = into.Add(row)
 		}
-		pending = eachMessage(append(pending, p...), func(m []byte) {
-			switch {
-			case m[0] == 'D' && full == nil:
-				full = into.Add(m[5:])
-			case m[0] != 'D' && m[0] != 'T':
-				s.client.SetAppended(append(s.client.Append(), m...))
-			}
-		})
 	}
-	tag, err := send()
-	s.client.Keep = outer
-	if len(pending) > 0 && full == nil { // one row was too long
-		most := into.Bounds.BytesMax // a Spool does not raise the limit for one row
+	most := into.Bounds.BytesMax // a Spool does not raise the limit for one row
+	if !s.out.DivertRows(most, take, func() { tag, err = send() }) && full == nil {
 		full = (&rowbuf.Bounds{Bytes: most + 1, BytesMax: most}).Exceeded(into.Gives)
 	}
 	return tag, cmp.Or(err, full)
@@ -88,7 +76,7 @@ func (s *sender) divert(into *rowbuf.Buffer, send func() (string, error)) (strin
 // Answer implements execute.Shards.
 func (s *statement) Answer(out *execute.Sink, rows *rowbuf.Buffer) error {
 	if head := out.TakeHead(); head != nil {
-		s.client.Write(head)
+		s.out.Write(head)
 	}
 	if rows == nil {
 		return nil
@@ -101,7 +89,7 @@ func (s *statement) Answer(out *execute.Sink, rows *rowbuf.Buffer) error {
 		}
 		binary.BigEndian.PutUint32(m[1:], uint32(len(m)-1))
 		if out.Rows == nil {
-			s.client.Write(m)
+			s.out.Write(m)
 		} else if err := out.Rows.Add(m[5:]); err != nil {
 			return err
 		}
@@ -126,7 +114,7 @@ func (s *statement) sendFinal(ctx context.Context, f execute.Fragment, out *exec
 		}
 		l.restore = nil
 		if tag = l.tag; err == nil {
-			s.client.SetAppended(wire.AppendEmpty(s.client.Append(), 'c'))
+			s.out.SetAppended(wire.AppendEmpty(s.out.Append(), 'c'))
 		}
 	case out.Portal != nil:
 		prepared := s.prepared(&f)

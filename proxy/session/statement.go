@@ -3,6 +3,7 @@ package session
 import (
 	"sync/atomic"
 
+	"shardproxy/proxy/output"
 	"shardproxy/router"
 	"shardproxy/topology"
 	"shardproxy/wire"
@@ -10,6 +11,10 @@ import (
 
 // statementState is what the session knows of the current statement.
 type statementState struct {
+	extended bool           // it has arrived by the extended protocol
+	nesting  int            // within how many statements it runs: see answerOf
+	scratch  router.Scratch // of the text that was planned last
+
 	snap    *topology.Snapshot // the map that the statement is planned with
 	args    router.Args
 	shards  []topology.ShardID // where it runs
@@ -45,7 +50,7 @@ type statementState struct {
 	last       bool             // and that transaction commits right behind it: see commitsAtOnce
 	restarts   bool             // the proxy has begun that transaction, and rolls it back if the statement must run again
 	refusals   refusalCount     // how often it had to be planned again
-	unanswered int64            // client.Given when it was sent to its shards: the client has no part of the answer while Given is the same
+	unanswered output.Position  // the position when it was sent to its shards: the client has no part of the answer while Given is the same
 	muted      bool             // the client has been told that the statement failed, and gets no more answers to it
 
 	denied  *wire.Error // the refusal that takes the place of 42501, while the proxy works with fewer privileges than PostgreSQL would have; or nil
@@ -64,6 +69,11 @@ type statementState struct {
 	guessed  bool               // its shard may be wrong for a new row: a function takes a shard key there (sequences.keyNumber), or a MERGE or ON CONFLICT expects a match there
 }
 
+// nested returns the state of a statement that runs within t, and whose answer begins at start.
+func (t *statementState) nested(start output.Position) *statementState {
+	return &statementState{nesting: t.nesting + 1, snap: t.snap, unanswered: start}
+}
+
 // next is begin for the client's next statement: what was looked up may be wrong for it.
 func (t *statementState) next() {
 	t.looked, t.refusals, t.reserved = false, refusalCount{}, nil
@@ -78,6 +88,8 @@ func (t *statementState) begin() {
 		entries = router.Entries{}
 	}
 	snap, keys, shards, reserved, refusals, unanswered, muted := t.snap, t.args.Keys, t.shards[:0], t.reserved, t.refusals, t.unanswered, t.muted
+	extended, nesting, scratch := t.extended, t.nesting, t.scratch
 	*t = statementState{} // a literal with fields of t would be built on the stack, and then copied
+	t.extended, t.nesting, t.scratch = extended, nesting, scratch
 	t.entries, t.snap, t.args.Keys, t.shards, t.reserved, t.refusals, t.unanswered, t.muted = entries, snap, keys, shards, reserved, refusals, unanswered, muted
 }

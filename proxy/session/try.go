@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"slices"
+	"strings"
 
 	"shardproxy/router"
 	"shardproxy/topology"
@@ -36,7 +37,7 @@ const tryHold = 256 << 10
 
 // mayTry reports whether the current statement may begin with a try.
 func (s *runner) mayTry(t *router.Template) bool {
-	return t.Try() != nil && !s.stmt.refusals.tried && s.rerun.times == 0 && !s.tx.Failed && s.client.Keep == nil && s.client.Most == 0 &&
+	return t.Try() != nil && !s.stmt.refusals.tried && s.rerun.times == 0 && !s.tx.Failed && !s.out.Diverts() &&
 		len(s.stmt.snap.Shards) > 1 && !s.stmt.snap.AnyHeld() && s.stmt.snap.Schema.Held == nil && !s.planner.seesReplaced(t)
 }
 
@@ -167,11 +168,11 @@ func (s *planner) snapshotShards() (shards []topology.ShardID) {
 
 // judged calls run, which gives the client the whole answer of a try. After a miss the answer is taken back.
 func (s *runner) judged(ctx context.Context, t *router.Template, shard topology.ShardID, run func() error) (hit bool, err error) {
-	given, hold, barred := s.client.Given(), s.client.Hold, s.rerun.barred
-	s.stmt.try, s.client.Hold = tryState{runs: true, holds: !t.Try().Unconfirmed}, max(hold, tryHold)
+	given, barred, release := s.out.Position(), s.rerun.barred, s.out.Hold(tryHold)
+	s.stmt.try = tryState{runs: true, holds: !t.Try().Unconfirmed}
 	err = run()
-	s.stmt.try.runs, s.client.Hold = false, hold
-	if err != nil || s.client.BytesWritten > given {
+	s.stmt.try.runs = false
+	if release(); err != nil || !s.out.Holds(given) {
 		return true, err
 	}
 	if s.stmt.try.holds {
@@ -180,19 +181,15 @@ func (s *runner) judged(ctx context.Context, t *router.Template, shard topology.
 			return true, nil
 		}
 	}
-	var kept []byte
-	eachMessage(s.client.Append()[given-s.client.BytesWritten:], func(m []byte) {
-		if m[0] == '1' || m[0] == 'S' { // the session counts ParseComplete and ParameterStatus as sent
-			kept, barred = append(kept, m...), barred || m[0] == 'S'
-		}
-		hit = hit || m[0] == 'D' || m[0] == 'C' && !bytes.HasSuffix(m, []byte(" 0\x00"))
-	})
-	if !hit {
-		s.rerun.barred = barred // a miss may have committed, but nothing
-		s.client.TakeBack(given)
-		s.client.SetAppended(append(s.client.Append(), kept...))
+	answer, whole := s.out.Since(given)
+	if !whole || answer.Has('D') || answer.Has('C') && !strings.HasSuffix(answer.Tag(), " 0") {
+		return true, err
 	}
-	return hit, err
+	kept := answer.Only("1S")                // the session counts ParseComplete and ParameterStatus as sent
+	s.rerun.barred = barred || kept.Has('S') // a miss may have committed, but no change
+	s.out.TakeBack(given)
+	s.out.Add(kept)
+	return false, err
 }
 
 var holdsNotice, failsNotice = []byte("\x00C" + router.CodeHolds + "\x00"), []byte("\x00C" + router.CodeFails + "\x00")
@@ -209,7 +206,7 @@ func (t *tryState) take(m []byte) bool {
 
 // tryText tries a statement of the simple protocol.
 func (s *runner) tryText(ctx context.Context, t *router.Template, sql string) (done bool, err error) {
-	literals, filled := s.planner.scratch.Literals, s.stmt.filled
+	literals, filled := s.stmt.scratch.Literals, s.stmt.filled
 	s.planner.setArgs(sql, literals, nil)
 	return (&trial{runner: s, template: t, run: func(shard topology.ShardID) (bool, error) {
 		text, inserted := t.Try().Text(sql, literals)

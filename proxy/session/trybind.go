@@ -8,6 +8,7 @@ import (
 
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/execute"
+	"shardproxy/proxy/output"
 	"shardproxy/router"
 	"shardproxy/topology"
 	"shardproxy/wire"
@@ -106,7 +107,7 @@ func (s *boundTrial) run(ctx context.Context, shard topology.ShardID) (hit bool,
 	s.residue.executes(t, p.sql)
 	s.names.overtakePortals(t)
 	s.stmt.sole = sole
-	given, parses := s.client.Given(), s.names.owed == p
+	given, parses := s.out.Position(), s.names.owed == p
 	hit, err = s.runner.judged(ctx, t, shard, func() error {
 		if reports {
 			return s.runReporting(ctx, f)
@@ -139,17 +140,17 @@ func (s *pipeline) leavePortal(next topology.ShardID) {
 
 // failed returns the error of a try. After some errors the Bind is handled again (planner.retry): then the answers since given are taken back, or the error
 // becomes the client's if the statement may have had an effect. parsed says that ParseComplete is among these answers.
-func (s *boundTrial) failed(err error, given int64, parsed, reports bool) error {
+func (s *boundTrial) failed(err error, given output.Position, parsed, reports bool) error {
 	stale, _ := err.(*staleError)
 	if _, refused := err.(*router.Error); stale == nil && !refused {
 		return err
 	}
 	repeats := s.mayRepeat(err)
-	if unsent := stale != nil && (stale.early || !reports); !repeats && !unsent || !s.client.TakeBack(given) {
+	if unsent := stale != nil && (stale.early || !reports); !repeats && !unsent || !s.out.TakeBack(given) {
 		return s.planner.errorFor(err)
 	}
 	if parsed {
-		s.client.SetAppended(wire.AppendEmpty(s.client.Append(), '1'))
+		s.out.SetAppended(wire.AppendEmpty(s.out.Append(), '1'))
 	}
 	if repeats {
 		return cmp.Or(s.undoAttempt(), err)

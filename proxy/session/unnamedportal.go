@@ -104,7 +104,7 @@ func (s *pipeline) describeLost(l *lane, at *portal) error {
 	if err := s.answers.receive(l); err != nil {
 		return err
 	}
-	s.client.Write(wire.WithFormats(l.described, s.formats))
+	s.out.Write(wire.WithFormats(l.described, s.formats))
 	return nil
 }
 

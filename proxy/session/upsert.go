@@ -13,9 +13,10 @@ import (
 
 // Try implements execute.Conflicts.
 func (s *statement) Try(ctx context.Context, write func() (string, error)) (tag string, taken bool, err error) {
-	hold, unanswered := s.client.Hold, s.stmt.unanswered
-	s.client.Hold, s.stmt.tries, s.stmt.unanswered = holdMax, true, s.client.Given() // the rows of an outer statement stay
-	defer func() { s.client.Hold, s.stmt.tries, s.stmt.unanswered = hold, false, unanswered }()
+	defer s.out.Hold(holdMax)()
+	unanswered := s.stmt.unanswered
+	s.stmt.tries, s.stmt.unanswered = true, s.out.Position() // the rows of an outer statement stay
+	defer func() { s.stmt.tries, s.stmt.unanswered = false, unanswered }()
 	tag, err = s.savepointed(false, func() (string, error) {
 		tag, err := write()
 		return tag, s.settle(ctx, err, s.stmt.unanswered, func(*wire.Error) {})

@@ -120,7 +120,7 @@ func (s *answers) passNotifications() error {
 	} else {
 		s.senders = nil
 	}
-	s.client.Write(s.notifications[:arrived])
+	s.out.Write(s.notifications[:arrived])
 	s.notifications = slices.Delete(s.notifications, 0, arrived)
 	return nil
 }

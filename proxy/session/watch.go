@@ -94,7 +94,7 @@ func (s *clientSession) passNews(l *lane) error {
 		case 'A':
 			s.answers.keepNotification(l, m)
 		case 'N', 'S':
-			s.client.Write(m)
+			s.out.Write(m)
 		case 'E':
 			e, err := wire.DecodeError(m[5:])
 			if err != nil {
@@ -106,7 +106,7 @@ func (s *clientSession) passNews(l *lane) error {
 	if err := s.answers.passNotifications(); err != nil {
 		return s.passFatal(err)
 	}
-	if err := s.client.Flush(); err != nil {
+	if err := s.out.Flush(); err != nil {
 		return &clientError{err: err}
 	}
 	return nil

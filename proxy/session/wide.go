@@ -68,7 +68,7 @@ func (s *quota) acquireFrom(ctx context.Context, pool *backend.Pool) (*backend.C
 // widen waits for a turn. needs is the number of shards, for the error.
 func (s *quota) widen(ctx context.Context, needs int) error {
 	live := s.cluster.Live()
-	s.client.FlushTo(s.rerun.given) // the answers of earlier rounds
+	s.out.FlushTo(s.rerun.given) // the answers of earlier rounds
 	limit := cluster.TurnLimit{Most: s.cluster.WideMost(live), Waiting: cmp.Or(live.Pools.Waiting, math.MaxInt), Wait: live.Pools.Wait}
 	err := s.awaitWideTurn(ctx, limit)
 	if err == cluster.ErrLineFull || err == cluster.ErrNoTurn {

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"shardproxy/proxy/execute"
+	"shardproxy/proxy/output"
 	"shardproxy/proxy/rowbuf"
 	"shardproxy/proxy/transaction"
 	"shardproxy/router"
@@ -20,7 +21,7 @@ import (
 
 // reporting runs a statement on one shard as it is, and then settles its entries. Before that it reserves numbers for the shard if a function needs some.
 func (s *several) reporting(ctx context.Context, t *router.Template, p execute.Fragment) error {
-	s.stmt.unanswered = s.client.Given()
+	s.stmt.unanswered = s.out.Position()
 	if err := s.planner.claim(ctx, p.Shard); err != nil {
 		return err
 	}
@@ -55,9 +56,9 @@ func (s *several) reporting(ctx context.Context, t *router.Template, p execute.F
 
 // settle writes the entries of the rows that the current statement has changed. failed is the error of the statement: then
 // its transaction is rolled back, or returns to a savepoint, and what was reported is gone. The
-// client gets no rows of a statement that fails here: given is client.Given before them. reword changes the error of a value
+// client gets no rows of a statement that fails here: given is the position before them. reword changes the error of a value
 // that is taken.
-func (s *settler) settle(ctx context.Context, failed error, given int64, reword func(*wire.Error)) error {
+func (s *settler) settle(ctx context.Context, failed error, given output.Position, reword func(*wire.Error)) error {
 	s.stmt.reports, s.tx.reported = false, true
 	if failed != nil {
 		for _, l := range s.lanes {
@@ -111,7 +112,7 @@ func (s *settler) settle(ctx context.Context, failed error, given int64, reword 
 			l.doubtRole()
 		}
 		if err != errSent { // else the client has the error by now
-			s.client.TakeBack(given)
+			s.out.TakeBack(given)
 		}
 		return s.endOwn(ctx, s.missedByHandler(err))
 	}
@@ -150,7 +151,7 @@ func (s *settler) awaitPlaces(ctx context.Context, reported []globalindex.EntryC
 	held := func(e globalindex.EntryChange) bool { return s.routes.Snap.Held(e.Hash()) }
 	for !s.ignoresHold && slices.ContainsFunc(reported, held) {
 		if again, err := s.planner.retry(ctx, router.Held); !again {
-			s.client.TakeBack(s.stmt.unanswered) // the client gets an error, or the rows of the next attempt
+			s.out.TakeBack(s.stmt.unanswered) // the client gets an error, or the rows of the next attempt
 			return err
 		}
 	}
@@ -247,7 +248,7 @@ func (s *settler) writeEntries(ctx context.Context, reported []globalindex.Entry
 		if err != nil {
 			return err
 		}
-		if !s.extended || s.stmt.last {
+		if !s.stmt.extended || s.stmt.last {
 			l.sync()
 		}
 		if busy = append(busy, l); len(reported) > entriesAtOnce {
