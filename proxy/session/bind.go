@@ -27,21 +27,22 @@ func (s *pipeline) bind(ctx context.Context, body []byte) error {
 	if done, err := s.tryBind(ctx, len(asked)); done {
 		return err
 	}
-	p, shards, err := s.target(ctx)
+	p, to, err := s.target(ctx)
 	if err != nil {
 		return err
 	}
+	shards := to.shards
 	s.beginStatement(p.template)
 	if !isOurs(p.template) {
 		s.noteHeat(p.template, &p.filled, len(shards))
 	}
 	b := &s.bindMessage
 	var l *lane
-	alone := s.goesAsItIs(p.template, shards)
+	alone := s.goesAsItIs(p.template, to)
 	if b.Portal == "" && s.names.portal.kind == onShard && (!alone || isOurs(p.template) || shards[0] != s.names.portal.shard) {
 		s.closeUnnamed()
 	}
-	if s.chooseReadMode(p.template, len(asked)); s.routes.Replicated && b.Portal == "" && s.names.portal.kind == onShard {
+	if s.chooseReadMode(p.template, to, len(asked)); s.routes.Replicated && b.Portal == "" && s.names.portal.kind == onShard {
 		s.names.portal = portal{} // the new Bind replaces it, and it would keep the session on that shard's node
 	}
 	if isOurs(p.template) {
@@ -89,8 +90,8 @@ func (s *pipeline) bind(ctx context.Context, body []byte) error {
 		return nil
 	}
 	at.kind, at.keys = onShards, s.stmt.args.Keys.Clone()
-	at.bound = &boundPortal{statement: p.statement, shards: slices.Clone(shards), epoch: s.routes.Snap.Epoch, recalled: s.stmt.recalled, scripted: s.stmt.scripted}
-	if s.stmt.recalled = false; s.planner.rowCheckFor(p.template, shards) != checkNever {
+	at.bound = &boundPortal{statement: p.statement, route: to, epoch: s.routes.Snap.Epoch}
+	if at.bound.shards = slices.Clone(shards); s.planner.rowCheckFor(p.template, shards) != checkNever {
 		at.bound.known, at.bound.followed = s.stmt.entries.Known, s.stmt.refusals.followed
 	}
 	if at.bound.message, err = wire.ParseBind(bytes.Clone(body)); err != nil {
@@ -104,20 +105,20 @@ func (s *pipeline) bind(ctx context.Context, body []byte) error {
 }
 
 // chooseReadMode decides whether the statement of s.bindMessage may read from replicas. length is that of the client's Bind, without its head.
-func (s *pipeline) chooseReadMode(t *router.Template, length int) {
+func (s *pipeline) chooseReadMode(t *router.Template, to route, length int) {
 	if !s.routes.Replicated {
 		return
 	}
 	s.reads.asked = -1
-	if s.bindMessage.Portal == "" && !s.stmt.scripted && pipelineOfOne(s.client.Unread()) {
+	if s.bindMessage.Portal == "" && !to.interpreted && pipelineOfOne(s.client.Unread()) {
 		s.reads.asked = s.client.Taken() - int64(5+length)
 	}
 	s.runner.chooseReadMode(t)
 }
 
 // goesAsItIs reports whether the client's messages for a statement can be passed to one shard.
-func (s *pipeline) goesAsItIs(t *router.Template, shards []topology.ShardID) bool {
-	return !s.stmt.scripted && s.planner.fitsOneShard(t, shards) && !s.reports(t) && !s.stmt.recalled && !s.checksRows(t, shards)
+func (s *pipeline) goesAsItIs(t *router.Template, to route) bool {
+	return !to.interpreted && s.planner.fitsOneShard(t, to.shards) && !s.reports(t) && !to.recalled && !s.checksRows(t, to.shards)
 }
 
 // checksRows reports whether the statement of s.bindMessage gets a rowCheck on its one shard. A read gets none if the client may want its rows in pieces.
@@ -132,7 +133,6 @@ func (s *pipeline) checksRows(t *router.Template, shards []topology.ShardID) boo
 // statementToBind finds the statement that s.bindMessage names, and plans it by the newest map.
 func (s *pipeline) statementToBind(ctx context.Context) (*prepared, error) {
 	b := &s.bindMessage
-	s.stmt.recalled, s.stmt.scripted = false, false
 	p, err := s.names.lookup(b.Statement)
 	if err != nil {
 		return nil, err
@@ -147,10 +147,7 @@ func (s *pipeline) statementToBind(ctx context.Context) (*prepared, error) {
 	if err != nil {
 		return nil, err
 	}
-	if s.tx.Failed && !ends(t) {
-		return nil, errAborted()
-	}
-	if err := s.runner.computePolicyValues(ctx, t); err != nil {
+	if err := s.runner.admit(ctx, t); err != nil {
 		return nil, err
 	}
 	s.names.noteUse(p)
@@ -163,44 +160,22 @@ func (s *pipeline) statementToBind(ctx context.Context) (*prepared, error) {
 	return p, nil
 }
 
-// target finds the statement that s.bindMessage names, and the shards on which it runs with these parameters.
-func (s *pipeline) target(ctx context.Context) (*prepared, []topology.ShardID, error) {
-	p, err := s.statementToBind(ctx)
-	if err != nil {
-		return nil, nil, err
+// target finds the statement that s.bindMessage names, and its route with these parameters.
+func (s *pipeline) target(ctx context.Context) (*prepared, route, error) {
+	for {
+		p, err := s.statementToBind(ctx)
+		if err != nil || isOurs(p.template) {
+			return p, route{}, err
+		}
+		r := p.request(&s.bindMessage)
+		to, err := s.runner.route(ctx, &r)
+		if err != errPlanAgain && (!looksUp(err) || s.bindMessage.Missed) { // bindLarge reads the whole message before a look-up
+			return p, to, err
+		}
+		if again, err := s.planner.retry(ctx, err); !again { // here, so that the statement keeps the numbers that it has drawn
+			return nil, route{}, err
+		}
 	}
-	b, t := &s.bindMessage, p.template
-	if isOurs(t) {
-		return p, nil, nil
-	}
-	if t.Refusal.Unbound != "" && s.parameters.bound == unbound {
-		return nil, nil, errUnbound(t)
-	}
-	shards, err := s.planner.bySettings(t, p.sql, p.literals, b)
-	if shards == nil && err == nil {
-		shards, err = s.planner.destinationOf(p, b, &b.Absent)
-	}
-	if s.stmt.scripted = s.interprets(t, err); s.stmt.scripted { // that shard only describes it
-		return p, append(s.stmt.shards[:0], s.backends.anyShardFor(t)), nil
-	}
-	if revoked, failed := s.runner.revokeChoice(ctx, t, p.sql, err); failed != nil {
-		return nil, nil, failed
-	} else if revoked {
-		return s.target(ctx)
-	}
-	if err == nil {
-		err = s.temporary.reached(t, shards)
-	}
-	if !looksUp(err) || b.Missed { // bindLarge reads the whole message first
-		return p, shards, err
-	}
-	if s.planner.recall(t) {
-		return p, s.stmt.shards, nil
-	}
-	if _, err := s.planner.lookUp(ctx); err != nil {
-		return nil, nil, err
-	}
-	return s.target(ctx)
 }
 
 // bindLarge handles a Bind message above StreamAbove, which it passes to the shard while it arrives. The message is
@@ -215,10 +190,10 @@ func (s *pipeline) bindLarge(ctx context.Context, body int) error {
 		return err
 	}
 	if s.bindMessage, err = wire.ParseBind(head[5:]); err == nil && s.names.drawnOf(head[5:]) == nil {
-		p, shards, terr := s.largeTarget(ctx)
+		p, to, terr := s.largeTarget(ctx)
 		for again := !looksUp(terr); again; { // the message is still in the buffer, so the statement can be planned again
 			if again, terr = s.planner.retry(ctx, terr); again {
-				p, shards, terr = s.largeTarget(ctx)
+				p, to, terr = s.largeTarget(ctx)
 			}
 		}
 		switch {
@@ -227,8 +202,8 @@ func (s *pipeline) bindLarge(ctx context.Context, body int) error {
 				return err
 			}
 			return terr
-		case terr == nil && !s.bindMessage.Missed && s.goesAsItIs(p.template, shards):
-			return s.bindStream(ctx, p, shards[0], body)
+		case terr == nil && !s.bindMessage.Missed && s.goesAsItIs(p.template, to):
+			return s.bindStream(ctx, p, to.shards[0], body)
 		}
 	}
 	m, err := s.nextMessage(body)
@@ -241,17 +216,17 @@ func (s *pipeline) bindLarge(ctx context.Context, body int) error {
 
 // largeTarget is target for a Bind message of which only the beginning has been read. If it finds one shard, it also
 // claims it.
-func (s *pipeline) largeTarget(ctx context.Context) (*prepared, []topology.ShardID, error) {
-	p, shards, err := s.target(ctx)
-	if err != nil || s.bindMessage.Missed || isOurs(p.template) || !s.goesAsItIs(p.template, shards) {
-		return p, shards, err
+func (s *pipeline) largeTarget(ctx context.Context) (*prepared, route, error) {
+	p, to, err := s.target(ctx)
+	if err != nil || s.bindMessage.Missed || isOurs(p.template) || !s.goesAsItIs(p.template, to) {
+		return p, to, err
 	}
 	s.beginStatement(p.template)
 	s.noteHeat(p.template, &p.filled, 1)
-	if err = s.planner.claim(ctx, shards[0]); err == nil {
-		_, err = s.join(ctx, shards[0], p.template.Traits.Write)
+	if err = s.planner.claim(ctx, to.shards[0]); err == nil {
+		_, err = s.join(ctx, to.shards[0], p.template.Traits.Write)
 	}
-	return p, shards, err
+	return p, to, err
 }
 
 // bindStream passes a Bind message to its shard while it arrives. body is its length.
@@ -302,17 +277,14 @@ func (s *pipeline) reroute(ctx context.Context, at *portal) error {
 	if _, err := s.runner.currentTemplate(ctx, at.prep); err != nil {
 		return err
 	}
-	shards, err := s.planner.destinationOf(at.prep, &at.bound.message, &at.bound.message.Absent)
-	if at.bound.scripted = s.interprets(at.prep.template, err); at.bound.scripted {
-		shards, err = []topology.ShardID{s.backends.anyShardFor(at.prep.template)}, nil
-	}
+	to, err := s.runner.route(ctx, new(at.prep.request(&at.bound.message)))
 	if again, err := s.planner.retry(ctx, err); again {
 		return s.reroute(ctx, at)
 	} else if err != nil {
 		return err
 	}
-	at.bound.shards, at.keys, at.bound.epoch = slices.Clone(shards), s.stmt.args.Keys.Clone(), s.routes.Snap.Epoch
-	at.bound.recalled = false
+	to.shards = slices.Clone(to.shards)
+	at.bound.route, at.keys, at.bound.epoch = to, s.stmt.args.Keys.Clone(), s.routes.Snap.Epoch
 	return nil
 }
 

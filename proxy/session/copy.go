@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 
 	"shardproxy/router"
 	"shardproxy/router/copydata"
@@ -20,7 +19,7 @@ const copyBatch = 12 << 10
 // of flags, 4 of the extension's length.
 const binarySignature = 19
 
-// run runs COPY. Data of a sharded table comes from, or goes to, all its shards.
+// run runs COPY of a table. Data of a sharded table comes from, or goes to, all its shards.
 func (s *copier) run(ctx context.Context, t *router.Template, sql string) error {
 	c := t.Utility.Copy
 	s.stmt.tables = t.Tables
@@ -42,8 +41,6 @@ func (s *copier) run(ctx context.Context, t *router.Template, sql string) error 
 			s.sequences.last = lastOfTemporary
 		}
 		return s.several.runPlanOn(ctx, s.backends.anyShard(), t, sql)
-	case c.Query.End > 0:
-		return s.copyQuery(ctx, t, strings.Clone(sql))
 	case !c.From && t.Traits.Single:
 		return s.several.runOn(ctx, firstShard, sql, t.Traits.Write)
 	case !c.From && (c.Table == nil || !c.Table.Kind.ByKey()):

@@ -11,8 +11,14 @@ import (
 	"shardproxy/wire"
 )
 
-// copyQuery runs COPY (query) TO STDOUT, where the query may need several shards. Afterwards statementState.shards has these.
-func (s *copier) copyQuery(ctx context.Context, whole *router.Template, sql string) error {
+// copyCommand is the COPY (query) TO STDOUT around a request.
+type copyCommand struct {
+	template *router.Template
+	sql      string
+}
+
+// runCopyQuery routes and executes the query of a COPY.
+func (s *runner) runCopyQuery(ctx context.Context, whole *router.Template, sql string) error {
 	text := whole.Utility.Copy.Query.InPlace(sql)
 	t, err := s.planner.template(ctx, text)
 	if err != nil {
@@ -21,29 +27,25 @@ func (s *copier) copyQuery(ctx context.Context, whole *router.Template, sql stri
 	if t.Kind == router.Reject && t.Refusal.Reason != nil {
 		return t.Refusal.Reason
 	}
-	var shards []topology.ShardID
+	r := s.textRequest(t, text)
+	r.copy = &copyCommand{whole, sql}
+	var to route
 	err = s.planner.lookedUp(ctx, func() (err error) {
-		shards, err = s.planner.destination(t, text)
+		to, err = s.route(ctx, &r)
 		return err
 	})
-	if err == nil {
-		err = s.temporary.reached(t, shards)
-	}
 	if err != nil {
 		return err
 	}
-	shards, s.stmt.conflicts = slices.Clone(shards), t.Effects.Conflicts
-	defer func() { s.stmt.shards = shards }()
-	if t.Traits.Write {
-		return s.copyQueryOn(ctx, whole, t, shards, sql)
-	}
-	return s.checkedAfter(ctx, t, shards, func() error { return s.copyQueryOn(ctx, whole, t, shards, sql) })
+	to.shards, s.stmt.tables, s.stmt.conflicts = slices.Clone(to.shards), whole.Tables, t.Effects.Conflicts
+	return s.execute(ctx, &r, to)
 }
 
-// copyQueryOn is copyQuery once the query has its plan t and its shards.
-func (s *copier) copyQueryOn(ctx context.Context, whole, t *router.Template, shards []topology.ShardID, sql string) error {
+// copyQuery gives the client the rows of a request as COPY data.
+func (s *copier) copyQuery(ctx context.Context, r *request, shards []topology.ShardID) error {
+	t, text, whole, sql := r.template, r.sql, r.copy.template, r.copy.sql
 	c := whole.Utility.Copy
-	text, tail := c.Query.InPlace(sql), sql[c.Query.End:]
+	tail := sql[c.Query.End:]
 	switch {
 	case s.planner.fitsOneShard(t, shards):
 		return s.several.runPlanOn(ctx, shards[0], whole, sql)

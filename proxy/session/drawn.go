@@ -13,6 +13,7 @@ import (
 
 // runDrawn runs a statement that needs numbers.
 func (s *runner) runDrawn(ctx context.Context, t *router.Template, sql string) error {
+	s.expectReports(t) // a default may write
 	text, inserted, err := s.sequences.fill(ctx, t.Refusal.Draws, sql)
 	if err != nil {
 		return err
@@ -25,8 +26,8 @@ func (s *runner) runDrawn(ctx context.Context, t *router.Template, sql string) e
 			return err
 		}
 		s.stmt.filled = filled
-		s.expectReports(t)
-		return s.run(ctx, t, text)
+		r := s.textRequest(t, text)
+		return s.run(ctx, &r)
 	})
 }
 
@@ -34,7 +35,7 @@ func (s *runner) runDrawn(ctx context.Context, t *router.Template, sql string) e
 func (s *runner) withNumbers(ctx context.Context, run func() error) error {
 	for {
 		err := run()
-		if err == nil || !looksUp(err) && !s.stmt.recalled && s.stmt.entries.Met == nil && !s.stmt.entries.ByRow {
+		if err == nil || !looksUp(err) && !isUndone(err) && err != errPlanAgain && s.stmt.entries.Met == nil && !s.stmt.entries.ByRow {
 			return err
 		}
 		if again, err := s.planner.retry(ctx, err); !again {

@@ -106,3 +106,15 @@ func isUndone(err error) bool {
 	stale, ok := err.(*staleError)
 	return ok && stale.undone
 }
+
+// isUnsupported reports whether err is the router's refusal of a statement that PostgreSQL would run.
+func isUnsupported(err error) bool {
+	refused, ok := err.(*router.Error)
+	return ok && refused != nil && refused.Code == wire.CodeFeatureNotSupported
+}
+
+// wasNotSent reports whether a statement has stopped before any shard got it, and can be routed again.
+func wasNotSent(err error) bool {
+	stale, ok := err.(*staleError)
+	return looksUp(err) || ok && stale.early
+}

@@ -169,8 +169,7 @@ func (s *pipeline) execute(ctx context.Context, body []byte) error {
 	if _, err := s.residue.follow(t); err != nil {
 		return err
 	}
-	s.residue.executes(t, at.prep.sql)
-	s.names.overtakePortals(t)
+	s.runner.start(t, at.prep.sql)
 	s.countStatement(t, at.prep.filled.clientText(at.prep.sql))
 	s.stmt.filled, s.tx.policyValues = at.prep.filled, at.policyValues // another Bind may stand between
 	s.rounds.repeat.noteExecute(s, at, body)
@@ -247,11 +246,11 @@ func (s *pipeline) executeOnShards(ctx context.Context, at *portal, name string,
 	if at.bound.known != nil { // another Bind may stand between
 		s.stmt.entries.Known, s.stmt.refusals.followed = at.bound.known, at.bound.followed
 	}
-	defer func() { s.stmt.looked, s.stmt.recalled = false, false }() // what was looked up may be wrong for the next statement
-	for bound := *at; ; *at = bound {                                // a rollback clears the portal, so each run gets a copy
+	defer func() { s.stmt.looked = false }() // what was looked up may be wrong for the next statement
+	for bound := *at; ; *at = bound {        // a rollback clears the portal, so each run gets a copy
 		err := s.reroute(ctx, at)
 		bound.keys = at.keys
-		s.stmt.args.Keys, s.reads.common, s.stmt.recalled = at.keys.Clone(), false, at.bound.recalled
+		s.stmt.args.Keys, s.reads.common = at.keys.Clone(), false
 		s.expectReports(at.prep.template)
 		if err == nil {
 			err = s.executePortal(ctx, at, name, limit)
@@ -260,7 +259,7 @@ func (s *pipeline) executeOnShards(ctx context.Context, at *portal, name string,
 			if err := s.undoAttempt(); err != nil {
 				return err
 			}
-		} else if stale, ok := err.(*staleError); !looksUp(err) && (!ok || !stale.early) {
+		} else if !wasNotSent(err) {
 			return err
 		}
 		if again, err := s.planner.retry(ctx, err); !again {
@@ -285,45 +284,33 @@ func (s *pipeline) executePortal(ctx context.Context, at *portal, name string, l
 	if !t.Traits.Returns {
 		limit = 0
 	}
-	checked := at.bound.scripted || s.planner.rowCheckFor(t, at.bound.shards) != checkNever // then it may run again, so it must leave no portal on a shard
-	if limit != 0 && (at.bound.scripted || checked && t.Following.Waits || !s.givesPieces(at)) {
+	checked := at.bound.interpreted || s.planner.rowCheckFor(t, at.bound.shards) != checkNever // then it may run again, so it must leave no portal on a shard
+	if limit != 0 && (at.bound.interpreted || checked && t.Following.Waits || !s.givesPieces(at)) {
 		return s.executeWhole(ctx, at, name, limit)
 	}
-	portal := &execute.Portal{Name: strings.Clone(name), Limit: limit}
-	if checked && limit == 0 {
-		portal = nil
+	var open *openPortal
+	if t.DDL == nil && (!checked || limit != 0) {
+		open = &openPortal{at, execute.Portal{Name: strings.Clone(name), Limit: limit}}
 	}
 	p := at.prep // a routine that commits clears the portal
-	err := s.executeSeveral(ctx, at, portal)
+	err := s.executeBound(ctx, at, open)
 	if err == nil && at.kind != onShard && at.merging == nil {
 		at.left = endedPortal(p)
 	}
 	return err
 }
 
-// executeSeveral runs a portal on several shards. If portal is nil, it runs to its end.
-func (s *pipeline) executeSeveral(ctx context.Context, at *portal, portal *execute.Portal) (err error) {
-	t, bound := at.prep.template, at.bound
-	if bound.scripted {
-		return s.runner.runScript(ctx, at.prep.sql, bound)
-	}
-	s.runner.warn(t)
-	s.planner.setArgs(at.prep.sql, at.prep.literals, &bound.message)
-	if portal != nil && t.DDL == nil {
-		err = s.several.runPortal(ctx, at, *portal)
-	} else {
-		err = s.runner.checkedAfter(ctx, t, bound.shards, func() error { return s.runner.runSeveral(ctx, t, bound.shards, at.prep.sql, bound) })
-	}
-	if err != nil {
-		return err
-	}
-	return s.runner.afterwards(ctx, t, bound.shards)
+// executeBound runs a portal that exists only in the proxy. If open is nil, the portal runs to its end.
+func (s *pipeline) executeBound(ctx context.Context, at *portal, open *openPortal) error {
+	r := at.prep.request(nil)
+	r.bindTo(at.bound)
+	r.open = open
+	return s.runner.execute(ctx, &r, at.bound.route)
 }
 
 // executeOurs runs a statement that the proxy answers itself, within a pipeline.
 func (s *pipeline) executeOurs(ctx context.Context, p *prepared) error {
 	t := p.template
-	s.stmt.reports, s.stmt.gives = s.reports(t), t.Effects.Gives
 	if t.Kind == router.Execute {
 		return wire.Errorf(wire.CodeFeatureNotSupported, "EXECUTE is not supported in the extended protocol").
 			WithHint("Bind the prepared statement by its name, or send EXECUTE as a simple query.")
@@ -341,7 +328,15 @@ func (s *pipeline) executeOurs(ctx context.Context, p *prepared) error {
 	if t.Kind == router.Set && s.tx.Implicit {
 		s.warnOutsideBlock(&t.Utility.Set)
 	}
-	return s.runner.run(ctx, t, p.sql)
+	for {
+		r := p.request(nil)
+		if err := s.runner.run(ctx, &r); err != errPlanAgain {
+			return err
+		}
+		if _, err := s.runner.currentTemplate(ctx, p); err != nil {
+			return err
+		}
+	}
 }
 
 // warnOutsideBlock sends the warning for a SET that needs a transaction block. The shards have a block, which the client has not asked for.

@@ -63,7 +63,7 @@ func (s *explainer) judge(t *router.Template, sql string) (Verdict, []topology.S
 	case t.Kind == router.Copy:
 		return s.judgeCopy(t), s.planner.everyShard()
 	default:
-		shards, err = s.planner.destination(t, sql)
+		shards, err = s.planner.destination(new(s.textRequest(t, sql)))
 	}
 	if runsScript(t, err) {
 		return Verdict{Plan: planEvery, Why: "the proxy runs the statements of its routine one by one, each on its own shards"}, s.planner.everyShard()
@@ -180,7 +180,7 @@ func (s *explainer) explanation(t *router.Template, sql string) []string {
 // client's own parameters: those behind them stand for numbers from sequences.
 func (s *explainer) placeLines(t *router.Template, sql string, given int) []string {
 	params := slices.DeleteFunc(t.Routing.KeyParams(), func(n int) bool { return n > given })
-	shards, err := s.planner.destination(t, sql)
+	shards, err := s.planner.destination(new(s.textRequest(t, sql)))
 	var refused *router.Error
 	switch {
 	case err != nil && errors.As(err, &refused) && refused == t.Refusal.Reason:

@@ -189,11 +189,6 @@ func (s *answers) passError(l *lane, e *wire.Error, m []byte, want reply) error 
 		s.out.SetAppended(e.Append(s.out.Append()))
 		return errSent
 	}
-	if s.stmt.renamed.Shift != 0 && e.Position > s.stmt.renamed.From {
-		e.Position -= s.stmt.renamed.Shift
-		s.out.SetAppended(e.Append(s.out.Append()))
-		return errSent
-	}
 	if strings.Contains(e.Message, backend.StatementPrefix) {
 		e.Message = s.names.clientNames(e.Message)
 		s.out.SetAppended(e.Append(s.out.Append()))

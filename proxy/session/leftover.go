@@ -23,7 +23,7 @@ func (s *pipeline) executeWhole(ctx context.Context, at *portal, name string, li
 	bytesMax := s.quota.collectBounds().BytesMax
 	var err error
 	answer, whole := s.out.Collect(bytesMax, func() {
-		if err = s.executeSeveral(ctx, at, nil); err == nil {
+		if err = s.executeBound(ctx, at, nil); err == nil {
 			err = s.answers.receiveAll()
 		}
 	})

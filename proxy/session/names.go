@@ -242,13 +242,11 @@ const (
 
 // boundPortal has the parameters of a statement that goes to several shards.
 type boundPortal struct {
+	route
 	message   wire.Bind // a copy: it does not use the client's buffer
 	statement *backend.Statement
-	shards    []topology.ShardID
 	epoch     topology.Epoch // epoch of the map that shards belongs to
-	scripted  bool           // see statementState.scripted
 	overtaken bool           // see overtakePortals
-	recalled  bool           // see statementState.recalled
 
 	// What Bind has learned for a statement with a rowCheck.
 	known    map[router.Entry][]topology.KeyHash

@@ -79,20 +79,23 @@ func (s *planner) setArgs(sql string, literals []router.Literal, params router.P
 	}
 }
 
-// route sets stmt.shards by the keys in the statement's literals or parameters.
-func (s *planner) route(t *router.Template, sql string, params router.ParamSource) error {
-	s.setArgs(sql, s.stmt.scratch.Literals, params)
+// byKeys returns the shards of the keys in the statement's arguments: see setArgs.
+func (s *planner) byKeys(t *router.Template) ([]topology.ShardID, error) {
 	var err *router.Error
-	s.stmt.shards, err = t.Route(s.stmt.snap, &s.stmt.args, s.stmt.shards[:0])
-	if err != nil {
-		return err
+	if s.stmt.shards, err = t.Route(s.stmt.snap, &s.stmt.args, s.stmt.shards[:0]); err != nil {
+		return nil, err
 	}
-	return nil
+	return s.stmt.shards, nil
 }
 
 // destination returns the shards that a statement runs on.
-func (s *planner) destination(t *router.Template, sql string) ([]topology.ShardID, error) {
+func (s *planner) destination(r *request) ([]topology.ShardID, error) {
+	t := r.template
 	s.stmt.args.Keys.Reset()
+	s.setArgs(r.sql, r.literals, r.params)
+	if shard, open := s.tx.cursors[t.State.Cursor]; open && t.State.Cursor != "" && r.prepared != nil {
+		return append(s.stmt.shards[:0], shard), nil // the cursor exists: its shard gives that error at Execute
+	}
 	if err := s.heldTables(t); err != nil {
 		return nil, err
 	}
@@ -108,7 +111,7 @@ func (s *planner) destination(t *router.Template, sql string) ([]topology.ShardI
 	if s.parameters.bound != unbound {
 		return append(s.stmt.shards[:0], s.parameters.bound), s.parameters.heldBound(t)
 	}
-	if t.Traits.Block && !s.tx.Open {
+	if t.Traits.Block && !s.tx.Open && (r.prepared == nil || t.Kind != router.Keyed) {
 		return append(s.stmt.shards[:0], s.backends.anyShard()), nil // outside of a transaction the statement is an error, which any shard words as PostgreSQL does
 	}
 	if _, open := s.tx.cursors[t.State.Cursor]; open && t.State.Cursor != "" {
@@ -116,10 +119,9 @@ func (s *planner) destination(t *router.Template, sql string) ([]topology.ShardI
 	}
 	switch t.Kind {
 	case router.Keyed, router.Insert:
-		if err := s.route(t, sql, nil); err != nil {
-			return nil, err
+		if shards, err := s.byKeys(t); err == nil || !r.lacksParameter() { // else any shard gives PostgreSQL's error
+			return shards, err
 		}
-		return s.stmt.shards, nil
 	case router.Scatter:
 		return s.everyShard(), s.heldKeys()
 	case router.All, router.AllBare:
@@ -152,30 +154,6 @@ func (s *planner) destination(t *router.Template, sql string) ([]topology.ShardI
 		s.backends.moveHome(t)
 	}
 	return append(s.stmt.shards[:0], s.backends.anyShard()), nil
-}
-
-// destinationOf returns the shards of a prepared statement with these parameters. absent is set by params when the router asks for one that is missing.
-func (s *planner) destinationOf(p *prepared, params router.ParamSource, absent *bool) ([]topology.ShardID, error) {
-	t := p.template
-	s.stmt.args.Keys.Reset()
-	if shard, open := s.tx.cursors[t.State.Cursor]; open && t.State.Cursor != "" {
-		return append(s.stmt.shards[:0], shard), nil // the cursor exists: its shard gives that error at Execute
-	}
-	if s.parameters.bound != unbound || t.Kind != router.Keyed && t.Kind != router.Insert {
-		return s.destination(t, p.sql)
-	}
-	s.setArgs(p.sql, p.literals, params)
-	if err := s.heldTables(t); err != nil {
-		return nil, err
-	}
-	var err *router.Error
-	switch s.stmt.shards, err = t.Route(s.stmt.snap, &s.stmt.args, s.stmt.shards[:0]); {
-	case err == nil:
-		return s.stmt.shards, nil
-	case *absent: // any shard gives PostgreSQL's error
-		return append(s.stmt.shards[:0], s.backends.anyShard()), nil
-	}
-	return nil, err
 }
 
 // everyShard returns all shards that may own keys: those that are not joining.

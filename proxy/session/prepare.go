@@ -166,30 +166,3 @@ func (s *runner) deallocate(t *router.Template) error {
 	s.sendTag("DEALLOCATE")
 	return nil
 }
-
-// ensurePrepared makes sure that a backend has a prepared statement.
-func (s *runner) ensurePrepared(l *lane, st *backend.Statement) error {
-	if l.conn.Has(st) && !l.needsTime(st.SQL) {
-		l.latest = st
-		return nil
-	}
-	s.answers.sendParse(l, st, parseHidden)
-	l.sync()
-	return s.answers.receive(l)
-}
-
-// replacePrepared prepares a statement on a backend in place of an earlier one with the same name.
-func (s *runner) replacePrepared(l *lane, st *backend.Statement) error {
-	l.send(func(dst []byte) []byte { return wire.AppendClose(dst, 'S', st.Name) })
-	l.await(closePortal)
-	sql, _ := l.withTime(st.SQL)
-	l.send(func(dst []byte) []byte { return wire.AppendParse(dst, st.Name, sql, st.Types) })
-	l.await(parseHidden)
-	l.parsing = append(l.parsing, st)
-	l.sync()
-	return s.answers.receive(l)
-}
-
-// ownedStatement is the name of a prepared statement that leaves out rows which another shard owns. Its text is valid
-// for one map only, so each EXECUTE prepares it again.
-const ownedStatement = "shardproxy-owned"

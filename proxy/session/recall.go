@@ -23,30 +23,30 @@ type lockedRow struct {
 	shard topology.ShardID
 }
 
-// recall is for a statement that has to look up its shard (looksUp). It reports whether the statement can use a remembered shard instead, which is then in
-// statementState.shards. If the statement needs a savepoint for that, Recall sets statementState.recalled.
-func (s *planner) recall(t *router.Template) bool {
+// recall is for a statement that has to look up its shard (looksUp). It returns a remembered shard, if the statement can use one.
+func (s *planner) recall(t *router.Template) (to route, ok bool) {
 	if !s.tx.Open || t.Kind != router.Insert || t.Traits.Temporary || len(t.Effects.Conflicts) > 0 || s.stmt.looked || s.stmt.depth > 0 || s.rerun.times > 0 {
-		return false
+		return to, false
 	}
 	args := s.stmt.args
 	args.LookUpCache, args.Entries, args.Keys = s.cluster.LookUpCache, &router.Entries{}, router.Keys{}
 	shards, err := t.Route(s.stmt.snap, &args, s.stmt.shards[:0])
 	if err != nil || !s.fitsOneShard(t, shards) {
-		return false
+		return to, false
 	}
 	switch other := func(e router.Entry) bool { return s.tx.locked != lockedRow{e, shards[0]} }; {
 	case len(s.stmt.entries.Wanted) > 0 && !slices.ContainsFunc(s.stmt.entries.Wanted, other):
 	case s.mayRestartWith(shards[0]):
 		s.rerun.recalled = true
 	case s.mayTrust(t):
-		s.stmt.recalled = true
+		to.recalled = true
 	default:
-		return false
+		return to, false
 	}
 	s.stmt.entries.Take()
 	s.stmt.shards, s.stmt.args.Keys = shards, args.Keys
-	return true
+	to.shards = shards
+	return to, true
 }
 
 // mayRestartWith reports whether the round can run again after the current statement has failed on a shard.
@@ -75,7 +75,7 @@ func (s *conversation) undone() error { return &staleError{ours: s.routes.Snap.E
 
 const keysSavepoint = "shardproxy_keys"
 
-// runRecalled runs a statement with statementState.recalled. If its shard was the wrong one, the statement is planned again.
+// runRecalled runs a statement with route.recalled. If its shard was the wrong one, the statement is planned again.
 func (s *several) runRecalled(ctx context.Context, t *router.Template, p execute.Fragment) error {
 	s.stmt.unanswered = s.out.Position()
 	if err := s.planner.claim(ctx, p.Shard); err != nil {

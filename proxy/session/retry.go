@@ -58,6 +58,8 @@ func (s *planner) retry(ctx context.Context, err error) (bool, error) {
 	var refused *router.Error
 	switch {
 	case errors.As(err, &stale):
+	case err == errPlanAgain:
+		return true, nil
 	case err == errJoining:
 		return s.awaitJoin(ctx)
 	case looksUp(err):

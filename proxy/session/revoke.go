@@ -96,7 +96,7 @@ func (s *runner) revoke(ctx context.Context, name topology.TableName) error {
 		return err
 	}
 	first := s.tx.tableHold == nil
-	if err = s.run(ctx, t, sql); err != nil && first && s.tx.tableHold.Preempted() {
+	if err = s.run(ctx, &request{template: t, sql: sql}); err != nil && first && s.tx.tableHold.Preempted() {
 		s.endTableHold()
 		return router.Held
 	}

@@ -50,8 +50,7 @@ func (s *runner) newRoutine(ctx context.Context) *routine {
 
 // runsScript reports whether the proxy runs the routine of a statement itself. err is the result of routing it.
 func runsScript(t *router.Template, err error) bool {
-	refused, _ := err.(*router.Error)
-	return t.Kind == router.Script || t.Routing.OrScript && refused != nil && refused.Code == wire.CodeFeatureNotSupported
+	return t.Kind == router.Script || t.Routing.OrScript && isUnsupported(err)
 }
 
 // runScript runs the routine of a statement: its statements one by one in one transaction, each as if the client had sent it. bound is nil in the simple protocol.
@@ -177,25 +176,18 @@ func (r *routine) runAnswer(sql string, bound *boundPortal) error {
 	if bound == nil {
 		return r.runText(r.ctx, sql)
 	}
-	r.stmt.next()
 	t, err := r.planner.template(r.ctx, sql)
 	if err != nil {
 		return err
 	} else if t.Kind != router.Any {
 		return wire.Errorf(wire.CodeFeatureNotSupported, "this statement does more than call a routine that needs several shards").WithHint("Call it in a statement of its own.")
 	}
-	shards, err := r.planner.destination(t, sql)
-	if err != nil {
-		return err
-	}
 	results, _ := bound.message.ResultFormats()
-	own := &boundPortal{statement: &backend.Statement{SQL: sql}, shards: slices.Clone(shards)}
+	own := &boundPortal{statement: &backend.Statement{SQL: sql}}
 	if own.message, err = wire.ParseBind(append(make([]byte, 6), results...)); err != nil { // no names, formats or parameters
 		return wire.AsProtocol(err)
 	}
-	r.residue.executes(t, sql)
-	if err := r.several.endOwn(r.ctx, r.runSeveral(r.ctx, t, own.shards, sql, own)); err != nil {
-		return err
-	}
-	return r.afterwards(r.ctx, t, own.shards)
+	query := r.textRequest(t, sql)
+	query.bindTo(own)
+	return r.run(r.ctx, &query)
 }

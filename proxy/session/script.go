@@ -107,7 +107,8 @@ func (s *runner) together(sql string, spans []router.Span) (shard topology.Shard
 		case router.Keyed, router.Insert:
 			if s.parameters.bound == unbound {
 				known := len(s.stmt.args.Keys.List)
-				if err := s.planner.route(t, text, nil); err != nil || len(s.stmt.shards) != 1 || (shard != unbound && shard != s.stmt.shards[0]) {
+				s.planner.setArgs(text, s.stmt.scratch.Literals, nil)
+				if _, err := s.planner.byKeys(t); err != nil || len(s.stmt.shards) != 1 || (shard != unbound && shard != s.stmt.shards[0]) {
 					return 0, false, false
 				}
 				shard = s.stmt.shards[0]

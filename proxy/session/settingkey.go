@@ -8,12 +8,13 @@ import (
 )
 
 // bySettings returns the one shard to which settings lead a statement that names no key, nil if they do not. The error is router.LookUp until askSettings has run.
-func (s *planner) bySettings(t *router.Template, sql string, literals []router.Literal, params router.ParamSource) ([]topology.ShardID, error) {
+func (s *planner) bySettings(r *request) ([]topology.ShardID, error) {
+	t := r.template
 	if t.Routing.BySettings == nil || len(s.stmt.snap.Shards) == 1 || s.heldTables(t) != nil {
 		return nil, nil
 	}
 	s.stmt.args.Keys.Reset()
-	s.setArgs(sql, literals, params)
+	s.setArgs(r.sql, r.literals, r.params)
 	s.stmt.args.AnyShard = s.backends.anyShard()
 	shards, refused := t.Routing.BySettings.Route(s.stmt.snap, &s.stmt.args, s.stmt.shards[:0])
 	switch e := &s.stmt.entries; {

@@ -17,18 +17,6 @@ type several struct {
 	merges int // how many statements were merged: each one's portals get a new name
 }
 
-// run runs a statement that needs more than passing the client's messages to one shard. bound is nil in the simple protocol.
-func (s *several) run(ctx context.Context, t *router.Template, shards []topology.ShardID, sql string, bound *boundPortal) error {
-	return s.statementOf(t, shards, sql, bound).run(ctx, &execute.Sink{Describes: !s.stmt.extended && t.State.Cursor == ""})
-}
-
-// runPortal is Run for a portal, which may stay open. Then at says where it is.
-func (s *several) runPortal(ctx context.Context, at *portal, portal execute.Portal) error {
-	st := s.statementOf(at.prep.template, at.bound.shards, at.prep.sql, at.bound)
-	st.portal = at
-	return st.run(ctx, &execute.Sink{Portal: &portal})
-}
-
 func (s *several) statementOf(t *router.Template, shards []topology.ShardID, sql string, bound *boundPortal) *statement {
 	st := &statement{several: s, cancels: s.presence.cancels.Load(), Statement: &execute.Statement{Template: t, SQL: sql, Shards: slices.Clone(shards)}}
 	if bound != nil {
@@ -41,14 +29,12 @@ func (s *several) statementOf(t *router.Template, shards []topology.ShardID, sql
 func (s *statement) run(ctx context.Context, out *execute.Sink) error {
 	t := s.Template
 	switch {
-	case len(s.Shards) == 1 && out.Copy == nil && (s.stmt.recalled || s.reserves(t, s.Shards[0]) || (s.stmt.reports || s.planner.watchesOne(t, false)) && s.planner.fitsOneShard(t, s.Shards)):
+	case len(s.Shards) == 1 && out.Copy == nil && (s.reserves(t, s.Shards[0]) || (s.stmt.reports || s.planner.watchesOne(t, false)) && s.planner.fitsOneShard(t, s.Shards)):
 		if err := s.backends.timeOn(ctx, t, s.Shards[0]); err != nil { // other portals may have been bound since this one
 			return err
 		}
 		f := s.AsWritten(s.Shards[0])
-		if f.Heads = out.Describes; s.stmt.recalled {
-			return s.runRecalled(ctx, t, f)
-		}
+		f.Heads = out.Describes
 		return s.reporting(ctx, t, f)
 	case t.Utility.Explain.Timed > 0:
 		return s.explainTimed(ctx)
@@ -79,16 +65,6 @@ func (s *sender) complete(tag string, err error) error {
 		s.sendTag(tag)
 	}
 	return err
-}
-
-// runFragments is Run for a statement whose plan is router.Run, with fragments of the caller's.
-func (s *several) runFragments(ctx context.Context, t *router.Template, fragments []execute.Fragment) error {
-	st, b := s.statementOf(t, shardsOf(fragments), "", nil), execute.BatchOf(t, fragments)
-	st.Plan = router.Run{}
-	st.begin(true)
-	return s.complete(st.Transact(ctx, execute.Needs{Template: t, Shards: st.Shards, Writes: b.Writes}, func() (string, error) {
-		return st.Send(ctx, b, &execute.Sink{})
-	}))
 }
 
 // runNested plans and runs a statement within the client's write, by the same operators as if the client had sent it. The result is its command tag.

@@ -23,18 +23,13 @@ type statementState struct {
 	try     tryState
 	time    statementTime
 	filled  filledText // how its text was made of the client's, if it was
-	// Renamed is for EXECUTE, which shards get with another statement name than the client's. In their errors,
-	// positions behind the first from characters are too high by shift.
-	renamed struct{ From, Shift int }
 
-	scripted   bool             // the proxy runs its routine: see runsScript
 	reports    bool             // it may change entries of global indexes, which settle then writes
 	alike      bool             // it does the same on every shard, as a write of a reference table does
 	moves      bool             // it moves rows to other shards
 	cascades   bool             // it writes a reference table, and foreign keys may change other rows with it: see sparingCopies
 	sparing    bool             // sparingCopies has turned its setting on
 	trusts     bool             // it runs behind a savepoint, on a shard that the proxy remembers: see settler.trusting
-	recalled   bool             // its shard is a remembered one, and it needs that savepoint: see planner.recall
 	strays     *atomic.Int32    // router.Template.Habits().Strays, if its rows may refer to other shards
 	orphan     error            // a row has no parent, though its foreign key may find the key: see orphanError
 	brought    bool             // keys were brought for which foreign keys wait: see checkKeys

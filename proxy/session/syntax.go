@@ -14,7 +14,7 @@ func (s *runner) syntax(ctx context.Context, t *router.Template, sql string) err
 		return err
 	}
 	if t.Refusal.Unread != nil {
-		return s.run(ctx, t.Refusal.Unread, sql)
+		return s.run(ctx, new(s.textRequest(t.Refusal.Unread, sql)))
 	}
 	if isCopy(sql) {
 		return s.copier.probeCopy(ctx, sql)

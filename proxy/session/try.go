@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"shardproxy/proxy/backend"
 	"shardproxy/router"
 	"shardproxy/topology"
 )
@@ -22,6 +23,7 @@ import (
 type trial struct {
 	*runner
 	template *router.Template
+	filled   *filledText                                  // see request
 	run      func(topology.ShardID) (hit bool, err error) // tries a shard that has been claimed
 	missed   []topology.ShardID
 }
@@ -121,7 +123,7 @@ func (s *trial) tryOn(ctx context.Context, shard topology.ShardID) (done bool, e
 		s.stmt.args.Keys.More = true
 		s.expectReports(s.template)
 		if hit, err := s.run(shard); hit || err != nil {
-			s.noteHeat(s.template, &s.stmt.filled, 1)
+			s.noteHeat(s.template, s.filled, 1)
 			if s.tx.Open && s.template.Traits.Write {
 				if row, ok := s.template.Try().Row(&s.stmt.args); ok {
 					s.tx.locked = lockedRow{row, shard}
@@ -204,16 +206,34 @@ func (t *tryState) take(m []byte) bool {
 	return true
 }
 
-// tryText tries a statement of the simple protocol.
-func (s *runner) tryText(ctx context.Context, t *router.Template, sql string) (done bool, err error) {
-	literals, filled := s.stmt.scratch.Literals, s.stmt.filled
-	s.planner.setArgs(sql, literals, nil)
-	return (&trial{runner: s, template: t, run: func(shard topology.ShardID) (bool, error) {
+// tryText tries a request that its shard gets by a Query.
+func (s *runner) tryText(ctx context.Context, r request) (done bool, err error) {
+	if r.bound != nil || r.command != nil && !r.command.mayRepeatFor(r.prepared) {
+		return false, nil
+	}
+	t, sql, literals, filled := r.template, r.sql, r.literals, s.stmt.filled
+	s.planner.setArgs(sql, literals, r.params)
+	return (&trial{runner: s, template: t, filled: r.filled, run: func(shard topology.ShardID) (bool, error) {
 		text, inserted := t.Try().Text(sql, literals)
-		if len(inserted) > 0 {
+		if len(inserted) > 0 && r.command == nil {
 			s.stmt.filled = filledText{sql: sql, shape: t.Shape, inserted: inserted, before: filled.orNil()}
 		}
 		defer func() { s.stmt.filled = filled }()
-		return s.judged(ctx, t, shard, func() error { return s.several.runPlanOn(ctx, shard, t, text) })
+		return s.judged(ctx, t, shard, func() error { return s.sendText(ctx, &r, shard, text) })
 	}}).tryFirst(ctx)
+}
+
+// statementFor returns the statement that shards get for the text of a try. Its columns must be those that the client was told.
+func (s *conversation) statementFor(p *prepared, text string) *backend.Statement {
+	own := p.statement
+	if text == own.SQL {
+		return own
+	}
+	if told := own.Description(); told != nil && own.Interned() {
+		st := s.cluster.Statements.Intern(text, own.Types, own.Generation(), own.Reading())
+		if is := st.Describe(told); is == told || s.cluster.OwnTypes.SameDescription(s.routes.Snap, is, told) {
+			return st
+		}
+	}
+	return own.As(text)
 }

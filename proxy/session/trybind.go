@@ -6,7 +6,6 @@ import (
 	"encoding/binary"
 	"slices"
 
-	"shardproxy/proxy/backend"
 	"shardproxy/proxy/execute"
 	"shardproxy/proxy/output"
 	"shardproxy/router"
@@ -72,12 +71,12 @@ func (s *pipeline) tryBind(ctx context.Context, length int) (done bool, err erro
 		return false, nil
 	}
 	s.beginStatement(t)
-	if s.chooseReadMode(t, length); s.reads.now.From != topology.ReadUnset {
+	if s.chooseReadMode(t, route{}, length); s.reads.now.From != topology.ReadUnset {
 		s.leavePortal(unbound) // it would keep the session on its node
 	}
 	s.planner.setArgs(p.sql, p.literals, b)
 	bound := &boundTrial{s, e, p}
-	return (&trial{runner: s.runner, template: t, run: func(shard topology.ShardID) (bool, error) { return bound.run(ctx, shard) }}).tryFirst(ctx)
+	return (&trial{runner: s.runner, template: t, filled: &p.filled, run: func(shard topology.ShardID) (bool, error) { return bound.run(ctx, shard) }}).tryFirst(ctx)
 }
 
 // run tries one shard.
@@ -100,12 +99,11 @@ func (s *boundTrial) run(ctx context.Context, shard topology.ShardID) (hit bool,
 		return true, err
 	}
 	text, inserted := t.Try().Text(p.sql, p.literals)
-	f := execute.Fragment{Shard: shard, SQL: text, Prepared: s.statementFor(text), Bind: s.bindMessage.Rest, Heads: s.describes}
+	f := execute.Fragment{Shard: shard, SQL: text, Prepared: s.statementFor(p, text), Bind: s.bindMessage.Rest, Heads: s.describes}
 	if len(inserted) > 0 {
 		f.Restore = (&filledText{sql: p.sql, inserted: inserted}).restore
 	}
-	s.residue.executes(t, p.sql)
-	s.names.overtakePortals(t)
+	s.runner.start(t, p.sql)
 	s.stmt.sole = sole
 	given, parses := s.out.Position(), s.names.owed == p
 	hit, err = s.runner.judged(ctx, t, shard, func() error {
@@ -177,21 +175,6 @@ func (l *lane) owesClient() bool {
 	return slices.ContainsFunc(l.expect[l.next:], func(r reply) bool { return r != closePortal })
 }
 
-// statementFor returns the statement that shards get for the text of a try. Its columns must be those that the client was told.
-func (s *boundTrial) statementFor(text string) *backend.Statement {
-	own := s.prep.statement
-	if text == own.SQL {
-		return own
-	}
-	if told := own.Description(); told != nil && own.Interned() {
-		st := s.cluster.Statements.Intern(text, own.Types, own.Generation(), own.Reading())
-		if is := st.Describe(told); is == told || s.cluster.OwnTypes.SameDescription(s.routes.Snap, is, told) {
-			return st
-		}
-	}
-	return own.As(text)
-}
-
 // runPortal runs the client's portal on the shard. With sole, the pipeline has no other statement.
 func (s *boundTrial) runPortal(ctx context.Context, f execute.Fragment, sole bool) error {
 	t, name := s.prep.template, s.bindMessage.Portal
@@ -251,7 +234,8 @@ func (s *boundTrial) answered(shard topology.ShardID, reported bool) error {
 	at.kind, at.prep, at.shard, at.keys = onShard, s.prep, shard, s.stmt.args.Keys.Clone()
 	if reported { // it has run to its end, in a portal of the proxy's own
 		at.kind, at.left = onShards, endedPortal(s.prep)
-		at.bound = &boundPortal{statement: s.prep.statement, shards: []topology.ShardID{shard}, epoch: s.routes.Snap.Epoch, message: wire.Bind{Rest: slices.Clone(s.bindMessage.Rest)}}
+		at.bound = &boundPortal{statement: s.prep.statement, epoch: s.routes.Snap.Epoch, message: wire.Bind{Rest: slices.Clone(s.bindMessage.Rest)}}
+		at.bound.shards = []topology.ShardID{shard}
 	}
 	s.rounds.repeat.binds++
 	s.rounds.repeat.executes++

@@ -1,0 +1,67 @@
+package session
+
+import (
+	"shardproxy/proxy/execute"
+	"shardproxy/router"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// request is one execution of a planned statement. Each entry builds one: Query, Bind, SQL EXECUTE, COPY of a query, and a routine.
+type request struct {
+	template *router.Template
+	sql      string
+	literals []router.Literal // of sql
+	filled   *filledText      // how sql was made of the client's text
+	prepared *prepared        // nil if the client has sent the text
+
+	params  router.ParamSource // nil without parameters
+	bound   *boundPortal       // set if shards get the parameters by Bind
+	command *executeCommand    // set if shards get them by SQL EXECUTE
+
+	// The rows go to the client as a whole answer, unless one of these is set.
+	copy *copyCommand
+	open *openPortal
+}
+
+// openPortal is a portal of the client that the statement may leave open.
+type openPortal struct {
+	at *portal
+	execute.Portal
+}
+
+// route says where a request runs.
+type route struct {
+	shards      []topology.ShardID
+	interpreted bool // the proxy runs its routine; the one shard only describes the statement
+	recalled    bool // the one shard is a remembered one, and the statement needs a savepoint: see planner.recall
+}
+
+// textRequest returns the request for the text that was planned last.
+func (s *conversation) textRequest(t *router.Template, sql string) request {
+	return request{template: t, sql: sql, literals: s.stmt.scratch.Literals, filled: &s.stmt.filled}
+}
+
+// request returns the request for a prepared statement whose template is current.
+func (p *prepared) request(params router.ParamSource) request {
+	return request{template: p.template, sql: p.sql, literals: p.literals, filled: &p.filled, prepared: p, params: params}
+}
+
+// bindTo has the shards get the parameters by Bind.
+func (r *request) bindTo(bound *boundPortal) {
+	r.bound, r.params, r.command = bound, &bound.message, nil
+}
+
+// lacksParameter reports whether the router has asked for a parameter that the client has not given.
+func (r *request) lacksParameter() bool {
+	if b, ok := r.params.(*wire.Bind); ok {
+		return b.Absent
+	}
+	return r.command != nil && r.command.lacking
+}
+
+// mayRecall reports whether the request can be sent behind a savepoint in one write, and its parameters have all arrived.
+func (r *request) mayRecall() bool {
+	b, binds := r.params.(*wire.Bind)
+	return r.command == nil && r.copy == nil && !(binds && b.Missed)
+}
