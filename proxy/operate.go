@@ -59,7 +59,7 @@ func (s *Server) Explain(sql string) ([]string, *wire.Error) {
 	if d == nil {
 		return nil, wire.Errorf(wire.CodeCannotConnectNow, "no shard has answered yet: the tables are not known")
 	}
-	return session.JudgeFor(s.Cluster, s.Snapshot(), d, s.Envs.Of(d, backend.NoSettings, "", false)).Explain(sql)
+	return session.ExplainerFor(s.Cluster, s.Snapshot(), d, s.Envs.Of(d, backend.NoSettings, "", false)).Explain(sql)
 }
 
 // ClientInfo is one session as SHOW CLIENTS gives it.

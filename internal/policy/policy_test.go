@@ -82,6 +82,9 @@ const policy = `
 	wire topology router                                                < proxy/interpret
 	wire                                                                < proxy/output
 	proxy/output                                                        < proxy/session
+	wire topology router proxy/execute proxy/cluster                    < proxy/explain
+	proxy/explain                                                       < proxy/session
+	proxy/explain                                                       < operate/advice
 	proxy/execute proxy/interpret proxy/rowbuf                          < proxy/session
 	wire topology router proxy/backend shard/globalindex shard/fence    < proxy/session
 	proxy/cluster proxy/cluster/heat proxy/transaction                  < proxy/session

@@ -4,6 +4,7 @@ import (
 	"regexp"
 	"strconv"
 
+	"shardproxy/proxy/explain"
 	"shardproxy/proxy/session"
 	"shardproxy/topology"
 )
@@ -21,7 +22,7 @@ type Statement struct {
 // Judged is a statement with the way in which it would run.
 type Judged struct {
 	Statement
-	session.Verdict
+	explain.Verdict
 	tables  []*topology.Table // none for a schema change, and for a statement with a table that does not exist any more
 	looksUp bool              // a global index tells its shard
 }
@@ -36,7 +37,7 @@ func (p *Plan) Judge(statements []Statement, shards int) ([]Judged, error) {
 	if err != nil {
 		return nil, err
 	}
-	judge, err := session.NewJudge(snap, p.db.searchPath)
+	judge, err := session.NewExplainer(snap, p.db.searchPath)
 	if err != nil {
 		return nil, err
 	}

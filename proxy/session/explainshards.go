@@ -1,24 +1,15 @@
 package session
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
-	"slices"
-	"strings"
 
 	"shardproxy/proxy/execute"
+	"shardproxy/proxy/explain"
 	"shardproxy/router"
 	"shardproxy/wire"
 )
 
 const oidJSON = 114
-
-// shardPlan is the answer of a shard to EXPLAIN.
-type shardPlan struct {
-	shard string
-	lines []string
-}
 
 // explainShards runs EXPLAIN of a statement that goes to several shards, and puts their plans below one Append node.
 // With ANALYZE the shards run their parts of the statement one after another.
@@ -35,14 +26,14 @@ func (s *statement) explainShards(ctx context.Context) error {
 			}
 		}
 	}
-	var plans []shardPlan
+	var plans []explain.ShardPlan
 	run := func() (string, error) {
 		for _, p := range parts {
 			lines, err := s.explainOn(ctx, p, t.Traits.Write)
 			if err != nil {
 				return "", err
 			}
-			plans = append(plans, shardPlan{s.shardName(p.Shard), lines})
+			plans = append(plans, explain.ShardPlan{Shard: s.shardName(p.Shard), Lines: lines})
 		}
 		return "", nil
 	}
@@ -55,11 +46,9 @@ func (s *statement) explainShards(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	lines := appendPlans(plans)
-	if t.Utility.Explain.Plans == router.PlanJSON {
-		if lines, err = appendPlansJSON(plans); err != nil {
-			return wire.Errorf(wire.CodeInternalError, "the plan of a shard cannot be read: %v", err)
-		}
+	lines, err := explain.Append(t.Utility.Explain.Plans, plans)
+	if err != nil {
+		return wire.Errorf(wire.CodeInternalError, "the plan of a shard cannot be read: %v", err)
 	}
 	s.sendPlan(t.Utility.Explain.Plans, lines)
 	return nil
@@ -110,85 +99,4 @@ func (s *several) explainOn(ctx context.Context, p execute.Fragment, write bool)
 		p.Restore((*wire.Error)(e))
 	}
 	return lines, err
-}
-
-// appendPlans puts plans in text format below one Append node, as PostgreSQL prints the plans of partitions. Each plan
-// also names its shard and has its own times.
-func appendPlans(plans []shardPlan) []string {
-	lines := []string{"Append"}
-	for _, p := range plans {
-		lines = appendBelow(lines, p.text())
-	}
-	return lines
-}
-
-// appendBelow adds the lines of a node to those of its parent.
-func appendBelow(parent, node []string) []string {
-	prefix := "  ->  "
-	for _, line := range node {
-		parent, prefix = append(parent, prefix+line), "      "
-	}
-	return parent
-}
-
-// text returns a plan in text format as one node, which names its shard.
-func (p shardPlan) text() (lines []string) {
-	for i, line := range p.lines {
-		switch {
-		case i == 0:
-			lines = append(lines, line, "  Shard: "+p.shard)
-		case strings.HasPrefix(line, " "):
-			lines = append(lines, line)
-		default:
-			lines = append(lines, "  "+line)
-		}
-	}
-	return lines
-}
-
-// jsonPlan is an element of the answer to EXPLAIN (FORMAT JSON).
-type jsonPlan struct {
-	Plan      json.RawMessage
-	Planning  float64 `json:"Planning Time"`
-	Execution float64 `json:"Execution Time"`
-}
-
-// json reads a plan in JSON format, and adds its shard to the top node.
-func (p shardPlan) json() (plans []jsonPlan, err error) {
-	if err := json.Unmarshal([]byte(strings.Join(p.lines, "\n")), &plans); err != nil {
-		return nil, err
-	}
-	shard, err := json.Marshal(p.shard)
-	for i := range plans {
-		fields, _ := bytes.CutPrefix(bytes.TrimSpace(plans[i].Plan), []byte("{"))
-		plans[i].Plan = slices.Concat([]byte(`{"Shard": `), shard, []byte(", "), fields)
-	}
-	return plans, err
-}
-
-// appendPlansJSON puts plans in JSON format below one Append node. Each plan is an array of one object.
-func appendPlansJSON(plans []shardPlan) ([]string, error) {
-	type node struct {
-		Type  string            `json:"Node Type"`
-		Plans []json.RawMessage `json:"Plans"`
-	}
-	type explained struct {
-		Plan      node
-		Planning  float64 `json:"Planning Time,omitempty"` // ms, the sum of all shards; so is Execution
-		Execution float64 `json:"Execution Time,omitempty"`
-	}
-	all := explained{Plan: node{Type: "Append"}}
-	for _, p := range plans {
-		one, err := p.json()
-		if err != nil {
-			return nil, err
-		}
-		for _, o := range one {
-			all.Plan.Plans = append(all.Plan.Plans, o.Plan)
-			all.Planning += o.Planning
-			all.Execution += o.Execution
-		}
-	}
-	text, err := json.MarshalIndent([]explained{all}, "", "  ")
-	return []string{string(text)}, err
 }

@@ -9,6 +9,7 @@ import (
 
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/execute"
+	"shardproxy/proxy/explain"
 	"shardproxy/proxy/rowbuf"
 	"shardproxy/router"
 	"shardproxy/wire"
@@ -41,11 +42,11 @@ func (s *statement) explainTimed(ctx context.Context) error {
 	root.Name, root.Loops, root.Time, root.Bytes = "Shardproxy", 1, time.Since(begun)-trace.Explaining, trace.Answered.Bytes
 	_, root.Rows, _ = wire.SplitTag(tag)
 
-	sql = strings.TrimSpace(sql)
-	if t, err = s.planner.planOnly(sql); err != nil {
-		return err
+	explanation, refused := s.explainer().Explain(strings.TrimSpace(sql))
+	if refused != nil {
+		return refused
 	}
-	lines, err := explainTree{options, s.shardName}.lines(root, (&explainer{s.core}).explanation(t, sql))
+	lines, err := explain.Steps(options, root, explanation, s.shardName)
 	if err != nil {
 		return wire.Errorf(wire.CodeInternalError, "the plan of a shard cannot be read: %v", err)
 	}

@@ -14,7 +14,7 @@ func (s *core) interprets(t *router.Template, err error) bool {
 			return true
 		}
 	}
-	return t.PrefersScript() || runsScript(t, err)
+	return t.PrefersScript() || t.NeedsScript(err)
 }
 
 // missedByHandler returns a refusal in place of an error from a check across shards, if a handler in the statement's code would have caught that error.

@@ -48,11 +48,6 @@ func (s *runner) newRoutine(ctx context.Context) *routine {
 	return r
 }
 
-// runsScript reports whether the proxy runs the routine of a statement itself. err is the result of routing it.
-func runsScript(t *router.Template, err error) bool {
-	return t.Kind == router.Script || t.Routing.OrScript && isUnsupported(err)
-}
-
 // runScript runs the routine of a statement: its statements one by one in one transaction, each as if the client had sent it. bound is nil in the simple protocol.
 func (s *runner) runScript(ctx context.Context, sql string, bound *boundPortal) error {
 	if s.stmt.nesting >= depthMax {

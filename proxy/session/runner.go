@@ -113,7 +113,7 @@ func (s *runner) runUtility(ctx context.Context, t *router.Template, sql string)
 	case router.Export:
 		return s.exportSnapshot(ctx)
 	case router.Explain:
-		return (&explainer{s.core}).run(t)
+		return s.explain(t)
 	case router.Syntax:
 		return s.syntax(ctx, t, sql)
 	}

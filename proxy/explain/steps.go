@@ -1,4 +1,4 @@
-package session
+package explain
 
 import (
 	"encoding/json"
@@ -13,14 +13,14 @@ import (
 	"shardproxy/topology"
 )
 
-// explainTree prints the steps of EXPLAIN ANALYZE as PostgreSQL prints the nodes of a plan. Rows and times are averages of a loop, bytes are totals.
-type explainTree struct {
+// stepTree prints the steps of EXPLAIN ANALYZE as PostgreSQL prints the nodes of a plan. Rows and times are averages of a loop, bytes are totals.
+type stepTree struct {
 	router.ExplainStmt
 	name func(topology.ShardID) string
 }
 
-// explainNode is a step in the terms of EXPLAIN (FORMAT JSON).
-type explainNode struct {
+// stepNode is a step in the terms of EXPLAIN (FORMAT JSON).
+type stepNode struct {
 	Type         string   `json:"Node Type"`
 	Relationship string   `json:"Parent Relationship,omitempty"`
 	Part         int      `json:",omitempty"`
@@ -36,8 +36,9 @@ type explainNode struct {
 	Plans        []any    `json:",omitempty"`
 }
 
-// lines returns the answer to EXPLAIN. explanation has the lines of EXPLAIN (SHARDPROXY).
-func (e explainTree) lines(root *execute.Step, explanation []string) ([]string, error) {
+// Steps returns the rows of EXPLAIN ANALYZE. explanation has the lines of EXPLAIN (SHARDPROXY).
+func Steps(options router.ExplainStmt, root *execute.Step, explanation []string, name func(topology.ShardID) string) ([]string, error) {
+	e := stepTree{options, name}
 	if e.Plans == router.PlanText {
 		lines := e.text(root, explanation)
 		if !e.NoSummary {
@@ -46,7 +47,7 @@ func (e explainTree) lines(root *execute.Step, explanation []string) ([]string, 
 		return lines, nil
 	}
 	var all struct {
-		Plan      explainNode
+		Plan      stepNode
 		Execution *float64 `json:"Execution Time,omitempty"`
 	}
 	var err error
@@ -61,8 +62,8 @@ func (e explainTree) lines(root *execute.Step, explanation []string) ([]string, 
 }
 
 // node returns a step without those below it.
-func (e explainTree) node(s *execute.Step) explainNode {
-	n := explainNode{
+func (e stepTree) node(s *execute.Step) stepNode {
+	n := stepNode{
 		Type: s.Name, Part: s.Part, Rows: math.Round(100*float64(s.Rows)/float64(s.Loops)) / 100, Loops: s.Loops,
 		Shards: len(s.Shards), Bytes: s.Bytes, Sent: s.Sent, SQL: s.SQL,
 	}
@@ -74,7 +75,7 @@ func (e explainTree) node(s *execute.Step) explainNode {
 }
 
 // text returns the lines of a step and of those below it. more stands below its first line.
-func (e explainTree) text(s *execute.Step, more []string) []string {
+func (e stepTree) text(s *execute.Step, more []string) []string {
 	n, times := e.node(s), ""
 	if n.Part > 0 {
 		n.Type += " on part " + strconv.Itoa(n.Part)
@@ -94,13 +95,13 @@ func (e explainTree) text(s *execute.Step, more []string) []string {
 		lines = appendBelow(lines, e.text(step, nil))
 	}
 	if s.Plan != nil {
-		lines = appendBelow(lines, shardPlan{e.name(s.PlanOf), s.Plan}.text())
+		lines = appendBelow(lines, ShardPlan{e.name(s.PlanOf), s.Plan}.text())
 	}
 	return lines
 }
 
 // json returns a step with those below it.
-func (e explainTree) json(s *execute.Step) (explainNode, error) {
+func (e stepTree) json(s *execute.Step) (stepNode, error) {
 	n := e.node(s)
 	for _, step := range s.Steps {
 		below, err := e.json(step)
@@ -113,7 +114,7 @@ func (e explainTree) json(s *execute.Step) (explainNode, error) {
 	if s.Plan == nil {
 		return n, nil
 	}
-	plans, err := shardPlan{e.name(s.PlanOf), s.Plan}.json()
+	plans, err := ShardPlan{e.name(s.PlanOf), s.Plan}.json()
 	for _, p := range plans {
 		n.Plans = append(n.Plans, p.Plan)
 	}
