@@ -85,6 +85,8 @@ const policy = `
 	wire topology router proxy/execute proxy/cluster                    < proxy/explain
 	proxy/explain                                                       < proxy/session
 	proxy/explain                                                       < operate/advice
+	wire topology router router/copydata proxy/backend proxy/cluster    < proxy/sequence
+	proxy/sequence                                                      < proxy/session
 	proxy/execute proxy/interpret proxy/rowbuf                          < proxy/session
 	wire topology router proxy/backend shard/globalindex shard/fence    < proxy/session
 	proxy/cluster proxy/cluster/heat proxy/transaction                  < proxy/session

@@ -9,6 +9,7 @@ import (
 	"shardproxy/proxy/cluster"
 	"shardproxy/proxy/cluster/heat"
 	"shardproxy/proxy/output"
+	"shardproxy/proxy/sequence"
 	"shardproxy/router"
 	"shardproxy/topology"
 	"shardproxy/wire"
@@ -24,10 +25,11 @@ type conversation struct {
 	out     output.Output
 	routes  *cluster.Routes
 
-	lanes []*lane // the session's backends: those of the current transaction, and pinned ones. Changed only under presence.mu
-	tx    transactionState
-	held  heldLocks
-	clock clock
+	lanes   []*lane // the session's backends: those of the current transaction, and pinned ones. Changed only under presence.mu
+	tx      transactionState
+	held    heldLocks
+	clock   clock
+	numbers sequence.Numbers
 
 	expected expected // see Residue
 

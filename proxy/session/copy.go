@@ -37,9 +37,7 @@ func (s *copier) run(ctx context.Context, t *router.Template, sql string) error 
 		}
 		return s.several.runPlanOn(ctx, s.parameters.bound, t, sql)
 	case c.Table != nil && c.Table.Kind == topology.Temporary && len(c.Draws) == 0:
-		if t.State.TemporaryNumbers {
-			s.sequences.last = lastOfTemporary
-		}
+		s.numbers.Follow(t)
 		return s.several.runPlanOn(ctx, s.backends.anyShard(), t, sql)
 	case !c.From && t.Traits.Single:
 		return s.several.runOn(ctx, firstShard, sql, t.Traits.Write)
@@ -79,18 +77,19 @@ func (s *copier) run(ctx context.Context, t *router.Template, sql string) error 
 	sql = string([]byte(sql)) // sql is in the client's buffer, which the data will overwrite
 	in := &copyIn{s: s, sql: c.Filled(sql), split: c.Table.Kind.ByKey(), ordered: t.Effects.KeepsRowOrder()}
 	if !c.Computes() { // else the transaction's own backend draws: see drawValues
-		if err := s.sequences.findLocked(ctx, c.Draws); err != nil {
+		if err := s.numbers.FindLocked(ctx, c.Draws); err != nil {
 			return err
 		}
 	}
-	defer func() { s.sequences.locked = nil }()
+	defer s.numbers.ForgetLocked()
 	tag, err := s.several.atomically(ctx, nil, func() (string, error) {
 		if err := in.computeTimes(ctx, t, shards); err != nil {
 			return "", err
 		}
 		tag, err := in.run(ctx, c)
 		if err == nil {
-			err = s.sequences.setLocked(ctx)
+			defer s.stmt.deny(errLockedRights)()
+			err = s.numbers.SetLocked(ctx)
 		}
 		return tag, err
 	})
@@ -158,3 +157,6 @@ func (s *answers) reachCopy(l *lane) error {
 	}
 	return nil
 }
+
+var errLockedRights = wire.Errorf(wire.CodeFeatureNotSupported, "COPY takes numbers from a sequence that its transaction has locked, and the role may not set that sequence").
+	WithHint("Commit before the COPY, or grant UPDATE on the sequence.")

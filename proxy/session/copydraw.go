@@ -75,7 +75,7 @@ func (in *copyIn) draw(ctx context.Context) error {
 		return nil
 	}
 	numbers, err := in.drawValues(ctx, &router.Drawing{Draws: slices.Repeat(draws, len(d.ends))})
-	in.s.rerun.drawn = nil // a COPY does not run again
+	in.s.numbers.EndRound() // a COPY does not run again
 	if err != nil {
 		return err
 	}
@@ -130,7 +130,7 @@ func (in *copyIn) drawValues(ctx context.Context, d *router.Drawing) ([]string, 
 	s := in.s
 	if !in.drawing.stmt.Computes() {
 		everywhere := s.tx.everywhere
-		s.tx.everywhere = false // see sequences.drawsInTransaction
+		s.tx.everywhere = false // see sequences.DrawsInTransaction
 		defer func() { s.tx.everywhere = everywhere }()
 		return s.sequences.draw(ctx, d)
 	}

@@ -3,7 +3,7 @@ package session
 import "shardproxy/proxy/cluster"
 
 // core holds the parts of a session that statements run on: the client, the backends, and the transaction. A part uses
-// only the parts below it in this picture. Three functions lead back up, as they run further statements: planner.keyNumber,
+// only the parts below it in this picture. Two functions lead back up, as they run further statements:
 // planner.revokeChoice and residue.clean.
 //
 //	planner                       the map, and the shards of a statement

@@ -2,10 +2,8 @@ package session
 
 import (
 	"slices"
-	"strconv"
-	"strings"
 
-	"shardproxy/proxy/backend"
+	"shardproxy/proxy/sequence"
 	"shardproxy/router"
 	"shardproxy/topology"
 )
@@ -27,51 +25,25 @@ func (s *settler) beforeNumbers(l *lane, t *router.Template) {
 	}
 }
 
-// learnNumbers asks the backend which numbers a statement has drawn, and notes them for the session.
+// learnNumbers asks the first shard which numbers a statement has drawn, and notes them for the session.
 func (s *settler) learnNumbers(t *router.Template) error {
 	i := slices.IndexFunc(s.lanes, func(l *lane) bool { return l.shard == firstShard })
 	if len(t.Effects.Numbers) == 0 || i < 0 {
 		return nil
 	}
-	names := t.Effects.Numbers
-	if slices.Contains(names, "") {
-		names = s.allSequences()
-	}
-	list := make([]string, len(names))
-	for i, name := range names {
-		list[i] = backend.Literal(name)
-		delete(s.sequences.blocks, name) // the statement may have drawn later numbers, or called setval
-	}
-	// Only a block of DO can go on after the error that a sequence was not used. DO gives no rows, so a setting carries the result.
-	const setting = "'shardproxy.numbers'"
-	body := "DECLARE s text; v text := ''; BEGIN FOREACH s IN ARRAY ARRAY[" + strings.Join(list, ", ") + "]::pg_catalog.text[] LOOP " +
-		"BEGIN v := v || pg_catalog.currval(s::pg_catalog.regclass) || ' ' || s || pg_catalog.chr(1); EXCEPTION WHEN OTHERS THEN NULL; END; END LOOP; " +
-		"BEGIN v := v || pg_catalog.lastval(); EXCEPTION WHEN OTHERS THEN NULL; END; PERFORM pg_catalog.set_config(" + setting + ", v, false); END"
-	l := s.lanes[i]
-	if _, err := s.answers.run(l, "DO "+backend.Literal(body)); err != nil {
-		return err
-	}
-	rows, err := s.answers.run(l, "SELECT pg_catalog.current_setting("+setting+")")
-	if err != nil {
-		return err
-	}
-	parts := strings.Split(rows[0][0], "\x01")
-	latest := parts[len(parts)-1]
-	for _, part := range parts[:len(parts)-1] {
-		number, name, _ := strings.Cut(part, " ")
-		n, err := strconv.ParseInt(number, 10, 64)
-		if err != nil {
-			return err
-		}
-		if s.sequences.note(name, n); number == latest {
-			s.sequences.last = name
-		}
-	}
-	return nil
+	return s.numbers.Learn(s.sequencesOf(t), s.asking(s.lanes[i]))
 }
 
-// allSequences gives the names of all sequences in the schema.
-func (s *settler) allSequences() (names []string) {
+// asking returns a lane as package sequence uses it.
+func (s *settler) asking(l *lane) sequence.Backend {
+	return func(sql string) ([][]string, error) { return s.answers.run(l, sql) }
+}
+
+// sequencesOf returns the sequences from which a statement may draw by itself.
+func (s *settler) sequencesOf(t *router.Template) (names []string) {
+	if !slices.Contains(t.Effects.Numbers, "") {
+		return t.Effects.Numbers
+	}
 	for name, table := range s.stmt.snap.Schema.Tables {
 		if table.Kind == topology.Other && table.Sequence {
 			names = append(names, name.SQL())

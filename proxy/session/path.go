@@ -201,12 +201,7 @@ func (s *runner) afterwards(ctx context.Context, t *router.Template, shards []to
 			return err
 		}
 	}
-	if t.Effects.Sets {
-		s.sequences.blocks = nil
-	}
-	if t.State.TemporaryNumbers {
-		s.sequences.last = lastOfTemporary
-	}
+	s.numbers.Follow(t)
 	if t.State.Cursor != "" && (s.tx.Open || t.State.WithHold) {
 		s.control.noteCursor(t, shards[0], nil)
 	}

@@ -22,8 +22,7 @@ type planner struct {
 	control      *control
 	temporary    *temporary
 	residue      *residue
-	keyNumber    func(context.Context, *router.Reservation) (int64, error)            // sequences.keyNumber: a way back up
-	revokeChoice func(context.Context, *router.Template, string, error) (bool, error) // runner.revokeChoice: the other one
+	revokeChoice func(context.Context, *router.Template, string, error) (bool, error) // runner.revokeChoice: a way back up
 
 	spans []router.Span
 }

@@ -27,9 +27,6 @@ import (
 //
 // The client's messages are still in the buffer that they were read into, so no copy of them is kept.
 type rerun struct {
-	// Drawn has the numbers that the round has drawn, by sequence, and drawnBefore those of its last run: they are used first.
-	drawn, drawnBefore map[string][]int64
-
 	round uint64          // 1 + the number of the round that the other fields describe
 	taken int64           // client.Taken before the first message of the round
 	given output.Position // the position before its first answer

@@ -6,6 +6,7 @@ import (
 	"net"
 	"time"
 
+	"shardproxy/proxy/sequence"
 	"shardproxy/wire"
 	"shardproxy/wire/loop"
 )
@@ -38,7 +39,7 @@ type connection struct {
 // resting is all that a Session keeps between two transactions.
 type resting struct {
 	lastingState
-	drawn sequenceValues
+	drawn sequence.History
 	conn  net.Conn
 	since time.Time // when the client's silence began
 }
@@ -105,7 +106,7 @@ func (s *Registry) rest(cl *connection) bool {
 	if c.killed.Load() != nil || c.presence.cut.Load() {
 		return false
 	}
-	cl.awake, cl.resting = nil, &resting{c.lasting(), c.sequences.sequenceValues, c.client.Conn(), c.presence.seen.since}
+	cl.awake, cl.resting = nil, &resting{c.lasting(), c.numbers.History, c.client.Conn(), c.presence.seen.since}
 	delete(s.byPID, c.key.PID)
 	s.resting[c.key.PID] = cl
 	c.countBytes()
@@ -125,7 +126,7 @@ func (s *Registry) wakeLocked(cl *connection) *clientSession {
 		c := s.blankSession()
 		c.resume(&r.lastingState, r.since)
 		c.attach(r.conn)
-		c.sequences.sequenceValues = r.drawn
+		c.numbers.History = r.drawn
 		c.belongTo(cl)
 		c.mayRest.Store(true)
 		cl.awake, cl.resting = c, nil

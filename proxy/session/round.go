@@ -60,9 +60,10 @@ func (s *rounds) restart() bool {
 		delete(s.names.portals, name)
 	}
 	if r.code != wire.CodeForeignKeyViolation && r.code != wire.CodeObjectNotInPrerequisite { // a server was lost, and perhaps numbers with it
-		r.drawn = nil
+		s.numbers.EndRound()
 	}
-	*r = rerun{round: r.round, names: r.names[:0], portals: r.portals[:0], times: r.times + 1, lacked: r.lacked, drawnBefore: r.drawn}
+	s.numbers.RestartRound()
+	*r = rerun{round: r.round, names: r.names[:0], portals: r.portals[:0], times: r.times + 1, lacked: r.lacked}
 	r.mark(s.core)
 	s.ran.Reset()
 	s.statements = 0
@@ -191,7 +192,8 @@ func (s *rounds) end(ctx context.Context) {
 	if s.answers.hasNotifications() {
 		_ = s.answers.passNotifications() // the loss of the listening backend ends the session when it rests
 	}
-	s.ignoresHold, s.mustReport, s.reportsKeys, s.rerun.drawn, s.rerun.drawnBefore = false, false, false, nil, nil
+	s.ignoresHold, s.mustReport, s.reportsKeys = false, false, false
+	s.numbers.EndRound()
 	if s.parameters.env.Asks {
 		s.parameters.apply(s.parameters.settings)
 	}

@@ -6,6 +6,7 @@ import (
 	"runtime/debug"
 	"sync/atomic"
 
+	"shardproxy/proxy/sequence"
 	"shardproxy/wire"
 )
 
@@ -231,7 +232,7 @@ func (s *Registry) blankSession() *clientSession {
 	c.rounds.core = core
 	c.sequences = sequences{core: core, streams: s.streams, computed: c.runner.computed}
 	c.several.core, c.several.sequences, c.several.deferredStatement = core, &c.sequences, c.several.runDeferredText
-	c.planner.keyNumber, c.planner.revokeChoice = c.sequences.keyNumber, c.runner.revokeChoice
+	c.numbers, c.planner.revokeChoice = sequence.For(&c.sequences), c.runner.revokeChoice
 	c.runner = runner{core: core, several: &c.several, sequences: &c.sequences, copier: copier{core, &c.several, &c.sequences}, define: s.define}
 	c.pipeline = pipeline{core: core, several: &c.several, sequences: &c.sequences, rounds: &c.rounds, runner: &c.runner}
 	return c

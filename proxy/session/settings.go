@@ -361,7 +361,7 @@ func (s *runner) discard(t *router.Template, sql string) error {
 		}
 	}
 	if all || t.Utility.Name == "SEQUENCES" {
-		s.sequences.forget()
+		s.numbers.Discard()
 	}
 	if all || t.Utility.Name == "TEMP" {
 		s.temporary.forget()

@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 
 	"shardproxy/proxy/output"
+	"shardproxy/proxy/sequence"
 	"shardproxy/router"
 	"shardproxy/topology"
 	"shardproxy/wire"
@@ -59,9 +60,9 @@ type statementState struct {
 	tables   []*topology.Table   // the tables that it uses, if it runs on several shards or reports
 	depth    int                 // how many deferred statements have led to what triggers report now
 
-	reserves bool               // its shard is given numbers of sequences: see reservenumbers.go
-	reserved []*reservedNumbers // these
-	guessed  bool               // its shard may be wrong for a new row: a function takes a shard key there (sequences.keyNumber), or a MERGE or ON CONFLICT expects a match there
+	reserves bool                 // its shard is given numbers of sequences: see reservenumbers.go
+	reserved sequence.Reservation // these
+	guessed  bool                 // its shard may be wrong for a new row: a function takes a shard key there (see findNumbers), or a MERGE or ON CONFLICT expects a match there
 }
 
 // nested returns the state of a statement that runs within t, and whose answer begins at start.

@@ -1,4 +1,4 @@
-package session
+package sequence
 
 import (
 	"context"
@@ -21,16 +21,16 @@ type lockedSequence struct {
 	cycle                 bool
 }
 
-// findLocked finds the sequences that a COPY draws from and that its transaction has locked.
-func (s *sequences) findLocked(ctx context.Context, draws []router.Draw) error {
-	if !s.tx.Open || !s.tx.everywhere {
+// FindLocked finds the sequences that a COPY draws from and that its transaction has locked.
+func (s *Numbers) FindLocked(ctx context.Context, draws []router.Draw) error {
+	if !s.session.MayHaveAltered() {
 		return nil
 	}
 	for _, d := range draws {
 		if d.Verb != router.DrawNext || s.locked[d.Sequence] != nil {
 			continue
 		}
-		rows, err := s.askInTransaction(ctx, "SELECT l.last_value, l.is_called, q.seqincrement, q.seqmin, q.seqmax, q.seqcycle FROM "+d.Sequence+" AS l, pg_catalog.pg_sequence AS q "+
+		rows, err := s.session.QueryInTransaction(ctx, "SELECT l.last_value, l.is_called, q.seqincrement, q.seqmin, q.seqmax, q.seqcycle FROM "+d.Sequence+" AS l, pg_catalog.pg_sequence AS q "+
 			"WHERE q.seqrelid = "+backend.Literal(d.Sequence)+"::pg_catalog.regclass AND EXISTS (SELECT FROM pg_catalog.pg_locks AS k WHERE k.pid = pg_catalog.pg_backend_pid() "+
 			"AND k.locktype = 'relation' AND k.relation = q.seqrelid AND k.mode IN ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock'))")
 		if err != nil {
@@ -77,41 +77,16 @@ func (q *lockedSequence) take(n int) ([]int64, error) {
 	return list, nil
 }
 
-// setLocked sets the locked sequences to the last numbers that were taken.
-func (s *sequences) setLocked(ctx context.Context) error {
-	defer s.stmt.deny(errLockedRights)()
+// SetLocked sets the locked sequences to the last numbers that were taken.
+func (s *Numbers) SetLocked(ctx context.Context) error {
 	for _, q := range s.locked {
-		delete(s.blocks, q.name)
-		if _, err := s.askInTransaction(ctx, fmt.Sprintf("SELECT pg_catalog.setval(%s, %d, %t)", backend.Literal(q.name), q.last, q.called)); err != nil {
+		delete(s.History.blocks, q.name)
+		if _, err := s.session.QueryInTransaction(ctx, fmt.Sprintf("SELECT pg_catalog.setval(%s, %d, %t)", backend.Literal(q.name), q.last, q.called)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-var errLockedRights = wire.Errorf(wire.CodeFeatureNotSupported, "COPY takes numbers from a sequence that its transaction has locked, and the role may not set that sequence").
-	WithHint("Commit before the COPY, or grant UPDATE on the sequence.")
-
-// takeNumbers draws n numbers from one sequence.
-func (s *sequences) takeNumbers(ctx context.Context, of router.Draw, n int) ([]int64, error) {
-	if own := s.locked[of.Sequence]; own != nil {
-		return own.take(n)
-	}
-	list := s.rerun.drawnBefore[of.Sequence]
-	if len(list) < n {
-		var err error
-		if list, err = s.nextNumbers(ctx, of, n); err != nil {
-			return nil, err
-		}
-	} else {
-		s.rerun.drawnBefore[of.Sequence] = list[n:]
-	}
-	if s.tx.Open && s.tx.everywhere { // a sequence that the transaction may have made or set
-		return list[:n], nil
-	}
-	if s.rerun.drawn == nil {
-		s.rerun.drawn = make(map[string][]int64)
-	}
-	s.rerun.drawn[of.Sequence] = append(s.rerun.drawn[of.Sequence], list[:n]...)
-	return list[:n], nil
-}
+// ForgetLocked ends FindLocked.
+func (s *Numbers) ForgetLocked() { s.locked = nil }

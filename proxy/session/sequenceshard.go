@@ -1,0 +1,170 @@
+package session
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"strconv"
+
+	"shardproxy/internal/sqlstate"
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/cluster"
+	"shardproxy/proxy/sequence"
+	"shardproxy/router"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// This file implements sequence.Session.
+
+func (s *sequences) Schema() *topology.Schema { return s.currentSchema() }
+func (s *sequences) ReadOnly() bool           { return s.parameters.modes().readOnly }
+func (s *sequences) MayHaveAltered() bool     { return s.tx.Open && s.tx.everywhere }
+
+func (s *sequences) Leased(of router.Draw, version string) bool {
+	return s.cluster.Numbers.Leased(s.drawer(of.Identity), of.Sequence, version)
+}
+
+// LastOfTemporary asks for the number that was taken last from a temporary sequence.
+func (s *sequences) LastOfTemporary() (int64, error) {
+	l := s.holder()
+	if l == nil {
+		return 0, sequence.ErrNoLast()
+	}
+	rows, err := s.answers.run(l, "SELECT pg_catalog.lastval()")
+	if err != nil {
+		return 0, err
+	}
+	return strconv.ParseInt(rows[0][0], 10, 64)
+}
+
+// SequenceOf evaluates an SQL expression as regclass, and gives the name of the sequence; "" for NULL.
+func (s *sequences) SequenceOf(ctx context.Context, expression string) (string, error) {
+	rows, err := s.askOn(ctx, s.backends.anyShard(), `SELECT '"' || pg_catalog.replace(n.nspname, '"', '""') || '"."' || pg_catalog.replace(c.relname, '"', '""') || '"' `+
+		"FROM (SELECT ("+expression+")::pg_catalog.regclass AS v OFFSET 0) AS d JOIN pg_catalog.pg_class AS c ON c.oid = d.v JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace")
+	if err != nil || len(rows) == 0 {
+		return "", err
+	}
+	return rows[0][0], nil
+}
+
+// Query runs a query on the shard that has the sequences. It uses another connection than the session's transaction, except as
+// DrawsInTransaction says. So the numbers are on disk before anything that depends on them, and stay taken if the
+// transaction is rolled back. calls is the function by which the query changes the sequence, "" for none.
+func (s *sequences) Query(ctx context.Context, calls string, identity bool, sql string) ([][]string, error) {
+	if calls == "setval" { // a second setval would undo what other sessions draw after the first
+		s.rerun.barred = true
+	}
+	if s.DrawsInTransaction() {
+		return s.QueryInTransaction(ctx, sql)
+	}
+	as := s.drawer(identity)
+	if calls != "" {
+		sql = as.Preamble + sql
+	}
+	for { // the query may have waited for a handover
+		before := s.cluster.Snapshot()
+		handed := func(now *topology.Snapshot) bool {
+			return now.Shards[firstShard].Name != before.Shards[firstShard].Name
+		}
+		rows, err := s.askOutsideTransaction(ctx, &before.Shards[firstShard], as.User, sql)
+		if before.MayHandOver(firstShard) && sqlstate.Is(err, "2200H") { // a handover uses the sequences up
+			err = cmp.Or(s.planner.awaitMap(ctx, catchUpTime, handed, 0, true), err)
+		}
+		if !handed(s.cluster.Snapshot()) {
+			return rows, err
+		}
+	}
+}
+
+// QueryInTransaction runs a query for sequences on the transaction's own backend.
+func (s *sequences) QueryInTransaction(ctx context.Context, sql string) ([][]string, error) {
+	if err := s.answers.receiveAll(); err != nil {
+		return nil, err
+	}
+	l, err := s.backends.lane(ctx, firstShard)
+	if err != nil {
+		return nil, err
+	}
+	l.rows = nil
+	l.writes(router.Keys{})
+	l.query(sql, queryHidden)
+	err = s.answers.receive(l)
+	rows := l.rows
+	l.rows = nil
+	if server, ok := err.(*serverError); ok {
+		err = (*wire.Error)(server)
+	}
+	return rows, err
+}
+
+// askOutsideTransaction runs a query for sequences on a connection of user that is not the transaction's.
+func (s *sequences) askOutsideTransaction(ctx context.Context, first *topology.Shard, user, sql string) ([][]string, error) {
+	pool := func() *backend.Pool {
+		return s.cluster.Service.Pool(user, first)
+	}
+	s.inUse.resetWaiter()
+	c, err := pool().Acquire(ctx, &s.presence.waiter)
+	if c, err = s.cluster.Pools.Outlast(ctx, &s.presence.waiter, c, err, pool); err != nil {
+		return nil, s.backends.missingError(pool(), err)
+	}
+	defer c.Pool().Release(c)
+	rows, err := c.Rows(ctx, sql)
+	var refused *wire.Error
+	if err != nil && !errors.As(err, &refused) {
+		return nil, &laneError{shard: first.Name, err: err, undone: true}
+	}
+	if refused != nil {
+		s.rewordDenied(refused)
+	}
+	return rows, err
+}
+
+// DrawShared waits for the statement that the proxy's sessions share. The result is nil if that had no answer for this session.
+func (s *sequences) DrawShared(ctx context.Context, of router.Draw, n int) (*cluster.Drawn, error) {
+	canceled := s.presence.beginParking()
+	defer s.presence.endWait()
+	task := s.presence.waiter.Task
+	r := s.cluster.Numbers.Ask(s.drawer(of.Identity), of.Sequence, n, task)
+	defer context.AfterFunc(ctx, task.Wake)()
+	for task != nil && !isClosed(r.Done) && !isClosed(canceled) && ctx.Err() == nil {
+		task.Park()
+	}
+	select {
+	case <-r.Done:
+		var refused *wire.Error
+		if errors.As(r.Err, &refused) {
+			own := *refused // other sessions have the same one, and it may be reworded
+			return nil, &own
+		}
+		return r.Drawn, nil
+	case <-canceled:
+		s.cluster.Numbers.Withdraw(r)
+		return nil, &noBackendError{backend.ErrCanceled}
+	case <-ctx.Done():
+		s.cluster.Numbers.Withdraw(r)
+		return nil, &noBackendError{ctx.Err()}
+	}
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
+
+// drawer returns the role that draws for the session. For an identity column that is the service user, since PostgreSQL asks for no privilege on the
+// sequence there: INSERT into the table is enough.
+func (s *sequences) drawer(identity bool) cluster.Drawer {
+	if identity {
+		return cluster.Drawer{User: s.cluster.Live().Service.ServerUser}
+	}
+	return cluster.Drawer{User: s.user.ServerUser, Preamble: s.parameters.impersonation()}
+}
+
+// DrawsInTransaction reports whether the transaction's own backend has to draw. A transaction that has changed the schema may have created
+// the sequence, and commits on the first shard in any case.
+func (s *sequences) DrawsInTransaction() bool { return s.tx.Open && s.tx.everywhere && !s.tx.keysOnly }
