@@ -87,6 +87,8 @@ const policy = `
 	proxy/explain                                                       < operate/advice
 	wire topology router router/copydata proxy/backend proxy/cluster    < proxy/sequence
 	proxy/sequence                                                      < proxy/session
+	wire topology router router/copydata                                < proxy/copyin
+	proxy/copyin                                                        < proxy/session
 	proxy/execute proxy/interpret proxy/rowbuf                          < proxy/session
 	wire topology router proxy/backend shard/globalindex shard/fence    < proxy/session
 	proxy/cluster proxy/cluster/heat proxy/transaction                  < proxy/session

@@ -75,18 +75,15 @@ func (s *copier) run(ctx context.Context, t *router.Template, sql string) error 
 		return err
 	}
 	sql = string([]byte(sql)) // sql is in the client's buffer, which the data will overwrite
-	in := &copyIn{s: s, sql: c.Filled(sql), split: c.Table.Kind.ByKey(), ordered: t.Effects.KeepsRowOrder()}
-	if !c.Computes() { // else the transaction's own backend draws: see drawValues
+	in := &copyIn{s: s, stmt: c, sql: c.Filled(sql), split: c.Table.Kind.ByKey()}
+	if !c.Computes() { // else the transaction's own backend draws: see copyIn.Draw
 		if err := s.numbers.FindLocked(ctx, c.Draws); err != nil {
 			return err
 		}
 	}
 	defer s.numbers.ForgetLocked()
 	tag, err := s.several.atomically(ctx, nil, func() (string, error) {
-		if err := in.computeTimes(ctx, t, shards); err != nil {
-			return "", err
-		}
-		tag, err := in.run(ctx, c)
+		tag, err := in.run(ctx, t, shards)
 		if err == nil {
 			defer s.stmt.deny(errLockedRights)()
 			err = s.numbers.SetLocked(ctx)

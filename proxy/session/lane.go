@@ -94,7 +94,6 @@ type lane struct {
 	unreset      bool          // the backend may have settings that Conn.Settings lacks: the next session must reset all
 	tables       int           // how many statements have stored collected rows on the backend: see AllowTables
 	listen       bool          // the client LISTENs on this backend
-	headed       bool          // COPY: the backend has been sent the header of the data
 	reports      bool          // the backend keeps what the current statement changes in global indexes: see listenFor
 	reportedRole string        // the role of the next deferred statement that the backend reports: see router.DeferredRole
 	door         int           // the key of the door that the backend holds closed, 0 for none: see cut
