@@ -89,6 +89,8 @@ const policy = `
 	proxy/sequence                                                      < proxy/session
 	wire topology router router/copydata                                < proxy/copyin
 	proxy/copyin                                                        < proxy/session
+	topology                                                            < proxy/firing
+	proxy/firing                                                        < proxy/session
 	proxy/execute proxy/interpret proxy/rowbuf                          < proxy/session
 	wire topology router proxy/backend shard/globalindex shard/fence    < proxy/session
 	proxy/cluster proxy/cluster/heat proxy/transaction                  < proxy/session

@@ -38,7 +38,8 @@ func (s *settler) firing(ctx context.Context, set func() error) error {
 		return s.ownError(set())
 	}
 	given := s.out.Position()
-	s.stmt.entries, s.stmt.met, s.stmt.conflicts, s.stmt.once = router.Entries{}, rowConflicts{}, nil, nil // of the statement before
+	s.stmt.fired.NextStatement()
+	s.stmt.entries, s.stmt.met, s.stmt.conflicts = router.Entries{}, rowConflicts{}, nil // of the statement before
 	s.stmt.reports, s.stmt.sole, s.stmt.unanswered = true, false, given
 	return s.settle(ctx, set(), given, func(*wire.Error) {})
 }

@@ -5,11 +5,11 @@ import (
 	"context"
 	"encoding/hex"
 	"slices"
-	"strconv"
 	"strings"
 
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/execute"
+	"shardproxy/proxy/firing"
 	"shardproxy/proxy/rowbuf"
 	"shardproxy/proxy/transaction"
 	"shardproxy/router"
@@ -27,18 +27,14 @@ const deferredDepthMax = 1000
 
 // takeDeferred takes the deferred statements, and what new rows have met, out of what a lane has reported: list[from:].
 func (s *settler) takeDeferred(list []globalindex.EntryChange, from int, l *lane) []globalindex.EntryChange {
-	var deferred []deferredStatement
-	rest := list[:from]
+	var deferred []firing.Deferred
+	rest, shard, fired := list[:from], s.shardName(l.shard), &s.stmt.fired
 	for _, e := range list[from:] {
 		e.From = l.shard
 		level, ours := strings.CutPrefix(e.Entries, topology.DeferredPrefix)
-		deferredStatement := deferredStatement{reported: e.Entry, depth: s.stmt.depth, owner: s.stmt.owner, ofStatement: level != "ROW"}
 		if piece, is := strings.CutPrefix(level, pieceLevel); ours && is {
-			s.stmt.firings().piece[l], _ = strconv.Atoi(piece)
+			fired.SetPiece(shard, int(parseInt(piece)))
 		} else if ours {
-			if s.stmt.once != nil {
-				deferredStatement.piece = s.stmt.once.piece[l]
-			}
 			reported := e.Entry
 			if s.parameters.foreign {
 				reported, _ = hex.AppendDecode(nil, reported) // globalindex.ReadReport has encoded it
@@ -47,30 +43,33 @@ func (s *settler) takeDeferred(list []globalindex.EntryChange, from int, l *lane
 				l.reportedRole = role
 				continue
 			}
-			deferredStatement.owner, l.reportedRole = cmp.Or(l.reportedRole, deferredStatement.owner), ""
-			deferred = append(deferred, deferredStatement)
+			deferred = append(deferred, firing.Deferred{
+				Text: e.Entry, Depth: s.stmt.depth, Owner: cmp.Or(l.reportedRole, s.stmt.owner), OfStatement: level != "ROW", Piece: fired.Piece(shard),
+			})
+			l.reportedRole = ""
 		} else if !s.stmt.met.take(l.shard, &e) {
 			rest = append(rest, e)
 		}
 	}
-	s.stmt.addDeferred(l, deferred)
+	fired.Add(shard, deferred)
 	return rest
 }
 
 // runDeferred runs one deferred statement, within the statement's transaction. What it changes is settled before the next one.
-func (s *settler) runDeferred(ctx context.Context, e deferredStatement) error {
-	if e.depth > deferredDepthMax {
+func (s *settler) runDeferred(ctx context.Context, e firing.Deferred) error {
+	if e.Depth > deferredDepthMax {
 		return wire.Errorf(wire.CodeStatementTooComplex, "stack depth limit exceeded").WithHint("Triggers fire each other without end.")
 	}
-	if err := s.actFor(e.owner); err != nil {
+	if err := s.actFor(e.Owner); err != nil {
 		return err
 	}
-	s.stmt.once, s.stmt.entries, s.stmt.depth = nil, router.Entries{}, e.depth+1
+	s.stmt.fired.NextStatement()
+	s.stmt.entries, s.stmt.depth = router.Entries{}, e.Depth+1
 	s.stmt.reports = true
 	reserved, reserves := s.stmt.reserved, s.stmt.reserves
 	s.stmt.reserved = nil
 	defer func() { s.stmt.reports, s.stmt.reserved, s.stmt.reserves = false, reserved, reserves }()
-	return s.deferredStatement(ctx, e.reported)
+	return s.deferredStatement(ctx, e.Text)
 }
 
 // actFor prepares for deferred statements that PostgreSQL would run as owner; "" is the session's role. The backends take that role if the session's user may. Otherwise
@@ -173,16 +172,6 @@ func (s *several) runDeferredText(ctx context.Context, reported []byte) error {
 		return err
 	}
 	return s.endOwn(ctx, nil)
-}
-
-// deferredStatement is the text of such a statement, and how many deferred statements have led to it.
-type deferredStatement struct {
-	reported []byte
-	depth    int
-	owner    string // see statementState.owner
-
-	ofStatement bool // its trigger is FOR EACH STATEMENT
-	piece       int  // the number of the piece of an INSERT that has led to it: see announcePiece
 }
 
 // changeTriggers has all shards change the functions of triggers that a statement fires, and plans the statement again.

@@ -281,7 +281,7 @@ func (s *sender) inTurn(ctx context.Context, parts []execute.Fragment, numbered 
 			return "", err
 		}
 		if parts[i].Rows != nil {
-			s.stmt.notePiece(parts[i].Shard)
+			s.stmt.fired.CountPiece(s.shardName(parts[i].Shard))
 		}
 		if numbered && parts[i].Rows != nil && len(parts) > 1 {
 			if err := s.announcePiece(ctx, parts[i].Shard); err != nil {

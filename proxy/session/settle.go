@@ -3,6 +3,7 @@ package session
 import (
 	"context"
 
+	"shardproxy/proxy/firing"
 	"shardproxy/wire"
 )
 
@@ -17,7 +18,7 @@ type settler struct {
 // the simple protocol, and at the next Sync in the extended protocol. watch may be nil.
 func (s *settler) atomically(ctx context.Context, watch *rowWatch, statement func() (string, error)) (string, error) {
 	f := func() (string, error) {
-		s.stmt.deferred, s.stmt.once, s.stmt.met = nil, nil, rowConflicts{} // of an earlier attempt
+		s.stmt.fired, s.stmt.met = firing.Log{}, rowConflicts{} // of an earlier attempt
 		if len(s.stmt.conflicts) > 0 || s.stmt.reserves || s.meetsCopies() {
 			defer s.out.Hold(holdMax)()
 		}

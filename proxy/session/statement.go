@@ -3,6 +3,7 @@ package session
 import (
 	"sync/atomic"
 
+	"shardproxy/proxy/firing"
 	"shardproxy/proxy/output"
 	"shardproxy/proxy/sequence"
 	"shardproxy/router"
@@ -53,12 +54,11 @@ type statementState struct {
 	owner   string      // the role with which PostgreSQL would run the current deferred statement; "": the session's role
 	assumed bool        // the backends take that role: see backends.assumeRole
 
-	deferred []deferredStatement // what triggers have left for the proxy to do
-	awaited  []router.AwaitedKey // foreign keys that wait for these
-	catches  bool                // see router.Effects.Catches
-	once     *firings            // what triggers FOR EACH STATEMENT have done; nil: nothing yet
-	tables   []*topology.Table   // the tables that it uses, if it runs on several shards or reports
-	depth    int                 // how many deferred statements have led to what triggers report now
+	fired   firing.Log          // what triggers have left for the proxy to do
+	awaited []router.AwaitedKey // foreign keys that wait for these
+	catches bool                // see router.Effects.Catches
+	tables  []*topology.Table   // the tables that it uses, if it runs on several shards or reports
+	depth   int                 // how many deferred statements have led to what triggers report now
 
 	reserves bool                 // its shard is given numbers of sequences: see reservenumbers.go
 	reserved sequence.Reservation // these

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"shardproxy/proxy/execute"
+	"shardproxy/proxy/firing"
 	"shardproxy/router"
 	"shardproxy/topology"
 	"shardproxy/wire"
@@ -22,7 +23,7 @@ func (s *statement) Try(ctx context.Context, write func() (string, error)) (tag 
 		return tag, s.settle(ctx, err, s.stmt.unanswered, func(*wire.Error) {})
 	})
 	if taken = !s.stmt.tries && isUndone(err); taken {
-		s.stmt.deferred, s.stmt.once, s.stmt.met = nil, nil, rowConflicts{}
+		s.stmt.fired, s.stmt.met = firing.Log{}, rowConflicts{}
 	} else {
 		s.stmt.reports = s.Nested // the outer statement may write more
 	}
@@ -84,7 +85,7 @@ func (s *settler) placeRow(ctx context.Context, alone func() (execute.Fragment, 
 // tryRow runs the statement of one row, and writes its entries.
 func (s *settler) tryRow(ctx context.Context, p execute.Fragment) error {
 	s.stmt.reports = true
-	defer func() { s.stmt.deferred, s.stmt.once, s.stmt.met, s.stmt.depth = nil, nil, rowConflicts{}, 0 }()
+	defer func() { s.stmt.fired, s.stmt.met, s.stmt.depth = firing.Log{}, rowConflicts{}, 0 }()
 	return s.settle(ctx, s.runHidden(ctx, p), s.stmt.unanswered, func(*wire.Error) {})
 }
 

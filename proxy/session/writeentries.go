@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"shardproxy/proxy/execute"
+	"shardproxy/proxy/firing"
 	"shardproxy/proxy/output"
 	"shardproxy/proxy/rowbuf"
 	"shardproxy/proxy/transaction"
@@ -67,7 +68,7 @@ func (s *settler) settle(ctx context.Context, failed error, given output.Positio
 		return failed
 	}
 	var reported, awaited []globalindex.EntryChange
-	var waiting []deferredStatement
+	var waiting []firing.Deferred
 	owner, assumed, denied := s.stmt.owner, s.stmt.assumed, s.stmt.denied
 	defer func() { s.stmt.owner, s.stmt.assumed, s.stmt.denied = owner, assumed, denied }()
 	var err error
@@ -75,7 +76,7 @@ func (s *settler) settle(ctx context.Context, failed error, given output.Positio
 		reported, err = s.reported(reported)
 		if more = s.isReporting(); err == nil && !more {
 			err = s.passCopies()
-			if waiting = append(s.stmt.takeOrdered(), waiting...); len(waiting) > 0 {
+			if waiting = append(s.stmt.fired.Take(), waiting...); len(waiting) > 0 {
 				reported = s.withoutAwaited(reported, &awaited)
 			} else if awaited != nil {
 				reported, awaited = append(awaited, reported...), nil
@@ -83,7 +84,7 @@ func (s *settler) settle(ctx context.Context, failed error, given output.Positio
 		}
 		if err == nil && len(reported) > 0 && (!more || len(reported) >= gatherMax) {
 			if !more { // cascades may follow
-				s.stmt.nextCascade()
+				s.stmt.fired.NextCascade()
 			}
 			err = s.settleReported(ctx, reported, reword)
 			reported, more = reported[:0], more || s.isReporting()
