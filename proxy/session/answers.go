@@ -73,13 +73,13 @@ func (s *answers) syncAll(lanes []*lane) (failed error) {
 // exchange sends the output of lanes at the same time, and reads all that they owe. The client gets only the first error, which is returned.
 func (s *answers) exchange(lanes []*lane) (failed error) {
 	s.pushAll(lanes)
-	muted := s.stmt.muted
+	muted := s.stmt.attempt.muted
 	for _, l := range lanes {
 		if err := s.receive(l); err != nil && failed == nil {
-			failed, s.stmt.muted = err, true
+			failed, s.stmt.attempt.muted = err, true
 		}
 	}
-	s.stmt.muted = muted
+	s.stmt.attempt.muted = muted
 	return failed
 }
 

@@ -29,24 +29,24 @@ func (s *settler) hasFullReports() bool {
 
 // reportsAtOnce reports whether the question for the report can leave with a statement for one shard.
 func (s *settler) reportsAtOnce(t *router.Template) bool {
-	return writesRows(t) && takesQuestion(t) && t.DDL == nil && !t.Traits.Schema && !t.Effects.Opaque && len(t.Effects.Numbers) == 0 && !s.stmt.reserves &&
+	return writesRows(t) && takesQuestion(t) && t.DDL == nil && !t.Traits.Schema && !t.Effects.Opaque && len(t.Effects.Numbers) == 0 && !s.stmt.attempt.reserves &&
 		!t.Effects.Builds && s.hasFullReports()
 }
 
 // commitsAtOnce reports whether the current statement is the only one of its transaction, and the client has asked for the commit already.
 func (s *settler) commitsAtOnce() bool {
-	if s.tx.Open || !s.stmt.sole || len(s.lanes) != 1 {
+	if s.tx.Open || !s.stmt.attempt.onlyStatement || len(s.lanes) != 1 {
 		return false
 	}
 	next := s.client.Unread()
-	return !s.stmt.extended || s.stmt.try.runs || len(next) > 0 && next[0] == 'S' // a try is only sole if Sync follows its Execute
+	return !s.stmt.extended || s.stmt.attempt.try.runs || len(next) > 0 && next[0] == 'S' // a try is only sole if Sync follows its Execute
 }
 
-// beginAlone begins the transaction of a statement with statementState.last, and listens for its changes, by one message that nobody waits for. Should a cancel
+// beginAlone begins the transaction of a statement with attempt.commitFollows, and listens for its changes, by one message that nobody waits for. Should a cancel
 // hit that message, the statement runs without a transaction. It cannot lose an entry then, as the shard refuses a change that nobody listens to.
 func (s *settler) beginAlone(ctx context.Context, shard topology.ShardID) error {
 	l, err := s.backends.lane(ctx, shard)
-	if err != nil || !s.stmt.reports || l.pending() && !l.synced || len(s.lanes) != 1 {
+	if err != nil || !s.stmt.changes.reports || l.pending() && !l.synced || len(s.lanes) != 1 {
 		return err
 	}
 	s.backends.noteJoined(l)
@@ -60,8 +60,8 @@ func (s *settler) runAndAskReport(l *lane, p execute.Fragment) (string, error) {
 	var request globalindex.ReportRequest
 	if !s.meetsCopies() && !s.routes.Snap.AnyHeld() {
 		// ON CONFLICT needs the report if a value is taken: see taken.
-		request.WritesOwn = len(s.stmt.conflicts) == 0 && !slices.ContainsFunc(s.stmt.gives, func(d topology.Drawn) bool { return d.Arbiter })
-		if s.stmt.last { // the record keeps a restore point waiting, so it is not for a transaction that may last
+		request.WritesOwn = len(s.stmt.changes.conflicts) == 0 && !slices.ContainsFunc(s.stmt.changes.gives, func(d topology.Drawn) bool { return d.Arbiter })
+		if s.stmt.attempt.commitFollows { // the record keeps a restore point waiting, so it is not for a transaction that may last
 			s.tx.recordedBy = s.routes.Snap.Epoch
 			request.GID, request.Participant = s.gidFor(l), transaction.ParticipantByPlace(s.tx.recordedBy)
 		}
@@ -74,7 +74,7 @@ func (s *settler) runAndAskReport(l *lane, p execute.Fragment) (string, error) {
 	s.queue(l, p, true, true)
 	err = s.answers.receiveAhead(l, func() {
 		s.answers.askBehind(l, question, bind, executeReport)
-		if l.probed = true; !s.stmt.extended || s.stmt.last {
+		if l.probed = true; !s.stmt.extended || s.stmt.attempt.commitFollows {
 			l.sync()
 		}
 	})

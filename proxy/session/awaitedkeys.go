@@ -12,7 +12,7 @@ import (
 // A router.AwaitedKey is checked after the deferred statements. If it leads to a table of keys, the session settles its events last. Otherwise the shards defer it.
 
 // setAwaited returns SET CONSTRAINTS for the awaited foreign keys that the shards check by themselves, or "" if there are none.
-func (t *statementState) setAwaited(mode string) string {
+func (t *triggers) setAwaited(mode string) string {
 	var names []string
 	for _, k := range t.awaited {
 		if k.Keys == "" && k.Key.Deferrable {
@@ -27,12 +27,12 @@ func (t *statementState) setAwaited(mode string) string {
 
 // withoutAwaited moves the events of awaited foreign keys from reported to later.
 func (s *settler) withoutAwaited(reported []globalindex.EntryChange, later *[]globalindex.EntryChange) []globalindex.EntryChange {
-	if len(s.stmt.awaited) == 0 {
+	if len(s.stmt.triggers.awaited) == 0 {
 		return reported
 	}
 	return slices.DeleteFunc(reported, func(e globalindex.EntryChange) bool {
 		event, keys, _ := globalindex.ReadKeyEvent(&e, s.parameters.foreign)
-		awaited := event != "" && slices.ContainsFunc(s.stmt.awaited, func(k router.AwaitedKey) bool { return k.Keys == keys })
+		awaited := event != "" && slices.ContainsFunc(s.stmt.triggers.awaited, func(k router.AwaitedKey) bool { return k.Keys == keys })
 		if awaited {
 			*later = append(*later, e)
 		}
@@ -45,7 +45,7 @@ func (s *settler) withoutAwaited(reported []globalindex.EntryChange, later *[]gl
 
 // checkAwaited has the shards check the foreign keys that they have deferred. If the client has deferred constraints itself, COMMIT checks them.
 func (s *settler) checkAwaited() error {
-	sql := s.stmt.setAwaited("IMMEDIATE")
+	sql := s.stmt.triggers.setAwaited("IMMEDIATE")
 	if sql == "" || s.tx.defers {
 		return nil
 	}
@@ -64,11 +64,11 @@ func (s *settler) checkAwaited() error {
 
 // rewordAwaited turns the violation of an awaited foreign key that could not wait into a refusal. It reports whether e was one.
 func (s *answers) rewordAwaited(e *wire.Error) bool {
-	at := slices.IndexFunc(s.stmt.awaited, func(k router.AwaitedKey) bool { return k.Keys == "" && k.Key.Name == e.Constraint })
-	if at < 0 || !s.stmt.reports || e.Code != wire.CodeForeignKeyViolation && e.Code != wire.CodeRestrictViolation {
+	at := slices.IndexFunc(s.stmt.triggers.awaited, func(k router.AwaitedKey) bool { return k.Keys == "" && k.Key.Name == e.Constraint })
+	if at < 0 || !s.stmt.changes.reports || e.Code != wire.CodeForeignKeyViolation && e.Code != wire.CodeRestrictViolation {
 		return false
 	}
 	e.Code, e.Message = wire.CodeFeatureNotSupported, `foreign key "`+e.Constraint+`" cannot wait for what a BEFORE trigger writes on other shards`
-	e.Hint = "Use NO ACTION in place of RESTRICT, and run: " + s.stmt.awaited[at].MakeDeferrable()
+	e.Hint = "Use NO ACTION in place of RESTRICT, and run: " + s.stmt.triggers.awaited[at].MakeDeferrable()
 	return true
 }

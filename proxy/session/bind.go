@@ -92,7 +92,7 @@ func (s *pipeline) bind(ctx context.Context, body []byte) error {
 	at.kind, at.keys = onShards, s.stmt.args.Keys.Clone()
 	at.bound = &boundPortal{statement: p.statement, route: to, epoch: s.routes.Snap.Epoch}
 	if at.bound.shards = slices.Clone(shards); s.planner.rowCheckFor(p.template, shards) != checkNever {
-		at.bound.known, at.bound.followed = s.stmt.entries.Known, s.stmt.refusals.followed
+		at.bound.known, at.bound.followed = s.stmt.entries.Known, s.stmt.history.refusals.followed
 	}
 	if at.bound.message, err = wire.ParseBind(bytes.Clone(body)); err != nil {
 		return wire.AsProtocol(err)

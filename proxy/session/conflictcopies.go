@@ -26,16 +26,16 @@ const entryPause = 10 * time.Millisecond
 
 // passCopies has the statement run again if new rows have met copies, or may have.
 func (s *settler) passCopies() error {
-	met, again := s.stmt.met, &s.stmt.refusals
-	s.stmt.met = rowConflicts{}
-	doubt := len(met.none) > 0 && !again.doubted && s.out.Holds(s.stmt.unanswered)
+	met, again := s.stmt.changes.met, &s.stmt.history.refusals
+	s.stmt.changes.met = rowConflicts{}
+	doubt := len(met.none) > 0 && !again.doubted && s.holdsAnswer()
 	if len(met.copies) == 0 && !doubt {
 		return nil
 	}
 	again.doubted = again.doubted || doubt
 	places := maps.Clone(s.stmt.entries.Met)
 	for _, c := range met.copies {
-		i := slices.IndexFunc(s.stmt.conflicts, func(f router.Finder) bool { return f.Entries.Name == c.entry.Entries })
+		i := slices.IndexFunc(s.stmt.changes.conflicts, func(f router.Finder) bool { return f.Entries.Name == c.entry.Entries })
 		if i < 0 {
 			return errCopyConflict()
 		}
@@ -43,11 +43,11 @@ func (s *settler) passCopies() error {
 			c.entry.Entry, _ = hex.AppendDecode(nil, c.entry.Entry)
 		}
 		key, null := c.entry.Key()
-		hash, err := rowKey(s.stmt.conflicts[i].Entries, key, null)
+		hash, err := rowKey(s.stmt.changes.conflicts[i].Entries, key, null)
 		if err != nil {
 			return err
 		}
-		of := router.Entry{Finder: s.stmt.conflicts[i], Place: c.entry.Place}
+		of := router.Entry{Finder: s.stmt.changes.conflicts[i], Place: c.entry.Place}
 		switch keys, known := s.stmt.entries.Known[of]; {
 		case len(keys) > 0: // the new row is here as it meets another row, too
 			again.taken = append(again.taken, of.Place)
@@ -58,7 +58,7 @@ func (s *settler) passCopies() error {
 		}
 		places = meet(places, hash, of)
 	}
-	s.stmt.entries, s.stmt.looked = s.stmt.entries.Again(places), true
+	s.stmt.entries, s.stmt.history.lookedUp = s.stmt.entries.Again(places), true
 	if stale, ok := s.missed().(*staleError); ok && again.copies < copiesMax {
 		stale.freed = true
 		return stale

@@ -15,57 +15,12 @@ import (
 // An INSERT … ON CONFLICT whose values are not known before it runs, as with lower(email), a default or a trigger, runs on the shard of its
 // own key. If another shard has a row with such a value, it runs again: now the new row's values are known by its entries.
 
-// marked runs f, which is a whole statement. If that is an INSERT … ON CONFLICT which has to run again, or if a copy of a row was in its way, all shards
-// return to where they were.
-func (s *settler) marked(f func() (string, error)) (string, error) {
-	if s.stmt.sole || s.stmt.marks > 0 || len(s.stmt.conflicts) == 0 && !s.stmt.reserves && !s.meetsCopies() {
-		return f()
-	}
-	return s.savepointed(false, f)
-}
-
-// savepointed runs f behind a savepoint on each shard that it uses. The shards return there if f has to run again, or if it is only a trial.
-func (s *sender) savepointed(trial bool, f func() (string, error)) (string, error) {
-	telling := slices.DeleteFunc(slices.Clone(s.lanes), func(l *lane) bool { return !trial || !l.reports }) // of what the statement has done before its trial
-	s.stmt.marks++
-	tag, err := f()
-	s.stmt.marks--
-	for _, l := range slices.Clone(s.lanes) {
-		marked := l.marked > s.stmt.marks
-		l.marked = min(l.marked, s.stmt.marks)
-		switch {
-		case !marked || err != nil && !isUndone(err): // then the client's transaction has failed
-			continue
-		case err != nil || trial:
-			s.stmt.muted = true
-			l.sync()
-			_ = s.answers.receive(l)
-			s.stmt.muted = false
-			sql := "ROLLBACK TO SAVEPOINT " + conflictSavepoint + "; RELEASE SAVEPOINT " + conflictSavepoint
-			if l.reports = slices.Contains(telling, l); !l.reports {
-				sql += "; SET LOCAL shardproxy.telling = ''"
-			}
-			l.query(sql, queryHidden) // a portal of the failed statement is in the way of lane.execute
-			l.stamped = 0
-		default:
-			l.execute("RELEASE SAVEPOINT " + conflictSavepoint)
-			if !s.stmt.extended {
-				l.sync()
-			}
-		}
-		if failed := s.answers.receive(l); failed != nil {
-			return "", failed
-		}
-	}
-	return tag, err
-}
-
 // met gives the places of all new rows in the global indexes that ON CONFLICT is for, by the rows' shard keys. detail is that of the error of
 // an entry that is taken. The result is nil if that entry is not one of those. looked says that it was free when it was looked up.
 // An entry of another index counts in the first attempt, if a place has not been looked up: the row with that entry may be the one that ON CONFLICT meets.
 func (s *settler) met(entries string, reported []globalindex.EntryChange, detail string) (met map[topology.KeyHash][]router.Entry, looked bool) {
-	other := !slices.ContainsFunc(s.stmt.conflicts, func(f router.Finder) bool { return f.Entries.Name == entries })
-	if other && (len(s.stmt.conflicts) == 0 || s.stmt.entries.Met != nil || s.stmt.entries.ByRow) {
+	other := !slices.ContainsFunc(s.stmt.changes.conflicts, func(f router.Finder) bool { return f.Entries.Name == entries })
+	if other && (len(s.stmt.changes.conflicts) == 0 || s.stmt.entries.Met != nil || s.stmt.entries.ByRow) {
 		return nil, false
 	}
 	if s.parameters.foreign {
@@ -87,12 +42,12 @@ func (s *settler) met(entries string, reported []globalindex.EntryChange, detail
 	found := false
 	met = maps.Clone(s.stmt.entries.Met)
 	for _, e := range reported {
-		i := slices.IndexFunc(s.stmt.conflicts, func(f router.Finder) bool { return f.Entries.Name == e.Entries })
+		i := slices.IndexFunc(s.stmt.changes.conflicts, func(f router.Finder) bool { return f.Entries.Name == e.Entries })
 		key, null := e.Key()
 		if i < 0 || e.Gone || changed[e.Entries+" "+key] {
 			continue
 		}
-		of := router.Entry{Finder: s.stmt.conflicts[i], Place: e.Place}
+		of := router.Entry{Finder: s.stmt.changes.conflicts[i], Place: e.Place}
 		hash, err := rowKey(of.Entries, key, null)
 		if err != nil {
 			return nil, false
@@ -118,9 +73,6 @@ func meet(met map[topology.KeyHash][]router.Entry, hash topology.KeyHash, of rou
 	}
 	return met
 }
-
-// conflictSavepoint is the savepoint that each shard sets before it works for such a statement within a transaction.
-const conflictSavepoint = "shardproxy_met"
 
 // rowConflicts is what the new rows of a statement have met on their shards.
 type rowConflicts struct {

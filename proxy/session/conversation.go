@@ -41,7 +41,7 @@ type conversation struct {
 	requested   atomic.Int64  // the same in ns since 1970, for other goroutines: it stays between rounds
 	messages    string        // the setting client_min_messages, in lower case
 	ignoresHold bool          // a hold has lasted too long: the current statement runs although its keys are held
-	mustReport  bool          // the round runs again, as it changes global indexes which its plan does not know of: see statementState.reports
+	mustReport  bool          // the round runs again, as it changes global indexes which its plan does not know of: see changes.reports
 	reportsKeys bool          // statements of the round report keys that they refer to: see router.Effects.Refers
 	reads       reads
 	rerun       rerun           // how to run the current round again after the loss of a backend

@@ -40,14 +40,14 @@ var (
 // statement runs again. If that is not possible, or if nothing is certain, it turns e into one by which the client runs the transaction again.
 func (s *answers) clearWay(l *lane, e *wire.Error) error {
 	snap := s.cluster.Snapshot()
-	if s.stmt.muted || len(s.routes.Snap.ForeignOf(snap, l.shard)) == 0 {
+	if s.stmt.attempt.muted || len(s.routes.Snap.ForeignOf(snap, l.shard)) == 0 {
 		return nil
 	}
 	x := globalIndexOf(snap.Schema, e)
 	if x == nil {
 		return nil
 	}
-	again := &s.stmt.refusals
+	again := &s.stmt.history.refusals
 	err := errors.New("the error does not tell the values")
 	if values, ok := uniqueValues(e.Detail, len(x.Unique.Columns)); ok && (!s.parameters.foreign || shardkey.IsASCII([]byte(e.Detail))) {
 		err = s.removeCopy(snap, l.shard, x, values)
@@ -72,13 +72,13 @@ func (s *answers) clearWay(l *lane, e *wire.Error) error {
 
 // meetsCopies reports whether a copy of a row may be in the way of the current statement.
 func (s *conversation) meetsCopies() bool {
-	return s.stmt.reports && len(s.cluster.Snapshot().Moving()) > 0
+	return s.stmt.changes.reports && len(s.cluster.Snapshot().Moving()) > 0
 }
 
 // metCopy reports whether a fence has refused a write that a look-up had led to its shard, while key ranges move. The row may have got another shard key since
 // the look-up, and a move may have brought its copy here.
 func (s *answers) metCopy(e *wire.Error) bool {
-	return e.Schema == fence.Schema && e.Constraint == fence.ConstraintOwner && len(s.stmt.entries.Known) > 0 && len(s.stmt.conflicts) == 0 && !s.stmt.guessed && !s.stmt.muted &&
+	return e.Schema == fence.Schema && e.Constraint == fence.ConstraintOwner && len(s.stmt.entries.Known) > 0 && len(s.stmt.changes.conflicts) == 0 && !s.stmt.attempt.guessed && !s.stmt.attempt.muted &&
 		len(s.routes.Snap.Moving())+len(s.cluster.Snapshot().Moving()) > 0
 }
 
@@ -251,7 +251,7 @@ var errCopiedCounterparts = wire.Errorf(wire.CodeSerializationFailure, "could no
 // hasCopiedCounterparts reports whether a shard has copies of the counterparts of parents that have left another shard. The shard would add none beside
 // these copies, and the mover is about to delete them.
 func (s *settler) hasCopiedCounterparts(ctx context.Context, shard topology.ShardID, keys string, wanted []wantedKey) (bool, error) {
-	if !s.stmt.moves || !s.hasCopies(shard) {
+	if !s.stmt.changes.moves || !s.hasCopies(shard) {
 		return false, nil
 	}
 	schema := s.cluster.Snapshot().Schema

@@ -85,7 +85,7 @@ func (s *copier) run(ctx context.Context, t *router.Template, sql string) error 
 	tag, err := s.several.atomically(ctx, nil, func() (string, error) {
 		tag, err := in.run(ctx, t, shards)
 		if err == nil {
-			defer s.stmt.deny(errLockedRights)()
+			defer s.stmt.rights.deny(errLockedRights)()
 			err = s.numbers.SetLocked(ctx)
 		}
 		return tag, err

@@ -188,7 +188,7 @@ func (in *copyIn) End() error {
 		if err != nil {
 			return s.several.abandon(in.lanes[i+1:], in.restoreLine(l, err))
 		}
-		s.stmt.fired.CountPiece(s.shardName(l.shard))
+		s.stmt.triggers.fired.CountPiece(s.shardName(l.shard))
 		if in.split || i == 0 {
 			in.sum.add(l.tag)
 		} else if l.tag != in.lanes[0].tag {

@@ -37,7 +37,7 @@ func (s *runner) runCopyQuery(ctx context.Context, whole *router.Template, sql s
 	if err != nil {
 		return err
 	}
-	to.shards, s.stmt.tables, s.stmt.conflicts = slices.Clone(to.shards), whole.Tables, t.Effects.Conflicts
+	to.shards, s.stmt.tables, s.stmt.changes.conflicts = slices.Clone(to.shards), whole.Tables, t.Effects.Conflicts
 	return s.execute(ctx, &r, to)
 }
 

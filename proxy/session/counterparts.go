@@ -194,7 +194,7 @@ func (s *settler) lockOn(ctx context.Context, shard topology.ShardID, keys strin
 	tagged := false
 	for _, w := range wanted {
 		if !found[string(w.Key)] {
-			w.Old = s.stmt.validates
+			w.Old = s.stmt.changes.validates
 			list.AppendText(w.Key)
 			children.AppendText(w.Children(s.parameters.foreign))
 			tagged = tagged || w.Tag != 0

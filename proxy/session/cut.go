@@ -191,10 +191,10 @@ func (c *cut) exchange() (rows [][]string, err error) {
 		err = c.answers.receiveEach(c.on[i], c.ahead[i], nil)
 	}
 	if err != nil {
-		muted := c.stmt.muted
-		c.stmt.muted = true
+		muted := c.stmt.attempt.muted
+		c.stmt.attempt.muted = true
 		_ = c.dropRows()
-		c.stmt.muted = muted
+		c.stmt.attempt.muted = muted
 	}
 	for _, l := range c.on {
 		rows = append(rows, l.lastRow())

@@ -95,11 +95,11 @@ func (s *statement) bindAsCut(ctx context.Context, queries []boundQuery, run fun
 // describeAgain returns the error by which a read runs again without a kept description, or nil if it cannot. The commit that has spoiled its cut may be
 // that of a schema change, for whose locks it has waited.
 func (s *statement) describeAgain() error {
-	if s.Nested || s.Template.Traits.Write || s.stmt.marks > 0 || s.stmt.refusals.times > 0 || !s.out.Holds(s.stmt.unanswered) {
+	if s.Nested || s.Template.Traits.Write || s.stmt.attempt.savepoints > 0 || s.stmt.history.refusals.times > 0 || !s.holdsAnswer() {
 		return nil
 	}
-	s.out.TakeBack(s.stmt.unanswered)
-	return &staleError{ours: s.routes.Snap.Epoch, undone: !s.stmt.sole}
+	s.retractAnswer()
+	return &staleError{ours: s.routes.Snap.Epoch, undone: !s.stmt.attempt.onlyStatement}
 }
 
 // noteReshaped is for a shard's error about a Bind with a format for each column of a kept description. If a table has other columns by

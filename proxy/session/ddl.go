@@ -30,8 +30,8 @@ type DDL struct {
 
 // runDDL runs a statement whose Template has DDL. bound is the client's Bind message, nil in the simple protocol.
 func (s *runner) runDDL(ctx context.Context, t *router.Template, shards []topology.ShardID, sql string, bound *boundPortal) error {
-	s.stmt.tables, s.stmt.args.Keys, s.stmt.alike = t.Tables, router.Keys{}, false
-	s.stmt.cascades = t.Kind == router.All && !t.Traits.Schema
+	s.stmt.tables, s.stmt.args.Keys, s.stmt.changes.onEachCopy = t.Tables, router.Keys{}, false
+	s.stmt.changes.cascades = t.Kind == router.All && !t.Traits.Schema
 	if t.DDL.GrantsColumns {
 		s.tx.changes = inspect.Everything
 	}
@@ -97,9 +97,9 @@ func (d *DDL) ChangeSchema(ctx context.Context, sql string) error {
 	}
 	d.record(sql)
 	s.several.sendBegun(sql)
-	muted := s.stmt.muted
-	s.stmt.muted = true // after an error, what reads the schema fails, too
-	defer func() { s.stmt.muted = muted }()
+	muted := s.stmt.attempt.muted
+	s.stmt.attempt.muted = true // after an error, what reads the schema fails, too
+	defer func() { s.stmt.attempt.muted = muted }()
 	err := d.ChangeSchema(ctx, "")
 	return cmp.Or(err, s.answers.receiveAll())
 }

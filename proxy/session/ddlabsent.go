@@ -27,7 +27,7 @@ func (d *DDL) mayReplay() bool {
 	s, schema := d.s, d.s.currentSchema()
 	inUse := func(t *topology.Table) bool { return s.cluster.Snapshot().Schema.Knows(schema, t) }
 	return d.t.Kind == router.All && !d.t.Traits.Temporary && d.t.DDL.Commutes(inUse) && len(schema.EventFunctions()) == 0 &&
-		s.stmt.marks == 0 && !s.stmt.trusts && !s.stmt.assumed && !s.stmt.reports && s.tx.policyValues == nil &&
+		s.stmt.attempt.savepoints == 0 && !s.stmt.attempt.trusts && !s.stmt.rights.assumed && !s.stmt.changes.reports && s.tx.policyValues == nil &&
 		s.parameters.bound == unbound && s.cluster.Journal.Installed()
 }
 
@@ -66,7 +66,7 @@ func (d *DDL) begin(ctx context.Context, present []topology.ShardID) error {
 	if err := d.lockPolitely(ctx, present); err != nil || !d.Replays() {
 		return err
 	}
-	if err := s.backends.beginSteps(ctx, present, s.stmt.restarts && !s.parameters.modes().readOnly); err != nil {
+	if err := s.backends.beginSteps(ctx, present, s.stmt.attempt.ownsBlock && !s.parameters.modes().readOnly); err != nil {
 		return err
 	}
 	s.backends.record(&transaction.Step{Defines: d.t.Shape})

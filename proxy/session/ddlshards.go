@@ -17,7 +17,7 @@ import (
 // text and what the schema needs; else they may send any statements.
 func (d *DDL) Transact(ctx context.Context, shards []topology.ShardID, asWritten bool, steps func() (string, error)) error {
 	s := d.s.several
-	s.stmt.alike, s.stmt.unanswered = asWritten && s.stmt.cascades, s.out.Position()
+	s.stmt.changes.onEachCopy, s.stmt.attempt.start = asWritten && s.stmt.changes.cascades, s.out.Position()
 	shards = d.Present(shards)
 	if err := s.claimAll(ctx, d.t, shards, true); err != nil {
 		return err
@@ -132,8 +132,8 @@ func (d *DDL) OnSome(st *backend.Statement, binds map[topology.ShardID][]byte) e
 // value that is taken.
 func (d *DDL) Settle(ctx context.Context, sql string, reword func(*wire.Error)) error {
 	s := d.s.several
-	s.stmt.reports, s.stmt.recounts = true, true
-	defer func() { s.stmt.recounts = false }()
+	s.stmt.changes.reports, s.stmt.changes.recounts = true, true
+	defer func() { s.stmt.changes.recounts = false }()
 	for _, l := range s.lanes {
 		if l.begun {
 			s.backends.listenFor(l)
@@ -149,8 +149,8 @@ func (d *DDL) Settle(ctx context.Context, sql string, reword func(*wire.Error)) 
 // SettleBesideWrites is Settle for rows that clients may change meanwhile. As in PostgreSQL, it locks no parent that is known to have them. A parent that was
 // not found may just have been deleted with its children, so only those count as missing that a second pass misses, too.
 func (d *DDL) SettleBesideWrites(ctx context.Context, sql string) error {
-	d.s.stmt.validates = true
-	defer func() { d.s.stmt.validates = false }()
+	d.s.stmt.changes.validates = true
+	defer func() { d.s.stmt.changes.validates = false }()
 	before := len(d.parentless)
 	if err := d.Settle(ctx, sql, func(*wire.Error) {}); err != nil || len(d.parentless) == before {
 		return err

@@ -33,13 +33,13 @@ func (s *settler) mayHaveDeferred() bool {
 // firing runs set, which is a SET CONSTRAINTS, and settles what the triggers change that fire then.
 func (s *settler) firing(ctx context.Context, set func() error) error {
 	if !s.mayHaveDeferred() {
-		s.stmt.reports = len(s.tx.wanted) > 0 // bringLate has looked for these keys: a violation is final, and the round must not run again
-		defer func() { s.stmt.reports = false }()
+		s.stmt.changes.reports = len(s.tx.wanted) > 0 // bringLate has looked for these keys: a violation is final, and the round must not run again
+		defer func() { s.stmt.changes.reports = false }()
 		return s.ownError(set())
 	}
 	given := s.out.Position()
-	s.stmt.fired.NextStatement()
-	s.stmt.entries, s.stmt.met, s.stmt.conflicts = router.Entries{}, rowConflicts{}, nil // of the statement before
-	s.stmt.reports, s.stmt.sole, s.stmt.unanswered = true, false, given
+	s.stmt.triggers.fired.NextStatement()
+	s.stmt.entries, s.stmt.changes.met, s.stmt.changes.conflicts = router.Entries{}, rowConflicts{}, nil // of the statement before
+	s.stmt.changes.reports, s.stmt.attempt.onlyStatement, s.stmt.attempt.start = true, false, given
 	return s.settle(ctx, set(), given, func(*wire.Error) {})
 }

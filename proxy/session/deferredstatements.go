@@ -28,7 +28,7 @@ const deferredDepthMax = 1000
 // takeDeferred takes the deferred statements, and what new rows have met, out of what a lane has reported: list[from:].
 func (s *settler) takeDeferred(list []globalindex.EntryChange, from int, l *lane) []globalindex.EntryChange {
 	var deferred []firing.Deferred
-	rest, shard, fired := list[:from], s.shardName(l.shard), &s.stmt.fired
+	rest, shard, fired := list[:from], s.shardName(l.shard), &s.stmt.triggers.fired
 	for _, e := range list[from:] {
 		e.From = l.shard
 		level, ours := strings.CutPrefix(e.Entries, topology.DeferredPrefix)
@@ -44,10 +44,10 @@ func (s *settler) takeDeferred(list []globalindex.EntryChange, from int, l *lane
 				continue
 			}
 			deferred = append(deferred, firing.Deferred{
-				Text: e.Entry, Depth: s.stmt.depth, Owner: cmp.Or(l.reportedRole, s.stmt.owner), OfStatement: level != "ROW", Piece: fired.Piece(shard),
+				Text: e.Entry, Depth: s.stmt.triggers.depth, Owner: cmp.Or(l.reportedRole, s.stmt.rights.owner), OfStatement: level != "ROW", Piece: fired.Piece(shard),
 			})
 			l.reportedRole = ""
-		} else if !s.stmt.met.take(l.shard, &e) {
+		} else if !s.stmt.changes.met.take(l.shard, &e) {
 			rest = append(rest, e)
 		}
 	}
@@ -63,25 +63,27 @@ func (s *settler) runDeferred(ctx context.Context, e firing.Deferred) error {
 	if err := s.actFor(e.Owner); err != nil {
 		return err
 	}
-	s.stmt.fired.NextStatement()
-	s.stmt.entries, s.stmt.depth = router.Entries{}, e.Depth+1
-	s.stmt.reports = true
-	reserved, reserves := s.stmt.reserved, s.stmt.reserves
-	s.stmt.reserved = nil
-	defer func() { s.stmt.reports, s.stmt.reserved, s.stmt.reserves = false, reserved, reserves }()
+	s.stmt.triggers.fired.NextStatement()
+	s.stmt.entries, s.stmt.triggers.depth = router.Entries{}, e.Depth+1
+	s.stmt.changes.reports = true
+	reserved, reserves := s.stmt.history.reserved, s.stmt.attempt.reserves
+	s.stmt.history.reserved = nil
+	defer func() {
+		s.stmt.changes.reports, s.stmt.history.reserved, s.stmt.attempt.reserves = false, reserved, reserves
+	}()
 	return s.deferredStatement(ctx, e.Text)
 }
 
 // actFor prepares for deferred statements that PostgreSQL would run as owner; "" is the session's role. The backends take that role if the session's user may. Otherwise
 // the deferred statements run with the session's role, as far as that gives the same result.
 func (s *settler) actFor(owner string) (err error) {
-	if owner == s.stmt.owner {
+	if owner == s.stmt.rights.owner {
 		return nil
 	}
-	s.stmt.owner, s.stmt.assumed, s.stmt.denied = owner, false, nil
+	s.stmt.rights = rights{owner: owner}
 	if owner != "" {
-		if s.stmt.assumed, err = s.backends.mayAssume(owner); !s.stmt.assumed {
-			s.stmt.denied = errNotOwner(owner, "the client lacks a privilege for that work")
+		if s.stmt.rights.assumed, err = s.backends.mayAssume(owner); !s.stmt.rights.assumed {
+			s.stmt.rights.denied = errNotOwner(owner, "the client lacks a privilege for that work")
 		}
 	}
 	return err
@@ -141,8 +143,8 @@ func (s *several) runDeferredText(ctx context.Context, reported []byte) error {
 	switch {
 	case err != nil:
 		return err
-	case s.stmt.owner != "" && !s.stmt.assumed && router.DependsOnRole(s.currentSchema(), s.parameters.env, sql):
-		return errNotOwner(s.stmt.owner, "that work may depend on the role")
+	case s.stmt.rights.owner != "" && !s.stmt.rights.assumed && router.DependsOnRole(s.currentSchema(), s.parameters.env, sql):
+		return errNotOwner(s.stmt.rights.owner, "that work may depend on the role")
 	case t.Kind == router.Script:
 		return t.Refusal.Reason
 	case t.Traits.Schema || t.Kind == router.AllBare || t.Kind >= router.Copy && t.Kind != router.Notify:
@@ -156,11 +158,11 @@ func (s *several) runDeferredText(ctx context.Context, reported []byte) error {
 			return err
 		}
 	}
-	earlier := slices.DeleteFunc(slices.Clone(s.stmt.gives), func(d topology.Drawn) bool { return slices.Contains(t.Effects.Gives, d) })
-	s.stmt.tables, s.stmt.gives = t.Tables, slices.Concat(t.Effects.Gives, earlier)
+	earlier := slices.DeleteFunc(slices.Clone(s.stmt.changes.gives), func(d topology.Drawn) bool { return slices.Contains(t.Effects.Gives, d) })
+	s.stmt.tables, s.stmt.changes.gives = t.Tables, slices.Concat(t.Effects.Gives, earlier)
 	for _, k := range t.Effects.Awaited {
-		if !slices.Contains(s.stmt.awaited, k) {
-			s.stmt.awaited = append(slices.Clip(s.stmt.awaited), k)
+		if !slices.Contains(s.stmt.triggers.awaited, k) {
+			s.stmt.triggers.awaited = append(slices.Clip(s.stmt.triggers.awaited), k)
 		}
 	}
 	q, err := execute.NewNested(&backend.Statement{SQL: sql}, new(wire.Bind), nil, nil, plainResult)
@@ -235,7 +237,7 @@ func (s *control) changeOwn(ctx context.Context, blocks []string) error {
 
 // rewordUncaught turns the error of a deferred statement into a refusal, if a handler of its trigger might have caught it. It reports whether it has done so.
 func (s *conversation) rewordUncaught(e *wire.Error) bool {
-	if !s.stmt.catches || s.stmt.depth == 0 || !slices.Contains([]string{"21", "22", "23", "42", "44", "P0"}, e.Code[:2]) {
+	if !s.stmt.triggers.catches || s.stmt.triggers.depth == 0 || !slices.Contains([]string{"21", "22", "23", "42", "44", "P0"}, e.Code[:2]) {
 		return false
 	}
 	e.Code, e.Message = wire.CodeFeatureNotSupported, "the EXCEPTION clause of a trigger cannot catch an error of other shards: "+e.Message

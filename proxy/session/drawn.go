@@ -41,8 +41,8 @@ func (s *runner) withNumbers(ctx context.Context, run func() error) error {
 		if again, err := s.planner.retry(ctx, err); !again {
 			return err
 		}
-		s.stmt.begin()
-		s.stmt.sole = !s.tx.Open
+		s.stmt.nextAttempt()
+		s.stmt.attempt.onlyStatement = !s.tx.Open
 	}
 }
 

@@ -15,10 +15,10 @@ import (
 func (s *backends) listenFor(l *lane) {
 	s.assumeRole(l)
 	s.givePolicyValues(l)
-	for ; l.marked < s.stmt.marks; l.marked++ {
+	for ; l.savepoints < s.stmt.attempt.savepoints; l.savepoints++ {
 		l.execute("SAVEPOINT " + conflictSavepoint)
 	}
-	if s.stmt.reports && !l.reports {
+	if s.stmt.changes.reports && !l.reports {
 		for _, sql := range s.listenSQL() {
 			l.execute(sql)
 		}
@@ -29,18 +29,18 @@ func (s *backends) listenFor(l *lane) {
 // listenSQL returns the statements of listenFor.
 func (s *backends) listenSQL() []string {
 	list := []string{"SET LOCAL shardproxy.telling = '1'"}
-	if sql := s.stmt.setAwaited("DEFERRED"); sql != "" {
+	if sql := s.stmt.triggers.setAwaited("DEFERRED"); sql != "" {
 		list = append(list, sql)
 	}
-	if len(s.stmt.gives) > 0 {
-		list = append(list, globalindex.Giving(s.stmt.gives))
+	if len(s.stmt.changes.gives) > 0 {
+		list = append(list, globalindex.Giving(s.stmt.changes.gives))
 	}
 	if s.meetsCopies() {
-		names := make([]string, len(s.stmt.conflicts))
-		for i, f := range s.stmt.conflicts {
+		names := make([]string, len(s.stmt.changes.conflicts))
+		for i, f := range s.stmt.changes.conflicts {
 			names[i] = f.Entries.Name
 		}
-		list = append(list, globalindex.Meet(names, s.stmt.refusals.taken))
+		list = append(list, globalindex.Meet(names, s.stmt.history.refusals.taken))
 	}
 	return list
 }

@@ -77,22 +77,12 @@ func (s *backends) askFence(l *lane, last *backend.Lease) (*backend.Lease, error
 func (s *answers) noteFenced(l *lane) error {
 	l.conn.Pool().SetLease(nil) // so that the next statement asks the shard
 	l.conn.Epoch = 0
-	// Another shard may have returned its rows already. EXPLAIN, which notes no tables, has not set unanswered.
-	if s.stmt.sole && s.stmt.restarts && len(s.stmt.tables) > 0 {
-		s.out.TakeBack(s.stmt.unanswered)
+	// Another shard may have returned its rows already. EXPLAIN, which notes no tables, has not called beginAnswer.
+	if s.stmt.attempt.onlyStatement && s.stmt.attempt.ownsBlock && len(s.stmt.tables) > 0 {
+		s.retractAnswer()
 	}
 	if stale := (&staleError{shard: s.shardName(l.shard), ours: s.stampEpoch()}); s.mayRepeat(stale) {
 		return stale
-	}
-	return nil
-}
-
-// missed gives the error by which an INSERT … ON CONFLICT runs again that did not meet the row which it was sent to, or met
-// one that it was not sent to. It is nil if the statement cannot run again.
-func (s *conversation) missed() error {
-	s.out.TakeBack(s.stmt.unanswered)
-	if again := (&staleError{ours: s.routes.Snap.Epoch, undone: s.stmt.marks > 0}); s.mayRepeat(again) {
-		return again
 	}
 	return nil
 }

@@ -244,10 +244,10 @@ func (s *pipeline) executeOnShards(ctx context.Context, at *portal, name string,
 			WithHint("Fetch a first row before the write, or use DECLARE.")
 	}
 	if at.bound.known != nil { // another Bind may stand between
-		s.stmt.entries.Known, s.stmt.refusals.followed = at.bound.known, at.bound.followed
+		s.stmt.entries.Known, s.stmt.history.refusals.followed = at.bound.known, at.bound.followed
 	}
-	defer func() { s.stmt.looked = false }() // what was looked up may be wrong for the next statement
-	for bound := *at; ; *at = bound {        // a rollback clears the portal, so each run gets a copy
+	defer func() { s.stmt.history.lookedUp = false }() // what was looked up may be wrong for the next statement
+	for bound := *at; ; *at = bound {                  // a rollback clears the portal, so each run gets a copy
 		err := s.reroute(ctx, at)
 		bound.keys = at.keys
 		s.stmt.args.Keys, s.reads.common = at.keys.Clone(), false
@@ -267,14 +267,6 @@ func (s *pipeline) executeOnShards(ctx context.Context, at *portal, name string,
 		}
 		bound.bound.epoch = 0 // its rows may go to other shards now
 	}
-}
-
-// undoAttempt prepares for a further attempt of the current statement. What earlier statements of the pipeline have done must stay.
-func (s *pipeline) undoAttempt() error {
-	if !s.stmt.sole {
-		return nil
-	}
-	return s.control.abortUnsynced()
 }
 
 // executePortal runs a portal for the first time. After a final step the portal exists on the shard that has run it. If the proxy merges the rows, the

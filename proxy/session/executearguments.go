@@ -27,7 +27,7 @@ func (s *runner) evaluateArguments(ctx context.Context, r *request, shard topolo
 		if source := s.backends.timeSource(); source != nil && !r.template.Traits.Temporary {
 			shard = source.shard
 		}
-		use, s.stmt.sole = cmp.Or(use, &router.TimeUse{Transaction: true}), false
+		use, s.stmt.attempt.onlyStatement = cmp.Or(use, &router.TimeUse{Transaction: true}), false
 	}
 	l, err := s.planner.claimLane(ctx, shard)
 	if err == nil {

@@ -45,7 +45,7 @@ func (s *pipeline) handle(ctx context.Context, typ byte, body int) error {
 }
 
 func (s *pipeline) handleMessage(ctx context.Context, typ byte, body []byte) error {
-	s.stmt.sole = s.stmt.sole && typ == 'S'
+	s.stmt.attempt.onlyStatement = s.stmt.attempt.onlyStatement && typ == 'S'
 	if typ == 'E' || typ == 'C' || typ == 'D' && len(body) > 0 && body[0] == 'P' {
 		if err := s.sendOwedParse(ctx); err != nil {
 			return err
@@ -113,7 +113,7 @@ func (s *pipeline) sync(ctx context.Context) error {
 			return err
 		}
 	}
-	s.skip, s.names.owed, s.stmt.refusals = false, nil, refusalCount{}
+	s.skip, s.names.owed, s.stmt.history.refusals = false, nil, refusalCount{}
 	s.rounds.repeat.reset()
 	s.names.doubted, s.names.binding = s.names.doubted[:0], s.names.binding[:0]
 	if !s.tx.Open {

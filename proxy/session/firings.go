@@ -19,7 +19,7 @@ const pieceLevel = "PIECE "
 func (s *sender) announcePiece(ctx context.Context, shard topology.ShardID) error {
 	l, err := s.backends.lane(ctx, shard)
 	if err == nil && l.reports {
-		l.execute(fmt.Sprintf("SELECT shardproxy_index.tell('%s%s%d', false, '{(0)}')", topology.DeferredPrefix, pieceLevel, s.stmt.fired.NumberPiece()))
+		l.execute(fmt.Sprintf("SELECT shardproxy_index.tell('%s%s%d', false, '{(0)}')", topology.DeferredPrefix, pieceLevel, s.stmt.triggers.fired.NumberPiece()))
 	}
 	return err
 }
@@ -44,5 +44,5 @@ func (s *answers) repeatsNotice(l *lane, m []byte) bool {
 	}
 	e, err := wire.DecodeError(m[5:])
 	return err == nil && firing.IsStatementTrigger(s.currentSchema(), s.stmt.tables, e.Where) &&
-		s.stmt.fired.CountNotice(s.shardName(l.shard), l.answers, string(m))
+		s.stmt.triggers.fired.CountNotice(s.shardName(l.shard), l.answers, string(m))
 }

@@ -76,9 +76,9 @@ func (s *planner) followsRows() bool {
 
 // noteRepeat counts a further attempt of the statement, and reports whether there may be one.
 func (s *conversation) noteRepeat() bool {
-	s.stmt.refusals.followed.times++
-	s.stmt.refusals.tried = false
-	return s.stmt.refusals.followed.times <= followsMax
+	s.stmt.history.refusals.followed.times++
+	s.stmt.history.refusals.tried = false
+	return s.stmt.history.refusals.followed.times <= followsMax
 }
 
 // checkedAfter calls run, which gives the client the whole answer to a statement on some shards. If the statement may have missed a row, the answer is taken
@@ -87,7 +87,7 @@ func (s *core) checkedAfter(ctx context.Context, t *router.Template, shards []to
 	if s.planner.rowCheckFor(t, shards) != checkAfter {
 		return run()
 	}
-	if s.stmt.refusals.followed.times > 0 { // a replica may lack a row that has just arrived
+	if s.stmt.history.refusals.followed.times > 0 { // a replica may lack a row that has just arrived
 		s.reads.now = topology.ReadMode{}
 	}
 	shards = slices.Clone(shards)
@@ -115,13 +115,13 @@ func (s *core) checkedAfter(ctx context.Context, t *router.Template, shards []to
 		}
 		return cmp.Or(err, execute.ErrRelocated)
 	}
-	s.rerun.barred, s.stmt.unanswered = barred, given // it may have committed, but nothing
+	s.rerun.barred, s.stmt.attempt.start = barred, given // it may have committed, but nothing
 	return cmp.Or(err, error(&staleError{early: true, relocated: true}))
 }
 
 // followsSlowly reports whether a read has used up readPatience.
 func (s *conversation) followsSlowly() bool {
-	return s.stmt.refusals.followed.times > 0 && time.Since(s.asked) > readPatience
+	return s.stmt.history.refusals.followed.times > 0 && time.Since(s.asked) > readPatience
 }
 
 // entriesChanged reports whether entries may lead to other shards than the statement has used.
@@ -176,7 +176,7 @@ func (s *conversation) countSince(given output.Position) (count int64, held bool
 // mayHaveMissed asks the shards of a statement that has ended for relocations. The result is false if each has had none lately, or none since it was asked
 // before the statement's look-ups.
 func (s *core) mayHaveMissed(ctx context.Context, tables []*topology.Table, shards []topology.ShardID) (bool, error) {
-	return s.statesChanged(ctx, tables, shards, &s.stmt.refusals.followed.states)
+	return s.statesChanged(ctx, tables, shards, &s.stmt.history.refusals.followed.states)
 }
 
 // statesChanged is mayHaveMissed with the earlier answers of the shards, which it replaces.

@@ -15,7 +15,7 @@ import (
 
 // compareGiven asks the other shards for the values that the statement has given in indexes without entries (topology.Drawn). It returns the rest of what was reported.
 func (s *settler) compareGiven(ctx context.Context, reported []globalindex.EntryChange) ([]globalindex.EntryChange, error) {
-	for _, d := range s.stmt.gives {
+	for _, d := range s.stmt.changes.gives {
 		if s.currentSchema().Entries(d.Table, d.Unique) != nil { // see unreachedID
 			continue
 		}
@@ -81,24 +81,24 @@ func (s *settler) askHolders(ctx context.Context, d topology.Drawn, reported []g
 
 // endTry returns the error that takes back the statement of Try, so that the rows which it meets are sought. It returns nil outside of Try.
 func (s *settler) endTry() error {
-	if !s.stmt.tries {
+	if !s.stmt.attempt.upserts {
 		return nil
 	}
 	again := s.missed()
-	s.stmt.tries = again == nil
+	s.stmt.attempt.upserts = again == nil
 	return again
 }
 
 // meetsByID reports whether ON CONFLICT looks for rows by the ids in a table of entries.
 func (s *settler) meetsByID(entries string) bool {
-	return slices.ContainsFunc(s.stmt.conflicts, func(f router.Finder) bool {
+	return slices.ContainsFunc(s.stmt.changes.conflicts, func(f router.Finder) bool {
 		return slices.ContainsFunc(f.Of.Drawn(), func(d topology.Drawn) bool { return d.HasEntriesIn(entries) })
 	})
 }
 
 // unreachedID returns the error for an entry that is taken, if an ON CONFLICT should have met its row but can only run on one shard. Else it returns nil.
 func (s *settler) unreachedID(entries string) *wire.Error {
-	for _, d := range s.stmt.gives {
+	for _, d := range s.stmt.changes.gives {
 		if d.Arbiter && d.HasEntriesIn(entries) {
 			return errUnreached(d)
 		}

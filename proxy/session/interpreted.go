@@ -19,11 +19,11 @@ func (s *core) interprets(t *router.Template, err error) bool {
 
 // missedByHandler returns a refusal in place of an error from a check across shards, if a handler in the statement's code would have caught that error.
 func (s *core) missedByHandler(err error) error {
-	if err == nil || len(s.stmt.handled) == 0 {
+	if err == nil || len(s.stmt.changes.handled) == 0 {
 		return err
 	}
 	e := s.planner.errorFor(err)
-	if e == nil || !slices.ContainsFunc(s.stmt.handled, func(h router.Handled) bool { return h.Matches(e.Code, e.Table, e.Message) }) {
+	if e == nil || !slices.ContainsFunc(s.stmt.changes.handled, func(h router.Handled) bool { return h.Matches(e.Code, e.Table, e.Message) }) {
 		return err
 	}
 	return wire.Errorf(wire.CodeFeatureNotSupported, "an EXCEPTION handler cannot catch this error from another shard: %s", e.Message).

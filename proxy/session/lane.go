@@ -98,7 +98,7 @@ type lane struct {
 	reportedRole string        // the role of the next deferred statement that the backend reports: see router.DeferredRole
 	door         int           // the key of the door that the backend holds closed, 0 for none: see cut
 	calm         int64         // of a replica: the count of crossings on its primary, when that was calm before catchUp; else 0
-	marked       int           // how many savepoints of statementState.marks the backend has set
+	savepoints   int           // how many savepoints of attempt.savepoints the backend has set
 	late         []string      // tables of entries that the transaction has written here, of DEFERRABLE constraints: see checkEntries
 	share        share
 

@@ -16,7 +16,7 @@ import (
 	"shardproxy/wire"
 )
 
-// errKeyMissed says that a statement with statementState.trusts has failed, and might not if it reported what it needs, or looked up its shard.
+// errKeyMissed says that a statement with attempt.trusts has failed, and might not if it reported what it needs, or looked up its shard.
 var errKeyMissed = errors.New("the shard lacks a key to which a row refers")
 
 // takeError handles an ErrorResponse of a backend. The client gets it, unless the proxy itself has asked, or the
@@ -43,8 +43,8 @@ func (s *answers) takeError(l *lane, m []byte, want reply) error {
 		}
 	}
 	untold := e.Schema == topology.IndexSchema && e.Constraint == globalindex.ConstraintUnreported
-	if s.stmt.trusts && (untold || e.Code == wire.CodeForeignKeyViolation) {
-		s.out.TakeBack(s.stmt.unanswered)
+	if s.stmt.attempt.trusts && (untold || e.Code == wire.CodeForeignKeyViolation) {
+		s.retractAnswer()
 		return errKeyMissed
 	}
 	if s.rerun.recalled && s.wantsParent(e) { // the round runs again, and looks up the shard
@@ -58,14 +58,14 @@ func (s *answers) takeError(l *lane, m []byte, want reply) error {
 			s.cluster.Schema.Changed() // perhaps the index is newer than our schema
 		}
 	}
-	if e.Code == wire.CodeForeignKeyViolation && !s.stmt.reports && !s.mustReport && s.wantsKey(e) { // perhaps a key was not wanted before
+	if e.Code == wire.CodeForeignKeyViolation && !s.stmt.changes.reports && !s.mustReport && s.wantsKey(e) { // perhaps a key was not wanted before
 		s.mustReport = true
 		s.wantRerun(e.Code)
 	}
-	if e.Schema == fence.Schema && e.Constraint == fence.ConstraintOwner && (len(s.stmt.conflicts) > 0 || s.stmt.guessed) && !s.stmt.muted {
+	if e.Schema == fence.Schema && e.Constraint == fence.ConstraintOwner && (len(s.stmt.changes.conflicts) > 0 || s.stmt.attempt.guessed) && !s.stmt.attempt.muted {
 		sent := len(s.stmt.entries.Known) > 0 || s.stmt.entries.Met != nil // a new row went to another row, and has not met it
-		if len(s.stmt.conflicts) > 0 {
-			s.stmt.entries, s.stmt.looked = router.Entries{ByRow: true}, true
+		if len(s.stmt.changes.conflicts) > 0 {
+			s.stmt.entries, s.stmt.history.lookedUp = router.Entries{ByRow: true}, true
 		}
 		if again := s.missed(); again != nil {
 			return again
@@ -76,12 +76,12 @@ func (s *answers) takeError(l *lane, m []byte, want reply) error {
 		}
 	}
 	if s.metCopy(e) {
-		if s.stmt.sole || s.stmt.marks > 0 {
+		if s.stmt.attempt.onlyStatement || s.stmt.attempt.savepoints > 0 {
 			if again := s.missed(); again != nil {
 				return again
 			}
 		}
-		if !s.stmt.refusals.tooMany(s.routes.Snap.Epoch) { // else the fence has another reason, such as a trigger that changes the key
+		if !s.stmt.history.refusals.tooMany(s.routes.Snap.Epoch) { // else the fence has another reason, such as a trigger that changes the key
 			e = wire.Errorf(wire.CodeSerializationFailure, "could not serialize access: a concurrent update has given the row another shard key").WithHint("Run the transaction again.")
 			m = e.Append(nil)
 		}
@@ -121,7 +121,7 @@ func (s *answers) takeError(l *lane, m []byte, want reply) error {
 
 // rewordCascade explains why a fence refuses a write of a reference table. It is false for all other errors.
 func (s *answers) rewordCascade(e *wire.Error) bool {
-	if !s.stmt.alike || e.Schema != fence.Schema || e.Constraint != fence.ConstraintOwner {
+	if !s.stmt.changes.onEachCopy || e.Schema != fence.Schema || e.Constraint != fence.ConstraintOwner {
 		return false
 	}
 	e.Code, e.Message, e.Detail, e.Where = wire.CodeFeatureNotSupported, "the action of a foreign key would change the shard key of a row", e.Message, ""
@@ -160,7 +160,7 @@ func (s *answers) passError(l *lane, e *wire.Error, m []byte, want reply) error 
 	if want == queryHidden || want == queryTag || want == executeHidden || want == executeReport || want == parseProbe {
 		return (*serverError)(e)
 	}
-	if s.stmt.muted {
+	if s.stmt.attempt.muted {
 		return errSent
 	}
 	if s.rerun.code == "" { // else the round may run again: restart counts the error if it does not

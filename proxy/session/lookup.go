@@ -31,7 +31,7 @@ func (s *planner) lookUp(ctx context.Context) (certain bool, err error) {
 	}
 	if e.Unread {
 		e.Take()
-		e.Unread, s.stmt.looked, s.parameters.env = false, true, s.cluster.Envs.Blind(s.parameters.env)
+		e.Unread, s.stmt.history.lookedUp, s.parameters.env = false, true, s.cluster.Envs.Blind(s.parameters.env)
 		return false, nil
 	}
 	reads := s.reads.now
@@ -43,7 +43,7 @@ func (s *planner) lookUp(ctx context.Context) (certain bool, err error) {
 	}
 	if len(e.Lacking) > 0 {
 		err := s.findNumbers(ctx)
-		if s.stmt.looked = true; err != nil || len(e.Wanted)+len(e.Unhashed) == 0 && !e.Unclear {
+		if s.stmt.history.lookedUp = true; err != nil || len(e.Wanted)+len(e.Unhashed) == 0 && !e.Unclear {
 			return true, err
 		}
 	}
@@ -90,7 +90,7 @@ func (s *planner) lookUp(ctx context.Context) (certain bool, err error) {
 	if !certain {
 		s.parameters.env = s.cluster.Envs.Asking(s.parameters.env)
 	}
-	s.stmt.looked = true
+	s.stmt.history.lookedUp = true
 	return certain, nil
 }
 
@@ -151,7 +151,7 @@ func (s *planner) onPrimary(ctx context.Context, shard topology.ShardID, ask fun
 		return err
 	}
 	l.read = true
-	if unsettled := s.stmt.refusals.followed.unsettled; unsettled != 0 {
+	if unsettled := s.stmt.history.refusals.followed.unsettled; unsettled != 0 {
 		if err := s.backends.waitForParts(l, unsettled); err != nil {
 			return err
 		}

@@ -54,7 +54,7 @@ func (s *answers) askIdentity(l *lane) {
 // queryAndIdentify is query for a write, with askIdentity behind it.
 func (s *sender) queryAndIdentify(l *lane, sql string) error {
 	l.writes(s.stmt.args.Keys)
-	s.stmt.unanswered = s.out.Position()
+	s.beginAnswer()
 	l.query(sql, queryReply)
 	if err := s.answers.receiveAhead(l, func() { s.answers.askIdentity(l) }); err != nil {
 		return s.abandon([]*lane{l}, err)

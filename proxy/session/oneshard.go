@@ -21,7 +21,7 @@ func (s *several) runOn(ctx context.Context, shard topology.ShardID, sql string,
 // runPlanOn runs a planned statement on one shard, as runOn does. It also notes what its template asks for: the transaction's
 // id behind a write, and the numbers that it draws from sequences.
 func (s *several) runPlanOn(ctx context.Context, shard topology.ShardID, t *router.Template, sql string) error {
-	if s.stmt.reports || s.planner.watchesOne(t, s.stmt.try.runs) {
+	if s.stmt.changes.reports || s.planner.watchesOne(t, s.stmt.attempt.try.runs) {
 		return s.reporting(ctx, t, execute.Fragment{Shard: shard, SQL: sql})
 	}
 	l, err := s.planner.claimLane(ctx, shard)
@@ -46,7 +46,7 @@ func (s *sender) query(l *lane, sql string, write bool) error {
 	if write {
 		l.writes(s.stmt.args.Keys)
 	}
-	s.stmt.unanswered = s.out.Position()
+	s.beginAnswer()
 	alone := write && !l.begun
 	if alone && mayCommit(sql) {
 		s.barRerun()

@@ -50,7 +50,7 @@ func (s *statement) SharesSnapshot() bool {
 
 // mayOwnSnapshot reports whether the statement is a read in READ COMMITTED that no other statement has preceded in its transaction.
 func (s *statement) mayOwnSnapshot() bool {
-	return s.stmt.sole && !s.tx.Open && !s.Nested && !s.Template.Traits.Write && s.parameters.takesCuts()
+	return s.stmt.attempt.onlyStatement && !s.tx.Open && !s.Nested && !s.Template.Traits.Write && s.parameters.takesCuts()
 }
 
 // beginOwnSnapshot opens the block, with a cut of some shards.

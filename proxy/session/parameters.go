@@ -197,8 +197,8 @@ func (s *parameters) impersonation() (sql string) {
 			sql += "SET LOCAL " + name + " = " + backend.Literal(value) + ";"
 		}
 	}
-	if s.stmt.assumed {
-		sql += "SET LOCAL role = " + backend.Literal(s.stmt.owner) + ";"
+	if s.stmt.rights.assumed {
+		sql += "SET LOCAL role = " + backend.Literal(s.stmt.rights.owner) + ";"
 	}
 	return sql
 }

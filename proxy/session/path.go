@@ -155,7 +155,7 @@ func (s *runner) send(ctx context.Context, r *request, to route) error {
 		st := s.several.statementOf(t, shards, r.sql, r.bound)
 		st.portal = r.open.at
 		err = st.run(ctx, &execute.Sink{Portal: &r.open.Portal})
-	case t.DDL == nil, len(shards) == 1 && (s.reserves(t, shards[0]) || s.stmt.reports && s.planner.fitsOneShard(t, shards)):
+	case t.DDL == nil, len(shards) == 1 && (s.reserves(t, shards[0]) || s.stmt.changes.reports && s.planner.fitsOneShard(t, shards)):
 		err = s.several.statementOf(t, shards, r.sql, r.bound).run(ctx, &execute.Sink{Describes: !s.stmt.extended && t.State.Cursor == ""})
 	default:
 		err = s.runDDL(ctx, t, shards, r.sql, r.bound)

@@ -246,8 +246,8 @@ func (s *pipeline) undo() error {
 		return s.control.abortUnsynced()
 	}
 	s.tx.fail()
-	s.stmt.muted = true
-	defer func() { s.stmt.muted = false }()
+	s.stmt.attempt.muted = true
+	defer func() { s.stmt.attempt.muted = false }()
 	for _, l := range slices.Clone(s.lanes) {
 		l.sync()
 		if err := s.answers.receive(l); err != nil {

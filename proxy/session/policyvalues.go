@@ -18,7 +18,7 @@ type policyValues []byte
 
 // computePolicyValues computes the values that the policies of a statement need. Each shard gets them in the transaction, so the statement then has one.
 func (s *runner) computePolicyValues(ctx context.Context, t *router.Template) error {
-	if s.stmt.refusals.valued {
+	if s.stmt.history.refusals.valued {
 		return nil
 	}
 	if t.Kind == router.Cursor { // its query may not have begun to run
@@ -50,7 +50,7 @@ func (s *runner) computePolicyValues(ctx context.Context, t *router.Template) er
 			values[v.Name] = nil
 		}
 	}
-	if s.stmt.refusals.valued = true; len(values) == 0 {
+	if s.stmt.history.refusals.valued = true; len(values) == 0 {
 		return nil
 	}
 	if t.State.WithHold && !s.tx.Implicit { // COMMIT would run its query with the values of a later statement
@@ -62,7 +62,7 @@ func (s *runner) computePolicyValues(ctx context.Context, t *router.Template) er
 		return err
 	}
 	bind, err := (&wire.Bind{}).With(nil, nil, s.answers.caller().PolicyValues(text), plainResult)
-	if s.tx.policyValues, s.stmt.sole = (*policyValues)(&bind), false; err == nil && s.routes.Snap.Epoch != routes.Snap.Epoch {
+	if s.tx.policyValues, s.stmt.attempt.onlyStatement = (*policyValues)(&bind), false; err == nil && s.routes.Snap.Epoch != routes.Snap.Epoch {
 		return &staleError{ours: routes.Snap.Epoch, early: true}
 	}
 	return err
@@ -86,7 +86,7 @@ func (s *runner) policyValue(ctx context.Context, v router.PolicyValue) (string,
 // givePolicyValues gives a lane in a transaction the values of the current statement, or takes older ones away. A deferred statement has none.
 func (s *backends) givePolicyValues(l *lane) {
 	want := s.tx.policyValues
-	if s.stmt.depth > 0 {
+	if s.stmt.triggers.depth > 0 {
 		want = nil
 	}
 	if l.policyValues == want || s.tx.Failed {

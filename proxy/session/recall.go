@@ -25,7 +25,7 @@ type lockedRow struct {
 
 // recall is for a statement that has to look up its shard (looksUp). It returns a remembered shard, if the statement can use one.
 func (s *planner) recall(t *router.Template) (to route, ok bool) {
-	if !s.tx.Open || t.Kind != router.Insert || t.Traits.Temporary || len(t.Effects.Conflicts) > 0 || s.stmt.looked || s.stmt.depth > 0 || s.rerun.times > 0 {
+	if !s.tx.Open || t.Kind != router.Insert || t.Traits.Temporary || len(t.Effects.Conflicts) > 0 || s.stmt.history.lookedUp || s.stmt.triggers.depth > 0 || s.rerun.times > 0 {
 		return to, false
 	}
 	args := s.stmt.args
@@ -56,7 +56,7 @@ func (s *conversation) mayRestartWith(shard topology.ShardID) bool {
 	return !slices.ContainsFunc(s.lanes, earlier) && !s.rerun.dead && len(s.tx.cursors) == s.rerun.cursors && s.mayRestart() && (!s.stmt.extended || s.endsRound())
 }
 
-// mayTrust reports whether a statement can run with statementState.trusts: it has nothing to report but missing keys, notices these before it ends, and can run twice.
+// mayTrust reports whether a statement can run with attempt.trusts: it has nothing to report but missing keys, notices these before it ends, and can run twice.
 func (s *conversation) mayTrust(t *router.Template) bool {
 	late := func(t *topology.Table) bool {
 		own := func(t *topology.Table) bool {
@@ -67,17 +67,14 @@ func (s *conversation) mayTrust(t *router.Template) bool {
 	}
 	return s.tx.Open && !s.tx.Failed && !s.tx.defers && s.tx.trusted < trustedMax && !s.mustReport &&
 		!t.Effects.Reports && !t.Effects.Opaque && len(t.Effects.Numbers) == 0 && !slices.ContainsFunc(t.Tables, late) &&
-		!s.stmt.reserves && len(s.stmt.conflicts) == 0 && s.stmt.marks == 0 && s.stmt.depth == 0 && !s.meetsCopies()
+		!s.stmt.attempt.reserves && len(s.stmt.changes.conflicts) == 0 && s.stmt.attempt.savepoints == 0 && s.stmt.triggers.depth == 0 && !s.meetsCopies()
 }
-
-// undone gives the error by which a statement is planned again that has had no effect.
-func (s *conversation) undone() error { return &staleError{ours: s.routes.Snap.Epoch, undone: true} }
 
 const keysSavepoint = "shardproxy_keys"
 
 // runRecalled runs a statement with route.recalled. If its shard was the wrong one, the statement is planned again.
 func (s *several) runRecalled(ctx context.Context, t *router.Template, p execute.Fragment) error {
-	s.stmt.unanswered = s.out.Position()
+	s.beginAnswer()
 	if err := s.planner.claim(ctx, p.Shard); err != nil {
 		return err
 	}
@@ -92,17 +89,17 @@ func (s *several) runRecalled(ctx context.Context, t *router.Template, p execute
 
 // trusting runs a statement behind the savepoint. If it is not done then, it has had no effect.
 func (s *settler) trusting(ctx context.Context, t *router.Template, p execute.Fragment) (done bool, err error) {
-	s.stmt.reports = false
+	s.stmt.changes.reports = false
 	l, err := s.backends.lane(ctx, p.Shard)
 	if err == nil && slices.Contains(l.expect[l.next:], executeReply) { // an error of an earlier statement of the pipeline must not pass for one of this
 		err = s.answers.receive(l)
 	}
 	if err != nil || !l.begun {
-		s.stmt.reports = true
+		s.stmt.changes.reports = true
 		return err != nil, err
 	}
 	s.tx.trusted++
-	s.tx.reported, s.stmt.unanswered = true, s.out.Position()
+	s.tx.reported, s.stmt.attempt.start = true, s.out.Position()
 	s.backends.wantIdentity(l, t)
 	l.writes(s.stmt.args.Keys)
 	l.execute("SAVEPOINT " + keysSavepoint)
@@ -112,9 +109,9 @@ func (s *settler) trusting(ctx context.Context, t *router.Template, p execute.Fr
 	} else {
 		l.query("RELEASE SAVEPOINT "+keysSavepoint, queryHidden)
 	}
-	s.stmt.trusts = true
+	s.stmt.attempt.trusts = true
 	tag, err := s.answers.receiveTag(l)
-	s.stmt.trusts, l.keepTag, l.restore = false, false, nil
+	s.stmt.attempt.trusts, l.keepTag, l.restore = false, false, nil
 	switch {
 	case err == nil:
 		s.sendTag(tag)
@@ -122,10 +119,10 @@ func (s *settler) trusting(ctx context.Context, t *router.Template, p execute.Fr
 	case err != errKeyMissed:
 		return true, s.abandon([]*lane{l}, err)
 	}
-	s.tx.trusted, s.stmt.reports, s.stmt.muted = trustedMax, true, true
+	s.tx.trusted, s.stmt.changes.reports, s.stmt.attempt.muted = trustedMax, true, true
 	l.sync()
 	_ = s.answers.receive(l) // a lost connection fails again below
-	s.stmt.muted, l.stamped = false, 0
+	s.stmt.attempt.muted, l.stamped = false, 0
 	l.query("ROLLBACK TO SAVEPOINT "+keysSavepoint+"; RELEASE SAVEPOINT "+keysSavepoint, queryHidden)
 	err = s.answers.receive(l)
 	return err != nil, err

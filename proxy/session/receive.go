@@ -92,13 +92,13 @@ func (s *answers) answer(l *lane) error {
 	case queryHidden, queryBegin, executeHidden, executeCollect, executeIdentity, executeReport:
 		dst, stop = nil, stopsQuiet
 	case executeReply:
-		s.stmt.unanswered = s.out.Position()
+		s.beginAnswer()
 	case executeMerged:
-		if stop = stopsQuiet; l.front.done || s.stmt.muted {
+		if stop = stopsQuiet; l.front.done || s.stmt.attempt.muted {
 			l.front.done, dst, stop = true, nil, stops
 		}
 	}
-	if s.stmt.muted || l.void {
+	if s.stmt.attempt.muted || l.void {
 		dst = nil
 	}
 	var failed error
@@ -172,7 +172,7 @@ func (s *answers) answer(l *lane) error {
 			switch {
 			case typ == 'A':
 				s.keepNotification(l, m)
-			case s.stmt.try.take(m):
+			case s.stmt.attempt.try.take(m):
 			case bytes.Contains(m, crashNotice): // the connection ends next, and the client gets an error if that concerns it
 			case l.copied != nil:
 				if !s.repeatsNotice(l, m) {
@@ -351,7 +351,7 @@ func (s *answers) skipHugeRow(l *lane) error {
 // takeMessage handles a message that is neither an error nor ReadyForQuery. It reports whether the message ends the answer.
 func (s *answers) takeMessage(l *lane, want reply, typ byte, m []byte) (ends bool) {
 	pass := func(visible bool) {
-		if visible && !s.stmt.muted && !l.void {
+		if visible && !s.stmt.attempt.muted && !l.void {
 			s.out.Write(m)
 		}
 	}

@@ -67,10 +67,10 @@ func (s *settler) sortKeyEvents(reported []globalindex.EntryChange) (events map[
 		}
 		change := &of.gone
 		switch {
-		case event == globalindex.KeyWanted, event == globalindex.KeyGone && s.stmt.moves:
+		case event == globalindex.KeyWanted, event == globalindex.KeyGone && s.stmt.changes.moves:
 			w := wantedKey{Counterpart: c, keys: keys, from: e.From, moved: event == globalindex.KeyGone}
 			// The mover may bring the key with the copy of another row, before the foreign key is checked.
-			w.Known = w.Known || !s.stmt.recounts && s.hasCopies(e.From)
+			w.Known = w.Known || !s.stmt.changes.recounts && s.hasCopies(e.From)
 			if first(fmt.Sprint(e.From, e.Entries, string(e.Entry))) {
 				of.wanted = append(of.wanted, w)
 			}
@@ -136,9 +136,9 @@ func (s *settler) settleKeys(ctx context.Context, events map[string]*keyEvents) 
 			if err != nil {
 				return err
 			}
-			s.stmt.reports = true // rows that are deleted with them may have entries, and others may refer to them
+			s.stmt.changes.reports = true // rows that are deleted with them may have entries, and others may refer to them
 			err = s.changeKeys(ctx, keys, shards, &change.was, &change.now)
-			if s.stmt.reports = false; err != nil {
+			if s.stmt.changes.reports = false; err != nil {
 				return err
 			}
 		}
@@ -148,10 +148,10 @@ func (s *settler) settleKeys(ctx context.Context, events map[string]*keyEvents) 
 
 // checkKeys has the foreign keys checked that have waited for their keys.
 func (s *settler) checkKeys() error {
-	orphan := s.stmt.orphan
-	s.stmt.brought, s.stmt.orphan = false, nil
-	s.stmt.reports = true // all keys were looked for: a violation is final, and the round must not run again
-	defer func() { s.stmt.reports = false }()
+	orphan := s.stmt.changes.orphan
+	s.stmt.changes.keysAdded, s.stmt.changes.orphan = false, nil
+	s.stmt.changes.reports = true // all keys were looked for: a violation is final, and the round must not run again
+	defer func() { s.stmt.changes.reports = false }()
 	check := s.cluster.Schema.Statement(globalindex.CheckKeys(true))
 	var lanes []*lane
 	for _, l := range s.lanes {
@@ -233,7 +233,7 @@ func (s *settler) endImplicit(ctx context.Context) error {
 
 // bringKeys finds the parents with some keys, and gives the shards of their children these keys.
 func (s *settler) bringKeys(ctx context.Context, keys string, wanted []wantedKey) error {
-	s.stmt.brought = true
+	s.stmt.changes.keysAdded = true
 	found, err := s.lockParents(ctx, keys, wanted)
 	if err != nil {
 		return err
@@ -249,12 +249,12 @@ func (s *settler) bringKeys(ctx context.Context, keys string, wanted []wantedKey
 		case !found[string(w.Key)] && w.moved:
 			return wire.Errorf(wire.CodeFeatureNotSupported, "a row to which others refer cannot change its shard and its key in one statement").
 				WithHint("Change the key first, and the shard key then.")
-		case !found[string(w.Key)] && s.stmt.moves && slices.ContainsFunc(s.currentSchema().Referrers(keys), w.mayBeOrphan):
+		case !found[string(w.Key)] && s.stmt.changes.moves && slices.ContainsFunc(s.currentSchema().Referrers(keys), w.mayBeOrphan):
 			return wire.Errorf(wire.CodeFeatureNotSupported, "a row that violates a NOT VALID foreign key cannot change its shard").
 				WithHint("Let the row refer to an existing row first, or to none.")
 		case !found[string(w.Key)]:
 			if late, err := s.orphanError(&w); !late {
-				s.stmt.orphan, w.Known = cmp.Or(s.stmt.orphan, err), false
+				s.stmt.changes.orphan, w.Known = cmp.Or(s.stmt.changes.orphan, err), false
 			}
 			w.from = unbound
 			s.tx.wanted = append(s.tx.wanted, w)
@@ -329,12 +329,12 @@ const straysFor = 4
 
 // noteStrays notes whether the statement that has reported its keys had to.
 func (s *settler) noteStrays() {
-	switch n := s.stmt.strays; {
+	switch n := s.stmt.changes.strays; {
 	case n == nil:
-	case s.stmt.brought:
+	case s.stmt.changes.keysAdded:
 		n.Store(straysFor)
 	case n.Load() > 0:
 		n.Add(-1)
 	}
-	s.stmt.strays = nil
+	s.stmt.changes.strays = nil
 }

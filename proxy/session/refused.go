@@ -19,7 +19,7 @@ import (
 func (s *answers) parentMoved(_ *lane, e *wire.Error) error {
 	snap := s.cluster.Snapshot()
 	t := snap.Schema.Tables[topology.TableName{Schema: e.Schema, Name: e.Table}]
-	if s.stmt.muted || t == nil || t.Colocation == nil {
+	if s.stmt.attempt.muted || t == nil || t.Colocation == nil {
 		return nil
 	}
 	values, ok := uniqueValues(e.Detail, 1)
@@ -72,7 +72,7 @@ func (s *answers) keyRenamed(e *wire.Error) error {
 	for _, t := range was.Tables {
 		named = named || t.Kind.ByKey() && strings.Contains(e.Message, t.KeyColumn())
 	}
-	if !named || s.tx.own != nil || s.stmt.muted {
+	if !named || s.tx.own != nil || s.stmt.attempt.muted {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timelimit.Of(copyTime))
@@ -80,7 +80,7 @@ func (s *answers) keyRenamed(e *wire.Error) error {
 	if err := s.cluster.Schema.Reload(ctx); err != nil || s.cluster.Snapshot().Schema.Same(was) {
 		return nil
 	}
-	if again := (&staleError{ours: s.routes.Snap.Epoch, undone: s.stmt.marks > 0}); s.mayRepeat(again) {
+	if again := (&staleError{ours: s.routes.Snap.Epoch, undone: s.stmt.attempt.savepoints > 0}); s.mayRepeat(again) {
 		return again
 	}
 	e.Code, e.Hint = wire.CodeSerializationFailure, "A column has just got another name. Run the transaction again."

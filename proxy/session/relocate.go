@@ -36,7 +36,7 @@ func (s *statement) PrepareMove(ctx context.Context, table *topology.Table, move
 	case followers != nil:
 		return true, s.passFences(ctx, table, moves)
 	}
-	s.stmt.moves = true
+	s.stmt.changes.moves = true
 	return false, s.checkMovable(l, table)
 }
 

@@ -162,7 +162,7 @@ func (s *planner) relocatedLately(found []router.Entry) bool {
 			tables = append(tables, e.Of)
 		}
 	}
-	return tables != nil && (s.stmt.refusals.followed.unsettled != 0 || s.cluster.Relocations.Recent(fence.TagsOf(s.currentSchema(), tables)))
+	return tables != nil && (s.stmt.history.refusals.followed.unsettled != 0 || s.cluster.Relocations.Recent(fence.TagsOf(s.currentSchema(), tables)))
 }
 
 // isSettled reports whether all relocations of a shard's state had ended before the statement's oldest snapshot.
@@ -177,7 +177,7 @@ func (s *conversation) isSettled(shard topology.ShardID, tags fence.Tags, state 
 	}
 	settled := s.cluster.Relocations.Note(s.shardName(shard), tags, state, began)
 	if !settled {
-		s.stmt.refusals.followed.unsettled |= transaction.GroupOf(s.shardName(shard))
+		s.stmt.history.refusals.followed.unsettled |= transaction.GroupOf(s.shardName(shard))
 	}
 	return settled
 }

@@ -119,19 +119,16 @@ func (s *conversation) reports(t *router.Template) bool {
 
 // expectReports notes what the shards are to report of the current statement.
 func (s *conversation) expectReports(t *router.Template) {
-	s.stmt.reports, s.stmt.conflicts, s.stmt.gives = s.reports(t), t.Effects.Conflicts, t.Effects.Gives
-	s.stmt.awaited, s.stmt.catches = t.Effects.Awaited, t.Effects.Catches
-	s.stmt.handled = t.Effects.Handled
+	s.stmt.changes.reports, s.stmt.changes.conflicts, s.stmt.changes.gives = s.reports(t), t.Effects.Conflicts, t.Effects.Gives
+	s.stmt.triggers.awaited, s.stmt.triggers.catches = t.Effects.Awaited, t.Effects.Catches
+	s.stmt.changes.handled = t.Effects.Handled
 	if lazy := s.lazyWrites(t); lazy != nil {
-		s.stmt.gives, s.stmt.handled = slices.Concat(s.stmt.gives, lazy.Gives), lazy.Handled
+		s.stmt.changes.gives, s.stmt.changes.handled = slices.Concat(s.stmt.changes.gives, lazy.Gives), lazy.Handled
 	}
-	if s.stmt.strays = nil; t.Effects.Refers {
-		s.stmt.strays = &t.Habits().Strays
+	if s.stmt.changes.strays = nil; t.Effects.Refers {
+		s.stmt.changes.strays = &t.Habits().Strays
 	}
 }
-
-// barRerun keeps the current statement and its round from running again, as a part of them may be committed.
-func (s *conversation) barRerun() { s.rerun.barred, s.stmt.sole = true, false }
 
 // mayCommit reports whether a statement is a CALL or DO, whose code may commit before it fails. The plan is no proof against that: another proxy may
 // just have replaced the procedure.
@@ -170,40 +167,3 @@ func (s *conversation) endsRound() bool {
 	}
 	return false
 }
-
-// mayRepeat reports whether the current statement, which failed with err, can run again without the client's noticing.
-func (s *conversation) mayRepeat(err error) bool {
-	if _, replica := err.(*replicaError); replica {
-		return s.out.Holds(s.reads.from) // see rounds.retryOnPrimary
-	}
-	_, stale := err.(*staleError)
-	refused, _ := err.(*router.Error)
-	return (stale || refused == router.Held) && (s.stmt.sole || isUndone(err)) && !s.stmt.refusals.tooMany(s.routes.Snap.Epoch) && s.out.Position() == s.stmt.unanswered
-}
-
-// refusalCount counts how often a statement had to run again by one map. A new map sets the count back: while maps follow each other quickly, each
-// may be outdated before the statement has backends on all its shards.
-type refusalCount struct {
-	valued bool // the transaction has its policyValues
-
-	by    topology.Epoch // the map
-	times int
-
-	copies int  // that were in the way of the statement: see answers.clearWay
-	noCopy bool // and the last time there was none
-
-	taken   []int64 // places of values that rows of other shards have, though the statement has met copies of these rows: see settler.passCopies
-	tried   bool    // it has missed on the shards that it could try: see trial
-	doubted bool    // it has run again as it may have met something that was just being written
-
-	followed followed
-}
-
-func (r *refusalCount) add(by topology.Epoch) {
-	if r.by != by {
-		r.by, r.times = by, 0
-	}
-	r.times++
-}
-
-func (r *refusalCount) tooMany(by topology.Epoch) bool { return r.by == by && r.times >= RefusalsMax }

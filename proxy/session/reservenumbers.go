@@ -16,7 +16,7 @@ import (
 // reserve sets the sequences from which the statement's functions draw on a lane.
 func (s *settler) reserve(ctx context.Context, l *lane, t *router.Template) error {
 	if l.shard == firstShard { // a function takes them itself
-		s.stmt.guessed, s.stmt.reserved = true, nil
+		s.stmt.attempt.guessed, s.stmt.history.reserved = true, nil
 		return nil
 	}
 	if l.shard == firstShard+1 && s.routes.Snap.MayHandOver(firstShard) { // after a handover, setval would turn back the sequence of all
@@ -30,7 +30,7 @@ func (s *settler) reserve(ctx context.Context, l *lane, t *router.Template) erro
 	} else if s.shardName(l.shard) == s.cluster.Snapshot().Shards[firstShard].Name {
 		return &staleError{shard: s.shardName(l.shard), ours: s.stampEpoch()}
 	}
-	statements, err := s.numbers.Reserve(ctx, &s.stmt.reserved, t, s.asking(l))
+	statements, err := s.numbers.Reserve(ctx, &s.stmt.history.reserved, t, s.asking(l))
 	for _, sql := range statements {
 		l.writes(router.Keys{})
 		l.execute(sql)
@@ -48,15 +48,15 @@ func (s *settler) reserving(ctx context.Context, t *router.Template, parts []exe
 	if err != nil {
 		return "", err
 	}
-	s.stmt.reserves = s.reserves(t, l.shard)
+	s.stmt.attempt.reserves = s.reserves(t, l.shard)
 	return s.withNumbersReserved(ctx, l, t, parts, false)
 }
 
-// withNumbersReserved runs a statement on one lane. If its functions borrow numbers (statementState.reserves), the lane is given these before. first says that the client
+// withNumbersReserved runs a statement on one lane. If its functions borrow numbers (attempt.reserves), the lane is given these before. first says that the client
 // still needs the RowDescription.
 func (s *settler) withNumbersReserved(ctx context.Context, l *lane, t *router.Template, parts []execute.Fragment, first bool) (string, error) {
 	s.beforeNumbers(l, t)
-	if !s.stmt.reserves {
+	if !s.stmt.attempt.reserves {
 		return s.scatter(ctx, parts, t.Traits.Write, first)
 	}
 	if err := s.reserve(ctx, l, t); err != nil {
@@ -76,7 +76,7 @@ func (s *settler) confirmNumbers(l *lane, t *router.Template) error {
 	if l.shard == firstShard {
 		enough, err = s.numbers.ConfirmKeys(s.stmt.snap, t, s.sequencesOf(t), s.asking(l))
 	} else {
-		enough, err = s.numbers.Confirm(&s.stmt.reserved, s.asking(l))
+		enough, err = s.numbers.Confirm(&s.stmt.history.reserved, s.asking(l))
 	}
 	if err != nil {
 		return err
@@ -106,11 +106,11 @@ func (s *conversation) reserves(t *router.Template, shard topology.ShardID) bool
 
 // findNumbers finds the numbers that functions are to take as shard keys.
 func (s *planner) findNumbers(ctx context.Context) error {
-	e, reserves := &s.stmt.entries, s.stmt.reserves
-	s.stmt.reserves = true // see conversation.rewordDenied
-	defer func() { s.stmt.reserves = reserves }()
+	e, reserves := &s.stmt.entries, s.stmt.attempt.reserves
+	s.stmt.attempt.reserves = true // see conversation.rewordDenied
+	defer func() { s.stmt.attempt.reserves = reserves }()
 	for _, of := range e.Lacking {
-		number, err := s.numbers.ReserveKey(ctx, &s.stmt.reserved, s.stmt.snap, of)
+		number, err := s.numbers.ReserveKey(ctx, &s.stmt.history.reserved, s.stmt.snap, of)
 		if err != nil {
 			return err
 		}
@@ -126,7 +126,7 @@ func (s *planner) findNumbers(ctx context.Context) error {
 // overdrawn is called with a shard's error 23505. If the value that is there already may be a number that the function has drawn without having been given it,
 // overdrawn gives the error by which the statement runs again, with more numbers.
 func (s *conversation) overdrawn(e *wire.Error) error {
-	if !s.stmt.reserves || s.stmt.muted || !s.stmt.reserved.Overdrawn(e) {
+	if !s.stmt.attempt.reserves || s.stmt.attempt.muted || !s.stmt.history.reserved.Overdrawn(e) {
 		return nil
 	}
 	return s.missed()

@@ -80,18 +80,18 @@ func (s *planner) retry(ctx context.Context, err error) (bool, error) {
 		return true, nil
 	}
 	if stale.freed {
-		s.stmt.refusals.copies++
+		s.stmt.history.refusals.copies++
 		return true, nil
 	}
 	if stale.undone {
-		s.stmt.refusals.add(s.routes.Snap.Epoch)
+		s.stmt.history.refusals.add(s.routes.Snap.Epoch)
 		return true, nil
 	}
 	if known := stale.early && stale.fence == 0; !known && s.mustKeepMap() { // claim has found that the session can use the next map
 		return false, stale.forClient(true)
 	}
 	if stale.fence == 0 { // the next attempt asks the shard, or uses a newer map
-		s.stmt.refusals.add(s.routes.Snap.Epoch)
+		s.stmt.history.refusals.add(s.routes.Snap.Epoch)
 		s.adoptLatestMap() // a portal finds its shards again only if the session's map is another one
 		return true, nil
 	}

@@ -37,7 +37,7 @@ func (s *runner) revokeChoice(ctx context.Context, t *router.Template, sql strin
 		explained.Detail = strings.TrimSpace(reason.Detail + " The proxy could not take back the placement that it has chosen: " + e.Message + ".")
 		return false, &explained
 	}
-	s.stmt.sole, s.stmt.entries = false, router.Entries{}
+	s.stmt.attempt.onlyStatement, s.stmt.entries = false, router.Entries{}
 	return err == nil, err
 }
 
@@ -54,7 +54,7 @@ func (s *runner) revokeAll(ctx context.Context, schema *topology.Schema, tables 
 	}
 	for _, table := range tables {
 		_, err := s.answerOf(func() error {
-			for s.stmt.next(); ; s.stmt.begin() {
+			for s.stmt.next(); ; s.stmt.nextAttempt() {
 				if again, err := s.planner.retry(ctx, s.revoke(ctx, table.TableName)); !again {
 					return err
 				}

@@ -7,15 +7,22 @@ import (
 	"shardproxy/wire"
 )
 
+// rights says where the proxy's work for a statement has other privileges than PostgreSQL's would have.
+type rights struct {
+	denied  *wire.Error // the refusal that takes the place of 42501; or nil
+	owner   string      // the role with which PostgreSQL would run the current deferred statement; "": the session's role
+	assumed bool        // the backends take that role: see backends.assumeRole
+}
+
 // rewordDenied turns a missing privilege into a refusal where only the proxy's way of running the statement needs that privilege. It reports whether
 // it has changed e.
 func (s *conversation) rewordDenied(e *wire.Error) bool {
-	refusal := s.stmt.denied
-	if refusal == nil && s.stmt.reserves && e.File == "sequence.c" {
+	refusal := s.stmt.rights.denied
+	if refusal == nil && s.stmt.attempt.reserves && e.File == "sequence.c" {
 		refusal = errReserveRights
 	}
 	// A policy or a trigger denies the proxy what it would deny the client's statement.
-	same := refusal == s.stmt.denied && s.stmt.owner == "" && (e.Routine != "aclcheck_error" && e.File != "sequence.c" || e.Where != "")
+	same := refusal == s.stmt.rights.denied && s.stmt.rights.owner == "" && (e.Routine != "aclcheck_error" && e.File != "sequence.c" || e.Where != "")
 	if refusal == nil || e.Code != wire.CodeInsufficientPrivilege || same {
 		return false
 	}
@@ -25,8 +32,8 @@ func (s *conversation) rewordDenied(e *wire.Error) bool {
 	return true
 }
 
-// deny sets statementState.denied, unless that is set already, and returns the function that undoes this.
-func (t *statementState) deny(refusal *wire.Error) (undo func()) {
+// deny sets rights.denied, unless that is set already, and returns the function that undoes this.
+func (t *rights) deny(refusal *wire.Error) (undo func()) {
 	before := t.denied
 	t.denied = cmp.Or(before, refusal)
 	return func() { t.denied = before }
@@ -45,8 +52,8 @@ const (
 // assumeRole gives a lane in a transaction the role of the current deferred statement, or else the session's role again. It reports whether it has sent something.
 func (s *backends) assumeRole(l *lane) bool {
 	want := ""
-	if s.stmt.assumed {
-		want = s.stmt.owner
+	if s.stmt.rights.assumed {
+		want = s.stmt.rights.owner
 	}
 	if l.role == want || !l.begun || s.tx.Failed {
 		return false

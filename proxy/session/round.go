@@ -98,7 +98,7 @@ func (s *rounds) retryOnPrimary(err error) bool {
 	if !errors.As(err, &failed) || !s.out.Holds(r.from) || !s.client.PutBack(r.asked) {
 		return false
 	}
-	s.stmt.muted = true
+	s.stmt.attempt.muted = true
 	for _, l := range slices.Clone(s.lanes) {
 		l.sync()
 		_ = s.answers.receive(l)
@@ -108,7 +108,7 @@ func (s *rounds) retryOnPrimary(err error) bool {
 		}
 		s.control.leaveBlock(l)
 	}
-	s.stmt.muted = false
+	s.stmt.attempt.muted = false
 	s.out.TakeBack(r.from)
 	r.now, r.failed, r.doubted = topology.ReadMode{}, true, false
 	s.out.Uncork()
@@ -143,13 +143,13 @@ func (r *repeatable) noteBind(s *pipeline, p *prepared, body []byte) {
 	}
 }
 
-// noteExecute sets stmt.sole: whether the statement is the only one of its transaction, so that it can run again.
+// noteExecute sets stmt.attempt.onlyStatement: whether the statement is the only one of its transaction, so that it can run again.
 func (r *repeatable) noteExecute(s *pipeline, at *portal, body []byte) {
 	if !r.runs {
 		r.executes++
 	}
 	unnamed := len(body) == len(r.execute)
-	s.stmt.sole = !s.tx.Open && r.binds == 1 && r.executes == 1 && unnamed && (at.kind == onShards || len(r.bind) > 0)
+	s.stmt.attempt.onlyStatement = !s.tx.Open && r.binds == 1 && r.executes == 1 && unnamed && (at.kind == onShards || len(r.bind) > 0)
 	copy(r.execute[:], body)
 }
 

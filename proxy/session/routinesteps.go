@@ -111,7 +111,7 @@ func (r *routine) onLane(shard func() topology.ShardID, use func(*lane) error) e
 		if err != nil {
 			return err
 		}
-		r.stmt.begin()
+		r.stmt.nextAttempt()
 		if err = use(l); l.synced || !slices.Contains(r.lanes, l) {
 			return err
 		}
@@ -143,7 +143,7 @@ func (r *routine) Compute(block string) (notices []*wire.Error, err error) {
 			if err := r.backends.shareTime(r.ctx, &router.TimeUse{Transaction: true}, l.shard, false); err != nil {
 				return err
 			}
-			r.stmt.begin()
+			r.stmt.nextAttempt()
 		}
 		var err error
 		answer, whole := r.out.Collect(interpret.BytesMax, func() {

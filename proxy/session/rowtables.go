@@ -34,7 +34,7 @@ func (s *statement) Spool() *rowbuf.Spool {
 
 // neverPrepares reports whether the statement's transaction ends without a write.
 func (s *statement) neverPrepares() bool {
-	return s.tx.snapshots.own || s.stmt.sole && !s.writes && !s.inWrite && !s.Template.Traits.Write && (!s.stmt.extended || s.endsRound())
+	return s.tx.snapshots.own || s.stmt.attempt.onlyStatement && !s.writes && !s.inWrite && !s.Template.Traits.Write && (!s.stmt.extended || s.endsRound())
 }
 
 // TableShard implements execute.Shards.

@@ -5,7 +5,6 @@ import (
 	"math"
 	"slices"
 
-	"shardproxy/proxy/execute"
 	"shardproxy/router"
 	"shardproxy/shard/fence"
 	"shardproxy/topology"
@@ -72,7 +71,7 @@ func (s *settler) checkedAround(ctx context.Context, w *rowWatch, run func() (st
 			}
 			return tag, err
 		}
-		if before.lively && !w.nested && !s.stmt.restarts && s.stmt.marks == 0 && len(w.template.Written) > 0 {
+		if before.lively && !w.nested && !s.stmt.attempt.ownsBlock && s.stmt.attempt.savepoints == 0 && len(w.template.Written) > 0 {
 			return s.savepointed(false, checked)
 		}
 		return checked()
@@ -88,11 +87,11 @@ type statesAhead struct {
 
 // statesBefore asks the shards of a statement that has not begun. A try needs no answer yet, so the question leaves with it.
 func (s *settler) statesBefore(ctx context.Context, w *rowWatch, tags fence.Tags) (before statesAhead, err error) {
-	tried := s.stmt.try.runs && !w.nested
+	tried := s.stmt.attempt.try.runs && !w.nested
 	if tried && !s.cluster.Relocations.Recent(tags) {
 		return before, s.queueOnEach(ctx, w.shards, keepRelocationState, tags)
 	}
-	if s.stmt.refusals.followed.times >= gatesAfter && !w.relocates {
+	if s.stmt.history.refusals.followed.times >= gatesAfter && !w.relocates {
 		rows, err := s.askEach(ctx, w.shards, len(w.shards), closeGates, tags)
 		if err != nil {
 			return before, err
@@ -118,7 +117,7 @@ func (s *settler) statesBefore(ctx context.Context, w *rowWatch, tags fence.Tags
 func (s *settler) compareStates(ctx context.Context, w *rowWatch, tags fence.Tags, before []string, tag string) error {
 	t := w.template
 	_, count, _ := wire.SplitTag(tag)
-	if missed := s.stmt.try.runs && !s.stmt.try.holds && count == 0; missed && !w.nested || count >= w.enough {
+	if missed := s.stmt.attempt.try.runs && !s.stmt.attempt.try.holds && count == 0; missed && !w.nested || count >= w.enough {
 		return nil
 	}
 	question := relocationState
@@ -141,14 +140,4 @@ func (s *settler) compareStates(ctx context.Context, w *rowWatch, tags fence.Tag
 		return nil
 	}
 	return s.followAgain(!w.nested && t.Following.Repeats && (count == 0 || len(t.Written) == 0))
-}
-
-// followAgain returns the error by which the client's statement is undone and runs again, or else execute.ErrRelocated.
-// harmless says that there is nothing to undo.
-func (s *conversation) followAgain(harmless bool) error {
-	again := &staleError{ours: s.routes.Snap.Epoch, relocated: true, undone: !s.stmt.restarts}
-	if (harmless || s.stmt.restarts || s.stmt.marks > 0) && s.noteRepeat() && s.out.TakeBack(s.stmt.unanswered) && s.mayRepeat(again) {
-		return again
-	}
-	return execute.ErrRelocated
 }

@@ -21,7 +21,7 @@ type runner struct {
 
 // runText plans and runs one statement of the simple protocol.
 func (s *runner) runText(ctx context.Context, sql string) error {
-	s.stmt.looked, s.stmt.refusals, s.stmt.reserved = false, refusalCount{}, nil // as in statementState.next: a Query may have several statements
+	s.stmt.history = history{} // a Query may have several statements
 	for {
 		err := s.planAndRun(ctx, sql)
 		if err == nil {
@@ -35,8 +35,8 @@ func (s *runner) runText(ctx context.Context, sql string) error {
 }
 
 func (s *runner) planAndRun(ctx context.Context, sql string) error {
-	s.stmt.begin()
-	s.stmt.sole = !s.tx.Open
+	s.stmt.nextAttempt()
+	s.stmt.attempt.onlyStatement = !s.tx.Open
 	t, err := s.planner.template(ctx, sql)
 	if err == nil && t.Refusal.Looks != nil {
 		t, sql, err = s.planner.introspect(ctx, t, sql)

@@ -33,7 +33,7 @@ func (s *runner) runAll(ctx context.Context, sql string) error {
 			s.ran.Reset() // each statement is counted when it runs
 			break
 		}
-		s.stmt.sole = true
+		s.stmt.attempt.onlyStatement = true
 		if again, err := s.planner.retry(ctx, s.several.runOn(ctx, shard, sql, write)); !again {
 			return err
 		}

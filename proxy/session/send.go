@@ -198,8 +198,8 @@ func (s *sender) abandon(lanes []*lane, err error) error {
 			return e
 		}
 	}
-	s.stmt.muted = true
-	defer func() { s.stmt.muted = false }()
+	s.stmt.attempt.muted = true
+	defer func() { s.stmt.attempt.muted = false }()
 	for _, l := range lanes {
 		l.keepTag, l.restore = false, nil
 		if slices.Contains(s.lanes, l) {
@@ -281,7 +281,7 @@ func (s *sender) inTurn(ctx context.Context, parts []execute.Fragment, numbered 
 			return "", err
 		}
 		if parts[i].Rows != nil {
-			s.stmt.fired.CountPiece(s.shardName(parts[i].Shard))
+			s.stmt.triggers.fired.CountPiece(s.shardName(parts[i].Shard))
 		}
 		if numbered && parts[i].Rows != nil && len(parts) > 1 {
 			if err := s.announcePiece(ctx, parts[i].Shard); err != nil {
@@ -375,8 +375,8 @@ func (s *sender) giveUp(ctx context.Context, err error, endless bool) error {
 		s.backends.cancelLanes(ctx, lanes)
 	}
 	err = s.abandon(lanes, err)
-	s.stmt.muted = true
-	defer func() { s.stmt.muted = false }()
+	s.stmt.attempt.muted = true
+	defer func() { s.stmt.attempt.muted = false }()
 	if e := s.syncLanes(); e != nil && s.planner.errorFor(e) == nil && e != errSent {
 		return e
 	}

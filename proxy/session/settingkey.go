@@ -38,7 +38,7 @@ func (s *planner) askSettings(ctx context.Context) error {
 	if e.Take(); e.Settings == nil {
 		e.Settings = make(map[string][][]string)
 	}
-	s.stmt.looked = true
+	s.stmt.history.lookedUp = true
 	return s.onPrimary(ctx, shard, func(l *lane, receive func() error) error {
 		for _, sql := range queries {
 			s.answers.ask(l, s.cluster.Schema.Statement(sql), bindNothing)

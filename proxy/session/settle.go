@@ -18,13 +18,13 @@ type settler struct {
 // the simple protocol, and at the next Sync in the extended protocol. watch may be nil.
 func (s *settler) atomically(ctx context.Context, watch *rowWatch, statement func() (string, error)) (string, error) {
 	f := func() (string, error) {
-		s.stmt.fired, s.stmt.met = firing.Log{}, rowConflicts{} // of an earlier attempt
-		if len(s.stmt.conflicts) > 0 || s.stmt.reserves || s.meetsCopies() {
+		s.stmt.triggers.fired, s.stmt.changes.met = firing.Log{}, rowConflicts{} // of an earlier attempt
+		if len(s.stmt.changes.conflicts) > 0 || s.stmt.attempt.reserves || s.meetsCopies() {
 			defer s.out.Hold(holdMax)()
 		}
 		given := s.out.Position()
 		tag, err := s.sparingCopies(statement)
-		if s.stmt.reports {
+		if s.stmt.changes.reports {
 			err = s.settle(ctx, err, given, func(*wire.Error) {})
 		}
 		if err == nil {
@@ -32,16 +32,16 @@ func (s *settler) atomically(ctx context.Context, watch *rowWatch, statement fun
 		}
 		return tag, err
 	}
-	f, s.stmt.restarts = s.checkedAround(ctx, watch, f), s.stmt.sole && !s.tx.Open
+	f, s.stmt.attempt.ownsBlock = s.checkedAround(ctx, watch, f), s.stmt.attempt.onlyStatement && !s.tx.Open
 	if s.tx.Open {
-		return s.marked(f)
+		return s.undoably(f)
 	}
 	if err := s.control.beginImplicit(); err != nil {
 		return "", err
 	}
 	tag, err := "", s.enterAll()
 	if err == nil {
-		tag, err = s.marked(f)
+		tag, err = s.undoably(f)
 	}
 	return s.endStatementBlock(ctx, tag, err)
 }

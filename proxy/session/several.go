@@ -29,7 +29,7 @@ func (s *several) statementOf(t *router.Template, shards []topology.ShardID, sql
 func (s *statement) run(ctx context.Context, out *execute.Sink) error {
 	t := s.Template
 	switch {
-	case len(s.Shards) == 1 && out.Copy == nil && (s.reserves(t, s.Shards[0]) || (s.stmt.reports || s.planner.watchesOne(t, false)) && s.planner.fitsOneShard(t, s.Shards)):
+	case len(s.Shards) == 1 && out.Copy == nil && (s.reserves(t, s.Shards[0]) || (s.stmt.changes.reports || s.planner.watchesOne(t, false)) && s.planner.fitsOneShard(t, s.Shards)):
 		if err := s.backends.timeOn(ctx, t, s.Shards[0]); err != nil { // other portals may have been bound since this one
 			return err
 		}
@@ -55,8 +55,8 @@ func (s *statement) run(ctx context.Context, out *execute.Sink) error {
 // begin tells the session of a statement over several shards.
 func (s *statement) begin(asWritten bool) {
 	t := s.Template
-	s.stmt.unanswered, s.stmt.tables = s.out.Position(), t.Tables
-	s.stmt.alike, s.stmt.cascades = len(t.Routing.Reads) > 0 || t.Kind == router.All && asWritten, t.Kind == router.All && t.Traits.Write
+	s.stmt.attempt.start, s.stmt.tables = s.out.Position(), t.Tables
+	s.stmt.changes.onEachCopy, s.stmt.changes.cascades = len(t.Routing.Reads) > 0 || t.Kind == router.All && asWritten, t.Kind == router.All && t.Traits.Write
 }
 
 // complete ends the answer to a statement, unless it has failed or has no tag.

@@ -70,7 +70,7 @@ func (s *statement) LookUp(ctx context.Context) (bool, error) { return s.planner
 func (s *statement) ISODates() bool { return s.parameters.isoDates() }
 
 // Deny implements execute.Shards.
-func (s *statement) Deny(refusal *wire.Error) func() { return s.stmt.deny(refusal) }
+func (s *statement) Deny(refusal *wire.Error) func() { return s.stmt.rights.deny(refusal) }
 
 // Expects implements execute.Shards.
 func (s *statement) Expects(answer []byte) bool {

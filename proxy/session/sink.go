@@ -27,7 +27,7 @@ func (s *statement) Send(ctx context.Context, b execute.Batch, out *execute.Sink
 	case s.Nested && b.Order != execute.Alike && len(s.Template.Effects.Reservations) > 0:
 		return s.reserving(ctx, s.Template, b.Fragments)
 	}
-	s.stmt.guessed = s.stmt.guessed || b.Guessed
+	s.stmt.attempt.guessed = s.stmt.attempt.guessed || b.Guessed
 	return s.readingAlike(ctx, b.Reads, b.Fragments, func() (string, error) {
 		switch b.Order {
 		case execute.InWaves:

@@ -12,7 +12,7 @@ import (
 
 // expectCascades prepares sparingCopies for a nested write of a reference table. The shards with copies may have no lane yet.
 func (s *settler) expectCascades(ctx context.Context, shards []topology.ShardID) error {
-	s.stmt.cascades = !s.stmt.sparing
+	s.stmt.changes.cascades = !s.stmt.changes.sparing
 	for _, shard := range shards {
 		if s.hasCopies(shard) {
 			if _, err := s.backends.lane(ctx, shard); err != nil {
@@ -25,10 +25,10 @@ func (s *settler) expectCascades(ctx context.Context, shards []topology.ShardID)
 
 // sparingCopies runs a statement. If it writes a reference table, the setting is on meanwhile on the shards that have copies.
 func (s *settler) sparingCopies(statement func() (string, error)) (string, error) {
-	if !s.stmt.cascades || !s.currentSchema().ConstraintsSpanShards() {
+	if !s.stmt.changes.cascades || !s.currentSchema().ConstraintsSpanShards() {
 		return statement()
 	}
-	s.stmt.cascades = false // not for statements within this one
+	s.stmt.changes.cascades = false // not for statements within this one
 	lanes := slices.DeleteFunc(slices.Clone(s.lanes), func(l *lane) bool { return !s.hasCopies(l.shard) })
 	set := func(value string) error {
 		for _, l := range lanes {
@@ -45,9 +45,9 @@ func (s *settler) sparingCopies(statement func() (string, error)) (string, error
 	if err := set("on"); err != nil {
 		return "", err
 	}
-	s.stmt.sparing = true
+	s.stmt.changes.sparing = true
 	tag, err := statement()
-	s.stmt.sparing = false
+	s.stmt.changes.sparing = false
 	if err != nil { // a rollback takes the setting back
 		return "", err
 	}

@@ -27,7 +27,7 @@ type transactionState struct {
 	reported   bool                        // a statement has reported what it has changed: so may the triggers that it has deferred
 	wanted     []wantedKey                 // keys to which rows refer, and that no row had yet: see bringLate
 	hiddenKeys []string                    // tables of entries that it has written, and whose values its errors must not show
-	trusted    int                         // how many statements have run with statementState.trusts; trustedMax: no further one may
+	trusted    int                         // how many statements have run with attempt.trusts; trustedMax: no further one may
 	locked     lockedRow                   // the row that it has just written by a unique value: only INSERTs have followed
 	defers     bool                        // SET CONSTRAINTS … DEFERRED has run
 	untold     error                       // an error between two statements that failed the transaction: the next statement reports it
@@ -120,5 +120,5 @@ func (t *transactionState) fail() {
 	}
 }
 
-// trustedMax bounds the subtransactions that statementState.trusts makes in a transaction. With more than 64, the snapshots of all sessions of a server get slow.
+// trustedMax bounds the subtransactions that attempt.trusts makes in a transaction. With more than 64, the snapshots of all sessions of a server get slow.
 const trustedMax = 32

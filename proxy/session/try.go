@@ -39,7 +39,7 @@ const tryHold = 256 << 10
 
 // mayTry reports whether the current statement may begin with a try.
 func (s *runner) mayTry(t *router.Template) bool {
-	return t.Try() != nil && !s.stmt.refusals.tried && s.rerun.times == 0 && !s.tx.Failed && !s.out.Diverts() &&
+	return t.Try() != nil && !s.stmt.history.refusals.tried && s.rerun.times == 0 && !s.tx.Failed && !s.out.Diverts() &&
 		len(s.stmt.snap.Shards) > 1 && !s.stmt.snap.AnyHeld() && s.stmt.snap.Schema.Held == nil && !s.planner.seesReplaced(t)
 }
 
@@ -60,7 +60,7 @@ func (s *trial) tryFirst(ctx context.Context) (done bool, err error) {
 	if !done && try.LooksUp(&s.stmt.args, s.planAsks()) {
 		done, err = s.tryOwner(ctx)
 	}
-	s.stmt.refusals.tried = !done
+	s.stmt.history.refusals.tried = !done
 	return done, err
 }
 
@@ -119,7 +119,7 @@ func (s *trial) tryOn(ctx context.Context, shard topology.ShardID) (done bool, e
 		return true, err
 	}
 	if !s.hasCopies(shard) { // the wait for a backend may have been long
-		reports := s.stmt.reports
+		reports := s.stmt.changes.reports
 		s.stmt.args.Keys.More = true
 		s.expectReports(s.template)
 		if hit, err := s.run(shard); hit || err != nil {
@@ -131,7 +131,7 @@ func (s *trial) tryOn(ctx context.Context, shard topology.ShardID) (done bool, e
 			}
 			return true, err
 		}
-		s.missed, s.stmt.reports = append(s.missed, shard), reports
+		s.missed, s.stmt.changes.reports = append(s.missed, shard), reports
 	}
 	if i := slices.IndexFunc(s.lanes, func(l *lane) bool { return l.shard == shard }); i >= 0 {
 		if l := s.lanes[i]; !had && !s.tx.Open && !l.pinned && l.synced && !l.pending() {
@@ -171,13 +171,13 @@ func (s *planner) snapshotShards() (shards []topology.ShardID) {
 // judged calls run, which gives the client the whole answer of a try. After a miss the answer is taken back.
 func (s *runner) judged(ctx context.Context, t *router.Template, shard topology.ShardID, run func() error) (hit bool, err error) {
 	given, barred, release := s.out.Position(), s.rerun.barred, s.out.Hold(tryHold)
-	s.stmt.try = tryState{runs: true, holds: !t.Try().Unconfirmed}
+	s.stmt.attempt.try = tryState{runs: true, holds: !t.Try().Unconfirmed}
 	err = run()
-	s.stmt.try.runs = false
+	s.stmt.attempt.try.runs = false
 	if release(); err != nil || !s.out.Holds(given) {
 		return true, err
 	}
-	if s.stmt.try.holds {
+	if s.stmt.attempt.try.holds {
 		var inVain bool
 		if inVain, err = s.triedInVain(ctx, t, shard, given); !inVain && err == nil {
 			return true, nil

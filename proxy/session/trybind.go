@@ -82,7 +82,7 @@ func (s *pipeline) tryBind(ctx context.Context, length int) (done bool, err erro
 // run tries one shard.
 func (s *boundTrial) run(ctx context.Context, shard topology.ShardID) (hit bool, err error) {
 	p, t, repeat := s.prep, s.prep.template, &s.rounds.repeat
-	reports := s.stmt.reports || s.planner.watchesOne(t, true)
+	reports := s.stmt.changes.reports || s.planner.watchesOne(t, true)
 	if reports {
 		s.leavePortal(unbound)
 	} else {
@@ -104,7 +104,7 @@ func (s *boundTrial) run(ctx context.Context, shard topology.ShardID) (hit bool,
 		f.Restore = (&filledText{sql: p.sql, inserted: inserted}).restore
 	}
 	s.runner.start(t, p.sql)
-	s.stmt.sole = sole
+	s.stmt.attempt.onlyStatement = sole
 	given, parses := s.out.Position(), s.names.owed == p
 	hit, err = s.runner.judged(ctx, t, shard, func() error {
 		if reports {
@@ -122,7 +122,7 @@ func (s *boundTrial) run(ctx context.Context, shard topology.ShardID) (hit bool,
 	case !reports:
 		s.missedOn(shard)
 	}
-	s.stmt.sole = false
+	s.stmt.attempt.onlyStatement = false
 	return hit, err
 }
 

@@ -15,51 +15,51 @@ import (
 // Try implements execute.Conflicts.
 func (s *statement) Try(ctx context.Context, write func() (string, error)) (tag string, taken bool, err error) {
 	defer s.out.Hold(holdMax)()
-	unanswered := s.stmt.unanswered
-	s.stmt.tries, s.stmt.unanswered = true, s.out.Position() // the rows of an outer statement stay
-	defer func() { s.stmt.tries, s.stmt.unanswered = false, unanswered }()
+	unanswered := s.stmt.attempt.start
+	s.stmt.attempt.upserts, s.stmt.attempt.start = true, s.out.Position() // the rows of an outer statement stay
+	defer func() { s.stmt.attempt.upserts, s.stmt.attempt.start = false, unanswered }()
 	tag, err = s.savepointed(false, func() (string, error) {
 		tag, err := write()
-		return tag, s.settle(ctx, err, s.stmt.unanswered, func(*wire.Error) {})
+		return tag, s.settle(ctx, err, s.stmt.attempt.start, func(*wire.Error) {})
 	})
-	if taken = !s.stmt.tries && isUndone(err); taken {
-		s.stmt.fired, s.stmt.met = firing.Log{}, rowConflicts{}
+	if taken = !s.stmt.attempt.upserts && isUndone(err); taken {
+		s.stmt.triggers.fired, s.stmt.changes.met = firing.Log{}, rowConflicts{}
 	} else {
-		s.stmt.reports = s.Nested // the outer statement may write more
+		s.stmt.changes.reports = s.Nested // the outer statement may write more
 	}
 	return tag, taken, err
 }
 
 // Settle implements execute.Conflicts.
 func (s *statement) Settle(ctx context.Context, write func() error) error {
-	s.stmt.args.Keys, s.stmt.reports = router.Keys{More: true}, true
+	s.stmt.args.Keys, s.stmt.changes.reports = router.Keys{More: true}, true
 	err := write()
 	if err == nil {
 		err = s.syncLanes()
 	}
 	if err == nil {
-		err = s.settle(ctx, nil, s.stmt.unanswered, func(*wire.Error) {})
-		s.stmt.reports = true
+		err = s.settle(ctx, nil, s.stmt.attempt.start, func(*wire.Error) {})
+		s.stmt.changes.reports = true
 	}
 	return err
 }
 
 // PlaceRows implements execute.Conflicts.
 func (s *settler) PlaceRows(ctx context.Context, rows int, alone func(row int) (execute.Fragment, error)) ([]topology.ShardID, error) {
-	if err := s.settle(ctx, nil, s.stmt.unanswered, func(*wire.Error) {}); err != nil { // what the statement has changed so far must stay
+	if err := s.settle(ctx, nil, s.stmt.attempt.start, func(*wire.Error) {}); err != nil { // what the statement has changed so far must stay
 		return nil, err
 	}
-	placed, refusals := make([]topology.ShardID, rows), s.stmt.refusals
+	placed, refusals := make([]topology.ShardID, rows), s.stmt.history.refusals
 	s.stmt.args.Keys = router.Keys{More: true}
 	_, err := s.savepointed(true, func() (_ string, err error) {
 		for row := 0; row < rows && err == nil; row++ {
-			s.stmt.entries, s.stmt.refusals = router.Entries{ByRow: true}, refusalCount{taken: s.stmt.refusals.taken}
+			s.stmt.entries, s.stmt.history.refusals = router.Entries{ByRow: true}, refusalCount{taken: s.stmt.history.refusals.taken}
 			placed[row], err = s.placeRow(ctx, func() (execute.Fragment, error) { return alone(row) })
 		}
 		return "", err
 	})
-	refusals.taken = s.stmt.refusals.taken
-	s.stmt.entries, s.stmt.refusals, s.stmt.reports = router.Entries{ByRow: true, Met: map[topology.KeyHash][]router.Entry{}}, refusals, true
+	refusals.taken = s.stmt.history.refusals.taken
+	s.stmt.entries, s.stmt.history.refusals, s.stmt.changes.reports = router.Entries{ByRow: true, Met: map[topology.KeyHash][]router.Entry{}}, refusals, true
 	if err != nil {
 		return nil, err
 	}
@@ -84,9 +84,11 @@ func (s *settler) placeRow(ctx context.Context, alone func() (execute.Fragment, 
 
 // tryRow runs the statement of one row, and writes its entries.
 func (s *settler) tryRow(ctx context.Context, p execute.Fragment) error {
-	s.stmt.reports = true
-	defer func() { s.stmt.fired, s.stmt.met, s.stmt.depth = firing.Log{}, rowConflicts{}, 0 }()
-	return s.settle(ctx, s.runHidden(ctx, p), s.stmt.unanswered, func(*wire.Error) {})
+	s.stmt.changes.reports = true
+	defer func() {
+		s.stmt.triggers.fired, s.stmt.changes.met, s.stmt.triggers.depth = firing.Log{}, rowConflicts{}, 0
+	}()
+	return s.settle(ctx, s.runHidden(ctx, p), s.stmt.attempt.start, func(*wire.Error) {})
 }
 
 // rehearse runs parts only to see whether they fail, and takes back what they have done.

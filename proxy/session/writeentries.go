@@ -22,20 +22,20 @@ import (
 
 // reporting runs a statement on one shard as it is, and then settles its entries. Before that it reserves numbers for the shard if a function needs some.
 func (s *several) reporting(ctx context.Context, t *router.Template, p execute.Fragment) error {
-	s.stmt.unanswered = s.out.Position()
+	s.beginAnswer()
 	if err := s.planner.claim(ctx, p.Shard); err != nil {
 		return err
 	}
-	s.stmt.reserves, s.stmt.tables = s.reserves(t, p.Shard), t.Tables
+	s.stmt.attempt.reserves, s.stmt.tables = s.reserves(t, p.Shard), t.Tables
 	atOnce := s.reportsAtOnce(t)
-	if s.stmt.last = atOnce && s.commitsAtOnce(); s.stmt.last {
-		defer func() { s.stmt.last = false }()
+	if s.stmt.attempt.commitFollows = atOnce && s.commitsAtOnce(); s.stmt.attempt.commitFollows {
+		defer func() { s.stmt.attempt.commitFollows = false }()
 		if err := s.beginAlone(ctx, p.Shard); err != nil {
 			return err
 		}
 	}
 	var watch *rowWatch
-	if s.planner.watchesOne(t, s.stmt.try.runs) {
+	if s.planner.watchesOne(t, s.stmt.attempt.try.runs) {
 		watch = &rowWatch{template: t, shards: []topology.ShardID{p.Shard}}
 	}
 	tag, err := s.atomically(ctx, watch, s.checkingBuilt(ctx, t, func() (string, error) {
@@ -60,7 +60,7 @@ func (s *several) reporting(ctx context.Context, t *router.Template, p execute.F
 // client gets no rows of a statement that fails here: given is the position before them. reword changes the error of a value
 // that is taken.
 func (s *settler) settle(ctx context.Context, failed error, given output.Position, reword func(*wire.Error)) error {
-	s.stmt.reports, s.tx.reported = false, true
+	s.stmt.changes.reports, s.tx.reported = false, true
 	if failed != nil {
 		for _, l := range s.lanes {
 			l.reports = false
@@ -69,14 +69,14 @@ func (s *settler) settle(ctx context.Context, failed error, given output.Positio
 	}
 	var reported, awaited []globalindex.EntryChange
 	var waiting []firing.Deferred
-	owner, assumed, denied := s.stmt.owner, s.stmt.assumed, s.stmt.denied
-	defer func() { s.stmt.owner, s.stmt.assumed, s.stmt.denied = owner, assumed, denied }()
+	outer := s.stmt.rights
+	defer func() { s.stmt.rights = outer }()
 	var err error
 	for more := true; more && err == nil; {
 		reported, err = s.reported(reported)
 		if more = s.isReporting(); err == nil && !more {
 			err = s.passCopies()
-			if waiting = append(s.stmt.fired.Take(), waiting...); len(waiting) > 0 {
+			if waiting = append(s.stmt.triggers.fired.Take(), waiting...); len(waiting) > 0 {
 				reported = s.withoutAwaited(reported, &awaited)
 			} else if awaited != nil {
 				reported, awaited = append(awaited, reported...), nil
@@ -84,7 +84,7 @@ func (s *settler) settle(ctx context.Context, failed error, given output.Positio
 		}
 		if err == nil && len(reported) > 0 && (!more || len(reported) >= gatherMax) {
 			if !more { // cascades may follow
-				s.stmt.fired.NextCascade()
+				s.stmt.triggers.fired.NextCascade()
 			}
 			err = s.settleReported(ctx, reported, reword)
 			reported, more = reported[:0], more || s.isReporting()
@@ -97,11 +97,11 @@ func (s *settler) settle(ctx context.Context, failed error, given output.Positio
 	if e, ok := err.(*serverError); ok {
 		s.rewordUncaught((*wire.Error)(e))
 	}
-	if err == nil && s.stmt.owner != owner {
-		err = s.resumeRole(owner)
+	if err == nil && s.stmt.rights.owner != outer.owner {
+		err = s.resumeRole(outer.owner)
 	}
 	s.noteStrays()
-	if err == nil && s.stmt.brought {
+	if err == nil && s.stmt.changes.keysAdded {
 		err = s.checkKeys()
 	}
 	if err == nil {
@@ -152,7 +152,7 @@ func (s *settler) awaitPlaces(ctx context.Context, reported []globalindex.EntryC
 	held := func(e globalindex.EntryChange) bool { return s.routes.Snap.Held(e.Hash()) }
 	for !s.ignoresHold && slices.ContainsFunc(reported, held) {
 		if again, err := s.planner.retry(ctx, router.Held); !again {
-			s.out.TakeBack(s.stmt.unanswered) // the client gets an error, or the rows of the next attempt
+			s.retractAnswer() // the client gets an error, or the rows of the next attempt
 			return err
 		}
 	}
@@ -249,7 +249,7 @@ func (s *settler) writeEntries(ctx context.Context, reported []globalindex.Entry
 		if err != nil {
 			return err
 		}
-		if !s.stmt.extended || s.stmt.last {
+		if !s.stmt.extended || s.stmt.attempt.commitFollows {
 			l.sync()
 		}
 		if busy = append(busy, l); len(reported) > entriesAtOnce {
@@ -328,7 +328,7 @@ func (s *settler) holdAhead(l *lane, others transaction.Groups) string {
 			decider = other
 		}
 	}
-	if decider == l || s.stmt.marks > 0 || s.tx.Has(func(e transaction.Logged) bool { return e.Savepoint != "" }) {
+	if decider == l || s.stmt.attempt.savepoints > 0 || s.tx.Has(func(e transaction.Logged) bool { return e.Savepoint != "" }) {
 		return ""
 	}
 	if gid := s.gidFor(decider); l.heldFor != gid {
@@ -382,7 +382,7 @@ func (s *settler) taken(entries string, reported []globalindex.EntryChange, e *w
 	}
 	if met, looked := s.met(entries, reported, e.Detail); met != nil {
 		byRow := s.stmt.entries.ByRow || s.stmt.entries.Met != nil // Met has not helped: rows with one shard key may need different shards
-		s.stmt.entries, s.stmt.looked = router.Entries{Met: met, ByRow: byRow}, true
+		s.stmt.entries, s.stmt.history.lookedUp = router.Entries{Met: met, ByRow: byRow}, true
 		if again := s.missed(); again != nil {
 			return again
 		}
