@@ -55,7 +55,7 @@ type Config struct {
 	Operator               Operator                                                                       // changes the topology; nil: it comes from the configuration file and cannot be changed
 	Joiner                 Joiner                                                                         // adds shards; nil: the topology cannot be changed
 	Restorer               Restorer                                                                       // brings restored shards back; nil: the topology cannot be changed
-	RestorePoints          RestorePoints                                                                  // marks the servers for backups
+	RestorePoints          RestorePoints                                                                  // creates restore points for backups
 	Mover                  Mover                                                                          // moves key ranges; nil: there is no catalog
 	Peers                  func() []gossip.Peer                                                           // returns the other proxies; nil: there is no gossip
 	Gossip                 Gossip                                                                         // manages the gossip keys; nil: there is no gossip
@@ -207,7 +207,7 @@ func (c *Console) clients() []proxy.ClientInfo {
 	return list
 }
 
-// parameter is a setting that SHOW returns. Each client is told the reported ones at login.
+// parameter is a setting that SHOW returns. Each client gets the reported ones at login.
 type parameter struct {
 	name, value string
 	reported    bool

@@ -128,7 +128,7 @@ const megabyte = 1e6
 func moveRow(m *rebalance.Move, st *coordinator.Status, created, updated time.Time) []any {
 	switch {
 	case st == nil || st.Move.Rev < m.Rev: // the journal is newer than the status
-	case st.Told:
+	case st.Remote:
 		now := *m
 		now.Task, now.Error, now.Blockers, now.Alarmed = st.Move.Task, st.Move.Error, st.Move.Blockers, st.Move.Alarmed
 		m = &now

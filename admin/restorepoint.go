@@ -44,9 +44,9 @@ func readRestorePoint(a *arguments) (reply, *wire.Error) {
 			WithHint("Use at most 40 letters, digits, dots, hyphens and underscores.")
 	}
 	return func(ctx context.Context, s *session) (rows [][]any, refused *wire.Error) {
-		var marks []transaction.Mark
+		var positions []transaction.Mark
 		err := s.patiently(ctx, func(ctx context.Context) (err error) {
-			marks, err = s.restorePoint(ctx, c)
+			positions, err = s.restorePoint(ctx, c)
 			return err
 		})
 		if err != nil {
@@ -54,10 +54,10 @@ func readRestorePoint(a *arguments) (reply, *wire.Error) {
 			s.done(form.Text(c), refused)
 			return nil, refused
 		}
-		for _, m := range marks {
+		for _, m := range positions {
 			rows = append(rows, []any{cmp.Or(m.Shard, "(catalog)"), orNull(m.Node), orNull(m.Name), orNull(m.LSN), m.Time})
 		}
-		s.log("restore point", "marks", fmt.Sprintf("%s: %+v", c.Point, marks), s.console.src.Snapshot().Epoch, nil)
+		s.log("restore point", "marks", fmt.Sprintf("%s: %+v", c.Point, positions), s.console.src.Snapshot().Epoch, nil)
 		return rows, nil
 	}, nil
 }
@@ -71,11 +71,11 @@ func (s *session) restorePoint(ctx context.Context, c *form.RestorePoint) ([]tra
 		return nil, err
 	}
 	name := c.Point + time.Now().UTC().Format("_20060102T150405.000Z")
-	marks, err := points.Make(ctx, snap, transaction.PointRequest{Name: name, WholeSeconds: c.WholeSeconds, Catalog: points.Catalog})
+	positions, err := points.Make(ctx, snap, transaction.PointRequest{Name: name, WholeSeconds: c.WholeSeconds, Catalog: points.Catalog})
 	if err != nil {
 		return nil, err
 	}
-	return marks, s.refuseChanging(ctx, snap)
+	return positions, s.refuseChanging(ctx, snap)
 }
 
 // refuseChanging returns an error unless snap is the catalog's map, and nothing is about to change it. A move could not go on after a restore,

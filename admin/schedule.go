@@ -188,7 +188,7 @@ func scheduledRow(id int64, m *rebalance.Move) []any {
 	return []any{nil, nil, id, m.Kind.String(), m.Source, m.Target, int64(len(m.Ranges)), shareOf(m.Ranges)}
 }
 
-// drainOnly marks a shard as draining if the proxy cannot move its ranges.
+// drainOnly sets the state of a shard to draining, and moves nothing. It is for a proxy that cannot move the shard's ranges.
 func (s *session) drainOnly(ctx context.Context, shard string) ([][]any, *wire.Error) {
 	rows, refused := s.change(ctx, topology.SetShardState{Name: shard, State: topology.ShardDraining})
 	for i := range rows {

@@ -170,8 +170,8 @@ func planSplit(p rebalance.Planner, c *form.Split) (s rebalance.Schedule, _ erro
 	return p.Split(split)
 }
 
-// planDrain plans what DRAIN SHARD moves. The shard is marked in any case. No range moves if the shard owns none, or if
-// there is no other active shard.
+// planDrain plans what DRAIN SHARD moves. The shard gets the state draining in any case.
+// No range moves if the shard owns none, or if there is no other active shard.
 func planDrain(p rebalance.Planner, shard string) (s rebalance.Schedule, err error) {
 	id, ok := p.Snapshot.ShardByName(shard)
 	owns := slices.ContainsFunc(p.Snapshot.Ranges(), func(r topology.KeyRange) bool { return r.Shard == id })

@@ -28,12 +28,12 @@ type consumer struct {
 	silence   *time.Timer  // closes the connection
 	buffer    []byte
 	relations map[uint32][]byte // the Relation messages that the consumer has, by OID
-	clock     uint64            // the time that the next messages have
+	clock     uint64            // the timestamp for the next messages
 
-	position wal.LSN   // the consumer has got everything before this position
-	told     wal.LSN   // the position of the last commit or keepalive
-	askedAt  time.Time // when a keepalive last asked whether the consumer is there
-	prompt   bool      // the next keepalive asks for an answer
+	position  wal.LSN   // the consumer has got everything before this position
+	announced wal.LSN   // the position of the last commit or keepalive
+	askedAt   time.Time // when a keepalive last asked whether the consumer is there
+	prompt    bool      // the next keepalive asks for an answer
 
 	confirmed atomic.Uint64
 	asks      atomic.Bool // the consumer waits for a keepalive
@@ -71,7 +71,7 @@ func (c *consumer) head(at wal.LSN, size int) []byte {
 	return replication.AppendDataHead(c.buffer, at, c.clock, size)
 }
 
-// stamp says which positions a transaction has for the consumer.
+// stamp holds the positions of a transaction as the consumer sees them.
 type stamp struct {
 	commit, end wal.LSN
 	merged      bool // its records are numbered up to commit. Debezium needs a position for each, to go on within a transaction
@@ -110,7 +110,7 @@ func (c *consumer) send(parts []*transaction, at stamp) error {
 		return err
 	}
 	b = binary.BigEndian.AppendUint64(append(c.head(at.end, 26), 'C', 0), uint64(at.commit))
-	c.buffer, c.told = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, uint64(at.end)), t.time), at.end
+	c.buffer, c.announced = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, uint64(at.end)), t.time), at.end
 	return nil
 }
 
@@ -155,9 +155,9 @@ func (c *consumer) describe(r *relation) {
 
 // flush sends what was written, and a keepalive if one is due. No transaction may be half written.
 func (c *consumer) flush() error {
-	if idle := time.Since(c.askedAt) > keepaliveEvery; c.asks.Swap(false) || c.position > c.told || c.prompt || idle {
+	if idle := time.Since(c.askedAt) > keepaliveEvery; c.asks.Swap(false) || c.position > c.announced || c.prompt || idle {
 		c.buffer = replication.AppendKeepalive(c.buffer, c.position, c.prompt || idle)
-		if c.told, c.prompt = c.position, false; idle {
+		if c.announced, c.prompt = c.position, false; idle {
 			c.askedAt = time.Now()
 		}
 	}

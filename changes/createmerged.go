@@ -28,7 +28,7 @@ func (s *session) createMerged(ctx context.Context, c *command) (_ made, err err
 	if err := s.checkUnused(ctx, c.slot); err != nil {
 		return made{}, err
 	}
-	// The row comes first: by the row, DROP_REPLICATION_SLOT finds the replication slots that a crash leaves behind.
+	// Store the stream's row first: after a crash, DROP_REPLICATION_SLOT finds the replication slots by that row.
 	stream := slots.Stream{Name: c.slot, Starts: map[string]slots.Start{}, Restart: slots.Cut{WALs: map[string]wal.LSN{}}}
 	if tableSync.MatchString(c.slot) {
 		stream, err = s.follow(ctx, c.slot)
@@ -127,7 +127,7 @@ func (s *session) store(ctx context.Context, stream *slots.Stream, results []mad
 // settle finds slots.Start.Early and Settled for each link. They are 0 if a prepared transaction does not end in time.
 func (s *session) settle(ctx context.Context) (early, settled []wal.LSN, err error) {
 	early, settled = make([]wal.LSN, len(s.links)), make([]wal.LSN, len(s.links))
-	if err := s.markAll(ctx, mark.Probe, early); err != nil {
+	if err := s.writeMarkers(ctx, mark.Probe, early); err != nil {
 		return nil, nil, err
 	}
 	var late atomic.Bool
@@ -150,13 +150,13 @@ func (s *session) settle(ctx context.Context) (early, settled []wal.LSN, err err
 	if err != nil || late.Load() {
 		return settled, settled, err
 	}
-	return early, settled, s.markAll(ctx, mark.Probe, settled)
+	return early, settled, s.writeMarkers(ctx, mark.Probe, settled)
 }
 
-// markAll writes a mark on the shard of each link, and puts its position into at.
-func (s *session) markAll(ctx context.Context, kind mark.Kind, at []wal.LSN) error {
+// writeMarkers writes a marker on the shard of each link, and puts its position into at.
+func (s *session) writeMarkers(ctx context.Context, kind mark.Kind, at []wal.LSN) error {
 	return each(s.links, func(i int) (err error) {
-		at[i], err = slots.WriteMark(ctx, ask(s.cluster, &s.links[i].shard), kind)
+		at[i], err = slots.WriteMarker(ctx, ask(s.cluster, &s.links[i].shard), kind)
 		return err
 	})
 }
@@ -177,10 +177,10 @@ func (s *session) follow(ctx context.Context, slot string) (slots.Stream, error)
 	return slots.Follow(ctx, askFirst(s.cluster), slot, all[max(i, 0)].Name)
 }
 
-// awaitLeader waits until the subscription has passed the snapshots of all shards. It then takes everything up to its position from the stream of the table,
-// and so nothing that the copy has.
+// awaitLeader waits until the subscription has passed the snapshots of all shards.
+// It then takes the table's changes up to its own position from the table's stream, and so gets no row of the copy twice.
 func (s *session) awaitLeader(ctx context.Context, stream *slots.Stream) error {
-	if err := s.markAll(ctx, mark.Tick, make([]wal.LSN, len(s.links))); err != nil {
+	if err := s.writeMarkers(ctx, mark.Tick, make([]wal.LSN, len(s.links))); err != nil {
 		return err
 	}
 	for deadline := time.Now().Add(leaderTime); time.Now().Before(deadline); {

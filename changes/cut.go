@@ -17,19 +17,19 @@ import (
 	"shardproxy/wire/replication"
 )
 
-// The snapshots of a stream's replication slots may each have a part of a crossing, a transaction with rows on several shards. No door can prevent that:
-// making a replication slot waits for the crossings that stand at the door. So the first copy reads from a cut that is taken afterwards, and the stream
-// leaves out the transactions that the cut sees:
+// The snapshots of a stream's replication slots may each have a part of a crossing, a transaction with rows on several shards.
+// Closing the commit gate cannot prevent that: making a replication slot would wait for the crossings that wait at the gate.
+// So the first copy reads from a cut that is taken afterwards, and the stream leaves out the transactions that the cut sees:
 //
 //	WAL of a shard  ──── slots.Start.LSN ──────────────────────── slots.Snapshot.Until ────►
 //	                copy                 copy if the cut sees it,                      stream
 //	                                     otherwise stream
 //
-// docs/decisions/0061-reads-take-a-cut.md explains counts and doors.
+// docs/decisions/0061-reads-take-a-cut.md explains counts and commit gates.
 
 const (
 	cutPatience  = 30 * time.Second // outlasts the recovery of a crossing whose proxy has died or hangs
-	cutPauseMost = time.Second      // between two attempts, while the doors are open; the pause doubles from pollEvery
+	cutPauseMost = time.Second      // between two attempts, while the commit gates are open; the pause doubles from pollEvery
 
 	// renewSnapshot stands before a query that needs a new snapshot. It keeps the isolation level, and also ends a failed transaction.
 	renewSnapshot = "COMMIT AND CHAIN; "
@@ -84,12 +84,12 @@ func (s *session) runOnAll(sql string) error {
 	return each(s.links, func(i int) error { return s.links[i].exchange(sql, func([]byte) {}) })
 }
 
-// cutShard is one shard's share in the taking of a cut.
+// cutShard is the state of one shard while a cut is taken.
 type cutShard struct {
 	link     *link
 	slot     *slots.Snapshot // of the replication slot
-	door     int             // the door that the link keeps closed; 0: none
-	calm     string          // the count of crossings at a calm moment; "": the shard has not become calm
+	gate     int             // key of the commit gate that the link keeps closed; 0: none
+	ended    string          // the count of crossings when none was committing; "": the wait for that has timed out
 	snapshot *slots.Snapshot // of this attempt; nil if it cannot be part of the cut
 }
 
@@ -105,10 +105,10 @@ func takeCut(ctx context.Context, links []*link) ([]*slots.Snapshot, error) {
 	err := all((*cutShard).readSlotSnapshot)
 	deadline := time.Now().Add(timelimit.Of(cutPatience))
 	for pause := pollEvery; err == nil; pause = min(2*pause, cutPauseMost) {
-		err = all((*cutShard).awaitCalm)
-		// A crossing that had passed its door may reach another shard only after that shard was calm.
-		if err == nil && !slices.ContainsFunc(shards, func(s cutShard) bool { return s.calm == "" }) {
-			err = all((*cutShard).awaitCalm)
+		err = all((*cutShard).awaitCrossings)
+		// Ask twice: a crossing that had passed its commit gate may reach another shard only after that shard has answered.
+		if err == nil && !slices.ContainsFunc(shards, func(s cutShard) bool { return s.ended == "" }) {
+			err = all((*cutShard).awaitCrossings)
 		}
 		if err == nil {
 			err = all((*cutShard).takeSnapshot)
@@ -145,17 +145,17 @@ func (s *cutShard) readSnapshot(before string) (*slots.Snapshot, error) {
 	return slots.ParseSnapshot(rows[0][0], rows[0][1])
 }
 
-// awaitCalm closes the door, and waits a short time until the shard's crossings have ended.
-func (s *cutShard) awaitCalm() error {
-	rows, err := s.link.rows(withValues(fence.AwaitCalm, "true", strconv.Itoa(s.door)))
+// awaitCrossings closes the commit gate, and waits a short time until the shard's crossings have ended.
+func (s *cutShard) awaitCrossings() error {
+	rows, err := s.link.rows(withValues(fence.AwaitCalm, "true", strconv.Itoa(s.gate)))
 	if err == nil {
-		s.calm = rows[0][0]
-		s.door, err = strconv.Atoi(rows[0][1])
+		s.ended = rows[0][0]
+		s.gate, err = strconv.Atoi(rows[0][1])
 	}
 	return err
 }
 
-// takeSnapshot takes a new snapshot, and opens the door. The snapshot must include that of the replication slot, or a transaction would be neither in the copy
+// takeSnapshot takes a new snapshot, and opens the commit gate. The snapshot must include that of the replication slot, or a transaction would be neither in the copy
 // nor in the stream: a commit is in the WAL before it is visible, for example while it waits for a synchronous replica.
 func (s *cutShard) takeSnapshot() error {
 	snapshot, err := s.readSnapshot(renewSnapshot)
@@ -163,27 +163,27 @@ func (s *cutShard) takeSnapshot() error {
 		return err
 	}
 	count, err := s.countAndOpen("")
-	if s.snapshot = nil; count == s.calm && snapshot.Includes(s.slot) {
+	if s.snapshot = nil; count == s.ended && snapshot.Includes(s.slot) {
 		s.snapshot = snapshot
 	}
 	return err
 }
 
-// countAndOpen returns the count of crossings after the statements before, and opens the door.
+// countAndOpen returns the count of crossings after the statements before, and opens the commit gate.
 func (s *cutShard) countAndOpen(before string) (string, error) {
 	sql := fence.ReadCrossings
-	if s.door != 0 {
-		sql = withValues(fence.ReadCrossingsAndOpen, strconv.Itoa(s.door))
+	if s.gate != 0 {
+		sql = withValues(fence.ReadCrossingsAndOpen, strconv.Itoa(s.gate))
 	}
 	rows, err := s.link.rows(before + sql)
 	if err != nil {
 		return "", err
 	}
-	s.door = 0
+	s.gate = 0
 	return rows[0][0], nil
 }
 
-// giveUp opens the door after an error, and leaves the link in a transaction that can drop the replication slot.
+// giveUp opens the commit gate after an error, and leaves the link in a transaction that can drop the replication slot.
 func (s *cutShard) giveUp() error {
 	_, err := s.countAndOpen(renewSnapshot)
 	return err

@@ -22,8 +22,8 @@ type decoder struct {
 
 	open    *transaction
 	serial  uint64 // counts the transactions
-	hidden  bool   // the rows of open do not count at this point
-	copied  bool   // the consumer's first copy has open, so only its marks count
+	hidden  bool   // the next rows of the open transaction are hidden from the consumer
+	copied  bool   // the consumer's initial copy contains the transaction open, so only its markers count
 	done    []*transaction
 	reached wal.LSN
 }
@@ -133,12 +133,12 @@ func (d *decoder) message(ctx context.Context, m pgoutput.Message, at wal.LSN, d
 		d.hidden = true
 	case prefix == mark.Prefix:
 		t.last = at
-		return d.mark(ctx, mark.Parse(m.Content))
+		return d.takeMarker(ctx, mark.Parse(m.Content))
 	}
 	return nil
 }
 
-func (d *decoder) mark(ctx context.Context, m mark.Mark) error {
+func (d *decoder) takeMarker(ctx context.Context, m mark.Mark) error {
 	if err := d.awaitShards(ctx, m); err != nil {
 		return err
 	}
@@ -159,7 +159,7 @@ func (d *decoder) mark(ctx context.Context, m mark.Mark) error {
 	return nil
 }
 
-// awaitShards waits while a mark names a shard that is new to this proxy. Afterwards, a shard that the map lacks has left.
+// awaitShards waits while a marker names a shard that is new to this proxy. Afterwards, a shard that the map lacks has left.
 func (d *decoder) awaitShards(ctx context.Context, m mark.Mark) error {
 	for i := 0; i < len(m.Shards); {
 		snap := d.tables.cluster.Snapshot()

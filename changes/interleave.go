@@ -8,9 +8,9 @@ import (
 	"shardproxy/wire/pgoutput"
 )
 
-// The WALs do not tell in which order a transaction has written on its shards. That order only matters in two cases. A TRUNCATE is in each part, but the
-// consumer must get it once, between all that came before and all that came after. And a row that changes its shard is inserted there before it is deleted
-// here, with the same key.
+// The WALs do not tell in which order a transaction has written on its shards. That order only matters in two cases.
+// A TRUNCATE is in each part, but the consumer must get it once, between all that came before and all that came after.
+// And a row that changes its shard is inserted on the new shard before it is deleted on the old one, with the same key.
 
 // keysMax is how many deleted keys are in memory at a time: some 20 MB. More of them take several passes.
 const keysMax = 1 << 18
@@ -65,7 +65,7 @@ func shareTable(a, b truncation) bool {
 	})
 }
 
-// turn says when a record is sent. Only records of keys that some part deletes leave their place.
+// turn says when a record is sent. Only the records of a key that some part deletes are reordered.
 type turn int8
 
 const (
@@ -126,7 +126,7 @@ type deletion struct {
 func (k *keyer) assign(spans []span, turns [][]turn) error {
 	deleted := make(map[uint64]bool)
 	deletions := make([]map[uint64]deletion, len(spans))
-	rekeyed := make(map[*relation]bool) // an UPDATE changes a key there, which ties the records of two keys together: none of the table leaves its place
+	rekeyed := make(map[*relation]bool) // tables in which an UPDATE changes a key. That ties the records of two keys together, so no record of such a table is reordered
 	for i, s := range spans {
 		deletions[i] = make(map[uint64]deletion)
 		err := k.scan(s, func(n int, r record, key, newKey uint64) {

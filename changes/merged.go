@@ -18,7 +18,7 @@ import (
 
 const (
 	roundEvery     = 10 * time.Millisecond // each Round is a commit on the first shard
-	confirmEvery   = 50 * time.Millisecond // and so is each position that is stored as confirmed
+	confirmEvery   = 50 * time.Millisecond // storing a confirmed position is a commit, too
 	idleLeast      = 100 * time.Millisecond
 	idleMost       = 10 * time.Second // between two Rounds without a transaction; the pause doubles from idleLeast
 	checkpointsMax = 1 << 10
@@ -241,7 +241,7 @@ func (m *merger) play(ctx context.Context, round slots.Round) error {
 	}
 	m.cut = cut
 	m.consumer.position = max(m.consumer.position, cut.At)
-	if len(m.checkpoints) == checkpointsMax { // a consumer that does not confirm has every other one
+	if len(m.checkpoints) == checkpointsMax { // while the consumer does not confirm, keep only every second checkpoint
 		for i := range checkpointsMax / 2 {
 			m.checkpoints[i] = m.checkpoints[2*i+1]
 		}
@@ -316,7 +316,7 @@ func (m *merger) probe(ctx context.Context, j *joint, s *source) error {
 	if err != nil {
 		return err
 	}
-	at, err := slots.WriteMark(ctx, shard, mark.Probe)
+	at, err := slots.WriteMarker(ctx, shard, mark.Probe)
 	if err == nil {
 		m.bound(s, at, waiting)
 	}

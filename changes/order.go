@@ -29,18 +29,18 @@ type order struct {
 type joint struct {
 	gid     string
 	parts   []*transaction      // the parts in the queues
-	bounds  map[*source]wal.LSN // a part that a source does not have up to there does not come
+	bounds  map[*source]wal.LSN // if a source has reached its position here without a part, it has no part
 	since   time.Time
-	planned bool       // the deciding part has its place
+	planned bool       // the deciding part has been put in order
 	from    *slots.Cut // the beginning of the Round in which the transaction was sent
 }
 
 // planning is what order.plan knows of a source.
 type planning struct {
-	next     int     // the first transaction of the queue that has no place yet
-	planned  wal.LSN // the WAL has its place up to here
+	next     int     // index of the first transaction in the queue that is not put in order yet
+	planned  wal.LSN // the WAL up to here has been put in order
 	waitsFor *source // the source that holds up next; nil: nothing
-	lacks    *joint  // if so because waitsFor has no part of this transaction yet
+	lacks    *joint  // set if the reason is that waitsFor has no part of this transaction yet
 	probed   time.Time
 }
 

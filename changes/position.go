@@ -63,8 +63,8 @@ func retiredBytes(streams []slots.Stream, snap *topology.Snapshot) (least wal.LS
 
 // sumAtBarrier returns a sum of the shards' positions that each stream passes after all earlier transactions, and before all later ones.
 //
-// Any sum would not do, as a stream may be ahead on one shard and behind on another. But no shard passes a transaction over all shards before the others have
-// reached it: see order. So the positions are taken between the commits of two such transactions.
+// An arbitrary sum is not enough, as a stream may be ahead on one shard and behind on another. But no shard passes a transaction over all shards before the
+// others have reached it: see order. So the positions are taken between the commits of two such transactions.
 func (v *Server) sumAtBarrier(ctx context.Context, snap *topology.Snapshot) (sum wal.LSN, err error) {
 	ctx, cancel := context.WithTimeout(ctx, backend.ServiceTime)
 	defer cancel()
@@ -73,13 +73,13 @@ func (v *Server) sumAtBarrier(ctx context.Context, snap *topology.Snapshot) (sum
 		return 0, err
 	}
 	defer l.close()
-	var marks strings.Builder
+	var markers strings.Builder
 	for _, shard := range snap.Shards {
 		if shard.State != topology.ShardJoining {
-			marks.WriteString("/* shardproxy: shard=" + shard.Name + " */ SELECT " + mark.Mark{Kind: mark.Probe}.Call() + ";")
+			markers.WriteString("/* shardproxy: shard=" + shard.Name + " */ SELECT " + mark.Mark{Kind: mark.Probe}.Call() + ";")
 		}
 	}
-	barrier := "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE;" + marks.String() + "COMMIT;"
+	barrier := "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE;" + markers.String() + "COMMIT;"
 	rows, err := l.rows(barrier + barrier)
 	for i := len(rows) / 2; i < len(rows) && err == nil; i++ {
 		var at wal.LSN

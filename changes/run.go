@@ -197,7 +197,7 @@ func (r *run) wait(ctx context.Context, most time.Duration) error {
 	return r.collect(ctx)
 }
 
-// rest waits for a whole time, whatever news comes, and meanwhile answers the consumer.
+// rest waits for the whole time d, even if transactions arrive, and meanwhile answers the consumer.
 func (r *run) rest(ctx context.Context, d time.Duration) (err error) {
 	for until := time.Now().Add(d); err == nil && time.Now().Before(until); {
 		err = r.wait(ctx, time.Until(until))

@@ -41,7 +41,7 @@ type Login struct {
 	Taken func() error
 }
 
-// Serve runs a session until the client leaves or ctx ends. The client has been told the error that it returns. The caller closes conn.
+// Serve runs a session until the client leaves or ctx ends. The returned error has been sent to the client. The caller closes conn.
 func (v *Server) Serve(ctx context.Context, conn net.Conn, login Login) error {
 	s := &session{Login: login, server: v, cluster: v.Cluster, in: wire.NewStream(conn), out: wire.NewStream(conn)}
 	defer s.close(ctx)
@@ -121,10 +121,10 @@ func askFirst(c *cluster.Cluster) inspect.Query {
 	return ask(c, &c.Snapshot().Shards[0])
 }
 
-// peersTime is how long the other proxies get to learn that they must write marks.
+// peersTime is how long the other proxies get to learn that they must write markers.
 const peersTime = time.Second
 
-// install gives all shards the tables of package slots, and has all proxies write marks from now on.
+// install gives all shards the tables of package slots, and has all proxies write markers from now on.
 func install(ctx context.Context, c *cluster.Cluster) error {
 	snap := c.Snapshot()
 	if snap.Schema.Streamed {
@@ -134,7 +134,7 @@ func install(ctx context.Context, c *cluster.Cluster) error {
 	if err == nil {
 		err = slots.Install(ctx, askFirst(c))
 	}
-	if errors.Is(err, slots.ErrMarksRefused) {
+	if errors.Is(err, slots.ErrMarkersRefused) {
 		return wire.Errorf(wire.CodeInsufficientPrivilege, "%v", err).WithHint("GRANT EXECUTE ON FUNCTION pg_logical_emit_message TO PUBLIC, on each shard.")
 	}
 	if err != nil {

@@ -61,7 +61,7 @@ func (s *session) dial(ctx context.Context, snap *topology.Snapshot, id topology
 	return dial(ctx, s.cluster, snap, id, s.User.ServerUser, params)
 }
 
-// linkAll makes links those to the shards of a map. It leaves out shards that are still joining.
+// linkAll updates links, so that there is one to each shard of a map. It leaves out shards that are still joining.
 func (s *session) linkAll(ctx context.Context, snap *topology.Snapshot) error {
 	old := make(map[string]*link)
 	for _, l := range s.links {

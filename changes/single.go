@@ -12,7 +12,7 @@ import (
 
 const (
 	peerEvery = 100 * time.Millisecond // between two looks at the replication slot of another shard
-	peerNote  = 10 * time.Second       // after so long the consumer is told what it waits for
+	peerNote  = 10 * time.Second       // after this time the consumer gets a notice of what it waits for
 )
 
 // single runs the stream of one shard, with the shard's own positions.
@@ -65,7 +65,7 @@ func (r *run) warnOfTruncate(t *transaction) {
 	r.consumer.buffer = warning.AppendNotice(r.consumer.buffer)
 }
 
-// awaitPeer waits at the mark of a move until the consumer has confirmed what the old owner had before. It does not wait for a consumer that has no
+// awaitPeer waits at the marker of a move until the consumer has confirmed what the old owner had before. It does not wait for a consumer that has no
 // replication slot there.
 func (r *run) awaitPeer(ctx context.Context, t *transaction) error {
 	if t.after.Kind != mark.After {

@@ -22,7 +22,7 @@ type source struct {
 	*link
 	client *replication.Client
 	start  slots.Start // only in a stream over all shards
-	budget int64       // reading pauses while transactions of so many bytes wait
+	budget int64       // reading pauses while queued transactions take this many bytes
 
 	held      atomic.Int64
 	demand    atomic.Bool   // read on beyond the budget, to disk: the run needs something that lies ahead

@@ -101,7 +101,7 @@ func (t *tables) reload(ctx context.Context) (err error) {
 	return err
 }
 
-// checkRules notices that an operator has given an empty table another rule, which leaves no mark in the WAL.
+// checkRules notices that an operator has given an empty table another rule, which leaves no marker in the WAL.
 func (t *tables) checkRules() {
 	if now := t.cluster.Snapshot().Schema; t.schema != nil && now != t.compared {
 		t.compared, t.stale = now, t.stale || !now.Rules.Same(t.schema.Rules)

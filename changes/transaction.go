@@ -14,7 +14,7 @@ const (
 	chunkBytes = 256 << 10 // a transaction writes its records to disk in chunks of this size
 	fileBytes  = 64 << 20  // then a source begins another file, so that the old one can go
 	recordHead = 1 + 8 + 4 + 4
-	txBytes    = 256 // what a transaction counts besides its records
+	txBytes    = 256 // bytes that a transaction counts in addition to its records
 )
 
 // transaction is what a consumer may get of one transaction of a shard. A source fills it, and then hands it to its run.
@@ -40,7 +40,7 @@ type transaction struct {
 
 	source *source
 	joint  *joint // nil if no other shard has a part
-	sent   bool   // together with the part that has decided
+	sent   bool   // it was sent together with the deciding part
 }
 
 // truncation is the number of a record that truncates, with its tables.

@@ -216,7 +216,7 @@ func TestNewClusterHasFencesAndGlobalIndexes(t *testing.T) {
 		// The first fences of an earlier version claim a level whose functions the shards lack.
 		claimed := topology.Levels{Needed: topology.LevelWaves, Installed: topology.LevelWaves}
 		for _, db := range c.shards() {
-			pg.Exec(t, db, "COMMENT ON VIEW shardproxy.fence IS "+topology.Literal(claimed.Mark()))
+			pg.Exec(t, db, "COMMENT ON VIEW shardproxy.fence IS "+topology.Literal(claimed.Comment()))
 		}
 		p = c.serve(t, 1)
 		wantWorkOverShards(t, p.DSN)

@@ -95,7 +95,7 @@ func TestUpgrade(t *testing.T) {
 
 	// A later version raises the level of one shard: proxies of today stop serving.
 	later := topology.Levels{Needed: topology.KnownLevel + 1, Installed: topology.KnownLevel}
-	onShardAsSuper(t, c.Shards[1], "COMMENT ON VIEW shardproxy.fence IS "+topology.Literal(later.Mark()))
+	onShardAsSuper(t, c.Shards[1], "COMMENT ON VIEW shardproxy.fence IS "+topology.Literal(later.Comment()))
 	tooOld := later.Check().Error()
 	waitFor(t, "the proxy refuses statements", func() bool {
 		_, err := rowsAt(t.Context(), c.DSN(), "SELECT count(*) FROM notes")

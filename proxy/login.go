@@ -71,7 +71,7 @@ func (s *Server) isConsole(startup *wire.Startup) bool {
 	return s.Console != nil && db != s.Config.Database && (db == ConsoleDatabase || db == PgBouncerDatabase)
 }
 
-// refuse tells a client that is not logged in why not.
+// refuse sends a client the error with which its login fails.
 func (s *Server) refuse(conn net.Conn, e *wire.Error) error {
 	_, _ = conn.Write(e.Append(nil))
 	s.Stats.Failed(e.Code)

@@ -9,7 +9,7 @@ type Action struct {
 	Delete, Update string // as in pg_constraint: c for CASCADE, n for SET NULL, d for SET DEFAULT; any other letter changes no row
 }
 
-// causes reports whether an event on the parent makes the foreign key change its own table by the event follows.
+// causes reports whether event, on the parent, makes the foreign key run the event follows on its own table.
 func (a *Action) causes(event, follows TriggerEvents) bool {
 	sets := func(action string) bool { return action == "n" || action == "d" }
 	switch {

@@ -34,7 +34,7 @@ func (c AddShard) apply(d *draft) error {
 	return nil
 }
 
-// checkNew returns an error if the shard has the node already.
+// checkNew returns an error if any shard has the node already.
 func (d *draft) checkNew(n Node) error {
 	for i := range d.Shards {
 		if slices.ContainsFunc(d.Shards[i].Nodes, n.Same) {

@@ -24,9 +24,8 @@ func (e ErrOtherCluster) Error() string {
 	return fmt.Sprintf("the catalog holds the cluster %q already; each cluster needs a database of its own", e.Cluster)
 }
 
-// ChangesTo returns the changes that make s like want. It returns none if they are alike already. The epoch and the
-// moves under way are not compared. If ranges is false, the ranges of want are ignored. If a key would get another
-// owner, the error is ErrNeedsMoves.
+// ChangesTo returns the changes that turn s into want, none if the two are equal. The epoch and the moves under way are not compared.
+// If ranges is false, the ranges of want are ignored. If a key would get another owner, the error is ErrNeedsMoves.
 func (s *Snapshot) ChangesTo(want *Snapshot, ranges bool) (Batch, error) {
 	if s.Cluster != want.Cluster {
 		return nil, ErrOtherCluster{s.Cluster}

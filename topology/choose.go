@@ -176,7 +176,8 @@ type link struct {
 	column string
 	rank   int  // see rank
 	child  bool // the rows can be stored with those to which they refer, which the column's own hash would not achieve
-	// optional says that the column names somebody who may come and go, such as an assignee. As a shard key it would move rows, and put all without one on one shard.
+	// optional says that the column names somebody who may come and go, such as an assignee.
+	// As a shard key it would move rows, and put all rows with NULL on one shard.
 	optional bool
 }
 
@@ -268,7 +269,8 @@ func rank(notNull bool, claim int, named bool) int {
 	return r
 }
 
-// target returns the table to which a column refers by the foreign key f, or by its name if f is nil. exact is false if the name says more than that of the table.
+// target returns the table to which a column refers by the foreign key f, or by its name if f is nil.
+// exact is false if the column's name has further words, as last_post_id has.
 func (c *Chooser) target(t *Table, column Column, f *ForeignKey) (target *Table, exact bool) {
 	name := stem(column.Name)
 	if f != nil {
@@ -324,15 +326,15 @@ func (c *Chooser) index() *nameIndex {
 	return c.names
 }
 
-// Inherited returns the placement that a table gets with a new name: that of the table which has had the name in earlier, else the one that the rules or the
-// name itself suggest. ok is false if t, which has the new name in place of old, should stay where it is.
-func (s *Schema) Inherited(t *Table, old TableName, earlier *Schema) (p Placement, mark string, ok bool) {
+// Inherited returns the placement and the placement comment for t, a table that was renamed from old. If a table had the new name in the schema earlier, t
+// takes over its placement. Otherwise the rules or the name itself decide. ok is false if the rows should stay where they are.
+func (s *Schema) Inherited(t *Table, old TableName, earlier *Schema) (p Placement, comment string, ok bool) {
 	fit := fitColumns(t)
 	was := earlier.Tables[t.TableName]
 	kind, key, _, err := s.Rules.Place(t.TableName, fit)
 	switch {
 	case was != nil && was.Placed() && was.Problem == "" && !s.Undecided(was):
-		p, mark = was.Placement(), was.Mark
+		p, comment = was.Placement(), was.Mark
 	case err != nil, earlier.Rules.Names(old) && !s.Rules.Names(t.TableName):
 		return p, "", false
 	case kind.ByKey() && (!t.Kind.ByKey() || s.Rules.Names(t.TableName)):
@@ -340,22 +342,22 @@ func (s *Schema) Inherited(t *Table, old TableName, earlier *Schema) (p Placemen
 	case s.Rules.Reference[t.TableName]:
 	case s.Levels.ByOwners && s.MayChoose(t.TableName) && isOwnerTable(t) && t.Kind.Replicated():
 		p.Key = ownKey(t, fit)
-		mark = ChosenMark(p.Key)
+		comment = ChosenMark(p.Key)
 	default:
 		return p, "", false
 	}
 	possible := p.Kind().Replicated() || columnIndex(fit, p.Key) >= 0 || p.Parent != "" && s.ColocationKey(t, p.Parent) != nil
-	return p, mark, possible && p != t.Placement() && !t.Kind.OnFirstShard()
+	return p, comment, possible && p != t.Placement() && !t.Kind.OnFirstShard()
 }
 
-// SuggestedMark returns the mark for a table that gets the placement which Choose has returned. It is "" where the rules say the same.
+// SuggestedMark returns the placement comment for a table that gets the placement which Choose has returned. It is "" where the rules say the same.
 func (s *Schema) SuggestedMark(t *Table, p Placement) string {
 	key, sharded := s.Rules.keyOf(t.TableName, t.Columns)
 	switch {
 	case p.Parent != "" || key == p.Key:
 		return ""
 	case sharded && p.Key == "":
-		return markReference
+		return referenceComment
 	}
 	return ChosenMark(p.Key)
 }

@@ -136,8 +136,8 @@ func TestChooseByRulesAlone(t *testing.T) {
 
 func TestLevelsKeepByOwners(t *testing.T) {
 	for _, want := range []Levels{{Needed: 3, Installed: 3, ByOwners: true}, {Needed: 3, Installed: 2}} {
-		if got := ParseLevels(want.Mark()); got != want {
-			t.Errorf("ParseLevels(%q) = %v, want %v", want.Mark(), got, want)
+		if got := ParseLevels(want.Comment()); got != want {
+			t.Errorf("ParseLevels(%q) = %v, want %v", want.Comment(), got, want)
 		}
 	}
 }

@@ -18,13 +18,13 @@ type Colocation struct {
 // ColocationMark is the comment, on a foreign key in the shards, that says that the rows of its table are co-located with those to which they refer.
 const ColocationMark = "shardproxy: its rows live with those to which they refer"
 
-// ChildFencePrefix begins the names of the triggers that refuse rows which are co-located with a copy.
+// ChildFencePrefix begins the names of the triggers that refuse child rows of an unowned parent row.
 const ChildFencePrefix = "shardproxy_guest_"
 
 // DeferrableMark is the comment, on a foreign key that leads to a table of keys, that says that the user has made it DEFERRABLE.
 const DeferrableMark = "DEFERRABLE"
 
-// settle sets the place of r if a foreign key says that its rows are co-located with others. It reports whether r is then placed. The other table may have a Colocation, too.
+// settle places r as a child table if one of its foreign keys has the ColocationMark, and reports whether it did. The parent may be a child table, too.
 func (p *placer) settle(r *Relation) bool {
 	for i := range r.ForeignKeys {
 		f := &r.ForeignKeys[i]
@@ -62,7 +62,7 @@ func (s *Schema) CouldLiveWith(t *Table, column string, parent *Table, f *Foreig
 	return slices.Equal(f.Columns, []string{column}) && s.couldLive(&reference, parent, f)
 }
 
-// host sets Table.ReferredByChildren of the tables with whose rows others are co-located.
+// host sets Table.ReferredByChildren of the parent tables.
 func (p *placer) host(tables map[TableName]*Table) {
 	for _, r := range p.relations {
 		if r.Colocation == nil {
@@ -75,7 +75,7 @@ func (p *placer) host(tables map[TableName]*Table) {
 }
 
 // MayColocate reports whether the rows of t, a reference table, could be co-located with the rows of parent to which they refer by f. For that, each row of t must refer to a
-// row of parent and be deleted with it, and PostgreSQL must check that at once. No rule or mark may say that t is a reference table.
+// row of parent and be deleted with it, and PostgreSQL must check that at once. No rule or placement comment may say that t is a reference table.
 func (s *Schema) MayColocate(t, parent *Table, f *ForeignKey) bool {
 	return s.couldLive(t, parent, f) && s.Undecided(t)
 }
@@ -111,7 +111,7 @@ func (s *Schema) ColocationColumn(t *Table) string {
 	return ""
 }
 
-// couldLive is MayColocate without regard to the rules and the mark of t.
+// couldLive is MayColocate without regard to the rules and the placement comment of t.
 func (s *Schema) couldLive(t, parent *Table, f *ForeignKey) bool {
 	if !s.ConstraintsSpanShards() || !t.Kind.Replicated() || t.Schema == IndexSchema || t.InParts() || parent == nil || parent.InParts() ||
 		!parent.Kind.ByKey() || parent.Problem != "" || parent.Schema == IndexSchema || !f.Cascades || f.Deferrable || len(f.Columns) != 1 {
@@ -144,7 +144,7 @@ func (s *Schema) ColocationKey(t *Table, column string) *ForeignKey {
 	return nil
 }
 
-// KeyParent is ParentOf, but where f leads to a table of keys, it returns the table whose rows' keys these are.
+// KeyParent is ParentOf, but where f leads to a table of keys, it returns the application's table to which the keys belong.
 func (s *Schema) KeyParent(f *ForeignKey) *Table {
 	parent := s.ParentOf(f)
 	if parent != nil && parent.HoldsKeys() {
@@ -153,7 +153,7 @@ func (s *Schema) KeyParent(f *ForeignKey) *Table {
 	return parent
 }
 
-// Unsettled returns the tables whose rows lived with others by the schema before, and for which s has no such foreign key any more.
+// Unsettled returns the tables that were child tables in the schema before, and have lost the foreign key to their parent in s.
 func (s *Schema) Unsettled(before *Schema) (list []*Table) {
 	for name, was := range before.Tables {
 		if t := s.Tables[name]; was.Settled && t != nil && !t.Settled {
@@ -181,11 +181,11 @@ func (s *Schema) ParentsFirst(list []*Table) []*Table {
 	return ordered
 }
 
-// Resettled is for a table of Unsettled. The foreign key by which its rows lived with others may only have been made anew, or have lost its comment (ColocationMark).
+// Resettled is for a table of Unsettled. The foreign key to its parent may only have been made anew, or have lost its comment (ColocationMark).
 // Then Resettled returns the foreign key that has taken its place, and the rows can stay where they are. Otherwise it returns nil.
 func (s *Schema) Resettled(t, before *Table) *ForeignKey {
-	marked := func(f ForeignKey) bool { return f.Colocation }
-	was := &before.ForeignKeys[slices.IndexFunc(before.ForeignKeys, marked)]
+	toParent := func(f ForeignKey) bool { return f.Colocation }
+	was := &before.ForeignKeys[slices.IndexFunc(before.ForeignKeys, toParent)]
 	for i := range t.ForeignKeys {
 		f := &t.ForeignKeys[i]
 		if f.Parent == was.Parent && slices.Equal(f.Columns, was.Columns) && slices.Equal(f.To, was.To) && !f.Deferrable && !f.Resets && s.ParentOf(f).Kind.ByKey() {
@@ -202,8 +202,8 @@ func (t *Table) InParts() bool { return t.Partitioned || t.Parent != (TableName{
 // change rows of other tables.
 func (t *Table) InFamily() bool { return len(t.Parts) > 0 || t.Parent != (TableName{}) }
 
-// Finder returns the table of entries by which the proxy finds the shard of a row of t whose rows are co-located with others. It is nil if t has a shard key of its own, or
-// if there are no such entries.
+// Finder returns the table of entries by which the proxy finds the shard of a row of the child table t.
+// It is nil if t has a shard key of its own, or if there are no such entries.
 func (s *Schema) Finder(t *Table) *Table {
 	if t.Colocation == nil {
 		return nil

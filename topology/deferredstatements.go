@@ -9,16 +9,16 @@ import "strings"
 // DeferredPrefix is the beginning of the name under which a shard reports a deferred statement. ROW or STATEMENT follows: for which of them the trigger fires.
 const DeferredPrefix = "shardproxy:run:"
 
-const deferredMark = "\n-- shardproxy runs some of these statements on other shards. This was written:\n"
+const deferredSeparator = "\n-- shardproxy runs some of these statements on other shards. This was written:\n"
 
 // WithDeferred returns the body that the shards store: the statements to run, and behind them the user's body as a comment.
 func WithDeferred(written, run string) string {
-	return run + deferredMark + "--" + strings.ReplaceAll(written, "\n", "\n--") + "\n"
+	return run + deferredSeparator + "--" + strings.ReplaceAll(written, "\n", "\n--") + "\n"
 }
 
 // WithoutDeferred returns the user's body, given the one that the shards store.
 func WithoutDeferred(body string) string {
-	_, written, ok := strings.Cut(body, deferredMark)
+	_, written, ok := strings.Cut(body, deferredSeparator)
 	if !ok {
 		return body
 	}
@@ -40,7 +40,7 @@ func CutBody(definition string) (head, body, tail string, ok bool) {
 
 // TakeDeferred sets Sending and Definition of a routine whose Definition was read from a shard.
 func (r *Routine) TakeDeferred() {
-	if head, body, tail, ok := CutBody(r.Definition); ok && strings.Contains(body, deferredMark) {
+	if head, body, tail, ok := CutBody(r.Definition); ok && strings.Contains(body, deferredSeparator) {
 		r.Sending, r.Definition = r.Definition, head+WithoutDeferred(body)+tail
 	}
 }

@@ -18,7 +18,7 @@ type Drawn struct {
 	Arbiter bool // in a plan: ON CONFLICT looks for a row in the index, but only on the shard of the new row
 }
 
-// WatchPrefix begins the name of that trigger.
+// WatchPrefix begins the name of the trigger that reports the given values of a Drawn index.
 const WatchPrefix = "shardproxy_given_"
 
 // Watch returns the name of the trigger. It depends on the columns, so a trigger from before a change of these is not used.
@@ -33,7 +33,7 @@ func (d Drawn) HasEntriesIn(name string) bool {
 	return EntriesName(d.Table.Schema, d.Unique.Name).Name == name
 }
 
-// Drawn returns such indexes of t.
+// Drawn returns the Drawn indexes of t.
 func (t *Table) Drawn() (list []Drawn) {
 	for i := range t.Uniques {
 		if d, ok := t.DrawnBy(&t.Uniques[i]); ok {
@@ -73,8 +73,8 @@ func (s *Schema) Compared(t *Table, column string) (list []Drawn) {
 	return list
 }
 
-// drawnColumn returns the column whose default keeps the values of u apart. It returns nil if there is none. A DEFERRABLE constraint has none, because given values
-// are compared at once.
+// drawnColumn returns the column whose default makes the values of u unique. It returns nil if there is none.
+// A DEFERRABLE constraint has none, because given values are compared at once.
 func (t *Table) drawnColumn(u *Unique) *Column {
 	rest := slices.DeleteFunc(slices.Clone(u.Columns), t.dividedBy) // a unique index always has the columns of the partition key
 	if len(rest) == 0 {

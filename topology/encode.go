@@ -15,8 +15,8 @@ import (
 // before it, followed by the rest. A range is written as its length, because it starts where the one before it ends. So
 // 100,000 shards with 300,000 nodes take a few MB.
 const (
-	snapshotMark  = 'S'
-	deltaMark     = 'D'
+	snapshotMagic = 'S'
+	deltaMagic    = 'D'
 	encodeVersion = 2 // version 1 had no moves
 	crcSize       = 4
 )
@@ -29,7 +29,7 @@ var ErrDamaged = errors.New("the data is damaged")
 // Encode returns s without its schema. DecodeSnapshot reads it.
 func (s *Snapshot) Encode() []byte {
 	dst := make([]byte, 0, 64+len(s.Shards)*64+len(s.ranges)*9)
-	dst = append(dst, snapshotMark, encodeVersion)
+	dst = append(dst, snapshotMagic, encodeVersion)
 	dst = appendString(dst, s.Cluster)
 	dst = binary.AppendUvarint(dst, uint64(s.Epoch))
 	dst = binary.LittleEndian.AppendUint64(dst, s.sum)
@@ -120,7 +120,7 @@ func DecodeSnapshot(data []byte) (*Snapshot, error) {
 }
 
 func decodeSnapshot(data []byte) (*Snapshot, error) {
-	d, err := openFrame(data, snapshotMark)
+	d, err := openFrame(data, snapshotMagic)
 	if err != nil {
 		return nil, err
 	}
@@ -179,14 +179,14 @@ func (s *Snapshot) Follow(d Delta) (*Snapshot, error) {
 
 // Encode returns the delta in bytes, some 40 for a range. DecodeDelta reads them.
 func (d Delta) Encode() []byte {
-	dst := binary.AppendUvarint([]byte{deltaMark, encodeVersion}, uint64(d.Epoch))
+	dst := binary.AppendUvarint([]byte{deltaMagic, encodeVersion}, uint64(d.Epoch))
 	dst = binary.LittleEndian.AppendUint64(dst, d.Checksum)
 	return appendCRC(d.Change.encode(dst))
 }
 
 // DecodeDelta reads the bytes of Encode. It does not check whether the change is possible: Apply does.
 func DecodeDelta(data []byte) (Delta, error) {
-	r, err := openFrame(data, deltaMark)
+	r, err := openFrame(data, deltaMagic)
 	if err == nil {
 		d := Delta{Epoch: Epoch(r.uvarint()), Checksum: r.uint64(), Change: r.change()}
 		if err = r.end(); err == nil {
@@ -201,8 +201,8 @@ func appendCRC(dst []byte) []byte {
 }
 
 // openFrame checks the frame around a body, and returns the body.
-func openFrame(data []byte, mark byte) (*decoder, error) {
-	if len(data) < 2+crcSize || data[0] != mark {
+func openFrame(data []byte, magic byte) (*decoder, error) {
+	if len(data) < 2+crcSize || data[0] != magic {
 		return nil, fmt.Errorf("%w: it is too short or something else", ErrDamaged)
 	}
 	body, crc := data[:len(data)-crcSize], binary.LittleEndian.Uint32(data[len(data)-crcSize:])

@@ -213,7 +213,7 @@ func FuzzDecodeSnapshot(f *testing.F) {
 	f.Add(topologytest.New(f, topologytest.RichContent()).Encode()[2:])
 	f.Add(topologytest.New(f, topologytest.SmallContent()).Encode()[2:])
 	f.Fuzz(func(t *testing.T, body []byte) {
-		data := append([]byte{SnapshotMark, EncodeVersion}, body...)
+		data := append([]byte{SnapshotMagic, EncodeVersion}, body...)
 		if len(data) >= 2+CRCSize { // after the check of the CRC, so that the decoder itself has to find the damage
 			data = AppendCRC(data[:len(data)-CRCSize])
 		}
@@ -249,7 +249,7 @@ func FuzzDecodeDelta(f *testing.F) {
 		f.Add(s.Delta(change).Encode()[2:])
 	}
 	f.Fuzz(func(t *testing.T, body []byte) {
-		data := append([]byte{DeltaMark, EncodeVersion}, body...)
+		data := append([]byte{DeltaMagic, EncodeVersion}, body...)
 		if len(data) >= 2+CRCSize {
 			data = AppendCRC(data[:len(data)-CRCSize])
 		}

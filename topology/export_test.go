@@ -3,8 +3,8 @@ package topology
 // This file exports more of the package to the tests in package topology_test.
 const (
 	CRCSize       = crcSize
-	DeltaMark     = deltaMark
-	SnapshotMark  = snapshotMark
+	DeltaMagic    = deltaMagic
+	SnapshotMagic = snapshotMagic
 	EncodeVersion = encodeVersion
 )
 

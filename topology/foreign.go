@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// ForeignOf is like Foreign, but also includes the moves of a later map. It is for a transaction: the transaction keeps the
-// map s that it began with, but since then a move may have copied rows to the shard. The owners of s decide which rows count.
+// ForeignOf is like Foreign, but also includes the moves of a later map. It is for a transaction:
+// the transaction keeps the map s that it began with, but since then a move may have copied rows to the shard. The owners of s decide which rows are unowned.
 func (s *Snapshot) ForeignOf(later *Snapshot, id ShardID) []KeyRange {
 	own := s.Foreign(id)
 	if later == nil || later.Epoch == s.Epoch || len(later.moving) == 0 {

@@ -9,7 +9,8 @@ import (
 // key leads to a table of keys instead. It has the keys of the rows of the parent to which some row refers: see Referrer. Before LevelFlat, it is a reference table. A second,
 // sharded table says which of these rows are on this shard. See package globalindex.
 
-// HereSuffix, behind the name of a table of keys, makes the name of the second table, which is sharded like the parent.
+// HereSuffix, appended to the name of a table of keys, gives the name of its second table. That table is sharded like the parent, and
+// has the counterparts: see Referrer.
 const HereSuffix = "/here"
 
 // ChangeSuffix, behind the name of a table of keys, makes the name of the view through which a client's role changes the keys.
@@ -24,14 +25,14 @@ type ForeignKey struct {
 	Numbers []int    // numbers of the columns in To: see Relation.Numbers
 
 	Deferrable bool
-	Marked     bool // it has DeferrableMark
+	Marked     bool // the user has declared it DEFERRABLE: it has DeferrableMark
 	Late       bool // it is checked at the end of the transaction
 	Cascades   bool // ON DELETE CASCADE
 	Resets     bool // ON DELETE SET NULL or SET DEFAULT
 	Colocation bool // each row is on the shard of the row that it refers to: see Table.Colocation
 	Unchecked  bool // NOT VALID: some rows may have no parent
 
-	Triggers []string // those of its table whose names begin with ReferrerPrefix
+	Triggers []string // the triggers of its table whose names begin with ReferrerPrefix
 }
 
 // ParentOf returns the table that a foreign key refers to, nil if it is not known.
@@ -55,10 +56,10 @@ func Apart(t, parent *Table, from, to []string) bool {
 		return false
 	}
 	isText := func(k KeyType) bool { return k == KeyText || k == KeyChar }
-	alike := t.Kind.ByKey() && (t.KeyType == parent.KeyType || t.KeyType == KeyNone || parent.KeyType == KeyNone || isText(t.KeyType) && isText(parent.KeyType)) &&
+	sameHash := t.Kind.ByKey() && (t.KeyType == parent.KeyType || t.KeyType == KeyNone || parent.KeyType == KeyNone || isText(t.KeyType) && isText(parent.KeyType)) &&
 		t.sameParent(parent)
 	for i := range min(len(from), len(to)) {
-		if alike && from[i] == t.KeyColumn() && to[i] == parent.KeyColumn() {
+		if sameHash && from[i] == t.KeyColumn() && to[i] == parent.KeyColumn() {
 			return false
 		}
 	}
@@ -98,7 +99,7 @@ func (s *Schema) WithWholes(t *Table) []*Table {
 	return list
 }
 
-// KeyParents returns, by the name of each table of keys, the table whose rows' keys it has.
+// KeyParents returns, by the name of each table of keys, the application's table to which the keys belong.
 func (s *Schema) KeyParents() map[string]*Table {
 	parents := make(map[string]*Table)
 	for name, here := range s.Special() {
@@ -211,7 +212,7 @@ func (s *Schema) Referring(tables []*Table) []*Table {
 	return list
 }
 
-// WithNeighbours returns some tables, and behind them the tables of users from which a foreign key leads to one of these, or to which one leads from them.
+// WithNeighbours returns tables, followed by the application's tables that a foreign key connects with one of them, in either direction.
 func (s *Schema) WithNeighbours(tables []*Table) []*Table {
 	list, parents := slices.Clone(tables), s.KeyParents()
 	for _, t := range s.Tables {

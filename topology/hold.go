@@ -7,8 +7,8 @@ import (
 )
 
 // ALTER TABLE … SET (shardproxy.key = …) brings the rows of a table to other shards. Meanwhile statements that use the table wait at all proxies: otherwise a
-// statement could be planned by the old place of the rows, and run when they are at the new one. The map tells the proxies to wait, by a hold: a rule that names
-// a shard key which no table can have. A proxy of an earlier version does not know holds. It finds no such column, and refuses statements that use the table.
+// statement could be planned by the old placement, and run when the rows have the new one. The map tells the proxies to wait, by a hold: a rule that names a
+// shard key which no table can have. A proxy of an earlier version does not know holds. It finds no such column, and refuses statements that use the table.
 
 // PlaceSchema has the new tables while shardctl table place copies rows to them, and the logs of the rows that clients change meanwhile.
 const PlaceSchema = "shardproxy_place"
@@ -21,15 +21,15 @@ const (
 	HoldAll
 )
 
-// TableHoldTime is how long a hold counts. The proxy that changes the place replaces its hold by a new one before that time is over.
+// TableHoldTime is how long a hold counts. The proxy that changes the placement replaces its hold by a new one before that time is over.
 const TableHoldTime = HoldTime * 12
 
 // heldKey is the beginning of the text that a hold has in place of a shard key. The whole text is shardproxy:HOLD:HOLDER.TURN:RULE. RULE is the table's rule from
 // before the hold: "=column", "*" for a reference table, or nothing if the table had no rule.
 const heldKey = "shardproxy:"
 
-// HoldTable returns the change that sets or renews a hold. holder is the proxy that changes the place. Each renewal needs another turn than the one before, so
-// that the others see it.
+// HoldTable returns the change that sets or renews a hold. holder is the proxy that changes the placement.
+// Each renewal needs another turn than the one before, so that the others see it.
 func (r *KeyRules) HoldTable(t TableName, hold TableHold, holder string, turn int) SetTable {
 	before := r.Unhold(t)
 	rule := ""
@@ -118,8 +118,8 @@ func (r KeyRules) withoutHolds() KeyRules {
 	return next
 }
 
-// WithHolds returns s with these rules, if only holds differ. It returns nil if other rules differ, or if a hold has ended. Then the schema must
-// be read again, because the rows of a table may be at another place.
+// WithHolds returns s with these rules, if only holds differ. It returns nil if other rules differ, or if a hold has ended.
+// Then the schema must be read again, because a table may have another placement.
 func (s *Schema) WithHolds(rules KeyRules) *Schema {
 	if !rules.Holds() || !rules.withoutHolds().Same(s.Rules.withoutHolds()) {
 		return nil
@@ -135,7 +135,7 @@ func (s *Schema) WithHolds(rules KeyRules) *Schema {
 	return &next
 }
 
-// SamePlace reports whether the rows of a table have the same place in s and in an earlier schema.
+// SamePlace reports whether the rows of a table have the same placement in s and in an earlier schema.
 func (s *Schema) SamePlace(earlier *Schema, name TableName) bool {
 	was, now := earlier.Tables[name], s.Tables[name]
 	return was == nil || now == nil || was.Kind == now.Kind && was.KeyColumn() == now.KeyColumn() && was.sameParent(now)

@@ -43,23 +43,23 @@ const levelsFormat = "shardproxy: needs feature level %d, has %d"
 
 const byOwnersSuffix = "; places tables by their owners"
 
-// ParseLevels reads a result of Mark. Any other text means level 0.
-func ParseLevels(mark string) Levels {
+// ParseLevels reads a result of Levels.Comment. Any other text means level 0.
+func ParseLevels(comment string) Levels {
 	var l Levels
-	if _, err := fmt.Sscanf(mark, levelsFormat, &l.Needed, &l.Installed); err != nil {
+	if _, err := fmt.Sscanf(comment, levelsFormat, &l.Needed, &l.Installed); err != nil {
 		return Levels{}
 	}
-	l.ByOwners = strings.Contains(mark, byOwnersSuffix)
+	l.ByOwners = strings.Contains(comment, byOwnersSuffix)
 	return l
 }
 
-// Mark returns the text that a shard stores.
-func (l Levels) Mark() string {
-	mark := fmt.Sprintf(levelsFormat, l.Needed, l.Installed)
+// Comment returns the text that a shard stores as the comment on shardproxy.fence.
+func (l Levels) Comment() string {
+	comment := fmt.Sprintf(levelsFormat, l.Needed, l.Installed)
 	if l.ByOwners {
-		mark += byOwnersSuffix
+		comment += byOwnersSuffix
 	}
-	return mark
+	return comment
 }
 
 // UpgradeDue reports whether shardctl upgrade of this program has work to do on the shard.

@@ -25,7 +25,7 @@ func (s *Schema) Prepared() bool { return s.Mode == ModeFull && s.Levels.Install
 // UpgradeDue reports whether shardctl upgrade has a feature level to raise. The levels are stored with the fences.
 func (s *Schema) UpgradeDue() bool { return s.Mode.Has(ModeFences) && s.Levels.UpgradeDue() }
 
-// FencesTables reports whether each new table gets a fence. Only then can a table have a mark, which is stored with its fence.
+// FencesTables reports whether each new table gets a fence. Only then can a table have a placement comment, which is stored with its fence.
 func (s *Schema) FencesTables() bool { return s.Mode.Has(ModeFences) }
 
 // ConstraintsSpanShards reports whether new unique constraints and foreign keys hold over all shards.

@@ -211,8 +211,8 @@ func (s *Snapshot) Loses(shard string) bool {
 	return s.AnyHeld() && slices.ContainsFunc(s.moving, func(m Moving) bool { return m.Hold != 0 && s.Shards[s.Owner(m.Ranges[0].Start)].Name == shard })
 }
 
-// Foreign returns the ranges, in order, of which the shard may have rows that count on another shard. A statement
-// without a shard key must leave these rows out. For most shards Foreign returns nil.
+// Foreign returns the ranges, in order, in which the shard may have unowned rows. A statement without a shard key must leave these rows out.
+// For most shards Foreign returns nil.
 func (s *Snapshot) Foreign(id ShardID) []KeyRange {
 	if s.movings == nil {
 		return nil

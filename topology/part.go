@@ -3,7 +3,7 @@ package topology
 // Part has only those tables of a schema that a transaction has changed. After a statement that changes the schema, the proxy looks there for what is left to do,
 // such as a global index to make. So the time for that depends on the number of changed tables, not on that of all tables.
 type Part struct {
-	InForce, Now *Schema // before and after the changes: the changed tables, the tables with whose rows theirs are co-located, and the entries of all these
+	InForce, Now *Schema // before and after the changes: the changed tables, their parent tables, and the entries of both
 	Links        bool    // foreign keys were changed, or may now have to lead to another table: look at all tables for them
 }
 
@@ -29,7 +29,7 @@ func (s *Schema) Part(inForce, before *Schema) Part {
 	return p
 }
 
-// among returns s with only these tables, the tables with whose rows theirs are co-located, and the tables of entries for the unique indexes of all of them.
+// among returns s with only these tables, their parent tables, and the tables of entries for the unique indexes of all of them.
 func (s *Schema) among(names []TableName) *Schema {
 	part := *s
 	part.Tables = make(map[TableName]*Table, len(names))

@@ -103,7 +103,7 @@ func (t *Table) Describe() string {
 
 // Placement is where a user wants the rows of a table, or where they are. The zero value is that of a reference table.
 type Placement struct {
-	Key    string // the shard key, or SingleKey: as in a rule or mark
+	Key    string // the shard key, or SingleKey: as in a rule or placement comment
 	Parent string // in place of Key: the column by which a child table is co-located with its parent
 }
 
@@ -115,7 +115,7 @@ func (t *Table) Placement() Placement {
 	return Placement{Key: t.ruleKey()}
 }
 
-// ruleKey returns what a rule or mark has as the shard key of t.
+// ruleKey returns what a rule or placement comment has as the shard key of t.
 func (t *Table) ruleKey() string {
 	if t.Kind == Single {
 		return SingleKey

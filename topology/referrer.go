@@ -20,11 +20,11 @@ import (
 
 // The comments that say in which state these tables are.
 const (
-	LocalKeysMark    = "the keys to which rows of this shard refer"
-	CounterpartsMark = "counterparts"
+	LocalKeysComment    = "the keys to which rows of this shard refer"
+	CounterpartsComment = "counterparts"
 )
 
-// ReferrerPrefix begins the name of that trigger, and of its function.
+// ReferrerPrefix begins the name of the trigger that adds or reports the keys of a child's rows, and of its function.
 const ReferrerPrefix = "!shardproxy_refer_"
 
 // Tag says which foreign key a counterpart is for. The foreign key gets a new one when the hashes of its rows change their meaning. The children of a
@@ -37,12 +37,12 @@ type Referrer struct {
 	Key     *ForeignKey
 	Keys    string // name of the table of keys
 	Tag     Tag    // 0 if it has no trigger that fits
-	Trigger string // "" likewise
+	Trigger string // name of that trigger; "" if there is none
 }
 
 // HasCounterparts reports whether t is the second table of a table of keys, and can have several counterparts for a parent.
 func (t *Table) HasCounterparts() bool {
-	return t.Schema == IndexSchema && strings.TrimPrefix(t.Entries, EntriesFilling) == CounterpartsMark
+	return t.Schema == IndexSchema && strings.TrimPrefix(t.Entries, EntriesFilling) == CounterpartsComment
 }
 
 // KeyTables returns a table of keys and its second table. Either is nil if the schema lacks it.
@@ -69,7 +69,7 @@ func (s *Schema) ReferrerOf(t *Table, f *ForeignKey) (r Referrer, ok bool) {
 	return r, true
 }
 
-// signature stands for all that the function of the trigger depends on.
+// signature returns a hash of all that the function of the trigger depends on.
 func (r *Referrer) signature() string {
 	h := fnv.New32a()
 	_, _ = fmt.Fprintf(h, "%q %q %q %d %d %t", r.Keys, r.Key.Columns, r.Table.KeyColumn(), r.Table.Kind, r.Table.KeyType, r.Table.Colocation != nil)
@@ -101,7 +101,7 @@ func (s *Schema) Referrers(keys string) (list []Referrer) {
 
 // Counted is Referrers if each row that refers to one of these keys has a counterpart, and else nil.
 func (s *Schema) Counted(keys string) []Referrer {
-	if _, here := s.KeyTables(keys); here == nil || here.Entries != CounterpartsMark {
+	if _, here := s.KeyTables(keys); here == nil || here.Entries != CounterpartsComment {
 		return nil
 	}
 	list := s.Referrers(keys)
@@ -152,7 +152,7 @@ func (s *Schema) ChildrenHereSQL(child *Table, f *ForeignKey, keys string) strin
 type Locator struct {
 	Columns []int     // the columns of the key that are hashed, in this order
 	Types   []KeyType // of each of them
-	// Entries are the global indexes in which the hash is a place, and Of their tables. Without any, the hash is the parent's key hash.
+	// Entries are the global indexes in which to look the hash up, and Of their tables. Without any, the hash is the parent's key hash.
 	Entries, Of []*Table
 }
 

@@ -52,7 +52,7 @@ func (r *Relation) AddPrimary(at int, column string) {
 	r.Primary[at] = column
 }
 
-// placer places relations by the rules, or at the place of their parents.
+// placer places relations by the rules, or like their parents.
 type placer struct {
 	rules     KeyRules
 	fenced    bool // see Schema.FencesTables
@@ -81,9 +81,8 @@ func place(relations map[uint32]*Relation, oids iter.Seq[uint32], rules KeyRules
 	return tables
 }
 
-// tellParents marks all tables above child, beginning with the parents of r. The triggers of child fire for these
-// tables, too, and the rows of child are also theirs. That includes rows that a replica does not have, or that are on
-// another server.
+// tellParents adds child to the Parts of all tables above it, beginning with the parents of r. The triggers of child fire for these tables, too, and the rows
+// of child are also theirs. That includes rows that a replica does not have, or that are on another server.
 func (p *placer) tellParents(child, r *Relation) {
 	for _, oid := range r.Parents {
 		parent := p.relations[oid]
@@ -102,8 +101,8 @@ func (p *placer) tellParents(child, r *Relation) {
 	}
 }
 
-// place places r by the rules, or at the place of its parents, because a query of a partitioned table or of an
-// inheritance parent also reads its children. Inheritance has no cycles.
+// place places r by the rules, or like its parents, because a query of a partitioned table or of an inheritance parent also reads its children.
+// Inheritance has no cycles.
 func (p *placer) place(r *Relation) {
 	if r.Kind != 0 {
 		return
@@ -240,7 +239,7 @@ func (s *Schema) moveTriggers(relations map[uint32]*Relation, changed map[uint32
 	return false
 }
 
-// above returns the OIDs of the tables that decide where the rows of r are: its parents, and the tables with whose rows its own are co-located.
+// above returns the OIDs of the tables that decide where the rows of r are: its parents, and the tables with which it is co-located.
 func (r *Relation) above() []uint32 {
 	above := r.Parents
 	for i := range r.ForeignKeys {
@@ -262,7 +261,7 @@ func tied(relations map[uint32]*Relation) map[uint32][]uint32 {
 	return ties
 }
 
-// extend adds to family each table that decides where the rows of a member are, and each table for whose rows a member decides that.
+// extend adds to family all tables that ties connect with a member, directly or indirectly. Their placements depend on each other.
 func extend(family map[uint32]bool, ties map[uint32][]uint32) {
 	for more := true; more; {
 		more = false

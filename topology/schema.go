@@ -112,7 +112,7 @@ func (c *Column) keyType() (KeyType, error) {
 	return t, nil
 }
 
-// Table is a table or view of the shards, with the place of its rows.
+// Table is a table or view of the shards, with its placement.
 type Table struct {
 	TableName
 	Kind               TableKind
@@ -134,18 +134,18 @@ type Table struct {
 	Unlogged           bool        // the table, a partition or a child is unlogged: replicas do not have its rows
 	Fenced             bool        // it has the triggers of package fence
 	Unshared           bool        // a single table that a function has made: only the first shard has it
-	Mark               string      // says where its rows are: see MarkOf; "": the rules decide
+	Mark               string      // overrides the rules: see MarkOf; "": the rules decide
 	Partitioned        bool        // it may have partitions, which get its row triggers from PostgreSQL
-	Parent             TableName   // of a partition or inheritance child: the table at whose place its rows are
+	Parent             TableName   // of a partition or inheritance child: the table whose placement it shares
 	Whole              *Table      // of a partition: the partitioned table
 	Divided            []string    // of a partitioned table: the columns of its partition key
 	Parts              []TableName // its partitions and inheritance children, and in turn theirs
-	Settled            bool        // a foreign key says where its rows are: see ColocationMark
+	Settled            bool        // it is a child table: see ColocationMark
 	Colocation         *Colocation // the rows are co-located with those of another table, found by the value of the column Key; nil: the hash of the key decides
 	ReferredByChildren []string    // columns by which rows of other tables are co-located with those of this one
 	Uniques            []Unique    // its unique indexes
 	Exclusions         []Exclusion
-	Watches            []string // its triggers that tell given values, sorted: see Drawn
+	Watches            []string // its triggers that report given values, sorted: see Drawn
 	Checks             []string // SQL of the CHECKs that call functions of users: its own, and those of the domains in its columns
 	Filters            []string // SQL of the conditions of its policies that call functions of users, if row security is on
 	Conditions         []string // SQL of the conditions of all its policies, if row security is on
@@ -219,7 +219,7 @@ type Schema struct {
 	Implicit  []string            // the names of the functions with Function.Implicit
 	Rules     KeyRules            // the rules that have placed the tables, and will place new ones
 	Mode      Mode
-	Streamed  bool // consumers may read streams of changes, so sessions write marks for them: see package shard/mark
+	Streamed  bool // consumers may read streams of changes, so sessions write markers for them: see package shard/mark
 
 	Held map[TableName]TableHold // the tables for which statements wait; nil: none
 
@@ -372,11 +372,11 @@ func (s *Schema) WithFences(names []TableName) *Schema {
 	return &next
 }
 
-// WithMark returns s after a table that LacksFence has got its fence, and a mark.
-func (s *Schema) WithMark(name TableName, mark string) *Schema {
+// WithPlacementComment returns s after a table that LacksFence has got its fence, and a placement comment.
+func (s *Schema) WithPlacementComment(name TableName, comment string) *Schema {
 	next, oid := *s, s.special[name]
 	r := *s.relations[oid]
-	r.Fenced, r.Mark = true, mark
+	r.Fenced, r.Mark = true, comment
 	next.Version, next.touched = nextSchemaVersion(), nil
 	next.replace(map[uint32]*Relation{oid: &r}, []uint32{oid})
 	next.touched = append(next.touched, s.touched...)

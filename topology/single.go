@@ -8,12 +8,12 @@ import (
 // The rows of a single table are all on the first shard, beside the sequences, advisory locks and LISTEN that job queues use. They have no key, so no move
 // takes them along. Every other shard has the table without rows.
 
-// SingleKey stands in a rule or mark of a single table, in place of the shard key. A proxy of an earlier version finds no such column, and refuses statements
+// SingleKey stands in a rule or placement comment of a single table, in place of the shard key. A proxy of an earlier version finds no such column, and refuses statements
 // that use the table.
 const SingleKey = "shardproxy:single"
 
-// SingleMark is the mark of a single table.
-const SingleMark = markKey + SingleKey
+// SingleMark is the placement comment of a single table.
+const SingleMark = keyCommentPrefix + SingleKey
 
 // EveryTable is the name of a table in a rule for a whole schema: new tables of that schema are single tables.
 const EveryTable = "*"
@@ -32,7 +32,7 @@ var queueTables = [][]string{
 	{"delayed_jobs"},
 }
 
-// laravelJobs are the columns by which Laravel's table "jobs" is told from other tables of that name.
+// laravelJobs are the columns by which Laravel's table "jobs" is distinguished from other tables of that name.
 var laravelJobs = []string{"queue", "payload", "attempts", "reserved_at", "available_at"}
 
 // SingleSchema reports whether a schema is one for single tables, by a rule or as that of a well-known job queue.
@@ -46,8 +46,8 @@ func (r *KeyRules) Names(t TableName) bool {
 	return rule.Column != "" || rule.Reference
 }
 
-// BecomesSingle reports whether a new table that no rule names gets the mark of a single table. The tables of a well-known queue do, unless that queue
-// has tables at another place already: its statements use them together.
+// BecomesSingle reports whether a new table that no rule names gets the placement comment of a single table.
+// The tables of a well-known queue do, unless that queue has tables with another placement already: its statements use them together.
 func (s *Schema) BecomesSingle(name TableName, columns []Column) bool {
 	if !s.FencesTables() || s.Rules.Names(name) {
 		return false

@@ -134,8 +134,8 @@ func (s *Snapshot) findName(name string) (int, bool) {
 	return sort.Find(len(s.names), func(i int) int { return strings.Compare(name, s.Shards[s.names[i]].Name) })
 }
 
-// Checksum stands for the content without the epoch and the schema: the cluster, shards, nodes, ranges, moves and
-// rules. Two proxies with the same epoch and checksum route alike. The numbers of the shards do not matter.
+// Checksum stands for the content without the epoch and the schema: the cluster, shards, nodes, ranges, moves and rules.
+// Two proxies with the same epoch and checksum route each key to the same shard. The numbers of the shards do not matter.
 func (s *Snapshot) Checksum() uint64 { return s.sum }
 
 // ByName lists the shards in the order of their names. The caller must not change the list.

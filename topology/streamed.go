@@ -8,7 +8,7 @@ func OwnSchemas() []string { return []string{"shardproxy", IndexSchema, PlaceSch
 // IsOwnSchema reports whether a schema is one of OwnSchemas.
 func IsOwnSchema(name string) bool { return slices.Contains(OwnSchemas(), name) }
 
-// Recast returns the tables of users in before that s does not have any more, or with another FirstOnly.
+// Recast returns the application's tables in before that are gone in s, or whose FirstOnly has changed.
 func (s *Schema) Recast(before *Schema) (list []*Table) {
 	for name, was := range before.Tables {
 		if now := s.Tables[name]; was.Placed() && !IsOwnSchema(name.Schema) && (now == nil || now.FirstOnly() != was.FirstOnly()) {

@@ -5,8 +5,8 @@ import "strings"
 // TemporarySchema is the schema of temporary objects, as a statement calls it. In the system catalogs it has a number: pg_temp_3.
 const TemporarySchema = "pg_temp"
 
-// RowsTablePrefix begins the names of the temporary tables that hold rows which the proxy has collected. With an underscore behind
-// "shardproxy", a text that reads one would count as marked by the planner.
+// RowsTablePrefix begins the names of the temporary tables that hold rows which the proxy has collected.
+// With an underscore behind "shardproxy", the planner would take the name for one of its own placeholders.
 const RowsTablePrefix = "shardproxyrows_"
 
 // Temporaries describes the temporary objects of one session. It never changes.

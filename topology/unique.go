@@ -16,7 +16,8 @@ import (
 const (
 	IndexSchema = "shardproxy_index"
 
-	// RowsSuffix and QuerySuffix end the names of a table and a view there, which a materialized view has whose rows would differ between shards: see router.Computed.
+	// RowsSuffix and QuerySuffix end the names of a helper table and a helper view in IndexSchema.
+	// A materialized view has them if its rows would otherwise differ between shards: see ddl.Computed.
 	RowsSuffix, QuerySuffix = "/rows", "/query"
 
 	EntryPlace = "shardproxy_place"

@@ -89,8 +89,8 @@ func NewAuthenticator(cfg AuthConfig) *Authenticator {
 // Authenticate checks that the client is st.User(), and answers with AuthenticationOk or with an ErrorResponse. known
 // is false for a user that does not exist. That client sees the same exchange as after a wrong password.
 //
-// The returned error wraps the *Error that the client was told; the text around it is for the log. A client that
-// hangs up, as psql does to ask its user for a password, gives io.EOF.
+// The returned error wraps the *Error that was sent to the client; the text around it is for the log.
+// A client that hangs up, as psql does to ask its user for a password, gives io.EOF.
 func (a *Authenticator) Authenticate(ctx context.Context, conn net.Conn, st *Startup, method Method, secret Secret, known bool) error {
 	g, err := guardConn(ctx, conn, a.timeout)
 	if err != nil {

@@ -98,7 +98,7 @@ func (cfg *ConnectConfig) mode() SSLMode {
 	return cfg.TLS.Mode()
 }
 
-// tlsError marks a failure to start TLS.
+// tlsError wraps a failure to start TLS.
 type tlsError struct{ err error }
 
 func (e *tlsError) Error() string { return "TLS: " + e.err.Error() }

@@ -288,7 +288,7 @@ func (e *Error) set(field byte, value string) {
 	}
 }
 
-// number parses a numeric field. A malformed one counts as absent, because the rest of the error is still useful.
+// number parses a numeric field. A malformed one counts as missing, because the rest of the error is still useful.
 func number(s string) int {
 	n, err := strconv.Atoi(s)
 	if err != nil {

@@ -49,7 +49,7 @@ func (c *Restore) Name() string { return "RESTORE SHARD" }
 // Arguments implements Command.
 func (c *Restore) Arguments(f Form) { f.Text(aShard, &c.Shard) }
 
-// RestorePoint marks all shards and the catalog.
+// RestorePoint creates a restore point on all shards and the catalog.
 type RestorePoint struct {
 	Point        string
 	WholeSeconds bool

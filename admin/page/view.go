@@ -160,7 +160,7 @@ func bar(percent string) cell {
 	return cell{Text: percent + "%", Class: "bar", Bar: percent}
 }
 
-// alarmed marks a cell if there is a reason.
+// alarmed returns the cell with the CSS class "alarm" if the argument is true.
 func (c cell) alarmed(is bool) cell {
 	if is {
 		c.Class += " alarm"

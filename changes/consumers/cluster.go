@@ -70,7 +70,7 @@ func members(snap *topology.Snapshot) []topology.Shard {
 	return slices.DeleteFunc(slices.Clone(snap.Shards), func(s topology.Shard) bool { return s.State == topology.ShardJoining })
 }
 
-// firstError returns why the first of the shards that could not be read was not read, nil if all were.
+// firstError returns the error of the first shard that could not be read, nil if all were read.
 func firstError(found []Shard) error {
 	for i := range found {
 		if found[i].Err != nil {
@@ -146,7 +146,7 @@ func (c *Cluster) AwaitConfirmed(ctx context.Context, shard *topology.Shard, wit
 	var refused *wire.Error
 	err := c.on(ctx, shard, func(ctx context.Context, query inspect.Query) error {
 		var err error
-		end, err = slots.WriteMark(ctx, query, mark.Tick)
+		end, err = slots.WriteMarker(ctx, query, mark.Tick)
 		refused, _ = errors.AsType[*wire.Error](err)
 		return err
 	})

@@ -1,4 +1,4 @@
-// Package consumers looks after the replication slots of those who read streams of changes (package slots has their names).
+// Package consumers manages the replication slots of the consumers of change streams (package slots has their names).
 //
 //	Read, on each shard ─► List ─► a Slot for each consumer and shard ─┬─► SHOW STREAMS, doctor
 //	                                                                   ├─► Cluster.Drop, Cluster.Release

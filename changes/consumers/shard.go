@@ -13,7 +13,7 @@ import (
 	"shardproxy/wire/wal"
 )
 
-// Shard is what the primary of a shard has of consumers.
+// Shard describes the replication slots and streams on the primary of a shard.
 type Shard struct {
 	Name      string
 	Err       error          // why nothing is known of the shard

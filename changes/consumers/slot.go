@@ -15,7 +15,7 @@ const (
 	OneStream Kind = "one stream"
 	FirstCopy Kind = "first copy" // the short-lived stream by which the subscription of a OneStream copies a table
 	PerShard  Kind = "per shard"
-	Unsure    Kind = "unknown" // one of those above: the first shard does not answer
+	Unsure    Kind = "unknown" // one of the kinds above; unknown which, as the first shard does not answer
 	Other     Kind = "other"   // the replication slot belongs to no consumer that the proxies know. They never make or drop it
 )
 
@@ -97,7 +97,7 @@ func List(shards []Shard) []Slot {
 	return list
 }
 
-// claim gives the slot to a consumer, if its name is that of one.
+// claim sets the slot's consumer and kind, if the slot's name shows that it belongs to a consumer.
 func (s *Slot) claim(first *Shard) {
 	consumer, named := slots.Consumer(s.Name, s.Shard)
 	for _, stream := range first.Streams {

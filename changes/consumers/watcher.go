@@ -98,7 +98,7 @@ func (w *Watcher) look(ctx context.Context) {
 	w.last.Store(&now)
 }
 
-// enforce drops the replication slots of consumers that retain too much, and marks them in list.
+// enforce drops the replication slots of consumers that retain too much, and records that in list.
 func (w *Watcher) enforce(ctx context.Context, snap *topology.Snapshot, list []Slot, limits Limits) {
 	before := w.over
 	w.over = make(map[[2]string]int)

@@ -1,4 +1,4 @@
-// Package publication reads the publications of a database as the SQL that makes them, so that shards can be compared and made alike.
+// Package publication reads the publications of a database as the SQL that makes them, so that shards can be compared and made equal.
 package publication
 
 import (
@@ -21,7 +21,7 @@ type Publication struct {
 // Set has the publications of a database by name.
 type Set map[string]Publication
 
-// readSQL has two places for what PostgreSQL 14 lacks.
+// readSQL has two placeholders for the clauses that PostgreSQL 14 lacks.
 const readSQL = fingerprint.StableTexts + `
 SELECT pubname, pubowner::regrole, concat('CREATE PUBLICATION ', quote_ident(pubname),
 	' FOR ' || nullif(concat_ws(', ', CASE WHEN puballtables THEN 'ALL TABLES' END,
@@ -58,10 +58,10 @@ func Read(ctx context.Context, query inspect.Query) (Set, error) {
 	return set, nil
 }
 
-// Difference is a publication that is not as it should be.
+// Difference is a publication that differs from the wanted one.
 type Difference struct {
 	Name string
-	SQL  string // makes it as it should be
+	SQL  string // the statements that remove the difference
 }
 
 // Differences returns what must be done so that s becomes want, by name.

@@ -43,18 +43,18 @@ CREATE TABLE IF NOT EXISTS shardproxy.stream_tables (
 const openSQL = `GRANT SELECT ON shardproxy.streams, shardproxy.stream_rounds, shardproxy.stream_copies, shardproxy.stream_tables TO PUBLIC;
 GRANT INSERT ON shardproxy.stream_tables TO PUBLIC`
 
-// ErrMarksRefused says that the sessions of applications could not write their marks (package mark).
-var ErrMarksRefused = errors.New("not every role may call pg_logical_emit_message")
+// ErrMarkersRefused says that the sessions of applications could not write their markers (package mark).
+var ErrMarkersRefused = errors.New("not every role may call pg_logical_emit_message")
 
 // Install makes the tables on a shard, where they are missing. Once the first shard has them, the schema is Streamed, and all sessions write
-// marks. So install them there last.
+// markers. So install them there last.
 func Install(ctx context.Context, query inspect.Query) error {
 	rows, err := query(ctx, `SELECT `+inspect.StreamedSQL+`, pg_catalog.has_function_privilege('public', oid, 'EXECUTE') FROM pg_catalog.pg_proc
 		WHERE proname = 'pg_logical_emit_message' AND pronamespace = 'pg_catalog'::regnamespace AND proargtypes[2] = 'text'::regtype`)
 	switch {
 	case err != nil:
 	case len(rows) != 1 || rows[0][1] != "t":
-		return ErrMarksRefused
+		return ErrMarkersRefused
 	case rows[0][0] != "t":
 		err = makeTables(ctx, query)
 	}

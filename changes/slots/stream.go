@@ -14,7 +14,7 @@ import (
 // Stream is the row of a consumer that reads one stream over all shards. The functions of this file take a query of the first shard.
 type Stream struct {
 	Name      string
-	Follows   string           // the stream whose Rounds this one goes by, "" for its own
+	Follows   string           // the stream whose Rounds this one uses, "" if it has its own
 	Starts    map[string]Start // by shard
 	Restart   Cut              // where reading begins again
 	Confirmed wal.LSN          // the consumer has everything before this position of the stream

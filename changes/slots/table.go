@@ -13,14 +13,14 @@ import (
 	"shardproxy/wire/wal"
 )
 
-// Former says what a name of a table has meant in the WAL of a shard, up to a position. There the table was dropped or renamed, or got another place.
-// A stream that is behind needs that, as the schema only tells of today.
+// Former describes the table that a name meant in the WAL of a shard, up to the position where that table was dropped, renamed, or got another placement.
+// A stream that is behind needs this, as the schema only describes the present.
 type Former struct {
 	Until     wal.LSN
 	FirstOnly bool // see topology.Table.FirstOnly
 }
 
-// FormerSQL returns the statement for the first shard that records what tables have been. until has the present position of each shard.
+// FormerSQL returns the statement for the first shard that stores a Former for each table. until has the present position of each shard.
 func FormerSQL(tables []*topology.Table, until map[string]string, secret fence.Secret) string {
 	if secret != nil {
 		list := make([]map[string]any, len(tables))

@@ -271,7 +271,7 @@ type waiter struct {
 	ids    []string
 	finish bool // finish each move as soon as it soaks
 
-	asked map[string]bool // moves that were told to finish
+	asked map[string]bool // moves that were asked to finish
 	last  table           // the last answer, with only these moves
 }
 

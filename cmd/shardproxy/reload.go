@@ -29,13 +29,13 @@ type process struct {
 	server  *proxy.Server  // set before anything runs
 	console *admin.Console // set before anything runs
 
-	mu       sync.Mutex // held during a change
-	config   atomic.Pointer[config.Config]
-	tls      atomic.Pointer[wire.ServerTLS] // nil: no TLS for clients
-	replaced atomic.Pointer[func()]         // called when tls has changed
-	ending   chan admin.Shutdown
-	told     context.Context // ends at the first command to shut down
-	tell     context.CancelFunc
+	mu            sync.Mutex // held during a change
+	config        atomic.Pointer[config.Config]
+	tls           atomic.Pointer[wire.ServerTLS] // nil: no TLS for clients
+	replaced      atomic.Pointer[func()]         // called when tls has changed
+	ending        chan admin.Shutdown
+	shutdownAsked context.Context // ends at the first command to shut down
+	askShutdown   context.CancelFunc
 }
 
 // endingsMax is how many commands to shut down can wait. Further ones are dropped, because they say nothing new.
@@ -44,7 +44,7 @@ const endingsMax = 8
 // newProcess returns a process with a configuration that has passed Check.
 func newProcess(file string, c *config.Config) (*process, error) {
 	p := &process{file: file, level: new(slog.LevelVar), ending: make(chan admin.Shutdown, endingsMax)}
-	p.told, p.tell = context.WithCancel(context.Background())
+	p.shutdownAsked, p.askShutdown = context.WithCancel(context.Background())
 	p.setLevel(c)
 	p.log = newLogger(c.Log, p.level)
 	p.config.Store(c)
@@ -96,7 +96,7 @@ func (p *process) keepPasswords(next *config.Config) (roles []string, err error)
 	if err != nil {
 		return nil, err
 	}
-	untaken := p.server.Untaken(p.told, live)
+	untaken := p.server.Untaken(p.shutdownAsked, live)
 	if len(untaken) == 0 {
 		return nil, nil
 	}
@@ -195,7 +195,7 @@ func (p *process) Shutdown(how admin.Shutdown) {
 	case p.ending <- how:
 	default: // enough commands are waiting
 	}
-	p.tell()
+	p.askShutdown()
 }
 
 var _ admin.Process = (*process)(nil)

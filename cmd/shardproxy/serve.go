@@ -390,7 +390,7 @@ func (s *service) start(ctx, running context.Context) error {
 	starting, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(running, cancel)()
-	defer context.AfterFunc(s.process.told, cancel)()
+	defer context.AfterFunc(s.process.shutdownAsked, cancel)()
 	err := s.server.Start(starting)
 	if err != nil && starting.Err() != nil {
 		return nil // the caller checks whether ctx or running has ended

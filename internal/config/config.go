@@ -289,7 +289,7 @@ func (s Secret) Format(f fmt.State, _ rune) { _, _ = f.Write([]byte(redacted)) }
 // Duration is a duration in the form of Go: "250ms", "2s", "1h30m".
 type Duration struct{ time.Duration }
 
-// invalid marks a text that is not a duration, so that Check reports it with all other problems.
+// invalid stands for a text that is not a duration, so that Check reports it with all other problems.
 const invalid time.Duration = math.MinInt64
 
 // UnmarshalText reads a duration with its unit.

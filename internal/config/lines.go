@@ -55,10 +55,10 @@ func (k *keyFinder) enter(path string, key unstable.Iterator, list bool) string 
 			k.counts[path]++
 		}
 		if n := k.counts[path]; n > 0 {
-			k.mark(path, key.Node())
+			k.record(path, key.Node())
 			path += "[" + strconv.Itoa(n-1) + "]"
 		}
-		k.mark(path, key.Node())
+		k.record(path, key.Node())
 	}
 	k.keys[start] = path
 	return path
@@ -79,15 +79,14 @@ func (k *keyFinder) value(path string, node *unstable.Node) {
 	case unstable.Array:
 		for i := 0; children.Next(); i++ {
 			element := path + "[" + strconv.Itoa(i) + "]"
-			k.mark(element, children.Node())
+			k.record(element, children.Node())
 			k.value(element, children.Node())
 		}
 	}
 }
 
-// mark records the line of path, unless it is known. Inline tables have no text of their own, and get the line of
-// their first key.
-func (k *keyFinder) mark(path string, node *unstable.Node) {
+// record stores the line of path, unless it is known. Inline tables have no text of their own, and get the line of their first key.
+func (k *keyFinder) record(path string, node *unstable.Node) {
 	if k.lines[path] == 0 && node.Raw.Length > 0 {
 		k.lines[path] = k.parser.Shape(node.Raw).Start.Line
 	}

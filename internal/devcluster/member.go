@@ -52,11 +52,11 @@ func (m *member) start(ctx context.Context) error {
 	return nil
 }
 
-// prepare creates the data. A mark next to the data folder says that it is complete. Without the mark, an earlier
-// start was killed half-way, and prepare creates the data again.
+// prepare creates the data. A file next to the data folder says that the data is complete.
+// Without that file, an earlier start was killed half-way, and prepare creates the data again.
 func (m *member) prepare(ctx context.Context) error {
-	mark := m.pg.Dir() + ".complete"
-	if _, err := os.Stat(mark); err == nil {
+	completeFile := m.pg.Dir() + ".complete"
+	if _, err := os.Stat(completeFile); err == nil {
 		return nil
 	}
 	if err := m.pg.EndStale(ctx); err != nil {
@@ -77,7 +77,7 @@ func (m *member) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(mark, nil, 0o644)
+	return os.WriteFile(completeFile, nil, 0o644)
 }
 
 // create initialises the data folder with the databases of the member, and leaves the server running.

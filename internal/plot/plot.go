@@ -1,4 +1,4 @@
-// Package plot draws the plots of docs/ as SVG, and writes figures into its pages between marks:
+// Package plot draws the plots of docs/ as SVG, and writes figures into its pages between delimiters:
 //
 //	Plot{…}.SVG() ──► name.svg        Replace(docs/reference/figures.md, begin, end, table)
 package plot
@@ -38,7 +38,7 @@ type Point struct{ X, Y float64 }
 
 const width, height, left, top, bottom = 720, 400, 70, 30, 50
 
-// colors can be told apart by people who do not see red and green, too.
+// colors can be distinguished by people with red-green colour blindness, too.
 var colors = []string{"#1b7837", "#2166ac", "#b2182b", "#e08214", "#762a83", "#01665e", "#8c510a"}
 
 // scale returns the position of a value between the pixels from and to.

@@ -39,7 +39,7 @@ type Config struct {
 	Out      io.Writer
 }
 
-// Shardctl has what the program can do already.
+// Shardctl lets an Adoption run the other commands of shardctl.
 type Shardctl interface {
 	// Run runs a command of shardctl, which prints what it always does.
 	Run(args ...string) error
@@ -118,8 +118,8 @@ func sameAs(n topology.Node) func(topology.Node) bool {
 	return func(other topology.Node) bool { return other.String() == n.String() }
 }
 
-// plan returns the places that the tables have or will get. Until the database has a fence, the choice can change them. The load decides only before there is a
-// catalog, so that each repetition of the command has the same plan. advised is nil after that.
+// plan returns the placements that the tables have or will get. Until the database has a fence, the choice can change them.
+// The load decides only before there is a catalog, so that each repetition of the command has the same plan. advised is nil after that.
 func (a *Adoption) plan(ctx context.Context) (plan *advice.Plan, advised *advice.Advice, err error) {
 	snap, err := a.cluster(ctx)
 	if err != nil {

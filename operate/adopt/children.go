@@ -11,9 +11,9 @@ import (
 	"shardproxy/topology/inspect"
 )
 
-// With one shard, the rows of a table are with their parents already, so a comment on the foreign key is all that the table needs (topology.ColocationMark). But from
-// that moment, the proxies look up each parent in a global index. That index must be complete before, and unique build makes it only for a table with which
-// another one lives. So an empty table, the stand-in, is co-located with the parent first. No client waits for any of this.
+// With one shard, the rows of a table are with their parents already, so a comment on the foreign key is all that the table needs (topology.ColocationMark).
+// But from that moment, the proxies look up each parent in a global index. That index must be complete before, and unique build makes it only for a table that
+// has a child table. So an empty table, the stand-in, is co-located with the parent first. No client waits for any of this.
 
 const dropStandIns = "DROP SCHEMA IF EXISTS " + advice.StandInSchema + " CASCADE"
 
@@ -28,7 +28,7 @@ func (a *Adoption) placeChildren(ctx context.Context, levels [][]advice.Child) e
 		if err != nil {
 			return err
 		}
-		standIns, marks := []string{dropStandIns, "CREATE SCHEMA " + advice.StandInSchema}, []string{dropStandIns}
+		standIns, comments := []string{dropStandIns, "CREATE SCHEMA " + advice.StandInSchema}, []string{dropStandIns}
 		var bound []advice.Child
 		for i, g := range children {
 			a.say("The rows of %s live with those of %s", advice.Short(g.Table), advice.Short(g.Parent))
@@ -38,7 +38,7 @@ func (a *Adoption) placeChildren(ctx context.Context, levels [][]advice.Child) e
 				continue
 			}
 			standIns = append(standIns, standIn(i, g))
-			marks = append(marks, hidingComment(g.Table, g.Key.Name, globalindex.Settle(table, &g.Key, true)))
+			comments = append(comments, hidingComment(g.Table, g.Key.Name, globalindex.Settle(table, &g.Key, true)))
 		}
 		if err := patiently(ctx, func() error { return a.change(ctx, standIns...) }); err != nil {
 			return err
@@ -46,7 +46,7 @@ func (a *Adoption) placeChildren(ctx context.Context, levels [][]advice.Child) e
 		if err := a.step("Their parents can be found on any shard", "unique", "build"); err != nil {
 			return err
 		}
-		if err := patiently(ctx, func() error { return a.change(ctx, marks...) }); err != nil {
+		if err := patiently(ctx, func() error { return a.change(ctx, comments...) }); err != nil {
 			return err
 		}
 		for _, g := range bound {
@@ -68,8 +68,8 @@ func standIn(n int, g advice.Child) string {
 		name.SQL(), topology.Identifier(g.Key.To[0]), g.Parent.SQL(), globalindex.Settle(&topology.Table{TableName: name}, &topology.ForeignKey{Name: "home"}, true))
 }
 
-// hidingComment returns SQL that runs sql, which loses the user's comment on a foreign key. The comment goes to a trigger of the foreign key, where the proxies
-// look for it (router.commentOnKey).
+// hidingComment wraps sql, which overwrites the user's comment on a foreign key.
+// The result saves that comment on a trigger of the foreign key, where the proxies look for it (commentOnKey in package ddl).
 func hidingComment(table topology.TableName, key, sql string) string {
 	return withComment(table, key, sql, "said", "")
 }

@@ -4,6 +4,6 @@
 //	Undo: drain ► remove shards ► remove what is ours ► catalog
 //
 // An Adoption stores nothing. Each step looks at servers and catalog to see whether it is done, so a command that was interrupted goes on when it is repeated.
-// Most steps are commands of shardctl. Two are SQL on the first shard, because they are cheap only while that shard has all rows: tables come to be co-located with
-// their parents, and foreign keys get their tables of keys. Package advice decides on the places of the tables.
+// Most steps are commands of shardctl. Two are SQL on the first shard, because they are cheap only while that shard has all rows:
+// tables come to be co-located with their parents, and foreign keys get their tables of keys. Package advice decides on the placements of the tables.
 package adopt

@@ -15,14 +15,14 @@ import (
 )
 
 const (
-	holder = "adopt" // of the holds in the map
+	holder = "adopt" // the name of the holder in the map's holds
 
 	// lockTime is the longest wait for locks. It is below the usual deadlock_timeout, so PostgreSQL never ends a client's transaction in place of ours.
 	lockTime  = "400ms"
 	lockTries = 40
 	lockPause = 500 * time.Millisecond // between two tries, for the clients that have waited
 
-	hearTime = 200 * time.Millisecond // until the other proxies have a map that the one of the console has
+	hearTime = 200 * time.Millisecond // time for a map to get from the console's proxy to the other proxies
 	hearMax  = topology.HoldTime
 )
 

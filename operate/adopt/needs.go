@@ -20,14 +20,14 @@ import (
 // needs has what the servers lack, and what only a superuser or a restart can give them.
 type needs struct {
 	servers   []serverNeeds // that of From first
-	obstacles []string      // no SQL helps
+	obstacles []string      // problems that no SQL can solve
 }
 
 type serverNeeds struct {
 	node    topology.Node
 	trouble error    // why the user cannot log in there
 	sql     []string // for psql
-	restart []string // the settings that need one
+	restart []string // the settings that need a restart
 }
 
 // facts describes a database and its server, as the user of From sees them. The zero value stands for a database that does not exist yet.
@@ -44,7 +44,7 @@ type facts struct {
 	Roles       map[string]bool // all roles, and whether they can log in
 	Used        []string        // the roles that own something in the database, or have rights there
 	Owners      map[string]bool // the owners of objects, and whether the user is a member
-	Extensions  []string        // SQL that creates those that need a superuser
+	Extensions  []string        // SQL that creates the extensions which need a superuser
 	Defaults    []string        // the settings of the database, as name=value
 }
 
@@ -249,8 +249,8 @@ func cause(err error) string {
 // writeRestarts writes which servers need a restart, and reports whether there is one.
 func (n *needs) writeRestarts(w io.Writer) (some bool) {
 	for i, s := range n.servers {
-		told := func(other serverNeeds) bool { return other.node.Address() == s.node.Address() }
-		if len(s.restart) == 0 || slices.ContainsFunc(n.servers[:i], told) {
+		sameServer := func(other serverNeeds) bool { return other.node.Address() == s.node.Address() }
+		if len(s.restart) == 0 || slices.ContainsFunc(n.servers[:i], sameServer) {
 			continue
 		}
 		some = true

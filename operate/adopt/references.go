@@ -80,7 +80,8 @@ func ancestors(schema *topology.Schema, t *topology.Table) (names []topology.Tab
 	return names
 }
 
-// collectKeys returns the SQL that adds the keys to which rows refer to the table of keys. It runs between behind each 2,000 keys, whose parents are locked until a COMMIT.
+// collectKeys returns the SQL that adds the keys to which rows refer to the table of keys.
+// It runs the SQL in between after each 2,000 keys, whose parents are locked until a COMMIT.
 func collectKeys(r *globalindex.Reference, constraint, between string) string {
 	return "DO " + topology.Literal(fmt.Sprintf(`DECLARE
 		keys text := (%s);

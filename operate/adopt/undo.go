@@ -84,7 +84,8 @@ func (a *Adoption) gather(ctx context.Context, snap *topology.Snapshot) (err err
 	return nil
 }
 
-// strip removes all from the only shard that acts on the tables of users, in one transaction. Then clients work with and without a proxy.
+// strip removes, from the only shard and in one transaction, all objects of shardproxy that act on the application's tables.
+// Then clients work with and without a proxy.
 func (a *Adoption) strip(ctx context.Context) error {
 	snap, err := a.catalog.Load(ctx)
 	if err != nil {

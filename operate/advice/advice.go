@@ -110,7 +110,7 @@ func (p *Plan) Advise(ctx context.Context, r Request) (*Advice, error) {
 	return a, nil
 }
 
-// keep takes all options from the tables on which a statement depends.
+// keep fixes the tables on which a statement depends at their present placements.
 func (m *model) keep(s *shape) {
 	for _, t := range m.tables {
 		if slices.Contains(t.shapes, s) {

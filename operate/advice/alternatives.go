@@ -11,7 +11,7 @@ import (
 	"shardproxy/topology"
 )
 
-// outcome is what a plan brings.
+// outcome has the figures by which plans are compared.
 type outcome struct {
 	calls, onOne, lookUp, refused int64 // lookUp is a part of onOne
 	bytes, spread                 int64 // of all tables, and of the sharded ones
@@ -49,7 +49,7 @@ type alternative struct {
 const (
 	ownersTried       = 3
 	tablesTried       = 10
-	alternativesTold  = 8
+	alternativesShown = 8
 	statementsWeighed = 500 // those with the most calls
 )
 
@@ -95,7 +95,7 @@ func (p *Plan) alternatives(judged []Judged, shards int) (list []alternative) {
 	slices.SortStableFunc(list, func(a, b alternative) int {
 		return cmp.Or(cmp.Compare(b.onOne, a.onOne), cmp.Compare(b.spread, a.spread))
 	})
-	return list[:min(len(list), alternativesTold)]
+	return list[:min(len(list), alternativesShown)]
 }
 
 // troubled returns the tables with the most calls that need several shards, and among equals the largest.
@@ -108,14 +108,14 @@ func (p *Plan) troubled(judged []Judged) []*topology.Table {
 			}
 		}
 	}
-	list := slices.DeleteFunc(p.Tables(), func(t *topology.Table) bool { return t.Kind.OnFirstShard() }) // a job queue needs its place
+	list := slices.DeleteFunc(p.Tables(), func(t *topology.Table) bool { return t.Kind.OnFirstShard() }) // a job queue must stay a single table
 	slices.SortStableFunc(list, func(a, b *topology.Table) int {
 		return cmp.Or(cmp.Compare(calls[b.TableName], calls[a.TableName]), cmp.Compare(p.db.size(b), p.db.size(a)))
 	})
 	return list[:min(len(list), tablesTried)]
 }
 
-// otherPlaces returns the places that a table could have: by its foreign keys, by its primary key, and on every shard.
+// otherPlaces returns the placements that a table could have: by its foreign keys, by its primary key, and on every shard.
 func (p *Plan) otherPlaces(t *topology.Table) []topology.Placement {
 	places := []topology.Placement{{}}
 	add := func(place topology.Placement) {

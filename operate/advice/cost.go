@@ -15,7 +15,7 @@ const (
 	report         = 1  // of changed entries and keys
 	remoteParent   = 10 // for a row whose parent is on another shard: its counterpart, its key, their checks, and the commit
 	remoteChildren = 6  // on a further shard with children of a deleted row
-	absentEntry    = 2  // a look-up that finds nothing asks for prepared transactions, and looks again
+	missedLookUp   = 2  // a look-up that finds nothing asks for prepared transactions, and looks again
 	finalStep      = 2  // the step itself, and a question for the settings with which values are written as text
 	relocation     = 4  // an UPDATE of the shard key first reads and locks its rows
 )
@@ -27,7 +27,7 @@ const (
 	listTogether   = 0.5     // the chance that rows which are read by a list of ids have one shard key
 	furtherRowKeys = 0.25    // the chance that a further row of an INSERT has a shard key of its own
 	cachedRows     = 1 << 19 // of one table, whose shards a proxy remembers
-	tolerated      = 0.25    // by which the busiest shard may exceed the mean; a rebalancing evens that out
+	tolerated      = 0.25    // share by which the busiest shard may exceed the mean; a rebalancing evens that out
 	youngRows      = 1000    // a table with fewer rows says little of the keys that it will have
 )
 
@@ -221,13 +221,13 @@ func (e *estimate) forgotten(t *table) float64 {
 	return max(t.rows*(1-math.Exp(-calls/t.rows))/calls, 1-cachedRows/t.rows)
 }
 
-// lookUp adds reads of the entries of t, and of the tables with which t is co-located. With absent, an empty table costs the reads that find nothing.
-func (e *estimate) lookUp(t *table, reads float64, absent bool) {
+// lookUp adds reads of the entries of t, and of the tables with which t is co-located. With countMisses, an empty table costs the reads that find nothing.
+func (e *estimate) lookUp(t *table, reads float64, countMisses bool) {
 	if e.load.spread += reads; t == nil {
 		return
 	}
-	if absent && t.rows == 0 {
-		e.load.spread += reads * absentEntry
+	if countMisses && t.rows == 0 {
+		e.load.spread += reads * missedLookUp
 	}
 	for o := e.layout.of(t); o.parent != nil; o = e.layout.of(o.parent.table) {
 		if e.layout.of(o.parent.table).key != o.parent {

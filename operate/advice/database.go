@@ -13,7 +13,7 @@ import (
 
 // Database is a database as the application wrote it, also if shardproxy has added its own objects since.
 type Database struct {
-	Fenced bool // it has a fence, so the places of its tables are decided
+	Fenced bool // it has a fence, so the placements of its tables are decided
 
 	described  topology.Description
 	oids       map[topology.TableName]uint32

@@ -73,12 +73,12 @@ func entriesOf(t *topology.Table, u *topology.Unique) topology.Table {
 
 // keyTablesOf returns the table of keys for a foreign key, and the table of its counterparts.
 func keyTablesOf(keys string, ref *globalindex.Reference) (table, here topology.Table) {
-	table = topology.Table{TableName: topology.TableName{Schema: topology.IndexSchema, Name: keys}, Entries: topology.LocalKeysMark}
+	table = topology.Table{TableName: topology.TableName{Schema: topology.IndexSchema, Name: keys}, Entries: topology.LocalKeysComment}
 	for _, name := range ref.Key.To {
 		table.Columns = append(table.Columns, columnOf(ref.Parent, name))
 	}
 	return table, topology.Table{
-		TableName: topology.TableName{Schema: topology.IndexSchema, Name: keys + topology.HereSuffix}, Entries: topology.CounterpartsMark,
+		TableName: topology.TableName{Schema: topology.IndexSchema, Name: keys + topology.HereSuffix}, Entries: topology.CounterpartsComment,
 		Columns:     append(slices.Clone(table.Columns), entryKey(ref.Parent)),
 		ForeignKeys: []topology.ForeignKey{{Parent: ref.Key.Parent, Columns: ref.Key.To, To: ref.Key.To}},
 	}

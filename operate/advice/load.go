@@ -16,7 +16,7 @@ func sizeOf(shards int) size {
 	return size{n, math.Sqrt2 * math.Erfinv(2*(n-0.375)/(n+0.25)-1) * math.Sqrt(n/(n-1))} // Blom's estimate of the largest of n normal values
 }
 
-// reached returns how many shards have so many random keys.
+// reached returns the expected number of shards that own at least one of this many random keys.
 func (z size) reached(keys float64) float64 {
 	if keys <= 1 {
 		return keys

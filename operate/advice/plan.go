@@ -33,7 +33,7 @@ func Short(t topology.TableName) string {
 	return t.String()
 }
 
-// Plan has a place for each table.
+// Plan has a placement for each table.
 type Plan struct {
 	Schema   *topology.Schema // as the proxies will see it, with its rules
 	Children [][]Child        // the tables that are still to be co-located with others; those of one list are co-located with tables of the lists before it
@@ -54,10 +54,12 @@ type Child struct {
 // Current returns the placements that the tables of a cluster have.
 func (d *Database) Current() *Plan { return d.newPlan(topology.KeyRules{}, Choice{}) }
 
-// Propose places each table that the choice leaves open as CREATE TABLE would in a new cluster. The same schema always gets the same places, whatever its sizes are.
+// Propose places each table that the choice leaves open as CREATE TABLE would in a new cluster.
+// The same schema always gets the same placements, whatever its sizes are.
 func (d *Database) Propose(c Choice) (*Plan, error) { return d.propose(c, topology.KeyRules{}) }
 
-// Resume is Propose for a database whose rules are stored, but not in force yet. The tables that these rules name keep their places, unless the choice differs.
+// Resume is Propose for a database whose rules are stored, but not in force yet.
+// The tables that these rules name keep their placements, unless the choice differs.
 func (d *Database) Resume(rules topology.KeyRules, c Choice) (*Plan, error) {
 	if owner := d.newPlan(rules, c).Schema.Tables[c.Owner]; owner != nil && !slices.Equal(owner.Primary, []string{owner.KeyColumn()}) {
 		return d.Propose(c)
@@ -288,7 +290,7 @@ func (p *Plan) unfit(t *topology.Table) bool {
 	return unfit
 }
 
-// finish co-locates tables with others, and checks that all tables of the choice have their place.
+// finish co-locates tables with others, and checks that all tables of the choice have their placement.
 func (p *Plan) finish(settle bool) error {
 	for p.place(); settle && p.settle(); {
 		p.place()

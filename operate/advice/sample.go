@@ -22,7 +22,7 @@ const SampleAlias = `"shardproxy sample"`
 type sample struct {
 	columns []string
 	rows    [][]string
-	own     int // so many were read as a sample; the others are parents of rows in other samples
+	own     int // the first own rows are the sample itself; the others are parents of rows in other samples
 	byValue map[string]map[string][]string
 }
 

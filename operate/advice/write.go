@@ -18,7 +18,8 @@ const (
 	statementWidth     = 130 // in characters
 )
 
-// Write writes the plan for people: the place of each table, how the statements would run, the gain, what bounds it, and the alternatives. a is the advice that has led to the plan.
+// Write writes the plan for people: the placement of each table, how the statements would run, the gain, what bounds it, and the alternatives.
+// a is the advice that has led to the plan.
 func (p *Plan) Write(out io.Writer, statements []Statement, a *Advice) error {
 	shards := a.Shards
 	judged, err := p.Judge(statements, shards)
@@ -105,7 +106,7 @@ func shorten(text string) string {
 	return string(sql)
 }
 
-// explain returns the place of a table in words, and the reason for it.
+// explain returns the placement of a table in words, and the reason for it.
 func (p *Plan) explain(t *topology.Table) (place, why string) {
 	why = p.why[t.TableName]
 	switch {

@@ -74,7 +74,7 @@ func command(s place.Step) string {
 	return form.Shardctl(words...)
 }
 
-// clearInterrupted removes what a step has left on the shards when its coordinator stopped, and marks the step as failed.
+// clearInterrupted removes what a step has left on the shards when its coordinator stopped, and records the step as failed.
 func (t *term) clearInterrupted(ctx context.Context, journal []catalog.AutoPlacement) error {
 	var interrupted []catalog.AutoPlacement
 	for _, e := range journal {

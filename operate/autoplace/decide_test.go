@@ -74,9 +74,9 @@ func TestMustStay(t *testing.T) {
 		{Table: public("failed long ago"), Outcome: catalog.AutoFailed, At: now.Add(-failedPause)},
 	}
 	for _, c := range []struct {
-		table, mark string
-		bytes       int64
-		want        bool
+		table, comment string
+		bytes          int64
+		want           bool
 	}{
 		{"free", "", 100, false},
 		{"chosen by the schema", topology.ChosenMark("owner_id"), 100, false},
@@ -88,7 +88,7 @@ func TestMustStay(t *testing.T) {
 		{"failed now", "", 100, true},
 		{"failed long ago", "", 100, false},
 	} {
-		if got := mustStay(schema, &topology.Table{TableName: public(c.table), Mark: c.mark}, c.bytes, journal, Settings{BytesMax: 100}, now); got != c.want {
+		if got := mustStay(schema, &topology.Table{TableName: public(c.table), Mark: c.comment}, c.bytes, journal, Settings{BytesMax: 100}, now); got != c.want {
 			t.Errorf("mustStay(%s) = %v, want %v", c.table, got, c.want)
 		}
 	}

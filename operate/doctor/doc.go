@@ -1,6 +1,6 @@
 // Package doctor examines a whole cluster. It returns what is wrong, each with a hint what to do.
 //
-//	Doctor.Examine ─┬─ catalog, peers            what the proxy knows and is told
+//	Doctor.Examine ─┬─ catalog, peers            what the proxy knows, and what these report
 //	                ├─ each shard, some at a time: one connection, a few SELECTs, a time limit
 //	                │     └─ facts ─► what is wrong with one shard, and what is not as on the others
 //	                ├─ schemas, fences           see fingerprint.Differences and package fence

@@ -122,5 +122,5 @@ func (d *Doctor) Examine(ctx context.Context, care Care) ([]Finding, error) {
 		x.lookAtRows(ctx, shards)
 		x.lookAtEntries(ctx)
 	}
-	return x.notes.told(), ctx.Err()
+	return x.notes.findings(), ctx.Err()
 }

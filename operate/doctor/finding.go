@@ -72,9 +72,9 @@ func (n *notes) ok(check, format string, args ...any) {
 // oneLine replaces line breaks, which errors of servers may have, by spaces.
 func oneLine(s string) string { return strings.Join(strings.Fields(s), " ") }
 
-// told returns the findings in the order of the checks, the worst first. Equal findings about several subjects become
-// one. A check with a warning or an error omits its good findings.
-func (n notes) told() []Finding {
+// findings returns the findings in the order of the checks, the worst first. Equal findings about several subjects become one.
+// A check with a warning or an error omits its good findings.
+func (n notes) findings() []Finding {
 	var list []Finding
 	for _, check := range checks {
 		of := n.of(check)

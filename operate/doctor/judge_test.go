@@ -43,7 +43,7 @@ func ward(t *testing.T, shards int) (*examination, []shardVisit) {
 
 func (x *examination) lines() string {
 	var lines []string
-	for _, f := range x.notes.told() {
+	for _, f := range x.notes.findings() {
 		lines = append(lines, fmt.Sprintf("%s %v [%s] %s", f.Check, f.Status, f.Subject, f.Detail))
 	}
 	return strings.Join(lines, "\n")
@@ -301,12 +301,12 @@ func TestReport(t *testing.T) {
 		n.add(checkSchema, Error, "s1", fmt.Sprintf("table %d\n is missing", i), "h")
 	}
 	n.ok(checkFences, "well")
-	told := n.told()
+	told := n.findings()
 	if len(told) != findingsMax+2 || told[0].Detail != "table 0 is missing" || told[findingsMax].Detail != "and 51 findings more" || told[findingsMax+1].Check != checkFences {
 		t.Errorf("told() = %d findings, %v … %v, want %d and a count of the rest", len(told), told[0], told[findingsMax:], findingsMax)
 	}
 	n = n[1:13]
-	if told := n.told(); len(told) != 1 || told[0].Subject != "s0, s1, s2, s3, s4 and 7 more" {
+	if told := n.findings(); len(told) != 1 || told[0].Subject != "s0, s1, s2, s3, s4 and 7 more" {
 		t.Errorf("told() = %v, want one finding with 5 subjects and 7 more", told)
 	}
 }

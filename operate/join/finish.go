@@ -81,8 +81,8 @@ func (a *addition) watchers(ctx context.Context) (list []*session) {
 	return slices.DeleteFunc(all, func(s *session) bool { return s == nil })
 }
 
-// enter adds the shard to the map and makes it active. before are writers on the other shard that must end first. during are the writers that ran when all
-// proxies had the map.
+// enter adds the shard to the map and makes it active. before lists the writers on the other shard that must end first.
+// during lists the writers that ran when all proxies had the map.
 func (a *addition) enter(ctx context.Context, watchers []*session, before []string) (active *topology.Snapshot, during []string, err error) {
 	joining, err := a.announce(ctx)
 	if err != nil {

@@ -239,7 +239,7 @@ func (h *handover) evict(ctx context.Context) error {
 	return h.ended(ctx, users)
 }
 
-// awaitDecided waits until the parts have ended that other shards have prepared for the first one. Recovery could not learn their outcome later.
+// awaitDecided waits until the other shards have no prepared transaction whose outcome the first shard decides. Recovery could not learn that outcome later.
 func (h *handover) awaitDecided(ctx context.Context) error {
 	snap := h.Keeper.Snapshot()
 	sql := "SELECT gid FROM pg_prepared_xacts WHERE starts_with(gid, " + topology.Literal("shardproxy:"+snap.Cluster+":"+h.old.name+":") + ")" // see transaction.NewGID

@@ -47,8 +47,8 @@ type addition struct {
 	schema *topology.Schema
 	tables []*table
 	major  int           // of PostgreSQL
-	copied int64         // rows
-	round  time.Duration // that the last copy has taken
+	copied int64         // number of rows copied
+	round  time.Duration // duration of the last copy
 
 	asReplica string // SQL that switches triggers and foreign keys off in the transaction of a copy; "": there are none
 

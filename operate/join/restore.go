@@ -31,7 +31,7 @@ type RestoreNote struct {
 	Detail string
 }
 
-// RestoreKind says what Restore does with it.
+// RestoreKind says what Restore does with the subject of a RestoreNote.
 type RestoreKind uint8
 
 const (

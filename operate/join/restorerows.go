@@ -20,8 +20,8 @@ import (
 // transactionPrefix is the beginning of the names of transactions that proxies prepare. The rest of a name is cluster:first shard:…:shard.
 const transactionPrefix = "shardproxy:"
 
-// endTransactions ends the transactions that were prepared when the backup was taken, because their locks would be in the way. Whether one is committed, its first
-// shard has decided.
+// endTransactions ends the transactions that were prepared when the backup was taken, because their locks would be in the way.
+// The first shard of each transaction has decided whether it commits.
 func (r *restoration) endTransactions(ctx context.Context) error {
 	gids, err := r.new.column(ctx, preparedSQL)
 	if err != nil {
@@ -122,10 +122,10 @@ func (r *restoration) deleteForeign(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	deleted, told := int64(0), time.Now()
+	deleted, reportedAt := int64(0), time.Now()
 	progress := func(rows int64) {
-		if deleted = rows; time.Since(told) > progressEvery {
-			told = time.Now()
+		if deleted = rows; time.Since(reportedAt) > progressEvery {
+			reportedAt = time.Now()
 			r.note("%d rows of keys that other shards own are deleted", rows)
 		}
 	}

@@ -152,8 +152,8 @@ func (a *addition) syncTable(ctx context.Context, t *table) (differs bool, err e
 	return true, a.copyRows(ctx, t, where)
 }
 
-// clear deletes some rows, or all: PostgreSQL refuses DELETE in a published table without a replica identity. It returns the condition for the rows
-// that have gone.
+// clear deletes the rows that match where. It truncates the table instead if PostgreSQL refuses the DELETE, as for a published table without a replica
+// identity. It returns the condition for the rows that are gone.
 func (t *table) clear(ctx context.Context, s *session, where string) (string, error) {
 	_, err := s.query(ctx, "SAVEPOINT clear; DELETE FROM "+t.from+" t"+where+"; RELEASE clear")
 	if answer, ok := errors.AsType[*pgconn.PgError](err); ok && answer.Code == notInState {

@@ -97,7 +97,7 @@ func (a *addition) otherPublications(ctx context.Context) ([]publication.Differe
 	return have.Differences(want), err
 }
 
-// samePublications returns an error if a publication differs of which the user has not been told.
+// samePublications returns an error if a publication differs, unless the user has been warned of that difference.
 func (a *addition) samePublications(ctx context.Context) error {
 	differences, err := a.otherPublications(ctx)
 	if i := slices.IndexFunc(differences, func(d publication.Difference) bool { return !slices.Contains(a.unpublished, d) }); err == nil && i >= 0 {

@@ -103,8 +103,8 @@ func (h *handover) createUnshared(ctx context.Context) error {
 	return err
 }
 
-// takeSequences returns the SQL that continues the sequences of the first shard, and uses them up there. ALTER SEQUENCE has nextval wait, and makes setval
-// a part of the transaction.
+// takeSequences returns the SQL that continues the sequences of the first shard, and uses them up there.
+// ALTER SEQUENCE makes nextval wait, and makes setval a part of the transaction.
 func (h *handover) takeSequences(ctx context.Context) (set string, err error) {
 	steps, err := h.old.column(ctx, `SELECT format('ALTER SEQUENCE %1$s NO CYCLE; SELECT %1$L, last_value, is_called FROM %1$s; SELECT WHERE setval(%1$L, %2$s) IS NULL;',
 		format('%I.%I', n.nspname, c.relname), CASE WHEN s.seqincrement > 0 THEN s.seqmax ELSE s.seqmin END)`+fromSequences)
@@ -118,7 +118,7 @@ func (h *handover) takeSequences(ctx context.Context) (set string, err error) {
 	return set, err
 }
 
-// tidyUp follows a handover. Its failures are only told.
+// tidyUp follows a handover. Its failures are only reported as notes.
 func (h *handover) tidyUp(ctx context.Context) {
 	for _, t := range h.tables {
 		if _, err := h.new.query(ctx, "ANALYZE "+t.TableName.SQL()); err != nil {

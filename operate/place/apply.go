@@ -67,7 +67,7 @@ func Apply(ctx context.Context, o Options, steps []Step) (made []Step, err error
 	if err != nil {
 		return nil, err
 	}
-	present, absent, err := s.divide(steps)
+	present, missing, err := s.divide(steps)
 	if err != nil {
 		return nil, err
 	}
@@ -77,7 +77,7 @@ func Apply(ctx context.Context, o Options, steps []Step) (made []Step, err error
 			return nil, err
 		}
 	}
-	if err := o.setRules(absent); err != nil {
+	if err := o.setRules(missing); err != nil {
 		return nil, err
 	}
 	a := &applying{Options: o, state: s}
@@ -108,7 +108,7 @@ func (o *Options) setRules(steps []Step) error {
 	return nil
 }
 
-// applying is one Apply on its way.
+// applying is the state of one call of Apply.
 type applying struct {
 	Options
 	*state

@@ -12,7 +12,8 @@ import (
 	"shardproxy/topology"
 )
 
-// settings make values pass as text without loss, and have this session give way before PostgreSQL looks for a deadlock, whose victim could be a client.
+// settings make values pass as text without loss.
+// Their lock_timeout ends a wait of this session before PostgreSQL looks for a deadlock, whose victim could be a client.
 const settings = `SET shardproxy.read = 'primary'; SET client_encoding = 'UTF8'; SET datestyle = 'ISO'; SET intervalstyle = 'postgres'; SET extra_float_digits = 3;
 	SET standard_conforming_strings = on; SET row_security = off; SET default_transaction_isolation = 'read committed'; SET client_min_messages = warning;
 	SET jit = off; SET statement_timeout = 0; SET idle_in_transaction_session_timeout = 0; SET lock_timeout = '` + lockTime + `'`
@@ -102,7 +103,7 @@ func contended(err error) bool { return sqlstate.Is(err, "55P03", "40001", "40P0
 // outdated reports whether rows were refused that may be older or newer than others in the new tables.
 func outdated(err error) bool { return contended(err) || sqlstate.Is(err, "23503", "23505", "23P01") }
 
-// onShard has a statement run on one shard, as it is.
+// onShard adds the hint by which the proxy runs a statement unchanged on one shard.
 func onShard(shard, sql string) string { return "/* shardproxy: shard=" + shard + " */ " + sql }
 
 // names gives columns as a list in SQL, each behind a prefix.

@@ -16,14 +16,14 @@ const (
 	batchKeys  = 500                    // keys in one condition
 	logRows    = 20000                  // taken from the log of a shard at a time
 	closeTime  = 300 * time.Millisecond // a round of catching up that takes no longer is short enough for clients to wait
-	roundsMax  = 10                     // rounds in which the changes do not get fewer, until clients have to wait all the same
+	roundsMax  = 10                     // after this many rounds in which the backlog does not shrink, clients have to wait all the same
 )
 
 // pair is an old table and the new one. Each row of the new one is as in the old one, or its key is in a log or in changed.
 type pair struct {
 	*table
 	parts   []*table    // its partitions, and in turn theirs, each behind its partitioned table
-	home    *foreignKey // by which the rows of the new table are co-located with others; nil: they do not
+	home    *foreignKey // the foreign key to the parent, if the new table is a child table; else nil
 	log     string      // the name of the table, and of the function that writes it; each shard has rows of its own there
 	changed map[string]bool
 }
@@ -171,7 +171,7 @@ func (r *run) copyChanged(ctx context.Context) error {
 	return nil
 }
 
-// noteChildren counts the rows as changed that are co-located with some rows of parent: the new tables have just lost them.
+// noteChildren records the child rows of some parent rows as changed: they have just been deleted from the new tables with their parents.
 func (r *run) noteChildren(ctx context.Context, parent *pair, keys []string) error {
 	for _, p := range r.pairs {
 		if p.home == nil || p.home.Parent != parent.name {

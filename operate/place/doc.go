@@ -1,4 +1,4 @@
-// Package place gives the rows of a table another place while clients read and write them. It is a client of a proxy, and needs nothing but SQL.
+// Package place changes the placement of a table while clients read and write it. It is a client of a proxy, and needs nothing but SQL.
 //
 //	prepare   new tables at the new place, in topology.PlaceSchema; a trigger on each old table logs the keys of rows that change
 //	copy      all rows

@@ -118,8 +118,8 @@ func (r *run) exchangeSQL() []string {
 	return append(list, "CREATE SCHEMA "+topology.PlaceSchema, "COMMENT ON SCHEMA "+topology.PlaceSchema+" IS "+topology.Literal(string(note)))
 }
 
-// foreignKeysSQL gives the new tables their foreign keys. forced are the other tables that force row level security no more behind that, and unchecked the
-// foreign keys that are NOT VALID only for now.
+// foreignKeysSQL returns the statements that give the new tables their foreign keys. forced lists the other tables on which these statements switch off FORCE
+// ROW LEVEL SECURITY. unchecked lists the foreign keys that are NOT VALID only for now.
 func (r *run) foreignKeysSQL() (list []string, forced []topology.TableName, unchecked []constraint) {
 	show := func(name topology.TableName, hidden bool) {
 		if hidden && !r.replaces(name) && !slices.Contains(forced, name) {
@@ -162,7 +162,7 @@ type constraint struct {
 	Name  string
 }
 
-// cleanUp removes topology.PlaceSchema. Behind an exchange, the comment of that schema names the foreign keys that are still to be checked, so a crash does not
+// cleanUp removes topology.PlaceSchema. After an exchange, the comment of that schema names the foreign keys that are still to be checked, so a crash does not
 // leave them NOT VALID for good. Clients go on while they are checked.
 func (c conn) cleanUp(ctx context.Context) error {
 	rows, err := c.rows(ctx, "SELECT pg_catalog.obj_description(oid, 'pg_namespace') FROM pg_catalog.pg_namespace WHERE nspname = '"+topology.PlaceSchema+"'")

@@ -7,7 +7,7 @@ import (
 	"shardproxy/topology"
 )
 
-// urgency says how much a step wants another one to come before it.
+// urgency says how important it is that one step comes before another.
 type urgency uint8
 
 const (

@@ -14,7 +14,7 @@ import (
 	"shardproxy/topology"
 )
 
-// Change is an order to give the rows of a table another place.
+// Change is a request to change the placement of a table.
 type Change struct {
 	Proxy *pgconn.Config // the database of the clients, as the owner of the table
 	Table topology.TableName
@@ -24,7 +24,7 @@ type Change struct {
 	Progress func(text string)
 }
 
-// Cluster has the names of the shards, and the places of the tables.
+// Cluster has the names of the shards, and the placements of the tables.
 type Cluster struct {
 	Shards   []string                      // in order
 	Keys     map[topology.TableName]string // the shard key, or the column by which the rows are co-located with others
@@ -75,7 +75,7 @@ type Unfit struct{ Why string }
 
 func (e *Unfit) Error() string { return e.Why }
 
-// run is one Change on its way.
+// run is the state of one running Change.
 type run struct {
 	*Change
 	conn    conn
@@ -125,7 +125,7 @@ func Abort(ctx context.Context, proxy *pgconn.Config) error {
 	return err
 }
 
-// begin opens the only session that changes places, and cleans up after an earlier one.
+// begin opens the only session that changes placements, and cleans up after an earlier one.
 func begin(ctx context.Context, proxy *pgconn.Config) (conn, error) {
 	c, err := connect(ctx, proxy)
 	if err != nil {
@@ -256,7 +256,8 @@ func (r *run) latest(name topology.TableName) string {
 	return name.SQL()
 }
 
-// foreignKeys gives the foreign keys from and to the tables that the new ones do not have while they get their rows: a row there must not keep a client from anything.
+// foreignKeys returns the foreign keys from and to the tables that are left out while the new tables are filled.
+// With them, a row of a new table could block a client's statement.
 func (r *run) foreignKeys() (list []*foreignKey) {
 	for _, p := range r.pairs {
 		for _, t := range p.tables() {

@@ -57,12 +57,12 @@ func readState(ctx context.Context, c conn, cluster func() (*Cluster, error)) (s
 	return s, err
 }
 
-// divide tells the steps for tables that exist from the others. The error names the steps whose columns do not exist.
-func (s *state) divide(steps []Step) (present, absent []Step, err error) {
+// divide separates the steps for existing tables from those for missing tables. The error names the steps whose columns do not exist.
+func (s *state) divide(steps []Step) (present, missing []Step, err error) {
 	for _, step := range steps {
 		t := s.tables[step.Table]
 		if t == nil {
-			absent = append(absent, step)
+			missing = append(missing, step)
 			continue
 		}
 		if _, column := step.To.Option(); step.IDs == 0 && column != "" && !slices.Contains(t.Columns, column) {
@@ -70,7 +70,7 @@ func (s *state) divide(steps []Step) (present, absent []Step, err error) {
 		}
 		present = append(present, step)
 	}
-	return present, absent, err
+	return present, missing, err
 }
 
 // has reports whether a step would change nothing.

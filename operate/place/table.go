@@ -14,8 +14,8 @@ import (
 //go:embed table.sql
 var tableSQL string
 
-// table is all that there is to say about a table, as table.sql reads it. In its SQL, the tables of its schema have plain names: the search path
-// decides whether the old or the new ones are meant.
+// table is the full definition of a table, as table.sql reads it. In its SQL, the tables of its schema have plain names:
+// the search path decides whether the old or the new ones are meant.
 type table struct {
 	name    topology.TableName
 	Name    string
@@ -26,8 +26,8 @@ type table struct {
 	Keeps   string   // why another table cannot take its place; "": it can
 
 	Hides  bool // it has row level security
-	Forces bool // and that holds for its owner too
-	Hidden bool // so it holds for this session
+	Forces bool // row level security also applies to its owner
+	Hidden bool // row level security applies to this session
 
 	PartitionBy string // "": it is not partitioned
 	Partitions  []topology.TableName
@@ -38,7 +38,7 @@ type table struct {
 	Grants []string
 	Late   []string // triggers, policies and views, while the old table is still there
 	Leave  []string // saves the sequences and their values from the DROP of the old table
-	Arrive []string // behind the exchange
+	Arrive []string // statements that run after the exchange
 
 	ForeignKeys []foreignKey // from the table and to it
 }
@@ -50,7 +50,7 @@ type foreignKey struct {
 	Child, Parent    topology.TableName
 	Columns, To      []string
 
-	Partitioned               bool // its child is
+	Partitioned               bool // the referring table is partitioned
 	ChildHidden, ParentHidden bool // that table forces row level security on this session
 }
 
@@ -60,7 +60,7 @@ func (f *foreignKey) checkedAtOnce() bool {
 	return f.Valid && (f.Partitioned || f.ChildHidden || f.ParentHidden)
 }
 
-// force returns the statement that has row level security hold for the owner of a table, or no more. table is SQL.
+// force returns the statement that switches FORCE ROW LEVEL SECURITY on or off for a table. table is SQL.
 func force(table string, on bool) string {
 	if on {
 		return "ALTER TABLE " + table + " FORCE ROW LEVEL SECURITY"

@@ -50,8 +50,7 @@ func (s *Pools) Away(shard, address string, why error) bool {
 	return true
 }
 
-// doubt notes that a session has just failed to work with the node that is away. An answer that the node gave to an
-// earlier question does not count any more.
+// doubt records that a session has just failed to use the node that is away. Answers to probes that began before now no longer end the wait: see back.
 func (g *gate) doubt(address string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -60,8 +59,8 @@ func (g *gate) doubt(address string) {
 	}
 }
 
-// back ends the wait for the primary of a shard. The primary is at address and has answered a question that was asked
-// at the time asked. The wait goes on if a session has failed to work with the node since then.
+// back ends the wait for the primary of a shard. The primary is at address, and has answered a probe that began at the time asked.
+// The wait goes on if a session has failed to use the node since then.
 func (s *Pools) back(shard, address string, asked time.Time) {
 	g := s.gates.of(shard)
 	if !g.closed.Load() {

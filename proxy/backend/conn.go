@@ -35,7 +35,7 @@ type Conn struct {
 	planned  bool // the server has the prepared statement of rowsPrepared
 
 	generation int64 // generation of the pool at the time of the dial
-	schema     int64 // Pools.schema at that time
+	schema     int64 // value of Pools.schema at the time of the dial
 
 	cancelMu sync.Mutex // held while a cancel for the current user is on its way
 }

@@ -13,15 +13,15 @@ import (
 const historyMax = 128
 
 // history lists where the WAL of a primary ended at different times, oldest first.
-type history []mark
+type history []walSample
 
-type mark struct {
+type walSample struct {
 	at       time.Time // before the primary was asked
 	position wal.LSN
 }
 
-// add notes where the WAL ended at a later time than that of the last mark.
-func (h *history) add(m mark) {
+// add notes where the WAL ended at a later time than that of the last sample.
+func (h *history) add(m walSample) {
 	n := len(*h)
 	switch {
 	case n > 0 && !m.at.After((*h)[n-1].at):
@@ -35,8 +35,7 @@ func (h *history) add(m mark) {
 	*h = append(*h, m)
 }
 
-// thin removes the mark that is needed least: the one whose neighbours are closest together, in proportion to its
-// age.
+// thin removes the sample that is needed least: the one whose neighbours are closest together, in proportion to its age.
 func (h *history) thin(now time.Time) {
 	least, smallest := 1, math.Inf(1)
 	for i := 1; i < len(*h)-1; i++ {
@@ -47,8 +46,8 @@ func (h *history) thin(now time.Time) {
 	*h = slices.Delete(*h, least, least+1)
 }
 
-// upTo returns the last time at which the WAL ended at position or before it. A replica that has replayed the WAL up
-// to position has all that was committed by that time. It returns zero for a position before the first mark.
+// upTo returns the last time at which the WAL ended at position or before it.
+// A replica that has replayed the WAL up to position has all that was committed by that time. It returns zero for a position before the first sample.
 func (h history) upTo(position wal.LSN) time.Time {
 	for i := len(h) - 1; i >= 0; i-- {
 		if h[i].position <= position {
@@ -58,8 +57,7 @@ func (h history) upTo(position wal.LSN) time.Time {
 	return time.Time{}
 }
 
-// lag estimates how far a replica that has replayed the WAL up to position is behind the last mark, in time and in
-// bytes.
+// lag estimates how far a replica that has replayed the WAL up to position is behind the last sample, in time and in bytes.
 func (h history) lag(position wal.LSN) (time.Duration, uint64) {
 	if len(h) == 0 || h[len(h)-1].position <= position {
 		return 0, 0

@@ -15,7 +15,7 @@ func TestHistory(t *testing.T) {
 	var h history
 	const last = 6 * 3600
 	for i := range last + 1 {
-		h.add(mark{at(i), wal.LSN(100 * i)})
+		h.add(walSample{at(i), wal.LSN(100 * i)})
 	}
 	if len(h) > historyMax {
 		t.Errorf("the history keeps %d marks, want at most %d", len(h), historyMax)
@@ -36,7 +36,7 @@ func TestHistory(t *testing.T) {
 	}
 
 	// While nothing is written, a replica that has the whole log stays fresh.
-	h.add(mark{at(last + 100), 100 * last})
+	h.add(walSample{at(last + 100), 100 * last})
 	if fresh := h.upTo(100 * last); fresh != at(last+100) {
 		t.Errorf("after 100 s without a write, upTo = %v after the last write, want 100 s", fresh.Sub(at(last)))
 	}

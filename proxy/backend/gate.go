@@ -34,7 +34,7 @@ type gate struct {
 	shard  string
 	closed atomic.Bool // the gate is not open, or the primary is away; lets readers avoid the lock
 
-	completed atomic.Int64 // statements on the connections that have passed: see wire.Stream.Completed
+	completed atomic.Int64 // statements completed on connections that were acquired through this gate: see wire.Stream.Completed
 
 	mu      sync.Mutex // guards the fields below
 	states  [2]gateState

@@ -14,8 +14,8 @@ import (
 
 // healthPrefix begins the keys of the health items that describe shards.
 //
-// A shard has an item only while something is not as the map says, so healthy shards cost nothing. The item names the
-// primary with its timeline and system identifier, and the nodes that have a trouble or lag:
+// A shard has an item only while its state differs from the map, so healthy shards cost nothing.
+// The item names the primary with its timeline and system identifier, and the nodes that have a trouble or lag:
 //
 //	primary 4 bytes | timeline 4 | system 8 | (node 4 | trouble 1 | lag 1) …        nodes by a hash of their name
 const healthPrefix = "shard/"
@@ -26,9 +26,9 @@ const (
 	healthMost = 40 // nodes that an item has room for; peers take the troubled nodes beyond that for healthy
 
 	healthAgain = topology.HealthTTL / 2 // an unchanged item is sent again after this time, before it expires
-	// lagTold is the least lag that the peers are told. It is told in classes, each twice the one before: peers only
-	// need it to avoid a slow replica.
-	lagTold = time.Second
+	// lagReportedMin is the smallest lag that is reported to the peers. Lags are rounded to classes, each twice the one before:
+	// peers only need them to avoid a slow replica.
+	lagReportedMin = time.Second
 )
 
 // Hear takes a health item that a peer has sent.
@@ -36,7 +36,7 @@ func (w *Watch) Hear(it topology.HealthItem) {
 	name, ours := strings.CutPrefix(it.Key, healthPrefix)
 	if !ours {
 		if shard, used := strings.CutPrefix(it.Key, usePrefix); used {
-			w.noteUse(shard, 0) // the peer has told all others just now
+			w.noteUse(shard, 0) // the peer has just announced the use to all proxies
 		}
 		return
 	}
@@ -51,7 +51,7 @@ func (w *Watch) Hear(it topology.HealthItem) {
 	}
 }
 
-// hear applies what a peer has found, unless this proxy looks after the shard or has looked at it just now.
+// hear applies a peer's health item, unless this proxy is responsible for probing the shard, or has probed it just now.
 func (s *Shard) hear(value []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -83,7 +83,7 @@ func (s *Shard) takeHealth(value []byte) {
 		for b := value[healthHead:]; len(b) >= healthNode; b = b[healthNode:] {
 			if at := find(b); at >= 0 {
 				troubles[at] = Trouble(b[4])
-				s.nodes[at].lag = lagTold << b[5] >> 1
+				s.nodes[at].lag = lagReportedMin << b[5] >> 1
 			}
 		}
 	}
@@ -97,18 +97,18 @@ func (s *Shard) tellPeers() {
 	if peers == nil || !s.mine.Load() {
 		return
 	}
-	if s.toldAt.IsZero() { // until now another proxy has looked after the shard
+	if s.healthSentAt.IsZero() { // until now another proxy has looked after the shard
 		it, _ := peers.Get(healthPrefix + s.Name)
-		s.told, s.toldAt = it.Value, time.UnixMicro(int64(it.Version))
+		s.healthSent, s.healthSentAt = it.Value, time.UnixMicro(int64(it.Version))
 	}
 	value := s.health()
-	if bytes.Equal(value, s.told) && (len(value) == 0 || time.Since(s.toldAt) < healthAgain) {
+	if bytes.Equal(value, s.healthSent) && (len(value) == 0 || time.Since(s.healthSentAt) < healthAgain) {
 		return
 	}
 	if err := peers.Set(healthPrefix+s.Name, value); err != nil {
 		s.watch.cfg.Log.Warn("the peers are not told of a shard", "shard", s.Name, "error", err)
 	}
-	s.told, s.toldAt = value, time.Now()
+	s.healthSent, s.healthSentAt = value, time.Now()
 }
 
 // health returns the shard's health item, nil where all is as the map says.
@@ -117,7 +117,7 @@ func (s *Shard) health() []byte {
 	b = binary.BigEndian.AppendUint32(b, s.known.timeline)
 	b = binary.BigEndian.AppendUint64(b, s.known.system)
 	for _, n := range s.nodes {
-		class := bits.Len64(uint64(n.lag / lagTold))
+		class := bits.Len64(uint64(n.lag / lagReportedMin))
 		if (n.Trouble() != Fine || class > 0) && len(b) < healthHead+healthMost*healthNode {
 			b = append(binary.BigEndian.AppendUint32(b, nodeHash(n.Node)), byte(n.Trouble()), byte(class))
 		}

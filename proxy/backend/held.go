@@ -10,7 +10,7 @@ type held struct {
 	spoiled map[string]struct{} // statements of the set that must be closed before they are prepared again
 }
 
-// Has reports whether the backend holds a usable s, and marks s as used just now.
+// Has reports whether the backend holds a usable s, and makes s the most recently used statement.
 func (c *Conn) Has(s *Statement) bool {
 	e, ok := c.held.of[s.Name]
 	if ok {

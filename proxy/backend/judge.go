@@ -58,9 +58,9 @@ type lineage struct {
 // last known primary has been overtaken, even if that primary does not answer any more. Where no node qualifies, the
 // last known primary stays, with a trouble.
 //
-// Before a primary has been found, the timelines of the replicas tell the least that it can have. kept says that the
-// proxies keep the map up to date, so that the map's primary was the last one. Until that node has answered, no other
-// is taken for the primary: an old primary that was started again could not be told from its successor.
+// Before a primary has been found, the timelines of the replicas tell the least that it can have.
+// kept says that the proxies keep the map up to date, so that the map's primary was the last one.
+// Until that node has answered, no other is taken for the primary: an old primary that was started again could not be distinguished from its successor.
 func judge(nodes []sight, last lineage, kept bool) (lineage, []Trouble) {
 	system := last.system
 	for i := 0; system == 0 && i < len(nodes); i++ {

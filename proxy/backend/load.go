@@ -11,7 +11,7 @@ type load struct {
 	reading atomic.Int32
 	pace    atomic.Int64 // moving average of the time that a read takes, in nanoseconds
 	paced   atomic.Int64 // when pace was last updated, in nanoseconds since loadEpoch
-	spared  atomic.Int32 // 100 minus the weight: the reads that this node is spared while another one gets 100
+	spared  atomic.Int32 // 100 minus the weight: how many reads fewer this node gets for each 100 reads of a node with full weight
 	behind  atomic.Int64 // until this time no read waits for the node to catch up, in nanoseconds since loadEpoch
 }
 
@@ -63,8 +63,7 @@ func (l *load) sitsOut() bool {
 	return spared > 0 && rand.IntN(200-spared) < spared
 }
 
-// awaitedAgain bounds waits in vain for a replica to catch up with the primary: after a read has waited for a time t,
-// no read waits for ten times t.
+// awaitedAgain limits useless waits for a replica to catch up with the primary: after a read has waited in vain for a time t, no read waits for ten times t.
 const awaitedAgain = 10
 
 // AwaitedInVain notes that a read has waited for this long, and the node has not caught up.

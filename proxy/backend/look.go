@@ -11,11 +11,11 @@ const (
 	// lookPatience is how long a look waits for its last node before it judges by the other answers. Even a busy
 	// machine usually answers in this time.
 	lookPatience = 200 * time.Millisecond
-	// promoteAgain is how long the map may take to adopt the primary that was found. Then the map is told again.
+	// promoteAgain is how long the map may take to adopt the primary that was found. Then the change is requested again.
 	promoteAgain = 5 * time.Second
 )
 
-// start begins a look, unless one is under way.
+// start begins a look, which is one probe of all nodes of the shard. It does nothing if a look is under way.
 func (s *Shard) start(ctx context.Context, looks *sync.WaitGroup) {
 	if !s.under.CompareAndSwap(false, true) {
 		return
@@ -81,8 +81,7 @@ func (s *Shard) look(ctx context.Context, looks *sync.WaitGroup) {
 	s.tellMap(ctx, looks)
 }
 
-// leaveToPeers ends this proxy's looks at a shard that another proxy looks after. It closes the connections to the
-// nodes, and applies what the peers say.
+// leaveToPeers stops probing a shard for which another proxy is responsible. It closes the connections to the nodes, and applies the health item of the peers.
 func (s *Shard) leaveToPeers() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -105,7 +104,7 @@ func (s *Shard) hangUp() {
 	}
 }
 
-// judge draws the conclusion from the nodes' answers and enforces it. The caller holds mu.
+// judge determines the primary and each node's trouble from the last answers, and publishes the result. The caller holds mu.
 func (s *Shard) judge() {
 	if len(s.nodes) == 0 {
 		return
@@ -116,7 +115,7 @@ func (s *Shard) judge() {
 		s.past = s.past[:0] // WAL positions of different timelines cannot be compared
 	}
 	if p := s.nodes[next.at]; troubles[next.at] == Fine && p.System != 0 {
-		s.past.add(mark{p.asked, p.Position})
+		s.past.add(walSample{p.asked, p.Position})
 		s.seen = p.reach
 	}
 	for i, n := range s.nodes {
@@ -140,8 +139,8 @@ func (s *Shard) sights() []sight {
 	return sights
 }
 
-// enforce makes the View of what this proxy or a peer has found, and reports whether it differs from the last one.
-// heard says that a peer has found it. The caller holds mu.
+// enforce publishes a View with this primary and these troubles, and reports whether it differs from the last View.
+// heard says that the findings come from a peer. The caller holds mu.
 func (s *Shard) enforce(next lineage, troubles []Trouble, heard bool) bool {
 	defer s.steer(s.view.Load())
 	s.known = next

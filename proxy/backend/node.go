@@ -16,8 +16,8 @@ import (
 const (
 	// askTime is how long a node may take to answer, including the time for a new connection.
 	askTime = 2 * time.Second
-	// askTries is how many times in a row a node must fail to answer in time before it counts as down. Once is no
-	// sign yet on a busy machine, unless sessions have trouble with the node too.
+	// askTries is how many times in a row a node must fail to answer in time before it counts as down.
+	// One timeout proves nothing on a busy machine, unless sessions have trouble with the node too.
 	askTries = 2
 )
 
@@ -37,16 +37,16 @@ type Node struct {
 
 	sight           // what judge compares; guarded by the shard's mu, like the fields below
 	asked time.Time // when the last answer was asked for
-	since time.Time // when the connection was made that brought the last answer
+	since time.Time // when the connection was opened on which the last answer came
 	err   error
 	gone  bool
 	heard time.Time // when the node was last asked something that it answered, even if it only refused our login
 	mute  int       // how many times in a row it has not answered in time
 
 	reach  reach                // how far the node's data was when it was last known to be sound
-	sound  atomic.Pointer[life] // the life of the database that was proven sound; nil: it has to be proven
-	older  *RestoredError       // what the last proof found wrong; nil: nothing
-	proven time.Time            // birth of the Watch's connection that last proved the node; belongs to the goroutine that set asking
+	sound  atomic.Pointer[life] // the run of the database that has passed the check for a restore; nil: the check is due
+	older  *RestoredError       // why the last check found the node restored from a backup; nil: it did not
+	proven time.Time            // when the Watch's connection that last checked the node was opened; owned by the goroutine that set asking
 
 	lag    time.Duration // about how old the node's data is; 0: it has all, or nothing is known
 	behind uint64        // bytes of the WAL that the node has not replayed
@@ -67,8 +67,8 @@ type freshness struct {
 	timeline           uint32 // of the shard
 }
 
-// Fresh returns a time, by the clock of this process. The node has all that had been committed on its shard by then.
-// It is zero where no such time is known. It holds for the connections that Covers names.
+// Fresh returns a time, by the clock of this process. The node has all that had been committed on its shard by then. It is zero where no such time is known.
+// It holds only on connections for which Covers is true.
 func (n *Node) Fresh() time.Time {
 	if f := n.fresh.Load(); f != nil {
 		return f.upTo

@@ -24,8 +24,7 @@ func (p *Pool) closeIdle() {
 // Distrust closes the idle connections of a pool after one of its connections broke: the server may have gone.
 func (p *Pool) Distrust() { p.closeIdle() }
 
-// Reconnect replaces the connections of the pools that are meant. Idle ones are closed at once, the others when they
-// are released.
+// Reconnect replaces the connections of the pools for which meant returns true. Idle ones are closed at once, the others when they are released.
 func (s *Pools) Reconnect(meant func(*Pool) bool) {
 	for _, p := range s.All() {
 		if meant(p) {
@@ -57,7 +56,7 @@ func (b *budget) setLimit(limit int) {
 	b.grantRoom()
 }
 
-// grantRoom follows a change of the limit or of the counts. The caller holds mu.
+// grantRoom lets waiting sessions dial, as far as the budget allows. Call it after the limit or the counts have changed. The caller holds mu.
 func (b *budget) grantRoom() {
 	b.measure()
 	for len(b.queue) > 0 && b.room() {

@@ -177,7 +177,7 @@ func (s *gates) shut(shard string, p *pause) bool {
 	}
 	if way == withAll {
 		if s.passed.Load() != before {
-			return false // the pause is told when that session leaves
+			return false // that session wakes the pause when it leaves
 		}
 		for _, g := range list {
 			g.set(way, gateShut)

@@ -72,7 +72,7 @@ type Pool struct {
 	waiters []*Waiter // oldest first
 	dials   map[*Waiter]context.CancelCauseFunc
 	closed  bool
-	listed  bool // the pool is in the list of resting
+	listed  bool // the pool is in the list budget.resting
 	used    bool // a session has taken an idle connection since the pool was last at the front of resting
 
 	waited     atomic.Int64 // nanoseconds that sessions have waited
@@ -87,7 +87,7 @@ type Waiter struct {
 	Task   *loop.Task  // the session, which also reads the connections that it gets; nil: an ordinary goroutine
 	Inside bool        // the session holds another backend: its transaction must be able to end while new work is held back
 	HungUp func() bool // reports whether the session's client has gone; may be nil
-	Brief  bool        // the session holds what other sessions need: it waits for a primary no longer than briefly
+	Brief  bool        // the session holds locks or connections that others need, so the constant briefly limits its wait for a primary
 	Wary   bool        // the session has just lost a connection: an idle connection is checked before the session gets it
 
 	Borrows   bool // the session gets its connections beyond the limits: see Conn.SetBorrowed
@@ -95,7 +95,7 @@ type Waiter struct {
 
 	held bool // a gate has held the session back: afterwards all such sessions come at once, and Limits.Waiting does not apply to them
 
-	ready  chan grant // holds one, so that granting never blocks
+	ready  chan grant // has a buffer of one, so that granting never blocks
 	since  time.Time
 	awaits time.Time // when it began to wait for a primary; zero: it has not waited for one
 	looked time.Time // when it was last checked whether the client has gone
@@ -117,7 +117,7 @@ type grant struct {
 
 // end ends the wait of w. It never blocks.
 func (w *Waiter) end(g grant) {
-	task := w.Task // afterwards w may be in use again
+	task := w.Task // read first: after the send, the session may reuse w
 	w.ready <- g
 	task.Wake()
 }
@@ -313,8 +313,9 @@ func (c *Conn) Pool() *Pool { return c.pool }
 // outdated reports whether the connection is of an earlier generation than its pool.
 func (c *Conn) outdated() bool { return c.generation != c.pool.generation.Load() }
 
-// wearsOut is after how many changes of the schema a connection is closed, and up to 31 more: not all at once. PostgreSQL keeps the functions of all triggers
-// that a connection has run, of dropped tables, too, and looks through them at each further change: after 1,000 changes, one takes three times as long.
+// wearsOut is the number of schema changes after which a connection is closed. Each connection adds up to 31, so that not all close at once.
+// PostgreSQL caches the function of every trigger that a connection has run, even of dropped tables, and scans that cache at each schema change.
+// After 1,000 changes, a change takes three times as long.
 const wearsOut = 100
 
 func (c *Conn) worn() bool {

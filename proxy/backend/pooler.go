@@ -23,8 +23,8 @@ const (
 	// poolerRounds is how often the sessions are compared. On a busy pooler another client may take a session between
 	// two questions, so one comparison may miss the pooler.
 	poolerRounds = 4
-	// sessionMark is the setting that marks a session, so that CheckSession can recognise it.
-	sessionMark = "shardproxy.session"
+	// sessionTokenSetting holds a random token, by which CheckSession recognises a server session.
+	sessionTokenSetting = "shardproxy.session"
 )
 
 // PoolerError says that the node is a pooler that gives one server session to several clients in turn.
@@ -33,9 +33,9 @@ type PoolerError struct{ Refusal *wire.Error }
 func (e *PoolerError) Error() string { return e.Refusal.Error() + ". " + e.Refusal.Hint }
 func (e *PoolerError) Unwrap() error { return e.Refusal }
 
-// CheckSession returns a PoolerError if a new connection does not keep what its session sets. Where the connection
-// leads to the server itself, the server's process ID matches the one of the login, which costs one short query.
-// Otherwise CheckSession marks the session and compares it with another connection, which second makes.
+// CheckSession returns a PoolerError if a new connection does not keep what its session sets.
+// Where the connection leads to the server itself, the server's process ID matches the one of the login, which costs one short query.
+// Otherwise CheckSession sets a token in the session and compares it with another connection, which second makes.
 func CheckSession(ctx context.Context, key Key, server *wire.ServerConn, second func(context.Context) (*wire.ServerConn, error)) error {
 	ctx, cancel := context.WithTimeout(ctx, proofTime)
 	defer cancel()
@@ -48,8 +48,8 @@ func CheckSession(ctx context.Context, key Key, server *wire.ServerConn, second 
 	if len(rows) == 1 && rows[0][0] == strconv.FormatUint(uint64(server.Key.PID), 10) {
 		return nil
 	}
-	mark := rand.Text()
-	if _, err := c.Rows(ctx, "SELECT pg_catalog.set_config('"+sessionMark+"', '"+mark+"', false)"); err != nil {
+	token := rand.Text()
+	if _, err := c.Rows(ctx, "SELECT pg_catalog.set_config('"+sessionTokenSetting+"', '"+token+"', false)"); err != nil {
 		return err
 	}
 	limited, cancel := context.WithTimeout(ctx, secondTime)
@@ -61,25 +61,25 @@ func CheckSession(ctx context.Context, key Key, server *wire.ServerConn, second 
 	}
 	for range poolerRounds {
 		for range 2 { // if each connection asked once per round, a pooler that hands out sessions in turn would give each its own, and stay unnoticed
-			if has, err := c.marked(ctx, mark); err != nil || !has {
+			if has, err := c.hasToken(ctx, token); err != nil || !has {
 				return orPooler(err, key)
 			}
 		}
 		if other == nil || other.Broken {
 			continue
 		}
-		if has, err := other.marked(limited, mark); err == nil && has {
+		if has, err := other.hasToken(limited, token); err == nil && has {
 			return orPooler(nil, key)
 		}
 	}
-	_, err = c.Rows(ctx, "SELECT pg_catalog.set_config('"+sessionMark+"', '', false)")
+	_, err = c.Rows(ctx, "SELECT pg_catalog.set_config('"+sessionTokenSetting+"', '', false)")
 	return err
 }
 
-// marked reports whether the session that answers has the mark.
-func (c *Conn) marked(ctx context.Context, mark string) (bool, error) {
-	rows, err := c.Rows(ctx, "SELECT pg_catalog.current_setting('"+sessionMark+"', true)")
-	return len(rows) == 1 && rows[0][0] == mark, err
+// hasToken reports whether the server session that answers has the token.
+func (c *Conn) hasToken(ctx context.Context, token string) (bool, error) {
+	rows, err := c.Rows(ctx, "SELECT pg_catalog.current_setting('"+sessionTokenSetting+"', true)")
+	return len(rows) == 1 && rows[0][0] == token, err
 }
 
 func orPooler(err error, key Key) error {

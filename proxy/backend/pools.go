@@ -22,8 +22,8 @@ const sweepEvery = time.Second
 // Pools holds the pools of all nodes, made on first use, under one budget.
 type Pools struct {
 	// Set these two before the first Get.
-	Loop   *loop.Loop // waits for the connections; nil: Go does
-	Blocks *loop.Loop // a loop whose tasks block while they use these pools: Acquire relieves its runner
+	Loop   *loop.Loop // the event loop that polls the connections; nil: the Go runtime polls them
+	Blocks *loop.Loop // a loop whose tasks block while they use these pools: Acquire lets its other tasks run on another goroutine
 
 	dialer Dialer
 	limits atomic.Pointer[Limits]
@@ -193,7 +193,7 @@ type budget struct {
 
 	mu       sync.Mutex // guards the fields below
 	used     int
-	borrowed int       // so many of used do not count for the limit
+	borrowed int       // how many of the used connections are borrowed, and do not count for the limit
 	queue    []*Waiter // oldest first
 }
 

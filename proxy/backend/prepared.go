@@ -19,7 +19,7 @@ type Statement struct {
 	Types []byte // declared parameter types, 4 bytes each
 
 	store      *Statements                 // nil: not interned
-	key        string                      // in store; SQL is a part of it
+	key        string                      // its key in store; SQL is a substring of the key
 	generation uint64                      // see Intern; 0: not interned
 	reading    *Settings                   // see Intern
 	described  atomic.Pointer[Description] // all backends that hold the statement must agree on it
@@ -96,14 +96,14 @@ func NewStatements(size int) *Statements {
 }
 
 func (s *Statement) weight() uint32 {
-	bytes := fixedBytes + 2*len(s.key) - len(s.SQL) // the types and settings are in the key, and beside it
+	bytes := fixedBytes + 2*len(s.key) - len(s.SQL) // the types and settings are stored twice: in the key and in fields
 	if d := s.described.Load(); d != nil {
 		bytes += cap(d.Params) + cap(d.Columns)
 	}
 	return uint32(min(max(bytes, statementBytes), math.MaxUint32))
 }
 
-// weighAgain is for a statement that has grown.
+// weighAgain updates the cache's weight of a statement that has grown.
 func (t *Statements) weighAgain(s *Statement) {
 	t.cache.ComputeIfPresent(s.key, func(held *Statement) (*Statement, otter.ComputeOp) { return held, otter.WriteOp })
 }
@@ -121,7 +121,7 @@ func (t *Statements) ForgetBefore(generation uint64) {
 			t.cache.Invalidate(key)
 		}
 	}
-	t.cache.CleanUp() // the cache's buffers let go of them
+	t.cache.CleanUp() // releases the references in the cache's buffers
 }
 
 // Intern returns the statement with this text and these parameter types. A change of the schema changes generation,

@@ -16,21 +16,21 @@ import (
 	"shardproxy/wire/wal"
 )
 
-// rememberEvery is how much of what was seen of the shards is lost if the proxy crashes.
+// rememberEvery is how often the file WatchConfig.Seen is written. A crash of the proxy loses the observations since then.
 const rememberEvery = time.Minute
 
 // remembered is a line of the file WatchConfig.Seen. It says how far a node's data was when it was last known to be
 // sound, so that the next process notices a restore that took place while no proxy ran. A reader ignores fields that
 // it does not know.
 type remembered struct {
-	Node     string         `json:"node"`
-	System   uint64         `json:"system"`
-	Timeline uint32         `json:"timeline"`
-	Position wal.LSN        `json:"position"`
-	Old      wal.LSN        `json:"old"`
-	Database string         `json:"database"`
-	Fence    topology.Epoch `json:"fence"`
-	Brought  topology.Epoch `json:"brought"`
+	Node         string         `json:"node"`
+	System       uint64         `json:"system"`
+	Timeline     uint32         `json:"timeline"`
+	Position     wal.LSN        `json:"position"`
+	Old          wal.LSN        `json:"old"`
+	Database     string         `json:"database"`
+	Fence        topology.Epoch `json:"fence"`
+	RestoreEpoch topology.Epoch `json:"brought"`
 }
 
 // recall reads the file that remember has written. A file that cannot be read counts as empty.
@@ -46,7 +46,7 @@ func (w *Watch) recall() {
 			break
 		}
 		w.recalled[m.Node] = reach{
-			system: m.System, position: m.Position, timeline: m.Timeline, database: m.Database, Proof: Proof{Fence: m.Fence, Brought: m.Brought},
+			system: m.System, position: m.Position, timeline: m.Timeline, database: m.Database, Proof: Proof{Fence: m.Fence, RestoreEpoch: m.RestoreEpoch},
 			aging: aging{old: m.Old, later: m.Position, since: time.Now()},
 		}
 	}
@@ -83,7 +83,7 @@ func (w *Watch) remember() {
 	}
 	var lines []string
 	for node, r := range listed {
-		line, err := json.Marshal(remembered{node, r.system, r.timeline, r.position, r.old, r.database, r.Fence, r.Brought})
+		line, err := json.Marshal(remembered{node, r.system, r.timeline, r.position, r.old, r.database, r.Fence, r.RestoreEpoch})
 		if err != nil {
 			panic(err) // numbers and strings can always be encoded
 		}

@@ -5,10 +5,9 @@ import "sync"
 // resting lists the pools that may have an idle connection. So an idle connection to close is found without a search
 // through all pools, of which there may be 100,000.
 //
-// The list is a clock: a pool enters at the end when it gets an idle connection and is not listed. The pool at the
-// front loses its oldest idle connection, unless a session has used the pool since it was last at the front. So the
-// connections of busy nodes stay. Only a pool that enters and a search for a connection to close take the lock, not
-// each transaction.
+// The list works by the clock (second chance) algorithm: a pool enters at the end when it gets an idle connection and is not listed.
+// The pool at the front loses its oldest idle connection, unless a session has used the pool since it was last at the front.
+// So the connections of busy nodes stay. Only a pool that enters and a search for a connection to close take the lock, not each transaction.
 type resting struct {
 	mu    sync.Mutex // taken before that of a pool
 	pools []*Pool    // each at most once

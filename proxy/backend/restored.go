@@ -32,7 +32,7 @@ const proofTime = 10 * time.Second
 type RestoredError struct {
 	Shard  string
 	Why    string
-	Waited bool // a session has waited in vain for the shard to be brought back
+	Waited bool // a session has waited in vain for the shard to return to service
 }
 
 func (e *RestoredError) Error() string {
@@ -44,9 +44,9 @@ func (e *RestoredError) Is(target error) bool { return target == ErrAway }
 
 // Proof is what a database knows of its place in the map.
 type Proof struct {
-	Behind  string         // why the database is older than the map, "" where it is not
-	Fence   topology.Epoch // epoch of its fence, 0 without one
-	Brought topology.Epoch // epoch at which the shard was last brought back from a backup: what was seen before that does not count
+	Behind       string         // why the database is older than the map, "" where it is not
+	Fence        topology.Epoch // epoch of its fence, 0 without one
+	RestoreEpoch topology.Epoch // epoch of the last shardctl shard restore; observations from before that epoch do not count
 }
 
 // life identifies one run of the server and one creation of the database. A restart, or a database that was made
@@ -59,7 +59,7 @@ const lifeSQL = `SELECT (pg_catalog.date_part('epoch', pg_catalog.pg_postmaster_
 		WHERE c.relname OPERATOR(pg_catalog.=) 'fence' AND n.nspname OPERATOR(pg_catalog.=) 'shardproxy')
 	FROM pg_catalog.pg_database d WHERE d.datname OPERATOR(pg_catalog.=) pg_catalog.current_database()`
 
-// reach is how far the data of a database was when it was last known to be sound.
+// reach is the WAL position, timeline and fence that a database had when it was last known to be sound, which means not restored from an older backup.
 type reach struct {
 	system   uint64
 	position wal.LSN // a position of the WAL that no crash takes back
@@ -117,14 +117,14 @@ func (r *reach) older(now *reach, same bool) string {
 		least = r.old
 	}
 	switch {
-	case r.system != now.system || r.system == 0 || r.Brought < now.Brought:
+	case r.system != now.system || r.system == 0 || r.RestoreEpoch < now.RestoreEpoch:
 		return ""
 	case same && now.timeline < r.timeline:
 		return fmt.Sprintf("it is on timeline %d, and was on %d", now.timeline, r.timeline)
 	case now.timeline != r.timeline && !(same && now.timeline == r.timeline+1):
 		return ""
-	case now.Brought < r.Brought:
-		return fmt.Sprintf("it does not know that it was brought back at epoch %d", r.Brought)
+	case now.RestoreEpoch < r.RestoreEpoch:
+		return fmt.Sprintf("it does not know that it was brought back at epoch %d", r.RestoreEpoch)
 	case now.position < least:
 		return fmt.Sprintf("its log ends at %s, and was at %s", now.position, least)
 	case now.timeline != r.timeline:
@@ -137,9 +137,8 @@ func (r *reach) older(now *reach, same bool) string {
 	return ""
 }
 
-// prove asks a node over a new connection whether its database is sound, and returns a *RestoredError if it is not. A
-// database that does not answer the questions counts as sound. So does a replica, because its data is compared with
-// that of its primary.
+// prove checks over a new connection whether a node was restored from an older backup, and returns a *RestoredError if so.
+// A database that refuses the queries passes. So does a replica, because its data is compared with that of its primary.
 func (s *Shard) prove(ctx context.Context, n *Node, c *Conn) error {
 	rows, err := c.Rows(ctx, lifeSQL)
 	if err != nil || len(rows) != 1 || len(rows[0]) != 3 {
@@ -178,7 +177,7 @@ func (s *Shard) prove(ctx context.Context, n *Node, c *Conn) error {
 		return n.older
 	}
 	is.position = 0 // a crash may still take this position back
-	if n.reach.system == is.system && n.reach.timeline == is.timeline && n.reach.Brought == is.Brought {
+	if n.reach.system == is.system && n.reach.timeline == is.timeline && n.reach.RestoreEpoch == is.RestoreEpoch {
 		is.position, is.aging = n.reach.position, n.reach.aging
 	}
 	n.reach, n.older = is, nil
@@ -194,8 +193,8 @@ func broken(c *Conn, err error) error {
 	return nil
 }
 
-// examine proves a node that has just said that it takes writes, over the Watch's connection. It does so once per
-// connection, and again when the node is not known to be sound.
+// examine calls prove over the Watch's connection, for a node that has just reported that it is no replica.
+// It does so once per connection, and again when the node is not known to be sound.
 func (s *Shard) examine(ctx context.Context, n *Node, a *answer) {
 	if s.watch.cfg.Prove == nil || a.err != nil || a.Replica || n.sound.Load() != nil && a.since.Equal(n.proven) {
 		return
@@ -238,7 +237,7 @@ func (w *Watch) prove(ctx context.Context, sc *wire.ServerConn, key Key, shard s
 	return s.prove(ctx, node, alone(sc))
 }
 
-// noteReach notes how far the node's data is by its answer a. The caller holds the shard's mu.
+// noteReach updates n.reach from the node's answer a. The caller holds the shard's mu.
 func (n *Node) noteReach(a *answer) {
 	if n.restored = a.restored != nil; n.restored {
 		n.err = a.restored

@@ -68,12 +68,12 @@ func TestRestoredShards(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			a := pgtest.Start(t, pgtest.Options{Settings: map[string]string{"restore_command": "false"}})
 			copied := backup(t, a)
-			var brought atomic.Int64
+			var restoreEpoch atomic.Int64
 			snap := mapOf(t, 1, nodeOf(a))
 			w := NewWatch(WatchConfig{
 				Dialer: tcp{}, User: func() string { return "postgres" }, Log: slog.New(slog.NewTextHandler(testLog{t}, nil)),
 				Prove: func(context.Context, string, inspect.Query) (Proof, error) {
-					return Proof{Brought: topology.Epoch(brought.Load())}, nil
+					return Proof{RestoreEpoch: topology.Epoch(restoreEpoch.Load())}, nil
 				},
 			}, snap)
 			w.lossTime = 0
@@ -142,7 +142,7 @@ func TestRestoredShards(t *testing.T) {
 			}
 			s.Missing(key.Address, old)
 			wait(t, s, Restored)
-			brought.Store(7)
+			restoreEpoch.Store(7)
 			wait(t, s, Fine)
 			if err := works(); err != nil {
 				t.Errorf("Acquire after the shard was brought back = %v, want a connection", err)

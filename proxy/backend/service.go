@@ -18,7 +18,7 @@ const (
 	serviceShardMax = 4 // connections of a Service to one shard
 	serviceIdle     = 30 * time.Second
 
-	// Farewell is how long the proxy takes to tell a node that it closes a connection or cancels a statement.
+	// Farewell is the time limit for sending a node a Terminate or a CancelRequest.
 	Farewell = time.Second
 )
 

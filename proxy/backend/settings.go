@@ -137,8 +137,8 @@ func set(sql *strings.Builder, list ...Setting) {
 	}
 }
 
-// Origin is what connections begin with because of ALTER ROLE … SET and ALTER DATABASE … SET. Connections that begin
-// alike share one Origin.
+// Origin holds the settings with which connections begin because of ALTER ROLE … SET and ALTER DATABASE … SET.
+// Connections with the same such settings share one Origin.
 type Origin struct {
 	Names  []string          // names of the parameters that were set so
 	Values map[string]string // values of all parameters that any role may set, by name in lower case

@@ -36,23 +36,23 @@ type Shard struct {
 	trouble atomic.Int64                  // when the shard last gave trouble, in nanoseconds since Watch.began
 	under   atomic.Bool                   // a look is under way
 	again   atomic.Bool                   // another look must follow this one, which may miss the latest news
-	mine    atomic.Bool                   // this proxy looks after the shard for the peers
+	mine    atomic.Bool                   // this proxy probes the shard on behalf of all proxies
 	alone   atomic.Bool                   // the shard has one node; no connection to it is kept
 	asleep  atomic.Pointer[chan struct{}] // closed by the next look; nil: the shard does not rest
 
 	counted time.Time // when Watch.Run last checked whether the shard is in use; only Run uses this field and the next
 	entered uint64    // how many sessions had entered its gate by then
 
-	mu       sync.Mutex // guards the fields below, and the nodes' last answers
-	nodes    []*Node    // in the order of the map; none: the map does not have the shard any more
-	known    lineage
-	past     history
-	seen     reach  // how far the data of its primary was
-	told     []byte // the last health item that the peers were told
-	toldAt   time.Time
-	promoted time.Time // when the map was last told of the primary
-	resting  bool      // this proxy does not look at the shard, a peer does
-	byPeer   bool      // the View comes from a peer, so that the answers of the nodes to this proxy are older
+	mu           sync.Mutex // guards the fields below, and the nodes' last answers
+	nodes        []*Node    // in the order of the map; none: the map does not have the shard any more
+	known        lineage
+	past         history
+	seen         reach  // how far the data of its primary was
+	healthSent   []byte // the last health item that was sent to the peers
+	healthSentAt time.Time
+	promoted     time.Time // when the map was last asked to adopt the primary
+	resting      bool      // this proxy does not look at the shard, a peer does
+	byPeer       bool      // the View comes from a peer, so that the answers of the nodes to this proxy are older
 }
 
 func newShard(w *Watch, of *topology.Shard) *Shard {

@@ -11,19 +11,18 @@ import (
 //
 //	in use ──no session for restAfter──► at rest ──a session comes──► asked, and then the session goes on
 //
-// Where there are peers, each proxy tells the others now and then which shards its sessions use, unless another one
-// has just told them.
+// Where there are peers, each proxy announces now and then which shards its sessions use, unless another proxy has just announced them.
 
 const (
-	// usedAgain is how often a use is noted and told to the peers while it goes on.
+	// usedAgain is how often the continued use of a shard is recorded and announced to the peers.
 	usedAgain = time.Minute
-	// usedEach limits the gossip: each use is told at most once per usedEach times the number of shards. This
-	// interval applies if it is longer than usedAgain.
+	// usedEach limits the gossip: each use is announced at most once per usedEach times the number of shards.
+	// This interval applies if it is longer than usedAgain.
 	usedEach = 10 * time.Second
-	// restAfter is for how many of these intervals a shard is looked at after its last use.
+	// restAfter is the number of these intervals for which a shard is still probed after its last use.
 	restAfter = 3
-	// takenOver is how long a shard is looked at, used or not, after this proxy has begun to look after it: peers of
-	// an earlier version do not tell that they use it.
+	// takenOver is how long a shard is probed, used or not, after this proxy has become responsible for it.
+	// Peers of an earlier version do not announce their use.
 	takenOver = time.Hour
 
 	// usePrefix begins the keys of the health items that name shards in use. Their value has no meaning.
@@ -32,11 +31,11 @@ const (
 
 // use is what is known of the use of a shard.
 type use struct {
-	last time.Time // last use; it is in the future for a shard that counts as in use until then
-	told time.Time // when a proxy last told the others of the use
+	last        time.Time // last use; it is in the future for a shard that counts as in use until then
+	announcedAt time.Time // when any proxy last announced the use
 }
 
-// usedAgain returns how often a use is told while it goes on. The caller holds mu.
+// usedAgain returns how often a continued use is announced. The caller holds mu.
 func (w *Watch) usedAgain() time.Duration {
 	if w.cfg.Peers == nil {
 		return usedAgain
@@ -70,8 +69,7 @@ func (w *Watch) use(shard string) {
 	}
 }
 
-// noteUse notes that a shard is in use, and counts as in use for the time longer from now on. It reports whether the
-// caller must tell the peers.
+// noteUse records that a shard is in use now, and for the further duration longer. It reports whether the caller must announce the use to the peers.
 func (w *Watch) noteUse(shard string, longer time.Duration) (tell bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -79,8 +77,8 @@ func (w *Watch) noteUse(shard string, longer time.Duration) (tell bool) {
 	if until := now.Add(longer); until.After(u.last) {
 		u.last = until
 	}
-	if tell = longer == 0 && now.Sub(u.told) >= w.usedAgain(); tell {
-		u.told = now
+	if tell = longer == 0 && now.Sub(u.announcedAt) >= w.usedAgain(); tell {
+		u.announcedAt = now
 	}
 	w.uses[shard] = u
 	return tell

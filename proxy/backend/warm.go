@@ -5,8 +5,8 @@ import (
 	"sync"
 )
 
-// Warm gives an idle connection to each pool that has none at all, by logins at the same time. It calls prepare for each new one. It waits neither at a gate nor for the
-// budget, and reports no error: Acquire follows, and does all that.
+// Warm opens one idle connection for each pool that has none, in parallel, and calls prepare for each.
+// It waits neither at a gate nor for the budget, and reports no error: the Acquire that follows does both.
 func Warm(ctx context.Context, pools []*Pool, prepare func(*Conn)) {
 	var logins sync.WaitGroup
 	defer logins.Wait()

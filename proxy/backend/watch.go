@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// lookEvery is how often the nodes of a shard are asked what they are.
+	// lookEvery is how often the nodes of a shard are probed for their role and WAL position. One such probe of all nodes is called a look.
 	lookEvery = time.Second
 	// lookAlone is the same for a shard with one node. No other node can take its role, and sessions notice by
 	// themselves whether it answers.
@@ -45,7 +45,7 @@ const (
 //	Shard.Suspect ─────┘    (inspect.Standing)                  ▲ │
 //	                                               peers: Hear ──┘ └──► peers: Set
 //
-// Where there are peers, one proxy looks at each shard regularly and tells the others what is not as the map says.
+// Where there are peers, one proxy looks at each shard regularly and reports to the others what differs from the map.
 // The others look by themselves only when their sessions ask for it.
 type Watch struct {
 	cfg    WatchConfig
@@ -128,7 +128,7 @@ func (w *Watch) add(of *topology.Shard) *Shard {
 	w.shards[of.Name] = s
 	w.order = nil
 	if w.cfg.Peers != nil {
-		if it, told := w.cfg.Peers.Get(healthPrefix + of.Name); told {
+		if it, found := w.cfg.Peers.Get(healthPrefix + of.Name); found {
 			s.hear(it.Value)
 		}
 	}
@@ -157,7 +157,7 @@ func (w *Watch) Follow(snap *topology.Snapshot) {
 	if &snap.Shards[0] == &w.snap.Shards[0] {
 		return
 	}
-	if first := w.snap.Shards[0].Name; first != snap.Shards[0].Name && w.sessions != nil { // a session that listens there would never hear again
+	if first := w.snap.Shards[0].Name; first != snap.Shards[0].Name && w.sessions != nil { // a session that has run LISTEN on the former first shard would get no more notifications
 		w.sessions.cutOff(func(p *Pool) bool { return p.Shard() == first })
 	}
 	w.snap = snap

@@ -16,11 +16,12 @@ const leasesMax = 10_000
 // blockLease says that a role may draw from a sequence with CACHE, and which version the sequence has.
 type blockLease struct {
 	version string // see Drawn
-	schema  uint64 // it ends with this Schema.Version, as a name or a privilege may have changed
+	schema  uint64 // the lease is valid only for this Schema.Version, as a name or a privilege may change
 	until   time.Time
 }
 
-// newLease returns the terms for the answer to a statement that leaves now. Below topology.LevelFlat a lease ends at once, because older proxies do not wait for it.
+// newLease returns the lease, without its version, that a statement sent now obtains.
+// Below topology.LevelFlat a lease ends at once, because older proxies do not wait for it.
 func (n *Numbers) newLease(now time.Time) blockLease {
 	schema := n.inForce.Load().Schema
 	if schema.Levels.Installed < topology.LevelFlat {

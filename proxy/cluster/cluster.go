@@ -146,5 +146,5 @@ func (s *Cluster) AwaitStart(ctx context.Context) bool {
 	return false
 }
 
-// startPatience is how long a client that comes before the first shard has answered waits.
+// startPatience is how long a client waits that connects before any shard has answered.
 const startPatience = 3 * time.Second

@@ -44,7 +44,7 @@ type User struct {
 	Burst           int // how many of them may begin at once after a pause; 0: as many as Rate
 	Timeouts        Timeouts
 
-	// Of statements over several shards; 0: as ScatterLimits and Live have them.
+	// Limits of statements over several shards; 0: the values in ScatterLimits and Live apply.
 	MaxShards   int
 	MaxScatters int // at the same time, within ScatterLimits.Running
 	FinishBytes int

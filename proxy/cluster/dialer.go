@@ -27,7 +27,7 @@ type Dialer struct {
 	known    sync.Map // *reached by backend.Key
 }
 
-// reached keeps what later connections to the same node, database and role can use.
+// reached caches facts about a node, database and role for later connections.
 type reached struct {
 	scram   wire.SCRAMCache
 	checked atomic.Int64 // Unix time in seconds when backend.CheckSession last succeeded

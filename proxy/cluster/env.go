@@ -50,7 +50,7 @@ func (e *Envs) Of(d *Defaults, settings *backend.Settings, user string, bound bo
 	})
 }
 
-// Asking gives an Env like another one, with which all shards are asked for a row by its unique value.
+// Asking returns a copy of like in which a search by a unique value goes to all shards, without a look-up.
 func (e *Envs) Asking(like *router.Env) *router.Env {
 	return e.keep("asks "+strconv.FormatUint(like.ID, 10), func() router.Env {
 		env := *like
@@ -68,7 +68,7 @@ func (e *Envs) Blind(like *router.Env) *router.Env {
 	})
 }
 
-// Holding gives an Env like another one, for a session with temporary objects.
+// Holding returns a copy of like for a session with these temporary objects.
 func (e *Envs) Holding(like *router.Env, t *topology.Temporaries) *router.Env {
 	key := strconv.FormatUint(like.ID, 10) + " " + t.Text
 	e.mu.Lock()
@@ -89,7 +89,7 @@ func (e *Envs) forgetTemporary() {
 	e.temporary = memo[*router.Env]{}
 }
 
-// keep gives the Env with this key. The first time, it is made.
+// keep returns the cached Env with this key, and calls made if there is none.
 func (e *Envs) keep(key string, made func() router.Env) *router.Env {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -8,14 +8,14 @@ import (
 	"shardproxy/topology"
 )
 
-// InForce is the snapshot that statements are planned with, and what shards have said of later ones.
+// InForce holds the snapshot with which statements are planned, and the highest epoch that the fence of any shard has reported.
 type InForce struct {
 	watch  *backend.Watch       // follows the snapshot
 	behind func(topology.Epoch) // see Fixed; may be nil
 
 	snap    atomic.Pointer[topology.Snapshot]
-	Adopted atomic.Pointer[time.Time]     // when the epoch of snap came
-	Changed atomic.Pointer[time.Time]     // when snap came, with its schema
+	Adopted atomic.Pointer[time.Time]     // when the epoch last changed
+	Changed atomic.Pointer[time.Time]     // when snap was last replaced, also for a new schema
 	news    atomic.Pointer[chan struct{}] // closed and replaced when snap changes
 	fenced  atomic.Uint64                 // the highest epoch that a shard was found fenced for
 }
@@ -52,8 +52,8 @@ func (f *InForce) Published() <-chan struct{} { return *f.news.Load() }
 // Age is how long the epoch has been in force.
 func (f *InForce) Age() time.Duration { return time.Since(*f.Adopted.Load()) }
 
-// StampOf is the epoch that work planned with a snapshot is stamped with. Once a hold has lasted for too long, and work goes past the hold, that is
-// no longer the epoch of the map to come: what that map has moved is not to be read where it was.
+// StampOf returns the epoch that backends get for work planned with snap. During a hold that is the epoch of the next map.
+// After topology.HoldTime work ignores the hold, and gets the epoch of snap itself: it must not read rows on a shard from which the next map has moved them.
 func (f *InForce) StampOf(snap *topology.Snapshot) topology.Epoch {
 	if snap.AnyHeld() && snap.Epoch == f.Load().Epoch && f.Age() >= topology.HoldTime {
 		return snap.Epoch
@@ -61,7 +61,7 @@ func (f *InForce) StampOf(snap *topology.Snapshot) topology.Epoch {
 	return snap.Stamp()
 }
 
-// Heard notes that a shard is fenced for epoch. Where that is later than our map, news has not come through.
+// Heard records that the fence of a shard has this epoch. If the epoch is later than our map, this proxy has missed a change, and Heard calls Fixed.Behind.
 func (f *InForce) Heard(epoch topology.Epoch) {
 	for {
 		known := f.fenced.Load()
@@ -74,7 +74,7 @@ func (f *InForce) Heard(epoch topology.Epoch) {
 	}
 }
 
-// BehindFences is the epoch that a shard is fenced for and that our map has not reached, 0 for none.
+// BehindFences returns the highest epoch of any fence if our map has not reached that epoch, else 0.
 func (f *InForce) BehindFences() topology.Epoch {
 	if e := topology.Epoch(f.fenced.Load()); e > f.StampOf(f.Load()) {
 		return e

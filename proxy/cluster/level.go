@@ -19,7 +19,7 @@ func newLevelGuard(log *slog.Logger) *LevelGuard {
 	return &LevelGuard{log: log, tripped: make(chan struct{})}
 }
 
-// Note takes what a shard has said of its levels, and returns Refusal.
+// Note checks the feature levels that a shard has reported, and returns Refusal.
 func (g *LevelGuard) Note(levels topology.Levels) *wire.Error {
 	if err := levels.Check(); err != nil && g.reason.CompareAndSwap(nil, &err) {
 		g.log.Error("this proxy stops serving: replace it by a newer version", "error", err)

@@ -25,7 +25,7 @@ var limits = []Limit{
 	LimitWaiting, LimitAcquire, LimitUser, LimitKey, LimitRate, LimitScatters, LimitQuery, LimitIdleTransaction, LimitIdleClient, LimitTaking, LimitWide,
 }
 
-// OverLimit gives the error for what a limit does not allow, and counts it.
+// OverLimit counts a refusal by a limit, and returns the error for the client.
 func (s *Cluster) OverLimit(by Limit, why string, args ...any) *wire.Error {
 	s.Stats.Refused(by)
 	return wire.Errorf(wire.CodeTooManyConnections, why, args...).WithHint("Try again later, or raise %s.", by)

@@ -8,7 +8,7 @@ import (
 	"shardproxy/router/deepsize"
 )
 
-// Logins remembers, for one role, how startup messages were understood, so that a login needs a shard only for new ones.
+// Logins caches, for one role, how a shard has interpreted the settings of startup messages. A login needs a shard only for settings that are new.
 type Logins struct {
 	mu    sync.Mutex // guards known
 	known memo[*Login]
@@ -19,7 +19,7 @@ type Login struct {
 	Settings *backend.Settings
 	Reports  map[string]string
 
-	named atomic.Pointer[backend.Settings] // the settings with the application_name that came last: mostly it is one
+	named atomic.Pointer[backend.Settings] // cache of Settings plus the latest application_name: most clients send the same one
 }
 
 // WithName returns the settings with an application_name.

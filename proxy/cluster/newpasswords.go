@@ -25,7 +25,7 @@ func (s *Cluster) Untaken(ctx context.Context, live *Live) map[string]string {
 	return s.Dialer.untaken(ctx, meansOf(live), primaries)
 }
 
-// untaken gives the roles whose password in next is another one than before, and is taken by none of the nodes, with the former passwords.
+// untaken returns the roles whose password has changed in next and is refused by the nodes, each with its former password.
 func (d *Dialer) untaken(ctx context.Context, next *means, nodes []topology.Node) map[string]string {
 	untaken := make(map[string]string)
 	before := d.means.Load()
@@ -51,7 +51,7 @@ func (d *Dialer) refusedByAll(ctx context.Context, m *means, role string, nodes 
 			break
 		}
 		cfg := d.configBy(m, backend.Key{Address: node.Address(), Database: node.Database, User: role})
-		cfg.SCRAM = nil // it is of the password in force
+		cfg.SCRAM = nil // the cached keys belong to the password in force
 		wg.Go(func() {
 			defer func() { <-turn }()
 			conn, err := wire.Connect(ctx, cfg)

@@ -108,7 +108,7 @@ func (n *Numbers) draw(ctx context.Context, as Drawer, batch []*NumberRequest) e
 	})
 }
 
-// execute runs a prepared statement in one Query with the role's preamble.
+// execute runs a prepared statement in one Query with the Drawer.Preamble.
 func (n *Numbers) execute(ctx context.Context, c *backend.Conn, as Drawer, st *backend.Statement, arguments string) ([][]string, error) {
 	if !c.Has(st) {
 		if _, err := c.Rows(ctx, "PREPARE "+st.Name+" AS "+st.SQL); err != nil {

@@ -65,8 +65,8 @@ type numberLine struct {
 	members int              // requests that wait or were sent
 	stop    context.CancelFunc
 
-	enough int           // so many waiting requests end the pause; 0: there is no pause
-	full   chan struct{} // closed then
+	enough int           // the pause ends when this many requests wait; 0: there is no pause
+	full   chan struct{} // closed when enough requests wait
 }
 
 const (
@@ -75,11 +75,13 @@ const (
 	// SharedNumbersMax is how many numbers a request may ask for. For more, a round trip of their own costs little.
 	SharedNumbersMax = 1000
 
-	// pauseMax is the longest time from one statement to the next for which requests wait, so that more of them share it.
+	// pauseMax is the longest time after a statement for which the next one is delayed, so that more requests share it.
 	pauseMax = 5 * time.Millisecond
-	// A pause ends when one in pausedShare of the busy sessions waits. So pauses cost at most that share of the throughput, and few sessions have none.
+	// A pause ends when one in pausedShare of the busy sessions waits.
+	// So pauses cost at most that share of the throughput, and a proxy with few sessions never pauses.
 	pausedShare = 8
-	// batchPerShard times the number of shards is a batch that is large enough: the first shard gets one more statement for so many INSERTs of its own.
+	// batchPerShard times the number of shards is a batch that is large enough:
+	// the first shard then runs one extra statement for each batchPerShard INSERTs that it gets.
 	batchPerShard = 4
 
 	// lockWaitsMax leaves one connection of a role's pool to the sequences that are not locked.
@@ -155,7 +157,7 @@ func (n *Numbers) join(key sequenceAs, r *NumberRequest) {
 		if n.lines[key] = l; key.sequence == "" {
 			go n.serve(ctx, l)
 		} else {
-			go n.serveAside(ctx, l)
+			go n.serveSequence(ctx, l)
 		}
 	}
 	r.line, l.waiting = l, append(l.waiting, r)
@@ -197,10 +199,10 @@ func (n *Numbers) serve(ctx context.Context, l *numberLine) {
 	}
 }
 
-// serveAside serves the requests for one sequence of a statement that has failed. Later requests for the sequence wait in its line meanwhile.
-func (n *Numbers) serveAside(ctx context.Context, l *numberLine) {
+// serveSequence retries the requests for one sequence after a shared statement has failed. Later requests for that sequence wait in its line meanwhile.
+func (n *Numbers) serveSequence(ctx context.Context, l *numberLine) {
 	batch := n.take(l)
-	var timedOut error // by a setting of the role
+	var timedOut error // a timeout of the role has ended the wait for the lock
 	again := false
 	if sqlState(n.draw(ctx, l.key.Drawer, batch)) == wire.CodeLockNotAvailable {
 		err := n.awaitUnlocked(ctx, l.key)
@@ -250,7 +252,7 @@ func (n *Numbers) pause(ctx context.Context, l *numberLine) {
 	}
 }
 
-// batchSize is for how many requests a line pauses, with so many busy sessions.
+// batchSize returns the number of waiting requests that ends a pause, given the number of busy sessions.
 func batchSize(busy, shards int) int { return min(busy/pausedShare, batchPerShard*shards, batchMax) }
 
 // loadGauge estimates how many sessions wait for an answer, by Little's law. So no statement has to count itself.

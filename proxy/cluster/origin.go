@@ -14,8 +14,8 @@ import (
 	"shardproxy/topology"
 )
 
-// A session keeps the settings that it has logged in with (decision 5): ALTER ROLE … SET and similar changes concern later sessions only. So a session
-// knows the defaults that it began with, its backend.Origin. A backend that began with others is told the difference.
+// A session keeps the settings that it has logged in with (decision 5): ALTER ROLE … SET and similar changes concern later sessions only.
+// So a session knows the defaults that it began with, its backend.Origin. On a backend that began with other defaults, the session sets the difference.
 
 // originsAge is how long logins use what a shard has said about a role's settings.
 const originsAge = 5 * time.Second
@@ -50,10 +50,9 @@ func originRows(role string) string {
 		" AND setrole IN (0, (SELECT oid FROM pg_catalog.pg_roles WHERE rolname = " + role + ")) ORDER BY 1, 2"
 }
 
-// originValues is the query for the values with which the connection has begun, of all parameters that any role may
-// set. The first column says whether a value was set for the role or the database. The system catalog cannot tell that:
-// the connection may be older than its entries. The exception are names that no extension has defined, because these
-// are only there.
+// originValues is the query for the values with which the connection has begun, of all parameters that any role may set.
+// The first column says whether a value was set for the role or the database. The system catalog cannot tell that:
+// the connection may be older than its entries. Custom parameters that no extension defines are the exception: only pg_db_role_setting lists them.
 func originValues(which string) string {
 	return `SELECT ` + setForRole + `, pg_catalog.lower(name), pg_catalog.current_setting(name) FROM pg_catalog.pg_settings WHERE context = 'user' AND name <> 'application_name' AND ` + which + `
 	UNION ALL SELECT DISTINCT true, name, pg_catalog.current_setting(name, true) FROM pg_catalog.pg_db_role_setting, pg_catalog.unnest(setconfig) c, pg_catalog.lower(pg_catalog.split_part(c, '=', 1)) name
@@ -108,7 +107,7 @@ func (o *Origins) Read(role string, query func(sql string) ([][]string, error)) 
 	return origin, nil
 }
 
-// said makes a text of rows, by which answers can be compared.
+// said joins rows into one string, so that answers can be compared.
 func said(rows [][]string) string {
 	var b strings.Builder
 	for _, row := range rows {
@@ -117,7 +116,7 @@ func said(rows [][]string) string {
 	return b.String()
 }
 
-// Outdate has the next login of each role ask a shard.
+// Outdate makes the next login of each role read its settings from a shard again.
 func (o *Origins) Outdate() {
 	o.mu.Lock()
 	roles := slices.Collect(maps.Values(o.byRole))
@@ -155,7 +154,7 @@ func (o *Origins) Of(ctx context.Context, snap *topology.Snapshot, role string, 
 	defer cancel()
 	if err := o.ask(ctx, snap, r, role); err != nil {
 		o.log.Warn("no shard says what sessions of a role begin with", "role", role, "error", err)
-		if r.current.Load() == nil { // what was set for our own role is not the client's: its backends keep what they begin with
+		if r.current.Load() == nil { // the settings of the service role do not apply to the client, whose backends keep their own defaults
 			r.current.Store(&Defaults{Params: fresh.Params, searchPath: fresh.searchPath, Origin: &backend.Origin{}})
 		}
 	}
@@ -206,7 +205,7 @@ func (o *Origins) readDefaults(ctx context.Context, c *backend.Conn, role string
 		return nil, err
 	}
 	d := &Defaults{Params: maps.Clone(c.Params), searchPath: origin.Values["search_path"], Origin: origin}
-	if _, told := d.Params["in_hot_standby"]; told {
+	if _, reported := d.Params["in_hot_standby"]; reported {
 		d.Params["in_hot_standby"] = "off" // sessions see a primary, even if the node of the map has just become a standby
 	}
 	return d, nil

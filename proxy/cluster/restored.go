@@ -21,7 +21,7 @@ func (f *InForce) proveShard(ctx context.Context, shard string, query inspect.Qu
 	if err != nil {
 		return p, err
 	}
-	p.Brought = last.Epoch
+	p.RestoreEpoch = last.Epoch
 	if last.Epoch > 0 && !last.Ended {
 		p.Behind = "it is being brought back; repeat shardctl shard restore " + shard + " if that has ended too early"
 		return p, nil

@@ -10,7 +10,7 @@ import (
 	"shardproxy/topology"
 )
 
-// Routes lead one user to the shards of one map.
+// Routes holds one role's Route to each shard of one map.
 type Routes struct {
 	cluster    *Cluster
 	role       string // the user on the shards
@@ -80,14 +80,14 @@ func (r *Route) Pick(now time.Time, fits func(*backend.Node) bool) int {
 // Outpaced reports whether a replica is far slower than another one, which is chosen at random. Replicas that are too
 // far behind do not count: few sessions may read there, and an idle replica seems fast.
 func (r *Route) Outpaced(at int, now time.Time) bool {
-	alike := r.Replicas
+	candidates := r.Replicas
 	if at < r.near {
-		alike = alike[:r.near]
+		candidates = candidates[:r.near]
 	}
-	if len(alike) == 1 {
+	if len(candidates) == 1 {
 		return false
 	}
-	other := alike[(at+1+rand.IntN(len(alike)-1))%len(alike)]
+	other := candidates[(at+1+rand.IntN(len(candidates)-1))%len(candidates)]
 	return other.Up() && other.Lag() <= NotFar && r.Replicas[at].Slower(other, now)
 }
 

@@ -17,7 +17,7 @@ import (
 	"shardproxy/topology/inspect"
 )
 
-// SchemaKeeper reads the schema of the shards, and puts snapshots with it in force. It lets one at a time change the snapshot in force.
+// SchemaKeeper reads the schema of the shards, and publishes snapshots with that schema. It serializes all changes of the snapshot in force.
 type SchemaKeeper struct {
 	service *backend.Service
 	pools   *backend.Pools // of sessions
@@ -27,21 +27,22 @@ type SchemaKeeper struct {
 
 	mu     sync.Mutex         // held while the schema is read and while the snapshot is changed; guards the two below
 	next   *topology.Snapshot // published, but not in force: the tables could not be placed by its rules yet
-	partly time.Time          // when changes were read last, and not all since; zero if all was
+	partly time.Time          // time of the last partial read; zero if the whole schema has been read since
 
-	Wholes  atomic.Uint64 // how often all has been read, or begun to be
+	Wholes  atomic.Uint64 // how many reads of the whole schema have begun
 	pending atomic.Bool   // a change by another proxy waits to be read
-	missed  atomic.Bool   // it could not be read: run tries again
+	missed  atomic.Bool   // a read has failed: run tries again
 
 	queries    sync.Map     // by text: see Statement
-	queryBytes atomic.Int64 // of their texts
+	queryBytes atomic.Int64 // total length of the texts in queries
 
 	confirming atomic.Bool // confirm is at work
 
 	secret atomic.Value // fence.Secret
 }
 
-// wholeAfter is how long after the last change through this proxy all is read again: it finds what was changed past the proxies meanwhile.
+// wholeAfter is the delay between the last schema change through this proxy and a read of the whole schema.
+// That read finds changes which have bypassed the proxies.
 const wholeAfter = 10 * time.Second
 
 func newSchemaKeeper(service *backend.Service, pools *backend.Pools, current *InForce, level *LevelGuard, log *slog.Logger) *SchemaKeeper {
@@ -70,7 +71,7 @@ func (k *SchemaKeeper) adoptLocked(ctx context.Context) {
 		return
 	}
 	with := next.WithSchema(old.Schema)
-	if held := old.Schema.WithHolds(next.Rules); held != nil { // a read would wait for whoever holds the table
+	if held := old.Schema.WithHolds(next.Rules); held != nil { // reading the schema would wait for the transaction that holds the table
 		with = next.WithSchema(held)
 	}
 	if with.SchemaFits() && next.Shards[0].Name == old.Shards[0].Name { // another first shard has other OIDs
@@ -103,7 +104,7 @@ func (k *SchemaKeeper) Changed() {
 	}()
 }
 
-// run tries again what publish and changed could not put in force, and reads all some time after changes, until ctx ends.
+// run retries the work of Publish and Changed after a failure, and starts confirm wholeAfter after a partial read. It returns when ctx ends.
 func (k *SchemaKeeper) run(ctx context.Context) {
 	for range sleep.Ticks(ctx, time.Second) {
 		limited, cancel := context.WithTimeout(ctx, backend.ServiceTime)
@@ -121,8 +122,7 @@ func (k *SchemaKeeper) run(ctx context.Context) {
 	}
 }
 
-// confirm reads all of the schema after changes of which only the difference was read. Nobody waits for it: after a change of the schema meanwhile it
-// begins anew some time later.
+// confirm reads the whole schema in the background, after partial reads. If the schema changes meanwhile, it drops its result, and runs again later.
 func (k *SchemaKeeper) confirm() {
 	defer k.confirming.Store(false)
 	ctx, cancel := context.WithTimeout(context.Background(), backend.ServiceTime)
@@ -137,7 +137,7 @@ func (k *SchemaKeeper) confirm() {
 	defer k.mu.Unlock()
 	switch latest := k.current.Load(); {
 	case err != nil:
-		k.partly = time.Now() // and again later
+		k.partly = time.Now() // try again later
 		k.log.Warn("the schema could not be read again after changes", "error", err)
 	case latest.Schema.Version != now.Schema.Version || !latest.WithSchema(whole).SchemaFits():
 	default:
@@ -150,7 +150,7 @@ func (k *SchemaKeeper) confirm() {
 	}
 }
 
-// learn reads the schema from the first shard that answers, after also has got what it needs from the same connection.
+// learn reads the schema from the first shard that answers. It first calls also with the same connection.
 func (k *SchemaKeeper) learn(ctx context.Context, also func(*backend.Conn) error) error {
 	var errs []error
 	for shard := range k.current.Load().Shards {
@@ -178,8 +178,8 @@ func (k *SchemaKeeper) learnFrom(ctx context.Context, shard topology.ShardID, al
 	})
 }
 
-// read reads the schema on c, places its tables by the rules of snap, and puts both in force: all of it where changes is nil, else
-// what a transaction has changed. The caller holds mu.
+// read reads the schema on c, places its tables by the rules of snap, and puts both in force.
+// It reads only the given changes, or the whole schema if changes is nil. The caller holds mu.
 func (k *SchemaKeeper) read(ctx context.Context, c *backend.Conn, snap *topology.Snapshot, changes *inspect.Changes) error {
 	if changes == nil {
 		k.Wholes.Add(1)
@@ -228,7 +228,7 @@ func (k *SchemaKeeper) Secret() fence.Secret {
 	return secret
 }
 
-// Reload reads the schema again, unless another caller begins and ends that meanwhile.
+// Reload reads the whole schema again, unless another such read begins and ends while Reload waits for the lock.
 func (k *SchemaKeeper) Reload(ctx context.Context) error {
 	wholes := k.Wholes.Load()
 	k.mu.Lock()
@@ -239,8 +239,8 @@ func (k *SchemaKeeper) Reload(ctx context.Context) error {
 	return k.readLocked(ctx, nil)
 }
 
-// Follow puts the schema in force that a transaction has made, which is committed now. own is the snapshot that the transaction worked with, and changes
-// is what it has read for that; nil: it has read nothing.
+// Follow puts the schema of a transaction in force after its commit. own is the snapshot with which the transaction worked.
+// changes are the changes that it has read, nil if it has read none.
 func (k *SchemaKeeper) Follow(ctx context.Context, own *topology.Snapshot, changes *inspect.Changes) error {
 	if changes.MakesTriggers() {
 		k.pools.SchemaChanged()
@@ -269,7 +269,7 @@ func (k *SchemaKeeper) readLocked(ctx context.Context, changes *inspect.Changes)
 	return err
 }
 
-// Statement gives a query of the catalogs as backends keep it prepared: to plan it takes longer than to run it.
+// Statement returns a query of the system catalogs as a named statement. Backends keep it prepared, because planning it takes longer than running it.
 func (k *SchemaKeeper) Statement(sql string) *backend.Statement {
 	if st, ok := k.queries.Load(sql); ok {
 		return st.(*backend.Statement)

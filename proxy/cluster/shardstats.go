@@ -32,7 +32,7 @@ type ShardStats struct {
 	before, recent need // at the last ranking, and between the last two; guarded by shardStats.mu
 }
 
-// need is how much a shard needs an operator's eye. Failed connections weigh more than any time.
+// need measures how much a shard needs an operator's attention. Failed connections count first, and time only breaks ties.
 type need struct{ failures, nanos int64 }
 
 // rankEvery is how long the order of ShardStats holds. A rate needs a shard in several scrapes in a row.

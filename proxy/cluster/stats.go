@@ -92,7 +92,7 @@ type Counters struct {
 	NumberRequests, NumberStatements int64            // see Stats
 	Away                             int              // shards without a primary that answers
 	Awaiting                         int              // sessions that wait for one
-	Reads                            map[string]int64 // that replicas may answer, on one shard each, by who did: "replica", or why it was the primary
+	Reads                            map[string]int64 // reads of one shard that a replica may answer, by outcome: "replica", or why the primary answered
 	Cuts                             map[string]int64 // by CutOutcome
 	Errors                           map[string]int64 // by SQLSTATE
 	Latency                          []int64          // rounds by class: see Histogram
@@ -155,7 +155,7 @@ func (s *Cluster) Backends() []backend.ConnInfo {
 	return list
 }
 
-// CacheInfo is how full something is that the server keeps.
+// CacheInfo is the size and the limit of one shared cache or set of connections.
 type CacheInfo struct {
 	Name       string
 	Held, Most int // Most is 0 where there is no limit

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// restLooks is after how many looks, one a second, without any round the proxy is at rest.
+	// restLooks is the number of seconds without any round after which the proxy counts as idle.
 	restLooks = 5
 	// restEntries is how many entries the caches of plans and of prepared statements may have together at rest: 4 MB at
 	// most. An application seldom has more, and so it keeps its plans over a pause. A test suite leaves ten times as many.
@@ -20,8 +20,8 @@ const (
 // sweeper is the state of Sweep.
 type sweeper struct {
 	*Cluster
-	schema uint64 // its version at the last look
-	rounds int64  // at the last look
+	schema uint64 // version of the schema at the last look
+	rounds int64  // count of rounds at the last look
 	silent int    // looks since the last round
 }
 

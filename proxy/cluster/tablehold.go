@@ -17,27 +17,27 @@ import (
 	"shardproxy/wire"
 )
 
-// TableHold has all proxies keep statements waiting that use a table, until the transaction ends that gives its rows another place.
+// TableHold makes statements that use a table wait, on all proxies, until the transaction ends that changes the table's placement.
 type TableHold struct {
 	cluster *Cluster
 	table   topology.TableName
-	holder  string // tells the rule from those of others
+	holder  string // random name that distinguishes this hold from those of other transactions
 	stop    context.CancelFunc
 	done    chan struct{}
 
 	next *TableHold // of another table of the same transaction; nil: there is none
 
 	Rests  *atomic.Bool        // the transaction has failed, but may return to a savepoint: until then the hold is not renewed
-	Placed []topology.SetTable // the rules for the new places of the rows that are committed; of those for one table, the last counts
+	Placed []topology.SetTable // rules for the new placements that are committed; of several for one table, the last counts
 
 	mu        sync.Mutex // guards the fields below
 	hold      topology.TableHold
 	turn      int
 	preempted bool
-	made      time.Time // when the last rule was made that all proxies know
+	made      time.Time // when the last successful renewal began
 }
 
-// Raise makes the hold of a table at least as strong as hold. From the first call on the hold is renewed, until end is called.
+// Raise makes the hold of a table at least as strong as hold. From the first call on the hold is renewed, until End is called.
 func (h *TableHold) Raise(ctx context.Context, table topology.TableName, hold topology.TableHold) error {
 	if h.table != table {
 		if h.next == nil {
@@ -46,7 +46,7 @@ func (h *TableHold) Raise(ctx context.Context, table topology.TableName, hold to
 		}
 		return h.next.Raise(ctx, table, hold)
 	}
-	if h.hold >= hold { // keep does not change it
+	if h.hold >= hold { // needs no lock: the renewals of keep leave the value unchanged
 		return h.Holds()
 	}
 	err := h.Renew(ctx, hold)
@@ -66,12 +66,12 @@ func (s *Cluster) NewTableHold(table topology.TableName) *TableHold {
 	return &TableHold{cluster: s, table: table, holder: strconv.FormatUint(rand.Uint64(), 36), done: make(chan struct{}), Rests: new(atomic.Bool)}
 }
 
-// Renew makes the rule anew.
+// Renew writes the rule of the hold into the map again, at least as strong as hold.
 func (h *TableHold) Renew(ctx context.Context, hold topology.TableHold) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.turn > 0 {
-		if err := h.lapsed(); err != nil { // others may have been planned by the old place meanwhile
+		if err := h.lapsed(); err != nil { // statements may have been planned with the old placement meanwhile
 			return err
 		}
 	}
@@ -83,7 +83,7 @@ func (h *TableHold) Renew(ctx context.Context, hold topology.TableHold) error {
 	err := h.cluster.Config.SetRule(ctx, func(r *topology.KeyRules) topology.SetTable {
 		holder := r.Holder(h.table)
 		if taken = holder != h.holder && (holder != "" || h.turn > 1); taken {
-			return r.RuleOf(h.table) // which is an error: nothing changes
+			return r.RuleOf(h.table) // setting the present rule fails, so nothing changes
 		}
 		return r.HoldTable(h.table, h.hold, h.holder, h.turn)
 	})
@@ -117,7 +117,7 @@ func (h *TableHold) keep(ctx context.Context) {
 	}
 }
 
-// Holds returns an error if some proxy may go by the hold no more.
+// Holds returns an error if the hold of any of its tables may have expired on some proxy. h may be nil.
 func (h *TableHold) Holds() error {
 	if h == nil {
 		return nil
@@ -175,7 +175,7 @@ func (h *TableHold) Release(ctx context.Context) (over bool, err error) {
 	return over || err == nil, err
 }
 
-// HoldWatch ends holds whose proxies have gone. It knows since when the tables that are held have had the same rules.
+// HoldWatch ends holds whose proxies have gone. It notices that by rules of holds that are no longer renewed.
 type HoldWatch struct {
 	cluster *Cluster
 	held    map[topology.TableName]string
@@ -209,7 +209,7 @@ func (w *HoldWatch) EndStale(ctx context.Context, now time.Time) {
 	}
 }
 
-// MovesNot returns an error if a move of key ranges has not ended: it goes by the place that the rows of a table had when it began.
+// MovesNot returns an error if a move of key ranges has not ended. A move relies on the placements that the tables had when it began.
 func (s *Cluster) MovesNot(ctx context.Context, table topology.TableName) error {
 	if s.Config.Moves == nil {
 		return nil

@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// Timeouts end what takes too long. 0 is none; those of a user come before those of all.
+// Timeouts limit statements and idle clients. 0 means no limit. A user's own values override the general ones.
 type Timeouts struct {
 	Query           time.Duration // of a statement, from its message to its answer
 	IdleTransaction time.Duration // of a client's silence within a transaction
-	IdleClient      time.Duration // and outside of one
+	IdleClient      time.Duration // of a client's silence outside a transaction
 }
 
 // TimeoutsOf returns the timeouts of a user: its own, or else those for all.
@@ -23,7 +23,7 @@ func (l *Live) TimeoutsOf(name string) Timeouts {
 	return all
 }
 
-// Timed says that anybody has a timeout.
+// Timed reports whether any timeout is set, in general or for a user.
 func (l *Live) Timed() bool {
 	for _, u := range l.Users {
 		if u.Timeouts != (Timeouts{}) {

@@ -32,8 +32,7 @@ var (
 	ErrNoTurn   = errors.New("no turn in time")
 )
 
-// Join begins a turn, and then returns nil, or else takes a place in the line. The place is closed when the turn
-// begins.
+// Join begins a turn and returns nil, if the limit allows. Otherwise it queues the caller, and returns a channel that is closed when the turn begins.
 func (q *Turns[K]) Join(k K, limit TurnLimit) (place chan struct{}, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -52,9 +52,8 @@ type ownType struct {
 
 const ownTypesMax = 100_000
 
-// same reports whether the two types of each pair have the same name. If names differ they are read again, because a
-// type keeps its OID when it is renamed. A type without a name was made by a transaction that is open or was rolled
-// back. It counts as equal, as such a transaction makes the type on all shards alike.
+// same reports whether the two types of each pair have the same name. If names differ they are read again, because a type keeps its OID when it is renamed.
+// A type without a name was made by a transaction that is open or was rolled back. It counts as equal, as such a transaction makes the same type on all shards.
 func (t *OwnTypes) same(snap *topology.Snapshot, pairs [][2]ownType) bool {
 	for _, anew := range []bool{false, true} {
 		if !slices.ContainsFunc(pairs, func(p [2]ownType) bool {

@@ -2,13 +2,13 @@ package cluster
 
 import "cmp"
 
-// Usage is a limit beside its use. For a limit on each pool, user or key, it is that of the fullest one.
+// Usage is a limit and how much of it is used. For a limit on each pool, user or key, it describes the fullest one.
 type Usage struct {
 	Setting    string
 	Used, Most int // Most is 0 where there is no limit
 }
 
-// Raise takes another pool, user or key, if that is nearer to its limit. A limit goes before none.
+// Raise replaces the figures by those of another pool, user or key, if that is nearer to its limit. One with a limit replaces one without.
 func (u *Usage) Raise(used, most int) {
 	if u.Most == 0 && (most > 0 || used > u.Used) || most > 0 && used*u.Most > u.Used*most {
 		u.Used, u.Most = used, most

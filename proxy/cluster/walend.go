@@ -23,12 +23,12 @@ type WALEnd struct {
 	refused time.Time      // when the server said that it has no WAL positions; zero if it has not
 }
 
-// WALEndRequest is one question. end and known are valid once done is closed.
+// WALEndRequest is one query for the end of the WAL. The results are valid once Done is closed.
 type WALEndRequest struct {
 	Done  chan struct{}
 	End   inspect.WALEnd
 	Known bool
-	Calm  int64 // the count of crossings before that, if none was being committed and somebody has asked; else 0
+	Calm  int64 // count of crossings, read before End; 0 if a crossing was committing, or if no caller asked for the count
 
 	counts bool // guarded by WALEnd.mu
 }
@@ -68,7 +68,7 @@ func (e *WALEnd) send(q *WALEndRequest, pool *backend.Pool) {
 	ctx, cancel := context.WithTimeout(ctx, RenewTime)
 	defer cancel()
 	if q.counts {
-		if rows, err := be.Rows(ctx, fence.ReadCalm); err == nil && len(rows) == 1 {
+		if rows, err := be.Rows(ctx, fence.ReadEndedCrossings); err == nil && len(rows) == 1 {
 			q.Calm, _ = strconv.ParseInt(rows[0][0], 10, 64)
 		}
 	}

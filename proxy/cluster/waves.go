@@ -26,21 +26,22 @@ func (s *Cluster) WorksInWaves() bool {
 
 func (s *Cluster) waveWidth() waves.Width { return s.Live().Waves.Width }
 
-// RestorePoint is that of Recovery. On a large cluster it needs one connection to each server.
+// RestorePoint calls Recovery.RestorePoint, and fails if a schema change of the journal has ended meanwhile.
+// On a large cluster it needs one connection to each server.
 func (s *Cluster) RestorePoint(ctx context.Context, snap *topology.Snapshot, req transaction.PointRequest) ([]transaction.Mark, error) {
 	if err := s.Journal.Refresh(ctx); err != nil {
 		return nil, err
 	}
 	before := s.Journal.State().Done
 	req.ByServer = s.WorksInWaves() && s.Journal.Installed()
-	marks, err := s.Recovery.RestorePoint(ctx, snap, req)
+	positions, err := s.Recovery.RestorePoint(ctx, snap, req)
 	if err == nil {
 		err = s.Journal.Refresh(ctx)
 	}
 	if err == nil && s.Journal.State().Done != before { // the restored journal might count a change as done that a restored shard lacks
 		err = wire.Errorf(wire.CodeSerializationFailure, "the schema is being changed").WithHint("Repeat the command.")
 	}
-	return marks, err
+	return positions, err
 }
 
 func (s *Cluster) newJournal(role func() string) *replay.Journal {

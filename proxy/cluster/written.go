@@ -10,9 +10,8 @@ import (
 	"shardproxy/topology"
 )
 
-// Written holds the times at which clients of this proxy were last told that a write is committed. A replica answers a
-// session only if it is fresher than the writes which the read may concern, those of other sessions included: an
-// application with a pool of connections reads by one session what it wrote by another.
+// Written holds the times at which this proxy last acknowledged a committed write to a client. A replica answers a session only if it is fresher than the
+// writes which the read may concern, those of other sessions included: an application with a pool of connections reads by one session what it wrote by another.
 //
 //	write by key ──► its key, and any of the shard      read by key ──────────► its keys, and the unkeyed of the shard
 //	other write ───► unkeyed, and any                   read of all keys ─────► any
@@ -54,7 +53,7 @@ func (w *Written) On(shard string) *WrittenOn {
 	return on.(*WrittenOn)
 }
 
-// Note notes a write that is committed on a shard. It is called before the client is told.
+// Note notes a write that is committed on a shard. It is called before the client gets the acknowledgement.
 func (w *Written) Note(on *WrittenOn, keys *router.Keys, now Moment) {
 	on.Any.note(now)
 	if !keys.Known() {

@@ -52,7 +52,7 @@ func (s *change) involveIfSharding(ctx context.Context, e *ddl.Extension) error 
 	return s.InvolveAll(ctx)
 }
 
-// holdFilled has others wait for a reference table that becomes a sharded one, if it has rows.
+// holdFilled begins the hold of a reference table that becomes a sharded table, if it has rows.
 func (s *change) holdFilled(ctx context.Context, e *ddl.Extension) error {
 	rows, err := s.Query(ctx, 0, e.Rows())
 	if err != nil || rows[0][0] != "t" {
@@ -61,8 +61,8 @@ func (s *change) holdFilled(ctx context.Context, e *ddl.Extension) error {
 	return s.beginHold(ctx, e.Table.TableName, topology.HoldAll)
 }
 
-// shardRows makes a reference table a sharded one, which the schema says it is by now: each shard keeps the rows that it owns. The foreign keys that refer to
-// the table lead to its keys already.
+// shardRows makes each shard delete the rows that it does not own, of a reference table that the schema now lists as sharded.
+// The foreign keys to the table already refer to its table of keys.
 func (s *change) shardRows(e *ddl.Extension, table *topology.Table) error {
 	rows, err := s.QueryFirst(e.Rows())
 	if err != nil {
@@ -90,7 +90,7 @@ func (s *change) alignColumns(ctx context.Context, e *ddl.Extension, after *topo
 		return err
 	}
 	read, write, before := a.One, a.SetAll, ""
-	if alike := found[0][1] == "t"; !alike {
+	if allEqual := found[0][1] == "t"; !allEqual {
 		read, write, before = a.All, a.SetAny, a.Part
 	}
 	if write == "" {

@@ -9,7 +9,7 @@ import (
 	"shardproxy/topology"
 )
 
-// alignDefaults gives all shards the defaults of the first one, where each has taken its own time for a text such as 'now()'.
+// alignDefaults copies column defaults from the first shard to all shards. Each shard has evaluated a literal such as 'now()' with its own clock.
 func (s *change) alignDefaults() error {
 	if s.applied.Times == nil {
 		return nil
@@ -21,7 +21,8 @@ func (s *change) alignDefaults() error {
 	return s.OnShards(rows[0][0])
 }
 
-// alignNumbers makes the numbers that each shard has given the rows of a sharded table, in a new column with a sequence, follow those of the shards before it.
+// alignNumbers renumbers a new column with a sequence in a sharded table.
+// Each shard has numbered its rows from the start, so its numbers are shifted past those of the shards before it.
 func (s *change) alignNumbers(ctx context.Context) error {
 	n := s.applied.Renumbers
 	if n == nil {

@@ -25,14 +25,14 @@ func (s *change) bare(ctx context.Context) error {
 		if everywhere, err := r.everywhere(ctx, shards); err != nil {
 			return err
 		} else if everywhere { // let PostgreSQL say that the index exists, or does not exist
-			if err := s.followBare(ctx, nil); err != nil { // the earlier run may have ended before that
+			if err := s.followBare(ctx, nil); err != nil { // the earlier run may have stopped before it updated the global indexes
 				return err
 			}
 			return s.Pass(ctx, shards[0], s.sql)
 		}
 	}
 	snap, width := s.State().Map, min(waveMax, s.WaveWidth())
-	if s.t.DDL.Command != "" { // it changes the server, which may have two addresses
+	if s.t.DDL.Command != "" { // two shards may be on one server under different addresses, and the statement changes the server
 		width = 1
 	}
 	for _, wave := range waves(snap, shards, width) {

@@ -33,7 +33,7 @@ func (s *change) wishes() (list []wish) {
 		was := before.Tables[name]
 		attracts = attracts || name.Schema != topology.IndexSchema && (was == nil || t.Kind.ByKey() && !was.Kind.ByKey())
 	}
-	if attracts { // any table may refer to it
+	if attracts { // a table is new or newly sharded, and any other table may refer to it
 		tables = own.Tables
 	} else {
 		tables = withParents(own, tables)
@@ -106,12 +106,13 @@ func (s *change) chooseEmpty(ctx context.Context) (placed bool, err error) {
 	return true, s.validateLocal(ctx, unchecked)
 }
 
-// committed reports whether other transactions know a table.
+// committed reports whether a table existed before this transaction, so that other transactions can use it.
 func (s *change) committed(t *topology.Table) bool {
 	return s.State().Cluster.Snapshot().Schema.Knows(s.current(), t)
 }
 
-// staysLoose reports whether a foreign key is NOT VALID by the will of a user. The planner also adds a foreign key as NOT VALID if the key seems to lead to other shards.
+// staysLoose reports whether a foreign key was declared NOT VALID by a user.
+// The planner also adds a foreign key as NOT VALID if the key seems to lead to other shards.
 func (s *change) staysLoose(t *topology.Table, f *topology.ForeignKey) bool {
 	return f.Unchecked && (s.applied.NotValid || s.wasUnchecked(t, f.Name))
 }
@@ -126,7 +127,7 @@ func (s *change) mayGrant(ctx context.Context, w *wish) (bool, error) {
 	if t.Kind.ByKey() && committed && s.State().Cluster.MovesNot(ctx, t.TableName) != nil {
 		return false, nil
 	}
-	for _, child := range own.Children(t) { // they are empty if it is, and follow it to its parent
+	for _, child := range own.Children(t) { // the children of an empty table are empty, and follow it to its new parent
 		if w.to.Parent == "" {
 			return false, nil
 		}
@@ -208,10 +209,10 @@ func (s *change) isEmpty(ctx context.Context, t *topology.Table, oldSnapshot boo
 	return true, nil
 }
 
-// grant gives empty tables their placements. Reference tables only need a mark, or a comment on a new foreign key, and get these together.
+// grant gives empty tables their placements. Reference tables only need a placement comment, or a comment on a new foreign key, and get these together.
 func (s *change) grant(ctx context.Context, list []wish) error {
 	var statements []string
-	var marked []topology.TableName
+	var commented []topology.TableName
 	var others []wish
 	for _, w := range list {
 		t, f := w.table, s.own().ColocationKey(w.table, w.to.Parent)
@@ -222,20 +223,20 @@ func (s *change) grant(ctx context.Context, list []wish) error {
 		case f != nil:
 			statements = append(statements, globalindex.Settle(t, f, s.staysLoose(t, f)))
 		case s.created == t.TableName && t.LacksFence():
-			if err := s.markCreated(t.TableName, s.own().SuggestedMark(t, w.to)); err != nil {
+			if err := s.recordCreated(t.TableName, s.own().SuggestedMark(t, w.to)); err != nil {
 				return err
 			}
 			continue
 		default:
-			statements = append(statements, fence.Mark(t.TableName, s.own().SuggestedMark(t, w.to)))
+			statements = append(statements, fence.CommentSQL(t.TableName, s.own().SuggestedMark(t, w.to)))
 		}
-		marked = append(marked, t.TableName)
+		commented = append(commented, t.TableName)
 	}
-	if len(marked) > 0 {
+	if len(commented) > 0 {
 		if err := s.ChangeSchema(ctx, strings.Join(statements, ";")); err != nil {
 			return err
 		}
-		if err := s.fencePlaced(marked); err != nil {
+		if err := s.fencePlaced(commented); err != nil {
 			return err
 		}
 	}
@@ -250,12 +251,12 @@ func (s *change) grant(ctx context.Context, list []wish) error {
 	return nil
 }
 
-// placeAs is place for a placement that no user has ordered. The table then has this mark.
-func (s *change) placeAs(ctx context.Context, name topology.TableName, to topology.Placement, mark string) error {
-	if err := s.place(ctx, name, to, false); err != nil || s.own().Tables[name].Mark == mark {
+// placeAs is place for a placement that no user has ordered. The table then has this placement comment.
+func (s *change) placeAs(ctx context.Context, name topology.TableName, to topology.Placement, comment string) error {
+	if err := s.place(ctx, name, to, false); err != nil || s.own().Tables[name].Mark == comment {
 		return err
 	}
-	return s.mark(ctx, &ddl.TableMark{Table: name, Text: mark})
+	return s.recordPlacement(ctx, &ddl.TableMark{Table: name, Text: comment})
 }
 
 // tellChoice tells the client of a table's new placement. For a new table, tellCreated sends the notice.
@@ -268,7 +269,7 @@ func (s *change) tellChoice(name topology.TableName) {
 // tellCreated tells the client of the placement of a new table, where the planner could not know it.
 func (s *change) tellCreated() {
 	create := s.applied.Create
-	if create == nil || !create.Open || s.toldCreated {
+	if create == nil || !create.Open || s.noticeSent {
 		return
 	}
 	if t := s.own().Tables[create.Name]; t != nil && (t.Chosen() || t.Settled || t.Kind.Replicated()) {
@@ -297,13 +298,14 @@ func (s *change) validateLocal(ctx context.Context, list []globalindex.Reference
 	return s.ChangeSchema(ctx, "")
 }
 
-// confirmPlacement answers a user who orders the placement that a table has. From then on, the schema suggests no other.
+// confirmPlacement handles an ALTER TABLE that asks for the placement which the table already has.
+// From then on, the proxy does not revise that placement by itself.
 func (s *change) confirmPlacement(ctx context.Context, t *topology.Table) error {
-	mark := topology.MarkOf(t.KeyColumn())
+	comment := topology.MarkOf(t.KeyColumn())
 	if t.Settled {
-		mark = topology.ParentMark
+		comment = topology.ParentComment
 	}
-	if t.Mark == mark || !s.planned().Open(t) && !s.planned().Revocable(t) {
+	if t.Mark == comment || !s.planned().Open(t) && !s.planned().Revocable(t) {
 		s.Complete("ALTER TABLE")
 		return nil
 	}
@@ -312,11 +314,11 @@ func (s *change) confirmPlacement(ctx context.Context, t *topology.Table) error 
 			return "", err
 		}
 		s.schemaRead = true
-		return "ALTER TABLE", s.mark(ctx, &ddl.TableMark{Table: t.TableName, Text: mark})
+		return "ALTER TABLE", s.recordPlacement(ctx, &ddl.TableMark{Table: t.TableName, Text: comment})
 	})
 }
 
-// holdUnlessEmpty has others wait for a table and its children. A migration that revises the proxy's own choice needs no hold for a table that others do not
+// holdUnlessEmpty begins the hold of a table and its children. A migration that revises the proxy's own choice needs no hold for a table that others do not
 // know. An empty table that stays sharded needs none either, as the fence refuses the rows of a stale plan.
 func (s *change) holdUnlessEmpty(ctx context.Context, p *ddl.PlacementChange, hold topology.TableHold) error {
 	if s.revisesUnknown(p) {

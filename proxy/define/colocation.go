@@ -36,7 +36,7 @@ func (s *change) placeRestored(ctx context.Context) error {
 	})
 }
 
-// placeFilled grants the wish of a restored table, if it can get another placement now.
+// placeFilled gives a restored table with rows its suggested placement, if that is possible now.
 func (s *change) placeFilled(ctx context.Context, w wish) error {
 	t := w.table
 	if may, err := s.mayPlace(t); !may || len(s.own().Children(t)) > 0 {
@@ -61,7 +61,8 @@ func (s *change) othersMoveRows(ctx context.Context, t *topology.Table) bool {
 	return state.Hold == nil && state.Cluster.Snapshot().Rules.Holds() || state.Cluster.MovesNot(ctx, t.TableName) != nil
 }
 
-// holdLeaving has other sessions wait for a child table that loses its parent, if they know the table. It does without that beside a move or another hold.
+// holdLeaving begins the hold of a child table that loses its parent.
+// It does nothing if the table is new in this transaction, or during a move or another transaction's hold.
 func (s *change) holdLeaving(ctx context.Context, t *topology.Table) error {
 	if !s.committed(t) || s.othersMoveRows(ctx, t) {
 		return nil
@@ -69,7 +70,7 @@ func (s *change) holdLeaving(ctx context.Context, t *topology.Table) error {
 	return s.HoldTable(ctx, t.TableName, topology.HoldAll)
 }
 
-// holdBeforeLeaving begins that hold before the statement locks a table with rows, so that no write comes to wait on a shard.
+// holdBeforeLeaving begins the hold of a child table with rows before the statement locks it. Writes then wait in the proxies, not on a shard.
 func (s *change) holdBeforeLeaving(ctx context.Context, t *topology.Table) error {
 	if empty, err := s.isEmpty(ctx, t, false); empty || err != nil || !s.committed(t) {
 		return err
@@ -119,7 +120,7 @@ func (s *change) releaseChildren(ctx context.Context, before *topology.Schema) e
 	return s.ChangeSchema(ctx, "")
 }
 
-// broadcastReleased gives all shards the rows of a table that the others have, as it has just become a reference table.
+// broadcastReleased copies the rows of a former child table to all shards, because it has just become a reference table.
 func (s *change) broadcastReleased(ctx context.Context, t *topology.Table) error {
 	refuse := func(why, hint string) error {
 		return wire.Errorf(wire.CodeFeatureNotSupported, "the rows of \"%s\" would have to be stored elsewhere: %s", t.Name, why).WithHint("%s", hint)

@@ -48,7 +48,7 @@ func (s *change) createEmpty(ctx context.Context, name topology.TableName, sql s
 	}
 	if t := s.planned().Tables[name]; t != nil && t.Chosen() {
 		s.Notice(ddl.ChoiceNotice(s.planned(), t))
-	} else if notice != "" && t.Mark == "" { // placeUnsure has told of a table with a mark
+	} else if notice != "" && t.Mark == "" { // for a table with a placement comment, placeUnsure has sent the notice
 		s.Notice(notice)
 	}
 	return nil

@@ -31,7 +31,8 @@ func (s *change) followExclusions(ctx context.Context) error {
 	return nil
 }
 
-// wasLoose reports whether a constraint held on each shard only before the statement. Earlier versions have allowed that, and such a table goes on working.
+// wasLoose reports whether, before the statement, a constraint was already enforced only within each shard.
+// Earlier versions allowed that, and such a table goes on working.
 func (s *change) wasLoose(t *topology.Table, e *topology.Exclusion) bool {
 	for _, was := range s.before.Tables {
 		old := was.LooseExclusion(was.Placement())
@@ -60,7 +61,7 @@ func (s *change) placeForExclusion(ctx context.Context, t *topology.Table, e *to
 		return err
 	}
 	if create := s.applied.Create; create != nil && create.Name == t.TableName {
-		s.toldCreated = true
+		s.noticeSent = true
 	}
 	s.Notice("for the constraint \"" + e.Name + "\" to hold, " + ddl.ChoiceNotice(s.own(), s.own().Tables[t.TableName]))
 	return nil

@@ -12,9 +12,9 @@ import (
 	"shardproxy/topology"
 )
 
-// mark gives a table its mark, and the triggers for its placement.
-func (s *change) mark(ctx context.Context, m *ddl.TableMark) error {
-	if err := s.OnShards(fence.Mark(m.Table, m.Text)); err != nil {
+// recordPlacement stores the placement comment of a table, and creates the fence triggers for that placement.
+func (s *change) recordPlacement(ctx context.Context, m *ddl.TableMark) error {
+	if err := s.OnShards(fence.CommentSQL(m.Table, m.Text)); err != nil {
 		return err
 	}
 	if err := s.ReadSchema(ctx); err != nil {
@@ -23,10 +23,10 @@ func (s *change) mark(ctx context.Context, m *ddl.TableMark) error {
 	return s.fencePlaced([]topology.TableName{m.Table})
 }
 
-// markCreated gives a table that the statement has created its mark and its fence. Unlike mark, it takes one round trip, and does not read the schema.
-func (s *change) markCreated(name topology.TableName, mark string) error {
-	s.NoteSchema(s.own().WithMark(name, mark))
-	return s.OnShards(fence.Marked(fence.TableOf(s.own(), s.own().Tables[name]), mark))
+// recordCreated is recordPlacement for a table that the statement has created. It takes one round trip, and does not read the schema.
+func (s *change) recordCreated(name topology.TableName, comment string) error {
+	s.NoteSchema(s.own().WithPlacementComment(name, comment))
+	return s.OnShards(fence.TriggersWithComment(fence.TableOf(s.own(), s.own().Tables[name]), comment))
 }
 
 // fenceNew puts the fence on the tables that have none.
@@ -59,7 +59,7 @@ func (s *change) createFenceTriggers(tables map[topology.TableName]*topology.Tab
 	return s.OnShards(triggers...)
 }
 
-// fencePlaced gives tables the triggers for their rows that have got their placement after their fence.
+// fencePlaced creates the row triggers of the fence for tables that were fenced before they got their present placement.
 func (s *change) fencePlaced(names []topology.TableName) error {
 	few := make(map[topology.TableName]*topology.Table)
 	for _, name := range names {
@@ -90,8 +90,7 @@ func unfenced(schema *topology.Schema) (sql string, tables []topology.TableName)
 	return strings.Join(triggers, ";"), tables
 }
 
-// guardCopies puts the trigger that spares the copies of moving rows (proxy/session/sparecopies.go) on the changed tables that refer to a reference table.
-// Child tables get their fence.
+// guardCopies creates the trigger of globalindex.SpareCopies on the changed tables that refer to a reference table. It also fences the changed child tables.
 func (s *change) guardCopies() error {
 	own := s.own()
 	changed := s.changedPart().Now.Tables

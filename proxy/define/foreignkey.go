@@ -41,7 +41,7 @@ func (s *change) followReferences(ctx context.Context) ([]globalindex.Reference,
 	return references, s.ChangeSchema(ctx, strings.Join(statements, ";"))
 }
 
-// bindReferences has foreign keys lead to their tables of keys, which get the keys to which rows refer already.
+// bindReferences redirects foreign keys to their tables of keys. It first fills those tables with the keys to which existing rows refer.
 func (s *change) bindReferences(ctx context.Context, references []globalindex.Reference) error {
 	if len(references) == 0 {
 		return s.followReferrers(ctx, nil)
@@ -70,7 +70,7 @@ func (s *change) bindReferences(ctx context.Context, references []globalindex.Re
 	return s.followReferrers(ctx, tags)
 }
 
-// bringValidated looks for the keys to which rows refer that were there before a foreign key, which was made with NOT VALID: their rows may have come since.
+// bringValidated fills the tables of keys before NOT VALID foreign keys are validated: parents that were missing may have been inserted since.
 // It does the same for the rows of a table that is to become a partition.
 func (s *change) bringValidated(ctx context.Context, list []ddl.Validated) error {
 	if len(list) == 0 {
@@ -111,7 +111,7 @@ func (s *change) armPartitions() error {
 	return nil
 }
 
-// freeNames makes plain foreign keys deferrable that have the name of one which leads to a table of keys: SET CONSTRAINTS means all constraints of a name.
+// freeNames makes a plain foreign key deferrable if a foreign key to a table of keys has the same name. SET CONSTRAINTS applies to all constraints of a name.
 func (s *change) freeNames() error {
 	own := s.own()
 	if !own.HasKeys() {

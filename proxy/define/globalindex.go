@@ -34,10 +34,10 @@ func (s *change) followIndexes(ctx context.Context) ([]globalindex.Index, error)
 		reshaped = reshaped && (was == nil || !slices.ContainsFunc(was.Uniques, func(u topology.Unique) bool {
 			return u.OID == x.Unique.OID && !s.reshapesIndex(was, &u)
 		}))
-		joins := was != nil && !was.InFamily() && x.Table.InFamily() // its new triggers also work outside of a family: the role that detaches it may not own it
+		joins := was != nil && !was.InFamily() && x.Table.InFamily() // the new triggers also work after a DETACH, as the role that detaches the table may not own it
 		switch {
 		case !reshaped && !joins || own.FillingEntries(x.Table, x.Unique) == nil:
-		case s.applied.Rewrites && !slices.ContainsFunc(was.Uniques, func(u topology.Unique) bool { return u.OID == x.Unique.OID }): // made anew: it may have other values
+		case s.applied.Rewrites && !slices.ContainsFunc(was.Uniques, func(u topology.Unique) bool { return u.OID == x.Unique.OID }): // the index was rebuilt, and may have other values
 			statements = append(statements, globalindex.Remove(x.Entries()))
 			if own.Entries(x.Table, x.Unique) != nil {
 				made = append(made, x)
@@ -73,8 +73,8 @@ func (s *change) reshapesIndex(t *topology.Table, u *topology.Unique) bool {
 	})
 }
 
-// keepEntries has the entries follow an index that has got another name, or whose table has: to write them anew would keep clients waiting. It returns the
-// changed part of the schema as it is afterwards.
+// keepEntries reuses the entries of an index after the index or its table was renamed: rewriting them would keep clients waiting.
+// It returns the changed part of the schema as it is afterwards.
 func (s *change) keepEntries(ctx context.Context, part topology.Part) (topology.Part, error) {
 	if s.applied.Reshapes != nil {
 		return part, nil
@@ -92,7 +92,7 @@ func (s *change) keepEntries(ctx context.Context, part topology.Part) (topology.
 	return s.changedPart(), nil
 }
 
-// fillIndexes writes the entries of the rows that are there. The transaction has locked their tables.
+// fillIndexes writes the entries of the existing rows. The transaction has locked their tables.
 func (s *change) fillIndexes(ctx context.Context, made []globalindex.Index) error {
 	for _, x := range made {
 		if blank, err := s.isBlank(x.Table); err != nil {
@@ -107,19 +107,19 @@ func (s *change) fillIndexes(ctx context.Context, made []globalindex.Index) erro
 	return s.compareRows(ctx)
 }
 
-// isBlank reports whether a locked table has no page on any shard, as most tables of a migration. To ask that costs a fifth of what a search for rows does.
+// isBlank reports whether a locked table has no page on any shard, like most tables of a migration. That query costs a fifth of a search for rows.
 func (s *change) isBlank(t *topology.Table) (bool, error) {
 	if t.TableName == s.created {
 		return true, nil
 	}
-	if s.Replays() && s.committed(t) { // absent shards may have rows
+	if s.Replays() && s.committed(t) { // skipped shards may have rows
 		return false, nil
 	}
 	sizes, err := s.QueryAll("SELECT pg_catalog.pg_relation_size(" + topology.Literal(t.SQL()) + ")")
 	return err == nil && !slices.ContainsFunc(sizes, func(rows [][]string) bool { return rows[0][0] != "0" }), err
 }
 
-// duplicated rewords the error of an entry for CREATE INDEX, which finds two rows that are there.
+// duplicated rewords the unique violation of an entry as the error that CREATE UNIQUE INDEX gives for duplicate rows.
 func duplicated(e *wire.Error) {
 	e.Message = strings.Replace(e.Message, "duplicate key value violates unique constraint", "could not create unique index", 1)
 	e.Detail = strings.Replace(e.Detail, "already exists", "is duplicated", 1)
@@ -128,7 +128,8 @@ func duplicated(e *wire.Error) {
 	}
 }
 
-// followWatches gives changed tables the triggers that report given values. A table that has lacked them before is left to Builder.Build: the client may not own it.
+// followWatches gives changed tables the triggers that report explicit values of ids (see topology.Drawn).
+// A table that has lacked them before is left to Builder.Build: the client may not own it.
 func (s *change) followWatches(part topology.Part) (statements []string) {
 	for name, t := range part.Now.Tables {
 		was := part.InForce.Tables[name]

@@ -28,7 +28,7 @@ func (s *change) fillIDs(ctx context.Context, t *topology.Table) error {
 	return err
 }
 
-// keepReferredIDs gives tables the entries of their ids back if a foreign key refers to these now. followIndexes has to follow.
+// keepReferredIDs switches shardproxy.id_entries on again for tables to whose ids a foreign key now refers. The caller must call followIndexes afterwards.
 func (s *change) keepReferredIDs(ctx context.Context) error {
 	own := s.own()
 	var statements []string

@@ -14,14 +14,14 @@ import (
 // parent of a row that arrives, and delete the children of a row that leaves. So such a foreign key is dropped, and made anew when both of its tables have
 // their rows.
 type link struct {
-	table, parent *topology.Table // as they were before; parent is the table of users, also if the foreign key leads to its keys
+	table, parent *topology.Table // before the change; parent is the application's table, even if the foreign key refers to a table of keys
 	key           *topology.ForeignKey
 	bound         bool // it leads to a table of keys
 	loose         bool // the user has made it NOT VALID
 
 	definition string // as the user wrote it, without NOT VALID; "": it was not dropped
 	comment    string
-	added      bool // it is there again
+	added      bool // it has been created again
 }
 
 // linksOf returns the foreign keys from and to some tables.

@@ -84,7 +84,7 @@ func (s *change) placeLocked(ctx context.Context, p *ddl.PlacementChange, alone 
 // wayBack returns the statement that gives a table the placement again that it has in t.
 func wayBack(t *topology.Table) string { return t.Placement().AlterTable(t.SQL()) }
 
-// notePlacement has a rule that names the table follow its new placement, once the transaction has committed. It adds no rule, which would outlive the table.
+// notePlacement arranges that a rule which names the table is updated to the new placement after the commit. It adds no rule, which would outlive the table.
 func (s *change) notePlacement(p *ddl.PlacementChange) {
 	rule := topology.SetTable{Table: p.Table.TableName, Column: p.Then}
 	if !p.Runs {
@@ -165,7 +165,7 @@ func (s *change) lockPlaced(ctx context.Context, p *ddl.PlacementChange, alone b
 	if err != nil || len(rows) == 0 {
 		return err
 	}
-	return s.excludeReaders(ctx, now.TableName) // to switch these off takes the lock that they would wait for
+	return s.excludeReaders(ctx, now.TableName) // disabling rules or forced row security takes a lock that would block readers
 }
 
 // seesAllRows returns an error if the transaction's snapshot may lack rows of a locked table. A migration may revise the choice for a table that never had rows.
@@ -182,7 +182,7 @@ func (s *change) seesAllRows(ctx context.Context, p *ddl.PlacementChange) error 
 		WithHint("Use BEGIN ISOLATION LEVEL READ COMMITTED.")
 }
 
-// excludeReaders has all statements wait for a table for which only writers have waited so far.
+// excludeReaders extends the hold and the lock of a table from writers to all statements.
 func (s *change) excludeReaders(ctx context.Context, name topology.TableName) error {
 	if err := s.HoldTable(ctx, name, topology.HoldAll); err != nil {
 		return err
@@ -200,11 +200,11 @@ func justChanged(t *topology.Table) error {
 	return wire.Errorf(wire.CodeSerializationFailure, "table \"%s\" has just been changed", t.Name).WithHint("Nothing was changed. Try again.")
 }
 
-// unplace has each shard accept any row of a table again, and forget the foreign key to its parent.
+// unplace drops the row triggers of a table's fence, so that each shard accepts any row. It also removes the comments that make it a child table.
 func (s *change) unplace(t *topology.Table) error {
 	sql := []string{fence.Unplace(t.TableName)}
-	if t.Mark == topology.ParentMark {
-		sql = append(sql, fence.Mark(t.TableName, ""))
+	if t.Mark == topology.ParentComment {
+		sql = append(sql, fence.CommentSQL(t.TableName, ""))
 	}
 	for i := range t.ForeignKeys {
 		if f := &t.ForeignKeys[i]; f.Colocation {

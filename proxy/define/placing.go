@@ -34,7 +34,7 @@ type placed struct {
 }
 
 // place gives a table another placement. Its child tables follow it. alone says that no foreign keys lead from the table or to it, and that clients may still
-// read it: then its rows are moved before these have to wait. An empty table costs about as much as a new one.
+// read it: then its rows are moved before readers have to wait. An empty table costs about as much as a new one.
 func (s *change) place(ctx context.Context, name topology.TableName, to topology.Placement, alone bool) error {
 	p, err := s.beginPlacing(ctx, name, to, alone)
 	if err != nil {
@@ -71,7 +71,7 @@ func (s *change) beginPlacing(ctx context.Context, name topology.TableName, to t
 			l.loose = s.applied.NotValid
 		}
 		used = append(used, l.table, l.parent)
-		for t := l.parent; t.Colocation != nil && to.Parent+tables[0].Placement().Parent != ""; { // the hash of a child's row is that of a row up there
+		for t := l.parent; t.Colocation != nil && to.Parent+tables[0].Placement().Parent != ""; { // the key hash of a child row is that of a row in an ancestor table
 			t = schema.Tables[t.Colocation.Table]
 			used = append(used, t)
 		}
@@ -150,13 +150,13 @@ func (p *placing) loosen(to *topology.Placement) error {
 			statements = append(statements, globalindex.Forget(schema, t)...)
 		}
 		if i > 0 || to == nil {
-			statements = append(statements, fence.Mark(m.TableName, topology.MarkOf("")))
+			statements = append(statements, fence.CommentSQL(m.TableName, topology.MarkOf("")))
 		}
 	}
 	return p.OnShards(statements...)
 }
 
-// stays reports whether a foreign key can stay while the rows move. For to see loosen.
+// stays reports whether a foreign key can stay while the rows move. The parameter to is as in loosen.
 func (p *placing) stays(l *link, to *topology.Placement) bool {
 	from, into := p.member(l.table), p.member(l.parent)
 	switch {
@@ -166,7 +166,7 @@ func (p *placing) stays(l *link, to *topology.Placement) bool {
 		return from.rows == 0 || !l.key.Deferrable && !l.key.Unchecked
 	case to == nil:
 		return false
-	case from == nil && !l.bound && to.Kind().Replicated(): // the shards only get more parents
+	case from == nil && !l.bound && to.Kind().Replicated(): // each shard only gains parent rows
 		return true
 	case !p.empty || len(p.tables) > 1:
 		return false
@@ -231,7 +231,7 @@ func (p *placing) move(ctx context.Context, m *placed, next *topology.Table) err
 	return p.moveRows(ctx, next, !m.Kind.Replicated(), m.rows)
 }
 
-// settle gives a table its rows and its placement, and the foreign keys whose other table has its rows, too.
+// settle moves the rows of a table, and records its placement. It restores the foreign keys whose other table has its rows in place, too.
 func (p *placing) settle(ctx context.Context, m *placed, to topology.Placement) error {
 	next, home, err := p.next(m, to)
 	if err != nil {
@@ -243,9 +243,9 @@ func (p *placing) settle(ctx context.Context, m *placed, to topology.Placement) 
 	m.settled = true
 	statements, unchecked := p.addLinks(home)
 	if home == nil {
-		statements = append(statements, fence.Mark(m.TableName, topology.MarkOf(to.Key)))
+		statements = append(statements, fence.CommentSQL(m.TableName, topology.MarkOf(to.Key)))
 	} else {
-		statements = append(statements, globalindex.Settle(next, home.key, false), fence.Mark(m.TableName, p.childMark(m)))
+		statements = append(statements, globalindex.Settle(next, home.key, false), fence.CommentSQL(m.TableName, p.childComment(m)))
 	}
 	if to.Kind().Replicated() {
 		guards, err := p.guardTriggers(m.Table)
@@ -271,16 +271,16 @@ func (p *placing) settle(ctx context.Context, m *placed, to topology.Placement) 
 	return p.bindLinks(ctx, m, unchecked)
 }
 
-// childMark returns the mark for a table that becomes a child table.
-func (p *placing) childMark(m *placed) string {
-	if order := p.t.DDL.Placement; m.Mark == topology.ParentMark || order != nil && !order.Runs && order.Table.TableName == m.TableName {
-		return topology.ParentMark
+// childComment returns the placement comment for a table that becomes a child table.
+func (p *placing) childComment(m *placed) string {
+	if order := p.t.DDL.Placement; m.Mark == topology.ParentComment || order != nil && !order.Runs && order.Table.TableName == m.TableName {
+		return topology.ParentComment
 	}
 	return ""
 }
 
-// addLinks returns the SQL that makes the dropped foreign keys again whose tables have their rows. unchecked has those that are NOT VALID for now, as their
-// parents may be on other shards, each with its standIn.
+// addLinks returns the SQL that restores the dropped foreign keys whose two tables have their rows in place.
+// unchecked has those that are NOT VALID for now, as their parents may be on other shards, each with its standIn.
 func (p *placing) addLinks(home *link) (statements []string, unchecked map[*link]*topology.Table) {
 	unchecked = make(map[*link]*topology.Table)
 	for _, l := range p.links {
@@ -317,7 +317,7 @@ func (p *placing) makeEntries(ctx context.Context, m *placed) error {
 	return p.fillIndexes(ctx, made)
 }
 
-// bindLinks has the foreign keys lead to tables of keys that need that now, and checks the others among unchecked.
+// bindLinks redirects the foreign keys that now cross shards to tables of keys. It validates the other foreign keys in unchecked.
 func (p *placing) bindLinks(ctx context.Context, m *placed, unchecked map[*link]*topology.Table) error {
 	references, err := p.followReferences(ctx)
 	if err != nil {

@@ -7,8 +7,9 @@ import (
 	"shardproxy/topology"
 )
 
-// inherited returns the placement that a table gets with its new name, and its mark: see topology.Schema.Inherited. ok is false if it stays where it is.
-func (s *change) inherited(t *topology.Table, name topology.TableName) (to topology.Placement, mark string, ok bool) {
+// inherited returns the placement that a table gets with its new name, and its placement comment: see topology.Schema.Inherited.
+// ok is false if it stays where it is.
+func (s *change) inherited(t *topology.Table, name topology.TableName) (to topology.Placement, comment string, ok bool) {
 	schema := s.planned()
 	if !schema.ConstraintsSpanShards() || t.Schema == topology.PlaceSchema || t.InFamily() || t.InParts() || t.Stored || t.Problem != "" ||
 		t.Mark != "" && !t.Chosen() && !schema.Undecided(t) {
@@ -21,7 +22,7 @@ func (s *change) inherited(t *topology.Table, name topology.TableName) (to topol
 
 // renameAndPlace runs a statement that renames a table, and then gives the table the placement of that name. No proxy has to hold its statements: one that was
 // planned for the old name fails, and one for the new name expects just that placement.
-func (s *change) renameAndPlace(ctx context.Context, to topology.Placement, mark string) error {
+func (s *change) renameAndPlace(ctx context.Context, to topology.Placement, comment string) error {
 	name := s.t.DDL.Renames
 	return s.Transact(ctx, s.shards, false, func() (string, error) {
 		tag, err := s.apply(ctx)
@@ -41,7 +42,7 @@ func (s *change) renameAndPlace(ctx context.Context, to topology.Placement, mark
 			s.Notice("the rows of \"" + name.Name + "\" stay where they are, as " + why + "; to change that: " + to.AlterTable(t.SQL()))
 			return tag, nil
 		}
-		if err := s.placeAs(ctx, name, to, mark); err != nil {
+		if err := s.placeAs(ctx, name, to, comment); err != nil {
 			return "", err
 		}
 		s.Notice(ddl.ChoiceNotice(s.own(), s.own().Tables[name]))

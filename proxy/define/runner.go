@@ -19,14 +19,14 @@ type change struct {
 	sql    string
 
 	before     *topology.Schema // as the statement has found it
-	applied    *ddl.Change      // what the shards have run of t.DDL: nothing during the steps before the client's text
-	computes   bool             // the steps make what a materialized view is to read, and the view is not there yet
+	applied    *ddl.Change      // t.DDL once the client's text runs; an empty change during the steps before it
+	computes   bool             // the current step creates a relation for a materialized view that does not exist yet
 	schemaRead bool             // the changed schema has been read
 	referred   *topology.Schema // as followReferrers has left it; nil: it has not run
 
-	toldCreated bool               // the client knows the placement of the new table
-	alone       bool               // the statement is its whole transaction
-	created     topology.TableName // the table that the statement has surely created, and that so has no rows
+	noticeSent bool               // the client has got the notice about the new table's placement
+	alone      bool               // the statement is its whole transaction
+	created    topology.TableName // the table that the statement has surely created, and that so has no rows
 }
 
 // Run is a session.Define.
@@ -60,7 +60,7 @@ func (s *change) run(ctx context.Context) (err error) {
 		return wire.Errorf(wire.CodeActiveTransaction, "%s cannot run inside a transaction block", d.Command).
 			WithHint("It changes the servers of all shards, one after the other: run it by itself.")
 	case t.Kind == router.AllBare && !s.State().InTransaction:
-		if d.Command != "" { // ALTER ROLE … SET: the next login has it
+		if d.Command != "" { // after ALTER ROLE … SET, the next login must read the new settings
 			defer s.State().Cluster.Origins.Outdate()
 		}
 		return s.bare(ctx)
@@ -80,8 +80,8 @@ func (s *change) run(ctx context.Context) (err error) {
 		}
 	}
 	if d.Renamed != nil {
-		if to, mark, ok := s.inherited(d.Renamed, d.Renames); ok {
-			return s.renameAndPlace(ctx, to, mark)
+		if to, comment, ok := s.inherited(d.Renamed, d.Renames); ok {
+			return s.renameAndPlace(ctx, to, comment)
 		}
 	}
 	switch {

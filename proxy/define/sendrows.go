@@ -17,7 +17,7 @@ import (
 
 const (
 	sendStep  = 1000            // how many rows of a shard are copied at a time
-	sendNotes = 2 * time.Second // how often the client hears how far that is
+	sendNotes = 2 * time.Second // how often the client gets a notice of the progress
 )
 
 // moveRows brings the rows of a table to the shards on which next, the table with its new placement, has them. scattered says that each row is on one shard
@@ -86,7 +86,7 @@ func (s *change) countRows(tables []*topology.Table) ([]int64, error) {
 	return counts, nil
 }
 
-// broadcastRows copies each row of a table, which only one shard has, to the other shards on which t has it. The transaction has locked the table.
+// broadcastRows copies each row of a table from its one shard to the other shards that the placement of t requires. The transaction has locked the table.
 func (s *change) broadcastRows(ctx context.Context, t *topology.Table) error {
 	if err := s.InvolveAll(ctx); err != nil {
 		return err
@@ -213,7 +213,7 @@ func (s *change) keepOwned(t *topology.Table) error {
 	return s.OnShards(globalindex.DeleteLeft(s.current(), t, s.State().Map.Shards[0].Name))
 }
 
-// quietTriggers keeps the triggers and rules of users from firing for rows that only change their placement. The result is the SQL that wakes them again.
+// quietTriggers keeps the triggers and rules of users from firing for rows that only change their placement. The result is the SQL that enables them again.
 func (s *change) quietTriggers(t *topology.Table) (awake []string, err error) {
 	if !t.Triggers {
 		return nil, nil

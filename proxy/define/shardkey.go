@@ -6,8 +6,8 @@ import (
 	"shardproxy/topology"
 )
 
-// freeKey gives the SQL that lets a statement change the type of a table's shard key: triggers depend on it, and what has keys of rows must take longer ones.
-// bindKey makes the triggers again.
+// freeKey returns the SQL that lets a statement change the type of a table's shard key.
+// It drops the triggers that depend on the column, and widens the columns that store copies of the key. bindKey creates the triggers again.
 func (s *change) freeKey(table *topology.Table) (statements []string) {
 	schema := s.current()
 	for _, name := range keyTables(schema, table) {
@@ -26,7 +26,7 @@ func (s *change) bindKey(name topology.TableName) error {
 	return s.OnShards(globalindex.Renamed(schema, table)...)
 }
 
-// keyTables gives the names of a table, of its partitions and children, and of the tables that have shard keys of its rows as their own.
+// keyTables returns the names of a table, of its tables of keys, and of its partitions and inheritance children.
 func keyTables(schema *topology.Schema, table *topology.Table) []topology.TableName {
 	names := append([]topology.TableName{table.TableName}, schema.KeysOf(table)...)
 	for i := 0; i < len(names); i++ {

@@ -28,8 +28,8 @@ func (s *change) apply(ctx context.Context) (string, error) {
 	return s.define(ctx, s.RunClients, s.sql)
 }
 
-// clearWay lets the statement drop columns of a table or change their types, or make it a partition. Triggers of global indexes and of the fence would keep
-// it from that: followIndexes and fenceNew make them again.
+// clearWay drops the triggers of global indexes and of the fence that would keep the statement from dropping a column, changing its type, or attaching the
+// table as a partition. followIndexes and fenceNew create them again.
 func (s *change) clearWay() error {
 	d, schema := s.applied, s.planned()
 	statements := slices.Clone(d.Before)
@@ -96,7 +96,7 @@ func (s *change) define(ctx context.Context, run onAll, sql string) (string, err
 	switch {
 	case err != nil || read != nil:
 	case d.Mark != nil:
-		err = s.mark(ctx, d.Mark)
+		err = s.recordPlacement(ctx, d.Mark)
 	default:
 		err = s.ReadSchema(ctx)
 	}
@@ -130,7 +130,8 @@ func (s *change) hasCreated(create *ddl.CreateTable) bool {
 	return create.New || s.alone && own != nil && own.Follows(s.before) && s.before.Tables[create.Name] == nil && own.Tables[create.Name] != nil
 }
 
-// placeUnsure is for a new table of whose shard key only the shards knew the type. If the column cannot be a shard key, the table gets another placement, or is refused.
+// placeUnsure checks a new table for which the planner did not know the type of the shard key.
+// If the column cannot be a shard key, the table gets another placement, or is refused.
 func (s *change) placeUnsure(ctx context.Context, name topology.TableName) error {
 	schema := s.own()
 	_, refused := ddl.Placed(schema, name)
@@ -142,7 +143,7 @@ func (s *change) placeUnsure(ctx context.Context, name topology.TableName) error
 	if !ok {
 		return refused
 	}
-	if err := s.mark(ctx, &ddl.TableMark{Table: name, Text: topology.MarkOf(key)}); err != nil {
+	if err := s.recordPlacement(ctx, &ddl.TableMark{Table: name, Text: topology.MarkOf(key)}); err != nil {
 		return err
 	}
 	if schema = s.own(); key != "" || schema.Chooser().Choose(schema.Tables[name]).Kind().Replicated() {

@@ -13,7 +13,8 @@ import (
 // drainTime is how long a hold waits for the transactions that use its tables. Clients wait behind it.
 const drainTime = 2 * time.Second
 
-// holdTables runs ALTER TABLE … SET (shardproxy.hold). Statements that use the tables wait before they are planned, so the transaction may put other tables in their placement.
+// holdTables runs ALTER TABLE … SET (shardproxy.hold).
+// Statements that use the tables wait before they are planned, so the transaction may replace them by other tables.
 func (s *change) holdTables(ctx context.Context) error {
 	tables := s.t.DDL.Placement.Holds
 	if err := s.beginHold(ctx, tables[0].TableName, topology.HoldAll); err != nil {
@@ -61,7 +62,7 @@ func drained(tables []*topology.Table) string {
 	END`, regclasses(tables), drainTime.Milliseconds()))
 }
 
-// beginHold has others wait for a table that is to get another placement, if the user may change it.
+// beginHold makes statements of other sessions wait for a table whose placement is about to change. It fails unless the role owns the table.
 func (s *change) beginHold(ctx context.Context, table topology.TableName, hold topology.TableHold) error {
 	owned, err := s.Query(ctx, 0, "SELECT pg_catalog.pg_has_role(relowner, 'USAGE') FROM pg_catalog.pg_class WHERE oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass("+topology.Literal(table.SQL())+")")
 	if err != nil {
@@ -74,14 +75,14 @@ func (s *change) beginHold(ctx context.Context, table topology.TableName, hold t
 		return err
 	}
 	err = s.HoldTable(ctx, table, hold)
-	s.PlanAnew() // which has the hold
+	s.PlanAnew() // with the map that has the hold
 	if err != nil {
 		return err
 	}
-	return s.State().Cluster.MovesNot(ctx, table) // one that was planned meanwhile; others do not begin while a table is held
+	return s.State().Cluster.MovesNot(ctx, table) // a move may have been planned meanwhile; none begins while a table is held
 }
 
-// holdAll has all statements wait that use these tables.
+// holdAll makes all statements that use these tables wait.
 func (s *change) holdAll(ctx context.Context, tables []*topology.Table) error {
 	for _, t := range tables {
 		if err := s.beginHold(ctx, t.TableName, topology.HoldAll); err != nil {
@@ -103,7 +104,7 @@ func (s *change) refuseWaitingWrites(tables []*topology.Table) error {
 		WithHint("Try again, or run this first: %s", topology.Placement{}.AlterTable(tables[0].SQL()))
 }
 
-// lockTable locks a table on all shards, on the first one first, as all sessions do.
+// lockTable locks a table on all shards, beginning with the lowest, as all sessions do.
 func (s *change) lockTable(name topology.TableName, mode string) error {
 	sql := "SET LOCAL row_security = off; LOCK TABLE " + name.SQL() + " IN " + mode + " MODE"
 	if name.Schema != topology.PlaceSchema { // shardctl table place has a shorter limit, by which it gives way before a client is the victim of a deadlock

@@ -19,7 +19,7 @@ func (s *change) followTriggers(ctx context.Context) error {
 	return s.changeFunctions(ctx, router.Changed(s.planned(), s.own(), s.State().Env))
 }
 
-// refitTriggers follows a change of a placement, after which triggers need other shards for other statements.
+// refitTriggers rewrites trigger functions after a change of placement, which changes which of their statements need other shards.
 func (s *change) refitTriggers(ctx context.Context) error {
 	if err := s.changeFunctions(ctx, router.Refitted(s.own(), s.State().Env)); err != nil {
 		return err

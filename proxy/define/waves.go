@@ -5,9 +5,10 @@ import "shardproxy/topology"
 // waveMax bounds the connections that one statement holds while indexes are built.
 const waveMax = 32
 
-// waves divides shards into groups of at most width, in their order. A server works for one shard of a group, so that its clients keep their share of it.
+// waves divides shards into groups of at most width, in their order.
+// A group has at most one shard of each server, so that the server keeps capacity for its clients.
 func waves(snap *topology.Snapshot, shards []topology.ShardID, width int) (list [][]topology.ShardID) {
-	free, open := map[string]int{}, 0 // the first wave behind those of a server; the first one that is not full
+	free, open := map[string]int{}, 0 // free: the first wave after a server's last one; open: the first wave that is not full
 	for _, shard := range shards {
 		server := snap.Shards[shard].Nodes[0].Address()
 		at := max(free[server], open)

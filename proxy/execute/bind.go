@@ -11,7 +11,7 @@ import (
 	"shardproxy/wire"
 )
 
-// A router.Text takes some parameters of the statement, and behind them one array for each column of rows.
+// The parameters of a router.Text are some of the statement's own, followed by one array for each column of collected rows.
 
 // asText is the list of result formats that asks for text.
 var asText = []byte{0, 0}
@@ -34,7 +34,7 @@ func (x *executor) formats() []byte {
 	return asText
 }
 
-// prepare returns a text as the statement that takes so many arrays.
+// prepare returns a text as a statement with its parameter types. arrays is the number of its array parameters.
 func (x *executor) prepare(text *router.Text, arrays int) *backend.Statement {
 	types := wire.Portable(subset(x.params, text.Params))
 	for _, source := range text.Sources {
@@ -105,7 +105,7 @@ func (x *executor) runNested(ctx context.Context, sub *router.Subplan, arrays []
 	}
 }
 
-// plansMax counts the plans of a subplan: the first, and one for each of the two reasons.
+// plansMax limits how often runNested plans a subplan: once, then without look-ups, and without values that cannot be hashed.
 const plansMax = 3
 
 func gathers(op router.Op) bool {

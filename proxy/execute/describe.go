@@ -156,7 +156,8 @@ var plainTypes = []uint32{16, 17, 19, 20, 21, 23, 25, 26, 1042, 1043, 1700, 2950
 // isoTypes have a text that reads back as the same value with datestyle ISO.
 var isoTypes = append([]uint32{1082, 1083, 1114, 1184}, plainTypes...) // date, time, timestamp, timestamptz
 
-// ReadsBack reports whether the texts of some types read back as the same values, whatever the settings are that the session does not know.
+// ReadsBack reports whether values of all these types survive the conversion to text and back under any settings.
+// isoDates says that datestyle is known to be ISO.
 func ReadsBack(types []uint32, isoDates bool) bool {
 	return allOf(types, plainTypes) || isoDates && allOf(types, isoTypes)
 }

@@ -16,7 +16,7 @@ type Statement struct {
 	Template *router.Template
 	Plan     router.Op
 	SQL      string
-	Shards   []topology.ShardID // where its keys lead
+	Shards   []topology.ShardID // the shards to which it was routed
 	Prepared *backend.Statement // nil in the simple protocol
 	Bind     *wire.Bind         // nil in the simple protocol
 	Nested   bool               // the client does not have SQL, so errors lose their position
@@ -28,7 +28,7 @@ type executor struct {
 	*Statement
 	shards Shards
 
-	ends    ending            // which shard is first
+	ends    ending            // how the shard first is chosen
 	first   topology.ShardID  // describes the statement and its subplans
 	params  []byte            // types of the statement's parameters, 4 bytes each
 	answer  []byte            // RowDescription or NoData of the statement, the whole message
@@ -109,7 +109,7 @@ func (x *executor) routeArgs(params router.ParamSource) *router.Args {
 	return &router.Args{SQL: x.SQL, Params: params, Foreign: state.ForeignEncoding, IgnoresHold: state.IgnoresHold, Entries: state.Entries}
 }
 
-// locate calls find until it has all entries of global indexes that it needs. If entries cannot tell, find's error is the result.
+// locate calls find, and repeats it after each look-up in a global index that find asks for. If a look-up is not conclusive, locate returns the error of find.
 func (x *executor) locate(ctx context.Context, find func() error) error {
 	for {
 		err := find()

@@ -17,7 +17,7 @@ var ErrRelocated error = wire.Errorf(wire.CodeSerializationFailure, "could not s
 // RelocationStates has the last answers of shards to the question for relocations, by tables and shard.
 type RelocationStates map[string]string
 
-// recordTrail has trail get the shards to which entries lead, until stop is called.
+// recordTrail records in trail the shards that entries of global indexes point to, until stop is called.
 func (x *executor) recordTrail(trail *router.Trail) (stop func()) {
 	entries := x.shards.State().Entries
 	outer := entries.Trail

@@ -74,7 +74,7 @@ func (g *gathering) chooseEnd(out *Sink) ending {
 		return onLowest
 	case !g.Template.Traits.AnyPrimary() || g.Nested || out.Copy != nil || len(g.needs.Shards) > g.shards.State().ShardsAtOnce:
 		return onLowest
-	case g.op.Kept.Described(g.original().Types) != nil: // it has no such OIDs
+	case g.op.Kept.Described(g.original().Types) != nil: // a kept description has no OIDs that differ between shards
 		return inRotation
 	case g.Prepared == nil:
 		return atHome
@@ -169,7 +169,7 @@ func (g *gathering) scanAndFinish(ctx context.Context, settings *rowbuf.Buffer, 
 	}
 	switch g.weighs = whole && out.Copy == nil && g.mayWeigh(); {
 	case g.weighs, g.op.ReadsTables && whole && !g.op.Broadcast:
-		out.Portal = nil // it would end with the snapshot
+		out.Portal = nil // an open portal would not outlive the snapshot
 		err = g.shards.InOneSnapshot(ctx, func() (err error) {
 			err = scan()
 			if form, ok := err.(lighterForm); ok {
@@ -215,7 +215,7 @@ func (g *gathering) keep(cache *router.Kept, d *router.Described, types []uint32
 	}
 }
 
-// explained is unfinished, unless shards have accepted the same texts before. Then a table has changed since, and the shard's error says how.
+// explained converts err by notCombinable, unless shards have accepted the same texts before. Then a table has changed since, and the shard's error says how.
 func (g *gathering) explained(err error) error {
 	if g.reusing {
 		return err
@@ -323,7 +323,7 @@ func (g *gathering) finalStep(ctx context.Context, text *router.Text, out *Sink)
 	if g.op.Broadcast {
 		defer g.step("Broadcast")()
 		tag, err := g.runNested(ctx, &router.Subplan{Text: *text, Writes: g.op.Writes}, g.takeArrays(text), g.formats(), out)
-		if g.op.Keeps && IsRefusal(err) { // for its types, before the first row
+		if g.op.Keeps && IsRefusal(err) { // refused because of its types, before any row was sent
 			err = errNotLighter
 		}
 		return tag, err

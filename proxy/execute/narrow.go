@@ -16,13 +16,13 @@ const narrowingMax = 1 << 20
 // listedValuesMax bounds the values that a scan takes as a list. It is joined with more: see router.Narrowing.Joining.
 const listedValuesMax = 1_000
 
-// broadBytesMax bounds the bytes that all shards together get of more values than that, if the Narrowing is Broad.
+// broadBytesMax applies to a Broad Narrowing with more than listedValuesMax values. It bounds the bytes of values that all shards together receive.
 const broadBytesMax = 16 << 20
 
 // lookUpsPerShardMax bounds the values that are looked up in a global index. With more, nearly all shards have entries, so the look-up spares none.
 const lookUpsPerShardMax = 16
 
-// scanNarrowed collects the rows of the narrowed scans. The rows of all others are there. Scans that do not need each other's values run together.
+// scanNarrowed collects the rows of the narrowed scans. The other scans have run already. Scans that do not need each other's values run together.
 func (g *gathering) scanNarrowed(ctx context.Context) error {
 	if g.shards.State().ForeignEncoding { // see router.Gather.NarrowingOf
 		return nil
@@ -103,7 +103,7 @@ func (g *gathering) locateNarrowed(ctx context.Context, n router.Narrowing, valu
 		shards = few
 		return nil
 	}
-	// Entries are read on primaries, which would take the place of the replicas in use.
+	// A look-up reads on primaries, whose backends would replace those of the replicas in use.
 	if state.OnReplicas || count > lookUpsPerShardMax*len(shards) {
 		args.Entries = nil
 		_ = find()

@@ -83,7 +83,7 @@ func (g *gathering) lockAgain(ctx context.Context, i int, shard topology.ShardID
 	if err := g.shards.Collect(ctx, []Fragment{f}); err != nil {
 		return err
 	}
-	if g.op.Scans[i].Waits && f.Into.Rows < want { // other shards may have rows in their place
+	if g.op.Scans[i].Waits && f.Into.Rows < want { // rows of other shards might have to replace the missing ones
 		return wire.Errorf(wire.CodeSerializationFailure, "another transaction has changed rows that this statement was about to lock").
 			WithHint("Run the transaction again.")
 	}

@@ -176,8 +176,8 @@ func (x *executor) writeRows(ctx context.Context, text *router.Text, rows rowsBy
 	return written, err
 }
 
-// doubtConflict is Fragment.Restore for a shard that may have copies of rows. A unique constraint may find such a copy: then the client is told to run the
-// transaction again. A constraint with the shard key finds only rows that the shard owns, so its error stays.
+// doubtConflict is Fragment.Restore for a shard that may have copies of rows. A unique constraint may find such a copy:
+// then the error asks the client to run the transaction again. A constraint with the shard key finds only rows that the shard owns, so its error stays.
 func doubtConflict(key string) func(*wire.Error) {
 	return func(e *wire.Error) {
 		e.Position = 0

@@ -18,7 +18,7 @@ import (
 type repartitioning struct {
 	*executor
 	op   *router.Repartition
-	keys *rowbuf.Buffer // the shard keys as the table stores them; nil: the rows have them so
+	keys *rowbuf.Buffer // the shard keys, converted to the type of the table's key; nil: the rows need no conversion
 	row  rowParams
 }
 
@@ -122,7 +122,7 @@ func (r *repartitioning) partition(ctx context.Context) (map[topology.ShardID]*p
 			rows.Columns = nil
 			return partitions, err
 		}
-		if _, err := r.shards.LookUp(ctx); err != nil { // with ON CONFLICT. What is not committed yet is met when its entry is written
+		if _, err := r.shards.LookUp(ctx); err != nil { // for ON CONFLICT. A conflict with an uncommitted row shows later, when the entry is written
 			return nil, err
 		}
 	}

@@ -49,8 +49,8 @@ func (g *gathering) fragmentsOfScans(scans []shardScan) (fragments []Fragment, e
 			n++
 		}
 		var f Fragment
-		alike := slices.EqualFunc(scans[:n], last, func(a, b shardScan) bool { return a.Scan == b.Scan })
-		if alike && fragments[len(fragments)-1].Reused && len(g.shards.State().copiesOn(shard)) == 0 {
+		sameScans := slices.EqualFunc(scans[:n], last, func(a, b shardScan) bool { return a.Scan == b.Scan })
+		if sameScans && fragments[len(fragments)-1].Reused && len(g.shards.State().copiesOn(shard)) == 0 {
 			f = fragments[len(fragments)-1]
 			f.Shard = shard
 		} else if f, err = g.fragmentOfShard(scans[:n]); err != nil {
@@ -100,7 +100,7 @@ func (g *gathering) scanAll(ctx context.Context, out *Sink) (err error) {
 		g.sources[i] = rowbuf.Buffer{Gives: scan.Gives, Bounds: &g.bounds}
 	}
 	picked, _ := g.op.Pick()
-	g.markRaw(out.Copy == nil && picked < 0)
+	g.setRaw(out.Copy == nil && picked < 0)
 	if picked >= 0 && g.shards.State().InTransaction {
 		return g.scanPicked(ctx)
 	}
@@ -111,8 +111,8 @@ func (g *gathering) scanAll(ctx context.Context, out *Sink) (err error) {
 	return g.scanNarrowed(ctx)
 }
 
-// markRaw says whether columns of bytea travel in binary format, which is half as long as text.
-func (g *gathering) markRaw(raw bool) {
+// setRaw sets whether columns of bytea travel in binary format, which is half as long as text.
+func (g *gathering) setRaw(raw bool) {
 	g.columns = slices.Clone(g.columns) // the plan may keep them, and other sessions use it
 	for i := range g.columns {
 		g.columns[i] = slices.Clone(g.columns[i])
@@ -142,7 +142,7 @@ func (g *gathering) scan(ctx context.Context, only bool) error {
 			fragments[i].Effect = ReadsLast
 		}
 	}
-	if at, has := slices.BinarySearchFunc(fragments, Fragment{Shard: g.first}, byShard); !has { // it answers meanwhile what is queued for it
+	if at, has := slices.BinarySearchFunc(fragments, Fragment{Shard: g.first}, byShard); !has { // an empty fragment makes that shard run its queued fragments meanwhile
 		fragments = slices.Insert(fragments, at, Fragment{Shard: g.first})
 	}
 	return g.shards.Collect(ctx, fragments)

@@ -19,7 +19,7 @@ type Shards interface {
 	LookUp(ctx context.Context) (certain bool, err error)
 	// Nest plans a statement that runs within this one.
 	Nest(ctx context.Context, q Nested) (*Statement, Shards, error)
-	// Transact takes the shards, and calls steps. The methods below may only be called by steps. A write is atomic.
+	// Transact acquires backends on the shards, and calls steps. The methods below may only be called by steps. A write is atomic.
 	Transact(ctx context.Context, needs Needs, steps func() (tag string, err error)) (string, error)
 	// BeforeCopies comes between a write on the first shard and its repetition on the others, which must have all schema changes of the first.
 	BeforeCopies(ctx context.Context) error
@@ -28,7 +28,8 @@ type Shards interface {
 	// SharesSnapshot reports whether a read loses nothing by taking two steps within InOneSnapshot in place of one.
 	SharesSnapshot() bool
 
-	// Describe returns the types of a text's parameters, and its RowDescription or NoData. The client gets the errors in its own text directly.
+	// Describe returns the types of a text's parameters, and its RowDescription or NoData. clients says that the text is the client's own:
+	// its errors then go to the client directly.
 	Describe(ctx context.Context, shard topology.ShardID, text *backend.Statement, clients bool) (params, answer []byte, err error)
 	// Expects reports whether the client may be given rows by this RowDescription, which another execution has kept.
 	Expects(answer []byte) bool
@@ -63,15 +64,16 @@ type Storage interface {
 	Spool() *rowbuf.Spool
 	// TableShard returns the shard that may get a temporary table in place of the wanted one. Mostly these are the same.
 	TableShard(wanted topology.ShardID) topology.ShardID
-	// AllowTables returns how the names of new temporary tables on these shards must begin. If there can be none, it returns "" and otherwise, which may be nil.
+	// AllowTables returns the prefix for the names of new temporary tables on these shards.
+	// If no such table is possible, it returns "" and the error otherwise, which may be nil.
 	AllowTables(ctx context.Context, shards []topology.ShardID, otherwise error) (prefix string, err error)
 }
 
 // Conflicts has what INSERT … ON CONFLICT needs, whose rows must find rows of other shards.
 type Conflicts interface {
-	// Try calls write behind a savepoint. If another shard has a value that was written, all is taken back, and taken is true.
+	// Try calls write after a savepoint. If another shard already has a unique value that was written, Try rolls back to the savepoint, and taken is true.
 	Try(ctx context.Context, write func() (string, error)) (tag string, taken bool, err error)
-	// PlaceRows inserts rows one by one, and takes them back. It returns the shard on which each row has ended. alone gives the INSERT of one row.
+	// PlaceRows inserts rows one by one, and rolls them back. It returns the shard on which each row has ended. alone gives the INSERT of one row.
 	PlaceRows(ctx context.Context, rows int, alone func(row int) (Fragment, error)) ([]topology.ShardID, error)
 	// Settle calls write, and brings the global indexes up to date at once.
 	Settle(ctx context.Context, write func() error) error
@@ -105,21 +107,21 @@ type State struct {
 	BindsCuts       bool // the queries of one Collect or Send see the same transactions, and no later ones do
 
 	Turn         uint // differs between sessions and between statements
-	ShardsAtOnce int  // that may work for one read
-	Memory       int  // how many bytes of a source are few
+	ShardsAtOnce int  // how many shards may work for one read at the same time
+	Memory       int  // bytes of one source that may stay in memory
 	Bounds       rowbuf.Bounds
 }
 
-// copiesOn returns the key ranges of which a shard may have rows that count on another shard.
+// copiesOn returns the key ranges in which a shard may have unowned rows, because of a move.
 func (s State) copiesOn(shard topology.ShardID) []topology.KeyRange {
 	return s.Snap.ForeignOf(s.Latest, shard)
 }
 
 // Needs says which shards a statement takes before it begins.
 type Needs struct {
-	Template *router.Template // whose limits hold
+	Template *router.Template // the limits for this template apply
 	Shards   []topology.ShardID
-	Later    []topology.ShardID // it may use some of these when it is too late to plan anew
+	Later    []topology.ShardID // further shards that the statement may use when it can no longer be planned anew
 	Writes   bool
 
 	// Final is the shard of a final step, or nil. It is taken first, and its map is not checked again when the rows have been read.
@@ -164,11 +166,11 @@ type Effect uint8
 
 const (
 	Reads     Effect = iota
-	ReadsLast        // and its shard gets nothing further in this statement
+	ReadsLast        // a read after which the shard gets nothing more in this statement
 	Locks            // a query that may lock rows, or that belongs to a write
 	Writes
-	WritesFirst // and the client gets the notices of its triggers
-	RollsBack   // to a savepoint
+	WritesFirst // a write whose triggers' notices go to the client
+	RollsBack   // a rollback to a savepoint
 	Stores      // it fills or drops a table of collected rows
 )
 

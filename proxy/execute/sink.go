@@ -17,7 +17,7 @@ type Sink struct {
 	Copy   *Copy          // the client gets the rows as the data of COPY
 
 	Describes bool   // the client still needs the RowDescription, as in the simple protocol
-	Answer    []byte // that message or NoData, once a shard has described the statement
+	Answer    []byte // the RowDescription or NoData, once a shard has described the statement
 }
 
 // Portal is a portal of the client that is being executed.

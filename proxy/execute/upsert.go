@@ -66,7 +66,7 @@ func (x *executor) placeValues(ctx context.Context, args *router.Args) ([]topolo
 	})
 }
 
-// tryOwnShards inserts each row on the shard of its key: mostly a new row meets a row there, or none.
+// tryOwnShards inserts each row on the shard of its key: usually the conflicting row is there, or does not exist.
 func (x *executor) tryOwnShards(ctx context.Context, fragments []Fragment, out *Sink) (tag string, taken bool, err error) {
 	describes := out.Describes
 	var before *rowbuf.Buffer
@@ -83,8 +83,8 @@ func (x *executor) tryOwnShards(ctx context.Context, fragments []Fragment, out *
 	return tag, taken, err
 }
 
-// seek returns the shard for each new row: that of the row which it meets. If ON CONFLICT sets the shard key, it moves that row instead. fragments have the
-// rows by their own keys.
+// seek returns the shard for each new row, which is the shard of the row that it conflicts with.
+// If ON CONFLICT sets the shard key, seek moves the conflicting row instead. fragments have the new rows on the shards of their own keys.
 func (x *executor) seek(ctx context.Context, fragments []Fragment, out *Sink) ([]topology.ShardID, error) {
 	seek, refused := x.Template.Seek(x.SQL)
 	if refused != nil {
@@ -129,8 +129,8 @@ func (x *executor) seek(ctx context.Context, fragments []Fragment, out *Sink) ([
 	})
 }
 
-// findHolders runs router.Seek.Find on all shards. By the numbers of new rows, holders has the shard of the row that each one meets, and firsts an earlier
-// new row with the same values.
+// findHolders runs router.Seek.Find on all shards. Both results are indexed by the number of a new row:
+// holders has the shard of the conflicting row, and firsts an earlier new row with the same values.
 func (x *executor) findHolders(ctx context.Context, text *router.Text) (holders map[int]topology.ShardID, firsts map[int]int, err error) {
 	find, err := x.fragment(0, text, nil, asText)
 	if err != nil {

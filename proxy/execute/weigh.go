@@ -18,12 +18,12 @@ import (
 
 const (
 	rowWeight   = 32
-	wideWeight  = 1000      // of a value that may be stored apart from its row: the estimate of its width is then that of a pointer
+	wideWeight  = 1000      // weight of a value that may be TOASTed, whose estimated width is only that of a pointer
 	lightWeight = 256 << 10 // of one shard's rows: to collect them costs about as much as to plan a broadcast
 	sharedFrom  = 4         // times State.Memory: below that weight, tables on all shards cost more than they save
 )
 
-// lighterForm ends the scans of a Gather, which is to run in another form.
+// lighterForm is the error that stops the scans of a Gather, because the form in it is cheaper.
 type lighterForm struct{ *router.Gather }
 
 func (lighterForm) Error() string { return "another form of the plan is cheaper" }

@@ -113,7 +113,7 @@ func (st *Statement) AsWritten(shard topology.ShardID) Fragment {
 	return f
 }
 
-// LeaveOutCopies adds a condition to the text of a statement for several shards, if the fragment's shard may have rows that count on another one.
+// LeaveOutCopies adds a condition to the text of a statement for several shards, if the fragment's shard may have unowned rows. The condition hides them.
 func (f *Fragment) LeaveOutCopies(t *router.Template, state State) error {
 	copies := state.copiesOn(f.Shard)
 	if len(copies) == 0 {

@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	idleEvery    = 5 * time.Second // how often a proxy of a large cluster asks for entries that no peer has told of
+	idleEvery    = 5 * time.Second // how often a proxy of a large cluster asks for entries that no peer has announced
 	pendingEvery = time.Second     // the same while shards lack entries, and how often a rollout stores its Progress
 
 	// rolloutLock ("shardrol" in ASCII) ends with the connection, also if its proxy hangs. It only saves work: the position of a shard keeps an entry from running twice.

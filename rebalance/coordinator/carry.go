@@ -187,7 +187,7 @@ func (r *runner) without(e rebalance.Effect, err error) (seq uint64, f func(ctx 
 	default:
 		return m.Seq, func(context.Context) (rebalance.Done, error) { return rebalance.Done{}, err }
 	}
-	if m.State == rebalance.Aborting && r.worker.told() == nil {
+	if m.State == rebalance.Aborting && r.worker.inMap() == nil {
 		err = nil
 	}
 	return seq, func(context.Context) (rebalance.Done, error) { return rebalance.Done{}, err }
@@ -285,7 +285,7 @@ func (w *worker) dropSlots(ctx context.Context, m *rebalance.Move, at rebalance.
 
 // deleteRows deletes the rows of the move's ranges on a side that does not own them.
 func (w *worker) deleteRows(ctx context.Context, m *rebalance.Move, at rebalance.Side) error {
-	if m.State == rebalance.Aborting && w.told() == nil { // no row was ever copied
+	if m.State == rebalance.Aborting && w.inMap() == nil { // no row was ever copied
 		return nil
 	}
 	if err := w.keptOut(at.Other()); err != nil {
@@ -335,7 +335,7 @@ func (w *worker) announce(ctx context.Context, m *rebalance.Move) error {
 	if err := w.c.quiet(ctx, w.of.ID); err != nil {
 		return err
 	}
-	if w.told() == nil {
+	if w.inMap() == nil {
 		if err := w.tell(ctx, m, topology.SetMoving{Moving: w.moving(0)}); err != nil {
 			return err
 		}
@@ -364,7 +364,7 @@ func (w *worker) raise(ctx context.Context, at rebalance.Side, st fence.State) e
 }
 
 func (w *worker) forget(ctx context.Context, m *rebalance.Move) error {
-	if err := w.c.quiet(ctx, w.of.ID); err != nil || w.told() == nil {
+	if err := w.c.quiet(ctx, w.of.ID); err != nil || w.inMap() == nil {
 		return err
 	}
 	return w.tell(ctx, m, topology.EndMoving{ID: int64(w.of.ID)})

@@ -122,8 +122,8 @@ func mayOwn(snap *topology.Snapshot, m *rebalance.Move, to rebalance.Side) error
 	return nil
 }
 
-// told returns what the map says of the move, nil if the move is not in the map.
-func (w *worker) told() *topology.Moving {
+// inMap returns what the map says of the move, nil if the move is not in the map.
+func (w *worker) inMap() *topology.Moving {
 	list := w.c.cfg.Keeper.Snapshot().Moving()
 	for i := range list {
 		if list[i].ID == int64(w.of.ID) {
@@ -161,7 +161,7 @@ func (w *worker) tell(ctx context.Context, m *rebalance.Move, change topology.Ch
 // fence refuses the writes of that proxy.
 func (w *worker) askHold(ctx context.Context, m *rebalance.Move, epoch topology.Epoch) error {
 	snap := w.c.cfg.Keeper.Snapshot()
-	if told := w.told(); told == nil || told.Hold != epoch || snap.Epoch != epoch-1 {
+	if listed := w.inMap(); listed == nil || listed.Hold != epoch || snap.Epoch != epoch-1 {
 		if snap.Epoch != epoch-2 {
 			return fmt.Errorf("the topology has changed meanwhile: %w", errFinal)
 		}
@@ -200,13 +200,13 @@ func (w *worker) narrow(ctx context.Context, m *rebalance.Move, e rebalance.Narr
 }
 
 // widen adds the ranges to those that a side owns. For the new owner it returns the WAL position from before that: only the mover has written there until then,
-// so the stream back begins at that position. It also leaves a mark there: streams of changes must first have what the old owner had.
+// so the stream back begins at that position. It also leaves a marker there: streams of changes must first have what the old owner had.
 func (w *worker) widen(ctx context.Context, m *rebalance.Move, e rebalance.Widen) (rebalance.Done, error) {
 	var done rebalance.Done
 	if e.Side == m.To() && m.State == rebalance.Opened {
 		var err error
 		after := mark.Mark{Kind: mark.After, LSN: m.L, Epoch: w.c.cfg.Keeper.Snapshot().Epoch, Shards: []string{m.Shard(m.From())}}
-		// The commit of the fence flushes the mark.
+		// The commit of the fence flushes the marker.
 		if done.LSN, err = w.on(e.Side).lsn(ctx, "SET LOCAL synchronous_commit = off; "+after.SQL()+"; SELECT pg_catalog.pg_current_wal_flush_lsn()"); err != nil {
 			return done, err
 		}
@@ -253,7 +253,7 @@ func (w *worker) release(ctx context.Context, m *rebalance.Move) (done rebalance
 	if m.State == rebalance.Returning {
 		w.coolDown()
 	}
-	if told := w.told(); told != nil && told.Hold != 0 {
+	if listed := w.inMap(); listed != nil && listed.Hold != 0 {
 		err = w.tell(ctx, m, topology.SetMoving{Moving: w.moving(0)})
 	}
 	if err == nil && !w.heldAt.IsZero() {

@@ -52,18 +52,18 @@ func (c *Coordinator) Status(ctx context.Context) ([]Status, error) {
 	if err != nil {
 		return nil, err
 	}
-	var told []moveProgress
-	if err := json.Unmarshal(stored.Report, &told); err != nil && stored.Report != nil {
+	var reported []moveProgress
+	if err := json.Unmarshal(stored.Report, &reported); err != nil && stored.Report != nil {
 		return nil, fmt.Errorf("what the coordinator of moves tells of them: %w", err)
 	}
-	if len(told) == 0 && stored.Open {
+	if len(reported) == 0 && stored.Open {
 		return c.unattended(ctx, stored)
 	}
-	list := make([]Status, len(told))
-	for i, p := range told {
+	list := make([]Status, len(reported))
+	for i, p := range reported {
 		list[i] = Status{
-			Move: rebalance.Move{ID: p.ID, Rev: p.Rev, Task: p.Task, Error: p.Error, Blockers: p.Blockers, Alarmed: p.Alarmed, Rows: p.Rows, Bytes: p.Bytes},
-			Told: true, Lag: p.Lag, Copied: p.Copied, Chunks: p.Chunks, Copying: p.Copying, Throttle: p.Throttle, Stalled: p.Stalled,
+			Move:   rebalance.Move{ID: p.ID, Rev: p.Rev, Task: p.Task, Error: p.Error, Blockers: p.Blockers, Alarmed: p.Alarmed, Rows: p.Rows, Bytes: p.Bytes},
+			Remote: true, Lag: p.Lag, Copied: p.Copied, Chunks: p.Chunks, Copying: p.Copying, Throttle: p.Throttle, Stalled: p.Stalled,
 		}
 		if age := p.Lease - stored.Left; age > leaseTime {
 			list[i].Stalled = fmt.Sprintf("the coordinator, proxy %s, has been silent for %v; another proxy can take over in %v",

@@ -43,7 +43,7 @@ func TestStatusOfAnother(t *testing.T) {
 		t.Errorf("the leader: %+v", got)
 	}
 	got := status(other)
-	want := []Status{{Move: rebalance.Move{ID: 3, Rev: 5, Task: rebalance.TaskCopy, Error: "it waits", Blockers: []string{"pid 1"}, Alarmed: true, Rows: 100, Bytes: 2000}, Told: true, Lag: -1, Copied: 1, Chunks: 4, Throttle: reason, Stalled: "waits for pid 1"}}
+	want := []Status{{Move: rebalance.Move{ID: 3, Rev: 5, Task: rebalance.TaskCopy, Error: "it waits", Blockers: []string{"pid 1"}, Alarmed: true, Rows: 100, Bytes: 2000}, Remote: true, Lag: -1, Copied: 1, Chunks: 4, Throttle: reason, Stalled: "waits for pid 1"}}
 	if len(got) == 1 && got[0].Copying > 0 {
 		want[0].Copying = got[0].Copying
 	}

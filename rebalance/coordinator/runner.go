@@ -84,7 +84,7 @@ type answer struct {
 // Status of a move under way.
 type Status struct {
 	Move    rebalance.Move
-	Told    bool          // another proxy coordinates the move. Then Move only has ID, Rev, Task, Error, Blockers, Alarmed, Rows and Bytes
+	Remote  bool          // another proxy coordinates the move. Then Move only has ID, Rev, Task, Error, Blockers, Alarmed, Rows and Bytes
 	Lag     int64         // bytes of WAL that the stream is behind; -1: it does not run
 	Copied  int64         // chunks
 	Chunks  int64         // number of all chunks

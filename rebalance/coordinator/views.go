@@ -34,8 +34,8 @@ func (w *worker) closeViews() {
 	}
 }
 
-// verify compares the rows that both shards had when the new owner took over: takeViews has taken snapshots of them. If these are lost, again is true. Then verify
-// takes a new snapshot of the new owner, waits until the stream back has brought the old owner to the same position, and compares these two states.
+// verify compares the rows that both shards had when the new owner took over: takeViews has taken snapshots of them. If these are lost, again is true. Then
+// verify takes a new snapshot of the new owner, waits until the stream back has advanced the old owner to the same position, and compares these two states.
 func (w *worker) verify(ctx context.Context, m *rebalance.Move, again bool) error {
 	if again {
 		return w.verifyAgain(ctx, m)
@@ -137,7 +137,7 @@ func lasting(compare func() ([]mover.TableCheck, error)) (checks []mover.TableCh
 	return checks, nil
 }
 
-// compareAgain compares the new owner at a position of its WAL with the old owner, once the stream back has brought that one to the same position.
+// compareAgain compares the new owner at a position of its WAL with the old owner, once the stream back has advanced the old owner to the same position.
 func (w *worker) compareAgain(ctx context.Context, m *rebalance.Move) ([]mover.TableCheck, error) {
 	probe, err := w.probe(m.To())
 	if err != nil {

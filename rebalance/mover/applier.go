@@ -100,7 +100,7 @@ func (a *applier) begin() {
 	}
 	a.inTransaction = true
 	a.send("BEGIN", expectation{})
-	a.send(a.mover.markSQL(), expectation{})
+	a.send(a.mover.markerSQL(), expectation{})
 	if !a.replica {
 		a.send("SET CONSTRAINTS ALL DEFERRED", expectation{})
 	}

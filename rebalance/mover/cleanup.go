@@ -169,7 +169,7 @@ func (c *cleaner) leaf(ctx context.Context, t *table, l leaf) error {
 func (c *cleaner) delete(ctx context.Context, sql string) (n int64, err error) {
 	for attempt := range cleanupAttempts {
 		err = pgx.BeginFunc(ctx, c.conn, func(tx pgx.Tx) error {
-			if _, err := tx.Exec(ctx, c.mover.markSQL()); err != nil {
+			if _, err := tx.Exec(ctx, c.mover.markerSQL()); err != nil {
 				return err
 			}
 			tag, err := tx.Exec(ctx, sql, pgx.QueryExecModeExec)

@@ -82,7 +82,7 @@ func (c *copier) reader(ctx context.Context) (*pgx.Conn, error) {
 
 // begin opens the transaction on the target for one chunk.
 func (c *copier) begin(ctx context.Context, target *pgx.Conn) error {
-	begin := "BEGIN; " + c.mover.markSQL()
+	begin := "BEGIN; " + c.mover.markerSQL()
 	if !c.replica {
 		begin += "; SET CONSTRAINTS ALL DEFERRED"
 	}

@@ -56,7 +56,7 @@ func (m *Mover) connect(ctx context.Context, side Side) (*pgx.Conn, error) {
 func (m *Mover) sessionConfig(side Side) *pgx.ConnConfig {
 	cfg := m.config(side).Copy()
 	maps.Copy(cfg.RuntimeParams, sessionSettings)
-	cfg.RuntimeParams[fence.MoveSetting] = m.mark()
+	cfg.RuntimeParams[fence.MoveSetting] = m.markerText()
 	cfg.RuntimeParams["application_name"] = m.name
 	delete(cfg.RuntimeParams, "options")
 	inspect.WithoutTimeouts(&cfg.Config) // a timeout for idle transactions would also end a session that exports a snapshot
@@ -160,10 +160,10 @@ func (m *Mover) join(ctx context.Context, conn *pgx.Conn) error {
 	return nil
 }
 
-// markSQL returns the first statement of each transaction in which the mover writes. It writes a message into the WAL, by which the streams of this move,
+// markerSQL returns the first statement of each transaction in which the mover writes. It writes a message into the WAL, by which the streams of this move,
 // and those of consumers, recognise the transaction and leave it out.
-func (m *Mover) markSQL() string {
-	return "SELECT pg_logical_emit_message(true, " + literal(mark.MovePrefix) + ", " + literal(m.mark()) + ")"
+func (m *Mover) markerSQL() string {
+	return "SELECT pg_logical_emit_message(true, " + literal(mark.MovePrefix) + ", " + literal(m.markerText()) + ")"
 }
 
 // SourceLSN returns a position in the source's WAL. It is after all transactions whose commit was reported to a client, or was visible to others, before
@@ -188,5 +188,5 @@ func (m *Mover) currentLSN(ctx context.Context, conn *pgx.Conn) (wal.LSN, error)
 // PositionSQL returns SQL that does what SourceLSN does, for a connection of the caller. It must be sent as one simple Query. The only row has the position.
 func (m *Mover) PositionSQL() string {
 	// Flush the WAL on this server only: a cutover must not wait for a replica that is down.
-	return "SET LOCAL synchronous_commit = local; " + m.markSQL() + "::text"
+	return "SET LOCAL synchronous_commit = local; " + m.markerSQL() + "::text"
 }

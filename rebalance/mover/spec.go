@@ -122,9 +122,9 @@ func (m *Mover) Spec() Spec {
 // Name returns the name of the replication slot, the publication and the progress row. The move must be in the journal before Prepare makes them.
 func (m *Mover) Name() string { return m.name }
 
-// mark returns the text by which the streams of this move recognise the mover's transactions. It is the same for both directions, so that neither stream
-// contains what the other one has written.
-func (m *Mover) mark() string { return moveName(m.spec.Cluster, m.spec.ID) }
+// markerText returns the text by which the streams of this move recognise the mover's transactions.
+// It is the same for both directions, so that neither stream contains what the other one has written.
+func (m *Mover) markerText() string { return moveName(m.spec.Cluster, m.spec.ID) }
 
 // NamePrefix is the beginning of the names of all moves. By it one finds what a cluster that does not exist any more has left.
 const NamePrefix = "shardproxy_move_"

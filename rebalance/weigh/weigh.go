@@ -23,7 +23,7 @@ const (
 	weighTime = 10 * time.Minute
 	// weighPages is how many pages of a table are read as a sample: some 8 MB, from anywhere in the table.
 	weighPages = 1000
-	// weighCells is the least number of cells into which the ranges of one shard are cut, so that heavy parts of a range can be told from light ones.
+	// weighCells is the least number of cells into which the ranges of one shard are cut, so that heavy parts of a range can be distinguished from light ones.
 	weighCells = 256
 )
 

@@ -89,8 +89,8 @@ func Without(owned, cut []topology.KeyRange) (left []topology.KeyRange) {
 	return left
 }
 
-// Current returns a *[BehindError] if the fence of a shard is older than st, the state by a map. It returns another
-// error while the shard is being brought back from a backup.
+// Current returns a *[BehindError] if the fence of a shard is older than st, the state by a map.
+// It returns another error while shardctl shard restore works on the shard.
 func Current(ctx context.Context, query inspect.Query, st State) error {
 	last, err := LastRestore(ctx, query)
 	if err == nil && last.Epoch > 0 && !last.Ended {

@@ -20,7 +20,7 @@ WHERE l.granted AND l.database = (SELECT oid FROM pg_catalog.pg_database WHERE d
 AND (l.locktype = 'advisory' AND (l.classid::int8 << 32 | l.objid::int8) = %d OR l.locktype = 'relation' AND l.mode <> 'AccessShareLock' AND %s)
 GROUP BY l.pid, a.usename, a.application_name, a.state, a.xact_start ORDER BY l.pid IS NOT NULL, a.xact_start LIMIT 3`
 
-// giveUp rolls the transaction back after err. To ErrBusy it adds who holds the locks, if they still do.
+// giveUp rolls the transaction back after err. To ErrBusy it adds the sessions that still hold the locks.
 func (tx *transaction) giveUp(ctx context.Context, err error) error {
 	tx.rollback(ctx)
 	if !errors.Is(err, ErrBusy) {

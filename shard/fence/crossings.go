@@ -11,17 +11,19 @@ import (
 var CrossingsSQL string
 
 const (
-	// PassDoor is an expression that waits for the readers which take a cut.
+	// PassDoor is an expression that waits briefly at the commit gate: an advisory lock by which readers hold back new crossings while they take a cut.
+	// crossings.sql calls it the door.
 	PassDoor = "shardproxy.pass_door()"
 
 	// ReadCrossings asks how many crossings the shard has counted.
 	ReadCrossings = "SELECT last_value FROM shardproxy.crossings"
-	// ReadCrossingsAndOpen also opens the door $1.
+	// ReadCrossingsAndOpen is ReadCrossings, and also opens the commit gate with the key $1.
 	ReadCrossingsAndOpen = "SELECT last_value, pg_catalog.pg_advisory_unlock_shared(1936750713, $1::pg_catalog.int4) FROM shardproxy.crossings"
-	// AwaitCalm gives the count of crossings once all have ended, the closed door, and whether it had to wait. $1: close the door; $2: the door that is closed, or 0.
+	// AwaitCalm waits until no crossing is committing. It returns the count of crossings (NULL after a timeout), the key of the closed commit gate, and whether
+	// it had to wait. $1: close the gate; $2: the key of the gate that the caller has closed already, or 0.
 	AwaitCalm = "SELECT count, door, waited FROM shardproxy.await_calm($1::pg_catalog.bool, $2::pg_catalog.int4)"
-	// ReadCalm gives the count of crossings, and no row if one of them has not ended.
-	ReadCalm = "SELECT n FROM (SELECT last_value OPERATOR(pg_catalog.+) 0 FROM shardproxy.crossings OFFSET 0) AS read_first(n)" +
+	// ReadEndedCrossings gives the count of crossings, and no row if one of them has not ended.
+	ReadEndedCrossings = "SELECT n FROM (SELECT last_value OPERATOR(pg_catalog.+) 0 FROM shardproxy.crossings OFFSET 0) AS read_first(n)" +
 		" WHERE CASE WHEN pg_catalog.pg_try_advisory_lock(1936750713, 0) THEN pg_catalog.pg_advisory_unlock(1936750713, 0) END"
 
 	// MissesCrossing asks whether the transaction's snapshot may lack a crossing with a shard of the groups $1.

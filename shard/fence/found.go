@@ -30,7 +30,7 @@ type found struct {
 type access uint8
 
 const (
-	absent access = iota
+	missing access = iota
 	closed
 	open
 )
@@ -48,9 +48,9 @@ type foundTrigger struct {
 }
 
 // installed reports whether the table shardproxy.fence has a row: all else depends on it.
-func (h *found) installed() bool { return h.table != absent && h.rows > 0 }
+func (h *found) installed() bool { return h.table != missing && h.rows > 0 }
 
-// placesNull reports whether rows without a shard key do not pass.
+// placesNull reports whether the fence also checks rows whose shard key is NULL.
 func (h *found) placesNull() bool { return h.functions[ownsName].form == formPlacesNull }
 
 // read reads all parts of the fence, in a transaction that has set searchPath.
@@ -77,7 +77,7 @@ func (h *found) readState(ctx context.Context, tx *transaction) error {
 	}
 	h.schema, h.table, h.commits = parseAccess(rows[0][0]), parseAccess(rows[0][1]), rows[0][2] == "t"
 	h.view = rows[0][3] == "t"
-	if h.table == absent {
+	if h.table == missing {
 		return nil
 	}
 	if rows, err = tx.rows(ctx, 3, "SELECT epoch, shard, "+topology.LevelsSQL+" FROM shardproxy.fence"); err != nil {
@@ -101,7 +101,7 @@ func parseAccess(value string) access {
 	case "f":
 		return closed
 	}
-	return absent
+	return missing
 }
 
 func (h *found) readFunctions(ctx context.Context, tx *transaction) error {

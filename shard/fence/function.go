@@ -133,9 +133,8 @@ func parsePairs(list string) (owned []topology.KeyRange, ok bool) {
 	return owned, true
 }
 
-// sessionEpoch is the SQL for the epoch that the session has set. current_setting gives NULL for a setting that was
-// never made, and ” after a SET LOCAL has ended. The leading 0 turns both into 0. The cast refuses a text that is
-// not a number.
+// sessionEpoch is the SQL for the epoch that the session has set. current_setting gives NULL for a setting that was never made, and an empty string after a SET
+// LOCAL has ended. The leading 0 turns both into 0. The cast refuses a text that is not a number.
 const sessionEpoch = "('0'::pg_catalog.text OPERATOR(pg_catalog.||) coalesce(pg_catalog.current_setting('shardproxy.epoch', true), ''))::bigint"
 
 // letMovers lets sessions of a move pass: they write rows to a shard before it owns them, and delete rows from a

@@ -84,13 +84,13 @@ GRANT SELECT, INSERT ON shardproxy.commits TO PUBLIC`
 // schemaSQL returns the SQL that creates the schema and its tables where they are missing, and grants PUBLIC its
 // rights.
 func (h *found) schemaSQL() (list []string) {
-	if h.schema == absent {
+	if h.schema == missing {
 		list = append(list, "CREATE SCHEMA IF NOT EXISTS "+Schema)
 	}
 	if h.schema != open {
 		list = append(list, "GRANT USAGE ON SCHEMA "+Schema+" TO PUBLIC")
 	}
-	if h.table == absent {
+	if h.table == missing {
 		list = append(list, `CREATE TABLE shardproxy.fence ("only" boolean PRIMARY KEY DEFAULT true CHECK ("only"), epoch bigint NOT NULL, shard text NOT NULL)`)
 	}
 	if h.table != open {

@@ -17,7 +17,7 @@ var journalSQL string
 const (
 	// HasJournal asks whether a shard has the tables and functions of the journal.
 	HasJournal = "SELECT pg_catalog.to_regclass('shardproxy.journal_rollout') IS NOT NULL"
-	// JournalApplied asks for the number and the stamp of the last entry that a shard has applied. Any role may.
+	// JournalApplied asks for the number and the stamp of the last entry that a shard has applied. Any role may run it.
 	JournalApplied = "SELECT * FROM shardproxy.journal_applied()"
 	// AwaitCalmWithJournal is AwaitCalm with a fourth column: the number from JournalApplied, as it was before the wait.
 	AwaitCalmWithJournal = "SELECT c.*, j.applied FROM (" + AwaitCalm + ") c, shardproxy.journal_applied() j"
@@ -57,7 +57,7 @@ func ReadJournalPosition(ctx context.Context, query inspect.Query) (int64, error
 	return strconv.ParseInt(rows[0][0], 10, 64)
 }
 
-// CopyJournalPosition is for a shard that has got the schema and the reference tables of another one by other means than the journal.
+// CopyJournalPosition copies the position in the journal to a shard that has got the schema and the reference tables of another shard without the journal.
 func CopyJournalPosition(ctx context.Context, from, to inspect.Query) error {
 	position, err := ReadJournalPosition(ctx, from)
 	if err == nil && position > 0 {

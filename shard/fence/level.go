@@ -67,6 +67,6 @@ func changeLevels(ctx context.Context, query inspect.Query, changed func(topolog
 			tx.locked = []topology.TableName{{Schema: Schema, Name: "fence"}}
 			statements = append(statements, lockOutLevelZero)
 		}
-		return tx.run(ctx, append(statements, "COMMENT ON VIEW shardproxy.fence IS "+topology.Literal(next.Mark()))...)
+		return tx.run(ctx, append(statements, "COMMENT ON VIEW shardproxy.fence IS "+topology.Literal(next.Comment()))...)
 	})
 }

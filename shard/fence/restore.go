@@ -9,8 +9,8 @@ import (
 	"shardproxy/topology/inspect"
 )
 
-// Restore is a row of the table shardproxy.restores of a shard. It says that a database that was restored from a
-// backup is being brought up to the map, or was. Meanwhile only that work may read or write there.
+// Restore is a row of the table shardproxy.restores of a shard.
+// It says that a database that was restored from a backup is being updated to match the map, or has been. Meanwhile only that work may read or write there.
 type Restore struct {
 	Epoch topology.Epoch      // of the map that was made for this restore, so that each restore has its own; 0: there was none
 	Came  []topology.KeyRange // ranges that the backup did not have; kept here, because the fence does not show them any more once it is as the map says

@@ -94,8 +94,8 @@ func CopySecret(ctx context.Context, from, to inspect.Query) error {
 	return err
 }
 
-// Prove returns the proof that shardproxy.demand_proof wants for an action with two arguments, which are in the encoding of the database. It is good for nothing
-// else, and does not tell the secret.
+// Prove returns the proof that shardproxy.demand_proof wants for an action with two arguments, which are in the encoding of the database.
+// The proof is valid for no other call, and does not reveal the secret.
 func (s Secret) Prove(action string, first, second []byte) []byte {
 	all := sha256.New()
 	all.Write(s)

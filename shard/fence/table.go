@@ -11,7 +11,8 @@ type Table struct {
 	topology.TableName
 	Key     string           // the column that is the shard key, "" for a reference or single table
 	KeyType topology.KeyType // of a sharded table
-	// Colocated says that its rows are co-located with those of another table (topology.Colocation). Foreign keys and globalindex.FenceChildren keep it from having others.
+	// Colocated says that its rows are co-located with those of another table (topology.Colocation).
+	// Foreign keys and globalindex.FenceChildren keep it from having rows that the shard does not own.
 	Colocated bool
 	// PostgreSQL copies the row triggers of a partitioned table to its partitions, also to later ones, so a partition
 	// gets no row triggers of its own. It does not copy statement triggers.

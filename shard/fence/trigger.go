@@ -45,7 +45,7 @@ func Triggers(t Table) []string {
 	return list
 }
 
-// Unplace returns the SQL that removes the triggers for the rows of a table, which from then on may have any.
+// Unplace returns the SQL that drops the row triggers of a table's fence. The shard then accepts rows with any shard key.
 func Unplace(t topology.TableName) string {
 	var list []string
 	for _, event := range []string{"insert", "delete", "update"} {
@@ -56,15 +56,17 @@ func Unplace(t topology.TableName) string {
 	return strings.Join(list, "; ")
 }
 
-// Mark returns the SQL that gives a table a mark (topology.MarkOf), or takes it away if that is "". The mark is a comment on a trigger, which is made if the table is
-// new.
-func Mark(t topology.TableName, mark string) string { return Marked(Table{TableName: t}, mark) }
+// CommentSQL returns the SQL that stores the placement comment of a table (topology.MarkOf), or removes it for "".
+// The comment is on the fence's statement trigger, which the SQL creates if the table is new.
+func CommentSQL(t topology.TableName, comment string) string {
+	return TriggersWithComment(Table{TableName: t}, comment)
+}
 
-// Marked returns the SQL of Triggers and of Mark in one.
-func Marked(t Table, mark string) string {
+// TriggersWithComment returns the SQL of Triggers and of CommentSQL in one text.
+func TriggersWithComment(t Table, comment string) string {
 	text := "NULL"
-	if mark != "" {
-		text = topology.Literal(mark)
+	if comment != "" {
+		text = topology.Literal(comment)
 	}
 	return strings.Join(Triggers(t), "; ") + "; COMMENT ON TRIGGER " + epochTrigger + " ON " + t.SQL() + " IS " + text
 }

@@ -19,12 +19,12 @@ import (
 
 // Builder makes and mends the entries of unique indexes whose tables have rows already, while clients work.
 type Builder struct {
-	Map     func() *topology.Snapshot                                                        // in force
+	Map     func() *topology.Snapshot                                                        // returns the map in force
 	OnShard func(ctx context.Context, shard string, f func(query inspect.Query) error) error // runs f on the primary of a shard, by its name
-	Changed func(context.Context)                                                            // has all proxies read the schema again, soon
+	Changed func(context.Context)                                                            // makes all proxies read the schema again, soon
 
 	Width    waves.Width
-	Progress func(string) // is told what the Builder is doing; may be nil
+	Progress func(string) // receives lines that say what the Builder is doing; may be nil
 }
 
 // Result is the outcome for one unique index.
@@ -34,12 +34,12 @@ type Result struct {
 	Added    int64    // how many of them had no entry
 	Removed  int64    // entries that had no row
 	Built    bool     // it has all its entries
-	Mended   bool     // it had them before, and they were compared with the rows
+	Mended   bool     // the index was complete before, and its entries were compared with the rows
 	Problems []string // what keeps it from being unique over all shards
 	Err      error    // why it could not be made
 
-	duplicate string    // the entry of the first problem
-	told      time.Time // when Builder.Progress was last told of its rows
+	duplicate  string    // the entry of the first problem
+	progressAt time.Time // when Builder.Progress last got its count of rows
 }
 
 const (
@@ -47,19 +47,19 @@ const (
 	lockTime   = "150ms"     // longest wait for the lock on a table: writers wait behind it
 	lockTries  = 100
 	lockPause  = 100 * time.Millisecond
-	fillRows   = 2000    // that are locked at the same time
-	fillOwners = 16      // shards that get the entries of these rows, each by a login
-	sortedMax  = 500_000 // entries in memory, from which such batches are made
+	fillRows   = 2000    // rows that are locked at the same time
+	fillOwners = 16      // shards that get the entries of one batch; each needs a new connection
+	sortedMax  = 500_000 // entries that are kept in memory to be grouped into batches
 	problemMax = 100     // of one index
 
 	progressEvery = 5 * time.Second
 )
 
-// Every says yes to all indexes, for Build.
+// Every is the filter for Build that selects all indexes.
 func Every(Index) bool { return true }
 
-// Build installs what global indexes need on each shard, and makes the entries that are missing, for the indexes to which
-// wanted says yes. Who runs it again goes on with what is missing.
+// Build installs what global indexes need on each shard, and writes the missing entries of the indexes that wanted selects.
+// After an interruption, another call does the remaining work.
 func (b *Builder) Build(ctx context.Context, wanted func(Index) bool) (results []Result, err error) {
 	err = b.alone(ctx, func() (err error) {
 		if err := b.install(ctx); err != nil {
@@ -80,8 +80,7 @@ func (b *Builder) progress(format string, args ...any) {
 	}
 }
 
-// alone runs f while no other Builder of the cluster works. It asks again and again: a session that waits for a lock would hold
-// up CREATE INDEX CONCURRENTLY.
+// alone runs f while no other Builder of the cluster works. It polls for the lock: a session that waits for a lock would hold up CREATE INDEX CONCURRENTLY.
 func (b *Builder) alone(ctx context.Context, f func() error) error {
 	return b.OnShard(ctx, b.Map().Shards[0].Name, func(query inspect.Query) error {
 		for { // the lock ends with the connection
@@ -121,9 +120,9 @@ func (b *Builder) build(ctx context.Context, wanted func(Index) bool) ([]Result,
 	if err := b.removeLeftovers(ctx, schema); err != nil {
 		return nil, err
 	}
-	if marked, err := b.renewOutdated(ctx, schema, wanted); err != nil {
+	if refill, err := b.renewOutdated(ctx, schema, wanted); err != nil {
 		return nil, err
-	} else if marked {
+	} else if refill {
 		if schema, err = b.schema(ctx); err != nil {
 			return nil, err
 		}
@@ -149,7 +148,7 @@ func (b *Builder) build(ctx context.Context, wanted func(Index) bool) ([]Result,
 	}
 	b.Changed(ctx)
 	if made {
-		_ = sleep.For(ctx, hearTime) // until all who write report
+		_ = sleep.For(ctx, hearTime) // until all proxies collect the reports of their writes
 	}
 	for i := range results {
 		if r := &results[i]; r.Err == nil {
@@ -189,18 +188,18 @@ func (b *Builder) leaveDuplicateIDs(ctx context.Context, r *Result) error {
 	return b.remove(ctx, r.Entries())
 }
 
-// renewOutdated gives tables in a family the triggers of today, if they have those of an earlier version: these missed rows of partitions, and took the rows of
-// children for those of the table. It removes the entries that have no row. marked says that entries of partitions are marked as being filled: the caller has
-// to do that. The constraints hold meanwhile as they did.
-func (b *Builder) renewOutdated(ctx context.Context, schema *topology.Schema, wanted func(Index) bool) (marked bool, err error) {
+// renewOutdated replaces triggers of an earlier version on tables with partitions or inheritance.
+// Those triggers missed rows of partitions, and took the rows of children for rows of the parent. It removes the entries that have no row.
+// refill says that the entries of some partitions now count as incomplete, and that the caller must fill them. The constraints hold meanwhile as they did.
+func (b *Builder) renewOutdated(ctx context.Context, schema *topology.Schema, wanted func(Index) bool) (refill bool, err error) {
 	outdated, err := b.lackTrigger(ctx, schema, func(x Index) bool { return x.Table.InFamily() && wanted(x) }, (*Index).armedForRows)
 	isPart := func(x Index) bool { return x.Table.Parent != (topology.TableName{}) }
 	for _, x := range outdated {
 		if err == nil && isPart(x) {
-			marked, err = true, b.everywhere(ctx, x.comment(topology.EntriesFilling))
+			refill, err = true, b.everywhere(ctx, x.comment(topology.EntriesFilling))
 		}
 	}
-	if marked && err == nil {
+	if refill && err == nil {
 		b.Changed(ctx)
 		_ = sleep.For(ctx, hearTime) // until nobody looks for rows by these entries
 	}
@@ -216,7 +215,7 @@ func (b *Builder) renewOutdated(ctx context.Context, schema *topology.Schema, wa
 			err = b.fill(ctx, &r)
 		}
 	}
-	return marked, err
+	return refill, err
 }
 
 // guardConflicts gives indexes the trigger of Meet, which those of an earlier version lack.
@@ -230,9 +229,9 @@ func (b *Builder) guardConflicts(ctx context.Context, schema *topology.Schema, w
 	return err
 }
 
-// lackTrigger gives the indexes that have entries, but for which a query for a trigger gives no row.
+// lackTrigger returns the wanted indexes that have entries but lack a trigger. trigger returns a query that gives a row if the trigger exists.
 func (b *Builder) lackTrigger(ctx context.Context, schema *topology.Schema, wanted func(Index) bool, trigger func(*Index) string) (lacking []Index, err error) {
-	err = b.OnShard(ctx, b.Map().Shards[0].Name, func(query inspect.Query) error { // OnEach comes to it last
+	err = b.OnShard(ctx, b.Map().Shards[0].Name, func(query inspect.Query) error { // OnEach changes the first shard last, so all shards have what it has
 		for _, x := range All(schema) {
 			if schema.FillingEntries(x.Table, x.Unique) == nil || !wanted(x) {
 				continue
@@ -260,7 +259,7 @@ func (b *Builder) schema(ctx context.Context) (schema *topology.Schema, err erro
 	return schema, err
 }
 
-// ready reports what a shard lacks for global indexes.
+// ready returns an error if a shard lacks a prerequisite of global indexes.
 func (b *Builder) ready(ctx context.Context, query inspect.Query) error {
 	if rows, err := query(ctx, "SHOW max_prepared_transactions"); err != nil || len(b.Map().Shards) > 1 && rows[0][0] == "0" {
 		return cmp.Or(err, errors.New("max_prepared_transactions is 0, but a write of a unique value and its entry is a transaction over two shards"))
@@ -287,7 +286,7 @@ func briefly(ctx context.Context, query inspect.Query, sql string) error {
 	})
 }
 
-// patiently runs f again while clients or moves are in its way.
+// patiently repeats f, up to lockTries times, while it fails because of a client's lock or a move.
 func patiently(ctx context.Context, f func() error) (err error) {
 	for range lockTries {
 		if err = f(); err == nil || !passing(err) || sleep.For(ctx, lockPause) != nil {
@@ -297,8 +296,8 @@ func patiently(ctx context.Context, f func() error) (err error) {
 	return err
 }
 
-// fill arms the triggers of an index, and writes the entries of the rows that are there. If key ranges have moved meanwhile,
-// it reads all rows again: some may have changed their shard behind its back.
+// fill creates the triggers of an index, and writes the entries of the existing rows. If key ranges have moved meanwhile, it reads all rows again:
+// a row may have moved to a shard that was read already.
 func (b *Builder) fill(ctx context.Context, r *Result) error {
 	if err := b.everywhere(ctx, r.Rearm()); err != nil {
 		return err
@@ -324,8 +323,9 @@ func (b *Builder) fill(ctx context.Context, r *Result) error {
 	return b.everywhere(ctx, r.Filled())
 }
 
-// fillFrom writes the entries of the rows of one shard. It reads those of one snapshot, and looks for their rows again by the index: a client may
-// have changed a value meanwhile, and has reported that. Some rows at a time are locked FOR SHARE, so that nobody changes a value whose entry is on its way.
+// fillFrom writes the entries for the rows of one shard. It computes the entries from one snapshot, and then finds each row again by the index:
+// a client may have changed the value meanwhile, and has then written the entry itself.
+// Each batch of rows is locked FOR SHARE, so that no value changes while its entry is being written.
 func (b *Builder) fillFrom(ctx context.Context, r *Result, shard string) error {
 	var read []string
 	write := func() error {
@@ -333,9 +333,9 @@ func (b *Builder) fillFrom(ctx context.Context, r *Result, shard string) error {
 			if err := b.fillThese(ctx, r, shard, batch); err != nil {
 				return err
 			}
-			if time.Since(r.told) >= progressEvery {
+			if time.Since(r.progressAt) >= progressEvery {
 				b.progress("%s: %d rows so far, now on shard %s", r.Table, r.Rows, shard)
-				r.told = time.Now()
+				r.progressAt = time.Now()
 			}
 		}
 		read = nil
@@ -401,14 +401,14 @@ func (b *Builder) fillThese(ctx context.Context, r *Result, shard string, entrie
 // fillOnce does the work of fillThese, and adds what it finds to r.
 func (b *Builder) fillOnce(ctx context.Context, r *Result, query inspect.Query, these []string) error {
 	defer func() { _, _ = query(ctx, "COMMIT") }()
-	told, err := tell(ctx, query, r.Tell(these))
+	reported, err := tell(ctx, query, r.Tell(these))
 	if err != nil {
 		return err
 	}
-	r.Rows = int64(len(told))
+	r.Rows = int64(len(reported))
 	snap := b.Map()
 	entries := make(map[topology.ShardID][]string)
-	for _, c := range told {
+	for _, c := range reported {
 		owner := snap.Owner(c.Hash())
 		entries[owner] = append(entries[owner], string(c.Entry))
 	}
@@ -426,7 +426,7 @@ func (b *Builder) fillOnce(ctx context.Context, r *Result, query inspect.Query, 
 }
 
 // tell begins a transaction, runs SQL in it that reports entries, and gives them.
-func tell(ctx context.Context, query inspect.Query, sql string) (told []EntryChange, err error) {
+func tell(ctx context.Context, query inspect.Query, sql string) (reported []EntryChange, err error) {
 	if _, err := query(ctx, "BEGIN; SET LOCAL lock_timeout = '"+lockTime+"'; SET LOCAL shardproxy.telling = '1'; "+sql); err != nil {
 		return nil, err
 	}
@@ -434,10 +434,10 @@ func tell(ctx context.Context, query inspect.Query, sql string) (told []EntryCha
 		var rows [][]string
 		if rows, err = query(ctx, Reported(false)); err == nil {
 			more = rows[0][1] == "t"
-			told, err = ReadReport(told, []byte(rows[0][0]), false)
+			reported, err = ReadReport(reported, []byte(rows[0][0]), false)
 		}
 	}
-	return told, err
+	return reported, err
 }
 
 func parseCount(text string) int64 {
@@ -445,7 +445,7 @@ func parseCount(text string) int64 {
 	return n
 }
 
-// names gives the columns of the index for a person.
+// names returns the columns of the index for messages.
 func (x *Index) names() []string {
 	names := slices.Clone(x.Unique.Columns)
 	for i := range names {
@@ -456,8 +456,8 @@ func (x *Index) names() []string {
 	return names
 }
 
-// add is the SQL that adds entries, if they are not there. It gives how many it has added, and then those whose values other rows
-// have: the entry, the shard key of the other row, and their own.
+// add returns the SQL that inserts the missing ones of these entries. Its first row has the number of inserted entries. Each further row is a duplicate:
+// the entry, the shard key of the other row, and the entry's own shard key.
 func (x *Index) add(entries []string, epoch topology.Epoch) string {
 	list, table := array(entries), Function(x.Entries())
 	add := "WITH added AS (INSERT INTO " + table + " SELECT (c.e).* FROM (SELECT pg_catalog.unnest(" + list + "::" + table + "[]) AS e) c ORDER BY 1" +
@@ -472,7 +472,7 @@ func (x *Index) add(entries []string, epoch topology.Epoch) string {
 		epoch, lockTime, add, table, list)
 }
 
-// passing reports whether an error ends by itself: a lock of a client, or a map that is about to change.
+// passing reports whether an error is transient: it comes from a client's lock, or from a map that is about to change.
 func passing(err error) bool {
 	text := err.Error()
 	return slices.ContainsFunc([]string{"55P03", "40P01", "40001", fence.ConstraintOwner}, func(code string) bool { return strings.Contains(text, code) })

@@ -13,7 +13,7 @@ import (
 // Caller writes the calls by which a session reads and changes entries and keys.
 type Caller struct {
 	Secret  fence.Secret
-	Foreign bool // the client's encoding is foreign to the shards, so entries and keys are in hexadecimal digits: see Reported
+	Foreign bool // the client's encoding differs from the shards', so entries and keys are in hexadecimal digits: see Reported
 }
 
 // Call is a statement with its parameters, in binary format.
@@ -28,8 +28,8 @@ type Change struct {
 	Gone, Came []byte
 }
 
-// Change changes entries, table by table. For each table the call gives its name if its constraint is DEFERRABLE: Defer is for that. The shard first
-// evaluates the conditions in before, which must be true.
+// Change returns the call that changes entries, table by table. The call has one column for each table, with the table's name if its constraint is DEFERRABLE:
+// see Defer. The shard first evaluates the conditions in before, which must be true.
 func (c Caller) Change(changes []Change, before ...string) Call {
 	var call Call
 	calls := make([]string, len(changes))
@@ -47,8 +47,8 @@ func (c Caller) Change(changes []Change, before ...string) Call {
 	return call
 }
 
-// ChangeKeys changes a table of keys. The arrays are as for Change. If gone is empty, the keys of came are new; if came is empty, those of gone are removed; else each of gone
-// becomes the one at its place in came. copies says that the shard may have copies of rows that count on another one: these stay as they are.
+// ChangeKeys changes a table of keys. The arrays are as for Change. If gone is empty, the keys of came are new; if came is empty, those of gone are removed;
+// else each of gone becomes the one at its place in came. copies says that the shard may have unowned rows, which must not change.
 func (c Caller) ChangeKeys(keys string, gone, came []byte, copies bool) Call {
 	call := Call{Function(keys) + "(" + c.twoLists() + ")", [][]byte{gone, came}}
 	if c.Secret != nil {
@@ -61,7 +61,7 @@ func (c Caller) ChangeKeys(keys string, gone, came []byte, copies bool) Call {
 	return call
 }
 
-// FindKeys gives those of an array of keys whose row the shard has.
+// FindKeys returns the call that selects, from an array of keys, the keys whose parent row is on the shard.
 func (c Caller) FindKeys(keys string, wanted []byte) Call {
 	arguments, params := readEntries("$1", c.Foreign), [][]byte{wanted}
 	if c.Secret != nil {
@@ -84,7 +84,8 @@ func (c Caller) keyText() string {
 	return "k"
 }
 
-// Find gives the entries in some places: the place of each, the shard key of its row, and whether that is NULL. places is a number, or an array of numbers, as text.
+// Find returns the call that reads the entries with some places. The place of an entry is the hash of its values.
+// Each row has the place, the shard key of the entry's row, and whether that key is NULL. places is a number, or an array of numbers, as text.
 func (c Caller) Find(entries string, places []byte) Call {
 	if c.Secret != nil {
 		return Call{"SELECT * FROM " + Function(entries) + "($1::pg_catalog.text, $2::pg_catalog.bytea)", [][]byte{places, c.Secret.Prove("find "+entries, places, nil)}}
@@ -97,8 +98,8 @@ func (c Caller) Find(entries string, places []byte) Call {
 		" WHERE " + topology.EntryPlace + " OPERATOR(pg_catalog.=) " + among, [][]byte{places}}
 }
 
-// HidesKey is the query that gives an empty text and its parameter, the name of a table of entries, if an error must not show their values to the session's role. Only
-// shards with a secret have its function.
+// HidesKey asks whether errors must hide the values of a table of entries from the session's role. $1 is the table's name. If so, the query gives one row:
+// an empty text and $1. Only shards with a secret have its function.
 const HidesKey = "SELECT '', $1::pg_catalog.text WHERE shardproxy_index.hides_key($1::pg_catalog.text)"
 
 func (c Caller) twoLists() string {

@@ -120,22 +120,22 @@ func partOf(entry string) int64 { return placeOf(entry) & (checkParts - 1) }
 
 // countMissing counts the rows of a shard that should have one of these entries, and still do not after settleTime.
 func (b *Builder) countMissing(ctx context.Context, x *Index, shard string, entries []string) (missing int64, err error) {
-	if entries, err = b.absent(ctx, x, entries); err != nil || len(entries) == 0 {
+	if entries, err = b.missingEntries(ctx, x, entries); err != nil || len(entries) == 0 {
 		return 0, err
 	}
 	_ = sleep.For(ctx, settleTime)
 	err = patiently(ctx, func() error {
 		return b.OnShard(ctx, shard, func(query inspect.Query) error {
 			defer func() { _, _ = query(ctx, "COMMIT") }()
-			told, err := tell(ctx, query, x.Tell(entries)) // the rows keep their values until COMMIT
+			reported, err := tell(ctx, query, x.Tell(entries)) // the rows keep their values until COMMIT
 			if err != nil {
 				return err
 			}
-			current := make([]string, len(told))
-			for i, c := range told {
+			current := make([]string, len(reported))
+			for i, c := range reported {
 				current[i] = string(c.Entry)
 			}
-			current, err = b.absent(ctx, x, current)
+			current, err = b.missingEntries(ctx, x, current)
 			missing = int64(len(current))
 			return err
 		})
@@ -143,8 +143,8 @@ func (b *Builder) countMissing(ctx context.Context, x *Index, shard string, entr
 	return missing, err
 }
 
-// absent returns the entries that their shards do not have. A shard with a transaction that waits for its recovery counts as having all.
-func (b *Builder) absent(ctx context.Context, x *Index, entries []string) (absent []string, err error) {
+// missingEntries returns the entries that their shards do not have. A shard with a transaction that waits for its recovery counts as having all.
+func (b *Builder) missingEntries(ctx context.Context, x *Index, entries []string) (lacking []string, err error) {
 	snap, table := b.Map(), Function(x.Entries())
 	byOwner := make(map[topology.ShardID][]string)
 	for _, e := range entries {
@@ -154,6 +154,6 @@ func (b *Builder) absent(ctx context.Context, x *Index, entries []string) (absen
 	err = b.askOwners(ctx, snap, byOwner, func(list []string) string {
 		return fmt.Sprintf(`SELECT t FROM pg_catalog.unnest(%s) t WHERE NOT EXISTS (%s) AND NOT EXISTS (SELECT FROM %[3]s s
 			WHERE s.shardproxy_place OPERATOR(pg_catalog.=) (t::%[3]s).shardproxy_place AND s OPERATOR(pg_catalog.*=) t::%[3]s)`, array(list), Unsettled, table)
-	}, func(rows [][]string) { absent = append(absent, slices.Concat(rows...)...) })
-	return absent, err
+	}, func(rows [][]string) { lacking = append(lacking, slices.Concat(rows...)...) })
+	return lacking, err
 }

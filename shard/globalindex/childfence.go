@@ -14,8 +14,8 @@ var childFenceSQL string
 // MovingSetting is 'on' in the sessions of a shard that may have copies of rows. Only then do the triggers of FenceChildren fire.
 const MovingSetting = "shardproxy.moving"
 
-// FenceChildren gives the SQL that keeps statements from writing rows which are co-located with a copy (topology.Colocation): one statement for each such table that concerns
-// selects. It does nothing on a shard where Install of an earlier version has run last.
+// FenceChildren gives the SQL that keeps statements from writing child rows of an unowned parent row (topology.Colocation):
+// one statement for each such table that concerns selects. It does nothing on a shard where Install of an earlier version has run last.
 func FenceChildren(schema *topology.Schema, concerns func(topology.TableName) bool) (list []string) {
 	for name, t := range schema.Tables {
 		if t.Colocation == nil || name.Schema == topology.IndexSchema || !concerns(name) {

@@ -14,13 +14,13 @@ type Child struct {
 	Read   string // gives the rows as text, and locks them
 	Delete string
 
-	// Only the owner may use a table of ours that marks rows to which others refer (topology.HereSuffix). For other roles, ReadKeys gives the keys of all
-	// rows that the table may mark, and Caller.FindKeys marks them on their new shard. The old marks go with their rows.
+	// Keys and ReadKeys are set for a table of counterparts (topology.HereSuffix), which only its owner may use. For other roles, ReadKeys gives the keys of
+	// all rows that may be listed there, and Caller.FindKeys lists them on their new shard. The old counterparts are deleted with their rows.
 	Keys, ReadKeys string
 }
 
-// Children gives the tables that are co-located with parent. Each comes behind those to which its rows refer. The parameters are the places of the parent's rows: an array of the
-// tables that have them, and one of ctids.
+// Children returns the tables that are co-located with parent, each after the tables to which it refers.
+// The parameters of their statements locate the parent's rows: an array of table OIDs, and an array of ctids.
 func Children(schema *topology.Schema, parent *topology.Table) []Child {
 	return withChildren(schema, []*topology.Table{parent}, func(*topology.Table, string) string {
 		return "h.ctid = ANY ($2::pg_catalog.text[]::pg_catalog.tid[]) AND (h.tableoid, h.ctid) IN" +
@@ -36,7 +36,7 @@ func Followers(schema *topology.Schema, t *topology.Table) []Child {
 	}, true)
 }
 
-// withChildren gives the children of the rows of parents that meet a condition, and with themselves also these rows.
+// withChildren returns the statements for the child rows of the parent rows that meet a condition. If themselves is true, it includes those parent rows.
 func withChildren(schema *topology.Schema, parents []*topology.Table, condition func(parent *topology.Table, alias string) string, themselves bool) []Child {
 	var tables []*topology.Table
 	conditions := make(map[*topology.Table]string)
@@ -62,7 +62,7 @@ func withChildren(schema *topology.Schema, parents []*topology.Table, condition 
 	list := make([]Child, 0, len(tables))
 	for _, g := range schema.ParentsFirst(tables) {
 		child := Child{Table: g, Read: "SELECT ROW(t.*)::pg_catalog.text " + conditions[g] + " FOR UPDATE OF t", Delete: "DELETE " + conditions[g]}
-		if keys, marks := strings.CutSuffix(g.Name, topology.HereSuffix); marks && g.Schema == topology.IndexSchema && len(g.ForeignKeys) > 0 {
+		if keys, isHere := strings.CutSuffix(g.Name, topology.HereSuffix); isHere && g.Schema == topology.IndexSchema && len(g.ForeignKeys) > 0 {
 			if rows := conditions[schema.ParentOf(&g.ForeignKeys[0])]; rows != "" {
 				child.Keys, child.ReadKeys = keys, readKeys(g, rows)
 			}

@@ -18,7 +18,7 @@ import (
 //
 //	columns and indexes ─► triggers ─► counterparts of the rows that are there ─► the keys are Local ─► unused keys and counterparts go ─► complete
 
-// countChildren does so for the tables of keys that lack counterparts.
+// countChildren converts the tables of keys that lack counterparts.
 func (b *Builder) countChildren(ctx context.Context) error {
 	schema, err := b.schema(ctx)
 	if err != nil || schema.Levels.Needed < topology.LevelFlat {
@@ -59,12 +59,12 @@ func (b *Builder) widen(ctx context.Context, keys string) error {
 		if err != nil {
 			return err
 		}
-		return briefly(ctx, query, markCounterparts(keys, topology.EntriesFilling)+"; "+findKeys(schema, keys, schema.KeyParents()[keys]))
+		return briefly(ctx, query, commentCounterparts(keys, topology.EntriesFilling)+"; "+findKeys(schema, keys, schema.KeyParents()[keys]))
 	})
 }
 
-func markCounterparts(keys, prefix string) string {
-	return "SELECT shardproxy_index.count_children(" + topology.Literal(keys) + ", " + topology.Literal(prefix+topology.CounterpartsMark) + ")"
+func commentCounterparts(keys, prefix string) string {
+	return "SELECT shardproxy_index.count_children(" + topology.Literal(keys) + ", " + topology.Literal(prefix+topology.CounterpartsComment) + ")"
 }
 
 // armReferrers gives the foreign keys their triggers, once all proxies know that the keys may have counterparts.
@@ -152,9 +152,9 @@ WITH gone AS (DELETE FROM %[1]s WHERE ctid = ANY (ARRAY(SELECT ctid FROM %[1]s W
 	(SELECT pg_catalog.split_part(tgname, '_', 3) FROM pg_catalog.pg_trigger WHERE pg_catalog.starts_with(tgname, '` + topology.ReferrerPrefix + `')) LIMIT 10000)) RETURNING 1)
 SELECT true FROM gone LIMIT 1`
 
-// makeLocal takes from each shard the keys of the others. A role that may not set session_replication_role leaves them: they only take room.
+// makeLocal deletes from each shard the keys that only other shards need. A role that may not set session_replication_role leaves them: they only take room.
 func (b *Builder) makeLocal(ctx context.Context, keys string) error {
-	if err := b.everywhere(ctx, "COMMENT ON TABLE "+Function(keys)+" IS "+topology.Literal(topology.LocalKeysMark)); err != nil {
+	if err := b.everywhere(ctx, "COMMENT ON TABLE "+Function(keys)+" IS "+topology.Literal(topology.LocalKeysComment)); err != nil {
 		return err
 	}
 	b.Changed(ctx)
@@ -170,7 +170,7 @@ func (b *Builder) makeLocal(ctx context.Context, keys string) error {
 		return err
 	}
 	defer b.Changed(ctx)
-	return b.everywhere(ctx, markCounterparts(keys, ""))
+	return b.everywhere(ctx, commentCounterparts(keys, ""))
 }
 
 // untilNone runs SQL again and again, until it gives no row.

@@ -15,7 +15,7 @@ import (
 //go:embed counterparts.sql
 var counterpartsSQL string
 
-// Counterpart is a key that a shard has reported, with where the rows are that refer to it: see topology.Referrer. Without counterparts, only Key is set.
+// Counterpart is a key that a shard has reported, with the location of the rows that refer to it: see topology.Referrer. Without counterparts, only Key is set.
 type Counterpart struct {
 	Key   []byte // as a row of its table of keys, in the form of ReadReport
 	Tag   topology.Tag
@@ -78,7 +78,7 @@ func WithTrigger(r topology.Referrer, tag topology.Tag) topology.Referrer {
 	return r.NewTrigger(tag, rand.Uint32())
 }
 
-// ArmReferrer is the SQL that makes the trigger of a foreign key, or its function anew.
+// ArmReferrer returns the SQL that creates the trigger of a foreign key, or replaces the trigger's function.
 func ArmReferrer(r *topology.Referrer) string {
 	key := "NULL"
 	if r.Table.Hashed() {
@@ -87,7 +87,8 @@ func ArmReferrer(r *topology.Referrer) string {
 	return fmt.Sprintf("SELECT shardproxy_index.arm_referrer(%s, %s, %s, %d, %s, %s)", constraintOf(r.Table, r.Key), topology.Literal(r.Keys), topology.Literal(r.Trigger), r.Tag, key, childHash(r.Table))
 }
 
-// DisarmReferrers is the SQL that drops all such triggers of a table but some, and the functions of triggers that are gone. t may be nil.
+// DisarmReferrers returns the SQL that drops a table's triggers of ArmReferrer, except for those in kept.
+// It also drops the functions of triggers that are gone. t may be nil.
 func DisarmReferrers(t *topology.Table, kept []string) string {
 	table := "NULL"
 	if t != nil {
@@ -96,7 +97,8 @@ func DisarmReferrers(t *topology.Table, kept []string) string {
 	return "SELECT shardproxy_index.disarm_referrers(" + table + "::pg_catalog.regclass, " + array(kept) + ")"
 }
 
-// WantCounterparts is the SQL that reports what the rows of a table refer to by a foreign key: those of r.Table, or of a table that is to become its partition.
+// WantCounterparts returns the SQL that reports the keys to which existing rows refer by a foreign key.
+// rows is a table that is to become a partition of r.Table, or nil for r.Table itself.
 func WantCounterparts(r *topology.Referrer, rows *topology.Table) string {
 	return "SELECT shardproxy_index.want_counterparts(" + referencesOf(r, topology.Literal(r.Keys), rows) + ")"
 }

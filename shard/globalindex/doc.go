@@ -1,5 +1,5 @@
-// Package globalindex makes unique indexes hold over all shards that each shard could only check for itself, such as that
-// of an e-mail address.
+// Package globalindex enforces unique indexes across shards.
+// An index without the shard key, such as one on an e-mail address, would otherwise hold only within each shard.
 //
 //	INSERT INTO users ──► shard of the user ── triggers ──► settings of the session: "a@x is new, of user 7"
 //	                                                          │ the proxy reads them behind the statement
@@ -12,5 +12,5 @@
 // Foreign keys hold over all shards in a like way: references.go and references.sql. Clients can neither use these tables nor make up what is reported: call.go,
 // report.sql and rights.sql. secure.go brings shards of earlier versions to that state.
 //
-// The package has the SQL of all that. The proxy runs it: see proxy/session/writeentries.go and proxy/session/references.go.
+// The package has the SQL of all that. The sessions of the proxy run it.
 package globalindex

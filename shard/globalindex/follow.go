@@ -76,7 +76,7 @@ func (b *Builder) Duplicated(ctx context.Context, r *Result) (detail string, err
 	return detail, err
 }
 
-// Invalidate marks indexes as invalid on all shards, as a failed CREATE INDEX CONCURRENTLY leaves an index, and removes their entries.
+// Invalidate makes indexes invalid on all shards, as a failed CREATE INDEX CONCURRENTLY leaves an index, and removes their entries.
 func (b *Builder) Invalidate(ctx context.Context, indexes []topology.TableName) error {
 	for _, index := range indexes {
 		for _, shard := range b.Map().Shards {
@@ -90,8 +90,8 @@ func (b *Builder) Invalidate(ctx context.Context, indexes []topology.TableName) 
 	return err
 }
 
-// invalidate does so on one shard. No statement does just that. But DROP INDEX CONCURRENTLY does it first, and then waits for all that use the table: there it fails,
-// because another connection of ours has a lock.
+// invalidate makes an index invalid on one shard. PostgreSQL has no statement for that.
+// But DROP INDEX CONCURRENTLY does it first, and then waits for all users of the table. A second connection holds a lock, so the DROP times out at that point.
 func (b *Builder) invalidate(ctx context.Context, shard string, index topology.TableName) error {
 	valid := "SELECT indrelid::pg_catalog.regclass FROM pg_catalog.pg_index WHERE indisvalid AND indexrelid = pg_catalog.to_regclass(" + topology.Literal(index.SQL()) + ")"
 	return b.OnShard(ctx, shard, func(holder inspect.Query) error {

@@ -10,8 +10,9 @@ import (
 	"shardproxy/topology"
 )
 
-// An index of topology.Drawn may have no entries. Then its rows are compared once, when it is made. After that a trigger reports the values that statements give,
-// and the proxy asks the other shards for them. The table keeps that trigger while it has entries, so it can lose them at any time.
+// An index of topology.Drawn may have no entries. Then its rows are compared once, when it is made.
+// After that a trigger reports "given" values, which a statement writes in place of the default, and the proxy asks the other shards for them.
+// The table keeps that trigger while it has entries, so it can lose them at any time.
 
 //go:embed given.sql
 var givenSQL string
@@ -19,7 +20,7 @@ var givenSQL string
 // GivenPrefix begins the name under which a shard reports given values.
 const GivenPrefix = "shardproxy:given:"
 
-// GivenName is that name for an index.
+// GivenName returns the name under which a shard reports the given values of an index.
 func GivenName(d topology.Drawn) string {
 	return GivenPrefix + d.Watch() + d.Table.Schema + "." + d.Table.Name
 }
@@ -49,7 +50,7 @@ func Watches(t *topology.Table) (names []string) {
 	return slices.Compact(names)
 }
 
-// Watch is the SQL that gives a table these triggers, or "" if it has them. It does nothing on a shard that an earlier version has installed.
+// Watch is the SQL that gives a table the triggers of Watches, or "" if it has them. It does nothing on a shard that an earlier version has installed.
 func Watch(t *topology.Table) string {
 	wanted := Watches(t)
 	if slices.Equal(wanted, t.Watches) {
@@ -87,8 +88,8 @@ func Giving(list []topology.Drawn) string {
 	return "SET LOCAL shardproxy.given = '" + strings.Join(slices.Compact(names), " ") + "'"
 }
 
-// Holder is the query that gives a row if the shard owns a row with one of some given values: its values, as an error shows them. The parameter is an array of
-// what other shards have reported.
+// Holder returns the query that searches a shard's own rows for duplicates of given values.
+// Its parameter is an array of the values that other shards have reported. For a duplicate it returns the values as an error shows them.
 func Holder(schema *topology.Schema, d topology.Drawn, foreign bool) string {
 	return fmt.Sprintf("SELECT h FROM shardproxy_index.holder(%s, %s, %s, %s, %s) h WHERE h IS NOT NULL", topology.Literal(d.Table.SQL()), topology.Literal(d.Column),
 		topology.Literal(columnList("", d.Unique.Columns...)), topology.Literal(indexOf(schema, d.Table, d.Unique).owned), readEntries("$1", foreign))

@@ -27,20 +27,20 @@ var assumeSQL string
 //go:embed rights.sql
 var rightsSQL string
 
-// equalitySQL gives make the condition by which the proxies read the schema.
+// equalitySQL installs inspect.OtherEqualitySQL as a function, so that shardproxy_index.make and the proxies use the same condition.
 const equalitySQL = `CREATE OR REPLACE FUNCTION shardproxy_index.other_equality(i pg_catalog.pg_index, a pg_catalog.pg_attribute) RETURNS boolean
 	LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN RETURN ` + inspect.OtherEqualitySQL + `; END $$`
 
-// historySQL gives report_changes the history of the server, as the proxies ask for it.
+// historySQL installs fence.HistorySQL as a function, for shardproxy_index.report_changes.
 const historySQL = `CREATE OR REPLACE FUNCTION shardproxy_index.server_history() RETURNS text LANGUAGE sql AS $$ SELECT ` + fence.HistorySQL + ` $$`
 
 //go:embed introspect.sql
 var introspectSQL string
 
-// ConstraintUnreported is in the error of a statement that does not report what it changes: 55000.
+// ConstraintUnreported is the constraint name in the error (55000) of a write that does not report its changes of entries.
 const ConstraintUnreported = "shardproxy_untold"
 
-// installLock is taken by who installs: two at once would create the same function.
+// installLock serializes installations: two at once would create the same function.
 const installLock = "SELECT pg_catalog.pg_advisory_xact_lock(8314042154131417448)"
 
 // Install gives a shard what it needs before it can have a global index. From then on, new unique indexes hold over all
@@ -83,25 +83,25 @@ func All(schema *topology.Schema) (list []Index) {
 	return list
 }
 
-// Lacking gives those of them that have no entries.
+// Lacking returns the indexes of All whose entries are missing or incomplete.
 func Lacking(schema *topology.Schema) []Index {
 	return slices.DeleteFunc(All(schema), func(x Index) bool { return schema.Entries(x.Table, x.Unique) != nil })
 }
 
-// New gives those indexes of a list that are new since a schema, or had their entries then. Others have been without for
-// longer: Builder.Build is for them.
+// New returns the indexes in list that are new since the schema before, or that had their entries then.
+// The others lacked entries already, and are left to Builder.Build.
 func New(before *topology.Schema, list []Index) []Index {
 	return slices.DeleteFunc(list, func(x Index) bool {
 		for _, was := range before.Tables {
 			for i := range was.Uniques {
 				u := &was.Uniques[i]
 				if u.OID == x.Unique.OID && was.Whole != nil && x.Table.Whole == nil && !was.Spans(u) && before.Entries(was, u) == nil {
-					return true // a detached partition: to write its entries would hold up all who use the whole table
+					return true // a detached partition: writing its entries would block all users of the partitioned table
 				}
 				_, drawn := was.DrawnBy(u)
 				drawn = drawn && !was.SparesIDEntries()
-				needed := was.Spans(u) || drawn && !x.Table.Spans(x.Unique)           // those of a reference table needed none, and an id may have lost its default
-				anew := was.TableName == x.Table.TableName && u.Name == x.Unique.Name // as by a change of a column's type
+				needed := was.Spans(u) || drawn && !x.Table.Spans(x.Unique)           // an index of a reference table needed no entries, and an id may have lost its default
+				anew := was.TableName == x.Table.TableName && u.Name == x.Unique.Name // rebuilt, for example by a change of a column's type
 				if needed && (u.OID == x.Unique.OID || anew) {
 					return before.Entries(was, u) == nil
 				}
@@ -126,8 +126,8 @@ func Leftover(schema *topology.Schema) (names []string) {
 	return names
 }
 
-// Kept gives the SQL by which indexes keep their entries if only their names or those of their tables have changed since a schema, and these indexes. Rearm
-// has to follow.
+// Kept finds the indexes in list that were only renamed since the schema before, or whose tables were. It returns them, and the SQL that reuses their entries.
+// The caller must run Rearm for each.
 func Kept(before, now *topology.Schema, list []Index) (statements []string, kept []Index) {
 	for _, x := range list {
 		for _, was := range before.Tables {
@@ -155,7 +155,8 @@ func Kept(before, now *topology.Schema, list []Index) (statements []string, kept
 	return statements, kept
 }
 
-// Uncomputed is the SQL that removes what no materialized view reads any more, or whose query is gone (router.Computed).
+// Uncomputed returns the SQL that drops the helper table and view of a materialized view (ddl.Computed), if no materialized view reads the table any
+// more, or if the helper view is gone.
 func Uncomputed(schema *topology.Schema) (list []string) {
 	for name, t := range schema.Special() {
 		base, ok := strings.CutSuffix(name.Name, topology.RowsSuffix)
@@ -174,8 +175,8 @@ func Uncomputed(schema *topology.Schema) (list []string) {
 	return list
 }
 
-// Meet is the SQL that has a shard leave out new rows which would meet the copy of a row by their values in some indexes, given by the names of their entries.
-// The shard reports the entries of such new rows: see CopyMet and NoneMet. In the places of taken it lets them meet copies.
+// Meet returns the SQL that makes a shard skip new rows which would conflict with an unowned row. entries names the indexes by their tables of entries.
+// The shard reports the entries of such new rows: see CopyMet and NoneMet. For the places in taken, it allows the conflict.
 func Meet(entries []string, taken []int64) string {
 	var list strings.Builder
 	for _, name := range entries {
@@ -192,7 +193,7 @@ func Remove(entries string) string {
 	return "SELECT shardproxy_index.remove(" + topology.Literal(entries) + ")"
 }
 
-// Disarm is the SQL that removes the triggers.
+// Disarm is the SQL that removes the triggers of a global index.
 func Disarm(entries string) string {
 	return "DROP FUNCTION IF EXISTS " + Function(entries) + "() CASCADE"
 }
@@ -216,13 +217,13 @@ func (x *Index) Arm() string {
 	return fmt.Sprintf("SELECT shardproxy_index.arm(%s, %s, %s)", x.regclass(), topology.Literal(x.Entries()), topology.Literal(x.Table.KeyColumn()))
 }
 
-// Rearm is the SQL that makes the triggers and their functions anew, after a change of the table.
+// Rearm is the SQL that makes the triggers of the index and their functions anew, after a change of the table.
 func (x *Index) Rearm() string { return x.Make(false) + "; " + x.Arm() }
 
 // Filled is the SQL that says that all rows have their entries.
 func (x *Index) Filled() string { return x.comment("") }
 
-// comment is the SQL that says for which definition the entries are, behind a prefix.
+// comment returns the SQL that stores a prefix and the index's definition as the comment on the table of entries.
 func (x *Index) comment(prefix string) string {
 	return "COMMENT ON TABLE " + Function(x.Entries()) + " IS " + topology.Literal(prefix+x.Unique.Definition)
 }
@@ -249,8 +250,8 @@ func (x *Index) regclass() string {
 // quotedExpression is the name of an entry's column that has an expression: no other name has parentheses.
 var quotedExpression = regexp.MustCompile(`"(?:[^"]|"")*\((?:[^"]|"")*"`)
 
-// Detail turns the detail of an entry's error into that of the index: the place is no column of it, and an expression is no
-// name.
+// Detail rewrites the DETAIL of an entry's unique violation as that of the application's index.
+// It removes the column with the hash, and the quotes around expressions.
 func (x *Index) Detail(detail string) string {
 	detail = strings.Replace(detail, topology.EntryPlace+", ", "", 1)
 	columns, values, ok := strings.Cut(detail, ")=(")
@@ -264,8 +265,8 @@ func (x *Index) Detail(detail string) string {
 	return columns + ")=(" + values
 }
 
-// Tell is the SQL that reports the entries of rows that are there, as if they were written now: those of entries that still have a row, which it
-// locks FOR SHARE, or of all rows that the shard owns if entries is nil.
+// Tell returns the SQL that reports the entries of existing rows, as if the rows were written now. If entries is nil, it covers all rows that the shard owns.
+// Otherwise it covers the rows that still have one of these entries, and locks them FOR SHARE.
 func (x *Index) Tell(entries []string) string {
 	list := "NULL::pg_catalog.text[]"
 	if entries != nil {
@@ -284,7 +285,7 @@ func Function(entries string) string {
 	return topology.IndexSchema + "." + topology.Identifier(entries)
 }
 
-// Taken is the query that gives a row if there is an entry in a place.
+// Taken returns the query that gives a row if an entry has this hash of its values.
 func Taken(entries string, place int64) string {
 	return fmt.Sprintf("SELECT 1 FROM %s WHERE %s = '%d'::pg_catalog.int8 LIMIT 1", Function(entries), topology.EntryPlace, place)
 }

@@ -15,11 +15,11 @@ import (
 // settleTime is how long an entry may have no row, or a row no entry: a commit over two shards reaches one before the other.
 const settleTime = 2 * time.Second
 
-// sweepBlocks are the blocks of 8 KB whose entries are looked at together. An entry never changes its place.
+// sweepBlocks is the number of 8 KB blocks whose entries are checked together. An entry never moves to another block.
 const sweepBlocks = 64
 
-// Mend compares the entries of all global indexes with the rows, while clients work. It adds those that are missing, and
-// removes those that have no row. Both can be after a shard has lost commits, or after writes past the proxies.
+// Mend compares the entries of all global indexes with the rows, while clients work. It adds those that are missing, and removes those that have no row.
+// Both can occur after a shard has lost commits, or after writes that bypassed the proxies.
 func (b *Builder) Mend(ctx context.Context) (results []Result, err error) {
 	err = b.alone(ctx, func() (err error) {
 		results, err = b.mend(ctx)
@@ -51,7 +51,7 @@ func (b *Builder) mend(ctx context.Context) (results []Result, err error) {
 	return results, nil
 }
 
-// wordingSettings are those of the functions that tell entries. Entries are compared as text.
+// wordingSettings are the output settings of the functions that report entries. They must match, because entries are compared as text.
 const wordingSettings = "SET LOCAL datestyle = ISO; SET LOCAL intervalstyle = postgres; SET LOCAL extra_float_digits = 3; SET LOCAL timezone = UTC; SET LOCAL bytea_output = hex; "
 
 // ownedEntry is the condition that leaves out the copies of entries that move.
@@ -149,8 +149,8 @@ func (b *Builder) orphansOnce(ctx context.Context, r *Index, shard, where string
 				}
 				return err
 			}
-			told, err := tell(ctx, query, r.Tell(list))
-			for _, c := range told {
+			reported, err := tell(ctx, query, r.Tell(list))
+			for _, c := range reported {
 				expected[string(c.Entry)] = true
 			}
 			return err

@@ -8,8 +8,9 @@ import (
 	"shardproxy/topology"
 )
 
-// Renumber gives the SQL for a shard whose rows have just got numbers in a new column with a sequence. total is how many rows all shards have, and before how many
-// of them are on the shards before this one. Its numbers go up by as many, by way of numbers that no row has yet. The sequence goes on behind the last of all.
+// Renumber returns the SQL for a shard whose rows have just got numbers in a new column with a sequence.
+// total is the number of rows on all shards, and before the number on the shards before this one. The SQL raises the numbers by before steps.
+// It takes two UPDATEs, so that no number occurs twice in between. The sequence then continues after the highest number of all shards.
 func Renumber(t *topology.Table, column string, before, total int) string {
 	name := topology.Identifier(column)
 	identity := slices.ContainsFunc(t.Columns, func(c topology.Column) bool { return c.Name == column && c.Always })

@@ -10,10 +10,11 @@ import (
 	"shardproxy/topology"
 )
 
-// parentMax is up to which size, in bytes, a table gets the index within a transaction by which others are co-located with it.
+// parentMax is the largest parent table, in bytes, that gets the global index for its child tables within a client's transaction.
 const parentMax = 256 << 20
 
-// FindsParentsSoon is the query whether the rows to which f refers can be found by a global index soon. It is "" if they can now, or need none.
+// FindsParentsSoon returns a query that asks whether the parent table of f is small enough to get its global index at once.
+// It returns "" if the index exists or is not needed.
 func FindsParentsSoon(schema *topology.Schema, f *topology.ForeignKey) string {
 	parent := schema.KeyParent(f)
 	indexed := func(u topology.Unique) bool { return u.IsOn(f.To) && schema.Entries(parent, &u) != nil }
@@ -23,7 +24,7 @@ func FindsParentsSoon(schema *topology.Schema, f *topology.ForeignKey) string {
 	return fmt.Sprintf("SELECT pg_catalog.pg_table_size(%s) OPERATOR(pg_catalog.<) %d", topology.Literal(parent.SQL()), parentMax)
 }
 
-// Settle is the SQL by which the rows of t count as co-located with those to which they refer by f. loose says that the foreign key is to stay NOT VALID.
+// Settle returns the SQL that makes t a child table by the foreign key f. loose says that the foreign key is to stay NOT VALID.
 func Settle(t *topology.Table, f *topology.ForeignKey, loose bool) string {
 	name := topology.Identifier(f.Name)
 	sql := "COMMENT ON CONSTRAINT " + name + " ON " + t.SQL() + " IS " + topology.Literal(topology.ColocationMark)
@@ -33,7 +34,7 @@ func Settle(t *topology.Table, f *topology.ForeignKey, loose bool) string {
 	return sql
 }
 
-// Free gives the SQL by which foreign keys lead to a table itself that have led to its keys, as all shards have its rows now.
+// Free returns the SQL that redirects foreign keys from the tables of keys of parent to parent itself, because all shards have its rows now.
 func Free(schema *topology.Schema, parent *topology.Table) (list []string) {
 	parents := schema.KeyParents()
 	for _, t := range schema.Tables {
@@ -54,7 +55,7 @@ func Unbind(t *topology.Table, f *topology.ForeignKey, parent *topology.Table) s
 		topology.Literal(t.SQL()), topology.Literal(f.Name), topology.Literal(parent.SQL()))
 }
 
-// Unsettle is the SQL that takes back what Settle has said of a foreign key.
+// Unsettle returns the SQL that removes the comment of Settle from a foreign key.
 func Unsettle(t *topology.Table, f *topology.ForeignKey) string {
 	return "COMMENT ON CONSTRAINT " + topology.Identifier(f.Name) + " ON " + t.SQL() + " IS NULL"
 }
@@ -110,7 +111,7 @@ func Forget(schema *topology.Schema, t *topology.Table) (list []string) {
 	return list
 }
 
-// InsertText is the statement that inserts such rows. Its parameter is an array of them.
+// InsertText returns the statement that inserts rows of LeavingRows. Its parameter is an array of their texts.
 func InsertText(t *topology.Table) string {
 	var columns []string
 	for _, c := range t.Columns {
@@ -124,7 +125,8 @@ func InsertText(t *topology.Table) string {
 		" AS r FROM pg_catalog.unnest($1::pg_catalog.text[]) AS u(v) OFFSET 0) AS q) AS t"
 }
 
-// KeepOwned is the SQL by which a shard deletes those rows of a sharded table that it does not own. They count on another shard, so nothing else has to know.
+// KeepOwned is the SQL by which a shard deletes those rows of a sharded table that it does not own.
+// The owner still has these rows, so neither global indexes nor streams see the DELETE.
 func KeepOwned(schema *topology.Schema, t *topology.Table) string { return DeleteLeft(schema, t, "") }
 
 // DeleteLeft is KeepOwned for a table that may be a single table. first is the name of the first shard.

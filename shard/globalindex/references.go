@@ -42,7 +42,7 @@ func compareReferences(a, b Reference) int {
 	return cmp.Or(a.Table.Compare(b.Table.TableName), cmp.Compare(a.Key.Name, b.Key.Name))
 }
 
-// keys is the SQL of the name of its table of keys, which is made if there is none.
+// keys returns an SQL expression for the name of the foreign key's table of keys. The expression creates the table if it is missing.
 func (r *Reference) keys() string {
 	local := ""
 	if r.Tag != 0 {
@@ -51,8 +51,8 @@ func (r *Reference) keys() string {
 	return "shardproxy_index.keys_of(" + r.name() + ", " + ownedKeys(r.schema, r.Parent) + local + ")"
 }
 
-// ownedKeys is the SQL of a table's shard key, the condition that a shard owns a row p of the table, and the same for a row p that has its shard key in
-// topology.EntryKey.
+// ownedKeys returns three SQL arguments: the name of a table's shard key, the condition that the shard owns a row p of the table, and the same condition for a
+// row p that has the shard key in topology.EntryKey.
 func ownedKeys(schema *topology.Schema, t *topology.Table) string {
 	owned := func(key string) string {
 		return topology.Literal("shardproxy.owns(" + schema.HashSQL(t, "p."+topology.Identifier(key)) + ")")
@@ -66,8 +66,8 @@ func findKeys(schema *topology.Schema, keys string, parent *topology.Table) stri
 	return "SELECT shardproxy_index.find_keys(" + topology.Literal(keys) + ", " + ownedKeys(schema, parent) + ")"
 }
 
-// Renamed gives the SQL that makes the functions anew which have the names of a table or of its columns: those for its indexes and keys, and for those of
-// the tables that are co-located with it.
+// Renamed returns the SQL that recreates the functions whose bodies name a table or its columns.
+// These belong to the global indexes and tables of keys of the table, and of the tables that are co-located with it.
 func Renamed(schema *topology.Schema, t *topology.Table) (list []string) {
 	concerns := make(map[*topology.Table]bool)
 	for _, part := range schema.WithParts(t) {
@@ -90,8 +90,8 @@ func Renamed(schema *topology.Schema, t *topology.Table) (list []string) {
 	return list
 }
 
-// FreeKey gives the SQL after which the shard key of a table can get another type, for which Renamed has to follow. What has shard keys of its rows takes
-// longer ones from then on.
+// FreeKey returns the SQL that lets the shard key of a table change its type. It also widens the columns that store copies of the key.
+// The caller must run Renamed after the change.
 func FreeKey(schema *topology.Schema, t *topology.Table) (list []string) {
 	var holders []topology.TableName
 	for keys, parent := range schema.KeyParents() {
@@ -123,10 +123,11 @@ func constraintOf(t *topology.Table, f *topology.ForeignKey) string {
 	return topology.Literal(t.SQL()) + "::pg_catalog.regclass, " + topology.Literal(f.Name) + "::pg_catalog.name"
 }
 
-// MakeKeys is the SQL that makes its table of keys.
+// MakeKeys is the SQL that makes the foreign key's table of keys.
 func (r *Reference) MakeKeys() string { return "SELECT " + r.keys() }
 
-// whole is the last argument of want_keys and bind_key. Only tables in parts have it: the others also work with the functions of earlier versions.
+// whole is the last argument of want_keys and bind_key.
+// It is "" except for partitioned tables, partitions and inheritance children, so other tables also work with the functions of earlier versions.
 func (r *Reference) whole() string {
 	t := cmp.Or(r.Whole, r.Table)
 	if r.Whole == nil && !t.InParts() {
@@ -135,7 +136,7 @@ func (r *Reference) whole() string {
 	return ", " + topology.Literal(t.SQL()) + "::pg_catalog.regclass"
 }
 
-// Want is the SQL that reports the keys to which the rows refer that are there.
+// Want is the SQL that reports the keys to which the existing rows refer.
 func (r *Reference) Want() string {
 	if r.Tag != 0 {
 		return "SELECT shardproxy_index.want_counterparts(" + referencesOf(&topology.Referrer{Table: r.Table, Key: r.Key, Tag: r.Tag}, r.keys(), r.Whole) + ")"
@@ -149,7 +150,7 @@ func WantAgain(t *topology.Table, f *topology.ForeignKey, keys string, rows *top
 	return fmt.Sprintf("SELECT shardproxy_index.want_keys(%s, %s%s)", r.name(), topology.Literal(keys), r.whole())
 }
 
-// Bind is the SQL that has it lead to its table of keys. loose says that rows which are there need not hold to it.
+// Bind returns the SQL that redirects the foreign key to its table of keys. loose says that existing rows are not validated.
 func (r *Reference) Bind(loose bool) string {
 	return fmt.Sprintf("SELECT shardproxy_index.bind_key(%s, %s, %t%s)", r.name(), r.keys(), loose, r.whole())
 }
@@ -180,8 +181,9 @@ func SpareCopies(schema *topology.Schema, concerns func(topology.TableName) bool
 	return list
 }
 
-// Obstacle is the query for what the transaction has made that keeps such a foreign key from working: a message and a hint, or no row. SET CONSTRAINTS means all constraints
-// of a name, and find_keys reads the parent as its owner.
+// Obstacle is the query for objects of this transaction that break a foreign key to a table of keys. It gives a message and a hint, or no row.
+// One obstacle is another constraint with the same name, as SET CONSTRAINTS applies to both.
+// The other is forced row level security on the parent, which find_keys reads as its owner.
 const Obstacle = `SELECT pg_catalog.format('foreign key "%s" may refer to rows of other shards, and another constraint has its name', f.conname), 'Give the new constraint a name of its own.'
 	FROM pg_catalog.pg_constraint f JOIN pg_catalog.pg_class k ON k.oid = f.confrelid JOIN pg_catalog.pg_constraint x ON x.conname = f.conname AND x.connamespace = f.connamespace
 	WHERE f.contype = 'f' AND k.relnamespace = 'shardproxy_index'::pg_catalog.regnamespace AND x.contype <> 'f' AND NOT x.condeferrable AND pg_catalog.age(x.xmin) <= 0
@@ -196,17 +198,17 @@ func DropKeys(keys string) string {
 	return "SELECT shardproxy_index.drop_keys(" + topology.Literal(keys) + ")"
 }
 
-// KeyEvent is what a shard reports keys that foreign keys lead to. It stands in the place where the name of entries would be.
+// KeyEvent is the kind of a shard's report about a key to which foreign keys refer. It begins EntryChange.Entries.
 type KeyEvent string
 
 const (
-	KeyWanted KeyEvent = "shardproxy:want:" // rows refer to it, and the table of keys does not have it
-	KeyGone   KeyEvent = "shardproxy:gone:" // its row is gone
-	KeyWas    KeyEvent = "shardproxy:was:"  // its row had it; KeyNow follows
-	KeyNow    KeyEvent = "shardproxy:now:"  // its row has it now
+	KeyWanted KeyEvent = "shardproxy:want:" // rows refer to the key, and the table of keys lacks it
+	KeyGone   KeyEvent = "shardproxy:gone:" // the parent row was deleted
+	KeyWas    KeyEvent = "shardproxy:was:"  // the old key of an updated parent row; KeyNow follows
+	KeyNow    KeyEvent = "shardproxy:now:"  // the new key of that row
 )
 
-// CutKeyEvent divides what stands in the place of a name of entries. event is "" if it is one.
+// CutKeyEvent splits EntryChange.Entries into the event and the name of a table of keys. event is "" if the report is not about a key.
 func CutKeyEvent(name string) (event KeyEvent, keys string) {
 	for _, e := range []KeyEvent{KeyWanted, KeyGone, KeyWas, KeyNow} {
 		if keys, ok := strings.CutPrefix(name, string(e)); ok {
@@ -216,13 +218,13 @@ func CutKeyEvent(name string) (event KeyEvent, keys string) {
 	return "", ""
 }
 
-// CheckKeys is the SQL that checks the foreign keys which wait for the end of the client's statement: after it, unless keys are missing, or else once
-// they have been brought.
-func CheckKeys(brought bool) string {
-	return fmt.Sprintf("SELECT shardproxy_index.check_keys(%t)", brought)
+// CheckKeys returns the SQL that checks the foreign keys which were deferred to the end of the client's statement.
+// The shard skips the check while keys are missing, unless keysAdded says that the proxy has added them.
+func CheckKeys(keysAdded bool) string {
+	return fmt.Sprintf("SELECT shardproxy_index.check_keys(%t)", keysAdded)
 }
 
-// FollowConstraints is the SQL behind the client's SET CONSTRAINTS.
+// FollowConstraints returns the SQL that must follow the client's SET CONSTRAINTS.
 func FollowConstraints(names []string, deferred bool) string {
 	return fmt.Sprintf("SELECT shardproxy_index.follow_constraints(%s, %t)", array(names), deferred)
 }

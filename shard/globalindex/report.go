@@ -12,8 +12,8 @@ import (
 	"shardproxy/topology"
 )
 
-// Reported is the query for what was reported: text for ReadReport, and whether more follows. If the client's encoding is foreign to the shards, it may lack
-// characters of the entries: then the text comes in hexadecimal digits.
+// Reported returns the query that fetches a shard's report: the text for ReadReport, and whether more follows.
+// foreign says that the client's encoding differs from the shards', and may lack characters of the entries. The text then comes in hexadecimal digits.
 func Reported(foreign bool) string {
 	if foreign {
 		return "SELECT pg_catalog.encode(pg_catalog.convert_to(told, pg_catalog.getdatabaseencoding()), 'hex'), more FROM shardproxy_index.told()"
@@ -76,7 +76,7 @@ func ParseReport(row []string, foreign bool) (r Report, err error) {
 	return r, nil
 }
 
-// EntryChange is an entry that has come or is gone.
+// EntryChange is an entry that must be added or removed.
 type EntryChange struct {
 	Entries string // name of their table
 	Place   int64
@@ -89,7 +89,7 @@ type EntryChange struct {
 	Recorded bool // the record of the decision names its place
 }
 
-// Hash decides on the shard that has the entry.
+// Hash returns the key hash whose owner stores the entry.
 func (c *EntryChange) Hash() topology.KeyHash { return topology.HashInt(c.Place) }
 
 // Key is the shard key of the entry's row, and whether that is NULL.
@@ -100,48 +100,49 @@ func (c *EntryChange) Key() (key string, null bool) {
 
 // These begin the name under which a shard reports the entry of a new row before it is written: see Meet.
 const (
-	CopyMet = "shardproxy:copy:" // it has met the copy of another row
-	NoneMet = "shardproxy:none:" // it meets nothing, unless another transaction is just writing a row or a copy
+	CopyMet = "shardproxy:copy:" // the new row conflicts with an unowned row
+	NoneMet = "shardproxy:none:" // the new row has no conflict, unless another transaction is just writing the value
 )
 
-// errReport is the error of a text that no shard reports.
+// errReport is the error for a malformed report.
 var errReport = errors.New("a shard tells changes of unique values in a form that is not known")
 
-// ReadReport adds the changes in a text of Reported to a list. They use its memory. A foreign one gives the entries in hexadecimal digits, too.
-func ReadReport(list []EntryChange, told []byte, foreign bool) ([]EntryChange, error) {
+// ReadReport appends the changes in a text of Reported to list. The changes share memory with that text.
+// If foreign is true, the text and the resulting entries are in hexadecimal digits.
+func ReadReport(list []EntryChange, report []byte, foreign bool) ([]EntryChange, error) {
 	if foreign {
-		n, err := hex.Decode(told, told)
+		n, err := hex.Decode(report, report)
 		if err != nil {
 			return nil, err
 		}
-		told = told[:n]
+		report = report[:n]
 	}
-	list = slices.Grow(list, bytes.Count(told, []byte(")("))+1)
+	list = slices.Grow(list, bytes.Count(report, []byte(")("))+1)
 	var of EntryChange
 	var placed bool // its entries begin with their place
-	for len(told) > 0 {
-		if told[0] != '(' { // +"name of a table"
-			end := quotedUntil(told, '(')
+	for len(report) > 0 {
+		if report[0] != '(' { // +"name of a table"
+			end := quotedUntil(report, '(')
 			if end < 3 {
 				return nil, errReport
 			}
-			of.Gone, of.Entries = told[0] == '-', strings.ReplaceAll(string(told[2:end-1]), `""`, `"`)
-			event, _ := CutKeyEvent(of.Entries) // those of CopyMet and NoneMet do, too
+			of.Gone, of.Entries = report[0] == '-', strings.ReplaceAll(string(report[2:end-1]), `""`, `"`)
+			event, _ := CutKeyEvent(of.Entries) // entries of CopyMet and NoneMet also begin with their place
 			placed = event == "" && !strings.HasPrefix(of.Entries, topology.DeferredPrefix)
-			told = told[end:]
+			report = report[end:]
 		}
-		end := quotedUntil(told, ')') + 1
-		place, _, ok := bytes.Cut(told[1:max(end, 1)], []byte{','})
+		end := quotedUntil(report, ')') + 1
+		place, _, ok := bytes.Cut(report[1:max(end, 1)], []byte{','})
 		if placed {
 			var err error
 			if of.Place, err = strconv.ParseInt(string(place), 10, 64); err != nil || !ok {
 				return nil, errReport
 			}
 		}
-		if of.Entry = told[:end:end]; foreign {
+		if of.Entry = report[:end:end]; foreign {
 			of.Entry = hex.AppendEncode(nil, of.Entry)
 		}
-		list, told = append(list, of), told[end:]
+		list, report = append(list, of), report[end:]
 	}
 	return list, nil
 }

@@ -11,8 +11,8 @@ import (
 	"shardproxy/topology/inspect"
 )
 
-// secure closes all that is ours to the roles of clients, on shards that Install has just visited. Clients work meanwhile, so each step is complete on all shards before
-// the next one begins:
+// secure revokes the access of client roles to the objects of shardproxy, on shards that Install has just visited.
+// Clients work meanwhile, so each step is complete on all shards before the next one begins:
 //
 //	functions that take proofs ──► the secret, first shard last ──► the proxies read it ──► calls without a proof are refused
 //
@@ -85,7 +85,8 @@ func renewals(schema *topology.Schema) (list []string) {
 	return list
 }
 
-// formerTriggers gives the statements that replace the triggers whose function refer read tables of keys with the rights of the client.
+// formerTriggers gives the statements that replace the triggers of an earlier version, whose function refer() reads tables of
+// keys with the rights of the client.
 const formerTriggers = `SELECT 'CREATE OR REPLACE' || pg_catalog.regexp_replace(pg_catalog.substr(pg_catalog.pg_get_triggerdef(oid), 7), 'refer[(][)]$',
 	CASE tgtype & 2 WHEN 2 THEN 'postpone_keys()' ELSE 'tell_wanted_keys()' END) FROM pg_catalog.pg_trigger WHERE tgfoid = pg_catalog.to_regprocedure('shardproxy_index.refer()')`
 

@@ -1,8 +1,8 @@
-// Package mark writes and reads the logical messages that shardproxy leaves in the log of a shard. They tell a stream of changes what
-// the rows alone do not tell:
+// Package mark writes and reads markers: the logical messages that shardproxy leaves in the WAL of a shard.
+// They give a stream of changes the facts that the rows alone lack:
 //
 //	a move            ─ Move, Tick, After ─►
-//	two-phase commit  ─ Decides, Part ─────►  the log of a shard ─► package changes
+//	two-phase commit  ─ Decides, Part ─────►  the WAL of a shard ─► package changes
 //	a schema change   ─ Hide, Show, Tables ►
 package mark
 
@@ -21,13 +21,13 @@ const (
 	Prefix     = "shardproxy_changes"
 )
 
-// Kind is the first word of a mark. Readers skip a Kind that they do not know.
+// Kind is the first word of a marker. Readers skip a Kind that they do not know.
 type Kind string
 
 const (
 	// Tick is a position that a consumer must be able to confirm, although it has no change: the stream has an empty transaction there.
 	Tick Kind = "tick"
-	// After says that what follows must come after Mark.LSN in the log of Mark.Shards[0], from which key ranges have moved here.
+	// After says that what follows must come after Mark.LSN in the WAL of Mark.Shards[0], from which key ranges have moved here.
 	After Kind = "after"
 	// Decides stands in the part of the transaction Mark.GID that commits first. Mark.Shards have the other parts.
 	Decides Kind = "decides"
@@ -36,7 +36,7 @@ const (
 	// Hide and Show enclose writes that only bring rows to another shard.
 	Hide Kind = "hide"
 	Show Kind = "show"
-	// Tables says that tables have got another place or name.
+	// Tables says that tables have got another placement or name.
 	Tables Kind = "tables"
 	// Probe only gives its writer a position that the stream reaches at once.
 	Probe Kind = "probe"
@@ -51,7 +51,7 @@ type Mark struct {
 	Shards []string
 }
 
-// Call returns the SQL expression that writes the mark as a part of its transaction. Its value is the position of the mark.
+// Call returns the SQL expression that writes the marker as a part of its transaction. Its value is the position of the marker.
 func (m Mark) Call() string {
 	words := []string{string(m.Kind)}
 	switch m.Kind {
@@ -63,7 +63,7 @@ func (m Mark) Call() string {
 	return "pg_catalog.pg_logical_emit_message(true, '" + Prefix + "', " + topology.Literal(strings.Join(append(words, m.Shards...), "\t")) + ")"
 }
 
-// SQL returns a statement that writes the mark, and gives no row.
+// SQL returns a statement that writes the marker, and gives no row.
 func (m Mark) SQL() string { return "SELECT " + m.Call() + " OFFSET 1" }
 
 // Parse reads the content of a message with Prefix. It returns the zero Mark if words are missing.
@@ -89,7 +89,7 @@ func Parse(content []byte) Mark {
 	return m
 }
 
-// Before returns the mark as SQL to stand before another statement, or "" if the schema says that there are no streams.
+// Before returns the marker as SQL to stand before another statement, or "" if the schema says that there are no streams.
 func (k Kind) Before(schema *topology.Schema) string {
 	if !schema.Streamed {
 		return ""

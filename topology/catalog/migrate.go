@@ -32,19 +32,19 @@ func (c *Catalog) Init(ctx context.Context, s *topology.Snapshot, who Actor) (cr
 	return c.store(ctx, s, who, "NULL")
 }
 
-// prepareMark is the comment on shardproxy.meta of a cluster that InitNew has created. A comment needs no new version of the catalog, which older proxies
+// prepareComment is the comment on shardproxy.meta of a cluster that InitNew has created. A comment needs no new version of the catalog, which older proxies
 // would refuse.
-const prepareMark = "shardproxy: proxies install fences and global indexes before they serve"
+const prepareComment = "shardproxy: proxies install fences and global indexes before they serve"
 
 // InitNew is Init for a cluster that must have fences and global indexes from its start: see WantsPreparing.
 func (c *Catalog) InitNew(ctx context.Context, s *topology.Snapshot, who Actor) (created bool, err error) {
-	return c.store(ctx, s, who, topology.Literal(prepareMark))
+	return c.store(ctx, s, who, topology.Literal(prepareComment))
 }
 
 // WantsPreparing reports whether InitNew has created the cluster.
 func (c *Catalog) WantsPreparing(ctx context.Context) (wanted bool, err error) {
 	err = c.transact(ctx, readOnly, func(tx pgx.Tx) error {
-		return tx.QueryRow(ctx, "SELECT obj_description(to_regclass('shardproxy.meta'), 'pg_class') IS NOT DISTINCT FROM $1", prepareMark).Scan(&wanted)
+		return tx.QueryRow(ctx, "SELECT obj_description(to_regclass('shardproxy.meta'), 'pg_class') IS NOT DISTINCT FROM $1", prepareComment).Scan(&wanted)
 	})
 	return wanted, err
 }

@@ -67,7 +67,7 @@ func (c *Catalog) watch(ctx context.Context, news func(topology.Epoch), schema f
 		return err
 	}
 	sleep.Wake(c.ordered) // there may have been moves or orders since the last connection
-	told := topology.Epoch(0)
+	delivered := topology.Epoch(0)
 	for ask := true; ; {
 		if ask {
 			var epoch int64
@@ -77,8 +77,8 @@ func (c *Catalog) watch(ctx context.Context, news func(topology.Epoch), schema f
 			if err != nil {
 				return err
 			}
-			if e := topology.Epoch(epoch); e != told {
-				told = e
+			if e := topology.Epoch(epoch); e != delivered {
+				delivered = e
 				news(e)
 			}
 		}

@@ -66,8 +66,8 @@ func ReadSum(ctx context.Context, query inspect.Query) (string, error) {
 
 // These characters separate the parts of a row, and the aspects in a definition. Names hardly ever contain them.
 const (
-	aspectMark = "\x1f"
-	partMark   = "\x1e"
+	aspectSeparator = "\x1f"
+	partSeparator   = "\x1e"
 )
 
 // sumSQL must compute the same sum as newFingerprint. The objects come in any order, so their hashes are combined by XOR. That
@@ -83,11 +83,11 @@ func newFingerprint(shard string, rows [][]string) (*Fingerprint, error) {
 			return nil, fmt.Errorf("a row has %d values instead of 5", len(row))
 		}
 		kind, name, part, place, def := row[0], row[1], row[2], row[3], row[4]
-		f.objects[objectKey{kind, name}] = object{part: part, values: strings.Split(def, aspectMark)}
+		f.objects[objectKey{kind, name}] = object{part: part, values: strings.Split(def, aspectSeparator)}
 		if kind == kindColumn {
 			f.columns[part] = append(f.columns[part], name)
 		}
-		sum ^= topology.HashText(strings.Join([]string{kind, name, place, def}, partMark)).Signed()
+		sum ^= topology.HashText(strings.Join([]string{kind, name, place, def}, partSeparator)).Signed()
 	}
 	f.Sum = strconv.Itoa(len(rows)) + " "
 	if len(rows) > 0 {

@@ -50,7 +50,7 @@ func (d *delegate) refuse(n *memberlist.Node) error {
 	return err
 }
 
-// NotifyAlive refuses a node if it may not take part. Another peer may have told of it.
+// NotifyAlive refuses a node if it may not take part. Another peer may have announced it.
 func (d *delegate) NotifyAlive(n *memberlist.Node) error { return d.refuse(n) }
 
 // NotifyMerge refuses a join with another cluster. Both sides call it.
@@ -224,7 +224,7 @@ func (g *Group) hear(rec record, kind byte, msg, payload []byte) {
 	}
 	g.spread(slices.Clone(msg))
 	if kind == newsSchema {
-		g.peers.toldSchema(rec.schema)
+		g.peers.noteSchemaNews(rec.schema)
 	}
 	g.peers.apply(rec, false)
 	if rec.leaving || kind == newsSchema {

@@ -45,8 +45,8 @@ type Handler interface {
 	// message of a peer tells of the change. It may be called more than once for a change. It must be quick.
 	SchemaNews()
 
-	// CatchUp is called while a live peer has a later map, or a different one with the same epoch, and no Deliver has brought the change. There is one call at a
-	// time, repeated with growing pauses. It may run at the same time as Deliver. It may call Fetch, or read the catalog.
+	// CatchUp is called while a live peer has a later map, or a different one with the same epoch, and no Deliver has carried the change.
+	// There is one call at a time, repeated with growing pauses. It may run at the same time as Deliver. It may call Fetch, or read the catalog.
 	CatchUp(ctx context.Context, peer string, at MapState) error
 
 	// WriteMap writes, for a peer with the map have, what it lacks of our map: the changes since then, or the whole map.
@@ -186,12 +186,12 @@ func (g *Group) open() error {
 func (g *Group) leave() {
 	list := g.list.Load()
 	g.spread(newsMessage(g.tag, g.peers.leave(), 0, nil))
-	told := make(chan struct{})
-	go g.carryGoodbye(list, told)
+	left := make(chan struct{})
+	go g.carryGoodbye(list, left)
 	if err := list.Leave(5*g.cfg.Timing.Gossip + g.cfg.Timing.ProbeTimeout); err != nil {
 		g.log.Debug("gossip: leave", "error", err)
 	}
-	close(told)
+	close(left)
 	if err := list.Shutdown(); err != nil {
 		g.log.Warn("gossip: shutdown", "error", err)
 	}

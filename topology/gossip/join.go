@@ -26,7 +26,7 @@ const (
 // find each other again, because memberlist forgets dead peers.
 func (g *Group) joinLoop(ctx context.Context) {
 	pause := joinPauseMin
-	told := false
+	warned := false
 	for {
 		targets := g.joinTargets(ctx)
 		for _, addr := range targets {
@@ -34,12 +34,12 @@ func (g *Group) joinLoop(ctx context.Context) {
 		}
 		alone := g.peers.size() == 1
 		switch {
-		case !alone && told:
+		case !alone && warned:
 			g.log.Info("gossip: found the other proxies")
-			told = false
-		case alone && len(targets) > 0 && !told && ctx.Err() == nil:
+			warned = false
+		case alone && len(targets) > 0 && !warned && ctx.Err() == nil:
 			g.log.Warn("gossip: no seed let this proxy in; it serves alone and goes on trying", "seeds", g.cfg.Seeds)
-			told = true
+			warned = true
 		}
 		wait := g.cfg.Timing.Rejoin
 		switch conflict := time.Unix(0, g.conflict.Load()); {

@@ -13,7 +13,7 @@ import (
 
 const (
 	logEvery   = time.Minute // the shortest time between two messages of the same kind
-	logKindMax = 256         // how many kinds of messages are told apart
+	logKindMax = 256         // how many kinds of messages are distinguished
 )
 
 // limitedLog logs a message of each kind at most once a minute, and counts the others. Most of these messages have causes outside of

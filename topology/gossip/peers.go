@@ -19,7 +19,7 @@ const (
 	PeerAlive   PeerStatus = iota
 	PeerSuspect            // a member that has not answered the last few questions
 	PeerDead               // the members agree that it does not answer any more
-	PeerLeft               // it has told the others that it leaves
+	PeerLeft               // it has announced that it leaves
 )
 
 func (s PeerStatus) String() string {

@@ -21,9 +21,9 @@ func (t *peerTable) changedSchema() {
 	t.self.schema = nextStamp(t.self.schema)
 }
 
-// toldSchema is called with the stamp of such news. It wakes the handler even if this proxy knows a later stamp, because the sender's clock may be
+// noteSchemaNews is called with the stamp of such news. It wakes the handler even if this proxy knows a later stamp, because the sender's clock may be
 // slow, and the sender may just have started.
-func (t *peerTable) toldSchema(stamp uint64) {
+func (t *peerTable) noteSchemaNews(stamp uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if stamp <= t.self.schema {

@@ -18,14 +18,13 @@ import (
 //
 //	client ─► streamMagic, version, 16 random bytes
 //	server ─► 16 random bytes
-//	client ─► frames of the request, the last one marked
-//	server ─► frames of the response, the last one marked
+//	client ─► frames of the request, the last one flagged
+//	server ─► frames of the response, the last one flagged
 //
-// A frame has its length in four bytes, whose top bit marks the last frame, and up to 64 KB that are encrypted by AES-256-GCM.
-// The length is the additional data, and the number of the frame is the nonce. Each direction has a key of its own. It is derived
-// (HKDF-SHA256) from a key of the ring, both random strings and the name of the cluster. So nobody can forge, replay, reorder or
-// leave out a frame. The tags also serve as a checksum. Without a ring, the secret is empty. Then there is no protection, but still the
-// checksum, and a peer of another cluster, or with a key, cannot read the stream.
+// A frame has its length in four bytes, whose top bit is set in the last frame, and up to 64 KB that are encrypted by AES-256-GCM. The length is the additional
+// data, and the number of the frame is the nonce. Each direction has a key of its own. It is derived (HKDF-SHA256) from a key of the ring, both random strings
+// and the name of the cluster. So nobody can forge, replay, reorder or leave out a frame. The tags also serve as a checksum. Without a ring, the secret is
+// empty. Then there is no protection, but still the checksum, and a peer of another cluster, or with a key, cannot read the stream.
 type sealedStream struct {
 	conn    net.Conn
 	idle    time.Duration

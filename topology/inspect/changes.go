@@ -16,7 +16,7 @@ type Changes struct {
 	beyond bool     // something else has changed, so that the whole schema must be read again
 	frozen bool     // the transaction does not see commits of others since it began
 	counts string   // the server's count of changes of functions, types and similar objects
-	makes  bool     // the transaction has made triggers, or tables, which get some
+	makes  bool     // the transaction has created triggers, or tables, which get triggers
 
 	read *reading // what the next ReadChanges of the transaction need not read again; nil: nothing
 }
@@ -126,7 +126,7 @@ func ReadWhole(ctx context.Context, batch Batch, s *topology.Schema, rules topol
 	return readChanges(ctx, batch, &topology.Schema{}, s, rules, last, ours)
 }
 
-// readChanges adds the changes to s. known is for reloadSchema.
+// readChanges adds the changes to s. If it must read the whole schema, it takes locked relations from known.
 func readChanges(ctx context.Context, batch Batch, s, known *topology.Schema, rules topology.KeyRules, last *Changes, ours bool) (*topology.Schema, *Changes, error) {
 	if last == nil {
 		last = &Changes{counts: "0"}
@@ -219,7 +219,7 @@ func takeRelations(ctx context.Context, batch Batch, oids []uint32, tables, colu
 	return l.tables, err
 }
 
-// fits reports whether some relations of now can take the place of those in s.
+// fits reports whether relations that were read with now can replace those in s: the database, the mode and the rules are the same.
 func fits(s *topology.Schema, now *topology.Description, rules topology.KeyRules) bool {
 	return s.Origin != "" && now.Origin == s.Origin && now.Mode == s.Mode && rules.Same(s.Rules)
 }
@@ -261,8 +261,8 @@ func setOIDs(setting string, oids []uint32) string {
 	return "SET LOCAL " + setting + " = '{" + strings.Join(list, ",") + "}'"
 }
 
-// among returns the condition that a column has one of the OIDs in relationsSetting, or without some, none of those in skippedSetting. The setting is
-// in a sub-query, because the server runs that only once, not for each row.
+// among returns the condition that a column has one of the OIDs in relationsSetting, or, if some is false, none of the OIDs in skippedSetting.
+// The setting is in a sub-query, because the server runs that only once, not for each row.
 func among(column string, some bool) string {
 	if !some {
 		return " AND " + column + " <> ALL ((SELECT coalesce(nullif(current_setting('" + skippedSetting + "', true), ''), '{}')::oid[])::oid[])"

@@ -283,16 +283,16 @@ func TestMakesTriggers(t *testing.T) {
 	}
 }
 
-// TestWithMark checks that Schema.WithMark gives the schema that the server then reports.
-func TestWithMark(t *testing.T) {
+// TestWithPlacementComment checks that Schema.WithPlacementComment gives the schema that the server then reports.
+func TestWithPlacementComment(t *testing.T) {
 	c := newChanging(t, 1)
 	c.begin()
 	c.must(`CREATE SCHEMA shardproxy; CREATE TABLE shardproxy.fence (); CREATE TABLE a (boss int NOT NULL); CREATE TABLE unfenced ();
 		CREATE FUNCTION shardproxy.refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'; COMMIT`)
-	mark := topology.ChosenMark("boss")
-	noted := c.committed(nil).WithMark(topology.TableName{Schema: "public", Name: "a"}, mark)
-	c.must("CREATE TRIGGER shardproxy_epoch BEFORE INSERT ON a EXECUTE FUNCTION shardproxy.refuse(); COMMENT ON TRIGGER shardproxy_epoch ON a IS " + topology.Literal(mark))
-	c.same(c.committed(nil), noted, "WithMark")
+	comment := topology.ChosenMark("boss")
+	noted := c.committed(nil).WithPlacementComment(topology.TableName{Schema: "public", Name: "a"}, comment)
+	c.must("CREATE TRIGGER shardproxy_epoch BEFORE INSERT ON a EXECUTE FUNCTION shardproxy.refuse(); COMMENT ON TRIGGER shardproxy_epoch ON a IS " + topology.Literal(comment))
+	c.same(c.committed(nil), noted, "WithPlacementComment")
 }
 
 // TestReadChangesInOneTransaction checks that a long transaction reads only the tables that have changed since its last look, and misses none.

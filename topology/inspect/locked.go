@@ -29,7 +29,7 @@ const revisionSQL = `hashtext(concat(n.nspname, '.', c.relname, c.relrowsecurity
 			UNION ALL SELECT xmin::text FROM pg_inherits WHERE inhrelid = c.oid
 			UNION ALL SELECT xmin::text FROM pg_index WHERE indrelid = c.oid AND indisunique) r(version))`
 
-// lockedSQL lists the relations whose description would wait for another transaction: OID, origin, revision, and the mark as tablesSQL has it.
+// lockedSQL lists the relations whose description would wait for another transaction: OID, origin, revision, and the placement comment as tablesSQL has it.
 const lockedSQL = `
 		WITH locked AS MATERIALIZED (
 			SELECT relation FROM pg_locks WHERE locktype = 'relation' AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
@@ -77,8 +77,8 @@ func lockedRelations(ctx context.Context, batch Batch, known *topology.Schema) (
 			return nil, err
 		}
 		oid, origin, revision := f.oid(), f.text(), f.text()
-		fenced, mark := parseMark(f.text())
-		if r := known.Relation(oid); r != nil && origin == known.Origin && revision == r.Revision && fenced == r.Fenced && mark == r.Mark {
+		fenced, comment := parsePlacementComment(f.text())
+		if r := known.Relation(oid); r != nil && origin == known.Origin && revision == r.Revision && fenced == r.Fenced && comment == r.Mark {
 			kept[oid] = r
 		}
 	}

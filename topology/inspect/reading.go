@@ -7,8 +7,8 @@ import (
 	"shardproxy/topology"
 )
 
-// reading is what a transaction has read of its own changes so far. A migration changes many tables in one transaction, and keeps their locks. Without
-// the reading, each statement would read all of them again.
+// reading caches what a transaction has read of its own changes so far. A migration changes many tables in one transaction, and keeps their locks.
+// Without the reading, each statement would read all of them again.
 //
 // A reading holds until the transaction rolls back to a savepoint that is older. A locked relation is read again if its stamp is another one: see stampedSQL.
 type reading struct {
@@ -17,7 +17,7 @@ type reading struct {
 	relations map[uint32]*topology.Relation // what has changed since base; Changes.tables also has the dropped ones
 
 	xids, stamps string // arrays, as stampedSQL gives them
-	kept         bool   // the reading before this one still held
+	kept         bool   // the previous reading was still valid
 }
 
 // These settings pass the last reading to stampedSQL.
@@ -28,11 +28,11 @@ const (
 
 // stampedSQL has two queries for a WITH, which read the session's locks.
 //
-// held has the IDs of the transaction and of its open subtransactions. A rollback ends at least one of those that were open when the changes which it takes back were read.
-// So the last reading is kept if all of its IDs are still there.
+// held has the IDs of the transaction and of its open subtransactions. A rollback of changes that were read ends at least one subtransaction that was open at
+// that reading. So the last reading is kept if all of its IDs are still there.
 //
-// stamped has the relations that the transaction may have changed. The stamp is a hash of the places and writers of a relation's rows in the catalogs, so
-// it is another one after a row was added, changed or removed. The stamp of a table includes its indexes.
+// stamped has the relations that the transaction may have changed. The stamp is a hash of the ctid and xmin of a relation's rows in the catalogs, so it is
+// another one after a row was added, changed or removed. The stamp of a table includes its indexes.
 const stampedSQL = `held AS MATERIALIZED (
 			SELECT x.xids, coalesce(x.xids @> nullif(current_setting('` + xidsSetting + `'), '{}')::xid[], false) AS kept
 			FROM (SELECT ARRAY(SELECT transactionid FROM locks WHERE locktype = 'transactionid' AND mode = 'ExclusiveLock')) x(xids)),

@@ -128,7 +128,7 @@ const stateSQL = `to_regclass('shardproxy.fence') IS NOT NULL, ` + indexedSQL + 
 // levelsSQL is topology.LevelsSQL without obj_description, whose body PostgreSQL plans anew in each statement. The other queries avoid it, too.
 const levelsSQL = `(SELECT m.description FROM pg_description m WHERE m.objoid = to_regclass('shardproxy.fence') AND m.classoid = 'pg_class'::regclass AND m.objsubid = 0)`
 
-// takeState reads a row that begins with the values of stateSQL, and puts them into d. It returns the values that follow. Their number must be further.
+// takeState reads a row that begins with the values of stateSQL, and puts them into d. It returns the values that follow. further is their expected number.
 func takeState(rows [][]string, further int, d *topology.Description) (fields, error) {
 	if len(rows) != 1 {
 		return fields{}, fmt.Errorf("%d rows tell of the database instead of one", len(rows))
@@ -144,7 +144,7 @@ func takeState(rows [][]string, further int, d *topology.Description) (fields, e
 	}
 	d.Streamed, d.Origin = f.bool(), f.text()
 	d.Levels = topology.ParseLevels(f.text())
-	if !d.Mode.Has(topology.ModeGlobalIndexes) { // the functions of all levels come with them. The first fence of an earlier version claims a level anyway
+	if !d.Mode.Has(topology.ModeGlobalIndexes) { // the functions of all levels are installed with the global indexes, although the first fence of an earlier version claims a level
 		d.Levels.Installed = 0
 	}
 	return f, f.err
@@ -171,7 +171,7 @@ func (l *loader) readFunctions(ctx context.Context) (map[string]topology.Functio
 		initial = `p.oid < 16384 AND p.pronamespace = 'pg_catalog'::regnamespace`
 		counts  = `p.pronamespace <> ALL (ARRAY(SELECT oid FROM pg_namespace WHERE nspname IN ('` + topology.CatalogSchema + `', '` + topology.IndexSchema + `')))`
 	)
-	// PostgreSQL 14 marks one form of AT TIME ZONE as volatile, which later versions mark as stable.
+	// PostgreSQL 14 declares one form of AT TIME ZONE volatile, which later versions declare stable.
 	const query = `
 		SELECT p.proname, CASE p.proname WHEN 'timezone' THEN 's' ELSE max(p.provolatile::text) END, true, bool_or(p.prokind = 'a'), bool_or(p.proretset), NULL, true, false, NULL
 		FROM pg_proc p WHERE ` + counts + ` GROUP BY p.proname HAVING bool_and(` + initial + `)

@@ -120,7 +120,7 @@ func (l *loader) takeTables(rows [][]string) error {
 		t := &topology.Relation{Table: topology.Table{TableName: topology.TableName{Schema: f.text(), Name: f.text()}, Key: -1}}
 		kind := f.text()
 		t.Definition, t.Triggers = f.text(), f.bool()
-		t.Fenced, t.Mark = parseMark(f.text())
+		t.Fenced, t.Mark = parsePlacementComment(f.text())
 		t.Policies, t.Invoker = f.bool(), f.bool()
 		t.Unlogged, t.Parents = f.bool(), f.oids()
 		t.Entries = f.text()
@@ -149,8 +149,8 @@ func (l *loader) takeTables(rows [][]string) error {
 	return nil
 }
 
-// parseMark reads the comment on the trigger of a fence. The text is "" without the trigger, and "-" without a comment.
-func parseMark(text string) (fenced bool, mark string) {
+// parsePlacementComment reads the comment on the trigger of a fence. The text is "" without the trigger, and "-" without a comment.
+func parsePlacementComment(text string) (fenced bool, comment string) {
 	if text == "-" {
 		return true, ""
 	}

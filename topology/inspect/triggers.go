@@ -18,7 +18,7 @@ func triggersSQL(some bool) string {
 		JOIN pg_class c ON c.oid = t.tgrelid JOIN pg_namespace n ON n.oid = c.relnamespace
 		WHERE NOT t.tgisinternal AND t.tgenabled <> 'D' AND NOT ` + ownTrigger + ` AND ` + UserNamespace + among("t.tgrelid", some) + `
 		UNION ALL SELECT r.ev_class, 31, true, true, true, false, false, false, false, '', '', '', '', '', '', '', '', r.rulename FROM pg_rewrite r WHERE r.rulename <> '_RETURN'` + among("r.ev_class", some) + `
-		ORDER BY 1, 18, 2` // as they fire
+		ORDER BY 1, 18, 2` // in the order in which they fire
 }
 
 func (l *loader) takeTriggers(rows [][]string) error {

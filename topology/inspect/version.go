@@ -1,4 +1,4 @@
 package inspect
 
-// NewestMajor is the newest major version of PostgreSQL that shardproxy is tested with. The log and the doctor name a server that is newer.
+// NewestMajor is the newest major version of PostgreSQL that shardproxy is tested with. The log and shardctl doctor warn of a server that is newer.
 const NewestMajor = 19

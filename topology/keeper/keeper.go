@@ -44,18 +44,18 @@ type Config struct {
 //
 // A Keeper only takes a map with a higher epoch than its own. Each epoch comes from the catalog, so it does not matter who has sent the map.
 type Keeper struct {
-	cfg     Config
-	id      string // names this process to the proxies that watch the catalog
-	publish func(*topology.Snapshot)
-	current atomic.Pointer[topology.Snapshot]
-	inForce atomic.Pointer[topology.Snapshot] // the last map for which publish has returned
-	since   atomic.Int64                      // when current was set, in nanoseconds since 1970
-	trouble atomic.Pointer[string]
-	gossip  atomic.Pointer[gossip.Group]
-	asking  atomic.Bool   // a call of Behind is reading the catalog
-	telling atomic.Bool   // a message to the catalog about changed tables will be sent: see SchemaChanged
-	told    atomic.Int64  // when the last such message was sent, in nanoseconds since 1970
-	unkept  chan struct{} // has an element if the state file may not have the latest map
+	cfg         Config
+	id          string // names this process to the proxies that watch the catalog
+	publish     func(*topology.Snapshot)
+	current     atomic.Pointer[topology.Snapshot]
+	inForce     atomic.Pointer[topology.Snapshot] // the last map for which publish has returned
+	since       atomic.Int64                      // when current was set, in nanoseconds since 1970
+	trouble     atomic.Pointer[string]
+	gossip      atomic.Pointer[gossip.Group]
+	asking      atomic.Bool   // a call of Behind is reading the catalog
+	telling     atomic.Bool   // a message to the catalog about changed tables will be sent: see SchemaChanged
+	announcedAt atomic.Int64  // when the last such message was sent, in nanoseconds since 1970
+	unkept      chan struct{} // has an element if the state file may not have the latest map
 
 	mu sync.Mutex // held while a new map is set, so that maps are published in order
 }
@@ -284,9 +284,9 @@ func (k *Keeper) FlipMove(ctx context.Context, base *topology.Snapshot, c topolo
 // for a message, the peers fetch it from a proxy that has the map.
 func (k *Keeper) spread(next *topology.Snapshot, c topology.Change) {
 	g := k.gossip.Load()
-	told := g == nil || g.Broadcast(kindDelta, next.Delta(c).Encode())
+	broadcast := g == nil || g.Broadcast(kindDelta, next.Delta(c).Encode())
 	k.take(next)
-	if !told {
+	if !broadcast {
 		g.Broadcast(0, nil)
 	}
 }
@@ -318,8 +318,8 @@ func (k *Keeper) SchemaChanged() {
 	if k.telling.Swap(true) {
 		return // a message is about to be sent, which is enough for this change, too
 	}
-	time.AfterFunc(time.Until(time.Unix(0, k.told.Load()).Add(tellPause)), func() {
-		k.told.Store(time.Now().UnixNano())
+	time.AfterFunc(time.Until(time.Unix(0, k.announcedAt.Load()).Add(tellPause)), func() {
+		k.announcedAt.Store(time.Now().UnixNano())
 		k.telling.Store(false)
 		k.tellSchema()
 	})

@@ -91,8 +91,8 @@ func (p *poller) waitInGo(room []event) (events []event) {
 	return events
 }
 
-// waitAside is poll for kernelMillis, during which Go may give the processor to another thread.
-func (p *poller) waitAside(room []event) []event {
+// waitInSyscall is poll for kernelMillis, during which Go may give the processor to another thread.
+func (p *poller) waitInSyscall(room []event) []event {
 	n, _ := unix.EpollWait(p.sockets, room, kernelMillis) // a signal has come
 	return room[:max(n, 0)]
 }

@@ -98,7 +98,7 @@ func (r *runner) poll(wait, worked bool) []event {
 		return r.poller.poll(r.events[:], kernelMillis)
 	}
 	runtime.Gosched() // other goroutines and timers have no processor but those of the runners
-	return r.poller.waitAside(r.events[:])
+	return r.poller.waitInSyscall(r.events[:])
 }
 
 // runQueue resumes tasks until the queue is empty. It is false if the goroutine has been replaced meanwhile. The caller holds mu.
@@ -146,8 +146,8 @@ func (r *runner) sendWrites() bool {
 	return true
 }
 
-// dispatch marks sockets as ready, and queues the tasks that wait for them. The caller holds mu. An event may be for an earlier socket with the same
-// descriptor: that costs a read which finds nothing.
+// dispatch records that sockets are ready, and queues the tasks that wait for them. The caller holds mu.
+// An event may be for an earlier socket with the same descriptor: that costs a read which finds nothing.
 func (r *runner) dispatch(events []event) {
 	r.loop.mu.RLock()
 	defer r.loop.mu.RUnlock()

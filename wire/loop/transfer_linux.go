@@ -7,9 +7,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// readNow and writeNow use a non-blocking socket. They return at once, so Go's scheduler need not be told of them. Package syscall tells the scheduler, which
-// costs more than it seems: see decision 27. Transfers above longTransfer bytes use package syscall all the same: that keeps the scheduler's watchdog awake, which
-// interrupts goroutines that compute for long.
+// readNow and writeNow use a non-blocking socket. They return at once, so Go's scheduler need not know of them.
+// Package syscall tells the scheduler, which costs more than it seems: see decision 27. Transfers above longTransfer bytes use package syscall all the same:
+// that keeps the scheduler's watchdog awake, which interrupts goroutines that compute for long.
 func readNow(fd int32, p []byte) (int, error) {
 	if len(p) > longTransfer {
 		return syscall.Read(int(fd), p)

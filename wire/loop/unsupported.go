@@ -28,7 +28,7 @@ func (*poller) close()                           {}
 func (*poller) interrupt()                       {}
 func (*poller) tellGo(bool)                      {}
 func (*poller) waitInGo([]event) []event         { return nil }
-func (*poller) waitAside([]event) []event        { return nil }
+func (*poller) waitInSyscall([]event) []event    { return nil }
 func (*poller) poll([]event, uintptr) []event    { return nil }
 func (*batch) send([]*Task)                      {}
 func (*batch) close()                            {}

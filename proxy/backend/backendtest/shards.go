@@ -97,7 +97,7 @@ func (s *Shards) Prepared(shard int) (gids []string) {
 	return gids
 }
 
-// Await waits until cond holds, for most at the longest.
+// Await waits until cond holds. It fails the test after the time most.
 func (s *Shards) Await(what string, most time.Duration, cond func() bool) {
 	s.Helper()
 	for end := time.Now().Add(most); !cond(); time.Sleep(10 * time.Millisecond) {

@@ -17,17 +17,18 @@ import (
 	"shardproxy/topology/inspect"
 )
 
-// The check compares every shard with the first of the map that answers: statements are planned with its schema. It must cost next to nothing.
+// The check compares every shard with the first shard of the map that answers, because statements are planned with that shard's schema.
+// The check must be very cheap.
 const (
 	pause          = 100 * time.Millisecond // between two shards: each look is a connection, and some 0.1 ms a table on the shard
-	lookAgainAfter = 5 * time.Minute        // between two looks at a shard: what is made behind our back is no matter of seconds
-	settled        = 10 * time.Second       // after a change of the schema through a proxy
-	burstMax       = time.Minute            // how long further changes put the look off
+	lookAgainAfter = 5 * time.Minute        // between two checks of one shard: changes that bypass the proxies need not be found within seconds
+	settled        = 10 * time.Second       // delay of the check after a schema change through a proxy
+	burstMax       = time.Minute            // longest time for which further schema changes postpone the check
 	confirmAfter   = 20 * time.Second       // before a second look: longer than a commit that lost its proxy waits for recovery
 	lookTime       = 10 * time.Second       // for one look
-	poll           = 5 * time.Second        // for a change of the schema, or of the map
+	poll           = 5 * time.Second        // how often to test whether the schema or the map has changed
 	referencesMax  = 3                      // shards that are tried as the one to compare with
-	differencesMax = 100                    // of a shard that are kept: with an empty database, all objects are missing
+	differencesMax = 100                    // differences kept for one shard: in an empty database, all objects are missing
 )
 
 // Finding is what this proxy knows of the schema of one shard.
@@ -50,10 +51,10 @@ type Config struct {
 // Checker looks at the schema of one shard after the other.
 type Checker struct {
 	Config
-	schedule schedule           // belongs to Run, as the three below
-	sum      string             // of the schema to compare with
+	schedule schedule           // only Run uses this field and the next three
+	sum      string             // checksum of the schema to compare with
 	version  uint64             // of the schema when it was last looked at
-	first    map[string]Finding // what a first look has found, until the second
+	first    map[string]Finding // findings that wait for a second look to confirm them
 
 	mu     sync.Mutex // guards shards
 	shards map[string]Finding
@@ -143,7 +144,7 @@ func (c *Checker) lookAfter(ctx context.Context, snap *topology.Snapshot, shard 
 	}
 }
 
-// compareSchema compares the schema of a shard with that of the reference. Mostly two checksums do.
+// compareSchema compares the schema of a shard with that of the reference. It reads the whole schemas only if their checksums differ.
 func (c *Checker) compareSchema(ctx context.Context, snap *topology.Snapshot, shard topology.ShardID) ([]fingerprint.Difference, error) {
 	if c.sum == "" {
 		if _, err := c.readReference(ctx, snap); err != nil {
@@ -163,7 +164,7 @@ func (c *Checker) compareSchema(ctx context.Context, snap *topology.Snapshot, sh
 	if err != nil || same {
 		return nil, err
 	}
-	reference, err := c.readReference(ctx, snap) // which may have been changed meanwhile
+	reference, err := c.readReference(ctx, snap) // read again: it may have changed meanwhile
 	if err != nil {
 		return nil, err
 	}
@@ -188,7 +189,7 @@ func (c *Checker) readReference(ctx context.Context, snap *topology.Snapshot) (f
 	return nil, fmt.Errorf("there is no schema to compare with: %w", errors.Join(errs...))
 }
 
-// note takes a finding. Where it is as before, or all is well, it counts at once; else a second look must find it too.
+// note records a finding, and reports whether it counts. An unchanged or clean finding counts at once. A second look must confirm any other.
 func (c *Checker) note(found Finding) (was Finding, counts bool) {
 	c.mu.Lock()
 	was = c.shards[found.Shard]
@@ -244,8 +245,7 @@ func (c *Checker) forget(snap *topology.Snapshot) {
 	}
 }
 
-// tell logs that something is otherwise than at the last look. Expressions of the schema, which may hold literals, are not
-// logged.
+// tell logs how a finding differs from the one before. Expressions of the schema, which may hold literals, are not logged.
 func (c *Checker) tell(was, is Finding) {
 	log := c.Log.With("shard", is.Shard)
 	well := func(d Finding) bool { return d.Err == nil && len(d.Differences) == 0 }

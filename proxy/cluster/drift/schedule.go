@@ -10,15 +10,15 @@ import (
 //	lap: every shard in turn ──► next lap: a while after this one began, or soon after the schema was changed
 //	second looks ──────────────► as soon as they are due, before all others
 type schedule struct {
-	cursor  int // of the shard to look at next
-	left    int // of this lap
+	cursor  int // index of the shard to check next
+	left    int // shards left in this lap
 	lap     time.Time
 	changed time.Time // when the schema was last changed since this lap began; zero: it was not
 	first   time.Time // the first of these changes
 	second  []secondLook
 }
 
-// secondLook is at a shard that was not as it should be.
+// secondLook is a scheduled check of a shard whose first check found a difference or failed.
 type secondLook struct {
 	shard string
 	at    time.Time
@@ -36,7 +36,7 @@ func (d *schedule) next(now time.Time, shards int) (shard int, again string, new
 	if soon := d.changed.Add(settled); !d.changed.IsZero() && (soon.Before(due) || d.left > 0 || d.lap.IsZero()) {
 		due = soon
 	}
-	if (d.left == 0 || !d.changed.IsZero()) && !now.Before(due) { // also in mid-lap, for what the lap has passed already
+	if (d.left == 0 || !d.changed.IsZero()) && !now.Before(due) { // a change also restarts a running lap, as it concerns the shards that were checked already
 		d.left, d.lap, d.changed, newLap = shards, now, time.Time{}, true
 	}
 	if d.left > 0 {

@@ -9,7 +9,7 @@ import (
 	"shardproxy/topology"
 )
 
-// samplesMin is how many samples make a key worth naming. Among many equal keys, chance gives some two or three.
+// samplesMin is how many samples a key needs to count as hot. Under even load, some keys get two or three by chance.
 const samplesMin = 4
 
 // Picture is the load of one moment on a map. Each load in it is a number of samples.
@@ -62,7 +62,7 @@ type Key struct {
 	Text   string
 	Shard  topology.ShardID
 	Load   int
-	Relief Relief // by isolating it
+	Relief Relief // the effect of moving this key alone
 }
 
 // Keys returns the hottest keys, the hottest first.
@@ -94,7 +94,7 @@ func (p *Picture) Keys(most int) []Key {
 type Range struct {
 	topology.KeyRange
 	Load   int
-	Relief Relief           // by moving the part from Cut on
+	Relief Relief           // the effect of moving the part from Cut on
 	Cut    topology.KeyHash // Start: all of the range moves
 }
 
@@ -119,7 +119,7 @@ func (p *Picture) Ranges(most int) []Range {
 	return list[:min(len(list), most)]
 }
 
-// upperPart returns the size nearest to want of a last part of samples that cuts through no key.
+// upperPart returns the length of the suffix of samples that is closest to want and does not split the samples of one key.
 func upperPart(samples []sample, want int) int {
 	best := len(samples)
 	for i := 1; i < len(samples); i++ {
@@ -130,9 +130,9 @@ func upperPart(samples []sample, want int) int {
 	return best
 }
 
-// relief finds a shard for load of another one: the coldest, or else a new one. movable returns how much load can move
-// when want would make both equal. The busier of both shards must end a tenth below the load that from has now, and
-// further below it than chance would explain.
+// relief finds a shard that can take load from the shard from: the coldest shard, or else a new one.
+// movable returns how much load can really move, given the load want that would balance both shards.
+// Afterwards the busier of the two must have at least a tenth less load than from has now, and the gain must exceed the sampling noise.
 func (p *Picture) relief(from topology.ShardID, movable func(want int) int) Relief {
 	own := p.Shards[from]
 	least := max(float64(own)/10, 2*math.Sqrt(float64(own)))

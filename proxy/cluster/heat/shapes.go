@@ -18,7 +18,7 @@ const (
 	textMax    = 64 << 10 // bytes of one statement; a longer one is not counted
 	textsMax   = 8 << 20  // bytes of all; a peer's answer may have twice as many
 	halfLife   = 24 * time.Hour
-	idleMax    = 8 // half-lives without a call, after which a statement is forgotten; so a weekly job is not
+	idleMax    = 8 // half-lives without a call after which a statement is forgotten; enough to keep a weekly job
 )
 
 // Shapes counts all calls of the statements that read or write rows, by their whole text without literals. The advice on placements needs the rare statements
@@ -102,7 +102,7 @@ func (s *Shapes) age(now time.Time) {
 	}
 }
 
-// dropRare forgets the statement with the fewest calls among some.
+// dropRare forgets the statement with the fewest calls in a small random sample.
 func (s *Shapes) dropRare() {
 	rare, seen := "", 0
 	for text, t := range s.tallies { // begins at a random place

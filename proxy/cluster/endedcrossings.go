@@ -2,16 +2,17 @@ package cluster
 
 import "sync/atomic"
 
-// Calm remembers how many crossings a shard had counted when none was being committed: see proxy/session/cut.go.
+// Calm caches a shard's count of crossings from a moment at which no crossing was committing there. A reader takes a cut by it:
+// see docs/decisions/0061-reads-take-a-cut.md.
 type Calm struct {
 	count atomic.Int64
-	again atomic.Int32 // how many looks in a row have found that count again
+	again atomic.Int32 // how many queries in a row have returned the same count again
 }
 
-// trustedAfter is how often a count must have been found again. A cut by a wrong count costs as much as several looks.
+// trustedAfter is how often the count must repeat before Trusted returns it. A cut with a stale count costs as much as several queries for the count.
 const trustedAfter = 3
 
-// Note remembers a count. 0 says that it has changed.
+// Note records a count that the shard has returned. 0 says that the count has changed, and is not known.
 func (c *Calm) Note(count int64) {
 	if c.count.Swap(count) != count {
 		c.again.Store(0)
@@ -33,8 +34,8 @@ type CutOutcome int
 
 // The outcomes of attempts at a cut.
 const (
-	CutQuiet    CutOutcome = iota // an attempt by the counts that the proxy remembers
-	CutHeld                       // an attempt that has held crossings back
+	CutQuiet    CutOutcome = iota // an attempt with the cached counts
+	CutHeld                       // an attempt that has closed the commit gates
 	CutRepeated                   // an attempt has failed
 	CutMissed                     // a transaction got 40001, as its snapshots did not agree
 	CutOutcomes

@@ -9,9 +9,11 @@ import (
 	"shardproxy/wire"
 )
 
-// On a large cluster shards may be absent from the transaction: see session.DDL.Replays. They have no rows of a sharded table that it has created.
+// On a large cluster the transaction may skip shards that are away: see session.DDL.Replays. The skipped shards replay its steps later.
+// They have no rows of a sharded table that the transaction has created.
 
-// Transact is that of session.DDL. It brings the absent shards in if the changed schema shows that the statement does not commute with writes.
+// Transact wraps session.DDL.Transact.
+// It adds the skipped shards to the transaction if the changed schema shows that the statement does not commute with writes.
 func (s *change) Transact(ctx context.Context, shards []topology.ShardID, asWritten bool, steps func() (string, error)) error {
 	return s.DDL.Transact(ctx, shards, asWritten, func() (string, error) {
 		tag, err := steps()
@@ -63,7 +65,7 @@ func (s *change) changesLinks() bool {
 // noRows is the condition that a table is empty.
 func noRows(t *topology.Table) string { return "NOT EXISTS (SELECT FROM " + t.SQL() + ")" }
 
-// involveIfFilled brings all shards into the transaction, if the absent ones may have rows of a table.
+// involveIfFilled brings all shards into the transaction, if the skipped shards may have rows of a table.
 func (s *change) involveIfFilled(ctx context.Context, t *topology.Table) error {
 	if !s.Replays() || !s.committed(t) {
 		return nil

@@ -8,8 +8,8 @@ import (
 	"shardproxy/wire/wal"
 )
 
-// WriteMark writes a mark in a transaction of its own, and returns the position of the mark. The commit does not wait for replicas.
-func WriteMark(ctx context.Context, shard inspect.Query, kind mark.Kind) (wal.LSN, error) {
+// WriteMarker writes a marker in a transaction of its own, and returns the position of the marker. The commit does not wait for replicas.
+func WriteMarker(ctx context.Context, shard inspect.Query, kind mark.Kind) (wal.LSN, error) {
 	rows, err := shard(ctx, "SET LOCAL synchronous_commit = local; SELECT "+mark.Mark{Kind: kind}.Call())
 	if err != nil {
 		return 0, err
