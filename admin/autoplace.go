@@ -35,12 +35,16 @@ func showAutoPlacement(ctx context.Context, s *session) (rows [][]any, _ *wire.E
 // AddAutoPlacement adds the metrics of the placements that this proxy has changed by itself.
 func AddAutoPlacement(r *prometheus.Registry, counts func() (applied, errors int64)) {
 	r.MustRegister(
-		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "shardproxy_auto_placement_steps_total", Help: "Steps of the advice that this proxy has applied by itself."},
+		prometheus.NewCounterFunc(prometheus.CounterOpts{
+			Name: "shardproxy_auto_placement_steps_total", Help: "Steps of the advice that this proxy has applied by itself.",
+		},
 			func() float64 {
 				applied, _ := counts()
 				return float64(applied)
 			}),
-		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "shardproxy_auto_placement_errors_total", Help: "How often this proxy has failed to get or to apply the advice."},
+		prometheus.NewCounterFunc(prometheus.CounterOpts{
+			Name: "shardproxy_auto_placement_errors_total", Help: "How often this proxy has failed to get or to apply the advice.",
+		},
 			func() float64 {
 				_, errors := counts()
 				return float64(errors)

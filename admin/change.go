@@ -26,7 +26,8 @@ const changeTimeout = 30 * time.Second
 func changes() []verb {
 	return []verb{
 		{
-			name: new(form.AddShard).Name(), args: "name host:port[/database] …", role: RoleAdmin, fields: fields("epoch# change"), alone: true, read: readAddShard,
+			name: new(form.AddShard).Name(), args: "name host:port[/database] …",
+			role: RoleAdmin, fields: fields("epoch# change"), alone: true, read: readAddShard,
 			help: "make an empty database a shard, with the schema and the reference tables of the others; its primary is the first node",
 		},
 		{
@@ -40,21 +41,24 @@ func changes() []verb {
 		change("shard host:port[/database]", "remove a replica from a shard", func(c *form.RemoveNode) topology.Change {
 			return topology.RemoveNode{Shard: c.Shard, Node: as(topology.Replica, c.Node)}
 		}),
-		change("shard host:port[/database]", "send writes to another node of the shard, which must have been promoted", func(c *form.MakePrimary) topology.Change {
-			return topology.SetPrimary{Shard: c.Shard, Node: as(topology.Primary, c.Node)}
-		}),
+		change("shard host:port[/database]", "send writes to another node of the shard, which must have been promoted",
+			func(c *form.MakePrimary) topology.Change {
+				return topology.SetPrimary{Shard: c.Shard, Node: as(topology.Primary, c.Node)}
+			}),
 		change("[schema.]table.column", "shard a table by a column; stored rows do not move", func(c *form.AddTable) topology.Change {
 			return topology.SetTable{Table: c.Table, Column: c.Column}
 		}),
 		change("[schema.]table", "make a table a full copy on every shard; stored rows are not copied", func(c *form.AddReference) topology.Change {
 			return topology.SetTable{Table: c.Table, Reference: true}
 		}),
-		change("[schema.]table", `keep all rows of a table on the first shard, or with schema."*" those of a schema's new tables`, func(c *form.AddSingle) topology.Change {
-			return topology.SetTable{Table: c.Table, Column: topology.SingleKey}
-		}),
-		change("[schema.]table", "remove the rule of a table, so that the general rules decide; stored rows do not move", func(c *form.RemoveTable) topology.Change {
-			return topology.SetTable{Table: c.Table}
-		}),
+		change("[schema.]table", `keep all rows of a table on the first shard, or with schema."*" those of a schema's new tables`,
+			func(c *form.AddSingle) topology.Change {
+				return topology.SetTable{Table: c.Table, Column: topology.SingleKey}
+			}),
+		change("[schema.]table", "remove the rule of a table, so that the general rules decide; stored rows do not move",
+			func(c *form.RemoveTable) topology.Change {
+				return topology.SetTable{Table: c.Table}
+			}),
 	}
 }
 
@@ -140,7 +144,8 @@ func (s *session) staysPut(ctx context.Context, before *topology.Snapshot, c top
 		}
 	}
 	return wire.Errorf(wire.CodeObjectNotInPrerequisite, "table %v has its rows elsewhere", t).
-		WithHint("%s", "To bring them to their new place, use shardctl table place, or this in the database of the clients: "+topology.Placement{Key: set.Column}.AlterTable(t.SQL()))
+		WithHint("%s", "To bring them to their new place, use shardctl table place, or this in the database of the clients: "+
+			topology.Placement{Key: set.Column}.AlterTable(t.SQL()))
 }
 
 // refence installs the fences again after the rule of a table has changed: fences with the old rule would refuse the

@@ -80,8 +80,9 @@ func reload(_ context.Context, s *session) outcome {
 		o.notices = append(o.notices, warning(codeWarning, "changed in the file, but not in force before a restart: "+strings.Join(restart, ", ")))
 	}
 	if len(kept) > 0 {
-		o.notices = append(o.notices, warning(codeWarning, "no shard takes the new password of these roles, so the former stays in force: "+strings.Join(kept, ", ")).
-			WithHint("Change it on the shards first, then RELOAD."))
+		o.notices = append(o.notices,
+			warning(codeWarning, "no shard takes the new password of these roles, so the former stays in force: "+strings.Join(kept, ", ")).
+				WithHint("Change it on the shards first, then RELOAD."))
 	}
 	return o
 }

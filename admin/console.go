@@ -49,28 +49,32 @@ const (
 type Config struct {
 	Version                string // of shardproxy
 	AdminUsers, StatsUsers []string
-	MaxSessions            int                                                                            // sessions of the console at the same time; 0: 100
-	Control                Control                                                                        // steers the proxy
-	Process                Process                                                                        // the process that the console runs in
-	Operator               Operator                                                                       // changes the topology; nil: it comes from the configuration file and cannot be changed
-	Joiner                 Joiner                                                                         // adds shards; nil: the topology cannot be changed
-	Restorer               Restorer                                                                       // brings restored shards back; nil: the topology cannot be changed
-	RestorePoints          RestorePoints                                                                  // creates restore points for backups
-	Mover                  Mover                                                                          // moves key ranges; nil: there is no catalog
-	Peers                  func() []gossip.Peer                                                           // returns the other proxies; nil: there is no gossip
-	Gossip                 Gossip                                                                         // manages the gossip keys; nil: there is no gossip
-	Fences                 Fences                                                                         // checks and installs the fences of the shards; nil: the proxy does not use fences
-	Uniques                Uniques                                                                        // makes unique indexes hold over all shards; nil: the proxy does not
-	HasRows                func(ctx context.Context, t *topology.Table) (bool, error)                     // reports whether a table has rows on any shard; nil: nobody knows
-	Doctor                 func(ctx context.Context, care doctor.Care) ([]doctor.Finding, error)          // see doctor.Doctor; nil: there is none
-	Schemas                func(ctx context.Context, shards ...string) ([]doctor.SchemaDifference, error) // see doctor.Doctor.CompareSchemas; nil: there is none
-	Journal                *replay.Journal                                                                // nil: the console has no access to the shards
-	Consumers              *consumers.Cluster                                                             // reaches the replication slots of the consumers of changes; nil: the console has no access to the shards
-	Heat                   *heat.Heat                                                                     // what the sessions have sampled; nil: nothing
-	Gain                   Gain                                                                           // measures the gain and the tables; nil: nothing does
-	Gather                 heat.Gather                                                                    // asks the other proxies for their statements; nil: there is no gossip
-	AutoPlacements         func(ctx context.Context) ([]catalog.AutoPlacement, error)                     // reads the journal of package autoplace; nil: there is no catalog
-	Log                    *slog.Logger
+	MaxSessions            int                  // sessions of the console at the same time; 0: 100
+	Control                Control              // steers the proxy
+	Process                Process              // the process that the console runs in
+	Operator               Operator             // changes the topology; nil: it comes from the configuration file and cannot be changed
+	Joiner                 Joiner               // adds shards; nil: the topology cannot be changed
+	Restorer               Restorer             // brings restored shards back; nil: the topology cannot be changed
+	RestorePoints          RestorePoints        // creates restore points for backups
+	Mover                  Mover                // moves key ranges; nil: there is no catalog
+	Peers                  func() []gossip.Peer // returns the other proxies; nil: there is no gossip
+	Gossip                 Gossip               // manages the gossip keys; nil: there is no gossip
+	Fences                 Fences               // checks and installs the fences of the shards; nil: the proxy does not use fences
+	Uniques                Uniques              // makes unique indexes hold over all shards; nil: the proxy does not
+	// HasRows reports whether a table has rows on any shard; nil: nobody knows.
+	HasRows func(ctx context.Context, t *topology.Table) (bool, error)
+	// Doctor: see doctor.Doctor; nil: there is none.
+	Doctor func(ctx context.Context, care doctor.Care) ([]doctor.Finding, error)
+	// Schemas: see doctor.Doctor.CompareSchemas; nil: there is none.
+	Schemas   func(ctx context.Context, shards ...string) ([]doctor.SchemaDifference, error)
+	Journal   *replay.Journal    // nil: the console has no access to the shards
+	Consumers *consumers.Cluster // reaches the replication slots of the consumers of changes; nil: the console has no access to the shards
+	Heat      *heat.Heat         // what the sessions have sampled; nil: nothing
+	Gain      Gain               // measures the gain and the tables; nil: nothing does
+	Gather    heat.Gather        // asks the other proxies for their statements; nil: there is no gossip
+	// AutoPlacements reads the journal of package autoplace; nil: there is no catalog.
+	AutoPlacements func(ctx context.Context) ([]catalog.AutoPlacement, error)
+	Log            *slog.Logger
 }
 
 // Console is the virtual database "shardproxy". It implements proxy.Console.

@@ -21,7 +21,8 @@ func doctors() []verb {
 			role: RoleAdmin, fields: fields(doctorColumns), read: readDoctor(doctor.Deep),
 		},
 		{
-			name: "DOCTOR CLEAN", help: "what DOCTOR looks at, and remove what moves that are not under way have left: replication slots, publications, progress",
+			name: "DOCTOR CLEAN", help: "what DOCTOR looks at, and remove what moves that are not under way have left: " +
+				"replication slots, publications, progress",
 			role: RoleAdmin, fields: fields(doctorColumns), alone: true, read: readDoctor(doctor.Clean),
 		},
 		{
@@ -29,7 +30,8 @@ func doctors() []verb {
 			role: RoleStats, fields: fields(doctorColumns), read: readDoctor(doctor.Look),
 		},
 		{
-			name: new(form.SchemaDiff).Name(), args: "[shard shard]", help: "what is not alike in the schemas of the shards: of all and the first one, or of two",
+			name: new(form.SchemaDiff).Name(), args: "[shard shard]",
+			help: "what is not alike in the schemas of the shards: of all and the first one, or of two",
 			role: RoleStats, fields: fields("shard kind object difference status"), read: readSchemaDiff,
 		},
 	}

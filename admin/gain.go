@@ -51,7 +51,8 @@ func (c *Console) showGain(ctx context.Context) [][]any {
 	}
 	shard, busiest := r.Busiest()
 	return [][]any{{
-		value, int64(len(c.src.Snapshot().Shards)), fmt.Sprintf("%.1f", r.Statements), orNull(shard), fmt.Sprintf("%.1f", busiest), int64(r.Proxies), int64(r.Missing),
+		value, int64(len(c.src.Snapshot().Shards)), fmt.Sprintf("%.1f", r.Statements), orNull(shard),
+		fmt.Sprintf("%.1f", busiest), int64(r.Proxies), int64(r.Missing),
 	}}
 }
 

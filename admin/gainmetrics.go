@@ -40,8 +40,10 @@ func AddGain(r *prometheus.Registry, g Gain) {
 	r.MustRegister(&gainCollector{
 		source: g,
 		gain:   prometheus.NewDesc("shardproxy_gain", "Statements of clients, divided by those on the busiest shard, in the last minute.", []string{"of"}, nil),
-		bytes:  prometheus.NewDesc("shardproxy_table_bytes", "Size of a table with its indexes: on all shards, or of one copy of a reference table.", []string{"table", "kind"}, nil),
-		alarm:  prometheus.NewDesc("shardproxy_table_alarm", "Reference tables that are written often or are large: see SHOW TABLE STATS.", []string{"table", "reason"}, nil),
+		bytes: prometheus.NewDesc("shardproxy_table_bytes", "Size of a table with its indexes: on all shards, or of one copy of a reference table.",
+			[]string{"table", "kind"}, nil),
+		alarm: prometheus.NewDesc("shardproxy_table_alarm", "Reference tables that are written often or are large: see SHOW TABLE STATS.",
+			[]string{"table", "reason"}, nil),
 	})
 }
 

@@ -146,7 +146,9 @@ func (c *Console) showSlow() (rows [][]any) {
 	list := c.cfg.Heat.Statements.List(time.Now())
 	slices.SortStableFunc(list, func(a, b heat.Statement) int { return cmp.Compare(b.Seconds/b.Calls, a.Seconds/a.Calls) })
 	for _, s := range list[:min(len(list), heatRows)] {
-		rows = append(rows, []any{rounded(s.Calls), millis(s.Seconds / s.Calls), millis(s.Longest.Seconds()), rounded(1000 * s.Seconds), s.Kind.String(), s.Shape})
+		rows = append(rows, []any{
+			rounded(s.Calls), millis(s.Seconds / s.Calls), millis(s.Longest.Seconds()), rounded(1000 * s.Seconds), s.Kind.String(), s.Shape,
+		})
 	}
 	return rows
 }

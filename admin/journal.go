@@ -46,7 +46,9 @@ func (s *session) schemaChanges(ctx context.Context, work func(*replay.Journal, 
 		for i := 0; i < len(entries) && err == nil; i++ {
 			e := entries[i]
 			lacking, why := state.Lacking(e.Number)
-			rows = append(rows, []any{e.Number, e.At.UTC().Format("2006-01-02 15:04:05Z"), changeState(state, e.Number), int64(lacking), orNull(why), e.Statement})
+			rows = append(rows, []any{
+				e.Number, e.At.UTC().Format("2006-01-02 15:04:05Z"), changeState(state, e.Number), int64(lacking), orNull(why), e.Statement,
+			})
 		}
 		return err
 	})

@@ -16,7 +16,8 @@ func AddMoves(r *prometheus.Registry, status func() []coordinator.Status, stalle
 	r.MustRegister(&moveCollector{
 		status: status,
 		moves:  prometheus.NewDesc("shardproxy_moves", "Moves of key ranges that this proxy carries out, by state.", []string{"state"}, nil),
-		alarm:  prometheus.NewDesc("shardproxy_move_alarm", "Moves that this proxy carries out and that somebody must look at, by the reason.", []string{"reason"}, nil),
+		alarm: prometheus.NewDesc("shardproxy_move_alarm", "Moves that this proxy carries out and that somebody must look at, by the reason.",
+			[]string{"reason"}, nil),
 	})
 }
 

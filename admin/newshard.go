@@ -38,7 +38,9 @@ func readAddShard(a *arguments) (reply, *wire.Error) {
 }
 
 // changeShards runs work of the Joiner that ends in a change of the map. done says what becomes of the shard.
-func (s *session) changeShards(ctx context.Context, c topology.Change, done string, work func(context.Context) (*topology.Snapshot, error)) ([][]any, *wire.Error) {
+func (s *session) changeShards(
+	ctx context.Context, c topology.Change, done string, work func(context.Context) (*topology.Snapshot, error),
+) ([][]any, *wire.Error) {
 	before := s.console.src.Snapshot()
 	var snap *topology.Snapshot
 	err := s.patiently(ctx, func(ctx context.Context) (err error) {

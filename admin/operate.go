@@ -36,12 +36,15 @@ func (s Shutdown) String() string {
 // operations returns the verbs that steer the proxy. They have PgBouncer's names.
 func operations() []verb {
 	return []verb{
-		operation(new(form.Pause).Name(), "[database | SHARD name]", "hold back new work, and return when no connection is in use and all are closed", readPause),
+		operation(new(form.Pause).Name(), "[database | SHARD name]",
+			"hold back new work, and return when no connection is in use and all are closed", readPause),
 		operation(new(form.Resume).Name(), "[database | SHARD name]", "end what PAUSE or KILL has begun", readResume),
-		operation(new(form.Reconnect).Name(), "[database | SHARD name]", "close each connection to the nodes when it is released, idle ones at once", readReconnect),
+		operation(new(form.Reconnect).Name(), "[database | SHARD name]",
+			"close each connection to the nodes when it is released, idle ones at once", readReconnect),
 		operation("KILL", "[database]", "cut off all clients and close all connections; new work waits for RESUME", readKill),
 		operation(new(form.KillClient).Name(), "id", "cut off one client, by its id in SHOW CLIENTS, and close its connections", readKillClient),
-		operation(new(form.Shutdown).Name(), "[WAIT_FOR_CLIENTS | WAIT_FOR_SERVERS]", "end the process: at once, or when clients have left, or when transactions have ended", readShutdown),
+		operation(new(form.Shutdown).Name(), "[WAIT_FOR_CLIENTS | WAIT_FOR_SERVERS]",
+			"end the process: at once, or when clients have left, or when transactions have ended", readShutdown),
 	}
 }
 

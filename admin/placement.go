@@ -32,7 +32,8 @@ const (
 
 	placementColumns = "shard table rows# misplaced# moving# keys"
 	// verifySettings turns row_security off, so that the server returns an error instead of hiding rows by a policy.
-	verifySettings = "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY; SET LOCAL statement_timeout = 0; SET LOCAL row_security = off; " + inspect.NoTransactionTimeout
+	verifySettings = "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY; SET LOCAL statement_timeout = 0; " +
+		"SET LOCAL row_security = off; " + inspect.NoTransactionTimeout
 )
 
 // placements returns the verbs that check whether rows are where the map has them.
@@ -47,12 +48,14 @@ func placements() []verb {
 		}
 	}
 	return []verb{
-		verify(new(form.VerifyShard).Name(), "name", "count the rows of a shard, and those that belong to another one; names some of their keys", func(a *arguments) where {
-			return where{shard: take[form.VerifyShard](a).Shard}
-		}),
-		verify(new(form.VerifyRange).Name(), "start", "count the rows of a key range on all shards: those that are not on its owner are misplaced", func(a *arguments) where {
-			return where{start: &take[form.VerifyRange](a).Range.Key}
-		}),
+		verify(new(form.VerifyShard).Name(), "name", "count the rows of a shard, and those that belong to another one; names some of their keys",
+			func(a *arguments) where {
+				return where{shard: take[form.VerifyShard](a).Shard}
+			}),
+		verify(new(form.VerifyRange).Name(), "start", "count the rows of a key range on all shards: those that are not on its owner are misplaced",
+			func(a *arguments) where {
+				return where{start: &take[form.VerifyRange](a).Range.Key}
+			}),
 		{
 			name: new(form.VerifyMove).Name(), args: "id", help: "what came of the comparison of both shards after a move", role: RoleStats,
 			fields: fields("id# phase verified detail"), read: readVerifyMove,
@@ -172,7 +175,9 @@ func keyed(schema *topology.Schema) []*topology.Table {
 }
 
 // count counts the rows of one table.
-func count(ctx context.Context, query inspect.Query, schema *topology.Schema, t *topology.Table, owned, foreign, within []topology.KeyRange) (c counted, err error) {
+func count(
+	ctx context.Context, query inspect.Query, schema *topology.Schema, t *topology.Table, owned, foreign, within []topology.KeyRange,
+) (c counted, err error) {
 	key := "t." + topology.Identifier(t.KeyColumn())
 	inside := func(ranges []topology.KeyRange) string {
 		if len(ranges) == 0 {
@@ -186,7 +191,8 @@ func count(ctx context.Context, query inspect.Query, schema *topology.Schema, t 
 	}
 	from := fmt.Sprintf("FROM (SELECT %s AS k, %s AS h FROM %s t) r WHERE %s", key, schema.HashSQL(t, key), t.SQL(), filter)
 	misplaced := "NOT " + inside(owned) + " AND NOT " + inside(foreign)
-	rows, err := query(ctx, fmt.Sprintf("%sSELECT count(*), count(*) FILTER (WHERE %s), count(*) FILTER (WHERE %s) %s", verifySettings, misplaced, inside(foreign), from))
+	rows, err := query(ctx, fmt.Sprintf("%sSELECT count(*), count(*) FILTER (WHERE %s), count(*) FILTER (WHERE %s) %s",
+		verifySettings, misplaced, inside(foreign), from))
 	if err != nil {
 		return c, err
 	}

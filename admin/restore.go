@@ -46,7 +46,8 @@ func readRestore(run func(s *session, ctx context.Context, shard string) ([]join
 		shard := take[form.Restore](a).Shard
 		return func(ctx context.Context, s *session) ([][]any, *wire.Error) {
 			if s.console.cfg.Restorer == nil {
-				return nil, wire.Errorf(wire.CodeFeatureNotSupported, "without a catalog no key ranges move, so there is nothing that a shard could be brought up to").
+				return nil, wire.Errorf(wire.CodeFeatureNotSupported,
+					"without a catalog no key ranges move, so there is nothing that a shard could be brought up to").
 					WithHint("RECONNECT SHARD at each proxy lets clients work with the server as it is.")
 			}
 			var notes []join.RestoreNote

@@ -96,7 +96,8 @@ func (s *session) refuseChanging(ctx context.Context, snap *topology.Snapshot) e
 	case err != nil:
 		return err
 	case len(open) > 0:
-		return wire.Errorf(wire.CodeObjectNotInPrerequisite, "move %d from %s to %s is open: it is %s", open[0].ID, open[0].Source, open[0].Target, open[0].Phase).
+		return wire.Errorf(wire.CodeObjectNotInPrerequisite, "move %d from %s to %s is open: it is %s",
+			open[0].ID, open[0].Source, open[0].Target, open[0].Phase).
 			WithHint("Wait until SHOW MOVES lists none. MOVE FINISH ends a soak.")
 	case epoch != snap.Epoch || slices.ContainsFunc(snap.Shards, func(s topology.Shard) bool { return s.State == topology.ShardJoining }):
 		return wire.Errorf(wire.CodeSerializationFailure, "the topology is being changed").WithHint("Repeat the command.")

@@ -38,12 +38,18 @@ func schedules() (list []verb) {
 		args, help string
 		value      func() form.Command
 	}{
-		{"{SHARD name | RANGE start} [AT hash | INTO number] [BY SIZE] [TO shard, …]", "cut what a shard or a range has in parts; the first stays, the others go to the shards in turn", func() form.Command { return new(form.Split) }},
+		{
+			"{SHARD name | RANGE start} [AT hash | INTO number] [BY SIZE] [TO shard, …]", "cut what a shard or a range has in parts; " +
+				"the first stays, the others go to the shards in turn", func() form.Command { return new(form.Split) },
+		},
 		{"start TO shard", "move a key range, which is called by its first hash", func() form.Command { return new(form.MoveRange) }},
 		{"[schema.]table key TO shard", "move the key range that a key is in", func() form.Command { return new(form.MoveKey) }},
 		{"[schema.]table key TO shard", "give the rows of one key a range of their own on a shard", func() form.Command { return new(form.Isolate) }},
 		{"start", "make one range of the one that starts there and the one before it", func() form.Command { return new(form.Merge) }},
-		{"{[BY SIZE] [TOLERANCE part] | CONSISTENT [SLOTS number]}", "move as little as it takes to give each shard its equal share, or what consistent hashing wants it to have, and draining ones nothing", func() form.Command { return new(form.Rebalance) }},
+		{
+			"{[BY SIZE] [TOLERANCE part] | CONSISTENT [SLOTS number]}", "move as little as it takes to give each shard its equal share, " +
+				"or what consistent hashing wants it to have, and draining ones nothing", func() form.Command { return new(form.Rebalance) },
+		},
 		{"name", "give a shard no more ranges, and move those that it has to the others", func() form.Command { return new(form.Drain) }},
 	} {
 		name := v.value().Name()
@@ -110,7 +116,8 @@ func (s *session) planFor(ctx context.Context, r request) (p planned, refused *w
 	case err != nil:
 		return p, journalError(err)
 	case epoch != planner.Snapshot.Epoch:
-		return p, wire.Errorf(wire.CodeSerializationFailure, "the topology has just changed: the catalog is at epoch %d, this proxy at %d", epoch, planner.Snapshot.Epoch).
+		return p, wire.Errorf(wire.CodeSerializationFailure, "the topology has just changed: the catalog is at epoch %d, this proxy at %d",
+			epoch, planner.Snapshot.Epoch).
 			WithHint("Repeat the command.")
 	}
 	p.snap = planner.Snapshot

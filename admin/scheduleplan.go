@@ -106,13 +106,17 @@ func moveRows(n int64, m *rebalance.Move, found look) (rows [][]any) {
 	var bytes, count int64
 	for _, t := range r.Tables {
 		bytes, count = bytes+t.MovingBytes, count+t.MovingRows
-		rows = append(rows, []any{"table", n, t.Table.String(), fmt.Sprintf("of %d rows, %.1f MB", t.Rows, float64(t.Bytes)/megabyte), t.MovingBytes, t.MovingRows, nil})
+		rows = append(rows, []any{
+			"table", n, t.Table.String(), fmt.Sprintf("of %d rows, %.1f MB", t.Rows, float64(t.Bytes)/megabyte), t.MovingBytes, t.MovingRows, nil,
+		})
 	}
 	move[4], move[5] = bytes, count
 	for side, shard := range shards {
-		add("room", shard, fmt.Sprintf("%d replication slots and %d WAL senders are free; the move takes one of each", r.FreeSlots[side], r.FreeSenders[side]), "")
+		add("room", shard, fmt.Sprintf("%d replication slots and %d WAL senders are free; the move takes one of each",
+			r.FreeSlots[side], r.FreeSenders[side]), "")
 	}
-	add("room", m.Target, fmt.Sprintf("%.1f MB on disk for the rows, and about as much for the log", float64(bytes)/megabyte), "A server does not say how much of its disk is free.")
+	add("room", m.Target, fmt.Sprintf("%.1f MB on disk for the rows, and about as much for the log", float64(bytes)/megabyte),
+		"A server does not say how much of its disk is free.")
 	add("room", m.Source, "keeps the log of what is written meanwhile: "+keptLog(r.MaxSlotWALBytes), "")
 	add("time", "", copyTime(bytes, r.BytesPerSecond), "")
 	for _, p := range r.Problems {

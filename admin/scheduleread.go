@@ -92,7 +92,8 @@ func (a *arguments) bySize() bool {
 	if a.word("load") {
 		if a.err == nil {
 			a.err = wire.Errorf(wire.CodeFeatureNotSupported, "key ranges cannot be weighed by load: neither PostgreSQL nor a proxy counts it by key").
-				WithHint("pg_stat_database of the shards tells which one is busy: SPLIT SHARD gives a part of it away, ISOLATE one hot key. BY SIZE weighs bytes.")
+				WithHint("pg_stat_database of the shards tells which one is busy: " +
+					"SPLIT SHARD gives a part of it away, ISOLATE one hot key. BY SIZE weighs bytes.")
 		}
 		return false
 	}

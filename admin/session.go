@@ -43,7 +43,8 @@ type session struct {
 
 func newSession(c *Console, client *wire.Stream, startup *wire.Startup, id uint32) *session {
 	return &session{
-		console: c, client: client, startup: startup, user: startup.User(), pgBouncer: startup.Database() == proxy.PgBouncerDatabase, id: id, secret: cancelSecret(), started: time.Now(),
+		console: c, client: client, startup: startup, user: startup.User(), pgBouncer: startup.Database() == proxy.PgBouncerDatabase,
+		id: id, secret: cancelSecret(), started: time.Now(),
 		status: 'I', prepared: make(map[string]*statement), portals: make(map[string]*portal),
 	}
 }

@@ -25,7 +25,8 @@ func shardMetrics() []metric {
 					emit(float64(s.Shared.Load()), s.Name, "several")
 				}
 			}),
-		counter("shard_errors_total", "Errors of a shard that clients got, connections to it that were lost, and connections that sessions did not get.", []string{"shard", "cause"},
+		counter("shard_errors_total", "Errors of a shard that clients got, connections to it that were lost, and connections that sessions did not get.",
+			[]string{"shard", "cause"},
 			func(p *picture, emit func(float64, ...string)) {
 				for _, s := range p.shards {
 					for f := range cluster.Faults {

@@ -116,7 +116,10 @@ type picture struct {
 }
 
 func pictureOf(src Source) *picture {
-	p := &picture{Counters: src.Counters(), clients: len(src.Clients()), pools: pools(src), snapshot: src.Snapshot(), drift: src.Drift(), nodes: src.Nodes(), scatters: src.Scatters(), limits: src.Limits()}
+	p := &picture{
+		Counters: src.Counters(), clients: len(src.Clients()), pools: pools(src), snapshot: src.Snapshot(),
+		drift: src.Drift(), nodes: src.Nodes(), scatters: src.Scatters(), limits: src.Limits(),
+	}
 	p.usage, p.shards, p.prepared, p.live = src.Usage(), src.ShardStats(), src.PreparedSeen(), src.Live()
 	p.hits, p.misses = src.PlanCache()
 	for _, s := range p.snapshot.Shards {

@@ -16,7 +16,9 @@ func adviceVerbs() []verb {
 		},
 		{
 			name: "RESET STATEMENTS", help: "SHOW STATEMENTS, after which the calls begin at 0 again",
-			role: RoleAdmin, fields: fields("calls# statement"), alone: true, read: func(a *arguments) (reply, *wire.Error) { return statementsOfAll(true), a.done() },
+			role: RoleAdmin, fields: fields("calls# statement"), alone: true, read: func(a *arguments) (reply, *wire.Error) {
+				return statementsOfAll(true), a.done()
+			},
 		},
 		{
 			name: "DESCRIBE SCHEMA", help: "what the planner knows of tables and functions, as JSON for shardctl advise; the format may change",
@@ -29,7 +31,8 @@ func statementsOfAll(reset bool) reply {
 	return func(ctx context.Context, s *session) (rows [][]any, _ *wire.Error) {
 		list, missing := s.console.cfg.Heat.Shapes.OfAll(ctx, s.console.cfg.Gather, reset)
 		if missing > 0 {
-			s.write(warning(codeWarning, "the statements of some proxies are missing").WithHint("SHOW PEERS lists the proxies. Those of an older version count none.").AppendNotice(nil))
+			s.write(warning(codeWarning, "the statements of some proxies are missing").
+				WithHint("SHOW PEERS lists the proxies. Those of an older version count none.").AppendNotice(nil))
 		}
 		for _, one := range list {
 			rows = append(rows, []any{one.Calls, one.Text})

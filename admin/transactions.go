@@ -44,7 +44,8 @@ func (s *session) refuseDecider(ctx context.Context, shard string) *wire.Error {
 	for _, p := range s.console.src.PreparedTransactions(ctx) {
 		if len(p.Participants) > 0 && p.Participants[0] == shard && p.Shard != shard {
 			return wire.Errorf(wire.CodeObjectInUse, "shard %s decides a prepared transaction: %s", shard, p.GID).
-				WithHint("Repeat the command when shardctl transactions no longer lists it. If the shard is lost, end that transaction on shard %s by hand.", p.Shard)
+				WithHint("Repeat the command when shardctl transactions no longer lists it. If the shard is lost, end that transaction on shard %s by hand.",
+					p.Shard)
 		}
 	}
 	return nil

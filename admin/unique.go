@@ -34,7 +34,8 @@ func uniques() []verb {
 		},
 		{
 			name: "UNIQUE MEND", help: "compare the global indexes with the rows, and mend what differs",
-			role: RoleAdmin, fields: fields(uniqueColumns), alone: true, read: readUnique(func(ctx context.Context, u Uniques, _ func(string)) ([][]any, error) {
+			role: RoleAdmin, fields: fields(uniqueColumns), alone: true,
+			read: readUnique(func(ctx context.Context, u Uniques, _ func(string)) ([][]any, error) {
 				return resultRows(u.Mend(ctx))
 			}),
 		},
@@ -93,7 +94,8 @@ func (s *session) uniques(ctx context.Context, work uniqueWork) (rows [][]any, _
 	var tooOld *topology.LevelError
 	switch {
 	case errors.As(err, &older):
-		return nil, wire.Errorf(wire.CodeObjectNotInPrerequisite, "%v", err).WithHint("Restart them with the new version, or stop them. shardctl upgrade --force locks them out.")
+		return nil, wire.Errorf(wire.CodeObjectNotInPrerequisite, "%v", err).
+			WithHint("Restart them with the new version, or stop them. shardctl upgrade --force locks them out.")
 	case errors.Is(err, upgrade.ErrUpgradeDue):
 		return nil, wire.Errorf(wire.CodeObjectNotInPrerequisite, "%v", err).WithHint("Run shardctl upgrade first.")
 	case errors.As(err, &tooOld):

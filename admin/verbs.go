@@ -137,7 +137,8 @@ func verbs() []verb {
 		),
 		show(
 			"SHOW NODES", "PostgreSQL servers, what they were found to be, and the connections to them",
-			"shard role host port# database up# timeline# lag_ms# lag_bytes# weight# sv_active# sv_idle# sv_login# cl_waiting# trouble asked", (*Console).showNodes,
+			"shard role host port# database up# timeline# lag_ms# lag_bytes# weight# sv_active# sv_idle# sv_login# cl_waiting# trouble asked",
+			(*Console).showNodes,
 		),
 		show(
 			"SHOW RANGES", "key ranges: start is in, end is out, NULL is the end of the ring; hashes as hashint8extended gives them",
@@ -181,7 +182,8 @@ func verbs() []verb {
 			role: RoleStats, fields: fields("table column key_type hash# hash_hex start end shard node"), read: readLocate,
 		},
 	}
-	return slices.Concat(list, gainVerbs(), heatVerbs(), adviceVerbs(), doctors(), fences(), uniques(), journalVerbs(), streams(), restores(), operations(), settings(), changes(), moves(), schedules(), placements(), gossipVerbs())
+	return slices.Concat(list, gainVerbs(), heatVerbs(), adviceVerbs(), doctors(), fences(), uniques(),
+		journalVerbs(), streams(), restores(), operations(), settings(), changes(), moves(), schedules(), placements(), gossipVerbs())
 }
 
 const statsColumns = "database xact_count# query_count# bytes_received# bytes_sent# xact_time# query_time# wait_time#"

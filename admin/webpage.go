@@ -19,7 +19,9 @@ func (c *Console) Page(reach page.Reach, checkPassword func(context.Context, pag
 		}
 		return nil
 	}
-	return page.New(page.Config{Reach: reach, LogIn: logIn, Ask: c.ask, History: c.history, Examination: c.examiner.last, Examine: c.examiner.request, Log: c.cfg.Log})
+	return page.New(page.Config{
+		Reach: reach, LogIn: logIn, Ask: c.ask, History: c.history, Examination: c.examiner.last, Examine: c.examiner.request, Log: c.cfg.Log,
+	})
 }
 
 // ask runs one command that a stats user may use and that returns rows, for a user without a session.

@@ -17,7 +17,8 @@ const (
 	flushBytes     = 64 << 10
 	feedbackMax    = 1 << 10 // longest message of a consumer during a stream
 	keepaliveEvery = 10 * time.Second
-	// silenceMax is how long a consumer may neither report nor take changes, as PostgreSQL's wal_sender_timeout. Then another one can have its replication slot.
+	// silenceMax is how long a consumer may neither report nor take changes, as PostgreSQL's wal_sender_timeout.
+	// Then another one can have its replication slot.
 	silenceMax = time.Minute
 )
 

@@ -161,8 +161,10 @@ func (s *session) noteCopy(ctx context.Context, consumer string, snap *topology.
 	here := owned(s.Shard)
 	for shard, then := range copies {
 		if shard != s.Shard && owned(shard) != then {
-			return wire.Errorf(wire.CodeObjectNotInPrerequisite, "key ranges have moved since this consumer copied shard %s, so it would get some rows twice or never", shard).
-				WithHint("Drop its replication slots or subscriptions, empty its tables, and begin again while no key ranges move. Or read one stream over all shards.")
+			return wire.Errorf(wire.CodeObjectNotInPrerequisite,
+				"key ranges have moved since this consumer copied shard %s, so it would get some rows twice or never", shard).
+				WithHint("Drop its replication slots or subscriptions, empty its tables, and begin again while no key ranges move. " +
+					"Or read one stream over all shards.")
 		}
 	}
 	if here == nothing && len(copies) == 0 { // a new shard of a consumer that has the others

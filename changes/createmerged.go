@@ -87,7 +87,8 @@ func (s *session) checkUnused(ctx context.Context, consumer string) error {
 		rows, err := ask(s.cluster, &l.shard)(ctx, "SELECT slot_name FROM pg_catalog.pg_replication_slots WHERE slot_name IN ("+
 			topology.Literal(s.slotOn(l, consumer))+", "+topology.Literal(slots.Name(consumer, l.shard.Name))+")")
 		if len(rows) > 0 {
-			return wire.Errorf(wire.CodeDuplicateObject, "replication slot \"%s\" already exists", consumer).WithDetail("Shard %s has \"%s\".", l.shard.Name, rows[0][0])
+			return wire.Errorf(wire.CodeDuplicateObject, "replication slot \"%s\" already exists", consumer).
+				WithDetail("Shard %s has \"%s\".", l.shard.Name, rows[0][0])
 		}
 		return err
 	})
@@ -171,7 +172,8 @@ func (s *session) follow(ctx context.Context, slot string) (slots.Stream, error)
 	all = slices.DeleteFunc(all, func(other slots.Stream) bool { return other.Follows != "" })
 	i := slices.IndexFunc(all, func(other slots.Stream) bool { return other.Name == s.Settings["application_name"] })
 	if i < 0 && len(all) != 1 {
-		return slots.Stream{}, wire.Errorf(wire.CodeObjectNotInPrerequisite, "it is not known which of %d streams over all shards belongs to this subscription", len(all)).
+		return slots.Stream{}, wire.Errorf(wire.CodeObjectNotInPrerequisite,
+			"it is not known which of %d streams over all shards belongs to this subscription", len(all)).
 			WithHint("Add application_name=NAME to its CONNECTION, with the name of its replication slot.")
 	}
 	return slots.Follow(ctx, askFirst(s.cluster), slot, all[max(i, 0)].Name)
@@ -198,5 +200,6 @@ func (s *session) awaitLeader(ctx context.Context, stream *slots.Stream) error {
 			return err
 		}
 	}
-	return wire.Errorf(wire.CodeObjectNotInPrerequisite, "subscription \"%s\" is too far behind to copy a table", stream.Follows).WithHint("It tries again by itself.")
+	return wire.Errorf(wire.CodeObjectNotInPrerequisite, "subscription \"%s\" is too far behind to copy a table", stream.Follows).
+		WithHint("It tries again by itself.")
 }

@@ -122,7 +122,8 @@ func takeCut(ctx context.Context, links []*link) ([]*slots.Snapshot, error) {
 			}
 			return snapshots, nil
 		case time.Now().After(deadline):
-			err = wire.Errorf(wire.CodeCannotConnectNow, "the first copy gets no consistent snapshot: a commit on shard %s does not end", links[failed].shard.Name).
+			err = wire.Errorf(wire.CodeCannotConnectNow, "the first copy gets no consistent snapshot: a commit on shard %s does not end",
+				links[failed].shard.Name).
 				WithHint("Try again; shardctl doctor names the transactions over several shards that are in doubt.")
 		default:
 			err = sleep.For(ctx, pause)
@@ -155,8 +156,8 @@ func (s *cutShard) awaitCrossings() error {
 	return err
 }
 
-// takeSnapshot takes a new snapshot, and opens the commit gate. The snapshot must include that of the replication slot, or a transaction would be neither in the copy
-// nor in the stream: a commit is in the WAL before it is visible, for example while it waits for a synchronous replica.
+// takeSnapshot takes a new snapshot, and opens the commit gate. The snapshot must include that of the replication slot, or a transaction would be neither in
+// the copy nor in the stream: a commit is in the WAL before it is visible, for example while it waits for a synchronous replica.
 func (s *cutShard) takeSnapshot() error {
 	snapshot, err := s.readSnapshot(renewSnapshot)
 	if err != nil {

@@ -81,7 +81,8 @@ func (s *session) confineCatalog(ctx context.Context, name topology.TableName, r
 			positions, err = s.server.Positions(ctx, false)
 		}
 		c.Instead = "SELECT r.* FROM pg_catalog.pg_replication_slots s, pg_catalog.jsonb_populate_record(s, pg_catalog.jsonb_build_object('database', " +
-			topology.Literal(s.Database) + ") || COALESCE(" + topology.Literal(positions) + "::pg_catalog.jsonb -> 'slots' -> s.slot_name::pg_catalog.text, '{}'))" +
+			topology.Literal(s.Database) + ") || COALESCE(" + topology.Literal(positions) +
+			"::pg_catalog.jsonb -> 'slots' -> s.slot_name::pg_catalog.text, '{}'))" +
 			" r WHERE s.database = pg_catalog.current_database()"
 	}
 	return c, true, err

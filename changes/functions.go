@@ -20,7 +20,8 @@ func (v *Server) CreateSlot(ctx context.Context, user *cluster.User, name, plugi
 	}
 	var result made
 	err := v.inSession(ctx, user, func(ctx context.Context, s *session) (err error) {
-		result, err = s.create(ctx, &command{slot: name, snapshot: replication.NoSnapshot, options: map[string]string{"failover": strconv.FormatBool(failover)}})
+		result, err = s.create(ctx,
+			&command{slot: name, snapshot: replication.NoSnapshot, options: map[string]string{"failover": strconv.FormatBool(failover)}})
 		return err
 	})
 	return result.at, err
@@ -38,7 +39,8 @@ func (v *Server) DropSlot(ctx context.Context, user *cluster.User, name string) 
 	return dropped, err
 }
 
-// inSession runs a command in a session without a client. The end of ctx cancels what the shards run, but leaves the links open, so that the command can undo its work.
+// inSession runs a command in a session without a client.
+// The end of ctx cancels what the shards run, but leaves the links open, so that the command can undo its work.
 func (v *Server) inSession(ctx context.Context, user *cluster.User, command func(context.Context, *session) error) error {
 	s := &session{Login: Login{User: user, Replication: true, Settings: map[string]string{}}, server: v, cluster: v.Cluster}
 	lasting, end := context.WithCancel(context.WithoutCancel(ctx))

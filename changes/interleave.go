@@ -79,7 +79,8 @@ func sendByKeys(spans []span, send func(*transaction, record) error) error {
 	turns, deletes, contested := make([][]turn, len(spans)), 0, false
 	for _, s := range spans {
 		deletes += s.part.deletes
-		contested = contested || s.part.deletes > 0 && slices.ContainsFunc(spans, func(other span) bool { return other.part != s.part && other.part.inserts > 0 })
+		contested = contested || s.part.deletes > 0 &&
+			slices.ContainsFunc(spans, func(other span) bool { return other.part != s.part && other.part.inserts > 0 })
 	}
 	order := []turn{inPlace}
 	if contested {
@@ -126,7 +127,8 @@ type deletion struct {
 func (k *keyer) assign(spans []span, turns [][]turn) error {
 	deleted := make(map[uint64]bool)
 	deletions := make([]map[uint64]deletion, len(spans))
-	rekeyed := make(map[*relation]bool) // tables in which an UPDATE changes a key. That ties the records of two keys together, so no record of such a table is reordered
+	// Tables in which an UPDATE changes a key. That ties the records of two keys together, so no record of such a table is reordered.
+	rekeyed := make(map[*relation]bool)
 	for i, s := range spans {
 		deletions[i] = make(map[uint64]deletion)
 		err := k.scan(s, func(n int, r record, key, newKey uint64) {

@@ -126,7 +126,8 @@ func (m *merger) openSource(ctx, working context.Context, l *link) error {
 	if confirmed, usable := slotState(rows); !known || !usable || confirmed > from {
 		return wire.Errorf(wire.CodeObjectNotInPrerequisite, "replication slot \"%s\" has lost changes of shard %s", m.stream.Name, l.shard.Name).
 			WithDetail("The shard has had a failover, has reached a limit on its log, or was added without the replication slot.").
-			WithHint("Copy that shard again: connect to the database %s@%s, drop replication slot \"%s\" if it is there, and make it with a snapshot. Then this stream goes on.",
+			WithHint("Copy that shard again: connect to the database %s@%s, drop replication slot \"%s\" if it is there, and make it with a snapshot. "+
+				"Then this stream goes on.",
 				m.Database, l.shard.Name, m.slotOn(l, m.stream.Name))
 	}
 	s, err := m.open(working, l, start, from)

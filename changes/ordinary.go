@@ -27,7 +27,8 @@ func (v *Server) dialProxy(ctx context.Context, user *cluster.User, settings map
 
 // runOrdinary has an ordinary session answer SQL of a replication connection, with the same user, role and search path.
 func (s *session) runOrdinary(ctx context.Context, sql string) error {
-	rows, err := s.links[0].rows("SELECT pg_catalog.current_setting('role'), pg_catalog.current_setting('search_path'), pg_catalog.current_setting('client_encoding')")
+	rows, err := s.links[0].rows(
+		"SELECT pg_catalog.current_setting('role'), pg_catalog.current_setting('search_path'), pg_catalog.current_setting('client_encoding')")
 	if err != nil {
 		return err
 	}

@@ -13,8 +13,8 @@ import (
 	"shardproxy/wire/wal"
 )
 
-// Positions returns a JSON object. Its "slots" has the columns of pg_replication_slots that hold positions, by the names of the merged streams. With current, its
-// "now" is the answer to pg_current_wal_lsn, if there is such a stream. An error is a *wire.Error.
+// Positions returns a JSON object. Its "slots" has the columns of pg_replication_slots that hold positions, by the names of the merged streams.
+// With current, its "now" is the answer to pg_current_wal_lsn, if there is such a stream. An error is a *wire.Error.
 func (v *Server) Positions(ctx context.Context, current bool) (string, error) {
 	streams, err := v.leaders(ctx)
 	if err != nil {

@@ -128,7 +128,8 @@ func (r *run) begin(position wal.LSN, heard func()) error {
 	return r.consumer.flush()
 }
 
-// end ends the streams of the shards, after a last report. If the session goes on, its links must be ready for the next command; the error says that one is not.
+// end ends the streams of the shards, after a last report.
+// If the session goes on, its links must be ready for the next command; the error says that one is not.
 func (r *run) end(goesOn bool) (err error) {
 	patience := endTime
 	if !goesOn {

@@ -39,7 +39,8 @@ func (s *session) open(ctx context.Context) error {
 	}
 	id, ok := snap.ShardByName(s.Shard)
 	if !ok {
-		return wire.Errorf(wire.CodeInvalidCatalogName, "database \"%s\" does not exist", s.Database).WithHint("There is no shard \"%s\": shardctl shards lists them.", s.Shard)
+		return wire.Errorf(wire.CodeInvalidCatalogName, "database \"%s\" does not exist", s.Database).
+			WithHint("There is no shard \"%s\": shardctl shards lists them.", s.Shard)
 	}
 	l, err := s.dial(ctx, snap, id, true)
 	if err == nil && !s.Replication { // no pool limits such a connection, so it is only for roles that may replicate

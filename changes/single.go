@@ -59,7 +59,8 @@ func (r *run) warnOfTruncate(t *transaction) {
 		return
 	}
 	table := t.truncates[0].relations[0].name
-	r.cluster.Config.Log.Warn("TRUNCATE comes in the stream of each shard; a consumer that has one table for all may lose rows", "slot", r.command.slot, "table", table)
+	r.cluster.Config.Log.Warn("TRUNCATE comes in the stream of each shard; a consumer that has one table for all may lose rows",
+		"slot", r.command.slot, "table", table)
 	warning := notice("TRUNCATE of %s only means the rows of shard %s", table, r.Shard).WithHint("If subscriptions share that table, copy it again.")
 	warning.Severity = wire.SeverityWarning
 	r.consumer.buffer = warning.AppendNotice(r.consumer.buffer)

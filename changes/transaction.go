@@ -145,7 +145,9 @@ func (t *transaction) scan(from, to int, f func(n int, r record) error) error {
 		for ; len(data) > 0 && n < to; n++ {
 			end := recordHead + int(binary.BigEndian.Uint32(data[13:]))
 			if n >= from {
-				if err := f(n, record{data[0], wal.LSN(binary.BigEndian.Uint64(data[1:])), binary.BigEndian.Uint32(data[9:]), data[recordHead:end]}); err != nil {
+				if err := f(n, record{
+					data[0], wal.LSN(binary.BigEndian.Uint64(data[1:])), binary.BigEndian.Uint32(data[9:]), data[recordHead:end],
+				}); err != nil {
 					return err
 				}
 			}

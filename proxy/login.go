@@ -78,7 +78,8 @@ func (s *Server) refuse(conn net.Conn, e *wire.Error) error {
 	return e
 }
 
-// authenticate finds out who the client is. A client that only wants to cancel has no user. shard is the one that the name of the database ends with, as in app@s1.
+// authenticate finds out who the client is. A client that only wants to cancel has no user.
+// shard is the one that the name of the database ends with, as in app@s1.
 func (s *Server) authenticate(ctx context.Context, conn net.Conn) (_ *wire.Accepted, _ *cluster.User, shard string, _ error) {
 	live := s.Live()
 	accepted, err := wire.Accept(ctx, conn, &live.Accept)

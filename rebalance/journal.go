@@ -14,7 +14,8 @@ func (m *Move) Record() (topology.MoveRecord, error) {
 		return topology.MoveRecord{}, fmt.Errorf("journalling %v: %w", m, err)
 	}
 	r := topology.MoveRecord{
-		ID: int64(m.ID), Rev: m.Rev, Kind: m.Kind.String(), Error: m.Error, Source: m.Source, Target: m.Target, Phase: m.State.String(), Done: m.State.Terminal(),
+		ID: int64(m.ID), Rev: m.Rev, Kind: m.Kind.String(), Error: m.Error, Source: m.Source, Target: m.Target,
+		Phase: m.State.String(), Done: m.State.Terminal(),
 		Epoch: m.Epoch, Actor: m.Who, State: state, Ranges: KeyRanges(m.Ranges),
 	}
 	return r, nil

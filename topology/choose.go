@@ -10,7 +10,8 @@ import (
 //	auth_user ◄── projects (owner_id) ◄── tasks (project_id, assignee_id) ◄── comments (task_id, author_id)
 //	by id         by owner_id             by project_id                       by task_id
 //
-// It reads foreign keys. It also reads names, because many tools add the foreign keys later, or never. See docs/decisions/0059-the-schema-suggests-a-placement.md.
+// It reads foreign keys. It also reads names, because many tools add the foreign keys later, or never.
+// See docs/decisions/0059-the-schema-suggests-a-placement.md.
 type Chooser struct {
 	schema *Schema
 	names  *nameIndex // made at first need
@@ -132,7 +133,8 @@ func (c *Chooser) isRoot(t *Table) bool {
 	}
 	counts := c.index().referrers()
 	for name, count := range counts {
-		if other := c.schema.Tables[name]; name != t.TableName && name.Schema == t.Schema && !isList(other) && (count > counts[t.TableName] || other.Kind.ByKey()) {
+		if other := c.schema.Tables[name]; name != t.TableName && name.Schema == t.Schema && !isList(other) &&
+			(count > counts[t.TableName] || other.Kind.ByKey()) {
 			return t.Chosen() && t.KeyColumn() == t.Primary[0]
 		}
 	}
@@ -236,7 +238,9 @@ func (c *Chooser) linkOf(t *Table, column Column) link {
 	if byUser := owned && isUsers(target) && !onlyAudits(column.Name); !column.NotNull && !cascades && !named && !early && !byUser {
 		return link{} // such as products.image_id: the image belongs to the product
 	}
-	l := link{column: column.Name, rank: rank(column.NotNull, claim, named), optional: claim == toActor && !column.NotNull && !cascades && !named && !createdBy(name)}
+	l := link{
+		column: column.Name, rank: rank(column.NotNull, claim, named), optional: claim == toActor && !column.NotNull && !cascades && !named && !createdBy(name),
+	}
 	if key := c.schema.ColocationKey(t, column.Name); key != nil {
 		parent := c.schema.KeyParent(key)
 		together := key.To[0] == parent.KeyColumn() && parent.Colocation == nil

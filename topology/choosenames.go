@@ -15,7 +15,8 @@ var (
 	roleWords = []string{"user", "account", "owner", "author", "creator", "poster", "sender", "recipient", "receiver", "follower", "assignee", "by"}
 	// listWords end the names of short lists, to which many tables refer and which own nothing.
 	listWords = []string{
-		"type", "kind", "status", "state", "category", "tag", "role", "permission", "plan", "level", "unit", "country", "region", "currency", "language", "locale", "site",
+		"type", "kind", "status", "state", "category", "tag", "role", "permission", "plan", "level", "unit",
+		"country", "region", "currency", "language", "locale", "site",
 	}
 	// containerWords name things that hold rows of several users, and by which those rows are read.
 	containerWords = []string{"list", "project", "board", "channel", "room", "thread", "conversation", "folder", "repository", "team"}
@@ -47,7 +48,9 @@ func lastWord(name string) string { return name[strings.LastIndexByte(name, '_')
 // singular returns the name of a table as that of one row.
 func singular(table string) string {
 	name := snake(table)
-	for _, ending := range [][2]string{{"ies", "y"}, {"sses", "ss"}, {"tuses", "tus"}, {"xes", "x"}, {"ches", "ch"}, {"ss", "ss"}, {"tus", "tus"}, {"people", "person"}, {"s", ""}} {
+	for _, ending := range [][2]string{
+		{"ies", "y"}, {"sses", "ss"}, {"tuses", "tus"}, {"xes", "x"}, {"ches", "ch"}, {"ss", "ss"}, {"tus", "tus"}, {"people", "person"}, {"s", ""},
+	} {
 		if rest, ok := strings.CutSuffix(name, ending[0]); ok {
 			return rest + ending[1]
 		}

@@ -9,7 +9,8 @@ import (
 // tracks (project_id … REFERENCES projects ON DELETE CASCADE), where each track is on the shard of its project. So foreign keys and joins between the two
 // tables stay on one shard. To find the shard of a project, the proxy looks up the project's entry in a global index.
 
-// Colocation is a column of another table, such as projects.id. Each row of the table that has this Colocation is on the shard of the other table's row with the same value.
+// Colocation is a column of another table, such as projects.id.
+// Each row of the table that has this Colocation is on the shard of the other table's row with the same value.
 type Colocation struct {
 	Table  TableName
 	Column string
@@ -74,8 +75,9 @@ func (p *placer) host(tables map[TableName]*Table) {
 	}
 }
 
-// MayColocate reports whether the rows of t, a reference table, could be co-located with the rows of parent to which they refer by f. For that, each row of t must refer to a
-// row of parent and be deleted with it, and PostgreSQL must check that at once. No rule or placement comment may say that t is a reference table.
+// MayColocate reports whether the rows of t, a reference table, could be co-located with the rows of parent to which they refer by f.
+// For that, each row of t must refer to a row of parent and be deleted with it, and PostgreSQL must check that at once.
+// No rule or placement comment may say that t is a reference table.
 func (s *Schema) MayColocate(t, parent *Table, f *ForeignKey) bool {
 	return s.couldLive(t, parent, f) && s.Undecided(t)
 }
@@ -163,8 +165,8 @@ func (s *Schema) Unsettled(before *Schema) (list []*Table) {
 	return s.ParentsFirst(list)
 }
 
-// ParentsFirst sorts tables so that each one comes after the tables to which its foreign keys lead. Otherwise the order is that of their names. Where foreign keys
-// form a circle, the first table by name comes first.
+// ParentsFirst sorts tables so that each one comes after the tables to which its foreign keys lead. Otherwise the order is that of their names.
+// Where foreign keys form a circle, the first table by name comes first.
 func (s *Schema) ParentsFirst(list []*Table) []*Table {
 	slices.SortFunc(list, func(a, b *Table) int { return strings.Compare(a.String(), b.String()) })
 	ordered := make([]*Table, 0, len(list))
@@ -188,7 +190,8 @@ func (s *Schema) Resettled(t, before *Table) *ForeignKey {
 	was := &before.ForeignKeys[slices.IndexFunc(before.ForeignKeys, toParent)]
 	for i := range t.ForeignKeys {
 		f := &t.ForeignKeys[i]
-		if f.Parent == was.Parent && slices.Equal(f.Columns, was.Columns) && slices.Equal(f.To, was.To) && !f.Deferrable && !f.Resets && s.ParentOf(f).Kind.ByKey() {
+		if f.Parent == was.Parent && slices.Equal(f.Columns, was.Columns) && slices.Equal(f.To, was.To) &&
+			!f.Deferrable && !f.Resets && s.ParentOf(f).Kind.ByKey() {
 			return f
 		}
 	}

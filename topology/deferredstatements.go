@@ -2,9 +2,9 @@ package topology
 
 import "strings"
 
-// The function of a trigger may have statements for rows of other shards, or for reference tables. The shard that fires the trigger cannot run these. So package
-// router writes another body for the function, and the shards have that one: it reports such statements to the proxy, as deferred statements. The body that the user has
-// written follows as a comment. Clients see only the user's body.
+// The function of a trigger may have statements for rows of other shards, or for reference tables. The shard that fires the trigger cannot run these.
+// So package router writes another body for the function, and the shards have that one: it reports such statements to the proxy, as deferred statements.
+// The body that the user has written follows as a comment. Clients see only the user's body.
 
 // DeferredPrefix is the beginning of the name under which a shard reports a deferred statement. ROW or STATEMENT follows: for which of them the trigger fires.
 const DeferredPrefix = "shardproxy:run:"

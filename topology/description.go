@@ -2,7 +2,8 @@ package topology
 
 import "maps"
 
-// Description returns what s was made of. Each table has a placement comment there, so NewSchema gives the tables the same placements without any rule. The caller must not change the result.
+// Description returns what s was made of. Each table has a placement comment there, so NewSchema gives the tables the same placements without any rule.
+// The caller must not change the result.
 func (s *Schema) Description() Description {
 	d := Description{Relations: maps.Clone(s.relations), Functions: s.Functions, Operators: s.Operators, Mode: s.Mode, Levels: s.Levels}
 	for oid, r := range d.Relations {

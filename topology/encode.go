@@ -210,7 +210,8 @@ func openFrame(data []byte, magic byte) (*decoder, error) {
 		return nil, fmt.Errorf("%w: the CRC is wrong", ErrDamaged)
 	}
 	if data[1] == 0 || data[1] > encodeVersion {
-		return nil, fmt.Errorf("its format is version %d, and versions up to %d are known: another shardproxy is older or newer than this one", data[1], encodeVersion)
+		return nil, fmt.Errorf("its format is version %d, and versions up to %d are known: another shardproxy is older or newer than this one",
+			data[1], encodeVersion)
 	}
 	return &decoder{rest: body[2:]}, nil
 }

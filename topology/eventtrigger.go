@@ -2,7 +2,8 @@ package topology
 
 import "slices"
 
-// PostgreSQL cannot prepare a transaction that has sent a notification, and clients listen on the first shard. So an event trigger that notifies is disabled on the others.
+// PostgreSQL cannot prepare a transaction that has sent a notification, and clients listen on the first shard.
+// So an event trigger that notifies is disabled on the others.
 
 // OnlyNotifiesSQL is the condition that the function of event trigger e notifies, and changes nothing that the other shards would lack.
 const OnlyNotifiesSQL = `EXISTS (SELECT FROM pg_catalog.pg_proc p, pg_catalog.regexp_replace(pg_catalog.lower(p.prosrc), E'''[^'']*''|--[^\n]*', ' ', 'g') code
@@ -13,7 +14,8 @@ const OnlyNotifiesSQL = `EXISTS (SELECT FROM pg_catalog.pg_proc p, pg_catalog.re
 
 // DisableNotifyingSQL disables such event triggers on a shard that is not the first, as far as the role owns them.
 const DisableNotifyingSQL = `DO $$ DECLARE one name; BEGIN
-	FOR one IN SELECT e.evtname FROM pg_catalog.pg_event_trigger e WHERE e.evtenabled <> 'D' AND pg_catalog.pg_has_role(e.evtowner, 'USAGE') AND ` + OnlyNotifiesSQL + ` LOOP
+	FOR one IN SELECT e.evtname FROM pg_catalog.pg_event_trigger e WHERE e.evtenabled <> 'D' AND pg_catalog.pg_has_role(e.evtowner, 'USAGE') AND ` +
+	OnlyNotifiesSQL + ` LOOP
 		EXECUTE pg_catalog.format('ALTER EVENT TRIGGER %I DISABLE', one);
 	END LOOP; END $$`
 

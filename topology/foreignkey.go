@@ -6,8 +6,8 @@ import (
 )
 
 // Each shard checks a foreign key by itself, so the shard must have the rows that its rows refer to. If these may be on other shards, the foreign
-// key leads to a table of keys instead. It has the keys of the rows of the parent to which some row refers: see Referrer. Before LevelFlat, it is a reference table. A second,
-// sharded table says which of these rows are on this shard. See package globalindex.
+// key leads to a table of keys instead. It has the keys of the rows of the parent to which some row refers: see Referrer.
+// Before LevelFlat, it is a reference table. A second, sharded table says which of these rows are on this shard. See package globalindex.
 
 // HereSuffix, appended to the name of a table of keys, gives the name of its second table. That table is sharded like the parent, and
 // has the counterparts: see Referrer.
@@ -56,7 +56,8 @@ func Apart(t, parent *Table, from, to []string) bool {
 		return false
 	}
 	isText := func(k KeyType) bool { return k == KeyText || k == KeyChar }
-	sameHash := t.Kind.ByKey() && (t.KeyType == parent.KeyType || t.KeyType == KeyNone || parent.KeyType == KeyNone || isText(t.KeyType) && isText(parent.KeyType)) &&
+	sameHash := t.Kind.ByKey() &&
+		(t.KeyType == parent.KeyType || t.KeyType == KeyNone || parent.KeyType == KeyNone || isText(t.KeyType) && isText(parent.KeyType)) &&
 		t.sameParent(parent)
 	for i := range min(len(from), len(to)) {
 		if sameHash && from[i] == t.KeyColumn() && to[i] == parent.KeyColumn() {
@@ -75,7 +76,8 @@ func (t *Table) HoldsKeys() bool {
 func (s *Schema) Refers(t *Table, event TriggerEvents, columns []string) bool {
 	rekeys := slices.Contains(columns, t.KeyColumn()) // the row needs another counterpart
 	refers := func(f ForeignKey) bool {
-		return s.LeadsToKeys(&f) && (event == OnInsert || rekeys && len(f.Triggers) > 0 || slices.ContainsFunc(f.Columns, func(c string) bool { return slices.Contains(columns, c) }))
+		return s.LeadsToKeys(&f) &&
+			(event == OnInsert || rekeys && len(f.Triggers) > 0 || slices.ContainsFunc(f.Columns, func(c string) bool { return slices.Contains(columns, c) }))
 	}
 	moves := event == OnUpdate && t.Partitioned // a row may get into a partition that has a foreign key of its own
 	return event != OnDelete && (slices.ContainsFunc(s.WithWholes(t), func(t *Table) bool { return slices.ContainsFunc(t.ForeignKeys, refers) }) ||
@@ -168,8 +170,8 @@ func (r *Relation) updatesKey(t *Table, f *ForeignKey) bool {
 	return slices.Contains(f.Columns, t.KeyColumn()) && slices.ContainsFunc(r.Actions, cascades)
 }
 
-// Followers returns t and the tables whose rows get the same new shard key as the row of t to which they refer, by ON UPDATE CASCADE. The second tables of their
-// tables of keys are among them.
+// Followers returns t and the tables whose rows get the same new shard key as the row of t to which they refer, by ON UPDATE CASCADE.
+// The second tables of their tables of keys are among them.
 func (s *Schema) Followers(t *Table) []*Table {
 	list := []*Table{t}
 	for i := 0; i < len(list); i++ {
@@ -178,7 +180,8 @@ func (s *Schema) Followers(t *Table) []*Table {
 			follows := func(f ForeignKey) bool {
 				return s.ParentOf(&f) == list[i] && (other.Schema == IndexSchema || r.updatesKey(other, &f))
 			}
-			if other != nil && other.Kind.ByKey() && other.Colocation == nil && slices.ContainsFunc(other.ForeignKeys, follows) && !slices.Contains(list, other) {
+			if other != nil && other.Kind.ByKey() && other.Colocation == nil && slices.ContainsFunc(other.ForeignKeys, follows) &&
+				!slices.Contains(list, other) {
 				list = append(list, other)
 			}
 		}
@@ -256,8 +259,8 @@ func (s *Schema) UnusedKeys() (names []string) {
 	return names
 }
 
-// FollowReferenceRows returns the sharded tables whose rows a foreign key changes when rows of a reference table are updated or deleted. concerns must hold for the
-// table or for the reference table. A partitioned table is left out, its partitions are not.
+// FollowReferenceRows returns the sharded tables whose rows a foreign key changes when rows of a reference table are updated or deleted.
+// concerns must hold for the table or for the reference table. A partitioned table is left out, its partitions are not.
 func (s *Schema) FollowReferenceRows(concerns func(TableName) bool) (tables []*Table) {
 	if !s.ConstraintsSpanShards() {
 		return nil

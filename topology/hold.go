@@ -24,8 +24,8 @@ const (
 // TableHoldTime is how long a hold counts. The proxy that changes the placement replaces its hold by a new one before that time is over.
 const TableHoldTime = HoldTime * 12
 
-// heldKey is the beginning of the text that a hold has in place of a shard key. The whole text is shardproxy:HOLD:HOLDER.TURN:RULE. RULE is the table's rule from
-// before the hold: "=column", "*" for a reference table, or nothing if the table had no rule.
+// heldKey is the beginning of the text that a hold has in place of a shard key. The whole text is shardproxy:HOLD:HOLDER.TURN:RULE.
+// RULE is the table's rule from before the hold: "=column", "*" for a reference table, or nothing if the table had no rule.
 const heldKey = "shardproxy:"
 
 // HoldTable returns the change that sets or renews a hold. holder is the proxy that changes the placement.
@@ -141,7 +141,8 @@ func (s *Schema) SamePlace(earlier *Schema, name TableName) bool {
 	return was == nil || now == nil || was.Kind == now.Kind && was.KeyColumn() == now.KeyColumn() && was.sameParent(now)
 }
 
-// held returns the tables for which statements wait. These are the tables with a hold, and for writes also each table that a foreign key connects with one of them.
+// held returns the tables for which statements wait.
+// These are the tables with a hold, and for writes also each table that a foreign key connects with one of them.
 // A partitioned table and its partitions are held together.
 func (s *Schema) held() map[TableName]TableHold {
 	if !s.Rules.Holds() {

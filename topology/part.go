@@ -1,14 +1,14 @@
 package topology
 
-// Part has only those tables of a schema that a transaction has changed. After a statement that changes the schema, the proxy looks there for what is left to do,
-// such as a global index to make. So the time for that depends on the number of changed tables, not on that of all tables.
+// Part has only those tables of a schema that a transaction has changed. After a statement that changes the schema, the proxy looks there for what is left to
+// do, such as a global index to make. So the time for that depends on the number of changed tables, not on that of all tables.
 type Part struct {
 	InForce, Now *Schema // before and after the changes: the changed tables, their parent tables, and the entries of both
 	Links        bool    // foreign keys were changed, or may now have to lead to another table: look at all tables for them
 }
 
-// Part returns what a transaction has changed: s is the schema as the transaction sees it, and before is s from before the last statement. If s was not made from
-// the schema in force, Part has all tables.
+// Part returns what a transaction has changed: s is the schema as the transaction sees it, and before is s from before the last statement.
+// If s was not made from the schema in force, Part has all tables.
 func (s *Schema) Part(inForce, before *Schema) Part {
 	if !s.Follows(inForce) {
 		return Part{inForce, s, true}

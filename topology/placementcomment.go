@@ -18,7 +18,8 @@ const (
 // ParentComment is the placement comment of a child table whose parent a user has chosen. It places no rows: ColocationMark does.
 const ParentComment = "shardproxy: a user has chosen its parent"
 
-// MarkOf returns the placement comment for a table that is sharded by the column key. If key is "", the placement comment is that of a reference table.
+// MarkOf returns the placement comment for a table that is sharded by the column key.
+// If key is "", the placement comment is that of a reference table.
 func MarkOf(key string) string {
 	if key == "" {
 		return referenceComment
@@ -26,7 +27,8 @@ func MarkOf(key string) string {
 	return keyCommentPrefix + key
 }
 
-// ChosenMark is MarkOf for a placement that a Chooser has found. It may be replaced by a better one, so a reference table has no such placement comment.
+// ChosenMark is MarkOf for a placement that a Chooser has found.
+// It may be replaced by a better one, so a reference table has no such placement comment.
 func ChosenMark(key string) string {
 	if key == "" {
 		return ""

@@ -20,8 +20,8 @@ func (k KeyType) HashSQL(value string) string {
 // NullKey is the key hash of all rows without a shard key. On the server it is 0.
 const NullKey KeyHash = 1 << 63
 
-// HashSQL returns SQL that computes the key hash of a row of t. key is SQL for the row's shard key. If the row is co-located with a row of another table, the SQL takes
-// the hash of that row, which it looks up on the same shard.
+// HashSQL returns SQL that computes the key hash of a row of t. key is SQL for the row's shard key.
+// If the row is co-located with a row of another table, the SQL takes the hash of that row, which it looks up on the same shard.
 func (s *Schema) HashSQL(t *Table, key string) string {
 	if t.Colocation == nil {
 		return t.KeyType.RowSQL(key, s.PlacesNull())
@@ -29,12 +29,13 @@ func (s *Schema) HashSQL(t *Table, key string) string {
 	return "coalesce(" + s.ParentKeySQL(t, key) + ", '0'::bigint)"
 }
 
-// ParentKeySQL returns SQL that computes the key hash of the row with which a row of t is co-located. It is NULL if the shard has no such row. key is SQL for the
-// shard key of the row of t.
+// ParentKeySQL returns SQL that computes the key hash of the row with which a row of t is co-located. It is NULL if the shard has no such row.
+// key is SQL for the shard key of the row of t.
 func (s *Schema) ParentKeySQL(t *Table, key string) string {
 	host := s.Tables[t.Colocation.Table]
 	// The other table may have a column of the same name as key. So key stands in a sub-query of its own, where it cannot mean that column.
-	return "(SELECT " + s.HashSQL(host, "shardproxy_host."+Identifier(host.KeyColumn())) + " FROM (SELECT " + key + " AS k) AS shardproxy_row JOIN " + host.SQL() +
+	return "(SELECT " + s.HashSQL(host, "shardproxy_host."+Identifier(host.KeyColumn())) + " FROM (SELECT " + key +
+		" AS k) AS shardproxy_row JOIN " + host.SQL() +
 		" AS shardproxy_host ON shardproxy_host." + Identifier(t.Colocation.Column) + " OPERATOR(pg_catalog.=) shardproxy_row.k)"
 }
 

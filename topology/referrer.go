@@ -15,8 +15,8 @@ import (
 //	shard of user 1                                        shard of user 2
 //	posts (7) ◄── "posts/here" (7, tag, hash of user 2)    likes (2, 7) ──► shardproxy_index.posts (7)
 //
-// A trigger of the child adds both rows if the parent is on its shard. Else it reports the key, and the proxy adds them. A counterpart stays until its parent is
-// deleted. It has a hash and no shard, so it stays right when key ranges move.
+// A trigger of the child adds both rows if the parent is on its shard. Else it reports the key, and the proxy adds them.
+// A counterpart stays until its parent is deleted. It has a hash and no shard, so it stays right when key ranges move.
 
 // The comments that say in which state these tables are.
 const (

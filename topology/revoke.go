@@ -2,7 +2,8 @@ package topology
 
 import "slices"
 
-// Revocable reports whether the proxy has sharded t by a choice of its own, which it may take back. The child tables follow t, so they must be such tables, too.
+// Revocable reports whether the proxy has sharded t by a choice of its own, which it may take back.
+// The child tables follow t, so they must be such tables, too.
 func (s *Schema) Revocable(t *Table) bool {
 	own := func(t *Table) bool {
 		return s.MayChoose(t.TableName) && t.Parent == (TableName{}) && (t.Chosen() || t.Settled && t.Mark == "" && s.Levels.ByOwners)
@@ -16,8 +17,8 @@ func (s *Schema) ByRules(t *Table) Placement {
 	return Placement{Key: key}
 }
 
-// Revoked returns a sketch of s after some tables have got their placements ByRules. It tells whether a statement would be refused then. No statement may run by it,
-// because it has the global indexes and tables of keys of s.
+// Revoked returns a sketch of s after some tables have got their placements ByRules. It tells whether a statement would be refused then.
+// No statement may run by it, because it has the global indexes and tables of keys of s.
 func (s *Schema) Revoked(tables []*Table) *Schema {
 	d := s.Description()
 	d.Shown = s.Shown

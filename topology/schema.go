@@ -141,7 +141,7 @@ type Table struct {
 	Divided            []string    // of a partitioned table: the columns of its partition key
 	Parts              []TableName // its partitions and inheritance children, and in turn theirs
 	Settled            bool        // it is a child table: see ColocationMark
-	Colocation         *Colocation // the rows are co-located with those of another table, found by the value of the column Key; nil: the hash of the key decides
+	Colocation         *Colocation // the parent column to which column Key refers; nil: the hash of the key decides the shard
 	ReferredByChildren []string    // columns by which rows of other tables are co-located with those of this one
 	Uniques            []Unique    // its unique indexes
 	Exclusions         []Exclusion
@@ -190,8 +190,10 @@ type Function struct {
 
 // Routine is a function or procedure of users.
 type Routine struct {
-	Schema     string
-	Definition string // its CREATE FUNCTION. Types have their schema in front. Names in the body are as the user wrote them, but with their schema in a body of BEGIN ATOMIC
+	Schema string
+	// Definition: its CREATE FUNCTION. Types have their schema in front.
+	// Names in the body are as the user wrote them, but with their schema in a body of BEGIN ATOMIC.
+	Definition string
 	Sending    string // of a function with deferred statements: its CREATE FUNCTION as the shards have it, see WithDeferred; "" for any other function
 	Event      bool   // an event trigger runs it that is not disabled
 
@@ -231,8 +233,8 @@ type Schema struct {
 
 	Levels Levels // the feature levels of the cluster, as its first shard has them
 
-	// Shown has the names in CatalogSchema, such as "pg_class", or "pg_get_constraintdef()" for a function. Where a client reads these in the system catalogs, it
-	// gets those of CatalogSchema: they show the schema as the application wrote it, without the objects of shardproxy.
+	// Shown has the names in CatalogSchema, such as "pg_class", or "pg_get_constraintdef()" for a function. Where a client reads these in the system catalogs,
+	// it gets those of CatalogSchema: they show the schema as the application wrote it, without the objects of shardproxy.
 	Shown map[string]bool
 
 	Origin string // the database that the schema was read from, until its server restarts; "": it was not read from one
@@ -274,8 +276,8 @@ func NewSchema(d Description, rules KeyRules) *Schema {
 	return s
 }
 
-// Special returns the tables of IndexSchema, the tables with triggers of users or deferred constraints, and the tables without a fence. Usually these are few, though a schema may have
-// thousands of tables.
+// Special returns the tables of IndexSchema, the tables with triggers of users or deferred constraints, and the tables without a fence.
+// Usually these are few, though a schema may have thousands of tables.
 func (s *Schema) Special() iter.Seq2[TableName, *Table] {
 	if s.special == nil { // it was not read from a database
 		return maps.All(s.Tables)
@@ -385,8 +387,10 @@ func (s *Schema) WithPlacementComment(name TableName, comment string) *Schema {
 
 // Same reports whether two schemas of one database differ only in the version.
 func (s *Schema) Same(t *Schema) bool {
-	return s.Origin == t.Origin && s.Mode == t.Mode && s.Streamed == t.Streamed && s.Levels == t.Levels && reflect.DeepEqual(s.Reporting, t.Reporting) && maps.Equal(s.Shown, t.Shown) && s.Rules.Same(t.Rules) &&
-		reflect.DeepEqual(s.relations, t.relations) && reflect.DeepEqual(s.Acting, t.Acting) && reflect.DeepEqual(s.Functions, t.Functions) && maps.Equal(s.Operators, t.Operators)
+	return s.Origin == t.Origin && s.Mode == t.Mode && s.Streamed == t.Streamed && s.Levels == t.Levels &&
+		reflect.DeepEqual(s.Reporting, t.Reporting) && maps.Equal(s.Shown, t.Shown) && s.Rules.Same(t.Rules) &&
+		reflect.DeepEqual(s.relations, t.relations) && reflect.DeepEqual(s.Acting, t.Acting) &&
+		reflect.DeepEqual(s.Functions, t.Functions) && maps.Equal(s.Operators, t.Operators)
 }
 
 // nextSchemaVersion returns a new Schema.Version. Its counter is the only state of the package that changes. Plans are

@@ -8,8 +8,8 @@ import (
 // The rows of a single table are all on the first shard, beside the sequences, advisory locks and LISTEN that job queues use. They have no key, so no move
 // takes them along. Every other shard has the table without rows.
 
-// SingleKey stands in a rule or placement comment of a single table, in place of the shard key. A proxy of an earlier version finds no such column, and refuses statements
-// that use the table.
+// SingleKey stands in a rule or placement comment of a single table, in place of the shard key.
+// A proxy of an earlier version finds no such column, and refuses statements that use the table.
 const SingleKey = "shardproxy:single"
 
 // SingleMark is the placement comment of a single table.

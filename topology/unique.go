@@ -24,9 +24,11 @@ const (
 	EntryKey   = "shardproxy_key"
 )
 
-// IfInstalled returns the SQL that calls a function of IndexSchema. It does nothing on a shard that lacks the function, as an earlier version has installed the shard.
+// IfInstalled returns the SQL that calls a function of IndexSchema.
+// It does nothing on a shard that lacks the function, as an earlier version has installed the shard.
 func IfInstalled(function, arguments string) string {
-	return "DO " + Literal("BEGIN IF EXISTS (SELECT FROM pg_catalog.pg_proc WHERE proname = "+Literal(function)+" AND pronamespace = pg_catalog.to_regnamespace('"+IndexSchema+"'))"+
+	return "DO " + Literal("BEGIN IF EXISTS (SELECT FROM pg_catalog.pg_proc WHERE proname = "+Literal(function)+
+		" AND pronamespace = pg_catalog.to_regnamespace('"+IndexSchema+"'))"+
 		" THEN PERFORM "+IndexSchema+"."+function+"("+arguments+"); END IF; END")
 }
 

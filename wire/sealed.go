@@ -11,8 +11,8 @@ const sealedMax = 16 << 10
 
 var recordBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
-// send writes on a connection, for the code that owns it. The records of TLS leave only after TLS has returned, so they can share a system call with the writes of
-// other sessions. A Close meanwhile sends no alert, as during any write.
+// send writes on a connection, for the code that owns it. The records of TLS leave only after TLS has returned, so they can share a system call with the writes
+// of other sessions. A Close meanwhile sends no alert, as during any write.
 func send(conn net.Conn, p []byte) (int, error) {
 	above, encrypted := conn.(*tls.Conn)
 	if !encrypted || len(p) > sealedMax {

@@ -67,7 +67,8 @@ func socketOf(conn net.Conn) *socket {
 	return nil
 }
 
-// JoinLoop has a loop wait for a connection that Connect or NewClientConn has made. Nothing else may use conn meanwhile. A connection that is no socket stays as it is.
+// JoinLoop has a loop wait for a connection that Connect or NewClientConn has made. Nothing else may use conn meanwhile.
+// A connection that is no socket stays as it is.
 func JoinLoop(conn net.Conn, l *loop.Loop) error {
 	s := socketOf(conn)
 	if s == nil {

@@ -24,7 +24,8 @@ func (v *view) proxySection(peers Table, epoch string) section {
 		return row{[]cell{
 			text(r.text("peer")),
 			{Text: r.text("address"), Class: "code"},
-			text(r.text("status")).alarmed(lost(r)), number(r.text("epoch")).alarmed(differs(r)), text(r.text("version")), text(cmp.Or(r.text("last_heard"), "–")),
+			text(r.text("status")).alarmed(lost(r)), number(r.text("epoch")).alarmed(differs(r)), text(r.text("version")),
+			text(cmp.Or(r.text("last_heard"), "–")),
 		}, advice{Title: "Proxy " + r.text("peer"), Commands: []command{shardctl("List all proxies", "peers"), shardctl("Find what is wrong", "doctor")}}}
 	})
 }

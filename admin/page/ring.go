@@ -62,7 +62,8 @@ func (v *view) newRing(ranges, keys Table, epoch string) ring {
 	g.Arcs = append(g.Arcs, chosen...)
 	for _, r := range keys.records()[:min(len(keys.Rows), rowsMax)] {
 		g.Keys = append(g.Keys, spot{
-			fmt.Sprintf("key %s: %s%% of the load", r.text("key"), r.text("percent")), decimal(degrees(r.text("hash_hex"))), decimal(1.5 + math.Sqrt(r.number("percent"))*0.6),
+			fmt.Sprintf("key %s: %s%% of the load", r.text("key"), r.text("percent")), decimal(degrees(r.text("hash_hex"))),
+			decimal(1.5 + math.Sqrt(r.number("percent"))*0.6),
 		})
 	}
 	return g

@@ -31,7 +31,10 @@ func tiles(stats record, lists map[string]record, nodes Table) []tile {
 		{Value: count("used_clients"), advice: advice{Title: "clients", Commands: []command{
 			shardctl("List them", "clients"), shardctl("Cut one off", "kill", "--client", "ID"), shardctl("Allow more", "set", "listen.max_clients", "NUMBER"),
 		}}},
-		{Value: count("waiting_clients"), Alarm: lists["waiting_clients"].number("items") > 0, advice: advice{Title: "clients waiting", Commands: poolCommands()}},
+		{
+			Value: count("waiting_clients"), Alarm: lists["waiting_clients"].number("items") > 0,
+			advice: advice{Title: "clients waiting", Commands: poolCommands()},
+		},
 		{Value: grouped(strconv.Itoa(down)), Alarm: down > 0, advice: advice{Title: "of " + count("nodes") + " nodes down", Commands: []command{
 			shardctl("List all nodes", "nodes"), shardctl("Find what is wrong", "doctor"),
 		}}},
@@ -69,10 +72,12 @@ func (v *view) shardSection(t Table, load map[string]record) section {
 			shardctl("Move all of its keys away", "shard", "drain", name, "--plan"),
 		}
 		if r.text("state") == "draining" {
-			commands = append(commands, shardctl("Take the drain back", "shard", "undrain", name), shardctl("Remove it when it owns nothing", "shard", "remove", name))
+			commands = append(commands, shardctl("Take the drain back", "shard", "undrain", name),
+				shardctl("Remove it when it owns nothing", "shard", "remove", name))
 		}
 		return row{[]cell{
-			v.shard(name), text(r.text("state")), number(r.text("ranges")), bar(r.text("share")), bar(load[name].text("percent")), number(cmp.Or(load[name].text("per_s"), "0")),
+			v.shard(name), text(r.text("state")), number(r.text("ranges")), bar(r.text("share")),
+			bar(load[name].text("percent")), number(cmp.Or(load[name].text("per_s"), "0")),
 		}, advice{Title: "Shard " + name, Commands: commands}}
 	})
 }
@@ -173,7 +178,9 @@ func (v *view) keySection(t Table) section {
 			key.Text, key.Under = "0x"+r.text("hash_hex"), "only its hash is known"
 		}
 		return row{
-			[]cell{key, text(r.text("table")), v.shard(r.text("shard")), bar(r.text("percent")), number(r.text("per_s")), {Text: r.text("effect"), Class: "words"}},
+			[]cell{
+				key, text(r.text("table")), v.shard(r.text("shard")), bar(r.text("percent")), number(r.text("per_s")), {Text: r.text("effect"), Class: "words"},
+			},
 			advice{Title: "Key " + key.Text, Commands: relief(r,
 				shardctl("Limit the transactions that one key may have at a time", "set", "limits.key_transactions", "NUMBER"),
 				shardctl("Add a replica for its reads", "node", "add", r.text("shard"), "HOST:PORT/DATABASE"))},
@@ -189,7 +196,11 @@ func (v *view) rangeSection(t Table) section {
 	return v.fill(s, t, nil, func(r record) row {
 		start := "0x" + r.text("start")
 		return row{
-			[]cell{{Text: start, Class: "code"}, v.shard(r.text("shard")), bar(r.text("percent")), number(r.text("per_s")), {Text: r.text("effect"), Class: "words"}},
+			[]cell{
+				{Text: start, Class: "code"},
+				v.shard(r.text("shard")), bar(r.text("percent")), number(r.text("per_s")),
+				{Text: r.text("effect"), Class: "words"},
+			},
 			advice{Title: "Range " + start, Commands: relief(r, shardctl("Move all of it", "move", start, "--to", "SHARD", "--plan"))},
 		}
 	})
@@ -205,7 +216,8 @@ func explained(r record, others ...command) []command {
 
 func (v *view) scatterSection(t Table) section {
 	s := section{
-		ID: "scatters", Title: "Scatters", Note: "Statements on several shards, of the last five to ten minutes.", Empty: "No statement has needed several shards.",
+		ID: "scatters", Title: "Scatters", Note: "Statements on several shards, of the last five to ten minutes.",
+		Empty: "No statement has needed several shards.",
 		Heads: []string{"Statement", "Calls#", "Shards#", "Mean ms#", "Total ms#"},
 	}
 	return v.fill(s, t, nil, func(r record) row {
@@ -214,7 +226,11 @@ func (v *view) scatterSection(t Table) section {
 			why += ". " + hint
 		}
 		return row{
-			[]cell{{Text: r.text("statement"), Under: why, Class: "code sql"}, number(r.text("calls")), number(r.text("shards")), number(r.text("mean_ms")), number(r.text("total_ms"))},
+			[]cell{
+				{Text: r.text("statement"), Under: why, Class: "code sql"},
+				number(r.text("calls")),
+				number(r.text("shards")), number(r.text("mean_ms")), number(r.text("total_ms")),
+			},
 			advice{Title: "A scatter", Commands: explained(r, shardctl("Limit the scatters that run at a time", "set", "limits.max_scatters", "NUMBER"))},
 		}
 	})
@@ -227,7 +243,11 @@ func (v *view) slowSection(t Table) section {
 	}
 	return v.fill(s, t, nil, func(r record) row {
 		return row{
-			[]cell{{Text: r.text("statement"), Class: "code sql"}, text(r.text("kind")), number(r.text("calls")), number(r.text("mean_ms")), number(r.text("max_ms"))},
+			[]cell{
+				{Text: r.text("statement"), Class: "code sql"},
+				text(r.text("kind")), number(r.text("calls")),
+				number(r.text("mean_ms")), number(r.text("max_ms")),
+			},
 			advice{Title: "A slow statement", Commands: explained(r, shardctl("End statements that take too long", "set", "limits.query_timeout", "DURATION"))},
 		}
 	})

@@ -25,7 +25,9 @@ func gainTiles(g record, tables Table) []tile {
 		}
 	}
 	if alarms > 0 {
-		list = append(list, tile{Value: fmt.Sprint(alarms), Alarm: true, advice: advice{ID: "tile-tables", Title: "tables need another placement", Commands: placementCommands()}})
+		list = append(list, tile{
+			Value: fmt.Sprint(alarms), Alarm: true, advice: advice{ID: "tile-tables", Title: "tables need another placement", Commands: placementCommands()},
+		})
 	}
 	return list
 }

@@ -100,7 +100,8 @@ func (c *Cluster) Drop(ctx context.Context, consumer string) error {
 			WithHint(`SHOW STREAMS lists them. Drop a replication slot of the kind "other" on its shard, with pg_drop_replication_slot.`)
 	}
 	if i := slices.IndexFunc(own, func(s Slot) bool { return s.State == Reading }); i >= 0 {
-		return wire.Errorf(wire.CodeObjectInUse, "consumer %q is reading replication slot %s of shard %s", consumer, own[i].Name, own[i].Shard).WithHint("Stop the consumer first.")
+		return wire.Errorf(wire.CodeObjectInUse, "consumer %q is reading replication slot %s of shard %s", consumer, own[i].Name, own[i].Shard).
+			WithHint("Stop the consumer first.")
 	}
 	done := progress.Count(ctx, "dropping replication slots", len(own))
 	for _, slot := range own {
@@ -114,7 +115,9 @@ func (c *Cluster) Drop(ctx context.Context, consumer string) error {
 		}
 	}
 	for _, stream := range streams {
-		if err := c.on(ctx, &snap.Shards[0], func(ctx context.Context, query inspect.Query) error { return slots.Forget(ctx, query, stream.Name) }); err != nil {
+		if err := c.on(ctx, &snap.Shards[0], func(ctx context.Context, query inspect.Query) error {
+			return slots.Forget(ctx, query, stream.Name)
+		}); err != nil {
 			return notDropped(consumer, err)
 		}
 	}

@@ -29,7 +29,8 @@ const (
 		pg_catalog.current_setting('max_replication_slots')::pg_catalog.int4 - (SELECT pg_catalog.count(*) FROM pg_catalog.pg_replication_slots)`
 	// Newer versions of PostgreSQL have more columns.
 	slotsSQL = `SELECT slot_name, plugin = 'pgoutput' AND NOT temporary, j->>'failover',
-		CASE WHEN wal_status = 'lost' OR j->>'invalidation_reason' IS NOT NULL THEN '` + string(Lost) + `' WHEN active THEN '` + string(Reading) + `' ELSE '` + string(Idle) + `' END,
+		CASE WHEN wal_status = 'lost' OR j->>'invalidation_reason' IS NOT NULL THEN '` + string(Lost) +
+		`' WHEN active THEN '` + string(Reading) + `' ELSE '` + string(Idle) + `' END,
 		coalesce(confirmed_flush_lsn, '0/0'), greatest(now - confirmed_flush_lsn, 0), greatest(now - restart_lsn, 0)
 		FROM pg_catalog.pg_replication_slots s, pg_catalog.to_jsonb(s) j, pg_catalog.pg_current_wal_lsn() now
 		WHERE database = pg_catalog.current_database() AND NOT pg_catalog.starts_with(slot_name, 'shardproxy_')`

@@ -34,7 +34,8 @@ SELECT pubname, pubowner::regrole, concat('CREATE PUBLICATION ', quote_ident(pub
 FROM pg_publication p WHERE NOT starts_with(pubname, 'shardproxy_')`
 
 const (
-	filtersSQL = `, (SELECT ' (' || string_agg(quote_ident(attname), ', ' ORDER BY attnum) || ')' FROM pg_attribute WHERE attrelid = r.prrelid AND attnum = ANY (r.prattrs)),
+	filtersSQL = `, (SELECT ' (' || string_agg(quote_ident(attname), ', ' ORDER BY attnum) || ')'` +
+		` FROM pg_attribute WHERE attrelid = r.prrelid AND attnum = ANY (r.prattrs)),
 		' WHERE (' || pg_get_expr(r.prqual, r.prrelid) || ')'`
 	schemasSQL = `, (SELECT 'TABLES IN SCHEMA ' || string_agg(pnnspid::regnamespace::text, ', ' ORDER BY pnnspid::regnamespace::text COLLATE "C")
 		FROM pg_publication_namespace WHERE pnpubid = p.oid)`

@@ -40,7 +40,8 @@ func Append(ctx context.Context, first inspect.Query, name string, r Round) erro
 
 // Rounds returns the next Rounds of a stream from a position on, none at the end.
 func Rounds(ctx context.Context, first inspect.Query, name string, from wal.LSN) ([]Round, error) {
-	rows, err := first(ctx, fmt.Sprintf("SELECT base, pieces, epoch FROM shardproxy.stream_rounds WHERE name = %s AND base >= '%s' ORDER BY base LIMIT %d", topology.Literal(name), from, roundsMax))
+	rows, err := first(ctx, fmt.Sprintf("SELECT base, pieces, epoch FROM shardproxy.stream_rounds WHERE name = %s AND base >= '%s' ORDER BY base LIMIT %d",
+		topology.Literal(name), from, roundsMax))
 	if err != nil {
 		return nil, err
 	}

@@ -132,7 +132,8 @@ func Follow(ctx context.Context, first inspect.Query, name, leader string) (Stre
 
 // SetStarts changes the Starts of some shards. It does nothing if there is no such stream.
 func SetStarts(ctx context.Context, first inspect.Query, name string, starts map[string]Start) error {
-	_, err := first(ctx, fmt.Sprintf("%sUPDATE shardproxy.streams SET starts = starts || %s WHERE name = %s", durable, jsonLiteral(starts), topology.Literal(name)))
+	_, err := first(ctx, fmt.Sprintf("%sUPDATE shardproxy.streams SET starts = starts || %s WHERE name = %s",
+		durable, jsonLiteral(starts), topology.Literal(name)))
 	return err
 }
 
@@ -157,5 +158,6 @@ func Forget(ctx context.Context, first inspect.Query, name string) error {
 }
 
 func forgetSQL(name string) string {
-	return "DELETE FROM shardproxy.stream_copies WHERE consumer = " + topology.Literal(name) + "; DELETE FROM shardproxy.streams WHERE name = " + topology.Literal(name)
+	return "DELETE FROM shardproxy.stream_copies WHERE consumer = " + topology.Literal(name) +
+		"; DELETE FROM shardproxy.streams WHERE name = " + topology.Literal(name)
 }

@@ -42,8 +42,9 @@ Without [[ranges]] the shards get equal parts of the keys, in their order, or wi
 those of consistent hashing with bounded loads, which moves less when shards join later.
 
 ` + fileHelp,
-		Example: "  shardctl init --catalog postgres://dba@catalog/shardproxy_catalog -f cluster.toml\n  shardctl init --catalog postgres://dba@catalog/shardproxy_catalog --migrate-only",
-		Args:    between(0, 0), ValidArgsFunction: cobra.NoFileCompletions,
+		Example: "  shardctl init --catalog postgres://dba@catalog/shardproxy_catalog -f cluster.toml\n" +
+			"  shardctl init --catalog postgres://dba@catalog/shardproxy_catalog --migrate-only",
+		Args: between(0, 0), ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			switch {
 			case migrateOnly && file != "":

@@ -90,7 +90,8 @@ public.`,
 	}
 	list := o.showCommand("list", "The rules that place tables; the first that fits decides", "SHOW RULES")
 	auto := o.showCommand("auto", "What the coordinator has decided under placement.auto, and the way back from each step", "SHOW AUTO PLACEMENT")
-	return group("table", "Where the rows of tables are", add, remove, list, o.tableStatsCommand(), auto, o.placeCommand(), o.applyCommand(), o.exportTablesCommand(), o.ownersCommand())
+	return group("table", "Where the rows of tables are",
+		add, remove, list, o.tableStatsCommand(), auto, o.placeCommand(), o.applyCommand(), o.exportTablesCommand(), o.ownersCommand())
 }
 
 func addTable(arg string, reference, single bool) (form.Command, error) {

@@ -39,7 +39,8 @@ func (o *options) addKeyCommand() *cobra.Command {
 	var file string
 	cmd := &cobra.Command{
 		Use: "add -f FILE", Short: "Let all live proxies read what is encrypted with a key",
-		Long:    "Gives a key of 16, 24 or 32 bytes, in base64, to all live proxies. It is read from a file, or with -f - from standard input, so\nthat no list of processes shows it.",
+		Long: "Gives a key of 16, 24 or 32 bytes, in base64, to all live proxies. " +
+			"It is read from a file, or with -f - from standard input, so\nthat no list of processes shows it.",
 		Example: "  openssl rand -base64 32 > key\n  shardctl gossip keys add -f key",
 		Args:    between(0, 0), ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -77,7 +77,8 @@ func (o *options) lintCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "lint [--from DSN] [--file FILE] [--shards N]",
 		Short: "Which statements of an application run on one shard, which on several, and which are refused",
-		Long: `Plans each statement as the proxy would, and says how it would be run (docs/applications/statements.md), how much of all calls and of all time it is, why it
+		Long: `Plans each statement as the proxy would, and says how it would be run (docs/applications/statements.md), ` +
+			`how much of all calls and of all time it is, why it
 is not for one shard, and what would help. Nothing is run.
 
 With --shards no proxy is needed: the tables are those of --from, at the places that adopt would give them on so many shards, and the
@@ -88,8 +89,9 @@ one PostgreSQL that the application uses today; or those of a file: a log of Pos
 log_min_duration_statement), SQL, or one statement a line. The file - is standard input.
 
 Exit status: 1 if a statement is refused.`,
-		Example: "  shardctl lint --from postgres://dba@old-server/app --shards 4\n  shardctl lint --file postgresql.log --json\n  echo 'SELECT * FROM orders' | shardctl lint --file -",
-		Args:    between(0, 0), ValidArgsFunction: cobra.NoFileCompletions,
+		Example: "  shardctl lint --from postgres://dba@old-server/app --shards 4\n" +
+			"  shardctl lint --file postgresql.log --json\n  echo 'SELECT * FROM orders' | shardctl lint --file -",
+		Args: between(0, 0), ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			choice, err := places.choice()
 			switch ahead := cmd.Flags().Changed("shards"); {
@@ -139,7 +141,8 @@ func (c *client) judge(cmd *cobra.Command, w *workload) error {
 		return err
 	}
 	if shards, err := c.query(cmd, "SHOW DATABASES"); err == nil && len(shards.rows) == 1 {
-		fmt.Fprintln(cmd.ErrOrStderr(), "shardctl: warning: the cluster has one shard, which answers nearly all. To plan for more, add --shards N and --from with the DSN of that shard")
+		fmt.Fprintln(cmd.ErrOrStderr(),
+			"shardctl: warning: the cluster has one shard, which answers nearly all. To plan for more, add --shards N and --from with the DSN of that shard")
 	}
 	var sequence topology.TableName
 	for i := range t.rows {
@@ -239,7 +242,9 @@ func (w *workload) table() *table {
 		if w.time > 0 {
 			ms = strconv.FormatFloat(u.time, 'f', 3, 64)
 		}
-		for _, value := range []string{u.plan, strconv.FormatInt(u.calls, 10), share(float64(u.calls), float64(w.calls)), ms, share(u.time, w.time), u.why, u.hint, u.sql} {
+		for _, value := range []string{
+			u.plan, strconv.FormatInt(u.calls, 10), share(float64(u.calls), float64(w.calls)), ms, share(u.time, w.time), u.why, u.hint, u.sql,
+		} {
 			cell := []byte(value)
 			if value == "" {
 				cell = nil
@@ -265,7 +270,8 @@ func (w *workload) text(out io.Writer) error {
 		if len(sql) > lintWidth {
 			sql = append(sql[:lintWidth-1], '…')
 		}
-		fmt.Fprintf(tabs, "%s\t%d\t%s\t%s\t%s\n", u.plan, u.calls, oneLineOf(share(float64(u.calls), float64(w.calls))), oneLineOf(share(u.time, w.time)), string(sql))
+		fmt.Fprintf(tabs, "%s\t%d\t%s\t%s\t%s\n",
+			u.plan, u.calls, oneLineOf(share(float64(u.calls), float64(w.calls))), oneLineOf(share(u.time, w.time)), string(sql))
 		if u.why != "" {
 			fmt.Fprintf(tabs, "\t\t\t\t  %s\n", strings.TrimSuffix(oneLineOf(u.why+". "+u.hint), "."))
 		}
@@ -273,7 +279,8 @@ func (w *workload) text(out io.Writer) error {
 	fmt.Fprintln(tabs)
 	for _, plan := range plans {
 		if count[plan] > 0 {
-			fmt.Fprintf(tabs, "%s\t%d\t%s\t%s\t%s\n", plan, calls[plan], oneLineOf(share(float64(calls[plan]), float64(w.calls))), oneLineOf(share(time[plan], w.time)), plural(count[plan], "statement"))
+			fmt.Fprintf(tabs, "%s\t%d\t%s\t%s\t%s\n", plan, calls[plan], oneLineOf(share(float64(calls[plan]), float64(w.calls))),
+				oneLineOf(share(time[plan], w.time)), plural(count[plan], "statement"))
 		}
 	}
 	if err := tabs.Flush(); err != nil || w.advice == nil || w.advice.Statements == 0 {

@@ -65,7 +65,8 @@ func (c *client) readShards(cmd *cobra.Command, w *workload) error {
 	return nil
 }
 
-var errNoStatements = errors.New("there is no pg_stat_statements: add it to shared_preload_libraries and CREATE EXTENSION pg_stat_statements, or use --file with a log")
+var errNoStatements = errors.New(
+	"there is no pg_stat_statements: add it to shared_preload_libraries and CREATE EXTENSION pg_stat_statements, or use --file with a log")
 
 func (w *workload) readStatements(ctx context.Context, conn *pgconn.PgConn, hint string) error {
 	results, err := conn.Exec(ctx, hint+statementsSQL).ReadAll()
@@ -78,7 +79,9 @@ func (w *workload) readStatements(ctx context.Context, conn *pgconn.PgConn, hint
 	}
 	for _, row := range results[0].Rows {
 		sql := string(row[0])
-		if hint != "" && strings.Contains(sql, "shardproxy") || strings.Contains(sql, advice.SampleAlias) || strings.Contains(sql, "FROM pg_stat_statements s WHERE dbid") { // ours
+		// Skip the statements of shardproxy and shardctl themselves.
+		if hint != "" && strings.Contains(sql, "shardproxy") || strings.Contains(sql, advice.SampleAlias) ||
+			strings.Contains(sql, "FROM pg_stat_statements s WHERE dbid") {
 			continue
 		}
 		calls, _ := strconv.ParseInt(string(row[1]), 10, 64)

@@ -49,11 +49,23 @@ another kind: aborted, reversed. failed-verification waits for somebody to decid
 // orderCommands returns the commands for one move. path is the command that they are put under, for the examples.
 func (o *options) orderCommands(path string) (list []*cobra.Command) {
 	for _, c := range []struct{ verb, short, long string }{
-		{"abort", "Give a move up", "Ends a move whose ranges have not gone to their new owner yet. They stay where they are; slots, publications and copied rows are removed."},
-		{"pause", "Stop a move where it is", "Stops the copy of a move, or puts its cutover off; the stream goes on. The source keeps its log for it meanwhile: mind the disk."},
+		{
+			"abort", "Give a move up",
+			"Ends a move whose ranges have not gone to their new owner yet. They stay where they are; slots, publications and copied rows are removed.",
+		},
+		{
+			"pause", "Stop a move where it is",
+			"Stops the copy of a move, or puts its cutover off; the stream goes on. The source keeps its log for it meanwhile: mind the disk.",
+		},
 		{"resume", "Let a paused move go on", "Lets a move go on that was paused."},
-		{"reverse", "Give the ranges of a move back to its source", "Gives the ranges back, with all that was written since. It can be done until the move is cleaned."},
-		{"finish", "End the soak of a move", "Ends the time in which a move can be reversed: its slots and the rows on its source are removed. After a verification that has failed, it takes the new owner's rows."},
+		{
+			"reverse", "Give the ranges of a move back to its source",
+			"Gives the ranges back, with all that was written since. It can be done until the move is cleaned.",
+		},
+		{
+			"finish", "End the soak of a move", "Ends the time in which a move can be reversed: " +
+				"its slots and the rows on its source are removed. After a verification that has failed, it takes the new owner's rows.",
+		},
 	} {
 		order := &form.Order{Order: c.verb}
 		cmd := &cobra.Command{
@@ -116,7 +128,10 @@ func moveID(cmd *cobra.Command, typed string) (int64, error) {
 }
 
 // moveColumns lists the columns for people. --json has all columns.
-var moveColumns = []string{"id", "kind", "source", "target", "phase", "back", "percent", "rows", "mb", "mb_per_s", "lag_bytes", "eta", "pause_ms", "paused", "throttle", "alarm", "blockers", "error", "stalled"}
+var moveColumns = []string{
+	"id", "kind", "source", "target", "phase", "back", "percent", "rows", "mb", "mb_per_s", "lag_bytes", "eta",
+	"pause_ms", "paused", "throttle", "alarm", "blockers", "error", "stalled",
+}
 
 func (o *options) moves(cmd *cobra.Command, all, watch bool) error {
 	sql := form.Text(&form.ShowMoves{All: all})

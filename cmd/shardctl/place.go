@@ -19,15 +19,17 @@ func (o *options) placeCommand() *cobra.Command {
 	var reference, single, wait, abort bool
 	cmd := &cobra.Command{
 		Use: "place {TABLE {--key COLUMN | --parent COLUMN | --reference | --single} | --abort}", Short: "Bring the rows of a table to another place",
-		Long: `Shards a table by another column, has its rows live with those of another table, or makes it a reference or single table, with the rows that it has.
+		Long: `Shards a table by another column, has its rows live with those of another table, ` +
+			`or makes it a reference or single table, with the rows that it has.
 
 Clients go on reading and writing while the rows are copied to a new table. They wait only at the end, when it takes the place of the old one. Until
 then you can interrupt the command, and nothing is changed. Then the way back is printed.
 
 It runs as the user of --dsn in the database of the clients. The user must own the table, and may create a schema there.
 If no other table can take the place of this one, the command says why, and goes on as with --wait.`,
-		Example: "  shardctl table place orders --key customer_id\n  shardctl table place tracks --parent project_id\n  shardctl table place billing.currencies --reference",
-		Args:    between(0, 1), ValidArgsFunction: cobra.NoFileCompletions,
+		Example: "  shardctl table place orders --key customer_id\n  shardctl table place tracks --parent project_id\n" +
+			"  shardctl table place billing.currencies --reference",
+		Args: between(0, 1), ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			if abort == (len(args) == 1) {
 				return usageError{cmd.CommandPath(), errors.New("name one table, or give --abort")}
@@ -104,7 +106,8 @@ func (o *options) clusterOfPlaces(cmd *cobra.Command) (*place.Cluster, error) {
 		}
 	}
 	for i := range parents.rows {
-		c.Children = append(c.Children, place.Child{Table: name(parents, i, ""), Parent: name(parents, i, "parent_"), ForeignKey: parents.value(i, "foreign_key")})
+		c.Children = append(c.Children,
+			place.Child{Table: name(parents, i, ""), Parent: name(parents, i, "parent_"), ForeignKey: parents.value(i, "foreign_key")})
 	}
 	return c, nil
 }

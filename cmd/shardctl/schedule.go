@@ -110,7 +110,8 @@ func (o *options) isolateCommand() *cobra.Command {
 	var key tableKey
 	cmd := &cobra.Command{
 		Use: "isolate --table TABLE --key KEY --to SHARD", Short: "Give the rows of one key a range of their own, on a shard of your choice",
-		Long:    "Moves the rows of one key, such as one hot user, in all sharded tables. If it is on the shard already, only its range is cut out." + scheduleHelp,
+		Long: "Moves the rows of one key, such as one hot user, in all sharded tables. " +
+			"If it is on the shard already, only its range is cut out." + scheduleHelp,
 		Example: "  shardctl isolate --table users --key 42 --to s9 --wait",
 		Args:    between(0, 0), ValidArgsFunction: cobra.NoFileCompletions,
 	}

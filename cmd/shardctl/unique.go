@@ -80,7 +80,8 @@ func (o *options) verifyEntries(cmd *cobra.Command) error {
 	}
 	for row := range t.rows {
 		if t.value(row, "status") != "ok" {
-			err = errors.Join(err, fmt.Errorf("global index %s of %s: %s. %s", t.value(row, "index"), t.value(row, "table"), t.value(row, "problem"), t.value(row, "hint")))
+			err = errors.Join(err, fmt.Errorf("global index %s of %s: %s. %s",
+				t.value(row, "index"), t.value(row, "table"), t.value(row, "problem"), t.value(row, "hint")))
 		}
 	}
 	return err

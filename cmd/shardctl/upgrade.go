@@ -9,7 +9,8 @@ import (
 func (o *options) upgradeCommand() *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
-		Use: "upgrade", Short: "Bring the shards to the feature level of the proxies, once all have the new version", Args: between(0, 0), ValidArgsFunction: cobra.NoFileCompletions,
+		Use: "upgrade", Short: "Bring the shards to the feature level of the proxies, once all have the new version",
+		Args: between(0, 0), ValidArgsFunction: cobra.NoFileCompletions,
 		Long: `Raises the feature level of the cluster to that of the proxy that you ask. Older proxies stop serving within five seconds, for good.
 Then it gives the shards what the new version installs there, as unique build does. Clients of new proxies go on working.
 It may have to read all rows of a table, and prints its progress to standard error.

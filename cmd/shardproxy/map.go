@@ -112,7 +112,8 @@ func (s *service) promoted(ctx context.Context, shard string, primary topology.N
 	if id, there := snap.ShardByName(shard); !there || snap.Shards[id].Nodes[0].Same(primary) {
 		return
 	}
-	next, err := s.keeper.Apply(ctx, topology.SetPrimary{Shard: shard, Node: primary}, catalog.Actor{User: "shardproxy", From: "the node was found to be the primary"})
+	next, err := s.keeper.Apply(ctx, topology.SetPrimary{Shard: shard, Node: primary},
+		catalog.Actor{User: "shardproxy", From: "the node was found to be the primary"})
 	if err != nil {
 		s.log.Warn("the map does not have the primary that was found yet", "shard", shard, "primary", primary, "error", err)
 		return

@@ -47,7 +47,8 @@ func (s *service) mendEntries(ctx context.Context) error {
 			return r.Err
 		}
 		if r.Added+r.Removed > 0 || len(r.Problems) > 0 {
-			s.log.Warn("a global index is mended after a failover", "index", r.Unique.Name, "added", r.Added, "removed", r.Removed, "duplicates", len(r.Problems))
+			s.log.Warn("a global index is mended after a failover",
+				"index", r.Unique.Name, "added", r.Added, "removed", r.Removed, "duplicates", len(r.Problems))
 		}
 	}
 	return err

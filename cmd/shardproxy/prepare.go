@@ -45,7 +45,8 @@ func (s *service) prepareNew(ctx context.Context) error {
 		if use, err := s.earlierUse(ctx); err != nil {
 			return err
 		} else if use != "" { // a fence would lock out clients that write to the shards directly, and the feature level would lock out older proxies
-			s.log.Warn("the cluster is in use, so it gets neither fences nor global indexes by itself: run shardctl fence install, then shardctl upgrade", "because", use)
+			s.log.Warn("the cluster is in use, so it gets neither fences nor global indexes by itself: run shardctl fence install, then shardctl upgrade",
+				"because", use)
 			return nil
 		}
 		return s.install(ctx, true)
@@ -98,7 +99,8 @@ func mayPass(err error) bool {
 	if code := sqlstate.Of(err); code != "" {
 		return strings.Contains("08 40 53 57", code[:min(2, len(code))]) || code == "55P03" || code == "25006" // 25006: a replica, during a failover
 	}
-	return errors.As(err, new(net.Error)) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, fence.ErrBusy) || errors.Is(err, errCutover)
+	return errors.As(err, new(net.Error)) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) ||
+		errors.Is(err, fence.ErrBusy) || errors.Is(err, errCutover)
 }
 
 // earlierUse returns a sign that the cluster was in use before it was prepared, "" if there is none.
@@ -145,7 +147,8 @@ func (s *service) install(ctx context.Context, isNew bool) error {
 			if r.Err != nil {
 				err = cmp.Or(err, fmt.Errorf("index %s: %w", r.Unique.Name, r.Err))
 			} else if len(r.Problems) > 0 { // only a running proxy can remove the duplicates
-				s.log.Warn("a unique index holds on each shard by itself; shardctl unique build says more", "index", r.Unique.Name, "duplicates", len(r.Problems))
+				s.log.Warn("a unique index holds on each shard by itself; shardctl unique build says more",
+					"index", r.Unique.Name, "duplicates", len(r.Problems))
 			}
 		}
 		return cmp.Or(err, s.server.Schema.Reload(ctx))

@@ -68,8 +68,10 @@ func liveConfig(c *config.Config, toClients *wire.ServerTLS) (*cluster.Live, err
 			Shards: c.Limits.MaxShards, Running: c.Limits.MaxScatters, Waiting: c.Limits.ScattersWaiting,
 			Wait: c.Limits.ScatterTimeout.Duration, Keyed: keyed,
 		},
-		Wide:             cluster.WideLimits{Transactions: c.Pool.WideTransactions, PerServer: c.Pool.WidePerServer},
-		Waves:            cluster.WaveLimits{Above: c.Limits.WavesAbove, Width: waves.Width{Shards: c.Limits.WaveShards, PerServer: c.Limits.WaveShardsPerServer}},
+		Wide: cluster.WideLimits{Transactions: c.Pool.WideTransactions, PerServer: c.Pool.WidePerServer},
+		Waves: cluster.WaveLimits{
+			Above: c.Limits.WavesAbove, Width: waves.Width{Shards: c.Limits.WaveShards, PerServer: c.Limits.WaveShardsPerServer},
+		},
 		UserTransactions: c.Limits.UserTransactions, KeyTransactions: c.Limits.KeyTransactions,
 		Timeouts: cluster.Timeouts{
 			Query: c.Limits.QueryTimeout.Duration, IdleTransaction: c.Limits.IdleTransactionTimeout.Duration, IdleClient: c.Limits.ClientIdleTimeout.Duration,
@@ -116,7 +118,9 @@ func proxyUser(c *config.Config, u *config.User) *cluster.User {
 		Name: u.Name, Secret: wire.Secret(u.Secret.Reveal()), ServerUser: u.Role(), ServerPassword: u.RolePassword().Reveal(),
 		Pooling: poolMode(cmp.Or(u.PoolMode, c.Pool.Mode)), MaxConnections: u.MaxConnections,
 		MaxTransactions: u.MaxTransactions, Rate: u.MaxRate, Burst: u.MaxBurst,
-		Timeouts:  cluster.Timeouts{Query: u.QueryTimeout.Duration, IdleTransaction: u.IdleTransactionTimeout.Duration, IdleClient: u.ClientIdleTimeout.Duration},
+		Timeouts: cluster.Timeouts{
+			Query: u.QueryTimeout.Duration, IdleTransaction: u.IdleTransactionTimeout.Duration, IdleClient: u.ClientIdleTimeout.Duration,
+		},
 		MaxShards: u.MaxShards, MaxScatters: u.MaxScatters, FinishBytes: u.FinishBytes, FinishRows: u.FinishRows,
 	}
 }

@@ -41,9 +41,10 @@ const certificatesEvery = 5 * time.Second
 func newServeCommand() *cobra.Command {
 	var file string
 	cmd := &cobra.Command{
-		Use:          "serve --config FILE",
-		Short:        "Run the proxy",
-		Long:         "Runs the proxy of a configuration file until SIGTERM or Ctrl-C, which let transactions end first. At SIGUSR2 it is started anew and takes over from itself.",
+		Use:   "serve --config FILE",
+		Short: "Run the proxy",
+		Long: "Runs the proxy of a configuration file until SIGTERM or Ctrl-C, which let transactions end first. " +
+			"At SIGUSR2 it is started anew and takes over from itself.",
 		Args:         cobra.NoArgs,
 		SilenceUsage: true,
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -63,7 +63,8 @@ func (p Plot) SVG() string {
 		line(`<path d="M%d %.1fH%d" stroke="#ddd"/><text x="%d" y="%.1f" text-anchor="end">%s</text>`, left, y(t.At), width-right, left-8, y(t.At)+4, t.Name)
 	}
 	for _, t := range p.XTicks {
-		line(`<path d="M%.1f %dV%d" stroke="#ddd"/><text x="%.1f" y="%d" text-anchor="middle">%s</text>`, x(t.At), top, height-bottom, x(t.At), height-bottom+18, t.Name)
+		line(`<path d="M%.1f %dV%d" stroke="#ddd"/><text x="%.1f" y="%d" text-anchor="middle">%s</text>`,
+			x(t.At), top, height-bottom, x(t.At), height-bottom+18, t.Name)
 	}
 	line(`<text x="%.1f" y="%d" text-anchor="middle">%s</text>`, float64(left+width-right)/2, height-10, p.X)
 	for i, l := range p.Lines {

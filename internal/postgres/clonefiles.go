@@ -5,11 +5,14 @@ import (
 	"strconv"
 )
 
-// cloneFiles is Clone for a server that is newer than pg_basebackup, which refuses it: scripts/postgres.sh has no other clients for the newest version. It takes
-// the base backup from the primary's folder, within one session of psql. Files may change or vanish meanwhile: the log mends that.
+// cloneFiles is Clone for a server that is newer than pg_basebackup, which refuses it: scripts/postgres.sh has no other clients for the newest version.
+// It takes the base backup from the primary's folder, within one session of psql. Files may change or vanish meanwhile: the log mends that.
 func (s *Server) cloneFiles(ctx context.Context) error {
 	p := s.cfg.Primary
-	args := []string{"-X", "-q", "-A", "-t", "-v", "ON_ERROR_STOP=1", "-v", "from=" + p.Dir(), "-h", p.Host(), "-p", strconv.Itoa(p.Port()), "-U", Superuser, "-d", "postgres"}
+	args := []string{
+		"-X", "-q", "-A", "-t", "-v", "ON_ERROR_STOP=1",
+		"-v", "from=" + p.Dir(), "-h", p.Host(), "-p", strconv.Itoa(p.Port()), "-U", Superuser, "-d", "postgres",
+	}
 	if s.cfg.Slot != "" {
 		args = append(args, "-c", "SELECT pg_create_physical_replication_slot('"+s.cfg.Slot+"', true)")
 	}

@@ -17,17 +17,18 @@ const confName = "shardproxy.conf"
 // defaultSettings fit a shard: logical decoding for moves, and prepared transactions for commits over several shards.
 // They use little memory, because many servers share one machine.
 var defaultSettings = map[string]string{
-	"listen_addresses":                 "127.0.0.1",
-	"unix_socket_directories":          "",
-	"max_connections":                  "200",
-	"max_prepared_transactions":        "200",
-	"shared_buffers":                   "32MB",
-	"wal_level":                        "logical",
-	"max_wal_senders":                  "20",
-	"max_replication_slots":            "40",
-	"max_worker_processes":             "16",
-	"max_wal_size":                     "512MB",
-	"wal_keep_size":                    "64MB", // for two replicas that are copied at the same time: the checkpoint of one copy may remove log that the other still needs, before that has its slot
+	"listen_addresses":          "127.0.0.1",
+	"unix_socket_directories":   "",
+	"max_connections":           "200",
+	"max_prepared_transactions": "200",
+	"shared_buffers":            "32MB",
+	"wal_level":                 "logical",
+	"max_wal_senders":           "20",
+	"max_replication_slots":     "40",
+	"max_worker_processes":      "16",
+	"max_wal_size":              "512MB",
+	// For two replicas that are copied at the same time: the checkpoint of one copy may remove WAL that the other still needs, before that has its slot.
+	"wal_keep_size":                    "64MB",
 	"track_commit_timestamp":           "on",
 	"hot_standby":                      "on",
 	"wal_retrieve_retry_interval":      "200ms", // so that a replica soon finds its restarted primary

@@ -245,7 +245,8 @@ func (a *Adoption) storeRules(ctx context.Context, snap *topology.Snapshot, rule
 	case snap == nil:
 		a.say("The catalog gets a cluster with one shard, s1: %v", a.first())
 		snap, err = topology.New(topology.Content{
-			Cluster: a.From.Database, Epoch: 1, Ranges: topology.EqualRanges(1), Rules: rules, Shards: []topology.Shard{{Name: "s1", Nodes: []topology.Node{a.first()}}},
+			Cluster: a.From.Database, Epoch: 1, Ranges: topology.EqualRanges(1), Rules: rules,
+			Shards: []topology.Shard{{Name: "s1", Nodes: []topology.Node{a.first()}}},
 		})
 		if err == nil {
 			_, err = a.catalog.Init(ctx, snap, a.Actor) // not InitNew: the fence must wait until all clients use the proxy

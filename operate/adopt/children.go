@@ -64,8 +64,10 @@ func (a *Adoption) placeChildren(ctx context.Context, levels [][]advice.Child) e
 // standIn returns the SQL that co-locates an empty table with the parent of a child.
 func standIn(n int, g advice.Child) string {
 	name := topology.TableName{Schema: advice.StandInSchema, Name: "guest" + strconv.Itoa(n)}
-	return fmt.Sprintf("CREATE TABLE %s AS SELECT %s AS k FROM %s WITH NO DATA; ALTER TABLE %[1]s ADD CONSTRAINT home FOREIGN KEY (k) REFERENCES %[3]s (%[2]s) ON DELETE CASCADE; %[4]s",
-		name.SQL(), topology.Identifier(g.Key.To[0]), g.Parent.SQL(), globalindex.Settle(&topology.Table{TableName: name}, &topology.ForeignKey{Name: "home"}, true))
+	return fmt.Sprintf("CREATE TABLE %s AS SELECT %s AS k FROM %s WITH NO DATA; "+
+		"ALTER TABLE %[1]s ADD CONSTRAINT home FOREIGN KEY (k) REFERENCES %[3]s (%[2]s) ON DELETE CASCADE; %[4]s",
+		name.SQL(), topology.Identifier(g.Key.To[0]), g.Parent.SQL(),
+		globalindex.Settle(&topology.Table{TableName: name}, &topology.ForeignKey{Name: "home"}, true))
 }
 
 // hidingComment wraps sql, which overwrites the user's comment on a foreign key.
@@ -87,7 +89,8 @@ func withComment(table topology.TableName, key, sql, onTrigger, then string) str
 	BEGIN
 		EXECUTE %s;
 		IF said IS NOT NULL THEN
-			EXECUTE (SELECT format('COMMENT ON TRIGGER %%I ON %%s IS %%L', t.tgname, child, %s) FROM pg_constraint c JOIN pg_trigger t ON t.tgconstraint = c.oid AND t.tgrelid = child
+			EXECUTE (SELECT format('COMMENT ON TRIGGER %%I ON %%s IS %%L', t.tgname, child, %s) FROM pg_constraint c`+
+		` JOIN pg_trigger t ON t.tgconstraint = c.oid AND t.tgrelid = child
 				WHERE c.conrelid = child AND c.conname = key ORDER BY t.oid LIMIT 1);
 		END IF;
 		%s

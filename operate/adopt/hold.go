@@ -38,7 +38,8 @@ func patiently(ctx context.Context, f func() error) (err error) {
 
 // change runs statements in one transaction on the first shard.
 func (a *Adoption) change(ctx context.Context, statements ...string) error {
-	_, err := a.query(ctx, "BEGIN; SET LOCAL lock_timeout = '"+lockTime+"'; SET LOCAL search_path = pg_catalog, pg_temp; "+strings.Join(statements, "; ")+"; COMMIT")
+	_, err := a.query(ctx, "BEGIN; SET LOCAL lock_timeout = '"+lockTime+"'; SET LOCAL search_path = pg_catalog, pg_temp; "+
+		strings.Join(statements, "; ")+"; COMMIT")
 	if err != nil {
 		_, _ = a.query(ctx, "ROLLBACK") // if the connection is lost, so is the transaction
 	}
@@ -127,7 +128,8 @@ func (a *Adoption) changeRules(ctx context.Context, of func(*topology.KeyRules) 
 	}
 }
 
-// awaitEpoch waits until the proxy has a map. It gives up without an error: a proxy that misses a hold can do no harm to rows, as the shard refuses its statements.
+// awaitEpoch waits until the proxy has a map. It gives up without an error:
+// a proxy that misses a hold can do no harm to rows, as the shard refuses its statements.
 func (a *Adoption) awaitEpoch(ctx context.Context, epoch topology.Epoch) {
 	for began := time.Now(); time.Since(began) < hearMax && sleep.For(ctx, hearTime/10) == nil; {
 		epochs, err := a.Shardctl.Column("SHOW EPOCH", "epoch")

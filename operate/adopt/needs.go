@@ -53,7 +53,8 @@ const factsSQL = `SELECT json_build_object('Version', v, 'Encoding', pg_encoding
 		WHEN 'i' THEN format(' LOCALE_PROVIDER icu ICU_LOCALE %L', coalesce(j ->> 'datlocale', j ->> 'daticulocale'))
 		WHEN 'b' THEN format(' LOCALE_PROVIDER builtin BUILTIN_LOCALE %L', j ->> 'datlocale') ELSE '' END,
 	'Settings', (SELECT json_object_agg(s.name, w.value) FROM pg_settings s
-		JOIN (VALUES ('wal_level', 'logical'), ('max_prepared_transactions', current_setting('max_connections')), ('max_replication_slots', '10'), ('max_wal_senders', '10')) w(name, value) USING (name)
+		JOIN (VALUES ('wal_level', 'logical'), ('max_prepared_transactions', current_setting('max_connections')), ` +
+	`('max_replication_slots', '10'), ('max_wal_senders', '10')) w(name, value) USING (name)
 		WHERE CASE s.name WHEN 'wal_level' THEN s.setting <> w.value WHEN 'max_prepared_transactions' THEN s.setting = '0' ELSE s.setting::int < 4 END),
 	'Pending', ARRAY(SELECT name FROM pg_settings WHERE pending_restart),
 	'Replication', r.rolsuper OR r.rolreplication OR coalesce(pg_has_role(to_regrole('rds_replication'), 'USAGE'), false),
@@ -62,13 +63,16 @@ const factsSQL = `SELECT json_build_object('Version', v, 'Encoding', pg_encoding
 	'Databases', ARRAY(SELECT datname FROM pg_database),
 	'Roles', (SELECT json_object_agg(rolname, rolcanlogin) FROM pg_roles),
 	'Used', ARRAY(SELECT DISTINCT pg_get_userbyid(refobjid) FROM pg_shdepend WHERE dbid = d.oid AND refclassid = 'pg_authid'::regclass),
-	'Owners', (SELECT json_object_agg(pg_get_userbyid(o), pg_has_role(o, 'USAGE')) FROM (SELECT DISTINCT c.relowner FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+	'Owners', (SELECT json_object_agg(pg_get_userbyid(o), pg_has_role(o, 'USAGE'))` +
+	` FROM (SELECT DISTINCT c.relowner FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 		WHERE ` + inspect.UserNamespace + ` AND c.relkind IN ('r', 'p', 'v', 'm', 'S')
 		AND NOT EXISTS (SELECT FROM pg_depend e WHERE e.classid = 'pg_class'::regclass AND e.objid = c.oid AND e.deptype = 'e')) x(o)),
 	'Extensions', ARRAY(SELECT format('CREATE EXTENSION IF NOT EXISTS %I SCHEMA %s CASCADE', e.extname, e.extnamespace::regnamespace) FROM pg_extension e
-		JOIN pg_available_extension_versions x ON x.name = e.extname AND x.version = e.extversion WHERE x.superuser AND NOT x.trusted AND NOT r.rolsuper ORDER BY e.oid),
+		JOIN pg_available_extension_versions x ON x.name = e.extname AND x.version = e.extversion` +
+	` WHERE x.superuser AND NOT x.trusted AND NOT r.rolsuper ORDER BY e.oid),
 	'Defaults', (SELECT setconfig FROM pg_db_role_setting WHERE setdatabase = d.oid AND setrole = 0))
-	FROM pg_database d, to_jsonb(d) j, pg_roles r, CAST(current_setting('server_version_num') AS int) v WHERE d.datname = current_database() AND r.rolname = current_user`
+	FROM pg_database d, to_jsonb(d) j, pg_roles r, CAST(current_setting('server_version_num') AS int) v` +
+	` WHERE d.datname = current_database() AND r.rolname = current_user`
 
 func readFacts(ctx context.Context, query inspect.Query) (*facts, error) {
 	rows, err := query(ctx, factsSQL)
@@ -92,7 +96,8 @@ func (a *Adoption) needs(ctx context.Context) (*needs, error) {
 	}
 	n := &needs{servers: []serverNeeds{{node: a.first()}}}
 	if old.Encoding != "UTF8" || old.Version < 14_0000 {
-		n.obstacles = append(n.obstacles, fmt.Sprintf("shards need PostgreSQL 14 or newer and the encoding UTF8; this is %d with %s", old.Version/10000, old.Encoding))
+		n.obstacles = append(n.obstacles,
+			fmt.Sprintf("shards need PostgreSQL 14 or newer and the encoding UTF8; this is %d with %s", old.Version/10000, old.Encoding))
 	}
 	first := &n.servers[0]
 	first.rights(old, old, a.From.User)
@@ -111,7 +116,8 @@ func (a *Adoption) needs(ctx context.Context) (*needs, error) {
 				return nil, fmt.Errorf("%v: %w", node, err)
 			}
 			if now.Version/10000 != old.Version/10000 || now.Encoding != old.Encoding || now.Locale != old.Locale {
-				n.obstacles = append(n.obstacles, fmt.Sprintf("%v must be a database of PostgreSQL %d with ENCODING %s %s", node, old.Version/10000, old.Encoding, old.Locale))
+				n.obstacles = append(n.obstacles,
+					fmt.Sprintf("%v must be a database of PostgreSQL %d with ENCODING %s %s", node, old.Version/10000, old.Encoding, old.Locale))
 			}
 		}
 		s.likeOld(old, now, a.From.User)
@@ -156,7 +162,8 @@ func (s *serverNeeds) rights(old, now *facts, user string) {
 	default:
 		s.enter()
 		s.add("CREATE SCHEMA IF NOT EXISTS shardproxy AUTHORIZATION %s", user)
-		s.add("CREATE FUNCTION shardproxy.as_replica(is_local boolean) RETURNS text LANGUAGE sql SECURITY DEFINER AS $$ SELECT pg_catalog.set_config('session_replication_role', 'replica', is_local) $$")
+		s.add("CREATE FUNCTION shardproxy.as_replica(is_local boolean) RETURNS text" +
+			" LANGUAGE sql SECURITY DEFINER AS $$ SELECT pg_catalog.set_config('session_replication_role', 'replica', is_local) $$")
 		s.add("REVOKE ALL ON FUNCTION shardproxy.as_replica FROM PUBLIC")
 		s.add("GRANT EXECUTE ON FUNCTION shardproxy.as_replica TO %s", user)
 	}
@@ -256,7 +263,8 @@ func (n *needs) writeRestarts(w io.Writer) (some bool) {
 		some = true
 		fmt.Fprintf(w, "\nRestart PostgreSQL at %s, for %s.\n", s.node.Address(), strings.Join(s.restart, " and "))
 		if i == 0 {
-			fmt.Fprint(w, "Its replicas need these settings and a restart before it. Once the clients go through the proxy, they get no error if you do it so:\n",
+			fmt.Fprint(w, "Its replicas need these settings and a restart before it. "+
+				"Once the clients go through the proxy, they get no error if you do it so:\n",
 				"    shardctl pause --timeout 30s\n    systemctl restart postgresql     # on that server\n    shardctl resume\n")
 		}
 	}

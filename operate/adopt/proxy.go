@@ -76,7 +76,8 @@ func (a *Adoption) awaitClients(ctx context.Context) (waits bool, err error) {
 		if err := a.writeProxyFile(); err != nil {
 			return false, err
 		}
-		fmt.Fprintf(a.Out, "\nNo proxy answers yet: %s\nStart it:\n    systemctl enable shardproxy && systemctl restart shardproxy     # or: shardproxy serve --config %s\n", cause(silent), a.ProxyFile)
+		fmt.Fprintf(a.Out, "\nNo proxy answers yet: %s\nStart it:\n"+
+			"    systemctl enable shardproxy && systemctl restart shardproxy     # or: shardproxy serve --config %s\n", cause(silent), a.ProxyFile)
 		fmt.Fprintf(a.Out, "    export SHARDCTL_DSN=%s\n\n%s\n", a.shownProxyDSN(), point)
 		return true, nil
 	}
@@ -93,8 +94,10 @@ func (a *Adoption) awaitClients(ctx context.Context) (waits bool, err error) {
 
 // directClients describes the sessions of the database that the proxy does not know. A session counts only if it is there before and after the proxy is asked.
 func (a *Adoption) directClients(ctx context.Context) (list []string, err error) {
-	const sessions = `SELECT pid, concat_ws(', ', 'process ' || pid, 'user ' || usename, 'from ' || host(client_addr), nullif(application_name, '')) FROM pg_stat_activity
-		WHERE datname = current_database() AND usename IS NOT NULL AND coalesce(backend_type, 'client backend') = 'client backend' AND application_name !~ '^shard(proxy|ctl)' ORDER BY 1`
+	const sessions = `SELECT pid, concat_ws(', ', 'process ' || pid, 'user ' || usename, 'from ' || host(client_addr), nullif(application_name, ''))` +
+		` FROM pg_stat_activity
+		WHERE datname = current_database() AND usename IS NOT NULL AND coalesce(backend_type, 'client backend') = 'client backend'` +
+		` AND application_name !~ '^shard(proxy|ctl)' ORDER BY 1`
 	before, err := a.query(ctx, sessions)
 	if err != nil {
 		return nil, err
@@ -143,7 +146,8 @@ func (a *Adoption) stateFile() string {
 	return path + ".map"
 }
 
-// writeProxyFile writes the configuration of the proxy, unless the file names this catalog already. Another file is kept as a copy, and its owner and mode stay.
+// writeProxyFile writes the configuration of the proxy, unless the file names this catalog already.
+// Another file is kept as a copy, and its owner and mode stay.
 func (a *Adoption) writeProxyFile() error {
 	was, err := os.ReadFile(a.ProxyFile)
 	switch {
@@ -157,7 +161,8 @@ func (a *Adoption) writeProxyFile() error {
 		err = nil
 	}
 	if err == nil {
-		text := fmt.Appendf(nil, proxyFile, quoted(a.Listen), quoted(a.From.User), quoted(a.From.Password), quoted(a.From.Database), quoted(a.catalogDSN()), quoted(a.stateFile()))
+		text := fmt.Appendf(nil, proxyFile, quoted(a.Listen), quoted(a.From.User), quoted(a.From.Password),
+			quoted(a.From.Database), quoted(a.catalogDSN()), quoted(a.stateFile()))
 		err = os.WriteFile(a.ProxyFile, text, 0o600)
 	}
 	if err != nil {

@@ -34,7 +34,8 @@ func (a *Adoption) bindReferences(ctx context.Context) error {
 }
 
 func (a *Adoption) bind(ctx context.Context, schema *topology.Schema, r *globalindex.Reference) error {
-	constraint := "FROM pg_catalog.pg_constraint x WHERE x.conrelid = " + topology.Literal(r.Table.SQL()) + "::pg_catalog.regclass AND x.conname = " + topology.Literal(r.Key.Name)
+	constraint := "FROM pg_catalog.pg_constraint x WHERE x.conrelid = " + topology.Literal(r.Table.SQL()) +
+		"::pg_catalog.regclass AND x.conname = " + topology.Literal(r.Key.Name)
 	valid, err := a.query(ctx, "SELECT x.convalidated "+constraint)
 	if err != nil {
 		return err

@@ -137,7 +137,8 @@ func dropOwn() string {
 		DROP FUNCTION IF EXISTS shardproxy.refuse_stale, shardproxy.refuse_foreign CASCADE;
 		SELECT string_agg(name, ', ' ORDER BY name) INTO lost FROM (SELECT unnest(before) EXCEPT (%[1]s)) gone(name);
 		IF lost IS NOT NULL THEN
-			RAISE dependent_objects_still_exist USING MESSAGE = format('%%s would be lost with the schemas of shardproxy: drop it through the proxy, repeat the command, and create it again', lost);
+			RAISE dependent_objects_still_exist USING MESSAGE = format('%%s would be lost with the schemas of shardproxy: `+
+		`drop it through the proxy, repeat the command, and create it again', lost);
 		END IF;
 	END`, objects, strings.Join(ownSchemas, ", ")))
 }
@@ -149,7 +150,8 @@ func (a *Adoption) dropRest(ctx context.Context) error {
 		return err
 	}
 	if len(proxies) > 0 || a.proxyAnswers(ctx) == nil {
-		fmt.Fprintf(a.Out, "\nThe tables are plain ones again. Point the application at %v, then stop all proxies:\n    systemctl disable --now shardproxy\n", a.first())
+		fmt.Fprintf(a.Out, "\nThe tables are plain ones again. Point the application at %v, then stop all proxies:\n    systemctl disable --now shardproxy\n",
+			a.first())
 		return ErrYourTurn
 	}
 	if err := a.change(ctx, "DROP SCHEMA IF EXISTS shardproxy CASCADE"); err != nil {

@@ -53,8 +53,8 @@ const (
 	statementsWeighed = 500 // those with the most calls
 )
 
-// alternatives tries other owners, and other places for the tables that cause the most work. It returns the other owners, and the places that are better in some
-// way than those of the plan.
+// alternatives tries other owners, and other places for the tables that cause the most work.
+// It returns the other owners, and the places that are better in some way than those of the plan.
 func (p *Plan) alternatives(judged []Judged, shards int) (list []alternative) {
 	statements := make([]Statement, len(judged))
 	for i, j := range judged {
@@ -63,7 +63,9 @@ func (p *Plan) alternatives(judged []Judged, shards int) (list []alternative) {
 	now := p.outcomeOf(judged)
 	try := func(flag string, c Choice, wanted func(outcome) bool) {
 		other, err := p.db.Propose(c)
-		if err != nil || !slices.ContainsFunc(other.Tables(), func(t *topology.Table) bool { return t.Placement() != p.Schema.Tables[t.TableName].Placement() }) {
+		if err != nil || !slices.ContainsFunc(other.Tables(), func(t *topology.Table) bool {
+			return t.Placement() != p.Schema.Tables[t.TableName].Placement()
+		}) {
 			return
 		}
 		judged, err := other.Judge(statements, shards)
@@ -82,7 +84,8 @@ func (p *Plan) alternatives(judged []Judged, shards int) (list []alternative) {
 		if o.spread < now.spread/2 { // with few sharded rows all is simple, and nothing is gained
 			return false
 		}
-		return o.onOne-now.onOne > now.calls/200 || o.refused < now.refused || o.onOne >= now.onOne && (o.crossing < now.crossing || o.spread-now.spread > now.bytes/20)
+		return o.onOne-now.onOne > now.calls/200 || o.refused < now.refused ||
+			o.onOne >= now.onOne && (o.crossing < now.crossing || o.spread-now.spread > now.bytes/20)
 	}
 	for _, t := range p.troubled(judged) {
 		for _, place := range p.otherPlaces(t) {

@@ -37,11 +37,13 @@ type foreignKey struct {
 const (
 	tablesSQL = `SELECT n.nspname, c.relname, pg_total_relation_size(c.oid), CASE
 		WHEN c.relpersistence = 'u' THEN format('it is unlogged: ALTER TABLE %s SET LOGGED', c.oid::regclass)
-		WHEN c.relreplident <> 'f' AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indimmediate AND (i.indisreplident OR i.indisprimary AND c.relreplident = 'd'))
+		WHEN c.relreplident <> 'f' AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid` +
+		` AND i.indimmediate AND (i.indisreplident OR i.indisprimary AND c.relreplident = 'd'))
 		THEN format('it has no primary key: add one, or ALTER TABLE %s REPLICA IDENTITY FULL', c.oid::regclass) END,
 		greatest(c.reltuples, pg_stat_get_live_tuples(c.oid))::int8
 		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.relkind = 'r' AND ` + inspect.UserNamespace
-	unvalidatedSQL = `SELECT n.nspname, c.relname, k.conname FROM pg_constraint k JOIN pg_class c ON c.oid = k.conrelid JOIN pg_namespace n ON n.oid = c.relnamespace
+	unvalidatedSQL = `SELECT n.nspname, c.relname, k.conname FROM pg_constraint k JOIN pg_class c ON c.oid = k.conrelid` +
+		` JOIN pg_namespace n ON n.oid = c.relnamespace
 		WHERE k.contype = 'f' AND NOT k.convalidated`
 )
 

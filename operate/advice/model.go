@@ -107,7 +107,9 @@ func newModel(p *Plan, statements []Statement, sizes [2]int) *model {
 	for _, s := range statements {
 		text := WithSequence(s.SQL, sequence)
 		if usage, ok := router.UsageOf(sharded, m.env, text); ok && !strings.Contains(text, ownName) && !strings.Contains(text, SampleAlias) {
-			shapes = append(shapes, &shape{Statement: s, Usage: usage, text: text, weight: max(float64(s.Calls), 1), footprints: map[uint64]*router.Footprint{}})
+			shapes = append(shapes, &shape{
+				Statement: s, Usage: usage, text: text, weight: max(float64(s.Calls), 1), footprints: map[uint64]*router.Footprint{},
+			})
 		}
 	}
 	telling := func(s *shape) float64 { return s.weight / float64(1+10*len(s.Joins)) } // for the time that its plan takes

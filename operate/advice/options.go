@@ -19,7 +19,8 @@ func (m *model) addOptions(r *Request) {
 	for _, t := range m.tables {
 		m.addOption(t, t.Placement(), t.SparesIDEntries())
 		_, chosen := m.plan.choice.Places[t.TableName]
-		if chosen || r.Stays != nil && r.Stays(t.TableName) || t.calls == 0 || t.Problem != "" || t.Kind.OnFirstShard() || t.InFamily() && !t.Partitioned || len(t.Exclusions) > 0 {
+		if chosen || r.Stays != nil && r.Stays(t.TableName) || t.calls == 0 || t.Problem != "" || t.Kind.OnFirstShard() ||
+			t.InFamily() && !t.Partitioned || len(t.Exclusions) > 0 {
 			continue
 		}
 		for _, place := range m.placements(t, sharded, r.RulesOnly) {

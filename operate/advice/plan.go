@@ -102,7 +102,8 @@ func (d *Database) Continue(rules topology.KeyRules, c Choice, settle bool) (*Pl
 // callsLeast is how many calls it takes before Improve overrules the schema.
 const callsLeast = 1000
 
-// Improve returns the plan with the changes that the load advises for a database which is not sharded yet, and that advice. With few calls, the advice has no steps.
+// Improve returns the plan with the changes that the load advises for a database which is not sharded yet, and that advice.
+// With few calls, the advice has no steps.
 func (p *Plan) Improve(ctx context.Context, statements []Statement, shards int) (*Plan, *Advice, error) {
 	a, err := p.Advise(ctx, Request{Statements: statements, Shards: shards, RulesOnly: true, CallsLeast: callsLeast})
 	if err != nil || len(a.Steps) == 0 {
@@ -307,7 +308,8 @@ func (p *Plan) finish(settle bool) error {
 		case p.db.Fenced:
 			return fmt.Errorf("%s: the table has another place already; shardctl table place changes it", flag(name, place))
 		default:
-			return fmt.Errorf("%s is not possible: a partition has the place of its table, and --parent needs a NOT NULL column whose foreign key to a sharded table is ON DELETE CASCADE and not DEFERRABLE", flag(name, place))
+			return fmt.Errorf("%s is not possible: a partition has the place of its table, "+
+				"and --parent needs a NOT NULL column whose foreign key to a sharded table is ON DELETE CASCADE and not DEFERRABLE", flag(name, place))
 		}
 	}
 	return nil

@@ -37,7 +37,8 @@ func (p *Plan) Write(out io.Writer, statements []Statement, a *Advice) error {
 	o := p.outcomeOf(judged)
 	fmt.Fprintf(w, "\nWith %d shards, each has about %s of today's %s.\n", shards, sizeText(o.bytes-o.spread+o.spread/int64(shards)), sizeText(o.bytes))
 	if o.calls > 0 {
-		fmt.Fprintf(w, "One shard answers %s of the %d calls that use tables; %s first ask a global index for that shard. %s need several shards, %s are refused.\n",
+		fmt.Fprintf(w, "One shard answers %s of the %d calls that use tables; %s first ask a global index for that shard. "+
+			"%s need several shards, %s are refused.\n",
 			percent(o.onOne, o.calls), o.calls, percent(o.lookUp, o.calls), percent(o.calls-o.onOne-o.refused, o.calls), percent(o.refused, o.calls))
 		a.writeSteps(w, "by the schema")
 	}
@@ -79,7 +80,8 @@ func (a *Advice) writeSteps(w io.Writer, start string) {
 		}
 	}
 	if a.Grown.OnTarget > 1.1*a.After().OnTarget {
-		fmt.Fprintf(w, "\nSome tables have few shard keys so far, which do not spread evenly. With more of them, the gain rises to %.1f and %.1f.\n", a.Grown.OnShards, a.Grown.OnTarget)
+		fmt.Fprintf(w, "\nSome tables have few shard keys so far, which do not spread evenly. With more of them, the gain rises to %.1f and %.1f.\n",
+			a.Grown.OnShards, a.Grown.OnTarget)
 	}
 	WriteList(w, "Refused between two steps", passing)
 }
@@ -168,7 +170,8 @@ func (p *Plan) staleViews(shards int) (names []string) {
 // costs returns what the schema alone says of writes that need more than one shard.
 func (p *Plan) costs() (list []string) {
 	for _, x := range globalindex.All(p.Schema) {
-		list = append(list, fmt.Sprintf("%s: a new value of %s is also written to a global index, mostly on another shard", Short(x.Table.TableName), x.Unique.Name))
+		list = append(list, fmt.Sprintf("%s: a new value of %s is also written to a global index, mostly on another shard",
+			Short(x.Table.TableName), x.Unique.Name))
 	}
 	for _, r := range globalindex.Unbound(p.Schema) {
 		list = append(list, fmt.Sprintf("%s: %s leads to other shards; a row that refers to a row of %s there is also written to that shard",

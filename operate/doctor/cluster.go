@@ -54,7 +54,8 @@ func (x *examination) lookAtStalls(ctx context.Context) {
 		x.notes.add(checkMoves, Warning, "", err.Error(), "Repeat this.")
 	}
 	for _, id := range slices.Sorted(maps.Keys(stalls)) {
-		x.notes.add(checkMoves, Warning, fmt.Sprint("move ", id), "stalled: "+stalls[id], "A move goes on by itself once the cause has gone: shardctl moves --watch.")
+		x.notes.add(checkMoves, Warning, fmt.Sprint("move ", id), "stalled: "+stalls[id],
+			"A move goes on by itself once the cause has gone: shardctl moves --watch.")
 	}
 }
 
@@ -80,14 +81,16 @@ func (x *examination) compareMaps(s *topology.Snapshot) {
 	const hint = "A proxy hears of changes within a second: repeat this, then look at its log."
 	switch ours := x.snap; {
 	case s.Cluster != ours.Cluster:
-		x.notes.add(checkCatalog, Error, "", fmt.Sprintf("the catalog holds the cluster %q, this proxy serves %q", s.Cluster, ours.Cluster), "Look at catalog.dsn of this proxy.")
+		x.notes.add(checkCatalog, Error, "",
+			fmt.Sprintf("the catalog holds the cluster %q, this proxy serves %q", s.Cluster, ours.Cluster), "Look at catalog.dsn of this proxy.")
 	case s.Epoch > ours.Epoch:
 		x.notes.add(checkCatalog, Warning, "", fmt.Sprintf("the catalog is at epoch %d, this proxy at %d", s.Epoch, ours.Epoch), hint)
 	case s.Epoch < ours.Epoch:
 		x.notes.add(checkCatalog, Error, "", fmt.Sprintf("the catalog is at epoch %d, behind this proxy, which is at %d", s.Epoch, ours.Epoch),
 			"It was restored from a backup: proxies do not go back. Import the newest map with an epoch above theirs (docs/operate/backup.md).")
 	case s.Checksum() != ours.Checksum():
-		x.notes.add(checkCatalog, Error, "", fmt.Sprintf("the map of epoch %d is another one in the catalog than in this proxy", s.Epoch), "Restart this proxy, so that it takes the catalog's.")
+		x.notes.add(checkCatalog, Error, "",
+			fmt.Sprintf("the map of epoch %d is another one in the catalog than in this proxy", s.Epoch), "Restart this proxy, so that it takes the catalog's.")
 	default:
 		x.notes.ok(checkCatalog, "it answers, its content is sound, and this proxy is at its epoch %d", s.Epoch)
 	}
@@ -105,11 +108,14 @@ func (x *examination) lookAtPeers() {
 		switch {
 		case p.Status == gossip.PeerLeft:
 		case p.Status != gossip.PeerAlive:
-			is(Warning, fmt.Sprintf("the peer at %s is %v", p.Addr, p.Status), "If it is gone for good, it is forgotten after a day. If it serves, look at the network between the proxies.")
+			is(Warning, fmt.Sprintf("the peer at %s is %v", p.Addr, p.Status),
+				"If it is gone for good, it is forgotten after a day. If it serves, look at the network between the proxies.")
 		case p.Map.Epoch < x.snap.Epoch:
-			is(Warning, fmt.Sprintf("is at epoch %d, this proxy at %d", p.Map.Epoch, x.snap.Epoch), "News takes less than a second: repeat this, then look at its log.")
+			is(Warning, fmt.Sprintf("is at epoch %d, this proxy at %d", p.Map.Epoch, x.snap.Epoch),
+				"News takes less than a second: repeat this, then look at its log.")
 		case p.Map.Epoch > x.snap.Epoch:
-			is(Warning, fmt.Sprintf("is at epoch %d, ahead of this proxy, which is at %d", p.Map.Epoch, x.snap.Epoch), "News takes less than a second: repeat this, then look at the log of this proxy.")
+			is(Warning, fmt.Sprintf("is at epoch %d, ahead of this proxy, which is at %d", p.Map.Epoch, x.snap.Epoch),
+				"News takes less than a second: repeat this, then look at the log of this proxy.")
 		case p.Map.Checksum != x.snap.Checksum():
 			is(Error, fmt.Sprintf("has another map of epoch %d than this proxy", p.Map.Epoch), "The catalog decides: look whether both can reach it.")
 		default:

@@ -48,7 +48,8 @@ func (x *examination) judgeFences(results []fence.Result) {
 	for i := range results {
 		r := &results[i]
 		if r.Err != nil && !errors.Is(r.Err, errSilent) {
-			x.notes.add(checkFences, Warning, r.Shard, "the fence could not be looked at: "+r.Err.Error(), "Repeat this; look at the rights of the service user.")
+			x.notes.add(checkFences, Warning, r.Shard, "the fence could not be looked at: "+r.Err.Error(),
+				"Repeat this; look at the rights of the service user.")
 		}
 		status := Error
 		if r.Epoch > x.snap.Epoch {

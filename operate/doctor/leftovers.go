@@ -72,8 +72,10 @@ func (x *examination) judgeCommits(shards []shardVisit) {
 					"The database belonged to that cluster: end them as its first shards have decided, then COMMIT PREPARED or ROLLBACK PREPARED.")
 				continue
 			}
-			is(Error, fmt.Sprintf("%s waiting for the end of a commit, the oldest for %s: they hold locks, and VACUUM back", agree(p.count, "prepared transaction", "is", "are"), p.oldest),
-				"A proxy ends them once it reaches the shard that is named in each, after the cluster (SELECT gid FROM pg_prepared_xacts). Look at the logs of the proxies for what keeps it.")
+			is(Error, fmt.Sprintf("%s waiting for the end of a commit, the oldest for %s: they hold locks, and VACUUM back",
+				agree(p.count, "prepared transaction", "is", "are"), p.oldest),
+				"A proxy ends them once it reaches the shard that is named in each, after the cluster (SELECT gid FROM pg_prepared_xacts). "+
+					"Look at the logs of the proxies for what keeps it.")
 		}
 		if n := v.primary.records.decisions; n > 0 {
 			is(Warning, fmt.Sprintf("%s in shardproxy.commits older than %s", agree(n, "decision", "is", "are"), recordAfter),

@@ -33,10 +33,12 @@ func (x *examination) judgeLevels(shards []shardVisit) {
 		case levels.Check() != nil:
 			x.notes.add(checkLevel, Error, name, levels.Check().Error(), "Replace it by a newer version.")
 		case levels.UpgradeDue():
-			x.notes.add(checkLevel, Warning, name, fmt.Sprintf("an upgrade is due: the shard has feature level %d, this proxy %d", levels.Installed, topology.KnownLevel),
+			x.notes.add(checkLevel, Warning, name,
+				fmt.Sprintf("an upgrade is due: the shard has feature level %d, this proxy %d", levels.Installed, topology.KnownLevel),
 				"When all proxies have this version: shardctl upgrade.")
 		case p.viewsMadeFor != 0 && majorOf(p.viewsMadeFor) != majorOf(p.version):
-			x.notes.add(checkLevel, Warning, name, fmt.Sprintf("an upgrade is due: the views of the system catalogs were made for PostgreSQL %d", majorOf(p.viewsMadeFor)),
+			x.notes.add(checkLevel, Warning, name,
+				fmt.Sprintf("an upgrade is due: the views of the system catalogs were made for PostgreSQL %d", majorOf(p.viewsMadeFor)),
 				"shardctl upgrade makes them anew.")
 		default:
 			x.notes.ok(checkLevel, "the shards have the level of this proxy")

@@ -149,7 +149,8 @@ func (x *examination) bounds() []string {
 }
 
 func (x *examination) judgePlacement(shards []shardVisit, found []rowsOf, tables []*topology.Table) {
-	status, hint := Error, "Statements with their key do not find them, others count them. They were written past the proxy, or are left of a move: look at them on the shard, insert through the proxy what counts, and delete them on the shard, past its fence: SET session_replication_role = replica."
+	status, hint := Error, "Statements with their key do not find them, others count them. They were written past the proxy, or are left of a move: "+
+		"look at them on the shard, insert through the proxy what counts, and delete them on the shard, past its fence: SET session_replication_role = replica."
 	if x.Snapshot().Epoch != x.snap.Epoch {
 		status, hint = Warning, "The map was changed meanwhile: repeat this."
 	}
@@ -162,10 +163,12 @@ func (x *examination) judgePlacement(shards []shardVisit, found []rowsOf, tables
 		for i := range shards {
 			count, err := found[i].misplaced[t.TableName], found[i].failed[t.TableName]
 			if err != nil {
-				x.notes.add(checkPlacement, Warning, shards[i].Name, fmt.Sprintf("the rows of %v could not be read: %v", t, err), "Look at the rights of the service user.")
+				x.notes.add(checkPlacement, Warning, shards[i].Name, fmt.Sprintf("the rows of %v could not be read: %v", t, err),
+					"Look at the rights of the service user.")
 			}
 			if count > 0 {
-				x.notes.add(checkPlacement, status, shards[i].Name, fmt.Sprintf("%v has %s of keys that the shard does not own", t, plural(int(count), "row")), hint)
+				x.notes.add(checkPlacement, status, shards[i].Name,
+					fmt.Sprintf("%v has %s of keys that the shard does not own", t, plural(int(count), "row")), hint)
 			}
 		}
 	}
@@ -193,7 +196,8 @@ func (x *examination) judgeReference(ctx context.Context, shards []shardVisit, f
 			is, read := found[i].contents[t.TableName]
 			err := found[i].failed[t.TableName]
 			if err != nil {
-				x.notes.add(checkReference, Warning, shards[i].Name, fmt.Sprintf("the rows of %v could not be read: %v", t, err), "Look at the rights of the service user.")
+				x.notes.add(checkReference, Warning, shards[i].Name, fmt.Sprintf("the rows of %v could not be read: %v", t, err),
+					"Look at the rights of the service user.")
 				continue
 			}
 			if known && read && found[reference].failed[t.TableName] == nil && is != was {
@@ -227,7 +231,8 @@ func (x *examination) compareContents(ctx context.Context, reference, other *sha
 		detail = fmt.Sprintf("%v has %s here, %d on %s", t, plural(int(is.rows), "row"), was.rows, reference.Name)
 	}
 	x.notes.add(checkReference, Error, other.Name, detail,
-		"If it is written to all the time, repeat this. Else it was changed past the proxy: make it right on the shard, or empty it through the proxy and fill it again.")
+		"If it is written to all the time, repeat this. Else it was changed past the proxy: "+
+			"make it right on the shard, or empty it through the proxy and fill it again.")
 }
 
 func (x *examination) contentsOn(ctx context.Context, v *shardVisit, t *topology.Table) (c contents, err error) {
@@ -252,7 +257,8 @@ func (x *examination) lookAtEntries(ctx context.Context) {
 	for i := range found {
 		switch d := &found[i]; {
 		case d.Err != nil:
-			x.notes.add(checkEntries, Warning, "", fmt.Sprintf("%s of %v could not be compared with the rows: %v", d.Unique.Name, d.Table, d.Err), "Look at the rights of the service user.")
+			x.notes.add(checkEntries, Warning, "",
+				fmt.Sprintf("%s of %v could not be compared with the rows: %v", d.Unique.Name, d.Table, d.Err), "Look at the rights of the service user.")
 		case d.Differs():
 			x.notes.add(checkEntries, Error, "", fmt.Sprintf("%s of %v: %v", d.Unique.Name, d.Table, d),
 				"Look-ups miss such rows, and such entries keep a value taken. Run shardctl unique mend.")

@@ -51,7 +51,8 @@ func (x *examination) judgeSchemas(ctx context.Context, shards []shardVisit) {
 				status = Warning
 			}
 			x.notes.add(checkSchema, status, v.Name, d.String(),
-				"Make the shards alike, each by itself: statements are planned with the schema of "+reference.Name+". From now on change tables through a proxy only.")
+				"Make the shards alike, each by itself: statements are planned with the schema of "+reference.Name+
+					". From now on change tables through a proxy only.")
 		}
 	}
 	x.notes.ok(checkSchema, "%s the same schema", agree(same, "shard", "has", "have"))

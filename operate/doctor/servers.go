@@ -28,7 +28,8 @@ func (x *examination) judgePrimaries(shards []shardVisit) {
 			continue
 		}
 		if v.primary.recovery {
-			is(Error, fmt.Sprintf("the primary %s is in recovery: it is a replica", v.primary.node.Address()), "shardctl node primary names the node that was promoted.")
+			is(Error, fmt.Sprintf("the primary %s is in recovery: it is a replica", v.primary.node.Address()),
+				"shardctl node primary names the node that was promoted.")
 			continue
 		}
 		answer++
@@ -62,26 +63,32 @@ func (x *examination) judgeServer(shards []shardVisit, reference, v *shardVisit,
 			"Upgrade shardproxy. It refuses syntax and options that it does not know, but it is not tested with this version.")
 	}
 	if majorOf(p.version) != majorOf(reference.primary.version) {
-		is(Warning, fmt.Sprintf("PostgreSQL %d here, %d on %s", majorOf(p.version), majorOf(reference.primary.version), reference.Name), "Bring all shards to one major version: answers may differ in details.")
+		is(Warning, fmt.Sprintf("PostgreSQL %d here, %d on %s", majorOf(p.version), majorOf(reference.primary.version), reference.Name),
+			"Bring all shards to one major version: answers may differ in details.")
 	}
 	if p.preparedMax == 0 && len(shards) > 1 {
-		is(Error, "max_prepared_transactions is 0: no transaction can write on this shard and another one", "Set it to at least the number of connections that may commit at a time, and restart the server.")
+		is(Error, "max_prepared_transactions is 0: no transaction can write on this shard and another one",
+			"Set it to at least the number of connections that may commit at a time, and restart the server.")
 	}
 	if p.preparedMax == 0 && len(shards) == 1 {
-		is(Warning, "max_prepared_transactions is 0: no second shard can be added", "Set it to at least the number of connections that may commit at a time. That needs a restart: set wal_level = logical with it.")
+		is(Warning, "max_prepared_transactions is 0: no second shard can be added",
+			"Set it to at least the number of connections that may commit at a time. That needs a restart: set wal_level = logical with it.")
 	}
 	if p.replicationMax == 0 {
-		is(Warning, "max_replication_slots or max_wal_senders is 0: no key range can be moved from or to this shard", "Set both to 10 or more and restart the server, before the first move.")
+		is(Warning, "max_replication_slots or max_wal_senders is 0: no key range can be moved from or to this shard",
+			"Set both to 10 or more and restart the server, before the first move.")
 	}
 	if p.walLevel != "logical" {
-		is(Warning, "wal_level is "+p.walLevel+": no key range can be moved away from this shard", "Set it to logical and restart the server, before the first move.")
+		is(Warning, "wal_level is "+p.walLevel+": no key range can be moved away from this shard",
+			"Set it to logical and restart the server, before the first move.")
 	}
 	if off := p.skew.Abs() - p.skewError; off > skewMax {
 		way := "ahead of"
 		if p.skew < 0 {
 			way = "behind"
 		}
-		is(Warning, fmt.Sprintf("the clock is %v %s this proxy's", off.Round(100*time.Millisecond), way), "Let NTP or its like set the clocks of servers and proxies.")
+		is(Warning, fmt.Sprintf("the clock is %v %s this proxy's", off.Round(100*time.Millisecond), way),
+			"Let NTP or its like set the clocks of servers and proxies.")
 	}
 }
 
@@ -145,7 +152,8 @@ func (x *examination) judgeReplicas(shards []shardVisit) {
 			case r.err != nil:
 				is(Warning, unanswered(r.err), "Look after the server, or take it out: shardctl node remove.")
 			case !r.recovery:
-				is(Error, "is no replica: it takes writes", "If it was promoted: shardctl node primary. Else make it a replica again, or take it out: shardctl node remove.")
+				is(Error, "is no replica: it takes writes",
+					"If it was promoted: shardctl node primary. Else make it a replica again, or take it out: shardctl node remove.")
 			case primary.err == nil && primary.server != r.server:
 				is(Error, "is a replica of another database than the shard's primary", "Take it out: shardctl node remove.")
 			default:
@@ -171,7 +179,8 @@ func (x *examination) judgeSettings(shards []shardVisit) {
 		n++
 		differ := func(status Status, what, here, there, hint string) {
 			if here != there {
-				x.notes.add(checkSettings, status, v.Name, fmt.Sprintf("%s is %s here, %s on %s", what, cmp.Or(here, "empty"), cmp.Or(there, "empty"), reference.Name), hint)
+				x.notes.add(checkSettings, status, v.Name,
+					fmt.Sprintf("%s is %s here, %s on %s", what, cmp.Or(here, "empty"), cmp.Or(there, "empty"), reference.Name), hint)
 			}
 		}
 		const anew = "It can only be chosen when a database is made: make the shard anew, and move its keys there."

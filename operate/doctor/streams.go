@@ -69,10 +69,12 @@ func (x *examination) judgeConsumers(shards []shardVisit) {
 		}
 		switch {
 		case slot.Gone():
-			x.notes.add(checkStreams, Error, slot.Shard, fmt.Sprintf("the replication slot of consumer %s is %s: the consumer gets no changes of the shard", slot.Consumer, slot.State),
+			x.notes.add(checkStreams, Error, slot.Shard,
+				fmt.Sprintf("the replication slot of consumer %s is %s: the consumer gets no changes of the shard", slot.Consumer, slot.State),
 				"It must copy the shard again: docs/reference/streams.md. To give it up: "+drop+".")
 		case limits.Alarms(slot.Retained):
-			x.notes.add(checkStreams, Warning, slot.Shard, fmt.Sprintf("consumer %s is %s, and retains %d MB of log", slot.Consumer, slot.State, slot.Retained>>20),
+			x.notes.add(checkStreams, Warning, slot.Shard,
+				fmt.Sprintf("consumer %s is %s, and retains %d MB of log", slot.Consumer, slot.State, slot.Retained>>20),
 				"Let it catch up before the disk is full. To give it up: "+drop+".")
 		}
 		if slot.Kind != consumers.Other && limits.Max == 0 && unlimited[slot.Shard] {

@@ -18,10 +18,12 @@ func (x *examination) judgeTables(ctx context.Context, shards []shardVisit) {
 	for _, t := range x.tables() {
 		n++
 		if t.Problem != "" {
-			x.notes.add(checkTables, Error, t.String(), "its rows cannot be placed: "+t.Problem, "shardctl table add names its shard key, or makes it a reference table.")
+			x.notes.add(checkTables, Error, t.String(), "its rows cannot be placed: "+t.Problem,
+				"shardctl table add names its shard key, or makes it a reference table.")
 		}
 		if len(t.Primary) == 0 && t.Kind.ByKey() && t.Problem == "" { // only sharded tables: a new shard gets reference tables by the hashes of their rows
-			x.notes.add(checkTables, Warning, t.String(), "has no primary key: without another replica identity its rows cannot be moved to another shard", "Add one, with the shard key in it.")
+			x.notes.add(checkTables, Warning, t.String(), "has no primary key: without another replica identity its rows cannot be moved to another shard",
+				"Add one, with the shard key in it.")
 		}
 	}
 	if reference := first(shards); reference != nil {

@@ -158,7 +158,8 @@ var factsQuery = func() string {
 		pg_catalog.current_setting('max_prepared_transactions'), pg_catalog.current_setting('wal_level'),
 		pg_catalog.current_setting('max_connections')::pg_catalog.int4 - pg_catalog.current_setting('superuser_reserved_connections')::pg_catalog.int4
 			- coalesce(nullif(pg_catalog.current_setting('reserved_connections', true), ''), '0')::pg_catalog.int4,
-		pg_catalog.concat(CASE WHEN pg_catalog.to_regproc('pg_catalog.aurora_version') IS NULL THEN (SELECT c.system_identifier FROM pg_catalog.pg_control_system() c) END, ' ', d.oid),
+		pg_catalog.concat(CASE WHEN pg_catalog.to_regproc('pg_catalog.aurora_version') IS NULL THEN (SELECT c.system_identifier` +
+		` FROM pg_catalog.pg_control_system() c) END, ' ', d.oid),
 		pg_catalog.concat(pg_catalog.current_setting('port'), ' ', EXTRACT(epoch FROM pg_catalog.pg_postmaster_start_time())),
 		(EXTRACT(epoch FROM pg_catalog.clock_timestamp()) * 1000000)::pg_catalog.int8,
 		pg_catalog.pg_encoding_to_char(d.encoding),
@@ -201,7 +202,8 @@ func readFacts(ctx context.Context, query inspect.Query) (f facts, err error) {
 	}
 	f = facts{
 		version: int(number(0)), recovery: row[1] == "t", preparedMax: int(number(2)), walLevel: row[3], connections: int(number(4)),
-		server: row[5], identity: row[5] + " " + row[6], encoding: row[8], collation: row[9], replicationMax: int(number(10)), settings: settingsOf(row[factsBefore:]),
+		server: row[5], identity: row[5] + " " + row[6], encoding: row[8], collation: row[9], replicationMax: int(number(10)),
+		settings: settingsOf(row[factsBefore:]),
 	}
 	f.skew = time.UnixMicro(number(7)).Sub(from.Add(took / 2))
 	f.skewError = took / 2

@@ -101,13 +101,14 @@ func (a *addition) enter(ctx context.Context, watchers []*session, before []stri
 	}
 	if err != nil && limited.Err() != nil && ctx.Err() == nil {
 		err = refuse(notInState, "Repeat the command: it goes on from there. If that does not help, do it when less is written.",
-			"shard %s was not added: the last steps, for which clients waited, took longer than %v: %v", a.shard.Name, patience.Round(time.Second), oneLine(err))
+			"shard %s was not added: the last steps, for which clients waited, took longer than %v: %v",
+			a.shard.Name, patience.Round(time.Second), oneLine(err))
 	}
 	return active, during, err
 }
 
-// announce adds the shard to the map as joining. It returns a map to whose epoch the fence can be raised: no older map may be stamped with that epoch. But during
-// the hold of a move, work is stamped with the epoch after the map's own. So announce raises the epoch until it is above that of every hold.
+// announce adds the shard to the map as joining. It returns a map to whose epoch the fence can be raised: no older map may be stamped with that epoch.
+// But during the hold of a move, work is stamped with the epoch after the map's own. So announce raises the epoch until it is above that of every hold.
 func (a *addition) announce(ctx context.Context) (*topology.Snapshot, error) {
 	joining, err := a.apply(ctx, topology.AddShard{Shard: a.shard})
 	for err == nil && slices.ContainsFunc(joining.Moving(), func(m topology.Moving) bool { return m.Hold >= joining.Epoch }) {
@@ -185,8 +186,8 @@ func (a *addition) raise(ctx context.Context, epoch topology.Epoch) error {
 const runningSQL = `SELECT l.virtualtransaction FROM pg_locks l JOIN pg_stat_activity a USING (pid)
 	WHERE l.locktype = 'virtualxid' AND l.granted AND a.datname = current_database() AND a.usesysid IS NOT NULL AND l.pid <> pg_backend_pid()`
 
-// politely waits for a short time until the transactions that run on the shards have ended. Those from before the new map do not know of the new shard. If one of them writes to a
-// reference table or to the other shard after that, the fence refuses it.
+// politely waits for a short time until the transactions that run on the shards have ended. Those from before the new map do not know of the new shard.
+// If one of them writes to a reference table or to the other shard after that, the fence refuses it.
 func (a *addition) politely(ctx context.Context, watchers []*session) {
 	limited, cancel := context.WithTimeout(ctx, politeTime)
 	defer cancel()

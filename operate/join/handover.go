@@ -48,7 +48,8 @@ func (j *Joiner) RemoveFirst(ctx context.Context, name string, who catalog.Actor
 	}
 	began := time.Now()
 	if snap, err = h.finish(ctx); err == nil {
-		h.note("shard %s is now the first one; %d rows were copied, and clients waited for %d ms at most", h.new.name, h.copied, time.Since(began).Milliseconds())
+		h.note("shard %s is now the first one; %d rows were copied, and clients waited for %d ms at most",
+			h.new.name, h.copied, time.Since(began).Milliseconds())
 		h.tidyUp(ctx)
 		return snap, nil
 	}
@@ -99,7 +100,8 @@ func (h *handover) readSchema(ctx context.Context) (err error) {
 	return h.pastTriggers(ctx, h.tables)
 }
 
-// prepare does everything for which clients do not have to wait. Afterwards each proxy that can use the first shard knows that it drains, and has a short lease.
+// prepare does everything for which clients do not have to wait.
+// Afterwards each proxy that can use the first shard knows that it drains, and has a short lease.
 func (h *handover) prepare(ctx context.Context) error {
 	if err := h.check(ctx); err != nil {
 		return err
@@ -109,7 +111,8 @@ func (h *handover) prepare(ctx context.Context) error {
 		return err
 	}
 	if len(differences) > 0 {
-		return refuse(notInState, "Make them equal in a session with SET shardproxy.shard. shardctl schema diff lists all differences.", "the schema of shard %s is not that of %s: %s", h.new.name, h.old.name, some(differences))
+		return refuse(notInState, "Make them equal in a session with SET shardproxy.shard. shardctl schema diff lists all differences.",
+			"the schema of shard %s is not that of %s: %s", h.new.name, h.old.name, some(differences))
 	}
 	patient, cancel := context.WithTimeout(ctx, timelimit.Of(quietTime))
 	defer cancel()
@@ -153,7 +156,8 @@ func (h *handover) check(ctx context.Context) error {
 	}
 	for _, t := range h.tables {
 		if _, err := h.old.query(ctx, "SELECT FROM "+t.from+" LIMIT 0"); sqlstate.Is(err, noPrivilege) {
-			return refuse(noPrivilege, "The service user must own it, and needs BYPASSRLS if row level security is forced.", "single table %v cannot be read: %v", t.TableName, err)
+			return refuse(noPrivilege, "The service user must own it, and needs BYPASSRLS if row level security is forced.",
+				"single table %v cannot be read: %v", t.TableName, err)
 		}
 	}
 	head, err := fence.ReadJournalPosition(ctx, h.old.query)
@@ -182,7 +186,8 @@ func (h *handover) finish(ctx context.Context) (*topology.Snapshot, error) {
 		}
 	}
 	if err != nil && limited.Err() != nil && ctx.Err() == nil {
-		err = refuse(notInState, "Delete old rows of the single tables, end prepared transactions there, and repeat the command. Or replace only the server, by a failover.",
+		err = refuse(notInState, "Delete old rows of the single tables, end prepared transactions there, and repeat the command. "+
+			"Or replace only the server, by a failover.",
 			"shard %s was not removed: the steps for which clients waited took longer than %v: %v", h.old.name, topology.JoinTime, oneLine(err))
 	}
 	if err != nil {
@@ -212,7 +217,8 @@ func (h *handover) commit(ctx context.Context, change topology.RemoveFirstShard)
 }
 
 // usersSQL lists the backends that have a transaction or an advisory lock, with that transaction. Those of sessions that only ask for the fence come and go.
-const usersSQL = `SELECT DISTINCT l.pid || CASE l.locktype WHEN 'virtualxid' THEN ' ' || l.virtualtransaction ELSE '' END FROM pg_locks l JOIN pg_stat_activity a USING (pid)
+const usersSQL = `SELECT DISTINCT l.pid || CASE l.locktype WHEN 'virtualxid' THEN ' ' || l.virtualtransaction ELSE '' END` +
+	` FROM pg_locks l JOIN pg_stat_activity a USING (pid)
 	WHERE l.locktype IN ('virtualxid', 'advisory') AND a.datname = current_database() AND a.usesysid IS NOT NULL AND l.pid <> pg_backend_pid()`
 
 // evict returns when no client uses the first shard any more. A lock that is held there would not keep anybody from taking it on the second shard.
@@ -222,7 +228,8 @@ func (h *handover) evict(ctx context.Context) error {
 	for began := time.Now(); err == nil && len(users) > 0; _ = sleep.For(ctx, lookAgain) {
 		left := " FROM (" + usersSQL + ") AS u (id) WHERE id = ANY ('{" + strings.Join(users, ",") + "}') OR id NOT LIKE '% %'"
 		if waited := time.Since(began); waited > evictAfter {
-			left = fmt.Sprintf(", (SELECT pg_terminate_backend(pid) FROM pg_stat_get_activity(split_part(id, ' ', 1)::int) WHERE %t OR state IS DISTINCT FROM 'active')", waited > evictActiveAfter) + left
+			left = fmt.Sprintf(", (SELECT pg_terminate_backend(pid) FROM pg_stat_get_activity(split_part(id, ' ', 1)::int)"+
+				" WHERE %t OR state IS DISTINCT FROM 'active')", waited > evictActiveAfter) + left
 		}
 		users, err = h.old.column(ctx, "SELECT id"+left)
 	}
@@ -242,7 +249,8 @@ func (h *handover) evict(ctx context.Context) error {
 // awaitDecided waits until the other shards have no prepared transaction whose outcome the first shard decides. Recovery could not learn that outcome later.
 func (h *handover) awaitDecided(ctx context.Context) error {
 	snap := h.Keeper.Snapshot()
-	sql := "SELECT gid FROM pg_prepared_xacts WHERE starts_with(gid, " + topology.Literal("shardproxy:"+snap.Cluster+":"+h.old.name+":") + ")" // see transaction.NewGID
+	// See transaction.NewGID.
+	sql := "SELECT gid FROM pg_prepared_xacts WHERE starts_with(gid, " + topology.Literal("shardproxy:"+snap.Cluster+":"+h.old.name+":") + ")"
 	servers := make(map[string]topology.Shard)
 	for _, shard := range snap.Shards {
 		servers[shard.Nodes[0].Address()] = shard
@@ -258,7 +266,8 @@ func (h *handover) awaitDecided(ctx context.Context) error {
 			defer s.close()
 			parts, err := s.column(ctx, sql)
 			if len(parts) > 0 && s.gone(ctx, sql, parts) != nil {
-				return refuse(inUse, "shardctl transactions lists it. Repeat the command when it has ended.", "shard %s decides a prepared transaction: %s", h.old.name, parts[0])
+				return refuse(inUse, "shardctl transactions lists it. Repeat the command when it has ended.",
+					"shard %s decides a prepared transaction: %s", h.old.name, parts[0])
 			}
 			return err
 		})

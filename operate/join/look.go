@@ -24,7 +24,8 @@ type facts struct {
 
 // Versions of PostgreSQL have other columns for the locale.
 const factsSQL = `SELECT pg_is_in_recovery(), current_setting('server_version_num'), current_setting('wal_level'), current_setting('max_prepared_transactions'),
-	pg_encoding_to_char(d.encoding), concat_ws(' ', coalesce(j->>'datlocprovider', 'c'), d.datcollate, d.datctype, coalesce(j->>'datlocale', j->>'daticulocale')),
+	pg_encoding_to_char(d.encoding), concat_ws(' ', coalesce(j->>'datlocprovider', 'c'), d.datcollate, ` +
+	`d.datctype, coalesce(j->>'datlocale', j->>'daticulocale')),
 	j->>'datcollversion'
 	FROM pg_database d, to_jsonb(d) j WHERE d.datname = current_database()`
 
@@ -69,14 +70,17 @@ func (a *addition) pastTriggers(ctx context.Context, tables []*table) error {
 	for i, t := range tables {
 		names[i] = topology.Literal(t.TableName.SQL()) + "::regclass"
 	}
-	acting, err := a.old.column(ctx, `SELECT c.oid::regclass FROM pg_class c WHERE c.oid = ANY (ARRAY[`+strings.Join(names, ",")+`]::regclass[]) AND (c.relhasrules OR EXISTS (
+	acting, err := a.old.column(ctx,
+		`SELECT c.oid::regclass FROM pg_class c WHERE c.oid = ANY (ARRAY[`+strings.Join(names, ",")+`]::regclass[]) AND (c.relhasrules OR EXISTS (
 		SELECT FROM pg_trigger t LEFT JOIN pg_constraint k ON k.oid = t.tgconstraint WHERE t.tgrelid = c.oid AND t.tgenabled <> 'D'
 		AND (k.contype = 'f' OR NOT t.tgisinternal AND NOT starts_with(ltrim(t.tgname, '!'), 'shardproxy_')))) ORDER BY c.oid::regclass::text`)
 	if err != nil || len(acting) == 0 {
 		return err
 	}
-	return refuse(noPrivilege, "GRANT SET ON PARAMETER session_replication_role TO it. PostgreSQL 14 needs a function for that: docs/reference/requirements.md.",
-		"the service user may not copy rows to shard %s past triggers and foreign keys, which these tables have: %s (%v)", a.shard.Name, strings.Join(acting, ", "), denied)
+	return refuse(noPrivilege,
+		"GRANT SET ON PARAMETER session_replication_role TO it. PostgreSQL 14 needs a function for that: docs/reference/requirements.md.",
+		"the service user may not copy rows to shard %s past triggers and foreign keys, which these tables have: %s (%v)",
+		a.shard.Name, strings.Join(acting, ", "), denied)
 }
 
 // judge compares the facts of the new shard with those of another shard.
@@ -98,9 +102,11 @@ func judge(name string, here facts, other string, there facts) error {
 	case here.encoding != there.encoding:
 		return is(anew, "the encoding of shard %s is %s, and %s on %s", name, here.encoding, there.encoding, other)
 	case here.collation != there.collation:
-		return is(anew, "the locale of shard %s is %s, and %s on %s: texts would be sorted and compared differently", name, here.collation, there.collation, other)
+		return is(anew, "the locale of shard %s is %s, and %s on %s: texts would be sorted and compared differently",
+			name, here.collation, there.collation, other)
 	case here.collations != there.collations && here.collations != "" && there.collations != "":
-		return is("Give the new server the C library (or ICU) of the others.", "the collation of shard %s has version %s, and %s on %s: texts may be sorted differently", name, here.collations, there.collations, other)
+		return is("Give the new server the C library (or ICU) of the others.",
+			"the collation of shard %s has version %s, and %s on %s: texts may be sorted differently", name, here.collations, there.collations, other)
 	}
 	return nil
 }
@@ -122,7 +128,8 @@ func (a *addition) roles(ctx context.Context) error {
 		return nil
 	}
 	slices.Sort(missing)
-	return refuse(undefined, "Make them as they are on "+a.old.name+": pg_dumpall --roles-only --no-role-passwords has them. They belong to the server, not to the database.",
+	return refuse(undefined, "Make them as they are on "+a.old.name+": pg_dumpall --roles-only --no-role-passwords has them. "+
+		"They belong to the server, not to the database.",
 		"the new server lacks roles that own something on shard %s, or have rights there: %s", a.old.name, strings.Join(missing, ", "))
 }
 
@@ -139,14 +146,15 @@ func (j *Joiner) replicas(ctx context.Context, shard *topology.Shard) error {
 		case err != nil:
 			return err
 		case !f.recovery:
-			return refuse(notInState, "Make it follow the primary by PostgreSQL's own replication, or add it later: shardctl node add.", "%v is no replica: it takes writes", node)
+			return refuse(notInState, "Make it follow the primary by PostgreSQL's own replication, or add it later: shardctl node add.",
+				"%v is no replica: it takes writes", node)
 		}
 	}
 	return nil
 }
 
-// relationsSQL lists the relations of users in a database, without those of shardproxy. It does not list functions and types: if one of these is in the way, the
-// restore of the schema fails.
+// relationsSQL lists the relations of users in a database, without those of shardproxy. It does not list functions and types:
+// if one of these is in the way, the restore of the schema fails.
 const relationsSQL = `SELECT c.oid::regclass FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 	WHERE n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_schema', 'shardproxy', 'shardproxy_catalog') AND c.relkind IN ('r', 'p', 'v', 'm', 'S', 'f')
 	AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e') ORDER BY 1`
@@ -162,9 +170,11 @@ func (a *addition) found(ctx context.Context) (relations []string, fenced bool, 
 	case err != nil:
 		return nil, false, failed("the fence of the new shard cannot be read", err)
 	case fenced && st.Shard != a.shard.Name:
-		return nil, false, refuse(notInState, "Name another database. One that is a copy of a shard must be made anew.", "the database is that of shard %s, or a copy of it", st.Shard)
+		return nil, false, refuse(notInState, "Name another database. One that is a copy of a shard must be made anew.",
+			"the database is that of shard %s, or a copy of it", st.Shard)
 	case fenced && len(st.Owned) > 0:
-		return nil, false, refuse(notInState, "Make the database anew.", "the database has been a shard that owned keys, of a cluster which knew nothing of its end")
+		return nil, false, refuse(notInState, "Make the database anew.",
+			"the database has been a shard that owned keys, of a cluster which knew nothing of its end")
 	}
 	return relations, fenced, nil
 }

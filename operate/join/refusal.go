@@ -74,12 +74,14 @@ func failed(what string, err error) error {
 func unreachable(what string, err error) error {
 	var answer *pgconn.PgError
 	if !errors.As(err, &answer) {
-		return refuse(cannotConnect, "The proxies must reach it: look at host, port, firewall and pg_hba.conf, and that the server runs.", "%s does not answer: %v", what, oneLine(err))
+		return refuse(cannotConnect, "The proxies must reach it: look at host, port, firewall and pg_hba.conf, and that the server runs.",
+			"%s does not answer: %v", what, oneLine(err))
 	}
 	hint := "Look at the log of the server."
 	switch answer.Code {
 	case wrongPassword, noSuchRole:
-		hint = "The proxies log in as cluster.service_user: make that role and those of the users on the new server, with the same passwords (pg_dumpall --roles-only has them, but only for a superuser), and let them in by pg_hba.conf."
+		hint = "The proxies log in as cluster.service_user: make that role and those of the users on the new server, " +
+			"with the same passwords (pg_dumpall --roles-only has them, but only for a superuser), and let them in by pg_hba.conf."
 	case noSuchDatabase:
 		hint = "Make an empty database there, with the encoding and the locale of the others, owned by the same role: createdb."
 	}

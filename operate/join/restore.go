@@ -86,7 +86,8 @@ func (j *Joiner) Restore(ctx context.Context, shard string, who catalog.Actor, n
 		for i, d := range different {
 			objects[i] = d.Object + " " + d.Detail
 		}
-		return nil, nil, refuse(notInState, "Change it on the shard, by a direct connection: clients are kept away from there. shardctl schema diff tells more. Then repeat the command.",
+		return nil, nil, refuse(notInState,
+			"Change it on the shard, by a direct connection: clients are kept away from there. shardctl schema diff tells more. Then repeat the command.",
 			"shard %s has another schema than %s: %s", shard, r.old.name, some(objects))
 	}
 	if r.snap, err = r.apply(ctx, topology.BurnEpoch{}); err != nil {

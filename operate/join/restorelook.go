@@ -109,7 +109,8 @@ func (r *restoration) isRestored(ctx context.Context) error {
 	}
 	keptOut := r.Examine(ctx, r.shard.Name)
 	if !r.behind && keptOut == nil && (last.Epoch == 0 || last.Ended) {
-		return refuse(notInState, "SHOW NODES names the shards that were restored from an older backup.", "shard %s has not been restored from an older backup: nothing is to be brought back", r.shard.Name)
+		return refuse(notInState, "SHOW NODES names the shards that were restored from an older backup.",
+			"shard %s has not been restored from an older backup: nothing is to be brought back", r.shard.Name)
 	}
 	taken := ""
 	if fenced {
@@ -162,7 +163,8 @@ func (r *restoration) lookAtReplicas(ctx context.Context) error {
 		has, err := inspect.AskStanding(ctx, s.query)
 		s.close()
 		if err == nil && has.System == now.System && has.Position > now.Position {
-			r.tell(RestoreNewer, node.String(), -1, "this node has %d bytes of the log more: if nothing was written since, promote it instead, and make the restored server its replica", uint64(has.Position-now.Position))
+			r.tell(RestoreNewer, node.String(), -1, "this node has %d bytes of the log more: "+
+				"if nothing was written since, promote it instead, and make the restored server its replica", uint64(has.Position-now.Position))
 		}
 	}
 	return nil
@@ -208,7 +210,8 @@ func (r *restoration) lookAtRanges(ctx context.Context) error {
 			r.tell(RestoreFetched, ranges(these), state.Rows, "came from shard %s by move %d at epoch %d, and is still there", from, m.ID, m.Flipped)
 			continue
 		}
-		r.tell(RestoreLost, ranges(these), state.Rows, "came from shard %s by move %d at epoch %d, and was deleted there: restore a later backup of shard %s, or take these rows from a backup of shard %s that is older than the move",
+		r.tell(RestoreLost, ranges(these), state.Rows, "came from shard %s by move %d at epoch %d, and was deleted there: "+
+			"restore a later backup of shard %s, or take these rows from a backup of shard %s that is older than the move",
 			from, m.ID, m.Flipped, r.shard.Name, from)
 	}
 	if len(missing) > 0 {

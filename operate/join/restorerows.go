@@ -74,7 +74,8 @@ func (r *restoration) decided(ctx context.Context, first topology.ShardID, gid s
 // slotTime is how long dropStreams waits until a replication slot is not in use any more.
 const slotTime = 10 * time.Second
 
-// dropStreams removes the replication slots and positions that moves had on the shard when the backup was taken. A stream that used them would leave out changes.
+// dropStreams removes the replication slots and positions that moves had on the shard when the backup was taken.
+// A stream that used them would leave out changes.
 func (r *restoration) dropStreams(ctx context.Context) error {
 	left, err := mover.Leftovers(ctx, r.new.query)
 	if err != nil {
@@ -114,7 +115,9 @@ func (r *restoration) deleteForeign(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	spec := mover.Spec{Cluster: r.snap.Cluster, ID: restoreID + int64(r.snap.Epoch), Source: config, Target: config, Ranges: foreign, Tables: mover.TablesOf(r.schema)}
+	spec := mover.Spec{
+		Cluster: r.snap.Cluster, ID: restoreID + int64(r.snap.Epoch), Source: config, Target: config, Ranges: foreign, Tables: mover.TablesOf(r.schema),
+	}
 	if len(spec.Tables) == 0 || len(foreign) == 0 {
 		return nil
 	}
@@ -183,8 +186,8 @@ func (r *restoration) fetch(ctx context.Context, f fetch) error {
 	return nil
 }
 
-// passNumbers sets the sequences of the shard. All numbers come from the first shard. There, passNumbers sets each sequence behind all numbers that rows have on any
-// shard. On another shard, setSequences is enough.
+// passNumbers sets the sequences of the shard. All numbers come from the first shard.
+// There, passNumbers sets each sequence behind all numbers that rows have on any shard. On another shard, setSequences is enough.
 func (r *restoration) passNumbers(ctx context.Context) error {
 	if r.id != 0 {
 		return r.setSequences(ctx)

@@ -31,7 +31,8 @@ func (a *addition) makeSchema(ctx context.Context) error {
 	case err != nil:
 		return err
 	case len(differences) > 0 && len(relations) > 0 && !fenced:
-		return refuse(notInState, "A new shard begins as an empty database: createdb.", "the database of shard %s is not empty: it has %s", a.shard.Name, some(relations))
+		return refuse(notInState, "A new shard begins as an empty database: createdb.",
+			"the database of shard %s is not empty: it has %s", a.shard.Name, some(relations))
 	case len(differences) > 0 && len(relations) > 0:
 		return a.otherSchema(differences)
 	}
@@ -67,7 +68,8 @@ func (a *addition) makeSchema(ctx context.Context) error {
 func (a *addition) restore(ctx context.Context) error {
 	dir, err := a.Tools(a.major)
 	if err != nil {
-		return refuse(undefined, fmt.Sprintf("Install postgresql-client of version %d or newer there. Or restore pg_dump --schema-only --exclude-schema=shardproxy of %s by hand, and repeat this.", a.major, a.old.name),
+		return refuse(undefined, fmt.Sprintf("Install postgresql-client of version %d or newer there. "+
+			"Or restore pg_dump --schema-only --exclude-schema=shardproxy of %s by hand, and repeat this.", a.major, a.old.name),
 			"pg_dump and psql cannot be run by the proxy: %v", err)
 	}
 	args := []string{"--exclude-schema=shardproxy"}
@@ -88,7 +90,8 @@ func (a *addition) restore(ctx context.Context) error {
 		sql = catalogGrants.ReplaceAll(sql, []byte(ifAllowed))
 	}
 	var said bytes.Buffer
-	psql := a.tool(ctx, dir, a.new.node, "psql", "--no-psqlrc", "--quiet", "--single-transaction", "--output="+os.DevNull, "--set=ON_ERROR_STOP=1", "--set=VERBOSITY=verbose")
+	psql := a.tool(ctx, dir, a.new.node, "psql", "--no-psqlrc", "--quiet", "--single-transaction", "--output="+os.DevNull, "--set=ON_ERROR_STOP=1",
+		"--set=VERBOSITY=verbose")
 	psql.Stdin, psql.Stderr = bytes.NewReader(extensionComment.ReplaceAll(sql, nil)), &said
 	if err := psql.Run(); err != nil {
 		return toolFailed("the schema of "+a.old.name+" cannot be made on shard "+a.shard.Name, err, said.String())
@@ -112,7 +115,8 @@ func (a *addition) ofUnsharedSQL() string {
 
 // dump returns a part of the other shard's schema, by the pg_dump in dir.
 func (a *addition) dump(ctx context.Context, dir string, part ...string) ([]byte, error) {
-	cmd := a.tool(ctx, dir, a.old.node, "pg_dump", append(part, "--schema-only", "--no-publications", "--no-subscriptions", "--no-tablespaces", "--lock-wait-timeout=10s")...)
+	cmd := a.tool(ctx, dir, a.old.node,
+		"pg_dump", append(part, "--schema-only", "--no-publications", "--no-subscriptions", "--no-tablespaces", "--lock-wait-timeout=10s")...)
 	var said bytes.Buffer
 	cmd.Stderr = &said
 	sql, err := cmd.Output()
@@ -154,7 +158,8 @@ func toolFailed(what string, err error, said string) error {
 	}
 	hint := "Nothing of it was made. Repeat the command once that is mended."
 	if code == noPrivilege {
-		hint = "The service user must be a superuser on the new server, or have what it needs to make the objects and give them to their owners. An extension or event trigger that only a superuser may make can be made there before. " + hint
+		hint = "The service user must be a superuser on the new server, or have what it needs to make the objects and give them to their owners. " +
+			"An extension or event trigger that only a superuser may make can be made there before. " + hint
 	}
 	return refuse(code, hint, "%s: %s", what, cmp.Or(message, err.Error()))
 }

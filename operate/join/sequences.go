@@ -39,10 +39,12 @@ func (s *sequence) pass(last int64, called bool) {
 	}
 }
 
-// setSequences sets the sequences of the new shard behind the position that they have on other shards. Rows will move here, and they keep the ids that they have.
+// setSequences sets the sequences of the new shard behind the position that they have on other shards.
+// Rows will move here, and they keep the ids that they have.
 // Only sessions that are bound to a shard draw elsewhere than on the first one. So few shards are asked, and only the first must answer.
 func (a *addition) setSequences(ctx context.Context) error {
-	rows, err := a.old.query(ctx, `SELECT quote_ident(n.nspname) || '.' || quote_ident(c.relname), s.seqincrement > 0`+fromSequences+" AND NOT "+a.ofUnsharedSQL())
+	rows, err := a.old.query(ctx,
+		`SELECT quote_ident(n.nspname) || '.' || quote_ident(c.relname), s.seqincrement > 0`+fromSequences+" AND NOT "+a.ofUnsharedSQL())
 	if err != nil || len(rows) == 0 {
 		return err
 	}

@@ -36,7 +36,8 @@ func (h *handover) transfer(ctx context.Context) error {
 			return fmt.Errorf("table %v: %w", t.TableName, err)
 		}
 	}
-	enable, err := h.old.column(ctx, `SELECT format('ALTER EVENT TRIGGER %I ENABLE %s;', evtname, CASE evtenabled WHEN 'A' THEN 'ALWAYS' WHEN 'R' THEN 'REPLICA' END)
+	enable, err := h.old.column(ctx,
+		`SELECT format('ALTER EVENT TRIGGER %I ENABLE %s;', evtname, CASE evtenabled WHEN 'A' THEN 'ALWAYS' WHEN 'R' THEN 'REPLICA' END)
 		FROM pg_event_trigger e WHERE evtenabled <> 'D' AND pg_has_role(evtowner, 'USAGE') AND `+topology.OnlyNotifiesSQL)
 	if err != nil {
 		return err
@@ -94,7 +95,8 @@ func (h *handover) createUnshared(ctx context.Context) error {
 	// PostgreSQL 14 has neither row filters nor lists of columns.
 	publish, err := h.old.column(ctx, `SELECT format('ALTER PUBLICATION %I ADD TABLE ONLY %I.%I %s %s;', p.pubname, n.nspname, c.relname,
 		(SELECT '(' || string_agg(quote_ident(attname), ', ') || ')' FROM pg_attribute WHERE attrelid = c.oid AND to_jsonb(r) -> 'prattrs' @> to_jsonb(attnum)),
-		(SELECT 'WHERE (' || (to_jsonb(t) ->> 'rowfilter') || ')' FROM pg_publication_tables t WHERE (t.pubname, t.schemaname, t.tablename) = (p.pubname, n.nspname, c.relname)))
+		(SELECT 'WHERE (' || (to_jsonb(t) ->> 'rowfilter') || ')' FROM pg_publication_tables t`+
+		` WHERE (t.pubname, t.schemaname, t.tablename) = (p.pubname, n.nspname, c.relname)))
 		FROM pg_publication_rel r JOIN pg_publication p ON p.oid = r.prpubid JOIN pg_class c ON c.oid = r.prrelid JOIN pg_namespace n ON n.oid = c.relnamespace
 		WHERE c.oid = ANY (`+h.unsharedSQL()+")")
 	if err == nil {
@@ -106,7 +108,8 @@ func (h *handover) createUnshared(ctx context.Context) error {
 // takeSequences returns the SQL that continues the sequences of the first shard, and uses them up there.
 // ALTER SEQUENCE makes nextval wait, and makes setval a part of the transaction.
 func (h *handover) takeSequences(ctx context.Context) (set string, err error) {
-	steps, err := h.old.column(ctx, `SELECT format('ALTER SEQUENCE %1$s NO CYCLE; SELECT %1$L, last_value, is_called FROM %1$s; SELECT WHERE setval(%1$L, %2$s) IS NULL;',
+	steps, err := h.old.column(ctx,
+		`SELECT format('ALTER SEQUENCE %1$s NO CYCLE; SELECT %1$L, last_value, is_called FROM %1$s; SELECT WHERE setval(%1$L, %2$s) IS NULL;',
 		format('%I.%I', n.nspname, c.relname), CASE WHEN s.seqincrement > 0 THEN s.seqmax ELSE s.seqmin END)`+fromSequences)
 	if err != nil || len(steps) == 0 {
 		return "", err

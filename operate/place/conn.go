@@ -14,7 +14,8 @@ import (
 
 // settings make values pass as text without loss.
 // Their lock_timeout ends a wait of this session before PostgreSQL looks for a deadlock, whose victim could be a client.
-const settings = `SET shardproxy.read = 'primary'; SET client_encoding = 'UTF8'; SET datestyle = 'ISO'; SET intervalstyle = 'postgres'; SET extra_float_digits = 3;
+const settings = `SET shardproxy.read = 'primary'; SET client_encoding = 'UTF8'; SET datestyle = 'ISO'; ` +
+	`SET intervalstyle = 'postgres'; SET extra_float_digits = 3;
 	SET standard_conforming_strings = on; SET row_security = off; SET default_transaction_isolation = 'read committed'; SET client_min_messages = warning;
 	SET jit = off; SET statement_timeout = 0; SET idle_in_transaction_session_timeout = 0; SET lock_timeout = '` + lockTime + `'`
 
@@ -82,8 +83,8 @@ func (c conn) rows(ctx context.Context, sql string) (rows [][]string, err error)
 	return rows, err
 }
 
-// patiently runs a step again while it fails because of other transactions. The step must leave no transaction open. Clients may wait behind each attempt, so each
-// pause is longer than the attempt before.
+// patiently runs a step again while it fails because of other transactions. The step must leave no transaction open.
+// Clients may wait behind each attempt, so each pause is longer than the attempt before.
 func patiently(ctx context.Context, limit time.Duration, step func() error) error {
 	for end := time.Now().Add(limit); ; {
 		began := time.Now()

@@ -78,8 +78,8 @@ func (r *run) copyAll(ctx context.Context, reader conn, p *pair) error {
 	return r.runEach(ctx, []string{"ANALYZE " + own(p.Name)})
 }
 
-// insert adds rows to a new table. Outside of a transaction, those that are refused count as changed: their parent may be gone, or another row may still have their
-// unique value.
+// insert adds rows to a new table. Outside of a transaction, those that are refused count as changed:
+// their parent may be gone, or another row may still have their unique value.
 func (r *run) insert(ctx context.Context, p *pair, rows []row) error {
 	err := r.conn.copyIn(ctx, own(p.Name)+" ("+names("", p.Columns)+")", rows)
 	if !outdated(err) || r.conn.TxStatus() != 'I' {
@@ -123,7 +123,8 @@ func (r *run) catchUp(ctx context.Context) error {
 // readLogs takes keys out of the logs. changed is how many rows are known to have changed, and more says that the logs have others.
 func (r *run) readLogs(ctx context.Context) (changed int, more bool, err error) {
 	for _, p := range r.pairs {
-		sql := fmt.Sprintf("DELETE FROM %[1]s WHERE ctid = ANY (ARRAY(SELECT ctid FROM %[1]s LIMIT %d)) RETURNING %s", p.log, logRows, keyOf("", numbered(len(p.Key))))
+		sql := fmt.Sprintf("DELETE FROM %[1]s WHERE ctid = ANY (ARRAY(SELECT ctid FROM %[1]s LIMIT %d)) RETURNING %s",
+			p.log, logRows, keyOf("", numbered(len(p.Key))))
 		for _, shard := range r.was.Shards {
 			rows, err := r.conn.rows(ctx, onShard(shard, sql))
 			if err != nil {
@@ -177,8 +178,9 @@ func (r *run) noteChildren(ctx context.Context, parent *pair, keys []string) err
 		if p.home == nil || p.home.Parent != parent.name {
 			continue
 		}
-		rows, err := r.readOld(ctx, p, p.Key, " FROM "+parent.name.SQL()+" h JOIN "+p.name.SQL()+" t ON "+names("t.", p.home.Columns)+" = "+names("h.", p.home.To)+
-			" WHERE "+among("h.", parent.Key, keys), p, parent)
+		rows, err := r.readOld(ctx, p, p.Key,
+			" FROM "+parent.name.SQL()+" h JOIN "+p.name.SQL()+" t ON "+names("t.", p.home.Columns)+" = "+names("h.", p.home.To)+
+				" WHERE "+among("h.", parent.Key, keys), p, parent)
 		if err != nil {
 			return err
 		}

@@ -37,7 +37,8 @@ func (r *run) exchange(ctx context.Context) error {
 	if err := r.conn.exec(ctx, "COMMIT"); err != nil {
 		return fmt.Errorf("%w: %v", errUnsure, err) //nolint:errorlint // it must not be tried again
 	}
-	r.Progress(fmt.Sprintf("the rows of %s are at their new place; clients have waited %.1f s; the way back: shardctl table place %[1]s %[3]s", r.Table, time.Since(began).Seconds(), flag(r.was.placement(r.Table))))
+	r.Progress(fmt.Sprintf("the rows of %s are at their new place; clients have waited %.1f s; the way back: shardctl table place %[1]s %[3]s",
+		r.Table, time.Since(began).Seconds(), flag(r.was.placement(r.Table))))
 	return nil
 }
 

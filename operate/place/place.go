@@ -108,7 +108,8 @@ func (c *Change) Run(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*patience)
 	defer cancel()
 	if failed := Abort(ctx, c.Proxy); failed != nil {
-		return fmt.Errorf("%v; schema %s is left over, see shardctl table place --abort: %w", err, topology.PlaceSchema, failed) //nolint:errorlint // an Unfit must not lead to another attempt
+		//nolint:errorlint // an Unfit must not lead to another attempt
+		return fmt.Errorf("%v; schema %s is left over, see shardctl table place --abort: %w", err, topology.PlaceSchema, failed)
 	}
 	if unfit := new(Unfit); !errors.As(err, &unfit) && !errors.Is(err, errUnsure) {
 		c.Progress("nothing was changed")
@@ -131,7 +132,8 @@ func begin(ctx context.Context, proxy *pgconn.Config) (conn, error) {
 	if err != nil {
 		return conn{}, err
 	}
-	err = c.exec(ctx, "BEGIN; SET LOCAL lock_timeout = '5s'; SELECT pg_catalog.pg_advisory_lock(pg_catalog.hashtextextended('"+topology.PlaceSchema+"', 0)); COMMIT")
+	err = c.exec(ctx, "BEGIN; SET LOCAL lock_timeout = '5s'; SELECT pg_catalog.pg_advisory_lock(pg_catalog.hashtextextended('"+
+		topology.PlaceSchema+"', 0)); COMMIT")
 	if contended(err) {
 		err = errors.New("another shardctl table place or apply is running")
 	}

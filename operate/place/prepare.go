@@ -43,7 +43,8 @@ func (r *run) createSQL(p *pair) (statements []string) {
 	}
 	for _, t := range p.tables() {
 		next := own(t.Name)
-		create := "CREATE TABLE " + next + " (LIKE " + t.name.SQL() + " INCLUDING DEFAULTS INCLUDING GENERATED INCLUDING STORAGE INCLUDING COMPRESSION INCLUDING COMMENTS)"
+		create := "CREATE TABLE " + next + " (LIKE " + t.name.SQL() +
+			" INCLUDING DEFAULTS INCLUDING GENERATED INCLUDING STORAGE INCLUDING COMPRESSION INCLUDING COMMENTS)"
 		if t.PartitionBy != "" {
 			create += " PARTITION BY " + t.PartitionBy
 		}
@@ -83,7 +84,8 @@ func (r *run) hides() bool {
 
 // logSQL has a shard log the keys of the rows that change there. TRUNCATE is a row of NULLs.
 //
-// A row of the new table is logged, too, when it follows its parent to another shard: a DELETE of copyChanged that runs at that moment finds the row on neither shard.
+// A row of the new table is logged, too, when it follows its parent to another shard:
+// a DELETE of copyChanged that runs at that moment finds the row on neither shard.
 func (p *pair) logSQL() string {
 	old, now := names("OLD.", p.Key), names("NEW.", p.Key)
 	body := fmt.Sprintf(`BEGIN

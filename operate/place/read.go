@@ -8,9 +8,10 @@ import (
 	"shardproxy/topology"
 )
 
-// readHiddenSQL makes the function through which the owner reads tables that force row level security on it. unforce lifts that for the time of the query, and is
-// rolled back, so no other session sees it. The lock ends with that, too. As row_security is off, a policy that still held would be an error.
-const readHiddenSQL = `CREATE FUNCTION ` + topology.PlaceSchema + `.read(anyelement, unforce text, query text) RETURNS SETOF anyelement LANGUAGE plpgsql SET row_security = off AS $read$
+// readHiddenSQL makes the function through which the owner reads tables that force row level security on it. unforce lifts that for the time of the query, and
+// is rolled back, so no other session sees it. The lock ends with that, too. As row_security is off, a policy that still held would be an error.
+const readHiddenSQL = `CREATE FUNCTION ` + topology.PlaceSchema +
+	`.read(anyelement, unforce text, query text) RETURNS SETOF anyelement LANGUAGE plpgsql SET row_security = off AS $read$
 	BEGIN
 		EXECUTE unforce;
 		RETURN QUERY EXECUTE query;
@@ -35,7 +36,8 @@ func (p *pair) hiddenSQL(columns []string, from string, reads ...*pair) string {
 	if unforce == nil {
 		return ""
 	}
-	return p.selectSQL(columns) + " FROM " + topology.PlaceSchema + ".read(NULL::" + p.name.SQL() + ", " + topology.Literal(strings.Join(unforce, "; ")) + ", " + topology.Literal("SELECT t.*"+from) + ") t"
+	return p.selectSQL(columns) + " FROM " + topology.PlaceSchema + ".read(NULL::" + p.name.SQL() + ", " +
+		topology.Literal(strings.Join(unforce, "; ")) + ", " + topology.Literal("SELECT t.*"+from) + ") t"
 }
 
 // shardsOf returns shards that together have each row of an old table once. While key ranges move, they may also have copies. These are logged when they are

@@ -39,7 +39,8 @@ const stateSQL = `SELECT json_build_object('Schema', n.nspname, 'Name', c.relnam
 	'Columns', (SELECT json_agg(attname) FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped), 'Parents', f.parents)
 	FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 	LEFT JOIN (SELECT k.conrelid, json_agg(json_build_object('Schema', pn.nspname, 'Name', p.relname, 'Column', a.attname) ORDER BY k.conname) AS parents
-		FROM pg_constraint k JOIN pg_class p ON p.oid = k.confrelid JOIN pg_namespace pn ON pn.oid = p.relnamespace JOIN pg_attribute a ON a.attrelid = k.conrelid AND a.attnum = k.conkey[1]
+		FROM pg_constraint k JOIN pg_class p ON p.oid = k.confrelid JOIN pg_namespace pn ON pn.oid = p.relnamespace` +
+	` JOIN pg_attribute a ON a.attrelid = k.conrelid AND a.attnum = k.conkey[1]
 		WHERE k.contype = 'f' AND k.conparentid = 0 GROUP BY k.conrelid) f ON f.conrelid = c.oid
 	WHERE c.relkind IN ('r', 'p') AND c.relpersistence <> 't' AND n.nspname NOT IN ('pg_catalog', 'information_schema', '` + topology.PlaceSchema + `')`
 
@@ -118,14 +119,17 @@ func (s *state) isSmall(ctx context.Context, c conn, name topology.TableName) (b
 	}
 	moved := len(tables)
 	for _, t := range s.tables {
-		if !slices.Contains(tables, t.TableName) && slices.ContainsFunc(t.Parents, func(f reference) bool { return slices.Contains(tables[:moved], f.TableName) }) {
+		if !slices.Contains(tables, t.TableName) &&
+			slices.ContainsFunc(t.Parents, func(f reference) bool { return slices.Contains(tables[:moved], f.TableName) }) {
 			tables = append(tables, t.TableName)
 		}
 	}
 	sizes := make([]string, len(tables))
 	for i, t := range tables {
-		sizes[i] = fmt.Sprintf(`(SELECT coalesce(sum(pg_catalog.pg_relation_size(oid) + coalesce(pg_catalog.pg_relation_size(nullif(reltoastrelid, 0)), 0)), 0) FROM pg_catalog.pg_class
-			WHERE oid = ANY (ARRAY(SELECT relid FROM pg_catalog.pg_partition_tree(pg_catalog.to_regclass(%[1]s))) || pg_catalog.to_regclass(%[1]s)))`, topology.Literal(t.SQL()))
+		sizes[i] = fmt.Sprintf(`(SELECT coalesce(sum(pg_catalog.pg_relation_size(oid) + coalesce(pg_catalog.pg_relation_size(nullif(reltoastrelid, 0)), 0)), `+
+			`0) FROM pg_catalog.pg_class
+			WHERE oid = ANY (ARRAY(SELECT relid FROM pg_catalog.pg_partition_tree(pg_catalog.to_regclass(%[1]s))) || pg_catalog.to_regclass(%[1]s)))`,
+			topology.Literal(t.SQL()))
 	}
 	room := [2]int{smallRows, smallReferrers}
 	for n, shard := range s.cluster.Shards {

@@ -54,8 +54,8 @@ type foreignKey struct {
 	ChildHidden, ParentHidden bool // that table forces row level security on this session
 }
 
-// checkedAtOnce reports whether the exchange has to check f. PostgreSQL before 18 takes no NOT VALID for a partitioned table, and a later check would not see the
-// rows that a policy hides.
+// checkedAtOnce reports whether the exchange has to check f.
+// PostgreSQL before 18 takes no NOT VALID for a partitioned table, and a later check would not see the rows that a policy hides.
 func (f *foreignKey) checkedAtOnce() bool {
 	return f.Valid && (f.Partitioned || f.ChildHidden || f.ParentHidden)
 }

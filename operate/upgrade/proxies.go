@@ -22,7 +22,8 @@ type Proxies struct {
 type OlderProxiesError struct{ Names []string }
 
 func (e *OlderProxiesError) Error() string {
-	return fmt.Sprintf("the cluster must be raised to feature level %d for this, but older proxies still run: %s", topology.KnownLevel, strings.Join(e.Names, "; "))
+	return fmt.Sprintf("the cluster must be raised to feature level %d for this, but older proxies still run: %s",
+		topology.KnownLevel, strings.Join(e.Names, "; "))
 }
 
 // RefuseOlder returns an *OlderProxiesError if a proxy below topology.KnownLevel is in gossip, or is connected to the catalog.

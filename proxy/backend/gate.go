@@ -114,7 +114,8 @@ func (g *gate) set(way int, state gateState) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.states[way] = state
-	if g.states == [2]gateState{} && g.away != "" { // servers are often restarted during a pause: forget that the primary was away, the first session that dials finds out
+	// Servers are often restarted during a pause: forget that the primary was away, the first session that dials finds out.
+	if g.states == [2]gateState{} && g.away != "" {
 		for _, w := range g.queue {
 			w.awaits = time.Time{}
 		}

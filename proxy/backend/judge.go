@@ -19,7 +19,8 @@ const (
 
 var troubles = [...]string{
 	Fine: "", Silent: "does not answer", Demoted: "is a primary no more, and no other has been found",
-	Rival: "says that it is the primary, but has been overtaken", Unproven: "says that it is the primary, but that of the map may be ahead of it", Astray: "does not follow the primary", Foreign: "has the data of another cluster",
+	Rival: "says that it is the primary, but has been overtaken", Unproven: "says that it is the primary, but that of the map may be ahead of it",
+	Astray: "does not follow the primary", Foreign: "has the data of another cluster",
 	Pooled:   "is a pooler that shares sessions between transactions: name the address of PostgreSQL itself",
 	Restored: "was restored from an older backup",
 }
@@ -86,7 +87,8 @@ func judge(nodes []sight, last lineage, kept bool) (lineage, []Trouble) {
 	}
 	// While the last known primary is away, a second node on its timeline may be a copy of it that somebody has
 	// started.
-	if old := nodes[last.at]; (found > 0 || last.risen) && found >= 0 && found != last.at && (old.silent || old.restored) && nodes[found].Timeline == last.timeline {
+	if old := nodes[last.at]; (found > 0 || last.risen) && found >= 0 && found != last.at && (old.silent || old.restored) &&
+		nodes[found].Timeline == last.timeline {
 		found = -1
 	}
 	next := last

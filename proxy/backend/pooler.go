@@ -86,7 +86,8 @@ func orPooler(err error, key Key) error {
 	if err != nil {
 		return err
 	}
-	refusal := wire.Errorf(wire.CodeObjectNotInPrerequisite, "%s is a pooler that shares sessions between transactions: settings of one client would be another's", key.Address)
+	refusal := wire.Errorf(wire.CodeObjectNotInPrerequisite,
+		"%s is a pooler that shares sessions between transactions: settings of one client would be another's", key.Address)
 	return &PoolerError{refusal.WithHint("%s", directly(key))}
 }
 
@@ -100,5 +101,6 @@ func directly(key Key) string {
 	case strings.HasSuffix(host, ".supabase.com"), strings.HasSuffix(host, ".supabase.co"):
 		return "Name the node by its direct address: port 5432 of db.PROJECT.supabase.co."
 	}
-	return "Name the node by the address of PostgreSQL itself (of PgBouncer, that is host and port in its section [databases]), or set pool_mode = session there."
+	return "Name the node by the address of PostgreSQL itself (of PgBouncer, that is host and port in its section [databases]), " +
+		"or set pool_mode = session there."
 }

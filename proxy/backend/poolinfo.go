@@ -30,7 +30,9 @@ func (p *Pool) Conns() []ConnInfo {
 		if used.IsZero() {
 			used = c.born
 		}
-		list = append(list, ConnInfo{Key: p.key, PID: c.Key.PID, Active: !slices.Contains(p.idle, c), Born: c.born, Used: used, TLS: wire.IsTLS(c.Conn()), Outdated: c.outdated()})
+		list = append(list, ConnInfo{
+			Key: p.key, PID: c.Key.PID, Active: !slices.Contains(p.idle, c), Born: c.born, Used: used, TLS: wire.IsTLS(c.Conn()), Outdated: c.outdated(),
+		})
 	}
 	return list
 }

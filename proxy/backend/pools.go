@@ -57,7 +57,10 @@ func (s *Pools) Get(key Key, shard string) *Pool {
 		if s.turns[key.Address] == nil {
 			s.turns[key.Address] = make(chan struct{}, dialsAtOnce)
 		}
-		p = &Pool{key: key, dialer: s.dialer, limits: &s.limits, budget: &s.budget, schema: &s.schema, turns: s.turns[key.Address], watch: s.watch, loop: s.Loop, blocks: s.Blocks}
+		p = &Pool{
+			key: key, dialer: s.dialer, limits: &s.limits, budget: &s.budget, schema: &s.schema,
+			turns: s.turns[key.Address], watch: s.watch, loop: s.Loop, blocks: s.Blocks,
+		}
 		s.pools[key] = p
 	}
 	if p.gate.Load() != g { // a new pool, or a node that has come to another shard

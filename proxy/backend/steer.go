@@ -78,7 +78,8 @@ func (s *Shard) steer(before *View) {
 			pools.Reconnect(func(p *Pool) bool { return p.key.Address == address }) // connections that were made while the node was a replica
 		}
 	}
-	if now.Primary.Up() || now.Primary.Trouble() == Pooled { // waiting does not help against a pooler: a session that connects gets an error that says what to do
+	// Waiting does not help against a pooler: a session that connects gets an error that says what to do.
+	if now.Primary.Up() || now.Primary.Trouble() == Pooled {
 		sessions.back(s.Name, address, now.Primary.heard)
 	} else if sessions.Away(s.Name, address, now.Primary.err) {
 		s.watch.hasten()

@@ -96,7 +96,10 @@ type WatchPeers interface {
 
 // NewWatch returns a Watch that has not asked any node yet. Until Run has done so, the roles are those of the map.
 func NewWatch(cfg WatchConfig, snap *topology.Snapshot) *Watch {
-	w := &Watch{cfg: cfg, lossTime: lossTime, began: time.Now(), snap: snap, wanted: make(chan *Shard, looksWaiting), hurry: make(chan struct{}, 1), shards: make(map[string]*Shard), uses: make(map[string]use)}
+	w := &Watch{
+		cfg: cfg, lossTime: lossTime, began: time.Now(), snap: snap, wanted: make(chan *Shard, looksWaiting),
+		hurry: make(chan struct{}, 1), shards: make(map[string]*Shard), uses: make(map[string]use),
+	}
 	w.recall()
 	return w
 }
@@ -157,7 +160,8 @@ func (w *Watch) Follow(snap *topology.Snapshot) {
 	if &snap.Shards[0] == &w.snap.Shards[0] {
 		return
 	}
-	if first := w.snap.Shards[0].Name; first != snap.Shards[0].Name && w.sessions != nil { // a session that has run LISTEN on the former first shard would get no more notifications
+	// A session that has run LISTEN on the former first shard would get no more notifications.
+	if first := w.snap.Shards[0].Name; first != snap.Shards[0].Name && w.sessions != nil {
 		w.sessions.cutOff(func(p *Pool) bool { return p.Shard() == first })
 	}
 	w.snap = snap

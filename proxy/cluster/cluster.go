@@ -29,7 +29,8 @@ func New(cfg Config) (*Cluster, error) {
 	s.Pools.Loop = new(loop.Loop)
 	role := func() string { return s.Live().Service.ServerUser }
 	s.Watch = backend.NewWatch(backend.WatchConfig{
-		Dialer: d, User: role, Peers: cfg.Watchers, Promoted: cfg.Promoted, Prove: func(ctx context.Context, shard string, query inspect.Query) (backend.Proof, error) {
+		Dialer: d, User: role, Peers: cfg.Watchers, Promoted: cfg.Promoted,
+		Prove: func(ctx context.Context, shard string, query inspect.Query) (backend.Proof, error) {
 			return s.InForce.proveShard(ctx, shard, query)
 		}, Seen: cfg.Seen, Log: cfg.Log,
 	}, cfg.Topology)

@@ -131,7 +131,8 @@ func (d *Dialer) noteVersion(key backend.Key, version string) {
 		return
 	}
 	if _, named := d.newer.LoadOrStore(major, true); !named {
-		d.log.Warn("a server has a newer PostgreSQL than this proxy knows: upgrade shardproxy", "node", key.Address, "version", version, "known", inspect.NewestMajor)
+		d.log.Warn("a server has a newer PostgreSQL than this proxy knows: upgrade shardproxy",
+			"node", key.Address, "version", version, "known", inspect.NewestMajor)
 	}
 }
 

@@ -36,15 +36,18 @@ var drawSQL = `WITH wanted AS MATERIALIZED (
 	FROM ROWS FROM (pg_catalog.unnest((SELECT $1::pg_catalog.text[])), pg_catalog.unnest((SELECT $2::bigint[])), pg_catalog.unnest((SELECT $3::bigint[])))
 		WITH ORDINALITY AS w(name, numbers, times, at), pg_catalog.to_regclass(name) AS s
 	WHERE pg_catalog.has_sequence_privilege(s, 'USAGE'))
-SELECT at, pg_catalog.concat_ws(' ', s::pg_catalog.oid, pg_catalog.pg_relation_filenode(s), EXTRACT(epoch FROM pg_catalog.pg_postmaster_start_time())), cache_size,
+SELECT at, pg_catalog.concat_ws(' ', s::pg_catalog.oid, pg_catalog.pg_relation_filenode(s), ` +
+	`EXTRACT(epoch FROM pg_catalog.pg_postmaster_start_time())), cache_size,
 	CASE WHEN first IS NOT NULL THEN pg_catalog.array_prepend(first, ARRAY(SELECT pg_catalog.nextval(s) FROM pg_catalog.generate_series(2::bigint,
 		LEAST(times * size * ((numbers + size - 1) / size), 1.0 + pg_catalog.div(bound - first::numeric, increment))::bigint))) END
 FROM (
 	SELECT *, CASE WHEN numbers > 0 AND (cycle_option OR pg_catalog.div(bound - pg_catalog.pg_sequence_last_value(s)::numeric, increment) IS DISTINCT FROM 0.0)
 		THEN pg_catalog.nextval(s) END AS first
-	FROM (SELECT *, LEAST(cache_size, ` + strconv.Itoa(blockMax) + `) AS size, CASE WHEN increment > 0 THEN maximum_value ELSE minimum_value END::numeric AS bound
+	FROM (SELECT *, LEAST(cache_size, ` + strconv.Itoa(blockMax) +
+	`) AS size, CASE WHEN increment > 0 THEN maximum_value ELSE minimum_value END::numeric AS bound
 		FROM wanted, pg_catalog.pg_sequence_parameters(s)) AS p
-	WHERE (SELECT pg_catalog.count(pg_catalog.pg_sequence_last_value(s)) FROM wanted WHERE (SELECT CASE WHEN $4 THEN ` + impatient + ` ELSE '' END) IS NOT NULL) >= 0
+	WHERE (SELECT pg_catalog.count(pg_catalog.pg_sequence_last_value(s)) FROM wanted WHERE (SELECT CASE WHEN $4 THEN ` + impatient +
+	` ELSE '' END) IS NOT NULL) >= 0
 	OFFSET 0) AS drawn`
 
 // impatient makes the rest of a statement fail with 55P03 where it would wait for a lock.
@@ -56,13 +59,15 @@ var (
 	// drawOneStatement is for a client that works alone: it takes half the time of drawSQL. It draws nothing from a sequence with CACHE.
 	drawOneStatement = &backend.Statement{
 		Name: backend.StatementPrefix + "nextval",
-		SQL:  "SELECT " + impatient + ", pg_catalog.nextval($1::pg_catalog.regclass) WHERE (pg_catalog.pg_sequence_parameters($1::pg_catalog.regclass)).cache_size = 1",
+		SQL: "SELECT " + impatient + ", pg_catalog.nextval($1::pg_catalog.regclass)" +
+			" WHERE (pg_catalog.pg_sequence_parameters($1::pg_catalog.regclass)).cache_size = 1",
 	}
 )
 
 // DrawSQL returns the query by which a session asks for count numbers itself. It gives no row if the sequence is missing, or if the role lacks USAGE.
 func DrawSQL(sequence string, count int) string {
-	return strings.NewReplacer("$1", "ARRAY["+backend.Literal(sequence)+"]", "$2", "ARRAY["+strconv.Itoa(count)+"]", "$3", "ARRAY[1]", "$4", "false").Replace(drawSQL)
+	return strings.NewReplacer("$1", "ARRAY["+backend.Literal(sequence)+"]", "$2", "ARRAY["+strconv.Itoa(count)+"]", "$3", "ARRAY[1]", "$4", "false").
+		Replace(drawSQL)
 }
 
 // ParseDrawn reads a row of DrawSQL.

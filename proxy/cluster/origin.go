@@ -54,8 +54,10 @@ func originRows(role string) string {
 // The first column says whether a value was set for the role or the database. The system catalog cannot tell that:
 // the connection may be older than its entries. Custom parameters that no extension defines are the exception: only pg_db_role_setting lists them.
 func originValues(which string) string {
-	return `SELECT ` + setForRole + `, pg_catalog.lower(name), pg_catalog.current_setting(name) FROM pg_catalog.pg_settings WHERE context = 'user' AND name <> 'application_name' AND ` + which + `
-	UNION ALL SELECT DISTINCT true, name, pg_catalog.current_setting(name, true) FROM pg_catalog.pg_db_role_setting, pg_catalog.unnest(setconfig) c, pg_catalog.lower(pg_catalog.split_part(c, '=', 1)) name
+	return `SELECT ` + setForRole + `, pg_catalog.lower(name), pg_catalog.current_setting(name)` +
+		` FROM pg_catalog.pg_settings WHERE context = 'user' AND name <> 'application_name' AND ` + which + `
+	UNION ALL SELECT DISTINCT true, name, pg_catalog.current_setting(name, true)` +
+		` FROM pg_catalog.pg_db_role_setting, pg_catalog.unnest(setconfig) c, pg_catalog.lower(pg_catalog.split_part(c, '=', 1)) name
 	WHERE setdatabase IN (0, (SELECT oid FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database()))
 	AND setrole IN (0, (SELECT oid FROM pg_catalog.pg_roles WHERE rolname = session_user))
 	AND name LIKE '%.%' AND name NOT IN (SELECT pg_catalog.lower(s.name) FROM pg_catalog.pg_settings s) ORDER BY 2`

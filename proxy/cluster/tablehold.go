@@ -134,7 +134,8 @@ func (h *TableHold) lapsed() error {
 	if time.Since(h.made) < topology.TableHoldTime*3/4 {
 		return nil
 	}
-	return wire.Errorf(wire.CodeCannotConnectNow, "not all proxies keep statements waiting for table \"%s\" any more", h.table.Name).WithHint("Nothing was changed. Try again.")
+	return wire.Errorf(wire.CodeCannotConnectNow, "not all proxies keep statements waiting for table \"%s\" any more", h.table.Name).
+		WithHint("Nothing was changed. Try again.")
 }
 
 // End ends the holds of all its tables.

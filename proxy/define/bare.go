@@ -93,7 +93,8 @@ func (r *bareRun) find(ctx context.Context, shard topology.ShardID) (*foundIndex
 	which := "i.indexrelid = pg_catalog.to_regclass(" + backend.Literal(r.index.Index) + ")"
 	if r.index.Verb == ddl.CreateIndex {
 		which = "x.relname = " + backend.Literal(r.index.Name) +
-			" AND x.relnamespace = (SELECT t.relnamespace FROM pg_catalog.pg_class t WHERE t.oid = pg_catalog.to_regclass(" + backend.Literal(r.index.Table) + "))"
+			" AND x.relnamespace = (SELECT t.relnamespace FROM pg_catalog.pg_class t WHERE t.oid = pg_catalog.to_regclass(" +
+			backend.Literal(r.index.Table) + "))"
 	}
 	rows, err := r.s.Query(ctx, shard, "SELECT i.indexrelid::pg_catalog.regclass, pg_catalog.pg_get_indexdef(i.indexrelid), i.indisvalid,"+
 		" EXISTS (SELECT FROM pg_catalog.pg_stat_progress_create_index p WHERE p.index_relid = i.indexrelid),"+
@@ -175,7 +176,8 @@ func (r *bareRun) resume(ctx context.Context, shard topology.ShardID) (done bool
 		return err == nil && found == nil && r.index.Verb == ddl.DropIndex, err
 	}
 	if found.atWork {
-		return false, wire.Errorf(wire.CodeObjectInUse, "index %s is being built by another session", found.name).WithHint("Send the statement again when that has ended.")
+		return false, wire.Errorf(wire.CodeObjectInUse, "index %s is being built by another session", found.name).
+			WithHint("Send the statement again when that has ended.")
 	}
 	like, err := r.s.Query(ctx, shard, "CREATE TEMPORARY TABLE "+ddl.LikeTable+" (LIKE "+r.index.Table+"); "+r.index.Like+
 		"; SELECT pg_catalog.pg_get_indexdef(indexrelid) FROM pg_catalog.pg_index WHERE indrelid = 'pg_temp."+ddl.LikeTable+"'::pg_catalog.regclass"+
@@ -209,9 +211,11 @@ func (r *bareRun) dropCopies(ctx context.Context, shard topology.ShardID) error 
 	case r.index.Index != "":
 		of = "i.indrelid = (SELECT o.indrelid FROM pg_catalog.pg_index o WHERE o.indexrelid = pg_catalog.to_regclass(" + backend.Literal(r.index.Index) + "))"
 	}
-	copies, err := r.s.Query(ctx, shard, "SELECT i.indexrelid::pg_catalog.regclass FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class x ON x.oid = i.indexrelid"+
-		" WHERE NOT i.indisvalid AND x.relkind = 'i' AND x.relname ~ '_cc(new|old)[0-9]*$' AND x.relnamespace <> 'pg_toast'::pg_catalog.regnamespace AND "+of+
-		" AND NOT EXISTS (SELECT FROM pg_catalog.pg_stat_progress_create_index p WHERE p.relid = i.indrelid)")
+	copies, err := r.s.Query(ctx, shard,
+		"SELECT i.indexrelid::pg_catalog.regclass FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class x ON x.oid = i.indexrelid"+
+			" WHERE NOT i.indisvalid AND x.relkind = 'i' AND x.relname ~ '_cc(new|old)[0-9]*$'"+
+			" AND x.relnamespace <> 'pg_toast'::pg_catalog.regnamespace AND "+of+
+			" AND NOT EXISTS (SELECT FROM pg_catalog.pg_stat_progress_create_index p WHERE p.relid = i.indrelid)")
 	for i := 0; i < len(copies) && err == nil; i++ {
 		_, err = r.s.Query(ctx, shard, "DROP INDEX CONCURRENTLY "+copies[i][0])
 	}
@@ -240,8 +244,9 @@ func (r *bareRun) report() error {
 	return e
 }
 
-// followBare is followIndexes for a statement that has run outside of a transaction: CREATE INDEX CONCURRENTLY, DROP INDEX CONCURRENTLY and REINDEX. Other clients may
-// write the table. failed is the error of the statement. If there is an error, a new index is left invalid on all shards: else it would hold on each shard by itself.
+// followBare is followIndexes for a statement that has run outside of a transaction: CREATE INDEX CONCURRENTLY, DROP INDEX CONCURRENTLY and REINDEX.
+// Other clients may write the table. failed is the error of the statement. If there is an error, a new index is left invalid on all shards:
+// else it would hold on each shard by itself.
 func (s *change) followBare(ctx context.Context, failed error) error {
 	t := s.t
 	if !t.DDL.GlobalIndexes || failed != nil && (len(t.Tables) == 0 || t.DDL.Index == "" || !isDuplicate(failed)) {

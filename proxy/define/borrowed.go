@@ -12,7 +12,8 @@ import (
 const probeColumns = `SELECT pg_catalog.string_agg(pg_catalog.concat_ws(' ', pg_catalog.quote_ident(attname), pg_catalog.format_type(atttypid, atttypmod),
 	'COLLATE ' || NULLIF(attcollation, typcollation)::pg_catalog.regcollation, CASE WHEN attnotnull THEN 'NOT NULL' END), ', ' ORDER BY attnum),
 	pg_catalog.bool_or(typnamespace = pg_catalog.pg_my_temp_schema())
-FROM pg_catalog.pg_attribute JOIN pg_catalog.pg_type t ON t.oid = atttypid WHERE attrelid = 'pg_temp.` + ddl.ProbeTable + `'::pg_catalog.regclass AND attnum > 0`
+FROM pg_catalog.pg_attribute JOIN pg_catalog.pg_type t ON t.oid = atttypid WHERE attrelid = 'pg_temp.` +
+	ddl.ProbeTable + `'::pg_catalog.regclass AND attnum > 0`
 
 // borrow rewrites a CREATE TABLE that takes its columns from temporary objects, which only one shard has. The result lists the columns itself.
 func (s *change) borrow(ctx context.Context, b *ddl.Borrowed) (string, error) {

@@ -70,7 +70,8 @@ func withParents(schema *topology.Schema, tables map[topology.TableName]*topolog
 	return all
 }
 
-// chooseEmpty gives empty tables the placements that the statement suggests, and reports whether there was one. Their global indexes and keys are left to the caller.
+// chooseEmpty gives empty tables the placements that the statement suggests, and reports whether there was one.
+// Their global indexes and keys are left to the caller.
 func (s *change) chooseEmpty(ctx context.Context) (placed bool, err error) {
 	var unchecked []globalindex.Reference // the planner has had these added as NOT VALID, because they seemed to lead to other shards
 	stay := make(map[topology.TableName]bool)
@@ -80,7 +81,9 @@ func (s *change) chooseEmpty(ctx context.Context) (placed bool, err error) {
 			break
 		}
 		if !placed {
-			unchecked = slices.DeleteFunc(globalindex.Unbound(s.own()), func(r globalindex.Reference) bool { return !r.Key.Unchecked || s.staysLoose(r.Table, r.Key) })
+			unchecked = slices.DeleteFunc(globalindex.Unbound(s.own()), func(r globalindex.Reference) bool {
+				return !r.Key.Unchecked || s.staysLoose(r.Table, r.Key)
+			})
 		}
 		if at := slices.IndexFunc(list, func(w wish) bool { return w.table.Kind.ByKey() }); at >= 0 { // the others may depend on it
 			list = list[at : at+1]
@@ -117,7 +120,8 @@ func (s *change) staysLoose(t *topology.Table, f *topology.ForeignKey) bool {
 	return f.Unchecked && (s.applied.NotValid || s.wasUnchecked(t, f.Name))
 }
 
-// mayGrant reports whether a table is empty, stays so until the transaction ends, and can get its placement. It may reduce the wish for a parent to one for a shard key.
+// mayGrant reports whether a table is empty, stays so until the transaction ends, and can get its placement.
+// It may reduce the wish for a parent to one for a shard key.
 func (s *change) mayGrant(ctx context.Context, w *wish) (bool, error) {
 	own, t := s.own(), w.table
 	committed := s.committed(t)
@@ -173,10 +177,13 @@ func (s *change) mayGrant(ctx context.Context, w *wish) (bool, error) {
 const mayPlaceSQL = `WITH RECURSIVE readers(id) AS (
 		SELECT %[1]s::pg_catalog.regclass::pg_catalog.oid
 		UNION SELECT r.ev_class FROM readers, pg_catalog.pg_depend d, pg_catalog.pg_rewrite r
-		WHERE d.refclassid = 'pg_catalog.pg_class'::pg_catalog.regclass AND d.refobjid = id AND d.classid = 'pg_catalog.pg_rewrite'::pg_catalog.regclass AND r.oid = d.objid)
+		WHERE d.refclassid = 'pg_catalog.pg_class'::pg_catalog.regclass AND d.refobjid = id` +
+	` AND d.classid = 'pg_catalog.pg_rewrite'::pg_catalog.regclass AND r.oid = d.objid)
 	SELECT pg_catalog.pg_has_role(t.relowner, 'USAGE'),
-		NOT EXISTS (SELECT FROM readers WHERE (SELECT relkind FROM pg_catalog.pg_class WHERE oid = id) = 'm' OR EXISTS (SELECT FROM pg_catalog.pg_depend d, pg_catalog.pg_policy p
-			WHERE d.refclassid = 'pg_catalog.pg_class'::pg_catalog.regclass AND d.refobjid = id AND d.classid = 'pg_catalog.pg_policy'::pg_catalog.regclass AND p.oid = d.objid AND p.polrelid <> t.oid))
+		NOT EXISTS (SELECT FROM readers WHERE (SELECT relkind FROM pg_catalog.pg_class WHERE oid = id) = 'm'` +
+	` OR EXISTS (SELECT FROM pg_catalog.pg_depend d, pg_catalog.pg_policy p
+			WHERE d.refclassid = 'pg_catalog.pg_class'::pg_catalog.regclass AND d.refobjid = id` +
+	` AND d.classid = 'pg_catalog.pg_policy'::pg_catalog.regclass AND p.oid = d.objid AND p.polrelid <> t.oid))
 	FROM pg_catalog.pg_class t WHERE t.oid = %[1]s::pg_catalog.regclass`
 
 // mayPlace reports whether the proxy may give a table another placement unasked: see mayPlaceSQL.

@@ -11,7 +11,8 @@ import (
 
 // restoresDump reports whether the session restores a dump. Every dump of pg_dump begins with these two settings.
 func (s *change) restoresDump(ctx context.Context) (bool, error) {
-	rows, err := s.Query(ctx, 0, "SELECT NOT (pg_catalog.current_setting('check_function_bodies')::boolean OR pg_catalog.current_setting('row_security')::boolean)")
+	rows, err := s.Query(ctx, 0,
+		"SELECT NOT (pg_catalog.current_setting('check_function_bodies')::boolean OR pg_catalog.current_setting('row_security')::boolean)")
 	return err == nil && rows[0][0] == "t", err
 }
 

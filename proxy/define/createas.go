@@ -95,6 +95,7 @@ func (s *change) describeFilling(ctx context.Context, name topology.TableName) (
 	return name, there, err
 }
 
-// newRelation asks in which schema a new relation would be created, and whether it exists. The arguments are the schema that the statement names, or an empty text, and the name.
+// newRelation asks in which schema a new relation would be created, and whether it exists.
+// The arguments are the schema that the statement names, or an empty text, and the name.
 const newRelation = `SELECT n.s, pg_catalog.to_regclass(pg_catalog.format('%%I.%%I', n.s, %[2]s::pg_catalog.text)) IS NOT NULL
 FROM (SELECT COALESCE(NULLIF(%[1]s::pg_catalog.text, ''), pg_catalog.current_schema()::pg_catalog.text) AS s) AS n`

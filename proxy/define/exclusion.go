@@ -73,6 +73,7 @@ func errLooseExclusion(t *topology.Table, p topology.Placement) error {
 	if e == nil {
 		return nil
 	}
-	return wire.Errorf(wire.CodeFeatureNotSupported, "the constraint \"%s\" would hold on each shard only: it does not compare the shard key \"%s\" by =", e.Name, p.Key+p.Parent).
+	return wire.Errorf(wire.CodeFeatureNotSupported, "the constraint \"%s\" would hold on each shard only: it does not compare the shard key \"%s\" by =",
+		e.Name, p.Key+p.Parent).
 		WithHint("Add the shard key to the constraint, or give the table this placement first: %s", t.PlacementForExclusions().AlterTable(t.SQL()))
 }

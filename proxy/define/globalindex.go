@@ -34,10 +34,12 @@ func (s *change) followIndexes(ctx context.Context) ([]globalindex.Index, error)
 		reshaped = reshaped && (was == nil || !slices.ContainsFunc(was.Uniques, func(u topology.Unique) bool {
 			return u.OID == x.Unique.OID && !s.reshapesIndex(was, &u)
 		}))
-		joins := was != nil && !was.InFamily() && x.Table.InFamily() // the new triggers also work after a DETACH, as the role that detaches the table may not own it
+		// The new triggers also work after a DETACH, as the role that detaches the table may not own it.
+		joins := was != nil && !was.InFamily() && x.Table.InFamily()
 		switch {
 		case !reshaped && !joins || own.FillingEntries(x.Table, x.Unique) == nil:
-		case s.applied.Rewrites && !slices.ContainsFunc(was.Uniques, func(u topology.Unique) bool { return u.OID == x.Unique.OID }): // the index was rebuilt, and may have other values
+		case s.applied.Rewrites && !slices.ContainsFunc(was.Uniques, func(u topology.Unique) bool { return u.OID == x.Unique.OID }):
+			// The index was rebuilt, and may have other values.
 			statements = append(statements, globalindex.Remove(x.Entries()))
 			if own.Entries(x.Table, x.Unique) != nil {
 				made = append(made, x)
@@ -60,8 +62,8 @@ func (s *change) followIndexes(ctx context.Context) ([]globalindex.Index, error)
 	return made, s.ChangeSchema(ctx, strings.Join(statements, ";"))
 }
 
-// reshapesIndex reports whether the triggers and functions of a global index may depend on what the statement changes of its table (ddl.Change.Reshapes). t and u
-// are from before the statement. An index that takes the whole row, as t.*, depends on all columns.
+// reshapesIndex reports whether the triggers and functions of a global index may depend on what the statement changes of its table (ddl.Change.Reshapes).
+// t and u are from before the statement. An index that takes the whole row, as t.*, depends on all columns.
 func (s *change) reshapesIndex(t *topology.Table, u *topology.Unique) bool {
 	d := s.applied
 	if d.Owner || d.Retypes || strings.Contains(u.Definition, ".*") || slices.ContainsFunc(t.Columns, func(c topology.Column) bool { return c.Generated }) {
@@ -144,7 +146,8 @@ func (s *change) followWatches(part topology.Part) (statements []string) {
 	return statements
 }
 
-// compareRows looks for rows with equal values in the indexes that the statement has made and that need no entries. It writes entries for that, and removes them again.
+// compareRows looks for rows with equal values in the indexes that the statement has made and that need no entries.
+// It writes entries for that, and removes them again.
 func (s *change) compareRows(ctx context.Context) error {
 	for _, x := range globalindex.Drawn(s.changedPart().Now) {
 		was := s.planned().Tables[x.Table.TableName]

@@ -53,7 +53,8 @@ func (s *change) dropLinks(links []*link) (statements []string, err error) {
 	for i, l := range links {
 		values[i] = fmt.Sprintf("(%d, %s, %s)", i, regclasses([]*topology.Table{l.table}), topology.Literal(l.key.Name))
 	}
-	rows, err := s.QueryFirst(fmt.Sprintf(`SELECT %[1]s.pg_get_constraintdef(c.oid), %[1]s.obj_description(c.oid, 'pg_constraint') FROM (VALUES %[2]s) v(n, rel, name)
+	rows, err := s.QueryFirst(
+		fmt.Sprintf(`SELECT %[1]s.pg_get_constraintdef(c.oid), %[1]s.obj_description(c.oid, 'pg_constraint') FROM (VALUES %[2]s) v(n, rel, name)
 		LEFT JOIN pg_catalog.pg_constraint c ON c.conrelid = v.rel AND c.conname = v.name ORDER BY v.n`, topology.CatalogSchema, strings.Join(values, ", ")))
 	if err != nil {
 		return nil, err

@@ -161,14 +161,16 @@ func (s *change) lockPlaced(ctx context.Context, p *ddl.PlacementChange, alone b
 	if !alone || !now.Triggers && !slices.ContainsFunc(own.WithParts(now), func(t *topology.Table) bool { return t.Policies }) {
 		return nil
 	}
-	rows, err := s.QueryFirst("SELECT true FROM pg_catalog.pg_class WHERE (relhasrules OR relforcerowsecurity) AND oid IN (" + regclasses(own.WithParts(now)) + ")")
+	rows, err := s.QueryFirst(
+		"SELECT true FROM pg_catalog.pg_class WHERE (relhasrules OR relforcerowsecurity) AND oid IN (" + regclasses(own.WithParts(now)) + ")")
 	if err != nil || len(rows) == 0 {
 		return err
 	}
 	return s.excludeReaders(ctx, now.TableName) // disabling rules or forced row security takes a lock that would block readers
 }
 
-// seesAllRows returns an error if the transaction's snapshot may lack rows of a locked table. A migration may revise the choice for a table that never had rows.
+// seesAllRows returns an error if the transaction's snapshot may lack rows of a locked table.
+// A migration may revise the choice for a table that never had rows.
 func (s *change) seesAllRows(ctx context.Context, p *ddl.PlacementChange) error {
 	if s.ReadsCommitted() {
 		return nil
@@ -178,7 +180,8 @@ func (s *change) seesAllRows(ctx context.Context, p *ddl.PlacementChange) error 
 			return err
 		}
 	}
-	return wire.Errorf(wire.CodeFeatureNotSupported, "the rows of \"%s\" cannot get another place in a transaction that does not see the latest rows", p.Table.Name).
+	return wire.Errorf(wire.CodeFeatureNotSupported, "the rows of \"%s\" cannot get another place in a transaction that does not see the latest rows",
+		p.Table.Name).
 		WithHint("Use BEGIN ISOLATION LEVEL READ COMMITTED.")
 }
 
@@ -192,7 +195,8 @@ func (s *change) excludeReaders(ctx context.Context, name topology.TableName) er
 
 // sameTable reports whether now, which may be nil, has the placement, the columns and the foreign keys of was.
 func sameTable(was, now *topology.Table) bool {
-	return now != nil && now.Kind == was.Kind && now.Key == was.Key && now.Triggers == was.Triggers && slices.Equal(now.Columns, was.Columns) && slices.Equal(now.Parts, was.Parts) &&
+	return now != nil && now.Kind == was.Kind && now.Key == was.Key && now.Triggers == was.Triggers &&
+		slices.Equal(now.Columns, was.Columns) && slices.Equal(now.Parts, was.Parts) &&
 		slices.EqualFunc(now.ForeignKeys, was.ForeignKeys, func(a, b topology.ForeignKey) bool { return reflect.DeepEqual(a, b) })
 }
 

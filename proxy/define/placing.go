@@ -71,7 +71,8 @@ func (s *change) beginPlacing(ctx context.Context, name topology.TableName, to t
 			l.loose = s.applied.NotValid
 		}
 		used = append(used, l.table, l.parent)
-		for t := l.parent; t.Colocation != nil && to.Parent+tables[0].Placement().Parent != ""; { // the key hash of a child row is that of a row in an ancestor table
+		// The key hash of a child row is that of a row in an ancestor table.
+		for t := l.parent; t.Colocation != nil && to.Parent+tables[0].Placement().Parent != ""; {
 			t = schema.Tables[t.Colocation.Table]
 			used = append(used, t)
 		}
@@ -192,14 +193,16 @@ func (p *placing) next(m *placed, to topology.Placement) (next *topology.Table, 
 	schema := p.own()
 	next = withKey(schema.Tables[m.TableName], to.Key+to.Parent)
 	if next.Kind.ByKey() && !next.Hashed() {
-		return nil, nil, wire.Errorf(wire.CodeFeatureNotSupported, "the rows of \"%s\" cannot get another place: column \"%s\" cannot be a shard key", m.Name, to.Key+to.Parent).
+		return nil, nil, wire.Errorf(wire.CodeFeatureNotSupported, "the rows of \"%s\" cannot get another place: column \"%s\" cannot be a shard key",
+			m.Name, to.Key+to.Parent).
 			WithHint("Choose another type.")
 	}
 	if to.Parent == "" {
 		return next, nil, nil
 	}
 	if home = p.home(m, to.Parent); home == nil {
-		return nil, nil, wire.Errorf(wire.CodeFeatureNotSupported, "the rows of \"%s\" cannot live with those to which they refer by \"%s\"", m.Name, to.Parent).
+		return nil, nil, wire.Errorf(wire.CodeFeatureNotSupported, "the rows of \"%s\" cannot live with those to which they refer by \"%s\"",
+			m.Name, to.Parent).
 			WithHint("The column must be NOT NULL, and by itself a foreign key that is ON DELETE CASCADE and not DEFERRABLE.")
 	}
 	next.LiveWith(schema.Tables[home.parent.TableName], home.key)
@@ -215,7 +218,8 @@ func (p *placing) home(m *placed, column string) *link {
 		}
 		f := *l.key
 		f.Deferrable = f.Late || f.Deferrable && !l.bound // a foreign key to a table of keys is always DEFERRABLE
-		if parent := p.member(l.parent); (parent == nil || parent.settled) && schema.CouldLiveWith(schema.Tables[m.TableName], column, schema.Tables[l.parent.TableName], &f) {
+		if parent := p.member(l.parent); (parent == nil || parent.settled) &&
+			schema.CouldLiveWith(schema.Tables[m.TableName], column, schema.Tables[l.parent.TableName], &f) {
 			return l
 		}
 	}
@@ -259,7 +263,8 @@ func (p *placing) settle(ctx context.Context, m *placed, to topology.Placement) 
 	}
 	for _, t := range p.own().WithParts(p.own().Tables[m.TableName]) {
 		if t.Problem != "" {
-			return wire.Errorf(wire.CodeFeatureNotSupported, "the rows of \"%s\" cannot get another place: %s", m.Name, t.Problem).WithHint("See shardctl table list.")
+			return wire.Errorf(wire.CodeFeatureNotSupported, "the rows of \"%s\" cannot get another place: %s", m.Name, t.Problem).
+				WithHint("See shardctl table list.")
 		}
 	}
 	if err := p.fencePlaced([]topology.TableName{m.TableName}); err != nil {

@@ -11,7 +11,8 @@ import (
 	"shardproxy/wire"
 )
 
-// followReferrers gives the foreign keys of the changed tables the triggers for their counterparts (topology.Referrer), and removes what dropped foreign keys have left.
+// followReferrers gives the foreign keys of the changed tables the triggers for their counterparts (topology.Referrer), and removes
+// what dropped foreign keys have left.
 // counted has the tags of new foreign keys, whose rows have their counterparts already.
 func (s *change) followReferrers(ctx context.Context, counted map[constraint]topology.Tag) error {
 	before, own, part := cmp.Or(s.referred, s.planned()), s.own(), s.changedPart()
@@ -70,7 +71,8 @@ type constraint struct {
 	name  string
 }
 
-// formerTag returns the tag whose counterparts still fit the rows of r: its columns have got other names, or its table was a partition. It is 0 if there is none.
+// formerTag returns the tag whose counterparts still fit the rows of r: its columns have got other names, or its table was a partition.
+// It is 0 if there is none.
 func formerTag(before *topology.Schema, r *topology.Referrer) topology.Tag {
 	was, t := before.Tables[r.Table.TableName], r.Table
 	if was == nil || was.Kind != t.Kind || was.KeyType != t.KeyType || (was.Colocation == nil) != (t.Colocation == nil) ||

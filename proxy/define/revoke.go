@@ -30,7 +30,8 @@ func (s *change) revoke(ctx context.Context, p *ddl.PlacementChange) error {
 	return s.OnShards(postpone...)
 }
 
-// checkDeferred checks the deferrable constraints of some tables now, because PostgreSQL alters no table whose checks are pending. The result restores their modes.
+// checkDeferred checks the deferrable constraints of some tables now, because PostgreSQL alters no table whose checks are pending.
+// The result restores their modes.
 func (s *change) checkDeferred(tables []*topology.Table) (restore []string, err error) {
 	return s.switchOff(`SELECT command || 'IMMEDIATE', command || CASE WHEN shardproxy_index.late(c) THEN 'DEFERRED' ELSE 'IMMEDIATE' END
 		FROM pg_catalog.pg_constraint c, pg_catalog.format('SET CONSTRAINTS %s.%I ', c.connamespace::pg_catalog.regnamespace, c.conname) command

@@ -49,7 +49,8 @@ func (s *change) moveRows(ctx context.Context, next *topology.Table, scattered b
 	case err != nil || counts[0] == count:
 		return err
 	case next.Settled && counts[0] < count:
-		return wire.Errorf(wire.CodeForeignKeyViolation, "%d rows of \"%s\" refer by \"%s\" to a row that is not there", count-counts[0], next.Name, next.KeyColumn()).
+		return wire.Errorf(wire.CodeForeignKeyViolation, "%d rows of \"%s\" refer by \"%s\" to a row that is not there",
+			count-counts[0], next.Name, next.KeyColumn()).
 			WithHint("Nothing was changed. Delete these rows, or add their parents.")
 	}
 	return wire.Errorf(wire.CodeInternalError, "table \"%s\" would have %d rows at its new place, and has %d", next.Name, counts[0], count).
@@ -76,7 +77,8 @@ func (s *change) countRows(tables []*topology.Table) ([]int64, error) {
 			case !t.Kind.Replicated():
 				counts[i] += n
 			case shard > 0 && n != counts[i]:
-				return nil, wire.Errorf(wire.CodeInternalError, "one shard has %d rows of the reference table \"%s\", and another one %d", counts[i], t.Name, n).
+				return nil, wire.Errorf(wire.CodeInternalError, "one shard has %d rows of the reference table \"%s\", and another one %d",
+					counts[i], t.Name, n).
 					WithHint("Nothing was changed. Run shardctl verify.")
 			default:
 				counts[i] = n
@@ -96,7 +98,8 @@ func (s *change) broadcastRows(ctx context.Context, t *topology.Table) error {
 		return err
 	}
 	const cursor = "shardproxy_rows"
-	err := s.OnShards(mark.Hide.Before(schema) + "SET LOCAL " + fence.MoveSetting + " = 'copy'; DECLARE " + cursor + " NO SCROLL CURSOR FOR " + // the proxy's triggers need not fire
+	// The proxy's triggers need not fire.
+	err := s.OnShards(mark.Hide.Before(schema) + "SET LOCAL " + fence.MoveSetting + " = 'copy'; DECLARE " + cursor + " NO SCROLL CURSOR FOR " +
 		globalindex.LeavingRows(schema, t, s.State().Map.Shards[0].Name))
 	if err != nil {
 		return err
@@ -219,9 +222,11 @@ func (s *change) quietTriggers(t *topology.Table) (awake []string, err error) {
 		return nil, nil
 	}
 	return s.switchOff(`SELECT pg_catalog.format('ALTER TABLE ONLY %s DISABLE %s %I', o.rel::pg_catalog.regclass, o.kind, o.name),
-			pg_catalog.format('ALTER TABLE ONLY %s ENABLE %s %s %I', o.rel::pg_catalog.regclass, CASE o.state WHEN 'A' THEN 'ALWAYS' WHEN 'R' THEN 'REPLICA' END, o.kind, o.name)
+			pg_catalog.format('ALTER TABLE ONLY %s ENABLE %s %s %I', o.rel::pg_catalog.regclass, CASE o.state` +
+		` WHEN 'A' THEN 'ALWAYS' WHEN 'R' THEN 'REPLICA' END, o.kind, o.name)
 		FROM (SELECT t.tgrelid, 'TRIGGER', t.tgname, t.tgenabled FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_proc p ON p.oid = t.tgfoid
-			WHERE (NOT t.tgisinternal OR t.tgparentid <> 0) AND p.pronamespace::pg_catalog.regnamespace::text NOT IN ('shardproxy', '` + topology.IndexSchema + `', '` + topology.PlaceSchema + `')
+			WHERE (NOT t.tgisinternal OR t.tgparentid <> 0) AND p.pronamespace::pg_catalog.regnamespace::text NOT IN ('shardproxy', '` +
+		topology.IndexSchema + `', '` + topology.PlaceSchema + `')
 			AND NOT EXISTS (SELECT FROM pg_catalog.pg_constraint k WHERE k.oid = t.tgconstraint AND k.contype <> 't')
 			UNION ALL SELECT r.ev_class, 'RULE', r.rulename, r.ev_enabled FROM pg_catalog.pg_rewrite r) o(rel, kind, name, state)
 		WHERE o.state <> 'D' AND o.rel IN (` + regclasses(s.current().WithParts(t)) + `)`)
@@ -235,8 +240,10 @@ func (s *change) showAllRows(tables []*topology.Table) (hide []string, err error
 		return nil, nil
 	}
 	return s.switchOff(`SELECT 'SET LOCAL row_security = off', 'SET LOCAL row_security = ' || pg_catalog.current_setting('row_security')
-		UNION ALL SELECT pg_catalog.format('ALTER TABLE %s NO FORCE ROW LEVEL SECURITY', oid::pg_catalog.regclass), pg_catalog.format('ALTER TABLE %s FORCE ROW LEVEL SECURITY', oid::pg_catalog.regclass)
-		FROM pg_catalog.pg_class WHERE oid IN (` + regclasses(tables) + `) AND pg_catalog.row_security_active(oid) AND pg_catalog.pg_has_role(relowner, 'USAGE')`)
+		UNION ALL SELECT pg_catalog.format('ALTER TABLE %s NO FORCE ROW LEVEL SECURITY', oid::pg_catalog.regclass), ` +
+		`pg_catalog.format('ALTER TABLE %s FORCE ROW LEVEL SECURITY', oid::pg_catalog.regclass)
+		FROM pg_catalog.pg_class WHERE oid IN (` + regclasses(tables) +
+		`) AND pg_catalog.row_security_active(oid) AND pg_catalog.pg_has_role(relowner, 'USAGE')`)
 }
 
 // switchOff runs the statements in the first column of a query on all shards, and returns those in the second column.

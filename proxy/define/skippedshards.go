@@ -43,7 +43,8 @@ func (s *change) addsDomain() (bool, error) {
 	if added == nil {
 		return false, nil
 	}
-	rows, err := s.QueryFirst("SELECT true FROM pg_catalog.pg_attribute a JOIN pg_catalog.pg_type t ON t.oid = a.atttypid WHERE t.typtype = 'd' AND (a.attrelid, a.attname) IN (" + strings.Join(added, ", ") + ")")
+	rows, err := s.QueryFirst("SELECT true FROM pg_catalog.pg_attribute a JOIN pg_catalog.pg_type t ON t.oid = a.atttypid" +
+		" WHERE t.typtype = 'd' AND (a.attrelid, a.attname) IN (" + strings.Join(added, ", ") + ")")
 	return len(rows) > 0, err
 }
 
@@ -55,7 +56,8 @@ func (s *change) changesLinks() bool {
 	for name, t := range s.changedPart().Now.Tables {
 		was := s.before.Tables[name]
 		if was != nil && name.Schema != topology.IndexSchema && s.committed(t) &&
-			(was.Placement() != t.Placement() || len(was.Uniques) != len(t.Uniques) || len(was.ForeignKeys) != len(t.ForeignKeys) || !slices.Equal(was.Watches, t.Watches)) {
+			(was.Placement() != t.Placement() || len(was.Uniques) != len(t.Uniques) || len(was.ForeignKeys) != len(t.ForeignKeys) ||
+				!slices.Equal(was.Watches, t.Watches)) {
 			return true
 		}
 	}

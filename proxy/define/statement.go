@@ -123,8 +123,8 @@ func (s *change) define(ctx context.Context, run onAll, sql string) (string, err
 	return tag, err
 }
 
-// hasCreated reports whether CREATE TABLE has surely made its table. With IF NOT EXISTS it does not lock a table that is there, and a reading of changes finds only
-// locked tables. An earlier statement of the transaction may have locked it, though.
+// hasCreated reports whether CREATE TABLE has surely made its table. With IF NOT EXISTS it does not lock a table that is there, and a reading of changes finds
+// only locked tables. An earlier statement of the transaction may have locked it, though.
 func (s *change) hasCreated(create *ddl.CreateTable) bool {
 	own := s.own()
 	return create.New || s.alone && own != nil && own.Follows(s.before) && s.before.Tables[create.Name] == nil && own.Tables[create.Name] != nil

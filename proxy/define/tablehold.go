@@ -44,18 +44,20 @@ func (s *change) holdTables(ctx context.Context) error {
 	})
 }
 
-// drained is the SQL that waits until no other transaction uses some tables, except for VACUUM. It asks for no lock: a transaction that has one of the tables may
-// still need another.
+// drained is the SQL that waits until no other transaction uses some tables, except for VACUUM. It asks for no lock:
+// a transaction that has one of the tables may still need another.
 func drained(tables []*topology.Table) string {
 	return "DO " + topology.Literal(fmt.Sprintf(`DECLARE
 		busy record;
 	BEGIN
 		LOOP
 			SELECT l.relation::pg_catalog.regclass AS name, l.pid INTO busy FROM pg_catalog.pg_locks l JOIN pg_catalog.pg_database d ON d.oid = l.database
-			WHERE d.datname = pg_catalog.current_database() AND l.relation IN (%s) AND l.pid IS DISTINCT FROM pg_catalog.pg_backend_pid() AND l.mode <> 'ShareUpdateExclusiveLock';
+			WHERE d.datname = pg_catalog.current_database() AND l.relation IN (%s)`+
+		` AND l.pid IS DISTINCT FROM pg_catalog.pg_backend_pid() AND l.mode <> 'ShareUpdateExclusiveLock';
 			EXIT WHEN NOT FOUND;
 			IF pg_catalog.clock_timestamp() > pg_catalog.statement_timestamp() + interval '%d ms' THEN
-				RAISE lock_not_available USING MESSAGE = pg_catalog.format('a transaction uses table %%s: process %%s of shard %%s', busy.name, busy.pid, (SELECT shard FROM shardproxy.fence));
+				RAISE lock_not_available USING MESSAGE = pg_catalog.format('a transaction uses table %%s: process %%s of shard %%s', busy.name, `+
+		`busy.pid, (SELECT shard FROM shardproxy.fence));
 			END IF;
 			PERFORM pg_catalog.pg_sleep(0.005);
 		END LOOP;
@@ -64,7 +66,8 @@ func drained(tables []*topology.Table) string {
 
 // beginHold makes statements of other sessions wait for a table whose placement is about to change. It fails unless the role owns the table.
 func (s *change) beginHold(ctx context.Context, table topology.TableName, hold topology.TableHold) error {
-	owned, err := s.Query(ctx, 0, "SELECT pg_catalog.pg_has_role(relowner, 'USAGE') FROM pg_catalog.pg_class WHERE oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass("+topology.Literal(table.SQL())+")")
+	owned, err := s.Query(ctx, 0, "SELECT pg_catalog.pg_has_role(relowner, 'USAGE') FROM pg_catalog.pg_class"+
+		" WHERE oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass("+topology.Literal(table.SQL())+")")
 	if err != nil {
 		return err
 	}
@@ -92,8 +95,8 @@ func (s *change) holdAll(ctx context.Context, tables []*topology.Table) error {
 	return nil
 }
 
-// refuseWaitingWrites returns an error if a write waits on a shard for held and locked tables that become reference tables. That write was planned before the hold,
-// and would reach only one copy.
+// refuseWaitingWrites returns an error if a write waits on a shard for held and locked tables that become reference tables.
+// That write was planned before the hold, and would reach only one copy.
 func (s *change) refuseWaitingWrites(tables []*topology.Table) error {
 	answers, err := s.QueryAll(`SELECT l.pid FROM pg_catalog.pg_locks l JOIN pg_catalog.pg_database d ON d.oid = l.database
 		WHERE NOT l.granted AND l.mode = 'RowExclusiveLock' AND d.datname = pg_catalog.current_database() AND l.relation IN (` + regclasses(tables) + `)`)

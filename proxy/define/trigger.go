@@ -37,7 +37,8 @@ func (s *change) changeFunctions(ctx context.Context, blocks []string) error {
 // deferAwaitedKeys makes each router.AwaitedKey deferrable, if the role owns its table.
 func (s *change) deferAwaitedKeys(ctx context.Context) error {
 	for _, k := range router.UndeferrableKeys(s.own(), s.State().Env) {
-		owned, err := s.QueryFirst("SELECT pg_catalog.pg_has_role(relowner, 'USAGE') FROM pg_catalog.pg_class WHERE oid = " + regclasses([]*topology.Table{k.Table}))
+		owned, err := s.QueryFirst(
+			"SELECT pg_catalog.pg_has_role(relowner, 'USAGE') FROM pg_catalog.pg_class WHERE oid = " + regclasses([]*topology.Table{k.Table}))
 		if err != nil {
 			return err
 		}
@@ -59,7 +60,8 @@ func (s *change) guardTriggers(t *topology.Table) (statements []string, err erro
 		return nil, nil
 	}
 	rows, err := s.QueryFirst(`SELECT pg_catalog.pg_get_triggerdef(t.oid) FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_proc p ON p.oid = t.tgfoid
-		WHERE t.tgrelid = ` + regclasses([]*topology.Table{t}) + ` AND t.tgconstraint = 0 AND t.tgenabled = 'O' AND pg_catalog.has_function_privilege(p.oid, 'EXECUTE')
+		WHERE t.tgrelid = ` + regclasses([]*topology.Table{t}) +
+		` AND t.tgconstraint = 0 AND t.tgenabled = 'O' AND pg_catalog.has_function_privilege(p.oid, 'EXECUTE')
 		AND NOT pg_catalog.starts_with(p.pronamespace::pg_catalog.regnamespace::pg_catalog.text, 'shardproxy')`)
 	for _, row := range rows {
 		statements = append(statements, "CREATE OR REPLACE"+strings.TrimPrefix(router.GuardedTrigger(row[0], s.State().Env), "CREATE"))

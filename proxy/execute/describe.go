@@ -170,8 +170,8 @@ func allOf(types, set []uint32) bool {
 // that is true with ISO only: other styles write the zone's abbreviation, which may stand for several zones.
 var datedOutput = append([]uint32{700, 701, 1082, 1083, 1114}, plainTypes...) // floats, date, time, timestamp
 
-// exactStyles are the values of datestyle besides ISO by which a date reads back as the same date. German writes the day first, whatever order is set for reading,
-// and YMD reads no other style's output.
+// exactStyles are the values of datestyle besides ISO by which a date reads back as the same date.
+// German writes the day first, whatever order is set for reading, and YMD reads no other style's output.
 var exactStyles = []string{"SQL, DMY", "SQL, MDY", "Postgres, DMY", "Postgres, MDY", "German, DMY"}
 
 func checkRoundTrips(settings *rowbuf.Buffer, types []uint32) error {

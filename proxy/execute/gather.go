@@ -11,8 +11,10 @@ import (
 	"shardproxy/wire"
 )
 
-var errGatheredRights = wire.Errorf(wire.CodeFeatureNotSupported, "the rows of several shards would have to be collected with privileges that the role does not have").
-	WithHint("Add a condition on the shard key, or grant SELECT on the tables below the view. For an aggregate, a materialized view needs no such grant. Write NATURAL JOIN with ON.")
+var errGatheredRights = wire.Errorf(wire.CodeFeatureNotSupported,
+	"the rows of several shards would have to be collected with privileges that the role does not have").
+	WithHint("Add a condition on the shard key, or grant SELECT on the tables below the view. " +
+		"For an aggregate, a materialized view needs no such grant. Write NATURAL JOIN with ON.")
 
 // gathering is one execution of a router.Gather.
 type gathering struct {

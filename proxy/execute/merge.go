@@ -76,7 +76,8 @@ func (g *gathering) orderOf(ctx context.Context, op *router.Merge, out *Sink) (r
 var databaseCollation = &backend.Statement{
 	Name: backend.StatementPrefix + "collation",
 	SQL: `SELECT CASE COALESCE(pg_catalog.to_jsonb(d)->>'datlocprovider', 'c') WHEN 'b' THEN '"C"'
-		WHEN 'c' THEN CASE WHEN d.datcollate IN ('C', 'POSIX') OR d.datcollate IN ('C.UTF-8', 'C.utf8') AND pg_catalog.pg_encoding_to_char(d.encoding) = 'UTF8' THEN '"C"' END END
+		WHEN 'c' THEN CASE WHEN d.datcollate IN ('C', 'POSIX') OR d.datcollate IN ('C.UTF-8', 'C.utf8')` +
+		` AND pg_catalog.pg_encoding_to_char(d.encoding) = 'UTF8' THEN '"C"' END END
 		FROM pg_catalog.pg_database d WHERE d.datname = pg_catalog.current_database()`,
 }
 

@@ -26,7 +26,8 @@ func (x *executor) refuseNow(ctx context.Context) (err error) {
 			}
 		}
 		if 4*i < len(types) && sqltext.MovingValue(binary.BigEndian.Uint32(types[4*i:]), string(value)) {
-			return wire.Errorf(wire.CodeFeatureNotSupported, "parameter $%d stands for the current time, which differs between the copies of a reference table", i+1).
+			return wire.Errorf(wire.CodeFeatureNotSupported,
+				"parameter $%d stands for the current time, which differs between the copies of a reference table", i+1).
 				WithHint("Write now() into the statement, or pass the time itself.")
 		}
 	}

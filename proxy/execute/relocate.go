@@ -182,7 +182,8 @@ func doubtConflict(key string) func(*wire.Error) {
 	return func(e *wire.Error) {
 		e.Position = 0
 		if e.Code == wire.CodeUniqueViolation && !slices.Contains(e.KeyColumns(), key) {
-			e.Code, e.Hint = wire.CodeSerializationFailure, "Key ranges have moved, and the other row may be a copy that is not removed yet. Run the transaction again when the move has ended (shardctl finish)."
+			e.Code, e.Hint = wire.CodeSerializationFailure, "Key ranges have moved, and the other row may be a copy that is not removed yet. "+
+				"Run the transaction again when the move has ended (shardctl finish)."
 		}
 	}
 }

@@ -254,7 +254,8 @@ func (r *repartitioning) write(ctx context.Context, partitions map[topology.Shar
 	return r.shards.Send(ctx, b, out)
 }
 
-// inRowOrder returns a fragment for each run of neighbouring rows on one shard, in the order of the query's rows. It returns nil if no trigger needs that order.
+// inRowOrder returns a fragment for each run of neighbouring rows on one shard, in the order of the query's rows.
+// It returns nil if no trigger needs that order.
 func (r *repartitioning) inRowOrder(partitions map[topology.ShardID]*partition) (fragments []Fragment, err error) {
 	if !r.Template.Effects.KeepsRowOrder() || len(partitions) < 2 || !r.op.InsertsByKey() {
 		return nil, nil

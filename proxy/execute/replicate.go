@@ -12,7 +12,8 @@ import (
 	"shardproxy/wire"
 )
 
-var errReplicateRights = wire.Errorf(wire.CodeFeatureNotSupported, "the written rows of a reference table would have to be copied to other shards with privileges that the role does not have").
+var errReplicateRights = wire.Errorf(wire.CodeFeatureNotSupported,
+	"the written rows of a reference table would have to be copied to other shards with privileges that the role does not have").
 	WithHint("Grant SELECT on the table, and the privilege to write for all of its columns. Or give all values in the statement.")
 
 // replicateRights asks whether the role may read and change all rows of table $1.

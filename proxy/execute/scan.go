@@ -142,7 +142,8 @@ func (g *gathering) scan(ctx context.Context, only bool) error {
 			fragments[i].Effect = ReadsLast
 		}
 	}
-	if at, has := slices.BinarySearchFunc(fragments, Fragment{Shard: g.first}, byShard); !has { // an empty fragment makes that shard run its queued fragments meanwhile
+	// An empty fragment makes that shard run its queued fragments meanwhile.
+	if at, has := slices.BinarySearchFunc(fragments, Fragment{Shard: g.first}, byShard); !has {
 		fragments = slices.Insert(fragments, at, Fragment{Shard: g.first})
 	}
 	return g.shards.Collect(ctx, fragments)

@@ -23,7 +23,8 @@ type Shards interface {
 	Transact(ctx context.Context, needs Needs, steps func() (tag string, err error)) (string, error)
 	// BeforeCopies comes between a write on the first shard and its repetition on the others, which must have all schema changes of the first.
 	BeforeCopies(ctx context.Context) error
-	// InOneSnapshot calls read, whose fragments then see the same transactions if the session can arrange that. It may call read again, unless that has called Send.
+	// InOneSnapshot calls read, whose fragments then see the same transactions if the session can arrange that.
+	// It may call read again, unless that has called Send.
 	InOneSnapshot(ctx context.Context, read func() error) error
 	// SharesSnapshot reports whether a read loses nothing by taking two steps within InOneSnapshot in place of one.
 	SharesSnapshot() bool

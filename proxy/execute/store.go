@@ -59,7 +59,8 @@ func (g *gathering) isLarge(source int) bool {
 func (g *gathering) allowTables(ctx context.Context) (prefix string, err error) {
 	if g.op.Broadcast {
 		prefix, err = g.shards.AllowTables(ctx, g.storing, nil)
-		if err == nil && prefix == "" && (g.op.NeedsTables() || !g.bounds.FitMemory() || g.bounds.Bytes*min(len(g.storing), g.shards.State().ShardsAtOnce) > g.bounds.BytesMax) {
+		if err == nil && prefix == "" &&
+			(g.op.NeedsTables() || !g.bounds.FitMemory() || g.bounds.Bytes*min(len(g.storing), g.shards.State().ShardsAtOnce) > g.bounds.BytesMax) {
 			err = errNotLighter
 		}
 		return prefix, err
@@ -182,7 +183,8 @@ var (
 	outerColumn = regexp.MustCompile(`[a-z_"]\w*\.[a-z_"]`)
 )
 
-// indexFor returns the end of CREATE INDEX for the line of a plan behind a scan, "" if no index would help. A B-tree refuses long values, so texts get a hash index.
+// indexFor returns the end of CREATE INDEX for the line of a plan behind a scan, "" if no index would help.
+// A B-tree refuses long values, so texts get a hash index.
 func indexFor(filter string, columns []router.Column) string {
 	var equal, ranges, texts []string
 	for term := range strings.SplitSeq(filter, " AND ") {

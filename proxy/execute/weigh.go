@@ -171,7 +171,8 @@ func (g *gathering) estimate(ctx context.Context, samples []sample) (weight floa
 	return weight, nil
 }
 
-// withinTables lowers a weight to what the tables of the statement can hold. PostgreSQL expects ten full pages in a table without statistics, which a small one may never get.
+// withinTables lowers a weight to what the tables of the statement can hold.
+// PostgreSQL expects ten full pages in a table without statistics, which a small one may never get.
 func (g *gathering) withinTables(ctx context.Context, weight float64) (float64, error) {
 	var names []string
 	for _, table := range g.Template.Tables {

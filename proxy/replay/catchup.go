@@ -141,7 +141,8 @@ func (j *Journal) attempt(ctx context.Context, shard *topology.Shard) {
 			s.again = time.Now().Add(busyPause)
 		default:
 			s.again = time.Now().Add(failedPause)
-			j.Log.Error("a shard cannot apply a schema change: see shardctl schema changes", "shard", shard.Name, "change", s.position+1, "sqlstate", sqlstate.Of(err))
+			j.Log.Error("a shard cannot apply a schema change: see shardctl schema changes",
+				"shard", shard.Name, "change", s.position+1, "sqlstate", sqlstate.Of(err))
 		}
 	})
 }
@@ -222,7 +223,8 @@ func (j *Journal) checkApplied(ctx context.Context, entry, stamp int64) error {
 	if err := j.Refresh(ctx); err != nil || !j.State().lacks(entry, stamp) {
 		return err
 	}
-	return wire.Errorf("XX001", "it has applied a change %d that the first shard has lost: undo that there, and set its position back (docs/reference/waves.md)", entry)
+	return wire.Errorf("XX001",
+		"it has applied a change %d that the first shard has lost: undo that there, and set its position back (docs/reference/waves.md)", entry)
 }
 
 const oldestLockerSQL = `SELECT pid FROM pg_catalog.pg_stat_activity WHERE datname = pg_catalog.current_database() AND pid <> pg_catalog.pg_backend_pid()

@@ -130,8 +130,10 @@ func (j *Journal) Read(ctx context.Context, c *backend.Conn) error {
 	j.reading.Lock()
 	defer j.reading.Unlock()
 	was := j.State()
-	rows, err := c.Rows(ctx, "SELECT (SELECT coalesce(pg_catalog.max(number), 0) FROM shardproxy.journal), paused, retries, pg_catalog.encode(progress, 'hex'), "+
-		fmt.Sprintf("(SELECT coalesce(pg_catalog.json_object_agg(number, stamp), '{}') FROM shardproxy.journal WHERE number >= %d) FROM shardproxy.journal_rollout", was.Done))
+	rows, err := c.Rows(ctx, "SELECT (SELECT coalesce(pg_catalog.max(number), 0) FROM shardproxy.journal), "+
+		"paused, retries, pg_catalog.encode(progress, 'hex'), "+
+		fmt.Sprintf("(SELECT coalesce(pg_catalog.json_object_agg(number, stamp), '{}') FROM shardproxy.journal WHERE number >= %d)"+
+			" FROM shardproxy.journal_rollout", was.Done))
 	if err != nil || len(rows) == 0 {
 		return err
 	}
@@ -169,7 +171,8 @@ func (j *Journal) Entries(ctx context.Context, behind, last int64) (list []*Entr
 }
 
 func readEntries(ctx context.Context, c *backend.Conn, behind, last int64) ([]*Entry, error) {
-	rows, err := c.Rows(ctx, fmt.Sprintf("SELECT pg_catalog.encode(body, 'hex') FROM shardproxy.journal WHERE number > %d AND number <= %d ORDER BY number", behind, last))
+	rows, err := c.Rows(ctx, fmt.Sprintf("SELECT pg_catalog.encode(body, 'hex') FROM shardproxy.journal WHERE number > %d AND number <= %d ORDER BY number",
+		behind, last))
 	if err == nil && int64(len(rows)) != last-behind {
 		return nil, wire.Errorf("XX001", "the journal of the first shard has %d of the schema changes %d to %d", len(rows), behind+1, last)
 	}

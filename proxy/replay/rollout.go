@@ -22,7 +22,8 @@ const (
 	idleEvery    = 5 * time.Second // how often a proxy of a large cluster asks for entries that no peer has announced
 	pendingEvery = time.Second     // the same while shards lack entries, and how often a rollout stores its Progress
 
-	// rolloutLock ("shardrol" in ASCII) ends with the connection, also if its proxy hangs. It only saves work: the position of a shard keeps an entry from running twice.
+	// rolloutLock ("shardrol" in ASCII) ends with the connection, also if its proxy hangs. It only saves work:
+	// the position of a shard keeps an entry from running twice.
 	rolloutLock = "SET idle_session_timeout = '1min'; SELECT pg_catalog.pg_try_advisory_lock(8316003855879729004)"
 )
 
@@ -187,7 +188,8 @@ func (s *State) Lacking(entry int64) (shards int, why string) {
 }
 
 // ErrLost says that a failover of the first shard has lost an entry.
-var ErrLost error = wire.Errorf(wire.CodeTransactionUnknown, "the first shard has lost this schema change after its commit").WithHint("shardctl schema diff shows the shards that have it.")
+var ErrLost error = wire.Errorf(wire.CodeTransactionUnknown, "the first shard has lost this schema change after its commit").
+	WithHint("shardctl schema diff shows the shards that have it.")
 
 // Await waits until all shards that answer have a committed entry.
 func (j *Journal) Await(ctx context.Context, e *Entry) error {

@@ -105,11 +105,12 @@ WHERE t.tgname IN ('shardproxy_owner_insert', 'shardproxy_owner_parts_insert') A
 // longTransaction is the age from which on a transaction is named. blockersSQL has the same number.
 const longTransaction = 500 * time.Millisecond
 
-// blockersSQL lists the transactions that hold a lock on a fenced table for which a change of the fence would have to wait. It leaves out those that are younger
-// than half a second. The columns are a description, the transaction, and whether its age is known. Movers are left out, because they pause their copies and
-// deletions during a cutover. Only their VACUUM goes on, so it is listed.
+// blockersSQL lists the transactions that hold a lock on a fenced table for which a change of the fence would have to wait.
+// It leaves out those that are younger than half a second. The columns are a description, the transaction, and whether its age is known.
+// Movers are left out, because they pause their copies and deletions during a cutover. Only their VACUUM goes on, so it is listed.
 const blockersSQL = `
-SELECT pg_catalog.concat_ws(', ', coalesce('pid ' || l.pid, 'prepared transaction ' || p.gid), 'user ' || coalesce(a.usename, p.owner), nullif(a.application_name, ''), a.state,
+SELECT pg_catalog.concat_ws(', ', coalesce('pid ' || l.pid, 'prepared transaction ' || p.gid), ` +
+	`'user ' || coalesce(a.usename, p.owner), nullif(a.application_name, ''), a.state,
        (extract(epoch FROM pg_catalog.clock_timestamp() - coalesce(a.xact_start, p.prepared))::numeric(10, 1) || ' s old'),
        l.mode || ' on ' || c.oid::pg_catalog.regclass) || coalesce(': ' || nullif(pg_catalog.left(a.query, 100), ''), ''),
        l.virtualtransaction, (l.pid IS NULL OR a.xact_start IS NOT NULL)::text

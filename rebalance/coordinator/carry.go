@@ -80,7 +80,9 @@ func (w *worker) movers() error {
 			return err
 		}
 	}
-	spec := mover.Spec{Cluster: w.c.cfg.Cluster, ID: int64(w.of.ID), Source: w.sides[rebalance.Source].config.Copy(), Target: w.sides[rebalance.Target].config.Copy()}
+	spec := mover.Spec{
+		Cluster: w.c.cfg.Cluster, ID: int64(w.of.ID), Source: w.sides[rebalance.Source].config.Copy(), Target: w.sides[rebalance.Target].config.Copy(),
+	}
 	spec.Tables, spec.Ranges = w.tablesNow(), rebalance.KeyRanges(w.of.Ranges)
 	there, err := mover.New(spec)
 	if err != nil {
@@ -254,7 +256,8 @@ func patiently(ctx context.Context, f func() error) error {
 	}
 }
 
-// dropSlots drops the replication slots of the move on a side. If the move ends or begins anew, it also deletes the stored positions of the streams to that side.
+// dropSlots drops the replication slots of the move on a side.
+// If the move ends or begins anew, it also deletes the stored positions of the streams to that side.
 func (w *worker) dropSlots(ctx context.Context, m *rebalance.Move, at rebalance.Side) error {
 	w.closeCopy()
 	if m.State != rebalance.Released {
@@ -310,7 +313,8 @@ func (w *worker) deleteRows(ctx context.Context, m *rebalance.Move, at rebalance
 
 // stillThere returns a mover for those tables of the move that still exist on a side, with their present shard keys. It returns nil if none is left.
 func (w *worker) stillThere(ctx context.Context, at rebalance.Side) (*mover.Mover, error) {
-	rows, err := w.on(at).query(ctx, "SELECT n.nspname, c.relname FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace WHERE c.relkind IN ('r', 'p')")
+	rows, err := w.on(at).query(ctx,
+		"SELECT n.nspname, c.relname FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace WHERE c.relkind IN ('r', 'p')")
 	if err != nil {
 		return nil, err
 	}
@@ -378,8 +382,8 @@ func (w *worker) prepare(ctx context.Context) error {
 	})
 }
 
-// waiting runs slot, which makes a replication slot on a side. PostgreSQL first waits for the end of all transactions that have written. Meanwhile waiting notes
-// these transactions in worker.waits.
+// waiting runs slot, which makes a replication slot on a side. PostgreSQL first waits for the end of all transactions that have written.
+// Meanwhile waiting notes these transactions in worker.waits.
 func (w *worker) waiting(ctx context.Context, at rebalance.Side, slot func() error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var looking sync.WaitGroup

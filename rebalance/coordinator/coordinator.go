@@ -21,7 +21,8 @@ import (
 const (
 	// lookAgain is the pause between two looks at the journal while moves are under way.
 	lookAgain = 250 * time.Millisecond
-	// lookIdle is that pause while there is nothing to do. The catalog also notifies the coordinator of new moves and orders at once, but a notification may get lost.
+	// lookIdle is that pause while there is nothing to do.
+	// The catalog also notifies the coordinator of new moves and orders at once, but a notification may get lost.
 	lookIdle = 5 * time.Second
 )
 
@@ -261,7 +262,9 @@ func (c *Coordinator) orders(ctx context.Context, lease catalog.Lease, orders []
 }
 
 // waiting carries out orders for moves that have not begun, without beginning them. It returns the other orders.
-func (c *Coordinator) waiting(ctx context.Context, lease catalog.Lease, moves []rebalance.Move, orders []catalog.MoveOrder) (rest []catalog.MoveOrder, err error) {
+func (c *Coordinator) waiting(
+	ctx context.Context, lease catalog.Lease, moves []rebalance.Move, orders []catalog.MoveOrder,
+) (rest []catalog.MoveOrder, err error) {
 	for _, o := range orders {
 		order, known := rebalance.ParseOrder(o.What)
 		i := slices.IndexFunc(moves, func(m rebalance.Move) bool { return int64(m.ID) == o.Move })

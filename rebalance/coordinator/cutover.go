@@ -207,7 +207,8 @@ func (w *worker) widen(ctx context.Context, m *rebalance.Move, e rebalance.Widen
 		var err error
 		after := mark.Mark{Kind: mark.After, LSN: m.L, Epoch: w.c.cfg.Keeper.Snapshot().Epoch, Shards: []string{m.Shard(m.From())}}
 		// The commit of the fence flushes the marker.
-		if done.LSN, err = w.on(e.Side).lsn(ctx, "SET LOCAL synchronous_commit = off; "+after.SQL()+"; SELECT pg_catalog.pg_current_wal_flush_lsn()"); err != nil {
+		if done.LSN, err = w.on(e.Side).lsn(ctx,
+			"SET LOCAL synchronous_commit = off; "+after.SQL()+"; SELECT pg_catalog.pg_current_wal_flush_lsn()"); err != nil {
 			return done, err
 		}
 	}

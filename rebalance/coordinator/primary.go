@@ -10,8 +10,8 @@ import (
 	"shardproxy/topology/inspect"
 )
 
-// To notice a failover, the coordinator asks the primary of a shard for its identity. It does so before each effect on the shard, except during a cutover: there the
-// last look is before the hold. Also, every few seconds, it makes a new connection for that to the node that is the primary in the present map.
+// To notice a failover, the coordinator asks the primary of a shard for its identity. It does so before each effect on the shard, except during a cutover:
+// there the last look is before the hold. Also, every few seconds, it makes a new connection for that to the node that is the primary in the present map.
 
 const (
 	// watchEvery is the pause between two looks at both primaries, beside the looks before effects.
@@ -35,8 +35,8 @@ func (s *side) primary(ctx context.Context) (rebalance.Primary, error) {
 	return rebalance.Primary{System: found.System, Timeline: found.Timeline}, nil
 }
 
-// look checks that the primary of a side is still the one that the move knows. If it is another one, look sends that to the move and returns an error, so that the
-// effect does not run there.
+// look checks that the primary of a side is still the one that the move knows.
+// If it is another one, look sends that to the move and returns an error, so that the effect does not run there.
 func (w *worker) look(ctx context.Context, m *rebalance.Move, at rebalance.Side) error {
 	known := m.Primaries[at]
 	found, err := w.on(at).primary(ctx)

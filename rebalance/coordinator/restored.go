@@ -9,8 +9,8 @@ import (
 	"shardproxy/shard/fence"
 )
 
-// If a shard was restored from an older backup, no proxy uses it until an operator brings it back (package join). Meanwhile no move may set the shard's fence to
-// the state of the map, because that would hide that the shard lacks rows. And no move may delete rows on other shards that this shard has lost.
+// If a shard was restored from an older backup, no proxy uses it until an operator brings it back (package join). Meanwhile no move may set the shard's fence
+// to the state of the map, because that would hide that the shard lacks rows. And no move may delete rows on other shards that this shard has lost.
 
 // sound returns an error if a side was restored from an older backup.
 func (w *worker) sound(ctx context.Context, at rebalance.Side, st fence.State) error {
@@ -31,7 +31,8 @@ func (w *worker) keptOut(at rebalance.Side) error {
 	return w.c.cfg.KeptOut(w.of.Shard(at))
 }
 
-// refence sets the fence of a side with a new primary to the state that the map says. The new primary may be a replica that lacked the last change of the fence.
+// refence sets the fence of a side with a new primary to the state that the map says.
+// The new primary may be a replica that lacked the last change of the fence.
 // But if it knows nothing of the move, it is an older backup, and refence returns an error.
 func (w *worker) refence(ctx context.Context, at rebalance.Side, st fence.State) error {
 	install := func() error { return fence.Install(ctx, w.on(at).query, st, w.tables()) }

@@ -46,8 +46,8 @@ type assignment struct {
 	status atomic.Pointer[Status]
 }
 
-// worker has the methods that carry out effects: they copy rows, set fences, hold keys and change the map. Only the running task may use its fields, unless they
-// are atomic. There is one task at a time.
+// worker has the methods that carry out effects: they copy rows, set fences, hold keys and change the map.
+// Only the running task may use its fields, unless they are atomic. There is one task at a time.
 type worker struct {
 	*assignment
 
@@ -142,8 +142,8 @@ func (a *assignment) send(ctx context.Context, e rebalance.Event) {
 	}
 }
 
-// run carries the move out until the move has ended. An error means that the lease is lost, and the coordinator must stop. run also returns, without an error, if
-// the journal has a newer state than this runner, for example after a flip whose answer was lost. Then the coordinator makes a new runner.
+// run carries the move out until the move has ended. An error means that the lease is lost, and the coordinator must stop. run also returns, without an error,
+// if the journal has a newer state than this runner, for example after a flip whose answer was lost. Then the coordinator makes a new runner.
 func (r *runner) run(ctx context.Context) error {
 	defer close(r.done)
 	err := r.carryOut(ctx)

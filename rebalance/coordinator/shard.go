@@ -89,8 +89,8 @@ func (w *worker) owned(at rebalance.Side) (fence.State, error) {
 	return st, nil
 }
 
-// mapped returns the fences that both sides have by the map. It reads the map when no other move is in its cutover: while a cutover is taken back, its shards do not
-// own yet what the map says. The caller must set these fences, not those of a later map. Then a late change of a fence cannot undo a cutover.
+// mapped returns the fences that both sides have by the map. It reads the map when no other move is in its cutover: while a cutover is taken back, its shards
+// do not own yet what the map says. The caller must set these fences, not those of a later map. Then a late change of a fence cannot undo a cutover.
 func (w *worker) mapped(ctx context.Context) (states [2]fence.State, err error) {
 	for again := true; again; again = !w.c.free(w.of.ID, 0) {
 		if err := w.c.quiet(ctx, w.of.ID); err != nil {
@@ -102,7 +102,8 @@ func (w *worker) mapped(ctx context.Context) (states [2]fence.State, err error) 
 			}
 		}
 	}
-	return states, w.c.cfg.Catalog.RenewLease(ctx, w.lease, leaseTime, nil) // nor is there a cutover by another coordinator, because this one still has the lease
+	// Nor is there a cutover by another coordinator, because this one still has the lease.
+	return states, w.c.cfg.Catalog.RenewLease(ctx, w.lease, leaseTime, nil)
 }
 
 func (w *worker) tables() []fence.Table {

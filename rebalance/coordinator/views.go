@@ -101,9 +101,9 @@ const (
 )
 
 // lasting repeats compare, and returns the differences that each comparison has found. A single comparison can find differences that are no fault, because the
-// old owner may be ahead of the snapshot of the new one: a proxy changes or removes copies there that are in the way of other rows (docs/reference/constraints.md). The next
-// comparison sees that change on both sides. The same row may differ again then, but by other values. If it differs each time, a value may be wrong beside one that
-// changes: that is an error, so that the comparison is repeated later.
+// old owner may be ahead of the snapshot of the new one: a proxy changes or removes copies there that are in the way of other rows
+// (docs/reference/constraints.md). The next comparison sees that change on both sides. The same row may differ again then, but by other values. If it differs
+// each time, a value may be wrong beside one that changes: that is an error, so that the comparison is repeated later.
 func lasting(compare func() ([]mover.TableCheck, error)) (checks []mover.TableCheck, err error) {
 	found := make(map[string]int) // how many comparisons have found each row, and each row by the same values
 	more := false

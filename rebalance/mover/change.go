@@ -162,7 +162,8 @@ func (r *relation) where(moving ranges, d *pgoutput.Datum) (membership, error) {
 	return outside, nil
 }
 
-// keyHash returns the hash of a shard key. If the rows of the table are co-located with others, that is the hash of their parent. found is false if the source has no such parent.
+// keyHash returns the hash of a shard key. If the rows of the table are co-located with others, that is the hash of their parent.
+// found is false if the source has no such parent.
 func (r *relation) keyHash(key *pgoutput.Datum) (hash topology.KeyHash, found bool, err error) {
 	switch {
 	case key.Value == nil:

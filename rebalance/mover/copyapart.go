@@ -30,8 +30,8 @@ type apart struct {
 	hidden      string   // condition for readRow: the snapshot sees a transaction that other sessions do not see yet
 }
 
-// copyApart copies a chunk after copyChunk has failed because another row on the target has a unique value of the chunk. If the source has changed the row of the
-// chunk since, copyApart leaves it out. Otherwise it waits until the row on the target has given the value up.
+// copyApart copies a chunk after copyChunk has failed because another row on the target has a unique value of the chunk.
+// If the source has changed the row of the chunk since, copyApart leaves it out. Otherwise it waits until the row on the target has given the value up.
 func (c *copier) copyApart(ctx context.Context, target *pgx.Conn, one chunk, met error) error {
 	a := apart{copier: c, chunk: one, met: met, target: target, now: fetcher{mover: c.mover}}
 	defer a.now.close()
@@ -74,7 +74,8 @@ func (a *apart) prepare(ctx context.Context) (err error) {
 	if err := a.source.QueryRow(ctx, "SELECT pg_current_snapshot()::text").Scan(&snapshot); err != nil {
 		return err
 	}
-	a.hidden = fmt.Sprintf("pg_snapshot_xmax(s) < pg_snapshot_xmax(%[1]s) OR EXISTS (SELECT FROM pg_snapshot_xip(s) x WHERE pg_visible_in_snapshot(x, %[1]s))", literal(snapshot))
+	a.hidden = fmt.Sprintf("pg_snapshot_xmax(s) < pg_snapshot_xmax(%[1]s) OR EXISTS (SELECT FROM pg_snapshot_xip(s) x WHERE pg_visible_in_snapshot(x, %[1]s))",
+		literal(snapshot))
 	return nil
 }
 
@@ -92,7 +93,8 @@ func (a *apart) try(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	insert := fmt.Sprintf("INSERT INTO %s (%s) OVERRIDING SYSTEM VALUE SELECT %s FROM %s ON CONFLICT DO NOTHING", a.table.TableName.SQL(), columns, columns, apartTable)
+	insert := fmt.Sprintf("INSERT INTO %s (%s) OVERRIDING SYSTEM VALUE SELECT %s FROM %s ON CONFLICT DO NOTHING",
+		a.table.TableName.SQL(), columns, columns, apartTable)
 	tag, err := a.target.Exec(ctx, insert)
 	if err != nil {
 		return err
@@ -109,11 +111,12 @@ func (a *apart) try(ctx context.Context) error {
 	return nil
 }
 
-// leaveOut handles the rows that were not inserted. It checks that the source has changed each of them since, and notes them as doubtful, so that their next change
-// in the stream inserts them.
+// leaveOut handles the rows that were not inserted.
+// It checks that the source has changed each of them since, and notes them as doubtful, so that their next change in the stream inserts them.
 func (a *apart) leaveOut(ctx context.Context, expected int64) error {
 	b := builder{k: a.there}
-	missing := fmt.Sprintf("SELECT %s FROM %s x WHERE NOT EXISTS (SELECT FROM %s t WHERE %s)", b.names(a.there.identity), apartTable, a.there.from(), a.matches())
+	missing := fmt.Sprintf("SELECT %s FROM %s x WHERE NOT EXISTS (SELECT FROM %s t WHERE %s)",
+		b.names(a.there.identity), apartTable, a.there.from(), a.matches())
 	result := a.target.PgConn().ExecParams(ctx, missing, nil, nil, nil, nil).Read()
 	if result.Err != nil {
 		return result.Err
@@ -146,7 +149,8 @@ func (a *apart) matches() string {
 			x, t = append(x, "x."+quote(a.there.stored[i].Name)), append(t, "t."+quote(a.there.stored[i].Name))
 		}
 		key := quote(a.there.stored[a.there.key].Name)
-		list = append(list, "t."+key+" OPERATOR(pg_catalog.=) x."+key, "pg_catalog.record_image_eq(ROW("+strings.Join(t, ", ")+"), ROW("+strings.Join(x, ", ")+"))")
+		list = append(list, "t."+key+" OPERATOR(pg_catalog.=) x."+key,
+			"pg_catalog.record_image_eq(ROW("+strings.Join(t, ", ")+"), ROW("+strings.Join(x, ", ")+"))")
 	} else {
 		for _, i := range a.there.identity {
 			column := a.there.stored[i]

@@ -16,7 +16,8 @@ import (
 const copyBuffer = 128 << 10
 
 // grantReplica says which right the mover's role lacks.
-const grantReplica = "GRANT SET ON PARAMETER session_replication_role TO the mover's role, on both sides; PostgreSQL 14 needs a function for that: docs/reference/requirements.md"
+const grantReplica = "GRANT SET ON PARAMETER session_replication_role TO the mover's role, on both sides; " +
+	"PostgreSQL 14 needs a function for that: docs/reference/requirements.md"
 
 var errNeedsReplica = errors.New("the mover's role may not set session_replication_role (" + grantReplica + ")")
 

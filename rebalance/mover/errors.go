@@ -15,7 +15,8 @@ var (
 	ErrNotPrepared = errors.New("the move is not prepared")
 	// ErrSlotLost says that the replication slot is gone or invalid, for example after a failover of the source. Changes
 	// since then cannot be read any more, so the copy must begin anew.
-	ErrSlotLost = errors.New("the replication slot of the move is lost: by a failover, by max_slot_wal_keep_size, or dropped, as Patroni does unless ignore_slots names it")
+	ErrSlotLost = errors.New("the replication slot of the move is lost: " +
+		"by a failover, by max_slot_wal_keep_size, or dropped, as Patroni does unless ignore_slots names it")
 	// ErrSlotAhead says that the slot was confirmed beyond the progress stored on the target, as after a
 	// failover of the target to a replica that lagged. The stream cannot repeat the transactions between the two positions.
 	ErrSlotAhead = errors.New("the replication slot is ahead of the target")

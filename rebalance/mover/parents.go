@@ -9,9 +9,9 @@ import (
 	"shardproxy/wire/pgoutput"
 )
 
-// The rows of some tables are co-located with rows of another table (topology.Colocation): a track is on the shard of its project. Here the project is the parent, and its tracks are
-// the children. The stream has a track without the shard key of its project, so the receiver reads the present key from the source. If the project gets another key
-// later, that change comes in the stream, too:
+// The rows of some tables are co-located with rows of another table (topology.Colocation): a track is on the shard of its project. Here the project is the
+// parent, and its tracks are the children. The stream has a track without the shard key of its project, so the receiver reads the present key from the source.
+// If the project gets another key later, that change comes in the stream, too:
 //
 //	the project comes into the ranges   the applier copies its present tracks from the source. They are doubtful (replace.go)
 //	the project leaves the ranges       the applier deletes it with its tracks
@@ -101,8 +101,8 @@ func invite(tables []*tracked) {
 	}
 }
 
-// parentsFirst orders tables so that children are on later levels than their parents. A shard must never have a child without its parent: such a row has no key hash, so
-// the cleanup of a copy that was broken off would not find it.
+// parentsFirst orders tables so that children are on later levels than their parents. A shard must never have a child without its parent:
+// such a row has no key hash, so the cleanup of a copy that was broken off would not find it.
 func (s shape) parentsFirst() (levels []shape) {
 	for _, t := range s {
 		depth := 0
@@ -162,7 +162,8 @@ func (f *fetcher) children(ctx context.Context, k *tracked, value []byte, each f
 		return failed(err)
 	}
 	defer func() { _, _ = conn.Exec(ctx, "ROLLBACK").ReadAll() }()
-	sql := "DECLARE guests NO SCROLL CURSOR FOR SELECT " + b.names(k.allStored()) + " FROM " + k.from() + " WHERE " + quote(k.Key) + " OPERATOR(pg_catalog.=) $1"
+	sql := "DECLARE guests NO SCROLL CURSOR FOR SELECT " + b.names(k.allStored()) + " FROM " + k.from() +
+		" WHERE " + quote(k.Key) + " OPERATOR(pg_catalog.=) $1"
 	if result := conn.ExecParams(ctx, sql, [][]byte{value}, []uint32{k.stored[k.key].OID}, nil, nil).Read(); result.Err != nil {
 		return failed(result.Err)
 	}
@@ -195,7 +196,8 @@ func (b *builder) buildLeave(moving ranges, tables []*tracked) {
 		for _, g := range k.children {
 			n++
 			of, at := tables[g.table], n
-			fmt.Fprintf(b, ", h%d AS (DELETE FROM %s AS t USING h%d AS h WHERE t.%s OPERATOR(pg_catalog.=) h.%s RETURNING t.*)", at, of.from(), from, quote(of.Key), quote(k.stored[g.column].Name))
+			fmt.Fprintf(b, ", h%d AS (DELETE FROM %s AS t USING h%d AS h WHERE t.%s OPERATOR(pg_catalog.=) h.%s RETURNING t.*)",
+				at, of.from(), from, quote(of.Key), quote(k.stored[g.column].Name))
 			add(of, at)
 		}
 	}

@@ -167,18 +167,21 @@ func (p *preflight) server(ctx context.Context, side Side) error {
 	var level, encoding, synchronous string
 	var standby bool
 	var keep int64
-	err := p.conn[side].QueryRow(ctx, sql).Scan(&version, &level, &encoding, &standby, &p.report.FreeSlots[side], &p.report.FreeSenders[side], &keep, &synchronous)
+	err := p.conn[side].QueryRow(ctx, sql).
+		Scan(&version, &level, &encoding, &standby, &p.report.FreeSlots[side], &p.report.FreeSenders[side], &keep, &synchronous)
 	if err != nil {
 		return err
 	}
 	if side == Source {
 		p.report.MaxSlotWALBytes = keep
 		if keep >= 0 {
-			p.warn(side, noTable, "raise max_slot_wal_keep_size or set it to -1", "a copy during which more than %d MB of log are written loses its replication slot", keep>>20)
+			p.warn(side, noTable, "raise max_slot_wal_keep_size or set it to -1",
+				"a copy during which more than %d MB of log are written loses its replication slot", keep>>20)
 		}
 	}
 	if strings.Contains(synchronous, "*") { // * includes the mover: commits would wait for it, and could be acknowledged while no replica has them
-		p.problem(side, noTable, "name the standbys that commits are to wait for", "for synchronous_standby_names = '%s', the stream of the move would count as a standby", synchronous)
+		p.problem(side, noTable, "name the standbys that commits are to wait for",
+			"for synchronous_standby_names = '%s', the stream of the move would count as a standby", synchronous)
 	}
 	if version < 140000 {
 		p.problem(side, noTable, "PostgreSQL 14 or newer", "the server is too old (version %d)", version)
@@ -229,7 +232,8 @@ func (p *preflight) rights(ctx context.Context, side Side) error {
 		p.problem(side, noTable, "GRANT CREATE ON DATABASE … TO "+role, "role %s may not create publications", name)
 	}
 	if !schema || !table {
-		p.problem(side, noTable, "GRANT CREATE, USAGE ON SCHEMA shardproxy and all on shardproxy.progress TO "+role, "role %s may not store the progress of moves", name)
+		p.problem(side, noTable, "GRANT CREATE, USAGE ON SCHEMA shardproxy and all on shardproxy.progress TO "+role,
+			"role %s may not store the progress of moves", name)
 	}
 	if emit != "" {
 		p.problem(side, noTable, "GRANT EXECUTE ON FUNCTION "+emit+" TO "+role, "role %s may not mark its transactions", name)
@@ -255,7 +259,8 @@ func (m *Mover) Blockers(ctx context.Context, side Side, older time.Duration) ([
 
 // blockers returns transactions that have written, in any database of the server, because a new slot waits for all of them.
 func blockers(ctx context.Context, conn *pgx.Conn, side Side, older time.Duration) (found []Blocker, err error) {
-	const sql = `SELECT coalesce(l.pid, 0), coalesce(x.gid, ''), coalesce(r.rolname, x.owner::text, ''), coalesce(a.application_name, ''), coalesce(a.state, CASE WHEN l.pid IS NULL THEN 'prepared' ELSE 'unknown' END),
+	const sql = `SELECT coalesce(l.pid, 0), coalesce(x.gid, ''), coalesce(r.rolname, x.owner::text, ''), ` +
+		`coalesce(a.application_name, ''), coalesce(a.state, CASE WHEN l.pid IS NULL THEN 'prepared' ELSE 'unknown' END),
 		extract(epoch FROM coalesce(clock_timestamp() - coalesce(a.xact_start, x.prepared), '0'))::float8, left(coalesce(a.query, ''), 200)
 		FROM pg_locks l LEFT JOIN pg_stat_activity a ON a.pid = l.pid LEFT JOIN pg_roles r ON r.oid = a.usesysid
 		LEFT JOIN pg_prepared_xacts x ON l.pid IS NULL AND x.transaction = l.transactionid
@@ -293,7 +298,8 @@ func (p *preflight) tables(ctx context.Context, side Side) error {
 		if t.Problem != "" {
 			p.problem(side, t.TableName, "", "%s", t.Problem)
 		} else if t.Whole {
-			p.warn(side, t.TableName, "", "it has no primary key: each UPDATE and DELETE of a row searches for an equal one, by an index that begins with the shard key or in all of the table")
+			p.warn(side, t.TableName, "", "it has no primary key: "+
+				"each UPDATE and DELETE of a row searches for an equal one, by an index that begins with the shard key or in all of the table")
 		}
 		if len(t.Triggers) > 0 && !p.report.Replica[side] {
 			p.problem(side, t.TableName, grantReplica,
@@ -312,7 +318,8 @@ func (p *preflight) tables(ctx context.Context, side Side) error {
 
 // owned checks that the role owns a table, because only the owner may publish, VACUUM and ANALYZE it.
 func (p *preflight) owned(ctx context.Context, side Side, t *table) error {
-	const sql = `SELECT pg_has_role(relowner, 'USAGE'), pg_get_userbyid(relowner), relrowsecurity AND (relforcerowsecurity OR NOT pg_has_role(relowner, 'USAGE'))
+	const sql = `SELECT pg_has_role(relowner, 'USAGE'), pg_get_userbyid(relowner), relrowsecurity` +
+		` AND (relforcerowsecurity OR NOT pg_has_role(relowner, 'USAGE'))
 		FROM pg_class WHERE oid = $1`
 	var owned, security bool
 	var owner string

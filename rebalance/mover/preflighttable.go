@@ -143,7 +143,8 @@ func (p *preflight) indexesWithoutKey(ctx context.Context, t *table) (list []uni
 		array(SELECT format_type(a.atttypid, -1) FROM pg_attribute a WHERE a.attrelid = i.indexrelid AND a.attnum <= i.indnkeyatts ORDER BY a.attnum)::text[],
 		coalesce(pg_get_expr(i.indpred, i.indrelid), 'true'), ` + nulls + `
 		FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
-		WHERE i.indrelid = $1 AND i.indisunique AND NOT EXISTS (SELECT FROM unnest(i.indkey[0:i.indnkeyatts - 1]) k(num) JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = k.num WHERE a.attname = $2)
+		WHERE i.indrelid = $1 AND i.indisunique AND NOT EXISTS (SELECT FROM unnest(i.indkey[0:i.indnkeyatts - 1]) k(num)` +
+		` JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = k.num WHERE a.attname = $2)
 		ORDER BY 1`
 	rows, err := conn.Query(ctx, sql, t.OID, t.Key)
 	if err != nil {

@@ -76,7 +76,8 @@ func (m *Mover) writeProgress(ctx context.Context, conn *pgx.Conn, p progress) e
 		return err
 	}
 	const write = `INSERT INTO shardproxy.progress (name, lsn, started, copied, shape) VALUES ($1, $2::text::pg_lsn, $3, $4, $5)
-		ON CONFLICT (name) DO UPDATE SET lsn = EXCLUDED.lsn, started = shardproxy.progress.started OR EXCLUDED.started, copied = EXCLUDED.copied, shape = EXCLUDED.shape, updated_at = now()`
+		ON CONFLICT (name) DO UPDATE SET lsn = EXCLUDED.lsn, started = shardproxy.progress.started` +
+		` OR EXCLUDED.started, copied = EXCLUDED.copied, shape = EXCLUDED.shape, updated_at = now()`
 	return pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
 		// The progress is only written before a stream begins. The rows that a copy has left out must stay doubtful at its end.
 		if !p.started || !p.copied {

@@ -22,7 +22,8 @@ type stall struct {
 	at      wal.LSN // the commit record of the transaction that waits
 }
 
-// release deletes the rows that the changes in the queue make outdated, up to the transaction that commits at last. It returns errReleased when that is committed.
+// release deletes the rows that the changes in the queue make outdated, up to the transaction that commits at last.
+// It returns errReleased when that is committed.
 func (a *applier) release(ctx context.Context, in *queue, last wal.LSN) error {
 	for {
 		list, err := in.take(ctx, nil)

@@ -24,7 +24,8 @@ func (m *Mover) startReplication(ctx context.Context, lsn wal.LSN) (*replication
 		_, err = session.Hijack()
 	}
 	if err == nil {
-		client, err = replication.Start(wire.NewStream(conn), replication.StartSQL(m.name, lsn, map[string]string{"proto_version": "1", "publication_names": m.name}))
+		client, err = replication.Start(wire.NewStream(conn),
+			replication.StartSQL(m.name, lsn, map[string]string{"proto_version": "1", "publication_names": m.name}))
 	}
 	if err != nil {
 		_ = conn.Close()

@@ -72,10 +72,11 @@ func (r *shapeReader) table(ctx context.Context, want Table) error {
 	return nil
 }
 
-// columns reads the columns of t. It notes which types have the same binary form on both sides. That is not so if a type is made of user-defined types, because the
-// binary form then has OIDs, which differ between servers. For the type of an extension, it may depend on the version of the extension.
+// columns reads the columns of t. It notes which types have the same binary form on both sides. That is not so if a type is made of user-defined types, because
+// the binary form then has OIDs, which differ between servers. For the type of an extension, it may depend on the version of the extension.
 func (r *shapeReader) columns(ctx context.Context, t *table) error {
-	const sql = `SELECT a.attname, format_type(a.atttypid, a.atttypmod), a.atttypid, a.attnotnull, a.attgenerated <> '', a.attgenerated = 'v', a.attidentity = 'a',
+	const sql = `SELECT a.attname, format_type(a.atttypid, a.atttypmod), a.atttypid, a.attnotnull, ` +
+		`a.attgenerated <> '', a.attgenerated = 'v', a.attidentity = 'a',
 		coalesce(CASE t.typtype WHEN 'e' THEN true
 			WHEN 'd' THEN b.typtype = 'e' OR b.oid < 16384 AND b.typsend <> 0 AND b.typreceive <> 0 AND b.typname !~ '^_?reg'
 			ELSE t.oid < 16384 AND t.typsend <> 0 AND t.typreceive <> 0 AND t.typname !~ '^_?reg' END, false)
@@ -98,7 +99,8 @@ func (r *shapeReader) columns(ctx context.Context, t *table) error {
 }
 
 func (r *shapeReader) leaves(ctx context.Context, t *table) error {
-	const sql = `SELECT n.nspname, c.relname, c.oid, c.relreplident::text, c.relkind = 'r' AND c.relpersistence = 'p' FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+	const sql = `SELECT n.nspname, c.relname, c.oid, c.relreplident::text, c.relkind = 'r' AND c.relpersistence = 'p'` +
+		` FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 		WHERE c.oid = $1 AND NOT $2 OR $2 AND c.oid IN (SELECT relid FROM pg_partition_tree($1) WHERE isleaf) ORDER BY 1, 2`
 	rows, err := r.tx.Query(ctx, sql, t.OID, t.Partitioned)
 	if err != nil {
@@ -151,7 +153,8 @@ func (r *shapeReader) identity(ctx context.Context, t *table) error {
 	case t.Problem != "":
 		return nil
 	case whole && virtual >= 0:
-		t.Problem = fmt.Sprintf("while it is published, PostgreSQL refuses UPDATE and DELETE, as column %q is virtual and part of its REPLICA IDENTITY FULL: give it another replica identity", t.Columns[virtual].Name)
+		t.Problem = fmt.Sprintf("while it is published, PostgreSQL refuses UPDATE and DELETE, as column %q is virtual and part of its REPLICA IDENTITY FULL: "+
+			"give it another replica identity", t.Columns[virtual].Name)
 		return nil
 	case len(t.Identity) == 0:
 		for _, l := range t.Leaves {
@@ -194,8 +197,10 @@ func (r *shapeReader) triggers(ctx context.Context, t *table) error {
 
 func (r *shapeReader) references(ctx context.Context, t *table) error {
 	const sql = `SELECT f.conname, f.confrelid, f.condeferrable, f.confupdtype IN ('c', 'n', 'd'),
-		(SELECT array_agg(a.attname ORDER BY k.n) FROM unnest(f.conkey) WITH ORDINALITY k(num, n) JOIN pg_attribute a ON a.attrelid = f.conrelid AND a.attnum = k.num)::text[],
-		(SELECT array_agg(a.attname ORDER BY k.n) FROM unnest(f.confkey) WITH ORDINALITY k(num, n) JOIN pg_attribute a ON a.attrelid = f.confrelid AND a.attnum = k.num)::text[]
+		(SELECT array_agg(a.attname ORDER BY k.n) FROM unnest(f.conkey) WITH ORDINALITY k(num, n)` +
+		` JOIN pg_attribute a ON a.attrelid = f.conrelid AND a.attnum = k.num)::text[],
+		(SELECT array_agg(a.attname ORDER BY k.n) FROM unnest(f.confkey) WITH ORDINALITY k(num, n)` +
+		` JOIN pg_attribute a ON a.attrelid = f.confrelid AND a.attnum = k.num)::text[]
 		FROM pg_constraint f WHERE f.conrelid = $1 AND f.contype = 'f' AND f.conparentid = 0 ORDER BY 1`
 	rows, err := r.tx.Query(ctx, sql, t.OID)
 	if err != nil {

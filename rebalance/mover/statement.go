@@ -91,11 +91,12 @@ func (k *tracked) buildInsert() statement {
 	return b.done(columns, false)
 }
 
-// hasParent returns the condition that the target has the parent of the row in the parameters. Without its parent, the row is not inserted: if the parent comes into the
-// ranges later, its children are copied with it (parents.go).
+// hasParent returns the condition that the target has the parent of the row in the parameters. Without its parent, the row is not inserted:
+// if the parent comes into the ranges later, its children are copied with it (parents.go).
 func (k *tracked) hasParent() string {
 	key := fmt.Sprintf("$%d", k.key+1)
-	return "(" + key + " IS NULL OR EXISTS (SELECT FROM " + k.Colocation.Table.SQL() + " h WHERE h." + quote(k.Colocation.Column) + " OPERATOR(pg_catalog.=) " + key + "))"
+	return "(" + key + " IS NULL OR EXISTS (SELECT FROM " + k.Colocation.Table.SQL() + " h WHERE h." + quote(k.Colocation.Column) +
+		" OPERATOR(pg_catalog.=) " + key + "))"
 }
 
 // buildUpdateOrInsert does not use ON CONFLICT, because a row of other ranges with the same identity must lead to an error.
@@ -119,7 +120,8 @@ func (k *tracked) buildUpdateOrInsert(moving ranges) statement {
 	if len(set) == 0 {
 		set = append(set, fmt.Sprintf("%s = $%d", quote(k.stored[k.key].Name), k.key+1))
 	}
-	fmt.Fprintf(&b, "WITH found AS (UPDATE %s SET %s WHERE %s%s RETURNING 1) INSERT INTO %s (%s) OVERRIDING SYSTEM VALUE SELECT %s WHERE NOT EXISTS (SELECT FROM found)%s",
+	fmt.Fprintf(&b, "WITH found AS (UPDATE %s SET %s WHERE %s%s RETURNING 1) INSERT INTO %s (%s) OVERRIDING SYSTEM VALUE SELECT %s"+
+		" WHERE NOT EXISTS (SELECT FROM found)%s",
 		k.from(), strings.Join(set, ", "), strings.Join(found, " AND "), b.guard(moving), k.TableName.SQL(), b.names(columns), parameters, hasParent)
 	return b.done(columns, false)
 }
@@ -174,8 +176,8 @@ func (b *builder) identified() string {
 	})
 }
 
-// oneOfEqual returns the condition for one row out of those that are equal in every byte. It compares the rows as a whole, because the type of a column may have
-// no equality operator. It also compares the shard key by itself, so that PostgreSQL can use an index.
+// oneOfEqual returns the condition for one row out of those that are equal in every byte. It compares the rows as a whole, because the type of a column may
+// have no equality operator. It also compares the shard key by itself, so that PostgreSQL can use an index.
 func (b *builder) oneOfEqual() string {
 	first := len(b.types)
 	columns, from := b.k.identity, b.k.from()

@@ -85,7 +85,8 @@ func (m *Mover) NewStream(options StreamOptions) *Stream {
 func (s *Stream) Status() StreamStatus {
 	st := StreamStatus{
 		Received: wal.LSN(s.received.Load()), Applied: wal.LSN(s.applied.Load()), Durable: wal.LSN(s.durable.Load()),
-		Changes: s.changes.Load(), Skipped: s.skipped.Load(), Transactions: s.transactions.Load(), Missed: s.misses.Load(), LeftOut: s.leftOut.Load(), Doubtful: s.doubtful.Load(),
+		Changes: s.changes.Load(), Skipped: s.skipped.Load(), Transactions: s.transactions.Load(),
+		Missed: s.misses.Load(), LeftOut: s.leftOut.Load(), Doubtful: s.doubtful.Load(),
 	}
 	st.Lag = max(0, int64(st.Received)-int64(st.Applied))
 	return st
@@ -234,7 +235,10 @@ func (s *Stream) run(ctx context.Context, consume consumer) error {
 	s.applied.Store(uint64(p.lsn))
 	s.durable.Store(uint64(p.lsn))
 	out := newQueue(queueBytes)
-	r := &receiver{mover: m, tables: tables, shape: now, relations: map[uint32]*relation{}, resolve: m.resolver(now), out: out, skipped: &s.skipped, parentKeys: found, stopAt: s.options.StopAt}
+	r := &receiver{
+		mover: m, tables: tables, shape: now, relations: map[uint32]*relation{}, resolve: m.resolver(now),
+		out: out, skipped: &s.skipped, parentKeys: found, stopAt: s.options.StopAt,
+	}
 	return s.pump(ctx, rep, conn, r, a, consume)
 }
 

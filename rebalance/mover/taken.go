@@ -13,10 +13,10 @@ import (
 	"shardproxy/wire/wal"
 )
 
-// While rows move, a value that is unique over all shards can go from one row to another. An example: row A is on its way to the target with a value that row B on
-// the target has got since. Then A has given up the value on the source already, but that change has not come in the stream yet. So A is left out, and is
-// doubtful until that change comes and inserts it (replace.go). If the source still has A with the value, B must be a copy by another move, and B's own
-// change is still to come. Then the stream makes way for the other one (release.go), and tries again.
+// While rows move, a value that is unique over all shards can go from one row to another. An example: row A is on its way to the target with a value that row B
+// on the target has got since. Then A has given up the value on the source already, but that change has not come in the stream yet. So A is left out, and is
+// doubtful until that change comes and inserts it (replace.go). If the source still has A with the value, B must be a copy by another move, and B's own change
+// is still to come. Then the stream makes way for the other one (release.go), and tries again.
 
 const (
 	// takenPatience is how long Run tries again while a row on the target still has the value.
@@ -116,14 +116,15 @@ func (a *applier) undo() error {
 	return a.drain(0)
 }
 
-// same reports whether the source still has the row as the change has written it. It also returns true if other sessions do not see that change yet: a transaction
-// is in the WAL before it is visible, for example while it waits for a synchronous replica.
+// same reports whether the source still has the row as the change has written it. It also returns true if other sessions do not see that change yet:
+// a transaction is in the WAL before it is visible, for example while it waits for a synchronous replica.
 func (f *fetcher) same(ctx context.Context, c *change) (bool, error) {
 	if err := f.connect(ctx); err != nil {
 		return false, err
 	}
 	// The stream only has the lower 32 bits of a transaction's number.
-	hidden := fmt.Sprintf("(%[1]d - pg_snapshot_xmax(s)::text::int8) & 4294967295 < 2147483648 OR EXISTS (SELECT FROM pg_snapshot_xip(s) x WHERE x::text::int8 & 4294967295 = %[1]d)", c.xid)
+	hidden := fmt.Sprintf("(%[1]d - pg_snapshot_xmax(s)::text::int8) & 4294967295 < 2147483648"+
+		" OR EXISTS (SELECT FROM pg_snapshot_xip(s) x WHERE x::text::int8 & 4294967295 = %[1]d)", c.xid)
 	row, isHidden, err := readRow(ctx, f.conn.PgConn(), c.table, c.table.identityOf(c.values), hidden)
 	if err != nil || isHidden || row == nil {
 		return isHidden, err

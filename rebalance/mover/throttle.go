@@ -32,7 +32,8 @@ func (t *throttle) wait(ctx context.Context, n int) error {
 	t.paid = t.paid.Add(time.Duration(n) * each / 1000)
 	until := t.paid.Sub(now)
 	t.mu.Unlock()
-	for end := now.Add(until); until > 0 && t.perSecond() == perSecond; until = time.Until(end) { // if the limit changes, do not wait any longer for the old one
+	// If the limit changes, do not wait any longer for the old one.
+	for end := now.Add(until); until > 0 && t.perSecond() == perSecond; until = time.Until(end) {
 		if sleep.For(ctx, min(until, time.Second)) != nil {
 			return context.Cause(ctx)
 		}

@@ -135,7 +135,8 @@ const (
 	// The first bits of the hash of its primary key decide to which bucket a row belongs: firstBits on level 1, and levelBits more on each further level.
 	firstBits = 12
 	levelBits = 6
-	// If the differing buckets have at most rowsMax rows, on both sides together, the rows are compared one by one. On the last level, that is done for any number.
+	// If the differing buckets have at most rowsMax rows, on both sides together, the rows are compared one by one.
+	// On the last level, that is done for any number.
 	rowsMax    = 20_000
 	levelsLast = 7
 )

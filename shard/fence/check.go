@@ -63,7 +63,9 @@ func (h *found) problems(st *State, tables []Table) (list []Problem) {
 	list = append(list, problems(append(h.gaps(tables), h.strays(tables, true)...))...)
 	for i := range tables {
 		if !h.present[tables[i].TableName] {
-			list = append(list, Problem{tables[i].TableName, "the shard does not have the table", "Create it through a proxy, or as it is on the other shards."})
+			list = append(list, Problem{
+				tables[i].TableName, "the shard does not have the table", "Create it through a proxy, or as it is on the other shards.",
+			})
 		}
 	}
 	return list

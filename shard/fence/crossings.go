@@ -19,8 +19,8 @@ const (
 	ReadCrossings = "SELECT last_value FROM shardproxy.crossings"
 	// ReadCrossingsAndOpen is ReadCrossings, and also opens the commit gate with the key $1.
 	ReadCrossingsAndOpen = "SELECT last_value, pg_catalog.pg_advisory_unlock_shared(1936750713, $1::pg_catalog.int4) FROM shardproxy.crossings"
-	// AwaitCalm waits until no crossing is committing. It returns the count of crossings (NULL after a timeout), the key of the closed commit gate, and whether
-	// it had to wait. $1: close the gate; $2: the key of the gate that the caller has closed already, or 0.
+	// AwaitCalm waits until no crossing is committing. It returns the count of crossings (NULL after a timeout), the key of the closed commit gate, and
+	// whether it had to wait. $1: close the gate; $2: the key of the gate that the caller has closed already, or 0.
 	AwaitCalm = "SELECT count, door, waited FROM shardproxy.await_calm($1::pg_catalog.bool, $2::pg_catalog.int4)"
 	// ReadEndedCrossings gives the count of crossings, and no row if one of them has not ended.
 	ReadEndedCrossings = "SELECT n FROM (SELECT last_value OPERATOR(pg_catalog.+) 0 FROM shardproxy.crossings OFFSET 0) AS read_first(n)" +

@@ -110,7 +110,8 @@ func (h *found) readFunctions(ctx context.Context, tx *transaction) error {
 		       concat_ws(' ', l.lanname, p.provolatile, p.proisstrict, p.proparallel, p.prosecdef, t.typname, p.proconfig),
 		       has_function_privilege('public', p.oid, 'execute')
 		FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang JOIN pg_type t ON t.oid = p.prorettype
-		WHERE p.oid IN (to_regprocedure('shardproxy.owns(bigint)'), to_regprocedure('shardproxy.refuse_stale()'), to_regprocedure('shardproxy.refuse_foreign()'))`)
+		WHERE p.oid IN (to_regprocedure('shardproxy.owns(bigint)'), to_regprocedure('shardproxy.refuse_stale()'), `+
+		`to_regprocedure('shardproxy.refuse_foreign()'))`)
 	if err != nil {
 		return err
 	}
@@ -141,7 +142,8 @@ func (h *found) readTriggers(ctx context.Context, tx *transaction) error {
 	rows, err := tx.rows(ctx, 7, `
 		SELECT n.nspname, c.relname, t.tgname, pg_get_triggerdef(t.oid), t.tgenabled = 'O', t.tgparentid <> 0, o.ours
 		FROM pg_trigger t JOIN pg_class c ON c.oid = t.tgrelid JOIN pg_namespace n ON n.oid = c.relnamespace,
-		     LATERAL (SELECT coalesce(t.tgfoid IN (to_regprocedure('shardproxy.refuse_stale()'), to_regprocedure('shardproxy.refuse_foreign()')), false) AS ours) o
+		     LATERAL (SELECT coalesce(t.tgfoid IN (to_regprocedure('shardproxy.refuse_stale()'), to_regprocedure('shardproxy.refuse_foreign()')), `+
+		`false) AS ours) o
 		WHERE c.relpersistence <> 't' AND (o.ours OR t.tgname IN ('shardproxy_epoch',
 		      'shardproxy_owner_insert', 'shardproxy_owner_delete', 'shardproxy_owner_update',
 		      'shardproxy_owner_parts_insert', 'shardproxy_owner_parts_delete', 'shardproxy_owner_parts_update'))

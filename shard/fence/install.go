@@ -91,7 +91,8 @@ func (h *found) schemaSQL() (list []string) {
 		list = append(list, "GRANT USAGE ON SCHEMA "+Schema+" TO PUBLIC")
 	}
 	if h.table == missing {
-		list = append(list, `CREATE TABLE shardproxy.fence ("only" boolean PRIMARY KEY DEFAULT true CHECK ("only"), epoch bigint NOT NULL, shard text NOT NULL)`)
+		list = append(list,
+			`CREATE TABLE shardproxy.fence ("only" boolean PRIMARY KEY DEFAULT true CHECK ("only"), epoch bigint NOT NULL, shard text NOT NULL)`)
 	}
 	if h.table != open {
 		list = append(list, "GRANT SELECT ON shardproxy.fence TO PUBLIC")
@@ -111,8 +112,9 @@ func (h *found) functionSQL(st *State) (list []string, epoch topology.Epoch, err
 	switch {
 	case !h.installed():
 	case h.epoch > st.Epoch && !known:
-		return nil, 0, fmt.Errorf("function %s.%s is missing or was changed, and the map of epoch %d does not say what it was at epoch %d; try again with the later map",
-			Schema, ownsName, st.Epoch, h.epoch)
+		return nil, 0,
+			fmt.Errorf("function %s.%s is missing or was changed, and the map of epoch %d does not say what it was at epoch %d; try again with the later map",
+				Schema, ownsName, st.Epoch, h.epoch)
 	case h.epoch > st.Epoch:
 		target.Epoch, target.Owned = h.epoch, owned
 	case known:
@@ -147,7 +149,8 @@ func (h *found) mendSQL(f *function) (list []string) {
 }
 
 func rowSQL(st *State) string {
-	return fmt.Sprintf(`INSERT INTO shardproxy.fence (epoch, shard) VALUES (%d, %s) ON CONFLICT ("only") DO UPDATE SET epoch = excluded.epoch, shard = excluded.shard`,
+	return fmt.Sprintf(`INSERT INTO shardproxy.fence (epoch, shard)`+
+		` VALUES (%d, %s) ON CONFLICT ("only") DO UPDATE SET epoch = excluded.epoch, shard = excluded.shard`,
 		st.Epoch, topology.Literal(st.Shard))
 }
 

@@ -42,7 +42,8 @@ func (s Secret) TakeTurnSQL(defines bool) string {
 // AdvanceJournalSQL returns the statement by which a transaction on a shard notes that it applies an entry. On the first shard it also stores the body.
 func (s Secret) AdvanceJournalSQL(shard string, entry, stamp int64, body []byte) string {
 	digits := hex.EncodeToString(body)
-	return fmt.Sprintf("SELECT shardproxy.journal_advance(%d, %d, '%s', %s)", entry, stamp, digits, s.ProofSQL("advance journal", fmt.Sprint(entry, " ", stamp, " ", shard), digits))
+	return fmt.Sprintf("SELECT shardproxy.journal_advance(%d, %d, '%s', %s)",
+		entry, stamp, digits, s.ProofSQL("advance journal", fmt.Sprint(entry, " ", stamp, " ", shard), digits))
 }
 
 // ReadJournalPosition returns the number from JournalApplied, 0 for a shard without a journal.

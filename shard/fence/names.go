@@ -13,7 +13,8 @@ const (
 
 // HistorySQL is the expression for the history of a server: when statistics were last set to zero, as a crash does and a clean restart does not, and the
 // timeline. A transaction id is unique within one history. Amazon Aurora has no timeline, and without logical decoding refuses the question.
-const HistorySQL = `pg_catalog.concat(pg_catalog.to_char(pg_catalog.timezone('UTC', pg_catalog.pg_stat_get_bgwriter_stat_reset_time()), 'YYYYMMDDHH24MISSUS'), ' ',
+const HistorySQL = `pg_catalog.concat(pg_catalog.to_char(pg_catalog.timezone('UTC', pg_catalog.pg_stat_get_bgwriter_stat_reset_time()), ` +
+	`'YYYYMMDDHH24MISSUS'), ' ',
 	CASE WHEN pg_catalog.current_setting('wal_level') OPERATOR(pg_catalog.=) 'logical' OR pg_catalog.to_regproc('pg_catalog.aurora_version') IS NULL
 	THEN pg_catalog.substr(pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn()), 1, 8) END)`
 

@@ -59,7 +59,8 @@ const (
 	keptState = "'shardproxy.relocation_state'"
 
 	// RelocationState gives the state of the tables, and whether another open transaction may relocate their rows.
-	RelocationState = "SELECT " + stateSQL + ", EXISTS (" + eachGate + "CASE WHEN pg_catalog.pg_try_advisory_lock" + gate + " THEN NOT pg_catalog.pg_advisory_unlock" + gate + " ELSE true END)"
+	RelocationState = "SELECT " + stateSQL + ", EXISTS (" + eachGate + "CASE WHEN pg_catalog.pg_try_advisory_lock" + gate +
+		" THEN NOT pg_catalog.pg_advisory_unlock" + gate + " ELSE true END)"
 	// KeepRelocationState keeps the state in the transaction, and gives no row.
 	KeepRelocationState = "SELECT WHERE pg_catalog.set_config(" + keptState + ", " + stateSQL + ", true) IS NULL"
 	// KeptRelocationState gives the state, and the one that was kept.

@@ -41,7 +41,8 @@ func LastRestore(ctx context.Context, query inspect.Query) (r Restore, err error
 // BeginRestore keeps all other users away from the database until EndRestore. who is the name that operators see.
 func BeginRestore(ctx context.Context, query inspect.Query, r Restore, who string) error {
 	_, err := query(ctx, fmt.Sprintf(`CREATE SCHEMA IF NOT EXISTS shardproxy; GRANT USAGE ON SCHEMA shardproxy TO PUBLIC;
-		CREATE TABLE IF NOT EXISTS shardproxy.restores (epoch bigint PRIMARY KEY, actor text NOT NULL, came text NOT NULL, began_at timestamptz NOT NULL DEFAULT now(), ended_at timestamptz);
+		CREATE TABLE IF NOT EXISTS shardproxy.restores (epoch bigint PRIMARY KEY, actor text NOT NULL, `+
+		`came text NOT NULL, began_at timestamptz NOT NULL DEFAULT now(), ended_at timestamptz);
 		INSERT INTO shardproxy.restores (epoch, actor, came) VALUES (%d, %s, '%s')`, r.Epoch, topology.Literal(who), appendPairs(nil, r.Came)))
 	return err
 }

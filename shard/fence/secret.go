@@ -14,9 +14,9 @@ import (
 	"shardproxy/topology/inspect"
 )
 
-// Secret is known to the proxies and to the shards, and to no client. A proxy works in the transaction of its client, with the client's role. With the secret it
-// proves that a call is its own (docs/decisions/0051-the-proxy-proves-its-calls.md). It is nil for shards that an earlier version has installed: these take calls
-// without a proof.
+// Secret is known to the proxies and to the shards, and to no client. A proxy works in the transaction of its client, with the client's role.
+// With the secret it proves that a call is its own (docs/decisions/0051-the-proxy-proves-its-calls.md).
+// It is nil for shards that an earlier version has installed: these take calls without a proof.
 type Secret []byte
 
 // SecretSQL gives a shard with a fence the table for the secret, and the functions that demand proofs.
@@ -57,18 +57,20 @@ func (s Secret) Store(ctx context.Context, query inspect.Query) error {
 	if has, _, err := ReadSecret(ctx, query); err != nil || slices.Equal(has, s) {
 		return err
 	}
-	if _, err := query(ctx, "INSERT INTO shardproxy.secret (value) VALUES ("+bytesSQL(s)+`) ON CONFLICT ("only") DO UPDATE SET value = excluded.value`); err != nil {
+	if _, err := query(ctx, "INSERT INTO shardproxy.secret (value) VALUES ("+bytesSQL(s)+
+		`) ON CONFLICT ("only") DO UPDATE SET value = excluded.value`); err != nil {
 		return fmt.Errorf("storing the secret: %w", err)
 	}
 	_, err := query(ctx, "SELECT") // pg_stat_activity shows the last statement of a session
 	return err
 }
 
-// RequireSecret is the SQL after which only the proxies' proofs open the tables of schema shardproxy. Every role still reads the epoch of the fence. A role that a DBA
-// has let read a table keeps that right.
+// RequireSecret is the SQL after which only the proxies' proofs open the tables of schema shardproxy. Every role still reads the epoch of the fence.
+// A role that a DBA has let read a table keeps that right.
 const RequireSecret = `UPDATE shardproxy.secret SET required = true WHERE NOT required;
 DO $$ DECLARE command text; BEGIN
-	FOR command IN SELECT pg_catalog.format('REVOKE %s ON %s FROM %s CASCADE', g.privilege_type, c.oid::pg_catalog.regclass, CASE g.grantee WHEN 0 THEN 'PUBLIC' ELSE g.grantee::pg_catalog.regrole::text END)
+	FOR command IN SELECT pg_catalog.format('REVOKE %s ON %s FROM %s CASCADE', g.privilege_type, c.oid::pg_catalog.regclass, CASE g.grantee` +
+	` WHEN 0 THEN 'PUBLIC' ELSE g.grantee::pg_catalog.regrole::text END)
 		FROM pg_catalog.pg_class c, pg_catalog.aclexplode(c.relacl) g
 		WHERE c.relnamespace = 'shardproxy'::pg_catalog.regnamespace AND pg_catalog.pg_has_role(c.relowner, 'USAGE')
 		AND g.grantee <> c.relowner AND pg_catalog.pg_get_userbyid(g.grantee) <> current_user

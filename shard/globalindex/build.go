@@ -420,7 +420,8 @@ func (b *Builder) fillOnce(ctx context.Context, r *Result, query inspect.Query, 
 			}
 			_, _, values := CutEntry(row[0])
 			r.duplicate = cmp.Or(r.duplicate, row[0])
-			r.Problems = append(r.Problems, fmt.Sprintf("(%s)=(%s is in the rows of %s %s and %s", strings.Join(r.names(), ", "), values, r.Table.KeyColumn(), row[1], row[2]))
+			r.Problems = append(r.Problems,
+				fmt.Sprintf("(%s)=(%s is in the rows of %s %s and %s", strings.Join(r.names(), ", "), values, r.Table.KeyColumn(), row[1], row[2]))
 		}
 	})
 }
@@ -466,7 +467,8 @@ func (x *Index) add(entries []string, epoch topology.Epoch) string {
 		add = "SELECT shardproxy_index.add(" + topology.Literal(x.Entries()) + ", " + list + ")"
 	}
 	return fmt.Sprintf(`SET shardproxy.epoch = %d; SET lock_timeout = '%s'; %s;
-		SELECT c.e::pg_catalog.text, coalesce(o.shardproxy_key::pg_catalog.text, 'NULL'), coalesce((c.e).shardproxy_key::pg_catalog.text, 'NULL') FROM (SELECT pg_catalog.unnest(%[5]s::%[4]s[]) AS e) c
+		SELECT c.e::pg_catalog.text, coalesce(o.shardproxy_key::pg_catalog.text, 'NULL'), coalesce((c.e).shardproxy_key::pg_catalog.text, 'NULL')`+
+		` FROM (SELECT pg_catalog.unnest(%[5]s::%[4]s[]) AS e) c
 		JOIN %[4]s o ON o.shardproxy_place OPERATOR(pg_catalog.=) (c.e).shardproxy_place
 		WHERE NOT EXISTS (SELECT FROM %[4]s s WHERE s.shardproxy_place OPERATOR(pg_catalog.=) (c.e).shardproxy_place AND s OPERATOR(pg_catalog.*=) c.e)`,
 		epoch, lockTime, add, table, list)

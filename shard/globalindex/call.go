@@ -52,7 +52,10 @@ func (c Caller) Change(changes []Change, before ...string) Call {
 func (c Caller) ChangeKeys(keys string, gone, came []byte, copies bool) Call {
 	call := Call{Function(keys) + "(" + c.twoLists() + ")", [][]byte{gone, came}}
 	if c.Secret != nil {
-		call = Call{"shardproxy_index.change_keys(" + topology.Literal(keys) + "::pg_catalog.text, " + c.twoLists() + ", $3::pg_catalog.bytea)", c.provenChange(keys, gone, came)}
+		call = Call{
+			"shardproxy_index.change_keys(" + topology.Literal(keys) + "::pg_catalog.text, " + c.twoLists() + ", $3::pg_catalog.bytea)",
+			c.provenChange(keys, gone, came),
+		}
 	}
 	if copies {
 		call.SQL = "pg_catalog.set_config('shardproxy.copies', 'on', true), " + call.SQL + ", pg_catalog.set_config('shardproxy.copies', '', true)"
@@ -73,7 +76,9 @@ func (c Caller) FindKeys(keys string, wanted []byte) Call {
 // AddCounterparts is FindKeys for a table of keys with counterparts. children has Counterpart.Children for each key.
 func (c Caller) AddCounterparts(keys string, wanted, children []byte) Call {
 	here := keys + topology.HereSuffix
-	return Call{"SELECT " + c.keyText() + " FROM " + Function(here) + "(" + c.twoLists() + ", $3::pg_catalog.bytea) AS f(k)", c.provenChange(here, wanted, children)}
+	return Call{
+		"SELECT " + c.keyText() + " FROM " + Function(here) + "(" + c.twoLists() + ", $3::pg_catalog.bytea) AS f(k)", c.provenChange(here, wanted, children),
+	}
 }
 
 // keyText is the SQL of a key k in the form of ReadReport.
@@ -88,7 +93,10 @@ func (c Caller) keyText() string {
 // Each row has the place, the shard key of the entry's row, and whether that key is NULL. places is a number, or an array of numbers, as text.
 func (c Caller) Find(entries string, places []byte) Call {
 	if c.Secret != nil {
-		return Call{"SELECT * FROM " + Function(entries) + "($1::pg_catalog.text, $2::pg_catalog.bytea)", [][]byte{places, c.Secret.Prove("find "+entries, places, nil)}}
+		return Call{
+			"SELECT * FROM " + Function(entries) + "($1::pg_catalog.text, $2::pg_catalog.bytea)",
+			[][]byte{places, c.Secret.Prove("find "+entries, places, nil)},
+		}
 	}
 	among := "$1::pg_catalog.text::pg_catalog.int8"
 	if places[0] == '{' { // the sub-query hides how long the array is: see make
@@ -131,7 +139,8 @@ func (c Caller) joined(array []byte) []byte {
 func readEntries(parameter string, foreign bool) string {
 	list := parameter + "::pg_catalog.text[]"
 	if foreign {
-		return "ARRAY(SELECT pg_catalog.convert_from(pg_catalog.decode(e, 'hex'), pg_catalog.getdatabaseencoding()) FROM pg_catalog.unnest(" + list + ") AS u(e))"
+		return "ARRAY(SELECT pg_catalog.convert_from(pg_catalog.decode(e, 'hex'), pg_catalog.getdatabaseencoding()) FROM pg_catalog.unnest(" +
+			list + ") AS u(e))"
 	}
 	return list
 }

@@ -88,7 +88,8 @@ func (b *Builder) check(ctx context.Context, d *Difference) error {
 // sums returns, for each part, the sum of the hashes of the entries that the rows should have, less that of the entries which are there.
 func (b *Builder) sums(ctx context.Context, d *Difference) ([]uint64, error) {
 	sums, seed := make([]uint64, checkParts), maphash.MakeSeed()
-	stored := "DECLARE " + entriesCursor + " NO SCROLL CURSOR FOR SELECT shardproxy_entry FROM " + Function(d.Entries()) + " AS shardproxy_entry WHERE " + ownedEntry
+	stored := "DECLARE " + entriesCursor + " NO SCROLL CURSOR FOR SELECT shardproxy_entry FROM " + Function(d.Entries()) +
+		" AS shardproxy_entry WHERE " + ownedEntry
 	snap := b.Map()
 	return sums, b.eachShard(ctx, snap, func(shard topology.ShardID) error {
 		err := b.eachEntry(ctx, snap.Shards[shard].Name, d.entriesOfRows(), func(entries []string) error {

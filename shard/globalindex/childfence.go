@@ -23,12 +23,15 @@ func FenceChildren(schema *topology.Schema, concerns func(topology.TableName) bo
 		}
 		var triggers string
 		for _, on := range [][2]string{{"INSERT", "NEW"}, {"UPDATE", "NEW"}, {"DELETE", "OLD"}} {
-			triggers += "CREATE OR REPLACE TRIGGER " + topology.ChildFencePrefix + strings.ToLower(on[0]) + " AFTER " + on[0] + " ON " + t.SQL() + " REFERENCING " + on[1] + " TABLE AS written FOR EACH STATEMENT" +
-				" WHEN (pg_catalog.current_setting('" + MovingSetting + "', true) OPERATOR(pg_catalog.=) 'on') EXECUTE FUNCTION shardproxy_index.refuse_copies();\n"
+			triggers += "CREATE OR REPLACE TRIGGER " + topology.ChildFencePrefix + strings.ToLower(on[0]) +
+				" AFTER " + on[0] + " ON " + t.SQL() + " REFERENCING " + on[1] + " TABLE AS written FOR EACH STATEMENT" +
+				" WHEN (pg_catalog.current_setting('" + MovingSetting +
+				"', true) OPERATOR(pg_catalog.=) 'on') EXECUTE FUNCTION shardproxy_index.refuse_copies();\n"
 		}
 		table := topology.Literal(t.SQL()) + "::pg_catalog.regclass"
 		list = append(list, "DO "+topology.Literal(`BEGIN
-			IF pg_catalog.has_function_privilege(pg_catalog.to_regprocedure('shardproxy_index.refuse_copies()'), 'EXECUTE') AND pg_catalog.has_table_privilege(`+table+`, 'TRIGGER')
+			IF pg_catalog.has_function_privilege(pg_catalog.to_regprocedure('shardproxy_index.refuse_copies()'), 'EXECUTE')`+
+			` AND pg_catalog.has_table_privilege(`+table+`, 'TRIGGER')
 			AND NOT EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgrelid = `+table+` AND tgname = '`+topology.ChildFencePrefix+`insert') THEN
 				`+triggers+`END IF;
 		END`))

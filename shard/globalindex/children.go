@@ -7,8 +7,8 @@ import (
 	"shardproxy/topology"
 )
 
-// Child is a table whose rows are co-located with those of another one, its parent, directly or by way of others. The statements are about the children of some rows of the
-// parent, which the parameters name.
+// Child is a table whose rows are co-located with those of another one, its parent, directly or by way of others.
+// The statements are about the children of some rows of the parent, which the parameters name.
 type Child struct {
 	Table  *topology.Table
 	Read   string // gives the rows as text, and locks them
@@ -24,12 +24,13 @@ type Child struct {
 func Children(schema *topology.Schema, parent *topology.Table) []Child {
 	return withChildren(schema, []*topology.Table{parent}, func(*topology.Table, string) string {
 		return "h.ctid = ANY ($2::pg_catalog.text[]::pg_catalog.tid[]) AND (h.tableoid, h.ctid) IN" +
-			" (SELECT u.o::pg_catalog.oid, u.c::pg_catalog.tid FROM ROWS FROM (pg_catalog.unnest($1::pg_catalog.text[]), pg_catalog.unnest($2::pg_catalog.text[])) AS u(o, c))"
+			" (SELECT u.o::pg_catalog.oid, u.c::pg_catalog.tid" +
+			" FROM ROWS FROM (pg_catalog.unnest($1::pg_catalog.text[]), pg_catalog.unnest($2::pg_catalog.text[])) AS u(o, c))"
 	}, false)
 }
 
-// Followers is Children for all rows that get a new shard key with those of t (topology.Schema.Followers), and for the rows that are co-located with these. The rows of t are
-// among them. The parameter is an array of the new keys as text.
+// Followers is Children for all rows that get a new shard key with those of t (topology.Schema.Followers), and for the rows that are co-located with these.
+// The rows of t are among them. The parameter is an array of the new keys as text.
 func Followers(schema *topology.Schema, t *topology.Table) []Child {
 	return withChildren(schema, schema.Followers(t), func(follower *topology.Table, alias string) string {
 		return alias + "." + topology.Identifier(follower.KeyColumn()) + " = ANY ($1::pg_catalog.text[]::" + t.KeyType.Type() + "[])"
@@ -46,7 +47,8 @@ func withChildren(schema *topology.Schema, parents []*topology.Table, condition 
 			if g.Colocation == nil || g.Colocation.Table != t.TableName || conditions[g] != "" {
 				continue
 			}
-			of := "FROM " + g.SQL() + " AS t WHERE t." + topology.Identifier(g.KeyColumn()) + " IN (SELECT h." + topology.Identifier(g.Colocation.Column) + " " + parents + ")"
+			of := "FROM " + g.SQL() + " AS t WHERE t." + topology.Identifier(g.KeyColumn()) +
+				" IN (SELECT h." + topology.Identifier(g.Colocation.Column) + " " + parents + ")"
 			tables, conditions[g] = append(tables, g), of
 			if g.Schema != topology.IndexSchema {
 				add(g, strings.Replace(of, " AS t WHERE t.", " AS h WHERE h.", 1))

@@ -13,8 +13,8 @@ import (
 	"shardproxy/topology/inspect"
 )
 
-// A table of keys from before topology.LevelFlat is the same on all shards. countChildren makes it Local while clients work. Until the last step the DELETE of a
-// parent goes to all shards, so each step may be interrupted.
+// A table of keys from before topology.LevelFlat is the same on all shards. countChildren makes it Local while clients work.
+// Until the last step the DELETE of a parent goes to all shards, so each step may be interrupted.
 //
 //	columns and indexes ─► triggers ─► counterparts of the rows that are there ─► the keys are Local ─► unused keys and counterparts go ─► complete
 
@@ -83,7 +83,8 @@ func (b *Builder) armReferrers(ctx context.Context, keys string) error {
 			return nil
 		}
 		r := WithTrigger(list[at], NewTag())
-		if err := b.everywhere(ctx, DisarmReferrers(r.Table, r.Key.Triggers)+"; "+ArmReferrer(&r)); err != nil { // an interrupted run has left a trigger on some shards
+		// An interrupted run has left a trigger on some shards.
+		if err := b.everywhere(ctx, DisarmReferrers(r.Table, r.Key.Triggers)+"; "+ArmReferrer(&r)); err != nil {
 			return err
 		}
 	}
@@ -96,7 +97,8 @@ func (b *Builder) addCounterparts(ctx context.Context, keys string) error {
 		return err
 	}
 	for _, r := range schema.Referrers(keys) {
-		open := "DO " + topology.Literal("BEGIN EXECUTE 'DECLARE "+entriesCursor+" NO SCROLL CURSOR FOR ' || shardproxy_index.references_sql("+referencesOf(&r, topology.Literal(keys), nil)+"); END")
+		open := "DO " + topology.Literal("BEGIN EXECUTE 'DECLARE "+entriesCursor+
+			" NO SCROLL CURSOR FOR ' || shardproxy_index.references_sql("+referencesOf(&r, topology.Literal(keys), nil)+"); END")
 		for before := (*topology.Snapshot)(nil); r.Tag != 0 && (before == nil || !b.Map().SameOwners(before)); {
 			before = b.Map()
 			done := 0
@@ -149,7 +151,8 @@ func (b *Builder) addThese(ctx context.Context, keys string, references []string
 // uncountedSQL deletes some counterparts whose tags no trigger has, and gives a row if there were any.
 const uncountedSQL = `SET LOCAL ` + fence.MoveSetting + ` = 'copy'; SET LOCAL lock_timeout = '` + lockTime + `';
 WITH gone AS (DELETE FROM %[1]s WHERE ctid = ANY (ARRAY(SELECT ctid FROM %[1]s WHERE shardproxy_tag::pg_catalog.text NOT IN
-	(SELECT pg_catalog.split_part(tgname, '_', 3) FROM pg_catalog.pg_trigger WHERE pg_catalog.starts_with(tgname, '` + topology.ReferrerPrefix + `')) LIMIT 10000)) RETURNING 1)
+	(SELECT pg_catalog.split_part(tgname, '_', 3) FROM pg_catalog.pg_trigger WHERE pg_catalog.starts_with(tgname, '` +
+	topology.ReferrerPrefix + `')) LIMIT 10000)) RETURNING 1)
 SELECT true FROM gone LIMIT 1`
 
 // makeLocal deletes from each shard the keys that only other shards need. A role that may not set session_replication_role leaves them: they only take room.

@@ -84,7 +84,8 @@ func ArmReferrer(r *topology.Referrer) string {
 	if r.Table.Hashed() {
 		key = topology.Literal(r.Table.KeyColumn())
 	}
-	return fmt.Sprintf("SELECT shardproxy_index.arm_referrer(%s, %s, %s, %d, %s, %s)", constraintOf(r.Table, r.Key), topology.Literal(r.Keys), topology.Literal(r.Trigger), r.Tag, key, childHash(r.Table))
+	return fmt.Sprintf("SELECT shardproxy_index.arm_referrer(%s, %s, %s, %d, %s, %s)",
+		constraintOf(r.Table, r.Key), topology.Literal(r.Keys), topology.Literal(r.Trigger), r.Tag, key, childHash(r.Table))
 }
 
 // DisarmReferrers returns the SQL that drops a table's triggers of ArmReferrer, except for those in kept.
@@ -105,7 +106,8 @@ func WantCounterparts(r *topology.Referrer, rows *topology.Table) string {
 
 // referencesOf gives the arguments of references_sql. keys is SQL.
 func referencesOf(r *topology.Referrer, keys string, rows *topology.Table) string {
-	return fmt.Sprintf("%s, %s, %s::pg_catalog.regclass, %d, %s", constraintOf(r.Table, r.Key), keys, topology.Literal(cmp.Or(rows, r.Table).SQL()), r.Tag, childHash(r.Table))
+	return fmt.Sprintf("%s, %s, %s::pg_catalog.regclass, %d, %s",
+		constraintOf(r.Table, r.Key), keys, topology.Literal(cmp.Or(rows, r.Table).SQL()), r.Tag, childHash(r.Table))
 }
 
 // childHash is a literal with the SQL for Counterpart.Child of a row NEW. For a child table it is the hash of the value that leads to its parent.

@@ -9,8 +9,8 @@
 // key. The table is sharded by the hash, so equal values meet on one shard, whose own unique index refuses the second. It
 // is a sharded table like any other: fences, moves and dumps know it as such.
 //
-// Foreign keys hold over all shards in a like way: references.go and references.sql. Clients can neither use these tables nor make up what is reported: call.go,
-// report.sql and rights.sql. secure.go brings shards of earlier versions to that state.
+// Foreign keys hold over all shards in a like way: references.go and references.sql. Clients can neither use these tables nor make up what is reported:
+// call.go, report.sql and rights.sql. secure.go brings shards of earlier versions to that state.
 //
 // The package has the SQL of all that. The sessions of the proxy run it.
 package globalindex

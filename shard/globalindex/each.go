@@ -13,7 +13,8 @@ import (
 	"shardproxy/topology/inspect"
 )
 
-// OnEach runs f on all shards, on several at a time. The first shard comes last: the proxies read its schema and its feature level, and must not know of what other shards lack.
+// OnEach runs f on all shards, on several at a time. The first shard comes last:
+// the proxies read its schema and its feature level, and must not know of what other shards lack.
 func (b *Builder) OnEach(ctx context.Context, f func(query inspect.Query) error) error {
 	snap := b.Map()
 	return b.eachShard(ctx, snap, func(shard topology.ShardID) error { return b.OnShard(ctx, snap.Shards[shard].Name, f) })
@@ -53,7 +54,9 @@ func byOwners(snap *topology.Snapshot, entries []string) (batches [][]string) {
 }
 
 // askOwners runs a query about their entries on some shards, on several at a time. It passes the rows of one shard after the other to take.
-func (b *Builder) askOwners(ctx context.Context, snap *topology.Snapshot, entries map[topology.ShardID][]string, sql func([]string) string, take func([][]string)) error {
+func (b *Builder) askOwners(
+	ctx context.Context, snap *topology.Snapshot, entries map[topology.ShardID][]string, sql func([]string) string, take func([][]string),
+) error {
 	var mu sync.Mutex
 	return b.inWaves(ctx, snap, slices.Collect(maps.Keys(entries)), func(owner topology.ShardID) error {
 		return b.OnShard(ctx, snap.Shards[owner].Name, func(query inspect.Query) error {

@@ -10,8 +10,8 @@ import (
 	"shardproxy/topology/inspect"
 )
 
-// Follow is Build for a cluster that has global indexes, after a change of one index. It also compares the rows in wanted indexes that need no entries. If there is
-// nothing to do, it does not wait for other Builders. first are statements that make that change on each shard, with brief locks.
+// Follow is Build for a cluster that has global indexes, after a change of one index. It also compares the rows in wanted indexes that need no entries.
+// If there is nothing to do, it does not wait for other Builders. first are statements that make that change on each shard, with brief locks.
 func (b *Builder) Follow(ctx context.Context, wanted func(Index) bool, first ...string) (results []Result, err error) {
 	for _, sql := range first {
 		if err := b.everywhere(ctx, sql); err != nil {
@@ -93,7 +93,8 @@ func (b *Builder) Invalidate(ctx context.Context, indexes []topology.TableName) 
 // invalidate makes an index invalid on one shard. PostgreSQL has no statement for that.
 // But DROP INDEX CONCURRENTLY does it first, and then waits for all users of the table. A second connection holds a lock, so the DROP times out at that point.
 func (b *Builder) invalidate(ctx context.Context, shard string, index topology.TableName) error {
-	valid := "SELECT indrelid::pg_catalog.regclass FROM pg_catalog.pg_index WHERE indisvalid AND indexrelid = pg_catalog.to_regclass(" + topology.Literal(index.SQL()) + ")"
+	valid := "SELECT indrelid::pg_catalog.regclass FROM pg_catalog.pg_index WHERE indisvalid AND indexrelid = pg_catalog.to_regclass(" +
+		topology.Literal(index.SQL()) + ")"
 	return b.OnShard(ctx, shard, func(holder inspect.Query) error {
 		table, err := holder(ctx, valid)
 		if err != nil || len(table) == 0 {

@@ -64,7 +64,8 @@ func Watch(t *topology.Table) string {
 	}
 	for _, d := range t.Drawn() {
 		sql += fmt.Sprintf("CREATE OR REPLACE TRIGGER %s AFTER INSERT OR UPDATE ON %s FOR EACH ROW"+
-			" WHEN (pg_catalog.strpos(pg_catalog.current_setting('shardproxy.given', true), '%[1]s') OPERATOR(pg_catalog.>) 0) EXECUTE FUNCTION shardproxy_index.given(%[3]s, %s); ",
+			" WHEN (pg_catalog.strpos(pg_catalog.current_setting('shardproxy.given', true), '%[1]s') OPERATOR(pg_catalog.>) 0)"+
+			" EXECUTE FUNCTION shardproxy_index.given(%[3]s, %s); ",
 			d.Watch(), t.SQL(), topology.Literal(columnList("($1).", d.Column)), topology.Literal(columnList("($1).", d.Unique.Columns...)))
 	}
 	return "DO " + topology.Literal("BEGIN IF pg_catalog.to_regprocedure('shardproxy_index.given()') IS NOT NULL THEN "+sql+"END IF; END")
@@ -91,7 +92,8 @@ func Giving(list []topology.Drawn) string {
 // Holder returns the query that searches a shard's own rows for duplicates of given values.
 // Its parameter is an array of the values that other shards have reported. For a duplicate it returns the values as an error shows them.
 func Holder(schema *topology.Schema, d topology.Drawn, foreign bool) string {
-	return fmt.Sprintf("SELECT h FROM shardproxy_index.holder(%s, %s, %s, %s, %s) h WHERE h IS NOT NULL", topology.Literal(d.Table.SQL()), topology.Literal(d.Column),
+	return fmt.Sprintf("SELECT h FROM shardproxy_index.holder(%s, %s, %s, %s, %s) h WHERE h IS NOT NULL",
+		topology.Literal(d.Table.SQL()), topology.Literal(d.Column),
 		topology.Literal(columnList("", d.Unique.Columns...)), topology.Literal(indexOf(schema, d.Table, d.Unique).owned), readEntries("$1", foreign))
 }
 

@@ -46,7 +46,10 @@ const installLock = "SELECT pg_catalog.pg_advisory_xact_lock(8314042154131417448
 // Install gives a shard what it needs before it can have a global index. From then on, new unique indexes hold over all
 // shards. The role needs CREATE on the database.
 func Install(ctx context.Context, query inspect.Query) error {
-	functions := strings.Join([]string{fence.FunctionsSQL(), installSQL, equalitySQL, historySQL, reportSQL, givenSQL, referencesSQL, counterpartsSQL, childFenceSQL, assumeSQL, policyValueSQL, rightsSQL}, ";\n")
+	functions := strings.Join([]string{
+		fence.FunctionsSQL(), installSQL, equalitySQL, historySQL, reportSQL, givenSQL, referencesSQL,
+		counterpartsSQL, childFenceSQL, assumeSQL, policyValueSQL, rightsSQL,
+	}, ";\n")
 	for _, sql := range []string{functions, introspectSQL} {
 		if err := briefly(ctx, query, installLock+"; "+sql); err != nil { // new views wait for the sessions that read the old ones
 			return fmt.Errorf("install global indexes: %w", err)
@@ -100,7 +103,8 @@ func New(before *topology.Schema, list []Index) []Index {
 				}
 				_, drawn := was.DrawnBy(u)
 				drawn = drawn && !was.SparesIDEntries()
-				needed := was.Spans(u) || drawn && !x.Table.Spans(x.Unique)           // an index of a reference table needed no entries, and an id may have lost its default
+				// An index of a reference table needed no entries, and an id may have lost its default.
+				needed := was.Spans(u) || drawn && !x.Table.Spans(x.Unique)
 				anew := was.TableName == x.Table.TableName && u.Name == x.Unique.Name // rebuilt, for example by a change of a column's type
 				if needed && (u.OID == x.Unique.OID || anew) {
 					return before.Entries(was, u) == nil
@@ -138,7 +142,8 @@ func Kept(before, now *topology.Schema, list []Index) (statements []string, kept
 			u := &was.Uniques[at]
 			e := before.Entries(was, u)
 			_, rest, _ := strings.Cut(u.Definition, " USING ")
-			if e == nil || now.Tables[e.TableName] == nil || was.KeyColumn() != x.Table.KeyColumn() || was.InFamily() && was.Whole == nil || !strings.HasSuffix(x.Unique.Definition, " USING "+rest) {
+			if e == nil || now.Tables[e.TableName] == nil || was.KeyColumn() != x.Table.KeyColumn() ||
+				was.InFamily() && was.Whole == nil || !strings.HasSuffix(x.Unique.Definition, " USING "+rest) {
 				continue
 			}
 			if name := topology.EntriesName(x.Table.Schema, x.Unique.Name); name != e.TableName {
@@ -146,7 +151,8 @@ func Kept(before, now *topology.Schema, list []Index) (statements []string, kept
 					continue
 				}
 				// the index of a table of keys may have the name: see make
-				statements = append(statements, "DO "+topology.Literal("BEGIN ALTER INDEX "+name.SQL()+" RENAME TO "+topology.Identifier("/"+name.Name)+"; EXCEPTION WHEN undefined_table THEN END"),
+				statements = append(statements, "DO "+topology.Literal("BEGIN ALTER INDEX "+name.SQL()+
+					" RENAME TO "+topology.Identifier("/"+name.Name)+"; EXCEPTION WHEN undefined_table THEN END"),
 					"ALTER TABLE "+e.SQL()+" RENAME TO "+topology.Identifier(name.Name), Remove(e.Name))
 			}
 			statements, kept = append(statements, x.Filled()), append(kept, x)
@@ -209,7 +215,8 @@ func (x *Index) Make(filling bool) string {
 	if filling {
 		definition = topology.EntriesFilling + definition
 	}
-	return fmt.Sprintf("SELECT shardproxy_index.make(%s, %s, %s, %s, %s)", x.regclass(), topology.Literal(x.Entries()), topology.Literal(definition), topology.Literal(x.Table.KeyColumn()), topology.Literal(x.owned))
+	return fmt.Sprintf("SELECT shardproxy_index.make(%s, %s, %s, %s, %s)",
+		x.regclass(), topology.Literal(x.Entries()), topology.Literal(definition), topology.Literal(x.Table.KeyColumn()), topology.Literal(x.owned))
 }
 
 // Arm is the SQL that makes the triggers. From then on, a write is refused that does not report its changes.
@@ -230,17 +237,21 @@ func (x *Index) comment(prefix string) string {
 
 // armedForRows is the query that gives a row if the triggers of arm fire for each row, as they must for a table in a family.
 func (x *Index) armedForRows() string {
-	return fmt.Sprintf("SELECT 1 FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_index i ON i.indrelid = t.tgrelid WHERE i.indexrelid = %s AND t.tgname = 'shardproxy_%.4x_insert' AND t.tgtype & 1 = 1", x.regclass(), md5.Sum([]byte(x.Entries())))
+	return fmt.Sprintf("SELECT 1 FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_index i ON i.indrelid = t.tgrelid"+
+		" WHERE i.indexrelid = %s AND t.tgname = 'shardproxy_%.4x_insert' AND t.tgtype & 1 = 1", x.regclass(), md5.Sum([]byte(x.Entries())))
 }
 
 // guarded is the query that gives a row if the index has the trigger of Meet.
 func (x *Index) guarded() string {
-	return "SELECT 1 FROM pg_catalog.pg_trigger WHERE tgfoid = pg_catalog.to_regprocedure(" + topology.Literal(Function(x.Entries())+"()") + ") AND tgtype & 2 = 2"
+	return "SELECT 1 FROM pg_catalog.pg_trigger WHERE tgfoid = pg_catalog.to_regprocedure(" +
+		topology.Literal(Function(x.Entries())+"()") + ") AND tgtype & 2 = 2"
 }
 
 // Fence is the SQL that fences the table of entries.
 func (x *Index) Fence() []string {
-	return fence.Triggers(fence.Table{TableName: topology.TableName{Schema: topology.IndexSchema, Name: x.Entries()}, Key: topology.EntryPlace, KeyType: topology.KeyInt})
+	return fence.Triggers(fence.Table{
+		TableName: topology.TableName{Schema: topology.IndexSchema, Name: x.Entries()}, Key: topology.EntryPlace, KeyType: topology.KeyInt,
+	})
 }
 
 func (x *Index) regclass() string {
@@ -290,11 +301,14 @@ func Taken(entries string, place int64) string {
 	return fmt.Sprintf("SELECT 1 FROM %s WHERE %s = '%d'::pg_catalog.int8 LIMIT 1", Function(entries), topology.EntryPlace, place)
 }
 
-// StillUnsettled is Unsettled, but first waits some 100 ms for the end of the younger transactions that are prepared now. Clients may have seen their rows already.
+// StillUnsettled is Unsettled, but first waits some 100 ms for the end of the younger transactions that are prepared now.
+// Clients may have seen their rows already.
 const StillUnsettled = `WITH RECURSIVE waiting(gids, old, n) AS (
-	SELECT pg_catalog.array_agg(gid), pg_catalog.bool_or(prepared OPERATOR(pg_catalog.<) (pg_catalog.clock_timestamp() OPERATOR(pg_catalog.-) '100 ms'::pg_catalog.interval)), 0
+	SELECT pg_catalog.array_agg(gid), ` +
+	`pg_catalog.bool_or(prepared OPERATOR(pg_catalog.<) (pg_catalog.clock_timestamp() OPERATOR(pg_catalog.-) '100 ms'::pg_catalog.interval)), 0
 	FROM pg_catalog.pg_prepared_xacts WHERE database OPERATOR(pg_catalog.=) pg_catalog.current_database()
-	UNION ALL SELECT (SELECT pg_catalog.array_agg(gid) FROM (SELECT (pg_catalog.pg_prepared_xact()).gid) x WHERE gid OPERATOR(pg_catalog.=) ANY (gids)), n OPERATOR(pg_catalog.=) 50, n OPERATOR(pg_catalog.+) 1
+	UNION ALL SELECT (SELECT pg_catalog.array_agg(gid) FROM (SELECT (pg_catalog.pg_prepared_xact()).gid) x` +
+	` WHERE gid OPERATOR(pg_catalog.=) ANY (gids)), n OPERATOR(pg_catalog.=) 50, n OPERATOR(pg_catalog.+) 1
 	FROM waiting WHERE CASE WHEN gids IS NOT NULL AND NOT old THEN pg_catalog.pg_sleep(0.001) IS NOT NULL END
 ) SELECT n FROM waiting WHERE gids IS NOT NULL AND old`
 

@@ -52,7 +52,8 @@ func (b *Builder) mend(ctx context.Context) (results []Result, err error) {
 }
 
 // wordingSettings are the output settings of the functions that report entries. They must match, because entries are compared as text.
-const wordingSettings = "SET LOCAL datestyle = ISO; SET LOCAL intervalstyle = postgres; SET LOCAL extra_float_digits = 3; SET LOCAL timezone = UTC; SET LOCAL bytea_output = hex; "
+const wordingSettings = "SET LOCAL datestyle = ISO; SET LOCAL intervalstyle = postgres; SET LOCAL extra_float_digits = 3; " +
+	"SET LOCAL timezone = UTC; SET LOCAL bytea_output = hex; "
 
 // ownedEntry is the condition that leaves out the copies of entries that move.
 var ownedEntry = "shardproxy.owns(" + topology.KeyInt.HashSQL(topology.EntryPlace) + ")"
@@ -62,7 +63,8 @@ func (b *Builder) sweep(ctx context.Context, r *Result) error {
 	return b.eachOrphan(ctx, &r.Index, "true", func(shard string, lost []string) error {
 		r.Removed += int64(len(lost))
 		return b.OnShard(ctx, shard, func(query inspect.Query) error {
-			_, err := query(ctx, fmt.Sprintf("SET shardproxy.epoch = %d; SELECT %s(%s, '{}'::pg_catalog.text[])", b.Map().Stamp(), Function(r.Entries()), array(lost)))
+			_, err := query(ctx, fmt.Sprintf("SET shardproxy.epoch = %d; SELECT %s(%s, '{}'::pg_catalog.text[])",
+				b.Map().Stamp(), Function(r.Entries()), array(lost)))
 			return err
 		})
 	})
@@ -75,7 +77,8 @@ func (b *Builder) eachOrphan(ctx context.Context, r *Index, among string, found 
 		name := snap.Shards[shard].Name
 		blocks := int64(0)
 		err := b.OnShard(ctx, name, func(query inspect.Query) error {
-			rows, err := query(ctx, "SELECT pg_catalog.pg_relation_size("+topology.Literal(Function(r.Entries()))+") / pg_catalog.current_setting('block_size')::pg_catalog.int8")
+			rows, err := query(ctx, "SELECT pg_catalog.pg_relation_size("+topology.Literal(Function(r.Entries()))+
+				") / pg_catalog.current_setting('block_size')::pg_catalog.int8")
 			if err == nil {
 				blocks = parseCount(rows[0][0])
 			}
@@ -85,7 +88,8 @@ func (b *Builder) eachOrphan(ctx context.Context, r *Index, among string, found 
 			return err
 		}
 		for at := int64(0); at <= blocks; at += sweepBlocks {
-			where := fmt.Sprintf("ctid OPERATOR(pg_catalog.>=) '(%d,0)'::pg_catalog.tid AND ctid OPERATOR(pg_catalog.<) '(%d,0)'::pg_catalog.tid", at, at+sweepBlocks)
+			where := fmt.Sprintf("ctid OPERATOR(pg_catalog.>=) '(%d,0)'::pg_catalog.tid AND ctid OPERATOR(pg_catalog.<) '(%d,0)'::pg_catalog.tid",
+				at, at+sweepBlocks)
 			lost, err := b.orphans(ctx, r, name, where+" AND "+among)
 			if err == nil && len(lost) > 0 {
 				_ = sleep.For(ctx, settleTime)
@@ -116,7 +120,8 @@ func (b *Builder) orphansOnce(ctx context.Context, r *Index, shard, where string
 	var entries [][]string
 	err = b.OnShard(ctx, shard, func(query inspect.Query) (err error) {
 		defer func() { _, _ = query(ctx, "COMMIT") }()
-		entries, err = query(ctx, "BEGIN; "+wordingSettings+"SELECT shardproxy_entry, "+topology.EntryKey+", "+topology.EntryKey+" IS NULL FROM "+Function(r.Entries())+" AS shardproxy_entry WHERE "+where+" AND "+ownedEntry)
+		entries, err = query(ctx, "BEGIN; "+wordingSettings+"SELECT shardproxy_entry, "+topology.EntryKey+", "+topology.EntryKey+
+			" IS NULL FROM "+Function(r.Entries())+" AS shardproxy_entry WHERE "+where+" AND "+ownedEntry)
 		return err
 	})
 	rows, expected := make(map[topology.ShardID][]string), make(map[string]bool)

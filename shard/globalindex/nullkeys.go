@@ -37,7 +37,8 @@ func (b *Builder) placeNulls(ctx context.Context) error {
 					return err
 				}
 				if len(rows) > 0 {
-					return fmt.Errorf("table %v has rows without a shard key, which belong on shard %s from now on: the manual (docs/reference/versions.md) says how to bring them there", t, snap.Shards[home].Name)
+					return fmt.Errorf("table %v has rows without a shard key, which belong on shard %s from now on: "+
+						"the manual (docs/reference/versions.md) says how to bring them there", t, snap.Shards[home].Name)
 				}
 			}
 			return nil

@@ -14,7 +14,8 @@ import (
 func Renumber(t *topology.Table, column string, before, total int) string {
 	name := topology.Identifier(column)
 	identity := slices.ContainsFunc(t.Columns, func(c topology.Column) bool { return c.Name == column && c.Always })
-	from := " FROM pg_catalog.pg_sequence WHERE seqrelid = pg_catalog.pg_get_serial_sequence(" + topology.Literal(t.SQL()) + ", " + topology.Literal(column) + ")::pg_catalog.regclass"
+	from := " FROM pg_catalog.pg_sequence WHERE seqrelid = pg_catalog.pg_get_serial_sequence(" +
+		topology.Literal(t.SQL()) + ", " + topology.Literal(column) + ")::pg_catalog.regclass"
 	step := "(SELECT seqincrement" + from + ")"
 	sql := ""
 	if before > 0 {

@@ -83,7 +83,8 @@ func unowned(schema *topology.Schema, t *topology.Table, first string) string {
 	}
 	key := "t." + topology.Identifier(t.KeyColumn())
 	if t.Colocation != nil {
-		return "NOT coalesce((SELECT shardproxy.owns(h) FROM (SELECT " + schema.ParentKeySQL(t, key) + " AS h OFFSET 0) AS shardproxy_hash WHERE h IS NOT NULL), false)"
+		return "NOT coalesce((SELECT shardproxy.owns(h) FROM (SELECT " + schema.ParentKeySQL(t, key) +
+			" AS h OFFSET 0) AS shardproxy_hash WHERE h IS NOT NULL), false)"
 	}
 	return "NOT shardproxy.owns(" + schema.HashSQL(t, key) + ")"
 }
@@ -131,6 +132,7 @@ func KeepOwned(schema *topology.Schema, t *topology.Table) string { return Delet
 
 // DeleteLeft is KeepOwned for a table that may be a single table. first is the name of the first shard.
 func DeleteLeft(schema *topology.Schema, t *topology.Table, first string) string {
-	return mark.Hide.Before(schema) + "SET LOCAL " + fence.MoveSetting + " = 'copy'; DELETE FROM " + t.SQL() + " AS t WHERE " + unowned(schema, t, first) + "; " +
+	return mark.Hide.Before(schema) + "SET LOCAL " + fence.MoveSetting + " = 'copy'; DELETE FROM " + t.SQL() +
+		" AS t WHERE " + unowned(schema, t, first) + "; " +
 		mark.Show.Before(schema) + "SET LOCAL " + fence.MoveSetting + " = ''"
 }

@@ -165,13 +165,14 @@ func DisarmKeys(t *topology.Table) string {
 	return "DROP TRIGGER IF EXISTS shardproxy_refer_insert ON " + t.SQL() + "; DROP TRIGGER IF EXISTS shardproxy_refer_update ON " + t.SQL()
 }
 
-// SpareCopies gives the SQL that keeps the foreign keys to reference tables from changing copies of rows: one statement for each table. bind_key does the same for
-// foreign keys to tables of keys. For concerns see topology.Schema.FollowReferenceRows.
+// SpareCopies gives the SQL that keeps the foreign keys to reference tables from changing copies of rows: one statement for each table.
+// bind_key does the same for foreign keys to tables of keys. For concerns see topology.Schema.FollowReferenceRows.
 func SpareCopies(schema *topology.Schema, concerns func(topology.TableName) bool) (list []string) {
 	for _, t := range schema.FollowReferenceRows(concerns) {
 		table := topology.Literal(t.SQL()) + "::pg_catalog.regclass"
 		list = append(list, "DO "+topology.Literal(`BEGIN
-			IF pg_catalog.has_table_privilege(`+table+`, 'TRIGGER') AND NOT EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgrelid = `+table+` AND tgname = '!shardproxy_copy') THEN
+			IF pg_catalog.has_table_privilege(`+table+`, 'TRIGGER') AND NOT EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgrelid = `+table+
+			` AND tgname = '!shardproxy_copy') THEN
 				CREATE TRIGGER "!shardproxy_copy" BEFORE UPDATE OR DELETE ON `+t.SQL()+` FOR EACH ROW
 				WHEN (pg_catalog.current_setting('shardproxy.copies', true) OPERATOR(pg_catalog.=) 'on') EXECUTE FUNCTION shardproxy_index.spare_copy();
 			END IF;
@@ -184,11 +185,15 @@ func SpareCopies(schema *topology.Schema, concerns func(topology.TableName) bool
 // Obstacle is the query for objects of this transaction that break a foreign key to a table of keys. It gives a message and a hint, or no row.
 // One obstacle is another constraint with the same name, as SET CONSTRAINTS applies to both.
 // The other is forced row level security on the parent, which find_keys reads as its owner.
-const Obstacle = `SELECT pg_catalog.format('foreign key "%s" may refer to rows of other shards, and another constraint has its name', f.conname), 'Give the new constraint a name of its own.'
-	FROM pg_catalog.pg_constraint f JOIN pg_catalog.pg_class k ON k.oid = f.confrelid JOIN pg_catalog.pg_constraint x ON x.conname = f.conname AND x.connamespace = f.connamespace
-	WHERE f.contype = 'f' AND k.relnamespace = 'shardproxy_index'::pg_catalog.regnamespace AND x.contype <> 'f' AND NOT x.condeferrable AND pg_catalog.age(x.xmin) <= 0
+const Obstacle = `SELECT pg_catalog.format('foreign key "%s" may refer to rows of other shards, and another constraint has its name', f.conname), ` +
+	`'Give the new constraint a name of its own.'
+	FROM pg_catalog.pg_constraint f JOIN pg_catalog.pg_class k ON k.oid = f.confrelid` +
+	` JOIN pg_catalog.pg_constraint x ON x.conname = f.conname AND x.connamespace = f.connamespace
+	WHERE f.contype = 'f' AND k.relnamespace = 'shardproxy_index'::pg_catalog.regnamespace AND x.contype <> 'f'` +
+	` AND NOT x.condeferrable AND pg_catalog.age(x.xmin) <= 0
 	UNION ALL SELECT pg_catalog.format('rows of other shards may refer to table "%s", which forces row level security on its owner', p.relname),
-		'Use NO FORCE ROW LEVEL SECURITY, give the table an owner with BYPASSRLS, make the shard keys of both tables a part of the foreign key, or make the table a reference table.'
+		'Use NO FORCE ROW LEVEL SECURITY, give the table an owner with BYPASSRLS, ` +
+	`make the shard keys of both tables a part of the foreign key, or make the table a reference table.'
 	FROM pg_catalog.pg_constraint f JOIN pg_catalog.pg_class p ON p.oid = f.confrelid JOIN pg_catalog.pg_roles o ON o.oid = p.relowner
 	WHERE f.contype = 'f' AND f.conparentid = 0 AND f.connamespace = 'shardproxy_index'::pg_catalog.regnamespace AND p.relrowsecurity AND p.relforcerowsecurity
 	AND NOT o.rolsuper AND NOT o.rolbypassrls AND (pg_catalog.age(p.xmin) <= 0 OR pg_catalog.age(f.xmin) <= 0) LIMIT 1`

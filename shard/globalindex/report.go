@@ -42,7 +42,8 @@ func (c Caller) Report(r ReportRequest) Call {
 		proof = c.Secret.Prove("decide ahead", []byte(r.GID), nil)
 	}
 	return Call{
-		fmt.Sprintf("SELECT %s FROM shardproxy_index.report_changes(%t, %t, $1::pg_catalog.text, $2::pg_catalog.text, $3::pg_catalog.bytea)", columns, r.ChecksKeys, r.WritesOwn),
+		fmt.Sprintf("SELECT %s FROM shardproxy_index.report_changes(%t, %t, $1::pg_catalog.text, $2::pg_catalog.text, $3::pg_catalog.bytea)",
+			columns, r.ChecksKeys, r.WritesOwn),
 		[][]byte{[]byte(r.GID), []byte(r.Participant), proof},
 	}
 }

@@ -88,7 +88,8 @@ func renewals(schema *topology.Schema) (list []string) {
 // formerTriggers gives the statements that replace the triggers of an earlier version, whose function refer() reads tables of
 // keys with the rights of the client.
 const formerTriggers = `SELECT 'CREATE OR REPLACE' || pg_catalog.regexp_replace(pg_catalog.substr(pg_catalog.pg_get_triggerdef(oid), 7), 'refer[(][)]$',
-	CASE tgtype & 2 WHEN 2 THEN 'postpone_keys()' ELSE 'tell_wanted_keys()' END) FROM pg_catalog.pg_trigger WHERE tgfoid = pg_catalog.to_regprocedure('shardproxy_index.refer()')`
+	CASE tgtype & 2 WHEN 2 THEN 'postpone_keys()' ELSE 'tell_wanted_keys()' END) FROM pg_catalog.pg_trigger` +
+	` WHERE tgfoid = pg_catalog.to_regprocedure('shardproxy_index.refer()')`
 
 // renew runs statements of renewals on a shard, and replaces its former triggers. Each statement locks a table, so each has a transaction of its own.
 func renew(ctx context.Context, query inspect.Query, statements []string) error {
@@ -105,6 +106,8 @@ func renew(ctx context.Context, query inspect.Query, statements []string) error 
 const closeSQL = fence.RequireSecret + `; SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL client_min_messages = warning;
 	DROP FUNCTION IF EXISTS shardproxy_index.refer(); DROP FUNCTION IF EXISTS shardproxy_index.lose_keys() CASCADE;
 	REVOKE CREATE ON SCHEMA shardproxy_index FROM PUBLIC;
-	SELECT shardproxy_index.grant_create(owner) FROM (SELECT DISTINCT relowner::regrole FROM pg_class WHERE relnamespace = 'shardproxy_index'::regnamespace) o(owner);
+	SELECT shardproxy_index.grant_create(owner) FROM (SELECT DISTINCT relowner::regrole FROM pg_class` +
+	` WHERE relnamespace = 'shardproxy_index'::regnamespace) o(owner);
 	SELECT shardproxy_index.set_rights(ARRAY(SELECT relname::text FROM pg_class WHERE relnamespace = 'shardproxy_index'::regnamespace AND relkind <> 'i'
-		UNION SELECT proname FROM pg_proc WHERE pronamespace = 'shardproxy_index'::regnamespace AND prosecdef AND oidvectortypes(proargtypes) IN ('text[]', 'text[], text[]')))`
+		UNION SELECT proname FROM pg_proc WHERE pronamespace = 'shardproxy_index'::regnamespace AND prosecdef` +
+	` AND oidvectortypes(proargtypes) IN ('text[]', 'text[], text[]')))`

@@ -72,7 +72,8 @@ func (c *Catalog) AutoPlacements(ctx context.Context) ([]AutoPlacement, error) {
 		if there, err := hasAutoTable(ctx, tx); err != nil || !there {
 			return nil, err
 		}
-		rows, err := tx.Query(ctx, "SELECT at, proxy, outcome, schema_name, table_name, step, detail, way_back FROM shardproxy.auto_placements ORDER BY at DESC")
+		rows, err := tx.Query(ctx,
+			"SELECT at, proxy, outcome, schema_name, table_name, step, detail, way_back FROM shardproxy.auto_placements ORDER BY at DESC")
 		if err != nil {
 			return nil, err
 		}

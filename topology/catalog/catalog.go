@@ -47,7 +47,8 @@ type ErrConflict struct {
 }
 
 func (e ErrConflict) Error() string {
-	return fmt.Sprintf("the topology was changed meanwhile: the catalog is at epoch %d, this change was made for epoch %d; look at the topology again and repeat it", e.Have, e.Want)
+	return fmt.Sprintf("the topology was changed meanwhile: the catalog is at epoch %d, this change was made for epoch %d; "+
+		"look at the topology again and repeat it", e.Have, e.Want)
 }
 
 // Open reads the DSN and makes no connection. If the catalog has replicas that may take over, the DSN can name all
@@ -104,8 +105,8 @@ func readHead(ctx context.Context, tx pgx.Tx) (h head, err error) {
 	return h, err
 }
 
-// refusedByServer reports whether the server itself returned err. Then the transaction has changed nothing. After any other error, such as a broken connection, its
-// outcome is not known.
+// refusedByServer reports whether the server itself returned err. Then the transaction has changed nothing.
+// After any other error, such as a broken connection, its outcome is not known.
 func refusedByServer(err error) bool {
 	var refused *pgconn.PgError
 	return errors.As(err, &refused)

@@ -21,7 +21,9 @@ func (c *Catalog) Commit(ctx context.Context, base *topology.Snapshot, change to
 
 // commitWith is Commit. If also is not nil, it runs in the same transaction: both happen or neither. Changes of moves use the connection of Warm, if there
 // is one.
-func (c *Catalog) commitWith(ctx context.Context, base *topology.Snapshot, change topology.Change, who Actor, also func(tx pgx.Tx) error) (*topology.Snapshot, error) {
+func (c *Catalog) commitWith(
+	ctx context.Context, base *topology.Snapshot, change topology.Change, who Actor, also func(tx pgx.Tx) error,
+) (*topology.Snapshot, error) {
 	next, err := base.Apply(change)
 	if err != nil {
 		return nil, err
@@ -81,7 +83,8 @@ func store(ctx context.Context, tx pgx.Tx, base, next *topology.Snapshot, change
 		return topology.ErrOtherCluster{Cluster: head.cluster}
 	}
 	const cas = `UPDATE shardproxy.meta SET epoch = $1, checksum = $2, key_columns = $3, refuse_unlisted = $4 WHERE epoch = $5 AND checksum = $6`
-	tag, err := tx.Exec(ctx, cas, int64(next.Epoch), int64(next.Checksum()), notNil(next.Rules.Columns), next.Rules.RefuseUnlisted, int64(base.Epoch), int64(base.Checksum()))
+	tag, err := tx.Exec(ctx, cas, int64(next.Epoch), int64(next.Checksum()), notNil(next.Rules.Columns),
+		next.Rules.RefuseUnlisted, int64(base.Epoch), int64(base.Checksum()))
 	if err != nil {
 		return err
 	}
@@ -90,7 +93,8 @@ func store(ctx context.Context, tx pgx.Tx, base, next *topology.Snapshot, change
 			return err
 		}
 		if head.epoch == base.Epoch {
-			return fmt.Errorf("the catalog and this proxy disagree on epoch %d (checksums %016x and %016x): load the topology again", base.Epoch, head.checksum, base.Checksum())
+			return fmt.Errorf("the catalog and this proxy disagree on epoch %d (checksums %016x and %016x): load the topology again",
+				base.Epoch, head.checksum, base.Checksum())
 		}
 		return ErrConflict{Have: head.epoch, Want: base.Epoch}
 	}

@@ -33,8 +33,8 @@ type spare struct {
 
 func newSpare() *spare { return &spare{turn: make(chan struct{}, 1)} }
 
-// claim gives the turn to a call, which must call free at its end. It returns false if another call has the turn for longer than wait, or if no connection is to be
-// kept.
+// claim gives the turn to a call, which must call free at its end.
+// It returns false if another call has the turn for longer than wait, or if no connection is to be kept.
 func (s *spare) claim(wait time.Duration) bool {
 	if !s.open.Load() {
 		return false
@@ -144,7 +144,8 @@ func (c *Catalog) Refusal(err error) string {
 	if !errors.As(err, &refused) || !RefusedLogin(refused) {
 		return ""
 	}
-	return fmt.Sprintf("the catalog at %s refuses user %s: %s (%s)", net.JoinHostPort(c.cfg.Host, strconv.Itoa(int(c.cfg.Port))), c.cfg.User, refused.Message, refused.Code)
+	return fmt.Sprintf("the catalog at %s refuses user %s: %s (%s)",
+		net.JoinHostPort(c.cfg.Host, strconv.Itoa(int(c.cfg.Port))), c.cfg.User, refused.Message, refused.Code)
 }
 
 // closeConn closes a connection properly, even if the caller's context has ended. It does not wait long for the server.
@@ -198,8 +199,8 @@ func (c *Catalog) transactWarm(ctx context.Context, f func(tx pgx.Tx) error) err
 	return c.transact(ctx, readWrite, f)
 }
 
-// beginning returns the options of a transaction. They send the BEGIN and all settings in one message. The search path only has the system schemas, because all other names have their
-// schema, and there are timeouts.
+// beginning returns the options of a transaction. They send the BEGIN and all settings in one message.
+// The search path only has the system schemas, because all other names have their schema, and there are timeouts.
 func beginning(begin string) pgx.TxOptions {
 	settings := fmt.Sprintf("SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL lock_timeout = %d; SET LOCAL jit = off", lockTimeout.Milliseconds())
 	return pgx.TxOptions{BeginQuery: begin + "; " + settings + "; " + waitForDisk}

@@ -57,8 +57,8 @@ func heldBy(ctx context.Context, tx pgx.Tx) error {
 	return held
 }
 
-// RenewLease makes a lease last longer, never shorter. A lease that has ended can still be renewed, unless another proxy has taken it. progress is a JSON document that
-// Progress returns; nil keeps the last one.
+// RenewLease makes a lease last longer, never shorter. A lease that has ended can still be renewed, unless another proxy has taken it.
+// progress is a JSON document that Progress returns; nil keeps the last one.
 func (c *Catalog) RenewLease(ctx context.Context, l Lease, lasts time.Duration, progress []byte) error {
 	return c.setLease(ctx, "renewing the coordinator's lease", l, lasts, progress)
 }

@@ -76,7 +76,8 @@ func updateMove(ctx context.Context, tx pgx.Tx, l Lease, r *topology.MoveRecord,
 	if tag.RowsAffected() == 0 {
 		return sameMove(ctx, tx, l, r)
 	}
-	_, err = tx.Exec(ctx, "UPDATE shardproxy.move_ranges SET open = false WHERE move_id = $1 AND open AND (SELECT done FROM shardproxy.moves WHERE id = $1)", r.ID)
+	_, err = tx.Exec(ctx, "UPDATE shardproxy.move_ranges SET open = false WHERE move_id = $1 AND open AND (SELECT done FROM shardproxy.moves WHERE id = $1)",
+		r.ID)
 	return err
 }
 
@@ -94,7 +95,9 @@ func sameMove(ctx context.Context, tx pgx.Tx, l Lease, r *topology.MoveRecord) e
 
 // CommitForMove is Commit for a change that a move needs besides its flip. It is refused if the lease is lost, or if the journal has another revision of
 // the move. So a request that comes late changes nothing.
-func (c *Catalog) CommitForMove(ctx context.Context, base *topology.Snapshot, change topology.Change, l Lease, move, rev int64, who Actor) (*topology.Snapshot, error) {
+func (c *Catalog) CommitForMove(
+	ctx context.Context, base *topology.Snapshot, change topology.Change, l Lease, move, rev int64, who Actor,
+) (*topology.Snapshot, error) {
 	return c.commitWith(ctx, base, change, who, func(tx pgx.Tx) error {
 		if err := checkLease(ctx, tx, l); err != nil {
 			return err
@@ -110,7 +113,9 @@ func (c *Catalog) CommitForMove(ctx context.Context, base *topology.Snapshot, ch
 
 // FlipMove is Commit for the flip of a move. In the same transaction it writes the next revision of the move, so that map and journal always agree. If the
 // outcome of a call is not known, it may be repeated with the same base.
-func (c *Catalog) FlipMove(ctx context.Context, base *topology.Snapshot, change topology.Change, l Lease, r topology.MoveRecord, who Actor) (*topology.Snapshot, error) {
+func (c *Catalog) FlipMove(
+	ctx context.Context, base *topology.Snapshot, change topology.Change, l Lease, r topology.MoveRecord, who Actor,
+) (*topology.Snapshot, error) {
 	next, err := c.commitWith(ctx, base, change, who, func(tx pgx.Tx) error {
 		if err := checkLease(ctx, tx, l); err != nil {
 			return err
@@ -124,7 +129,9 @@ func (c *Catalog) FlipMove(ctx context.Context, base *topology.Snapshot, change 
 }
 
 // flippedBefore finds out whether the conflict only means that an earlier call has made the same change.
-func (c *Catalog) flippedBefore(ctx context.Context, base *topology.Snapshot, change topology.Change, l Lease, r topology.MoveRecord, conflict error) (*topology.Snapshot, error) {
+func (c *Catalog) flippedBefore(
+	ctx context.Context, base *topology.Snapshot, change topology.Change, l Lease, r topology.MoveRecord, conflict error,
+) (*topology.Snapshot, error) {
 	err := c.transact(ctx, readOnly, func(tx pgx.Tx) error { return sameMove(ctx, tx, l, &r) })
 	switch {
 	case errors.Is(err, ErrMoveConflict):

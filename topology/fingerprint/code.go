@@ -13,7 +13,10 @@ var codeKinds = []objectKind{
 			}},
 			{sql: "(SELECT string_agg(quote_literal(e.enumlabel), ', ' ORDER BY e.enumsortorder) FROM pg_enum e WHERE e.enumtypid = t.oid)", word: "labels"},
 			{sql: "CASE WHEN t.typtype = 'd' THEN format_type(t.typbasetype, t.typtypmod) END", word: "base type"},
-			{sql: "CASE WHEN t.typtype = 'd' AND t.typcollation <> (SELECT b.typcollation FROM pg_type b WHERE b.oid = t.typbasetype) THEN t.typcollation::regcollation END", word: "collation"},
+			{
+				sql: "CASE WHEN t.typtype = 'd' AND t.typcollation <> (SELECT b.typcollation FROM pg_type b" +
+					" WHERE b.oid = t.typbasetype) THEN t.typcollation::regcollation END", word: "collation",
+			},
 			{sql: "t.typnotnull", values: yesNo("NOT NULL", "nullable")},
 			{sql: "pg_get_expr(t.typdefaultbin, 0)", word: "default"},
 			{
@@ -27,7 +30,10 @@ var codeKinds = []objectKind{
 				word: "attributes",
 			},
 			{sql: "format_type(r.rngsubtype, NULL)", word: "subtype"},
-			{sql: "CASE WHEN t.typtype = 'b' THEN concat(t.typinput::regprocedure, ' ', t.typlen, ' ', t.typalign, ' ', t.typstorage) END", word: "representation"},
+			{
+				sql:  "CASE WHEN t.typtype = 'b' THEN concat(t.typinput::regprocedure, ' ', t.typlen, ' ', t.typalign, ' ', t.typstorage) END",
+				word: "representation",
+			},
 			ownerOf("t.typowner"),
 		},
 	},
@@ -61,7 +67,8 @@ var codeKinds = []objectKind{
 	},
 	{
 		kind: "operator", name: "o.oid::regoperator::text", part: "o.oid::regoperator::text",
-		from: "FROM pg_operator o JOIN spaces n ON n.oid = o.oprnamespace WHERE o.oid NOT IN (SELECT objid FROM members WHERE classid = 'pg_operator'::regclass)",
+		from: "FROM pg_operator o JOIN spaces n ON n.oid = o.oprnamespace" +
+			" WHERE o.oid NOT IN (SELECT objid FROM members WHERE classid = 'pg_operator'::regclass)",
 		aspects: []aspect{
 			{sql: "o.oprcode::regprocedure", word: "function"},
 			{sql: "o.oprcom::regoperator", word: "commutator"},
@@ -83,7 +90,8 @@ var codeKinds = []objectKind{
 	{
 		// Versions of PostgreSQL call the column of the locale differently.
 		kind: "collation", name: "n.name || '.' || quote_ident(c.collname)", part: "''",
-		from: "FROM pg_collation c JOIN spaces n ON n.oid = c.collnamespace CROSS JOIN LATERAL to_jsonb(c) j WHERE c.oid NOT IN (SELECT objid FROM members WHERE classid = 'pg_collation'::regclass)",
+		from: "FROM pg_collation c JOIN spaces n ON n.oid = c.collnamespace CROSS JOIN LATERAL to_jsonb(c) j" +
+			" WHERE c.oid NOT IN (SELECT objid FROM members WHERE classid = 'pg_collation'::regclass)",
 		aspects: []aspect{
 			{sql: "c.collprovider", word: "provider", values: map[string]string{"c": "libc", "i": "icu", "b": "builtin"}},
 			{sql: "coalesce(j->>'colllocale', j->>'colliculocale', c.collcollate)", word: "locale"},
@@ -95,7 +103,8 @@ var codeKinds = []objectKind{
 	},
 	{
 		kind: "event trigger", name: "quote_ident(e.evtname)", part: "''",
-		from: "FROM pg_event_trigger e WHERE e.evtfoid NOT IN (SELECT oid FROM ours) AND e.oid NOT IN (SELECT objid FROM members WHERE classid = 'pg_event_trigger'::regclass)",
+		from: "FROM pg_event_trigger e WHERE e.evtfoid NOT IN (SELECT oid FROM ours)" +
+			" AND e.oid NOT IN (SELECT objid FROM members WHERE classid = 'pg_event_trigger'::regclass)",
 		aspects: []aspect{
 			{sql: "e.evtevent", word: "event"},
 			{sql: "e.evtfoid::regprocedure", word: "function"},

@@ -130,7 +130,8 @@ func (d *differ) order(table string, was, is []string) {
 	was, is = common(was, is), common(is, was)
 	for i := range was {
 		if was[i] != is[i] {
-			d.note(kindTable, table, fmt.Sprintf("has another order of columns: %s where %s has %s", bare(is[i], table), d.reference.Shard, bare(was[i], table)))
+			d.note(kindTable, table, fmt.Sprintf("has another order of columns: %s where %s has %s",
+				bare(is[i], table), d.reference.Shard, bare(was[i], table)))
 			return
 		}
 	}

@@ -41,6 +41,7 @@ func newRights(acl, but string) string {
 	return `SELECT x.privilege_type AS privilege, bool_or(x.is_grantable) AS grantable,
 		CASE x.grantee WHEN 0 THEN 'PUBLIC' WHEN o.owner THEN 'its owner' ELSE quote_ident(pg_get_userbyid(x.grantee)) END AS grantee
 		FROM aclexplode(` + acl + `) x
-		WHERE NOT EXISTS (SELECT FROM aclexplode(` + but + `) y WHERE y.grantee = x.grantee AND y.privilege_type = x.privilege_type AND y.is_grantable = x.is_grantable)
+		WHERE NOT EXISTS (SELECT FROM aclexplode(` + but +
+		`) y WHERE y.grantee = x.grantee AND y.privilege_type = x.privilege_type AND y.is_grantable = x.is_grantable)
 		GROUP BY x.privilege_type, x.grantee`
 }

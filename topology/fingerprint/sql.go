@@ -17,8 +17,8 @@ const StableTexts = `SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL clie
 	SET LOCAL quote_all_identifiers = off; SET LOCAL standard_conforming_strings = on;
 `
 
-// settingsSQL has settings for the statements that follow in the same message, because these are one transaction. The lock_timeout is short, because other sessions
-// would have to wait behind this one. It is also shorter than the time after which a proxy looks for a deadlock.
+// settingsSQL has settings for the statements that follow in the same message, because these are one transaction. The lock_timeout is short, because other
+// sessions would have to wait behind this one. It is also shorter than the time after which a proxy looks for a deadlock.
 const settingsSQL = `SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY; SET LOCAL jit = off;
 	SET LOCAL lock_timeout = '300ms'; SET LOCAL statement_timeout = '20s';
 	` + StableTexts
@@ -123,7 +123,8 @@ const foundSQL = `WITH spaces AS MATERIALIZED (
 	AND c.relkind IN ('r', 'p') AND (c.relispartition OR c.oid NOT IN (SELECT oid FROM fenced))
 ), rels AS MATERIALIZED (
 	SELECT c.oid, c.relkind, c.relpersistence, c.relam, c.relowner, c.relacl, c.relreplident, c.relrowsecurity, c.relforcerowsecurity,
-	       c.relispartition, c.relpartbound, c.reloptions, c.reloftype, (` + inspect.OwnView + `) IS TRUE AS ours, n.name || '.' || quote_ident(c.relname) AS name,
+	       c.relispartition, c.relpartbound, c.reloptions, c.reloftype, (` + inspect.OwnView +
+	`) IS TRUE AS ours, n.name || '.' || quote_ident(c.relname) AS name,
 	       CASE c.relkind WHEN 'S' THEN 'sequence ' WHEN 'v' THEN 'view ' WHEN 'm' THEN 'view ' ELSE 'table ' END
 	       || n.name || '.' || quote_ident(c.relname) AS label
 	FROM pg_class c JOIN spaces n ON n.oid = c.relnamespace

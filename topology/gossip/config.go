@@ -70,10 +70,11 @@ type Config struct {
 	Keys      [][]byte // AES keys of 16, 24 or 32 bytes. The first one encrypts. Without keys, messages are plain text, and anyone can take part
 	Timing    Timing
 	Log       *slog.Logger
-	OnHealth  func(topology.HealthItem)                            // called for each health item from a peer; must be quick and must not call the Group; may be nil
-	OnTies    func(asked []Process) []Tie                          // returns the sessions of this proxy that use some of these processes: see Ties; may be nil
-	OnGather  func(topic string) []byte                            // returns the figures of this proxy, nil for an unknown topic: see Gather; may be nil
-	OnCancel  func(ctx context.Context, pid uint32, secret string) // cancels the statement of a client of this proxy: see ForwardCancel; may be nil
+	// OnHealth: called for each health item from a peer; must be quick and must not call the Group; may be nil.
+	OnHealth func(topology.HealthItem)
+	OnTies   func(asked []Process) []Tie                          // returns the sessions of this proxy that use some of these processes: see Ties; may be nil
+	OnGather func(topic string) []byte                            // returns the figures of this proxy, nil for an unknown topic: see Gather; may be nil
+	OnCancel func(ctx context.Context, pid uint32, secret string) // cancels the statement of a client of this proxy: see ForwardCancel; may be nil
 
 	network func() (network, error) // for tests: replaces UDP and TCP; nil: it does not
 }

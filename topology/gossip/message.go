@@ -35,8 +35,8 @@ type record struct {
 	leaving bool
 }
 
-// clusterTag returns a hash of the cluster's name. By it a proxy recognises packets of another cluster. These may come if that cluster uses an address that this one
-// had before.
+// clusterTag returns a hash of the cluster's name. By it a proxy recognises packets of another cluster.
+// These may come if that cluster uses an address that this one had before.
 func clusterTag(cluster string) uint32 {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(cluster))

@@ -10,8 +10,8 @@ import (
 	"shardproxy/internal/sleep"
 )
 
-// memberlistPace makes memberlist look less often for messages to send: its pause is this many times Timing.Gossip. memberlist itself only sends messages when a
-// peer joins, leaves or does not answer. sendLoop sends the messages of this package, and sleeps while there are none. So an idle proxy wakes up less often.
+// memberlistPace makes memberlist look less often for messages to send: its pause is this many times Timing.Gossip. memberlist itself only sends messages when
+// a peer joins, leaves or does not answer. sendLoop sends the messages of this package, and sleeps while there are none. So an idle proxy wakes up less often.
 const memberlistPace = 5
 
 // packetRoom is how many bytes memberlist adds to a message in a packet, at most: a type, and the nonce, padding and tag of the encryption.
@@ -46,8 +46,8 @@ func (g *Group) sendQueued() {
 	}
 }
 
-// carryGoodbye probes a few peers again and again until done is closed. memberlist sends the goodbye of this proxy in the same packet as a probe, and by itself it
-// would wait longer for the next one.
+// carryGoodbye probes a few peers again and again until done is closed.
+// memberlist sends the goodbye of this proxy in the same packet as a probe, and by itself it would wait longer for the next one.
 func (g *Group) carryGoodbye(list *memberlist.Memberlist, done <-chan struct{}) {
 	for {
 		select {

@@ -84,7 +84,10 @@ type peerEntry struct {
 }
 
 func newPeerTable(name string, local func() MapState) *peerTable {
-	t := &peerTable{name: name, local: local, schema: make(chan struct{}, 1), peers: map[string]*peerEntry{}, waiters: map[string]topology.Epoch{}, changed: make(chan struct{})}
+	t := &peerTable{
+		name: name, local: local, schema: make(chan struct{}, 1), peers: map[string]*peerEntry{},
+		waiters: map[string]topology.Epoch{}, changed: make(chan struct{}),
+	}
 	t.self = record{name: name, stamp: nextStamp(0), state: local()}
 	return t
 }
@@ -290,7 +293,10 @@ func (t *peerTable) list() []Peer {
 	defer t.mu.Unlock()
 	list := make([]Peer, 0, len(t.peers))
 	for name, e := range t.peers {
-		list = append(list, Peer{Name: name, Addr: e.addr.Addr, Status: e.status(), Map: e.rec.state, LastHeard: e.heard, RTT: e.rtt, Version: e.program.version, Level: e.program.level})
+		list = append(list, Peer{
+			Name: name, Addr: e.addr.Addr, Status: e.status(), Map: e.rec.state, LastHeard: e.heard, RTT: e.rtt,
+			Version: e.program.version, Level: e.program.level,
+		})
 	}
 	slices.SortFunc(list, func(a, b Peer) int { return cmp.Compare(a.Name, b.Name) })
 	return list

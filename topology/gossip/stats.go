@@ -21,7 +21,7 @@ type Stats struct {
 	StreamBytesSent, StreamBytesReceived int64
 
 	Fetches, FetchesFailed, Served               int64 // maps that were fetched, not fetched because of an error, and sent to peers
-	CancelsSent, CancelsReceived, CancelsDropped int64 // CancelRequests that were forwarded to peers, came from peers, and were dropped because there were too many
+	CancelsSent, CancelsReceived, CancelsDropped int64 // CancelRequests: to peers, from peers, and dropped as there were too many
 
 	QueuedNews, QueuedItems int // broadcasts that wait to be sent
 	HealthItems             int

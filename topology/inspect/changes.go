@@ -30,7 +30,8 @@ func (c *Changes) All() bool { return c == nil || c.beyond }
 // MakesTriggers reports whether the transaction may have made triggers, also those of foreign keys and of the fence.
 func (c *Changes) MakesTriggers() bool { return c.All() || c.makes }
 
-// originSQL returns a text that identifies the database to which OIDs belong. After a failover or a restart it is another text, because commits may be lost then.
+// originSQL returns a text that identifies the database to which OIDs belong.
+// After a failover or a restart it is another text, because commits may be lost then.
 const originSQL = `extract(epoch FROM pg_postmaster_start_time()) || ' ' || current_setting('port') || ' ' ||
 		(SELECT oid FROM pg_database WHERE datname = current_database())`
 
@@ -70,12 +71,12 @@ func inBatches(query Query) Batch {
 // relationsSetting is a setting with the OIDs of the relations that must be read again. The queries that read them use it.
 const relationsSetting = "shardproxy.relations"
 
-// changedSQL finds out what the open transaction has changed in the schema, since its last reading if that still holds. Its time depends on the number of changes,
-// not on the size of the schema.
+// changedSQL finds out what the open transaction has changed in the schema, since its last reading if that still holds.
+// Its time depends on the number of changes, not on the size of the schema.
 //
-// To find changed relations, it looks at locks. A statement that changes a relation holds a lock on it until the end of the transaction, and that lock is stronger than
-// those for reading and writing rows. If a savepoint is rolled back, its locks are released. A relation or column may get another name. Then the definitions of views
-// and the defaults and policies that use it change, too, so changedSQL adds these relations.
+// To find changed relations, it looks at locks. A statement that changes a relation holds a lock on it until the end of the transaction, and that lock is
+// stronger than those for reading and writing rows. If a savepoint is rolled back, its locks are released. A relation or column may get another name. Then the
+// definitions of views and the defaults and policies that use it change, too, so changedSQL adds these relations.
 //
 // To find other changes, such as those of functions, it looks at how many rows of the system catalogs the session has changed: see FlushCounts. For functions,
 // operators and event triggers, each change counts. For other objects, such as types, only updates count: no table that is already known can use a new object.
@@ -83,7 +84,8 @@ const changedSQL = `
 		WITH locks AS MATERIALIZED (SELECT locktype, relation, transactionid, classid, mode FROM pg_locks WHERE pid = pg_backend_pid()),
 		` + stampedSQL + `
 		SELECT ` + stateSQL + `, current_setting('transaction_isolation') <> 'read committed',
-		       (SELECT CASE WHEN current_setting('track_counts')::bool THEN sum(pg_stat_get_xact_tuples_updated(c) + CASE WHEN c IN ('pg_proc'::regclass, 'pg_operator'::regclass, 'pg_event_trigger'::regclass)
+		       (SELECT CASE WHEN current_setting('track_counts')::bool` +
+	` THEN sum(pg_stat_get_xact_tuples_updated(c) + CASE WHEN c IN ('pg_proc'::regclass, 'pg_operator'::regclass, 'pg_event_trigger'::regclass)
 				THEN pg_stat_get_xact_tuples_inserted(c) + pg_stat_get_xact_tuples_deleted(c) ELSE 0 END) + ` + domainChecksSQL + ` END
 			FROM unnest('{pg_proc,pg_operator,pg_event_trigger,pg_type,pg_enum,pg_collation,pg_namespace,pg_ts_config,pg_ts_dict}'::regclass[]) c),
 		       pg_stat_get_xact_tuples_inserted('pg_trigger'::regclass) + pg_stat_get_xact_tuples_inserted('pg_type'::regclass) > 0,
@@ -96,27 +98,30 @@ const changedSQL = `
 				                 WHEN d.classid = 'pg_policy'::regclass THEN (SELECT p.polrelid FROM pg_policy p WHERE p.oid = d.objid) END
 				             FROM pg_depend d WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = l.relation), NULL)
 				       || ARRAY(SELECT d.refobjid FROM pg_depend d
-				             WHERE d.classid = 'pg_class'::regclass AND d.objid = l.relation AND d.refclassid = 'pg_class'::regclass AND d.deptype = 'i')) o(oid))::text, true)
+				             WHERE d.classid = 'pg_class'::regclass AND d.objid = l.relation` +
+	` AND d.refclassid = 'pg_class'::regclass AND d.deptype = 'i')) o(oid))::text, true)
 		FROM held`
 
-// domainChecksSQL counts new and dropped constraints where they may be CHECKs of domains that call functions of users, since ALTER DOMAIN need not lock the tables.
+// domainChecksSQL counts new and dropped constraints where they may be CHECKs of domains that call functions of users, since
+// ALTER DOMAIN need not lock the tables.
 // That is so if there is such a CHECK, or if a constraint was dropped without a lock on a table. A new type may be a domain over such a domain.
 const domainChecksSQL = `CASE WHEN EXISTS (SELECT FROM pg_constraint k JOIN pg_depend d ON d.classid = 'pg_constraint'::regclass AND d.objid = k.oid
 					WHERE k.contypid >= 16384 AND d.refclassid = 'pg_proc'::regclass)
-				OR pg_stat_get_xact_tuples_deleted('pg_constraint'::regclass) > 0 AND (SELECT bool_or(classid = 'pg_constraint'::regclass) AND bool_and(relation IS NULL)
+				OR pg_stat_get_xact_tuples_deleted('pg_constraint'::regclass) > 0` +
+	` AND (SELECT bool_or(classid = 'pg_constraint'::regclass) AND bool_and(relation IS NULL)
 					FROM locks WHERE mode = 'AccessExclusiveLock')
 				THEN pg_stat_get_xact_tuples_inserted('pg_constraint'::regclass) + pg_stat_get_xact_tuples_deleted('pg_constraint'::regclass)
 					+ pg_stat_get_xact_tuples_inserted('pg_type'::regclass) ELSE 0 END`
 
-// FlushCounts is SQL that makes the server reset these counts at once. Otherwise it does so only once a second, and the counts of one transaction are still there in the
-// next one. PostgreSQL 14 does not have this function. There, if one change follows another one at once, the whole schema is read.
+// FlushCounts is SQL that makes the server reset these counts at once. Otherwise it does so only once a second, and the counts of one transaction are still
+// there in the next one. PostgreSQL 14 does not have this function. There, if one change follows another one at once, the whole schema is read.
 const FlushCounts = "SELECT pg_catalog.pg_stat_force_next_flush()"
 
 // ReadChanges returns the schema as an open transaction sees it, and what the transaction has changed. batch runs in that transaction. s is the schema
 // from before the changes, and ReadChanges only reads again what has changed since. If it cannot find that out, it reads everything, as LoadSchema does.
 //
-// last is the Changes that the last call in the same transaction has returned, nil if there was none. ours says that since then only the proxy's own statements have
-// run. These may make functions, but such functions do not belong to a topology.Schema.
+// last is the Changes that the last call in the same transaction has returned, nil if there was none.
+// ours says that since then only the proxy's own statements have run. These may make functions, but such functions do not belong to a topology.Schema.
 func ReadChanges(ctx context.Context, batch Batch, s *topology.Schema, rules topology.KeyRules, last *Changes, ours bool) (*topology.Schema, *Changes, error) {
 	return readChanges(ctx, batch, s, s, rules, last, ours)
 }
@@ -127,7 +132,9 @@ func ReadWhole(ctx context.Context, batch Batch, s *topology.Schema, rules topol
 }
 
 // readChanges adds the changes to s. If it must read the whole schema, it takes locked relations from known.
-func readChanges(ctx context.Context, batch Batch, s, known *topology.Schema, rules topology.KeyRules, last *Changes, ours bool) (*topology.Schema, *Changes, error) {
+func readChanges(
+	ctx context.Context, batch Batch, s, known *topology.Schema, rules topology.KeyRules, last *Changes, ours bool,
+) (*topology.Schema, *Changes, error) {
 	if last == nil {
 		last = &Changes{counts: "0"}
 	}

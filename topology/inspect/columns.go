@@ -22,14 +22,16 @@ const sequenceName = `'"' || replace(sn.nspname, '"', '""') || '"."' || replace(
 func columnsSQL(some bool) string {
 	return `
 		SELECT a.attrelid, a.attname, coalesce(types.base, a.atttypid),
-		       CASE WHEN coalesce(types.base, a.atttypid) IN ('varchar'::regtype, 'numeric'::regtype) THEN nullif(greatest(a.atttypmod, types.modifier, 4) - 4, 0) END,
+		       CASE WHEN coalesce(types.base, a.atttypid) IN ('varchar'::regtype, 'numeric'::regtype)` +
+		` THEN nullif(greatest(a.atttypmod, types.modifier, 4) - 4, 0) END,
 		       a.attnotnull OR coalesce(types.notnull, false),
 		       CASE WHEN a.attidentity <> '' THEN 'z' WHEN e.tree ^@ '{CONST ' THEN 'i'
 		       WHEN strpos(e.tree, (SELECT ':funcid ' || 'nextval'::regproc::oid || ' ')) > 0 THEN 'z' WHEN e.tree IS NOT NULL THEN (
 				SELECT max(CASE
 					WHEN m.kind IN ('funcid', 'opno') THEN coalesce((
 						SELECT CASE WHEN p.oid < 16384 AND p.proname IN ('currval', 'lastval') OR ` + drawing("p") + ` OR p.oid >= 16384 AND EXISTS (
-							SELECT FROM pg_proc q WHERE q.oid >= 16384 AND strpos(CASE WHEN p.prokind IN ('f', 'p') THEN pg_get_functiondef(p.oid) END, q.proname) > 0 AND ` + drawing("q") + `) THEN 'z' ELSE p.provolatile::text END FROM pg_proc p
+							SELECT FROM pg_proc q WHERE q.oid >= 16384 AND strpos(CASE WHEN p.prokind IN ('f', 'p') THEN pg_get_functiondef(p.oid) END, ` +
+		`q.proname) > 0 AND ` + drawing("q") + `) THEN 'z' ELSE p.provolatile::text END FROM pg_proc p
 						WHERE p.oid = CASE m.kind WHEN 'funcid' THEN m.called ELSE (SELECT o.oprcode FROM pg_operator o WHERE o.oid = m.called) END), 'v')
 					WHEN m.kind IN ('CONST', 'FUNCEXPR', 'OPEXPR', 'DISTINCTEXPR', 'NULLIFEXPR', 'SCALARARRAYOPEXPR', 'BOOLEXPR',
 					              'NAMEDARGEXPR', 'RELABELTYPE', 'ARRAYCOERCEEXPR', 'COLLATEEXPR', 'COERCETODOMAIN',
@@ -39,9 +41,12 @@ func columnsSQL(some bool) string {
 					WHEN m.kind = 'NEXTVALUEEXPR' THEN 'z'
 					ELSE 'v' END)
 				FROM (SELECT split_part(part, ' ', 1), CASE WHEN part ^@ ANY ('{"funcid ","opno "}') THEN split_part(part, ' ', 2)::oid END
-					FROM string_to_table(replace(replace(replace(e.tree, chr(92) || '{', ''), ' :funcid ', ' {funcid '), ' :opno ', ' {opno '), '{') part WHERE part <> '' OFFSET 0) m(kind, called)) END,
-		       CASE WHEN a.attidentity <> '' OR e.written LIKE 'nextval(''%''::regclass)' AND e.written NOT LIKE '%::regclass)%::regclass)' THEN numbers.name END, a.attidentity <> '', a.attidentity = 'a',
-		       a.attgenerated <> '', CASE WHEN a.attcollation IN (0, 100) THEN false ELSE (SELECT NOT l.collisdeterministic FROM pg_collation l WHERE l.oid = a.attcollation) IS TRUE END, coalesce(e.written, pg_get_expr(t.typdefaultbin, 0)),
+					FROM string_to_table(replace(replace(replace(e.tree, chr(92) || '{', ''), ' :funcid ', ' {funcid '), ' :opno ', ' {opno '), '{') part` +
+		` WHERE part <> '' OFFSET 0) m(kind, called)) END,
+		       CASE WHEN a.attidentity <> '' OR e.written LIKE 'nextval(''%''::regclass)'` +
+		` AND e.written NOT LIKE '%::regclass)%::regclass)' THEN numbers.name END, a.attidentity <> '', a.attidentity = 'a',
+		       a.attgenerated <> '', CASE WHEN a.attcollation IN (0, 100) THEN false ELSE (SELECT NOT l.collisdeterministic` +
+		` FROM pg_collation l WHERE l.oid = a.attcollation) IS TRUE END, coalesce(e.written, pg_get_expr(t.typdefaultbin, 0)),
 		       array_position((p.indkey::int2[])[0:p.indnkeyatts - 1], a.attnum) - 1, a.attnum, numbers.cycles IS TRUE
 		FROM pg_class c
 		JOIN pg_namespace n ON n.oid = c.relnamespace
@@ -52,18 +57,22 @@ func columnsSQL(some bool) string {
 			WITH RECURSIVE domains AS (
 				SELECT t.typbasetype AS base, t.typnotnull AS notnull, t.typtypmod AS modifier WHERE t.typtype = 'd'
 				UNION ALL
-				SELECT b.typbasetype, d.notnull OR b.typnotnull, greatest(d.modifier, b.typtypmod) FROM domains d JOIN pg_type b ON b.oid = d.base AND b.typtype = 'd'
+				SELECT b.typbasetype, d.notnull OR b.typnotnull, greatest(d.modifier, b.typtypmod) FROM domains d` +
+		` JOIN pg_type b ON b.oid = d.base AND b.typtype = 'd'
 			)
 			SELECT max(d.base) FILTER (WHERE b.typtype <> 'd') AS base, bool_or(d.notnull) AS notnull, max(d.modifier) AS modifier
 			FROM domains d JOIN pg_type b ON b.oid = d.base
 		) types ON t.typtype = 'd'
 		LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
-		CROSS JOIN LATERAL (SELECT CASE WHEN a.attgenerated = '' THEN coalesce(d.adbin, t.typdefaultbin)::text END, pg_get_expr(d.adbin, CASE a.attgenerated WHEN '' THEN 0 ELSE d.adrelid END) OFFSET 0) e(tree, written)
+		CROSS JOIN LATERAL (SELECT CASE WHEN a.attgenerated = '' THEN coalesce(d.adbin, t.typdefaultbin)::text END, ` +
+		`pg_get_expr(d.adbin, CASE a.attgenerated WHEN '' THEN 0 ELSE d.adrelid END) OFFSET 0) e(tree, written)
 		CROSS JOIN LATERAL (
 			SELECT max(` + sequenceName + `), bool_or(q.seqcycle)
 			FROM (SELECT x.objid FROM pg_depend x WHERE a.attidentity <> ''
-				AND x.refclassid = 'pg_class'::regclass AND x.refobjid = a.attrelid AND x.refobjsubid = a.attnum AND x.classid = 'pg_class'::regclass AND x.deptype = 'i'
-				UNION ALL SELECT x.refobjid FROM pg_depend x WHERE x.classid = 'pg_attrdef'::regclass AND x.objid = d.oid AND x.refclassid = 'pg_class'::regclass OFFSET 0) x(oid)
+				AND x.refclassid = 'pg_class'::regclass AND x.refobjid = a.attrelid AND x.refobjsubid = a.attnum` +
+		` AND x.classid = 'pg_class'::regclass AND x.deptype = 'i'
+				UNION ALL SELECT x.refobjid FROM pg_depend x WHERE x.classid = 'pg_attrdef'::regclass` +
+		` AND x.objid = d.oid AND x.refclassid = 'pg_class'::regclass OFFSET 0) x(oid)
 			JOIN pg_sequence q ON q.seqrelid = x.oid JOIN pg_class s ON s.oid = q.seqrelid JOIN pg_namespace sn ON sn.oid = s.relnamespace
 			WHERE a.attidentity <> '' OR d.oid IS NOT NULL AND NOT e.tree ^@ '{CONST ') numbers(name, cycles)
 		WHERE a.attnum > 0 AND NOT a.attisdropped AND c.relkind IN ('r', 'p', 'v', 'm', 'f') AND ` + UserNamespace + among("c.oid", some) + `
@@ -78,7 +87,8 @@ var newUUID = regexp.MustCompile(`^(\w+\.)?(gen_random_uuid|uuid_generate_v(1|1m
 
 // drawing returns the condition that a function of users seems to take a number from a sequence: its text contains nextval.
 func drawing(function string) string {
-	return "CASE WHEN " + function + ".oid >= 16384 AND " + function + ".prokind IN ('f', 'p') THEN pg_get_functiondef(" + function + ".oid) ILIKE '%nextval%' ELSE false END"
+	return "CASE WHEN " + function + ".oid >= 16384 AND " + function + ".prokind IN ('f', 'p') THEN pg_get_functiondef(" +
+		function + ".oid) ILIKE '%nextval%' ELSE false END"
 }
 
 func (l *loader) takeColumns(rows [][]string) error {

@@ -17,8 +17,9 @@ func LoadSchemaAlone(ctx context.Context, query Query, rules topology.KeyRules) 
 
 // Alone calls load in a transaction of its own, which has one snapshot of the system catalogs.
 //
-// To read a view locks its tables until the transaction ends, and to read the indexes or generated columns of a table waits for its lock. So load may be in a deadlock with a
-// client that changes the schema. It gives way before deadlock_timeout, a second by default, would end the client's transaction, and begins again until ctx ends.
+// To read a view locks its tables until the transaction ends, and to read the indexes or generated columns of a table waits for its lock.
+// So load may be in a deadlock with a client that changes the schema.
+// It gives way before deadlock_timeout, a second by default, would end the client's transaction, and begins again until ctx ends.
 func Alone(ctx context.Context, query Query, load func() (*topology.Schema, error)) (schema *topology.Schema, err error) {
 	for dropped := 0; ; {
 		if _, err = query(ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET LOCAL lock_timeout = '500ms'; "+ReadSettings); err == nil {

@@ -9,7 +9,8 @@ import (
 	"shardproxy/topology"
 )
 
-// PostgreSQL locks a table to print its indexes, expressions and triggers, and the views over it. A read of the whole schema would so wait for every open migration.
+// PostgreSQL locks a table to print its indexes, expressions and triggers, and the views over it.
+// A read of the whole schema would so wait for every open migration.
 // It therefore skips a relation that another transaction has locked, if an earlier schema has the relation as it is committed now.
 
 // skippedSetting has the OIDs of the relations that a read of the whole schema leaves out.
@@ -17,12 +18,14 @@ const skippedSetting = "shardproxy.skipped"
 
 // revisionSQL computes topology.Relation.Revision for c in schema n, without a lock. It leaves out the triggers of shardproxy, and the version of the row in
 // pg_class: the proxy adds a fence without reading the table again.
-const revisionSQL = `hashtext(concat(n.nspname, '.', c.relname, c.relrowsecurity, c.relpersistence, c.reloptions)) + (SELECT coalesce(sum(hashtext(r.version)), 0) FROM (
+const revisionSQL = `hashtext(concat(n.nspname, '.', c.relname, c.relrowsecurity, c.relpersistence, ` +
+	`c.reloptions)) + (SELECT coalesce(sum(hashtext(r.version)), 0) FROM (
 			SELECT xmin::text FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0
 			UNION ALL SELECT xmin::text FROM pg_attrdef WHERE adrelid = c.oid
 			UNION ALL SELECT concat(k.xmin, (SELECT m.description FROM pg_description m WHERE m.objoid = k.oid AND m.classoid = k.tableoid AND k.contype = 'f'))
 				FROM pg_constraint k WHERE k.conrelid = c.oid
-			UNION ALL SELECT concat(t.xmin, p.xmin) FROM pg_trigger t JOIN pg_proc p ON p.oid = t.tgfoid WHERE t.tgrelid = c.oid AND NOT t.tgisinternal AND NOT ` + ownTrigger + `
+			UNION ALL SELECT concat(t.xmin, p.xmin) FROM pg_trigger t JOIN pg_proc p ON p.oid = t.tgfoid` +
+	` WHERE t.tgrelid = c.oid AND NOT t.tgisinternal AND NOT ` + ownTrigger + `
 			UNION ALL SELECT concat(w.xmin, pg_describe_object(d.refclassid, d.refobjid, d.refobjsubid))
 				FROM pg_rewrite w JOIN pg_depend d ON d.classid = w.tableoid AND d.objid = w.oid WHERE w.ev_class = c.oid
 			UNION ALL SELECT xmin::text FROM pg_policy WHERE polrelid = c.oid

@@ -50,10 +50,12 @@ const stampedSQL = `held AS MATERIALIZED (
 					UNION ALL SELECT tableoid, ctid, xmin FROM pg_sequence WHERE seqrelid = c.oid
 					UNION ALL SELECT tableoid, ctid, xmin FROM pg_index WHERE indrelid = c.oid
 					UNION ALL SELECT tableoid, ctid, xmin FROM pg_class WHERE oid = ANY (ARRAY(SELECT indexrelid FROM pg_index WHERE indrelid = c.oid))
-					UNION ALL SELECT tableoid, ctid, xmin FROM pg_description WHERE objoid = ANY (c.oid || ARRAY(SELECT oid FROM pg_constraint WHERE conrelid = c.oid AND contype = 'f'
+					UNION ALL SELECT tableoid, ctid, xmin FROM pg_description` +
+	` WHERE objoid = ANY (c.oid || ARRAY(SELECT oid FROM pg_constraint WHERE conrelid = c.oid AND contype = 'f'
 						UNION ALL SELECT oid FROM pg_trigger WHERE tgrelid = c.oid AND tgname = 'shardproxy_epoch'))
 				) r(catalog, at, writer)) END FROM pg_class c WHERE c.oid = l.relation), 0) AS stamp
-			FROM (SELECT DISTINCT relation FROM locks WHERE locktype = 'relation' AND relation >= 16384 AND mode NOT IN ('AccessShareLock', 'RowShareLock', 'RowExclusiveLock')) l)`
+			FROM (SELECT DISTINCT relation FROM locks WHERE locktype = 'relation' AND relation >= 16384` +
+	` AND mode NOT IN ('AccessShareLock', 'RowShareLock', 'RowExclusiveLock')) l)`
 
 // settings returns the SQL that passes r to stampedSQL. r may be nil.
 func (r *reading) settings() string {

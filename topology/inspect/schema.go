@@ -37,13 +37,15 @@ func LoadSchema(ctx context.Context, query Query, rules topology.KeyRules) (*top
 }
 
 // ReadSettings is SQL for a transaction that reads the schema.
-const ReadSettings = "SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL jit = off; SET LOCAL join_collapse_limit = 1; SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off;" +
+const ReadSettings = "SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL jit = off; SET LOCAL join_collapse_limit = 1; " +
+	"SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off;" +
 	" SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off; SET LOCAL enable_memoize = off; SET LOCAL enable_material = off"
 
 // indexedSQL is the condition that the database has what global indexes need. Only then are unique indexes and foreign keys read.
 const indexedSQL = `to_regnamespace('` + topology.IndexSchema + `') IS NOT NULL`
 
-// DescribeAsIndexed reads a database as if it had what global indexes need, so with its unique indexes and foreign keys. For the session of query see LoadSchema.
+// DescribeAsIndexed reads a database as if it had what global indexes need, so with its unique indexes and foreign keys.
+// For the session of query see LoadSchema.
 func DescribeAsIndexed(ctx context.Context, query Query) (*topology.Description, error) {
 	return describe(ctx, func(ctx context.Context, sql string) ([][]string, error) {
 		return query(ctx, strings.ReplaceAll(sql, indexedSQL, "true"))
@@ -126,7 +128,8 @@ const StreamedSQL = `pg_catalog.to_regclass('shardproxy.stream_tables') IS NOT N
 const stateSQL = `to_regclass('shardproxy.fence') IS NOT NULL, ` + indexedSQL + `, ` + StreamedSQL + `, ` + originSQL + `, ` + levelsSQL
 
 // levelsSQL is topology.LevelsSQL without obj_description, whose body PostgreSQL plans anew in each statement. The other queries avoid it, too.
-const levelsSQL = `(SELECT m.description FROM pg_description m WHERE m.objoid = to_regclass('shardproxy.fence') AND m.classoid = 'pg_class'::regclass AND m.objsubid = 0)`
+const levelsSQL = `(SELECT m.description FROM pg_description m WHERE m.objoid = to_regclass('shardproxy.fence')` +
+	` AND m.classoid = 'pg_class'::regclass AND m.objsubid = 0)`
 
 // takeState reads a row that begins with the values of stateSQL, and puts them into d. It returns the values that follow. further is their expected number.
 func takeState(rows [][]string, further int, d *topology.Description) (fields, error) {
@@ -144,7 +147,8 @@ func takeState(rows [][]string, further int, d *topology.Description) (fields, e
 	}
 	d.Streamed, d.Origin = f.bool(), f.text()
 	d.Levels = topology.ParseLevels(f.text())
-	if !d.Mode.Has(topology.ModeGlobalIndexes) { // the functions of all levels are installed with the global indexes, although the first fence of an earlier version claims a level
+	// The functions of all levels are installed with the global indexes, although the first fence of an earlier version claims a level.
+	if !d.Mode.Has(topology.ModeGlobalIndexes) {
 		d.Levels.Installed = 0
 	}
 	return f, f.err
@@ -162,18 +166,20 @@ type loader struct {
 // pg_ are reserved for PostgreSQL: pg_catalog, pg_toast, pg_temp_1 ….
 const UserNamespace = `n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_schema', 'shardproxy', '` + topology.CatalogSchema + `')`
 
-// readFunctions reads the functions by name. It describes all functions with one name together, whatever their schemas and arguments are, because a name without a
-// schema may mean any of them. It also reads the definitions of users' functions, from which the router learns what they do.
+// readFunctions reads the functions by name. It describes all functions with one name together, whatever their schemas and arguments are, because a name
+// without a schema may mean any of them. It also reads the definitions of users' functions, from which the router learns what they do.
 //
 // Nearly all names belong to PostgreSQL alone. The first part of the query reads these, without the aggregates that are slow to start for each name.
 func (l *loader) readFunctions(ctx context.Context) (map[string]topology.Function, error) {
 	const (
 		initial = `p.oid < 16384 AND p.pronamespace = 'pg_catalog'::regnamespace`
-		counts  = `p.pronamespace <> ALL (ARRAY(SELECT oid FROM pg_namespace WHERE nspname IN ('` + topology.CatalogSchema + `', '` + topology.IndexSchema + `')))`
+		counts  = `p.pronamespace <> ALL (ARRAY(SELECT oid FROM pg_namespace WHERE nspname IN ('` +
+			topology.CatalogSchema + `', '` + topology.IndexSchema + `')))`
 	)
 	// PostgreSQL 14 declares one form of AT TIME ZONE volatile, which later versions declare stable.
 	const query = `
-		SELECT p.proname, CASE p.proname WHEN 'timezone' THEN 's' ELSE max(p.provolatile::text) END, true, bool_or(p.prokind = 'a'), bool_or(p.proretset), NULL, true, false, NULL
+		SELECT p.proname, CASE p.proname WHEN 'timezone' THEN 's' ELSE max(p.provolatile::text) END, true, ` +
+		`bool_or(p.prokind = 'a'), bool_or(p.proretset), NULL, true, false, NULL
 		FROM pg_proc p WHERE ` + counts + ` GROUP BY p.proname HAVING bool_and(` + initial + `)
 		UNION ALL SELECT p.proname, max(p.provolatile::text), bool_and(p.pronamespace = 'pg_catalog'::regnamespace),
 		       bool_or(p.prokind = 'a'), bool_or(p.proretset),
@@ -182,7 +188,8 @@ func (l *loader) readFunctions(ctx context.Context) (map[string]topology.Functio
 						WHERE d.refclassid = 'pg_proc'::regclass AND d.refobjid = p.oid AND d.classid = 'pg_constraint'::regclass
 						UNION SELECT t.oid FROM checked c JOIN pg_type t ON t.typbasetype = c.oid)
 					SELECT json_agg((SELECT t.typname FROM pg_type t WHERE t.oid = c.oid) ORDER BY c.oid) FROM checked c),
-				'Event', p.oid IN (SELECT e.evtfoid FROM pg_event_trigger e WHERE e.evtenabled IN ('O', 'A'))) ORDER BY n.nspname, p.oid) FILTER (WHERE own.made),
+				'Event', p.oid IN (SELECT e.evtfoid FROM pg_event_trigger e WHERE e.evtenabled IN ('O', 'A')))` +
+		` ORDER BY n.nspname, p.oid) FILTER (WHERE own.made),
 		       bool_or(own.made IS NOT TRUE),
 		       bool_or(CASE WHEN own.made THEN EXISTS (SELECT FROM pg_depend d WHERE d.refclassid = 'pg_proc'::regclass AND d.refobjid = p.oid
 				AND (d.classid IN ('pg_cast'::regclass, 'pg_operator'::regclass, 'pg_event_trigger'::regclass)

@@ -32,9 +32,9 @@ FROM (SELECT pg_catalog.pg_is_in_recovery() AS replica OFFSET 0) r, pg_catalog.p
 	LEFT JOIN pg_catalog.pg_stat_wal_receiver w ON true
 WHERE pg_catalog.to_regproc('pg_catalog.aurora_version') IS NULL` + auroraSQL
 
-// auroraSQL is standingSQL for Amazon Aurora, which refuses most of the functions there. The instances of Aurora share their storage, so they all have the same system and
-// the same timeline. It is one that no real WAL has, because their positions must not be compared. A reader always counts as behind, because one cannot find out how
-// far it is.
+// auroraSQL is standingSQL for Amazon Aurora, which refuses most of the functions there.
+// The instances of Aurora share their storage, so they all have the same system and the same timeline.
+// It is one that no real WAL has, because their positions must not be compared. A reader always counts as behind, because one cannot find out how far it is.
 const auroraSQL = `
 UNION ALL SELECT 1, r.replica, 2147483647, false, CASE WHEN r.replica THEN 0 ELSE 1 END, 8192, 16777216, 0
 FROM (SELECT pg_catalog.pg_is_in_recovery() AS replica OFFSET 0) r WHERE pg_catalog.to_regproc('pg_catalog.aurora_version') IS NOT NULL`

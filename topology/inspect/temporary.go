@@ -10,19 +10,25 @@ import (
 // TemporariesSQL returns a session's temporary objects, for Temporaries. It finds them by the dependencies on their schema, because the server has no index on
 // the schema of relations.
 const TemporariesSQL = `
-	SELECT d.objid, coalesce(c.relname, p.proname, ''), coalesce(c.relkind::pg_catalog.text, CASE WHEN p.prokind IN ('f', 'p') THEN 'function' ELSE 'other' END),
+	SELECT d.objid, coalesce(c.relname, p.proname, ''), ` +
+	`coalesce(c.relkind::pg_catalog.text, CASE WHEN p.prokind IN ('f', 'p') THEN 'function' ELSE 'other' END),
 	       CASE WHEN p.prokind IN ('f', 'p') THEN pg_catalog.pg_get_functiondef(p.oid) END,
-	       (SELECT pg_catalog.json_agg(pg_catalog.json_build_object('Name', a.attname, 'Type', a.atttypid::pg_catalog.int8, 'NotNull', a.attnotnull, 'Generated', a.attgenerated <> '',
+	       (SELECT pg_catalog.json_agg(pg_catalog.json_build_object('Name', a.attname, 'Type', a.atttypid::pg_catalog.int8, ` +
+	`'NotNull', a.attnotnull, 'Generated', a.attgenerated <> '',
 			'Own', a.attidentity <> '' OR pg_catalog.pg_get_expr(d.adbin, d.adrelid) LIKE '%nextval(%', 'Draws', s.name) ORDER BY a.attnum)
 		FROM pg_catalog.pg_attribute a LEFT JOIN pg_catalog.pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum AND a.attgenerated = ''
 		LEFT JOIN LATERAL (
 			SELECT pg_catalog.max('"' || pg_catalog.replace(n.nspname, '"', '""') || '"."' || pg_catalog.replace(q.relname, '"', '""') || '"') AS name
-			FROM pg_catalog.pg_depend x JOIN pg_catalog.pg_class q ON q.oid = x.refobjid AND q.relkind = 'S' AND q.relpersistence <> 't' JOIN pg_catalog.pg_namespace n ON n.oid = q.relnamespace
-			WHERE x.classid = 'pg_catalog.pg_attrdef'::pg_catalog.regclass AND x.objid = d.oid AND x.refclassid = 'pg_catalog.pg_class'::pg_catalog.regclass) s ON d.oid IS NOT NULL
+			FROM pg_catalog.pg_depend x JOIN pg_catalog.pg_class q ON q.oid = x.refobjid AND q.relkind = 'S'` +
+	` AND q.relpersistence <> 't' JOIN pg_catalog.pg_namespace n ON n.oid = q.relnamespace
+			WHERE x.classid = 'pg_catalog.pg_attrdef'::pg_catalog.regclass AND x.objid = d.oid` +
+	` AND x.refclassid = 'pg_catalog.pg_class'::pg_catalog.regclass) s ON d.oid IS NOT NULL
 		WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND c.relkind IN ('r', 'p', 'v')),
-	       (SELECT pg_catalog.json_agg(a.attname ORDER BY k.at) FROM pg_catalog.pg_index i, pg_catalog.generate_series(0, i.indnkeyatts - 1) k(at), pg_catalog.pg_attribute a
+	       (SELECT pg_catalog.json_agg(a.attname ORDER BY k.at)` +
+	` FROM pg_catalog.pg_index i, pg_catalog.generate_series(0, i.indnkeyatts - 1) k(at), pg_catalog.pg_attribute a
 		WHERE i.indrelid = c.oid AND i.indisprimary AND a.attrelid = c.oid AND a.attnum = i.indkey[k.at]),
-	       (SELECT pg_catalog.json_agg(x.relname ORDER BY x.relname) FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class x ON x.oid = i.indexrelid WHERE i.indrelid = c.oid),
+	       (SELECT pg_catalog.json_agg(x.relname ORDER BY x.relname) FROM pg_catalog.pg_index i` +
+	` JOIN pg_catalog.pg_class x ON x.oid = i.indexrelid WHERE i.indrelid = c.oid),
 	       EXISTS (SELECT FROM pg_catalog.pg_constraint k WHERE k.conrelid = c.oid AND (k.condeferrable OR k.contype = 'f')),
 	       EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = c.oid AND NOT t.tgisinternal)
 	FROM pg_catalog.pg_depend d
@@ -35,8 +41,10 @@ const TemporariesSQL = `
 // TemporaryViewsSQL has statements for one transaction. The second one returns the names and definitions of a session's temporary views. In the definitions,
 // other tables have their schema in front.
 var TemporaryViewsSQL = []string{
-	"SELECT pg_catalog.set_config('shardproxy.path', pg_catalog.current_setting('search_path'), true), pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true)",
-	"SELECT c.relname, pg_catalog.pg_get_viewdef(c.oid) FROM pg_catalog.pg_class c WHERE c.relkind = 'v' AND c.relnamespace = pg_catalog.pg_my_temp_schema() ORDER BY 1",
+	"SELECT pg_catalog.set_config('shardproxy.path', pg_catalog.current_setting('search_path'), true), " +
+		"pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true)",
+	"SELECT c.relname, pg_catalog.pg_get_viewdef(c.oid) FROM pg_catalog.pg_class c WHERE c.relkind = 'v'" +
+		" AND c.relnamespace = pg_catalog.pg_my_temp_schema() ORDER BY 1",
 	"SELECT pg_catalog.set_config('search_path', pg_catalog.current_setting('shardproxy.path'), true)",
 }
 
@@ -83,7 +91,8 @@ func Temporaries(rows [][]string) (t *topology.Temporaries, oids []uint32, err e
 			return nil, nil, f.err
 		}
 		for _, c := range columns {
-			o.Columns = append(o.Columns, topology.Column{Name: c.Name, Type: c.Type, NotNull: c.NotNull, Generated: c.Generated, Sequence: c.Draws != "", Draws: c.Draws})
+			o.Columns = append(o.Columns,
+				topology.Column{Name: c.Name, Type: c.Type, NotNull: c.NotNull, Generated: c.Generated, Sequence: c.Draws != "", Draws: c.Draws})
 			o.Numbered = o.Numbered || c.Own && c.Draws == ""
 		}
 		t.Objects[o.Name] = o

@@ -11,7 +11,8 @@ import (
 const NoTransactionTimeout = noTransactionTimeout + "true) IS NULL END;"
 
 // It uses CASE, because PostgreSQL may evaluate the conditions of AND in any order.
-const noTransactionTimeout = `SELECT WHERE CASE WHEN pg_catalog.current_setting('transaction_timeout', true) <> '0' THEN pg_catalog.set_config('transaction_timeout', '0', `
+const noTransactionTimeout = `SELECT WHERE CASE WHEN pg_catalog.current_setting('transaction_timeout', true) <> '0'` +
+	` THEN pg_catalog.set_config('transaction_timeout', '0', `
 
 // WithoutTimeouts switches off, for the sessions of cfg, all timeouts that the role, the database or the server has set, because these sessions work for long.
 func WithoutTimeouts(cfg *pgconn.Config) {

@@ -9,15 +9,18 @@ import (
 // triggersSQL returns the query for triggers. It also returns rewrite rules, as triggers without a function.
 func triggersSQL(some bool) string {
 	return `
-		SELECT t.tgrelid, t.tgtype, (t.tgtype & 67) = 3, (t.tgtype & 1) = 1, (t.tgtype & 2) = 2, t.tginitdeferred, t.tgdeferrable, strpos(pg_get_triggerdef(t.oid), 'pg_trigger_depth') > 0,
+		SELECT t.tgrelid, t.tgtype, (t.tgtype & 67) = 3, (t.tgtype & 1) = 1, (t.tgtype & 2) = 2, t.tginitdeferred, ` +
+		`t.tgdeferrable, strpos(pg_get_triggerdef(t.oid), 'pg_trigger_depth') > 0,
 		       strpos(pg_get_triggerdef(t.oid), '` + topology.CopyingSetting + `') > 0, coalesce(t.tgoldtable, ''), coalesce(t.tgnewtable, ''),
 		       CASE WHEN t.tgqual IS NOT NULL AND EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_trigger'::regclass AND d.objid = t.oid
 				AND d.refclassid = 'pg_proc'::regclass AND d.refobjid <> t.tgfoid) THEN pg_get_triggerdef(t.oid) ELSE '' END,
-		       pn.nspname, p.proname, g.lanname, p.prosrc, CASE WHEN t.tgqual IS NOT NULL OR t.tgattr::text <> '' THEN pg_get_triggerdef(t.oid) ELSE '' END, t.tgname
+		       pn.nspname, p.proname, g.lanname, p.prosrc, CASE WHEN t.tgqual IS NOT NULL` +
+		` OR t.tgattr::text <> '' THEN pg_get_triggerdef(t.oid) ELSE '' END, t.tgname
 		FROM pg_trigger t JOIN pg_proc p ON p.oid = t.tgfoid JOIN pg_namespace pn ON pn.oid = p.pronamespace JOIN pg_language g ON g.oid = p.prolang
 		JOIN pg_class c ON c.oid = t.tgrelid JOIN pg_namespace n ON n.oid = c.relnamespace
 		WHERE NOT t.tgisinternal AND t.tgenabled <> 'D' AND NOT ` + ownTrigger + ` AND ` + UserNamespace + among("t.tgrelid", some) + `
-		UNION ALL SELECT r.ev_class, 31, true, true, true, false, false, false, false, '', '', '', '', '', '', '', '', r.rulename FROM pg_rewrite r WHERE r.rulename <> '_RETURN'` + among("r.ev_class", some) + `
+		UNION ALL SELECT r.ev_class, 31, true, true, true, false, false, false, false, '', '', '', '', '', '', '', '', r.rulename` +
+		` FROM pg_rewrite r WHERE r.rulename <> '_RETURN'` + among("r.ev_class", some) + `
 		ORDER BY 1, 18, 2` // in the order in which they fire
 }
 

@@ -138,8 +138,8 @@ func (k *Keeper) Trouble() string {
 	return ""
 }
 
-// failed notes that the catalog cannot be reached, and what follows from that. If an earlier call has noted such a text, failed keeps it: for example, that the map
-// comes from the state file is true until the catalog can be reached. It then only adds that the catalog refuses the login.
+// failed notes that the catalog cannot be reached, and what follows from that. If an earlier call has noted such a text, failed keeps it:
+// for example, that the map comes from the state file is true until the catalog can be reached. It then only adds that the catalog refuses the login.
 func (k *Keeper) failed(then string, err error) {
 	refusal := k.cfg.Catalog.Refusal(err)
 	what := cmp.Or(refusal, "the catalog does not answer") + then
@@ -271,7 +271,9 @@ func (k *Keeper) commit(ctx context.Context, c topology.Change, commit func(base
 }
 
 // FlipMove is Catalog.FlipMove. It also uses the new map at once.
-func (k *Keeper) FlipMove(ctx context.Context, base *topology.Snapshot, c topology.Change, l catalog.Lease, r topology.MoveRecord, who catalog.Actor) (*topology.Snapshot, error) {
+func (k *Keeper) FlipMove(
+	ctx context.Context, base *topology.Snapshot, c topology.Change, l catalog.Lease, r topology.MoveRecord, who catalog.Actor,
+) (*topology.Snapshot, error) {
 	next, err := k.cfg.Catalog.FlipMove(ctx, base, c, l, r, who)
 	if err != nil {
 		return nil, err
@@ -280,8 +282,8 @@ func (k *Keeper) FlipMove(ctx context.Context, base *topology.Snapshot, c topolo
 	return next, nil
 }
 
-// spread sends the change c to the peers, and uses the new map. It sends first, because it may take some time until a proxy uses a map. If the change is too big
-// for a message, the peers fetch it from a proxy that has the map.
+// spread sends the change c to the peers, and uses the new map. It sends first, because it may take some time until a proxy uses a map.
+// If the change is too big for a message, the peers fetch it from a proxy that has the map.
 func (k *Keeper) spread(next *topology.Snapshot, c topology.Change) {
 	g := k.gossip.Load()
 	broadcast := g == nil || g.Broadcast(kindDelta, next.Delta(c).Encode())

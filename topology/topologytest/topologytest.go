@@ -18,11 +18,32 @@ func RichContent() topology.Content {
 	return topology.Content{
 		Cluster: "prod", Epoch: 77,
 		Shards: []topology.Shard{
-			{Name: "s1", Nodes: []topology.Node{{Host: "s1-a.example.com", Port: 5432, Database: "app", Role: topology.Primary}, {Host: "s1-b.example.com", Port: 5432, Database: "app", Role: topology.Replica}, {Host: "::1", Port: 6000, Database: "other", Role: topology.Replica}}},
-			{Name: "s10", Nodes: []topology.Node{{Host: "/var/run/postgresql", Port: 5432, Database: "app", Role: topology.Primary}}, State: topology.ShardDraining},
-			{Name: "ü 2", Nodes: []topology.Node{{Host: "ü", Port: 1, Database: "app", Role: topology.Primary}, {Host: "ü", Port: 65535, Database: "a", Role: topology.Replica}}},
+			{
+				Name: "s1", Nodes: []topology.Node{
+					{
+						Host: "s1-a.example.com", Port: 5432, Database: "app", Role: topology.Primary,
+					},
+					{Host: "s1-b.example.com", Port: 5432, Database: "app", Role: topology.Replica},
+					{Host: "::1", Port: 6000, Database: "other", Role: topology.Replica},
+				},
+			},
+			{
+				Name: "s10", Nodes: []topology.Node{{Host: "/var/run/postgresql", Port: 5432, Database: "app", Role: topology.Primary}},
+				State: topology.ShardDraining,
+			},
+			{
+				Name: "ü 2", Nodes: []topology.Node{
+					{Host: "ü", Port: 1, Database: "app", Role: topology.Primary}, {Host: "ü", Port: 65535, Database: "a", Role: topology.Replica},
+				},
+			},
 		},
-		Ranges: []topology.KeyRange{{Start: 0, End: 1, Shard: 2}, {Start: 1, End: 2, Shard: 0}, {Start: 2, End: 1 << 63, Shard: 1}, {Start: 1 << 63, End: ^topology.KeyHash(0), Shard: 2}, {Start: ^topology.KeyHash(0), End: 0, Shard: 0}},
+		Ranges: []topology.KeyRange{
+			{Start: 0, End: 1, Shard: 2},
+			{Start: 1, End: 2, Shard: 0},
+			{Start: 2, End: 1 << 63, Shard: 1},
+			{Start: 1 << 63, End: ^topology.KeyHash(0), Shard: 2},
+			{Start: ^topology.KeyHash(0), End: 0, Shard: 0},
+		},
 		Rules: topology.KeyRules{
 			Explicit:  map[topology.TableName]string{{Schema: "public", Name: "users"}: "id", {Schema: "a.b", Name: `q"x`}: "c d"},
 			Reference: map[topology.TableName]bool{{Schema: "public", Name: "countries"}: true},
@@ -79,7 +100,13 @@ func DrawChange(t *rapid.T) topology.Change {
 	case 1:
 		return topology.MergeRange{At: border("at")}
 	case 2:
-		return topology.AddShard{Shard: topology.Shard{Name: name, Nodes: []topology.Node{{Host: name, Port: node.Port, Database: "d"}, {Host: name + "2", Port: 1, Database: "d", Role: topology.Replica}}}}
+		return topology.AddShard{
+			Shard: topology.Shard{
+				Name: name, Nodes: []topology.Node{
+					{Host: name, Port: node.Port, Database: "d"}, {Host: name + "2", Port: 1, Database: "d", Role: topology.Replica},
+				},
+			},
+		}
 	case 3:
 		return topology.RemoveShard{Name: name}
 	case 4:
@@ -118,7 +145,9 @@ const (
 
 // ScaleContent is a map of n shards as an operator would name them, each with a primary and two replicas.
 func ScaleContent(n int) topology.Content {
-	c := topology.Content{Cluster: "production", Epoch: 1, Rules: topology.DefaultKeyRules(), Shards: make([]topology.Shard, n), Ranges: topology.EqualRanges(n)}
+	c := topology.Content{
+		Cluster: "production", Epoch: 1, Rules: topology.DefaultKeyRules(), Shards: make([]topology.Shard, n), Ranges: topology.EqualRanges(n),
+	}
 	for i := range c.Shards {
 		s := topology.Shard{Name: fmt.Sprintf("s%06d", i)}
 		for j := range scaleNodes {

@@ -144,7 +144,8 @@ func (c *Conn) AwaitData() error {
 	return nil
 }
 
-// ReadSome reads without waiting. If there is no data, it returns 0 and no error. It ignores the deadline: data that has come in time counts, even if its event is late.
+// ReadSome reads without waiting. If there is no data, it returns 0 and no error. It ignores the deadline:
+// data that has come in time counts, even if its event is late.
 func (c *Conn) ReadSome(p []byte) (int, error) {
 	if err := c.use(nil); err != nil {
 		return 0, err
