@@ -142,9 +142,17 @@ func TestArgumentsOfExecuteAreAssigned(t *testing.T) {
 		"EXECUTE weigh(pi(), '2026-01-02 03:04Z')",
 		"SELECT count(*) FROM pins WHERE weight = pi() AND at = '2026-01-02 03:04Z'",
 		"RESET ALL", "EXECUTE weigh(random(), 'now')", "SELECT count(DISTINCT (weight, at)) FROM pins",
+		"PREPARE stamp(timestamptz) AS UPDATE pins SET at = $1 RETURNING at = now()", "EXECUTE stamp('now')",
+		"UPDATE pins SET at = ('now')::pg_catalog.timestamptz RETURNING at = now()",
+		"PREPARE many(int" + strings.Repeat(", int", 1999) + ") AS UPDATE boards SET pins = $1 WHERE pins < $2000",
+		"EXECUTE many(" + strings.Repeat("0, ", 1999) + "1)",
+		"CREATE FUNCTION loud() RETURNS int LANGUAGE plpgsql AS $$ BEGIN RAISE NOTICE 'once'; RETURN 5; END $$",
+		"PREPARE by_id(int) AS SELECT name FROM boards WHERE id = $1", "EXECUTE by_id(loud())",
+		"CREATE DOMAIN grams AS float8; PREPARE exact AS UPDATE pins SET weight = $1::grams", "EXECUTE exact(pi())", "SET extra_float_digits = -5",
 	} {
 		if c.want(sql, plain.query(sql)); c.position != plain.position {
 			t.Errorf("%s has an error at %d, want %d", sql, c.position, plain.position)
 		}
 	}
+	c.want("EXECUTE exact(pi())", "E:0A000 Z:I")
 }

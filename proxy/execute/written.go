@@ -22,7 +22,7 @@ func (x *executor) runWritten(ctx context.Context, out *Sink) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	needs := Needs{Template: t, Shards: x.Shards, Writes: BatchOf(t, nil).Writes}
+	needs := Needs{Template: t, Shards: x.Shards, Writes: batchOf(t, nil).Writes}
 	return x.shards.Transact(ctx, needs, func() (string, error) { return x.sendWritten(ctx, fragments, out, false) })
 }
 
@@ -49,13 +49,13 @@ func (x *executor) sendWritten(ctx context.Context, fragments []Fragment, out *S
 		return "", err
 	}
 	fragments[0].Heads, out.Describes = out.Describes, false
-	b := BatchOf(x.Template, fragments)
+	b := batchOf(x.Template, fragments)
 	b.Guessed = guessed
 	return x.shards.Send(ctx, b, out)
 }
 
-// BatchOf says how the shards run their fragments of a statement as it is written.
-func BatchOf(t *router.Template, fragments []Fragment) Batch {
+// batchOf says how the shards run their fragments of a statement as it is written.
+func batchOf(t *router.Template, fragments []Fragment) Batch {
 	b := Batch{Fragments: fragments, Writes: t.Traits.Write || t.Kind == router.All, Reads: t.Routing.Reads}
 	switch {
 	case t.Kind == router.All:

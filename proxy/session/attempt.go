@@ -33,9 +33,10 @@ type attempt struct {
 
 // history is what a statement keeps from one attempt to the next.
 type history struct {
-	lookedUp bool // statementState.entries was read for the next attempt
-	reserved sequence.Reservation
-	refusals refusalCount
+	lookedUp  bool // statementState.entries was read for the next attempt
+	reserved  sequence.Reservation
+	evaluated *evaluatedArguments
+	refusals  refusalCount
 }
 
 // refusalCount counts how often a statement had to run again by one map. A new map sets the count back: while maps follow each other quickly, each

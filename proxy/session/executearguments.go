@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"shardproxy/proxy/backend"
+	"shardproxy/proxy/execute"
 	"shardproxy/proxy/rowbuf"
 	"shardproxy/router"
 	"shardproxy/router/sqltext"
@@ -19,15 +20,8 @@ import (
 // evaluateArguments has one shard compute the arguments of SQL EXECUTE. The request then runs as if the client had sent these values by Bind.
 func (s *runner) evaluateArguments(ctx context.Context, r *request, shard topology.ShardID) error {
 	use := r.command.template.Effects.Time
-	if slices.ContainsFunc(r.command.arguments(), func(a router.Argument) bool { return sqltext.MovingTime(a.Value) }) {
-		// Only the shard that gives the transaction its time reads 'now' correctly.
-		if err := s.beginNesting(); err != nil {
-			return err
-		}
-		if source := s.backends.timeSource(); source != nil && !r.template.Traits.Temporary {
-			shard = source.shard
-		}
-		use, s.stmt.attempt.onlyStatement = cmp.Or(use, &router.TimeUse{Transaction: true}), false
+	if use == nil && slices.ContainsFunc(r.command.arguments(), namesTime) {
+		use = &router.TimeUse{Transaction: true}
 	}
 	l, err := s.planner.claimLane(ctx, shard)
 	if err == nil {
@@ -41,11 +35,26 @@ func (s *runner) evaluateArguments(ctx context.Context, r *request, shard topolo
 		l.sync()
 		err = cmp.Or(err, s.answers.receive(l))
 	}
-	if err == nil {
-		r.bindTo(&boundPortal{message: message, statement: r.prepared.statement})
+	if err != nil {
+		return err
 	}
-	return err
+	if use == nil { // else a further attempt may have another time
+		s.stmt.history.evaluated = &evaluatedArguments{r.command.sql, message}
+	}
+	r.bindTo(&boundPortal{message: message, statement: r.prepared.statement})
+	return nil
 }
+
+// evaluatedArguments are the values of an EXECUTE with this text. Further attempts use them, since an argument may have effects.
+type evaluatedArguments struct {
+	sql     string
+	message wire.Bind
+}
+
+func namesTime(a router.Argument) bool { return sqltext.MovingTime(a.Value) }
+
+// columnsMax is PostgreSQL's limit for a select list.
+const columnsMax = 1664
 
 // inexactAsText are the types whose text may lose digits or a time zone, by extra_float_digits or datestyle:
 // floats, geometric types, date and timestamps, and the usual arrays and ranges of these.
@@ -57,36 +66,63 @@ func (s *runner) argumentsOn(l *lane, r *request) (wire.Bind, error) {
 	if err := s.answers.receive(l); err != nil {
 		return wire.Bind{}, err
 	}
-	types := l.params
-	list := make([]string, len(types)/4)
-	count := binary.BigEndian.AppendUint16(nil, uint16(len(list)))
-	formats := slices.Clone(count)
-	for i := range list {
-		list[i], formats = "$"+strconv.Itoa(i+1), append(formats, 0, 0)
-		if slices.Contains(inexactAsText, binary.BigEndian.Uint32(types[4*i:])) {
-			formats[len(formats)-1] = 1
-		}
+	types, n := l.params, len(l.params)/4
+	if n > 0 && n != len(r.command.arguments()) { // without parameters, PostgreSQL ignores the arguments
+		return wire.Bind{}, wrongArguments(r.command.template, n)
 	}
-	row := &rowbuf.Buffer{Bounds: &rowbuf.Bounds{BytesMax: s.cluster.Live().QueryBytes, RowsMax: 1}}
-	if len(list) > 0 { // else PostgreSQL ignores the arguments
-		if len(list) != len(r.command.arguments()) {
-			return wire.Bind{}, wrongArguments(r.command.template, len(list))
-		}
-		sql, renamed := r.command.renamed(onceStatement, nil)
-		l.parseOnce("SELECT "+strings.Join(list, ", "), types)
+	list, formats, err := s.argumentColumns(l, r.command, types)
+	if err != nil {
+		return wire.Bind{}, err
+	}
+	width := n
+	if r.command.isConstant() { // constants can be evaluated several times
+		width = columnsMax
+	}
+	count := func(n int) []byte { return binary.BigEndian.AppendUint16(nil, uint16(n)) }
+	body := slices.Concat([]byte{0, 0}, count(n), formats, count(n)) // a Bind without names, up to its values
+	sql, renamed := r.command.renamed(onceStatement, nil)
+	for from := 0; from < n; from += width {
+		to := min(from+width, n)
+		row := &rowbuf.Buffer{Bounds: &rowbuf.Bounds{BytesMax: s.cluster.Live().QueryBytes, RowsMax: 1}}
+		l.parseOnce("SELECT "+strings.Join(list[from:to], ", "), types)
 		l.buffers, l.restore = append(l.buffers[:0], row), renamed.restore
 		s.answers.sendParse(l, &backend.Statement{SQL: sql}, parseHidden)
-		l.runOwn("", append([]byte{0, 0, 0, 0}, formats...), executeCollect)
-		err := s.answers.receive(l)
+		l.runOwn("", slices.Concat(count(0), count(0), count(to-from), formats[2*from:2*to]), executeCollect)
+		err := s.answers.receiveNoticed(l, true)
 		if l.restore, l.buffers = nil, nil; err != nil {
 			return wire.Bind{}, err
 		}
+		body = append(body, slices.Concat(row.Columns...)...)
 	}
-	none := []byte{0, 0} // no names of portal and statement; no formats of the result
-	message, err := wire.ParseBind(slices.Concat(none, formats, count, slices.Concat(row.Columns...), none))
+	message, err := wire.ParseBind(append(body, count(0)...))
 	if err != nil {
 		return wire.Bind{}, wire.AsProtocol(err)
 	}
 	message.Types = types
 	return message, nil
+}
+
+// argumentColumns returns an expression for each parameter, and 2 bytes for the format in which its value stays exact.
+func (s *runner) argumentColumns(l *lane, c *executeCommand, types []byte) (list []string, formats []byte, _ error) {
+	var asText []uint32
+	for i := range len(types) / 4 {
+		oid, column := binary.BigEndian.Uint32(types[4*i:]), "$"+strconv.Itoa(i+1)
+		if a := c.arguments()[i]; namesTime(a) { // lane.withTime only knows 'now' with a type
+			named, err := s.answers.typesNamed(l, []uint32{oid})
+			if err != nil {
+				return nil, nil, err
+			}
+			column = topology.Literal(a.Value) + "::" + named[oid].name
+		}
+		if list = append(list, column); slices.Contains(inexactAsText, oid) {
+			formats = append(formats, 0, 1)
+		} else {
+			formats, asText = append(formats, 0, 0), append(asText, oid)
+		}
+	}
+	if len(asText) == 0 || execute.ReadsBack(asText, s.parameters.isoDates()) {
+		return list, formats, nil
+	}
+	settings, err := s.answers.run(l, execute.RoundTripSettings.SQL)
+	return list, formats, cmp.Or(err, execute.CheckRoundTrips(settings, asText))
 }

@@ -78,7 +78,11 @@ func (s *runner) executePrepared(ctx context.Context, t *router.Template, p *pre
 	r := p.request(nil)
 	if !isOurs(p.template) {
 		r.command = &executeCommand{template: t, sql: sql, types: p.types}
-		if r.params = r.command; s.routes.Replicated {
+		r.params = r.command
+		if e := s.stmt.history.evaluated; e != nil && e.sql == sql {
+			r.bindTo(&boundPortal{message: e.message, statement: p.statement})
+		}
+		if s.routes.Replicated {
 			s.chooseReadMode(p.template)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 //	what failed                                          what runs again                        how often           where
 //	the shard of a unique value is not known,            the statement, once its entry is read   once, or twice      planner.lookUp
 //	nothing was sent
+//	a placement was taken back: see revokeChoice         the statement, with a new plan         once a table        runner.route
 //	a key is held, a shard is joining, or a shard is     the statement, planned by the map      RefusalsMax by      planner.retry
 //	ahead of our map; nothing was sent                   that follows                           one map
 //	a fence refused a write that is all there is of      the same                               the same            conversation.mayRepeat

@@ -54,7 +54,7 @@ func (s *runner) revokeAll(ctx context.Context, schema *topology.Schema, tables 
 	}
 	for _, table := range tables {
 		_, err := s.answerOf(func() error {
-			for s.stmt.next(); ; s.stmt.nextAttempt() {
+			for ; ; s.stmt.nextAttempt() {
 				if again, err := s.planner.retry(ctx, s.revoke(ctx, table.TableName)); !again {
 					return err
 				}

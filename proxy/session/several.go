@@ -29,7 +29,7 @@ func (s *several) statementOf(t *router.Template, shards []topology.ShardID, sql
 func (s *statement) run(ctx context.Context, out *execute.Sink) error {
 	t := s.Template
 	switch {
-	case len(s.Shards) == 1 && out.Copy == nil && (s.reserves(t, s.Shards[0]) || (s.stmt.changes.reports || s.planner.watchesOne(t, false)) && s.planner.fitsOneShard(t, s.Shards)):
+	case len(s.Shards) == 1 && out.Copy == nil && (s.reserves(t, s.Shards[0]) || s.needsBlockOnOne()):
 		if err := s.backends.timeOn(ctx, t, s.Shards[0]); err != nil { // other portals may have been bound since this one
 			return err
 		}
@@ -50,6 +50,13 @@ func (s *statement) run(ctx context.Context, out *execute.Sink) error {
 	}
 	s.begin(asWritten)
 	return s.complete(execute.Run(ctx, s, s.Statement, out))
+}
+
+// needsBlockOnOne reports whether a statement runs on its one shard as it is, but with the proxy's work around it: see reporting.
+func (s *statement) needsBlockOnOne() bool {
+	t := s.Template
+	boundByProxy := s.Bind != nil && !s.stmt.extended && (t.Traits.Write || len(t.Effects.Numbers) > 0)
+	return (s.stmt.changes.reports || boundByProxy || s.planner.watchesOne(t, false)) && s.planner.fitsOneShard(t, s.Shards)
 }
 
 // begin tells the session of a statement over several shards.

@@ -17,7 +17,7 @@ type statementState struct {
 
 	history history // outlasts the attempts
 
-	// These fields are new for each attempt.
+	// These fields belong to one attempt: see nextAttempt.
 	attempt  attempt
 	snap     *topology.Snapshot // the map that the statement is planned with
 	filled   filledText         // how its text was made of the client's, if it was
@@ -75,6 +75,7 @@ func (t *statementState) nextAttempt() {
 	if !t.history.lookedUp {
 		t.entries = router.Entries{}
 	}
+	t.history.lookedUp = false
 	t.args.Keys.Reset()
 	t.args, t.shards, t.tables = router.Args{Keys: t.args.Keys}, t.shards[:0], nil
 	t.attempt = attempt{start: t.attempt.start, muted: t.attempt.muted}
