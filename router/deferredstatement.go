@@ -23,45 +23,6 @@ import (
 //	UPDATE posts SET likes = likes + 1 WHERE id = NEW.post_id
 //	PERFORM shardproxy_index.tell('shardproxy:run:ROW', …, format('UPDATE posts SET likes = likes + 1 WHERE id = (%L::%s)', NEW.post_id, 'bigint'))
 
-// said is a statement of PL/pgSQL that gives nothing to the rest of its body, so that the proxy may run it.
-type said struct {
-	verb  string // what PL/pgSQL has in front of the query: PERFORM, EXECUTE or nothing
-	query string
-	using []string // expressions for the parameters of EXECUTE
-}
-
-func saidBy(kind string, fields map[string]any) *said {
-	switch kind {
-	case "PLpgSQL_stmt_execsql":
-		return &said{query: plText(fields["sqlstmt"])}
-	case "PLpgSQL_stmt_perform":
-		return &said{verb: "PERFORM", query: plText(fields["expr"])}
-	case "PLpgSQL_stmt_dynexecute":
-		s := &said{verb: "EXECUTE", query: plText(fields["dynquery"])}
-		params, _ := fields["params"].([]any)
-		for _, n := range params {
-			s.using = append(s.using, plText(n))
-		}
-		return s
-	}
-	return nil
-}
-
-// in finds the statement in a body.
-func (s *said) in() *regexp.Regexp {
-	text := regexp.QuoteMeta(s.query)
-	switch s.verb {
-	case "PERFORM":
-		text = `(?i:\bPERFORM)` + regexp.QuoteMeta(strings.TrimPrefix(s.query, "SELECT"))
-	case "EXECUTE":
-		text = `(?i:\bEXECUTE)\s*` + text
-		for i, param := range s.using {
-			text += map[bool]string{true: `\s*(?i:USING)\s*`, false: `\s*,\s*`}[i == 0] + regexp.QuoteMeta(param)
-		}
-	}
-	return regexp.MustCompile(text + `\s*;`)
-}
-
 // firing is a trigger's function with the table on which it fires.
 type firing struct {
 	table, function topology.TableName
@@ -170,7 +131,6 @@ func (a triggering) fireOne(table *topology.Table, t *topology.Trigger, fn *topo
 		return
 	}
 	b := a.readFunction(table, t, r)
-	_, body, _, _ := topology.CutBody(fn.Definition)
 	order := &a.t.Effects.order
 	order.matters, order.whole = order.matters || b.ordered, order.whole || a.needsWholeInsert(table) || !t.Before && slices.Contains(b.reads, table)
 	for _, t := range b.reads { // also in front of the deferred statement: the function runs for each row, and deferred statements behind all of them
@@ -184,15 +144,15 @@ func (a triggering) fireOne(table *topology.Table, t *topology.Trigger, fn *topo
 		b.refuse("it is deferred to the end of the transaction", "Make it a trigger that is not deferred.")
 	case len(t.Passed) > 0:
 		b.refuse("it has names for the rows of the statement, which are those of one shard", "Make it a trigger FOR EACH ROW.")
-	case t.Deep || mentions(body, "pg_trigger_depth"):
+	case t.Deep || mentions(r.body, "pg_trigger_depth"):
 		b.refuse("it asks how many triggers have led to it", "Leave pg_trigger_depth() out, and have the trigger look at the row.")
-	case mentions(body, "set_config"):
+	case mentions(r.body, "set_config"):
 		b.refuse("it changes settings, which the statements that run on other shards would not have", "Leave set_config() out of it.")
-	case mentions(body, "found", "diagnostics"):
+	case mentions(r.body, "found", "diagnostics"):
 		b.refuse("it asks how many rows a statement has changed", "Leave FOUND and GET DIAGNOSTICS out of it.")
 	}
 	a.t.Effects.Reports = a.t.Effects.Reports || len(b.deferred) > 0 || fn.Sending != ""
-	a.t.Effects.Catches = a.t.Effects.Catches || len(b.deferred) > 0 && hasHandler(body)
+	a.t.Effects.Catches = a.t.Effects.Catches || len(b.deferred) > 0 && slices.ContainsFunc(r.tree.All(), hasHandler)
 	changed := b.sending(fn)
 	if b.why != nil {
 		if table.Kind.Replicated() && len(b.deferred) > 0 && !b.sharded && !b.builds {
@@ -203,28 +163,6 @@ func (a triggering) fireOne(table *topology.Table, t *topology.Trigger, fn *topo
 		a.deferred = append(a.deferred, changed)
 		a.cacheable = false
 	}
-}
-
-// hasHandler reports whether a body of PL/pgSQL has EXCEPTION WHEN.
-func hasHandler(body string) bool {
-	c := lex(body, false)
-	for i := range c.tokens {
-		if c.word(i) == "exception" && c.word(i+1) == "when" {
-			return true
-		}
-	}
-	return false
-}
-
-// mentions reports whether one of some words stands in a body, outside of texts and comments.
-func mentions(body string, words ...string) bool {
-	lx := sqltext.Lexer{SQL: body, StdStrings: true}
-	for tok := lx.Next(); tok != sqltext.TokEnd; tok = lx.Next() {
-		if tok == sqltext.TokWord && slices.Contains(words, strings.ToLower(body[lx.Start:lx.Pos])) {
-			return true
-		}
-	}
-	return false
 }
 
 // sending gives the block that changes the function on the shards, "" if they have it so already.
@@ -238,21 +176,25 @@ func (b *triggerReader) sending(fn *topology.Routine) (block string) {
 }
 
 // rewritten returns the body that the shards need to defer some statements, "" if there is none. adds says that they do not defer all of these yet.
-func (b *triggerReader) rewritten(fn *topology.Routine, deferred []*said) (body string, adds bool) {
+func (b *triggerReader) rewritten(fn *topology.Routine, deferred []*script.Stmt) (body string, adds bool) {
 	_, written, _, _ := topology.CutBody(fn.Definition)
 	if len(deferred) == 0 {
 		return written, false
 	}
-	run := written
+	run, all := written, b.r.tree.All()
 	for _, s := range deferred {
 		text, ok := b.deferredStatement(s)
-		if !ok || !s.in().MatchString(run) && !strings.Contains(run, text) {
+		if !ok || !strings.Contains(run, s.Text+";") && !strings.Contains(run, text) {
 			b.refuse("a statement in it cannot be written anew", "Write it in a simpler way.")
 			return "", false
 		}
 		text = tellRole + text
 		adds = adds || !strings.Contains(fn.Sending, text)
-		run = s.in().ReplaceAllLiteralString(run, text+";")
+		for _, other := range all { // sentBefore could not tell equal statements apart
+			if other.Verb == s.Verb && other.Into == nil && slices.Equal(reportedValues(other), reportedValues(s)) {
+				run = strings.ReplaceAll(run, other.Text+";", text+";")
+			}
+		}
 	}
 	return topology.WithDeferred(written, run), adds
 }
@@ -266,14 +208,14 @@ func (b *triggerReader) replacing(fn *topology.Routine, body, condition string) 
 }
 
 // sentBefore gives the statements that are deferred statements already, for a trigger of another table.
-func (b *triggerReader) sentBefore(now string) (list []*said) {
+func (b *triggerReader) sentBefore(now string) (list []*script.Stmt) {
 	if now == "" {
 		return nil
 	}
 	var visit func(steps []step)
 	visit = func(steps []step) {
 		for i := range steps {
-			if s := steps[i].said; s != nil && !slices.Contains(b.deferred, s) {
+			if s := steps[i].deferrable; s != nil && !slices.Contains(b.deferred, s) {
 				if text, ok := b.deferredStatement(s); ok && strings.Contains(now, text) {
 					list = append(list, s)
 				}
@@ -288,17 +230,23 @@ func (b *triggerReader) sentBefore(now string) (list []*said) {
 }
 
 // deferredStatement writes the statement by which the body gives the proxy a deferred statement.
-func (b *triggerReader) deferredStatement(s *said) (text string, ok bool) {
-	values := []string{s.query}
-	for _, param := range s.using {
-		values = append(values, "pg_catalog.format('%L::%s', "+typed(param)+")")
-	}
-	if s.verb != "EXECUTE" {
-		if values[0], ok = b.filled(s.query); !ok {
+func (b *triggerReader) deferredStatement(s *script.Stmt) (text string, ok bool) {
+	values := reportedValues(s)
+	if !s.Dynamic {
+		if values[0], ok = b.filled(s.Verbatim); !ok {
 			return "", false
 		}
 	}
 	return "PERFORM shardproxy_index.tell(pg_catalog.concat('" + string(topology.DeferredPrefix) + "', TG_LEVEL), false, ARRAY[ROW(" + strings.Join(values, ", ") + ")::pg_catalog.text])", true
+}
+
+// reportedValues returns the text of a statement, followed by an expression for each parameter of EXECUTE.
+func reportedValues(s *script.Stmt) []string {
+	values := []string{s.Verbatim}
+	for _, param := range s.Args {
+		values = append(values, "pg_catalog.format('%L::%s', "+typed(param.Expression())+")")
+	}
+	return values
 }
 
 // typed gives the arguments of format() for a value and its type.
@@ -372,7 +320,7 @@ func valueOf(sql string, ref *pg.ColumnRef) valueEdit {
 }
 
 func (b *triggerReader) isVariable(name string) bool {
-	return slices.Contains(b.r.variables, name) || triggerVariables[name]
+	return b.r.variables[name] > 0 || triggerVariables[name]
 }
 
 // triggerVariables are those that PL/pgSQL gives to the function of a trigger, besides NEW and OLD.

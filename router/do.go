@@ -7,7 +7,6 @@ import (
 	pg "github.com/pganalyze/pg_query_go/v6"
 
 	"shardproxy/router/ddl"
-	"shardproxy/topology"
 )
 
 // readBlock reads a DO as a routine.
@@ -22,7 +21,7 @@ func readBlock(s *pg.DoStmt) *routine {
 		}
 	}
 	if r.body = r.text; r.unseen == "" {
-		r.plpgsql("DO "+topology.Literal(r.text), r.text)
+		r.plpgsql(nil)
 	}
 	return r
 }

@@ -68,9 +68,9 @@ func (a *findings) protected(s *step, i int, read func()) {
 
 // writeInBody notes what a write in a routine or trigger leaves to the proxy. columns are those that an UPDATE sets.
 func (a *reader) writeInBody(table *topology.Table, event topology.TriggerEvents, columns []string) {
-	for _, c := range table.Columns {
-		if event == topology.OnUpdate && slices.ContainsFunc(table.Fires, func(t topology.Trigger) bool { return t.Before && mayAssign(t.Source, c.Name) }) {
-			columns = append(slices.Clip(columns), c.Name)
+	for i := range table.Fires {
+		if t := &table.Fires[i]; event == topology.OnUpdate && t.Before {
+			columns = append(slices.Clip(columns), assignedColumns(t.Source, table)...)
 		}
 	}
 	changes, refers := a.schema.ChangesEntries(table, event, columns), a.schema.Refers(table, event, columns)
@@ -93,18 +93,6 @@ func (a *reader) writeInBody(table *topology.Table, event topology.TriggerEvents
 			Hint: "Call the routine in a statement of its own, or leave the error to the client.",
 		})
 	}
-}
-
-// mayAssign reports whether the body of a trigger may give a column of NEW another value.
-func mayAssign(body, column string) bool {
-	c, into := lex(body, false), false
-	for i := range c.tokens {
-		into = c.word(i) == "into" || into && !slices.Contains([]string{";", "(", "from"}, c.word(i))
-		if c.word(i) == "new" && (into || c.begins(i)) && (c.word(i+1) != "." || i+2 < len(c.tokens) && c.tokens[i+2].text == column) {
-			return true
-		}
-	}
-	return false
 }
 
 // handles notes that a write of a table may fail with an SQLSTATE after the statement, if a handler would catch that.

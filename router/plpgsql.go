@@ -1,382 +1,234 @@
 package router
 
 import (
-	"encoding/json"
-	"maps"
-	"regexp"
+	"cmp"
 	"slices"
 	"strings"
 
 	pg "github.com/pganalyze/pg_query_go/v6"
 
+	"shardproxy/router/script"
 	"shardproxy/router/sqltext"
 	"shardproxy/router/sqltree"
 )
 
-// The parser gives the body of a function in PL/pgSQL as JSON: see plpgsqlToJSON in libpg_query. Each node is an object with one member, whose name is the
-// node's kind and whose value has the node's fields. Fields that are zero are missing, as is the default of a variable of type record.
-
-// plBody reads such a tree.
-type plBody struct {
-	datums []any
-	names  map[string]int // how many variables have a name
-	defers bool           // it is that of a table's trigger, whose statements the proxy can run
-	event  string         // see readTrigger
-	unseen string
+// stepBuilder turns the tree of a body in PL/pgSQL into the steps and declarations of a routine.
+type stepBuilder struct {
+	*routine
+	visible []binding // the innermost is last
+	cursors []string  // the variables that the body declares as cursors
+	opaque  string    // why no step of the body can be relied on
 }
 
-const qualifiedName = `(?:[\w$]+|"(?:[^"]|"")+")(?:\s*\.\s*(?:[\w$]+|"(?:[^"]|"")+"))?`
+// binding is a name by which statements can assign to a variable.
+type binding struct {
+	label, name string // label is that of the block or loop that declares name
+	variable    string // differs from name for an alias and for $n
+}
 
-var (
-	// rowTypes are types of variables that the parser does not know to be rows.
-	rowTypes = regexp.MustCompile(`(?i)` + qualifiedName + `\s*%\s*ROWTYPE\b`)
+// fieldMark stands between the names of a record and of its field. No name has this character.
+const fieldMark = "\x00"
 
-	// recordDefault is the declaration of a record with a value.
-	recordValue   = regexp.MustCompile(`(?i)\brecord\s*(?::=|=|DEFAULT\b)[^;]*;`)
-	bodyBegin     = regexp.MustCompile(`(?i)\bBEGIN\b`)
-	recordDefault = regexp.MustCompile(`(?i)\brecord\s*(?::=|=|DEFAULT\b)`)
-)
-
-const maxBlocks = 2_000 // in a body: the parser recurses over those that are within each other
-
-// plpgsql reads a body in PL/pgSQL. definition is the whole statement.
-func (r *routine) plpgsql(definition, body string) {
-	if sqltext.Guard(body, true, sqltext.MaxTokensCeiling) != nil || strings.Count(strings.ToLower(body), "end") > maxBlocks {
+// plpgsql reads r.body. s is nil for DO.
+func (r *routine) plpgsql(s *pg.CreateFunctionStmt) {
+	if sqltext.Guard(r.body, true, sqltext.MaxTokensCeiling) != nil || strings.Count(strings.ToLower(r.body), "end") > script.BlocksMax {
 		r.unseen = "its body is too complex"
 		return
 	}
-	definition = rowTypes.ReplaceAllString(definition, "record")
-	if r.trigger {
-		definition = withoutValues(definition)
-	}
-	switch {
-	case recordDefault.MatchString(definition):
-		r.unseen = "it declares a record with a value"
-		return
-	case strings.Contains(strings.ToLower(definition), "use_variable"):
-		r.unseen = "a name in it may stand for a variable in place of a column"
+	var err error
+	if r.tree, err = script.Parse(r.body); err != nil {
+		r.unseen = "its body cannot be read (" + err.Error() + ")"
 		return
 	}
-	text, err := parseWithRows(definition)
-	var tree []map[string]map[string]any
-	if err != nil || json.Unmarshal([]byte(text), &tree) != nil || len(tree) != 1 {
-		r.unseen = "its body cannot be read"
-		if err != nil {
-			r.unseen += " (" + err.Error() + ")"
-		}
-		return
+	b, label := &stepBuilder{routine: r}, sqltree.Last(sqltree.Names(s.GetFuncname()))
+	r.variables = map[string]int{}
+	for i, n := range s.GetParameters() {
+		name := cmp.Or(n.GetFunctionParameter().Name, parameterName(i+1))
+		b.addVariables(label, name)
+		b.visible = append(b.visible, binding{label, parameterName(i + 1), name})
 	}
-	f := tree[0]["PLpgSQL_function"]
-	b := &plBody{names: map[string]int{}, defers: r.trigger && r.event == "", event: r.event}
-	b.datums, _ = f["datums"].([]any)
-	for _, d := range b.datums {
-		for _, fields := range plNode(d) {
-			if name, _ := fields["refname"].(string); name != "" {
-				b.names[name]++
-			}
-		}
+	if b.addVariables(label, "found"); r.trigger {
+		b.addVariables(label, "new", "old")
 	}
-	r.values, r.steps, r.unseen = b.declared(), b.steps(f["action"]), b.unseen
-	r.readDeclarations(body)
-	for name, n := range b.names {
-		if d, ok := r.declared[name]; ok && (n > 1 || d.aliasOf != nil) { // loops and cursors declare variables too
+	r.steps = b.statement(r.tree)
+	if strings.Contains(strings.ToLower(r.text), "use_variable") { // as an option of the body, or as a setting
+		b.opaque = cmp.Or(b.opaque, "a name in it may stand for a variable in place of a column")
+	}
+	if b.opaque != "" {
+		r.unseen, r.values, r.steps = b.opaque, nil, nil
+	}
+	for name, count := range r.variables {
+		if d, ok := r.declared[name]; ok && (count > 1 || d.aliasOf != nil) { // loops and cursors declare variables too
 			r.declare(name, declaration{})
 		}
-		r.variables = append(r.variables, name)
 	}
 }
 
-// unknownField is the parser's error for an assignment to a field of a variable that it does not know to be a row.
-var unknownField = regexp.MustCompile(`^"([\w$]+)\.[^"]+" is not a known variable`)
-
-// parseWithRows parses a definition. The parser has no catalog, so each variable of a composite type at which it stops is declared a record.
-func parseWithRows(definition string) (string, error) {
-	for {
-		text, err := pg.ParsePlPgSqlToJSON(definition)
-		if err == nil {
-			return text, nil
-		}
-		field := unknownField.FindStringSubmatch(err.Error())
-		if field == nil {
-			return "", err
-		}
-		name := `"?` + regexp.QuoteMeta(field[1]) + `"?\s+(` + qualifiedName + `)\s*`
-		declared := regexp.MustCompile(`(?i)(?:\bDECLARE\s|[;\n])\s*`+name+`;|\A[^\n]*?[( ]`+name+`[,)]`).FindAllStringSubmatchIndex(definition, -1)
-		before := definition
-		for _, m := range declared { // a variable, or a parameter in the first line
-			if start, end := max(m[2], m[4]), max(m[3], m[5]); definition[start:end] != "record" {
-				definition = definition[:start] + "record" + definition[end:]
-				break
-			}
-		}
-		if definition == before {
-			return "", err
-		}
+func (b *stepBuilder) addVariables(label string, names ...string) {
+	for _, name := range names {
+		b.variables[name]++
+		b.visible = append(b.visible, binding{label, name, name})
 	}
 }
 
-// withoutValues leaves out the values with which a body declares its records, if these are plain.
-func withoutValues(definition string) string {
-	begin := bodyBegin.FindStringIndex(definition)
-	if begin == nil {
-		return definition
-	}
-	return recordValue.ReplaceAllStringFunc(definition[:begin[0]], func(text string) string {
-		if value := strings.ReplaceAll(strings.ToLower(text), "coalesce(", ""); strings.Contains(value, "(") { // it may call a function
-			return text
+// resolve returns the variable or field that a name means. If a.b may be both a field and a variable of a block, only the type of a could decide.
+func (b *stepBuilder) resolve(name []string) string {
+	var plain, labelled []string
+	for _, v := range b.visible {
+		if v.name == name[0] {
+			plain = append([]string{v.variable}, name[1:]...)
 		}
-		return "record;"
-	}) + definition[begin[0]:]
-}
-
-// plNode gives the fields of a node by its kind.
-func plNode(n any) map[string]map[string]any {
-	members, _ := n.(map[string]any)
-	nodes := make(map[string]map[string]any, len(members))
-	for kind, fields := range members {
-		if fields, ok := fields.(map[string]any); ok && strings.HasPrefix(kind, "PLpgSQL_") {
-			nodes[kind] = fields
+		if len(name) > 1 && v.label == name[0] && v.name == name[1] {
+			labelled = append([]string{v.variable}, name[2:]...)
 		}
 	}
-	return nodes
+	if (plain == nil) == (labelled == nil) {
+		b.opaque = cmp.Or(b.opaque, `its body cannot be read ("`+strings.Join(name, ".")+`" is not a known variable)`)
+	}
+	found := slices.Concat(plain, labelled)
+	return strings.Join(found[:min(2, len(found))], fieldMark)
 }
 
-// plText gives the text of an expression or query.
-func plText(n any) string {
-	text, _ := plNode(n)["PLpgSQL_expr"]["query"].(string)
-	return text
-}
-
-// declared gives the steps that set variables where they are declared.
-func (b *plBody) declared() (steps []step) {
-	for _, d := range b.datums {
-		for _, fields := range plNode(d) {
-			s := step{ordered: fields["cursor_explicit_expr"] != nil}
-			b.expressions(fields, &s)
-			if name, _ := fields["refname"].(string); fields["default_val"] != nil {
-				s.into, s.sets = []string{name}, []string{name}
-			}
-			if len(s.queries) > 0 {
-				steps = append(steps, s)
-			}
+// declaration notes a variable of a block, and the step that computes its first value.
+func (b *stepBuilder) declaration(block *script.Stmt, v *script.Variable) {
+	b.declaresLate = b.declaresLate || block != b.tree || v.Cursor != nil
+	b.declare(v.Name, declaration{of: declaredType(v), aliasOf: v.AliasFor})
+	if v.Cursor != nil || strings.EqualFold(v.Written, "refcursor") {
+		b.cursors = append(b.cursors, v.Name)
+	}
+	switch {
+	case v.AliasFor != nil:
+		b.visible = append(b.visible, binding{block.Label, v.Name, b.resolve(v.AliasFor)})
+		return
+	case v.Cursor != nil:
+		b.values = append(b.values, step{queries: treesOf(v.Cursor), ordered: true})
+		for _, name := range v.CursorParams {
+			b.variables[name]++
 		}
+	case v.Default == nil:
+	case !v.RowType && v.Type != script.Record:
+		b.values = append(b.values, step{queries: treesOf(v.Default), into: []string{v.Name}, sets: []string{v.Name}})
+	case !b.trigger || block != b.tree || strings.Contains(strings.ReplaceAll(strings.ToLower(v.Default.SQL), "coalesce(", ""), "("):
+		b.opaque = "it declares a record with a value" // a trigger may begin with a plain one, such as coalesce(NEW, OLD)
+	}
+	b.addVariables(block.Label, v.Name)
+}
+
+func (b *stepBuilder) list(list []*script.Stmt) (steps []step) {
+	for _, from := range list {
+		steps = append(steps, b.statement(from)...)
 	}
 	return steps
 }
 
-// steps reads a statement. A block that is certain to run from its beginning to its end is no step of its own.
-func (b *plBody) steps(n any) []step {
-	block := plNode(n)["PLpgSQL_stmt_block"]
-	s := b.step(n)
-	if block != nil && block["label"] == nil && block["exceptions"] == nil && len(s.lists) == 1 {
-		return s.lists[0]
+// statement returns the step of a statement. A block that is certain to run from its beginning to its end is no step of its own.
+func (b *stepBuilder) statement(from *script.Stmt) []step {
+	defer func(outer int) { b.visible = b.visible[:outer] }(len(b.visible))
+	for i := range from.Variables {
+		b.declaration(from, &from.Variables[i])
 	}
+	if from.Cursor != "" && !slices.Contains(b.cursors, b.resolve([]string{from.Cursor})) { // the caller's cursor may be on another shard
+		b.opaque = cmp.Or(b.opaque, `its body cannot be read (variable "`+from.Cursor+`" must be of type cursor or refcursor)`)
+	}
+	if from.Verb == script.ForInteger || from.Verb == script.ForRows && from.Cursor != "" {
+		b.addVariables(from.Label, from.Into[0][0])
+	}
+	s := b.head(from)
+	s.lists = [][]step{b.list(from.Body)}
+	switch {
+	case from.Verb == script.Block && from.Branches != nil:
+		b.addVariables(from.Label, "sqlstate", "sqlerrm")
+	case from.Verb == script.Block && from.Label == "":
+		return s.lists[0]
+	case from.Verb == script.While && from.Query != nil: // the condition also sees what the body has changed
+		s.queries, s.lists[0] = nil, slices.Insert(s.lists[0], 0, step{queries: s.queries})
+	}
+	b.addBranches(from, &s)
+	s.lists = slices.DeleteFunc(s.lists, func(list []step) bool { return list == nil })
 	return []step{s}
 }
 
-// step reads a statement.
-func (b *plBody) step(n any) step {
-	s := step{}
-	for kind, fields := range plNode(n) {
-		switch kind {
-		case "PLpgSQL_stmt_if":
-			if b.event != "" {
-				b.dropOtherEvents(fields)
-			}
-		case "PLpgSQL_stmt_commit", "PLpgSQL_stmt_rollback":
-			s.ends = true
-		case "PLpgSQL_stmt_loop", "PLpgSQL_stmt_while", "PLpgSQL_stmt_fori", "PLpgSQL_stmt_fors", "PLpgSQL_stmt_forc", "PLpgSQL_stmt_foreach_a":
-			s.repeats = true
-		case "PLpgSQL_stmt_dynexecute", "PLpgSQL_stmt_dynfors":
-			fields["dynquery"], s.repeats = fields["query"], kind == "PLpgSQL_stmt_dynfors"
-			delete(fields, "query")
+// head returns the step of a statement without its body and branches.
+func (b *stepBuilder) head(from *script.Stmt) step {
+	s := step{queries: append(treesOf(from.Query), treesOf(from.Args...)...)}
+	for _, name := range from.Into {
+		s.sets = append(s.sets, b.resolve(name))
+	}
+	switch from.Verb {
+	case script.Commit, script.Rollback:
+		s.ends = true
+	case script.While, script.ForInteger, script.ForRows, script.ForEach:
+		s.repeats, s.ordered = true, true
+	case script.Open:
+		s.ordered = true
+	case script.Assign:
+		if s.into = s.sets; onlyValue(from.Target.Tree).GetAIndirection() != nil { // its subscripts are computed too
+			s.queries = treesOf(from.Target, from.Query)
 		}
-		b.assigned(kind, fields, &s.sets)
-		if fields["into"] == nil {
-			s.said = saidBy(kind, fields)
+	case script.SQL, script.Perform, script.Execute:
+		s.ordered = from.Into != nil && !from.Strict
+		if n := from.Query.Tree; from.Into == nil && n.GetCallStmt() == nil && n.GetDoStmt() == nil {
+			s.deferrable = from
 		}
-		b.expressions(fields, &s)
-		s.ordered = s.repeats || kind == "PLpgSQL_stmt_open" || fields["into"] != nil && fields["strict"] == nil
-		target := fields["target"]
-		if target == nil {
-			target = fields["var"]
-		}
-		switch kind {
-		case "PLpgSQL_stmt_assign":
-			s.into = []string{b.name(fields["varno"])}
-		case "PLpgSQL_stmt_execsql", "PLpgSQL_stmt_fors":
-			b.assigned("", map[string]any{"target": target}, &s.into)
-		case "PLpgSQL_stmt_while": // the condition also sees what the body has changed
-			s.queries, s.lists = nil, [][]step{append([]step{{queries: s.queries}}, slices.Concat(s.lists...)...)}
-		case "PLpgSQL_stmt_block":
-			s.catches = handlersOf(fields["exceptions"])
-		}
+	}
+	if from.Dynamic {
+		b.dynamic(&s)
+	} else if from.Verb == script.SQL || from.Verb == script.ForRows && from.Cursor == "" {
+		s.into = s.sets
 	}
 	return s
 }
 
-// handlersOf reads the conditions of an EXCEPTION clause, which may be nil.
-func handlersOf(clause any) (all catches) {
-	handlers, _ := plNode(clause)["PLpgSQL_exception_block"]["exc_list"].([]any)
-	for _, handler := range handlers {
-		conditions, _ := plNode(handler)["PLpgSQL_exception"]["conditions"].([]any)
-		for _, condition := range conditions {
-			name, _ := plNode(condition)["PLpgSQL_condition"]["condname"].(string)
-			all |= caughtBy(name)
+// dynamic completes the step of an EXECUTE, whose first query computes the text to run.
+func (b *stepBuilder) dynamic(s *step) {
+	targets := s.queries[0].GetSelectStmt().GetTargetList()
+	why := "it builds the SQL that it runs (EXECUTE)"
+	if len(targets) == 1 && targets[0].GetResTarget().GetVal().GetAConst().GetSval() != nil {
+		s.hidden, why = true, "a statement in it cannot be read"
+		if s.queries[0] = sqltree.One(targets[0].GetResTarget().Val.GetAConst().GetSval().Sval); s.queries[0] != nil {
+			return
 		}
-	}
-	return all
-}
-
-// expressions takes the queries and lists of statements in the fields of a node, except for those that are in such a list.
-func (b *plBody) expressions(fields map[string]any, s *step) {
-	for _, name := range slices.Sorted(maps.Keys(fields)) {
-		switch v := fields[name].(type) {
-		case map[string]any:
-			if e, ok := v["PLpgSQL_expr"].(map[string]any); ok {
-				b.expression(e, name == "dynquery", s)
-			} else {
-				b.expressions(v, s)
-			}
-		case []any:
-			b.list(v, s)
-		}
-	}
-}
-
-func (b *plBody) list(nodes []any, s *step) {
-	var steps []step
-	for _, n := range nodes {
-		for kind := range plNode(n) {
-			if strings.HasPrefix(kind, "PLpgSQL_stmt_") {
-				steps = append(steps, b.steps(n)...)
-			} else {
-				b.expressions(map[string]any{"": n}, s)
-			}
-		}
-	}
-	if steps != nil {
-		s.lists = append(s.lists, steps)
-	}
-}
-
-// expression takes a query, or an expression as the query that PL/pgSQL makes of it.
-func (b *plBody) expression(e map[string]any, dynamic bool, s *step) {
-	text, _ := e["query"].(string)
-	mode, _ := e["parseMode"].(float64)
-	switch {
-	case mode == 2: // an expression
-		text = "SELECT " + text
-	case mode > 2: // an assignment
-		target, value := assignment(text)
-		if strings.Contains(target, "[") {
-			b.take("SELECT "+target, s)
-		}
-		text = "SELECT " + value
-	}
-	if !dynamic {
-		b.take(text, s)
+	} else if s.built = b.trigger && b.event == ""; s.built { // the trigger of a table can defer the statement
 		return
 	}
-	targets := sqltree.One(text).GetSelectStmt().GetTargetList()
-	if len(targets) != 1 || targets[0].GetResTarget().GetVal().GetAConst().GetSval() == nil {
-		if s.built = b.defers; s.built {
-			b.take(text, s)
-		} else {
-			b.refuse("it builds the SQL that it runs (EXECUTE)")
-		}
-		return
-	}
-	s.hidden = true
-	b.take(targets[0].GetResTarget().GetVal().GetAConst().GetSval().GetSval(), s)
+	b.unseen, s.queries = cmp.Or(b.unseen, why), s.queries[1:]
 }
 
-func (b *plBody) take(sql string, s *step) {
-	n := sqltree.One(sql)
-	if n == nil {
-		b.refuse("a statement in it cannot be read")
-		return
+// addBranches adds the branches of IF and CASE, or the handlers of a block. It leaves out those that cannot run for the event of a view's trigger:
+// one function often serves INSERT, UPDATE and DELETE.
+func (b *stepBuilder) addBranches(from *script.Stmt, s *step) {
+	var lists [][]step
+	decided := false
+	for _, branch := range from.Branches {
+		s.queries = append(s.queries, treesOf(branch.When)...)
+		for _, condition := range branch.Conditions {
+			s.catches |= caughtBy(condition)
+		}
+		unseen, event := b.unseen, ""
+		if b.event != "" && from.Verb == script.If && branch.When != nil {
+			event = testedEvent(branch.When.Tree)
+		}
+		list := b.list(branch.Body) // its declarations count in any case
+		if decided || event != "" && event != b.event {
+			b.unseen, list = unseen, nil
+		}
+		lists, decided = append(lists, list), decided || event != "" && event == b.event
 	}
-	s.queries = append(s.queries, n)
+	if last := len(lists) - 1; from.Verb == script.If { // ELSE, each ELSIF, THEN: checkAccesses depends on this order
+		if from.Branches[last].When != nil {
+			lists, last = append(lists, nil), last+1
+		}
+		lists[0], lists[last] = lists[last], lists[0]
+	}
+	s.lists = append(s.lists, lists...)
 }
 
-func (b *plBody) refuse(why string) {
-	if b.unseen == "" {
-		b.unseen = why
-	}
-}
-
-// assignment cuts target := value, or target = value.
-func assignment(text string) (target, value string) {
-	lx := sqltext.Lexer{SQL: text, StdStrings: true}
-	depth := 0
-	for tok := lx.Next(); tok != sqltext.TokEnd; tok = lx.Next() {
-		switch word := text[lx.Start:lx.Pos]; {
-		case word == "(" || word == "[":
-			depth++
-		case word == ")" || word == "]":
-			depth--
-		case depth == 0 && (word == ":=" || word == "="):
-			return text[:lx.Start], text[lx.Pos:]
-		case depth == 0 && word == ":" && strings.HasPrefix(text[lx.Pos:], "="):
-			return text[:lx.Start], text[lx.Pos+1:]
+// treesOf returns the trees of the queries that are not nil.
+func treesOf(queries ...*script.Query) (trees []*pg.Node) {
+	for _, q := range queries {
+		if q != nil {
+			trees = append(trees, q.Tree)
 		}
 	}
-	return text, "NULL"
-}
-
-// fieldMark is a character that no name has.
-const fieldMark = "\x00"
-
-// name gives the variable with a number, which is missing for 0. A field has the name of its record and fieldMark in front.
-func (b *plBody) name(number any) string {
-	i, _ := number.(float64)
-	if int(i) >= len(b.datums) {
-		return ""
-	}
-	for kind, fields := range plNode(b.datums[int(i)]) {
-		if kind == "PLpgSQL_recfield" {
-			field, _ := fields["fieldname"].(string)
-			return b.name(fields["recparentno"]) + fieldMark + field
-		}
-		name, _ := fields["refname"].(string)
-		return name
-	}
-	return ""
-}
-
-// assigned adds the variables that a node may change, with all that is in it.
-func (b *plBody) assigned(kind string, fields map[string]any, to *[]string) {
-	add := func(name string) { *to = append(*to, name) }
-	switch kind {
-	case "PLpgSQL_stmt_assign", "PLpgSQL_stmt_foreach_a":
-		add(b.name(fields["varno"]))
-	case "PLpgSQL_stmt_case":
-		add(b.name(fields["t_varno"]))
-	case "PLpgSQL_diag_item":
-		add(b.name(fields["target"]))
-	case "PLpgSQL_rec", "PLpgSQL_var":
-		name, _ := fields["refname"].(string)
-		add(name)
-		return
-	case "PLpgSQL_row":
-		list, _ := fields["fields"].([]any)
-		for _, field := range list {
-			if field, ok := field.(map[string]any); ok {
-				add(b.name(field["varno"]))
-			}
-		}
-		return
-	}
-	for _, name := range slices.Sorted(maps.Keys(fields)) {
-		list, _ := fields[name].([]any)
-		if list == nil {
-			list = []any{fields[name]}
-		}
-		for _, n := range list {
-			for kind, fields := range plNode(n) {
-				b.assigned(kind, fields, to)
-			}
-		}
-	}
+	return trees
 }

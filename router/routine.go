@@ -7,6 +7,7 @@ import (
 
 	pg "github.com/pganalyze/pg_query_go/v6"
 
+	"shardproxy/router/script"
 	"shardproxy/router/sqltext"
 	"shardproxy/router/sqltree"
 )
@@ -20,20 +21,21 @@ type routine struct {
 	returns   *pg.TypeName
 	immutable bool
 	stable    bool
-	definer   bool     // SECURITY DEFINER
-	sets      bool     // it has a SET for another setting than the search path
-	trigger   bool     // it is the function of triggers
-	event     string   // see readTrigger
-	variables []string // names of its variables
-	path      []string // its own search path
-	paths     bool     // it has one
-	values    []step   // set variables where they are declared
+	definer   bool           // SECURITY DEFINER
+	sets      bool           // it has a SET for another setting than the search path
+	trigger   bool           // it is the function of triggers
+	event     string         // see readTrigger
+	variables map[string]int // how many of its variables have each name
+	path      []string       // its own search path
+	paths     bool           // it has one
+	values    []step         // set variables where they are declared
 	steps     []step
 	unseen    string // why its text does not tell what it does, "" if it does
 
 	procedure    bool // or DO
 	body         string
-	numbers      []int // of each of params: the n of its name $n
+	tree         *script.Stmt // of a body in PL/pgSQL that can be parsed
+	numbers      []int        // of each of params: the n of its name $n
 	declared     map[string]declaration
 	declaresLate bool // a declaration may be computed after a step: that of a cursor, or in an inner block
 }
@@ -42,7 +44,7 @@ type routine struct {
 type step struct {
 	queries []*pg.Node
 	into    []string // the variables that take the columns of the last query, or the one that takes its row
-	sets    []string // all variables that the step may change
+	sets    []string // the variables that the step may change; findChanges adds those of its lists
 	lists   [][]step
 	ends    bool    // COMMIT or ROLLBACK
 	ordered bool    // the order of its queries' rows matters
@@ -50,7 +52,8 @@ type step struct {
 	hidden  bool    // its query is a text that EXECUTE runs: it does not see the variables
 	built   bool    // it runs SQL that is put together at run time
 	catches catches // of the handlers of a block
-	said    *said
+
+	deferrable *script.Stmt // its statement, if that gives no value to the rest of the body: then the proxy may run it for a trigger
 }
 
 // each calls visit for all queries in steps.
@@ -113,7 +116,7 @@ func readTrigger(definition, event string) *routine {
 	case language == "sql":
 		r.sql(body)
 	case language == "plpgsql":
-		r.plpgsql(definition, body)
+		r.plpgsql(s)
 	default:
 		r.unseen = "it is written in " + language
 	}

@@ -1,13 +1,13 @@
 package router
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 
 	pg "github.com/pganalyze/pg_query_go/v6"
 	"google.golang.org/protobuf/proto"
 
+	"shardproxy/router/script"
 	"shardproxy/router/sqltext"
 	"shardproxy/router/sqltree"
 	"shardproxy/topology"
@@ -86,8 +86,11 @@ func (w *settingWriter) literalOf(n *pg.Node) *pg.Node {
 	return exprOf(literalMark, i)
 }
 
-// onlyReturn matches a body in PL/pgSQL that has one statement.
-var onlyReturn = regexp.MustCompile(`(?is)^\s*BEGIN\s+RETURN\b[^;]*;\s*END\s*;?\s*$`)
+// onlyReturns reports whether a block is BEGIN RETURN …; END.
+func onlyReturns(block *script.Stmt) bool {
+	return block.Variables == nil && block.Branches == nil && len(block.Body) == 1 &&
+		slices.Contains([]script.Verb{script.Return, script.ReturnNext, script.ReturnQuery}, block.Body[0].Verb)
+}
 
 // inline returns the value of a call without arguments. list has the functions of that name.
 func (w *settingWriter) inline(call *pg.Node, list []*routine) *pg.Node {
@@ -97,9 +100,9 @@ func (w *settingWriter) inline(call *pg.Node, list []*routine) *pg.Node {
 		return call
 	}
 	r := list[0]
-	_, body, _, _ := topology.CutBody(r.text)
+	queries := r.queries()
 	// PostgreSQL keeps the value of an IMMUTABLE function in prepared plans.
-	if queries := r.queries(); r.unseen == "" && !r.sets && !r.immutable && len(queries) == 1 && onlyValue(queries[0]) != nil && (r.variables == nil || onlyReturn.MatchString(body)) {
+	if r.unseen == "" && !r.sets && !r.immutable && len(queries) == 1 && onlyValue(queries[0]) != nil && (r.tree == nil || onlyReturns(r.tree)) {
 		path, callPath := w.path, w.callPath
 		w.enter(r)
 		w.viewDepth++

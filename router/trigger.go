@@ -141,40 +141,6 @@ func (a triggering) isRead(table *topology.Table, t *topology.Trigger) bool {
 	return a.setsRowOnly(t) || read || !fires && a.fired[passingOf(table, t)]
 }
 
-// setsRowOnly reports whether a trigger only changes the row that is written.
-func (a *catalog) setsRowOnly(t *topology.Trigger) bool {
-	if t.Language != "plpgsql" || t.When != "" {
-		return false
-	}
-	lx := sqltext.Lexer{SQL: t.Source, StdStrings: true}
-	word := ""
-	for tok := lx.Next(); tok != sqltext.TokEnd; tok = lx.Next() {
-		before := word
-		if word = ""; tok == sqltext.TokWord || tok == sqltext.TokQuoted {
-			word = strings.ToLower(strings.Trim(t.Source[lx.Start:lx.Pos], `"`))
-		}
-		switch {
-		case tok == sqltext.TokOpen, tok == sqltext.TokWord && runsSQL[word]:
-			return false
-		case tok == sqltext.TokSelf && t.Source[lx.Start] == '(' && before != "" && !plainWords[before]:
-			fn, ok := a.schema.Functions[before]
-			if !ok || !fn.Builtin || sequenceFunctions[before] || administrative[before] || hidden[before] || hasAnyPrefix(before, hiddenPrefixes) ||
-				fn.Volatility == topology.Volatile && !harmless[before] {
-				return false
-			}
-		}
-	}
-	return true
-}
-
-var (
-	// runsSQL are the words with which PL/pgSQL does something beside the row.
-	runsSQL = wordSet("select insert update delete merge truncate perform execute call do copy create alter drop grant revoke notify listen lock table with set reset commit rollback open fetch move query into")
-
-	// plainWords may stand before a parenthesis without being a function.
-	plainWords = wordSet("if elsif elseif and or not in is then else when case return while loop coalesce greatest least nullif row array between like ilike from exists any all some numeric decimal varchar char timestamp timestamptz time interval")
-)
-
 // suppresses reports whether a trigger may keep some rows of an INSERT out.
 func (a triggering) suppresses(table *topology.Table) bool {
 	list, known := table.Fired(topology.OnInsert)
@@ -182,18 +148,4 @@ func (a triggering) suppresses(table *topology.Table) bool {
 		known = known && (!t.Rows || a.isRead(table, &t) && returnsNew(t.Source))
 	}
 	return !known
-}
-
-// returnsNew reports whether a trigger function always returns the new row.
-func returnsNew(source string) bool {
-	lx := sqltext.Lexer{SQL: source, StdStrings: true}
-	returning := false
-	for tok := lx.Next(); tok != sqltext.TokEnd; tok = lx.Next() {
-		word := strings.ToLower(source[lx.Start:lx.Pos])
-		if returning && word != "new" {
-			return false
-		}
-		returning = tok == sqltext.TokWord && word == "return"
-	}
-	return true
 }

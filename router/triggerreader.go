@@ -7,6 +7,7 @@ import (
 
 	pg "github.com/pganalyze/pg_query_go/v6"
 
+	"shardproxy/router/script"
 	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
@@ -18,7 +19,7 @@ type triggerReader struct {
 	of       *topology.Table
 	trigger  *topology.Trigger
 	row      *relation // NEW and OLD; nil for a trigger FOR EACH STATEMENT
-	deferred []*said
+	deferred []*script.Stmt
 	wrote    []*topology.Table // by deferred statements
 	reads    []*topology.Table // by what stays
 	builds   bool              // a deferred statement so far is SQL that is put together at run time
@@ -117,18 +118,18 @@ func (b *triggerReader) judge(p *placer, s *step) {
 		if b.builds && len(p.t.Tables) > 0 {
 			b.refuse("it uses "+quoteName(p.t.Tables[0].Name)+" behind SQL that it has built, which may have written it", "Move that query to the front.")
 		}
-	case s.built && s.said == nil:
+	case s.built && s.deferrable == nil:
 		b.refuse("it builds the SQL that it runs (EXECUTE … INTO)", "Write the query as it is.")
 	case s.built && b.r.paths && slices.ContainsFunc(b.r.path, func(schema string) bool { return schema != "" && !systemSchema(schema) }):
 		b.refuse("it builds SQL for a search_path of its own", "Write the names in it with their schema, and SET search_path = '' for the function.")
-	case s.built && stays, !s.built && s.said != nil && b.sendable(s):
+	case s.built && stays, !s.built && s.deferrable != nil && b.sendable(s):
 		if b.trigger.Before && slices.Contains(p.t.Tables, b.of) {
 			b.refuse("it uses its own table, which is written by the time that other shards are asked", "Make it a trigger AFTER the event.")
 		}
 		if b.trigger.Before && !s.built {
 			b.awaitKeys(p, s.queries[0])
 		}
-		b.deferred, b.ordered = append(b.deferred, s.said), b.ordered || s.built || !b.onlyCounts(s.queries[0])
+		b.deferred, b.ordered = append(b.deferred, s.deferrable), b.ordered || s.built || !b.onlyCounts(s.queries[0])
 		if b.builds = b.builds || s.built; !s.built {
 			write := access{statement: s.queries[0], by: b.r.name, tables: b.writtenBy(p, s.queries[0]), deferred: true, counts: b.onlyCounts(s.queries[0])}
 			b.wrote = append(b.wrote, write.tables...)

@@ -2,11 +2,9 @@ package router
 
 import (
 	"slices"
-	"strings"
 
 	pg "github.com/pganalyze/pg_query_go/v6"
 
-	"shardproxy/router/sqltext"
 	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
@@ -28,23 +26,6 @@ func passesOver(table *topology.Table, t *topology.Trigger, set []string) bool {
 			return other.Rows && other.Events&topology.OnUpdate != 0 && other.Narrowed != t.Narrowed && maySet(&other, name)
 		})
 	})
-}
-
-// maySet reports whether a BEFORE trigger may change a column: its function has the column's name, uses NEW as a whole, or returns another row.
-func maySet(t *topology.Trigger, column string) bool {
-	if t.Language != "plpgsql" || strings.Contains(strings.ToLower(t.Source), strings.ToLower(column)) {
-		return true
-	}
-	lx := sqltext.Lexer{SQL: t.Source, StdStrings: true}
-	before, word := "", ""
-	for tok := lx.Next(); tok != sqltext.TokEnd; tok = lx.Next() {
-		next := strings.ToLower(strings.Trim(t.Source[lx.Start:lx.Pos], `"`))
-		if word == "return" && next != "new" && next != "null" || word == "new" && next != "." && (before != "return" || next != ";") {
-			return true
-		}
-		before, word = word, next
-	}
-	return false
 }
 
 // neverHolds reports whether the WHEN of a trigger cannot be true while some columns are the same in NEW and OLD.

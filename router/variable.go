@@ -7,8 +7,8 @@ import (
 
 	pg "github.com/pganalyze/pg_query_go/v6"
 
+	"shardproxy/router/script"
 	"shardproxy/router/shardkey"
-	"shardproxy/router/sqltext"
 	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
@@ -34,65 +34,16 @@ func (r *routine) declare(name string, d declaration) {
 	r.declared[name] = d
 }
 
-// readDeclarations reads the DECLARE sections of a body. The parser's tree lacks aliases, and the types of rows.
-func (r *routine) readDeclarations(body string) {
-	lx := sqltext.Lexer{SQL: body, StdStrings: true}
-	start, begun := -1, false
-	for tok := lx.Next(); tok != sqltext.TokEnd; tok = lx.Next() {
-		switch word := strings.ToLower(body[lx.Start:lx.Pos]); {
-		case word == "declare":
-			start, r.declaresLate = lx.Pos, r.declaresLate || begun
-		case word == "begin":
-			start, begun = -1, true
-		case word == ";" && start >= 0:
-			r.readDeclaration(body[start:lx.Start])
-			start = lx.Pos
-		}
-	}
-}
-
-// readDeclaration reads name [CONSTANT] type [NOT NULL] [:= value], an alias or a cursor.
-func (r *routine) readDeclaration(text string) {
-	c := lex(text, false)
-	var d declaration
-	switch {
-	case len(c.tokens) < 2:
-		return
-	case c.word(1) == "alias":
-		for _, t := range c.tokens[2:] {
-			d.aliasOf = append(d.aliasOf, t.text)
-		}
-	case slices.Contains([]string{"cursor", "scroll", "no"}, c.word(1)):
-		r.declaresLate = true
-	default:
-		d.of = declaredType(text)
-	}
-	r.declare(c.tokens[0].text, d)
-}
-
 // likeVariable qualifies the name in variable%TYPE, as the grammar of SQL only knows table.column%TYPE.
 const likeVariable = "a variable"
 
-// declaredType returns the type in a declaration. It is nil for one with COLLATE, which may change what is equal.
-func declaredType(text string) *pg.TypeName {
-	lx := sqltext.Lexer{SQL: text, StdStrings: true}
-	lx.Next()
-	var sql string
-	for tok := lx.Next(); tok != sqltext.TokEnd; tok = lx.Next() {
-		word := strings.ToLower(text[lx.Start:lx.Pos])
-		if word == "not" || word == "default" || word[0] == ':' || word[0] == '=' {
-			break
-		}
-		if word == "rowtype" {
-			sql = strings.TrimSuffix(sql, "%")
-		} else if word != "constant" {
-			sql += " " + text[lx.Start:lx.Pos]
-		}
+// declaredType returns the type in a declaration. It is nil for an alias, a cursor, and a type with COLLATE, which may change what is equal.
+func declaredType(v *script.Variable) *pg.TypeName {
+	sql := v.Written
+	if len(v.Like) == 1 {
+		sql = topology.Identifier(likeVariable) + "." + sql
 	}
-	if strings.Contains(sql, "%") && !strings.Contains(sql, ".") {
-		sql = " " + topology.Identifier(likeVariable) + "." + sql
-	}
-	return sqltree.One("CREATE FUNCTION f() RETURNS" + sql + " AS ''").GetCreateFunctionStmt().GetReturnType()
+	return sqltree.One("CREATE FUNCTION f() RETURNS " + sql + " AS ''").GetCreateFunctionStmt().GetReturnType()
 }
 
 // parameterName is the name of parameter n, counted from 1.
@@ -110,7 +61,7 @@ func (b *bodyReader) findChanges() {
 	}
 }
 
-// addOutputs adds the OUT arguments of each CALL to step.sets, and returns all variables that the steps may change.
+// addOutputs adds the OUT arguments of each CALL, and the changes of inner steps, to step.sets. It returns all variables that the steps may change.
 func (b *bodyReader) addOutputs(steps []step) (changed []string) {
 	for i := range steps {
 		s := &steps[i]

@@ -1,7 +1,6 @@
 package router
 
 import (
-	"regexp"
 	"slices"
 
 	pg "github.com/pganalyze/pg_query_go/v6"
@@ -172,27 +171,13 @@ func (a *reader) followOld(r *relation, old []output) {
 	}
 }
 
-var (
-	eventNames = map[topology.TriggerEvents]string{topology.OnInsert: "INSERT", topology.OnUpdate: "UPDATE", topology.OnDelete: "DELETE"}
-	asksEvent  = regexp.MustCompile(`^[(\s]*(?i:TG_OP)\s*=\s*'(\w+)'[)\s]*$`)
-)
+var eventNames = map[topology.TriggerEvents]string{topology.OnInsert: "INSERT", topology.OnUpdate: "UPDATE", topology.OnDelete: "DELETE"}
 
-// dropOtherEvents removes the branches of an IF that cannot run for the event: one function often serves INSERT, UPDATE and DELETE.
-func (b *plBody) dropOtherEvents(fields map[string]any) {
-	branches, taken := []map[string]any{fields}, false
-	others, _ := fields["elsif_list"].([]any)
-	for _, n := range others {
-		branches = append(branches, plNode(n)["PLpgSQL_if_elsif"])
+// testedEvent returns x for the condition TG_OP = 'x', and "" for any other condition.
+func testedEvent(condition *pg.Node) string {
+	e := onlyValue(condition).GetAExpr()
+	if e.GetKind() != pg.A_Expr_Kind_AEXPR_OP || !slices.Equal(sqltree.Names(e.Name), []string{"="}) || !isVariableNamed(e.Lexpr, "tg_op") {
+		return ""
 	}
-	for _, branch := range branches {
-		asked := asksEvent.FindStringSubmatch(plText(branch["cond"]))
-		if taken || asked != nil && asked[1] != b.event {
-			delete(branch, "then_body")
-			delete(branch, "stmts")
-		}
-		taken = taken || asked != nil && asked[1] == b.event
-	}
-	if taken {
-		delete(fields, "else_body")
-	}
+	return e.Rexpr.GetAConst().GetSval().GetSval()
 }

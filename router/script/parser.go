@@ -1,29 +1,43 @@
 package script
 
 import (
+	"cmp"
 	"errors"
 	"slices"
-	"strings"
+
+	"shardproxy/router/sqltree"
 )
 
-// parser reads the tokens of a body. After its first error it sees no further tokens.
+// parser reads the tokens of a body. After a syntax error it sees no further tokens.
 type parser struct {
 	routine *Routine
 	text    string
 	tokens  []token // those that are left
 	depth   int
 	labels  []string // of the blocks and loops around the next token, and "" for each loop
-	err     error
+	cursors []string // the names of those declared so far
+	queries []*Query
+
+	refusal error // the first reason why the proxy cannot run the body itself
+	err     error // why the body has no tree; refusal is set too
 }
 
-func (p *parser) fail(why string) {
-	if p.tokens = nil; p.err == nil {
-		p.err = errors.New(why)
-	}
+// refuse notes why the proxy cannot run the body. The parser goes on.
+func (p *parser) refuse(why string) { p.refusal = cmp.Or(p.refusal, errors.New(why)) }
+
+// refuseToken is refuse because of the next token.
+func (p *parser) refuseToken() {
+	p.refuse(`it has "` + p.peek(0).text + `" where the proxy cannot follow`)
 }
+
+func (p *parser) fail(err error) { p.tokens, p.err = nil, cmp.Or(p.err, err) }
 
 func (p *parser) unexpected() {
-	p.fail(`it has "` + p.peek(0).text + `" where the proxy cannot follow`)
+	where := "end of input"
+	if p.refuseToken(); len(p.tokens) > 0 {
+		where = `or near "` + p.peek(0).text + `"`
+	}
+	p.fail(errors.New("syntax error at " + where))
 }
 
 func (p *parser) peek(i int) token {
@@ -74,12 +88,13 @@ func (p *parser) until(words ...string) string {
 }
 
 func (p *parser) query(sql string) *Query {
-	q := ReadQuery(sql)
-	if q == nil {
-		p.fail("a statement in it cannot be read")
-	} else if q.Collates {
-		p.routine.Collates = true
+	n, err := sqltree.Read(sql)
+	if err != nil {
+		p.refuse(unreadable)
+		p.fail(err)
 	}
+	q := &Query{SQL: sql, Tree: n}
+	p.queries = append(p.queries, q)
 	return q
 }
 
@@ -106,5 +121,3 @@ func (p *parser) names() (list [][]string) {
 	}
 	return list
 }
-
-func (p *parser) line() int { return 1 + strings.Count(p.text[:p.peek(0).start], "\n") }

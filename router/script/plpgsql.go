@@ -1,22 +1,37 @@
 package script
 
 import (
+	"errors"
 	"slices"
 	"strings"
 
+	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
-// depthMax bounds how deep statements are nested, and so the stack of the parser.
-const depthMax = 200
+// How deep statements may be nested.
+const (
+	BlocksMax = 2_000 // for Parse: it bounds the stack of the parser
+	depthMax  = 200   // for Read: it bounds the stack of the interpreter
+)
 
-// body reads a whole body in PL/pgSQL.
-func (p *parser) body() {
+const unreadable = "a statement in it cannot be read"
+
+// Parse reads a body in PL/pgSQL, and returns its outermost block. It checks the syntax only as far as the tree needs it.
+func Parse(body string) (*Stmt, error) {
+	p := &parser{routine: &Routine{}, text: body}
+	if s := p.body(); p.err == nil {
+		return s, nil
+	}
+	return nil, p.err
+}
+
+func (p *parser) body() *Stmt {
 	for p.tokens = scan(p.text); p.take("#"); {
 		if option, value := p.next().word(), p.next().word(); option == "variable_conflict" {
 			p.routine.Conflicts = value
 		} else if option == "print_strict_params" && value == "on" {
-			p.fail("it has the option print_strict_params")
+			p.refuse("it has the option print_strict_params")
 		}
 	}
 	start := p.peek(0).start
@@ -25,15 +40,18 @@ func (p *parser) body() {
 	if p.take(";"); s.Verb != Block || len(p.tokens) > 0 {
 		p.unexpected()
 	}
-	p.routine.Body = []*Stmt{s}
+	return s
 }
 
 // list reads statements up to the word that ends their block or branch.
 func (p *parser) list() (list []*Stmt) {
 	if p.depth++; p.depth > depthMax {
-		p.fail("its body is too complex")
+		p.refuse("its body is too complex")
 	}
-	for p.before("end", "else", "elsif", "elseif", "when", "exception") {
+	if p.depth > BlocksMax {
+		p.fail(errors.New("it is nested too deeply"))
+	}
+	for p.before("end", "else", "elsif", "elseif", "when", "exception") || p.atAssignment() {
 		list = append(list, p.statement())
 		p.expect(";")
 	}
@@ -49,8 +67,8 @@ func (p *parser) statement() *Stmt {
 		p.expect(">>")
 		defer p.enter(s.Label)()
 	}
-	switch s.Line = p.line(); {
-	case slices.Contains([]string{":=", "=", ".", "["}, p.peek(1).text):
+	switch s.Line = p.peek(0).line; {
+	case p.atAssignment():
 		ahead := *p
 		s.Verb, s.Into, s.Target = Assign, [][]string{ahead.name()}, p.expression(":=", "=")
 		p.expect(":=", "=")
@@ -81,11 +99,14 @@ func (p *parser) statement() *Stmt {
 		}
 	case p.take("get"):
 		p.diagnostics(s)
-	case p.take("perform"):
+	case p.at("perform"):
+		gap := p.text[p.next().end():p.peek(0).start]
 		s.Verb, s.Query = Perform, p.query("SELECT "+p.until())
+		s.Verbatim = "SELECT" + gap + s.Query.Expression()
 	case p.at("execute"):
 		s.Verb = Execute
-		p.rows(s)
+		p.rows(s, ";")
+		s.Verbatim = s.Query.Expression()
 	case p.at("commit", "rollback"):
 		s.Verb = Verb(strings.ToUpper(p.next().text))
 		if p.take("and") {
@@ -93,12 +114,19 @@ func (p *parser) statement() *Stmt {
 			p.expect("chain")
 		}
 	case p.at("open", "fetch", "move", "close"):
-		p.fail("it uses a cursor")
+		p.cursorStatement(s)
+	case p.at(";"):
+		p.refuse(unreadable)
+		p.unexpected()
 	case !p.take("null"):
 		p.sql(s)
 	}
 	s.Text = p.text[start:p.peek(0).start]
 	return s
+}
+
+func (p *parser) atAssignment() bool {
+	return slices.Contains([]string{":=", "=", ".", "["}, p.peek(1).text)
 }
 
 func (p *parser) enter(label string) (leave func()) {
@@ -116,13 +144,27 @@ func (p *parser) block(s *Stmt) {
 	p.expect("begin")
 	if s.Body = p.list(); p.take("exception") {
 		for p.take("when") {
-			errors := p.until("then")
-			p.expect("then")
-			s.Branches = append(s.Branches, Branch{Errors: errors, Body: p.list()})
+			s.Branches = append(s.Branches, p.handler())
 		}
 	}
 	p.expect("end")
 	p.endLabel(s)
+}
+
+func (p *parser) handler() (b Branch) {
+	for ahead, more := *p, true; more; more = ahead.take("or") {
+		if !ahead.take("sqlstate") {
+			b.Conditions = append(b.Conditions, ahead.next().name())
+			continue
+		}
+		for _, code := range sqltree.One("SELECT " + ahead.next().text).GetSelectStmt().GetTargetList() {
+			b.Conditions = append(b.Conditions, code.GetResTarget().GetVal().GetAConst().GetSval().GetSval())
+		}
+	}
+	b.Errors = p.until("then")
+	p.expect("then")
+	b.Body = p.list()
+	return b
 }
 
 func (p *parser) endLabel(s *Stmt) {
@@ -138,22 +180,23 @@ func (p *parser) declaration() Variable {
 		v.AliasFor = p.name()
 		return v
 	}
-	if p.take("cursor") {
-		p.expect("for", "is")
-		v.Type, v.Cursor = Text, p.query(p.until())
-		p.checkCursor(v.Name)
+	if p.at("cursor", "scroll", "no") {
+		p.cursorDeclaration(&v)
 		return v
-	}
-	if p.at("scroll", "no") {
-		p.fail("it uses a cursor")
 	}
 	v.Constant = p.take("constant")
 	ahead := *p
-	if v.Type = TypeName(p.until("%", "collate", "not", ":=", "=", "default")); p.take("%") && !p.take("rowtype") {
+	v.Written = p.until("%", "collate", "not", ":=", "=", "default")
+	v.Type, v.RowType = TypeName(v.Written), p.at("%") && p.peek(1).word() == "rowtype"
+	if p.take("%") && !p.take("rowtype") {
 		p.expect("type")
-		v.Like = ahead.name()
+		v.Like, v.Written = ahead.name(), v.Written+"%TYPE"
 	} else if v.Type == "" {
-		p.unexpected()
+		p.refuseToken()
+	}
+	if p.at("[", "array", "collate") {
+		p.refuseToken()
+		v.Written, v.RowType = v.Written+" "+p.until("not", ":=", "=", "default"), false
 	}
 	if v.NotNull = p.take("not"); v.NotNull {
 		p.expect("null")
@@ -162,15 +205,6 @@ func (p *parser) declaration() Variable {
 		v.Default = p.expression()
 	}
 	return v
-}
-
-// checkCursor fails if the rest of the body uses a cursor other than by FOR … IN name LOOP.
-func (p *parser) checkCursor(name string) {
-	for i, t := range p.tokens {
-		if t.name() == name && (i == 0 || p.peek(i-1).word() != "in" || p.peek(i+1).word() != "loop") {
-			p.fail("it uses a cursor")
-		}
-	}
 }
 
 // choice reads IF and CASE.
@@ -205,20 +239,24 @@ func (p *parser) loop(s *Stmt) {
 	case p.take("while"):
 		s.Query = p.expression("loop")
 	case p.take("foreach"):
-		s.Verb, s.Into = ForEach, [][]string{p.name()}
+		if s.Verb, s.Into = ForEach, [][]string{p.name()}; p.before("in") {
+			p.refuseToken()
+		}
+		if p.take(",") {
+			s.Into = append(s.Into, p.names()...)
+		}
+		if p.take("slice") {
+			p.next()
+		}
 		p.expect("in")
 		p.expect("array")
 		s.Query = p.expression("loop")
 	case p.take("for"):
 		s.Verb, s.Into = ForRows, p.names()
 		p.expect("in")
-		if p.peek(1).word() == "loop" && !p.at("select") {
-			s.Cursor = p.next().name()
-			break
-		}
 		ahead := *p
 		if ahead.until("..", "loop"); !ahead.at("..") {
-			p.rows(s)
+			p.loopSource(s)
 			break
 		}
 		s.Verb, s.Reverse = ForInteger, p.take("reverse")
@@ -233,18 +271,18 @@ func (p *parser) loop(s *Stmt) {
 	p.endLabel(s)
 }
 
-// rows reads a query, or an EXECUTE with its clauses.
-func (p *parser) rows(s *Stmt) {
+// rows reads a query, or an EXECUTE with its clauses, up to the word end.
+func (p *parser) rows(s *Stmt, end string) {
 	if s.Dynamic = p.take("execute"); !s.Dynamic {
-		s.Query = p.query(p.until("loop"))
+		s.Query = p.query(p.until(end))
 		return
 	}
-	for s.Query = p.expression("into", "using", "loop"); ; {
+	for s.Query = p.expression("into", "using", end); ; {
 		switch {
 		case s.Verb == Execute && p.take("into"):
 			s.Strict, s.Into = p.take("strict"), p.names()
 		case p.take("using", ","):
-			s.Args = append(s.Args, p.expression("into", ",", "loop"))
+			s.Args = append(s.Args, p.expression("into", ",", end))
 		default:
 			return
 		}
@@ -254,35 +292,47 @@ func (p *parser) rows(s *Stmt) {
 // sql reads a statement of SQL, whose INTO may stand anywhere.
 func (p *parser) sql(s *Stmt) {
 	text, start, last := "", p.peek(0).start, p.peek(0)
-	for depth := 0; p.before(";") || depth > 0 && len(p.tokens) > 0; {
-		switch t := p.next(); {
-		case t.word() == "into" && last.word() != "insert" && last.word() != "merge" && s.Into == nil:
+	command, atomic := last.word(), false // atomic: within the body of a routine that the statement creates
+	for depth := 0; p.before(";") || (depth > 0 || atomic) && len(p.tokens) > 0; {
+		t := p.next()
+		switch word := t.word(); {
+		case word == "into" && command == "import":
+			p.refuse(unreadable)
+		case word == "into" && last.word() != "insert" && last.word() != "merge" && s.Into == nil:
 			s.Strict, s.Into = p.take("strict"), p.names()
 			text, start = p.text[start:last.end()]+" ", p.peek(0).start
-		case t.text == "(":
-			depth, last = depth+1, t
-		case t.text == ")":
-			depth, last = depth-1, t
-		default:
-			last = t
+			continue
+		case word == "atomic" && last.word() == "begin" && command == "create" && depth == 0 && !p.at("end"):
+			atomic = true
+			p.refuse(unreadable)
+		case word == "end" && last.text == ";":
+			atomic = false
+		case word == "(":
+			depth++
+		case word == ")":
+			depth--
 		}
+		last = t
 	}
+	s.Verbatim = strings.TrimRight(text+p.text[start:p.peek(0).start], " \t\n\r\f\v")
 	s.Verb, s.Query = SQL, p.query(text+p.text[start:max(start, last.end())])
 }
 
 // result reads what follows RETURN.
 func (p *parser) result(s *Stmt) {
-	if s.Verb = Return; p.take("query") {
+	switch s.Verb = Return; {
+	case p.peek(1).text == ".": // a record may have the name next or query
+	case p.take("query"):
 		s.Verb = ReturnQuery
-		p.rows(s)
-	} else if p.take("next") {
+		p.rows(s, ";")
+	case p.take("next"):
 		s.Verb = ReturnNext
 	}
 	if p.before(";") {
 		s.Query = p.expression()
 	}
 	if p.routine.Procedure && (s.Query != nil || s.Verb != Return) {
-		p.unexpected()
+		p.refuseToken()
 	}
 }
 

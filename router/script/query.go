@@ -14,7 +14,10 @@ import (
 
 // Query is a statement of SQL within a routine. An expression is the SELECT that computes it.
 type Query struct {
-	SQL       string
+	SQL  string
+	Tree *pg.Node
+
+	// Parse leaves the other fields empty.
 	Refs      []Ref    // in the order of the text
 	Command   string   // INSERT, UPDATE, DELETE, MERGE, SELECT, or "" for any other statement
 	Unlimited bool     // it is a SELECT to whose end a LIMIT can be added
@@ -47,11 +50,18 @@ type Ref struct {
 
 // ReadQuery reads one statement. It returns nil if the grammar does not know it.
 func ReadQuery(sql string) *Query {
-	n := sqltree.One(sql)
-	if n == nil {
+	q := &Query{SQL: sql, Tree: sqltree.One(sql)}
+	if q.Tree == nil {
 		return nil
 	}
-	q := &Query{SQL: sql, names: map[string]int{}, Controls: n.GetTransactionStmt() != nil || n.GetCopyStmt() != nil}
+	q.describe()
+	return q
+}
+
+// describe fills the fields that follow from SQL and Tree.
+func (q *Query) describe() {
+	n := q.Tree
+	q.names, q.Controls = map[string]int{}, n.GetTransactionStmt() != nil || n.GetCopyStmt() != nil
 	q.Sets = n.GetVariableSetStmt().GetName()
 	q.Alters, q.Invokes = alterationOf(n), invocationOf(n)
 	switch v := n.Node.(type) {
@@ -68,10 +78,9 @@ func ReadQuery(sql string) *Query {
 		q.Command = "MERGE"
 	case *pg.Node_CreateTableAsStmt, *pg.Node_ExplainStmt, *pg.Node_CallStmt, *pg.Node_DeclareCursorStmt:
 	default: // it takes no variables
-		return q
+		return
 	}
 	q.findRefs(n)
-	return q
 }
 
 // Expression returns the text of an expression as the routine has it.

@@ -88,7 +88,7 @@ func Read(n *pg.Node) (*Routine, error) {
 	p := &parser{routine: r, text: body}
 	switch language {
 	case "plpgsql":
-		p.body()
+		r.Body = []*Stmt{p.body()}
 	case "sql":
 		r.InSQL, r.Conflicts = true, "use_column"
 		p.atomic(s.GetSqlBody())
@@ -96,9 +96,16 @@ func Read(n *pg.Node) (*Routine, error) {
 			r.Body = append(r.Body, &Stmt{Verb: SQL, Query: p.query(body[span.Start:span.End])})
 		}
 	default:
-		p.fail("it is written in " + language)
+		p.refuse("it is written in " + language)
 	}
-	return r, p.err
+	if p.refusal != nil {
+		return r, p.refusal
+	}
+	for _, q := range p.queries {
+		q.describe()
+		r.Collates = r.Collates || q.Collates
+	}
+	return r, nil
 }
 
 func (r *Routine) readHead(s *pg.CreateFunctionStmt) error {
@@ -144,7 +151,7 @@ func (p *parser) atomic(n *pg.Node) {
 	}
 	sql, ok := sqltree.Deparse(n)
 	if !ok {
-		p.fail("a statement in it cannot be read")
+		p.refuse(unreadable)
 	}
 	p.routine.Body = append(p.routine.Body, &Stmt{Verb: SQL, Query: p.query(sql)})
 }

@@ -25,6 +25,9 @@ const (
 	Execute     Verb = "EXECUTE"
 	Commit      Verb = "COMMIT"
 	Rollback    Verb = "ROLLBACK"
+	Open        Verb = "OPEN"
+	Fetch       Verb = "FETCH" // or MOVE
+	Close       Verb = "CLOSE"
 )
 
 // Stmt is a statement of a Routine.
@@ -34,13 +37,15 @@ type Stmt struct {
 	Text  string // as it is written, without its semicolon
 	Label string // of the block or loop; Exit, Continue: of the one that is left
 
+	Verbatim string // SQL without INTO, Perform, Execute: the text that PostgreSQL keeps for Query, with its blanks and comments
+
 	Query   *Query   // its statement, value or condition; nil if it has none
 	Dynamic bool     // Query computes the text of the statement
-	Args    []*Query // Dynamic: USING. ForInteger: from, to, by. Raise, Assert: the values in the message and options
+	Args    []*Query // Dynamic: USING. ForInteger: from, to, by. Raise, Assert: the values in the message and options. Else the arguments of a cursor
 	Words   []string // Raise: the text in front of each of Args, and behind the last. Diagnose: the item for each of Into
 	Into    [][]string
 	Target  *Query // Assign: what stands in front of :=
-	Cursor  string // ForRows: the variable that has the query
+	Cursor  string // ForRows, Open, Fetch, Close: the variable of the cursor
 	Chain   bool   // Commit, Rollback
 	Strict  bool
 	Reverse bool
@@ -50,21 +55,36 @@ type Stmt struct {
 	Branches  []Branch // If, Case; Block: its handlers
 }
 
+// All returns s and all statements within it, in the order of the text.
+func (s *Stmt) All() []*Stmt {
+	all := []*Stmt{s}
+	for _, branch := range append([]Branch{{Body: s.Body}}, s.Branches...) {
+		for _, inner := range branch.Body {
+			all = append(all, inner.All()...)
+		}
+	}
+	return all
+}
+
 // Branch is a list of statements with the condition under which it runs.
 type Branch struct {
-	When   *Query // nil for ELSE
-	Errors string // of a handler: its conditions, as they are written
-	Body   []*Stmt
+	When       *Query   // nil for ELSE
+	Errors     string   // of a handler: its conditions, as they are written
+	Conditions []string // the names and SQLSTATEs in Errors
+	Body       []*Stmt
 }
 
 // Variable is a declaration.
 type Variable struct {
 	Name, Type        string
+	Written           string   // the type and its COLLATE as the text has them, without %ROWTYPE
+	RowType           bool     // the type ends in %ROWTYPE
 	Like              []string // the variable or column in front of %TYPE
 	AliasFor          []string
 	Constant, NotNull bool
 	Default           *Query
 	Cursor            *Query
+	CursorParams      []string
 }
 
 // CaseValue is the variable by which the conditions of a Case read the value of its Query.

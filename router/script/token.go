@@ -12,6 +12,7 @@ import (
 type token struct {
 	text  string
 	start int
+	line  int // counted from 1
 }
 
 func (t token) end() int { return t.start + len(t.text) }
@@ -41,9 +42,17 @@ func (t token) name() string {
 // scan returns the tokens of a text without its comments, nil if it has none or is malformed.
 func scan(text string) (tokens []token) {
 	scanned, _ := pg.Scan(text)
+	last := token{line: 1}
 	for _, t := range scanned.GetTokens() {
+		start, end := int(t.Start), int(t.End)
+		if t.Token == pg.Token_USCONST || t.Token == pg.Token_UIDENT { // the library does not report their end
+			lx := sqltext.Lexer{SQL: text, StdStrings: true, Pos: start}
+			lx.Next()
+			end = lx.Pos
+		}
 		if t.Token != pg.Token_SQL_COMMENT && t.Token != pg.Token_C_COMMENT {
-			tokens = append(tokens, token{text[t.Start:max(t.Start, t.End)], int(t.Start)})
+			last = token{text[start:max(start, end)], start, last.line + strings.Count(text[last.start:start], "\n")}
+			tokens = append(tokens, last)
 		}
 	}
 	return tokens

@@ -2,6 +2,8 @@
 package sqltree
 
 import (
+	"cmp"
+	"errors"
 	"strings"
 
 	pg "github.com/pganalyze/pg_query_go/v6"
@@ -20,16 +22,22 @@ func Parse(sql string) *pg.Node {
 	return tree.Stmts[0].Stmt
 }
 
-// One parses a text from within a body or the schema, nil if it is not one statement. The guard has at most seen it as a literal, so it reads the text here.
-func One(sql string) *pg.Node {
-	if sqltext.Guard(sql, true, sqltext.MaxTokensCeiling) != nil {
-		return nil
+// Read parses one statement from within a body or the schema. The guard has at most seen the text as a literal, so it checks the text here.
+func Read(sql string) (*pg.Node, error) {
+	if e := sqltext.Guard(sql, true, sqltext.MaxTokensCeiling); e != nil {
+		return nil, errors.New(e.Message)
 	}
 	tree, err := pg.Parse(sql)
 	if err != nil || len(tree.Stmts) != 1 {
-		return nil
+		return nil, cmp.Or(err, errors.New("the text is not one statement"))
 	}
-	return tree.Stmts[0].Stmt
+	return tree.Stmts[0].Stmt, nil
+}
+
+// One is Read with nil in place of an error.
+func One(sql string) *pg.Node {
+	n, _ := Read(sql)
+	return n
 }
 
 // Selecting makes a query of an expression.
