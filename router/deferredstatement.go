@@ -283,7 +283,7 @@ func (b *triggerReader) filled(sql string) (expression string, ok bool) {
 	slices.SortFunc(edits, func(x, y valueEdit) int { return x.start - y.start })
 	var template, values strings.Builder
 	at := 0
-	for _, e := range edits {
+	for _, e := range slices.Compact(edits) { // the tree of SET (a, b) = … has the value once for each column
 		template.WriteString(strings.ReplaceAll(sql[at:e.start], "%", "%%") + e.text)
 		if at = e.end; e.value != "" {
 			values.WriteString(", " + typed(e.value))

@@ -21,6 +21,7 @@ func TestDeferredStatements(t *testing.T) {
 		{"tasks", "DELETE FROM countries WHERE code = NEW.title; UPDATE users SET name = 'x' WHERE email = NEW.title;", "errands: 2"},
 		{"projects", "INSERT INTO tasks (user_id) VALUES (NEW.creator_user_id);", "errands: 1"}, // its number is one of the first shard
 		{"tasks", "PERFORM pg_notify('x', NEW.title);", "errands: 1"},
+		{"tasks", "UPDATE countries SET (code, name) = (NEW.title, OLD.title);", "errands: 1"},
 		{"tasks", "EXECUTE 'DELETE FROM ' || TG_ARGV[0];", "errands: 1"},
 		{"tasks", "SELECT name INTO NEW.title FROM users WHERE email = NEW.title;", "refused: a query in it reads rows that may be on other shards"},
 		{"tasks", "DELETE FROM countries; IF FOUND THEN RETURN NULL; END IF;", "refused: it asks how many rows a statement has changed"},
