@@ -330,7 +330,7 @@ func (a *analysis) fillTemplate() {
 	if a.ends {
 		a.planCommits()
 	}
-	a.markMixed(a.t)
+	a.noteMixedParams(a.t)
 	a.judgeReplica()
 }
 

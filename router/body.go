@@ -126,7 +126,7 @@ func (a *reader) argument(n *pg.Node, of *pg.TypeName, sc *scope, only bool) out
 		return output{}
 	}
 	if only {
-		a.mark(n, t, false)
+		a.noteParamType(n, t, false)
 	}
 	if s, ok := a.constant(n, t); ok {
 		return output{node: &node{keyType: t, among: []keySet{{s}}}}
@@ -150,7 +150,7 @@ func (a *reader) rowArgument(n *pg.Node, of *pg.TypeName, sc *scope) (columns []
 	return columns
 }
 
-// routines gives those of fn that a name means.
+// routines returns the routines of fn that a name can mean under the search path.
 func (a *catalog) routines(fn topology.Function, name []string) (list []*routine) {
 	schemas := a.path
 	if len(name) > 1 {
@@ -167,7 +167,7 @@ func (a *catalog) routines(fn topology.Function, name []string) (list []*routine
 	return list
 }
 
-// readsTables reports whether the queries of a routine, or of those that it calls, name a table with rows. seen has those that were looked at.
+// readsTables reports whether the queries of a routine, or of those that it calls, name a table with rows. seen has the routines visited so far.
 func (a *catalog) readsTables(r *routine, seen map[string]bool) bool {
 	if seen[r.text] {
 		return false
@@ -195,7 +195,7 @@ func (a *catalog) queries(r *routine, visit func(*pg.Node)) {
 	a.path, a.callPath = path, callPath
 }
 
-// read reads the body. What it says of places in the text is not about the text of the statement.
+// read reads the body. Positions in its trees refer to the body, not to the client's statement.
 func (b *bodyReader) read() {
 	a, r := b.reader, b.r
 	called := r.text + r.event                      // each event has its own steps
@@ -240,8 +240,8 @@ func (b *bodyReader) read() {
 	}
 }
 
-// declarations reads the queries with which variables are declared, and those of cursors. Such a query may run later than the steps before it, so what
-// these change is not known there.
+// declarations reads the queries with which variables are declared, and those of cursors. Such a query may run after some steps,
+// so it cannot rely on a variable that any step changes.
 func (b *bodyReader) declarations() {
 	known := maps.Clone(b.scalar)
 	for i := range b.r.steps {

@@ -79,7 +79,7 @@ func (a *catalog) finder(table *topology.Table) *Finder {
 	return f
 }
 
-// Owner gives the shard of the row with which others are co-located, by the hash of the value by which they refer to it. If there is no such row, any shard tells so.
+// Owner returns the shard of a parent row, given the hash of the value by which its children refer to it. Any shard can report a missing parent.
 func (f *Finder) Owner(snap *topology.Snapshot, a *Args, key topology.KeyHash) (topology.ShardID, *Error) {
 	if key == topology.NullKey {
 		return snap.Owner(key), nil
@@ -92,7 +92,7 @@ func (f *Finder) Owner(snap *topology.Snapshot, a *Args, key topology.KeyHash) (
 	return found[0], nil
 }
 
-// routeByParent adds the shard of the row with which others are co-located to dst[from:], by the hash of the value by which they refer to it. If there is no such row, it
+// routeByParent adds the shard of a parent row to dst[from:], given the hash of the value by which its children refer to it. If there is no such row, it
 // adds none: then there are none that refer to it, and any shard refuses new ones.
 //
 // An INSERT takes the shard from the LookUpCache. If that is outdated, a foreign key refuses the new row, as the other one is not there. That proves nothing
@@ -120,7 +120,7 @@ func (t *Template) routeByParent(snap *topology.Snapshot, a *Args, home *Finder,
 	return addShard(dst, from, shard), err
 }
 
-// mayReadParent reports whether an INSERT may read the rows with which its new ones are co-located. On a wrong shard it could then fail before a foreign key does, or leave out a row.
+// mayReadParent reports whether an INSERT may read the parents of its new rows. On a wrong shard it could then fail before a foreign key does, or leave out a row.
 func (t *Template) mayReadParent() bool {
 	sharded := 0
 	for _, table := range t.Tables {

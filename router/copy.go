@@ -108,7 +108,7 @@ func (a *copyReader) copyTable(s *pg.CopyStmt, c *CopyStmt) bool {
 	}
 	a.rowWork().filter(table)
 	if s.IsFrom {
-		a.tells(table, topology.OnInsert, nil)
+		a.noteSideEffects(table, topology.OnInsert, nil)
 		a.checkAccesses(0, true)
 	}
 	t.Kind, c.Table = Copy, table

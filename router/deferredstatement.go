@@ -165,7 +165,7 @@ func (a triggering) fireOne(table *topology.Table, t *topology.Trigger, fn *topo
 	}
 }
 
-// sending gives the block that changes the function on the shards, "" if they have it so already.
+// sending returns the block that rewrites the function on the shards, "" if they already have that body.
 func (b *triggerReader) sending(fn *topology.Routine) (block string) {
 	_, now, _, _ := topology.CutBody(fn.Sending)
 	body, adds := b.rewritten(fn, append(b.deferred, b.sentBefore(now)...))
@@ -207,7 +207,7 @@ func (b *triggerReader) replacing(fn *topology.Routine, body, condition string) 
 		topology.Literal(b.trigger.Function.SQL()+"()"), condition, topology.Literal(had), topology.Literal(head+body+tail))
 }
 
-// sentBefore gives the statements that are deferred statements already, for a trigger of another table.
+// sentBefore returns the statements that the stored body already defers, for a trigger of another table.
 func (b *triggerReader) sentBefore(now string) (list []*script.Stmt) {
 	if now == "" {
 		return nil

@@ -8,8 +8,8 @@ import (
 	"shardproxy/topology"
 )
 
-// tells notes what a write of table may change beside its rows: entries of global indexes, and what triggers do. set are the columns of an UPDATE.
-func (a *reader) tells(table *topology.Table, event topology.TriggerEvents, set []*pg.Node) {
+// noteSideEffects notes what a write of table may change beside its rows: entries of global indexes, and what triggers do. set are the columns of an UPDATE.
+func (a *reader) noteSideEffects(table *topology.Table, event topology.TriggerEvents, set []*pg.Node) {
 	if table == nil {
 		return
 	}
@@ -65,7 +65,7 @@ func (a *reader) updateStmt(s *pg.UpdateStmt, outer *scope, env *cteEnv, lv *lev
 	w := a.target(s.Relation, topology.OnUpdate)
 	set := w.through.targets(s.TargetList)
 	sc.items = []*item{w.item}
-	a.tells(w.table, topology.OnUpdate, set)
+	a.noteSideEffects(w.table, topology.OnUpdate, set)
 	rows := rowset{drives: w.drives}
 	a.fromList(s.FromClause, sc, &rows)
 	if len(s.FromClause) > 0 {
@@ -83,7 +83,7 @@ func (a *reader) deleteStmt(s *pg.DeleteStmt, outer *scope, env *cteEnv, lv *lev
 	sc := &scope{parent: outer, level: lv, ctes: env}
 	w := a.target(s.Relation, topology.OnDelete)
 	sc.items = []*item{w.item}
-	a.tells(w.table, topology.OnDelete, nil)
+	a.noteSideEffects(w.table, topology.OnDelete, nil)
 	rows := rowset{drives: w.drives}
 	a.fromList(s.UsingClause, sc, &rows)
 	a.condition(s.WhereClause, sc, all)
@@ -121,7 +121,7 @@ func (a *reader) assignments(list []*pg.Node, sc *scope, w *writeTarget, moves b
 			a.unknownColumn(table, t.Name)
 		}
 		if i >= 0 && len(t.Indirection) == 0 {
-			a.mark(t.Val, topology.KeyTypeOf(table.Columns[i].Type), false)
+			a.noteParamType(t.Val, topology.KeyTypeOf(table.Columns[i].Type), false)
 		}
 		if t.Val.GetSetToDefault() != nil && i >= 0 {
 			a.defaulted(table, i)
@@ -257,12 +257,12 @@ func (a *reader) mergeStmt(s *pg.MergeStmt, outer *scope, env *cteEnv, lv *level
 		a.expression(w.Condition, sc)
 		switch w.CommandType {
 		case pg.CmdType_CMD_DELETE:
-			a.tells(table, topology.OnDelete, nil)
+			a.noteSideEffects(table, topology.OnDelete, nil)
 		case pg.CmdType_CMD_UPDATE:
-			a.tells(table, topology.OnUpdate, w.TargetList)
+			a.noteSideEffects(table, topology.OnUpdate, w.TargetList)
 			a.assignments(w.TargetList, sc, target, false)
 		case pg.CmdType_CMD_INSERT:
-			a.tells(table, topology.OnInsert, nil)
+			a.noteSideEffects(table, topology.OnInsert, nil)
 			a.expressions(w.Values, sc)
 			if ok {
 				a.mergeInsert(w, sc, table)
@@ -283,7 +283,7 @@ func (a *reader) mergeInsert(w *pg.MergeWhenClause, sc *scope, table *topology.T
 			a.defaulted(table, c)
 		default:
 			a.gives(table, c)
-			a.mark(w.Values[i], topology.KeyTypeOf(table.Columns[c].Type), false)
+			a.noteParamType(w.Values[i], topology.KeyTypeOf(table.Columns[c].Type), false)
 		}
 	}
 	if !table.Kind.ByKey() {

@@ -34,7 +34,7 @@ func (a *reader) expression(n *pg.Node, sc *scope) {
 		a.timeInBody = a.timeInBody || a.bodies > 0 && sqltext.MovingTime(v.AConst.GetSval().GetSval())
 	case *pg.Node_ParamRef:
 		a.t.Params = max(a.t.Params, int(v.ParamRef.Number))
-		a.mark(n, topology.KeyNone, false)
+		a.noteParamType(n, topology.KeyNone, false)
 	case *pg.Node_List:
 		a.expressions(v.List.Items, sc)
 	case *pg.Node_AExpr:

@@ -91,10 +91,10 @@ func (a *conditionReader) equal(l, r *pg.Node) {
 	lc, lok := a.scope.resolve(l)
 	rc, rok := a.scope.resolve(r)
 	if lok && lc.node != nil {
-		a.mark(r, lc.node.keyType, false)
+		a.noteParamType(r, lc.node.keyType, false)
 	}
 	if rok && rc.node != nil {
-		a.mark(l, rc.node.keyType, false)
+		a.noteParamType(l, rc.node.keyType, false)
 	}
 	switch {
 	case lok && rok:
@@ -297,7 +297,7 @@ func (a *conditionReader) comparisonFacts(e *pg.A_Expr) map[*node]keySet {
 		if c, ok := a.scope.resolve(l); ok && c.removable(a.filtered) {
 			if set, ok := read(r, c.node.keyType); ok && a.inCondition(set) {
 				facts[c.node] = set
-				a.mark(r, c.node.keyType, e.Kind == pg.A_Expr_Kind_AEXPR_OP_ANY)
+				a.noteParamType(r, c.node.keyType, e.Kind == pg.A_Expr_Kind_AEXPR_OP_ANY)
 			}
 		}
 	}

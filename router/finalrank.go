@@ -69,7 +69,7 @@ func (b *finalStepper) rowOrder() (order []*pg.Node) {
 	return order
 }
 
-// sameOrder reports whether two members of ORDER BY sort alike.
+// sameOrder reports whether two members of ORDER BY give the same order.
 func (b *finalStepper) sameOrder(x, y *pg.Node) bool {
 	key := func(n *pg.Node) string {
 		n = proto.Clone(n).(*pg.Node)

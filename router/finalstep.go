@@ -59,7 +59,7 @@ func (a *placer) planFinalStep(rows rowset, reach []map[*node]bool) rowset {
 }
 
 // findDriver finds a table that drives FROM and WHERE and that all others follow, nil if there is none. It also notes the places where the
-// text can be told to leave rows of such tables out.
+// text can take a condition that leaves out rows of such tables.
 func (a *placer) findDriver(reach []map[*node]bool) *relation {
 	a.last.guarded = places(a.last.drives, reach, func(r *relation) bool { return r.spot != nil })
 	return driver(a.last.drives, reach)

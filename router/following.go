@@ -63,11 +63,11 @@ func (t *Template) EnoughRows(a *Args) int64 {
 	if len(values) == 0 {
 		return math.MaxInt64
 	}
-	absent := func(e Entry) bool {
+	missing := func(e Entry) bool {
 		keys, known := a.Entries.Known[e]
 		return known && len(keys) == 0
 	}
-	return int64(len(slices.DeleteFunc(values, absent)))
+	return int64(len(slices.DeleteFunc(values, missing)))
 }
 
 // LeadToRows reports whether a look-up has found an entry.

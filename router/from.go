@@ -296,7 +296,7 @@ func (a *reader) using(j *pg.JoinExpr, on *scope, filtered sides, out *item) []o
 			return nil
 		}
 		for _, c := range l.columns {
-			if _, v := find(r.columns, c.name); v != absent {
+			if _, v := find(r.columns, c.name); v != notFound {
 				common = append(common, c.name)
 			}
 		}

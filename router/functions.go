@@ -223,7 +223,7 @@ func currentTime(f *pg.SQLValueFunction) bool {
 // cast notes the casts whose value depends on when or where they are evaluated.
 func (a *reader) cast(c *pg.TypeCast) {
 	if name, array := typeName(c.TypeName); name != "" {
-		a.mark(c.Arg, keyTypeNamed(name), array)
+		a.noteParamType(c.Arg, keyTypeNamed(name), array)
 	}
 	parts := sqltree.Names(c.TypeName.Names)
 	switch parts[len(parts)-1] {
@@ -300,7 +300,7 @@ func (a *callReader) setConfig() {
 	a.cacheable = false
 	name, named := textOf(arg(f, 0))
 	value, valued := textOf(arg(f, 1))
-	local, told := booleanOf(arg(f, 2))
+	local, knowsLocal := booleanOf(arg(f, 2))
 	set := SetStmt{Verb: SetValue, Name: settingName(name), Value: value, Local: local, Unread: !valued || !a.always()}
 	if set.Unread {
 		set.Value = ""
@@ -311,7 +311,7 @@ func (a *callReader) setConfig() {
 	if e := SkipsTriggers(set.Name, value); e != nil {
 		a.reject(e)
 	}
-	if !told {
+	if !knowsLocal {
 		a.reject(unclearConfig())
 	} else if of := arg(f, 0); local && !named && of.GetParamRef() == nil && of.GetTypeCast().GetArg().GetParamRef() == nil { // the session asks for custom settings by name
 		a.refuse(unclearConfig())

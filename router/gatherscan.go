@@ -35,7 +35,7 @@ func (p *part) column(c *pg.ColumnRef, sc *scope) {
 		if len(c.Fields) > 1 {
 			continue
 		}
-		if _, _, found := sc.unqualified(name); found != absent || p.outputs[name] {
+		if _, _, found := sc.unqualified(name); found != notFound || p.outputs[name] {
 			return
 		}
 	}

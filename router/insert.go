@@ -32,7 +32,7 @@ func (a *reader) insertStmt(s *pg.InsertStmt, outer *scope, env *cteEnv, lv *lev
 	it, table, ok := w.item, w.table, w.table != nil
 	a.hiddenDraws(w.through)
 	it.open = it.open || !ok
-	a.tells(table, topology.OnInsert, nil)
+	a.noteSideEffects(table, topology.OnInsert, nil)
 	a.t.State.TemporaryNumbers = a.t.State.TemporaryNumbers || table != nil && table.Numbered
 	sc := &scope{items: []*item{it}, parent: outer, level: lv, ctes: env}
 	r := &insertReader{reader: a, s: s, outer: outer, env: env, level: lv, table: table, target: w}
@@ -208,7 +208,7 @@ func (a *insertReader) row(cells []*pg.Node, columns []int, sc *scope, only bool
 		case isDrawn(cells[i]):
 		default:
 			a.gives(a.table, c)
-			a.mark(cells[i], topology.KeyTypeOf(a.table.Columns[c].Type), false)
+			a.noteParamType(cells[i], topology.KeyTypeOf(a.table.Columns[c].Type), false)
 		}
 	}
 	for i, cell := range cells {
@@ -289,7 +289,7 @@ func (a *insertReader) key(n *pg.Node, sc *scope, only bool) (keySource, bool) {
 		return keySource{}, false
 	}
 	a.expression(n, sc)
-	a.mark(n, table.KeyType, false)
+	a.noteParamType(n, table.KeyType, false)
 	s, ok := a.assigned(n, table.KeyType)
 	ref, known := sc.resolve(n) // of a query around it, or a parameter of the function in which it stands
 	switch {
@@ -353,7 +353,7 @@ func (a *insertReader) selectsParameter(at, width int) bool {
 	if !ok || n.GetParamRef() == nil {
 		return false
 	}
-	a.mark(n, a.table.KeyType, false)
+	a.noteParamType(n, a.table.KeyType, false)
 	key := a.target.row.key()
 	key.among = append(key.among, keySet{a.stored(a.table, source)})
 	return true
@@ -395,7 +395,7 @@ func (a *insertReader) onConflict(sc *scope) {
 func (a *insertReader) conflictUpdate(c *pg.OnConflictClause, sc *scope) {
 	table := a.table
 	a.t.Routing.upserts = true
-	a.tells(table, topology.OnUpdate, c.TargetList)
+	a.noteSideEffects(table, topology.OnUpdate, c.TargetList)
 	a.t.Routing.strays = a.t.Routing.strays || table == nil || table.Kind.ByKey() && !conflictsBy(c, table.KeyColumn())
 	excluded := &relation{name: "excluded", aliased: true, open: table == nil}
 	inner := sc.within(a.target.item, &item{relations: []*relation{excluded}})

@@ -24,7 +24,7 @@ type Entry struct {
 	Place int64
 }
 
-// Entries hold what Route needs to know of entries, and what it has been told.
+// Entries holds the entries of global indexes that Route needs, and the results of their look-ups.
 type Entries struct {
 	Wanted []Entry // in no order, some perhaps twice
 	Known  map[Entry][]topology.KeyHash

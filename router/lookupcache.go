@@ -8,7 +8,7 @@ import (
 	"shardproxy/topology"
 )
 
-// LookUpCache remembers the shard keys of rows by their entries. It takes no lock, and has no pointer for the garbage collector to follow. What it gives may be
+// LookUpCache remembers the shard keys of rows by their entries. It takes no lock, and has no pointer for the garbage collector to follow. Its answer may be
 // outdated, so the shard must prove it: by the row itself (Try), or by a foreign key (routeByParent).
 type LookUpCache struct {
 	seed  maphash.Seed

@@ -51,7 +51,7 @@ func (a *conditionReader) filteredTable(column *pg.Node) *relation {
 	fields := sqltree.Names(column.GetColumnRef().Fields)
 	var found *relation
 	for _, r := range a.scope.items[c.item].relations {
-		if _, has := find(r.columns, sqltree.Last(fields)); has == absent && !r.open || len(fields) > 1 && r.name != fields[len(fields)-2] {
+		if _, has := find(r.columns, sqltree.Last(fields)); has == notFound && !r.open || len(fields) > 1 && r.name != fields[len(fields)-2] {
 			continue
 		}
 		if found != nil {

@@ -16,7 +16,7 @@ import (
 type Merge struct {
 	From     *Scan
 	Keys     []SortKey // of its first columns
-	Distinct int       // how many of the keys are another in each row, 0 where rows may be alike
+	Distinct int       // how many of the keys make a row distinct; 0: duplicates are kept
 	Limits   Text      // a query for LIMIT and OFFSET as int8, empty if the statement has neither
 
 	Otherwise *Gather      // runs if the proxy cannot merge the rows

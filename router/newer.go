@@ -8,7 +8,7 @@ import (
 	"shardproxy/router/sqltext"
 )
 
-// The grammar is that of PostgreSQL 17. What 18 has added to it says nothing of where rows belong, so a statement is read without that, and
+// The grammar is that of PostgreSQL 17. The syntax that 18 adds does not affect routing, so a statement is read without it, and
 // sent as it came.
 
 // parse reads a statement. A text that only a newer grammar knows is read as the older one that stands for it, which has the same tokens up

@@ -15,7 +15,7 @@ const (
 // Usual gives about how many nanoseconds the statement takes, 0 where it has not been run.
 func (p *Pace) Usual() int64 { return p.nanos.Load() }
 
-// Took notes how many nanoseconds it has taken. A time below light is not told from another one: so statements that are run all the time change nothing here.
+// Took notes that the statement took d nanoseconds. All times below light count as equal, so a fast, frequent statement causes no write.
 func (p *Pace) Took(d, light int64) {
 	was := p.Usual()
 	switch {

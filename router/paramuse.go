@@ -19,8 +19,8 @@ type paramUse struct {
 	array   bool
 }
 
-// mark notes the type that the place of n gives to a parameter, if n is one, or to the parameters in a list of constants.
-func (a *constantReader) mark(n *pg.Node, t topology.KeyType, array bool) {
+// noteParamType notes the type that the place of n gives to a parameter, if n is one, or to the parameters in a list of constants.
+func (a *constantReader) noteParamType(n *pg.Node, t topology.KeyType, array bool) {
 	switch v := n.GetNode().(type) {
 	case *pg.Node_ParamRef:
 		if use := a.params[v.ParamRef]; use == (paramUse{}) {
@@ -28,11 +28,11 @@ func (a *constantReader) mark(n *pg.Node, t topology.KeyType, array bool) {
 		}
 	case *pg.Node_List:
 		for _, item := range v.List.Items {
-			a.mark(item, t, false)
+			a.noteParamType(item, t, false)
 		}
 	case *pg.Node_AArrayExpr:
 		for _, item := range v.AArrayExpr.Elements {
-			a.mark(item, t, false)
+			a.noteParamType(item, t, false)
 		}
 	}
 }
@@ -56,12 +56,12 @@ func (a *constantReader) comparedWith(param, column *pg.Node, sc *scope) {
 		return
 	}
 	if ref, ok := sc.resolve(column); ok && ref.node != nil {
-		a.mark(param, ref.node.keyType, false)
+		a.noteParamType(param, ref.node.keyType, false)
 	}
 }
 
-// markMixed marks the keys in t that are parameters with several possible types.
-func (a *constantReader) markMixed(t *Template) {
+// noteMixedParams marks the keys in t that are parameters with several possible types.
+func (a *constantReader) noteMixedParams(t *Template) {
 	if len(a.params) == 0 {
 		return
 	}

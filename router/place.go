@@ -145,7 +145,7 @@ func (a *placer) placeCopies(n *pg.Node) {
 		}
 	}
 	if a.diverges == "" {
-		if a.readAlike(n); a.refusal == nil && n != nil && sqltree.Contains(n, parsesTime) {
+		if a.planUniformWrite(n); a.refusal == nil && n != nil && sqltree.Contains(n, parsesTime) {
 			a.replay(n)
 		}
 		return

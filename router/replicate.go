@@ -62,9 +62,9 @@ type TableRead struct {
 	Written bool // the statement may also change it
 }
 
-// readAlike plans a write of reference tables that does the same on every shard, provided that all shards read the same rows. A Replicate reads them
+// planUniformWrite plans a write of reference tables that does the same on every shard, provided that all shards read the same rows. A Replicate reads them
 // once. Without a Replicate, the executor has to make sure of Routing.Reads.
-func (a *placer) readAlike(n *pg.Node) {
+func (a *placer) planUniformWrite(n *pg.Node) {
 	if len(a.copiesRead) == 0 || a.refusal != nil {
 		return
 	}

@@ -506,7 +506,7 @@ func addShard(dst []topology.ShardID, from int, shard topology.ShardID) []topolo
 	return append(dst, shard)
 }
 
-// Held is the error of a statement one of whose keys is held: it is to be planned again with the map that follows.
+// Held is the error of a statement with a key that a move holds. The statement must be planned again with the next map.
 var Held = &Error{
 	Code: codeSerialize, Message: "rows of this statement are about to move to another shard",
 	Hint: "Run the transaction again.",

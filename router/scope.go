@@ -87,7 +87,7 @@ type rowset struct {
 	// row that meets the conditions, whatever the other rows are. Running on several shards and
 	// putting the rows one after another is then exact, if all else follows one of them.
 	drives []*relation
-	why    string // why nothing drives, to be told to the user
+	why    string // why no table drives, for the error message
 	sure   bool   // there is a row for certain
 }
 
@@ -177,7 +177,7 @@ func (s *scope) row(c *pg.ColumnRef) *relation {
 	}
 	for name := fields[0].GetString_().GetSval(); s != nil; s = s.parent {
 		for _, it := range s.items {
-			if _, found := find(it.columns, name); found != absent || it.open {
+			if _, found := find(it.columns, name); found != notFound || it.open {
 				return nil
 			}
 			for _, r := range it.relations {
@@ -202,9 +202,9 @@ func (s *scope) names(c *pg.ColumnRef) bool {
 type verdict uint8
 
 const (
-	absent  verdict = iota // certainly not here: look in the enclosing query
-	one                    // certainly this one, unless PostgreSQL reports an error
-	unclear                // it may be here
+	notFound verdict = iota // certainly not here: look in the enclosing query
+	one                     // certainly this one, unless PostgreSQL reports an error
+	unclear                 // it may be here
 )
 
 func (s *scope) unqualified(name string) (out output, at int, found verdict) {
@@ -222,7 +222,7 @@ func (s *scope) unqualified(name string) (out output, at int, found verdict) {
 		}
 		open = open || it.open
 	}
-	if found == absent && open {
+	if found == notFound && open {
 		return output{}, 0, unclear
 	}
 	return out, at, found
@@ -234,10 +234,10 @@ func (s *scope) qualified(schema, name, column string) (out output, at int, foun
 			if !r.called(schema, name) {
 				continue
 			}
-			if found != absent {
+			if found != notFound {
 				return output{}, 0, unclear
 			}
-			if out, found = find(r.columns, column); found == absent {
+			if out, found = find(r.columns, column); found == notFound {
 				found = unclear
 			}
 			at = i
@@ -259,7 +259,7 @@ func find(columns []output, name string) (out output, found verdict) {
 			nameless = true
 		}
 	}
-	if found == absent && nameless {
+	if found == notFound && nameless {
 		return output{}, unclear
 	}
 	return out, found

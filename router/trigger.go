@@ -118,7 +118,7 @@ func (a *catalog) acts(n *pg.Node, table *topology.Table) bool {
 	}))
 }
 
-// copiable gives "" where the other shards can copy what the table's triggers do, else a hint for the client.
+// copiable returns "" if the other shards can copy the effects of the table's triggers, else a hint for the client.
 func (a triggering) copiable(table *topology.Table, by topology.TriggerEvents) (hint string) {
 	list, known := table.Fired(by)
 	if !known {

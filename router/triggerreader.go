@@ -21,7 +21,7 @@ type triggerReader struct {
 	row      *relation // NEW and OLD; nil for a trigger FOR EACH STATEMENT
 	deferred []*script.Stmt
 	wrote    []*topology.Table // by deferred statements
-	reads    []*topology.Table // by what stays
+	reads    []*topology.Table // by the statements that run on the trigger's shard
 	builds   bool              // a deferred statement so far is SQL that is put together at run time
 	sharded  bool              // it uses a sharded table
 	ordered  bool              // see rowOrder.matters

@@ -78,7 +78,7 @@ func (a *tryPlanner) check(r *relation, columns []int, sets []keySet, finder *Fi
 	if home := r.table.Colocation; home != nil && slices.Equal(columns, []int{r.table.Key}) && len(a.schema.Tables[home.Table].Parts) == 0 { // the parent may have no such child
 		check = fmt.Sprintf("(%s OR %s.has_row(%s, %s, %s, COALESCE(%s, NULL::%s)))", check, topology.IndexSchema,
 			topology.Literal(home.Table.Schema), topology.Literal(home.Table.Name), topology.Literal(home.Column), values[0], r.table.KeyType.Type())
-		a.absent = true
+		a.allowsNoRow = true
 	}
 	if list != nil {
 		check = "NOT EXISTS (SELECT FROM (SELECT DISTINCT " + strings.Join(list, ", ") + from + ") AS " + valuesAlias + " WHERE " + allOf(given) + " AND NOT " + check + ")"

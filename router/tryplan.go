@@ -21,13 +21,13 @@ type tryPlanner struct {
 	try    *Try
 	writes []tryWrite
 
-	here    map[*relation]bool   // all its rows that matter are on the shard, if the checks hold
-	bounds  map[*relation]string // of such a table: a condition that these rows meet, and few others
-	bounded []*relation          // the tables with bounds, in the order in which they got them
-	checks  []string
-	joins   bool // a check takes its values from a table
-	absent  bool // a check also holds where the table has no such row
-	many    bool // a check looks for several constants
+	here        map[*relation]bool   // all its rows that matter are on the shard, if the checks hold
+	bounds      map[*relation]string // of such a table: a condition that these rows meet, and few others
+	bounded     []*relation          // the tables with bounds, in the order in which they got them
+	checks      []string
+	joins       bool // a check takes its values from a table
+	allowsNoRow bool // a check also holds where the table has no such row
+	many        bool // a check looks for several constants
 
 	byOneValue []*relation // the tables that a check finds by one unique value, or by one parent
 }
@@ -49,7 +49,7 @@ func (a *placer) planTry(n *pg.Node) {
 	try := p.try
 	try.Direct = len(try.keys) == 0 && len(p.checks) == 1 && !try.Children
 	try.Single, try.Unconfirmed = try.Direct && !p.many, true
-	if len(p.checks) > 1 || try.Children || p.absent || p.many || p.joins || !p.givesOwnRows(n) {
+	if len(p.checks) > 1 || try.Children || p.allowsNoRow || p.many || p.joins || !p.givesOwnRows(n) {
 		if try.text = p.write(allOf(p.checks)); try.text == nil {
 			return
 		}
@@ -57,7 +57,7 @@ func (a *placer) planTry(n *pg.Node) {
 	}
 	a.t.across.try = try
 	p.noteFollowing(n)
-	a.markMixed(a.t)
+	a.noteMixedParams(a.t)
 }
 
 // mayTry reports whether the statement does nothing but read and write rows of tables, which any shard can do.

@@ -49,7 +49,7 @@ func declaredType(v *script.Variable) *pg.TypeName {
 // parameterName is the name of parameter n, counted from 1.
 func parameterName(n int) string { return "$" + strconv.Itoa(n) }
 
-// findChanges completes the steps of the routine with what takes the schema to know: a CALL changes its OUT arguments.
+// findChanges completes the steps of the routine with the changes that only the schema shows: a CALL changes its OUT arguments.
 func (b *bodyReader) findChanges() {
 	changed := b.addOutputs(b.r.steps)
 	for i := range b.r.values { // the declaration of a cursor, or in an inner block, may read the variable after a change

@@ -100,7 +100,7 @@ func (a *reader) newValue(c *topology.Column, values []*pg.Node, sc *scope) outp
 	t := topology.KeyTypeOf(c.Type)
 	if set, ok := a.constantList(values, t); ok && t != topology.KeyNone && !c.Fuzzy {
 		for i := range set {
-			a.mark(values[i], t, false)
+			a.noteParamType(values[i], t, false)
 			set[i].use = shardkey.Into(c)
 		}
 		return output{name: c.Name, node: &node{keyType: t, among: []keySet{set}}}

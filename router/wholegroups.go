@@ -59,7 +59,7 @@ func windowOf(w *pg.WindowDef, s *pg.SelectStmt) *pg.WindowDef {
 }
 
 // drivingGroups returns the tables of rows.drives that drive a sub-query although it has groups, windows or DISTINCT. A view may hide the shard key, without which
-// its rows cannot be told from their copies during a move: see anchor.
+// its rows cannot be distinguished from their copies during a move: see anchor.
 func (a *reader) drivingGroups(s *pg.SelectStmt, sc *scope, rows rowset) []*relation {
 	if s == a.top || a.viewDepth > 0 || a.bodies > 0 || s.Larg != nil || len(s.SortClause) > 0 || s.LimitCount != nil || s.LimitOffset != nil || distinctOn(s) {
 		return nil

@@ -32,7 +32,7 @@ type Session interface {
 	Caused(e *wire.Error) bool
 	// Changes counts the statements that may have changed the schema or a setting.
 	Changes() int
-	// Loops returns the same for a routine and for those that it calls.
+	// Loops returns one value that a routine shares with the routines that it calls.
 	Loops() *Loops
 	// CheckText refuses a type whose text does not read back as the same value with these settings.
 	CheckText(oid uint32, dateStyle, floatDigits string) error

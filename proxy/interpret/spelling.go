@@ -147,8 +147,8 @@ func (c *call) findObjects(s *spelling, names []objectName) error {
 	return nil
 }
 
-// readsAlike reports whether the texts of s mean the same under other settings. ISO dates do, and intervals in all styles but one.
-func (s *spelling) readsAlike(other *spelling) bool {
+// sameMeaningUnder reports whether the texts of s mean the same under other settings. ISO dates do, and intervals in all styles but one.
+func (s *spelling) sameMeaningUnder(other *spelling) bool {
 	same := func(name string) bool { return s.settings[name] == other.settings[name] }
 	return same("lc_monetary") && (same("datestyle") || strings.HasPrefix(s.settings["datestyle"], "ISO")) &&
 		(same("intervalstyle") || s.settings["intervalstyle"] != "sql_standard")
@@ -174,7 +174,7 @@ func (c *call) current(v value) (value, error) {
 		return c.row(of, v.fields())
 	case of.needs&needsNames != 0:
 		v.text, err = c.renamed(v, now)
-	case of.needs&needsStyles != 0 && !v.spelled.readsAlike(now):
+	case of.needs&needsStyles != 0 && !v.spelled.sameMeaningUnder(now):
 		v.text, err = c.restyled(v, now)
 	}
 	v.spelled = now

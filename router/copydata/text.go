@@ -145,7 +145,7 @@ func (t *textReader) row(data []byte, last bool) (size, send int, end bool, err 
 	return 0, 0, false, nil
 }
 
-// endMark handles the \. at i. What stands before it in its line is a row.
+// endMark handles the \. at i. The text before it in its line is a row.
 func (t *textReader) endMark(data []byte, i int, last bool) (size, send int, end bool, err error) {
 	n, is, err := t.ends.endMark(data, i+2, last, false)
 	if err != nil || !is {

@@ -18,7 +18,7 @@ type Filling struct {
 	IfNotExists bool   // Create fails all the same
 }
 
-// Placed gives what the client is to be told of the placement of the new table, "" for nothing, or why it cannot have one.
+// Placed returns a notice about the placement of the new table, "" for none, or the reason why the table cannot be placed.
 func Placed(schema *topology.Schema, name topology.TableName) (notice string, refused *sqltext.Error) {
 	table := schema.Tables[name]
 	switch {

@@ -99,7 +99,7 @@ func (p *Planner) checkLater(s *pg.AlterTableStmt, table *topology.Table) {
 	p.Change.Instead = p.deparse(&pg.Node{Node: &pg.Node_AlterTableStmt{AlterTableStmt: s}})
 }
 
-// alterConstraint has a foreign key stay DEFERRABLE that leads to a table of keys, or will at the table's new placement. Its comment says whether the user has made it so, as after bind_key.
+// alterConstraint keeps a foreign key DEFERRABLE if it leads to a table of keys, or will at the table's new placement. Its comment says whether the user has made it so, as after bind_key.
 func (p *Planner) alterConstraint(table *topology.Table, d *definition, c *pg.Constraint) {
 	leads := func(f topology.ForeignKey) bool {
 		parent := p.schema.ParentOf(&f)
@@ -206,7 +206,7 @@ func foreignKeyName(table string, columns, taken []string) string {
 	}
 }
 
-// attach has the keys brought to which the rows of a new partition of table refer: PostgreSQL checks them by the foreign keys of the tables above it.
+// attach plans to fetch the keys to which the rows of a new partition refer. PostgreSQL checks these rows by the foreign keys of its ancestors.
 func (p *Planner) attach(table, part *topology.Table) {
 	if part.Partitioned { // it gets copies of the triggers of its new parent, which have the same names
 		p.Change.Unfences = append(p.Change.Unfences, part)

@@ -228,7 +228,7 @@ func (p *Planner) deferParent(s *pg.AlterTableStmt, table *topology.Table, d *de
 	p.changePlacement(&PlacementChange{Table: table, Runs: true})
 }
 
-// samePlacement has the rows of a table stay where they are when d is changed of it. Where the rules for shard keys would then place them elsewhere, the table gets a
+// samePlacement keeps the rows of a table on their shards when its definition becomes d. If the rules for shard keys would then place them elsewhere, the table gets a
 // mark.
 func (p *Planner) samePlacement(table *topology.Table, d *definition) {
 	if table.Parent == (topology.TableName{}) && !table.Settled && table.Problem == "" {

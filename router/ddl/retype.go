@@ -35,7 +35,7 @@ func placesRows(table *topology.Table, column string) bool {
 func (p *Planner) retypeKey(table *topology.Table, column string, def *pg.ColumnDef) {
 	oid, isKey := TypeOID(def.TypeName), column == table.KeyColumn()
 	switch {
-	case def.RawDefault == nil && def.CollClause == nil && hashesAlike(table, column, def.TypeName):
+	case def.RawDefault == nil && def.CollClause == nil && keepsHashes(table, column, def.TypeName):
 		p.Change.Retypes = p.Change.Retypes || isKey
 	case table.Settled:
 		p.changePlacement(&PlacementChange{Table: table, Runs: true, Returns: true})
@@ -46,8 +46,8 @@ func (p *Planner) retypeKey(table *topology.Table, column string, def *pg.Column
 	}
 }
 
-// hashesAlike reports whether the values of a column keep their hashes in another type, as integers do.
-func hashesAlike(table *topology.Table, column string, to *pg.TypeName) bool {
+// keepsHashes reports whether the values of a column keep their hashes in another type, as integers do.
+func keepsHashes(table *topology.Table, column string, to *pg.TypeName) bool {
 	at := table.ColumnIndex(column)
 	if at < 0 {
 		return false
@@ -75,7 +75,7 @@ func hashesAlike(table *topology.Table, column string, to *pg.TypeName) bool {
 func (p *Planner) withoutCast(table *topology.Table, c *pg.AlterTableCmd) bool {
 	def := c.Def.GetColumnDef()
 	cast := def.GetRawDefault().GetTypeCast()
-	if c.Subtype != pg.AlterTableType_AT_AlterColumnType || !placesRows(table, c.Name) || cast == nil || !hashesAlike(table, c.Name, def.TypeName) {
+	if c.Subtype != pg.AlterTableType_AT_AlterColumnType || !placesRows(table, c.Name) || cast == nil || !keepsHashes(table, c.Name, def.TypeName) {
 		return false
 	}
 	of := sqltree.Names(cast.Arg.GetColumnRef().GetFields())

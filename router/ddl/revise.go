@@ -28,7 +28,7 @@ func (p *Planner) withdrawChoice(s *pg.AlterTableStmt, table *topology.Table) *t
 			adds, computes = adds || column.Colname == key, true
 		case pg.AlterTableType_AT_AlterColumnType:
 			unfit := TypeOID(column.TypeName) != 0 && topology.KeyTypeOf(TypeOID(column.TypeName)) == topology.KeyNone
-			retypes = retypes || c.Name == key && (unfit || slices.ContainsFunc(s.Cmds, beyondColumn) && !hashesAlike(table, key, column.TypeName))
+			retypes = retypes || c.Name == key && (unfit || slices.ContainsFunc(s.Cmds, beyondColumn) && !keepsHashes(table, key, column.TypeName))
 			computes = true
 		case pg.AlterTableType_AT_AddConstraint:
 			resets = resets || slices.Contains(resetBy(k), key)

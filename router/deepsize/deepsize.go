@@ -7,7 +7,7 @@ import (
 	"unsafe"
 )
 
-// Counter adds up values. What several pointers lead to counts once. It does not look into functions, channels, atomic
+// Counter adds up values. A value behind several pointers counts once. It does not look into functions, channels, atomic
 // pointers and the internals of protobuf. Others may read the values meanwhile, but only change their atomic fields.
 type Counter struct {
 	Bytes int

@@ -6,7 +6,7 @@ import (
 	"unicode/utf8"
 )
 
-// WithoutForeign puts a letter into the place of each byte beyond ASCII that stands in a literal, where it says nothing of what the statement does. In a name it would.
+// WithoutForeign replaces each non-ASCII byte in a literal by a letter. Unlike a byte in a name, it does not affect what the statement does.
 func WithoutForeign(sql string) string {
 	plain := []byte(sql)
 	lx := Lexer{SQL: sql, StdStrings: true}
