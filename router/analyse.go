@@ -249,7 +249,8 @@ func (a *placer) rows(n *pg.Node) {
 		}
 	case a.env.Bound:
 		a.t.Kind = Any
-	case a.insert != nil && len(a.sharded) == 1 && !a.t.Traits.Temporary && !a.t.Traits.Single && len(a.copies) == 0 && !a.t.Traits.First && !a.lockedCopies && a.numberedBy == nil:
+	case a.insert != nil && len(a.sharded) == 1 && !a.t.Traits.Temporary && !a.t.Traits.Single && len(a.copies) == 0 &&
+		!a.t.Traits.First && !a.lockedCopies && a.numberedBy == nil:
 		a.t.Kind, a.t.Routing.rows = Insert, a.insert
 		if len(a.insert) > 1 {
 			a.t.Routing.Several = &Error{Message: "its rows may belong to several shards", Hint: "Insert rows of one shard key at a time."}
@@ -315,12 +316,14 @@ func (a *analysis) fillTemplate() {
 		t.Routing.Combine, t.across.anchor, t.across.gather, t.across.relocation, t.across.replicated, t.across.steps = false, nil, nil, nil, nil, nil
 	}
 	t.Routing.nullKey, t.Refusal.Triggers = a.nullKey, a.deferred
-	t.Traits.Private = t.Traits.Temporary && (t.Kind == Any || t.Kind == Copy && len(t.Utility.Copy.Draws) == 0) && !t.Traits.First && !t.Effects.Opaque && !a.lateTemporaries()
+	t.Traits.Private = t.Traits.Temporary && (t.Kind == Any || t.Kind == Copy && len(t.Utility.Copy.Draws) == 0) &&
+		!t.Traits.First && !t.Effects.Opaque && !a.lateTemporaries()
 	if !a.env.Bound {
 		t.Effects.Numbers = append(a.numbers, a.drawn...)
 		for _, l := range t.Effects.Reservations {
 			t.Effects.Numbers = append(t.Effects.Numbers, l.Sequence)
-			a.cacheable = a.cacheable && (len(a.lits) == 0 || t.Routing.Combine) // other arguments may need fewer numbers than Reservation.Usual, which leaves a gap
+			// Other arguments may need fewer numbers than Reservation.Usual, which leaves a gap.
+			a.cacheable = a.cacheable && (len(a.lits) == 0 || t.Routing.Combine)
 		}
 	} else {
 		t.Effects.Reservations = nil // it has asked for that shard's own numbers

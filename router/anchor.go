@@ -247,7 +247,8 @@ func (t *tokens) joined(found *anchor) {
 func (a *copyReader) copyAnchor(s *pg.CopyStmt, table *topology.Table) *anchor {
 	if table.Partitioned { // an error before PostgreSQL 19, which COPY (query) would hide
 		return &anchor{refusal: &Error{
-			Code: codeNotSupported, Message: "COPY of a partitioned table is not supported while its rows are being moved", Hint: "Write COPY (SELECT …) TO STDOUT.",
+			Code: codeNotSupported, Message: "COPY of a partitioned table is not supported while its rows are being moved",
+			Hint: "Write COPY (SELECT …) TO STDOUT.",
 		}}
 	}
 	list := "*"

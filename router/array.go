@@ -6,7 +6,10 @@ import (
 )
 
 // Type OIDs of arrays of the types that a shard key can be compared with.
-var elementOIDs = map[uint32]uint32{1005: shardkey.OIDInt2, 1007: shardkey.OIDInt4, 1016: shardkey.OIDInt8, 1009: shardkey.OIDText, 1015: shardkey.OIDVarchar, 2951: shardkey.OIDUUID, 1014: shardkey.OIDBpchar, 1231: shardkey.OIDNumeric}
+var elementOIDs = map[uint32]uint32{
+	1005: shardkey.OIDInt2, 1007: shardkey.OIDInt4, 1016: shardkey.OIDInt8, 1009: shardkey.OIDText,
+	1015: shardkey.OIDVarchar, 2951: shardkey.OIDUUID, 1014: shardkey.OIDBpchar, 1231: shardkey.OIDNumeric,
+}
 
 // routeArray adds the owners of all elements of an array. An array that PostgreSQL would refuse adds none.
 func routeArray(snap *topology.Snapshot, a *Args, s *keySource, dst []topology.ShardID, from int) ([]topology.ShardID, *Error) {

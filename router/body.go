@@ -94,7 +94,9 @@ func (a *reader) body(r *routine, args []*pg.Node, sc *scope, only bool) {
 }
 
 func (a *reader) newBodyReader(r *routine, sc *scope) *bodyReader {
-	return &bodyReader{reader: a, r: r, level: &level{called: sc.level.top || sc.level.called, ordered: true}, scalar: map[string]output{}, record: map[string][]output{}}
+	return &bodyReader{
+		reader: a, r: r, level: &level{called: sc.level.top || sc.level.called, ordered: true}, scalar: map[string]output{}, record: map[string][]output{},
+	}
 }
 
 // visit reads the body, and notes its sharded tables as those of the routine.

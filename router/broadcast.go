@@ -14,8 +14,9 @@ import (
 	"shardproxy/topology"
 )
 
-// In FROM hits h JOIN pages p ON p.id = h.page, hits may be too large to be gathered. So another form of the Gather keeps hits on its shards, with the tables that
-// follow its shard key, and gathers only pages. Its Text is planned as a statement by itself, in which the gathered rows are like a reference table.
+// In FROM hits h JOIN pages p ON p.id = h.page, hits may be too large to be gathered.
+// So another form of the Gather keeps hits on its shards, with the tables that follow its shard key, and gathers only pages.
+// Its Text is planned as a statement by itself, in which the gathered rows are like a reference table.
 //
 //	scans ──► rows ──► to all shards (broadcast), or each to the shard of one column (repartition) ──► Text, as a nested statement
 //
@@ -62,7 +63,8 @@ func (a *placer) offerBroadcasts(f *Gather) {
 	}
 }
 
-// keep sets gatherer.kept: the table in top that stands for root, and those that follow its shard key. It returns the node of that key. A root without a name keeps none.
+// keep sets gatherer.kept: the table in top that stands for root, and those that follow its shard key. It returns the node of that key.
+// A root without a name keeps none.
 func (g *gatherer) keep(top *pg.SelectStmt, root *pg.RangeVar) (key *node) {
 	if root == nil {
 		return nil
@@ -155,8 +157,8 @@ func (g *gatherer) runsOnShards(text *Text) bool {
 		!t.gathersApart() && !t.Traits.Write && t.Refusal.Draws == nil
 }
 
-// mayBeRefused reports whether a statement's final step groups by a column that depends on a primary key, and that may have no equality, as JSON. A shard's error would end the
-// transaction, so the form without a broadcast could not take over.
+// mayBeRefused reports whether a statement's final step groups by a column that depends on a primary key, and that may have no equality, as JSON.
+// A shard's error would end the transaction, so the form without a broadcast could not take over.
 func (a *placer) mayBeRefused() bool {
 	return a.last != nil && a.t.across.gather != nil && slices.ContainsFunc(a.dependents(a.last.s, a.last.scope.ctes, true), func(n *pg.Node) bool {
 		c, _ := a.last.scope.resolve(n)

@@ -45,7 +45,9 @@ func scripted(t *Template, snap *topology.Snapshot, env *Env, sql string) *Templ
 		t.Routing.OrScript = true
 	case t.Kind == Reject || t.Kind == Syntax:
 		return &Template{
-			Kind: Script, Traits: Traits{Write: !call.Routine.ReadOnly, Returns: !call.Routine.Procedure || call.Routine.Returns != script.Void, Temporary: t.Traits.Temporary},
+			Kind: Script, Traits: Traits{
+				Write: !call.Routine.ReadOnly, Returns: !call.Routine.Procedure || call.Routine.Returns != script.Void, Temporary: t.Traits.Temporary,
+			},
 			Params: t.Params, Tables: t.Tables, Refusal: Refusal{Reason: reason},
 		}
 	}
@@ -58,7 +60,9 @@ func CallIn(snap *topology.Snapshot, env *Env, sql string, foreign bool) (*scrip
 	f.foreign = foreign
 	call, err := f.find()
 	if err != nil {
-		return nil, &Error{Code: codeNotSupported, Message: "the proxy cannot run the statements of this routine one by one: " + err.Error(), Hint: "Send them by themselves."}
+		return nil, &Error{
+			Code: codeNotSupported, Message: "the proxy cannot run the statements of this routine one by one: " + err.Error(), Hint: "Send them by themselves.",
+		}
 	}
 	return call, nil
 }
@@ -126,7 +130,8 @@ func (a *callFinder) find() (*script.Call, error) {
 	return call, nil
 }
 
-// readsWholeScalar reports whether a query uses the name of a function in FROM for its one column, which has another name. The sub-query that replaces the call would give a row.
+// readsWholeScalar reports whether a query uses the name of a function in FROM for its one column, which has another name.
+// The sub-query that replaces the call would give a row.
 func readsWholeScalar(query *pg.Node, call *script.Call, columns []string) bool {
 	for _, p := range call.Routine.Params {
 		if p.Out && p.Name != "" {

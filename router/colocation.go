@@ -2,8 +2,9 @@ package router
 
 import "shardproxy/topology"
 
-// The rows of some tables are co-located with those of another one (topology.Colocation): a track is where its project is. So a condition on tracks.project_id leads to
-// one shard, by the global index of projects.id. And where the two are joined by these columns, the rows that belong together are on one shard.
+// The rows of some tables are co-located with those of another one (topology.Colocation): a track is where its project is.
+// So a condition on tracks.project_id leads to one shard, by the global index of projects.id.
+// And where the two are joined by these columns, the rows that belong together are on one shard.
 
 // settle finds out with which rows of the statement those of such tables live, and which constants tell where they are.
 func (a *placer) settle() {
@@ -56,8 +57,9 @@ func (a *reader) neededFinder(table *topology.Table) *Finder {
 	home := a.finder(table)
 	if home == nil {
 		a.refuse(&Error{
-			Code: "55000", Message: "the rows of " + quoteName(table.Colocation.Table.Name) + " with which those of " + quoteName(table.Name) + " live cannot be found",
-			Hint: "Run: shardctl unique build",
+			Code:    "55000",
+			Message: "the rows of " + quoteName(table.Colocation.Table.Name) + " with which those of " + quoteName(table.Name) + " live cannot be found",
+			Hint:    "Run: shardctl unique build",
 		})
 	}
 	return home
@@ -120,7 +122,8 @@ func (t *Template) routeByParent(snap *topology.Snapshot, a *Args, home *Finder,
 	return addShard(dst, from, shard), err
 }
 
-// mayReadParent reports whether an INSERT may read the parents of its new rows. On a wrong shard it could then fail before a foreign key does, or leave out a row.
+// mayReadParent reports whether an INSERT may read the parents of its new rows.
+// On a wrong shard it could then fail before a foreign key does, or leave out a row.
 func (t *Template) mayReadParent() bool {
 	sharded := 0
 	for _, table := range t.Tables {

@@ -77,7 +77,8 @@ func (a *catalog) uncast(table *topology.Table, expression string) string {
 		}
 		name, array := typeName(c.TypeName)
 		to, column := keyTypeNamed(name), sqltree.Last(sqltree.Names(c.Arg.GetColumnRef().Fields))
-		if array || to == topology.KeyNone || slices.ContainsFunc(columns, func(c topology.Column) bool { return c.Name == column && topology.KeyTypeOf(c.Type) != to }) {
+		if array || to == topology.KeyNone ||
+			slices.ContainsFunc(columns, func(c topology.Column) bool { return c.Name == column && topology.KeyTypeOf(c.Type) != to }) {
 			return n, false
 		}
 		return c.Arg, true
@@ -109,7 +110,8 @@ func (a rowWork) staysWith(table *topology.Table, expression, unique string) boo
 	if table.Kind.ByKey() {
 		own = 1
 	}
-	return len(t.Refusal.Unknown) > 0 || len(b.copies) == 0 && (len(b.sharded) <= own || t.Kind == Any || t.Kind == Scatter && t.Refusal.Reason == nil && !t.hasFinalStep())
+	return len(t.Refusal.Unknown) > 0 ||
+		len(b.copies) == 0 && (len(b.sharded) <= own || t.Kind == Any || t.Kind == Scatter && t.Refusal.Reason == nil && !t.hasFinalStep())
 }
 
 // onlyLooksFor reports whether the functions that n calls read sharded tables only to find rows of one table that have some value in a column. seen has those

@@ -56,7 +56,8 @@ func (a *copyReader) copyStmt(s *pg.CopyStmt) {
 // copyQuery notes the query of COPY (query) TO where it needs several shards: the proxy then plans the query by itself.
 func (a *copyReader) copyQuery(s *pg.CopyStmt, c *CopyStmt) {
 	t := a.t
-	one := t.Kind == Any || t.Kind == Cursor || t.Kind == Keyed && t.Routing.oneKey() && !t.Relocates() || t.Kind == Insert && len(t.Routing.rows) == 1 && !t.seeks()
+	one := t.Kind == Any || t.Kind == Cursor || t.Kind == Keyed && t.Routing.oneKey() && !t.Relocates() ||
+		t.Kind == Insert && len(t.Routing.rows) == 1 && !t.seeks()
 	draws := a.awaitsNumbers() && s.Query.GetSelectStmt() == nil
 	if s.IsProgram || s.Filename != "" || a.env.Bound || a.parseOnly || draws || len(t.Refusal.Unknown) > 0 || a.refusal == nil && one {
 		return
@@ -96,7 +97,9 @@ func (a *copyReader) copyTable(s *pg.CopyStmt, c *CopyStmt) bool {
 		a.elsewhere(table)
 		return false
 	case table.Kind == topology.View:
-		a.refuse(&Error{Code: codeNotSupported, Message: "COPY into view " + quoteName(table.Name) + " is not supported", Hint: "Copy into the table below it."})
+		a.refuse(&Error{
+			Code: codeNotSupported, Message: "COPY into view " + quoteName(table.Name) + " is not supported", Hint: "Copy into the table below it.",
+		})
 		return false
 	case table.Problem != "" || table.Kind.ByKey() && table.Key < 0:
 		a.refuse(&Error{Code: codeNotSupported, Message: "table " + quoteName(table.Name) + " has no usable shard key", Detail: table.Problem})
@@ -277,7 +280,9 @@ func (a *copyReader) copyOptions(s *pg.CopyStmt, c *CopyStmt) {
 		case "encoding":
 			c.Encoding = value
 			if name := strings.ReplaceAll(strings.ToLower(value), "-", ""); s.IsFrom && name != "utf8" && name != "unicode" {
-				a.refuse(&Error{Code: codeNotSupported, Message: "COPY FROM in encoding " + quoteName(value) + " is not supported", Hint: "Convert the data to UTF8."})
+				a.refuse(&Error{
+					Code: codeNotSupported, Message: "COPY FROM in encoding " + quoteName(value) + " is not supported", Hint: "Convert the data to UTF8.",
+				})
 			}
 		case "default":
 			if s.IsFrom {

@@ -91,7 +91,10 @@ func (a *definer) refresh(s *pg.RefreshMatViewStmt) {
 	}
 	a.view(nil, table)
 	if a.diverges != "" {
-		a.refuse(&Error{Code: codeNotSupported, Message: "the copies of materialized view " + quoteName(table.Name) + " would come to differ", Detail: upper(a.diverges) + "."})
+		a.refuse(&Error{
+			Code: codeNotSupported, Message: "the copies of materialized view " + quoteName(table.Name) + " would come to differ",
+			Detail: upper(a.diverges) + ".",
+		})
 	}
 	a.planner.Refresh(s, table, a.env.Bound)
 }

@@ -13,12 +13,14 @@ import (
 )
 
 // Within a SECURITY DEFINER function, and in the triggers that it fires, the current role is not the session's. The changed function of a trigger then reports
-// that role in front of each deferred statement. It does so by a further deferred statement that changes nothing: a proxy that does not know of roles simply runs it.
+// that role in front of each deferred statement. It does so by a further deferred statement that changes nothing:
+// a proxy that does not know of roles simply runs it.
 
 const (
 	rolePrefix = "SELECT 1 AS shardproxy_role -- "
 
-	tellRole = "PERFORM shardproxy_index.tell(pg_catalog.concat('" + topology.DeferredPrefix + "', TG_LEVEL), false, ARRAY[ROW(pg_catalog.concat('" + rolePrefix +
+	tellRole = "PERFORM shardproxy_index.tell(pg_catalog.concat('" + topology.DeferredPrefix +
+		"', TG_LEVEL), false, ARRAY[ROW(pg_catalog.concat('" + rolePrefix +
 		"', pg_catalog.encode(pg_catalog.convert_to(current_user, pg_catalog.pg_client_encoding()), 'hex')))::pg_catalog.text])" +
 		" WHERE current_user OPERATOR(pg_catalog.<>) COALESCE(NULLIF(pg_catalog.current_setting('role'), 'none'), session_user); "
 )
@@ -40,7 +42,8 @@ func DependsOnRole(schema *topology.Schema, env *Env, sql string) bool {
 	r := newReach(schema, env, func(c *lexed) {
 		for i := range c.tokens {
 			word := c.word(i)
-			asks = asks || slices.Contains(roleWords, word) && c.word(i-1) != "." || word == "pg_has_role" || strings.HasPrefix(word, "has_") && strings.HasSuffix(word, "_privilege")
+			asks = asks || slices.Contains(roleWords, word) && c.word(i-1) != "." || word == "pg_has_role" ||
+				strings.HasPrefix(word, "has_") && strings.HasSuffix(word, "_privilege")
 		}
 	})
 	var target *topology.Table // of a plain INSERT: policies can only deny it

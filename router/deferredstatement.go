@@ -17,8 +17,9 @@ import (
 )
 
 // A trigger of a user fires on the shard of its row. A statement in its function may be for rows of other shards, or for a reference table, which all shards
-// must write. The shard cannot run it. So the function is changed there, by Refusal.Triggers: in place of such a statement it gives the proxy a deferred statement, which
-// is the statement's text with the values of the variables. The proxy runs deferred statements behind the client's statement, in the same transaction.
+// must write. The shard cannot run it. So the function is changed there, by Refusal.Triggers:
+// in place of such a statement it gives the proxy a deferred statement, which is the statement's text with the values of the variables.
+// The proxy runs deferred statements behind the client's statement, in the same transaction.
 //
 //	UPDATE posts SET likes = likes + 1 WHERE id = NEW.post_id
 //	PERFORM shardproxy_index.tell('shardproxy:run:ROW', …, format('UPDATE posts SET likes = likes + 1 WHERE id = (%L::%s)', NEW.post_id, 'bigint'))
@@ -120,8 +121,9 @@ func (a triggering) fireOne(table *topology.Table, t *topology.Trigger, fn *topo
 	if t.Language != "plpgsql" { // it can only be trusted
 		if a.fired[firingOf(table, t)] = false; runsQueries.MatchString(t.Source) && !table.Kind.OnFirstShard() {
 			a.refuse(&Error{
-				Code: codeNotSupported, Message: "a trigger of table " + quoteName(table.Name) + " runs SQL from " + t.Language + ", which the proxy cannot read",
-				Hint: "Write the trigger in PL/pgSQL, or make single tables of all tables that it uses.",
+				Code:    codeNotSupported,
+				Message: "a trigger of table " + quoteName(table.Name) + " runs SQL from " + t.Language + ", which the proxy cannot read",
+				Hint:    "Write the trigger in PL/pgSQL, or make single tables of all tables that it uses.",
 			})
 		}
 		return

@@ -55,8 +55,8 @@ func (a *definer) definition(n *pg.Node) {
 		t.Traits.Schema, t.Traits.Block = false, true
 		own := func(n *pg.Node) bool { return n.GetRangeVar().GetSchemaname() == ddl.OwnSchema }
 		if slices.ContainsFunc(v.LockStmt.Relations, own) && v.LockStmt.Mode == accessShare {
-			// pg_dump locks the tables that one shard has listed. Other shards may lack some of the proxies' tables, such as the progress of moves. One shard is
-			// enough: a statement that changes or drops a table needs the locks of all.
+			// pg_dump locks the tables that one shard has listed. Other shards may lack some of the proxies' tables, such as the progress of moves.
+			// One shard is enough: a statement that changes or drops a table needs the locks of all.
 			t.Kind = Any
 		} else {
 			a.tables(v.LockStmt.Relations, false)
@@ -131,8 +131,9 @@ func (a *definer) fireTruncate(table *topology.Table) {
 		for i := range list {
 			if !a.setsRowOnly(&list[i]) {
 				a.refuse(&Error{
-					Code: codeNotSupported, Message: "trigger function " + quoteName(list[i].Function.Name) + " would run on every shard for TRUNCATE of " + quoteName(part.Name),
-					Hint: "Use DELETE, or disable the trigger.",
+					Code:    codeNotSupported,
+					Message: "trigger function " + quoteName(list[i].Function.Name) + " would run on every shard for TRUNCATE of " + quoteName(part.Name),
+					Hint:    "Use DELETE, or disable the trigger.",
 				})
 			}
 		}

@@ -44,7 +44,8 @@ func (a *catalog) dependents(s *pg.SelectStmt, env *cteEnv, copies bool) (column
 			name = v.Alias.Aliasname
 		}
 		in := func(set map[string]bool, column string) bool { return set[column] || set[name+"."+column] }
-		if table == nil || table.Kind.Replicated() && !copies || len(table.Primary) == 0 || slices.ContainsFunc(table.Primary, func(c string) bool { return !in(grouped, c) }) {
+		if table == nil || table.Kind.Replicated() && !copies || len(table.Primary) == 0 ||
+			slices.ContainsFunc(table.Primary, func(c string) bool { return !in(grouped, c) }) {
 			return
 		}
 		for _, c := range table.Columns {
@@ -62,7 +63,9 @@ func (a *catalog) dependents(s *pg.SelectStmt, env *cteEnv, copies bool) (column
 // unaggregated gives the names of the columns that s uses outside of aggregates, FROM and WHERE.
 func (a *catalog) unaggregated(s *pg.SelectStmt) map[string]bool {
 	used := map[string]bool{}
-	behind := proto.Clone(&pg.SelectStmt{TargetList: s.TargetList, HavingClause: s.HavingClause, SortClause: s.SortClause, DistinctClause: s.DistinctClause, WindowClause: s.WindowClause})
+	behind := proto.Clone(&pg.SelectStmt{
+		TargetList: s.TargetList, HavingClause: s.HavingClause, SortClause: s.SortClause, DistinctClause: s.DistinctClause, WindowClause: s.WindowClause,
+	})
 	sqltree.Transform(behind.ProtoReflect(), func(n *pg.Node) (*pg.Node, bool) {
 		if f := n.GetFuncCall(); f != nil && f.Over == nil && a.isAggregate(f) || jsonAggregates(n) {
 			return n, true

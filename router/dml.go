@@ -208,15 +208,18 @@ func (a *reader) defaulted(table *topology.Table, i int) {
 	case a.bodies > 0 && table.Kind.ByKey() && c.Computes != "":
 		tree, err := pg.Parse("SELECT " + c.Computes)
 		if err != nil { // PostgreSQL may be newer than our grammar
-			a.refuse(&Error{Code: codeNotSupported, Message: "the default of column " + quoteName(c.Name) + " cannot be analysed", Hint: "Give the value in the statement."})
+			a.refuse(&Error{
+				Code: codeNotSupported, Message: "the default of column " + quoteName(c.Name) + " cannot be analysed", Hint: "Give the value in the statement.",
+			})
 			return
 		}
 		a.expressions(tree.Stmts[0].Stmt.GetSelectStmt().TargetList, &scope{level: &level{}})
 	case table.Kind != topology.View && c.Sequence:
 		a.refuseDraw(&Error{
-			Code:    codeNotSupported,
-			Message: "column " + quoteName(table.Name) + "." + quoteName(c.Name) + " draws from a sequence, which is only supported for INSERT … VALUES by itself",
-			Hint:    "Give the value in the statement, or use a uuid column with gen_random_uuid().",
+			Code: codeNotSupported,
+			Message: "column " + quoteName(table.Name) + "." + quoteName(c.Name) +
+				" draws from a sequence, which is only supported for INSERT … VALUES by itself",
+			Hint: "Give the value in the statement, or use a uuid column with gen_random_uuid().",
 		})
 	case table.Kind.Replicated() && (c.Default == topology.Volatile || c.Default == topology.Stable):
 		a.diverge("the default of column " + quoteName(c.Name) + " may give something else on each shard")
@@ -296,7 +299,10 @@ func (a *reader) mergeInsert(w *pg.MergeWhenClause, sc *scope, table *topology.T
 	}
 	refused := noKey(table, columns)
 	if refused.Code != codeNotSupported && a.schema.PlacesNull() {
-		refused = &Error{Code: codeNotSupported, Message: "MERGE cannot insert a row without its shard key " + quoteName(table.KeyColumn()), Hint: "Give the key, or use INSERT."}
+		refused = &Error{
+			Code: codeNotSupported, Message: "MERGE cannot insert a row without its shard key " + quoteName(table.KeyColumn()),
+			Hint: "Give the key, or use INSERT.",
+		}
 	}
 	a.refuse(refused)
 }

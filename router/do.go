@@ -26,8 +26,8 @@ func readBlock(s *pg.DoStmt) *routine {
 	return r
 }
 
-// do reads DO, which is placed like the call of a procedure. So the proxy runs a block with DDL: if each shard ran it, their rows could lead them into different
-// branches and handlers.
+// do reads DO, which is placed like the call of a procedure. So the proxy runs a block with DDL:
+// if each shard ran it, their rows could lead them into different branches and handlers.
 func (a *definer) do(s *pg.DoStmt) {
 	a.cacheable = false // it depends on the text within
 	r := readBlock(s)

@@ -30,5 +30,6 @@
 //	copy, utility, explain     everything else
 //	tree                       helpers for the grammar's trees, which know nothing of statements
 //
-// Below it, and knowing nothing of plans: sqltext reads texts, sqltree trees, script the bodies of routines; shardkey hashes values, copydata cuts the data of COPY.
+// Below it, and knowing nothing of plans: sqltext reads texts, sqltree trees, script the bodies of routines; shardkey hashes values,
+// copydata cuts the data of COPY.
 package router

@@ -218,7 +218,8 @@ func (a *numbering) sequenceCall(f *pg.FuncCall, name string) {
 	}
 }
 
-// reserved reports whether a call in the body of a function draws from a sequence whose numbers its shard can be given, or gives again what the function has drawn.
+// reserved reports whether a call in the body of a function draws from a sequence whose numbers its shard can be given,
+// or gives again what the function has drawn.
 func (a *numbering) reserved(f *pg.FuncCall, name string) bool {
 	if name == "lastval" {
 		return len(a.t.Effects.Reservations) > 0
@@ -258,7 +259,9 @@ func (a *placer) placeSetting() {
 	case a.t.Kind == Any:
 		a.t.Traits.First = true
 	case a.t.Kind != Scatter || f == nil || !slices.ContainsFunc(f.Scans, everywhere):
-		a.refuse(&Error{Code: codeNotSupported, Message: "setval() with rows of some shards only is not supported", Hint: "Take the number by a SELECT of its own."})
+		a.refuse(&Error{
+			Code: codeNotSupported, Message: "setval() with rows of some shards only is not supported", Hint: "Take the number by a SELECT of its own.",
+		})
 	}
 }
 
@@ -310,7 +313,8 @@ func regclass(n *pg.Node) (string, bool) {
 func (a *numbering) fixedArgument(f *pg.FuncCall) string {
 	if sqltree.Contains(f.Args[0], func(n *pg.Node) bool {
 		fn := a.schema.Functions[sqltree.Last(sqltree.Names(n.GetFuncCall().GetFuncname()))]
-		return n.GetColumnRef() != nil || n.GetParamRef() != nil || isSubLink(n) || n.GetFuncCall() != nil && (!fn.Builtin || fn.Volatility == topology.Volatile)
+		return n.GetColumnRef() != nil || n.GetParamRef() != nil || isSubLink(n) ||
+			n.GetFuncCall() != nil && (!fn.Builtin || fn.Volatility == topology.Volatile)
 	}) {
 		return ""
 	}

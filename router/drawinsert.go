@@ -25,7 +25,8 @@ func drawOf(table *topology.Table, i int) (d Draw, ok bool) {
 	return Draw{}, false
 }
 
-// disturbs reports whether the statement's own calls may change what a default reads by currval or lastval. The proxy does not make them row by row with the defaults.
+// disturbs reports whether the statement's own calls may change what a default reads by currval or lastval.
+// The proxy does not make them row by row with the defaults.
 func (a *numbering) disturbs(computed string) bool {
 	if !readsNumber(computed) {
 		return false
@@ -53,8 +54,8 @@ func draws(table *topology.Table) bool {
 	return table.KeyDefault != "" || slices.ContainsFunc(table.Columns, func(c topology.Column) bool { return c.Sequence })
 }
 
-// drawDefault notes the number for column i of a new row. The statement is planned again with the numbers in its text. Where a given value would be looked for on
-// other shards, the number stands in a COALESCE of its own, by which isDrawn knows it.
+// drawDefault notes the number for column i of a new row. The statement is planned again with the numbers in its text.
+// Where a given value would be looked for on other shards, the number stands in a COALESCE of its own, by which isDrawn knows it.
 func (a *numbering) drawDefault(table *topology.Table, i int, e drawEdit) {
 	d, _ := drawOf(table, i)
 	if a.schema.Draws(table, table.Columns[i].Name) {

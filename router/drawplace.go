@@ -145,7 +145,8 @@ func (a *numbering) placeAlias(t *pg.ResTarget) {
 		if tok == sqltext.TokSelf {
 			c = a.sql[lx.Start]
 		}
-		if tok == sqltext.TokEnd || depth == 0 && (c == ',' || c == ')' || c == ';' || tok == sqltext.TokWord && endsTarget[strings.ToLower(a.sql[lx.Start:lx.Pos])]) {
+		if tok == sqltext.TokEnd ||
+			depth == 0 && (c == ',' || c == ')' || c == ';' || tok == sqltext.TokWord && endsTarget[strings.ToLower(a.sql[lx.Start:lx.Pos])]) {
 			return
 		}
 		switch c {

@@ -80,7 +80,8 @@ func explainOptions(s *pg.ExplainStmt) (analyze, ours bool, format PlanFormat) {
 
 // byItself analyses the statement of an EXPLAIN as if the client had sent only that. The result is nil if it neither reads nor writes rows.
 func (a *analysis) byItself(s *pg.ExplainStmt) *analysis {
-	if target, _ := writes(s.Query); a.env.Bound || a.newer || target == nil && s.Query.GetMergeStmt() == nil && (s.Query.GetSelectStmt() == nil || selectInto(s.Query) != nil) {
+	if target, _ := writes(s.Query); a.env.Bound || a.newer ||
+		target == nil && s.Query.GetMergeStmt() == nil && (s.Query.GetSelectStmt() == nil || selectInto(s.Query) != nil) {
 		return nil
 	}
 	inner := newAnalysis(nil, a.env, a.sql, a.lits)
@@ -96,7 +97,8 @@ func (t *Template) inSteps() bool {
 		t.Traits.Write && t.hasFinalStep() && len(t.Effects.Numbers) == 0
 }
 
-// explainTimed reads EXPLAIN ANALYZE of a statement that runs in steps, or has a final step (ExplainStmt.Timed). It returns false for all other forms of EXPLAIN.
+// explainTimed reads EXPLAIN ANALYZE of a statement that runs in steps, or has a final step (ExplainStmt.Timed).
+// It returns false for all other forms of EXPLAIN.
 func (a *analysis) explainTimed(s *pg.ExplainStmt) bool {
 	analyze, ours, format := explainOptions(s)
 	if !analyze || ours || format == 0 || slices.ContainsFunc(s.Options, lacksBoolean) {
@@ -203,7 +205,8 @@ func (a *analysis) plans(format PlanFormat, analyze bool) {
 	}
 	if t.Utility.Explain.Plans != 0 {
 		if t.Kind == Scatter && t.across.gather != nil {
-			t.Notices = append(t.Notices, "these are plans of the statement as it is written, but the shards get other queries for it: EXPLAIN (SHARDPROXY) shows them")
+			t.Notices = append(t.Notices,
+				"these are plans of the statement as it is written, but the shards get other queries for it: EXPLAIN (SHARDPROXY) shows them")
 		}
 		t.Routing.Combine, t.Refusal.Reason, t.across.gather, t.across.relocation = true, nil, nil, nil
 	}

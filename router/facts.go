@@ -341,7 +341,8 @@ func (a *conditionReader) comparisonFacts(e *pg.A_Expr) map[*node]keySet {
 				}
 			}
 			if len(column) == len(list) {
-				note(key, &pg.Node{Node: &pg.Node_List{List: &pg.List{Items: column}}}, func(_ *pg.Node, t topology.KeyType) (keySet, bool) { return a.constantList(column, t) })
+				note(key, &pg.Node{Node: &pg.Node_List{List: &pg.List{Items: column}}},
+					func(_ *pg.Node, t topology.KeyType) (keySet, bool) { return a.constantList(column, t) })
 			}
 		}
 	}

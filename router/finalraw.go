@@ -100,7 +100,8 @@ func (b *finalStepper) rawColumn(n *pg.Node) (*pg.Node, bool) {
 // results is all that the statement computes from its rows, as one node.
 func (b *finalStepper) results() *pg.Node {
 	return &pg.Node{Node: &pg.Node_SelectStmt{SelectStmt: &pg.SelectStmt{
-		TargetList: b.s.TargetList, HavingClause: b.s.HavingClause, SortClause: b.s.SortClause, DistinctClause: b.s.DistinctClause, WindowClause: b.s.WindowClause,
+		TargetList: b.s.TargetList, HavingClause: b.s.HavingClause, SortClause: b.s.SortClause,
+		DistinctClause: b.s.DistinctClause, WindowClause: b.s.WindowClause,
 	}}}
 }
 

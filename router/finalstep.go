@@ -276,7 +276,8 @@ func (b *finalStepper) rows() (*Gather, string) {
 	picks := b.a.locks && b.s.LimitCount != nil && !b.a.locksOne(b.s)
 	if picks {
 		f.hidden++
-		pull.TargetList = append(pull.TargetList, pg.MakeResTargetNodeWithNameAndVal(fmt.Sprintf(hiddenColumn, f.hidden), exprOf("'"+shardMark+"'::pg_catalog.text"), 0))
+		pull.TargetList = append(pull.TargetList,
+			pg.MakeResTargetNodeWithNameAndVal(fmt.Sprintf(hiddenColumn, f.hidden), exprOf("'"+shardMark+"'::pg_catalog.text"), 0))
 	}
 	finish, why := b.texts(f, pull, final)
 	if finish == nil || !picks {

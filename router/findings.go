@@ -178,7 +178,10 @@ func (a *findings) unknownColumn(table *topology.Table, name string) {
 // elsewhere refuses a sequence or foreign table, as each shard has another one.
 func (a *findings) elsewhere(table *topology.Table) {
 	a.mention(table)
-	a.refuse(&Error{Code: codeNotSupported, Message: "relation " + quoteName(table.Name) + " is a sequence or foreign table, which is another one on each shard", Hint: hintComment})
+	a.refuse(&Error{
+		Code: codeNotSupported, Message: "relation " + quoteName(table.Name) + " is a sequence or foreign table, which is another one on each shard",
+		Hint: hintComment,
+	})
 }
 
 // unbound refuses the statement unless the session is bound to one shard.

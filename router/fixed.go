@@ -41,7 +41,8 @@ func (a *catalog) fixedTable(v *pg.RangeVar, conditions []*pg.Node, others bool)
 		is := func(n *pg.Node) bool { return columnName(n) == key || columnName(n) == name+"."+key }
 		return !slices.ContainsFunc(conditions, func(c *pg.Node) bool {
 			e := c.GetAExpr()
-			return e != nil && e.Kind == pg.A_Expr_Kind_AEXPR_OP && a.operator(e.Name) == "=" && (is(e.Lexpr) && given(e.Rexpr) || is(e.Rexpr) && given(e.Lexpr))
+			return e != nil && e.Kind == pg.A_Expr_Kind_AEXPR_OP && a.operator(e.Name) == "=" &&
+				(is(e.Lexpr) && given(e.Rexpr) || is(e.Rexpr) && given(e.Lexpr))
 		})
 	})
 }

@@ -133,7 +133,8 @@ func (u *Usage) note(own TableColumn, n *node, r *relation, columns map[*node]Ta
 		u.Compared = append(u.Compared, own)
 	}
 	for _, next := range n.follows {
-		if other, known := columns[next]; known && other != own && !slices.Contains(u.Joins, [2]TableColumn{other, own}) && !slices.Contains(u.Joins, [2]TableColumn{own, other}) {
+		if other, known := columns[next]; known && other != own && !slices.Contains(u.Joins, [2]TableColumn{other, own}) &&
+			!slices.Contains(u.Joins, [2]TableColumn{own, other}) {
 			u.Joins = append(u.Joins, [2]TableColumn{own, other})
 		}
 	}
@@ -187,7 +188,8 @@ func FootprintOf(schema *topology.Schema, env *Env, sql string) *Footprint {
 func (f *Footprint) add(t *Template) {
 	own := t.access()
 	switch a := &t.across; {
-	case own.Reach == ReachKeys && own.Values == 1 && !slices.ContainsFunc(own.LookUps, func(l IndexRead) bool { return l.Several }) && a.steps == nil && a.repartition == nil:
+	case own.Reach == ReachKeys && own.Values == 1 && !slices.ContainsFunc(own.LookUps, func(l IndexRead) bool { return l.Several }) &&
+		a.steps == nil && a.repartition == nil:
 	case a.steps != nil:
 		for _, step := range a.steps.List[1:] {
 			if step.Planned != nil {
@@ -281,7 +283,9 @@ func (t *Template) tryFootprint() *TryFootprint {
 	if try == nil || len(try.keys) == 0 && try.finder == nil {
 		return nil
 	}
-	f := &TryFootprint{Table: t.access().Table, Single: try.Single, Children: try.Children, Many: len(try.keys) > 1 || slices.ContainsFunc(try.keys, keySet.many)}
+	f := &TryFootprint{
+		Table: t.access().Table, Single: try.Single, Children: try.Children, Many: len(try.keys) > 1 || slices.ContainsFunc(try.keys, keySet.many),
+	}
 	if len(try.keys) == 0 {
 		f.Table, f.LooksUp, f.Many = try.finder.Of.TableName, true, try.finder.many()
 	}

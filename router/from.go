@@ -84,7 +84,8 @@ func (a *reader) functionItem(f *pg.RangeFunction, sc *scope) *item {
 	return it
 }
 
-// functionColumns gives the columns of functions in FROM, where the text tells them: a list of definitions, or what generate_series, unnest and jsonElements give.
+// functionColumns gives the columns of functions in FROM, where the text tells them:
+// a list of definitions, or what generate_series, unnest and jsonElements give.
 func (a *reader) functionColumns(f *pg.RangeFunction) (columns []output, known bool) {
 	for _, n := range f.Coldeflist {
 		columns = append(columns, output{name: n.GetColumnDef().GetColname()})
@@ -149,7 +150,8 @@ func scalars(n *pg.Node) bool {
 }
 
 // scalarTypes are types of PostgreSQL's own that are often in arrays, as the grammar names them.
-var scalarTypes = wordSet(`bool int2 int4 int8 float4 float8 numeric text varchar bpchar name bytea uuid json jsonb date time timetz timestamp timestamptz interval inet cidr oid money`)
+var scalarTypes = wordSet(`bool int2 int4 int8 float4 float8 numeric text varchar bpchar name bytea uuid json jsonb date time timetz timestamp
+	timestamptz interval inet cidr oid money`)
 
 // once gives a scope like s for expressions that are evaluated once and not for each row.
 func (s *scope) once() *scope {

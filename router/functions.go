@@ -103,7 +103,8 @@ func (a *catalog) listsValues(s *pg.SelectStmt) bool {
 		return n.GetRangeVar() != nil || n.GetJoinExpr() != nil || n.GetSubLink() != nil || planned(n.GetSelectStmt()) ||
 			f != nil && !a.schema.Functions[sqltree.Last(sqltree.Names(f.Funcname))].Builtin
 	}
-	return !planned(s) && !slices.ContainsFunc(s.FromClause, func(n *pg.Node) bool { return sqltree.Contains(n, varies) }) && !sqltree.Contains(s.WhereClause, varies)
+	return !planned(s) && !slices.ContainsFunc(s.FromClause, func(n *pg.Node) bool { return sqltree.Contains(n, varies) }) &&
+		!sqltree.Contains(s.WhereClause, varies)
 }
 
 // isExact reports whether an expression is certain to be an integer or numeric, so that a sum of its values is the same in any order.
@@ -114,7 +115,8 @@ func (a *callReader) isExact(n *pg.Node) bool {
 	case *pg.Node_TypeCast:
 		return isExactType(ddl.TypeOID(v.TypeCast.TypeName))
 	case *pg.Node_AExpr:
-		return slices.Contains([]string{"+", "-", "*", "/"}, builtinOperator(v.AExpr.Name)) && (v.AExpr.Lexpr == nil || a.isExact(v.AExpr.Lexpr)) && a.isExact(v.AExpr.Rexpr)
+		return slices.Contains([]string{"+", "-", "*", "/"}, builtinOperator(v.AExpr.Name)) &&
+			(v.AExpr.Lexpr == nil || a.isExact(v.AExpr.Lexpr)) && a.isExact(v.AExpr.Rexpr)
 	case *pg.Node_ColumnRef:
 		ref, ok := a.scope.resolve(n)
 		if !ok || !ref.local || len(a.scope.items[ref.item].relations) != 1 {

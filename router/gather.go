@@ -38,7 +38,8 @@ type gatherer struct {
 
 // gather makes a Gather that gathers the parts of the statement. It returns false where that cannot be done.
 func (a *placer) gather() bool {
-	if a.top == nil || a.part != nil || a.refusal != nil || len(a.t.Refusal.Unknown) > 0 || a.t.Traits.Write || a.locks || a.t.Traits.First || a.t.State.CallsSetConfig() || a.t.State.Pin || a.visits != "" || !a.rewritable() {
+	if a.top == nil || a.part != nil || a.refusal != nil || len(a.t.Refusal.Unknown) > 0 || a.t.Traits.Write ||
+		a.locks || a.t.Traits.First || a.t.State.CallsSetConfig() || a.t.State.Pin || a.visits != "" || !a.rewritable() {
 		return false
 	}
 	g := a.gatherExactly(nil)

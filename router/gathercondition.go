@@ -82,7 +82,8 @@ func (f *Gather) withCondition(sql string, list int) *Gather {
 		return nil
 	}
 	own := frameOf(sql)
-	if own.literals != known.literals || own.where.End == 0 || list >= 0 && (list < own.where.Start || list > own.where.End) || strings.Contains(sql, ownPrefix) {
+	if own.literals != known.literals || own.where.End == 0 || list >= 0 && (list < own.where.Start || list > own.where.End) ||
+		strings.Contains(sql, ownPrefix) {
 		return nil
 	}
 	return f.replaceCondition(strings.Clone(sql), own.where)
@@ -94,7 +95,9 @@ func (f *Gather) replaceCondition(sql string, where Span) *Gather {
 		sql: sql, tree: f.tree, sources: f.sources, origin: f,
 	}
 	if m := f.merge; m != nil {
-		own.setMerge(&Merge{From: m.From.replaceCondition(sql, where), Keys: m.Keys, Distinct: m.Distinct, Limits: m.Limits, Unfit: m.Unfit, Kept: Kept{shared: &m.Kept}})
+		own.setMerge(&Merge{
+			From: m.From.replaceCondition(sql, where), Keys: m.Keys, Distinct: m.Distinct, Limits: m.Limits, Unfit: m.Unfit, Kept: Kept{shared: &m.Kept},
+		})
 	}
 	if f.raw != nil {
 		own.raw = f.raw.replaceCondition(sql, where)

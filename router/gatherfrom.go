@@ -228,7 +228,8 @@ func (f *gatherFrom) view(v *pg.RangeVar, table *topology.Table) *pg.SelectStmt 
 		return nil
 	}
 	if !table.Invoker && f.a.underPolicies(tree.Stmts[0].Stmt) {
-		f.refuse("view " + quoteName(table.Name) + " has tables under row security, where its owner may see other rows than the client (WITH (security_invoker) would settle that)")
+		f.refuse("view " + quoteName(table.Name) +
+			" has tables under row security, where its owner may see other rows than the client (WITH (security_invoker) would settle that)")
 		f.rights = true
 		return nil
 	}

@@ -155,7 +155,8 @@ func groupsBy(tables []*fromTable, columns []fromColumn) bool {
 // repeatsValues reports whether s is the query of IN or its like, and may give the same values many times. The shards then give each once.
 func (g *gatherer) repeatsValues(s *pg.SelectStmt) bool {
 	read := g.readings.all(s)
-	if len(read) == 0 || !g.readings.tested[s] || len(read[0].columns) == 0 || len(s.DistinctClause)+len(s.GroupClause)+len(s.SortClause)+len(s.LockingClause) > 0 {
+	if len(read) == 0 || !g.readings.tested[s] || len(read[0].columns) == 0 ||
+		len(s.DistinctClause)+len(s.GroupClause)+len(s.SortClause)+len(s.LockingClause) > 0 {
 		return false
 	}
 	return !slices.ContainsFunc(read[0].columns, func(c readColumn) bool {

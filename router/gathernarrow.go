@@ -72,7 +72,10 @@ func (g *gatherer) narrow(target *pg.RangeVar) {
 		return
 	}
 	count := len(g.f.Scans)
-	w := &narrower{gatherer: g, columns: g.scanColumns(), forms: map[ColumnRef]*Scan{}, added: map[*Scan]*pg.Node{}, known: make([]bool, count), broad: make([]bool, count)}
+	w := &narrower{
+		gatherer: g, columns: g.scanColumns(), forms: map[ColumnRef]*Scan{}, added: map[*Scan]*pg.Node{},
+		known: make([]bool, count), broad: make([]bool, count),
+	}
 	for _, use := range g.uses {
 		if written := g.readings.all(target); len(written) == 1 && g.f.Scans[use.scan].t.Kind == Scatter {
 			w.followTarget(use, written[0].columns)

@@ -46,7 +46,8 @@ type Gather struct {
 	spread *Gather // broadcasts the rows of temporary tables, and gathers no others: see placer.spread
 	raw    *Gather // has no averages of parts
 
-	// Broadcasts returns the forms that leave some sharded tables on their shards, and send the other rows there. It plans them at its first call. It may be nil.
+	// Broadcasts returns the forms that leave some sharded tables on their shards, and send the other rows there. It plans them at its first call.
+	// It may be nil.
 	Broadcasts func() []*Gather
 }
 
@@ -77,7 +78,8 @@ func (f *Gather) noteRepeated() {
 		sqltree.Walk(query, func(n *pg.Node) {
 			v := n.GetRangeVar()
 			for number := 0; number < len(f.sources) && v != nil; number++ {
-				if v.Relname == fmt.Sprintf(sourceMark, number) || !strings.HasPrefix(v.Relname, ownPrefix) && f.tree.WithClause != nil { // a query of WITH may have any source
+				// A query of WITH may have any source.
+				if v.Relname == fmt.Sprintf(sourceMark, number) || !strings.HasPrefix(v.Relname, ownPrefix) && f.tree.WithClause != nil {
 					f.Scans[f.sources[number]].Repeated = true
 				}
 			}

@@ -43,7 +43,9 @@ func (c readColumn) outer() []*node {
 func (a *placer) readAgain(n *pg.Node) *readings {
 	b := newAnalysis(nil, a.env, a.sql, a.lits)
 	b.schema, b.top, b.callers = a.schema, n.GetSelectStmt(), []*pg.Node{n}
-	b.readings = &readings{of: map[proto.Message][]reading{}, views: map[*pg.RangeVar]*pg.Node{}, named: map[*relation]bool{}, tested: map[*pg.SelectStmt]bool{}}
+	b.readings = &readings{
+		of: map[proto.Message][]reading{}, views: map[*pg.RangeVar]*pg.Node{}, named: map[*relation]bool{}, tested: map[*pg.SelectStmt]bool{},
+	}
 	b.query(n, nil, nil, &level{top: true})
 	sqltree.Walk(n, func(n *pg.Node) {
 		if link := n.GetSubLink(); link != nil {

@@ -84,7 +84,8 @@ func (f *gatherFrom) standIn(rows *pg.SelectStmt, width int, tables []*fromTable
 			case t == first:
 				names[i] = pg.MakeStrNode(c.name())
 			default:
-				query.TargetList = append(query.TargetList, pg.MakeResTargetNodeWithNameAndVal(c.name(), exprOf("%s."+columnMark, identifier(first.name), i+1), 0))
+				query.TargetList = append(query.TargetList,
+					pg.MakeResTargetNodeWithNameAndVal(c.name(), exprOf("%s."+columnMark, identifier(first.name), i+1), 0))
 			}
 		}
 		if t == first {

@@ -45,7 +45,8 @@ func (p *part) column(c *pg.ColumnRef, sc *scope) {
 // answered returns the analysis of a query which shards can answer by themselves, nil where they cannot. one says that a single shard does.
 func (g *gatherer) answered(s *pg.SelectStmt, operand bool) (p *analysis, one bool) {
 	p = g.read(s)
-	if p == nil || p.part.outer || p.last == nil || g.lock != nil && p.t.Kind != Keyed || p.locks && (!g.f.Writes && g.lock == nil || operand || len(s.LockingClause) == 0) {
+	if p == nil || p.part.outer || p.last == nil || g.lock != nil && p.t.Kind != Keyed ||
+		p.locks && (!g.f.Writes && g.lock == nil || operand || len(s.LockingClause) == 0) {
 		return nil, false
 	}
 	t := p.t
@@ -139,7 +140,8 @@ func (g *gatherer) read(s *pg.SelectStmt) *analysis {
 func typedOutside(s *pg.SelectStmt) bool {
 	for _, n := range s.TargetList {
 		v := n.GetResTarget().GetVal()
-		if c := v.GetAConst(); c != nil && (c.Isnull || c.GetSval() != nil) || sqltree.Contains(v, func(n *pg.Node) bool { return n.GetCollateClause() != nil }) {
+		if c := v.GetAConst(); c != nil && (c.Isnull || c.GetSval() != nil) ||
+			sqltree.Contains(v, func(n *pg.Node) bool { return n.GetCollateClause() != nil }) {
 			return true
 		}
 	}

@@ -14,7 +14,9 @@ import (
 // It returns false where there is none.
 func (a *placer) makeGatherFirst(n *pg.Node) bool {
 	t := a.t
-	if !a.itself || len(a.copies) > 1 || len(a.sharded) == 0 && !t.Traits.Temporary && !t.Traits.Single || t.Traits.Temporary && t.Traits.Single || a.relocation != nil || len(t.Refusal.Unknown) > 0 || t.Traits.First || t.State.CallsSetConfig() || t.State.Pin || a.visits != "" || a.parseOnly || !a.rewritable() {
+	if !a.itself || len(a.copies) > 1 || len(a.sharded) == 0 && !t.Traits.Temporary && !t.Traits.Single ||
+		t.Traits.Temporary && t.Traits.Single || a.relocation != nil || len(t.Refusal.Unknown) > 0 ||
+		t.Traits.First || t.State.CallsSetConfig() || t.State.Pin || a.visits != "" || a.parseOnly || !a.rewritable() {
 		return false
 	}
 	n = proto.Clone(n).(*pg.Node)

@@ -345,7 +345,8 @@ func (a *insertReader) query() rowset {
 // at is the position of the key among width columns.
 func (a *insertReader) selectsParameter(at, width int) bool {
 	s := a.s.SelectStmt.GetSelectStmt()
-	if at < 0 || at >= width || width != len(s.TargetList) || a.table.Colocation != nil || len(s.FromClause)+len(s.DistinctClause)+len(s.GroupClause)+len(s.SortClause) > 0 {
+	if at < 0 || at >= width || width != len(s.TargetList) || a.table.Colocation != nil ||
+		len(s.FromClause)+len(s.DistinctClause)+len(s.GroupClause)+len(s.SortClause) > 0 {
 		return false
 	}
 	n := s.TargetList[at].GetResTarget().GetVal()
@@ -385,7 +386,8 @@ func (a *insertReader) onConflict(sc *scope) {
 	a.meet(c)
 	a.seek(c)
 	for i := range a.t.Effects.Gives {
-		if d := &a.t.Effects.Gives[i]; a.t.across.seeking == nil && a.table != nil && slices.Contains(a.schema.WithParts(a.table), d.Table) && isArbiter(c, d.Unique) {
+		if d := &a.t.Effects.Gives[i]; a.t.across.seeking == nil && a.table != nil &&
+			slices.Contains(a.schema.WithParts(a.table), d.Table) && isArbiter(c, d.Unique) {
 			d.Arbiter = true
 		}
 	}
@@ -425,7 +427,8 @@ func (a *insertReader) excludedKey(t *pg.ResTarget) bool {
 	key, several := a.target.through.nameOf(a.table, a.table.Key), t.Val.GetMultiAssignRef()
 	if row := several.GetSource().GetRowExpr().GetArgs(); slices.ContainsFunc(row, isRowStar) { // ROW(excluded.*)
 		of := sqltree.Names(row[0].GetColumnRef().GetFields())
-		return len(row) == 1 && len(of) == 2 && of[0] == "excluded" && slices.IndexFunc(a.target.columns, func(c output) bool { return c.name == key }) == int(several.Colno)-1
+		return len(row) == 1 && len(of) == 2 && of[0] == "excluded" &&
+			slices.IndexFunc(a.target.columns, func(c output) bool { return c.name == key }) == int(several.Colno)-1
 	}
 	return columnName(assigned(t)) == "excluded."+key
 }
@@ -467,7 +470,8 @@ func (a *placer) blindConflict(s *pg.InsertStmt) {
 	}
 	a.refusal, a.drawRefusal = nil, nil
 	a.refuse(&Error{
-		Code: codeNotSupported, Message: "ON CONFLICT would not find a row of another shard, as new rows of " + quoteName(table.Name) + " get another " + quoteName(key),
-		Hint: "Look for the row first, or make " + quoteName(table.Name) + " a reference table.",
+		Code:    codeNotSupported,
+		Message: "ON CONFLICT would not find a row of another shard, as new rows of " + quoteName(table.Name) + " get another " + quoteName(key),
+		Hint:    "Look for the row first, or make " + quoteName(table.Name) + " a reference table.",
 	})
 }

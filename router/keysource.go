@@ -241,7 +241,8 @@ func written(c *pg.A_Const, t topology.KeyType) (keySource, bool) {
 		return keySource{}, false
 	}
 	hash, state := shardkey.HashInput(t, []byte(text), shardkey.Use{})
-	return keySource{origin: fromHash, keyType: t, hash: hash, wide: !shardkey.IsASCII(text)}, state == shardkey.OK && (t != topology.KeyNumeric || !strings.ContainsAny(text, ".eE")) // which a column may round
+	// A column may round a number with a fraction or an exponent.
+	return keySource{origin: fromHash, keyType: t, hash: hash, wide: !shardkey.IsASCII(text)}, state == shardkey.OK && (t != topology.KeyNumeric || !strings.ContainsAny(text, ".eE"))
 }
 
 // constants reads n as an array of constants: ARRAY[…], '{…}' or a parameter, as it stands or

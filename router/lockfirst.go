@@ -45,7 +45,8 @@ func (a *placer) planLockFirst(n *pg.Node) {
 	if d != nil {
 		target, with, from, where = d.Relation, d.WithClause, d.UsingClause, d.WhereClause
 	}
-	if target == nil || a.writesView || !t.Routing.Combine || len(t.Written) != 1 || !t.Written[0].Kind.ByKey() || t.Following.Together || a.locks || a.cursor != "" ||
+	if target == nil || a.writesView || !t.Routing.Combine || len(t.Written) != 1 || !t.Written[0].Kind.ByKey() ||
+		t.Following.Together || a.locks || a.cursor != "" ||
 		with.GetRecursive() || !a.rewritable() {
 		return
 	}
@@ -81,7 +82,8 @@ func (t *Template) LockFirst(sql string) LockFirst {
 	lock := "SELECT pg_catalog.count(*), " + keepArray("locked_in", "o") + ", " + keepArray("locked_at", "c") + w.fromLocked(sql, c)
 
 	// IS TRUE keeps the sub-query a hashed one. A condition that is not needed stays for the types of its parameters.
-	locked := "((" + w.name + ".tableoid, " + w.name + ".ctid) IN (SELECT * FROM ROWS FROM (pg_catalog.unnest(" + lockedIn + "), pg_catalog.unnest(" + lockedAt + ")) AS u)) IS TRUE"
+	locked := "((" + w.name + ".tableoid, " + w.name + ".ctid) IN (SELECT * FROM ROWS FROM (pg_catalog.unnest(" +
+		lockedIn + "), pg_catalog.unnest(" + lockedAt + ")) AS u)) IS TRUE"
 	before := "("
 	if !w.again {
 		before, locked = "(true OR (", w.name+".ctid = ANY ("+lockedAt+") AND "+locked

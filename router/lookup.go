@@ -176,7 +176,8 @@ func (a *placer) findByArms(r *relation, arms []map[*node]keySet) keySet {
 	return append(found, given...) // the first one says that the set has more than constants
 }
 
-// bestLookup gives the lookup of a table's rows by a global index, or else by the counterparts of a foreign key. repeats says that a value may have several rows.
+// bestLookup gives the lookup of a table's rows by a global index, or else by the counterparts of a foreign key.
+// repeats says that a value may have several rows.
 func (a *placer) bestLookup(r *relation, arm map[*node]keySet) (l *lookup, repeats bool) {
 	for i := 0; i < len(r.table.Uniques) && len(r.table.Parts) == 0; i++ { // the rows of parts are also in r, and have no entries in its indexes
 		u := &r.table.Uniques[i]
@@ -320,8 +321,9 @@ func (t *Template) widen(snap *topology.Snapshot, e *Entries, dst []topology.Sha
 	return dst, nil
 }
 
-// avoidCopies is for a statement that entries have led to one shard or none, in dst[from:]. Its text has no condition on the shard key. So while key ranges move,
-// it may find an outdated copy of a row there. A statement for several shards leaves copies out (Template.Owned), so it gets a second shard.
+// avoidCopies is for a statement that entries have led to one shard or none, in dst[from:]. Its text has no condition on the shard key.
+// So while key ranges move, it may find an outdated copy of a row there. A statement for several shards leaves copies out (Template.Owned),
+// so it gets a second shard.
 func avoidCopies(snap *topology.Snapshot, dst []topology.ShardID, from int) []topology.ShardID {
 	if len(dst) == from {
 		for id := range topology.ShardID(len(snap.Shards)) {

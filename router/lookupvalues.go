@@ -42,7 +42,8 @@ func (a *conditionReader) noteCondition(n *pg.Node) {
 	}))
 }
 
-// filteredTable gives the sharded table of a column, if the clause sees that table's own rows and removes some of them. For a gatherer, other tables count, too.
+// filteredTable gives the sharded table of a column, if the clause sees that table's own rows and removes some of them.
+// For a gatherer, other tables count, too.
 func (a *conditionReader) filteredTable(column *pg.Node) *relation {
 	c, ok := a.scope.resolve(column)
 	if !ok || !c.local {
@@ -119,14 +120,16 @@ func plainForm(table *topology.Table, n *pg.Node) *pg.Node {
 	texts := !sqltree.Contains(n, func(n *pg.Node) bool { // so a bare literal is a text, too
 		return n.GetColumnRef() != nil && !typed(n, shardkey.OIDText, shardkey.OIDVarchar, oidJSON, oidJSONB)
 	})
-	if e := n.GetAExpr(); e.GetKind() == pg.A_Expr_Kind_AEXPR_OP && builtinOperator(e.Name) == "=" && typed(e.Lexpr, oidBool) && e.Rexpr.GetAConst().GetBoolval() != nil {
+	if e := n.GetAExpr(); e.GetKind() == pg.A_Expr_Kind_AEXPR_OP && builtinOperator(e.Name) == "=" &&
+		typed(e.Lexpr, oidBool) && e.Rexpr.GetAConst().GetBoolval() != nil {
 		if n = e.Lexpr; !e.Rexpr.GetAConst().GetBoolval().Boolval {
 			n = pg.MakeBoolExprNode(pg.BoolExprType_NOT_EXPR, []*pg.Node{n}, 0)
 		}
 	}
 	return sqltree.Unlocated(transformed(n, func(n *pg.Node) (*pg.Node, bool) {
 		c := n.GetTypeCast()
-		if name, array := typeName(c.GetTypeName()); name == "text" && !array && (typed(c.Arg, shardkey.OIDText, shardkey.OIDVarchar) || texts && c.Arg.GetAConst().GetSval() != nil) {
+		if name, array := typeName(c.GetTypeName()); name == "text" && !array &&
+			(typed(c.Arg, shardkey.OIDText, shardkey.OIDVarchar) || texts && c.Arg.GetAConst().GetSval() != nil) {
 			return c.Arg, true
 		}
 		return n, false
@@ -166,7 +169,8 @@ func (a *placer) comparedValues(r *relation, u *topology.Unique, k int, entries 
 		}
 		// A varchar is compared with a char(n) as one of these, without the blanks at its end.
 		padded := u.Keys[k].Type == "varchar" && slices.ContainsFunc(values, func(n *pg.Node) bool { return n.GetFuncCall() == nil })
-		if slices.Contains(hashedTypes, u.Keys[k].Type) && !padded && !slices.ContainsFunc(values, func(n *pg.Node) bool { return sqltree.Contains(n, a.varies) }) {
+		if slices.Contains(hashedTypes, u.Keys[k].Type) && !padded &&
+			!slices.ContainsFunc(values, func(n *pg.Node) bool { return sqltree.Contains(n, a.varies) }) {
 			return nil, a.newHashQuery("(NULL::"+entries.SQL()+")."+identifier(column.Name), values, array)
 		}
 	}

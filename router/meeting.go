@@ -140,7 +140,8 @@ func (a *catalog) conflictingBy(table *topology.Table, by []string, named string
 	for i := range table.Uniques {
 		u := &table.Uniques[i]
 		columns := u.Targets()
-		if named != "" && named != u.Name || by != nil && !slices.Equal(by, columns) || u.Late || u.Repeats() || a.schema.Entries(table, u) == nil { // PostgreSQL refuses ON CONFLICT by a DEFERRABLE constraint
+		// PostgreSQL refuses ON CONFLICT by a DEFERRABLE constraint.
+		if named != "" && named != u.Name || by != nil && !slices.Equal(by, columns) || u.Late || u.Repeats() || a.schema.Entries(table, u) == nil {
 			continue
 		}
 		ok = ok && !u.Partial && !slices.Contains(u.Columns, "")

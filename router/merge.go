@@ -79,7 +79,8 @@ func (b *finalStepper) merge() *Merge {
 
 // mergeUnion makes the Merge of a UNION ALL whose operands each shard can answer for itself, nil where a final step is needed.
 func (a *placer) mergeUnion(reach []map[*node]bool) *Merge {
-	if a.union == nil || a.single != "" || driver(a.union.drives, reach) == nil || sqltree.Contains(a.union.s.LimitCount, isSubLink) || sqltree.Contains(a.union.s.LimitOffset, isSubLink) {
+	if a.union == nil || a.single != "" || driver(a.union.drives, reach) == nil || sqltree.Contains(a.union.s.LimitCount, isSubLink) ||
+		sqltree.Contains(a.union.s.LimitOffset, isSubLink) {
 		return nil
 	}
 	s := proto.Clone(a.union.s).(*pg.SelectStmt)

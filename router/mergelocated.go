@@ -12,8 +12,8 @@ import (
 	"shardproxy/router/sqltree"
 )
 
-// locating turns a MERGE with any join into one by the shard key. A query joins source and target first. It gives each row of the source once for each shard key
-// that the row meets. A row that meets none comes with the key that its INSERT stores.
+// locating turns a MERGE with any join into one by the shard key. A query joins source and target first.
+// It gives each row of the source once for each shard key that the row meets. A row that meets none comes with the key that its INSERT stores.
 //
 //	USING s ON t.id = s.id   →   USING (s, with the keys) ON t.id = s.id AND t.key IS NOT DISTINCT FROM s."key of shardproxy"
 type locating struct {

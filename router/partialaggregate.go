@@ -167,7 +167,8 @@ func (g *grouper) aggregate(n *pg.Node) *pg.Node {
 		}
 		sum, count := g.add(renamed(n, "sum")), g.add(renamed(n, "count"))
 		g.in.averages = append(g.in.averages, summed{column: sum})
-		return replaced(exprOf("pg_catalog.sum($1) OPERATOR(pg_catalog./) pg_catalog.sum($2)::"+averageMark, g.source, sum+1), collectedColumn(sum), collectedColumn(count))
+		return replaced(exprOf("pg_catalog.sum($1) OPERATOR(pg_catalog./) pg_catalog.sum($2)::"+averageMark, g.source, sum+1),
+			collectedColumn(sum), collectedColumn(count))
 	case "min", "max", "bool_and", "bool_or", "every", "bit_and", "bit_or", "bit_xor":
 		return replaced(exprOf("pg_catalog.%s($1)", name), g.column(n))
 	}

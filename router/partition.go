@@ -12,8 +12,8 @@ import (
 	"shardproxy/topology"
 )
 
-// A row that is joined with a shard key matters on one shard only, so the row is repartitioned in place of a broadcast. If no side is joined by its shard key, one
-// source becomes a sharded table itself, and the others follow its key.
+// A row that is joined with a shard key matters on one shard only, so the row is repartitioned in place of a broadcast.
+// If no side is joined by its shard key, one source becomes a sharded table itself, and the others follow its key.
 
 // By says that a row of a scan matters only on the shard which owns the value of one column as a shard key.
 type By struct {

@@ -46,7 +46,8 @@ func (a *catalog) hasOneOrder(s *pg.SelectStmt) bool {
 	covered := func(key []string) bool {
 		return len(key) > 0 && !slices.ContainsFunc(key, func(c string) bool { return c == "" || !slices.Contains(known, c) })
 	}
-	return covered(table.Primary) || slices.ContainsFunc(table.Uniques, func(u topology.Unique) bool { return !u.Partial && !u.Repeats() && covered(u.Columns) })
+	return covered(table.Primary) ||
+		slices.ContainsFunc(table.Uniques, func(u topology.Unique) bool { return !u.Partial && !u.Repeats() && covered(u.Columns) })
 }
 
 // givenColumns returns the columns of a table to which a condition gives one value.

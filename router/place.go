@@ -84,7 +84,9 @@ func (a *placer) placeReservations() {
 	case Keyed:
 		a.oneShard(why)
 	default:
-		a.refuse(&Error{Code: codeNotSupported, Message: "this statement would run on several shards, and " + why, Hint: "Call the function for one shard key at a time."})
+		a.refuse(&Error{
+			Code: codeNotSupported, Message: "this statement would run on several shards, and " + why, Hint: "Call the function for one shard key at a time.",
+		})
 	}
 }
 
@@ -299,11 +301,17 @@ func (a *placer) several(free *relation, together bool) *Error {
 	case !together && lives:
 		return &Error{Message: "its tables have rows on different shards", Hint: "Give each table a condition of its own that leaves few rows."}
 	case !together && len(keys) > 1:
-		return &Error{Message: "its tables are not all joined by their shard keys", Hint: "Join them by " + strings.Join(keys, " = ") + ", and give one of these a value."}
+		return &Error{
+			Message: "its tables are not all joined by their shard keys",
+			Hint:    "Join them by " + strings.Join(keys, " = ") + ", and give one of these a value.",
+		}
 	case free == nil:
 		return &Error{Message: "its keys may be on several shards", Hint: "Ask for one value of " + keys[0] + " at a time."}
 	}
-	return &Error{Message: "no condition gives the shard key of " + quoteName(free.name) + " a value", Hint: "Add one wherever it is read, such as " + keyOf(free) + " = …"}
+	return &Error{
+		Message: "no condition gives the shard key of " + quoteName(free.name) + " a value",
+		Hint:    "Add one wherever it is read, such as " + keyOf(free) + " = …",
+	}
 }
 
 func keyOf(r *relation) string { return quoteName(r.name) + "." + quoteName(r.table.KeyColumn()) }

@@ -12,7 +12,8 @@ import (
 	"shardproxy/topology"
 )
 
-// Text is SQL that the proxy has written for a statement. Its parameters are some of the statement's, and behind them arrays: one for each column of each source.
+// Text is SQL that the proxy has written for a statement. Its parameters are some of the statement's, and behind them arrays:
+// one for each column of each source.
 type Text struct {
 	SQL     string // with marks where the rows of sources stand
 	Params  []int  // the number (0-based) that each parameter has in the statement

@@ -9,8 +9,9 @@ import (
 	"shardproxy/topology"
 )
 
-// Under a policy such as USING (user_id = auth.uid()), a statement sees the rows of one key, although it names none. Which policies apply depends on the role and
-// its memberships. So the shard's catalog says that for each execution, and a policy that the plan does not know allows any key.
+// Under a policy such as USING (user_id = auth.uid()), a statement sees the rows of one key, although it names none.
+// Which policies apply depends on the role and its memberships. So the shard's catalog says that for each execution,
+// and a policy that the plan does not know allows any key.
 
 // policyQuery is a settingQuery with a row for each policy that limits the rows: a restrictive one with a key, or else all permissive ones.
 const policyQuery = `WITH t AS (SELECT c.oid FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace

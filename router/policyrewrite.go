@@ -77,8 +77,8 @@ func (w *policyWriter) part(n *pg.Node) (*pg.Node, bool) {
 	return n, true
 }
 
-// policyValueOf returns the call that replaces an expression. The expression stays in it, but is not computed: so PostgreSQL gives the value its type, and follows
-// the names in it.
+// policyValueOf returns the call that replaces an expression. The expression stays in it, but is not computed:
+// so PostgreSQL gives the value its type, and follows the names in it.
 func (w *policyWriter) policyValueOf(n *pg.Node) *pg.Node {
 	sql, _ := sqltree.Deparse(sqltree.Selecting(n))
 	name := sha256.Sum256([]byte(strings.Join(append([]string{sql, w.sql, strconv.FormatUint(w.schema.Version, 10)}, w.env.SearchPath...), "\x00")))
@@ -154,7 +154,8 @@ func (w *policyWriter) ofRow(ref, within *pg.Node) (maybe, certain bool) {
 			hidden = hidden || has(t) || named && cmp.Or(v.Alias.GetAliasname(), v.Relname) == w.of.Name
 			unknown = unknown || t == nil || len(v.Alias.GetColnames()) > 0
 		}
-		unknown = unknown || n.GetRangeSubselect() != nil || n.GetRangeFunction() != nil || n.GetRangeTableFunc() != nil || n.GetJsonTable() != nil || n.GetJoinExpr().GetAlias() != nil
+		unknown = unknown || n.GetRangeSubselect() != nil || n.GetRangeFunction() != nil || n.GetRangeTableFunc() != nil ||
+			n.GetJsonTable() != nil || n.GetJoinExpr().GetAlias() != nil
 	}
 	sqltree.Walk(within, func(query *pg.Node) {
 		for _, from := range query.GetSelectStmt().GetFromClause() {

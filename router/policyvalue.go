@@ -11,8 +11,9 @@ import (
 	"shardproxy/topology"
 )
 
-// PolicyValue is a part of a policy that reads the caller's rows, such as the list of the caller's teams. These rows may be on another shard than the row that the
-// policy judges. So the session computes the value before a statement, and gives it to the statement's shards: see docs/decisions/0065-policies-get-values.md.
+// PolicyValue is a part of a policy that reads the caller's rows, such as the list of the caller's teams.
+// These rows may be on another shard than the row that the policy judges. So the session computes the value before a statement,
+// and gives it to the statement's shards: see docs/decisions/0065-policies-get-values.md.
 type PolicyValue struct {
 	Table *topology.Table
 	Name  string
@@ -33,9 +34,11 @@ func (t *Template) AppliedPolicies() string {
 		tables = append(tables, fmt.Sprintf("c.relname = %s AND n.nspname = %s AND (p.polcmd IN ('*', 'r') OR %t)",
 			topology.Literal(v.Table.Name), topology.Literal(v.Table.Schema), t.Following.Waits || slices.Contains(t.Written, v.Table)))
 	}
-	return "SELECT " + fmt.Sprintf(asHex, "current_user") + `, pg_catalog.concat(pg_catalog.pg_get_expr(p.polqual, c.oid), pg_catalog.pg_get_expr(p.polwithcheck, c.oid))
+	return "SELECT " + fmt.Sprintf(asHex,
+		"current_user") + `, pg_catalog.concat(pg_catalog.pg_get_expr(p.polqual, c.oid), pg_catalog.pg_get_expr(p.polwithcheck, c.oid))
 		FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace JOIN pg_catalog.pg_policy p ON p.polrelid = c.oid
-		WHERE (` + strings.Join(slices.Compact(tables), " OR ") + ") AND pg_catalog.row_security_active(p.polrelid) AND " + policyOfRole + ` AND NOT (p.polpermissive AND EXISTS (
+		WHERE (` + strings.Join(slices.Compact(tables), " OR ") + ") AND pg_catalog.row_security_active(p.polrelid) AND " +
+		policyOfRole + ` AND NOT (p.polpermissive AND EXISTS (
 		SELECT FROM pg_catalog.pg_policy p WHERE p.polrelid = c.oid AND p.polpermissive AND p.polcmd = '*' AND pg_catalog.pg_get_expr(p.polqual, c.oid) = 'true'
 			AND COALESCE(pg_catalog.pg_get_expr(p.polwithcheck, c.oid), 'true') = 'true' AND ` + policyOfRole + "))"
 }

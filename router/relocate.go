@@ -162,7 +162,9 @@ func (*Relocate) forText(p *planning) (Op, *Error) {
 		w.name = w.s.Relation.Alias.Aliasname
 	}
 	name := identifier(w.name)
-	r := &Relocate{Table: t.across.relocation.table, home: t.across.relocation.home, place: name + ".tableoid::pg_catalog.text, " + name + ".ctid::pg_catalog.text"}
+	r := &Relocate{
+		Table: t.across.relocation.table, home: t.across.relocation.home, place: name + ".tableoid::pg_catalog.text, " + name + ".ctid::pg_catalog.text",
+	}
 	r.Read = w.text(w.read())
 	if w.defaults {
 		r.Default = fmt.Sprintf(defaultSQL, topology.Literal(r.Table.SQL()), topology.Literal(r.Table.KeyColumn()))
@@ -193,7 +195,8 @@ func (w *relocationWriter) relation() *pg.RangeVar { return proto.Clone(w.s.Rela
 
 func (w *relocationWriter) read() *pg.Node {
 	name := identifier(w.name)
-	n := sqltree.Parse("SELECT ROW(" + name + ".*)::pg_catalog.text, (0)::" + w.table.KeyType.Type() + "::pg_catalog.text, " + rowPlace + " FROM t FOR UPDATE OF " + name)
+	n := sqltree.Parse("SELECT ROW(" + name + ".*)::pg_catalog.text, (0)::" + w.table.KeyType.Type() +
+		"::pg_catalog.text, " + rowPlace + " FROM t FOR UPDATE OF " + name)
 	s := n.GetSelectStmt()
 	for _, set := range w.s.TargetList {
 		if t := set.GetResTarget(); t.Name == w.table.KeyColumn() {
@@ -212,7 +215,8 @@ func (w *relocationWriter) read() *pg.Node {
 // textRows is a sub-query of rows of a table, which the first array holds as text.
 func textRows(table *topology.Table) string {
 	// OFFSET 0 keeps the text from being read once for each column.
-	return "(SELECT (q.r).* FROM (SELECT u.v::" + fullName(table) + " AS r FROM pg_catalog.unnest(" + arrayMark + "1::pg_catalog.text[]) AS u(v) OFFSET 0) AS q)"
+	return "(SELECT (q.r).* FROM (SELECT u.v::" + fullName(table) + " AS r FROM pg_catalog.unnest(" + arrayMark +
+		"1::pg_catalog.text[]) AS u(v) OFFSET 0) AS q)"
 }
 
 func fullName(table *topology.Table) string {

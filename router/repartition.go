@@ -90,9 +90,11 @@ func (f *Repartition) Route(snap *topology.Snapshot, args *Args, dst []topology.
 // Given is the number of parameters that the statement has.
 func (f *Repartition) Given() int { return f.given }
 
-// planRepartition gives an INSERT a Repartition where it would be refused, or refused on several shards, without one, or where the rows of its query may meet others.
+// planRepartition gives an INSERT a Repartition where it would be refused, or refused on several shards, without one,
+// or where the rows of its query may meet others.
 func (a *repartitioner) planRepartition(s *pg.InsertStmt) {
-	a.meetsByRow = s.GetOnConflictClause() != nil && len(a.t.Effects.Conflicts) > 0 && s.SelectStmt.GetSelectStmt() != nil && !plainValues(s.SelectStmt.GetSelectStmt())
+	a.meetsByRow = s.GetOnConflictClause() != nil && len(a.t.Effects.Conflicts) > 0 && s.SelectStmt.GetSelectStmt() != nil &&
+		!plainValues(s.SelectStmt.GetSelectStmt())
 	if s == nil || !a.mayRepartition() {
 		return
 	}
@@ -115,7 +117,8 @@ func (a *repartitioner) planRepartition(s *pg.InsertStmt) {
 // mayRepartition reports whether the statement needs a Repartition, and can be written anew.
 func (a *repartitioner) mayRepartition() bool {
 	t := a.t
-	return !a.oneRow && !a.undivided && !a.env.Bound && (a.refusal != nil || a.meetsByRow || t.Kind == Keyed && t.Refusal.Reason != nil) && !a.parseOnly && len(t.Refusal.Unknown) == 0 &&
+	return !a.oneRow && !a.undivided && !a.env.Bound && (a.refusal != nil || a.meetsByRow || t.Kind == Keyed && t.Refusal.Reason != nil) &&
+		!a.parseOnly && len(t.Refusal.Unknown) == 0 &&
 		a.rewritable()
 }
 
@@ -165,7 +168,8 @@ func (a *repartitioner) sourceOf(s *pg.InsertStmt) *pg.SelectStmt {
 	return source
 }
 
-// typedValues returns a query for several rows of VALUES, nil if there is none. INSERT converts each value by itself, but a query would find one type for all values of a column.
+// typedValues returns a query for several rows of VALUES, nil if there is none.
+// INSERT converts each value by itself, but a query would find one type for all values of a column.
 func (a *repartitioner) typedValues(s *pg.InsertStmt, values *pg.SelectStmt) *pg.SelectStmt {
 	table, _ := a.table(s.Relation)
 	if table == nil {
@@ -323,8 +327,9 @@ func (a *repartitioner) feedRow(f *Repartition, one *pg.InsertStmt, width int) *
 	return f.write(n.GetInsertStmt())
 }
 
-// insertsInPages reports whether nothing in an INSERT depends on where the statement ends. Triggers, policies and functions could read the rows of earlier pages, a foreign key
-// could miss those of later ones, and ON CONFLICT refuses to update a row twice.
+// insertsInPages reports whether nothing in an INSERT depends on where the statement ends.
+// Triggers, policies and functions could read the rows of earlier pages, a foreign key could miss those of later ones,
+// and ON CONFLICT refuses to update a row twice.
 func (a *repartitioner) insertsInPages(s *pg.InsertStmt, t *Template) bool {
 	whole := t.Tables[0]
 	for whole.Whole != nil {

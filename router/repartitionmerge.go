@@ -142,7 +142,8 @@ func (m *merging) nameScalar(s *pg.MergeStmt) (ok bool) {
 	hidden := m.columns[0].name == m.source || m.table.ColumnIndex(m.source) >= 0 // the name of a column comes first
 	isSource := func(n *pg.Node) bool {
 		fields := n.GetColumnRef().GetFields()
-		return len(fields) > 0 && fields[0].GetString_().GetSval() == m.source && (len(fields) == 1 && !hidden || len(fields) == 2 && fields[1].GetAStar() != nil)
+		return len(fields) > 0 && fields[0].GetString_().GetSval() == m.source &&
+			(len(fields) == 1 && !hidden || len(fields) == 2 && fields[1].GetAStar() != nil)
 	}
 	ok, s.SourceRelation = true, nil
 	sqltree.WalkMessage(s.ProtoReflect(), func(n *pg.Node) {
@@ -200,7 +201,8 @@ func (m *merging) whole(s *pg.MergeStmt) (whole bool) {
 	sqltree.WalkMessage(others.ProtoReflect(), func(n *pg.Node) {
 		ref := n.GetColumnRef()
 		whole = whole || ref != nil && (ref.Fields[len(ref.Fields)-1].GetAStar() != nil ||
-			len(ref.Fields) == 1 && sqltree.Names(ref.Fields)[0] == m.source && !slices.ContainsFunc(m.columns, func(c output) bool { return c.name == m.source }))
+			len(ref.Fields) == 1 && sqltree.Names(ref.Fields)[0] == m.source &&
+				!slices.ContainsFunc(m.columns, func(c output) bool { return c.name == m.source }))
 	})
 	return whole
 }

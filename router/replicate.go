@@ -33,7 +33,8 @@ func (a *placer) replay(n *pg.Node) (hint string) {
 		return give
 	}
 	table, view := a.writtenTable(target, fires(n))
-	if !a.itself || a.oneRow || len(a.copies) != 1 || table != a.copies[0] || a.t.Traits.First || a.t.State.Pin || a.t.State.CallsSetConfig() || len(a.t.Refusal.Unknown) > 0 ||
+	if !a.itself || a.oneRow || len(a.copies) != 1 || table != a.copies[0] || a.t.Traits.First || a.t.State.Pin ||
+		a.t.State.CallsSetConfig() || len(a.t.Refusal.Unknown) > 0 ||
 		!a.env.StdStrings || a.newer || strings.Contains(strings.ToLower(a.sql), arrayMark) {
 		return give
 	}
@@ -149,13 +150,15 @@ func (op *Replicate) forText(p *planning) (Op, *Error) {
 	}
 	first, ok := sqltree.Deparse(n)
 	if !ok {
-		return nil, &Error{Code: codeNotSupported, Message: "the statement cannot be written anew for its table's other copies", Hint: "Give the values in the statement."}
+		return nil, &Error{
+			Code: codeNotSupported, Message: "the statement cannot be written anew for its table's other copies", Hint: "Give the values in the statement.",
+		}
 	}
 	return &Replicate{Table: table, First: number(first), Others: number(others), Lock: lock}, nil
 }
 
-// joinOld joins each row of an UPDATE with its version from before the statement. It gives the column for RETURNING that has both versions, as an array of texts.
-// name is that of the table in the statement.
+// joinOld joins each row of an UPDATE with its version from before the statement.
+// It gives the column for RETURNING that has both versions, as an array of texts. name is that of the table in the statement.
 func joinOld(s *pg.UpdateStmt, table *topology.Table, name string) []*pg.Node {
 	const old = ownPrefix + "old"
 	join := sqltree.Parse(fmt.Sprintf("SELECT %[1]s.*, ARRAY[%[2]s_row, ROW(%[1]s.*)::pg_catalog.text]::pg_catalog.text "+
@@ -188,7 +191,8 @@ func replayInsert(table *topology.Table, upsert bool) string {
 			columns, values = append(columns, identifier(c.Name)), append(values, "x."+identifier(c.Name))
 		}
 	}
-	sql := "INSERT INTO " + fullName(table) + " (" + strings.Join(columns, ", ") + ") OVERRIDING SYSTEM VALUE SELECT " + strings.Join(values, ", ") + " FROM " + textRows(table) + " AS x"
+	sql := "INSERT INTO " + fullName(table) + " (" + strings.Join(columns, ", ") + ") OVERRIDING SYSTEM VALUE SELECT " +
+		strings.Join(values, ", ") + " FROM " + textRows(table) + " AS x"
 	if !upsert {
 		return sql
 	}

@@ -22,7 +22,8 @@ func (a *reader) reservedKey(table *topology.Table) keySource {
 	c := &table.Columns[table.Key]
 	i := a.reserve(Draw{Sequence: c.Draws, Identity: c.Identity})
 	l := a.t.Effects.Reservations[i]
-	if l.Key = true; l.calls > 1 || a.repeated > 0 || slices.ContainsFunc(a.callers[:max(len(a.callers)-1, 0)], func(n *pg.Node) bool { return !a.callsOnce(n) }) {
+	if l.Key = true; l.calls > 1 || a.repeated > 0 ||
+		slices.ContainsFunc(a.callers[:max(len(a.callers)-1, 0)], func(n *pg.Node) bool { return !a.callsOnce(n) }) {
 		a.refuse(severalKeys(l))
 	}
 	return keySource{origin: fromReservation, keyType: table.KeyType, index: int32(i)}
@@ -51,7 +52,8 @@ func severalKeys(l *Reservation) *Error {
 func (a *catalog) callsOnce(n *pg.Node) bool {
 	s := n.GetSelectStmt()
 	if s == nil || sqltree.Contains(n, func(n *pg.Node) bool {
-		return n.GetRangeVar() != nil || n.GetRangeSubselect() != nil || n.GetRangeTableFunc() != nil || n.GetSelectStmt().GetLarg() != nil || len(n.GetSelectStmt().GetValuesLists()) > 1
+		return n.GetRangeVar() != nil || n.GetRangeSubselect() != nil || n.GetRangeTableFunc() != nil ||
+			n.GetSelectStmt().GetLarg() != nil || len(n.GetSelectStmt().GetValuesLists()) > 1
 	}) {
 		return false
 	}

@@ -71,8 +71,9 @@ func noteResidue(t *Template, schema *topology.Schema, env *Env, sql string, cho
 	onShards := t.Kind == Keyed || t.Kind == Insert || t.Kind == Scatter || t.Kind == Copy
 	if (found.locks && !found.unlocks || found.listens) && onShards && !t.Traits.First && !t.Traits.Single && !chosen {
 		*t = Template{Kind: Reject, Traits: Traits{Write: t.Traits.Write}, Params: t.Params, Tables: t.Tables, Refusal: Refusal{Reason: &Error{
-			Code: codeNotSupported, Message: "a trigger, default or policy would keep an advisory lock or LISTEN on the shard of its row, where other sessions do not meet it",
-			Hint: "Use pg_advisory_xact_lock there, or lock and listen in a statement of its own.",
+			Code:    codeNotSupported,
+			Message: "a trigger, default or policy would keep an advisory lock or LISTEN on the shard of its row, where other sessions do not meet it",
+			Hint:    "Use pg_advisory_xact_lock there, or lock and listen in a statement of its own.",
 		}}}
 		return false
 	}
@@ -117,7 +118,8 @@ func (f *residueReader) read(c *lexed) {
 			f.unlocks = true
 		case c.top:
 			f.defines = f.defines || word == "extension" && i == 1
-		case word == "hold" && c.word(i-1) == "with", word == "pg_temp", (word == "temp" || word == "temporary") && slices.Contains(beforeTemporary, c.word(i-1)):
+		case word == "hold" && c.word(i-1) == "with", word == "pg_temp",
+			(word == "temp" || word == "temporary") && slices.Contains(beforeTemporary, c.word(i-1)):
 			f.Objects = true
 		case !c.begins(i):
 		case word == "set", word == "reset":

@@ -302,7 +302,9 @@ func (t *Template) route(snap *topology.Snapshot, a *Args, dst []topology.ShardI
 				return append(dst, topology.ShardID(i)), nil
 			}
 		}
-		return dst, &Error{Code: codeUndefined, Message: "shard " + quoteName(t.Routing.shard) + " does not exist", Hint: "SHOW SHARDS in the admin console lists them."}
+		return dst, &Error{
+			Code: codeUndefined, Message: "shard " + quoteName(t.Routing.shard) + " does not exist", Hint: "SHOW SHARDS in the admin console lists them.",
+		}
 	}
 	var err *Error
 	if t.across.relocation != nil && t.across.relocation.to == nil && snap.AnyHeld() && !a.IgnoresHold { // it may be the new key

@@ -77,7 +77,10 @@ func readTrigger(definition, event string) *routine {
 	if s == nil {
 		return &routine{unseen: "its definition cannot be read"}
 	}
-	r := &routine{text: definition, name: "function " + quoteName(sqltree.Last(sqltree.Names(s.Funcname))), trigger: sqltree.Last(sqltree.Names(s.ReturnType.GetNames())) == "trigger"}
+	r := &routine{
+		text: definition, name: "function " + quoteName(sqltree.Last(sqltree.Names(s.Funcname))),
+		trigger: sqltree.Last(sqltree.Names(s.ReturnType.GetNames())) == "trigger",
+	}
 	r.event, r.returns = event, s.ReturnType
 	if name := sqltree.Names(s.Funcname); len(name) > 1 {
 		r.schema = name[0]

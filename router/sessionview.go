@@ -22,7 +22,9 @@ func (a *reader) preparedView(v *pg.RangeVar) {
 	edit := a.nameEdit(v)
 	edit.before, edit.after = "pg_catalog.json_populate_recordset(NULL::pg_catalog."+preparedStatements+", ", "::pg_catalog.json)"+edit.after
 	a.draw(Draw{Verb: DrawPrepared}, edit)
-	a.refuseDraw(&Error{Code: codeNotSupported, Message: preparedStatements + " has the statements of several sessions", Hint: "Read it in a statement of its own."})
+	a.refuseDraw(&Error{
+		Code: codeNotSupported, Message: preparedStatements + " has the statements of several sessions", Hint: "Read it in a statement of its own.",
+	})
 }
 
 // nameEdit begins the edit that replaces the name of a system catalog in FROM. The name stays as an alias.

@@ -66,7 +66,8 @@ func (w *settingWriter) write(n *pg.Node) *pg.Node {
 				return w.inline(n, w.routines(fn, name)), true
 			}
 			w.reads = w.reads || reads
-			w.varies = w.varies || !fn.Builtin || len(fn.Routines) > 0 || fn.SetOf || fn.Aggregate || v.FuncCall.Over != nil || fn.Volatility != topology.Immutable && !reads
+			w.varies = w.varies || !fn.Builtin || len(fn.Routines) > 0 || fn.SetOf || fn.Aggregate ||
+				v.FuncCall.Over != nil || fn.Volatility != topology.Immutable && !reads
 		default:
 			w.varies = true
 		}

@@ -16,8 +16,8 @@ import (
 // In user_id = current_setting('app.user')::int, the shard key is a value of the session. One shard computes it before the statement is routed. That costs a
 // round trip, so a statement is only planned with such keys if it would otherwise reach all shards, or be refused.
 
-// settingQuery asks for a shard key that settings give. Each row has a possible key as text, whether that is NULL, and the OID of its type. A row without a type
-// says that any key is possible.
+// settingQuery asks for a shard key that settings give. Each row has a possible key as text, whether that is NULL, and the OID of its type.
+// A row without a type says that any key is possible.
 type settingQuery struct {
 	sql      string  // with a literalMark for each literal of the statement
 	literals []int32 // their numbers
@@ -42,7 +42,8 @@ func bySettings(t *Template, snap *topology.Snapshot, env *Env, sql string, lits
 	a.takesSettings = true
 	a.statement(n)
 	own := a.t
-	if own.Kind != Keyed || !own.Routing.ReadsSettings() || own.DDL != nil || own.State.Changes() || own.across.relocation != nil || len(own.Refusal.Unknown) > 0 {
+	if own.Kind != Keyed || !own.Routing.ReadsSettings() || own.DDL != nil || own.State.Changes() ||
+		own.across.relocation != nil || len(own.Refusal.Unknown) > 0 {
 		return t, true
 	}
 	a.oneShard("its rows are on several shards")
@@ -99,7 +100,8 @@ func (a *constantReader) storedKey(n *pg.Node, t topology.KeyType) (keySource, b
 	return a.settingKey(n, t)
 }
 
-// triggerKey returns the shard key that a BEFORE trigger gives a new row from settings. If the trigger gives another key after all, the shard's fence refuses the row.
+// triggerKey returns the shard key that a BEFORE trigger gives a new row from settings.
+// If the trigger gives another key after all, the shard's fence refuses the row.
 func (a *reader) triggerKey(table *topology.Table) (key keySource, found bool) {
 	differs := func(n *pg.Node) bool { // between the rows without a key
 		return n.GetFuncCall() != nil || n.GetColumnRef() != nil && columnName(n) != "tg_op" && columnName(n) != "new."+table.KeyColumn()

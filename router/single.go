@@ -96,8 +96,9 @@ func (a *placer) gatherForSingle() bool {
 	return gathered
 }
 
-// readCatalogOfFirst has the first shard answer questions about the schema, if it has tables or enabled event triggers that the others may lack. Otherwise pg_dump would leave these out.
-// It also answers those about replication slots: only there has a stream over all shards the name that its consumer knows. And only there do sequences count.
+// readCatalogOfFirst has the first shard answer questions about the schema, if it has tables or enabled event triggers that the others may lack.
+// Otherwise pg_dump would leave these out. It also answers those about replication slots:
+// only there has a stream over all shards the name that its consumer knows. And only there do sequences count.
 func (a *analysis) readCatalogOfFirst() {
 	t := a.t
 	if t.Kind != Any || t.Traits.First || len(t.Tables) > 0 || a.temporaries != nil || t.Traits.Temporary || a.env.Bound {
@@ -106,7 +107,8 @@ func (a *analysis) readCatalogOfFirst() {
 	text := strings.ToLower(a.sql)
 	asks := func(word string) bool { return strings.Contains(text, word) }
 	t.Traits.First = asks("pg_replication_slots") || asks("pg_sequences") || asks("pg_sequence_last_value") ||
-		slices.ContainsFunc([]string{"pg_", "regclass", "regtype", "information_schema", ddl.OwnSchema}, asks) && len(a.schema.Unshared())+len(a.schema.EventFunctions()) > 0
+		slices.ContainsFunc([]string{"pg_", "regclass", "regtype", "information_schema", ddl.OwnSchema}, asks) &&
+			len(a.schema.Unshared())+len(a.schema.EventFunctions()) > 0
 }
 
 // definesUnshared reads a statement about tables that only the first shard has, and reports whether n is one.

@@ -46,7 +46,8 @@ func (a *analysis) drawPosition(f *pg.FuncCall) {
 	name := builtinOperator(f.Funcname)
 	a.drawOnce(Draw{Verb: DrawPositions, Called: true}, drawEdit{
 		start: int(f.Location), end: a.endOf(int(f.Location)), before: "CAST((SELECT COALESCE((",
-		after: "::pg_catalog.jsonb ->> 'now')::pg_catalog.pg_lsn, pg_catalog." + name + "()) AS " + name + " FROM (SELECT) AS " + totalAlias + ") AS pg_catalog.pg_lsn)",
+		after: "::pg_catalog.jsonb ->> 'now')::pg_catalog.pg_lsn, pg_catalog." + name + "()) AS " + name +
+			" FROM (SELECT) AS " + totalAlias + ") AS pg_catalog.pg_lsn)",
 	})
 }
 
@@ -57,7 +58,8 @@ func (a *analysis) drawSlots(v *pg.RangeVar, current bool) {
 		const shift = " + COALESCE((j ->> 'now')::pg_catalog.pg_lsn - pg_catalog.pg_current_wal_lsn(), 0)"
 		others = "pg_catalog.jsonb_build_object('restart_lsn', x.restart_lsn" + shift + ", 'confirmed_flush_lsn', x.confirmed_flush_lsn" + shift + ")"
 	}
-	a.drawColumns(v, Draw{Verb: DrawPositions, Called: current}, "COALESCE(j -> 'slots' -> x.slot_name::pg_catalog.text, "+others+") FROM CAST(", " AS pg_catalog.jsonb) AS j)")
+	a.drawColumns(v, Draw{Verb: DrawPositions, Called: current}, "COALESCE(j -> 'slots' -> x.slot_name::pg_catalog.text, "+others+") FROM CAST(",
+		" AS pg_catalog.jsonb) AS j)")
 }
 
 // drawSlotCall reads a query that creates or drops replication slots. It leaves the query refused, unless the call is its only column, or all of its FROM.

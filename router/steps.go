@@ -80,7 +80,8 @@ func (a *placer) planSteps(n *pg.Node) {
 	// A Gather would leave the volatile function to each shard of the write. Such a plan is right only for a table that one shard writes first or alone.
 	gathers := joinedOf(n) != nil && t.across.gather != nil && len(a.copies) == 0 && !t.Traits.Temporary && !t.Traits.Single && a.isVolatile(n)
 	switch {
-	case !slices.ContainsFunc(with.GetCtes(), once), a.env.Bound, a.part != nil, a.oneRow, a.ends, t.across.repartition != nil, len(t.Refusal.Unknown) > 0, a.parseOnly, t.State.CallsSetConfig(), t.State.Pin, !a.rewritable(),
+	case !slices.ContainsFunc(with.GetCtes(), once), a.env.Bound, a.part != nil, a.oneRow, a.ends,
+		t.across.repartition != nil, len(t.Refusal.Unknown) > 0, a.parseOnly, t.State.CallsSetConfig(), t.State.Pin, !a.rewritable(),
 		a.refusal == nil && (t.Kind != Keyed || t.Routing.Combine) && !gathers, a.awaitsNumbers():
 		return
 	}

@@ -6,8 +6,8 @@ import (
 	"shardproxy/router/sqltext"
 )
 
-// stretcher makes the Template of a statement with a long list from that of its sample: the same statement with a few of the items. The analysis judges each cell
-// by its shape, so only the places in the text differ. See docs/decisions/0066-a-plan-holds-for-a-shape.md.
+// stretcher makes the Template of a statement with a long list from that of its sample: the same statement with a few of the items.
+// The analysis judges each cell by its shape, so only the places in the text differ. See docs/decisions/0066-a-plan-holds-for-a-shape.md.
 type stretcher struct {
 	*sqltext.List
 	starts []sqltext.Place // of the sample's items, in the sample
@@ -25,7 +25,8 @@ func stretched(sample *Template, list *sqltext.List, sql string) *Template {
 	}
 	s := newStretcher(list)
 	t := &Template{
-		Kind: sample.Kind, Traits: sample.Traits, Params: max(sample.Params, list.Params), Tables: sample.Tables, Written: sample.Written, Routing: *r, Refusal: sample.Refusal,
+		Kind: sample.Kind, Traits: sample.Traits, Params: max(sample.Params, list.Params), Tables: sample.Tables,
+		Written: sample.Written, Routing: *r, Refusal: sample.Refusal,
 		Effects: sample.Effects, State: sample.State, Notices: sample.Notices, Shape: sample.Shape, Following: sample.Following, sample: sample,
 		across: across{anchor: s.anchor(a.anchor), try: s.try(a.try), replicated: a.replicated, lockedWrite: a.lockedWrite, query: a.query},
 	}
@@ -81,7 +82,8 @@ func (s *stretcher) literal(n int32) int32 {
 func (s keySource) isLiteral() bool { return s.origin == fromLiteral || s.origin == fromArrayLiteral }
 func (s keySource) isParam() bool   { return s.origin == fromParam || s.origin == fromArrayParam }
 
-// cellOf returns the sample's item and the column in which a key stands, and the number of literals or parameters before it in that cell. item is -1 outside of the list.
+// cellOf returns the sample's item and the column in which a key stands, and the number of literals or parameters before it in that cell.
+// item is -1 outside of the list.
 func (s *stretcher) cellOf(k keySource) (item, column int, offset int32) {
 	for item, whole := range slices.Backward(s.Sample) {
 		for column, c := range slices.Backward(s.Cells(whole)) {

@@ -239,7 +239,8 @@ type across struct {
 	query       bool                   // see IsQuery
 }
 
-// TakesSnapshot reports whether the statement reads or writes rows. PostgreSQL allows SET TRANSACTION only before such a statement, and LOCK must come before it to be of use.
+// TakesSnapshot reports whether the statement reads or writes rows. PostgreSQL allows SET TRANSACTION only before such a statement,
+// and LOCK must come before it to be of use.
 func (t *Template) TakesSnapshot() bool {
 	switch t.Kind {
 	case Any, Keyed, Scatter, All, Insert, Copy:
@@ -248,8 +249,8 @@ func (t *Template) TakesSnapshot() bool {
 	return false
 }
 
-// Reservation is a sequence from which the body of a function draws numbers. All sequences are those of the first shard, so another shard is given numbers for the
-// call.
+// Reservation is a sequence from which the body of a function draws numbers.
+// All sequences are those of the first shard, so another shard is given numbers for the call.
 type Reservation struct {
 	Draw
 	Key   bool         // the only number is the shard key of a new row: it decides on which shard the function runs
@@ -271,7 +272,8 @@ func (t *Template) hintAtChoice() {
 	at := slices.IndexFunc(t.Tables, (*topology.Table).Chosen)
 	if reason := t.Refusal.Reason; at >= 0 && reason != nil && reason.Code == codeNotSupported && t.DDL == nil {
 		hinted := *reason
-		hinted.Hint = strings.TrimSpace(reason.Hint + "\nThe proxy has chosen to shard " + quoteName(t.Tables[at].Name) + ". To undo that: " + topology.Placement{}.AlterTable(t.Tables[at].SQL()))
+		hinted.Hint = strings.TrimSpace(reason.Hint + "\nThe proxy has chosen to shard " + quoteName(t.Tables[at].Name) +
+			". To undo that: " + topology.Placement{}.AlterTable(t.Tables[at].SQL()))
 		t.Refusal.Reason = &hinted
 	}
 }

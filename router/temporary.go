@@ -218,7 +218,8 @@ func (a *definer) createTemporaryAs(s *pg.CreateTableAsStmt) {
 	a.query(s.Query, nil, nil, &level{top: true})
 	a.later("CREATE TABLE AS")
 	t.Traits.Temporary, t.Traits.Returns = true, false
-	if s.Into.SkipData || a.env.Bound || a.refusal == nil && len(a.sharded) == 0 && len(a.copies) == 0 && !t.Traits.First && !t.Traits.Single && !t.Effects.Opaque {
+	if s.Into.SkipData || a.env.Bound ||
+		a.refusal == nil && len(a.sharded) == 0 && len(a.copies) == 0 && !t.Traits.First && !t.Traits.Single && !t.Effects.Opaque {
 		if s.Into.SkipData {
 			a.refusal, t.Refusal.Reason = nil, nil
 		}

@@ -14,8 +14,8 @@ import (
 	"shardproxy/topology"
 )
 
-// Sizes and statistics are sums over all shards. The session collects them first (DrawTotals), and one shard then runs the query with these sums as JSON. Relations
-// are matched by their names, as their OIDs differ between shards.
+// Sizes and statistics are sums over all shards. The session collects them first (DrawTotals), and one shard then runs the query with these sums as JSON.
+// Relations are matched by their names, as their OIDs differ between shards.
 
 // totalsQuery gives for each table and index of users: its full name, the schema and name of its table, and its figures as a JSON object.
 const totalsQuery = `SELECT %s, n.nspname, t.relname, %s FROM %s AS x LEFT JOIN pg_catalog.pg_index i ON i.indexrelid = x.%s
@@ -57,7 +57,8 @@ func (a *analysis) drawTotals(n *pg.Node) {
 	})
 	sqltree.Walk(n, func(n *pg.Node) {
 		v := n.GetRangeVar()
-		if table, _ := a.table(v); table != nil || system || a.locks || ctes[v.GetRelname()] || !v.GetInh() || v.Catalogname != "" { // a sub-query could not take its place
+		// In these cases a sub-query could not replace the relation.
+		if table, _ := a.table(v); table != nil || system || a.locks || ctes[v.GetRelname()] || !v.GetInh() || v.Catalogname != "" {
 			v = nil
 		}
 		switch name := v.GetRelname(); {
@@ -82,7 +83,9 @@ func (a *analysis) drawTotals(n *pg.Node) {
 		}
 	})
 	if len(a.drawing.edits) > 0 {
-		a.refuseDraw(&Error{Code: codeNotSupported, Message: "sizes and statistics of all shards cannot be read here", Hint: "Read them in a statement of its own."})
+		a.refuseDraw(&Error{
+			Code: codeNotSupported, Message: "sizes and statistics of all shards cannot be read here", Hint: "Read them in a statement of its own.",
+		})
 		a.attachDrawing()
 	}
 }
@@ -148,7 +151,10 @@ func (a *analysis) drawSize(f *pg.FuncCall) {
 	first := a.cellAt(Span{Start: open.Start, End: end}, open.Start)
 	a.drawOnce(Draw{Verb: DrawTotals, Sequence: query}, drawEdit{
 		start: int(f.Location), end: first.Start, before: "CAST((SELECT COALESCE(((SELECT ",
-		after: "::pg_catalog.jsonb) -> " + nameOfRelation(totalAlias) + " ->> 'size')::pg_catalog.int8, " + size(totalAlias) + ") AS " + name + " FROM (SELECT CAST(",
+		after: "::pg_catalog.jsonb) -> " + nameOfRelation(totalAlias) + " ->> 'size')::pg_catalog.int8, " +
+			size(totalAlias) + ") AS " + name + " FROM (SELECT CAST(",
 	})
-	a.addEdit(drawEdit{start: first.End, end: end, before: " AS pg_catalog.regclass)) AS " + totalAlias + "s(" + totalAlias + ")) AS pg_catalog.int8)", draw: -1})
+	a.addEdit(drawEdit{
+		start: first.End, end: end, before: " AS pg_catalog.regclass)) AS " + totalAlias + "s(" + totalAlias + ")) AS pg_catalog.int8)", draw: -1,
+	})
 }

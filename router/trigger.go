@@ -29,7 +29,8 @@ func (a *definer) createTrigger(s *pg.CreateTrigStmt) {
 	}
 	if edits != nil {
 		a.refuseDraw(&Error{
-			Code: codeNotSupported, Message: "a trigger on a reference table needs a condition that the proxy gives it", Hint: "Send CREATE TRIGGER as a statement of its own.",
+			Code: codeNotSupported, Message: "a trigger on a reference table needs a condition that the proxy gives it",
+			Hint: "Send CREATE TRIGGER as a statement of its own.",
 		})
 	}
 }

@@ -90,8 +90,10 @@ func (a *catalog) setsRowOnly(t *topology.Trigger) bool {
 
 var (
 	// runsSQL are the words with which PL/pgSQL does something beside the row.
-	runsSQL = wordSet("select insert update delete merge truncate perform execute call do copy create alter drop grant revoke notify listen lock table with set reset commit rollback open fetch move query into")
+	runsSQL = wordSet(`select insert update delete merge truncate perform execute call do copy create alter drop grant revoke notify listen
+		lock table with set reset commit rollback open fetch move query into`)
 
 	// plainWords may stand before a parenthesis without being a function.
-	plainWords = wordSet("if elsif elseif and or not in is then else when case return while loop coalesce greatest least nullif row array between like ilike from exists any all some numeric decimal varchar char timestamp timestamptz time interval")
+	plainWords = wordSet(`if elsif elseif and or not in is then else when case return while loop coalesce greatest least nullif row array between
+		like ilike from exists any all some numeric decimal varchar char timestamp timestamptz time interval`)
 )

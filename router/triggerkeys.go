@@ -9,8 +9,8 @@ import (
 	"shardproxy/topology"
 )
 
-// AwaitedKey is a foreign key that a BEFORE trigger may satisfy by a deferred statement: it inserts the parent of the new row, or removes the children of the old
-// one. The check of that foreign key waits until the deferred statements have run.
+// AwaitedKey is a foreign key that a BEFORE trigger may satisfy by a deferred statement:
+// it inserts the parent of the new row, or removes the children of the old one. The check of that foreign key waits until the deferred statements have run.
 type AwaitedKey struct {
 	Table *topology.Table
 	Key   *topology.ForeignKey
@@ -65,7 +65,8 @@ func (b *triggerReader) awaitKeys(p *placer, n *pg.Node) {
 		case !f.Colocation:
 			b.await(b.of, f)
 		case target != nil:
-			b.refuse("it creates the row of "+quoteName(parent.Name)+" that decides the shard of the new row", "Insert the parent row first, or give this table a shard key.")
+			b.refuse("it creates the row of "+quoteName(parent.Name)+" that decides the shard of the new row",
+				"Insert the parent row first, or give this table a shard key.")
 		}
 	}
 	if b.trigger.Events&topology.OnDelete == 0 {

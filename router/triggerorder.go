@@ -9,8 +9,8 @@ import (
 	"shardproxy/topology"
 )
 
-// PostgreSQL fires the triggers of an INSERT in the order of its rows. Where that order may matter to deferred statements, the shards get one piece of the INSERT
-// for each run of neighbouring rows, and the deferred statements run in the order of the pieces.
+// PostgreSQL fires the triggers of an INSERT in the order of its rows. Where that order may matter to deferred statements,
+// the shards get one piece of the INSERT for each run of neighbouring rows, and the deferred statements run in the order of the pieces.
 
 // rowOrder is what the triggers of a statement ask of the order of its rows.
 type rowOrder struct {

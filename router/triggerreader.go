@@ -32,7 +32,8 @@ type triggerReader struct {
 func (b *triggerReader) refuse(why, hint string) {
 	if b.why == nil {
 		b.why = &Error{
-			Code: codeNotSupported, Message: fmt.Sprintf("trigger %s of table %s may need rows of other shards: %s", b.r.name, quoteName(b.of.Name), why), Hint: hint,
+			Code: codeNotSupported, Message: fmt.Sprintf("trigger %s of table %s may need rows of other shards: %s", b.r.name, quoteName(b.of.Name), why),
+			Hint: hint,
 		}
 	}
 }
@@ -136,9 +137,11 @@ func (b *triggerReader) judge(p *placer, s *step) {
 			b.passAccesses(write)
 		}
 	case len(p.copies) > 0 && len(s.into) > 0:
-		b.refuse("it needs the result of a write of reference table "+quoteName(p.copies[0].Name), "Leave RETURNING … INTO out, and put the condition into the next write.")
+		b.refuse("it needs the result of a write of reference table "+quoteName(p.copies[0].Name),
+			"Leave RETURNING … INTO out, and put the condition into the next write.")
 	case len(p.t.Effects.Reservations) > 0:
-		b.refuse("it draws from sequence "+p.t.Effects.Reservations[0].Sequence+", whose numbers are on the first shard", "Make nextval() the default of the column, and remove it from the trigger.")
+		b.refuse("it draws from sequence "+p.t.Effects.Reservations[0].Sequence+", whose numbers are on the first shard",
+			"Make nextval() the default of the column, and remove it from the trigger.")
 	default:
 		b.refuse("a query in it reads rows that may be on other shards", "Add a condition on the shard key to it, such as "+b.condition(p)+".")
 		if p.refusal != nil && b.why.Detail == "" {

@@ -58,7 +58,8 @@ func (b *triggerReader) byKey(p *placer, v *pg.SelectStmt) bool {
 		return !slices.ContainsFunc(v.FromClause, func(n *pg.Node) bool {
 			return sqltree.Contains(n, func(n *pg.Node) bool {
 				r := n.GetRangeVar()
-				return r.GetAlias() == nil && r.GetRelname() == name[0] || r.GetAlias().GetAliasname() == name[0] || n.GetRangeSubselect().GetAlias().GetAliasname() == name[0]
+				return r.GetAlias() == nil && r.GetRelname() == name[0] || r.GetAlias().GetAliasname() == name[0] ||
+					n.GetRangeSubselect().GetAlias().GetAliasname() == name[0]
 			})
 		})
 	}
@@ -69,6 +70,7 @@ func (b *triggerReader) byKey(p *placer, v *pg.SelectStmt) bool {
 		return isKey(n)
 	}) || slices.ContainsFunc(conjuncts(v.WhereClause), func(n *pg.Node) bool {
 		e := n.GetAExpr()
-		return e.GetKind() == pg.A_Expr_Kind_AEXPR_OP && sqltree.Last(sqltree.Names(e.Name)) == "=" && (isKey(e.Lexpr) && outside(e.Rexpr) || isKey(e.Rexpr) && outside(e.Lexpr))
+		return e.GetKind() == pg.A_Expr_Kind_AEXPR_OP && sqltree.Last(sqltree.Names(e.Name)) == "=" &&
+			(isKey(e.Lexpr) && outside(e.Rexpr) || isKey(e.Rexpr) && outside(e.Lexpr))
 	})
 }

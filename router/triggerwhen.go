@@ -47,7 +47,8 @@ func neverHolds(when *pg.Node, same func(column string) bool) bool {
 	}
 	e := when.GetAExpr()
 	differs := e.GetKind() == pg.A_Expr_Kind_AEXPR_DISTINCT || e.GetKind() == pg.A_Expr_Kind_AEXPR_OP && slices.Equal(sqltree.Names(e.Name), []string{"<>"})
-	return differs && rowColumn(e.Lexpr) != "" && rowColumn(e.Lexpr) == rowColumn(e.Rexpr) && e.Lexpr.GetTypeCast() == nil == (e.Rexpr.GetTypeCast() == nil) && same(rowColumn(e.Lexpr))
+	return differs && rowColumn(e.Lexpr) != "" && rowColumn(e.Lexpr) == rowColumn(e.Rexpr) &&
+		e.Lexpr.GetTypeCast() == nil == (e.Rexpr.GetTypeCast() == nil) && same(rowColumn(e.Lexpr))
 }
 
 // claim is what a condition says of a column of NEW or OLD: that the column is "true" or "null", or that it is not.
@@ -64,7 +65,8 @@ func claimOf(n *pg.Node) claim {
 	if e := n.GetNullTest(); e != nil {
 		return claim{rowColumn(e.Arg), "null", e.Nulltesttype == pg.NullTestType_IS_NULL}
 	}
-	if e := n.GetAExpr(); e.GetKind() == pg.A_Expr_Kind_AEXPR_OP && slices.Equal(sqltree.Names(e.Name), []string{"="}) && e.Rexpr.GetAConst().GetBoolval() != nil {
+	if e := n.GetAExpr(); e.GetKind() == pg.A_Expr_Kind_AEXPR_OP && slices.Equal(sqltree.Names(e.Name), []string{"="}) &&
+		e.Rexpr.GetAConst().GetBoolval() != nil {
 		return claim{rowColumn(e.Lexpr), "true", e.Rexpr.GetAConst().GetBoolval().Boolval}
 	}
 	return claim{rowColumn(n), "true", true}

@@ -127,7 +127,8 @@ func (t *Try) LooksUp(a *Args, planAsks bool) bool {
 	return values > 1 || values == 1 && (!t.Direct || planAsks)
 }
 
-// Owners returns the shards to which the first value leads: rows that a client asks for together are usually together. The error is LookUp until its entry is known.
+// Owners returns the shards to which the first value leads: rows that a client asks for together are usually together.
+// The error is LookUp until its entry is known.
 func (t *Try) Owners(snap *topology.Snapshot, a *Args) ([]topology.ShardID, *Error) {
 	shards, err := t.finder.owners(snap, a, t.entries(a)[0].Place, nil, 0)
 	a.Entries.Finds = err == LookUp

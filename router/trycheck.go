@@ -75,13 +75,15 @@ func (a *tryPlanner) check(r *relation, columns []int, sets []keySet, finder *Fi
 		same[k] = a.column(r, i) + equals + values[k]
 	}
 	check := "EXISTS (SELECT" + a.fromWhere(r) + allOf(same) + ")"
-	if home := r.table.Colocation; home != nil && slices.Equal(columns, []int{r.table.Key}) && len(a.schema.Tables[home.Table].Parts) == 0 { // the parent may have no such child
+	// The parent may have no such child.
+	if home := r.table.Colocation; home != nil && slices.Equal(columns, []int{r.table.Key}) && len(a.schema.Tables[home.Table].Parts) == 0 {
 		check = fmt.Sprintf("(%s OR %s.has_row(%s, %s, %s, COALESCE(%s, NULL::%s)))", check, topology.IndexSchema,
 			topology.Literal(home.Table.Schema), topology.Literal(home.Table.Name), topology.Literal(home.Column), values[0], r.table.KeyType.Type())
 		a.allowsNoRow = true
 	}
 	if list != nil {
-		check = "NOT EXISTS (SELECT FROM (SELECT DISTINCT " + strings.Join(list, ", ") + from + ") AS " + valuesAlias + " WHERE " + allOf(given) + " AND NOT " + check + ")"
+		check = "NOT EXISTS (SELECT FROM (SELECT DISTINCT " + strings.Join(list, ", ") + from + ") AS " +
+			valuesAlias + " WHERE " + allOf(given) + " AND NOT " + check + ")"
 	}
 	if list == nil {
 		a.byOneValue = append(a.byOneValue, r)

@@ -134,7 +134,8 @@ func onlySemiJoins(n, where *pg.Node) bool {
 			others--
 		case pg.SubLinkType_EXISTS_SUBLINK:
 			q := s.Subselect.GetSelectStmt()
-			if q.WithClause == nil && q.Larg == nil && q.LimitOffset == nil && q.HavingClause == nil && !sqltree.Contains(s.Subselect, func(n *pg.Node) bool { return n.GetFuncCall() != nil }) {
+			if q.WithClause == nil && q.Larg == nil && q.LimitOffset == nil && q.HavingClause == nil &&
+				!sqltree.Contains(s.Subselect, func(n *pg.Node) bool { return n.GetFuncCall() != nil }) {
 				others--
 			}
 		}
@@ -179,8 +180,9 @@ func (a *tryPlanner) prove() bool {
 	}
 }
 
-// checkOne adds the check that proves one of some tables, and returns that table, or nil. Constants come first: their checks cost least, and they may lead to the
-// shard. A statement that locks rows gets no other checks: after a wait for a lock, a row may have other values than in the snapshot.
+// checkOne adds the check that proves one of some tables, and returns that table, or nil.
+// Constants come first: their checks cost least, and they may lead to the shard.
+// A statement that locks rows gets no other checks: after a wait for a lock, a row may have other values than in the snapshot.
 func (a *tryPlanner) checkOne(tables []*relation) *relation {
 	type way = func(r *relation, joins bool) bool
 	for _, ways := range [][]way{{a.byUnique, a.byKey}, {a.byParent}} {

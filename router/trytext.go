@@ -203,7 +203,8 @@ func (a *tryPlanner) recheck(w tryWrite) (sql string, ok bool) {
 		}
 		if a.limits(c.node) == nil {
 			own, value := strings.NewReplacer(a.alias(r)+".", identifier(r.name)+"."), a.column(r, i)
-			sql += own.Replace(" AND CASE WHEN "+a.bounds[r]+" AND NOT "+value+equals) + "ANY (ARRAY(SELECT DISTINCT " + value + a.rowsOf(r) + " AND " + value + " IS NOT NULL)) AND " +
+			sql += own.Replace(" AND CASE WHEN "+a.bounds[r]+" AND NOT "+value+equals) + "ANY (ARRAY(SELECT DISTINCT " +
+				value + a.rowsOf(r) + " AND " + value + " IS NOT NULL)) AND " +
 				own.Replace(value) + " IS NOT NULL THEN " + topology.IndexSchema + ".refuse_changed() ELSE true END"
 		}
 	}

@@ -34,7 +34,8 @@ func (t *Template) seeks() bool {
 
 // seek prepares a Seek, if ON CONFLICT is by given values that a default would make unique, or if it may move a row that a global index finds.
 func (a *insertReader) seek(c *pg.OnConflictClause) {
-	if a.table == nil || a.writesView || a.insert == nil || !a.itself || !a.level.top || a.oneRow || a.s.WithClause != nil || len(a.cells) == 0 || !a.rewritable() {
+	if a.table == nil || a.writesView || a.insert == nil || !a.itself || !a.level.top || a.oneRow ||
+		a.s.WithClause != nil || len(a.cells) == 0 || !a.rewritable() {
 		return
 	}
 	s := &seeking{table: a.table, key: -1}
@@ -116,7 +117,8 @@ func (t *Template) Seek(sql string) (*Seek, *Error) {
 		}
 		rows = append(rows, fmt.Sprintf("%d, %s", i, strings.Join(values, ", ")))
 		if s.key >= 0 {
-			made.Moves = append(made.Moves, number(fmt.Sprintf("UPDATE %s SET %s = %s WHERE %s", table, identifier(s.table.KeyColumn()), cell(s.key), strings.Join(where, " AND "))))
+			made.Moves = append(made.Moves,
+				number(fmt.Sprintf("UPDATE %s SET %s = %s WHERE %s", table, identifier(s.table.KeyColumn()), cell(s.key), strings.Join(where, " AND "))))
 		}
 		if !readable {
 			return nil, failed

@@ -243,7 +243,10 @@ func (a *analysis) declare(s *pg.DeclareCursorStmt) {
 	a.later("a cursor")
 	a.t.State.Cursor, a.t.State.WithHold = s.Portalname, s.Options&withHold != 0
 	if len(a.t.Effects.Reservations) > 0 {
-		a.refuse(&Error{Code: codeNotSupported, Message: "a function that takes numbers from a sequence cannot be called by a cursor: it would run later", Hint: "Call it in a SELECT of its own."})
+		a.refuse(&Error{
+			Code: codeNotSupported, Message: "a function that takes numbers from a sequence cannot be called by a cursor: it would run later",
+			Hint: "Call it in a SELECT of its own.",
+		})
 	}
 	if a.t.State.WithHold && a.settles {
 		a.reject(&Error{
@@ -268,7 +271,8 @@ func (a *analysis) cursorGathers(query *pg.Node) bool {
 	t := a.t
 	locks := sqltree.Contains(query, func(n *pg.Node) bool { return n.GetLockingClause() != nil }) // when a row is fetched
 	switch {
-	case t.across.gather != nil || !t.Routing.Combine || t.Traits.Write || t.Kind != Scatter && (t.Kind != Keyed || len(t.Routing.keys) == 1 && !t.Routing.keys[0].many()):
+	case t.across.gather != nil || !t.Routing.Combine || t.Traits.Write ||
+		t.Kind != Scatter && (t.Kind != Keyed || len(t.Routing.keys) == 1 && !t.Routing.keys[0].many()):
 	case a.union != nil:
 		a.gather()
 	case a.last != nil:

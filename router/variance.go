@@ -32,7 +32,8 @@ func (g *grouper) variance(n *pg.Node, kind varianceKind) *pg.Node {
 	if kind.root {
 		result = replaced(exprOf(rootOfVariance), result)
 	}
-	return replaced(exprOf("CASE WHEN $1 OPERATOR(pg_catalog.<=) %d THEN NULL WHEN $2 OPERATOR(pg_catalog.<=) 0 THEN 0 ELSE $3 END", kind.lost), count, numerator, result)
+	return replaced(exprOf("CASE WHEN $1 OPERATOR(pg_catalog.<=) %d THEN NULL WHEN $2 OPERATOR(pg_catalog.<=) 0 THEN 0 ELSE $3 END", kind.lost),
+		count, numerator, result)
 }
 
 // rootOfVariance is the root of $1, rounded once to the scale of $1. sqrt does that, except for a number below 1e32 with less than 16

@@ -160,7 +160,8 @@ func (a *reader) fireInstead(view *topology.Table, event topology.TriggerEvents,
 func (a *reader) followOld(r *relation, old []output) {
 	for _, u := range r.table.Uniques {
 		i := r.table.ColumnIndex(u.Columns[0])
-		if len(u.Columns) > 1 || i < 0 || r.columns[i].node == nil || u.Partial || u.Late || u.Repeats() || len(r.table.Parts) > 0 || !a.schema.Holds(r.table, &u) {
+		if len(u.Columns) > 1 || i < 0 || r.columns[i].node == nil || u.Partial || u.Late || u.Repeats() ||
+			len(r.table.Parts) > 0 || !a.schema.Holds(r.table, &u) {
 			continue
 		}
 		for _, c := range old {

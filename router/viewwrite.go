@@ -114,7 +114,8 @@ func (u *updatableView) conflict(c *pg.OnConflictClause) *pg.OnConflictClause {
 	return &pg.OnConflictClause{Action: c.Action, Infer: infer, TargetList: u.targets(c.TargetList), WhereClause: c.WhereClause}
 }
 
-// asTable returns the view as a table through which a Replicate can copy rows. It is nil unless the view shows each column once, and the same rows on every shard.
+// asTable returns the view as a table through which a Replicate can copy rows.
+// It is nil unless the view shows each column once, and the same rows on every shard.
 func (a *catalog) asTable(u *updatableView) *topology.Table {
 	for one := u; one != nil; one = one.below {
 		if where := one.query.WhereClause; sqltree.Contains(where, isSubLink) || !a.settledEverywhere(where, false) {
@@ -182,7 +183,8 @@ func (a *reader) updatableTarget(v *pg.RangeVar, u *updatableView, event topolog
 	return w
 }
 
-// viewDefaults refuses a write that uses a default of a view, if the plan depends on it and the table has another one. given has the table's columns that get a value.
+// viewDefaults refuses a write that uses a default of a view, if the plan depends on it and the table has another one.
+// given has the table's columns that get a value.
 func (a *reader) viewDefaults(u *updatableView, given []int) {
 	for ; u != nil; u = u.below {
 		for at, i := range u.columns {
@@ -217,8 +219,9 @@ func (a *reader) hiddenDraws(u *updatableView) {
 	for i, c := range u.table.Columns {
 		if _, draws := drawOf(u.table, i); draws && !slices.Contains(u.columns, i) {
 			a.refuse(&Error{
-				Code: codeNotSupported, Message: "view " + quoteName(u.view.Name) + " hides column " + quoteName(c.Name) + ", whose default the proxy has to fill in",
-				Hint: "Let the view show the column, or insert into the table.",
+				Code:    codeNotSupported,
+				Message: "view " + quoteName(u.view.Name) + " hides column " + quoteName(c.Name) + ", whose default the proxy has to fill in",
+				Hint:    "Let the view show the column, or insert into the table.",
 			})
 			a.undrawn = true
 		}

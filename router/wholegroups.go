@@ -58,8 +58,8 @@ func windowOf(w *pg.WindowDef, s *pg.SelectStmt) *pg.WindowDef {
 	return whole
 }
 
-// drivingGroups returns the tables of rows.drives that drive a sub-query although it has groups, windows or DISTINCT. A view may hide the shard key, without which
-// its rows cannot be distinguished from their copies during a move: see anchor.
+// drivingGroups returns the tables of rows.drives that drive a sub-query although it has groups, windows or DISTINCT.
+// A view may hide the shard key, without which its rows cannot be distinguished from their copies during a move: see anchor.
 func (a *reader) drivingGroups(s *pg.SelectStmt, sc *scope, rows rowset) []*relation {
 	if s == a.top || a.viewDepth > 0 || a.bodies > 0 || s.Larg != nil || len(s.SortClause) > 0 || s.LimitCount != nil || s.LimitOffset != nil || distinctOn(s) {
 		return nil
@@ -74,7 +74,8 @@ func (a *reader) drivingGroups(s *pg.SelectStmt, sc *scope, rows rowset) []*rela
 func (b *finalStepper) countsKeys() bool {
 	others := func(n *pg.Node) bool {
 		f := n.GetFuncCall()
-		return f.GetAggDistinct() && (len(f.Args) != 1 || !slices.ContainsFunc(b.a.last.roots, func(r *relation) bool { return b.a.keepsApart(r, f.Args[0], b.sc) }))
+		return f.GetAggDistinct() &&
+			(len(f.Args) != 1 || !slices.ContainsFunc(b.a.last.roots, func(r *relation) bool { return b.a.keepsApart(r, f.Args[0], b.sc) }))
 	}
 	return !groupingSets(b.s) && !sqltree.Contains(&pg.Node{Node: &pg.Node_SelectStmt{SelectStmt: b.s}}, others)
 }

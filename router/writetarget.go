@@ -71,7 +71,8 @@ func (a *reader) target(v *pg.RangeVar, event topology.TriggerEvents) *writeTarg
 	return w
 }
 
-// returned gives the scope of RETURNING behind an UPDATE with this SET list, or a DELETE. The facts of WHERE do not hold for a column that may have got another value.
+// returned gives the scope of RETURNING behind an UPDATE with this SET list, or a DELETE.
+// The facts of WHERE do not hold for a column that may have got another value.
 // The shard key keeps them, as a row only stays on its shard with a key of that shard. Triggers are trusted to keep the key to which child tables refer.
 func (w *writeTarget) returned(set []*pg.Node, sc *scope) *scope {
 	if w.instead == nil && (w.table == nil || set == nil) {

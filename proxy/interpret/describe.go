@@ -44,7 +44,8 @@ func (c *call) described(d Description, probe string) ([]column, error) {
 	for i, f := range d.Fields {
 		use := fmt.Sprintf("%d::pg_catalog.oid, %d, 0", f.Type, d.Modifiers[i])
 		if names = append(names, fmt.Sprint("c", i)); probe != "" {
-			use = fmt.Sprintf("pg_catalog.pg_typeof(c%d), %d, pg_catalog.to_regcollation(pg_catalog.pg_collation_for(c%[1]d::pg_catalog.text))", i, d.Modifiers[i])
+			use = fmt.Sprintf("pg_catalog.pg_typeof(c%d), %d, pg_catalog.to_regcollation(pg_catalog.pg_collation_for(c%[1]d::pg_catalog.text))",
+				i, d.Modifiers[i])
 		}
 		uses = append(uses, fmt.Sprintf("(%d, %s, %s)", i, topology.Literal(f.Name), use))
 	}

@@ -116,7 +116,8 @@ func (c *call) diagnose(s *script.Stmt, in *scope) error {
 	items := map[string]string{"row_count": strconv.FormatInt(c.count, 10)}
 	if e := c.caught; e != nil {
 		items = map[string]string{
-			"row_count": items["row_count"], "returned_sqlstate": e.Code, "message_text": e.Message, "pg_exception_detail": e.Detail, "pg_exception_hint": e.Hint,
+			"row_count": items["row_count"], "returned_sqlstate": e.Code, "message_text": e.Message,
+			"pg_exception_detail": e.Detail, "pg_exception_hint": e.Hint,
 			"pg_exception_context": e.Where, "column_name": e.Column, "constraint_name": e.Constraint, "pg_datatype_name": e.DataType,
 			"table_name": e.Table, "schema_name": e.Schema,
 		}

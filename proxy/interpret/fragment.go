@@ -153,7 +153,8 @@ const (
 // export returns PL/pgSQL that sends some values to exchange. A message of level INFO passes any client_min_messages, and an error cannot take it back.
 func export(expressions ...string) string {
 	return fmt.Sprintf(`DECLARE "all" pg_catalog.text := ROW(%s); BEGIN FOR "at" IN 1..pg_catalog.length("all") BY %d LOOP `+
-		`RAISE INFO USING ERRCODE = '%s', MESSAGE = pg_catalog.substr("all", "at", %[2]d); END LOOP; END;`, strings.Join(expressions, ", "), pieceMax, codeExport)
+		`RAISE INFO USING ERRCODE = '%s', MESSAGE = pg_catalog.substr("all", "at", %[2]d); END LOOP; END;`,
+		strings.Join(expressions, ", "), pieceMax, codeExport)
 }
 
 // exchange runs a block, and returns the values of its export, nil if that was not reached. The client gets the other notices.

@@ -267,7 +267,8 @@ func (c *call) checkUnused(a script.Alteration) error {
 	for _, name := range a.Tables {
 		altered = append(altered, "pg_catalog.to_regclass("+literal(name)+")")
 	}
-	rows, err := c.ask("SELECT relname FROM pg_catalog.pg_class WHERE oid IN (" + strings.Join(read, ", ") + ") AND oid IN (" + strings.Join(altered, ", ") + ")")
+	rows, err := c.ask("SELECT relname FROM pg_catalog.pg_class WHERE oid IN (" + strings.Join(read, ", ") +
+		") AND oid IN (" + strings.Join(altered, ", ") + ")")
 	if len(rows) > 0 {
 		return raised(wire.CodeObjectInUse, `cannot %s "%s" because it is being used by active queries in this session`, a.Command, rows[0][0])
 	}

@@ -198,9 +198,10 @@ func (s *Splitter) checkFixed(row []byte) error {
 		column := &s.stmt.Table.Columns[f.Column]
 		if value, _ := s.format.read(row, f.At); sqltext.MovingValue(column.Type, string(value)) {
 			return &sqltext.Error{
-				Code:    "0A000",
-				Message: fmt.Sprintf("the value %q of column %q stands for the current time, which differs between the copies of a reference table", value, column.Name),
-				Hint:    "Write the time itself into the data, or INSERT the row.",
+				Code: "0A000",
+				Message: fmt.Sprintf("the value %q of column %q stands for the current time, which differs between the copies of a reference table",
+					value, column.Name),
+				Hint: "Write the time itself into the data, or INSERT the row.",
 			}
 		}
 	}

@@ -59,8 +59,9 @@ func (e *Extension) Unshardable(after *topology.Table) *sqltext.Error {
 		return nil
 	}
 	return &sqltext.Error{
-		Code: codeNotSupported, Message: "table " + quoteName(e.Table.Name) + " has all of its rows on every shard, and would be sharded with the new column", Detail: why,
-		Hint: "To keep it as it is, run first: shardctl table add --reference " + e.Table.String() + ". To shard it, create a new table and copy the rows.",
+		Code: codeNotSupported, Message: "table " + quoteName(e.Table.Name) + " has all of its rows on every shard, and would be sharded with the new column",
+		Detail: why,
+		Hint:   "To keep it as it is, run first: shardctl table add --reference " + e.Table.String() + ". To shard it, create a new table and copy the rows.",
 	}
 }
 

@@ -22,7 +22,9 @@ func (p *Planner) alterTable(s *pg.AlterTableStmt) {
 	}
 	chosen := table
 	table = p.withdrawChoice(s, table)
-	d := &definition{name: table.TableName, kind: table.Kind, key: table.KeyColumn(), primary: table.Primary, columns: slices.Clone(table.Columns), parts: table.InParts()}
+	d := &definition{
+		name: table.TableName, kind: table.Kind, key: table.KeyColumn(), primary: table.Primary, columns: slices.Clone(table.Columns), parts: table.InParts(),
+	}
 	d.inherits = table.Parent != (topology.TableName{}) && table.Whole == nil
 	p.placeByKeys(s, table, d)
 	p.deferParent(s, table, d)
@@ -75,7 +77,8 @@ func beyondPlainColumn(n *pg.Node) bool {
 	c := n.GetAlterTableCmd()
 	return c.Subtype != pg.AlterTableType_AT_AddColumn || slices.ContainsFunc(c.Def.GetColumnDef().GetConstraints(), func(n *pg.Node) bool {
 		k := n.GetConstraint()
-		return k.GetConname() != "" || !slices.Contains([]pg.ConstrType{pg.ConstrType_CONSTR_DEFAULT, pg.ConstrType_CONSTR_NULL, pg.ConstrType_CONSTR_NOTNULL}, k.GetContype())
+		return k.GetConname() != "" ||
+			!slices.Contains([]pg.ConstrType{pg.ConstrType_CONSTR_DEFAULT, pg.ConstrType_CONSTR_NULL, pg.ConstrType_CONSTR_NOTNULL}, k.GetContype())
 	})
 }
 
@@ -125,7 +128,8 @@ func (p *Planner) shardExtended(table *topology.Table, d *definition) {
 		return
 	}
 	kind, key, _, err := p.schema.Rules.Place(d.name, d.columns)
-	fits := err == nil && kind.ByKey() && !slices.Contains(d.reset, d.columns[key].Name) && table.LooseExclusion(topology.Placement{Key: d.columns[key].Name}) == nil
+	fits := err == nil && kind.ByKey() && !slices.Contains(d.reset, d.columns[key].Name) &&
+		table.LooseExclusion(topology.Placement{Key: d.columns[key].Name}) == nil
 	if p.Change.Extends.Shards = fits; fits {
 		d.kind, d.key = kind, d.columns[key].Name
 	}
@@ -196,7 +200,9 @@ func (p *Planner) alterCommand(table *topology.Table, d *definition, c *pg.Alter
 			part, whole = table, other
 		}
 		if other != nil && (other.Kind != table.Kind || other.KeyColumn() != table.KeyColumn()) && !p.reviseForFamily(part, whole) {
-			p.analysis.Refuse(&sqltext.Error{Code: codeNotSupported, Message: quoteName(table.Name) + " and " + quoteName(other.Name) + " are not sharded alike"})
+			p.analysis.Refuse(&sqltext.Error{
+				Code: codeNotSupported, Message: quoteName(table.Name) + " and " + quoteName(other.Name) + " are not sharded alike",
+			})
 		}
 		if c.Subtype == pg.AlterTableType_AT_AddInherit {
 			p.inherit(table)
@@ -233,7 +239,9 @@ func enableOurs(tables []*topology.Table) string {
 		FOR command IN SELECT pg_catalog.format('ALTER TABLE %s ENABLE %s TRIGGER %I', t.tgrelid::pg_catalog.regclass, CASE WHEN always THEN 'ALWAYS' END, t.tgname)
 			FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_proc p ON p.oid = t.tgfoid JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace,
 				LATERAL (SELECT pg_catalog.starts_with(t.tgname, '`+topology.ReferrerPrefix+`') OR n.nspname = '`+topology.PlaceSchema+`') a(always)
-			WHERE t.tgrelid = ANY (ARRAY[`+strings.Join(names, ", ")+`]::pg_catalog.regclass[]) AND (t.tgenabled = 'D' OR always AND t.tgenabled <> 'A') AND n.nspname IN ('`+OwnSchema+`', '`+topology.IndexSchema+`', '`+topology.PlaceSchema+`') LOOP
+			WHERE t.tgrelid = ANY (ARRAY[`+strings.Join(names, ", ")+
+		`]::pg_catalog.regclass[]) AND (t.tgenabled = 'D' OR always AND t.tgenabled <> 'A') AND n.nspname IN ('`+
+		OwnSchema+`', '`+topology.IndexSchema+`', '`+topology.PlaceSchema+`') LOOP
 			EXECUTE command;
 		END LOOP;
 	END`)

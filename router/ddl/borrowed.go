@@ -11,8 +11,8 @@ import (
 	"shardproxy/topology"
 )
 
-// Borrowed is a CREATE TABLE that takes columns from temporary objects (Change.Borrowed). Only one backend has these objects. It creates ProbeTable with the same columns,
-// and all shards get a text that lists them.
+// Borrowed is a CREATE TABLE that takes columns from temporary objects (Change.Borrowed). Only one backend has these objects.
+// It creates ProbeTable with the same columns, and all shards get a text that lists them.
 type Borrowed struct {
 	Probes []string // each creates ProbeTable
 	create string   // has a placeholder for each probe
@@ -61,7 +61,8 @@ func (p *Planner) borrowLike(s *pg.CreateStmt) {
 		switch table, _ := p.analysis.Table(like.Relation); {
 		case !table.IsTemporary():
 		case like.Options != 0:
-			p.refuse("LIKE with INCLUDING is not supported for temporary table "+quoteName(table.Name), "Leave INCLUDING out, and add defaults, constraints and indexes afterwards.")
+			p.refuse("LIKE with INCLUDING is not supported for temporary table "+quoteName(table.Name),
+				"Leave INCLUDING out, and add defaults, constraints and indexes afterwards.")
 		default:
 			s.TableElts[i] = b.add("CREATE TEMP TABLE " + ProbeTable + " (LIKE " + topology.TemporarySchema + "." + topology.Identifier(table.Name) + ")")
 		}

@@ -52,7 +52,8 @@ type Change struct {
 	Index         string // with GlobalIndexes: the name of the new index, "" if PostgreSQL chooses it
 	Command       string // the name of the command, if PostgreSQL would also run it in a transaction block
 
-	// Whether the shards of a large cluster must commit together. They must if a shard's own rows may make the statement fail, or it does not commute with writes.
+	// Whether the shards of a large cluster must commit together. They must if a shard's own rows may make the statement fail,
+	// or it does not commute with writes.
 	Fragile    bool
 	FragileFor []*topology.Table // it is Fragile unless its own transaction has created these tables
 	judged     bool

@@ -9,8 +9,9 @@ import (
 	"shardproxy/topology"
 )
 
-// commentOnKey keeps a user's comment on a foreign key apart from the marks that have the same place in the shards: topology.ColocationMark and DeferrableMark. The
-// comment goes to a trigger that PostgreSQL has made for the foreign key. The views of the catalogs show it as that of the foreign key.
+// commentOnKey keeps a user's comment on a foreign key apart from the marks that have the same place in the shards:
+// topology.ColocationMark and DeferrableMark. The comment goes to a trigger that PostgreSQL has made for the foreign key.
+// The views of the catalogs show it as that of the foreign key.
 func (p *Planner) commentOnKey(s *pg.CommentStmt) {
 	parts := sqltree.Names(s.Object.GetList().GetItems())
 	if s.Objtype != pg.ObjectType_OBJECT_TABCONSTRAINT || len(parts) < 2 {
@@ -34,7 +35,8 @@ func (p *Planner) commentOnKey(s *pg.CommentStmt) {
 	case stays == topology.ColocationMark, stays == topology.DeferrableMark:
 		stays = ""
 	}
-	p.Change.After = append(p.Change.After, KeyComment(table, f.Name, s.Comment), "COMMENT ON CONSTRAINT "+topology.Identifier(f.Name)+" ON "+table.SQL()+" IS "+topology.Literal(stays))
+	p.Change.After = append(p.Change.After, KeyComment(table, f.Name, s.Comment),
+		"COMMENT ON CONSTRAINT "+topology.Identifier(f.Name)+" ON "+table.SQL()+" IS "+topology.Literal(stays))
 }
 
 // KeyComment returns the SQL that stores the comment of a user on a foreign key.

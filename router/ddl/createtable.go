@@ -86,7 +86,8 @@ func (p *Planner) createTable(s *pg.CreateStmt) {
 	}
 }
 
-// placeLike gives a new table the shard key of the table whose columns it copies, and reports whether the rules would not. It may replace that table, or become its partition.
+// placeLike gives a new table the shard key of the table whose columns it copies, and reports whether the rules would not.
+// It may replace that table, or become its partition.
 func (p *Planner) placeLike(d *definition, like *topology.Table) bool {
 	if !like.Kind.ByKey() || like.Settled || like.Problem != "" {
 		return false
@@ -105,7 +106,8 @@ func (p *Planner) placeLike(d *definition, like *topology.Table) bool {
 func ChoiceNotice(schema *topology.Schema, t *topology.Table) string {
 	switch {
 	case t.Settled:
-		return storedWith(t.Name, schema.ParentOf(&t.ForeignKeys[slices.IndexFunc(t.ForeignKeys, func(f topology.ForeignKey) bool { return f.Colocation })]).Name)
+		return storedWith(t.Name,
+			schema.ParentOf(&t.ForeignKeys[slices.IndexFunc(t.ForeignKeys, func(f topology.ForeignKey) bool { return f.Colocation })]).Name)
 	case t.Kind.OnFirstShard():
 		return isSingle(t.Name)
 	case t.Kind.Replicated():
@@ -189,7 +191,8 @@ func (p *Planner) choosePlacement(d *definition, constraints []*pg.Constraint) b
 			return false
 		}
 		p.placeAt(d, key)
-		p.Change.Create.Notice = "table " + quoteName(d.name.Name) + " looks like a store of web sessions, so each shard has a part of its rows, by " + quoteName(key)
+		p.Change.Create.Notice = "table " + quoteName(d.name.Name) +
+			" looks like a store of web sessions, so each shard has a part of its rows, by " + quoteName(key)
 		return true
 	}
 	column := d.columns[ruled]
@@ -244,7 +247,8 @@ func isReference(table string) string {
 
 // serialOIDs are the types that stand for a number with a sequence.
 var serialOIDs = map[string]uint32{
-	"smallserial": shardkey.OIDInt2, "serial2": shardkey.OIDInt2, "serial": shardkey.OIDInt4, "serial4": shardkey.OIDInt4, "bigserial": shardkey.OIDInt8, "serial8": shardkey.OIDInt8,
+	"smallserial": shardkey.OIDInt2, "serial2": shardkey.OIDInt2, "serial": shardkey.OIDInt4, "serial4": shardkey.OIDInt4,
+	"bigserial": shardkey.OIDInt8, "serial8": shardkey.OIDInt8,
 }
 
 func newColumn(d *pg.ColumnDef) topology.Column {

@@ -29,8 +29,10 @@ func (p *Planner) dropKeys(s *pg.DropStmt) {
 		if table, _ := p.analysis.Table(v); table != nil {
 			for _, keys := range p.schema.KeysOf(table) {
 				s.Objects = append(s.Objects, pg.MakeListNode([]*pg.Node{pg.MakeStrNode(keys.Schema), pg.MakeStrNode(keys.Name)}))
-				if view := p.schema.Tables[topology.TableName{Schema: keys.Schema, Name: keys.Name + topology.ChangeSuffix}]; view != nil { // without the right, DROP TABLE gives the error
-					p.Change.Before = append(p.Change.Before, "DO "+topology.Literal("BEGIN DROP VIEW IF EXISTS "+view.SQL()+"; EXCEPTION WHEN insufficient_privilege THEN NULL; END"))
+				// Without the right, DROP TABLE gives the error.
+				if view := p.schema.Tables[topology.TableName{Schema: keys.Schema, Name: keys.Name + topology.ChangeSuffix}]; view != nil {
+					p.Change.Before = append(p.Change.Before,
+						"DO "+topology.Literal("BEGIN DROP VIEW IF EXISTS "+view.SQL()+"; EXCEPTION WHEN insufficient_privilege THEN NULL; END"))
 				}
 			}
 		}

@@ -40,18 +40,22 @@ func (p *Planner) foreignKey(d *definition, c *pg.Constraint) {
 		return
 	}
 	e := &sqltext.Error{
-		Code: codeNotSupported, Message: "the foreign key from " + quoteName(d.name.Name) + " to " + quoteName(c.Pktable.Relname) + " could refer to a row of another shard",
-		Hint: "Foreign keys hold over shards after: shardctl unique build",
+		Code:    codeNotSupported,
+		Message: "the foreign key from " + quoteName(d.name.Name) + " to " + quoteName(c.Pktable.Relname) + " could refer to a row of another shard",
+		Hint:    "Foreign keys hold over shards after: shardctl unique build",
 	}
 	if p.schema.ConstraintsSpanShards() {
-		e.Hint = "Child tables (INHERITS) need the shard keys of both tables in it, such as FOREIGN KEY (" + d.key + ", …) REFERENCES " + c.Pktable.Relname + " (" + parent.KeyColumn() + ", …). Or leave it out (Django: db_constraint=False)."
+		e.Hint = "Child tables (INHERITS) need the shard keys of both tables in it, such as FOREIGN KEY (" +
+			d.key + ", …) REFERENCES " + c.Pktable.Relname + " (" + parent.KeyColumn() + ", …). Or leave it out (Django: db_constraint=False)."
 	}
 	p.analysis.Refuse(e)
 }
 
 // defined gives the placement of a table's rows as topology.Apart wants it.
 func (p *Planner) defined(d *definition) *topology.Table {
-	t := &topology.Table{TableName: d.name, Kind: d.kind, Columns: d.columns, Key: slices.IndexFunc(d.columns, func(c topology.Column) bool { return c.Name == d.key })}
+	t := &topology.Table{
+		TableName: d.name, Kind: d.kind, Columns: d.columns, Key: slices.IndexFunc(d.columns, func(c topology.Column) bool { return c.Name == d.key }),
+	}
 	if old := p.schema.Tables[d.name]; old != nil && old.KeyColumn() == d.key {
 		t.KeyType, t.Colocation = old.KeyType, old.Colocation
 	} else if t.Key >= 0 {
@@ -99,11 +103,13 @@ func (p *Planner) checkLater(s *pg.AlterTableStmt, table *topology.Table) {
 	p.Change.Instead = p.deparse(&pg.Node{Node: &pg.Node_AlterTableStmt{AlterTableStmt: s}})
 }
 
-// alterConstraint keeps a foreign key DEFERRABLE if it leads to a table of keys, or will at the table's new placement. Its comment says whether the user has made it so, as after bind_key.
+// alterConstraint keeps a foreign key DEFERRABLE if it leads to a table of keys, or will at the table's new placement.
+// Its comment says whether the user has made it so, as after bind_key.
 func (p *Planner) alterConstraint(table *topology.Table, d *definition, c *pg.Constraint) {
 	leads := func(f topology.ForeignKey) bool {
 		parent := p.schema.ParentOf(&f)
-		return f.Name == c.Conname && parent != nil && (parent.HoldsKeys() || p.Change.Placement != nil && topology.Apart(p.defined(d), parent, f.Columns, f.To))
+		return f.Name == c.Conname && parent != nil &&
+			(parent.HoldsKeys() || p.Change.Placement != nil && topology.Apart(p.defined(d), parent, f.Columns, f.To))
 	}
 	if !slices.ContainsFunc(table.ForeignKeys, leads) {
 		return
@@ -122,8 +128,8 @@ func (p *Planner) alterConstraint(table *topology.Table, d *definition, c *pg.Co
 	}
 }
 
-// detachStrays takes the foreign keys that may lead to other shards out of new columns with a default, and adds them by commands of their own. Within the column they
-// cannot be NOT VALID, so each shard would look for the default among its own rows.
+// detachStrays takes the foreign keys that may lead to other shards out of new columns with a default, and adds them by commands of their own.
+// Within the column they cannot be NOT VALID, so each shard would look for the default among its own rows.
 func (p *Planner) detachStrays(s *pg.AlterTableStmt, table *topology.Table) {
 	for _, n := range s.Cmds {
 		c := n.GetAlterTableCmd()
@@ -231,7 +237,8 @@ func (p *Planner) releaseKeys(table, part *topology.Table) {
 	}
 	for _, keys := range p.schema.KeysAbove(table) {
 		if !strings.HasSuffix(keys.Name, topology.HereSuffix) {
-			p.Change.Before = append(p.Change.Before, "SELECT "+topology.IndexSchema+".release_partition("+topology.Literal(keys.Name)+", "+topology.Literal(part.SQL())+"::pg_catalog.regclass)")
+			p.Change.Before = append(p.Change.Before,
+				"SELECT "+topology.IndexSchema+".release_partition("+topology.Literal(keys.Name)+", "+topology.Literal(part.SQL())+"::pg_catalog.regclass)")
 		}
 	}
 }

@@ -57,7 +57,9 @@ func (p *Planner) Judge(n *pg.Node) {
 	case *pg.Node_IndexStmt:
 		s := v.IndexStmt
 		table, _ := p.analysis.Table(s.Relation)
-		mayFail := slices.ContainsFunc(slices.Concat(s.IndexParams, s.IndexIncludingParams), func(n *pg.Node) bool { return !isShort(table, n.GetIndexElem().GetName()) })
+		mayFail := slices.ContainsFunc(slices.Concat(s.IndexParams, s.IndexIncludingParams), func(n *pg.Node) bool {
+			return !isShort(table, n.GetIndexElem().GetName())
+		})
 		unless(!s.Unique && !mayFail && s.WhereClause == nil, s.Relation)
 		lock(s.Relation, "SHARE")
 	case *pg.Node_CreateTrigStmt:

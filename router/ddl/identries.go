@@ -30,7 +30,9 @@ func (p *Planner) setIDEntries(s *pg.AlterTableStmt, table *topology.Table) bool
 	on, ok := switchValue(o.Arg)
 	switch {
 	case !ok:
-		p.analysis.Refuse(&sqltext.Error{Code: "22023", Message: "invalid value for boolean option \"" + OwnSchema + "." + idEntries + "\"", Hint: "Use on or off."})
+		p.analysis.Refuse(&sqltext.Error{
+			Code: "22023", Message: "invalid value for boolean option \"" + OwnSchema + "." + idEntries + "\"", Hint: "Use on or off.",
+		})
 	case !table.Placed() || table.Schema == topology.IndexSchema:
 		p.refuse(quoteName(table.Name)+" has no global indexes", "")
 	case !p.schema.ConstraintsSpanShards() || !table.Fenced:

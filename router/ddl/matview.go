@@ -82,8 +82,10 @@ func fill(rows, query topology.TableName) string {
 
 // lockRows returns the SQL that prepares our table for DELETE. A publication FOR ALL TABLES has that table too, and then it needs a replica identity.
 func lockRows(rows topology.TableName) string {
-	return "DO " + topology.Literal("BEGIN LOCK TABLE "+rows.SQL()+" IN SHARE ROW EXCLUSIVE MODE; IF EXISTS (SELECT FROM pg_catalog.pg_publication, pg_catalog.pg_class c"+
-		" WHERE puballtables AND c.relreplident <> 'f' AND c.oid = "+topology.Literal(rows.SQL())+"::pg_catalog.regclass) THEN ALTER TABLE "+rows.SQL()+" REPLICA IDENTITY FULL; END IF; END")
+	return "DO " + topology.Literal("BEGIN LOCK TABLE "+rows.SQL()+
+		" IN SHARE ROW EXCLUSIVE MODE; IF EXISTS (SELECT FROM pg_catalog.pg_publication, pg_catalog.pg_class c"+
+		" WHERE puballtables AND c.relreplident <> 'f' AND c.oid = "+topology.Literal(rows.SQL())+
+		"::pg_catalog.regclass) THEN ALTER TABLE "+rows.SQL()+" REPLICA IDENTITY FULL; END IF; END")
 }
 
 // Refresh plans REFRESH MATERIALIZED VIEW. bound says that the session is bound to one shard.
@@ -108,7 +110,8 @@ func (p *Planner) Refresh(s *pg.RefreshMatViewStmt, view *topology.Table, bound 
 // checkConcurrent returns SQL that gives the errors of REFRESH MATERIALIZED VIEW CONCURRENTLY, as the shards get the statement without that word.
 func checkConcurrent(view topology.TableName) string {
 	return "DO " + topology.Literal(`DECLARE v pg_catalog.pg_class; BEGIN
-		SELECT * INTO v FROM pg_catalog.pg_class WHERE oid = `+topology.Literal(view.SQL())+`::pg_catalog.regclass AND relkind = 'm' AND pg_catalog.pg_has_role(relowner, 'USAGE');
+		SELECT * INTO v FROM pg_catalog.pg_class WHERE oid = `+topology.Literal(view.SQL())+
+		`::pg_catalog.regclass AND relkind = 'm' AND pg_catalog.pg_has_role(relowner, 'USAGE');
 		IF NOT v.relispopulated THEN
 			RAISE feature_not_supported USING MESSAGE = 'CONCURRENTLY cannot be used when the materialized view is not populated';
 		ELSIF FOUND AND NOT EXISTS (SELECT FROM pg_catalog.pg_index WHERE indrelid = v.oid AND indisunique AND indisvalid AND indpred IS NULL AND indexprs IS NULL) THEN

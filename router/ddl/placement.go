@@ -26,7 +26,8 @@ type PlacementChange struct {
 	Holds []*topology.Table
 }
 
-// placeOption gives the option of ALTER TABLE … SET (shardproxy.key = column), (shardproxy.parent = column) or (shardproxy.reference), nil if the statement is another.
+// placeOption gives the option of ALTER TABLE … SET (shardproxy.key = column), (shardproxy.parent = column) or (shardproxy.reference),
+// nil if the statement is another.
 func placeOption(s *pg.AlterTableStmt) *pg.DefElem {
 	for _, n := range s.Cmds {
 		for _, o := range n.GetAlterTableCmd().GetDef().GetList().GetItems() {
@@ -126,11 +127,13 @@ func (p *Planner) changePlacement(change *PlacementChange) {
 	case change.To.Parent != "" && t.Partitioned:
 		refuse("a partitioned table cannot be a child table", "Give it a shard key.")
 	case slices.ContainsFunc(p.schema.WithParts(t), resets):
-		refuse("a foreign key would change the shard key "+quoteName(change.To.Key)+" of a row", "Drop that foreign key, or make it anew with ON DELETE CASCADE.")
+		refuse("a foreign key would change the shard key "+quoteName(change.To.Key)+" of a row",
+			"Drop that foreign key, or make it anew with ON DELETE CASCADE.")
 	case p.tiedToSingle(change) != nil:
 		refuse("a foreign key would lead from other shards to a single table", "Give "+quoteName(p.tiedToSingle(change).Name)+" that place first.")
 	case change.To.Parent != "" && p.schema.ColocationKey(t, change.To.Parent) == nil:
-		refuse("column "+quoteName(change.To.Parent)+" does not say to which row of a sharded table they belong", "It must be NOT NULL, and by itself a foreign key that is ON DELETE CASCADE and not DEFERRABLE.")
+		refuse("column "+quoteName(change.To.Parent)+" does not say to which row of a sharded table they belong",
+			"It must be NOT NULL, and by itself a foreign key that is ON DELETE CASCADE and not DEFERRABLE.")
 	case change.To.Parent != "" && slices.Contains(change.Children, p.schema.KeyParent(p.schema.ColocationKey(t, change.To.Parent))):
 		refuse("column "+quoteName(change.To.Parent)+" refers to rows that live with them", "Give that table another place first.")
 	default:
@@ -157,7 +160,8 @@ func (p *Planner) placeByKeys(s *pg.AlterTableStmt, table *topology.Table, d *de
 	}
 	first := s.Cmds[0].GetAlterTableCmd()
 	k := first.Def.GetConstraint()
-	p.Change.RevealsOwner = len(s.Cmds) == 1 && first.Subtype == pg.AlterTableType_AT_AddConstraint && k.GetContype() == pg.ConstrType_CONSTR_FOREIGN && !k.SkipValidation &&
+	p.Change.RevealsOwner = len(s.Cmds) == 1 && first.Subtype == pg.AlterTableType_AT_AddConstraint &&
+		k.GetContype() == pg.ConstrType_CONSTR_FOREIGN && !k.SkipValidation &&
 		p.schema.Open(table) && (p.schema.Levels.ByOwners || p.mayBeChild(d, k))
 	if !plain || !table.Kind.ByKey() || !slices.Contains(d.reset, d.key) || !p.schema.MayChoose(d.name) {
 		return
@@ -224,12 +228,13 @@ func (p *Planner) deferParent(s *pg.AlterTableStmt, table *topology.Table, d *de
 			"Make the foreign key DEFERRABLE by a statement of its own.")
 	}
 	d.place("")
-	p.warn("rows cannot be stored with others by a DEFERRABLE foreign key, so table " + quoteName(table.Name) + " is a reference table now: every shard has all of its rows")
+	p.warn("rows cannot be stored with others by a DEFERRABLE foreign key, so table " + quoteName(table.Name) +
+		" is a reference table now: every shard has all of its rows")
 	p.changePlacement(&PlacementChange{Table: table, Runs: true})
 }
 
-// samePlacement keeps the rows of a table on their shards when its definition becomes d. If the rules for shard keys would then place them elsewhere, the table gets a
-// mark.
+// samePlacement keeps the rows of a table on their shards when its definition becomes d.
+// If the rules for shard keys would then place them elsewhere, the table gets a mark.
 func (p *Planner) samePlacement(table *topology.Table, d *definition) {
 	if table.Parent == (topology.TableName{}) && !table.Settled && table.Problem == "" {
 		p.keepPlacement(table, d)
@@ -244,7 +249,8 @@ func (p *Planner) keepPlacement(table *topology.Table, d *definition) {
 		mark = topology.ChosenMark(d.key)
 	}
 	kind, key, _, err := p.schema.Rules.Place(d.name, d.columns)
-	ordered := p.schema.Levels.ByOwners && mark == table.Mark && d.name == table.TableName && !table.Chosen() // without its mark, the schema could suggest another placement
+	// Without its mark, the schema could suggest another placement.
+	ordered := p.schema.Levels.ByOwners && mark == table.Mark && d.name == table.TableName && !table.Chosen()
 	if err == nil && !ordered && kind == d.kind && (kind.ByKey() || table.Mark == "") && (key < 0 || d.columns[key].Name == d.key) {
 		mark = ""
 	}

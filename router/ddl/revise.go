@@ -8,10 +8,11 @@ import (
 	"shardproxy/topology"
 )
 
-// The proxy has chosen a shard key (topology.Chooser) before it knew the whole migration. A later statement must not fail, or mean less, because of that choice.
+// The proxy has chosen a shard key (topology.Chooser) before it knew the whole migration.
+// A later statement must not fail, or mean less, because of that choice.
 
-// withdrawChoice makes a table a reference table again if ALTER TABLE does not fit the shard key that the proxy has chosen, and does not just drop or reset that
-// key. It returns the table as the statement then finds it. If it is empty, it gets a new choice afterwards.
+// withdrawChoice makes a table a reference table again if ALTER TABLE does not fit the shard key that the proxy has chosen,
+// and does not just drop or reset that key. It returns the table as the statement then finds it. If it is empty, it gets a new choice afterwards.
 func (p *Planner) withdrawChoice(s *pg.AlterTableStmt, table *topology.Table) *topology.Table {
 	if !table.Chosen() {
 		return table
@@ -40,14 +41,16 @@ func (p *Planner) withdrawChoice(s *pg.AlterTableStmt, table *topology.Table) *t
 	if misfit := drops && adds || retypes || resets && computes; !misfit {
 		return table
 	}
-	p.warn("the statement does not fit the shard key " + quoteName(key) + " that the proxy has chosen, so table " + quoteName(table.Name) + " is a reference table now, unless it is empty and has another owner")
+	p.warn("the statement does not fit the shard key " + quoteName(key) + " that the proxy has chosen, so table " +
+		quoteName(table.Name) + " is a reference table now, unless it is empty and has another owner")
 	p.changePlacement(&PlacementChange{Table: table, Runs: true})
 	reference := *table
 	reference.Kind, reference.Key, reference.KeyType, reference.ReferredByChildren, reference.Mark = topology.Reference, -1, topology.KeyNone, nil, topology.MarkOf("")
 	return &reference
 }
 
-// reviseForFamily gives a table the placement of the table whose partition or inheritance child it becomes, unless a user has placed it. It reports whether it does.
+// reviseForFamily gives a table the placement of the table whose partition or inheritance child it becomes, unless a user has placed it.
+// It reports whether it does.
 func (p *Planner) reviseForFamily(part, whole *topology.Table) bool {
 	if !p.schema.Levels.ByOwners || !p.schema.Open(part) || whole.Settled || p.Change.Placement != nil {
 		return false

@@ -13,7 +13,8 @@ const (
 	cellTokensMax = 64 // bounds how often the tokens of nested lists are read
 )
 
-// List is a long list of values or rows in a statement: that of VALUES, IN or ARRAY. It has no sub-query, and each of its parameters stands once in the statement.
+// List is a long list of values or rows in a statement: that of VALUES, IN or ARRAY.
+// It has no sub-query, and each of its parameters stands once in the statement.
 type List struct {
 	Items  []Item
 	Width  int   // cells of each item; a value is one cell
