@@ -1,6 +1,7 @@
 package txtime
 
 import (
+	"slices"
 	"strings"
 
 	"shardproxy/router/sqltext"
@@ -27,8 +28,16 @@ func (t *tokens) callAt(i int) (c call, ok bool) {
 		return call{i + 2, t.name(i), t.name(i)}, true
 	}
 	if t.isNow(i) {
-		typed := t.is(i+1, "::", "as") && t.namesTimeType(i+2)
-		return call{i + 1, "", "timestamptz"}, typed && (t.is(i+1, "::") && !t.is(i-1, "timestamp", "timestamptz", "zone") || t.is(i-2, "cast"))
+		before, after := i-1, i+1
+		for t.is(before, "(") && t.is(after, ")") && !t.callsFunction(before) {
+			before, after = before-1, after+1
+		}
+		name := after + 1
+		if t.is(name, "pg_catalog") && t.is(name+1, ".") {
+			name += 2
+		}
+		casts := t.is(after, "::") && !t.is(i-1, "timestamp", "timestamptz", "zone") || t.is(after, "as") && t.is(before-1, "cast")
+		return call{i + 1, "", "timestamptz"}, casts && slices.Contains(timeTypeNames, t.name(name))
 	}
 	if kind := t.list[i].kind; kind != sqltext.TokWord && kind != sqltext.TokQuoted || t.is(i-1, ".", "as") {
 		return c, false

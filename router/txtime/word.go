@@ -13,9 +13,9 @@ var timeTypes = map[uint32]string{1082: "date", 1083: "time", 1114: "timestamp",
 
 func (t *tokens) isNow(i int) bool { return sqltext.IsNow(t.text(i)) }
 
-func (t *tokens) namesTimeType(i int) bool {
-	return t.is(i, "timestamptz", "timestamp", "date", "time", "timetz")
-}
+var timeTypeNames = []string{"timestamptz", "timestamp", "date", "time", "timetz"}
+
+func (t *tokens) namesTimeType(i int) bool { return t.is(i, timeTypeNames...) }
 
 func (t *tokens) compares(i int) bool { return t.is(i, "=", "<", ">", "<=", ">=", "<>", "!=") }
 
@@ -84,4 +84,9 @@ func typeIn(table *topology.Table, column string) uint32 {
 		return 0
 	}
 	return table.Columns[table.ColumnIndex(column)].Type
+}
+
+// callsFunction reports whether the bracket at token i may have the arguments of a function.
+func (t *tokens) callsFunction(i int) bool {
+	return t.name(i-1) != "" && !t.is(i-1, "select", "returning", "where", "and", "or", "when", "then", "else", "between", "default")
 }
