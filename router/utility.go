@@ -4,7 +4,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"unicode/utf8"
 
 	pg "github.com/pganalyze/pg_query_go/v6"
 
@@ -336,13 +335,8 @@ func (a *analysis) execute(s *pg.ExecuteStmt) {
 	lx.Next() // EXECUTE
 	lx.Next()
 	t.Utility.Prepare.NameSpan = Span{Start: lx.Start, End: lx.Pos}
-	t.Utility.arguments = s.Params
 	for _, n := range s.Params {
-		arg := argument(n)
-		if at := max(n.GetAConst().GetLocation(), n.GetColumnRef().GetLocation(), n.GetFuncCall().GetLocation()); at > 0 {
-			arg.At = utf8.RuneCountInString(a.sql[:at]) + 1
-		}
-		t.Utility.Prepare.Arguments = append(t.Utility.Prepare.Arguments, arg)
+		t.Utility.Prepare.Arguments = append(t.Utility.Prepare.Arguments, argument(n))
 		a.expression(n, &scope{level: &level{top: true}})
 	}
 	if len(a.sharded) > 0 || len(a.copies) > 0 || len(t.Effects.Reservations) > 0 || t.Effects.Reports || t.Effects.Refers || t.Traits.Single { // any shard evaluates them

@@ -1,11 +1,5 @@
 package router
 
-import (
-	"strings"
-
-	pg "github.com/pganalyze/pg_query_go/v6"
-)
-
 // Utility is a utility statement, taken apart. Template.Kind says which field is filled.
 type Utility struct {
 	Name        string // of the cursor, prepared statement or channel; what DISCARD discards
@@ -15,8 +9,6 @@ type Utility struct {
 	Prepare     PrepareStmt
 	Copy        *CopyStmt
 	Explain     ExplainStmt
-
-	arguments []*pg.Node // of EXECUTE
 }
 
 // ExplainStmt is an EXPLAIN, taken apart. Except for EXPLAIN (SHARDPROXY), the rest of the Template is that of the explained statement.
@@ -96,13 +88,4 @@ type Argument struct {
 	Known bool
 	Null  bool
 	Value string // as PostgreSQL's input function of the parameter's type would read it
-	At    int    // the character, from 1, at which a literal, a name or a call stands in the text; 0 for all else
-}
-
-// ArgumentSQL is an argument of EXECUTE as an expression, false where it cannot be written anew.
-func (u *Utility) ArgumentSQL(i int) (string, bool) {
-	s := selectOf("SELECT")
-	s.TargetList = []*pg.Node{pg.MakeResTargetNodeWithVal(u.arguments[i], 0)}
-	sql, ok := deparse(s)
-	return strings.TrimPrefix(sql, "SELECT "), ok
 }
