@@ -131,7 +131,7 @@ func (s *session) staysPut(ctx context.Context, before *topology.Snapshot, c top
 		return nil
 	}
 	next, err := before.Apply(c)
-	switch says := t.Mark != "" || t.Settled; {
+	switch says := t.PlacementComment != "" || t.Settled; {
 	case err != nil || !misplaces(&next.Rules, t), says && set.Column == "" && !set.Reference:
 		return nil
 	case !says:

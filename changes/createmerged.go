@@ -10,7 +10,7 @@ import (
 
 	"shardproxy/changes/slots"
 	"shardproxy/internal/sleep"
-	"shardproxy/shard/mark"
+	"shardproxy/shard/marker"
 	"shardproxy/topology"
 	"shardproxy/wire"
 	"shardproxy/wire/wal"
@@ -128,7 +128,7 @@ func (s *session) store(ctx context.Context, stream *slots.Stream, results []mad
 // settle finds slots.Start.Early and Settled for each link. They are 0 if a prepared transaction does not end in time.
 func (s *session) settle(ctx context.Context) (early, settled []wal.LSN, err error) {
 	early, settled = make([]wal.LSN, len(s.links)), make([]wal.LSN, len(s.links))
-	if err := s.writeMarkers(ctx, mark.Probe, early); err != nil {
+	if err := s.writeMarkers(ctx, marker.Probe, early); err != nil {
 		return nil, nil, err
 	}
 	var late atomic.Bool
@@ -151,11 +151,11 @@ func (s *session) settle(ctx context.Context) (early, settled []wal.LSN, err err
 	if err != nil || late.Load() {
 		return settled, settled, err
 	}
-	return early, settled, s.writeMarkers(ctx, mark.Probe, settled)
+	return early, settled, s.writeMarkers(ctx, marker.Probe, settled)
 }
 
 // writeMarkers writes a marker on the shard of each link, and puts its position into at.
-func (s *session) writeMarkers(ctx context.Context, kind mark.Kind, at []wal.LSN) error {
+func (s *session) writeMarkers(ctx context.Context, kind marker.Kind, at []wal.LSN) error {
 	return each(s.links, func(i int) (err error) {
 		at[i], err = slots.WriteMarker(ctx, ask(s.cluster, &s.links[i].shard), kind)
 		return err
@@ -182,7 +182,7 @@ func (s *session) follow(ctx context.Context, slot string) (slots.Stream, error)
 // awaitLeader waits until the subscription has passed the snapshots of all shards.
 // It then takes the table's changes up to its own position from the table's stream, and so gets no row of the copy twice.
 func (s *session) awaitLeader(ctx context.Context, stream *slots.Stream) error {
-	if err := s.writeMarkers(ctx, mark.Tick, make([]wal.LSN, len(s.links))); err != nil {
+	if err := s.writeMarkers(ctx, marker.Tick, make([]wal.LSN, len(s.links))); err != nil {
 		return err
 	}
 	for deadline := time.Now().Add(leaderTime); time.Now().Before(deadline); {

@@ -148,7 +148,7 @@ func (s *cutShard) readSnapshot(before string) (*slots.Snapshot, error) {
 
 // awaitCrossings closes the commit gate, and waits a short time until the shard's crossings have ended.
 func (s *cutShard) awaitCrossings() error {
-	rows, err := s.link.rows(withValues(fence.AwaitCalm, "true", strconv.Itoa(s.gate)))
+	rows, err := s.link.rows(withValues(fence.AwaitCrossings, "true", strconv.Itoa(s.gate)))
 	if err == nil {
 		s.ended = rows[0][0]
 		s.gate, err = strconv.Atoi(rows[0][1])

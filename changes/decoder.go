@@ -7,7 +7,7 @@ import (
 	"fmt"
 
 	"shardproxy/internal/sleep"
-	"shardproxy/shard/mark"
+	"shardproxy/shard/marker"
 	"shardproxy/topology"
 	"shardproxy/wire/pgoutput"
 	"shardproxy/wire/wal"
@@ -116,7 +116,7 @@ func (d *decoder) truncate(ctx context.Context, m pgoutput.Truncate, at wal.LSN,
 
 func (d *decoder) message(ctx context.Context, m pgoutput.Message, at wal.LSN, data []byte) error {
 	prefix, t := string(m.Prefix), d.open
-	own := prefix == mark.Prefix || prefix == mark.MovePrefix
+	own := prefix == marker.Prefix || prefix == marker.MovePrefix
 	switch {
 	case t == nil && (own || !d.messages):
 		return nil
@@ -129,38 +129,38 @@ func (d *decoder) message(ctx context.Context, m pgoutput.Message, at wal.LSN, d
 	case !own && d.messages && !d.hidden && !d.copied:
 		t.last = at
 		return t.add(record{kind: 'M', lsn: at, body: data[1:]}, &d.spiller)
-	case prefix == mark.MovePrefix:
+	case prefix == marker.MovePrefix:
 		d.hidden = true
-	case prefix == mark.Prefix:
+	case prefix == marker.Prefix:
 		t.last = at
-		return d.takeMarker(ctx, mark.Parse(m.Content))
+		return d.takeMarker(ctx, marker.Parse(m.Content))
 	}
 	return nil
 }
 
-func (d *decoder) takeMarker(ctx context.Context, m mark.Mark) error {
+func (d *decoder) takeMarker(ctx context.Context, m marker.Marker) error {
 	if err := d.awaitShards(ctx, m); err != nil {
 		return err
 	}
 	switch m.Kind {
-	case mark.Tick:
+	case marker.Tick:
 		d.open.tick = true
-	case mark.After:
+	case marker.After:
 		if d.reachable(ctx, m) {
 			d.open.after = m
 		}
-	case mark.Decides, mark.Part:
+	case marker.Decides, marker.Part:
 		d.open.part = m
-	case mark.Hide, mark.Show:
-		d.hidden = m.Kind == mark.Hide
-	case mark.Tables:
+	case marker.Hide, marker.Show:
+		d.hidden = m.Kind == marker.Hide
+	case marker.Tables:
 		d.tables.stale = true
 	}
 	return nil
 }
 
 // awaitShards waits while a marker names a shard that is new to this proxy. Afterwards, a shard that the map lacks has left.
-func (d *decoder) awaitShards(ctx context.Context, m mark.Mark) error {
+func (d *decoder) awaitShards(ctx context.Context, m marker.Marker) error {
 	for i := 0; i < len(m.Shards); {
 		snap := d.tables.cluster.Snapshot()
 		if id, there := snap.ShardByName(m.Shards[i]); snap.Epoch >= m.Epoch || there && snap.Shards[id].State != topology.ShardJoining || d.source.ends() {
@@ -173,7 +173,7 @@ func (d *decoder) awaitShards(ctx context.Context, m mark.Mark) error {
 }
 
 // reachable reports false if the WAL of the old owner ends before the position of an After, as a failover has lost that part. The stream would wait for ever.
-func (d *decoder) reachable(ctx context.Context, m mark.Mark) bool {
+func (d *decoder) reachable(ctx context.Context, m marker.Marker) bool {
 	snap := d.tables.cluster.Snapshot()
 	id, there := snap.ShardByName(m.Shards[0])
 	if !there {

@@ -10,7 +10,7 @@ import (
 	"shardproxy/changes/slots"
 	"shardproxy/internal/sleep"
 	"shardproxy/proxy/backend"
-	"shardproxy/shard/mark"
+	"shardproxy/shard/marker"
 	"shardproxy/topology"
 	"shardproxy/wire"
 	"shardproxy/wire/wal"
@@ -274,7 +274,7 @@ func (m *merger) playPiece(ctx context.Context, s *source, to, shift wal.LSN) er
 		if t.end > to {
 			return nil
 		}
-		if t.part.Kind == mark.Decides {
+		if t.part.Kind == marker.Decides {
 			if err := m.awaitParts(ctx, t); err != nil {
 				return err
 			}
@@ -317,7 +317,7 @@ func (m *merger) probe(ctx context.Context, j *joint, s *source) error {
 	if err != nil {
 		return err
 	}
-	at, err := slots.WriteMarker(ctx, shard, mark.Probe)
+	at, err := slots.WriteMarker(ctx, shard, marker.Probe)
 	if err == nil {
 		m.bound(s, at, waiting)
 	}

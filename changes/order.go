@@ -6,7 +6,7 @@ import (
 
 	"shardproxy/changes/slots"
 	twophase "shardproxy/proxy/transaction"
-	"shardproxy/shard/mark"
+	"shardproxy/shard/marker"
 	"shardproxy/wire/wal"
 )
 
@@ -122,12 +122,12 @@ func (o *order) ready(t *transaction) bool {
 			s.waitsFor, s.lacks = other, t.joint
 			return false
 		}
-		if part := t.joint.on(other); part != nil && (t.part.Kind == mark.Part || other.planned < part.last) {
+		if part := t.joint.on(other); part != nil && (t.part.Kind == marker.Part || other.planned < part.last) {
 			s.waitsFor = other
 			return false
 		}
 	}
-	t.joint.planned = t.part.Kind == mark.Decides
+	t.joint.planned = t.part.Kind == marker.Decides
 	return true
 }
 
@@ -206,7 +206,7 @@ func (o *order) pass(t *transaction, from slots.Cut) []*transaction {
 	switch {
 	case t.sent:
 		return nil
-	case t.part.Kind == mark.Part:
+	case t.part.Kind == marker.Part:
 		return []*transaction{t}
 	}
 	j.planned, j.from = true, &from

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"shardproxy/changes/slots"
-	"shardproxy/shard/mark"
+	"shardproxy/shard/marker"
 	"shardproxy/topology"
 	"shardproxy/wire/wal"
 )
@@ -80,9 +80,9 @@ func (h *history) begin() {
 	}
 	if h.count++; len(parts) > 1 {
 		for _, t := range parts {
-			t.part = mark.Mark{Kind: mark.Part, GID: fmt.Sprint(h.count), Shards: names[:1]}
+			t.part = marker.Marker{Kind: marker.Part, GID: fmt.Sprint(h.count), Shards: names[:1]}
 		}
-		parts[0].part.Kind, parts[0].part.Shards = mark.Decides, names[1:]
+		parts[0].part.Kind, parts[0].part.Shards = marker.Decides, names[1:]
 	}
 	if len(parts) > 0 {
 		h.open = append(h.open, parts)
@@ -101,7 +101,7 @@ func (h *history) commitPart(i int) {
 func (h *history) move() {
 	key, to := h.random.IntN(len(h.owner)), h.random.IntN(len(h.sources))
 	if from := h.owner[key]; !h.locked[key] && from != to {
-		h.commit(&transaction{source: h.sources[to], after: mark.Mark{Kind: mark.After, LSN: h.record(from), Shards: []string{fmt.Sprint(from)}}})
+		h.commit(&transaction{source: h.sources[to], after: marker.Marker{Kind: marker.After, LSN: h.record(from), Shards: []string{fmt.Sprint(from)}}})
 		h.owner[key] = to
 	}
 }
@@ -180,12 +180,12 @@ func TestOrder(t *testing.T) {
 
 // TestPartBeforeSlot checks that a part goes alone once it is certain that the other one does not come, and not earlier.
 func TestPartBeforeSlot(t *testing.T) {
-	for _, kind := range []mark.Kind{mark.Decides, mark.Part} {
+	for _, kind := range []marker.Kind{marker.Decides, marker.Part} {
 		o := newOrder()
 		a, b := &source{link: &link{shard: topology.Shard{Name: "a"}}, start: slots.Start{WAL: "a"}}, &source{link: &link{shard: topology.Shard{Name: "b"}}, start: slots.Start{WAL: "b"}}
 		o.add(a)
 		o.add(b)
-		a.queue = []*transaction{{source: a, commit: 10, end: 20, part: mark.Mark{Kind: kind, GID: "g", Shards: []string{"b"}}}}
+		a.queue = []*transaction{{source: a, commit: 10, end: 20, part: marker.Marker{Kind: kind, GID: "g", Shards: []string{"b"}}}}
 		o.arrive(a.queue[0])
 		for _, step := range []struct {
 			what string

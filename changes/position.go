@@ -8,7 +8,7 @@ import (
 
 	"shardproxy/changes/slots"
 	"shardproxy/proxy/backend"
-	"shardproxy/shard/mark"
+	"shardproxy/shard/marker"
 	"shardproxy/topology"
 	"shardproxy/wire/wal"
 )
@@ -76,7 +76,7 @@ func (v *Server) sumAtBarrier(ctx context.Context, snap *topology.Snapshot) (sum
 	var markers strings.Builder
 	for _, shard := range snap.Shards {
 		if shard.State != topology.ShardJoining {
-			markers.WriteString("/* shardproxy: shard=" + shard.Name + " */ SELECT " + mark.Mark{Kind: mark.Probe}.Call() + ";")
+			markers.WriteString("/* shardproxy: shard=" + shard.Name + " */ SELECT " + marker.Marker{Kind: marker.Probe}.Call() + ";")
 		}
 	}
 	barrier := "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE;" + markers.String() + "COMMIT;"

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"shardproxy/changes/slots"
-	"shardproxy/shard/mark"
+	"shardproxy/shard/marker"
 	"shardproxy/wire"
 	"shardproxy/wire/wal"
 )
@@ -69,7 +69,7 @@ func (r *run) warnOfTruncate(t *transaction) {
 // awaitPeer waits at the marker of a move until the consumer has confirmed what the old owner had before. It does not wait for a consumer that has no
 // replication slot there.
 func (r *run) awaitPeer(ctx context.Context, t *transaction) error {
-	if t.after.Kind != mark.After {
+	if t.after.Kind != marker.After {
 		return nil
 	}
 	consumer, named := slots.Consumer(r.command.slot, r.Shard)

@@ -6,7 +6,7 @@ import (
 	"os"
 	"sync/atomic"
 
-	"shardproxy/shard/mark"
+	"shardproxy/shard/marker"
 	"shardproxy/wire/wal"
 )
 
@@ -25,9 +25,9 @@ type transaction struct {
 	xid         uint32
 	bare        bool // this is no transaction, but one logical message outside of all
 
-	tick  bool      // the transaction is sent even without changes
-	after mark.Mark // of kind After, or zero
-	part  mark.Mark // of kind Decides or Part, or zero
+	tick  bool          // the transaction is sent even without changes
+	after marker.Marker // of kind After, or zero
+	part  marker.Marker // of kind Decides or Part, or zero
 
 	relations        []*relation // records refer to them by index
 	records, changes int         // an origin is a record, but no change

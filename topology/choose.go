@@ -30,7 +30,7 @@ func (s *Schema) Open(t *Table) bool {
 	case strings.HasPrefix(t.Schema, "shardproxy") || s.Rules.SingleSchema(t.Schema) || t.Stored || t.InFamily() && !t.Partitioned:
 		return false
 	}
-	return s.Undecided(t) || t.Chosen() || t.Kind.ByKey() && t.Mark == ""
+	return s.Undecided(t) || t.Chosen() || t.Kind.ByKey() && t.PlacementComment == ""
 }
 
 // Choose returns the placement for t, a table that is Open. The present shard key stays, unless another one is clearly better.
@@ -338,7 +338,7 @@ func (s *Schema) Inherited(t *Table, old TableName, earlier *Schema) (p Placemen
 	kind, key, _, err := s.Rules.Place(t.TableName, fit)
 	switch {
 	case was != nil && was.Placed() && was.Problem == "" && !s.Undecided(was):
-		p, comment = was.Placement(), was.Mark
+		p, comment = was.Placement(), was.PlacementComment
 	case err != nil, earlier.Rules.Names(old) && !s.Rules.Names(t.TableName):
 		return p, "", false
 	case kind.ByKey() && (!t.Kind.ByKey() || s.Rules.Names(t.TableName)):
@@ -346,7 +346,7 @@ func (s *Schema) Inherited(t *Table, old TableName, earlier *Schema) (p Placemen
 	case s.Rules.Reference[t.TableName]:
 	case s.Levels.ByOwners && s.MayChoose(t.TableName) && isOwnerTable(t) && t.Kind.Replicated():
 		p.Key = ownKey(t, fit)
-		comment = ChosenMark(p.Key)
+		comment = ChosenComment(p.Key)
 	default:
 		return p, "", false
 	}
@@ -354,8 +354,8 @@ func (s *Schema) Inherited(t *Table, old TableName, earlier *Schema) (p Placemen
 	return p, comment, possible && p != t.Placement() && !t.Kind.OnFirstShard()
 }
 
-// SuggestedMark returns the placement comment for a table that gets the placement which Choose has returned. It is "" where the rules say the same.
-func (s *Schema) SuggestedMark(t *Table, p Placement) string {
+// SuggestedComment returns the placement comment for a table that gets the placement which Choose has returned. It is "" where the rules say the same.
+func (s *Schema) SuggestedComment(t *Table, p Placement) string {
 	key, sharded := s.Rules.keyOf(t.TableName, t.Columns)
 	switch {
 	case p.Parent != "" || key == p.Key:
@@ -363,5 +363,5 @@ func (s *Schema) SuggestedMark(t *Table, p Placement) string {
 	case sharded && p.Key == "":
 		return referenceComment
 	}
-	return ChosenMark(p.Key)
+	return ChosenComment(p.Key)
 }

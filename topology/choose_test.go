@@ -60,7 +60,7 @@ func chosen(t *testing.T, text string, byOwners bool) string {
 				continue
 			}
 			if p := s.Chooser().Choose(table); p != table.Placement() {
-				r.Mark, settled = s.SuggestedMark(table, p), false
+				r.PlacementComment, settled = s.SuggestedComment(table, p), false
 				if p.Parent != "" {
 					r.ForeignKeys[slices.IndexFunc(r.ForeignKeys, func(f ForeignKey) bool { return f.Name == p.Parent })].Colocation = true
 				}

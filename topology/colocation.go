@@ -16,16 +16,16 @@ type Colocation struct {
 	Column string
 }
 
-// ColocationMark is the comment, on a foreign key in the shards, that says that the rows of its table are co-located with those to which they refer.
-const ColocationMark = "shardproxy: its rows live with those to which they refer"
+// ColocationComment is the comment, on a foreign key in the shards, that says that the rows of its table are co-located with those to which they refer.
+const ColocationComment = "shardproxy: its rows live with those to which they refer"
 
 // ChildFencePrefix begins the names of the triggers that refuse child rows of an unowned parent row.
 const ChildFencePrefix = "shardproxy_guest_"
 
-// DeferrableMark is the comment, on a foreign key that leads to a table of keys, that says that the user has made it DEFERRABLE.
-const DeferrableMark = "DEFERRABLE"
+// DeferrableComment is the comment, on a foreign key that leads to a table of keys, that says that the user has made it DEFERRABLE.
+const DeferrableComment = "DEFERRABLE"
 
-// settle places r as a child table if one of its foreign keys has the ColocationMark, and reports whether it did. The parent may be a child table, too.
+// settle places r as a child table if one of its foreign keys has the ColocationComment, and reports whether it did. The parent may be a child table, too.
 func (p *placer) settle(r *Relation) bool {
 	for i := range r.ForeignKeys {
 		f := &r.ForeignKeys[i]
@@ -84,7 +84,7 @@ func (s *Schema) MayColocate(t, parent *Table, f *ForeignKey) bool {
 
 // Undecided reports whether t is a reference table only for lack of a shard key: nobody has asked for that.
 func (s *Schema) Undecided(t *Table) bool {
-	return t.Kind.Replicated() && (t.Mark == "" || s.lacksKey(t)) && !s.Rules.Unhold(t.TableName).Reference
+	return t.Kind.Replicated() && (t.PlacementComment == "" || s.lacksKey(t)) && !s.Rules.Unhold(t.TableName).Reference
 }
 
 // Children returns the tables whose rows are co-located with those of t, also by way of others. Each comes after the table with which it is co-located.
@@ -137,7 +137,7 @@ func (s *Schema) ColocationKey(t *Table, column string) *ForeignKey {
 		}
 		asked := *f
 		if parent := s.ParentOf(f); parent != nil && parent.HoldsKeys() { // a foreign key to a table of keys is always DEFERRABLE
-			asked.Deferrable = f.Late || f.Marked
+			asked.Deferrable = f.Late || f.UserDeferrable
 		}
 		if parent := s.KeyParent(f); parent != t && s.CouldLiveWith(t, column, parent, &asked) {
 			return f
@@ -183,7 +183,7 @@ func (s *Schema) ParentsFirst(list []*Table) []*Table {
 	return ordered
 }
 
-// Resettled is for a table of Unsettled. The foreign key to its parent may only have been made anew, or have lost its comment (ColocationMark).
+// Resettled is for a table of Unsettled. The foreign key to its parent may only have been made anew, or have lost its comment (ColocationComment).
 // Then Resettled returns the foreign key that has taken its place, and the rows can stay where they are. Otherwise it returns nil.
 func (s *Schema) Resettled(t, before *Table) *ForeignKey {
 	toParent := func(f ForeignKey) bool { return f.Colocation }

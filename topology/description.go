@@ -9,7 +9,7 @@ func (s *Schema) Description() Description {
 	for oid, r := range d.Relations {
 		if t := s.Tables[r.TableName]; t != nil && t.Placed() && t.Schema != IndexSchema && t.Problem == "" && !t.Settled {
 			commented := *r
-			commented.Mark = MarkOf(t.ruleKey())
+			commented.PlacementComment = PlacementCommentOf(t.ruleKey())
 			d.Relations[oid] = &commented
 		}
 	}

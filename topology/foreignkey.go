@@ -24,13 +24,13 @@ type ForeignKey struct {
 	To      []string // the columns of the parent, in the same order
 	Numbers []int    // numbers of the columns in To: see Relation.Numbers
 
-	Deferrable bool
-	Marked     bool // the user has declared it DEFERRABLE: it has DeferrableMark
-	Late       bool // it is checked at the end of the transaction
-	Cascades   bool // ON DELETE CASCADE
-	Resets     bool // ON DELETE SET NULL or SET DEFAULT
-	Colocation bool // each row is on the shard of the row that it refers to: see Table.Colocation
-	Unchecked  bool // NOT VALID: some rows may have no parent
+	Deferrable     bool
+	UserDeferrable bool `json:"Marked"` // the user has declared it DEFERRABLE: it has DeferrableComment
+	Late           bool // it is checked at the end of the transaction
+	Cascades       bool // ON DELETE CASCADE
+	Resets         bool // ON DELETE SET NULL or SET DEFAULT
+	Colocation     bool // each row is on the shard of the row that it refers to: see Table.Colocation
+	Unchecked      bool // NOT VALID: some rows may have no parent
 
 	Triggers []string // the triggers of its table whose names begin with ReferrerPrefix
 }

@@ -16,7 +16,7 @@ const KnownLevel = LevelWaves
 // LevelFlat is the level from which everyday statements reach a bounded number of shards: ids have entries, and no table of keys is the same on all shards.
 const LevelFlat Level = 2
 
-// LevelOwners is the level from which Levels.ByOwners may be set: older proxies cannot read a ChosenMark.
+// LevelOwners is the level from which Levels.ByOwners may be set: older proxies cannot read a ChosenComment.
 const LevelOwners Level = 3
 
 // LevelCuts is the level from which transactions over several shards are counted on each of them, so that a read can find out whether it sees them whole.

@@ -15,21 +15,21 @@ const (
 	referenceComment    = "shardproxy: every shard has its rows"
 )
 
-// ParentComment is the placement comment of a child table whose parent a user has chosen. It places no rows: ColocationMark does.
+// ParentComment is the placement comment of a child table whose parent a user has chosen. It places no rows: ColocationComment does.
 const ParentComment = "shardproxy: a user has chosen its parent"
 
-// MarkOf returns the placement comment for a table that is sharded by the column key.
+// PlacementCommentOf returns the placement comment for a table that is sharded by the column key.
 // If key is "", the placement comment is that of a reference table.
-func MarkOf(key string) string {
+func PlacementCommentOf(key string) string {
 	if key == "" {
 		return referenceComment
 	}
 	return keyCommentPrefix + key
 }
 
-// ChosenMark is MarkOf for a placement that a Chooser has found.
+// ChosenComment is PlacementCommentOf for a placement that a Chooser has found.
 // It may be replaced by a better one, so a reference table has no such placement comment.
-func ChosenMark(key string) string {
+func ChosenComment(key string) string {
 	if key == "" {
 		return ""
 	}
@@ -37,7 +37,7 @@ func ChosenMark(key string) string {
 }
 
 // Chosen reports whether a Chooser has found the shard key of t, and no user has confirmed it.
-func (t *Table) Chosen() bool { return strings.HasPrefix(t.Mark, chosenCommentPrefix) }
+func (t *Table) Chosen() bool { return strings.HasPrefix(t.PlacementComment, chosenCommentPrefix) }
 
 // place is KeyRules.Place for an existing table, whose placement comment overrides the rules.
 func (t *Table) place(rules KeyRules) (kind TableKind, key int, keyType KeyType, err error) {
@@ -45,11 +45,11 @@ func (t *Table) place(rules KeyRules) (kind TableKind, key int, keyType KeyType,
 		return Local, -1, KeyNone, nil
 	}
 	for _, prefix := range []string{keyCommentPrefix, chosenCommentPrefix} {
-		if column, ok := strings.CutPrefix(t.Mark, prefix); ok {
+		if column, ok := strings.CutPrefix(t.PlacementComment, prefix); ok {
 			return placeBy(t.TableName, t.Columns, column)
 		}
 	}
-	if t.Mark == referenceComment {
+	if t.PlacementComment == referenceComment {
 		return Reference, -1, KeyNone, nil
 	}
 	return rules.Place(t.TableName, t.Columns)
@@ -86,7 +86,7 @@ func (s *Schema) lacksKey(t *Table) bool {
 		}
 	}
 	_, ok := s.Fallback(t.TableName, t.Columns, reset)
-	return ok && t.Mark == referenceComment
+	return ok && t.PlacementComment == referenceComment
 }
 
 // SessionKey returns the column that identifies a row, if a table looks like a store of web sessions, else "". Name and columns decide, because a dump adds the

@@ -130,7 +130,7 @@ func (s *Schema) FindsChildren(t *Table, f *ForeignKey) *Table {
 // array. The result is "" if a shard cannot tell.
 func (s *Schema) ChildrenHereSQL(child *Table, f *ForeignKey, keys string) string {
 	here := s.FindsChildren(child, f)
-	if here == nil || f.Late || f.Marked || child.Colocation != nil {
+	if here == nil || f.Late || f.UserDeferrable || child.Colocation != nil {
 		return ""
 	}
 	r, _ := s.ReferrerOf(child, f)

@@ -6,7 +6,7 @@ import "slices"
 // The child tables follow t, so they must be such tables, too.
 func (s *Schema) Revocable(t *Table) bool {
 	own := func(t *Table) bool {
-		return s.MayChoose(t.TableName) && t.Parent == (TableName{}) && (t.Chosen() || t.Settled && t.Mark == "" && s.Levels.ByOwners)
+		return s.MayChoose(t.TableName) && t.Parent == (TableName{}) && (t.Chosen() || t.Settled && t.PlacementComment == "" && s.Levels.ByOwners)
 	}
 	return own(t) && t.Placement() != s.ByRules(t) && !slices.ContainsFunc(s.Children(t), func(child *Table) bool { return !own(child) })
 }
@@ -38,7 +38,7 @@ func (s *Schema) Revoked(tables []*Table) *Schema {
 			continue
 		}
 		r := *was
-		r.Mark, r.ForeignKeys, r.Fires = MarkOf(to.Key), slices.Clone(r.ForeignKeys), slices.Clone(r.Fires)
+		r.PlacementComment, r.ForeignKeys, r.Fires = PlacementCommentOf(to.Key), slices.Clone(r.ForeignKeys), slices.Clone(r.Fires)
 		for i := range r.ForeignKeys {
 			r.ForeignKeys[i].Colocation = false
 		}

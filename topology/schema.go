@@ -134,13 +134,13 @@ type Table struct {
 	Unlogged           bool        // the table, a partition or a child is unlogged: replicas do not have its rows
 	Fenced             bool        // it has the triggers of package fence
 	Unshared           bool        // a single table that a function has made: only the first shard has it
-	Mark               string      // overrides the rules: see MarkOf; "": the rules decide
+	PlacementComment   string      `json:"Mark"` // overrides the rules: see PlacementCommentOf; "": the rules decide
 	Partitioned        bool        // it may have partitions, which get its row triggers from PostgreSQL
 	Parent             TableName   // of a partition or inheritance child: the table whose placement it shares
 	Whole              *Table      // of a partition: the partitioned table
 	Divided            []string    // of a partitioned table: the columns of its partition key
 	Parts              []TableName // its partitions and inheritance children, and in turn theirs
-	Settled            bool        // it is a child table: see ColocationMark
+	Settled            bool        // it is a child table: see ColocationComment
 	Colocation         *Colocation // the parent column to which column Key refers; nil: the hash of the key decides the shard
 	ReferredByChildren []string    // columns by which rows of other tables are co-located with those of this one
 	Uniques            []Unique    // its unique indexes
@@ -221,7 +221,7 @@ type Schema struct {
 	Implicit  []string            // the names of the functions with Function.Implicit
 	Rules     KeyRules            // the rules that have placed the tables, and will place new ones
 	Mode      Mode
-	Streamed  bool // consumers may read streams of changes, so sessions write markers for them: see package shard/mark
+	Streamed  bool // consumers may read streams of changes, so sessions write markers for them: see package shard/marker
 
 	Held map[TableName]TableHold // the tables for which statements wait; nil: none
 
@@ -378,7 +378,7 @@ func (s *Schema) WithFences(names []TableName) *Schema {
 func (s *Schema) WithPlacementComment(name TableName, comment string) *Schema {
 	next, oid := *s, s.special[name]
 	r := *s.relations[oid]
-	r.Fenced, r.Mark = true, comment
+	r.Fenced, r.PlacementComment = true, comment
 	next.Version, next.touched = nextSchemaVersion(), nil
 	next.replace(map[uint32]*Relation{oid: &r}, []uint32{oid})
 	next.touched = append(next.touched, s.touched...)

@@ -12,8 +12,8 @@ import (
 // A proxy of an earlier version finds no such column, and refuses statements that use the table.
 const SingleKey = "shardproxy:single"
 
-// SingleMark is the placement comment of a single table.
-const SingleMark = keyCommentPrefix + SingleKey
+// SingleComment is the placement comment of a single table.
+const SingleComment = keyCommentPrefix + SingleKey
 
 // EveryTable is the name of a table in a rule for a whole schema: new tables of that schema are single tables.
 const EveryTable = "*"

@@ -13,7 +13,7 @@ type Bind struct {
 	Rest              []byte // the part of the body after the names, as far as it was given
 	Types             []byte // OIDs of the declared parameter types, 4 bytes each; the caller sets them
 	Missed            bool   // Param was asked for a parameter that is beyond the given part of the body
-	Absent            bool   // Param was asked for a parameter that the client has not sent
+	ParamMissing      bool   // Param was asked for a parameter that the client has not sent
 
 	formats []byte // 2 bytes each
 	count   int
@@ -54,7 +54,7 @@ func (b *Bind) Count() int { return b.count }
 // the body.
 func (b *Bind) Param(i int) (value []byte, binaryFormat, null, ok bool) {
 	if i < 0 || i >= b.count {
-		b.Absent = true
+		b.ParamMissing = true
 		return nil, false, false, false
 	}
 	if i < b.asked {

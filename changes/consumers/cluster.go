@@ -15,7 +15,7 @@ import (
 	"shardproxy/internal/progress"
 	"shardproxy/internal/sleep"
 	"shardproxy/internal/timelimit"
-	"shardproxy/shard/mark"
+	"shardproxy/shard/marker"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 	"shardproxy/wire"
@@ -149,7 +149,7 @@ func (c *Cluster) AwaitConfirmed(ctx context.Context, shard *topology.Shard, wit
 	var refused *wire.Error
 	err := c.on(ctx, shard, func(ctx context.Context, query inspect.Query) error {
 		var err error
-		end, err = slots.WriteMarker(ctx, query, mark.Tick)
+		end, err = slots.WriteMarker(ctx, query, marker.Tick)
 		refused, _ = errors.AsType[*wire.Error](err)
 		return err
 	})

@@ -43,7 +43,7 @@ CREATE TABLE IF NOT EXISTS shardproxy.stream_tables (
 const openSQL = `GRANT SELECT ON shardproxy.streams, shardproxy.stream_rounds, shardproxy.stream_copies, shardproxy.stream_tables TO PUBLIC;
 GRANT INSERT ON shardproxy.stream_tables TO PUBLIC`
 
-// ErrMarkersRefused says that the sessions of applications could not write their markers (package mark).
+// ErrMarkersRefused says that the sessions of applications could not write their markers (package marker).
 var ErrMarkersRefused = errors.New("not every role may call pg_logical_emit_message")
 
 // Install makes the tables on a shard, where they are missing. Once the first shard has them, the schema is Streamed, and all sessions write

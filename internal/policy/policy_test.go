@@ -41,23 +41,23 @@ const policy = `
 	internal/durable                                                    < topology/keeper
 	topology cmp rapid                                                  < topology/topologytest
 
-	topology                                                            < shard/mark
+	topology                                                            < shard/marker
 	topology topology/inspect                                           < changes/slots
-	shard/mark shard/fence                                              < changes/slots
+	shard/marker shard/fence                                            < changes/slots
 	topology topology/inspect topology/fingerprint                      < changes/publication
 	wire topology topology/inspect                                      < changes/consumers
-	shard/mark changes/slots errgroup                                   < changes/consumers
+	shard/marker changes/slots errgroup                                 < changes/consumers
 
 	topology pg_query protobuf otter                                    < router
 	topology topology/inspect                                           < shard/fence
 	topology topology/inspect shard/fence router                        < shard/globalindex
-	shard/mark                                                          < shard/globalindex
+	shard/marker                                                        < shard/globalindex
 	wire topology otter errgroup internal/durable                       < proxy/backend
 	topology/inspect                                                    < proxy/backend
 	wire topology proxy/backend                                         < proxy/backend/backendtest
 	internal/pgtest internal/postgres                                   < proxy/backend/backendtest
 	wire topology proxy/backend shard/fence errgroup                    < proxy/transaction
-	shard/mark                                                          < proxy/transaction
+	shard/marker                                                        < proxy/transaction
 	topology/inspect topology/gossip                                    < proxy/transaction
 
 	shard/globalindex                                                   < proxy/transaction
@@ -94,16 +94,16 @@ const policy = `
 	proxy/execute proxy/interpret proxy/rowbuf                          < proxy/session
 	wire topology router proxy/backend shard/globalindex shard/fence    < proxy/session
 	proxy/cluster proxy/cluster/heat proxy/transaction                  < proxy/session
-	shard/mark changes/slots                                            < proxy/session
+	shard/marker changes/slots                                          < proxy/session
 	topology/inspect topology/gossip proxy/tracing                      < proxy/session
 	wire topology router proxy/backend shard/globalindex shard/fence    < proxy/define
 	proxy/execute proxy/rowbuf                                          < proxy/define
-	proxy/session proxy/cluster shard/mark                              < proxy/define
+	proxy/session proxy/cluster shard/marker                            < proxy/define
 	proxy/define                                                        < proxy
 	proxy/execute proxy/rowbuf                                          < proxy
 	wire wire/pgoutput topology topology/inspect                        < changes
 	router proxy/backend shard/fence proxy/transaction proxy/cluster    < changes
-	shard/mark changes/slots wire/replication errgroup                  < changes
+	shard/marker changes/slots wire/replication errgroup                < changes
 	wire topology router proxy/backend topology/gossip                  < proxy
 	proxy/cluster/heat changes                                          < proxy
 	proxy/cluster proxy/transaction proxy/session shard/globalindex     < proxy
@@ -112,10 +112,10 @@ const policy = `
 	rebalance topology topology/inspect errgroup                        < rebalance/weigh
 	topology shard/fence pgconn                                         < operate/place
 	topology topology/inspect shard/fence wire/pgoutput                 < rebalance/mover
-	pgx pgconn wire wire/replication errgroup shard/mark                < rebalance/mover
+	pgx pgconn wire wire/replication errgroup shard/marker              < rebalance/mover
 	rebalance rebalance/mover shard/fence pgx errgroup                  < rebalance/coordinator
 	topology topology/catalog topology/keeper                           < rebalance/coordinator
-	topology/inspect shard/mark                                         < rebalance/coordinator
+	topology/inspect shard/marker                                       < rebalance/coordinator
 	rebalance/mover shard/fence pgx pgconn errgroup                     < operate/join
 	topology topology/catalog topology/keeper                           < operate/join
 	topology/inspect topology/fingerprint                               < operate/join

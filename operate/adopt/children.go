@@ -11,7 +11,7 @@ import (
 	"shardproxy/topology/inspect"
 )
 
-// With one shard, the rows of a table are with their parents already, so a comment on the foreign key is all that the table needs (topology.ColocationMark).
+// With one shard, the rows of a table are with their parents already, so a comment on the foreign key is all that the table needs (topology.ColocationComment).
 // But from that moment, the proxies look up each parent in a global index. That index must be complete before, and unique build makes it only for a table that
 // has a child table. So an empty table, the stand-in, is co-located with the parent first. No client waits for any of this.
 

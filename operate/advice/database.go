@@ -143,7 +143,7 @@ func asWritten(d topology.Description) topology.Description {
 		r.Fenced = true
 		for i := range r.ForeignKeys {
 			if f := &r.ForeignKeys[i]; now.LeadsToKeys(f) && now.KeyParent(f) != nil {
-				f.Parent, f.Deferrable = oids[now.KeyParent(f).TableName], f.Late || f.Marked
+				f.Parent, f.Deferrable = oids[now.KeyParent(f).TableName], f.Late || f.UserDeferrable
 			}
 		}
 	}

@@ -49,7 +49,7 @@ func (d *Database) installed(bare *topology.Schema, relations map[uint32]*topolo
 		r := edit(ref.Table)
 		f := &r.ForeignKeys[slices.IndexFunc(r.ForeignKeys, func(f topology.ForeignKey) bool { return f.Name == ref.Key.Name })]
 		trigger := topology.Referrer{Table: ref.Table, Key: ref.Key, Keys: keys}.NewTrigger(topology.Tag(i+1), 0).Trigger
-		f.Parent, f.Marked, f.Deferrable, f.Triggers = keyTables[keys], f.Deferrable, true, []string{trigger}
+		f.Parent, f.UserDeferrable, f.Deferrable, f.Triggers = keyTables[keys], f.Deferrable, true, []string{trigger}
 	}
 	return d.schemaOf(relations, bare.Rules)
 }

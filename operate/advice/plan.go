@@ -77,7 +77,7 @@ func (d *Database) propose(c Choice, earlier topology.KeyRules) (*Plan, error) {
 		switch place, chosen := c.Places[t.TableName]; {
 		case chosen:
 			p.setRule(t.TableName, place.Key, "you have chosen it")
-		case p.rules.Names(t.TableName), t.Mark != "", t.Settled:
+		case p.rules.Names(t.TableName), t.PlacementComment != "", t.Settled:
 		case earlier.Names(t.TableName):
 			p.setRule(t.TableName, earlier.Explicit[t.TableName], "an earlier run has chosen it")
 		case empty.BecomesSingle(t.TableName, t.Columns):
@@ -224,13 +224,13 @@ func (p *Plan) followSchema() {
 			if to := wishes[t]; to.Parent != "" {
 				p.Schema.ColocationKey(t, to.Parent).Colocation = true // the table shares its foreign keys with its relation
 			} else {
-				p.relations[p.db.oids[t.TableName]].Mark = p.Schema.SuggestedMark(t, to)
+				p.relations[p.db.oids[t.TableName]].PlacementComment = p.Schema.SuggestedComment(t, to)
 			}
 		}
 	}
 	for _, t := range p.Tables() {
 		switch {
-		case t.Mark == written[p.db.oids[t.TableName]].Mark:
+		case t.PlacementComment == written[p.db.oids[t.TableName]].PlacementComment:
 		case t.Kind.Replicated():
 			p.setRule(t.TableName, "", "a foreign key resets the column that the rules name, or its type cannot be a shard key")
 		case t.Settled:

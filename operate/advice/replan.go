@@ -101,7 +101,7 @@ func (m *model) schemaOf(l layout) *topology.Schema {
 
 // setOption stores an option in a relation whose foreign keys are its own.
 func setOption(r *topology.Relation, o *option, oids map[topology.TableName]uint32) {
-	r.Mark, r.Watches = topology.MarkOf(o.Key), nil
+	r.PlacementComment, r.Watches = topology.PlacementCommentOf(o.Key), nil
 	if o.spares {
 		r.Watches = []string{topology.SpareTrigger}
 	}

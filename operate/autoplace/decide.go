@@ -30,7 +30,7 @@ type Settings struct {
 // mustStay reports whether the advice may not change a table. That holds for a placement that a user has chosen, and for a table that a coordinator has
 // changed before: so no table goes back and forth, and a user who takes a step back has the last word. bytes is -1 if the size is not known.
 func mustStay(schema *topology.Schema, t *topology.Table, bytes int64, journal []catalog.AutoPlacement, s Settings, now time.Time) bool {
-	if t.Mark != "" && !t.Chosen() || !schema.MayChoose(t.TableName) || s.BytesMax > 0 && (bytes < 0 || bytes > s.BytesMax) {
+	if t.PlacementComment != "" && !t.Chosen() || !schema.MayChoose(t.TableName) || s.BytesMax > 0 && (bytes < 0 || bytes > s.BytesMax) {
 		return true
 	}
 	return slices.ContainsFunc(journal, func(e catalog.AutoPlacement) bool {

@@ -79,8 +79,8 @@ func TestMustStay(t *testing.T) {
 		want           bool
 	}{
 		{"free", "", 100, false},
-		{"chosen by the schema", topology.ChosenMark("owner_id"), 100, false},
-		{"placed by a user", topology.MarkOf(""), 100, true},
+		{"chosen by the schema", topology.ChosenComment("owner_id"), 100, false},
+		{"placed by a user", topology.PlacementCommentOf(""), 100, true},
 		{"ruled", "", 100, true},
 		{"large", "", 101, true},
 		{"not measured", "", -1, true},
@@ -88,7 +88,7 @@ func TestMustStay(t *testing.T) {
 		{"failed now", "", 100, true},
 		{"failed long ago", "", 100, false},
 	} {
-		if got := mustStay(schema, &topology.Table{TableName: public(c.table), Mark: c.comment}, c.bytes, journal, Settings{BytesMax: 100}, now); got != c.want {
+		if got := mustStay(schema, &topology.Table{TableName: public(c.table), PlacementComment: c.comment}, c.bytes, journal, Settings{BytesMax: 100}, now); got != c.want {
 			t.Errorf("mustStay(%s) = %v, want %v", c.table, got, c.want)
 		}
 	}

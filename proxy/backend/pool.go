@@ -253,7 +253,7 @@ func (p *Pool) usable(c *Conn, w *Waiter) bool {
 }
 
 func (p *Pool) dial(ctx context.Context, w *Waiter) (*Conn, error) {
-	w.Task.StepAside()
+	w.Task.AnnounceBlocking()
 	generation := p.generation.Load()
 	ctx, done, err := p.awaitDialTurn(ctx, w)
 	var sc *wire.ServerConn

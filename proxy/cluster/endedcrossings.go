@@ -2,9 +2,9 @@ package cluster
 
 import "sync/atomic"
 
-// Calm caches a shard's count of crossings from a moment at which no crossing was committing there. A reader takes a cut by it:
+// EndedCrossings caches a shard's count of crossings from a moment at which no crossing was committing there. A reader takes a cut by it:
 // see docs/decisions/0061-reads-take-a-cut.md.
-type Calm struct {
+type EndedCrossings struct {
 	count atomic.Int64
 	again atomic.Int32 // how many queries in a row have returned the same count again
 }
@@ -13,7 +13,7 @@ type Calm struct {
 const trustedAfter = 3
 
 // Note records a count that the shard has returned. 0 says that the count has changed, and is not known.
-func (c *Calm) Note(count int64) {
+func (c *EndedCrossings) Note(count int64) {
 	if c.count.Swap(count) != count {
 		c.again.Store(0)
 	} else if c.again.Load() < trustedAfter {
@@ -22,7 +22,7 @@ func (c *Calm) Note(count int64) {
 }
 
 // Trusted returns the count if the shard is likely to have it still, else 0.
-func (c *Calm) Trusted() int64 {
+func (c *EndedCrossings) Trusted() int64 {
 	if c.again.Load() < trustedAfter {
 		return 0
 	}

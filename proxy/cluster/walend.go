@@ -25,10 +25,10 @@ type WALEnd struct {
 
 // WALEndRequest is one query for the end of the WAL. The results are valid once Done is closed.
 type WALEndRequest struct {
-	Done  chan struct{}
-	End   inspect.WALEnd
-	Known bool
-	Calm  int64 // count of crossings, read before End; 0 if a crossing was committing, or if no caller asked for the count
+	Done           chan struct{}
+	End            inspect.WALEnd
+	Known          bool
+	EndedCrossings int64 // count of crossings, read before End; 0 if a crossing was committing, or if no caller asked for the count
 
 	counts bool // guarded by WALEnd.mu
 }
@@ -36,7 +36,7 @@ type WALEndRequest struct {
 // walEndAgain is how long a server that has no WAL positions, such as Aurora, is not asked again.
 const walEndAgain = time.Minute
 
-// Ask asks the primary of a pool, with counts also for WALEndRequest.Calm. It gives nil if the server is known to have no WAL positions.
+// Ask asks the primary of a pool, with counts also for WALEndRequest.EndedCrossings. It gives nil if the server is known to have no WAL positions.
 func (e *WALEnd) Ask(pool *backend.Pool, counts bool) *WALEndRequest {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -69,7 +69,7 @@ func (e *WALEnd) send(q *WALEndRequest, pool *backend.Pool) {
 	defer cancel()
 	if q.counts {
 		if rows, err := be.Rows(ctx, fence.ReadEndedCrossings); err == nil && len(rows) == 1 {
-			q.Calm, _ = strconv.ParseInt(rows[0][0], 10, 64)
+			q.EndedCrossings, _ = strconv.ParseInt(rows[0][0], 10, 64)
 		}
 	}
 	q.End, err = inspect.AskWALEnd(ctx, func(ctx context.Context, sql string) ([][]string, error) { return be.Rows(ctx, sql) })

@@ -25,10 +25,10 @@ type Written struct {
 
 // WrittenOn holds the times of the last writes on one shard.
 type WrittenOn struct {
-	Any     Latest
-	Unkeyed Latest // writes whose shard keys are not known, or that have none
-	End     WALEnd // position of the primary's WAL, which covers the writes of all proxies: see proxy/session/exact.go
-	Calm    Calm
+	Any            Latest
+	Unkeyed        Latest // writes whose shard keys are not known, or that have none
+	End            WALEnd // position of the primary's WAL, which covers the writes of all proxies: see proxy/session/exact.go
+	EndedCrossings EndedCrossings
 }
 
 // Latest is the latest of the moments that it was given.

@@ -230,12 +230,12 @@ func (s *change) grant(ctx context.Context, list []wish) error {
 		case f != nil:
 			statements = append(statements, globalindex.Settle(t, f, s.staysLoose(t, f)))
 		case s.created == t.TableName && t.LacksFence():
-			if err := s.recordCreated(t.TableName, s.own().SuggestedMark(t, w.to)); err != nil {
+			if err := s.recordCreated(t.TableName, s.own().SuggestedComment(t, w.to)); err != nil {
 				return err
 			}
 			continue
 		default:
-			statements = append(statements, fence.CommentSQL(t.TableName, s.own().SuggestedMark(t, w.to)))
+			statements = append(statements, fence.CommentSQL(t.TableName, s.own().SuggestedComment(t, w.to)))
 		}
 		commented = append(commented, t.TableName)
 	}
@@ -248,7 +248,7 @@ func (s *change) grant(ctx context.Context, list []wish) error {
 		}
 	}
 	for _, w := range others {
-		if err := s.placeAs(ctx, w.table.TableName, w.to, s.own().SuggestedMark(w.table, w.to)); err != nil {
+		if err := s.placeAs(ctx, w.table.TableName, w.to, s.own().SuggestedComment(w.table, w.to)); err != nil {
 			return err
 		}
 	}
@@ -260,10 +260,10 @@ func (s *change) grant(ctx context.Context, list []wish) error {
 
 // placeAs is place for a placement that no user has ordered. The table then has this placement comment.
 func (s *change) placeAs(ctx context.Context, name topology.TableName, to topology.Placement, comment string) error {
-	if err := s.place(ctx, name, to, false); err != nil || s.own().Tables[name].Mark == comment {
+	if err := s.place(ctx, name, to, false); err != nil || s.own().Tables[name].PlacementComment == comment {
 		return err
 	}
-	return s.recordPlacement(ctx, &ddl.TableMark{Table: name, Text: comment})
+	return s.recordPlacement(ctx, &ddl.PlacementComment{Table: name, Text: comment})
 }
 
 // tellChoice tells the client of a table's new placement. For a new table, tellCreated sends the notice.
@@ -308,11 +308,11 @@ func (s *change) validateLocal(ctx context.Context, list []globalindex.Reference
 // confirmPlacement handles an ALTER TABLE that asks for the placement which the table already has.
 // From then on, the proxy does not revise that placement by itself.
 func (s *change) confirmPlacement(ctx context.Context, t *topology.Table) error {
-	comment := topology.MarkOf(t.KeyColumn())
+	comment := topology.PlacementCommentOf(t.KeyColumn())
 	if t.Settled {
 		comment = topology.ParentComment
 	}
-	if t.Mark == comment || !s.planned().Open(t) && !s.planned().Revocable(t) {
+	if t.PlacementComment == comment || !s.planned().Open(t) && !s.planned().Revocable(t) {
 		s.Complete("ALTER TABLE")
 		return nil
 	}
@@ -321,7 +321,7 @@ func (s *change) confirmPlacement(ctx context.Context, t *topology.Table) error 
 			return "", err
 		}
 		s.schemaRead = true
-		return "ALTER TABLE", s.recordPlacement(ctx, &ddl.TableMark{Table: t.TableName, Text: comment})
+		return "ALTER TABLE", s.recordPlacement(ctx, &ddl.PlacementComment{Table: t.TableName, Text: comment})
 	})
 }
 

@@ -53,7 +53,7 @@ func (s *change) placeFilled(ctx context.Context, w wish) error {
 	if err := s.lockTable(t.TableName, "ACCESS EXCLUSIVE"); err != nil {
 		return err
 	}
-	return s.placeAs(ctx, t.TableName, w.to, s.own().SuggestedMark(t, w.to))
+	return s.placeAs(ctx, t.TableName, w.to, s.own().SuggestedComment(t, w.to))
 }
 
 // othersMoveRows reports whether key ranges move, or another transaction changes a placement.

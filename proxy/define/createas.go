@@ -38,7 +38,7 @@ func (s *change) createFilled(ctx context.Context, f *ddl.Filling) error {
 
 // createEmpty creates the table without rows, and tells the client of its placement.
 func (s *change) createEmpty(ctx context.Context, name topology.TableName, sql string) error {
-	s.applied = &ddl.Change{Mark: s.t.DDL.Mark, Create: &ddl.CreateTable{Name: name, Unsure: true}}
+	s.applied = &ddl.Change{PlacementComment: s.t.DDL.PlacementComment, Create: &ddl.CreateTable{Name: name, Unsure: true}}
 	if _, err := s.defineStep(ctx, sql); err != nil {
 		return err
 	}
@@ -48,7 +48,7 @@ func (s *change) createEmpty(ctx context.Context, name topology.TableName, sql s
 	}
 	if t := s.planned().Tables[name]; t != nil && t.Chosen() {
 		s.Notice(ddl.ChoiceNotice(s.planned(), t))
-	} else if notice != "" && t.Mark == "" { // for a table with a placement comment, placeUnsure has sent the notice
+	} else if notice != "" && t.PlacementComment == "" { // for a table with a placement comment, placeUnsure has sent the notice
 		s.Notice(notice)
 	}
 	return nil

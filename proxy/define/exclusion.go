@@ -45,7 +45,7 @@ func (s *change) wasLoose(t *topology.Table, e *topology.Exclusion) bool {
 
 func (s *change) placeForExclusion(ctx context.Context, t *topology.Table, e *topology.Exclusion) error {
 	own, to := s.own(), t.PlacementForExclusions()
-	ordered := !own.MayChoose(t.TableName) || t.Mark != "" && !t.Chosen()
+	ordered := !own.MayChoose(t.TableName) || t.PlacementComment != "" && !t.Chosen()
 	if ordered || t.InFamily() && !t.Partitioned || t.Whole != nil || len(own.Children(t)) > 0 || s.applied.Extends != nil {
 		return errLooseExclusion(t, t.Placement())
 	}
@@ -57,7 +57,7 @@ func (s *change) placeForExclusion(ctx context.Context, t *topology.Table, e *to
 			return err
 		}
 	}
-	if err := s.placeAs(ctx, t.TableName, to, topology.MarkOf(to.Key)); err != nil {
+	if err := s.placeAs(ctx, t.TableName, to, topology.PlacementCommentOf(to.Key)); err != nil {
 		return err
 	}
 	if create := s.applied.Create; create != nil && create.Name == t.TableName {

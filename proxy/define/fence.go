@@ -13,7 +13,7 @@ import (
 )
 
 // recordPlacement stores the placement comment of a table, and creates the fence triggers for that placement.
-func (s *change) recordPlacement(ctx context.Context, m *ddl.TableMark) error {
+func (s *change) recordPlacement(ctx context.Context, m *ddl.PlacementComment) error {
 	if err := s.OnShards(fence.CommentSQL(m.Table, m.Text)); err != nil {
 		return err
 	}

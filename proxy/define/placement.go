@@ -207,7 +207,7 @@ func justChanged(t *topology.Table) error {
 // unplace drops the row triggers of a table's fence, so that each shard accepts any row. It also removes the comments that make it a child table.
 func (s *change) unplace(t *topology.Table) error {
 	sql := []string{fence.Unplace(t.TableName)}
-	if t.Mark == topology.ParentComment {
+	if t.PlacementComment == topology.ParentComment {
 		sql = append(sql, fence.CommentSQL(t.TableName, ""))
 	}
 	for i := range t.ForeignKeys {

@@ -151,7 +151,7 @@ func (p *placing) loosen(to *topology.Placement) error {
 			statements = append(statements, globalindex.Forget(schema, t)...)
 		}
 		if i > 0 || to == nil {
-			statements = append(statements, fence.CommentSQL(m.TableName, topology.MarkOf("")))
+			statements = append(statements, fence.CommentSQL(m.TableName, topology.PlacementCommentOf("")))
 		}
 	}
 	return p.OnShards(statements...)
@@ -213,7 +213,7 @@ func (p *placing) next(m *placed, to topology.Placement) (next *topology.Table, 
 func (p *placing) home(m *placed, column string) *link {
 	schema := p.own()
 	for _, l := range p.links {
-		if l.table.TableName != m.TableName || l.key.Marked {
+		if l.table.TableName != m.TableName || l.key.UserDeferrable {
 			continue
 		}
 		f := *l.key
@@ -247,7 +247,7 @@ func (p *placing) settle(ctx context.Context, m *placed, to topology.Placement) 
 	m.settled = true
 	statements, unchecked := p.addLinks(home)
 	if home == nil {
-		statements = append(statements, fence.CommentSQL(m.TableName, topology.MarkOf(to.Key)))
+		statements = append(statements, fence.CommentSQL(m.TableName, topology.PlacementCommentOf(to.Key)))
 	} else {
 		statements = append(statements, globalindex.Settle(next, home.key, false), fence.CommentSQL(m.TableName, p.childComment(m)))
 	}
@@ -278,7 +278,7 @@ func (p *placing) settle(ctx context.Context, m *placed, to topology.Placement) 
 
 // childComment returns the placement comment for a table that becomes a child table.
 func (p *placing) childComment(m *placed) string {
-	if order := p.t.DDL.Placement; m.Mark == topology.ParentComment || order != nil && !order.Runs && order.Table.TableName == m.TableName {
+	if order := p.t.DDL.Placement; m.PlacementComment == topology.ParentComment || order != nil && !order.Runs && order.Table.TableName == m.TableName {
 		return topology.ParentComment
 	}
 	return ""

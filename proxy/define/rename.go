@@ -12,7 +12,7 @@ import (
 func (s *change) inherited(t *topology.Table, name topology.TableName) (to topology.Placement, comment string, ok bool) {
 	schema := s.planned()
 	if !schema.ConstraintsSpanShards() || t.Schema == topology.PlaceSchema || t.InFamily() || t.InParts() || t.Stored || t.Problem != "" ||
-		t.Mark != "" && !t.Chosen() && !schema.Undecided(t) {
+		t.PlacementComment != "" && !t.Chosen() && !schema.Undecided(t) {
 		return to, "", false
 	}
 	renamed := *t

@@ -21,7 +21,7 @@ func (s *change) revoke(ctx context.Context, p *ddl.PlacementChange) error {
 	}
 	for _, was := range append([]*topology.Table{table}, p.Children...) {
 		t := s.own().Tables[was.TableName]
-		if err := s.recordPlacement(ctx, &ddl.TableMark{Table: t.TableName, Text: s.own().SuggestedMark(t, t.Placement())}); err != nil {
+		if err := s.recordPlacement(ctx, &ddl.PlacementComment{Table: t.TableName, Text: s.own().SuggestedComment(t, t.Placement())}); err != nil {
 			return err
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"shardproxy/proxy/rowbuf"
 	"shardproxy/shard/fence"
 	"shardproxy/shard/globalindex"
-	"shardproxy/shard/mark"
+	"shardproxy/shard/marker"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
@@ -99,7 +99,7 @@ func (s *change) broadcastRows(ctx context.Context, t *topology.Table) error {
 	}
 	const cursor = "shardproxy_rows"
 	// The proxy's triggers need not fire.
-	err := s.OnShards(mark.Hide.Before(schema) + "SET LOCAL " + fence.MoveSetting + " = 'copy'; DECLARE " + cursor + " NO SCROLL CURSOR FOR " +
+	err := s.OnShards(marker.Hide.Before(schema) + "SET LOCAL " + fence.MoveSetting + " = 'copy'; DECLARE " + cursor + " NO SCROLL CURSOR FOR " +
 		globalindex.LeavingRows(schema, t, s.State().Map.Shards[0].Name))
 	if err != nil {
 		return err
@@ -129,7 +129,7 @@ func (s *change) broadcastRows(ctx context.Context, t *topology.Table) error {
 			}
 		}
 	}
-	return s.OnShards(mark.Show.Before(schema) + "CLOSE " + cursor + "; SET LOCAL " + fence.MoveSetting + " = ''")
+	return s.OnShards(marker.Show.Before(schema) + "CLOSE " + cursor + "; SET LOCAL " + fence.MoveSetting + " = ''")
 }
 
 // routeRows divides rows of globalindex.LeavingRows, which a shard has given, among the other shards. The result has the Bind message for each of these.

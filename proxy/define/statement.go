@@ -78,7 +78,7 @@ func (s *change) define(ctx context.Context, run onAll, sql string) (string, err
 		run, sql = s.RunInstead, listed
 	}
 	d, read := s.applied, s.ReadSchema
-	if d.Mark != nil || len(d.After) > 0 {
+	if d.PlacementComment != nil || len(d.After) > 0 {
 		read = nil
 	}
 	tag, err := run(ctx, s.shards, sql, read)
@@ -95,8 +95,8 @@ func (s *change) define(ctx context.Context, run onAll, sql string) (string, err
 	}
 	switch {
 	case err != nil || read != nil:
-	case d.Mark != nil:
-		err = s.recordPlacement(ctx, d.Mark)
+	case d.PlacementComment != nil:
+		err = s.recordPlacement(ctx, d.PlacementComment)
 	default:
 		err = s.ReadSchema(ctx)
 	}
@@ -143,7 +143,7 @@ func (s *change) placeUnsure(ctx context.Context, name topology.TableName) error
 	if !ok {
 		return refused
 	}
-	if err := s.recordPlacement(ctx, &ddl.TableMark{Table: name, Text: topology.MarkOf(key)}); err != nil {
+	if err := s.recordPlacement(ctx, &ddl.PlacementComment{Table: name, Text: topology.PlacementCommentOf(key)}); err != nil {
 		return err
 	}
 	if schema = s.own(); key != "" || schema.Chooser().Choose(schema.Tables[name]).Kind().Replicated() {

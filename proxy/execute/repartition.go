@@ -220,7 +220,7 @@ func (r *repartitioning) convertKeys(ctx context.Context) error {
 func (r *repartitioning) write(ctx context.Context, partitions map[topology.ShardID]*partition, out *Sink) (string, error) {
 	b := Batch{Order: ErrorsFirst, Writes: !r.op.Private(), Reads: r.op.Reads(), Guessed: r.op.MergesByEntries()}
 	if r.op.Broadcasts() {
-		b.Order = Alike
+		b.Order = MustAgree
 	}
 	runs, err := r.inRowOrder(partitions)
 	if err != nil {

@@ -301,7 +301,7 @@ func (s *scripted) Send(_ context.Context, b Batch, out *Sink) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		if b.Order != Alike || i == 0 {
+		if b.Order != MustAgree || i == 0 {
 			var rows int64
 			verb, rows, _ = wire.SplitTag(tag)
 			sum += rows

@@ -192,7 +192,7 @@ const (
 	InWaves                  // the same, on State.ShardsAtOnce at a time
 	InTurn                   // each shard ends before the next one begins
 	ErrorsFirst              // no row comes before an error. Fragment.Rows, if set, orders the rows
-	Alike                    // the first shard gives the answer, then the others must agree
+	MustAgree                // the first shard gives the answer, then the others must agree
 	Final                    // one fragment, which may stay open for a Portal or a cursor
 )
 

@@ -59,7 +59,7 @@ func batchOf(t *router.Template, fragments []Fragment) Batch {
 	b := Batch{Fragments: fragments, Writes: t.Traits.Write || t.Kind == router.All, Reads: t.Routing.Reads}
 	switch {
 	case t.Kind == router.All:
-		b.Order = Alike
+		b.Order = MustAgree
 	case !t.Traits.Write:
 		b.Order = InWaves
 	case t.Kind == router.Insert && t.Traits.Returns && !t.InTurn():

@@ -166,7 +166,7 @@ func (s *backends) whileWaiting(ctx context.Context, progress func() string, wor
 	done := make(chan error, 1)
 	go func() { done <- work(ctx) }()
 	for {
-		s.presence.waiter.Task.StepAside()
+		s.presence.waiter.Task.AnnounceBlocking()
 		select {
 		case err := <-done:
 			return err

@@ -140,7 +140,7 @@ func (s *backends) warm(ctx context.Context, shards []topology.ShardID) error {
 	if len(cold) > 1 {
 		waits, end := s.presence.untilCanceled(ctx)
 		limited, cancel := context.WithTimeout(waits, warmTime)
-		s.presence.waiter.Task.StepAside()
+		s.presence.waiter.Task.AnnounceBlocking()
 		backend.Warm(limited, cold, func(c *backend.Conn) { // after an error, learnOrigin asks again
 			c.Origin, _ = s.cluster.Origins.Read(s.user.ServerUser, func(sql string) ([][]string, error) { return c.Rows(limited, sql) })
 		})

@@ -15,7 +15,7 @@ import (
 	"shardproxy/router/shardkey"
 	"shardproxy/shard/fence"
 	"shardproxy/shard/globalindex"
-	"shardproxy/shard/mark"
+	"shardproxy/shard/marker"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
@@ -210,7 +210,7 @@ func (f *copyFinder) askOwner(ctx context.Context, c *backend.Conn) error {
 // remove deletes the copy, unless it was written anew since find. It also deletes the copy's children (topology.Colocation): a child without its parent has no key hash,
 // so no cleanup would find it. If the row lives on, the mover brings the row and its children anew.
 func (f *copyFinder) remove(ctx context.Context, c *backend.Conn) error {
-	return f.within(ctx, c, mark.Hide.Before(f.schema)+"SET LOCAL "+fence.MoveSetting+" = 'copy'; "+fence.ReplicaSQL(true), func() error {
+	return f.within(ctx, c, marker.Hide.Before(f.schema)+"SET LOCAL "+fence.MoveSetting+" = 'copy'; "+fence.ReplicaSQL(true), func() error {
 		sql := fmt.Sprintf("WITH h0 AS (DELETE FROM %s WHERE ctid = '%s' AND xmin = '%s' RETURNING *)", f.table(), f.at, f.xmin)
 		step := map[topology.TableName]int{f.x.Table.TableName: 0}
 		for i, g := range f.schema.Children(f.x.Table) {

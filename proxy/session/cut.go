@@ -33,8 +33,8 @@ const cutPatience = 30 * time.Second
 var (
 	readCrossings        = &backend.Statement{Name: backend.StatementPrefix + "crossings", SQL: fence.ReadCrossings}
 	readCrossingsAndOpen = &backend.Statement{Name: backend.StatementPrefix + "open_door", SQL: fence.ReadCrossingsAndOpen}
-	awaitCalm            = &backend.Statement{Name: backend.StatementPrefix + "await_calm", SQL: fence.AwaitCalm}
-	awaitCalmWithJournal = &backend.Statement{Name: backend.StatementPrefix + "await_calm_journal", SQL: fence.AwaitCalmWithJournal}
+	awaitCalm            = &backend.Statement{Name: backend.StatementPrefix + "await_calm", SQL: fence.AwaitCrossings}
+	awaitCalmWithJournal = &backend.Statement{Name: backend.StatementPrefix + "await_calm_journal", SQL: fence.AwaitCrossingsWithJournal}
 )
 
 // takesCuts reports whether the current statement has to see crossings whole. A read mode that allows old rows does without.
@@ -132,7 +132,9 @@ func (c *cut) forgetCounts() {
 var errNoCutOnReplica = &replicaError{wire.Errorf(wire.CodeSerializationFailure, "the replicas may show a part of a transaction over several shards").WithHint("Try again.")}
 
 // remembered returns what the proxy remembers of a lane's shard.
-func (c *cut) remembered(i int) *cluster.Calm { return &c.replicas.writtenOn(c.on[i].shard).Calm }
+func (c *cut) remembered(i int) *cluster.EndedCrossings {
+	return &c.replicas.writtenOn(c.on[i].shard).EndedCrossings
+}
 
 // awaitCalm sets the counts that are not known. It returns a lane whose shard has not become calm in time, or nil. A crossing that had passed its door may reach
 // another shard only after that was calm. So the shards are asked twice if crossings are about.
@@ -276,7 +278,7 @@ func (c *cut) confirmOnPrimaries(ctx context.Context) error {
 	for i, l := range c.on {
 		if end, err := c.replicas.awaitWALEnd(ctx, asked[i]); err != nil {
 			return err
-		} else if l.node != nil && (end == nil || asked[i].Calm != c.calm[i]) {
+		} else if l.node != nil && (end == nil || asked[i].EndedCrossings != c.calm[i]) {
 			return errNoCutOnReplica
 		}
 	}

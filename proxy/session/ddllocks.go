@@ -44,7 +44,7 @@ func (d *DDL) lockPolitely(ctx context.Context, shards []topology.ShardID) error
 		if err := s.several.onBegun("ROLLBACK TO shardproxy_locks", "RELEASE shardproxy_locks"); err != nil {
 			return err
 		}
-		s.presence.waiter.Task.StepAside()
+		s.presence.waiter.Task.AnnounceBlocking()
 		if sleep.For(ctx, politePause) != nil || s.presence.cancels.Load() != cancels {
 			return backend.ErrCanceled
 		}

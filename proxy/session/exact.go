@@ -83,7 +83,7 @@ func (s *backends) catchUp(ctx context.Context, shards []topology.ShardID) error
 		if err := s.applySettings(l); err != nil { // before the query: the last session's timeouts would apply to it
 			return err
 		}
-		l.calm = asked[i].Calm
+		l.calm = asked[i].EndedCrossings
 		l.query(untilReplayed(end, patience), queryHidden)
 		if err := s.answers.push(l); err != nil {
 			return err

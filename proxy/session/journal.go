@@ -57,7 +57,7 @@ func (s *backends) awaitJournal(l *lane) error {
 	}
 	ctx, end := s.presence.untilCanceled(context.Background())
 	defer end()
-	s.presence.waiter.Task.StepAside()
+	s.presence.waiter.Task.AnnounceBlocking()
 	if position >= needed {
 		if err := journal.CatchUp(ctx, shard, wanted, catchUpBriefly-time.Since(s.asked)); errors.Is(err, backend.ErrCanceled) {
 			return err

@@ -99,7 +99,7 @@ func (s *settler) orphanError(w *wantedKey) (late bool, _ error) {
 		if r.Table.Policies && !w.old { // PostgreSQL hides the values then, but not from the owner who alters the table
 			e.Detail = fmt.Sprintf("Key is not present in table \"%s\".", schema.KeyParent(r.Key).Name)
 		}
-		return r.Key.Late || r.Key.Marked && s.tx.defers, e
+		return r.Key.Late || r.Key.UserDeferrable && s.tx.defers, e
 	}
 	return false, nil
 }

@@ -38,6 +38,6 @@ func (s *sequences) outwaitBlocks(ctx context.Context, statement func() (string,
 		return tag, nil
 	}
 	s.cluster.Numbers.EndLeases()
-	s.presence.waiter.Task.StepAside()
+	s.presence.waiter.Task.AnnounceBlocking()
 	return tag, sleep.For(ctx, cluster.BlockLeaseTime)
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"shardproxy/changes/slots"
-	"shardproxy/shard/mark"
+	"shardproxy/shard/marker"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 	"shardproxy/wire"
@@ -82,7 +82,7 @@ func (s *control) recordFormer(ctx context.Context, first *lane, tables []*topol
 		if !l.begun {
 			continue
 		}
-		rows, err := run(l, "SELECT "+mark.Mark{Kind: mark.Tables}.Call()+"::pg_catalog.text")
+		rows, err := run(l, "SELECT "+marker.Marker{Kind: marker.Tables}.Call()+"::pg_catalog.text")
 		if err != nil {
 			return err
 		}

@@ -98,7 +98,7 @@ func (s *presence) steadyFor(now time.Time) time.Duration {
 
 // beginWait gives a channel that Cancel closes. It is valid until endWait.
 func (s *presence) beginWait() <-chan struct{} {
-	defer s.waiter.Task.StepAside() // StepAside may yield the processor, and a cancel meanwhile must find the channel
+	defer s.waiter.Task.AnnounceBlocking() // AnnounceBlocking may yield the processor, and a cancel meanwhile must find the channel
 	return s.beginParking()
 }
 

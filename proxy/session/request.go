@@ -55,7 +55,7 @@ func (r *request) bindTo(bound *boundPortal) {
 // lacksParameter reports whether the router has asked for a parameter that the client has not given.
 func (r *request) lacksParameter() bool {
 	if b, ok := r.params.(*wire.Bind); ok {
-		return b.Absent
+		return b.ParamMissing
 	}
 	return r.command != nil && r.command.lacking
 }

@@ -81,7 +81,7 @@ func (cl *connection) run(ctx context.Context) (rests bool) {
 	}
 	s.remove(c)
 	if cl.socket.Slow() {
-		cl.task.StepAside()
+		cl.task.AnnounceBlocking()
 	}
 	cl.socket.Finish(farewellTime)
 	s.running.Done()

@@ -29,7 +29,7 @@ const optionalTablesMax = 32
 // Spool implements execute.Shards.
 func (s *statement) Spool() *rowbuf.Spool {
 	s.collects = time.Now()
-	return &rowbuf.Spool{PageBytes: s.cluster.Live().FinishMemory, Blocks: s.presence.waiter.Task.StepAside}
+	return &rowbuf.Spool{PageBytes: s.cluster.Live().FinishMemory, Blocks: s.presence.waiter.Task.AnnounceBlocking}
 }
 
 // neverPrepares reports whether the statement's transaction ends without a write.

@@ -110,7 +110,7 @@ func (s *clientSession) hand() error {
 	}
 	if s.conn.Slow() {
 		s.presence.become(sending)
-		s.presence.waiter.Task.StepAside()
+		s.presence.waiter.Task.AnnounceBlocking()
 		if err := s.conn.AwaitTaken(len(s.lanes) == 0); err != nil {
 			return &clientError{err: err}
 		}
@@ -127,7 +127,7 @@ func (s *clientSession) message(ctx context.Context, typ byte, body int) error {
 		return wire.Fatalf(wire.CodeProgramLimitExceeded, "message of %d bytes is above the limit of %d", body, s.cluster.Live().MessageBytes)
 	}
 	if body > longMessage {
-		s.presence.waiter.Task.StepAside()
+		s.presence.waiter.Task.AnnounceBlocking()
 	}
 	if s.pipeline.skip && (typ == 'Q' || typ == 'F') { // after an error PostgreSQL ignores all messages up to Sync
 		return s.skipMessage()

@@ -24,7 +24,7 @@ func (s *statement) Send(ctx context.Context, b execute.Batch, out *execute.Sink
 		return s.divert(out.Rows, func() (string, error) { return s.Send(ctx, b, &execute.Sink{}) })
 	case b.Order == execute.Final:
 		return s.sendFinal(ctx, b.Fragments[0], out)
-	case s.Nested && b.Order != execute.Alike && len(s.Template.Effects.Reservations) > 0:
+	case s.Nested && b.Order != execute.MustAgree && len(s.Template.Effects.Reservations) > 0:
 		return s.reserving(ctx, s.Template, b.Fragments)
 	}
 	s.stmt.attempt.guessed = s.stmt.attempt.guessed || b.Guessed
@@ -40,7 +40,7 @@ func (s *statement) Send(ctx context.Context, b execute.Batch, out *execute.Sink
 			return s.inTurn(ctx, b.Fragments, s.Template.Effects.KeepsRowOrder())
 		case execute.ErrorsFirst:
 			return s.errorsFirst(ctx, b.Fragments, b.Writes, out.TakeHead())
-		case execute.Alike:
+		case execute.MustAgree:
 			return s.onAll(ctx, b.Fragments, out.TakeHead(), nil)
 		}
 		return s.scatter(ctx, b.Fragments, b.Writes, true)

@@ -11,7 +11,7 @@ import (
 
 	"shardproxy/proxy/backend"
 	"shardproxy/shard/fence"
-	"shardproxy/shard/mark"
+	"shardproxy/shard/marker"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
@@ -136,7 +136,7 @@ func (t *TwoPhase) record(others []Lane) error {
 	if t.Notifies {
 		hold = holdSenderSQL
 	}
-	sql := hold + t.markSQL(mark.Decides, shards...)
+	sql := hold + t.markSQL(marker.Decides, shards...)
 	var calls []string
 	if !t.Recorded {
 		calls = append(calls, t.Secret.DecisionSQL(t.GID, shards))
@@ -149,7 +149,7 @@ func (t *TwoPhase) record(others []Lane) error {
 			return err
 		}
 		if !passed {
-			calls = append(calls, fence.PassDoor)
+			calls = append(calls, fence.PassCommitGate)
 		}
 		calls = append(calls, t.countOn(t.Decider.Shard()))
 	}
@@ -173,7 +173,7 @@ func (t *TwoPhase) passDoors() (passed bool, err error) {
 		}
 	}
 	for _, l := range lanes {
-		l.Send("SELECT " + fence.PassDoor)
+		l.Send("SELECT " + fence.PassCommitGate)
 	}
 	for _, l := range lanes {
 		err = cmp.Or(err, l.Receive().Err)
@@ -194,11 +194,11 @@ func (t *TwoPhase) countOn(shard string) string {
 }
 
 // markSQL returns what stands before the last statement of a part.
-func (t *TwoPhase) markSQL(kind mark.Kind, shards ...string) string {
+func (t *TwoPhase) markSQL(kind marker.Kind, shards ...string) string {
 	if !t.Streamed {
 		return ""
 	}
-	return mark.Mark{Kind: kind, GID: t.GID, Epoch: t.Epoch, Shards: shards}.SQL() + "; "
+	return marker.Marker{Kind: kind, GID: t.GID, Epoch: t.Epoch, Shards: shards}.SQL() + "; "
 }
 
 // prepare prepares the transaction on all lanes at the same time, and returns the lanes on which that has succeeded.
@@ -258,7 +258,7 @@ func (t *TwoPhase) prepareSQL(shard string, members *Members, counted bool) stri
 	if conditions != nil {
 		hold = "SELECT WHERE NOT " + strings.Join(conditions, " OR NOT ") + "; "
 	}
-	return hold + t.markSQL(mark.Part, t.Decider.Shard()) + "PREPARE TRANSACTION " + t.nameOn(shard)
+	return hold + t.markSQL(marker.Part, t.Decider.Shard()) + "PREPARE TRANSACTION " + t.nameOn(shard)
 }
 
 // ErrRolledBack is the error for a shard that has answered COMMIT or PREPARE TRANSACTION with ROLLBACK.

@@ -10,7 +10,7 @@ import (
 
 	"shardproxy/rebalance"
 	"shardproxy/rebalance/mover"
-	"shardproxy/shard/mark"
+	"shardproxy/shard/marker"
 	"shardproxy/topology"
 	"shardproxy/topology/catalog"
 )
@@ -35,7 +35,7 @@ func (r *runner) cutoverEffect(e rebalance.Effect) (seq uint64, f func(ctx conte
 	case rebalance.Widen:
 		return e.Seq, func(ctx context.Context) (rebalance.Done, error) { return r.worker.widen(ctx, &m, e) }
 	case rebalance.ReadLSN:
-		sql := mark.Mark{Kind: mark.Tick}.SQL() + "; " + r.worker.direction(&m, false).PositionSQL()
+		sql := marker.Marker{Kind: marker.Tick}.SQL() + "; " + r.worker.direction(&m, false).PositionSQL()
 		return e.Seq, func(ctx context.Context) (rebalance.Done, error) {
 			lsn, err := r.worker.on(m.From()).lsn(ctx, sql)
 			return rebalance.Done{LSN: lsn}, err
@@ -205,7 +205,7 @@ func (w *worker) widen(ctx context.Context, m *rebalance.Move, e rebalance.Widen
 	var done rebalance.Done
 	if e.Side == m.To() && m.State == rebalance.Opened {
 		var err error
-		after := mark.Mark{Kind: mark.After, LSN: m.L, Epoch: w.c.cfg.Keeper.Snapshot().Epoch, Shards: []string{m.Shard(m.From())}}
+		after := marker.Marker{Kind: marker.After, LSN: m.L, Epoch: w.c.cfg.Keeper.Snapshot().Epoch, Shards: []string{m.Shard(m.From())}}
 		// The commit of the fence flushes the marker.
 		if done.LSN, err = w.on(e.Side).lsn(ctx,
 			"SET LOCAL synchronous_commit = off; "+after.SQL()+"; SELECT pg_catalog.pg_current_wal_flush_lsn()"); err != nil {

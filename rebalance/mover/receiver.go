@@ -8,7 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"shardproxy/shard/mark"
+	"shardproxy/shard/marker"
 	"shardproxy/topology"
 	"shardproxy/wire/pgoutput"
 	"shardproxy/wire/wal"
@@ -54,7 +54,7 @@ func (r *receiver) message(ctx context.Context, data []byte) error {
 	case pgoutput.Commit:
 		return r.commit(ctx, m)
 	case pgoutput.Message:
-		r.own = r.own || string(m.Prefix) == mark.MovePrefix && string(m.Content) == r.mover.markerText()
+		r.own = r.own || string(m.Prefix) == marker.MovePrefix && string(m.Content) == r.mover.markerText()
 	case pgoutput.Relation:
 		return r.relation(ctx, m)
 	case pgoutput.Row:

@@ -15,7 +15,7 @@ import (
 	"shardproxy/internal/sqlstate"
 	"shardproxy/internal/timelimit"
 	"shardproxy/shard/fence"
-	"shardproxy/shard/mark"
+	"shardproxy/shard/marker"
 	"shardproxy/topology/inspect"
 	"shardproxy/wire/replication"
 	"shardproxy/wire/wal"
@@ -163,7 +163,7 @@ func (m *Mover) join(ctx context.Context, conn *pgx.Conn) error {
 // markerSQL returns the first statement of each transaction in which the mover writes. It writes a message into the WAL, by which the streams of this move,
 // and those of consumers, recognise the transaction and leave it out.
 func (m *Mover) markerSQL() string {
-	return "SELECT pg_logical_emit_message(true, " + literal(mark.MovePrefix) + ", " + literal(m.markerText()) + ")"
+	return "SELECT pg_logical_emit_message(true, " + literal(marker.MovePrefix) + ", " + literal(m.markerText()) + ")"
 }
 
 // SourceLSN returns a position in the source's WAL. It is after all transactions whose commit was reported to a client, or was visible to others, before

@@ -42,7 +42,7 @@ func (p *Planner) alterTable(s *pg.AlterTableStmt) {
 	}
 	p.leaveParent(s, table)
 	if kind, _, _, _ := p.schema.Rules.Place(d.name, d.columns); table != chosen && kind.Replicated() { // without a mark, it may get a new choice
-		p.Change.Mark = &TableMark{d.name, ""}
+		p.Change.PlacementComment = &PlacementComment{d.name, ""}
 	}
 	if e := p.Change.Extends; e != nil {
 		e.forgetDropped(s)
@@ -124,7 +124,7 @@ func (p *Planner) leaveParent(s *pg.AlterTableStmt, table *topology.Table) {
 
 // shardExtended notes that new columns make a reference table a sharded one.
 func (p *Planner) shardExtended(table *topology.Table, d *definition) {
-	if p.Change.Extends == nil || p.Change.Extends.Shards || table.InParts() || table.Mark != "" {
+	if p.Change.Extends == nil || p.Change.Extends.Shards || table.InParts() || table.PlacementComment != "" {
 		return
 	}
 	kind, key, _, err := p.schema.Rules.Place(d.name, d.columns)

@@ -10,11 +10,11 @@ type Change struct {
 	After   []string // SQL for all shards behind the statement: it restores objects of the proxy that the statement changes too
 
 	// The placement of rows.
-	Create       *CreateTable     // the new table
-	Mark         *TableMark       // the rows stay where they are, and the rules for shard keys say otherwise, or do so no more
-	Placement    *PlacementChange // the rows get another placement
-	RevealsOwner bool             // it only adds a foreign key, by which tables may get other placements: see topology.Chooser
-	LeavesParent *topology.Table  // a child table that loses the foreign key to its parent
+	Create           *CreateTable      // the new table
+	PlacementComment *PlacementComment // the rows stay where they are, and the rules for shard keys say otherwise, or do so no more
+	Placement        *PlacementChange  // the rows get another placement
+	RevealsOwner     bool              // it only adds a foreign key, by which tables may get other placements: see topology.Chooser
+	LeavesParent     *topology.Table   // a child table that loses the foreign key to its parent
 
 	// Tables and their columns.
 	Renames   topology.TableName // RENAME, SET SCHEMA: the name that the table has then, also if a column of it is renamed
@@ -69,8 +69,8 @@ func (c *Change) Rewritten() bool {
 	return c != nil && (c.Instead != "" || c.Computed != nil || c.Filling != nil || c.Borrowed != nil)
 }
 
-// TableMark is a new mark of a table (see topology.MarkOf), "" if it needs none any more.
-type TableMark struct {
+// PlacementComment is a new mark of a table (see topology.PlacementCommentOf), "" if it needs none any more.
+type PlacementComment struct {
 	Table topology.TableName // as it is called behind the statement
 	Text  string
 }

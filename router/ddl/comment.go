@@ -10,7 +10,7 @@ import (
 )
 
 // commentOnKey keeps a user's comment on a foreign key apart from the marks that have the same place in the shards:
-// topology.ColocationMark and DeferrableMark. The comment goes to a trigger that PostgreSQL has made for the foreign key.
+// topology.ColocationComment and DeferrableComment. The comment goes to a trigger that PostgreSQL has made for the foreign key.
 // The views of the catalogs show it as that of the foreign key.
 func (p *Planner) commentOnKey(s *pg.CommentStmt) {
 	parts := sqltree.Names(s.Object.GetList().GetItems())
@@ -29,10 +29,10 @@ func (p *Planner) commentOnKey(s *pg.CommentStmt) {
 	f, stays := &table.ForeignKeys[at], s.Comment
 	switch {
 	case f.Colocation:
-		stays = topology.ColocationMark
-	case f.Marked:
-		stays = topology.DeferrableMark
-	case stays == topology.ColocationMark, stays == topology.DeferrableMark:
+		stays = topology.ColocationComment
+	case f.UserDeferrable:
+		stays = topology.DeferrableComment
+	case stays == topology.ColocationComment, stays == topology.DeferrableComment:
 		stays = ""
 	}
 	p.Change.After = append(p.Change.After, KeyComment(table, f.Name, s.Comment),

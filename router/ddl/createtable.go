@@ -79,7 +79,7 @@ func (p *Planner) createTable(s *pg.CreateStmt) {
 		}
 	}
 	if create := p.Change.Create; p.schema.Levels.ByOwners && parent == nil && p.schema.MayChoose(d.name) && p.schema.Tables[d.name] == nil {
-		create.Open = p.Change.Mark == nil || d.kind.Replicated()
+		create.Open = p.Change.PlacementComment == nil || d.kind.Replicated()
 		if create.Open {
 			create.Notice = ""
 		}
@@ -92,7 +92,7 @@ func (p *Planner) placeLike(d *definition, like *topology.Table) bool {
 	if !like.Kind.ByKey() || like.Settled || like.Problem != "" {
 		return false
 	}
-	if like.Mark == "" {
+	if like.PlacementComment == "" {
 		kind, key, _, _ := p.schema.Rules.Place(d.name, d.columns)
 		if !p.schema.Levels.ByOwners || !p.schema.MayChoose(d.name) || kind.ByKey() && key >= 0 && d.columns[key].Name == like.KeyColumn() {
 			return false
@@ -227,7 +227,7 @@ func FallbackNotice(table, column, why, key string) string {
 func (p *Planner) placeAt(d *definition, key string) {
 	d.place(key)
 	at := slices.IndexFunc(d.columns, func(c topology.Column) bool { return c.Name == key })
-	p.Change.Create, p.Change.Mark = &CreateTable{Name: d.name, Columns: d.columns, Kind: d.kind, Key: at}, &TableMark{d.name, topology.MarkOf(key)}
+	p.Change.Create, p.Change.PlacementComment = &CreateTable{Name: d.name, Columns: d.columns, Kind: d.kind, Key: at}, &PlacementComment{d.name, topology.PlacementCommentOf(key)}
 }
 
 // place sets the shard key, "" for a reference table.

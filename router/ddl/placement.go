@@ -76,7 +76,7 @@ func (p *Planner) dropKey(table *topology.Table, d *definition) {
 		rules.Explicit = maps.Clone(rules.Explicit)
 		delete(rules.Explicit, d.name)
 	} else {
-		p.Change.Mark = &TableMark{d.name, ""}
+		p.Change.PlacementComment = &PlacementComment{d.name, ""}
 	}
 	kind, key, _, err := rules.Place(d.name, d.columns)
 	change := &PlacementChange{Table: table, Runs: true}
@@ -85,7 +85,7 @@ func (p *Planner) dropKey(table *topology.Table, d *definition) {
 	} else if p.schema.Levels.ByOwners && (p.schema.Open(table) || table.Settled) && err == nil {
 		key := p.schema.Chooser().ChooseInstead(table)
 		if slices.ContainsFunc(d.columns, func(c topology.Column) bool { return c.Name == key }) {
-			change.To.Key, p.Change.Mark = key, &TableMark{d.name, topology.ChosenMark(key)}
+			change.To.Key, p.Change.PlacementComment = key, &PlacementComment{d.name, topology.ChosenComment(key)}
 		}
 	}
 	if err != nil || change.To.Key != "" && table.ColumnIndex(change.To.Key) < 0 {
@@ -173,12 +173,12 @@ func (p *Planner) placeByKeys(s *pg.AlterTableStmt, table *topology.Table, d *de
 		}
 	}
 	change.To.Key, _ = p.schema.Fallback(d.name, d.columns, d.reset)
-	mark := topology.MarkOf(change.To.Key)
+	mark := topology.PlacementCommentOf(change.To.Key)
 	if change.To.Key == "" && p.schema.Levels.ByOwners && p.schema.Open(table) {
 		if key := p.schema.Chooser().ChooseInstead(table); !slices.Contains(d.reset, key) {
 			change.To.Key = key
 		}
-		mark = p.schema.SuggestedMark(table, change.To)
+		mark = p.schema.SuggestedComment(table, change.To)
 	}
 	notice := FallbackNotice(table.Name, d.key, "a foreign key resets it", change.To.Key)
 	if home := p.schema.ColocationColumn(table); change.To.Key == "" && home != "" && len(s.Cmds) == 1 && !slices.Contains(d.reset, home) {
@@ -187,7 +187,7 @@ func (p *Planner) placeByKeys(s *pg.AlterTableStmt, table *topology.Table, d *de
 		}
 	}
 	d.place(change.To.Key)
-	p.Change.Mark = &TableMark{d.name, mark}
+	p.Change.PlacementComment = &PlacementComment{d.name, mark}
 	if !table.Chosen() {
 		p.warn(notice)
 	}
@@ -242,19 +242,19 @@ func (p *Planner) samePlacement(table *topology.Table, d *definition) {
 }
 
 func (p *Planner) keepPlacement(table *topology.Table, d *definition) {
-	mark := topology.MarkOf(d.key)
+	mark := topology.PlacementCommentOf(d.key)
 	if d.kind.OnFirstShard() { // it keeps its mark: see markSingle
-		mark = topology.SingleMark
+		mark = topology.SingleComment
 	} else if table.Chosen() {
-		mark = topology.ChosenMark(d.key)
+		mark = topology.ChosenComment(d.key)
 	}
 	kind, key, _, err := p.schema.Rules.Place(d.name, d.columns)
 	// Without its mark, the schema could suggest another placement.
-	ordered := p.schema.Levels.ByOwners && mark == table.Mark && d.name == table.TableName && !table.Chosen()
-	if err == nil && !ordered && kind == d.kind && (kind.ByKey() || table.Mark == "") && (key < 0 || d.columns[key].Name == d.key) {
+	ordered := p.schema.Levels.ByOwners && mark == table.PlacementComment && d.name == table.TableName && !table.Chosen()
+	if err == nil && !ordered && kind == d.kind && (kind.ByKey() || table.PlacementComment == "") && (key < 0 || d.columns[key].Name == d.key) {
 		mark = ""
 	}
-	if mark == table.Mark {
+	if mark == table.PlacementComment {
 		return
 	}
 	if hint := "Run first: shardctl fence install"; !table.Fenced || p.result.Scope != Atomic {
@@ -263,5 +263,5 @@ func (p *Planner) keepPlacement(table *topology.Table, d *definition) {
 		}
 		p.refuse("the rules for shard keys would then place table "+quoteName(table.Name)+" elsewhere than its rows are", hint)
 	}
-	p.Change.Mark = &TableMark{d.name, mark}
+	p.Change.PlacementComment = &PlacementComment{d.name, mark}
 }

@@ -10,11 +10,11 @@ import (
 // schema is read next, and count as topology.Table.Unshared.
 func (p *Planner) markSingle(d *definition, parent *topology.Table) {
 	switch {
-	case !p.schema.FencesTables() || p.Change.Mark != nil || p.schema.Tables[d.name] != nil:
+	case !p.schema.FencesTables() || p.Change.PlacementComment != nil || p.schema.Tables[d.name] != nil:
 	case d.kind.OnFirstShard():
-		p.Change.Mark = &TableMark{d.name, topology.SingleMark}
+		p.Change.PlacementComment = &PlacementComment{d.name, topology.SingleComment}
 	case parent == nil && p.schema.Rules.SingleSchema(d.name.Schema):
-		p.Change.Mark = &TableMark{d.name, topology.MarkOf(d.key)}
+		p.Change.PlacementComment = &PlacementComment{d.name, topology.PlacementCommentOf(d.key)}
 	}
 }
 

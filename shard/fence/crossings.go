@@ -11,17 +11,17 @@ import (
 var CrossingsSQL string
 
 const (
-	// PassDoor is an expression that waits briefly at the commit gate: an advisory lock by which readers hold back new crossings while they take a cut.
+	// PassCommitGate is an expression that waits briefly at the commit gate: an advisory lock by which readers hold back new crossings while they take a cut.
 	// crossings.sql calls it the door.
-	PassDoor = "shardproxy.pass_door()"
+	PassCommitGate = "shardproxy.pass_door()"
 
 	// ReadCrossings asks how many crossings the shard has counted.
 	ReadCrossings = "SELECT last_value FROM shardproxy.crossings"
 	// ReadCrossingsAndOpen is ReadCrossings, and also opens the commit gate with the key $1.
 	ReadCrossingsAndOpen = "SELECT last_value, pg_catalog.pg_advisory_unlock_shared(1936750713, $1::pg_catalog.int4) FROM shardproxy.crossings"
-	// AwaitCalm waits until no crossing is committing. It returns the count of crossings (NULL after a timeout), the key of the closed commit gate, and
+	// AwaitCrossings waits until no crossing is committing. It returns the count of crossings (NULL after a timeout), the key of the closed commit gate, and
 	// whether it had to wait. $1: close the gate; $2: the key of the gate that the caller has closed already, or 0.
-	AwaitCalm = "SELECT count, door, waited FROM shardproxy.await_calm($1::pg_catalog.bool, $2::pg_catalog.int4)"
+	AwaitCrossings = "SELECT count, door, waited FROM shardproxy.await_calm($1::pg_catalog.bool, $2::pg_catalog.int4)"
 	// ReadEndedCrossings gives the count of crossings, and no row if one of them has not ended.
 	ReadEndedCrossings = "SELECT n FROM (SELECT last_value OPERATOR(pg_catalog.+) 0 FROM shardproxy.crossings OFFSET 0) AS read_first(n)" +
 		" WHERE CASE WHEN pg_catalog.pg_try_advisory_lock(1936750713, 0) THEN pg_catalog.pg_advisory_unlock(1936750713, 0) END"

@@ -19,8 +19,8 @@ const (
 	HasJournal = "SELECT pg_catalog.to_regclass('shardproxy.journal_rollout') IS NOT NULL"
 	// JournalApplied asks for the number and the stamp of the last entry that a shard has applied. Any role may run it.
 	JournalApplied = "SELECT * FROM shardproxy.journal_applied()"
-	// AwaitCalmWithJournal is AwaitCalm with a fourth column: the number from JournalApplied, as it was before the wait.
-	AwaitCalmWithJournal = "SELECT c.*, j.applied FROM (" + AwaitCalm + ") c, shardproxy.journal_applied() j"
+	// AwaitCrossingsWithJournal is AwaitCrossings with a fourth column: the number from JournalApplied, as it was before the wait.
+	AwaitCrossingsWithJournal = "SELECT c.*, j.applied FROM (" + AwaitCrossings + ") c, shardproxy.journal_applied() j"
 	// JournalDefinitions asks the first shard how many transactions have changed the schema in waves.
 	JournalDefinitions = "SELECT shardproxy.journal_definitions()"
 )

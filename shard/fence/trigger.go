@@ -56,7 +56,7 @@ func Unplace(t topology.TableName) string {
 	return strings.Join(list, "; ")
 }
 
-// CommentSQL returns the SQL that stores the placement comment of a table (topology.MarkOf), or removes it for "".
+// CommentSQL returns the SQL that stores the placement comment of a table (topology.PlacementCommentOf), or removes it for "".
 // The comment is on the fence's statement trigger, which the SQL creates if the table is new.
 func CommentSQL(t topology.TableName, comment string) string {
 	return TriggersWithComment(Table{TableName: t}, comment)

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"shardproxy/shard/fence"
-	"shardproxy/shard/mark"
+	"shardproxy/shard/marker"
 	"shardproxy/topology"
 )
 
@@ -27,7 +27,7 @@ func FindsParentsSoon(schema *topology.Schema, f *topology.ForeignKey) string {
 // Settle returns the SQL that makes t a child table by the foreign key f. loose says that the foreign key is to stay NOT VALID.
 func Settle(t *topology.Table, f *topology.ForeignKey, loose bool) string {
 	name := topology.Identifier(f.Name)
-	sql := "COMMENT ON CONSTRAINT " + name + " ON " + t.SQL() + " IS " + topology.Literal(topology.ColocationMark)
+	sql := "COMMENT ON CONSTRAINT " + name + " ON " + t.SQL() + " IS " + topology.Literal(topology.ColocationComment)
 	if !loose {
 		sql += "; ALTER TABLE " + t.SQL() + " VALIDATE CONSTRAINT " + name
 	}
@@ -132,7 +132,7 @@ func KeepOwned(schema *topology.Schema, t *topology.Table) string { return Delet
 
 // DeleteLeft is KeepOwned for a table that may be a single table. first is the name of the first shard.
 func DeleteLeft(schema *topology.Schema, t *topology.Table, first string) string {
-	return mark.Hide.Before(schema) + "SET LOCAL " + fence.MoveSetting + " = 'copy'; DELETE FROM " + t.SQL() +
+	return marker.Hide.Before(schema) + "SET LOCAL " + fence.MoveSetting + " = 'copy'; DELETE FROM " + t.SQL() +
 		" AS t WHERE " + unowned(schema, t, first) + "; " +
-		mark.Show.Before(schema) + "SET LOCAL " + fence.MoveSetting + " = ''"
+		marker.Show.Before(schema) + "SET LOCAL " + fence.MoveSetting + " = ''"
 }

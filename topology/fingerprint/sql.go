@@ -112,7 +112,7 @@ const foundSQL = `WITH spaces AS MATERIALIZED (
 ), ours AS MATERIALIZED (
 	SELECT p.oid FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace WHERE n.nspname = 'shardproxy'
 ), fenced AS MATERIALIZED (
-	SELECT c.oid, c.relnamespace, coalesce(d.description = '` + topology.SingleMark + `', false) AS single
+	SELECT c.oid, c.relnamespace, coalesce(d.description = '` + topology.SingleComment + `', false) AS single
 	FROM pg_trigger t JOIN pg_class c ON c.oid = t.tgrelid
 	LEFT JOIN pg_description d ON d.objoid = t.oid AND d.classoid = 'pg_trigger'::regclass
 	WHERE t.tgname = 'shardproxy_epoch'

@@ -289,7 +289,7 @@ func TestWithPlacementComment(t *testing.T) {
 	c.begin()
 	c.must(`CREATE SCHEMA shardproxy; CREATE TABLE shardproxy.fence (); CREATE TABLE a (boss int NOT NULL); CREATE TABLE unfenced ();
 		CREATE FUNCTION shardproxy.refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'; COMMIT`)
-	comment := topology.ChosenMark("boss")
+	comment := topology.ChosenComment("boss")
 	noted := c.committed(nil).WithPlacementComment(topology.TableName{Schema: "public", Name: "a"}, comment)
 	c.must("CREATE TRIGGER shardproxy_epoch BEFORE INSERT ON a EXECUTE FUNCTION shardproxy.refuse(); COMMENT ON TRIGGER shardproxy_epoch ON a IS " + topology.Literal(comment))
 	c.same(c.committed(nil), noted, "WithPlacementComment")
@@ -307,7 +307,7 @@ func TestReadChangesInOneTransaction(t *testing.T) {
 		{"CREATE TABLE c (n int CHECK (n > 0))", "c"},
 		{"SELECT 1", ""},
 		{"ALTER TABLE b ADD CONSTRAINT k FOREIGN KEY (a) REFERENCES a", "a b"},
-		{"COMMENT ON CONSTRAINT k ON b IS '" + topology.ColocationMark + "'", "b"},
+		{"COMMENT ON CONSTRAINT k ON b IS '" + topology.ColocationComment + "'", "b"},
 		{"ALTER TABLE b ALTER CONSTRAINT k DEFERRABLE INITIALLY DEFERRED", "a b"},
 		{"CREATE UNIQUE INDEX u ON c (n)", "c"},
 		{"ALTER INDEX u RENAME TO v", "c"},

@@ -81,7 +81,7 @@ func lockedRelations(ctx context.Context, batch Batch, known *topology.Schema) (
 		}
 		oid, origin, revision := f.oid(), f.text(), f.text()
 		fenced, comment := parsePlacementComment(f.text())
-		if r := known.Relation(oid); r != nil && origin == known.Origin && revision == r.Revision && fenced == r.Fenced && comment == r.Mark {
+		if r := known.Relation(oid); r != nil && origin == known.Origin && revision == r.Revision && fenced == r.Fenced && comment == r.PlacementComment {
 			kept[oid] = r
 		}
 	}

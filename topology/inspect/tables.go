@@ -61,8 +61,8 @@ const findsRows = `right(x.relname, length('` + topology.LookUpSuffix + `')) = '
 const foreignKeysSQL = `CASE WHEN ` + indexedSQL + ` AND c.relkind IN ('r', 'p') THEN (
 			SELECT json_agg(json_build_object('Name', k.conname, 'Parent', k.confrelid::bigint, 'Deferrable', k.condeferrable, 'Late', k.condeferred,
 				'Cascades', k.confdeltype = 'c', 'Resets', k.confdeltype IN ('n', 'd'), 'Colocation', coalesce(m.description = '` +
-	topology.ColocationMark + `', false),
-				'Marked', k.condeferrable AND coalesce(m.description = '` + topology.DeferrableMark + `', false),
+	topology.ColocationComment + `', false),
+				'Marked', k.condeferrable AND coalesce(m.description = '` + topology.DeferrableComment + `', false),
 				'Unchecked', NOT k.convalidated, 'Triggers', g.referrers,
 				'Numbers', k.confkey, 'Columns', ARRAY(SELECT (SELECT a.attname FROM pg_attribute a WHERE a.attrelid = k.conrelid AND a.attnum = u.num)` +
 	` FROM unnest(k.conkey) u(num)),
@@ -141,7 +141,7 @@ func (l *loader) takeTables(rows [][]string) error {
 		t := &topology.Relation{Table: topology.Table{TableName: topology.TableName{Schema: f.text(), Name: f.text()}, Key: -1}}
 		kind := f.text()
 		t.Definition, t.Triggers = f.text(), f.bool()
-		t.Fenced, t.Mark = parsePlacementComment(f.text())
+		t.Fenced, t.PlacementComment = parsePlacementComment(f.text())
 		t.Policies, t.Invoker = f.bool(), f.bool()
 		t.Unlogged, t.Parents = f.bool(), f.oids()
 		t.Entries = f.text()

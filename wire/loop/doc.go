@@ -10,6 +10,6 @@
 // The loop has as many runners as it needs cores.
 //
 // A task may also compute for long, or block on anything else. Then the runner gets a new goroutine, and the old one stays with the task: at once if
-// the task has called StepAside, else when the watchdog notices. While such stalls are frequent, the loop
+// the task has called AnnounceBlocking, else when the watchdog notices. While such stalls are frequent, the loop
 // spreads: each task is resumed by a goroutine of its own. So the loop decides only how fast a task runs, never whether it runs.
 package loop

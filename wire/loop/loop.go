@@ -72,7 +72,7 @@ func (l *Loop) schedule(t *Task) {
 	go t.resume()
 }
 
-// Relieve is StepAside for code that does not know its task, or whether it runs in one. l may be nil.
+// Relieve is AnnounceBlocking for code that does not know its task, or whether it runs in one. l may be nil.
 func (l *Loop) Relieve() {
 	if l != nil {
 		for _, r := range l.running() {

@@ -141,7 +141,7 @@ func echoAll(t *testing.T, l *Loop, stall time.Duration) {
 			return echo(c, func() {
 				switch habits.IntN(200) {
 				case 0:
-					c.Owner.StepAside()
+					c.Owner.AnnounceBlocking()
 				case 1:
 					time.Sleep(stall)
 				}

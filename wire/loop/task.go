@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 )
 
-// Task is code that a Loop runs. Only that code may call Park and StepAside; any goroutine may call Wake.
+// Task is code that a Loop runs. Only that code may call Park and AnnounceBlocking; any goroutine may call Wake.
 type Task struct {
 	loop  *Loop
 	body  func() (again bool)
@@ -60,8 +60,8 @@ func (t *Task) Wake() {
 	}
 }
 
-// StepAside says that the task is about to block on something other than Park or a Conn. Other tasks then need not wait for the watchdog. t may be nil.
-func (t *Task) StepAside() {
+// AnnounceBlocking says that the task is about to block on something other than Park or a Conn. Other tasks then need not wait for the watchdog. t may be nil.
+func (t *Task) AnnounceBlocking() {
 	if t != nil && t.runner.Load() != nil {
 		t.runner.Load().relieve(t)
 	}

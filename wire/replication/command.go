@@ -43,7 +43,7 @@ func (s Slot) CreateSQL() string {
 }
 
 // StartSQL returns the command that starts the stream of a slot, with options for pgoutput. The stream always has logical messages, because they carry the
-// markers of package mark. It has only whole, committed transactions.
+// markers of package marker. It has only whole, committed transactions.
 func StartSQL(slot string, from wal.LSN, options map[string]string) string {
 	sql := "START_REPLICATION SLOT " + topology.Identifier(slot) + " LOGICAL " + from.String() + " (messages 'true'"
 	for _, name := range slices.Sorted(maps.Keys(options)) {

@@ -1,4 +1,4 @@
-package mark
+package marker
 
 import (
 	"reflect"
@@ -7,7 +7,7 @@ import (
 )
 
 func TestParseReadsWhatCallWrites(t *testing.T) {
-	for _, want := range []Mark{
+	for _, want := range []Marker{
 		{Kind: Tick},
 		{Kind: After, LSN: 0x1_0000_002a, Epoch: 7, Shards: []string{"east 1"}},
 		{Kind: Decides, GID: "shardproxy:a b:s1:00ff", Shards: []string{"s2", "s3"}},

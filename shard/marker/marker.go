@@ -1,10 +1,10 @@
-// Package mark writes and reads markers: the logical messages that shardproxy leaves in the WAL of a shard.
+// Package marker writes and reads markers: the logical messages that shardproxy leaves in the WAL of a shard.
 // They give a stream of changes the facts that the rows alone lack:
 //
 //	a move            ─ Move, Tick, After ─►
 //	two-phase commit  ─ Decides, Part ─────►  the WAL of a shard ─► package changes
 //	a schema change   ─ Hide, Show, Tables ►
-package mark
+package marker
 
 import (
 	"fmt"
@@ -27,11 +27,11 @@ type Kind string
 const (
 	// Tick is a position that a consumer must be able to confirm, although it has no change: the stream has an empty transaction there.
 	Tick Kind = "tick"
-	// After says that what follows must come after Mark.LSN in the WAL of Mark.Shards[0], from which key ranges have moved here.
+	// After says that what follows must come after Marker.LSN in the WAL of Marker.Shards[0], from which key ranges have moved here.
 	After Kind = "after"
-	// Decides stands in the part of the transaction Mark.GID that commits first. Mark.Shards have the other parts.
+	// Decides stands in the part of the transaction Marker.GID that commits first. Marker.Shards have the other parts.
 	Decides Kind = "decides"
-	// Part stands in each other part. Mark.Shards[0] decides.
+	// Part stands in each other part. Marker.Shards[0] decides.
 	Part Kind = "part"
 	// Hide and Show enclose writes that only bring rows to another shard.
 	Hide Kind = "hide"
@@ -42,8 +42,8 @@ const (
 	Probe Kind = "probe"
 )
 
-// Mark is one message. Kind says which other fields count. Tabs stand between its words, as the name of a shard may have blanks.
-type Mark struct {
+// Marker is one message. Kind says which other fields count. Tabs stand between its words, as the name of a shard may have blanks.
+type Marker struct {
 	Kind   Kind
 	GID    string
 	LSN    wal.LSN
@@ -52,7 +52,7 @@ type Mark struct {
 }
 
 // Call returns the SQL expression that writes the marker as a part of its transaction. Its value is the position of the marker.
-func (m Mark) Call() string {
+func (m Marker) Call() string {
 	words := []string{string(m.Kind)}
 	switch m.Kind {
 	case After:
@@ -64,17 +64,17 @@ func (m Mark) Call() string {
 }
 
 // SQL returns a statement that writes the marker, and gives no row.
-func (m Mark) SQL() string { return "SELECT " + m.Call() + " OFFSET 1" }
+func (m Marker) SQL() string { return "SELECT " + m.Call() + " OFFSET 1" }
 
-// Parse reads the content of a message with Prefix. It returns the zero Mark if words are missing.
-func Parse(content []byte) Mark {
+// Parse reads the content of a message with Prefix. It returns the zero Marker if words are missing.
+func Parse(content []byte) Marker {
 	words := strings.Split(string(content), "\t")
-	m := Mark{Kind: Kind(words[0])}
+	m := Marker{Kind: Kind(words[0])}
 	if m.Kind != After && m.Kind != Decides && m.Kind != Part {
 		return m
 	}
 	if len(words) < 4 {
-		return Mark{}
+		return Marker{}
 	}
 	epoch, err := strconv.ParseUint(words[1], 10, 64)
 	m.Epoch, m.Shards = topology.Epoch(epoch), words[3:]
@@ -84,7 +84,7 @@ func Parse(content []byte) Mark {
 		m.LSN, err = wal.ParseLSN(words[2])
 	}
 	if err != nil {
-		return Mark{}
+		return Marker{}
 	}
 	return m
 }
@@ -94,5 +94,5 @@ func (k Kind) Before(schema *topology.Schema) string {
 	if !schema.Streamed {
 		return ""
 	}
-	return Mark{Kind: k}.SQL() + "; "
+	return Marker{Kind: k}.SQL() + "; "
 }
