@@ -19,7 +19,7 @@ import (
 
 // RestorePoints has what the console needs for restore points.
 type RestorePoints struct {
-	Make    func(ctx context.Context, snap *topology.Snapshot, req transaction.PointRequest) ([]transaction.Mark, error)
+	Make    func(ctx context.Context, snap *topology.Snapshot, req transaction.PointRequest) ([]transaction.PointPosition, error)
 	Catalog func(ctx context.Context, f func(inspect.Query) error) error // nil: there is no catalog
 }
 
@@ -44,7 +44,7 @@ func readRestorePoint(a *arguments) (reply, *wire.Error) {
 			WithHint("Use at most 40 letters, digits, dots, hyphens and underscores.")
 	}
 	return func(ctx context.Context, s *session) (rows [][]any, refused *wire.Error) {
-		var positions []transaction.Mark
+		var positions []transaction.PointPosition
 		err := s.patiently(ctx, func(ctx context.Context) (err error) {
 			positions, err = s.restorePoint(ctx, c)
 			return err
@@ -62,7 +62,7 @@ func readRestorePoint(a *arguments) (reply, *wire.Error) {
 	}, nil
 }
 
-func (s *session) restorePoint(ctx context.Context, c *form.RestorePoint) ([]transaction.Mark, error) {
+func (s *session) restorePoint(ctx context.Context, c *form.RestorePoint) ([]transaction.PointPosition, error) {
 	points, snap := s.console.cfg.RestorePoints, s.console.src.Snapshot()
 	if points.Make == nil {
 		return nil, wire.Errorf(wire.CodeFeatureNotSupported, "this console has no access to the shards")

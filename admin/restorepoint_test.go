@@ -14,8 +14,8 @@ func TestRestorePointRefusals(t *testing.T) {
 	cfg := testConfig()
 	cfg.Operator, cfg.Mover = j.desk, j
 	meanwhile := make(chan func() error, 1)
-	cfg.RestorePoints.Make = func(_ context.Context, _ *topology.Snapshot, req transaction.PointRequest) ([]transaction.Mark, error) {
-		return []transaction.Mark{{Name: req.Name}}, (<-meanwhile)()
+	cfg.RestorePoints.Make = func(_ context.Context, _ *topology.Snapshot, req transaction.PointRequest) ([]transaction.PointPosition, error) {
+		return []transaction.PointPosition{{Name: req.Name}}, (<-meanwhile)()
 	}
 	c := startConsoleOf(t, cfg, j.desk)
 	conn := connect(t, c, "root")

@@ -28,7 +28,7 @@ func (s *Cluster) waveWidth() waves.Width { return s.Live().Waves.Width }
 
 // RestorePoint calls Recovery.RestorePoint, and fails if a schema change of the journal has ended meanwhile.
 // On a large cluster it needs one connection to each server.
-func (s *Cluster) RestorePoint(ctx context.Context, snap *topology.Snapshot, req transaction.PointRequest) ([]transaction.Mark, error) {
+func (s *Cluster) RestorePoint(ctx context.Context, snap *topology.Snapshot, req transaction.PointRequest) ([]transaction.PointPosition, error) {
 	if err := s.Journal.Refresh(ctx); err != nil {
 		return nil, err
 	}

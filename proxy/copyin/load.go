@@ -50,7 +50,7 @@ type Session interface {
 type Shard interface {
 	// Rows sends data. It returns the shard's error if the shard has ended the COPY.
 	Rows(data []byte) error
-	// Frame sends the header or the end mark.
+	// Frame sends the header or the trailer.
 	Frame(data []byte)
 }
 

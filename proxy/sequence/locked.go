@@ -88,5 +88,5 @@ func (s *Numbers) SetLocked(ctx context.Context) error {
 	return nil
 }
 
-// ForgetLocked ends FindLocked.
+// ForgetLocked forgets the sequences that FindLocked has found.
 func (s *Numbers) ForgetLocked() { s.locked = nil }

@@ -28,7 +28,7 @@ type reservedNumbers struct {
 	last bool    // the number that was drawn last is of this sequence
 }
 
-// reservedMax is how many numbers are taken ahead for a call, as another one of the same statement has drawn so many.
+// reservedMax bounds how many numbers are reserved for a call because an earlier call of the same statement has drawn as many.
 const reservedMax = 10_000
 
 // Reserve takes numbers for a statement. It returns the SQL that sets the sequences of the statement's shard to them.
@@ -84,9 +84,9 @@ func (s *Numbers) Confirm(r *Reservation, ask Backend) (bool, error) {
 	return true, nil
 }
 
-// ReserveKey gives the number that a function is to take from a sequence, as the shard key of a new row. The function's shard is given the number. Only where the
-// next number is a key of the first shard, nothing is taken: the function itself takes the next one there. If somebody else has taken that meanwhile, and what
-// the function got is a key of another shard, the statement runs again.
+// ReserveKey returns the number that a function is to draw as the shard key of a new row, and reserves it for the shard of that key.
+// If the next number is a key of the first shard, nothing is reserved: the function draws there by itself. Another session may draw that number first.
+// If the function then gets a key of another shard, the statement runs again.
 func (s *Numbers) ReserveKey(ctx context.Context, r *Reservation, snap *topology.Snapshot, of *router.Reservation) (int64, error) {
 	for _, reserved := range *r {
 		if reserved.of.Sequence == of.Sequence && len(reserved.list) > 0 && !onFirstShard(snap, reserved.list[0]) {
@@ -184,7 +184,7 @@ func (r *Reservation) sufficed(ask Backend) (enough bool, err error) {
 	return enough, nil
 }
 
-// inRow reports whether the numbers are those that a sequence gives which counts by step. A step of 0 is not known.
+// inRow reports whether the numbers are consecutive values of a sequence with the increment step. 0 means that the increment is not known.
 func (n *reservedNumbers) inRow(step int64) bool {
 	for i, number := range n.list {
 		if step != 0 && number != n.list[0]+int64(i)*step {

@@ -53,8 +53,8 @@ func (s *planner) mustAgree() bool {
 	return n.level > readCommitted
 }
 
-// firstShards returns the shards on which the transaction's first statement takes its snapshots. It ends the transaction on lanes that have only been
-// told of it, as their snapshots would be too old for a cut.
+// firstShards returns the shards on which the transaction's first statement takes its snapshots.
+// It ends the transaction on lanes that have begun it but have run no query, as their snapshots would be too old for a cut.
 func (s *planner) firstShards(shards []topology.ShardID) ([]topology.ShardID, error) {
 	n := &s.tx.snapshots
 	if n.begun || slices.ContainsFunc(s.lanes, func(l *lane) bool { return l.begun && (l.wrote || l.keeps != 0 || s.names.hasPortalOn(l.shard)) }) {
@@ -189,8 +189,8 @@ func (s *planner) compareSnapshots(fresh []*lane) error {
 	return s.noteMissed(2*len(fresh) > len(s.routes.Snap.Shards))
 }
 
-// confirmEntries is for entries that may lack a row: a crossing may have deleted that row since the transaction took its snapshots. The row's shard is not known,
-// so a crossing with any shard counts.
+// confirmEntries returns 40001 if a look-up may have missed a row: a crossing may have deleted the row and its entry since the transaction took its snapshots.
+// The row's shard is not known, so a crossing with any shard counts.
 func (s *planner) confirmEntries() error {
 	lanes := s.agreeing()
 	if len(lanes) == 0 || len(lanes) == len(s.routes.Snap.Shards) { // the statement asks these shards anyway
@@ -205,7 +205,8 @@ func (s *planner) confirmEntries() error {
 var errMissedCrossing error = wire.Errorf(wire.CodeSerializationFailure, "could not serialize access: a transaction over several shards has committed since the snapshot was taken").
 	WithHint("Run the transaction again.")
 
-// noteMissed returns errMissedCrossing, and has the next such transactions take a cut of all shards if that is cheap. wide says that this one has needed most shards.
+// noteMissed returns errMissedCrossing. The next transactions with the same first statement then take a cut of all shards, if the shards are few or wide is
+// set. wide says that this transaction has needed most shards.
 func (s *planner) noteMissed(wide bool) error {
 	if n := &s.tx.snapshots; !n.own {
 		s.cluster.Stats.Cuts[cluster.CutMissed].Add(1)
@@ -267,7 +268,7 @@ func (s *control) useTickets() error {
 	slices.SortFunc(lanes, func(a, b *lane) int { return int(a.shard - b.shard) })
 	for _, l := range lanes {
 		l.query(fence.TakeTicket, queryHidden)
-		l.wrote, l.changed, l.aside = true, true, l.aside && l.wrote
+		l.wrote, l.changed, l.onlyEntries = true, true, l.onlyEntries && l.wrote
 		if err := s.answers.receive(l); err != nil {
 			return ticketError(err)
 		}

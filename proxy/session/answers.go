@@ -29,7 +29,7 @@ func (s *answers) push(l *lane) error {
 	return nil
 }
 
-// pushAll is Push for several lanes, whose shards then work at the same time. Receive reports a failure.
+// pushAll is push for several lanes, whose shards then work at the same time. Receive reports a failure.
 func (s *answers) pushAll(lanes []*lane) {
 	streams := make([]*wire.Stream, 0, len(lanes))
 	for _, l := range lanes {

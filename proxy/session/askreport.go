@@ -39,7 +39,7 @@ func (s *settler) commitsAtOnce() bool {
 		return false
 	}
 	next := s.client.Unread()
-	return !s.stmt.extended || s.stmt.attempt.try.runs || len(next) > 0 && next[0] == 'S' // a try is only sole if Sync follows its Execute
+	return !s.stmt.extended || s.stmt.attempt.try.runs || len(next) > 0 && next[0] == 'S' // a try is the only statement only if Sync follows its Execute
 }
 
 // beginAlone begins the transaction of a statement with attempt.commitFollows, and listens for its changes, by one message that nobody waits for. Should a cancel
@@ -116,7 +116,8 @@ func (s *settler) askReport(l *lane) error {
 	return s.pushOwn(l)
 }
 
-// reported asks the lanes what the statement has changed, and adds it to a list. It gets a part of it if there is much: then lane.reports stays.
+// reported asks the lanes what the statement has changed, and appends the changes to list. A long report comes in pieces:
+// lane.reports stays set while the shard has more.
 func (s *settler) reported(list []globalindex.EntryChange) ([]globalindex.EntryChange, error) {
 	var lanes []*lane
 	for _, l := range s.lanes {

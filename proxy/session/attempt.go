@@ -88,11 +88,11 @@ func (s *conversation) mayRepeat(err error) bool {
 // barRerun keeps the current statement and its round from running again, as a part of them may be committed.
 func (s *conversation) barRerun() { s.rerun.barred, s.stmt.attempt.onlyStatement = true, false }
 
-// undone gives the error by which a statement is planned again that has had no effect.
+// undone returns the error that has a statement planned again. The statement must have had no effect.
 func (s *conversation) undone() error { return &staleError{ours: s.routes.Snap.Epoch, undone: true} }
 
-// missed gives the error by which an INSERT … ON CONFLICT runs again that did not meet the row which it was sent to, or met
-// one that it was not sent to. It is nil if the statement cannot run again.
+// missed retracts the answer, and returns the error that has the statement run again, or nil if it cannot.
+// It is for a statement that ran on a wrong assumption, such as an INSERT … ON CONFLICT that did not find the expected row on its shard.
 func (s *conversation) missed() error {
 	s.retractAnswer()
 	if again := (&staleError{ours: s.routes.Snap.Epoch, undone: s.stmt.attempt.savepoints > 0}); s.mayRepeat(again) {
@@ -133,15 +133,15 @@ const conflictSavepoint = "shardproxy_met"
 
 // savepointed runs f behind a savepoint on each shard that it uses. The shards return there if f has to run again, or if it is only a trial.
 func (s *sender) savepointed(trial bool, f func() (string, error)) (string, error) {
-	telling := slices.DeleteFunc(slices.Clone(s.lanes), func(l *lane) bool { return !trial || !l.reports }) // of what the statement has done before its trial
+	telling := slices.DeleteFunc(slices.Clone(s.lanes), func(l *lane) bool { return !trial || !l.reports }) // the lanes that still have to report changes from before the trial
 	s.stmt.attempt.savepoints++
 	tag, err := f()
 	s.stmt.attempt.savepoints--
 	for _, l := range slices.Clone(s.lanes) {
-		marked := l.savepoints > s.stmt.attempt.savepoints
+		hasSavepoint := l.savepoints > s.stmt.attempt.savepoints
 		l.savepoints = min(l.savepoints, s.stmt.attempt.savepoints)
 		switch {
-		case !marked || err != nil && !isUndone(err): // then the client's transaction has failed
+		case !hasSavepoint || err != nil && !isUndone(err): // then the client's transaction has failed
 			continue
 		case err != nil || trial:
 			s.stmt.attempt.muted = true

@@ -116,7 +116,8 @@ func (s *backends) acquire(ctx context.Context, shard topology.ShardID) (*lane, 
 // warmTime is how long warm waits for logins. A server that hangs is left to acquire, which knows of failovers.
 const warmTime = 2 * time.Second
 
-// beginWave comes before a read takes backends on some shards, one after the other. It lets them do at the same time what takes long.
+// beginWave must be called before a read acquires backends on shards one after another. It does the slow parts for these shards in parallel:
+// logins, and the wait for replicas.
 func (s *backends) beginWave(ctx context.Context, shards []topology.ShardID) error {
 	if len(shards) > len(s.lanes)+1 {
 		if err := s.quota.widenFor(ctx, shards...); err != nil {

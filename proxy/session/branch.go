@@ -40,7 +40,7 @@ func (l *lane) leave() {
 	l.begun, l.reports, l.late, l.joined, l.branch = false, false, nil, nil, branch{}
 }
 
-// awaitsChange reports whether a command tag could tell something new.
+// awaitsChange reports whether the lane was sent a write in its transaction, and is not yet known to have changed anything.
 func (l *lane) awaitsChange() bool { return l.begun && l.wrote && !l.changed }
 
 // showsChange reports whether the body of a CommandComplete is that of a statement which has most likely changed something. COPY has one

@@ -13,10 +13,11 @@ import (
 	"shardproxy/wire"
 )
 
-// A row that gets the shard key of another shard takes those along that are co-located with it (topology.Colocation): a project its tracks, and these their plays. To them
-// nothing has happened, so no trigger of ours has to know.
+// When a row gets the shard key of another shard, its co-located child rows move with it (topology.Colocation):
+// a project takes its tracks along, and the tracks take their plays. The values of these rows do not change, so the proxy's triggers need not report them.
 
-// carry brings rows of some tables from one shard to another. params are for the statements of children. The result is the number of rows of the first table.
+// carry moves rows of the tables in children from m.From to m.To. params are the parameters of the statements in children.
+// The result is the number of rows of the first table.
 func (s *statement) carry(ctx context.Context, m execute.Move, children []globalindex.Child, params [][]byte, bounds *rowbuf.Bounds) (first int, err error) {
 	from, err := s.backends.lane(ctx, m.From)
 	if err != nil {
@@ -33,7 +34,7 @@ func (s *statement) carry(ctx context.Context, m execute.Move, children []global
 	var deletes []string
 	for i, g := range children {
 		anew := false
-		if s.marksAnew(g) {
+		if s.canRecreateCounterparts(g) {
 			may, err := s.answers.run(from, "SELECT pg_catalog.has_table_privilege("+topology.Literal(g.Table.SQL())+", 'DELETE')")
 			if err != nil {
 				return 0, err
@@ -57,7 +58,7 @@ func (s *statement) carry(ctx context.Context, m execute.Move, children []global
 			continue
 		}
 		if anew {
-			if err := s.mark(to, g.Keys, rows); err != nil {
+			if err := s.recreateCounterparts(to, g.Keys, rows); err != nil {
 				return 0, err
 			}
 			continue
@@ -81,11 +82,13 @@ func (s *statement) carry(ctx context.Context, m execute.Move, children []global
 	return first, s.answers.receive(from)
 }
 
-// marksAnew reports whether a role that may not use a table of ours can do without it: see globalindex.Child.Keys.
-func (s *statement) marksAnew(g globalindex.Child) bool { return g.Keys != "" && !s.parameters.foreign }
+// canRecreateCounterparts reports whether the new shard can create the counterparts of g itself, in case the role may not move them: see globalindex.Child.Keys.
+func (s *statement) canRecreateCounterparts(g globalindex.Child) bool {
+	return g.Keys != "" && !s.parameters.foreign
+}
 
-// mark notes on a shard that other rows may refer to the rows with some keys, which the shard has just got.
-func (s *statement) mark(l *lane, keys string, rows *rowbuf.Buffer) error {
+// recreateCounterparts has a shard create the counterparts of parent rows that have just arrived there. rows holds the keys of these parents.
+func (s *statement) recreateCounterparts(l *lane, keys string, rows *rowbuf.Buffer) error {
 	want := rows.Rows
 	if err := s.answers.call(l, s.answers.caller().FindKeys(keys, rows.Arrays(1)[0])); err != nil {
 		return err
@@ -114,7 +117,7 @@ func colocatedWith(t, parent *topology.Table) bool {
 func (s *statement) lockMoved(l *lane, parent *topology.Table, with []globalindex.Child) error {
 	schema, tables := s.stmt.snap.Schema, []*topology.Table{parent}
 	for _, g := range with {
-		if g.Keys == "" { // nothing refers to a table of marks
+		if g.Keys == "" { // nothing refers to a table of counterparts
 			tables = append(tables, g.Table)
 		}
 	}

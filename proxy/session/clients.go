@@ -50,7 +50,7 @@ func (s *Registry) Clients() []ClientInfo {
 // Count is the number of a proxy's clients.
 type Count struct {
 	Clients int
-	Resting int // clients without a Session
+	Resting int // clients without a clientSession
 	Awake   int // sessions that may not rest
 	Waiting int // sessions that wait for something other than a backend, such as a map
 }

@@ -25,7 +25,7 @@ func (s *control) commit(ctx context.Context) error {
 		_ = s.rollback()
 		return err
 	case s.tx.Replays():
-		return s.commitWithAbsent(ctx)
+		return s.commitWithSkipped(ctx)
 	}
 	return s.commitLanes(ctx)
 }

@@ -15,9 +15,9 @@ import (
 // An INSERT … ON CONFLICT whose values are not known before it runs, as with lower(email), a default or a trigger, runs on the shard of its
 // own key. If another shard has a row with such a value, it runs again: now the new row's values are known by its entries.
 
-// met gives the places of all new rows in the global indexes that ON CONFLICT is for, by the rows' shard keys. detail is that of the error of
-// an entry that is taken. The result is nil if that entry is not one of those. looked says that it was free when it was looked up.
-// An entry of another index counts in the first attempt, if a place has not been looked up: the row with that entry may be the one that ON CONFLICT meets.
+// met returns the entries of all new rows in the global indexes that ON CONFLICT names, by the rows' shard keys. detail is from a unique violation in the table
+// named entries. The result is nil if ON CONFLICT does not cover that violation. looked says that the value was free at its look-up. In the first attempt a
+// violation of another index counts too, if an entry was not looked up yet: the violating row may be the row that ON CONFLICT should find.
 func (s *settler) met(entries string, reported []globalindex.EntryChange, detail string) (met map[topology.KeyHash][]router.Entry, looked bool) {
 	other := !slices.ContainsFunc(s.stmt.changes.conflicts, func(f router.Finder) bool { return f.Entries.Name == entries })
 	if other && (len(s.stmt.changes.conflicts) == 0 || s.stmt.entries.Met != nil || s.stmt.entries.ByRow) {
@@ -32,7 +32,7 @@ func (s *settler) met(entries string, reported []globalindex.EntryChange, detail
 	_, values, _ := strings.Cut(detail, ")=(")
 	number, _, _ := strings.Cut(values, ",")
 	place, _ := strconv.ParseInt(number, 10, 64) // PostgreSQL has written it
-	changed := make(map[string]bool)             // entries of rows that were there: these have not come, but have another value
+	changed := make(map[string]bool)             // entries of updated rows, which are not new rows
 	for _, e := range reported {
 		if e.Gone {
 			key, _ := e.Key()
@@ -74,10 +74,10 @@ func meet(met map[topology.KeyHash][]router.Entry, hash topology.KeyHash, of rou
 	return met
 }
 
-// rowConflicts is what the new rows of a statement have met on their shards.
+// rowConflicts holds the conflicts that shards have reported for the new rows of a statement.
 type rowConflicts struct {
 	copies []copyConflict
-	none   map[conflictPlace]bool // those that have met nothing, and are not inserted yet
+	none   map[conflictPlace]bool // of new rows that had no conflict, and are not inserted yet
 }
 
 // copyConflict says that a new row has met a copy of a row on a shard.
@@ -91,7 +91,7 @@ type conflictPlace struct {
 	place   int64
 }
 
-// take notes what a shard reports. It returns false if that is the change of an entry, which others need, too.
+// take notes one item of a shard's report. It returns false for an ordinary change of an entry, which the caller must still handle.
 func (m *rowConflicts) take(shard topology.ShardID, e *globalindex.EntryChange) bool {
 	if name, ok := strings.CutPrefix(e.Entries, globalindex.CopyMet); ok {
 		c := copyConflict{shard, *e}

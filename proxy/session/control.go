@@ -232,9 +232,9 @@ func (s *control) savepoint(ctx context.Context, t *router.Template, sql string)
 		s.sendTag("RELEASE")
 	case router.RollbackTo:
 		local := s.tx.Local
-		mark := s.tx.RollbackTo(t.Utility.Tx.Name)
-		s.forgetBehind(mark.Sequence)
-		s.tx.wanted = s.tx.wanted[:mark.Wanted] // the rows that lacked these parents are gone
+		savepoint := s.tx.RollbackTo(t.Utility.Tx.Name)
+		s.forgetBehind(savepoint.Sequence)
+		s.tx.wanted = s.tx.wanted[:savepoint.Wanted] // the rows that lacked these parents are gone
 		for _, l := range s.lanes {
 			l.reports = false
 			if l.stamped != l.conn.Epoch { // the rollback may have undone SET LOCAL shardproxy.epoch
@@ -242,14 +242,14 @@ func (s *control) savepoint(ctx context.Context, t *router.Template, sql string)
 			}
 			switch {
 			case !l.begun:
-			case l.joinedAt >= mark.Sequence: // it joined after the savepoint: its settings were made before its BEGIN, and stay
+			case l.joinedAt >= savepoint.Sequence: // it joined after the savepoint: its settings were made before its BEGIN, and stay
 				l.conn.Settings = l.joined
 			default:
-				l.conn.Settings = s.parameters.forBackend(l.conn, mark.Settings)
+				l.conn.Settings = s.parameters.forBackend(l.conn, savepoint.Settings)
 			}
 		}
-		if local != mark.Local || s.parameters.settings != mark.Settings {
-			s.parameters.apply(mark.Settings)
+		if local != savepoint.Local || s.parameters.settings != savepoint.Settings {
+			s.parameters.apply(savepoint.Settings)
 			s.parameters.announce()
 		}
 		s.temporary.unsure = s.temporary.unsure || s.temporary.changed

@@ -31,7 +31,7 @@ type conversation struct {
 	clock   clock
 	numbers sequence.Numbers
 
-	expected expected // see Residue
+	expected expected // see residue
 
 	visits []visit // the shards that the current round has used
 	trace  trace
@@ -51,7 +51,7 @@ type conversation struct {
 
 	// orphaned: name of a shard whose pinned backend was lost with state that cannot be restored, else "": the session must end
 	orphaned string
-	killed   atomic.Pointer[killing] // set when an operator ends the session: see Server.KillClient
+	killed   atomic.Pointer[killing] // set when an operator ends the session: see Registry.Kill
 }
 
 // attach gives the session its client.
@@ -198,8 +198,8 @@ func (s *conversation) holder() *lane {
 	return nil
 }
 
-// firstBegun gives the backend on the first of the shards that take part in the transaction, nil if there is none. What is known of the schema is what the
-// first shard of all has.
+// firstBegun returns the lane with the lowest shard number in the transaction, or nil.
+// The order matters because the proxy knows the schema of the cluster's first shard.
 func (s *conversation) firstBegun() *lane {
 	var first *lane
 	for _, l := range s.lanes {

@@ -75,8 +75,8 @@ func (s *conversation) meetsCopies() bool {
 	return s.stmt.changes.reports && len(s.cluster.Snapshot().Moving()) > 0
 }
 
-// metCopy reports whether a fence has refused a write that a look-up had led to its shard, while key ranges move. The row may have got another shard key since
-// the look-up, and a move may have brought its copy here.
+// metCopy reports whether a fence has refused a write that a look-up had led to its shard, while key ranges move.
+// The row may have got another shard key since the look-up, and a move may have copied it to this shard.
 func (s *answers) metCopy(e *wire.Error) bool {
 	return e.Schema == fence.Schema && e.Constraint == fence.ConstraintOwner && len(s.stmt.entries.Known) > 0 && len(s.stmt.changes.conflicts) == 0 && !s.stmt.attempt.guessed && !s.stmt.attempt.muted &&
 		len(s.routes.Snap.Moving())+len(s.cluster.Snapshot().Moving()) > 0
@@ -112,7 +112,8 @@ func (s *answers) removeCopy(snap *topology.Snapshot, shard topology.ShardID, x 
 	return s.cluster.Service.On(ctx, here, func(c *backend.Conn) error { return f.remove(ctx, c) })
 }
 
-// uniqueValues gives the values in a detail such as "Key (a, b)=(1, 2) already exists.", in any language. It returns false if they cannot be told apart.
+// uniqueValues gives the values in a detail such as "Key (a, b)=(1, 2) already exists.", in any language.
+// It returns false if the split into values is ambiguous.
 func uniqueValues(detail string, columns int) (values []string, ok bool) {
 	_, text, ok := strings.Cut(detail, ")=(")
 	end := strings.LastIndexByte(text, ')')

@@ -61,12 +61,12 @@ func (s *copier) copyOutAsCut(ctx context.Context, c *router.CopyStmt, parts []e
 }
 
 var (
-	stopsCopy     = wire.TypesOf("HdcCEZSGW") // also CopyData: the next one may be a header or an end mark
+	stopsCopy     = wire.TypesOf("HdcCEZSGW") // also CopyData: the next one may be a header or a trailer
 	stopsCopyPass = wire.TypesOf("HcCEZSGW")  // CopyData passes to the client
 )
 
-// copyFrom passes the data of one shard's COPY TO on to the client. Only the first shard's header is passed, and only
-// the last shard's end mark of the binary format.
+// copyFrom passes the data of one shard's COPY TO on to the client.
+// Only the first shard's header is passed, and only the last shard's trailer of the binary format.
 func (s *sender) copyFrom(l *lane, c *router.CopyStmt, first, last bool) error {
 	if err := s.answers.reachCopy(l); err != nil {
 		return err
@@ -108,14 +108,13 @@ func (s *sender) copyFrom(l *lane, c *router.CopyStmt, first, last bool) error {
 	}
 }
 
-// copyRow passes on one CopyData message. cut says that it begins with a header, which is dropped; last that the shard
-// is the last one, whose end mark is kept.
+// copyRow passes on one CopyData message. cut says that it begins with a header, which is dropped; last that the shard is the last one, whose trailer is kept.
 func (s *sender) copyRow(l *lane, c *router.CopyStmt, cut *bool, last bool) error {
 	_, body, err := l.conn.Head()
 	if err != nil {
 		return s.answers.lose(l, err)
 	}
-	if c.Format == copydata.Binary && body == binarySignature+2 && !last { // a shard without rows sends header and end mark together
+	if c.Format == copydata.Binary && body == binarySignature+2 && !last { // a shard without rows sends header and trailer together
 		m, err := l.conn.Next(body)
 		if err != nil {
 			return s.answers.lose(l, err)
@@ -132,7 +131,7 @@ func (s *sender) copyRow(l *lane, c *router.CopyStmt, cut *bool, last bool) erro
 	}
 	skip := 0
 	switch {
-	case c.Format == copydata.Binary && body == 2 && !last: // the end mark
+	case c.Format == copydata.Binary && body == 2 && !last: // the trailer
 		skip = body
 	case *cut && c.Format == copydata.Binary:
 		skip = min(binarySignature, body)

@@ -167,7 +167,7 @@ func (s *settler) lockLocated(ctx context.Context, keys string, wanted []wantedK
 				asks[shard] = append(asks[shard], w)
 			}
 		}
-		for _, shard := range slices.Sorted(maps.Keys(asks)) { // one after the other: so two statements that want the same keys wait for each other, and not in a circle
+		for _, shard := range slices.Sorted(maps.Keys(asks)) { // one shard after another, so that two statements that want the same keys cannot deadlock
 			if err := s.lockOn(ctx, shard, keys, asks[shard], found); err != nil {
 				return false, err
 			}
@@ -188,7 +188,7 @@ func (s *settler) lockLocated(ctx context.Context, keys string, wanted []wantedK
 	return false, nil
 }
 
-// lockOn does so on one shard, for the keys that are not found yet.
+// lockOn locks the parents on one shard, for the keys that are not found yet.
 func (s *settler) lockOn(ctx context.Context, shard topology.ShardID, keys string, wanted []wantedKey, found map[string]bool) error {
 	var list, children rowbuf.Buffer
 	tagged := false

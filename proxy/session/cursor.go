@@ -9,8 +9,7 @@ import (
 	"shardproxy/topology"
 )
 
-// fetchCursor runs FETCH of a cursor for which the client gets another RowDescription than the shard's: see
-// transaction.declare.
+// fetchCursor runs FETCH of a cursor for which the client gets another RowDescription than the shard's: see transactionState.declare.
 func (s *runner) fetchCursor(ctx context.Context, shard topology.ShardID, t *router.Template, sql string) error {
 	l, err := s.planner.claimLane(ctx, shard)
 	if err != nil {
@@ -125,8 +124,8 @@ func (s *control) forgetCursor(name string) {
 	}
 }
 
-// forgetBehind forgets the cursors, portals and merges that were begun after a savepoint, which has this number in
-// Transaction.Sequence. ROLLBACK TO has ended them on the shards.
+// forgetBehind forgets the cursors, portals and merges that were begun after a savepoint, which has this number in transaction.Block.Sequence.
+// ROLLBACK TO has ended them on the shards.
 func (s *control) forgetBehind(savepoint int) {
 	gone := func(at *portal) bool { return at.merging != nil && at.merging.sequence >= savepoint }
 	if gone(&s.names.portal) {

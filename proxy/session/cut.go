@@ -15,15 +15,16 @@ import (
 	"shardproxy/wire"
 )
 
-// A cut is a set of snapshots on several shards in which each crossing, a transaction with rows on several shards, is whole or missing. Each shard counts the
-// crossings that begin to commit. The snapshots are a cut if no shard has counted one since a calm moment before the first snapshot:
+// A cut is a set of snapshots on several shards in which each crossing, a transaction with rows on several shards, is whole or missing.
+// Each shard counts the crossings that begin to commit.
+// The snapshots are a cut if no shard has counted one since a moment, before the first snapshot, at which no crossing was committing there:
 //
 //	                 all shards have been quiet: the proxy remembers their counts
-//	each shard       close the door, wait until it is calm ──► take the snapshot, read the count, open the door ──► equal on all?
+//	each shard       close the gate, wait for crossings ─────► take the snapshot, read the count, open the gate ──► equal on all?
 //	                 ▲                                                                                                │ no
 //	                 └────────────────────────────────────────────────────────────────────────────────────────────────┘
 //
-// The counts alone make the cut exact. The door only keeps new crossings back, so that an attempt succeeds. See docs/decisions/0061-reads-take-a-cut.md.
+// The counts alone make the cut exact. The commit gate only keeps new crossings back, so that an attempt succeeds. See docs/decisions/0061-reads-take-a-cut.md.
 
 const snapshotSetting = "shardproxy.snapshot"
 
@@ -31,10 +32,10 @@ const snapshotSetting = "shardproxy.snapshot"
 const cutPatience = 30 * time.Second
 
 var (
-	readCrossings        = &backend.Statement{Name: backend.StatementPrefix + "crossings", SQL: fence.ReadCrossings}
-	readCrossingsAndOpen = &backend.Statement{Name: backend.StatementPrefix + "open_door", SQL: fence.ReadCrossingsAndOpen}
-	awaitCalm            = &backend.Statement{Name: backend.StatementPrefix + "await_calm", SQL: fence.AwaitCrossings}
-	awaitCalmWithJournal = &backend.Statement{Name: backend.StatementPrefix + "await_calm_journal", SQL: fence.AwaitCrossingsWithJournal}
+	readCrossings             = &backend.Statement{Name: backend.StatementPrefix + "crossings", SQL: fence.ReadCrossings}
+	readCrossingsAndOpen      = &backend.Statement{Name: backend.StatementPrefix + "open_door", SQL: fence.ReadCrossingsAndOpen}
+	awaitCrossings            = &backend.Statement{Name: backend.StatementPrefix + "await_calm", SQL: fence.AwaitCrossings}
+	awaitCrossingsWithJournal = &backend.Statement{Name: backend.StatementPrefix + "await_calm_journal", SQL: fence.AwaitCrossingsWithJournal}
 )
 
 // takesCuts reports whether the current statement has to see crossings whole. A read mode that allows old rows does without.
@@ -64,35 +65,35 @@ type snapshotting struct {
 	brief bool
 }
 
-// cut is the taking of one cut.
+// cut is the state of one call of takeCut.
 type cut struct {
 	*backends
 	snapshotting
-	on      []*lane
-	calm    []int64 // of each lane: the count at a calm moment; 0: not known
-	outside []bool  // of each lane: it is in no transaction, and must get a new one for each attempt
-	ahead   []int   // of each lane: how many answers it owes for run
+	on             []*lane
+	endedCrossings []int64 // of each lane: the count of crossings at a moment when none was committing; 0: not known
+	outside        []bool  // of each lane: it is in no transaction, and must get a new one for each attempt
+	ahead          []int   // of each lane: how many answers it owes for run
 }
 
 // takeCut has lanes take snapshots that are a cut. Afterwards they owe the answers for how.run.
 func (s *backends) takeCut(ctx context.Context, lanes []*lane, how snapshotting) error {
 	n := len(lanes)
-	c := cut{backends: s, snapshotting: how, on: lanes, calm: make([]int64, n), outside: make([]bool, n), ahead: make([]int, n)}
+	c := cut{backends: s, snapshotting: how, on: lanes, endedCrossings: make([]int64, n), outside: make([]bool, n), ahead: make([]int, n)}
 	for i, l := range lanes {
 		c.brief = c.brief && l.node == nil
 		l.rows = nil
-		if c.calm[i], c.outside[i] = l.calm, l.synced && !l.begun; l.node == nil {
-			c.calm[i] = c.remembered(i).Trusted()
-		} else if l.calm == 0 {
+		if c.endedCrossings[i], c.outside[i] = l.endedCrossings, l.synced && !l.begun; l.node == nil {
+			c.endedCrossings[i] = c.remembered(i).Trusted()
+		} else if l.endedCrossings == 0 {
 			return errNoCutOnReplica
 		}
 	}
-	if slices.Contains(c.calm, 0) { // crossings are about, and may reach any shard
+	if slices.Contains(c.endedCrossings, 0) { // there are recent crossings, which may reach any shard
 		c.forgetCounts()
 	}
 	deadline := time.Now().Add(timelimit.Of(cutPatience))
 	for again := false; ; again = true {
-		busy, err := c.awaitCalm(ctx, again)
+		busy, err := c.awaitCrossings(ctx, again)
 		for i := 0; i < len(lanes) && err == nil && busy == nil; i++ { // the last attempt may have waited for a schema change that left a shard out
 			err = s.awaitJournal(lanes[i])
 		}
@@ -123,7 +124,7 @@ func (s *backends) takeCut(ctx context.Context, lanes []*lane, how snapshotting)
 func (c *cut) forgetCounts() {
 	for i, l := range c.on {
 		if l.node == nil {
-			c.calm[i] = 0
+			c.endedCrossings[i] = 0
 		}
 	}
 }
@@ -136,12 +137,13 @@ func (c *cut) remembered(i int) *cluster.EndedCrossings {
 	return &c.replicas.writtenOn(c.on[i].shard).EndedCrossings
 }
 
-// awaitCalm sets the counts that are not known. It returns a lane whose shard has not become calm in time, or nil. A crossing that had passed its door may reach
-// another shard only after that was calm. So the shards are asked twice if crossings are about.
-func (c *cut) awaitCalm(ctx context.Context, twice bool) (busy *lane, err error) {
+// awaitCrossings waits until no crossing is committing on the shards whose counts are not known, and sets these counts.
+// It returns a lane on which the wait timed out, or nil. A crossing that has passed one commit gate may reach another shard after that shard has answered.
+// So the shards are asked a second time if one had to wait, or if twice is set.
+func (c *cut) awaitCrossings(ctx context.Context, twice bool) (busy *lane, err error) {
 	var asked []int
 	for i := range c.on {
-		if c.calm[i] == 0 {
+		if c.endedCrossings[i] == 0 {
 			asked = append(asked, i)
 		}
 	}
@@ -150,24 +152,24 @@ func (c *cut) awaitCalm(ctx context.Context, twice bool) (busy *lane, err error)
 		return nil, nil
 	}
 	c.cluster.Stats.Cuts[cluster.CutHeld].Add(1)
-	question, applied := awaitCalm, int64(0)
+	question, applied := awaitCrossings, int64(0)
 	if c.cluster.WorksInWaves() && c.cluster.Journal.Installed() {
-		question = awaitCalmWithJournal
+		question = awaitCrossingsWithJournal
 	}
 	for round := 0; busy == nil && (round == 0 || round == 1 && twice); round++ {
 		for _, i := range asked {
-			c.ask(i, question, "t", strconv.Itoa(c.on[i].door))
+			c.ask(i, question, "t", strconv.Itoa(c.on[i].gateKey))
 			c.endOutside(i)
 		}
 		rows, err := c.exchange()
 		for i, row := range rows {
 			if row != nil {
-				c.calm[i], c.on[i].door, twice = int64(parseUint(row[0])), int(parseUint(row[1])), twice || row[2] == "t"
+				c.endedCrossings[i], c.on[i].gateKey, twice = int64(parseUint(row[0])), int(parseUint(row[1])), twice || row[2] == "t"
 			}
 			if len(row) > 3 {
 				applied = max(applied, parseInt(row[3]))
 			}
-			if c.calm[i] == 0 {
+			if c.endedCrossings[i] == 0 {
 				busy = c.on[i]
 			}
 		}
@@ -181,7 +183,7 @@ func (c *cut) awaitCalm(ctx context.Context, twice bool) (busy *lane, err error)
 		}
 	}
 	for _, i := range asked {
-		c.remembered(i).Note(c.calm[i])
+		c.remembered(i).Note(c.endedCrossings[i])
 	}
 	return busy, nil
 }
@@ -239,7 +241,7 @@ func (c *cut) attempt(ctx context.Context) (whole bool, err error) {
 		if row == nil { // of a replica, or after an error
 			continue
 		}
-		if c.on[i].door = 0; int64(parseUint(row[0])) != c.calm[i] {
+		if c.on[i].gateKey = 0; int64(parseUint(row[0])) != c.endedCrossings[i] {
 			whole = false
 			c.remembered(i).Note(0)
 		}
@@ -264,7 +266,8 @@ func (c *cut) attempt(ctx context.Context) (whole bool, err error) {
 	return whole, err
 }
 
-// confirmOnPrimaries reads the counts for the lanes of replicas. catchUp has found their primaries calm before it asked for the end of the WAL.
+// confirmOnPrimaries reads the counts for the lanes of replicas.
+// catchUp has read the earlier counts, while no crossing was committing, before it asked for the end of the WAL.
 func (c *cut) confirmOnPrimaries(ctx context.Context) error {
 	if !slices.ContainsFunc(c.on, func(l *lane) bool { return l.node != nil }) {
 		return nil
@@ -278,48 +281,48 @@ func (c *cut) confirmOnPrimaries(ctx context.Context) error {
 	for i, l := range c.on {
 		if end, err := c.replicas.awaitWALEnd(ctx, asked[i]); err != nil {
 			return err
-		} else if l.node != nil && (end == nil || asked[i].EndedCrossings != c.calm[i]) {
+		} else if l.node != nil && (end == nil || asked[i].EndedCrossings != c.endedCrossings[i]) {
 			return errNoCutOnReplica
 		}
 	}
 	return nil
 }
 
-// standBack opens the doors, and waits for a shard whose crossing is in doubt. Other crossings go on meanwhile.
+// standBack opens the commit gates, and waits for a shard whose crossing is in doubt. Other crossings go on meanwhile.
 func (c *cut) standBack(busy *lane) error {
 	for i, l := range c.on {
-		if l.door != 0 {
+		if l.gateKey != 0 {
 			c.askCount(i)
 		}
 		if l == busy {
-			c.ask(i, awaitCalm, "f", "0")
+			c.ask(i, awaitCrossings, "f", "0")
 		}
 		c.endOutside(i)
 	}
 	rows, err := c.exchange()
 	for i, row := range rows {
 		if row != nil {
-			c.on[i].door = 0
+			c.on[i].gateKey = 0
 		}
 	}
 	return err
 }
 
-// openDoors opens the doors that an error has left closed. No transaction is open.
-func (s *control) openDoors() {
+// openCommitGates opens the commit gates that an error has left closed. No transaction is open.
+func (s *control) openCommitGates() {
 	for _, l := range slices.Clone(s.lanes) {
-		if l.door != 0 && l.synced && !l.pending() {
-			s.answers.ask(l, readCrossingsAndOpen, bindTexts(strconv.Itoa(l.door)))
+		if l.gateKey != 0 && l.synced && !l.pending() {
+			s.answers.ask(l, readCrossingsAndOpen, bindTexts(strconv.Itoa(l.gateKey)))
 			if l.sync(); s.answers.receive(l) == nil {
-				l.door = 0
+				l.gateKey = 0
 			}
 		}
 	}
 }
 
 func (c *cut) askCount(i int) {
-	if door := c.on[i].door; door != 0 {
-		c.ask(i, readCrossingsAndOpen, strconv.Itoa(door))
+	if gateKey := c.on[i].gateKey; gateKey != 0 {
+		c.ask(i, readCrossingsAndOpen, strconv.Itoa(gateKey))
 	} else {
 		c.ask(i, readCrossings)
 	}

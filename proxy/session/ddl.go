@@ -23,9 +23,9 @@ type DDL struct {
 	t          *router.Template
 	bound      *boundPortal // nil in the simple protocol
 	paramTypes []byte       // of the client's parameters, 4 bytes each, once a shard has described the statement
-	parentless []wantedKey  // what Settle has found rows to refer to in vain
+	parentless []wantedKey  // keys for which Settle has found no parent
 
-	absent []topology.ShardID // see Replays
+	skipped []topology.ShardID // see Replays
 }
 
 // runDDL runs a statement whose Template has DDL. bound is the client's Bind message, nil in the simple protocol.
@@ -40,7 +40,7 @@ func (s *runner) runDDL(ctx context.Context, t *router.Template, shards []topolo
 	if d.locksFirstShard() {
 		shards = shards[:1]
 	}
-	if err := d.findAbsent(ctx, shards); err != nil {
+	if err := d.findSkipped(ctx, shards); err != nil {
 		return err
 	}
 	if use := t.Effects.Time; use != nil {
@@ -76,7 +76,7 @@ type DDLState struct {
 	InTransaction bool
 }
 
-// State returns the state of now.
+// State returns the current state.
 func (d *DDL) State() DDLState {
 	s := d.s
 	state := DDLState{s.cluster, s.routes.Snap, s.stmt.snap.Schema, nil, s.parameters.env, s.tx.tableHold, s.quota.collectBounds(), s.tx.Open}

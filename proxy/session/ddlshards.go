@@ -81,7 +81,7 @@ func (d *DDL) OnShards(statements ...string) error {
 	return d.s.several.onBegun(statements...)
 }
 
-// OnEach is OnShards with another text for each shard. A shard whose text is "" runs nothing. Absent shards get the text for the number -1.
+// OnEach is OnShards with another text for each shard. A shard whose text is "" runs nothing. Skipped shards get the text for the number -1.
 func (d *DDL) OnEach(sql func(topology.ShardID) string) error {
 	d.record(sql(-1))
 	for _, l := range d.s.lanes {
@@ -128,8 +128,8 @@ func (d *DDL) OnSome(st *backend.Statement, binds map[topology.ShardID][]byte) e
 	return d.s.answers.receiveAll()
 }
 
-// Settle runs SQL on the shards that reports the rows which are there, as if they were written now, and settles the reports. reword changes the error of a unique
-// value that is taken.
+// Settle runs SQL on the shards that reports the existing rows as if they were new, and settles the reports.
+// reword changes the error of a unique value that is taken.
 func (d *DDL) Settle(ctx context.Context, sql string, reword func(*wire.Error)) error {
 	s := d.s.several
 	s.stmt.changes.reports, s.stmt.changes.recounts = true, true
@@ -146,8 +146,8 @@ func (d *DDL) Settle(ctx context.Context, sql string, reword func(*wire.Error)) 
 	return err
 }
 
-// SettleBesideWrites is Settle for rows that clients may change meanwhile. As in PostgreSQL, it locks no parent that is known to have them. A parent that was
-// not found may just have been deleted with its children, so only those count as missing that a second pass misses, too.
+// SettleBesideWrites is Settle for rows that clients may change meanwhile. As in PostgreSQL, it locks no parent that is known to have children.
+// A parent that was not found may just have been deleted with its children, so it counts as missing only if a second pass misses it too.
 func (d *DDL) SettleBesideWrites(ctx context.Context, sql string) error {
 	d.s.stmt.changes.validates = true
 	defer func() { d.s.stmt.changes.validates = false }()

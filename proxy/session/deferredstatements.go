@@ -19,13 +19,13 @@ import (
 	"shardproxy/wire"
 )
 
-// What the function of a trigger does for rows of other shards, it gives the proxy as deferred statements: see router/deferredstatement.go. They run behind the statement that has
-// fired the trigger, in the order in which they were reported, and before the client hears of success.
+// A trigger function hands its work on rows of other shards to the proxy as deferred statements: see router/deferredstatement.go.
+// They run after the statement that has fired the trigger, in the order in which they were reported, and before the client hears of success.
 
 // deferredDepthMax is how many deferred statements may lead to each other. PostgreSQL stops such a circle where its stack is full.
 const deferredDepthMax = 1000
 
-// takeDeferred takes the deferred statements, and what new rows have met, out of what a lane has reported: list[from:].
+// takeDeferred removes the deferred statements and the conflicts of new rows from a lane's report, list[from:], and notes them for the statement.
 func (s *settler) takeDeferred(list []globalindex.EntryChange, from int, l *lane) []globalindex.EntryChange {
 	var deferred []firing.Deferred
 	rest, shard, fired := list[:from], s.shardName(l.shard), &s.stmt.triggers.fired
@@ -118,7 +118,7 @@ func errNotOwner(owner, why string) *wire.Error {
 		WithHint("Give the tables that the trigger writes the shard key of its row. Or let the function belong to a role of which the client's user is a member; NOINHERIT is enough.")
 }
 
-// runDeferredText runs the statement of a deferred statement.
+// runDeferredText runs the SQL of a deferred statement.
 func (s *several) runDeferredText(ctx context.Context, reported []byte) error {
 	if s.parameters.foreign {
 		text, err := hex.AppendDecode(nil, reported)
@@ -198,7 +198,7 @@ func (s *planner) changeFunctions(ctx context.Context, blocks []string) error {
 		return s.control.changeOwn(ctx, blocks)
 	}
 	snap := s.cluster.Snapshot()
-	for i := range slices.Backward(snap.Shards) { // the first one last: what is known of the schema is what it has
+	for i := range slices.Backward(snap.Shards) { // the first shard last, because the proxy reads the schema there
 		err := s.cluster.Service.On(ctx, &snap.Shards[i], func(c *backend.Conn) error {
 			_, err := c.Rows(ctx, "SELECT pg_catalog.pg_advisory_xact_lock(pg_catalog.hashtextextended('shardproxy errands', 0));"+doAll(blocks))
 			return err
@@ -219,7 +219,7 @@ func doAll(blocks []string) string {
 	return strings.Join(list, ";")
 }
 
-// changeOwn does that within the transaction, which has changed the schema.
+// changeOwn is changeFunctions within the transaction, which has changed the schema.
 func (s *control) changeOwn(ctx context.Context, blocks []string) error {
 	if s.tx.Replays() {
 		s.backends.record(transaction.Run(doAll(blocks)))

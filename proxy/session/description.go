@@ -7,10 +7,10 @@ import (
 	"shardproxy/wire"
 )
 
-// The types that a client was told for a prepared statement stay valid for as long as the client keeps the statement, as in PostgreSQL. There
-// the server compares whenever it plans the statement again. Here the next run may use a backend that does not have the statement yet, and has
-// never seen the earlier schema. So all backends that have a statement must agree on its backend.Description: a backend that is sent the
-// statement is asked for its description, and if that differs, nothing that the backend was sent with it counts.
+// The types that were described to a client for a prepared statement stay valid for as long as the client keeps the statement, as in PostgreSQL. There the
+// server compares whenever it plans the statement again. Here the next run may use a backend that does not have the statement yet, and has never seen the
+// earlier schema. So all backends that have a statement must agree on its backend.Description: a backend that is sent the statement is asked for its
+// description, and if that differs, nothing that the backend was sent with it counts.
 
 // question is a Describe of a statement that a lane has not answered yet.
 type question struct {
@@ -27,8 +27,7 @@ func (l *lane) compare(st *backend.Statement, by reply) {
 	l.asked = append(l.asked, question{statement: st, by: by})
 }
 
-// typesFor gives the parameter types for a Parse. If clients have been told the types of the statement, it is parsed
-// with these on every backend.
+// typesFor gives the parameter types for a Parse. Once the statement was described to a client, it is parsed with the described types on every backend.
 func typesFor(st *backend.Statement, r reply) []byte {
 	if d := st.Description(); d != nil && r == parseHidden {
 		return wire.Portable(d.Params)
@@ -60,8 +59,8 @@ func (s *answers) readAsThen(l *lane, st *backend.Statement) (back string) {
 	return "SELECT " + strings.Join(after, ",")
 }
 
-// matchesDescription reports whether columns are what clients were told for a statement. columns is a RowDescription or NoData
-// message of any shard.
+// matchesDescription reports whether columns are the columns that were described to clients for a statement.
+// columns is a RowDescription or NoData message of any shard.
 func (s *answers) matchesDescription(st *backend.Statement, columns []byte) bool {
 	was := st.Description()
 	return was == nil || s.cluster.OwnTypes.SameDescription(s.routes.Snap, was, &backend.Description{Shard: was.Shard, Params: was.Params, Columns: columns})

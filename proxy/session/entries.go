@@ -10,8 +10,8 @@ import (
 	"shardproxy/wire"
 )
 
-// listenFor has a lane's backend keep what the current statement changes in global indexes. The setting ends with the report. Before that, it sets the
-// savepoint of conflictrows.go.
+// listenFor has a lane's backend keep what the current statement changes in global indexes. The setting ends with the report.
+// Before that, it sets the savepoints that attempt.savepoints asks for.
 func (s *backends) listenFor(l *lane) {
 	s.assumeRole(l)
 	s.givePolicyValues(l)
@@ -45,8 +45,8 @@ func (s *backends) listenSQL() []string {
 	return list
 }
 
-// checkEntries checks the entries of DEFERRABLE constraints before the transaction commits. It waits here for others who write the same values, as
-// nobody finds a deadlock with a transaction that is prepared.
+// checkEntries checks the entries of DEFERRABLE constraints before the transaction commits.
+// It waits here for other transactions that write the same values, as a deadlock with a prepared transaction is not detected.
 func (s *control) checkEntries() error {
 	for _, l := range s.lanes {
 		if len(l.late) > 0 {

@@ -50,7 +50,7 @@ func (e *noBackendError) Error() string { return e.err.Error() }
 
 func (e *noBackendError) Unwrap() error { return e.err }
 
-// errSent is the error of a statement whose failure the client has been told already.
+// errSent is the error of a statement whose failure was already reported to the client.
 var errSent = errors.New("statement failed on the shard")
 
 // serverError is a shard's error for a statement of the proxy's own.
@@ -68,7 +68,7 @@ func (e *clientError) Error() string { return "client: " + e.err.Error() }
 
 func (e *clientError) Unwrap() error { return e.err }
 
-// replicaError is the failure of a replica that the client has not been told of: see retryOnPrimary.
+// replicaError is the failure of a replica that was not reported to the client: see retryOnPrimary.
 type replicaError struct{ err error }
 
 func (e *replicaError) Error() string { return "replica: " + e.err.Error() }
@@ -83,7 +83,7 @@ type staleError struct {
 	early bool // the statement was not sent to any shard
 
 	freed  bool // a copy was removed that was in the way: see answers.clearWay
-	undone bool // the shards have returned to a savepoint, so that the transaction goes on: see conflictrows.go
+	undone bool // the shards have returned to a savepoint, so that the transaction goes on: see sender.savepointed
 
 	relocated bool // the statement may have missed rows that have changed their shard: see followrows.go
 }

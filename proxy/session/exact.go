@@ -12,10 +12,10 @@ import (
 	"shardproxy/topology/inspect"
 )
 
-// In mode exact a read shows every write that any client, of any proxy, was told is committed before the read arrived. The primary always does. A
-// replica does it once it has replayed the log of its primary, up to the position where that log ended after the read had arrived:
+// In mode exact a read shows every write whose commit any proxy has acknowledged before the read arrived. The primary always does.
+// A replica does it once it has replayed the WAL of its primary, up to the position where that WAL ended after the read had arrived:
 //
-//	read ──► primary: where does the log end? ──► replica: wait until that is replayed ──► replica: the read
+//	read ──► primary: where does the WAL end? ──► replica: wait until that is replayed ──► replica: the read
 //
 // So a read takes two more round trips, and the time by which the replica is behind. The question to the primary costs as much as a read by
 // key. That is worth it only for statements that take long (exactLeast): the primary itself answers the others.
@@ -83,7 +83,7 @@ func (s *backends) catchUp(ctx context.Context, shards []topology.ShardID) error
 		if err := s.applySettings(l); err != nil { // before the query: the last session's timeouts would apply to it
 			return err
 		}
-		l.calm = asked[i].EndedCrossings
+		l.endedCrossings = asked[i].EndedCrossings
 		l.query(untilReplayed(end, patience), queryHidden)
 		if err := s.answers.push(l); err != nil {
 			return err
@@ -109,7 +109,7 @@ func (s *backends) catchUp(ctx context.Context, shards []topology.ShardID) error
 	return nil
 }
 
-// awaitWALEnd waits until the primary has said where its log ends. nil: it has not said so in time.
+// awaitWALEnd waits until the primary has said where its WAL ends. nil: it has not said so in time.
 func (s *replicas) awaitWALEnd(ctx context.Context, q *cluster.WALEndRequest) (*inspect.WALEnd, error) {
 	if q == nil {
 		return nil, nil
@@ -132,8 +132,8 @@ func (s *replicas) awaitWALEnd(ctx context.Context, q *cluster.WALEndRequest) (*
 	return nil, nil
 }
 
-// untilReplayed is a query by which a replica waits until it has replayed the log up to end, but at most the time in
-// most. It gives true if the replica has done so in time.
+// untilReplayed is a query by which a replica waits until it has replayed the WAL up to end, but at most the time in most.
+// It gives true if the replica has done so in time.
 func untilReplayed(end *inspect.WALEnd, most time.Duration) string {
 	return fmt.Sprintf("WITH RECURSIVE wait(n) AS (SELECT 0 UNION ALL SELECT n + 1 FROM wait WHERE n < %[2]d"+
 		" AND CASE WHEN pg_catalog.pg_last_wal_replay_lsn() >= '%[1]v' THEN false ELSE pg_catalog.pg_sleep(0.001) IS NOT NULL END)"+

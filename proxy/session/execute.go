@@ -171,7 +171,7 @@ func (s *pipeline) execute(ctx context.Context, body []byte) error {
 	}
 	s.runner.start(t, at.prep.sql)
 	s.countStatement(t, at.prep.filled.clientText(at.prep.sql))
-	s.stmt.filled, s.tx.policyValues = at.prep.filled, at.policyValues // another Bind may stand between
+	s.stmt.filled, s.tx.policyValues = at.prep.filled, at.policyValues // another Bind may have come since this portal's
 	s.rounds.repeat.noteExecute(s, at, body)
 	switch at.kind {
 	case ours:
@@ -243,7 +243,7 @@ func (s *pipeline) executeOnShards(ctx context.Context, at *portal, name string,
 		return wire.Errorf(wire.CodeFeatureNotSupported, "a table of portal \"%s\" was written between its Bind and its first Execute", name).
 			WithHint("Fetch a first row before the write, or use DECLARE.")
 	}
-	if at.bound.known != nil { // another Bind may stand between
+	if at.bound.known != nil { // another Bind may have come since this portal's
 		s.stmt.entries.Known, s.stmt.history.refusals.followed = at.bound.known, at.bound.followed
 	}
 	defer func() { s.stmt.history.lookedUp = false }() // what was looked up may be wrong for the next statement
@@ -335,7 +335,7 @@ func (s *pipeline) executeOurs(ctx context.Context, p *prepared) error {
 func (s *pipeline) warnOutsideBlock(set *router.SetStmt) {
 	var command string
 	switch {
-	case s.rounds.repeat.executes > 1 && len(s.lanes) > 0 && s.lanes[0].conn.Params["server_version"] >= "18": // there a pipeline is a block after its first statement
+	case s.rounds.repeat.executes > 1 && len(s.lanes) > 0 && s.lanes[0].conn.Params["server_version"] >= "18": // since PostgreSQL 18 a pipeline is a block after its first statement
 		return
 	case set.Local:
 		command = "SET LOCAL"

@@ -16,7 +16,7 @@ type filledText struct {
 	sql      string // the text before that
 	shape    string // of sql
 	inserted []router.Insertion
-	before   *filledText // if SQL has been made in the same way: how; else nil
+	before   *filledText // if sql has been made in the same way: how; else nil
 }
 
 // orNil gives f as filledText.before.
@@ -57,7 +57,7 @@ func (f *filledText) restore(e *wire.Error) {
 	if e.Position > 0 {
 		e.Position = max(e.Position-shift, 1)
 	}
-	if own := topology.CatalogSchema + "."; strings.Contains(e.Message, own) { // of a function: say what the client has said
+	if own := topology.CatalogSchema + "."; strings.Contains(e.Message, own) { // an error about a function: use the client's name for it
 		e.Message = strings.ReplaceAll(e.Message, own, catalogNamed(f.sql, e.Position))
 	}
 	if f.before != nil {

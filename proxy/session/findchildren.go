@@ -42,7 +42,7 @@ func (s *planner) findChildren(ctx context.Context, wanted []router.Entry) (cert
 	// A parent may have been deleted since the transaction took an earlier snapshot, which still has its children. Where snapshots agree, confirmEntries
 	// sees to that.
 	lacks := slices.ContainsFunc(wanted, func(e router.Entry) bool { return len(known[e]) == 0 })
-	return !lacks || joined == nil || s.tx.snapshots.begun || s.backends.readsCommitted(joined), s.tx.takeUntold()
+	return !lacks || joined == nil || s.tx.snapshots.begun || s.backends.readsCommitted(joined), s.tx.takeUnreported()
 }
 
 // childSearch is the attempts of one findChildren.

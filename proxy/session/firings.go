@@ -24,7 +24,7 @@ func (s *sender) announcePiece(ctx context.Context, shard topology.ShardID) erro
 	return err
 }
 
-// receiveNoticed is Receive. With notices, the client gets the notices of the proxy's own statements, as these fire its triggers.
+// receiveNoticed is receive. With notices, the client gets the notices of the proxy's own statements, as these fire its triggers.
 func (s *answers) receiveNoticed(l *lane, notices bool) error {
 	l.notices = notices
 	defer func() { l.notices = false }()

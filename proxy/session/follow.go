@@ -65,7 +65,7 @@ func (s *backends) readsCommitted(l *lane) bool {
 	if s.tx.isolation == "" {
 		rows, err := s.answers.run(l, "SHOW transaction_isolation")
 		if err != nil || len(rows) != 1 {
-			s.tx.untold = err
+			s.tx.unreported = err
 			return false
 		}
 		s.tx.isolation = rows[0][0]
@@ -104,7 +104,7 @@ func (s *backends) locks(l *lane) bool {
 	if !l.wrote && !l.locks {
 		rows, err := s.answers.run(l, locksSQL)
 		if err != nil {
-			s.tx.untold = err
+			s.tx.unreported = err
 		}
 		l.locks = err != nil || len(rows) > 0
 	}

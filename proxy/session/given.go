@@ -13,7 +13,8 @@ import (
 	"shardproxy/wire"
 )
 
-// compareGiven asks the other shards for the values that the statement has given in indexes without entries (topology.Drawn). It returns the rest of what was reported.
+// compareGiven asks the other shards for the values that the statement has given in indexes without entries (topology.Drawn).
+// It returns reported without these values.
 func (s *settler) compareGiven(ctx context.Context, reported []globalindex.EntryChange) ([]globalindex.EntryChange, error) {
 	for _, d := range s.stmt.changes.gives {
 		if s.currentSchema().Entries(d.Table, d.Unique) != nil { // see unreachedID
@@ -26,7 +27,7 @@ func (s *settler) compareGiven(ctx context.Context, reported []globalindex.Entry
 	return slices.DeleteFunc(reported, func(e globalindex.EntryChange) bool { return strings.HasPrefix(e.Entries, globalindex.GivenPrefix) }), nil
 }
 
-// askHolders does so for one index. The shards work at the same time.
+// askHolders is compareGiven for one index. The shards work at the same time.
 func (s *settler) askHolders(ctx context.Context, d topology.Drawn, reported []globalindex.EntryChange) error {
 	name := globalindex.GivenName(d)
 	var asked []*lane

@@ -54,7 +54,7 @@ func (s *backends) firstOf(t *router.Template, shards []topology.ShardID) topolo
 	return shards[0]
 }
 
-// anyShardFor is AnyShard for a shard that is to describe a statement. Some single tables exist on the first shard only.
+// anyShardFor is anyShard for a shard that is to describe a statement. Some single tables exist on the first shard only.
 func (s *backends) anyShardFor(t *router.Template) topology.ShardID {
 	if t.Traits.Single && !t.Traits.Temporary && s.parameters.bound == unbound {
 		return firstShard

@@ -16,7 +16,7 @@ func (s *planner) introspect(ctx context.Context, t *router.Template, sql string
 	return t, text, err
 }
 
-// catalogNamed gives the schema pg_catalog with a point if that stands in a text at a position, which counts characters from 1.
+// catalogNamed returns "pg_catalog." if sql has that prefix at position, or else "". position counts characters from 1.
 func catalogNamed(sql string, position int) string {
 	const schema = "pg_catalog."
 	for i := range sql {

@@ -70,37 +70,37 @@ const errorMax = 1 << 20
 
 // lane is a backend that a session holds, with the list of answers that it still owes.
 type lane struct {
-	shard        topology.ShardID
-	conn         *backend.Conn
-	node         *backend.Node // the replica that the backend is connected to; nil: the primary
-	known        *time.Time    // when the map in force came, at the time that the replica was chosen
-	begun        bool          // the backend is in a transaction block, opened by the proxy or the client
-	worked       bool          // the backend has done more for the client than describe statements
-	claimed      bool          // a statement of the client has led here, not only entries or numbers
-	wrote        bool          // may have written in this transaction: set for all that is not certain to be read-only
-	locking      bool          // may have taken locks since the last beginStatement
-	current      bool          // the replica has all that was committed before the current statement arrived: see catchUp
-	shown        bool          // the client may have seen rows of this backend: see seen
-	aside        bool          // has written nothing but entries of global indexes in this transaction
-	locks        bool          // at the last look, the transaction held table locks as a write does: see backends.locks
-	synced       bool          // no message was sent since the last Sync or simple Query
-	pushed       bool          // no message was sent since the last Flush
-	failed       bool          // after an error: the server ignores all messages up to Sync
-	pinned       bool          // the session keeps the backend after the transaction
-	keeps        keptState     // why, unless all sessions do: state of the backend that no other could get
-	temporary    bool          // the backend has the session's temporary objects, or had them in the open transaction
-	ranCode      bool          // code may have left state on the backend: see Residue
-	unread       bool          // and the backend was not asked for that state since
-	unreset      bool          // the backend may have settings that Conn.Settings lacks: the next session must reset all
-	tables       int           // how many statements have stored collected rows on the backend: see AllowTables
-	listen       bool          // the client LISTENs on this backend
-	reports      bool          // the backend keeps what the current statement changes in global indexes: see listenFor
-	reportedRole string        // the role of the next deferred statement that the backend reports: see router.DeferredRole
-	door         int           // the key of the door that the backend holds closed, 0 for none: see cut
-	calm         int64         // of a replica: the count of crossings on its primary, when that was calm before catchUp; else 0
-	savepoints   int           // how many savepoints of attempt.savepoints the backend has set
-	late         []string      // tables of entries that the transaction has written here, of DEFERRABLE constraints: see checkEntries
-	share        share
+	shard          topology.ShardID
+	conn           *backend.Conn
+	node           *backend.Node // the replica that the backend is connected to; nil: the primary
+	known          *time.Time    // cluster.InForce.Changed when the replica was chosen, or last checked
+	begun          bool          // the backend is in a transaction block, opened by the proxy or the client
+	worked         bool          // the backend has done more for the client than describe statements
+	claimed        bool          // a statement of the client has led here, not only entries or numbers
+	wrote          bool          // may have written in this transaction: set for all that is not certain to be read-only
+	locking        bool          // may have taken locks since the last beginStatement
+	current        bool          // the replica has all that was committed before the current statement arrived: see catchUp
+	shown          bool          // the client may have seen rows of this backend: see seen
+	onlyEntries    bool          // has written nothing but entries of global indexes in this transaction
+	locks          bool          // at the last look, the transaction held table locks as a write does: see backends.locks
+	synced         bool          // no message was sent since the last Sync or simple Query
+	pushed         bool          // no message was sent since the last Flush
+	failed         bool          // after an error: the server ignores all messages up to Sync
+	pinned         bool          // the session keeps the backend after the transaction
+	keeps          keptState     // why, unless all sessions do: state of the backend that no other could get
+	temporary      bool          // the backend has the session's temporary objects, or had them in the open transaction
+	ranCode        bool          // code may have left state on the backend: see residue
+	unread         bool          // and the backend was not asked for that state since
+	unreset        bool          // the backend may have settings that Conn.Settings lacks: the next session must reset all
+	tables         int           // how many statements have stored collected rows on the backend: see statement.AllowTables
+	listen         bool          // the client LISTENs on this backend
+	reports        bool          // the backend keeps what the current statement changes in global indexes: see listenFor
+	reportedRole   string        // the role of the next deferred statement that the backend reports: see router.DeferredRole
+	gateKey        int           // the key of the commit gate that the backend holds closed, 0 for none: see cut
+	endedCrossings int64         // of a replica: its primary's count of crossings while none was committing, from catchUp; else 0
+	savepoints     int           // how many savepoints of attempt.savepoints the backend has set
+	late           []string      // tables of entries that the transaction has written here, of DEFERRABLE constraints: see checkEntries
+	share          share
 
 	stats *cluster.ShardStats
 	visit int // in conversation.visits, unless that has been emptied since
@@ -109,7 +109,7 @@ type lane struct {
 
 	taken, usedIn, joinedIn uint64 // numbers of the rounds in which the session got the backend, used it last, and began the transaction on it
 
-	answers uint32       // how many answers have ended: see Firings
+	answers uint32       // how many answers have ended: see firing.Log.CountNotice
 	notices bool         // the client gets the notices of the proxy's own statements
 	silent  bool         // the client gets no ParameterStatus of this backend
 	copied  *copyNotices // takes the notices at the end of COPY FROM over several shards
@@ -120,7 +120,7 @@ type lane struct {
 	stamped  topology.Epoch    // epoch by which the backend's transaction writes; 0: not known
 	joined   *backend.Settings // settings of the backend when the transaction began on it
 	role     string            // the role that the transaction has taken for a deferred statement: see backends.assumeRole
-	joinedAt int               // Transaction.Sequence at that time
+	joinedAt int               // transaction.Block.Sequence when the transaction began on the backend
 	expect   []reply           // the answers that are owed, oldest first, from next on
 	next     int
 	drawn    []drawnAnswer        // those of expect whose statements have another text than the client's
@@ -264,17 +264,17 @@ func (l *lane) sync() {
 	}
 }
 
-// writes marks the lane as one that writes rows of these shard keys.
+// writes notes that the lane writes rows of these shard keys.
 func (l *lane) writes(keys router.Keys) {
-	l.wrote, l.locking, l.aside = true, true, false
+	l.wrote, l.locking, l.onlyEntries = true, true, false
 	l.keys.Add(keys)
 }
 
 // writesEntries is writes for entries of global indexes.
 func (l *lane) writesEntries(keys router.Keys) {
-	aside := l.aside || !l.wrote
+	onlyEntries := l.onlyEntries || !l.wrote
 	l.writes(keys)
-	l.aside, l.changed = aside, true
+	l.onlyEntries, l.changed = onlyEntries, true
 }
 
 // parse sends Parse. Before that it closes the statement that Hold names: the one used least recently where the backend has too many, or an outdated one of

@@ -42,15 +42,15 @@ func (s *answers) takeError(l *lane, m []byte, want reply) error {
 			return stale
 		}
 	}
-	untold := e.Schema == topology.IndexSchema && e.Constraint == globalindex.ConstraintUnreported
-	if s.stmt.attempt.trusts && (untold || e.Code == wire.CodeForeignKeyViolation) {
+	unreported := e.Schema == topology.IndexSchema && e.Constraint == globalindex.ConstraintUnreported
+	if s.stmt.attempt.trusts && (unreported || e.Code == wire.CodeForeignKeyViolation) {
 		s.retractAnswer()
 		return errKeyMissed
 	}
 	if s.rerun.recalled && s.wantsParent(e) { // the round runs again, and looks up the shard
 		s.wantRerun(e.Code)
 	}
-	if untold && !s.mustReport { // the round runs again
+	if unreported && !s.mustReport { // the round runs again
 		s.mustReport = true
 		s.wantRerun(e.Code)
 		raised := func(r topology.Referrer) bool { return r.Tag != 0 && strings.Contains(e.Where, r.Trigger) }

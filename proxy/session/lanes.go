@@ -40,7 +40,7 @@ func (s *inUse) newLane() *lane {
 	return &lane{}
 }
 
-// clear leaves of a lane only memory to use again.
+// clear resets a lane, and keeps its buffers for reuse.
 func (l *lane) clear() {
 	expect, parsing, keys := l.expect[:0], l.parsing[:0], l.keys
 	*l = lane{}
@@ -64,7 +64,7 @@ func (s *inUse) drop(l *lane) {
 		s.replicas.noteReturned(l)
 	}
 	be, share, shard, stats := l.conn, l.share, l.shard, l.stats
-	if l.pending() || !l.synced || l.door != 0 {
+	if l.pending() || !l.synced || l.gateKey != 0 {
 		be.Broken = true // the next session must not get a backend that is at work, owes answers, or has a lock of ours
 	}
 	if l.tables > 0 {
@@ -156,8 +156,8 @@ func (s *control) releaseLanes() {
 		s.rollbackElsewhere()
 		return
 	}
-	if slices.ContainsFunc(s.lanes, func(l *lane) bool { return l.door != 0 }) {
-		s.openDoors()
+	if slices.ContainsFunc(s.lanes, func(l *lane) bool { return l.gateKey != 0 }) {
+		s.openCommitGates()
 	}
 	s.residue.settle()
 	s.temporary.settle()

@@ -21,11 +21,11 @@ type identity struct {
 	offersTLS   bool
 }
 
-// lastingState is the state of a Core that outlives a transaction, if the session holds no backend. All else is as in a new Core by then, or is only memory to use
-// again. A field that shares the life of the session must be listed here: TestRestingKeepsAll asks for each new one.
+// lastingState is the state of a core that outlives a transaction, if the session holds no backend. By then all other fields have their initial values, or are
+// reusable buffers. A field that shares the life of the session must be listed here: TestRestingKeepsAll asks for each new one.
 type lastingState struct {
 	identity
-	requested int64 // see Conversation
+	requested int64 // see conversation.requested
 
 	routes     *cluster.Routes
 	round      uint64
@@ -38,7 +38,7 @@ type lastingState struct {
 	parses     uint64
 }
 
-// lasting returns the state for Resume. s must not be used afterwards.
+// lasting returns the state for resume. s must not be used afterwards.
 func (s *core) lasting() lastingState {
 	l := lastingState{
 		identity: s.identity, requested: s.requested.Load(), routes: s.routes, round: s.round.Load(), messages: s.messages, parameters: s.parameters,
@@ -48,7 +48,7 @@ func (s *core) lasting() lastingState {
 	return l
 }
 
-// resume makes a Core that has just been assembled go on as an earlier one, whose client has been silent since some time.
+// resume restores the state of a resting client in a core that has just been assembled.
 func (s *core) resume(l *lastingState, since time.Time) {
 	s.identity, s.routes, s.messages, s.parameters = l.identity, l.routes, l.messages, l.parameters
 	s.parameters.conversation = &s.conversation

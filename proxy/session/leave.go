@@ -95,7 +95,7 @@ func cancelAbandoned(be *backend.Conn) {
 	_ = be.Cancel(ctx)
 }
 
-// countBytes counts the traffic of a Session that is not used any more.
+// countBytes counts the traffic of a session that is not used any more.
 func (s *clientSession) countBytes() {
 	s.cluster.Stats.Received.Add(s.client.BytesRead)
 	s.cluster.Stats.Sent.Add(s.client.BytesWritten)

@@ -54,7 +54,7 @@ func (s *Registry) Start(ctx context.Context, socket *wire.ClientConn, accepted 
 	}
 	out := c.out.Append()
 	for _, name := range reportable {
-		if value, ok := c.parameters.told(name); ok {
+		if value, ok := c.parameters.lastReported(name); ok {
 			out = wire.AppendParameterStatus(out, name, value)
 		}
 	}
@@ -69,7 +69,7 @@ func (s *Registry) Start(ctx context.Context, socket *wire.ClientConn, accepted 
 // logIn makes the settings of the startup message the session's own.
 func (s *core) logIn(ctx context.Context, base *backend.Settings) error {
 	name, named := base.Get("application_name")
-	checked := base.Without("application_name") // any text will do, and many differ
+	checked := base.Without("application_name") // every value is valid, and many clients have their own
 	l, err := s.parameters.defaults.Logins.Of(checked, func() (*cluster.Login, error) { return s.askSettings(ctx, checked) })
 	if err != nil {
 		return err
@@ -103,7 +103,7 @@ func (s *core) askSettings(ctx context.Context, settings *backend.Settings) (*cl
 		}
 		return nil, err
 	}
-	l.silent = true // the client is told all of it at once
+	l.silent = true // the client gets all parameters together, in the greeting
 	defer func() { s.control.releaseLanes() }()
 	if err := s.answers.receive(l); err != nil {
 		l.conn.Broken = true

@@ -208,7 +208,8 @@ func (s *planner) find(ctx context.Context, wanted []router.Entry) (certain bool
 	return s.findParents(ctx, wanted)
 }
 
-// findParents is for entries of tables that are co-located with others: what they have as shard keys of their rows leads to the rows with which these are co-located.
+// findParents continues a look-up for child tables. The entry of a child row leads only to the entry of its parent.
+// findParents reads the parents' entries, and notes their shard keys for the children.
 func (s *planner) findParents(ctx context.Context, found []router.Entry) (certain bool, err error) {
 	known, schema := s.stmt.entries.Known, s.currentSchema() // the statement may have given the parents another placement
 	var next []router.Entry
@@ -221,7 +222,7 @@ func (s *planner) findParents(ctx context.Context, found []router.Entry) (certai
 		host := router.Finder{Entries: entries, Of: schema.Tables[e.Of.Colocation.Table]}
 		homes[e] = []router.Entry{}
 		for _, key := range known[e] {
-			if key == topology.NullKey { // it refers to none
+			if key == topology.NullKey { // the row has no parent
 				continue
 			}
 			home := router.Entry{Finder: host, Place: key.Signed()}
@@ -245,8 +246,8 @@ func (s *planner) findParents(ctx context.Context, found []router.Entry) (certai
 	return true, nil
 }
 
-// lookedUp calls place, and does so again after what it needs was looked up: it may be in a step of a statement that must not
-// begin anew. If all shards have to be asked, that is all the same what has to happen.
+// lookedUp calls place, and calls it again after each look-up that place asks for. So a step can look up entries without a restart of its statement.
+// If the entries may be incomplete, lookedUp returns the error of place.
 func (s *planner) lookedUp(ctx context.Context, place func() error) error {
 	for {
 		err := place()

@@ -27,7 +27,7 @@ type merging struct {
 	skip     int64    // rows that OFFSET still drops
 	left     int64    // rows that LIMIT still allows
 	portal   string   // name of the portal on each shard
-	sequence int      // Transaction.Sequence when the merge began
+	sequence int      // transaction.Block.Sequence when the merge began
 
 	given   bool     // a row was taken from a front, so last is set
 	lastRow []byte   // sort keys of that row, as they arrived

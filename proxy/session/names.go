@@ -206,13 +206,13 @@ type portal struct {
 	kind  portalKind
 	prep  *prepared
 	shard topology.ShardID // onShard: where it exists
-	bound *boundPortal     // OnShards: its parameters and shards
-	keys  router.Keys      // OnShards, or if it writes: the shard keys that it concerns
+	bound *boundPortal     // onShards: its parameters and shards
+	keys  router.Keys      // onShards, or if it writes: the shard keys that it concerns
 
-	merging *merging  // OnShards: the merge that gives its rows, once it has begun; else nil
-	left    *leftover // OnShards: what the client can still take, once it has run to its end; else nil
+	merging *merging  // onShards: the merge that gives its rows, once it has begun; else nil
+	left    *leftover // onShards: what the client can still take, once it has run to its end; else nil
 
-	sequence int    // Transaction.Sequence when it was made
+	sequence int    // transaction.Block.Sequence when it was made
 	head     []byte // the RowDescription for the client, if the shard's portal is that of a final step; else nil
 }
 

@@ -60,7 +60,7 @@ func (s *control) readChanges(ctx context.Context, l *lane, known *topology.Sche
 	return read(ctx, batch, s.cluster.Snapshot().Schema, s.stmt.snap.Rules, s.tx.changes, ours)
 }
 
-// recordFormer stores on the first shard what some tables have been until now, for streams of changes that have not come this far.
+// recordFormer stores on the first shard the former definitions of some tables, for change streams that have not yet reached the schema change.
 func (s *control) recordFormer(ctx context.Context, first *lane, tables []*topology.Table) error {
 	if len(tables) == 0 {
 		return nil

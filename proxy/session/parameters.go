@@ -13,8 +13,7 @@ import (
 	"shardproxy/wire"
 )
 
-// parameters holds the settings of a session, how statements are read by them, and which values the client has been
-// told.
+// parameters holds the settings of a session, how statements are read by them, and which values were reported to the client.
 type parameters struct {
 	*conversation
 
@@ -33,9 +32,9 @@ type parameters struct {
 	bound   topology.ShardID // the shard that SET shardproxy.key or shardproxy.shard has bound the session to; else unbound
 	boundBy string           // "key …" or "shard …": the value of that SET
 
-	reported    map[string]string // values as the client was told last. Sessions share this map until one of them differs
+	reported    map[string]string // values as last reported to the client. Sessions share this map until one of them differs
 	ownReports  bool              // reported belongs to this session alone
-	application string            // application_name as the client was told last
+	application string            // application_name as last reported to the client
 }
 
 // reportable are the parameters whose changes PostgreSQL reports to clients. Some versions do not report all of them.
@@ -76,7 +75,7 @@ var reading = []string{
 // that no shard has reported them.
 func (s *parameters) announce() {
 	for _, name := range reportable {
-		if _, reported := s.defaults.Params[name]; !reported { // servers of this version do not
+		if _, reported := s.defaults.Params[name]; !reported { // servers of this version do not report it
 			continue
 		}
 		if value, ok := effective(s.defaults.Params, s.settings, name); ok {
@@ -103,8 +102,8 @@ type otherOrigin struct {
 	settings, onto *backend.Settings
 }
 
-// told gives the value of a reported parameter as the client was told last.
-func (s *parameters) told(name string) (string, bool) {
+// lastReported returns the value of a parameter that was last reported to the client.
+func (s *parameters) lastReported(name string) (string, bool) {
 	switch name {
 	case "application_name":
 		return s.application, true
@@ -120,7 +119,7 @@ func (s *parameters) tell(name, value string) {
 	if s.stmt.nesting > 0 { // a routine may set it back: see runScript
 		return
 	}
-	if known, _ := s.told(name); known == value || s.reported == nil { // nil: the login is not complete
+	if known, _ := s.lastReported(name); known == value || s.reported == nil { // nil: the login is not complete
 		return
 	}
 	s.rerun.barred = true // a second run of the round would not report the value again
@@ -146,7 +145,7 @@ func effective(params map[string]string, settings *backend.Settings, name string
 }
 
 // takeReport handles the ParameterStatus message m of a shard. The client gets it only if the value is new to it:
-// several shards report the same, and so does a backend that is brought to the session's settings.
+// several shards report the same, and so does a backend that is given the session's settings.
 func (s *parameters) takeReport(m []byte) error {
 	name, rest, err := wire.String(m[5:])
 	if err != nil {
@@ -213,9 +212,9 @@ func (s *parameters) valueIn(settings *backend.Settings, name string) string {
 
 // isoDates reports whether datestyle is certainly ISO. Shards report a change only at the end of a round, and code may have made one.
 func (s *parameters) isoDates() bool {
-	told, _ := s.told("DateStyle")
+	style, _ := s.lastReported("DateStyle")
 	_, local := s.tx.LocalValue("datestyle")
-	return strings.HasPrefix(told, "ISO") && strings.HasPrefix(s.valueIn(s.settings, "datestyle"), "ISO") && !local &&
+	return strings.HasPrefix(style, "ISO") && strings.HasPrefix(s.valueIn(s.settings, "datestyle"), "ISO") && !local &&
 		!slices.ContainsFunc(s.lanes, func(l *lane) bool { return l.ranCode })
 }
 

@@ -22,7 +22,7 @@ type planner struct {
 	control      *control
 	temporary    *temporary
 	residue      *residue
-	revokeChoice func(context.Context, *router.Template, string, error) (bool, error) // runner.revokeChoice: a way back up
+	revokeChoice func(context.Context, *router.Template, string, error) (bool, error) // runner.revokeChoice, a call to a higher layer: see core
 
 	spans []router.Span
 }
@@ -47,7 +47,7 @@ func (s *planner) template(ctx context.Context, sql string) (*router.Template, e
 		err = ownSettings(t.State.SetConfig)
 	}
 	if err == nil && (t.Kind != router.Tx || t.Utility.Tx.Verb != router.Rollback) {
-		err = s.tx.takeUntold()
+		err = s.tx.takeUnreported()
 	}
 	switch {
 	case err != nil, s.parameters.bound != unbound, s.tx.Failed:
@@ -139,7 +139,7 @@ func (s *planner) destination(r *request) ([]topology.ShardID, error) {
 		if shard, ok := s.names.shardOfCursor(t.Utility.Name); ok {
 			return append(s.stmt.shards[:0], shard), nil
 		}
-	case router.Script: // for those who cannot run its routine
+	case router.Script: // for callers that cannot run the routine
 		return nil, t.Refusal.Reason
 	case router.Notify:
 		return append(s.stmt.shards[:0], 0), nil
@@ -207,7 +207,7 @@ func (s *planner) claim(ctx context.Context, shards ...topology.ShardID) error {
 	if latest.Epoch != ours && s.canFollow(latest) {
 		return &staleError{shard: s.shardName(shards[0]), ours: ours, early: true}
 	}
-	if err := s.tx.takeUntold(); err != nil {
+	if err := s.tx.takeUnreported(); err != nil {
 		return err
 	}
 	if err := s.agree(ctx, taken); err != nil || len(shards) != 1 {

@@ -26,14 +26,14 @@ type presence struct {
 	wake chan struct{} // closed by Cancel; nil while the session waits for nothing that it should wake
 
 	phase   atomic.Uint64  // what the session does: see become
-	keeps   atomic.Uint32  // for which state (kept) the session keeps backends, since the end of its last transaction
+	keeps   atomic.Uint32  // for which state (keptState) the session keeps backends, since the end of its last transaction
 	victim  atomic.Uint64  // 1 + the round that was cancelled to end a deadlock, 0 for none
 	defines atomic.Bool    // it runs DDL, so another session gives way in a deadlock
-	overdue atomic.Uint64  // the same for a statement that has reached its time limit
+	overdue atomic.Uint64  // like victim, for a statement that has reached its time limit
 	cancels atomic.Uint32  // counts the cancels. A backend ignores one that arrives between two steps of a statement
 	ending  *wire.Error    // why rouse has ended the session; guarded by mu
 	cut     atomic.Bool    // interrupt has been called; changed under mu
-	seen    sight          // what steadyFor saw last; guarded by the mu of cluster.sessions
+	seen    sight          // what steadyFor saw last; guarded by Registry.mu
 	waiter  backend.Waiter // the session's place in the line for a backend
 }
 
@@ -146,10 +146,10 @@ func (s *presence) untilCanceled(ctx context.Context) (canceled context.Context,
 // hungUp reports whether the client has closed its connection. Any goroutine may call it.
 func (s *presence) hungUp() bool { return wire.HungUp(s.client.Conn()) }
 
-// canceledFor reports whether the session was cancelled for the reason of mark, which is victim or overdue. A late
-// cancel may have hit the next round instead, which counts too.
-func (s *presence) canceledFor(mark *atomic.Uint64) bool {
-	v := mark.Load()
+// canceledFor reports whether the session was cancelled for reason, which is victim or overdue.
+// A late cancel may have hit the next round instead, which counts too.
+func (s *presence) canceledFor(reason *atomic.Uint64) bool {
+	v := reason.Load()
 	return v != 0 && s.round.Load()+1-v <= 1
 }
 
@@ -198,7 +198,7 @@ const (
 	sending       // waits for the client to take what it was sent
 )
 
-// A phase has a State in its lowest bits, then the bit roused, then a count of changes. So two equal phases mean that nothing has happened in between.
+// A phase has an activity in its lowest bits, then the bit roused, then a count of changes. So two equal phases mean that nothing has happened in between.
 const (
 	stateBits = 1<<2 - 1
 	roused    = 1 << 2 // another goroutine has ended the session's wait for its client
@@ -228,7 +228,7 @@ func (s *presence) become(next activity) {
 	}
 }
 
-// awaitEvery is how often await looks at the time: it may give up so much too late.
+// awaitEvery is how often await checks its time limit, and so by how much it may exceed that limit.
 const awaitEvery = 100 * time.Millisecond
 
 // await waits until come is closed, for at most the time in most. The time of a pause or a failover does not count,
@@ -273,5 +273,5 @@ func (k *killing) over() bool {
 	}
 }
 
-// farewellTime is for clients to be told that they are cut off.
+// farewellTime is how long a client has to take the error that ends its session.
 const farewellTime = time.Second

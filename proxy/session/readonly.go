@@ -28,7 +28,7 @@ func (s *backends) keepReplica(ctx context.Context, l *lane) (bool, error) {
 		return true, nil
 	}
 	if !s.readsCommitted(l) {
-		return true, s.tx.takeUntold()
+		return true, s.tx.takeUnreported()
 	}
 	if !open {
 		l.query("COMMIT", queryHidden)

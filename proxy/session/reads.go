@@ -43,7 +43,7 @@ type reads struct {
 
 	timed *router.Template // set if the statement's duration is to be measured
 	usual time.Duration    // mode exact: how long the statement usually takes
-	end   *inspect.WALEnd  // mode exact: the log position that the replica must reach; nil: the primary answers
+	end   *inspect.WALEnd  // mode exact: the WAL position that the replica must reach; nil: the primary answers
 }
 
 // renewLease asks the primary of a shard for the epoch of its fence. It is for pools of a primary that are not used
@@ -100,8 +100,7 @@ func (s *backends) confirmReplicas() error {
 	return nil
 }
 
-// endRound forgets what belongs to a round. It is called when the client is told that the round has ended, or when the
-// round is run again.
+// endRound forgets what belongs to a round. It is called when the client gets ReadyForQuery, or when the round is run again.
 func (r *reads) endRound() {
 	r.now, r.failed, r.doubted, r.blind, r.asked, r.from = topology.ReadMode{}, false, false, false, -1, -1
 }

@@ -10,8 +10,8 @@ import (
 	"shardproxy/topology"
 )
 
-// The proxy remembers the shards of rows with which new ones are co-located (router.LookUpCache). On a wrong shard the foreign key refuses the new row, and that fails the
-// shard's transaction. So within a transaction the memory is used only where the proxy can take the failure back:
+// The proxy remembers the shards of the parents of new child rows (router.LookUpCache). On a wrong shard the foreign key refuses the new row, and that fails
+// the shard's transaction. So within a transaction this cache is used only where the proxy can take the failure back:
 //
 //	the transaction has just written the parent      there is no failure: the parent is locked            lockedRow
 //	the shard joins the transaction in this round    the round runs again, which costs nothing before     rounds.restart

@@ -16,7 +16,7 @@ import (
 // ignored all messages up to the next Sync.
 func (s *answers) receive(l *lane) error { return s.receiveEach(l, 0, nil) }
 
-// receiveTag is Receive for a lane that may owe answers behind that to the client's statement. It returns the command tag of that statement.
+// receiveTag is receive for a lane that may owe answers after the answer to the client's statement. It returns the command tag of that statement.
 func (s *answers) receiveTag(l *lane) (tag string, err error) {
 	err = s.receiveEach(l, 0, func(r reply) {
 		if r == queryReply || r == executeTag {
@@ -178,7 +178,7 @@ func (s *answers) answer(l *lane) error {
 				if !s.repeatsNotice(l, m) {
 					l.copied.take(m)
 				}
-			case want == executeReply && dst != nil: // in a pipeline, Stmt may be of a later statement
+			case want == executeReply && dst != nil: // in a pipeline, s.stmt may belong to a later statement
 				s.out.Write(m)
 			case l.notices || dst != nil && stop != stopsQuiet:
 				s.passNotice(l, m)
@@ -421,9 +421,8 @@ func (s *answers) takeMessage(l *lane, want reply, typ byte, m []byte) (ends boo
 	return false
 }
 
-// takeDescription takes the second part of the answer to the lane's oldest question. m is a RowDescription or NoData
-// message. If the statement is no longer what clients were told, its answers do not count, and the client gets
-// PostgreSQL's error for that.
+// takeDescription takes the second part of the answer to the lane's oldest question. m is a RowDescription or NoData message.
+// If the statement no longer has the description that clients got, its answers do not count, and the client gets PostgreSQL's error for that.
 func (s *answers) takeDescription(l *lane, m []byte) error {
 	q := l.asked[0]
 	l.asked = slices.Delete(l.asked, 0, 1)
@@ -458,9 +457,9 @@ func (s *answers) takeDescription(l *lane, m []byte) error {
 	return s.passError(l, e, e.Append(nil), q.by)
 }
 
-// distrust reports whether the error e may only mean that a backend's prepared statement is older than a change of the
-// schema. Then the backend forgets the statement, and the round is to be run again: the backend is sent the statement
-// anew, and its description shows whether it is still what the client was told.
+// distrust reports whether the error e may only mean that a backend's prepared statement is older than a change of the schema.
+// Then the backend forgets the statement, and the round is to be run again:
+// the backend is sent the statement anew, and its description shows whether it has changed since the client got one.
 func (s *answers) distrust(l *lane, e *wire.Error, want reply) bool {
 	binds := want == bindReply || want == bindHidden || want == describeReply || want == describeKept || want == describeCompared
 	switch {
@@ -483,10 +482,9 @@ func (s *answers) distrust(l *lane, e *wire.Error, want reply) bool {
 	return spoiled
 }
 
-// supersede notes that a server now describes st differently from what clients were told. A client that prepares the
-// same text from now on gets a new statement. This client gets one, too, and the round is run again, if it has used the
-// statement in no earlier round, and no change of the schema was known since it prepared the statement. A single
-// PostgreSQL would have had the new schema then.
+// supersede notes that a server now describes st differently from the description that clients got. A client that prepares the same text from now on gets a new
+// statement. This client gets one, too, and the round is run again, if it has used the statement in no earlier round, and no change of the schema was known
+// since it prepared the statement. A single PostgreSQL would have had the new schema then.
 func (s *answers) supersede(st *backend.Statement, code string) {
 	if !st.Interned() {
 		return

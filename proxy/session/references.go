@@ -97,7 +97,7 @@ func (s *settler) sortKeyEvents(reported []globalindex.EntryChange) (events map[
 
 // settleKeys brings the tables of keys up to date with what a statement has done.
 func (s *settler) settleKeys(ctx context.Context, events map[string]*keyEvents) error {
-	for len(events) > 0 && !s.ignoresHold && s.routes.Snap.AnyHeld() { // a shard may not own the row that we look for, and the next one not yet
+	for len(events) > 0 && !s.ignoresHold && s.routes.Snap.AnyHeld() { // during a hold, neither the old shard nor the new one may own the parent
 		before := s.routes.Snap
 		if again, err := s.planner.retry(ctx, router.Held); !again {
 			return err
@@ -136,7 +136,7 @@ func (s *settler) settleKeys(ctx context.Context, events map[string]*keyEvents) 
 			if err != nil {
 				return err
 			}
-			s.stmt.changes.reports = true // rows that are deleted with them may have entries, and others may refer to them
+			s.stmt.changes.reports = true // cascades may delete rows that have entries or children
 			err = s.changeKeys(ctx, keys, shards, &change.was, &change.now)
 			if s.stmt.changes.reports = false; err != nil {
 				return err
@@ -324,10 +324,11 @@ func (s *settler) pushOwn(l *lane) error {
 	return s.answers.push(l)
 }
 
-// straysFor is how often a statement reports its keys at once, after its rows have referred to another shard: a first attempt that fails costs about so many reports.
+// straysFor is how many executions of a statement report their keys at the first attempt, after its rows have referred to another shard.
+// A failed first attempt costs about as much as that many reports.
 const straysFor = 4
 
-// noteStrays notes whether the statement that has reported its keys had to.
+// noteStrays restarts the countdown of straysFor if the statement needed keys from other shards, and counts down otherwise.
 func (s *settler) noteStrays() {
 	switch n := s.stmt.changes.strays; {
 	case n == nil:

@@ -14,8 +14,8 @@ import (
 	"shardproxy/wire"
 )
 
-// parentMoved is called with a shard's error that a row refers to none. The row with which the new one was to live may have got another shard key since it was
-// looked up. Then parentMoved returns the error by which the statement runs again, or turns e into one by which the client runs the transaction again.
+// parentMoved handles a foreign key violation of a new child row. The parent may have got another shard key since its look-up.
+// If so, parentMoved returns the error that has the statement run again. If the statement cannot run again, it changes e to 40001.
 func (s *answers) parentMoved(_ *lane, e *wire.Error) error {
 	snap := s.cluster.Snapshot()
 	t := snap.Schema.Tables[topology.TableName{Schema: e.Schema, Name: e.Table}]
@@ -60,11 +60,11 @@ func (s *answers) parentMoved(_ *lane, e *wire.Error) error {
 // hostPause is how long a statement waits before it looks again for a row that is moving.
 const hostPause = 10 * time.Millisecond
 
-// keyRenamed is called with a shard's error that a column does not exist, about a text of the proxy's. The column may be a shard key that the proxy has named
-// there, and that has got another name by another proxy. Then keyRenamed returns the error by which the statement runs again, or turns e into one by which the
-// client runs the transaction again.
+// keyRenamed handles a shard's error that a column does not exist in a text that the proxy has written.
+// The column may be a shard key that was renamed through another proxy.
+// If the schema has changed, keyRenamed returns the error that has the statement run again. If the statement cannot run again, it changes e to 40001.
 func (s *answers) keyRenamed(e *wire.Error) error {
-	if len(s.stmt.snap.Moving()) == 0 { // else the proxy names none, see router/owned.go
+	if len(s.stmt.snap.Moving()) == 0 { // the proxy adds shard keys to texts only during a move: see router/owned.go
 		return nil
 	}
 	was := s.stmt.snap.Schema
@@ -101,7 +101,7 @@ func (s *answers) wantsKey(e *wire.Error) bool {
 	})
 }
 
-// wantsParent reports whether an error is that of a foreign key by which rows are co-located with others.
+// wantsParent reports whether an error is that of the foreign key from a child table to its parent.
 func (s *answers) wantsParent(e *wire.Error) bool {
 	if e.Code != wire.CodeForeignKeyViolation {
 		return false

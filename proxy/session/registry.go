@@ -36,8 +36,8 @@ type Registry struct {
 
 	mu      sync.Mutex // guards the fields below
 	byPID   map[uint32]*clientSession
-	resting map[uint32]*connection // the clients that have no Session at the moment
-	byUser  map[string]int         // their number by the name of the user
+	resting map[uint32]*connection // the clients that have no clientSession at the moment
+	byUser  map[string]int         // the number of clients of each user
 	peopled chan struct{}          // closed while there are sessions
 	emptied chan struct{}          // closed when the last session has gone; nil: nobody waits for that
 	lastPID uint32
@@ -64,7 +64,7 @@ func (s *Registry) nextPID() uint32 {
 
 func (s *Registry) countLocked() int { return len(s.byPID) + len(s.resting) }
 
-// add gives a session its number, unless there are most sessions already.
+// add registers a session and gives it its process id. most is the limit on the proxy's clients.
 func (s *Registry) add(c *clientSession, most int) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -128,7 +128,7 @@ func (s *Registry) findLocked(pid uint32) *clientSession {
 // each calls do with all sessions of clients that do not rest. None comes or goes meanwhile, so do must be quick.
 func (s *Registry) each(do func(*clientSession)) { s.eachOf(nil, do) }
 
-// Await waits until there are sessions, for loops that look after those. It gives false when ctx ends.
+// Await waits until there are sessions, so that background loops can sleep while there are none. It gives false when ctx ends.
 func (s *Registry) Await(ctx context.Context) bool {
 	s.mu.Lock()
 	peopled := s.peopled
@@ -180,7 +180,7 @@ func (s *Registry) Tie(pid uint32) gossip.Tie {
 	return gossip.Tie{Session: pid}
 }
 
-// GiveWay cancels what a session still waits for in a round, as a deadlock is to end with it.
+// GiveWay cancels a session's statement to end a deadlock, if the session is still in that round.
 func (s *Registry) GiveWay(ctx context.Context, pid uint32, round uint64) {
 	if c := s.find(pid); c != nil && c.round.Load() == round {
 		c.presence.victim.Store(round + 1)
@@ -188,7 +188,7 @@ func (s *Registry) GiveWay(ctx context.Context, pid uint32, round uint64) {
 	}
 }
 
-// goneAfter is how long a statement may run before it is looked whether its client is still there, and how often.
+// goneAfter is the interval at which Tend checks whether the client of a running statement is still connected.
 const goneAfter = time.Second
 
 // Tend has silent clients rest, and ends the sessions whose clients have gone in the middle of a statement, until ctx ends. Their backends are closed, not cancelled: the
@@ -196,7 +196,7 @@ const goneAfter = time.Second
 func (s *Registry) Tend(ctx context.Context) {
 	tick := time.NewTicker(goneAfter)
 	defer tick.Stop()
-	var working map[*clientSession]uint64 // by the round, when they were looked at last
+	var working map[*clientSession]uint64 // the round of each active session at the last check
 	for s.Await(ctx) {
 		select {
 		case <-ctx.Done():

@@ -47,7 +47,7 @@ func TestCancelBehindACancel(t *testing.T) {
 	<-done
 }
 
-// TestRestingKeepsAll fails for a new field of a session, until somebody has decided whether it outlives a transaction. If it does, Lasting must keep it.
+// TestRestingKeepsAll fails for a new field of a session, until somebody has decided whether it outlives a transaction. If it does, lastingState must keep it.
 func TestRestingKeepsAll(t *testing.T) {
 	kept := strings.Fields(`identity routes round requested messages parameters reads.base reads.mode reads.seen names.prepared names.unnamed names.parses numbers.History presence.seen`)
 	dropped := strings.Fields(`cluster client lanes tx held expected visits trace asked out ignoresHold mustReport reportsKeys rerun stmt ran statements orphaned killed

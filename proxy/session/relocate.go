@@ -16,8 +16,8 @@ import (
 
 // This file implements execute.Moves.
 //
-// Other rows may refer to the shard key that an UPDATE changes, as posts.user_id does to users.id. Then each row is updated on its old shard, where PostgreSQL does
-// what the foreign keys say. After that, the row and all that have got its new key go to their new shard. To them nothing more happens on the way.
+// Other rows may refer to the shard key that an UPDATE changes, as posts.user_id does to users.id. Then each row is updated on its old shard, where PostgreSQL
+// does what the foreign keys say. After that, the row and the rows that have got its new key move to the new shard unchanged.
 
 // PrepareMove implements execute.Moves.
 func (s *statement) PrepareMove(ctx context.Context, table *topology.Table, moves []execute.Move) (cascades bool, err error) {
@@ -40,7 +40,7 @@ func (s *statement) PrepareMove(ctx context.Context, table *topology.Table, move
 	return false, s.checkMovable(l, table)
 }
 
-// Carry implements execute.Moves. To the rows that it carries nothing happens, so no trigger of ours has to know.
+// Carry implements execute.Moves. The rows keep their values, so the proxy's triggers need not report them.
 func (s *statement) Carry(ctx context.Context, table *topology.Table, moves []execute.Move) error {
 	tables, cascades := s.moving.followers, s.moving.followers != nil
 	if !cascades {
@@ -86,7 +86,7 @@ func (s *statement) followers(l *lane, table *topology.Table, moves []execute.Mo
 		if !travels(schema, g.Table, list[:i]) {
 			return nil, nil
 		}
-		if s.marksAnew(g) {
+		if s.canRecreateCounterparts(g) {
 			continue
 		}
 		oid := "pg_catalog.to_regclass(" + topology.Literal(g.Table.SQL()) + ")::pg_catalog.oid"
@@ -115,8 +115,8 @@ func keyReferred(schema *topology.Schema, table *topology.Table) bool {
 	return false
 }
 
-// travels reports whether rows of t can be deleted on one shard and inserted on another one without any effect, behind those of some other tables. Their foreign
-// keys must hold on both shards.
+// travels reports whether rows of t can be deleted on one shard and inserted on another one without side effects, after the rows of the tables in before.
+// Their foreign keys must hold on both shards.
 func travels(schema *topology.Schema, t *topology.Table, before []globalindex.Child) bool {
 	if t.Triggers || t.Parent != (topology.TableName{}) || len(t.Parts) > 0 && !t.Partitioned {
 		return false

@@ -118,7 +118,7 @@ func (s *replicas) freshEnough(shard topology.ShardID, n *backend.Node, be *back
 	case topology.ReadExact:
 		return false
 	case topology.ReadSession:
-		return s.shownBy(n, be, shard) && s.cluster.MomentOf(fresh) > s.lastTold(shard)
+		return s.shownBy(n, be, shard) && s.cluster.MomentOf(fresh) > s.lastAcknowledged(shard)
 	case topology.ReadBounded:
 		return lag <= s.reads.now.Most
 	}
@@ -165,10 +165,9 @@ func (s *replicas) onlyReplicas() bool {
 	return !slices.ContainsFunc(s.lanes, func(l *lane) bool { return l.node == nil || l.begun || !l.synced || l.pending() })
 }
 
-// lastTold gives the time when any client was last told of a write that the current statement may read on a shard.
-// Within a transaction it includes all writes of this session, because later statements may have to stay on the same
-// replica.
-func (s *replicas) lastTold(shard topology.ShardID) cluster.Moment {
+// lastAcknowledged returns when any client last got the acknowledgement of a write that the current statement may read on a shard.
+// Within a transaction it includes all writes of this session, because later statements may have to stay on the same replica.
+func (s *replicas) lastAcknowledged(shard topology.ShardID) cluster.Moment {
 	on, keys := s.writtenOn(shard), &s.stmt.args.Keys
 	if !s.reads.common && !keys.Known() {
 		return cluster.Moment(on.Any.Load())
@@ -191,7 +190,7 @@ func (s *replicas) writtenOn(shard topology.ShardID) *cluster.WrittenOn {
 	return s.cluster.Written.On(s.shardName(shard))
 }
 
-// mayCatchUp reports whether a replica is likely to replay the log up to reads.end soon.
+// mayCatchUp reports whether a replica is likely to replay the WAL up to reads.end soon.
 func (s *replicas) mayCatchUp(n *backend.Node) bool {
 	return n.Follows(s.reads.end.Timeline) && n.Lag() <= cluster.NotFar && n.Awaits(s.asked)
 }

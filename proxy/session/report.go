@@ -35,8 +35,7 @@ func (s *planner) reportError(err error) error {
 	return nil
 }
 
-// errorFor gives the error as the client gets it. It is nil if the client has been told already, or if the error is not
-// about a statement.
+// errorFor gives the error as the client gets it. It is nil if the client has got the error already, or if the error is not about a statement.
 func (s *planner) errorFor(err error) *wire.Error {
 	var (
 		refused *router.Error

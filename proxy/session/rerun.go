@@ -55,18 +55,18 @@ type rerun struct {
 func (r *rerun) lose(s *conversation, l *lane, why error) {
 	round := s.round.Load()
 	var said *wire.Error
-	told := errors.As(why, &said)
-	if told && said.Code == wire.CodeAdminShutdown {
+	hasMessage := errors.As(why, &said)
+	if hasMessage && said.Code == wire.CodeAdminShutdown {
 		r.ended, r.by = time.Now(), s.routeTo(l.shard).Shard
 	}
 	switch {
 	case l.wrote && !l.begun, // a write without a transaction may have taken effect
 		l.keeps != 0 && l.taken != round, // the backend had state from earlier rounds
 		r.open && l.begun && l.worked && l.joinedIn != round,
-		told && !strings.HasPrefix(said.Code, "57P"): // the server ended only this statement: it is not shutting down
+		hasMessage && !strings.HasPrefix(said.Code, "57P"): // the server ended only this statement: it is not shutting down
 		r.barred = true
 	}
-	r.culprit = r.culprit || !told
+	r.culprit = r.culprit || !hasMessage
 }
 
 // causes reports whether err is the loss of a server. The statistics count such an error only if the client gets it in the end.
@@ -78,11 +78,11 @@ func (r *rerun) causes(err error) bool {
 // begin records the state of the session at the start of a round.
 func (r *rerun) begin(s *core) {
 	*r = rerun{round: 1 + s.round.Load(), names: r.names[:0], portals: r.portals[:0]}
-	r.mark(s)
+	r.saveState(s)
 }
 
-// mark records the state to which the session returns if the round runs again.
-func (r *rerun) mark(s *core) {
+// saveState records the state to which the session returns if the round runs again.
+func (r *rerun) saveState(s *core) {
 	r.taken, r.given, r.open, r.cursors = s.client.Taken(), s.out.Position(), s.tx.Open, len(s.tx.cursors)
 	r.dead, r.unnamed = s.tx.Failed, s.names.unnamed
 }
@@ -108,7 +108,7 @@ func (s *conversation) reports(t *router.Template) bool {
 	if s.lazyWrites(t) != nil {
 		return true
 	}
-	if t.Effects.Refers && !s.reportsKeys { // PostgreSQL may miss a key at the first attempt: then the round has to run again, and numbers that a shard draws are lost
+	if t.Effects.Refers && !s.reportsKeys { // without a report, a missing key makes the round run again, and the numbers that a shard has drawn are lost
 		s.reportsKeys = t.Habits().Strays.Load() > 0 || s.tx.Open || len(t.Effects.Numbers) > 0 || t.Kind == router.Copy || s.stmt.extended && !s.endsRound() || !s.mayRestart()
 	}
 	if t.Effects.Opaque && s.tx.Open { // it may defer foreign keys, and the proxy would not know

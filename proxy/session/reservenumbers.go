@@ -123,8 +123,8 @@ func (s *planner) findNumbers(ctx context.Context) error {
 	return nil
 }
 
-// overdrawn is called with a shard's error 23505. If the value that is there already may be a number that the function has drawn without having been given it,
-// overdrawn gives the error by which the statement runs again, with more numbers.
+// overdrawn handles a shard's error 23505. The duplicate may be a number that a function has drawn beyond its reservation.
+// If so, overdrawn returns the error that has the statement run again with more numbers.
 func (s *conversation) overdrawn(e *wire.Error) error {
 	if !s.stmt.attempt.reserves || s.stmt.attempt.muted || !s.stmt.history.reserved.Overdrawn(e) {
 		return nil

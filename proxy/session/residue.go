@@ -15,7 +15,7 @@ import (
 // residue follows the session state that triggers, defaults, policies and functions leave on backends (router.Residue), and keeps that state from
 // other sessions. A statement without such code costs nothing here.
 //
-//	expect ──► backends.enter marks each lane ──► read, within a transaction: before the next statement; the other shards get SET LOCAL
+//	expect ──► backends.enter flags each lane ──► read, within a transaction: before the next statement; the other shards get SET LOCAL
 //	                                          └─► read, after the transaction: the session takes the settings over, and keeps a backend
 //	                                              with locks or other objects; any other backend is reset
 type residue struct {
@@ -44,7 +44,7 @@ func (s *residue) expect(t *router.Template) {
 	}
 }
 
-// executes is Expect for a statement that is about to be executed. sql is its text.
+// executes is expect for a statement that is about to be executed. sql is its text.
 func (s *residue) executes(t *router.Template, sql string) {
 	s.expect(t)
 	if s.expected.running = t.State.Residue != nil; s.expected.running && t.State.Residue.Unnamed {
@@ -132,7 +132,7 @@ func (s *residue) settle() {
 	}
 	if err := s.read(s.unread()); err != nil {
 		if _, lost := err.(*laneError); !lost {
-			s.tx.untold = err
+			s.tx.unreported = err
 		}
 	}
 	s.expected = expected{}
@@ -146,7 +146,7 @@ func (s *residue) clean(l *lane) {
 	l.conn.Broken = l.conn.Broken || l.ranCode || l.keeps != 0 || l.temporary
 }
 
-// isIdle reports whether the backend is well, outside of a transaction, and owes nothing.
+// isIdle reports whether the backend is healthy, outside of a transaction, and owes nothing.
 func (l *lane) isIdle() bool {
 	return !l.begun && l.synced && !l.pending() && l.conn.Status == 'I' && !l.conn.Broken
 }

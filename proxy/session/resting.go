@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// restAfter is how long a client is silent, at least, until its Session is dropped.
+	// restAfter is how long a client is silent, at least, until its clientSession is dropped.
 	restAfter = time.Second
 
 	// While many clients log in, they rest sooner, and every so many logins: Go never frees all of the memory that goroutines have needed at the same time.
@@ -20,7 +20,7 @@ const (
 	crowdLogins    = 256
 )
 
-// connection belongs to a client that has logged in. While the client is silent, and holds no backend, it has neither a Session nor a goroutine.
+// connection belongs to a client that has logged in. While the client is silent, and holds no backend, it has neither a clientSession nor a goroutine.
 //
 //	        silent for restAfter: Registry.Lull, then Registry.rest
 //	awake ───────────────────────────────────────────────────────────► resting
@@ -36,7 +36,7 @@ type connection struct {
 	resting *resting
 }
 
-// resting is all that a Session keeps between two transactions.
+// resting is all that a clientSession keeps between two transactions.
 type resting struct {
 	lastingState
 	drawn sequence.History
@@ -98,7 +98,7 @@ func (s *Registry) Lull(now time.Time, silence time.Duration) {
 	})
 }
 
-// rest drops the Session of a client, whose serve has returned errRest. It is false if the session is to end.
+// rest drops the clientSession of a client, whose serve has returned errRest. It is false if the session is to end.
 func (s *Registry) rest(cl *connection) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -114,7 +114,7 @@ func (s *Registry) rest(cl *connection) bool {
 	return true
 }
 
-// wake returns the Session of a client, and makes it if the client rests.
+// wake returns the clientSession of a client, and makes it if the client rests.
 func (s *Registry) wake(cl *connection) *clientSession {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -141,7 +141,7 @@ func (s *Registry) eachWoken(do func(*clientSession)) int {
 	return s.eachOf(func(*resting) bool { return true }, do)
 }
 
-// eachOf is each, after the resting clients have been woken for which wakes holds, if it is not nil. It returns the number of sessions.
+// eachOf first wakes the resting clients that satisfy wakes, which may be nil, and then works as each does. It returns the number of sessions.
 func (s *Registry) eachOf(wakes func(*resting) bool, do func(*clientSession)) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()

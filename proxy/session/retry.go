@@ -14,26 +14,26 @@ import (
 // answer has been sent:
 //
 //	what failed                                          what runs again                        how often           where
-//	the shard of a unique value is not known,            the statement, once its entry is read   once, or twice      planner.lookUp
+//	the shard of a unique value is not known,            the statement, once its entry is read  once, or twice      planner.lookUp
 //	nothing was sent
 //	a placement was taken back: see revokeChoice         the statement, with a new plan         once a table        runner.route
 //	a key is held, a shard is joining, or a shard is     the statement, planned by the map      RefusalsMax by      planner.retry
 //	ahead of our map; nothing was sent                   that follows                           one map
-//	a fence refused a write that is all there is of      the same                               the same            conversation.mayRepeat
-//	its transaction
+//	a fence refused the only statement of a              the same                               the same            conversation.mayRepeat
+//	transaction
 //	a copy of a row that moves has a unique value,       the statement                          copiesMax           answers.clearWay
 //	and was removed; savepoints as for ON CONFLICT
 //	a write by a unique value has met the copy of its    the statement, after a new look-up     RefusalsMax         answers.metCopy
 //	row, which has just got another shard key
-//	a new row of ON CONFLICT has met such a copy         the same, or where the row is       copiesMax           settler.passCopies
-//	a new row of ON CONFLICT was on a wrong shard        the same, at last row by row           RefusalsMax         settler.placeRows
-//	the same, by an id that no global index has          the same, from a savepoint             once                execute.upsert
+//	a new row of ON CONFLICT has met such a copy         the same, or where the row is          copiesMax           settler.passCopies
+//	a new row of ON CONFLICT was on a wrong shard        the same, at last row by row           RefusalsMax         settler.PlaceRows
+//	the same, by an id that no global index has          the same, from a savepoint             once                execute/upsert.go
 //	in a transaction, the parent of a new row is not on  the statement, from a savepoint, or    once                planner.recall
 //	the shard that the proxy remembers                   all messages of the round
 //	rows may have changed their shard meanwhile          the statement, if it has changed       followsMax          followrows.go
 //	                                                     nothing or can be undone
 //	a replica                                            its messages, for the primary          once                rounds.retryOnPrimary
-//	a write has changed a global index unexpectedly, as  all messages of the round; their     once                rounds.restart
+//	a write has changed a global index unexpectedly, as  all messages of the round; their       once                rounds.restart
 //	by a function                                        writes now report their changes
 //	rows change their shard, and the schema that says    all messages of the round, once the    rerunsMax           rounds.restart
 //	which others go with them is outdated                schema has been read
@@ -44,7 +44,7 @@ const (
 	rerunsMax        = 5 // in one round: several servers can be lost one after the other
 	rerunsMaxCulprit = 1 // a statement that crashes servers runs no more than twice
 
-	joinPatience = topology.JoinTime + 2*time.Second // longer than package join keeps statements waiting; a shard that joins for longer was left behind by a command that died
+	joinPatience = topology.JoinTime + 2*time.Second // is longer than package join keeps statements waiting. A shard that joins for longer was left behind by a command that died
 	catchUpTime  = 5 * time.Second                   // longest wait for the map that a shard is fenced for
 	catchUpAgain = 200 * time.Millisecond            // how often the source of maps is asked again meanwhile
 )

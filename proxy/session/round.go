@@ -64,7 +64,7 @@ func (s *rounds) restart() bool {
 	}
 	s.numbers.RestartRound()
 	*r = rerun{round: r.round, names: r.names[:0], portals: r.portals[:0], times: r.times + 1, lacked: r.lacked}
-	r.mark(s.core)
+	r.saveState(s.core)
 	s.ran.Reset()
 	s.statements = 0
 	s.cluster.Stats.Rerun.Add(1)

@@ -14,9 +14,9 @@ import (
 //   - the replica that has answered may answer again, since a replica only goes forward,
 //   - another replica may answer if it has all that was committed by then: backend.Node.Fresh.
 //
-// The primary is ahead of all replicas. What it has shown matters only for replicas that are far behind (NotFar). The
-// others have it a moment later, and a session that reads continuously would otherwise never go back to replicas.
-// Writes have stricter rules: see written. Nothing is noted if no shard has replicas.
+// The primary is ahead of all replicas. What it has shown matters only for replicas that are far behind (NotFar).
+// The others have it a moment later, and a session that reads continuously would otherwise never go back to replicas. Writes have stricter rules:
+// see cluster.Written. Nothing is noted if no shard has replicas.
 type seen struct {
 	list []look // the entry of a shard is at its number. With more than LooksMax shards some share an entry, which has their latest times
 	open bool   // an entry has the time ThisRound

@@ -189,8 +189,8 @@ func (s *sender) gather(lanes []*lane) (string, error) {
 	return sum.String(), nil
 }
 
-// abandon reports err to the client, and drops what the lanes still answer. It returns errSent then. If the statement
-// can be run again the client is told nothing, and err is returned.
+// abandon reports err to the client, and drops what the lanes still answer. It returns errSent then.
+// If the statement can be run again the client gets no error, and err is returned.
 func (s *sender) abandon(lanes []*lane, err error) error {
 	repeats := s.mayRepeat(err)
 	if !repeats {

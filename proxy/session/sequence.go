@@ -18,7 +18,7 @@ type sequences struct {
 	*core
 	streams Streams
 
-	// computed is a method of the runner, and the only way back up: it runs a further statement within the client's.
+	// computed is runner.computed, the only call to a higher layer: it runs a nested statement.
 	computed func(context.Context, string) (value string, err error)
 }
 

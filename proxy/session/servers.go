@@ -6,7 +6,7 @@ import (
 	"shardproxy/wire"
 )
 
-// serverOf gives the same for all databases of one server, whatever address leads there.
+// serverOf gives the same value for all databases of one server, whatever address leads there.
 const serverOf = "SELECT pg_catalog.concat(pg_catalog.pg_postmaster_start_time(), ' ', pg_catalog.current_setting('port'))"
 
 // checkDatabase refuses a statement about another database than that of all shards.

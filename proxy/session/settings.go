@@ -157,7 +157,7 @@ func (s *runner) followCalls(calls []router.SetStmt, shard topology.ShardID) err
 	}
 	want := s.parameters.settings
 	for _, set := range calls {
-		if set.Name == "" || set.Local && !s.tx.Open { // Residue finds a setting whose name is not in the text
+		if set.Name == "" || set.Local && !s.tx.Open { // residue finds a setting whose name is not in the text
 			continue
 		}
 		value, err := s.answers.show(l, set.Name)
@@ -309,7 +309,7 @@ func (s *runner) setOwn(ctx context.Context, set *router.SetStmt) error {
 	return nil
 }
 
-// showsOwn reports whether the proxy itself answers SHOW of a parameter: of its own ones, and of what clients see of it rather than of a shard.
+// showsOwn reports whether the proxy itself answers SHOW of a parameter: of its own parameters, and of those that describe the proxy rather than a shard.
 func showsOwn(name string) bool { return strings.HasPrefix(name, "shardproxy.") || name == "ssl" }
 
 // showOwn runs SHOW of a parameter for which showsOwn is true.
@@ -440,7 +440,7 @@ func (s *runner) setToken(ctx context.Context, set *router.SetStmt) error {
 	return nil
 }
 
-// followConstraints is called after SET CONSTRAINTS: foreign keys that lead to tables of keys need to know.
+// followConstraints is called after SET CONSTRAINTS: the proxy must know whether foreign keys across shards are deferred.
 func (s *runner) followConstraints(ctx context.Context, set *router.ConstraintsStmt) error {
 	s.tx.defers = s.tx.defers || s.tx.Open && set.Deferred
 	if !s.tx.Open || !s.stmt.snap.Schema.HasKeys() {
@@ -454,8 +454,8 @@ func (s *runner) followConstraints(ctx context.Context, set *router.ConstraintsS
 	return nil
 }
 
-// A token lets another session, on any proxy, see what this session has written. It has the epoch and the shards. It needs no times or log
-// positions: the other session gets the token after the writes, so it reads as if it had just written on these shards itself.
+// A token lets another session, on any proxy, see what this session has written. It has the epoch and the shards. It needs no times or WAL positions:
+// the other session gets the token after the writes, so it reads as if it had just written on these shards itself.
 //
 //	17/s1/s3    epoch 17, written on s1 and s3
 //	17/*        written on any shard

@@ -7,11 +7,11 @@ import (
 	"shardproxy/wire"
 )
 
-// settler settles what shards have reported a statement: entries of global indexes, keys, deferred statements of triggers, numbers from sequences.
+// settler does the work that shards report after a statement: entries of global indexes, keys, deferred statements of triggers, numbers from sequences.
 type settler struct {
 	sender
 	sequences         *sequences
-	deferredStatement func(context.Context, []byte) error // several.runDeferredText: a statement of its own in this one, and the only way back up
+	deferredStatement func(context.Context, []byte) error // several.runDeferredText, the only call to a higher layer
 }
 
 // atomically runs f, which gives a command tag, in the open transaction or else in a new one. The new one ends here in

@@ -28,7 +28,7 @@ func (s *statement) Send(ctx context.Context, b execute.Batch, out *execute.Sink
 		return s.reserving(ctx, s.Template, b.Fragments)
 	}
 	s.stmt.attempt.guessed = s.stmt.attempt.guessed || b.Guessed
-	return s.readingAlike(ctx, b.Reads, b.Fragments, func() (string, error) {
+	return s.withEqualReads(ctx, b.Reads, b.Fragments, func() (string, error) {
 		switch b.Order {
 		case execute.InWaves:
 			return s.readInWaves(ctx, b.Fragments)

@@ -7,8 +7,8 @@ import (
 	"shardproxy/topology"
 )
 
-// While key ranges move, ON DELETE and ON UPDATE must not change the copies of rows that a shard has: the mover brings to them what has happened to their rows.
-// A trigger sees to that, as long as the setting shardproxy.copies is on.
+// While key ranges move, ON DELETE and ON UPDATE must not change the copies of rows that a shard has:
+// the mover applies the changes of the original rows to them. A trigger protects the copies while the setting shardproxy.copies is on.
 
 // expectCascades prepares sparingCopies for a nested write of a reference table. The shards with copies may have no lane yet.
 func (s *settler) expectCascades(ctx context.Context, shards []topology.ShardID) error {

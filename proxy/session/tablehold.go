@@ -30,8 +30,8 @@ func (s *conversation) endTableHold() {
 	h.End(s.logger())
 }
 
-// heldTables returns router.Held if a statement must wait for a table whose rows get another place. A transaction goes on that has a lock for which the change of
-// the place has to wait.
+// heldTables returns router.Held if a statement must wait for a table whose placement is changing.
+// A transaction does not wait if that change has to wait for one of its locks.
 func (s *planner) heldTables(t *router.Template) error {
 	if s.seesReplaced(t) {
 		return router.Held
@@ -52,7 +52,8 @@ func (s *planner) heldTables(t *router.Template) error {
 	return router.Held
 }
 
-// locksInTheWay is the query for the locks of a backend for which a change of the place has to wait. Of tables that only hold writers, it looks at those that are used.
+// locksInTheWay is the query for the locks of a backend for which a change of placement has to wait.
+// A table that is held only for writers counts only if it is in used.
 func locksInTheWay(held map[topology.TableName]topology.TableHold, used []*topology.Table) string {
 	conditions := []string{"false"}
 	for name, hold := range held {
@@ -67,8 +68,8 @@ func locksInTheWay(held map[topology.TableName]topology.TableHold, used []*topol
 	return "SELECT mode FROM pg_catalog.pg_locks WHERE pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid() AND (" + strings.Join(conditions, " OR ") + ")"
 }
 
-// seesReplaced reports whether a statement uses a table whose rows have got another place since the transaction began to read from one snapshot: on some shards it
-// would see them at the old place, on others at the new one.
+// seesReplaced reports whether a statement uses a table whose placement has changed since the transaction began to read from one snapshot:
+// on some shards it would see the rows by the old placement, on others by the new one.
 func (s *planner) seesReplaced(t *router.Template) bool {
 	was, now := s.tx.schema, s.stmt.snap.Schema
 	if !s.tx.Open || was == nil || was == now || s.tx.own != nil {

@@ -14,7 +14,7 @@ import (
 // temporary knows the temporary objects of a session. PostgreSQL keeps them on one backend, which the session keeps for as long as there are any
 // (docs/decisions/0038-temporary-tables-are-on-one-backend.md).
 //
-//	CREATE TEMP … ──► learn ──► parameters.temporaries ──► the router knows the names, and AnyShard leads to the backend
+//	CREATE TEMP … ──► learn ──► parameters.temporaries ──► the router knows the names, and anyShard leads to the backend
 //	                               ▲ before: what a rollback brings back
 type temporary struct {
 	*conversation
@@ -151,8 +151,7 @@ func (s *temporary) forget() {
 	s.set(nil)
 }
 
-// end notes that the transaction or pipeline has ended. A rollback has brought back what there was before; a commit has dropped what was made with ON
-// COMMIT DROP.
+// end notes that the transaction or pipeline has ended. A rollback has restored the earlier objects; a commit has dropped what was made with ON COMMIT DROP.
 func (s *temporary) end(committed bool) {
 	if !s.changed {
 		return

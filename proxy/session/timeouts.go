@@ -41,11 +41,11 @@ func (s *Registry) overdue(live *cluster.Live, now time.Time) (late []*clientSes
 		over := func(most time.Duration) bool { return most > 0 && since >= most }
 		switch {
 		case c.presence.seen.phase&roused != 0:
-		case state == active && paused: // it may wait for the end of that
+		case state == active && paused: // the statement may only be waiting for the end of the pause
 			c.presence.seen.since = now
 		case state == active && over(most.Query):
 			c.presence.overdue.Store(c.presence.seen.round + 1)
-			c.presence.seen.since = now // once more if that does not help
+			c.presence.seen.since = now // cancel again later, if this cancel has no effect
 			s.cluster.Stats.Refused(cluster.LimitQuery)
 			late = append(late, c)
 		case state == inTransaction && over(most.IdleTransaction):

@@ -10,7 +10,7 @@ import (
 	"shardproxy/router/sqltext"
 )
 
-// statementsMax bounds the different statements that the span of a round tells.
+// statementsMax bounds the number of different statements in the span of a round.
 const statementsMax = 8
 
 // trace says whether the current round is traced. The first statement decides by chance, and the first comment of a
@@ -20,7 +20,7 @@ type trace struct {
 	drawn, called bool
 }
 
-// traceText tells the trace of the round of a text that the client has sent.
+// traceText adds a text that the client has sent to the trace of the round.
 func (s *planner) traceText(sql string) {
 	if s.cluster.Config.Tracer != nil {
 		s.traceStatement(sql, true)

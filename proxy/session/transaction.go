@@ -30,7 +30,7 @@ type transactionState struct {
 	trusted    int                         // how many statements have run with attempt.trusts; trustedMax: no further one may
 	locked     lockedRow                   // the row that it has just written by a unique value: only INSERTs have followed
 	defers     bool                        // SET CONSTRAINTS … DEFERRED has run
-	untold     error                       // an error between two statements that failed the transaction: the next statement reports it
+	unreported error                       // an error between two statements that failed the transaction: the next statement reports it
 
 	gid, decider string         // the name of its commit in two phases, and the shard that is expected to decide: see conversation.gidFor
 	recordedBy   topology.Epoch // the map by which a shard has recorded the decision ahead
@@ -43,7 +43,7 @@ type transactionState struct {
 	cursorWrites map[string]*router.Effects // of the cursors whose functions may have something to report
 	cursorValues map[string]*policyValues   // those of the DECLARE of each cursor
 
-	tableHold *cluster.TableHold // others wait for a table to which it gives another place; nil: there is none
+	tableHold *cluster.TableHold // other sessions wait for a table whose placement it changes; nil: there is none
 
 	schema        *topology.Schema   // in force when the first backend joined; nil: none has
 	own           *topology.Snapshot // the map with the schema as this transaction has changed it, or nil
@@ -55,7 +55,7 @@ type transactionState struct {
 func (t *transactionState) begin(sql string, settings *backend.Settings) {
 	t.Block.Begin(sql)
 	t.locked, t.snapshots = lockedRow{}, snapshots{}
-	t.before, t.isolation, t.everywhere, t.planned, t.untold, t.read, t.onlyReads = settings, "", false, false, nil, topology.ReadMode{}, false
+	t.before, t.isolation, t.everywhere, t.planned, t.unreported, t.read, t.onlyReads = settings, "", false, false, nil, topology.ReadMode{}, false
 	if t.changes != nil { // those of an earlier transaction of the round are in no schema yet
 		t.changes = inspect.Everything
 	}
@@ -64,7 +64,7 @@ func (t *transactionState) begin(sql string, settings *backend.Settings) {
 func (t *transactionState) end() {
 	t.End()
 	t.defines = false
-	t.before, t.everywhere, t.planned, t.untold, t.read = nil, false, false, nil, topology.ReadMode{}
+	t.before, t.everywhere, t.planned, t.unreported, t.read = nil, false, false, nil, topology.ReadMode{}
 	t.hiddenKeys, t.gid, t.snapshots, t.policyValues = nil, "", snapshots{}, nil
 	t.onlyReads, t.wanted, t.defers, t.reported, t.trusted, t.schema = false, nil, false, false, 0, nil
 	for name := range t.cursors {
@@ -105,16 +105,16 @@ func (t *transactionState) headOf(fetch *router.Template) []byte {
 	return t.heads[fetch.Utility.Name]
 }
 
-// takeUntold gives the error that the client has not been told yet, once.
-func (t *transactionState) takeUntold() error {
-	err := t.untold
-	t.untold = nil
+// takeUnreported returns and clears the error that was not yet reported to the client.
+func (t *transactionState) takeUnreported() error {
+	err := t.unreported
+	t.unreported = nil
 	return err
 }
 
 // fail notes that the client has been sent an error: an open transaction has failed.
 func (t *transactionState) fail() {
-	t.untold = nil // the client gets another error now
+	t.unreported = nil // the client gets another error now
 	if t.Open {
 		t.Failed = true
 	}

@@ -223,15 +223,15 @@ func (s *runner) tryText(ctx context.Context, r request) (done bool, err error) 
 	}}).tryFirst(ctx)
 }
 
-// statementFor returns the statement that shards get for the text of a try. Its columns must be those that the client was told.
+// statementFor returns the statement that shards get for the text of a try. Its columns must be those that were described to the client.
 func (s *conversation) statementFor(p *prepared, text string) *backend.Statement {
 	own := p.statement
 	if text == own.SQL {
 		return own
 	}
-	if told := own.Description(); told != nil && own.Interned() {
+	if described := own.Description(); described != nil && own.Interned() {
 		st := s.cluster.Statements.Intern(text, own.Types, own.Generation(), own.Reading())
-		if is := st.Describe(told); is == told || s.cluster.OwnTypes.SameDescription(s.routes.Snap, is, told) {
+		if is := st.Describe(described); is == described || s.cluster.OwnTypes.SameDescription(s.routes.Snap, is, described) {
 			return st
 		}
 	}

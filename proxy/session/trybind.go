@@ -13,8 +13,8 @@ import (
 	"shardproxy/wire"
 )
 
-// In the extended protocol a try runs at Bind, if the portal's Execute has arrived with it. After a hit the messages up to that Execute have their answers, and
-// are skipped. After a miss they are handled as ever.
+// In the extended protocol a try runs at Bind, if the portal's Execute has arrived with it.
+// After a hit the messages up to that Execute have their answers, and are skipped. After a miss they are handled as usual.
 
 // execution is the messages that follow a Bind and run its portal.
 type execution struct {
@@ -88,7 +88,7 @@ func (s *boundTrial) run(ctx context.Context, shard topology.ShardID) (hit bool,
 	} else {
 		s.leavePortal(shard)
 	}
-	sole := !s.tx.Open && repeat.binds == 0 && s.syncs
+	onlyStatement := !s.tx.Open && repeat.binds == 0 && s.syncs
 	if p.statement.Name != "" || reports { // the shard has to describe the client's own text
 		err = s.sendOwedParse(ctx)
 	}
@@ -104,20 +104,20 @@ func (s *boundTrial) run(ctx context.Context, shard topology.ShardID) (hit bool,
 		f.Restore = (&filledText{sql: p.sql, inserted: inserted}).restore
 	}
 	s.runner.start(t, p.sql)
-	s.stmt.attempt.onlyStatement = sole
+	s.stmt.attempt.onlyStatement = onlyStatement
 	given, parses := s.out.Position(), s.names.owed == p
 	hit, err = s.runner.judged(ctx, t, shard, func() error {
 		if reports {
 			return s.runReporting(ctx, f)
 		}
-		return s.runPortal(ctx, f, sole)
+		return s.runPortal(ctx, f, onlyStatement)
 	})
 	switch {
 	case err != nil:
 		err = s.failed(err, given, parses && s.names.owed == nil, reports)
 	case hit:
 		err = s.answered(shard, reports)
-	case sole && s.tx.Open: // the transaction was only for the entries of this try
+	case onlyStatement && s.tx.Open: // the transaction was only for the entries of this try
 		err = s.control.rollback()
 	case !reports:
 		s.missedOn(shard)
@@ -175,8 +175,8 @@ func (l *lane) owesClient() bool {
 	return slices.ContainsFunc(l.expect[l.next:], func(r reply) bool { return r != closePortal })
 }
 
-// runPortal runs the client's portal on the shard. With sole, the pipeline has no other statement.
-func (s *boundTrial) runPortal(ctx context.Context, f execute.Fragment, sole bool) error {
+// runPortal runs the client's portal on the shard. With onlyStatement, the pipeline has no other statement.
+func (s *boundTrial) runPortal(ctx context.Context, f execute.Fragment, onlyStatement bool) error {
 	t, name := s.prep.template, s.bindMessage.Portal
 	l, err := s.join(ctx, f.Shard, t.Traits.Write)
 	if err != nil {
@@ -209,7 +209,7 @@ func (s *boundTrial) runPortal(ctx context.Context, f execute.Fragment, sole boo
 	if identifies {
 		s.answers.askIdentity(l)
 	}
-	if s.syncs && (l.begun || sole) { // this saves a round trip, and after a miss it commits nothing
+	if s.syncs && (l.begun || onlyStatement) { // this saves a round trip, and after a miss it commits nothing
 		l.sync()
 	}
 	return s.answers.receive(l)

@@ -16,12 +16,12 @@ import (
 const lastTurn = 3
 
 // turn orders the lanes of a transaction by when they commit. The first one is not prepared: PostgreSQL cannot prepare a transaction that has used temporary
-// tables, NOTIFY (which runs on the first shard) or some of what keeps a session on its backend. Entries come last.
+// tables, NOTIFY (which runs on the first shard) or some of the state that pins a backend. Entries come last.
 func (l *lane) turn() int {
 	switch {
 	case l.temporary, l.decides:
 		return 0
-	case l.aside && l.keeps == 0:
+	case l.onlyEntries && l.keeps == 0:
 		return lastTurn
 	case l.shard == 0:
 		return 1
@@ -127,7 +127,7 @@ func (s *control) checkDeferred(writers []*lane) error {
 		return nil
 	}
 	for _, l := range writers {
-		if !l.aside { // checkEntries has seen to entries
+		if !l.onlyEntries { // checkEntries has checked the entries
 			l.start(fireDeferred)
 		}
 	}
@@ -138,7 +138,7 @@ func (s *control) checkDeferred(writers []*lane) error {
 	return failed
 }
 
-// committingLane is a Lane as transaction.TwoPhase uses it.
+// committingLane is a lane as transaction.TwoPhase uses it.
 type committingLane struct {
 	s *control
 	l *lane

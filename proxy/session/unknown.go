@@ -10,13 +10,12 @@ import (
 	"shardproxy/wire"
 )
 
-// planUnknown plans a statement that names what the schema does not hold. It may have been made behind our back, so
-// it must not run anywhere before the schema has been read again. A shard is asked first, which costs less: mostly the
-// name is wrong, and the shard says so.
+// planUnknown plans a statement that names an object which the proxy's schema lacks. The object may have been created without this proxy, so the statement must
+// not run anywhere before the schema has been read again. A shard is asked first, which costs less: mostly the name is wrong, and the shard says so.
 func (s *planner) planUnknown(ctx context.Context, t *router.Template, sql string) (*router.Template, error) {
 	sql = strings.Clone(sql)
 	if t.Kind == router.All || t.Kind == router.AllBare {
-		return t, nil // every shard does it, whatever it is
+		return t, nil // the statement runs on all shards, whatever the object is
 	}
 	if err := s.parseOnly(ctx, sql); err != nil {
 		return nil, err

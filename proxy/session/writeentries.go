@@ -142,8 +142,8 @@ func (s *settler) settleReported(ctx context.Context, reported []globalindex.Ent
 	return err
 }
 
-// gatherMax is how many entries are gathered before they are written. They should be all of a statement: a value that one row gives up may be reported
-// of after the row that gets it.
+// gatherMax is how many entries are gathered before they are written. If possible, all entries of a statement are written together:
+// a shard may report the row that takes a value before the row that gives it up.
 const gatherMax = 100_000
 
 // awaitPlaces waits until no entry is about to move to another shard. If the transaction must keep its map, the statement
@@ -229,12 +229,11 @@ func remaining(reported []globalindex.EntryChange) []globalindex.EntryChange {
 	})
 }
 
-// entriesAtOnce is how many entries are written on one shard after another. With more, the shards work at the same time: that is
-// quicker, and who writes so many rows seldom meets another one who writes the same.
+// entriesAtOnce is how many entries are written on one shard after another. With more, the shards work at the same time:
+// that is quicker, and two such large writes seldom have the same values.
 const entriesAtOnce = 1000
 
-// writeEntries changes the entries, on one shard after another in the order of the map: so two statements with the same
-// values wait for each other, and not in a circle.
+// writeEntries changes the entries, on one shard after another in the order of the map: so two statements with the same values cannot deadlock.
 func (s *settler) writeEntries(ctx context.Context, reported []globalindex.EntryChange, reword func(*wire.Error)) error {
 	changes := s.sortEntries(reported)
 	members := s.membersWith(changes)
@@ -362,7 +361,7 @@ func (s *settler) entriesWritten(lanes []*lane, reported []globalindex.EntryChan
 	return nil
 }
 
-// withNames adds those names to a list that it lacks, and that are not empty.
+// withNames appends the names that are neither empty nor in the list already.
 func withNames(list []string, names ...string) []string {
 	for _, name := range names {
 		if name != "" && !slices.Contains(list, name) {

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	barrierMost = 5 * time.Second         // how long a barrier may stand. The servers end it after that time without a word from us
+	barrierMost = 5 * time.Second         // how long a barrier may stand. The servers end it after that time by themselves
 	barrierWait = 500 * time.Millisecond  // for the locks, and again for the commits that were decided before
 	vacuumWait  = 1500 * time.Millisecond // for the locks in later tries: autovacuum only gives way after deadlock_timeout, a second by default
 	settleEvery = 2 * time.Millisecond
@@ -79,7 +79,7 @@ func (b *barrier) end(ctx context.Context, sql string) error {
 	})
 }
 
-// lockersSQL names the oldest session that may have kept lock waiting.
+// lockersSQL names the oldest session that may have blocked member.lock.
 const lockersSQL = `SELECT l.pid FROM pg_catalog.pg_locks l LEFT JOIN pg_catalog.pg_stat_activity a ON a.pid = l.pid
 	WHERE l.relation = 'shardproxy.commits'::pg_catalog.regclass AND l.granted AND l.mode NOT IN ('AccessShareLock', 'ShareLock')
 	AND l.database = (SELECT oid FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database()) ORDER BY a.xact_start LIMIT 1`

@@ -23,7 +23,7 @@ type Block struct {
 
 	// ROLLBACK TO restores these two.
 	Local  *backend.Settings   // what SET LOCAL has set of the watched parameters, or nil
-	Placed []topology.SetTable // the rules for the new places of tables whose rows the transaction has brought there
+	Placed []topology.SetTable // the rules for the new placements of tables whose rows the transaction has redistributed
 
 	Sequence int // number of the newest statement in log; it only grows
 	log      []Logged
@@ -139,10 +139,10 @@ func (b *Block) Release(name string) {
 // RollbackTo forgets all statements behind a savepoint, which must exist, and returns the savepoint. A failed transaction is open again.
 func (b *Block) RollbackTo(name string) Logged {
 	at := b.findSavepoint(name)
-	mark := b.log[at]
+	savepoint := b.log[at]
 	b.log = b.log[:at+1]
-	b.Failed, b.Local, b.Placed = false, mark.Local, mark.placed
-	return mark
+	b.Failed, b.Local, b.Placed = false, savepoint.Local, savepoint.placed
+	return savepoint
 }
 
 // Modes gives what AND CHAIN hands on to the next transaction: BEGIN, and the statements that have set the modes of

@@ -16,17 +16,17 @@ import (
 	"shardproxy/topology/gossip"
 )
 
-// PostgreSQL ends deadlocks within one server. Of a deadlock over several servers, each server sees a piece which is none:
+// PostgreSQL ends deadlocks within one server. Of a deadlock over several servers, each server sees only a piece, without a cycle:
 //
 //	session 1 ─waits on shard a─► session 2 ─waits on shard b─► session 1
 //
-// So Deadlocks looks at a session that works with several shards and has had no answer for a while. Which processes keep the session waiting, what
-// else do the sessions of those processes work with, and which processes keep those waiting? If that leads back to the session, twice, one session of
-// the circle must give way: the one with the highest number, which all proxies find by themselves. A circle that one server sees whole is left to that
-// server: it may end by a lock_timeout, or by another order of those who wait.
+// So Deadlocks looks at a session that works with several shards and has had no answer for a while. Which processes keep the session waiting, what else do the
+// sessions of those processes work with, and which processes keep those waiting? If that leads back to the session, twice, one session of the circle must give
+// way: the one with the highest number, which all proxies find by themselves. A circle that one server sees whole is left to that server: it may end by a
+// lock_timeout, or by a reordering of the lock queue.
 
 const (
-	// deadlockEvery is how long a session has waited, at least, before it is looked at; a deadlock ends after twice to thrice that.
+	// deadlockEvery is the least time that a session waits before it is checked. A deadlock ends after two to three times as long.
 	deadlockEvery = 400 * time.Millisecond
 	// Bounds of one look.
 	deadlockSessions = 16
@@ -128,8 +128,8 @@ func (d *Deadlocks) waits() *waits {
 // isLast reports whether a session is in a deadlock over several servers, and has the highest number of the sessions in it that work with several.
 func (w *waits) isLast(ctx context.Context, session uint32) bool {
 	start := w.cfg.Sessions.Tie(session)
-	from := map[gossip.Process]uint32{}          // the highest number on the way
-	plain := map[gossip.Process]gossip.Process{} // the process of the session that waits for one by locks alone, so that the server sees it
+	from := map[gossip.Process]uint32{}          // for each process: the highest session number on the path to it
+	plain := map[gossip.Process]gossip.Process{} // for each process: the session's process that waits for it within one server, if any
 	level := start.Processes
 	for _, p := range level {
 		from[p], plain[p] = start.Session, p
@@ -169,7 +169,7 @@ func (w *waits) holdsUpWaves(ctx context.Context, session uint32) bool {
 	return waits && inWay
 }
 
-// tied adds to processes the others that their sessions use.
+// tied returns list with all other processes that the same sessions use.
 func (w *waits) tied(ctx context.Context, list []gossip.Process, from map[gossip.Process]uint32) []gossip.Process {
 	var unknown []gossip.Process
 	for _, p := range list {
@@ -207,7 +207,7 @@ func (w *waits) tied(ctx context.Context, list []gossip.Process, from map[gossip
 	return all
 }
 
-// blockers gives the processes that keep one waiting; 0 stands for a prepared transaction.
+// blockers returns the processes for which a process waits; 0 stands for a prepared transaction.
 func (w *waits) blockers(ctx context.Context, p gossip.Process) []uint32 {
 	on, asked := w.on[p.Address]
 	if !asked {

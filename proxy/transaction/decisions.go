@@ -24,7 +24,7 @@ const (
 
 	decisionsInstalled = "SELECT pg_catalog.to_regclass('shardproxy.commits') IS NOT NULL"
 
-	installTries = 5 // bounds how often Install tries against others that make the table too
+	installTries = 5 // attempts of Install while other processes create the table too
 )
 
 // NewGID names a distributed transaction: cluster, first shard, random.

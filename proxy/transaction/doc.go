@@ -6,7 +6,7 @@
 //	   │                                                                            ▲
 //	   └─PREPARE TRANSACTION──► the other shards ◄──COMMIT PREPARED, ROLLBACK PREPARED── Recovery
 //
-// A transaction that is prepared, and whose proxy is gone, ends as the first of its shards has decided. Where that shard knows of no decision, the
-// one who asks decides against the transaction. Deadlocks finds sessions that wait for each other on different shards. A restore
-// point marks all servers while a barrier keeps decisions from being made.
+// A transaction that is prepared, and whose proxy is gone, ends as the first of its shards has decided.
+// Where that shard knows of no decision, the proxy that asks aborts the transaction. Deadlocks finds sessions that wait for each other on different shards.
+// A restore point records a WAL position on each server while a barrier keeps decisions from being made.
 package transaction

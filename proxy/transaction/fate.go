@@ -14,11 +14,11 @@ import (
 // A session asks for the id of a transaction behind its first write, so that the shard can be asked what became of the transaction where the answer
 // to COMMIT is lost (docs/decisions/0012-a-lost-commit-is-looked-up.md).
 
-// Identity is that of a transaction that writes on a shard.
+// Identity identifies a transaction that writes on a shard.
 type Identity struct {
 	XID string // "" where it is not known, or the transaction has written nothing
-	// History of the server. It is another one after a crash, where PostgreSQL gives ids again that had not reached the disk, and on a replica that
-	// was promoted.
+	// History identifies the server's run of transaction ids.
+	// It changes after a crash, when PostgreSQL reuses ids that had not reached the disk, and after the promotion of a replica.
 	History string
 }
 
@@ -68,7 +68,7 @@ func (d *Decisions) FateOf(ctx context.Context, snap *topology.Snapshot, shard s
 	return is, err
 }
 
-// question about the transaction. A replica refuses it: the commit may still be on its way there.
+// question returns the query for the status of the transaction. A replica refuses the query: the commit may still be on its way there.
 func (tx Identity) question() string {
 	return "SELECT " + fence.HistorySQL + ", coalesce(pg_catalog.pg_xact_status(" + backend.Literal(tx.XID) + "), '')"
 }

@@ -15,7 +15,7 @@ import (
 )
 
 // TestFateAfterCrash shows why an id alone does not do: a crash loses transactions that were not on disk, and gives their
-// ids to others. Those that committed are not told apart then; that a transaction is lost always is.
+// ids to others. Those that committed cannot be distinguished then; a lost transaction is always recognised.
 func TestFateAfterCrash(t *testing.T) {
 	pg := pgtest.Start(t, pgtest.Options{Settings: map[string]string{"synchronous_commit": "off", "wal_writer_delay": "10s", "wal_writer_flush_after": "1GB"}})
 	pg.Exec(t, "postgres", "CREATE TABLE t (v int); CHECKPOINT")

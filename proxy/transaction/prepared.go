@@ -17,8 +17,7 @@ import (
 	"shardproxy/topology/inspect"
 )
 
-// Prepared is a transaction that waits on a shard for the end of a commit over several shards. Err tells of a shard that did not answer: then only
-// Shard is set besides.
+// Prepared is a transaction that waits on a shard for the end of a commit over several shards. For a shard that did not answer, only Err and Shard are set.
 type Prepared struct {
 	Shard        string
 	GID          string

@@ -37,7 +37,7 @@ type RecoveryConfig struct {
 	Sessions  *backend.Pools // tell which shards the proxy works with
 	Snapshot  func() *topology.Snapshot
 	Known     func(role string) bool // reports whether we can connect as a role
-	Committed func(shard string)     // is told of a shard where a transaction may have been committed only now
+	Committed func(shard string)     // is called for a shard where a transaction may have been committed only now
 	Log       *slog.Logger
 }
 
@@ -99,7 +99,8 @@ func (r *Recovery) recover(ctx context.Context) {
 	}
 }
 
-// recoverServer is Recover for shards of one server. One of them tells which have prepared transactions at all. It is another one each time, as it may be kept out.
+// recoverServer is Recover for shards of one server. It asks one shard which databases have prepared transactions.
+// That shard is chosen at random, since a shard may be unreachable.
 func (r *Recovery) recoverServer(ctx context.Context, snap *topology.Snapshot, shards []*topology.Shard) (err error) {
 	var rows [][]string
 	if len(shards) > 1 {

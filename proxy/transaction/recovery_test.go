@@ -50,7 +50,7 @@ s3 shardproxy:kit:s1:bb:s3 [s1 s3] roll back <nil>`
 	}
 }
 
-// TestListWithoutAShard: a shard that does not answer is told of, and what it has decided is waited for.
+// TestListWithoutAShard: a shard that does not answer is reported, and what it has decided is waited for.
 func TestListWithoutAShard(t *testing.T) {
 	c := newCluster(t, 2, postgres.Superuser)
 	c.prepare(1, "shardproxy:kit:s1:aa:s2")

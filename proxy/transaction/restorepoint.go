@@ -17,10 +17,10 @@ import (
 	"shardproxy/topology/inspect"
 )
 
-// A restore point is one mark in the log of each server. The marks are set behind a barrier, so that each transaction over several shards is before
-// all marks or behind all of them (docs/decisions/0047-a-restore-point-locks-the-decisions.md):
+// A restore point is one position in the WAL of each server. The positions are taken behind a barrier, so that each transaction over several shards is before
+// all positions or after all of them (docs/decisions/0047-a-restore-point-locks-the-decisions.md):
 //
-//	connect ──► lock shardproxy.commits ──► wait for COMMIT PREPARED ──► mark the others ──► mark the first shard ──► COMMIT
+//	connect ──► lock shardproxy.commits ──► wait for COMMIT PREPARED ──► take the positions, first shard last ──────► COMMIT
 //	            └────────────────────────────── commits over several shards wait ───────────────────────────────────────┘
 
 const (
@@ -31,7 +31,7 @@ const (
 
 // PointRequest asks for a restore point.
 type PointRequest struct {
-	// Name must not have been used before, also not by a request that failed: PostgreSQL stops at the first mark with a name.
+	// Name must not have been used before, also not by a request that failed: PostgreSQL stops at the first restore point with a name.
 	Name string
 	// WholeSeconds gives times without a fraction. Commits over several shards then wait for up to two seconds.
 	WholeSeconds bool
@@ -41,8 +41,8 @@ type PointRequest struct {
 	Catalog func(ctx context.Context, f func(inspect.Query) error) error
 }
 
-// Mark is the place of a restore point in the log of one server. Name, LSN and Time each serve alone.
-type Mark struct {
+// PointPosition is the position of a restore point in the WAL of one server. Any one of Name, LSN and Time is enough as a recovery target.
+type PointPosition struct {
 	Shard string // "" for the catalog
 	Node  string // address; "" for the catalog
 	Name  string // "" where the role may not call pg_create_restore_point
@@ -52,7 +52,7 @@ type Mark struct {
 
 // member is a database that takes part in a restore point.
 type member struct {
-	Mark
+	PointPosition
 	shard   *topology.Shard // nil for the catalog
 	connect func(ctx context.Context, f func(inspect.Query) error) error
 	query   inspect.Query
@@ -72,9 +72,10 @@ func (m *member) String() string {
 	return "shard " + m.Shard
 }
 
-// RestorePoint marks all shards of snap, and the catalog. It returns the marks in the order of the map, that of the catalog last. The caller must see
-// to it that the map does not change meanwhile. After an error, marks that were set are of no use. A *BusyError says that commits were in the way.
-func (r *Recovery) RestorePoint(ctx context.Context, snap *topology.Snapshot, req PointRequest) ([]Mark, error) {
+// RestorePoint sets a restore point on all shards of snap, and on the catalog. It returns the positions in the order of the map, that of the catalog last.
+// The caller must see to it that the map does not change meanwhile. After an error, points that were set are of no use.
+// A *BusyError says that commits were in the way.
+func (r *Recovery) RestorePoint(ctx context.Context, snap *topology.Snapshot, req PointRequest) ([]PointPosition, error) {
 	all, err := r.members(ctx, snap, req)
 	if err != nil {
 		return nil, err
@@ -87,7 +88,7 @@ func (r *Recovery) RestorePoint(ctx context.Context, snap *topology.Snapshot, re
 			if try%vacuumEvery == 0 {
 				b.lockWait = vacuumWait
 			}
-			err := b.hold(ctx, func(ctx context.Context) error { return markAll(ctx, members, req) })
+			err := b.hold(ctx, func(ctx context.Context) error { return setPoints(ctx, members, req) })
 			busy, again := errors.AsType[*BusyError](err)
 			if !again || time.Now().After(end) {
 				return err
@@ -111,11 +112,11 @@ func (r *Recovery) RestorePoint(ctx context.Context, snap *topology.Snapshot, re
 	if err != nil {
 		return nil, err
 	}
-	marks := make([]Mark, len(all))
+	positions := make([]PointPosition, len(all))
 	for i, m := range all {
-		marks[i] = m.Mark
+		positions[i] = m.PointPosition
 	}
-	return marks, nil
+	return positions, nil
 }
 
 // connected returns the members that get a connection, and sets for which shards each stands.
@@ -141,7 +142,7 @@ func (r *Recovery) members(ctx context.Context, snap *topology.Snapshot, req Poi
 	g.SetLimit(preparedAtATime)
 	done := progress.Count(ctx, "asking shards", len(snap.Shards))
 	for i := range snap.Shards {
-		m := &member{Mark: Mark{Shard: snap.Shards[i].Name}, shard: &snap.Shards[i]}
+		m := &member{PointPosition: PointPosition{Shard: snap.Shards[i].Name}, shard: &snap.Shards[i]}
 		members = append(members, m)
 		g.Go(func() error {
 			defer done()
@@ -173,7 +174,7 @@ func (m *member) named(err error) error {
 	return fmt.Errorf("%v: %w", m, err)
 }
 
-// serverSQL tells which server this is, and what the role may do there. Amazon Aurora has no log that could be marked.
+// serverSQL tells which server this is, and what the role may do there. Amazon Aurora has no WAL for a restore point.
 const serverSQL = `SELECT pg_catalog.concat(pg_catalog.current_setting('port'), ' ', EXTRACT(epoch FROM pg_catalog.pg_postmaster_start_time())),
 	pg_catalog.to_regproc('pg_catalog.aurora_version') IS NULL AND pg_catalog.current_setting('wal_level') <> 'minimal',
 	pg_catalog.has_function_privilege('pg_catalog.pg_create_restore_point(pg_catalog.text)', 'EXECUTE'),
@@ -200,31 +201,32 @@ func connectAll(ctx context.Context, members []*member, f func() error) (err err
 	return errors.Join(m.named(failed), err)
 }
 
-// markAll marks each server once. That of the first shard comes last: its sequences must have given every number that a row of another shard has.
-func markAll(ctx context.Context, members []*member, req PointRequest) error {
-	markers := make(map[string]*member) // by server
+// setPoints sets the restore point once on each server. The server of the first shard comes last:
+// its sequences must have given every number that a row of another shard has.
+func setPoints(ctx context.Context, members []*member, req PointRequest) error {
+	setters := make(map[string]*member) // by server
 	for _, m := range members {
-		if other := markers[m.server]; other == nil || m.mayName && !other.mayName {
-			markers[m.server] = m
+		if other := setters[m.server]; other == nil || m.mayName && !other.mayName {
+			setters[m.server] = m
 		}
 	}
-	last := markers[members[0].server]
-	others := slices.DeleteFunc(slices.Clone(members), func(m *member) bool { return markers[m.server] != m || m == last })
+	last := setters[members[0].server]
+	others := slices.DeleteFunc(slices.Clone(members), func(m *member) bool { return setters[m.server] != m || m == last })
 	for _, turn := range [][]*member{others, {last}} {
-		if err := onEach(turn, func(m *member) error { return m.mark(ctx, req) }); err != nil {
+		if err := onEach(turn, func(m *member) error { return m.setPoint(ctx, req) }); err != nil {
 			return err
 		}
 	}
 	for _, m := range members {
-		by := markers[m.server]
+		by := setters[m.server]
 		m.Name, m.LSN, m.Time, m.maySwitch = by.Name, by.LSN, by.Time, m.maySwitch && m == by
 	}
 	return nil
 }
 
-// mark marks the member's server. It takes a transaction id, so that the end of the barrier writes a commit record: PostgreSQL only knows that it has
-// reached a time or a position when it finds a later record.
-func (m *member) mark(ctx context.Context, req PointRequest) error {
+// setPoint sets the restore point on the member's server. It takes a transaction id, so that the end of the barrier writes a commit record:
+// PostgreSQL only knows that it has reached a time or a position when it finds a later record.
+func (m *member) setPoint(ctx context.Context, req PointRequest) error {
 	format := `YYYY-MM-DD HH24:MI:SS.US"+00"`
 	if req.WholeSeconds {
 		format = strings.Replace(format, ".US", "", 1)

@@ -88,17 +88,17 @@ func TestBarrierEndsByItself(t *testing.T) {
 	})
 }
 
-// TestRestorePointOfOneServer: databases of one server share a mark, because PostgreSQL would stop at the first of two.
+// TestRestorePointOfOneServer: databases of one server share a position, because PostgreSQL would stop at the first of two.
 func TestRestorePointOfOneServer(t *testing.T) {
 	c := newCluster(t, 2, postgres.Superuser)
-	marks, err := c.recovery.RestorePoint(t.Context(), c.Map, PointRequest{Name: "p"})
-	if err != nil || marks[0].Name != "p" || marks[0].LSN == "" || marks[1].LSN != marks[0].LSN || marks[1].Time != marks[0].Time {
-		t.Errorf("RestorePoint = %+v, %v, want the same mark twice", marks, err)
+	positions, err := c.recovery.RestorePoint(t.Context(), c.Map, PointRequest{Name: "p"})
+	if err != nil || positions[0].Name != "p" || positions[0].LSN == "" || positions[1].LSN != positions[0].LSN || positions[1].Time != positions[0].Time {
+		t.Errorf("RestorePoint = %+v, %v, want the same mark twice", positions, err)
 	}
 	c = newCluster(t, 1, postgres.Superuser)
 	c.PG.LikeAurora(t, c.Databases[0])
-	marks, err = c.recovery.RestorePoint(t.Context(), c.Map, PointRequest{Name: "p"})
-	if err != nil || marks[0].Name != "" || marks[0].LSN != "" || marks[0].Time == "" {
-		t.Errorf("RestorePoint on Aurora = %+v, %v, want only a time", marks, err)
+	positions, err = c.recovery.RestorePoint(t.Context(), c.Map, PointRequest{Name: "p"})
+	if err != nil || positions[0].Name != "" || positions[0].LSN != "" || positions[0].Time == "" {
+		t.Errorf("RestorePoint on Aurora = %+v, %v, want only a time", positions, err)
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"shardproxy/topology"
 )
 
-// Seen is what recovery has left of the cluster's prepared transactions when it last looked at each shard.
+// Seen sums up the prepared transactions that remained after recovery last checked each shard.
 type Seen struct {
 	Count  int
 	Oldest time.Duration // at that time

@@ -6,7 +6,7 @@ import (
 	"shardproxy/proxy/backend"
 )
 
-// Step is a part of a schema change that absent shards have not run yet. They replay it when they join the transaction, or from the journal.
+// Step is a part of a schema change that skipped shards have not run yet. They replay it when they join the transaction, or from the journal.
 // The journal stores the fields with a JSON name.
 type Step struct {
 	SQL   []byte `json:"sql"`             // in the client's encoding; empty: the Step only has Defines

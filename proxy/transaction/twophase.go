@@ -61,7 +61,7 @@ type TwoPhase struct {
 	Recorded bool              // the Decider has inserted the decision record
 	Held     map[string]Groups // by shard: the groups for which its part has run HoldPartCondition
 
-	// Streamed gives each part a mark, by which a stream of changes puts the parts together again. Epoch is that of a map with all their shards.
+	// Streamed gives each part a marker, by which a stream of changes puts the parts together again. Epoch is that of a map with all their shards.
 	Streamed bool
 	Epoch    topology.Epoch
 
@@ -136,7 +136,7 @@ func (t *TwoPhase) record(others []Lane) error {
 	if t.Notifies {
 		hold = holdSenderSQL
 	}
-	sql := hold + t.markSQL(marker.Decides, shards...)
+	sql := hold + t.markerSQL(marker.Decides, shards...)
 	var calls []string
 	if !t.Recorded {
 		calls = append(calls, t.Secret.DecisionSQL(t.GID, shards))
@@ -144,7 +144,7 @@ func (t *TwoPhase) record(others []Lane) error {
 		calls = append(calls, "SELECT 0")
 	}
 	if t.Counted {
-		passed, err := t.passDoors()
+		passed, err := t.passCommitGates()
 		if err != nil {
 			return err
 		}
@@ -160,9 +160,9 @@ func (t *TwoPhase) record(others []Lane) error {
 	return nil
 }
 
-// passDoors waits at the doors of all shards with rows, if they are more than two: a reader may use two of them, and not the Decider. Changes of the schema are too rare
-// to keep a reader from its cut.
-func (t *TwoPhase) passDoors() (passed bool, err error) {
+// passCommitGates waits at the commit gates of all shards with rows, if they are more than two: a reader may use two of them, and not the Decider.
+// Changes of the schema are too rare to keep a reader from its cut.
+func (t *TwoPhase) passCommitGates() (passed bool, err error) {
 	if len(t.Rows) < 2 || t.Defines {
 		return false, nil
 	}
@@ -193,8 +193,8 @@ func (t *TwoPhase) countOn(shard string) string {
 	return fence.CountCrossing(bits.TrailingZeros32(uint32(GroupOf(other.Shard()))))
 }
 
-// markSQL returns what stands before the last statement of a part.
-func (t *TwoPhase) markSQL(kind marker.Kind, shards ...string) string {
+// markerSQL returns the SQL that writes a part's marker, before its last statement. It is "" unless Streamed is set.
+func (t *TwoPhase) markerSQL(kind marker.Kind, shards ...string) string {
 	if !t.Streamed {
 		return ""
 	}
@@ -258,7 +258,7 @@ func (t *TwoPhase) prepareSQL(shard string, members *Members, counted bool) stri
 	if conditions != nil {
 		hold = "SELECT WHERE NOT " + strings.Join(conditions, " OR NOT ") + "; "
 	}
-	return hold + t.markSQL(marker.Part, t.Decider.Shard()) + "PREPARE TRANSACTION " + t.nameOn(shard)
+	return hold + t.markerSQL(marker.Part, t.Decider.Shard()) + "PREPARE TRANSACTION " + t.nameOn(shard)
 }
 
 // ErrRolledBack is the error for a shard that has answered COMMIT or PREPARE TRANSACTION with ROLLBACK.

@@ -121,7 +121,7 @@ func TestTwoPhaseOrder(t *testing.T) {
 	}
 }
 
-// TestTwoPhaseIsAtomic has each shard fail at each of its statements, in each way. All shards end as the client was told.
+// TestTwoPhaseIsAtomic has each shard fail at each of its statements, in each way. All shards end with the outcome that the client got.
 func TestTwoPhaseIsAtomic(t *testing.T) {
 	steps := [][]string{{"INSERT", "COMMIT"}, {"PREPARE TRANSACTION", "COMMIT PREPARED"}}
 	for at := range 4 {

@@ -21,8 +21,8 @@ import (
 //	the same, without all its rows    the service user computes these digests, as for a SECURITY DEFINER function
 //	a snapshot for the transaction    their digests must be equal on all shards
 
-// readingAlike calls write, which runs a statement on the shards and returns its command tag.
-func (s *settler) readingAlike(ctx context.Context, reads []router.TableRead, fragments []execute.Fragment, write func() (string, error)) (string, error) {
+// withEqualReads calls write, which runs a statement on the shards and returns its command tag.
+func (s *settler) withEqualReads(ctx context.Context, reads []router.TableRead, fragments []execute.Fragment, write func() (string, error)) (string, error) {
 	if len(reads) == 0 || len(fragments) == 1 {
 		return write()
 	}

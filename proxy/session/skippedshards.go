@@ -12,8 +12,8 @@ import (
 	"shardproxy/wire"
 )
 
-// On a large cluster, a schema change that commutes with writes leaves out the shards that are away. It becomes a transaction.Step for these absent shards
-// (docs/decisions/0067-wide-transactions-borrow-connections.md). One rule holds throughout: each lane in the transaction has run all steps.
+// On a large cluster, a schema change that commutes with writes leaves out the shards that are away. The change becomes a transaction.Step for these skipped
+// shards (docs/decisions/0067-wide-transactions-borrow-connections.md). One rule holds throughout: each lane in the transaction has run all steps.
 //
 //	statement ──► the present shards ──► Step ─┬─► a shard that joins later: replayOn
 //	                                           └─► COMMIT: an entry of the journal
@@ -35,7 +35,7 @@ func (s *conversation) requiredShards() []topology.ShardID {
 	return slices.Compact(shards)
 }
 
-// shardsBeside returns all shards that must do what every shard does, except for some.
+// shardsBeside returns all shards but the given ones and those that are still joining.
 func (s *conversation) shardsBeside(some []topology.ShardID) (others []topology.ShardID) {
 	skips, latest := make([]bool, len(s.routes.Snap.Shards)), s.cluster.Snapshot()
 	for _, shard := range some {
@@ -53,7 +53,7 @@ func (s *conversation) shardsBeside(some []topology.ShardID) (others []topology.
 	return others
 }
 
-// awayAmong returns those of some shards that cannot be used now.
+// awayAmong returns the given shards that cannot be used now.
 func (s *backends) awayAmong(ctx context.Context, shards []topology.ShardID) ([]topology.ShardID, error) {
 	if len(shards) == 0 {
 		return nil, nil
@@ -88,8 +88,8 @@ func (s *backends) join(ctx context.Context, shards []topology.ShardID) error {
 	return err
 }
 
-// beginSteps comes before a statement records steps. The first one notes how often the schema has changed so far. A statement that takes its turn at once has
-// other changes wait, and so does not fail for them.
+// beginSteps must be called before a statement records steps. The first call of a transaction notes how often the schema has changed so far.
+// With takesTurn, other schema changes wait from now on, so they cannot make this one fail at its commit.
 func (s *backends) beginSteps(ctx context.Context, present []topology.ShardID, takesTurn bool) error {
 	if err := s.join(ctx, present); err != nil || s.tx.Replays() {
 		return err
@@ -124,7 +124,7 @@ func stepOf(f execute.Fragment) *transaction.Step {
 	return &transaction.Step{SQL: []byte(f.Prepared.SQL), Types: wire.Portable(typesFor(f.Prepared, parseHidden)), Bind: slices.Clone(f.Bind)}
 }
 
-// replayOn begins the transaction on a lane, with all its steps. After an error the shard is absent again.
+// replayOn begins the transaction on a lane, with all its steps. After an error the shard is skipped again.
 func (s *backends) replayOn(l *lane) error {
 	shard := s.shardName(l.shard)
 	l.silent = true

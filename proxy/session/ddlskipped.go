@@ -9,14 +9,14 @@ import (
 	"shardproxy/topology"
 )
 
-// findAbsent decides which shards a statement leaves out: see absent.go.
-func (d *DDL) findAbsent(ctx context.Context, shards []topology.ShardID) (err error) {
+// findSkipped decides which shards a statement skips: see skippedshards.go.
+func (d *DDL) findSkipped(ctx context.Context, shards []topology.ShardID) (err error) {
 	s := d.s
 	if len(shards) < 2 || !s.cluster.WorksInWaves() || !d.mayReplay() {
 		return nil
 	}
-	if d.absent = s.shardsBeside(s.requiredShards()); !s.tx.Replays() {
-		d.absent, err = s.backends.awayAmong(ctx, d.absent)
+	if d.skipped = s.shardsBeside(s.requiredShards()); !s.tx.Replays() {
+		d.skipped, err = s.backends.awayAmong(ctx, d.skipped)
 	}
 	return err
 }
@@ -31,38 +31,38 @@ func (d *DDL) mayReplay() bool {
 		s.parameters.bound == unbound && s.cluster.Journal.Installed()
 }
 
-// Replays reports whether shards are absent. They run later what the shards of the transaction run, but cannot be asked.
-func (d *DDL) Replays() bool { return len(d.absent) > 0 }
+// Replays reports whether shards are skipped. They run later what the shards of the transaction run, but cannot be asked.
+func (d *DDL) Replays() bool { return len(d.skipped) > 0 }
 
-// record has the absent shards run SQL later.
+// record has the skipped shards run SQL later.
 func (d *DDL) record(sql string) {
 	if d.Replays() && sql != "" {
 		d.s.backends.record(transaction.Run(sql))
 	}
 }
 
-// InvolveAll brings the absent shards into the transaction.
+// InvolveAll brings the skipped shards into the transaction.
 func (d *DDL) InvolveAll(ctx context.Context) error {
-	absent := d.absent
-	d.absent = nil
-	return d.s.backends.join(ctx, absent)
+	skipped := d.skipped
+	d.skipped = nil
+	return d.s.backends.join(ctx, skipped)
 }
 
-// Present returns those of the statement's shards that are not absent. A shard joins as soon as it is asked anything.
+// Present returns those of the statement's shards that are not skipped. A shard joins as soon as it is asked anything.
 func (d *DDL) Present(shards []topology.ShardID) []topology.ShardID {
 	if !d.Replays() {
 		return shards
 	}
 	begun := d.Shards()
 	return slices.DeleteFunc(slices.Clone(shards), func(shard topology.ShardID) bool {
-		return slices.Contains(d.absent, shard) && !slices.Contains(begun, shard)
+		return slices.Contains(d.skipped, shard) && !slices.Contains(begun, shard)
 	})
 }
 
 // begin is the first step of Transact.
 func (d *DDL) begin(ctx context.Context, present []topology.ShardID) error {
 	s := d.s
-	s.tx.defines = s.tx.defines || !d.t.Traits.Block && len(present)+len(d.absent) > 1
+	s.tx.defines = s.tx.defines || !d.t.Traits.Block && len(present)+len(d.skipped) > 1
 	if err := d.lockPolitely(ctx, present); err != nil || !d.Replays() {
 		return err
 	}

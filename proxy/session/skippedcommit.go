@@ -25,8 +25,8 @@ const (
 	progressEvery = 10 * time.Second // how often a client that waits for the journal gets a notice
 )
 
-// commitWithAbsent commits a transaction with steps. Shards that are still absent get an entry of the journal.
-func (s *control) commitWithAbsent(ctx context.Context) error {
+// commitWithSkipped commits a transaction with steps. Shards that are still skipped get an entry of the journal.
+func (s *control) commitWithSkipped(ctx context.Context) error {
 	entry, err := s.addEntry(ctx)
 	if err != nil {
 		_ = s.rollback()
@@ -52,7 +52,7 @@ func (s *control) commitWithAbsent(ctx context.Context) error {
 // addEntry adds the transaction to the journal. It returns nil if all shards have joined after all.
 func (s *control) addEntry(ctx context.Context) (*replay.Entry, error) {
 	away, err := s.backends.awayAmong(ctx, s.shardsBeside(s.requiredShards()))
-	if err == nil { // a shard that is back may have readers, which must not get two shapes
+	if err == nil { // a shard that is back may have readers, which must not get rows of two schemas
 		err = s.backends.join(ctx, s.shardsBeside(away))
 	}
 	if err == nil {
@@ -110,7 +110,7 @@ func (s *control) countDefinition(ctx context.Context) error {
 	return s.takeTurn(ctx)
 }
 
-// nextEntry returns the transaction as absent shards would run it.
+// nextEntry returns the transaction as skipped shards would run it.
 func (s *control) nextEntry() *replay.Entry {
 	settings := s.parameters.settings
 	if origin := s.parameters.defaults.Origin; origin != nil {
