@@ -87,7 +87,7 @@ func (b *bank) readers() map[string][]pgproto3.FrontendMessage {
 
 func (c *client) answerToEnd() string { return c.answer("D:end") + c.answer("Z") }
 
-func (k *kit) awaitCalmWait() {
+func (k *kit) awaitWaitingReader() {
 	k.t.Helper()
 	waitFor(k.t, "a reader waits for a crossing", func() bool {
 		return k.count(0, "SELECT pid FROM pg_stat_activity WHERE wait_event = 'PgSleep'") > 0
@@ -105,7 +105,7 @@ func TestReadersWaitForHalves(t *testing.T) {
 		writer.does("BEGIN; " + b.add(0, -5) + "; " + b.add(2, 5))
 		finish := b.halfCommitted(writer, 2)
 		reader.send(messages...)
-		b.awaitCalmWait()
+		b.awaitWaitingReader()
 		finish()
 		got := reader.answerToEnd()
 		if sum, ok := total(got); sum != 0 || !ok {
@@ -169,7 +169,7 @@ func TestOwnSnapshots(t *testing.T) {
 	c.want(fmt.Sprintf("%s WHERE user_id IN (%d, %d)", sum, b.keys[0], b.keys[1]), "T D:-5 C:SELECT 1 Z:I") // its shards are calm
 
 	c.send(&pgproto3.Query{String: sum})
-	b.awaitCalmWait()
+	b.awaitWaitingReader()
 	b.connect().does(b.add(3, 1) + "; " + b.add(4, -1)) // other crossings go on
 	b.cancel(c)
 	if got := c.answer("Z"); !strings.HasSuffix(got, "E:57014 Z:I") {

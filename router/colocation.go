@@ -100,7 +100,9 @@ func (f *Finder) Owner(snap *topology.Snapshot, a *Args, key topology.KeyHash) (
 // An INSERT takes the shard from the LookUpCache. If that is outdated, a foreign key refuses the new row, as the other one is not there. That proves nothing
 // while the shard has copies of rows, or while keys are held: a shard without the triggers of globalindex.FenceChildren would take the new row after the mover
 // has read its last changes.
-func (t *Template) routeByParent(snap *topology.Snapshot, a *Args, home *Finder, hash topology.KeyHash, dst []topology.ShardID, from int) ([]topology.ShardID, *Error) {
+func (t *Template) routeByParent(
+	snap *topology.Snapshot, a *Args, home *Finder, hash topology.KeyHash, dst []topology.ShardID, from int,
+) ([]topology.ShardID, *Error) {
 	if t.Kind == Insert && a.LookUpCache != nil && a.Entries.Met == nil && !snap.AnyHeld() && !t.mayReadParent() {
 		if key, ok := a.LookUpCache.find(Entry{*home, hash.Signed()}); ok && len(snap.Foreign(snap.Owner(key))) == 0 {
 			a.Keys.Note(key)

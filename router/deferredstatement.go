@@ -239,7 +239,8 @@ func (b *triggerReader) deferredStatement(s *script.Stmt) (text string, ok bool)
 			return "", false
 		}
 	}
-	return "PERFORM shardproxy_index.tell(pg_catalog.concat('" + string(topology.DeferredPrefix) + "', TG_LEVEL), false, ARRAY[ROW(" + strings.Join(values, ", ") + ")::pg_catalog.text])", true
+	return "PERFORM shardproxy_index.tell(pg_catalog.concat('" + string(topology.DeferredPrefix) +
+		"', TG_LEVEL), false, ARRAY[ROW(" + strings.Join(values, ", ") + ")::pg_catalog.text])", true
 }
 
 // reportedValues returns the text of a statement, followed by an expression for each parameter of EXECUTE.

@@ -70,7 +70,8 @@ func (a *definer) definition(n *pg.Node) {
 		t.Traits.Schema = false
 	default:
 		r := a.planner.Plan(n)
-		t.Kind, t.Traits.Schema, t.Notices, t.Refusal.Unknown = kindOfScope[r.Scope], r.Schema, append(t.Notices, r.Warnings...), append(t.Refusal.Unknown, r.Unknown...)
+		t.Kind, t.Traits.Schema, t.Notices, t.Refusal.Unknown = kindOfScope[r.Scope], r.Schema,
+			append(t.Notices, r.Warnings...), append(t.Refusal.Unknown, r.Unknown...)
 		t.Traits.Temporary = t.Traits.Temporary || t.DDL.Borrowed != nil
 		a.cacheable = a.cacheable && n.GetCommentStmt() == nil && t.DDL.Borrowed == nil // the plan may hold literals of the text
 	}

@@ -315,7 +315,8 @@ func (a *callReader) setConfig() {
 	}
 	if !knowsLocal {
 		a.reject(unclearConfig())
-	} else if of := arg(f, 0); local && !named && of.GetParamRef() == nil && of.GetTypeCast().GetArg().GetParamRef() == nil { // the session asks for custom settings by name
+	} else if of := arg(f, 0); local && !named && of.GetParamRef() == nil && of.GetTypeCast().GetArg().GetParamRef() == nil {
+		// The session asks for custom settings by name.
 		a.refuse(unclearConfig())
 	}
 	a.t.State.SetConfig = append(a.t.State.SetConfig, set)

@@ -106,7 +106,8 @@ func (g *gatherer) addPart(f *Gather, p *analysis, one bool) *pg.SelectStmt {
 	if f == nil {
 		return nil
 	}
-	if in, t := f.Scans[0], p.t; one && (!t.Routing.Combine || len(t.Routing.Indexes()) == 0) { // whose rows do not count elsewhere. A look-up may add shards: see Template.widen
+	// The shard's rows do not count elsewhere. A look-up may add shards: see Template.widen.
+	if in, t := f.Scans[0], p.t; one && (!t.Routing.Combine || len(t.Routing.Indexes()) == 0) {
 		in.hashes, in.owned, in.moving = nil, "", nil
 	}
 	return g.add(f, p)

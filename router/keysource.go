@@ -242,7 +242,8 @@ func written(c *pg.A_Const, t topology.KeyType) (keySource, bool) {
 	}
 	hash, state := shardkey.HashInput(t, []byte(text), shardkey.Use{})
 	// A column may round a number with a fraction or an exponent.
-	return keySource{origin: fromHash, keyType: t, hash: hash, wide: !shardkey.IsASCII(text)}, state == shardkey.OK && (t != topology.KeyNumeric || !strings.ContainsAny(text, ".eE"))
+	return keySource{origin: fromHash, keyType: t, hash: hash, wide: !shardkey.IsASCII(text)},
+		state == shardkey.OK && (t != topology.KeyNumeric || !strings.ContainsAny(text, ".eE"))
 }
 
 // constants reads n as an array of constants: ARRAY[…], '{…}' or a parameter, as it stands or

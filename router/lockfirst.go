@@ -22,7 +22,8 @@ type LockFirst struct {
 const LockedMax = 1_000_000
 
 // MayLockFirst asks whether the role may run LockFirst.Lock on the table $1, and gets the rows that a write would get.
-const MayLockFirst = `SELECT pg_catalog.has_table_privilege(t, 'SELECT') AND pg_catalog.has_any_column_privilege(t, 'UPDATE') AND NOT pg_catalog.row_security_active(t)
+const MayLockFirst = `SELECT pg_catalog.has_table_privilege(t, 'SELECT') AND pg_catalog.has_any_column_privilege(t, 'UPDATE')` +
+	` AND NOT pg_catalog.row_security_active(t)
 	AND NOT pg_catalog.current_setting('transaction_read_only')::pg_catalog.bool FROM pg_catalog.to_regclass($1) AS t`
 
 // A sub-query hides the length of these arrays from the planner, which would not hash a long one.

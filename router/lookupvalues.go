@@ -263,7 +263,8 @@ func (a *placer) newHashQuery(null string, values []*pg.Node, array bool) *hashQ
 			return exprOf(literalMark, i), true
 		}))
 	}
-	s := selectOf(fmt.Sprintf("SELECT pg_catalog.hash_record_extended(ROW(v), 8816678312871386365), pg_catalog.pg_typeof(v) OPERATOR(pg_catalog.=) pg_catalog.pg_typeof(COALESCE(%s, NULL))"+
+	s := selectOf(fmt.Sprintf("SELECT pg_catalog.hash_record_extended(ROW(v), 8816678312871386365), "+
+		"pg_catalog.pg_typeof(v) OPERATOR(pg_catalog.=) pg_catalog.pg_typeof(COALESCE(%s, NULL))"+
 		" FROM (SELECT pg_catalog.unnest(NULL)) AS u(v) WHERE v IS NOT NULL", null))
 	s.FromClause[0].GetRangeSubselect().Subquery.GetSelectStmt().TargetList[0].GetResTarget().Val.GetFuncCall().Args[0] = list
 	q.params = renumber(s)

@@ -153,7 +153,8 @@ func sourceMarks(ref sourceRef, columns []Column, table string, array func(colum
 			cast = ""
 		case c.Raw:
 			elements = "pg_catalog.bytea"
-		case arrayTypes[topology.KeyTypeOf(c.OID)] != "" && (c.Collation == "" || c.Collation == `"default"`): // a plan for the text may find its shards by these values
+		case arrayTypes[topology.KeyTypeOf(c.OID)] != "" && (c.Collation == "" || c.Collation == `"default"`):
+			// A plan for the text may find its shards by these values.
 			elements, cast = c.Type, ""
 		}
 		if comma(&source, i).WriteString("u." + value + cast); c.Collation != "" && cast != "" {

@@ -19,7 +19,8 @@ const policyQuery = `WITH t AS (SELECT c.oid FROM pg_catalog.pg_class c JOIN pg_
 	p AS (SELECT p.polpermissive AS permits, k.* FROM pg_catalog.pg_policy p LEFT JOIN LATERAL (%s OFFSET 0) k(key, missing, type) ON true
 		WHERE p.polrelid = (SELECT t.oid FROM t) AND p.polcmd IN ('*', '%c') AND (p.polpermissive OR k.type IS NOT NULL)
 		AND ` + policyOfRole + `)
-	SELECT key, missing, type FROM p WHERE permits = (SELECT pg_catalog.bool_and(permits) FROM p) UNION ALL SELECT NULL, NULL, NULL WHERE NOT EXISTS (SELECT FROM t)`
+	SELECT key, missing, type FROM p WHERE permits = (SELECT pg_catalog.bool_and(permits) FROM p)` +
+	` UNION ALL SELECT NULL, NULL, NULL WHERE NOT EXISTS (SELECT FROM t)`
 
 // policyOfRole is the condition that policy p is one for the current role.
 const policyOfRole = "EXISTS (SELECT FROM pg_catalog.unnest(p.polroles) r WHERE CASE WHEN r = 0 THEN true ELSE pg_catalog.pg_has_role(r, 'USAGE') END OFFSET 0)"

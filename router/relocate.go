@@ -265,7 +265,8 @@ func (w *relocationWriter) insert() *pg.Node {
 func (w *relocationWriter) found() *pg.Node {
 	const tables, rows = arrayMark + "1::pg_catalog.text[]", arrayMark + "2::pg_catalog.text[]"
 	name := identifier(w.name)
-	return exprOf("%s.ctid = ANY (%s::pg_catalog.tid[]) AND (%s.tableoid, %s.ctid) IN (SELECT u.o::pg_catalog.oid, u.c::pg_catalog.tid FROM ROWS FROM (pg_catalog.unnest(%s), pg_catalog.unnest(%s)) AS u(o, c))",
+	return exprOf("%s.ctid = ANY (%s::pg_catalog.tid[]) AND (%s.tableoid, %s.ctid) IN (SELECT u.o::pg_catalog.oid, u.c::pg_catalog.tid"+
+		" FROM ROWS FROM (pg_catalog.unnest(%s), pg_catalog.unnest(%s)) AS u(o, c))",
 		name, rows, name, name, tables, rows)
 }
 

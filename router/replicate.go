@@ -180,7 +180,8 @@ func rowsByText(table *topology.Table) string {
 	return fmt.Sprintf("(WITH w AS (SELECT v[1] AS was, v[2]::%[1]s AS r, pg_catalog.row_number() OVER (PARTITION BY v[1]) AS n "+
 		"FROM pg_catalog.unnest(%[2]s1::pg_catalog.text[]) AS u(pair), CAST(pair AS pg_catalog.text[]) AS v) "+
 		"SELECT (w.r).*, o.of AS %[3]stable, o.at AS %[3]sat FROM w JOIN (SELECT q.*, pg_catalog.row_number() OVER (PARTITION BY q.was) AS n "+
-		"FROM (SELECT k.tableoid, k.ctid, ROW(k.*)::pg_catalog.text FROM %[1]s AS k) AS q(of, at, was) WHERE q.was IN (SELECT w.was FROM w)) AS o USING (was, n))",
+		"FROM (SELECT k.tableoid, k.ctid, ROW(k.*)::pg_catalog.text FROM %[1]s AS k) AS q(of, at, was)"+
+		" WHERE q.was IN (SELECT w.was FROM w)) AS o USING (was, n))",
 		fullName(table), arrayMark, ownPrefix)
 }
 

@@ -25,7 +25,8 @@ var (
 	positionFunctions = wordSet("pg_current_wal_lsn pg_current_wal_insert_lsn pg_current_wal_flush_lsn")
 
 	// serverPositions give or take positions in the WAL of one server.
-	serverPositions = wordSet("pg_stat_replication pg_stat_get_wal_senders pg_get_replication_slots pg_walfile_name pg_walfile_name_offset pg_control_checkpoint")
+	serverPositions = wordSet(
+		"pg_stat_replication pg_stat_get_wal_senders pg_get_replication_slots pg_walfile_name pg_walfile_name_offset pg_control_checkpoint")
 
 	slotParameters = map[string][]string{createSlot: {"slot_name", "plugin", "temporary", "twophase", "failover"}, dropSlot: {""}}
 )

@@ -100,7 +100,8 @@ func (a *placer) planSteps(n *pg.Node) {
 		t.Kind, t.Routing.keys, t.Routing.rows = Scatter, nil, nil
 	}
 	a.refusal, a.drawRefusal, a.numbers = nil, nil, nil
-	t.across.steps, t.Refusal.Reason, t.Routing.Combine, t.Traits.First, t.across.anchor, t.across.gather, t.across.replicated = &b.made, nil, true, false, nil, nil, nil
+	t.across.steps, t.Refusal.Reason, t.Routing.Combine, t.Traits.First, t.across.anchor, t.across.gather, t.across.replicated = &b.made,
+		nil, true, false, nil, nil, nil
 }
 
 // joinedOf returns the FROM of an UPDATE or the USING of a DELETE, nil for another statement.

@@ -30,7 +30,8 @@ func stretched(sample *Template, list *sqltext.List, sql string) *Template {
 		Effects: sample.Effects, State: sample.State, Notices: sample.Notices, Shape: sample.Shape, Following: sample.Following, sample: sample,
 		across: across{anchor: s.anchor(a.anchor), try: s.try(a.try), replicated: a.replicated, lockedWrite: a.lockedWrite, query: a.query},
 	}
-	t.Routing.keys, t.Routing.rows, t.Routing.lookups, t.Refusal.Draws = mapped(r.keys, s.keys), s.keys(r.rows), mapped(r.lookups, s.lookup), s.drawing(t.Refusal.Draws)
+	t.Routing.keys, t.Routing.rows, t.Routing.lookups, t.Refusal.Draws = mapped(r.keys, s.keys), s.keys(r.rows),
+		mapped(r.lookups, s.lookup), s.drawing(t.Refusal.Draws)
 	if a.gather != nil {
 		t.across.gather = a.gather.withCondition(sql, list.Items[0].Start)
 	}

@@ -124,7 +124,8 @@ func (t *Template) Seek(sql string) (*Seek, *Error) {
 			return nil, failed
 		}
 	}
-	made.Find = number(fmt.Sprintf("SELECT v.column1, pg_catalog.min(v.column1) OVER (PARTITION BY %[1]s), EXISTS (SELECT FROM %[2]s AS t WHERE %[3]s) FROM (VALUES (%[4]s)) AS v WHERE ROW(%[1]s) IS NOT NULL",
+	made.Find = number(fmt.Sprintf("SELECT v.column1, pg_catalog.min(v.column1) OVER (PARTITION BY %[1]s), EXISTS (SELECT FROM %[2]s AS t WHERE %[3]s)"+
+		" FROM (VALUES (%[4]s)) AS v WHERE ROW(%[1]s) IS NOT NULL",
 		strings.Join(columns, ", "), table, strings.Join(same, " AND "), strings.Join(rows, "), (")))
 	return made, nil
 }

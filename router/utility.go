@@ -196,7 +196,8 @@ func SkipsTriggers(name, value string) *Error {
 	}
 	return &Error{
 		Code: codeNotSupported, Message: "session_replication_role = replica is not supported: it also disables what keeps unique values over all shards",
-		Hint: "To write without your triggers, use ALTER TABLE … DISABLE TRIGGER USER. To write rows before those to which they refer, use DEFERRABLE foreign keys and SET CONSTRAINTS ALL DEFERRED.",
+		Hint: "To write without your triggers, use ALTER TABLE … DISABLE TRIGGER USER. " +
+			"To write rows before those to which they refer, use DEFERRABLE foreign keys and SET CONSTRAINTS ALL DEFERRED.",
 	}
 }
 
@@ -339,7 +340,8 @@ func (a *analysis) execute(s *pg.ExecuteStmt) {
 		t.Utility.Prepare.Arguments = append(t.Utility.Prepare.Arguments, argument(n))
 		a.expression(n, &scope{level: &level{top: true}})
 	}
-	if len(a.sharded) > 0 || len(a.copies) > 0 || len(t.Effects.Reservations) > 0 || t.Effects.Reports || t.Effects.Refers || t.Traits.Single { // any shard evaluates them
+	// Any shard must be able to evaluate the arguments.
+	if len(a.sharded) > 0 || len(a.copies) > 0 || len(t.Effects.Reservations) > 0 || t.Effects.Reports || t.Effects.Refers || t.Traits.Single {
 		a.refuse(&Error{
 			Code: codeNotSupported, Message: "a function in an argument of EXECUTE reads or writes rows of a certain shard",
 			Hint: "Call the function first, and give EXECUTE its result.",

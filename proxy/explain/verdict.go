@@ -54,7 +54,9 @@ func (s *Explainer) judge(t *router.Template, sql string) Verdict {
 	case t.Refusal.Unbound != "" && !s.Bound:
 		return refusedFor(s.Session.Unbound(t))
 	case len(t.Refusal.Unknown) > 0:
-		return Verdict{Plan: planRefused, Why: "not known: " + strings.Join(t.Refusal.Unknown, ", "), Hint: "Create it through a proxy, or look at the search_path."}
+		return Verdict{
+			Plan: planRefused, Why: "not known: " + strings.Join(t.Refusal.Unknown, ", "), Hint: "Create it through a proxy, or look at the search_path.",
+		}
 	case t.Kind == router.Copy:
 		return s.judgeCopy(t)
 	default:
@@ -76,7 +78,10 @@ func (s *Explainer) judge(t *router.Template, sql string) Verdict {
 	case err != nil && !open:
 		return refusedFor(s.Session.ErrorFor(err))
 	case v.Plan == router.PlanRepartition:
-		return Verdict{Plan: v.Plan, Why: "its rows may belong to other shards than those on which they are read", Hint: "Take the shard key from a table of the query that has it."}
+		return Verdict{
+			Plan: v.Plan, Why: "its rows may belong to other shards than those on which they are read",
+			Hint: "Take the shard key from a table of the query that has it.",
+		}
 	case v.Plan == router.PlanSteps:
 		return Verdict{Plan: v.Plan, Why: "its WITH writes rows of several shards", Hint: "Add a condition on the shard key to each part."}
 	case all:

@@ -30,9 +30,12 @@ func (s *Numbers) FindLocked(ctx context.Context, draws []router.Draw) error {
 		if d.Verb != router.DrawNext || s.locked[d.Sequence] != nil {
 			continue
 		}
-		rows, err := s.session.QueryInTransaction(ctx, "SELECT l.last_value, l.is_called, q.seqincrement, q.seqmin, q.seqmax, q.seqcycle FROM "+d.Sequence+" AS l, pg_catalog.pg_sequence AS q "+
-			"WHERE q.seqrelid = "+backend.Literal(d.Sequence)+"::pg_catalog.regclass AND EXISTS (SELECT FROM pg_catalog.pg_locks AS k WHERE k.pid = pg_catalog.pg_backend_pid() "+
-			"AND k.locktype = 'relation' AND k.relation = q.seqrelid AND k.mode IN ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock'))")
+		rows, err := s.session.QueryInTransaction(ctx,
+			"SELECT l.last_value, l.is_called, q.seqincrement, q.seqmin, q.seqmax, q.seqcycle FROM "+d.Sequence+" AS l, pg_catalog.pg_sequence AS q "+
+				"WHERE q.seqrelid = "+backend.Literal(d.Sequence)+
+				"::pg_catalog.regclass AND EXISTS (SELECT FROM pg_catalog.pg_locks AS k WHERE k.pid = pg_catalog.pg_backend_pid() "+
+				"AND k.locktype = 'relation' AND k.relation = q.seqrelid"+
+				" AND k.mode IN ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock'))")
 		if err != nil {
 			return err
 		}
@@ -81,7 +84,8 @@ func (q *lockedSequence) take(n int) ([]int64, error) {
 func (s *Numbers) SetLocked(ctx context.Context) error {
 	for _, q := range s.locked {
 		delete(s.History.blocks, q.name)
-		if _, err := s.session.QueryInTransaction(ctx, fmt.Sprintf("SELECT pg_catalog.setval(%s, %d, %t)", backend.Literal(q.name), q.last, q.called)); err != nil {
+		if _, err := s.session.QueryInTransaction(ctx,
+			fmt.Sprintf("SELECT pg_catalog.setval(%s, %d, %t)", backend.Literal(q.name), q.last, q.called)); err != nil {
 			return err
 		}
 	}

@@ -40,7 +40,8 @@ func (s *Numbers) Reserve(ctx context.Context, r *Reservation, t *router.Templat
 	}
 	for _, reserved := range *r {
 		if reserved.need > 1 && reserved.of.Step.Load() == 0 {
-			rows, err := ask("SELECT seqincrement FROM pg_catalog.pg_sequence WHERE seqrelid = " + backend.Literal(reserved.of.Sequence) + "::pg_catalog.regclass")
+			rows, err := ask("SELECT seqincrement FROM pg_catalog.pg_sequence WHERE seqrelid = " +
+				backend.Literal(reserved.of.Sequence) + "::pg_catalog.regclass")
 			if err != nil {
 				return nil, err
 			}
@@ -177,7 +178,8 @@ func (r *Reservation) sufficed(ask Backend) (enough bool, err error) {
 		}
 		enough = enough && reserved.need <= len(reserved.list)
 		if reserved.of.Key && reserved.need > 1 {
-			return false, wire.Errorf(wire.CodeFeatureNotSupported, "a function has taken several numbers from sequence %s, and they decide on which shards its rows are", reserved.of.Sequence).
+			return false, wire.Errorf(wire.CodeFeatureNotSupported,
+				"a function has taken several numbers from sequence %s, and they decide on which shards its rows are", reserved.of.Sequence).
 				WithHint("Insert one such row in a call.")
 		}
 	}

@@ -202,7 +202,8 @@ func (s *planner) confirmEntries() error {
 	return s.noteMissed(false)
 }
 
-var errMissedCrossing error = wire.Errorf(wire.CodeSerializationFailure, "could not serialize access: a transaction over several shards has committed since the snapshot was taken").
+var errMissedCrossing error = wire.Errorf(wire.CodeSerializationFailure,
+	"could not serialize access: a transaction over several shards has committed since the snapshot was taken").
 	WithHint("Run the transaction again.")
 
 // noteMissed returns errMissedCrossing. The next transactions with the same first statement then take a cut of all shards, if the shards are few or wide is

@@ -29,7 +29,8 @@ func (s *settler) hasFullReports() bool {
 
 // reportsAtOnce reports whether the question for the report can leave with a statement for one shard.
 func (s *settler) reportsAtOnce(t *router.Template) bool {
-	return writesRows(t) && takesQuestion(t) && t.DDL == nil && !t.Traits.Schema && !t.Effects.Opaque && len(t.Effects.Numbers) == 0 && !s.stmt.attempt.reserves &&
+	return writesRows(t) && takesQuestion(t) && t.DDL == nil && !t.Traits.Schema && !t.Effects.Opaque &&
+		len(t.Effects.Numbers) == 0 && !s.stmt.attempt.reserves &&
 		!t.Effects.Builds && s.hasFullReports()
 }
 
@@ -42,8 +43,8 @@ func (s *settler) commitsAtOnce() bool {
 	return !s.stmt.extended || s.stmt.attempt.try.runs || len(next) > 0 && next[0] == 'S' // a try is the only statement only if Sync follows its Execute
 }
 
-// beginAlone begins the transaction of a statement with attempt.commitFollows, and listens for its changes, by one message that nobody waits for. Should a cancel
-// hit that message, the statement runs without a transaction. It cannot lose an entry then, as the shard refuses a change that nobody listens to.
+// beginAlone begins the transaction of a statement with attempt.commitFollows, and listens for its changes, by one message that nobody waits for. Should a
+// cancel hit that message, the statement runs without a transaction. It cannot lose an entry then, as the shard refuses a change that nobody listens to.
 func (s *settler) beginAlone(ctx context.Context, shard topology.ShardID) error {
 	l, err := s.backends.lane(ctx, shard)
 	if err != nil || !s.stmt.changes.reports || l.pending() && !l.synced || len(s.lanes) != 1 {

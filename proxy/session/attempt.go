@@ -82,7 +82,8 @@ func (s *conversation) mayRepeat(err error) bool {
 	}
 	_, stale := err.(*staleError)
 	refused, _ := err.(*router.Error)
-	return (stale || refused == router.Held) && (s.stmt.attempt.onlyStatement || isUndone(err)) && !s.stmt.history.refusals.tooMany(s.routes.Snap.Epoch) && s.out.Position() == s.stmt.attempt.start
+	return (stale || refused == router.Held) && (s.stmt.attempt.onlyStatement || isUndone(err)) &&
+		!s.stmt.history.refusals.tooMany(s.routes.Snap.Epoch) && s.out.Position() == s.stmt.attempt.start
 }
 
 // barRerun keeps the current statement and its round from running again, as a part of them may be committed.
@@ -133,7 +134,8 @@ const conflictSavepoint = "shardproxy_met"
 
 // savepointed runs f behind a savepoint on each shard that it uses. The shards return there if f has to run again, or if it is only a trial.
 func (s *sender) savepointed(trial bool, f func() (string, error)) (string, error) {
-	telling := slices.DeleteFunc(slices.Clone(s.lanes), func(l *lane) bool { return !trial || !l.reports }) // the lanes that still have to report changes from before the trial
+	// The lanes that still have to report changes from before the trial.
+	telling := slices.DeleteFunc(slices.Clone(s.lanes), func(l *lane) bool { return !trial || !l.reports })
 	s.stmt.attempt.savepoints++
 	tag, err := f()
 	s.stmt.attempt.savepoints--

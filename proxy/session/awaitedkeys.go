@@ -9,7 +9,8 @@ import (
 	"shardproxy/wire"
 )
 
-// A router.AwaitedKey is checked after the deferred statements. If it leads to a table of keys, the session settles its events last. Otherwise the shards defer it.
+// A router.AwaitedKey is checked after the deferred statements. If it leads to a table of keys, the session settles its events last.
+// Otherwise the shards defer it.
 
 // setAwaited returns SET CONSTRAINTS for the awaited foreign keys that the shards check by themselves, or "" if there are none.
 func (t *triggers) setAwaited(mode string) string {

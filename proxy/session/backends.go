@@ -67,7 +67,8 @@ func (s *backends) acquire(ctx context.Context, shard topology.ShardID) (*lane, 
 		}
 	}
 	s.inUse.resetWaiter()
-	s.out.FlushTo(s.rerun.given)                                             // the client gets the answers of earlier rounds before the session waits for a backend
+	// The client gets the answers of earlier rounds before the session waits for a backend.
+	s.out.FlushTo(s.rerun.given)
 	if s.cluster.Pools.AnyAway() && s.reads.now.From == topology.ReadUnset { // a session that waits for a primary must not hold a share of the shard meanwhile
 		for _, at := range []*backend.Pool{s.rerun.lacked, s.routeTo(shard).Pool} {
 			if at == nil {
@@ -295,7 +296,8 @@ func (s *backends) stamp(l *lane) error {
 		l.execute("SET LOCAL shardproxy.epoch = " + strconv.FormatUint(uint64(epoch), 10)) // a simple Query would end the client's unnamed portal
 		l.execute("SET LOCAL " + s.movingSetting(l))
 		if l.wrote {
-			// A backend that holds its table locks may use prepared statements with the old definition of the fence. To look up a table by name makes it read the new one.
+			// A backend that holds its table locks may use prepared statements with the old definition of the fence.
+			// To look up a table by name makes it read the new one.
 			l.execute("SELECT FROM pg_catalog.pg_class LIMIT 0")
 		}
 		if synced {

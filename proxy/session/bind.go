@@ -48,7 +48,8 @@ func (s *pipeline) bind(ctx context.Context, body []byte) error {
 	if isOurs(p.template) {
 		err = s.sendOwedParse(ctx)
 	} else if !alone {
-		err = s.checkEpochs(shards)                                                                                  // now, while the session can still change to a newer map
+		// Check now, while the session can still change to a newer map.
+		err = s.checkEpochs(shards)
 		if err == nil && s.names.owed == p && writesRows(p.template) && s.planner.fitsOneShard(p.template, shards) { // another shard would join the transaction
 			err = s.sendParseTo(ctx, p, shards[0])
 		} else if err == nil {

@@ -48,7 +48,8 @@ func (s *settler) checkingBuilt(ctx context.Context, t *router.Template, run fun
 			if (table.Kind.ByKey() || table.Kind.Replicated()) && use.writes != before[name].writes && !slices.ContainsFunc(t.Written, named) ||
 				table.Kind.ByKey() && use.uses != before[name].uses && !slices.ContainsFunc(t.Tables, named) {
 				s.out.TakeBack(given)
-				return "", wire.Errorf(wire.CodeFeatureNotSupported, "a function of single tables has built SQL that uses table \"%s\" on the first shard alone", name.Name).
+				return "", wire.Errorf(wire.CodeFeatureNotSupported,
+					"a function of single tables has built SQL that uses table \"%s\" on the first shard alone", name.Name).
 					WithHint("Use that table in a statement of its own, or move the function to a schema that also has other tables.")
 			}
 		}

@@ -82,7 +82,8 @@ func (s *statement) carry(ctx context.Context, m execute.Move, children []global
 	return first, s.answers.receive(from)
 }
 
-// canRecreateCounterparts reports whether the new shard can create the counterparts of g itself, in case the role may not move them: see globalindex.Child.Keys.
+// canRecreateCounterparts reports whether the new shard can create the counterparts of g itself, in case the role may not move them:
+// see globalindex.Child.Keys.
 func (s *statement) canRecreateCounterparts(g globalindex.Child) bool {
 	return g.Keys != "" && !s.parameters.foreign
 }
@@ -112,8 +113,8 @@ func colocatedWith(t, parent *topology.Table) bool {
 	return t != nil && t.Colocation != nil && t.Colocation.Table == parent.TableName
 }
 
-// lockMoved keeps other transactions from changing which tables refer to parent and to the tables whose rows move with its rows. If the shard has other such tables than the
-// schema of the statement, rows would stay behind: then the round runs again with a newer schema.
+// lockMoved keeps other transactions from changing which tables refer to parent and to the tables whose rows move with its rows.
+// If the shard has other such tables than the schema of the statement, rows would stay behind: then the round runs again with a newer schema.
 func (s *statement) lockMoved(l *lane, parent *topology.Table, with []globalindex.Child) error {
 	schema, tables := s.stmt.snap.Schema, []*topology.Table{parent}
 	for _, g := range with {
@@ -127,7 +128,8 @@ func (s *statement) lockMoved(l *lane, parent *topology.Table, with []globalinde
 	}
 	l.execute("LOCK TABLE " + strings.Join(names, ", ") + " IN ROW EXCLUSIVE MODE")
 	keys, err := s.answers.run(l, "SELECT n.nspname, c.relname, k.conname FROM pg_catalog.pg_constraint k JOIN pg_catalog.pg_class c ON c.oid = k.conrelid"+
-		" JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace WHERE k.contype = 'f' AND k.conparentid = 0 AND k.confrelid IN ("+strings.Join(classes, ", ")+")")
+		" JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace WHERE k.contype = 'f' AND k.conparentid = 0 AND k.confrelid IN ("+
+		strings.Join(classes, ", ")+")")
 	unknown := func(key []string) bool {
 		t := schema.Tables[topology.TableName{Schema: key[0], Name: key[1]}]
 		return t == nil || !slices.ContainsFunc(t.ForeignKeys, func(f topology.ForeignKey) bool {
@@ -148,7 +150,9 @@ func (s *statement) checkChildren(l *lane, parent *topology.Table) error {
 			return err
 		}
 		if g.Table.Triggers || rows[0][0] == "t" {
-			return wire.Errorf(wire.CodeFeatureNotSupported, "a row of \"%s\" cannot change its shard: rows of \"%s\" would go with it, which has triggers, rules or row level security", parent.Name, g.Table.Name).
+			return wire.Errorf(wire.CodeFeatureNotSupported,
+				"a row of \"%s\" cannot change its shard: rows of \"%s\" would go with it, which has triggers, rules or row level security",
+				parent.Name, g.Table.Name).
 				WithHint("Delete the rows and insert them with the new key.")
 		}
 	}

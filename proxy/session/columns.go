@@ -16,8 +16,8 @@ type typeInfo struct {
 	pseudo   bool // a pseudo-type such as record: its text cannot be read back
 }
 
-// typedColumns gives the columns of a result with their types, and the numbers of those that have a collation. The collations themselves are not in the columns:
-// values that are only stored need none. A type whose text cannot be read back is an error.
+// typedColumns gives the columns of a result with their types, and the numbers of those that have a collation.
+// The collations themselves are not in the columns: values that are only stored need none. A type whose text cannot be read back is an error.
 func (s *answers) typedColumns(l *lane, fields []wire.Field) (columns []router.Column, collated []int, err error) {
 	types, err := s.typesNamed(l, wire.TypesOfFields(fields))
 	if err != nil {
@@ -54,7 +54,8 @@ func (s *answers) typesNamed(l *lane, oids []uint32) (map[uint32]typeInfo, error
 	if len(unknown) == 0 {
 		return types, nil
 	}
-	const name = "CASE WHEN t.typnamespace = 'pg_catalog'::pg_catalog.regnamespace THEN 'pg_catalog.' || pg_catalog.quote_ident(t.typname) ELSE pg_catalog.format_type(t.oid, -1) END"
+	const name = "CASE WHEN t.typnamespace = 'pg_catalog'::pg_catalog.regnamespace" +
+		" THEN 'pg_catalog.' || pg_catalog.quote_ident(t.typname) ELSE pg_catalog.format_type(t.oid, -1) END"
 	sql := "SELECT t.oid, " + name + ", t.typcollation <> 0, t.typtype = 'p' FROM pg_catalog.pg_type t WHERE t.oid IN (" + strings.Join(unknown, ", ") + ")"
 	s.ask(l, &backend.Statement{SQL: sql}, bindNothing)
 	if err := s.receive(l); err != nil {

@@ -18,8 +18,8 @@ import (
 //	the entry of the value is not known yet    where the row is that has the value
 //	there is no entry: the copy is outdated    without the copy, which is removed
 //
-// The shard does not see a copy that a move is just writing. But ON CONFLICT waits for it, and then meets it. So if a new row should have met nothing, and was not
-// inserted all the same, the statement runs once more.
+// The shard does not see a copy that a move is just writing. But ON CONFLICT waits for it, and then meets it.
+// So if a new row should have met nothing, and was not inserted all the same, the statement runs once more.
 
 // entryPause is how long a statement waits before it runs again for the entry of a row that is there.
 const entryPause = 10 * time.Millisecond

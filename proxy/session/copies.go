@@ -78,7 +78,8 @@ func (s *conversation) meetsCopies() bool {
 // metCopy reports whether a fence has refused a write that a look-up had led to its shard, while key ranges move.
 // The row may have got another shard key since the look-up, and a move may have copied it to this shard.
 func (s *answers) metCopy(e *wire.Error) bool {
-	return e.Schema == fence.Schema && e.Constraint == fence.ConstraintOwner && len(s.stmt.entries.Known) > 0 && len(s.stmt.changes.conflicts) == 0 && !s.stmt.attempt.guessed && !s.stmt.attempt.muted &&
+	return e.Schema == fence.Schema && e.Constraint == fence.ConstraintOwner && len(s.stmt.entries.Known) > 0 &&
+		len(s.stmt.changes.conflicts) == 0 && !s.stmt.attempt.guessed && !s.stmt.attempt.muted &&
 		len(s.routes.Snap.Moving())+len(s.cluster.Snapshot().Moving()) > 0
 }
 
@@ -170,7 +171,8 @@ func (f *copyFinder) find(ctx context.Context, c *backend.Conn, values []string)
 		f.where = rows[0][0]
 		key := topology.Identifier(f.x.Table.KeyColumn())
 		hash := f.schema.HashSQL(f.x.Table, f.x.Table.SQL()+"."+key)
-		rows, err = c.Rows(ctx, fmt.Sprintf("SELECT %[1]s, ctid, xmin, shardproxy.owns(%[2]s), %[1]s IS NULL, %[2]s FROM %[3]s WHERE %[4]s", key, hash, f.table(), f.where))
+		rows, err = c.Rows(ctx, fmt.Sprintf("SELECT %[1]s, ctid, xmin, shardproxy.owns(%[2]s), %[1]s IS NULL, %[2]s FROM %[3]s WHERE %[4]s",
+			key, hash, f.table(), f.where))
 		switch {
 		case err != nil:
 			return err
@@ -208,8 +210,8 @@ func (f *copyFinder) askOwner(ctx context.Context, c *backend.Conn) error {
 	})
 }
 
-// remove deletes the copy, unless it was written anew since find. It also deletes the copy's children (topology.Colocation): a child without its parent has no key hash,
-// so no cleanup would find it. If the row lives on, the mover brings the row and its children anew.
+// remove deletes the copy, unless it was written anew since find. It also deletes the copy's children (topology.Colocation):
+// a child without its parent has no key hash, so no cleanup would find it. If the row lives on, the mover brings the row and its children anew.
 func (f *copyFinder) remove(ctx context.Context, c *backend.Conn) error {
 	return f.within(ctx, c, marker.Hide.Before(f.schema)+"SET LOCAL "+fence.MoveSetting+" = 'copy'; "+fence.ReplicaSQL(true), func() error {
 		sql := fmt.Sprintf("WITH h0 AS (DELETE FROM %s WHERE ctid = '%s' AND xmin = '%s' RETURNING *)", f.table(), f.at, f.xmin)

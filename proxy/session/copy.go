@@ -155,5 +155,6 @@ func (s *answers) reachCopy(l *lane) error {
 	return nil
 }
 
-var errLockedRights = wire.Errorf(wire.CodeFeatureNotSupported, "COPY takes numbers from a sequence that its transaction has locked, and the role may not set that sequence").
+var errLockedRights = wire.Errorf(wire.CodeFeatureNotSupported,
+	"COPY takes numbers from a sequence that its transaction has locked, and the role may not set that sequence").
 	WithHint("Commit before the COPY, or grant UPDATE on the sequence.")

@@ -28,7 +28,8 @@ func (n *copyNotices) take(m []byte) {
 			e.Message = strconv.Itoa(n.skipped) + " rows were skipped due to data type incompatibility"
 		}
 		n.last = e
-	case err == nil && strings.HasPrefix(e.Routine, "CopyFrom"): // LOG_VERBOSITY verbose. The notice is dropped: it names a line of the shard's data, not of the client's
+	case err == nil && strings.HasPrefix(e.Routine, "CopyFrom"):
+		// LOG_VERBOSITY verbose. The notice is dropped: it names a line of the shard's data, not of the client's.
 	default:
 		n.s.out.Write(m)
 	}

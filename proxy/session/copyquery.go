@@ -51,7 +51,8 @@ func (s *copier) copyQuery(ctx context.Context, r *request, shards []topology.Sh
 		return s.several.runPlanOn(ctx, shards[0], whole, sql)
 	case t.Traits.Write, t.Root(len(shards), &s.stmt.entries) != router.Run{}:
 		if !copydata.SafeEncoding(s.parameters.clientEncoding()) {
-			return wire.Errorf(wire.CodeFeatureNotSupported, "COPY of a query over several shards is not supported in encoding %s", s.parameters.clientEncoding()).
+			return wire.Errorf(wire.CodeFeatureNotSupported,
+				"COPY of a query over several shards is not supported in encoding %s", s.parameters.clientEncoding()).
 				WithHint("SET client_encoding = 'UTF8'.")
 		}
 		return s.several.statementOf(t, shards, text, nil).run(ctx, &execute.Sink{Copy: &execute.Copy{Stmt: c, Tail: tail}})

@@ -14,8 +14,11 @@ import (
 
 // This file finds the shards of parents and of children, by keys and counterparts: see topology.Referrer.
 
-// locate returns the key hashes that a Locator gives for some hashes of keys. It does not ask for the entries in read. The result is nil if entries may be missing.
-func (s *planner) locate(ctx context.Context, l *topology.Locator, hashes []topology.KeyHash, read map[router.Entry][]topology.KeyHash) ([][]topology.KeyHash, error) {
+// locate returns the key hashes that a Locator gives for some hashes of keys. It does not ask for the entries in read.
+// The result is nil if entries may be missing.
+func (s *planner) locate(
+	ctx context.Context, l *topology.Locator, hashes []topology.KeyHash, read map[router.Entry][]topology.KeyHash,
+) ([][]topology.KeyHash, error) {
 	entry := func(i int, hash topology.KeyHash) router.Entry {
 		return router.Entry{Finder: router.Finder{Entries: l.Entries[i], Of: l.Of[i]}, Place: hash.Signed()}
 	}
@@ -113,7 +116,8 @@ func (s *settler) childShards(ctx context.Context, keys string, list []globalind
 	return slices.Compact(shards), nil
 }
 
-// lockParents locks the parents with some keys, adds their counterparts, and returns the keys that it has found. It asks the shard to which the entry of a parent leads.
+// lockParents locks the parents with some keys, adds their counterparts, and returns the keys that it has found.
+// It asks the shard to which the entry of a parent leads.
 // A parent without an entry can only be new in this transaction. All shards are asked if the parent is not where its entry says, or if entries cannot tell.
 func (s *settler) lockParents(ctx context.Context, keys string, wanted []wantedKey) (found map[string]bool, err error) {
 	found = make(map[string]bool)

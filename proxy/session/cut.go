@@ -17,7 +17,7 @@ import (
 
 // A cut is a set of snapshots on several shards in which each crossing, a transaction with rows on several shards, is whole or missing.
 // Each shard counts the crossings that begin to commit.
-// The snapshots are a cut if no shard has counted one since a moment, before the first snapshot, at which no crossing was committing there:
+// The snapshots are a cut if no count has changed since a moment, before the first snapshot, when no crossing was committing on that shard:
 //
 //	                 all shards have been quiet: the proxy remembers their counts
 //	each shard       close the gate, wait for crossings ─────► take the snapshot, read the count, open the gate ──► equal on all?
@@ -49,7 +49,8 @@ func checkSnapshotSetting(value string) *wire.Error {
 	if value == "exact" || value == "shard" {
 		return nil
 	}
-	return wire.Errorf(wire.CodeInvalidParameterValue, "invalid value for parameter \"%s\": \"%s\"", snapshotSetting, value).WithHint("Available values: exact, shard.")
+	return wire.Errorf(wire.CodeInvalidParameterValue, "invalid value for parameter \"%s\": \"%s\"", snapshotSetting, value).
+		WithHint("Available values: exact, shard.")
 }
 
 // snapshotting says how lanes take their snapshots. Each function adds messages to the output of the lane with that index.
@@ -109,7 +110,8 @@ func (s *backends) takeCut(ctx context.Context, lanes []*lane, how snapshotting)
 		}
 		if time.Now().After(deadline) {
 			return wire.Errorf(wire.CodeCannotConnectNow, "a transaction over several shards is being committed, and does not end").
-				WithHint("Try again; shardctl doctor names such transactions. SET %s = shard reads without waiting, but may show a part of one.", snapshotSetting)
+				WithHint("Try again; shardctl doctor names such transactions. SET %s = shard reads without waiting, but may show a part of one.",
+					snapshotSetting)
 		}
 		s.cluster.Stats.Cuts[cluster.CutRepeated].Add(1)
 		if c.forgetCounts(); busy == nil && c.missed != nil {
@@ -130,7 +132,9 @@ func (c *cut) forgetCounts() {
 }
 
 // errNoCutOnReplica has the statement run on the primaries. A replica does not know of the crossings that it has yet to replay.
-var errNoCutOnReplica = &replicaError{wire.Errorf(wire.CodeSerializationFailure, "the replicas may show a part of a transaction over several shards").WithHint("Try again.")}
+var errNoCutOnReplica = &replicaError{
+	wire.Errorf(wire.CodeSerializationFailure, "the replicas may show a part of a transaction over several shards").WithHint("Try again."),
+}
 
 // remembered returns what the proxy remembers of a lane's shard.
 func (c *cut) remembered(i int) *cluster.EndedCrossings {

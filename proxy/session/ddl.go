@@ -14,7 +14,8 @@ import (
 	"shardproxy/wire"
 )
 
-// Define runs a statement whose Template has DDL, and sends the client its answer. Package define has the function. read says that it has read the changed schema.
+// Define runs a statement whose Template has DDL, and sends the client its answer. Package define has the function.
+// read says that it has read the changed schema.
 type Define func(ctx context.Context, on *DDL, t *router.Template, shards []topology.ShardID, sql string) (read bool, err error)
 
 // DDL is the session as Define uses it, for one statement. "The shards" are those of the transaction.
@@ -109,7 +110,8 @@ func (d *DDL) ChangeFunctions(ctx context.Context, blocks []string) error {
 	return d.s.control.changeOwn(ctx, blocks)
 }
 
-// NoteSchema takes the schema that follows from statements of the proxy's own, so that it need not be read. Only relations that the last reading has found may differ.
+// NoteSchema takes the schema that follows from statements of the proxy's own, so that it need not be read.
+// Only relations that the last reading has found may differ.
 func (d *DDL) NoteSchema(own *topology.Schema) { d.s.tx.own = d.s.tx.own.WithSchema(own) }
 
 // NoteTemporary says that the statement has made temporary objects on a shard.

@@ -13,8 +13,8 @@ import (
 	"shardproxy/wire"
 )
 
-// Transact calls steps in one transaction over the shards, and sends the client the command tag that steps returns. asWritten says that the steps run only the client's
-// text and what the schema needs; else they may send any statements.
+// Transact calls steps in one transaction over the shards, and sends the client the command tag that steps returns.
+// asWritten says that the steps run only the client's text and what the schema needs; else they may send any statements.
 func (d *DDL) Transact(ctx context.Context, shards []topology.ShardID, asWritten bool, steps func() (string, error)) error {
 	s := d.s.several
 	s.stmt.changes.onEachCopy, s.stmt.attempt.start = asWritten && s.stmt.changes.cascades, s.out.Position()
@@ -169,7 +169,8 @@ func (d *DDL) SettleBesideWrites(ctx context.Context, sql string) error {
 // KeysError changes an error about tables of keys into one about the tables for which they stand.
 func (d *DDL) KeysError(err error) error { return d.s.several.ownError(err) }
 
-// Alone runs SQL on some shards at the same time, outside of a transaction. It returns the command tag, and the error of each shard. The client gets their notices.
+// Alone runs SQL on some shards at the same time, outside of a transaction. It returns the command tag, and the error of each shard.
+// The client gets their notices.
 func (d *DDL) Alone(ctx context.Context, sql string, shards ...topology.ShardID) (tag string, errs []error) {
 	lanes, errs := make([]*lane, len(shards)), make([]error, len(shards))
 	for i, shard := range shards {

@@ -44,7 +44,8 @@ func (s *settler) takeDeferred(list []globalindex.EntryChange, from int, l *lane
 				continue
 			}
 			deferred = append(deferred, firing.Deferred{
-				Text: e.Entry, Depth: s.stmt.triggers.depth, Owner: cmp.Or(l.reportedRole, s.stmt.rights.owner), OfStatement: level != "ROW", Piece: fired.Piece(shard),
+				Text: e.Entry, Depth: s.stmt.triggers.depth, Owner: cmp.Or(l.reportedRole, s.stmt.rights.owner),
+				OfStatement: level != "ROW", Piece: fired.Piece(shard),
 			})
 			l.reportedRole = ""
 		} else if !s.stmt.changes.met.take(l.shard, &e) {
@@ -74,8 +75,8 @@ func (s *settler) runDeferred(ctx context.Context, e firing.Deferred) error {
 	return s.deferredStatement(ctx, e.Text)
 }
 
-// actFor prepares for deferred statements that PostgreSQL would run as owner; "" is the session's role. The backends take that role if the session's user may. Otherwise
-// the deferred statements run with the session's role, as far as that gives the same result.
+// actFor prepares for deferred statements that PostgreSQL would run as owner; "" is the session's role. The backends take that role if the session's user may.
+// Otherwise the deferred statements run with the session's role, as far as that gives the same result.
 func (s *settler) actFor(owner string) (err error) {
 	if owner == s.stmt.rights.owner {
 		return nil
@@ -114,8 +115,10 @@ func (s *settler) resumeRole(owner string) error {
 }
 
 func errNotOwner(owner, why string) *wire.Error {
-	return wire.Errorf(wire.CodeFeatureNotSupported, "a trigger has work for other shards as role \"%s\" (SECURITY DEFINER), which the client cannot take: %s", owner, why).
-		WithHint("Give the tables that the trigger writes the shard key of its row. Or let the function belong to a role of which the client's user is a member; NOINHERIT is enough.")
+	return wire.Errorf(wire.CodeFeatureNotSupported,
+		"a trigger has work for other shards as role \"%s\" (SECURITY DEFINER), which the client cannot take: %s", owner, why).
+		WithHint("Give the tables that the trigger writes the shard key of its row. " +
+			"Or let the function belong to a role of which the client's user is a member; NOINHERIT is enough.")
 }
 
 // runDeferredText runs the SQL of a deferred statement.

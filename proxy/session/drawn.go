@@ -71,7 +71,8 @@ func (s *pipeline) bindDrawn(ctx context.Context, d *drawnParams, body []byte) (
 		return nil, wire.AsProtocol(wire.ErrMalformed)
 	}
 	if b.Count() != d.params {
-		return nil, wire.Errorf(wire.CodeProtocolViolation, "bind message supplies %d parameters, but prepared statement \"%s\" requires %d", b.Count(), b.Statement, d.params)
+		return nil, wire.Errorf(wire.CodeProtocolViolation, "bind message supplies %d parameters, but prepared statement \"%s\" requires %d",
+			b.Count(), b.Statement, d.params)
 	}
 	s.stmt.snap = s.planner.adoptLatestMap() // a session that has rested has none
 	values, err := s.sequences.drawWith(ctx, d.Drawing, clientParams{d.types, &b})

@@ -64,7 +64,8 @@ func (s *backends) askFence(l *lane, last *backend.Lease) (*backend.Lease, error
 	}
 	lease := &backend.Lease{At: at, Fenced: true, View: view, Epoch: topology.Epoch(parseUint(rows[0][0]))}
 	if outside || rows[0][1] == "read committed" {
-		if before := pool.Lease(); before != nil && before.Epoch > lease.Epoch { // the epoch went back: a dump may have been restored on the server. New connections are checked for that
+		if before := pool.Lease(); before != nil && before.Epoch > lease.Epoch {
+			// The epoch went back: a dump may have been restored on the server. New connections are checked for that.
 			s.cluster.Pools.Reconnect(func(p *backend.Pool) bool { return p.Shard() == pool.Shard() })
 		}
 		pool.SetLease(lease)
@@ -128,7 +129,8 @@ func (s *conversation) stampEpoch() topology.Epoch {
 	return s.cluster.InForce.StampOf(s.routes.Snap)
 }
 
-// movingSetting is set with each epoch. It arms the fence of tables whose rows are co-located with others, if the lane's shard has copies of rows or is about to.
+// movingSetting is set with each epoch.
+// It arms the fence of tables whose rows are co-located with others, if the lane's shard has copies of rows or is about to.
 func (s *conversation) movingSetting(l *lane) string {
 	if snap := s.routes.Snap; snap.AnyHeld() || len(snap.ForeignOf(s.cluster.Snapshot(), l.shard)) > 0 {
 		return globalindex.MovingSetting + " = 'on'"

@@ -335,7 +335,8 @@ func (s *pipeline) executeOurs(ctx context.Context, p *prepared) error {
 func (s *pipeline) warnOutsideBlock(set *router.SetStmt) {
 	var command string
 	switch {
-	case s.rounds.repeat.executes > 1 && len(s.lanes) > 0 && s.lanes[0].conn.Params["server_version"] >= "18": // since PostgreSQL 18 a pipeline is a block after its first statement
+	case s.rounds.repeat.executes > 1 && len(s.lanes) > 0 && s.lanes[0].conn.Params["server_version"] >= "18":
+		// Since PostgreSQL 18 a pipeline is a block after its first statement.
 		return
 	case set.Local:
 		command = "SET LOCAL"

@@ -15,8 +15,8 @@ import (
 	"shardproxy/wire"
 )
 
-// explainTimed answers EXPLAIN ANALYZE of a statement that no shard can run as it is written (router.ExplainStmt.Timed). The statement runs as if the client had
-// sent it alone. The plan has a node with the lines of EXPLAIN (SHARDPROXY), and below it the steps that have run.
+// explainTimed answers EXPLAIN ANALYZE of a statement that no shard can run as it is written (router.ExplainStmt.Timed).
+// The statement runs as if the client had sent it alone. The plan has a node with the lines of EXPLAIN (SHARDPROXY), and below it the steps that have run.
 func (s *statement) explainTimed(ctx context.Context) error {
 	outer, sql := s.Template, s.SQL
 	sql = strings.Repeat(" ", utf8.RuneCountInString(sql[:outer.Utility.Explain.Timed])) + sql[outer.Utility.Explain.Timed:] // errors keep their positions

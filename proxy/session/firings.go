@@ -19,7 +19,8 @@ const pieceLevel = "PIECE "
 func (s *sender) announcePiece(ctx context.Context, shard topology.ShardID) error {
 	l, err := s.backends.lane(ctx, shard)
 	if err == nil && l.reports {
-		l.execute(fmt.Sprintf("SELECT shardproxy_index.tell('%s%s%d', false, '{(0)}')", topology.DeferredPrefix, pieceLevel, s.stmt.triggers.fired.NumberPiece()))
+		l.execute(fmt.Sprintf("SELECT shardproxy_index.tell('%s%s%d', false, '{(0)}')",
+			topology.DeferredPrefix, pieceLevel, s.stmt.triggers.fired.NumberPiece()))
 	}
 	return err
 }

@@ -91,7 +91,8 @@ func (s *backends) moveHome(t *router.Template) {
 	if s.home.stays || !s.tx.Open || len(s.lanes) > 0 || len(t.Tables) == 0 {
 		return
 	}
-	if s.routes.Replicated && (s.tx.onlyReads || s.replicas.readMode().From == topology.ReadSession) { // a replica of another shard may lack what the session has seen
+	// A replica of another shard may lack what the session has seen.
+	if s.routes.Replicated && (s.tx.onlyReads || s.replicas.readMode().From == topology.ReadSession) {
 		return
 	}
 	if s.home.transactions++; s.home.transactions > homeTransactions {

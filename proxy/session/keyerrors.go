@@ -9,12 +9,14 @@ import (
 	"shardproxy/wire"
 )
 
-// restoreKeys changes an error about tables of keys, or about SQL of the proxy's own that uses them, into one about the tables for which they stand. dropped is the only table of a DROP TABLE, or "".
+// restoreKeys changes an error about tables of keys, or about SQL of the proxy's own that uses them, into one about the tables for which they stand.
+// dropped is the only table of a DROP TABLE, or "".
 func (s *settler) restoreKeys(e *wire.Error, dropped string) {
 	e.Where, e.Position = "", 0
 	e.Detail = strings.ReplaceAll(e.Detail, topology.IndexSchema+".", "")
 	if dropped != "" {
-		e.Message = strings.Replace(e.Message, "cannot drop desired object(s) because other objects depend on them", "cannot drop table "+dropped+" because other objects depend on it", 1)
+		e.Message = strings.Replace(e.Message, "cannot drop desired object(s) because other objects depend on them",
+			"cannot drop table "+dropped+" because other objects depend on it", 1)
 	}
 	s.nameKeyParents(e)
 }
@@ -52,8 +54,8 @@ func (s *conversation) nameKeyParents(e *wire.Error) {
 	}
 }
 
-// withParentColumns changes the detail "Key (id)=(…) is still referenced …" of a table of keys, whose columns keep their names if those of the parent get others.
-// f leads from the keys to the parent.
+// withParentColumns changes the detail "Key (id)=(…) is still referenced …" of a table of keys, whose columns keep their
+// names if those of the parent are renamed. f leads from the keys to the parent.
 func withParentColumns(detail string, f *topology.ForeignKey) string {
 	list, rest, _ := strings.Cut(detail, ")=(")
 	list, ok := strings.CutPrefix(list, "Key (")
@@ -77,7 +79,8 @@ func (s *settler) ownError(err error) error {
 	return err
 }
 
-// orphanError returns the error for a key without a parent, if PostgreSQL may not see that: the child's shard may still have the key from rows that have moved away.
+// orphanError returns the error for a key without a parent, if PostgreSQL may not see that:
+// the child's shard may still have the key from rows that have moved away.
 // late says that the foreign key is only checked at the end of the transaction.
 func (s *settler) orphanError(w *wantedKey) (late bool, _ error) {
 	if !w.Known {
@@ -95,7 +98,8 @@ func (s *settler) orphanError(w *wantedKey) (late bool, _ error) {
 		}
 		e := wire.Errorf(wire.CodeForeignKeyViolation, "insert or update on table \"%s\" violates foreign key constraint \"%s\"", r.Table.Name, r.Key.Name)
 		e.Schema, e.Table, e.Constraint = r.Table.Schema, r.Table.Name, r.Key.Name
-		e.Detail = fmt.Sprintf("Key (%s)=(%s) is not present in table \"%s\".", strings.Join(r.Key.Columns, ", "), strings.Join(ordered, ", "), schema.KeyParent(r.Key).Name)
+		e.Detail = fmt.Sprintf("Key (%s)=(%s) is not present in table \"%s\".",
+			strings.Join(r.Key.Columns, ", "), strings.Join(ordered, ", "), schema.KeyParent(r.Key).Name)
 		if r.Table.Policies && !w.old { // PostgreSQL hides the values then, but not from the owner who alters the table
 			e.Detail = fmt.Sprintf("Key is not present in table \"%s\".", schema.KeyParent(r.Key).Name)
 		}
@@ -104,8 +108,8 @@ func (s *settler) orphanError(w *wantedKey) (late bool, _ error) {
 	return false, nil
 }
 
-// rewordDependents changes the error of a DROP whose detail names the foreign key from the keys of a table to the table. It names the foreign keys that lead to these
-// keys instead, and reports whether it has changed the error.
+// rewordDependents changes the error of a DROP whose detail names the foreign key from the keys of a table to the table.
+// It names the foreign keys that lead to these keys instead, and reports whether it has changed the error.
 func (s *conversation) rewordDependents(e *wire.Error) bool {
 	if !strings.Contains(e.Detail, topology.HereSuffix+`" depends on `) {
 		return false
@@ -123,7 +127,8 @@ func (s *conversation) rewordDependents(e *wire.Error) bool {
 		for _, t := range schema.Tables {
 			for i := range t.ForeignKeys {
 				if parent := schema.ParentOf(&t.ForeignKeys[i]); parent != nil && parent.HoldsKeys() && parent.Name == keys {
-					lines = append(lines, "constraint "+t.ForeignKeys[i].Name+" on table "+strings.TrimPrefix(t.Schema+"."+t.Name, "public.")+" depends on "+object)
+					lines = append(lines, "constraint "+t.ForeignKeys[i].Name+
+						" on table "+strings.TrimPrefix(t.Schema+"."+t.Name, "public.")+" depends on "+object)
 				}
 			}
 		}

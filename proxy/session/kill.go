@@ -102,7 +102,8 @@ func (s *Registry) Drain(now time.Time, quiet time.Duration, hasty bool) {
 	})
 }
 
-// CutOff ends all sessions wherever they wait, and returns their number. Clients that still have not taken the error when done is open after farewellTime lose their connection.
+// CutOff ends all sessions wherever they wait, and returns their number.
+// Clients that still have not taken the error when done is open after farewellTime lose their connection.
 func (s *Registry) CutOff(ctx context.Context, done <-chan struct{}) int {
 	var busy []*backend.Conn
 	left := s.eachWoken(func(c *clientSession) { busy = append(busy, c.inUse.interrupt()...) })

@@ -236,8 +236,8 @@ func (l *lane) closeStray() {
 	}
 }
 
-// query appends a simple Query to the backend's output: answers.receive sends it. Outside of a transaction block it sends Sync first, if messages of the extended protocol came before: since PostgreSQL 17
-// the Query itself no longer ends their transaction.
+// query appends a simple Query to the backend's output: answers.receive sends it. Outside of a transaction block it sends Sync first, if messages of the
+// extended protocol came before: since PostgreSQL 17 the Query itself no longer ends their transaction.
 func (l *lane) query(sql string, r reply) {
 	if l.beforeQuery(); !l.begun {
 		l.sync()

@@ -62,7 +62,8 @@ func (s *answers) takeError(l *lane, m []byte, want reply) error {
 		s.mustReport = true
 		s.wantRerun(e.Code)
 	}
-	if e.Schema == fence.Schema && e.Constraint == fence.ConstraintOwner && (len(s.stmt.changes.conflicts) > 0 || s.stmt.attempt.guessed) && !s.stmt.attempt.muted {
+	if e.Schema == fence.Schema && e.Constraint == fence.ConstraintOwner && (len(s.stmt.changes.conflicts) > 0 || s.stmt.attempt.guessed) &&
+		!s.stmt.attempt.muted {
 		sent := len(s.stmt.entries.Known) > 0 || s.stmt.entries.Met != nil // a new row went to another row, and has not met it
 		if len(s.stmt.changes.conflicts) > 0 {
 			s.stmt.entries, s.stmt.history.lookedUp = router.Entries{ByRow: true}, true
@@ -82,7 +83,8 @@ func (s *answers) takeError(l *lane, m []byte, want reply) error {
 			}
 		}
 		if !s.stmt.history.refusals.tooMany(s.routes.Snap.Epoch) { // else the fence has another reason, such as a trigger that changes the key
-			e = wire.Errorf(wire.CodeSerializationFailure, "could not serialize access: a concurrent update has given the row another shard key").WithHint("Run the transaction again.")
+			e = wire.Errorf(wire.CodeSerializationFailure, "could not serialize access: a concurrent update has given the row another shard key").
+				WithHint("Run the transaction again.")
 			m = e.Append(nil)
 		}
 	}

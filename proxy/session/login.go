@@ -27,7 +27,8 @@ func (s *Registry) Start(ctx context.Context, socket *wire.ClientConn, accepted 
 	c := s.blankSession()
 	c.attach(conn)
 	c.identity = identity{
-		user: user, started: time.Now(), application: strings.Clone(startup.Params["application_name"]), pooling: user.Pooling, tls: startup.TLS, offersTLS: startup.OffersTLS,
+		user: user, started: time.Now(), application: strings.Clone(startup.Params["application_name"]),
+		pooling: user.Pooling, tls: startup.TLS, offersTLS: startup.OffersTLS,
 	}
 	c.parameters.base, c.reads.base = backend.NoSettings, read
 	secret := make([]byte, 4)

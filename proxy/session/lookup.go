@@ -81,7 +81,8 @@ func (s *planner) lookUp(ctx context.Context) (certain bool, err error) {
 		}
 	}
 	if !certain && needed && !mayAsk {
-		return false, wire.Errorf(wire.CodeSerializationFailure, "a transaction that may have written the row to which this one refers is still being committed").
+		return false, wire.Errorf(wire.CodeSerializationFailure,
+			"a transaction that may have written the row to which this one refers is still being committed").
 			WithHint("Run the transaction again.")
 	}
 	if !certain && needed { // the next plan needs them again
@@ -197,7 +198,8 @@ func (s *planner) find(ctx context.Context, wanted []router.Entry) (certain bool
 		if earlier && slices.ContainsFunc(left[:n], func(e router.Entry) bool { return len(s.stmt.entries.Known[e]) == 0 }) {
 			certain = false
 		}
-		if e, ok := err.(*serverError); ok && (e.Code == wire.CodeUndefinedTable || e.Code == wire.CodeUndefinedFunction) && !s.tx.Open { // the index has just been dropped
+		if e, ok := err.(*serverError); ok && (e.Code == wire.CodeUndefinedTable || e.Code == wire.CodeUndefinedFunction) && !s.tx.Open {
+			// The index has just been dropped.
 			return false, nil
 		}
 		left = left[n:]

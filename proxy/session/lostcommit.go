@@ -79,7 +79,8 @@ func (s *control) lookUpCommit(ctx context.Context, lost *laneError, tx transact
 			is, err = s.cluster.Decisions.FateOf(ctx, s.cluster.Snapshot(), lost.shard, tx, gid)
 		}
 	}
-	s.logger().Warn("the answer to COMMIT was lost", "shard", lost.shard, "committed", is == transaction.Committed, "rolled back", is == transaction.Aborted, "error", err)
+	s.logger().Warn("the answer to COMMIT was lost", "shard", lost.shard,
+		"committed", is == transaction.Committed, "rolled back", is == transaction.Aborted, "error", err)
 	switch is {
 	case transaction.Committed:
 		s.cluster.WroteLate(lost.shard)

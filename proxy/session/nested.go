@@ -79,7 +79,8 @@ func (s *runner) computed(ctx context.Context, expression string) (value string,
 	if err != nil {
 		return "", err
 	}
-	if t.Kind == router.Script || t.Kind == router.Reject && t.Refusal.Draws == nil { // the proxy cannot read a function of the default, so its effect on sequences is not known
+	// The proxy cannot read a function of the default, so its effect on sequences is not known.
+	if t.Kind == router.Script || t.Kind == router.Reject && t.Refusal.Draws == nil {
 		if err := s.beginNesting(); err != nil {
 			return "", err
 		}

@@ -10,7 +10,8 @@ import (
 )
 
 // cachedSQL gives a text for each sequence with CACHE. The text changes if the sequence gets another version (see cluster.Drawn) or another name.
-const cachedSQL = "SELECT pg_catalog.concat_ws(' ', seqrelid, pg_catalog.pg_relation_filenode(seqrelid), seqrelid::pg_catalog.regclass) FROM pg_catalog.pg_sequence WHERE seqcache > 1"
+const cachedSQL = "SELECT pg_catalog.concat_ws(' ', seqrelid, pg_catalog.pg_relation_filenode(seqrelid), seqrelid::pg_catalog.regclass)" +
+	" FROM pg_catalog.pg_sequence WHERE seqcache > 1"
 
 // outwaitBlocks runs a statement that may drop, restart or alter sequences. If it has done that to a sequence with CACHE, outwaitBlocks then waits
 // until no proxy has a lease for the old blocks. No proxy gets a new lease meanwhile, because the transaction has locked the sequence.

@@ -192,7 +192,8 @@ func leavesState(t *router.Template) bool {
 // afterwards keeps track of what a statement has changed: see leavesState.
 func (s *runner) afterwards(ctx context.Context, t *router.Template, shards []topology.ShardID) error {
 	for _, l := range s.lanes {
-		if t.State.Pin && slices.Contains(shards, l.shard) && (!t.Traits.First || l.shard == 0 || len(shards) == 1) { // of several shards, the first one has taken the locks
+		// Of several shards, the first one has taken the locks.
+		if t.State.Pin && slices.Contains(shards, l.shard) && (!t.Traits.First || l.shard == 0 || len(shards) == 1) {
 			l.keep(keepsState)
 		}
 	}

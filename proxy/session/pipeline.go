@@ -227,7 +227,8 @@ func (s *pipeline) joinThere(ctx context.Context, shard topology.ShardID, write 
 // syncAll sends Sync to all backends, and reads their answers.
 func (s *pipeline) syncAll() error {
 	for _, l := range s.lanes {
-		if len(s.lanes) > 1 && l.wrote && !l.begun && !l.synced && !slices.Contains(l.expect[l.next:], executeReply) { // this lane commits, even if another lane is lost
+		if len(s.lanes) > 1 && l.wrote && !l.begun && !l.synced && !slices.Contains(l.expect[l.next:], executeReply) {
+			// This lane commits, even if another lane is lost.
 			s.rerun.barred = true
 		}
 		l.sync()

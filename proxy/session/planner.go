@@ -72,7 +72,10 @@ func (s *planner) planOnly(sql string) (*router.Template, error) {
 
 // setArgs sets the arguments of the current statement: all that differs between two executions of one template. The keys found so far stay.
 func (s *planner) setArgs(sql string, literals []router.Literal, params router.ParamSource) {
-	s.stmt.args = router.Args{SQL: sql, Literals: literals, Params: params, Foreign: s.parameters.foreign, IgnoresHold: s.ignoresHold, Keys: s.stmt.args.Keys, Entries: &s.stmt.entries}
+	s.stmt.args = router.Args{
+		SQL: sql, Literals: literals, Params: params, Foreign: s.parameters.foreign, IgnoresHold: s.ignoresHold,
+		Keys: s.stmt.args.Keys, Entries: &s.stmt.entries,
+	}
 	if !s.tx.Open {
 		s.stmt.args.LookUpCache = s.cluster.LookUpCache
 	}
@@ -99,9 +102,11 @@ func (s *planner) destination(r *request) ([]topology.ShardID, error) {
 		return nil, err
 	}
 	if t.Kind == router.Cursor {
-		if shard, open := s.names.shardOfCursor(t.Utility.Name); open && (s.tx.Open || s.tx.held[t.Utility.Name]) { // a cursor stays on its shard, even if its key has moved
+		// A cursor stays on its shard, even if its key has moved.
+		if shard, open := s.names.shardOfCursor(t.Utility.Name); open && (s.tx.Open || s.tx.held[t.Utility.Name]) {
 			if t.Traits.Write && s.tx.heads[t.Utility.Name] != nil {
-				return nil, wire.Errorf(wire.CodeFeatureNotSupported, "cursor \"%s\" has rows of several shards, which cannot be written through it", t.Utility.Name).
+				return nil, wire.Errorf(wire.CodeFeatureNotSupported,
+					"cursor \"%s\" has rows of several shards, which cannot be written through it", t.Utility.Name).
 					WithHint("Write them by their key.")
 			}
 			return append(s.stmt.shards[:0], shard), nil
@@ -111,7 +116,8 @@ func (s *planner) destination(r *request) ([]topology.ShardID, error) {
 		return append(s.stmt.shards[:0], s.parameters.bound), s.parameters.heldBound(t)
 	}
 	if t.Traits.Block && !s.tx.Open && (r.prepared == nil || t.Kind != router.Keyed) {
-		return append(s.stmt.shards[:0], s.backends.anyShard()), nil // outside of a transaction the statement is an error, which any shard words as PostgreSQL does
+		// Outside of a transaction the statement is an error, which any shard words as PostgreSQL does.
+		return append(s.stmt.shards[:0], s.backends.anyShard()), nil
 	}
 	if _, open := s.tx.cursors[t.State.Cursor]; open && t.State.Cursor != "" {
 		return nil, wire.Errorf(wire.CodeDuplicateCursor, "cursor \"%s\" already exists", t.State.Cursor)

@@ -54,7 +54,8 @@ func (s *runner) computePolicyValues(ctx context.Context, t *router.Template) er
 		return nil
 	}
 	if t.State.WithHold && !s.tx.Implicit { // COMMIT would run its query with the values of a later statement
-		return wire.Errorf(wire.CodeFeatureNotSupported, "a cursor WITH HOLD in a transaction block cannot read a table whose policy needs rows of other shards").
+		return wire.Errorf(wire.CodeFeatureNotSupported,
+			"a cursor WITH HOLD in a transaction block cannot read a table whose policy needs rows of other shards").
 			WithHint("Declare it outside of the block, or without HOLD.")
 	}
 	text, err := json.Marshal(values)

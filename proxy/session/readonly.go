@@ -37,7 +37,8 @@ func (s *backends) keepReplica(ctx context.Context, l *lane) (bool, error) {
 		return false, err
 	}
 	if asked {
-		return false, wire.Errorf(wire.CodeSerializationFailure, "shard %s has changed since the transaction began to read from a replica of it", s.shardName(l.shard)).
+		return false, wire.Errorf(wire.CodeSerializationFailure, "shard %s has changed since the transaction began to read from a replica of it",
+			s.shardName(l.shard)).
 			WithHint("Run the transaction again.")
 	}
 	return true, nil

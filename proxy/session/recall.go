@@ -25,7 +25,8 @@ type lockedRow struct {
 
 // recall is for a statement that has to look up its shard (looksUp). It returns a remembered shard, if the statement can use one.
 func (s *planner) recall(t *router.Template) (to route, ok bool) {
-	if !s.tx.Open || t.Kind != router.Insert || t.Traits.Temporary || len(t.Effects.Conflicts) > 0 || s.stmt.history.lookedUp || s.stmt.triggers.depth > 0 || s.rerun.times > 0 {
+	if !s.tx.Open || t.Kind != router.Insert || t.Traits.Temporary || len(t.Effects.Conflicts) > 0 ||
+		s.stmt.history.lookedUp || s.stmt.triggers.depth > 0 || s.rerun.times > 0 {
 		return to, false
 	}
 	args := s.stmt.args
@@ -53,7 +54,8 @@ func (s *planner) recall(t *router.Template) (to route, ok bool) {
 func (s *conversation) mayRestartWith(shard topology.ShardID) bool {
 	round := s.round.Load()
 	earlier := func(l *lane) bool { return l.begun && l.joinedIn != round && (l.shard == shard || l.usedIn == round) }
-	return !slices.ContainsFunc(s.lanes, earlier) && !s.rerun.dead && len(s.tx.cursors) == s.rerun.cursors && s.mayRestart() && (!s.stmt.extended || s.endsRound())
+	return !slices.ContainsFunc(s.lanes, earlier) && !s.rerun.dead && len(s.tx.cursors) == s.rerun.cursors &&
+		s.mayRestart() && (!s.stmt.extended || s.endsRound())
 }
 
 // mayTrust reports whether a statement can run with attempt.trusts: it has nothing to report but missing keys, notices these before it ends, and can run twice.
@@ -138,7 +140,8 @@ func (s *conversation) remember(e *globalindex.EntryChange) {
 		return
 	}
 	entries := s.stmt.snap.Schema.Tables[topology.TableName{Schema: topology.IndexSchema, Name: e.Entries}]
-	if entries == nil || entries.Entries == "" || slices.ContainsFunc(s.stmt.tables, func(t *topology.Table) bool { return t.Colocation != nil && s.stmt.snap.Schema.HasIndexes(t) }) {
+	if entries == nil || entries.Entries == "" ||
+		slices.ContainsFunc(s.stmt.tables, func(t *topology.Table) bool { return t.Colocation != nil && s.stmt.snap.Schema.HasIndexes(t) }) {
 		return // the entry of a co-located row has only the id of its parent
 	}
 	key, null := e.Key()

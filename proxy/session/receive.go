@@ -416,7 +416,8 @@ func (s *answers) takeMessage(l *lane, want reply, typ byte, m []byte) (ends boo
 			l.front.reading, l.front.more = false, typ == 's'
 		}
 		pass(passes)
-		return want == executeReply || want == executeMerged || want == executeTag || want == executeHidden || want == executeCollect || want == executeIdentity || want == executeReport
+		return want == executeReply || want == executeMerged || want == executeTag || want == executeHidden ||
+			want == executeCollect || want == executeIdentity || want == executeReport
 	}
 	return false
 }

@@ -14,8 +14,9 @@ import (
 	"shardproxy/wire"
 )
 
-// A foreign key that may lead to rows of other shards leads to a table of keys (topology.Referrer). If a row refers to a parent on another shard, the proxy locks that parent,
-// adds its counterpart, and gives the row's shard the key. If a parent is gone, so is its key on the shards of its children: PostgreSQL then does there what the foreign keys say.
+// A foreign key that may lead to rows of other shards leads to a table of keys (topology.Referrer).
+// If a row refers to a parent on another shard, the proxy locks that parent, adds its counterpart, and gives the row's shard the key.
+// If a parent is gone, so is its key on the shards of its children: PostgreSQL then does there what the foreign keys say.
 
 // wantedKey is a key whose parent has to be found.
 type wantedKey struct {
@@ -171,8 +172,10 @@ func (s *settler) checkKeys() error {
 func (s *settler) keysAnswered(lanes []*lane, removes bool) (failed error) {
 	for _, l := range lanes {
 		err := s.answers.receiveNoticed(l, removes) // cascades may fire triggers
-		if e, ok := err.(*serverError); ok && removes && (e.Code == wire.CodeForeignKeyViolation || e.Code == wire.CodeRestrictViolation) && s.hasCopies(l.shard) {
-			e.Code, e.Hint = wire.CodeSerializationFailure, "Key ranges have moved, and the row that refers to it may be a copy that is not removed yet. Run the transaction again when the move has ended (shardctl finish)."
+		if e, ok := err.(*serverError); ok && removes && (e.Code == wire.CodeForeignKeyViolation || e.Code == wire.CodeRestrictViolation) &&
+			s.hasCopies(l.shard) {
+			e.Code, e.Hint = wire.CodeSerializationFailure, "Key ranges have moved, and the row that refers to it may be a copy that is not removed yet. "+
+				"Run the transaction again when the move has ended (shardctl finish)."
 		}
 		if failed == nil {
 			failed = s.ownError(err)

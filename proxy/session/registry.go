@@ -22,7 +22,8 @@ const (
 	sessionsMax = 1<<TagShift - 1
 )
 
-// Registry runs the sessions of a proxy, and finds them by the process ids of their cancel keys. It is the Sessions of package transaction. Any goroutine may use it.
+// Registry runs the sessions of a proxy, and finds them by the process ids of their cancel keys. It is the Sessions of package transaction.
+// Any goroutine may use it.
 type Registry struct {
 	cluster *cluster.Cluster
 	define  Define
@@ -191,8 +192,8 @@ func (s *Registry) GiveWay(ctx context.Context, pid uint32, round uint64) {
 // goneAfter is the interval at which Tend checks whether the client of a running statement is still connected.
 const goneAfter = time.Second
 
-// Tend has silent clients rest, and ends the sessions whose clients have gone in the middle of a statement, until ctx ends. Their backends are closed, not cancelled: the
-// server does with the statement what it would do for a client of its own, by client_connection_check_interval.
+// Tend has silent clients rest, and ends the sessions whose clients have gone in the middle of a statement, until ctx ends.
+// Their backends are closed, not cancelled: the server does with the statement what it would do for a client of its own, by client_connection_check_interval.
 func (s *Registry) Tend(ctx context.Context) {
 	tick := time.NewTicker(goneAfter)
 	defer tick.Stop()

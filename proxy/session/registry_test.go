@@ -49,14 +49,19 @@ func TestCancelBehindACancel(t *testing.T) {
 
 // TestRestingKeepsAll fails for a new field of a session, until somebody has decided whether it outlives a transaction. If it does, lastingState must keep it.
 func TestRestingKeepsAll(t *testing.T) {
-	kept := strings.Fields(`identity routes round requested messages parameters reads.base reads.mode reads.seen names.prepared names.unnamed names.parses numbers.History presence.seen`)
-	dropped := strings.Fields(`cluster client lanes tx held expected visits trace asked out ignoresHold mustReport reportsKeys rerun stmt ran statements orphaned killed
-		reads.now reads.failed reads.asked reads.from reads.doubted reads.goesOn reads.owed reads.doubt reads.blind reads.common reads.timed reads.usual reads.end
+	kept := strings.Fields(`identity routes round requested messages parameters reads.base reads.mode
+		reads.seen names.prepared names.unnamed names.parses numbers.History presence.seen`)
+	dropped := strings.Fields(`cluster client lanes tx held expected visits trace asked out
+		ignoresHold mustReport reportsKeys rerun stmt ran statements orphaned killed
+		reads.now reads.failed reads.asked reads.from reads.doubted reads.goesOn reads.owed reads.doubt
+		reads.blind reads.common reads.timed reads.usual reads.end
 		names.binding names.doubted names.portals names.portal names.owed
-		presence.mu presence.wake presence.phase presence.keeps presence.victim presence.defines presence.overdue presence.cancels presence.ending presence.cut presence.waiter
+		presence.mu presence.wake presence.phase presence.keeps presence.victim presence.defines presence.overdue
+		presence.cancels presence.ending presence.cut presence.waiter
 		quota.scatters quota.paced quota.beyond quota.limitedBy quota.limits inUse.spare answers.notifications answers.senders
 		sequences.streams temporary.oids temporary.passing temporary.changed temporary.before temporary.unsure planner.revokeChoice planner.spans
-		several.deferredStatement numbers.session numbers.locked numbers.drawn numbers.reusable sequences.computed several.merges runner.schemaRead runner.define rounds.repeat pipeline.bindMessage
+		several.deferredStatement numbers.session numbers.locked numbers.drawn numbers.reusable sequences.computed
+		several.merges runner.schemaRead runner.define rounds.repeat pipeline.bindMessage
 		clock pipeline.formats pipeline.skip registry conn mayRest`)
 	parts := make(map[reflect.Type]bool)
 	var fields []reflect.StructField

@@ -57,7 +57,8 @@ func (s *statement) Carry(ctx context.Context, table *topology.Table, moves []ex
 		case cascades:
 			var rows int
 			if rows, err = s.carry(ctx, m, tables, m.Keys().Arrays(1), &bounds); err == nil && rows != m.Keys().Rows {
-				err = wire.Errorf(wire.CodeFeatureNotSupported, "a row of \"%s\" to which others may refer cannot get a shard key that is NULL, or that its column rounds", table.Name).
+				err = wire.Errorf(wire.CodeFeatureNotSupported,
+					"a row of \"%s\" to which others may refer cannot get a shard key that is NULL, or that its column rounds", table.Name).
 					WithHint("Give the key as the column stores it.")
 			}
 		default:
@@ -75,7 +76,8 @@ func (s *statement) Carry(ctx context.Context, table *topology.Table, moves []ex
 
 // followers returns the tables whose rows go with a new shard key by ON UPDATE CASCADE, nil if the rows cannot move in that way.
 func (s *statement) followers(l *lane, table *topology.Table, moves []execute.Move) ([]globalindex.Child, error) {
-	meetsCopies := func(m execute.Move) bool { return m.From != m.To && (s.hasCopies(m.From) || s.hasCopies(m.To)) } // a copy with the new key would pass for a row
+	// A copy with the new key would pass for a row.
+	meetsCopies := func(m execute.Move) bool { return m.From != m.To && (s.hasCopies(m.From) || s.hasCopies(m.To)) }
 	schema := s.stmt.snap.Schema
 	if slices.ContainsFunc(moves, meetsCopies) || table.Colocation != nil || !keyReferred(schema, table) {
 		return nil, nil
@@ -162,16 +164,19 @@ const hindrancesSQL = `WITH t AS (SELECT $1::pg_catalog.regclass::pg_catalog.oid
 	tree AS (SELECT root AS id FROM t UNION SELECT relid FROM t, pg_catalog.pg_partition_tree(root))
 SELECT CASE WHEN out THEN 'to' WHEN c.confupdtype IN ('a', 'r') AND c.confdeltype IN ('a', 'r') THEN 'from' ELSE 'acting' END, c.conname, n.nspname, o.relname,
 	(SELECT far.attname FROM ROWS FROM (pg_catalog.unnest(c.conkey), pg_catalog.unnest(c.confkey)) AS k(l, r)
-		JOIN pg_catalog.pg_attribute near ON near.attrelid = CASE WHEN out THEN c.conrelid ELSE c.confrelid END AND near.attnum = CASE WHEN out THEN l ELSE r END
+		JOIN pg_catalog.pg_attribute near ON near.attrelid = CASE WHEN out THEN c.conrelid ELSE c.confrelid END` +
+	` AND near.attnum = CASE WHEN out THEN l ELSE r END
 		JOIN pg_catalog.pg_attribute far ON far.attrelid = o.oid AND far.attnum = CASE WHEN out THEN r ELSE l END
 		WHERE near.attname = $2)
 FROM pg_catalog.pg_constraint c
 	CROSS JOIN LATERAL (VALUES (true), (false)) AS way(out)
 	JOIN pg_catalog.pg_class o ON o.oid = CASE WHEN out THEN c.confrelid ELSE c.conrelid END
 	JOIN pg_catalog.pg_namespace n ON n.oid = o.relnamespace
-WHERE c.contype = 'f' AND c.conparentid = 0 AND n.nspname <> '` + topology.IndexSchema + `' AND CASE WHEN out THEN c.conrelid ELSE c.confrelid END IN (SELECT id FROM tree)
+WHERE c.contype = 'f' AND c.conparentid = 0 AND n.nspname <> '` + topology.IndexSchema +
+	`' AND CASE WHEN out THEN c.conrelid ELSE c.confrelid END IN (SELECT id FROM tree)
 UNION ALL SELECT 'row level security', '', '', '', '' FROM t WHERE pg_catalog.row_security_active(root)
-UNION ALL SELECT 'child tables', '', '', '', '' FROM t WHERE EXISTS (SELECT FROM pg_catalog.pg_inherits i, pg_catalog.pg_class p WHERE i.inhparent = p.oid AND p.oid = root AND p.relkind = 'r')`
+UNION ALL SELECT 'child tables', '', '', '', '' FROM t` +
+	` WHERE EXISTS (SELECT FROM pg_catalog.pg_inherits i, pg_catalog.pg_class p WHERE i.inhparent = p.oid AND p.oid = root AND p.relkind = 'r')`
 
 // checkMovable gives an error if moving rows of a table to another shard may have another effect than an UPDATE on a single
 // PostgreSQL server.

@@ -93,7 +93,8 @@ func (s *conversation) wantRerun(code string) {
 	s.out.Cork()
 }
 
-// schemaOutdated has the round run again, as a shard has other foreign keys around a table than the proxy knows of. The error is for a round that cannot run again.
+// schemaOutdated has the round run again, as a shard has other foreign keys around a table than the proxy knows of.
+// The error is for a round that cannot run again.
 func (s *conversation) schemaOutdated(t *topology.Table) error {
 	s.rerun.outdated = true
 	s.wantRerun(wire.CodeSerializationFailure)
@@ -109,12 +110,14 @@ func (s *conversation) reports(t *router.Template) bool {
 		return true
 	}
 	if t.Effects.Refers && !s.reportsKeys { // without a report, a missing key makes the round run again, and the numbers that a shard has drawn are lost
-		s.reportsKeys = t.Habits().Strays.Load() > 0 || s.tx.Open || len(t.Effects.Numbers) > 0 || t.Kind == router.Copy || s.stmt.extended && !s.endsRound() || !s.mayRestart()
+		s.reportsKeys = t.Habits().Strays.Load() > 0 || s.tx.Open || len(t.Effects.Numbers) > 0 ||
+			t.Kind == router.Copy || s.stmt.extended && !s.endsRound() || !s.mayRestart()
 	}
 	if t.Effects.Opaque && s.tx.Open { // it may defer foreign keys, and the proxy would not know
 		s.tx.trusted = trustedMax
 	}
-	return t.Effects.Reports || t.Effects.Refers && s.reportsKeys || (t.Effects.Opaque || t.Effects.Commits) && s.currentSchema().ConstraintsSpanShards() || s.mustReport
+	return t.Effects.Reports || t.Effects.Refers && s.reportsKeys ||
+		(t.Effects.Opaque || t.Effects.Commits) && s.currentSchema().ConstraintsSpanShards() || s.mustReport
 }
 
 // expectReports notes what the shards are to report of the current statement.

@@ -41,7 +41,8 @@ func (s *settler) reserve(ctx context.Context, l *lane, t *router.Template) erro
 // reserving runs a statement that is part of the client's, and whose functions draw numbers.
 func (s *settler) reserving(ctx context.Context, t *router.Template, parts []execute.Fragment) (string, error) {
 	if len(parts) > 1 {
-		return "", wire.Errorf(wire.CodeFeatureNotSupported, "a function that takes numbers from sequence %s would run on several shards", t.Effects.Reservations[0].Sequence).
+		return "", wire.Errorf(wire.CodeFeatureNotSupported, "a function that takes numbers from sequence %s would run on several shards",
+			t.Effects.Reservations[0].Sequence).
 			WithHint("Give the function the shard key.")
 	}
 	l, err := s.backends.lane(ctx, parts[0].Shard)
@@ -52,8 +53,8 @@ func (s *settler) reserving(ctx context.Context, t *router.Template, parts []exe
 	return s.withNumbersReserved(ctx, l, t, parts, false)
 }
 
-// withNumbersReserved runs a statement on one lane. If its functions borrow numbers (attempt.reserves), the lane is given these before. first says that the client
-// still needs the RowDescription.
+// withNumbersReserved runs a statement on one lane. If its functions borrow numbers (attempt.reserves), the lane is given these before.
+// first says that the client still needs the RowDescription.
 func (s *settler) withNumbersReserved(ctx context.Context, l *lane, t *router.Template, parts []execute.Fragment, first bool) (string, error) {
 	s.beforeNumbers(l, t)
 	if !s.stmt.attempt.reserves {
@@ -85,7 +86,8 @@ func (s *settler) confirmNumbers(l *lane, t *router.Template) error {
 		if again := s.missed(); again != nil {
 			return again
 		}
-		return wire.Errorf(wire.CodeSerializationFailure, "a function has drawn other numbers from a sequence than it was to have").WithHint("Run the transaction again.")
+		return wire.Errorf(wire.CodeSerializationFailure, "a function has drawn other numbers from a sequence than it was to have").
+			WithHint("Run the transaction again.")
 	}
 	return nil
 }
@@ -101,7 +103,8 @@ const firstShard topology.ShardID = 0
 
 // reserves reports whether a statement needs numbers that its shard has to be given.
 func (s *conversation) reserves(t *router.Template, shard topology.ShardID) bool {
-	return len(t.Effects.Reservations) > 0 && (shard != firstShard || slices.ContainsFunc(t.Effects.Reservations, func(l *router.Reservation) bool { return l.Key }))
+	return len(t.Effects.Reservations) > 0 &&
+		(shard != firstShard || slices.ContainsFunc(t.Effects.Reservations, func(l *router.Reservation) bool { return l.Key }))
 }
 
 // findNumbers finds the numbers that functions are to take as shard keys.

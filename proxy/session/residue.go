@@ -227,7 +227,8 @@ func (s *residue) ask(l *lane) bool {
 const (
 	temporarySQL = `SELECT 'temporary', '', '' WHERE EXISTS (SELECT FROM pg_catalog.pg_depend WHERE refclassid OPERATOR(pg_catalog.=) 2615 -- pg_namespace
 		AND refobjid OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema())`
-	objectsSQL = `SELECT 'state', '', '' FROM pg_catalog.pg_locks WHERE locktype OPERATOR(pg_catalog.=) 'advisory' AND pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid()
+	objectsSQL = `SELECT 'state', '', '' FROM pg_catalog.pg_locks WHERE locktype OPERATOR(pg_catalog.=) 'advisory'` +
+		` AND pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid()
 		UNION ALL SELECT 'listen', '', '' FROM pg_catalog.pg_listening_channels()
 		UNION ALL SELECT 'cursor', name, '' FROM pg_catalog.pg_cursors WHERE is_holdable
 		UNION ALL SELECT 'state', '', '' FROM pg_catalog.pg_prepared_statements WHERE from_sql
@@ -254,7 +255,8 @@ func (s *residue) settingsSQL(l *lane) string {
 	}
 	sql := "SELECT 'setting', n, pg_catalog.current_setting(n, true) FROM pg_catalog.unnest(ARRAY[" + strings.Join(names, ", ") + "]::pg_catalog.text[]) n"
 	if listed {
-		sql += ` UNION ALL SELECT 'setting', pg_catalog.lower(name), pg_catalog.current_setting(name) FROM pg_catalog.pg_settings WHERE source OPERATOR(pg_catalog.=) 'session'
+		sql += ` UNION ALL SELECT 'setting', pg_catalog.lower(name), pg_catalog.current_setting(name)` +
+			` FROM pg_catalog.pg_settings WHERE source OPERATOR(pg_catalog.=) 'session'
 			AND (context OPERATOR(pg_catalog.=) 'user' OR pg_catalog.current_setting('is_superuser')::pg_catalog.bool)`
 	}
 	return sql

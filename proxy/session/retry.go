@@ -44,9 +44,10 @@ const (
 	rerunsMax        = 5 // in one round: several servers can be lost one after the other
 	rerunsMaxCulprit = 1 // a statement that crashes servers runs no more than twice
 
-	joinPatience = topology.JoinTime + 2*time.Second // is longer than package join keeps statements waiting. A shard that joins for longer was left behind by a command that died
-	catchUpTime  = 5 * time.Second                   // longest wait for the map that a shard is fenced for
-	catchUpAgain = 200 * time.Millisecond            // how often the source of maps is asked again meanwhile
+	// joinPatience is longer than package join keeps statements waiting. A shard that joins for longer was left behind by a command that died.
+	joinPatience = topology.JoinTime + 2*time.Second
+	catchUpTime  = 5 * time.Second        // longest wait for the map that a shard is fenced for
+	catchUpAgain = 200 * time.Millisecond // how often the source of maps is asked again meanwhile
 )
 
 // retry reports whether a statement that ended with err must be planned and run again. It waits for the next map if the statement's
@@ -127,7 +128,8 @@ func (s *planner) awaitHold(ctx context.Context, held error) (bool, error) {
 		return false, err
 	}
 	s.ignoresHold = !next(s.adoptLatestMap())
-	if s.ignoresHold && waitsForTable && begun != nil && s.cluster.InForce.Age() < topology.TableHoldTime { // the table may be waiting for this very transaction
+	if s.ignoresHold && waitsForTable && begun != nil && s.cluster.InForce.Age() < topology.TableHoldTime {
+		// The table may be waiting for this very transaction.
 		s.ignoresHold = false
 		return false, held
 	}

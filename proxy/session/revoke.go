@@ -17,7 +17,8 @@ import (
 const revokedBytesMax = 32 << 20
 
 // revokeChoice takes back placements that the proxy has chosen, if they are the reason why the router has refused a statement. Nothing of the statement may
-// have been sent. The change is part of the statement's transaction. With revoked, the caller plans the statement again; with neither result, the refusal stands.
+// have been sent. The change is part of the statement's transaction.
+// With revoked, the caller plans the statement again; with neither result, the refusal stands.
 func (s *runner) revokeChoice(ctx context.Context, t *router.Template, sql string, failed error) (revoked bool, err error) {
 	reason, ok := failed.(*router.Error)
 	if !ok || reason.Code != wire.CodeFeatureNotSupported || looksUp(failed) || s.tx.Failed || s.parameters.modes().readOnly {

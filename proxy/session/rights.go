@@ -39,7 +39,8 @@ func (t *rights) deny(refusal *wire.Error) (undo func()) {
 	return func() { t.denied = before }
 }
 
-var errReserveRights = wire.Errorf(wire.CodeFeatureNotSupported, "a function takes numbers from a sequence, and the role may not set that sequence on the function's shard").
+var errReserveRights = wire.Errorf(wire.CodeFeatureNotSupported,
+	"a function takes numbers from a sequence, and the role may not set that sequence on the function's shard").
 	WithHint("Grant USAGE and UPDATE on the sequence to the role, or give the function the number as an argument.")
 
 // These statements give a transaction another role, and take it back. A setting keeps the former role, so that a rollback to a savepoint undoes both.
@@ -49,7 +50,8 @@ const (
 	keepRoleSQL = "SELECT pg_catalog.set_config('shardproxy.role', pg_catalog.current_setting('role'), true)"
 )
 
-// assumeRole gives a lane in a transaction the role of the current deferred statement, or else the session's role again. It reports whether it has sent something.
+// assumeRole gives a lane in a transaction the role of the current deferred statement, or else the session's role again.
+// It reports whether it has sent something.
 func (s *backends) assumeRole(l *lane) bool {
 	want := ""
 	if s.stmt.rights.assumed {

@@ -153,7 +153,8 @@ func (r *repeatable) noteExecute(s *pipeline, at *portal, body []byte) {
 	copy(r.execute[:], body)
 }
 
-// end ends a round: it gives backends back and appends ReadyForQuery to the client's output, which clientSession.hand sends. If the round must run again, it puts the client's messages back instead.
+// end ends a round: it gives backends back and appends ReadyForQuery to the client's output, which clientSession.hand sends.
+// If the round must run again, it puts the client's messages back instead.
 func (s *rounds) end(ctx context.Context) {
 	if s.rerun.code != "" {
 		outdated := s.rerun.outdated

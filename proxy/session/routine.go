@@ -48,10 +48,12 @@ func (s *runner) newRoutine(ctx context.Context) *routine {
 	return r
 }
 
-// runScript runs the routine of a statement: its statements one by one in one transaction, each as if the client had sent it. bound is nil in the simple protocol.
+// runScript runs the routine of a statement: its statements one by one in one transaction, each as if the client had sent it.
+// bound is nil in the simple protocol.
 func (s *runner) runScript(ctx context.Context, sql string, bound *boundPortal) error {
 	if s.stmt.nesting >= depthMax {
-		return wire.Errorf(wire.CodeStatementTooComplex, "stack depth limit exceeded").WithHint("At most %d routines that need several shards may call each other.", depthMax)
+		return wire.Errorf(wire.CodeStatementTooComplex, "stack depth limit exceeded").
+			WithHint("At most %d routines that need several shards may call each other.", depthMax)
 	}
 	alone := !s.tx.Open && !s.stmt.extended // a pipeline ends its transaction at Sync
 	r := s.newRoutine(ctx)
@@ -175,7 +177,8 @@ func (r *routine) runAnswer(sql string, bound *boundPortal) error {
 	if err != nil {
 		return err
 	} else if t.Kind != router.Any {
-		return wire.Errorf(wire.CodeFeatureNotSupported, "this statement does more than call a routine that needs several shards").WithHint("Call it in a statement of its own.")
+		return wire.Errorf(wire.CodeFeatureNotSupported, "this statement does more than call a routine that needs several shards").
+			WithHint("Call it in a statement of its own.")
 	}
 	results, _ := bound.message.ResultFormats()
 	own := &boundPortal{statement: &backend.Statement{SQL: sql}}

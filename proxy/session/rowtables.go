@@ -23,7 +23,8 @@ var mayCreateTables = &backend.Statement{
 		" pg_catalog.date_part('epoch', pg_catalog.current_setting('statement_timeout')::pg_catalog.interval)",
 }
 
-// optionalTablesMax bounds the statements of a transaction that get tables although their rows fit into memory. A table holds a dozen locks until the commit, also if it is dropped.
+// optionalTablesMax bounds the statements of a transaction that get tables although their rows fit into memory.
+// A table holds a dozen locks until the commit, also if it is dropped.
 const optionalTablesMax = 32
 
 // Spool implements execute.Shards.

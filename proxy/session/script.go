@@ -95,7 +95,8 @@ func (s *runner) together(sql string, spans []router.Span) (shard topology.Shard
 	for _, span := range spans {
 		text := sql[span.Start:span.End]
 		t, err := s.planner.planOnly(text)
-		if err != nil || len(t.Refusal.Unknown) > 0 || t.Traits.Single || t.State.Changes() || t.State.Residue != nil || t.Refusal.Unbound != "" || t.Traits.Schema || len(t.Effects.Reservations)+len(t.Effects.PolicyValues) > 0 || s.reports(t) || t.Relocates() || s.planner.heldTables(t) != nil {
+		if err != nil || len(t.Refusal.Unknown) > 0 || t.Traits.Single || t.State.Changes() || t.State.Residue != nil || t.Refusal.Unbound != "" ||
+			t.Traits.Schema || len(t.Effects.Reservations)+len(t.Effects.PolicyValues) > 0 || s.reports(t) || t.Relocates() || s.planner.heldTables(t) != nil {
 			return 0, false, false
 		}
 		switch t.Kind {

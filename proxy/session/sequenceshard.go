@@ -40,8 +40,10 @@ func (s *sequences) LastOfTemporary() (int64, error) {
 
 // SequenceOf evaluates an SQL expression as regclass, and gives the name of the sequence; "" for NULL.
 func (s *sequences) SequenceOf(ctx context.Context, expression string) (string, error) {
-	rows, err := s.askOn(ctx, s.backends.anyShard(), `SELECT '"' || pg_catalog.replace(n.nspname, '"', '""') || '"."' || pg_catalog.replace(c.relname, '"', '""') || '"' `+
-		"FROM (SELECT ("+expression+")::pg_catalog.regclass AS v OFFSET 0) AS d JOIN pg_catalog.pg_class AS c ON c.oid = d.v JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace")
+	rows, err := s.askOn(ctx, s.backends.anyShard(),
+		`SELECT '"' || pg_catalog.replace(n.nspname, '"', '""') || '"."' || pg_catalog.replace(c.relname, '"', '""') || '"' `+
+			"FROM (SELECT ("+expression+")::pg_catalog.regclass AS v OFFSET 0) AS d JOIN pg_catalog.pg_class AS c ON c.oid = d.v"+
+			" JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace")
 	if err != nil || len(rows) == 0 {
 		return "", err
 	}

@@ -7,7 +7,8 @@ import (
 	"shardproxy/topology"
 )
 
-// bySettings returns the one shard to which settings lead a statement that names no key, nil if they do not. The error is router.LookUp until askSettings has run.
+// bySettings returns the one shard to which settings lead a statement that names no key, nil if they do not.
+// The error is router.LookUp until askSettings has run.
 func (s *planner) bySettings(r *request) ([]topology.ShardID, error) {
 	t := r.template
 	if t.Routing.BySettings == nil || len(s.stmt.snap.Shards) == 1 || s.heldTables(t) != nil {

@@ -68,7 +68,8 @@ func (s *runner) set(ctx context.Context, t *router.Template, sql string) error 
 		name = "RESET"
 	}
 	if value, ok := s.parameters.loginValue(t.Utility.Set.Name); ok && t.Utility.Set.Verb == router.SetDefault {
-		s.parameters.apply(s.parameters.settings.With(t.Utility.Set.Name, value)) // RESET goes back to the session's value at login, not to the backend's default
+		// RESET goes back to the session's value at login, not to the backend's default.
+		s.parameters.apply(s.parameters.settings.With(t.Utility.Set.Name, value))
 		s.parameters.announce()
 		s.sendTag(name)
 		return nil
@@ -425,7 +426,8 @@ func (s *runner) setToken(ctx context.Context, set *router.SetStmt) error {
 		return err
 	}
 	if !reached(s.planner.adoptLatestMap()) {
-		return wire.Errorf(wire.CodeCannotConnectNow, "the token is of epoch %d of the topology, which has not come to this proxy", epoch).WithHint("Try again later.")
+		return wire.Errorf(wire.CodeCannotConnectNow, "the token is of epoch %d of the topology, which has not come to this proxy", epoch).
+			WithHint("Try again later.")
 	}
 	shards := len(s.routes.Snap.Shards)
 	for _, word := range words[1:] {

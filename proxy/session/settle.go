@@ -72,5 +72,6 @@ func (s *settler) endStatementBlock(ctx context.Context, tag string, err error) 
 	return tag, s.control.commit(ctx)
 }
 
-// holdMax is how much of the answer to an INSERT … ON CONFLICT, or to a statement that may meet copies of rows, the proxy holds back, in bytes: with more, the statement cannot run again.
+// holdMax is how much of the answer to an INSERT … ON CONFLICT, or to a statement that may meet copies of rows, the proxy holds back, in bytes:
+// with more, the statement cannot run again.
 const holdMax = 1 << 20

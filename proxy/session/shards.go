@@ -56,7 +56,8 @@ func (s *sender) State() execute.State {
 		Snap: s.stmt.snap, Latest: s.cluster.Snapshot(), Args: &s.stmt.args, Entries: &s.stmt.entries,
 		ForeignEncoding: s.parameters.foreign, IgnoresHold: s.ignoresHold, IgnoresEntries: s.parameters.env.Asks,
 		InTransaction: s.tx.Open, OnReplicas: s.reads.now.From != topology.ReadUnset, BindsCuts: s.bindsCuts(),
-		Memory: s.cluster.Live().FinishMemory, ShardsAtOnce: s.quota.readsAtOnce(), Bounds: s.quota.collectBounds(), Turn: uint(s.home.shard) + uint(s.round.Load()),
+		Memory: s.cluster.Live().FinishMemory, ShardsAtOnce: s.quota.readsAtOnce(), Bounds: s.quota.collectBounds(),
+		Turn: uint(s.home.shard) + uint(s.round.Load()),
 	}
 }
 
@@ -104,11 +105,16 @@ func (s *several) nest(ctx context.Context, q execute.Nested) (*statement, error
 		}
 		shards, err := s.shardsOfNested(planned, q.Bind)
 		if err == nil {
-			st := &execute.Statement{Template: planned.Template, Plan: router.Run{}, SQL: planned.SQL, Shards: shards, Prepared: q.Prepared, Bind: q.Bind, Nested: true}
+			st := &execute.Statement{
+				Template: planned.Template, Plan: router.Run{}, SQL: planned.SQL, Shards: shards, Prepared: q.Prepared, Bind: q.Bind, Nested: true,
+			}
 			if !s.planner.fitsOneShard(st.Template, shards) && (!q.Query || len(shards) > 1) {
 				err = s.plan(st, router.Use{})
 			}
-			return &statement{several: s, Statement: st, cancels: s.presence.cancels.Load(), literals: planned.Literals, query: q.Query && len(st.Template.Effects.Reservations) == 0}, err
+			return &statement{
+				several: s, Statement: st, cancels: s.presence.cancels.Load(), literals: planned.Literals,
+				query: q.Query && len(st.Template.Effects.Reservations) == 0,
+			}, err
 		}
 		if !looksUp(err) {
 			return nil, err
@@ -136,7 +142,9 @@ func (s *several) shardsOfNested(q *router.Planned, params *wire.Bind) ([]topolo
 	case t.Refusal.Reason != nil && (t.Kind == router.Reject || t.Kind == router.Syntax || t.Kind == router.Script):
 		return nil, t.Refusal.Reason
 	case t.Kind == router.Keyed, t.Kind == router.Insert:
-		args := router.Args{SQL: q.SQL, Literals: q.Literals, Params: params, Foreign: s.parameters.foreign, IgnoresHold: s.ignoresHold, Entries: &s.stmt.entries}
+		args := router.Args{
+			SQL: q.SQL, Literals: q.Literals, Params: params, Foreign: s.parameters.foreign, IgnoresHold: s.ignoresHold, Entries: &s.stmt.entries,
+		}
 		shards, refused := t.Route(s.stmt.snap, &args, nil)
 		if refused != nil {
 			return nil, refused

@@ -105,14 +105,16 @@ func (s *sequences) createSlot(ctx context.Context, name string, args []any) (st
 	return at.String(), err
 }
 
-// slotArguments has the first shard compute the arguments of each call. Streams checks the rights of the login user, so only those of another role are checked here.
+// slotArguments has the first shard compute the arguments of each call.
+// Streams checks the rights of the login user, so only those of another role are checked here.
 func (s *sequences) slotArguments(ctx context.Context, query string, params clientParams) (calls [][]any, err error) {
 	bind := bindNothing
 	if params.bind != nil {
 		results, _ := params.bind.ResultFormats()
 		bind = slices.Concat(params.bind.Rest[:len(params.bind.Rest)-len(results)], []byte{0, 0})
 	} else if strings.Contains(query, "$1") {
-		return nil, wire.Errorf(wire.CodeFeatureNotSupported, "EXECUTE cannot pass parameters to a function for replication slots").WithHint("Send the SELECT itself.")
+		return nil, wire.Errorf(wire.CodeFeatureNotSupported, "EXECUTE cannot pass parameters to a function for replication slots").
+			WithHint("Send the SELECT itself.")
 	}
 	if err := s.answers.receiveAll(); err != nil {
 		return nil, err

@@ -201,11 +201,12 @@ func (s *temporary) statement(sql string, types []byte, t *router.Template) *bac
 	return s.cluster.Statements.Intern(sql, types, s.stmt.snap.Schema.Version, s.parameters.reading)
 }
 
-// reached gives an error if a statement that uses temporary objects or single tables would run on another shard than the one that has them: the session is bound to that
-// shard, a comment names it, or a function runs there.
+// reached gives an error if a statement that uses temporary objects or single tables would run on another shard than the one that has them:
+// the session is bound to that shard, a comment names it, or a function runs there.
 func (s *temporary) reached(t *router.Template, shards []topology.ShardID) error {
 	if t.Traits.Single && len(shards) == 1 && shards[0] != firstShard {
-		return wire.Errorf(wire.CodeFeatureNotSupported, "the rows of single tables are on shard %s, and the statement runs on %s", s.shardName(firstShard), s.shardName(shards[0])).
+		return wire.Errorf(wire.CodeFeatureNotSupported, "the rows of single tables are on shard %s, and the statement runs on %s",
+			s.shardName(firstShard), s.shardName(shards[0])).
 			WithHint("Do not choose a shard or key for this statement.")
 	}
 	if !t.Traits.Temporary || len(shards) != 1 {
@@ -215,7 +216,8 @@ func (s *temporary) reached(t *router.Template, shards []topology.ShardID) error
 	if l == nil || shards[0] == l.shard {
 		return nil
 	}
-	err := wire.Errorf(wire.CodeFeatureNotSupported, "the temporary tables of this session are on shard %s, and the statement runs on %s", s.shardName(l.shard), s.shardName(shards[0]))
+	err := wire.Errorf(wire.CodeFeatureNotSupported, "the temporary tables of this session are on shard %s, and the statement runs on %s",
+		s.shardName(l.shard), s.shardName(shards[0]))
 	if t.Traits.First {
 		return err.WithHint("Select the rows first, and call the function for them in a statement of its own.")
 	}

@@ -50,7 +50,8 @@ func addFigures(sums map[string]map[string]float64, rows [][]string, schema *top
 			sums[row[0]] = map[string]float64{}
 		}
 		for name, figure := range figures {
-			if n, ok := figure.(float64); ok && n >= 0 && table != nil && (readFigure.MatchString(name) || rowFigure.MatchString(name) && !table.Kind.Replicated()) {
+			if n, ok := figure.(float64); ok && n >= 0 && table != nil &&
+				(readFigure.MatchString(name) || rowFigure.MatchString(name) && !table.Kind.Replicated()) {
 				sums[row[0]][name] += n
 			}
 		}

@@ -52,7 +52,8 @@ type boundTrial struct {
 	prep *prepared
 }
 
-// tryBind tries the statement of s.bindMessage. length is as for chooseReadMode. done says that the client has the answers to Bind and Execute, or gets the error.
+// tryBind tries the statement of s.bindMessage. length is as for chooseReadMode.
+// done says that the client has the answers to Bind and Execute, or gets the error.
 func (s *pipeline) tryBind(ctx context.Context, length int) (done bool, err error) {
 	b := &s.bindMessage
 	if p, err := s.names.lookup(b.Statement); err != nil || p.template.Try() == nil || s.rounds.repeat.runs {
@@ -76,7 +77,9 @@ func (s *pipeline) tryBind(ctx context.Context, length int) (done bool, err erro
 	}
 	s.planner.setArgs(p.sql, p.literals, b)
 	bound := &boundTrial{s, e, p}
-	return (&trial{runner: s.runner, template: t, filled: &p.filled, run: func(shard topology.ShardID) (bool, error) { return bound.run(ctx, shard) }}).tryFirst(ctx)
+	return (&trial{
+		runner: s.runner, template: t, filled: &p.filled, run: func(shard topology.ShardID) (bool, error) { return bound.run(ctx, shard) },
+	}).tryFirst(ctx)
 }
 
 // run tries one shard.

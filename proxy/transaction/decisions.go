@@ -108,7 +108,8 @@ func (d *Decisions) Install(ctx context.Context, shard *topology.Shard) error {
 				return err
 			}
 			if refused.Code == wire.CodeInsufficientPrivilege {
-				return refused.WithHint("cluster.service_user makes the schema shardproxy for commits over several shards: GRANT CREATE ON DATABASE … TO it, on shard %s.", shard.Name)
+				return refused.WithHint("cluster.service_user makes the schema shardproxy for commits over several shards: "+
+					"GRANT CREATE ON DATABASE … TO it, on shard %s.", shard.Name)
 			}
 		}
 	})
@@ -138,7 +139,8 @@ func (d *Decisions) outcome(ctx context.Context, first *topology.Shard, gid, bef
 		return false, err
 	}
 	err = d.service.On(ctx, first, func(c *backend.Conn) error {
-		if _, err := c.Rows(ctx, before+"INSERT INTO shardproxy.commits (gid, aborted) VALUES ("+backend.Literal(gid)+", true) ON CONFLICT DO NOTHING"); err != nil {
+		if _, err := c.Rows(ctx,
+			before+"INSERT INTO shardproxy.commits (gid, aborted) VALUES ("+backend.Literal(gid)+", true) ON CONFLICT DO NOTHING"); err != nil {
 			return err
 		}
 		rows, err := c.Rows(ctx, "SELECT aborted FROM shardproxy.commits WHERE gid = "+backend.Literal(gid))

@@ -23,7 +23,8 @@ type oldDecisions map[string][]string
 // forget deletes old decisions of some shards whose participants have all committed. Tombstones stay: a proxy that hangs may still want to commit. The
 // decisions of a participant that does not answer stay too.
 //
-// It reads the decisions of all shards first, and then asks the server of each participant once. So a shard gets the same few statements in a cluster of any size.
+// It reads the decisions of all shards first, and then asks the server of each participant once.
+// So a shard gets the same few statements in a cluster of any size.
 func (d *Decisions) forget(ctx context.Context, snap *topology.Snapshot, shards ...*topology.Shard) (failed error) {
 	silent := make(map[string]bool) // servers that have not answered: each may cost backend.ServiceTime
 	for len(shards) > 0 && ctx.Err() == nil {

@@ -20,7 +20,7 @@ import (
 // A restore point is one position in the WAL of each server. The positions are taken behind a barrier, so that each transaction over several shards is before
 // all positions or after all of them (docs/decisions/0047-a-restore-point-locks-the-decisions.md):
 //
-//	connect ──► lock shardproxy.commits ──► wait for COMMIT PREPARED ──► take the positions, first shard last ──────► COMMIT
+//	connect ──► lock shardproxy.commits ──► wait for COMMIT PREPARED ──► take the positions, first shard last ─────► COMMIT
 //	            └────────────────────────────── commits over several shards wait ───────────────────────────────────────┘
 
 const (

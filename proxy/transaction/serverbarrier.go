@@ -10,8 +10,8 @@ import (
 	"shardproxy/proxy/backend"
 )
 
-// A lock holds in one database only, and needs a connection there. But all databases of a server see its prepared transactions. So on a large cluster the barrier is
-// an empty prepared transaction on each server, for whose end shardproxy.pass_barrier waits. Recovery removes one that is left behind.
+// A lock holds in one database only, and needs a connection there. But all databases of a server see its prepared transactions. So on a large cluster the
+// barrier is an empty prepared transaction on each server, for whose end shardproxy.pass_barrier waits. Recovery removes one that is left behind.
 
 // barrierGID returns the name of that transaction.
 func barrierGID(cluster, shard string) string {

@@ -193,7 +193,7 @@ func (t *TwoPhase) countOn(shard string) string {
 	return fence.CountCrossing(bits.TrailingZeros32(uint32(GroupOf(other.Shard()))))
 }
 
-// markerSQL returns the SQL that writes a part's marker, before its last statement. It is "" unless Streamed is set.
+// markerSQL returns SQL that writes a part's marker, before its last statement. It is "" unless Streamed is set.
 func (t *TwoPhase) markerSQL(kind marker.Kind, shards ...string) string {
 	if !t.Streamed {
 		return ""
@@ -233,7 +233,8 @@ func (t *TwoPhase) prepare(lanes []Lane) (prepared []Lane, err error) {
 		case a.Refusal != nil && a.Refusal.Code == wire.CodeObjectNotInPrerequisite:
 			a.Refusal.Hint = "A transaction over several shards needs max_prepared_transactions above 0 on each of them."
 		case a.Refusal != nil && t.Defines && a.Refusal.Code == wire.CodeFeatureNotSupported && strings.Contains(a.Refusal.Message, "NOTIFY"):
-			a.Refusal.Hint = "An event trigger may notify on the first shard only. If its function does nothing else, send ALTER EVENT TRIGGER … ENABLE through the proxy, " +
+			a.Refusal.Hint = "An event trigger may notify on the first shard only. " +
+				"If its function does nothing else, send ALTER EVENT TRIGGER … ENABLE through the proxy, " +
 				"or disable it on the other shards."
 		case a.Lost: // the transaction may be prepared there, and keeps its locks until it is ended
 			l.LeaveOver("ROLLBACK PREPARED " + t.nameOn(l.Shard()))

@@ -236,7 +236,8 @@ func enableOurs(tables []*topology.Table) string {
 		names[i] = topology.Literal(t.SQL())
 	}
 	return "DO " + topology.Literal(`DECLARE command text; BEGIN
-		FOR command IN SELECT pg_catalog.format('ALTER TABLE %s ENABLE %s TRIGGER %I', t.tgrelid::pg_catalog.regclass, CASE WHEN always THEN 'ALWAYS' END, t.tgname)
+		FOR command IN SELECT pg_catalog.format('ALTER TABLE %s ENABLE %s TRIGGER %I', t.tgrelid::pg_catalog.regclass, `+
+		`CASE WHEN always THEN 'ALWAYS' END, t.tgname)
 			FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_proc p ON p.oid = t.tgfoid JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace,
 				LATERAL (SELECT pg_catalog.starts_with(t.tgname, '`+topology.ReferrerPrefix+`') OR n.nspname = '`+topology.PlaceSchema+`') a(always)
 			WHERE t.tgrelid = ANY (ARRAY[`+strings.Join(names, ", ")+

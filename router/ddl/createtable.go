@@ -227,7 +227,8 @@ func FallbackNotice(table, column, why, key string) string {
 func (p *Planner) placeAt(d *definition, key string) {
 	d.place(key)
 	at := slices.IndexFunc(d.columns, func(c topology.Column) bool { return c.Name == key })
-	p.Change.Create, p.Change.PlacementComment = &CreateTable{Name: d.name, Columns: d.columns, Kind: d.kind, Key: at}, &PlacementComment{d.name, topology.PlacementCommentOf(key)}
+	p.Change.Create, p.Change.PlacementComment = &CreateTable{Name: d.name, Columns: d.columns, Kind: d.kind, Key: at},
+		&PlacementComment{d.name, topology.PlacementCommentOf(key)}
 }
 
 // place sets the shard key, "" for a reference table.

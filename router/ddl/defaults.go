@@ -23,7 +23,8 @@ func (d *TimeDefaults) Align() string {
 	for i, c := range d.Columns {
 		columns[i] = topology.Literal(c)
 	}
-	return `SELECT pg_catalog.string_agg(pg_catalog.format('ALTER TABLE %s ALTER %I SET DEFAULT %s', d.adrelid::pg_catalog.regclass, a.attname, pg_catalog.pg_get_expr(d.adbin, d.adrelid)), ';')
+	return `SELECT pg_catalog.string_agg(pg_catalog.format('ALTER TABLE %s ALTER %I SET DEFAULT %s', d.adrelid::pg_catalog.regclass, ` +
+		`a.attname, pg_catalog.pg_get_expr(d.adbin, d.adrelid)), ';')
 		FROM pg_catalog.pg_attrdef d JOIN pg_catalog.pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
 		WHERE d.adrelid = pg_catalog.to_regclass(` + topology.Literal(d.Table.SQL()) +
 		`) AND a.attgenerated = '' AND a.attname IN (` + strings.Join(columns, ", ") + `)`

@@ -78,7 +78,8 @@ func resetBy(c *pg.Constraint) []string {
 func (p *Planner) resetKey(d *definition, c *pg.Constraint) {
 	if d.kind.ByKey() && slices.Contains(resetBy(c), d.key) {
 		p.refuse("the foreign key would change the shard key "+quoteName(d.name.Name)+"."+quoteName(d.key)+" of a row",
-			"Use ON DELETE CASCADE, or SET NULL (…) of the other columns. If no rule names the table, you can add the foreign key by a statement of its own: the rows then get another place.")
+			"Use ON DELETE CASCADE, or SET NULL (…) of the other columns. "+
+				"If no rule names the table, you can add the foreign key by a statement of its own: the rows then get another place.")
 	}
 }
 

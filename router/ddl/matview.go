@@ -40,7 +40,8 @@ func (p *Planner) ComputeView(s *pg.CreateTableAsStmt) bool {
 	for taken(topology.QuerySuffix) || taken(topology.RowsSuffix) { // by one that had the name before
 		base += "~"
 	}
-	query, rows := topology.TableName{Schema: topology.IndexSchema, Name: base + topology.QuerySuffix}, topology.TableName{Schema: topology.IndexSchema, Name: base + topology.RowsSuffix}
+	query, rows := topology.TableName{Schema: topology.IndexSchema, Name: base + topology.QuerySuffix},
+		topology.TableName{Schema: topology.IndexSchema, Name: base + topology.RowsSuffix}
 	view := sqltree.Parse("CREATE VIEW " + query.SQL() + " AS SELECT")
 	view.GetViewStmt().Aliases, view.GetViewStmt().Query = s.Into.ColNames, s.Query
 	create := proto.Clone(s).(*pg.CreateTableAsStmt)
@@ -114,8 +115,10 @@ func checkConcurrent(view topology.TableName) string {
 		`::pg_catalog.regclass AND relkind = 'm' AND pg_catalog.pg_has_role(relowner, 'USAGE');
 		IF NOT v.relispopulated THEN
 			RAISE feature_not_supported USING MESSAGE = 'CONCURRENTLY cannot be used when the materialized view is not populated';
-		ELSIF FOUND AND NOT EXISTS (SELECT FROM pg_catalog.pg_index WHERE indrelid = v.oid AND indisunique AND indisvalid AND indpred IS NULL AND indexprs IS NULL) THEN
-			RAISE object_not_in_prerequisite_state USING MESSAGE = pg_catalog.format('cannot refresh materialized view "%s.%I" concurrently', v.relnamespace::pg_catalog.regnamespace, v.relname),
+		ELSIF FOUND AND NOT EXISTS (SELECT FROM pg_catalog.pg_index WHERE indrelid = v.oid AND indisunique`+
+		` AND indisvalid AND indpred IS NULL AND indexprs IS NULL) THEN
+			RAISE object_not_in_prerequisite_state USING MESSAGE = pg_catalog.format('cannot refresh materialized view "%s.%I" concurrently', `+
+		`v.relnamespace::pg_catalog.regnamespace, v.relname),
 				HINT = 'Create a unique index with no WHERE clause on one or more columns of the materialized view.';
 		END IF; END`)
 }

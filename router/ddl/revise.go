@@ -45,7 +45,8 @@ func (p *Planner) withdrawChoice(s *pg.AlterTableStmt, table *topology.Table) *t
 		quoteName(table.Name) + " is a reference table now, unless it is empty and has another owner")
 	p.changePlacement(&PlacementChange{Table: table, Runs: true})
 	reference := *table
-	reference.Kind, reference.Key, reference.KeyType, reference.ReferredByChildren, reference.PlacementComment = topology.Reference, -1, topology.KeyNone, nil, topology.PlacementCommentOf("")
+	reference.Kind, reference.Key, reference.KeyType, reference.ReferredByChildren, reference.PlacementComment = topology.Reference,
+		-1, topology.KeyNone, nil, topology.PlacementCommentOf("")
 	return &reference
 }
 
