@@ -16,6 +16,9 @@ func MovingTime(s string) bool {
 
 // IsNow reports whether a literal, with its quotes, is a name of the transaction's time.
 func IsNow(literal string) bool {
+	if literal != "" && Lower(literal[0]) == 'e' {
+		literal = literal[1:]
+	}
 	return len(literal) == 5 && strings.EqualFold(literal, "'now'") || len(literal) == 7 && strings.EqualFold(literal, "'now()'")
 }
 
