@@ -17,7 +17,7 @@ import (
 //	admit ──► start ──► try ──► route ──► execute ──► afterwards
 //
 // runner.run takes all steps. The extended protocol takes admit, try and route at Bind, and the others at Execute.
-// A feature that concerns all statements belongs into one of the steps, and never into an entry.
+// A feature that concerns all statements belongs in one of the steps, and never in an entry.
 
 // errPlanAgain says that routing has changed the schema. The statement has had no effect, and needs a new plan.
 var errPlanAgain = errors.New("the statement must be planned again")
