@@ -17,7 +17,8 @@ import (
 // asWritten says that the steps run only the client's text and what the schema needs; else they may send any statements.
 func (d *DDL) Transact(ctx context.Context, shards []topology.ShardID, asWritten bool, steps func() (string, error)) error {
 	s := d.s.several
-	s.stmt.changes.onEachCopy, s.stmt.attempt.start = asWritten && s.stmt.changes.cascades, s.out.Position()
+	s.stmt.changes.onEachCopy = asWritten && s.stmt.changes.cascades
+	s.beginAnswer()
 	shards = d.Present(shards)
 	if err := s.claimAll(ctx, d.t, shards, true); err != nil {
 		return err

@@ -79,9 +79,6 @@ func (s *runner) executePrepared(ctx context.Context, t *router.Template, p *pre
 	if !isOurs(p.template) {
 		r.command = &executeCommand{template: t, sql: sql, types: p.types}
 		r.params = r.command
-		if e := s.stmt.history.evaluated; e != nil && e.sql == sql {
-			r.bindTo(&boundPortal{message: e.message, statement: p.statement})
-		}
 		if s.routes.Replicated {
 			s.chooseReadMode(p.template)
 		}
@@ -146,22 +143,27 @@ func (s *runner) sendExecute(ctx context.Context, r *request, shard topology.Sha
 	if err != nil {
 		return err
 	}
-	st := s.statementFor(r.prepared, text)
-	if st.Name != "" && l.conn.Has(st) && !l.needsTime(text) {
-		l.latest = st
-	} else {
-		if st.Name == "" {
-			l.parseOnce(text, typesFor(st, parseHidden))
-		} else {
-			s.answers.sendParse(l, st, parseHidden)
-		}
-		if err := s.answers.syncAll([]*lane{l}); err != nil {
-			return err
-		}
+	name, err := s.prepareOn(l, s.statementFor(r.prepared, text))
+	if err != nil {
+		return err
 	}
 	defer func(outer filledText) { s.stmt.filled = outer }(s.stmt.filled)
-	text, s.stmt.filled = r.command.renamed(cmp.Or(st.Name, onceStatement), s.stmt.filled.orNil())
+	text, s.stmt.filled = r.command.renamed(name, s.stmt.filled.orNil())
 	return s.several.runPlanOn(ctx, shard, r.template, text)
+}
+
+// prepareOn makes sure that a backend has a statement, and returns the name by which SQL EXECUTE finds the statement.
+func (s *runner) prepareOn(l *lane, st *backend.Statement) (name string, _ error) {
+	switch {
+	case st.Name == "":
+		l.parseOnce(st.SQL, typesFor(st, parseHidden))
+	case l.conn.Has(st) && !l.needsTime(st.SQL):
+		l.latest = st
+		return st.Name, nil
+	default:
+		s.answers.sendParse(l, st, parseHidden)
+	}
+	return cmp.Or(st.Name, onceStatement), s.answers.syncAll([]*lane{l})
 }
 
 // onceStatement is the name of a prepared statement that serves one EXECUTE.

@@ -40,6 +40,9 @@ func (s *runner) run(ctx context.Context, r *request) error {
 	default:
 		return s.runUtility(ctx, t, r.sql)
 	}
+	if e := s.stmt.history.evaluated; e != nil && r.command != nil && e.sql == r.command.sql {
+		r.bindTo(&boundPortal{message: e.message, statement: r.prepared.statement})
+	}
 	if s.mayTry(t) {
 		if done, err := s.tryText(ctx, *r); done {
 			return err
@@ -101,7 +104,7 @@ func (s *runner) route(ctx context.Context, r *request) (to route, err error) {
 	return route{}, err
 }
 
-// execute runs a request on its route, and notes what it has left on the shards.
+// execute runs a request on its route, and notes the state that the statement has left on the shards.
 func (s *runner) execute(ctx context.Context, r *request, to route) error {
 	t := r.template
 	if r.command != nil || leavesState(t) { // the shards are needed after other texts were routed
@@ -115,12 +118,12 @@ func (s *runner) execute(ctx context.Context, r *request, to route) error {
 	if to.interpreted {
 		return s.runScript(ctx, r.sql, r.bound)
 	}
-	if r.bound != nil { // other statements may have run since it was routed
+	if r.bound != nil { // other statements may have run since the request was routed
 		s.planner.setArgs(r.sql, r.literals, r.params)
 	}
 	s.warn(t)
 	var err error
-	if r.open != nil || r.copy != nil && t.Traits.Write { // these cannot run again
+	if r.open != nil || r.copy != nil && t.Traits.Write { // an open portal and a COPY that writes cannot run again
 		err = s.send(ctx, r, to)
 	} else {
 		err = s.checkedAfter(ctx, t, to.shards, func() error { return s.send(ctx, r, to) })

@@ -101,7 +101,8 @@ func (s *settler) trusting(ctx context.Context, t *router.Template, p execute.Fr
 		return err != nil, err
 	}
 	s.tx.trusted++
-	s.tx.reported, s.stmt.attempt.start = true, s.out.Position()
+	s.tx.reported = true
+	s.beginAnswer()
 	s.backends.wantIdentity(l, t)
 	l.writes(s.stmt.args.Keys)
 	l.execute("SAVEPOINT " + keysSavepoint)

@@ -20,8 +20,8 @@ const revokedBytesMax = 32 << 20
 // have been sent. The change is part of the statement's transaction.
 // With revoked, the caller plans the statement again; with neither result, the refusal stands.
 func (s *runner) revokeChoice(ctx context.Context, t *router.Template, sql string, failed error) (revoked bool, err error) {
-	reason, ok := failed.(*router.Error)
-	if !ok || reason.Code != wire.CodeFeatureNotSupported || looksUp(failed) || s.tx.Failed || s.parameters.modes().readOnly {
+	reason, _ := failed.(*router.Error)
+	if !isUnsupported(failed) || looksUp(failed) || s.tx.Failed || s.parameters.modes().readOnly {
 		return false, nil
 	}
 	sql = strings.Clone(sql)

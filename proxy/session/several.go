@@ -62,7 +62,8 @@ func (s *statement) needsBlockOnOne() bool {
 // begin tells the session of a statement over several shards.
 func (s *statement) begin(asWritten bool) {
 	t := s.Template
-	s.stmt.attempt.start, s.stmt.tables = s.out.Position(), t.Tables
+	s.beginAnswer()
+	s.stmt.tables = t.Tables
 	s.stmt.changes.onEachCopy, s.stmt.changes.cascades = len(t.Routing.Reads) > 0 || t.Kind == router.All && asWritten, t.Kind == router.All && t.Traits.Write
 }
 

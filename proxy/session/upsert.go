@@ -16,7 +16,8 @@ import (
 func (s *statement) Try(ctx context.Context, write func() (string, error)) (tag string, taken bool, err error) {
 	defer s.out.Hold(holdMax)()
 	unanswered := s.stmt.attempt.start
-	s.stmt.attempt.upserts, s.stmt.attempt.start = true, s.out.Position() // the rows of an outer statement stay
+	s.stmt.attempt.upserts = true
+	s.beginAnswer() // the rows of an outer statement stay
 	defer func() { s.stmt.attempt.upserts, s.stmt.attempt.start = false, unanswered }()
 	tag, err = s.savepointed(false, func() (string, error) {
 		tag, err := write()
