@@ -5,11 +5,11 @@ import (
 	"time"
 
 	"shardproxy/internal/timelimit"
-	"shardproxy/proxy/session"
+	"shardproxy/proxy/clients"
 	"shardproxy/wire"
 )
 
-// peerTagMask is the greatest tag of a proxy: see session.TagShift.
+// peerTagMask is the greatest tag of a proxy: see clients.TagShift.
 const peerTagMask = 1<<10 - 1
 
 // cancelTime bounds the work for one CancelRequest.
@@ -20,7 +20,7 @@ const cancelTime = 10 * time.Second
 func (s *Server) Cancel(ctx context.Context, key wire.CancelKey) {
 	ctx, stop := context.WithTimeout(ctx, timelimit.Of(cancelTime))
 	defer stop()
-	tag := key.PID >> session.TagShift
+	tag := key.PID >> clients.TagShift
 	if s.CancelHere(ctx, key) {
 		return
 	}

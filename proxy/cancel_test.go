@@ -4,8 +4,8 @@ import (
 	"context"
 	"testing"
 
+	"shardproxy/proxy/clients"
 	"shardproxy/proxy/cluster"
-	"shardproxy/proxy/session"
 	"shardproxy/wire"
 )
 
@@ -26,14 +26,14 @@ func TestCancelIsPassedOn(t *testing.T) {
 	for _, key := range []wire.CancelKey{
 		{PID: mine.pid, Secret: string(mine.key)}, // here
 		{PID: mine.pid, Secret: "theirs"},         // of a peer with our tag
-		{PID: 9<<session.TagShift | 4, Secret: "x"},
+		{PID: 9<<clients.TagShift | 4, Secret: "x"},
 		{PID: 5, Secret: "x"},         // of a proxy that is alone
 		{PID: 1<<30 | 5, Secret: "x"}, // of a console
 	} {
 		s.Cancel(t.Context(), key)
 		s.CancelHere(t.Context(), key)
 	}
-	want := []forwarded{{7, mine.pid, "theirs"}, {9, 9<<session.TagShift | 4, "x"}}
+	want := []forwarded{{7, mine.pid, "theirs"}, {9, 9<<clients.TagShift | 4, "x"}}
 	if len(got) != 2 || got[0] != want[0] || got[1] != want[1] {
 		t.Errorf("passed on: %v, want %v", got, want)
 	}

@@ -5,7 +5,7 @@ import (
 
 	"shardproxy/changes"
 	"shardproxy/proxy/cluster"
-	"shardproxy/proxy/session"
+	"shardproxy/proxy/parameters"
 	"shardproxy/wire"
 )
 
@@ -29,7 +29,7 @@ func (s *Server) serveChanges(conn *wire.ClientConn, accepted *wire.Accepted, us
 	if shard != "" {
 		login.Database += "@" + shard
 	}
-	settings, _, err := session.StartupSettings(accepted.Startup.Params)
+	settings, _, err := parameters.FromStartup(accepted.Startup.Params)
 	if e, ok := errors.AsType[*wire.Error](err); ok {
 		return s.refuse(accepted.Conn, e)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"shardproxy/proxy/backend"
+	"shardproxy/proxy/clients"
 	"shardproxy/proxy/cluster"
 	"shardproxy/proxy/session"
 	"shardproxy/wire"
@@ -63,7 +64,7 @@ func (s *Server) Explain(sql string) ([]string, *wire.Error) {
 }
 
 // ClientInfo is one session as SHOW CLIENTS gives it.
-type ClientInfo = session.ClientInfo
+type ClientInfo = clients.ClientInfo
 
 // Clients lists the sessions.
 func (s *Server) Clients() []ClientInfo { return s.sessions.Clients() }

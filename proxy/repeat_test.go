@@ -9,8 +9,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"shardproxy/proxy/attempt"
 	"shardproxy/proxy/cluster"
-	"shardproxy/proxy/session"
 	"shardproxy/topology"
 )
 
@@ -162,7 +162,7 @@ func TestOutlastsManyMaps(t *testing.T) {
 			k.fence(0, next)
 			k.lease(time.Now()) // so that triggers refuse what follows
 			c.send(messages...)
-			for i := range 2 * session.RefusalsMax {
+			for i := range 2 * attempt.RefusalsMax {
 				waitFor(t, "the proxy asks for a later map", func() bool { return told.Load() == uint64(next.Epoch) })
 				later, err := next.Apply(topology.BurnEpoch{})
 				if err != nil {

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"shardproxy/internal/sleep"
-	"shardproxy/proxy/session"
+	"shardproxy/proxy/clients"
 	"shardproxy/wire"
 )
 
@@ -46,7 +46,7 @@ const quietMax = time.Second
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.draining.Store(true)
 	defer s.closeConsoles()
-	s.Pools.Abandon(session.ErrShuttingDown()) // nobody could resume
+	s.Pools.Abandon(clients.ErrShuttingDown()) // nobody could resume
 	done := make(chan struct{})
 	go func() {
 		s.wg.Wait()

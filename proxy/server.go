@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"shardproxy/changes"
+	"shardproxy/proxy/clients"
 	"shardproxy/proxy/cluster"
 	"shardproxy/proxy/define"
 	"shardproxy/proxy/session"
@@ -49,7 +50,7 @@ type Server struct {
 	draining        atomic.Bool
 	unauthenticated atomic.Int32
 
-	sessions *session.Registry
+	sessions *session.Sessions
 	wg       sync.WaitGroup
 
 	alone sync.Mutex // held while setRuleAlone changes the map
@@ -67,7 +68,7 @@ func NewServer(cfg cluster.Config) (*Server, error) {
 		return nil, err
 	}
 	s.changes.Cluster, s.changes.Dial = s.Cluster, s.dialAs
-	s.sessions = session.NewRegistry(s.Cluster, define.Run, &s.changes)
+	s.sessions = &session.Sessions{Registry: clients.NewRegistry(s.Cluster), Define: define.Run, Streams: &s.changes}
 	s.Reload(&cfg.Live)
 	s.consoles, s.closeConsoles = context.WithCancel(context.Background())
 	s.deadlocks = transaction.NewDeadlocks(transaction.DeadlocksConfig{
@@ -93,7 +94,7 @@ func (s *Server) setRuleAlone(_ context.Context, change func(*topology.KeyRules)
 // Where the rules for tables have changed, the schema is read again first. A map with a hold has Publish wait for what was planned before.
 func (s *Server) Publish(next *topology.Snapshot) {
 	s.Schema.Publish(next)
-	s.sessions.AwaitInFlight(next, session.InFlightLooks)
+	s.sessions.AwaitInFlight(next, clients.InFlightLooks)
 }
 
 // Ready gives the reasons why the server should get no clients, none where it should.

@@ -17,6 +17,7 @@ type Statement struct {
 	Name  string
 	SQL   string
 	Types []byte // declared parameter types, 4 bytes each
+	Token uint64 // of a client's unnamed statement: it tells one Parse from another, see Conn.Unnamed; else 0
 
 	store      *Statements                 // nil: not interned
 	key        string                      // its key in store; SQL is a substring of the key

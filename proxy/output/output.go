@@ -9,11 +9,14 @@ import (
 // Output is the destination of all messages for one client.
 type Output struct {
 	stream *wire.Stream
+	round  Position // see BeginRound
+	muted  bool
 	corked bool
 	hold   int // bytes: see Hold
 
 	collected []byte // the answers of all open calls of Collect, the innermost last
 	target    target
+	watched   *Outcome
 }
 
 // Position is a point between two messages of an Output. Later points are greater.
@@ -79,8 +82,24 @@ func (o *Output) Flush() error {
 	return o.stream.Flush()
 }
 
-// FlushTo sends the output before p, which must not lie within a call of Collect.
-func (o *Output) FlushTo(p Position) { o.stream.FlushTo(int64(p)) }
+// BeginRound notes that the answers of a further round follow, and returns their position. It must not be called within Collect.
+func (o *Output) BeginRound() Position {
+	o.round = o.Position()
+	return o.round
+}
+
+// FlushEarlierRounds sends the output before BeginRound. The current round can still run again afterwards.
+func (o *Output) FlushEarlierRounds() { o.stream.FlushTo(int64(o.round)) }
+
+// Mute is for a client that has got an error. Until unmute, lanes drop the answers of shards. Calls nest.
+func (o *Output) Mute() (unmute func()) {
+	before := o.muted
+	o.muted = true
+	return func() { o.muted = before }
+}
+
+// Muted reports whether a Mute is in force.
+func (o *Output) Muted() bool { return o.muted }
 
 // Cork keeps Pause from sending, until Uncork. A few kilobytes of output can then be taken back.
 func (o *Output) Cork() { o.corked = true }
@@ -111,19 +130,6 @@ func (o *Output) TakeBack(p Position) bool {
 	}
 	o.collected = o.collected[:o.offsetOf(p)]
 	return o.stream.TakeBack(min(int64(p), o.stream.Given()))
-}
-
-// Since returns the messages after p, valid until the next write. whole is false if a part has been sent or dropped.
-// Within Collect, p must not lie before that call.
-func (o *Output) Since(p Position) (_ Messages, whole bool) {
-	switch {
-	case !o.Holds(p), o.target.overflowed:
-		return nil, false
-	case o.target.collects:
-		return o.collected[o.offsetOf(p):], true
-	}
-	unsent := o.stream.Append()
-	return unsent[min(int(int64(p)-o.stream.BytesWritten), len(unsent)):], true
 }
 
 // offsetOf returns how many collected bytes lie before p.

@@ -1,55 +1,75 @@
 package session
 
-import "shardproxy/proxy/cluster"
+import (
+	"shardproxy/proxy/attempt"
+	"shardproxy/proxy/branch"
+	"shardproxy/proxy/clients"
+	"shardproxy/proxy/cluster"
+	"shardproxy/proxy/constraints"
+	"shardproxy/proxy/copier"
+	"shardproxy/proxy/dispatch"
+	"shardproxy/proxy/fanout"
+	"shardproxy/proxy/locate"
+	"shardproxy/proxy/output"
+	"shardproxy/proxy/parameters"
+	"shardproxy/proxy/quota"
+	"shardproxy/proxy/replicas"
+	"shardproxy/proxy/sequence"
+	"shardproxy/proxy/settings"
+	"shardproxy/proxy/transaction"
+)
 
-// core holds the parts of a session that statements run on: the client, the backends, and the transaction. A part uses
-// only the parts below it in this picture. Two functions lead back up, as they run further statements:
-// planner.revokeChoice and residue.clean.
-//
-//	planner                       the map, and the shards of a statement
-//	control, residue              BEGIN, COMMIT, savepoints; state that triggers and functions leave on backends
-//	backends                      connections with the session's settings and transaction
-//	temporary                     the session's temporary tables
-//	answers                       what backends answer
-//	inUse, replicas, quota        give backends back; which replica may answer; limits
-//	presence, parameters, names   how others see the session; its settings; its prepared statements and portals
-//	conversation                  the client, its transaction, round and statement
-//
-// Only the task that runs the session may use the fields, except where a field's comment says otherwise.
+// core has all parts of a session. A part of another package uses only the parts before it.
 type core struct {
-	conversation
+	sessions    *Sessions
+	cluster     *cluster.Cluster
+	client      *clients.Client
+	out         *output.Output
+	round       *attempt.Round
+	stmt        *attempt.Statement
+	params      *parameters.Parameters
+	quota       *quota.Quota
+	reads       *replicas.Reads
+	branches    *branch.Set
+	tx          *branch.Transaction
+	fanout      *fanout.Sender
+	settings    *settings.Keeper
+	numbers     *sequence.Numbers
+	locate      *locate.Locator
+	constraints *constraints.Settler
+	dispatch    *dispatch.Dispatcher
+	copier      *copier.Copier
 
-	names      names
-	presence   presence
-	parameters parameters
-	quota      quota
-	replicas   replicas
-	inUse      inUse
-	answers    answers
-	temporary  temporary
-	backends   backends
-	control    control
-	residue    residue
-	planner    planner
+	names     *names
+	answers   *answers
+	rounds    *rounds
+	sequences *sequences
+	runner    *runner
+	pipeline  *pipeline
 }
 
-// assemble gives each part pointers to the parts that it uses.
-func (s *core) assemble(shared *cluster.Cluster) {
-	talk := &s.conversation
-	s.cluster, s.stmt, s.parameters.bound = shared, new(statementState), unbound
-	s.names.conversation = talk
-	s.presence.conversation, s.presence.waiter.HungUp = talk, s.presence.hungUp
-	s.parameters.conversation = talk
-	s.quota.conversation, s.quota.presence, s.quota.parameters = talk, &s.presence, &s.parameters
-	s.replicas = replicas{talk, &s.presence, &s.quota}
-	s.inUse = inUse{conversation: talk, presence: &s.presence, quota: &s.quota, replicas: &s.replicas, residue: &s.residue}
-	s.answers = answers{conversation: talk, names: &s.names, presence: &s.presence, parameters: &s.parameters, inUse: &s.inUse}
-	s.temporary = temporary{conversation: talk, parameters: &s.parameters, answers: &s.answers}
-	s.backends = backends{talk, &s.names, &s.presence, &s.parameters, &s.quota, &s.replicas, &s.inUse, &s.answers}
-	s.control = control{talk, &s.names, &s.presence, &s.parameters, &s.quota, &s.replicas, &s.inUse, &s.answers, &s.backends, &s.temporary, &s.residue}
-	s.residue = residue{talk, &s.parameters, &s.answers, &s.temporary, &s.control}
-	s.planner = planner{
-		conversation: talk, names: &s.names, presence: &s.presence, parameters: &s.parameters, inUse: &s.inUse, answers: &s.answers,
-		backends: &s.backends, control: &s.control, temporary: &s.temporary, residue: &s.residue,
-	}
+// newSession connects the parts of a session. The last argument of a constructor is the only way from that part to a later one.
+func newSession(sessions *Sessions, client *clients.Client) *clientSession {
+	s := &core{sessions: sessions, cluster: client.Cluster, client: client, out: &client.Out}
+	s.names, s.answers, s.rounds = &names{core: s}, &answers{core: s}, &rounds{core: s}
+	s.sequences, s.runner, s.pipeline = &sequences{core: s}, &runner{core: s}, &pipeline{core: s}
+
+	block := new(transaction.Block)
+	s.round = attempt.NewRound(client, block)
+	s.stmt = attempt.NewStatement(client, s.round)
+	s.params = parameters.New(client, block, s.round, s.stmt)
+	s.quota = quota.New(client, s.stmt, s.params)
+	s.reads = replicas.New(client, block, s.round, s.stmt, s.params, s.quota)
+	s.branches = branch.NewSet(client, block, s.round, s.stmt, s.params, s.quota, s.reads, observer{s})
+	s.tx = s.branches.Tx
+	s.fanout = fanout.New(client, s.round, s.stmt, s.branches)
+	s.settings = settings.New(client, s.round, s.params, s.reads, s.branches, s.fanout)
+	s.numbers = new(sequence.For(s.sequences))
+	s.locate = locate.New(client, s.stmt, s.params, s.reads, s.branches, s.fanout, s.numbers, func() bool { return s.constraints.LacksParents() })
+	s.constraints = constraints.New(client, s.round, s.stmt, s.params, s.branches, s.fanout, s.settings, s.locate, s.runner.runDeferredText)
+	s.dispatch = dispatch.New(
+		client, s.round, s.stmt, s.params, s.quota, s.reads, s.branches, s.fanout, s.settings, s.numbers, s.locate, s.constraints, s.runner,
+	)
+	s.copier = copier.New(client, s.stmt, s.params, s.quota, s.reads, s.branches, s.fanout, s.numbers, s.locate, s.constraints, s.dispatch, s.runner.Draw)
+	return &clientSession{s}
 }

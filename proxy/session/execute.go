@@ -3,10 +3,14 @@ package session
 import (
 	"context"
 	"encoding/binary"
-	"slices"
 	"strings"
 
+	"shardproxy/proxy/attempt"
+	"shardproxy/proxy/branch"
+	"shardproxy/proxy/dispatch"
 	"shardproxy/proxy/execute"
+	"shardproxy/proxy/lane"
+	"shardproxy/proxy/locate"
 	"shardproxy/router"
 	"shardproxy/topology"
 	"shardproxy/wire"
@@ -53,7 +57,7 @@ func (s *pipeline) describeStatement(ctx context.Context, name string) error {
 		if err := s.sendOwedParse(ctx); err != nil {
 			return err
 		}
-		if err := s.answers.receiveAll(); err != nil {
+		if err := s.branches.ReceiveAll(); err != nil {
 			return err
 		}
 		s.out.SetAppended(append(s.out.Append(), 't', 0, 0, 0, 6, 0, 0)) // no parameters
@@ -61,28 +65,26 @@ func (s *pipeline) describeStatement(ctx context.Context, name string) error {
 		return nil
 	}
 	if s.tx.Failed {
-		return errAborted()
+		return attempt.ErrAborted()
 	}
 	s.names.noteUse(p)
-	l, err := s.joinThere(ctx, s.shardForParse(p), false)
+	b, err := s.joinThere(ctx, s.shardForParse(p), false)
 	if err != nil {
 		return err
 	}
-	s.answers.sendParse(l, p.statement, s.names.takeParseReply(p))
-	l.send(func(dst []byte) []byte { return wire.AppendDescribe(dst, 'S', p.statement.Name) })
-	l.await(describeReply)
-	l.asked = append(l.asked, question{statement: p.statement, client: p})
-	return s.relabelled(l, s.tx.headOf(p.template))
+	b.SendParse(p.statement, s.names.takeParseReply(p))
+	b.DescribeForClient(p.statement, p.template.Kind == router.Cursor, p.takeParameters)
+	return s.relabelled(b, s.tx.HeadOf(p.template))
 }
 
 // relabelled waits for a description whose columns the client is to get as in head, which is a RowDescription. If head
 // is nil the client gets the shard's own, and nothing is waited for.
-func (s *pipeline) relabelled(l *lane, head []byte) error {
-	if l.head = head; head == nil {
+func (s *pipeline) relabelled(b *branch.Branch, head []byte) error {
+	if b.Head = head; head == nil {
 		return nil
 	}
-	defer func() { l.head = nil }()
-	return s.answers.receive(l)
+	defer func() { b.Head = nil }()
+	return b.Receive()
 }
 
 // describeOurs describes the rows of a statement that the proxy answers itself.
@@ -93,9 +95,9 @@ func (s *pipeline) describeOurs(t *router.Template) {
 	case router.Export:
 		s.out.SetAppended(wire.AppendRowDescription(s.out.Append(), []wire.Field{{Name: exportColumn, Type: wire.OIDText}}))
 	case router.Explain:
-		s.out.SetAppended(wire.AppendRowDescription(s.out.Append(), []wire.Field{{Name: explainColumn, Type: wire.OIDText}}))
+		s.out.SetAppended(wire.AppendRowDescription(s.out.Append(), []wire.Field{{Name: dispatch.ExplainColumn, Type: wire.OIDText}}))
 	default:
-		s.answers.local(localNoData)
+		s.answers.local(lane.LocalNoData)
 	}
 }
 
@@ -105,14 +107,14 @@ func (s *pipeline) describePortal(ctx context.Context, name string) error {
 		return err
 	}
 	if s.tx.Failed && at.prep.template.Traits.Returns {
-		return errAborted()
+		return attempt.ErrAborted()
 	} else if s.tx.Failed {
-		s.answers.local(localNoData)
+		s.answers.local(lane.LocalNoData)
 		return nil
 	}
 	switch at.kind {
 	case ours:
-		if err := s.answers.receiveAll(); err != nil {
+		if err := s.branches.ReceiveAll(); err != nil {
 			return err
 		}
 		s.describeOurs(at.prep.template)
@@ -121,34 +123,28 @@ func (s *pipeline) describePortal(ctx context.Context, name string) error {
 		if err := s.reroute(ctx, at); err != nil {
 			return err
 		}
-		l, err := s.join(ctx, s.backends.firstOf(at.prep.template, at.bound.shards), false)
+		b, err := s.join(ctx, s.branches.Home.FirstOf(at.prep.template, at.bound.shards), false)
 		if err != nil {
 			return err
 		}
-		s.answers.sendParse(l, at.bound.statement, parseHidden)
-		l.send(func(dst []byte) []byte {
-			dst = wire.AppendBind(dst, ownPortal, at.bound.statement.Name, at.bound.message.Rest)
-			dst = wire.AppendDescribe(dst, 'P', ownPortal)
-			return wire.AppendClose(dst, 'P', ownPortal)
-		})
-		l.await(bindHidden)
-		l.await(describeReply)
-		l.await(closePortal)
+		b.SendParse(at.bound.Statement, lane.ParseHidden)
+		b.Bind(lane.OwnPortal, at.bound.Statement.Name, at.bound.Message.Rest, lane.BindHidden)
+		b.Describe('P', lane.OwnPortal, lane.DescribeReply)
+		b.CloseOwn(lane.OwnPortal)
 		return nil
 	}
-	l, err := s.joinThere(ctx, at.shard, false)
+	b, err := s.joinThere(ctx, at.shard, false)
 	if err != nil {
 		return err
 	}
-	if name == "" && l.unnamed == portalLost {
-		return s.describeLost(l, at)
+	if name == "" && b.LostUnnamed() {
+		return s.describeLost(b, at)
 	}
-	l.send(func(dst []byte) []byte { return wire.AppendDescribe(dst, 'P', l.portalName(name)) })
-	l.await(describeReply)
+	b.Describe('P', b.PortalName(name), lane.DescribeReply)
 	if at.head != nil {
-		return s.relabelled(l, at.head)
+		return s.relabelled(b, at.head)
 	}
-	return s.relabelled(l, s.tx.headOf(at.prep.template))
+	return s.relabelled(b, s.tx.HeadOf(at.prep.template))
 }
 
 // execute handles Execute.
@@ -164,18 +160,18 @@ func (s *pipeline) execute(ctx context.Context, body []byte) error {
 	}
 	t := at.prep.template
 	if s.tx.Failed && !ends(t) {
-		return errAborted()
+		return attempt.ErrAborted()
 	}
-	if _, err := s.residue.follow(t); err != nil {
+	if _, err := s.settings.Follow(t); err != nil {
 		return err
 	}
 	s.runner.start(t, at.prep.sql)
-	s.countStatement(t, at.prep.filled.clientText(at.prep.sql))
-	s.stmt.filled, s.tx.policyValues = at.prep.filled, at.policyValues // another Bind may have come since this portal's
+	s.runner.countStatement(t, at.prep.filled.ClientText(at.prep.sql))
+	s.stmt.Filled, s.tx.PolicyValues = at.prep.filled, at.policyValues // another Bind may have come since this portal's
 	s.rounds.repeat.noteExecute(s, at, body)
 	switch at.kind {
 	case ours:
-		if err := s.answers.receiveAll(); err != nil {
+		if err := s.branches.ReceiveAll(); err != nil {
 			return err
 		}
 		if at.left != nil {
@@ -184,45 +180,45 @@ func (s *pipeline) execute(ctx context.Context, body []byte) error {
 		at.left = endedPortal(at.prep)
 		return s.executeOurs(ctx, at.prep)
 	case onShards:
-		s.held.statement, s.held.snapshot = t, t.TakesSnapshot() // other statements may have run since its Bind
-		if err := s.answers.receiveAll(); err != nil {
+		s.branches.ResumeStatement(t) // other statements may have run since its Bind
+		if err := s.branches.ReceiveAll(); err != nil {
 			return err
 		}
 		return s.executeOnShards(ctx, at, name, limit)
 	}
-	l, err := s.joinThere(ctx, at.shard, t.Traits.Write)
+	b, err := s.joinThere(ctx, at.shard, t.Traits.Write)
 	if err != nil {
 		return err
 	}
-	if name == "" && l.unnamed == portalLost {
-		if err := s.answers.receive(l); err != nil {
+	if name == "" && b.LostUnnamed() {
+		if err := b.Receive(); err != nil {
 			return err
 		}
 		return s.giveLeft(endedPortal(at.prep), name, limit)
 	}
-	if t.Traits.Write && !s.backends.isConnected(l) {
-		return s.answers.lose(l, errClosedIdle)
+	if t.Traits.Write && !s.branches.IsConnected(b) {
+		return b.Lose(branch.ErrClosedIdle)
 	}
-	identifies := l.begun && s.backends.wantIdentity(l, t)
+	identifies := b.Begun && s.tx.WantIdentity(b, t)
 	if t.Traits.Write {
-		if err := s.answers.awaitDescriptions(l, true); err != nil {
+		if err := b.AwaitDescriptions(true); err != nil {
 			return err
 		}
 		if !t.Traits.Private {
-			l.writes(at.keys)
+			b.Writes(at.keys)
 		}
-		if !l.begun && mayCommit(at.prep.sql) {
-			s.barRerun()
+		if !b.Begun && attempt.MayCommit(at.prep.sql) {
+			s.stmt.BarRerun()
 		}
 	}
-	s.several.beforeNumbers(l, t)
-	l.send(func(dst []byte) []byte { return wire.AppendExecute(dst, l.portalName(name), limit) })
-	l.awaitOf(at.prep, executeReply)
+	s.dispatch.BeforeNumbers(b, t)
+	b.ExecutePortal(b.PortalName(name), limit, lane.ExecuteReply)
+	b.NoteText(&at.prep.filled)
 	if identifies {
-		s.answers.askIdentity(l)
+		s.tx.AskIdentity(b)
 	}
 	if leavesState(t) {
-		if err := s.answers.receive(l); err != nil {
+		if err := b.Receive(); err != nil {
 			return err
 		}
 		return s.runner.afterwards(ctx, t, []topology.ShardID{at.shard})
@@ -234,7 +230,7 @@ func (s *pipeline) execute(ctx context.Context, body []byte) error {
 // newer map where that is possible.
 func (s *pipeline) executeOnShards(ctx context.Context, at *portal, name string, limit uint32) error {
 	if at.merging != nil {
-		return s.several.mergeOn(ctx, at.merging, name, limit)
+		return s.fanout.MergeOn(ctx, at.merging, name, limit)
 	}
 	if at.left != nil {
 		return s.giveLeft(at.left, name, limit)
@@ -244,25 +240,25 @@ func (s *pipeline) executeOnShards(ctx context.Context, at *portal, name string,
 			WithHint("Fetch a first row before the write, or use DECLARE.")
 	}
 	if at.bound.known != nil { // another Bind may have come since this portal's
-		s.stmt.entries.Known, s.stmt.history.refusals.followed = at.bound.known, at.bound.followed
+		s.stmt.Entries.Known, s.stmt.History.Retries.Followed = at.bound.known, at.bound.followed
 	}
-	defer func() { s.stmt.history.lookedUp = false }() // what was looked up may be wrong for the next statement
+	defer func() { s.stmt.History.LookedUp = false }() // what was looked up may be wrong for the next statement
 	for bound := *at; ; *at = bound {                  // a rollback clears the portal, so each run gets a copy
 		err := s.reroute(ctx, at)
 		bound.keys = at.keys
-		s.stmt.args.Keys, s.reads.common = at.keys.Clone(), false
-		s.expectReports(at.prep.template)
+		s.stmt.Args.Keys, s.reads.Common = at.keys.Clone(), false
+		s.constraints.ExpectReports(at.prep.template)
 		if err == nil {
 			err = s.executePortal(ctx, at, name, limit)
 		}
-		if s.mayRepeat(err) {
+		if s.stmt.MayRepeat(err) {
 			if err := s.undoAttempt(); err != nil {
 				return err
 			}
-		} else if !wasNotSent(err) {
+		} else if !attempt.WasNotSent(err) {
 			return err
 		}
-		if again, err := s.planner.retry(ctx, err); !again {
+		if again, err := s.locate.Retry(ctx, err); !again {
 			return err
 		}
 		bound.bound.epoch = 0 // its rows may go to other shards now
@@ -276,7 +272,7 @@ func (s *pipeline) executePortal(ctx context.Context, at *portal, name string, l
 	if !t.Traits.Returns {
 		limit = 0
 	}
-	checked := at.bound.interpreted || s.planner.rowCheckFor(t, at.bound.shards) != checkNever // then it may run again, so it must leave no portal on a shard
+	checked := at.bound.interpreted || s.locate.RowCheckFor(t, at.bound.shards) != locate.CheckNever // then it may run again, so it must leave no portal on a shard
 	if limit != 0 && (at.bound.interpreted || checked && t.Following.Waits || !s.givesPieces(at)) {
 		return s.executeWhole(ctx, at, name, limit)
 	}
@@ -295,7 +291,7 @@ func (s *pipeline) executePortal(ctx context.Context, at *portal, name string, l
 // executeBound runs a portal that exists only in the proxy. If open is nil, the portal runs to its end.
 func (s *pipeline) executeBound(ctx context.Context, at *portal, open *openPortal) error {
 	r := at.prep.request(nil)
-	r.bindTo(at.bound)
+	r.bindTo(&at.bound.Bound)
 	r.open = open
 	return s.runner.execute(ctx, &r, at.bound.route)
 }
@@ -308,12 +304,12 @@ func (s *pipeline) executeOurs(ctx context.Context, p *prepared) error {
 			WithHint("Bind the prepared statement by its name, or send EXECUTE as a simple query.")
 	}
 	if t.Kind == router.Set && !s.tx.Open { // a local setting lasts until Sync, and a later error undoes any other
-		if err := s.control.beginImplicit(); err != nil {
+		if err := s.tx.BeginImplicit(); err != nil {
 			return err
 		}
 	}
 	if t.Kind != router.Tx {
-		if err := s.control.keepPipelineOpen(); err != nil {
+		if err := s.tx.KeepPipelineOpen(); err != nil {
 			return err
 		}
 	}
@@ -322,7 +318,7 @@ func (s *pipeline) executeOurs(ctx context.Context, p *prepared) error {
 	}
 	for {
 		r := p.request(nil)
-		if err := s.runner.run(ctx, &r); err != errPlanAgain {
+		if err := s.runner.run(ctx, &r); err != attempt.ErrPlanAgain {
 			return err
 		}
 		if _, err := s.runner.currentTemplate(ctx, p); err != nil {
@@ -335,7 +331,7 @@ func (s *pipeline) executeOurs(ctx context.Context, p *prepared) error {
 func (s *pipeline) warnOutsideBlock(set *router.SetStmt) {
 	var command string
 	switch {
-	case s.rounds.repeat.executes > 1 && len(s.lanes) > 0 && s.lanes[0].conn.Params["server_version"] >= "18":
+	case s.rounds.repeat.executes > 1 && len(s.branches.All) > 0 && s.branches.All[0].Conn.Params["server_version"] >= "18":
 		// Since PostgreSQL 18 a pipeline is a block after its first statement.
 		return
 	case set.Local:
@@ -347,7 +343,7 @@ func (s *pipeline) warnOutsideBlock(set *router.SetStmt) {
 	default:
 		return
 	}
-	s.sendNotice(wire.SeverityWarning, wire.CodeNoActiveTransaction, command+" can only be used in transaction blocks")
+	s.client.SendNotice(wire.SeverityWarning, wire.CodeNoActiveTransaction, command+" can only be used in transaction blocks")
 }
 
 // closeNamed handles Close of a statement or a portal.
@@ -362,21 +358,19 @@ func (s *pipeline) closeNamed(body []byte) error {
 			s.names.unnamed = nil
 		} else {
 			delete(s.names.prepared, name)
-			s.rerun.barred = true
+			s.round.Bar()
 		}
 	case 'P':
 		at, err := s.names.portalOf(name)
 		if err == nil && at.merging != nil {
-			s.several.leaveMerge(at.merging)
+			s.fanout.LeaveMerge(at.merging)
 		}
 		if err == nil && at.kind == onShard {
-			if i := slices.IndexFunc(s.lanes, func(l *lane) bool { return l.shard == at.shard }); i >= 0 {
-				l := s.lanes[i]
-				if err := s.answers.receiveOthers(l); err != nil {
+			if b := s.branches.On(at.shard); b != nil {
+				if err := s.branches.ReceiveOthers(b); err != nil {
 					return err
 				}
-				l.send(func(dst []byte) []byte { return wire.AppendClose(dst, 'P', l.portalName(name)) })
-				l.await(closeReply)
+				b.Close('P', b.PortalName(name), lane.CloseReply)
 				s.names.removePortal(name)
 				return nil
 			}
@@ -385,6 +379,6 @@ func (s *pipeline) closeNamed(body []byte) error {
 	default:
 		return wire.Errorf(wire.CodeProtocolViolation, "invalid CLOSE message subtype %d", body[0])
 	}
-	s.answers.local(localClose)
+	s.answers.local(lane.LocalClose)
 	return nil
 }

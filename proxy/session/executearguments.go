@@ -8,8 +8,12 @@ import (
 	"strconv"
 	"strings"
 
+	"shardproxy/proxy/attempt"
 	"shardproxy/proxy/backend"
+	"shardproxy/proxy/branch"
+	"shardproxy/proxy/dispatch"
 	"shardproxy/proxy/execute"
+	"shardproxy/proxy/lane"
 	"shardproxy/proxy/rowbuf"
 	"shardproxy/router"
 	"shardproxy/router/sqltext"
@@ -23,32 +27,26 @@ func (s *runner) evaluateArguments(ctx context.Context, r *request, shard topolo
 	if use == nil && slices.ContainsFunc(r.command.arguments(), namesTime) {
 		use = &router.TimeUse{Transaction: true}
 	}
-	l, err := s.planner.claimLane(ctx, shard)
+	b, err := s.branches.ClaimOne(ctx, shard)
 	if err == nil {
-		err = s.backends.shareTime(ctx, use, shard, true)
+		err = s.branches.Clock.Share(ctx, use, shard, true)
 	}
 	if err != nil {
 		return err
 	}
-	message, err := s.argumentsOn(l, r)
-	if slices.Contains(s.lanes, l) {
-		l.sync()
-		err = cmp.Or(err, s.answers.receive(l))
+	message, err := s.argumentsOn(b, r)
+	if b.InUse {
+		b.Sync()
+		err = cmp.Or(err, b.Receive())
 	}
 	if err != nil {
 		return err
 	}
 	if use == nil { // else a further attempt may have another time
-		s.stmt.history.evaluated = &evaluatedArguments{r.command.sql, message}
+		s.stmt.History.Evaluated = &attempt.EvaluatedArguments{r.command.sql, message}
 	}
-	r.bindTo(&boundPortal{message: message, statement: r.prepared.statement})
+	r.bindTo(&dispatch.Bound{Message: message, Statement: r.prepared.statement})
 	return nil
-}
-
-// evaluatedArguments are the values of an EXECUTE with this text. Further attempts use them, since an argument may have effects.
-type evaluatedArguments struct {
-	sql     string
-	message wire.Bind
 }
 
 func namesTime(a router.Argument) bool { return sqltext.MovingTime(a.Value) }
@@ -61,16 +59,16 @@ const columnsMax = 1664
 var inexactAsText = []uint32{700, 701, 1021, 1022, 600, 601, 602, 603, 604, 628, 718, 1082, 1114, 1184, 1182, 1115, 1185, 3908, 3910, 3912}
 
 // argumentsOn executes "SELECT $1, $2, …" with the arguments. So PostgreSQL converts and checks them as for the statement itself.
-func (s *runner) argumentsOn(l *lane, r *request) (wire.Bind, error) {
-	s.answers.askDescription(l, r.prepared.statement, parseHidden)
-	if err := s.answers.receive(l); err != nil {
+func (s *runner) argumentsOn(b *branch.Branch, r *request) (wire.Bind, error) {
+	b.AskDescription(r.prepared.statement, lane.ParseHidden)
+	if err := b.Receive(); err != nil {
 		return wire.Bind{}, err
 	}
-	types, n := l.params, len(l.params)/4
+	types, n := b.Params, len(b.Params)/4
 	if n > 0 && n != len(r.command.arguments()) { // without parameters, PostgreSQL ignores the arguments
 		return wire.Bind{}, wrongArguments(r.command.template, n)
 	}
-	list, formats, err := s.argumentColumns(l, r.command, types)
+	list, formats, err := s.argumentColumns(b, r.command, types)
 	if err != nil {
 		return wire.Bind{}, err
 	}
@@ -80,16 +78,17 @@ func (s *runner) argumentsOn(l *lane, r *request) (wire.Bind, error) {
 	}
 	count := func(n int) []byte { return binary.BigEndian.AppendUint16(nil, uint16(n)) }
 	body := slices.Concat([]byte{0, 0}, count(n), formats, count(n)) // a Bind without names, up to its values
-	sql, renamed := r.command.renamed(onceStatement, nil)
+	sql, renamed := r.command.renamed(lane.OnceStatement, nil)
 	for from := 0; from < n; from += width {
 		to := min(from+width, n)
 		row := &rowbuf.Buffer{Bounds: &rowbuf.Bounds{BytesMax: s.cluster.Live().QueryBytes, RowsMax: 1}}
-		l.parseOnce("SELECT "+strings.Join(list[from:to], ", "), types)
-		l.buffers, l.restore = append(l.buffers[:0], row), renamed.restore
-		s.answers.sendParse(l, &backend.Statement{SQL: sql}, parseHidden)
-		l.runOwn("", slices.Concat(count(0), count(0), count(to-from), formats[2*from:2*to]), executeCollect)
-		err := s.answers.receiveNoticed(l, true)
-		if l.restore, l.buffers = nil, nil; err != nil {
+		b.ParseOnce("SELECT "+strings.Join(list[from:to], ", "), types)
+		b.Restore = renamed.Restore
+		b.SendParse(&backend.Statement{SQL: sql}, lane.ParseHidden)
+		b.Bind(lane.OwnPortal, "", slices.Concat(count(0), count(0), count(to-from), formats[2*from:2*to]), lane.BindHidden)
+		b.Collect(lane.OwnPortal, row)
+		err := b.ReceiveNoticed(true)
+		if b.Restore = nil; err != nil {
 			return wire.Bind{}, err
 		}
 		body = append(body, slices.Concat(row.Columns...)...)
@@ -103,16 +102,16 @@ func (s *runner) argumentsOn(l *lane, r *request) (wire.Bind, error) {
 }
 
 // argumentColumns returns an expression for each parameter, and 2 bytes for the format in which its value stays exact.
-func (s *runner) argumentColumns(l *lane, c *executeCommand, types []byte) (list []string, formats []byte, _ error) {
+func (s *runner) argumentColumns(b *branch.Branch, c *executeCommand, types []byte) (list []string, formats []byte, _ error) {
 	var asText []uint32
 	for i := range len(types) / 4 {
 		oid, column := binary.BigEndian.Uint32(types[4*i:]), "$"+strconv.Itoa(i+1)
-		if a := c.arguments()[i]; namesTime(a) { // lane.withTime only knows 'now' with a type
-			named, err := s.answers.typesNamed(l, []uint32{oid})
+		if a := c.arguments()[i]; namesTime(a) { // lane.Lane.withTime only knows 'now' with a type
+			named, err := s.fanout.TypesNamed(b, []uint32{oid})
 			if err != nil {
 				return nil, nil, err
 			}
-			column = topology.Literal(a.Value) + "::" + named[oid].name
+			column = topology.Literal(a.Value) + "::" + named[oid].Name
 		}
 		if list = append(list, column); slices.Contains(inexactAsText, oid) {
 			formats = append(formats, 0, 1)
@@ -120,9 +119,9 @@ func (s *runner) argumentColumns(l *lane, c *executeCommand, types []byte) (list
 			formats, asText = append(formats, 0, 0), append(asText, oid)
 		}
 	}
-	if len(asText) == 0 || execute.ReadsBack(asText, s.parameters.isoDates()) {
+	if len(asText) == 0 || execute.ReadsBack(asText, s.settings.HasISODates()) {
 		return list, formats, nil
 	}
-	settings, err := s.answers.run(l, execute.RoundTripSettings.SQL)
+	settings, err := b.Run(execute.RoundTripSettings.SQL)
 	return list, formats, cmp.Or(err, execute.CheckRoundTrips(settings, asText))
 }

@@ -10,6 +10,8 @@ import (
 	"unicode/utf8"
 
 	"shardproxy/proxy/backend"
+	"shardproxy/proxy/lane"
+	"shardproxy/proxy/sequence"
 	"shardproxy/router"
 	"shardproxy/router/sqltext"
 	"shardproxy/topology"
@@ -31,13 +33,13 @@ func (s *runner) executeSQL(ctx context.Context, t *router.Template, sql string)
 	if given := len(t.Utility.Prepare.Arguments); given != p.drawn.params {
 		return wrongArguments(t, p.drawn.params)
 	}
-	numbers, err := s.sequences.draw(ctx, p.drawn.Drawing)
+	numbers, err := s.Draw(ctx, p.drawn.Drawing)
 	if err != nil {
 		return err
 	}
 	sql = withArguments(sql, t.Utility.Prepare.NameSpan.End, numbers)
 	return s.withNumbers(ctx, func() error {
-		t, err := s.planner.template(ctx, sql)
+		t, err := s.template(ctx, sql)
 		if err != nil {
 			return err
 		}
@@ -63,7 +65,7 @@ func withArguments(sql string, name int, values []string) string {
 	}
 	list := make([]string, len(values))
 	for i, v := range values {
-		if list[i] = "NULL"; v != drawnNull {
+		if list[i] = "NULL"; v != sequence.Null {
 			list[i] = backend.Literal(v)
 		}
 	}
@@ -79,9 +81,7 @@ func (s *runner) executePrepared(ctx context.Context, t *router.Template, p *pre
 	if !isOurs(p.template) {
 		r.command = &executeCommand{template: t, sql: sql, types: p.types}
 		r.params = r.command
-		if s.routes.Replicated {
-			s.chooseReadMode(p.template)
-		}
+		s.rounds.chooseReads(p.template)
 	}
 	return s.run(ctx, &r)
 }
@@ -126,55 +126,28 @@ func (c *executeCommand) mayRepeatFor(p *prepared) bool {
 }
 
 // renamed returns the command for another prepared statement, and the way back to the client's text.
-func (c *executeCommand) renamed(name string, before *filledText) (string, filledText) {
+func (c *executeCommand) renamed(name string, before *lane.FilledText) (string, lane.FilledText) {
 	span, quoted := c.template.Utility.Prepare.NameSpan, topology.Identifier(name)
 	change := router.Insertion{At: span.Start, Grown: len(quoted) - utf8.RuneCountInString(c.sql[span.Start:span.End])}
-	return c.sql[:span.Start] + quoted + c.sql[span.End:], filledText{sql: c.sql, inserted: []router.Insertion{change}, before: before}
+	return c.sql[:span.Start] + quoted + c.sql[span.End:], lane.FilledText{SQL: c.sql, Inserted: []router.Insertion{change}, Before: before}
 }
 
 // sendExecute prepares text on a shard, and sends the shard the client's EXECUTE.
 func (s *runner) sendExecute(ctx context.Context, r *request, shard topology.ShardID, text string) error {
 	if use := cmp.Or(r.template.Effects.Time, r.command.template.Effects.Time); use != nil { // the prepared text may need the time
-		if err := s.planner.claimTime(ctx, use, []topology.ShardID{shard}); err != nil {
+		if err := s.branches.Clock.ClaimAndShare(ctx, use, []topology.ShardID{shard}); err != nil {
 			return err
 		}
 	}
-	l, err := s.backends.lane(ctx, shard)
+	b, err := s.branches.Use(ctx, shard)
 	if err != nil {
 		return err
 	}
-	name, err := s.prepareOn(l, s.statementFor(r.prepared, text))
+	name, err := b.PrepareOn(s.statementFor(r.prepared, text))
 	if err != nil {
 		return err
 	}
-	defer func(outer filledText) { s.stmt.filled = outer }(s.stmt.filled)
-	text, s.stmt.filled = r.command.renamed(name, s.stmt.filled.orNil())
-	return s.several.runPlanOn(ctx, shard, r.template, text)
-}
-
-// prepareOn makes sure that a backend has a statement, and returns the name by which SQL EXECUTE finds the statement.
-func (s *runner) prepareOn(l *lane, st *backend.Statement) (name string, _ error) {
-	switch {
-	case st.Name == "":
-		l.parseOnce(st.SQL, typesFor(st, parseHidden))
-	case l.conn.Has(st) && !l.needsTime(st.SQL):
-		l.latest = st
-		return st.Name, nil
-	default:
-		s.answers.sendParse(l, st, parseHidden)
-	}
-	return cmp.Or(st.Name, onceStatement), s.answers.syncAll([]*lane{l})
-}
-
-// onceStatement is the name of a prepared statement that serves one EXECUTE.
-const onceStatement = "shardproxy-owned"
-
-// parseOnce replaces onceStatement.
-func (l *lane) parseOnce(sql string, types []byte) {
-	l.send(func(dst []byte) []byte { return wire.AppendClose(dst, 'S', onceStatement) })
-	l.await(closePortal)
-	text, _ := l.withTime(sql)
-	l.send(func(dst []byte) []byte { return wire.AppendParse(dst, onceStatement, text, types) })
-	l.await(parseHidden)
-	l.parsing = append(l.parsing, &backend.Statement{Name: onceStatement})
+	defer func(outer lane.FilledText) { s.stmt.Filled = outer }(s.stmt.Filled)
+	text, s.stmt.Filled = r.command.renamed(name, s.stmt.Filled.OrNil())
+	return s.dispatch.RunPlanOn(ctx, shard, r.template, text)
 }

@@ -3,14 +3,13 @@ package session
 import (
 	"log/slog"
 
+	"shardproxy/proxy/clients"
 	"shardproxy/proxy/cluster"
 	"shardproxy/proxy/explain"
 	"shardproxy/router"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
-
-const explainColumn = "QUERY PLAN"
 
 // NewExplainer makes an Explainer for a map that no proxy serves, and a session with this search_path.
 func NewExplainer(snap *topology.Snapshot, searchPath []string) (*explain.Explainer, error) {
@@ -25,46 +24,54 @@ func NewExplainer(snap *topology.Snapshot, searchPath []string) (*explain.Explai
 
 // ExplainerFor makes an Explainer for a new session of a proxy. It makes no connection, and knows no limits of users.
 func ExplainerFor(shared *cluster.Cluster, snap *topology.Snapshot, defaults *cluster.Defaults, env *router.Env) *explain.Explainer {
-	s := new(core)
-	s.assemble(shared)
-	s.routes, s.user, s.stmt.snap = &cluster.Routes{Snap: snap}, &cluster.User{}, snap
-	s.parameters.defaults, s.parameters.env = defaults, env
-	return s.explainer()
+	s := newSession(nil, clients.New(shared, nil, &cluster.User{}))
+	s.client.Routes, s.stmt.Snap = &cluster.Routes{Snap: snap}, snap
+	s.params.Defaults, s.params.Env = defaults, env
+	return s.runner.explainer()
 }
 
 // explain answers EXPLAIN (SHARDPROXY).
 func (s *runner) explain(t *router.Template) error {
-	lines, refused := s.explainer().Explain(t.Utility.Explain.Text)
-	if refused != nil {
-		return refused
+	lines, err := s.Explain(t.Utility.Explain.Text)
+	if err != nil {
+		return err
 	}
-	s.several.sendPlan(router.PlanText, lines)
+	s.dispatch.SendPlan(router.PlanText, lines)
 	return nil
 }
 
-func (s *core) explainer() *explain.Explainer {
-	e := &explain.Explainer{
-		Session: explainedSession{s}, Router: s.cluster.Router, Env: s.parameters.env, Snap: s.stmt.snap, Latest: s.cluster.Snapshot(),
-		Scratch: &s.stmt.scratch, Args: &s.stmt.args, Entries: &s.stmt.entries, Bound: s.parameters.bound != unbound, ShardsAtOnce: s.quota.readsAtOnce(),
+// Explain implements dispatch.Session.
+func (s *runner) Explain(sql string) ([]string, error) {
+	lines, refused := s.explainer().Explain(sql)
+	if refused != nil {
+		return nil, refused
 	}
-	if l := s.holder(); l != nil {
-		e.TemporaryShard = s.shardName(l.shard)
+	return lines, nil
+}
+
+func (s *runner) explainer() *explain.Explainer {
+	e := &explain.Explainer{
+		Session: explainedSession{s}, Router: s.cluster.Router, Env: s.params.Env, Snap: s.stmt.Snap, Latest: s.cluster.Snapshot(),
+		Scratch: &s.stmt.Scratch, Args: &s.stmt.Args, Entries: &s.stmt.Entries, Bound: s.params.IsBound(), ShardsAtOnce: s.branches.ReadsAtOnce(),
+	}
+	if b := s.branches.Temporaries.Holder(); b != nil {
+		e.TemporaryShard = s.client.ShardName(b.Shard)
 	}
 	return e
 }
 
 // explainedSession implements explain.Session.
-type explainedSession struct{ *core }
+type explainedSession struct{ *runner }
 
-func (s explainedSession) EveryShard() []topology.ShardID         { return s.planner.everyShard() }
-func (s explainedSession) AnyShard() topology.ShardID             { return s.backends.anyShard() }
-func (s explainedSession) ErrorFor(err error) *wire.Error         { return s.planner.errorFor(err) }
+func (s explainedSession) EveryShard() []topology.ShardID         { return s.branches.Map.EveryShard() }
+func (s explainedSession) AnyShard() topology.ShardID             { return s.branches.Home.AnyShard() }
+func (s explainedSession) ErrorFor(err error) *wire.Error         { return s.fanout.ErrorFor(err) }
 func (s explainedSession) Unbound(t *router.Template) *wire.Error { return errUnbound(t) }
 
 func (s explainedSession) Shards(t *router.Template, sql string) ([]topology.ShardID, error) {
-	return s.planner.destination(new(s.textRequest(t, sql)))
+	return s.runner.destination(new(s.textRequest(t, sql)))
 }
 
 func (s explainedSession) OverLimit(t *router.Template, shards []topology.ShardID) *wire.Error {
-	return s.quota.shardLimitError(t, shards)
+	return s.quota.ShardLimitError(t, shards)
 }

@@ -3,37 +3,41 @@ package session
 import (
 	"context"
 
+	"shardproxy/proxy/attempt"
+	"shardproxy/proxy/output"
 	"shardproxy/wire"
 )
 
 // handle handles a message of the extended protocol.
 func (s *pipeline) handle(ctx context.Context, typ byte, body int) error {
-	first := !s.stmt.extended || s.asked.IsZero()
+	first := !s.stmt.Extended || s.client.Asked.IsZero()
 	if first {
-		s.beginRound(true)
-		s.planner.adoptLatestMap() // once a message has been sent to a shard, as a Close is, the pipeline has to keep its map
+		s.client.BeginRound()
+		s.stmt.Extended = true
+		s.branches.Map.AdoptLatest() // once a message has been sent to a shard, as a Close is, the pipeline has to keep its map
 	}
 	if s.skip && typ != 'S' {
-		return s.skipMessage()
+		return s.client.SkipMessage()
 	}
 	if first || typ == 'P' || typ == 'B' {
-		s.stmt.next()
+		s.stmt.ForgetHistory()
+		s.runner.beginAttempt()
 	}
 	var err error
 	switch {
 	case typ == 'B' && body > StreamAbove:
 		err = s.bindLarge(ctx, body)
 	case typ == 'P' && body > s.cluster.Live().QueryBytes:
-		if err = s.skipMessage(); err == nil {
+		if err = s.client.SkipMessage(); err == nil {
 			err = wire.Errorf(wire.CodeProgramLimitExceeded, "query of %d bytes is above the limit of %d", body, s.cluster.Live().QueryBytes)
 		}
 	default:
 		var m []byte
-		if m, err = s.nextMessage(body); err == nil {
+		if m, err = s.client.NextMessage(body); err == nil {
 			for again := true; again; {
 				err = s.handleMessage(ctx, typ, m[5:])
 				if again = typ == 'P' || typ == 'B' || typ == 'D'; again { // these have no effect if they fail, so they can be handled again
-					again, err = s.planner.retry(ctx, err)
+					again, err = s.locate.Retry(ctx, err)
 				}
 			}
 		}
@@ -45,7 +49,7 @@ func (s *pipeline) handle(ctx context.Context, typ byte, body int) error {
 }
 
 func (s *pipeline) handleMessage(ctx context.Context, typ byte, body []byte) error {
-	s.stmt.attempt.onlyStatement = s.stmt.attempt.onlyStatement && typ == 'S'
+	s.stmt.Attempt.OnlyStatement = s.stmt.Attempt.OnlyStatement && typ == 'S'
 	if typ == 'E' || typ == 'C' || typ == 'D' && len(body) > 0 && body[0] == 'P' {
 		if err := s.sendOwedParse(ctx); err != nil {
 			return err
@@ -66,11 +70,11 @@ func (s *pipeline) handleMessage(ctx context.Context, typ byte, body []byte) err
 		if err := s.sendOwedParse(ctx); err != nil {
 			return err
 		}
-		if err := s.answers.receiveAll(); err != nil {
+		if err := s.branches.ReceiveAll(); err != nil {
 			return err
 		}
 		if err := s.out.Flush(); err != nil {
-			return &clientError{err: err}
+			return &output.ClientError{Err: err}
 		}
 		return nil
 	}
@@ -82,7 +86,7 @@ func (s *pipeline) runAgain(ctx context.Context, err error) error {
 	s.rounds.repeat.runs = true
 	defer func() { s.rounds.repeat.runs = false }()
 	for {
-		again, left := s.planner.retry(ctx, err)
+		again, left := s.locate.Retry(ctx, err)
 		if !again {
 			return left
 		}
@@ -113,7 +117,7 @@ func (s *pipeline) sync(ctx context.Context) error {
 			return err
 		}
 	}
-	s.skip, s.names.owed, s.stmt.history.refusals = false, nil, refusalCount{}
+	s.skip, s.names.owed, s.stmt.History.Retries = false, nil, attempt.Retries{}
 	s.rounds.repeat.reset()
 	s.names.doubted, s.names.binding = s.names.doubted[:0], s.names.binding[:0]
 	if !s.tx.Open {
@@ -126,16 +130,16 @@ func (s *pipeline) sync(ctx context.Context) error {
 // endPipeline ends a pipeline that has not failed. If a fence has refused its only statement, that is run again.
 func (s *pipeline) endPipeline(ctx context.Context) error {
 	err := s.syncAll()
-	if s.mayRepeat(err) {
+	if s.stmt.MayRepeat(err) {
 		err = s.runAgain(ctx, err)
 	}
-	if err == nil && s.reads.doubted {
-		err = s.backends.confirmReplicas()
+	if err == nil {
+		err = s.branches.ConfirmReplicas()
 	}
 	if err != nil {
 		return err
 	}
-	return s.several.endImplicit(ctx)
+	return s.constraints.FinishImplicit(ctx)
 }
 
 // StreamAbove is the size in bytes above which a Bind message is passed on while it arrives, and not kept in memory.

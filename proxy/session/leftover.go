@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 
+	"shardproxy/proxy/lane"
 	"shardproxy/router"
 	"shardproxy/wire"
 )
@@ -13,21 +14,21 @@ import (
 // givesPieces reports whether the shards can give the rows of a portal in pieces. They cannot where it writes: each shard has to
 // end its part before the client's first row.
 func (s *pipeline) givesPieces(at *portal) bool {
-	_, refused := s.cluster.Router.Plan(s.stmt.snap, s.parameters.env, at.prep.template, at.prep.sql, router.Use{Pieces: true})
+	_, refused := s.cluster.Router.Plan(s.stmt.Snap, s.params.Env, at.prep.template, at.prep.sql, router.Use{Pieces: true})
 	return refused == nil && len(at.bound.shards) > 1
 }
 
 // executeWhole runs a portal to its end and keeps the rows, so that the client can take them in pieces. PostgreSQL does the same
 // with a write.
 func (s *pipeline) executeWhole(ctx context.Context, at *portal, name string, limit uint32) error {
-	bytesMax := s.quota.collectBounds().BytesMax
+	bytesMax := s.quota.CollectBounds().BytesMax
 	var err error
 	answer, whole := s.out.Collect(bytesMax, func() {
 		if err = s.executeBound(ctx, at, nil); err == nil {
-			err = s.answers.receiveAll()
+			err = s.branches.ReceiveAll()
 		}
 	})
-	if !whole && (err == nil || err == errSent) { // that error may be among the dropped messages
+	if !whole && (err == nil || err == lane.ErrSent) { // that error may be among the dropped messages
 		return wire.Errorf(wire.CodeOutOfMemory, "this statement gives more than %d bytes of rows, which the client wants in pieces", bytesMax).
 			WithHint("Fetch all rows at once, or raise limits.finish_bytes.")
 	}
@@ -51,13 +52,13 @@ func (s *pipeline) giveLeft(left *leftover, name string, limit uint32) error {
 	}
 	s.out.Write(left.rows[:end])
 	if left.rows = left.rows[end:]; limit != 0 && rows == limit {
-		s.out.SetAppended(wire.AppendEmpty(s.out.Append(), 's'))
+		s.out.Suspend()
 		return nil
 	}
 	tag := left.tag
 	if number := strings.LastIndexByte(tag, ' ') + 1; number > 0 { // that of EXPLAIN has none
 		tag = tag[:number] + strconv.FormatUint(uint64(rows), 10) // PostgreSQL counts the rows of this piece only
 	}
-	s.sendTag(tag)
+	s.out.Complete(tag)
 	return nil
 }

@@ -5,7 +5,12 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"shardproxy/proxy/attempt"
 	"shardproxy/proxy/backend"
+	"shardproxy/proxy/branch"
+	"shardproxy/proxy/dispatch"
+	"shardproxy/proxy/fanout"
+	"shardproxy/proxy/lane"
 	"shardproxy/router"
 	"shardproxy/topology"
 	"shardproxy/wire"
@@ -13,7 +18,7 @@ import (
 
 // names holds the prepared statements and portals of the client, by the client's names for them.
 type names struct {
-	*conversation
+	*core
 
 	prepared map[string]*prepared // named statements, also those of SQL PREPARE
 	unnamed  *prepared            // the unnamed statement
@@ -36,13 +41,12 @@ type prepared struct {
 	env       *router.Env        // the settings that template was made with
 	statement *backend.Statement // what backends are sent; its Name is "" for the unnamed statement
 	drawn     *drawnParams       // the numbers that it draws from sequences, nil for none
-	filled    filledText         // how sql was made of the client's text, if it was
-	token     uint64             // tells one Parse of the unnamed statement from another
+	filled    lane.FilledText    // how sql was made of the client's text, if it was
 	made      int64              // when it was prepared, in nanoseconds since 1970
 	command   string             // the text of its SQL PREPARE, "" for the extended protocol
 
 	firstIn, usedIn uint64 // the first and last round, from 1, in which the client used it; 0: never
-	bound           bool   // a Bind has named it; only set if there are traces
+	bound           bool   // a Bind has named it
 }
 
 // doubt is a statement whose Parse has not succeeded yet: it may turn out not to exist.
@@ -67,11 +71,11 @@ func (s *names) lookup(name string) (*prepared, error) {
 }
 
 // confirm notes that the client has been sent a reply. After ParseComplete or BindComplete, the oldest of doubted or binding exists.
-func (s *names) confirm(r reply) {
+func (s *names) confirm(r lane.Reply) {
 	switch {
-	case (r == parseReply || r == localParse) && len(s.doubted) > 0:
+	case (r == lane.ParseReply || r == lane.LocalParse) && len(s.doubted) > 0:
 		s.doubted = slices.Delete(s.doubted, 0, 1) // clears the last element, which would keep a closed statement alive
-	case (r == bindReply || r == localBind) && len(s.binding) > 0:
+	case (r == lane.BindReply || r == lane.LocalBind) && len(s.binding) > 0:
 		s.binding = slices.Delete(s.binding, 0, 1)
 	}
 }
@@ -94,17 +98,17 @@ func (s *names) forgetFailed() {
 
 // takeParseReply says whether the client gets the ParseComplete for the next Parse of p. It does once, if the Parse was
 // owed.
-func (s *names) takeParseReply(p *prepared) reply {
+func (s *names) takeParseReply(p *prepared) lane.Reply {
 	if s.owed == p {
 		s.owed = nil
-		return parseReply
+		return lane.ParseReply
 	}
-	return parseHidden
+	return lane.ParseHidden
 }
 
 // noteUse notes that the client uses p in this round.
 func (s *names) noteUse(p *prepared) {
-	p.usedIn = 1 + s.round.Load()
+	p.usedIn = 1 + s.client.Round()
 	if p.firstIn == 0 {
 		p.firstIn = p.usedIn
 	}
@@ -115,8 +119,8 @@ func (s *names) portalOf(name string) (*portal, error) {
 	at := s.portals[name]
 	if name == "" {
 		at = &s.portal
-	} else if shard, ok := s.tx.cursors[name]; ok && at == nil { // DECLAREd by SQL
-		return &portal{kind: onShard, shard: shard, prep: &prepared{template: emptyStatement}, policyValues: s.tx.cursorValues[name]}, nil
+	} else if c, ok := s.tx.Cursors[name]; ok && at == nil { // DECLAREd by SQL
+		return &portal{kind: onShard, shard: c.Shard, prep: &prepared{template: emptyStatement}, policyValues: c.PolicyValues}, nil
 	}
 	if at == nil || at.kind == noPortal {
 		return nil, wire.Errorf(wire.CodeInvalidCursorName, "portal \"%s\" does not exist", name)
@@ -127,11 +131,11 @@ func (s *names) portalOf(name string) (*portal, error) {
 // shardOfCursor gives the shard of a cursor. In SQL that is one made by DECLARE, or a named portal of the extended
 // protocol.
 func (s *names) shardOfCursor(name string) (topology.ShardID, bool) {
-	shard, ok := s.tx.cursors[name]
+	c, ok := s.tx.Cursors[name]
 	if at := s.portals[name]; !ok && at != nil && at.kind == onShard {
 		return at.shard, true
 	}
-	return shard, ok
+	return c.Shard, ok
 }
 
 // overtakePortals is called when a statement runs. A query that is bound in the proxy alone takes its snapshot at Execute, where PostgreSQL does at Bind.
@@ -201,7 +205,7 @@ func (s *names) drawnOf(bind []byte) *drawnParams {
 
 // portal is a prepared statement with its parameters.
 type portal struct {
-	policyValues *policyValues // as Bind has computed them
+	policyValues *branch.PolicyValues // as Bind has computed them
 
 	kind  portalKind
 	prep  *prepared
@@ -209,8 +213,8 @@ type portal struct {
 	bound *boundPortal     // onShards: its parameters and shards
 	keys  router.Keys      // onShards, or if it writes: the shard keys that it concerns
 
-	merging *merging  // onShards: the merge that gives its rows, once it has begun; else nil
-	left    *leftover // onShards: what the client can still take, once it has run to its end; else nil
+	merging *fanout.Merging // onShards: the merge that gives its rows, once it has begun; else nil
+	left    *leftover       // onShards: what the client can still take, once it has run to its end; else nil
 
 	sequence int    // transaction.Block.Sequence when it was made
 	head     []byte // the RowDescription for the client, if the shard's portal is that of a final step; else nil
@@ -243,20 +247,19 @@ const (
 // boundPortal has the parameters of a statement that goes to several shards.
 type boundPortal struct {
 	route
-	message   wire.Bind // a copy: it does not use the client's buffer
-	statement *backend.Statement
+	dispatch.Bound
 	epoch     topology.Epoch // epoch of the map that shards belongs to
 	overtaken bool           // see overtakePortals
 
-	// What Bind has learned for a statement with a rowCheck.
+	// What Bind has learned for a statement with a locate.RowCheck.
 	known    map[router.Entry][]topology.KeyHash
-	followed followed
+	followed attempt.Followed
 }
 
 // within changes a shard's error about the statement into one about the text of PREPARE, which begins with head.
 func (p *prepared) within(head string, err error) error {
-	if e, ok := err.(*serverError); ok && e.Position > 0 {
-		p.filled.restore((*wire.Error)(e))
+	if e, ok := err.(*lane.ServerError); ok && e.Position > 0 {
+		p.filled.Restore((*wire.Error)(e))
 		e.Position += utf8.RuneCountInString(head)
 	}
 	return err
@@ -280,3 +283,19 @@ func (s *names) hasPortalOn(shard topology.ShardID) bool {
 	}
 	return false
 }
+
+// takeParameters notes the types in the ParameterDescription m, and returns the message for the client.
+func (p *prepared) takeParameters(types, m []byte) []byte {
+	if p.described = types; p.drawn != nil {
+		return p.drawn.describe(m)
+	}
+	return m
+}
+
+// StayOn implements dispatch.Portal.
+func (p *portal) StayOn(shard topology.ShardID, head []byte) {
+	p.kind, p.shard, p.head = onShard, shard, head
+}
+
+// StayMerging implements dispatch.Portal.
+func (p *portal) StayMerging(g *fanout.Merging) { p.merging = g }

@@ -4,23 +4,25 @@ import (
 	"context"
 
 	"shardproxy/proxy/interpret"
+	"shardproxy/proxy/lane"
 	"shardproxy/proxy/output"
+	"shardproxy/proxy/sequence"
 	"shardproxy/router"
 	"shardproxy/wire"
 )
 
 // A nested statement runs within a statement of the client, and in its transaction: for a routine, a policy or a default.
-// It takes the same path as a Query, with a statementState and an answer of its own.
+// It takes the same path as a Query, with a attempt.Statement and an answer of its own.
 
 // depthMax is how deep statements may be nested. PostgreSQL stops where its stack is full.
 const depthMax = 100
 
 // beginNesting ends the earlier statements of a pipeline, and makes sure that a transaction is open.
 func (s *runner) beginNesting() error {
-	if err := s.answers.receiveAll(); err != nil || s.tx.Open {
+	if err := s.branches.ReceiveAll(); err != nil || s.tx.Open {
 		return err
 	}
-	return s.control.beginImplicit()
+	return s.tx.BeginImplicit()
 }
 
 // answerOf runs one nested statement, and returns its answer. The client gets only the notices.
@@ -29,17 +31,16 @@ func (s *runner) answerOf(run func() error) (output.Messages, error) {
 	if err := s.beginNesting(); err != nil {
 		return nil, err
 	}
-	// To the nested statement, the transaction is a block of the client's, which it must not end.
-	outer, implicit, values := s.stmt, s.tx.Implicit, s.tx.policyValues
-	s.stmt, s.tx.Implicit = outer.nested(s.out.Position()), false
-	defer func() { s.stmt, s.tx.Implicit, s.tx.policyValues = outer, implicit, values }()
+	defer s.stmt.Nest()()
+	defer s.branches.Nest()()
+	defer s.constraints.Nest()()
 
 	var failed, fatal error
 	answer, whole := s.out.Collect(interpret.BytesMax, func() {
 		if failed = run(); failed == nil {
-			failed = s.answers.receiveAll()
+			failed = s.branches.ReceiveAll()
 		}
-		fatal = s.planner.reportError(failed)
+		fatal = s.fanout.ReportError(failed)
 	})
 	s.out.Add(answer.Only("NA"))
 	switch {
@@ -54,18 +55,18 @@ func (s *runner) answerOf(run func() error) (output.Messages, error) {
 		}
 		return nil, e
 	case failed != nil:
-		return nil, errSent
+		return nil, lane.ErrSent
 	}
 	return answer, nil
 }
 
-// valueOf runs a nested query of one row and one column. The result is drawnNull for NULL.
+// valueOf runs a nested query of one row and one column. The result is sequence.Null for NULL.
 func (s *runner) valueOf(ctx context.Context, sql string) (string, error) {
 	answer, err := s.answerOf(func() error { return s.runText(ctx, sql) })
 	if err != nil {
 		return "", err
 	}
-	rows, err := answer.Rows(drawnNull)
+	rows, err := answer.Rows(sequence.Null)
 	if err != nil {
 		return "", err
 	}
@@ -75,7 +76,7 @@ func (s *runner) valueOf(ctx context.Context, sql string) (string, error) {
 // computed gives the value of a default as text, as if the client had selected it: what the default does to sequences is known afterwards.
 func (s *runner) computed(ctx context.Context, expression string) (value string, err error) {
 	sql := "SELECT CAST((" + expression + ") AS pg_catalog.text)"
-	t, err := s.planner.template(ctx, sql)
+	t, err := s.template(ctx, sql)
 	if err != nil {
 		return "", err
 	}

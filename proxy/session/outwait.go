@@ -16,10 +16,7 @@ const cachedSQL = "SELECT pg_catalog.concat_ws(' ', seqrelid, pg_catalog.pg_rela
 // outwaitBlocks runs a statement that may drop, restart or alter sequences. If it has done that to a sequence with CACHE, outwaitBlocks then waits
 // until no proxy has a lease for the old blocks. No proxy gets a new lease meanwhile, because the transaction has locked the sequence.
 func (s *sequences) outwaitBlocks(ctx context.Context, statement func() (string, error)) (string, error) {
-	if s.cluster.Snapshot().Schema.Levels.Installed < topology.LevelFlat {
-		return statement()
-	}
-	before, err := s.askOn(ctx, firstShard, cachedSQL)
+	before, err := s.fanout.AskOn(ctx, topology.FirstShard, cachedSQL)
 	if err != nil {
 		return "", err
 	}
@@ -27,7 +24,7 @@ func (s *sequences) outwaitBlocks(ctx context.Context, statement func() (string,
 	if err != nil || len(before) == 0 {
 		return tag, err
 	}
-	after, err := s.askOn(ctx, firstShard, cachedSQL)
+	after, err := s.fanout.AskOn(ctx, topology.FirstShard, cachedSQL)
 	if err != nil {
 		return "", err
 	}
@@ -39,6 +36,6 @@ func (s *sequences) outwaitBlocks(ctx context.Context, statement func() (string,
 		return tag, nil
 	}
 	s.cluster.Numbers.EndLeases()
-	s.presence.waiter.Task.AnnounceBlocking()
+	s.client.Waiter.Task.AnnounceBlocking()
 	return tag, sleep.For(ctx, cluster.BlockLeaseTime)
 }

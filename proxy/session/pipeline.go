@@ -7,7 +7,12 @@ import (
 	"strings"
 	"time"
 
+	"shardproxy/proxy/attempt"
 	"shardproxy/proxy/backend"
+	"shardproxy/proxy/branch"
+	"shardproxy/proxy/lane"
+	"shardproxy/proxy/output"
+	"shardproxy/proxy/settings"
 	"shardproxy/router"
 	"shardproxy/topology"
 	"shardproxy/wire"
@@ -16,10 +21,6 @@ import (
 // pipeline handles the messages of the extended protocol.
 type pipeline struct {
 	*core
-	several   *several
-	sequences *sequences
-	rounds    *rounds
-	runner    *runner
 
 	bindMessage wire.Bind // the Bind message that is being handled
 	formats     []byte    // the result formats of the unnamed portal, as in its Bind
@@ -29,18 +30,18 @@ type pipeline struct {
 // fail reports an error to the client, after the answers of earlier messages. All further messages up to Sync are
 // dropped.
 func (s *pipeline) fail(err error) error {
-	if s.planner.errorFor(err) == nil && err != errSent {
+	if s.fanout.ErrorFor(err) == nil && err != lane.ErrSent {
 		return err
 	}
-	if err != errSent {
-		if earlier := s.answers.receiveAll(); earlier != nil {
+	if err != lane.ErrSent {
+		if earlier := s.branches.ReceiveAll(); earlier != nil {
 			err = earlier
 		}
 	}
 	s.names.owed = nil
 	s.skip = true
 	s.names.forgetFailed()
-	return s.planner.reportError(err)
+	return s.fanout.ReportError(err)
 }
 
 // parse handles Parse. The message is sent to a shard only when Bind or Describe shows which one runs the statement.
@@ -50,7 +51,7 @@ func (s *pipeline) parse(ctx context.Context, body []byte) error {
 	if err != nil {
 		return wire.AsProtocol(err)
 	}
-	s.planner.traceText(m.SQL)
+	s.client.TraceStatement(m.SQL, s.params.Env.StdStrings, true)
 	if err := s.sendOwedParse(ctx); err != nil {
 		return err
 	}
@@ -62,17 +63,17 @@ func (s *pipeline) parse(ctx context.Context, body []byte) error {
 	}
 	t, err := s.runner.plan(ctx, m.SQL)
 	if err == nil && t.Refusal.Looks != nil {
-		t, m.SQL, err = s.planner.introspect(ctx, t, m.SQL)
+		t, m.SQL, err = s.runner.introspect(ctx, t, m.SQL)
 	}
 	if err != nil {
 		return err
 	}
 	if s.tx.Failed && !ends(t) {
-		return errAborted()
+		return attempt.ErrAborted()
 	}
 	var numbers *drawnParams
 	if t.Refusal.Draws != nil {
-		if numbers, s.stmt.filled, err = prepareDrawn(&m, t, s.stmt.filled.orNil()); err != nil {
+		if numbers, s.stmt.Filled, err = prepareDrawn(&m, t, s.stmt.Filled.OrNil()); err != nil {
 			return err
 		}
 		if t, err = s.runner.plan(ctx, m.SQL); err != nil {
@@ -80,13 +81,13 @@ func (s *pipeline) parse(ctx context.Context, body []byte) error {
 		}
 	}
 	if t.Refusal.Unread != nil {
-		if err := s.planner.parseOnly(ctx, strings.Clone(m.SQL)); err != nil {
+		if err := s.runner.parseOnly(ctx, strings.Clone(m.SQL)); err != nil {
 			return err
 		}
 		t = t.Refusal.Unread
 	}
 	switch {
-	case t.Kind == router.Syntax && s.parameters.bound == unbound && !isCopy(m.SQL):
+	case t.Kind == router.Syntax && !s.params.IsBound() && !isCopy(m.SQL):
 		return s.runner.syntax(ctx, t, strings.Clone(m.SQL))
 	case t.Kind == router.Reject && t.Refusal.Reason != nil:
 		return s.runner.refuse(t)
@@ -95,8 +96,8 @@ func (s *pipeline) parse(ctx context.Context, body []byte) error {
 			WithHint("Close statements that are no longer used, or raise limits.prepared_statements.")
 	}
 	p := &prepared{
-		sql: strings.Clone(m.SQL), types: bytes.Clone(m.Types), template: t, literals: slices.Clone(s.stmt.scratch.Literals),
-		snap: s.stmt.snap, env: s.parameters.env, drawn: numbers, filled: s.stmt.filled,
+		sql: strings.Clone(m.SQL), types: bytes.Clone(m.Types), template: t, literals: slices.Clone(s.stmt.Scratch.Literals),
+		snap: s.stmt.Snap, env: s.params.Env, drawn: numbers, filled: s.stmt.Filled,
 	}
 	if t.Kind == router.Cursor {
 		// Parsed anew each time: PostgreSQL 15 crashes when a prepared FETCH is described after its cursor has gone.
@@ -105,12 +106,12 @@ func (s *pipeline) parse(ctx context.Context, body []byte) error {
 	if m.Name == "" {
 		p.statement = &backend.Statement{SQL: p.sql, Types: p.types}
 		s.names.parses++
-		p.token = s.id<<32 | s.names.parses&0xffffffff
+		p.statement.Token = s.client.ID<<32 | s.names.parses&0xffffffff
 		s.names.unnamed = p
 		s.names.doubted = append(s.names.doubted, doubt{p: p})
 	} else {
 		if p.statement == nil {
-			p.statement = s.temporary.statement(p.sql, p.types, t)
+			p.statement = s.runner.internStatement(p.sql, p.types, t)
 		}
 		if s.names.prepared == nil {
 			s.names.prepared = make(map[string]*prepared)
@@ -119,7 +120,7 @@ func (s *pipeline) parse(ctx context.Context, body []byte) error {
 		p.made = time.Now().UnixNano()
 		s.names.prepared[name] = p
 		s.names.doubted = append(s.names.doubted, doubt{name: name, p: p})
-		s.rerun.names = append(s.rerun.names, name)
+		s.rounds.saved.names = append(s.rounds.saved.names, name)
 	}
 	s.names.owed = p
 	return nil
@@ -129,12 +130,12 @@ func (s *pipeline) parse(ctx context.Context, body []byte) error {
 // It is false if that is not possible.
 func (s *pipeline) reparse(m wire.Parse) bool {
 	p := s.names.unnamed
-	if p == nil || s.tx.Failed || p.sql != m.SQL || p.env != s.parameters.env || p.snap != s.planner.adoptLatestMap() || !bytes.Equal(p.types, m.Types) {
+	if p == nil || s.tx.Failed || p.sql != m.SQL || p.env != s.params.Env || p.snap != s.branches.Map.AdoptLatest() || !bytes.Equal(p.types, m.Types) {
 		return false
 	}
-	s.stmt.snap = p.snap
+	s.stmt.Snap = p.snap
 	s.names.parses++
-	p.token = s.id<<32 | s.names.parses&0xffffffff
+	p.statement.Token = s.client.ID<<32 | s.names.parses&0xffffffff
 	p.statement.Renew()
 	s.names.owed = p
 	s.names.doubted = append(s.names.doubted, doubt{p: p})
@@ -149,7 +150,7 @@ func (s *pipeline) sendOwedParse(ctx context.Context) error {
 	}
 	if isOurs(p.template) {
 		s.names.owed = nil
-		s.answers.local(localParse)
+		s.answers.local(lane.LocalParse)
 		return nil
 	}
 	for {
@@ -157,7 +158,7 @@ func (s *pipeline) sendOwedParse(ctx context.Context) error {
 		if s.names.owed != p {
 			return err
 		}
-		if again, err := s.planner.retry(ctx, err); !again {
+		if again, err := s.locate.Retry(ctx, err); !again {
 			return err
 		}
 	}
@@ -165,13 +166,13 @@ func (s *pipeline) sendOwedParse(ctx context.Context) error {
 
 // sendParseTo sends the Parse that is owed for p to a shard.
 func (s *pipeline) sendParseTo(ctx context.Context, p *prepared, shard topology.ShardID) error {
-	l, err := s.joinThere(ctx, shard, false)
+	b, err := s.joinThere(ctx, shard, false)
 	if err != nil {
 		return err
 	}
-	s.answers.sendParse(l, p.statement, s.names.takeParseReply(p))
+	b.SendParse(p.statement, s.names.takeParseReply(p))
 	if p.statement.Name == "" && p.template.Kind != router.Cursor {
-		l.compare(p.statement, parseHidden) // a later Bind may use another backend, which must describe it in the same way
+		b.Compare(p.statement, lane.ParseHidden) // a later Bind may use another backend, which must describe it in the same way
 	}
 	return nil
 }
@@ -183,82 +184,79 @@ func (s *pipeline) shardForParse(p *prepared) topology.ShardID {
 			return shard
 		}
 	}
-	return s.backends.anyShardFor(p.template)
+	return s.branches.Home.AnyShardFor(p.template)
 }
 
 // join gives the session's backend on a shard for a statement of a pipeline. If the pipeline writes, and uses more than
 // one shard, it becomes one transaction over them.
-func (s *pipeline) join(ctx context.Context, shard topology.ShardID, write bool) (*lane, error) {
-	if !s.tx.Open && len(s.lanes) > 0 {
+func (s *pipeline) join(ctx context.Context, shard topology.ShardID, write bool) (*branch.Branch, error) {
+	if !s.tx.Open && len(s.branches.All) > 0 {
 		others, wrote := false, write
-		for _, l := range s.lanes {
-			if !l.synced {
-				others = others || l.shard != shard
-				wrote = wrote || l.wrote
+		for _, b := range s.branches.All {
+			if !b.Synced {
+				others = others || b.Shard != shard
+				wrote = wrote || b.Wrote
 			}
 		}
 		if others && wrote {
-			if err := s.control.beginImplicit(); err != nil {
+			if err := s.tx.BeginImplicit(); err != nil {
 				return nil, err
 			}
 		}
 	}
-	l, err := s.backends.lane(ctx, shard)
+	b, err := s.branches.Use(ctx, shard)
 	if err != nil {
 		return nil, err
 	}
-	if l.undrain > undrainedMax {
-		if err := s.answers.receive(l); err != nil {
-			return nil, err
-		}
+	if err := b.MakeRoom(); err != nil {
+		return nil, err
 	}
-	return l, s.answers.receiveOthers(l)
+	return b, s.branches.ReceiveOthers(b)
 }
 
 // joinThere is join for messages that may run on any node of the shard, such as Parse, or that continue a portal on the
 // node which the session already uses.
-func (s *pipeline) joinThere(ctx context.Context, shard topology.ShardID, write bool) (*lane, error) {
-	s.reads.goesOn = true
-	planned := s.tx.planned && !write
-	defer func() { s.reads.goesOn, s.tx.planned = false, planned }()
+func (s *pipeline) joinThere(ctx context.Context, shard topology.ShardID, write bool) (*branch.Branch, error) {
+	s.reads.GoesOn = true
+	planned := s.tx.Planned && !write
+	defer func() { s.reads.GoesOn, s.tx.Planned = false, planned }()
 	return s.join(ctx, shard, write)
 }
 
 // syncAll sends Sync to all backends, and reads their answers.
 func (s *pipeline) syncAll() error {
-	for _, l := range s.lanes {
-		if len(s.lanes) > 1 && l.wrote && !l.begun && !l.synced && !slices.Contains(l.expect[l.next:], executeReply) {
-			// This lane commits, even if another lane is lost.
-			s.rerun.barred = true
+	for _, b := range s.branches.All {
+		if len(s.branches.All) > 1 && b.Wrote && !b.Begun && !b.Synced && !b.Owes(lane.ExecuteReply) {
+			// This branch commits, even if another branch is lost.
+			s.round.Bar()
 		}
-		l.sync()
+		b.Sync()
 	}
-	if len(s.lanes) > 1 {
-		for _, l := range s.lanes {
-			_ = l.conn.Flush() // so that all shards work at the same time; receive reports a failure
+	if len(s.branches.All) > 1 {
+		for _, b := range s.branches.All {
+			_ = b.Conn.Flush() // so that all shards work at the same time; receive reports a failure
 		}
 	}
-	return s.answers.receiveAll()
+	return s.branches.ReceiveAll()
 }
 
 // undo ends a pipeline that has failed: its work is rolled back, or the client's transaction fails.
 func (s *pipeline) undo() error {
 	if !s.tx.Open {
-		return s.control.abortUnsynced()
+		return s.tx.AbortUnsynced()
 	}
-	s.tx.fail()
-	s.stmt.attempt.muted = true
-	defer func() { s.stmt.attempt.muted = false }()
-	for _, l := range slices.Clone(s.lanes) {
-		l.sync()
-		if err := s.answers.receive(l); err != nil {
-			if _, ok := err.(*clientError); ok {
+	s.tx.Fail()
+	defer s.out.Mute()()
+	for _, b := range slices.Clone(s.branches.All) {
+		b.Sync()
+		if err := b.Receive(); err != nil {
+			if _, ok := err.(*output.ClientError); ok {
 				return err
 			}
 		}
 	}
 	if s.tx.Implicit {
-		return s.control.rollback()
+		return s.tx.Rollback()
 	}
 	return nil
 }
@@ -269,7 +267,15 @@ func isOurs(t *router.Template) bool {
 	case router.Any, router.Keyed, router.Insert, router.Scatter, router.All, router.Notify, router.Cursor, router.Script:
 		return false
 	case router.Show:
-		return showsOwn(t.Utility.Set.Name)
+		return settings.ShowsOwn(t.Utility.Set.Name)
 	}
 	return true
+}
+
+// undoAttempt prepares for a further attempt of the current statement. What earlier statements of the pipeline have done must stay.
+func (s *pipeline) undoAttempt() error {
+	if !s.stmt.Attempt.OnlyStatement {
+		return nil
+	}
+	return s.tx.AbortUnsynced()
 }

@@ -6,33 +6,31 @@ import (
 	"slices"
 	"strings"
 
-	"shardproxy/proxy/backend"
+	"shardproxy/proxy/attempt"
+	"shardproxy/proxy/branch"
+	"shardproxy/proxy/lane"
+	"shardproxy/proxy/sequence"
 	"shardproxy/router"
-	"shardproxy/shard/globalindex"
-	"shardproxy/topology"
 	"shardproxy/wire"
 )
 
-// policyValues is the router.PolicyValues of one execution, as the rest of a Bind for globalindex.SetPolicyValues.
-type policyValues []byte
-
 // computePolicyValues computes the values that the policies of a statement need. Each shard gets them in the transaction, so the statement then has one.
 func (s *runner) computePolicyValues(ctx context.Context, t *router.Template) error {
-	if s.stmt.history.refusals.valued {
+	if s.stmt.History.Retries.Valued {
 		return nil
 	}
 	if t.Kind == router.Cursor { // its query may not have begun to run
-		if s.tx.policyValues = s.tx.cursorValues[t.Utility.Name]; s.names.portals[t.Utility.Name] != nil {
-			s.tx.policyValues = s.names.portals[t.Utility.Name].policyValues
+		if s.tx.PolicyValues = s.tx.Cursors[t.Utility.Name].PolicyValues; s.names.portals[t.Utility.Name] != nil {
+			s.tx.PolicyValues = s.names.portals[t.Utility.Name].policyValues
 		}
 		return nil
 	}
-	if s.tx.policyValues = nil; len(t.Effects.PolicyValues) == 0 || !t.TakesSnapshot() {
+	if s.tx.PolicyValues = nil; len(t.Effects.PolicyValues) == 0 || !t.TakesSnapshot() {
 		return nil
 	}
-	routes := s.routes
-	s.reads.now, s.reads.asked = topology.ReadMode{}, -1
-	applied, err := s.sequences.askOn(ctx, s.backends.anyShardFor(t), t.AppliedPolicies())
+	routes := s.client.Routes
+	s.reads.StayOnPrimaries()
+	applied, err := s.fanout.AskOn(ctx, s.branches.Home.AnyShardFor(t), t.AppliedPolicies())
 	if err != nil {
 		return err
 	}
@@ -46,11 +44,11 @@ func (s *runner) computePolicyValues(ctx context.Context, t *router.Template) er
 				return err
 			}
 		}
-		if values["role"], values[v.Name] = applied[0][0], bySQL[v.SQL]; bySQL[v.SQL] == drawnNull {
+		if values["role"], values[v.Name] = applied[0][0], bySQL[v.SQL]; bySQL[v.SQL] == sequence.Null {
 			values[v.Name] = nil
 		}
 	}
-	if s.stmt.history.refusals.valued = true; len(values) == 0 {
+	if s.stmt.History.Retries.Valued = true; len(values) == 0 {
 		return nil
 	}
 	if t.State.WithHold && !s.tx.Implicit { // COMMIT would run its query with the values of a later statement
@@ -62,15 +60,15 @@ func (s *runner) computePolicyValues(ctx context.Context, t *router.Template) er
 	if err != nil {
 		return err
 	}
-	bind, err := (&wire.Bind{}).With(nil, nil, s.answers.caller().PolicyValues(text), plainResult)
-	if s.tx.policyValues, s.stmt.attempt.onlyStatement = (*policyValues)(&bind), false; err == nil && s.routes.Snap.Epoch != routes.Snap.Epoch {
-		return &staleError{ours: routes.Snap.Epoch, early: true}
+	bind, err := (&wire.Bind{}).With(nil, nil, s.branches.Caller().PolicyValues(text), lane.PlainResult)
+	if s.tx.PolicyValues, s.stmt.Attempt.OnlyStatement = (*branch.PolicyValues)(&bind), false; err == nil && s.client.Routes.Snap.Epoch != routes.Snap.Epoch {
+		return &attempt.StaleError{Ours: routes.Snap.Epoch, Early: true}
 	}
 	return err
 }
 
 func (s *runner) policyValue(ctx context.Context, v router.PolicyValue) (string, error) {
-	if s.stmt.nesting >= depthMax {
+	if s.stmt.Nesting >= depthMax {
 		return "", wire.Errorf("42P17", `infinite recursion detected in policy for relation "%s"`, v.Table.Name)
 	}
 	value, err := s.valueOf(ctx, v.SQL)
@@ -82,20 +80,4 @@ func (s *runner) policyValue(ctx context.Context, v router.PolicyValue) (string,
 		e.Position = 0
 	}
 	return value, err
-}
-
-// givePolicyValues gives a lane in a transaction the values of the current statement, or takes older ones away. A deferred statement has none.
-func (s *backends) givePolicyValues(l *lane) {
-	want := s.tx.policyValues
-	if s.stmt.triggers.depth > 0 {
-		want = nil
-	}
-	if l.policyValues == want || s.tx.Failed {
-		return
-	}
-	if l.policyValues = want; want == nil {
-		l.execute(globalindex.ClearPolicyValues)
-	} else {
-		s.answers.askBehind(l, &backend.Statement{SQL: globalindex.SetPolicyValues}, *want, executeHidden)
-	}
 }

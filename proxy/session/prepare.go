@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"shardproxy/proxy/backend"
+	"shardproxy/proxy/lane"
 	"shardproxy/router"
 	"shardproxy/router/sqltext"
 	"shardproxy/wire"
@@ -16,38 +17,38 @@ import (
 // plan plans the text of a Parse message, which must have one statement or none.
 func (s *runner) plan(ctx context.Context, sql string) (*router.Template, error) {
 	if !single(sql) {
-		s.planner.spans = sqltext.Split(sql, s.parameters.env.StdStrings, s.planner.spans[:0])
-		switch len(s.planner.spans) {
+		s.spans = sqltext.Split(sql, s.params.Env.StdStrings, s.spans[:0])
+		switch len(s.spans) {
 		case 0:
-			s.stmt.snap = s.planner.adoptLatestMap()
-			s.stmt.scratch.Literals = s.stmt.scratch.Literals[:0]
+			s.stmt.Snap = s.branches.Map.AdoptLatest()
+			s.stmt.Scratch.Literals = s.stmt.Scratch.Literals[:0]
 			return emptyStatement, nil
 		case 1:
 		default:
 			return nil, wire.Errorf(wire.CodeSyntaxError, "cannot insert multiple commands into a prepared statement")
 		}
 	}
-	return s.planner.template(ctx, sql)
+	return s.template(ctx, sql)
 }
 
 // currentTemplate gives the template of a prepared statement by the newest map, and plans it again if necessary.
 func (s *runner) currentTemplate(ctx context.Context, p *prepared) (*router.Template, error) {
-	if _, err := s.residue.follow(p.template); err != nil {
+	if _, err := s.settings.Follow(p.template); err != nil {
 		return nil, err
 	}
-	if p.snap == s.planner.adoptLatestMap() && p.env == s.parameters.env {
-		s.residue.expect(p.template)
-		s.stmt.snap = p.snap
+	if p.snap == s.branches.Map.AdoptLatest() && p.env == s.params.Env {
+		s.settings.Expect(p.template)
+		s.stmt.Snap = p.snap
 		return p.template, nil
 	}
 	t, err := s.plan(ctx, p.sql)
 	if err == nil && t.Refusal.Looks != nil { // it was prepared before the shards had the views
-		t, p.sql, err = s.planner.introspect(ctx, t, p.sql)
-		p.filled = s.stmt.filled
+		t, p.sql, err = s.introspect(ctx, t, p.sql)
+		p.filled = s.stmt.Filled
 		if p.statement.Name == "" {
 			p.statement = &backend.Statement{SQL: p.sql, Types: p.types}
 		} else {
-			p.statement = s.temporary.statement(p.sql, p.types, t)
+			p.statement = s.internStatement(p.sql, p.types, t)
 		}
 	}
 	if err != nil {
@@ -57,10 +58,10 @@ func (s *runner) currentTemplate(ctx context.Context, p *prepared) (*router.Temp
 		return nil, t.Refusal.Reason
 	}
 	if p.statement.Name != "" && t.Traits.Temporary != p.template.Traits.Temporary { // a temporary table hides another one, or no longer
-		p.statement = s.temporary.statement(p.sql, p.types, t)
+		p.statement = s.internStatement(p.sql, p.types, t)
 	}
-	p.template, p.snap, p.env = t, s.stmt.snap, s.parameters.env
-	p.literals = append(p.literals[:0], s.stmt.scratch.Literals...)
+	p.template, p.snap, p.env = t, s.stmt.Snap, s.params.Env
+	p.literals = append(p.literals[:0], s.stmt.Scratch.Literals...)
 	return t, nil
 }
 
@@ -72,16 +73,16 @@ func (s *runner) prepareSQL(ctx context.Context, t *router.Template, sql string)
 	if len(s.names.prepared) >= s.cluster.Live().PreparedStatements {
 		return wire.Errorf(wire.CodeProgramLimitExceeded, "more than %d prepared statements in one session", s.cluster.Live().PreparedStatements)
 	}
-	p := &prepared{made: time.Now().UnixNano(), command: strings.Clone(s.stmt.filled.clientText(sql))}
+	p := &prepared{made: time.Now().UnixNano(), command: strings.Clone(s.stmt.Filled.ClientText(sql))}
 	types, err := s.typeOIDs(ctx, t.Utility.Prepare.Types, sql[t.Utility.Prepare.Body.Start:t.Utility.Prepare.Body.End])
 	if err != nil {
 		return err
 	}
 	m := wire.Parse{SQL: strings.Clone(sql[t.Utility.Prepare.Body.Start:t.Utility.Prepare.Body.End]), Types: types}
-	inner, err := s.planner.template(ctx, m.SQL)
+	inner, err := s.template(ctx, m.SQL)
 	if err == nil && inner.Refusal.Draws != nil {
 		if p.drawn, p.filled, err = prepareDrawn(&m, inner, nil); err == nil {
-			inner, err = s.planner.template(ctx, m.SQL)
+			inner, err = s.template(ctx, m.SQL)
 		}
 	}
 	if err != nil {
@@ -90,17 +91,17 @@ func (s *runner) prepareSQL(ctx context.Context, t *router.Template, sql string)
 	if inner.Kind == router.Reject && inner.Refusal.Reason != nil {
 		return inner.Refusal.Reason
 	}
-	p.sql, p.types, p.template, p.literals, p.snap, p.env = m.SQL, m.Types, inner, slices.Clone(s.stmt.scratch.Literals), s.stmt.snap, s.parameters.env
-	p.statement = s.temporary.statement(p.sql, p.types, inner)
-	l, err := s.backends.lane(ctx, s.backends.anyShardFor(inner))
+	p.sql, p.types, p.template, p.literals, p.snap, p.env = m.SQL, m.Types, inner, slices.Clone(s.stmt.Scratch.Literals), s.stmt.Snap, s.params.Env
+	p.statement = s.internStatement(p.sql, p.types, inner)
+	b, err := s.branches.Use(ctx, s.branches.Home.AnyShardFor(inner))
 	if err != nil {
 		return err
 	}
-	s.answers.sendParse(l, p.statement, parseProbe)
-	err = s.answers.receive(l)
+	b.SendParse(p.statement, lane.ParseProbe)
+	err = b.Receive()
 	err = p.within(sql[:t.Utility.Prepare.Body.Start], err)
-	l.sync()
-	if e := s.answers.receive(l); err == nil {
+	b.Sync()
+	if e := b.Receive(); err == nil {
 		err = e
 	}
 	if err != nil {
@@ -110,8 +111,8 @@ func (s *runner) prepareSQL(ctx context.Context, t *router.Template, sql string)
 		s.names.prepared = make(map[string]*prepared)
 	}
 	s.names.prepared[t.Utility.Prepare.Name] = p
-	s.rerun.names = append(s.rerun.names, t.Utility.Prepare.Name)
-	s.sendTag("PREPARE")
+	s.rounds.saved.names = append(s.rounds.saved.names, t.Utility.Prepare.Name)
+	s.out.Complete("PREPARE")
 	return nil
 }
 
@@ -120,11 +121,11 @@ func (s *runner) typeOIDs(ctx context.Context, names []string, body string) ([]b
 	if len(names) == 0 {
 		return nil, nil
 	}
-	shard := s.backends.anyShard()
-	if inner, err := s.planner.planOnly(strings.Clone(body)); err == nil { // the caller reports an error
-		shard = s.backends.anyShardFor(inner)
+	shard := s.branches.Home.AnyShard()
+	if inner, err := s.locate.PlanOnly(strings.Clone(body)); err == nil { // the caller reports an error
+		shard = s.branches.Home.AnyShardFor(inner)
 	}
-	l, err := s.backends.lane(ctx, shard)
+	b, err := s.branches.Use(ctx, shard)
 	if err != nil {
 		return nil, err
 	}
@@ -135,14 +136,13 @@ func (s *runner) typeOIDs(ctx context.Context, names []string, body string) ([]b
 		}
 		sql.WriteString("SELECT pg_catalog.to_regtype(" + backend.Literal(n) + ")::pg_catalog.oid")
 	}
-	l.rows = nil
-	l.query(sql.String(), queryHidden)
-	if err := s.answers.receive(l); err != nil {
+	b.Rows = nil
+	if err := b.QueryNow(sql.String()); err != nil {
 		return nil, err
 	}
 	var types []byte
-	for i, row := range l.rows {
-		oid := parseUint(row[0])
+	for i, row := range b.Rows {
+		oid := backend.ParseUint(row[0])
 		if oid == 0 {
 			return nil, wire.Errorf(wire.CodeUndefinedObject, "type \"%s\" does not exist", names[i])
 		}
@@ -153,16 +153,26 @@ func (s *runner) typeOIDs(ctx context.Context, names []string, body string) ([]b
 
 // deallocate runs DEALLOCATE. Backends keep the statement, because other sessions may use it.
 func (s *runner) deallocate(t *router.Template) error {
-	s.rerun.barred = true
+	s.round.Bar()
 	if t.Utility.Name == "" {
 		clear(s.names.prepared)
-		s.sendTag("DEALLOCATE ALL")
+		s.out.Complete("DEALLOCATE ALL")
 		return nil
 	}
 	if s.names.prepared[t.Utility.Name] == nil {
 		return wire.Errorf(wire.CodeInvalidStatementName, "prepared statement \"%s\" does not exist", t.Utility.Name)
 	}
 	delete(s.names.prepared, t.Utility.Name)
-	s.sendTag("DEALLOCATE")
+	s.out.Complete("DEALLOCATE")
 	return nil
+}
+
+// internStatement makes the prepared statement for a text with the plan t. Sessions share it unless it uses temporary objects: then the same text may mean
+// other tables in another session.
+func (s *runner) internStatement(sql string, types []byte, t *router.Template) *backend.Statement {
+	if t.Traits.Temporary {
+		return s.cluster.Statements.Own(sql, types)
+	}
+	sql = sqltext.WithoutCaller(sql, s.params.Env.StdStrings) // else each caller would prepare it anew on each backend
+	return s.cluster.Statements.Intern(sql, types, s.stmt.Snap.Schema.Version, s.params.Reading)
 }

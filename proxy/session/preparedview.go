@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"shardproxy/proxy/lane"
 	"shardproxy/wire"
 )
 
@@ -30,7 +31,7 @@ func (s *sequences) preparedStatements(ctx context.Context) (string, error) {
 		return cmp.Or(cmp.Compare(s.names.prepared[x].made, s.names.prepared[y].made), cmp.Compare(x, y))
 	}) {
 		p := s.names.prepared[name]
-		row := preparedRow{Name: name, Statement: p.filled.clientText(p.sql), PrepareTime: time.Unix(0, p.made), FromSQL: p.command != ""}
+		row := preparedRow{Name: name, Statement: p.filled.ClientText(p.sql), PrepareTime: time.Unix(0, p.made), FromSQL: p.command != ""}
 		if row.FromSQL {
 			row.Statement = p.command
 		}
@@ -49,18 +50,18 @@ func (s *sequences) parameterTypes(ctx context.Context, p *prepared) ([]string, 
 	if p.template.Params == 0 && len(p.types) == 0 {
 		return []string{}, nil
 	}
-	if err := s.answers.receiveAll(); err != nil {
+	if err := s.branches.ReceiveAll(); err != nil {
 		return nil, err
 	}
-	l, err := s.planner.claimLane(ctx, s.backends.anyShard())
+	b, err := s.branches.ClaimOne(ctx, s.branches.Home.AnyShard())
 	if err != nil {
 		return nil, err
 	}
-	s.answers.askDescription(l, p.statement, parseHidden)
-	err = s.answers.receive(l)
-	types := l.params
-	l.sync()
-	if failed := s.answers.receive(l); err == nil {
+	b.AskDescription(p.statement, lane.ParseHidden)
+	err = b.Receive()
+	types := b.Params
+	b.Sync()
+	if failed := b.Receive(); err == nil {
 		err = failed
 	}
 	if err != nil {
@@ -73,13 +74,13 @@ func (s *sequences) parameterTypes(ctx context.Context, p *prepared) ([]string, 
 	for i := range oids {
 		oids[i] = binary.BigEndian.Uint32(types[4*i:])
 	}
-	named, err := s.answers.typesNamed(l, oids)
+	named, err := s.fanout.TypesNamed(b, oids)
 	if err != nil {
 		return nil, err
 	}
 	names := make([]string, len(oids))
 	for i, oid := range oids {
-		if names[i] = named[oid].name; names[i] == "" {
+		if names[i] = named[oid].Name; names[i] == "" {
 			return nil, wire.Errorf(wire.CodeUndefinedObject, "the type of a parameter of a prepared statement does not exist")
 		}
 	}

@@ -1,7 +1,9 @@
 package session
 
 import (
+	"shardproxy/proxy/dispatch"
 	"shardproxy/proxy/execute"
+	"shardproxy/proxy/lane"
 	"shardproxy/router"
 	"shardproxy/topology"
 	"shardproxy/wire"
@@ -12,11 +14,11 @@ type request struct {
 	template *router.Template
 	sql      string
 	literals []router.Literal // of sql
-	filled   *filledText      // how sql was made of the client's text
+	filled   *lane.FilledText // how sql was made of the client's text
 	prepared *prepared        // nil if the client has sent the text
 
 	params  router.ParamSource // nil without parameters
-	bound   *boundPortal       // set if shards get the parameters by Bind
+	bound   *dispatch.Bound    // set if shards get the parameters by Bind
 	command *executeCommand    // set if shards get them by SQL EXECUTE
 
 	// The rows go to the client as a whole answer, unless one of these is set.
@@ -34,12 +36,12 @@ type openPortal struct {
 type route struct {
 	shards      []topology.ShardID
 	interpreted bool // the proxy runs its routine; the one shard only describes the statement
-	recalled    bool // the one shard is a remembered one, and the statement needs a savepoint: see planner.recall
+	recalled    bool // the one shard is a remembered one, and the statement needs a savepoint: see runner.recall
 }
 
 // textRequest returns the request for the text that was planned last.
-func (s *conversation) textRequest(t *router.Template, sql string) request {
-	return request{template: t, sql: sql, literals: s.stmt.scratch.Literals, filled: &s.stmt.filled}
+func (s *runner) textRequest(t *router.Template, sql string) request {
+	return request{template: t, sql: sql, literals: s.stmt.Scratch.Literals, filled: &s.stmt.Filled}
 }
 
 // request returns the request for a prepared statement whose template is current.
@@ -48,8 +50,8 @@ func (p *prepared) request(params router.ParamSource) request {
 }
 
 // bindTo has the shards get the parameters by Bind.
-func (r *request) bindTo(bound *boundPortal) {
-	r.bound, r.params, r.command = bound, &bound.message, nil
+func (r *request) bindTo(bound *dispatch.Bound) {
+	r.bound, r.params, r.command = bound, &bound.Message, nil
 }
 
 // lacksParameter reports whether the router has asked for a parameter that the client has not given.

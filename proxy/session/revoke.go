@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"shardproxy/proxy/attempt"
 	"shardproxy/router"
 	"shardproxy/topology"
 	"shardproxy/wire"
@@ -21,16 +22,16 @@ const revokedBytesMax = 32 << 20
 // With revoked, the caller plans the statement again; with neither result, the refusal stands.
 func (s *runner) revokeChoice(ctx context.Context, t *router.Template, sql string, failed error) (revoked bool, err error) {
 	reason, _ := failed.(*router.Error)
-	if !isUnsupported(failed) || looksUp(failed) || s.tx.Failed || s.parameters.modes().readOnly {
+	if !attempt.IsUnsupported(failed) || attempt.LooksUp(failed) || s.tx.Failed || s.params.Modes().ReadOnly {
 		return false, nil
 	}
 	sql = strings.Clone(sql)
-	snap, env := s.stmt.snap, s.parameters.env
+	snap, env := s.stmt.Snap, s.params.Env
 	tables := s.cluster.Router.ToRevoke(snap, env, sql, router.Revocable(snap.Schema, env, t, sql))
 	if tables == nil {
 		return false, nil
 	}
-	s.reads.now, s.reads.asked = topology.ReadMode{}, -1
+	s.reads.StayOnPrimaries()
 	err = s.revokeAll(ctx, snap.Schema, tables)
 	var e *wire.Error
 	if errors.As(err, &e) && slices.Contains([]string{"0A", "23", "42", "55"}, e.Code[:2]) {
@@ -38,7 +39,7 @@ func (s *runner) revokeChoice(ctx context.Context, t *router.Template, sql strin
 		explained.Detail = strings.TrimSpace(reason.Detail + " The proxy could not take back the placement that it has chosen: " + e.Message + ".")
 		return false, &explained
 	}
-	s.stmt.attempt.onlyStatement, s.stmt.entries = false, router.Entries{}
+	s.stmt.Attempt.OnlyStatement, s.stmt.Entries = false, router.Entries{}
 	return err == nil, err
 }
 
@@ -55,8 +56,8 @@ func (s *runner) revokeAll(ctx context.Context, schema *topology.Schema, tables 
 	}
 	for _, table := range tables {
 		_, err := s.answerOf(func() error {
-			for ; ; s.stmt.nextAttempt() {
-				if again, err := s.planner.retry(ctx, s.revoke(ctx, table.TableName)); !again {
+			for ; ; s.beginAttempt() {
+				if again, err := s.locate.Retry(ctx, s.revoke(ctx, table.TableName)); !again {
 					return err
 				}
 			}
@@ -81,24 +82,24 @@ func isSmallSQL(schema *topology.Schema, table *topology.Table) string {
 
 // revoke runs router.Revocation, unless another session has done so meanwhile.
 func (s *runner) revoke(ctx context.Context, name topology.TableName) error {
-	s.stmt.snap = s.planner.adoptLatestMap()
-	table := s.stmt.snap.Schema.Tables[name]
-	if table == nil || !s.stmt.snap.Schema.Revocable(table) {
+	s.stmt.Snap = s.branches.Map.AdoptLatest()
+	table := s.stmt.Snap.Schema.Tables[name]
+	if table == nil || !s.stmt.Snap.Schema.Revocable(table) {
 		return nil
 	}
-	if s.tx.tableHold == nil && s.stmt.snap.Schema.Held != nil && !s.ignoresHold { // only one transaction at a time changes placements
+	if s.tx.TableHold == nil && s.stmt.Snap.Schema.Held != nil && !s.client.IgnoresHold { // only one transaction at a time changes placements
 		return router.Held
 	}
-	if err := s.several.bringLate(ctx, false); err != nil { // deferred foreign keys are about to be checked
+	if err := s.constraints.FindLateParents(ctx, false); err != nil { // deferred foreign keys are about to be checked
 		return err
 	}
-	t, sql, err := router.Revocation(s.stmt.snap, s.parameters.env, table)
+	t, sql, err := router.Revocation(s.stmt.Snap, s.params.Env, table)
 	if err != nil {
 		return err
 	}
-	first := s.tx.tableHold == nil
-	if err = s.run(ctx, &request{template: t, sql: sql}); err != nil && first && s.tx.tableHold.Preempted() {
-		s.endTableHold()
+	first := s.tx.TableHold == nil
+	if err = s.run(ctx, &request{template: t, sql: sql}); err != nil && first && s.tx.TableHold.Preempted() {
+		s.branches.Schema.EndTableHold()
 		return router.Held
 	}
 	return err

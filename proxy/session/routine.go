@@ -10,11 +10,14 @@ import (
 	"strings"
 	"time"
 
+	"shardproxy/proxy/attempt"
 	"shardproxy/proxy/backend"
+	"shardproxy/proxy/branch"
+	"shardproxy/proxy/dispatch"
 	"shardproxy/proxy/interpret"
+	"shardproxy/proxy/lane"
 	"shardproxy/router"
 	"shardproxy/router/txtime"
-	"shardproxy/topology"
 	"shardproxy/wire"
 )
 
@@ -22,7 +25,7 @@ import (
 type routine struct {
 	*runner
 	ctx     context.Context
-	cancels uint32 // presence.cancels when it began
+	cancels uint32 // clients.Client.cancels when it began
 	began   time.Time
 	called  string        // statement_timestamp(), as txtime.Query gives it
 	timeout time.Duration // statement_timeout, which a shard only applies to each statement of the routine
@@ -38,8 +41,8 @@ type routine struct {
 type callerKey struct{}
 
 func (s *runner) newRoutine(ctx context.Context) *routine {
-	r := &routine{runner: s, cancels: s.presence.cancels.Load(), began: time.Now(), changes: new(int), loops: new(interpret.Loops)}
-	r.mayEnd = !s.tx.Open || s.stmt.extended && s.tx.Implicit
+	r := &routine{runner: s, cancels: s.client.CancelCount(), began: time.Now(), changes: new(int), loops: new(interpret.Loops)}
+	r.mayEnd = !s.tx.Open || s.stmt.Extended && s.tx.Implicit
 	if caller, ok := ctx.Value(callerKey{}).(*routine); ok {
 		r.began, r.called, r.loops = caller.began, caller.called, caller.loops
 		r.mayEnd, r.definer, r.changes = caller.calleeMayEnd, caller.definer, caller.changes
@@ -50,53 +53,53 @@ func (s *runner) newRoutine(ctx context.Context) *routine {
 
 // runScript runs the routine of a statement: its statements one by one in one transaction, each as if the client had sent it.
 // bound is nil in the simple protocol.
-func (s *runner) runScript(ctx context.Context, sql string, bound *boundPortal) error {
-	if s.stmt.nesting >= depthMax {
+func (s *runner) runScript(ctx context.Context, sql string, bound *dispatch.Bound) error {
+	if s.stmt.Nesting >= depthMax {
 		return wire.Errorf(wire.CodeStatementTooComplex, "stack depth limit exceeded").
 			WithHint("At most %d routines that need several shards may call each other.", depthMax)
 	}
-	alone := !s.tx.Open && !s.stmt.extended // a pipeline ends its transaction at Sync
+	alone := !s.tx.Open && !s.stmt.Extended // a pipeline ends its transaction at Sync
 	r := s.newRoutine(ctx)
-	s.reads.now, s.reads.asked = topology.ReadMode{}, -1
+	s.reads.StayOnPrimaries()
 	tag, err := r.call(strings.Clone(sql), bound)
 	if e := new(wire.Error); errors.As(err, &e) {
 		err = e
 	} else if err == nil {
-		s.parameters.announce()
+		s.params.Announce()
 	}
 	if alone && err == nil {
-		err = s.several.endImplicit(ctx)
+		err = s.constraints.FinishImplicit(ctx)
 	} else if alone && s.tx.Open {
-		if failed := s.planner.reportError(err); failed != nil {
+		if failed := s.fanout.ReportError(err); failed != nil {
 			return failed
 		}
-		if err = s.control.rollback(); err == nil {
-			err = errSent
+		if err = s.tx.Rollback(); err == nil {
+			err = lane.ErrSent
 		}
 	}
-	if stale, ok := err.(*staleError); ok { // a routine never runs again
-		err = stale.forClient(true)
+	if stale, ok := err.(*attempt.StaleError); ok { // a routine never runs again
+		err = stale.ForClient(true)
 	} else if refused, ok := err.(*router.Error); ok {
-		err = refusal(refused)
+		err = attempt.Refusal(refused)
 	}
-	return s.several.complete(tag, err)
+	return s.fanout.Complete(tag, err)
 }
 
 // call runs the routine, and sends the client the rows of the statement.
-func (r *routine) call(sql string, bound *boundPortal) (tag string, err error) {
+func (r *routine) call(sql string, bound *dispatch.Bound) (tag string, err error) {
 	const timeout = "(EXTRACT(epoch FROM pg_catalog.current_setting('statement_timeout')::pg_catalog.interval) * 1000)::pg_catalog.int8"
 	first := !r.tx.Open
 	rows, err := r.Ask(r.AnyShard(), txtime.Query+", "+timeout)
 	if err != nil {
 		return "", err
 	}
-	if r.called, r.timeout = cmp.Or(r.called, rows[0][1]), time.Duration(parseUint(rows[0][2]))*time.Millisecond; first {
+	if r.called, r.timeout = cmp.Or(r.called, rows[0][1]), time.Duration(backend.ParseUint(rows[0][2]))*time.Millisecond; first {
 		r.called = rows[0][0] // the first statement has the time of its transaction
 	}
 	var head []byte
 	if bound == nil {
-		err = r.describe(&backend.Statement{SQL: sql}, func(l *lane) error {
-			head = l.described
+		err = r.describe(&backend.Statement{SQL: sql}, func(b *branch.Branch) error {
+			head = b.Described
 			return nil
 		})
 	} else {
@@ -105,12 +108,12 @@ func (r *routine) call(sql string, bound *boundPortal) (tag string, err error) {
 	if err != nil {
 		return "", err
 	}
-	call, refused := router.CallIn(r.planner.adoptLatestMap(), r.parameters.env, sql, r.parameters.foreign)
+	call, refused := router.CallIn(r.branches.Map.AdoptLatest(), r.params.Env, sql, r.params.Foreign)
 	if refused != nil {
 		return "", refused
 	}
 	answer, err := interpret.Run(r, call)
-	if e, ok := errors.AsType[*wire.Error](err); ok && e.Where != "" && !r.stmt.extended && !call.Routine.Procedure && !r.Caused(e) {
+	if e, ok := errors.AsType[*wire.Error](err); ok && e.Where != "" && !r.stmt.Extended && !call.Routine.Procedure && !r.Caused(e) {
 		r.out.Write(head) // PostgreSQL describes the result before the body runs
 	}
 	if err == nil && answer != "" {
@@ -128,22 +131,22 @@ func (r *routine) call(sql string, bound *boundPortal) (tag string, err error) {
 }
 
 // withParameters returns the statement of a portal with the values of its parameters.
-func (r *routine) withParameters(sql string, bound *boundPortal) (string, error) {
+func (r *routine) withParameters(sql string, bound *dispatch.Bound) (string, error) {
 	var d interpret.Description
 	var values []string
-	err := r.describe(bound.statement, func(l *lane) (err error) {
-		oids := slices.Clone(l.params)
-		d.Shard = l.shard
+	err := r.describe(bound.Statement, func(b *branch.Branch) (err error) {
+		oids := slices.Clone(b.Params)
+		d.Shard = b.Shard
 		var list []string
 		for i := range len(oids) / 4 {
 			d.Fields, d.Modifiers = append(d.Fields, wire.Field{Type: binary.BigEndian.Uint32(oids[4*i:])}), append(d.Modifiers, -1)
 			list = append(list, "$"+strconv.Itoa(i+1)+", pg_catalog.num_nulls($"+strconv.Itoa(i+1)+")")
 		}
-		results, _ := bound.message.ResultFormats()
-		bind := slices.Concat(bound.message.Rest[:len(bound.message.Rest)-len(results)], []byte{0, 0})
-		r.answers.ask(l, &backend.Statement{SQL: "SELECT " + strings.Join(list, ", "), Types: oids}, bind)
-		err = r.answers.receive(l)
-		for pair := range slices.Chunk(l.lastRow(), 2) {
+		results, _ := bound.Message.ResultFormats()
+		bind := slices.Concat(bound.Message.Rest[:len(bound.Message.Rest)-len(results)], []byte{0, 0})
+		b.Ask(&backend.Statement{SQL: "SELECT " + strings.Join(list, ", "), Types: oids}, bind)
+		err = b.Receive()
+		for pair := range slices.Chunk(b.LastRow(), 2) {
 			if values = append(values, pair[0]); pair[1] != "0" {
 				values[len(values)-1] = interpret.Null
 			}
@@ -157,32 +160,32 @@ func (r *routine) withParameters(sql string, bound *boundPortal) (string, error)
 }
 
 // sendAnswer sends the rows of a query that uses no table, in the formats that the client has asked for.
-func (r *routine) sendAnswer(sql string, bound *boundPortal) (tag string, err error) {
+func (r *routine) sendAnswer(sql string, bound *dispatch.Bound) (tag string, err error) {
 	answer, err := r.answerOf(func() error { return r.runAnswer(sql, bound) })
 	if e, ok := err.(*wire.Error); ok {
 		e.Position = 0
 	}
-	if !r.stmt.extended {
+	if !r.stmt.Extended {
 		r.out.Write(answer.Only("T"))
 	}
 	r.out.Write(answer.Only("D"))
 	return answer.Tag(), err
 }
 
-func (r *routine) runAnswer(sql string, bound *boundPortal) error {
+func (r *routine) runAnswer(sql string, bound *dispatch.Bound) error {
 	if bound == nil {
 		return r.runText(r.ctx, sql)
 	}
-	t, err := r.planner.template(r.ctx, sql)
+	t, err := r.runner.template(r.ctx, sql)
 	if err != nil {
 		return err
 	} else if t.Kind != router.Any {
 		return wire.Errorf(wire.CodeFeatureNotSupported, "this statement does more than call a routine that needs several shards").
 			WithHint("Call it in a statement of its own.")
 	}
-	results, _ := bound.message.ResultFormats()
-	own := &boundPortal{statement: &backend.Statement{SQL: sql}}
-	if own.message, err = wire.ParseBind(append(make([]byte, 6), results...)); err != nil { // no names, formats or parameters
+	results, _ := bound.Message.ResultFormats()
+	own := &dispatch.Bound{Statement: &backend.Statement{SQL: sql}}
+	if own.Message, err = wire.ParseBind(append(make([]byte, 6), results...)); err != nil { // no names, formats or parameters
 		return wire.AsProtocol(err)
 	}
 	query := r.textRequest(t, sql)

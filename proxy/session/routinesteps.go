@@ -7,9 +7,13 @@ import (
 	"time"
 
 	"shardproxy/proxy/backend"
+	"shardproxy/proxy/branch"
 	"shardproxy/proxy/execute"
 	"shardproxy/proxy/interpret"
+	"shardproxy/proxy/lane"
 	"shardproxy/proxy/output"
+	"shardproxy/proxy/parameters"
+	"shardproxy/proxy/sequence"
 	"shardproxy/router"
 	"shardproxy/router/txtime"
 	"shardproxy/shard/fence"
@@ -23,7 +27,7 @@ import (
 func (r *routine) step(run func() error) (output.Messages, error) {
 	return r.answerOf(func() error {
 		switch {
-		case r.presence.cancels.Load() != r.cancels, r.ctx.Err() != nil:
+		case r.client.CancelCount() != r.cancels, r.ctx.Err() != nil:
 			return backend.ErrCanceled
 		case r.timeout > 0 && time.Since(r.began) > r.timeout:
 			return wire.Errorf(wire.CodeQueryCanceled, "canceling statement due to statement timeout")
@@ -33,7 +37,7 @@ func (r *routine) step(run func() error) (output.Messages, error) {
 }
 
 func (r *routine) template(sql string) (*router.Template, error) {
-	return r.cluster.Router.Template(r.planner.adoptLatestMap(), r.parameters.env, sql, new(router.Scratch))
+	return r.cluster.Router.Template(r.branches.Map.AdoptLatest(), r.params.Env, sql, new(router.Scratch))
 }
 
 func (r *routine) Run(sql string) (*interpret.Result, error) {
@@ -46,7 +50,7 @@ func (r *routine) Run(sql string) (*interpret.Result, error) {
 			return err
 		}
 		if t.Effects.Time != nil && t.Effects.Time.Statement && t.DDL == nil {
-			sql, _ = router.NewTimeFiller(r.currentSchema(), r.parameters.env, txtime.Times{Statement: r.called}).Fill(sql)
+			sql, _ = router.NewTimeFiller(r.branches.Schema.Current(), r.params.Env, txtime.Times{Statement: r.called}).Fill(sql)
 		}
 		if changesMeaning(t) {
 			defer func() { *r.changes++ }()
@@ -61,10 +65,10 @@ func (r *routine) Run(sql string) (*interpret.Result, error) {
 		if result.Fields, err = wire.RowDescription(answer.Last('T')); err != nil {
 			return nil, err
 		}
-		result.Snapshot = r.parameters.modes().isolation == readCommitted && (len(t.Tables) > 0 || t.Kind == router.Script)
+		result.Snapshot = r.params.Modes().Isolation == parameters.ReadCommitted && (len(t.Tables) > 0 || t.Kind == router.Script)
 		result.Acts = t.Kind != router.Script && (len(t.Written) > 0 || t.State.Pin || t.Effects.Notifies)
 	}
-	result.Rows, err = answer.Rows(drawnNull)
+	result.Rows, err = answer.Rows(sequence.Null)
 	return result, err
 }
 
@@ -101,55 +105,53 @@ func (r *routine) IsLocal(sql string) bool {
 	return err == nil && changed == sql
 }
 
-// onLane is step for SQL that the planner does not see.
-func (r *routine) onLane(shard func() topology.ShardID, use func(*lane) error) error {
+// onBranch is step for SQL that the planner does not see.
+func (r *routine) onBranch(shard func() topology.ShardID, use func(*branch.Branch) error) error {
 	_, err := r.step(func() error {
-		if _, err := r.residue.follow(emptyStatement); err != nil {
+		if _, err := r.settings.Follow(emptyStatement); err != nil {
 			return err
 		}
-		l, err := r.backends.lane(r.ctx, shard())
+		b, err := r.branches.Use(r.ctx, shard())
 		if err != nil {
 			return err
 		}
-		r.stmt.nextAttempt()
-		if err = use(l); l.synced || !slices.Contains(r.lanes, l) {
+		r.runner.beginAttempt()
+		if err = use(b); b.Synced || !b.InUse {
 			return err
 		}
-		l.sync() // after an error the shard would else ignore ROLLBACK TO
-		return cmp.Or(err, r.answers.receive(l))
+		b.Sync() // after an error the shard would else ignore ROLLBACK TO
+		return cmp.Or(err, b.Receive())
 	})
 	return err
 }
 
 // AnyShard prefers the shard that gives the transaction its time: a fragment may read the text "now" as a time.
 func (r *routine) AnyShard() topology.ShardID {
-	if source := r.backends.timeSource(); source != nil && r.backends.holder() == nil {
-		return source.shard
+	if source := r.branches.Clock.Source(); source != nil && r.branches.Temporaries.Holder() == nil {
+		return source.Shard
 	}
-	return r.backends.anyShard()
+	return r.branches.Home.AnyShard()
 }
 
 func (r *routine) Ask(shard topology.ShardID, sql string) (rows [][]string, err error) {
-	err = r.onLane(func() topology.ShardID { return shard }, func(l *lane) error {
-		rows, err = r.answers.run(l, sql)
+	err = r.onBranch(func() topology.ShardID { return shard }, func(b *branch.Branch) error {
+		rows, err = b.Run(sql)
 		return err
 	})
 	return rows, err
 }
 
 func (r *routine) Compute(block string) (notices []*wire.Error, err error) {
-	err = r.onLane(r.AnyShard, func(l *lane) error {
+	err = r.onBranch(r.AnyShard, func(b *branch.Branch) error {
 		if strings.Contains(strings.ToLower(block), "'now'") {
-			if err := r.backends.shareTime(r.ctx, &router.TimeUse{Transaction: true}, l.shard, false); err != nil {
+			if err := r.branches.Clock.Share(r.ctx, &router.TimeUse{Transaction: true}, b.Shard, false); err != nil {
 				return err
 			}
-			r.stmt.nextAttempt()
+			r.runner.beginAttempt()
 		}
 		var err error
 		answer, whole := r.out.Collect(interpret.BytesMax, func() {
-			l.notices = true
-			_, err = r.answers.run(l, block)
-			l.notices = false
+			err = b.RunNoticed(block)
 		})
 		if !whole {
 			return interpret.ErrTooLarge()
@@ -159,7 +161,7 @@ func (r *routine) Compute(block string) (notices []*wire.Error, err error) {
 				notices = append(notices, notice)
 			}
 		}
-		if err == errSent {
+		if err == lane.ErrSent {
 			r.out.Add(answer)
 		}
 		return err
@@ -176,29 +178,29 @@ func (r *routine) Notify(notice *wire.Error) {
 	}
 }
 
-// describe has a shard describe a statement, and then calls use with its lane.
-func (r *routine) describe(st *backend.Statement, use func(*lane) error) error {
+// describe has a shard describe a statement, and then calls use with its branch.
+func (r *routine) describe(st *backend.Statement, use func(*branch.Branch) error) error {
 	t, err := r.template(st.SQL)
 	if err != nil {
 		return err
 	}
-	return r.onLane(func() topology.ShardID { return r.backends.anyShardFor(t) }, func(l *lane) error {
-		r.answers.askDescription(l, &backend.Statement{SQL: st.SQL, Types: wire.Portable(typesFor(st, parseHidden))}, parseProbe)
-		if err := r.answers.receive(l); err != nil {
+	return r.onBranch(func() topology.ShardID { return r.branches.Home.AnyShardFor(t) }, func(b *branch.Branch) error {
+		b.AskDescription(&backend.Statement{SQL: st.SQL, Types: wire.Portable(lane.TypesFor(st, lane.ParseHidden))}, lane.ParseProbe)
+		if err := b.Receive(); err != nil {
 			return err
 		}
-		return use(l)
+		return use(b)
 	})
 }
 
 func (r *routine) Describe(sql string) (d interpret.Description, err error) {
-	err = r.describe(&backend.Statement{SQL: sql}, func(l *lane) error {
-		if d.Shard = l.shard; l.described[0] != 'T' {
+	err = r.describe(&backend.Statement{SQL: sql}, func(b *branch.Branch) error {
+		if d.Shard = b.Shard; b.Described[0] != 'T' {
 			return nil
 		}
-		d.Fields, err = wire.RowDescription(l.described[5:])
+		d.Fields, err = wire.RowDescription(b.Described[5:])
 		if err == nil {
-			d.Modifiers = wire.TypeModifiers(l.described[5:], d.Fields)
+			d.Modifiers = wire.TypeModifiers(b.Described[5:], d.Fields)
 		}
 		return err
 	})
@@ -206,7 +208,7 @@ func (r *routine) Describe(sql string) (d interpret.Description, err error) {
 }
 
 func (r *routine) MayHaveColumn(relation topology.TableName, name string) bool {
-	return router.MayHaveColumn(r.planner.adoptLatestMap(), r.parameters.env, relation, name)
+	return router.MayHaveColumn(r.branches.Map.AdoptLatest(), r.params.Env, relation, name)
 }
 
 func (r *routine) CheckText(oid uint32, dateStyle, floatDigits string) error {
@@ -225,7 +227,7 @@ func (r *routine) Caused(e *wire.Error) bool {
 		return slices.ContainsFunc(codes, func(code string) bool { return strings.HasPrefix(e.Code, code) })
 	}
 	switch {
-	case r.rerun.code != "", e.Schema == fence.Schema, e.Schema == topology.IndexSchema:
+	case r.round.Code != "", e.Schema == fence.Schema, e.Schema == topology.IndexSchema:
 		return true
 	case e.Routine == "", strings.Contains(e.Where, "function "+fence.Schema):
 		return !among(imitatedErrors) || e.Code == wire.CodeInsufficientPrivilege && e.Hint != ""
@@ -263,7 +265,7 @@ func (r *routine) withinDefiner(t *router.Template, sql string) (string, error) 
 	if !r.definer.within {
 		return sql, nil
 	}
-	sql, refused := router.WithinDefiner(r.planner.adoptLatestMap().Schema, r.parameters.env, sql, r.definer.caller, t.Kind == router.Script)
+	sql, refused := router.WithinDefiner(r.branches.Map.AdoptLatest().Schema, r.params.Env, sql, r.definer.caller, t.Kind == router.Script)
 	if refused != nil {
 		return "", refused
 	}
@@ -275,14 +277,15 @@ func (r *routine) End(commit bool) (err error) {
 		return interpret.ErrCannotEnd()
 	}
 	*r.changes++
-	r.rerun.barred, r.tx.Implicit = true, r.tx.Open // within another routine, answerOf has made the transaction look like the client's
+	r.round.Bar()
+	r.tx.Implicit = r.tx.Open // within another routine, answerOf has made the transaction look like the client's
 	if commit {
-		err = r.several.endImplicit(r.ctx)
+		err = r.constraints.FinishImplicit(r.ctx)
 	} else {
-		err = r.control.rollback()
+		err = r.tx.Rollback()
 	}
-	if r.stmt.nesting > 0 && !r.tx.Open {
-		err = cmp.Or(err, r.control.beginImplicit())
+	if r.stmt.Nesting > 0 && !r.tx.Open {
+		err = cmp.Or(err, r.tx.BeginImplicit())
 		r.tx.Implicit = false
 	}
 	return err

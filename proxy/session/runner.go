@@ -4,6 +4,8 @@ import (
 	"context"
 	"strings"
 
+	"shardproxy/proxy/attempt"
+	"shardproxy/proxy/settings"
 	"shardproxy/router"
 	"shardproxy/wire"
 )
@@ -11,23 +13,22 @@ import (
 // runner runs one statement: it plans it, or takes the plan of a prepared one, and calls the part that can run it.
 type runner struct {
 	*core
-	several   *several
-	sequences *sequences
-	copier    copier
-	define    Define
+
+	spans  []router.Span // a buffer for the statements of one text
+	locked lockedRow     // the row that the transaction has just written by a unique value: only INSERTs have followed
 
 	schemaRead bool // the last statement with DDL has read the changed schema: see schemaChanged
 }
 
 // runText plans and runs one statement of the simple protocol.
 func (s *runner) runText(ctx context.Context, sql string) error {
-	s.stmt.history = history{} // a Query may have several statements
+	s.stmt.ForgetHistory() // a Query may have several statements
 	for {
 		err := s.planAndRun(ctx, sql)
 		if err == nil {
 			return nil
 		}
-		again, err := s.planner.retry(ctx, err)
+		again, err := s.locate.Retry(ctx, err)
 		if !again {
 			return err
 		}
@@ -35,28 +36,26 @@ func (s *runner) runText(ctx context.Context, sql string) error {
 }
 
 func (s *runner) planAndRun(ctx context.Context, sql string) error {
-	s.stmt.nextAttempt()
-	s.stmt.attempt.onlyStatement = !s.tx.Open
-	t, err := s.planner.template(ctx, sql)
+	s.beginAttempt()
+	s.stmt.Attempt.OnlyStatement = !s.tx.Open
+	t, err := s.template(ctx, sql)
 	if err == nil && t.Refusal.Looks != nil {
-		t, sql, err = s.planner.introspect(ctx, t, sql)
+		t, sql, err = s.introspect(ctx, t, sql)
 	}
 	if err != nil {
 		return err
 	}
-	s.countStatement(t, s.stmt.filled.clientText(sql))
+	s.countStatement(t, s.stmt.Filled.ClientText(sql))
 	if s.tx.Failed && !ends(t) {
-		if len(s.lanes) == 1 && s.lanes[0].conn.Status == 'E' {
-			return s.several.runOn(ctx, s.lanes[0].shard, sql, false)
+		if len(s.branches.All) == 1 && s.branches.All[0].Conn.Status == 'E' {
+			return s.fanout.RunOn(ctx, s.branches.All[0].Shard, sql, false)
 		}
-		return errAborted()
+		return attempt.ErrAborted()
 	}
 	if t.Refusal.Draws != nil {
 		return s.runDrawn(ctx, t, sql)
 	}
-	if s.routes.Replicated {
-		s.chooseReadMode(t)
-	}
+	s.rounds.chooseReads(t)
 	r := s.textRequest(t, sql)
 	return s.run(ctx, &r)
 }
@@ -66,38 +65,28 @@ func (s *runner) runUtility(ctx context.Context, t *router.Template, sql string)
 	switch t.Kind {
 	case router.Tx:
 		if t.Utility.Tx.Verb == router.Commit {
-			s.ran.Add(t, len(s.lanes))
-			if err := s.several.beforeCommit(ctx); err != nil { // the transaction ends as by any COMMIT that fails
-				_ = s.control.rollback()
+			s.rounds.ran.Add(t, len(s.branches.All))
+			if err := s.constraints.BeforeCommit(ctx); err != nil { // the transaction ends as by any COMMIT that fails
+				_ = s.tx.Rollback()
 				return err
 			}
 		}
-		return s.control.run(ctx, t, sql)
+		return s.tx.Run(ctx, t, sql)
 	case router.Set:
 		if t.Utility.Set.Name != "constraints" {
-			return s.set(ctx, t, sql)
+			return s.settings.Set(ctx, t, sql)
 		}
-		if err := s.several.bringLate(ctx, false); err != nil {
-			return err
-		}
-		given := s.out.Position()
-		err := s.several.firing(ctx, func() error { return s.set(ctx, t, sql) })
-		if err == nil {
-			if err = s.several.ownError(s.followConstraints(ctx, &t.Utility.Constraints)); err != nil {
-				s.out.TakeBack(given)
-			}
-		}
-		return err
+		return s.constraints.SetConstraints(ctx, t, sql)
 	case router.Show:
-		if showsOwn(t.Utility.Set.Name) {
-			return s.showOwn(t.Utility.Set.Name)
+		if settings.ShowsOwn(t.Utility.Set.Name) {
+			return s.settings.ShowOwn(t.Utility.Set.Name)
 		}
-		return s.several.runOn(ctx, s.backends.anyShard(), sql, false)
+		return s.fanout.RunOn(ctx, s.branches.Home.AnyShard(), sql, false)
 	case router.Copy:
 		if t.Utility.Copy.Query.End > 0 {
 			return s.runCopyQuery(ctx, t, strings.Clone(sql))
 		}
-		return s.copier.run(ctx, t, sql)
+		return s.copier.Run(ctx, t, sql)
 	case router.Discard:
 		return s.discard(t, sql)
 	case router.Prepare:
@@ -111,7 +100,11 @@ func (s *runner) runUtility(ctx context.Context, t *router.Template, sql string)
 	case router.Listen:
 		return s.listen(ctx, sql)
 	case router.Export:
-		return s.exportSnapshot(ctx)
+		name, err := s.branches.Cuts.ExportSnapshot(ctx)
+		if err == nil {
+			s.fanout.SendColumn(wire.Field{Name: exportColumn, Type: wire.OIDText}, "SELECT 1", name)
+		}
+		return err
 	case router.Explain:
 		return s.explain(t)
 	case router.Syntax:
@@ -126,7 +119,7 @@ func (s *runner) runUtility(ctx context.Context, t *router.Template, sql string)
 // refuse returns the error of a statement that is not supported. For PREPARE TRANSACTION it rolls back first, as PostgreSQL does if that fails.
 func (s *runner) refuse(t *router.Template) error {
 	if t.Utility.Tx.Verb == router.PrepareTransaction && s.tx.Open {
-		if err := s.control.rollback(); err != nil {
+		if err := s.tx.Rollback(); err != nil {
 			return err
 		}
 	}
@@ -141,4 +134,21 @@ func ends(t *router.Template) bool {
 		return true
 	}
 	return false
+}
+
+const exportColumn = "pg_export_snapshot"
+
+// beginAttempt has all parts forget the last attempt.
+func (s *runner) beginAttempt() {
+	s.stmt.NextAttempt()
+	s.branches.Clock.ForgetStatement()
+	s.constraints.ForgetStatement()
+}
+
+// announce must be called before a statement takes its branches.
+func (s *runner) announce(t *router.Template) {
+	if t.Kind != router.Insert {
+		s.locked = lockedRow{}
+	}
+	s.branches.BeginStatement(t)
 }

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"shardproxy/proxy/lane"
+	"shardproxy/proxy/settings"
 	"shardproxy/router"
 	"shardproxy/router/sqltext"
 	"shardproxy/topology"
@@ -13,16 +15,16 @@ import (
 
 // runAll runs the statements of one simple Query. They are one transaction, unless the client has opened one.
 func (s *runner) runAll(ctx context.Context, sql string) error {
-	s.planner.spans = sqltext.Split(sql, s.parameters.env.StdStrings, s.planner.spans[:0])
-	switch len(s.planner.spans) {
+	s.spans = sqltext.Split(sql, s.params.Env.StdStrings, s.spans[:0])
+	switch len(s.spans) {
 	case 0:
 		s.out.SetAppended(wire.AppendEmpty(s.out.Append(), 'I'))
 		return nil
 	case 1:
-		return s.runText(ctx, sql[s.planner.spans[0].Start:s.planner.spans[0].End])
+		return s.runText(ctx, sql[s.spans[0].Start:s.spans[0].End])
 	}
-	s.reads.asked = -1
-	spans := slices.Clone(s.planner.spans)
+	s.reads.Asked = -1
+	spans := slices.Clone(s.spans)
 	sql = strings.Clone(sql) // sql aliases the client's buffer, which COPY reads into
 	if err := s.grammatical(ctx, sql, spans); err != nil {
 		return err
@@ -30,11 +32,11 @@ func (s *runner) runAll(ctx context.Context, sql string) error {
 	for again := !s.tx.Open; again; {
 		shard, write, ok := s.together(sql, spans)
 		if !ok {
-			s.ran.Reset() // each statement is counted when it runs
+			s.rounds.ran.Reset() // each statement is counted when it runs
 			break
 		}
-		s.stmt.attempt.onlyStatement = true
-		if again, err := s.planner.retry(ctx, s.several.runOn(ctx, shard, sql, write)); !again {
+		s.stmt.Attempt.OnlyStatement = true
+		if again, err := s.locate.Retry(ctx, s.fanout.RunOn(ctx, shard, sql, write)); !again {
 			return err
 		}
 		if err := s.grammatical(ctx, sql, spans); err != nil { // planned by the later map
@@ -46,34 +48,33 @@ func (s *runner) runAll(ctx context.Context, sql string) error {
 			if i == len(spans)-1 {
 				return s.runText(ctx, span.InPlace(sql))
 			}
-			s.tx.begin("BEGIN", s.parameters.settings)
-			s.tx.Implicit = true
+			s.tx.OpenImplicit("BEGIN")
 		}
 		if err := s.runText(ctx, span.InPlace(sql)); err != nil {
-			if err = s.planner.reportError(err); err != nil {
+			if err = s.fanout.ReportError(err); err != nil {
 				return err
 			}
 			if s.tx.Implicit {
-				return s.control.rollback()
+				return s.tx.Rollback()
 			}
 			return nil
 		}
 	}
-	return s.several.endImplicit(ctx)
+	return s.constraints.FinishImplicit(ctx)
 }
 
 // grammatical returns an error if any statement of the text has a syntax error. As in PostgreSQL, none of them is run then.
 func (s *runner) grammatical(ctx context.Context, sql string, spans []router.Span) error {
 	for _, span := range spans {
-		s.stmt.snap = s.planner.adoptLatestMap()
-		t, err := s.planner.planOnly(sql[span.Start:span.End])
+		s.stmt.Snap = s.branches.Map.AdoptLatest()
+		t, err := s.locate.PlanOnly(sql[span.Start:span.End])
 		if err != nil {
 			return err
 		}
 		if t.Kind != router.Syntax || len(t.Refusal.Unknown) > 0 {
 			continue
 		}
-		if err := s.planner.parseOnly(ctx, sql); !isManyCommands(err) {
+		if err := s.parseOnly(ctx, sql); !isManyCommands(err) {
 			return err
 		}
 	}
@@ -82,38 +83,38 @@ func (s *runner) grammatical(ctx context.Context, sql string, spans []router.Spa
 
 // isManyCommands reports whether a shard refused to prepare a text only because it has several statements.
 func isManyCommands(err error) bool {
-	e, ok := err.(*serverError)
+	e, ok := err.(*lane.ServerError)
 	return ok && e.Code == wire.CodeSyntaxError && e.Position == 0
 }
 
 // together reports whether one shard can run all statements of a text without the proxy's help. It then gets the text in one
 // message, and PostgreSQL's own rules for several statements apply.
 func (s *runner) together(sql string, spans []router.Span) (shard topology.ShardID, write, ok bool) {
-	shard = unbound
-	s.stmt.args.Keys.Reset()
+	shard = topology.NoShard
+	s.stmt.Args.Keys.Reset()
 	templates := make([]*router.Template, 0, 8)
 	for _, span := range spans {
 		text := sql[span.Start:span.End]
-		t, err := s.planner.planOnly(text)
+		t, err := s.locate.PlanOnly(text)
 		if err != nil || len(t.Refusal.Unknown) > 0 || t.Traits.Single || t.State.Changes() || t.State.Residue != nil || t.Refusal.Unbound != "" ||
-			t.Traits.Schema || len(t.Effects.Reservations)+len(t.Effects.PolicyValues) > 0 || s.reports(t) || t.Relocates() || s.planner.heldTables(t) != nil {
+			t.Traits.Schema || len(t.Effects.Reservations)+len(t.Effects.PolicyValues) > 0 || s.constraints.Reports(t) || t.Relocates() || s.locate.HeldTables(t) != nil {
 			return 0, false, false
 		}
 		switch t.Kind {
 		case router.Any, router.Show:
-			if t.Traits.First || showsOwn(t.Utility.Set.Name) {
+			if t.Traits.First || settings.ShowsOwn(t.Utility.Set.Name) {
 				return 0, false, false
 			}
-			s.stmt.args.Keys.More = s.stmt.args.Keys.More || t.Traits.Write
+			s.stmt.Args.Keys.More = s.stmt.Args.Keys.More || t.Traits.Write
 		case router.Keyed, router.Insert:
-			if s.parameters.bound == unbound {
-				known := len(s.stmt.args.Keys.List)
-				s.planner.setArgs(text, s.stmt.scratch.Literals, nil)
-				if _, err := s.planner.byKeys(t); err != nil || len(s.stmt.shards) != 1 || (shard != unbound && shard != s.stmt.shards[0]) {
+			if !s.params.IsBound() {
+				known := len(s.stmt.Args.Keys.List)
+				s.locate.SetArgs(text, s.stmt.Scratch.Literals, nil)
+				if _, err := s.locate.ByKeys(t); err != nil || len(s.stmt.Shards) != 1 || (shard != topology.NoShard && shard != s.stmt.Shards[0]) {
 					return 0, false, false
 				}
-				shard = s.stmt.shards[0]
-				s.cluster.Heat.Keys.Note(t, &s.stmt.args, s.stmt.args.Keys.List[known:])
+				shard = s.stmt.Shards[0]
+				s.cluster.Heat.Keys.Note(t, &s.stmt.Args, s.stmt.Args.Keys.List[known:])
 			}
 		default:
 			return 0, false, false
@@ -122,11 +123,11 @@ func (s *runner) together(sql string, spans []router.Span) (shard topology.Shard
 		templates = append(templates, t)
 	}
 	for i, t := range templates {
-		s.ran.Add(t, 1)
+		s.rounds.ran.Add(t, 1)
 		s.countStatement(t, sql[spans[i].Start:spans[i].End])
 	}
-	if shard == unbound {
-		shard = s.backends.anyShard()
+	if shard == topology.NoShard {
+		shard = s.branches.Home.AnyShard()
 	}
 	return shard, write, true
 }

@@ -7,8 +7,11 @@ import (
 	"strconv"
 
 	"shardproxy/internal/sqlstate"
+	"shardproxy/proxy/attempt"
 	"shardproxy/proxy/backend"
+	"shardproxy/proxy/clients"
 	"shardproxy/proxy/cluster"
+	"shardproxy/proxy/lane"
 	"shardproxy/proxy/sequence"
 	"shardproxy/router"
 	"shardproxy/topology"
@@ -17,9 +20,9 @@ import (
 
 // This file implements sequence.Session.
 
-func (s *sequences) Schema() *topology.Schema { return s.currentSchema() }
-func (s *sequences) ReadOnly() bool           { return s.parameters.modes().readOnly }
-func (s *sequences) MayHaveAltered() bool     { return s.tx.Open && s.tx.everywhere }
+func (s *sequences) Schema() *topology.Schema { return s.branches.Schema.Current() }
+func (s *sequences) ReadOnly() bool           { return s.params.Modes().ReadOnly }
+func (s *sequences) MayHaveAltered() bool     { return s.tx.Open && s.tx.Everywhere }
 
 func (s *sequences) Leased(of router.Draw, version string) bool {
 	return s.cluster.Numbers.Leased(s.drawer(of.Identity), of.Sequence, version)
@@ -27,11 +30,11 @@ func (s *sequences) Leased(of router.Draw, version string) bool {
 
 // LastOfTemporary asks for the number that was taken last from a temporary sequence.
 func (s *sequences) LastOfTemporary() (int64, error) {
-	l := s.holder()
-	if l == nil {
+	b := s.branches.Temporaries.Holder()
+	if b == nil {
 		return 0, sequence.ErrNoLast()
 	}
-	rows, err := s.answers.run(l, "SELECT pg_catalog.lastval()")
+	rows, err := b.Run("SELECT pg_catalog.lastval()")
 	if err != nil {
 		return 0, err
 	}
@@ -40,7 +43,7 @@ func (s *sequences) LastOfTemporary() (int64, error) {
 
 // SequenceOf evaluates an SQL expression as regclass, and gives the name of the sequence; "" for NULL.
 func (s *sequences) SequenceOf(ctx context.Context, expression string) (string, error) {
-	rows, err := s.askOn(ctx, s.backends.anyShard(),
+	rows, err := s.fanout.AskOn(ctx, s.branches.Home.AnyShard(),
 		`SELECT '"' || pg_catalog.replace(n.nspname, '"', '""') || '"."' || pg_catalog.replace(c.relname, '"', '""') || '"' `+
 			"FROM (SELECT ("+expression+")::pg_catalog.regclass AS v OFFSET 0) AS d JOIN pg_catalog.pg_class AS c ON c.oid = d.v"+
 			" JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace")
@@ -55,7 +58,7 @@ func (s *sequences) SequenceOf(ctx context.Context, expression string) (string, 
 // transaction is rolled back. calls is the function by which the query changes the sequence, "" for none.
 func (s *sequences) Query(ctx context.Context, calls string, identity bool, sql string) ([][]string, error) {
 	if calls == "setval" { // a second setval would undo what other sessions draw after the first
-		s.rerun.barred = true
+		s.round.Bar()
 	}
 	if s.DrawsInTransaction() {
 		return s.QueryInTransaction(ctx, sql)
@@ -67,11 +70,11 @@ func (s *sequences) Query(ctx context.Context, calls string, identity bool, sql 
 	for { // the query may have waited for a handover
 		before := s.cluster.Snapshot()
 		handed := func(now *topology.Snapshot) bool {
-			return now.Shards[firstShard].Name != before.Shards[firstShard].Name
+			return now.Shards[topology.FirstShard].Name != before.Shards[topology.FirstShard].Name
 		}
-		rows, err := s.askOutsideTransaction(ctx, &before.Shards[firstShard], as.User, sql)
-		if before.MayHandOver(firstShard) && sqlstate.Is(err, "2200H") { // a handover uses the sequences up
-			err = cmp.Or(s.planner.awaitMap(ctx, catchUpTime, handed, 0, true), err)
+		rows, err := s.askOutsideTransaction(ctx, &before.Shards[topology.FirstShard], as.User, sql)
+		if before.MayHandOver(topology.FirstShard) && sqlstate.Is(err, "2200H") { // a handover uses the sequences up
+			err = cmp.Or(s.client.AwaitMap(ctx, clients.MapPatience, handed, 0, true), err)
 		}
 		if !handed(s.cluster.Snapshot()) {
 			return rows, err
@@ -81,20 +84,19 @@ func (s *sequences) Query(ctx context.Context, calls string, identity bool, sql 
 
 // QueryInTransaction runs a query for sequences on the transaction's own backend.
 func (s *sequences) QueryInTransaction(ctx context.Context, sql string) ([][]string, error) {
-	if err := s.answers.receiveAll(); err != nil {
+	if err := s.branches.ReceiveAll(); err != nil {
 		return nil, err
 	}
-	l, err := s.backends.lane(ctx, firstShard)
+	b, err := s.branches.Use(ctx, topology.FirstShard)
 	if err != nil {
 		return nil, err
 	}
-	l.rows = nil
-	l.writes(router.Keys{})
-	l.query(sql, queryHidden)
-	err = s.answers.receive(l)
-	rows := l.rows
-	l.rows = nil
-	if server, ok := err.(*serverError); ok {
+	b.Rows = nil
+	b.Writes(router.Keys{})
+	err = b.QueryNow(sql)
+	rows := b.Rows
+	b.Rows = nil
+	if server, ok := err.(*lane.ServerError); ok {
 		err = (*wire.Error)(server)
 	}
 	return rows, err
@@ -105,28 +107,28 @@ func (s *sequences) askOutsideTransaction(ctx context.Context, first *topology.S
 	pool := func() *backend.Pool {
 		return s.cluster.Service.Pool(user, first)
 	}
-	s.inUse.resetWaiter()
-	c, err := pool().Acquire(ctx, &s.presence.waiter)
-	if c, err = s.cluster.Pools.Outlast(ctx, &s.presence.waiter, c, err, pool); err != nil {
-		return nil, s.backends.missingError(pool(), err)
+	s.branches.ResetWaiter()
+	c, err := pool().Acquire(ctx, &s.client.Waiter)
+	if c, err = s.cluster.Pools.Outlast(ctx, &s.client.Waiter, c, err, pool); err != nil {
+		return nil, s.branches.MissingError(pool(), err)
 	}
 	defer c.Pool().Release(c)
 	rows, err := c.Rows(ctx, sql)
 	var refused *wire.Error
 	if err != nil && !errors.As(err, &refused) {
-		return nil, &laneError{shard: first.Name, err: err, undone: true}
+		return nil, &lane.LostError{Shard: first.Name, Err: err, Undone: true}
 	}
 	if refused != nil {
-		s.rewordDenied(refused)
+		s.constraints.RewordDenied(refused)
 	}
 	return rows, err
 }
 
 // DrawShared waits for the statement that the proxy's sessions share. The result is nil if that had no answer for this session.
 func (s *sequences) DrawShared(ctx context.Context, of router.Draw, n int) (*cluster.Drawn, error) {
-	canceled := s.presence.beginParking()
-	defer s.presence.endWait()
-	task := s.presence.waiter.Task
+	canceled := s.client.BeginParking()
+	defer s.client.EndWait()
+	task := s.client.Waiter.Task
 	r := s.cluster.Numbers.Ask(s.drawer(of.Identity), of.Sequence, n, task)
 	defer context.AfterFunc(ctx, task.Wake)()
 	for task != nil && !isClosed(r.Done) && !isClosed(canceled) && ctx.Err() == nil {
@@ -142,10 +144,10 @@ func (s *sequences) DrawShared(ctx context.Context, of router.Draw, n int) (*clu
 		return r.Drawn, nil
 	case <-canceled:
 		s.cluster.Numbers.Withdraw(r)
-		return nil, &noBackendError{backend.ErrCanceled}
+		return nil, &attempt.NoBackendError{Err: backend.ErrCanceled}
 	case <-ctx.Done():
 		s.cluster.Numbers.Withdraw(r)
-		return nil, &noBackendError{ctx.Err()}
+		return nil, &attempt.NoBackendError{Err: ctx.Err()}
 	}
 }
 
@@ -164,9 +166,9 @@ func (s *sequences) drawer(identity bool) cluster.Drawer {
 	if identity {
 		return cluster.Drawer{User: s.cluster.Live().Service.ServerUser}
 	}
-	return cluster.Drawer{User: s.user.ServerUser, Preamble: s.parameters.impersonation()}
+	return cluster.Drawer{User: s.client.User.ServerUser, Preamble: s.params.Impersonation(s.constraints.AssumedRole())}
 }
 
 // DrawsInTransaction reports whether the transaction's own backend has to draw. A transaction that has changed the schema may have created
 // the sequence, and commits on the first shard in any case.
-func (s *sequences) DrawsInTransaction() bool { return s.tx.Open && s.tx.everywhere && !s.tx.keysOnly }
+func (s *sequences) DrawsInTransaction() bool { return s.tx.Open && s.tx.Everywhere && !s.tx.KeysOnly }

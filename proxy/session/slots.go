@@ -7,8 +7,12 @@ import (
 	"strings"
 
 	"shardproxy/proxy/backend"
+	"shardproxy/proxy/branch"
 	"shardproxy/proxy/cluster"
+	"shardproxy/proxy/lane"
+	"shardproxy/proxy/sequence"
 	"shardproxy/router"
+	"shardproxy/topology"
 	"shardproxy/wire"
 	"shardproxy/wire/wal"
 )
@@ -28,10 +32,10 @@ type clientParams struct {
 
 // askStreams runs a call of Streams, which a cancel of the client ends.
 func (s *sequences) askStreams(ctx context.Context, call func(context.Context) error) error {
-	if err := s.answers.receiveAll(); err != nil {
+	if err := s.branches.ReceiveAll(); err != nil {
 		return err
 	}
-	ctx, end := s.presence.untilCanceled(ctx)
+	ctx, end := s.client.UntilCanceled(ctx)
 	defer end()
 	err := call(ctx)
 	if err != nil && context.Cause(ctx) == backend.ErrCanceled {
@@ -43,7 +47,7 @@ func (s *sequences) askStreams(ctx context.Context, call func(context.Context) e
 // positions returns the value of a router.DrawPositions.
 func (s *sequences) positions(ctx context.Context, current bool) (text string, err error) {
 	err = s.askStreams(ctx, func(ctx context.Context) error {
-		text, err = s.streams.Positions(ctx, current)
+		text, err = s.sessions.Streams.Positions(ctx, current)
 		return err
 	})
 	return text, err
@@ -55,7 +59,7 @@ func (s *sequences) changeSlots(ctx context.Context, d router.Draw, params clien
 	if err != nil {
 		return "", err
 	}
-	s.rerun.barred = true // no rollback undoes the calls
+	s.round.Bar() // no rollback undoes the calls
 	results := make([]map[string]string, len(calls))
 	var dropped []string // if shards share a server, pg_replication_slots lists several slots of one stream
 	for i, args := range calls {
@@ -69,7 +73,7 @@ func (s *sequences) changeSlots(ctx context.Context, d router.Draw, params clien
 			results[i]["lsn"], err = s.createSlot(ctx, name, args)
 		case !slices.Contains(dropped, name):
 			err = s.askStreams(ctx, func(ctx context.Context) error {
-				names, err := s.streams.DropSlot(ctx, s.user, name)
+				names, err := s.sessions.Streams.DropSlot(ctx, s.client.User, name)
 				dropped = append(dropped, names...)
 				return err
 			})
@@ -90,16 +94,16 @@ func (s *sequences) createSlot(ctx context.Context, name string, args []any) (st
 		return "", wire.Errorf(wire.CodeFeatureNotSupported, "a function cannot create a temporary replication slot").
 			WithHint("Send CREATE_REPLICATION_SLOT … TEMPORARY on the replication connection that reads the slot.")
 	}
-	for _, l := range slices.Clone(s.lanes) { // the slot would wait for this transaction
-		if xid, err := s.valueOn(ctx, l.shard, "pg_catalog.pg_current_xact_id_if_assigned()"); err != nil {
+	for _, b := range slices.Clone(s.branches.All) { // the slot would wait for this transaction
+		if xid, err := s.valueOn(ctx, b.Shard, "pg_catalog.pg_current_xact_id_if_assigned()"); err != nil {
 			return "", err
-		} else if xid != drawnNull {
+		} else if xid != sequence.Null {
 			return "", wire.Errorf(wire.CodeActiveTransaction, "cannot create logical replication slot in transaction that has performed writes")
 		}
 	}
 	var at wal.LSN
 	err := s.askStreams(ctx, func(ctx context.Context) (err error) {
-		at, err = s.streams.CreateSlot(ctx, s.user, name, plugin, failover)
+		at, err = s.sessions.Streams.CreateSlot(ctx, s.client.User, name, plugin, failover)
 		return err
 	})
 	return at.String(), err
@@ -108,7 +112,7 @@ func (s *sequences) createSlot(ctx context.Context, name string, args []any) (st
 // slotArguments has the first shard compute the arguments of each call.
 // Streams checks the rights of the login user, so only those of another role are checked here.
 func (s *sequences) slotArguments(ctx context.Context, query string, params clientParams) (calls [][]any, err error) {
-	bind := bindNothing
+	bind := lane.BindNothing
 	if params.bind != nil {
 		results, _ := params.bind.ResultFormats()
 		bind = slices.Concat(params.bind.Rest[:len(params.bind.Rest)-len(results)], []byte{0, 0})
@@ -116,16 +120,16 @@ func (s *sequences) slotArguments(ctx context.Context, query string, params clie
 		return nil, wire.Errorf(wire.CodeFeatureNotSupported, "EXECUTE cannot pass parameters to a function for replication slots").
 			WithHint("Send the SELECT itself.")
 	}
-	if err := s.answers.receiveAll(); err != nil {
+	if err := s.branches.ReceiveAll(); err != nil {
 		return nil, err
 	}
 	const allowed = "SELECT CURRENT_USER = SESSION_USER OR rolsuper OR rolreplication FROM pg_catalog.pg_roles WHERE rolname = CURRENT_USER"
-	err = s.planner.onPrimary(ctx, firstShard, func(l *lane, receive func() error) error {
-		s.answers.ask(l, &backend.Statement{SQL: "SELECT *, (" + allowed + ") FROM (" + query + ") AS calls", Types: params.types}, bind)
+	err = s.branches.OnPrimary(ctx, topology.FirstShard, func(b *branch.Branch, receive func() error) error {
+		b.Ask(&backend.Statement{SQL: "SELECT *, (" + allowed + ") FROM (" + query + ") AS calls", Types: params.types}, bind)
 		err := receive()
-		calls = make([][]any, len(l.rows))
+		calls = make([][]any, len(b.Rows))
 		for i := 0; i < len(calls) && err == nil; i++ {
-			if err = json.Unmarshal([]byte(l.rows[i][0]), &calls[i]); l.rows[i][1] != "t" {
+			if err = json.Unmarshal([]byte(b.Rows[i][0]), &calls[i]); b.Rows[i][1] != "t" {
 				err = wire.Errorf(wire.CodeInsufficientPrivilege, "permission denied to use replication slots")
 			}
 		}

@@ -10,14 +10,14 @@ import (
 
 // syntax has a shard parse, but not run, a text that the router's grammar does not know. The shard's error is PostgreSQL's own.
 func (s *runner) syntax(ctx context.Context, t *router.Template, sql string) error {
-	if err := s.planner.parseOnly(ctx, sql); err != nil {
+	if err := s.parseOnly(ctx, sql); err != nil {
 		return err
 	}
 	if t.Refusal.Unread != nil {
 		return s.run(ctx, new(s.textRequest(t.Refusal.Unread, sql)))
 	}
 	if isCopy(sql) {
-		return s.copier.probeCopy(ctx, sql)
+		return s.copier.ProbeCopy(ctx, sql)
 	}
 	if t.Refusal.Reason != nil && t.Refusal.Reason.Code != wire.CodeSyntaxError {
 		return t.Refusal.Reason

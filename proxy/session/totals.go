@@ -7,6 +7,8 @@ import (
 	"slices"
 
 	"shardproxy/proxy/backend"
+	"shardproxy/proxy/branch"
+	"shardproxy/proxy/lane"
 	"shardproxy/topology"
 )
 
@@ -17,18 +19,18 @@ var (
 )
 
 // totals runs the query of a router.DrawTotals on all shards. It returns a JSON object with the sums of the figures, by the names of the relations.
-func (s *planner) totals(ctx context.Context, query string) (string, error) {
-	if err := s.answers.receiveAll(); err != nil {
+func (s *runner) totals(ctx context.Context, query string) (string, error) {
+	if err := s.branches.ReceiveAll(); err != nil {
 		return "", err
 	}
 	sums := map[string]map[string]float64{}
-	for _, shard := range slices.Clone(s.everyShard()) {
-		err := s.onPrimary(ctx, shard, func(l *lane, receive func() error) error {
-			s.answers.ask(l, &backend.Statement{SQL: query}, bindNothing)
+	for _, shard := range slices.Clone(s.branches.Map.EveryShard()) {
+		err := s.branches.OnPrimary(ctx, shard, func(b *branch.Branch, receive func() error) error {
+			b.Ask(&backend.Statement{SQL: query}, lane.BindNothing)
 			if err := receive(); err != nil {
 				return err
 			}
-			return addFigures(sums, l.rows, s.stmt.snap.Schema)
+			return addFigures(sums, b.Rows, s.stmt.Snap.Schema)
 		})
 		if err != nil {
 			return "", err

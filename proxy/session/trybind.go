@@ -6,7 +6,10 @@ import (
 	"encoding/binary"
 	"slices"
 
+	"shardproxy/proxy/attempt"
+	"shardproxy/proxy/branch"
 	"shardproxy/proxy/execute"
+	"shardproxy/proxy/lane"
 	"shardproxy/proxy/output"
 	"shardproxy/router"
 	"shardproxy/topology"
@@ -59,8 +62,8 @@ func (s *pipeline) tryBind(ctx context.Context, length int) (done bool, err erro
 	if p, err := s.names.lookup(b.Statement); err != nil || p.template.Try() == nil || s.rounds.repeat.runs {
 		return false, nil
 	}
-	e, ok := executionOf(s.client.Unread(), b.Portal)
-	if _, taken := s.tx.cursors[b.Portal]; !ok || taken || s.names.portals[b.Portal] != nil {
+	e, ok := executionOf(s.client.In.Unread(), b.Portal)
+	if _, taken := s.tx.Cursors[b.Portal]; !ok || taken || s.names.portals[b.Portal] != nil {
 		return false, nil
 	}
 	p, err := s.statementToBind(ctx)
@@ -68,14 +71,14 @@ func (s *pipeline) tryBind(ctx context.Context, length int) (done bool, err erro
 		return true, err
 	}
 	t := p.template
-	if !s.runner.mayTry(t) || e.limit != 0 && t.Traits.Returns && (s.reports(t) || s.planner.watchesOne(t, true)) {
+	if !s.runner.mayTry(t) || e.limit != 0 && t.Traits.Returns && (s.constraints.Reports(t) || s.locate.WatchesOne(t, true)) {
 		return false, nil
 	}
-	s.beginStatement(t)
-	if s.chooseReadMode(t, route{}, length); s.reads.now.From != topology.ReadUnset {
-		s.leavePortal(unbound) // it would keep the session on its node
+	s.runner.announce(t)
+	if s.chooseReadMode(t, route{}, length); s.reads.OnReplicas() {
+		s.leavePortal(topology.NoShard) // it would keep the session on its node
 	}
-	s.planner.setArgs(p.sql, p.literals, b)
+	s.locate.SetArgs(p.sql, p.literals, b)
 	bound := &boundTrial{s, e, p}
 	return (&trial{
 		runner: s.runner, template: t, filled: &p.filled, run: func(shard topology.ShardID) (bool, error) { return bound.run(ctx, shard) },
@@ -85,9 +88,9 @@ func (s *pipeline) tryBind(ctx context.Context, length int) (done bool, err erro
 // run tries one shard.
 func (s *boundTrial) run(ctx context.Context, shard topology.ShardID) (hit bool, err error) {
 	p, t, repeat := s.prep, s.prep.template, &s.rounds.repeat
-	reports := s.stmt.changes.reports || s.planner.watchesOne(t, true)
+	reports := s.constraints.IsListening() || s.locate.WatchesOne(t, true)
 	if reports {
-		s.leavePortal(unbound)
+		s.leavePortal(topology.NoShard)
 	} else {
 		s.leavePortal(shard)
 	}
@@ -95,19 +98,19 @@ func (s *boundTrial) run(ctx context.Context, shard topology.ShardID) (hit bool,
 	if p.statement.Name != "" || reports { // the shard has to describe the client's own text
 		err = s.sendOwedParse(ctx)
 	}
-	if err == nil && slices.ContainsFunc(s.lanes, (*lane).owesClient) {
-		err = s.answers.receiveAll()
+	if err == nil && slices.ContainsFunc(s.branches.All, (*branch.Branch).OwesClient) {
+		err = s.branches.ReceiveAll()
 	}
 	if err != nil {
 		return true, err
 	}
 	text, inserted := t.Try().Text(p.sql, p.literals)
-	f := execute.Fragment{Shard: shard, SQL: text, Prepared: s.statementFor(p, text), Bind: s.bindMessage.Rest, Heads: s.describes}
+	f := execute.Fragment{Shard: shard, SQL: text, Prepared: s.runner.statementFor(p, text), Bind: s.bindMessage.Rest, Heads: s.describes}
 	if len(inserted) > 0 {
-		f.Restore = (&filledText{sql: p.sql, inserted: inserted}).restore
+		f.Restore = (&lane.FilledText{SQL: p.sql, Inserted: inserted}).Restore
 	}
 	s.runner.start(t, p.sql)
-	s.stmt.attempt.onlyStatement = onlyStatement
+	s.stmt.Attempt.OnlyStatement = onlyStatement
 	given, parses := s.out.Position(), s.names.owed == p
 	hit, err = s.runner.judged(ctx, t, shard, func() error {
 		if reports {
@@ -121,11 +124,11 @@ func (s *boundTrial) run(ctx context.Context, shard topology.ShardID) (hit bool,
 	case hit:
 		err = s.answered(shard, reports)
 	case onlyStatement && s.tx.Open: // the transaction was only for the entries of this try
-		err = s.control.rollback()
+		err = s.tx.Rollback()
 	case !reports:
 		s.missedOn(shard)
 	}
-	s.stmt.attempt.onlyStatement = false
+	s.stmt.Attempt.OnlyStatement = false
 	return hit, err
 }
 
@@ -139,16 +142,16 @@ func (s *pipeline) leavePortal(next topology.ShardID) {
 	}
 }
 
-// failed returns the error of a try. After some errors the Bind is handled again (planner.retry): then the answers since given are taken back, or the error
+// failed returns the error of a try. After some errors the Bind is handled again (locate.Locator.Retry): then the answers since given are taken back, or the error
 // becomes the client's if the statement may have had an effect. parsed says that ParseComplete is among these answers.
 func (s *boundTrial) failed(err error, given output.Position, parsed, reports bool) error {
-	stale, _ := err.(*staleError)
+	stale, _ := err.(*attempt.StaleError)
 	if _, refused := err.(*router.Error); stale == nil && !refused {
 		return err
 	}
-	repeats := s.mayRepeat(err)
-	if unsent := stale != nil && (stale.early || !reports); !repeats && !unsent || !s.out.TakeBack(given) {
-		return s.planner.errorFor(err)
+	repeats := s.stmt.MayRepeat(err)
+	if unsent := stale != nil && (stale.Early || !reports); !repeats && !unsent || !s.stmt.RetractFrom(given) {
+		return s.fanout.ErrorFor(err)
 	}
 	if parsed {
 		s.out.SetAppended(wire.AppendEmpty(s.out.Append(), '1'))
@@ -161,70 +164,63 @@ func (s *boundTrial) failed(err error, given output.Position, parsed, reports bo
 
 // missedOn closes the portal of a miss, unless its transaction has ended. The unnamed portal is closed when the next one is bound.
 func (s *boundTrial) missedOn(shard topology.ShardID) {
-	for _, l := range s.lanes {
+	for _, b := range s.branches.All {
 		switch name := s.bindMessage.Portal; {
-		case l.shard != shard || !l.begun && l.synced:
+		case b.Shard != shard || !b.Begun && b.Synced:
 		case name == "":
 			s.names.portal = portal{kind: onShard, prep: s.prep, shard: shard}
 		default:
-			l.send(func(dst []byte) []byte { return wire.AppendClose(dst, 'P', name) })
-			l.await(closePortal)
+			b.CloseOwn(name)
 		}
 	}
 }
 
-// owesClient reports whether the backend owes more than the answers to Close.
-func (l *lane) owesClient() bool {
-	return slices.ContainsFunc(l.expect[l.next:], func(r reply) bool { return r != closePortal })
-}
-
-// runPortal runs the client's portal on the shard. With onlyStatement, the pipeline has no other statement.
+// runPortal runs the client's portal on the shard. With attempt.Attempt.OnlyStatement, the pipeline has no other statement.
 func (s *boundTrial) runPortal(ctx context.Context, f execute.Fragment, onlyStatement bool) error {
 	t, name := s.prep.template, s.bindMessage.Portal
-	l, err := s.join(ctx, f.Shard, t.Traits.Write)
+	b, err := s.join(ctx, f.Shard, t.Traits.Write)
 	if err != nil {
 		return err
 	}
-	if t.Traits.Write && !s.backends.isConnected(l) {
-		return s.answers.lose(l, errClosedIdle)
+	if t.Traits.Write && !s.branches.IsConnected(b) {
+		return b.Lose(branch.ErrClosedIdle)
 	}
-	identifies := l.begun && s.backends.wantIdentity(l, t)
-	l.restore = f.Restore
-	defer func() { l.restore = nil }()
-	if s.answers.sendParse(l, f.Prepared, parseHidden); s.names.takeParseReply(s.prep) == parseReply {
-		l.await(localParse)
+	identifies := b.Begun && s.tx.WantIdentity(b, t)
+	b.Restore = f.Restore
+	defer func() { b.Restore = nil }()
+	if b.SendParse(f.Prepared, lane.ParseHidden); s.names.takeParseReply(s.prep) == lane.ParseReply {
+		b.Await(lane.LocalParse)
 	}
-	if err := s.answers.awaitDescriptions(l, l.wrote || t.Traits.Write); err != nil {
+	if err := b.AwaitDescriptions(b.Wrote || t.Traits.Write); err != nil {
 		return err
 	}
 	if t.Traits.Write {
-		l.writes(s.stmt.args.Keys)
+		b.Writes(s.stmt.Args.Keys)
 	}
-	name = l.nameNewPortal(name, s.portalLasts(s.prep))
-	l.send(func(dst []byte) []byte { return wire.AppendBind(dst, name, f.Prepared.Name, f.Bind) })
-	l.awaitOf(s.prep, bindReply)
+	name = b.NameNewPortal(name, s.portalLasts(s.prep))
+	b.Bind(name, f.Prepared.Name, f.Bind, lane.BindReply)
+	b.NoteText(&s.prep.filled)
 	if s.describes {
-		l.send(func(dst []byte) []byte { return wire.AppendDescribe(dst, 'P', name) })
-		l.await(describeReply)
+		b.Describe('P', name, lane.DescribeReply)
 	}
-	l.send(func(dst []byte) []byte { return wire.AppendExecute(dst, name, s.limit) })
-	l.awaitOf(s.prep, executeReply)
+	b.ExecutePortal(name, s.limit, lane.ExecuteReply)
+	b.NoteText(&s.prep.filled)
 	if identifies {
-		s.answers.askIdentity(l)
+		s.tx.AskIdentity(b)
 	}
-	if s.syncs && (l.begun || onlyStatement) { // this saves a round trip, and after a miss it commits nothing
-		l.sync()
+	if s.syncs && (b.Begun || onlyStatement) { // this saves a round trip, and after a miss it commits nothing
+		b.Sync()
 	}
-	return s.answers.receive(l)
+	return b.Receive()
 }
 
 // runReporting runs a statement that needs a transaction: its shard reports entries or keys, or is asked for relocations.
 func (s *boundTrial) runReporting(ctx context.Context, f execute.Fragment) error {
-	s.answers.local(localBind)
+	s.answers.local(lane.LocalBind)
 	if s.describes && !s.prep.template.Traits.Returns {
-		s.answers.local(localNoData)
+		s.answers.local(lane.LocalNoData)
 	}
-	return s.several.reporting(ctx, s.prep.template, f)
+	return s.dispatch.RunReporting(ctx, s.prep.template, f)
 }
 
 // answered notes the portal of a hit, and skips the messages that have their answers.
@@ -234,19 +230,20 @@ func (s *boundTrial) answered(shard topology.ShardID, reported bool) error {
 		return err
 	}
 	s.names.binding = s.names.binding[:0]
-	at.kind, at.prep, at.shard, at.keys = onShard, s.prep, shard, s.stmt.args.Keys.Clone()
+	at.kind, at.prep, at.shard, at.keys = onShard, s.prep, shard, s.stmt.Args.Keys.Clone()
 	if reported { // it has run to its end, in a portal of the proxy's own
 		at.kind, at.left = onShards, endedPortal(s.prep)
-		at.bound = &boundPortal{statement: s.prep.statement, epoch: s.routes.Snap.Epoch, message: wire.Bind{Rest: slices.Clone(s.bindMessage.Rest)}}
+		at.bound = &boundPortal{epoch: s.client.Routes.Snap.Epoch}
+		at.bound.Statement, at.bound.Message.Rest = s.prep.statement, slices.Clone(s.bindMessage.Rest)
 		at.bound.shards = []topology.ShardID{shard}
 	}
 	s.rounds.repeat.binds++
 	s.rounds.repeat.executes++
-	s.countStatement(s.prep.template, s.prep.filled.clientText(s.prep.sql))
+	s.runner.countStatement(s.prep.template, s.prep.filled.ClientText(s.prep.sql))
 	if s.describes {
-		if err := s.skipMessage(); err != nil {
+		if err := s.client.SkipMessage(); err != nil {
 			return err
 		}
 	}
-	return s.skipMessage()
+	return s.client.SkipMessage()
 }

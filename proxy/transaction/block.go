@@ -21,6 +21,10 @@ type Block struct {
 	Open, Failed, Implicit bool
 	Doomed                 bool // a shard of the transaction was lost: the client can only roll back
 
+	Before    *backend.Settings // the session's settings when the block began: a rollback restores them
+	Read      topology.ReadMode // of SET LOCAL shardproxy.read
+	OnlyReads bool              // it is READ ONLY, and its isolation level is one that replicas have
+
 	// ROLLBACK TO restores these two.
 	Local  *backend.Settings   // what SET LOCAL has set of the watched parameters, or nil
 	Placed []topology.SetTable // the rules for the new placements of tables whose rows the transaction has redistributed
@@ -35,7 +39,6 @@ type Logged struct {
 	SQL       string
 	Step      *Step             // in the place of SQL
 	Savepoint string            // name of the savepoint, if the statement is a SAVEPOINT
-	Wanted    int               // of a SAVEPOINT: how many keys of deferred foreign keys lacked their parents then
 	Snapshots map[string]string // of SET TRANSACTION SNAPSHOT: the name of each shard's snapshot, by the shard
 	Mode      bool              // the statement sets the isolation level, or read-only, or deferrable
 	Sets      backend.Setting   // of SET LOCAL: the parameter and its value

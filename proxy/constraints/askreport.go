@@ -1,0 +1,165 @@
+package constraints
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/branch"
+	"shardproxy/proxy/execute"
+	"shardproxy/proxy/lane"
+	"shardproxy/proxy/locate"
+	"shardproxy/router"
+	"shardproxy/shard/globalindex"
+	"shardproxy/topology"
+	"shardproxy/wire"
+)
+
+// Nearly every INSERT writes an entry. So the question for the report leaves with the statement, and the report does as much of the commit as it can
+// (docs/decisions/0036-global-indexes.md):
+//
+//	the row's shard     BEGIN, INSERT, report and decision ─────────────────────────────────────────► COMMIT
+//	the entry's shard                                      BEGIN, change and locks ──► PREPARE TRANSACTION ──► COMMIT PREPARED
+//
+// What is done ahead is only a guess. The commit checks it, and does the rest: see branch.Transaction.useAdvance.
+
+// WriteOnOne is atomically for a statement on one shard. send runs the statement if the question for the report cannot leave with it.
+func (s *Settler) WriteOnOne(ctx context.Context, t *router.Template, p execute.Fragment, send func(*branch.Branch) (string, error)) (string, error) {
+	atOnce := s.reportsAtOnce(t)
+	if atOnce && s.commitsAtOnce() {
+		s.changes.commitFollows = true
+		defer func() { s.changes.commitFollows = false }()
+		if err := s.beginAlone(ctx, p.Shard); err != nil {
+			return "", err
+		}
+	}
+	var watch *locate.RowWatch
+	if s.locate.WatchesOne(t, s.stmt.Attempt.Try.Runs) {
+		watch = &locate.RowWatch{Template: t, Shards: []topology.ShardID{p.Shard}}
+	}
+	return s.Atomically(ctx, watch, s.fanout.CheckingBuilt(ctx, t, func() (string, error) {
+		b, err := s.branches.Use(ctx, p.Shard)
+		if err != nil {
+			return "", err
+		}
+		if s.tx.WantIdentity(b, t); atOnce && b.Reports {
+			return s.runAndAskReport(b, p)
+		}
+		return send(b)
+	}))
+}
+
+// reportsAtOnce reports whether the question for the report can leave with a statement for one shard.
+func (s *Settler) reportsAtOnce(t *router.Template) bool {
+	return branch.WritesRows(t) && branch.TakesQuestion(t) && t.DDL == nil && !t.Traits.Schema && !t.Effects.Opaque &&
+		len(t.Effects.Numbers) == 0 && !s.stmt.Attempt.Reserves &&
+		!t.Effects.Builds
+}
+
+// commitsAtOnce reports whether the current statement is the only one of its transaction, and the client has asked for the commit already.
+func (s *Settler) commitsAtOnce() bool {
+	if s.tx.Open || !s.stmt.Attempt.OnlyStatement || len(s.branches.All) != 1 {
+		return false
+	}
+	next := s.client.In.Unread()
+	return !s.stmt.Extended || s.stmt.Attempt.Try.Runs || len(next) > 0 && next[0] == 'S' // a try is the only statement only if Sync follows its Execute
+}
+
+// beginAlone begins the transaction of a statement that commitsAtOnce, and listens for its changes, by one message that nobody waits for. Should a
+// cancel hit that message, the statement runs without a transaction. It cannot lose an entry then, as the shard refuses a change that nobody listens to.
+func (s *Settler) beginAlone(ctx context.Context, shard topology.ShardID) error {
+	b, err := s.branches.Use(ctx, shard)
+	if err != nil || !s.changes.reports || b.Pending() && !b.Synced || len(s.branches.All) != 1 {
+		return err
+	}
+	s.branches.NoteJoined(b)
+	b.Query("BEGIN; "+strings.Join(s.listenSQL(), "; "), lane.QueryBegin)
+	b.Reports = true
+	return nil
+}
+
+// runAndAskReport runs a write on its only shard. The shard owes the report afterwards.
+func (s *Settler) runAndAskReport(b *branch.Branch, p execute.Fragment) (string, error) {
+	var request globalindex.ReportRequest
+	if !s.meetsCopies() && !s.client.Routes.Snap.AnyHeld() {
+		// ON CONFLICT needs the report if a value is taken: see taken.
+		request.WritesOwn = len(s.changes.conflicts) == 0 && !slices.ContainsFunc(s.changes.gives, func(d topology.Drawn) bool { return d.Arbiter })
+		if s.changes.commitFollows { // the record keeps a restore point waiting, so it is not for a transaction that may last
+			request.GID, request.Participant = s.tx.RecordAhead(b)
+		}
+	}
+	question, bind, err := s.reportQuestion(request)
+	if err != nil {
+		return "", err
+	}
+	b.Writes(s.stmt.Args.Keys)
+	s.fanout.Queue(b, p, true, true)
+	err = b.ReceiveAhead(func() {
+		b.AskBehind(question, bind, lane.ExecuteReport)
+		if !s.stmt.Extended || s.changes.commitFollows {
+			b.Sync()
+		}
+	})
+	if b.KeepTag, b.Restore = false, nil; err != nil {
+		return "", s.fanout.Abandon([]*branch.Branch{b}, err)
+	}
+	return b.Tag, nil
+}
+
+// reportQuestion returns the statement that asks for a report, and the body of its Bind. The statement has no name: see branch.Branch.Call.
+func (s *Settler) reportQuestion(request globalindex.ReportRequest) (*backend.Statement, []byte, error) {
+	request.ChecksKeys = s.branches.Schema.Current().HasKeys()
+	call := s.branches.Caller().Report(request)
+	bind, err := (&wire.Bind{}).With(nil, nil, call.Params, lane.PlainResult)
+	return &backend.Statement{SQL: call.SQL}, bind, err
+}
+
+// askReport asks a branch for its report, unless it owes one.
+func (s *Settler) askReport(b *branch.Branch) error {
+	if b.Owes(lane.ExecuteReport) {
+		return nil
+	}
+	question, bind, err := s.reportQuestion(globalindex.ReportRequest{})
+	if err != nil {
+		return err
+	}
+	b.AskBehind(question, bind, lane.ExecuteReport)
+	return s.fanout.PushOwn(b)
+}
+
+// reported asks the branches what the statement has changed, and appends the changes to list. A long report comes in pieces:
+// branch.Branch.Reports stays set while the shard has more.
+func (s *Settler) reported(list []globalindex.EntryChange) ([]globalindex.EntryChange, error) {
+	var branches []*branch.Branch
+	for _, b := range s.branches.All {
+		if b.Reports {
+			b.Reports, branches = false, append(branches, b)
+		}
+	}
+	for _, b := range branches {
+		if err := s.askReport(b); err != nil {
+			return nil, err
+		}
+	}
+	for _, b := range branches {
+		err := b.Receive()
+		if e, ok := err.(*lane.ServerError); ok && e.Code == wire.CodeUniqueViolation { // of an entry that the shard has written itself; session.answers.passError has reworded it
+			return nil, err
+		}
+		if err != nil {
+			return nil, s.OwnError(err)
+		}
+		report, err := s.tx.TakeReport(b)
+		if err != nil {
+			return nil, err
+		}
+		for _, e := range report.Changes {
+			if report.Hides && !e.Gone {
+				s.open.hiddenKeys = branch.WithNames(s.open.hiddenKeys, e.Entries)
+			}
+		}
+		list = s.takeDeferred(append(list, report.Changes...), len(list), b)
+	}
+	return list, nil
+}
