@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -123,5 +124,35 @@ func (s *runner) argumentColumns(b *branch.Branch, c *executeCommand, types []by
 		return list, formats, nil
 	}
 	settings, err := b.Run(execute.RoundTripSettings.SQL)
-	return list, formats, cmp.Or(err, execute.CheckRoundTrips(settings, asText))
+	for i := 0; i < len(list) && err == nil; i++ {
+		oid := binary.BigEndian.Uint32(types[4*i:])
+		if inexact := execute.CheckRoundTrips(settings, []uint32{oid}); inexact != nil && formats[2*i+1] == 0 {
+			formats[2*i+1], err = exactFormat(b, oid, inexact)
+		}
+	}
+	return list, formats, err
+}
+
+// typePartsSQL lists the types of which the values of a type are made, without domains. Each row has the OID, and whether the type has an output function
+// of an extension that may write numbers or dates.
+const typePartsSQL = `WITH RECURSIVE parts(id) AS (SELECT %d::pg_catalog.oid UNION
+	SELECT pg_catalog.unnest(ARRAY[typbasetype, typelem] || ARRAY(SELECT rngsubtype FROM pg_catalog.pg_range WHERE id IN (rngtypid, rngmultitypid))
+		|| ARRAY(SELECT atttypid FROM pg_catalog.pg_attribute WHERE attrelid = typrelid AND attnum > 0)) FROM parts JOIN pg_catalog.pg_type ON oid = id)
+SELECT id, id >= 16384 AND typtype = 'b' AND typcategory NOT IN ('A', 'S') FROM parts JOIN pg_catalog.pg_type ON oid = id WHERE typtype <> 'd'`
+
+// exactFormat returns the format in which values of a type reach other shards unchanged under any settings. If there is none, the error is inexact.
+func exactFormat(b *branch.Branch, oid uint32, inexact error) (format byte, _ error) {
+	parts, err := b.Run(fmt.Sprintf(typePartsSQL, oid))
+	var lossy, own bool
+	for _, row := range parts {
+		part := uint32(backend.ParseUint(row[0]))
+		lossy, own = lossy || row[1] == "t" || slices.Contains(inexactAsText, part), own || part >= wire.OIDFirstOwn
+	}
+	switch {
+	case err != nil, !lossy:
+		return 0, err
+	case own && len(parts) > 1: // the binary format of an array or a row has OIDs, which differ between shards
+		return 0, inexact
+	}
+	return 1, nil
 }
