@@ -15,6 +15,9 @@ INSERT INTO boards SELECT i, i, 'b' || i FROM generate_series(1, 40) i;
 INSERT INTO pins (user_id, board) SELECT i, i FROM generate_series(1, 40) i;
 CREATE FUNCTION starred() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN UPDATE boards SET pins = pins + 1 WHERE id = NEW.board; RETURN NULL; END';
 CREATE TRIGGER starred AFTER INSERT ON stars FOR EACH ROW EXECUTE FUNCTION starred();
+CREATE TABLE jobs (user_id bigint NOT NULL, sql text);
+CREATE FUNCTION run_job() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN EXECUTE NEW.sql; RETURN NULL; END';
+CREATE TRIGGER run_job AFTER INSERT ON jobs FOR EACH ROW EXECUTE FUNCTION run_job();
 SET app.me = 3`
 
 // pathFeatures need one step of the path each. They have an integer parameter, and one column.
@@ -58,6 +61,13 @@ var pathEntries = []struct {
 	}},
 	{"routine", false, func(c *client, sql, value string) string {
 		return c.query("SELECT * FROM rows_of($q$" + inlined(sql, value) + "$q$)")
+	}},
+	{"trigger", false, func(c *client, sql, value string) string {
+		return c.query("INSERT INTO jobs VALUES (1, $q$" + inlined(sql, value) + "$q$)")
+	}},
+	{"EXPLAIN ANALYZE", false, func(c *client, sql, value string) string {
+		answer := c.query("EXPLAIN ANALYZE " + inlined(sql, value))
+		return answer[max(strings.LastIndex(answer, "C:"), 0):] // the plans differ
 	}},
 }
 
@@ -149,10 +159,15 @@ func TestArgumentsOfExecuteAreAssigned(t *testing.T) {
 		"CREATE FUNCTION loud() RETURNS int LANGUAGE plpgsql AS $$ BEGIN RAISE NOTICE 'once'; RETURN 5; END $$",
 		"PREPARE by_id(int) AS SELECT name FROM boards WHERE id = $1", "EXECUTE by_id(loud())",
 		"CREATE DOMAIN grams AS float8; PREPARE exact AS UPDATE pins SET weight = $1::grams", "EXECUTE exact(pi())", "SET extra_float_digits = -5",
+		"EXECUTE exact(pi() * 2)", "SELECT count(*) FROM pins WHERE weight = pi() * 2",
+		"CREATE TYPE mood AS ENUM ('glad'); CREATE TYPE pair AS (a float8, b mood)",
+		"PREPARE lists AS UPDATE pins SET weight = cardinality($1::mood[]) + ($2::int[])[1] + (($3::point[])[1])[0]",
+		"EXECUTE lists('{glad}', '{1}', ARRAY[point(pi(), 0)])", "SELECT count(*) FROM pins WHERE weight = 2 + pi()",
+		"PREPARE paired AS UPDATE pins SET weight = ($1::pair).a",
 	} {
 		if c.want(sql, plain.query(sql)); c.position != plain.position {
 			t.Errorf("%s has an error at %d, want %d", sql, c.position, plain.position)
 		}
 	}
-	c.want("EXECUTE exact(pi())", "E:0A000 Z:I")
+	c.want("EXECUTE paired(ROW(pi(), 'glad'))", "E:0A000 Z:I")
 }

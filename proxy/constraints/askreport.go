@@ -85,7 +85,8 @@ func (s *Settler) runAndAskReport(b *branch.Branch, p execute.Fragment) (string,
 	if !s.meetsCopies() && !s.client.Routes.Snap.AnyHeld() {
 		// ON CONFLICT needs the report if a value is taken: see taken.
 		request.WritesOwn = len(s.changes.conflicts) == 0 && !slices.ContainsFunc(s.changes.gives, func(d topology.Drawn) bool { return d.Arbiter })
-		if s.changes.commitFollows { // the record keeps a restore point waiting, so it is not for a transaction that may last
+		// The record keeps a restore point waiting, so it is not for a transaction that may last.
+		if s.changes.commitFollows && s.cluster.Schema.Secret() != nil {
 			request.GID, request.Participant = s.tx.RecordAhead(b)
 		}
 	}

@@ -2,10 +2,12 @@ package dispatch
 
 import (
 	"context"
-	"slices"
 
 	"shardproxy/proxy/attempt"
+	"shardproxy/proxy/backend"
 	"shardproxy/proxy/execute"
+	"shardproxy/proxy/lane"
+	"shardproxy/proxy/rowbuf"
 	"shardproxy/router"
 	"shardproxy/topology"
 	"shardproxy/wire"
@@ -35,18 +37,10 @@ func (s *Dispatcher) nest(ctx context.Context, q execute.Nested) (*statement, er
 			}
 			planned = &router.Planned{Template: t, SQL: q.Prepared.SQL, Literals: scratch.Literals}
 		}
-		shards, err := s.shardsOfNested(planned, q.Bind)
+		shards, err := s.shardsOfStep(planned, q.Bind)
 		if err == nil {
-			st := &execute.Statement{
-				Template: planned.Template, Plan: router.Run{}, SQL: planned.SQL, Shards: shards, Prepared: q.Prepared, Bind: q.Bind, Nested: true,
-			}
-			if !s.locate.FitsOneShard(st.Template, shards) && (!q.Query || len(shards) > 1) {
-				err = s.plan(st, router.Use{})
-			}
-			return &statement{
-				Dispatcher: s, Statement: st, cancels: s.client.CancelCount(), literals: planned.Literals,
-				query: q.Query && len(st.Template.Effects.Reservations) == 0,
-			}, err
+			q.Planned = planned
+			return s.stepOn(q, shards)
 		}
 		if !attempt.LooksUp(err) {
 			return nil, err
@@ -59,28 +53,27 @@ func (s *Dispatcher) nest(ctx context.Context, q execute.Nested) (*statement, er
 	}
 }
 
-func (s *Dispatcher) shardsOfNested(q *router.Planned, params *wire.Bind) ([]topology.ShardID, error) {
-	switch t := q.Template; {
-	case t.Refusal.Reason != nil && (t.Kind == router.Reject || t.Kind == router.Syntax || t.Kind == router.Script):
-		return nil, t.Refusal.Reason
-	case t.Kind == router.Keyed, t.Kind == router.Insert:
-		args := router.Args{
-			SQL: q.SQL, Literals: q.Literals, Params: params, Foreign: s.params.Foreign, IgnoresHold: s.client.IgnoresHold, Entries: &s.stmt.Entries,
-		}
-		shards, refused := t.Route(s.stmt.Snap, &args, nil)
-		if refused != nil {
-			return nil, refused
-		}
-		return shards, nil
-	case t.Kind == router.Scatter:
-		return slices.Clone(s.branches.Map.EveryShard()), nil
-	case t.Kind == router.All:
-		shards, err := s.branches.Map.AllShards()
-		return slices.Clone(shards), err
-	case t.Traits.First:
-		return []topology.ShardID{0}, nil
+// shardsOfStep routes a subplan with arguments of its own. The outer statement's shards change only if the subplan needs all shards.
+func (s *Dispatcher) shardsOfStep(q *router.Planned, params *wire.Bind) ([]topology.ShardID, error) {
+	if kind := q.Template.Kind; kind != router.Scatter && kind != router.All {
+		defer func(outer []topology.ShardID) { s.stmt.Shards = outer }(s.stmt.Shards)
+		s.stmt.Shards = nil
 	}
-	return []topology.ShardID{s.branches.Home.AnyShard()}, nil
+	return s.locate.ByPlan(q.Template, &router.Args{
+		SQL: q.SQL, Literals: q.Literals, Params: params, Foreign: s.params.Foreign, IgnoresHold: s.client.IgnoresHold, Entries: &s.stmt.Entries,
+	})
+}
+
+// stepOn chooses the operators of a nested statement that is planned and routed.
+func (s *Dispatcher) stepOn(q execute.Nested, shards []topology.ShardID) (*statement, error) {
+	t := q.Planned.Template
+	st := s.statementOf(t, shards, q.Planned.SQL, nil)
+	st.Plan, st.Prepared, st.Bind, st.Nested = router.Run{}, q.Prepared, q.Bind, true
+	st.literals, st.query = q.Planned.Literals, q.Query && len(t.Effects.Reservations) == 0
+	if s.locate.FitsOneShard(t, shards) || q.Query && len(shards) <= 1 {
+		return st, nil
+	}
+	return st, s.plan(st.Statement, router.Use{})
 }
 
 // RunNested plans and runs a statement within the client's write, by the same operators as if the client had sent it. The result is its command tag.
@@ -90,13 +83,38 @@ func (s *Dispatcher) RunNested(ctx context.Context, q execute.Nested, out *execu
 		if err != nil {
 			return "", err
 		}
-		st.inWrite, st.checked = true, true
-		tag, err := execute.Run(ctx, st, st.Statement, out)
-		if err != nil {
-			return "", err
-		}
-		if again, err := s.locate.RanInVain(ctx, st.Template, st.Shards, tag); !again {
+		if tag, err := st.runInWrite(ctx, out); err != attempt.ErrPlanAgain {
 			return tag, err
 		}
 	}
+}
+
+// RunDeferred is RunNested for a deferred statement of a trigger, which the caller has routed. Nobody gets its rows.
+// The error is attempt.ErrPlanAgain if the rows that it was to find may have left its shards.
+func (s *Dispatcher) RunDeferred(ctx context.Context, r Routed, literals []router.Literal) error {
+	q, err := execute.NewNested(&backend.Statement{SQL: r.SQL}, new(wire.Bind), nil, nil, lane.PlainResult)
+	if err != nil {
+		return err
+	}
+	q.Planned = &router.Planned{Template: r.Template, SQL: r.SQL, Literals: literals}
+	st, err := s.stepOn(q, r.Shards)
+	if err == nil {
+		_, err = st.runInWrite(ctx, &execute.Sink{Rows: &rowbuf.Buffer{Gives: "rows of a trigger's statement", Bounds: new(s.quota.CollectBounds())}})
+	}
+	if err != nil {
+		return err
+	}
+	return s.fanout.SyncOpen()
+}
+
+func (s *statement) runInWrite(ctx context.Context, out *execute.Sink) (string, error) {
+	s.inWrite, s.checked = true, true
+	tag, err := execute.Run(ctx, s, s.Statement, out)
+	if err != nil {
+		return "", err
+	}
+	if again, err := s.locate.RanInVain(ctx, s.Template, s.Shards, tag); !again {
+		return tag, err
+	}
+	return "", attempt.ErrPlanAgain
 }

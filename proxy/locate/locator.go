@@ -59,13 +59,25 @@ func (s *Locator) SetArgs(sql string, literals []router.Literal, params router.P
 	}
 }
 
-// ByKeys returns the shards of the keys in the statement's arguments: see SetArgs.
-func (s *Locator) ByKeys(t *router.Template) ([]topology.ShardID, error) {
-	var err *router.Error
-	if s.stmt.Shards, err = t.Route(s.stmt.Snap, &s.stmt.Args, s.stmt.Shards[:0]); err != nil {
-		return nil, err
+// ByPlan returns the shards to which a plan leads with some arguments. They are valid until the next call.
+func (s *Locator) ByPlan(t *router.Template, args *router.Args) ([]topology.ShardID, error) {
+	switch {
+	case t.Kind == router.Keyed, t.Kind == router.Insert:
+		var refused *router.Error
+		if s.stmt.Shards, refused = t.Route(s.stmt.Snap, args, s.stmt.Shards[:0]); refused != nil {
+			return nil, refused
+		}
+		return s.stmt.Shards, nil
+	case t.Kind == router.Scatter:
+		return s.branches.Map.EveryShard(), nil
+	case t.Kind == router.All, t.Kind == router.AllBare:
+		return s.branches.Map.AllShards()
+	case t.Refusal.Reason != nil && (t.Kind == router.Reject || t.Kind == router.Syntax || t.Kind == router.Script):
+		return nil, t.Refusal.Reason
+	case t.Kind == router.Notify, t.Traits.First:
+		return append(s.stmt.Shards[:0], topology.FirstShard), nil
 	}
-	return s.stmt.Shards, nil
+	return append(s.stmt.Shards[:0], s.branches.Home.AnyShard()), nil
 }
 
 // FitsOneShard reports whether a statement can be sent to its one shard as it is.

@@ -24,9 +24,28 @@ import (
 // run runs a request and gives the client its answer, but not ReadyForQuery.
 func (s *runner) run(ctx context.Context, r *request) error {
 	t := r.template
+	if r.deferred {
+		s.constraints.ExpectDeferred(t)
+		s.announce(t)
+	} else if done, err := s.open(ctx, r); done {
+		return err
+	}
+	to, err := s.route(ctx, r)
+	if err != nil {
+		return err
+	}
+	if !to.interpreted && !r.deferred { // the statements of a routine count, and the one that fires a trigger
+		s.noteHeat(t, r.filled, len(to.shards))
+	}
+	return s.execute(ctx, r, to)
+}
+
+// open takes the steps before the route. done says that the client has its answer, or gets the error.
+func (s *runner) open(ctx context.Context, r *request) (done bool, _ error) {
+	t := r.template
 	s.constraints.ExpectReports(t)
 	if err := s.admit(ctx, t); err != nil {
-		return err
+		return true, err
 	}
 	s.announce(t)
 	if r.command != nil { // an argument may name a setting
@@ -37,24 +56,15 @@ func (s *runner) run(ctx context.Context, r *request) error {
 	switch t.Kind {
 	case router.Any, router.Keyed, router.Insert, router.Scatter, router.All, router.AllBare, router.Notify, router.Cursor, router.Script:
 	default:
-		return s.runUtility(ctx, t, r.sql)
+		return true, s.runUtility(ctx, t, r.sql)
 	}
 	if e := s.stmt.History.Evaluated; e != nil && r.command != nil && e.SQL == r.command.sql {
 		r.bindTo(&dispatch.Bound{Message: e.Message, Statement: r.prepared.statement})
 	}
-	if s.mayTry(t) {
-		if done, err := s.tryText(ctx, *r); done {
-			return err
-		}
+	if !s.mayTry(t) {
+		return false, nil
 	}
-	to, err := s.route(ctx, r)
-	if err != nil {
-		return err
-	}
-	if !to.interpreted { // else the statements of the routine count
-		s.noteHeat(t, r.filled, len(to.shards))
-	}
-	return s.execute(ctx, r, to)
+	return s.tryText(ctx, *r)
 }
 
 // admit refuses a statement that the session cannot run now, and computes the values that its policies need.
@@ -79,6 +89,13 @@ func (s *runner) route(ctx context.Context, r *request) (to route, err error) {
 	t := r.template
 	if to.shards, err = s.locate.BySettings(t, r.sql, r.literals, r.params); to.shards == nil && err == nil {
 		to.shards, err = s.destination(r)
+	}
+	if r.deferred { // the attempt has had effects, so only this statement is planned again, and by the same placements
+		if attempt.LooksUp(err) {
+			_, err = s.locate.LookUp(ctx)
+			err = cmp.Or(err, attempt.ErrPlanAgain)
+		}
+		return to, err
 	}
 	if r.command != nil && attempt.IsUnsupported(err) && !r.command.isConstant() { // an argument may be the shard key
 		if err := s.evaluateArguments(ctx, r, s.branches.Home.AnyShardFor(t)); err != nil {
@@ -106,6 +123,9 @@ func (s *runner) route(ctx context.Context, r *request) (to route, err error) {
 // execute runs a request on its route, and notes the state that the statement has left on the shards.
 func (s *runner) execute(ctx context.Context, r *request, to route) error {
 	t := r.template
+	if r.deferred {
+		return s.dispatch.RunDeferred(ctx, r.routed(to), r.literals)
+	}
 	if r.command != nil || leavesState(t) { // the shards are needed after other texts were routed
 		to.shards = slices.Clone(to.shards)
 	}
@@ -138,8 +158,7 @@ func (s *runner) execute(ctx context.Context, r *request, to route) error {
 
 // send gives the shards their work, and the client the answer.
 func (s *runner) send(ctx context.Context, r *request, to route) error {
-	t, shards := r.template, to.shards
-	work := dispatch.Routed{Template: t, SQL: r.sql, Shards: shards, Bound: r.bound}
+	t, shards, work := r.template, to.shards, r.routed(to)
 	switch {
 	case r.copy != nil:
 		return s.copier.CopyQuery(ctx, r.copy.template, r.copy.sql, work)

@@ -51,6 +51,9 @@ func (s *runner) destination(r *request) ([]topology.ShardID, error) {
 	t := r.template
 	s.stmt.Args.Keys.Reset()
 	s.locate.SetArgs(r.sql, r.literals, r.params)
+	if r.deferred { // the statement that has fired it has waited for holds, and a binding of the session is not for other rows
+		return s.locate.ByPlan(t, &s.stmt.Args)
+	}
 	if c, open := s.tx.Cursors[t.State.Cursor]; open && t.State.Cursor != "" && r.prepared != nil {
 		return append(s.stmt.Shards[:0], c.Shard), nil // the cursor exists: its shard gives that error at Execute
 	}
@@ -78,43 +81,35 @@ func (s *runner) destination(r *request) ([]topology.ShardID, error) {
 	if _, open := s.tx.Cursors[t.State.Cursor]; open && t.State.Cursor != "" {
 		return nil, wire.Errorf(wire.CodeDuplicateCursor, "cursor \"%s\" already exists", t.State.Cursor)
 	}
-	switch t.Kind {
-	case router.Keyed, router.Insert:
-		if shards, err := s.locate.ByKeys(t); err == nil || !r.lacksParameter() { // else any shard gives PostgreSQL's error
-			return shards, err
-		}
-	case router.Scatter:
-		return s.branches.Map.EveryShard(), s.locate.HeldKeys()
-	case router.All, router.AllBare:
-		sharded := func(table *topology.Table) bool { return table.Kind.ByKey() } // a reference table has no keys
-		if t.Traits.Schema || t.Kind == router.AllBare || slices.ContainsFunc(t.Tables, sharded) {
-			if err := s.locate.HeldKeys(); err != nil {
-				return nil, err
-			}
-		}
-		shards, err := s.branches.Map.AllShards()
-		if err == nil && t.DDL != nil && t.DDL.Database != "" {
-			err = s.checkDatabase(t, shards)
-		}
-		return shards, err
-	case router.Cursor:
+	switch {
+	case needsAllKeys(t) && s.locate.HeldKeys() != nil:
+		return nil, router.Held
+	case t.Kind == router.Cursor:
 		if shard, ok := s.names.shardOfCursor(t.Utility.Name); ok {
 			return append(s.stmt.Shards[:0], shard), nil
 		}
-	case router.Script: // for callers that cannot run the routine
-		return nil, t.Refusal.Reason
-	case router.Notify:
-		return append(s.stmt.Shards[:0], 0), nil
-	case router.Any:
-		if t.Traits.First {
-			return append(s.stmt.Shards[:0], 0), nil
-		}
-		if t.State.AltersTemporary {
-			return append(s.stmt.Shards[:0], s.branches.Home.TemporaryShard()), nil
-		}
+	case t.Kind == router.Syntax: // within COPY, which gets PostgreSQL's own error
+		return append(s.stmt.Shards[:0], s.branches.Home.AnyShard()), nil
+	case t.Kind != router.Any, t.Traits.First:
+	case t.State.AltersTemporary:
+		return append(s.stmt.Shards[:0], s.branches.Home.TemporaryShard()), nil
+	default:
 		s.branches.Home.Move(t)
 	}
-	return append(s.stmt.Shards[:0], s.branches.Home.AnyShard()), nil
+	shards, err := s.locate.ByPlan(t, &s.stmt.Args)
+	switch {
+	case err != nil && (t.Kind == router.Keyed || t.Kind == router.Insert) && r.lacksParameter(): // any shard gives PostgreSQL's error
+		return append(s.stmt.Shards[:0], s.branches.Home.AnyShard()), nil
+	case err == nil && t.DDL != nil && t.DDL.Database != "":
+		err = s.checkDatabase(t, shards)
+	}
+	return shards, err
+}
+
+// needsAllKeys reports whether a statement may use the rows of any shard key. A reference table has no keys.
+func needsAllKeys(t *router.Template) bool {
+	sharded := func(table *topology.Table) bool { return table.Kind.ByKey() }
+	return t.Kind == router.Scatter || t.Kind == router.AllBare || t.Kind == router.All && (t.Traits.Schema || slices.ContainsFunc(t.Tables, sharded))
 }
 
 // ownSettings returns an error if set_config would change a setting of the proxy on a shard. Only the proxy itself sets those.

@@ -9,7 +9,7 @@ import (
 	"shardproxy/wire"
 )
 
-// request is one execution of a planned statement. Each entry builds one: Query, Bind, SQL EXECUTE, COPY of a query, and a routine.
+// request is one execution of a planned statement. Each entry builds one: Query, Bind, SQL EXECUTE, COPY of a query, a routine, and a trigger.
 type request struct {
 	template *router.Template
 	sql      string
@@ -24,6 +24,10 @@ type request struct {
 	// The rows go to the client as a whole answer, unless one of these is set.
 	copy *copyCommand
 	open *openPortal
+
+	// It is a deferred statement of a trigger, whose rows nobody gets. It belongs to the attempt of the statement that has fired it:
+	// the two are undone together, and the plan of that statement covers the state that the trigger may leave.
+	deferred bool
 }
 
 // openPortal is a portal of the client that the statement may leave open.
@@ -66,4 +70,8 @@ func (r *request) lacksParameter() bool {
 func (r *request) mayRecall() bool {
 	b, binds := r.params.(*wire.Bind)
 	return r.command == nil && r.copy == nil && !(binds && b.Missed)
+}
+
+func (r *request) routed(to route) dispatch.Routed {
+	return dispatch.Routed{Template: r.template, SQL: r.sql, Shards: to.shards, Bound: r.bound}
 }

@@ -110,7 +110,7 @@ func (s *runner) together(sql string, spans []router.Span) (shard topology.Shard
 			if !s.params.IsBound() {
 				known := len(s.stmt.Args.Keys.List)
 				s.locate.SetArgs(text, s.stmt.Scratch.Literals, nil)
-				if _, err := s.locate.ByKeys(t); err != nil || len(s.stmt.Shards) != 1 || (shard != topology.NoShard && shard != s.stmt.Shards[0]) {
+				if _, err := s.locate.ByPlan(t, &s.stmt.Args); err != nil || len(s.stmt.Shards) != 1 || (shard != topology.NoShard && shard != s.stmt.Shards[0]) {
 					return 0, false, false
 				}
 				shard = s.stmt.Shards[0]

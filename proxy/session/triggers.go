@@ -6,11 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"shardproxy/proxy/attempt"
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/branch"
-	"shardproxy/proxy/execute"
-	"shardproxy/proxy/lane"
-	"shardproxy/proxy/rowbuf"
 	"shardproxy/router"
 	"shardproxy/router/shardkey"
 	"shardproxy/wire"
@@ -50,7 +48,6 @@ func (s *runner) runDeferredText(ctx context.Context, reported []byte) error {
 	case t.Traits.Schema || t.Kind == router.AllBare || t.Kind >= router.Copy && t.Kind != router.Notify:
 		return wire.Errorf(wire.CodeFeatureNotSupported, "a trigger can run only SELECT, INSERT, UPDATE, DELETE, MERGE and NOTIFY on other shards")
 	}
-	s.announce(t)
 	clear(s.stmt.Entries.Settings) // the statement may have another role, and so other policies
 	s.cluster.Stats.Writes.Add(t.Written)
 	if t.Refusal.Draws != nil {
@@ -59,16 +56,17 @@ func (s *runner) runDeferredText(ctx context.Context, reported []byte) error {
 		}
 	}
 
-	s.constraints.ExpectDeferred(t)
-	q, err := execute.NewNested(&backend.Statement{SQL: sql}, new(wire.Bind), nil, nil, lane.PlainResult)
-	if err != nil {
-		return err
+	defer func(outer router.Args) { s.stmt.Args = outer }(s.stmt.Args)
+	s.stmt.Args = router.Args{}
+	for {
+		var scratch router.Scratch
+		if t, err = s.cluster.Router.Template(s.stmt.Snap, s.params.Env, sql, &scratch); err == nil {
+			err = s.run(ctx, &request{template: t, sql: sql, literals: scratch.Literals, params: new(wire.Bind), deferred: true})
+		}
+		if err != attempt.ErrPlanAgain {
+			return err
+		}
 	}
-	bounds := s.quota.CollectBounds()
-	if _, err = s.dispatch.RunNested(ctx, q, &execute.Sink{Rows: &rowbuf.Buffer{Gives: "rows of a trigger's statement", Bounds: &bounds}}); err != nil {
-		return err
-	}
-	return s.fanout.EndOwn(ctx, nil)
 }
 
 // changeTriggers has all shards change the functions of triggers that a statement fires, and plans the statement again.
