@@ -61,7 +61,7 @@ type Config struct {
 	Gossip                 Gossip               // manages the gossip keys; nil: there is no gossip
 	Fences                 Fences               // checks and installs the fences of the shards; nil: the proxy does not use fences
 	Uniques                Uniques              // makes unique indexes hold over all shards; nil: the proxy does not
-	// HasRows reports whether a table has rows on any shard; nil: nobody knows.
+	// HasRows reports whether a table has rows on any shard. If it is nil, a change of a table's rule is not checked.
 	HasRows func(ctx context.Context, t *topology.Table) (bool, error)
 	// Doctor: see doctor.Doctor; nil: there is none.
 	Doctor func(ctx context.Context, care doctor.Care) ([]doctor.Finding, error)
@@ -69,8 +69,8 @@ type Config struct {
 	Schemas   func(ctx context.Context, shards ...string) ([]doctor.SchemaDifference, error)
 	Journal   *replay.Journal    // nil: the console has no access to the shards
 	Consumers *consumers.Cluster // reaches the replication slots of the consumers of changes; nil: the console has no access to the shards
-	Heat      *heat.Heat         // what the sessions have sampled; nil: nothing
-	Gain      Gain               // measures the gain and the tables; nil: nothing does
+	Heat      *heat.Heat         // the load that the sessions have sampled; may be nil
+	Gain      Gain               // measures the gain and the tables; may be nil
 	Gather    heat.Gather        // asks the other proxies for their statements; nil: there is no gossip
 	// AutoPlacements reads the journal of package autoplace; nil: there is no catalog.
 	AutoPlacements func(ctx context.Context) ([]catalog.AutoPlacement, error)

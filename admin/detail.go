@@ -19,9 +19,8 @@ const workMost = 256
 // leftOut counts the nodes, pools and shards that have no metrics of their own in a scrape.
 type leftOut struct{ nodes, pools, shards, work int }
 
-// shorten drops what exceeds detailMost. Of the nodes it keeps those with a trouble, of the pools those with the
-// longest total wait. With too many shards, it drops the ranges and statements of each. Of the shards
-// with work it keeps the first workMost. Of too many written tables it keeps the reference tables.
+// shorten limits the series of a scrape. Above detailMost it keeps only the nodes with a trouble, the pools with the longest total wait and the
+// writes of reference tables, and it drops the ranges and statements per shard. It keeps the rounds and errors of the first workMost shards.
 func (p *picture) shorten() {
 	if n := len(p.nodes); n > detailMost {
 		p.nodes = slices.DeleteFunc(slices.Clone(p.nodes), func(n backend.NodeInfo) bool { return n.Trouble == backend.Fine })

@@ -38,12 +38,12 @@ func (e *examiner) run(ctx context.Context, log *slog.Logger) {
 
 func (e *examiner) serve(ctx context.Context, log *slog.Logger) {
 	defer e.running.Add(-1)
-	defer func() { // as a session of the console does
+	defer func() { // a panic must not end the proxy
 		if r := recover(); r != nil {
 			log.Error("panic in the doctor", "panic", r, "stack", string(debug.Stack()))
 		}
 	}()
-	_, _ = e.examine(ctx, doctor.Look) // the page shows both results
+	_, _ = e.examine(ctx, doctor.Look) // examine keeps the findings or the error for the page
 }
 
 // request starts an examination, unless one is under way.

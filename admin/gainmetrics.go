@@ -47,7 +47,7 @@ func AddGain(r *prometheus.Registry, g Gain) {
 	})
 }
 
-// gainCollector asks no shard and no peer at a scrape.
+// gainCollector exports the monitor's last report, so a scrape asks no shard and no peer.
 type gainCollector struct {
 	source             Gain
 	gain, bytes, alarm *prometheus.Desc

@@ -16,7 +16,7 @@ import (
 // heatRows is how many keys, ranges or statements a command lists.
 const heatRows = 50
 
-// heatVerbs returns the verbs that show what makes the load of this proxy.
+// heatVerbs returns the verbs that show which shards, keys and statements cause the load of this proxy.
 func heatVerbs() []verb {
 	return []verb{
 		show(
@@ -53,7 +53,7 @@ func (c *Console) load() load {
 	return load{c.cfg.Heat.Keys.Picture(snap, time.Now()), snap}
 }
 
-// name returns the name of a shard, or a word for the operator to replace.
+// name returns the name of a shard, or a placeholder for a shard that does not exist yet.
 func (l load) name(id topology.ShardID) string {
 	if id == heat.NewShard {
 		return "NEW_SHARD"
@@ -66,7 +66,7 @@ func (l load) figures(shard topology.ShardID, n int) []any {
 	return []any{l.name(shard), rounded(l.PerSecond(n)), fmt.Sprintf("%.1f", l.Percent(n))}
 }
 
-// effect says how a move changes the parts that two shards have of the load.
+// effect describes how a move would change the source's and the target's share of the load.
 func (l load) effect(from topology.ShardID, r heat.Relief) string {
 	if r.Load == 0 {
 		return "a move would bring little"

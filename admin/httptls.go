@@ -26,7 +26,7 @@ func (l eitherListener) Accept() (net.Conn, error) {
 	return &eitherConn{Conn: conn, config: l.config}, nil
 }
 
-// eitherConn chooses in its first Read, which http.Server calls with a deadline and before any Write.
+// eitherConn detects TLS or plain text in its first Read, which http.Server calls with a deadline and before any Write.
 type eitherConn struct {
 	net.Conn
 	config func() *tls.Config
@@ -60,7 +60,7 @@ func (c *eitherConn) Write(p []byte) (int, error) { return c.stream.Write(p) }
 
 type connKey struct{}
 
-// acceptTLS makes a server accept TLS beside plain text, and returns the listener to serve. Requests that came by TLS have its state.
+// acceptTLS makes a server accept both TLS and plain text, and returns the listener to serve. It sets Request.TLS for requests over TLS.
 func acceptTLS(server *http.Server, listener net.Listener, config func() *tls.Config) net.Listener {
 	next := server.Handler
 	server.ConnContext = func(ctx context.Context, conn net.Conn) context.Context {

@@ -9,7 +9,7 @@ import (
 	"shardproxy/wire"
 )
 
-// doneShown is how many of the schema changes that all shards have are listed.
+// doneShown is how many completed schema changes are listed.
 const doneShown = 10
 
 // journalVerbs returns the verbs for schema changes that go in waves. Each answers with the list.

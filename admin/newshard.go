@@ -37,7 +37,7 @@ func readAddShard(a *arguments) (reply, *wire.Error) {
 	}, a.done()
 }
 
-// changeShards runs work of the Joiner that ends in a change of the map. done says what becomes of the shard.
+// changeShards runs work of the Joiner that ends in a change of the map. done completes the error text "the shard was not …".
 func (s *session) changeShards(
 	ctx context.Context, c topology.Change, done string, work func(context.Context) (*topology.Snapshot, error),
 ) ([][]any, *wire.Error) {

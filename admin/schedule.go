@@ -141,8 +141,7 @@ func (s *session) planFor(ctx context.Context, r request) (p planned, refused *w
 	return p, nil
 }
 
-// goOnWith lets a drain be repeated: the open moves that bring ranges away from the shard count as a part of it, and their
-// ranges get no second move.
+// goOnWith makes a drain repeatable. Open moves away from the shard count as a part of the drain, and their ranges get no second move.
 func (p *planned) goOnWith(open []topology.MoveRecord, shard string) {
 	var leaving []topology.KeyRange
 	for _, r := range open {

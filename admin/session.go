@@ -213,5 +213,5 @@ func (s *session) write(message []byte) {
 func (s *session) notify(text string) {
 	notice := &wire.Error{Severity: wire.SeverityNotice, Code: "00000", Message: text}
 	s.write(notice.AppendNotice(nil))
-	_ = s.client.Flush() // patiently notices if the client has gone
+	_ = s.client.Flush() // if the client has gone, session.patiently notices it
 }

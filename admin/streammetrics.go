@@ -20,7 +20,7 @@ func AddStreams(r *prometheus.Registry, summaries func() []consumers.Summary) {
 	})
 }
 
-// streamCollector asks no shard at a scrape.
+// streamCollector exports the watcher's last summaries, so a scrape asks no shard.
 type streamCollector struct {
 	summaries                     func() []consumers.Summary
 	behind, retained, lost, alarm *prometheus.Desc

@@ -2,7 +2,7 @@ package admin
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// AddTraces adds the metric that tells what has become of spans: see tracing.Tracer.Counts.
+// AddTraces adds the metric that counts sent, failed and dropped spans: see tracing.Tracer.Counts.
 func AddTraces(r *prometheus.Registry, counts func() (sent, failed, dropped int64)) {
 	for i, result := range []string{"sent", "failed", "dropped"} {
 		r.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{

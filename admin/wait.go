@@ -28,7 +28,7 @@ func (s *session) patiently(ctx context.Context, f func(ctx context.Context) err
 		defer close(left)
 		for s.client.Buffered() < messageMax {
 			if err := s.client.More(); err != nil {
-				cancel(errClientGone) // or f has ended, and its end woke the read
+				cancel(errClientGone) // harmless if f has returned and the deadline below has woken the read
 				return
 			}
 		}
@@ -41,7 +41,7 @@ func (s *session) patiently(ctx context.Context, f func(ctx context.Context) err
 	<-left
 	_ = s.client.Conn().SetReadDeadline(time.Time{})
 	if ctx.Err() != nil || s.killed.Load() {
-		_ = s.client.Conn().SetReadDeadline(time.Unix(1, 0)) // the deadline above was the one that ends the session, so set it again
+		_ = s.client.Conn().SetReadDeadline(time.Unix(1, 0)) // restore the deadline that ends the session, which the line above may have cleared
 	}
 	return err
 }
@@ -52,7 +52,7 @@ func (s *session) mayCancel(cancel context.CancelCauseFunc) {
 	s.cancel = cancel
 }
 
-// Cancel stops what the session of key waits for.
+// Cancel cancels the long-running command of the session with this key, if there is one.
 func (c *Console) Cancel(key wire.CancelKey) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

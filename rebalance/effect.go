@@ -78,8 +78,7 @@ type PrepareReverse struct {
 	Side Side
 }
 
-// LookForBlockers looks on both sides for what would keep the fence waiting: long or prepared transactions, VACUUM,
-// autovacuum.
+// LookForBlockers searches both sides for work that would block a change of the fence: long or prepared transactions, VACUUM, autovacuum.
 type LookForBlockers struct{ Seq uint64 }
 
 // Grant asks for the epoch of a flip. It is the catalog's epoch plus two, because the map with the hold comes first. A

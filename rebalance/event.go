@@ -30,7 +30,7 @@ type Failed struct {
 	Fence topology.Epoch // of Narrow and Widen: the epoch of the shard's fence, if it is above that of the effect
 }
 
-// Blocked answers LookForBlockers: it has what would keep the fence waiting.
+// Blocked answers LookForBlockers with the transactions that would block a change of the fence.
 type Blocked struct {
 	Seq   uint64
 	Names []string
@@ -56,7 +56,7 @@ type StreamLost struct {
 	Final bool
 }
 
-// StreamRuns says that the stream back, for which a move in its soak does not wait, has caught up.
+// StreamRuns says that reverse replication has caught up during the soak, in which no task waits for it.
 type StreamRuns struct{ Guard Guard }
 
 // Looked says which server is the primary of a side. If another server was the primary before, the replication slots

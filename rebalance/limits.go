@@ -6,7 +6,7 @@ import (
 	"shardproxy/topology"
 )
 
-// These are the times of a move.
+// The timeouts and pauses of a move.
 const (
 	// HoldBudget is how long clients may wait for a cutover in the worst case. After that, everything goes back to the
 	// old owner.
@@ -23,7 +23,7 @@ const (
 	// CutoverPause is the pause after a fence did not get its lock while clients wait. The fence's lock_timeout is 100
 	// ms.
 	CutoverPause = 20 * time.Millisecond
-	returnPause  = 500 * time.Millisecond // the longest pause until the old owner is open again
+	returnPause  = 500 * time.Millisecond // the longest pause between attempts to give the ranges back to the old owner
 	// RetryPause is the pause after a task has failed. It doubles with each failure, up to RetryPauseMax.
 	RetryPause = 200 * time.Millisecond
 	// RetryPauseMax is also the longest time by which a cutover is put off if something is in its way.

@@ -60,7 +60,7 @@ func (g Guard) Refuses(o Guard) bool {
 	return o.Seq < g.Seq && o.Seq != 0
 }
 
-// Raise returns the Guard that a shard stores that has seen g and lets o work.
+// Raise returns the Guard that a shard stores after it has accepted work with the Guard o. g is the Guard stored before.
 func (g Guard) Raise(o Guard) Guard {
 	if o.Token == g.Token && o.Stage == g.Stage {
 		o.Seq = max(o.Seq, g.Seq)
@@ -102,7 +102,7 @@ type Move struct {
 	Fence    FenceState     `json:"fence"`
 	Then     Then           `json:"then"`                // what follows Returning
 	L        wal.LSN        `json:"lsn,omitempty"`       // WAL position of the old owner after it was narrowed
-	OpenedAt wal.LSN        `json:"opened_at,omitempty"` // WAL position of the target from which the stream back counts
+	OpenedAt wal.LSN        `json:"opened_at,omitempty"` // WAL position of the target at which reverse replication begins
 	// ReopenedAt is the same for the source, after the ranges came back to it.
 	ReopenedAt wal.LSN `json:"reopened_at,omitempty"`
 	Flips      int     `json:"flips"`

@@ -16,7 +16,7 @@ const (
 	// If ranges must move, a little more moves than necessary. So rounding does not leave a shard at the edge of the
 	// tolerance.
 	toleranceInner = 0.9
-	dust           = 1e-6 // part of an amount that is too small for a range of its own
+	dust           = 1e-6 // a remainder below this fraction of the amount is not worth cutting a range
 )
 
 // Rebalance plans to give each active shard its equal share by weight, within the tolerance (0 means ToleranceDefault),
@@ -240,7 +240,7 @@ func (p *planner) take(ranges []Range, from, to int, amount float64) (rest []Ran
 	return rest, sent
 }
 
-// giveRest moves all that is left of a shard to the active shards that still lack most.
+// giveRest moves the remaining ranges of a shard to the active shards that are furthest below their share.
 func (p *planner) giveRest(rest []Range, from int, in []float64) {
 	for _, r := range rest {
 		to := -1

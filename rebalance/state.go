@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// State of a move. A state is journalled before its first effect, so it says what may have been done, not what has.
+// State is the state of a move. It is written to the journal before its first effect, so the effects of a stored state may or may not have happened.
 //
 //	planned            → prepared aborting
 //	prepared           → copying prepared aborting
@@ -60,7 +60,7 @@ var stateNames = [statesMax]string{
 	"verified", "failed-verification", "soak", "reversing", "cleaning", "aborting", "cleaned", "aborted", "reversed",
 }
 
-// moves has the table above.
+// allowed has the transitions that the comment of State lists.
 var allowed = [statesMax]stateSet{
 	Planned:            set(Prepared, Aborting),
 	Prepared:           set(Copying, Prepared, Aborting),

@@ -70,8 +70,8 @@ func (s *step) enter(to State) {
 
 // begin begins the program of the state.
 func (s *step) begin() {
-	// The journal only has Hold for a cutover, so it is taken back as if it had come to Opened. Storing each state in
-	// between would let clients wait for more commits.
+	// Of a cutover, the journal stores only Hold, because each further commit would keep clients waiting. After a crash, the
+	// cutover is therefore taken back as if it had reached Opened.
 	s.save = s.save || !set(Fenced, Drained, Opened).has(s.State)
 	s.Failures, s.Waiting = 0, false
 	if s.State.Terminal() {
@@ -215,10 +215,10 @@ func (s *step) cutoverEffects() []Effect {
 	return nil // TaskDecide
 }
 
-// done begins what follows the task.
+// done ends the current task, and begins the next task or state.
 func (s *step) done() {
 	switch {
-	case set(Returning, Aborting, FailedVerification).has(s.State): // Error still says why
+	case set(Returning, Aborting, FailedVerification).has(s.State): // keep Error: it has the reason for this state
 	case !s.ReverseLost:
 		s.Error, s.Alarmed = "", false
 	case s.Failures > 0: // Error is that of this task, which has succeeded now
@@ -232,7 +232,7 @@ func (s *step) done() {
 	s.leave()
 }
 
-// leave ends the program of the state.
+// leave enters the next state after the last task of the current one.
 func (s *step) leave() {
 	switch s.State {
 	case Planned:

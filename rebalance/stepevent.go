@@ -123,7 +123,7 @@ func (s *step) wait(why string) {
 	}
 	s.Failures++
 	pause := backoff(s.Failures)
-	if s.State == Returning { // clients wait
+	if s.State == Returning { // retry soon, because clients are waiting
 		pause = min(pause, returnPause)
 	}
 	s.sleep(pause)

@@ -95,7 +95,7 @@ func (s *step) orderReverse() {
 func (s *step) orderFinish() {
 	switch s.State {
 	case Soak:
-		s.Task = TaskSoak // the cleaning repeats the tasks before it
+		s.Task = TaskSoak // skip the earlier tasks of Soak: Cleaning runs them too
 		s.done()
 	case FailedVerification: // an operator has looked, and accepts the new owner's rows
 		s.Alarmed = false

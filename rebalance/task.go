@@ -14,10 +14,10 @@ const (
 	TaskDropSource // slots and publications of the move on its source
 	TaskDropTarget
 	TaskDeleteTarget // rows of the ranges on the target, if it does not own them
-	TaskAnnounce     // the map gets the move
-	TaskSettle       // all proxies have that map
+	TaskAnnounce     // adds the move to the map
+	TaskSettle       // waits until all proxies have that map
 	TaskForget
-	TaskReassert // fences, after a failover
+	TaskReassert // sets the fences again after a failover
 	TaskPrepare
 	TaskCopy
 	TaskStream
@@ -25,11 +25,11 @@ const (
 	TaskBlockers
 	TaskGrant
 	TaskHold
-	TaskNarrow // the old owner
+	TaskNarrow // takes the ranges out of the old owner's fence
 	TaskReadLSN
 	TaskApply
 	TaskViews
-	TaskWiden // the new owner
+	TaskWiden // adds the ranges to the new owner's fence
 	TaskFlip
 	TaskBurn
 	TaskUnwiden
@@ -84,8 +84,7 @@ var programs = [statesMax][]Task{
 	Fenced:  {TaskNarrow, TaskReadLSN, TaskApply},
 	Drained: {TaskViews},
 	Opened:  {TaskWiden, TaskFlip},
-	// The epoch comes first: after that, no flip of this cutover can come late. One side is narrowed before the other
-	// is widened.
+	// The epoch is burnt first, so that the catalog refuses a late flip of this cutover. One side is narrowed before the other is widened.
 	Returning:          {TaskBurn, TaskUnwiden, TaskUnnarrow, TaskRelease},
 	Flipped:            {TaskRelease},
 	Released:           {TaskReassert, TaskDropOld, TaskVerify},

@@ -40,7 +40,7 @@ type CancelKey struct {
 	Secret string // 4 bytes in protocol 3.0, 4 to 256 in 3.2
 }
 
-// Startup is what a client has said of itself before authentication.
+// Startup has the protocol version, parameters and TLS state of a client that is not authenticated yet.
 type Startup struct {
 	Major, Minor int               // as agreed: 3.0 to 3.2
 	Params       map[string]string // user and database are always set; without _pq_. options
@@ -69,7 +69,7 @@ type AcceptConfig struct {
 	MaxStartupBytes   int           // 0: 10,000
 }
 
-// Accepted is a client that has either named its session or asked to cancel another one.
+// Accepted is a client that has sent either a StartupMessage or a CancelRequest.
 type Accepted struct {
 	Conn    net.Conn   // the connection to go on with: the one given to Accept, or TLS over it
 	Startup *Startup   // nil for a cancel request

@@ -137,7 +137,7 @@ func (l *login) run(method Method) error {
 	return fmt.Errorf("unknown authentication method %q", method)
 }
 
-// ok ends a successful exchange. It sends the messages before, and AuthenticationOk, in one write.
+// ok ends a successful exchange. It sends the given messages and then AuthenticationOk, in one write.
 func (l *login) ok(before ...message) error {
 	return writeHandshake(l.conn, append(before, &pgproto3.AuthenticationOk{})...)
 }

@@ -10,8 +10,7 @@ import (
 	"shardproxy/internal/sleep"
 )
 
-// pieceMax is how many bytes are written to a slow client at a time. After each piece it is known that the client
-// still reads.
+// pieceMax is how many bytes are written to a slow client at a time. Each completed write shows that the client still reads.
 const pieceMax = 64 << 10
 
 // ErrNotTaken says that a client has not read anything for longer than Backlogs.Timeout.
@@ -47,7 +46,7 @@ func (b *backlog) isOver() bool {
 	return b.over
 }
 
-// wait waits until the client has read something, or until the time for that is over.
+// wait waits until the client has read something. After Backlogs.Timeout it returns ErrNotTaken.
 func (b *backlog) wait(bounds *Backlogs) error {
 	var over <-chan time.Time
 	if most := bounds.Timeout.Load(); most > 0 {

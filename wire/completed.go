@@ -2,7 +2,7 @@ package wire
 
 import "bytes"
 
-// tagBytes is enough of a CommandComplete, with its head, to tell the commands of countsAsStatement apart.
+// tagBytes is how many bytes of a CommandComplete, head included, countsAsStatement needs.
 const tagBytes = headSize + len("COMMIT\x00")
 
 // endsStatement reports whether a server ends a statement with a message of this type.
@@ -15,7 +15,7 @@ func (s *Stream) count(m []byte) {
 	}
 }
 
-// countsAsStatement reports whether a command tag is another than that of BEGIN, COMMIT or SET. COMMIT PREPARED counts.
+// countsAsStatement reports whether a command tag counts: all do except BEGIN, START TRANSACTION, COMMIT and SET. COMMIT PREPARED counts.
 func countsAsStatement(tag []byte) bool {
 	return !bytes.HasPrefix(tag, []byte("BEGIN")) && !bytes.HasPrefix(tag, []byte("START")) &&
 		!bytes.HasPrefix(tag, []byte("COMMIT\x00")) && !bytes.HasPrefix(tag, []byte("SET"))

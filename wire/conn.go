@@ -97,7 +97,7 @@ func (c *ClientConn) AwaitTaken(patient bool) error {
 	return err
 }
 
-// Finish closes the connection when all is sent, but after the time most at the latest.
+// Finish closes the connection when all data is sent, or when the timeout most has passed.
 func (c *ClientConn) Finish(most time.Duration) {
 	if c.slow != nil {
 		select {

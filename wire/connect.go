@@ -58,8 +58,8 @@ func Connect(ctx context.Context, cfg *ConnectConfig) (*ServerConn, error) {
 	return server, nil
 }
 
-// SendCancel asks the node to cancel what the session of key runs. It returns when the node has handled the request.
-// That does not mean that a statement was cancelled.
+// SendCancel asks the node to cancel the running statement of the session with this key. It returns when the node has
+// handled the request. That does not mean that a statement was cancelled.
 func SendCancel(ctx context.Context, cfg *ConnectConfig, key CancelKey) error {
 	ctx, cancel := context.WithTimeout(ctx, cfg.timeout())
 	defer cancel()

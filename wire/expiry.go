@@ -9,11 +9,11 @@ import (
 
 // Expiry says until when the certificates in use are valid. A time is zero where there is no such certificate.
 type Expiry struct {
-	Own time.Time // the first end in our chain
-	CA  time.Time // the last end among the CAs that we trust: such a file may keep old ones beside their successors
+	Own time.Time // the earliest expiry in our certificate chain
+	CA  time.Time // the latest expiry among the trusted CAs, because a CA file may keep old certificates beside their successors
 }
 
-// Expiry returns that of the files as they were last read; none for nil.
+// Expiry returns the expiry of the certificates that were last loaded. It is zero if s is nil.
 func (s *ServerTLS) Expiry() Expiry {
 	if s == nil {
 		return Expiry{}
@@ -22,7 +22,7 @@ func (s *ServerTLS) Expiry() Expiry {
 	return Expiry{Own: firstEnd(now.config.Certificates[0].Certificate), CA: lastEnd(now.clientPEM)}
 }
 
-// Expiry returns that of the files as they were read; none for nil.
+// Expiry returns the expiry of the loaded certificates. It is zero if c is nil.
 func (c *ClientTLS) Expiry() Expiry {
 	if c == nil {
 		return Expiry{}
@@ -30,7 +30,7 @@ func (c *ClientTLS) Expiry() Expiry {
 	return c.expiry
 }
 
-// firstEnd returns when the first certificate of a chain in DER expires.
+// firstEnd returns the earliest expiry in a chain of DER certificates.
 func firstEnd(chain [][]byte) time.Time {
 	if ends := endsOf(chain); len(ends) > 0 {
 		return ends[0]
@@ -38,7 +38,7 @@ func firstEnd(chain [][]byte) time.Time {
 	return time.Time{}
 }
 
-// lastEnd returns when the last certificate of a PEM file expires.
+// lastEnd returns the latest expiry among the certificates of a PEM file.
 func lastEnd(text []byte) time.Time {
 	var all [][]byte
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
@@ -50,7 +50,7 @@ func lastEnd(text []byte) time.Time {
 	return time.Time{}
 }
 
-// endsOf returns the ends of certificates in DER, sorted. It skips what is no certificate.
+// endsOf returns the sorted expiry times of DER certificates. It skips entries that cannot be parsed.
 func endsOf(list [][]byte) (ends []time.Time) {
 	for _, der := range list {
 		if cert, err := x509.ParseCertificate(der); err == nil {

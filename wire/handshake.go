@@ -84,7 +84,7 @@ func noEOF(err error) error {
 	return err
 }
 
-// message is the method that all messages of pgproto3 have.
+// message is any message of pgproto3.
 type message interface {
 	Encode(dst []byte) ([]byte, error)
 }

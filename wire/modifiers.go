@@ -2,7 +2,7 @@ package wire
 
 import "encoding/binary"
 
-// TypeModifiers returns the type modifier of each column in the body of a RowDescription. fields are what RowDescription has read of that body.
+// TypeModifiers returns the type modifier of each column in the body of a RowDescription. fields is the result of RowDescription(body).
 func TypeModifiers(body []byte, fields []Field) []int32 {
 	modifiers := make([]int32, len(fields))
 	body = body[2:]

@@ -94,7 +94,7 @@ func (s Secret) verifier() (scram.StoredCredentials, bool) {
 	}, true
 }
 
-// matches reports whether password is the user's password by s.
+// matches reports whether a user's clear-text password fits the secret s.
 func (s Secret) matches(user, password string) bool {
 	if stored, ok := s.verifier(); ok {
 		got, err := deriveKeys(password, []byte(stored.Salt), stored.Iters)
@@ -106,9 +106,8 @@ func (s Secret) matches(user, password string) bool {
 	return s != "" && equalStrings(password, string(s))
 }
 
-// Admits reports whether a client that has sent its password in clear text passes a method. With MethodTrust it
-// needs the password all the same: a web server in front would pass on anybody. The check takes the time of a SCRAM
-// verifier for every secret, also for none, so that it does not show which users exist.
+// Admits reports whether a client that has sent its password in clear text passes a method. Even MethodTrust needs the password, because behind a web
+// server all clients have that server's address. The check always costs one SCRAM key derivation, so its duration does not show which users exist.
 func (s Secret) Admits(st *Startup, method Method, password string) bool {
 	if _, ok := s.verifier(); !ok {
 		_, _ = deriveKeys(password, make([]byte, scramSaltBytes), scramIterations)

@@ -6,13 +6,13 @@ import (
 	"sync"
 )
 
-// sealedMax is the length up to which a write under TLS is worth a copy: that of one record.
+// sealedMax is the longest TLS write whose output send copies into a buffer: one TLS record.
 const sealedMax = 16 << 10
 
 var recordBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
-// send writes on a connection, for the code that owns it. The records of TLS leave only after TLS has returned, so they can share a system call with the writes
-// of other sessions. A Close meanwhile sends no alert, as during any write.
+// send writes p to a connection that the caller owns. It buffers the TLS records and sends them after tls.Conn.Write has returned, so
+// that they can share a system call with the writes of other sessions. A concurrent Close sends no TLS alert, as during any write.
 func send(conn net.Conn, p []byte) (int, error) {
 	above, encrypted := conn.(*tls.Conn)
 	if !encrypted || len(p) > sealedMax {
@@ -52,7 +52,7 @@ func (s *socket) collected() []byte {
 	return *s.records
 }
 
-// collect keeps p for send, if that is under way.
+// collect appends p to the buffered TLS records. It returns false if no call of send is buffering them.
 func (s *socket) collect(p []byte) bool {
 	if s.plain {
 		return false

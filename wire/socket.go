@@ -15,10 +15,10 @@ import (
 type socket struct {
 	net.Conn
 	polled *loop.Conn // Conn, if a loop has taken it over
-	plain  bool       // and no TLS lies above it
+	plain  bool       // polled is set, and the connection has no TLS
 
 	mu      sync.Mutex // guards records: TLS also writes in Close, which any goroutine may call
-	records *[]byte    // if not nil, it takes what TLS writes: see send
+	records *[]byte    // if not nil, buffers the output of TLS: see send
 }
 
 func (s *socket) lowest() *socket { return s }
@@ -31,7 +31,7 @@ func (s *socket) Write(p []byte) (int, error) {
 	return s.write(p, s.plain)
 }
 
-// write is Write. byOwner says that the code which owns the connection calls it.
+// write sends all of p. byOwner says that the caller owns the connection, so the write may join a batch.
 func (s *socket) write(p []byte, byOwner bool) (int, error) {
 	if s.polled == nil {
 		return s.Conn.Write(p)
@@ -67,8 +67,8 @@ func socketOf(conn net.Conn) *socket {
 	return nil
 }
 
-// JoinLoop has a loop wait for a connection that Connect or NewClientConn has made. Nothing else may use conn meanwhile.
-// A connection that is no socket stays as it is.
+// JoinLoop hands a connection from Connect or NewClientConn to a loop, which then polls it. Nothing else may use conn
+// meanwhile. A connection that is not a socket stays as it is.
 func JoinLoop(conn net.Conn, l *loop.Loop) error {
 	s := socketOf(conn)
 	if s == nil {
@@ -116,7 +116,7 @@ func HungUp(conn net.Conn) bool { return polls(conn, loop.PeerClosed) }
 // Spoke reports whether the peer has closed the connection, or has sent bytes that are still in the socket.
 func Spoke(conn net.Conn) bool { return polls(conn, unix.POLLIN|loop.PeerClosed) }
 
-// polls reports whether one of some events holds for a connection, or the connection is broken or closed.
+// polls reports whether a connection has any of the poll(2) events, or is broken or closed.
 func polls(conn net.Conn, events int16) (holds bool) {
 	err := control(conn, func(fd uintptr) { holds = loop.Holds(fd, events) })
 	return holds || err != nil

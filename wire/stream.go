@@ -58,7 +58,7 @@ func TypesOf(s string) *Types {
 type Stream struct {
 	conn   net.Conn
 	polled *loop.Conn // the socket, if a loop waits for it
-	plain  bool       // and no TLS lies between
+	plain  bool       // polled is set, and the connection has no TLS
 
 	buf   []byte // buf[r:w] is unread; nil while there is no data
 	r, w  int
@@ -93,7 +93,7 @@ func NewStream(conn net.Conn) *Stream {
 	return s
 }
 
-// Lend says which task reads the stream from now on; nil: some goroutine does.
+// Lend sets the task that reads the stream from now on; nil: an ordinary goroutine reads it.
 func (s *Stream) Lend(to *loop.Task) {
 	if s.polled != nil {
 		s.polled.Owner = to
@@ -103,7 +103,7 @@ func (s *Stream) Lend(to *loop.Task) {
 // Polled reports whether a loop waits for the stream.
 func (s *Stream) Polled() bool { return s.polled != nil }
 
-// WakeOnData clears the deadline for reading, and has the task to which the stream is lent woken by the next data. The stream must be Polled.
+// WakeOnData clears the read deadline. The next data then wakes the task that Lend has set. The stream must be Polled.
 func (s *Stream) WakeOnData() { s.polled.WakeOnData() }
 
 // Conn returns the connection below the stream.

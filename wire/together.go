@@ -2,8 +2,8 @@ package wire
 
 import "shardproxy/wire/loop"
 
-// FlushTogether sends what it can of the output of some streams in one system call. They must be lent to the caller's task, if to any.
-// Flush sends the rest, and reports errors.
+// FlushTogether tries to send the output of several streams in one system call. No stream may be lent to another task than
+// the caller's. The caller must then Flush each stream, which sends the rest and reports errors.
 func FlushTogether(streams []*Stream) {
 	var task *loop.Task
 	writes := make([]loop.Write, 0, len(streams))

@@ -131,7 +131,7 @@ func (c *Console) Apply(_ context.Context, change topology.Change, _ catalog.Act
 	return next, nil
 }
 
-// Counters returns those of a proxy that has just started.
+// Counters returns the counters of a proxy that has just started.
 func (c *Console) Counters() cluster.Counters { return cluster.Counters{Started: time.Now()} }
 
 // Clients returns no clients.

@@ -31,7 +31,7 @@ func (c *RemoveShard) Name() string { return "REMOVE SHARD" }
 // Arguments implements Command.
 func (c *RemoveShard) Arguments(f Form) { f.Text(aShard, &c.Shard) }
 
-// Undrain takes Drain back.
+// Undrain makes a draining shard active again.
 type Undrain struct{ Shard string }
 
 // Name implements Command.
@@ -40,7 +40,7 @@ func (c *Undrain) Name() string { return "UNDRAIN SHARD" }
 // Arguments implements Command.
 func (c *Undrain) Arguments(f Form) { f.Text(aShard, &c.Shard) }
 
-// Restore brings a shard up to the map that was restored from an older backup.
+// Restore brings a shard that was restored from an older backup up to date with the map.
 type Restore struct{ Shard string }
 
 // Name implements Command.
@@ -79,7 +79,7 @@ func (c *OfNode) Arguments(f Form) {
 // AddNode adds a node to a shard.
 type AddNode struct {
 	OfNode
-	Primary bool // it becomes the primary, and the primary before it a replica
+	Primary bool // the node becomes the primary, and the former primary becomes a replica
 }
 
 // Name implements Command.

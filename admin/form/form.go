@@ -19,37 +19,36 @@ type Command interface {
 	Arguments(f Form)
 }
 
-// Form takes the arguments of a command one after another. The console's Form reads them from a text, and sets the
-// values. That of Text writes the values. what names an argument in errors.
+// Form visits the arguments of a command in order. The console's Form parses a text and sets the values. The Form of the
+// function Text writes the values as text. The parameter what names an argument in errors.
 type Form interface {
-	// Word is for a keyword that the text may have. It reports whether it has it; has says so when the text is written.
+	// Word handles an optional keyword, and reports whether the text has it. A writing Form writes the keyword if has is true.
 	Word(keyword string, has bool) bool
 	Missing(what string) // the text has none of the keywords that may come here
-	// More reports whether there are further arguments; has says so when the text is written.
+	// More reports whether further arguments follow. A writing Form returns has.
 	More(has bool) bool
 	Text(what string, v *string)
 	Hash(what string, v *Hash)
 	Names(what string, v *[]string)
-	Number(what string, v **int, least, most int, bounds string) // bounds tells the user of least and most
+	Number(what string, v **int, least, most int, bounds string) // bounds describes the allowed range in errors
 	Tolerance(v *float64)
 	Table(v *topology.TableName)
 	Column(table *topology.TableName, column *string)
 	Node(v *Node)
 	Move(id *int64)
 	Client(id *uint32)
-	Database() // the name of the clients' database, which the text never needs
+	Database() // skips the optional name of the clients' database; writes nothing
 	Setting(key, value *string)
 	BySize(v *bool)
 }
 
-// Hash is a key hash. The text has it as the user typed it; the console, which knows the forms of a hash, sets Key.
+// Hash is a key hash. Typed is the user's input, which the console parses into Key.
 type Hash struct {
 	Typed string
 	Key   topology.KeyHash
 }
 
-// Node is a node of a shard. The text has it as the user typed it; the console, which knows the database of nodes that
-// name none, sets At, but for its role.
+// Node is a node of a shard. Typed is the user's input, which the console parses into At. The console fills in the default database, but not the role.
 type Node struct {
 	Typed string
 	At    topology.Node

@@ -67,7 +67,7 @@ func (c *Shutdown) Arguments(f Form) {
 	}
 }
 
-// AddKey lets all live proxies read what is encrypted with a gossip key.
+// AddKey lets all live proxies decrypt gossip with a further key.
 type AddKey struct{ Key string } // in base64
 
 // Name implements Command.

@@ -48,7 +48,7 @@ func (c *Split) Arguments(f Form) {
 	}
 }
 
-// made returns *p, which it makes if there is none.
+// made returns *p, after allocating it if it is nil.
 func made(p **Hash) *Hash {
 	if *p == nil {
 		*p = new(Hash)
@@ -130,7 +130,7 @@ func (c *Merge) Arguments(f Form) { f.Hash(aRange, &c.Range) }
 
 // Rebalance gives each shard its share.
 type Rebalance struct {
-	Consistent bool    // by consistent hashing; then the last two do not count
+	Consistent bool    // use consistent hashing, and ignore BySize and Tolerance
 	Slots      *int    // of consistent hashing; nil: the default
 	BySize     bool    // the shares are equal in bytes, not in keys
 	Tolerance  float64 // 0: the default
@@ -153,7 +153,7 @@ func (c *Rebalance) Arguments(f Form) {
 	}
 }
 
-// Drain moves all that a shard has to the others.
+// Drain moves all ranges of a shard to the other shards.
 type Drain struct{ Shard string }
 
 // Name implements Command.

@@ -68,8 +68,8 @@ func (p *Page) admit(w http.ResponseWriter, r *http.Request) (user string, ok bo
 
 const (
 	guessesAtOnce = 10              // failed logins of an address before it has to wait
-	guessEvery    = 6 * time.Second // and then one in this time
-	guessersMax   = 10_000          // addresses that are remembered; while there are so many, others wait
+	guessEvery    = 6 * time.Second // after that, one login is allowed per period
+	guessersMax   = 10_000          // the most addresses tracked; while the table is full, new addresses wait
 )
 
 // guesses limits the failed logins of each address. A login takes a guess before its password is checked, so that
@@ -79,7 +79,7 @@ type guesses struct {
 	clear map[netip.Prefix]time.Time // when an address has all of its guesses again
 }
 
-// guesser returns what counts as one address: a host with IPv6 can choose among a whole /64.
+// guesser returns the prefix by which failed logins are counted. For IPv6 it is the /64, because one host can use all of its addresses.
 func guesser(from netip.Addr) netip.Prefix {
 	from = from.Unmap()
 	prefix, _ := from.Prefix(min(from.BitLen(), 64))

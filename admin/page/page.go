@@ -22,7 +22,7 @@ const (
 	viewsMax   = 2               // pages that are made at the same time; more wait, so that viewers leave CPU to clients
 )
 
-// Login is what a browser offers to be let in.
+// Login has the credentials and the address of a browser.
 type Login struct {
 	User, Password string
 	From           netip.AddrPort
@@ -90,7 +90,7 @@ func (p *Page) show(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
-	_, _ = w.Write(html) // the browser has gone
+	_, _ = w.Write(html) // fails only if the browser has gone
 }
 
 func (p *Page) render(ctx context.Context, user, filter string) ([]byte, error) {

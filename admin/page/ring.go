@@ -6,7 +6,7 @@ import (
 	"strconv"
 )
 
-// arcsMax is how many arcs the ring has at most. Of ranges that are narrower than that allows, one stands for its neighbours.
+// arcsMax is the most arcs that the ring shows. A narrower range is widened to 1/arcsMax of the ring, and hides the ranges that it then covers.
 const arcsMax = 360
 
 // ring is the hash space as a circle, clockwise from the top. Lengths are in degrees.
@@ -24,7 +24,7 @@ type arc struct {
 // spot is a hot key.
 type spot struct{ Title, Angle, Radius string }
 
-// degrees returns the place of a hash in hexadecimal. NULL is the end of the ring.
+// degrees returns the angle of a hexadecimal key hash on the ring. "" (NULL) is the end of the ring.
 func degrees(hash string) float64 {
 	if hash == "" {
 		return 360

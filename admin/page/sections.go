@@ -10,7 +10,7 @@ import (
 	"shardproxy/router/sqltext"
 )
 
-// troubled is the urgency of a row that somebody must look after: above that of any load.
+// troubled is the urgency of a row that needs an operator. It is higher than any load, so such rows come first.
 const troubled = 1e15
 
 func tiles(stats record, lists map[string]record, nodes Table) []tile {
@@ -159,7 +159,7 @@ func (v *view) moveSection(t Table) section {
 	})
 }
 
-// relief returns the console's command for a hot key or range, if it has one, before the others.
+// relief puts the move that the console suggests for a hot key or range, if there is one, in front of others.
 func relief(r record, others ...command) []command {
 	if line := r.text("command"); line != "" {
 		return append([]command{{"Plan the move: " + r.text("effect"), line}}, others...)
@@ -206,7 +206,7 @@ func (v *view) rangeSection(t Table) section {
 	})
 }
 
-// explained returns the command that explains a statement, if its text is whole, before the others.
+// explained puts the command that explains a statement in front of others, unless the statement's text is truncated.
 func explained(r record, others ...command) []command {
 	if sql := r.text("statement"); !strings.HasSuffix(sql, sqltext.Cut) {
 		return append([]command{shardctl("See where it runs, and why", "explain", sql)}, others...)

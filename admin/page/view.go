@@ -32,7 +32,7 @@ func shardctl(what string, arguments ...string) command {
 	return command{what, form.Shardctl(arguments...)}
 }
 
-// advice is what opens when a figure is chosen.
+// advice is the list of commands that opens when the user selects a tile or a row.
 type advice struct {
 	ID, Title string
 	Commands  []command
@@ -46,12 +46,12 @@ type tile struct {
 
 type section struct {
 	ID, Title, Note string
-	Button          string   // starts the doctor; "": none
+	Button          string   // label of the button that starts the doctor; "": no button
 	Source          string   // the command of the console that has all rows
-	Heads           []string // one that ends in # is that of numbers
+	Heads           []string // column titles; a trailing # marks a numeric column
 	Rows            []row
 	Total           int    // rows that the filter lets pass
-	Empty           string // stands in place of no rows
+	Empty           string // text shown if there are no rows
 	Failed          bool   // Empty is an error
 }
 

@@ -115,7 +115,8 @@ func (o *options) advise(cmd *cobra.Command, a *adviseFlags) error {
 	return o.applySteps(cmd, steps, a.save)
 }
 
-// statementsFor reads the statements from the source that the flags name. Beside another source, those of the proxies only must not become refused.
+// statementsFor reads the statements that the proxies have seen, and those of a file or server that the flags name. With
+// such a source, the proxies' statements do not count as load, but the advice must keep them working.
 func (c *client) statementsFor(cmd *cobra.Command, a *adviseFlags) (list []advice.Statement, err error) {
 	w := &workload{forms: map[string]*usage{}}
 	switch {
@@ -222,7 +223,7 @@ func savePlacements(file string, steps []topology.PlacementStep) error {
 	return os.WriteFile(file, text, 0o644)
 }
 
-// applySteps makes the steps as table apply does. The way back is saved beside the file of --save, or in the current folder.
+// applySteps applies the steps as `table apply` does. It saves the former placements beside the file of --save, or in the current folder.
 func (o *options) applySteps(cmd *cobra.Command, steps []place.Step, saved string) error {
 	how, err := o.placeOptions(cmd)
 	if err != nil {

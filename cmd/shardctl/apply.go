@@ -93,7 +93,7 @@ func (o *options) placeOptions(cmd *cobra.Command) (how place.Options, err error
 	return how, err
 }
 
-// apply makes the steps, and says what has come of it.
+// apply carries out the steps and prints the result.
 func (o *options) apply(cmd *cobra.Command, how place.Options, steps []place.Step, way *wayBack) error {
 	rules, err := o.query(cmd, "SHOW RULES")
 	if err != nil {
@@ -139,16 +139,15 @@ func (o *options) setRule(cmd *cobra.Command, rules *table, rule topology.SetTab
 	return o.change(cmd, c, commandTimeout)
 }
 
-// wayBack is the file with the placements from before a table apply. Until all steps are made, its first line says for which steps it is. A run that goes on
-// with these keeps what the file has, and no other run writes the file again.
+// wayBack is the file with the placements from before a `table apply`. Until all steps are done, its first line has a hash
+// of the steps. A run that resumes the same steps keeps the saved placements. No other run overwrites the file.
 type wayBack struct {
 	path       string
-	unfinished string // that line
+	unfinished string // the first line while steps remain
 	steps      []place.Step
 }
 
-// findWayBack returns the way back that an interrupted run has left for some steps. If there is none, the result is for a file that does not exist: path, or
-// path with a number.
+// findWayBack returns the file that an interrupted run of the same steps has left. If there is none, it chooses an unused name: path, or path with a number.
 func findWayBack(path string, steps []place.Step) (*wayBack, error) {
 	text, err := config.FormatPlacements(steps)
 	if err != nil {

@@ -107,7 +107,7 @@ func addTable(arg string, reference, single bool) (form.Command, error) {
 	return &form.AddTable{Table: name, Column: column}, err
 }
 
-// changeCommand returns a command for a command of the console, which of makes of the n arguments.
+// changeCommand returns a command with n arguments that changes the topology. The function of turns the arguments into the console's command.
 func (o *options) changeCommand(use, short string, n int, of func(args []string) form.Command) *cobra.Command {
 	return &cobra.Command{
 		Use: use, Short: short, Args: between(n, n), ValidArgsFunction: cobra.NoFileCompletions,

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// How long shardctl waits for a doctor that reports no progress. The console gives a shard up sooner.
+// How long shardctl waits for a doctor that reports no progress. The console's timeout for one shard is shorter.
 const (
 	doctorTimeout = 20 * time.Minute
 	deepTimeout   = 7 * time.Hour

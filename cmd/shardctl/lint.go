@@ -29,7 +29,7 @@ const (
 // plans lists the plans that EXPLAIN can name, the worst first.
 var plans = []string{"refused", "in parts", "fed", "gathered", "finished", "merged", "scattered", "every shard", "one shard", "any shard"}
 
-// usage has what is known of one statement, and how often it is used.
+// usage has the plan, the number of calls and the total time of one statement.
 type usage struct {
 	sql   string
 	first string // the first such statement as it came, with its literals
@@ -46,7 +46,7 @@ type workload struct {
 	calls int64
 	time  float64
 
-	advice *advice.Advice // that has led to the places by which the statements were judged; nil for a cluster
+	advice *advice.Advice // the advice whose placements were used for planning; nil if a running cluster has planned
 }
 
 func (w *workload) add(sql string, calls int64, ms float64) error {
@@ -286,6 +286,6 @@ func (w *workload) text(out io.Writer) error {
 	if err := tabs.Flush(); err != nil || w.advice == nil || w.advice.Statements == 0 {
 		return err
 	}
-	w.advice.Refused = nil // they stand above
+	w.advice.Refused = nil // the refused statements are already printed
 	return w.advice.Write(out, "by the schema")
 }

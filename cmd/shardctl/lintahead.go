@@ -18,7 +18,7 @@ func (w *workload) statements() []advice.Statement {
 	return list
 }
 
-// judgeAhead plans all statements for shards that do not exist yet, by the schema of a server. The tables get the places that adopt would give them.
+// judgeAhead plans all statements for shards that do not exist yet, by the schema of a server. The tables get the placements that adopt would choose.
 func (w *workload) judgeAhead(ctx context.Context, dsn string, shards int, choice advice.Choice) error {
 	return onServer(ctx, dsn, func(ctx context.Context, conn *pgconn.PgConn) error {
 		db, err := advice.Read(ctx, inspect.Over(conn))

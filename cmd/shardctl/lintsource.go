@@ -103,7 +103,7 @@ func (w *workload) readFile(in io.Reader, name string) error {
 		defer f.Close()
 		in = f
 	}
-	const look = 256 << 10 // in bytes; a log has a statement in this part
+	const look = 256 << 10 // bytes read to detect the format; a log is expected to have a statement within them
 	r := bufio.NewReaderSize(textfile.NewReader(in), look)
 	head, err := r.Peek(look)
 	if err != nil && !errors.Is(err, io.EOF) {

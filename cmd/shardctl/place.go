@@ -13,7 +13,7 @@ import (
 	"shardproxy/topology"
 )
 
-// placeCommand returns the command that gives the rows of a table another place.
+// placeCommand returns the command that changes the placement of a table.
 func (o *options) placeCommand() *cobra.Command {
 	var change place.Change
 	var reference, single, wait, abort bool
@@ -65,7 +65,7 @@ If no other table can take the place of this one, the command says why, and goes
 	return cmd
 }
 
-// place makes a change while clients work.
+// place changes a placement online, while clients keep using the table.
 func (o *options) place(cmd *cobra.Command, change *place.Change) error {
 	change.Cluster = func() (*place.Cluster, error) { return o.clusterOfPlaces(cmd) }
 	change.Progress = func(text string) { fmt.Fprintln(cmd.ErrOrStderr(), text) }

@@ -31,7 +31,7 @@ func (o *options) statusCommand() *cobra.Command {
 				return err
 			}
 			load, err := o.queryAll(cmd, "SHOW GAIN; SHOW TABLE STATS", commandTimeout)
-			if errors.As(err, new(refusal)) { // nor do older proxies know these
+			if errors.As(err, new(refusal)) { // older proxies do not know these commands
 				return o.printRecord(cmd, r)
 			} else if err != nil {
 				return err

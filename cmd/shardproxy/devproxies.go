@@ -66,7 +66,7 @@ func startProxy(ctx context.Context, g *errgroup.Group, a address, config string
 	}
 	g.Go(func() error {
 		<-ended
-		if ctx.Err() == nil { // the other proxies go on, because a user may have killed this one to see just that
+		if ctx.Err() == nil { // the other proxies keep running: a user may have killed this one to try out a failure
 			slog.Warn("a proxy has ended", "address", net.JoinHostPort(a.host, strconv.Itoa(a.port)), "error", result)
 		}
 		return nil

@@ -33,7 +33,7 @@ import (
 // If the new process ends before it has taken over, this process goes on. If this process has left gossip, moves and
 // HTTP by then, it cannot start them a second time, so it starts another new process.
 
-// elderVariable is the environment variable with the file descriptor of the connection to the elder.
+// elderVariable is the environment variable with the file descriptor of the connection to the process that this one replaces.
 const elderVariable = "SHARDPROXY_ELDER_FD"
 
 // readyPatience is how long a new process may take until it is ready.

@@ -106,7 +106,7 @@ func proxyName(g *config.Gossip) (string, error) {
 	return net.JoinHostPort(host, port), err
 }
 
-// promoted makes the primary that was found the primary of the map, unless the map already has it.
+// promoted records a shard's new primary in the map after a failover, unless the map already has it.
 func (s *service) promoted(ctx context.Context, shard string, primary topology.Node) {
 	snap := s.keeper.Snapshot()
 	if id, there := snap.ShardByName(shard); !there || snap.Shards[id].Nodes[0].Same(primary) {
@@ -122,7 +122,7 @@ func (s *service) promoted(ctx context.Context, shard string, primary topology.N
 	sleep.Wake(s.failedOver)
 }
 
-// setRule changes the rule for a table, and returns when all proxies go by it.
+// setRule changes the rule for a table, and returns when all proxies have confirmed the new map.
 func (s *service) setRule(ctx context.Context, change func(*topology.KeyRules) topology.SetTable) error {
 	for {
 		next, err := s.keeper.Apply(ctx, change(&s.keeper.Snapshot().Rules), catalog.Actor{User: "shardproxy", From: "the rows of the table get another place"})
@@ -136,7 +136,7 @@ func (s *service) setRule(ctx context.Context, change func(*topology.KeyRules) t
 	}
 }
 
-// moves reports whether a move of key ranges has not ended, even if the map does not tell of it yet.
+// moves reports whether the journal has an open move, even one that is not in the map yet.
 func (s *service) moves(ctx context.Context) (bool, error) {
 	list, err := s.keeper.Catalog().LoadMoves(ctx, false)
 	return len(list) > 0, err

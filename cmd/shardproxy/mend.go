@@ -8,8 +8,8 @@ import (
 	"shardproxy/shard/globalindex"
 )
 
-// mendAfter is how long after a failover the global indexes are compared with the rows, and how long after an attempt that has failed. By then the
-// transactions that the failover has left prepared are ended.
+// mendAfter is the delay between a failover and the check of the global indexes. By then, recovery has ended the
+// transactions that the failover left prepared. A failed check is repeated after three times this delay.
 const mendAfter = 20 * time.Second
 
 // mendAfterFailovers mends the global indexes after each failover that this proxy has put into the map, until ctx ends. A replica that was behind

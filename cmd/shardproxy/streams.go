@@ -26,7 +26,7 @@ func (s *service) streamLimits() consumers.Limits {
 // onPrimary runs f on a new connection to the primary of a shard.
 func (s *service) onPrimary(ctx context.Context, shard *topology.Shard, f func(inspect.Query) error) error {
 	node := shard.Nodes[0]
-	if s.keeper == nil { // no failover changes the map of a file
+	if s.keeper == nil { // a map from a configuration file does not follow failovers, so ask for the current primary
 		node = s.server.Watch.Shard(shard).View().Primary.Node
 	}
 	return s.server.OnNode(ctx, node, f)

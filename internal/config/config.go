@@ -182,7 +182,7 @@ type Placement struct {
 	AutoBytesMax         int      `toml:"auto_bytes_max"`
 }
 
-// Streams bounds the log that a shard keeps for a consumer of changes, in bytes.
+// Streams bounds the WAL that a shard keeps for a consumer of changes, in bytes.
 type Streams struct {
 	RetainedAlarm int `toml:"retained_alarm"`
 	RetainedMax   int `toml:"retained_max"`

@@ -62,7 +62,7 @@ func Default() *Config {
 		},
 		Reads:     Reads{Mode: "exact", LagMax: Duration{10 * time.Second}, Near: []string{}, Weights: []string{}},
 		Moves:     Moves{ReplicaLagBytes: 256 << 20}, // some seconds of a replica's work
-		Streams:   Streams{RetainedAlarm: 1 << 30},   // PostgreSQL's max_wal_size: above it, the log takes more disk than usual
+		Streams:   Streams{RetainedAlarm: 1 << 30},   // PostgreSQL's max_wal_size: above it, the WAL takes more disk than usual
 		ServerTLS: ServerTLS{SSLMode: "prefer"},
 		Cluster:   Cluster{Name: "shardproxy", Database: "app"},
 		Shards:    []Shard{},

@@ -6,8 +6,7 @@ import (
 	"strings"
 )
 
-// ReadWeight parses an element of reads.weights: a host or network, and how many reads it gets while another one gets
-// 100.
+// ReadWeight parses an element of reads.weights: a host or network, and its relative share of reads. A host that is not listed has 100.
 func ReadWeight(s string) (hosts string, weight int, ok bool) {
 	at := strings.LastIndexByte(s, '=')
 	if at < 0 {

@@ -93,7 +93,7 @@ func (m *member) create(ctx context.Context) error {
 	for _, l := range m.databases {
 		if !seen[l.user] {
 			seen[l.user] = true
-			grants = append(grants, "GRANT pg_read_all_stats TO "+l.user) // replicas show whom they follow only to roles with this right
+			grants = append(grants, "GRANT pg_read_all_stats TO "+l.user) // only roles with this right can see which primary a replica follows
 			moves = append(moves, postgres.LetMoveRows(l.user))
 			roles = append(roles, fmt.Sprintf("CREATE ROLE %s LOGIN REPLICATION PASSWORD '%s'", l.user, strings.ReplaceAll(l.password, "'", "''")))
 		}

@@ -2,8 +2,8 @@ package pgtest
 
 import "testing"
 
-// LikeAurora removes from a database what Amazon Aurora lacks without logical decoding: positions in the log, and the
-// WAL receiver of a replica. Queries for them get Aurora's errors. Replicas of the server behave the same.
+// LikeAurora removes from a database the features that Amazon Aurora lacks without logical decoding: WAL positions, and
+// the WAL receiver of a replica. Queries for them get Aurora's errors. Replicas of the server behave the same.
 func (s *Server) LikeAurora(t testing.TB, db string) {
 	t.Helper()
 	s.Exec(t, db, auroraSQL)

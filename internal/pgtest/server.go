@@ -48,7 +48,7 @@ func Major(t testing.TB) int {
 	return bin.Major
 }
 
-// NeedPgDump skips a test if each pg_dump that is installed is older than the server, which it then refuses.
+// NeedPgDump skips a test if every installed pg_dump is older than the server, because pg_dump refuses a newer server.
 func NeedPgDump(t testing.TB) {
 	t.Helper()
 	if _, err := postgres.ClientPrograms(Major(t)); err != nil {

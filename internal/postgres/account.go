@@ -16,7 +16,7 @@ import (
 type account struct {
 	name     string
 	uid, gid int
-	switched bool // another account than that of this process, which is root
+	switched bool // this process is root, so the servers run as another account
 }
 
 // serverAccount returns the account of this process. For root, it returns "postgres", or "nobody" if there is no such

@@ -5,8 +5,8 @@ import (
 	"strconv"
 )
 
-// cloneFiles is Clone for a server that is newer than pg_basebackup, which refuses it: scripts/postgres.sh has no other clients for the newest version.
-// It takes the base backup from the primary's folder, within one session of psql. Files may change or vanish meanwhile: the log mends that.
+// cloneFiles is Clone for a server that is too new for the installed pg_basebackup: scripts/postgres.sh has no clients for the newest version.
+// It copies the primary's folder as a base backup, within one session of psql. Files may change or vanish meanwhile; WAL replay repairs them.
 func (s *Server) cloneFiles(ctx context.Context) error {
 	p := s.cfg.Primary
 	args := []string{

@@ -11,17 +11,17 @@ import (
 
 const (
 	every = 2 * time.Second // the least time before a line, so that a quick pass prints nothing
-	few   = 4               // so many shards are asked at once by each pass, so a count would say little
+	few   = 4               // a pass over at most this many shards reports nothing, because it asks them all at once
 )
 
 type listener struct{}
 
-// With returns a context whose passes give their lines to tell. A pass calls tell from one goroutine at a time.
+// With returns a context in which passes report their progress to tell. A pass calls tell from one goroutine at a time.
 func With(ctx context.Context, tell func(line string)) context.Context {
 	return context.WithValue(ctx, listener{}, tell)
 }
 
-// Count begins a pass, whose lines look like "weighing shards: 48 of 1024". Any goroutine may call done, once for each of the total.
+// Count begins a pass over total items, with lines like "weighing shards: 48 of 1024". Call done once for each item, from any goroutine.
 func Count(ctx context.Context, doing string, total int) (done func()) {
 	tell, ok := ctx.Value(listener{}).(func(string))
 	if !ok || total <= few {

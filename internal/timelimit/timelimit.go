@@ -1,7 +1,7 @@
 // Package timelimit lets tests stretch the time limits of the product in one place, so that a busy machine slows a test down and does not fail it.
 //
-// Only limits pass through Of after which the product gives up on work that should have succeeded. Periods stay as they are, and so do the times on which
-// proxies must agree, such as leases and holds.
+// Use Of only for a timeout after which the product gives up on work that should have succeeded. Do not use it for
+// periods, or for times on which proxies must agree, such as leases and holds.
 package timelimit
 
 import (
@@ -30,5 +30,5 @@ var Factor = sync.OnceValue(func() int {
 	return 1
 })
 
-// Of returns the limit d as it holds in this process.
+// Of returns the limit d multiplied by Factor.
 func Of(d time.Duration) time.Duration { return d * time.Duration(Factor()) }

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Number is that of the release. Tools that know PgBouncer look for three numbers in the answer to SHOW VERSION.
+// Number is the version of the release. Tools that know PgBouncer look for three numbers in the answer to SHOW VERSION.
 const Number = "1.0.0"
 
 // commit is what scripts/commit.sh prints. The Makefile gives it to the linker.

@@ -23,7 +23,7 @@ func Each[T any](ctx context.Context, width Width, items []T, server func(T) str
 		}
 		g.Go(func() error {
 			err := f(running, item)
-			if err == nil { // after an error the room stays taken, so that nothing begins before the group has noticed
+			if err == nil { // a failed call keeps its slot, so that no new call begins before the group is cancelled
 				leave()
 			}
 			return err
@@ -51,7 +51,7 @@ func interleave[T any](items []T, server func(T) string) []T {
 	return slices.Concat(turns...)
 }
 
-// Limiter keeps work that begins at any time within a Width. The zero value is ready.
+// Limiter bounds concurrent work by a Width, for callers that start independently. The zero value is ready.
 type Limiter struct {
 	mu      sync.Mutex // guards the fields below
 	all     int
@@ -74,7 +74,7 @@ func (l *Limiter) Enter(ctx context.Context, width Width, server string) (leave 
 	return nil, context.Cause(ctx)
 }
 
-// tryEnter returns nil if it has taken room, and else the channel to wait for.
+// tryEnter takes a slot and returns nil. If no slot is free, it returns a channel that is closed when any work ends.
 func (l *Limiter) tryEnter(width Width, server string) <-chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()

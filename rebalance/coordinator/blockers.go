@@ -35,8 +35,8 @@ func (w *worker) lookForBlockers(ctx context.Context) error {
 	return nil
 }
 
-// blockers names such transactions of one shard. PostgreSQL shows the start of another role's transaction only to members of pg_read_all_stats. Where
-// blockers does not see the start, it looks again after half a second, and names the transactions that still run.
+// blockers names the long transactions on one shard that would block a change of its fence. PostgreSQL shows the start of another role's transaction
+// only to members of pg_read_all_stats. If a start is hidden, blockers asks again after half a second, and names the transactions that still run.
 func (s *side) blockers(ctx context.Context) (names []string, err error) {
 	before := make(map[string]bool)
 	for first := true; ; first = false {
@@ -102,7 +102,7 @@ SELECT DISTINCT n.nspname, c.relname FROM pg_catalog.pg_trigger t JOIN pg_catalo
 JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
 WHERE t.tgname IN ('shardproxy_owner_insert', 'shardproxy_owner_parts_insert') AND NOT c.relispartition`
 
-// longTransaction is the age from which on a transaction is named. blockersSQL has the same number.
+// longTransaction is the age at which a transaction counts as a blocker. blockersSQL has the same number.
 const longTransaction = 500 * time.Millisecond
 
 // blockersSQL lists the transactions that hold a lock on a fenced table for which a change of the fence would have to wait.

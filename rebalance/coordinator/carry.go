@@ -92,7 +92,7 @@ func (w *worker) movers() error {
 	return nil
 }
 
-// tablesNow returns the tables whose rows move by the present schema, none as long as no schema is loaded.
+// tablesNow returns the tables whose rows move, according to the current schema. It returns nil until a schema is loaded.
 func (w *worker) tablesNow() []mover.Table {
 	if schema := w.c.cfg.Schema(); schema != nil {
 		return mover.TablesOf(schema)
@@ -176,7 +176,8 @@ func (r *runner) effect(e rebalance.Effect) (seq uint64, f func(ctx context.Cont
 	return r.cutoverEffect(e)
 }
 
-// without is effect if there are no movers, because of err. If an aborted move was never in the map, it has left nothing to remove, and the effect succeeds.
+// without replaces effect when err has prevented making the movers. If an aborted move was never in the map, it has left
+// nothing to remove, and the effect succeeds.
 func (r *runner) without(e rebalance.Effect, err error) (seq uint64, f func(ctx context.Context) (rebalance.Done, error)) {
 	m := r.m
 	switch e := e.(type) {
@@ -235,7 +236,7 @@ func (w *worker) preflight(ctx context.Context) error {
 	return fmt.Errorf("%w: %w", report.Err(), errFinal)
 }
 
-// journalPositions returns the last schema change in waves that each side has.
+// journalPositions returns each side's position in the journal of schema changes.
 func (w *worker) journalPositions(ctx context.Context) (positions [2]int64, err error) {
 	for at := 0; at < len(w.sides) && err == nil; at++ {
 		positions[at], err = fence.ReadJournalPosition(ctx, w.sides[at].query)
@@ -382,8 +383,8 @@ func (w *worker) prepare(ctx context.Context) error {
 	})
 }
 
-// waiting runs slot, which makes a replication slot on a side. PostgreSQL first waits for the end of all transactions that have written.
-// Meanwhile waiting notes these transactions in worker.waits.
+// waiting calls slot, which creates a replication slot on a side. PostgreSQL first waits for the end of all transactions
+// that have written. Meanwhile worker.waits lists these transactions.
 func (w *worker) waiting(ctx context.Context, at rebalance.Side, slot func() error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var looking sync.WaitGroup

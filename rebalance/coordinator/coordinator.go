@@ -32,7 +32,7 @@ type Config struct {
 	Cluster string
 	Catalog *catalog.Catalog
 	Keeper  *keeper.Keeper
-	Schema  func() *topology.Schema // that the shards have
+	Schema  func() *topology.Schema // returns the current schema of the shards
 	// DSN returns the DSN of a node: a direct connection, with a role that may move rows (docs/reference/requirements.md).
 	DSN func(topology.Node) string
 	// Limits returns the present limits of copies; nil: there are none.
@@ -44,7 +44,7 @@ type Config struct {
 	Log  *slog.Logger
 }
 
-// CopyLimits keep a copy from taking too much of the shards; 0 is no limit.
+// CopyLimits bound the load that a copy puts on the shards; 0 is no limit.
 type CopyLimits struct {
 	BytesPerSecond  int64 // of each move
 	ReplicaLagBytes int64 // how much of the target's WAL its slowest streaming replica may lack
@@ -73,7 +73,7 @@ func New(cfg Config) *Coordinator {
 	return &Coordinator{cfg: cfg, ended: make(chan struct{}, 1), runners: make(map[rebalance.MoveID]*runner)}
 }
 
-// Run takes the lease whenever it is free, and acts on it, until ctx ends.
+// Run takes the lease whenever it is free, and carries out moves while it holds the lease, until ctx ends.
 func (c *Coordinator) Run(ctx context.Context) error {
 	var counting sync.WaitGroup
 	defer counting.Wait()
@@ -98,7 +98,7 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// lead carries out moves until the lease cannot be renewed any more. Without a renewal, the lease lasts until ends at least.
+// lead carries out moves until the lease cannot be renewed any more. ends is the earliest time at which the lease expires without a renewal.
 func (c *Coordinator) lead(ctx context.Context, lease catalog.Lease, ends time.Time) error {
 	g, leading := errgroup.WithContext(ctx)
 	g.Go(func() error {
@@ -174,7 +174,7 @@ func (c *Coordinator) follow(ctx context.Context, lease catalog.Lease, g *errgro
 	}
 }
 
-// look looks at the journal once. idle says that there is nothing to do until an order comes or a runner ends.
+// look reads the journal once, starts runners and delivers orders. idle says that there is nothing to do until an order comes or a runner ends.
 func (c *Coordinator) look(ctx context.Context, lease catalog.Lease, g *errgroup.Group) (idle bool, err error) {
 	orders, err := c.cfg.Catalog.MoveOrders(ctx) // read before the moves: so the move of each order is in the list, or has ended
 	if err != nil {
@@ -312,7 +312,7 @@ func (c *Coordinator) quiet(ctx context.Context, id rebalance.MoveID) error {
 	return c.claim(ctx, id, 0)
 }
 
-// claim waits until no move other than id is in its cutover. Unless who is 0, it notes that who is in its cutover now.
+// claim waits until no move other than id is in its cutover. It then reserves the cutover for the move who; 0: for none.
 func (c *Coordinator) claim(ctx context.Context, id, who rebalance.MoveID) error {
 	for !c.free(id, who) {
 		if err := sleep.For(ctx, rebalance.CutoverPause); err != nil {

@@ -18,7 +18,7 @@ import (
 // A cutover tells the proxies about its hold by a change of the map. The epoch of that map is one before the epoch in which the ranges get their new
 // owner. So the hold reaches every proxy and is confirmed like any other change, and a coordinator that takes over after a crash knows of it.
 
-// cutoverEffect is effect for the effects of a cutover.
+// cutoverEffect is the part of runner.effect that handles the effects of a cutover.
 func (r *runner) cutoverEffect(e rebalance.Effect) (seq uint64, f func(ctx context.Context) (rebalance.Done, error)) {
 	m := r.m
 	switch e := e.(type) {
@@ -122,7 +122,7 @@ func mayOwn(snap *topology.Snapshot, m *rebalance.Move, to rebalance.Side) error
 	return nil
 }
 
-// inMap returns what the map says of the move, nil if the move is not in the map.
+// inMap returns the move's entry in the current map, or nil.
 func (w *worker) inMap() *topology.Moving {
 	list := w.c.cfg.Keeper.Snapshot().Moving()
 	for i := range list {
@@ -133,7 +133,7 @@ func (w *worker) inMap() *topology.Moving {
 	return nil
 }
 
-// moving returns what the map has to say of the move. hold is the epoch of the hold, 0 for none.
+// moving builds the move's entry for the map. hold is the epoch of the hold, 0 for none.
 func (w *worker) moving(hold topology.Epoch) topology.Moving {
 	return topology.Moving{ID: int64(w.of.ID), Source: w.of.Source, Target: w.of.Target, Ranges: rebalance.KeyRanges(w.of.Ranges), Hold: hold}
 }
@@ -199,8 +199,8 @@ func (w *worker) narrow(ctx context.Context, m *rebalance.Move, e rebalance.Narr
 	return w.sameTables(ctx)
 }
 
-// widen adds the ranges to those that a side owns. For the new owner it returns the WAL position from before that: only the mover has written there until then,
-// so the stream back begins at that position. It also leaves a marker there: streams of changes must first have what the old owner had.
+// widen adds the ranges to those that a side owns. For the new owner it returns the WAL position before the change. Only the mover has written the ranges there
+// until then, so reverse replication begins at that position. widen also writes a marker, which makes change streams deliver the old owner's changes first.
 func (w *worker) widen(ctx context.Context, m *rebalance.Move, e rebalance.Widen) (rebalance.Done, error) {
 	var done rebalance.Done
 	if e.Side == m.To() && m.State == rebalance.Opened {

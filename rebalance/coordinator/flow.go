@@ -124,7 +124,7 @@ func (r *runner) startFlow(ctx context.Context, e rebalance.Stream, m *mover.Mov
 		if flowing.Err() != nil {
 			return
 		}
-		if e.Back && !mover.Permanent(err) { // the move asks for it again at once
+		if e.Back && !mover.Permanent(err) { // the move restarts a lost reverse stream at once, so pause here
 			if sleep.For(flowing, streamPause-time.Since(began)) != nil {
 				return
 			}

@@ -29,9 +29,9 @@ const (
 // machine would let no move end. The catalog stores the end of the lease, so proxies need not agree on its length.
 type pace struct {
 	mu      sync.Mutex    // guards the fields below
-	delay   time.Duration // the longest recent one
+	delay   time.Duration // the longest recent delay of a request for the lease
 	delayAt time.Time
-	losses  int // of the lease, each within paceMemory of the one before
+	losses  int // how often the lease was lost in a row, each time within paceMemory of the time before
 	lostAt  time.Time
 }
 
@@ -58,7 +58,7 @@ func (p *pace) stall() string {
 func (p *pace) noteDelay(delay time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if time.Since(p.delayAt) > paceMemory { // by halves, because the machine may still be slow
+	if time.Since(p.delayAt) > paceMemory { // only halve the delay, because the machine may still be slow
 		p.delay, p.delayAt = p.delay/2, time.Now()
 	}
 	if delay >= p.delay {
@@ -73,7 +73,7 @@ func (p *pace) leaseTime() time.Duration {
 	return max(leaseTime, leaseDelays*p.delay)
 }
 
-// keepLease calls renew again and again, for a lease that lasts until ends. If renew does not succeed, keepLease returns an error before the lease ends.
+// keepLease calls renew periodically. ends is the current expiry of the lease. If renew keeps failing, keepLease returns an error before the lease expires.
 func (p *pace) keepLease(ctx context.Context, ends time.Time, renew func(ctx context.Context, lasts time.Duration) error) error {
 	for {
 		until := ends.Add(-leaseMargin)

@@ -12,7 +12,7 @@ import (
 // an error says that Preflight could not look.
 func (c *Coordinator) Preflight(ctx context.Context, m rebalance.Move) (*mover.Report, error) {
 	if m.ID == 0 {
-		m.ID = 1 // a mover needs a number, but this one makes nothing that has it in its name
+		m.ID = 1 // mover.New needs an ID; a preflight creates no object that is named after it
 	}
 	r := newRunner(c, catalog.Lease{}, m)
 	if err := r.worker.movers(); err != nil {

@@ -10,13 +10,13 @@ import (
 	"shardproxy/topology/inspect"
 )
 
-// To notice a failover, the coordinator asks the primary of a shard for its identity. It does so before each effect on the shard, except during a cutover:
-// there the last look is before the hold. Also, every few seconds, it makes a new connection for that to the node that is the primary in the present map.
+// To notice a failover, the coordinator asks the primary of a shard for its identity before each effect on the shard. For a
+// cutover it asks only before the hold. Every few seconds it also asks the primary of the current map, over a new connection.
 
 const (
-	// watchEvery is the pause between two looks at both primaries, beside the looks before effects.
+	// watchEvery is the pause between two background checks of both primaries.
 	watchEvery = 5 * time.Second
-	watchTime  = 5 * time.Second // the longest time for one look
+	watchTime  = 5 * time.Second // the timeout of one check
 )
 
 // primary returns the identity of the server to which s is connected. If that server is a replica, it returns an error. It replaces a broken connection.
@@ -35,8 +35,8 @@ func (s *side) primary(ctx context.Context) (rebalance.Primary, error) {
 	return rebalance.Primary{System: found.System, Timeline: found.Timeline}, nil
 }
 
-// look checks that the primary of a side is still the one that the move knows.
-// If it is another one, look sends that to the move and returns an error, so that the effect does not run there.
+// look checks that a side still has the primary that the move knows. Otherwise it reports the new primary to the move and
+// returns an error, so that the effect does not run there.
 func (w *worker) look(ctx context.Context, m *rebalance.Move, at rebalance.Side) error {
 	known := m.Primaries[at]
 	found, err := w.on(at).primary(ctx)
@@ -50,7 +50,7 @@ func (w *worker) look(ctx context.Context, m *rebalance.Move, at rebalance.Side)
 	return fmt.Errorf("shard %s: the server at %s:%d is another than before", w.on(at).name, w.on(at).config.Host, w.on(at).config.Port)
 }
 
-// watch looks at both sides until ctx ends.
+// watch checks both sides periodically for a failover and for lock waits, until ctx ends.
 func (r *runner) watch(ctx context.Context) {
 	for sleep.For(ctx, watchEvery) == nil {
 		for at := range rebalance.Side(2) {
@@ -63,8 +63,8 @@ func (r *runner) watch(ctx context.Context) {
 	}
 }
 
-// glance is look by a new connection. An open connection would still lead to the old primary. glance also returns the result of lockWait. Its errors
-// begin with the shard.
+// glance checks a side for a failover over a new connection, because an open connection would still lead to the old
+// primary. It returns the result of lockWait. Its errors begin with the name of the shard.
 func (w *worker) glance(ctx context.Context, at rebalance.Side) (string, error) {
 	known := w.status.Load().Move.Primaries[at]
 	snap := w.c.cfg.Keeper.Snapshot()
@@ -86,7 +86,7 @@ func (w *worker) glance(ctx context.Context, at rebalance.Side) (string, error) 
 	if err != nil {
 		return "", err
 	}
-	if found != known && known != (rebalance.Primary{}) { // the preflight looks first
+	if found != known && known != (rebalance.Primary{}) { // the preflight records the first primary
 		w.send(ctx, rebalance.Looked{Side: at, Primary: found})
 	}
 	return w.lockWait(ctx, s), nil

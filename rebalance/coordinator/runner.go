@@ -32,17 +32,17 @@ type runner struct {
 	restart string // why the copy last began anew
 
 	streaming atomic.Pointer[mover.Stream]
-	obstacles [2]atomic.Pointer[string] // what watch has last found on each side
+	obstacles [2]atomic.Pointer[string] // for each side, the connection error or lock wait that watch last found
 }
 
-// assignment has what the runner, its tasks and its streams share. Its fields are set once.
+// assignment is the state that the runner, its tasks and its streams share. Its fields are set once.
 type assignment struct {
 	c      *Coordinator
 	lease  catalog.Lease
 	log    *slog.Logger
 	events chan taken
 	done   chan struct{}  // closed when run has ended
-	of     rebalance.Move // the move as it was when the runner began. Any goroutine may read from it what never changes, such as the ranges
+	of     rebalance.Move // the move when the runner began. Any goroutine may read its constant fields, such as the ranges
 	status atomic.Pointer[Status]
 }
 
@@ -55,7 +55,7 @@ type worker struct {
 	back  *mover.Mover
 
 	sides   [2]*side
-	nodes   [2]topology.Node   // of sides
+	nodes   [2]topology.Node   // the primaries that sides connect to
 	base    *topology.Snapshot // the map with the hold, which the flip changes
 	heldAt  time.Time
 	copying *mover.Snapshot
@@ -304,7 +304,7 @@ func (r *runner) begin(ctx context.Context, e rebalance.Effect) {
 			return
 		}
 		r.stream(ctx, e)
-	case rebalance.Preflight, rebalance.Prepare: // these two take the present tables
+	case rebalance.Preflight, rebalance.Prepare: // these effects need new movers, with the tables of the current schema
 		r.endTask()
 		r.worker.there, r.worker.back = nil, nil
 		seq, f := r.effect(e)

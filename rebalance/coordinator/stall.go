@@ -26,7 +26,8 @@ func (c *Coordinator) Stalls(ctx context.Context) (map[int64]string, error) {
 	return stalls, err
 }
 
-// Stalled returns the number of Stalls some seconds ago. It does not wait for the catalog. While the catalog is away, the number stays as it was.
+// Stalled returns the number of stalled moves, as counted a few seconds ago. It does not ask the catalog. While the
+// catalog is down, the number does not change.
 func (c *Coordinator) Stalled() int64 { return c.stalled.Load() }
 
 func (c *Coordinator) countStalls(ctx context.Context) {
@@ -68,7 +69,7 @@ func (r *runner) retrying() string {
 	return ""
 }
 
-// stall chooses the reason for Status.Stalled, as one line. Causes go before the failures that they lead to, which st has already.
+// stall chooses the reason for Status.Stalled, as one line. It prefers a cause, such as a lock wait, to the resulting failure in st.Stalled.
 func (r *runner) stall(st *Status) string {
 	if st.Move.Paused || st.Move.State.Terminal() {
 		return ""

@@ -105,7 +105,7 @@ const (
 // (docs/reference/constraints.md). The next comparison sees that change on both sides. The same row may differ again then, but by other values. If it differs
 // each time, a value may be wrong beside one that changes: that is an error, so that the comparison is repeated later.
 func lasting(compare func() ([]mover.TableCheck, error)) (checks []mover.TableCheck, err error) {
-	found := make(map[string]int) // how many comparisons have found each row, and each row by the same values
+	found := make(map[string]int) // number of comparisons that found a difference: by row, and by row with its hashes
 	more := false
 	for i := 1; i <= comparisons; i++ {
 		if checks, err = compare(); err != nil {
@@ -150,7 +150,7 @@ func (w *worker) compareAgain(ctx context.Context, m *rebalance.Move) ([]mover.T
 	defer func() {
 		ending, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaseMargin)
 		defer cancel()
-		_ = probe.Drop(ending) // DropSlots removes what this leaves
+		_ = probe.Drop(ending) // if this fails, DropSlots removes the slot later
 	}()
 	defer snapshot.Close()
 	back := w.direction(m, true)

@@ -64,7 +64,7 @@ type expectation struct {
 	missing error // the error if the statement has found no row; nil: it need not find one
 	sync    bool
 	enters  *entered // not nil: if the statement inserts a row, this parent has come into the ranges
-	of      place    // of the change; zero for statements of the applier's own
+	of      place    // position of the change; zero for the applier's own statements
 }
 
 // place says where in the stream a change is.

@@ -88,8 +88,8 @@ func vacuum(ctx context.Context, conn *pgx.Conn, side Side, s shape) error {
 	return nil
 }
 
-// childrenFirst returns the tables in an order in which their rows can be deleted. Where foreign keys form a circle, children come before their parents
-// (parents.go): the key hash of a child is that of its parent, and cannot be computed without it.
+// childrenFirst returns the tables in an order in which their rows can be deleted. If foreign keys form a cycle, child tables
+// still come before their parents (parents.go), because a child row's key hash can only be computed from its parent row.
 func (s shape) childrenFirst() shape {
 	levels, err := s.levels()
 	if err != nil {

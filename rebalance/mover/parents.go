@@ -81,13 +81,13 @@ func (h *parentKeys) note(r *relation, m pgoutput.Row) error {
 	return nil
 }
 
-// child is a table whose rows are children.
+// child is a child table of a tracked table.
 type child struct {
 	table  int // among the tables of the move
 	column int // index, in the parent's stored columns, of the column to which the children refer
 }
 
-// invite sets the children of each table.
+// invite fills tracked.children of each parent table.
 func invite(tables []*tracked) {
 	for _, k := range tables {
 		if k.Colocation == nil {
@@ -149,7 +149,7 @@ func (a *applier) bring(ctx context.Context) error {
 // childrenAtOnce is how many children of a parent are read at a time.
 const childrenAtOnce = 2000
 
-// children reads the children of a parent from one table. value is what they have in the column that refers to the parent.
+// children calls each for every row of the child table k that refers to one parent row. value is the referenced value.
 func (f *fetcher) children(ctx context.Context, k *tracked, value []byte, each func(row []pgoutput.Datum) error) error {
 	if err := f.connect(ctx); err != nil {
 		return err

@@ -194,8 +194,8 @@ func (p *preflight) collisions(ctx context.Context, t, other *table, index uniqu
 	return found[:min(len(found), collisionsNamed)], err
 }
 
-// lookAgain returns those of the values that both sides have while their rows are locked. A row that is changing its shard is on both sides until both have
-// committed, and the locks wait for that. here and there are the searches on the source and on the target.
+// lookAgain repeats the search with row locks, and returns the values that are still on both sides. A row that is changing its shard is on
+// both sides until both have committed, and the locks wait for these commits. here and there are the queries for the source and the target.
 func (p *preflight) lookAgain(ctx context.Context, source pgx.Tx, here, there string, values [][]*string) ([][]*string, error) {
 	for _, side := range []struct {
 		begin  func(context.Context) (pgx.Tx, error)
@@ -216,7 +216,8 @@ func (p *preflight) lookAgain(ctx context.Context, source pgx.Tx, here, there st
 	return values, nil
 }
 
-// search returns the query for those of some values that rows x of a table have, if they meet a condition. It has a parameter for each column: see lookUp.
+// search returns a query that selects the given index values which occur in a row x of t that meets condition. The query
+// has one array parameter for each column: see lookUp.
 func (u *uniqueIndex) search(t *table, condition string) string {
 	equals := "="
 	if u.nulls {

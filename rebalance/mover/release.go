@@ -18,12 +18,12 @@ var errReleased = errors.New("the outdated copies are released")
 
 // stall says where a stream waits for a unique value.
 type stall struct {
-	durable wal.LSN // what the target has
+	durable wal.LSN // the position that the target has stored
 	at      wal.LSN // the commit record of the transaction that waits
 }
 
-// release deletes the rows that the changes in the queue make outdated, up to the transaction that commits at last.
-// It returns errReleased when that is committed.
+// release deletes the rows that the queued changes make outdated. last is the commit position of the last transaction to
+// read. release returns errReleased after it has committed the deletions.
 func (a *applier) release(ctx context.Context, in *queue, last wal.LSN) error {
 	for {
 		list, err := in.take(ctx, nil)

@@ -69,7 +69,7 @@ type Stream struct {
 
 	// By table: up to which position updates are applied one by one (careful), and changes behind savepoints (apart). Only Run uses them.
 	careful, apart map[int]wal.LSN
-	released       stall // the last one for which the outdated copies were released (release.go). Only Run uses it
+	released       stall // the last stall for which the outdated copies were released (release.go). Only Run uses it
 
 	mu       sync.Mutex
 	progress chan struct{} // closed and replaced when applied has grown or the stream has ended

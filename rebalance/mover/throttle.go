@@ -8,8 +8,7 @@ import (
 	"shardproxy/internal/sleep"
 )
 
-// throttle limits the number of units per second of all goroutines that share it. A goroutine waits until the units before its own have had their
-// time. It may be up to a tenth of a second early.
+// throttle limits the units per second of all goroutines that share it. Unused time gives a credit of at most a tenth of a second.
 type throttle struct {
 	perSecond func() int64 // returns the present limit; 0: there is none
 

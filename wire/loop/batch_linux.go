@@ -7,10 +7,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// batch makes writes. The zero value is ready.
+// batch submits several socket writes in one system call. The zero value is ready.
 type batch struct {
-	context uintptr // of the kernel; 0 before the first use
-	refused bool    // the kernel gives none
+	context uintptr // the kernel's AIO context; 0 before the first use
+	refused bool    // AIO is unavailable or has failed, so each task writes by itself
 
 	n        int
 	writes   [batchMax]*Write
@@ -35,7 +35,7 @@ type result struct {
 
 const operationWrite = 1 // IOCB_CMD_PWRITE
 
-// send makes the writes of some tasks.
+// send submits the pending writes of the tasks.
 func (b *batch) send(tasks []*Task) {
 	if len(tasks) == 1 && len(tasks[0].writes) == 1 { // a plain write costs less
 		return
@@ -73,7 +73,7 @@ func (b *batch) submit() {
 		if failed == syscall.EINTR {
 			continue
 		}
-		if failed != 0 { // nobody knows what was sent, so the connections are of no more use
+		if failed != 0 { // the number of bytes sent is unknown, so the connections cannot be used any more
 			for _, w := range b.writes[:b.n] {
 				_ = w.Conn.Close()
 			}
@@ -92,7 +92,7 @@ func (b *batch) submit() {
 	b.n = 0
 }
 
-// close takes some tens of milliseconds.
+// close destroys the AIO context, which takes some tens of milliseconds.
 func (b *batch) close() {
 	if b.context != 0 {
 		_, _, _ = syscall.Syscall(unix.SYS_IO_DESTROY, b.context, 0, 0)

@@ -14,12 +14,12 @@ import (
 
 // Conn is a socket that a Loop waits for, in place of Go's poller. It is a net.Conn, but only one goroutine at a time may read, and one may write.
 type Conn struct {
-	// Owner is the task that reads; nil: some goroutine does. Only the reader may change it.
+	// Owner is the task that reads; nil: an ordinary goroutine reads. Only the reader may change it.
 	Owner *Task
 
 	loop    *Loop
 	fd      int32
-	users   atomic.Int32 // calls that use fd, and the bit closed: the last of them closes fd
+	users   atomic.Int32 // number of calls that use fd, plus the bit closed. After Close, the last call closes fd
 	in, out direction
 	ending  atomic.Bool // the peer has closed the connection, or it is broken: no further event will come
 	remote  net.Addr
@@ -29,9 +29,9 @@ const closed = 1 << 30
 
 // direction is the reading or the writing half of a Conn.
 type direction struct {
-	ready    atomic.Bool          // the next call may not block
+	ready    atomic.Bool          // the next read or write might succeed without waiting
 	deadline atomic.Int64         // since start; 0: none
-	waiter   atomic.Pointer[Task] // to be woken when one of these changes
+	waiter   atomic.Pointer[Task] // is woken when ready or deadline changes
 }
 
 // start gives deadlines a monotonic clock.
@@ -121,7 +121,7 @@ func (c *Conn) Read(p []byte) (int, error) {
 	return 0, nil
 }
 
-// WakeOnData has the Owner woken as soon as a read might not wait. It is for an owner whose body is about to return.
+// WakeOnData clears the read deadline, and wakes the Owner as soon as data may be there. An owner calls it before its body returns.
 func (c *Conn) WakeOnData() {
 	c.in.deadline.Store(0)
 	c.in.waiter.Store(c.Owner)
@@ -156,7 +156,7 @@ func (c *Conn) ReadSome(p []byte) (int, error) {
 	if err == syscall.EAGAIN {
 		return 0, nil
 	}
-	if n == len(p) || n <= 0 || c.ending.Load() { // else the socket is empty now, and no read has to find that out
+	if n == len(p) || n <= 0 || c.ending.Load() { // otherwise the short read has emptied the socket, which saves a read that gets EAGAIN
 		c.in.ready.Store(true)
 	}
 	switch {
@@ -189,15 +189,15 @@ func (c *Conn) Write(p []byte) (int, error) {
 	return written, err
 }
 
-// watchFor sets the events of c. Those that hold already are reported at once.
+// watchFor sets the events that the loop waits for on c. An event whose condition is already true is reported at once.
 func (c *Conn) watchFor(events uint32) {
 	if c.use(nil) == nil {
-		_ = c.loop.modify(c, events) // c is in the set, and a change needs no memory
+		_ = c.loop.modify(c, events) // cannot fail: c is in the epoll set, and a modification allocates nothing
 		c.done()
 	}
 }
 
-// Send is WriteSome for the code of the Owner, if there is one. The write may share a system call with those of other tasks.
+// Send is WriteSome, but the write may share a system call with the writes of other tasks. If c has an Owner, only the Owner may call Send.
 func (c *Conn) Send(p []byte) (int, error) {
 	sent := 0
 	if t := c.Owner; t != nil && len(p) <= batchedTo {

@@ -13,11 +13,11 @@ type Loop struct {
 	mu      sync.RWMutex              // guards the fields below; the mu of a runner is taken before it
 	poller  *poller                   // nil while there is no runner
 	conns   []*Conn                   // by descriptor
-	open    atomic.Int32              // how many these are; may be read without mu
+	open    atomic.Int32              // number of connections in conns; may be read without mu
 	runners atomic.Pointer[[]*runner] // the first one ends last; may be read without mu
 }
 
-// add has the loop wait for c.
+// add registers c with the poller. It starts the first runner if there is none.
 func (l *Loop) add(c *Conn) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -30,7 +30,7 @@ func (l *Loop) add(c *Conn) error {
 		l.addRunner()
 	}
 	if err := l.poller.control(opAdd, c.fd, readEvents); err != nil {
-		l.poller.interrupt() // it may have nothing to wait for
+		l.poller.interrupt() // lets the runner end if the loop has no other connection
 		return err
 	}
 	if short := int(c.fd) + 1 - len(l.conns); short > 0 {
@@ -59,7 +59,7 @@ func (l *Loop) modify(c *Conn, events uint32) error {
 	return l.poller.control(opModify, c.fd, events)
 }
 
-// schedule has t resumed, if possible by the runner whose processor has its data.
+// schedule queues t on a runner. It prefers the runner that ran t last, whose CPU cache has the data of t.
 func (l *Loop) schedule(t *Task) {
 	if r := t.runner.Load(); r != nil && r.take(t) {
 		return
@@ -125,7 +125,7 @@ func (l *Loop) dismiss(r *runner) bool {
 		l.poller.close()
 		l.poller, l.conns = nil, nil
 	} else {
-		l.poller.interrupt() // the first one may be the next to end
+		l.poller.interrupt() // the first runner must check whether it can end, too
 	}
 	return true
 }

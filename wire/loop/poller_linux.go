@@ -22,13 +22,13 @@ type event = unix.EpollEvent
 
 // poller is an epoll set of sockets. Only the first runner may call tellGo and waitInGo.
 type poller struct {
-	sockets int // the set
+	sockets int // descriptor of the epoll set
 
-	// Go's poller waits for the set by way of a second one, in which it can be switched off: else each event would also wake a thread of Go's.
+	// outer is an epoll set that contains only sockets. Go's poller waits on outer, so tellGo can mute the events: otherwise each would wake a Go thread.
 	outer   int
 	file    *os.File // of outer
 	raw     syscall.RawConn
-	watched bool // switched on
+	watched bool // outer reports the events of sockets
 }
 
 func newPoller() (*poller, error) {
@@ -41,7 +41,7 @@ func newPoller() (*poller, error) {
 		_ = unix.Close(sockets)
 		return nil, os.NewSyscallError("epoll_create1", err)
 	}
-	_ = unix.SetNonblock(outer, true) // by this, NewFile knows that Go's poller is to take it; SetReadDeadline fails otherwise
+	_ = unix.SetNonblock(outer, true) // NewFile registers only a non-blocking descriptor with Go's poller; SetReadDeadline needs that
 	p := &poller{sockets: sockets, outer: outer, file: os.NewFile(uintptr(outer), "epoll")}
 	if err = p.file.SetReadDeadline(time.Time{}); err == nil {
 		err = os.NewSyscallError("epoll_ctl", unix.EpollCtl(outer, unix.EPOLL_CTL_ADD, sockets, &unix.EpollEvent{}))
@@ -68,14 +68,14 @@ func (p *poller) control(op int, fd int32, events uint32) error {
 // interrupt ends the current wait soon, or the next one. Any goroutine may call it.
 func (p *poller) interrupt() { _ = p.file.SetReadDeadline(time.Unix(1, 0)) }
 
-// tellGo says whether Go's poller is to learn of events.
+// tellGo switches the delivery of events to Go's poller on or off.
 func (p *poller) tellGo(watched bool) {
 	if p.watched != watched {
 		var e unix.EpollEvent
 		if p.watched = watched; watched {
 			e.Events = unix.EPOLLIN
 		}
-		_ = unix.EpollCtl(p.outer, unix.EPOLL_CTL_MOD, p.sockets, &e) // both exist, and a change needs no memory
+		_ = unix.EpollCtl(p.outer, unix.EPOLL_CTL_MOD, p.sockets, &e) // cannot fail: both sets exist, and a modification allocates nothing
 	}
 }
 
@@ -93,11 +93,11 @@ func (p *poller) waitInGo(room []event) (events []event) {
 
 // waitInSyscall is poll for kernelMillis, during which Go may give the processor to another thread.
 func (p *poller) waitInSyscall(room []event) []event {
-	n, _ := unix.EpollWait(p.sockets, room, kernelMillis) // a signal has come
+	n, _ := unix.EpollWait(p.sockets, room, kernelMillis) // fails only if a signal interrupts the wait
 	return room[:max(n, 0)]
 }
 
-// poll does not tell Go's scheduler. That is cheapest, but only for a moment. The signal by which Go stops its threads ends the wait.
+// poll waits for events without releasing the processor to Go's scheduler. That is cheapest, but the wait must be short. Go's preemption signal ends it.
 func (p *poller) poll(room []event, millis uintptr) []event {
 	n, _, errno := syscall.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(p.sockets), uintptr(unsafe.Pointer(&room[0])), uintptr(len(room)), millis, 0, 0)
 	if errno != 0 { // a signal has come

@@ -8,26 +8,27 @@ import (
 
 const kernelMillis = 10 // how long the runner waits without giving its processor back to Go
 
-// runner polls the sockets of a Loop, and resumes their tasks on one thread. All runners poll the same set, as a backend serves the sessions of each.
+// runner polls the sockets of a Loop, and resumes their tasks on one thread. All runners poll the same epoll set, because
+// a backend serves sessions of any runner.
 type runner struct {
 	loop   *Loop
 	poller *poller
 	first  bool
 
-	gathers atomic.Pointer[Task] // current, if the runner can make writes together
-	crowded atomic.Bool          // other tasks are ready beside current, or have writes
+	gathers atomic.Pointer[Task] // equals current if the runner can batch writes, else nil
+	crowded atomic.Bool          // other tasks than current are ready or have pending writes, so a batch pays
 
 	events [128]event
 	batch  batch
 
 	mu          sync.Mutex // guards the fields below
-	number      uint64     // of the goroutine that does the work; those of earlier numbers end
-	taking      bool       // it is not waiting for sockets, so it will see what is added to queue
+	number      uint64     // generation of the runner's goroutine; goroutines of earlier generations end
+	taking      bool       // the runner is not waiting for sockets, so it will see tasks that are added to queue
 	queue       []*Task    // from head on: the tasks to be resumed, oldest first
 	head        int
-	current     *Task   // the task that the runner is in, or nil
-	writers     []*Task // are in SendTogether
-	turns, seen uint64  // how many tasks it has taken; how many at the last look of the watchdog
+	current     *Task   // the running task, or nil
+	writers     []*Task // the tasks that wait in SendTogether
+	turns, seen uint64  // number of tasks resumed: until now, and at the watchdog's last check
 }
 
 // take queues t, unless the runner waits for sockets or has ended.
@@ -40,7 +41,7 @@ func (r *runner) take(t *Task) (taken bool) {
 	return r.taking
 }
 
-// relieve starts another goroutine if the present one is in t. For nil it does so if that is in any task.
+// relieve gives the runner a new goroutine if the present one is running t. A nil t stands for any task.
 func (r *runner) relieve(t *Task) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -57,7 +58,7 @@ func (r *runner) replace() {
 	go r.run(r.number)
 }
 
-// run is the goroutine of this number. It ends when it has been replaced, or the loop needs the runner no more.
+// run is the runner's goroutine of one generation. It ends when it has been replaced, or when the loop no longer needs the runner.
 func (r *runner) run(number uint64) {
 	l := r.loop
 	r.mu.Lock()
@@ -68,7 +69,7 @@ func (r *runner) run(number uint64) {
 			return
 		}
 		writes, worked := len(r.writers) > 0, r.turns != turns
-		r.taking = writes // they write again, but other sockets must have their turn
+		r.taking = writes // tasks have new writes, but the other sockets are polled first, without waiting
 		r.mu.Unlock()
 		if !writes && l.canSpare(r) && l.dismiss(r) {
 			r.batch.close()
@@ -97,7 +98,7 @@ func (r *runner) poll(wait, worked bool) []event {
 	case spare:
 		return r.poller.poll(r.events[:], kernelMillis)
 	}
-	runtime.Gosched() // other goroutines and timers have no processor but those of the runners
+	runtime.Gosched() // the runners occupy all processors, so let other goroutines and timers run
 	return r.poller.waitInSyscall(r.events[:])
 }
 

@@ -11,7 +11,7 @@ type Task struct {
 	body  func() (again bool)
 	state atomic.Uint32
 
-	runner atomic.Pointer[runner] // the last one that has resumed it; may be nil
+	runner atomic.Pointer[runner] // the runner that last resumed the task; may be nil
 
 	*coroutine // nil while the body does not run: the task has no stack then
 

@@ -33,10 +33,10 @@ func transfer(call uintptr, fd int32, p []byte, flags uintptr) (int, error) {
 	return int(n), nil
 }
 
-// PeerClosed is the event for Holds that the peer has closed the connection.
+// PeerClosed is the poll(2) event for a connection that the peer has closed: see Holds.
 const PeerClosed = unix.POLLRDHUP
 
-// Holds reports whether one of some events of poll(2) holds for a socket now, or the socket is broken.
+// Holds reports, without waiting, whether a socket has any of the poll(2) events or is broken.
 func Holds(fd uintptr, events int16) bool {
 	for {
 		state, now := unix.PollFd{Fd: int32(fd), Events: events}, unix.Timespec{}

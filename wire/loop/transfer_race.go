@@ -8,5 +8,5 @@ import "syscall"
 // writes.
 const longTransfer = 0
 
-// noteWrite does that for a write which the runner makes for a task.
+// noteWrite tells the race detector about a write that the runner makes for a task.
 func noteWrite() { _, _ = syscall.Write(-1, nil) }

@@ -35,10 +35,10 @@ func (*batch) close()                            {}
 func readNow(int32, []byte) (int, error)         { return 0, errors.ErrUnsupported }
 func writeNow(int32, []byte) (int, error)        { return 0, errors.ErrUnsupported }
 
-// PeerClosed is the event for Holds that the peer has closed the connection.
+// PeerClosed is the poll(2) event for a connection that the peer has closed: see Holds.
 const PeerClosed = unix.POLLHUP
 
-// Holds reports whether one of some events of poll(2) holds for a socket now, or the socket is broken.
+// Holds reports, without waiting, whether a socket has any of the poll(2) events or is broken.
 func Holds(fd uintptr, events int16) bool {
 	n, _ := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: events}}, 0)
 	return n > 0

@@ -12,35 +12,35 @@ import (
 const (
 	watchEvery = 5 * time.Millisecond   // a task that blocks keeps others waiting for at most twice as long; each look wakes a thread
 	window     = 100 * time.Millisecond // over which stalls and CPU time are counted
-	stallsMax  = 3                      // in a window; then the loop spreads
-	busyMax    = 85                     // percent of a window that the process may compute, or be in tasks, for each runner
-	keepTime   = 500 * time.Millisecond // for which the loop still spreads, or keeps a runner, when the reason has gone
+	stallsMax  = 3                      // stalls in one window at which each task gets a goroutine of its own
+	busyMax    = 85                     // load per runner, in percent of a window, at which the loop adds a runner
+	keepTime   = 500 * time.Millisecond // how long extra goroutines and runners stay after the need for them has ended
 )
 
 // watch is the state of the watchdog of a Loop. Its timer runs only while tasks are resumed, or there are several runners.
 type watch struct {
 	armed      atomic.Bool
 	spread     atomic.Bool  // each task is resumed by a goroutine of its own
-	helpers    atomic.Int32 // how many runners the first one needs beside it
-	processors atomic.Int32 // of Go
+	helpers    atomic.Int32 // number of runners wanted in addition to the first
+	processors atomic.Int32 // GOMAXPROCS
 
 	mu     sync.Mutex    // guards the fields below; is taken before any other lock
-	began  time.Time     // the window
-	cpu    time.Duration // of the process at that time
-	stalls int           // since then
-	inTask int           // how often a look has found a runner in a task since then
+	began  time.Time     // start of the current window
+	cpu    time.Duration // CPU time of the process at the start of the window
+	stalls int           // blocked runners found in this window
+	inTask int           // how often a check has found a runner inside a task in this window
 
 	spreadUntil, helpUntil time.Time
 }
 
-// armWatch has the watchdog look soon.
+// armWatch schedules the watchdog's next check, unless one is scheduled.
 func (l *Loop) armWatch() {
 	if w := &l.watch; !w.armed.Load() && w.armed.CompareAndSwap(false, true) {
 		time.AfterFunc(watchEvery, l.look)
 	}
 }
 
-// look relieves the runners that have been in one task since the last look, and adds those that are needed.
+// look is one check of the watchdog. It replaces the goroutine of each runner that is stuck in one task, and adds runners if the load needs them.
 func (l *Loop) look() {
 	w := &l.watch
 	w.mu.Lock()
@@ -67,7 +67,7 @@ func (l *Loop) look() {
 	}
 }
 
-// judge decides how many runners the loop has, and whether it spreads.
+// judge decides how many runners the loop has, and whether each task gets a goroutine of its own.
 func (w *watch) judge(now time.Time) {
 	if w.stalls >= stallsMax {
 		w.spreadUntil = now.Add(keepTime)

@@ -18,7 +18,7 @@ const (
 )
 
 var (
-	// ErrCopyDone says that the server sends no more data: it shuts down, or it answers the end of Report.
+	// ErrCopyDone says that the server sends no more data: it shuts down, or Report has asked it to end the stream.
 	ErrCopyDone = errors.New("the server ends the stream")
 	// ErrReady says that the stream is over, and the connection is ready for the next command.
 	ErrReady = errors.New("the stream is over")
@@ -30,7 +30,7 @@ type Client struct {
 	due    chan struct{} // has an element when a report is due
 }
 
-// Start sends a result of StartSQL, and waits until the stream begins. A refusal is a *wire.Error, and the server's ReadyForQuery is still unread then.
+// Start sends a command made by StartSQL, and waits until the stream begins. A refusal is a *wire.Error; the server's ReadyForQuery is then still unread.
 func Start(stream *wire.Stream, sql string) (*Client, error) {
 	stream.SetAppended(wire.AppendQuery(stream.Append(), sql))
 	if err := stream.Flush(); err != nil {

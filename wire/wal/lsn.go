@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// LSN is a position in the write-ahead log of one server. Those of two servers cannot be compared.
+// LSN is a position in the write-ahead log of one server. LSNs of different servers cannot be compared.
 type LSN uint64
 
 func (l LSN) String() string { return fmt.Sprintf("%X/%X", uint32(l>>32), uint32(l)) }

@@ -16,10 +16,10 @@ import (
 
 const (
 	every      = time.Second
-	spareMin   = 2 << 20 // bytes; less is not worth two collections
-	spareShare = 8       // nor is less than this share of what was held after the last time: a large heap is dear to collect
-	// quietShare: the process is quiet if it has allocated less than this share of the spare memory since the last look.
-	// A load that would fill the memory again within as many seconds is never disturbed.
+	spareMin   = 2 << 20 // bytes; less spare memory is not worth two garbage collections
+	spareShare = 8       // spare memory must also be 1/spareShare of the memory held after the last release: a large heap is costly to collect
+	// The process is quiet if it has allocated at most 1/quietShare of the spare memory since the last reading. So a load that
+	// would fill the memory again within quietShare seconds is never disturbed.
 	quietShare = 16
 	stackBytes = 8 << 10 // of a goroutine that has served a client
 )
@@ -74,13 +74,13 @@ func (g gauges) read() reading {
 
 // judge decides when to give memory back.
 type judge struct {
-	base      reading // right after the last time
-	allocated int64   // at the last look
+	base      reading // right after the last release
+	allocated int64   // at the last reading
 }
 
 func (j *judge) begin(now reading) { j.base, j.allocated = now, now.allocated }
 
-// due takes the reading of each look. Only a collection tells what is garbage, so all growth counts as spare.
+// due records a reading, and reports whether to release memory now. Only a collection can identify garbage, so all growth counts as spare.
 func (j *judge) due(now reading) bool {
 	recent := now.allocated - j.allocated
 	j.allocated = now.allocated
