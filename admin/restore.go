@@ -75,11 +75,11 @@ func (s *session) planRestore(ctx context.Context, shard string) ([]join.Restore
 	return s.console.cfg.Restorer.PlanRestore(ctx, shard)
 }
 
-// soundAgain is how long RESTORE SHARD waits for this proxy to use the shard again. That takes until the next look at
+// restoredTimeout is how long RESTORE SHARD waits for this proxy to use the shard again. That takes until the next look at
 // the shard.
 const (
-	soundAgain = 10 * time.Second
-	soundEvery = 50 * time.Millisecond
+	restoredTimeout = 10 * time.Second
+	restoredPoll    = 50 * time.Millisecond
 )
 
 // restoreShard brings a shard back, and sends the client a notice for each step. It waits until this proxy uses the
@@ -91,8 +91,8 @@ func (s *session) restoreShard(ctx context.Context, shard string) ([]join.Restor
 	if err != nil {
 		return nil, err
 	}
-	for end := time.Now().Add(soundAgain); restorer.KeptOut(shard) != nil && time.Now().Before(end); {
-		if sleep.For(ctx, soundEvery) != nil {
+	for end := time.Now().Add(restoredTimeout); restorer.KeptOut(shard) != nil && time.Now().Before(end); {
+		if sleep.For(ctx, restoredPoll) != nil {
 			return notes, nil
 		}
 	}

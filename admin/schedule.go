@@ -136,13 +136,13 @@ func (s *session) planFor(ctx context.Context, r request) (p planned, refused *w
 		if err != nil {
 			return p, journalError(err)
 		}
-		p.goOnWith(open, r.drains)
+		p.includeOpenMoves(open, r.drains)
 	}
 	return p, nil
 }
 
-// goOnWith makes a drain repeatable. Open moves away from the shard count as a part of the drain, and their ranges get no second move.
-func (p *planned) goOnWith(open []topology.MoveRecord, shard string) {
+// includeOpenMoves makes a drain repeatable. Open moves away from the shard count as a part of the drain, and their ranges get no second move.
+func (p *planned) includeOpenMoves(open []topology.MoveRecord, shard string) {
 	var leaving []topology.KeyRange
 	for _, r := range open {
 		if m, err := rebalance.FromRecord(r); err == nil && m.Source == shard && !m.Reverse && m.State != rebalance.Aborting {

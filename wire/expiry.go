@@ -19,7 +19,7 @@ func (s *ServerTLS) Expiry() Expiry {
 		return Expiry{}
 	}
 	now := s.current.Load()
-	return Expiry{Own: firstEnd(now.config.Certificates[0].Certificate), CA: lastEnd(now.clientPEM)}
+	return Expiry{Own: earliestExpiry(now.config.Certificates[0].Certificate), CA: latestExpiry(now.clientPEM)}
 }
 
 // Expiry returns the expiry of the loaded certificates. It is zero if c is nil.
@@ -30,28 +30,28 @@ func (c *ClientTLS) Expiry() Expiry {
 	return c.expiry
 }
 
-// firstEnd returns the earliest expiry in a chain of DER certificates.
-func firstEnd(chain [][]byte) time.Time {
-	if ends := endsOf(chain); len(ends) > 0 {
+// earliestExpiry returns the earliest expiry in a chain of DER certificates.
+func earliestExpiry(chain [][]byte) time.Time {
+	if ends := expiriesOf(chain); len(ends) > 0 {
 		return ends[0]
 	}
 	return time.Time{}
 }
 
-// lastEnd returns the latest expiry among the certificates of a PEM file.
-func lastEnd(text []byte) time.Time {
+// latestExpiry returns the latest expiry among the certificates of a PEM file.
+func latestExpiry(text []byte) time.Time {
 	var all [][]byte
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
 		all = append(all, block.Bytes)
 	}
-	if ends := endsOf(all); len(ends) > 0 {
+	if ends := expiriesOf(all); len(ends) > 0 {
 		return ends[len(ends)-1]
 	}
 	return time.Time{}
 }
 
-// endsOf returns the sorted expiry times of DER certificates. It skips entries that cannot be parsed.
-func endsOf(list [][]byte) (ends []time.Time) {
+// expiriesOf returns the sorted expiry times of DER certificates. It skips entries that cannot be parsed.
+func expiriesOf(list [][]byte) (ends []time.Time) {
 	for _, der := range list {
 		if cert, err := x509.ParseCertificate(der); err == nil {
 			ends = append(ends, cert.NotAfter)

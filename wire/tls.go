@@ -204,7 +204,7 @@ func LoadClientTLS(files ClientTLSFiles) (*ClientTLS, error) {
 		if err != nil {
 			return nil, fmt.Errorf("load client certificate: %w", err)
 		}
-		c.config.Certificates, c.expiry.Own = []tls.Certificate{cert}, firstEnd(cert.Certificate)
+		c.config.Certificates, c.expiry.Own = []tls.Certificate{cert}, earliestExpiry(cert.Certificate)
 	}
 	return c, nil
 }
@@ -221,7 +221,7 @@ func (c *ClientTLS) loadRoots(file string) error {
 	if err != nil {
 		return fmt.Errorf("read sslrootcert: %w", err)
 	}
-	c.config.RootCAs, c.expiry.CA = x509.NewCertPool(), lastEnd(pem)
+	c.config.RootCAs, c.expiry.CA = x509.NewCertPool(), latestExpiry(pem)
 	if !c.config.RootCAs.AppendCertsFromPEM(pem) {
 		return fmt.Errorf("no certificate found in sslrootcert %s", file)
 	}

@@ -73,7 +73,7 @@ func (c *client) connected(cmd *cobra.Command, timeout time.Duration, f func(ctx
 	if err != nil {
 		return err
 	}
-	ctx, cancel := whileHeard(cmd.Context(), cfg, timeout)
+	ctx, cancel := withIdleTimeout(cmd.Context(), cfg, timeout)
 	defer cancel()
 	if err = onConn(ctx, "the proxy", cfg, f); err != nil && errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
 		return explain("the proxy", cfg, context.DeadlineExceeded)
@@ -81,9 +81,9 @@ func (c *client) connected(cmd *cobra.Command, timeout time.Duration, f func(ctx
 	return err
 }
 
-// whileHeard returns a context that ends when the server has sent no notice for the time of timeout. So a command that
+// withIdleTimeout returns a context that ends when the server has sent no notice for the time of timeout. So a command that
 // reports progress may take as long as the number of shards needs.
-func whileHeard(ctx context.Context, cfg *pgconn.Config, timeout time.Duration) (context.Context, context.CancelFunc) {
+func withIdleTimeout(ctx context.Context, cfg *pgconn.Config, timeout time.Duration) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	silence, show := time.AfterFunc(timeout, func() { cancel(context.DeadlineExceeded) }), cfg.OnNotice
 	cfg.OnNotice = func(conn *pgconn.PgConn, n *pgconn.Notice) {

@@ -132,7 +132,7 @@ func TestProgressInAPipe(t *testing.T) {
 func TestNoticesRenewTheTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cfg, began := &pgconn.Config{OnNotice: func(*pgconn.PgConn, *pgconn.Notice) {}}, time.Now()
-		ctx, cancel := whileHeard(t.Context(), cfg, time.Minute)
+		ctx, cancel := withIdleTimeout(t.Context(), cfg, time.Minute)
 		defer cancel()
 		time.AfterFunc(50*time.Second, func() { cfg.OnNotice(nil, nil) })
 		<-ctx.Done()

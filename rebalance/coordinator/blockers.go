@@ -61,10 +61,10 @@ func (s *side) blockers(ctx context.Context) (names []string, err error) {
 	}
 }
 
-// forgoDropped ends the stream for good if a table of the move was dropped. Then the copy begins anew.
-func (w *worker) forgoDropped(ctx context.Context, m *rebalance.Move) error {
+// restartIfTableDropped ends the stream for good if a table of the move was dropped. Then the copy begins anew.
+func (w *worker) restartIfTableDropped(ctx context.Context, m *rebalance.Move) error {
 	for at := range w.sides {
-		left, err := w.stillThere(ctx, rebalance.Side(at))
+		left, err := w.moverOfExistingTables(ctx, rebalance.Side(at))
 		if err != nil {
 			return err
 		}
@@ -131,8 +131,9 @@ WHERE l.locktype = 'relation' AND l.granted AND l.mode IN ('RowExclusiveLock', '
 AND a.application_name LIKE 'shardproxy_move_%' AND a.xact_start < pg_catalog.clock_timestamp() - interval '100 ms'
 AND EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = l.relation AND t.tgname = 'shardproxy_epoch')`
 
-// moversRest waits until the copies and deletions of other moves have finished the pieces that they work on. They begin the next piece only after this cutover.
-func (w *worker) moversRest(ctx context.Context) error {
+// awaitOtherMovers waits until the copies and deletions of other moves have finished the pieces that they work on. They
+// begin the next piece only after this cutover.
+func (w *worker) awaitOtherMovers(ctx context.Context) error {
 	for deadline := time.Now().Add(rebalance.HoldBudget); ; {
 		var busy string
 		for _, s := range w.sides {

@@ -19,8 +19,8 @@ import (
 // be removed.
 var errNoShard = errors.New("there is no such shard any more")
 
-// ready makes the movers if there are none, or if another node has become the primary of a shard. For that it ends the running task.
-func (r *runner) ready() error {
+// ensureMovers makes the movers if there are none, or if another node has become the primary of a shard. For that it ends the running task.
+func (r *runner) ensureMovers() error {
 	snap := r.c.cfg.Keeper.Snapshot()
 	if schema := r.c.cfg.Schema(); snap.Rules.Holds() || schema != nil && schema.Rules.Holds() {
 		return errors.New("the rows of a table are getting another place")
@@ -35,7 +35,7 @@ func (r *runner) ready() error {
 	}
 	r.endTask()
 	r.worker.there, r.worker.back = nil, nil
-	return r.worker.movers()
+	return r.worker.makeMovers()
 }
 
 // rekey makes the movers anew if a shard key has got another name. They keep the tables that the move began with: rows of newer tables were not copied.
@@ -62,8 +62,8 @@ func (r *runner) rekey() error {
 	return nil
 }
 
-// movers makes the movers of both directions.
-func (w *worker) movers() error {
+// makeMovers makes the movers of both directions.
+func (w *worker) makeMovers() error {
 	snap := w.c.cfg.Keeper.Snapshot()
 	for at := range w.sides {
 		name := w.of.Shard(rebalance.Side(at))
@@ -114,15 +114,15 @@ func (r *runner) effect(e rebalance.Effect) (seq uint64, f func(ctx context.Cont
 	plain := func(seq uint64, f func(ctx context.Context) error, sides ...rebalance.Side) (uint64, func(ctx context.Context) (rebalance.Done, error)) {
 		return seq, func(ctx context.Context) (rebalance.Done, error) {
 			for _, at := range sides {
-				if err := r.worker.look(ctx, &m, at); err != nil {
+				if err := r.worker.checkPrimary(ctx, &m, at); err != nil {
 					return rebalance.Done{}, err
 				}
 			}
 			return rebalance.Done{}, f(ctx)
 		}
 	}
-	if err := r.ready(); err != nil {
-		return r.without(e, err)
+	if err := r.ensureMovers(); err != nil {
+		return r.effectWithoutMovers(e, err)
 	}
 	switch e := e.(type) {
 	case rebalance.Preflight:
@@ -147,12 +147,12 @@ func (r *runner) effect(e rebalance.Effect) (seq uint64, f func(ctx context.Cont
 			back = r.worker.there
 		}
 		return plain(e.Seq, func(ctx context.Context) error {
-			err := r.worker.waiting(ctx, e.Side, func() error {
+			err := r.worker.withSlotBlockers(ctx, e.Side, func() error {
 				_, err := back.PrepareStream(ctx)
 				return err
 			})
 			if err != nil {
-				return errors.Join(err, r.worker.forgoDropped(ctx, &m))
+				return errors.Join(err, r.worker.restartIfTableDropped(ctx, &m))
 			}
 			return nil
 		}, rebalance.Source, rebalance.Target)
@@ -176,9 +176,9 @@ func (r *runner) effect(e rebalance.Effect) (seq uint64, f func(ctx context.Cont
 	return r.cutoverEffect(e)
 }
 
-// without replaces effect when err has prevented making the movers. If an aborted move was never in the map, it has left
+// effectWithoutMovers replaces effect when err has prevented making the movers. If an aborted move was never in the map, it has left
 // nothing to remove, and the effect succeeds.
-func (r *runner) without(e rebalance.Effect, err error) (seq uint64, f func(ctx context.Context) (rebalance.Done, error)) {
+func (r *runner) effectWithoutMovers(e rebalance.Effect, err error) (seq uint64, f func(ctx context.Context) (rebalance.Done, error)) {
 	m := r.m
 	switch e := e.(type) {
 	case rebalance.DropSlots:
@@ -206,7 +206,7 @@ func (w *worker) preflight(ctx context.Context) error {
 		return err
 	}
 	for at := range w.sides {
-		if err := patiently(ctx, func() error { return fence.Install(ctx, w.sides[at].query, states[at], w.tables()) }); err != nil {
+		if err := retryWhileBusy(ctx, func() error { return fence.Install(ctx, w.sides[at].query, states[at], w.tables()) }); err != nil {
 			return w.ofFence(rebalance.Side(at), err)
 		}
 	}
@@ -244,8 +244,8 @@ func (w *worker) journalPositions(ctx context.Context) (positions [2]int64, err 
 	return positions, err
 }
 
-// patiently repeats f while it returns fence.ErrBusy, for about two seconds. Then it returns the error, so that the move can show what it waits for.
-func patiently(ctx context.Context, f func() error) error {
+// retryWhileBusy repeats f while it returns fence.ErrBusy, for about two seconds. Then it returns the error, so that the move can show what it waits for.
+func retryWhileBusy(ctx context.Context, f func() error) error {
 	for tries := 10; ; tries-- {
 		err := f()
 		if !errors.Is(err, fence.ErrBusy) || tries == 0 {
@@ -298,22 +298,22 @@ func (w *worker) deleteRows(ctx context.Context, m *rebalance.Move, at rebalance
 	if m.State == rebalance.Cleaning { // the other side must have the rows that are deleted here
 		states, err := w.mapped(ctx)
 		if err == nil {
-			err = w.sound(ctx, at.Other(), states[at.Other()])
+			err = w.checkNotRestored(ctx, at.Other(), states[at.Other()])
 		}
 		if err != nil {
 			return err
 		}
 	}
-	left, err := w.stillThere(ctx, at)
+	left, err := w.moverOfExistingTables(ctx, at)
 	if err != nil || left == nil {
 		return err
 	}
-	wait := func(ctx context.Context) error { return w.c.quiet(ctx, w.of.ID) } // see mayWork
+	wait := func(ctx context.Context) error { return w.c.quiet(ctx, w.of.ID) } // see awaitCopyAllowed
 	return left.Cleanup(ctx, mover.Side(at), mover.CleanupOptions{Wait: wait, Vacuum: true})
 }
 
-// stillThere returns a mover for those tables of the move that still exist on a side, with their present shard keys. It returns nil if none is left.
-func (w *worker) stillThere(ctx context.Context, at rebalance.Side) (*mover.Mover, error) {
+// moverOfExistingTables returns a mover for those tables of the move that still exist on a side, with their present shard keys. It returns nil if none is left.
+func (w *worker) moverOfExistingTables(ctx context.Context, at rebalance.Side) (*mover.Mover, error) {
 	rows, err := w.on(at).query(ctx,
 		"SELECT n.nspname, c.relname FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace WHERE c.relkind IN ('r', 'p')")
 	if err != nil {
@@ -341,16 +341,16 @@ func (w *worker) announce(ctx context.Context, m *rebalance.Move) error {
 		return err
 	}
 	if w.inMap() == nil {
-		if err := w.tell(ctx, m, topology.SetMoving{Moving: w.moving(0)}); err != nil {
+		if err := w.applyWithRetry(ctx, m, topology.SetMoving{Moving: w.moving(0)}); err != nil {
 			return err
 		}
 	}
-	w.known(ctx, 2*time.Second)
+	w.awaitMapConfirmed(ctx, 2*time.Second)
 	_ = sleep.For(ctx, 250*time.Millisecond) // time for statements that were planned with the map before: proxies only wait for these during a hold
 	states, err := w.mapped(ctx)
 	for at := range rebalance.Side(2) {
 		if err == nil {
-			err = w.sound(ctx, at, states[at])
+			err = w.checkNotRestored(ctx, at, states[at])
 		}
 	}
 	if err != nil {
@@ -361,7 +361,7 @@ func (w *worker) announce(ctx context.Context, m *rebalance.Move) error {
 
 // raise sets the fence of a side to st, unless the fence has a higher epoch already.
 func (w *worker) raise(ctx context.Context, at rebalance.Side, st fence.State) error {
-	err := patiently(ctx, func() error { return fence.Set(ctx, w.on(at).query, st, w.tables()) })
+	err := retryWhileBusy(ctx, func() error { return fence.Set(ctx, w.on(at).query, st, w.tables()) })
 	if errors.As(err, new(*fence.EpochError)) {
 		return nil
 	}
@@ -372,20 +372,20 @@ func (w *worker) forget(ctx context.Context, m *rebalance.Move) error {
 	if err := w.c.quiet(ctx, w.of.ID); err != nil || w.inMap() == nil {
 		return err
 	}
-	return w.tell(ctx, m, topology.EndMoving{ID: int64(w.of.ID)})
+	return w.applyWithRetry(ctx, m, topology.EndMoving{ID: int64(w.of.ID)})
 }
 
 func (w *worker) prepare(ctx context.Context) error {
 	w.closeCopy()
-	return w.waiting(ctx, rebalance.Source, func() (err error) {
+	return w.withSlotBlockers(ctx, rebalance.Source, func() (err error) {
 		w.copying, err = w.there.Prepare(ctx)
 		return err
 	})
 }
 
-// waiting calls slot, which creates a replication slot on a side. PostgreSQL first waits for the end of all transactions
+// withSlotBlockers calls slot, which creates a replication slot on a side. PostgreSQL first waits for the end of all transactions
 // that have written. Meanwhile worker.waits lists these transactions.
-func (w *worker) waiting(ctx context.Context, at rebalance.Side, slot func() error) error {
+func (w *worker) withSlotBlockers(ctx context.Context, at rebalance.Side, slot func() error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var looking sync.WaitGroup
 	defer w.waits.Store(nil)
@@ -422,7 +422,7 @@ func (w *worker) reassert(ctx context.Context, m *rebalance.Move) error {
 		if err != nil || !m.Refence[at] {
 			continue
 		}
-		if err = w.look(ctx, m, at); err == nil {
+		if err = w.checkPrimary(ctx, m, at); err == nil {
 			err = w.refence(ctx, at, states[at])
 		}
 		if err == nil {

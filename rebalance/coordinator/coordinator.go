@@ -107,7 +107,7 @@ func (c *Coordinator) lead(ctx context.Context, lease catalog.Lease, ends time.T
 		})
 	})
 	g.Go(func() error {
-		if err := c.upToDate(leading); err != nil {
+		if err := c.awaitLatestMap(leading); err != nil {
 			return err
 		}
 		if c.cfg.Lead != nil {
@@ -131,9 +131,9 @@ func (c *Coordinator) lead(ctx context.Context, lease catalog.Lease, ends time.T
 	return err
 }
 
-// upToDate waits until this proxy has the newest map. An older map could lack a move that the last coordinator has added. From then on only this
+// awaitLatestMap waits until this proxy has the newest map. An older map could lack a move that the last coordinator has added. From then on only this
 // coordinator changes the moves in the map.
-func (c *Coordinator) upToDate(ctx context.Context) error {
+func (c *Coordinator) awaitLatestMap(ctx context.Context) error {
 	for {
 		epoch, err := c.cfg.Catalog.Epoch(ctx)
 		if err == nil && c.cfg.Keeper.Snapshot().Epoch >= epoch {
@@ -152,7 +152,7 @@ func (c *Coordinator) upToDate(ctx context.Context) error {
 func (c *Coordinator) follow(ctx context.Context, lease catalog.Lease, g *errgroup.Group) error {
 	for {
 		began := time.Now()
-		idle, err := c.look(ctx, lease, g)
+		idle, err := c.pollJournal(ctx, lease, g)
 		if errors.Is(err, catalog.ErrLeaseLost) {
 			return err
 		}
@@ -174,8 +174,8 @@ func (c *Coordinator) follow(ctx context.Context, lease catalog.Lease, g *errgro
 	}
 }
 
-// look reads the journal once, starts runners and delivers orders. idle says that there is nothing to do until an order comes or a runner ends.
-func (c *Coordinator) look(ctx context.Context, lease catalog.Lease, g *errgroup.Group) (idle bool, err error) {
+// pollJournal reads the journal once, starts runners and delivers orders. idle says that there is nothing to do until an order comes or a runner ends.
+func (c *Coordinator) pollJournal(ctx context.Context, lease catalog.Lease, g *errgroup.Group) (idle bool, err error) {
 	orders, err := c.cfg.Catalog.MoveOrders(ctx) // read before the moves: so the move of each order is in the list, or has ended
 	if err != nil {
 		return false, err
@@ -194,20 +194,20 @@ func (c *Coordinator) look(ctx context.Context, lease catalog.Lease, g *errgroup
 		moves = append(moves, m)
 	}
 	idle = len(orders) == 0 && !slices.ContainsFunc(moves, func(m rebalance.Move) bool { return m.State.Works() && (m.Begun() || !m.Paused) })
-	if orders, err = c.waiting(ctx, lease, moves, orders); err != nil {
+	if orders, err = c.applyEarlyOrders(ctx, lease, moves, orders); err != nil {
 		return false, err
 	}
-	for _, r := range c.fresh(lease, moves, orders) {
+	for _, r := range c.addRunners(lease, moves, orders) {
 		g.Go(func() error {
 			defer sleep.Wake(c.ended) // one element is enough: the next look finds all runners that have ended
 			return r.run(ctx)
 		})
 	}
-	return idle, c.orders(ctx, lease, orders)
+	return idle, c.deliverOrders(ctx, lease, orders)
 }
 
-// fresh makes runners for moves that have none, if the move may begin or has an order.
-func (c *Coordinator) fresh(lease catalog.Lease, moves []rebalance.Move, orders []catalog.MoveOrder) (list []*runner) {
+// addRunners makes runners for moves that have none, if the move may begin or has an order.
+func (c *Coordinator) addRunners(lease catalog.Lease, moves []rebalance.Move, orders []catalog.MoveOrder) (list []*runner) {
 	startable := rebalance.Startable(moves, rebalance.LimitsDefault)
 	for _, o := range orders {
 		startable = append(startable, rebalance.MoveID(o.Move))
@@ -238,8 +238,8 @@ func (c *Coordinator) fresh(lease catalog.Lease, moves []rebalance.Move, orders 
 	return list
 }
 
-// orders passes each order to the runner of its move, and refuses orders for moves that have ended.
-func (c *Coordinator) orders(ctx context.Context, lease catalog.Lease, orders []catalog.MoveOrder) error {
+// deliverOrders passes each order to the runner of its move, and refuses orders for moves that have ended.
+func (c *Coordinator) deliverOrders(ctx context.Context, lease catalog.Lease, orders []catalog.MoveOrder) error {
 	for _, o := range orders {
 		var err error
 		r := c.runner(rebalance.MoveID(o.Move))
@@ -261,8 +261,8 @@ func (c *Coordinator) orders(ctx context.Context, lease catalog.Lease, orders []
 	return nil
 }
 
-// waiting carries out orders for moves that have not begun, without beginning them. It returns the other orders.
-func (c *Coordinator) waiting(
+// applyEarlyOrders carries out orders for moves that have not begun, without beginning them. It returns the other orders.
+func (c *Coordinator) applyEarlyOrders(
 	ctx context.Context, lease catalog.Lease, moves []rebalance.Move, orders []catalog.MoveOrder,
 ) (rest []catalog.MoveOrder, err error) {
 	for _, o := range orders {
@@ -333,8 +333,8 @@ func (c *Coordinator) free(id, who rebalance.MoveID) bool {
 	return free
 }
 
-// settle lets other moves begin their cutover if m is not in its own any more.
-func (c *Coordinator) settle(m *rebalance.Move) {
+// releaseCutover lets other moves begin their cutover if m is not in its own any more.
+func (c *Coordinator) releaseCutover(m *rebalance.Move) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.cutover == m.ID && !m.State.InCutover() {

@@ -28,10 +28,10 @@ func (w *worker) copy(ctx context.Context) error {
 		Wait: func(ctx context.Context) error {
 			asking.Lock()
 			defer asking.Unlock()
-			if err := w.whileLagging(ctx); err != nil {
+			if err := w.awaitReplicas(ctx); err != nil {
 				return err
 			}
-			return w.mayWork(ctx)
+			return w.awaitCopyAllowed(ctx)
 		},
 		Progress: func(p mover.CopyProgress) {
 			w.chunks.Store(p.Chunks)
@@ -47,8 +47,8 @@ func (w *worker) copy(ctx context.Context) error {
 // copyWorkers is the number of workers of one copy. More seldom help, because writing the target's WAL is the limit.
 const copyWorkers = 2
 
-// mayWork waits while the copy is suspended, and while another move is in its cutover: the lock of a copy would keep the change of the fence waiting.
-func (w *worker) mayWork(ctx context.Context) error {
+// awaitCopyAllowed waits while the copy is suspended, and while another move is in its cutover: the lock of a copy would keep the change of the fence waiting.
+func (w *worker) awaitCopyAllowed(ctx context.Context) error {
 	for w.suspended.Load() {
 		if err := sleep.For(ctx, lookAgain); err != nil {
 			return err
@@ -57,8 +57,8 @@ func (w *worker) mayWork(ctx context.Context) error {
 	return w.c.quiet(ctx, w.of.ID)
 }
 
-// whileLagging waits while a replica of the target is too far behind. The copy calls it before each piece of at most 64 MB.
-func (w *worker) whileLagging(ctx context.Context) error {
+// awaitReplicas waits while a replica of the target is too far behind. The copy calls it before each piece of at most 64 MB.
+func (w *worker) awaitReplicas(ctx context.Context) error {
 	for {
 		most := w.c.cfg.Limits().ReplicaLagBytes
 		if most <= 0 {

@@ -77,7 +77,7 @@ func (w *worker) grant(ctx context.Context, m *rebalance.Move) (rebalance.Done, 
 		return rebalance.Done{}, err
 	}
 	epoch := w.c.cfg.Keeper.Snapshot().Epoch + 2
-	err := w.moversRest(ctx)
+	err := w.awaitOtherMovers(ctx)
 	if err == nil {
 		err = w.warm(ctx, owner, epoch)
 	}
@@ -108,7 +108,7 @@ func (w *worker) warm(ctx context.Context, owner rebalance.Side, epoch topology.
 func (w *worker) coolDown() {
 	w.closeViews()
 	for at := range w.fences {
-		w.forgoFence(rebalance.Side(at))
+		w.discardPreparedFence(rebalance.Side(at))
 	}
 }
 
@@ -147,8 +147,8 @@ func (w *worker) apply(ctx context.Context, m *rebalance.Move, change topology.C
 	return w.c.cfg.Keeper.ApplyForMove(ctx, change, w.lease, int64(m.ID), m.Rev, w.actor())
 }
 
-// tell is apply, repeated if another change of the map comes first.
-func (w *worker) tell(ctx context.Context, m *rebalance.Move, change topology.Change) error {
+// applyWithRetry is apply, repeated if another change of the map comes first.
+func (w *worker) applyWithRetry(ctx context.Context, m *rebalance.Move, change topology.Change) error {
 	for {
 		_, err := w.apply(ctx, m, change)
 		if !errors.As(err, new(catalog.ErrConflict)) || ctx.Err() != nil {
@@ -176,13 +176,13 @@ func (w *worker) askHold(ctx context.Context, m *rebalance.Move, epoch topology.
 		}
 	}
 	w.base = snap
-	w.known(ctx, rebalance.AckWait)
+	w.awaitMapConfirmed(ctx, rebalance.AckWait)
 	return ctx.Err()
 }
 
-// known waits until all live proxies use the present map, but no longer than most. If a fence is raised before that, nothing goes wrong, but some clients
-// have to repeat a transaction.
-func (w *worker) known(ctx context.Context, most time.Duration) {
+// awaitMapConfirmed waits until all live proxies use the present map, but no longer than most. If a fence is raised
+// before that, nothing goes wrong, but some clients have to repeat a transaction.
+func (w *worker) awaitMapConfirmed(ctx context.Context, most time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, most)
 	defer cancel()
 	if err := w.c.cfg.Keeper.Confirmed(ctx, w.c.cfg.Keeper.Snapshot().Epoch); err != nil {
@@ -241,11 +241,11 @@ func (w *worker) flip(ctx context.Context, m *rebalance.Move, e rebalance.Flip) 
 
 func (w *worker) burn(ctx context.Context, m *rebalance.Move, epoch topology.Epoch) (rebalance.Done, error) {
 	for w.c.cfg.Keeper.Snapshot().Epoch < epoch {
-		if err := w.tell(ctx, m, topology.BurnEpoch{}); err != nil {
+		if err := w.applyWithRetry(ctx, m, topology.BurnEpoch{}); err != nil {
 			return rebalance.Done{}, err
 		}
 	}
-	w.known(ctx, rebalance.AckWait)
+	w.awaitMapConfirmed(ctx, rebalance.AckWait)
 	return rebalance.Done{Epoch: w.c.cfg.Keeper.Snapshot().Epoch}, nil
 }
 
@@ -255,10 +255,10 @@ func (w *worker) release(ctx context.Context, m *rebalance.Move) (done rebalance
 		w.coolDown()
 	}
 	if listed := w.inMap(); listed != nil && listed.Hold != 0 {
-		err = w.tell(ctx, m, topology.SetMoving{Moving: w.moving(0)})
+		err = w.applyWithRetry(ctx, m, topology.SetMoving{Moving: w.moving(0)})
 	}
 	if err == nil && !w.heldAt.IsZero() {
-		w.known(ctx, rebalance.AckWait)
+		w.awaitMapConfirmed(ctx, rebalance.AckWait)
 		done.Pause = time.Since(w.heldAt)
 		w.heldAt = time.Time{}
 	}

@@ -42,8 +42,8 @@ func (w *worker) ofFence(at rebalance.Side, err error) error {
 	return fmt.Errorf("the fence of shard %s: %w", w.sides[at].name, err)
 }
 
-// forgoFence gives up the prepared change of a side.
-func (w *worker) forgoFence(at rebalance.Side) {
+// discardPreparedFence gives up the prepared change of a side.
+func (w *worker) discardPreparedFence(at rebalance.Side) {
 	if p := w.fences[at]; p != nil {
 		p.side.close()
 		w.fences[at] = nil
@@ -53,7 +53,7 @@ func (w *worker) forgoFence(at rebalance.Side) {
 // fenceTo sets the fence of a side: it owns what the map says, with the ranges of the move if owns is true, and without them otherwise. A side that only gains
 // ranges does not wait for locks. Otherwise a VACUUM could keep clients waiting for longer than the budget of the cutover.
 func (w *worker) fenceTo(ctx context.Context, at rebalance.Side, owns bool, epoch topology.Epoch) error {
-	defer w.forgoFence(at)
+	defer w.discardPreparedFence(at)
 	commit := func(p *fence.Prepared) error {
 		if owns {
 			return w.ofFence(at, p.CommitUnlocked(ctx))
@@ -67,7 +67,7 @@ func (w *worker) fenceTo(ctx context.Context, at rebalance.Side, owns bool, epoc
 		}
 		w.log.Debug("what was prepared for a fence has gone", "error", err) // or it was committed and the answer was lost; so make the change again
 	}
-	w.forgoFence(at)
+	w.discardPreparedFence(at)
 	st, err := w.wanted(at, owns, epoch)
 	if err != nil {
 		return err

@@ -22,7 +22,7 @@ func (c *cluster) fenced(t *testing.T) *runner {
 		Name: "p", Cluster: "c", Catalog: c.catalog, Keeper: c.keeper, Schema: func() *topology.Schema { return c.schema }, DSN: c.dsn, Log: c.log(),
 	}), catalog.Lease{}, m)
 	t.Cleanup(r.cleanUp)
-	if err := r.ready(); err != nil {
+	if err := r.ensureMovers(); err != nil {
 		t.Fatal(err)
 	}
 	for at := range rebalance.Side(2) {

@@ -82,7 +82,7 @@ func (r *runner) stream(ctx context.Context, e rebalance.Stream) {
 	f, move := r.flow, r.m
 	r.do(ctx, e.Seq, func(ctx context.Context) (rebalance.Done, error) {
 		for at := range rebalance.Side(2) {
-			if err := r.worker.look(ctx, &move, at); err != nil {
+			if err := r.worker.checkPrimary(ctx, &move, at); err != nil {
 				return rebalance.Done{}, err
 			}
 		}

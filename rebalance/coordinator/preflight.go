@@ -15,7 +15,7 @@ func (c *Coordinator) Preflight(ctx context.Context, m rebalance.Move) (*mover.R
 		m.ID = 1 // mover.New needs an ID; a preflight creates no object that is named after it
 	}
 	r := newRunner(c, catalog.Lease{}, m)
-	if err := r.worker.movers(); err != nil {
+	if err := r.worker.makeMovers(); err != nil {
 		return nil, err
 	}
 	report, err := r.worker.there.Preflight(ctx, mover.PreflightOptions{})

@@ -35,9 +35,9 @@ func (s *side) primary(ctx context.Context) (rebalance.Primary, error) {
 	return rebalance.Primary{System: found.System, Timeline: found.Timeline}, nil
 }
 
-// look checks that a side still has the primary that the move knows. Otherwise it reports the new primary to the move and
+// checkPrimary checks that a side still has the primary that the move knows. Otherwise it reports the new primary to the move and
 // returns an error, so that the effect does not run there.
-func (w *worker) look(ctx context.Context, m *rebalance.Move, at rebalance.Side) error {
+func (w *worker) checkPrimary(ctx context.Context, m *rebalance.Move, at rebalance.Side) error {
 	known := m.Primaries[at]
 	found, err := w.on(at).primary(ctx)
 	if err != nil || found == known {
@@ -54,7 +54,7 @@ func (w *worker) look(ctx context.Context, m *rebalance.Move, at rebalance.Side)
 func (r *runner) watch(ctx context.Context) {
 	for sleep.For(ctx, watchEvery) == nil {
 		for at := range rebalance.Side(2) {
-			obstacle, err := r.worker.glance(ctx, at)
+			obstacle, err := r.worker.probePrimary(ctx, at)
 			if err != nil {
 				obstacle = "cannot use " + err.Error()
 			}
@@ -63,9 +63,9 @@ func (r *runner) watch(ctx context.Context) {
 	}
 }
 
-// glance checks a side for a failover over a new connection, because an open connection would still lead to the old
+// probePrimary checks a side for a failover over a new connection, because an open connection would still lead to the old
 // primary. It returns the result of lockWait. Its errors begin with the name of the shard.
-func (w *worker) glance(ctx context.Context, at rebalance.Side) (string, error) {
+func (w *worker) probePrimary(ctx context.Context, at rebalance.Side) (string, error) {
 	known := w.status.Load().Move.Primaries[at]
 	snap := w.c.cfg.Keeper.Snapshot()
 	id, ok := snap.ShardByName(w.of.Shard(at))

@@ -12,8 +12,8 @@ import (
 // If a shard was restored from an older backup, no proxy uses it until an operator brings it back (package join). Meanwhile no move may set the shard's fence
 // to the state of the map, because that would hide that the shard lacks rows. And no move may delete rows on other shards that this shard has lost.
 
-// sound returns an error if a side was restored from an older backup.
-func (w *worker) sound(ctx context.Context, at rebalance.Side, st fence.State) error {
+// checkNotRestored returns an error if a side was restored from an older backup.
+func (w *worker) checkNotRestored(ctx context.Context, at rebalance.Side, st fence.State) error {
 	if err := w.keptOut(at); err != nil {
 		return err
 	}
@@ -36,7 +36,7 @@ func (w *worker) keptOut(at rebalance.Side) error {
 // But if it knows nothing of the move, it is an older backup, and refence returns an error.
 func (w *worker) refence(ctx context.Context, at rebalance.Side, st fence.State) error {
 	install := func() error { return fence.Install(ctx, w.on(at).query, st, w.tables()) }
-	err := patiently(ctx, install)
+	err := retryWhileBusy(ctx, install)
 	var behind *fence.BehindError
 	if !errors.As(err, &behind) {
 		return err
@@ -55,5 +55,5 @@ func (w *worker) refence(ctx context.Context, at rebalance.Side, st fence.State)
 	if err := w.raise(ctx, at, st); err != nil {
 		return err
 	}
-	return patiently(ctx, install)
+	return retryWhileBusy(ctx, install)
 }

@@ -220,7 +220,7 @@ func (r *runner) become(ctx context.Context, m rebalance.Move, effects []rebalan
 	if err := r.answer(ctx); err != nil {
 		return err
 	}
-	r.c.settle(&r.m)
+	r.c.releaseCutover(&r.m)
 	r.publish()
 	return nil
 }
@@ -299,7 +299,7 @@ func (r *runner) begin(ctx context.Context, e rebalance.Effect) {
 	case rebalance.Suspend:
 		r.worker.suspended.Store(e.On)
 	case rebalance.Stream:
-		if err := r.ready(); err != nil {
+		if err := r.ensureMovers(); err != nil {
 			r.noStream(ctx, e, err)
 			return
 		}

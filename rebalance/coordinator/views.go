@@ -72,7 +72,7 @@ func (w *worker) judge(checks []mover.TableCheck, err error) error {
 }
 
 func (w *worker) compare(ctx context.Context, options mover.VerifyOptions) ([]mover.TableCheck, error) {
-	left, err := w.stillThere(ctx, rebalance.Source)
+	left, err := w.moverOfExistingTables(ctx, rebalance.Source)
 	if err != nil || left == nil {
 		return nil, err
 	}

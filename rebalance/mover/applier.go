@@ -116,7 +116,7 @@ func (a *applier) apply(ctx context.Context, c *change) error {
 	a.changes++
 	a.bytes += c.size
 	if c.kind != deleteRow && a.apart(c) {
-		return a.applyApart(ctx, c)
+		return a.applyInSavepoint(ctx, c)
 	}
 	return a.change(ctx, c)
 }
@@ -180,7 +180,7 @@ func (a *applier) drain(keep int) error {
 		a.expected = slices.Delete(a.expected, 0, 1)
 		err := a.result(expect)
 		if expect.of.lsn != 0 && sqlstate.Of(err) == "23505" {
-			err = errMet{expect.of, err}
+			err = errUniqueConflict{expect.of, err}
 		}
 		if err != nil {
 			return err
@@ -223,7 +223,7 @@ func (a *applier) commit(ctx context.Context, lsn wal.LSN) error {
 	if err := a.drain(0); err != nil {
 		return err
 	}
-	if err := a.bring(ctx); err != nil {
+	if err := a.copyChildren(ctx); err != nil {
 		return err
 	}
 	const set = "UPDATE shardproxy.progress SET lsn = $1::pg_lsn, updated_at = now() WHERE name = $2 AND lsn = $3::pg_lsn"

@@ -53,12 +53,12 @@ func (m *Mover) clear(ctx context.Context, side Side, conn *pgx.Conn, replica bo
 		return err
 	}
 	if !replica {
-		if err := firesNothing(s); err != nil {
+		if err := checkNoTriggers(s); err != nil {
 			return err
 		}
 	}
 	c := cleaner{mover: m, conn: conn, replica: replica, options: options}
-	if c.fenced, err = m.disowned(ctx, conn); err != nil {
+	if c.fenced, err = m.checkNotOwned(ctx, conn); err != nil {
 		return err
 	}
 	for _, t := range s.childrenFirst() {
@@ -102,8 +102,8 @@ func (s shape) childrenFirst() shape {
 	return order
 }
 
-// disowned returns ErrOwned if the side owns the ranges by its fence. fenced says whether the side has a fence.
-func (m *Mover) disowned(ctx context.Context, conn *pgx.Conn) (fenced bool, err error) {
+// checkNotOwned returns ErrOwned if the side owns the ranges by its fence. fenced says whether the side has a fence.
+func (m *Mover) checkNotOwned(ctx context.Context, conn *pgx.Conn) (fenced bool, err error) {
 	if err := conn.QueryRow(ctx, "SELECT to_regprocedure('shardproxy.owns(bigint)') IS NOT NULL").Scan(&fenced); err != nil || !fenced {
 		return false, err
 	}
@@ -132,7 +132,7 @@ type cleaner struct {
 func (c *cleaner) leaf(ctx context.Context, t *table, l leaf) error {
 	hash := t.hashSQL("")
 	where := c.mover.ranges.predicate(hash)
-	if c.fenced { // disowned only checks the borders: this keeps rows that the side owns within the ranges
+	if c.fenced { // checkNotOwned only checks the borders: this keeps rows that the side owns within the ranges
 		where += " AND NOT shardproxy.owns(" + hash + ")"
 	}
 	var pages int64

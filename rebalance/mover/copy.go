@@ -67,7 +67,7 @@ func (m *Mover) Copy(ctx context.Context, snapshot *Snapshot, options CopyOption
 		return err
 	}
 	if !replica {
-		if err := firesNothing(s); err != nil {
+		if err := checkNoTriggers(s); err != nil {
 			return err
 		}
 	}
@@ -240,8 +240,8 @@ func (s shape) levels() (levels []shape, err error) {
 	return levels, nil
 }
 
-// firesNothing returns an error if a table has triggers that would fire for copied rows. They have fired for these rows on the source already.
-func firesNothing(s shape) error {
+// checkNoTriggers returns an error if a table has triggers that would fire for copied rows. They have fired for these rows on the source already.
+func checkNoTriggers(s shape) error {
 	for _, t := range s {
 		if len(t.Triggers) > 0 {
 			return fmt.Errorf("%s of table %s would fire: %w", t.Triggers[0], t.TableName, errNeedsReplica)

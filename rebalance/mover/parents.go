@@ -123,8 +123,9 @@ type entered struct {
 	values []pgoutput.Datum
 }
 
-// bring copies the present children of the parents that have come into the ranges. It leaves out the children of a parent that has left the ranges again.
-func (a *applier) bring(ctx context.Context) error {
+// copyChildren copies the present children of the parents that have come into the ranges. It leaves out the children of
+// a parent that has left the ranges again.
+func (a *applier) copyChildren(ctx context.Context) error {
 	for len(a.entered) > 0 {
 		e := a.entered[0]
 		a.entered = a.entered[1:]

@@ -109,7 +109,7 @@ func (s *Stream) Run(ctx context.Context) error {
 			err = failed
 		}
 		var missed errMissed
-		var met errMet
+		var met errUniqueConflict
 		var taken ErrTaken
 		switch {
 		case errors.As(err, &missed):

@@ -38,16 +38,16 @@ func (e ErrTaken) Error() string {
 }
 func (e ErrTaken) Unwrap() error { return e.err }
 
-// errMet says that a change has failed because another row on the target has the same unique value.
-type errMet struct {
+// errUniqueConflict says that a change has failed because another row on the target has the same unique value.
+type errUniqueConflict struct {
 	place
 	err error
 }
 
-func (e errMet) Error() string { return e.err.Error() }
+func (e errUniqueConflict) Error() string { return e.err.Error() }
 
-// applyApart applies a change behind a savepoint. If another row has the unique value now, it leaves the row out.
-func (a *applier) applyApart(ctx context.Context, c *change) error {
+// applyInSavepoint applies a change behind a savepoint. If another row has the unique value now, it leaves the row out.
+func (a *applier) applyInSavepoint(ctx context.Context, c *change) error {
 	if err := a.drain(0); err != nil { // an error of earlier statements must not count as one of this change
 		return err
 	}
@@ -58,7 +58,7 @@ func (a *applier) applyApart(ctx context.Context, c *change) error {
 		a.send("RELEASE SAVEPOINT apart", expectation{})
 		err = a.drain(0)
 	}
-	var met errMet
+	var met errUniqueConflict
 	switch {
 	case !errors.As(err, &met):
 		return err

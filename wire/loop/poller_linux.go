@@ -20,11 +20,12 @@ const (
 
 type event = unix.EpollEvent
 
-// poller is an epoll set of sockets. Only the first runner may call tellGo and waitInGo.
+// poller is an epoll set of sockets. Only the first runner may call enableGoPoller and waitInGo.
 type poller struct {
 	sockets int // descriptor of the epoll set
 
-	// outer is an epoll set that contains only sockets. Go's poller waits on outer, so tellGo can mute the events: otherwise each would wake a Go thread.
+	// outer is an epoll set with the set above as its only member. Go's poller waits on outer, so that enableGoPoller can mute the events.
+	// Otherwise each event would also wake a Go thread.
 	outer   int
 	file    *os.File // of outer
 	raw     syscall.RawConn
@@ -68,8 +69,8 @@ func (p *poller) control(op int, fd int32, events uint32) error {
 // interrupt ends the current wait soon, or the next one. Any goroutine may call it.
 func (p *poller) interrupt() { _ = p.file.SetReadDeadline(time.Unix(1, 0)) }
 
-// tellGo switches the delivery of events to Go's poller on or off.
-func (p *poller) tellGo(watched bool) {
+// enableGoPoller switches the delivery of events to Go's poller on or off.
+func (p *poller) enableGoPoller(watched bool) {
 	if p.watched != watched {
 		var e unix.EpollEvent
 		if p.watched = watched; watched {

@@ -88,7 +88,7 @@ func (r *runner) poll(wait, worked bool) []event {
 	spare := runners < int(w.processors.Load())
 	inGo := wait && runners == 1 && (!worked || !spare || w.spread.Load())
 	if r.first {
-		r.poller.tellGo(inGo)
+		r.poller.enableGoPoller(inGo)
 	}
 	switch {
 	case inGo:

@@ -26,7 +26,7 @@ func newPoller() (*poller, error)                { return nil, errors.ErrUnsuppo
 func (*poller) control(int, int32, uint32) error { return errors.ErrUnsupported }
 func (*poller) close()                           {}
 func (*poller) interrupt()                       {}
-func (*poller) tellGo(bool)                      {}
+func (*poller) enableGoPoller(bool)              {}
 func (*poller) waitInGo([]event) []event         { return nil }
 func (*poller) waitInSyscall([]event) []event    { return nil }
 func (*poller) poll([]event, uintptr) []event    { return nil }
