@@ -122,8 +122,7 @@ func (s *session) planFor(ctx context.Context, r request) (p planned, refused *w
 	}
 	p.snap = planner.Snapshot
 	if p.Schedule, err = r.plan(planner); err != nil {
-		var known *wire.Error
-		if errors.As(err, &known) {
+		if known, ok := errors.AsType[*wire.Error](err); ok {
 			return p, known
 		}
 		return p, wire.Errorf(wire.CodeObjectNotInPrerequisite, "%v", err).WithHint("SHOW RANGES and SHOW SHARDS tell what there is.")

@@ -3,6 +3,7 @@ package proxy
 import (
 	"context"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/cluster"
 	"shardproxy/proxy/session"
@@ -46,10 +47,7 @@ func (s *Server) Reload(live *cluster.Live) {
 	s.backlogs.Each.Store(int64(live.SlowClientBytes))
 	s.backlogs.All.Store(int64(live.SlowClientsBytes))
 	s.backlogs.Timeout.Store(int64(live.TakingTimeout))
-	select {
-	case s.reloaded <- struct{}{}:
-	default: // an earlier reload is still to be noticed, which is enough
-	}
+	sleep.Wake(s.reloaded)
 }
 
 // Explain says where a statement of a new session would run, and why, in the lines of EXPLAIN (SHARDPROXY). Its

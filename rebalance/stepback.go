@@ -38,9 +38,7 @@ func (s *step) returned() {
 	s.Fence = FenceUntouched
 	back := s.Reverse
 	why := s.Error
-	if back {
-		s.Reverse = false
-	}
+	s.Reverse = false
 	switch {
 	case back && (s.Then != ThenAgain || s.ReverseLost):
 		s.enter(Soak)

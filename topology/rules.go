@@ -93,10 +93,5 @@ func (r KeyRules) keyOf(name TableName, columns []Column) (column string, sharde
 }
 
 func columnIndex(columns []Column, name string) int {
-	for i := range columns {
-		if columns[i].Name == name {
-			return i
-		}
-	}
-	return -1
+	return slices.IndexFunc(columns, func(c Column) bool { return c.Name == name })
 }

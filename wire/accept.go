@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/binary"
@@ -8,7 +9,7 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"sort"
+	"slices"
 	"strings"
 	"time"
 
@@ -83,18 +84,12 @@ type Accepted struct {
 // connection without sending anything, as port probes do, gives io.EOF. Accept never closes conn, and leaves no
 // deadline set on success.
 func Accept(ctx context.Context, conn net.Conn, cfg *AcceptConfig) (*Accepted, error) {
-	timeout := cfg.Timeout
-	if timeout == 0 {
-		timeout = defaultAcceptTimeout
-	}
+	timeout := cmp.Or(cfg.Timeout, defaultAcceptTimeout)
 	g, err := guardConn(ctx, conn, timeout)
 	if err != nil {
 		return nil, err
 	}
-	a := acceptor{cfg: cfg, conn: conn, startupMax: cfg.MaxStartupBytes}
-	if a.startupMax == 0 {
-		a.startupMax = defaultStartupMax
-	}
+	a := acceptor{cfg: cfg, conn: conn, startupMax: cmp.Or(cfg.MaxStartupBytes, defaultStartupMax)}
 	accepted, err := a.run()
 	if refusal, ok := errors.AsType[*Error](err); ok {
 		// The refusal is the error to return, even if it could not be delivered.
@@ -277,13 +272,11 @@ func (st *Startup) parse(body []byte) error {
 		}
 		rest = after
 	}
-	sort.Strings(st.Unrecognized)
+	slices.Sort(st.Unrecognized)
 	if st.Params["user"] == "" {
 		return Fatalf(CodeInvalidAuthorization, "no PostgreSQL user name specified in startup packet")
 	}
-	if st.Params["database"] == "" {
-		st.Params["database"] = st.Params["user"]
-	}
+	st.Params["database"] = cmp.Or(st.Params["database"], st.Params["user"])
 	return nil
 }
 

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"cmp"
 	"context"
 	"crypto/hmac"
 	"crypto/rand"
@@ -48,10 +49,6 @@ const (
 	defaultAuthMax = time.Minute // PostgreSQL's authentication_timeout
 )
 
-// Lookup returns the secret of a user. false means that the user does not exist. An error means that this is not
-// known at the moment.
-type Lookup func(ctx context.Context, user string) (Secret, bool, error)
-
 // AuthConfig is the configuration of an Authenticator.
 type AuthConfig struct {
 	Timeout time.Duration // for one authentication; 0: one minute
@@ -72,12 +69,9 @@ type Authenticator struct {
 // NewAuthenticator returns an Authenticator.
 func NewAuthenticator(cfg AuthConfig) *Authenticator {
 	a := &Authenticator{
-		timeout: cfg.Timeout,
+		timeout: cmp.Or(cfg.Timeout, defaultAuthMax),
 		mockKey: cfg.MockKey,
 		derived: make(map[[sha256.Size]byte]scram.StoredCredentials),
-	}
-	if a.timeout == 0 {
-		a.timeout = defaultAuthMax
 	}
 	if len(a.mockKey) == 0 {
 		a.mockKey = make([]byte, 32)

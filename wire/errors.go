@@ -1,7 +1,7 @@
 package wire
 
 import (
-	"encoding/binary"
+	"cmp"
 	"errors"
 	"fmt"
 	"strconv"
@@ -148,22 +148,11 @@ func (e *Error) Append(dst []byte) []byte { return e.append(dst, 'E', SeverityEr
 func (e *Error) AppendNotice(dst []byte) []byte { return e.append(dst, 'N', SeverityNotice) }
 
 func (e *Error) append(dst []byte, messageType byte, severity string) []byte {
-	start := len(dst)
-	dst = append(dst, messageType, 0, 0, 0, 0)
-	if e.Severity != "" {
-		severity = e.Severity
-	}
-	text := e.SeverityText
-	if text == "" {
-		text = severity
-	}
-	code := e.Code
-	if code == "" {
-		code = CodeInternalError
-	}
-	dst = appendField(dst, 'S', text)
+	dst, at := open(dst, messageType)
+	severity = cmp.Or(e.Severity, severity)
+	dst = appendField(dst, 'S', cmp.Or(e.SeverityText, severity))
 	dst = appendField(dst, 'V', severity)
-	dst = appendField(dst, 'C', code)
+	dst = appendField(dst, 'C', cmp.Or(e.Code, CodeInternalError))
 	// The message field is always written, even when empty, because the protocol promises it.
 	dst = append(dst, 'M')
 	dst = appendCString(dst, e.Message)
@@ -185,9 +174,7 @@ func (e *Error) append(dst []byte, messageType byte, severity string) []byte {
 		dst = append(dst, f.Type)
 		dst = appendCString(dst, f.Value)
 	}
-	dst = append(dst, 0)
-	binary.BigEndian.PutUint32(dst[start+1:], uint32(len(dst)-start-1))
-	return dst
+	return closeAt(append(dst, 0), at)
 }
 
 func appendField(dst []byte, field byte, value string) []byte {
@@ -239,9 +226,7 @@ func DecodeError(body []byte) (*Error, error) {
 		e.set(field, value)
 		rest = after
 	}
-	if e.Severity == "" {
-		e.Severity = e.SeverityText
-	}
+	e.Severity = cmp.Or(e.Severity, e.SeverityText)
 	return e, nil
 }
 

@@ -91,14 +91,14 @@ func TestPsqlLogsIn(t *testing.T) {
 	s := pgtest.Start(t)
 	verifier, err := NewVerifier("secret")
 	must(t, err)
-	rules, err := ParseRules([]string{
-		"hostssl all u_cert all cert",
-		"host    all u_scram,u_pg,u_plain,nobody all scram-sha-256",
-		"host    all u_md5,u_md5plain,u_md5scram all md5",
-		"hostssl all u_password all password",
-		"host    all u_trust all trust",
-	})
-	must(t, err)
+	all := []string{"all"}
+	rules := Rules{
+		{Type: ConnHostSSL, Databases: all, Users: []string{"u_cert"}, Method: MethodCert},
+		{Type: ConnHost, Databases: all, Users: []string{"u_scram", "u_pg", "u_plain", "nobody"}, Method: MethodSCRAM},
+		{Type: ConnHost, Databases: all, Users: []string{"u_md5", "u_md5plain", "u_md5scram"}, Method: MethodMD5},
+		{Type: ConnHostSSL, Databases: all, Users: []string{"u_password"}, Method: MethodPassword},
+		{Type: ConnHost, Databases: all, Users: []string{"u_trust"}, Method: MethodTrust},
+	}
 	r := &relay{
 		accept: &AcceptConfig{TLS: ca.serverTLS(t)}, auth: NewAuthenticator(AuthConfig{}), rules: rules,
 		secrets: map[string]Secret{

@@ -66,19 +66,6 @@ func (r *Rule) matches(st *Startup, unix bool, addr netip.Addr) bool {
 	}) && slices.ContainsFunc(r.Users, func(u string) bool { return u == user || u == "all" })
 }
 
-// ParseRules parses rules, one per line, with ParseRule.
-func ParseRules(lines []string) (Rules, error) {
-	rules := make(Rules, 0, len(lines))
-	for i, line := range lines {
-		rule, err := ParseRule(line)
-		if err != nil {
-			return nil, fmt.Errorf("authentication rule %d: %w", i+1, err)
-		}
-		rules = append(rules, rule)
-	}
-	return rules, nil
-}
-
 // ParseRule parses a line like those of pg_hba.conf: `local DATABASE USER METHOD` or `host DATABASE USER ADDRESS
 // METHOD` (also hostssl, hostnossl). Databases and users may be lists with commas. The address is an IP, a CIDR or
 // "all".

@@ -8,16 +8,16 @@ import (
 )
 
 func TestRulesMatch(t *testing.T) {
-	rules, err := ParseRules([]string{
-		"local     all       postgres                        trust",
-		"local     sameuser  all                             md5",
-		"hostssl   all       admin     all                   cert",
-		"host      all       admin     all                   reject",
-		"hostnossl shop,blog all       10.0.0.0/8            scram-sha-256",
-		"host      shop      bob,alice 192.168.1.7           password",
-		"host      all       all       ::1/128               trust",
-	})
-	must(t, err)
+	all := []string{"all"}
+	rules := Rules{
+		{Type: ConnLocal, Databases: all, Users: []string{"postgres"}, Method: MethodTrust},
+		{Type: ConnLocal, Databases: []string{"sameuser"}, Users: all, Method: MethodMD5},
+		{Type: ConnHostSSL, Databases: all, Users: []string{"admin"}, Method: MethodCert},
+		{Type: ConnHost, Databases: all, Users: []string{"admin"}, Method: MethodReject},
+		{Type: ConnHostNoSSL, Databases: []string{"shop", "blog"}, Users: all, Address: netip.MustParsePrefix("10.0.0.0/8"), Method: MethodSCRAM},
+		{Type: ConnHost, Databases: []string{"shop"}, Users: []string{"bob", "alice"}, Address: netip.MustParsePrefix("192.168.1.7/32"), Method: MethodPassword},
+		{Type: ConnHost, Databases: all, Users: all, Address: netip.MustParsePrefix("::1/128"), Method: MethodTrust},
+	}
 	unix := &net.UnixAddr{Name: "@", Net: "unix"}
 	tcp := func(s string) net.Addr { return net.TCPAddrFromAddrPort(netipAddrPort(t, s)) }
 	for _, c := range []struct {
@@ -66,9 +66,6 @@ func TestParseRuleRefuses(t *testing.T) {
 		if rule, err := ParseRule(line); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("ParseRule(%q) = %+v, %v, want %q", line, rule, err, want)
 		}
-	}
-	if _, err := ParseRules([]string{"local all all trust", "nonsense"}); err == nil || !strings.Contains(err.Error(), "rule 2") {
-		t.Errorf("ParseRules with a bad second rule = %v, want an error that names rule 2", err)
 	}
 }
 

@@ -207,17 +207,10 @@ func (s *Stream) makeRoom(n int) {
 		s.r, s.w = 0, s.w-s.r
 		return
 	}
-	old, from, to := s.buf, s.r, s.w
-	grown := make([]byte, max(n, 2*len(old)))
-	s.w = copy(grown, old[from:to])
-	s.buf, s.r = old, 0
-	s.buf = grown
-	switch len(old) {
-	case smallBuffer:
-		smallBuffers.Put((*[smallBuffer]byte)(old))
-	case largeBuffer:
-		largeBuffers.Put((*[largeBuffer]byte)(old))
-	}
+	grown := make([]byte, max(n, 2*len(s.buf)))
+	unread := copy(grown, s.buf[s.r:s.w])
+	s.dropBuffer()
+	s.buf, s.w = grown, unread
 }
 
 // need reads until at least n bytes are unread.

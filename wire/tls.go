@@ -2,6 +2,7 @@ package wire
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -174,10 +175,7 @@ type ClientTLS struct {
 
 // LoadClientTLS checks the mode, reads the files and returns their configuration.
 func LoadClientTLS(files ClientTLSFiles) (*ClientTLS, error) {
-	c := &ClientTLS{mode: files.Mode}
-	if c.mode == "" {
-		c.mode = SSLPrefer
-	}
+	c := &ClientTLS{mode: cmp.Or(files.Mode, SSLPrefer)}
 	switch c.mode {
 	case SSLDisable, SSLAllow, SSLPrefer:
 	case SSLRequire:

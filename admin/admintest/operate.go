@@ -1,6 +1,7 @@
 package admintest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -96,10 +97,7 @@ func (c *Console) KillClient(_ context.Context, id uint32) bool { return id == 7
 func (c *Console) Settings() []admin.Setting {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	size := c.operated.size
-	if size == "" {
-		size = "20"
-	}
+	size := cmp.Or(c.operated.size, "20")
 	return []admin.Setting{
 		{Key: "listen.addresses", Value: `["127.0.0.1:6432"]`, Default: `["127.0.0.1:6432"]`},
 		{Key: "pool.size_max", Value: size, Default: "20", Live: true},

@@ -175,8 +175,7 @@ func (u *usage) judge(ctx context.Context, conn *pgconn.PgConn, sql string) erro
 	result := conn.ExecParams(ctx, "EXPLAIN "+sql, nil, nil, nil, nil)
 	t := readTable(result)
 	_, err := result.Close()
-	var refused *pgconn.PgError
-	if errors.As(err, &refused) && !conn.IsClosed() {
+	if refused, ok := errors.AsType[*pgconn.PgError](err); ok && !conn.IsClosed() {
 		u.why, u.hint = refused.Message, refused.Hint
 		return nil
 	}

@@ -71,8 +71,7 @@ func parse(path string, text []byte) (*Config, error) {
 // fileErrors adds the place in the file to the decoder's errors. It never quotes the text of the file, which may have
 // secrets.
 func fileErrors(path string, text []byte, err error) error {
-	var missing *toml.StrictMissingError
-	if errors.As(err, &missing) {
+	if missing, ok := errors.AsType[*toml.StrictMissingError](err); ok {
 		// The keys in the decoder's errors lack the lists around them, so only the position is used.
 		keys := findKeys(text).keys
 		errs := make([]error, len(missing.Errors))

@@ -225,8 +225,7 @@ func (e *keyError) Error() string { return e.key + ": " + e.err.Error() }
 func (e *keyError) Unwrap() error { return e.err }
 
 func (k *checker) keyError(err error) {
-	var fault *keyError
-	if errors.As(err, &fault) {
+	if fault, ok := errors.AsType[*keyError](err); ok {
 		k.addf(fault.key, "%v", fault.err)
 	}
 }

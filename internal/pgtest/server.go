@@ -1,6 +1,7 @@
 package pgtest
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -113,9 +114,7 @@ func open(base string, o Options, cfg postgres.Config) (*postgres.Server, error)
 	cfg.Binaries, cfg.Dir, cfg.Port = bin, o.Dir, o.Port
 	cfg.Settings, cfg.HBA, cfg.Ephemeral = o.Settings, o.HBA, true
 	cfg.Log = filepath.Join(base, "server.log")
-	if cfg.Dir == "" {
-		cfg.Dir = filepath.Join(base, "data")
-	}
+	cfg.Dir = cmp.Or(cfg.Dir, filepath.Join(base, "data"))
 	return postgres.New(cfg)
 }
 

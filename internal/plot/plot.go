@@ -5,6 +5,7 @@ package plot
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"math"
 	"os"
@@ -49,10 +50,7 @@ func scale(ticks []Tick, from, to, value float64) float64 {
 
 // SVG draws the plot.
 func (p Plot) SVG() string {
-	right := p.LegendPixels
-	if right == 0 {
-		right = 210
-	}
+	right := cmp.Or(p.LegendPixels, 210)
 	x := func(v float64) float64 { return scale(p.XTicks, left, float64(width-right), v) }
 	y := func(v float64) float64 { return scale(p.YTicks, height-bottom, top, v) }
 	var b strings.Builder

@@ -275,8 +275,7 @@ func (g *loadGauge) read(now time.Time, nanos int64) int {
 
 // sqlState returns the code with which a server has refused a statement, "" for any other error.
 func sqlState(err error) string {
-	var refused *wire.Error
-	if errors.As(err, &refused) && !refused.Fatal() {
+	if refused, ok := errors.AsType[*wire.Error](err); ok && !refused.Fatal() {
 		return refused.Code
 	}
 	return ""

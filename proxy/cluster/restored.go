@@ -58,8 +58,7 @@ func (s *Cluster) Examine(ctx context.Context, shard string) error {
 		_, err := c.Rows(ctx, "SELECT 1")
 		return err
 	})
-	var restored *backend.RestoredError
-	if errors.As(err, &restored) {
+	if restored, ok := errors.AsType[*backend.RestoredError](err); ok {
 		return restored
 	}
 	return s.KeptOut(shard) // other errors do not matter here: they only mean that the shard does not answer

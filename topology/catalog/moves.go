@@ -46,8 +46,7 @@ func insertMove(ctx context.Context, tx pgx.Tx, r *topology.MoveRecord) error {
 	}
 	const ranges = "INSERT INTO shardproxy.move_ranges (move_id, first, last) SELECT $1, u.first, u.last FROM unnest($2::bigint[], $3::bigint[]) u(first, last)"
 	_, err = tx.Exec(ctx, ranges, r.ID, firsts(r.Ranges), lasts(r.Ranges))
-	var refused *pgconn.PgError
-	if errors.As(err, &refused) && refused.ConstraintName == "move_ranges_do_not_overlap" {
+	if refused, ok := errors.AsType[*pgconn.PgError](err); ok && refused.ConstraintName == "move_ranges_do_not_overlap" {
 		return ErrMoveOverlap
 	}
 	return err

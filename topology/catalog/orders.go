@@ -27,8 +27,7 @@ func (c *Catalog) AddMoveOrder(ctx context.Context, move int64, what string, who
 		_, err := tx.Exec(ctx, "SELECT pg_notify($1, '')", movesChannel)
 		return err
 	})
-	var refused *pgconn.PgError
-	if errors.As(err, &refused) && refused.ConstraintName == "move_orders_move_id_fkey" {
+	if refused, ok := errors.AsType[*pgconn.PgError](err); ok && refused.ConstraintName == "move_orders_move_id_fkey" {
 		return 0, fmt.Errorf("there is no move %d; `shardctl moves --all` lists them", move)
 	}
 	if err != nil {

@@ -102,13 +102,6 @@ func (t *peerTable) question(name string, wanted topology.Epoch, timeout time.Du
 // Peers returns the other proxies by name. Those that died or left are listed for a day.
 func (g *Group) Peers() []Peer { return g.peers.list() }
 
-// AckedBy returns the members that have confirmed a map of this epoch or a later one, as far as this proxy knows now.
-// Wait also asks them.
-func (g *Group) AckedBy(epoch topology.Epoch) []string {
-	acked, _ := g.peers.acks(epoch)
-	return acked
-}
-
 // acks returns the members that have a map of this epoch or a later one, and the others. A member also counts as missing
 // if its map has the same epoch as ours, but is another one.
 func (t *peerTable) acks(epoch topology.Epoch) (acked, missing []string) {

@@ -38,8 +38,8 @@ func TestGossipOverSockets(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Logf("a change was confirmed by all after %v", time.Since(start))
-	if got := b.g.AckedBy(s.Epoch); !slices.Equal(got, []string{"a", "c"}) {
-		t.Errorf("AckedBy = %v", got)
+	if got, _ := b.g.peers.acks(s.Epoch); !slices.Equal(got, []string{"a", "c"}) {
+		t.Errorf("acks = %v", got)
 	}
 	for _, p := range []*fakeProxy{a, c} {
 		if got, _, _ := p.had(); p.Local() != s || len(got) != 1 || string(got[0].payload) != "split" || got[0].from != "b" || got[0].kind != 1 {
